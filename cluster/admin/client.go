@@ -88,7 +88,7 @@ func (c *Client) do(ctx context.Context, method, path string, body any) (io.Read
 	defer resp.Body.Close()
 	e := new(Error)
 	b, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
-	if json.Unmarshal(b, e) != nil || e.Text == "" {
+	if json.Unmarshal(b, e) != nil || e.Text == "" || e.Code == noRoute {
 		return nil, &ConnError{c.addr, fmt.Errorf("it answers %s to %s %s: no sheep daemon of this version", resp.Status, method, path)}
 	}
 	return nil, e

@@ -276,7 +276,7 @@ func (s *Server) postShutdown(_ http.ResponseWriter, r *http.Request) (any, erro
 		}
 	})
 	s.node.Stop()
-	return map[string]bool{"ok": true}, errors.Join(faults...)
+	return Done{true}, errors.Join(faults...)
 }
 
 // startingWait bounds how long a node that is down, by the map, is waited for.

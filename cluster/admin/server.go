@@ -82,6 +82,7 @@ type Server struct {
 	http *http.Server
 	dial func(addr string) *Client // to other nodes
 
+	metrics  http.Handler
 	samples  sampler
 	known    atomic.Pointer[diagnosis] // the newest look's; nil before the first
 	sampling context.Context
@@ -105,30 +106,9 @@ func NewServerOn(n Network, node LocalNode, log *slog.Logger, also ...Metrics) *
 func newServer(node LocalNode, dial func(addr string) *Client, log *slog.Logger, also []Metrics) *Server {
 	s := &Server{node: node, log: log, dial: dial, peers: map[string]*Client{}}
 	s.sampling, s.cancel = context.WithCancel(context.Background())
-	mux := http.NewServeMux()
-	handle := func(pattern string, h func(http.ResponseWriter, *http.Request) (any, error)) {
-		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { s.answer(w, r, h) })
-	}
-	handle("GET /v1/map", s.getMap)
-	handle("GET /v1/status", s.getStatus)
-	handle("GET /v1/node", s.getNode)
-	handle("GET /v1/nodes", s.getNodes)
-	handle("GET /v1/recovery", s.getRecovery)
-	handle("GET /v1/usage", s.getUsage)
-	handle("GET /v1/health", s.getHealth)
-	handle("GET /v1/condition", s.getCondition)
-	handle("POST /v1/propose", s.postPropose)
-	handle("POST /v1/format", s.postFormat)
-	handle("POST /v1/shutdown", s.postShutdown)
-	handle("POST /v1/stop", s.postStop)
-	handle("POST /v1/upgrade", s.postUpgrade)
-	handle("POST /v1/disk/add", s.postDiskAdd)
-	handle("POST /v1/disk/doubt", s.postDiskDoubt)
-	handle("POST /v1/disk/remove", s.postDiskRemove)
-	mux.HandleFunc("POST /v1/check", s.postCheck)
-	mux.Handle("GET /metrics", metricsHandler(s, also, log))
+	s.metrics = metricsHandler(s, also, log)
 	s.http = &http.Server{
-		Handler:           crashing(http.NewCrossOriginProtection().Handler(mux)),
+		Handler:           crashing(http.NewCrossOriginProtection().Handler(s.mux())),
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       2 * time.Minute,
 		MaxHeaderBytes:    16 << 10,
@@ -172,16 +152,26 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, h func(http.Resp
 		v, status = encodeError(err)
 		s.log.Debug("admin request refused", "request", r.Method+" "+r.URL.Path, "from", r.RemoteAddr, "error", err)
 	}
-	w.Header().Set("Content-Type", "application/json")
 	if m, ok := v.(*state.Map); ok {
+		w.Header().Set("Content-Type", "application/json")
 		if err := state.WriteMap(w, m); err != nil {
 			s.log.Debug("the map was not sent", "to", r.RemoteAddr, "error", err)
 			panic(http.ErrAbortHandler) // so that what was sent does not look whole
 		}
 		return
 	}
+	writeJSON(w, r, status, v)
+}
+
+// writeJSON sends v in one line, or indented if the query has "pretty".
+func writeJSON(w http.ResponseWriter, r *http.Request, status int, v any) {
+	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	json.NewEncoder(w).Encode(v)
+	out := json.NewEncoder(w)
+	if r.URL.Query().Has("pretty") {
+		out.SetIndent("", "  ")
+	}
+	out.Encode(v)
 }
 
 // body decodes a request's JSON, strictly.
@@ -308,12 +298,9 @@ func (s *Server) getHealth(http.ResponseWriter, *http.Request) (any, error) {
 		return nil, fmt.Errorf("this node holds no lease: it serves nothing (%s)", why)
 	}
 	if d == nil {
-		return map[string]bool{"ok": true}, nil
+		return Done{true}, nil
 	}
-	return struct {
-		OK bool `json:"ok"`
-		Told
-	}{true, d.told()}, nil
+	return Healthy{true, d.told()}, nil
 }
 
 // getCondition answers at once, however the cluster is.
@@ -386,12 +373,12 @@ func (s *Server) postFormat(w http.ResponseWriter, r *http.Request) (any, error)
 	if err := s.node.Format(ctx, f); err != nil {
 		return nil, err
 	}
-	return map[string]bool{"ok": true}, nil
+	return Done{true}, nil
 }
 
 func (s *Server) postStop(http.ResponseWriter, *http.Request) (any, error) {
 	s.node.Stop()
-	return map[string]bool{"ok": true}, nil
+	return Done{true}, nil
 }
 
 func (s *Server) postDiskAdd(w http.ResponseWriter, r *http.Request) (any, error) {
@@ -404,7 +391,7 @@ func (s *Server) postDiskAdd(w http.ResponseWriter, r *http.Request) (any, error
 	if err := s.node.AddDisk(ctx, d.Disk); err != nil {
 		return nil, err
 	}
-	return map[string]bool{"ok": true}, nil
+	return Done{true}, nil
 }
 
 // doubter is a LocalNode that can tell an empty mount point.
@@ -434,7 +421,7 @@ func (s *Server) postDiskRemove(w http.ResponseWriter, r *http.Request) (any, er
 	if err := s.node.RemoveDisk(d.Disk); err != nil {
 		return nil, err
 	}
-	return map[string]bool{"ok": true}, nil
+	return Done{true}, nil
 }
 
 // troubles are the disks of a node that a person should look after.

@@ -1,0 +1,137 @@
+package admin
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// route is one request of the API. The table of routes makes the server's mux, the list at /v1/ and
+// the OpenAPI description.
+type route struct {
+	pattern string // method and path, as http.ServeMux takes them
+	id      string // the name that generated clients give it
+	summary string
+	query   []param
+	in, out any    // values of the types of the request's and the answer's body; nil: none
+	media   string // of the answer; "": JSON
+
+	// One of these two serves it. What answer returns is sent as JSON.
+	answer func(http.ResponseWriter, *http.Request) (any, error)
+	serve  http.HandlerFunc
+}
+
+// param is a parameter of a request's query.
+type param struct{ name, help string }
+
+// Done is the answer to a request that has nothing else to tell.
+type Done struct {
+	OK bool `json:"ok"`
+}
+
+// Healthy is the answer of /v1/health.
+type Healthy struct {
+	OK bool `json:"ok"`
+	Told
+}
+
+// routes is the whole API.
+func (s *Server) routes() []route {
+	return slices.Concat(s.clusterRoutes(), s.nodeRoutes())
+}
+
+func (s *Server) clusterRoutes() []route {
+	return []route{
+		{pattern: "GET /v1/status", id: "getStatus", answer: s.getStatus, out: Status{},
+			summary: "The cluster's condition and the next step, from all nodes"},
+		{pattern: "GET /v1/condition", id: "getCondition", answer: s.getCondition, out: Told{},
+			summary: "The cluster's condition as this node sees it; answers at once"},
+		{pattern: "GET /v1/nodes", id: "listNodes", answer: s.getNodes, out: []Node{},
+			summary: "All nodes with their disks"},
+		{pattern: "GET /v1/recovery", id: "getRecovery", answer: s.getRecovery, out: []Recovery{},
+			summary: "The nodes that resync, and their progress"},
+		{pattern: "GET /v1/usage", id: "getUsage", answer: s.getUsage, out: Usage{},
+			summary: "Bytes by VDI id, in the groups that this node is primary of",
+			query:   []param{{"all", "1: add up all nodes"}}},
+		{pattern: "GET /v1/map", id: "getMap", answer: s.getMap,
+			summary: "The agreed map: one byte with the cluster's level, then JSON",
+			query:   []param{{"after", "wait up to 25 s for a map newer than this index"}, {"vdi", "only this VDI and its family"}}},
+		{pattern: "POST /v1/propose", id: "propose", answer: s.postPropose, in: state.Command{}, out: state.Result{},
+			summary: "Change the agreed map; a refusal has status 200 and a code other than 0"},
+		{pattern: "POST /v1/format", id: "format", answer: s.postFormat, in: FormatRequest{}, out: Done{},
+			summary: "Make a cluster of the nodes that have met"},
+		{pattern: "POST /v1/check", id: "check", serve: s.postCheck, in: CheckRequest{}, out: CheckEvent{}, media: "application/jsonl",
+			summary: "Compare all replicas and repair bad blocks; streams its progress",
+			query:   []param{{"self", "1: only the groups that this node is primary of"}}},
+		{pattern: "POST /v1/upgrade", id: "upgrade", answer: s.postUpgrade, out: Levels{},
+			summary: "Raise the cluster's level"},
+		{pattern: "POST /v1/shutdown", id: "shutdown", answer: s.postShutdown, out: Done{},
+			summary: "Stop all nodes"},
+	}
+}
+
+func (s *Server) nodeRoutes() []route {
+	return []route{
+		{pattern: "GET /v1/node", id: "getNode", answer: s.getNode, out: Node{},
+			summary: "This node: its role, disks and counters"},
+		{pattern: "GET /v1/health", id: "getHealth", answer: s.getHealth, out: Healthy{},
+			summary: "Status 200 while this node serves, otherwise 500"},
+		{pattern: "POST /v1/stop", id: "stopNode", answer: s.postStop, out: Done{},
+			summary: "Stop this node"},
+		{pattern: "POST /v1/disk/add", id: "addDisk", answer: s.postDiskAdd, in: DiskRequest{}, out: Done{},
+			summary: "Add a directory to this node's disks"},
+		{pattern: "POST /v1/disk/doubt", id: "doubtDisk", answer: s.postDiskDoubt, in: DiskRequest{}, out: DiskDoubt{},
+			summary: "Ask whether a directory looks like an empty mount point"},
+		{pattern: "POST /v1/disk/remove", id: "removeDisk", answer: s.postDiskRemove, in: DiskRequest{}, out: Done{},
+			summary: "Begin to move all data off a disk of this node"},
+		{pattern: "GET /metrics", id: "getMetrics", serve: s.metrics.ServeHTTP, media: "text/plain",
+			summary: "This node's metrics for Prometheus"},
+		{pattern: "GET /v1", id: "listRoutes", serve: s.listRoutes, media: "text/plain",
+			summary: "The list of all routes"},
+	}
+}
+
+// mux serves the routes. It refuses all other requests in JSON, like any error.
+func (s *Server) mux() *http.ServeMux {
+	mux := http.NewServeMux()
+	methods := map[string][]string{} // by path
+	for _, rt := range s.routes() {
+		serve := rt.serve
+		if serve == nil {
+			serve = func(w http.ResponseWriter, r *http.Request) { s.answer(w, r, rt.answer) }
+		}
+		mux.Handle(rt.pattern, serve)
+		method, path, _ := strings.Cut(rt.pattern, " ")
+		methods[path] = append(methods[path], method)
+	}
+	for path, list := range methods {
+		mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Allow", strings.Join(list, ", "))
+			writeJSON(w, r, http.StatusMethodNotAllowed, &Error{noRoute, fmt.Sprintf("%s takes %s, not %.20s", path, strings.Join(list, " or "), r.Method)})
+		})
+	}
+	mux.HandleFunc("GET /v1/{$}", s.listRoutes)
+	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+		writeJSON(w, r, http.StatusNotFound, &Error{noRoute, fmt.Sprintf("there is no route %.100s: GET /v1 lists all", r.URL.Path)})
+	})
+	return mux
+}
+
+// noRoute is the code of the error for a request that this release does not know.
+const noRoute = "no-route"
+
+func (s *Server) listRoutes(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	for _, rt := range s.routes() {
+		fmt.Fprintf(table, "%s\t%s\n", strings.Replace(rt.pattern, " ", "\t", 1), rt.summary)
+		for _, p := range rt.query {
+			fmt.Fprintf(table, "\t  ?%s=\t  %s\n", p.name, p.help)
+		}
+	}
+	table.Flush()
+}
