@@ -76,7 +76,7 @@ func (c *Conn) awaitRoom(cost int64) error {
 
 // tryAdmit takes what a request needs, if there is room. Under mu.
 func (c *Conn) tryAdmit(cost int64) bool {
-	if !c.roomFor(cost) || !c.srv.budget.take(c.share.bytes, cost) {
+	if !c.roomFor(cost) || !c.srv.budget.tryReserve(c.share.bytes, cost) {
 		return false
 	}
 	c.share.bytes += cost
@@ -104,7 +104,7 @@ func (c *Conn) giveBack(bytes int64, requests int) {
 	c.share.requests -= requests
 	c.share.bytes -= bytes
 	if c.share.buried {
-		c.srv.graves.add(c.asked, -bytes)
+		c.srv.deadBytes.add(c.asked, -bytes)
 	} else {
 		c.srv.budget.give(bytes)
 	}
@@ -118,6 +118,6 @@ func (c *Conn) bury() {
 		return
 	}
 	c.share.buried = true
-	c.srv.graves.add(c.asked, c.share.bytes)
+	c.srv.deadBytes.add(c.asked, c.share.bytes)
 	c.srv.budget.give(c.share.bytes)
 }

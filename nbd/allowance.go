@@ -12,8 +12,8 @@ type allowance struct {
 	named int // exports in the longest list so far
 }
 
-// take spends one option. The second result is whether the client's time begins anew.
-func (a *allowance) take() (ok, anew bool) {
+// spend spends one option. The second result is whether the client's time begins anew.
+func (a *allowance) spend() (ok, newDeadline bool) {
 	switch {
 	case a.paid > 0:
 		a.paid--

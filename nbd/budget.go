@@ -47,8 +47,8 @@ func (b *budget) need(held, n int64) int64 {
 	return int64(2 * math.Sqrt(float64(b.total)*float64(held+n)))
 }
 
-// take tries to get n bytes for a connection that holds some already.
-func (b *budget) take(held, n int64) bool {
+// tryReserve tries to get n bytes for a connection that holds some already.
+func (b *budget) tryReserve(held, n int64) bool {
 	if b.free.Load() < b.need(held, n) {
 		return false
 	}

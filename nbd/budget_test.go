@@ -9,7 +9,7 @@ func TestBudgetDead(t *testing.T) {
 	for _, size := range []int64{4 << 10, 64 << 10, 1 << 20, 64 << 20} {
 		b := newBudget(total)
 		take := func(n int64, most int) (held int64) {
-			for i := 0; i < most && held+n <= 64<<20+requestCost && b.take(held, n); i++ {
+			for i := 0; i < most && held+n <= 64<<20+requestCost && b.tryReserve(held, n); i++ {
 				held += n
 			}
 			return held
@@ -31,11 +31,11 @@ func TestBudgetDead(t *testing.T) {
 func TestBudgetLargest(t *testing.T) {
 	const largest = 64<<20 + requestCost
 	b := newBudget(largest)
-	if !b.take(0, 4096) || b.take(0, largest) {
+	if !b.tryReserve(0, 4096) || b.tryReserve(0, largest) {
 		t.Fatal("more than all")
 	}
 	b.give(4096)
-	if !b.take(0, largest) {
+	if !b.tryReserve(0, largest) {
 		t.Fatal("it is never admitted")
 	}
 }

@@ -92,11 +92,11 @@ func (c *Conn) finish(err error) {
 	if c.life.gone() {
 		c.bury()
 	}
-	mourned := c.mourn()
+	stopLogging := c.logLingering()
 	c.waitUntil(func() bool {
 		return c.out.answered == c.gate.taken && !c.out.writing && (c.life.broken() || c.out.queue.first == nil)
 	})
-	mourned()
+	stopLogging()
 	c.life.cancel()
 	if err := c.gate.dev.Close(); err != nil {
 		c.log.Warn("nbd device did not close well", "err", err)

@@ -23,22 +23,22 @@ const (
 	deadOfAll = 2
 )
 
-// mournAfter is when the log says what the requests of a connection that has ended still wait for,
-// and mournAgain how often after that.
+// lingerLogAfter is when the log says what the requests of a connection that has ended still wait
+// for, and lingerLogEvery how often after that.
 const (
-	mournAfter = 10 * time.Second
-	mournAgain = time.Minute
-	mournMost  = 8 // requests in one line
+	lingerLogAfter = 10 * time.Second
+	lingerLogEvery = time.Minute
+	lingerLogMax   = 8 // requests in one line
 )
 
-// mourn has the log say what keeps a connection that takes no more requests, until the function
-// that it returns is called: as long as it is there, its export may be locked.
-func (c *Conn) mourn() (stop func()) {
+// logLingering has the log say what keeps a connection that takes no more requests, until the
+// function that it returns is called: as long as it is there, its export may be locked.
+func (c *Conn) logLingering() (stop func()) {
 	ended := make(chan struct{})
 	go func() {
-		t := time.NewTimer(mournAfter)
+		t := time.NewTimer(lingerLogAfter)
 		defer t.Stop()
-		for since := time.Now(); ; t.Reset(mournAgain) {
+		for since := time.Now(); ; t.Reset(lingerLogEvery) {
 			select {
 			case <-ended:
 				return
@@ -48,8 +48,8 @@ func (c *Conn) mourn() (stop func()) {
 			left := c.gate.taken - c.out.answered
 			c.mu.Unlock()
 			why := waitingOf(c.gate.dev)
-			if len(why) > mournMost {
-				why = append(why[:mournMost:mournMost], fmt.Sprintf("and %d more", len(why)-mournMost))
+			if len(why) > lingerLogMax {
+				why = append(why[:lingerLogMax:lingerLogMax], fmt.Sprintf("and %d more", len(why)-lingerLogMax))
 			}
 			c.log.Warn("an nbd connection has ended, and its requests are still under way", "requests", left, "for", time.Since(since).Round(time.Second), "waiting", strings.Join(why, "; "))
 		}
@@ -57,14 +57,14 @@ func (c *Conn) mourn() (stop func()) {
 	return func() { close(ended) }
 }
 
-// graves counts the bytes that the requests of dead connections hold, by export.
-type graves struct {
+// deadBytes counts the bytes that the requests of dead connections hold, by export.
+type deadBytes struct {
 	mu  sync.Mutex // guards what follows
 	all int64
 	of  map[string]int64
 }
 
-func (g *graves) add(export string, n int64) {
+func (g *deadBytes) add(export string, n int64) {
 	if n == 0 {
 		return
 	}
@@ -80,7 +80,7 @@ func (g *graves) add(export string, n int64) {
 }
 
 // refuse says why an export can't be opened once more.
-func (g *graves) refuse(export string, total int64) error {
+func (g *deadBytes) refuse(export string, total int64) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if n := g.of[export]; n > total/deadOfOne || n > 0 && g.all > total/deadOfAll {

@@ -98,7 +98,7 @@ func TestDeadConnectionsLeaveTheBudget(t *testing.T) {
 		return r.srv.Stats().Sessions == 0
 	})
 	r.ready(t, "stuck", simpleReplies)
-	if r.srv.graves.all != 0 || len(r.srv.graves.of) != 0 || r.srv.Stats().BytesHeld != 0 {
-		t.Errorf("%d bytes of the dead are left, %d of the living", r.srv.graves.all, r.srv.Stats().BytesHeld)
+	if r.srv.deadBytes.all != 0 || len(r.srv.deadBytes.of) != 0 || r.srv.Stats().BytesHeld != 0 {
+		t.Errorf("%d bytes of the dead are left, %d of the living", r.srv.deadBytes.all, r.srv.Stats().BytesHeld)
 	}
 }

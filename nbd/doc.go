@@ -50,7 +50,7 @@
 //
 //	reader   one for each connection, from accept to the end; also runs the handshake
 //	writer   at most one for each connection, from when its socket was first full to the end
-//	mourner  one for each connection that takes no more requests, until those it has are done
+//	logger   one for each connection that takes no more requests, until those it has are done
 //
 // Serve runs on its caller's. Nothing else runs in the background.
 //

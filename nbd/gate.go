@@ -38,8 +38,8 @@ const lateAfter = 100 * time.Millisecond
 // sent.
 const pushBytes = 256 << 10
 
-// take counts a request as in flight. From here on it ends only by being answered.
-func (g *gate) take(r *Request) {
+// accept counts a request as in flight. From here on it ends only by being answered.
+func (g *gate) accept(r *Request) {
 	g.taken++
 	r.state = requestSubmitted
 	g.begin()

@@ -110,11 +110,11 @@ func (h *handshake) run() (*Conn, error) {
 		return nil, err
 	}
 	for {
-		ok, anew := h.options.take()
+		ok, newDeadline := h.options.spend()
 		if !ok {
 			return nil, &protocolError{fmt.Sprintf("more than %d options, and %d for each of %d exports", h.srv.cfg.MaxOptions, optionsPerExport, h.options.named)}
 		}
-		if anew {
+		if newDeadline {
 			if err := h.deadline(); err != nil {
 				return nil, err
 			}

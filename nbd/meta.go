@@ -24,7 +24,7 @@ func parseMeta(data []byte) (q metaRequest, ok bool) {
 	for n := p.uint32(); n > 0 && !p.bad; n-- {
 		q.queries = append(q.queries, p.text())
 	}
-	return q, p.end()
+	return q, p.exhausted()
 }
 
 // metaContext answers both options. SET replaces what was selected, also when it fails.

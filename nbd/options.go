@@ -21,7 +21,7 @@ type payloadReader struct {
 	bad bool
 }
 
-func (p *payloadReader) take(n uint64) []byte {
+func (p *payloadReader) next(n uint64) []byte {
 	if p.bad || n > uint64(len(p.b)) {
 		p.bad = true
 		return nil
@@ -32,14 +32,14 @@ func (p *payloadReader) take(n uint64) []byte {
 }
 
 func (p *payloadReader) uint16() uint16 {
-	if b := p.take(2); b != nil {
+	if b := p.next(2); b != nil {
 		return binary.BigEndian.Uint16(b)
 	}
 	return 0
 }
 
 func (p *payloadReader) uint32() uint32 {
-	if b := p.take(4); b != nil {
+	if b := p.next(4); b != nil {
 		return binary.BigEndian.Uint32(b)
 	}
 	return 0
@@ -47,7 +47,7 @@ func (p *payloadReader) uint32() uint32 {
 
 // text reads a string with its length in front.
 func (p *payloadReader) text() string {
-	s := string(p.take(uint64(p.uint32())))
+	s := string(p.next(uint64(p.uint32())))
 	if !validString(s) {
 		p.bad = true
 	}
@@ -58,8 +58,8 @@ func validString(s string) bool {
 	return len(s) <= stringMax && utf8.ValidString(s) && !strings.ContainsRune(s, 0)
 }
 
-// end returns whether all was well and nothing is left.
-func (p *payloadReader) end() bool { return !p.bad && len(p.b) == 0 }
+// exhausted returns whether all was well and nothing is left.
+func (p *payloadReader) exhausted() bool { return !p.bad && len(p.b) == 0 }
 
 // lookup describes an export to this client: the one path of INFO, GO, EXPORT_NAME and the metadata
 // options, so that they can't disagree. A hidden export looks as if it didn't exist.
@@ -196,7 +196,7 @@ func parseInfo(data []byte) (q infoRequest, ok bool) {
 			q.wants[t] = true
 		}
 	}
-	return q, p.end()
+	return q, p.exhausted()
 }
 
 // info answers INFO and GO: they differ only in what follows.
@@ -269,7 +269,7 @@ func (h *handshake) exportName(data []byte) (*Conn, error) {
 // open opens the export, within a session that the server has room for. The client's clock stands
 // still meanwhile.
 func (h *handshake) open(name string) (Device, ExportInfo, context.CancelFunc, error) {
-	if err := h.srv.graves.refuse(name, h.srv.cfg.MaxBytes); err != nil {
+	if err := h.srv.deadBytes.refuse(name, h.srv.cfg.MaxBytes); err != nil {
 		return nil, ExportInfo{}, nil, err
 	}
 	if err := h.srv.reserve(h); err != nil {

@@ -83,7 +83,7 @@ func (c *Conn) refuse(r *Request, bad *refusal, payload uint64) error {
 		c.release(r)
 		return err
 	}
-	c.gate.take(r)
+	c.gate.accept(r)
 	r.Queue(bad)
 	if payload > skip {
 		return &protocolError{fmt.Sprintf("a payload of %d bytes", payload)}
@@ -126,7 +126,7 @@ func (c *Conn) submit(r *Request, payload uint64) error {
 	r.NoHole = r.flags&cmdFlagNoHole != 0
 	r.FastZero = r.flags&cmdFlagFastZero != 0
 	r.ReqOne = r.flags&cmdFlagReqOne != 0
-	c.gate.take(r)
+	c.gate.accept(r)
 	if r.Op == OpBlockStatus {
 		r.prepareExtents()
 		if !c.gate.blockStatus {
@@ -143,7 +143,7 @@ func (c *Conn) nothing(r *Request) error {
 		r.free()
 		return err
 	}
-	c.gate.take(r)
+	c.gate.accept(r)
 	r.Queue(nil)
 	return nil
 }

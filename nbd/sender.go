@@ -140,7 +140,7 @@ func (s *sender) next() bool {
 	if freed > 0 {
 		c.wakeLocked()
 	}
-	s.batch.take(&s.queue)
+	s.batch.fill(&s.queue)
 	return true
 }
 
@@ -189,8 +189,8 @@ func (s *ConnStats) add(o ConnStats) {
 	s.BytesWritten += o.BytesWritten
 }
 
-// take fills an empty batch from the queue.
-func (o *output) take(q *requestList) {
+// fill fills an empty batch from the queue.
+func (o *output) fill(q *requestList) {
 	o.bufs = o.mem[:0]
 	size := 0
 	for q.first != nil && len(o.bufs)+2*holesMax+2 <= batchBufs && size < batchBytes {

@@ -34,9 +34,9 @@ type Server struct {
 	opening   int           // sessions promised to handshakes that are at GO
 	empty     chan struct{} // closed when draining and nobody is left; nil while running
 
-	graves   graves
-	lists    chan struct{} // a token for each client that is told the list
-	failures failureLog
+	deadBytes deadBytes
+	lists     chan struct{} // a token for each client that is told the list
+	failures  failureLog
 }
 
 type serverState int

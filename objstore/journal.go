@@ -236,7 +236,7 @@ func (j *journal) commit() error {
 // writePending holds mu except while it writes.
 func (j *journal) writePending() error {
 	upto := j.endPos()
-	chunks, n := j.staged.take()
+	chunks, n := j.staged.drain()
 	j.mu.Unlock()
 	var err error
 	for _, c := range chunks {

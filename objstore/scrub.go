@@ -161,7 +161,7 @@ func (s *Store) nextScrubbed() *object {
 	// most often it is in the same group: no need to list them all
 	if g := s.groupIfAny(id); g != nil && key != 0 {
 		if o := g.objectFrom(key); o != nil {
-			return c.take(id, o)
+			return c.visit(id, o)
 		}
 	}
 	for _, gid := range s.groupsFrom(id) {
@@ -177,7 +177,7 @@ func (s *Store) nextScrubbed() *object {
 			s.removeOrphans(gid, false)
 		}
 		if o := g.objectFrom(from); o != nil {
-			return c.take(gid, o)
+			return c.visit(gid, o)
 		}
 	}
 	c.mu.Lock()
@@ -205,8 +205,8 @@ func (s *Store) groupsFrom(id GroupID) []GroupID {
 	return ids
 }
 
-// take notes that an object is the next.
-func (c *scrubber) take(id GroupID, o *object) *object {
+// visit notes that an object is the next.
+func (c *scrubber) visit(id GroupID, o *object) *object {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.group, c.key = id, o.key+1

@@ -46,8 +46,8 @@ func (s *staged) begin(seg *segment, off int64, n int, usual int) *chunk {
 	return c
 }
 
-// take hands all that is pending to the commit.
-func (s *staged) take() (chunks []*chunk, bytes int64) {
+// drain hands all that is pending to the commit.
+func (s *staged) drain() (chunks []*chunk, bytes int64) {
 	chunks, bytes = s.pending, s.bytes
 	s.pending, s.empty, s.writing, s.bytes = s.empty, nil, chunks, 0
 	return chunks, bytes

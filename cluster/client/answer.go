@@ -111,7 +111,7 @@ func (p *call) parse(f *wire.Frame) error {
 	}
 	switch r.Kind {
 	case wire.KindRead:
-		return p.take(f)
+		return p.copyRead(f)
 	case wire.KindExtents:
 		r.Extents = r.Extents[:0]
 		return wire.EachExtent(f.Meta, func(e wire.Extent) { r.Extents = append(r.Extents, e) })
@@ -129,9 +129,9 @@ func (p *call) parse(f *wire.Frame) error {
 	return r.Done.Parse(f.Meta)
 }
 
-// take checks and copies what was read. The meta holds a checksum for each block, or one for all
-// where blocks are not whole.
-func (p *call) take(f *wire.Frame) error {
+// copyRead checks and copies what was read. The meta holds a checksum for each block, or one for
+// all where blocks are not whole.
+func (p *call) copyRead(f *wire.Frame) error {
 	r := &p.req
 	if len(f.Data) != len(r.Dst) {
 		return fmt.Errorf("%d bytes for %d", len(f.Data), len(r.Dst))

@@ -149,8 +149,8 @@ func (l *callList) pop() *call {
 	return p
 }
 
-// take empties the list.
-func (l *callList) take() callList {
+// drain empties the list.
+func (l *callList) drain() callList {
 	all := *l
 	*l = callList{}
 	return all

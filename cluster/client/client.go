@@ -84,7 +84,7 @@ func (c *Client) Close() {
 		return true
 	})
 	c.parked.mu.Lock()
-	calls := c.parked.calls.take()
+	calls := c.parked.calls.drain()
 	c.parked.over = true
 	c.parked.mu.Unlock()
 	for p := calls.pop(); p != nil; p = calls.pop() {

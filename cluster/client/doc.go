@@ -17,7 +17,7 @@
 //	            overlap.go   one unanswered change per block (R15)
 //	            look.go      which objects of a large range there are
 //	            limit.go     requests wait for their disk's limits
-//	            once.go      changes of shared VDIs are done once
+//	            changeid.go  changes of shared VDIs are done once
 //	calls       call.go      a call, and what calls are for
 //	            dispatch.go  where a call goes
 //	            answer.go    what an answer means
@@ -29,7 +29,7 @@
 //	            renew.go     a session that lapsed; readers.go: those of readers
 //	            heir.go      a VDI is taken over from another client
 //	            close.go     how sessions end
-//	            anew.go      disks that are to be opened anew
+//	            reconnect.go disks that are to be opened anew
 //	            books.go     the sessions that this client holds and asks for
 //	durability  flush.go     flushes, by group
 //	            retain.go    what is acknowledged and not flushed (R17)

@@ -132,7 +132,7 @@ func (c *Client) newSession(m *state.Map, v *state.VDI, ses *state.Session, name
 	c.books.mu.Lock()
 	c.books.held[s] = struct{}{}
 	if s.writer {
-		s.take(c.books.untold[name])
+		s.inherit(c.books.untold[name])
 		delete(c.books.untold, name)
 	}
 	c.books.mu.Unlock()

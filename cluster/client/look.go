@@ -80,7 +80,7 @@ func (op *Op) looksBy() *state.Map {
 	changes := op.Kind == wire.KindTrim || op.Kind == wire.KindZero && !op.Provision
 	switch {
 	case op.Kind != wire.KindExtents && !changes:
-	case changes && s.shared: // done once (once.go), which all replicas have to know
+	case changes && s.shared: // done once (changeid.go), which all replicas have to know
 	case m.AtLevel(2) && !s.losses.any.Load() && s.wholeAt(m):
 		return m
 	}

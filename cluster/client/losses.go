@@ -79,9 +79,9 @@ func (s *session) untold() *untold {
 	return &untold{identity: s.identity, gen: s.ident.Load().sessGen, ranges: l.ranges, flush: l.flush}
 }
 
-// take has a new session know what an earlier one had not told. If others had the VDI in between,
-// they may have written those blocks.
-func (s *session) take(u *untold) {
+// inherit has a new session know what an earlier one had not told. If others had the VDI in
+// between, they may have written those blocks.
+func (s *session) inherit(u *untold) {
 	if u == nil || u.identity != s.identity {
 		return
 	}

@@ -64,7 +64,7 @@ func (c *Client) park(p *call, want uint64, d time.Duration) {
 // again; zero: when something changes.
 func (c *Client) unpark(m *state.Map, newMap bool, now time.Time, b *wire.Batch) (next time.Time) {
 	c.parked.mu.Lock()
-	list := c.parked.calls.take()
+	list := c.parked.calls.drain()
 	var ready callList
 	for p := list.pop(); p != nil; p = list.pop() {
 		due := p.want != 0 && m.Index >= p.want || p.want == 0 && !now.Before(p.until)

@@ -250,7 +250,7 @@ func (p *peer) greeted(conn *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	}
 	p.set(peerReady)
 	p.outage = outage{}
-	list := p.waiting.take()
+	list := p.waiting.drain()
 	p.mu.Unlock()
 	for pc := list.pop(); pc != nil; pc = list.pop() {
 		p.c.dispatch(pc, b) // the map may have moved on
@@ -298,7 +298,7 @@ func (p *peer) sweep(m *state.Map, b *wire.Batch) {
 	for pc := range p.sent.TakeIf(elsewhere) {
 		list.push(pc)
 	}
-	waiting := p.waiting.take()
+	waiting := p.waiting.drain()
 	for pc := waiting.pop(); pc != nil; pc = waiting.pop() {
 		if elsewhere(pc) {
 			list.push(pc)
@@ -345,7 +345,7 @@ func (p *peer) look(m *state.Map, now int64, b *wire.Batch) {
 		}
 	}
 	if far {
-		list = p.waiting.take()
+		list = p.waiting.drain()
 	}
 	p.mu.Unlock()
 	if end != nil {
@@ -387,7 +387,7 @@ func (p *peer) silent(now, silence int64) (*wire.Conn, error) {
 func (p *peer) close() (list callList) {
 	p.mu.Lock()
 	conn := p.conn
-	list = p.waiting.take()
+	list = p.waiting.drain()
 	for pc := range p.sent.All() {
 		list.push(pc)
 	}

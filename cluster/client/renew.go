@@ -210,7 +210,7 @@ func (s *session) renewed() {
 	s.c.log.Warn("opened a lapsed session again; nobody had the VDI meanwhile", "vdi", s.name)
 	s.mu.Lock()
 	s.lapsed.renewing = false
-	list := s.lapsed.waiting.take()
+	list := s.lapsed.waiting.drain()
 	s.mu.Unlock()
 	for p := list.pop(); p != nil; p = list.pop() {
 		s.c.retry(p, 0)

@@ -161,7 +161,7 @@ func (s *session) resumed(sg *sgroup, count uint64) {
 // unhold returns what a group held back. mu is held.
 func (s *session) unhold(sg *sgroup) callList {
 	s.groups.holds -= sg.held.n
-	return sg.held.take()
+	return sg.held.drain()
 }
 
 // releaseHeld lets go what was held. mu is held, and released.

@@ -37,13 +37,13 @@ type session struct {
 
 	limits limiter
 
-	mu      sync.Mutex // guards what follows
-	anew    map[*Disk]anew
-	lapsed  lapse
-	changes changes
-	groups  groups
-	flushes flushes
-	losses  losses
+	mu          sync.Mutex // guards what follows
+	onReconnect map[*Disk]reconnectHook
+	lapsed      lapse
+	changes     changes
+	groups      groups
+	flushes     flushes
+	losses      losses
 }
 
 // disk is the working VDI of the disk that the session was opened for, whatever its name is by now;
@@ -118,7 +118,7 @@ func (s *session) submit(p *piece, b *wire.Batch) {
 // unthrottle lets writes go on that waited for memory.
 func (s *session) unthrottle(b *wire.Batch) {
 	s.mu.Lock()
-	list := s.changes.throttled.take()
+	list := s.changes.throttled.drain()
 	s.mu.Unlock()
 	s.c.Stats.Throttled.Add(-int64(list.n))
 	for p := list.pop(); p != nil; p = list.pop() {
@@ -136,7 +136,7 @@ func (s *session) kill(err error, b *wire.Batch) {
 	s.c.books.mu.Unlock()
 	s.c.Stats.Sessions.Add(-1)
 	s.mu.Lock()
-	lists := []callList{s.lapsed.waiting.take(), s.changes.throttled.take()}
+	lists := []callList{s.lapsed.waiting.drain(), s.changes.throttled.drain()}
 	s.c.Stats.Throttled.Add(-int64(lists[1].n))
 	for _, sg := range s.groups.all {
 		lists = append(lists, s.unhold(sg))
@@ -191,7 +191,7 @@ func (s *session) follow(m *state.Map, b *wire.Batch) {
 		s.ident.CompareAndSwap(old, &now)
 	}
 	s.limit(m, v)
-	s.openAnew(v.Reconnect)
+	s.tellReconnect(v.Reconnect)
 }
 
 // followGroups looks which groups resumed.

@@ -77,7 +77,7 @@ func (h *Holder) Granted(g *wire.Grant) (newStamp bool) {
 	if g.Granted > h.next.Granted {
 		h.next = *g
 	}
-	h.take()
+	h.useGrant()
 	return newStamp
 }
 
@@ -85,12 +85,12 @@ func (h *Holder) Granted(g *wire.Grant) (newStamp bool) {
 func (h *Holder) Applied() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.take()
+	h.useGrant()
 }
 
-// take makes the newest grant the lease, once its index is applied. Until then an older one stays
-// what it is. mu is held.
-func (h *Holder) take() {
+// useGrant makes the newest grant the lease, once its index is applied. Until then an older one
+// stays what it is. mu is held.
+func (h *Holder) useGrant() {
 	if h.next.Granted == 0 || h.applied() < h.next.Index {
 		return
 	}

@@ -62,7 +62,7 @@ func (c *conn) Read(b []byte) (int, error) {
 		open := c.open()
 		var next time.Time
 		if open && len(c.in) > 0 {
-			if k := c.take(b); k > 0 {
+			if k := c.readArrived(b); k > 0 {
 				return k, nil
 			}
 			next = c.in[0].at
@@ -79,8 +79,8 @@ func (c *conn) Read(b []byte) (int, error) {
 	}
 }
 
-// take gives all that has arrived, as far as it fits. mu is held.
-func (c *conn) take(b []byte) (k int) {
+// readArrived gives all that has arrived, as far as it fits. mu is held.
+func (c *conn) readArrived(b []byte) (k int) {
 	for k < len(b) && len(c.in) > 0 && time.Until(c.in[0].at) <= 0 && c.open() {
 		p := &c.in[0]
 		n := copy(b[k:], p.b)

@@ -82,13 +82,13 @@ func (n *Node) hasSuccessor(ctx context.Context, uuid string, b state.Member) bo
 func (n *Node) campaign(ctx context.Context, gone string) {
 	voters := n.cons.Voters()
 	slices.Sort(voters)
-	turn := 0
+	rank := 0
 	for _, v := range voters {
 		if v == n.UUID() {
 			break
 		}
 		if v != gone {
-			turn++
+			rank++
 		}
 	}
 	if !slices.Contains(voters, n.UUID()) {
@@ -96,7 +96,7 @@ func (n *Node) campaign(ctx context.Context, gone string) {
 	}
 	_, changed := n.cons.Leader()
 	select {
-	case <-time.After(time.Duration(turn) * campaignStagger):
+	case <-time.After(time.Duration(rank) * campaignStagger):
 		if uuid, _ := n.cons.Leader(); uuid == gone || uuid == "" {
 			n.log.Info("the leader is gone: standing for election")
 			n.cons.Campaign()

@@ -71,8 +71,8 @@ func (c *copier) ahead() error {
 	return c.blocks(u)
 }
 
-// end copies what still differs and installs the object.
-func (c *copier) end() error {
+// finish copies what still differs and installs the object.
+func (c *copier) finish() error {
 	u, more, err := c.from.part(c.layers)
 	if err == nil && (more || c.since > 0) {
 		u, err = c.parts()
@@ -102,7 +102,7 @@ func (c *copier) parts() (all *objstore.Unit, err error) {
 			all, begun = &objstore.Unit{Key: u.Key}, u.Version.LSN
 		}
 		all.Version = u.Version
-		if err := c.again(u); err != nil {
+		if err := c.describeMissed(u); err != nil {
 			return nil, err
 		}
 		if err := c.layPart(u); err != nil {
@@ -117,8 +117,8 @@ func (c *copier) parts() (all *objstore.Unit, err error) {
 	return all, nil
 }
 
-// again describes layers that have not changed, and were missed.
-func (c *copier) again(u *objstore.Unit) error {
+// describeMissed describes layers that have not changed, and were missed.
+func (c *copier) describeMissed(u *objstore.Unit) error {
 	for i := range u.Versions {
 		v := &u.Versions[i]
 		if _, missed := c.missed[v.Vid]; !missed || !v.Same {

@@ -151,7 +151,7 @@ func (g *group) unitGet(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	if f.Kind == wire.KindVerify {
 		h := f.Header
 		g.e.wg.Go(func() {
-			bad, u, more, err := o.verify(r)
+			bad, u, more, err := o.check(r)
 			meta := binary.LittleEndian.AppendUint32(nil, uint32(len(bad)))
 			h.Kind, h.Status = h.Kind|wire.KindAnswer, statusOf(err)
 			if err == nil && u != nil {

@@ -42,10 +42,10 @@ func (l *leading) finishCopy(c *copier, there *objectThere, back bool) error {
 	if back && !l.hasAll(m, key) {
 		return fmt.Errorf("the set is changing: %w", errLater)
 	}
-	err = c.end()
+	err = c.finish()
 	if errors.Is(err, objstore.ErrDamaged) { // ours cannot be a source before it is whole itself
 		if err = l.healObject(key); err == nil {
-			err = c.end()
+			err = c.finish()
 		}
 	}
 	if err != nil {

@@ -13,8 +13,8 @@
 //	├─ leading   while this node is the primary: the members, and all that waits. One for each grant
 //	└─ following while it is a secondary: whom the entries come from
 //
-// Whoever waits without the lock keeps the leading that he began with, and asks afterwards whether
-// it has ended.
+// Code that waits without the lock keeps the leading that it began with, and asks afterwards
+// whether it has ended.
 //
 // What a node is for one group, and what makes it something else:
 //
@@ -54,7 +54,7 @@
 //	pause.go       writes to one object wait           ask.go        questions to replicas
 //	lost.go        copies that went with a disk        rehome.go     from one disk of ours to another
 //	closing.go     snapshots                           collect.go    freeing what is deleted
-//	verify.go  mend.go  compare.go                     cluster check, and what it repairs
+//	check.go  mend.go  checktables.go                  cluster check, and what it repairs
 //	rot.go  repair.go                                  what scrubs and reads find, and its repair
 //	done.go        changes of shared VDIs              slow.go       nodes that can't keep up
 //

@@ -124,7 +124,7 @@ func New(cfg Config) *Engine {
 	e.wg.Go(e.resyncer.run)
 	e.wg.Go(e.collect)
 	e.wg.Go(e.repairRot)
-	e.wg.Go(e.compareTables)
+	e.wg.Go(e.checkTables)
 	return e
 }
 
@@ -246,7 +246,7 @@ func (e *Engine) tick() {
 		}
 		now, peers := time.Now(), e.peers.all()
 		for _, p := range peers {
-			p.check(now)
+			p.expire(now)
 		}
 		if n%slowTicks == 0 {
 			e.lookForSlow(peers, now, &b)

@@ -109,7 +109,7 @@ type syncedFor struct {
 
 func (d *syncedFor) Synced(err error, b *wire.Batch) {
 	if err != nil {
-		if d.again(b) {
+		if d.askNewDisk(b) {
 			return
 		}
 		d.g.e.diskFailed(err)
@@ -119,9 +119,9 @@ func (d *syncedFor) Synced(err error, b *wire.Batch) {
 	b.Flush(d.c)
 }
 
-// again asks the disk that the group has moved to meanwhile, if it has. That disk holds all that
-// the old one held, as long as only the same primary's stream came in between.
-func (d *syncedFor) again(b *wire.Batch) bool {
+// askNewDisk asks the disk that the group has moved to meanwhile, if it has. That disk holds all
+// that the old one held, as long as only the same primary's stream came in between.
+func (d *syncedFor) askNewDisk(b *wire.Batch) bool {
 	g := d.g
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -199,7 +199,7 @@ func (f *flushState) finish(l *leading, rd *flushRound, b *wire.Batch) {
 		return
 	}
 	f.round = nil
-	rd.gauge.end(rd.began)
+	rd.gauge.record(rd.began)
 	l.durable = max(l.durable, rd.upTo)
 	for _, w := range rd.waiters {
 		if w.lsn > rd.upTo { // came between; cannot be, but a flush must never lie

@@ -61,7 +61,7 @@ func (g *group) update(sg *state.Group, b *wire.Batch) {
 		if g.leading != nil && g.leading.granted != sg.Granted {
 			g.stepDown(b)
 		}
-		g.startAnew()
+		g.rehomeIfForced()
 		if !g.open() {
 			return
 		}
@@ -81,7 +81,7 @@ func (g *group) update(sg *state.Group, b *wire.Batch) {
 		g.fence = sg.Term
 		g.follow(b)
 		if isMember(sg.InSync, self) {
-			g.startAnew()
+			g.rehomeIfForced()
 		}
 		// the primary may have nothing else to send, and waits
 		if g.following.held && g.local.store != nil {

@@ -143,7 +143,7 @@ func (p *proposer) round() {
 			if ch.To != state.NoNode {
 				l.handTo, l.noHand = state.NoNode, time.Now().Add(time.Second)
 			}
-			l.dropFailed()
+			l.forgetFailedJoiners()
 			l.advance(&b)
 			l.flushes.setChanged(l, &b)
 			l.rerun(&b)
@@ -294,9 +294,9 @@ func (l *leading) preferOther(m *state.Map) bool {
 	return true
 }
 
-// dropFailed forgets joiners that failed while their joining was undecided, and now is decided
-// against. mu is held.
-func (l *leading) dropFailed() {
+// forgetFailedJoiners forgets joiners that failed while their joining was undecided, and now is
+// decided against. mu is held.
+func (l *leading) forgetFailedJoiners() {
 	for i := 0; i < len(l.members); {
 		if m := l.members[i]; !m.inSync() && m.joiner.ctx.Err() != nil {
 			l.members = append(l.members[:i:i], l.members[i+1:]...)

@@ -102,7 +102,7 @@ func (c *localCopy) close() {
 // just being put.
 func (c *localCopy) dropIncoming() {
 	if c.incoming != nil {
-		c.incoming.end()
+		c.incoming.discard()
 		c.incoming = nil
 	}
 }

@@ -106,12 +106,12 @@ func (l *log) release(n int) {
 // entry is one numbered operation between its number and its commit.
 type entry struct {
 	objstore.Entry
-	owner wire.Holder   // of Data
-	once  wire.ChangeID // of the request it is of
-	part  wire.Part     // which of its entries
-	req   *wire.Request // whom to answer when it is committed; nil: nobody
-	gauge *gauge        // measures how long it takes to its commit; nil: it is not measured
-	began time.Duration // when it was numbered, since start
+	owner  wire.Holder   // of Data
+	change wire.ChangeID // of the request it is of
+	part   wire.Part     // which of its entries
+	req    *wire.Request // whom to answer when it is committed; nil: nobody
+	gauge  *gauge        // measures how long it takes to its commit; nil: it is not measured
+	began  time.Duration // when it was numbered, since start
 
 	renews bool // it gives a block the bytes that it had: readers need not wait for it
 }

@@ -117,9 +117,9 @@ func (e *Engine) TakeBack(id state.GroupID, back *objstore.Store, flip func()) (
 	return true, nil
 }
 
-// startAnew takes another disk when an administrator's word has the group go on, once for each such
-// word. mu is held.
-func (g *group) startAnew() {
+// rehomeIfForced takes another disk when an administrator's word has the group go on, once for each
+// such word. mu is held.
+func (g *group) rehomeIfForced() {
 	if g.forced() && g.local.forced != g.agree.Forced {
 		g.local.forced = g.agree.Forced
 		g.leave()

@@ -107,15 +107,15 @@ func (o *objectHere) begin() (err error) {
 }
 
 func (o *objectHere) put(items []wire.CopyItem, data []byte, _ wire.Holder, settle bool) error {
-	cp, err := o.take(items, data)
+	cp, err := o.putBlocks(items, data)
 	if err != nil || !settle {
 		return err
 	}
 	return cp.Sync() // no flush has to wait for it then
 }
 
-// take puts blocks to free slots, neighbours at once.
-func (o *objectHere) take(items []wire.CopyItem, data []byte) (*objstore.Copy, error) {
+// putBlocks puts blocks to free slots, neighbours at once.
+func (o *objectHere) putBlocks(items []wire.CopyItem, data []byte) (*objstore.Copy, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if err := o.begin(); err != nil {
@@ -174,7 +174,7 @@ func (o *objectHere) keep(u *objstore.Unit) {
 
 func (o *objectHere) install(u *objstore.Unit) error {
 	if u == nil {
-		o.end()
+		o.discard()
 		if o.was != nil {
 			return o.data.DeleteObjectAt(o.key, *o.was)
 		}
@@ -198,8 +198,8 @@ func (o *objectHere) install(u *objstore.Unit) error {
 	return o.store.Commit()
 }
 
-// end gives up what was not installed.
-func (o *objectHere) end() {
+// discard gives up what was not installed.
+func (o *objectHere) discard() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.over = true
@@ -208,8 +208,8 @@ func (o *objectHere) end() {
 	}
 }
 
-// verify is part, reads every block of it, and lists those that are bad.
-func (o *objectHere) verify(r objstore.Range) (bad []blockID, u *objstore.Unit, more bool, err error) {
+// check is part, reads every block of it, and lists those that are bad.
+func (o *objectHere) check(r objstore.Range) (bad []blockID, u *objstore.Unit, more bool, err error) {
 	if u, more, err = o.part(r); err != nil || u == nil {
 		return nil, nil, false, err
 	}
@@ -337,8 +337,8 @@ func (o *objectThere) lay(part *objstore.Unit) error {
 	return err
 }
 
-// verify is part, and has the replica read every block of it. It says how many are bad.
-func (o *objectThere) verify(r objstore.Range) (bad int, u *objstore.Unit, more bool, err error) {
+// check is part, and has the replica read every block of it. It says how many are bad.
+func (o *objectThere) check(r objstore.Range) (bad int, u *objstore.Unit, more bool, err error) {
 	a, err := o.ask(wire.KindVerify, 0, o.rangeOf(r), nil, nil)
 	if err != nil {
 		return 0, nil, false, o.bad(a, 0, 0, objstore.ErrDamaged, err)

@@ -62,10 +62,10 @@ func (gs *gauges) active() bool {
 }
 
 // look returns the longest delay that any gauge shows, as a part of slack.
-func (gs *gauges) look(calm bool, weight, slack float64) (slower float64) {
+func (gs *gauges) look(atFloor bool, weight, slack float64) (slower float64) {
 	fewer := 0.0 // what is normal with fewer replicas, where it is not known for as many
 	for i := range gs {
-		slower = max(slower, gs[i].look(calm, weight, fewer)/slack)
+		slower = max(slower, gs[i].look(atFloor, weight, fewer)/slack)
 		fewer = max(fewer, gs[i].normal)
 	}
 	return slower
@@ -87,7 +87,7 @@ func (ga *gauge) begin() time.Duration {
 	return now
 }
 
-func (ga *gauge) end(began time.Duration) {
+func (ga *gauge) record(began time.Duration) {
 	ga.drop(began)
 	ga.n.Add(1)
 	ga.sum.Add(int64(time.Since(start) - began))
@@ -100,8 +100,8 @@ func (ga *gauge) drop(began time.Duration) {
 }
 
 // look returns how many times the normal it took since the last look; 0: not known. What it sees
-// while calm is true is normal. Until then other stands for normal, if it is not 0.
-func (ga *gauge) look(calm bool, weight, other float64) float64 {
+// while atFloor is true is normal. Until then other stands for normal, if it is not 0.
+func (ga *gauge) look(atFloor bool, weight, other float64) float64 {
 	open := float64(ga.open.Load())
 	// so far, of all that is under way
 	waited := max(0, open*float64(time.Since(start))-float64(ga.begun.Load()))
@@ -120,9 +120,9 @@ func (ga *gauge) look(calm bool, weight, other float64) float64 {
 	mean := sum / float64(n)
 	ga.n.Add(-n)
 	switch {
-	case ga.normal == 0 && (calm || other == 0):
+	case ga.normal == 0 && (atFloor || other == 0):
 		ga.normal, normal = mean, mean
-	case calm:
+	case atFloor:
 		ga.normal += (mean - ga.normal) * weight
 		normal = ga.normal
 	}
@@ -134,7 +134,7 @@ func (p *pace) look(floor float64) {
 	seconds := (paceTicks * tickInterval).Seconds()
 	taken := float64(p.taken.Swap(0))
 	some := p.writes.active() || p.flushes.active()
-	calm, weight := taken <= 1.2*floor*seconds, 1.0/64
+	atFloor, weight := taken <= 1.2*floor*seconds, 1.0/64
 	breath := p.breath.Load()
 	switch {
 	case breath:
@@ -144,7 +144,7 @@ func (p *pace) look(floor float64) {
 	}
 	p.looks++
 	p.breath.Store(some && taken > 0 && p.looks%paceBreath == 0)
-	slower := max(p.writes.look(calm, weight, paceWrites), p.flushes.look(calm, weight, paceSlack))
+	slower := max(p.writes.look(atFloor, weight, paceWrites), p.flushes.look(atFloor, weight, paceSlack))
 	share := p.get()
 	if some {
 		p.quiet = 0
@@ -154,12 +154,12 @@ func (p *pace) look(floor float64) {
 	switch {
 	case p.quiet >= paceQuiet:
 		share = 1
-	case slower > 1 && !calm:
+	case slower > 1 && !atFloor:
 		share *= paceShrink
 	case breath: // it says nothing of the copying
 	case taken == 0:
 		share = paceStart
-	case slower > 0 || calm:
+	case slower > 0 || atFloor:
 		share = min(1, share+paceGrow)
 	}
 	p.share.Store(math.Float64bits(share))

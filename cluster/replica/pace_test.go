@@ -70,7 +70,7 @@ func takesWhatClientsLeave(t *testing.T) {
 func took(ga *gauge, d time.Duration) {
 	began := ga.begin() - d
 	ga.begun.Add(-int64(d))
-	ga.end(began)
+	ga.record(began)
 }
 
 // A floor above the ceiling, or a ceiling below the floor's default, is the ceiling. A write's way

@@ -98,7 +98,7 @@ func (l *leading) rerun(b *wire.Batch) {
 	list := l.parked
 	l.parked = nil
 	for _, r := range list {
-		l.again(r, b)
+		l.handleParked(r, b)
 	}
 	l.rerunReads(b)
 }
@@ -106,7 +106,7 @@ func (l *leading) rerun(b *wire.Batch) {
 // rerunReads handles again the reads whose entries are committed. mu is held.
 func (l *leading) rerunReads(b *wire.Batch) {
 	for _, r := range l.takeReads(l.log.commit) {
-		l.again(r, b)
+		l.handleParked(r, b)
 	}
 }
 
@@ -118,8 +118,9 @@ func (l *leading) wakeWaiters(commit uint64) {
 	}
 }
 
-// again handles a request that waited here, unless its connection was superseded meanwhile (R15).
-func (g *group) again(r *wire.Request, b *wire.Batch) {
+// handleParked handles a request that waited here, unless its connection was superseded meanwhile
+// (R15).
+func (g *group) handleParked(r *wire.Request, b *wire.Batch) {
 	cr, ok := r.To.(*connRequest)
 	if !ok {
 		g.handle(r, b)

@@ -236,8 +236,8 @@ func (p *peer) Closed(c *wire.Conn, err error) {
 	p.ensure()
 }
 
-// check ends the connection to a peer that lets a call wait too long.
-func (p *peer) check(now time.Time) {
+// expire ends the connection to a peer that lets a call wait too long.
+func (p *peer) expire(now time.Time) {
 	p.mu.Lock()
 	conn, calls := p.conn, p.calls
 	p.mu.Unlock()

@@ -98,12 +98,12 @@ func (l *leading) readDone(r *wire.Request, v *view, st *objstore.Group, err err
 	case !l.serves():
 		l.refuse(r, wire.StatusNotPrimary, b)
 	case l.local.data != st: // moved to another disk meanwhile
-		l.again(r, b)
+		l.handleParked(r, b)
 	case lsn != 0:
 		l.parkRead(r, lsn, b)
 	case v.m != l.e.agreed() && l.collectible(r):
 		// what it had may have moved up while the disk was waited for
-		l.again(r, b)
+		l.handleParked(r, b)
 	case errors.As(err, &bad):
 		l.repair(r, v, bad)
 	case err != nil:

@@ -138,11 +138,11 @@ func (m *mover) run(ctx context.Context) error {
 	}
 	id := objstore.GroupID(m.g.id)
 	if err := m.from.DropGroup(id); err != nil {
-		m.end()
+		m.release()
 		return err
 	}
 	err = m.from.SyncWait()
-	m.end()
+	m.release()
 	return err
 }
 
@@ -235,7 +235,7 @@ func versions(st *objstore.Group, checked bool) (map[objstore.Key]objstore.Numbe
 // object makes the object there what it is here.
 func (m *mover) object(ctx context.Context, key objstore.Key, sealed bool) (bytes int, err error) {
 	to := &objectHere{key: key, store: m.mv.to, data: m.dst}
-	defer to.end()
+	defer to.discard()
 	pay := func(n int) error { return m.e.payCopy(ctx, n) }
 	c := copier{from: &objectHere{key: key, store: m.from, data: m.src}, to: to, pay: pay, heal: m.heal, layers: m.e.layers(copyPart)}
 	if !sealed {
@@ -244,7 +244,7 @@ func (m *mover) object(ctx context.Context, key objstore.Key, sealed bool) (byte
 		}
 	}
 	// tables that are lost are healed by the scrub or by a read; then the move is tried again
-	err = c.end()
+	err = c.finish()
 	if err == nil {
 		m.bad[key] = c.bad // they are healed there as they would be here (store rule 13)
 		if !sealed {
@@ -316,11 +316,11 @@ func (m *mover) undo() {
 			m.mv.to.SyncWait()
 		}
 	}
-	m.end()
+	m.release()
 }
 
-// end lets the group go on.
-func (m *mover) end() {
+// release lets the group go on.
+func (m *mover) release() {
 	m.g.mu.Lock()
 	if m.g.local.move == m.mv {
 		m.g.local.move = nil

@@ -28,7 +28,7 @@ func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
 		l.fetched(r)
 		switch {
 		case err == nil:
-			l.again(r, &b)
+			l.handleParked(r, &b)
 		case !l.serves():
 			l.refuse(r, wire.StatusNotPrimary, &b)
 		case !l.e.cfg.Leased(): // invariant 4: another may have been the primary meanwhile
@@ -237,8 +237,8 @@ func (l *leading) healObject(key objstore.Key) error {
 	for _, o := range there {
 		to := &objectHere{key: key, store: here.store, data: here.data, was: &was}
 		c := copier{from: o, to: to, whole: true, layers: l.e.layers(copyPart)}
-		err := c.end()
-		to.end()
+		err := c.finish()
+		to.discard()
 		if err == nil {
 			l.e.Stats.Repaired.Add(1)
 			return nil

@@ -78,7 +78,7 @@ func (s *resyncer) bring(l *leading, x *member, j *joiner, inSet bool, pos *wire
 	if err := r.copyAll(); err != nil {
 		return err
 	}
-	return r.end()
+	return r.finish()
 }
 
 // copyAll copies what differs, when it is its turn: a takeover's always is.
@@ -234,8 +234,9 @@ func (l *leading) listOf(ctx context.Context, m *member) (map[objstore.Key]wire.
 	}
 }
 
-// end has the replica make everything durable; from before that on, flushes wait for it too (R11).
-func (r *resync) end() error {
+// finish has the replica make everything durable; from before that on, flushes wait for it too
+// (R11).
+func (r *resync) finish() error {
 	l := r.l
 	l.mu.Lock()
 	if !r.inSet {

@@ -140,8 +140,8 @@ func (g *group) append(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 			buf := f.Keep()
 			en.Data, en.owner = buf.B, buf
 		}
-		en.once, en.part = m.Once, m.Part
-		g.done.note(en.once, en.part, lsn)
+		en.change, en.part = m.Once, m.Part
+		g.done.note(en.change, en.part, lsn)
 		g.log.add(en)
 		b.Journal(g.local.store)
 		b.Finish(g, lsn)

@@ -76,7 +76,7 @@ const flagHole = 1
 // gets an empty entry of the same number.
 func (l *leading) send(m *member, en *entry, b *wire.Batch) {
 	h := wire.Header{Kind: wire.KindAppend, Group: uint32(l.id), Term: l.term, From: l.e.self().Inc, To: m.Inc}
-	ap := wire.Append{Commit: l.log.commit, Once: en.once, Part: en.part}
+	ap := wire.Append{Commit: l.log.commit, Once: en.change, Part: en.part}
 	meta := ap.Append(l.scratch[:0])
 	if m.joiner != nil && m.joiner.lacks(en) {
 		hole := entry{}

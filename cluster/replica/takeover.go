@@ -126,10 +126,10 @@ func (t *takeover) answered(l *leading, m *member, a *wire.Frame, b *wire.Batch)
 	}
 }
 
-// dropFailed goes on without members whose disks have failed, if the set would be too small to take
-// them out (R10). Like members that have ended they take nothing any more, and nobody was told of
-// what they had beyond us. They stay named, so writes wait for others. mu is held.
-func (t *takeover) dropFailed(l *leading) {
+// skipFailedDisks goes on without members whose disks have failed, if the set would be too small to
+// take them out (R10). Like members that have ended they take nothing any more, and nobody was told
+// of what they had beyond us. They stay named, so writes wait for others. mu is held.
+func (t *takeover) skipFailedDisks(l *leading) {
 	if len(l.agree.InSync) > max(l.minCopies(), 1) || l.change != nil {
 		return
 	}
@@ -151,7 +151,7 @@ func (t *takeover) step(l *leading, b *wire.Batch) {
 		return
 	}
 	l.dropEnded()
-	t.dropFailed(l)
+	t.skipFailedDisks(l)
 	for _, m := range l.members {
 		if t.positions[m] == nil {
 			return

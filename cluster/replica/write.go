@@ -45,7 +45,7 @@ func (l *leading) write(r *wire.Request, v *view, b *wire.Batch) {
 	}
 	l.e.Stats.Writes.Add(1)
 	l.e.Stats.WriteBytes.Add(int64(io.Len))
-	en.once, en.part = io.Once, wire.PartLast
+	en.change, en.part = io.Once, wire.PartLast
 	l.number(en, r, b)
 }
 
@@ -158,7 +158,7 @@ func (l *leading) zero(r *wire.Request, v *view, b *wire.Batch) {
 	}
 	done := l.done.parts(r.IO.Once)
 	for i, en := range list {
-		en.once, en.part = r.IO.Once, wire.Part(i)
+		en.change, en.part = r.IO.Once, wire.Part(i)
 		if i < done { // by an earlier copy of the request, under a primary that got no further
 			en.free()
 			continue
@@ -201,7 +201,7 @@ func (l *leading) changesNothing(r *wire.Request, b *wire.Batch) {
 	}
 	en := getEntry() // all replicas have to know that it is done (invariant 7)
 	en.Kind = objstore.KindNoop
-	en.once, en.part = r.IO.Once, wire.PartLast
+	en.change, en.part = r.IO.Once, wire.PartLast
 	l.number(en, r, b)
 }
 
@@ -252,7 +252,7 @@ func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
 	}
 	l.stir()
 	l.log.add(en)
-	l.done.note(en.once, en.part, l.log.last)
+	l.done.note(en.change, en.part, l.log.last)
 	for _, m := range l.members {
 		l.pump(m, b)
 	}
@@ -422,7 +422,7 @@ func (l *leading) committed(en *entry, b *wire.Batch) {
 	}
 	en.req = nil
 	if en.gauge != nil {
-		en.gauge.end(en.began)
+		en.gauge.record(en.began)
 		en.gauge = nil
 	}
 	l.answer(r, en.Number, b)

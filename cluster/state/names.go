@@ -65,7 +65,7 @@ func RoundSize(size uint64) (uint64, error) {
 }
 
 // checkWord returns a plain error value: a typed nil would not be nil.
-func checkWord(what, s, without string) error {
+func checkWord(what, s, forbidden string) error {
 	if s == "" {
 		return refuse(Invalid, "Invalid %s: it is empty", what)
 	}
@@ -76,7 +76,7 @@ func checkWord(what, s, without string) error {
 		return refuse(Invalid, "Invalid %s %q: it is not UTF-8", what, s)
 	}
 	for _, r := range s {
-		if strings.ContainsRune(without, r) || unicode.IsControl(r) {
+		if strings.ContainsRune(forbidden, r) || unicode.IsControl(r) {
 			return refuse(Invalid, "Invalid %s %q: it may not hold %q", what, s, r)
 		}
 	}

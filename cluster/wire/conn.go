@@ -183,7 +183,7 @@ func (c *Conn) Flush() {
 	defer c.mu.Unlock()
 	for !c.writing && !c.closed && len(c.segs) > 0 {
 		c.writing = true
-		c.out.take(&c.segs)
+		c.out.swap(&c.segs)
 		c.queued = 0
 		if c.raw == nil {
 			c.wake <- struct{}{}
@@ -265,7 +265,7 @@ func (c *Conn) writeLoop() {
 				c.mu.Unlock()
 				break
 			}
-			c.out.take(&c.segs)
+			c.out.swap(&c.segs)
 			c.queued = 0
 			c.mu.Unlock()
 		}

@@ -43,10 +43,10 @@ func (p *Pending[T]) Take(id uint64) (req T, ok bool) {
 	if i >= uint64(len(p.slots)) || p.slots[i].id != id || !p.slots[i].used {
 		return req, false
 	}
-	return p.take(int(i)), true
+	return p.removeAt(int(i)), true
 }
 
-func (p *Pending[T]) take(i int) T {
+func (p *Pending[T]) removeAt(i int) T {
 	s := &p.slots[i]
 	req := s.req
 	*s = pendingSlot[T]{id: s.id}
@@ -58,7 +58,7 @@ func (p *Pending[T]) take(i int) T {
 func (p *Pending[T]) TakeIf(pick func(T) bool) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		for i := range p.slots {
-			if s := &p.slots[i]; s.used && pick(s.req) && !yield(p.take(i)) {
+			if s := &p.slots[i]; s.used && pick(s.req) && !yield(p.removeAt(i)) {
 				return
 			}
 		}

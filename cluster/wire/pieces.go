@@ -17,8 +17,8 @@ type pieces struct {
 	err  error
 }
 
-// take exchanges an empty list for the queued one.
-func (p *pieces) take(segs *[]segment) {
+// swap exchanges an empty list for the queued one.
+func (p *pieces) swap(segs *[]segment) {
 	p.segs, *segs = *segs, p.segs[:0]
 	p.err = nil
 }

@@ -148,7 +148,7 @@ func (m *merging) object(index uint32) ([]byte, error) {
 		}
 		m.layers.beneath(c, m.limits[i])
 	}
-	c := m.layers.take(index)
+	c := m.layers.drain(index)
 	if len(c.runs) == 0 {
 		return nil, nil
 	}
@@ -193,8 +193,8 @@ func (l *layers) beneath(c *changed, limit uint64) {
 	}
 }
 
-// take returns all of it together, and begins anew.
-func (l *layers) take(index uint32) *changed {
+// drain returns all of it together, and begins anew.
+func (l *layers) drain(index uint32) *changed {
 	c := &changed{index: index}
 	for i, is := range l.blocks {
 		if is != unchanged {

@@ -33,9 +33,9 @@ func (t *tally) object(index uint32) {
 	t.next = uint64(index) + 1
 }
 
-// end is the body of the record that ends the stream here.
-func (t *tally) end() []byte {
+// trailer is the body of the record that ends the stream here.
+func (t *tally) trailer() []byte {
 	return t.sum.Sum(le.AppendUint64(nil, t.objects))
 }
 
-func (t *tally) endsWith(body []byte) bool { return bytes.Equal(body, t.end()) }
+func (t *tally) endsWith(body []byte) bool { return bytes.Equal(body, t.trailer()) }

@@ -92,7 +92,7 @@ func (w *Writer) object(index uint32, packed []byte) error {
 
 // End ends the stream.
 func (w *Writer) End() error {
-	return w.write(&record{kind: kindEnd, body: w.tally.end()})
+	return w.write(&record{kind: kindEnd, body: w.tally.trailer()})
 }
 
 func (w *Writer) write(r *record) error {

@@ -166,7 +166,7 @@ func (h *file) writeAt(b []byte, off int64) (int, error) {
 	for n < len(b) {
 		at := off + int64(n)
 		p := h.i.page(f, at/pageSize)
-		if !f.take(h.i, p) {
+		if !f.allocate(h.i, p) {
 			return n, fail("write", h.name, syscall.ENOSPC)
 		}
 		from := int(at % pageSize)
@@ -278,7 +278,7 @@ func (h *file) Allocate(off, n int64) error {
 	f := h.fs
 	defer f.mu.Unlock()
 	for at := off; at < off+n; at += pageSize {
-		if !f.take(h.i, h.i.page(f, at/pageSize)) {
+		if !f.allocate(h.i, h.i.page(f, at/pageSize)) {
 			return fail("allocate", h.name, syscall.ENOSPC)
 		}
 	}

@@ -28,8 +28,8 @@ func (f *FS) SetRoom(r Room) {
 	f.room = r
 }
 
-// take gives a page of a file its space, to be written.
-func (f *FS) take(i *inode, p *page) bool {
+// allocate gives a page of a file its space, to be written.
+func (f *FS) allocate(i *inode, p *page) bool {
 	if p.hole && i.ahead > 0 {
 		i.ahead--
 		p.hole = false

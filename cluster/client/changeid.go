@@ -12,9 +12,9 @@ import (
 // meanwhile (invariant 7). So it carries a number by which primaries know whether it was done
 // already. They know that for as long as the session lives and any member of the group's set does.
 
-// once gives a change of a shared VDI its number, before it is sent for the first time, and says
-// when it must not be sent again: nobody knows any more whether it was done.
-func (s *session) once(p *piece, g *state.Group) error {
+// numberChange gives a change of a shared VDI its number, before it is sent for the first time, and
+// says when it must not be sent again: nobody knows any more whether it was done.
+func (s *session) numberChange(p *piece, g *state.Group) error {
 	if !s.shared || !p.changes() || g.Primary.Node == state.NoNode {
 		return nil
 	}

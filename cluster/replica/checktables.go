@@ -10,20 +10,20 @@ import (
 )
 
 // compareRest is between two rounds, and while there is nothing to compare.
-const compareRest = 30 * time.Second
+const tablesRest = 30 * time.Second
 
-// compareTables is the part of the scrub that a disk cannot do alone (store rule 14). Slowly and
+// checkTables is the part of the scrub that a disk cannot do alone (store rule 14). Slowly and
 // for ever it compares the tables of every object on all in-sync replicas (invariant 11), in the
 // groups that we lead. The same setting gives it as much time for an object as the scrub takes. It
 // reports what differs and repairs nothing: only a person can say which replica is right.
-func (e *Engine) compareTables() {
+func (e *Engine) checkTables() {
 	for {
 		e.eachGroup(func(g *group) {
 			if l := g.served(); l != nil && e.ctx.Err() == nil {
-				l.compareTables()
+				l.checkTables()
 			}
 		})
-		if !e.rest(compareRest) {
+		if !e.rest(tablesRest) {
 			return
 		}
 	}
@@ -39,8 +39,8 @@ func (e *Engine) rest(d time.Duration) bool {
 	}
 }
 
-// compareTables compares one group's objects, as long as we stay its primary.
-func (l *leading) compareTables() {
+// checkTables compares one group's objects, as long as we stay its primary.
+func (l *leading) checkTables() {
 	rate := l.e.agreed().Settings.ScrubSpeed
 	l.mu.Lock()
 	data, ok := l.local.data, l.serves() && len(l.members) > 0

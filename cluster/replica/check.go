@@ -70,7 +70,7 @@ func (e *Engine) check(ctx context.Context, only []uint32, how *check, report fu
 	})
 	p.Groups = len(list)
 	for _, g := range list {
-		err := g.compare(ctx, &p, how)
+		err := g.check(ctx, &p, how)
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
@@ -88,8 +88,8 @@ func (e *Engine) check(ctx context.Context, only []uint32, how *check, report fu
 	return nil
 }
 
-// compare checks one group, again if it changes meanwhile.
-func (g *group) compare(ctx context.Context, p *CheckProgress, how *check) error {
+// check checks one group, again if it changes meanwhile.
+func (g *group) check(ctx context.Context, p *CheckProgress, how *check) error {
 	for try := 1; ; try++ {
 		l := g.served()
 		if l == nil {
@@ -240,7 +240,7 @@ func (c *check) look(ctx context.Context, key objstore.Key, r objstore.Range) (*
 		return nil, err
 	}
 	s := new(sight)
-	blocks, mine, more, err := here.verify(r)
+	blocks, mine, more, err := here.check(r)
 	lost := errors.Is(err, objstore.ErrDamaged)
 	if err != nil && !lost {
 		return nil, err
@@ -250,7 +250,7 @@ func (c *check) look(ctx context.Context, key objstore.Key, r objstore.Range) (*
 		s.ills = append(s.ills, ill{lost: lost, bad: len(blocks), blocks: blocks})
 	}
 	for _, o := range there {
-		bad, theirs, others, err := o.verify(upTo(r, mine, more))
+		bad, theirs, others, err := o.check(upTo(r, mine, more))
 		if errors.Is(err, objstore.ErrDamaged) {
 			s.ills = append(s.ills, ill{at: o.m, lost: true})
 			continue

@@ -1,7 +1,8 @@
 package client
 
-// anew is a Disk whose user wants to know when it should be opened anew (state.VDI.Reconnect).
-type anew struct {
+// reconnectHook is a Disk whose user wants to know when it should be opened anew
+// (state.VDI.Reconnect).
+type reconnectHook struct {
 	since uint64 // index of the map that the session went by when the Disk was opened
 	tell  func()
 }
@@ -13,27 +14,27 @@ func (d *Disk) OnReconnect(f func()) {
 	s := d.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.anew, d)
+	delete(s.onReconnect, d)
 	if f == nil {
 		return
 	}
-	if s.anew == nil {
-		s.anew = make(map[*Disk]anew)
+	if s.onReconnect == nil {
+		s.onReconnect = make(map[*Disk]reconnectHook)
 	}
-	s.anew[d] = anew{s.ident.Load().index, f}
+	s.onReconnect[d] = reconnectHook{s.ident.Load().index, f}
 }
 
-// openAnew tells the users of those Disks that were opened before a map index.
-func (s *session) openAnew(before uint64) {
+// tellReconnect tells the users of those Disks that were opened before a map index.
+func (s *session) tellReconnect(before uint64) {
 	if before == 0 {
 		return
 	}
 	var tell []func()
 	s.mu.Lock()
-	for d, a := range s.anew {
+	for d, a := range s.onReconnect {
 		if a.since < before {
 			tell = append(tell, a.tell)
-			delete(s.anew, d)
+			delete(s.onReconnect, d)
 		}
 	}
 	s.mu.Unlock()
