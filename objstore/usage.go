@@ -73,3 +73,18 @@ func (u *Usage) add(st State, n int64) {
 		u.Present += n
 	}
 }
+
+// DataBytes is the size of all blocks that the store holds, without its tables and its journal.
+func (s *Store) DataBytes() int64 {
+	var blocks int64
+	for _, id := range s.Groups() {
+		if g := s.groupIfAny(id); g != nil {
+			g.mu.Lock()
+			for _, u := range g.usage {
+				blocks += u.Present
+			}
+			g.mu.Unlock()
+		}
+	}
+	return blocks * BlockSize
+}

@@ -163,6 +163,10 @@ type Disk struct {
 	Scrub  Scrub  `json:"scrub"`
 	// Sharing: so many disks of the node are on this file system; absent: only this one.
 	Sharing int `json:"sharing,omitempty"`
+	// FileSystem is equal for disks on one file system, also for those of several nodes.
+	FileSystem string `json:"fileSystem,omitempty"`
+	// Data is the part of Used that holds blocks of VDIs; absent: the node does not tell.
+	Data *uint64 `json:"data,omitempty"`
 }
 
 // Scrub says how far the slow check of everything on a disk is.

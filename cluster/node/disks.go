@@ -39,6 +39,7 @@ type DiskInfo struct {
 	Store     *objstore.Store // nil: it is missing, or failed before the node was started
 	Groups    int             // on it; DiskFailed: that have no other disk yet
 	Sharing   int             // disks of this node on its file system, itself included
+	Device    uint64          // the number of its file system; 0: unknown
 	Total     int             // DiskRemoving: groups on it when that began, or at the node's start
 }
 
@@ -64,7 +65,7 @@ func (ds *disks) infos() []DiskInfo {
 	s := ds.stores
 	var list []DiskInfo
 	for _, d := range s.disks() {
-		i := DiskInfo{UUID: d.UUID, Dir: d.Dir, State: d.State, Why: d.Why, Store: d.store, Total: d.total}
+		i := DiskInfo{UUID: d.UUID, Dir: d.Dir, State: d.State, Why: d.Why, Store: d.store, Total: d.total, Device: d.device}
 		if d.store != nil {
 			i.Sharing = sharing(s.disks(), d)
 			i.Groups = len(d.store.Groups())

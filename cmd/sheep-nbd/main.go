@@ -21,6 +21,8 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/args"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/certs"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/complete"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/unixsock"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/version"
 	"github.com/sheepdog-go/sheepdog/nbd"
@@ -28,8 +30,7 @@ import (
 )
 
 const (
-	defaultNodePort = "7000"
-	defaultNBDPort  = 10809
+	defaultNBDPort = 10809
 
 	stringMax = 4096 // bytes of a string in NBD
 )
@@ -71,6 +72,10 @@ func main() {
 
 func run(ctx context.Context, line []string, out, errs io.Writer) int {
 	app := newApp(out, errs)
+	if complete.Answer(ctx, out, app, completions, line) {
+		return 0
+	}
+	guide.AddToHelp(app)
 	err := app.RunContext(ctx, args.Reorder(app, line))
 	if err != nil {
 		fmt.Fprintln(errs, "sheep-nbd: "+strings.Join(strings.Fields(err.Error()), " "))
@@ -105,12 +110,12 @@ func exitCode(err error) int {
 func newApp(out, errs io.Writer) *cli.App {
 	return &cli.App{
 		Name: "sheep-nbd", HelpName: "sheep-nbd", Usage: "serve one VDI of a Sheepdog cluster over NBD", ArgsUsage: "NAME[:SNAP]", HideVersion: true,
-		Writer: out, ErrWriter: errs, HideHelpCommand: true, EnableBashCompletion: true, ExitErrHandler: func(*cli.Context, error) {},
-		OnUsageError: func(_ *cli.Context, err error, _ bool) error {
-			return usageError{fmt.Errorf("%w; see sheep-nbd --help", err)}
+		Writer: out, ErrWriter: errs, HideHelpCommand: true, ExitErrHandler: func(*cli.Context, error) {},
+		OnUsageError: func(c *cli.Context, err error, _ bool) error {
+			return usageError{fmt.Errorf("%w%s", err, cmp.Or(args.SuggestFlag(c.Command, err), "; see sheep-nbd --help"))}
 		},
 		Flags: append([]cli.Flag{
-			&cli.StringFlag{Name: "address", Aliases: []string{"a"}, EnvVars: []string{"SHEEP_ADDRESS"}, Value: "127.0.0.1",
+			&cli.StringFlag{Name: "address", Aliases: []string{"a"}, EnvVars: []string{"SHEEP_ADDRESS"}, DefaultText: "this machine's node and those that it joins",
 				Usage: "nodes to learn the cluster from: `HOST[:PORT],...`; any one that answers will do"},
 			&cli.StringFlag{Name: "socket", Aliases: []string{"k"}, Usage: "listen on the unix socket `PATH`; sockets that systemd passes take the place of this, -b and -p"},
 			&cli.StringFlag{Name: "bind", Aliases: []string{"b"}, Value: "127.0.0.1", Usage: "listen on `HOST`"},
@@ -155,11 +160,7 @@ func newApp(out, errs io.Writer) *cli.App {
 func aboutItself(c *cli.Context, out io.Writer) error {
 	text := "sheep-nbd version " + version.String() + "\n"
 	if c.Bool("man") {
-		page, err := c.App.ToMan()
-		if err != nil {
-			return err
-		}
-		text = page
+		text = guide.Page(c.App)
 	}
 	_, err := io.WriteString(out, text)
 	return err
@@ -219,15 +220,8 @@ func parse(c *cli.Context) (*options, error) {
 	if err := parseSecurity(c, o); err != nil {
 		return nil, err
 	}
-	for node := range strings.SplitSeq(cmp.Or(c.String("address"), "127.0.0.1"), ",") {
-		if node = strings.TrimSpace(node); node == "" {
-			continue
-		}
-		if _, _, err := net.SplitHostPort(node); err != nil {
-			node = net.JoinHostPort(strings.Trim(node, "[]"), defaultNodePort)
-		}
-		o.nodes = append(o.nodes, node)
-	}
+	config := nodes.Configured()
+	o.nodes = nodes.Split(cmp.Or(c.String("address"), config.Own+","+config.Peers), 0)
 	if len(o.nodes) == 0 {
 		return usage("-a names no node")
 	}

@@ -6,6 +6,8 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"os/user"
+	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -23,8 +25,8 @@ const defaultTab = "/etc/sheepdog/nbdtab"
 
 func tabFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "tab", Usage: "serve what the line of the table that begins with `NAME` says"},
-		&cli.StringFlag{Name: "tab-file", Value: defaultTab, Usage: "the table"},
+		&cli.StringFlag{Name: "tab", Usage: "serve what the line of the table that begins with `NAME` says; without such a line, the VDI NAME at " + socketDir + "/NAME.sock"},
+		&cli.StringFlag{Name: "tab-file", Value: defaultTab, Usage: "the table; one that is named here must have the line"},
 	}
 }
 
@@ -34,14 +36,12 @@ func runTab(c *cli.Context, out, errs io.Writer) error {
 		return usageError{fmt.Errorf("--tab goes with nothing but --tab-file: the table says all the rest")}
 	}
 	file := c.String("tab-file")
-	f, err := os.Open(file)
-	if err != nil {
-		return fmt.Errorf("read the table: %w", err)
+	words, err := readTab(file, c.String("tab"))
+	if errors.Is(err, fs.ErrNotExist) && !c.IsSet("tab-file") {
+		words, err = defaultLine(c.String("tab"))
 	}
-	defer f.Close()
-	words, err := findInTab(f, c.String("tab"))
 	if err != nil {
-		return fmt.Errorf("%s: %w", file, err)
+		return err
 	}
 	app := newApp(out, errs)
 	err = app.RunContext(c.Context, args.Reorder(app, append([]string{"sheep-nbd"}, words...)))
@@ -50,6 +50,39 @@ func runTab(c *cli.Context, out, errs io.Writer) error {
 		return usageError{fmt.Errorf("%s: the line of %s: %w", file, c.String("tab"), err)}
 	}
 	return err
+}
+
+// readTab returns the line of a name. A missing file or line is fs.ErrNotExist.
+func readTab(file, name string) ([]string, error) {
+	f, err := os.Open(file)
+	if err != nil {
+		return nil, fmt.Errorf("read the table: %w", err)
+	}
+	defer f.Close()
+	words, err := findInTab(f, name)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	return words, nil
+}
+
+// socketDir holds the sockets of services that have no line in the table.
+const socketDir = "/run/sheep-nbd"
+
+// defaultLine serves the VDI of a name at a socket of that name. The group kvm may connect, since
+// libvirt's QEMU belongs to it.
+func defaultLine(name string) ([]string, error) {
+	if plain, err := strconv.Unquote(`"` + name + `"`); err == nil {
+		name = plain // systemd writes unusual bytes of an instance's name as \xNN
+	}
+	if name == "" || strings.Contains(name, "/") {
+		return nil, usageError{fmt.Errorf("%q is no VDI's name, and no line of %s begins with it", name, defaultTab)}
+	}
+	words := []string{"-t", "-k", socketDir + "/" + name + ".sock"}
+	if _, err := user.LookupGroup("kvm"); err == nil && os.Geteuid() == 0 {
+		words = append(words, "--socket-mode", "0660", "--socket-owner", ":kvm")
+	}
+	return append(words, "--", name), nil
 }
 
 // findInTab finds the line of a name, and returns its VDI and flags.

@@ -46,3 +46,17 @@ func FuzzTab(f *testing.F) {
 		}
 	})
 }
+
+func TestDefaultLine(t *testing.T) {
+	for instance, name := range map[string]string{"vm-1": "vm-1", "db:monday": "db:monday", `b\xc3\xbcro`: "büro"} {
+		words, err := defaultLine(instance)
+		if err != nil || words[len(words)-1] != name || !slices.Contains(words, "/run/sheep-nbd/"+name+".sock") {
+			t.Errorf("%s: %q, %v", instance, words, err)
+		}
+	}
+	for _, instance := range []string{"", "a/b", `a\x2fb`} {
+		if words, err := defaultLine(instance); err == nil {
+			t.Errorf("%q became %q", instance, words)
+		}
+	}
+}

@@ -70,9 +70,7 @@ func (s *shell) clusterInfo(c *cli.Context) error {
 			}
 			s.describePools(&st)
 		}
-		if len(st.Epochs) > 0 {
-			s.epochs(c, &st)
-		}
+		s.lastEpochs(c, st)
 		return nil
 	})
 }
@@ -99,6 +97,20 @@ func (s *shell) describePools(st *admin.Status) {
 	}
 	if !st.Created.IsZero() {
 		s.printf("Cluster created at %s\n", st.Created.Local().Format(time.ANSIC))
+	}
+}
+
+// epochsShown is how much of the cluster's history people get.
+const epochsShown = 10
+
+func (s *shell) lastEpochs(c *cli.Context, st admin.Status) {
+	switch older := len(st.Epochs) - epochsShown; {
+	case older > 0 && style(c) == output.Text:
+		st.Epochs = st.Epochs[:epochsShown]
+		s.epochs(c, &st)
+		s.printf("(and %d older; --raw lists them)\n", older)
+	case len(st.Epochs) > 0:
+		s.epochs(c, &st)
 	}
 }
 
@@ -180,7 +192,7 @@ func (s *shell) clusterSet(c *cli.Context) error {
 	}
 	key, value := c.Args().Get(0), c.Args().Get(1)
 	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		_, err := propose(ctx, a, &state.Command{ID: rand.Text(), Time: time.Now(), Set: &state.Set{Key: key, Value: value}})
+		_, err := propose(ctx, a, &state.Command{ID: rand.Text(), Time: time.Now(), Set: &state.Set{Key: key, Value: settingValue(key, value)}})
 		if err != nil {
 			return fmt.Errorf("Failed to set %s to %s: %w", key, value, err)
 		}

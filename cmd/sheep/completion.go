@@ -1,44 +1,74 @@
 package main
 
 import (
-	_ "embed"
+	"context"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/args"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/complete"
 )
 
-// Scripts by which shells ask this program for words (urfave/cli answers).
-var (
-	//go:embed completion/bash
-	bashCompletion string
-	//go:embed completion/zsh
-	zshCompletion string
-)
+// completions say what shells offer for arguments and for the values of flags. The longest key that
+// fits a command counts; {} offers nothing.
+var completions = complete.Sources{
+	"NAME":    complete.VDIs,
+	"ID":      complete.NodeIDs,
+	"DIR":     complete.Dirs,
+	"OUT-DIR": complete.Dirs,
+	"FILE":    complete.Files,
+	"SOURCE":  complete.Files,
+	"TARGET":  complete.Files,
+	"SHELL":   complete.OneOf("bash", "zsh", "fish"),
 
-func (s *shell) completionCommand() *cli.Command {
-	return &cli.Command{Name: "completion", Usage: "print what a shell needs to complete words: eval \"$(sheep completion bash)\"", ArgsUsage: "bash|zsh",
-		Action: func(c *cli.Context) error {
-			if err := arguments(c, "bash|zsh"); err != nil {
-				return err
-			}
-			switch c.Args().First() {
-			case "bash":
-				s.printf("%s", bashCompletion)
-			case "zsh":
-				s.printf("%s", zshCompletion)
-			default:
-				return usagef("sheep completion: unknown shell '%s': use bash or zsh", c.Args().First())
-			}
-			return nil
-		}}
+	"--snapshot":       complete.Snapshots,
+	"--format":         complete.OneOf("raw", "qcow2", "vmdk", "vhdx", "vdi"),
+	"--log-level":      complete.OneOf("debug", "info", "warn", "error"),
+	"--log-format":     complete.OneOf("text", "json"),
+	"--dir":            complete.Dirs,
+	"--nbd-socket":     complete.Files,
+	"--nbd-tls":        complete.OneOf("off", "allow", "require"),
+	"--nbd-tls-dir":    complete.Dirs,
+	"--nbd-tls-access": complete.Files,
+
+	"cluster set KEY":         {Words: clusterSettingKeys},
+	"cluster set VALUE":       complete.OneOf("default"),
+	"vdi KEY":                 complete.Attributes,
+	"vdi set KEY":             {Words: diskSettingKeys},
+	"vdi backup --from":       complete.Snapshots,
+	"vdi export NAME":         complete.Exports,
+	"vdi create NAME":         {},
+	"vdi import NAME":         {},
+	"vdi snapshot --snapshot": {},
+	"tls NAME":                {},
 }
 
-func (s *shell) manCommand() *cli.Command {
-	return &cli.Command{Name: "man", Usage: "print the manual page: sheep man | man -l -", Action: func(c *cli.Context) error {
-		page, err := c.App.ToMan()
-		if err != nil {
-			return err
-		}
-		s.printf("%s", page)
-		return nil
-	}}
+func clusterSettingKeys(context.Context, *args.Line, string) (words []complete.Word) {
+	for _, key := range state.SettingKeys {
+		words = append(words, complete.Word{Text: key, About: settingWords[key]})
+	}
+	return words
+}
+
+func diskSettingKeys(context.Context, *args.Line, string) (words []complete.Word) {
+	for _, d := range state.DiskSettings {
+		words = append(words, complete.Word{Text: d.Key + "=", About: d.Help})
+	}
+	return words
+}
+
+func (s *shell) completionCommand() *cli.Command {
+	return &cli.Command{Name: "completion", Usage: "print what a shell needs to complete words: eval \"$(sheep completion bash)\"", ArgsUsage: "SHELL",
+		Action: func(c *cli.Context) error {
+			if err := arguments(c, "SHELL"); err != nil {
+				return err
+			}
+			script, err := complete.Scripts.ReadFile(c.Args().First())
+			if err != nil {
+				return usagef("sheep completion: unknown shell '%s': use bash, zsh or fish", c.Args().First())
+			}
+			s.printf("%s", script)
+			return nil
+		}}
 }

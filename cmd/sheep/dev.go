@@ -21,6 +21,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/daemon"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
 	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
@@ -250,6 +251,9 @@ func (s *shell) welcome(o *devOptions, keep bool) {
 	sheep, at := s.ownName(), ""
 	if o.port != defaultPort {
 		at = fmt.Sprintf(" -p %d", o.port)
+	}
+	if nodes.Configured().Own != nodes.Loopback { // commands would ask the machine's true cluster
+		at += " -a " + devHost(0)
 	}
 	uri := func(i int, export string) string {
 		host := devHost(min(i, o.nodes-1))

@@ -8,8 +8,10 @@
 //	daemon.go            a node: flags and signals; package daemon is what it runs
 //	dev.go               several nodes in this process
 //	cluster.go node.go vdi*.go disk.go    one group of commands each
-//	confirm.go progress.go completion.go
+//	guide.go             arguments and examples, for --help and the manual page
+//	completion.go        what shells offer for each argument
+//	confirm.go progress.go
 //
 // Packages beneath: units (sizes), args (flags after arguments), output (tables, raw lines, JSON),
-// daemon (a running node).
+// daemon (a running node), nodes (which node to ask), manual and complete.
 package main

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -12,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/args"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/complete"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/version"
 )
 
@@ -34,7 +36,10 @@ func run(ctx context.Context, line []string, in io.Reader, out, errs io.Writer) 
 	if name := originalName(line); name != "" {
 		s.original(app, name)
 	}
-	err := app.RunContext(ctx, args.Reorder(app, line))
+	var err error
+	if !complete.Answer(ctx, buffered, app, completions, line) {
+		err = execute(ctx, app, line)
+	}
 	if flushed := buffered.Flush(); err == nil && flushed != nil {
 		err = systemf("write the output: %w", flushed)
 	}
@@ -46,20 +51,36 @@ func run(ctx context.Context, line []string, in io.Reader, out, errs io.Writer) 
 	return exitCode(err)
 }
 
+// execute runs the command that a line names.
+func execute(ctx context.Context, app *cli.App, line []string) error {
+	l := args.Parse(app, line[1:])
+	name := args.Join(app.HelpName, l.Path)
+	switch {
+	case len(l.Command.Subcommands) > 0 && len(l.Args) > 0:
+		return usagef("%s: unknown command '%s'%s", name, l.Args[0], cmp.Or(args.SuggestCommand(l.Command, l.Args[0]), seeHelp(name)))
+	case l.Pending != nil: // the parser would take the first argument for the value
+		return usagef("%s: %s needs a value%s", name, args.Dashed(l.Pending.Names()[0]), seeHelp(name))
+	}
+	joinSizes(l)
+	guide.AddToHelp(app)
+	return app.RunContext(ctx, append(line[:1:1], l.Words()...))
+}
+
+func seeHelp(command string) string { return "; see " + command + " --help" }
+
 // app is all commands. It is also what completion and the man page are made of.
 func (s *shell) app() *cli.App {
 	app := &cli.App{
-		Name:                 "sheep",
-		HelpName:             "sheep",
-		Usage:                "Sheepdog: a replicated block store for virtual machines",
-		Version:              version.String(),
-		Reader:               s.in,
-		Writer:               s.out,
-		ErrWriter:            s.err,
-		EnableBashCompletion: true,
-		HideHelpCommand:      true,
-		Flags:                []cli.Flag{},
-		ExitErrHandler:       func(*cli.Context, error) {}, // run says it, once
+		Name:            "sheep",
+		HelpName:        "sheep",
+		Usage:           "Sheepdog: a replicated block store for virtual machines",
+		Version:         version.String(),
+		Reader:          s.in,
+		Writer:          s.out,
+		ErrWriter:       s.err,
+		HideHelpCommand: true,
+		Flags:           []cli.Flag{},
+		ExitErrHandler:  func(*cli.Context, error) {}, // run says it, once
 		Commands: []*cli.Command{
 			s.daemonCommand(),
 			s.devCommand(),
@@ -80,12 +101,17 @@ func (s *shell) app() *cli.App {
 	return app
 }
 
-// prepare gives every command the manners of all: usage errors of one line, unknown subcommands
-// refused.
+// aliases are second names of commands, in every group.
+var aliases = map[string]string{"list": "ls", "delete": "rm", "remove": "rm"}
+
+// prepare gives every command the manners of all: usage errors of one line, and aliases.
 func prepare(commands []*cli.Command) {
 	for _, c := range commands {
 		c.OnUsageError = onUsageError
 		c.HideHelpCommand = true
+		if alias := aliases[c.Name]; alias != "" && !c.HasName(alias) {
+			c.Aliases = append(c.Aliases, alias)
+		}
 		if len(c.Subcommands) > 0 {
 			c.Action = group(c.Subcommands)
 			prepare(c.Subcommands)
@@ -94,15 +120,12 @@ func prepare(commands []*cli.Command) {
 }
 
 func onUsageError(c *cli.Context, err error, _ bool) error {
-	return usagef("%s: %v; see %s --help", c.Command.HelpName, err, c.Command.HelpName)
+	return usagef("%s: %v%s", c.Command.HelpName, err, cmp.Or(args.SuggestFlag(c.Command, err), seeHelp(c.Command.HelpName)))
 }
 
 // group is the action of a command that has others below it: reached when none of them was named.
 func group(below []*cli.Command) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		if c.NArg() > 0 {
-			return usagef("%s: unknown command '%s'; see %s --help", c.Command.HelpName, c.Args().First(), c.Command.HelpName)
-		}
 		if len(c.Lineage()) <= 2 && c.App.Name == c.Command.Name {
 			return cli.ShowAppHelp(c)
 		}

@@ -11,7 +11,6 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/units"
 )
 
 func (s *shell) nodeCommand() *cli.Command {
@@ -49,6 +48,21 @@ func zoneOf(n *admin.Node) string {
 	return n.Zone
 }
 
+// stateWords is a node's state for people.
+func stateWords(n *admin.Node) string {
+	text := n.State + drainedSoFar(n)
+	if r := n.Removal; r != nil && r.Busy == 0 && n.InSync == 0 && costs(r) == "" {
+		text = "empty, can be removed"
+	}
+	switch silent := n.Self == nil; {
+	case silent && n.State == "out":
+		return "down (given up)"
+	case silent && n.State == "draining":
+		return "down, " + text
+	}
+	return text
+}
+
 func (s *shell) nodeList(c *cli.Context) error {
 	return s.askNodes(c, func(st output.Style, nodes []admin.Node) error {
 		if st == output.JSON {
@@ -61,7 +75,7 @@ func (s *shell) nodeList(c *cli.Context) error {
 			if st == output.Raw {
 				output.Fields(s.out, n.ID, hostPort(n), n.VNodes, zoneOf(n), n.State)
 			}
-			t.Row(fmt.Sprint(n.ID), hostPort(n), fmt.Sprint(n.VNodes), zoneOf(n), n.State+drainedSoFar(n))
+			t.Row(fmt.Sprint(n.ID), hostPort(n), fmt.Sprint(n.VNodes), zoneOf(n), stateWords(n))
 		}
 		if st == output.Raw {
 			return nil
@@ -75,36 +89,11 @@ func (s *shell) nodeInfo(c *cli.Context) error {
 		if st == output.JSON {
 			return output.Value(s.out, nodes)
 		}
-		right := func(title string, width int) output.Column {
-			return output.Column{Title: title, Width: width, Right: true}
-		}
-		t := output.NewTable(right("Id", 5), right("Size", 7), right("Used", 7), right("Avail", 7), right("Use%", 4), right("Primary", 7), right("In sync", 7),
-			output.Column{Title: "State"})
-		var size, used, avail uint64
-		row := func(name string, size, used, avail uint64, primaries, inSync int, state string) {
-			if st == output.Raw {
-				output.Fields(s.out, name, size, used, avail, percent(used, size), primaries, inSync, state)
-				return
-			}
-			t.Row(name, units.Human(size), units.Human(used), units.Human(avail), percent(used, size), fmt.Sprint(primaries), fmt.Sprint(inSync), state)
-		}
-		primaries, inSync := 0, 0
-		for i := range nodes {
-			n := &nodes[i]
-			if n.Self == nil {
-				row(fmt.Sprint(n.ID), 0, 0, 0, n.Primaries, n.InSync, n.State)
-				continue
-			}
-			a, b, d := n.Self.Space()
-			row(fmt.Sprint(n.ID), a, b, d, n.Primaries, n.InSync, n.State)
-			size, used, avail = size+a, used+b, avail+d
-			primaries, inSync = primaries+n.Primaries, inSync+n.InSync
-		}
-		row("Total", size, used, avail, primaries, inSync, "")
 		if st == output.Raw {
+			s.spaceLines(nodes)
 			return nil
 		}
-		if err := t.Write(s.out); err != nil {
+		if err := s.spaceTable(nodes); err != nil {
 			return err
 		}
 		return s.scrubInfo(nodes)

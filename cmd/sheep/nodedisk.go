@@ -89,6 +89,9 @@ func diskDir(c *cli.Context) (string, error) {
 	if err := arguments(c, "DIR"); err != nil {
 		return "", err
 	}
+	if err := oneNode(c); err != nil {
+		return "", err
+	}
 	return filepath.Abs(c.Args().First())
 }
 
@@ -143,6 +146,9 @@ const removePoll = 200 * time.Millisecond
 
 func (s *shell) nodeDiskRemove(c *cli.Context) error {
 	if err := arguments(c, "DIR"); err != nil {
+		return err
+	}
+	if err := oneNode(c); err != nil {
 		return err
 	}
 	name := c.Args().First()

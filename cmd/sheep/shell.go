@@ -9,7 +9,6 @@ import (
 	"io"
 	"net"
 	"os"
-	"strconv"
 	"strings"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
 )
 
@@ -43,8 +43,8 @@ type shell struct {
 // withAsk adds the flags of every command that asks a node.
 func withAsk(flags ...cli.Flag) []cli.Flag {
 	return append(flags,
-		&cli.StringFlag{Name: "address", Aliases: []string{"a"}, EnvVars: []string{"SHEEP_ADDRESS"}, Value: "127.0.0.1",
-			Usage: "the node to ask: `HOST` or HOST:PORT"},
+		&cli.StringFlag{Name: "address", Aliases: []string{"a"}, EnvVars: []string{"SHEEP_ADDRESS"}, DefaultText: "this machine's node",
+			Usage: "the node to ask, or several to try in turn: `HOST[:PORT],...`"},
 		&cli.IntFlag{Name: "port", Aliases: []string{"p"}, DefaultText: "7000", Usage: "its port, unless the address names one"},
 		&cli.BoolFlag{Name: "raw", Aliases: []string{"r"}, Usage: "one record a line, fields by single spaces, bytes and Unix seconds"},
 		&cli.BoolFlag{Name: "json", Usage: "print JSON"},
@@ -62,22 +62,40 @@ func style(c *cli.Context) output.Style {
 	return output.Text
 }
 
-// address is host:port of the node to ask.
-func address(c *cli.Context) (string, error) {
-	a, port := cmp.Or(c.String("address"), "127.0.0.1"), c.Int("port")
+// candidates are host:port of the nodes that the command may ask.
+func candidates(c *cli.Context) ([]string, error) {
+	port := c.Int("port")
 	if port < 0 || port > 65535 {
-		return "", usagef("Invalid port %d: use 1 to 65535", port)
+		return nil, usagef("Invalid port %d: use 1 to 65535", port)
 	}
-	if host, p, err := net.SplitHostPort(a); err == nil {
-		if port != 0 {
-			p = strconv.Itoa(port)
-		}
-		return net.JoinHostPort(host, p), nil
+	text := cmp.Or(c.String("address"), nodes.Configured().Own)
+	list := nodes.Split(text, port)
+	if len(list) == 0 {
+		return nil, usagef("Invalid address '%s': use HOST[:PORT],...", text)
 	}
-	if port == 0 {
-		port = defaultPort
+	return list, nil
+}
+
+// address is host:port of the node to ask. A command stays with the node that it chose first.
+func address(c *cli.Context) (string, error) {
+	list, err := candidates(c)
+	if err != nil {
+		return "", err
 	}
-	return net.JoinHostPort(strings.Trim(a, "[]"), strconv.Itoa(port)), nil
+	addr, err := nodes.Choose(c.Context, list)
+	if err == nil && len(list) > 1 {
+		err = c.Set("address", addr)
+	}
+	return addr, err
+}
+
+// oneNode refuses several addresses. It guards commands that change the very node that they ask.
+func oneNode(c *cli.Context) error {
+	list, err := candidates(c)
+	if len(list) > 1 {
+		return usagef("%s changes one node: say with -a which of %s", c.Command.HelpName, strings.Join(list, ", "))
+	}
+	return err
 }
 
 // ask gives f a client of the node that the flags name, and a context that ends in good time.

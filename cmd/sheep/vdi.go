@@ -123,7 +123,10 @@ func (s *shell) vdiCreate(c *cli.Context) error {
 	}
 	what := "Failed to create VDI " + name
 	if c.Bool("prealloc") {
-		return s.createWhole(c, name, size, copies)
+		if err := s.createWhole(c, name, size, copies); err != nil || style(c) != output.JSON {
+			return err
+		}
+		return s.ask(c, func(ctx context.Context, a *admin.Client) error { return s.printNew(ctx, a, name, size) })
 	}
 	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
 		if copies > 0 {
@@ -135,6 +138,9 @@ func (s *shell) vdiCreate(c *cli.Context) error {
 		r, err := propose(ctx, a, cmd)
 		if err != nil {
 			return fmt.Errorf("%s: %w", what, err)
+		}
+		if style(c) == output.JSON {
+			return s.printNew(ctx, a, name, 0)
 		}
 		if c.Bool("verbose") {
 			s.printf("VDI ID of newly created VDI: %06x\n", r.Vid)

@@ -64,6 +64,20 @@ func (s *shell) listVDIs(c *cli.Context, show func(output.Style, []vdiRow) error
 	})
 }
 
+// printNew prints a VDI that was just made, as an element of `vdi list --json`.
+func (s *shell) printNew(ctx context.Context, a *admin.Client, name string, used uint64) error {
+	m, err := a.Family(ctx, name)
+	if err != nil {
+		return fmt.Errorf("VDI %s was created, but cannot be shown: %w", name, err)
+	}
+	v, err := lookup(m, name, "")
+	if err != nil {
+		return err
+	}
+	rows := vdiRows(m, admin.Usage{v.Vid: used}, name)
+	return output.Value(s.out, rows[len(rows)-1]) // snapshots of a deleted disk come first
+}
+
 // living are the VDIs and snapshots that somebody may still open, those of one name together:
 // snapshots in their order, then the working VDI.
 func living(m *state.Map) []*state.VDI {

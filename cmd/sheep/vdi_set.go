@@ -50,6 +50,7 @@ func (s *shell) vdiSet(c *cli.Context) error {
 		if _, twice := set.Settings[key]; !ok || twice {
 			return usagef("sheep vdi set: '%s' is not KEY=VALUE, or names a key for the second time", word)
 		}
+		value = settingValue(key, value)
 		if _, err := state.ParseDiskSetting(key, value); err != nil {
 			return usagef("sheep vdi set: %v", err)
 		}

@@ -6,7 +6,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 
@@ -109,7 +108,7 @@ func (s *shell) treeOf(c *cli.Context, label func(*state.VDI) string) error {
 //	                                 `-clone---(you are here)
 func drawTree(w io.Writer, root *vdiNode, label func(*state.VDI) string) {
 	fmt.Fprint(w, root.title())
-	drawBelow(w, root.Name, []*vdiNode{root}, utf8.RuneCountInString(root.title()), nil, label)
+	drawBelow(w, root.Name, []*vdiNode{root}, output.Width(root.title()), nil, label)
 }
 
 // drawBelow draws the siblings in nodes: the first on this line, the others on lines of their own.
@@ -139,7 +138,7 @@ func drawBelow(w io.Writer, name string, nodes []*vdiNode, column int, bars []in
 			fmt.Fprintln(w)
 			continue
 		}
-		drawBelow(w, n.Name, n.Below, column+3+utf8.RuneCountInString(text), passing, label)
+		drawBelow(w, n.Name, n.Below, column+3+output.Width(text), passing, label)
 	}
 }
 

@@ -338,7 +338,7 @@ func (n *Node) disks() []admin.Disk {
 		return list
 	}
 	return []admin.Disk{{ID: fmt.Sprintf("disk-%d", n.i), Path: fmt.Sprintf("/disk%d", n.i), Size: 76 << 30, Used: 236 << 20, Avail: 75 << 30, State: "ok", Inodes: 1 << 20,
-		Groups: 64}}
+		Groups: 64, Data: new(uint64(200 << 20))}}
 }
 
 func (n *Node) setDisks(list []admin.Disk) {

@@ -4,6 +4,8 @@
 // HOST`, `vdi create -c2 NAME 1G`); urfave/cli stops looking for flags at the first argument. So
 // everything is sorted before it is parsed: the program and the path of commands, then all flags
 // with their values, then a "--" if it is needed, then the arguments in their order.
+//
+// Completion and the manual read commands and command lines through this package too.
 package args
 
 import (
@@ -13,49 +15,77 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// completion is what shells add at the end to ask for words: such a line is left alone.
-const completion = "--generate-bash-completion"
+// Line is a command line, taken apart.
+type Line struct {
+	Command *cli.Command      // the last command that it names; without one, the program
+	Path    string            // of that command, without aliases: "vdi list"
+	Args    []string          // the words that are neither commands nor flags
+	Values  map[string]string // of the flags that have one, by their long names
+	Pending cli.Flag          // the flag that ends the line and lacks its value
+	Dashed  bool              // a "--" has ended the flags
+
+	flags []string
+}
 
 // Reorder sorts line (program name first) for app.
 func Reorder(app *cli.App, line []string) []string {
-	if len(line) < 2 || line[len(line)-1] == completion {
-		return line
-	}
-	commands := app.Commands
-	known := app.Flags
-	path := []string{line[0]}
-	var flags, rest []string
-	dashed := false
-	for i := 1; i < len(line); i++ {
-		word := line[i]
+	return append(line[:1:1], Parse(app, line[1:]).Words()...)
+}
+
+// Parse takes apart the words after the program's name. It refuses nothing.
+func Parse(app *cli.App, words []string) *Line {
+	l := &Line{Command: root(app), Values: map[string]string{}}
+	commands, known := app.Commands, app.Flags
+	for _, word := range words {
 		switch {
-		case dashed:
-			rest = append(rest, word)
+		case l.Pending != nil:
+			l.addFlag(nil, word)
+		case l.Dashed:
+			l.Args = append(l.Args, word)
 		case word == "--":
-			dashed = true
+			l.Dashed = true
 		case len(word) > 1 && word[0] == '-':
-			names, wantsValue := split(visible(known, commands), word)
-			flags = append(flags, names...)
-			if wantsValue && i+1 < len(line) {
-				i++
-				flags = append(flags, line[i])
+			all := visible(known, commands)
+			for _, part := range split(all, word) {
+				l.addFlag(all, part)
 			}
 		default:
-			if c := find(commands, word); c != nil && len(rest) == 0 {
-				path = append(path, word)
-				commands = c.Subcommands
-				known = append(slices.Clip(known), c.Flags...)
+			if c := find(commands, word); c != nil {
+				l.Command, l.Path = c, Join(l.Path, c.Name)
+				commands, known = c.Subcommands, append(slices.Clip(known), c.Flags...)
 				continue
 			}
-			rest = append(rest, word)
+			l.Args = append(l.Args, word)
 			commands = nil // what follows an argument is no command
 		}
 	}
-	out := append(path, flags...)
-	if slices.ContainsFunc(rest, func(s string) bool { return strings.HasPrefix(s, "-") }) {
-		out = append(out, "--")
+	return l
+}
+
+// addFlag takes one flag, or the value of the pending one.
+func (l *Line) addFlag(known []cli.Flag, word string) {
+	l.flags = append(l.flags, word)
+	if l.Pending != nil {
+		l.Values[l.Pending.Names()[0]], l.Pending = word, nil
+		return
 	}
-	return append(out, rest...)
+	name, value, assigned := strings.Cut(strings.TrimLeft(word, "-"), "=")
+	switch f := lookup(known, name); {
+	case !takesValue(f):
+	case assigned:
+		l.Values[f.Names()[0]] = value
+	default:
+		l.Pending = f
+	}
+}
+
+// Words is the line in the order that urfave/cli wants.
+func (l *Line) Words() []string {
+	words := append(strings.Fields(l.Path), l.flags...)
+	if slices.ContainsFunc(l.Args, func(s string) bool { return strings.HasPrefix(s, "-") }) {
+		words = append(words, "--")
+	}
+	return append(words, l.Args...)
 }
 
 func find(commands []*cli.Command, name string) *cli.Command {
@@ -79,30 +109,26 @@ func visible(known []cli.Flag, commands []*cli.Command) []cli.Flag {
 }
 
 // split takes one word that begins with a dash apart: -xVALUE becomes -x VALUE, and -xy (both
-// without value) -x -y. It says whether the next word is the last flag's value. What it doesn't
-// know it leaves as it is, for the parser to refuse.
-func split(known []cli.Flag, word string) (names []string, wantsValue bool) {
-	name, _, assigned := strings.Cut(strings.TrimLeft(word, "-"), "=")
-	if f := lookup(known, name); f != nil {
-		return []string{word}, !assigned && takesValue(f)
-	}
-	if strings.HasPrefix(word, "--") {
-		return []string{word}, false
+// without value) -x -y. It leaves an unknown flag as it is, for the parser to refuse.
+func split(known []cli.Flag, word string) (names []string) {
+	name, _, _ := strings.Cut(strings.TrimLeft(word, "-"), "=")
+	if lookup(known, name) != nil || strings.HasPrefix(word, "--") {
+		return []string{word}
 	}
 	for rest := word[1:]; rest != ""; rest = rest[1:] {
 		f := lookup(known, rest[:1])
 		if f == nil {
-			return []string{word}, false
+			return []string{word}
 		}
 		names = append(names, "-"+rest[:1])
 		if takesValue(f) {
 			if rest[1:] != "" {
-				return append(names, rest[1:]), false
+				return append(names, rest[1:])
 			}
-			return names, true
+			return names
 		}
 	}
-	return names, false
+	return names
 }
 
 func lookup(known []cli.Flag, name string) cli.Flag {

@@ -38,7 +38,6 @@ func TestReorder(t *testing.T) {
 		"sheep vdi create - 1G -x":             "sheep vdi create -x -- - 1G",
 		"sheep vdi create d 1G -c":             "sheep vdi create -c d 1G",
 		"sheep vdi bogus -z q":                 "sheep vdi -z bogus q",
-		"sheep vdi li " + completion:           "sheep vdi li " + completion,
 	} {
 		got := strings.Join(Reorder(testApp(), strings.Fields(in)), " ")
 		if got != want {

@@ -171,6 +171,7 @@ func diskOf(i node.DiskInfo) admin.Disk {
 		space, scrub := i.Store.Space(), i.Store.Scrub()
 		d.Size, d.Used, d.Avail, d.Inodes = uint64(space.Total), uint64(space.Used), uint64(space.Free), space.InodesFree
 		d.Full, d.Near = space.Full || space.Free < replica.RoomMargin, space.NearFull || space.Free < replica.RoomMargin
+		d.FileSystem, d.Data = fileSystemID(i.Device), new(uint64(i.Store.DataBytes()))
 		if i.Sharing > 1 {
 			d.Sharing = i.Sharing
 		}

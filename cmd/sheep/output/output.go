@@ -10,7 +10,8 @@ import (
 	"io"
 	"strings"
 	"time"
-	"unicode/utf8"
+
+	"github.com/rivo/uniseg"
 )
 
 // Style is one of the three ways.
@@ -30,6 +31,9 @@ type Column struct {
 	Gap   int  // spaces before it; 0: two
 }
 
+// Width is how many cells of a terminal a text takes: 日 and most emoji take two, accents none.
+func Width(text string) int { return uniseg.StringWidth(text) }
+
 // Table gathers rows and prints them under a heading.
 type Table struct {
 	columns []Column
@@ -47,12 +51,12 @@ func (t *Table) Write(w io.Writer) error {
 	widths := make([]int, len(t.columns))
 	head := make([]string, len(t.columns))
 	for i, c := range t.columns {
-		widths[i] = max(c.Width, utf8.RuneCountInString(c.Title))
+		widths[i] = max(c.Width, Width(c.Title))
 		head[i] = c.Title
 	}
 	for _, row := range t.rows {
 		for i, cell := range row {
-			widths[i] = max(widths[i], utf8.RuneCountInString(cell))
+			widths[i] = max(widths[i], Width(cell))
 		}
 	}
 	for _, row := range append([][]string{head}, t.rows...) {
@@ -74,7 +78,7 @@ func (t *Table) line(row []string, widths []int) string {
 			}
 			b.WriteString(strings.Repeat(" ", gap))
 		}
-		pad := strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell))
+		pad := strings.Repeat(" ", widths[i]-Width(cell))
 		if c.Right {
 			b.WriteString(pad + cell)
 		} else {

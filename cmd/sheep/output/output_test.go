@@ -31,3 +31,15 @@ func TestFields(t *testing.T) {
 		t.Errorf("got %q, want %q", b.String(), want)
 	}
 }
+
+func TestWideCharacters(t *testing.T) {
+	for name, pad := range map[string]string{"日本語": "", "🐑🐑": "  ", "👩\u200d🌾": "    ", "e\u0301": "     "} {
+		table := NewTable(Column{Title: "Volume"}, Column{Title: "Id"})
+		table.Row(name, "1")
+		var b bytes.Buffer
+		table.Write(&b)
+		if want := "Volume  Id\n" + name + pad + "  1\n"; b.String() != want {
+			t.Errorf("got\n%swant\n%s", b.String(), want)
+		}
+	}
+}

@@ -16,9 +16,9 @@ const suffixes = "BKMGTPE"
 // sizeTextMax bounds what ParseSize looks at: no size worth typing is longer.
 const sizeTextMax = 32
 
-// ParseSize reads a size: digits, perhaps a decimal fraction, perhaps one suffix of B, K, M, G, T,
-// P or E, in either case, and perhaps "iB" or "B" after that. The result is exact: a fraction must
-// come to whole bytes.
+// ParseSize reads a size: a number, and perhaps a unit. A point or a comma begins the fraction. The
+// unit is B, K, M, G, T, P or E in either case; "i", "iB" or "B" may follow, and a space may stand
+// before it. The result is exact: a fraction must come to whole bytes.
 func ParseSize(text string) (uint64, error) {
 	bad := func(why string) (uint64, error) {
 		if len(text) > sizeTextMax {
@@ -30,7 +30,10 @@ func ParseSize(text string) (uint64, error) {
 		return bad("too long")
 	}
 	number, power := splitSuffix(text)
-	whole, fraction, dotted := strings.Cut(number, ".")
+	if _, after, _ := strings.Cut(number, ","); len(after) == 3 && digits(after) {
+		return bad("the comma may mark thousands or a fraction: leave it out, or use a point")
+	}
+	whole, fraction, dotted := strings.Cut(strings.Replace(number, ",", ".", 1), ".")
 	if whole == "" && fraction == "" || dotted && fraction == "" || !digits(whole) || !digits(fraction) {
 		return bad("use a number with B, K, M, G, T or P, as in 512, 4K, 1.5G")
 	}
@@ -48,17 +51,23 @@ func ParseSize(text string) (uint64, error) {
 	return n + part, nil
 }
 
+// IsUnit says whether a word is a unit without a number, such as GiB.
+func IsUnit(word string) bool {
+	number, _ := splitSuffix(word)
+	return word != "" && number == ""
+}
+
 // splitSuffix parts "1.5GiB" into "1.5" and 3.
 func splitSuffix(text string) (number string, power int) {
 	t := strings.ToUpper(text)
 	if n := len(t); n > 2 && strings.HasSuffix(t, "IB") && strings.IndexByte(suffixes[1:], t[n-3]) >= 0 {
 		t = t[:n-2]
-	} else if n > 1 && strings.HasSuffix(t, "B") && strings.IndexByte(suffixes[1:], t[n-2]) >= 0 {
+	} else if n > 1 && (t[n-1] == 'B' || t[n-1] == 'I') && strings.IndexByte(suffixes[1:], t[n-2]) >= 0 {
 		t = t[:n-1]
 	}
 	if n := len(t); n > 0 {
 		if p := strings.IndexByte(suffixes, t[n-1]); p >= 0 {
-			return t[:n-1], p
+			return strings.TrimSuffix(t[:n-1], " "), p
 		}
 	}
 	return t, 0

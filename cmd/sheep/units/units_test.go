@@ -9,13 +9,14 @@ func TestParseSize(t *testing.T) {
 	good := map[string]uint64{
 		"0": 0, "512": 512, "512B": 512, "4K": 4096, "4k": 4096, "10M": 10 << 20, "1.5G": 3 << 29, "2T": 2 << 40, "1P": 1 << 50, "0.5K": 512,
 		".5K": 512, "1GiB": 1 << 30, "1gb": 1 << 30, "16P": 16 << 50, "1.0": 1, "18446744073709551615": math.MaxUint64, "15E": 15 << 60,
+		"1 G": 1 << 30, "10 GiB": 10 << 30, "10Gi": 10 << 30, "1,5T": 3 << 39,
 	}
 	for text, want := range good {
 		if got, err := ParseSize(text); err != nil || got != want {
 			t.Errorf("ParseSize(%q) = %d, %v; want %d", text, got, err, want)
 		}
 	}
-	for _, text := range []string{"", " ", "12x", "bogus", "-1", "+1", "1.5", "0.3K", "1.", "1..5G", ".", "K", "B", "iB", "1KK", "1 G", "1e3", "16E",
+	for _, text := range []string{"", " ", "12x", "bogus", "-1", "+1", "1.5", "0.3K", "1.", "1..5G", ".", "K", "B", "iB", "1KK", "1 0G", "1,500G", "1,5,0G", "1,5.0G", "1i", "1Bi", "1e3", "16E",
 		"18446744073709551616", "99999999999999999999999", "1.0000000000000000001G", "0x10", "١"} {
 		if got, err := ParseSize(text); err == nil {
 			t.Errorf("ParseSize(%q) = %d; want an error", text, got)
@@ -37,7 +38,7 @@ func TestHuman(t *testing.T) {
 // FuzzParseSize: never a panic, and what is accepted is at most 64 bits and monotone under a
 // suffix.
 func FuzzParseSize(f *testing.F) {
-	for _, s := range []string{"1.5G", "12x", "99P", ".5K", "1GiB", "18446744073709551615", "0.000000000000000001E"} {
+	for _, s := range []string{"1.5G", "1,5 Ti", "12x", "99P", ".5K", "1GiB", "18446744073709551615", "0.000000000000000001E"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

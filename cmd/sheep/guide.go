@@ -1,0 +1,129 @@
+package main
+
+import (
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/manual"
+)
+
+func (s *shell) manCommand() *cli.Command {
+	return &cli.Command{Name: "man", Usage: "print the manual page", Action: func(c *cli.Context) error {
+		s.printf("%s", guide.Page(c.App))
+		return nil
+	}}
+}
+
+// guide goes into --help and the manual page.
+var guide = &manual.Guide{Arguments: argumentWords, Examples: examples, Sections: []manual.Section{
+	{Title: "EXIT STATUS", Terms: [][2]string{
+		{"0", "done"}, {"1", "refused or failed"}, {"2", "no connection, or the system failed"}, {"3", "exists already"},
+		{"4", "no space"}, {"5", "there is no such thing"}, {"64", "wrong use of the command"},
+	}},
+	{Title: "ENVIRONMENT", Terms: [][2]string{{"SHEEP_ADDRESS", "the nodes to ask, unless --address names them"}}},
+	{Title: "FILES", Terms: [][2]string{
+		{"/etc/sheepdog/sheep.conf", "the options of this machine's node; commands find its address there"},
+		{defaultDir, "the node's data"},
+	}},
+	{Title: "SEE ALSO", Terms: [][2]string{
+		{"sheep-nbd(8)", "serves one VDI to a virtual machine or to the kernel"},
+		{"/usr/share/doc/sheepdog", "how to install and run a cluster"},
+	}},
+}}
+
+// argumentWords explain arguments. The longest key that fits a command counts.
+var argumentWords = map[string]string{
+	"NAME":   "a VDI's name",
+	"NEW":    "the new name, without spaces, / and :",
+	"SIZE":   "bytes, or a number with a unit: 512M, 10 GiB, 1.5T; units are powers of 1024",
+	"OFFSET": "the first byte, such as 4096 or 1G; 0 if it is left out",
+	"LENGTH": "how many bytes; all if it is left out",
+	"ID":     "a node's number, as sheep node list shows it",
+	"SHELL":  "bash, zsh or fish",
+
+	"daemon DIR":        "a directory for data, one for each disk",
+	"cluster set KEY":   "one of the settings above",
+	"cluster set VALUE": "the new value, or default",
+	"node DIR":          "the disk's directory on the node's machine",
+
+	"vdi create NAME":   "the new VDI's name, without spaces, / and :",
+	"vdi import SOURCE": "an image file, an nbd:// address, or - for stdin",
+	"vdi import NAME":   "the new VDI's name",
+	"vdi export NAME":   "a VDI; NAME:SNAP is one of its snapshots",
+	"vdi export TARGET": "a new image file, an nbd:// address, or - for stdout",
+	"vdi backup FILE":   "the file to write; stdout if it is left out",
+	"vdi restore FILE":  "backups, the oldest first; stdin if none is named",
+	"vdi set KEY":       "one of the settings above, with = and its value",
+	"vdi KEY":           "an attribute's name",
+	"vdi VALUE":         "the attribute's value",
+
+	"backup DIR":      "the directory that holds the backups",
+	"backup run NAME": "a VDI's name, or a pattern such as 'vm*'",
+	"tls DIR":         "the directory of the certificates; /etc/sheepdog/tls if it is left out",
+	"tls OUT-DIR":     "the directory for the new certificate and its key",
+	"tls NAME":        "the client's name in its certificate",
+	"disk DIR":        "a data directory of a stopped node",
+	"disk OBJECT":     "the name of an object's file",
+}
+
+// examples has at least one command line for each command.
+var examples = map[string][]string{
+	"daemon": {"sheep daemon --listen 10.0.0.1:7000 --join 10.0.0.2,10.0.0.3 /var/lib/sheepdog"},
+	"dev":    {"sheep dev", "sheep dev --nodes 5 --dir ./cluster"},
+
+	"cluster info":          {"sheep cluster info", "sheep cluster info -a 10.0.0.1,10.0.0.2 --json"},
+	"cluster format":        {"sheep cluster format --copies 3"},
+	"cluster shutdown":      {"sheep cluster shutdown"},
+	"cluster upgrade":       {"sheep cluster upgrade"},
+	"cluster set":           {"sheep cluster set recovery-speed 200M", "sheep cluster set rebuild-after default"},
+	"cluster check":         {"sheep cluster check"},
+	"cluster recover force": {"sheep cluster recover force"},
+
+	"node list":        {"sheep node list"},
+	"node info":        {"sheep node info"},
+	"node recovery":    {"sheep node recovery"},
+	"node drain":       {"sheep node drain 3", "sheep node drain 3 --undo"},
+	"node rm":          {"sheep node rm 3"},
+	"node disk list":   {"sheep node disk list"},
+	"node disk add":    {"sheep node disk add /mnt/disk2 -a 10.0.0.2"},
+	"node disk remove": {"sheep node disk remove /mnt/disk2 -a 10.0.0.2"},
+
+	"vdi create":      {"sheep vdi create vm1 20G", "sheep vdi create scratch 1.5T --copies 2 --json"},
+	"vdi list":        {"sheep vdi list", "sheep vdi list vm1 --json"},
+	"vdi tree":        {"sheep vdi tree"},
+	"vdi graph":       {"sheep vdi graph | dot -Tsvg >disks.svg"},
+	"vdi check":       {"sheep vdi check vm1"},
+	"vdi delete":      {"sheep vdi delete vm1 -s monday", "sheep vdi delete vm1 --with-snapshots"},
+	"vdi snapshot":    {"sheep vdi snapshot vm1 -s monday", "sheep vdi snapshot db db-log -s before-upgrade"},
+	"vdi clone":       {"sheep vdi clone debian -s v1 vm2"},
+	"vdi rollback":    {"sheep vdi rollback vm1 -s monday"},
+	"vdi rename":      {"sheep vdi rename vm1 web1"},
+	"vdi resize":      {"sheep vdi resize vm1 40G"},
+	"vdi read":        {"sheep vdi read vm1 0 512 | od -c"},
+	"vdi write":       {"sheep vdi write vm1 <disk.img"},
+	"vdi import":      {"sheep vdi import debian.qcow2 debian"},
+	"vdi export":      {"sheep vdi export vm1:monday vm1.qcow2"},
+	"vdi backup":      {"sheep vdi backup vm1 -s monday full.bak", "sheep vdi backup vm1 -s tuesday --from monday changes.bak"},
+	"vdi restore":     {"sheep vdi restore vm1 full.bak changes.bak"},
+	"vdi object":      {"sheep vdi object vm1 --index 0"},
+	"vdi handover":    {"sheep vdi handover vm1 --to host2"},
+	"vdi lock list":   {"sheep vdi lock list"},
+	"vdi lock unlock": {"sheep vdi lock unlock vm1"},
+	"vdi set":         {"sheep vdi set vm1 iops=500 bandwidth=100M", "sheep vdi set vm1 iops="},
+	"vdi setattr":     {"sheep vdi setattr vm1 owner alice"},
+	"vdi getattr":     {"sheep vdi getattr vm1 owner"},
+
+	"backup run":     {"sheep backup run /mnt/backup db 'vm*'"},
+	"backup list":    {"sheep backup list /mnt/backup", "sheep backup list /mnt/backup --late 2h"},
+	"backup restore": {"sheep backup restore /mnt/backup db db-old --at 2026-12-20"},
+	"backup check":   {"sheep backup check /mnt/backup"},
+
+	"tls init":   {"sheep tls init --host node1,10.0.0.1"},
+	"tls server": {"sheep tls server ./node2 --host node2,10.0.0.2"},
+	"tls client": {"sheep tls client web1 ./web1"},
+	"tls show":   {"sheep tls show"},
+
+	"disk check": {"sheep disk check /var/lib/sheepdog"},
+	"disk dump":  {"sheep disk dump /var/lib/sheepdog"},
+	"completion": {"sheep completion bash >/etc/bash_completion.d/sheep", "sheep completion fish | source"},
+	"man":        {"sheep man | man -l -"},
+}

@@ -1,0 +1,38 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/complete"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/reference"
+)
+
+func TestHelpManualAndCompletionAgree(t *testing.T) {
+	s := &shell{out: bufio.NewWriter(io.Discard)}
+	reference.Program{App: s.app, Man: []string{"man"}, Run: func(words ...string) string {
+		var out strings.Builder
+		if code := run(t.Context(), append([]string{"sheep"}, words...), nil, &out, &out); code != 0 {
+			t.Errorf("%q: exit code %d: %s", words, code, &out)
+		}
+		return out.String()
+	}}.Agree(t)
+}
+
+// FuzzCompletion: every request gets an answer, so none reaches the parser.
+func FuzzCompletion(f *testing.F) {
+	for _, line := range []string{"", "daemon --", "daemon -- x ", "vdi create -c 2 --copies 3 ", "--=", "vdi -rs", "daemon --log-level=d"} {
+		f.Add(line)
+	}
+	s := &shell{out: bufio.NewWriter(io.Discard)}
+	f.Fuzz(func(t *testing.T, text string) {
+		for _, line := range []string{"sheep --complete " + text, "sheep " + text + " --generate-bash-completion"} {
+			if !complete.Answer(context.Background(), io.Discard, s.app(), nil, strings.Split(line, " ")) {
+				t.Errorf("%q would be run", line)
+			}
+		}
+	})
+}

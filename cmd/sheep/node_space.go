@@ -1,0 +1,86 @@
+package main
+
+import (
+	"fmt"
+
+	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/units"
+)
+
+// space is one line of `node info`: a node, or all of them.
+type space struct {
+	size, used, avail uint64 // of the file systems
+	data              uint64 // the part of used that is data of VDIs
+	dataKnown         bool   // nodes of the first release do not tell
+	primaries, inSync int
+}
+
+// spaceOf sums nodes. A file system counts once, also if several nodes of one machine use it.
+func spaceOf(nodes ...admin.Node) space {
+	sum, seen := space{dataKnown: true}, map[string]bool{}
+	for _, n := range nodes {
+		sum.primaries, sum.inSync = sum.primaries+n.Primaries, sum.inSync+n.InSync
+		if n.Self == nil {
+			continue
+		}
+		for _, d := range n.Self.Disks {
+			if d.Data != nil {
+				sum.data += *d.Data
+			} else if d.Size > 0 {
+				sum.dataKnown = false
+			}
+			parts := uint64(max(d.Sharing, 1))
+			if d.FileSystem != "" {
+				if seen[d.FileSystem] {
+					continue
+				}
+				seen[d.FileSystem], parts = true, 1
+			}
+			sum.size, sum.used, sum.avail = sum.size+d.Size/parts, sum.used+d.Used/parts, sum.avail+d.Avail/parts
+		}
+	}
+	return sum
+}
+
+// spaceTable prints the nodes' space for people.
+func (s *shell) spaceTable(nodes []admin.Node) error {
+	right := func(title string, width int) output.Column {
+		return output.Column{Title: title, Width: width, Right: true}
+	}
+	t := output.NewTable(right("Id", 5), right("Size", 7), right("Used", 7), right("Sheepdog", 8), right("Avail", 7), right("Use%", 4),
+		right("Primary", 7), right("In sync", 7), output.Column{Title: "State"})
+	row := func(name string, x space, state string) {
+		human := func(bytes uint64, known bool) string {
+			if !known || x.size == 0 {
+				return "-"
+			}
+			return units.Human(bytes)
+		}
+		t.Row(name, human(x.size, true), human(x.used, true), human(x.data, x.dataKnown), human(x.avail, true), percent(x.used, x.size),
+			fmt.Sprint(x.primaries), fmt.Sprint(x.inSync), state)
+	}
+	for _, n := range nodes {
+		row(fmt.Sprint(n.ID), spaceOf(n), stateWords(&n))
+	}
+	row("Total", spaceOf(nodes...), "")
+	return t.Write(s.out)
+}
+
+// spaceLines prints it for scripts. Their total is the plain sum of the nodes that answered.
+func (s *shell) spaceLines(nodes []admin.Node) {
+	line := func(name any, x space, state string) {
+		output.Fields(s.out, name, x.size, x.used, x.avail, percent(x.used, x.size), x.primaries, x.inSync, state)
+	}
+	var sum space
+	for _, n := range nodes {
+		x := space{primaries: n.Primaries, inSync: n.InSync}
+		if n.Self != nil {
+			x.size, x.used, x.avail = n.Self.Space()
+			sum.size, sum.used, sum.avail = sum.size+x.size, sum.used+x.used, sum.avail+x.avail
+			sum.primaries, sum.inSync = sum.primaries+x.primaries, sum.inSync+x.inSync
+		}
+		line(n.ID, x, n.State)
+	}
+	line("Total", sum, "")
+}

@@ -1,0 +1,82 @@
+package nodes
+
+import (
+	"cmp"
+	"net"
+	"os"
+	"strings"
+)
+
+// Loopback is the node to ask on a machine without a configuration.
+const Loopback = "127.0.0.1"
+
+// files are the environment files of sheep.service, in its order: the later one wins.
+var files = []string{"/etc/sheepdog/sheep.env", "/etc/sheepdog/sheep.conf"}
+
+// Config is what the machine's configuration says about nodes, as lists for Split.
+type Config struct {
+	Own   string // SHEEP_ADDRESS, else the node in SHEEP_OPTIONS, else Loopback
+	Peers string // the hosts that this node joins
+}
+
+// Configured reads the machine's configuration. A file that cannot be read counts as empty.
+func Configured() Config {
+	text := ""
+	for _, file := range files {
+		b, _ := os.ReadFile(file)
+		text += string(b) + "\n\n"
+	}
+	return parseConfig(text)
+}
+
+func parseConfig(text string) Config {
+	vars := variables(text)
+	if list := vars["SHEEP_ADDRESS"]; list != "" {
+		return Config{Own: list}
+	}
+	options := vars["SHEEP_OPTIONS"]
+	listen := option(options, "listen")
+	if listen == "" {
+		return Config{Own: Loopback}
+	}
+	host, port := hostPort(listen)
+	if host == "" || net.ParseIP(host).IsUnspecified() {
+		host = cmp.Or(option(options, "advertise"), Loopback)
+	}
+	var peers []string
+	for _, gossip := range Split(option(options, "join"), 0) {
+		peer, _ := hostPort(gossip)
+		peers = append(peers, net.JoinHostPort(peer, port))
+	}
+	return Config{Own: net.JoinHostPort(host, port), Peers: strings.Join(peers, ",")}
+}
+
+// variables reads lines of NAME=VALUE. A value goes on in the next line after a backslash, and
+// within quotes.
+func variables(text string) map[string]string {
+	vars := map[string]string{}
+	for rest := strings.ReplaceAll(text, "\\\n", ""); rest != ""; {
+		var line string
+		line, rest, _ = strings.Cut(rest, "\n")
+		name, value, ok := strings.Cut(strings.TrimSpace(line), "=")
+		if !ok || strings.ContainsAny(name, "#;") {
+			continue
+		}
+		if value = strings.TrimSpace(value); strings.IndexAny(value, `"'`) == 0 {
+			value, rest, _ = strings.Cut(value[1:]+"\n"+rest, value[:1])
+		}
+		vars[strings.TrimSpace(name)] = value
+	}
+	return vars
+}
+
+// option is the last value that a command line gives a flag.
+func option(line, name string) (value string) {
+	words := strings.Fields(strings.ReplaceAll(line, "=", " "))
+	for i := 1; i < len(words); i++ {
+		if words[i-1] == "--"+name || words[i-1] == "-"+name {
+			value = strings.Trim(words[i], `"'`)
+		}
+	}
+	return value
+}
