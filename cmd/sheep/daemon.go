@@ -170,6 +170,11 @@ func (s *shell) daemon(c *cli.Context) error {
 	if why != nil {
 		return &coded{exitFailed, fmt.Sprintf("The node stopped: %v", why)}
 	}
+	if stopped != nil && c.Context.Err() == nil && os.Getenv("NOTIFY_SOCKET") != "" {
+		// The cluster told the node to stop. After a failure systemd would start it again.
+		log.Error("the node did not stop cleanly; it replays its journal at the next start", "err", stopped)
+		return nil
+	}
 	if stopped != nil {
 		return &coded{exitFailed, fmt.Sprintf("Failed to stop the node cleanly: %v", stopped)}
 	}
