@@ -27,3 +27,6 @@ func (p Peer) Client() string {
 	}
 	return at
 }
+
+// ProcessBehind is the process on this machine that made a connection, or 0 if that is unknown.
+func ProcessBehind(nc net.Conn) int { return processBehind(nc) }

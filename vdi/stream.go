@@ -74,6 +74,16 @@ func (s *Stream) EachData(f func(off, n int64) error) error { return s.EachDataF
 
 // EachDataFrom is EachData for what lies from an offset on.
 func (s *Stream) EachDataFrom(from int64, f func(off, n int64) error) error {
+	return s.each(from, func(e wire.Extent) bool { return !client.Hole(e) }, f)
+}
+
+// EachChange calls f for each range that may differ from the snapshot beneath the disk.
+func (s *Stream) EachChange(f func(off, n int64) error) error {
+	vid := s.d.Vid()
+	return s.each(0, func(e wire.Extent) bool { return e == unknown || e.Vid == vid }, f)
+}
+
+func (s *Stream) each(from int64, wanted func(wire.Extent) bool, f func(off, n int64) error) error {
 	for at, size := uint64(from), s.d.Size(); at < size; {
 		op := &client.Op{Kind: wire.KindExtents, Off: at, Len: size - at, Objects: statusObjects}
 		if err := s.do(op); err != nil {
@@ -85,7 +95,7 @@ func (s *Stream) EachDataFrom(from int64, f func(off, n int64) error) error {
 			if e == unknown { // a primary that said less than it was asked
 				n = end - at
 			}
-			if n > 0 && !client.Hole(e) {
+			if n > 0 && wanted(e) {
 				if err := f(int64(at), int64(n)); err != nil {
 					return err
 				}

@@ -85,7 +85,10 @@ func (e *takenError) Is(target error) bool { return target == syscall.ENOSPC }
 
 // sit counts one more connection of a client to a disk.
 func (w *writers) sit(identity uint64, peer nbd.Peer) *seat {
-	client := peer.Client()
+	return w.sitAs(identity, peer.Client(), peer)
+}
+
+func (w *writers) sitAs(identity uint64, client string, peer nbd.Peer) *seat {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	disk := w.disks[identity]

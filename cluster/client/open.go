@@ -141,6 +141,9 @@ func (c *Client) lastSession(m *state.Map, name string) *state.Session {
 // Size is the VDI's size in bytes as the newest map has it.
 func (d *Disk) Size() uint64 { return d.s.ident.Load().size }
 
+// Err says why all requests fail from now on, as after a fence. It is nil while they may succeed.
+func (d *Disk) Err() error { return d.s.deadErr() }
+
 // ReadOnly says that changes are refused.
 func (d *Disk) ReadOnly() bool { return d.readOnly }
 

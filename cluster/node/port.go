@@ -14,6 +14,7 @@ import (
 type port struct {
 	mux                         *wire.Mux
 	frames, raft, through, http net.Listener
+	sheepdog                    net.Listener
 
 	net   *wire.Detour  // the way to other nodes
 	peers *wire.Callers // questions to other nodes
@@ -32,9 +33,13 @@ func openPort(cfg *Config, others func(addr string) []string) (*port, error) {
 	p := &port{mux: wire.NewMux(l), net: wire.NewDetour(cfg.Net, others), conns: map[*wire.Conn]struct{}{}}
 	p.frames, p.raft = p.mux.Listen(wire.PrefaceFrames), p.mux.Listen(wire.PrefaceRaft)
 	p.through, p.http = p.mux.Listen(wire.PrefaceThrough), p.mux.Listen("")
+	p.sheepdog = p.mux.Listen(wire.Sheepdog)
 	p.peers = wire.NewCallers(p.net)
 	return p, nil
 }
+
+// Sheepdog gives the connections to the node's port that speak the original Sheepdog's protocol.
+func (n *Node) Sheepdog() net.Listener { return n.port.sheepdog }
 
 var errStopping = errors.New("this node is stopping")
 

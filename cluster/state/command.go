@@ -264,7 +264,12 @@ type AbortClose struct {
 	Why     string
 }
 
-type CloneVDI struct{ Name, Snap, New string }
+type CloneVDI struct {
+	Name, Snap, New string
+	// Adopt has a clone that takes the name of its deleted disk keep that disk's snapshots. Clients
+	// of the original protocol roll back in this way.
+	Adopt bool `json:",omitempty" level:"2"`
+}
 
 // Rollback has a working VDI begin again as one of its snapshots. It is refused while a client has
 // the VDI open for writing, whose memory is of the VDI as it was. Sessions that read it end.
@@ -288,6 +293,8 @@ type RestoreVDI struct {
 	Tag    string
 	Origin string    // of the snapshot (VDI.Origin)
 	Taken  time.Time // when the snapshot was taken that it is a copy of
+	// Number is the snapshot's number, if the disk has not got so far yet. 0: the next one.
+	Number uint32 `json:",omitempty" level:"2"`
 
 	// of the working VDI when it was compared with the snapshot
 	Gen, SessGen uint64 `json:",omitempty"`

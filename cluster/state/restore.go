@@ -14,6 +14,10 @@ import (
 // known, and the next one deletes it.
 const restoringPrefix = "restoring/"
 
+// numberMax bounds the numbers that snapshots bring along. It is far below those that could be
+// taken for tags (tagDigitsMin).
+const numberMax = 1_000_000
+
 // RestoringName is what a disk is called while a backup is read back into it.
 func RestoringName(name string) string { return restoringPrefix + name }
 
@@ -79,6 +83,9 @@ func (e *edit) restoreVDI(c *RestoreVDI) *Error {
 		e.putVDI(e.deleted(old.Vid))
 	}
 	now.LastSnap++
+	if c.Number < numberMax {
+		now.LastSnap = max(now.LastSnap, c.Number)
+	}
 	now.Name = c.Name
 	done := e.vdi(snap.Vid)
 	done.Name, done.Tag, done.SnapID, done.Origin, done.Frozen = c.Name, c.Tag, now.LastSnap, c.Origin, normal(c.Taken)

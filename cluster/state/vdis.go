@@ -124,7 +124,9 @@ func (e *edit) cloneVDI(c *CloneVDI) *Error {
 		Vid: vid, Gen: e.index, Name: c.New, Size: from.Size, Parent: from.Vid, Root: from.Root, RootGen: from.RootGen, Disk: e.index, Pool: from.Pool,
 		Created: e.now, LastSnap: e.lastSnap(c.New),
 	}
-	e.moveOutlived(c.New)
+	if !c.Adopt || c.New != c.Name {
+		e.moveOutlived(c.New)
+	}
 	e.putVDI(v)
 	e.res.Vid = vid
 	return nil

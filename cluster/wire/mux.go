@@ -19,6 +19,13 @@ const (
 	PrefaceRaft   = "SDR1" // raft's own protocol follows
 )
 
+// Sheepdog stands for the protocol of the original Sheepdog in Mux.Listen. That protocol has no
+// preface. Its first byte is a version, up to sheepdogVersionMax, and is not consumed.
+const (
+	Sheepdog           = "sheepdog"
+	sheepdogVersionMax = 0x0a
+)
+
 // helloDeadline bounds how long a connection may take to say what it is for.
 const helloDeadline = 10 * time.Second
 
@@ -73,7 +80,10 @@ func (m *Mux) hello(nc net.Conn) {
 	nc.SetReadDeadline(time.Time{})
 	s := m.subs[string(first[:])]
 	if s == nil {
-		if s = m.subs[""]; s == nil {
+		if s = m.subs[Sheepdog]; s == nil || first[0] > sheepdogVersionMax {
+			s = m.subs[""]
+		}
+		if s == nil {
 			nc.Close()
 			return
 		}
@@ -132,6 +142,9 @@ type prefixed struct {
 	net.Conn
 	rest []byte
 }
+
+// NetConn is the connection as it was accepted.
+func (p *prefixed) NetConn() net.Conn { return p.Conn }
 
 func (p *prefixed) Read(b []byte) (int, error) {
 	if len(p.rest) > 0 {

@@ -28,6 +28,7 @@ func (s *shell) clusterCommand() *cli.Command {
 		{Name: "upgrade", Usage: "use what came with a new release, once all nodes and clients run it", Flags: withAsk(), Action: s.clusterUpgrade},
 		{Name: "set", Usage: "change a setting while the cluster runs", Description: settingsHelp(), ArgsUsage: "KEY VALUE", Flags: withAsk(), Action: s.clusterSet},
 		{Name: "check", Usage: "compare all replicas of everything, versions and bytes, and repair bad blocks", Flags: withAsk(), Action: s.clusterCheck},
+		s.clusterImportCommand(),
 		s.recoverCommand(),
 	}}
 }

@@ -44,6 +44,7 @@ func (s *shell) daemonCommand() *cli.Command {
 		&cli.StringFlag{Name: "join", Usage: "any nodes of the cluster: `HOST[:PORT],...`; the port is their gossip port"},
 		&cli.StringFlag{Name: "nbd", Value: defaultNBD, Usage: "`HOST:PORT` for NBD clients, or off"},
 		&cli.StringFlag{Name: "nbd-socket", Usage: "unix socket `PATH` for NBD clients, or off (default: DIR/nbd.sock)"},
+		&cli.BoolFlag{Name: "sheepdog-protocol", Usage: "serve the original protocol (tgt, old QEMU) to other machines too, without authentication; =false: to nobody"},
 		&cli.StringFlag{Name: "zone", Usage: "`NAME` of what fails together, a rack or a room: copies go to different zones (default: each node is one)"},
 		&cli.DurationFlag{Name: "disk-timeout", Value: diskTimeout, Usage: "a disk that does not answer a call for this `TIME` has failed, unless it is the node's last"},
 		&cli.IntFlag{Name: "vnodes", Value: 64, Usage: "weight: its share of the data; 0: a gateway, which votes and exports and stores nothing"},
@@ -56,6 +57,7 @@ func daemonOptions(c *cli.Context) (*daemon.Options, error) {
 		return nil, err
 	}
 	o := &daemon.Options{Node: node.Config{Advertise: c.String("advertise"), GossipPort: c.Int("gossip-port"), Zone: c.String("zone"), VNodes: c.Int("vnodes")}}
+	o.Sheepdog = sheepdogReach(c)
 	o.Node.Store.HangTimeout = c.Duration("disk-timeout")
 	if exe, err := os.Executable(); err == nil {
 		o.Node.Guardian = []string{exe, guardianName}
@@ -117,6 +119,16 @@ func daemonOptions(c *cli.Context) (*daemon.Options, error) {
 		return nil, usageError(err)
 	}
 	return o, nil
+}
+
+func sheepdogReach(c *cli.Context) daemon.Reach {
+	switch {
+	case c.Bool("sheepdog-protocol"):
+		return daemon.ReachAll
+	case c.IsSet("sheepdog-protocol"):
+		return daemon.ReachNone
+	}
+	return daemon.ReachLocal
 }
 
 // nbdSecurity reads the flags about TLS.

@@ -43,7 +43,7 @@ func (s *shell) vdiCommand() *cli.Command {
 			&cli.BoolFlag{Name: "reconnect", Usage: "end the VDI's NBD connections, for clients that connect again by themselves and see the new size then; others get I/O errors"})},
 		{Name: "read", Usage: "write the VDI's bytes to stdout", ArgsUsage: "NAME [OFFSET [LENGTH]]", Flags: withAsk(snapshotFlag), Action: s.vdiRead},
 		{Name: "write", Usage: "write stdin to the VDI", ArgsUsage: "NAME [OFFSET [LENGTH]]", Flags: withAsk(), Action: s.vdiWrite},
-		{Name: "import", Usage: "make a VDI from a disk image: a file, a disk of an NBD server, or - for stdin", ArgsUsage: "SOURCE NAME", Action: s.vdiImport, Flags: withAsk(
+		{Name: "import", Usage: "make a VDI from a disk image: a file, a disk of an NBD server or an old cluster, or - for stdin", ArgsUsage: "SOURCE NAME", Action: s.vdiImport, Flags: withAsk(
 			&cli.StringFlag{Name: "format", DefaultText: "as the image begins", Usage: "the image's `FORMAT`: raw, qcow2, vmdk, vhdx or vdi"},
 			&cli.BoolFlag{Name: "other-files", Usage: "also read the files that the image names, such as its backing file"},
 			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "as the cluster was formatted", Usage: "keep `N` copies"})},

@@ -15,6 +15,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/image"
 	"github.com/sheepdog-go/sheepdog/vdi"
+	"github.com/sheepdog-go/sheepdog/vdi/sheepdog"
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
 )
 
@@ -33,6 +34,9 @@ type source struct {
 }
 
 func (s *shell) vdiImport(c *cli.Context) error {
+	if sheepdog.IsURL(c.Args().First()) {
+		return s.vdiImportSheepdog(c)
+	}
 	if err := arguments(c, "SOURCE", "NAME"); err != nil {
 		return err
 	}

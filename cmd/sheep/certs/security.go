@@ -81,6 +81,9 @@ func (s *Security) readAccess() (*Access, error) {
 	return access, nil
 }
 
+// Restricts says whether the flags keep any client by TCP from any disk.
+func (s *Security) Restricts() bool { return s.Mode == nbd.TLSRequired || s.verify || s.limited }
+
 // ErrUsage begins the text of errors in the wording of flags.
 var ErrUsage = errors.New("Invalid")
 

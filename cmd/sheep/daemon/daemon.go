@@ -12,6 +12,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
+	"github.com/sheepdog-go/sheepdog/vdi/sheepdog/server"
 )
 
 // drainTimeout bounds how long NBD clients are still served when the node stops: what is under way,
@@ -22,12 +23,13 @@ const drainTimeout = 10 * time.Second
 // admin API.
 type Node struct {
 	*node.Node
-	options *Options
-	gateway *gateway
-	nbd     nbdServers
-	admin   *admin.Server
-	log     *slog.Logger
-	started time.Time
+	options  *Options
+	gateway  *gateway
+	nbd      nbdServers
+	sheepdog *server.Server
+	admin    *admin.Server
+	log      *slog.Logger
+	started  time.Time
 
 	told     chan struct{} // closed when the admin API says stop
 	tellOnce sync.Once
@@ -93,6 +95,7 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 	for _, l := range listeners {
 		n.serve(func() error { return n.nbd.behind(l).Serve(l) })
 	}
+	n.sheepdog = n.serveSheepdog()
 	settle, cancel := context.WithCancel(context.Background())
 	n.unsettle = cancel
 	n.settling.Go(func() { n.revive(settle) })
@@ -104,7 +107,7 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 	})
 	n.settling.Go(func() {
 		if n.registered(settle) {
-			n.gateway.open()
+			n.gateway.open(n.sheepdog.Start)
 		}
 	})
 	log.Info("node started", "address", n.Addr(), "directories", o.Node.Dirs, "nbd", o.Node.NBD, "socket", o.Socket.Path, "uuid", n.UUID())
@@ -145,12 +148,16 @@ func (n *Node) Stop(ctx context.Context) error {
 		n.settling.Wait()
 		drain, cancel := context.WithTimeout(ctx, drainTimeout)
 		defer cancel()
+		var closing sync.WaitGroup
+		closing.Go(func() { n.sheepdog.Close(drain) })
 		if err := n.nbd.Shutdown(drain); err != nil {
 			n.log.Warn("not every NBD client could be served to the end", "err", err)
 		}
+		closing.Wait()
 		n.gateway.close()
 		n.admin.Shutdown(drain)
 		n.stopErr = n.Node.Stop(ctx)
+		n.sheepdog.Wait()
 		n.serving.Wait()
 		n.log.Info("node stopped", "address", n.Addr())
 	})
@@ -163,11 +170,13 @@ func (n *Node) Crash() {
 		n.unsettle()
 		now, cancel := context.WithCancel(context.Background())
 		cancel()
+		n.sheepdog.Close(now)
 		n.Node.Crash()
 		n.nbd.Shutdown(now)
 		n.gateway.close()
 		n.admin.Shutdown(now)
 		n.settling.Wait()
+		n.sheepdog.Wait()
 		n.serving.Wait()
 	})
 }

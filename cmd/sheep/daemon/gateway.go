@@ -40,8 +40,8 @@ func newGateway(n *node.Node, o *Options, log *slog.Logger) *gateway {
 	return &gateway{node: n, options: o, log: log, opened: make(chan struct{})}
 }
 
-// open makes the client, once the node has a number.
-func (g *gateway) open() {
+// open makes the client, once the node has a number. first gets it before any NBD client does.
+func (g *gateway) open(first func(*client.Client, *vdi.Backend)) {
 	cfg := client.Config{Maps: nodeMaps{g.node}, Net: g.node.Net(), Propose: g.node.Propose, Latest: g.node.Latest, Local: g.node.Engine(), LocalNode: g.node.Self().Node,
 		Owner: g.node.Addr(), RetainBytesMax: g.options.RetainBytesMax, Logger: g.log}
 	c, err := client.New(cfg)
@@ -49,7 +49,9 @@ func (g *gateway) open() {
 		g.log.Error("NBD clients cannot be served", "err", err)
 		return
 	}
-	g.ready.Store(&served{c, vdi.NewBackend(c, vdi.BackendOptions{})})
+	b := vdi.NewBackend(c, vdi.BackendOptions{})
+	first(c, b)
+	g.ready.Store(&served{c, b})
 	close(g.opened)
 }
 

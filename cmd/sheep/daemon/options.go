@@ -22,6 +22,7 @@ type Options struct {
 
 	Socket   nbd.UnixSocket  // where NBD clients of this machine connect; no path: nowhere
 	Security *certs.Security // of NBD by TCP; nil: no TLS
+	Sheepdog Reach           // of the original protocol
 
 	NBDBytesMax int64 // what NBD requests under way may hold, in bytes (nbd.Config.MaxBytes)
 	// what may be kept of unflushed writes, in bytes (client.Config.RetainBytesMax)

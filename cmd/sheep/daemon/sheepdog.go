@@ -1,0 +1,69 @@
+package daemon
+
+import (
+	"errors"
+	"net"
+	"path/filepath"
+
+	"github.com/sheepdog-go/sheepdog/nbd"
+	"github.com/sheepdog-go/sheepdog/objstore/vfs"
+	"github.com/sheepdog-go/sheepdog/vdi/sheepdog/server"
+)
+
+// Reach says who may use the protocol of the original Sheepdog, which has no authentication.
+type Reach int
+
+const (
+	// ReachLocal admits the node's own user by the unix socket. It admits loopback too, unless NBD
+	// by TCP is off or restricted.
+	ReachLocal Reach = iota
+	ReachAll
+	ReachNone
+)
+
+// Files in the node's first directory.
+const (
+	sheepdogSocket = "sock"
+	sheepdogLocks  = "sheepdog-locks.json"
+)
+
+// serveSheepdog serves that protocol on the node's port and on its unix socket. The node runs
+// without the socket if it cannot be made: a directory's path may be too long for one.
+func (n *Node) serveSheepdog() *server.Server {
+	o := n.options
+	fsys := o.Node.Store.FS
+	if fsys == nil {
+		fsys = vfs.OS{}
+	}
+	s := server.New(server.Config{
+		Propose: n.Propose, Latest: n.Latest, Formatted: func() bool { return n.Cluster() != "" }, Admit: o.admitSheepdog,
+		FS: fsys, LockFile: filepath.Join(o.Node.Dirs[0], sheepdogLocks), Logger: n.log,
+	})
+	s.Serve(n.Sheepdog())
+	if o.Sheepdog == ReachNone || o.Node.Store.FS != nil { // a simulated disk holds no socket
+		return s
+	}
+	l, err := nbd.ListenUnix(nbd.UnixSocket{Path: filepath.Join(o.Node.Dirs[0], sheepdogSocket)})
+	if err != nil {
+		n.log.Info("the Sheepdog protocol has no unix socket", "err", err)
+		return s
+	}
+	s.Serve(l)
+	return s
+}
+
+// admitSheepdog says why a connection is not served.
+func (o *Options) admitSheepdog(nc net.Conn) error {
+	from, _ := nc.RemoteAddr().(*net.TCPAddr)
+	switch {
+	case o.Sheepdog == ReachNone:
+		return errors.New("the node runs with --sheepdog-protocol=false")
+	case o.Sheepdog == ReachAll || nc.LocalAddr().Network() == "unix":
+		return nil
+	case from == nil || !from.IP.IsLoopback():
+		return errors.New("clients beyond loopback need --sheepdog-protocol")
+	case o.Node.NBD == "" || o.Security.Restricts():
+		return errors.New("NBD by TCP is off or restricted, so clients need the unix socket or --sheepdog-protocol")
+	}
+	return nil
+}

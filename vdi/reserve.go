@@ -1,0 +1,57 @@
+package vdi
+
+import (
+	"errors"
+	"fmt"
+	"syscall"
+
+	"github.com/sheepdog-go/sheepdog/nbd"
+)
+
+// ErrOvertaken says that another client has changed a disk while a Reservation had yielded it.
+var ErrOvertaken = errors.New("another client has changed the disk meanwhile")
+
+// Reservation gives a client of another protocol a place among the writers of a disk (writers.go).
+// While it has taken the disk, the Backend's NBD clients can read the disk and cannot change it.
+// Its methods are called one at a time.
+type Reservation struct{ seat *seat }
+
+// Reserve makes a Reservation that has not taken the disk yet. No other client of the disk may have
+// the same name. End it.
+func (b *Backend) Reserve(identity uint64, name string) *Reservation {
+	return &Reservation{b.writers.watch(identity, name)}
+}
+
+// watch seats a client that does not write now, and that learns when another one does.
+func (w *writers) watch(identity uint64, name string) *seat {
+	s := w.sitAs(identity, name, nbd.Peer{})
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	s.u.refused, s.u.late = true, s.u.disk.writer != nil
+	return s
+}
+
+// Take makes the client the disk's writer. Its error wraps syscall.EBUSY or ErrOvertaken.
+func (r *Reservation) Take() error {
+	w, u := r.seat.w, r.seat.u
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch {
+	case u.disk.writer != nil && u.disk.writer != u:
+		return fmt.Errorf("%s writes the disk: %w", u.disk.writer.name, syscall.EBUSY)
+	case u.late:
+		return ErrOvertaken
+	}
+	u.disk.writer, u.refused = u, false
+	u.writeLocked()
+	return nil
+}
+
+// Yield lets others write a disk that was taken. It can be taken again until one of them does.
+func (r *Reservation) Yield() {
+	r.End()
+	r.seat = r.seat.w.watch(r.seat.u.disk.identity, r.seat.u.name)
+}
+
+// End gives the place up.
+func (r *Reservation) End() { r.seat.leave(nil) }
