@@ -68,9 +68,33 @@ type Config struct {
 	// from its arrival until its reply was written. It is called from many goroutines and must be
 	// fast.
 	Observe func(op Op, length uint64, took time.Duration, code uint32)
+	// ObserveExport, if set, is called when a connection has opened an export, with the export's
+	// canonical name. Its result, unless nil, is told of that connection's requests as Observe is.
+	ObserveExport func(export string) Observer
 
 	// Deprecated: Quiet is not called.
 	Quiet func() bool
+}
+
+// Observer is told of each answered request: see [Config.Observe].
+type Observer = func(op Op, length uint64, took time.Duration, code uint32)
+
+// observer joins both hooks for a connection; nil: there is none.
+func (c *Config) observer(export string) Observer {
+	var own Observer
+	if c.ObserveExport != nil {
+		own = c.ObserveExport(export)
+	}
+	switch {
+	case own == nil:
+		return c.Observe
+	case c.Observe == nil:
+		return own
+	}
+	return func(op Op, length uint64, took time.Duration, code uint32) {
+		c.Observe(op, length, took, code)
+		own(op, length, took, code)
+	}
 }
 
 // complete fills in defaults and refuses what makes no sense.

@@ -25,6 +25,8 @@ type Conn struct {
 	opened time.Time
 	terms  terms
 
+	observe Observer // may be nil
+
 	tr   transport
 	life lifetime
 	in   receiver // the reader's alone
@@ -61,6 +63,7 @@ func newConn(h *handshake, name string, dev Device, info ExportInfo, cancel cont
 	c.life.cancel = func() { cancel(); h.cancel() }
 	c.gate = gate{c: c, dev: dev, blockStatus: info.BlockStatus}
 	c.out.c = c
+	c.observe = h.srv.cfg.observer(info.Name)
 	c.in.begin(c, h.rd)
 	h.peer.end.begin(c)
 	return c

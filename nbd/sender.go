@@ -149,7 +149,7 @@ func (s *sender) finish() (freed int64, count int, stats ConnStats) {
 	if s.batch.reqs.first == nil {
 		return
 	}
-	observe := s.c.srv.cfg.Observe
+	observe := s.c.observe
 	var now time.Time
 	if observe != nil {
 		now = time.Now()
