@@ -58,9 +58,10 @@ type Gossip struct {
 
 	mu       sync.Mutex // guards what follows
 	self     Meta
-	refused  map[string]bool // clusters that were complained about
-	conflict time.Time       // when one was last told of
-	foreign  Meta            // the last node that was refused
+	refused  map[string]bool   // clusters that were complained about
+	faults   map[string]string // by entry of Config.Join: see Target
+	conflict time.Time         // when one was last told of
+	foreign  Meta              // the last node that was refused
 	// by memberlist's name: memberlist changes its own nodes while one looks at them
 	met  map[string]peer
 	left int // how many have left

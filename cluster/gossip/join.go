@@ -27,6 +27,9 @@ var resolve = wire.Resolve
 
 // seed is one host to join through. Its name may stand for several addresses, and for others later.
 type seed struct {
+	text     string // as Config.Join has it
+	fault    string // why the last try failed
+	quiet    bool   // it has answered, or the log has said that it does not
 	host     string
 	port     uint16
 	at       []netip.AddrPort
@@ -37,20 +40,12 @@ type seed struct {
 
 // join looks for others for as long as this node runs.
 func (g *Gossip) join() {
-	seeds := g.seeds()
+	seeds, started := g.seeds(), time.Now()
 	changed := false // what this node is known by
 	for try, wait := 1, joinFast; ; try++ {
 		for _, s := range seeds {
-			fresh := g.look(s)
-			there := func(at netip.AddrPort) bool { return g.reached(s, at) }
-			if !fresh && slices.ContainsFunc(s.at, there) {
-				continue // whoever is there tells of the others
-			}
-			for _, at := range s.at {
-				if g.ctx.Err() == nil && !there(at) {
-					g.tryJoin(s, at)
-				}
-			}
+			g.visit(s)
+			g.report(s, started)
 		}
 		if try%int(resolvePeriod/joinPeriod) == 0 {
 			changed = g.checkKnown(changed)
@@ -66,6 +61,20 @@ func (g *Gossip) join() {
 	}
 }
 
+// visit joins through the addresses of a seed at which no node is known.
+func (g *Gossip) visit(s *seed) {
+	fresh := g.look(s)
+	there := func(at netip.AddrPort) bool { return g.reached(s, at) }
+	if !fresh && slices.ContainsFunc(s.at, there) {
+		return // whoever is there tells of the others
+	}
+	for _, at := range s.at {
+		if g.ctx.Err() == nil && !there(at) {
+			g.tryJoin(s, at)
+		}
+	}
+}
+
 // seeds reads Config.Join. What is no address is told, and left out.
 func (g *Gossip) seeds() (list []*seed) {
 	for _, text := range g.cfg.Join {
@@ -75,10 +84,11 @@ func (g *Gossip) seeds() (list []*seed) {
 		}
 		n, err := strconv.ParseUint(port, 10, 16)
 		if err != nil || n == 0 || host == "" {
-			g.log.Warn("nobody can be joined there: use HOST or HOST:PORT", "join", text)
+			g.log.Warn("nobody can be joined there", "join", text, "next", "use HOST or HOST:PORT in --join")
+			g.setFault(text, "it is neither HOST nor HOST:PORT")
 			continue
 		}
-		list = append(list, &seed{host: host, port: uint16(n), joined: map[netip.AddrPort]int{}})
+		list = append(list, &seed{text: text, host: host, port: uint16(n), joined: map[netip.AddrPort]int{}})
 	}
 	return list
 }
@@ -92,9 +102,10 @@ func (g *Gossip) look(s *seed) bool {
 	ips, err := resolve(g.ctx, s.host)
 	if err != nil {
 		if !s.failed && g.ctx.Err() == nil {
-			g.log.Warn("a node to join through is not found; it is looked for again and again", "join", s.host, "error", err)
+			g.log.Warn("a node to join through is not found; it is looked for again and again", "join", s.host, "error", err,
+				"next", "correct the name in --join, or add it to DNS")
 		}
-		s.failed = true
+		s.failed, s.fault = true, "the name is not found"
 		return false
 	}
 	s.failed, s.resolved = false, time.Now()
@@ -137,6 +148,10 @@ func (g *Gossip) tryJoin(s *seed, at netip.AddrPort) {
 	g.mu.Lock()
 	m := g.foreign
 	g.mu.Unlock()
+	s.fault = g.explain(at, err)
+	if m.Cluster != "" {
+		s.fault = "the node there belongs to another cluster"
+	}
 	if m.Cluster != "" && g.cfg.Refused != nil {
 		g.cfg.Refused(m.Addr, m.Cluster)
 	}

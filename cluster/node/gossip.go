@@ -49,3 +49,21 @@ func (j *joiner) lookup(uuid string) string {
 	}
 	return j.gossip.Addr(uuid)
 }
+
+// JoinTargets says how joining through each entry of Config.Join has fared.
+func (n *Node) JoinTargets() []gossip.Target {
+	if g, ok := n.joiner.gossip.(*gossip.Gossip); ok {
+		return g.Targets()
+	}
+	return nil
+}
+
+// storing counts the nodes that gossip knows and that store data, with this one.
+func (j *joiner) storing() (nodes int) {
+	for _, m := range append(j.gossip.Met(), j.meta("")) {
+		if m.VNodes > 0 {
+			nodes++
+		}
+	}
+	return nodes
+}

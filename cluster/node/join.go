@@ -161,6 +161,12 @@ func (j *joiner) format(ctx context.Context, copies, minCopies, pgs int, force b
 		}
 		return &state.Error{Code: state.Formatted, Text: "the cluster is formatted already"}
 	}
+	if j.Cluster() == "" {
+		f := state.Format{Copies: copies, MinCopies: minCopies, PGs: pgs}
+		if err := f.Check(j.storing()); err != nil {
+			return err
+		}
+	}
 	// An earlier call may have chosen a cluster's name, and got no further.
 	if j.Cluster() == "" || j.cons.Blank() && j.othersBlank(ctx) {
 		if err := j.bootstrap(); err != nil {

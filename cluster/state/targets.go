@@ -152,8 +152,8 @@ func (m *Map) poolFor(copies, minCopies int) *Pool {
 func (e *edit) fillPool(p *Pool) *Error {
 	first := p.ID == 0
 	here := e.weights(func(n *Node) bool { return n.stores() && (n.Up || first && !n.Ended) })
-	if len(here) < p.MinCopies {
-		return refuse(Invalid, "%d copies with min-copies %d need at least %d nodes that store; there are %d", p.Copies, p.MinCopies, p.MinCopies, len(here))
+	if err := p.enoughNodes(len(here)); err != nil {
+		return err
 	}
 	m := e.m
 	groups := slices.Grow(slices.Clone(m.Groups), p.PGs)

@@ -1,0 +1,21 @@
+package state
+
+// Check refuses a format that a cluster with so many storing nodes would refuse. A node asks before
+// it founds a cluster, because it cannot undo that.
+func (c *Format) Check(nodes int) error {
+	p, err := newPool(0, c.Copies, c.MinCopies, c.PGs)
+	if err == nil {
+		err = p.enoughNodes(nodes)
+	}
+	if err != nil {
+		return err
+	}
+	return nil
+}
+
+func (p *Pool) enoughNodes(nodes int) *Error {
+	if nodes < p.MinCopies {
+		return refuse(Invalid, "%d copies with min-copies %d need at least %d nodes that store; there are %d", p.Copies, p.MinCopies, p.MinCopies, nodes)
+	}
+	return nil
+}
