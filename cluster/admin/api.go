@@ -32,6 +32,8 @@ type Status struct {
 	Levels  *Levels  `json:"levels,omitempty"` // absent: not formatted
 	Waits   []Wait   `json:"waits,omitempty"`  // requests that wait for long, and what for
 	Deleted *Deleted `json:"deleted,omitempty"`
+	// addresses of --join that a node without a cluster does not reach
+	Join []JoinTarget `json:"join,omitempty"`
 }
 
 // DiskTrouble is a disk that a person should look after.

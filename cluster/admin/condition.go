@@ -88,8 +88,9 @@ type facts struct {
 	health  Health
 	waits   []Wait
 	disks   []DiskTrouble
-	slow    []string // addresses of nodes that can't keep up
-	detours []string // addresses of nodes that others reach only by way of others
+	join    []JoinTarget // that are not reached
+	slow    []string     // addresses of nodes that can't keep up
+	detours []string     // addresses of nodes that others reach only by way of others
 }
 
 // diagnose finds the condition. What is worse comes first.
@@ -99,6 +100,8 @@ func diagnose(f *facts) diagnosis {
 	switch {
 	case !m.Formatted() && f.cluster != "":
 		return diagnosis{Joining, "waiting for the other nodes of the cluster: a majority must be up", "start the other nodes"}
+	case !m.Formatted() && len(f.join) > 0:
+		return diagnosis{Unformatted, state.ErrUnformatted.Error(), joinStep(f.join)}
 	case !m.Formatted():
 		return diagnosis{Unformatted, state.ErrUnformatted.Error(), "sheep cluster format"}
 	case m.ShutDown:

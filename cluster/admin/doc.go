@@ -4,14 +4,13 @@
 // The table in routes.go has all requests. A running node lists them at /v1.
 //
 // An error is a JSON object {"code", "error"} with a fitting HTTP status; Client turns it back into
-// an error that wraps fs.ErrExist, fs.ErrNotExist and so on. Everything about disks themselves
-// (names, snapshots, reading and writing) is agreed state or the data path: it needs only map and
-// propose from here.
+// an error that wraps fs.ErrExist, fs.ErrNotExist and so on. Programs need only map and propose
+// to manage VDIs; the routes in routes_vdi.go wrap these two for people and scripts.
 //
 // Requests that a browser sends for a foreign page are refused; there are no passwords, so the port
 // belongs on a network that only administrators and nodes reach.
 //
-// Goroutines: one that accepts, until the node's port is closed. One that looks at the recovery
-// once a second, until Shutdown. One for each request, of net/http, and one for each other node
-// that a request asks, at most fanOutMax at once.
+// Goroutines: one that accepts, until the node's port is closed. Three that sample the recovery, the
+// condition and the traffic, until Shutdown. One for each request, of net/http, and one for each
+// other node that a request asks, at most fanOutMax at once.
 package admin

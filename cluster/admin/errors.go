@@ -62,6 +62,13 @@ func encodeError(err error) (*Error, int) {
 	return &Error{"failed", err.Error()}, http.StatusInternalServerError
 }
 
+// refuse makes an error of one of the kinds, without the kind's own text.
+func refuse(kind error, format string, args ...any) error {
+	e, _ := encodeError(kind)
+	e.Text = fmt.Sprintf(format, args...)
+	return e
+}
+
 // ConnError says that a node could not be asked at all.
 type ConnError struct {
 	Addr string

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net"
 	"net/http"
 	"slices"
@@ -148,7 +149,7 @@ func (s *Server) postCheck(w http.ResponseWriter, r *http.Request) {
 	var req CheckRequest
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, bodyBytesMax)).Decode(&req); err != nil && !errors.Is(err, io.EOF) {
 		s.answer(w, r, func(http.ResponseWriter, *http.Request) (any, error) {
-			return nil, fmt.Errorf("understand the request: %w", err)
+			return nil, refuse(fs.ErrInvalid, "understand the request: %v", err)
 		})
 		return
 	}

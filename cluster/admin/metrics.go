@@ -24,6 +24,11 @@ var (
 	descGroups   = prometheus.NewDesc("sheepdog_groups", "Placement groups of the cluster by health.", []string{"state"}, nil)
 	descRoles    = prometheus.NewDesc("sheepdog_node_groups", "Placement groups by this node's role in them.", []string{"role"}, nil)
 	descSpace    = prometheus.NewDesc("sheepdog_disk_bytes", "Space of a disk.", []string{"disk", "kind"}, nil)
+	descSize     = prometheus.NewDesc("sheepdog_disk_size_bytes", "Size of a disk's file system. Disks of a node on one file system get equal shares.", []string{"disk"}, nil)
+	descAvail    = prometheus.NewDesc("sheepdog_disk_available_bytes", "Space that is left on a disk, shared like its size.", []string{"disk"}, nil)
+	descScrubEnd = prometheus.NewDesc("sheepdog_scrub_last_completion_timestamp_seconds", "When the scrub last finished a pass over the disk.", []string{"disk"}, nil)
+	descVoter    = prometheus.NewDesc("sheepdog_raft_voter", "1 while this node votes in raft.", nil, nil)
+	descVoters   = prometheus.NewDesc("sheepdog_raft_voters", "Nodes that vote in raft, as this node knows. More than half of them must run.", nil, nil)
 	descFailed   = prometheus.NewDesc("sheepdog_disk_failed", "1 if the disk has failed or is missing.", []string{"disk"}, nil)
 	descFull     = prometheus.NewDesc("sheepdog_disk_full", "1 if the disk is full and writes get ENOSPC.", []string{"disk"}, nil)
 	descNear     = prometheus.NewDesc("sheepdog_disk_near_full", "1 if the disk is full or will be soon.", []string{"disk"}, nil)
@@ -45,7 +50,7 @@ var (
 
 func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descNode, descLease, descLeader, descIndex, descEpoch, descGroups, descRoles, descSpace, descFailed, descFull, descNear, descInodes, descOnDisk, descScrubbed, descScrubBad, descRounds, descRot,
-		descRecovery, descRecNodes, descCopied, descWaiting, descLongest, descNoRoom, descFreeing, descCounter} {
+		descRecovery, descRecNodes, descCopied, descWaiting, descLongest, descNoRoom, descFreeing, descCounter, descSize, descAvail, descScrubEnd, descVoter, descVoters} {
 		ch <- d
 	}
 }
@@ -58,6 +63,8 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descNode, 1, strconv.FormatUint(uint64(c.node.ID()), 10), self.Version)
 	gauge(descLease, number(self.Lease))
 	gauge(descLeader, number(self.Leader))
+	gauge(descVoter, number(self.Voter))
+	gauge(descVoters, float64(len(c.node.Voters())))
 	gauge(descIndex, float64(m.Index))
 	gauge(descEpoch, float64(m.Epoch))
 	h := HealthOf(m)
@@ -78,6 +85,11 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descSpace, float64(d.Size), d.Path, "size")
 		gauge(descSpace, float64(d.Used), d.Path, "used")
 		gauge(descSpace, float64(d.Avail), d.Path, "avail")
+		gauge(descSize, float64(d.Size)/float64(max(d.Sharing, 1)), d.Path)
+		gauge(descAvail, float64(d.Avail)/float64(max(d.Sharing, 1)), d.Path)
+		if !d.Scrub.LastEnd.IsZero() {
+			gauge(descScrubEnd, float64(d.Scrub.LastEnd.Unix()), d.Path)
+		}
 		gauge(descFailed, number(d.Fault != ""), d.Path)
 		gauge(descFull, number(d.Full), d.Path)
 		gauge(descNear, number(d.Near), d.Path)
@@ -128,6 +140,7 @@ func number(b bool) float64 {
 func metricsHandler(s *Server, also []Metrics, log *slog.Logger) http.Handler {
 	r := prometheus.NewRegistry()
 	r.MustRegister(collector{s.node}, clusterCollector{s.node, &s.samples, &s.known}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	r.MustRegister(vdiCollector{s.node, s.traffic})
 	r.MustRegister(also...)
 	return promhttp.HandlerFor(r, promhttp.HandlerOpts{ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn), EnableOpenMetrics: true})
 }

@@ -157,10 +157,14 @@ func (s *sampler) progress(now time.Time, m *state.Map) map[state.NodeID]Progres
 	defer s.mu.Unlock()
 	for id, p := range all {
 		p.Nodes, p.Seconds = 1, -1
-		for _, old := range s.ring {
+		for i, old := range s.ring {
 			was := old.left[id].Left
 			if past := now.Sub(old.at).Seconds(); was > p.Left && past > 0 {
 				p.Seconds = int(float64(p.Left)*past/float64(was-p.Left)) + 1
+				// Groups that missed nothing are done at once, so the later pace counts if it is slower.
+				mid := s.ring[(i+len(s.ring))/2]
+				later := float64(p.Left) * now.Sub(mid.at).Seconds() / float64(max(mid.left[id].Left-p.Left, 1))
+				p.Seconds = max(p.Seconds, int(later))
 				break
 			}
 		}

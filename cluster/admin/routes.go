@@ -41,7 +41,7 @@ type Healthy struct {
 
 // routes is the whole API.
 func (s *Server) routes() []route {
-	return slices.Concat(s.clusterRoutes(), s.nodeRoutes())
+	return slices.Concat(s.clusterRoutes(), s.vdiRoutes(), s.nodeRoutes())
 }
 
 func (s *Server) clusterRoutes() []route {
@@ -54,10 +54,12 @@ func (s *Server) clusterRoutes() []route {
 			summary: "All nodes with their disks"},
 		{pattern: "GET /v1/recovery", id: "getRecovery", answer: s.getRecovery, out: []Recovery{},
 			summary: "The nodes that resync, and their progress"},
+		{pattern: "GET /v1/events", id: "listEvents", answer: s.getEvents, out: []Event{},
+			summary: "The latest events, newest first"},
 		{pattern: "GET /v1/usage", id: "getUsage", answer: s.getUsage, out: Usage{},
 			summary: "Bytes by VDI id, in the groups that this node is primary of",
 			query:   []param{{"all", "1: add up all nodes"}}},
-		{pattern: "GET /v1/map", id: "getMap", answer: s.getMap,
+		{pattern: "GET /v1/map", id: "getMap", answer: s.getMap, media: "*/*",
 			summary: "The agreed map: one byte with the cluster's level, then JSON",
 			query:   []param{{"after", "wait up to 25 s for a map newer than this index"}, {"vdi", "only this VDI and its family"}}},
 		{pattern: "POST /v1/propose", id: "propose", answer: s.postPropose, in: state.Command{}, out: state.Result{},
@@ -92,6 +94,13 @@ func (s *Server) nodeRoutes() []route {
 			summary: "This node's metrics for Prometheus"},
 		{pattern: "GET /v1", id: "listRoutes", serve: s.listRoutes, media: "text/plain",
 			summary: "The list of all routes"},
+		{pattern: "GET /v1/openapi.json", id: "getOpenAPI", answer: s.getOpenAPI, out: map[string]any{},
+			summary: "The OpenAPI description of all routes"},
+		{pattern: "GET /{$}", id: "getPage", serve: s.servePage, media: "text/html",
+			summary: "The status page",
+			query:   []param{{"q", "only the VDIs whose names contain this text"}}},
+		{pattern: "GET /page/{file}", id: "getPageFile", serve: s.servePage, media: "*/*",
+			summary: "The status page's style, script and icon"},
 	}
 }
 
@@ -111,7 +120,7 @@ func (s *Server) mux() *http.ServeMux {
 	for path, list := range methods {
 		mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Allow", strings.Join(list, ", "))
-			writeJSON(w, r, http.StatusMethodNotAllowed, &Error{noRoute, fmt.Sprintf("%s takes %s, not %.20s", path, strings.Join(list, " or "), r.Method)})
+			writeJSON(w, r, http.StatusMethodNotAllowed, &Error{noRoute, fmt.Sprintf("%.100s takes %s, not %.20s", r.URL.Path, strings.Join(list, " or "), r.Method)})
 		})
 	}
 	mux.HandleFunc("GET /v1/{$}", s.listRoutes)
@@ -128,7 +137,7 @@ func (s *Server) listRoutes(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, rt := range s.routes() {
-		fmt.Fprintf(table, "%s\t%s\n", strings.Replace(rt.pattern, " ", "\t", 1), rt.summary)
+		fmt.Fprintf(table, "%s\t%s\n", strings.Replace(strings.TrimSuffix(rt.pattern, "{$}"), " ", "\t", 1), rt.summary)
 		for _, p := range rt.query {
 			fmt.Fprintf(table, "\t  ?%s=\t  %s\n", p.name, p.help)
 		}

@@ -1,8 +1,8 @@
 package admin
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -82,31 +83,49 @@ type Server struct {
 	http *http.Server
 	dial func(addr string) *Client // to other nodes
 
-	metrics  http.Handler
-	samples  sampler
-	known    atomic.Pointer[diagnosis] // the newest look's; nil before the first
-	sampling context.Context
-	cancel   context.CancelFunc
+	page      Page
+	overviews overviews
+	witnessed witnessed
+	traffic   *traffic.Table
+	metrics   http.Handler
+	samples   sampler
+	known     atomic.Pointer[diagnosis] // the newest look's; nil before the first
+	sampling  context.Context
+	cancel    context.CancelFunc
 
 	mu    sync.Mutex // guards peers
 	peers map[string]*Client
 }
 
+// Config is what a Server needs beside its node. Zero means the default.
+type Config struct {
+	Network Network        // to other nodes; TCP
+	Logger  *slog.Logger   // slog.Default
+	Metrics []Metrics      // more for /metrics
+	Traffic *traffic.Table // where the node counts its clients' requests; an empty one
+	Page    Page           // serves / and /page/; the list of routes
+}
+
 // NewServer returns the API of node; Serve it. What also collects is part of /metrics: Latencies,
 // CertificateExpiry.
 func NewServer(node LocalNode, log *slog.Logger, also ...Metrics) *Server {
-	return newServer(node, NewClient, log, also)
+	return New(node, Config{Logger: log, Metrics: also})
 }
 
 // NewServerOn is NewServer for a node that reaches the others by n.
 func NewServerOn(n Network, node LocalNode, log *slog.Logger, also ...Metrics) *Server {
-	return newServer(node, func(addr string) *Client { return NewClientOn(n, addr) }, log, also)
+	return New(node, Config{Network: n, Logger: log, Metrics: also})
 }
 
-func newServer(node LocalNode, dial func(addr string) *Client, log *slog.Logger, also []Metrics) *Server {
-	s := &Server{node: node, log: log, dial: dial, peers: map[string]*Client{}}
+// New returns the API of node; Serve it.
+func New(node LocalNode, cfg Config) *Server {
+	log := cmp.Or(cfg.Logger, slog.Default())
+	s := &Server{node: node, log: log, dial: NewClient, peers: map[string]*Client{}, page: cfg.Page, traffic: cmp.Or(cfg.Traffic, new(traffic.Table))}
+	if cfg.Network != nil {
+		s.dial = func(addr string) *Client { return NewClientOn(cfg.Network, addr) }
+	}
 	s.sampling, s.cancel = context.WithCancel(context.Background())
-	s.metrics = metricsHandler(s, also, log)
+	s.metrics = metricsHandler(s, cfg.Metrics, log)
 	s.http = &http.Server{
 		Handler:           crashing(http.NewCrossOriginProtection().Handler(s.mux())),
 		ReadHeaderTimeout: headerTimeout,
@@ -121,6 +140,7 @@ func newServer(node LocalNode, dial func(addr string) *Client, log *slog.Logger,
 // its owner's affair.
 func (s *Server) Serve(l net.Listener) error {
 	go s.samples.run(s.sampling, s.node)
+	go s.traffic.Run(s.sampling, s.node.Map)
 	go s.tell(s.sampling)
 	if err := s.http.Serve(newOwnListener(l)); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
 		return fmt.Errorf("serve the admin API on %s: %w", l.Addr(), err)
@@ -139,49 +159,6 @@ func (s *Server) Shutdown(ctx context.Context) error {
 		c.Close()
 	}
 	return err
-}
-
-// answer runs a handler and writes what it returns.
-func (s *Server) answer(w http.ResponseWriter, r *http.Request, h func(http.ResponseWriter, *http.Request) (any, error)) {
-	v, err := h(w, r)
-	status := http.StatusOK
-	if err != nil {
-		if r.Context().Err() != nil {
-			return // nobody listens any more
-		}
-		v, status = encodeError(err)
-		s.log.Debug("admin request refused", "request", r.Method+" "+r.URL.Path, "from", r.RemoteAddr, "error", err)
-	}
-	if m, ok := v.(*state.Map); ok {
-		w.Header().Set("Content-Type", "application/json")
-		if err := state.WriteMap(w, m); err != nil {
-			s.log.Debug("the map was not sent", "to", r.RemoteAddr, "error", err)
-			panic(http.ErrAbortHandler) // so that what was sent does not look whole
-		}
-		return
-	}
-	writeJSON(w, r, status, v)
-}
-
-// writeJSON sends v in one line, or indented if the query has "pretty".
-func writeJSON(w http.ResponseWriter, r *http.Request, status int, v any) {
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(status)
-	out := json.NewEncoder(w)
-	if r.URL.Query().Has("pretty") {
-		out.SetIndent("", "  ")
-	}
-	out.Encode(v)
-}
-
-// body decodes a request's JSON, strictly.
-func body(w http.ResponseWriter, r *http.Request, v any) error {
-	d := json.NewDecoder(http.MaxBytesReader(w, r.Body, bodyBytesMax))
-	d.DisallowUnknownFields()
-	if err := d.Decode(v); err != nil {
-		return fmt.Errorf("understand the body of %s: %v: %w", r.URL.Path, err, fs.ErrInvalid)
-	}
-	return nil
 }
 
 func (s *Server) getMap(_ http.ResponseWriter, r *http.Request) (any, error) {
@@ -215,6 +192,14 @@ func (s *Server) getStatus(_ http.ResponseWriter, r *http.Request) (any, error) 
 // status is the cluster as this node sees it; where something is missing it asks all nodes.
 func (s *Server) status(ctx context.Context) Status {
 	m := s.node.Map()
+	if !m.Formatted() {
+		return s.statusOf(m, nil)
+	}
+	return s.statusOf(m, s.allNodes(ctx))
+}
+
+// statusOf sums up the map and the nodes' answers.
+func (s *Server) statusOf(m *state.Map, nodes []Node) Status {
 	st := Status{Cluster: m.Cluster, Created: m.Created, Index: m.Index, Epoch: m.Epoch, Epochs: epochsOf(m), Health: HealthOf(m), Settings: m.Settings,
 		Leader: s.node.Leader()}
 	for _, p := range m.Pools {
@@ -225,7 +210,6 @@ func (s *Server) status(ctx context.Context) Status {
 	}
 	f := s.factsOf(m)
 	if m.Formatted() {
-		nodes := s.allNodes(ctx)
 		l := levelsOf(m, nodes)
 		st.Levels = &l
 		st.Waits = waitsOf(nodes)
@@ -244,6 +228,7 @@ func (s *Server) status(ctx context.Context) Status {
 		}
 		f.disks = st.Disks
 	}
+	st.Join = f.join
 	d := diagnose(f)
 	st.State, st.Text, st.Is, st.Next = d.state(), d.text+st.Moving.words(), d.Condition, d.next
 	return st
@@ -326,20 +311,29 @@ func (s *Server) postPropose(w http.ResponseWriter, r *http.Request) (any, error
 	if !allowed(cmd) {
 		return nil, fmt.Errorf("this is no administrator's command: %w", fs.ErrPermission)
 	}
+	return s.propose(r.Context(), cmd)
+}
+
+// propose returns nil once the command's result is known. It fills in a missing id and time.
+func (s *Server) propose(request context.Context, cmd *state.Command) (state.Result, error) {
+	cmd.ID = cmp.Or(cmd.ID, newID())
+	if cmd.Time.IsZero() {
+		cmd.Time = time.Now()
+	}
 	if !s.node.Map().Formatted() && s.node.Cluster() == "" {
-		return nil, state.ErrUnformatted // there is nobody to agree with
+		return state.Result{}, state.ErrUnformatted // there is nobody to agree with
 	}
 	if d := s.known.Load(); d != nil && d.hopeless() {
-		return nil, fmt.Errorf("nothing was changed: %s. Next step: %s", d.text, d.next)
+		return state.Result{}, fmt.Errorf("nothing was changed: %s. Next step: %s", d.text, d.next)
 	}
-	ctx, cancel := context.WithTimeoutCause(r.Context(), proposeWait, fmt.Errorf("%w: is a majority of the voters up?", ErrNoAnswer))
+	ctx, cancel := context.WithTimeoutCause(request, proposeWait, fmt.Errorf("%w: is a majority of the voters up?", ErrNoAnswer))
 	defer cancel()
 	result, err := s.node.Propose(ctx, cmd)
 	if err != nil {
-		if ctx.Err() != nil && r.Context().Err() == nil {
-			return nil, fmt.Errorf("agree on it with the cluster: %w", context.Cause(ctx))
+		if ctx.Err() != nil && request.Err() == nil {
+			return state.Result{}, fmt.Errorf("agree on it with the cluster: %w", context.Cause(ctx))
 		}
-		return nil, err
+		return state.Result{}, err
 	}
 	return result, nil
 }
@@ -364,6 +358,9 @@ func (s *Server) postFormat(w http.ResponseWriter, r *http.Request) (any, error)
 		if p.VNodes > 0 {
 			nodes++
 		}
+	}
+	if faults, astray := s.joinFaults(); !f.Few && (astray || len(faults) > 0 && f.Copies > nodes && nodes == 1) {
+		return nil, refuse(fs.ErrInvalid, "this node is alone, because --join fails (%s); correct it, or say -f to make a new cluster here", joinWords(faults))
 	}
 	if f.Copies > nodes && !f.Few {
 		return nil, fmt.Errorf("number of copies (%d) is larger than number of nodes (%d); wait for more, or say -f if they come later: %w", f.Copies, nodes, fs.ErrInvalid)

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -19,7 +20,9 @@ func (s *Server) tell(ctx context.Context) {
 	tick := time.NewTicker(sampleEvery)
 	defer tick.Stop()
 	said, seen, times := Condition(""), Condition(""), 0
+	nodes := state.NoNode
 	for {
+		nodes = s.sayJoined(nodes)
 		now := s.look(ctx)
 		s.known.Store(&now)
 		if now.Condition != seen {
@@ -41,14 +44,26 @@ func (s *Server) tell(ctx context.Context) {
 }
 
 func (s *Server) say(st Status) {
-	switch {
-	case st.State == "running":
+	s.witnessed.add(Event{time.Now(), st.State != "running", "Cluster status: " + st.Text})
+	if st.State == "running" {
 		s.log.Info("cluster", "status", st.Text)
-	case st.Next == "":
-		s.log.Warn("cluster", "status", st.Text)
-	default:
-		s.log.Warn("cluster", "status", st.Text, "next", st.Next)
+		return
 	}
+	s.log.Warn("cluster", "status", st.Text, "next", cmp.Or(st.Next, "watch `sheep cluster info`"))
+}
+
+// sayJoined logs one line for each node from the number first on, and returns the next number.
+func (s *Server) sayJoined(first state.NodeID) state.NodeID {
+	m := s.node.Map()
+	if !m.Formatted() || s.node.ID() == state.NoNode {
+		return first // the map may be an old one from raft's log
+	}
+	for _, n := range m.Nodes {
+		if n.ID >= first {
+			s.log.Info("a new node has joined", "node", n.ID, "address", n.Addr)
+		}
+	}
+	return m.NextNode
 }
 
 // look finds the condition from what this node knows. Without a lease it asks the nodes that vote.
@@ -64,6 +79,7 @@ func (s *Server) look(ctx context.Context) diagnosis {
 // factsOf is what this node knows without asking others.
 func (s *Server) factsOf(m *state.Map) *facts {
 	n := s.thisNode()
+	join, _ := s.joinFaults()
 	return &facts{now: time.Now(), m: m, cluster: s.node.Cluster(), lease: n.Self.Lease, voters: s.node.Voters(), health: HealthOf(m), waits: n.Self.Waits, disks: troubles(&n),
-		slow: n.Self.SlowNodes, detours: n.Self.Detours}
+		join: join, slow: n.Self.SlowNodes, detours: n.Self.Detours}
 }

@@ -168,7 +168,7 @@ func (g *group) giveUp(sg *state.Group) {
 	if !g.open() {
 		return
 	}
-	g.e.log.summed(slog.LevelInfo, "copies are given up, which other nodes keep")
+	g.e.log.summed(slog.LevelDebug, "copies are given up, which other nodes keep")
 	g.drop()
 }
 

@@ -166,7 +166,9 @@ func serveDevice(ctx context.Context, o *options, log *slog.Logger) (err error) 
 	}
 	defer disks.close()
 	exports := attach.Watch(vdi.NewBackend(disks.client, vdi.BackendOptions{ReadOnly: o.readOnly, Only: o.target, Identity: disks.vdi.Identity(), Thin: true, Steady: true}))
-	server, err := nbd.NewServer(nbd.Config{Logger: log, OpenTimeout: o.connect}, exports)
+	observe, stopCounting := disks.countTraffic()
+	defer stopCounting()
+	server, err := nbd.NewServer(nbd.Config{Logger: log, Observe: observe, OpenTimeout: o.connect}, exports)
 	if err != nil {
 		return err
 	}

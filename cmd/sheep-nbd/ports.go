@@ -42,8 +42,8 @@ type ports struct {
 }
 
 // openPorts opens the sockets that systemd passed, or else the one that the flags ask for.
-func openPorts(ctx context.Context, o *options, b nbd.Backend, log *slog.Logger) (*ports, error) {
-	cfg := nbd.Config{Logger: log, QuietDrain: true, HandshakeTimeout: o.shaking}
+func openPorts(ctx context.Context, o *options, b nbd.Backend, observe nbd.Observer, log *slog.Logger) (*ports, error) {
+	cfg := nbd.Config{Logger: log, Observe: observe, QuietDrain: true, HandshakeTimeout: o.shaking}
 	local, err := nbd.NewServer(cfg, b)
 	if err != nil {
 		return nil, err

@@ -39,7 +39,9 @@ func serve(ctx context.Context, o *options) error {
 	}
 	defer disks.close()
 	backend := newCounted(vdi.NewBackend(disks.client, vdi.BackendOptions{ReadOnly: o.readOnly, Only: o.target, As: o.export, Description: o.describe}), o.clients)
-	p, err := openPorts(ctx, o, backend, log)
+	observe, stop := disks.countTraffic()
+	defer stop()
+	p, err := openPorts(ctx, o, backend, observe, log)
 	if err != nil {
 		return err
 	}

@@ -49,6 +49,9 @@ func (s *shell) clusterInfo(c *cli.Context) error {
 			s.printf("%s\n", st.Text)
 		default:
 			s.printf("Cluster status: %s\n", st.Text)
+			for _, t := range st.Join {
+				s.printf("Cannot join %s: %s\n", t.Addr, t.Fault)
+			}
 			if st.Next != "" {
 				s.printf("Next step: %s\n", st.Next)
 			}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/admin/page"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
@@ -85,12 +86,13 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 	}
 	n.gateway = newGateway(n.Node, o, log)
 	requests := newRequestCounters()
-	n.nbd, err = newNBDServers(o, o.nbdConfig(log, requests), n.gateway)
+	n.nbd, err = newNBDServers(o, o.nbdConfig(log, requests, n.gateway), n.gateway)
 	if err != nil {
 		closeAll(listeners)
 		return nil, errors.Join(err, n.Node.Stop(ctx))
 	}
-	n.admin = admin.NewServerOn(n.Net(), &localNode{n}, log, append(n.nbd.metrics(), requests.all(), admin.Limits(n.Map, n.gateway.limited))...)
+	n.admin = admin.New(&localNode{n}, admin.Config{Network: n.Net(), Logger: log, Traffic: &n.gateway.traffic, Page: page.Serve,
+		Metrics: append(n.nbd.metrics(), requests.all(), admin.Limits(n.Map, n.gateway.limited))})
 	n.serve(func() error { return n.admin.Serve(n.HTTP()) })
 	for _, l := range listeners {
 		n.serve(func() error { return n.nbd.behind(l).Serve(l) })

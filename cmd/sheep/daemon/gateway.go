@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -26,6 +27,7 @@ type gateway struct {
 	node    *node.Node
 	options *Options
 	log     *slog.Logger
+	traffic traffic.Table
 	ready   atomic.Pointer[served]
 	opened  chan struct{} // closed when ready is set
 }
@@ -67,6 +69,16 @@ func (g *gateway) limited() map[string]time.Duration {
 		return s.client.Limited()
 	}
 	return nil
+}
+
+// observe counts the requests to an export with those of its VDI.
+func (g *gateway) observe(export string) nbd.Observer {
+	name, _ := vdi.SplitName(export)
+	v := g.node.Map().Working(name)
+	if v == nil {
+		return nil // only its snapshots are left
+	}
+	return vdi.CountIn(g.traffic.Counter(v))
 }
 
 // List implements nbd.Backend.

@@ -104,3 +104,11 @@ func (o *Options) clusterAt(ctx context.Context, addr string) string {
 	}
 	return st.Cluster
 }
+
+// JoinTargets tells the admin API how --join has fared.
+func (l *localNode) JoinTargets() (list []admin.JoinTarget) {
+	for _, t := range l.n.JoinTargets() {
+		list = append(list, admin.JoinTarget(t))
+	}
+	return list
+}

@@ -76,6 +76,6 @@ func (o *Options) network() wire.Network {
 }
 
 // nbdConfig is what package nbd is told.
-func (o *Options) nbdConfig(log *slog.Logger, requests requestCounters) nbd.Config {
-	return nbd.Config{Logger: log, Observe: requests.observe, QuietDrain: true, MaxBytes: o.NBDBytesMax}
+func (o *Options) nbdConfig(log *slog.Logger, requests requestCounters, g *gateway) nbd.Config {
+	return nbd.Config{Logger: log, Observe: requests.observe, ObserveExport: g.observe, QuietDrain: true, MaxBytes: o.NBDBytesMax}
 }

@@ -1,0 +1,50 @@
+package admin
+
+import (
+	"fmt"
+	"strings"
+)
+
+// JoinTarget is an address from a node's --join.
+type JoinTarget struct {
+	Addr  string `json:"addr"`            // as it was typed
+	Fault string `json:"fault,omitempty"` // why no node was reached there; absent: one was
+}
+
+// joining is a LocalNode that knows how its --join has fared.
+type joining interface {
+	JoinTargets() []JoinTarget
+}
+
+// joinFaults are the addresses of --join that a node without a cluster does not reach. astray says
+// that it reaches none of them and has met no node: it should not found a cluster.
+func (s *Server) joinFaults() (faults []JoinTarget, astray bool) {
+	node, ok := s.node.(joining)
+	if !ok || s.node.Map().Formatted() {
+		return nil, false
+	}
+	all := node.JoinTargets()
+	for _, t := range all {
+		if t.Fault != "" {
+			faults = append(faults, t)
+		}
+	}
+	return faults, len(all) > 0 && len(faults) == len(all) && len(s.node.Met()) == 1
+}
+
+// joinStep is the next step for an unformatted node that does not reach these addresses.
+func joinStep(faults []JoinTarget) string {
+	var addrs []string
+	for _, t := range faults {
+		addrs = append(addrs, t.Addr)
+	}
+	return fmt.Sprintf("correct --join, or start the node at %s; `sheep cluster format` would make a new cluster without it", some(addrs))
+}
+
+func joinWords(faults []JoinTarget) string {
+	var words []string
+	for _, t := range faults {
+		words = append(words, t.Addr+": "+t.Fault)
+	}
+	return strings.Join(words, "; ")
+}

@@ -1,0 +1,78 @@
+package admin
+
+import (
+	"encoding/json"
+	"errors"
+	"io"
+	"io/fs"
+	"net/http"
+	"reflect"
+	"strings"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// answer runs a handler and writes what it returns.
+func (s *Server) answer(w http.ResponseWriter, r *http.Request, h func(http.ResponseWriter, *http.Request) (any, error)) {
+	v, err := h(w, r)
+	status := http.StatusOK
+	if err != nil {
+		if r.Context().Err() != nil {
+			return // nobody listens any more
+		}
+		v, status = encodeError(err)
+		s.log.Debug("admin request refused", "request", r.Method+" "+r.URL.Path, "from", r.RemoteAddr, "error", err)
+	}
+	if m, ok := v.(*state.Map); ok {
+		w.Header().Set("Content-Type", "application/json")
+		if err := state.WriteMap(w, m); err != nil {
+			s.log.Debug("the map was not sent", "to", r.RemoteAddr, "error", err)
+			panic(http.ErrAbortHandler) // so that what was sent does not look whole
+		}
+		return
+	}
+	writeJSON(w, r, status, v)
+}
+
+// writeJSON sends v in one line, or indented if the query has "pretty".
+func writeJSON(w http.ResponseWriter, r *http.Request, status int, v any) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	out := json.NewEncoder(w)
+	if r.URL.Query().Has("pretty") {
+		out.SetIndent("", "  ")
+	}
+	out.Encode(v)
+}
+
+// body decodes a request's JSON, strictly. It ignores the content type, so `curl -d` is enough.
+func body(w http.ResponseWriter, r *http.Request, v any) error {
+	d := json.NewDecoder(http.MaxBytesReader(w, r.Body, bodyBytesMax))
+	d.DisallowUnknownFields()
+	err := d.Decode(v)
+	if err == nil {
+		return nil
+	}
+	why := strings.TrimPrefix(err.Error(), "json: ")
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" {
+		why = "the field " + wrong.Field + " takes " + jsonKind(wrong.Type) + ", not this " + wrong.Value
+	} else if ok || err == io.EOF {
+		why = "it must be a JSON object"
+	}
+	return refuse(fs.ErrInvalid, "understand the body of %s: %.200s; /v1/openapi.json describes it", r.URL.Path, why)
+}
+
+// jsonKind names a Go type for somebody who writes JSON.
+func jsonKind(t reflect.Type) string {
+	switch v := reflect.Zero(t); {
+	case v.CanInt(), v.CanUint():
+		return "a whole number"
+	case t.Kind() == reflect.Bool:
+		return "true or false"
+	case t.Kind() == reflect.String:
+		return "a string"
+	case t.Kind() == reflect.Slice, t.Kind() == reflect.Array:
+		return "a list"
+	}
+	return "an object"
+}

@@ -1,0 +1,97 @@
+package admin
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"path"
+	"reflect"
+	"strings"
+
+	"github.com/swaggest/jsonschema-go"
+	"github.com/swaggest/openapi-go"
+	"github.com/swaggest/openapi-go/openapi3"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// getOpenAPI describes the routes. The schemas come from the Go types that the handlers use.
+func (s *Server) getOpenAPI(http.ResponseWriter, *http.Request) (any, error) {
+	r := openapi3.NewReflector()
+	r.Spec.Info.WithTitle("Sheepdog").WithVersion("1").
+		WithDescription("Every node serves this API for the whole cluster. Sizes are bytes. Later releases may add fields to the answers.")
+	r.DefaultOptions = append(r.DefaultOptions, jsonschema.ProcessWithoutTags, jsonschema.InterceptDefName(schemaName), jsonschema.InterceptProp(adjustField))
+	for _, rt := range s.routes() {
+		if err := rt.describe(r); err != nil {
+			return nil, fmt.Errorf("describe %s: %w", rt.pattern, err)
+		}
+	}
+	return r.Spec, nil
+}
+
+func (rt *route) describe(r *openapi3.Reflector) error {
+	method, path, _ := strings.Cut(strings.TrimSuffix(rt.pattern, "{$}"), " ")
+	op, err := r.NewOperationContext(method, path)
+	if err != nil {
+		return err
+	}
+	op.SetID(rt.id)
+	op.SetSummary(rt.summary)
+	op.(openapi3.OperationExposer).Operation().Parameters = rt.parameters(path)
+	if rt.in != nil {
+		op.AddReqStructure(rt.in, openapi.WithContentType("application/json"))
+	}
+	op.AddRespStructure(rt.out, openapi.WithHTTPStatus(http.StatusOK), openapi.WithContentType(cmp.Or(rt.media, "application/json")))
+	op.AddRespStructure(Error{}, func(u *openapi.ContentUnit) { u.IsDefault, u.Description = true, "The request failed" })
+	return r.AddOperation(op)
+}
+
+// parameters are the wildcards of the path and the route's query.
+func (rt *route) parameters(path string) (list []openapi3.ParameterOrRef) {
+	text := &openapi3.SchemaOrRef{Schema: new(openapi3.Schema).WithType(openapi3.SchemaTypeString)}
+	for part := range strings.SplitSeq(path, "/") {
+		if name := strings.Trim(part, "{}"); name != part {
+			list = append(list, openapi3.Parameter{Name: name, In: openapi3.ParameterInPath, Required: new(true), Schema: text}.ToParameterOrRef())
+		}
+	}
+	for _, p := range rt.query {
+		list = append(list, openapi3.Parameter{Name: p.name, In: openapi3.ParameterInQuery, Description: &p.help, Schema: text}.ToParameterOrRef())
+	}
+	return list
+}
+
+// schemaName names this package's types without a prefix.
+func schemaName(t reflect.Type, name string) string {
+	if path.Base(t.PkgPath()) == "admin" {
+		return t.Name()
+	}
+	return name
+}
+
+// adjustField tells the reflector what it cannot see in a field's type.
+func adjustField(p jsonschema.InterceptPropParams) error {
+	if !p.Processed {
+		if internalCommand(p.Field) {
+			return jsonschema.ErrSkipProperty
+		}
+		return nil
+	}
+	switch kind := p.Field.Type.Kind(); {
+	case strings.HasSuffix(p.Field.Tag.Get("json"), ",string"):
+		*p.PropertySchema = *new(jsonschema.Schema).WithType(jsonschema.String.Type())
+	case p.PropertySchema.HasType(jsonschema.Integer) && kind != reflect.Int:
+		p.PropertySchema.WithFormat("int64") // generated clients would take 32 bits
+	}
+	return nil
+}
+
+// internalCommand says whether f is a field of state.Command that /v1/propose refuses.
+func internalCommand(f reflect.StructField) bool {
+	var cmd state.Command
+	v := reflect.ValueOf(&cmd).Elem().FieldByName(f.Name)
+	if v.Kind() != reflect.Pointer || v.Type() != f.Type {
+		return false
+	}
+	v.Set(reflect.New(f.Type.Elem()))
+	return !allowed(&cmd)
+}

@@ -1,0 +1,153 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"io/fs"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// Overview is all that the status page shows. Its readers share it and must not change it.
+type Overview struct {
+	Time    time.Time
+	Self    string // the UUID of the node that gathered it
+	Map     *state.Map
+	Status  Status
+	Nodes   []Node
+	Resync  map[state.NodeID]Progress
+	Needed  map[state.NodeID]string // why guests would pause if a node stopped now
+	Usage   Usage                   // nil: a node did not tell its part
+	Traffic map[string]traffic.Load // by VDI
+	Events  []Event
+}
+
+// Page answers a browser's request for the status page or one of its files.
+type Page func(w http.ResponseWriter, r *http.Request, overview func() *Overview)
+
+// overviewAge is how long an Overview is reused, so that many browsers cost as much as one.
+const overviewAge = time.Second
+
+// overviews shares one Overview between the requests that arrive together.
+type overviews struct {
+	mu   sync.Mutex
+	get  func() *Overview
+	done time.Time // when get had its result; zero while it gathers
+}
+
+func (s *Server) servePage(w http.ResponseWriter, r *http.Request) {
+	if s.page == nil {
+		s.listRoutes(w, r)
+		return
+	}
+	s.page(w, r, s.overview)
+}
+
+func (s *Server) overview() *Overview {
+	c := &s.overviews
+	c.mu.Lock()
+	if c.get == nil || !c.done.IsZero() && time.Since(c.done) > overviewAge {
+		c.done = time.Time{}
+		c.get = sync.OnceValue(func() *Overview {
+			o := s.gather(s.sampling)
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.done = time.Now()
+			return o
+		})
+	}
+	get := c.get
+	c.mu.Unlock()
+	return get()
+}
+
+// gather asks all nodes. It asks its questions side by side, so a dead node delays it only once.
+func (s *Server) gather(ctx context.Context) *Overview {
+	m := s.node.Map()
+	o := &Overview{Time: time.Now(), Self: s.node.UUID(), Map: m, Events: s.events(m)}
+	var wg sync.WaitGroup
+	wg.Go(func() { o.Nodes = s.allNodes(ctx) })
+	wg.Go(func() { o.Traffic = s.allTraffic(ctx) })
+	wg.Go(func() { o.Usage = s.knownUsage(ctx) })
+	wg.Wait()
+	o.Status = s.statusOf(m, o.Nodes)
+	o.Resync = s.samples.progress(o.Time, m)
+	o.Needed = needed(m, o.Nodes, s.node.Voters())
+	return o
+}
+
+// needed finds the nodes that cannot stop now without a pause for guests, and says why.
+func needed(m *state.Map, nodes []Node, voters []string) map[state.NodeID]string {
+	why, answers := map[state.NodeID]string{}, map[state.NodeID]bool{}
+	var voting []state.NodeID
+	for _, n := range nodes {
+		answers[n.ID] = n.Self != nil && n.Self.Lease
+		if answers[n.ID] && slices.Contains(voters, n.UUID) {
+			voting = append(voting, n.ID)
+		}
+	}
+	if len(voting)-1 <= len(voters)/2 {
+		for _, id := range voting {
+			why[id] = "too few voting nodes would be left"
+		}
+	}
+	for _, p := range m.Pools {
+		for _, g := range m.PoolGroups(p.ID) {
+			copies := slices.DeleteFunc(slices.Clone(g.InSync), func(b state.Member) bool { return !m.InService(b) || !answers[b.Node] })
+			if len(copies) > p.MinCopies {
+				continue
+			}
+			for _, b := range copies {
+				why[b.Node] = "too few copies would be left"
+			}
+		}
+	}
+	return why
+}
+
+func (s *Server) getTraffic(_ http.ResponseWriter, r *http.Request) (any, error) {
+	if r.URL.Query().Get("self") != "" {
+		return s.traffic.Loads(s.node.Map), nil
+	}
+	return s.allTraffic(r.Context()), nil
+}
+
+// allTraffic sums the traffic of all nodes that answer.
+func (s *Server) allTraffic(ctx context.Context) map[string]traffic.Load {
+	ctx, cancel := context.WithTimeout(ctx, fanOutWait)
+	defer cancel()
+	m := s.node.Map()
+	nodes := nodesOf(m)
+	parts := make([]map[string]traffic.Load, len(nodes))
+	each(nodes, func(i int, n *Node) {
+		if n.UUID != s.node.UUID() && m.Node(n.ID).Up {
+			s.peer(n.addr()).ask(ctx, http.MethodGet, "/v1/traffic?self=1", nil, &parts[i])
+		}
+	})
+	all := s.traffic.Loads(s.node.Map)
+	for _, part := range parts {
+		for name, load := range part {
+			all[name] = all[name].Plus(load)
+		}
+	}
+	return all
+}
+
+func (s *Server) postTraffic(w http.ResponseWriter, r *http.Request) (any, error) {
+	var report traffic.Report
+	if err := body(w, r, &report); err != nil {
+		return nil, err
+	}
+	m := s.node.Map()
+	v := cmp.Or(m.Disk(report.VDI, report.Disk), m.Working(report.VDI))
+	if v == nil {
+		return nil, refuse(fs.ErrNotExist, "there is no VDI %.255q", report.VDI)
+	}
+	s.traffic.Counter(v).Add(&report.Counts)
+	return Done{true}, nil
+}

@@ -1,0 +1,97 @@
+package page
+
+import (
+	"fmt"
+	"html/template"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
+)
+
+// formats are the functions that page.html calls.
+var formats = template.FuncMap{
+	"size":     size,
+	"speed":    func(bytes float64) string { return size(uint64(bytes)) + "/s" },
+	"latency":  latency,
+	"seconds":  func(n int) string { return span(time.Duration(n) * time.Second) },
+	"ago":      func(t time.Time) string { return span(time.Since(t)) + " ago" },
+	"percent":  func(part, whole int) int { return 100 * min(part, whole) / max(whole, 1) },
+	"filled":   func(free, size uint64) int { return int(100 * float64(size-min(free, size)) / float64(max(size, 1))) },
+	"whole":    func(n float64) uint64 { return uint64(math.Ceil(n)) },
+	"count":    count,
+	"curve":    curve,
+	"pieces":   pieces,
+	"diskTone": diskTone,
+}
+
+// size uses powers of 1024 under the names that the command line gives them.
+func size(bytes uint64) string {
+	n, units := float64(bytes), []string{"B", "KB", "MB", "GB", "TB", "PB", "EB"}
+	for n >= 1000 {
+		n, units = n/1024, units[1:]
+	}
+	if n < 9.95 && bytes >= 1000 {
+		return fmt.Sprintf("%.1f %s", n, units[0])
+	}
+	return fmt.Sprintf("%.0f %s", n, units[0])
+}
+
+func latency(r traffic.Rate) string {
+	switch ms := r.Latency * 1000; {
+	case r.Requests == 0:
+		return "–"
+	case ms < 1:
+		return fmt.Sprintf("%.2f ms", ms)
+	case ms < 1000:
+		return fmt.Sprintf("%.1f ms", ms)
+	}
+	return fmt.Sprintf("%.1f s", r.Latency)
+}
+
+func span(d time.Duration) string {
+	switch {
+	case d < 2*time.Minute:
+		return fmt.Sprintf("%.0f s", max(d, 0).Seconds())
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%.0f min", d.Minutes())
+	case d < 48*time.Hour:
+		return fmt.Sprintf("%.0f hours", d.Hours())
+	}
+	return fmt.Sprintf("%.0f days", d.Hours()/24)
+}
+
+func count(n int, one, many string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return fmt.Sprint(n, " ", many)
+}
+
+// curve is the points of a line through a history, in a box of 100 by 100.
+func curve(history [traffic.Steps]uint64) string {
+	top := float64(slices.Max(history[:]))
+	if top == 0 {
+		return "0,100 100,100"
+	}
+	var points strings.Builder
+	for i, n := range history {
+		fmt.Fprintf(&points, "%.1f,%.0f ", float64(i)*100/(traffic.Steps-1), 100-90*float64(n)/top)
+	}
+	return points.String()
+}
+
+// piece is a part of a sentence.
+type piece struct {
+	Text string
+	Code bool // it stood between backquotes
+}
+
+func pieces(sentence string) (list []piece) {
+	for i, text := range strings.Split(sentence, "`") {
+		list = append(list, piece{text, i%2 == 1})
+	}
+	return list
+}

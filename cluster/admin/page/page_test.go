@@ -1,0 +1,109 @@
+package page
+
+import (
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/admin/admintest"
+	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+func TestPageFollowsTheCluster(t *testing.T) {
+	var listeners []net.Listener
+	var addrs []string
+	for range 3 {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer l.Close()
+		listeners, addrs = append(listeners, l), append(addrs, l.Addr().String())
+	}
+	cluster := admintest.New(addrs...)
+	for i, l := range listeners {
+		s := admin.New(cluster.Node(i), admin.Config{Page: Serve, Logger: slog.New(slog.DiscardHandler)})
+		go s.Serve(l)
+		t.Cleanup(func() { s.Shutdown(t.Context()) })
+	}
+	url := "http://" + addrs[0] + "/"
+	await(t, url, "There is no cluster yet")
+	await(t, url+"page/page.css", "color-scheme")
+
+	if err := cluster.Node(0).Format(t.Context(), admin.FormatRequest{Copies: 3, PGs: 4}); err != nil {
+		t.Fatal(err)
+	}
+	cluster.Apply(&state.Command{CreateVDI: &state.CreateVDI{Name: "<i>", Size: 1 << 30}})
+	cluster.Apply(&state.Command{CloseVDI: &state.CloseVDI{Name: "<i>", Tag: "<i>"}})
+	page := await(t, url+"?q=%3Ci%3E", "The cluster is healthy", "&lt;i&gt;:&lt;i&gt;", "1.0 GB", "can spare it")
+	if strings.Contains(page, "<i>") || strings.Contains(page, "Do not stop") {
+		t.Error(page)
+	}
+	cluster.Kill(2)
+	await(t, url, "some copies are missing", ">2 of 3<", "too few copies would be left", addrs[2]+" went out of service")
+	cluster.Return(2)
+	await(t, url, "being rebuilt", "4 of 4 groups left")
+}
+
+// await returns the page once it has shown each of the texts.
+func await(t *testing.T, url string, texts ...string) (page string) {
+	t.Helper()
+	deadline := time.Now().Add(time.Minute)
+	for _, text := range texts {
+		for ; !strings.Contains(page, text); time.Sleep(100 * time.Millisecond) {
+			resp, err := http.Get(url)
+			if err != nil || time.Now().After(deadline) {
+				t.Fatalf("no %q (%v) in %s", text, err, page)
+			}
+			b, _ := io.ReadAll(resp.Body)
+			resp.Body.Close()
+			page = string(b)
+		}
+	}
+	return page
+}
+
+func TestEveryConditionHasASentence(t *testing.T) {
+	for _, c := range admin.Conditions {
+		if f := sentences[c]; f.Sentence == "" || c.Waits() && f.Tone < warn {
+			t.Errorf("%s: %+v", c, f)
+		}
+	}
+}
+
+func TestTroubleIsNeverCalledHealthy(t *testing.T) {
+	for want, o := range map[string]*admin.Overview{
+		"is full":          {Status: admin.Status{Disks: []admin.DiskTrouble{{State: "near full"}, {State: "full"}}}},
+		"has failed":       {Status: admin.Status{Disks: []admin.DiskTrouble{{State: "failed"}}}},
+		"first directory":  {Status: admin.Status{NoRoom: []admin.NoRoom{{}}}},
+		"does not answer":  {Nodes: []admin.Node{{}}},
+		"could not repair": {Nodes: []admin.Node{{Self: &admin.Self{Rot: admin.Rot{Unrepairable: 1}}}}},
+	} {
+		o.Status.Is, o.Status.State = admin.Running, "running"
+		if all := findings(o); !strings.Contains(all[0].Sentence, want) || all[0].Next == "" || strings.Contains(fmt.Sprint(all), "healthy") {
+			t.Errorf("%s: %+v", want, all)
+		}
+	}
+}
+
+func TestFamily(t *testing.T) {
+	circle := newFamily([]admin.VDI{{Name: "a", From: "b:1"}, {Name: "b", From: "a:1"}}, nil, "")
+	if len(circle.Roots) != 1 || len(circle.Roots[0].Clones) != 1 {
+		t.Errorf("two VDIs that descend from each other's names: %+v", circle)
+	}
+	var many []admin.VDI
+	for i := range 1000 {
+		many = append(many, admin.VDI{Name: fmt.Sprintf("vm%03d", i)})
+	}
+	f := newFamily(many, map[string]traffic.Load{"vm999": {Read: traffic.Rate{Requests: 1}}}, "VM")
+	if len(f.Roots) != vdisShown || f.Roots[vdisShown-1].Name != "vm999" {
+		t.Errorf("%d VDIs are shown; the busy one must be the last", len(f.Roots))
+	}
+}

@@ -1,0 +1,125 @@
+package page
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/sheepdog-go/sheepdog/cluster/admin"
+)
+
+// tone is how urgent something is. Its name is a class in page.css and an icon in page.html.
+type tone int
+
+const (
+	good tone = iota
+	busy      // the cluster works on it by itself
+	warn      // guests run, and somebody should act
+	bad       // guests wait, or data is lost
+)
+
+func (t tone) String() string { return [...]string{"good", "busy", "warn", "bad"}[t] }
+
+// finding is one statement about the cluster's health.
+type finding struct {
+	Tone     tone
+	Sentence string // holds no changing numbers: a screen reader reads it out at each change
+	Detail   string
+	Next     string
+}
+
+// sentences say what each condition means for guests.
+var sentences = map[admin.Condition]finding{
+	admin.Unformatted:  {Tone: busy, Sentence: "There is no cluster yet."},
+	admin.Joining:      {Tone: warn, Sentence: "This node waits for its cluster."},
+	admin.ShuttingDown: {Tone: warn, Sentence: "The cluster is shutting down."},
+	admin.NoRoomToVote: {Tone: bad, Sentence: "Guests are paused: the cluster's log has no room."},
+	admin.NoMajority:   {Tone: bad, Sentence: "Guests are paused: too few nodes answer."},
+	admin.CutOff:       {Tone: bad, Sentence: "This node is cut off from its cluster."},
+	admin.Electing:     {Tone: warn, Sentence: "The nodes are choosing a leader."},
+	admin.DisksLost:    {Tone: bad, Sentence: "The disks with the only copies of some data are gone."},
+	admin.DataAway:     {Tone: bad, Sentence: "Some guests are paused: their data is on a node that is down."},
+	admin.Returning:    {Tone: warn, Sentence: "Some guests are paused while nodes return."},
+	admin.TooFewCopies: {Tone: bad, Sentence: "Some writes are paused: too few copies are left."},
+	admin.Slow:         {Tone: bad, Sentence: "Some requests are stuck."},
+	admin.DiskMissing:  {Tone: warn, Sentence: "Guests run, but a disk is missing."},
+	admin.SlowNode:     {Tone: warn, Sentence: "Guests run, but a node cannot keep up."},
+	admin.Degraded:     {Tone: warn, Sentence: "Guests run, but some copies are missing."},
+	admin.Detour:       {Tone: warn, Sentence: "Guests run, but some nodes cannot reach each other."},
+	admin.Moving:       {Tone: busy, Sentence: "The cluster is healthy, and data is moving between nodes."},
+	admin.Running:      {Tone: good, Sentence: "The cluster is healthy."},
+}
+
+// findings are all that an operator should know, the most urgent first. There is at least one. The
+// cluster is called healthy only if there is nothing else to say.
+func findings(o *admin.Overview) []finding {
+	all := slices.Concat(diskFindings(&o.Status), nodeFindings(o))
+	if len(all) == 0 || o.Status.Is != admin.Running && o.Status.Is != admin.Moving {
+		all = slices.Insert(all, 0, condition(&o.Status))
+	}
+	slices.SortStableFunc(all, func(a, b finding) int { return cmp.Compare(b.Tone, a.Tone) })
+	return merged(all)
+}
+
+// merged joins the findings that have the same sentence.
+func merged(all []finding) (list []finding) {
+	for _, f := range all {
+		if i := slices.IndexFunc(list, func(g finding) bool { return g.Sentence == f.Sentence }); i >= 0 {
+			list[i].Detail += "; " + f.Detail
+		} else {
+			list = append(list, f)
+		}
+	}
+	return list
+}
+
+func condition(st *admin.Status) finding {
+	f := sentences[st.Is]
+	f.Detail, f.Next = strings.TrimPrefix(strings.TrimPrefix(st.Text, "degraded: "), "waiting: "), st.Next
+	switch {
+	case st.Is == admin.Running:
+		f.Detail = "All copies are in sync. There is nothing to do"
+	case st.Is == admin.Unformatted && len(st.Join) == 0:
+		f.Next = "when all nodes are listed below, run `sheep cluster format`"
+	case st.Is == admin.Degraded && st.Next == "" && st.Moving.Nodes > 0:
+		f.Tone, f.Sentence, f.Next = busy, "Guests run, and the missing copies are being rebuilt.", "keep all nodes running until the resync ends"
+	}
+	return f
+}
+
+func diskFindings(st *admin.Status) (list []finding) {
+	const makeRoom = "delete VDIs or snapshots with `sheep vdi delete`, or add a disk with `sheep node disk add`"
+	for _, d := range st.Disks {
+		detail := fmt.Sprintf("disk %s on %s: %s", d.Path, d.Node, cmp.Or(d.Fault, size(d.Avail)+" of "+size(d.Size)+" left"))
+		switch {
+		case d.State == "full":
+			list = append(list, finding{bad, "A disk is full, so writes fail.", detail, makeRoom})
+		case d.State == "near full":
+			list = append(list, finding{warn, "A disk is nearly full.", detail, makeRoom})
+		case d.State == "failed":
+			list = append(list, finding{warn, "A disk has failed.", detail, "replace it with `sheep node disk add` and `sheep node disk remove`"})
+		case st.Is != admin.DiskMissing:
+			list = append(list, finding{warn, "A disk is missing.", detail, "mount it"})
+		}
+	}
+	for _, r := range st.NoRoom {
+		list = append(list, finding{warn, "A node's first directory is full.", "directory " + r.Path + " on " + r.Node, "free space there"})
+	}
+	return list
+}
+
+func nodeFindings(o *admin.Overview) (list []finding) {
+	for _, t := range o.Status.Join {
+		list = append(list, finding{warn, "This node cannot join the others.", "cannot join " + t.Addr + ": " + t.Fault, "correct `--join`, or start that node"})
+	}
+	for _, n := range o.Nodes {
+		switch {
+		case n.Self == nil && o.Status.State == "running":
+			list = append(list, finding{warn, "A node does not answer.", "no answer from " + address(&n), "start it, or remove it from the cluster"})
+		case n.Self != nil && n.Self.Rot.Unrepairable+n.Self.Rot.Differ > 0:
+			list = append(list, finding{warn, "The scrub found damage that it could not repair.", "found by " + address(&n) + " since its start", "run `sheep cluster check`"})
+		}
+	}
+	return list
+}

@@ -1,0 +1,61 @@
+package traffic
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+const (
+	reportEvery = time.Second
+	reportWait  = time.Second // for a node's answer
+)
+
+// Report tells a node of the requests that a program has served since its last report.
+type Report struct {
+	VDI    string `json:"vdi"`
+	Disk   uint64 `json:"disk"`   // state.VDI.Disk; it finds a VDI that was renamed
+	Counts Counts `json:"counts"` // read, write, flush, discard
+}
+
+// Send empties the counter of v into a node's table once a second, and once more when ctx ends. It
+// stays with one node until that node fails. It repeats no report, so no request counts twice.
+func Send(ctx context.Context, c *Counter, v *state.VDI, agreed func() *state.Map) {
+	client := &http.Client{Timeout: reportWait, Transport: new(http.Transport)} // no proxy
+	defer client.CloseIdleConnections()
+	tick := time.NewTicker(reportEvery)
+	defer tick.Stop()
+	for turn, last := v.Disk, false; !last; {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			last = true
+		}
+		up := slices.DeleteFunc(slices.Clone(agreed().Nodes), func(n *state.Node) bool { return !n.Up || n.Removed })
+		if len(up) == 0 {
+			continue
+		}
+		r := Report{v.Name, v.Disk, c.take()}
+		if r.Counts != (Counts{}) && !r.post(client, up[turn%uint64(len(up))].Addr) {
+			turn++
+		}
+	}
+}
+
+// post says whether the node took the report.
+func (r *Report) post(client *http.Client, addr string) bool {
+	body, _ := json.Marshal(r) // numbers and a string always encode
+	resp, err := client.Post("http://"+addr+"/v1/traffic", "application/json", bytes.NewReader(body))
+	if err != nil {
+		return false
+	}
+	defer resp.Body.Close()
+	io.Copy(io.Discard, resp.Body)
+	return resp.StatusCode == http.StatusOK
+}
