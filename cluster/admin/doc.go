@@ -10,7 +10,7 @@
 // Requests that a browser sends for a foreign page are refused; there are no passwords, so the port
 // belongs on a network that only administrators and nodes reach.
 //
-// Goroutines: one that accepts, until the node's port is closed. Three that sample the recovery, the
-// condition and the traffic, until Shutdown. One for each request, of net/http, and one for each
+// Goroutines: one that accepts, until the node's port is closed. Three that sample recovery,
+// condition and traffic, until Shutdown. One for each request, of net/http, and one for each
 // other node that a request asks, at most fanOutMax at once.
 package admin

@@ -161,7 +161,7 @@ func (s *sampler) progress(now time.Time, m *state.Map) map[state.NodeID]Progres
 			was := old.left[id].Left
 			if past := now.Sub(old.at).Seconds(); was > p.Left && past > 0 {
 				p.Seconds = int(float64(p.Left)*past/float64(was-p.Left)) + 1
-				// Groups that missed nothing are done at once, so the later pace counts if it is slower.
+				// Groups that missed nothing are done at once, so a slower later pace counts.
 				mid := s.ring[(i+len(s.ring))/2]
 				later := float64(p.Left) * now.Sub(mid.at).Seconds() / float64(max(mid.left[id].Left-p.Left, 1))
 				p.Seconds = max(p.Seconds, int(later))

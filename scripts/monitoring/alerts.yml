@@ -1,0 +1,120 @@
+# Alert rules for Prometheus. They expect the nodes in a job named "sheepdog".
+# Every node reports on the whole cluster; "max by (job)" makes one alert of that.
+groups:
+  - name: sheepdog
+    rules:
+      - alert: GuestsWait
+        expr: max by (job) (sheepdog_condition{condition=~"no-majority|no-room|cut-off|joining|electing|disks-lost|data-away|returning|too-few-copies|requests-wait"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Some guests are paused"
+          description: "Run `sheep cluster info`. It names the cause and the next step."
+
+      - alert: NoNodeAnswers
+        expr: max by (job) (up{job="sheepdog"}) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node answers"
+          description: "All guests are paused, or Prometheus is cut off. Start the nodes."
+
+      - alert: DiskFull
+        expr: sheepdog_disk_full == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Disk {{ $labels.disk }} of {{ $labels.instance }} is full"
+          description: "Writes fail. Delete VDIs or snapshots, or run `sheep node disk add`."
+
+      - alert: DiskNearFull
+        expr: sheepdog_disk_near_full == 1 unless sheepdog_disk_full == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Disk {{ $labels.disk }} of {{ $labels.instance }} is nearly full"
+          description: "Writes will fail soon. Delete VDIs or snapshots, or run `sheep node disk add`."
+
+      - alert: NoRoomForLog
+        expr: max by (job, instance) (sheepdog_no_room) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The first directory of {{ $labels.instance }} is full"
+          description: "Guests pause if this happens to most voting nodes. Free space there."
+
+      - alert: DataDamaged
+        expr: sum by (job, instance) (increase(sheepdog_scrub_results_total{what=~"unrepairable|differ"}[1d])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The scrub of {{ $labels.instance }} found damage that it could not repair"
+          description: "Run `sheep cluster check`. Restore the VDIs that it cannot repair from a backup."
+
+      - alert: NodeDown
+        expr: up{job="sheepdog"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }} is down"
+          description: "Start it. `journalctl -u sheep` on that machine says why it stopped."
+
+      - alert: MajorityAtRisk
+        expr: sum by (job) (sheepdog_raft_voter * sheepdog_lease) == floor(max by (job) (sheepdog_raft_voters > 2) / 2) + 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "One more failure of a voting node pauses all guests"
+          description: "Start the nodes that are down. Stop no other node."
+
+      - alert: DiskFailed
+        expr: sheepdog_disk_failed == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Disk {{ $labels.disk }} of {{ $labels.instance }} has failed or is missing"
+          description: "Mount it, or replace it. `sheep node disk list` shows the error."
+
+      - alert: CopiesMissing
+        expr: max by (job) (sheepdog_groups{state="degraded"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Some data has too few copies"
+          description: "Run `sheep cluster info`. Start the nodes that it names, or add a node."
+
+      - alert: ResyncStuck
+        expr: max by (job) (sheepdog_recovery_nodes) > 0 and sum by (job) (rate(sheepdog_recovery_bytes_total[5m])) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A resync makes no progress"
+          description: "`sheep node recovery` names the node. Check its log, its disks and its network."
+
+      - alert: RequestsFail
+        expr: sum by (job, vdi) (increase(sheepdog_vdi_request_errors_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Requests to VDI {{ $labels.vdi }} fail"
+          description: "The log of the node or of the sheep-nbd that serves it says why."
+
+      - alert: CertificateExpires
+        expr: sheepdog_nbd_tls_certificate_expiration_timestamp_seconds - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The NBD certificate of {{ $labels.instance }} expires within two weeks"
+          description: "Make a new one with `sheep tls server`."
+
+      - alert: BlocksRot
+        expr: increase(sheepdog_scrub_bad_total[1d]) > 0
+        labels: {severity: info}
+        annotations:
+          summary: "Disk {{ $labels.disk }} of {{ $labels.instance }} had bad blocks"
+          description: "The scrub repairs them from other copies. Replace the disk if this goes on."
+
+      - alert: DeletedStillRead
+        expr: max by (job) (sheepdog_deleted{state="read"}) > 0
+        for: 1d
+        labels: {severity: info}
+        annotations:
+          summary: "A client keeps the space of a deleted snapshot"
+          description: "`sheep cluster info` names the client. Stop it."

@@ -1,0 +1,214 @@
+# promtool test rules alerts_test.yml
+# In each test the trouble begins at minute 10. The alert must fire when it is due, and no earlier.
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_condition{job="sheepdog",instance="a:7000",condition="degraded"}', values: 1x9 0x30}
+      - {series: 'sheepdog_condition{job="sheepdog",instance="a:7000",condition="electing"}', values: 0x9 1 0x30}
+      - {series: 'sheepdog_condition{job="sheepdog",instance="a:7000",condition="no-majority"}', values: 0x10 1x30}
+    alert_rule_test:
+      - {alertname: GuestsWait, eval_time: 10m, exp_alerts: []}
+      - alertname: GuestsWait
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: sheepdog}
+            exp_annotations:
+              summary: "Some guests are paused"
+              description: "Run `sheep cluster info`. It names the cause and the next step."
+
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="sheepdog",instance="a:7000"}', values: 0x40}
+      - {series: 'up{job="sheepdog",instance="b:7000"}', values: 1x9 0x30}
+    alert_rule_test:
+      - {alertname: NoNodeAnswers, eval_time: 10m, exp_alerts: []}
+      - alertname: NoNodeAnswers
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: sheepdog}
+            exp_annotations:
+              summary: "No node answers"
+              description: "All guests are paused, or Prometheus is cut off. Start the nodes."
+
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_disk_full{job="sheepdog",instance="a:7000",disk="/d"}', values: 0x9 1x30}
+    alert_rule_test:
+      - {alertname: DiskFull, eval_time: 10m, exp_alerts: []}
+      - alertname: DiskFull
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: sheepdog, instance: "a:7000", disk: "/d"}
+            exp_annotations:
+              summary: "Disk /d of a:7000 is full"
+              description: "Writes fail. Delete VDIs or snapshots, or run `sheep node disk add`."
+
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_disk_near_full{job="sheepdog",instance="a:7000",disk="/d"}', values: 1x40}
+      - {series: 'sheepdog_disk_full{job="sheepdog",instance="a:7000",disk="/d"}', values: 1x9 0x30}
+    alert_rule_test:
+      - {alertname: DiskNearFull, eval_time: 14m, exp_alerts: []}
+      - alertname: DiskNearFull
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: sheepdog, instance: "a:7000", disk: "/d"}
+            exp_annotations:
+              summary: "Disk /d of a:7000 is nearly full"
+              description: "Writes will fail soon. Delete VDIs or snapshots, or run `sheep node disk add`."
+
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_no_room{job="sheepdog",instance="a:7000",for="log"}', values: 0x9 1x30}
+    alert_rule_test:
+      - {alertname: NoRoomForLog, eval_time: 10m, exp_alerts: []}
+      - alertname: NoRoomForLog
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: sheepdog, instance: "a:7000"}
+            exp_annotations:
+              summary: "The first directory of a:7000 is full"
+              description: "Guests pause if this happens to most voting nodes. Free space there."
+
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_scrub_results_total{job="sheepdog",instance="a:7000",what="repaired"}', values: 0+1x40}
+      - {series: 'sheepdog_scrub_results_total{job="sheepdog",instance="a:7000",what="differ"}', values: 0x9 1x30}
+    alert_rule_test:
+      - {alertname: DataDamaged, eval_time: 9m, exp_alerts: []}
+      - alertname: DataDamaged
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: sheepdog, instance: "a:7000"}
+            exp_annotations:
+              summary: "The scrub of a:7000 found damage that it could not repair"
+              description: "Run `sheep cluster check`. Restore the VDIs that it cannot repair from a backup."
+
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="sheepdog",instance="a:7000"}', values: 1x9 0x30}
+      - {series: 'up{job="other"}', values: 0x40}
+    alert_rule_test:
+      - {alertname: NodeDown, eval_time: 14m, exp_alerts: []}
+      - alertname: NodeDown
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sheepdog, instance: "a:7000"}
+            exp_annotations:
+              summary: "Node a:7000 is down"
+              description: "Start it. `journalctl -u sheep` on that machine says why it stopped."
+
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_raft_voters{job="sheepdog",instance="a:7000"}', values: 3x40}
+      - {series: 'sheepdog_raft_voter{job="sheepdog",instance="a:7000"}', values: 1x40}
+      - {series: 'sheepdog_lease{job="sheepdog",instance="a:7000"}', values: 1x40}
+      - {series: 'sheepdog_raft_voter{job="sheepdog",instance="b:7000"}', values: 1x40}
+      - {series: 'sheepdog_lease{job="sheepdog",instance="b:7000"}', values: 1x40}
+      - {series: 'sheepdog_raft_voter{job="sheepdog",instance="c:7000"}', values: 1x9 stale}
+      - {series: 'sheepdog_lease{job="sheepdog",instance="c:7000"}', values: 1x9 stale}
+    alert_rule_test:
+      - {alertname: MajorityAtRisk, eval_time: 14m, exp_alerts: []}
+      - alertname: MajorityAtRisk
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sheepdog}
+            exp_annotations:
+              summary: "One more failure of a voting node pauses all guests"
+              description: "Start the nodes that are down. Stop no other node."
+
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_disk_failed{job="sheepdog",instance="a:7000",disk="/d"}', values: 0x9 1x30}
+    alert_rule_test:
+      - {alertname: DiskFailed, eval_time: 10m, exp_alerts: []}
+      - alertname: DiskFailed
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sheepdog, instance: "a:7000", disk: "/d"}
+            exp_annotations:
+              summary: "Disk /d of a:7000 has failed or is missing"
+              description: "Mount it, or replace it. `sheep node disk list` shows the error."
+
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_groups{job="sheepdog",instance="a:7000",state="degraded"}', values: 0x9 64x30}
+      - {series: 'sheepdog_groups{job="sheepdog",instance="b:7000",state="degraded"}', values: 0x9 64x30}
+    alert_rule_test:
+      - {alertname: CopiesMissing, eval_time: 24m, exp_alerts: []}
+      - alertname: CopiesMissing
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sheepdog}
+            exp_annotations:
+              summary: "Some data has too few copies"
+              description: "Run `sheep cluster info`. Start the nodes that it names, or add a node."
+
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_recovery_nodes{job="sheepdog",instance="a:7000"}', values: 0x9 1x30}
+      - {series: 'sheepdog_recovery_bytes_total{job="sheepdog",instance="a:7000"}', values: 7x40}
+      - {series: 'sheepdog_recovery_nodes{job="copying"}', values: 1x40}
+      - {series: 'sheepdog_recovery_bytes_total{job="copying"}', values: 0+9x40}
+    alert_rule_test:
+      - {alertname: ResyncStuck, eval_time: 24m, exp_alerts: []}
+      - alertname: ResyncStuck
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sheepdog}
+            exp_annotations:
+              summary: "A resync makes no progress"
+              description: "`sheep node recovery` names the node. Check its log, its disks and its network."
+
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_vdi_request_errors_total{job="sheepdog",instance="a:7000",vdi="db",op="write"}', values: 3x9 4x30}
+    alert_rule_test:
+      - {alertname: RequestsFail, eval_time: 9m, exp_alerts: []}
+      - alertname: RequestsFail
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sheepdog, vdi: "db"}
+            exp_annotations:
+              summary: "Requests to VDI db fail"
+              description: "The log of the node or of the sheep-nbd that serves it says why."
+
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_nbd_tls_certificate_expiration_timestamp_seconds{job="sheepdog",instance="a:7000"}', values: 1210170x40}
+    alert_rule_test:
+      - {alertname: CertificateExpires, eval_time: 9m, exp_alerts: []}
+      - alertname: CertificateExpires
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sheepdog, instance: "a:7000"}
+            exp_annotations:
+              summary: "The NBD certificate of a:7000 expires within two weeks"
+              description: "Make a new one with `sheep tls server`."
+
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_scrub_bad_total{job="sheepdog",instance="a:7000",disk="/d"}', values: 0x9 2x30}
+    alert_rule_test:
+      - {alertname: BlocksRot, eval_time: 9m, exp_alerts: []}
+      - alertname: BlocksRot
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: info, job: sheepdog, instance: "a:7000", disk: "/d"}
+            exp_annotations:
+              summary: "Disk /d of a:7000 had bad blocks"
+              description: "The scrub repairs them from other copies. Replace the disk if this goes on."
+
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_deleted{job="sheepdog",instance="a:7000",state="read"}', values: 0x9 1x1450}
+    alert_rule_test:
+      - {alertname: DeletedStillRead, eval_time: 1449m, exp_alerts: []}
+      - alertname: DeletedStillRead
+        eval_time: 1450m
+        exp_alerts:
+          - exp_labels: {severity: info, job: sheepdog}
+            exp_annotations:
+              summary: "A client keeps the space of a deleted snapshot"
+              description: "`sheep cluster info` names the client. Stop it."
