@@ -40,7 +40,7 @@ func TestRulesAreFoundBroken(t *testing.T) {
 			}
 		}
 	}
-	for i := 1; i <= 24; i++ {
+	for i := 1; i <= 25; i++ {
 		if r := fmt.Sprint("R", i); !rules[r] {
 			t.Errorf("no line for %s", r)
 		}

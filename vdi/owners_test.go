@@ -15,8 +15,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/tests/world"
+	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
@@ -43,7 +46,7 @@ func owners(t *testing.T, seed uint64) {
 			o := &owner{World: w, t: t, name: fmt.Sprint("owner", i), rnd: rand.New(rand.NewPCG(seed, i+1)), disks: map[string]*content{}}
 			o.program = w.Program(o.name)
 			people.Go(func() {
-				for range 20 {
+				for range 27 {
 					o.step()
 				}
 				o.look()
@@ -133,7 +136,13 @@ func (o *owner) step() {
 	}
 	d := o.disks[name]
 	snap := pick(o.rnd, d.snaps)
-	switch n := o.rnd.IntN(14); {
+	switch n := o.rnd.IntN(19); {
+	case n == 18:
+		o.shrink(name)
+	case n == 17:
+		o.trim(name)
+	case n >= 14: // while it is in use
+		o.use(name, func() { o.alterCopy(name) })
 	case n < 4 || snap == "" && n > 8:
 		o.use(name, func() {})
 	case n == 4: // while it is in use
@@ -171,14 +180,13 @@ func (o *owner) create() {
 	o.disks[name] = &content{now: make([]byte, size), snaps: map[string][]byte{}}
 }
 
-// use writes, trims and reads the disk at random, and does something else in the middle of it.
+// use writes, zeroes and reads the disk at random, and does something else in the middle of it.
 func (o *owner) use(name string, middle func()) {
 	want := o.disks[name].now
 	disk := o.program.Disk(name)
-	if len(want) >= 8 {
-		disk.Exercise(want, 3, o.rnd.Uint64())
-	}
+	disk.Exercise(want, 2, o.rnd.Uint64())
 	middle()
+	disk.Exercise(want, 1, o.rnd.Uint64())
 	disk.Holds(want, 0, name)
 	if err := disk.Close(); err != nil {
 		o.t.Errorf("close %s: %v", name, err)
@@ -201,11 +209,49 @@ func (o *owner) rename(name string) {
 	delete(o.disks, name)
 }
 
+// alterCopy begins a change of copies, or turns one back. The next steps meet it on its way.
+func (o *owner) alterCopy(name string) {
+	res, err := o.Try(time.Minute, &state.Command{AlterCopy: &state.AlterCopy{Name: name, Copies: 2 + o.rnd.IntN(3)}})
+	if err != nil && res.Code != state.Busy {
+		o.t.Errorf("alter the copies of %s: %v", name, err)
+	}
+	time.Sleep(time.Duration(o.rnd.IntN(400)) * time.Millisecond)
+}
+
 func (o *owner) grow(name string) {
 	d := o.disks[name]
 	more := 512 * o.rnd.IntN(10<<10)
 	o.Propose(&state.Command{ResizeVDI: &state.ResizeVDI{Name: name, Size: uint64(len(d.now) + more)}})
 	d.now = append(d.now, make([]byte, more)...)
+}
+
+func (o *owner) shrink(name string) {
+	d, disk := o.disks[name], o.program.Disk(name)
+	d.now = d.now[:512*(1+o.rnd.IntN(len(d.now)/512))]
+	if err := errors.Join(vdi.Shrink(o.Ctx, disk.Disk, uint64(len(d.now)), o.propose), disk.Close()); err != nil {
+		o.t.Errorf("shrink %s: %v", name, err)
+	}
+}
+
+// trim discards whole blocks, which read as zeros afterwards.
+func (o *owner) trim(name string) {
+	const block = 4096
+	want := o.disks[name].now
+	blocks := len(want) / block
+	if blocks == 0 {
+		return
+	}
+	first := o.rnd.IntN(blocks)
+	off, n := first*block, (1+o.rnd.IntN(blocks-first))*block
+	clear(want[off:][:n])
+	disk := o.program.Disk(name)
+	if err := errors.Join(disk.Do(&client.Op{Kind: wire.KindTrim, Off: uint64(off), Len: uint64(n)}), disk.Close()); err != nil {
+		o.t.Errorf("trim %s: %v", name, err)
+	}
+}
+
+func (o *owner) propose(_ context.Context, cmd *state.Command) (state.Result, error) {
+	return o.Propose(cmd), nil
 }
 
 // restore makes another disk of a snapshot's backup.
@@ -225,8 +271,7 @@ func (o *owner) restore(name, snap string) {
 		return
 	}
 	fresh := o.fresh()
-	target := &backup.Target{Client: o.program.Client, Report: func(string, uint64, uint64) {},
-		Propose: func(_ context.Context, cmd *state.Command) (state.Result, error) { return o.Propose(cmd), nil }}
+	target := &backup.Target{Client: o.program.Client, Report: func(string, uint64, uint64) {}, Propose: o.propose}
 	if _, err := target.Restore(o.Ctx, fresh, bufio.NewReader(&stream)); err != nil {
 		o.t.Errorf("restore %s:%s as %s: %v", name, snap, fresh, err)
 		return

@@ -34,6 +34,8 @@ type Status struct {
 	Deleted *Deleted `json:"deleted,omitempty"`
 	// addresses of --join that a node without a cluster does not reach
 	Join []JoinTarget `json:"join,omitempty"`
+
+	Transfers []Transfer `json:"transfers,omitempty"`
 }
 
 // DiskTrouble is a disk that a person should look after.
@@ -68,6 +70,7 @@ type Pool struct {
 	Copies    int    `json:"copies"`
 	MinCopies int    `json:"minCopies"`
 	Groups    int    `json:"groups"`
+	Default   bool   `json:"default,omitempty"` // new disks go there
 }
 
 // Node is what one node says of itself, joined with what the map says of it.

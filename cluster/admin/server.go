@@ -203,8 +203,9 @@ func (s *Server) statusOf(m *state.Map, nodes []Node) Status {
 	st := Status{Cluster: m.Cluster, Created: m.Created, Index: m.Index, Epoch: m.Epoch, Epochs: epochsOf(m), Health: HealthOf(m), Settings: m.Settings,
 		Leader: s.node.Leader()}
 	for _, p := range m.Pools {
-		st.Pools = append(st.Pools, Pool{ID: p.ID, Copies: p.Copies, MinCopies: p.MinCopies, Groups: p.PGs})
+		st.Pools = append(st.Pools, Pool{ID: p.ID, Copies: p.Copies, MinCopies: p.MinCopies, Groups: p.PGs, Default: p.ID == m.DefaultPool})
 	}
+	st.Transfers = transfersOf(m)
 	if st.Health.Full < st.Health.Groups {
 		st.Moving = sum(s.samples.progress(time.Now(), m))
 	}
@@ -340,7 +341,8 @@ func (s *Server) propose(request context.Context, cmd *state.Command) (state.Res
 
 // allowed says which commands come from people. The others are nodes' own affair.
 func allowed(c *state.Command) bool {
-	return c.Set != nil || c.AddPool != nil || c.CreateVDI != nil || c.DeleteVDI != nil || c.CloseVDI != nil || c.CloneVDI != nil || c.Rollback != nil ||
+	return c.Set != nil || c.AddPool != nil || c.AlterCopy != nil || c.DefaultCopies != nil ||
+		c.CreateVDI != nil || c.DeleteVDI != nil || c.CloseVDI != nil || c.CloneVDI != nil || c.Rollback != nil ||
 		c.ResizeVDI != nil || c.RenameVDI != nil || c.SetVDI != nil || c.Unlock != nil || c.HandoverVDI != nil || c.EndHandover != nil || c.NodeOut != nil || c.Force != nil
 }
 

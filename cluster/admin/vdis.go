@@ -45,9 +45,7 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 		}
 		d := &list[len(list)-1]
 		d.Size, d.Shared, d.Settings, d.Deleted = v.Size, v.Shared, v.Settings, v.State == state.Frozen
-		if p := m.Pool(v.Pool); p != nil {
-			d.Copies = p.Copies
-		}
+		d.Copies = m.CopiesOf(v)
 		if usage != nil {
 			d.Used = cmp.Or(d.Used, new(uint64))
 			*d.Used += usage[v.Vid]

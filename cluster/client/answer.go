@@ -13,6 +13,7 @@ import (
 //
 //	ok                                        done
 //	not primary, old term, wrong incarnation  again, under a newer map
+//	elsewhere                                 again, in the group that is the home now
 //	behind, busy, superseded, gap             again, a little later
 //	fenced                                    the session lapsed or was taken over: see renew
 //	read-only, gone                           again under the name's new vid; without one an error
@@ -24,7 +25,7 @@ func (p *call) Answered(r *wire.Request, b *wire.Batch) {
 	switch r.Status {
 	case wire.StatusOK:
 		p.job.acknowledged(b)
-	case wire.StatusNotPrimary, wire.StatusOldTerm, wire.StatusWrongInc:
+	case wire.StatusNotPrimary, wire.StatusOldTerm, wire.StatusWrongInc, wire.StatusElsewhere:
 		if r.Done.Index > m.Index {
 			c.retry(p, r.Done.Index)
 		} else {

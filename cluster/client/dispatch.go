@@ -14,12 +14,22 @@ func (c *Client) dispatch(p *call, b *wire.Batch) {
 			return
 		}
 		m := c.cfg.Maps.Map()
+		if !p.s.route(p, m) {
+			c.retry(p, 0)
+			return
+		}
 		g := m.Group(p.group())
 		if g == nil {
 			c.park(p, m.Index+1, 0)
 			return
 		}
-		if sg := p.job.heldBy(g); sg != nil && sg.resumes.Load() != g.Resumes {
+		sg := p.job.heldBy(g)
+		if sg != nil && sg.id != g.ID && !p.pinned() { // the session has yet to follow a switch
+			c.refollow()
+			c.retry(p, 0)
+			return
+		}
+		if sg != nil && sg.id == g.ID && sg.resumes.Load() != g.Resumes {
 			if p.s.hold(p, sg, b) {
 				return
 			}

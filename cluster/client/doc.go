@@ -20,6 +20,7 @@
 //	            changeid.go  changes of shared VDIs are done once
 //	calls       call.go      a call, and what calls are for
 //	            dispatch.go  where a call goes
+//	            transfer.go  objects change their groups (R25)
 //	            answer.go    what an answer means
 //	            park.go      calls that wait
 //	            peer.go      the connection to a node's primaries

@@ -136,13 +136,13 @@ func (f *groupFlush) waitedBy(gone *atomic.Bool) bool {
 	return false
 }
 
-func (f *groupFlush) heldBy(*state.Group) *sgroup { return f.sg }
+func (f *groupFlush) heldBy(g *state.Group) *sgroup { return f.s.sgroup(g.ID.Index()) }
 
 func (f *groupFlush) ready(*state.Group, *wire.Batch) bool { return true }
 
 func (f *groupFlush) acknowledged(b *wire.Batch) {
 	f.s.mu.Lock()
-	late := f.sg.outdated(&f.call)
+	late := f.s.sgroup(f.group().Index()).outdated(&f.call)
 	f.s.mu.Unlock()
 	if late {
 		f.s.c.repeat(&f.call, b)

@@ -15,6 +15,9 @@ type groups struct {
 	holds   int    // calls that they hold back (sgroup.held)
 	// wholeAt is the newest map under which there was nothing to send again (R17). Read without mu.
 	wholeAt atomic.Uint64
+	// followed is the newest map whose switches all entries have followed (R25).
+	// Only the tender uses it.
+	followed uint64
 }
 
 // sgroup is what a session knows of one placement group that it writes to. Its session's mu guards
@@ -55,15 +58,18 @@ func (s *session) getGroup(g *state.Group) *sgroup {
 
 // cover makes the entries of all groups that objects of the VDI belong to. mu is held.
 func (s *session) cover() {
-	groups := s.c.cfg.Maps.Map().PoolGroups(s.pool.ID)
+	m := s.c.Map()
 	objects := (s.ident.Load().size + objectSize - 1) / objectSize
-	for ; s.groups.covered < objects && len(s.groups.all) < len(groups); s.groups.covered++ {
-		if idx := state.GroupOf(s.pool, s.root, uint32(s.groups.covered)).Index(); idx < len(groups) {
-			s.getGroup(groups[idx])
+	for ; s.groups.covered < objects && len(s.groups.all) < s.pool.PGs; s.groups.covered++ {
+		home, _ := s.home(m, state.GroupOf(s.pool, s.root, uint32(s.groups.covered)))
+		if g := m.Group(home); g != nil {
+			s.getGroup(g)
 		}
 	}
 }
 
-// outdated says that an answer is from before the set resumed: it says nothing of what the set has
-// now. The session's mu is held.
-func (sg *sgroup) outdated(p *call) bool { return sg != nil && p.req.Term < sg.resumedTerm }
+// outdated says that an answer is from before the set resumed, or from a former home: it says
+// nothing of what the set has now. The session's mu is held.
+func (sg *sgroup) outdated(p *call) bool {
+	return sg != nil && (sg.id != p.group() || p.req.Term < sg.resumedTerm)
+}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -245,7 +246,8 @@ func (s *session) settle(ctx context.Context, before *state.Map) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, g := range s.c.Map().PoolGroups(s.pool.ID) {
+	m := s.c.Map()
+	for _, g := range m.GroupsOf(cmp.Or(s.disk(m), v)) {
 		if g.ResumedAt > before.Index {
 			s.losses.flush = fmt.Errorf("%s: the nodes of group %d lost power while it was taken over; what %s wrote and had not flushed may be lost: %w", s.name, uint32(g.ID), w.Owner, syscall.EIO)
 		}

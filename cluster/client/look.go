@@ -115,7 +115,8 @@ func (op *Op) ask(first uint32, left uint64, m *state.Map, b *wire.Batch) {
 	var list callList
 	var asked []state.NodeID
 	for i := range l.n {
-		g := m.Group(state.GroupOf(op.s.pool, op.s.root, first+i))
+		home, _ := op.s.home(m, state.GroupOf(op.s.pool, op.s.root, first+i))
+		g := m.Group(home)
 		if g != nil && g.Primary.Node != state.NoNode && !slices.Contains(asked, g.Primary.Node) {
 			asked = append(asked, g.Primary.Node)
 			list.push(l.question(g))

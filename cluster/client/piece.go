@@ -146,6 +146,17 @@ func (p *piece) acknowledged(b *wire.Batch) {
 	s := p.s
 	s.mu.Lock()
 	sg := s.sgroup(p.group().Index())
+	// Nothing is kept for a former home, so its answer has to say that the change is durable.
+	former := p.pinned() && sg.id != p.group()
+	if former && p.req.Flags&wire.FlagFUA != 0 {
+		s.losses.heal(p)
+		s.mu.Unlock()
+		p.settled(nil, b)
+		return
+	}
+	if former {
+		p.req.Flags |= wire.FlagFUA
+	}
 	if sg.outdated(&p.call) {
 		s.mu.Unlock()
 		s.c.repeat(&p.call, b)

@@ -143,8 +143,9 @@ var errMayBeOverwritten = errors.New("the VDI is shared, and others may have wri
 // that, and only they know. mu is held.
 func (s *session) resumed(sg *sgroup, count uint64) {
 	sg.resumes.Store(count)
-	if v := s.c.cfg.Maps.Map().VDI(s.ident.Load().vid); v != nil && v.State == state.Closing {
-		s.c.refollow() // a snapshot waits for it
+	m := s.c.Map()
+	if v := m.VDI(s.ident.Load().vid); v != nil && (v.State == state.Closing || m.TransferOf(v.Root) != nil) {
+		s.c.refollow() // a snapshot or a switch waits for it
 	}
 	if !s.shared || s.losses.flush != nil {
 		return
@@ -243,6 +244,10 @@ func (p *resend) heldBy(*state.Group) *sgroup { return nil }
 
 // ready: or the map asks for another resending than the one it is part of.
 func (p *resend) ready(g *state.Group, b *wire.Batch) bool {
+	if g.ID != p.sg.id {
+		p.settled(errSwitched, b)
+		return false
+	}
 	p.s.mu.Lock()
 	if !p.part.aborted && g.Resumes == p.part.target {
 		p.s.mu.Unlock()

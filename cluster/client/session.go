@@ -57,8 +57,8 @@ type target struct {
 	name     string // as it was opened, for messages
 	snap     bool   // a snapshot: never follows its name
 	root     uint32
-	pool     *state.Pool
-	identity uint64 // of the disk, or of the snapshot (state.VDI)
+	pool     *state.Pool // at that time: it gives the index of an object's group (transfer.go)
+	identity uint64      // of the disk, or of the snapshot (state.VDI)
 }
 
 // changes are the writes, zeros and trims of a session.
@@ -194,14 +194,19 @@ func (s *session) follow(m *state.Map, b *wire.Batch) {
 	s.tellReconnect(v.Reconnect)
 }
 
-// followGroups looks which groups resumed.
+// followGroups looks which groups resumed, and which are not the home any more.
 func (s *session) followGroups(m *state.Map, b *wire.Batch) {
 	s.mu.Lock()
 	groups := s.groups.all
 	s.mu.Unlock()
+	all := true
 	for _, sg := range groups {
 		if g := m.Group(sg.id); g != nil && g.Resumes != sg.resumes.Load() {
 			s.resume(sg, b)
 		}
+		all = s.followSwitch(sg, m) && all
+	}
+	if all {
+		s.groups.followed = m.Index
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 // A snapshot has all that was answered before it began (R22). Where groups resumed and may have
 // lost some of that (R17), it waits for the word of every session's client that it is there again,
-// and durable. So does an heir (heir.go).
+// and durable. So do an heir (heir.go) and a transfer (transfer.go).
 
 // tellTimeout is of one try.
 const tellTimeout = 10 * time.Second
@@ -24,7 +24,7 @@ func (c *Client) tellResent(m *state.Map) {
 			continue
 		}
 		v := m.VDI(ses.Vid)
-		if v == nil || v.State != state.Closing && m.HeirOf(v.Vid) == nil || !m.Owes(ses) {
+		if v == nil || v.State != state.Closing && m.HeirOf(v.Vid) == nil && m.TransferOf(v.Root) == nil || !m.Owes(ses) {
 			continue
 		}
 		// A session that is over here, or only about to begin, has nothing to send again; one that

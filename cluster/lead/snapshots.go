@@ -3,6 +3,7 @@ package lead
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -88,23 +89,25 @@ func (l *Leader) judge(m *state.Map, all []*state.VDI) []due {
 	known := map[uint16]bool{} // pools
 	for _, v := range all {
 		c := l.closings[closingID{v.Vid, v.Closing}]
-		terms, owing := c.complete(m, v), m.Owing(v.Vid)
+		complete, owing := c.complete(m.GroupsOf(v)), m.Owing(v.Vid)
 		switch {
-		case terms != nil && owing == nil:
+		case complete && owing == nil:
 		case time.Since(c.since) <= closeTimeout:
 			return nil
 		default:
-			why = fmt.Sprintf("%d of %d groups have reported after %s", len(c.reports), len(m.PoolGroups(v.Pool)), closeTimeout)
+			why = fmt.Sprintf("%d of %d groups have reported after %s", len(c.reports), len(m.GroupsOf(v)), closeTimeout)
 			if owing != nil {
 				why += fmt.Sprintf(", and %s has not sent again what groups lost with their nodes' power", owing.Owner)
 			}
 		}
-		if v == all[0] {
-			freeze.Terms = terms
-		} else if !known[v.Pool] {
-			freeze.Others = append(freeze.Others, state.PoolTerms{Pool: v.Pool, Terms: terms})
+		for _, pool := range m.PoolsOf(v) {
+			if pool == all[0].Pool {
+				freeze.Terms = termsOf(m, pool)
+			} else if !known[pool] {
+				freeze.Others = append(freeze.Others, state.PoolTerms{Pool: pool, Terms: termsOf(m, pool)})
+			}
+			known[pool] = true
 		}
-		known[v.Pool] = true
 	}
 	if why != "" {
 		cmd := &state.Command{AbortClose: &state.AbortClose{Vid: freeze.Vid, Closing: freeze.Closing, Why: why}}
@@ -113,17 +116,15 @@ func (l *Leader) judge(m *state.Map, all []*state.VDI) []due {
 	return []due{{fmt.Sprintf("freeze of vid %06x", freeze.Vid), &state.Command{FreezeVDI: freeze}}}
 }
 
-// complete returns the groups' terms if every one of them has reported under its current term.
-func (c *closing) complete(m *state.Map, v *state.VDI) []uint64 {
-	groups := m.PoolGroups(v.Pool)
-	if len(c.reports) < len(groups) {
-		return nil
-	}
+// complete says that every group has reported under its current term.
+func (c *closing) complete(groups []*state.Group) bool {
+	return !slices.ContainsFunc(groups, func(g *state.Group) bool { return c.reports[g.ID] != g.Term })
+}
+
+func termsOf(m *state.Map, pool uint16) []uint64 {
+	groups := m.PoolGroups(pool)
 	terms := make([]uint64, len(groups))
 	for i, g := range groups {
-		if c.reports[g.ID] != g.Term {
-			return nil
-		}
 		terms[i] = g.Term
 	}
 	return terms

@@ -36,7 +36,7 @@ func (c *closings) mapChanged(m *state.Map) {
 		c.mu.Lock()
 		if !c.jobs[k] && c.e.ctx.Err() == nil {
 			c.jobs[k] = true
-			c.e.wg.Go(func() { c.run(k, d.Pool) })
+			c.e.wg.Go(func() { c.run(k) })
 		}
 		c.mu.Unlock()
 	}
@@ -48,12 +48,12 @@ func (c *closings) current(k closingKey) bool {
 	return d != nil && d.State == state.Closing && d.Closing == k.id && c.e.ctx.Err() == nil
 }
 
-func (c *closings) run(k closingKey, pool uint16) {
+func (c *closings) run(k closingKey) {
 	job := &closeJob{e: c.e, key: k, wake: make(chan struct{}, 1), begun: map[*group]uint64{}, done: map[*group]uint64{}}
 	t := time.NewTicker(reportInterval)
 	defer t.Stop()
 	for c.current(k) {
-		job.begin(pool)
+		job.begin()
 		job.report()
 		select {
 		case <-t.C:
@@ -80,11 +80,16 @@ type closeJob struct {
 	at       time.Time
 }
 
-// begin flushes every group of the pool that we serve and have not flushed under its term. The
+// begin flushes every group of the VDI that we serve and have not flushed under its term. The
 // group's lock was taken after the map that says Closing was published: what it has not numbered by
 // now is parked.
-func (j *closeJob) begin(pool uint16) {
-	for _, sg := range j.e.agreed().PoolGroups(pool) {
+func (j *closeJob) begin() {
+	m := j.e.agreed()
+	d := m.VDI(j.key.vid)
+	if d == nil {
+		return
+	}
+	for _, sg := range m.GroupsOf(d) {
 		if sg.Primary != j.e.self() {
 			continue
 		}

@@ -242,6 +242,9 @@ func (d *doomed) freeOne(key objstore.Key, s state.CollectStep, b *wire.Batch) u
 	if !l.serves() || l.agree != d.sg || l.handTo != state.NoNode || l.isPaused(key) || len(l.log.tail) >= collectTail {
 		return 0
 	}
+	if l.e.agreed().TransferOf(key.Root()) != nil { // it began during this round (R25)
+		return 0
+	}
 	en := getEntry()
 	en.Kind, en.Key, en.Vid, en.Gen = objstore.KindDelete, key, s.VDI.Vid, s.VDI.Gen
 	if s.Into != nil {

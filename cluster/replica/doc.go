@@ -1,5 +1,5 @@
 // Package replica keeps placement groups: it is the primary of some, a secondary of others
-// (PacificA). The rules R1 to R24, which are named in the code, stand in
+// (PacificA). The rules R1 to R25, which are named in the code, stand in
 // docs/design/replication.md. It takes its orders from the agreed map and asks raft, through
 // Config.Propose, to change in-sync sets.
 //
@@ -56,6 +56,7 @@
 //	closing.go     snapshots                           collect.go    freeing what is deleted
 //	check.go  mend.go  checktables.go                  cluster check, and what it repairs
 //	rot.go  repair.go                                  what scrubs and reads find, and its repair
+//	transfer.go  departure.go  arrival.go              a family gets another number of copies
 //	done.go        changes of shared VDIs              slow.go       nodes that can't keep up
 //
 // # Goroutines
@@ -65,6 +66,9 @@
 // resyncs (resyncsMax, of which copiersMax copy), one for each frame of copied blocks that arrives
 // (copiersMax for each primary), and a dialer for each peer that cannot be reached. All end with
 // Close. Everything else runs in the goroutine that brought the frame or request.
+//
+// Transfers have a scheduler, a proposer, workers (transfersMax) with a watcher each, one goroutine
+// for each group that rests after a failure, and one for each step that arrives.
 //
 // # Locks
 //

@@ -123,6 +123,7 @@ func New(cfg Config) *Engine {
 	e.wg.Go(e.proposer.run)
 	e.wg.Go(e.resyncer.run)
 	e.wg.Go(e.collect)
+	e.wg.Go(e.transfer)
 	e.wg.Go(e.repairRot)
 	e.wg.Go(e.checkTables)
 	return e
@@ -192,6 +193,8 @@ func (e *Engine) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		e.vacantFrame(c, f, b)
 	case wire.KindRelay:
 		e.relay(c, f, b)
+	case wire.KindTransfer:
+		e.transferFrame(c, f)
 	case wire.KindRotten:
 		e.rotten(c, f, b)
 	case wire.KindPing:

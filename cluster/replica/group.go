@@ -25,6 +25,9 @@ type group struct {
 	following *following      // nil: we are not a secondary
 	fetching  []*wire.Request // a goroutine has them, and waits for disks
 	stirred   bool            // something may wait: it is in Engine.due
+
+	departure *departure              // of a family to another group (R25); nil: none
+	arrivals  map[uint32]wire.Attempt // the newest of each family that comes here, by root
 }
 
 func newGroup(e *Engine, id state.GroupID) *group {

@@ -10,8 +10,9 @@ import (
 type verdict uint8
 
 const (
-	proceed verdict = iota
-	refuse          // with the status
+	proceed   verdict = iota
+	refuse            // with the status
+	elsewhere         // another group is the home of its object (R25)
 
 	// It waits here (see unpark and rerun) for what reasons says.
 	parkActivating
@@ -23,6 +24,7 @@ const (
 	parkFull
 	parkCopying
 	parkMoving
+	parkSealed
 )
 
 // submit runs a request from now or later.
@@ -51,6 +53,8 @@ func (l *leading) handle(r *wire.Request, v *view, b *wire.Batch) {
 	switch what, status := l.judge(r, v); what {
 	case refuse:
 		l.refuse(r, status, b)
+	case elsewhere:
+		l.sendAway(r, b)
 	case proceed:
 		switch r.Kind {
 		case wire.KindRead:
@@ -104,9 +108,13 @@ func (l *leading) judge(r *wire.Request, v *view) (verdict, wire.Status) {
 	d := v.m.VDI(r.IO.Vid)
 	key := objstore.Key(r.IO.Key)
 	switch {
-	case state.GroupOf(v.m.Pool(d.Pool), uint32(key.Root()), key.Index()) != l.id:
+	case state.GroupOf(v.m.Pool(d.Pool), uint32(key.Root()), key.Index()).Index() != l.id.Index():
 		r.Message = "object is not of this group"
 		return refuse, wire.StatusInvalid
+	case !l.isHome(v.m, d):
+		return elsewhere, 0
+	case l.departure.seals(d.Root):
+		return parkSealed, 0
 	case !writes:
 		return proceed, 0
 	case r.IO.SessGen == 0 || d.State == state.Frozen || d.State == state.Deleted:
@@ -161,10 +169,31 @@ func (l *leading) judgeFlush(r *wire.Request, v *view) (verdict, wire.Status) {
 			return refuse, wire.StatusFenced
 		}
 	}
-	if l.low() {
+	switch known := d != nil && d.Gen == r.IO.Gen; {
+	case known && !l.isHome(v.m, d):
+		return elsewhere, 0
+	case known && l.departure.seals(d.Root), !known && l.departure != nil && l.departure.sealed:
+		return parkSealed, 0
+	case l.low():
 		return parkLow, 0
 	}
 	return proceed, 0
+}
+
+// isHome says that the group serves its share of a VDI's objects (R25).
+func (g *group) isHome(m *state.Map, d *state.VDI) bool { return m.Home(d, g.id.Index()) == g.id }
+
+// sendAway answers a request whose object has another home. A change of a shared VDI may have been
+// done here before the switch, and must not be done there again (invariant 7).
+func (l *leading) sendAway(r *wire.Request, b *wire.Batch) {
+	switch {
+	case l.doneBefore(r, b):
+	case l.done.parts(r.IO.Once) > 0:
+		r.Message = "only a part was done before the object went to another group"
+		l.refuse(r, wire.StatusFailed, b)
+	default:
+		l.refuse(r, wire.StatusElsewhere, b)
+	}
 }
 
 // refuse ends a request without having done it.

@@ -256,7 +256,7 @@ func (e *Engine) payCopy(ctx context.Context, n int) error {
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-time.After(max(wait, time.Millisecond)):
+		case <-time.After(min(max(wait, time.Millisecond), time.Second)): // the speed may be raised
 		}
 	}
 }

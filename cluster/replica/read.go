@@ -146,8 +146,9 @@ func isNoSpace(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// collectible says that the collector may have begun with the request's vid.
+// collectible says that the collector, or a transfer, may have begun to free the request's vid.
 func (g *group) collectible(r *wire.Request) bool {
-	d := g.e.agreed().VDI(r.IO.Vid)
-	return d == nil || d.Gen != r.IO.Gen || d.Dead()
+	m := g.e.agreed()
+	d := m.VDI(r.IO.Vid)
+	return d == nil || d.Gen != r.IO.Gen || d.Dead() || !g.isHome(m, d)
 }

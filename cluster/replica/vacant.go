@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
@@ -33,20 +32,23 @@ func (e *Engine) vacant(r *wire.Request, b *wire.Batch) {
 // markVacant sets the bits.
 func (e *Engine) markVacant(r *wire.Request, v *view) {
 	first := objstore.Key(r.IO.Key)
-	pool, self := v.m.Pool(v.m.VDI(r.IO.Vid).Pool), e.self()
+	d, self := v.m.VDI(r.IO.Vid), e.self()
 	for i := range r.IO.Len {
 		key := objstore.MakeKey(first.Root(), first.Index()+i)
-		id := state.GroupOf(pool, uint32(key.Root()), key.Index())
-		if v.m.Group(id).Primary == self && e.group(id).vacant(key) {
+		id := v.m.GroupFor(d, key.Index())
+		if v.m.Group(id).Primary == self && e.group(id).vacant(r, key) {
 			r.Dst[i/8] |= 1 << (i % 8)
 		}
 	}
 }
 
 // vacant says that we serve the group, and have nothing of an object.
-func (g *group) vacant(key objstore.Key) bool {
+func (g *group) vacant(r *wire.Request, key objstore.Key) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if g.departure.seals(key.Root()) || g.collectible(r) { // its home may be another by now (R25)
+		return false
+	}
 	l := g.leading
 	return l.serves() && !l.resigned() && g.local.store.Err() == nil && !g.local.data.Exists(key)
 }

@@ -14,6 +14,7 @@ import (
 var reasons = map[verdict]wire.Reason{
 	parkActivating: wire.ForTakeover, parkResigned: wire.ForHandover, parkClosing: wire.ForSnapshot, parkLow: wire.ForCopies, parkStalled: wire.ForReplicas,
 	parkHanding: wire.ForHandover, parkFull: wire.ForReplicas, parkCopying: wire.ForResync, parkMoving: wire.ForDisk,
+	parkSealed: wire.ForHandover,
 }
 
 // Waits says what requests to this node's primaries have been waiting for longer than

@@ -253,6 +253,7 @@ func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
 	l.stir()
 	l.log.add(en)
 	l.done.note(en.change, en.part, l.log.last)
+	l.departure.note(&en.Entry)
 	for _, m := range l.members {
 		l.pump(m, b)
 	}

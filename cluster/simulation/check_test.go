@@ -24,6 +24,9 @@ func (w *sim) conclude() {
 	if !w.until(healTime, "every group is whole", w.WholeNow) {
 		return
 	}
+	if !w.until(healTime, "every disk has its copies", func() bool { return len(w.Map().Transfers) == 0 }) {
+		return
+	}
 	close(w.stop)
 	done := make(chan struct{})
 	go func() { w.wg.Wait(); close(done) }()

@@ -343,9 +343,9 @@ func (s *session) refused(e *event, err error) {
 		}
 	case w.noRoom(e, err):
 	case v.shared && errors.Is(err, syscall.EIO) && (w.resumed() || strings.Contains(err.Error(), "the session lapsed meanwhile")):
-	case w.copies == 1 && errors.Is(err, syscall.EIO) && w.resumed() && (s.p.at != nil || strings.Contains(err.Error(), "a snapshot was taken meanwhile") || strings.Contains(err.Error(), "acknowledged writes there were lost")):
+	case w.copies == 1 && errors.Is(err, syscall.EIO) && w.resumed() && (s.p.at != nil || strings.Contains(err.Error(), "meanwhile, while the session had lapsed") || strings.Contains(err.Error(), "acknowledged writes there were lost")):
 		// The one copy's node lost power while the client's was cut off for so long that its
-		// session lapsed, and a snapshot did not wait for it.
+		// session lapsed, and a snapshot or a switch did not wait for it.
 		s.told.Store(true)
 	default:
 		w.t.Errorf("session %d of %s: %s at #%d: %v", s.id, v.name, e.kind, e.call, err)

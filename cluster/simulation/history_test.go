@@ -25,6 +25,7 @@ type register struct {
 
 // volume is one VDI and what was done to it.
 type volume struct {
+	family uint64 // its RootGen
 	name   string
 	shared bool
 	regs   []register
@@ -214,7 +215,7 @@ func (v *volume) history(n int, losses []loss) ([]porcupine.Operation, *values) 
 	}
 	var mine []loss
 	for _, l := range losses {
-		if l.group == r.group {
+		if l.group == r.group && l.families[v.family] {
 			mine = append(mine, l)
 		}
 	}

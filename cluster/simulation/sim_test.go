@@ -67,9 +67,10 @@ type machine struct {
 // loss is a moment at which a group went on with what was left after all its members had ended, at
 // least one by a power cut.
 type loss struct {
-	group  state.GroupID
-	before int64 // between these two
-	after  int64
+	group    state.GroupID
+	before   int64 // between these two
+	after    int64
+	families map[uint64]bool // that the group served, by RootGen
 }
 
 func newSim(t *testing.T, seed uint64) *sim {
@@ -214,7 +215,7 @@ func (w *sim) watch(stop chan struct{}) {
 				w.done.resumes.Add(1)
 				w.checkResume(was, m, g)
 				if w.cuts > 0 {
-					w.losses = append(w.losses, loss{g.ID, w.marks[0], w.seq.Add(1)})
+					w.losses = append(w.losses, loss{place(g.ID), w.marks[0], w.seq.Add(1), servedBy(g.ID, was, m)})
 				}
 			}
 		}

@@ -30,7 +30,7 @@
 //
 // People: nodes join, are drained, taken back, removed; snapshots are taken and deleted, clones
 // made, written and deleted; VDIs are created and deleted, and rolled back; a VDI is taken from who
-// has it.
+// has it. With half of the seeds, VDIs get another number of copies.
 //
 // Each kind of fault has a line in the table in fault_test.go; -sim.kinds=disk,pause has only
 // those.
@@ -62,6 +62,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -219,7 +220,8 @@ func (w *sim) volume(name string, shared bool, vid uint32) *volume {
 			time.Sleep(20 * time.Millisecond)
 		}
 	}
-	v := newVolume(name, shared, func(index uint32) state.GroupID { return m.GroupFor(d, index) })
+	v := newVolume(name, shared, func(index uint32) state.GroupID { return place(m.GroupFor(d, index)) })
+	v.family = d.RootGen
 	w.mu.Lock()
 	w.volumes = append(w.volumes, v)
 	w.mu.Unlock()
@@ -255,6 +257,10 @@ func (w *sim) live(n int) {
 	adminSeed := w.rng.Uint64()
 	stopAdmin := make(chan struct{})
 	go func() { defer close(admin); w.administrate(rand.New(rand.NewPCG(adminSeed, 5)), stopAdmin) }()
+	var copies sync.WaitGroup
+	if adminSeed%2 == 0 {
+		copies.Go(func() { w.alterCopies(rand.New(rand.NewPCG(adminSeed, 6)), stopAdmin) })
+	}
 	w.pass(time.Second)
 	d := newDriver(w, w.rng)
 	for range n {
@@ -263,6 +269,7 @@ func (w *sim) live(n int) {
 	close(stopAdmin)
 	d.heal()
 	<-admin
+	copies.Wait()
 	close(quiet)
 	<-done
 }

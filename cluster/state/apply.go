@@ -96,6 +96,19 @@ func (e *edit) run(c *Command) *Error {
 		return e.raise(c.Raise)
 	case c.AddPool != nil:
 		return e.addPool(c.AddPool)
+	case c.DefaultCopies != nil:
+		return e.defaultCopies(c.DefaultCopies)
+	}
+	return e.runOnVDI(c)
+}
+
+// runOnVDI is run for the commands that concern disks and their sessions.
+func (e *edit) runOnVDI(c *Command) *Error {
+	switch {
+	case c.AlterCopy != nil:
+		return e.alterCopy(c.AlterCopy)
+	case c.Transferred != nil:
+		return e.transferred(c.Transferred)
 	case c.CreateVDI != nil:
 		return e.createVDI(c.CreateVDI)
 	case c.DeleteVDI != nil:
@@ -146,6 +159,7 @@ func (c *Command) count() int {
 		c.Recovered != nil, c.NodeOut != nil, c.Disks != nil, c.Set != nil, c.Shutdown != nil, c.AddPool != nil, c.CreateVDI != nil,
 		c.DeleteVDI != nil, c.CloseVDI != nil, c.FreezeVDI != nil, c.AbortClose != nil, c.CloneVDI != nil, c.Rollback != nil,
 		c.ResizeVDI != nil, c.RestoreVDI != nil, c.RenameVDI != nil, c.SetVDI != nil, c.Collected != nil, c.OpenSess != nil, c.OpenRead != nil, c.CloseSess != nil, c.Replayed != nil, c.Unlock != nil, c.Force != nil, c.Raise != nil,
+		c.AlterCopy != nil, c.DefaultCopies != nil, c.Transferred != nil,
 		c.HandoverVDI != nil, c.EndHandover != nil,
 	} {
 		if set {

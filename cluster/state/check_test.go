@@ -80,6 +80,11 @@ func checkTerms(old, now *Map, cmd *Command) error {
 		same := was.Primary == is.Primary && slices.Equal(was.InSync, is.InSync)
 		asked := cmd.Sync != nil && slices.ContainsFunc(cmd.Sync.Changes, func(c SetChange) bool { return c.Group == was.ID && c.To == was.Primary.Node })
 		forced := cmd.Force != nil && is.Forced == is.Term
+		switched := slices.ContainsFunc(old.VDIs, func(v *VDI) bool { // R25
+			i := was.ID.Index()
+			return cmd.Transferred != nil && old.Home(v, i) == was.ID && now.Home(now.VDI(v.Vid), i) != was.ID
+		})
+		same = same && !switched
 		if same && is.Term != was.Term && !asked && !forced || !same && is.Term != was.Term+1 {
 			return fmt.Errorf("term %d after %d", is.Term, was.Term)
 		}

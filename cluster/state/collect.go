@@ -15,7 +15,7 @@ type CollectStep struct {
 }
 
 // CollectSteps are what a group has to do to get rid of all deleted VDIs, in this order. VDIs on
-// which several others stand have to stay, and have no step.
+// which several others stand have to stay, and have no step. Nor has a family during its transfer.
 //
 // A run of deleted VDIs is merged into the VDI above it that stays, from the top down:
 //
@@ -45,7 +45,7 @@ func (m *Map) CollectSteps() []CollectStep {
 			heir = cmp.Or(heir, child)
 		}
 		heirs[v.Vid] = heir
-		if heir != v {
+		if heir != v && m.TransferOf(v.Root) == nil {
 			steps = append(steps, CollectStep{v, heir})
 		}
 	}
@@ -178,7 +178,7 @@ func (e *edit) collected(c *Collected) *Error {
 		return e.collectedAll(c)
 	}
 	v := e.m.VDI(c.Vid)
-	if v == nil || v.Gen != c.Gen || !v.Dead() {
+	if v == nil || v.Gen != c.Gen || !v.Dead() || e.m.TransferOf(v.Root) != nil {
 		return refuse(Stale, "%06x of generation %d is not waiting to be collected", c.Vid, c.Gen)
 	}
 	pgs := e.m.Pools[v.Pool].PGs

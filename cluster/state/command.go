@@ -49,6 +49,10 @@ type Command struct {
 	HandoverVDI *HandoverVDI `json:"handoverVDI,omitempty" level:"2"`
 	EndHandover *EndHandover `json:"endHandover,omitempty" level:"2"`
 
+	AlterCopy     *AlterCopy     `json:"alterCopy,omitempty" level:"2"`
+	DefaultCopies *DefaultCopies `json:"defaultCopies,omitempty" level:"2"`
+	Transferred   *Transferred   `json:"transferred,omitempty" level:"2"`
+
 	Raise *Raise `json:"raise,omitempty" level:"2"`
 }
 

@@ -166,7 +166,7 @@ func (e *edit) mayWrite(v *VDI, c *OpenSess) *Error {
 
 // lostGroup says that the VDI has a group of which no member is in service.
 func (m *Map) lostGroup(v *VDI) bool {
-	return slices.ContainsFunc(m.PoolGroups(v.Pool), func(g *Group) bool { return !g.LostAt.IsZero() })
+	return slices.ContainsFunc(m.GroupsOf(v), func(g *Group) bool { return !g.LostAt.IsZero() })
 }
 
 // meant says whether a session's owner is on the host that a handover is for. Owners are HOST:PORT,

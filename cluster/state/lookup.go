@@ -63,7 +63,7 @@ func (m *Map) Current(id NodeID) Member {
 	return Member{Node: NoNode}
 }
 
-// Pool is the pool with this number, nil if there is none. Pool 0 is the default one.
+// Pool is the pool with this number, nil if there is none.
 func (m *Map) Pool(id uint16) *Pool {
 	if int(id) < len(m.Pools) {
 		return m.Pools[id] // numbered from 0 without gaps
@@ -97,7 +97,9 @@ func (m *Map) PoolGroups(pool uint16) []*Group {
 }
 
 // GroupFor is the group that keeps an object of a VDI.
-func (m *Map) GroupFor(v *VDI, index uint32) GroupID { return GroupOf(m.Pools[v.Pool], v.Root, index) }
+func (m *Map) GroupFor(v *VDI, index uint32) GroupID {
+	return m.Home(v, GroupOf(m.Pools[v.Pool], v.Root, index).Index())
+}
 
 // VDI is the entry with this vid, in whatever state, nil if there is none.
 func (m *Map) VDI(vid uint32) *VDI { return m.dir.vdi(vid) }

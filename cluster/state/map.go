@@ -48,6 +48,11 @@ type Map struct {
 	// every term of before, so that no message of before can pass for current.
 	FirstTerm uint64 `json:"firstTerm"`
 
+	// DefaultPool gets the new disks that ask for no number of copies.
+	DefaultPool uint16 `json:"defaultPool,omitempty" level:"2"`
+	// Transfers are the families whose number of copies is changing.
+	Transfers []*Transfer `json:"transfers,omitempty" level:"2"`
+
 	// Derived from the rest.
 	starts []int  // where each pool's groups begin in Groups, and where the last pool's end
 	dir    *index // the VDIs by vid, by name and by parent

@@ -119,7 +119,7 @@ func (e *edit) replayed(c *Replayed) *Error {
 // since it last reported that (R17).
 func (m *Map) Owes(s *Session) bool {
 	v := m.VDI(s.Vid)
-	return v != nil && slices.ContainsFunc(m.PoolGroups(v.Pool), func(g *Group) bool { return g.ResumedAt > s.Replayed })
+	return v != nil && slices.ContainsFunc(m.GroupsOf(v), func(g *Group) bool { return g.ResumedAt > s.Replayed })
 }
 
 // Owing is a session of a VDI that owes writes, nil if none does. A snapshot must wait for it: it

@@ -103,8 +103,10 @@ func (e *edit) freezeVDI(c *FreezeVDI) *Error {
 	}
 	all := e.m.Together(v)
 	for _, w := range all {
-		if err := e.reported(w, c, v.Pool); err != nil {
-			return err
+		for _, pool := range e.m.PoolsOf(w) {
+			if err := e.reported(w, c, pool, v.Pool); err != nil {
+				return err
+			}
 		}
 	}
 	for _, w := range all {
@@ -120,18 +122,19 @@ func (e *edit) freezeVDI(c *FreezeVDI) *Error {
 	return nil
 }
 
-// reported checks that everything that a VDI's snapshot shall have is durable.
-func (e *edit) reported(v *VDI, c *FreezeVDI, pool uint16) *Error {
+// reported checks that everything that a VDI's snapshot shall have is durable in a pool. first is
+// the pool of c.Terms.
+func (e *edit) reported(v *VDI, c *FreezeVDI, pool, first uint16) *Error {
 	terms := c.Terms
-	if v.Pool != pool {
+	if pool != first {
 		terms = nil
 		for _, o := range c.Others {
-			if o.Pool == v.Pool {
+			if o.Pool == pool {
 				terms = o.Terms
 			}
 		}
 	}
-	groups := e.m.PoolGroups(v.Pool)
+	groups := e.m.PoolGroups(pool)
 	if len(terms) != len(groups) {
 		return refuse(Invalid, "freeze %06x: %d terms for %d groups", v.Vid, len(terms), len(groups))
 	}

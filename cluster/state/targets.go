@@ -95,7 +95,7 @@ func (e *edit) format(c *Format) *Error {
 	}
 	m.Pools, m.Groups, m.VDIs, m.Sessions, m.ShutDown = nil, nil, nil, nil, false
 	m.starts, m.dir = []int{0}, newIndex()
-	m.Epochs = nil
+	m.Epochs, m.Transfers, m.DefaultPool = nil, nil, 0
 	e.nodesMoved = true
 	return e.fillPool(p)
 }

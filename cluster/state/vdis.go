@@ -67,7 +67,7 @@ func (e *edit) createVDI(c *CreateVDI) *Error {
 	if e.m.Working(c.Name) != nil {
 		return refuse(Exists, textExists)
 	}
-	pool := e.m.Pools[0]
+	pool := e.m.Pools[e.m.DefaultPool]
 	if c.Copies != 0 && c.Copies != pool.Copies {
 		pool = e.m.poolFor(c.Copies, 0)
 		if pool == nil {

@@ -47,6 +47,9 @@ const (
 	KindFetch  Kind = 40 // a primary to a replica, for a good copy: Block → data
 	KindRotten Kind = 41 // a replica to the primary, to get back what it has lost: Damage → nothing
 
+	// The primary of a family's old group to that of its new one (Group, Term). From level 2 on.
+	KindTransfer Kind = 45 // Transfer, data → nothing
+
 	// Control: any node to any node, sheep-nbd to any node. (L): with Header.Level.
 	KindPropose Kind = 60 // JSON state.Command → JSON state.Result; passed on to the leader (L)
 	KindRenew   Kind = 61 // lease: Renew → Grant
@@ -71,7 +74,7 @@ var kindNames = map[Kind]string{
 	KindCopyData: "copy-data", KindCopyEnd: "copy-end", KindCopyDrop: "copy-drop",
 	KindSyncEnd: "sync-end", KindVerify: "verify", KindOnce: "once",
 
-	KindFetch: "fetch", KindRotten: "rotten",
+	KindFetch: "fetch", KindRotten: "rotten", KindTransfer: "transfer",
 
 	KindPropose: "propose", KindRenew: "renew", KindWatch: "watch", KindMap: "map",
 	KindCommand: "command", KindExited: "exited", KindClosed: "closed", KindKeep: "keep",
@@ -108,10 +111,11 @@ const (
 	StatusFailed     Status = 12 // EIO of a disk or an internal fault; Meta is a sentence
 	StatusOldConn    Status = 13 // a newer connection of this client is known (R15)
 	StatusGone       Status = 14 // missing: the thing named is not here
+	StatusElsewhere  Status = 15 // not done: another group is the home at map index Moved (R25)
 )
 
 var statusNames = [...]string{"ok", "not primary", "old term", "wrong incarnation", "behind", "fenced", "no space", "read-only", "bad block",
-	"invalid", "gap", "busy", "failed", "superseded connection", "gone"}
+	"invalid", "gap", "busy", "failed", "superseded connection", "gone", "elsewhere"}
 
 func (s Status) String() string {
 	if int(s) < len(statusNames) {

@@ -123,6 +123,7 @@ func FuzzFrame(f *testing.F) {
 // fuzzMessages gives the meta to every parser.
 func fuzzMessages(b []byte) {
 	new(ClientHello).Parse(b)
+	new(Transfer).Parse(b)
 	new(IO).Parse(b)
 	new(Done).Parse(b)
 	new(Moved).Parse(b)

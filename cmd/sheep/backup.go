@@ -38,7 +38,7 @@ func (s *shell) backupCommand() *cli.Command {
 			&cli.DurationFlag{Name: "late", Usage: "only the newest backups, if they are older than `TIME`; fails if there are any"})},
 		{Name: "restore", Usage: "make a VDI as it was at a moment", ArgsUsage: "DIR NAME [NEW]", Action: s.backupRestore, Flags: withAsk(
 			&cli.StringFlag{Name: "at", DefaultText: "the newest", Usage: "the last backup up to `TIME`: '2026-12-20 18:00', 2026-12-20, or as `sheep backup list` shows it"},
-			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "as the cluster was formatted", Usage: "keep `N` copies"})},
+			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "the cluster's default", Usage: "keep `N` copies"})},
 		{Name: "check", Usage: "read all backups and verify them", ArgsUsage: "DIR [NAME]", Action: s.backupCheck},
 	}}
 }

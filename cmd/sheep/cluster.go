@@ -29,6 +29,7 @@ func (s *shell) clusterCommand() *cli.Command {
 		{Name: "set", Usage: "change a setting while the cluster runs", Description: settingsHelp(), ArgsUsage: "KEY VALUE", Flags: withAsk(), Action: s.clusterSet},
 		{Name: "check", Usage: "compare all replicas of everything, versions and bytes, and repair bad blocks", Flags: withAsk(), Action: s.clusterCheck},
 		s.clusterImportCommand(),
+		s.defaultCopiesCommand(),
 		s.recoverCommand(),
 	}}
 }
@@ -98,6 +99,12 @@ func (s *shell) describePools(st *admin.Status) {
 			which = fmt.Sprintf(" (pool %d)", p.ID)
 		}
 		s.printf("Copies%s: %d, at least %d to write; %d placement groups\n", which, p.Copies, p.MinCopies, p.Groups)
+	}
+	if len(st.Pools) > 1 {
+		s.printf("Copies of new disks: %d\n", st.DefaultCopies())
+	}
+	for _, t := range st.Transfers {
+		s.printf("Changing copies: %s\n", t.Text())
 	}
 	if !st.Created.IsZero() {
 		s.printf("Cluster created at %s\n", st.Created.Local().Format(time.ANSIC))

@@ -59,6 +59,8 @@ func (s *shell) original(app *cli.App, name string) {
 	instead(s.originalRecovery, "node", "recovery")
 	instead(s.originalVDIs, "vdi", "list")
 	instead(func(c *cli.Context) error { return s.treeOf(c, originalLabel) }, "vdi", "tree")
+	instead(s.alterCopy(true), "vdi", "alter-copy")
+	instead(s.defaultCopies(true), "cluster", "alter-copy")
 	instead(s.originalDelete, "vdi", "delete")
 	instead(unasked(s.lockUnlock), "vdi", "lock", "unlock")
 	flags("vdi", "create",

@@ -53,7 +53,7 @@ func (s *shell) originalInfo(c *cli.Context) error {
 		}
 		s.printf("Cluster status: %s\n", text)
 		if c.Bool("verbose") && len(st.Pools) > 0 {
-			s.printf("Cluster store: plain with %d redundancy policy\n", st.Pools[0].Copies)
+			s.printf("Cluster store: plain with %d redundancy policy\n", st.DefaultCopies())
 		}
 		if st.Created.IsZero() {
 			s.printf("\n")

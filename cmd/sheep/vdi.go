@@ -24,7 +24,7 @@ var (
 func (s *shell) vdiCommand() *cli.Command {
 	return &cli.Command{Name: "vdi", Usage: "virtual disk images", Subcommands: append([]*cli.Command{
 		{Name: "create", Usage: "make a VDI; it takes space only as it is written", ArgsUsage: "NAME SIZE", Action: s.vdiCreate, Flags: withAsk(
-			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "as the cluster was formatted", Usage: "keep `N` copies"},
+			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "the cluster's default", Usage: "keep `N` copies"},
 			&cli.BoolFlag{Name: "shared", Usage: "several clients may write it at once"},
 			&cli.BoolFlag{Name: "prealloc", Aliases: []string{"P"}, Usage: "write zeros everywhere, so that it has its space from the start"}, verboseFlag)},
 		{Name: "list", Usage: "VDIs and snapshots", ArgsUsage: "[NAME]", Flags: withAsk(), Action: s.vdiList},
@@ -46,16 +46,17 @@ func (s *shell) vdiCommand() *cli.Command {
 		{Name: "import", Usage: "make a VDI from a disk image: a file, a disk of an NBD server or an old cluster, or - for stdin", ArgsUsage: "SOURCE NAME", Action: s.vdiImport, Flags: withAsk(
 			&cli.StringFlag{Name: "format", DefaultText: "as the image begins", Usage: "the image's `FORMAT`: raw, qcow2, vmdk, vhdx or vdi"},
 			&cli.BoolFlag{Name: "other-files", Usage: "also read the files that the image names, such as its backing file"},
-			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "as the cluster was formatted", Usage: "keep `N` copies"})},
+			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "the cluster's default", Usage: "keep `N` copies"})},
 		{Name: "export", Usage: "write a VDI or a snapshot to a disk image: a new file, a disk of an NBD server, or - for stdout", ArgsUsage: "NAME[:SNAP] TARGET",
 			Action: s.vdiExport, Flags: withAsk(forceFlag,
 				&cli.StringFlag{Name: "format", DefaultText: "as the file's name ends, else raw", Usage: "the image's `FORMAT`: raw, qcow2, vmdk, vhdx or vdi"})},
 		{Name: "backup", Usage: "write a snapshot, or what changed since an earlier one, to a file", ArgsUsage: "NAME [FILE]", Action: s.vdiBackup, Flags: withAsk(snapshotFlag,
 			&cli.StringFlag{Name: "from", Aliases: []string{"F"}, Usage: "only what changed since snapshot `FROM`"})},
 		{Name: "restore", Usage: "make a VDI and its snapshots from backups", ArgsUsage: "NAME [FILE]...", Action: s.vdiRestore, Flags: withAsk(
-			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "as the cluster was formatted", Usage: "keep `N` copies of a new VDI"})},
+			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "the cluster's default", Usage: "keep `N` copies of a new VDI"})},
 		{Name: "object", Usage: "where a VDI's objects are", ArgsUsage: "NAME", Action: s.vdiObject, Flags: withAsk(snapshotFlag,
 			&cli.Int64Flag{Name: "index", Aliases: []string{"i"}, Value: -1, Usage: "only the object with this `INDEX`"})},
+		s.alterCopyCommand(),
 		s.handoverCommand(),
 		{Name: "lock", Usage: "who has VDIs and snapshots open", Subcommands: []*cli.Command{
 			{Name: "list", Usage: "all clients that have a VDI or a snapshot open; column Access marks those that only read, and handovers", Flags: withAsk(), Action: s.lockList},

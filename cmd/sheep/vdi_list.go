@@ -29,7 +29,8 @@ type vdiRow struct {
 	Tag     string    `json:"tag"`
 	Alone   bool      `json:"diskDeleted,omitempty"` // a snapshot whose disk was deleted
 
-	Handover string `json:"handover,omitempty"` // who may take it over
+	Handover   string `json:"handover,omitempty"`   // who may take it over
+	NextCopies int    `json:"nextCopies,omitempty"` // while the number of copies changes
 
 	Settings   map[string]string `json:"settings,omitempty"`
 	Attributes map[string]string `json:"attributes,omitempty"`
@@ -109,8 +110,9 @@ func vdiRows(m *state.Map, usage admin.Usage, only string) []vdiRow {
 			}
 			row.Attributes[string(a.Key)] = string(a.Value)
 		}
-		if p := m.Pool(v.Pool); p != nil {
-			row.Copies = p.Copies
+		row.Copies = m.CopiesOf(v)
+		if t := m.TransferOf(v.Root); t != nil {
+			row.NextCopies = m.Pool(t.To).Copies
 		}
 		// blocks that it has overwritten are not told apart
 		row.Shared = min(beneath(v), v.Size-min(v.Size, row.Used))

@@ -122,6 +122,9 @@ func (l *localNode) Usage() admin.Usage {
 				continue
 			}
 			st.Group(id).UsedAll(func(vid objstore.Vid, used objstore.Usage) bool {
+				if v := m.VDI(vid); v != nil && m.Home(v, g.ID.Index()) != g.ID {
+					return true // a transfer has it in two groups
+				}
 				u[vid] += uint64(used.Present) * objstore.BlockSize
 				return true
 			})

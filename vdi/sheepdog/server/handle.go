@@ -33,7 +33,7 @@ func (c *conn) handle(r *request) error {
 	if !m.Formatted() {
 		return sheepdog.WaitForFormat
 	}
-	r.answer = sheepdog.Answer{Epoch: uint32(m.Epoch), Copies: uint8(m.Pools[0].Copies), Shift: sheepdog.ObjectShift}
+	r.answer = sheepdog.Answer{Epoch: uint32(m.Epoch), Copies: uint8(m.Pools[m.DefaultPool].Copies), Shift: sheepdog.ObjectShift}
 	switch r.Op {
 	case sheepdog.OpDefaults:
 		return nil
