@@ -292,6 +292,7 @@ func (g *group) syncEnd(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		return
 	}
 	h := wire.Header{Kind: f.Kind | wire.KindAnswer, ID: f.ID, Group: f.Group, Term: f.Term}
+	g.local.keepUntil = max(g.local.keepUntil, f.Term+1)
 	if !syncing {
 		b.Sync(disk{g.local.store, g.e}, &syncedFor{g, c, h, g.local.store, g.log.last})
 		return

@@ -77,10 +77,7 @@ func (g *group) update(sg *state.Group, b *wire.Batch) {
 			g.stepDown(b)
 			g.lead(b)
 		}
-	case (isTarget(sg.Target, self.Node) || namesNode(sg.InSync, self.Node) || namesNode(sg.Back, self.Node) || sg.KeepsOld(self.Node) || sg.Primary.Node == state.NoNode) &&
-		!(broken("R21") && !isMember(sg.InSync, self)):
-		// An older incarnation of ours in the set, or an older copy, may be all that is left of the
-		// group: while one stands there, nothing is given up.
+	case g.needed(self.Node) && !(broken("R21") && !isMember(sg.InSync, self)):
 		g.fence = sg.Term
 		g.follow(b)
 		if isMember(sg.InSync, self) {
@@ -95,6 +92,15 @@ func (g *group) update(sg *state.Group, b *wire.Batch) {
 		g.idle(b)
 		g.giveUp(sg)
 	}
+}
+
+// needed says whether this node must keep its copy (R21). An older incarnation in the set, or an
+// older copy, may be all that is left of the group. A replica that was brought up to date in this
+// term may join at any moment, even if it is no target any more. mu is held.
+func (g *group) needed(self state.NodeID) bool {
+	sg := g.agree
+	return isTarget(sg.Target, self) || namesNode(sg.InSync, self) || namesNode(sg.Back, self) ||
+		sg.KeepsOld(self) || sg.Primary.Node == state.NoNode || sg.Term < g.local.keepUntil
 }
 
 func isMember(list []state.Member, m state.Member) bool {

@@ -1,6 +1,7 @@
 package replica_test
 
 import (
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -72,5 +73,47 @@ func TestWaitForACommitEndsWithTheRole(t *testing.T) {
 		if !answered(looked, time.Second) {
 			t.Error("another is the primary, and it waits on")
 		}
+	})
+}
+
+// A new replica is drained while its joining is on the way to raft. It is no target any more, and
+// becomes a member all the same. It must still have its copy then.
+func TestR21JoinerKeepsItsCopyWhileItsJoiningIsUndecided(t *testing.T) {
+	withOne(t, world.Options{Nodes: 5}, func(t *testing.T, r *one) {
+		hit := make(chan state.Member, 1)
+		var once atomic.Bool
+		r.when(func(m *world.Message) world.Fate {
+			cmd := proposed(m)
+			if m.From != r.primary.Host || cmd == nil || cmd.Sync == nil {
+				return world.Arrives
+			}
+			for _, c := range cmd.Sync.Changes {
+				if c.Group == r.id && len(c.Add) > 0 && !once.Swap(true) {
+					hit <- c.Add[0]
+				}
+			}
+			return world.Fate(time.Second)
+		})
+		drained := r.others[0].Node().Self().Node
+		r.Propose(&state.Command{NodeOut: &state.NodeOut{Node: drained, Drain: true}})
+		var joiner state.Member
+		select {
+		case joiner = <-hit:
+		case <-time.After(time.Minute):
+			t.Fatal("nobody is proposed")
+		}
+		r.Propose(&state.Command{NodeOut: &state.NodeOut{Node: joiner.Node, Drain: true}})
+		r.Until(5*time.Second, "it is a member", func() bool { return slices.Contains(r.group().InSync, joiner) })
+		at := slices.IndexFunc(r.Machines(), func(m *world.Machine) bool { return m.Node().Self() == joiner })
+		objects := func() int {
+			c, _ := r.Machines()[at].Node().Engine().Copy(r.id, true)
+			return len(c.Versions)
+		}
+		if objects() != 1 {
+			t.Error("a member of the set has given its copy up")
+		}
+		r.when(nil)
+		r.Whole()
+		r.Until(time.Minute, "its copy goes in the end", func() bool { return objects() == 0 })
 	})
 }

@@ -137,15 +137,28 @@ func (l *leading) setMembers() {
 		if isMember(l.agree.InSync, x.Member) {
 			continue
 		}
-		// One that failed was left to the outcome of its joining (R9), and this is it: another
-		// resync begins anew.
-		if !x.inSync() && (isTarget(l.agree.Target, x.Node) && x.joiner.ctx.Err() == nil || l.change != nil && l.change.adds(x.Member)) {
+		if !x.inSync() && l.mayJoin(x) {
 			list = append(list, x)
 			continue
 		}
 		x.drop()
 	}
 	l.members = list
+}
+
+// mayJoin says whether a joiner's resync goes on under the present map. mu is held.
+func (l *leading) mayJoin(x *member) bool {
+	switch {
+	case l.change != nil && l.change.adds(x.Member): // undecided (R9)
+		return true
+	case x.joiner.ctx.Err() != nil:
+		return false
+	case x.membership >= ready:
+		// It keeps its copy for that one term (R21). If it is no target any more, it joins and
+		// leaves again, which ends the term.
+		return x.readyIn == l.term
+	}
+	return isTarget(l.agree.Target, x.Node)
 }
 
 func (l *leading) member(m state.Member) *member {

@@ -18,6 +18,8 @@ type localCopy struct {
 	restored time.Time   // when something of an object that we had lost came last (copyout.go)
 	move     *move       // to another of our disks
 	forced   uint64      // the force by which we went on with another disk
+	// keepUntil is the first term in which the last resync cannot make us a member any more (R21).
+	keepUntil uint64
 }
 
 // copyState says what a copy is worth. In a takeover one that stands higher here goes first.

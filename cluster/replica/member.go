@@ -13,6 +13,7 @@ type member struct {
 	p          *peer
 	membership membership
 	joiner     *joiner // not nil: it is being brought up to date
+	readyIn    uint64  // the term in which it became ready
 	stream
 	question question // to a suspected member
 

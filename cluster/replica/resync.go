@@ -240,7 +240,7 @@ func (r *resync) finish() error {
 	l := r.l
 	l.mu.Lock()
 	if !r.inSet {
-		r.x.membership = ready
+		r.x.membership, r.x.readyIn = ready, l.term
 	}
 	if broken("R11") {
 		r.x.membership = max(r.x.membership, durable)
