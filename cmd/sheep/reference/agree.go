@@ -49,7 +49,7 @@ func (p Program) Agree(t *testing.T) {
 		}
 		_, examples, _ := strings.Cut(help, "EXAMPLES:\n")
 		if examples == "" {
-			continue
+			t.Errorf("%s: give it an example in guide.go", name)
 		}
 		for _, arg := range args.Names(c) {
 			m := regexp.MustCompile(`(?m)^   ` + arg + `  +(\S.*)`).FindStringSubmatch(help)

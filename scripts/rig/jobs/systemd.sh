@@ -1,18 +1,20 @@
 # The package under a true systemd, for tests/s49-systemd. It prints "SHOWN what" after each step.
 set -ex
-eventually() { for _ in $(seq 120); do if "$@"; then return; fi; sleep 1; done; journalctl -n 40 --no-pager; false; }
+trap '[ $? = 0 ] || journalctl -n 20 --no-pager' EXIT
+eventually() { for _ in $(seq 120); do if "$@"; then return; fi; sleep 1; done; false; }
 property() { systemctl show --value -p "$2" "$1"; }
 tried_often() { [ "$(property "$1" NRestarts)" -gt 6 ]; }
 state_is() { [ "$(property "$1" ActiveState)" = "$2" ]; }
 
 dpkg -i /srv/*.deb
 echo 'SHEEP_OPTIONS=--listen 10.0.0.1:7000' >>/etc/sheepdog/sheep.conf
-systemctl enable --now --no-block sheep sheep-nbd@vm1
+systemctl enable --now --no-block sheep
 eventually tried_often sheep
 /srv/busybox ip addr add 10.0.0.1/32 dev lo
 eventually state_is sheep active
 echo "SHOWN a late address"
 
+systemctl enable --now sheep-nbd@vm1 && exit 1 # the first try fails
 sheep cluster format --copies 1 --pgs 16
 sheep vdi create vm1 64M
 eventually state_is sheep-nbd@vm1 active
