@@ -51,7 +51,8 @@ func (c *Conn) logLingering() (stop func()) {
 			if len(why) > lingerLogMax {
 				why = append(why[:lingerLogMax:lingerLogMax], fmt.Sprintf("and %d more", len(why)-lingerLogMax))
 			}
-			c.log.Warn("an nbd connection has ended, and its requests are still under way", "requests", left, "for", time.Since(since).Round(time.Second), "waiting", strings.Join(why, "; "))
+			c.log.Warn("an nbd connection has ended, and its requests are still under way", "requests", left, "for", time.Since(since).Round(time.Second), "waiting", strings.Join(why, "; "),
+				"next", "check the storage behind this export")
 		}
 	}()
 	return func() { close(ended) }

@@ -32,5 +32,6 @@ func (s *Server) logFailure(c *Conn, r *Request, err error) {
 	skipped := f.skipped
 	f.last, f.skipped = time.Now(), 0
 	f.mu.Unlock()
-	c.log.Warn("nbd request failed", "op", r.Op.String(), "offset", r.Offset, "length", r.Length, "err", err, "more", skipped)
+	c.log.Warn("nbd request failed", "op", r.Op.String(), "offset", r.Offset, "length", r.Length, "err", err, "more", skipped,
+		"next", "remove the cause, then check the client")
 }

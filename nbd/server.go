@@ -107,7 +107,8 @@ func (s *Server) Serve(l net.Listener) error {
 		}
 		// Out of descriptors, most likely. They come back as clients leave.
 		wait = min(max(2*wait, 5*time.Millisecond), time.Second)
-		s.log.Warn("nbd accept failed, will try again", "listener", l.Addr().String(), "err", err)
+		s.log.Warn("nbd accept failed, will try again", "listener", l.Addr().String(), "err", err,
+			"next", "if this repeats, raise the limit of open files")
 		select {
 		case <-time.After(wait):
 		case <-s.ctx.Done():
@@ -158,7 +159,7 @@ func (s *Server) run(h *handshake) {
 func (s *Server) negotiate(h *handshake) (c *Conn, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			h.log.Error("nbd handshake panicked", "panic", p, "stack", string(debug.Stack()))
+			h.log.Error("nbd handshake panicked", "panic", p, "stack", string(debug.Stack()), "next", "report this as a bug")
 			c, err = nil, fmt.Errorf("panic: %v", p)
 		}
 	}()

@@ -127,7 +127,8 @@ func (c *checkpointer) loop() {
 		err := run()
 		if err != nil && s.Err() == nil {
 			if pause == 0 { // it says so once
-				s.log.Warn("checkpoint", "error", err)
+				s.log.Warn("a checkpoint did not finish", "dir", s.cfg.Dir, "error", err,
+					"next", "check this disk: `sheep node disk list`, `dmesg`")
 			}
 			pause = min(max(2*pause, checkpointRetry), checkpointRetryMax)
 			c.waitAfterFailure(pause)

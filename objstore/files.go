@@ -137,7 +137,8 @@ func (s *Store) acquireForWrite(o *object) (*objFile, error) {
 	if !isLost(err) {
 		return f, err
 	}
-	s.log.Error("object's file is lost", "object", o.key, "group", uint32(o.g.id), "error", err)
+	s.log.Error("object's file is lost", "dir", s.cfg.Dir, "object", o.key, "group", uint32(o.g.id), "error", err,
+		"next", "run `sheep cluster check`; replace the disk if this repeats")
 	o.g.mu.Lock()
 	o.g.markDamaged(o)
 	o.g.mu.Unlock()
@@ -411,7 +412,8 @@ func (s *Store) removeGone(o *object) {
 		return
 	}
 	if err := s.fs.Remove(s.objectName(o)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.log.Warn("remove object's file", "object", o.key, "error", err)
+		s.log.Warn("cannot remove an object's file", "dir", s.cfg.Dir, "object", o.key, "error", err,
+			"next", "check this disk: `sheep node disk list`, `dmesg`")
 	}
 	s.counters.removed.Add(1)
 	s.spaceChanged()

@@ -38,7 +38,8 @@ func (s *Store) load(o *object) error {
 			t.recent = true
 			if damaged && !o.damaged {
 				o.g.markDamaged(o)
-				s.log.Error("block table is damaged", "object", o.key, "group", uint32(o.g.id))
+				s.log.Error("block table is damaged", "dir", s.cfg.Dir, "object", o.key, "group", uint32(o.g.id),
+					"next", "run `sheep cluster check`; replace the disk if this repeats")
 			}
 			for _, v := range t.list {
 				v.u = o.g.usageOf(v.vid, v.gen)
@@ -61,7 +62,8 @@ func (s *Store) readTables(o *object, want, birth uint64, direct bool) (*tables,
 	f, err := s.acquire(o, false)
 	switch {
 	case isLost(err):
-		s.log.Error("object's file is lost", "object", o.key, "group", uint32(o.g.id), "error", err)
+		s.log.Error("object's file is lost", "dir", s.cfg.Dir, "object", o.key, "group", uint32(o.g.id), "error", err,
+			"next", "run `sheep cluster check`; replace the disk if this repeats")
 		return nil, nil, nil
 	case err != nil:
 		return nil, nil, err
@@ -82,7 +84,8 @@ func (s *Store) readTables(o *object, want, birth uint64, direct bool) (*tables,
 	for k := 0; int64(tableSlot(k, 0))*BlockSize < size; k++ {
 		if err := readPlaces(read, buf, k); err != nil {
 			s.counters.readErrors.Add(1)
-			s.log.Error("block table is unreadable", "object", o.key, "group", uint32(o.g.id), "error", err)
+			s.log.Error("block table is unreadable", "dir", s.cfg.Dir, "object", o.key, "group", uint32(o.g.id), "error", err,
+				"next", "run `sheep cluster check`; replace the disk if this repeats")
 			clear(buf[:]) // the sum over the tables will tell
 		}
 		t.grow(k + 1)

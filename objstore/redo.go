@@ -153,7 +153,8 @@ func (r *replay) redoEntry(g *Group, rec record, data []byte, seg *oldSegment, p
 	})
 	if len(bad) > 0 {
 		r.partial = true
-		r.s.log.Error("journaled blocks are bad", "object", e.Key, "entry", e.Number, "blocks", len(bad))
+		r.s.log.Error("journaled blocks are bad", "dir", r.s.cfg.Dir, "object", e.Key, "entry", e.Number, "blocks", len(bad),
+			"next", "run `sheep cluster check`; replace the disk if this repeats")
 		o.clean(&e, bad)
 	}
 	return nil
@@ -261,7 +262,8 @@ func (r *replay) verifySlots(o *object, runs []slotRun, sums []uint32) error {
 				err = ErrChecksum
 			}
 			if err != nil && err != io.EOF && err != ErrChecksum {
-				r.s.log.Error("journaled block is unreadable", "object", o.key, "slot", run.slot+k, "error", err)
+				r.s.log.Error("journaled block is unreadable", "dir", r.s.cfg.Dir, "object", o.key, "slot", run.slot+k, "error", err,
+					"next", "run `sheep cluster check`; replace the disk if this repeats")
 				err = nil
 			}
 			if err != nil {

@@ -185,8 +185,8 @@ func (r *replay) findDurable() ([]byte, error) {
 // damage notes that something which was durable cannot be read any more.
 func (r *replay) damage(at pos) {
 	if !r.lost {
-		r.s.log.Error("journal is damaged below what was synced: all groups have to be compared with others",
-			"at", at, "durable", r.durable)
+		r.s.log.Error("journal is damaged below what was synced: all groups have to be compared with others", "dir", r.s.cfg.Dir,
+			"at", at, "durable", r.durable, "next", "run `sheep cluster check`; replace the disk if this repeats")
 	}
 	r.lost = true
 }
@@ -219,7 +219,8 @@ func (r *replay) walk(g *oldSegment, b []byte, off int64) (end int64, resumed bo
 func (r *replay) report() {
 	for _, g := range r.s.groups.all {
 		if err := g.recount(); err != nil {
-			r.s.log.Warn("count anew what vids use", "group", uint32(g.id), "error", err)
+			r.s.log.Warn("cannot count the space that VDIs use", "dir", r.s.cfg.Dir, "group", uint32(g.id), "error", err,
+				"next", "check this disk: `sheep node disk list`, `dmesg`")
 		}
 	}
 	if r.lost {

@@ -27,7 +27,8 @@ func (d *disk) untilRoom(what string, err error, call func() error) error {
 	since := time.Now()
 	d.waiting.Store(since.UnixNano())
 	defer d.waiting.Store(0)
-	d.log.Error("a disk has no room for what it has room for: writes to it wait until there is space", "dir", d.dir, "doing", what, "error", err)
+	d.log.Error("a file system refuses writes although it reports free space: they wait", "dir", d.dir, "doing", what, "error", err,
+		"next", "free space on that file system")
 	for vfs.NoRoom(err) && !d.closing() {
 		t := time.NewTimer(roomPeriod)
 		select {

@@ -242,7 +242,7 @@ func (s *Store) loadScrub() {
 	}
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
-			s.log.Warn("scrub begins anew", "error", err)
+			s.log.Warn("scrub begins anew", "dir", s.cfg.Dir, "error", err, "next", "nothing to do")
 		}
 		return
 	}
@@ -310,7 +310,8 @@ func (s *Store) removeOrphans(id GroupID, gone bool) {
 		stripe.Unlock()
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.log.Warn("remove files of no object", "group", uint32(id), "error", err)
+		s.log.Warn("cannot remove files that belong to no object", "dir", s.cfg.Dir, "group", uint32(id), "error", err,
+			"next", "check this disk: `sheep node disk list`, `dmesg`")
 	}
 }
 

@@ -62,7 +62,8 @@ func (j *journal) segmentLoop() {
 		case <-j.wake:
 		}
 		if err := j.addSegment(); err != nil && s.Err() == nil {
-			s.log.Warn("make journal segment", "error", err)
+			s.log.Warn("cannot make a journal segment", "dir", s.cfg.Dir, "error", err,
+				"next", "check this disk: `sheep node disk list`, `dmesg`")
 		}
 	}
 }

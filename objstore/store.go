@@ -207,7 +207,8 @@ func (s *Store) open() error {
 		return err
 	}
 	if err := s.makeReserve(); err != nil {
-		s.log.Warn("no reserve for checkpoints on a full disk", "error", err)
+		s.log.Warn("no reserve for checkpoints on a full disk", "dir", s.cfg.Dir, "error", err,
+			"next", "free space on that file system")
 	}
 	return nil
 }

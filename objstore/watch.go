@@ -138,7 +138,8 @@ func (w *watch) check(now int64) {
 		return
 	}
 	if w.late.Swap(age) == 0 {
-		w.d.log.Error("a disk does not answer", "dir", w.d.dir, "doing", doing, "for", w.limit)
+		w.d.log.Error("a disk does not answer", "dir", w.d.dir, "doing", doing, "for", w.limit,
+			"next", "check this disk: `sheep node disk list`, `dmesg`")
 	}
 }
 

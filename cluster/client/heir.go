@@ -201,7 +201,7 @@ func (s *session) takeNow() (*session, error) {
 			c.log.Info("took a VDI over", "vdi", s.name)
 			return next, nil
 		case errors.Is(err, syscall.EBUSY) && !s.mayTake(c.Map()):
-			c.log.Error("may not take a VDI over", "vdi", s.name, "error", err)
+			c.log.Error("may not take a VDI over", "vdi", s.name, "error", err, "next", "`sheep vdi lock list` shows its writer")
 			return nil, &takenError{"change " + s.name, err}
 		}
 		c.log.Info("a VDI is not taken over yet", "vdi", s.name, "error", err)
@@ -233,7 +233,7 @@ func (s *session) settle(ctx context.Context, before *state.Map) {
 		if ctx.Err() != nil || s.deadErr() != nil {
 			return
 		}
-		s.c.log.Warn("flush a VDI that was taken over", "vdi", s.name, "error", err)
+		s.c.log.Warn("cannot flush a VDI after taking it over", "vdi", s.name, "error", err, "next", "see `sheep cluster info`")
 		pause(ctx, renewInterval)
 	}
 	v := s.disk(before)

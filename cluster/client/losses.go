@@ -29,7 +29,8 @@ func (s *session) lose(it *retainedItem, why error) {
 	s.losses.flush = fmt.Errorf("%s: an acknowledged %s of object %016x at %d+%d was lost when its nodes lost power, and could not be sent again (%v): %w",
 		s.name, it.kind, uint64(s.root)<<32|uint64(it.index), it.off, it.len, why, syscall.EIO)
 	s.c.Stats.Lost.Add(1)
-	s.c.log.Error("acknowledged write lost", "vdi", s.name, "object", it.index, "offset", it.off, "bytes", it.len, "error", why)
+	s.c.log.Error("acknowledged write lost", "vdi", s.name, "object", it.index, "offset", it.off, "bytes", it.len, "error", why,
+		"next", "check the guest's file system, or restore the VDI")
 }
 
 // isLost says whether p would read lost bytes.

@@ -223,7 +223,8 @@ func (p *peer) Frame(conn *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	}
 	if err := pc.parse(f); err != nil {
 		p.c.Stats.Mismatches.Add(1)
-		p.c.log.Warn("bad answer", "node", p.node, "kind", f.Kind, "error", err)
+		p.c.log.Warn("a node's answer cannot be read", "node", p.node, "kind", f.Kind, "error", err,
+			"next", "check the network to that node")
 		p.c.retry(pc, 0)
 		conn.Close(err)
 		return

@@ -111,13 +111,14 @@ func (s *session) renew() {
 			return
 		case final:
 			c.Stats.Fenced.Add(1)
-			c.log.Error("session ended by others", "vdi", s.name, "error", err)
+			c.log.Error("session ended by others", "vdi", s.name, "error", err,
+				"next", "stop this guest; `sheep vdi lock list` shows the VDI's writer")
 			var b wire.Batch
 			s.kill(fmt.Errorf("%s is fenced: %w: %w", s.name, err, syscall.EIO), &b)
 			b.End()
 			return
 		}
-		c.log.Warn("open a lapsed session again", "vdi", s.name, "error", err)
+		c.log.Warn("cannot open a lapsed session again", "vdi", s.name, "error", err, "next", "see `sheep cluster info`")
 		pause(s.ctx, renewInterval)
 	}
 }
@@ -207,7 +208,8 @@ func (c *Client) unbroken(v *state.VDI, gen uint64) uint64 {
 // renewed lets go what waited.
 func (s *session) renewed() {
 	s.c.Stats.Renewed.Add(1)
-	s.c.log.Warn("opened a lapsed session again; nobody had the VDI meanwhile", "vdi", s.name)
+	s.c.log.Warn("opened a lapsed session again; nobody had the VDI meanwhile", "vdi", s.name,
+		"next", "check this machine's network and load")
 	s.mu.Lock()
 	s.lapsed.renewing = false
 	list := s.lapsed.waiting.drain()

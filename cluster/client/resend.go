@@ -102,7 +102,8 @@ func (s *session) resume(sg *sgroup, b *wire.Batch) {
 		s.releaseHeld(sg, b)
 		return
 	}
-	s.c.log.Warn("sending acknowledged writes again", "vdi", s.name, "group", uint32(sg.id), "writes", len(items), "recovered", g.Recovered)
+	s.c.log.Warn("sending acknowledged writes again", "vdi", s.name, "group", uint32(sg.id), "writes", len(items), "recovered", g.Recovered,
+		"next", "keep this program running")
 	sg.resending = &resending{target: g.Resumes, items: items}
 	s.pump(sg, b)
 }

@@ -37,7 +37,7 @@ func (c *Client) sayWaits(m *state.Map) {
 			w.since = oldest
 		}
 		w.said = now
-		c.log.Warn("requests wait", "for", time.Duration(now-oldest)*tick, "why", why)
+		c.log.Warn("requests wait", "for", time.Duration(now-oldest)*tick, "why", why, "next", "see `sheep cluster info`")
 	}
 }
 

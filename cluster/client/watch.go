@@ -189,7 +189,8 @@ func (w *Watcher) follow() {
 		w.mu.Unlock()
 		if now := time.Now(); why != nil && now.Sub(complained) >= complainEvery {
 			complained = now
-			w.log.Warn("no node of the cluster answers; trying on", "nodes", strings.Join(w.nodes(), ","), "error", why)
+			w.log.Warn("no node of the cluster answers; trying on", "nodes", strings.Join(w.nodes(), ","), "error", why,
+				"next", "start the nodes, or check the network to them")
 		}
 		if w.pause(watchPause) {
 			return

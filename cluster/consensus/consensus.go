@@ -114,7 +114,7 @@ func Open(cfg Config) (*Consensus, error) {
 		return nil, err
 	}
 	c.store = &timedStore{LogStore: logs, stable: stable, room: c.room, now: time.Now, fatal: func(err error) { cfg.Fatal(fmt.Errorf("raft's disk failed: %w", err)) }, slow: func(what string, d time.Duration) {
-		c.log.Warn("raft's disk is slow", "call", what, "took", d)
+		c.log.Warn("raft's disk is slow", "call", what, "took", d, "next", "check the disk of the node's first directory")
 	}}
 	cache, err := raft.NewLogCache(512, c.store)
 	if err != nil {

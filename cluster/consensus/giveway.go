@@ -30,7 +30,8 @@ func (c *Consensus) barrier() error {
 	late := time.AfterFunc(most, func() {
 		if c.GiveWay() {
 			c.giving.failed.Add(1)
-			c.log.Warn("this node was elected, and the others do not get what it has to say: another one takes over", "for", most)
+			c.log.Warn("this node was elected, and the others do not get what it has to say: another one takes over", "for", most,
+				"next", "check this node's network and load")
 		}
 	})
 	defer late.Stop()

@@ -47,7 +47,8 @@ func (t *transport) judge() {
 		select {
 		case rpc := <-t.NetworkTransport.Consumer():
 			if r, ok := rpc.Command.(*raft.RequestVoteRequest); ok && t.level() > candidateLevel(r.Candidate) {
-				t.c.log.Warn("no vote for a node whose program is too old for this cluster's level", "node", string(r.ID), "level", t.level())
+				t.c.log.Warn("no vote for a node whose program is too old for this cluster's level", "node", string(r.ID), "level", t.level(),
+					"next", "upgrade that node")
 				rpc.Respond(&raft.RequestVoteResponse{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: r.Term}, nil)
 				continue
 			}

@@ -96,7 +96,8 @@ func (r *room) begin(err error) {
 	defer r.mu.Unlock()
 	if r.waiting++; r.waiting == 1 {
 		r.since = time.Now()
-		r.log.Error("no room for the cluster's log: this node takes no part in decisions until there is space", "dir", r.dir, "err", err)
+		r.log.Error("no room for the cluster's log: this node takes no part in decisions until there is space", "dir", r.dir, "err", err,
+			"next", "free space on that file system")
 	}
 }
 
@@ -117,7 +118,8 @@ func (r *room) filled(err error) {
 		return
 	}
 	if r.full = full; full {
-		r.log.Warn("the file system of the cluster's log is full: the log lives on its reserve", "dir", r.dir, "err", err)
+		r.log.Warn("the file system of the cluster's log is full: the log lives on its reserve", "dir", r.dir, "err", err,
+			"next", "free space on that file system")
 	} else {
 		r.log.Info("the cluster's log has its reserve again", "dir", r.dir)
 	}

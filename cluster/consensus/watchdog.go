@@ -132,7 +132,8 @@ func (c *Consensus) watch() {
 			switch {
 			case c.Room().Waiting > 0: // which has been said
 			case hung:
-				c.log.Warn("raft's disk does not answer: leaving raft to the others until it does", "for", storeHangMax)
+				c.log.Warn("raft's disk does not answer: leaving raft to the others until it does", "for", storeHangMax,
+					"next", "check the disk of the node's first directory")
 			default:
 				c.log.Info("raft's disk answers again")
 			}

@@ -170,7 +170,8 @@ func (d delegate) NodeMeta(limit int) []byte {
 	defer d.g.mu.Unlock()
 	b, err := json.Marshal(d.g.self)
 	if err != nil || len(b) > limit {
-		d.g.log.Error("gossip: what this node says of itself is too long", "bytes", len(b), "limit", limit)
+		d.g.log.Error("this node's description is too long for gossip", "bytes", len(b), "limit", limit,
+			"next", "shorten --zone or --advertise")
 		return nil
 	}
 	return b
@@ -235,7 +236,8 @@ func (d delegate) NotifyConflict(a, b *memberlist.Node) {
 	}
 	d.g.mu.Unlock()
 	if late {
-		d.g.log.Warn("two nodes have the same identity: one runs on a copy of the other's directory", "uuid", a.Name, "at", a.Address(), "and", b.Address())
+		d.g.log.Warn("two nodes have the same identity: one runs on a copy of the other's directory", "uuid", a.Name, "at", a.Address(), "and", b.Address(),
+			"next", "stop the node on the copy, and give it an empty directory")
 	}
 }
 
@@ -256,7 +258,8 @@ func (g *Gossip) judge(n *memberlist.Node) error {
 	g.foreign = m
 	if !g.refused[m.Cluster] && len(g.refused) < 64 {
 		g.refused[m.Cluster] = true
-		g.log.Warn("refused a node of another cluster: look at --join here and there", "node", m.Addr, "cluster", m.Cluster, "ours", g.self.Cluster)
+		g.log.Warn("refused a node of another cluster", "node", m.Addr, "cluster", m.Cluster, "ours", g.self.Cluster,
+			"next", "correct --join here or there")
 	}
 	return fmt.Errorf("node %s belongs to cluster %s", m.Addr, m.Cluster)
 }

@@ -167,7 +167,8 @@ func (g *Gossip) known() (string, error) {
 	everywhere := !own.IsValid() || own.IsUnspecified()
 	switch {
 	case err != nil && !everywhere: // others may know the name
-		g.log.Warn("the name that this node is known by is not found here", "name", g.cfg.Known, "gossip is at", own, "error", err)
+		g.log.Warn("the name that this node is known by is not found here", "name", g.cfg.Known, "gossip is at", own, "error", err,
+			"next", "correct --advertise, or add the name to DNS")
 		return "", nil
 	case err != nil:
 		return "", err
@@ -194,7 +195,8 @@ func (g *Gossip) checkKnown(told bool) bool {
 		return false
 	}
 	if !told {
-		g.log.Warn("this node's name stands for another address now; others find it there when it is restarted", "name", g.cfg.Known, "was", at, "is", ips[0])
+		g.log.Warn("this node's name stands for another address now; others find it there when it is restarted", "name", g.cfg.Known, "was", at, "is", ips[0],
+			"next", "restart this node")
 	}
 	return true
 }

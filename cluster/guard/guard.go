@@ -91,7 +91,7 @@ func Start(argv []string, log *slog.Logger) (*Guard, error) {
 		stopped := g.stopped
 		g.mu.Unlock()
 		if !stopped {
-			log.Error("the guardian ended", "err", err)
+			log.Error("the guardian ended", "err", err, "next", "restart this node when the cluster can spare it")
 		}
 		close(g.done)
 	}()

@@ -114,7 +114,8 @@ func (l *Leader) endLapsed(ctx context.Context) {
 			return false
 		}
 		for _, b := range lapsed {
-			l.log.Warn("node is out of service: it stopped, or its lease ran out", "node", b.Node, "incarnation", fmt.Sprintf("%x", b.Inc))
+			l.log.Warn("node is out of service: it stopped, or its lease ran out", "node", b.Node, "incarnation", fmt.Sprintf("%x", b.Inc),
+				"next", "start it; `sheep node list` shows its address")
 		}
 		return true
 	})
@@ -209,7 +210,8 @@ func (l *Leader) giveUpNodes(ctx context.Context, m *state.Map) {
 			l.task(ctx, fmt.Sprintf("out %d", n.ID), func(ctx context.Context) bool {
 				ok := l.propose(ctx, "node out", &state.Command{NodeOut: &state.NodeOut{Node: n.ID, Out: true, IfDown: true}})
 				if ok {
-					l.log.Warn("node is down for too long: its groups are given to others", "node", n.ID, "addr", n.Addr)
+					l.log.Warn("node is down for too long: its groups are given to others", "node", n.ID, "addr", n.Addr,
+						"next", "start it, or remove it from the cluster")
 				}
 				return ok
 			})

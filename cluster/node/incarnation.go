@@ -101,7 +101,8 @@ func (s *stores) tell(history []uint64) map[string]answer {
 				a.failed = d.store.Err() != nil
 			}
 			if a.err != nil && !vfs.NoRoom(a.err) { // a full disk is reported elsewhere
-				s.log.Warn("a disk did not take this node's incarnation", "dir", d.Dir, "disk", d.UUID, "err", a.err)
+				s.log.Warn("a disk did not take this node's incarnation", "dir", d.Dir, "disk", d.UUID, "err", a.err,
+					"next", "check this disk: `sheep node disk list`, `dmesg`")
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -167,8 +168,9 @@ func (s *stores) setAside(disks []found) (good []found, err error) {
 			continue
 		}
 		why[f.disk] = f.stale
-		s.log.Error("a disk is not served: its groups are brought up to date elsewhere; `sheep node disk remove`, empty its directory, then `add` takes it in again",
-			"dir", f.dir, "disk", f.disk, "why", f.stale)
+		s.log.Error("a disk is not served: its groups are brought up to date elsewhere",
+			"dir", f.dir, "disk", f.disk, "why", f.stale,
+			"next", "`sheep node disk remove` it, empty its directory, then add it again")
 	}
 	if len(why) == 0 {
 		return good, nil

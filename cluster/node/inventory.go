@@ -76,14 +76,15 @@ func (v *inventory) look(dir string, named bool) error {
 	case v.at[id.Disk] != "":
 		return fmt.Errorf("directories %s and %s hold the same disk %s: one is a copy", v.at[id.Disk], dir, id.Disk)
 	case slices.Contains(v.self.Gone, id.Disk):
-		v.s.log.Warn("this disk was removed from the node and is left alone: empty it, then `sheep node disk add` takes it in again",
-			"dir", dir, "disk", id.Disk)
+		v.s.log.Warn("this disk was removed from the node and is left alone",
+			"dir", dir, "disk", id.Disk, "next", "to use it again, empty it and run `sheep node disk add`")
 		return nil
 	}
 	v.at[id.Disk] = dir
 	switch k.State {
 	case DiskFailed:
-		v.s.log.Warn("this disk has failed and is left alone: `sheep node disk remove` lets it go", "dir", dir, "disk", id.Disk, "why", k.Why)
+		v.s.log.Warn("this disk has failed and is left alone", "dir", dir, "disk", id.Disk, "why", k.Why,
+			"next", "run `sheep node disk remove`")
 		return nil
 	case DiskMissing: // it is taken back when the node is in service
 		return nil

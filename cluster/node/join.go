@@ -244,7 +244,8 @@ func (j *joiner) gather(ctx context.Context) error {
 	if j.Self().Node == state.NoNode {
 		return fmt.Errorf("format: this node is not registered after %s: no majority of raft's voters answers", formatTimeout)
 	}
-	j.log.Warn("format: not every node that gossip knows has come in: going on without")
+	j.log.Warn("the cluster is formatted without some nodes that did not answer",
+		"next", "see `sheep node list`, and the logs of the missing nodes")
 	return nil
 }
 

@@ -83,7 +83,8 @@ func (j *joiner) liveOnce(refusedSince *time.Time) error {
 	case me.Inc != self.Inc && !j.knows(me.Inc):
 		return fmt.Errorf("node %d was started on a copy of this directory: this one stops", me.ID)
 	case me.Inc == self.Inc && me.Ended:
-		j.log.Warn("this node was silent for too long and lost its place: taking a new incarnation", "node", me.ID, "incarnation", fmt.Sprintf("%x", self.Inc))
+		j.log.Warn("this node was silent for too long and lost its place: taking a new incarnation", "node", me.ID, "incarnation", fmt.Sprintf("%x", self.Inc),
+			"next", "check this node's network and load")
 		j.service.holder.Drop()
 		return j.register()
 	}
@@ -176,7 +177,8 @@ func (j *joiner) warnOfFormer(self state.NodeID) {
 	for _, o := range j.Map().Nodes {
 		if o.ID != self && !o.Removed && !o.Up && o.Addr == j.addr {
 			j.log.Warn("this node is new, and another one had its address. If that ran on this machine, its first directory is not mounted: stop this node, "+
-				"`sheep node rm` it, mount the directory and start again", "this", self, "other", o.ID, "directory", j.dir.path)
+				"`sheep node rm` it, mount the directory and start again", "this", self, "other", o.ID, "directory", j.dir.path,
+				"next", "see `sheep node list`")
 		}
 	}
 }
@@ -192,6 +194,7 @@ func (j *joiner) noteLevel(m *state.Map) {
 	}
 	j.levels.tried = time.Now()
 	if err := j.dir.change(func(id *identity) { id.Format = m.Level() }); err != nil {
-		j.log.Warn("note the cluster's level", "level", m.Level(), "err", err)
+		j.log.Warn("cannot save the cluster's level", "level", m.Level(), "err", err,
+			"next", "check the disk of the node's first directory")
 	}
 }

@@ -60,7 +60,8 @@ func (s *stores) withoutNew(list []found, missing []knownDisk) []found {
 	}
 	return slices.DeleteFunc(list, func(f found) bool {
 		if f.disk == "" && f.dir != s.named[0] {
-			s.log.Warn("this directory is empty, and a disk of the node is missing: nothing is written here. `sheep node disk add` takes it in as a new disk", "dir", f.dir)
+			s.log.Warn("this directory is empty, and a disk of the node is missing: nothing is written here", "dir", f.dir,
+				"next", "mount the disk, or run `sheep node disk add` for a new one")
 		}
 		return f.disk == ""
 	})
@@ -71,8 +72,8 @@ func (s *stores) noteMissing(missing []knownDisk) error {
 	changed := false
 	for _, k := range missing {
 		if k.Why != whyBack {
-			s.log.Error("a disk of this node is missing: its other disks serve. Mount it, and it is taken back; if it is lost for good, `sheep node disk remove` lets it go",
-				"dir", k.Dir, "disk", k.UUID, "why", k.Why)
+			s.log.Error("a disk of this node is missing: its other disks serve",
+				"dir", k.Dir, "disk", k.UUID, "why", k.Why, "next", "mount it; if it is lost for good, run `sheep node disk remove`")
 		}
 		changed = changed || !slices.Contains(s.self.get().Disks, k)
 	}
@@ -130,7 +131,8 @@ func (ds *disks) lookFor(d *disk) {
 		return
 	}
 	if err := ds.takeBack(ds.life.ctx, d.UUID, d.Dir); err != nil && ds.life.ctx.Err() == nil {
-		ds.log.Warn("take a disk back that was missing", "dir", d.Dir, "disk", d.UUID, "err", err)
+		ds.log.Warn("cannot take a missing disk back", "dir", d.Dir, "disk", d.UUID, "err", err,
+			"next", "check this disk: `sheep node disk list`, `dmesg`")
 	}
 }
 
@@ -152,7 +154,8 @@ func (ds *disks) takeBack(ctx context.Context, uuid, dir string) error {
 	}
 	if why != "" {
 		d.State, d.Why = DiskFailed, why
-		ds.log.Error("a disk that was missing is back and cannot be used", "dir", dir, "disk", uuid, "why", why)
+		ds.log.Error("a disk that was missing is back and cannot be used", "dir", dir, "disk", uuid, "why", why,
+			"next", "check this disk: `sheep node disk list`, `dmesg`")
 		if err := s.note(&d); err != nil {
 			return err
 		}

@@ -66,12 +66,13 @@ func (ds *disks) diskFailed(d *disk) {
 	now := *d
 	now.State, now.Why = DiskFailed, d.store.Err().Error()
 	if err := s.note(&now); err != nil {
-		ds.log.Error("remember that a disk failed", "dir", d.Dir, "err", err)
+		ds.log.Error("cannot record that a disk failed", "dir", d.Dir, "err", err,
+			"next", "check the disk of the node's first directory")
 		return
 	}
 	s.replace(d, &now)
-	ds.log.Error("a disk has failed: its groups go elsewhere, the node's others go on; `sheep node disk add` another, then `remove` this one",
-		"dir", d.Dir, "disk", d.UUID, "why", now.Why)
+	ds.log.Error("a disk has failed: its groups go elsewhere, the node's others go on",
+		"dir", d.Dir, "disk", d.UUID, "why", now.Why, "next", "`sheep node disk add` another disk, then remove this one")
 }
 
 // leaveIfNoDisk gives the node's groups to other nodes when none of its disks works. The node stays
@@ -94,14 +95,15 @@ func (ds *disks) leaveIfNoDisk() {
 	case works:
 		ds.log.Info("a disk of this node works again: it takes groups again")
 	default:
-		ds.log.Error("no disk of this node works: its groups go to other nodes")
+		ds.log.Error("no disk of this node works: its groups go to other nodes", "next", "run `sheep node disk add`")
 	}
 	res, err := ds.Propose(ds.life.ctx, &state.Command{ID: consensus.NewID(), Time: time.Now(), NodeOut: &state.NodeOut{Node: me.ID, Out: !works}})
 	if err == nil {
 		err = res.Err()
 	}
 	if err != nil {
-		ds.log.Warn("give this node's groups to others, or take them back", "err", err)
+		ds.log.Warn("cannot tell the cluster whether this node has a working disk", "err", err,
+			"next", "if this repeats, see `sheep cluster info`")
 		return
 	}
 	ds.none = !works
@@ -178,7 +180,8 @@ func (ds *disks) fill(d *disk) {
 	now := *d
 	now.State, now.stuck = DiskInUse, ""
 	if err := s.note(&now); err != nil {
-		ds.log.Error("remember that a disk has its share", "dir", d.Dir, "err", err)
+		ds.log.Error("cannot record that a new disk has its share", "dir", d.Dir, "err", err,
+			"next", "check the disk of the node's first directory")
 		return
 	}
 	s.replace(d, &now)

@@ -68,7 +68,8 @@ func (l *leading) checkTables() {
 		l.e.Stats.Compared.Add(1)
 		if len(differ) > 0 {
 			l.e.Stats.Differ.Add(1)
-			l.e.log.Error("replicas differ: `sheep cluster check` says more", "group", l.id, "object", key.String(), "finding", l.differs(key, differ[0]))
+			l.e.log.Error("replicas differ", "group", l.id, "object", key.String(), "finding", l.differs(key, differ[0]),
+				"next", "run `sheep cluster check`")
 		}
 	}
 }

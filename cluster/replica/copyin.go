@@ -330,7 +330,7 @@ func (g *group) makeWhole(last objstore.Number, done func(error, *wire.Batch)) {
 			g.local.state = whole
 		}
 		if err != nil {
-			g.e.log.Error("take the mark of a resync off", "group", g.id, "error", err)
+			g.e.log.Error("cannot record the end of a resync", "group", g.id, "error", err, "next", "see `sheep node disk list`")
 		}
 		done(err, &b)
 		g.mu.Unlock()

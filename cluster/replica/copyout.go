@@ -72,7 +72,8 @@ func (l *leading) restore(m *member, key objstore.Key) error {
 		if len(l.agree.InSync) <= max(l.minCopies(), 1) {
 			return fmt.Errorf("a replica has lost an object, and the set is too small to resync it: raise the cluster's level: %w", errLater)
 		}
-		l.e.log.Warn("a replica has lost an object: it is resynced", "group", l.id, "node", m.Node, "object", key.String())
+		l.e.log.Warn("a replica has lost an object: it is resynced", "group", l.id, "node", m.Node, "object", key.String(),
+			"next", "if this repeats, check that node's disks")
 		l.suspect(m)
 		return nil
 	}

@@ -185,7 +185,7 @@ func (g *group) giveUp(sg *state.Group) {
 func (g *group) drop() {
 	g.local.dropIncoming()
 	if err := g.local.store.DropGroup(objstore.GroupID(g.id)); err != nil {
-		g.e.log.Error("drop a copy", "group", g.id, "error", err)
+		g.e.log.Error("cannot delete a group's copy", "group", g.id, "error", err, "next", "see `sheep node disk list`")
 	}
 	g.forget()
 }

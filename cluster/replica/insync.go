@@ -168,7 +168,8 @@ func (p *proposer) propose(cmd *state.Command) {
 			p.answered.Store(int64(time.Since(start)))
 			return
 		}
-		p.e.log.Warn("a change of in-sync sets has no outcome yet", "error", err)
+		p.e.log.Warn("a change of in-sync sets has no outcome yet", "error", err,
+			"next", "if this repeats, see `sheep cluster info`")
 		select {
 		case <-p.e.ctx.Done():
 		case <-time.After(100 * time.Millisecond):

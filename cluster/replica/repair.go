@@ -14,7 +14,8 @@ import (
 // is done anew. It fails only if the block is bad on all in-sync replicas (invariant 8). Any other
 // failure of the repair says nothing of the other copies, so the request waits. mu is held.
 func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
-	l.e.log.Warn("bad block", "group", l.id, "error", bad)
+	l.e.log.Warn("a request found a bad block", "group", l.id, "error", bad,
+		"next", "run `sheep cluster check`; replace the disk if this repeats")
 	l.fetch(r)
 	l.e.wg.Go(func() {
 		l.e.readers <- struct{}{}
@@ -39,7 +40,8 @@ func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
 			r.Message = bad.Error()
 			l.refuse(r, wire.StatusNoSpace, &b)
 		case errors.Is(err, errNoCopy):
-			l.e.log.Error("repair", "group", l.id, "object", bad.Key.String(), "block", bad.Block, "error", err)
+			l.e.log.Error("cannot repair a bad block", "group", l.id, "object", bad.Key.String(), "block", bad.Block, "error", err,
+				"next", "run `sheep cluster check`")
 			r.Message = bad.Error()
 			l.refuse(r, wire.StatusBad, &b)
 		case l.local.store.Err() != nil:
@@ -116,7 +118,8 @@ func (l *leading) goodCopy(bad *objstore.BlockError) (data []byte, was objstore.
 		if err != nil && !isBad(err) {
 			silent = err
 		}
-		l.e.log.Warn("no good copy there", "group", l.id, "node", o.m.Node, "error", err)
+		l.e.log.Warn("another replica cannot supply a bad block", "group", l.id, "node", o.m.Node, "error", err,
+			"next", "run `sheep cluster check`")
 	}
 	if silent != nil {
 		return nil, was, fmt.Errorf("a replica did not say whether it has a good copy: %w", silent)
@@ -243,7 +246,8 @@ func (l *leading) healObject(key objstore.Key) error {
 			l.e.Stats.Repaired.Add(1)
 			return nil
 		}
-		l.e.log.Warn("copy a damaged object from there", "group", l.id, "object", key.String(), "node", o.m.Node, "error", err)
+		l.e.log.Warn("cannot fetch a damaged object from another replica", "group", l.id, "object", key.String(), "node", o.m.Node, "error", err,
+			"next", "run `sheep cluster check`")
 		if !isBad(err) {
 			result = err
 		}

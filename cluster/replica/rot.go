@@ -113,7 +113,8 @@ func (r *repairer) repair(f rotFinding) {
 		r.left[f] = true
 		e.Stats.RotLeft.Add(1)
 		e.log.Error("what the scrub found cannot be repaired: no replica has it whole", "group", f.group, "object", f.key.String(),
-			"block", f.block, "vid", fmt.Sprintf("%06x", f.vid), "error", err)
+			"block", f.block, "vid", fmt.Sprintf("%06x", f.vid), "error", err,
+			"next", "run `sheep cluster check`, and restore from a backup what stays bad")
 	}
 }
 

@@ -108,7 +108,8 @@ func (g *group) append(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	defer g.mu.Unlock()
 	// damaged on its way: the stream is broken; the primary sends it again on another
 	if err != nil {
-		g.e.log.Warn("entry from a primary", "group", g.id, "from", c.RemoteAddr(), "error", err)
+		g.e.log.Warn("a primary's entry was refused", "group", g.id, "from", c.RemoteAddr(), "error", err,
+			"next", "if this repeats, check both nodes' memory and network")
 		en.free()
 		c.Close(err)
 		return

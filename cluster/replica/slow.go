@@ -181,14 +181,16 @@ func (e *Engine) lookForSlow(all []*peer, now time.Time, b *wire.Batch) {
 	}
 	e.slow.mu.Unlock()
 	if self && !e.slow.self.Swap(self) {
-		e.log.Warn("this node's network is much slower than that of the others: it gives its groups to them")
+		e.log.Warn("this node's network is much slower than that of the others: it gives its groups to them",
+			"next", "check this node's network and load")
 	}
 	e.slow.self.Store(self)
 	if cede && e.cfg.GiveWay != nil {
 		e.wg.Go(e.cfg.GiveWay)
 	}
 	for _, p := range slow {
-		e.log.Warn("a node is much slower than the others: it leaves the sets in which enough copies stay", "node", p.node)
+		e.log.Warn("a node is much slower than the others: it leaves the sets in which enough copies stay", "node", p.node,
+			"next", "check that node's network and load")
 		e.dropJoiners(p)
 	}
 	for _, p := range ask {

@@ -64,7 +64,7 @@ func (s *sparse) say(log *slog.Logger, what string, node state.NodeID, group sta
 	more := c.more
 	c.at, c.more = time.Now(), 0
 	s.mu.Unlock()
-	log.Warn(what, "node", node, "group", group, "before", more, "error", err)
+	log.Warn(what, "node", node, "group", group, "before", more, "error", err, "next", "if this repeats, see `sheep cluster info`")
 }
 
 // summed logs one line for each kind of what happens to many groups at once, with their number.
@@ -90,6 +90,9 @@ func (s *summed) say(log *slog.Logger, level slog.Level, what string) {
 		n := s.groups[what]
 		delete(s.groups, what)
 		s.mu.Unlock()
+		if level >= slog.LevelWarn {
+			log = log.With("next", "see `sheep cluster info`")
+		}
 		log.Log(context.Background(), level, what, "groups", n)
 	})
 }

@@ -35,7 +35,8 @@ func (l *leading) write(r *wire.Request, v *view, b *wire.Batch) {
 	}
 	// changed on its way: the client sends it again
 	if errors.Is(err, objstore.ErrChecksum) && r.Crossed {
-		l.e.log.Warn("data changed on its way from a client", "client", r.Client, "group", l.id, "error", err)
+		l.e.log.Warn("data changed on its way from a client", "client", r.Client, "group", l.id, "error", err,
+			"next", "if this repeats, check the client's memory and network")
 		l.refuse(r, wire.StatusBusy, b)
 		return
 	}
@@ -318,7 +319,8 @@ func (l *leading) fail(r *wire.Request, err error, b *wire.Batch) {
 	}
 	r.Message = err.Error()
 	if s == wire.StatusFailed {
-		l.e.log.Error("request failed", "kind", r.Kind.String(), "group", l.id, "key", fmt.Sprintf("%016x", r.IO.Key), "off", r.IO.Off, "error", err)
+		l.e.log.Error("request failed", "kind", r.Kind.String(), "group", l.id, "key", fmt.Sprintf("%016x", r.IO.Key), "off", r.IO.Off, "error", err,
+			"next", "see `sheep node disk list`")
 	}
 	l.refuse(r, s, b)
 }

@@ -34,8 +34,9 @@ func (a *Attachment) Leave() error {
 		}
 		return a.quiet() // the next process finds the disk free
 	}
-	a.cfg.Logger.Warn("the device stays attached, because it is in use; its users wait until sheep-nbd -c is started again, or sheep-nbd -d detaches it",
-		"device", DeviceName(a.index), "used-by", by, "wait", a.cfg.DeadTimeout)
+	a.cfg.Logger.Warn("the device stays attached, because it is in use; its users wait",
+		"device", DeviceName(a.index), "used-by", by, "wait", a.cfg.DeadTimeout,
+		"next", "start sheep-nbd -c again, or detach it with sheep-nbd -d")
 	return a.quiet()
 }
 

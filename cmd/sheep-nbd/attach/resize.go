@@ -65,7 +65,8 @@ const staleMost = 8
 func (a *Attachment) resize() {
 	a.cfg.Logger.Info("the disk has a new size", "device", DeviceName(a.index), "old", a.size, "new", a.export.Size)
 	if err := a.quiet(); err != nil {
-		a.cfg.Logger.Warn("connections are cut off; the kernel sends again what they did not answer", "device", DeviceName(a.index), "err", err)
+		a.cfg.Logger.Warn("connections are cut off; the kernel sends again what they did not answer", "device", DeviceName(a.index), "err", err,
+			"next", "nothing to do")
 		for _, c := range a.conns {
 			c.Close()
 		}

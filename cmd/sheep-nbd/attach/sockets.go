@@ -81,7 +81,8 @@ func (a *Attachment) join(ctx context.Context) error {
 		if err == nil || errors.Is(err, errDetached) {
 			return err
 		}
-		a.cfg.Logger.Warn("the device waits for its disk", "device", DeviceName(a.index), "err", err)
+		a.cfg.Logger.Warn("the device waits for its disk", "device", DeviceName(a.index), "err", err,
+			"next", "see `sheep cluster info`")
 		select {
 		case <-time.After(wait):
 		case <-ctx.Done():

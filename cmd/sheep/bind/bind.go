@@ -42,7 +42,8 @@ func Address(ctx context.Context, hostPort string, log *slog.Logger) (string, er
 	for _, ip := range ips {
 		if ours(ip) {
 			if ip.IsLoopback() && host != "localhost" {
-				log.Warn("this name stands for an address that only this machine reaches", "name", host, "address", ip)
+				log.Warn("this name stands for an address that only this machine reaches", "name", host, "address", ip,
+					"next", "use an address, or correct /etc/hosts")
 			}
 			return net.JoinHostPort(ip.String(), port), nil
 		}
@@ -60,7 +61,8 @@ func Await(ctx context.Context, host string, log *slog.Logger) ([]netip.Addr, er
 			return ips, err
 		}
 		if !told {
-			log.Warn("a name is not resolved yet; it is tried again", "name", host, "error", err)
+			log.Warn("a name is not resolved yet; it is tried again", "name", host, "error", err,
+				"next", "correct the name, or add it to DNS")
 		}
 		select {
 		case <-time.After(tryEvery):

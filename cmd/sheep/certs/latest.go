@@ -80,7 +80,8 @@ func (l *latest[T]) now() T {
 	if err != nil { // it is tried again: the reason may be one that passes
 		if l.fault != err.Error() {
 			l.fault = err.Error()
-			l.log.Error("the changed "+l.what+" cannot be used; what was read before still is", "err", err)
+			l.log.Error("the changed "+l.what+" cannot be used; what was read before still is", "err", err,
+				"next", "correct the file")
 		}
 		return l.value
 	}

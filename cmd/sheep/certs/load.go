@@ -38,7 +38,8 @@ func certificates(dir string, verify bool, log *slog.Logger) (*latest[*tls.Confi
 			return nil, fmt.Errorf("read the server's certificate (sheep tls init makes one): %w", err)
 		}
 		if v := validity(pair.Leaf.NotBefore, pair.Leaf.NotAfter); v != valid {
-			log.Warn("the server's certificate is "+v+": clients that check it go away", "file", cert, "from", pair.Leaf.NotBefore, "until", pair.Leaf.NotAfter)
+			log.Warn("the server's certificate is "+v+": clients that check it go away", "file", cert, "from", pair.Leaf.NotBefore, "until", pair.Leaf.NotAfter,
+				"next", "check the clock, or make a new one with `sheep tls server`")
 		}
 		cfg := &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}
 		if verify {

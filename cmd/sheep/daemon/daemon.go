@@ -56,7 +56,8 @@ func Start(ctx context.Context, options Options, log *slog.Logger) (*Node, error
 			return n, err
 		}
 		if !said {
-			log.Error("no room to start: waiting until there is space", "directories", o.Node.Dirs, "err", err)
+			log.Error("no room to start: waiting until there is space", "directories", o.Node.Dirs, "err", err,
+				"next", "free space on that file system")
 		}
 		select {
 		case <-time.After(roomPause):
@@ -153,7 +154,8 @@ func (n *Node) Stop(ctx context.Context) error {
 		var closing sync.WaitGroup
 		closing.Go(func() { n.sheepdog.Close(drain) })
 		if err := n.nbd.Shutdown(drain); err != nil {
-			n.log.Warn("not every NBD client could be served to the end", "err", err)
+			n.log.Warn("not every NBD client could be served to the end", "err", err,
+				"next", "check the guests that used this node")
 		}
 		closing.Wait()
 		n.gateway.close()

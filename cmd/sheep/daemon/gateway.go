@@ -48,7 +48,7 @@ func (g *gateway) open(first func(*client.Client, *vdi.Backend)) {
 		Owner: g.node.Addr(), RetainBytesMax: g.options.RetainBytesMax, Logger: g.log}
 	c, err := client.New(cfg)
 	if err != nil {
-		g.log.Error("NBD clients cannot be served", "err", err)
+		g.log.Error("NBD clients cannot be served", "err", err, "next", "restart this node")
 		return
 	}
 	b := vdi.NewBackend(c, vdi.BackendOptions{})

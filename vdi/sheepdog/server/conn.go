@@ -188,6 +188,7 @@ func (c *conn) send(r *request, err error) {
 // one reason a second at most.
 func (c *conn) complain(err error) {
 	if now := time.Now().Unix(); c.logged.Swap(now) != now {
-		c.cfg.Logger.Warn("refused a client of the Sheepdog protocol", "client", c.nc.RemoteAddr(), "err", err)
+		c.cfg.Logger.Warn("refused a client of the Sheepdog protocol", "client", c.nc.RemoteAddr(), "err", err,
+			"next", "check which program connects from that address")
 	}
 }

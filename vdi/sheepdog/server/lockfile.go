@@ -47,7 +47,8 @@ func loadLocks(s *Server, b *vdi.Backend) *locks {
 	ls := &locks{s: s, backend: b, saving: make(chan struct{}, 1)}
 	records, err := readLockFile(s.cfg.FS, s.cfg.LockFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.cfg.Logger.Error("clients of the Sheepdog protocol have to open their disks anew", "file", s.cfg.LockFile, "err", err)
+		s.cfg.Logger.Error("clients of the Sheepdog protocol have to open their disks anew", "file", s.cfg.LockFile, "err", err,
+			"next", "restart those clients")
 	}
 	for _, r := range records {
 		ls.list = append(ls.list, ls.newLock(r))
@@ -95,7 +96,8 @@ func (ls *locks) save() {
 		err = replaceFile(cfg.FS, cfg.LockFile, b)
 	}
 	if err != nil {
-		cfg.Logger.Error("locks of the Sheepdog protocol will not survive a restart", "file", cfg.LockFile, "err", err)
+		cfg.Logger.Error("locks of the Sheepdog protocol will not survive a restart", "file", cfg.LockFile, "err", err,
+			"next", "make that file writable, and free space for it")
 		b = nil
 	}
 	ls.saved = b

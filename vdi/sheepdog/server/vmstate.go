@@ -115,7 +115,8 @@ func (c *conn) sweepVMStates() {
 		}
 		_, err := c.do(c.ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: memory.Name, Force: true}})
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			c.cfg.Logger.Warn("the saved memory of a deleted snapshot is left", "vdi", memory.Name, "err", err)
+			c.cfg.Logger.Warn("the saved memory of a deleted snapshot is left", "vdi", memory.Name, "err", err,
+				"next", "delete it with `sheep vdi delete`")
 		}
 	}
 }
