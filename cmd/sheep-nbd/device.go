@@ -1,15 +1,12 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"os"
-	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -29,9 +26,11 @@ func deviceFlags() []cli.Flag {
 		&cli.StringFlag{Name: "block-size", Value: "512", Usage: "with -c: the device's sector, 512 to 4096 `BYTES`"},
 		&cli.DurationFlag{Name: "io-timeout", DefaultText: "15s", Usage: "with -c: the kernel sends a request again that was not answered for so long"},
 		&cli.DurationFlag{Name: "dead-timeout", DefaultText: "10m", Usage: "with -c: how long the device's users wait for sheep-nbd to come back before they see an error"},
+		&cli.BoolFlag{Name: "keep-device", Usage: "with -c: leave the device attached at the end, even if nobody has it open"},
 		&cli.StringFlag{Name: "disconnect", Aliases: []string{"d"}, Usage: "detach `DEVICE`, and end"},
 		&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "with -d: although it is in use; its users get errors"},
 		&cli.BoolFlag{Name: "list", Aliases: []string{"l"}, Usage: "list the attached devices, and end"},
+		&cli.BoolFlag{Name: "json", Usage: "with -l: print JSON"},
 	}
 }
 
@@ -44,7 +43,7 @@ type deviceOptions struct {
 // parseDevice checks the flags of -c.
 func parseDevice(c *cli.Context) (d deviceOptions, err error) {
 	if !c.IsSet("connect") {
-		for _, name := range []string{"connections", "block-size", "io-timeout", "dead-timeout"} {
+		for _, name := range []string{"connections", "block-size", "io-timeout", "dead-timeout", "keep-device"} {
 			if c.IsSet(name) {
 				return d, usageError{fmt.Errorf("--%s goes with -c DEVICE", name)}
 			}
@@ -56,7 +55,7 @@ func parseDevice(c *cli.Context) (d deviceOptions, err error) {
 			return d, usageError{fmt.Errorf("--%s does not go with -c DEVICE: the kernel is the only client then", name)}
 		}
 	}
-	d.wanted = true
+	d.wanted, d.Keep = true, c.Bool("keep-device")
 	if d.Device, err = attach.ParseDevice(c.String("connect")); err != nil {
 		return d, usageError{err}
 	}
@@ -87,7 +86,9 @@ func aboutDevices(c *cli.Context, out io.Writer) (done bool, err error) {
 		}
 		return true, withKernel(func(k attach.Kernel) error { return attach.Detach(k, index, c.Bool("force")) })
 	case c.Bool("list"):
-		return true, listDevices(out)
+		return true, listDevices(out, c.Bool("json"))
+	case c.Bool("json"):
+		return true, usageError{errors.New("--json goes with -l")}
 	case c.Bool("force"):
 		return true, usageError{errors.New("-f goes with -d DEVICE")}
 	}
@@ -101,34 +102,6 @@ func withKernel(f func(attach.Kernel) error) error {
 	}
 	defer done()
 	return f(k)
-}
-
-// listDevices prints what is attached.
-func listDevices(out io.Writer) error {
-	if _, err := os.Stat("/sys/module/nbd"); err != nil {
-		return connectError{attach.ErrNoModule}
-	}
-	table := tabwriter.NewWriter(out, 0, 8, 2, ' ', 0)
-	fmt.Fprintln(table, "Device\tSize\tMode\tConnections\tState\tBackend")
-	devices, err := attach.List()
-	if err != nil {
-		return err
-	}
-	for _, d := range devices {
-		mode, how := "rw", "served"
-		served, connections := attach.Served(d.Index)
-		if d.ReadOnly {
-			mode = "ro"
-		}
-		switch {
-		case !strings.HasPrefix(d.Backend, backendPrefix):
-			how = "not ours"
-		case !served:
-			how = "waits for sheep-nbd"
-		}
-		fmt.Fprintf(table, "%s\t%s\t%s\t%d\t%s\t%s\n", attach.DeviceName(d.Index), units.Human(d.Size), mode, connections, how, cmp.Or(d.Backend, "-"))
-	}
-	return table.Flush()
 }
 
 const backendPrefix = "sheepdog:"

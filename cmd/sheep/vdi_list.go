@@ -32,6 +32,8 @@ type vdiRow struct {
 	Handover   string `json:"handover,omitempty"`   // who may take it over
 	NextCopies int    `json:"nextCopies,omitempty"` // while the number of copies changes
 
+	MultiWriter bool `json:"multiWriter,omitempty"` // created with --shared
+
 	Settings   map[string]string `json:"settings,omitempty"`
 	Attributes map[string]string `json:"attributes,omitempty"`
 }
@@ -103,7 +105,7 @@ func vdiRows(m *state.Map, usage admin.Usage, only string) []vdiRow {
 			continue
 		}
 		row := vdiRow{Kind: kindOf(m, v), Name: v.Name, ID: v.SnapID, Size: v.Size, Used: usage[v.Vid], Created: bornAt(v),
-			Vid: fmt.Sprintf("%06x", v.Vid), Tag: v.Tag, Alone: m.Outlived(v), Settings: v.Settings, Handover: handoverOf(m, v)}
+			Vid: fmt.Sprintf("%06x", v.Vid), Tag: v.Tag, Alone: m.Outlived(v), Settings: v.Settings, Handover: handoverOf(m, v), MultiWriter: v.Shared}
 		for _, a := range v.Attributes {
 			if row.Attributes == nil {
 				row.Attributes = map[string]string{}

@@ -586,3 +586,17 @@ func FuzzReadGo(f *testing.F) {
 	f.Add(append(info, 0, 3, 0xe8, 0x89, 4, 0x55, 0x65, 0xa9, 0, 0, 0, 7, 0, 0, 0, 1, 0, 0, 0, 0))
 	f.Fuzz(func(_ *testing.T, data []byte) { readGo(bytes.NewReader(data), "x") })
 }
+
+// TestKeep: with Keep an unused device stays for the next process.
+func TestKeep(t *testing.T) {
+	k := newFakeKernel(t)
+	mem := nbd.NewMemBackend()
+	mem.Add(nbd.ExportInfo{Size: 1 << 20, MultiConn: true})
+	cfg := k.config(5)
+	cfg.Keep = true
+	cfg.inUse = func(int) (string, bool) { return "", false }
+	serve(t, k, mem, cfg, nil).end(t)
+	if !k.attached(5) {
+		t.Error("it was detached")
+	}
+}

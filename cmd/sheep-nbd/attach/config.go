@@ -17,6 +17,7 @@ type Config struct {
 	IOTimeout   time.Duration // see Request; default 15 s
 	DeadTimeout time.Duration // see Request; default 10 min
 	OpenTimeout time.Duration // how long an attached device waits for its disk; default 30 s
+	Keep        bool          // Leave does not detach a device that seems unused
 	Logger      *slog.Logger  // default: silent
 
 	HoldDir string // default /run/sheep-nbd

@@ -25,8 +25,11 @@ func (a *Attachment) quiet() error {
 }
 
 // Leave ends the service, as Run does when its ctx ends. A device in use stays for the next
-// process. Otherwise Leave detaches it.
+// process. Otherwise Leave detaches it, unless Config.Keep is set.
 func (a *Attachment) Leave() error {
+	if a.cfg.Keep {
+		return a.quiet()
+	}
 	by, used := a.cfg.inUse(a.index)
 	if !used {
 		if err := a.kernel.Disconnect(a.index); err != nil {
