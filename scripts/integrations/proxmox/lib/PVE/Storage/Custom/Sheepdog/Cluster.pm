@@ -1,0 +1,39 @@
+package PVE::Storage::Custom::Sheepdog::Cluster;
+
+# Runs the command sheep for the cluster of one storage.
+
+use v5.36;
+
+use Exporter qw(import);
+use JSON::PP qw(decode_json);
+use PVE::Tools;
+
+our @EXPORT_OK = qw(address ask run sheep);
+
+our $TIMEOUT = 120;    # seconds
+
+sub address($scfg) { return $scfg->{'sheepdog-address'} // '127.0.0.1' }
+
+# Returns a program's output, or dies with its error message. Proxmox VE runs in taint mode, so the
+# words are untainted here. No shell sees them.
+sub run(@command) {
+    my ($out, $errors) = ('', '');
+    eval {
+        PVE::Tools::run_command(
+            [map { /\A(.*)\z/s } @command],
+            timeout => $TIMEOUT,
+            outfunc => sub($line, @) { $out .= "$line\n" },
+            errfunc => sub($line, @) { $errors .= "$line\n" },
+        );
+        1;
+    } or die $errors || $@;
+    return ($out =~ /\A(.*)\z/s)[0];
+}
+
+sub sheep($scfg, $command, @words) {
+    return run('sheep', split(' ', $command), '--address=' . address($scfg), @words);
+}
+
+sub ask($scfg, $command, @words) { return decode_json(sheep($scfg, $command, '--json', @words)) }
+
+1;

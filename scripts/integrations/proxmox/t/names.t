@@ -1,0 +1,32 @@
+#!/usr/bin/perl -T
+# The parts of the plugin that need no cluster.
+use v5.36;
+use lib qw(lib t/stubs);
+use Test::More;
+use PVE::Storage::Custom::SheepdogPlugin;
+
+my $plugin = 'PVE::Storage::Custom::SheepdogPlugin';
+
+for my $case ([10, 10], [15, 15], [99, 15]) {
+    no warnings 'once';
+    local *PVE::Storage::APIVER = sub { $case->[0] };
+    is($plugin->api, $case->[1], "API version $case->[0]");
+}
+ok($plugin->options->{$_}, "$_ can be set") for sort keys $plugin->properties->%*;
+
+is_deeply([$plugin->parse_volname('base-7-disk-0')],
+    ['images', 'base-7-disk-0', 7, undef, undef, 1, 'raw'], 'the name of a template');
+ok($plugin->volume_has_feature({}, 'clone', 's', 'base-7-disk-0'), 'a template has linked clones');
+ok(!$plugin->volume_has_feature({}, 'clone', 's', 'vm-7-disk-0'), 'a disk has none');
+
+my @sockets = map { $plugin->path({}, 'vm-1-' . 'x' x 99, 's' x 99, $_) =~ /=(.*)/ } undef, 'a';
+cmp_ok(length($sockets[1]), '<', 108, 'long names fit into the path of a socket');
+isnt($sockets[0], $sockets[1], 'a snapshot has a socket of its own');
+
+srand(1);
+my @pieces = ('a', '-', '.', '0', '/', ':', ',', ' ', "\n", '$(', '?', '&', "\xe4");
+my @names = map { join('', 'vm-1-', map { $pieces[rand @pieces] } 0 .. rand 4) } 1 .. 2000;
+is_deeply([grep { eval { $plugin->path({}, $_, 's') } } @names], [grep { !/[^vma01.-]/ } @names],
+    'only harmless names reach a path');
+
+done_testing;
