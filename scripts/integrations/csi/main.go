@@ -1,0 +1,72 @@
+// Sheep-csi is Sheepdog's driver for the Container Storage Interface (CSI). It gives Kubernetes and
+// Nomad volumes that are VDIs.
+//
+//	orchestrator ─gRPC─┬▶ controller ─▶ sheep … --json ─────────────────────▶ the cluster
+//	                   └▶ node ─▶ mount ─▶ /dev/nbdN ─▶ sheep-nbd -c ───────▶ the cluster
+//
+// The controller keeps its state in attributes of the VDIs. The node service keeps a file for each
+// staged volume. So the driver may be killed at any time, and every call may be repeated.
+//
+// Beside gRPC's goroutines there is one that watches the devices, and one for each sheep-nbd.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
+	"os/signal"
+	"strings"
+	"syscall"
+)
+
+// config is the command line.
+type config struct {
+	endpoint   string
+	nodeName   string
+	stateDir   string
+	nbdOptions string
+	maxVolumes int64
+}
+
+func main() {
+	var c config
+	host, _ := os.Hostname()
+	flag.StringVar(&c.endpoint, "endpoint", os.Getenv("CSI_ENDPOINT"), "listen at unix:///PATH or tcp://127.0.0.1:PORT; also $CSI_ENDPOINT")
+	flag.StringVar(&c.nodeName, "node-name", host, "this machine's `name`, which no other machine has")
+	flag.StringVar(&c.stateDir, "state-dir", "/run/sheep-csi", "a `directory` that outlives the driver's container, but not a reboot")
+	flag.StringVar(&c.nbdOptions, "nbd-options", "", "more `options` for sheep-nbd, such as '-C 4'")
+	flag.Int64Var(&c.maxVolumes, "max-volumes", 0, "the most volumes that one machine gets; 0: any number")
+	flag.Parse()
+	if flag.NArg() > 0 || c.nodeName == "" || c.maxVolumes < 0 {
+		fmt.Fprintln(os.Stderr, "sheep-csi: give options only, a node name, and no negative number; see --help")
+		os.Exit(64)
+	}
+	if err := serve(c); err != nil {
+		fmt.Fprintln(os.Stderr, "sheep-csi:", err)
+		os.Exit(1)
+	}
+}
+
+// serve runs until a signal ends it. Devices and mounts stay for the next process.
+func serve(c config) error {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
+	defer stop()
+	if _, err := exec.LookPath("sheep"); err != nil {
+		return errors.New("the program sheep is not on the PATH: install it")
+	}
+	listener, err := listen(c.endpoint)
+	if err != nil {
+		return err
+	}
+	devices := newKernelDevices(stages(c.stateDir), strings.Fields(c.nbdOptions))
+	defer devices.close()
+	go devices.watch(ctx)
+	server := newServer(c, devices, kernelMounts{})
+	context.AfterFunc(ctx, server.Stop)
+	slog.Info("listening", "endpoint", c.endpoint, "cluster", os.Getenv("SHEEP_ADDRESS"))
+	return server.Serve(listener)
+}

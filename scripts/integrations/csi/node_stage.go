@@ -1,0 +1,169 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"os"
+	"slices"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// NodeStageVolume attaches the volume and mounts its file system, once for all containers.
+func (n *node) NodeStageVolume(ctx context.Context, req *csi.NodeStageVolumeRequest) (*csi.NodeStageVolumeResponse, error) {
+	if err := cmp.Or(need("staging path", req.StagingTargetPath), checkCapabilities(req.VolumeCapability)); err != nil {
+		return nil, err
+	}
+	if err := n.busy.begin(req.VolumeId); err != nil {
+		return nil, err
+	}
+	defer n.busy.end(req.VolumeId)
+	v, err := findVolume(ctx, req.VolumeId)
+	if err != nil {
+		return nil, err
+	}
+	cluster, err := n.cluster.id(ctx)
+	if err != nil {
+		return nil, err
+	}
+	t := v.ticket(n.id(cluster))
+	if others := v.nodes(); t == "" && len(others) > 0 {
+		return nil, status.Errorf(codes.FailedPrecondition, "volume %q is published on %q, not here", v.Name, others)
+	}
+	s := stage{Volume: v.Name, Cluster: cluster, Node: n.id(cluster), Ticket: t, Path: req.StagingTargetPath,
+		Block: req.VolumeCapability.GetBlock() != nil, ReadOnly: t.readOnly() || readerOnly(req.VolumeCapability)}
+	d, err := n.devices.find(ctx, s)
+	switch {
+	case err != nil:
+		return nil, err
+	case d.Path == "":
+		err = n.stageNew(ctx, v, s, req.VolumeCapability)
+	default:
+		if err = n.checkRepeated(s, d); err == nil {
+			err = n.mount(ctx, v, s, d.Path, req.VolumeCapability)
+		}
+	}
+	return &csi.NodeStageVolumeResponse{}, err
+}
+
+// stageNew leaves no device behind if it fails. The orchestrator would not unstage the volume, and
+// the device would keep it locked.
+func (n *node) stageNew(ctx context.Context, v vdi, s stage, use *csi.VolumeCapability) error {
+	if err := n.checkFreeDevices(ctx); err != nil {
+		return err
+	}
+	if err := n.stages.save(s); err != nil {
+		return err
+	}
+	device, err := n.devices.attach(ctx, s)
+	ctx = context.WithoutCancel(ctx) // a slow mkfs must not start over with each repeated call
+	if err == nil {
+		err = n.mount(ctx, v, s, device, use)
+	}
+	if err == nil {
+		return nil
+	}
+	if undo := n.unstage(ctx, s); undo != nil {
+		return status.Errorf(codes.Unavailable, "%v; while cleaning up: %v", err, undo)
+	}
+	return err
+}
+
+// checkFreeDevices fails while a container has a block volume whose device was detached. The kernel
+// would reuse the device's number, and that container would see another volume.
+func (n *node) checkFreeDevices(ctx context.Context) error {
+	for _, s := range n.stages.all() {
+		if !s.Block {
+			continue
+		}
+		if d, err := n.devices.find(ctx, s); err != nil {
+			return err
+		} else if d.Path == "" && n.checkUnpublished(s, "") != nil {
+			return status.Errorf(codes.FailedPrecondition, "block volume %q lost its device: end the containers that use it here", s.Volume)
+		}
+	}
+	return nil
+}
+
+// checkRepeated refuses to use a device that was attached for another request.
+func (n *node) checkRepeated(s stage, d device) error {
+	switch old, err := n.stages.load(s.Volume); {
+	case status.Code(err) == codes.NotFound:
+		return status.Errorf(codes.FailedPrecondition, "somebody else attached volume %q: sheep-nbd -d %s detaches it", s.Volume, d.Path)
+	case err != nil:
+		return err
+	case old.Ticket != s.Ticket:
+		return status.Errorf(codes.FailedPrecondition, "volume %q was taken from this node while it was staged: end the containers that use it here", s.Volume)
+	case old.Path != s.Path || old.Block != s.Block || old.ReadOnly != s.ReadOnly:
+		return status.Errorf(codes.AlreadyExists, "volume %q is staged at %q in another way", s.Volume, old.Path)
+	}
+	return nil
+}
+
+// mount mounts the volume's file system, unless it is mounted or the volume is a block volume.
+func (n *node) mount(ctx context.Context, v vdi, s stage, device string, use *csi.VolumeCapability) error {
+	if s.Block {
+		return nil
+	}
+	if err := os.MkdirAll(s.Path, 0o750); err != nil {
+		return err
+	}
+	mounted, err := n.mounts.mounted(s.Path)
+	if err != nil {
+		return err
+	}
+	options := use.GetMount().GetMountFlags()
+	if s.ReadOnly {
+		options = append(options, "ro")
+	}
+	if !mounted {
+		fsType, err := prepare(ctx, v, device, use.GetMount().GetFsType(), s.ReadOnly)
+		if err != nil {
+			return err
+		}
+		if err := n.mounts.mount(device, s.Path, fsType, slices.Concat(fileSystems[fsType].options, options)); err != nil {
+			return err
+		}
+	}
+	if slices.Contains(options, "ro") {
+		return nil
+	}
+	// A clone may be larger than its source. Data that cannot grow must still be reachable.
+	if err := n.mounts.grow(device, s.Path); err != nil {
+		slog.Warn("the file system keeps its size", "volume", s.Volume, "err", err)
+	}
+	return nil
+}
+
+// NodeUnstageVolume asks the cluster nothing, so it also works for a deleted volume.
+func (n *node) NodeUnstageVolume(ctx context.Context, req *csi.NodeUnstageVolumeRequest) (*csi.NodeUnstageVolumeResponse, error) {
+	if err := need("staging path", req.StagingTargetPath); err != nil {
+		return nil, err
+	}
+	if err := n.busy.begin(req.VolumeId); err != nil {
+		return nil, err
+	}
+	defer n.busy.end(req.VolumeId)
+	s, err := n.stages.load(req.VolumeId)
+	if err != nil || s.Path != req.StagingTargetPath {
+		return &csi.NodeUnstageVolumeResponse{}, ignore(codes.NotFound, err)
+	}
+	// A target that outlived its device would show the next volume with the same device number.
+	if err := n.checkUnpublished(s, ""); err != nil {
+		return nil, err
+	}
+	return &csi.NodeUnstageVolumeResponse{}, n.unstage(ctx, s)
+}
+
+func (n *node) unstage(ctx context.Context, s stage) error {
+	if err := n.mounts.unmount(s.Path); err != nil {
+		return err
+	}
+	if err := n.devices.detach(ctx, s); err != nil {
+		return err
+	}
+	return n.stages.remove(s)
+}
