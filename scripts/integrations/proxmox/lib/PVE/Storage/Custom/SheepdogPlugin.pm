@@ -46,7 +46,6 @@ sub properties(@) {
         'sheepdog-address' => {
             description => 'Nodes of the Sheepdog cluster: HOST[:PORT],...',
             type => 'string',
-            default => '127.0.0.1',
         },
         'sheepdog-copies' => {
             description => 'Number of copies of new volumes.',
@@ -174,7 +173,7 @@ sub activate_volume($class, $storeid, $scfg, $volname, $snap = undef, @) {
     my ($vdi, $row) = (vdi($scfg, $volname), row($scfg, $volname, $snap));
     my $read_only = $snap || is_base($volname);    # so that several hosts can copy a template
     my @options = (split(' ', $scfg->{'sheepdog-nbd-options'} // ''),
-        '--address=' . address($scfg), '-x', $volname, $read_only ? '-r' : ());
+        address($scfg), '-x', $volname, $read_only ? '-r' : ());
     server($storeid, $volname, $snap)
         ->start($snap ? "$vdi:$snap" : $vdi, "$row->{vid} $row->{created}", @options);
 

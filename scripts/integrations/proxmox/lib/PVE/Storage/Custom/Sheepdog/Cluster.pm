@@ -12,7 +12,8 @@ our @EXPORT_OK = qw(address ask run sheep);
 
 our $TIMEOUT = 120;    # seconds
 
-sub address($scfg) { return $scfg->{'sheepdog-address'} // '127.0.0.1' }
+# Returns the option that names the nodes. Without it the programs read sheep.conf.
+sub address($scfg) { return map { "--address=$_" } $scfg->{'sheepdog-address'} // () }
 
 # Returns a program's output, or dies with its error message. Proxmox VE runs in taint mode, so the
 # words are untainted here. No shell sees them.
@@ -31,7 +32,7 @@ sub run(@command) {
 }
 
 sub sheep($scfg, $command, @words) {
-    return run('sheep', split(' ', $command), '--address=' . address($scfg), @words);
+    return run('sheep', split(' ', $command), address($scfg), @words);
 }
 
 sub ask($scfg, $command, @words) { return decode_json(sheep($scfg, $command, '--json', @words)) }
