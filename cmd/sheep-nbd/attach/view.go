@@ -189,15 +189,29 @@ func (v *view) partitionsInUse(index int) (by string, used bool) {
 
 // whoHasOpen finds another process that has a device, or one of its partitions, open.
 func (v *view) whoHasOpen(name string) int {
-	links, _ := fs.Glob(v.proc.FS(), "[0-9]*/fd/*")
-	for _, link := range links {
-		target, err := v.proc.Readlink(link)
-		if err != nil || target != name && !strings.HasPrefix(target, name+"p") {
+	for _, process := range v.procNames(".") {
+		pid, err := strconv.Atoi(process)
+		if err != nil || pid == os.Getpid() {
 			continue
 		}
-		if pid, _ := strconv.Atoi(strings.Split(link, "/")[0]); pid != os.Getpid() {
-			return pid
+		for _, fd := range v.procNames(process + "/fd") {
+			target, _ := v.proc.Readlink(process + "/fd/" + fd)
+			if target == name || strings.HasPrefix(target, name+"p") {
+				return pid
+			}
 		}
 	}
 	return 0
+}
+
+// procNames lists a directory of /proc. fs.Glob is much slower: it looks at every file of every
+// process.
+func (v *view) procNames(dir string) []string {
+	f, err := v.proc.Open(dir)
+	if err != nil {
+		return nil // the process has ended
+	}
+	defer f.Close()
+	names, _ := f.Readdirnames(0)
+	return names
 }
