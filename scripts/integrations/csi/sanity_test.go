@@ -8,10 +8,14 @@ import (
 	"github.com/onsi/gomega"
 )
 
-// TestSanity runs csi-sanity with file systems and with block volumes.
+// TestSanity runs csi-sanity with file systems, and on true devices also with block volumes.
 func TestSanity(t *testing.T) {
 	r := newRig(t)
-	for _, access := range []string{"mount", "block"} {
+	accessTypes := []string{"mount"}
+	if r.pod != nil {
+		accessTypes = append(accessTypes, "block")
+	}
+	for _, access := range accessTypes {
 		c := sanity.NewTestConfig()
 		c.Address, c.ControllerAddress = r.endpoint, r.controller
 		c.TargetPath, c.StagingPath = r.dir+"/target", r.dir+"/staging"
