@@ -16,20 +16,18 @@ type joining interface {
 	JoinTargets() []JoinTarget
 }
 
-// joinFaults are the addresses of --join that a node without a cluster does not reach. astray says
-// that it reaches none of them and has met no node: it should not found a cluster.
-func (s *Server) joinFaults() (faults []JoinTarget, astray bool) {
+// joinFaults are the addresses of --join that a node without a cluster does not reach.
+func (s *Server) joinFaults() (faults []JoinTarget) {
 	node, ok := s.node.(joining)
 	if !ok || s.node.Map().Formatted() {
-		return nil, false
+		return nil
 	}
-	all := node.JoinTargets()
-	for _, t := range all {
+	for _, t := range node.JoinTargets() {
 		if t.Fault != "" {
 			faults = append(faults, t)
 		}
 	}
-	return faults, len(all) > 0 && len(faults) == len(all) && len(s.node.Met()) == 1
+	return faults
 }
 
 // joinStep is the next step for an unformatted node that does not reach these addresses.

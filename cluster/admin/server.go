@@ -361,7 +361,7 @@ func (s *Server) postFormat(w http.ResponseWriter, r *http.Request) (any, error)
 			nodes++
 		}
 	}
-	if faults, astray := s.joinFaults(); !f.Few && (astray || len(faults) > 0 && f.Copies > nodes && nodes == 1) {
+	if faults := s.joinFaults(); !f.Few && len(faults) > 0 && f.Copies > nodes && nodes == 1 {
 		return nil, refuse(fs.ErrInvalid, "this node is alone, because --join fails (%s); correct it, or say -f to make a new cluster here", joinWords(faults))
 	}
 	if f.Copies > nodes && !f.Few {

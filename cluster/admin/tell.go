@@ -79,7 +79,7 @@ func (s *Server) look(ctx context.Context) diagnosis {
 // factsOf is what this node knows without asking others.
 func (s *Server) factsOf(m *state.Map) *facts {
 	n := s.thisNode()
-	join, _ := s.joinFaults()
+	join := s.joinFaults()
 	return &facts{now: time.Now(), m: m, cluster: s.node.Cluster(), lease: n.Self.Lease, voters: s.node.Voters(), health: HealthOf(m), waits: n.Self.Waits, disks: troubles(&n),
 		join: join, slow: n.Self.SlowNodes, detours: n.Self.Detours}
 }

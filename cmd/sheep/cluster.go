@@ -153,14 +153,25 @@ func (s *shell) clusterFormat(c *cli.Context) error {
 	if r.PGs < 0 || r.PGs&(r.PGs-1) != 0 || r.PGs > 1<<16 {
 		return usagef("Invalid --pgs %d: use a power of two up to 65536", r.PGs)
 	}
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		st, err := a.Status(ctx)
-		if err != nil {
+	var st admin.Status
+	err := s.ask(c, func(ctx context.Context, a *admin.Client) (err error) {
+		st, err = a.Status(ctx)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if st.State != "unformatted" && st.State != "joining" {
+		return errors.New("Failed to format the cluster: it is formatted already; to begin anew, stop all nodes and empty their directories")
+	}
+	// With more copies than one, the node itself refuses to found a cluster alone.
+	if len(st.Join) > 0 && r.Copies == 1 && !r.Few {
+		what := fmt.Sprintf("This node cannot join %s: %s. Formatting makes a new cluster without that node.", st.Join[0].Addr, st.Join[0].Fault)
+		if err := s.doubt(c, what); err != nil {
 			return err
 		}
-		if st.State != "unformatted" && st.State != "joining" {
-			return errors.New("Failed to format the cluster: it is formatted already; to begin anew, stop all nodes and empty their directories")
-		}
+	}
+	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
 		if err := a.Format(ctx, r); err != nil {
 			return fmt.Errorf("Failed to format the cluster: %w", err)
 		}
