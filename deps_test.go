@@ -70,6 +70,7 @@ var rooms = []struct {
 	{"github.com/hashicorp/raft", []string{"cluster/consensus"}},
 	{"github.com/klauspost/compress", []string{"vdi/backup"}},
 	// a node asks early whether its file system has them
+	{"github.com/cespare/xxhash", []string{"cluster/replica"}},
 	{"github.com/pkg/xattr", []string{"objstore", "cluster/node"}},
 	{"github.com/pojntfx/go-nbd", []string{"nbd", "tests"}},
 }

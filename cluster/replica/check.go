@@ -249,6 +249,7 @@ func (c *check) look(ctx context.Context, key objstore.Key, r objstore.Range) (*
 	if lost || len(blocks) > 0 {
 		s.ills = append(s.ills, ill{lost: lost, bad: len(blocks), blocks: blocks})
 	}
+	var sameTables []*objectThere
 	for _, o := range there {
 		bad, theirs, others, err := o.check(upTo(r, mine, more))
 		if errors.Is(err, objstore.ErrDamaged) {
@@ -264,9 +265,34 @@ func (c *check) look(ctx context.Context, key objstore.Key, r objstore.Range) (*
 		c.p.Bytes += presentBytes(mine)
 		if !lost && (others || !alike(theirs, mine)) {
 			s.differ = append(s.differ, o.m)
+		} else {
+			sameTables = append(sameTables, o)
 		}
 	}
-	return s, nil
+	return s, s.checkDigests(here, sameTables)
+}
+
+// checkDigests finds the replicas that hold other bytes under the same checksums.
+func (s *sight) checkDigests(here *objectHere, there []*objectThere) error {
+	if s.unit == nil || len(there) == 0 {
+		return nil
+	}
+	for _, v := range s.unit.Versions {
+		ours, err := here.digests(v.Vid)
+		if err != nil {
+			return err
+		}
+		for _, o := range there {
+			theirs, err := o.digests(v.Vid)
+			if err != nil {
+				return err
+			}
+			if ours.contradict(theirs) && !slices.Contains(s.differ, o.m) {
+				s.differ = append(s.differ, o.m)
+			}
+		}
+	}
+	return nil
 }
 
 // note adds a finding; why is what kept it from being repaired.

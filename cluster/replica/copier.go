@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"cmp"
 	"errors"
 	"slices"
 
@@ -33,15 +32,17 @@ type copier struct {
 	whole bool // a source with bad blocks is none
 
 	layers objstore.Range // all, in parts as the cluster's level allows
+	common uint64         // both ends had the same object after this entry; 0: not known
 
 	// Of an object that is copied in parts:
 	since  uint64                    // what no later entry changed is laid there; 0: nothing is
 	missed map[objstore.Vid]struct{} // but for these layers
 
-	has   map[versionBlock]uint32 // blocks that the other end has, by checksum
-	bad   []*objstore.BlockError  // blocks that it got as bad
-	bytes int                     // put there
-	owed  int                     // of them, those that were not paid for, because somebody waited
+	has    map[versionBlock]held  // blocks that the other end has
+	looked uint64                 // the version of the source when has was last confirmed
+	bad    []*objstore.BlockError // blocks that it got as bad
+	bytes  int                    // put there
+	owed   int                    // of them, those that were not paid for, because somebody waited
 
 	early     bool // while ahead copies
 	unsettled int  // bytes that were put and may not be durable
@@ -168,45 +169,6 @@ func (c *copier) layPart(u *objstore.Unit) error {
 	return c.to.lay(part)
 }
 
-// look finds out, at first, which blocks of u the other end has.
-func (c *copier) look(u *objstore.Unit) error {
-	if c.has != nil || u == nil {
-		return nil
-	}
-	c.has = map[versionBlock]uint32{}
-	r := c.layers
-	r.Unfinished = true
-	if len(u.Versions) > 0 {
-		r.After, r.To = u.Versions[0].Vid-1, u.Versions[len(u.Versions)-1].Vid
-	}
-	for more := true; more; {
-		var there *objstore.Unit
-		var err error
-		there, more, err = c.to.part(r)
-		// ErrDamaged: its tables are lost, so all of it is copied
-		if err != nil && !errors.Is(err, objstore.ErrDamaged) {
-			return err
-		}
-		if there == nil {
-			return nil
-		}
-		eachPresent(there, func(vb versionBlock, crc uint32) {
-			if hasLayer(u, vb.vid) {
-				c.has[vb] = crc
-			}
-		})
-		for _, v := range there.Versions {
-			r.After = v.Vid
-		}
-	}
-	return nil
-}
-
-func hasLayer(u *objstore.Unit, vid objstore.Vid) bool {
-	_, ok := slices.BinarySearchFunc(u.Versions, vid, func(v objstore.UnitVersion, vid objstore.Vid) int { return cmp.Compare(v.Vid, vid) })
-	return ok
-}
-
 // blocks puts those blocks of u that the other end has not.
 func (c *copier) blocks(u *objstore.Unit) error {
 	defer c.release()
@@ -237,11 +199,6 @@ func (c *copier) run(v objstore.Vid, list []objstore.UnitBlock) (n int) {
 		n++
 	}
 	return n
-}
-
-func (c *copier) lacks(v objstore.Vid, bl *objstore.UnitBlock) bool {
-	crc, ok := c.has[versionBlock{v, bl.Block}]
-	return bl.State == objstore.Present && !(ok && crc == bl.CRC)
 }
 
 // read reads neighbours from the head of list to behind what is gathered, and says how many. One
@@ -287,7 +244,8 @@ func (c *copier) gathered() int { return len(c.items) * objstore.BlockSize }
 // gather adds the blocks that were just read. They may have changed since they were described.
 func (c *copier) gather(vid objstore.Vid, list []objstore.UnitBlock) error {
 	for i := range list {
-		c.has[versionBlock{vid, list[i].Block}] = c.crcs[i]
+		block := c.buf.B[c.gathered():][:objstore.BlockSize]
+		c.has[versionBlock{vid, list[i].Block}] = held{c.crcs[i], digestOf(block)}
 		c.items = append(c.items, wire.CopyItem{Vid: uint32(vid), Block: list[i].Block, CRC: c.crcs[i]})
 	}
 	switch n := c.gathered(); {

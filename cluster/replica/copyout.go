@@ -10,8 +10,8 @@ import (
 
 // copyTo makes a replica's object what ours is. Most of it is copied while writes go on. They wait
 // while what changed meanwhile follows and the object is installed: milliseconds. back: the replica
-// is in sync, and has lost the object.
-func (l *leading) copyTo(ctx context.Context, m *member, key objstore.Key, back bool) error {
+// is in sync, and has lost the object. common is the copier's.
+func (l *leading) copyTo(ctx context.Context, m *member, key objstore.Key, common uint64, back bool) error {
 	here, _, err := l.object(ctx, key)
 	if err != nil {
 		return err
@@ -21,7 +21,7 @@ func (l *leading) copyTo(ctx context.Context, m *member, key objstore.Key, back 
 		there.flags = flagBack
 	}
 	pay := func(n int) error { return l.e.payCopy(ctx, n) }
-	c := copier{from: here, to: there, pay: pay, heal: l.heal, layers: l.e.layers(copyPart)}
+	c := copier{from: here, to: there, pay: pay, heal: l.heal, layers: l.e.layers(copyPart), common: common}
 	if err := c.ahead(); err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (l *leading) restore(m *member, key objstore.Key) error {
 		l.suspect(m)
 		return nil
 	}
-	if err := l.copyTo(l.e.ctx, m, key, true); err != nil {
+	if err := l.copyTo(l.e.ctx, m, key, 0, true); err != nil {
 		return fmt.Errorf("restore object %v on node %d: %w", key, m.Node, err)
 	}
 	l.e.Stats.Repaired.Add(1)

@@ -51,6 +51,7 @@
 //	resyncer.go    who is brought up to date, when     pace.go       how fast that goes
 //	resync.go  copyout.go  copyin.go                   how, and both ends of a copy
 //	copier.go  object.go                               how any object is copied
+//	held.go  digest.go                                 which blocks need no copying
 //	pause.go       writes to one object wait           ask.go        questions to replicas
 //	lost.go        copies that went with a disk        rehome.go     from one disk of ours to another
 //	closing.go     snapshots                           collect.go    freeing what is deleted

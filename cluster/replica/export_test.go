@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
 // What tests of whole clusters (package replica_test) look at beyond what the product shows.
@@ -126,3 +127,15 @@ const (
 // objects.
 func (e *Engine) Resyncs() int { return len(e.resyncer.slots) }
 func (e *Engine) Copies() int  { return len(e.resyncer.copiers) }
+
+// RepairAround fetches a good copy of a block, calls between, and then numbers that copy.
+func (e *Engine) RepairAround(id state.GroupID, bad *objstore.BlockError, between func()) error {
+	l := e.group(id).served()
+	defer l.beginRepair(bad)()
+	data, was, err := l.goodCopy(bad)
+	if err != nil {
+		return err
+	}
+	between()
+	return l.rewrite(bad, was, data)
+}

@@ -24,6 +24,7 @@ type leading struct {
 
 	waiting
 	pauses   map[objstore.Key]int // of writes to objects (pause.go)
+	repairs  repairs
 	flushes  flushState
 	durable  uint64 // on every in-sync replica, surviving a power cut
 	told     uint64 // the commit point the replicas were last told

@@ -22,6 +22,8 @@ type object interface {
 	// read reads neighbouring blocks of one layer as they are now, and their checksums: as many as
 	// crcs has room for.
 	read(vid objstore.Vid, first int, dst []byte, crcs []uint32) error
+	// digests reads all blocks of one layer.
+	digests(vid objstore.Vid) (*digests, error)
 	// put takes blocks to where nobody sees them. settle: all that was put becomes durable.
 	put(items []wire.CopyItem, data []byte, owner wire.Holder, settle bool) error
 	// install makes the object exactly what u says, at once. Blocks that were not put are there

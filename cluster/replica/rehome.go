@@ -198,7 +198,7 @@ func (m *mover) pass(ctx context.Context, sealed bool) (bytes int, err error) {
 		if err := m.going(ctx); err != nil {
 			return bytes, err
 		}
-		n, err := m.object(ctx, key, sealed)
+		n, err := m.object(ctx, key, theirs[key].LSN, sealed)
 		bytes += n
 		switch {
 		case errors.Is(err, objstore.ErrStale) && !sealed:
@@ -232,12 +232,12 @@ func versions(st *objstore.Group, checked bool) (map[objstore.Key]objstore.Numbe
 	return list, err
 }
 
-// object makes the object there what it is here.
-func (m *mover) object(ctx context.Context, key objstore.Key, sealed bool) (bytes int, err error) {
+// object makes the object there what it is here. common is its version there.
+func (m *mover) object(ctx context.Context, key objstore.Key, common uint64, sealed bool) (bytes int, err error) {
 	to := &objectHere{key: key, store: m.mv.to, data: m.dst}
 	defer to.discard()
 	pay := func(n int) error { return m.e.payCopy(ctx, n) }
-	c := copier{from: &objectHere{key: key, store: m.from, data: m.src}, to: to, pay: pay, heal: m.heal, layers: m.e.layers(copyPart)}
+	c := copier{from: &objectHere{key: key, store: m.from, data: m.src}, to: to, pay: pay, heal: m.heal, layers: m.e.layers(copyPart), common: common}
 	if !sealed {
 		if err := c.ahead(); err != nil {
 			return c.bytes, err

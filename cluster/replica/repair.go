@@ -77,9 +77,38 @@ func blockIDOf(m *wire.Block) blockID {
 	return blockID{objstore.Key(m.Key), objstore.Vid(m.Vid), m.Index}
 }
 
+// repairs are the bad blocks for which good bytes are being fetched. true says that a client has
+// written the block since. Its checksum may be the same as before, and cannot tell.
+type repairs map[*objstore.BlockError]bool
+
+// note marks the blocks that an entry writes.
+func (r repairs) note(en *entry) {
+	for bad := range r {
+		if !en.renews && en.Key == bad.Key && en.Vid == bad.Vid && int(en.First) <= bad.Block && bad.Block < int(en.First)+int(en.Count) {
+			r[bad] = true
+		}
+	}
+}
+
+// beginRepair has writes to a block noted, until end is called.
+func (l *leading) beginRepair(bad *objstore.BlockError) (end func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.repairs == nil {
+		l.repairs = repairs{}
+	}
+	l.repairs[bad] = false
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		delete(l.repairs, bad)
+	}
+}
+
 // heal gets a good copy of a bad block and numbers it as an entry. nil says that the block is worth
 // another look.
 func (l *leading) heal(bad *objstore.BlockError) error {
+	defer l.beginRepair(bad)()
 	data, was, err := l.goodCopy(bad)
 	switch {
 	case errors.Is(err, objstore.ErrDamaged):
@@ -203,7 +232,7 @@ func (l *leading) rewrite(bad *objstore.BlockError, was objstore.UnitBlock, data
 	}
 	is, err := l.local.data.Block(bad.Key, bad.Vid, bad.Block)
 	if err != nil || !l.serves() || l.uncommitted(bad.Key, bad.Block, 1, 0) != 0 ||
-		is != was || is.State != objstore.Bad && is.CRC != en.CRCs[0] {
+		l.repairs[bad] || is != was || is.State != objstore.Bad && is.CRC != en.CRCs[0] {
 		en.free()
 		return err // it changed meanwhile: the read looks again
 	}

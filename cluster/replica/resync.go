@@ -12,7 +12,7 @@ import (
 
 // Resync, of whatever kind (a return, a move, a member that lost its tail), is one mechanism: the
 // replica gets the group's stream from now on; object versions above the last common number are
-// compared; objects that differ are copied, block by block where checksums differ, at a moment when
+// compared; objects that differ are copied, block by block where they differ, at a moment when
 // nothing of them is uncommitted (R16, R20); what the replica holds is made durable; it joins the
 // in-sync set (R11). Until its object is copied, the replica gets an empty entry in place of each
 // that changes it: the copy has it.
@@ -95,7 +95,7 @@ func (r *resync) copyAll() error {
 		}
 	}
 	for key := range r.todo {
-		if err := r.l.copyTo(r.j.ctx, r.x, key, false); err != nil {
+		if err := r.l.copyTo(r.j.ctx, r.x, key, r.common, false); err != nil {
 			return fmt.Errorf("copy object %v: %w", key, err)
 		}
 	}
@@ -104,12 +104,13 @@ func (r *resync) copyAll() error {
 
 // resync is one run of bring.
 type resync struct {
-	l     *leading
-	x     *member
-	j     *joiner
-	inSet bool
-	data  *objstore.Group // ours
-	todo  map[objstore.Key]struct{}
+	l      *leading
+	x      *member
+	j      *joiner
+	inSet  bool
+	data   *objstore.Group // ours
+	common uint64          // both copies were equal after this entry
+	todo   map[objstore.Key]struct{}
 }
 
 // begin starts the stream and finds out which objects differ.
@@ -135,7 +136,7 @@ func (r *resync) begin(pos *wire.Position) error {
 	if err != nil {
 		return err
 	}
-	r.todo = map[objstore.Key]struct{}{}
+	r.common, r.todo = common, map[objstore.Key]struct{}{}
 	l.mu.Lock()
 	for _, key := range differ {
 		r.j.pending[key] = struct{}{}

@@ -235,6 +235,7 @@ func (l *leading) renew(m *blockID) error {
 	case objstore.Bad:
 		return l.heal(bad)
 	}
+	defer l.beginRepair(bad)()
 	var block [objstore.BlockSize]byte
 	err = st.ReadSlotOf(m.key, m.vid, int(m.block), block[:])
 	var mine *objstore.BlockError

@@ -36,6 +36,8 @@ func (e *Engine) fromPrimary(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		g.unitList(c, f, b)
 	case wire.KindUnitGet, wire.KindVerify:
 		g.unitGet(c, f, b)
+	case wire.KindDigests:
+		g.tellDigests(c, f, b)
 	case wire.KindCopyData:
 		g.copyData(c, f, b)
 	case wire.KindCopyEnd, wire.KindCopyDrop:

@@ -255,6 +255,7 @@ func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
 	l.log.add(en)
 	l.done.note(en.change, en.part, l.log.last)
 	l.departure.note(&en.Entry)
+	l.repairs.note(en)
 	for _, m := range l.members {
 		l.pump(m, b)
 	}

@@ -42,6 +42,7 @@ const (
 	KindSyncEnd   Kind = 36 // SyncEnd: make all durable, clear the mark
 	KindVerify    Kind = 37 // as KindUnitGet → number of bad blocks (4 bytes), objstore unit; reads them
 	KindOnce      Kind = 38 // list of OnceDone: all such changes that the primary knows → nothing
+	KindDigests   Kind = 39 // Block → 8 bytes for each block of its layer; from level 2 on
 
 	// Repair.
 	KindFetch  Kind = 40 // a primary to a replica, for a good copy: Block → data
@@ -72,7 +73,7 @@ var kindNames = map[Kind]string{
 
 	KindSyncStart: "sync-start", KindUnitList: "unit-list", KindUnitGet: "unit-get",
 	KindCopyData: "copy-data", KindCopyEnd: "copy-end", KindCopyDrop: "copy-drop",
-	KindSyncEnd: "sync-end", KindVerify: "verify", KindOnce: "once",
+	KindSyncEnd: "sync-end", KindVerify: "verify", KindOnce: "once", KindDigests: "digests",
 
 	KindFetch: "fetch", KindRotten: "rotten", KindTransfer: "transfer",
 

@@ -1,0 +1,121 @@
+package replica
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore"
+)
+
+// digest tells whether two blocks are equal. Their checksums cannot: all blocks that end with their
+// own CRC-32C have the same CRC-32C, and guests write such blocks. 0 stands for no readable block.
+type digest uint64
+
+const digestBytes = 8 // on the wire
+
+func digestOf(block []byte) digest { return digest(max(1, xxhash.Sum64(block))) }
+
+// digests are those of one layer, by block.
+type digests [objstore.BlocksPerObject]digest
+
+// contradict says that a block is readable on both sides, and differs.
+func (d *digests) contradict(other *digests) bool {
+	for i := range d {
+		if d[i] != 0 && other[i] != 0 && d[i] != other[i] {
+			return true
+		}
+	}
+	return false
+}
+
+func (o *objectHere) digests(vid objstore.Vid) (*digests, error) {
+	d := new(digests)
+	u, _, err := o.part(objstore.Range{After: vid - 1, To: vid, Blocks: objstore.BlocksPerObject})
+	if isBad(err) {
+		return d, nil
+	}
+	if err != nil || u == nil || len(u.Versions) == 0 {
+		return d, err
+	}
+	list := slices.DeleteFunc(u.Versions[0].Blocks, func(b objstore.UnitBlock) bool { return b.State != objstore.Present })
+	for len(list) > 0 && err == nil {
+		n := 1
+		for n < min(len(list), copyRun) && list[n].Block == list[0].Block+uint16(n) {
+			n++
+		}
+		err = o.digestRun(d, vid, int(list[0].Block), n)
+		list = list[n:]
+	}
+	return d, err
+}
+
+// digestRun reads n neighbours. It leaves out those that are bad or have just been freed.
+func (o *objectHere) digestRun(d *digests, vid objstore.Vid, first, n int) error {
+	buf := wire.GetBuf(n * objstore.BlockSize)
+	defer buf.Release()
+	switch err := o.data.ReadSlotsOf(o.key, vid, first, n, buf.B, nil); {
+	case err == nil:
+		for i := range n {
+			d[first+i] = digestOf(buf.B[i*objstore.BlockSize:][:objstore.BlockSize])
+		}
+	case !isBad(err) && !errors.Is(err, objstore.ErrStale):
+		return err
+	case n > 1:
+		return errors.Join(o.digestRun(d, vid, first, n/2), o.digestRun(d, vid, first+n/2, n-n/2))
+	}
+	return nil
+}
+
+// digests knows none in a cluster of level 1, where some nodes cannot tell them.
+func (o *objectThere) digests(vid objstore.Vid) (*digests, error) {
+	d := new(digests)
+	if !o.l.e.agreed().AtLevel(2) {
+		return d, nil
+	}
+	m := wire.Block{Key: uint64(o.key), Vid: uint32(vid)}
+	a, err := o.ask(wire.KindDigests, 0, m.Append(nil), nil, nil)
+	if err != nil {
+		return nil, err
+	}
+	if len(a.Meta) != len(d)*digestBytes {
+		return nil, fmt.Errorf("node %d: digests of %d bytes", o.m.Node, len(a.Meta))
+	}
+	for i := range d {
+		d[i] = digest(binary.LittleEndian.Uint64(a.Meta[i*digestBytes:]))
+	}
+	return d, nil
+}
+
+// tellDigests reads one layer for the primary, in a goroutine of its own.
+func (g *group) tellDigests(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	var m wire.Block
+	s := g.admit(f, b)
+	if s == wire.StatusOK && m.Parse(f.Meta) != nil {
+		s = wire.StatusInvalid
+	}
+	if s != wire.StatusOK {
+		g.deny(c, f, s, nil, b)
+		return
+	}
+	o := &objectHere{key: objstore.Key(m.Key), store: g.local.store, data: g.local.data}
+	h := wire.Header{Kind: f.Kind | wire.KindAnswer, ID: f.ID, Group: f.Group, Term: f.Term}
+	g.e.wg.Go(func() {
+		var meta []byte
+		if d, err := o.digests(objstore.Vid(m.Vid)); err != nil {
+			h.Status, meta = statusOf(err), []byte(err.Error())
+		} else {
+			for _, x := range d {
+				meta = binary.LittleEndian.AppendUint64(meta, uint64(x))
+			}
+		}
+		c.Send(&h, meta, nil, nil)
+		c.Flush()
+	})
+}

@@ -1,0 +1,136 @@
+package replica
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"github.com/sheepdog-go/sheepdog/objstore"
+)
+
+// A copier leaves out the blocks that the other end holds already (R20). Different checksums prove
+// that two blocks differ. Equal ones need a second proof: either no entry has changed the layer on
+// either end since both were equal, or the blocks' digests are equal, too.
+
+// held is a block that the other end of a copy has.
+type held struct {
+	crc    uint32
+	digest digest // 0: not known
+}
+
+func (c *copier) lacks(v objstore.Vid, bl *objstore.UnitBlock) bool {
+	h, ok := c.has[versionBlock{v, bl.Block}]
+	return bl.State == objstore.Present && !(ok && h.crc == bl.CRC)
+}
+
+// look finds out which blocks of u the other end has. A second look forgets those that have changed
+// at the source since the first one.
+func (c *copier) look(u *objstore.Unit) error {
+	first, since := c.has == nil, c.looked
+	c.looked = u.Version.LSN
+	ends := []object{c.from}
+	if first {
+		since, ends = c.common, append(ends, c.to)
+		if err := c.listHeld(u); err != nil {
+			return err
+		}
+	}
+	if len(c.has) == 0 {
+		return nil
+	}
+	unchanged := map[objstore.Vid]int{} // on how many ends
+	for _, o := range ends {
+		err := c.eachLayer(o, u, since, func(v objstore.UnitVersion) {
+			if v.Same {
+				unchanged[v.Vid]++
+			}
+		})
+		if err != nil {
+			return err
+		}
+	}
+	for _, v := range u.Versions {
+		if unchanged[v.Vid] == len(ends) {
+			continue
+		}
+		if err := c.confirm(v); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// listHeld asks the other end for its checksums.
+func (c *copier) listHeld(u *objstore.Unit) error {
+	c.has = map[versionBlock]held{}
+	return c.eachLayer(c.to, u, 0, func(v objstore.UnitVersion) {
+		for _, bl := range v.Blocks {
+			if bl.State == objstore.Present {
+				c.has[versionBlock{v.Vid, bl.Block}] = held{crc: bl.CRC}
+			}
+		}
+	})
+}
+
+// confirm forgets the blocks of a layer that have only their checksum in common with the source's.
+func (c *copier) confirm(v objstore.UnitVersion) (err error) {
+	var ours, theirs *digests // read at first need
+	for _, bl := range v.Blocks {
+		if bl.State != objstore.Present || c.lacks(v.Vid, &bl) {
+			continue
+		}
+		vb := versionBlock{v.Vid, bl.Block}
+		h := c.has[vb]
+		if ours == nil {
+			if ours, err = c.from.digests(v.Vid); err != nil {
+				return err
+			}
+		}
+		if h.digest == 0 {
+			if theirs == nil {
+				if theirs, err = c.to.digests(v.Vid); err != nil {
+					return err
+				}
+			}
+			h.digest = theirs[bl.Block]
+			c.has[vb] = h
+		}
+		// If the source cannot read its block, the other end's may be the last good copy.
+		if d := ours[bl.Block]; d != 0 && d != h.digest {
+			delete(c.has, vb)
+		}
+	}
+	return nil
+}
+
+// eachLayer describes those layers of u that one end has; since is as in objstore.Range. An end
+// that has lost its tables has none.
+func (c *copier) eachLayer(o object, u *objstore.Unit, since uint64, f func(objstore.UnitVersion)) error {
+	r := c.layers
+	r.Unfinished, r.Since = true, since
+	if len(u.Versions) > 0 {
+		r.After, r.To = u.Versions[0].Vid-1, u.Versions[len(u.Versions)-1].Vid
+	}
+	for {
+		part, more, err := o.part(r)
+		if errors.Is(err, objstore.ErrDamaged) {
+			return nil
+		}
+		if err != nil || part == nil {
+			return err
+		}
+		for _, v := range part.Versions {
+			if r.After = v.Vid; hasLayer(u, v.Vid) {
+				f(v)
+			}
+		}
+		if !more {
+			return nil
+		}
+	}
+}
+
+func hasLayer(u *objstore.Unit, vid objstore.Vid) bool {
+	_, ok := slices.BinarySearchFunc(u.Versions, vid, func(v objstore.UnitVersion, vid objstore.Vid) int { return cmp.Compare(v.Vid, vid) })
+	return ok
+}
