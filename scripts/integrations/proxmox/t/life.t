@@ -1,6 +1,6 @@
 #!/usr/bin/perl -T
 # A guest's whole life, with a true QEMU on a true cluster. tests/s53-proxmox starts the cluster.
-# Two directories for sockets stand for two hosts.
+# Two directories for sockets stand for two hosts. TEST_SYSTEMD=1 runs sheep-nbd as a service.
 use v5.36;
 use lib qw(lib t/stubs);
 use File::Temp qw(tempdir);
