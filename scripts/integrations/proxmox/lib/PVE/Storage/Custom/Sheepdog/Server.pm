@@ -91,7 +91,8 @@ sub start($self, $target, $identity, @options) {
     if (!eval { run(launcher($self), @options, @own, '--', $target); 1 }) {
         my $error = $@;
         end($self);
-        die "cannot serve $target: $error";
+        my $hint = $SYSTEMD ? " (see journalctl -u $self->{unit})" : '';
+        die "cannot serve $target$hint: $error";
     }
     symlink($serves, $link) or die "create $link: $!\n";
     return;
