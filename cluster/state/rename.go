@@ -2,7 +2,12 @@ package state
 
 // RenameVDI gives a disk another name, with all its snapshots, also while clients have it open.
 // What they have open is known by its identity (Map.Disk).
-type RenameVDI struct{ Name, New string }
+type RenameVDI struct {
+	Name, New string
+	// Filled is the identity of a disk that was filled under its RestoringName. Without it such a
+	// disk keeps its name, because it may be incomplete.
+	Filled uint64 `json:",omitempty"`
+}
 
 func (e *edit) renameVDI(c *RenameVDI) *Error {
 	v := e.m.Working(c.Name)
@@ -12,7 +17,7 @@ func (e *edit) renameVDI(c *RenameVDI) *Error {
 		return asError(err)
 	case v == nil:
 		return refuse(Missing, textNoVDI)
-	case restoring:
+	case restoring && c.Filled != v.Identity():
 		return refuse(Busy, "%s is being restored", c.Name)
 	case e.m.Working(c.New) != nil:
 		return refuse(Exists, textExists)

@@ -79,7 +79,7 @@ func TestRename(t *testing.T) {
 	if _, err := m.Lookup("b", "old"); err == nil {
 		t.Error("it has a snapshot of the disk that had the name before")
 	}
-	for what, c := range map[string]RenameVDI{textNoVDI: {"a", "c"}, textExists: {"b", "b"}, "may not hold '/'": {"b", "restoring/c"}} {
+	for what, c := range map[string]RenameVDI{textNoVDI: {Name: "a", New: "c"}, textExists: {Name: "b", New: "b"}, "may not hold '/'": {Name: "b", New: "restoring/c"}} {
 		_, res := m.Apply(m.Index+1, &Command{RenameVDI: &c})
 		if res.Code == OK || !strings.Contains(res.Error, what) {
 			t.Errorf("%+v: %+v", c, res)

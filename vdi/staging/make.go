@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
@@ -20,7 +19,7 @@ var ErrExists error = &state.Error{Code: state.Exists, Text: "there is a VDI of 
 
 // Make makes a disk that has no snapshots. After an error there is none, unless the error says so.
 //
-//	fill restoring/NAME ─▶ snapshot ─▶ name ─▶ delete the snapshot
+//	fill restoring/NAME ─▶ flush ─▶ rename
 //	          └───────────────┴─────────┴─▶ abandon
 func (d *Disk) Make(ctx context.Context, size uint64, copies int, fill func(context.Context, *client.Disk) error) error {
 	m, err := d.Latest(ctx)
@@ -37,33 +36,25 @@ func (d *Disk) Make(ctx context.Context, size uint64, copies int, fill func(cont
 	if err != nil {
 		return err
 	}
-	snap, err := d.whole(ctx, made, fill)
-	if err != nil {
+	if err := d.whole(ctx, made, fill); err != nil {
 		return errors.Join(err, d.Abandon(ctx))
-	}
-	// The disk is there. Who interrupts this moment does not want a snapshot to be left.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endTimeout)
-	defer cancel()
-	number := strconv.FormatUint(uint64(snap.SnapID), 10)
-	if _, err := d.Do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: d.Name, Snap: number}}); err != nil {
-		return fmt.Errorf("%s is whole, but its snapshot %s is left, which nobody needs: %w", d.Name, number, err)
 	}
 	return nil
 }
 
-// whole fills the disk and gives it its name. It returns the snapshot that this took.
-func (d *Disk) whole(ctx context.Context, made state.Result, fill func(context.Context, *client.Disk) error) (*state.VDI, error) {
+// whole fills the disk and gives it its name.
+func (d *Disk) whole(ctx context.Context, made state.Result, fill func(context.Context, *client.Disk) error) error {
 	m, err := d.Client.WaitMap(ctx, made.Index)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	v := m.VDI(made.Vid)
 	if v == nil {
-		return nil, fmt.Errorf("%s was deleted meanwhile", state.RestoringName(d.Name))
+		return fmt.Errorf("%s was deleted meanwhile", state.RestoringName(d.Name))
 	}
 	open, err := d.Client.Open(ctx, state.RestoringName(d.Name), "", client.OpenOptions{Identity: v.Identity()})
 	if err != nil {
-		return nil, err
+		return err
 	}
 	err = fill(ctx, open)
 	if err == nil {
@@ -73,25 +64,18 @@ func (d *Disk) whole(ctx context.Context, made state.Result, fill func(context.C
 		err = closed
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
-	if err := d.Freeze(ctx); err != nil {
-		return nil, err
-	}
-	m = d.Client.Map()
-	snap, err := m.Lookup(state.RestoringName(d.Name), "1")
+	r, err := d.Do(ctx, state.Command{RenameVDI: &state.RenameVDI{Name: v.Name, New: d.Name, Filled: v.Identity()}})
 	if err != nil {
-		return nil, err
+		return err
 	}
-	r, err := d.Do(ctx, state.Command{RestoreVDI: &state.RestoreVDI{Name: d.Name, Origin: m.OriginOf(snap), Taken: time.Now()}})
-	if err != nil {
-		return nil, err
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endTimeout)
+	defer cancel()
+	if _, err := d.Client.WaitMap(ctx, r.Index); err != nil {
+		return fmt.Errorf("%s is whole, but this node does not list it yet: %w", d.Name, err)
 	}
-	m, err = d.Client.WaitMap(context.WithoutCancel(ctx), r.Index)
-	if err != nil {
-		return nil, err
-	}
-	return m.VDI(r.Vid), nil
+	return nil
 }
 
 // Grow makes the disk larger while it is filled. What it is opened as hears of it a moment after

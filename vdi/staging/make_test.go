@@ -65,6 +65,9 @@ func TestMake(t *testing.T) {
 		if all := names(w); all != "alpha " {
 			t.Errorf("when it is filled, there are: %s", all)
 		}
+		if n := w.Map().Working("alpha").LastSnap; n != 0 {
+			t.Errorf("its first snapshot would have number %d", n+1)
+		}
 		disk := w.Machine(0).Disk("alpha")
 		defer disk.Close()
 		if disk.Size() != int64(len(want)) {
