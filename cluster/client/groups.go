@@ -16,7 +16,6 @@ type groups struct {
 	// wholeAt is the newest map under which there was nothing to send again (R17). Read without mu.
 	wholeAt atomic.Uint64
 	// followed is the newest map whose switches all entries have followed (R25).
-	// Only the tender uses it.
 	followed uint64
 }
 

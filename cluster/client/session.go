@@ -207,6 +207,8 @@ func (s *session) followGroups(m *state.Map, b *wire.Batch) {
 		all = s.followSwitch(sg, m) && all
 	}
 	if all {
-		s.groups.followed = m.Index
+		s.mu.Lock()
+		s.groups.followed = max(s.groups.followed, m.Index)
+		s.mu.Unlock()
 	}
 }
