@@ -11,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -42,7 +43,37 @@ func (s *shell) vdiHandover(c *cli.Context) error {
 	if to != "" {
 		cmd.HandoverVDI.To = hostNames(c.Context, to)
 	}
-	return s.tell(c, "Failed to hand over VDI "+name, cmd, nil)
+	what := "Failed to hand over VDI " + name
+	if err := s.ask(c, func(ctx context.Context, a *admin.Client) error { return awaitHeir(ctx, a, name) }); err != nil {
+		return fmt.Errorf("%s: %w", what, err)
+	}
+	return s.tell(c, what, cmd, nil)
+}
+
+// heirWait is how long a new handover waits for the last one to end, before it replaces it.
+const heirWait = 10 * time.Second
+
+// awaitHeir lets a machine that has just migrated become the owner of its disk. That takes a moment
+// after the source has ended. A new handover in that moment would leave the machine a mere reader.
+func awaitHeir(ctx context.Context, a *admin.Client, name string) error {
+	m, err := a.Map(ctx)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, heirWait)
+	defer cancel()
+	for {
+		if v := m.Working(name); v == nil || m.HeirOf(v.Vid) == nil {
+			return nil
+		}
+		m, err = a.MapAfter(ctx, m.Index)
+		if ctx.Err() == context.DeadlineExceeded {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+	}
 }
 
 // hostNames are a host's name and its addresses: clients are known by either. What this machine's
