@@ -220,8 +220,12 @@ func parse(c *cli.Context) (*options, error) {
 	if err := parseSecurity(c, o); err != nil {
 		return nil, err
 	}
-	config := nodes.Configured()
-	o.nodes = nodes.Split(cmp.Or(c.String("address"), config.Own+","+config.Peers), 0)
+	address := c.String("address")
+	if address == "" { // only then: /etc may lie on the device that waits for this process
+		config := nodes.Configured()
+		address = config.Own + "," + config.Peers
+	}
+	o.nodes = nodes.Split(address, 0)
 	if len(o.nodes) == 0 {
 		return usage("-a names no node")
 	}
