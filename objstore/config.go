@@ -60,6 +60,9 @@ type Config struct {
 
 	// ScrubBytesPerSecond is the scrub's speed (4 MiB/s; negative: off).
 	ScrubBytesPerSecond int64
+	// ScrubPeriod is the time from the start of one round of the scrub to the start of the next,
+	// across restarts (0 or negative: rounds follow each other).
+	ScrubPeriod time.Duration
 	// OnBad is told of each bad block that the scrub finds, from its
 	// goroutine, so that the block can be repaired from another replica.
 	OnBad func(*BlockError)

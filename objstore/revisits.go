@@ -81,12 +81,13 @@ func (r *revisits) patient(v visit) *patient {
 	return p
 }
 
-// due takes one that is to be looked at now, but only every other time, so that the round goes on.
-func (c *scrubber) due() (v visit, ok bool) {
+// due takes one that is to be looked at now. Unless the scrub rests, it does so only every other
+// time, so that the round goes on.
+func (c *scrubber) due(rests bool) (v visit, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r := &c.revisits
-	if r.last {
+	if r.last && !rests {
 		r.last = false
 		return v, false
 	}
@@ -101,8 +102,8 @@ func (c *scrubber) due() (v visit, ok bool) {
 }
 
 // nextRevisited is the next object that is looked at before its turn; nil: none is now.
-func (s *Store) nextRevisited() *object {
-	v, ok := s.scrub.due()
+func (s *Store) nextRevisited(rests bool) *object {
+	v, ok := s.scrub.due(rests)
 	if !ok {
 		return nil
 	}

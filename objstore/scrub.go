@@ -17,8 +17,9 @@ import (
 // is found before the last good copy of a block is gone (rule 14). It is slow
 // on purpose, and goes on where it was after a restart.
 type scrubber struct {
-	rate atomic.Int64 // bytes a second; 0 or less: off
-	wake chan struct{}
+	rate   atomic.Int64 // bytes a second; 0 or less: off
+	period atomic.Int64 // Config.ScrubPeriod
+	wake   chan struct{}
 
 	mu      sync.Mutex
 	group   GroupID // where it is
@@ -51,6 +52,22 @@ func (s *Store) SetScrubRate(rate int64) {
 	poke(s.scrub.wake)
 }
 
+// SetScrubPeriod changes Config.ScrubPeriod.
+func (s *Store) SetScrubPeriod(d time.Duration) {
+	if s.scrub.period.Swap(int64(d)) != int64(d) {
+		poke(s.scrub.wake)
+	}
+}
+
+// rests says that a round has ended and the next one is not due. A round that ended in the future
+// does not count: the clock was wrong.
+func (c *scrubber) rests() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	ago := time.Since(c.ended)
+	return c.started.IsZero() && ago >= 0 && ago < time.Duration(c.period.Load())-c.last
+}
+
 // Scrub says how far the scrub is.
 func (s *Store) Scrub() ScrubStatus {
 	c := &s.scrub
@@ -66,7 +83,7 @@ func (s *Store) Scrub() ScrubStatus {
 const (
 	scrubMeta = ".scrub"         // the file that keeps the place
 	scrubSave = 64 * ObjectSize  // bytes between two notes of it
-	scrubNote = time.Minute      // time between two notes of it
+	scrubNote = 10 * time.Second // time between two notes of it
 	scrubRest = 10 * time.Second // with nothing to do
 
 	// A read of the disk costs as much as some dozens of its blocks: slots are read in runs, over
@@ -92,12 +109,14 @@ func (s *Store) scrubLoop() {
 			}
 			continue
 		}
-		o := s.nextRevisited()
-		if o == nil {
+		rests := s.scrub.rests()
+		o := s.nextRevisited(rests)
+		inTurn := o == nil && !rests
+		if inTurn {
 			o = s.nextScrubbed()
 		}
 		if o == nil {
-			if saved > 0 {
+			if saved > 0 || !rests && s.scrub.rests() {
 				s.saveScrub()
 				saved = 0
 			}
@@ -108,6 +127,12 @@ func (s *Store) scrubLoop() {
 		}
 		start := time.Now()
 		n := s.scrubObject(o)
+		if inTurn && s.Err() != nil { // the look was cut short: the next start repeats it
+			s.scrub.mu.Lock()
+			s.scrub.key = o.key
+			s.scrub.mu.Unlock()
+			return
+		}
 		if saved += n; saved > scrubSave || time.Since(noted) > scrubNote {
 			s.saveScrub()
 			saved, noted = 0, time.Now()
@@ -181,7 +206,7 @@ func (s *Store) nextScrubbed() *object {
 		}
 	}
 	c.mu.Lock()
-	if id != 0 || key != 0 {
+	if id != 0 || key != 0 || c.period.Load() > 0 { // a new disk rests, too
 		s.counters.scrubRounds.Add(1)
 		c.last, c.ended = time.Since(c.started), time.Now()
 	}

@@ -179,6 +179,7 @@ func newStore(cfg Config, id Identity) *Store {
 	s.checkpoints = newCheckpointer(s)
 	s.scrub.wake = make(chan struct{}, 1)
 	s.scrub.rate.Store(cfg.ScrubBytesPerSecond)
+	s.scrub.period.Store(int64(cfg.ScrubPeriod))
 	return s
 }
 

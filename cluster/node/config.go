@@ -6,6 +6,7 @@ import (
 	"net"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
 	"github.com/sheepdog-go/sheepdog/cluster/gossip"
@@ -18,6 +19,9 @@ const (
 	defaultListen     = "127.0.0.1:7000"
 	defaultGossipPort = 7946
 )
+
+// scrubPeriod is how often a node reads all its data, unless Config.Store says otherwise.
+const scrubPeriod = 7 * 24 * time.Hour
 
 // Config says what a node is. Zero means the default.
 type Config struct {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"log/slog"
 	"sync"
 
@@ -101,6 +102,7 @@ func (n *Node) open() error {
 	n.membership = newMembership(dir, n.cfg.addr())
 	// When the first disk is opened there is an engine.
 	n.cfg.Store.OnBad = func(bad *objstore.BlockError) { n.engine.Rotten(bad) }
+	n.cfg.Store.ScrubPeriod = cmp.Or(n.cfg.Store.ScrubPeriod, scrubPeriod)
 	if n.stores, err = newStores(n.cfg, dir); err != nil {
 		return err
 	}
@@ -119,7 +121,7 @@ func (n *Node) join() error {
 	}
 	n.engine = replica.New(replica.Config{Self: n.Self, Net: n.port.net, Store: n.stores.home, LostDisk: n.stores.lostDisk,
 		Leased: n.service.holder.Valid, Propose: n.Propose, ReportClosed: n.control.reportClosed,
-		GiveWay: func() { n.cons.GiveWay() }, Logger: n.log})
+		GiveWay: func() { n.cons.GiveWay() }, ScrubPeriod: n.cfg.Store.ScrubPeriod, Logger: n.log})
 	n.service.engine = n.engine
 	n.disks = newDisks(n)
 	return nil

@@ -9,7 +9,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
-// compareRest is between two rounds, and while there is nothing to compare.
+// tablesRest is between two looks for groups whose turn has come.
 const tablesRest = 30 * time.Second
 
 // checkTables is the part of the scrub that a disk cannot do alone (store rule 14). Slowly and
@@ -17,16 +17,33 @@ const tablesRest = 30 * time.Second
 // groups that we lead. The same setting gives it as much time for an object as the scrub takes. It
 // reports what differs and repairs nothing: only a person can say which replica is right.
 func (e *Engine) checkTables() {
-	for {
+	for since := time.Now(); ; {
+		now, period, groups := time.Now(), e.ScrubPeriod(), len(e.agreed().Groups)
 		e.eachGroup(func(g *group) {
+			if !hadTurn(int(g.id), groups, period, since, now) {
+				return
+			}
 			if l := g.served(); l != nil && e.ctx.Err() == nil {
 				l.checkTables()
 			}
 		})
+		since = now
 		if !e.rest(tablesRest) {
 			return
 		}
 	}
+}
+
+// hadTurn says whether the turn of a group came between two times. Turns are spread evenly and
+// follow the calendar, so restarts and new primaries do not set them back. They come a little more
+// often than the period, so that a group's turn moves through the hours of the day.
+func hadTurn(group, groups int, period time.Duration, since, now time.Time) bool {
+	if period <= 0 || groups == 0 {
+		return true
+	}
+	period -= period / 50
+	offset := period / time.Duration(groups) * time.Duration(group)
+	return now.Add(-offset).Truncate(period).After(since.Add(-offset))
 }
 
 // rest waits; false when the engine ends.

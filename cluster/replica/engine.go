@@ -33,7 +33,9 @@ type Config struct {
 	// GiveWay has another node lead the cluster, if this one does: it is too slow. nil: nobody
 	// leads.
 	GiveWay func()
-	Logger  *slog.Logger
+	// ScrubPeriod is how often tables are compared, as objstore.Config.ScrubPeriod.
+	ScrubPeriod time.Duration
+	Logger      *slog.Logger
 }
 
 // ClosedReport says that these groups, at these terms, have made all writes to Vid durable and park

@@ -191,6 +191,15 @@ func (e *Engine) ScrubSpeed() int64 {
 	return e.pace.between(floor, ceiling)
 }
 
+// ScrubPeriod is how often a round of the scrub begins. An operator who raises its speed above the
+// default wants results soon: then rounds follow each other.
+func (e *Engine) ScrubPeriod() time.Duration {
+	if e.agreed().Settings.ScrubSpeed > state.DefaultSettings().ScrubSpeed {
+		return 0
+	}
+	return e.cfg.ScrubPeriod
+}
+
 // resyncing says that a node, or another one with a copy of the same group, can be brought up to
 // date now.
 func resyncing(m *state.Map, node state.NodeID) bool {

@@ -43,6 +43,7 @@ func (n *Node) paceScrub(ctx context.Context) {
 		if n.Map().Formatted() {
 			rate := n.Engine().ScrubSpeed()
 			for _, st := range n.Stores() {
+				st.SetScrubPeriod(n.Engine().ScrubPeriod())
 				if st.Scrub().Rate != rate {
 					st.SetScrubRate(rate)
 				}
