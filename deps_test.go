@@ -68,6 +68,7 @@ var rooms = []struct {
 	{"github.com/mdlayher", []string{"cmd/sheep-nbd"}},
 	{"github.com/hashicorp/memberlist", []string{"cluster/gossip"}},
 	{"github.com/hashicorp/raft", []string{"cluster/consensus"}},
+	{"lukechampine.com/adiantum", []string{"vdi/crypt"}},
 	{"github.com/klauspost/compress", []string{"vdi/backup"}},
 	// a node asks early whether its file system has them
 	{"github.com/cespare/xxhash", []string{"cluster/replica"}},

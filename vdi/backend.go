@@ -43,6 +43,8 @@ type BackendOptions struct {
 	Steady bool
 
 	Description string // what clients are told of an export; "": its number and age
+
+	Keys client.Keys // unlock encrypted VDIs; nil: these are listed, but refused
 }
 
 // NewBackend serves the VDIs that c sees.
@@ -99,7 +101,7 @@ func (b *Backend) Open(ctx context.Context, export string) (nbd.Device, nbd.Expo
 		return nil, nbd.ExportInfo{}, err
 	}
 	name, snap := SplitName(target)
-	d, err := b.c.Open(ctx, name, snap, client.OpenOptions{ReadOnly: b.o.ReadOnly, Identity: b.o.Identity})
+	d, err := b.c.Open(ctx, name, snap, client.OpenOptions{ReadOnly: b.o.ReadOnly, Identity: b.o.Identity, Keys: b.o.Keys})
 	if err != nil {
 		return nil, nbd.ExportInfo{}, err
 	}

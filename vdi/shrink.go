@@ -18,8 +18,8 @@ import (
 // The cluster refuses that if the disk is open elsewhere, or was since. After an error the disk has
 // its old size, and its end may be empty.
 func Shrink(ctx context.Context, d *client.Disk, size uint64, propose func(context.Context, *state.Command) (state.Result, error)) error {
-	s := NewStream(ctx, d)
-	if err := s.ZeroAt(int64(size), s.Size()-int64(size)); err != nil {
+	s, end := NewStream(ctx, d), int64(d.SizeFor(size))
+	if err := s.ZeroAt(end, s.Size()-end); err != nil {
 		return err
 	}
 	if err := s.Flush(); err != nil {

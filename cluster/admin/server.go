@@ -343,7 +343,7 @@ func (s *Server) propose(request context.Context, cmd *state.Command) (state.Res
 func allowed(c *state.Command) bool {
 	return c.Set != nil || c.AddPool != nil || c.AlterCopy != nil || c.DefaultCopies != nil ||
 		c.CreateVDI != nil || c.DeleteVDI != nil || c.CloseVDI != nil || c.CloneVDI != nil || c.Rollback != nil ||
-		c.ResizeVDI != nil || c.RenameVDI != nil || c.SetVDI != nil || c.Unlock != nil || c.HandoverVDI != nil || c.EndHandover != nil || c.NodeOut != nil || c.Force != nil
+		c.ResizeVDI != nil || c.RenameVDI != nil || c.ChangeKey != nil || c.SetVDI != nil || c.Unlock != nil || c.HandoverVDI != nil || c.EndHandover != nil || c.NodeOut != nil || c.Force != nil
 }
 
 func (s *Server) postFormat(w http.ResponseWriter, r *http.Request) (any, error) {

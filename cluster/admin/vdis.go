@@ -20,6 +20,22 @@ type VDI struct {
 	Writers   []string          `json:"writers" description:"the nodes and programs that have it open for writing"`
 	Settings  map[string]string `json:"settings,omitempty"`
 	Snapshots []Snapshot        `json:"snapshots" description:"oldest first"`
+
+	Encryption *Encryption `json:"encryption,omitempty"`
+}
+
+// Encryption describes an encrypted VDI.
+type Encryption struct {
+	Cipher string `json:"cipher"`
+	Key    string `json:"key" description:"the fingerprint of the key that opens it"`
+}
+
+// EncryptionOf describes how v is encrypted; nil if it is not.
+func EncryptionOf(v *state.VDI) *Encryption {
+	if v.Encryption == nil {
+		return nil
+	}
+	return &Encryption{Cipher: v.Encryption.Cipher, Key: v.Encryption.Key}
 }
 
 // Snapshot is a snapshot of a VDI.
@@ -45,7 +61,7 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 		}
 		d := &list[len(list)-1]
 		d.Size, d.Shared, d.Settings, d.Deleted = v.Size, v.Shared, v.Settings, v.State == state.Frozen
-		d.Copies = m.CopiesOf(v)
+		d.Copies, d.Encryption = m.CopiesOf(v), EncryptionOf(v)
 		if usage != nil {
 			d.Used = cmp.Or(d.Used, new(uint64))
 			*d.Used += usage[v.Vid]

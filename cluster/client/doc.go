@@ -18,6 +18,9 @@
 //	            look.go      which objects of a large range there are
 //	            limit.go     requests wait for their disk's limits
 //	            changeid.go  changes of shared VDIs are done once
+//	encryption  keys.go      an encrypted VDI opens only with its key
+//	            crypt.go     its Ops become Ops on whole blocks of ciphertext
+//	            claims.go    changes wait while a block is merged
 //	calls       call.go      a call, and what calls are for
 //	            dispatch.go  where a call goes
 //	            transfer.go  objects change their groups (R25)

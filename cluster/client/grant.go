@@ -105,7 +105,7 @@ func (c *Client) command(fill func(*state.Command)) *state.Command {
 func (c *Client) newSession(m *state.Map, v *state.VDI, ses *state.Session, name string, snap bool) *session {
 	pool := m.Pool(v.Pool)
 	s := &session{c: c, users: 1}
-	s.target = target{name: name, snap: snap, root: v.Root, pool: pool, identity: v.Identity()}
+	s.target = target{name: name, snap: snap, root: v.Root, pool: pool, identity: v.Identity(), encryption: v.Encryption}
 	s.ctx, s.end = context.WithCancelCause(c.ctx)
 	s.groups.at = make([]atomic.Pointer[sgroup], pool.PGs)
 	s.groups.followed = m.Index

@@ -56,8 +56,9 @@ type Op struct {
 	User any // the caller's own
 
 	s      *session
-	nextOp *Op  // in a flush round, or waiting for the disk's limits
-	quiet  bool // the flush of a Close: nobody hears what it says of losses
+	cipher Cipher // of its Disk
+	nextOp *Op    // in a flush round, or waiting for the disk's limits
+	quiet  bool   // the flush of a Close: nobody hears what it says of losses
 	cutting
 }
 
@@ -80,6 +81,7 @@ type cutting struct {
 // before Submit returns. Only memory bounds the number of Ops: whoever submits them bounds that.
 func (d *Disk) Submit(op *Op, b *wire.Batch) {
 	s := d.s
+	op.cipher = d.cipher
 	if s.heir != nil {
 		if s = s.inherits(op); s == nil {
 			return
@@ -116,6 +118,10 @@ func (op *Op) begin(b *wire.Batch) {
 		op.Done(op, b)
 		return
 	}
+	if op.cipher != nil && op.Kind != wire.KindExtents && op.Len > 0 {
+		op.beginCrypt(b)
+		return
+	}
 	op.Extents = op.Extents[:0]
 	op.next = op.Off
 	op.left.Store(1)
@@ -128,7 +134,7 @@ func (op *Op) begin(b *wire.Batch) {
 
 // admit holds each refusal of an Op.
 func (s *session) admit(op *Op, readOnly bool) error {
-	id := s.ident.Load()
+	size := s.visible(s.ident.Load().size, op.cipher)
 	if err := s.deadErr(); err != nil {
 		return err
 	}
@@ -146,12 +152,14 @@ func (s *session) admit(op *Op, readOnly bool) error {
 		return nil
 	case (op.Kind == wire.KindRead || op.Kind == wire.KindWrite) && uint64(len(op.Data)) != op.Len:
 		return fmt.Errorf("%s %s at %d: %d bytes of memory for %d: %w", op.Kind, s.name, op.Off, len(op.Data), op.Len, syscall.EINVAL)
-	case op.Off > id.size || op.Len > id.size-op.Off:
+	case op.Off > size || op.Len > size-op.Off:
 		kind := syscall.EINVAL
 		if op.Kind == wire.KindWrite || op.Kind == wire.KindZero {
 			kind = syscall.ENOSPC
 		}
-		return fmt.Errorf("%s %s at %d+%d: the VDI has %d bytes: %w", op.Kind, s.name, op.Off, op.Len, id.size, kind)
+		return fmt.Errorf("%s %s at %d+%d: the VDI has %d bytes: %w", op.Kind, s.name, op.Off, op.Len, size, kind)
+	case s.encryption != nil:
+		return s.admitEdges(op)
 	}
 	return nil
 }

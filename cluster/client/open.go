@@ -16,12 +16,18 @@ import (
 type OpenOptions struct {
 	ReadOnly bool   // the VDI may be open for writing elsewhere. Snapshots are always opened so
 	Identity uint64 // open no other that has the name by now (state.VDI); 0: whatever has it
+
+	Keys Keys // unlock an encrypted VDI; nil: such a VDI is refused
+	// Ciphertext opens an encrypted VDI without its key, for backups. The Disk has the stored
+	// blocks, and a size of whole blocks. A plain VDI is opened as always.
+	Ciphertext bool
 }
 
 // Disk is an opened VDI or snapshot. Requests to it may come from many goroutines.
 type Disk struct {
 	s        *session
 	readOnly bool
+	cipher   Cipher // nil: it reads and writes the stored bytes
 	once     sync.Once
 }
 
@@ -43,6 +49,11 @@ func (c *Client) Open(ctx context.Context, name, snap string, o OpenOptions) (*D
 	if err := o.meant(v.Identity(), name, snap); err != nil {
 		return nil, err
 	}
+	return c.unlockAndOpen(ctx, m, v, name, snap, o)
+}
+
+// open gets the session for a VDI that was found in m.
+func (c *Client) open(ctx context.Context, m *state.Map, v *state.VDI, name, snap string, o OpenOptions) (*Disk, error) {
 	if snap != "" || o.ReadOnly || v.State == state.Frozen {
 		return c.openReader(ctx, m, v, name, snap, o)
 	}
@@ -139,7 +150,7 @@ func (c *Client) lastSession(m *state.Map, name string) *state.Session {
 }
 
 // Size is the VDI's size in bytes as the newest map has it.
-func (d *Disk) Size() uint64 { return d.s.ident.Load().size }
+func (d *Disk) Size() uint64 { return d.SizeFor(d.s.ident.Load().size) }
 
 // Err says why all requests fail from now on, as after a fence. It is nil while they may succeed.
 func (d *Disk) Err() error { return d.s.deadErr() }

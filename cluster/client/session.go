@@ -36,6 +36,7 @@ type session struct {
 	unattended bool // nobody uses it, and not all is flushed yet
 
 	limits limiter
+	claims claims
 
 	mu          sync.Mutex // guards what follows
 	onReconnect map[*Disk]reconnectHook
@@ -59,6 +60,8 @@ type target struct {
 	root     uint32
 	pool     *state.Pool // at that time: it gives the index of an object's group (transfer.go)
 	identity uint64      // of the disk, or of the snapshot (state.VDI)
+
+	encryption *state.Encryption // at that time; nil: none
 }
 
 // changes are the writes, zeros and trims of a session.

@@ -129,6 +129,8 @@ func (e *edit) runOnVDI(c *Command) *Error {
 		return e.restoreVDI(c.RestoreVDI)
 	case c.RenameVDI != nil:
 		return e.renameVDI(c.RenameVDI)
+	case c.ChangeKey != nil:
+		return e.changeKey(c.ChangeKey)
 	case c.SetVDI != nil:
 		return e.setVDI(c.SetVDI)
 	case c.Collected != nil:
@@ -159,7 +161,7 @@ func (c *Command) count() int {
 		c.Recovered != nil, c.NodeOut != nil, c.Disks != nil, c.Set != nil, c.Shutdown != nil, c.AddPool != nil, c.CreateVDI != nil,
 		c.DeleteVDI != nil, c.CloseVDI != nil, c.FreezeVDI != nil, c.AbortClose != nil, c.CloneVDI != nil, c.Rollback != nil,
 		c.ResizeVDI != nil, c.RestoreVDI != nil, c.RenameVDI != nil, c.SetVDI != nil, c.Collected != nil, c.OpenSess != nil, c.OpenRead != nil, c.CloseSess != nil, c.Replayed != nil, c.Unlock != nil, c.Force != nil, c.Raise != nil,
-		c.AlterCopy != nil, c.DefaultCopies != nil, c.Transferred != nil,
+		c.ChangeKey != nil, c.AlterCopy != nil, c.DefaultCopies != nil, c.Transferred != nil,
 		c.HandoverVDI != nil, c.EndHandover != nil,
 	} {
 		if set {

@@ -38,6 +38,7 @@ type Command struct {
 	RestoreVDI *RestoreVDI `json:"restoreVDI,omitempty" level:"2"`
 	RenameVDI  *RenameVDI  `json:"renameVDI,omitempty" level:"2"`
 	SetVDI     *SetVDI     `json:"setVDI,omitempty" level:"2"`
+	ChangeKey  *ChangeKey  `json:"changeKey,omitempty" level:"2"`
 	Collected  *Collected  `json:"collected,omitempty"`
 	OpenSess   *OpenSess   `json:"openSess,omitempty"`
 	OpenRead   *OpenRead   `json:"openRead,omitempty" level:"2"`
@@ -218,6 +219,8 @@ type CreateVDI struct {
 	Size   uint64
 	Copies int // 0: the default pool's
 	Shared bool
+
+	Encryption *Encryption `json:",omitempty" level:"2"`
 }
 
 // DeleteVDI marks a VDI or one snapshot deleted. Clients that read it go on reading (VDI.Held).
@@ -299,6 +302,8 @@ type RestoreVDI struct {
 	Taken  time.Time // when the snapshot was taken that it is a copy of
 	// Number is the snapshot's number, if the disk has not got so far yet. 0: the next one.
 	Number uint32 `json:",omitempty" level:"2"`
+	// Encryption is the backup's. It may have a later key than the disk (restoredKey).
+	Encryption *Encryption `json:",omitempty" level:"2"`
 
 	// of the working VDI when it was compared with the snapshot
 	Gen, SessGen uint64 `json:",omitempty"`

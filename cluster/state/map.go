@@ -209,6 +209,8 @@ type VDI struct {
 	// Origin is the snapshot of which this one is a copy, restored from a backup, in whatever
 	// cluster (Map.OriginOf).
 	Origin string `json:"origin,omitempty" level:"2"`
+	// Encryption says how its blocks are encrypted; nil: they are not.
+	Encryption *Encryption `json:"encryption,omitempty" level:"2"`
 	// Settings of the disk by their keys, and its attributes by theirs, in order (disksettings.go).
 	Settings   map[string]string `json:"settings,omitempty" level:"2"`
 	Attributes []Attribute       `json:"attributes,omitempty" level:"2"`

@@ -69,6 +69,9 @@ func (e *edit) restoreVDI(c *RestoreVDI) *Error {
 	if !whole || work.State == Closing || len(e.m.SessionsOf(work.Vid)) > 0 {
 		return refuse(Busy, "%s is in use, or not whole: it needs one snapshot, which is its newest state", work.Name)
 	}
+	if c.Encryption.Check() != nil || !work.Encryption.SameBlocks(c.Encryption) {
+		return refuse(Invalid, "the backup is not encrypted as %s is", c.Name)
+	}
 	old := e.m.Working(c.Name)
 	if err := e.replaces(c, old, snap); err != nil {
 		return err
@@ -90,6 +93,9 @@ func (e *edit) restoreVDI(c *RestoreVDI) *Error {
 	done := e.vdi(snap.Vid)
 	done.Name, done.Tag, done.SnapID, done.Origin, done.Frozen = c.Name, c.Tag, now.LastSnap, c.Origin, normal(c.Taken)
 	e.putVDI(done, now)
+	if old != nil {
+		e.rewrap(c.Name, restoredKey(old.Encryption, c.Encryption))
+	}
 	e.res.Vid = done.Vid
 	return nil
 }

@@ -120,6 +120,9 @@ func (m *Map) checkVDIs() error {
 		case m.Pool(v.Pool) == nil || len(v.Collected) != 0 && (v.State != Deleted || len(v.Collected) != (m.Pools[v.Pool].PGs+7)/8):
 			return fmt.Errorf("VDI %06x: pool %d, %d bytes of collected groups", v.Vid, v.Pool, len(v.Collected))
 		}
+		if err := v.Encryption.Check(); err != nil {
+			return fmt.Errorf("VDI %06x: %w", v.Vid, err)
+		}
 		_, outlived := CutOutlived(v.Name)
 		if _, restoring := cutRestoring(v.Name); v.State != Deleted && !restoring && !(outlived && v.State == Frozen) {
 			if err := CheckName(v.Name); err != nil {
@@ -142,7 +145,7 @@ func (m *Map) checkParent(v *VDI) error {
 		return nil
 	}
 	p := m.VDI(v.Parent)
-	if p == nil || p.Gen >= v.Gen || p.Pool != v.Pool || p.Root != v.Root || p.State < Frozen {
+	if p == nil || p.Gen >= v.Gen || p.Pool != v.Pool || p.Root != v.Root || p.State < Frozen || !p.Encryption.SameBlocks(v.Encryption) {
 		return fmt.Errorf("%06x cannot be its parent", v.Parent)
 	}
 	return nil

@@ -61,6 +61,9 @@ func (e *edit) createVDI(c *CreateVDI) *Error {
 		return err
 	}
 	size, err := RoundSize(c.Size)
+	if err == nil {
+		err = c.Encryption.Check()
+	}
 	if err != nil {
 		return asError(err)
 	}
@@ -83,7 +86,7 @@ func (e *edit) createVDI(c *CreateVDI) *Error {
 	}
 	v := &VDI{
 		Vid: vid, Gen: e.index, Name: c.Name, Size: size, Root: vid, RootGen: e.index, Disk: e.index, Pool: pool.ID,
-		Created: e.now, Shared: c.Shared, LastSnap: e.lastSnap(c.Name),
+		Created: e.now, Shared: c.Shared, LastSnap: e.lastSnap(c.Name), Encryption: c.Encryption,
 	}
 	e.moveOutlived(c.Name)
 	e.putVDI(v)
@@ -122,7 +125,7 @@ func (e *edit) cloneVDI(c *CloneVDI) *Error {
 	}
 	v := &VDI{
 		Vid: vid, Gen: e.index, Name: c.New, Size: from.Size, Parent: from.Vid, Root: from.Root, RootGen: from.RootGen, Disk: e.index, Pool: from.Pool,
-		Created: e.now, LastSnap: e.lastSnap(c.New),
+		Created: e.now, LastSnap: e.lastSnap(c.New), Encryption: from.Encryption,
 	}
 	if !c.Adopt || c.New != c.Name {
 		e.moveOutlived(c.New)
@@ -165,7 +168,7 @@ func (e *edit) rollback(c *Rollback) *Error {
 	e.putVDI(old)
 	e.putVDI(&VDI{
 		Vid: vid, Gen: e.index, Name: c.Name, Size: to.Size, Parent: to.Vid, Root: to.Root, RootGen: to.RootGen, Disk: e.index, Pool: to.Pool,
-		Created: e.now, Shared: v.Shared, LastSnap: v.LastSnap, Settings: v.Settings, Attributes: v.Attributes,
+		Created: e.now, Shared: v.Shared, LastSnap: v.LastSnap, Settings: v.Settings, Attributes: v.Attributes, Encryption: to.Encryption,
 	})
 	e.res.Vid = vid
 	return nil

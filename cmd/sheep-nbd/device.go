@@ -138,7 +138,7 @@ func serveDevice(ctx context.Context, o *options, log *slog.Logger) (err error) 
 		return err
 	}
 	defer disks.close()
-	exports := attach.Watch(vdi.NewBackend(disks.client, vdi.BackendOptions{ReadOnly: o.readOnly, Only: o.target, Identity: disks.vdi.Identity(), Thin: true, Steady: true}))
+	exports := attach.Watch(vdi.NewBackend(disks.client, vdi.BackendOptions{ReadOnly: o.readOnly, Only: o.target, Identity: disks.vdi.Identity(), Thin: true, Steady: true, Keys: disks.keys}))
 	observe, stopCounting := disks.countTraffic()
 	defer stopCounting()
 	server, err := nbd.NewServer(nbd.Config{Logger: log, Observe: observe, OpenTimeout: o.connect}, exports)

@@ -28,6 +28,7 @@ var guide = &manual.Guide{
 var completions = complete.Sources{
 	"NAME":         complete.Exports,
 	"--socket":     complete.Files,
+	"--key-file":   complete.Files,
 	"--pid-file":   complete.Files,
 	"--connect":    complete.Files,
 	"--disconnect": complete.Files,

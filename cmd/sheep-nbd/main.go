@@ -22,6 +22,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/args"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/certs"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/complete"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/keyflags"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/unixsock"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/version"
@@ -60,6 +61,7 @@ type options struct {
 	connect  time.Duration
 	level    string
 	device   deviceOptions
+	key      keyOptions
 	security *certs.Security // by TCP
 }
 
@@ -133,7 +135,7 @@ func newApp(out, errs io.Writer) *cli.App {
 			&cli.BoolFlag{Name: "verbose", Aliases: []string{"v"}, Usage: "the same as --log-level debug"},
 			&cli.BoolFlag{Name: "version", Aliases: []string{"V"}, Usage: "print the version, and end", DisableDefaultText: true},
 			&cli.BoolFlag{Name: "man", Usage: "print the manual page, and end: sheep-nbd --man | man -l -", DisableDefaultText: true},
-		}, slices.Concat(unixsock.Flags(""), certs.Flags(""), deviceFlags(), tabFlags())...),
+		}, slices.Concat(unixsock.Flags(""), certs.Flags(""), keyflags.Flags(), deviceFlags(), tabFlags())...),
 		Action: func(c *cli.Context) error {
 			if c.Bool("version") || c.Bool("man") {
 				return aboutItself(c, out)
@@ -186,6 +188,10 @@ func parse(c *cli.Context) (*options, error) {
 	}
 	var err error
 	if o.socket, err = unixsock.FromFlags(c, "", c.String("socket")); err != nil {
+		return nil, usageError{err}
+	}
+	o.key.given = keyflags.Given(c)
+	if o.key.source, err = keyflags.Source(c); err != nil {
 		return nil, usageError{err}
 	}
 	device, err := parseDevice(c)

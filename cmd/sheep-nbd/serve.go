@@ -38,7 +38,7 @@ func serve(ctx context.Context, o *options) error {
 		return err
 	}
 	defer disks.close()
-	backend := newCounted(vdi.NewBackend(disks.client, vdi.BackendOptions{ReadOnly: o.readOnly, Only: o.target, As: o.export, Description: o.describe}), o.clients)
+	backend := newCounted(vdi.NewBackend(disks.client, vdi.BackendOptions{ReadOnly: o.readOnly, Only: o.target, As: o.export, Description: o.describe, Keys: disks.keys}), o.clients)
 	observe, stop := disks.countTraffic()
 	defer stop()
 	p, err := openPorts(ctx, o, backend, observe, log)
@@ -81,7 +81,8 @@ func until(ctx context.Context, o *options, backend *counted, served <-chan erro
 type disks struct {
 	watcher *client.Watcher
 	client  *client.Client
-	vdi     *state.VDI // what the target names, as it was found
+	vdi     *state.VDI  // what the target names, as it was found
+	keys    client.Keys // open it, if it is encrypted
 }
 
 func (d *disks) close() {
@@ -107,7 +108,10 @@ func connect(ctx context.Context, o *options, log *slog.Logger) (*disks, error) 
 	}
 	name, snap := vdi.SplitName(o.target)
 	v, m, err := c.Lookup(ctx, name, snap)
-	d := &disks{w, c, v}
+	d := &disks{watcher: w, client: c, vdi: v}
+	if err == nil {
+		err = d.unlock(ctx, o.key)
+	}
 	if err != nil {
 		d.close()
 		if !m.Formatted() {

@@ -26,6 +26,8 @@ var completions = complete.Sources{
 	"--format":         complete.OneOf("raw", "qcow2", "vmdk", "vhdx", "vdi"),
 	"--log-level":      complete.OneOf("debug", "info", "warn", "error"),
 	"--log-format":     complete.OneOf("text", "json"),
+	"--key-file":       complete.Files,
+	"--new-key-file":   complete.Files,
 	"--dir":            complete.Dirs,
 	"--nbd-socket":     complete.Files,
 	"--nbd-tls":        complete.OneOf("off", "allow", "require"),

@@ -18,6 +18,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/certs"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/daemon"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/keyflags"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/unixsock"
 )
 
@@ -48,7 +49,7 @@ func (s *shell) daemonCommand() *cli.Command {
 		&cli.StringFlag{Name: "zone", Usage: "`NAME` of what fails together, a rack or a room: copies go to different zones (default: each node is one)"},
 		&cli.DurationFlag{Name: "disk-timeout", Value: diskTimeout, Usage: "a disk that does not answer a call for this `TIME` has failed, unless it is the node's last"},
 		&cli.IntFlag{Name: "vnodes", Value: 64, Usage: "weight: its share of the data; 0: a gateway, which votes and exports and stores nothing"},
-	}, slices.Concat(unixsock.Flags("nbd-"), certs.Flags("nbd-"), logFlags("info"))...)}
+	}, slices.Concat(unixsock.Flags("nbd-"), certs.Flags("nbd-"), keyflags.Flags(), logFlags("info"))...)}
 }
 
 // daemonOptions checks the flags.
@@ -107,6 +108,9 @@ func daemonOptions(c *cli.Context) (*daemon.Options, error) {
 		if err := o.Security.Check(c.Context, o.Node.NBD); err != nil && !wire.Unanswered(err) {
 			return nil, usageError(err)
 		}
+	}
+	if o.Keys, err = keySource(c); err != nil {
+		return nil, err
 	}
 	socket := c.String("nbd-socket")
 	switch socket {

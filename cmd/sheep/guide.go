@@ -19,7 +19,10 @@ var guide = &manual.Guide{Arguments: argumentWords, Examples: examples, Sections
 		{"0", "done"}, {"1", "refused or failed"}, {"2", "no connection, or the system failed"}, {"3", "exists already"},
 		{"4", "no space"}, {"5", "there is no such thing"}, {"64", "wrong use of the command"},
 	}},
-	{Title: "ENVIRONMENT", Terms: [][2]string{{"SHEEP_ADDRESS", "the nodes to ask, unless --address names them"}}},
+	{Title: "ENVIRONMENT", Terms: [][2]string{
+		{"SHEEP_ADDRESS", "the nodes to ask, unless --address names them"},
+		{"SHEEP_KEY_FILE, SHEEP_KEY_COMMAND", "the keys of encrypted VDIs, unless an option names them"},
+	}},
 	{Title: "FILES", Terms: [][2]string{
 		{"/etc/sheepdog/sheep.conf", "the options of this machine's node; commands find its address there"},
 		{defaultDir, "the node's data"},
@@ -90,7 +93,7 @@ var examples = map[string][]string{
 	"node disk add":    {"sheep node disk add /mnt/disk2 -a 10.0.0.2"},
 	"node disk remove": {"sheep node disk remove /mnt/disk2 -a 10.0.0.2"},
 
-	"vdi create":      {"sheep vdi create vm1 20G", "sheep vdi create scratch 1.5T --copies 2 --json"},
+	"vdi create":      {"sheep vdi create vm1 20G", "sheep vdi create scratch 1.5T --copies 2 --json", "sheep vdi create secret 20G --encrypt --key-file secret.key"},
 	"vdi list":        {"sheep vdi list", "sheep vdi list vm1 --json"},
 	"vdi tree":        {"sheep vdi tree"},
 	"vdi graph":       {"sheep vdi graph | dot -Tsvg >disks.svg"},
@@ -100,6 +103,7 @@ var examples = map[string][]string{
 	"vdi clone":       {"sheep vdi clone debian -s v1 vm2"},
 	"vdi rollback":    {"sheep vdi rollback vm1 -s monday"},
 	"vdi rename":      {"sheep vdi rename vm1 web1"},
+	"vdi change-key":  {"sheep vdi change-key vm1 --key-file old.key --new-key-file new.key"},
 	"vdi resize":      {"sheep vdi resize vm1 40G"},
 	"vdi alter-copy":  {"sheep vdi alter-copy vm1 --copies 3"},
 	"vdi read":        {"sheep vdi read vm1 0 512 | od -c"},

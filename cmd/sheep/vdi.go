@@ -12,6 +12,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/keyflags"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/units"
 )
@@ -23,7 +24,7 @@ var (
 
 func (s *shell) vdiCommand() *cli.Command {
 	return &cli.Command{Name: "vdi", Usage: "virtual disk images", Subcommands: append([]*cli.Command{
-		{Name: "create", Usage: "make a VDI; it takes space only as it is written", ArgsUsage: "NAME SIZE", Action: s.vdiCreate, Flags: withAsk(
+		{Name: "create", Usage: "make a VDI; it takes space only as it is written", ArgsUsage: "NAME SIZE", Action: s.vdiCreate, Flags: withKey(encryptFlag,
 			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "the cluster's default", Usage: "keep `N` copies"},
 			&cli.BoolFlag{Name: "shared", Usage: "several clients may write it at once"},
 			&cli.BoolFlag{Name: "prealloc", Aliases: []string{"P"}, Usage: "write zeros everywhere, so that it has its space from the start"}, verboseFlag)},
@@ -35,20 +36,20 @@ func (s *shell) vdiCommand() *cli.Command {
 			&cli.BoolFlag{Name: "with-snapshots", Usage: "delete all its snapshots too; without this they stay"})},
 		{Name: "snapshot", Usage: "freeze what a VDI holds now under a tag, or what several hold at the same moment", ArgsUsage: "NAME...", Action: s.vdiSnapshot, Flags: withAsk(
 			&cli.StringFlag{Name: "snapshot", Aliases: []string{"s"}, Usage: "the snapshot's `TAG`; without one it has its number alone"}, verboseFlag)},
-		{Name: "clone", Usage: "make a VDI that begins as a snapshot", ArgsUsage: "NAME NEW", Action: s.vdiClone, Flags: withAsk(snapshotFlag, verboseFlag,
+		{Name: "clone", Usage: "make a VDI that begins as a snapshot", ArgsUsage: "NAME NEW", Action: s.vdiClone, Flags: withKey(encryptFlag, snapshotFlag, verboseFlag,
 			&cli.BoolFlag{Name: "copy", Usage: "copy all its data, so that the new VDI shares nothing with the snapshot"})},
 		{Name: "rollback", Usage: "have a VDI begin again as one of its snapshots", ArgsUsage: "NAME", Flags: withAsk(snapshotFlag, forceFlag), Action: s.vdiRollback},
 		{Name: "rename", Usage: "give a VDI and its snapshots another name, also while it is in use", ArgsUsage: "NAME NEW", Flags: withAsk(), Action: s.vdiRename},
-		{Name: "resize", Usage: "make a VDI larger, or cut off its end", ArgsUsage: "NAME SIZE", Action: s.vdiResize, Flags: withAsk(forceFlag,
+		{Name: "resize", Usage: "make a VDI larger, or cut off its end", ArgsUsage: "NAME SIZE", Action: s.vdiResize, Flags: withKey(forceFlag,
 			&cli.BoolFlag{Name: "reconnect", Usage: "end the VDI's NBD connections, for clients that connect again by themselves and see the new size then; others get I/O errors"})},
-		{Name: "read", Usage: "write the VDI's bytes to stdout", ArgsUsage: "NAME [OFFSET [LENGTH]]", Flags: withAsk(snapshotFlag), Action: s.vdiRead},
-		{Name: "write", Usage: "write stdin to the VDI", ArgsUsage: "NAME [OFFSET [LENGTH]]", Flags: withAsk(), Action: s.vdiWrite},
-		{Name: "import", Usage: "make a VDI from a disk image: a file, a disk of an NBD server or an old cluster, or - for stdin", ArgsUsage: "SOURCE NAME", Action: s.vdiImport, Flags: withAsk(
+		{Name: "read", Usage: "write the VDI's bytes to stdout", ArgsUsage: "NAME [OFFSET [LENGTH]]", Flags: withKey(snapshotFlag), Action: s.vdiRead},
+		{Name: "write", Usage: "write stdin to the VDI", ArgsUsage: "NAME [OFFSET [LENGTH]]", Flags: withKey(), Action: s.vdiWrite},
+		{Name: "import", Usage: "make a VDI from a disk image: a file, a disk of an NBD server or an old cluster, or - for stdin", ArgsUsage: "SOURCE NAME", Action: s.vdiImport, Flags: withKey(encryptFlag,
 			&cli.StringFlag{Name: "format", DefaultText: "as the image begins", Usage: "the image's `FORMAT`: raw, qcow2, vmdk, vhdx or vdi"},
 			&cli.BoolFlag{Name: "other-files", Usage: "also read the files that the image names, such as its backing file"},
 			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "the cluster's default", Usage: "keep `N` copies"})},
 		{Name: "export", Usage: "write a VDI or a snapshot to a disk image: a new file, a disk of an NBD server, or - for stdout", ArgsUsage: "NAME[:SNAP] TARGET",
-			Action: s.vdiExport, Flags: withAsk(forceFlag,
+			Action: s.vdiExport, Flags: withKey(forceFlag,
 				&cli.StringFlag{Name: "format", DefaultText: "as the file's name ends, else raw", Usage: "the image's `FORMAT`: raw, qcow2, vmdk, vhdx or vdi"})},
 		{Name: "backup", Usage: "write a snapshot, or what changed since an earlier one, to a file", ArgsUsage: "NAME [FILE]", Action: s.vdiBackup, Flags: withAsk(snapshotFlag,
 			&cli.StringFlag{Name: "from", Aliases: []string{"F"}, Usage: "only what changed since snapshot `FROM`"})},
@@ -58,6 +59,7 @@ func (s *shell) vdiCommand() *cli.Command {
 			&cli.Int64Flag{Name: "index", Aliases: []string{"i"}, Value: -1, Usage: "only the object with this `INDEX`"})},
 		s.alterCopyCommand(),
 		s.handoverCommand(),
+		s.changeKeyCommand(),
 		{Name: "lock", Usage: "who has VDIs and snapshots open", Subcommands: []*cli.Command{
 			{Name: "list", Usage: "all clients that have a VDI or a snapshot open; column Access marks those that only read, and handovers", Flags: withAsk(), Action: s.lockList},
 			{Name: "unlock", Usage: "take a VDI from whoever has it open; that client gets errors from then on", ArgsUsage: "NAME", Flags: withAsk(forceFlag),
@@ -129,16 +131,23 @@ func (s *shell) vdiCreate(c *cli.Context) error {
 		}
 		return s.ask(c, func(ctx context.Context, a *admin.Client) error { return s.printNew(ctx, a, name, size) })
 	}
+	encryption, _, err := newEncryption(c, name)
+	if err != nil {
+		return fmt.Errorf("%s: %w", what, err)
+	}
 	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
 		if copies > 0 {
 			if err := enoughNodes(ctx, a, copies); err != nil {
 				return fmt.Errorf("%s: %w", what, err)
 			}
 		}
-		cmd := &state.Command{ID: rand.Text(), Time: time.Now(), CreateVDI: &state.CreateVDI{Name: name, Size: size, Copies: copies, Shared: c.Bool("shared")}}
+		cmd := &state.Command{ID: rand.Text(), Time: time.Now(), CreateVDI: &state.CreateVDI{Name: name, Size: size, Copies: copies, Shared: c.Bool("shared"), Encryption: encryption}}
 		r, err := propose(ctx, a, cmd)
 		if err != nil {
 			return fmt.Errorf("%s: %w", what, err)
+		}
+		if encryption != nil && c.Bool("shared") {
+			fmt.Fprintf(s.err, "%s is shared and encrypted, so it takes only whole blocks: give its users sectors of 4096 bytes.\n", name)
 		}
 		if style(c) == output.JSON {
 			return s.printNew(ctx, a, name, 0)
@@ -219,6 +228,9 @@ func (s *shell) vdiClone(c *cli.Context) error {
 	what := fmt.Sprintf("Failed to clone %s:%s as %s", name, snap, fresh)
 	if c.Bool("copy") {
 		return s.cloneWhole(c, what, name, snap, fresh)
+	}
+	if c.IsSet("encrypt") || keyflags.Given(c) {
+		return usagef("sheep vdi clone: --encrypt and keys go with --copy: a clone shares the snapshot's blocks and key")
 	}
 	return s.tell(c, what, state.Command{CloneVDI: &state.CloneVDI{Name: name, Snap: snap, New: fresh}}, func(r state.Result) error {
 		if c.Bool("verbose") {

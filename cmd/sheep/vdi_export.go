@@ -144,7 +144,11 @@ func (s *shell) convert(c *cli.Context, from string, args ...string) error {
 		if err != nil {
 			return err
 		}
-		uri, stop, err := image.Serve(ctx, vdi.NewBackend(cl, vdi.BackendOptions{Only: from, ReadOnly: true}))
+		keys, err := unlock(c, cl, name, snap)
+		if err != nil {
+			return err
+		}
+		uri, stop, err := image.Serve(ctx, vdi.NewBackend(cl, vdi.BackendOptions{Only: from, ReadOnly: true, Keys: keys}))
 		if err != nil {
 			return err
 		}

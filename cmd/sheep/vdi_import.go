@@ -58,13 +58,17 @@ func (s *shell) vdiImport(c *cli.Context) error {
 	if err := s.ask(c, func(ctx context.Context, a *admin.Client) error { return vacant(ctx, a, name, copies) }); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
+	encryption, keys, err := newEncryption(c, name)
+	if err != nil {
+		return fmt.Errorf("%s: %w", what, err)
+	}
 	src, err := s.openSource(c, from)
 	if err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	defer src.close()
 	err = s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
-		d := &staging.Disk{Client: cl, Propose: propose, Name: name}
+		d := &staging.Disk{Client: cl, Propose: propose, Name: name, Encryption: encryption, Keys: keys}
 		return d.Make(ctx, src.size, copies, func(ctx context.Context, disk *client.Disk) error { return s.fill(ctx, d, disk, src) })
 	})
 	if err != nil {
@@ -212,7 +216,7 @@ func (s *shell) fill(ctx context.Context, d *staging.Disk, disk *client.Disk, sr
 	case src.pipe != nil:
 		return src.pipe.fill(ctx, d, disk, func(done uint64) { bar.set(int64(done), 0) })
 	}
-	b := vdi.NewBackend(d.Client, vdi.BackendOptions{Only: state.RestoringName(d.Name), Identity: disk.Identity(), Thin: true})
+	b := vdi.NewBackend(d.Client, vdi.BackendOptions{Only: state.RestoringName(d.Name), Identity: disk.Identity(), Thin: true, Keys: d.Keys})
 	uri, stop, err := image.Serve(ctx, b)
 	if err != nil {
 		return err

@@ -16,6 +16,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/keyflags"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/units"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
@@ -93,15 +94,23 @@ func (s *shell) withDisk(c *cli.Context, name, snap string, readOnly bool, f fun
 		return err
 	}
 	return s.withClient(c, func(ctx context.Context, cl *client.Client, _ proposer) error {
-		return useDisk(ctx, cl, name, snap, readOnly, func(d *client.Disk) error { return f(ctx, d) })
+		return useDisk(c, cl, name, snap, readOnly, func(d *client.Disk) error { return f(ctx, d) })
 	})
 }
 
 // useDisk opens a VDI by a client that there is.
-func useDisk(ctx context.Context, cl *client.Client, name, snap string, readOnly bool, f func(d *client.Disk) error) (err error) {
+func useDisk(c *cli.Context, cl *client.Client, name, snap string, readOnly bool, f func(d *client.Disk) error) (err error) {
+	keys, err := unlock(c, cl, name, snap)
+	if err == nil && keys == nil && !readOnly && keyflags.Given(c) {
+		err = keyflags.ErrPlain
+	}
+	if err != nil {
+		return fmt.Errorf("Failed to open VDI %s: %w", name, err)
+	}
+	ctx := c.Context
 	wait, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	d, err := cl.Open(wait, name, snap, client.OpenOptions{ReadOnly: readOnly})
+	d, err := cl.Open(wait, name, snap, client.OpenOptions{ReadOnly: readOnly, Keys: keys})
 	if err != nil {
 		return fmt.Errorf("Failed to open VDI %s: %w", name, err)
 	}

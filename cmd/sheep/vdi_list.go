@@ -34,6 +34,8 @@ type vdiRow struct {
 
 	MultiWriter bool `json:"multiWriter,omitempty"` // created with --shared
 
+	Encryption *admin.Encryption `json:"encryption,omitempty"`
+
 	Settings   map[string]string `json:"settings,omitempty"`
 	Attributes map[string]string `json:"attributes,omitempty"`
 }
@@ -112,7 +114,7 @@ func vdiRows(m *state.Map, usage admin.Usage, only string) []vdiRow {
 			}
 			row.Attributes[string(a.Key)] = string(a.Value)
 		}
-		row.Copies = m.CopiesOf(v)
+		row.Copies, row.Encryption = m.CopiesOf(v), admin.EncryptionOf(v)
 		if t := m.TransferOf(v.Root); t != nil {
 			row.NextCopies = m.Pool(t.To).Copies
 		}
@@ -177,6 +179,9 @@ func (s *shell) printVDIs(st output.Style, rows []vdiRow) error {
 	if handed {
 		columns = append(columns, output.Column{Title: "Handover"})
 	}
+	if slices.ContainsFunc(rows, func(r vdiRow) bool { return r.Encryption != nil }) {
+		columns = append(columns, output.Column{Title: "Encryption"})
+	}
 	t := output.NewTable(columns...)
 	for _, r := range rows {
 		if st == output.Raw {
@@ -196,6 +201,9 @@ func (s *shell) printVDIs(st output.Style, rows []vdiRow) error {
 		}
 		if handed {
 			cells = append(cells, r.Handover)
+		}
+		if r.Encryption != nil {
+			cells = append(cells, "key "+r.Encryption.Key)
 		}
 		t.Row(cells...)
 	}

@@ -66,7 +66,7 @@ func mayShrink(m *state.Map, v *state.VDI) error {
 // shrink cuts off a VDI's end. Nobody else can open it for writing while the question stands.
 func (s *shell) shrink(c *cli.Context, name string, size uint64) error {
 	return s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
-		return useDisk(ctx, cl, name, "", false, func(d *client.Disk) error {
+		return useDisk(c, cl, name, "", false, func(d *client.Disk) error {
 			old, data := d.Size(), uint64(0)
 			if size >= old {
 				return fmt.Errorf("Failed to resize VDI %s: it has another size since a moment ago: try again", name)

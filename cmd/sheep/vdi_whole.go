@@ -20,7 +20,10 @@ func (s *shell) createWhole(c *cli.Context, name string, size uint64, copies int
 	if c.Bool("shared") || c.Bool("verbose") {
 		return usagef("sheep vdi create: --prealloc goes with neither --shared nor -v")
 	}
-	return s.makeWhole(c, "Failed to create VDI "+name, name, func(ctx context.Context, d *staging.Disk) error {
+	return s.makeWhole(c, "Failed to create VDI "+name, name, func(ctx context.Context, d *staging.Disk) (err error) {
+		if d.Encryption, d.Keys, err = newEncryption(c, name); err != nil {
+			return err
+		}
 		return d.Make(ctx, size, copies, func(ctx context.Context, disk *client.Disk) error {
 			bar := s.dataProgress("writing zeros", nil)
 			defer bar.end()
@@ -43,7 +46,11 @@ func (s *shell) cloneWhole(c *cli.Context, what, name, snap, fresh string) error
 		return err
 	}
 	return s.makeWhole(c, what, fresh, func(ctx context.Context, d *staging.Disk) error {
-		from, err := d.Client.Open(ctx, name, snap, client.OpenOptions{ReadOnly: true})
+		keys, err := keysOfCopy(c, d, name, snap)
+		if err != nil {
+			return err
+		}
+		from, err := d.Client.Open(ctx, name, snap, client.OpenOptions{ReadOnly: true, Keys: keys})
 		if err != nil {
 			return err
 		}

@@ -120,10 +120,15 @@ func (w *World) Open(c *client.Client, export string) *Disk {
 
 // TryOpen is Open where it may be that the client can't have it now.
 func (w *World) TryOpen(c *client.Client, export string) (*Disk, error) {
+	return w.TryOpenWith(c, export, client.OpenOptions{})
+}
+
+// TryOpenWith is TryOpen with options, such as the keys of an encrypted VDI.
+func (w *World) TryOpenWith(c *client.Client, export string, o client.OpenOptions) (*Disk, error) {
 	name, snap := vdi.SplitName(export)
 	ctx, cancel := context.WithTimeout(w.Ctx, openTimeout)
 	defer cancel()
-	d, err := c.Open(ctx, name, snap, client.OpenOptions{})
+	d, err := c.Open(ctx, name, snap, o)
 	if err != nil {
 		return nil, err
 	}

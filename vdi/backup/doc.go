@@ -27,8 +27,8 @@
 //	└──────┴───────┴───────┴──┴─────────────┴──────────────┘
 //
 //	run       first block (2 bytes), blocks (2), what they hold (4): 0 zeros, 1 data
-//	extra     Head.Extra bytes for each block with data: format 1 has none. Encryption will need 40.
-//	blocks    4 KiB for each block with data
+//	extra     Head.Extra bytes for each block with data: format 1 has none.
+//	blocks    4 KiB for each block with data; ciphertext if the head has Encryption
 //
 // Two versions guard the format. A reader refuses a format that it does not know, and a head whose
 // Needs names something that it does not know. Fields that are added to the head are ignored by

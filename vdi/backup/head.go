@@ -1,11 +1,13 @@
 package backup
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -32,12 +34,21 @@ type Head struct {
 	BaseName string `json:"baseName,omitempty"`
 	BaseSize uint64 `json:"baseSize,omitempty"` // bytes
 
+	// Encryption, if not nil, says that the blocks are ciphertext, and holds the wrapped data key.
+	Encryption *state.Encryption `json:"encryption,omitempty"`
+
 	Extra int      `json:"extra,omitempty"` // bytes beside each block
 	Needs []string `json:"needs,omitempty"` // what a reader has to know to make sense of the stream
 }
 
 // known are the words in Head.Needs that this package understands.
-var known = []string{}
+var known = []string{needsEncryption}
+
+// needsEncryption keeps out readers that would restore ciphertext as a plain disk.
+const needsEncryption = "encryption"
+
+// storedSize is how many bytes of the disk's blocks count.
+func (h *Head) storedSize() uint64 { return client.StoredSize(h.Size, h.Encryption) }
 
 // Name is what the snapshot was called.
 func (h *Head) Name() string {
@@ -64,11 +75,13 @@ func parseHead(b []byte) (*Head, error) {
 	}
 	size, err := state.RoundSize(h.Size)
 	if err == nil {
-		err = state.CheckTag(h.Tag)
+		err = cmp.Or(state.CheckTag(h.Tag), h.Encryption.Check())
 	}
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("%w: its head: %w", ErrDamaged, err)
+	case slices.Contains(h.Needs, needsEncryption) != (h.Encryption != nil):
+		return nil, fmt.Errorf("%w: its head is unclear about encryption", ErrDamaged)
 	case size != h.Size || h.Origin == "" || h.Extra < 0 || h.Extra > extraMax:
 		return nil, fmt.Errorf("%w: its head says size %d, origin %q, %d extra bytes", ErrDamaged, h.Size, h.Origin, h.Extra)
 	}

@@ -62,7 +62,7 @@ var ErrShrunk = errors.New("the disk was made smaller: these backups can't be me
 // linked says whether each stream continues the one before it.
 func linked(chain []*Reader) error {
 	for i, r := range chain {
-		if i > 0 && r.Head.Base != chain[i-1].Head.Origin {
+		if i > 0 && r.Head.Base != chain[i-1].Head.Origin || !r.Head.Encryption.SameBlocks(chain[0].Head.Encryption) {
 			return fmt.Errorf("the backup of %s does not continue that of %s", r.Head.Name(), chain[i-1].Head.Name())
 		}
 		if r.Head.Size < r.Head.BaseSize && chain[0].Head.Base != "" {
@@ -85,7 +85,7 @@ func newMerging(chain []*Reader) (*merging, error) {
 	m := &merging{chain: chain, limits: make([]uint64, len(chain))}
 	least := uint64(math.MaxUint64)
 	for i := len(chain) - 1; i >= 0; i-- {
-		least = min(least, chain[i].Head.Size)
+		least = min(least, chain[i].Head.storedSize())
 		m.limits[i] = least
 	}
 	var err error
@@ -138,7 +138,7 @@ func (m *merging) object(index uint32) ([]byte, error) {
 		if rec.index != index {
 			return nil, fmt.Errorf("%w: object %d stands in the place of %d", ErrDamaged, rec.index, index)
 		}
-		whole := m.limits[i] == r.Head.Size || uint64(index+1)*client.ObjectSize <= m.limits[i]
+		whole := m.limits[i] == r.Head.storedSize() || uint64(index+1)*client.ObjectSize <= m.limits[i]
 		if len(holding) == 1 && whole && r.Head.Extra == 0 {
 			return rec.body, nil
 		}

@@ -25,7 +25,7 @@ func (w *written) expect(c *changed) {
 // readBack reads from the snapshot what was written to it. So a restore does not say that it
 // succeeded because it wrote, but because the bytes are there.
 func (s *staged) readBack(ctx context.Context) error {
-	d, err := s.Client.Open(ctx, state.RestoringName(s.Name), "1", client.OpenOptions{})
+	d, err := s.Client.Open(ctx, state.RestoringName(s.Name), "1", client.OpenOptions{Ciphertext: true})
 	if err != nil {
 		return err
 	}

@@ -111,7 +111,7 @@ func (s *staged) unchanged(ctx context.Context, m *state.Map) error {
 	}
 	same := s.over.Parent == s.base.Vid && s.over.Size == s.base.Size
 	if same {
-		d, err := s.Client.Open(ctx, s.Name, "", client.OpenOptions{ReadOnly: true, Identity: s.over.Identity()})
+		d, err := s.Client.Open(ctx, s.Name, "", client.OpenOptions{ReadOnly: true, Ciphertext: true, Identity: s.over.Identity()})
 		if err != nil {
 			return err
 		}

@@ -35,7 +35,7 @@ func Open(ctx context.Context, c *client.Client, name, snap, from string) (*Sour
 }
 
 func (s *Source) open(ctx context.Context, c *client.Client, name, snap, from string) (err error) {
-	if s.changes.d, err = c.Open(ctx, name, snap, client.OpenOptions{ReadOnly: true}); err != nil {
+	if s.changes.d, err = c.Open(ctx, name, snap, client.OpenOptions{ReadOnly: true, Ciphertext: true}); err != nil {
 		return err
 	}
 	m := c.Map()
@@ -44,10 +44,13 @@ func (s *Source) open(ctx context.Context, c *client.Client, name, snap, from st
 		return fmt.Errorf("%s is no snapshot", s.changes.d.Name())
 	}
 	s.Head = &Head{Disk: v.Name, Tag: v.Tag, Number: v.SnapID, Size: v.Size, Taken: v.Frozen, Origin: m.OriginOf(v)}
+	if v.Encryption != nil {
+		s.Head.Encryption, s.Head.Needs = v.Encryption, []string{needsEncryption}
+	}
 	if from == "" {
 		return nil
 	}
-	if s.base, err = c.Open(ctx, name, from, client.OpenOptions{ReadOnly: true}); err != nil {
+	if s.base, err = c.Open(ctx, name, from, client.OpenOptions{ReadOnly: true, Ciphertext: true}); err != nil {
 		return err
 	}
 	return s.since(m, v)

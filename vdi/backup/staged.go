@@ -32,7 +32,7 @@ func (s *staged) begin(ctx context.Context) error {
 	}
 	fresh := state.RestoringName(s.Name)
 	if s.base == nil {
-		_, err := s.Do(ctx, state.Command{CreateVDI: &state.CreateVDI{Name: fresh, Size: s.head.Size, Copies: s.t.Copies}})
+		_, err := s.Do(ctx, state.Command{CreateVDI: &state.CreateVDI{Name: fresh, Size: s.head.Size, Copies: s.t.Copies, Encryption: s.head.Encryption}})
 		return err
 	}
 	number := strconv.FormatUint(uint64(s.base.SnapID), 10)
@@ -54,7 +54,7 @@ func (s *staged) resize(ctx context.Context, fresh string) error {
 		_, err := s.Do(ctx, state.Command{ResizeVDI: &state.ResizeVDI{Name: fresh, Size: s.head.Size}})
 		return err
 	}
-	d, err := s.Client.Open(ctx, fresh, "", client.OpenOptions{})
+	d, err := s.Client.Open(ctx, fresh, "", client.OpenOptions{Ciphertext: true})
 	if err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func (s *staged) resize(ctx context.Context, fresh string) error {
 
 // restore fills the disk from the stream, and gives it its name.
 func (s *staged) restore(ctx context.Context, r *Reader) error {
-	d, err := s.Client.Open(ctx, state.RestoringName(s.Name), "", client.OpenOptions{})
+	d, err := s.Client.Open(ctx, state.RestoringName(s.Name), "", client.OpenOptions{Ciphertext: true})
 	if err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func (s *staged) restore(ctx context.Context, r *Reader) error {
 	if err := s.readBack(ctx); err != nil {
 		return err
 	}
-	cmd := &state.RestoreVDI{Name: s.Name, Tag: s.head.Tag, Origin: s.head.Origin, Taken: s.head.Taken}
+	cmd := &state.RestoreVDI{Name: s.Name, Tag: s.head.Tag, Origin: s.head.Origin, Taken: s.head.Taken, Encryption: s.head.Encryption}
 	if s.over != nil {
 		cmd.Gen, cmd.SessGen = s.over.Gen, s.over.SessGen
 	}

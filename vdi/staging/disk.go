@@ -28,6 +28,10 @@ type Disk struct {
 	// Propose has a command agreed on. A refusal is no error: the Result's Code says so.
 	Propose func(ctx context.Context, cmd *state.Command) (state.Result, error)
 	Name    string // that the disk gets when it is whole
+
+	// Encryption, if not nil, has Make make an encrypted disk, which Keys unlock.
+	Encryption *state.Encryption
+	Keys       client.Keys
 }
 
 // Do has a command done. A refusal is an error.

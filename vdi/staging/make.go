@@ -32,7 +32,7 @@ func (d *Disk) Make(ctx context.Context, size uint64, copies int, fill func(cont
 	if err := d.Clear(ctx); err != nil {
 		return err
 	}
-	made, err := d.Do(ctx, state.Command{CreateVDI: &state.CreateVDI{Name: state.RestoringName(d.Name), Size: size, Copies: copies}})
+	made, err := d.Do(ctx, state.Command{CreateVDI: &state.CreateVDI{Name: state.RestoringName(d.Name), Size: size, Copies: copies, Encryption: d.Encryption}})
 	if err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func (d *Disk) whole(ctx context.Context, made state.Result, fill func(context.C
 	if v == nil {
 		return fmt.Errorf("%s was deleted meanwhile", state.RestoringName(d.Name))
 	}
-	open, err := d.Client.Open(ctx, state.RestoringName(d.Name), "", client.OpenOptions{Identity: v.Identity()})
+	open, err := d.Client.Open(ctx, state.RestoringName(d.Name), "", client.OpenOptions{Identity: v.Identity(), Keys: d.Keys})
 	if err != nil {
 		return err
 	}

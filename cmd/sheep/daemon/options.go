@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 
+	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/bind"
@@ -23,6 +24,7 @@ type Options struct {
 	Socket   nbd.UnixSocket  // where NBD clients of this machine connect; no path: nowhere
 	Security *certs.Security // of NBD by TCP; nil: no TLS
 	Sheepdog Reach           // of the original protocol
+	Keys     client.Keys     // of the encrypted VDIs that NBD clients may open; nil: none
 
 	NBDBytesMax int64 // what NBD requests under way may hold, in bytes (nbd.Config.MaxBytes)
 	// what may be kept of unflushed writes, in bytes (client.Config.RetainBytesMax)
