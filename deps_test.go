@@ -39,10 +39,11 @@ var floors = []struct {
 	{"cluster/consensus", []string{"cluster/wire", "cluster/state"}},
 	{"cluster/lease", []string{"cluster/planted", "cluster/wire", "cluster/state"}},
 	{"cluster/gossip", []string{"cluster/wire", "cluster/state"}},
-	{"cluster/guard", []string{"cluster/wire", "cluster/state"}},
+	{"cluster/trust", []string{"cluster/wire", "cluster/state"}},
+	{"cluster/guard", []string{"cluster/trust", "cluster/wire", "cluster/state"}},
 	{"cluster/lead", []string{"cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/retain", "cluster/wire", "cluster/state"}},
-	{"cluster/admin", []string{"cluster/admin", "cluster/state"}},
-	{"cluster/node", []string{"cluster/replica", "cluster/client", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/guard", "cluster/lead",
+	{"cluster/admin", []string{"cluster/trust", "cluster/admin", "cluster/state"}},
+	{"cluster/node", []string{"cluster/trust", "cluster/replica", "cluster/client", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/guard", "cluster/lead",
 		"cluster/wire", "cluster/state", "objstore"}},
 	{"cluster", []string{"cluster", "objstore"}},
 
@@ -51,7 +52,7 @@ var floors = []struct {
 	// builds clusters of true daemons for tests, and looks across floors as they do
 	{"tests/world", []string{"cmd/sheep/daemon", "vdi", "cluster", "objstore"}},
 	// follows the agreed map, as clients do
-	{"tests/whole", []string{"cluster/admin", "cluster/client", "cluster/wire", "cluster/state"}},
+	{"tests/whole", []string{"cluster/trust", "cluster/admin", "cluster/client", "cluster/wire", "cluster/state"}},
 	// what looks at us from outside
 	{"tests", []string{"tests", "nbd"}},
 }

@@ -53,6 +53,16 @@ cluster_up() {
   must "cluster is running" wait_until 60 healthy 1
 }
 
+# secure_up N [copies]: the same with --secure. Node 1 formats, and the others join with a token.
+secure_up() {
+  local n=$1 copies=${2:-3} i
+  for i in $(seq "$n"); do node_start "$i" --secure; done
+  for i in $(seq "$n"); do must "node $i answers" wait_until 60 node_answers "$i"; done
+  must "cluster format" on 1 cluster format --copies "$copies" ${FORMAT_FLAGS:-}
+  for i in $(seq 2 "$n"); do must "node $i joins" on "$i" cluster join "$(on 1 cluster token create -r)"; done
+  must "cluster is running" wait_until 120 healthy 1
+}
+
 # healthy [N]: asked of node N, the cluster is formatted and everything is in sync.
 healthy() { on "${1:-1}" cluster info | grep -q '^Cluster status: running'; }
 degraded() { on "${1:-1}" cluster info | grep -q '^Cluster status: degraded'; }

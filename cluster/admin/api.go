@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
 
 // Status is the cluster in a few words and numbers.
@@ -36,6 +37,7 @@ type Status struct {
 	Join []JoinTarget `json:"join,omitempty"`
 
 	Transfers []Transfer `json:"transfers,omitempty"`
+	Security  *Security  `json:"security,omitempty"`
 }
 
 // DiskTrouble is a disk that a person should look after.
@@ -224,6 +226,8 @@ type FormatRequest struct {
 	PGs       int  `json:"pgs"`
 	Force     bool `json:"force"` // also when it is formatted: every VDI is lost
 	Few       bool `json:"few"`   // also when there are fewer nodes than copies
+	// Authority is taken over by a secure node; absent: it makes one.
+	Authority *trust.AuthorityPair `json:"authority,omitempty"`
 }
 
 // CheckRequest says what to check.

@@ -83,6 +83,7 @@ type facts struct {
 	m       *state.Map
 	cluster string   // that this node belongs to
 	lease   bool     // of this node
+	secure  bool     // nodes join with a token
 	voters  []string // uuids
 	nodes   []Node   // with their own words, of those that answered; nil: nobody was asked
 	health  Health
@@ -102,6 +103,8 @@ func diagnose(f *facts) diagnosis {
 		return diagnosis{Joining, "waiting for the other nodes of the cluster: a majority must be up", "start the other nodes"}
 	case !m.Formatted() && len(f.join) > 0:
 		return diagnosis{Unformatted, state.ErrUnformatted.Error(), joinStep(f.join)}
+	case !m.Formatted() && f.secure:
+		return diagnosis{Unformatted, state.ErrUnformatted.Error(), "`sheep cluster format` on the first node, `sheep cluster join` on the others"}
 	case !m.Formatted():
 		return diagnosis{Unformatted, state.ErrUnformatted.Error(), "sheep cluster format"}
 	case m.ShutDown:
@@ -127,6 +130,8 @@ func diagnose(f *facts) diagnosis {
 			d.next = "wait until the nodes that were just started are in service"
 		}
 		return d
+	case h.Stalled > 0 && f.secure && len(m.Nodes) == 1:
+		return diagnosis{TooFewCopies, "degraded: writes wait until more nodes have joined", "`sheep cluster token create` prints the command by which they join"}
 	case h.Stalled > 0:
 		return diagnosis{TooFewCopies, fmt.Sprintf("degraded: writes to %s wait, too few copies are in sync%s", of(h.Stalled), f.downNodes()), f.startDown()}
 	case len(f.waits) > 0:

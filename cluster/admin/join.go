@@ -3,6 +3,8 @@ package admin
 import (
 	"fmt"
 	"strings"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
 // JoinTarget is an address from a node's --join.
@@ -19,7 +21,7 @@ type joining interface {
 // joinFaults are the addresses of --join that a node without a cluster does not reach.
 func (s *Server) joinFaults() (faults []JoinTarget) {
 	node, ok := s.node.(joining)
-	if !ok || s.node.Map().Formatted() {
+	if !ok || s.node.Map().Formatted() || s.securityStep() != state.SecurityOff {
 		return nil
 	}
 	for _, t := range node.JoinTargets() {

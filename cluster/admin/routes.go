@@ -41,7 +41,7 @@ type Healthy struct {
 
 // routes is the whole API.
 func (s *Server) routes() []route {
-	return slices.Concat(s.clusterRoutes(), s.vdiRoutes(), s.nodeRoutes())
+	return slices.Concat(s.clusterRoutes(), s.vdiRoutes(), s.trustRoutes(), s.nodeRoutes())
 }
 
 func (s *Server) clusterRoutes() []route {

@@ -206,6 +206,7 @@ func (s *Server) statusOf(m *state.Map, nodes []Node) Status {
 		st.Pools = append(st.Pools, Pool{ID: p.ID, Copies: p.Copies, MinCopies: p.MinCopies, Groups: p.PGs, Default: p.ID == m.DefaultPool})
 	}
 	st.Transfers = transfersOf(m)
+	st.Security = s.Security()
 	if st.Health.Full < st.Health.Groups {
 		st.Moving = sum(s.samples.progress(time.Now(), m))
 	}
@@ -355,6 +356,7 @@ func (s *Server) postFormat(w http.ResponseWriter, r *http.Request) (any, error)
 		return nil, fmt.Errorf("format with %d copies, at least %d, and %d groups: copies are at least 1 and not fewer than min-copies, groups a power of two up to 65536: %w",
 			f.Copies, f.MinCopies, f.PGs, fs.ErrInvalid)
 	}
+	f.Few = f.Few || s.securityStep() != state.SecurityOff // the others join afterwards
 	nodes := 0
 	for _, p := range s.node.Met() {
 		if p.VNodes > 0 {

@@ -111,6 +111,9 @@ func (w *Watcher) publish(m *state.Map) {
 	if old != nil && m.Index <= old.Index {
 		return
 	}
+	if n, ok := w.cfg.Net.(interface{ Follow(*state.Map) }); ok {
+		n.Follow(m) // a trust.Dialer learns the nodes' keys
+	}
 	w.cur.Store(m)
 	if old == nil {
 		close(w.first)

@@ -44,6 +44,7 @@ type Config struct {
 	Port    int      // TCP and UDP
 	Join    []string // host or host:port
 	Self    Meta
+	Key     []byte // of AES, until UseKey; nil: gossip is plain
 	Changed func() // somebody came, left or changed; must not block. May be nil
 	// a node of another cluster answered where we were to join. May be nil
 	Refused func(addr, cluster string)
@@ -52,9 +53,10 @@ type Config struct {
 
 // Gossip is this node's part.
 type Gossip struct {
-	cfg Config
-	ml  *memberlist.Memberlist
-	log *slog.Logger
+	cfg  Config
+	ml   *memberlist.Memberlist
+	keys *memberlist.Keyring
+	log  *slog.Logger
 
 	mu       sync.Mutex // guards what follows
 	self     Meta
@@ -63,8 +65,9 @@ type Gossip struct {
 	conflict time.Time         // when one was last told of
 	foreign  Meta              // the last node that was refused
 	// by memberlist's name: memberlist changes its own nodes while one looks at them
-	met  map[string]peer
-	left int // how many have left
+	met     map[string]peer
+	left    int      // how many have left
+	members []string // see UseKey
 
 	ctx    context.Context // ended by Close
 	cancel context.CancelFunc
@@ -89,7 +92,11 @@ func Start(cfg Config) (*Gossip, error) {
 	if err != nil {
 		return nil, fmt.Errorf("gossip: %w", err)
 	}
+	if g.keys, err = memberlist.NewKeyring(nil, cfg.Key); err != nil {
+		return nil, fmt.Errorf("gossip: %w", err)
+	}
 	mc := memberlist.DefaultLANConfig()
+	mc.Keyring = g.keys
 	mc.Name = cfg.Self.UUID
 	mc.BindAddr, mc.BindPort = cfg.Host, cfg.Port
 	mc.AdvertiseAddr, mc.AdvertisePort = known, cfg.Port

@@ -43,6 +43,7 @@ func (g *Gossip) join() {
 	seeds, started := g.seeds(), time.Now()
 	changed := false // what this node is known by
 	for try, wait := 1, joinFast; ; try++ {
+		g.visitMember()
 		for _, s := range seeds {
 			g.visit(s)
 			g.report(s, started)

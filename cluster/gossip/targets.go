@@ -64,6 +64,10 @@ func (g *Gossip) explain(at netip.AddrPort, err error) string {
 		return "no node listens on port " + port + " there"
 	case strings.Contains(text, "dial tcp"):
 		return "the host is down, or a firewall blocks port " + port
+	case g.keys.GetPrimaryKey() != nil:
+		return "this node is secure, and shares no key with the node there: a new node needs a join token"
+	case strings.Contains(text, "encrypt"):
+		return "the node there is secure: this one needs --secure and a join token"
 	}
 	return "port " + port + " does not answer like a gossip port (" + gossip + " here)"
 }

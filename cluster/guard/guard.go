@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
 
 // parentEnv tells the guardian whose it is.
@@ -35,6 +36,8 @@ type line struct {
 	Member state.Member `json:"member"`
 	Addrs  []string     `json:"addrs"`
 	Bye    bool         `json:"bye,omitempty"`
+	// TLS is the node's identity; nil in an open cluster.
+	TLS *trust.Credentials `json:"tls,omitempty"`
 }
 
 // Guard is the daemon's handle on its guardian.
@@ -102,8 +105,8 @@ func Start(argv []string, log *slog.Logger) (*Guard, error) {
 func (g *Guard) Pid() int { return g.cmd.Process.Pid }
 
 // Tell says who the daemon is now and whom to tell of its death.
-func (g *Guard) Tell(m state.Member, addrs []string) error {
-	return g.write(line{Member: m, Addrs: addrs})
+func (g *Guard) Tell(m state.Member, addrs []string, as *trust.Credentials) error {
+	return g.write(line{Member: m, Addrs: addrs, TLS: as})
 }
 
 func (g *Guard) write(l line) error {

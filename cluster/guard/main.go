@@ -74,6 +74,9 @@ func run(in io.Reader, n wire.Network) error {
 				return err
 			}
 			if last, ok := lastWord(heard, last); ok {
+				if n, err = last.TLS.Over(n); err != nil {
+					return err
+				}
 				return Report(n, last.Member, last.Addrs)
 			}
 			return nil

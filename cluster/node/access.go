@@ -64,7 +64,7 @@ func (n *Node) DiskDoubt(dir string) string { return n.disks.doubt(dir) }
 // Format makes a cluster of this node and of all blank nodes that gossip knows. It returns once the
 // cluster is formatted, as far as this node knows, or refused.
 func (n *Node) Format(ctx context.Context, copies, minCopies, pgs int, force bool) error {
-	return n.joiner.format(ctx, copies, minCopies, pgs, force)
+	return n.FormatWith(ctx, state.Format{Copies: copies, MinCopies: minCopies, PGs: pgs, Force: force}, nil)
 }
 
 // Leased says whether this node may serve now.

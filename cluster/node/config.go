@@ -34,6 +34,7 @@ type Config struct {
 	VNodes     int      // weight; 0 makes a gateway, which stores nothing
 	NBD        string   // host:port of its NBD server, for people
 	Guardian   []string // command that runs guard.Main; empty: no guardian
+	Secure     bool     // a blank node founds or joins a secure cluster, and no other
 
 	// A simulation's stand-ins; nil is the real thing.
 	Raft   *consensus.Memory                                      // instead of the directory's log

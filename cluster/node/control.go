@@ -192,6 +192,9 @@ func (k *control) answerJoin(ctx context.Context, h wire.Header, meta []byte) (w
 		return wire.StatusInvalid, []byte("a join says neither who nor where")
 	}
 	if h.Flags&wire.FlagInvite != 0 {
+		if k.n.trust.Mode() != state.SecurityOff {
+			return wire.StatusInvalid, []byte("this node is secure: it joins with a token")
+		}
 		if err := k.n.joiner.adopt(w.Cluster); err != nil {
 			return wire.StatusInvalid, []byte(err.Error())
 		}

@@ -26,7 +26,8 @@ func (m *membership) others(addr string) []string {
 	return list
 }
 
-// nodeAt says whether a node of this cluster has that address.
+// nodeAt says whether another node of this cluster has that address. A detour to this node itself
+// would pass for a connection of the daemon's user.
 func (m *membership) nodeAt(addr string) bool {
-	return slices.ContainsFunc(m.Map().Nodes, func(o *state.Node) bool { return !o.Removed && o.Addr == addr })
+	return addr != m.addr && slices.ContainsFunc(m.Map().Nodes, func(o *state.Node) bool { return !o.Removed && o.Addr == addr })
 }

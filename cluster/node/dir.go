@@ -40,6 +40,8 @@ type identity struct {
 	Cluster string `json:"cluster,omitempty"`
 	// Formatted says that the node has seen the cluster formatted: its map is not empty.
 	Formatted bool `json:"formatted,omitempty"`
+	// Keys says that the node has saved keys. It does not start without them.
+	Keys bool `json:"keys,omitempty"`
 	// Incarnations are all that were made durable here, the newest last (R5).
 	Incarnations []uint64 `json:"incarnations"`
 	// Since is the oldest incarnation from which on the disks have every write that was

@@ -26,6 +26,7 @@
 //
 //	node.lock          held while a daemon runs on it: a second one is refused
 //	epoch/node.json    identity: uuid, cluster, incarnations, disks (dir.go)
+//	epoch/keys.json    in a secure cluster: its key, and the secrets that nodes share (trust.go)
 //	epoch/raft/        raft's log and snapshots
 //
 // Its disks are those of node.json: named on the command line at the first start or added later
@@ -53,6 +54,7 @@
 //	watch      one for each follower of the map (at most watchersMax)
 //	control    one for each request that has to wait (at most controlsMax)
 //	moveGroups moves groups between the node's disks; sees which fail or come back (moves.go)
+//	followTrust, keepTrust  end the connections of removed nodes; keep the keys current
 //
 // All end with Stop.
 package node

@@ -12,18 +12,20 @@ func (n *Node) tellGuardian() {
 	defer sub.Cancel()
 	var toldOf state.Member
 	var told []string
-	for {
+	for renewed := false; ; {
 		self, addrs := n.Self(), n.peerAddrs()
-		if self.Node != state.NoNode && (self != toldOf || !slices.Equal(addrs, told)) {
-			if err := n.guard.Tell(self, addrs); err != nil {
+		if self.Node != state.NoNode && (renewed || self != toldOf || !slices.Equal(addrs, told)) {
+			if err := n.guard.Tell(self, addrs, n.trust.Credentials()); err != nil {
 				n.log.Error("the guardian is gone: if this process is killed, it takes a lease's length until others notice", "err", err,
 					"next", "restart this node when the cluster can spare it")
 				return
 			}
-			toldOf, told = self, addrs
+			toldOf, told, renewed = self, addrs, false
 		}
 		select {
 		case <-sub.C:
+		case <-n.trust.Renewed():
+			renewed = true
 		case <-n.life.ctx.Done():
 			return
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/gossip"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
@@ -60,6 +61,9 @@ func (j *joiner) poke() {
 
 // meetCluster joins the cluster that a blank node meets by gossip.
 func (j *joiner) meetCluster() {
+	if j.trust.Mode() != state.SecurityOff && j.trust.Trust() == nil {
+		return // it waits for a token
+	}
 	for _, m := range j.gossip.Met() {
 		if m.Cluster != "" {
 			if err := j.adopt(m.Cluster); err != nil {
@@ -150,19 +154,21 @@ func (j *joiner) askToJoin() (last error) {
 }
 
 // format makes a cluster: see Node.Format.
-func (j *joiner) format(ctx context.Context, copies, minCopies, pgs int, force bool) error {
+func (j *joiner) format(ctx context.Context, f state.Format, authority *trust.AuthorityPair) (err error) {
 	if !j.formatMu.TryLock() {
 		return fmt.Errorf("this node is formatting already: %w", syscall.EBUSY)
 	}
 	defer j.formatMu.Unlock()
 	if j.Map().Formatted() {
-		if force {
+		if f.Force {
 			return fmt.Errorf("formatting again is not supported: stop all nodes and empty their directories")
 		}
 		return &state.Error{Code: state.Formatted, Text: "the cluster is formatted already"}
 	}
+	if f.Secure, err = j.founding(authority); err != nil {
+		return err
+	}
 	if j.Cluster() == "" {
-		f := state.Format{Copies: copies, MinCopies: minCopies, PGs: pgs}
 		if err := f.Check(j.storing()); err != nil {
 			return err
 		}
@@ -178,8 +184,11 @@ func (j *joiner) format(ctx context.Context, copies, minCopies, pgs int, force b
 	if err := j.gather(ctx); err != nil {
 		return err
 	}
-	res, err := j.Propose(ctx, &state.Command{Time: time.Now(), Format: &state.Format{
-		Cluster: j.Cluster(), Copies: copies, MinCopies: minCopies, PGs: pgs, Level: j.firstLevel()}})
+	f.Cluster, f.Level, f.Force = j.Cluster(), j.firstLevel(), false
+	res, err := j.Propose(ctx, &state.Command{Time: time.Now(), Format: &f})
+	if err == nil && f.Secure != nil {
+		err = j.trust.Save()
+	}
 	if err != nil {
 		return err
 	}

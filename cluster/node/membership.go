@@ -7,13 +7,15 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
 
 // membership is who this node is, and its part in what the cluster agrees on.
 type membership struct {
-	dir  *dir
-	addr string               // where others dial this node
-	cons *consensus.Consensus // set by Start
+	dir   *dir
+	addr  string               // where others dial this node
+	cons  *consensus.Consensus // set by Start
+	trust *trust.Member        // set by Start
 
 	// started says that raft and gossip have started. What raft's goroutines ask for must not use
 	// them before.

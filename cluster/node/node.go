@@ -75,6 +75,8 @@ func (n *Node) start() error {
 	run(func() { n.port.mux.Serve() })
 	run(func() { n.port.accept(n.control) })
 	run(func() { n.port.net.Serve(n.life.ctx, n.port.through, n.nodeAt) })
+	run(n.followTrust)
+	run(n.keepTrust)
 	run(n.service.follow)
 	run(n.service.renew)
 	run(n.joiner.live)
@@ -106,7 +108,10 @@ func (n *Node) open() error {
 	if n.stores, err = newStores(n.cfg, dir); err != nil {
 		return err
 	}
-	n.port, err = openPort(&n.cfg, n.others)
+	if err := n.openTrust(); err != nil {
+		return err
+	}
+	n.port, err = openPort(&n.cfg, n.trust, n.others)
 	return err
 }
 

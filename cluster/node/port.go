@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
@@ -25,12 +26,13 @@ type port struct {
 }
 
 // openPort listens. others are the nodes to ask for the way to an address.
-func openPort(cfg *Config, others func(addr string) []string) (*port, error) {
+func openPort(cfg *Config, member *trust.Member, others func(addr string) []string) (*port, error) {
 	l, err := cfg.Net.Listen(cfg.Listen)
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", cfg.Listen, err)
 	}
-	p := &port{mux: wire.NewMux(l), net: wire.NewDetour(cfg.Net, others), conns: map[*wire.Conn]struct{}{}}
+	p := &port{mux: wire.NewMux(l), net: wire.NewDetour(member, others), conns: map[*wire.Conn]struct{}{}}
+	p.mux.Gate = member
 	p.frames, p.raft = p.mux.Listen(wire.PrefaceFrames), p.mux.Listen(wire.PrefaceRaft)
 	p.through, p.http = p.mux.Listen(wire.PrefaceThrough), p.mux.Listen("")
 	p.sheepdog = p.mux.Listen(wire.Sheepdog)

@@ -92,6 +92,8 @@ func (e *edit) run(c *Command) *Error {
 		return e.recovered(c.Recovered)
 	case c.Force != nil:
 		return e.force(c.Force)
+	case c.Trust != nil:
+		return e.changeTrust(c.Trust)
 	case c.Raise != nil:
 		return e.raise(c.Raise)
 	case c.AddPool != nil:
@@ -161,7 +163,7 @@ func (c *Command) count() int {
 		c.Recovered != nil, c.NodeOut != nil, c.Disks != nil, c.Set != nil, c.Shutdown != nil, c.AddPool != nil, c.CreateVDI != nil,
 		c.DeleteVDI != nil, c.CloseVDI != nil, c.FreezeVDI != nil, c.AbortClose != nil, c.CloneVDI != nil, c.Rollback != nil,
 		c.ResizeVDI != nil, c.RestoreVDI != nil, c.RenameVDI != nil, c.SetVDI != nil, c.Collected != nil, c.OpenSess != nil, c.OpenRead != nil, c.CloseSess != nil, c.Replayed != nil, c.Unlock != nil, c.Force != nil, c.Raise != nil,
-		c.ChangeKey != nil, c.AlterCopy != nil, c.DefaultCopies != nil, c.Transferred != nil,
+		c.ChangeKey != nil, c.AlterCopy != nil, c.DefaultCopies != nil, c.Transferred != nil, c.Trust != nil,
 		c.HandoverVDI != nil, c.EndHandover != nil,
 	} {
 		if set {

@@ -9,7 +9,7 @@ import "time"
 // it may be set.
 type Command struct {
 	ID   string    `json:"id"`   // unique: a repeated command gets its first outcome
-	Time time.Time `json:"time"` // the proposer's wall clock, for people: it decides nothing
+	Time time.Time `json:"time"` // the proposer's wall clock, for people and for join tokens
 
 	// Proposer is the highest level that the proposer's program can do; 0: that of this program. It
 	// goes as far as the leader, in the header of KindPropose.
@@ -53,6 +53,8 @@ type Command struct {
 	AlterCopy     *AlterCopy     `json:"alterCopy,omitempty" level:"2"`
 	DefaultCopies *DefaultCopies `json:"defaultCopies,omitempty" level:"2"`
 	Transferred   *Transferred   `json:"transferred,omitempty" level:"2"`
+
+	Trust *TrustChange `json:"trust,omitempty" level:"2"`
 
 	Raise *Raise `json:"raise,omitempty" level:"2"`
 }
@@ -100,6 +102,8 @@ type Format struct {
 	// Level is what the cluster begins with: 0 for level 1. All nodes must be known to be able to
 	// do it.
 	Level int `json:"level,omitempty" level:"2"`
+	// Secure makes a cluster that requires TLS. It begins with one node, whatever MinCopies is.
+	Secure *Founding `json:"secure,omitempty" level:"2"`
 }
 
 // Register makes a node, or a node's new incarnation, known (R5, R6).

@@ -5,7 +5,7 @@ package state
 func (c *Format) Check(nodes int) error {
 	p, err := newPool(0, c.Copies, c.MinCopies, c.PGs)
 	if err == nil {
-		err = p.enoughNodes(nodes)
+		err = p.enoughNodes(nodes, c.Secure != nil)
 	}
 	if err != nil {
 		return err
@@ -13,8 +13,12 @@ func (c *Format) Check(nodes int) error {
 	return nil
 }
 
-func (p *Pool) enoughNodes(nodes int) *Error {
-	if nodes < p.MinCopies {
+// enoughNodes lets the founder of a secure cluster begin alone. Writes wait for the others (R10).
+func (p *Pool) enoughNodes(nodes int, founder bool) *Error {
+	if founder && nodes == 0 {
+		return refuse(Invalid, "a gateway cannot begin a secure cluster: format it on a node that stores")
+	}
+	if !founder && nodes < p.MinCopies {
 		return refuse(Invalid, "%d copies with min-copies %d need at least %d nodes that store; there are %d", p.Copies, p.MinCopies, p.MinCopies, nodes)
 	}
 	return nil

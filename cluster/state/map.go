@@ -53,6 +53,9 @@ type Map struct {
 	// Transfers are the families whose number of copies is changing.
 	Transfers []*Transfer `json:"transfers,omitempty" level:"2"`
 
+	// Trust says who belongs to a secure cluster; nil: the cluster is open.
+	Trust *Trust `json:"trust,omitempty" level:"2"`
+
 	// Derived from the rest.
 	starts []int  // where each pool's groups begin in Groups, and where the last pool's end
 	dir    *index // the VDIs by vid, by name and by parent

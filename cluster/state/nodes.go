@@ -22,6 +22,9 @@ func (e *edit) register(c *Register) *Error {
 	if err := e.checkDisks(n, c.Disks); err != nil {
 		return err
 	}
+	if err := e.registerKey(c); err != nil {
+		return err
+	}
 	if n == nil {
 		return e.newNode(c)
 	}
@@ -210,6 +213,7 @@ func (e *edit) removeNode(id NodeID) *Error {
 	}
 	n = e.node(id)
 	n.Up, n.Out, n.Removed, n.Ended, n.Since = false, true, true, true, e.now
+	e.distrust(n.UUID)
 	e.releaseSessions(func(s *Session) bool { return s.Holder.Node == id })
 	for i, g := range e.m.Groups {
 		if g.KeepsOld(id) {

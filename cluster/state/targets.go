@@ -97,6 +97,11 @@ func (e *edit) format(c *Format) *Error {
 	m.starts, m.dir = []int{0}, newIndex()
 	m.Epochs, m.Transfers, m.DefaultPool = nil, nil, 0
 	e.nodesMoved = true
+	if c.Secure != nil {
+		if err := e.found(c.Secure, RequireTLS); err != nil {
+			return err
+		}
+	}
 	return e.fillPool(p)
 }
 
@@ -152,7 +157,7 @@ func (m *Map) poolFor(copies, minCopies int) *Pool {
 func (e *edit) fillPool(p *Pool) *Error {
 	first := p.ID == 0
 	here := e.weights(func(n *Node) bool { return n.stores() && (n.Up || first && !n.Ended) })
-	if err := p.enoughNodes(len(here)); err != nil {
+	if err := p.enoughNodes(len(here), first && e.m.Trust != nil); err != nil {
 		return err
 	}
 	m := e.m

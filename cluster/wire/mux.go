@@ -29,8 +29,19 @@ const (
 // helloDeadline bounds how long a connection may take to say what it is for.
 const helloDeadline = 10 * time.Second
 
+// Gate guards the port of a Mux.
+type Gate interface {
+	// Handshake answers a connection that begins with TLS, and returns the connection within. After
+	// nil, the Mux closes nc.
+	Handshake(nc net.Conn) net.Conn
+	// Admit says whether a connection may go on to the listener of preface.
+	Admit(nc net.Conn, preface string) bool
+}
+
 // Mux shares one port among protocols.
 type Mux struct {
+	Gate Gate // nil: no TLS, and all are let in; set before Serve
+
 	l    net.Listener
 	mu   sync.Mutex
 	subs map[string]*subListener
@@ -71,23 +82,13 @@ func (m *Mux) Serve() error {
 
 // hello reads the preface and hands the connection over.
 func (m *Mux) hello(nc net.Conn) {
-	var first [4]byte
-	nc.SetReadDeadline(time.Now().Add(helloDeadline))
-	if _, err := io.ReadFull(nc, first[:]); err != nil {
+	nc.SetDeadline(time.Now().Add(helloDeadline))
+	nc, preface, ok := m.open(nc)
+	nc.SetDeadline(time.Time{})
+	s := m.subs[preface]
+	if !ok || s == nil || m.Gate != nil && !m.Gate.Admit(nc, preface) {
 		nc.Close()
 		return
-	}
-	nc.SetReadDeadline(time.Time{})
-	s := m.subs[string(first[:])]
-	if s == nil {
-		if s = m.subs[Sheepdog]; s == nil || first[0] > sheepdogVersionMax {
-			s = m.subs[""]
-		}
-		if s == nil {
-			nc.Close()
-			return
-		}
-		nc = &prefixed{Conn: nc, rest: first[:]}
 	}
 	select {
 	case s.conns <- nc:
@@ -96,6 +97,29 @@ func (m *Mux) hello(nc net.Conn) {
 	case <-m.done:
 		nc.Close()
 	}
+}
+
+// open finds out what a connection is for. If it begins with TLS, the preface comes within.
+func (m *Mux) open(nc net.Conn) (_ net.Conn, preface string, ok bool) {
+	var first [4]byte
+	_, err := io.ReadFull(nc, first[:])
+	if err == nil && first[0] == tlsHandshake && m.Gate != nil {
+		inner := m.Gate.Handshake(&prefixed{Conn: nc, rest: first[:]})
+		if inner == nil {
+			return nc, "", false
+		}
+		nc = inner
+		_, err = io.ReadFull(nc, first[:])
+	}
+	switch {
+	case err != nil:
+		return nc, "", false
+	case m.subs[string(first[:])] != nil:
+		return nc, string(first[:]), true
+	case m.subs[Sheepdog] != nil && first[0] <= sheepdogVersionMax:
+		preface = Sheepdog
+	}
+	return &prefixed{Conn: nc, rest: first[:]}, preface, true
 }
 
 // Close stops accepting and ends all listeners.

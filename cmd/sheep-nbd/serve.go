@@ -16,7 +16,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
 
@@ -97,11 +97,12 @@ func connect(ctx context.Context, o *options, log *slog.Logger) (*disks, error) 
 	id := fmt.Sprintf("sheep-nbd-%d-%x", os.Getpid(), time.Now().UnixNano())
 	wait, cancel := context.WithTimeoutCause(ctx, o.connect, fmt.Errorf("none within %v; is a sheep daemon running there? Name others with -a", o.connect))
 	defer cancel()
-	w, err := client.Watch(wait, client.WatchConfig{Nodes: o.nodes, Net: wire.TCP{}, ID: id, Logger: log})
+	network := nodes.Network(o.nodes...)
+	w, err := client.Watch(wait, client.WatchConfig{Nodes: o.nodes, Net: network, ID: id, Logger: log})
 	if err != nil {
 		return nil, connectError{err}
 	}
-	c, err := client.New(client.Config{Maps: w, Net: wire.TCP{}, Propose: w.Propose, Latest: w.Latest, ID: id, Owner: owner, Logger: log})
+	c, err := client.New(client.Config{Maps: w, Net: network, Propose: w.Propose, Latest: w.Latest, ID: id, Owner: owner, Logger: log})
 	if err != nil {
 		w.Close()
 		return nil, err

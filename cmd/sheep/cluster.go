@@ -12,6 +12,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/units"
 )
@@ -23,7 +24,10 @@ func (s *shell) clusterCommand() *cli.Command {
 			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, Value: 3, Usage: "keep `N` copies of everything"},
 			&cli.IntFlag{Name: "min-copies", DefaultText: "1 for 1 or 2 copies, else 2", Usage: "writes wait while fewer than `N` are in sync"},
 			&cli.IntFlag{Name: "pgs", DefaultText: "2048", Usage: "number of placement groups, a power of two, fixed for ever"},
-			forceFlag)},
+			authorityFlag(), forceFlag)},
+		s.joinCommand(),
+		s.joinTokenCommand(),
+		s.secureCommand(),
 		{Name: "shutdown", Usage: "stop all nodes cleanly", Flags: withAsk(), Action: s.clusterShutdown},
 		{Name: "upgrade", Usage: "use what came with a new release, once all nodes and clients run it", Flags: withAsk(), Action: s.clusterUpgrade},
 		{Name: "set", Usage: "change a setting while the cluster runs", Description: settingsHelp(), ArgsUsage: "KEY VALUE", Flags: withAsk(), Action: s.clusterSet},
@@ -72,6 +76,9 @@ func (s *shell) clusterInfo(c *cli.Context) error {
 			s.describeDeleted(st.Deleted)
 			if st.Levels != nil && st.Levels.Words() != "" {
 				s.printf("Cluster level: %s\n", st.Levels.Words())
+			}
+			if words := securityWords(st.Security); words != "" {
+				s.printf("Security: %s\n", words)
 			}
 			s.describePools(&st)
 		}
@@ -171,12 +178,13 @@ func (s *shell) clusterFormat(c *cli.Context) error {
 			return err
 		}
 	}
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		if err := a.Format(ctx, r); err != nil {
-			return fmt.Errorf("Failed to format the cluster: %w", err)
-		}
-		return nil
-	})
+	if r.Authority, err = authorityToTakeOver(c); err != nil {
+		return err
+	}
+	if err := s.ask(c, func(ctx context.Context, a *admin.Client) error { return a.Format(ctx, r) }); err != nil {
+		return fmt.Errorf("Failed to format the cluster: %w", err)
+	}
+	return s.afterFormat(c, st.Security, r.Copies)
 }
 
 func (s *shell) clusterShutdown(c *cli.Context) error {
@@ -270,7 +278,7 @@ func (s *shell) clusterCheck(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	a := admin.NewClient(addr)
+	a := nodes.Admin(addr)
 	defer a.Close()
 	sum := newCheckSum()
 	bar := s.newProgress("checking groups", false)

@@ -34,6 +34,10 @@ var completions = complete.Sources{
 	"--nbd-tls-dir":    complete.Dirs,
 	"--nbd-tls-access": complete.Files,
 
+	"--authority":             complete.Dirs,
+	"--join-token-file":       complete.Files,
+	"cluster secure STEP":     complete.OneOf("accept", "prefer", "require"),
+	"cluster token ID":        {},
 	"cluster set KEY":         {Words: clusterSettingKeys},
 	"cluster set VALUE":       complete.OneOf("default"),
 	"vdi KEY":                 complete.Attributes,

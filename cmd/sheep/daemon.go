@@ -43,6 +43,9 @@ func (s *shell) daemonCommand() *cli.Command {
 		&cli.StringFlag{Name: "advertise", Usage: "the `HOST` that others shall use (default: that of --listen)"},
 		&cli.IntFlag{Name: "gossip-port", Value: defaultGossipPort, Usage: "TCP and UDP `PORT` on the same host by which nodes find each other"},
 		&cli.StringFlag{Name: "join", Usage: "any nodes of the cluster: `HOST[:PORT],...`; the port is their gossip port"},
+		&cli.BoolFlag{Name: "secure", Usage: "encrypt all traffic and let nobody in without credentials; a new node waits for sheep cluster format or join"},
+		&cli.StringFlag{Name: "join-token", EnvVars: []string{"SHEEP_JOIN_TOKEN"}, Usage: "a new node joins the secure cluster that made this `TOKEN`; implies --secure"},
+		&cli.StringFlag{Name: "join-token-file", Usage: "read the join token from `FILE`"},
 		&cli.StringFlag{Name: "nbd", Value: defaultNBD, Usage: "`HOST:PORT` for NBD clients, or off"},
 		&cli.StringFlag{Name: "nbd-socket", Usage: "unix socket `PATH` for NBD clients, or off (default: DIR/nbd.sock)"},
 		&cli.BoolFlag{Name: "sheepdog-protocol", Usage: "serve the original protocol (tgt, old QEMU) to other machines too, without authentication; =false: to nobody"},
@@ -74,6 +77,10 @@ func daemonOptions(c *cli.Context) (*daemon.Options, error) {
 		o.Node.Dirs = append(o.Node.Dirs, dir)
 	}
 	var err error
+	if o.JoinToken, err = daemonJoinToken(c, o.Node.Dirs[0]); err != nil {
+		return nil, err
+	}
+	o.Node.Secure = c.Bool("secure") || c.IsSet("join-token") || c.IsSet("join-token-file")
 	if o.Node.Listen, err = listenAddress(c.String("listen"), strconv.Itoa(defaultPort)); err != nil {
 		return nil, err
 	}
@@ -169,7 +176,7 @@ func (s *shell) daemon(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := s.doubt(c, node.NewDirDoubt(o.Node.Dirs, len(o.Node.Join) > 0)); err != nil {
+	if err := s.doubt(c, node.NewDirDoubt(o.Node.Dirs, len(o.Node.Join) > 0 || o.JoinToken != nil)); err != nil {
 		return err
 	}
 	n, err := daemon.Start(c.Context, *o, log)

@@ -49,6 +49,10 @@ var argumentWords = map[string]string{
 	"cluster import HOST": "any node of the old cluster",
 	"node DIR":            "the disk's directory on the node's machine",
 
+	"cluster join TOKEN":  "what sheep cluster format or sheep cluster token create printed; - reads it from stdin",
+	"cluster token ID":    "a token's id, as sheep cluster token list shows it, or the whole token",
+	"cluster secure STEP": "accept, prefer or require",
+
 	"vdi create NAME":   "the new VDI's name, without spaces, / and :",
 	"vdi import SOURCE": "an image file, an nbd:// or sheepdog:// address, or - for stdin",
 	"vdi import NAME":   "the new VDI's name",
@@ -71,10 +75,15 @@ var argumentWords = map[string]string{
 
 // examples has at least one command line for each command.
 var examples = map[string][]string{
-	"daemon": {"sheep daemon --listen 10.0.0.1:7000 --join 10.0.0.2,10.0.0.3 /var/lib/sheepdog"},
+	"daemon": {"sheep daemon --secure --listen 10.0.0.1:7000 /var/lib/sheepdog", "sheep daemon --listen 10.0.0.2:7000 --join-token-file token.txt"},
 	"dev":    {"sheep dev", "sheep dev --nodes 5 --dir ./cluster"},
 
 	"cluster info":          {"sheep cluster info", "sheep cluster info -a 10.0.0.1,10.0.0.2 --json"},
+	"cluster join":          {"sheep cluster join - <token.txt"},
+	"cluster token create":  {"sheep cluster token create", "sheep cluster token create --for 24h --uses 10 --raw"},
+	"cluster token list":    {"sheep cluster token list"},
+	"cluster token delete":  {"sheep cluster token delete 5f0c21aa"},
+	"cluster secure":        {"sheep cluster secure", "sheep cluster secure accept"},
 	"cluster format":        {"sheep cluster format --copies 3"},
 	"cluster shutdown":      {"sheep cluster shutdown"},
 	"cluster upgrade":       {"sheep cluster upgrade"},

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/units"
 )
@@ -156,7 +157,7 @@ func (s *shell) nodeDiskRemove(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	a := admin.NewClient(addr)
+	a := nodes.Admin(addr)
 	defer a.Close()
 	find := func() (*admin.Disk, error) {
 		ctx, cancel := context.WithTimeout(c.Context, askTimeout)

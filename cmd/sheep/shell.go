@@ -108,7 +108,7 @@ func (s *shell) askFor(c *cli.Context, most time.Duration, f func(ctx context.Co
 	if err != nil {
 		return err
 	}
-	client := admin.NewClient(addr)
+	client := nodes.Admin(addr)
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(c.Context, most)
 	defer cancel()

@@ -15,8 +15,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/keyflags"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/units"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
@@ -74,12 +74,13 @@ func clientAt(ctx context.Context, addr string, f func(ctx context.Context, cl *
 	log := slog.New(slog.DiscardHandler)
 	wait, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	w, err := client.Watch(wait, client.WatchConfig{Nodes: []string{addr}, Net: wire.TCP{}, ID: id, Logger: log})
+	network := nodes.Network(nodes.Home()...)
+	w, err := client.Watch(wait, client.WatchConfig{Nodes: []string{addr}, Net: network, ID: id, Logger: log})
 	if err != nil {
 		return systemf("%w", err)
 	}
 	defer w.Close()
-	cl, err := client.New(client.Config{Maps: w, Net: wire.TCP{}, Propose: w.Propose, Latest: w.Latest, ID: id,
+	cl, err := client.New(client.Config{Maps: w, Net: network, Propose: w.Propose, Latest: w.Latest, ID: id,
 		Owner: fmt.Sprintf("sheep %d on %s", os.Getpid(), host), RetainBytesMax: retainBytesMax, Logger: log})
 	if err != nil {
 		return err

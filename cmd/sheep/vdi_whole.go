@@ -8,6 +8,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
 	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
 )
@@ -89,7 +90,7 @@ func (s *shell) vdiCheck(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	a := admin.NewClient(addr)
+	a := nodes.Admin(addr)
 	defer a.Close()
 	var first error
 	for _, name := range names {

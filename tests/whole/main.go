@@ -13,7 +13,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
 
 func main() {
@@ -26,7 +26,7 @@ func main() {
 }
 
 func run(ctx context.Context, nodes []string) error {
-	w, err := client.Watch(ctx, client.WatchConfig{Nodes: nodes, Net: wire.TCP{}})
+	w, err := client.Watch(ctx, client.WatchConfig{Nodes: nodes, Net: trust.NewDialer(trust.DialerConfig{Home: nodes})})
 	if err != nil {
 		return err
 	}

@@ -59,6 +59,9 @@ func findings(o *admin.Overview) []finding {
 		all = slices.Insert(all, 0, condition(&o.Status))
 	}
 	slices.SortStableFunc(all, func(a, b finding) int { return cmp.Compare(b.Tone, a.Tone) })
+	if sec := o.Status.Security; sec != nil && sec.Warning != "" { // it says nothing of health
+		all = append(all, finding{warn, "The cluster is open.", sec.Warning, sec.Next})
+	}
 	return merged(all)
 }
 
@@ -80,7 +83,7 @@ func condition(st *admin.Status) finding {
 	switch {
 	case st.Is == admin.Running:
 		f.Detail = "All copies are in sync. There is nothing to do"
-	case st.Is == admin.Unformatted && len(st.Join) == 0:
+	case st.Is == admin.Unformatted && st.Next == "sheep cluster format":
 		f.Next = "when all nodes are listed below, run `sheep cluster format`"
 	case st.Is == admin.Degraded && st.Next == "" && st.Moving.Nodes > 0:
 		f.Tone, f.Sentence, f.Next = busy, "Guests run, and the missing copies are being rebuilt.", "keep all nodes running until the resync ends"

@@ -16,6 +16,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
 
 // Files in a directory of certificates.
@@ -98,6 +100,12 @@ func OpenAuthority(dir string) (*Authority, error) {
 		return nil, fmt.Errorf("%s does not hold a certificate authority", dir)
 	}
 	return &Authority{cert, key}, nil
+}
+
+// Pair is the authority as a cluster takes it over.
+func (a *Authority) Pair() (*trust.AuthorityPair, error) {
+	key, err := x509.MarshalPKCS8PrivateKey(a.key)
+	return &trust.AuthorityPair{Cert: a.cert.Raw, Key: key}, err
 }
 
 // Issue signs a certificate of a kind (Server, Client) for name, and writes it, its key and the

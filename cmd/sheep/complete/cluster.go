@@ -45,7 +45,7 @@ func asking(f func(context.Context, question) []Word) Source {
 		if err != nil {
 			return nil
 		}
-		q := question{node: admin.NewClient(addr), begun: begun}
+		q := question{node: nodes.Admin(addr), begun: begun}
 		defer q.node.Close()
 		if len(l.Args) > 0 {
 			q.first = l.Args[0]

@@ -101,6 +101,7 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 	n.sheepdog = n.serveSheepdog()
 	settle, cancel := context.WithCancel(context.Background())
 	n.unsettle = cancel
+	n.settling.Go(func() { n.joinByToken(settle) })
 	n.settling.Go(func() { n.revive(settle) })
 	n.settling.Go(func() { n.paceScrub(settle) })
 	n.settling.Go(func() {
@@ -114,6 +115,7 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 		}
 	})
 	log.Info("node started", "address", n.Addr(), "directories", o.Node.Dirs, "nbd", o.Node.NBD, "socket", o.Socket.Path, "uuid", n.UUID())
+	n.warnIfOpen()
 	return n, nil
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
 const (
@@ -20,7 +21,8 @@ const (
 // A person may start a directory of one cluster with --join to another. Gossip would keep the two
 // apart, and the node would go on with its old cluster, which is not what that person wanted. So
 // who is named is asked whose they are: once before the node takes part in anything, and for a
-// while after the start those who did not answer then.
+// while after the start those who did not answer then. A secure node asks nobody: it sends no plain
+// request, and gossip reports the nodes that do not share its key.
 
 // joinAddrs are the node ports of those whom --join names. It names gossip ports; nodes of a
 // cluster share the other ports by habit.
@@ -41,7 +43,7 @@ func (o *Options) joinAddrs() map[string]bool {
 // checkBefore asks once, before the node starts.
 func (o *Options) checkBefore(ctx context.Context) error {
 	ours := node.ClusterOf(o.Node.Dirs[0], o.Node.Store.FS)
-	if ours == "" {
+	if ours == "" || o.Node.Store.FS == nil && node.HasKeys(o.Node.Dirs[0]) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinCheckBefore)
@@ -56,7 +58,7 @@ func (n *Node) checkAfter(ctx context.Context) error {
 	left := n.options.joinAddrs()
 	tick := time.NewTicker(joinCheckEvery)
 	defer tick.Stop()
-	for len(left) > 0 {
+	for len(left) > 0 && n.Trust().Mode() == state.SecurityOff {
 		if ours := n.Cluster(); ours != "" {
 			if err := n.options.askWhose(ctx, ours, left); err != nil {
 				return err

@@ -39,7 +39,7 @@ func (l *localNode) Propose(ctx context.Context, cmd *state.Command) (state.Resu
 }
 
 func (l *localNode) Format(ctx context.Context, r admin.FormatRequest) error {
-	return l.n.Format(ctx, r.Copies, r.MinCopies, r.PGs, r.Force)
+	return l.n.FormatWith(ctx, state.Format{Copies: r.Copies, MinCopies: r.MinCopies, PGs: r.PGs, Force: r.Force}, r.Authority)
 }
 
 func (l *localNode) Met() []admin.Peer {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/bind"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/certs"
@@ -20,6 +21,8 @@ type Options struct {
 	// and gossip. NBD clients connect by TCP where Node.NBD says ("": nowhere). Start sets its
 	// Logger.
 	Node node.Config
+	// JoinToken has a blank node join a secure cluster; nil: none.
+	JoinToken *trust.Token
 
 	Socket   nbd.UnixSocket  // where NBD clients of this machine connect; no path: nowhere
 	Security *certs.Security // of NBD by TCP; nil: no TLS

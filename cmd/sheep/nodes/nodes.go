@@ -10,8 +10,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 )
 
 const (
@@ -94,7 +92,7 @@ func Choose(ctx context.Context, addrs []string) (string, error) {
 func ask(ctx context.Context, addr string) answer {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
-	a := admin.NewClient(addr)
+	a := Admin(addr)
 	defer a.Close()
 	n, err := a.Node(ctx)
 	return answer{addr, err == nil && n.Self != nil && n.Self.Lease, err}

@@ -1,0 +1,265 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"encoding/pem"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
+)
+
+// Security is how far the cluster insists on TLS.
+type Security struct {
+	Step string `json:"step"` // off, accept, prefer or require
+	// Warning says that anybody may do everything, and Next how to change that. Both are absent at
+	// step require, and in an open cluster on loopback.
+	Warning string `json:"warning,omitempty"`
+	Next    string `json:"next,omitempty"`
+
+	// Only /v1/security has these.
+	Authority string         `json:"authority,omitempty"` // its certificate, in PEM
+	Nodes     []NodeSecurity `json:"nodes,omitempty"`
+}
+
+// NodeSecurity is how far a node is with TLS.
+type NodeSecurity struct {
+	Addr  string    `json:"addr"`
+	Key   string    `json:"key,omitempty"`   // SHA-256 of its public key
+	Until time.Time `json:"until,omitzero"`  // when its certificate expires
+	Plain []string  `json:"plain,omitempty"` // hosts that are connected to it without TLS
+	Fault string    `json:"fault,omitempty"` // why it is not ready for the next step
+}
+
+// SecurityRequest takes a cluster to another step.
+type SecurityRequest struct {
+	Step      string               `json:"step"`
+	Authority *trust.AuthorityPair `json:"authority,omitempty"` // accept: take this one over
+	// accept: replace the authority; require: cut plain clients off
+	Force bool `json:"force,omitempty"`
+}
+
+// JoinToken lets nodes join a secure cluster.
+type JoinToken struct {
+	ID    string    `json:"id"`
+	Until time.Time `json:"until"`
+	Uses  int       `json:"uses"`            // left
+	Token string    `json:"token,omitempty"` // only when it is created
+}
+
+// JoinTokenRequest asks for a JoinToken.
+type JoinTokenRequest struct {
+	Seconds int64 `json:"seconds,omitempty"` // of its life; 3600
+	Uses    int   `json:"uses,omitempty"`    // 1
+}
+
+// JoinRequest has a blank node join a secure cluster.
+type JoinRequest struct {
+	Token string `json:"token"`
+}
+
+// JoinTokenLifeMax is the longest life of a join token.
+const JoinTokenLifeMax = 365 * 24 * time.Hour
+
+// securable is a LocalNode that can belong to a secure cluster.
+type securable interface {
+	Trust() *trust.Member
+	// Join returns nil once the cluster has admitted this node.
+	Join(context.Context, trust.Token) error
+}
+
+func (s *Server) trustRoutes() []route {
+	return []route{
+		{pattern: "GET /v1/security", id: "getSecurity", answer: s.getSecurity, out: Security{},
+			summary: "How far the cluster insists on TLS, its authority, and each node's certificate"},
+		{pattern: "POST /v1/security", id: "setSecurity", answer: s.securing(s.postSecurity), in: SecurityRequest{}, out: Security{},
+			summary: "Take the next step to secure an open cluster"},
+		{pattern: "GET /v1/join-tokens", id: "listJoinTokens", answer: s.getJoinTokens, out: []JoinToken{},
+			summary: "The join tokens that still work, without their secrets"},
+		{pattern: "POST /v1/join-tokens", id: "createJoinToken", answer: s.securing(postJoinToken), in: JoinTokenRequest{}, out: JoinToken{},
+			summary: "Make a token with which nodes join"},
+		{pattern: "DELETE /v1/join-tokens/{id}", id: "deleteJoinToken", answer: s.securing(deleteJoinToken), out: Done{},
+			summary: "End a join token"},
+		{pattern: "POST /v1/join", id: "join", answer: s.postJoin, in: JoinRequest{}, out: Done{},
+			summary: "Have this blank node join the cluster that made a token"},
+	}
+}
+
+var errNotSecurable = refuse(fs.ErrInvalid, "this node cannot belong to a secure cluster")
+
+// securing gives f the node's Member, and a request that ends in good time.
+func (s *Server) securing(f func(*trust.Member, http.ResponseWriter, *http.Request) (any, error)) func(http.ResponseWriter, *http.Request) (any, error) {
+	return func(w http.ResponseWriter, r *http.Request) (any, error) {
+		n, ok := s.node.(securable)
+		if !ok {
+			return nil, errNotSecurable
+		}
+		if s.node.Cluster() == "" {
+			return nil, state.ErrUnformatted
+		}
+		ctx, cancel := context.WithTimeoutCause(r.Context(), proposeWait, ErrNoAnswer)
+		defer cancel()
+		if _, err := s.newest(ctx); err != nil {
+			return nil, err
+		}
+		return f(n.Trust(), w, r.WithContext(ctx))
+	}
+}
+
+func (s *Server) securityStep() state.Security {
+	if n, ok := s.node.(securable); ok {
+		return n.Trust().Mode()
+	}
+	return state.SecurityOff
+}
+
+// Security is the cluster's step as this node knows it.
+func (s *Server) Security() *Security {
+	step, m := s.securityStep(), s.node.Map()
+	sec := &Security{Step: step.String()}
+	_, able := s.node.(securable)
+	exposed := slices.ContainsFunc(s.node.Met(), func(p Peer) bool { return !trust.Loopback(p.Addr) })
+	if !able || step == state.RequireTLS || step == state.SecurityOff && !exposed {
+		return sec
+	}
+	sec.Warning = "anybody who reaches this cluster may do everything"
+	sec.Next = fmt.Sprintf("`sheep cluster secure %s` is step %d of 3 to change that", step+1, step+1)
+	switch {
+	case s.node.Cluster() == "":
+		sec.Next = "start the nodes with --secure to change that"
+	case m.Formatted() && !m.AtLevel(2):
+		sec.Next = "after `sheep cluster upgrade`, " + sec.Next
+	}
+	return sec
+}
+
+func (s *Server) getSecurity(_ http.ResponseWriter, r *http.Request) (any, error) {
+	sec := s.Security()
+	if n, ok := s.node.(securable); ok && n.Trust().Trust() != nil {
+		sec.Authority = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: n.Trust().Trust().Authority}))
+		for _, report := range n.Trust().Reports(r.Context()) {
+			sec.Nodes = append(sec.Nodes, NodeSecurity(report))
+		}
+	}
+	return sec, nil
+}
+
+func (s *Server) postSecurity(m *trust.Member, w http.ResponseWriter, r *http.Request) (any, error) {
+	var q SecurityRequest
+	if err := body(w, r, &q); err != nil {
+		return nil, err
+	}
+	step, ok := state.ParseSecurity(q.Step)
+	if !ok {
+		return nil, refuse(fs.ErrInvalid, "there is no step %.20q: use accept, prefer or require", q.Step)
+	}
+	if err := m.Step(r.Context(), step, q.Authority, q.Force); err != nil {
+		return nil, err
+	}
+	return s.Security(), nil
+}
+
+func (s *Server) getJoinTokens(_ http.ResponseWriter, r *http.Request) (any, error) {
+	list := []JoinToken{}
+	m, err := s.newest(r.Context())
+	if err != nil || m.Trust == nil {
+		return list, err
+	}
+	for _, t := range m.Trust.Tokens {
+		if t.Uses > 0 && time.Now().Before(t.Until) {
+			list = append(list, JoinToken{ID: t.ID, Until: t.Until, Uses: t.Uses})
+		}
+	}
+	return list, nil
+}
+
+func postJoinToken(m *trust.Member, w http.ResponseWriter, r *http.Request) (any, error) {
+	var q JoinTokenRequest
+	if err := body(w, r, &q); err != nil {
+		return nil, err
+	}
+	if q.Uses < 0 || q.Seconds < 0 || q.Seconds > int64(JoinTokenLifeMax.Seconds()) {
+		return nil, refuse(fs.ErrInvalid, "a join token needs at least one use, and lives for a year at most")
+	}
+	until, uses := time.Now().Add(cmp.Or(time.Duration(q.Seconds)*time.Second, time.Hour)), cmp.Or(q.Uses, 1)
+	token, err := m.CreateToken(r.Context(), until, uses)
+	if err != nil {
+		return nil, err
+	}
+	return JoinToken{token.ID, until, uses, token.Text()}, nil
+}
+
+func deleteJoinToken(m *trust.Member, _ http.ResponseWriter, r *http.Request) (any, error) {
+	return Done{true}, m.DeleteToken(r.Context(), r.PathValue("id"))
+}
+
+func (s *Server) postJoin(w http.ResponseWriter, r *http.Request) (any, error) {
+	var q JoinRequest
+	if err := body(w, r, &q); err != nil {
+		return nil, err
+	}
+	token, err := trust.ParseToken(q.Token)
+	if err != nil {
+		return nil, err
+	}
+	n, ok := s.node.(securable)
+	if !ok {
+		return nil, errNotSecurable
+	}
+	ctx, cancel := context.WithTimeoutCause(r.Context(), proposeWait, ErrNoAnswer)
+	defer cancel()
+	if err := n.Join(ctx, token); err != nil {
+		return nil, err
+	}
+	for m := s.node.Map(); !inService(m, s.node.UUID()); m = s.node.Map() {
+		if s.node.Wait(ctx, m.Index+1) != nil {
+			return nil, refuse(ErrNoAnswer, "this node is admitted but not in service yet, and keeps trying: do the nodes reach each other's ports, gossip's too?")
+		}
+	}
+	return Done{true}, nil
+}
+
+func inService(m *state.Map, uuid string) bool {
+	n := m.NodeByUUID(uuid)
+	return n != nil && n.Up
+}
+
+// Security asks how far the cluster and each node are with TLS.
+func (c *Client) Security(ctx context.Context) (sec Security, err error) {
+	err = c.ask(ctx, http.MethodGet, "/v1/security", nil, &sec)
+	return sec, err
+}
+
+// Secure takes the cluster to another step.
+func (c *Client) Secure(ctx context.Context, q SecurityRequest) (sec Security, err error) {
+	err = c.ask(ctx, http.MethodPost, "/v1/security", q, &sec)
+	return sec, err
+}
+
+// JoinTokens lists the join tokens that still work.
+func (c *Client) JoinTokens(ctx context.Context) (list []JoinToken, err error) {
+	err = c.ask(ctx, http.MethodGet, "/v1/join-tokens", nil, &list)
+	return list, err
+}
+
+// CreateJoinToken makes a join token.
+func (c *Client) CreateJoinToken(ctx context.Context, q JoinTokenRequest) (t JoinToken, err error) {
+	err = c.ask(ctx, http.MethodPost, "/v1/join-tokens", q, &t)
+	return t, err
+}
+
+// DeleteJoinToken ends a join token.
+func (c *Client) DeleteJoinToken(ctx context.Context, id string) error {
+	return c.ask(ctx, http.MethodDelete, "/v1/join-tokens/"+url.PathEscape(id), nil, nil)
+}
+
+// Join returns nil once the node is in service in the cluster that made the token.
+func (c *Client) Join(ctx context.Context, token string) error {
+	return c.ask(ctx, http.MethodPost, "/v1/join", JoinRequest{token}, nil)
+}

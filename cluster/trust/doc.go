@@ -1,0 +1,20 @@
+// Package trust says who is at the other end of a connection, and encrypts what goes over it.
+// docs/design/trust.md has the reasons. What an identity may do is not decided here.
+//
+// A [Member] is a node's part, and a [Dialer] is a client's. Both are a wire.Network. Both judge by
+// state.Trust, the agreed list of the nodes' public keys.
+//
+//	authority.go  the certificate authority, and what its certificates say
+//	identity.go   the verdict on a certificate
+//	local.go      which user of this machine owns a socket
+//	member.go     what a node keeps: its key, the authority's key, the cluster's secrets
+//	gate.go       a node's connections, in and out
+//	conns.go      open connections, which end when their identity does
+//	exchange.go   the protocol by which nodes get secrets, and root gets a certificate
+//	join.go       join tokens
+//	upkeep.go     renewal, catching up, and new secrets
+//	steps.go      founding an authority, and the switch-over of an open cluster
+//	dialer.go     a client's connections
+//
+// Goroutines: the node runs Member.Run. An exchange is served by the goroutine that accepted it.
+package trust

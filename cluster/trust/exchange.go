@@ -1,0 +1,221 @@
+package trust
+
+import (
+	"context"
+	"crypto/ecdsa"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+)
+
+// An exchange is one request and one answer, in JSON, on a TLS connection of its own. The handshake
+// names the protocol (ALPN), so no detour can carry an exchange under another node's identity.
+//
+//	op      who may ask                     the answer has
+//	join    the holder of a join token      the list, the authority's key, the secrets
+//	fetch   a listed key                    the same
+//	status  a listed key                    the list's index, and the hosts of plain connections
+//	local   root on the node's machine      a certificate, and the list
+const (
+	exchangeProtocol = "sheepdog-trust/1"
+
+	opJoin, opFetch, opStatus, opLocal = "join", "fetch", "status", "local"
+
+	exchangeTimeout = 8 * time.Second // a join waits for raft
+	askTimeout      = 2 * time.Second // the others wait for nothing
+	requestBytesMax = 4 << 10
+	answerBytesMax  = 4 << 20
+)
+
+// request holds nothing secret: it is sent before the asker knows who answers.
+type request struct {
+	Op           string
+	Token        string `json:",omitempty"` // join: the token's id
+	Proof        []byte `json:",omitempty"` // join: of the token
+	Addr, Gossip string `json:",omitempty"` // join
+	Secret       string `json:",omitempty"` // fetch: id of the secret that the answer shall prove
+}
+
+type answer struct {
+	Error string `json:",omitempty"`
+	Final bool   `json:",omitempty"` // asking again will not help
+
+	Proof        []byte       `json:",omitempty"`
+	Cluster      string       `json:",omitempty"`
+	Trust        *state.Trust `json:",omitempty"`
+	AuthorityKey []byte       `json:",omitempty"`
+	Secrets      []secret     `json:",omitempty"`
+	Cert         []byte       `json:",omitempty"`
+	Index        uint64       `json:",omitempty"`
+	Plain        []string     `json:",omitempty"`
+}
+
+// exchange is either end of one.
+type exchange struct {
+	*wire.TLSConn
+	peer *x509.Certificate // not checked; the other end has its key
+}
+
+// The two sides of a proof.
+const asker, answerer = "asker", "answerer"
+
+// proof shows that one side knows a secret. It holds for this connection alone (RFC 8446, 7.5), so
+// a man in the middle cannot pass it on.
+func (x *exchange) proof(s secret, side string) []byte {
+	cs := x.ConnectionState()
+	binding, err := cs.ExportKeyingMaterial("EXPERIMENTAL sheepdog proof", nil, 32)
+	if err != nil || s == nil {
+		return newSecret() // equals no other proof
+	}
+	return s.derive("proof " + side + " " + string(binding))
+}
+
+// openExchange connects, and shows a key under a name. The caller judges the other end.
+func openExchange(ctx context.Context, n wire.Network, addr, name string, key *ecdsa.PrivateKey, timeout time.Duration) (*exchange, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	cert, err := selfSigned(name, key)
+	if err != nil {
+		return nil, err
+	}
+	end := time.Now().Add(timeout)
+	nc, err := n.Dial(addr, min(timeout, askTimeout))
+	if err != nil {
+		return nil, err
+	}
+	cfg := clientConfig(cert, func([]*x509.Certificate) error { return nil })
+	cfg.NextProtos = []string{exchangeProtocol}
+	c := wire.TLSClient(nc, cfg)
+	c.SetDeadline(end)
+	if err := c.HandshakeContext(ctx); err != nil {
+		c.Close()
+		return nil, explainHandshake(err)
+	}
+	return &exchange{c, c.ConnectionState().PeerCertificates[0]}, nil
+}
+
+// ask ends the exchange. A refusal is an error, and is in the answer too.
+func (x *exchange) ask(q request) (a answer, err error) {
+	defer x.Close()
+	if err := json.NewEncoder(x).Encode(&q); err != nil {
+		return a, err
+	}
+	if err := json.NewDecoder(io.LimitReader(x, answerBytesMax)).Decode(&a); err != nil {
+		return answer{}, err
+	}
+	if a.Error != "" {
+		quoted := fmt.Sprintf("%.300q", a.Error) // a stranger's words
+		return a, errors.New(quoted[1 : len(quoted)-1])
+	}
+	return a, nil
+}
+
+func (m *Member) serveExchange(c *wire.TLSConn) {
+	var q request
+	chain := c.ConnectionState().PeerCertificates
+	if json.NewDecoder(io.LimitReader(c, requestBytesMax)).Decode(&q) != nil || len(chain) == 0 {
+		return
+	}
+	a, err := m.answer(&exchange{c, chain[0]}, &q)
+	if err != nil {
+		a = answer{Error: err.Error(), Final: errors.Is(err, ErrRemoved) || errors.Is(err, state.ErrWrong)}
+		if q.Op != opLocal { // every user's sheep tries that
+			m.logRefusal(c, err)
+		}
+	}
+	json.NewEncoder(c).Encode(&a)
+}
+
+func (m *Member) answer(x *exchange, q *request) (answer, error) {
+	switch q.Op {
+	case opJoin:
+		return m.answerJoin(x, q)
+	case opFetch:
+		return m.share(x, m.held.Load().secret(q.Secret))
+	case opStatus:
+		t := m.Trust()
+		if err := checkListed(t, x.peer); err != nil {
+			return answer{}, err
+		}
+		return answer{Index: m.held.Load().Trust.Index, Plain: m.plainHosts()}, nil
+	case opLocal:
+		return m.answerLocal(x)
+	}
+	return answer{}, fmt.Errorf("there is no request %.20q", q.Op)
+}
+
+// share gives a listed node all that nodes have in common, and proves s.
+func (m *Member) share(x *exchange, s secret) (answer, error) {
+	h := m.held.Load() // before the list: no secret is newer than the list that permits it
+	t := m.Trust()
+	if err := checkListed(t, x.peer); err != nil {
+		return answer{}, err
+	}
+	return answer{Proof: x.proof(s, answerer), Cluster: m.cfg.Node.Cluster(), Trust: t, AuthorityKey: h.AuthorityKey, Secrets: h.Secrets}, nil
+}
+
+// take saves what another node has shared.
+func (m *Member) take(a *answer) error {
+	if a.Trust == nil {
+		return errors.New("the answer has no list of nodes")
+	}
+	return m.change(func(r *record) {
+		r.Trust = newer(r.Trust, a.Trust)
+		if _, err := (AuthorityPair{r.Trust.Authority, a.AuthorityKey}).open(); err == nil {
+			r.AuthorityKey = a.AuthorityKey
+		}
+		r.remember(a.Secrets...)
+	})
+}
+
+// answerLocal makes a certificate that counts as long as this node is listed. Its key lives in the
+// memory of one process, which may serve a guest for years.
+func (m *Member) answerLocal(x *exchange) (answer, error) {
+	if !claimedByRoot(x.peer.PublicKey) {
+		return answer{}, refuse(state.Wrong, "only root and the daemon's user on this machine need no credentials")
+	}
+	h := m.held.Load()
+	voucher, err := ecdsa.SignASN1(rand.Reader, h.key, vouched(x.peer))
+	if err != nil {
+		return answer{}, err
+	}
+	t := withRole(template(m.cfg.UUID, authorityLife, x509.ExtKeyUsageClientAuth), roleLocal, hex.EncodeToString(voucher))
+	der, err := h.authority.sign(t, x.peer.PublicKey)
+	return answer{Cert: der, Trust: m.Trust().Public()}, err
+}
+
+// plainHosts are the hosts whose connections RequireTLS would end.
+func (m *Member) plainHosts() (hosts []string) {
+	for _, c := range m.in.all() {
+		if c.kind == Plain {
+			host, _, _ := net.SplitHostPort(c.RemoteAddr().String())
+			hosts = append(hosts, host)
+		}
+	}
+	slices.Sort(hosts)
+	return slices.Compact(hosts)
+}
+
+// errNoTLS says that a node hung up on a handshake, or answered it in another protocol.
+var errNoTLS = errors.New("it does not answer TLS: its cluster is open, or not formatted yet")
+
+func explainHandshake(err error) error {
+	var other tls.RecordHeaderError
+	var op *net.OpError
+	if errors.Is(err, io.EOF) || errors.As(err, &other) || errors.As(err, &op) && op.Op == "read" && !op.Timeout() {
+		return errNoTLS
+	}
+	return err
+}

@@ -1,0 +1,154 @@
+package trust
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// stepWait is how long a step waits for all nodes to have finished the one before.
+const stepWait = 10 * time.Second
+
+// Found saves an authority's key and a first secret, and returns what the cluster has to agree on.
+// With a nil pair it makes a new authority.
+func (m *Member) Found(pair *AuthorityPair) (_ *state.Founding, err error) {
+	if pair == nil {
+		// An earlier try may still be agreed on, so its key must stay.
+		pair = m.held.Load().Proposed
+	}
+	if pair == nil {
+		if pair, err = newAuthorityPair(); err != nil {
+			return nil, err
+		}
+	}
+	a, err := pair.open()
+	if err != nil {
+		return nil, refuse(state.Invalid, "%v", err)
+	}
+	if now := time.Now(); now.After(a.cert.NotAfter) || now.Before(a.cert.NotBefore) {
+		return nil, refuse(state.Invalid, "the authority is valid from %s to %s only", a.cert.NotBefore.Format(time.DateOnly), a.cert.NotAfter.Format(time.DateOnly))
+	}
+	s := newSecret()
+	err = m.change(func(r *record) {
+		r.Proposed, r.Locked = pair, r.Locked || m.cfg.Locked
+		r.remember(s)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &state.Founding{Authority: pair.Cert, Secret: s.id(), Founder: m.ownKey()}, nil
+}
+
+// Step takes a cluster that serves to another step. pair is an authority to take over at AcceptTLS,
+// or nil. force goes on to RequireTLS although that cuts clients off.
+func (m *Member) Step(ctx context.Context, to state.Security, pair *AuthorityPair, force bool) error {
+	m.stepMu.Lock()
+	defer m.stepMu.Unlock()
+	switch from := m.Mode(); {
+	case to == state.SecurityOff:
+		return refuse(state.Invalid, "there is no way back to off: `sheep cluster secure prefer` lets plain clients in")
+	case to == state.AcceptTLS && (from == state.SecurityOff || from == to && force):
+		founding, err := m.Found(pair)
+		if err == nil {
+			err = m.propose(ctx, state.TrustChange{Found: founding})
+		}
+		if err != nil {
+			return err
+		}
+		return m.Save()
+	case pair != nil && (m.Trust() == nil || !bytes.Equal(pair.Cert, m.Trust().Authority)):
+		return refuse(state.Invalid, "an authority is taken over at step accept only; -f replaces the one of that step")
+	case to == from+1 && !(force && to == state.RequireTLS):
+		if err := m.awaitReady(ctx, to); err != nil {
+			return err
+		}
+	}
+	return m.propose(ctx, state.TrustChange{Mode: to})
+}
+
+// awaitReady returns nil once no node and no client would be cut off by a step.
+func (m *Member) awaitReady(ctx context.Context, to state.Security) error {
+	for end := time.Now().Add(stepWait); ; {
+		var err error
+		var plain []string
+		for _, r := range m.Reports(ctx) {
+			plain = append(plain, r.Plain...)
+			if r.Fault != "" {
+				err = refuse(state.Busy, "node %s is not ready (%s): start it, or remove it", r.Addr, r.Fault)
+			}
+		}
+		if slices.Sort(plain); err == nil && to == state.RequireTLS && len(plain) > 0 {
+			err = refuse(state.Busy, "clients on %s are connected without TLS: give them credentials, or say -f to cut them off",
+				strings.Join(slices.Compact(plain), ", "))
+		}
+		if err == nil || time.Now().After(end) || !pause(ctx, 2*retryPause) {
+			return err
+		}
+	}
+}
+
+// Report is how far a node is with TLS.
+type Report struct {
+	Addr  string
+	Key   string    // its Fingerprint
+	Until time.Time // when its certificate expires
+	Plain []string  // hosts that are connected to it without TLS
+	Fault string    // why it is not ready for the next step; "": it is
+}
+
+// Reports asks all nodes, also those that are admitted and have not registered.
+func (m *Member) Reports(ctx context.Context) []Report {
+	t := m.Trust()
+	if t == nil {
+		return nil
+	}
+	keys := slices.DeleteFunc(slices.Clone(t.Keys), func(k state.NodeKey) bool { return k.Removed })
+	list := make([]Report, len(keys))
+	var wg sync.WaitGroup
+	for i, k := range keys {
+		wg.Go(func() {
+			list[i].Addr = k.Addr
+			if err := m.report(ctx, t, &list[i]); err != nil {
+				list[i].Fault = err.Error()
+			}
+		})
+	}
+	wg.Wait()
+	for _, n := range m.cfg.Node.Map().Nodes {
+		if !n.Removed && t.Key(n.UUID) == nil {
+			list = append(list, Report{Addr: n.Addr, Fault: "it has no key yet"})
+		}
+	}
+	return list
+}
+
+func (m *Member) report(ctx context.Context, t *state.Trust, r *Report) error {
+	key := m.held.Load().key
+	if key == nil {
+		return errNoCertificate
+	}
+	x, err := openExchange(ctx, m.cfg.Net, r.Addr, m.cfg.UUID, key, askTimeout)
+	if err == errNoTLS {
+		return refuse(state.Busy, "it has no certificate yet")
+	}
+	if err != nil {
+		return err
+	}
+	a, err := x.ask(request{Op: opStatus})
+	if err == nil {
+		err = checkNode(authorityOf(t), t, x.peer)
+	}
+	if err != nil {
+		return err
+	}
+	r.Key, r.Until, r.Plain = Fingerprint(x.peer.PublicKey), x.peer.NotAfter, a.Plain
+	if a.Index < t.Index {
+		return refuse(state.Busy, "it has not saved the last change yet")
+	}
+	return nil
+}

@@ -1,0 +1,51 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
+)
+
+const joinPause = time.Second
+
+func (l *localNode) Trust() *trust.Member { return l.n.Trust() }
+
+func (l *localNode) Join(ctx context.Context, token trust.Token) error { return l.n.Join(ctx, token) }
+
+// joinByToken tries until the cluster answers. A node that has a cluster ignores its token.
+func (n *Node) joinByToken(ctx context.Context) {
+	for said := ""; n.options.JoinToken != nil; {
+		switch err := n.Join(ctx, *n.options.JoinToken); {
+		case err == nil || errors.Is(err, fs.ErrExist) || ctx.Err() != nil:
+			return
+		case errors.Is(err, state.ErrWrong):
+			n.broken <- fmt.Errorf("it cannot join: %w", err)
+			return
+		case err.Error() != said:
+			said = err.Error()
+			n.log.Warn("cannot join with the token; the node keeps trying", "err", err, "next", "start that node, or name another with --join")
+		}
+		select {
+		case <-time.After(joinPause):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// warnIfOpen says at the start that anybody may do everything.
+func (n *Node) warnIfOpen() {
+	if n.options.Node.Net != nil {
+		return // nobody reaches a simulation
+	}
+	if sec := n.admin.Security(); sec.Warning != "" {
+		n.log.Warn(sec.Warning, "next", sec.Next)
+	}
+	if n.options.Node.Secure && n.Trust().Mode() == state.SecurityOff {
+		n.log.Warn("--secure changes nothing here: this node belongs to an open cluster", "next", "secure the cluster with `sheep cluster secure`")
+	}
+}
