@@ -266,7 +266,7 @@ func (j *journal) writePending() error {
 // store.
 func (s *Store) writeChunk(c *chunk) error {
 	write := func() error {
-		_, err := c.seg.f.WriteAt(c.b, c.off)
+		_, err := c.seg.f.WriteAt(c.padded(), c.off)
 		return err
 	}
 	err := write()

@@ -16,6 +16,13 @@ type chunk struct {
 	b   []byte
 }
 
+// padded is the chunk with zeros up to the end of its last 4 KiB. Before the kernel takes a part of
+// a page that it has dropped from its cache, it reads the page from the disk, and the writer waits.
+func (c *chunk) padded() []byte {
+	end := c.off + int64(len(c.b))
+	return append(c.b, make([]byte, alignUp(end, BlockSize)-end)...)
+}
+
 const (
 	chunkBytes = 1 << 20
 	chunksKept = 16
