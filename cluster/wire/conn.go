@@ -275,6 +275,9 @@ func (c *Conn) writeLoop() {
 // readLoop handles frames until the connection ends.
 func (c *Conn) readLoop() {
 	r := reader{nc: c.nc, buf: make([]byte, readBufFirst), max: readBufBytes}
+	if c.raw != nil {
+		r.nc = SocketReader(c.raw)
+	}
 	var b Batch
 	var f Frame // one for all frames: handlers keep nothing of it
 	var err error

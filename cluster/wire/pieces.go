@@ -55,7 +55,8 @@ func (p *pieces) tryWrite(fd uintptr) bool {
 			p.iov[n].SetLen(len(b))
 			n++
 		}
-		w, _, errno := syscall.Syscall(syscall.SYS_WRITEV, fd, uintptr(unsafe.Pointer(&p.iov[0])), uintptr(n))
+		// raw, for the reason that socketReader gives
+		w, _, errno := syscall.RawSyscall(syscall.SYS_WRITEV, fd, uintptr(unsafe.Pointer(&p.iov[0])), uintptr(n))
 		clear(p.iov[:n])
 		if errno == syscall.EINTR {
 			continue

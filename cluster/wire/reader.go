@@ -1,15 +1,12 @@
 package wire
 
-import (
-	"io"
-	"net"
-)
+import "io"
 
 // reader cuts a byte stream into frames. Whatever has arrived is taken with one read. Its buffer
 // begins small, because in a large cluster most of the thousand connections of a node only ever
 // carry a few words, and doubles whenever a read fills it.
 type reader struct {
-	nc  net.Conn
+	nc  io.Reader
 	buf []byte
 	lo  int // unparsed bytes are buf[lo:hi]
 	hi  int
