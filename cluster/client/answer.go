@@ -20,10 +20,15 @@ import (
 //	no space                                  an error; a resent write: again, a little later
 //	bad, invalid, failed                      an error
 func (p *call) Answered(r *wire.Request, b *wire.Batch) {
+	if p.ownTry == ownAsked {
+		p.ownAnswered(b)
+		return
+	}
 	c := p.s.c
 	m := c.cfg.Maps.Map()
 	switch r.Status {
 	case wire.StatusOK:
+		p.raiseMark()
 		p.job.acknowledged(b)
 	case wire.StatusNotPrimary, wire.StatusOldTerm, wire.StatusWrongInc, wire.StatusElsewhere:
 		if r.Done.Index > m.Index {
@@ -131,7 +136,7 @@ func (p *call) parse(f *wire.Frame) error {
 }
 
 // copyRead checks and copies what was read. The meta holds a checksum for each block, or one for
-// all where blocks are not whole.
+// all where blocks are not whole. A Mark may follow.
 func (p *call) copyRead(f *wire.Frame) error {
 	r := &p.req
 	if len(f.Data) != len(r.Dst) {
@@ -141,7 +146,9 @@ func (p *call) copyRead(f *wire.Frame) error {
 	if wholeBlocks(r.IO.Off, r.IO.Len) {
 		step = blockSize
 	}
-	if want := (len(f.Data) + step - 1) / max(step, 1) * 4; len(f.Meta) != want {
+	want := (len(f.Data) + step - 1) / max(step, 1) * 4
+	marked := r.Flags&wire.FlagMark != 0 && len(f.Meta) > want && r.Mark.Parse(f.Meta[want:]) == nil
+	if !marked && len(f.Meta) != want {
 		return fmt.Errorf("%d bytes of checksums for %d", len(f.Meta), want)
 	}
 	for at, sums := 0, f.Meta; at < len(f.Data); at, sums = at+step, sums[4:] {

@@ -13,7 +13,7 @@ import (
 // call is a request to the primary of a group, until it has its outcome. It is part of the job that
 // it is for. At any moment exactly one place has it:
 //
-//	dispatch ─┬─▶ local primary ───────────┐
+//	dispatch ─┬─▶ local replica ───────────┐
 //	    ▲     ├─▶ peer's waiting list      │
 //	    │     ├─▶ peer's sent ─────────────┼─▶ the job
 //	    │     ├─▶ held, while R17 resends  │
@@ -32,7 +32,8 @@ type call struct {
 	// resumes of the group at that time: what was sent before a set resumed is never answered.
 	resumes uint64
 	// epoch under which it was relayed (R18); 0: it was not.
-	epoch uint64
+	epoch  uint64
+	ownTry ownTry
 
 	until time.Time // parked: not before
 	want  uint64    // parked: not before a map of this index
@@ -63,7 +64,7 @@ type job interface {
 
 // begin makes p a new call of a job.
 func (p *call) begin(s *session, j job) {
-	p.s, p.job, p.tries, p.born = s, j, 0, s.c.now.Load()
+	p.s, p.job, p.tries, p.born, p.ownTry = s, j, 0, s.c.now.Load(), ownUntried
 	p.req.Client, p.req.Epoch, p.req.To = s.c.cfg.ID, localEpoch, j
 }
 

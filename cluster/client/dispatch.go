@@ -55,11 +55,13 @@ func (c *Client) sendTo(p *call, m *state.Map, g *state.Group, b *wire.Batch) {
 	r.Term = g.Term
 	r.IO.Vid, r.IO.Gen, r.IO.SessGen, r.IO.Index = id.vid, id.gen, id.sessGen, id.index
 	r.Status, r.Done, r.Message, r.Came = 0, wire.Done{}, "", 0
-	r.Extents = r.Extents[:0]
+	r.Extents, r.Mark = r.Extents[:0], wire.Mark{}
 	p.node, p.inc, p.resumes = g.Primary.Node, g.Primary.Inc, g.Resumes
 	if c.cfg.Local != nil && p.node == c.cfg.LocalNode {
 		c.cfg.Local.Submit(r, b)
 		return
 	}
-	c.peer(p.node).send(p, m, b)
+	if !c.readOwn(p, g, b) {
+		c.peer(p.node).send(p, m, b)
+	}
 }

@@ -23,6 +23,7 @@
 //	            claims.go    changes wait while a block is merged
 //	calls       call.go      a call, and what calls are for
 //	            dispatch.go  where a call goes
+//	            ownread.go   reads from a secondary on the client's node (R26)
 //	            transfer.go  objects change their groups (R25)
 //	            answer.go    what an answer means
 //	            park.go      calls that wait
@@ -35,7 +36,7 @@
 //	            close.go     how sessions end
 //	            reconnect.go disks that are to be opened anew
 //	            books.go     the sessions that this client holds and asks for
-//	durability  flush.go     flushes, by group
+//	durability  flush.go     flushes, by group; lockstep.go: those that can be foreseen
 //	            retain.go    what is acknowledged and not flushed (R17)
 //	            resend.go    what a group lost is sent again (R17)
 //	            losses.go    what can't be sent again

@@ -20,10 +20,11 @@ type round struct {
 
 // flushes is what a session has to flush, and who waits for that.
 type flushes struct {
-	dirty   []*sgroup // with something to flush, those of the round under way not included
-	inherit bool      // the next round covers what predecessors wrote (R17); set until the first
-	round   *round    // under way
-	next    *round    // of those who came after it began
+	dirty    []*sgroup // with something to flush, those of the round under way not included
+	inherit  bool      // the next round covers what predecessors wrote (R17); set until the first
+	round    *round    // under way
+	next     *round    // of those who came after it began
+	lockstep lockstep
 }
 
 // clean says that nothing is left to flush.
@@ -32,6 +33,7 @@ func (f *flushes) clean() bool { return len(f.dirty) == 0 && f.round == nil }
 // flush makes everything acknowledged before it durable. With nothing to do it is done at once.
 func (s *session) flush(op *Op, b *wire.Batch) {
 	s.mu.Lock()
+	s.flushes.lockstep.flush()
 	if s.losses.flush != nil && s.flushes.round == nil && !op.quiet {
 		op.Err, s.losses.flush = s.losses.flush, nil
 		s.mu.Unlock()

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
 // groups are those that a session writes to.
@@ -17,6 +18,8 @@ type groups struct {
 	wholeAt atomic.Uint64
 	// followed is the newest map whose switches all entries have followed (R25).
 	followed uint64
+	// marks say how far the session has seen the logs of groups, also of those it only reads (R26).
+	marks map[state.GroupID]wire.Mark
 }
 
 // sgroup is what a session knows of one placement group that it writes to. Its session's mu guards

@@ -109,6 +109,9 @@ func (s *session) submit(p *piece, b *wire.Batch) {
 		s.c.wakeTender()
 		return
 	}
+	if s.flushes.lockstep.change() && !s.shared {
+		p.req.Flags |= wire.FlagFUA
+	}
 	free := s.changes.under.add(p)
 	s.mu.Unlock()
 	if free {

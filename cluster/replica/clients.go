@@ -167,7 +167,7 @@ func (e *Engine) serve(c *wire.Conn, f *wire.Frame, kind wire.Kind, meta []byte,
 	r := connRequests.Get().(*connRequest)
 	crcs, m := r.crcs[:0], r.meta[:0]
 	*r = connRequest{conn: c, id: f.ID, client: cs, meta: m}
-	r.Kind, r.Flags, r.Group, r.Term = kind, f.Flags&(wire.FlagFUA|wire.FlagAgain), f.Group, f.Term
+	r.Kind, r.Flags, r.Group, r.Term = kind, f.Flags&(wire.FlagFUA|wire.FlagAgain|wire.FlagMark), f.Group, f.Term
 	r.Client, r.Epoch, r.Crossed, r.To = name, epoch, true, r
 	if err := r.IO.Parse(meta); err != nil {
 		r.Status, r.Message = wire.StatusInvalid, err.Error()
@@ -212,6 +212,9 @@ func (cr *connRequest) Answered(r *wire.Request, b *wire.Batch) {
 		case wire.KindRead:
 			data = r.Dst
 			meta = appendSums(meta, r.IO.Off, data)
+			if r.Flags&wire.FlagMark != 0 {
+				meta = r.Mark.Append(meta)
+			}
 		case wire.KindExtents:
 			for i := range r.Extents {
 				meta = r.Extents[i].Append(meta)

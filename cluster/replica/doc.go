@@ -1,5 +1,5 @@
 // Package replica keeps placement groups: it is the primary of some, a secondary of others
-// (PacificA). The rules R1 to R25, which are named in the code, stand in
+// (PacificA). The rules R1 to R26, which are named in the code, stand in
 // docs/design/replication.md. It takes its orders from the agreed map and asks raft, through
 // Config.Propose, to change in-sync sets.
 //
@@ -46,7 +46,7 @@
 //	clients.go     requests of other processes         suspect.go    replicas that may have to leave
 //	handle.go      what a request may do               park.go       requests that wait
 //	waits.go       what they wait for
-//	write.go  read.go  flush.go  vacant.go             requests
+//	write.go  read.go  ownread.go  flush.go  vacant.go requests
 //	peer.go        connections to replicas             credit.go     space
 //	resyncer.go    who is brought up to date, when     pace.go       how fast that goes
 //	resync.go  copyout.go  copyin.go                   how, and both ends of a copy

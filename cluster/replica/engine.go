@@ -80,6 +80,7 @@ type Engine struct {
 	closings closings
 	rot      rotFindings
 	readers  chan struct{} // those that wait for cold blocks
+	ownCold  atomic.Int32  // reads from secondaries that wait for cold blocks
 	pace     pace
 	slow     slowness
 

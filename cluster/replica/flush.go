@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"encoding/binary"
+	"slices"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -10,6 +12,10 @@ import (
 
 // flushState makes what is committed durable on every in-sync replica, in rounds: one under way,
 // everybody who comes meanwhile shares the next.
+//
+// The round for a write with FUA begins ahead of its commit: the question follows the entry in the
+// same packet, which saves a round trip. Each replica answers how far it had the log, and the round
+// covers only what all of them had.
 type flushState struct {
 	round *flushRound
 	next  []flushWaiter
@@ -21,7 +27,8 @@ type flushWaiter struct {
 }
 
 type flushRound struct {
-	upTo    uint64        // what it makes durable
+	commit  uint64        // at its beginning: it makes at least that durable
+	upTo    uint64        // and at most this
 	gauge   *gauge        // measures it
 	began   time.Duration // since start
 	waiters []flushWaiter
@@ -50,10 +57,19 @@ func (f *flushState) add(l *leading, r *wire.Request, lsn uint64, b *wire.Batch)
 
 // start begins a round if none is under way and somebody waits.
 func (f *flushState) start(l *leading, b *wire.Batch) {
-	if f.round != nil || len(f.next) == 0 {
-		return
+	if f.round == nil && len(f.next) > 0 {
+		f.begin(l, l.log.commit, b)
 	}
-	rd := &flushRound{upTo: l.log.commit, waiters: f.next, local: true, retry: map[*member]bool{}}
+}
+
+// mayGoAhead says that a round may begin for entries that are not committed. mu is held.
+func (f *flushState) mayGoAhead(l *leading) bool {
+	return f.round == nil && !slices.ContainsFunc(l.members, func(m *member) bool { return m.membership != inSync })
+}
+
+// begin begins a round for the entries up to upTo, which are staged here.
+func (f *flushState) begin(l *leading, upTo uint64, b *wire.Batch) {
+	rd := &flushRound{commit: l.log.commit, upTo: upTo, waiters: f.next, local: true, retry: map[*member]bool{}}
 	f.round, f.next = rd, nil
 	for _, m := range l.members {
 		if l.mustSync(m) {
@@ -115,7 +131,7 @@ func (d *syncedFor) Synced(err error, b *wire.Batch) {
 		d.g.e.diskFailed(err)
 		d.h.Status = wire.StatusFailed
 	}
-	d.c.Send(&d.h, nil, nil, nil)
+	d.c.Send(&d.h, binary.LittleEndian.AppendUint64(nil, d.last), nil, nil)
 	b.Flush(d.c)
 }
 
@@ -169,11 +185,23 @@ func (rd *flushRound) ask(l *leading, m *member, b *wire.Batch) {
 			}
 			return
 		}
+		rd.limit(a.Meta)
 		rd.drop(m)
 		l.flushes.finish(l, rd, b)
 	}, b)
 	if !ok {
 		rd.retry[m] = true
+	}
+}
+
+// limit takes from a replica's answer how far it had the log. The first release does not say it.
+func (rd *flushRound) limit(meta []byte) {
+	had := rd.commit
+	if len(meta) == 8 {
+		had = max(had, binary.LittleEndian.Uint64(meta))
+	}
+	if !broken("Invariant2b") {
+		rd.upTo = min(rd.upTo, had)
 	}
 }
 
@@ -200,9 +228,11 @@ func (f *flushState) finish(l *leading, rd *flushRound, b *wire.Batch) {
 	}
 	f.round = nil
 	rd.gauge.record(rd.began)
-	l.durable = max(l.durable, rd.upTo)
-	for _, w := range rd.waiters {
-		if w.lsn > rd.upTo { // came between; cannot be, but a flush must never lie
+	l.durable = max(l.durable, min(rd.upTo, l.log.commit))
+	waiters := append(rd.waiters, f.next...)
+	f.next = nil
+	for _, w := range waiters {
+		if w.lsn > l.durable {
 			f.next = append(f.next, w)
 			continue
 		}

@@ -119,6 +119,9 @@ func (l *leading) answerRead(r *wire.Request, b *wire.Batch) {
 	l.e.Stats.ReadBytes.Add(int64(r.IO.Len))
 	r.Status = wire.StatusOK
 	r.Done = wire.Done{}
+	if r.Flags&wire.FlagMark != 0 {
+		r.Mark = wire.Mark{Term: l.term, Commit: l.log.commit, Last: l.log.last, Index: l.e.agreed().Index}
+	}
 	b.Complete(r)
 }
 

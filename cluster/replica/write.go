@@ -256,8 +256,12 @@ func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
 	l.done.note(en.change, en.part, l.log.last)
 	l.departure.note(&en.Entry)
 	l.repairs.note(en)
+	ahead := r != nil && r.Flags&wire.FlagFUA != 0 && l.flushes.mayGoAhead(l)
 	for _, m := range l.members {
 		l.pump(m, b)
+	}
+	if ahead {
+		l.flushes.begin(l, l.log.last, b)
 	}
 	b.Journal(l.local.store)
 	if l.local.store.Large(len(en.Data)) {

@@ -26,7 +26,7 @@ const (
 	KindAppend   Kind = 20 // Append, data; answered by KindAcks
 	KindAcks     Kind = 21 // list of Ack; a replica to a primary, unasked
 	KindCommits  Kind = 22 // list of Commit: how far groups are committed
-	KindSync     Kind = 23 // make all you have of the group durable → nothing
+	KindSync     Kind = 23 // make all you have of the group durable → its last lsn, or nothing
 	KindActivate Kind = 24 // a new primary makes its term known → Position
 	KindPing     Kind = 25 // → nothing
 

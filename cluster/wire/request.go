@@ -5,7 +5,7 @@ package wire
 // primary's own process, which needs no socket.
 type Request struct {
 	Kind  Kind
-	Flags uint8 // FlagFUA, FlagAgain
+	Flags uint8 // FlagFUA, FlagAgain, FlagMark
 	Group uint32
 	Term  uint64 // the group's, as the client knows it: fences
 	IO    IO     // CRCs must stay valid until the answer
@@ -31,6 +31,9 @@ type Request struct {
 	// ReadOnly, Fenced, OldTerm, Behind), Done.Index is that map's index. KindVacant: Vacant.Index.
 	Done    Done
 	Extents []Extent // KindExtents; appended to what the slice's capacity offers
+	// Mark is where the log stood when a read with FlagMark was answered. For ReadOwn the client
+	// sets it.
+	Mark Mark
 	// Deprecated: Sole is not set.
 	Sole bool
 

@@ -126,6 +126,7 @@ func fuzzMessages(b []byte) {
 	new(Transfer).Parse(b)
 	new(IO).Parse(b)
 	new(Done).Parse(b)
+	new(Mark).Parse(b)
 	new(Moved).Parse(b)
 	new(Relay).Parse(b)
 	new(Vacant).Parse(b)
