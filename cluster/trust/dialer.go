@@ -15,6 +15,9 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
+// homeTries is how often a running client asks its machine's node after a change of the list.
+const homeTries = 5
+
 // DialerConfig says what a client knows of its cluster.
 type DialerConfig struct {
 	// With an authority, or the Fingerprint of its key, every connection uses TLS.
@@ -65,9 +68,9 @@ func (d *Dialer) known() (t *state.Trust, local *tls.Certificate, mapped bool) {
 // Dial reaches a node. The connection is plain only if the client has no credentials, or if the
 // cluster's nodes do not speak TLS themselves.
 func (d *Dialer) Dial(addr string, timeout time.Duration) (net.Conn, error) {
+	d.askHome(max(timeout, askTimeout), addr)
 	end := time.Now().Add(timeout)
-	d.askHome(timeout/2, addr)
-	nc, err := d.cfg.Net.Dial(addr, max(time.Until(end), timeout/2))
+	nc, err := d.cfg.Net.Dial(addr, timeout)
 	if err != nil {
 		return nil, err
 	}
@@ -131,8 +134,15 @@ func (d *Dialer) Follow(m *state.Map) {
 				addrs = append(addrs, k.Addr)
 			}
 		}
-		d.askHome(askTimeout, addrs...)
-		d.judge(d.open.all()...)
+		for range homeTries {
+			d.askHome(askTimeout, addrs...)
+			done := d.equipped()
+			d.judge(d.open.all()...)
+			if done {
+				return
+			}
+			time.Sleep(askTimeout)
+		}
 	}()
 }
 
@@ -146,13 +156,15 @@ func (d *Dialer) judge(list ...conn) {
 	}
 }
 
+// equipped says whether the client has a way to TLS, or needs none.
+func (d *Dialer) equipped() bool {
+	t, local, mapped := d.known()
+	return d.pinned() || local != nil || mapped && !speaksTLS(t)
+}
+
 // askHome gets root's certificate, if the client may need it and this machine has a node.
 func (d *Dialer) askHome(timeout time.Duration, addrs ...string) {
-	needless := func() bool {
-		t, local, mapped := d.known()
-		return d.pinned() || local != nil || mapped && !speaksTLS(t)
-	}
-	if needless() {
+	if d.equipped() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
@@ -161,7 +173,7 @@ func (d *Dialer) askHome(timeout time.Duration, addrs ...string) {
 	defer d.askMu.Unlock()
 	addrs = slices.Concat(addrs, d.cfg.Home)
 	for i, addr := range addrs {
-		if needless() || ctx.Err() != nil {
+		if d.equipped() || ctx.Err() != nil {
 			return
 		}
 		if slices.Contains(addrs[:i], addr) || time.Now().Before(d.asked[addr]) {

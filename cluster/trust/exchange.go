@@ -13,6 +13,7 @@ import (
 	"io"
 	"net"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -213,8 +214,7 @@ var errNoTLS = errors.New("it does not answer TLS: its cluster is open, or not f
 
 func explainHandshake(err error) error {
 	var other tls.RecordHeaderError
-	var op *net.OpError
-	if errors.Is(err, io.EOF) || errors.As(err, &other) || errors.As(err, &op) && op.Op == "read" && !op.Timeout() {
+	if errors.Is(err, io.EOF) || errors.As(err, &other) || errors.Is(err, syscall.ECONNRESET) {
 		return errNoTLS
 	}
 	return err

@@ -97,6 +97,9 @@ func (m *Member) askToJoin(ctx context.Context, addr string, token Token) (answe
 }
 
 func (m *Member) answerJoin(x *exchange, q *request) (answer, error) {
+	if m.cfg.Node.Leader() == "" { // its list may be old
+		return answer{}, errors.New("this node is not in touch with a majority of its cluster")
+	}
 	token := m.Trust().Token(q.Token)
 	if token == nil {
 		return answer{}, refuse(state.Wrong, "the cluster has no such join token: it expired, was deleted, or ended when a node was removed; "+

@@ -185,13 +185,16 @@ func (c *Conn) Flush() {
 		c.writing = true
 		c.out.swap(&c.segs)
 		c.queued = 0
-		if c.raw == nil {
+		t, secure := c.nc.(*TLSConn)
+		if c.raw == nil && !secure {
 			c.wake <- struct{}{}
 			return
 		}
 		c.mu.Unlock()
-		err := c.raw.Write(c.rawWrite)
-		if err == nil {
+		var err error
+		if secure {
+			err = t.tryPieces(&c.out)
+		} else if err = c.raw.Write(c.rawWrite); err == nil {
 			err = c.out.err
 		}
 		c.mu.Lock()

@@ -73,6 +73,9 @@ func (p *pieces) tryWrite(fd uintptr) bool {
 // writeAll writes the rest, waiting for the peer. A peer that takes nothing for writeStallMax is
 // given up.
 func (p *pieces) writeAll(nc net.Conn) error {
+	if t, ok := nc.(*TLSConn); ok {
+		return t.writePieces(p)
+	}
 	for len(p.segs) > 0 {
 		b := p.segs[0].b
 		if len(b) > 256<<10 {

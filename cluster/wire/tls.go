@@ -2,10 +2,13 @@ package wire
 
 import (
 	"crypto/tls"
+	"io"
 	"net"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
+	"unsafe"
 )
 
 const (
@@ -26,21 +29,19 @@ type TLSConn struct {
 	under *records
 
 	writeMu sync.Mutex // held for a whole write
+	sealed  int        // bytes that tryPieces has encrypted and not sent; the active writer's
 	closed  atomic.Bool
 }
 
 // TLSClient is tls.Client.
 func TLSClient(nc net.Conn, cfg *tls.Config) *TLSConn {
-	under := &records{Conn: nc}
+	under := newRecords(nc)
 	return &TLSConn{Conn: tls.Client(under, cfg), under: under}
 }
 
 // TLSServer is tls.Server.
 func TLSServer(nc net.Conn, cfg *tls.Config) *TLSConn {
-	under := &records{Conn: nc}
-	if p, ok := nc.(*prefixed); ok {
-		under.Conn, under.unread = p.Conn, p.rest
-	}
+	under := newRecords(nc)
 	return &TLSConn{Conn: tls.Server(under, cfg), under: under}
 }
 
@@ -92,7 +93,7 @@ func (c *TLSConn) write(bufs net.Buffers, before func()) error {
 	}
 	c.writeMu.Lock()
 	defer c.writeMu.Unlock()
-	gathered := 0
+	gathered := gatherBytes // what tryPieces has left goes first
 	for _, b := range bufs {
 		for len(b) > 0 {
 			if gathered >= gatherBytes {
@@ -114,18 +115,75 @@ func (c *TLSConn) write(bufs net.Buffers, before func()) error {
 	return c.under.flush()
 }
 
+// tryPieces writes until all is written or the socket would block. What it has encrypted stays in p
+// until the socket has taken all of it.
+func (c *TLSConn) tryPieces(p *pieces) error {
+	c.writeMu.Lock()
+	defer c.writeMu.Unlock()
+	for len(p.segs) > 0 && c.under.raw != nil {
+		c.under.gather()
+		for i := 0; i < len(p.segs) && c.sealed < gatherBytes; i++ {
+			b := p.segs[i].b
+			if len(b) > gatherBytes+recordBytes-c.sealed { // a short rest gets no call of its own
+				b = b[:(gatherBytes+recordBytes-c.sealed)&^(recordBytes-1)]
+			}
+			if _, err := c.Conn.Write(b); err != nil {
+				return err
+			}
+			c.sealed += len(b)
+		}
+		if err := c.under.tryFlush(); err != nil {
+			return err
+		}
+		p.advance(c.sealed)
+		c.sealed = 0
+	}
+	return nil
+}
+
+// writePieces writes what tryPieces has left, waiting for the peer.
+func (c *TLSConn) writePieces(p *pieces) error {
+	p.advance(c.sealed)
+	c.sealed = 0
+	defer p.drop()
+	bufs := make(net.Buffers, len(p.segs))
+	for i, s := range p.segs {
+		bufs[i] = s.b
+	}
+	return c.WriteBuffers(bufs)
+}
+
 // records lies beneath crypto/tls. It reads ahead, and gathers what is written.
 type records struct {
 	net.Conn
+	raw syscall.RawConn // nil: no socket
 
 	// The reader's own.
+	from   io.Reader
 	ahead  []byte
 	unread []byte // within ahead
 	filled bool   // the last read filled ahead
 	noWait bool   // Read must not ask the socket
 
-	mu  sync.Mutex // guards out, and orders writes: the reader writes too, to update keys
-	out *[]byte    // gathered; nil: writes go straight through
+	mu    sync.Mutex            // guards the rest: the reader writes too, to update keys
+	out   *[]byte               // gathered; nil: writes go straight through
+	sent  int                   // of out
+	errno syscall.Errno         // of trySend
+	send  func(fd uintptr) bool // trySend, made once
+}
+
+func newRecords(nc net.Conn) *records {
+	r := &records{Conn: nc}
+	if p, ok := nc.(*prefixed); ok {
+		r.Conn, r.unread = p.Conn, p.rest
+	}
+	r.from, r.send = r.Conn, r.trySend
+	if tcp, ok := r.Conn.(*net.TCPConn); ok {
+		if raw, err := tcp.SyscallConn(); err == nil {
+			r.raw, r.from = raw, SocketReader(raw)
+		}
+	}
+	return r
 }
 
 // wouldWait is an error after which crypto/tls can go on reading.
@@ -143,7 +201,7 @@ func (r *records) Read(b []byte) (int, error) {
 		if r.ahead == nil || r.filled && len(r.ahead) < gatherBytes {
 			r.ahead = make([]byte, max(aheadFirst, 4*len(r.ahead)))
 		}
-		n, err := r.Conn.Read(r.ahead)
+		n, err := r.from.Read(r.ahead)
 		if n == 0 {
 			return 0, err
 		}
@@ -179,9 +237,38 @@ func (r *records) flush() error {
 	if r.out == nil {
 		return nil
 	}
-	_, err := r.Conn.Write(*r.out)
+	_, err := r.Conn.Write((*r.out)[r.sent:])
+	r.release()
+	return err
+}
+
+// tryFlush is flush without waiting. After EAGAIN, flush has to send the rest.
+func (r *records) tryFlush() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := r.raw.Write(r.send); err != nil {
+		return err
+	}
+	if r.sent < len(*r.out) {
+		return r.errno
+	}
+	r.release()
+	return nil
+}
+
+func (r *records) trySend(fd uintptr) bool {
+	for r.errno = 0; r.sent < len(*r.out) && (r.errno == 0 || r.errno == syscall.EINTR); {
+		rest := (*r.out)[r.sent:]
+		n, _, errno := syscall.RawSyscall(syscall.SYS_WRITE, fd, uintptr(unsafe.Pointer(&rest[0])), uintptr(len(rest)))
+		if r.errno = errno; errno == 0 {
+			r.sent += int(n)
+		}
+	}
+	return true
+}
+
+func (r *records) release() {
 	*r.out = (*r.out)[:0]
 	gatherPool.Put(r.out)
-	r.out = nil
-	return err
+	r.out, r.sent = nil, 0
 }
