@@ -42,8 +42,10 @@ var floors = []struct {
 	{"cluster/trust", []string{"cluster/wire", "cluster/state"}},
 	{"cluster/guard", []string{"cluster/trust", "cluster/wire", "cluster/state"}},
 	{"cluster/lead", []string{"cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/retain", "cluster/wire", "cluster/state"}},
-	{"cluster/admin", []string{"cluster/trust", "cluster/admin", "cluster/state"}},
-	{"cluster/node", []string{"cluster/trust", "cluster/replica", "cluster/client", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/guard", "cluster/lead",
+	{"cluster/audit", []string{"cluster/state"}},
+	{"cluster/access", []string{"cluster/audit", "cluster/trust", "cluster/wire", "cluster/state"}},
+	{"cluster/admin", []string{"cluster/access", "cluster/audit", "cluster/trust", "cluster/admin", "cluster/state"}},
+	{"cluster/node", []string{"cluster/access", "cluster/audit", "cluster/trust", "cluster/replica", "cluster/client", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/guard", "cluster/lead",
 		"cluster/wire", "cluster/state", "objstore"}},
 	{"cluster", []string{"cluster", "objstore"}},
 
@@ -53,6 +55,8 @@ var floors = []struct {
 	{"tests/world", []string{"cmd/sheep/daemon", "vdi", "cluster", "objstore"}},
 	// follows the agreed map, as clients do
 	{"tests/whole", []string{"cluster/trust", "cluster/admin", "cluster/client", "cluster/wire", "cluster/state"}},
+	// speaks to a node as callers without the right would
+	{"tests/refused", []string{"cluster/trust", "cluster/admin", "cluster/wire", "cluster/state"}},
 	// what looks at us from outside
 	{"tests", []string{"tests", "nbd"}},
 }

@@ -32,10 +32,12 @@ on() { local n=$1; shift; SHEEP_ADDRESS=$(addr "$n"):7000 $(inside "$n") timeout
 # wait.
 node_start() {
   local n=$1; shift
+  local insecure=${NET:+--nbd-insecure}
+  [[ " $* ${node_flags[$n]:-} " != *" --"@(secure|join-token)* ]] || insecure=
   mkdir -p "$(node_dir "$n")"
   echo "=== start $(date +%T.%N)" >>"$W/n$n.log"
   $(inside "$n") sheep daemon "$(node_dir "$n")" --listen "$(addr "$n"):7000" --gossip-port 7946 --join "${JOIN:-$(addr 1),$(addr 2),$(addr 3)}" \
-    --nbd "$(addr "$n"):10809" ${NET:+--nbd-insecure} ${node_flags[$n]:-} "$@" >>"$W/n$n.log" 2>&1 &
+    --nbd "$(addr "$n"):10809" $insecure ${node_flags[$n]:-} "$@" >>"$W/n$n.log" 2>&1 &
   node_pid[$n]=$!; track $!
 }
 

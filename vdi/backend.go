@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/nbd"
@@ -45,6 +46,11 @@ type BackendOptions struct {
 	Description string // what clients are told of an export; "": its number and age
 
 	Keys client.Keys // unlock encrypted VDIs; nil: these are listed, but refused
+
+	// Gate checks the rights of NBD clients, and records what they open; nil: no checks.
+	Gate *access.Gate
+	// AccessFile says that the server has a list of its own of who may open what.
+	AccessFile bool
 }
 
 // NewBackend serves the VDIs that c sees.
@@ -66,18 +72,23 @@ func SplitName(export string) (name, snap string) {
 }
 
 // List names all working VDIs and snapshots.
-func (b *Backend) List(context.Context) ([]nbd.ExportInfo, error) {
-	m := b.c.Map()
+func (b *Backend) List(ctx context.Context) ([]nbd.ExportInfo, error) {
+	m, who := b.c.Map(), b.visitor(ctx)
+	if err := who.mayList(m); err != nil {
+		return nil, err
+	}
 	if b.o.Only != "" {
 		info, _, err := b.info(m, b.only(m))
-		if err != nil {
+		if err != nil || !who.sees(m, b.only(m)) {
 			return nil, err
 		}
 		return []nbd.ExportInfo{info}, nil
 	}
 	var list []nbd.ExportInfo
 	for _, v := range sorted(m) {
-		list = append(list, b.describe(m, v))
+		if who.sees(m, v.Address()) {
+			list = append(list, b.describe(m, v))
+		}
 	}
 	return list, nil
 }
@@ -90,7 +101,12 @@ func (b *Backend) Info(ctx context.Context, export string) (nbd.ExportInfo, erro
 	}
 	name, snap := SplitName(target)
 	_, m, _ := b.c.Lookup(ctx, name, snap)
+	readOnly, err := b.visitor(ctx).mayOpen(m, target)
+	if err != nil {
+		return nbd.ExportInfo{}, err
+	}
 	info, _, err := b.info(m, target)
+	info.ReadOnly = info.ReadOnly || readOnly
 	return info, err
 }
 
@@ -101,7 +117,12 @@ func (b *Backend) Open(ctx context.Context, export string) (nbd.Device, nbd.Expo
 		return nil, nbd.ExportInfo{}, err
 	}
 	name, snap := SplitName(target)
-	d, err := b.c.Open(ctx, name, snap, client.OpenOptions{ReadOnly: b.o.ReadOnly, Identity: b.o.Identity, Keys: b.o.Keys})
+	who := b.visitor(ctx)
+	readOnly, err := who.mayOpen(b.c.Map(), target)
+	if err != nil {
+		return nil, nbd.ExportInfo{}, err
+	}
+	d, err := b.c.Open(ctx, name, snap, client.OpenOptions{ReadOnly: b.o.ReadOnly || readOnly, Identity: b.o.Identity, Keys: b.o.Keys})
 	if err != nil {
 		return nil, nbd.ExportInfo{}, err
 	}
@@ -113,6 +134,9 @@ func (b *Backend) Open(ctx context.Context, export string) (nbd.Device, nbd.Expo
 	info, v, err := b.info(m, target)
 	if err == nil && v.Identity() != d.Identity() {
 		err = fmt.Errorf("export %q: it was deleted just now, and made anew: %w", target, errNotExist)
+	}
+	if err == nil {
+		err = who.opened(ctx, b.c, d)
 	}
 	if err != nil {
 		d.Close(ctx)

@@ -80,6 +80,9 @@ func (c *Client) do(ctx context.Context, method, path string, body any) (io.Read
 		if ctx.Err() != nil {
 			return nil, fmt.Errorf("%s %s of %s: %w", method, path, c.addr, context.Cause(ctx))
 		}
+		if denied, ok := errors.AsType[*state.Error](err); ok { // the network's own login failed
+			return nil, denied
+		}
 		return nil, &ConnError{c.addr, err}
 	}
 	if resp.StatusCode == http.StatusOK {

@@ -7,8 +7,8 @@
 // an error that wraps fs.ErrExist, fs.ErrNotExist and so on. Programs need only map and propose
 // to manage VDIs; the routes in routes_vdi.go wrap these two for people and scripts.
 //
-// Requests that a browser sends for a foreign page are refused; there are no passwords, so the port
-// belongs on a network that only administrators and nodes reach.
+// Requests that a browser sends for a foreign page are refused. In a secure cluster each route
+// needs a role, which guard.go checks. In any other, whoever reaches the port may do everything.
 //
 // Goroutines: one that accepts, until the node's port is closed. Three that sample recovery,
 // condition and traffic, until Shutdown. One for each request, of net/http, and one for each

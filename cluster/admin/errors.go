@@ -47,6 +47,7 @@ var kinds = []struct {
 	{"busy", syscall.EBUSY, http.StatusLocked},
 	{"full", syscall.ENOSPC, http.StatusInsufficientStorage},
 	{"invalid", fs.ErrInvalid, http.StatusBadRequest},
+	{"unauthenticated", ErrUnauthenticated, http.StatusUnauthorized},
 	{"refused", fs.ErrPermission, http.StatusForbidden},
 	{"timeout", ErrNoAnswer, http.StatusGatewayTimeout},
 	{"starting", errStarting, http.StatusServiceUnavailable},

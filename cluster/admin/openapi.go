@@ -20,6 +20,8 @@ func (s *Server) getOpenAPI(http.ResponseWriter, *http.Request) (any, error) {
 	r := openapi3.NewReflector()
 	r.Spec.Info.WithTitle("Sheepdog").WithVersion("1").
 		WithDescription("Every node serves this API for the whole cluster. Sizes are bytes. Later releases may add fields to the answers.")
+	r.Spec.SetHTTPBearerTokenSecurity("token", "", "A secure cluster wants https, and a user's token or client certificate.")
+	r.Spec.Security = []map[string][]string{{"token": {}}, {}}
 	r.DefaultOptions = append(r.DefaultOptions, jsonschema.ProcessWithoutTags, jsonschema.InterceptDefName(schemaName), jsonschema.InterceptProp(adjustField))
 	for _, rt := range s.routes() {
 		if err := rt.describe(r); err != nil {
@@ -37,6 +39,7 @@ func (rt *route) describe(r *openapi3.Reflector) error {
 	}
 	op.SetID(rt.id)
 	op.SetSummary(rt.summary)
+	op.(openapi3.OperationExposer).Operation().WithMapOfAnythingItem("x-role", rt.need.String())
 	op.(openapi3.OperationExposer).Operation().Parameters = rt.parameters(path)
 	if rt.in != nil {
 		op.AddReqStructure(rt.in, openapi.WithContentType("application/json"))

@@ -9,7 +9,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
+	"github.com/sheepdog-go/sheepdog/cluster/audit"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -145,6 +147,14 @@ func (s *Server) postTraffic(w http.ResponseWriter, r *http.Request) (any, error
 	}
 	m := s.node.Map()
 	v := cmp.Or(m.Disk(report.VDI, report.Disk), m.Working(report.VDI))
+	if v != nil {
+		report.VDI = v.Name
+	}
+	if u := below(r.Context(), access.Operator); u != nil && !u.rights.User.Knows(report.VDI) {
+		err := &access.Denial{Why: "a user reports the traffic of its own disks only"}
+		s.gate.Record(u.caller, audit.Entry{Action: "reportTraffic", VDIs: []string{report.VDI}}, err)
+		return nil, err
+	}
 	if v == nil {
 		return nil, refuse(fs.ErrNotExist, "there is no VDI %.255q", report.VDI)
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -19,6 +20,10 @@ type route struct {
 	query   []param
 	in, out any    // values of the types of the request's and the answer's body; nil: none
 	media   string // of the answer; "": JSON
+
+	need     access.Need // in a secure cluster
+	metrics  bool        // state.Access.PublicMetrics opens it to everybody
+	harmless bool        // it is no GET, but changes nothing that the audit log should have
 
 	// One of these two serves it. What answer returns is sent as JSON.
 	answer func(http.ResponseWriter, *http.Request) (any, error)
@@ -41,65 +46,65 @@ type Healthy struct {
 
 // routes is the whole API.
 func (s *Server) routes() []route {
-	return slices.Concat(s.clusterRoutes(), s.vdiRoutes(), s.trustRoutes(), s.nodeRoutes())
+	return slices.Concat(s.clusterRoutes(), s.vdiRoutes(), s.trustRoutes(), s.accessRoutes(), s.nodeRoutes())
 }
 
 func (s *Server) clusterRoutes() []route {
 	return []route{
-		{pattern: "GET /v1/status", id: "getStatus", answer: s.getStatus, out: Status{},
+		{pattern: "GET /v1/status", id: "getStatus", need: access.Reader, answer: s.getStatus, out: Status{},
 			summary: "The cluster's condition and the next step, from all nodes"},
-		{pattern: "GET /v1/condition", id: "getCondition", answer: s.getCondition, out: Told{},
+		{pattern: "GET /v1/condition", id: "getCondition", need: access.Reader, answer: s.getCondition, out: Told{},
 			summary: "The cluster's condition as this node sees it; answers at once"},
-		{pattern: "GET /v1/nodes", id: "listNodes", answer: s.getNodes, out: []Node{},
+		{pattern: "GET /v1/nodes", id: "listNodes", need: access.Reader, answer: s.getNodes, out: []Node{},
 			summary: "All nodes with their disks"},
-		{pattern: "GET /v1/recovery", id: "getRecovery", answer: s.getRecovery, out: []Recovery{},
+		{pattern: "GET /v1/recovery", id: "getRecovery", need: access.Reader, answer: s.getRecovery, out: []Recovery{},
 			summary: "The nodes that resync, and their progress"},
-		{pattern: "GET /v1/events", id: "listEvents", answer: s.getEvents, out: []Event{},
+		{pattern: "GET /v1/events", id: "listEvents", need: access.Reader, answer: s.getEvents, out: []Event{},
 			summary: "The latest events, newest first"},
-		{pattern: "GET /v1/usage", id: "getUsage", answer: s.getUsage, out: Usage{},
+		{pattern: "GET /v1/usage", id: "getUsage", need: access.Client, answer: s.getUsage, out: Usage{},
 			summary: "Bytes by VDI id, in the groups that this node is primary of",
 			query:   []param{{"all", "1: add up all nodes"}}},
-		{pattern: "GET /v1/map", id: "getMap", answer: s.getMap, media: "*/*",
+		{pattern: "GET /v1/map", id: "getMap", need: access.Client, answer: s.getMap, media: "*/*",
 			summary: "The agreed map: one byte with the cluster's level, then JSON",
 			query:   []param{{"after", "wait up to 25 s for a map newer than this index"}, {"vdi", "only this VDI and its family"}}},
-		{pattern: "POST /v1/propose", id: "propose", answer: s.postPropose, in: state.Command{}, out: state.Result{},
+		{pattern: "POST /v1/propose", id: "propose", need: access.Client, answer: s.postPropose, in: state.Command{}, out: state.Result{},
 			summary: "Change the agreed map; a refusal has status 200 and a code other than 0"},
-		{pattern: "POST /v1/format", id: "format", answer: s.postFormat, in: FormatRequest{}, out: Done{},
+		{pattern: "POST /v1/format", id: "format", need: access.Administrator, answer: s.postFormat, in: FormatRequest{}, out: Done{},
 			summary: "Make a cluster of the nodes that have met"},
-		{pattern: "POST /v1/check", id: "check", serve: s.postCheck, in: CheckRequest{}, out: CheckEvent{}, media: "application/jsonl",
+		{pattern: "POST /v1/check", id: "check", need: access.Operator, serve: s.postCheck, in: CheckRequest{}, out: CheckEvent{}, media: "application/jsonl",
 			summary: "Compare all replicas and repair bad blocks; streams its progress",
 			query:   []param{{"self", "1: only the groups that this node is primary of"}}},
-		{pattern: "POST /v1/upgrade", id: "upgrade", answer: s.postUpgrade, out: Levels{},
+		{pattern: "POST /v1/upgrade", id: "upgrade", need: access.Operator, answer: s.postUpgrade, out: Levels{},
 			summary: "Raise the cluster's level"},
-		{pattern: "POST /v1/shutdown", id: "shutdown", answer: s.postShutdown, out: Done{},
+		{pattern: "POST /v1/shutdown", id: "shutdown", need: access.Operator, answer: s.postShutdown, out: Done{},
 			summary: "Stop all nodes"},
 	}
 }
 
 func (s *Server) nodeRoutes() []route {
 	return []route{
-		{pattern: "GET /v1/node", id: "getNode", answer: s.getNode, out: Node{},
+		{pattern: "GET /v1/node", id: "getNode", need: access.Client, answer: s.getNode, out: Node{},
 			summary: "This node: its role, disks and counters"},
-		{pattern: "GET /v1/health", id: "getHealth", answer: s.getHealth, out: Healthy{},
+		{pattern: "GET /v1/health", id: "getHealth", need: access.Reader, metrics: true, answer: s.getHealth, out: Healthy{},
 			summary: "Status 200 while this node serves, otherwise 500"},
-		{pattern: "POST /v1/stop", id: "stopNode", answer: s.postStop, out: Done{},
+		{pattern: "POST /v1/stop", id: "stopNode", need: access.Operator, answer: s.postStop, out: Done{},
 			summary: "Stop this node"},
-		{pattern: "POST /v1/disk/add", id: "addDisk", answer: s.postDiskAdd, in: DiskRequest{}, out: Done{},
+		{pattern: "POST /v1/disk/add", id: "addDisk", need: access.Operator, answer: s.postDiskAdd, in: DiskRequest{}, out: Done{},
 			summary: "Add a directory to this node's disks"},
-		{pattern: "POST /v1/disk/doubt", id: "doubtDisk", answer: s.postDiskDoubt, in: DiskRequest{}, out: DiskDoubt{},
+		{pattern: "POST /v1/disk/doubt", id: "doubtDisk", need: access.Operator, harmless: true, answer: s.postDiskDoubt, in: DiskRequest{}, out: DiskDoubt{},
 			summary: "Ask whether a directory looks like an empty mount point"},
-		{pattern: "POST /v1/disk/remove", id: "removeDisk", answer: s.postDiskRemove, in: DiskRequest{}, out: Done{},
+		{pattern: "POST /v1/disk/remove", id: "removeDisk", need: access.Administrator, answer: s.postDiskRemove, in: DiskRequest{}, out: Done{},
 			summary: "Begin to move all data off a disk of this node"},
-		{pattern: "GET /metrics", id: "getMetrics", serve: s.metrics.ServeHTTP, media: "text/plain",
+		{pattern: "GET /metrics", id: "getMetrics", need: access.Reader, metrics: true, serve: s.metrics.ServeHTTP, media: "text/plain",
 			summary: "This node's metrics for Prometheus"},
-		{pattern: "GET /v1", id: "listRoutes", serve: s.listRoutes, media: "text/plain",
+		{pattern: "GET /v1", id: "listRoutes", need: access.Client, serve: s.listRoutes, media: "text/plain",
 			summary: "The list of all routes"},
-		{pattern: "GET /v1/openapi.json", id: "getOpenAPI", answer: s.getOpenAPI, out: map[string]any{},
+		{pattern: "GET /v1/openapi.json", id: "getOpenAPI", need: access.Client, answer: s.getOpenAPI, out: map[string]any{},
 			summary: "The OpenAPI description of all routes"},
-		{pattern: "GET /{$}", id: "getPage", serve: s.servePage, media: "text/html",
+		{pattern: "GET /{$}", id: "getPage", need: access.Reader, serve: s.servePage, media: "text/html",
 			summary: "The status page",
 			query:   []param{{"q", "only the VDIs whose names contain this text"}}},
-		{pattern: "GET /page/{file}", id: "getPageFile", serve: s.servePage, media: "*/*",
+		{pattern: "GET /page/{file}", id: "getPageFile", need: access.Reader, serve: s.servePage, media: "*/*",
 			summary: "The status page's style, script and icon"},
 	}
 }
@@ -113,7 +118,7 @@ func (s *Server) mux() *http.ServeMux {
 		if serve == nil {
 			serve = func(w http.ResponseWriter, r *http.Request) { s.answer(w, r, rt.answer) }
 		}
-		mux.Handle(rt.pattern, serve)
+		mux.Handle(rt.pattern, s.guard(rt, serve))
 		method, path, _ := strings.Cut(rt.pattern, " ")
 		methods[path] = append(methods[path], method)
 	}
@@ -123,7 +128,7 @@ func (s *Server) mux() *http.ServeMux {
 			writeJSON(w, r, http.StatusMethodNotAllowed, &Error{noRoute, fmt.Sprintf("%.100s takes %s, not %.20s", r.URL.Path, strings.Join(list, " or "), r.Method)})
 		})
 	}
-	mux.HandleFunc("GET /v1/{$}", s.listRoutes)
+	mux.HandleFunc("GET /v1/{$}", s.guard(route{pattern: "GET /v1/", id: "listRoutes", need: access.Client}, s.listRoutes))
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, r, http.StatusNotFound, &Error{noRoute, fmt.Sprintf("there is no route %.100s: GET /v1 lists all", r.URL.Path)})
 	})

@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"unicode"
 
+	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -34,26 +35,26 @@ type SnapshotRequest struct {
 // vdiRoutes are the everyday commands as resources. /v1/propose has all the others.
 func (s *Server) vdiRoutes() []route {
 	return []route{
-		{pattern: "GET /v1/vdis", id: "listVDIs", answer: s.getVDIs, out: []VDI{},
+		{pattern: "GET /v1/vdis", id: "listVDIs", need: access.Client, answer: s.getVDIs, out: []VDI{},
 			summary: "All VDIs with their snapshots"},
-		{pattern: "POST /v1/vdis", id: "createVDI", answer: s.postVDI, in: CreateRequest{}, out: VDI{},
+		{pattern: "POST /v1/vdis", id: "createVDI", need: access.Operator, answer: s.postVDI, in: CreateRequest{}, out: VDI{},
 			summary: "Create a VDI, or clone a snapshot"},
-		{pattern: "GET /v1/vdis/{name}", id: "getVDI", answer: s.getVDI, out: VDI{},
+		{pattern: "GET /v1/vdis/{name}", id: "getVDI", need: access.Client, answer: s.getVDI, out: VDI{},
 			summary: "One VDI"},
-		{pattern: "DELETE /v1/vdis/{name}", id: "deleteVDI", answer: s.deleteVDI, out: Done{},
+		{pattern: "DELETE /v1/vdis/{name}", id: "deleteVDI", need: access.Operator, answer: s.deleteVDI, out: Done{},
 			summary: "Delete a VDI that has no writer; its snapshots stay"},
-		{pattern: "POST /v1/vdis/{name}/resize", id: "resizeVDI", answer: s.postResize, in: ResizeRequest{}, out: VDI{},
+		{pattern: "POST /v1/vdis/{name}/resize", id: "resizeVDI", need: access.Operator, answer: s.postResize, in: ResizeRequest{}, out: VDI{},
 			summary: "Make a VDI larger"},
-		{pattern: "POST /v1/vdis/{name}/snapshots", id: "takeSnapshot", answer: s.postSnapshot, in: SnapshotRequest{}, out: Snapshot{},
+		{pattern: "POST /v1/vdis/{name}/snapshots", id: "takeSnapshot", need: access.Client, answer: s.postSnapshot, in: SnapshotRequest{}, out: Snapshot{},
 			summary: "Take a snapshot; answers when it is complete"},
-		{pattern: "DELETE /v1/vdis/{name}/snapshots/{snapshot}", id: "deleteSnapshot", answer: s.deleteVDI, out: Done{},
+		{pattern: "DELETE /v1/vdis/{name}/snapshots/{snapshot}", id: "deleteSnapshot", need: access.Operator, answer: s.deleteVDI, out: Done{},
 			summary: "Delete a snapshot, by its tag or number"},
-		{pattern: "POST /v1/vdis/{name}/snapshots/{snapshot}/rollback", id: "rollBack", answer: s.postRollback, out: VDI{},
+		{pattern: "POST /v1/vdis/{name}/snapshots/{snapshot}/rollback", id: "rollBack", need: access.Operator, answer: s.postRollback, out: VDI{},
 			summary: "Return to a snapshot; later writes are lost"},
-		{pattern: "GET /v1/traffic", id: "getTraffic", answer: s.getTraffic, out: map[string]traffic.Load{},
+		{pattern: "GET /v1/traffic", id: "getTraffic", need: access.Reader, answer: s.getTraffic, out: map[string]traffic.Load{},
 			summary: "Throughput and latency of each busy VDI",
 			query:   []param{{"self", "1: only this node's part"}}},
-		{pattern: "POST /v1/traffic", id: "reportTraffic", answer: s.postTraffic, in: traffic.Report{}, out: Done{},
+		{pattern: "POST /v1/traffic", id: "reportTraffic", need: access.Client, harmless: true, answer: s.postTraffic, in: traffic.Report{}, out: Done{},
 			summary: "For sheep-nbd: add its requests to this node's metrics"},
 	}
 }
@@ -63,11 +64,14 @@ func (s *Server) getVDIs(_ http.ResponseWriter, r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return VDIsOf(m, s.knownUsage(r.Context())), nil
+	return VDIsOf(visible(r.Context(), m), s.knownUsage(r.Context())), nil
 }
 
 func (s *Server) getVDI(_ http.ResponseWriter, r *http.Request) (any, error) {
 	m, err := s.newest(r.Context())
+	if err == nil {
+		err = s.maySee(r.Context(), "getVDI", r.PathValue("name"))
+	}
 	if err != nil {
 		return nil, err
 	}

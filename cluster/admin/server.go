@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -81,6 +82,7 @@ type Server struct {
 	node LocalNode
 	log  *slog.Logger
 	http *http.Server
+	gate *access.Gate
 	dial func(addr string) *Client // to other nodes
 
 	page      Page
@@ -104,6 +106,7 @@ type Config struct {
 	Metrics []Metrics      // more for /metrics
 	Traffic *traffic.Table // where the node counts its clients' requests; an empty one
 	Page    Page           // serves / and /page/; the list of routes
+	Gate    *access.Gate   // checks rights; none, and everybody may do everything
 }
 
 // NewServer returns the API of node; Serve it. What also collects is part of /metrics: Latencies,
@@ -120,7 +123,7 @@ func NewServerOn(n Network, node LocalNode, log *slog.Logger, also ...Metrics) *
 // New returns the API of node; Serve it.
 func New(node LocalNode, cfg Config) *Server {
 	log := cmp.Or(cfg.Logger, slog.Default())
-	s := &Server{node: node, log: log, dial: NewClient, peers: map[string]*Client{}, page: cfg.Page, traffic: cmp.Or(cfg.Traffic, new(traffic.Table))}
+	s := &Server{node: node, log: log, gate: cfg.Gate, dial: NewClient, peers: map[string]*Client{}, page: cfg.Page, traffic: cmp.Or(cfg.Traffic, new(traffic.Table))}
 	if cfg.Network != nil {
 		s.dial = func(addr string) *Client { return NewClientOn(cfg.Network, addr) }
 	}
@@ -128,6 +131,7 @@ func New(node LocalNode, cfg Config) *Server {
 	s.metrics = metricsHandler(s, cfg.Metrics, log)
 	s.http = &http.Server{
 		Handler:           crashing(http.NewCrossOriginProtection().Handler(s.mux())),
+		ConnContext:       s.withIdentity,
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       2 * time.Minute,
 		MaxHeaderBytes:    16 << 10,
@@ -180,9 +184,9 @@ func (s *Server) getMap(_ http.ResponseWriter, r *http.Request) (any, error) {
 		}
 	}
 	if q := r.URL.Query(); q.Has("vdi") {
-		return m.Family(q.Get("vdi")), nil
+		return visible(r.Context(), m.Family(q.Get("vdi"))), s.maySee(r.Context(), "getMap", q.Get("vdi"))
 	}
-	return m, nil
+	return visible(r.Context(), m), nil
 }
 
 func (s *Server) getStatus(_ http.ResponseWriter, r *http.Request) (any, error) {
@@ -236,7 +240,10 @@ func (s *Server) statusOf(m *state.Map, nodes []Node) Status {
 	return st
 }
 
-func (s *Server) getNode(http.ResponseWriter, *http.Request) (any, error) {
+func (s *Server) getNode(_ http.ResponseWriter, r *http.Request) (any, error) {
+	if below(r.Context(), access.Reader) != nil { // enough to choose a node
+		return Node{ID: s.node.ID(), Self: &Self{Lease: s.node.Self().Lease}}, nil
+	}
 	return s.thisNode(), nil
 }
 
@@ -275,10 +282,13 @@ func (s *Server) getNodes(_ http.ResponseWriter, r *http.Request) (any, error) {
 	return s.allNodes(r.Context()), nil
 }
 
-func (s *Server) getHealth(http.ResponseWriter, *http.Request) (any, error) {
+func (s *Server) getHealth(_ http.ResponseWriter, r *http.Request) (any, error) {
 	d := s.known.Load()
+	why := "it was just started"
+	if below(r.Context(), access.Reader) != nil {
+		d, why = nil, "`sheep cluster info` says why"
+	}
 	if !s.node.Self().Lease {
-		why := "it was just started"
 		if d != nil && d.state() != "running" {
 			why = d.text
 		}
@@ -300,9 +310,10 @@ func (s *Server) getCondition(http.ResponseWriter, *http.Request) (any, error) {
 
 func (s *Server) getUsage(_ http.ResponseWriter, r *http.Request) (any, error) {
 	if r.URL.Query().Get("all") == "" {
-		return s.node.Usage(), nil
+		return s.visibleUsage(r.Context(), s.node.Usage()), nil
 	}
-	return s.allUsage(r.Context())
+	all, err := s.allUsage(r.Context())
+	return s.visibleUsage(r.Context(), all), err
 }
 
 func (s *Server) postPropose(w http.ResponseWriter, r *http.Request) (any, error) {
@@ -311,13 +322,18 @@ func (s *Server) postPropose(w http.ResponseWriter, r *http.Request) (any, error
 		return nil, err
 	}
 	if !allowed(cmd) {
-		return nil, fmt.Errorf("this is no administrator's command: %w", fs.ErrPermission)
+		const why = "this is no administrator's command"
+		if v := visitOf(r.Context()); v != nil {
+			v.recorded = true
+			s.gate.Record(v.caller, access.Describe(cmd), &access.Denial{Why: why})
+		}
+		return nil, fmt.Errorf("%s: %w", why, fs.ErrPermission)
 	}
 	return s.propose(r.Context(), cmd)
 }
 
-// propose returns nil once the command's result is known. It fills in a missing id and time.
-func (s *Server) propose(request context.Context, cmd *state.Command) (state.Result, error) {
+// agree returns nil once the command's result is known. It fills in a missing id and time.
+func (s *Server) agree(request context.Context, cmd *state.Command) (state.Result, error) {
 	cmd.ID = cmp.Or(cmd.ID, newID())
 	if cmd.Time.IsZero() {
 		cmd.Time = time.Now()
@@ -342,7 +358,7 @@ func (s *Server) propose(request context.Context, cmd *state.Command) (state.Res
 
 // allowed says which commands come from people. The others are nodes' own affair.
 func allowed(c *state.Command) bool {
-	return c.Set != nil || c.AddPool != nil || c.AlterCopy != nil || c.DefaultCopies != nil ||
+	return changesRights(c) || c.Set != nil || c.AddPool != nil || c.AlterCopy != nil || c.DefaultCopies != nil ||
 		c.CreateVDI != nil || c.DeleteVDI != nil || c.CloseVDI != nil || c.CloneVDI != nil || c.Rollback != nil ||
 		c.ResizeVDI != nil || c.RenameVDI != nil || c.ChangeKey != nil || c.SetVDI != nil || c.Unlock != nil || c.HandoverVDI != nil || c.EndHandover != nil || c.NodeOut != nil || c.Force != nil
 }
@@ -389,6 +405,7 @@ func (s *Server) postDiskAdd(w http.ResponseWriter, r *http.Request) (any, error
 	}
 	ctx, cancel := context.WithTimeoutCause(r.Context(), proposeWait, ErrNoAnswer)
 	defer cancel()
+	note(ctx, d.Disk)
 	if err := s.node.AddDisk(ctx, d.Disk); err != nil {
 		return nil, err
 	}
@@ -419,6 +436,7 @@ func (s *Server) postDiskRemove(w http.ResponseWriter, r *http.Request) (any, er
 	if err := body(w, r, &d); err != nil {
 		return nil, err
 	}
+	note(r.Context(), d.Disk)
 	if err := s.node.RemoveDisk(d.Disk); err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
@@ -76,17 +77,17 @@ type securable interface {
 
 func (s *Server) trustRoutes() []route {
 	return []route{
-		{pattern: "GET /v1/security", id: "getSecurity", answer: s.getSecurity, out: Security{},
+		{pattern: "GET /v1/security", id: "getSecurity", need: access.Reader, answer: s.getSecurity, out: Security{},
 			summary: "How far the cluster insists on TLS, its authority, and each node's certificate"},
-		{pattern: "POST /v1/security", id: "setSecurity", answer: s.securing(s.postSecurity), in: SecurityRequest{}, out: Security{},
+		{pattern: "POST /v1/security", id: "setSecurity", need: access.Administrator, answer: s.securing(s.postSecurity), in: SecurityRequest{}, out: Security{},
 			summary: "Take the next step to secure an open cluster"},
-		{pattern: "GET /v1/join-tokens", id: "listJoinTokens", answer: s.getJoinTokens, out: []JoinToken{},
+		{pattern: "GET /v1/join-tokens", id: "listJoinTokens", need: access.Administrator, answer: s.getJoinTokens, out: []JoinToken{},
 			summary: "The join tokens that still work, without their secrets"},
-		{pattern: "POST /v1/join-tokens", id: "createJoinToken", answer: s.securing(postJoinToken), in: JoinTokenRequest{}, out: JoinToken{},
+		{pattern: "POST /v1/join-tokens", id: "createJoinToken", need: access.Administrator, answer: s.securing(postJoinToken), in: JoinTokenRequest{}, out: JoinToken{},
 			summary: "Make a token with which nodes join"},
-		{pattern: "DELETE /v1/join-tokens/{id}", id: "deleteJoinToken", answer: s.securing(deleteJoinToken), out: Done{},
+		{pattern: "DELETE /v1/join-tokens/{id}", id: "deleteJoinToken", need: access.Administrator, answer: s.securing(deleteJoinToken), out: Done{},
 			summary: "End a join token"},
-		{pattern: "POST /v1/join", id: "join", answer: s.postJoin, in: JoinRequest{}, out: Done{},
+		{pattern: "POST /v1/join", id: "join", need: access.Administrator, answer: s.postJoin, in: JoinRequest{}, out: Done{},
 			summary: "Have this blank node join the cluster that made a token"},
 	}
 }

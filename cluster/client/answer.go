@@ -18,7 +18,7 @@ import (
 //	fenced                                    the session lapsed or was taken over: see renew
 //	read-only, gone                           again under the name's new vid; without one an error
 //	no space                                  an error; a resent write: again, a little later
-//	bad, invalid, failed                      an error
+//	bad, invalid, failed, denied              an error
 func (p *call) Answered(r *wire.Request, b *wire.Batch) {
 	if p.ownTry == ownAsked {
 		p.ownAnswered(b)
@@ -51,6 +51,8 @@ func (p *call) Answered(r *wire.Request, b *wire.Batch) {
 			return
 		}
 		p.job.settled(p.errorf(syscall.ENOSPC, r.Message), b)
+	case wire.StatusDenied:
+		p.job.settled(p.errorf(syscall.EPERM, r.Message), b)
 	case wire.StatusInvalid:
 		p.job.settled(p.errorf(syscall.EINVAL, r.Message), b)
 	case wire.StatusBad:

@@ -24,6 +24,11 @@ const (
 // is the one they are about.
 func (c *Client) Lookup(ctx context.Context, name, snap string) (*state.VDI, *state.Map, error) {
 	m := c.Map()
+	if m.Hides(name) { // a node says why, and records the attempt; the tender ends a granted session
+		if res, err := c.cfg.Propose(ctx, c.opensReader(name, snap, false)); err == nil && res.Code == state.Denied {
+			return nil, m, res.Err()
+		}
+	}
 	v, err := m.Lookup(name, snap)
 	if c.cfg.Latest == nil || !errors.Is(err, fs.ErrNotExist) && !(err == nil && m.Outlived(v)) {
 		return v, m, err

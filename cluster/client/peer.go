@@ -244,7 +244,7 @@ func (p *peer) greeted(conn *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		p.mu.Unlock()
 		return
 	}
-	if f.Status != wire.StatusOK {
+	if f.Status != wire.StatusOK && f.Status != wire.StatusDenied { // denied: each request is told so
 		p.mu.Unlock()
 		conn.Close(fmt.Errorf("greeting refused: %s %s", f.Status, f.Meta))
 		return

@@ -43,6 +43,9 @@ func (w *Watcher) Propose(ctx context.Context, cmd *state.Command) (state.Result
 
 func (w *Watcher) proposeOnce(ctx context.Context, meta []byte) (res state.Result, err error) {
 	b, err := w.ask(ctx, wire.KindPropose, meta)
+	if denied, ok := errors.AsType[*state.Error](err); ok {
+		return state.Result{Code: denied.Code, Error: denied.Text}, nil
+	}
 	if err != nil {
 		return res, err
 	}
@@ -60,8 +63,8 @@ func (w *Watcher) ask(ctx context.Context, kind wire.Kind, meta []byte) ([]byte,
 			break
 		}
 		b, err := w.askAt(ctx, addr, kind, meta)
-		if err == nil {
-			return b, nil
+		if _, denied := errors.AsType[*state.Error](err); err == nil || denied {
+			return b, err
 		}
 		last = fmt.Errorf("%s by way of %s: %w", kind, addr, err)
 	}
@@ -74,6 +77,9 @@ func (w *Watcher) askAt(ctx context.Context, addr string, kind wire.Kind, meta [
 	h, b, err := w.callers.Do(ctx, addr, wire.Header{Kind: kind}.WithLevel(state.NewestLevel), meta)
 	if err != nil {
 		return nil, err
+	}
+	if h.Status == wire.StatusDenied {
+		return nil, &state.Error{Code: state.Denied, Text: string(b)}
 	}
 	if h.Status != wire.StatusOK {
 		return nil, fmt.Errorf("%s: %s", h.Status, b)

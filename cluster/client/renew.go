@@ -149,7 +149,7 @@ func (s *session) renewOnce(ctx context.Context, r *renewal) (err error, final b
 	switch {
 	case errors.As(err, &refused):
 		r.try = nil
-		return err, false // if somebody else has it now, the next map says so
+		return err, refused.Code == state.Denied // if somebody else has it now, the next map says so
 	case ses == nil:
 		return err, false
 	}
@@ -182,7 +182,7 @@ func (s *session) mayRenew(m *state.Map, r *renewal) error {
 	v := s.disk(m)
 	switch {
 	case v == nil:
-		return fmt.Errorf("the VDI was deleted")
+		return fmt.Errorf("the VDI was deleted, or the right to it was revoked")
 	case s.c.unbroken(v, r.gen) == v.SessGen:
 		r.gen = v.SessGen
 		return nil

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"slices"
 	"strings"
@@ -27,7 +28,8 @@ type Watcher struct {
 	callers *wire.Callers // for proposals
 
 	cur    atomic.Pointer[state.Map]
-	first  chan struct{} // closed with the first map
+	first  chan struct{}           // closed with the first map
+	giveUp context.CancelCauseFunc // ends the wait for the first map
 	ended  chan struct{}
 	closed sync.Once
 	wg     sync.WaitGroup
@@ -50,6 +52,7 @@ const (
 	watchDialTimeout = time.Second
 	watchSilenceMax  = 3 * time.Second
 	watchPause       = 200 * time.Millisecond // after all nodes failed
+	deniedPause      = time.Second            // the same, if one has refused us
 	// that all nodes fail is logged at once, and then so often
 	complainEvery  = 5 * time.Second
 	keepInterval   = 2 * time.Second
@@ -65,6 +68,8 @@ func Watch(ctx context.Context, cfg WatchConfig) (*Watcher, error) {
 		cfg.Logger = slog.Default()
 	}
 	w := &Watcher{cfg: cfg, log: cfg.Logger, callers: wire.NewCallers(cfg.Net), first: make(chan struct{}), ended: make(chan struct{}), subs: map[chan struct{}]struct{}{}}
+	ctx, w.giveUp = context.WithCancelCause(ctx)
+	defer w.giveUp(nil)
 	w.wg.Go(w.follow)
 	if cfg.ID != "" {
 		w.wg.Go(w.keep)
@@ -75,6 +80,9 @@ func Watch(ctx context.Context, cfg WatchConfig) (*Watcher, error) {
 	case <-ctx.Done():
 		w.Close()
 		why := context.Cause(ctx)
+		if errors.Is(why, fs.ErrPermission) {
+			return nil, why
+		}
 		if w.why != nil {
 			why = fmt.Errorf("%w (%w)", why, w.why)
 		}
@@ -173,6 +181,7 @@ func (w *Watcher) follow() {
 	var complained time.Time
 	for {
 		var why error
+		var denials []error
 		for _, addr := range w.nodes() {
 			if w.done() {
 				return
@@ -182,9 +191,21 @@ func (w *Watcher) follow() {
 				w.log.Debug("watch the cluster", "node", addr, "error", err)
 				why = err
 			}
+			if e, ok := errors.AsType[*state.Error](why); ok && e.Code == state.Denied {
+				denials = append(denials, e)
+			}
 			if s.useful.Load() {
 				why = nil
 				break // begin again with the one that is best now
+			}
+		}
+		pause, next := watchPause, "start the nodes, or check the network to them"
+		if why != nil && len(denials) > 0 {
+			pause, next = deniedPause, "give this program a valid token, or start this machine's node"
+			// A node that is down may be the one that root's certificate has yet to come from.
+			if why = denials[0]; w.Map() == nil && len(denials) == len(w.nodes()) {
+				w.giveUp(why)
+				return
 			}
 		}
 		w.mu.Lock()
@@ -193,9 +214,9 @@ func (w *Watcher) follow() {
 		if now := time.Now(); why != nil && now.Sub(complained) >= complainEvery {
 			complained = now
 			w.log.Warn("no node of the cluster answers; trying on", "nodes", strings.Join(w.nodes(), ","), "error", why,
-				"next", "start the nodes, or check the network to them")
+				"next", next)
 		}
-		if w.pause(watchPause) {
+		if w.pause(pause) {
 			return
 		}
 	}
@@ -230,6 +251,7 @@ type watchStream struct {
 	frames atomic.Int64
 	busy   atomic.Bool // with a frame: a large map takes seconds to be read
 	maps   wire.MapReader
+	view   *state.Map // what the next KindView changes
 	ended  chan struct{}
 	err    error
 }
@@ -308,12 +330,20 @@ func (s *watchStream) Frame(conn *wire.Conn, f *wire.Frame, _ *wire.Batch) {
 				err = fmt.Errorf("it belongs to cluster %q, not to %s", m.Cluster, old.Cluster)
 				break
 			}
+			s.view = m
 			s.w.publish(m)
 		}
+	case wire.KindView:
+		if s.view, err = state.ApplyChange(s.view, f.Meta); err == nil {
+			s.w.publish(s.view)
+		}
 	case wire.KindCommand:
-		err = s.command(f.Meta)
+		s.view, err = nil, s.command(f.Meta)
 	case wire.KindWatch | wire.KindAnswer: // it does not tell its map
 		err = fmt.Errorf("%s: %s", f.Status, f.Meta)
+		if f.Status == wire.StatusDenied {
+			err = &state.Error{Code: state.Denied, Text: string(f.Meta)}
+		}
 	default:
 		return
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
 	"github.com/sheepdog-go/sheepdog/cluster/lead"
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
@@ -25,6 +26,7 @@ const (
 // engine, and answers the rest.
 type control struct {
 	n        *Node
+	gate     *access.Gate
 	requests chan struct{} // a token for each request that a goroutine answers
 	watchers chan struct{} // a token for each program that follows the map
 	encoded  encodedMap    // for watchers
@@ -36,7 +38,7 @@ const (
 )
 
 func newControl(n *Node) *control {
-	return &control{n: n, requests: make(chan struct{}, controlsMax), watchers: make(chan struct{}, watchersMax)}
+	return &control{n: n, gate: newGate(n), requests: make(chan struct{}, controlsMax), watchers: make(chan struct{}, watchersMax)}
 }
 
 // Closed forgets a connection.
@@ -71,7 +73,7 @@ func (k *control) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		k.takeClosed(f.Meta)
 		reply(c, f.Header, wire.StatusOK, nil, b)
 	case wire.KindWatch:
-		k.startWatch(c, f, b)
+		k.startWatch(c, f, b, k.watch)
 	case wire.KindPropose:
 		k.later(c, f, b, k.answerPropose)
 	case wire.KindExited:

@@ -73,7 +73,7 @@ func (n *Node) start() error {
 	n.started.Store(true)
 	run := n.life.wg.Go
 	run(func() { n.port.mux.Serve() })
-	run(func() { n.port.accept(n.control) })
+	run(func() { n.port.accept(n.control.connect) })
 	run(func() { n.port.net.Serve(n.life.ctx, n.port.through, n.nodeAt) })
 	run(n.followTrust)
 	run(n.keepTrust)

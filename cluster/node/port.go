@@ -45,14 +45,14 @@ func (n *Node) Sheepdog() net.Listener { return n.port.sheepdog }
 
 var errStopping = errors.New("this node is stopping")
 
-// accept has h handle the frames of all connections that come.
-func (p *port) accept(h wire.Handler) {
+// accept serves the frames of all connections that come. connect gives each its handler.
+func (p *port) accept(connect func(net.Conn) *wire.Conn) {
 	for {
 		nc, err := p.frames.Accept()
 		if err != nil {
 			return
 		}
-		c := wire.NewConn(nc, h)
+		c := connect(nc)
 		p.mu.Lock()
 		p.conns[c] = struct{}{}
 		ended := p.ended

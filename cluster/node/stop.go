@@ -93,6 +93,9 @@ func (n *Node) teardown(inOrder bool) error {
 		n.service.callers.Close()
 	}
 	n.life.wg.Wait()
+	if n.control != nil {
+		n.control.gate.Audit.Close()
+	}
 	var errs []error
 	if n.stores != nil {
 		err := n.stores.close()

@@ -14,7 +14,7 @@ import (
 // startWatch begins to send the map, and then the commands that change it. The meta is the index of
 // the map that the client has already (8 bytes), and its cluster. It is 0 or nothing if the client
 // has none.
-func (k *control) startWatch(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
+func (k *control) startWatch(c *wire.Conn, f *wire.Frame, b *wire.Batch, watch func(c *wire.Conn, at uint64, level int) error) {
 	var from uint64
 	if len(f.Meta) >= 8 {
 		from = binary.LittleEndian.Uint64(f.Meta)
@@ -42,7 +42,7 @@ func (k *control) startWatch(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	if !k.n.life.spawn(func() {
 		defer func() { <-k.watchers }()
 		defer k.n.levels.watching(c, level)()
-		if err := k.watch(c, from, level); err != nil {
+		if err := watch(c, from, level); err != nil {
 			reply(c, h, wire.StatusInvalid, []byte(err.Error()), nil)
 		}
 	}) {
@@ -54,13 +54,19 @@ func (k *control) startWatch(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 // them all. What waits for a watcher waits in its connection alone. A connection that takes nothing
 // is ended (package wire). An error is for the watcher, which gets nothing more.
 func (k *control) watch(c *wire.Conn, at uint64, level int) error {
+	return k.watchWhile(c, at, level, func() bool { return true })
+}
+
+// watchWhile is watch for as long as the watcher has the right.
+func (k *control) watchWhile(c *wire.Conn, at uint64, level int, allowed func() bool) error {
 	sub := k.n.cons.Subscribe()
 	defer sub.Cancel()
-	look := time.NewTicker(time.Second)
-	defer look.Stop()
 	first := at == 0
 	for {
 		list, ok := k.n.cons.Since(at)
+		if !allowed() {
+			return errRightsChanged
+		}
 		if first || !ok {
 			m, err := k.encoded.since(k.n.cons)
 			if err != nil {
@@ -78,20 +84,28 @@ func (k *control) watch(c *wire.Conn, at uint64, level int) error {
 			}
 		}
 		c.Flush()
-		select {
-		case <-sub.C:
-		case <-look.C:
-			if err := k.n.service.outdated(); err != nil {
-				c.Close(err)
-				return nil
-			}
-		case <-c.Ended():
-			return nil
-		case <-k.n.life.ctx.Done():
-			c.Close(errStopping)
+		if !k.nextLook(c, sub) {
 			return nil
 		}
 	}
+}
+
+// nextLook waits for a new map, or for a second. It says whether the watcher's connection goes on.
+func (k *control) nextLook(c *wire.Conn, sub *consensus.Subscription) bool {
+	select {
+	case <-sub.C:
+	case <-time.After(time.Second):
+	case <-c.Ended():
+		return false
+	case <-k.n.life.ctx.Done():
+		c.Close(errStopping)
+		return false
+	}
+	err := k.n.service.outdated()
+	if err != nil {
+		c.Close(err)
+	}
+	return err == nil
 }
 
 // encodedMap keeps the last map that was encoded, as long as it is being sent to a watcher. After a

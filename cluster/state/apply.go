@@ -96,6 +96,13 @@ func (e *edit) run(c *Command) *Error {
 		return e.changeTrust(c.Trust)
 	case c.Raise != nil:
 		return e.raise(c.Raise)
+	case c.SetUser != nil:
+		return e.setUser(c.SetUser)
+	case c.SetGrants != nil:
+		return e.setGrants(c.SetGrants)
+	case c.SetPublic != nil:
+		e.m.Access.PublicMetrics = c.SetPublic.Metrics
+		return nil
 	case c.AddPool != nil:
 		return e.addPool(c.AddPool)
 	case c.DefaultCopies != nil:
@@ -164,6 +171,7 @@ func (c *Command) count() int {
 		c.DeleteVDI != nil, c.CloseVDI != nil, c.FreezeVDI != nil, c.AbortClose != nil, c.CloneVDI != nil, c.Rollback != nil,
 		c.ResizeVDI != nil, c.RestoreVDI != nil, c.RenameVDI != nil, c.SetVDI != nil, c.Collected != nil, c.OpenSess != nil, c.OpenRead != nil, c.CloseSess != nil, c.Replayed != nil, c.Unlock != nil, c.Force != nil, c.Raise != nil,
 		c.ChangeKey != nil, c.AlterCopy != nil, c.DefaultCopies != nil, c.Transferred != nil, c.Trust != nil,
+		c.SetUser != nil, c.SetGrants != nil, c.SetPublic != nil,
 		c.HandoverVDI != nil, c.EndHandover != nil,
 	} {
 		if set {

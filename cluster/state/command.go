@@ -47,6 +47,10 @@ type Command struct {
 	Unlock     *Unlock     `json:"unlock,omitempty"`
 	Force      *Force      `json:"force,omitempty"`
 
+	SetUser   *SetUser   `json:"setUser,omitempty" level:"2"`
+	SetGrants *SetGrants `json:"setGrants,omitempty" level:"2"`
+	SetPublic *SetPublic `json:"setPublic,omitempty" level:"2"`
+
 	HandoverVDI *HandoverVDI `json:"handoverVDI,omitempty" level:"2"`
 	EndHandover *EndHandover `json:"endHandover,omitempty" level:"2"`
 
@@ -90,6 +94,7 @@ const (
 	Busy             // in use: held by another client, a snapshot is being taken
 	Wrong            // node of another cluster, unknown incarnation, duplicate identity
 	TooFew           // the set would have fewer than min-copies (R10)
+	Denied           // the proposer lacks the right; a node says so in place of proposing
 )
 
 // Format makes the cluster out of the nodes registered with raft so far.

@@ -46,6 +46,8 @@ func (c Code) Err() error {
 		return syscall.EBUSY
 	case Wrong:
 		return ErrWrong
+	case Denied:
+		return fs.ErrPermission
 	case TooFew:
 		return ErrTooFew
 	}

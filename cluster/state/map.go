@@ -44,6 +44,9 @@ type Map struct {
 	Sessions []*Session `json:"sessions"` // live write sessions, ordered by ID
 	Recent   recent     `json:"recent"`   // outcomes of the newest commands
 
+	// Access says who may do what, if the cluster is secure.
+	Access Access `json:"access,omitzero" level:"2"`
+
 	// FirstTerm is the term of new groups: 1. After the cluster was formatted again it is above
 	// every term of before, so that no message of before can pass for current.
 	FirstTerm uint64 `json:"firstTerm"`

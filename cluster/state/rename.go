@@ -24,6 +24,9 @@ func (e *edit) renameVDI(c *RenameVDI) *Error {
 	case v.State == Closing:
 		return refuse(Busy, "a snapshot of %s is being taken", c.Name)
 	}
+	if err := e.m.keepsRights(c); err != nil {
+		return err
+	}
 	e.moveOutlived(c.New)
 	mine := e.m.Snapshots(c.Name)
 	for _, a := range e.m.Chain(v.Vid) { // also deleted states in between

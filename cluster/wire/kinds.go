@@ -62,6 +62,9 @@ const (
 	KindKeep    Kind = 67 // a client program keeps its sessions alive: client id (L)
 	KindJoin    Kind = 68 // a node asks to be admitted to raft: JSON
 	KindWho     Kind = 69 // who are you: → JSON identity
+
+	// A node to a watcher that sees only a part of the map, in place of KindCommand.
+	KindView Kind = 80 // what state.EncodeChange writes
 )
 
 var kindNames = map[Kind]string{
@@ -79,7 +82,7 @@ var kindNames = map[Kind]string{
 
 	KindPropose: "propose", KindRenew: "renew", KindWatch: "watch", KindMap: "map",
 	KindCommand: "command", KindExited: "exited", KindClosed: "closed", KindKeep: "keep",
-	KindJoin: "join", KindWho: "who",
+	KindJoin: "join", KindWho: "who", KindView: "view",
 }
 
 func (k Kind) String() string {
@@ -113,10 +116,11 @@ const (
 	StatusOldConn    Status = 13 // a newer connection of this client is known (R15)
 	StatusGone       Status = 14 // missing: the thing named is not here
 	StatusElsewhere  Status = 15 // not done: another group is the home at map index Moved (R25)
+	StatusDenied     Status = 16 // the sender lacks the right; Meta is a sentence
 )
 
 var statusNames = [...]string{"ok", "not primary", "old term", "wrong incarnation", "behind", "fenced", "no space", "read-only", "bad block",
-	"invalid", "gap", "busy", "failed", "superseded connection", "gone", "elsewhere"}
+	"invalid", "gap", "busy", "failed", "superseded connection", "gone", "elsewhere", "denied"}
 
 func (s Status) String() string {
 	if int(s) < len(statusNames) {

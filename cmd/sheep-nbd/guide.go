@@ -29,6 +29,7 @@ var completions = complete.Sources{
 	"NAME":         complete.Exports,
 	"--socket":     complete.Files,
 	"--key-file":   complete.Files,
+	"--token-file": complete.Files,
 	"--pid-file":   complete.Files,
 	"--connect":    complete.Files,
 	"--disconnect": complete.Files,

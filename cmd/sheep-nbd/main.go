@@ -19,6 +19,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/args"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/certs"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/complete"
@@ -62,6 +63,7 @@ type options struct {
 	level    string
 	device   deviceOptions
 	key      keyOptions
+	token    *access.Token   // nil: none
 	security *certs.Security // by TCP
 }
 
@@ -119,6 +121,7 @@ func newApp(out, errs io.Writer) *cli.App {
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "address", Aliases: []string{"a"}, EnvVars: []string{"SHEEP_ADDRESS"}, DefaultText: "this machine's node and those that it joins",
 				Usage: "nodes to learn the cluster from: `HOST[:PORT],...`; any one that answers will do"},
+			&cli.StringFlag{Name: "token-file", DefaultText: "$SHEEP_TOKEN, or $SHEEP_TOKEN_FILE", Usage: "`FILE` with a user's token for a secure cluster"},
 			&cli.StringFlag{Name: "socket", Aliases: []string{"k"}, Usage: "listen on the unix socket `PATH`; sockets that systemd passes take the place of this, -b and -p"},
 			&cli.StringFlag{Name: "bind", Aliases: []string{"b"}, Value: "127.0.0.1", Usage: "listen on `HOST`"},
 			&cli.IntFlag{Name: "port", Aliases: []string{"p"}, Value: defaultNBDPort, Usage: "listen on `PORT`"},
@@ -235,5 +238,6 @@ func parse(c *cli.Context) (*options, error) {
 	if len(o.nodes) == 0 {
 		return usage("-a names no node")
 	}
-	return o, nil
+	o.token, err = parseToken(c)
+	return o, err
 }

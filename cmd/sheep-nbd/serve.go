@@ -14,8 +14,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
@@ -38,7 +40,8 @@ func serve(ctx context.Context, o *options) error {
 		return err
 	}
 	defer disks.close()
-	backend := newCounted(vdi.NewBackend(disks.client, vdi.BackendOptions{ReadOnly: o.readOnly, Only: o.target, As: o.export, Description: o.describe, Keys: disks.keys}), o.clients)
+	backend := newCounted(vdi.NewBackend(disks.client, vdi.BackendOptions{ReadOnly: o.readOnly, Only: o.target, As: o.export, Description: o.describe, Keys: disks.keys,
+		Gate: disks.gate, AccessFile: o.security.HasAccessFile()}), o.clients)
 	observe, stop := disks.countTraffic()
 	defer stop()
 	p, err := openPorts(ctx, o, backend, observe, log)
@@ -79,6 +82,8 @@ func until(ctx context.Context, o *options, backend *counted, served <-chan erro
 
 // disks is the cluster as this program sees it.
 type disks struct {
+	network wire.Network
+	gate    *access.Gate
 	watcher *client.Watcher
 	client  *client.Client
 	vdi     *state.VDI  // what the target names, as it was found
@@ -88,17 +93,21 @@ type disks struct {
 func (d *disks) close() {
 	d.client.Close()
 	d.watcher.Close()
+	d.gate.Audit.Close()
 }
 
 // connect finds the cluster and the VDI in it.
 func connect(ctx context.Context, o *options, log *slog.Logger) (*disks, error) {
 	host, _ := os.Hostname()
 	owner := fmt.Sprintf("sheep-nbd %d on %s", os.Getpid(), host)
-	id := fmt.Sprintf("sheep-nbd-%d-%x", os.Getpid(), time.Now().UnixNano())
+	id := nodes.ClientID("sheep-nbd", o.token)
 	wait, cancel := context.WithTimeoutCause(ctx, o.connect, fmt.Errorf("none within %v; is a sheep daemon running there? Name others with -a", o.connect))
 	defer cancel()
-	network := nodes.Network(o.nodes...)
+	network := nodes.Network(o.token, o.nodes...)
 	w, err := client.Watch(wait, client.WatchConfig{Nodes: o.nodes, Net: network, ID: id, Logger: log})
+	if errors.Is(err, fs.ErrPermission) {
+		return nil, err
+	}
 	if err != nil {
 		return nil, connectError{err}
 	}
@@ -109,7 +118,10 @@ func connect(ctx context.Context, o *options, log *slog.Logger) (*disks, error) 
 	}
 	name, snap := vdi.SplitName(o.target)
 	v, m, err := c.Lookup(ctx, name, snap)
-	d := &disks{watcher: w, client: c, vdi: v}
+	d := &disks{watcher: w, client: c, vdi: v, network: network, gate: newGate(c.Map, log)}
+	if denied := d.checkRights(m, o); denied != nil {
+		err = denied
+	}
 	if err == nil {
 		err = d.unlock(ctx, o.key)
 	}

@@ -113,7 +113,7 @@ func (s *shell) archiveAt(ctx context.Context, to string, from *state.Map, f fun
 	if _, _, err := net.SplitHostPort(host); err != nil {
 		host = net.JoinHostPort(strings.Trim(host, "[]"), fmt.Sprint(defaultPort))
 	}
-	return clientAt(ctx, host, func(_ context.Context, cl *client.Client, propose proposer) error {
+	return clientAt(ctx, host, "SHEEP_TARGET_TOKEN", func(_ context.Context, cl *client.Client, propose proposer) error {
 		t, err := archive.NewCluster(backup.Target{Client: cl, Propose: propose}, from)
 		if err != nil {
 			return err

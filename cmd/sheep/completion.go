@@ -48,6 +48,18 @@ var completions = complete.Sources{
 	"vdi import NAME":         {},
 	"vdi snapshot --snapshot": {},
 	"tls NAME":                {},
+
+	"access USER":        complete.Users,
+	"access --user":      complete.Users,
+	"access PATTERN":     complete.VDIs,
+	"access --vdi":       complete.VDIs,
+	"access ROLE":        complete.OneOf("client", "reader", "operator", "administrator"),
+	"access --role":      complete.OneOf("client", "reader", "operator", "administrator"),
+	"access RIGHT":       complete.OneOf("read", "write"),
+	"access WHO":         complete.OneOf("everybody", "readers"),
+	"access --kind":      complete.OneOf("change", "open", "refusal"),
+	"access create USER": {},
+	"access ID":          {},
 }
 
 func clusterSettingKeys(context.Context, *args.Line, string) (words []complete.Word) {

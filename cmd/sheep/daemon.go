@@ -107,7 +107,7 @@ func daemonOptions(c *cli.Context) (*daemon.Options, error) {
 			return nil, err
 		}
 	}
-	if o.Security, err = nbdSecurity(c); err != nil {
+	if o.Security, err = nbdSecurity(c, o.Node.Secure); err != nil {
 		return nil, err
 	}
 	if o.Node.NBD != "" {
@@ -143,8 +143,11 @@ func sheepdogReach(c *cli.Context) daemon.Reach {
 }
 
 // nbdSecurity reads the flags about TLS.
-func nbdSecurity(c *cli.Context) (*certs.Security, error) {
+func nbdSecurity(c *cli.Context, secure bool) (*certs.Security, error) {
 	s, err := certs.FromFlags(c, "nbd-")
+	if err == nil && secure {
+		err = s.JoinCluster()
+	}
 	if errors.Is(err, certs.ErrUsage) {
 		return nil, usageError(err)
 	}

@@ -22,6 +22,8 @@ var guide = &manual.Guide{Arguments: argumentWords, Examples: examples, Sections
 	{Title: "ENVIRONMENT", Terms: [][2]string{
 		{"SHEEP_ADDRESS", "the nodes to ask, unless --address names them"},
 		{"SHEEP_KEY_FILE, SHEEP_KEY_COMMAND", "the keys of encrypted VDIs, unless an option names them"},
+		{"SHEEP_TOKEN", "a user's token for a secure cluster"},
+		{"SHEEP_TOKEN_FILE", "a file that holds the token"},
 	}},
 	{Title: "FILES", Terms: [][2]string{
 		{"/etc/sheepdog/sheep.conf", "the options of this machine's node; commands find its address there"},
@@ -63,6 +65,14 @@ var argumentWords = map[string]string{
 	"vdi set KEY":       "one of the settings above, with = and its value",
 	"vdi KEY":           "an attribute's name",
 	"vdi VALUE":         "the attribute's value",
+
+	"access USER":    "a user's name",
+	"access ROLE":    roleWords,
+	"access RIGHT":   "read or write; write includes read",
+	"access PATTERN": "a VDI's name, a pattern such as 'web-*', or NAME:SNAP for snapshots alone",
+	"access ID":      "a token's id, as sheep access token list shows it",
+	"access DIR":     "the directory for the certificates and the key",
+	"access WHO":     "everybody or readers",
 
 	"backup DIR":      "the directory that holds the backups",
 	"backup run NAME": "a VDI's name, or a pattern such as 'vm*'",
@@ -133,6 +143,19 @@ var examples = map[string][]string{
 	"backup list":    {"sheep backup list /mnt/backup", "sheep backup list /mnt/backup --late 2h"},
 	"backup restore": {"sheep backup restore /mnt/backup db db-old --at 2026-12-20"},
 	"backup check":   {"sheep backup check /mnt/backup"},
+
+	"access list":         {"sheep access list"},
+	"access create":       {"sheep access create host1 >host1.token", "sheep access create alice --role operator --for 90d"},
+	"access delete":       {"sheep access delete alice"},
+	"access role":         {"sheep access role alice administrator"},
+	"access grant":        {"sheep access grant host1 write 'web-*'", "sheep access grant host1 read debian:v1"},
+	"access revoke":       {"sheep access revoke host1 'web-*'"},
+	"access token create": {"sheep access token create host1 --for 12h"},
+	"access token list":   {"sheep access token list"},
+	"access token delete": {"sheep access token delete host1 3fa85f6457174562"},
+	"access certificate":  {"sheep access certificate /etc/pki/sheepdog -a 10.0.0.1"},
+	"access metrics":      {"sheep access metrics everybody"},
+	"access log":          {"sheep access log --vdi web-1 --since 7d", "sheep access log --kind refusal --json"},
 
 	"tls init":   {"sheep tls init --host node1,10.0.0.1"},
 	"tls server": {"sheep tls server ./node2 --host node2,10.0.0.2"},

@@ -88,6 +88,7 @@ func (s *shell) app() *cli.App {
 			s.nodeCommand(),
 			s.vdiCommand(),
 			s.backupCommand(),
+			s.accessCommand(),
 			s.tlsCommand(),
 			s.diskCommand(),
 			s.completionCommand(),

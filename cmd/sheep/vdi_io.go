@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -64,18 +65,25 @@ func (s *shell) withClient(c *cli.Context, f func(ctx context.Context, cl *clien
 	if err != nil {
 		return err
 	}
-	return clientAt(c.Context, addr, f)
+	return clientAt(c.Context, addr, nodes.TokenVariable, f)
 }
 
-// clientAt is a client of the cluster that a node belongs to.
-func clientAt(ctx context.Context, addr string, f func(ctx context.Context, cl *client.Client, propose proposer) error) error {
+// clientAt is a client of the cluster that a node belongs to, with the token in a variable.
+func clientAt(ctx context.Context, addr, variable string, f func(ctx context.Context, cl *client.Client, propose proposer) error) error {
 	host, _ := os.Hostname()
-	id := fmt.Sprintf("sheep-%d-%x", os.Getpid(), time.Now().UnixNano())
+	token, err := nodes.TokenIn(variable)
+	if err != nil {
+		return err
+	}
+	id := nodes.ClientID("sheep", token)
 	log := slog.New(slog.DiscardHandler)
 	wait, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	network := nodes.Network(nodes.Home()...)
+	network := nodes.Network(token, nodes.Home()...)
 	w, err := client.Watch(wait, client.WatchConfig{Nodes: []string{addr}, Net: network, ID: id, Logger: log})
+	if errors.Is(err, os.ErrPermission) {
+		return err
+	}
 	if err != nil {
 		return systemf("%w", err)
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"net"
 	"net/http"
 	"slices"
 	"time"
@@ -26,8 +27,10 @@ type Report struct {
 
 // Send empties the counter of v into a node's table once a second, and once more when ctx ends. It
 // stays with one node until that node fails. It repeats no report, so no request counts twice.
-func Send(ctx context.Context, c *Counter, v *state.VDI, agreed func() *state.Map) {
-	client := &http.Client{Timeout: reportWait, Transport: new(http.Transport)} // no proxy
+func Send(ctx context.Context, c *Counter, v *state.VDI, agreed func() *state.Map, dial func(string, time.Duration) (net.Conn, error)) {
+	client := &http.Client{Timeout: reportWait, Transport: &http.Transport{ // no proxy
+		DialContext: func(_ context.Context, _, addr string) (net.Conn, error) { return dial(addr, reportWait) },
+	}}
 	defer client.CloseIdleConnections()
 	tick := time.NewTicker(reportEvery)
 	defer tick.Stop()

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/tables"
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
@@ -93,7 +94,7 @@ func (a *Access) Allows(client, export string) bool {
 			continue
 		}
 		for _, pattern := range l.exports {
-			if glob(pattern, export) {
+			if state.Glob(pattern, export) {
 				return true
 			}
 		}
@@ -120,26 +121,4 @@ func (a *Access) authorize(p nbd.Peer, export string) error {
 		return fmt.Errorf("%s may not open export %q: %w", client, export, fs.ErrPermission)
 	}
 	return nil
-}
-
-// glob matches a whole text; * stands for any characters. It never goes back further than to the
-// last star, so its time is bounded by the product of the lengths.
-func glob(pattern, text string) bool {
-	star, mark, p, t := -1, 0, 0, 0
-	for t < len(text) {
-		switch {
-		case p < len(pattern) && pattern[p] == '*':
-			star, mark = p, t
-			p++
-		case p < len(pattern) && pattern[p] == text[t]:
-			p++
-			t++
-		case star >= 0:
-			mark++
-			p, t = star+1, mark
-		default:
-			return false
-		}
-	}
-	return strings.Trim(pattern[p:], "*") == ""
 }

@@ -140,13 +140,17 @@ func (a *Authority) Issue(dir, kind, name string, hosts []string, valid time.Dur
 	if err != nil {
 		return fmt.Errorf("sign a certificate for %s: %w", name, err)
 	}
+	return writeDir(dir, kind, key, der, a.cert.Raw)
+}
+
+func writeDir(dir, kind string, key crypto.Signer, der, authority []byte) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("make the directory for certificates: %w", err)
 	}
 	if err := writePair(dir, certFile(kind), keyFile(kind), der, key); err != nil {
 		return err
 	}
-	return writeFile(filepath.Join(dir, caCert), pemOf("CERTIFICATE", a.cert.Raw), 0o644)
+	return writeFile(filepath.Join(dir, caCert), pemOf("CERTIFICATE", authority), 0o644)
 }
 
 func template(name string, valid time.Duration) (*x509.Certificate, error) {

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
 
@@ -117,7 +118,7 @@ func FuzzAccess(f *testing.F) {
 		if a, err := parseAccess(strings.NewReader(list)); err == nil {
 			a.Allows("a", export)
 		}
-		if !glob("*", export) || !glob(strings.ReplaceAll(export, "*", "?")+"*", strings.ReplaceAll(export, "*", "?")) {
+		if !state.Glob("*", export) || !state.Glob(strings.ReplaceAll(export, "*", "?")+"*", strings.ReplaceAll(export, "*", "?")) {
 			t.Error("a star does not match", export)
 		}
 	})

@@ -33,11 +33,13 @@ func Flags(prefix string) []cli.Flag {
 type Security struct {
 	Mode     nbd.TLSMode
 	Insecure bool
-	dir      string
-	verify   bool
-	access   string // the list's file
-	limited  bool   // there is one
-	prefix   string
+	// OfCluster says that the node serves with its cluster's certificates, not with those in dir.
+	OfCluster bool
+	dir       string
+	verify    bool
+	access    string // the list's file
+	limited   bool   // there is one
+	prefix    string
 }
 
 // FromFlags reads the flags. Errors of wording wrap ErrUsage.
@@ -90,7 +92,7 @@ var ErrUsage = errors.New("Invalid")
 // Check refuses an address that other machines reach, unless there is TLS or somebody said that it
 // may be.
 func (s *Security) Check(ctx context.Context, address string) error {
-	if s.Mode == nbd.TLSRequired || s.Insecure {
+	if s.Mode == nbd.TLSRequired || s.Insecure || s.OfCluster {
 		return nil
 	}
 	local, err := loopback(ctx, address)
@@ -126,7 +128,7 @@ func loopback(ctx context.Context, address string) (bool, error) {
 // of who may open what are read again when they change; who is connected stays.
 func (s *Security) Apply(cfg nbd.Config, log *slog.Logger) (nbd.Config, error) {
 	cfg.TLSMode = s.Mode
-	if s.Mode != nbd.TLSOff {
+	if s.Mode != nbd.TLSOff && !s.OfCluster {
 		t, err := ServerConfig(s.dir, s.verify, log)
 		if err != nil {
 			return cfg, err

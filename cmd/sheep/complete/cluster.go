@@ -22,6 +22,7 @@ var (
 	Exports    = asking(exports)    // NAME, and NAME:SNAP once the colon is typed
 	Attributes = asking(attributes) // keys of the VDI in the first argument
 	NodeIDs    = asking(nodeIDs)
+	Users      = asking(users)
 )
 
 // question is a completion that needs the cluster.
@@ -113,6 +114,14 @@ func attributes(ctx context.Context, q question) (words []Word) {
 		for _, a := range v.Attributes {
 			words = append(words, Word{Text: string(a.Key)})
 		}
+	}
+	return words
+}
+
+func users(ctx context.Context, q question) (words []Word) {
+	table, _ := q.node.Access(ctx)
+	for _, u := range table.Users {
+		words = append(words, Word{u.Name, string(u.Role)})
 	}
 	return words
 }

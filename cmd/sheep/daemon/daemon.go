@@ -87,12 +87,12 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 	}
 	n.gateway = newGateway(n.Node, o, log)
 	requests := newRequestCounters()
-	n.nbd, err = newNBDServers(o, o.nbdConfig(log, requests, n.gateway), n.gateway)
+	n.nbd, err = newNBDServers(o, o.nbdConfig(log, requests, n.gateway), n.gateway, listeners)
 	if err != nil {
 		closeAll(listeners)
 		return nil, errors.Join(err, n.Node.Stop(ctx))
 	}
-	n.admin = admin.New(&localNode{n}, admin.Config{Network: n.Net(), Logger: log, Traffic: &n.gateway.traffic, Page: page.Serve,
+	n.admin = admin.New(&localNode{n}, admin.Config{Network: n.Net(), Logger: log, Traffic: &n.gateway.traffic, Page: page.Serve, Gate: n.Gate(),
 		Metrics: append(n.nbd.metrics(), requests.all(), admin.Limits(n.Map, n.gateway.limited))})
 	n.serve(func() error { return n.admin.Serve(n.HTTP()) })
 	for _, l := range listeners {

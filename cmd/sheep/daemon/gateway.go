@@ -51,7 +51,7 @@ func (g *gateway) open(first func(*client.Client, *vdi.Backend)) {
 		g.log.Error("NBD clients cannot be served", "err", err, "next", "restart this node")
 		return
 	}
-	b := vdi.NewBackend(c, vdi.BackendOptions{Keys: g.options.Keys})
+	b := vdi.NewBackend(c, vdi.BackendOptions{Keys: g.options.Keys, Gate: g.node.Gate(), AccessFile: g.options.Security.HasAccessFile()})
 	first(c, b)
 	g.ready.Store(&served{c, b})
 	close(g.opened)

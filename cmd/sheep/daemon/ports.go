@@ -10,9 +10,13 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/certs"
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
@@ -24,7 +28,7 @@ type nbdServers struct {
 	tls        *tls.Config // of tcp; nil without
 }
 
-func newNBDServers(o *Options, cfg nbd.Config, b nbd.Backend) (s nbdServers, err error) {
+func newNBDServers(o *Options, cfg nbd.Config, b *gateway, listeners []net.Listener) (s nbdServers, err error) {
 	if s.local, err = nbd.NewServer(cfg, b); err != nil {
 		return s, err
 	}
@@ -32,8 +36,29 @@ func newNBDServers(o *Options, cfg nbd.Config, b nbd.Backend) (s nbdServers, err
 		return s, err
 	}
 	s.tls = cfg.TLS
+	if o.Security.OfCluster {
+		cfg.TLS, cfg.Authorize = b.node.Trust().ServerConfig(), b.usersOnly
+		if slices.ContainsFunc(listeners, beyondLoopback) {
+			cfg.TLSMode = nbd.TLSRequired
+		}
+	}
 	s.tcp, err = nbd.NewServer(cfg, b)
 	return s, err
+}
+
+// usersOnly guards a port with the cluster's certificates while the gate still admits strangers.
+// That port may be on another network than the nodes.
+func (g *gateway) usersOnly(p nbd.Peer, _ string) error {
+	gate := g.node.Gate()
+	if p.TLS != nil && gate.Security() < state.RequireTLS && gate.NBDCaller(p.Addr, p.TLS, false).Kind != trust.Client {
+		return &access.Denial{Why: "this port needs a certificate from `sheep access certificate`"}
+	}
+	return nil
+}
+
+func beyondLoopback(l net.Listener) bool {
+	at, ok := l.Addr().(*net.TCPAddr)
+	return ok && !at.IP.IsLoopback()
 }
 
 // metrics are those that only a node with TLS has.

@@ -5,6 +5,9 @@ import (
 	"net"
 	"path/filepath"
 
+	"github.com/sheepdog-go/sheepdog/cluster/access"
+	"github.com/sheepdog-go/sheepdog/cluster/audit"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 	"github.com/sheepdog-go/sheepdog/vdi/sheepdog/server"
@@ -36,7 +39,7 @@ func (n *Node) serveSheepdog() *server.Server {
 		fsys = vfs.OS{}
 	}
 	s := server.New(server.Config{
-		Propose: n.Propose, Latest: n.Latest, Formatted: func() bool { return n.Cluster() != "" }, Admit: o.admitSheepdog,
+		Propose: n.Propose, Latest: n.Latest, Formatted: func() bool { return n.Cluster() != "" }, Admit: n.admitSheepdog,
 		FS: fsys, LockFile: filepath.Join(o.Node.Dirs[0], sheepdogLocks), Logger: n.log,
 	})
 	s.Serve(n.Sheepdog())
@@ -53,6 +56,21 @@ func (n *Node) serveSheepdog() *server.Server {
 }
 
 // admitSheepdog says why a connection is not served.
+func (n *Node) admitSheepdog(nc net.Conn) error {
+	gate := n.Gate()
+	caller := gate.NBDCaller(nc.RemoteAddr(), nil, false)
+	caller.Via = "sheepdog"
+	err := n.options.admitSheepdog(nc)
+	// The protocol can delete disks, so a secure node opens it to loopback only if it is told to.
+	allowed := nc.LocalAddr().Network() == "unix" || caller.Admitted != "" && n.options.Sheepdog == ReachAll
+	if gate.Security() == state.RequireTLS && !allowed {
+		err = &access.Denial{Why: "this cluster is secure, and the original protocol has no authentication: use the node's unix socket"}
+	}
+	gate.Record(caller, audit.Entry{Kind: audit.Opened, Action: "connect"}, err)
+	return err
+}
+
+// admitSheepdog says why the flags do not allow a connection.
 func (o *Options) admitSheepdog(nc net.Conn) error {
 	from, _ := nc.RemoteAddr().(*net.TCPAddr)
 	switch {

@@ -1,14 +1,20 @@
 package nodes
 
 import (
+	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
-// Network is a program's way to one cluster. If this machine's node is among home (host:port), or
-// is dialled, root gets a certificate from it.
-func Network(home ...string) wire.Network { return trust.NewDialer(trust.DialerConfig{Home: home}) }
+// Network is a program's way to one cluster, as the user of a token. Without a token root gets a
+// certificate from this machine's node, if that is among home (host:port) or is dialled.
+func Network(token *access.Token, home ...string) wire.Network {
+	if token != nil {
+		return &userNetwork{token: token}
+	}
+	return trust.NewDialer(trust.DialerConfig{Home: home})
+}
 
 // Home is where the machine's configuration has its node.
 func Home() []string {
@@ -18,5 +24,11 @@ func Home() []string {
 	return nil
 }
 
-// Admin returns a client of the node at addr.
-func Admin(addr string) *admin.Client { return admin.NewClientOn(Network(Home()...), addr) }
+// Admin returns a client of the node at addr, with the environment's token.
+func Admin(addr string) *admin.Client {
+	token, err := Token()
+	if err != nil {
+		return admin.NewClientOn(noNetwork{err}, addr)
+	}
+	return admin.NewClientOn(Network(token, Home()...), addr)
+}

@@ -1,0 +1,173 @@
+package admin
+
+import (
+	"context"
+	"crypto/x509"
+	"io/fs"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/access"
+	"github.com/sheepdog-go/sheepdog/cluster/audit"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
+)
+
+// AccessTable is the table of users, as far as the caller may see it.
+type AccessTable struct {
+	state.Access
+	Authority string `json:"authority" description:"SHA-256 of the authority's public key"`
+	Enforced  bool   `json:"enforced" description:"false: plain connections may still do everything"`
+}
+
+// LoginRequest asks for the certificate of a token's key. It holds no secret, and the certificate
+// is useless without the token.
+type LoginRequest struct {
+	User      string `json:"user" required:"true"`
+	PublicKey []byte `json:"publicKey" required:"true" description:"PKIX, DER"`
+}
+
+// ServerCertificateRequest asks for the certificate of an NBD server.
+type ServerCertificateRequest struct {
+	Hosts     []string `json:"hosts" required:"true" description:"its names and addresses"`
+	PublicKey []byte   `json:"publicKey" required:"true" description:"PKIX, DER"`
+}
+
+// Signed is a new certificate and that of its authority, both in DER.
+type Signed struct {
+	Certificate []byte `json:"certificate"`
+	Authority   []byte `json:"authority"`
+}
+
+const (
+	// userCertificateLife can be long, because each use is checked against the table.
+	userCertificateLife   = 10 * 365 * 24 * time.Hour
+	serverCertificateLife = 365 * 24 * time.Hour
+	loginBytesMax         = 4096
+	loginTimeout          = 10 * time.Second
+)
+
+var errNotSecure = refuse(fs.ErrInvalid, "this cluster is not secure, so it has no users and no audit log: see `sheep cluster secure`")
+
+func (s *Server) accessRoutes() []route {
+	return []route{
+		{pattern: "GET /v1/access", id: "getAccess", need: access.Client, answer: s.getAccess, out: AccessTable{},
+			summary: "The users and their rights; a user below an operator sees only itself"},
+		{pattern: "POST /v1/login", id: "login", need: access.Anybody, harmless: true, answer: s.postLogin, in: LoginRequest{}, out: Signed{},
+			summary: "Get the client certificate for a token's public key"},
+		{pattern: "POST /v1/server-certificate", id: "signServer", need: access.Administrator, answer: s.postServerCertificate,
+			in: ServerCertificateRequest{}, out: Signed{}, summary: "Get a certificate for an NBD server, such as sheep-nbd"},
+		{pattern: "GET /v1/audit", id: "getAudit", need: access.Operator, answer: s.getAudit, out: AuditLog{},
+			summary: "Who did what, from all nodes, oldest first", query: auditQuery},
+	}
+}
+
+// authority is the certificate of the cluster's authority.
+func (s *Server) authority(ctx context.Context) (*x509.Certificate, error) {
+	if visitOf(ctx) == nil {
+		return nil, errNotSecure
+	}
+	if cert := s.gate.Member.Authority(); cert != nil {
+		return cert, nil
+	}
+	return nil, state.ErrUnformatted
+}
+
+func (s *Server) getAccess(_ http.ResponseWriter, r *http.Request) (any, error) {
+	authority, err := s.authority(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	m, err := s.newest(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	table := AccessTable{m.Access, trust.Fingerprint(authority.PublicKey), s.gate.Security() == state.RequireTLS}
+	table.Users = append([]*state.User{}, visible(r.Context(), m).Access.Users...)
+	return table, nil
+}
+
+func (s *Server) postLogin(w http.ResponseWriter, r *http.Request) (any, error) {
+	authority, err := s.authority(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	var q LoginRequest
+	http.NewResponseController(w).SetReadDeadline(time.Now().Add(loginTimeout))
+	r.Body = http.MaxBytesReader(w, r.Body, loginBytesMax)
+	if err := body(w, r, &q); err != nil {
+		return nil, err
+	}
+	key, err := x509.ParsePKIXPublicKey(q.PublicKey)
+	if err != nil {
+		return nil, refuse(fs.ErrInvalid, "the field publicKey takes a key in PKIX form")
+	}
+	c := &access.Caller{Identity: trust.Identity{Kind: trust.Client, Name: q.User, Key: trust.Fingerprint(key)}, From: r.RemoteAddr, Via: "http"}
+	if _, err := s.gate.Rights(s.node.Map(), c); err != nil {
+		s.gate.Record(c, audit.Entry{Action: "login"}, err)
+		return nil, s.refusal(c, err)
+	}
+	cert, err := s.gate.Member.SignClient(q.User, key, userCertificateLife)
+	return Signed{cert, authority.Raw}, err
+}
+
+func (s *Server) postServerCertificate(w http.ResponseWriter, r *http.Request) (any, error) {
+	authority, err := s.authority(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	var q ServerCertificateRequest
+	if err := body(w, r, &q); err != nil {
+		return nil, err
+	}
+	note(r.Context(), strings.Join(q.Hosts, ","))
+	key, err := x509.ParsePKIXPublicKey(q.PublicKey)
+	if err != nil || len(q.Hosts) == 0 {
+		return nil, refuse(fs.ErrInvalid, "a server's certificate needs hosts, and a public key in PKIX form")
+	}
+	cert, err := s.gate.Member.SignServer(q.Hosts, key, serverCertificateLife)
+	return Signed{cert, authority.Raw}, err
+}
+
+func changesRights(c *state.Command) bool {
+	return c.SetUser != nil || c.SetGrants != nil || c.SetPublic != nil
+}
+
+// spread waits until the nodes in service have applied a change, so that it holds everywhere when
+// its proposer hears of it. A node that is cut off for longer loses its lease.
+func (s *Server) spread(ctx context.Context, index uint64) {
+	ctx, cancel := context.WithTimeout(ctx, fanOutWait)
+	defer cancel()
+	s.node.Wait(ctx, index)
+	each(nodesOf(s.node.Map()), func(_ int, n *Node) {
+		for n.ID != s.node.ID() && n.State != "down" {
+			if answer, err := s.peer(n.addr()).Node(ctx); err != nil || answer.Self == nil || answer.Self.Index >= index {
+				return
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+	})
+}
+
+// Access asks for the table of users.
+func (c *Client) Access(ctx context.Context) (AccessTable, error) {
+	var t AccessTable
+	return t, c.ask(ctx, http.MethodGet, "/v1/access", nil, &t)
+}
+
+// Login asks for the certificate of a token.
+func (c *Client) Login(ctx context.Context, t *access.Token) (Signed, error) {
+	var s Signed
+	key, err := x509.MarshalPKIXPublicKey(t.Key.Public())
+	if err != nil {
+		return s, err
+	}
+	return s, c.ask(ctx, http.MethodPost, "/v1/login", LoginRequest{t.User, key}, &s)
+}
+
+// ServerCertificate asks for the certificate of an NBD server.
+func (c *Client) ServerCertificate(ctx context.Context, q ServerCertificateRequest) (Signed, error) {
+	var s Signed
+	return s, c.ask(ctx, http.MethodPost, "/v1/server-certificate", q, &s)
+}

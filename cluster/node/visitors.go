@@ -1,0 +1,164 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net"
+	"path/filepath"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/access"
+	"github.com/sheepdog-go/sheepdog/cluster/audit"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore/vfs"
+)
+
+// A stranger's connection lives just long enough to hear why it is refused.
+const (
+	strangerBytesMax = 64 << 10
+	strangerTimeMax  = 10 * time.Second
+)
+
+// Gate decides what those may do who are no nodes, and has the audit log.
+func (n *Node) Gate() *access.Gate { return n.control.gate }
+
+func newGate(n *Node) *access.Gate {
+	cfg := audit.Config{Node: n.addr, Logger: n.log}
+	if _, real := n.cfg.Store.FS.(vfs.OS); real || n.cfg.Store.FS == nil {
+		cfg.Dir = filepath.Join(n.cfg.Dirs[0], "audit")
+	}
+	return &access.Gate{Member: n.Trust(), Map: n.Map, Audit: audit.Open(cfg)}
+}
+
+// connect gives an accepted connection its handler. In a secure cluster the gate stands in front of
+// it, unless a node calls. Package trust closes plain connections once TLS is required.
+func (k *control) connect(nc net.Conn) *wire.Conn {
+	mode := k.gate.Security()
+	if mode == state.SecurityOff {
+		return wire.NewConn(nc, k)
+	}
+	who := k.n.Trust().Identify(nc)
+	if who.Kind == trust.Node || !who.TLS && mode < state.RequireTLS {
+		return wire.NewConn(nc, k)
+	}
+	if who.Cert == nil || who.Kind == trust.Refused {
+		nc.SetReadDeadline(time.Now().Add(strangerTimeMax))
+		nc = limitedConn{nc, io.LimitReader(nc, strangerBytesMax)}
+	}
+	return wire.NewConn(nc, &visitor{k, &access.Caller{Identity: who, From: nc.RemoteAddr().String(), Via: "wire"}})
+}
+
+type limitedConn struct {
+	net.Conn
+	in io.Reader
+}
+
+func (c limitedConn) Read(b []byte) (int, error) { return c.in.Read(b) }
+
+// visitor handles the frames of a program that is no node.
+type visitor struct {
+	*control
+	caller *access.Caller
+}
+
+// Frame passes on what the gate allows.
+func (v *visitor) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
+	switch status, meta := v.gate.Frame(v.caller, f, v.n.Leased()); {
+	case status != wire.StatusOK:
+		reply(c, f.Header, status, meta, b)
+	case f.Kind == wire.KindPropose:
+		v.later(c, f, b, v.propose)
+	case f.Kind == wire.KindWatch:
+		v.startWatch(c, f, b, v.follow)
+	default:
+		v.control.Frame(c, f, b)
+	}
+}
+
+// propose checks a command, and records its outcome.
+func (v *visitor) propose(ctx context.Context, h wire.Header, meta []byte) (wire.Status, []byte) {
+	cmd, err := state.DecodeCommand(meta)
+	if err != nil {
+		return wire.StatusInvalid, []byte(err.Error())
+	}
+	if err = access.ErrBehind; v.n.Leased() || v.caller.Kind != trust.Client {
+		err = v.gate.Command(v.n.Map(), v.caller, cmd)
+	}
+	if errors.Is(err, access.ErrBehind) {
+		return wire.StatusBehind, []byte(err.Error())
+	}
+	record := v.gate.Begin(v.caller, access.Describe(cmd))
+	if err != nil {
+		record(err)
+		return wire.StatusDenied, []byte(err.Error())
+	}
+	status, answer := v.answerPropose(ctx, h, meta)
+	if res := new(state.Result); status == wire.StatusOK && json.Unmarshal(answer, res) == nil {
+		record(res.Err())
+	} else {
+		record(errors.New("the outcome is unknown: " + string(answer)))
+	}
+	return status, answer
+}
+
+var errRightsChanged = errors.New("the watcher's rights have changed")
+
+// follow sends an operator the map and its commands, and another user its view. Both begin with a
+// whole map: the one that the watcher has may be of another role.
+func (v *visitor) follow(c *wire.Conn, at uint64, level int) error {
+	m := v.n.Map()
+	if m.Index < at {
+		return access.ErrBehind
+	}
+	if r, _ := v.gate.Rights(m, v.caller); r.Limited() {
+		return v.sendViews(c, level)
+	}
+	return v.watchWhile(c, 0, level, func() bool {
+		r, _ := v.gate.Rights(v.n.Map(), v.caller)
+		return !r.Limited()
+	})
+}
+
+// sendViews sends the user's view, and then what changes in it.
+func (v *visitor) sendViews(c *wire.Conn, level int) error {
+	sub := v.n.cons.Subscribe()
+	defer sub.Cancel()
+	var sent *state.Map
+	for {
+		m := v.n.Map()
+		r, err := v.gate.Rights(m, v.caller)
+		if err != nil || !r.Limited() {
+			return errRightsChanged
+		}
+		if sent == nil || sent.Index != m.Index {
+			view := m.View(r.User)
+			if err := sendView(c, sent, view, level); err != nil {
+				return err
+			}
+			sent = view
+		}
+		if !v.nextLook(c, sub) {
+			return nil
+		}
+	}
+}
+
+func sendView(c *wire.Conn, sent, view *state.Map, level int) error {
+	if sent != nil {
+		if change, err := state.EncodeChange(sent, view); err == nil && len(change) <= wire.MetaBytesMax {
+			c.Send(&wire.Header{Kind: wire.KindView}, change, nil, nil)
+			c.Flush()
+			c.Written()
+			return nil
+		}
+	}
+	whole, err := wire.EncodeMap(view)
+	if err != nil {
+		return err
+	}
+	return whole.Send(c, level)
+}

@@ -1,0 +1,44 @@
+package main
+
+import (
+	"fmt"
+	"log/slog"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cluster/access"
+	"github.com/sheepdog-go/sheepdog/cluster/audit"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
+	"github.com/sheepdog-go/sheepdog/vdi"
+)
+
+// parseToken reads the user's token, if there is one.
+func parseToken(c *cli.Context) (*access.Token, error) {
+	if c.IsSet("token-file") {
+		return nodes.ReadToken(c.String("token-file"))
+	}
+	return nodes.Token()
+}
+
+// newGate checks this program's NBD clients by the cluster's table. Refusals go to log, and to no
+// file. Close its Audit.
+func newGate(agreed func() *state.Map, log *slog.Logger) *access.Gate {
+	return &access.Gate{Map: agreed, Audit: audit.Open(audit.Config{Logger: log})}
+}
+
+// checkRights says at the start what would otherwise fail with the first NBD client.
+func (d *disks) checkRights(m *state.Map, o *options) error {
+	if o.security.Insecure && m.Security() == state.RequireTLS {
+		return usageError{fmt.Errorf("the cluster is secure: in place of --insecure, say --tls require --tls-verify")}
+	}
+	if o.token == nil {
+		return nil
+	}
+	name, snap := vdi.SplitName(o.target)
+	right, err := d.gate.Export(m, &access.Caller{Identity: o.token.Identity()}, name, snap)
+	if right == state.MayRead && snap == "" && !o.readOnly {
+		return &access.Denial{Why: o.token.User + " may only read it: say -r"}
+	}
+	return err
+}

@@ -1,0 +1,84 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/audit"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
+)
+
+func (s *shell) auditCommand() *cli.Command {
+	return &cli.Command{Name: "log", Usage: "show the audit log of all nodes: who did what to which disk, and from where", Action: s.auditLog,
+		Flags: withAsk(
+			&cli.StringFlag{Name: "user", Usage: "only what `USER` did"},
+			&cli.StringFlag{Name: "vdi", Usage: "only disks that match `PATTERN`"},
+			&cli.StringFlag{Name: "kind", Usage: "only entries of one `KIND`: change, open or refusal"},
+			&cli.StringFlag{Name: "since", Usage: "only from `TIME` on: 2h, 7d, 2026-12-24 or '2026-12-24 18:00'"},
+			&cli.IntFlag{Name: "limit", Aliases: []string{"n"}, Value: 100, Usage: "only the newest `NUM` entries"},
+		)}
+}
+
+func sinceOption(text string) (time.Time, error) {
+	if span, ok := parseSpan(text); ok {
+		return time.Now().Add(-span), nil
+	}
+	for _, layout := range []string{time.DateOnly, "2006-01-02 15:04", time.DateTime, time.RFC3339} {
+		if t, err := time.ParseInLocation(layout, text, time.Local); err == nil {
+			return t, nil
+		}
+	}
+	return time.Time{}, usagef("Invalid --since '%s': use 2h, 7d, 2026-12-24 or '2026-12-24 18:00'", text)
+}
+
+func (s *shell) auditLog(c *cli.Context) (err error) {
+	if err := arguments(c); err != nil {
+		return err
+	}
+	f := audit.Filter{User: c.String("user"), VDI: c.String("vdi"), Kind: audit.Kind(c.String("kind")), Limit: c.Int("limit")}
+	if f.Kind != "" && !slices.Contains(audit.Kinds, f.Kind) {
+		return usagef("Invalid --kind '%s': use change, open or refusal", f.Kind)
+	}
+	if c.IsSet("since") {
+		if f.Since, err = sinceOption(c.String("since")); err != nil {
+			return err
+		}
+	}
+	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
+		log, err := a.Audit(ctx, f)
+		if err != nil {
+			return fmt.Errorf("Failed to read the audit log: %w", err)
+		}
+		for _, node := range log.Missing {
+			fmt.Fprintf(s.err, "Warning: entries are missing from %s\n", node)
+		}
+		if len(log.Entries) == f.Limit && !c.IsSet("limit") {
+			fmt.Fprintf(s.err, "These are the newest %d entries; --limit shows more.\n", f.Limit)
+		}
+		if style(c) == output.JSON {
+			return output.Value(s.out, log)
+		}
+		var rows [][]string
+		for _, e := range log.Entries {
+			rows = append(rows, auditRow(c, e))
+		}
+		return s.printRows(c, rows, "Time", "User", "From", "Via", "Action", "VDI", "Outcome", "Detail")
+	})
+}
+
+func auditRow(c *cli.Context, e audit.Entry) []string {
+	outcome, detail := "done", e.Detail
+	if e.Error != "" {
+		outcome, detail = "failed", strings.TrimPrefix(e.Detail+"; "+e.Error, "; ")
+	}
+	if e.Kind == audit.Refusal {
+		outcome = "refused"
+	}
+	return []string{timeCell(c, e.Time), e.User, e.From, e.Via, e.Action, strings.Join(e.VDIs, ","), outcome, detail}
+}

@@ -1,0 +1,35 @@
+package certs
+
+import (
+	"bytes"
+	"crypto"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/sheepdog-go/sheepdog/nbd"
+)
+
+// Store writes a certificate of a kind (Server, Client) that a cluster has signed into dir, with
+// its key and its authority. It refuses the directory of another authority.
+func Store(dir, kind string, key crypto.Signer, cert, authority []byte) error {
+	if old, err := readCert(filepath.Join(dir, caCert)); err == nil && !bytes.Equal(old.Raw, authority) {
+		return fmt.Errorf("%s belongs to another authority, so choose another directory: %w", dir, fs.ErrExist)
+	}
+	return writeDir(dir, kind, key, cert, authority)
+}
+
+// JoinCluster adapts the flags to a node that runs with --secure. Unless they name certificates of
+// their own, the node shows the cluster's, and requires TLS beyond loopback.
+func (s *Security) JoinCluster() error {
+	if s.Insecure {
+		return fmt.Errorf("%w --%sinsecure: with --secure, NBD clients beyond loopback need a certificate from `sheep access certificate`", ErrUsage, s.prefix)
+	}
+	_, missing := os.Stat(filepath.Join(s.dir, certFile(Server)))
+	s.OfCluster = s.Mode == nbd.TLSOff || s.dir == DefaultDir && missing != nil && !s.limited && !s.verify
+	return nil
+}
+
+// HasAccessFile says whether a file lists who may open what.
+func (s *Security) HasAccessFile() bool { return s.limited }

@@ -1,0 +1,126 @@
+package nodes
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/access"
+	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+)
+
+// TokenVariable is the environment variable for the user's token.
+const TokenVariable = "SHEEP_TOKEN"
+
+// Token is the user's token in SHEEP_TOKEN or SHEEP_TOKEN_FILE; nil if there is none.
+func Token() (*access.Token, error) { return TokenIn(TokenVariable) }
+
+// TokenIn is the token in an environment variable, or else in the file that VARIABLE_FILE names.
+func TokenIn(variable string) (*access.Token, error) {
+	if text := os.Getenv(variable); text != "" {
+		return parseToken(variable, text)
+	}
+	if file := os.Getenv(variable + "_FILE"); file != "" {
+		return ReadToken(file)
+	}
+	return nil, nil
+}
+
+// ReadToken reads a token from a file. Its errors are not fs.ErrNotExist, which programs take for a
+// missing VDI.
+func ReadToken(file string) (*access.Token, error) {
+	if _, err := access.ParseToken(file); err == nil {
+		return nil, errors.New("a token stands where the name of its file belongs: put it into SHEEP_TOKEN")
+	}
+	var text []byte
+	f, err := os.Open(file)
+	if err == nil {
+		defer f.Close()
+		text, err = io.ReadAll(io.LimitReader(f, 4096))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the token: %v", err)
+	}
+	return parseToken(file, string(text))
+}
+
+func parseToken(where, text string) (*access.Token, error) {
+	t, err := access.ParseToken(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %v", where, err)
+	}
+	return t, nil
+}
+
+// ClientID is a new id for this process as a client of a cluster. token may be nil.
+func ClientID(program string, token *access.Token) string {
+	id := fmt.Sprintf("%s-%d-%x", program, os.Getpid(), time.Now().UnixNano())
+	if token == nil {
+		return id
+	}
+	return state.ClientOf(token.User, id)
+}
+
+// userNetwork reaches a cluster as the user of a token. It gets the token's certificate from the
+// first node that answers, and keeps it in memory.
+type userNetwork struct {
+	wire.TCP
+	token  *access.Token
+	dialer atomic.Pointer[trust.Dialer] // nil before the login
+}
+
+// Dial returns a *state.Error if the cluster refuses the token.
+func (n *userNetwork) Dial(addr string, timeout time.Duration) (net.Conn, error) {
+	if n.dialer.Load() == nil {
+		if err := n.login(addr); err != nil {
+			return nil, &net.OpError{Op: "dial", Net: "tls", Err: err}
+		}
+	}
+	return n.dialer.Load().Dial(addr, timeout)
+}
+
+// loginTimeout bounds the wait for one node's certificate.
+const loginTimeout = 5 * time.Second
+
+func (n *userNetwork) login(addr string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), loginTimeout)
+	defer cancel()
+	cfg := trust.DialerConfig{AuthorityHash: n.token.Authority}
+	node := admin.NewClientOn(trust.NewDialer(cfg), addr)
+	defer node.Close()
+	signed, err := node.Login(ctx, n.token)
+	if e, ok := errors.AsType[*admin.Error](err); ok && errors.Is(e, fs.ErrPermission) {
+		return &state.Error{Code: state.Denied, Text: e.Text}
+	} else if ok {
+		return errors.New(e.Text)
+	} else if err != nil {
+		return err
+	}
+	cfg.Certificate = &tls.Certificate{Certificate: [][]byte{signed.Certificate}, PrivateKey: n.token.Key}
+	n.dialer.CompareAndSwap(nil, trust.NewDialer(cfg))
+	return nil
+}
+
+// Follow is told of each new map, which says who the nodes are.
+func (n *userNetwork) Follow(m *state.Map) {
+	if d := n.dialer.Load(); d != nil {
+		d.Follow(m)
+	}
+}
+
+// noNetwork stands for a token that cannot be read. The program must not go on as somebody else.
+type noNetwork struct{ why error }
+
+func (n noNetwork) Dial(string, time.Duration) (net.Conn, error) {
+	return nil, &state.Error{Code: state.Denied, Text: n.why.Error()}
+}

@@ -1,0 +1,97 @@
+package vdi
+
+import (
+	"context"
+
+	"github.com/sheepdog-go/sheepdog/cluster/access"
+	"github.com/sheepdog-go/sheepdog/cluster/audit"
+	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/nbd"
+)
+
+// visitor is an NBD client whose rights are checked. A nil visitor may do everything.
+type visitor struct {
+	gate   *access.Gate
+	caller *access.Caller
+	peer   nbd.Peer
+}
+
+func (b *Backend) visitor(ctx context.Context) *visitor {
+	peer, known := nbd.PeerFromContext(ctx)
+	if !known || b.o.Gate == nil {
+		return nil
+	}
+	return &visitor{b.o.Gate, b.o.Gate.NBDCaller(peer.Addr, peer.TLS, b.o.AccessFile), peer}
+}
+
+// mayList refuses a stranger.
+func (v *visitor) mayList(m *state.Map) error {
+	if v == nil {
+		return nil
+	}
+	_, err := v.gate.Require(m, v.caller, access.Client)
+	v.gate.Record(v.caller, audit.Entry{Action: "list"}, err)
+	return err
+}
+
+func (v *visitor) sees(m *state.Map, target string) bool {
+	_, err := v.right(m, target)
+	return err == nil
+}
+
+func (v *visitor) right(m *state.Map, target string) (state.Right, error) {
+	if v == nil {
+		return state.MayWrite, nil
+	}
+	name, snap := SplitName(target)
+	return v.gate.Export(m, v.caller, name, snap)
+}
+
+// mayOpen says how the client may open a target, and records a refusal.
+func (v *visitor) mayOpen(m *state.Map, target string) (readOnly bool, err error) {
+	right, err := v.right(m, target)
+	if err != nil {
+		v.gate.Record(v.caller, audit.Entry{Action: "open", VDIs: []string{target}}, err)
+	}
+	return right < state.MayWrite, err
+}
+
+// opened records that the client has a disk. Until ctx ends, the loss of its right to that disk
+// ends its connection.
+func (v *visitor) opened(ctx context.Context, c *client.Client, d *client.Disk) error {
+	if v == nil {
+		return nil
+	}
+	e, need := audit.Entry{Kind: audit.Opened, Action: "openWrite", VDIs: []string{d.Name()}}, state.MayWrite
+	if d.ReadOnly() {
+		e.Action, need = "openRead", state.MayRead
+	}
+	_, err := v.gate.Keeps(c.Map(), v.caller, d.Vid(), need) // the map is as new as the session now
+	if err == nil && v.caller.Admitted == "" {
+		go v.follow(ctx, c, d, need)
+	} else if v.gate.Security() != state.SecurityOff {
+		e.Detail = v.peer.Client()
+	}
+	v.gate.Record(v.caller, e, err)
+	return err
+}
+
+// follow looks at the client's right with each new map, and when its token ends.
+func (v *visitor) follow(ctx context.Context, c *client.Client, d *client.Disk, need state.Right) {
+	for ctx.Err() == nil {
+		m := c.Map()
+		rights, err := v.gate.Keeps(m, v.caller, d.Vid(), need)
+		if err != nil {
+			v.peer.Reconnect()
+			v.gate.Record(v.caller, audit.Entry{Action: "disconnect", VDIs: []string{d.Name()}}, err)
+			return
+		}
+		valid, cancel := ctx, func() {}
+		if !rights.Until.IsZero() {
+			valid, cancel = context.WithDeadline(ctx, rights.Until)
+		}
+		c.WaitMap(valid, m.Index+1)
+		cancel()
+	}
+}
