@@ -210,7 +210,7 @@ func (m *Member) plainHosts() (hosts []string) {
 }
 
 // errNoTLS says that a node hung up on a handshake, or answered it in another protocol.
-var errNoTLS = errors.New("it does not answer TLS: its cluster is open, or not formatted yet")
+var errNoTLS = errors.New("it does not answer TLS: it is open, not formatted yet, or stopping")
 
 func explainHandshake(err error) error {
 	var other tls.RecordHeaderError

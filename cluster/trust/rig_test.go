@@ -19,8 +19,9 @@ import (
 
 // rig is a secure cluster with true Members, ports and state. A mutex stands in for raft.
 type rig struct {
-	t   *testing.T
-	net func(host string) wire.Network
+	t    *testing.T
+	net  func(host string) wire.Network
+	open bool // nodes start without --secure
 
 	mu     sync.Mutex // guards what follows, and each node's saved, gossip and cutOff
 	m      *state.Map
@@ -120,7 +121,7 @@ func (r *rig) logged(text string) (times int) {
 // start serves the node's port. Raft and HTTP answer with the identity that they see.
 func (n *testNode) start(addr string) *testNode {
 	l := must(n.r.net(n.name).Listen(addr))
-	m := must(NewMember(Config{UUID: n.name, Addr: l.Addr().String(), Hosts: []string{n.name}, Locked: true, Saved: n.saved,
+	m := must(NewMember(Config{UUID: n.name, Addr: l.Addr().String(), Hosts: []string{n.name}, Locked: !n.r.open, Saved: n.saved,
 		Node: n, Net: n.r.net(n.name), Logger: slog.New(slog.NewTextHandler(n.r, nil))}))
 	n.Member, n.ended = m, make(chan error, 1)
 	n.r.locked(func() { n.r.nodes = append(n.r.nodes, m) })
