@@ -84,7 +84,8 @@ func (s *Stream) EachChange(f func(off, n int64) error) error {
 }
 
 func (s *Stream) each(from int64, wanted func(wire.Extent) bool, f func(off, n int64) error) error {
-	for at, size := uint64(from), s.d.Size(); at < size; {
+	// Primaries answer only for whole blocks.
+	for at, size := uint64(from-from%client.BlockSize), s.d.Size(); at < size; {
 		op := &client.Op{Kind: wire.KindExtents, Off: at, Len: size - at, Objects: statusObjects}
 		if err := s.do(op); err != nil {
 			return err
@@ -95,8 +96,8 @@ func (s *Stream) each(from int64, wanted func(wire.Extent) bool, f func(off, n i
 			if e == unknown { // a primary that said less than it was asked
 				n = end - at
 			}
-			if n > 0 && wanted(e) {
-				if err := f(int64(at), int64(n)); err != nil {
+			if off := max(int64(at), from); off < int64(at+n) && wanted(e) {
+				if err := f(off, int64(at+n)-off); err != nil {
 					return err
 				}
 			}
