@@ -131,7 +131,7 @@ func TestNewerStreamsAreRefused(t *testing.T) {
 	if _, _, err := parse(b); !errors.Is(err, ErrNewer) {
 		t.Errorf("the next format: %v", err)
 	}
-	h.Needs = []string{"encryption"}
+	h.Needs = []string{"erasure-coding"}
 	if _, _, err := parse(stream(t, h, list, true)); !errors.Is(err, ErrNewer) {
 		t.Errorf("a need that nobody knows: %v", err)
 	}
