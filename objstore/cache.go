@@ -1,8 +1,10 @@
 package objstore
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // tableCache keeps the tables of objects at rest under their bound, by a
@@ -13,6 +15,7 @@ type tableCache struct {
 	hand  int
 
 	count atomic.Int64 // tables in memory
+	aged  time.Time    // when cacheAge last went round; the checkpointer's
 }
 
 // tableCost is what a version's table takes in memory.
@@ -58,16 +61,47 @@ func (s *Store) cacheShrink(keep *object) {
 		c.hand = (c.hand + 1) % len(c.clock)
 		o := c.clock[c.hand]
 		c.mu.Unlock()
-		if o == keep {
-			continue
+		if o != keep {
+			s.cachePass(o)
 		}
-		o.g.mu.Lock()
-		if o.t != nil && o.t.recent {
-			o.t.recent = false
-		} else if o.t != nil && !o.t.busy() && len(o.t.list) > 0 && !o.damaged {
-			s.cacheRemove(o)
-			o.t = nil
+	}
+}
+
+// cachePass drops an object's tables if nobody has used them since the last pass.
+func (s *Store) cachePass(o *object) {
+	o.g.mu.Lock()
+	defer o.g.mu.Unlock()
+	if o.g.dropped || o.g.objects[o.key] != o { // it has left the clock meanwhile
+		return
+	}
+	if o.t != nil && o.t.recent {
+		o.t.recent = false
+	} else if o.t != nil && !o.t.busy() && len(o.t.list) > 0 && !o.damaged {
+		s.cacheRemove(o)
+		o.t = nil
+	}
+}
+
+const (
+	ageIntervals = 4  // of CheckpointInterval between two rounds of cacheAge
+	ageFloor     = 16 // this part of TableCacheBytes stays, used or not
+)
+
+// cacheAge passes all objects now and then. So memory follows the data in use, and not all that
+// was ever written or scrubbed.
+func (s *Store) cacheAge() {
+	c := &s.tables
+	if time.Since(c.aged) < ageIntervals*s.cfg.CheckpointInterval {
+		return
+	}
+	c.aged = time.Now()
+	c.mu.Lock()
+	all := slices.Clone(c.clock)
+	c.mu.Unlock()
+	for _, o := range all {
+		if c.count.Load()*tableCost <= s.cfg.TableCacheBytes/ageFloor {
+			return
 		}
-		o.g.mu.Unlock()
+		s.cachePass(o)
 	}
 }

@@ -121,6 +121,7 @@ func (c *checkpointer) loop() {
 			}
 		}
 		s.giveBackSpares()
+		s.cacheAge()
 		if !due || s.Err() != nil {
 			continue
 		}

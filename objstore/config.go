@@ -42,7 +42,8 @@ type Config struct {
 	PendingBytesMax int64
 
 	// TableCacheBytes bounds the block tables kept in memory (256 MiB);
-	// those with changes that are not checkpointed stay beyond it.
+	// those with changes that are not checkpointed stay beyond it. Tables that are
+	// not used for some minutes leave, down to a sixteenth of it.
 	TableCacheBytes int64
 	// OpenFilesMax bounds the object files kept open (1024).
 	OpenFilesMax int
