@@ -1,8 +1,12 @@
 package main
 
 import (
+	"bufio"
+	"cmp"
 	"context"
 	"fmt"
+	"io"
+	"iter"
 
 	"github.com/urfave/cli/v2"
 
@@ -52,31 +56,43 @@ func (s *shell) printObjects(st output.Style, m *state.Map, v *state.VDI, only, 
 	if only >= 0 {
 		from, to = only, only+1
 	}
-	rows := []objectRow{}
-	t := output.NewTable(output.Column{Title: "Index", Width: 8}, output.Column{Title: "Object", Width: 16}, output.Column{Title: "Group", Width: 6},
-		output.Column{Title: "Primary", Width: 18}, output.Column{Title: "In sync"})
-	for i := from; i < to; i++ {
-		row := locate(m, v, uint32(i))
-		switch st {
-		case output.Raw:
+	w := bufio.NewWriter(s.out)
+	err := writeObjects(w, st, func(yield func(objectRow) bool) {
+		for i := from; i < to; i++ {
+			if !yield(locate(m, v, uint32(i))) {
+				return
+			}
+		}
+	})
+	return cmp.Or(err, w.Flush())
+}
+
+// writeObjects keeps no row: a large disk has millions.
+func writeObjects(w io.Writer, st output.Style, rows iter.Seq[objectRow]) error {
+	switch st {
+	case output.JSON:
+		return output.List(w, rows)
+	case output.Raw:
+		for row := range rows {
 			fields := []any{row.Index, row.Object, row.Group, row.Primary}
 			for _, n := range row.InSync {
 				fields = append(fields, n)
 			}
-			output.Fields(s.out, fields...)
-		case output.JSON:
-			rows = append(rows, row)
-		default:
-			t.Row(fmt.Sprintf("%08x", row.Index), row.Object, row.Group, row.Primary, fmt.Sprint(row.InSync))
+			if err := output.Fields(w, fields...); err != nil {
+				return err
+			}
 		}
-	}
-	switch st {
-	case output.JSON:
-		return output.Value(s.out, rows)
-	case output.Raw:
 		return nil
 	}
-	return t.Write(s.out)
+	t := output.NewTable(output.Column{Title: "Index", Width: 8}, output.Column{Title: "Object", Width: 16}, output.Column{Title: "Group", Width: 6},
+		output.Column{Title: "Primary", Width: 18}, output.Column{Title: "In sync"})
+	return t.WriteRows(w, func(yield func([]string) bool) {
+		for row := range rows {
+			if !yield([]string{fmt.Sprintf("%08x", row.Index), row.Object, row.Group, row.Primary, fmt.Sprint(row.InSync)}) {
+				return
+			}
+		}
+	})
 }
 
 // locate says who keeps an object, according to the map.

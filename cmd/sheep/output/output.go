@@ -8,6 +8,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"iter"
+	"slices"
 	"strings"
 	"time"
 
@@ -47,19 +49,25 @@ func NewTable(columns ...Column) *Table { return &Table{columns: columns} }
 func (t *Table) Row(cells ...string) { t.rows = append(t.rows, cells) }
 
 // Write prints heading and rows, without spaces at the ends of lines.
-func (t *Table) Write(w io.Writer) error {
+func (t *Table) Write(w io.Writer) error { return t.WriteRows(w, slices.Values(t.rows)) }
+
+// WriteRows is Write for rows that are too many to keep. It goes through them twice.
+func (t *Table) WriteRows(w io.Writer, rows iter.Seq[[]string]) error {
 	widths := make([]int, len(t.columns))
 	head := make([]string, len(t.columns))
 	for i, c := range t.columns {
 		widths[i] = max(c.Width, Width(c.Title))
 		head[i] = c.Title
 	}
-	for _, row := range t.rows {
+	for row := range rows {
 		for i, cell := range row {
 			widths[i] = max(widths[i], Width(cell))
 		}
 	}
-	for _, row := range append([][]string{head}, t.rows...) {
+	if _, err := fmt.Fprintln(w, t.line(head, widths)); err != nil {
+		return err
+	}
+	for row := range rows {
 		if _, err := fmt.Fprintln(w, t.line(row, widths)); err != nil {
 			return err
 		}
@@ -108,6 +116,23 @@ func Field(f any) string {
 }
 
 var rawEscape = strings.NewReplacer(`\`, `\134`, " ", `\040`, "\t", `\011`, "\n", `\012`)
+
+// List prints what Value prints for a slice, and keeps only one element at a time.
+func List[T any](w io.Writer, list iter.Seq[T]) error {
+	before, end := "[", "[]"
+	for v := range list {
+		b, err := json.MarshalIndent(v, "  ", "  ")
+		if err != nil {
+			return err
+		}
+		if _, err := fmt.Fprintf(w, "%s\n  %s", before, b); err != nil {
+			return err
+		}
+		before, end = ",", "\n]"
+	}
+	_, err := fmt.Fprintln(w, end)
+	return err
+}
 
 // Value prints v as indented JSON.
 func Value(w io.Writer, v any) error {

@@ -2,6 +2,7 @@ package output
 
 import (
 	"bytes"
+	"slices"
 	"testing"
 	"time"
 )
@@ -40,6 +41,17 @@ func TestWideCharacters(t *testing.T) {
 		table.Write(&b)
 		if want := "Volume  Id\n" + name + pad + "  1\n"; b.String() != want {
 			t.Errorf("got\n%swant\n%s", b.String(), want)
+		}
+	}
+}
+
+func TestListPrintsWhatValueDoes(t *testing.T) {
+	all := []map[string][]int{{"<a>": {1, 2}}, {"b": nil}}
+	for n := range len(all) + 1 {
+		var got, want bytes.Buffer
+		Value(&want, all[:n])
+		if err := List(&got, slices.Values(all[:n])); err != nil || got.String() != want.String() {
+			t.Errorf("got %q, %v; want %q", &got, err, &want)
 		}
 	}
 }
