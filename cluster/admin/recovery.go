@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -105,12 +106,10 @@ type sampler struct {
 
 // run takes samples until ctx ends.
 func (s *sampler) run(ctx context.Context, node LocalNode) {
-	tick := time.NewTicker(sampleEvery)
-	defer tick.Stop()
 	for {
 		s.take(time.Now(), node.Map(), node.ResyncBytes())
 		select {
-		case <-tick.C:
+		case <-beat.After(sampleEvery):
 		case <-ctx.Done():
 			return
 		}

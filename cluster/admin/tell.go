@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -17,11 +18,10 @@ const tellAfter = 2
 // log whenever the condition changes, in the words of `cluster info`: whoever wonders in the
 // morning why a guest paused finds it there.
 func (s *Server) tell(ctx context.Context) {
-	tick := time.NewTicker(sampleEvery)
-	defer tick.Stop()
 	said, seen, times := Condition(""), Condition(""), 0
 	nodes := state.NoNode
 	for {
+		m := s.node.Map()
 		nodes = s.sayJoined(nodes)
 		now := s.look(ctx)
 		s.known.Store(&now)
@@ -35,12 +35,25 @@ func (s *Server) tell(ctx context.Context) {
 				s.say(s.status(ctx))
 			}
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
+		for range restLooks {
+			select {
+			case <-beat.After(sampleEvery):
+			case <-ctx.Done():
+				return
+			}
+			if seen != Running || said != Running || m != s.node.Map() || !s.resting() {
+				break
+			}
 		}
 	}
+}
+
+// A look goes through all groups. A healthy node at rest makes one in so many.
+const restLooks = 10
+
+func (s *Server) resting() bool {
+	n, ok := s.node.(interface{ Resting() bool })
+	return ok && n.Resting()
 }
 
 func (s *Server) say(st Status) {

@@ -64,6 +64,7 @@ type job interface {
 
 // begin makes p a new call of a job.
 func (p *call) begin(s *session, j job) {
+	s.c.rouse()
 	p.s, p.job, p.tries, p.born, p.ownTry = s, j, 0, s.c.now.Load(), ownUntried
 	p.req.Client, p.req.Epoch, p.req.To = s.c.cfg.ID, localEpoch, j
 }

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
@@ -26,6 +27,7 @@ type Client struct {
 	seqs    atomic.Uint64 // given to changes of shared VDIs
 	now     atomic.Int64  // ticks since the start, from 1
 	started time.Time
+	ticker  *beat.Ticker // the tender's
 	wake    chan struct{}
 	due     atomic.Bool // the tender is to follow the map once more
 
@@ -47,6 +49,7 @@ func New(cfg Config) (*Client, error) {
 	c.ctx, c.end = context.WithCancelCause(context.Background())
 	c.epochs.Store(localEpoch)
 	c.now.Store(1)
+	c.ticker = beat.NewTicker(tick)
 	changed, cancel := cfg.Maps.Subscribe()
 	c.wg.Go(func() {
 		defer cancel()
@@ -122,6 +125,19 @@ func (c *Client) wakeTender() {
 	}
 }
 
+// rouse keeps the tender's ticks quick, and now exact: something is under way.
+func (c *Client) rouse() {
+	if c.ticker.Resting() {
+		c.setNow()
+	}
+	c.ticker.Rouse()
+}
+
+// Resting says that no request has been under way to another process for a while.
+func (c *Client) Resting() bool { return c.ticker.Resting() }
+
+func (c *Client) setNow() { c.now.Store(1 + int64(time.Since(c.started)/tick)) }
+
 // refollow has the tender follow the map once more.
 func (c *Client) refollow() {
 	c.due.Store(true)
@@ -131,8 +147,6 @@ func (c *Client) refollow() {
 // tend is the goroutine that brings everything that waits forward: with a newer map, after a while,
 // when a node is silent.
 func (c *Client) tend(changed <-chan struct{}) {
-	every := time.NewTicker(tick)
-	defer every.Stop()
 	soon := time.NewTimer(time.Hour)
 	defer soon.Stop()
 	var seen *state.Map
@@ -142,10 +156,13 @@ func (c *Client) tend(changed <-chan struct{}) {
 		case <-c.ctx.Done():
 			return
 		case <-changed:
+			c.rouse()
 		case <-c.wake:
+			c.rouse()
 		case <-soon.C:
-		case <-every.C:
-			c.now.Store(1 + int64(time.Since(c.started)/tick))
+		case <-c.ticker.C:
+			c.setNow()
+			c.ticker.Next()
 			c.sayWaits(c.cfg.Maps.Map())
 			c.endUnattended(&b)
 		}
@@ -190,6 +207,7 @@ func (c *Client) lookAround(m *state.Map, b *wire.Batch) {
 	if !full && !room {
 		return
 	}
+	c.rouse()
 	for _, s := range c.books.sessions() {
 		if full && s.flushSelf(b) {
 			c.Stats.SelfFlushes.Add(1)

@@ -117,6 +117,7 @@ func (s *session) retire() bool {
 // endUnattended flushes and puts down what a last Close had to leave. The tender calls it.
 func (c *Client) endUnattended(b *wire.Batch) {
 	for _, s := range c.books.unattended() {
+		c.rouse()
 		if !s.retire() {
 			s.flushSelf(b)
 		}

@@ -82,6 +82,7 @@ func (c *Client) peer(id state.NodeID) *peer {
 
 // send sends a call, or keeps it until that is possible.
 func (p *peer) send(pc *call, m *state.Map, b *wire.Batch) {
+	p.c.rouse()
 	p.mu.Lock()
 	if p.over {
 		p.mu.Unlock()

@@ -46,6 +46,7 @@ func (c *Client) sayWaits(m *state.Map) {
 func (c *Client) oldestWait(m *state.Map, now int64) (oldest int64, why string) {
 	oldest = now - ticks(waitWorthSaying) + 1
 	c.eachWaiting(func(p *call, what wire.Reason) {
+		c.rouse()
 		if p.born < oldest {
 			oldest, why = p.born, p.words(m, what)
 		}

@@ -26,7 +26,7 @@ const (
 	heartbeatTimeout = 500 * time.Millisecond
 	electionTimeout  = 500 * time.Millisecond
 	// Followers learn with the next message what is committed. An idle leader sends one after this
-	// time, but see nudge.go.
+	// time, but see nudge.go and lull.go.
 	commitTimeout     = 25 * time.Millisecond
 	rpcTimeout        = 3 * time.Second
 	snapshotThreshold = 4096

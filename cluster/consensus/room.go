@@ -13,6 +13,8 @@ import (
 
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"golang.org/x/sys/unix"
+
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 )
 
 // Raft does not survive a store that refuses a write: it panics, or goes on with a wrong idea of
@@ -173,13 +175,11 @@ func fillReserve(b *raftboltdb.BoltStore, dir string) error {
 // keepReserve fills the reserve up when there is room.
 func (c *Consensus) keepReserve() {
 	defer c.wg.Done()
-	tick := time.NewTicker(reservePeriod)
-	defer tick.Stop()
 	for {
 		select {
 		case <-c.closing:
 			return
-		case <-tick.C:
+		case <-beat.After(reservePeriod):
 			c.room.filled(fillReserve(c.bolt, c.cfg.Dir))
 		}
 	}

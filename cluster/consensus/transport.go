@@ -33,11 +33,11 @@ func isHeartbeat(r *raft.AppendEntriesRequest) bool {
 }
 
 func (t *transport) AppendEntries(id raft.ServerID, a raft.ServerAddress, r *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	err := t.NetworkTransport.AppendEntries(id, a, r, resp)
+	err := t.send(id, a, r, resp)
 	if err == nil || isHeartbeat(r) || !t.reach(id, a, r.Term) {
 		return err
 	}
-	return t.NetworkTransport.AppendEntries(id, a, r, resp)
+	return t.send(id, a, r, resp)
 }
 
 func (t *transport) InstallSnapshot(id raft.ServerID, a raft.ServerAddress, r *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 )
 
 const (
@@ -30,6 +32,7 @@ type timedStore struct {
 	now    func() time.Time
 	slow   func(what string, d time.Duration)
 	fatal  func(error)
+	lull   lull
 
 	// began is the UnixNano of the append or set that is under way; 0: none. Both come from raft's
 	// main goroutine alone.
@@ -87,6 +90,8 @@ func (c *Consensus) Late() time.Duration { return c.store.late() }
 func (t *timedStore) StoreLog(l *raft.Log) error { return t.StoreLogs([]*raft.Log{l}) }
 
 func (t *timedStore) StoreLogs(logs []*raft.Log) error {
+	t.lull.end() // held messages get out of the way while the disk writes
+	defer t.lull.end()
 	return t.do("append", func() error { return t.LogStore.StoreLogs(logs) })
 }
 
@@ -113,14 +118,12 @@ func (t *timedStore) GetUint64(k []byte) (uint64, error) { return t.stable.GetUi
 // watch mutes raft while the store hangs, or while this node gives way.
 func (c *Consensus) watch() {
 	defer c.wg.Done()
-	tick := time.NewTicker(watchPeriod)
-	defer tick.Stop()
 	muted, told := false, false
 	for {
 		select {
 		case <-c.closing:
 			return
-		case <-tick.C:
+		case <-beat.After(watchPeriod):
 		}
 		hung, quiet := c.store.hung(), time.Now().UnixNano() < c.giving.quiet.Load()
 		if mute := hung || quiet; mute != muted {

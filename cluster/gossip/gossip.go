@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 )
 
 const (
@@ -106,6 +108,8 @@ func Start(cfg Config) (*Gossip, error) {
 	mc.DeadNodeReclaimTime = time.Second // a node that moved to another address is the same node
 	mc.Delegate, mc.Events, mc.Alive, mc.Merge, mc.Conflict = delegate{g}, delegate{g}, delegate{g}, delegate{g}, delegate{g}
 	mc.Logger = log.New(logWriter{cfg.Logger}, "", 0)
+	mc.GossipInterval = 2 * beat.Base
+	<-beat.After(beat.Base) // memberlist's tickers keep the phase in which they start
 	ml, err := memberlist.Create(mc)
 	if err != nil {
 		return nil, fmt.Errorf("gossip on %s port %d: %w", cfg.Host, cfg.Port, err)

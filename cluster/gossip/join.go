@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
@@ -55,7 +56,7 @@ func (g *Gossip) join() {
 			wait = joinPeriod
 		}
 		select {
-		case <-time.After(wait):
+		case <-beat.After(wait):
 		case <-g.ctx.Done():
 			return
 		}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
 	"github.com/sheepdog-go/sheepdog/cluster/lease"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -84,18 +85,23 @@ func (l *Leader) Run(ctx context.Context, c *consensus.Consensus, term uint64) {
 	defer l.keeper.End(term)
 	sub := c.Subscribe()
 	defer sub.Cancel()
-	tick := time.NewTicker(stepPeriod)
-	defer tick.Stop()
+	tick := beat.NewTicker(stepPeriod)
 	for {
 		m := c.Map()
 		l.keeper.MapChanged(m)
 		l.step(ctx, m)
+		if l.waits || l.closes || l.hands || !l.keeper.Fresh() {
+			tick.Rouse()
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-sub.C:
+			tick.Rouse()
 		case <-l.wakes:
+			tick.Rouse()
 		case <-tick.C:
+			tick.Next()
 		}
 	}
 }

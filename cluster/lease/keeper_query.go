@@ -57,6 +57,19 @@ func (k *Keeper) Lapsed() []state.Member {
 	return list
 }
 
+// Fresh says that every member has renewed its lease lately, and that none is about to come.
+func (k *Keeper) Fresh() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	now := k.clock()
+	for _, h := range k.nodes {
+		if !h.known || h.ending || h.until-now < Length-4*Period {
+			return false
+		}
+	}
+	return len(k.coming) == 0
+}
+
 // Silent is who was registered, has not come into service, and was not heard of for so long that it
 // is not to be expected: it ended in that moment, and nobody would notice otherwise. It has had no
 // lease; but it may come into service at any time, and must not be ended then.

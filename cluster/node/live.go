@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -24,8 +25,7 @@ const (
 // ended.
 func (j *joiner) live() {
 	var refusedSince time.Time
-	t := time.NewTicker(livePeriod)
-	defer t.Stop()
+	t := beat.NewTicker(livePeriod)
 	for {
 		err := j.liveOnce(&refusedSince)
 		if j.record.lacks(err, j.dir.path, j.log) {
@@ -36,8 +36,12 @@ func (j *joiner) live() {
 			j.service.fail(err)
 			return
 		}
+		if j.Self().Node == state.NoNode || j.registering != nil {
+			t.Rouse()
+		}
 		select {
 		case <-t.C:
+			t.Next()
 		case <-j.wake:
 		case <-j.life.ctx.Done():
 			return

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -18,11 +19,9 @@ const movesPeriod = 500 * time.Millisecond
 // moveGroups moves groups to the disks where they should be. It notices disks that fail or come
 // back.
 func (ds *disks) moveGroups() {
-	t := time.NewTicker(movesPeriod)
-	defer t.Stop()
 	for {
 		select {
-		case <-t.C:
+		case <-beat.After(movesPeriod):
 		case <-ds.wake:
 		case <-ds.life.ctx.Done():
 			return
@@ -38,6 +37,7 @@ func (ds *disks) moveGroups() {
 			case d.closed(): // it is empty, and to be let go
 				ds.empty(d)
 			case d.store.Err() != nil:
+				ds.engine.Rouse()
 				ds.diskFailed(d)
 			case d.State == DiskRemoving:
 				ds.empty(d)

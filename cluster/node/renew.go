@@ -4,13 +4,14 @@ import (
 	"context"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/lease"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
 const (
-	renewTimeout = 600 * time.Millisecond
+	renewTimeout = 5 * lease.Period
 	// renewEager is the period while the lease is not fresh: it is the first one, the leader is
 	// new, or an answer was lost.
 	renewEager = 40 * time.Millisecond
@@ -70,7 +71,7 @@ func (s *service) renew() {
 				s.askOnce(uuid, changed) // an echo: this voter's word, and perhaps the grant
 			}
 		}
-		wait := lease.Period
+		wait := beat.Until(lease.Period)
 		if !fresh() {
 			wait = renewEager
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 	"weak"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
@@ -94,7 +95,7 @@ func (k *control) watchWhile(c *wire.Conn, at uint64, level int, allowed func() 
 func (k *control) nextLook(c *wire.Conn, sub *consensus.Subscription) bool {
 	select {
 	case <-sub.C:
-	case <-time.After(time.Second):
+	case <-beat.After(time.Second):
 	case <-c.Ended():
 		return false
 	case <-k.n.life.ctx.Done():

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -69,7 +70,7 @@ type doomed struct {
 // collect is the collector's goroutine.
 func (e *Engine) collect() {
 	c := &collector{e: e, freed: map[state.GroupID]freed{}}
-	for pause := collectPause; e.rest(pause); {
+	for pause := collectPause; e.rest(beat.Until(pause)); {
 		pause = collectPause
 		m, bytes := e.agreed(), int64(0)
 		pools := map[uint16]*round{}

@@ -3,16 +3,26 @@ package replica
 import (
 	"sync"
 	"sync/atomic"
+
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 )
 
 // due has the groups that the next tick looks at. There are thousands of others, in no cache.
 type due struct {
+	ticker *beat.Ticker // requests, messages, maps and stirred groups rouse it
 	looked atomic.Int64 // when a tick last began, as time since start
+	next   atomic.Int64 // when the next one is to begin at the latest
 
 	mu        sync.Mutex // guards what follows
 	stirred   []*group   // something may wait there
 	committed []*leading // further than their replicas were told
 }
+
+// Rouse has an idle engine look at all its groups soon: one of its disks has failed.
+func (e *Engine) Rouse() { e.due.ticker.Rouse() }
+
+// Resting says that the engine has had no work for a while.
+func (e *Engine) Resting() bool { return e.due.ticker.Resting() }
 
 // stir has the ticks look at the group until it is at rest. mu is held.
 func (g *group) stir() {
@@ -21,6 +31,7 @@ func (g *group) stir() {
 	}
 	g.stirred = true
 	d := &g.e.due
+	d.ticker.Rouse()
 	d.mu.Lock()
 	d.stirred = append(d.stirred, g)
 	d.mu.Unlock()
@@ -42,6 +53,7 @@ func (l *leading) tellLater() {
 	}
 	l.lazy = true
 	d := &l.e.due
+	d.ticker.Rouse()
 	d.mu.Lock()
 	d.committed = append(d.committed, l)
 	d.mu.Unlock()

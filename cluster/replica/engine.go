@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -48,7 +49,8 @@ type ClosedReport struct {
 
 const (
 	tickInterval = 50 * time.Millisecond
-	seldomTicks  = 10 // every so many ticks groups at rest are looked at too
+	seldomTicks  = 10  // every so many ticks groups at rest are looked at too
+	idleTicks    = 100 // the same while the whole engine rests
 	// A replica that owes an answer and says nothing this long is taken out of the in-sync sets
 	// (R8). A machine that falls silent is replaced as primary within 5 s; as a secondary it should
 	// cost less.
@@ -122,6 +124,8 @@ func New(cfg Config) *Engine {
 	e.resyncer.init(e)
 	e.closings.init(e)
 	e.due.looked.Store(int64(time.Since(start)))
+	e.due.ticker = beat.NewTicker(tickInterval)
+	e.due.next.Store(int64(time.Since(start) + tickInterval))
 	e.wg.Go(e.tick)
 	e.wg.Go(e.proposer.run)
 	e.wg.Go(e.resyncer.run)
@@ -167,7 +171,7 @@ func (e *Engine) eachGroup(f func(*group)) {
 // Stuck says for how long the engine has not got round to its groups: a disk that hangs under one
 // of them holds it. A node that is stuck should not renew its lease, so that others take over.
 func (e *Engine) Stuck() time.Duration {
-	if d := time.Since(start) - time.Duration(e.due.looked.Load()); d > 2*tickInterval {
+	if d := time.Since(start) - time.Duration(e.due.next.Load()); d > tickInterval {
 		return d
 	}
 	return 0
@@ -175,6 +179,7 @@ func (e *Engine) Stuck() time.Duration {
 
 // Submit takes a request of a client in this process.
 func (e *Engine) Submit(r *wire.Request, b *wire.Batch) {
+	e.due.ticker.Rouse()
 	if r.Kind == wire.KindVacant {
 		e.vacant(r, b)
 		return
@@ -184,6 +189,7 @@ func (e *Engine) Submit(r *wire.Request, b *wire.Batch) {
 
 // Frame takes what arrives on a connection that a client or a primary opened to this node.
 func (e *Engine) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
+	e.due.ticker.Rouse()
 	if f.Kind != wire.KindPing {
 		e.slow.exchange()
 	}
@@ -236,8 +242,7 @@ func (e *Engine) refuse(c *wire.Conn, f *wire.Frame, s wire.Status, err error, b
 
 // tick does what has to happen without anybody asking.
 func (e *Engine) tick() {
-	t := time.NewTicker(tickInterval)
-	defer t.Stop()
+	t := e.due.ticker
 	var said time.Time // of requests that wait
 	for n := 0; ; n++ {
 		select {
@@ -246,6 +251,11 @@ func (e *Engine) tick() {
 		case <-t.C:
 		}
 		e.due.looked.Store(int64(time.Since(start)))
+		sweep := seldomTicks
+		if t.Resting() { // this tick stands for all up to the next seldom one
+			n, sweep = (n+seldomTicks-1)/seldomTicks*seldomTicks, idleTicks
+		}
+		e.due.next.Store(int64(time.Since(start) + t.Next()))
 		var b wire.Batch
 		for _, l := range e.due.takeCommitted() {
 			l.tellCommit(&b)
@@ -260,10 +270,10 @@ func (e *Engine) tick() {
 		if n%paceTicks == 0 {
 			e.lookAtPace()
 		}
-		if n%waitsTicks == waitsTicks-1 {
+		if n%waitsTicks == 0 {
 			said = e.sayWaits(said, now)
 		}
-		if n%seldomTicks == 0 {
+		if n%sweep == 0 {
 			for _, g := range e.groups.all() {
 				g.tick(now, true, &b)
 			}

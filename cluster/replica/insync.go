@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
@@ -26,8 +27,9 @@ func (l *leading) resigned() bool { return l.change != nil && l.change.To != sta
 // proposer brings wishes of groups before raft: one command at a time, with everything that was
 // wished meanwhile.
 type proposer struct {
-	e    *Engine
-	wake chan struct{}
+	e      *Engine
+	wake   chan struct{}
+	ticker *beat.Ticker
 
 	answered atomic.Int64 // when raft last answered, as time since start
 	probing  atomic.Bool
@@ -64,6 +66,7 @@ const (
 
 func (p *proposer) init(e *Engine) {
 	p.e, p.wake, p.wished = e, make(chan struct{}, 1), map[*leading]struct{}{}
+	p.ticker = beat.NewTicker(gatherInterval)
 }
 
 // add has a group's wish proposed now, together with all that were gathered.
@@ -77,6 +80,7 @@ func (p *proposer) gather(l *leading) {
 	p.mu.Lock()
 	p.wished[l] = struct{}{}
 	p.mu.Unlock()
+	p.ticker.Rouse()
 }
 
 func (p *proposer) poke() {
@@ -87,14 +91,13 @@ func (p *proposer) poke() {
 }
 
 func (p *proposer) run() {
-	t := time.NewTicker(gatherInterval)
-	defer t.Stop()
 	for {
 		select {
 		case <-p.e.ctx.Done():
 			return
 		case <-p.wake:
-		case <-t.C:
+		case <-p.ticker.C:
+			p.ticker.Next()
 		}
 		p.round()
 	}

@@ -68,6 +68,7 @@ func (e *Engine) MapChanged(m *state.Map) {
 	b.End()
 	e.closings.mapChanged(m)
 	e.resyncer.poke()
+	e.due.ticker.Rouse()
 	e.inUse.everywhere(m.Index)
 }
 

@@ -29,6 +29,7 @@ type pace struct {
 	// looks in a row in which no client did anything; the ticker's alone
 	quiet  int
 	budget budget
+	whole  atomic.Uint64 // index of a map in which no resync needs this node
 }
 
 const (
@@ -185,8 +186,11 @@ func (e *Engine) ScrubSpeed() int64 {
 	m := e.agreed()
 	d := state.DefaultSettings()
 	floor, ceiling := orDefault(m.Settings.ScrubFloor, d.ScrubFloor), orDefault(m.Settings.ScrubSpeed, d.ScrubSpeed)
-	if resyncing(m, e.self().Node) {
-		return min(floor, ceiling)
+	if e.pace.whole.Load() != m.Index {
+		if resyncing(m, e.self().Node) {
+			return min(floor, ceiling)
+		}
+		e.pace.whole.Store(m.Index)
 	}
 	return e.pace.between(floor, ceiling)
 }
@@ -257,6 +261,7 @@ func (e *Engine) payCopy(ctx context.Context, n int) error {
 		bu.mu.Unlock()
 		if ok {
 			e.pace.taken.Add(int64(n))
+			e.due.ticker.Rouse()
 			return nil
 		}
 		if breath {

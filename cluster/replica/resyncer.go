@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
@@ -58,8 +59,7 @@ func (s *resyncer) poke() {
 }
 
 func (s *resyncer) run() {
-	t := time.NewTicker(scanInterval)
-	defer t.Stop()
+	t := beat.NewTicker(scanInterval)
 	for {
 		moves := movesMax
 		select {
@@ -75,11 +75,16 @@ func (s *resyncer) run() {
 				moves = 0
 			}
 		case <-t.C:
+			t.Next()
 			if len(s.slots) > 0 {
 				moves = movesBeside
 			}
 		}
 		s.scan(moves)
+		if s.whole != s.e.agreed() {
+			t.Rouse()
+			s.e.due.ticker.Rouse()
+		}
 	}
 }
 

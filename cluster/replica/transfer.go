@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -17,9 +18,9 @@ const (
 	// for raft; copiersMax of them copy.
 	transfersMax = 32
 
-	transferPause = 200 * time.Millisecond // between two looks for work
-	transferRetry = time.Second            // after an attempt that failed
-	transferFull  = time.Minute            // after an attempt that found no room
+	transferPause = 2 * beat.Base // between two looks for work
+	transferRetry = time.Second   // after an attempt that failed
+	transferFull  = time.Minute   // after an attempt that found no room
 )
 
 // transferrer takes families to the pools that the map names for them (R25). It works on the old
@@ -43,7 +44,7 @@ type stepReport struct {
 func (e *Engine) transfer() {
 	x := &transferrer{e: e, workers: make(chan struct{}, transfersMax), copiers: make(chan struct{}, copiersMax), reports: make(chan stepReport, transfersMax)}
 	e.wg.Go(x.propose)
-	for e.rest(transferPause) {
+	for e.rest(beat.Until(transferPause)) {
 		m := e.agreed()
 		for _, t := range m.Transfers {
 			for i, sg := range m.PoolGroups(t.From) {

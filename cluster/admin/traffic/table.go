@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -82,11 +83,9 @@ func (t *Table) Counter(v *state.VDI) *Counter {
 
 // Run samples the counters until ctx ends.
 func (t *Table) Run(ctx context.Context, agreed func() *state.Map) {
-	tick := time.NewTicker(Step)
-	defer tick.Stop()
 	for {
 		select {
-		case <-tick.C:
+		case <-beat.After(Step):
 			t.each(agreed, (*row).sample)
 		case <-ctx.Done():
 			return

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -37,8 +38,6 @@ func (n *Node) revive(ctx context.Context) {
 
 // paceScrub has disks scrubbed as fast as clients and `cluster set` leave room for.
 func (n *Node) paceScrub(ctx context.Context) {
-	again := time.NewTicker(scrubPacing)
-	defer again.Stop()
 	for {
 		if n.Map().Formatted() {
 			rate := n.Engine().ScrubSpeed()
@@ -50,7 +49,7 @@ func (n *Node) paceScrub(ctx context.Context) {
 			}
 		}
 		select {
-		case <-again.C:
+		case <-beat.After(scrubPacing):
 		case <-ctx.Done():
 			return
 		}

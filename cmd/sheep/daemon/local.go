@@ -167,6 +167,12 @@ func waitOf(m *state.Map, w *wire.Wait) admin.Wait {
 	return x
 }
 
+// Resting says that the node has its lease, and has seen no request and no new map for a while.
+func (l *localNode) Resting() bool {
+	g := l.n.gateway.ready.Load()
+	return l.n.Leased() && l.n.Engine().Resting() && (g == nil || g.client.Resting())
+}
+
 // diskOf describes one disk.
 func diskOf(i node.DiskInfo) admin.Disk {
 	d := admin.Disk{ID: i.UUID, Path: i.Dir, State: "ok", Inodes: -1, Groups: i.Groups}

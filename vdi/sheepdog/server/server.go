@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
@@ -76,7 +77,7 @@ func (s *Server) Start(c *client.Client, b *vdi.Backend) {
 	s.locks, s.handles = loadLocks(s, b), &handles{s: s, open: map[handleKey]*handle{}}
 	close(s.ready)
 	s.running.Go(func() {
-		for pause(s.ctx, tendInterval) {
+		for pause(s.ctx, beat.Until(tendInterval)) {
 			s.locks.tend()
 			s.handles.tend()
 		}
