@@ -21,6 +21,8 @@ func (l *Leader) Prepare(_ uint64, cmd *state.Command) error {
 		return l.prepareRegister(cmd.Register)
 	case cmd.Raise != nil:
 		return l.prepareRaise(cmd.Raise)
+	case cmd.NodeOut != nil && cmd.NodeOut.Remove:
+		return l.prepareRemove(cmd)
 	case cmd.Ended != nil:
 		return l.prepareEnded(cmd.Ended)
 	case cmd.OpenSess != nil && cmd.OpenSess.Take:

@@ -95,7 +95,8 @@ func (l *Leader) members(ctx context.Context, m *state.Map) {
 		l.raftNext = now.Add(membersPeriod)
 	}
 	l.mu.Unlock()
-	if !due {
+	// A removed voter stops at once. The leader of two would soon step down for want of it.
+	if !due && !l.removedVotes(m) {
 		return
 	}
 	change := l.change(m)
@@ -112,6 +113,10 @@ func (l *Leader) members(ctx context.Context, m *state.Map) {
 		l.mu.Unlock()
 		return true
 	})
+}
+
+func (l *Leader) removedVotes(m *state.Map) bool {
+	return slices.ContainsFunc(m.Nodes, func(n *state.Node) bool { return n.Removed && slices.Contains(l.cons.Voters(), n.UUID) })
 }
 
 // change returns the next change of raft's configuration; nil: none.
@@ -165,6 +170,20 @@ func (l *Leader) logged(what string, n *state.Node, err error) error {
 		l.log.Info("raft: "+what+" node", "node", n.ID, "addr", n.Addr)
 	}
 	return err
+}
+
+// prepareRemove has the other of two voters lead before this one is removed. A removed node stops,
+// and the other one could never be elected without its vote.
+func (l *Leader) prepareRemove(cmd *state.Command) error {
+	m := l.cons.Map()
+	if n := m.Node(cmd.NodeOut.Node); n == nil || n.UUID != l.self || len(l.cons.Voters()) != 2 {
+		return nil
+	}
+	if _, res := m.Apply(m.Index+1, cmd); res.Code != state.OK {
+		return res.Err()
+	}
+	l.cons.GiveWay()
+	return fmt.Errorf("%w: the other node has to lead first", consensus.ErrNotNow)
 }
 
 // ErrRefused is for nodes that may not join.
