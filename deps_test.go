@@ -44,7 +44,7 @@ var floors = []struct {
 	{"cluster/guard", []string{"cluster/trust", "cluster/wire", "cluster/state"}},
 	{"cluster/lead", []string{"cluster/beat", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/retain", "cluster/wire", "cluster/state"}},
 	{"cluster/audit", []string{"cluster/state"}},
-	{"cluster/access", []string{"cluster/audit", "cluster/trust", "cluster/wire", "cluster/state"}},
+	{"cluster/access", []string{"objstore", "cluster/audit", "cluster/trust", "cluster/wire", "cluster/state"}},
 	{"cluster/admin", []string{"cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/admin", "cluster/state"}},
 	{"cluster/node", []string{"cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/replica", "cluster/client", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/guard", "cluster/lead",
 		"cluster/wire", "cluster/state", "objstore"}},

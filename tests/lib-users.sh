@@ -12,3 +12,18 @@ denied() { ! "${@:2}" >"$W/denied" 2>&1 </dev/null && says "$1" "$W/denied" || {
 
 # prints TEXT COMMAND...: its output, with blanks for line ends.
 prints() { local got; got=$("${@:2}" | paste -sd' ') && [ "$got" = "$1" ] || { echo "got '$got', not '$1'"; return 1; }; }
+
+# nbds USER HOST EXPORT: a URI with that user's certificates.
+nbds() { echo "nbds://$(addr "$2")/$3?tls-certificates=$W/$1"; }
+
+# guest NAME URI: writes and reads on one connection until that fails, and counts in $W/NAME.out.
+guest() {
+  spawn $(inside $CLIENT) /usr/bin/python3 -u -m nbd -c 'h.set_uri_allow_local_file(True)' -c "h.connect_uri('$2')" -c '
+import os, time
+while True:
+    data = os.urandom(4096); h.pwrite(data, 0); h.flush(); assert h.pread(4096, 0) == data
+    print("wrote"); time.sleep(0.05)' >"$W/$1.out" 2>&1
+}
+written() { grep -c ^wrote "$W/$1.out"; }
+goes_on() { local least=$(($(written "$1") + 2)); wait_until 60 eval "[ \$(written $1) -gt $least ]" || { tail -3 "$W/$1.out"; return 1; }; }
+fails() { wait_until 60 says "failed|Error" "$W/$1.out"; }

@@ -7,6 +7,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
 
@@ -15,6 +16,7 @@ type visitor struct {
 	gate   *access.Gate
 	caller *access.Caller
 	peer   nbd.Peer
+	listed bool // BackendOptions.AccessFile
 }
 
 func (b *Backend) visitor(ctx context.Context) *visitor {
@@ -22,7 +24,7 @@ func (b *Backend) visitor(ctx context.Context) *visitor {
 	if !known || b.o.Gate == nil {
 		return nil
 	}
-	return &visitor{b.o.Gate, b.o.Gate.NBDCaller(peer.Addr, peer.TLS, b.o.AccessFile), peer}
+	return &visitor{b.o.Gate, b.o.Gate.NBDCaller(peer.Addr, peer.TLS, b.o.AccessFile), peer, b.o.AccessFile}
 }
 
 // mayList refuses a stranger.
@@ -68,7 +70,7 @@ func (v *visitor) opened(ctx context.Context, c *client.Client, d *client.Disk) 
 		e.Action, need = "openRead", state.MayRead
 	}
 	_, err := v.gate.Keeps(c.Map(), v.caller, d.Vid(), need) // the map is as new as the session now
-	if err == nil && v.caller.Admitted == "" {
+	if err == nil && v.caller.Admitted != access.LocalClient {
 		go v.follow(ctx, c, d, need)
 	} else if v.gate.Security() != state.SecurityOff {
 		e.Detail = v.peer.Client()
@@ -79,12 +81,20 @@ func (v *visitor) opened(ctx context.Context, c *client.Client, d *client.Disk) 
 
 // follow looks at the client's right with each new map, and when its token ends.
 func (v *visitor) follow(ctx context.Context, c *client.Client, d *client.Disk, need state.Right) {
+	caller, forget := v.caller, func() {}
+	defer func() { forget() }()
 	for ctx.Err() == nil {
 		m := c.Map()
-		rights, err := v.gate.Keeps(m, v.caller, d.Vid(), need)
+		if caller.Kind != trust.Client { // the cluster may have adopted its authority or its certificate
+			caller = v.gate.NBDCaller(v.peer.Addr, v.peer.TLS, v.listed)
+			last := forget
+			forget = v.gate.NoteStranger(caller)
+			last()
+		}
+		rights, err := v.gate.Keeps(m, caller, d.Vid(), need)
 		if err != nil {
 			v.peer.Reconnect()
-			v.gate.Record(v.caller, audit.Entry{Action: "disconnect", VDIs: []string{d.Name()}}, err)
+			v.gate.Record(caller, audit.Entry{Action: "disconnect", VDIs: []string{d.Name()}}, err)
 			return
 		}
 		valid, cancel := ctx, func() {}

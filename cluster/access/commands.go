@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 	"strings"
+	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -46,7 +47,8 @@ func order(cmd *state.Command) (name string, value reflect.Value) {
 	return name, value
 }
 
-// Command says why a caller may not propose a command.
+// Command says why a caller may not propose a command. For a user below an operator it sets the
+// command's time, by which the map forgets the outcomes of other commands.
 func (g *Gate) Command(m *state.Map, c *Caller, cmd *state.Command) error {
 	name, _ := order(cmd)
 	need := Commands[name]
@@ -65,6 +67,7 @@ func (g *Gate) Command(m *state.Map, c *Caller, cmd *state.Command) error {
 	if err != nil || !r.Limited() {
 		return err
 	}
+	cmd.Time = time.Now()
 	return grantsAllow(m, r.User, cmd)
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
 // Kinds says who may send each kind of frame to a node. For a client, Gate.Frame decides further.
@@ -142,6 +143,8 @@ func (q *request) checkDisk(m *state.Map, u *state.User, need state.Right) error
 		return outdated(wire.StatusReadOnly) // its name may be another disk's by now
 	case u.RightToVDI(v) < need:
 		return lacks(u, need, fmt.Sprintf("VDI %06x", v.Vid))
+	case q.kind == wire.KindWrite && v.State <= state.Closing && uint64(objstore.Key(q.io.Key).Index())*objstore.ObjectSize >= v.Size:
+		return ErrBehind // primaries do not look at the size; the disk may have grown
 	case q.io.Once.Sess != 0:
 		return ownsSession(m, u, q.io.Once.Sess)
 	}

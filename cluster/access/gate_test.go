@@ -155,6 +155,7 @@ func TestAClientReachesOnlyItsDisks(t *testing.T) {
 			t.Errorf("%s %q: %s", f.Kind, f.Meta, got)
 		}
 	}
+	expect(wire.KindWrite, wire.IO{Key: 1, Vid: io.Vid, Gen: io.Gen}, wire.StatusBehind) // beyond its end
 	io.Once.Sess = 1
 	expect(wire.KindWrite, io, wire.StatusDenied)
 	expect(wire.KindRead, wire.IO{Vid: 1}, wire.StatusGone) // it could be made before the primary looks
@@ -217,6 +218,15 @@ func TestDescribe(t *testing.T) {
 		if e := Describe(s.parse(order)); fmt.Sprintf("%s %v %s", e.Action, e.VDIs, e.Detail) != want {
 			t.Errorf("%s: %+v, want %s", order, e, want)
 		}
+	}
+}
+
+func BenchmarkFrame(b *testing.B) {
+	s := newSite(b)
+	io := s.io("mine")
+	f := frame(wire.KindWrite, io.Append(nil))
+	for b.Loop() {
+		s.Frame(s.ann, f, true)
 	}
 }
 

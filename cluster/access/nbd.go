@@ -10,6 +10,9 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
 
+// LocalClient is Caller.Admitted of a client on a unix socket, or on loopback without TLS.
+const LocalClient = "local"
+
 // NBDCaller says who an NBD client is. session is nil without TLS. listed says that the server has
 // an access file, which the client has passed. The first line that fits counts:
 //
@@ -20,12 +23,12 @@ import (
 func (g *Gate) NBDCaller(from net.Addr, session *tls.ConnectionState, listed bool) *Caller {
 	c := &Caller{Identity: trust.Identity{Kind: trust.Plain}, From: "socket", Via: "nbd"}
 	if from == nil || from.Network() == "unix" {
-		c.Admitted = "local"
+		c.Admitted = LocalClient
 		return c
 	}
 	c.From = from.String()
 	if tcp, ok := from.(*net.TCPAddr); ok && tcp.IP.IsLoopback() && session == nil {
-		c.Admitted = "local"
+		c.Admitted = LocalClient
 	}
 	if session == nil || len(session.PeerCertificates) == 0 {
 		return c
@@ -44,6 +47,15 @@ func (g *Gate) NBDCaller(from net.Addr, session *tls.ConnectionState, listed boo
 		c.Fault = fmt.Errorf("the certificate of %.64q is unknown here, or was withdrawn", c.Name)
 	}
 	return c
+}
+
+// NoteStranger has `sheep cluster secure` list an NBD client that its last step would cut off.
+func (g *Gate) NoteStranger(c *Caller) (forget func()) {
+	if g.Member == nil || c.Admitted != "" || c.Kind != trust.Plain {
+		return func() {}
+	}
+	host, _, _ := net.SplitHostPort(c.From)
+	return g.Member.NotePlain(host)
 }
 
 // verify says why the cluster's authority does not vouch for a client's certificate.

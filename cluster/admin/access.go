@@ -105,8 +105,7 @@ func (s *Server) postLogin(w http.ResponseWriter, r *http.Request) (any, error) 
 	}
 	c := &access.Caller{Identity: trust.Identity{Kind: trust.Client, Name: q.User, Key: trust.Fingerprint(key)}, From: r.RemoteAddr, Via: "http"}
 	if _, err := s.gate.Rights(s.node.Map(), c); err != nil {
-		s.gate.Record(c, audit.Entry{Action: "login"}, err)
-		return nil, s.refusal(c, err)
+		return nil, s.refusal(c, audit.Entry{Action: "login"}, err)
 	}
 	cert, err := s.gate.Member.SignClient(q.User, key, userCertificateLife)
 	return Signed{cert, authority.Raw}, err

@@ -74,8 +74,7 @@ func (s *Server) guard(rt route, next http.HandlerFunc) http.HandlerFunc {
 			e.VDIs = []string{name}
 		}
 		if err := s.admit(r.Context(), rt, v); err != nil {
-			s.gate.Record(v.caller, e, err)
-			s.turnAway(w, r, v.caller, err)
+			turnAway(w, r, v.caller, s.refusal(v.caller, e, err))
 			return
 		}
 		r = r.WithContext(context.WithValue(r.Context(), visitKey{}, v))
@@ -109,8 +108,8 @@ func (s *Server) admit(ctx context.Context, rt route, v *visit) (err error) {
 }
 
 // turnAway answers a refused request. Over TLS a browser then asks its user for a token.
-func (s *Server) turnAway(w http.ResponseWriter, r *http.Request, c *access.Caller, err error) {
-	e, status := encodeError(s.refusal(c, err))
+func turnAway(w http.ResponseWriter, r *http.Request, c *access.Caller, err error) {
+	e, status := encodeError(err)
 	if status == http.StatusUnauthorized {
 		if c.TLS {
 			w.Header().Add("WWW-Authenticate", `Basic realm="Sheepdog: the password is your token"`)
@@ -120,16 +119,19 @@ func (s *Server) turnAway(w http.ResponseWriter, r *http.Request, c *access.Call
 	writeJSON(w, r, status, e)
 }
 
-// refusal tells a stranger from a user without the right. A node without a lease may just not have
-// heard of the user yet.
-func (s *Server) refusal(c *access.Caller, err error) error {
-	switch d, ok := errors.AsType[*access.Denial](err); {
-	case !ok || !d.Unknown:
-		return err
-	case c.Kind == trust.Client && !s.node.Self().Lease:
+// refusal records a denial, and tells a stranger from a user without the right. A node without a
+// lease may just not have heard of the user yet.
+func (s *Server) refusal(c *access.Caller, e audit.Entry, err error) error {
+	d, ok := errors.AsType[*access.Denial](err)
+	stranger := ok && d.Unknown
+	if stranger && c.Kind == trust.Client && !s.node.Self().Lease {
 		return refuse(errStarting, "%v", access.ErrBehind)
 	}
-	return refuse(ErrUnauthenticated, "%v", err)
+	s.gate.Record(c, e, err)
+	if stranger {
+		return refuse(ErrUnauthenticated, "%v", err)
+	}
+	return err
 }
 
 // identify says who sent a request. A token counts before the connection's own identity.

@@ -145,8 +145,13 @@ func (k *control) answerPropose(ctx context.Context, h wire.Header, meta []byte)
 	if err != nil {
 		return wire.StatusInvalid, []byte(err.Error())
 	}
+	return k.decide(ctx, h, cmd)
+}
+
+func (k *control) decide(ctx context.Context, h wire.Header, cmd *state.Command) (wire.Status, []byte) {
 	cmd.Proposer = h.Level()
 	var res state.Result
+	var err error
 	if h.Flags&wire.FlagPassedOn != 0 {
 		res, err = k.n.cons.ProposeHere(ctx, cmd)
 	} else {

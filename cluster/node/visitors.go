@@ -96,7 +96,7 @@ func (v *visitor) propose(ctx context.Context, h wire.Header, meta []byte) (wire
 		record(err)
 		return wire.StatusDenied, []byte(err.Error())
 	}
-	status, answer := v.answerPropose(ctx, h, meta)
+	status, answer := v.decide(ctx, h, cmd)
 	if res := new(state.Result); status == wire.StatusOK && json.Unmarshal(answer, res) == nil {
 		record(res.Err())
 	} else {

@@ -197,8 +197,18 @@ func (m *Member) answerLocal(x *exchange) (answer, error) {
 	return answer{Cert: der, Trust: m.Trust().Public()}, err
 }
 
+// NotePlain counts a host among those that RequireTLS would cut off, until forget is called. It is
+// for clients of other ports.
+func (m *Member) NotePlain(host string) (forget func()) {
+	m.beside.Store(&host, nil)
+	return func() { m.beside.Delete(&host) }
+}
+
 // plainHosts are the hosts whose connections RequireTLS would end.
 func (m *Member) plainHosts() (hosts []string) {
+	for host := range m.beside.Range {
+		hosts = append(hosts, *host.(*string))
+	}
 	for _, c := range m.in.all() {
 		if c.kind == Plain {
 			host, _, _ := net.SplitHostPort(c.RemoteAddr().String())

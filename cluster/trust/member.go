@@ -62,6 +62,7 @@ type Member struct {
 	stepMu   sync.Mutex // held by Step
 
 	in, out  conns
+	beside   sync.Map // keys are *string: the hosts of NotePlain
 	refusals refusals
 	followed atomic.Pointer[state.Trust] // what the connections were last judged by
 	stranger atomic.Pointer[string]      // address of a node that is perhaps newer than our list

@@ -28,6 +28,8 @@ func (s *shell) accessCommand() *cli.Command {
 		{Name: "revoke", Usage: "take grants away, also from open connections", ArgsUsage: "USER PATTERN...", Flags: withAsk(), Action: s.accessRevoke},
 		{Name: "token", Usage: "the tokens by which users prove who they are", Subcommands: []*cli.Command{
 			{Name: "create", Usage: "print one more token for a user", ArgsUsage: "USER", Flags: withAsk(lifetime), Action: s.userTokenCreate},
+			{Name: "import", Usage: "let a certificate from sheep tls client count as a token of the user that it names", ArgsUsage: "DIR",
+				Flags: withAsk(), Action: s.userTokenImport},
 			{Name: "list", Usage: "list the tokens, without their secrets", Flags: withAsk(), Action: s.userTokenList},
 			{Name: "delete", Usage: "withdraw a token and its certificates", ArgsUsage: "USER ID", Flags: withAsk(), Action: s.userTokenDelete},
 		}},

@@ -17,6 +17,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/certs"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
@@ -77,6 +78,26 @@ func (s *shell) addUserToken(c *cli.Context, what string, set *state.SetUser) er
 		s.printf("%s\n", token.Text())
 		return nil
 	})
+}
+
+func (s *shell) userTokenImport(c *cli.Context) error {
+	if err := arguments(c, "DIR"); err != nil {
+		return err
+	}
+	cert, authority, err := certs.ReadClient(c.Args().First())
+	if err != nil {
+		return err
+	}
+	table, err := s.accessTable(c)
+	if err != nil {
+		return err
+	}
+	what := "Failed to import the certificate in " + c.Args().First()
+	if trust.Fingerprint(authority.PublicKey) != table.Authority || cert.CheckSignatureFrom(authority) != nil {
+		return fmt.Errorf("%s: this cluster's authority has not signed it; `sheep access certificate` makes a new one", what)
+	}
+	kept := &state.UserToken{Key: trust.Fingerprint(cert.PublicKey), Until: cert.NotAfter}
+	return s.tell(c, what, state.Command{SetUser: &state.SetUser{Name: cert.Subject.CommonName, AddToken: kept}}, nil)
 }
 
 func (s *shell) userTokenList(c *cli.Context) error {

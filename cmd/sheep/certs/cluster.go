@@ -3,6 +3,7 @@ package certs
 import (
 	"bytes"
 	"crypto"
+	"crypto/x509"
 	"fmt"
 	"io/fs"
 	"os"
@@ -18,6 +19,14 @@ func Store(dir, kind string, key crypto.Signer, cert, authority []byte) error {
 		return fmt.Errorf("%s belongs to another authority, so choose another directory: %w", dir, fs.ErrExist)
 	}
 	return writeDir(dir, kind, key, cert, authority)
+}
+
+// ReadClient reads a client's certificate and that of its authority.
+func ReadClient(dir string) (cert, authority *x509.Certificate, err error) {
+	if cert, err = readCert(filepath.Join(dir, certFile(Client))); err == nil {
+		authority, err = readCert(filepath.Join(dir, caCert))
+	}
+	return cert, authority, err
 }
 
 // JoinCluster adapts the flags to a node that runs with --secure. Unless they name certificates of

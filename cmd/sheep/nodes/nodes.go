@@ -78,7 +78,7 @@ func Choose(ctx context.Context, addrs []string) (string, error) {
 				idle = cmp.Or(idle, a.addr)
 			case failure == nil:
 				failure = a.err
-			default:
+			case !strings.Contains(failure.Error(), a.err.Error()): // all refuse a token alike
 				failure = fmt.Errorf("%w; %w", failure, a.err)
 			}
 		}
