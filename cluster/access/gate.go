@@ -105,7 +105,7 @@ func (g *Gate) Rights(m *state.Map, c *Caller) (Rights, error) {
 	case c.Via == "nbd":
 		return unknown("this cluster is secure: use TLS with a certificate from `sheep access certificate`")
 	}
-	return unknown("this cluster is secure: be root on a node, or show a token (SHEEP_TOKEN, or as bearer over https)")
+	return unknown("this cluster is secure: be root on a node that runs, or show a token (SHEEP_TOKEN, or as bearer over https)")
 }
 
 func userRights(m *state.Map, c *Caller) (Rights, error) {

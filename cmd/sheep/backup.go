@@ -93,6 +93,9 @@ func (s *shell) backupRun(c *cli.Context) error {
 			return err
 		})
 	})
+	if e, ok := errors.AsType[*state.Error](err); ok && e.Code == state.Denied && strings.HasPrefix(to, clusterScheme) {
+		err = fmt.Errorf("%w; the other cluster takes its token from SHEEP_TARGET_TOKEN", err)
+	}
 	if err != nil {
 		return fmt.Errorf("Failed to back up to %s: %w", to, err)
 	}
