@@ -40,7 +40,7 @@ var floors = []struct {
 	{"cluster/consensus", []string{"cluster/beat", "cluster/wire", "cluster/state"}},
 	{"cluster/lease", []string{"cluster/planted", "cluster/wire", "cluster/state"}},
 	{"cluster/gossip", []string{"cluster/beat", "cluster/wire", "cluster/state"}},
-	{"cluster/trust", []string{"cluster/wire", "cluster/state"}},
+	{"cluster/trust", []string{"cluster/beat", "cluster/wire", "cluster/state"}},
 	{"cluster/guard", []string{"cluster/trust", "cluster/wire", "cluster/state"}},
 	{"cluster/lead", []string{"cluster/beat", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/retain", "cluster/wire", "cluster/state"}},
 	{"cluster/audit", []string{"cluster/state"}},

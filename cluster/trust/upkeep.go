@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -36,7 +37,7 @@ func (m *Member) Run(ctx context.Context) error {
 			case errors.Is(err, ErrRemoved):
 				return errors.New("this node was removed from the cluster: empty its directory to join anew")
 			case err == nil:
-				later, retry = time.After(upkeepPeriod), retryPause
+				later, retry = beat.After(upkeepPeriod), retryPause
 			default:
 				if retry == upkeepPeriod && ctx.Err() == nil && m.refusals.isNews("upkeep") {
 					m.cfg.Logger.Warn("this node cannot bring its keys up to date", "err", err, "next", "see `sheep cluster secure`")

@@ -107,7 +107,7 @@ func daemonOptions(c *cli.Context) (*daemon.Options, error) {
 			return nil, err
 		}
 	}
-	if o.Security, err = nbdSecurity(c, o.Node.Secure); err != nil {
+	if o.Security, err = nbdSecurity(c, &o.Node); err != nil {
 		return nil, err
 	}
 	if o.Node.NBD != "" {
@@ -143,15 +143,27 @@ func sheepdogReach(c *cli.Context) daemon.Reach {
 }
 
 // nbdSecurity reads the flags about TLS.
-func nbdSecurity(c *cli.Context, secure bool) (*certs.Security, error) {
+func nbdSecurity(c *cli.Context, n *node.Config) (*certs.Security, error) {
 	s, err := certs.FromFlags(c, "nbd-")
-	if err == nil && secure {
+	if err == nil && nbdOfCluster(c.Context, s, n) {
 		err = s.JoinCluster()
 	}
 	if errors.Is(err, certs.ErrUsage) {
 		return nil, usageError(err)
 	}
 	return s, err
+}
+
+// nbdOfCluster says whether NBD is served as a secure cluster does it. A member's directory says
+// what its cluster is, so neither --secure nor the lack of it keeps a member from starting.
+func nbdOfCluster(ctx context.Context, s *certs.Security, n *node.Config) bool {
+	switch {
+	case node.ClusterOf(n.Dirs[0], nil) == "":
+		return n.Secure
+	case s.Insecure || !node.HasKeys(n.Dirs[0]):
+		return false
+	}
+	return n.Secure || n.NBD != "" && s.Check(ctx, n.NBD) != nil
 }
 
 func usageError(err error) error { return usagef("%v", err) }

@@ -85,9 +85,9 @@ func whatToDo(paths []string, dir string) (lines []string) {
 }
 
 // nodesOwn says that a file belongs to the node, which shares the directory with the store: its
-// identity, raft's log.
+// identity, its keys, raft's log.
 func nodesOwn(path string) bool {
-	return path == "epoch/node.json" || path == "identity.removed" || path == "epoch/raft" || strings.HasPrefix(path, "epoch/raft/")
+	return path == "epoch/node.json" || path == "epoch/keys.json" || path == "identity.removed" || path == "epoch/raft" || strings.HasPrefix(path, "epoch/raft/")
 }
 
 func (s *shell) diskDump(c *cli.Context) error {

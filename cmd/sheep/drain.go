@@ -177,12 +177,16 @@ func (s *shell) nodeRemove(c *cli.Context) error {
 	if !c.Bool("force") {
 		s.ask(c, func(ctx context.Context, a *admin.Client) error {
 			// if this fails, so does what follows
-			if m, err := groupsOnly(ctx, a); err == nil && m.Node(id) != nil && m.Node(id).Draining {
+			m, err := groupsOnly(ctx, a)
+			if err == nil && m.Node(id) != nil && m.Node(id).Draining {
 				r := m.Removal(id)
 				warning = fmt.Sprintf("Node %d will be removed for good.", id)
 				if cost := costs(&r); cost != "" {
 					warning += " Without it " + cost + "."
 				}
+			}
+			if err == nil && m.Trust != nil {
+				warning += " A sheep-nbd that runs on its machine without a token loses its disk: see `sheep vdi lock list`."
 			}
 			return nil
 		})
