@@ -9,14 +9,15 @@ import (
 var guide = &manual.Guide{
 	Arguments: map[string]string{"NAME": "the VDI to serve; NAME:SNAP is one of its snapshots"},
 	Examples: map[string][]string{"": {
-		"sheep-nbd -a 10.0.0.1,10.0.0.2 -t -k /run/sheep-nbd/vm1.sock vm1",
+		"sheep-nbd -t -k /run/sheep-nbd/vm1.sock vm1",
+		"sheep-nbd -a 10.0.0.1,10.0.0.2 --token-file token -k vm1.sock vm1",
 		"sheep-nbd -r -p 10810 vm1:monday",
 		"sheep-nbd -c /dev/nbd0 --fork data",
 		"sheep-nbd -d /dev/nbd0",
 	}},
 	Sections: []manual.Section{
 		{Title: "FILES", Terms: [][2]string{
-			{"/etc/sheepdog/sheep.conf", "names the nodes, unless --address or SHEEP_ADDRESS does"},
+			{"/etc/sheepdog/sheep.conf", "names the nodes and the token's file; it is not read with --address or SHEEP_ADDRESS"},
 			{defaultTab, "one line for each service sheep-nbd@NAME that needs options: NAME VDI OPTION..."},
 			{socketDir + "/NAME.sock", "where sheep-nbd@NAME serves the VDI NAME if the table has no line for it"},
 		}},

@@ -18,6 +18,9 @@ func parseToken(c *cli.Context) (*access.Token, error) {
 	if c.IsSet("token-file") {
 		return nodes.ReadToken(c.String("token-file"))
 	}
+	if c.String("address") != "" { // /etc may lie on the device that waits for this process
+		return nodes.TokenIn(nodes.TokenVariable)
+	}
 	return nodes.Token()
 }
 

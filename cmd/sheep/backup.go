@@ -17,6 +17,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/retain"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/units"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
@@ -116,7 +117,11 @@ func (s *shell) archiveAt(ctx context.Context, to string, from *state.Map, f fun
 	if _, _, err := net.SplitHostPort(host); err != nil {
 		host = net.JoinHostPort(strings.Trim(host, "[]"), fmt.Sprint(defaultPort))
 	}
-	return clientAt(ctx, host, "SHEEP_TARGET_TOKEN", func(_ context.Context, cl *client.Client, propose proposer) error {
+	token, err := nodes.TokenIn("SHEEP_TARGET_TOKEN")
+	if err != nil {
+		return err
+	}
+	return clientAt(ctx, host, token, func(_ context.Context, cl *client.Client, propose proposer) error {
 		t, err := archive.NewCluster(backup.Target{Client: cl, Propose: propose}, from)
 		if err != nil {
 			return err

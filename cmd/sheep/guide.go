@@ -26,7 +26,7 @@ var guide = &manual.Guide{Arguments: argumentWords, Examples: examples, Sections
 		{"SHEEP_TOKEN_FILE", "a file that holds the token"},
 	}},
 	{Title: "FILES", Terms: [][2]string{
-		{"/etc/sheepdog/sheep.conf", "the options of this machine's node; commands find its address there"},
+		{"/etc/sheepdog/sheep.conf", "the options of this machine's node; commands find its address there, or SHEEP_ADDRESS and SHEEP_TOKEN_FILE"},
 		{defaultDir, "the node's data"},
 	}},
 	{Title: "SEE ALSO", Terms: [][2]string{

@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -65,16 +66,16 @@ func (s *shell) withClient(c *cli.Context, f func(ctx context.Context, cl *clien
 	if err != nil {
 		return err
 	}
-	return clientAt(c.Context, addr, nodes.TokenVariable, f)
-}
-
-// clientAt is a client of the cluster that a node belongs to, with the token in a variable.
-func clientAt(ctx context.Context, addr, variable string, f func(ctx context.Context, cl *client.Client, propose proposer) error) error {
-	host, _ := os.Hostname()
-	token, err := nodes.TokenIn(variable)
+	token, err := nodes.Token()
 	if err != nil {
 		return err
 	}
+	return clientAt(c.Context, addr, token, f)
+}
+
+// clientAt is a client of the cluster that a node belongs to. token may be nil.
+func clientAt(ctx context.Context, addr string, token *access.Token, f func(ctx context.Context, cl *client.Client, propose proposer) error) error {
+	host, _ := os.Hostname()
 	id := nodes.ClientID("sheep", token)
 	log := slog.New(slog.DiscardHandler)
 	wait, cancel := context.WithTimeout(ctx, connectTimeout)

@@ -17,6 +17,8 @@ var files = []string{"/etc/sheepdog/sheep.env", "/etc/sheepdog/sheep.conf"}
 type Config struct {
 	Own   string // SHEEP_ADDRESS, else the node in SHEEP_OPTIONS, else Loopback
 	Peers string // the hosts that this node joins
+
+	TokenFile string // SHEEP_TOKEN_FILE
 }
 
 // Configured reads the machine's configuration. A file that cannot be read counts as empty.
@@ -31,6 +33,12 @@ func Configured() Config {
 
 func parseConfig(text string) Config {
 	vars := variables(text)
+	c := addresses(vars)
+	c.TokenFile = vars[TokenVariable+"_FILE"]
+	return c
+}
+
+func addresses(vars map[string]string) Config {
 	if list := vars["SHEEP_ADDRESS"]; list != "" {
 		return Config{Own: list}
 	}

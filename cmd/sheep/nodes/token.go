@@ -22,8 +22,16 @@ import (
 // TokenVariable is the environment variable for the user's token.
 const TokenVariable = "SHEEP_TOKEN"
 
-// Token is the user's token in SHEEP_TOKEN or SHEEP_TOKEN_FILE; nil if there is none.
-func Token() (*access.Token, error) { return TokenIn(TokenVariable) }
+// Token is the user's token: the environment's, or else that of the machine's configuration. It is
+// nil if there is none. An empty SHEEP_TOKEN_FILE hides the machine's token.
+func Token() (*access.Token, error) {
+	if _, set := os.LookupEnv(TokenVariable + "_FILE"); !set && os.Getenv(TokenVariable) == "" {
+		if file := Configured().TokenFile; file != "" {
+			return ReadToken(file)
+		}
+	}
+	return TokenIn(TokenVariable)
+}
 
 // TokenIn is the token in an environment variable, or else in the file that VARIABLE_FILE names.
 func TokenIn(variable string) (*access.Token, error) {
