@@ -7,7 +7,7 @@ tried_often() { [ "$(property "$1" NRestarts)" -gt 6 ]; }
 state_is() { [ "$(property "$1" ActiveState)" = "$2" ]; }
 
 dpkg -i /srv/*.deb
-echo 'SHEEP_OPTIONS=--listen 10.0.0.1:7000' >>/etc/sheepdog/sheep.conf
+sed -i 's/--listen 127.0.0.1/--listen 10.0.0.1/' /etc/sheepdog/sheep.conf
 systemctl enable --now --no-block sheep
 eventually tried_often sheep
 /srv/busybox ip addr add 10.0.0.1/32 dev lo
@@ -20,6 +20,30 @@ sheep vdi create vm1 64M
 eventually state_is sheep-nbd@vm1 active
 test -S /run/sheep-nbd/vm1.sock
 echo "SHOWN a late cluster"
+
+# As another user, the service has no way in but its token.
+setpriv --reuid 65534 sheep vdi list 2>&1 | grep SHEEP_TOKEN
+head -c 32 /dev/urandom | base64 >/srv/key
+sheep vdi create vm2 4M --encrypt --key-file /srv/key
+systemd-creds encrypt --name=sheep-key /srv/key /srv/vm2.cred
+sheep access create host --role operator >/srv/token
+echo SHEEP_TOKEN_FILE=/srv/token >>/etc/sheepdog/sheep.conf
+echo 'vm2 vm2 -a 10.0.0.1 -t -k /tmp/vm2.sock' >/etc/sheepdog/nbdtab
+mkdir /run/systemd/system/sheep-nbd@vm2.service.d
+printf '[Service]\nUser=nobody\nLoadCredentialEncrypted=sheep-key:/srv/vm2.cred\n' >/run/systemd/system/sheep-nbd@vm2.service.d/key.conf
+systemctl daemon-reload
+systemctl start sheep-nbd@vm2
+test -S /tmp/vm2.sock
+systemctl stop sheep-nbd@vm2
+sed -i /^SHEEP_TOKEN_FILE/d /etc/sheepdog/sheep.conf
+echo "SHOWN a token and a key"
+
+mkdir /srv/backup
+echo BACKUP_TO=/srv/backup >/etc/sheepdog/backup.env
+systemctl start sheep-backup
+sheep backup list /srv/backup | grep vm2
+rm /etc/sheepdog/{nbdtab,backup.env}
+echo "SHOWN a backup"
 
 node=$(property sheep MainPID) server=$(property sheep-nbd@vm1 MainPID)
 dpkg -i /srv/*.deb
