@@ -27,3 +27,13 @@ while True:
 written() { grep -c ^wrote "$W/$1.out"; }
 goes_on() { local least=$(($(written "$1") + 2)); wait_until 60 eval "[ \$(written $1) -gt $least ]" || { tail -3 "$W/$1.out"; return 1; }; }
 fails() { wait_until 60 says "failed|Error" "$W/$1.out"; }
+
+# secure_instead USER: three open nodes on loopback give way to a secure cluster on hosts of its own,
+# with an operator. It calls net_up.
+secure_instead() {
+  node_vanish 1 2 3 2>/dev/null
+  net_up 3
+  NODE_DIRS=$W/secure
+  FORMAT_FLAGS="--pgs 64" secure_up 3
+  must "an operator" new_user "$1" --role operator
+}

@@ -26,7 +26,8 @@ var exitCodes = map[int]codes.Code{
 	64: codes.InvalidArgument,
 }
 
-// run runs sheep or sheep-nbd and returns its output. Both read SHEEP_ADDRESS themselves.
+// run runs sheep or sheep-nbd and returns its output. Both read SHEEP_ADDRESS and the token
+// themselves.
 func run(ctx context.Context, program string, args ...string) ([]byte, error) {
 	out, err := exec.CommandContext(ctx, program, args...).Output()
 	if err != nil && ctx.Err() != nil {

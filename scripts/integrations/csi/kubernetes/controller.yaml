@@ -17,6 +17,9 @@ spec:
         - name: driver
           image: sheep-csi
           envFrom: [{configMapRef: {name: sheep-csi}}]
+          env:
+            - name: SHEEP_TOKEN # an open cluster needs none
+              valueFrom: {secretKeyRef: {name: sheep-csi, key: token, optional: true}}
           volumeMounts: [{name: socket, mountPath: /csi}]
         - name: provisioner
           image: registry.k8s.io/sig-storage/csi-provisioner:v6.1.0

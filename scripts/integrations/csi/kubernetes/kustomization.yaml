@@ -1,4 +1,5 @@
 # Enter your nodes and your image, then: kubectl apply -k .
+# A secure cluster needs the Secret sheep-csi first: see docs/operate/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: sheepdog

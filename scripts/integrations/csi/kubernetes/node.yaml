@@ -23,6 +23,8 @@ spec:
           env:
             - name: NODE_NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            - name: SHEEP_TOKEN # an open cluster needs none
+              valueFrom: {secretKeyRef: {name: sheep-csi, key: token, optional: true}}
           securityContext: {privileged: true}
           volumeMounts:
             - {name: socket, mountPath: /csi}

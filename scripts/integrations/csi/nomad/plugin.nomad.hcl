@@ -36,6 +36,17 @@ job "sheep-csi" {
         SHEEP_ADDRESS = var.nodes
       }
 
+      # The token for a secure cluster. An open one needs no variable.
+      template {
+        destination = "secrets/token.env"
+        env         = true
+        data        = <<-EOT
+          {{ if nomadVarExists "nomad/jobs/sheep-csi" }}
+          SHEEP_TOKEN={{ with nomadVar "nomad/jobs/sheep-csi" }}{{ .token }}{{ end }}
+          {{ end }}
+        EOT
+      }
+
       csi_plugin {
         id        = "sheepdog"
         type      = "monolith"

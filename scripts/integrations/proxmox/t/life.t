@@ -19,6 +19,7 @@ $PVE::Storage::Custom::Sheepdog::Server::SYSTEMD = $ENV{TEST_SYSTEMD};
 
 my $plugin = 'PVE::Storage::Custom::SheepdogPlugin';
 my $scfg = { 'sheepdog-address' => $ENV{TEST_CLUSTER}, 'sheepdog-prefix' => 'lab.' };
+$scfg->{'sheepdog-token-file'} = $ENV{TEST_TOKEN_FILE};    # for a secure cluster
 my $guests = \%PVE::QemuServer::Monitor::GUESTS;
 my $dir = tempdir(CLEANUP => 1);
 my $MiB = 1 << 20;
@@ -54,6 +55,23 @@ subtest 'status' => sub {
     my ($total, $free, $used, $active) = $plugin->status('s', $scfg);
     ok($active && $free > 0 && $free + $used <= $total, 'active, with free space');
     like($plugin->get_identity($scfg, 's'), qr{\A[-0-9a-f]{36}/lab\.\z}, 'identity');
+};
+
+subtest 'token' => sub {
+    plan skip_all => 'the cluster is open' if !$ENV{TEST_TOKEN_FILE};
+    my $add = sub($file) { $plugin->on_add_hook('s', { %$scfg, 'sheepdog-token-file' => $file }) };
+    refused(sub { $add->(undef) }, qr/token/, 'no storage without a token');
+    refused(sub { $add->("$dir/none") }, qr/none: no such file/, 'or with a missing file');
+    local $ENV{SHEEP_TOKEN} = 'of another cluster';
+    is_deeply(volumes(), [], "the storage's token wins over the caller's");
+
+    local $scfg->{'sheepdog-token-file'} = "$dir/token";
+    run('cp', "$ENV{TEST_TOKEN_FILE}.old", "$dir/token");
+    activate($plugin->alloc_image('s', $scfg, 100, 'raw', $disk, 1024));
+    my $old = $servers[-1]->pid;
+    run('cp', $ENV{TEST_TOKEN_FILE}, "$dir/token");
+    ok(holds(0, $disk) && $servers[-1]->pid != $old, 'an idle server gets a replaced token');
+    $plugin->free_image('s', $scfg, $disk);
 };
 
 subtest 'allocate' => sub {

@@ -14,7 +14,7 @@ use List::Util qw(any first min);
 use Sys::Hostname qw(hostname);
 use Time::Local qw(timegm_modern);
 
-use PVE::Storage::Custom::Sheepdog::Cluster qw(address ask sheep);
+use PVE::Storage::Custom::Sheepdog::Cluster qw(address ask sheep token_digest token_file);
 use PVE::Storage::Custom::Sheepdog::Server;
 
 use constant {
@@ -47,6 +47,11 @@ sub properties(@) {
             description => 'Nodes of the Sheepdog cluster: HOST[:PORT],...',
             type => 'string',
         },
+        'sheepdog-token-file' => {
+            description => "File below /etc/pve/priv with an operator's token for a secure cluster.",
+            type => 'string',
+            pattern => '/\S+',
+        },
         'sheepdog-copies' => {
             description => 'Number of copies of new volumes.',
             type => 'integer',
@@ -68,7 +73,7 @@ sub options(@) {
     return {
         'sheepdog-prefix' => { optional => 1, fixed => 1 },
         map { $_ => { optional => 1 } }
-            qw(sheepdog-address sheepdog-copies sheepdog-nbd-options),
+            qw(sheepdog-address sheepdog-token-file sheepdog-copies sheepdog-nbd-options),
             qw(nodes disable content format shared bwlimit),
     };
 }
@@ -173,9 +178,10 @@ sub activate_volume($class, $storeid, $scfg, $volname, $snap = undef, @) {
     my ($vdi, $row) = (vdi($scfg, $volname), row($scfg, $volname, $snap));
     my $read_only = $snap || is_base($volname);    # so that several hosts can copy a template
     my @options = (split(' ', $scfg->{'sheepdog-nbd-options'} // ''),
+        (map { "--token-file=$_" } token_file($scfg)),
         address($scfg), '-x', $volname, $read_only ? '-r' : ());
-    server($storeid, $volname, $snap)
-        ->start($snap ? "$vdi:$snap" : $vdi, "$row->{vid} $row->{created}", @options);
+    my $identity = join(' ', $row->@{qw(vid created)}, token_digest($scfg));
+    server($storeid, $volname, $snap)->start($snap ? "$vdi:$snap" : $vdi, $identity, @options);
 
     # qemu-server sets this on the target of a live migration. Any other second start is refused.
     return 1 if !$ENV{PVE_MIGRATED_FROM} || $read_only || $row->{multiWriter};

@@ -82,6 +82,7 @@ my sub launcher($self) {
 
 # Starts the server unless it runs. An idle one is replaced if its options or the VDI's $identity
 # changed: sheep-nbd follows a renamed VDI, and the old name may belong to another guest by now.
+# $identity also covers the token, which sheep-nbd reads only once.
 sub start($self, $target, $identity, @options) {
     my $lock = exclusive($self);
     my ($link, $serves) = ("$self->{base}.serves", sha256_hex("$identity @options") =~ /(\w+)/);
