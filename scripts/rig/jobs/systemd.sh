@@ -6,6 +6,9 @@ property() { systemctl show --value -p "$2" "$1"; }
 tried_often() { [ "$(property "$1" NRestarts)" -gt 6 ]; }
 state_is() { [ "$(property "$1" ActiveState)" = "$2" ]; }
 
+# A whole Debian loads these when a node asks who owns a socket. This one has no modprobe.
+for module in inet_diag tcp_diag; do /srv/busybox insmod /srv/$module.ko; done
+
 dpkg -i /srv/*.deb
 sed -i 's/--listen 127.0.0.1/--listen 10.0.0.1/' /etc/sheepdog/sheep.conf
 systemctl enable --now --no-block sheep
