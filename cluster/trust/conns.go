@@ -39,10 +39,14 @@ func (c conn) closed() bool {
 
 // removed says whether the other end is a removed node, or root on one.
 func (c conn) removed(t *state.Trust) bool {
-	if t == nil || c.kind != Node && c.kind != Local {
+	return (c.kind == Node || c.kind == Local) && isRemoved(t, c.name)
+}
+
+func isRemoved(t *state.Trust, uuid string) bool {
+	if t == nil {
 		return false
 	}
-	k := t.Key(c.name)
+	k := t.Key(uuid)
 	return k != nil && k.Removed
 }
 

@@ -44,6 +44,7 @@ type Dialer struct {
 	trust  *state.Trust
 	mapped bool             // a map was seen
 	local  *tls.Certificate // root's
+	home   string           // uuid of the node that vouches for local
 }
 
 // NewDialer sends nothing yet.
@@ -59,10 +60,10 @@ func (d *Dialer) Listen(addr string) (net.Listener, error) { return d.cfg.Net.Li
 
 func (d *Dialer) pinned() bool { return d.cfg.Authority != nil || d.cfg.AuthorityHash != "" }
 
-func (d *Dialer) known() (t *state.Trust, local *tls.Certificate, mapped bool) {
+func (d *Dialer) known() (t *state.Trust, local *tls.Certificate) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.trust, d.local, d.mapped
+	return d.trust, d.local
 }
 
 // Dial reaches a node. The connection is plain only if the client has no credentials, or if the
@@ -75,7 +76,7 @@ func (d *Dialer) Dial(addr string, timeout time.Duration) (net.Conn, error) {
 		return nil, err
 	}
 	c := conn{Conn: nc}
-	switch t, local, _ := d.known(); {
+	switch t, local := d.known(); {
 	case d.pinned():
 		c, err = meetNode(nc, end, d.TLSConfig())
 	case local != nil && speaksTLS(t):
@@ -111,7 +112,7 @@ func (d *Dialer) TLSConfig() *tls.Config {
 		if last := chain[len(chain)-1]; authority == nil && d.pinned() && Fingerprint(last.PublicKey) == d.cfg.AuthorityHash {
 			authority = last
 		}
-		t, _, _ := d.known()
+		t, _ := d.known()
 		return checkNode(authority, t, chain[0])
 	})
 }
@@ -148,7 +149,7 @@ func (d *Dialer) Follow(m *state.Map) {
 
 // judge ends the connections that Dial would not make now.
 func (d *Dialer) judge(list ...conn) {
-	t, local, _ := d.known()
+	t, local := d.known()
 	for _, c := range list {
 		if c.removed(t) || c.kind == Plain && local != nil && speaksTLS(t) {
 			c.Close()
@@ -156,10 +157,12 @@ func (d *Dialer) judge(list ...conn) {
 	}
 }
 
-// equipped says whether the client has a way to TLS, or needs none.
+// equipped says whether the client has a way to TLS, or needs none. After the removal of its
+// machine's node it needs a certificate from the next node there.
 func (d *Dialer) equipped() bool {
-	t, local, mapped := d.known()
-	return d.pinned() || local != nil || mapped && !speaksTLS(t)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.pinned() || d.local != nil && !isRemoved(d.trust, d.home) || d.mapped && !speaksTLS(d.trust)
 }
 
 // askHome gets root's certificate, if the client may need it and this machine has a node.
@@ -212,6 +215,7 @@ func (d *Dialer) askLocal(ctx context.Context, addr string, timeout time.Duratio
 	t := newer(d.trust, a.Trust)
 	if a.Trust != nil && speaksTLS(t) && (d.trust == nil || slices.Equal(d.trust.Authority, a.Trust.Authority)) {
 		d.trust, d.local = t, &tls.Certificate{Certificate: [][]byte{a.Cert}, PrivateKey: key}
+		d.home = x.peer.Subject.CommonName
 	}
 	return nil
 }

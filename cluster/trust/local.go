@@ -49,6 +49,18 @@ func privileged(nc net.Conn) bool {
 	return ok && rootOrUs(uid)
 }
 
+// KernelNamesOwners connects to this node's own port, and says whether the kernel tells who did. It
+// also says yes if that cannot be tried.
+func KernelNamesOwners(addr string) bool {
+	nc, err := net.DialTimeout("tcp", addr, askTimeout)
+	if err != nil {
+		return true
+	}
+	defer nc.Close()
+	_, ok := socketOwner(nc.LocalAddr().(*net.TCPAddr).AddrPort(), nc.RemoteAddr().(*net.TCPAddr).AddrPort())
+	return ok
+}
+
 // beneath finds a T among a connection and those that it wraps.
 func beneath[T any](nc net.Conn) (T, bool) {
 	for {

@@ -250,6 +250,17 @@ func TestTheDaemonsUserNeedsNoCredentials(t *testing.T) {
 	says(t, err, "only root")
 }
 
+func TestRootGetsACertificateFromTheMachinesNextNode(t *testing.T) {
+	a, d := onLoopback(t), NewDialer(DialerConfig{})
+	b := (&testNode{r: a.r, name: "b", cutOff: true}).start("127.0.0.1:0")
+	must(b.Join(t.Context(), a.token()))
+	says(t, b.sees(d, http), "root on node b")
+	b.stop()
+	a.r.agree(&state.Command{Trust: &state.TrustChange{Expel: "b"}})
+	d.Follow(a.Map())
+	says(t, a.sees(d, http), "root on node a")
+}
+
 func TestAClosedSocketIsNobodys(t *testing.T) {
 	l := must(wire.TCP{}.Listen("127.0.0.1:0"))
 	defer l.Close()
@@ -257,6 +268,7 @@ func TestAClosedSocketIsNobodys(t *testing.T) {
 	nc := must(l.Accept())
 	defer nc.Close()
 	says(t, privileged(nc), "true")
+	says(t, KernelNamesOwners(l.Addr().String()), "true")
 	client.Close()
 	says(t, privileged(nc), "false")
 }

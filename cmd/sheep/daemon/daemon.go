@@ -115,7 +115,7 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 		}
 	})
 	log.Info("node started", "address", n.Addr(), "directories", o.Node.Dirs, "nbd", o.Node.NBD, "socket", o.Socket.Path, "uuid", n.UUID())
-	n.warnIfOpen()
+	n.warnOfSecurity()
 	return n, nil
 }
 

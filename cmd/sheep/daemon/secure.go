@@ -37,13 +37,16 @@ func (n *Node) joinByToken(ctx context.Context) {
 	}
 }
 
-// warnIfOpen says at the start that anybody may do everything.
-func (n *Node) warnIfOpen() {
+// warnOfSecurity says at the start if anybody may do everything, or nobody anything.
+func (n *Node) warnOfSecurity() {
 	if n.options.Node.Net != nil {
 		return // nobody reaches a simulation
 	}
 	if sec := n.admin.Security(); sec.Warning != "" {
 		n.log.Warn(sec.Warning, "next", sec.Next)
+	}
+	if n.options.Node.Secure && n.Cluster() == "" && !trust.KernelNamesOwners(n.options.Node.Listen) {
+		n.log.Warn("the kernel does not say who owns a socket, so this blank node refuses root too", "next", "run `modprobe tcp_diag`, and allow this daemon AF_NETLINK")
 	}
 	if n.options.Node.Secure && n.Trust().Mode() == state.SecurityOff {
 		n.log.Warn("--secure changes nothing here: this node belongs to an open cluster", "next", "secure the cluster with `sheep cluster secure`")
