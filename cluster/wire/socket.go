@@ -50,3 +50,12 @@ func (s *socketReader) tryRead(fd uintptr) bool {
 		}
 	}
 }
+
+// hasArrived says that the next read of a socket will not wait.
+func hasArrived(raw syscall.RawConn) bool {
+	var n int32 // stays 0 after an error
+	raw.Control(func(fd uintptr) {
+		syscall.RawSyscall(syscall.SYS_IOCTL, fd, syscall.TIOCINQ, uintptr(unsafe.Pointer(&n)))
+	})
+	return n > 0
+}
