@@ -15,9 +15,8 @@ type writeBehind struct {
 
 // writeBehindBytes is from how much written to a file on the disk begins with
 // it, so that it is at work while more comes and a sync finds little to wait
-// for. (Large writes went 1.25 times as fast, those that waited longest 3 ms
-// instead of 9; with 256 KiB the same, with 2 MiB a little less.)
-const writeBehindBytes = 1 << 20
+// for. With 1 MiB, writes of 128 KiB take a tenth more processor time.
+const writeBehindBytes = ObjectSize
 
 // behindLoop is the write-behind goroutine, for those who may not take the
 // disk's time.
