@@ -56,7 +56,7 @@
 //	lost.go        copies that went with a disk        rehome.go     from one disk of ours to another
 //	closing.go     snapshots                           collect.go    freeing what is deleted
 //	check.go  mend.go  checktables.go                  cluster check, and what it repairs
-//	rot.go  repair.go                                  what scrubs and reads find, and its repair
+//	rot.go  repair.go  source.go                       what scrubs and reads find, and its repair
 //	transfer.go  departure.go  arrival.go              a family gets another number of copies
 //	done.go        changes of shared VDIs              slow.go       nodes that can't keep up
 //

@@ -246,8 +246,8 @@ func (l *leading) rewrite(bad *objstore.BlockError, was objstore.UnitBlock, data
 }
 
 // healObject copies an object whose tables are lost here from an in-sync replica, at a moment when
-// nothing of it is under way: there it is at the version that ours was at. If ours is at another by
-// then, another node is primary, and we have taken an entry for the object from it.
+// nothing of it is under way. If ours is at another version by then, another node is primary, and
+// we have taken an entry for the object from it.
 func (l *leading) healObject(key objstore.Key) error {
 	resume, err := l.pause(l.e.ctx, key)
 	if err != nil {
@@ -261,12 +261,20 @@ func (l *leading) healObject(key objstore.Key) error {
 	l.mu.Lock()
 	was := here.data.VersionOf(key)
 	ready := !l.ended() && l.uncommitted(key, 0, objstore.BlocksPerObject, 0) == 0
+	sources, err := l.sources(there, was.LSN)
 	l.mu.Unlock()
-	if !ready { // a set that is too small commits nothing: they may not have it
+	if !ready || err != nil { // a set that is too small commits nothing: they may not have it
 		return errLater
 	}
 	result := errNoCopy
-	for _, o := range there {
+	kept := uint64(0) // some member keeps the object this far: an older one would differ from it
+	for _, o := range sources {
+		if o.upTo < kept {
+			break
+		}
+		if o.upTo < was.LSN {
+			l.setBack(o.upTo)
+		}
 		to := &objectHere{key: key, store: here.store, data: here.data, was: &was}
 		c := copier{from: o, to: to, whole: true, layers: l.e.layers(copyPart)}
 		err := c.finish()
@@ -279,6 +287,9 @@ func (l *leading) healObject(key objstore.Key) error {
 			"next", "run `sheep cluster check`")
 		if !isBad(err) {
 			result = err
+		}
+		if !errors.Is(err, objstore.ErrDamaged) {
+			kept = o.upTo
 		}
 	}
 	return result

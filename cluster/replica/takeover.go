@@ -209,6 +209,9 @@ func (t *takeover) step(l *leading, b *wire.Batch) {
 	}
 	t.equal = true
 	t.recovered = last.LSN
+	if l.local.undone != 0 {
+		t.recovered = min(last.LSN, l.local.undone-1)
+	}
 	t.sign(l, b)
 }
 
@@ -283,7 +286,7 @@ func (t *takeover) committed(l *leading, b *wire.Batch) {
 	if t.mark == 0 || l.log.commit < t.mark {
 		return
 	}
-	l.takeover = nil
+	l.takeover, l.local.undone = nil, 0
 	l.local.found()
 	l.e.Stats.Takeovers.Add(1)
 	l.rerun(b)
