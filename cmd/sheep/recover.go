@@ -122,7 +122,7 @@ func (k *stuck) warning(m *state.Map) string {
 		add("No node in service is known to have a copy of %d groups. They will go on EMPTY, or with whatever is found: what was written to them IS LOST FOR EVER.", n)
 	}
 	if n := k.count(state.Untouched); n > 0 {
-		add("%d groups will wait on: no node that could hold them is in service.", n)
+		add("%d groups will wait on: no node that could hold them is in service. `sheep node drain` gives them to others.", n)
 	}
 	if hit := k.hit(m); hit != "" {
 		add("\n%s\n", hit)
