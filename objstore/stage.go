@@ -4,8 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-
-	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
 // Stage takes the next entry of the group: it joins the journal's pending
@@ -251,17 +249,11 @@ func (s *Store) writeSlots(o *object, runs, old []slotRun, data []byte) error {
 	return nil
 }
 
-// writeRuns keeps large runs out of the page cache. Guests have caches of their own, and fresh
-// pages for ours were 40 % of what a write of 1 MiB cost.
 func (s *Store) writeRuns(f *objFile, runs []slotRun, data []byte) error {
 	at := 0
 	for _, r := range runs {
 		n := int(r.n) * BlockSize
-		write := vfs.File.WriteAt
-		if s.Large(n) {
-			write = vfs.WriteUncached
-		}
-		if _, err := write(f.f, data[at:at+n], int64(r.slot)*BlockSize); err != nil {
+		if _, err := f.f.WriteAt(data[at:at+n], int64(r.slot)*BlockSize); err != nil {
 			return s.writeError("write object "+f.o.key.String(), err)
 		}
 		at += n

@@ -173,15 +173,6 @@ func (h *watchedFile) WriteAt(p []byte, off int64) (int, error) {
 	return int(n), err
 }
 
-// WriteUncached implements vfs.UncachedWriter.
-func (h *watchedFile) WriteUncached(p []byte, off int64) (int, error) {
-	n, err := h.count(callWrite, func() (int64, error) {
-		n, err := vfs.WriteUncached(h.File, p, off)
-		return int64(n), err
-	})
-	return int(n), err
-}
-
 func (h *watchedFile) Datasync() error { return h.do(callSync, h.File.Datasync) }
 
 func (h *watchedFile) StartWriteBack() error { return h.do(callWriteBehind, h.File.StartWriteBack) }

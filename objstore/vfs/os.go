@@ -237,17 +237,6 @@ func (f *osFile) WriteAt(p []byte, off int64) (int, error) {
 	return done, nil
 }
 
-// WriteUncached implements UncachedWriter. Linux before 6.14 and many file systems refuse the flag.
-// WriteAt does whatever is left, and reports the errors.
-func (f *osFile) WriteUncached(p []byte, off int64) (int, error) {
-	done, err := unix.Pwritev2(f.fd, [][]byte{p}, off, unix.RWF_DONTCACHE)
-	if err != nil {
-		done = 0
-	}
-	n, err := f.WriteAt(p[done:], off+int64(done))
-	return done + n, err
-}
-
 func (f *osFile) Datasync() error {
 	return pathError("fdatasync", f.name, retry(func() error { return unix.Fdatasync(f.fd) }))
 }

@@ -69,20 +69,6 @@ type InPlacer interface {
 	WriteInPlace()
 }
 
-// WriteUncached is f.WriteAt. Where the system can, the pages leave its cache as soon as the disk
-// has them. The write is durable only after a sync, like any other.
-func WriteUncached(f File, p []byte, off int64) (int, error) {
-	if u, ok := f.(UncachedWriter); ok {
-		return u.WriteUncached(p, off)
-	}
-	return f.WriteAt(p, off)
-}
-
-// UncachedWriter is a File that WriteUncached can ask.
-type UncachedWriter interface {
-	WriteUncached(p []byte, off int64) (int, error)
-}
-
 // AllocateAhead gives a file space behind its end, where the file system can,
 // for what is appended later. The size stays. An error means that appending may
 // find no room.
