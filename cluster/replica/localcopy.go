@@ -20,8 +20,6 @@ type localCopy struct {
 	forced   uint64      // the force by which we went on with another disk
 	// keepUntil is the first term in which the last resync cannot make us a member any more (R21).
 	keepUntil uint64
-	// undone is the first entry that an object may have lost in this takeover; 0: none (source.go).
-	undone uint64
 }
 
 // copyState says what a copy is worth. In a takeover one that stands higher here goes first.

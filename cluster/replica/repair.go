@@ -273,7 +273,9 @@ func (l *leading) healObject(key objstore.Key) error {
 			break
 		}
 		if o.upTo < was.LSN {
-			l.setBack(o.upTo)
+			if err := l.announceLoss(o.term); err != nil {
+				return err
+			}
 		}
 		to := &objectHere{key: key, store: here.store, data: here.data, was: &was}
 		c := copier{from: o, to: to, whole: true, layers: l.e.layers(copyPart)}

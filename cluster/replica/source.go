@@ -3,6 +3,8 @@ package replica
 import (
 	"cmp"
 	"slices"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
 // source is a member from which we may fetch an object whose tables are lost here.
@@ -34,12 +36,23 @@ func (l *leading) sources(there []*objectThere, lsn uint64) (list []source, err 
 	return list, nil
 }
 
-// setBack notes that an object of ours may lose the entries behind lsn. They were never flushed,
-// since a member lacks them. Clients have to send them again (R17).
-func (l *leading) setBack(lsn uint64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.local.undone == 0 || lsn < l.local.undone {
-		l.local.undone = lsn + 1
+// announceLoss comes before an object of ours is replaced by an older one. The entries between were
+// never flushed, since a member lacks them, but after a resume they may have been acknowledged.
+//
+// Afterwards no log shows that they are missing, so a later primary could not tell the clients.
+// Only the first word after a resume counts, and other objects may lose more. So we say that
+// nothing survived, and clients send again all that they have not flushed (R17).
+func (l *leading) announceLoss(term uint64) error {
+	told := func() bool {
+		g := l.e.agreed().Group(l.id)
+		return g != nil && g.Term == term && g.RecoveredAt == g.Resumes
 	}
+	if !told() {
+		nothing := []state.GroupRecovered{{Group: l.id, Term: term}}
+		l.e.proposer.propose(&state.Command{Recovered: &state.Recovered{By: l.e.self(), Groups: nothing}})
+	}
+	if !told() {
+		return errLater
+	}
+	return nil
 }

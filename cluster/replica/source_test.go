@@ -2,9 +2,11 @@ package replica_test
 
 import (
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
@@ -51,8 +53,9 @@ func TestR19DamagedObjectComesFromTheLongestLog(t *testing.T) {
 	}
 }
 
-// Only the primary still has some acknowledged writes, and only in an object that it cannot read.
-func TestR17WritesInADamagedObjectAreSentAgain(t *testing.T) {
+// loseWritesToRot leaves some acknowledged writes only with the primary, and only in an object that
+// it cannot read. restart starts the machines. All the writes must be there afterwards.
+func loseWritesToRot(t *testing.T, restart func(*one)) {
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			withOne(t, world.Options{Nodes: 3, Seed: seed}, func(t *testing.T, r *one) {
@@ -64,7 +67,7 @@ func TestR17WritesInADamagedObjectAreSentAgain(t *testing.T) {
 					t.Fatal(err)
 				}
 				r.Kill(world.Power)
-				r.restartDamaged()
+				restart(r)
 				for block := range int64(20) {
 					if x := r.read(block); x != 2 {
 						t.Fatalf("block %d reads %d", block, x)
@@ -74,4 +77,28 @@ func TestR17WritesInADamagedObjectAreSentAgain(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestR17WritesInADamagedObjectAreSentAgain(t *testing.T) {
+	loseWritesToRot(t, (*one).restartDamaged)
+}
+
+// The primary dies when a member has its log's number and the older object.
+func TestR17LossOutlivesThePrimaryThatFoundIt(t *testing.T) {
+	loseWritesToRot(t, func(r *one) {
+		var equal atomic.Bool
+		r.when(func(m *world.Message) world.Fate {
+			if m.Kind == wire.KindSyncEnd && m.Answer && m.Group == uint32(r.id) {
+				equal.Store(true)
+				return world.Lost
+			}
+			return world.Arrives
+		})
+		r.restartDamaged()
+		r.Until(time.Minute, "a member is made equal", equal.Load)
+		r.primary.Kill()
+		r.when(nil)
+		r.read(0)
+		r.start(r.primary)
+	})
 }

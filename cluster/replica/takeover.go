@@ -209,9 +209,6 @@ func (t *takeover) step(l *leading, b *wire.Batch) {
 	}
 	t.equal = true
 	t.recovered = last.LSN
-	if l.local.undone != 0 {
-		t.recovered = min(last.LSN, l.local.undone-1)
-	}
 	t.sign(l, b)
 }
 
@@ -286,7 +283,7 @@ func (t *takeover) committed(l *leading, b *wire.Batch) {
 	if t.mark == 0 || l.log.commit < t.mark {
 		return
 	}
-	l.takeover, l.local.undone = nil, 0
+	l.takeover = nil
 	l.local.found()
 	l.e.Stats.Takeovers.Add(1)
 	l.rerun(b)

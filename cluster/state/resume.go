@@ -19,8 +19,8 @@ import "slices"
 //
 //   - it has lost nothing since: its processes ended in order, or its machine went on (Node.Kept).
 //     Every member has handed a write to its operating system before the write is acknowledged;
-//   - the set has not resumed without it, perhaps with fewer writes (Group.Unasked), and has made
-//     its members equal since it resumed last (RecoveredAt).
+//   - the set has not resumed without it, perhaps with fewer writes (Group.Unasked), and has said
+//     what survived on all its members since it resumed last (RecoveredAt).
 //
 // With such a member a set need not wait for others, since they have nothing that it lacks.
 // Otherwise it waits for all members, at most for Settings.ResumeWait. If it goes on without some,
