@@ -100,5 +100,11 @@ exec 7<&-
 /sheep-nbd -d /dev/nbd0 -f && [ ! -e /sys/block/nbd0/pid ] || fail "not detached from a disk that was deleted"
 serve; until_true 300 served || fail "the disk that was made anew is not attached"
 kill -TERM $pid; wait $pid || fail "sheep-nbd did not end well"
+until_true 50 [ ! -e /sys/block/nbd0/pid ] || fail "an unused device stayed attached"
+NAME=$NAME-secret
+serve; wait $pid && fail "an encrypted disk is served without its key"
+serve /dev/nbd0 "--key-file /key"; until_true 300 served || fail "the encrypted disk is not attached"
+echo secret | dd of=/dev/nbd0 bs=512 seek=3 conv=sync,fsync oflag=direct || fail "no write to the encrypted disk"
+kill -TERM $pid; wait $pid || fail "sheep-nbd did not end well"
 cat /tmp/nbd.log; dmesg | grep -i nbd | tail -20
 echo ATTACH-OK
