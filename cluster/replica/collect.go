@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"crypto/rand"
+	"maps"
 	"slices"
 	"time"
 
@@ -36,8 +37,9 @@ const (
 type collector struct {
 	e     *Engine
 	freed map[state.GroupID]freed
-	at    time.Time // when the next object may be freed
-	first int       // the group that begins the next round
+	swept map[state.GroupID]uint64 // under which grant its orphans were freed
+	at    time.Time                  // when the next object may be freed
+	first int                        // the group that begins the next round
 }
 
 // freed is what the collector knows of a group for as long as this node has its grant.
@@ -69,10 +71,11 @@ type doomed struct {
 
 // collect is the collector's goroutine.
 func (e *Engine) collect() {
-	c := &collector{e: e, freed: map[state.GroupID]freed{}}
+	c := &collector{e: e, freed: map[state.GroupID]freed{}, swept: map[state.GroupID]uint64{}}
 	for pause := collectPause; e.rest(beat.Until(pause)); {
 		pause = collectPause
 		m, bytes := e.agreed(), int64(0)
+		c.freeOrphans(m)
 		pools := map[uint16]*round{}
 		for _, s := range m.CollectSteps() {
 			r := pools[s.VDI.Pool]
@@ -131,26 +134,33 @@ func (r *round) owes(id state.GroupID) bool {
 	return slices.ContainsFunc(r.steps, func(s state.CollectStep) bool { return !r.m.CollectedIn(s.VDI, id) })
 }
 
-// look finds what a group holds of the deleted VDIs, if something can be done there now.
-func (c *collector) look(r *round, sg *state.Group) {
+// open returns a group and what each VDI uses there; nil: nothing can be freed there now.
+func (c *collector) open(sg *state.Group) (*doomed, map[objstore.Vid]objstore.Usage) {
 	g := c.e.group(sg.ID)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	l := g.leading
-	if !l.serves() || g.agree != sg || len(sg.InSync) < g.minCopies() {
-		return
+	if !l.serves() || g.agree != sg || l.low() {
+		return nil, nil
 	}
 	if c.freed[g.id].by != l { // the primary before us may have freed something just now
 		c.freed[g.id] = freed{by: l, lsn: g.log.last}
 	}
-	d := &doomed{l: l, sg: sg, st: g.local.data}
-	g.local.data.UsedAll(func(vid objstore.Vid, u objstore.Usage) bool {
+	return &doomed{l: l, sg: sg, st: g.local.data}, maps.Collect(g.local.data.UsedAll)
+}
+
+// look finds what a group holds of the deleted VDIs.
+func (c *collector) look(r *round, sg *state.Group) {
+	d, used := c.open(sg)
+	if d == nil {
+		return
+	}
+	for vid, u := range used {
 		if _, ok := r.places[vid]; ok {
 			d.holds, r.busy[vid] = true, true
 			r.bytes += u.Present * objstore.BlockSize
 		}
-		return true
-	})
+	}
 	r.groups = append(r.groups, d)
 }
 
@@ -240,7 +250,7 @@ func (d *doomed) freeOne(key objstore.Key, s state.CollectStep, b *wire.Batch) u
 	l := d.l
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.serves() || l.agree != d.sg || l.handTo != state.NoNode || l.isPaused(key) || len(l.log.tail) >= collectTail {
+	if !l.serves() || l.agree != d.sg || l.low() || l.handTo != state.NoNode || l.isPaused(key) || len(l.log.tail) >= collectTail {
 		return 0
 	}
 	if l.e.agreed().TransferOf(key.Root()) != nil { // it began during this round (R25)

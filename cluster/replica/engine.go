@@ -108,6 +108,7 @@ type Stats struct {
 	ResyncAllowed    atomic.Int64 // bytes a second that may be copied now
 	// data of deleted VDIs that waits to be collected, in groups that we are primary of
 	CollectBytes atomic.Int64
+	Orphans      atomic.Int64 // layers that were freed as such (orphans.go)
 }
 
 // New makes an engine; MapChanged gives it its groups.

@@ -16,6 +16,9 @@ import (
 // The round for a write with FUA begins ahead of its commit: the question follows the entry in the
 // same packet, which saves a round trip. Each replica answers how far it had the log, and the round
 // covers only what all of them had.
+//
+// While the set is low, no round begins and none counts. The group may go on from the copy of a
+// member that is gone, so nothing is durable that this member has not synced (R10).
 type flushState struct {
 	round *flushRound
 	next  []flushWaiter
@@ -57,10 +60,13 @@ func (f *flushState) add(l *leading, r *wire.Request, lsn uint64, b *wire.Batch)
 
 // start begins a round if none is under way and somebody waits.
 func (f *flushState) start(l *leading, b *wire.Batch) {
-	if f.round == nil && len(f.next) > 0 {
+	if f.round == nil && len(f.next) > 0 && !l.low() {
 		f.begin(l, l.log.commit, b)
 	}
 }
+
+// idle says that no round is under way and nobody waits for one.
+func (f *flushState) idle() bool { return f.round == nil && len(f.next) == 0 }
 
 // mayGoAhead says that a round may begin for entries that are not committed. mu is held.
 func (f *flushState) mayGoAhead(l *leading) bool {
@@ -228,7 +234,9 @@ func (f *flushState) finish(l *leading, rd *flushRound, b *wire.Batch) {
 	}
 	f.round = nil
 	rd.gauge.record(rd.began)
-	l.durable = max(l.durable, min(rd.upTo, l.log.commit))
+	if !l.low() || broken("R10b") {
+		l.durable = max(l.durable, min(rd.upTo, l.log.commit))
+	}
 	waiters := append(rd.waiters, f.next...)
 	f.next = nil
 	for _, w := range waiters {
@@ -243,10 +251,11 @@ func (f *flushState) finish(l *leading, rd *flushRound, b *wire.Batch) {
 }
 
 // setChanged lets a round go on without replicas that no longer count, and asks those again that
-// did not answer. mu is held.
+// did not answer. It begins the round that a low set held back. mu is held.
 func (f *flushState) setChanged(l *leading, b *wire.Batch) {
 	rd := f.round
 	if rd == nil {
+		f.start(l, b)
 		return
 	}
 	for i := 0; i < len(rd.members); {

@@ -234,7 +234,7 @@ func (g *group) minCopies() int {
 
 // atRest says that nothing waits and nobody owes anything.
 func (l *leading) atRest() bool {
-	return len(l.log.tail) == 0 && len(l.parked) == 0 && len(l.reads) == 0 && l.flushes.round == nil && l.change == nil && l.handTo == state.NoNode && !l.leaseOut
+	return len(l.log.tail) == 0 && len(l.parked) == 0 && len(l.reads) == 0 && l.flushes.idle() && l.change == nil && l.handTo == state.NoNode && !l.leaseOut
 }
 
 // tick does what nobody asks for. mu is held.
@@ -257,9 +257,7 @@ func (l *leading) tick(now time.Time, seldom bool, b *wire.Batch) {
 		l.advance(b)
 		l.rerun(b)
 	}
-	if l.flushes.round != nil {
-		l.flushes.setChanged(l, b)
-	}
+	l.flushes.setChanged(l, b)
 	for _, m := range l.members {
 		l.pump(m, b)
 		l.watch(m, now)

@@ -130,6 +130,10 @@ func (l *leading) eachWaiting(f func(*wire.Request, wire.Wait)) {
 		for _, w := range slices.Concat(rd.waiters, l.flushes.next) {
 			f(w.r, why)
 		}
+		return
+	}
+	for _, w := range l.flushes.next { // the set is low
+		f(w.r, wire.Wait{For: wire.ForCopies, Nodes: l.absent()})
 	}
 }
 

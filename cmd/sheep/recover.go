@@ -117,6 +117,7 @@ func (k *stuck) warning(m *state.Map) string {
 	}
 	if n := k.count(state.Older); n > 0 {
 		add("%d groups will go on with older copies: what was written since IS LOST FOR EVER in them.", n)
+		add("So is what a disk inherited there from a snapshot that was deleted since.")
 	}
 	if n := k.count(state.Empty); n > 0 {
 		add("No node in service is known to have a copy of %d groups. They will go on EMPTY, or with whatever is found: what was written to them IS LOST FOR EVER.", n)
