@@ -180,6 +180,17 @@ func (w *sim) checkServed(was map[*daemon.Node]served) error {
 	return nil
 }
 
+// checkOrphans says which node found data of a VDI that counts as collected (R24). Only a force may
+// bring that back, and nobody forces here.
+func (w *sim) checkOrphans() error {
+	for _, m := range w.Machines() {
+		if n := m.Node(); n != nil && n.Engine().Stats.Orphans.Load() > 0 {
+			return fmt.Errorf("R24: %s found data of a VDI that was collected", m.Host)
+		}
+	}
+	return nil
+}
+
 // watch asserts what must hold at any instant, and notes when groups go on after all their members
 // had ended.
 func (w *sim) watch(stop chan struct{}) {
@@ -192,7 +203,7 @@ func (w *sim) watch(stop chan struct{}) {
 			return
 		case <-time.After(watchPeriod):
 		}
-		for _, err := range []error{w.Check(), w.CheckCopies(look%looksObjects == 0), w.checkServed(served)} {
+		for _, err := range []error{w.Check(), w.CheckCopies(look%looksObjects == 0), w.checkServed(served), w.checkOrphans()} {
 			if err != nil && !told {
 				told = true
 				w.t.Errorf("%9.3fs %v", w.Now().Seconds(), err)
