@@ -316,5 +316,12 @@ func (l *leading) wantRecovered() (uint64, bool) {
 	if l.takeover == nil || !l.takeover.equal || l.agree.RecoveredAt >= l.agree.Resumes {
 		return 0, false
 	}
+	// Entries of our tail may still be on their way. If we died now, a member that lacks them would
+	// take over without another resume, and nobody would send them again.
+	for _, m := range l.members {
+		if m.acked < l.takeover.recovered {
+			return 0, false
+		}
+	}
 	return l.takeover.recovered, true
 }

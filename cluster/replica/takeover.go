@@ -49,6 +49,9 @@ func (t *takeover) tick(l *leading, now time.Time, b *wire.Batch) {
 	if t == nil {
 		return
 	}
+	if t.equal { // until then step does it
+		l.dropEnded()
+	}
 	t.askLost(l, now)
 	t.ask(l, b)
 	for _, m := range l.members {
