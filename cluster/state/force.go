@@ -79,6 +79,12 @@ func (e *edit) forceGroup(i int, leased []Member) bool {
 		return true
 	}
 	e.goOn(i, set, nil)
+	if fate == Older {
+		// Its last numbers may have gone to other writes since, so they say nothing of what
+		// survived. Clients send again all that they have not flushed (R17).
+		g = e.group(i)
+		g.Recovered, g.RecoveredAt = 0, g.Resumes
+	}
 	if fate == Empty { // the primary serves what it has, even nothing
 		g = e.group(i)
 		g.Forced, g.Granted = g.Term+1, g.Term+1 // a new term, also if nothing else changes
