@@ -38,8 +38,8 @@ type collector struct {
 	e     *Engine
 	freed map[state.GroupID]freed
 	swept map[state.GroupID]uint64 // under which grant its orphans were freed
-	at    time.Time                  // when the next object may be freed
-	first int                        // the group that begins the next round
+	at    time.Time                // when the next object may be freed
+	first int                      // the group that begins the next round
 }
 
 // freed is what the collector knows of a group for as long as this node has its grant.
