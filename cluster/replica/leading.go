@@ -22,6 +22,8 @@ type leading struct {
 	namesGone bool         // the set names a member that ended or lost its disk: writes wait (R10)
 	takeover  *takeover    // nil: we serve
 
+	askedSkipped time.Time // when skipped members were asked last (skipped.go)
+
 	waiting
 	pauses   map[objstore.Key]int // of writes to objects (pause.go)
 	repairs  repairs
@@ -250,6 +252,7 @@ func (l *leading) tick(now time.Time, seldom bool, b *wire.Batch) {
 		return
 	}
 	l.dropEnded()
+	l.askSkipped(now, b)
 	if broken("R10") {
 		l.advance(b)
 	}

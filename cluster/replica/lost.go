@@ -86,12 +86,18 @@ func (e *Engine) TakeBack(id state.GroupID, back *objstore.Store, flip func()) (
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	open := g.open()
+	// we got the group while we had no disk at all
+	granted := g.leading == nil && g.agree != nil && g.agree.Primary == e.self() && g.agree.Term == g.fence
 	switch {
 	case open && g.local.store == back:
+		if granted {
+			g.lead(&b)
+			g.stir()
+		}
 		return true, nil
 	case g.agree == nil || g.local.state == ending || g.local.move != nil:
 		return false, ErrBusy
-	case g.leading == nil && g.following == nil, open && g.local.store.Err() == nil && g.log.last > 0 && g.local.state == whole:
+	case g.leading == nil && g.following == nil && !granted, open && g.local.store.Err() == nil && g.log.last > 0 && g.local.state == whole:
 		return false, nil
 	}
 	// the resync under way begins anew, with this copy: what it sent so far is on the other
@@ -101,7 +107,7 @@ func (e *Engine) TakeBack(id state.GroupID, back *objstore.Store, flip func()) (
 			return false, err
 		}
 	}
-	first := g.leading.takesOver()
+	first := granted || g.leading.takesOver()
 	g.stepDown(&b)
 	if open && g.local.store.Err() == nil {
 		g.drop()

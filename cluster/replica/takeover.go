@@ -211,7 +211,11 @@ func (t *takeover) step(l *leading, b *wire.Batch) {
 		return
 	}
 	t.equal = true
-	t.recovered = last.LSN
+	// A skipped member may take over without another resume, and we do not know what it has. Then
+	// nothing counts as recovered (R17).
+	if !slices.ContainsFunc(l.agree.InSync, l.isSkipped) {
+		t.recovered = last.LSN
+	}
 	t.sign(l, b)
 }
 
