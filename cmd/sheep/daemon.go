@@ -194,6 +194,9 @@ func (s *shell) daemon(c *cli.Context) error {
 	if err := s.doubt(c, node.NewDirDoubt(o.Node.Dirs, len(o.Node.Join) > 0 || o.JoinToken != nil)); err != nil {
 		return err
 	}
+	if err := relaxTimers(); err != nil {
+		log.Debug("timers keep their slack", "err", err)
+	}
 	n, err := daemon.Start(c.Context, *o, log)
 	if err != nil {
 		return &coded{exitFailed, fmt.Sprintf("Failed to start the node: %v", err)}
