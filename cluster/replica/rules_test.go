@@ -240,7 +240,14 @@ func longestPrefix(t *testing.T, all bool) {
 			if all {
 				end = append(end, r.others...)
 			}
-			r.Net.Cut(r.primary.Host, r.others[i].Host)
+			// A cut cable would keep the entry, and might deliver it when it is mended.
+			lacks := r.others[i].Host
+			r.when(func(m *world.Message) world.Fate {
+				if m.Kind == wire.KindAppend && m.To == lacks {
+					return world.Lost
+				}
+				return world.Arrives
+			})
 			done := r.writing(0, 2)
 			time.Sleep(50 * time.Millisecond)
 			if answered(done, 0) {
@@ -248,7 +255,7 @@ func longestPrefix(t *testing.T, all bool) {
 			}
 			r.guest.Kill() // it would send it again
 			r.Kill(world.Kill, end...)
-			r.Net.HealAll()
+			r.when(nil)
 			if all {
 				r.start(end...)
 			}
