@@ -25,6 +25,10 @@ node_socket() { echo "$(node_dir "$1")/nbd.sock"; }
 uri() { echo "nbd+unix:///$2?socket=$(node_socket "$1")"; }
 tcp_uri() { echo "nbd://$(addr "$1")/$2"; }
 
+# warm URI MIB: reads so much of an export. Some machines drop an idle page cache within seconds. A
+# benchmark of reads would then compare who has waited longest for its turn.
+warm() { timeout 300 fio --name=warm --ioengine=nbd --uri="$1" --size="$2M" --rw=read --bs=1m --iodepth=8 >/dev/null; }
+
 # on N ARGS...: sheep, asking node N.
 on() { local n=$1; shift; SHEEP_ADDRESS=$(addr "$n"):7000 $(inside "$n") timeout "${CLI_LIMIT:-60}" sheep "$@"; }
 
