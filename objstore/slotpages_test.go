@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
@@ -242,6 +243,28 @@ func TestReadsOfManyRunsBeginTogether(t *testing.T) {
 	}
 }
 
+// cached says that the page cache has all of a file's first n bytes. A read cannot tell: even one
+// that does not wait starts the disk, and succeeds if the disk is quick.
+func cached(t *testing.T, name string, n int) bool {
+	t.Helper()
+	fd, err := unix.Open(name, unix.O_RDONLY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Close(fd)
+	m, err := unix.Mmap(fd, 0, n, unix.PROT_READ, unix.MAP_SHARED)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Munmap(m)
+	pages := make([]byte, n/unix.Getpagesize())
+	_, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&m[0])), uintptr(n), uintptr(unsafe.Pointer(&pages[0])))
+	if errno != 0 {
+		t.Fatal(errno)
+	}
+	return !slices.ContainsFunc(pages, func(p byte) bool { return p&1 == 0 })
+}
+
 // TestForget: what is on the disk leaves memory, what is not stays.
 func TestForget(t *testing.T) {
 	var st unix.Statfs_t
@@ -258,10 +281,7 @@ func TestForget(t *testing.T) {
 	}
 	defer f.Close()
 	data, b := fill(1, 32), make([]byte, 32*BlockSize)
-	inMemory := func() bool {
-		n, err := f.ReadNowait(b, 0)
-		return err == nil && n == len(b)
-	}
+	inMemory := func() bool { return cached(t, filepath.Join(dir, "f"), len(data)) }
 	write := func() {
 		t.Helper()
 		if _, err := f.WriteAt(data, 0); err != nil {
