@@ -22,6 +22,7 @@ type Group struct {
 	syncing  bool
 	anyNext  bool // syncing and nothing staged yet: any number may come
 	terms    []Number
+	recent   recentChanges
 	usage    map[Vid]*Usage
 	dropped  bool
 	suspects int // damaged objects
@@ -165,7 +166,9 @@ func (g *Group) next(n Number) error {
 }
 
 // advance takes an entry's number. Holds mu.
-func (g *Group) advance(n Number) {
+func (g *Group) advance(e *Entry) {
+	n := e.Number
+	g.recent.add(e)
 	if len(g.terms) == 0 || n.Term != g.last.Term {
 		g.terms = append(g.terms, n)
 		if len(g.terms) > termsKept {

@@ -9,6 +9,7 @@ import (
 // install replaces all versions of the object by the image's, or those that a
 // part names. Holds the group's mutex.
 func (o *object) install(im *image, p pos) {
+	o.g.recent.forget()
 	if im.flags&imageAfresh != 0 {
 		o.dropAll(p)
 	}
@@ -120,6 +121,7 @@ func (g *Group) deleteObject(key Key, was *Number) error {
 
 // clear drops all versions.
 func (o *object) clear(p pos) {
+	o.g.recent.forget()
 	o.dropAll(p)
 	o.heal()
 }

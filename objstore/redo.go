@@ -138,7 +138,7 @@ func (r *replay) redoEntry(g *Group, rec record, data []byte, seg *oldSegment, p
 		r.stop(g, p, ErrChecksum)
 		return nil
 	}
-	g.advance(e.Number)
+	g.advance(&e)
 	r.applied++
 	if o == nil {
 		return nil
@@ -204,7 +204,7 @@ func (r *replay) redoLarge(g *Group, rec record, p pos) error {
 		g.markDamaged(o)
 	}
 	o.t.slots.use(runs...)
-	g.advance(e.Number)
+	g.advance(&e)
 	r.applied++
 	o.willChange()
 	o.apply(&e, p, slotsOf(runs))

@@ -87,7 +87,7 @@ func (g *Group) stageSmall(e *Entry) error {
 		return err
 	}
 	g.willChange(pl)
-	g.advance(e.Number)
+	g.advance(e)
 	if o == nil {
 		return nil
 	}
@@ -196,7 +196,7 @@ func (g *Group) stageLarge(e *Entry) error {
 		return err
 	}
 	g.willChange(pl)
-	g.advance(e.Number)
+	g.advance(e)
 	o.willChange()
 	o.apply(e, pl.pos, slotsOf(runs))
 	g.s.counters.stagedLarge.Add(1)

@@ -36,6 +36,7 @@ func (g *Group) synced(last Number) {
 		last = g.last
 	}
 	g.syncing, g.anyNext, g.last = false, false, last
+	g.recent.forget()
 }
 
 // SetTermStarts replaces the term history, by the resync source's.

@@ -1,0 +1,68 @@
+package objstore
+
+// A group remembers which blocks its last entries changed. Equal checksums do not prove that two
+// blocks are equal (R20). Without that memory, a resync would read all of an object on both ends
+// to find the one block that a replica has missed.
+//
+// Nothing of it is stored. A replay restores what the journal has.
+
+// recentMax is how many entries a group remembers. 2,048 groups take 24 MiB for that.
+const recentMax = 1024
+
+// Blocks marks some blocks of an object.
+type Blocks [BlocksPerObject]bool
+
+// change is what one entry did, in whatever layer. The key is in halves to save the padding.
+type change struct {
+	root, index  uint32
+	first, count uint16
+}
+
+// recentChanges is a ring with one change for each of a group's last entries, without a gap.
+type recentChanges struct {
+	ring []change
+	next int // where the next one goes
+}
+
+func (h *recentChanges) add(e *Entry) {
+	c := change{root: e.Key.Root(), index: e.Key.Index()}
+	switch e.Kind {
+	case KindNoop:
+	case KindWrite, KindZero, KindTrim, KindFree, KindBad:
+		c.first, c.count = e.First, e.Count
+	default:
+		c.count = BlocksPerObject
+	}
+	switch n := len(h.ring); {
+	case n == recentMax:
+		h.ring[h.next] = c
+	case n == cap(h.ring): // append would grow it beyond recentMax
+		h.ring = append(append(make([]change, 0, max(4, 2*n)), h.ring...), c)
+	default:
+		h.ring = append(h.ring, c)
+	}
+	h.next = (h.next + 1) % recentMax
+}
+
+// forget is for whatever changes objects, or the group's last number, without an entry.
+func (h *recentChanges) forget() { *h = recentChanges{} }
+
+// ChangedSince marks the blocks of an object that entries above lsn may have changed, in any of its
+// layers. nil: the group does not remember.
+func (g *Group) ChangedSince(key Key, lsn uint64) *Blocks {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	h := &g.recent
+	if g.syncing || lsn > g.last.LSN || g.last.LSN-lsn > uint64(len(h.ring)) {
+		return nil
+	}
+	changed := new(Blocks)
+	for back := 1; back <= int(g.last.LSN-lsn); back++ {
+		if c := h.ring[(h.next-back+recentMax)%recentMax]; MakeKey(c.root, c.index) == key {
+			for b := range c.count {
+				changed[c.first+b] = true
+			}
+		}
+	}
+	return changed
+}
