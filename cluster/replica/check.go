@@ -278,12 +278,12 @@ func (s *sight) checkDigests(here *objectHere, there []*objectThere) error {
 		return nil
 	}
 	for _, v := range s.unit.Versions {
-		ours, err := here.digests(v.Vid)
+		ours, err := here.digests(v.Vid, nil)
 		if err != nil {
 			return err
 		}
 		for _, o := range there {
-			theirs, err := o.digests(v.Vid)
+			theirs, err := o.digests(v.Vid, nil)
 			if err != nil {
 				return err
 			}

@@ -33,7 +33,7 @@ func (d *digests) contradict(other *digests) bool {
 	return false
 }
 
-func (o *objectHere) digests(vid objstore.Vid) (*digests, error) {
+func (o *objectHere) digests(vid objstore.Vid, wanted *objstore.Blocks) (*digests, error) {
 	d := new(digests)
 	u, _, err := o.part(objstore.Range{After: vid - 1, To: vid, Blocks: objstore.BlocksPerObject})
 	if isBad(err) {
@@ -42,7 +42,9 @@ func (o *objectHere) digests(vid objstore.Vid) (*digests, error) {
 	if err != nil || u == nil || len(u.Versions) == 0 {
 		return d, err
 	}
-	list := slices.DeleteFunc(u.Versions[0].Blocks, func(b objstore.UnitBlock) bool { return b.State != objstore.Present })
+	list := slices.DeleteFunc(u.Versions[0].Blocks, func(b objstore.UnitBlock) bool {
+		return b.State != objstore.Present || wanted != nil && !wanted[b.Block]
+	})
 	for len(list) > 0 && err == nil {
 		n := 1
 		for n < min(len(list), copyRun) && list[n].Block == list[0].Block+uint16(n) {
@@ -72,7 +74,7 @@ func (o *objectHere) digestRun(d *digests, vid objstore.Vid, first, n int) error
 }
 
 // digests knows none in a cluster of level 1, where some nodes cannot tell them.
-func (o *objectThere) digests(vid objstore.Vid) (*digests, error) {
+func (o *objectThere) digests(vid objstore.Vid, _ *objstore.Blocks) (*digests, error) {
 	d := new(digests)
 	if !o.l.e.agreed().AtLevel(2) {
 		return d, nil
@@ -108,7 +110,7 @@ func (g *group) tellDigests(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	h := wire.Header{Kind: f.Kind | wire.KindAnswer, ID: f.ID, Group: f.Group, Term: f.Term}
 	g.e.wg.Go(func() {
 		var meta []byte
-		if d, err := o.digests(objstore.Vid(m.Vid)); err != nil {
+		if d, err := o.digests(objstore.Vid(m.Vid), nil); err != nil {
 			h.Status, meta = statusOf(err), []byte(err.Error())
 		} else {
 			for _, x := range d {

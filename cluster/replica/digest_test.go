@@ -66,6 +66,88 @@ func TestR20TwinsAreCopied(t *testing.T) {
 	}
 }
 
+// bringBack starts a machine, and says how many layers it read for digests until it was in sync.
+func (r *one) bringBack(away *world.Machine) int64 {
+	var n atomic.Int64
+	r.when(func(m *world.Message) world.Fate {
+		if m.Kind == wire.KindDigests && !m.Answer {
+			n.Add(1)
+		}
+		return world.Arrives
+	})
+	away.Start()
+	r.Until(time.Minute, "every group is whole", r.WholeNow)
+	defer r.Whole() // which asks for more
+	return n.Load()
+}
+
+// Only a node that has missed more entries than the group remembers reads its layer.
+func TestR20DigestsComeLast(t *testing.T) {
+	for missed, layers := range map[int]int64{10: 0, 1100: 1} {
+		t.Run(fmt.Sprint(missed, " entries"), func(t *testing.T) {
+			withOne(t, world.Options{}, func(t *testing.T, r *one) {
+				away := r.others[0]
+				r.put(bytes.Repeat(twin(1), 8))
+				away.Kill()
+				r.put(twin(2))
+				for range missed {
+					r.write(9, 1)
+				}
+				asked := r.bringBack(away)
+				if !r.stored(away, twin(2)) {
+					t.Error("the node that was away has kept its old block")
+				}
+				if n := r.primary.Node().Engine().Stats.ResyncBlocks.Load(); n != 2 || asked != layers {
+					t.Errorf("%d blocks were copied, and %d layers read; want 2 and %d", n, asked, layers)
+				}
+			})
+		})
+	}
+}
+
+// After a resync that broke off, the replica's log counts for nothing. Its objects' versions do.
+func TestR20SecondResyncNeedsNoDigests(t *testing.T) {
+	withOne(t, world.Options{}, func(t *testing.T, r *one) {
+		away := r.others[0]
+		r.put(bytes.Repeat(twin(1), 8))
+		away.Kill()
+		r.put(twin(2))
+		copied := r.delayAnswer(wire.KindCopyData)
+		away.Start()
+		copied()
+		away.Kill()
+		asked := r.bringBack(away)
+		if !r.stored(away, twin(2)) {
+			t.Error("the node that was away has kept its old block")
+		}
+		if asked != 0 {
+			t.Errorf("%d layers were read", asked)
+		}
+	})
+}
+
+// A primary that dies may have a twin that nobody else got. No entry of the new one changes it.
+func TestR20TwinThatWasNeverCommitted(t *testing.T) {
+	withOne(t, world.Options{}, func(t *testing.T, r *one) {
+		old := r.primary
+		r.put(twin(1))
+		r.loseEntriesOf(old)
+		go r.disk.WriteAt(twin(2), r.off(0))
+		r.Until(time.Second, "the primary has the twin", func() bool { return r.stored(old, twin(2)) })
+		r.guest.Kill()
+		old.Kill()
+		r.when(nil)
+		r.Pass(time.Minute) // the guest's session ends
+		r.come()
+		r.write(1, 3)
+		old.Start()
+		r.Whole()
+		if !r.stored(old, twin(1)) {
+			t.Error("the old primary has kept a block that nobody else has")
+		}
+	})
+}
+
 func TestR20TwinWrittenDuringTheCopy(t *testing.T) {
 	withOne(t, world.Options{}, func(t *testing.T, r *one) {
 		away := r.others[0]

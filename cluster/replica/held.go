@@ -9,8 +9,9 @@ import (
 )
 
 // A copier leaves out the blocks that the other end holds already (R20). Different checksums prove
-// that two blocks differ. Equal ones need a second proof: either no entry has changed the layer on
-// either end since both were equal, or the blocks' digests are equal, too.
+// that two blocks differ. Equal ones need a second proof: either no entry has changed the block on
+// either end since both were equal, or the blocks' digests are equal, too. Digests come last, since
+// both ends have to read the whole layer for them.
 
 // held is a block that the other end of a copy has.
 type held struct {
@@ -28,9 +29,8 @@ func (c *copier) lacks(v objstore.Vid, bl *objstore.UnitBlock) bool {
 func (c *copier) look(u *objstore.Unit) error {
 	first, since := c.has == nil, c.looked
 	c.looked = u.Version.LSN
-	ends := []object{c.from}
 	if first {
-		since, ends = c.common, append(ends, c.to)
+		since = c.common
 		if err := c.listHeld(u); err != nil {
 			return err
 		}
@@ -38,26 +38,33 @@ func (c *copier) look(u *objstore.Unit) error {
 	if len(c.has) == 0 {
 		return nil
 	}
-	unchanged := map[objstore.Vid]int{} // on how many ends
-	for _, o := range ends {
-		err := c.eachLayer(o, u, since, func(v objstore.UnitVersion) {
-			if v.Same {
-				unchanged[v.Vid]++
-			}
-		})
+	sameHere, err := c.unchanged(c.from, u, since)
+	var sameThere map[objstore.Vid]bool
+	if err == nil && first {
+		sameThere, err = c.unchanged(c.to, u, since)
+	}
+	if err != nil {
+		return err
+	}
+	changed := c.from.changedSince(since)
+	for _, v := range u.Versions {
+		switch {
+		case first && !sameThere[v.Vid]:
+			err = c.confirm(v, nil)
+		case !sameHere[v.Vid]:
+			err = c.confirm(v, changed)
+		}
 		if err != nil {
 			return err
 		}
 	}
-	for _, v := range u.Versions {
-		if unchanged[v.Vid] == len(ends) {
-			continue
-		}
-		if err := c.confirm(v); err != nil {
-			return err
-		}
-	}
 	return nil
+}
+
+// unchanged lists the layers of u that no entry above since has changed on one end.
+func (c *copier) unchanged(o object, u *objstore.Unit, since uint64) (map[objstore.Vid]bool, error) {
+	same := map[objstore.Vid]bool{}
+	return same, c.eachLayer(o, u, since, func(v objstore.UnitVersion) { same[v.Vid] = v.Same })
 }
 
 // listHeld asks the other end for its checksums.
@@ -73,22 +80,24 @@ func (c *copier) listHeld(u *objstore.Unit) error {
 }
 
 // confirm forgets the blocks of a layer that have only their checksum in common with the source's.
-func (c *copier) confirm(v objstore.UnitVersion) (err error) {
+// changed are the only ones that can differ; nil: any can. Those that were written are copied
+// rather than read on the other end.
+func (c *copier) confirm(v objstore.UnitVersion, changed *objstore.Blocks) (err error) {
 	var ours, theirs *digests // read at first need
 	for _, bl := range v.Blocks {
-		if bl.State != objstore.Present || c.lacks(v.Vid, &bl) {
+		if bl.State != objstore.Present || c.lacks(v.Vid, &bl) || changed != nil && !changed[bl.Block] {
 			continue
 		}
 		vb := versionBlock{v.Vid, bl.Block}
 		h := c.has[vb]
 		if ours == nil {
-			if ours, err = c.from.digests(v.Vid); err != nil {
+			if ours, err = c.from.digests(v.Vid, changed); err != nil {
 				return err
 			}
 		}
-		if h.digest == 0 {
+		if h.digest == 0 && changed == nil {
 			if theirs == nil {
-				if theirs, err = c.to.digests(v.Vid); err != nil {
+				if theirs, err = c.to.digests(v.Vid, nil); err != nil {
 					return err
 				}
 			}

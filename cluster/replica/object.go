@@ -22,8 +22,10 @@ type object interface {
 	// read reads neighbouring blocks of one layer as they are now, and their checksums: as many as
 	// crcs has room for.
 	read(vid objstore.Vid, first int, dst []byte, crcs []uint32) error
-	// digests reads all blocks of one layer.
-	digests(vid objstore.Vid) (*digests, error)
+	// digests reads blocks of one layer: at least those that are wanted; nil: all.
+	digests(vid objstore.Vid, wanted *objstore.Blocks) (*digests, error)
+	// changedSince marks the blocks that entries above lsn may have changed; nil: not known.
+	changedSince(lsn uint64) *objstore.Blocks
 	// put takes blocks to where nobody sees them. settle: all that was put becomes durable.
 	put(items []wire.CopyItem, data []byte, owner wire.Holder, settle bool) error
 	// install makes the object exactly what u says, at once. Blocks that were not put are there
@@ -92,6 +94,10 @@ func (o *objectHere) part(r objstore.Range) (*objstore.Unit, bool, error) {
 
 func (o *objectHere) read(vid objstore.Vid, first int, dst []byte, crcs []uint32) error {
 	return o.data.ReadSlotsOf(o.key, vid, first, len(crcs), dst, crcs)
+}
+
+func (o *objectHere) changedSince(lsn uint64) *objstore.Blocks {
+	return o.data.ChangedSince(o.key, lsn)
 }
 
 var errCopyOver = errors.New("another copy has begun")
@@ -301,6 +307,8 @@ func (o *objectThere) read(vid objstore.Vid, first int, dst []byte, crcs []uint3
 	}
 	return nil
 }
+
+func (o *objectThere) changedSince(uint64) *objstore.Blocks { return nil }
 
 // bad says in the store's words that the replica has no good copy, if that is what it answered.
 func (o *objectThere) bad(a wire.Frame, vid objstore.Vid, block int, what, err error) error {

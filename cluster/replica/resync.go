@@ -94,8 +94,8 @@ func (r *resync) copyAll() error {
 			return context.Cause(r.j.ctx)
 		}
 	}
-	for key := range r.todo {
-		if err := r.l.copyTo(r.j.ctx, r.x, key, r.common, false); err != nil {
+	for key, common := range r.todo {
+		if err := r.l.copyTo(r.j.ctx, r.x, key, common, false); err != nil {
 			return fmt.Errorf("copy object %v: %w", key, err)
 		}
 	}
@@ -104,13 +104,14 @@ func (r *resync) copyAll() error {
 
 // resync is one run of bring.
 type resync struct {
-	l      *leading
-	x      *member
-	j      *joiner
-	inSet  bool
-	data   *objstore.Group // ours
-	common uint64          // both copies were equal after this entry
-	todo   map[objstore.Key]struct{}
+	l     *leading
+	x     *member
+	j     *joiner
+	inSet bool
+	data  *objstore.Group // ours
+	mine  *wire.Position  // where we stood when the stream began
+	// the objects to copy, each with an entry after which both copies of it were equal; 0: not known
+	todo map[objstore.Key]uint64
 }
 
 // begin starts the stream and finds out which objects differ.
@@ -136,17 +137,26 @@ func (r *resync) begin(pos *wire.Position) error {
 	if err != nil {
 		return err
 	}
-	r.common, r.todo = common, map[objstore.Key]struct{}{}
+	r.todo = map[objstore.Key]uint64{}
 	l.mu.Lock()
 	for _, key := range differ {
 		r.j.pending[key] = struct{}{}
 	}
 	for key := range r.j.pending {
-		r.todo[key] = struct{}{}
+		r.todo[key] = max(common, r.inOurLog(theirs[key]))
 	}
 	r.j.listed = true
 	l.mu.Unlock()
 	return nil
+}
+
+// inOurLog is the LSN of an object's version on the replica, if our log has that entry; else 0. It
+// holds also where the replica's own log counts for nothing, as after a resync that broke off.
+func (r *resync) inOurLog(v wire.Number) uint64 {
+	if r.mine.Syncing || v.LSN > r.mine.Last.LSN || termAt(r.mine.Terms, v.LSN) != v.Term {
+		return 0
+	}
+	return v.LSN
 }
 
 // startStream has the replica get every entry behind since, which is our last one. common is the
@@ -165,6 +175,7 @@ func (r *resync) startStream(pos *wire.Position) (common, since uint64, same boo
 	}
 	r.data = l.local.data
 	mine := l.where()
+	r.mine = mine
 	if !pos.Syncing && !mine.Syncing {
 		common = lastCommon(mine.Terms, mine.Last.LSN, pos.Terms, pos.Last.LSN)
 	}
