@@ -37,7 +37,7 @@ func (w *sim) conclude() {
 		w.t.Error("a request is not answered though nothing is wrong any more")
 		return
 	}
-	if w.rng.IntN(3) == 0 { // once more, when nobody is there to send anything again
+	if w.rng.IntN(3) == 0 && !w.twins() { // once more, when nobody is there to send anything again
 		w.event("the last power cut")
 		w.end(world.Power, w.machines...)
 		for _, m := range w.machines {

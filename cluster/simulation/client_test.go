@@ -278,8 +278,8 @@ func (s *session) do(kind wire.Kind, first, last int, large, fua bool) {
 		op.Data = make([]byte, op.Len)
 	case wire.KindWrite:
 		op.Data = make([]byte, op.Len)
-		for i := 0; i < len(op.Data); i += 8 {
-			binary.LittleEndian.PutUint64(op.Data[i:], e.value)
+		for i, word := 0, w.word(e.value); i < len(op.Data); i += 8 {
+			binary.LittleEndian.PutUint64(op.Data[i:], word)
 		}
 	}
 	v.begin(e)
@@ -363,7 +363,7 @@ func (v *volume) contents(w *sim, off uint64, data []byte, first, last int) (got
 				break
 			}
 		}
-		got = append(got, x)
+		got = append(got, w.value(x))
 	}
 	return got
 }

@@ -66,6 +66,9 @@ func newDriver(w *sim, r *rand.Rand) *driver {
 	if *simKinds != "" {
 		return &driver{w: w, r: r, kinds: only(strings.Split(*simKinds, ",")...)}
 	}
+	if w.twins() {
+		return &driver{w: w, r: r, kinds: only(untorn...)}
+	}
 	d := &driver{w: w, r: r, kinds: only()}
 	if r.IntN(2) == 0 {
 		return d
