@@ -110,7 +110,7 @@ type resync struct {
 	inSet bool
 	data  *objstore.Group // ours
 	mine  *wire.Position  // where we stood when the stream began
-	// the objects to copy, each with an entry after which both copies of it were equal; 0: not known
+	// the objects to copy, each with an entry after which both copies were equal; 0: not known
 	todo map[objstore.Key]uint64
 }
 
