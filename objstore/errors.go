@@ -31,6 +31,8 @@ type BlockError struct {
 	Block int
 	Vid   Vid   // the version whose block it is
 	Err   error // why: ErrChecksum, ErrMarkedBad or what the disk said
+	// Again: the scrub has told of this very block before, and nobody has written it since.
+	Again bool
 }
 
 var (

@@ -15,8 +15,8 @@ type objectScrub struct {
 	o     *object
 	birth uint64 // of its file
 	found []flaw
-	tell  []*BlockError // whoever repairs, when all of it is counted
-	bytes int64         // read
+	tell  []flaw // whoever repairs, when all of it is counted
+	bytes int64  // read
 }
 
 // scrubObject checks an object's tables and every block in its file, has what is bad repaired and
@@ -25,7 +25,7 @@ func (s *Store) scrubObject(o *object) int64 {
 	l := objectScrub{s: s, o: o}
 	l.all()
 	fresh := s.scrub.judge(visit{o.g.id, o.key}, l.found)
-	defer l.tellAll()
+	defer l.tellAll(fresh)
 	if len(fresh) == 0 {
 		return l.bytes
 	}
@@ -116,7 +116,7 @@ func (l *objectScrub) all() {
 // lost says that the object has to be copied from another replica.
 func (l *objectScrub) lost() {
 	l.found = append(l.found, flaw{block: flawFile})
-	l.tell = append(l.tell, &BlockError{Group: l.o.g.id, Key: l.o.key, Err: ErrDamaged})
+	l.tell = append(l.tell, flaw{block: flawFile})
 }
 
 // bad looks at a block again, as a reader would.
@@ -130,14 +130,23 @@ func (l *objectScrub) bad(p spot) {
 		return // written meanwhile
 	}
 	l.found = append(l.found, flaw(p))
-	l.tell = append(l.tell, &BlockError{Group: g.id, Key: l.o.key, Block: p.block, Vid: p.vid, Err: ErrChecksum})
+	l.tell = append(l.tell, flaw(p))
 }
 
-func (l *objectScrub) tellAll() {
+// tellAll tells whoever repairs. fresh is what the look before this one had not found.
+func (l *objectScrub) tellAll(fresh []flaw) {
 	if l.s.cfg.OnBad == nil {
 		return
 	}
-	for _, bad := range l.tell {
+	isFresh := make(map[flaw]bool, len(fresh))
+	for _, f := range fresh {
+		isFresh[f] = true
+	}
+	for _, f := range l.tell {
+		bad := &BlockError{Group: l.o.g.id, Key: l.o.key, Err: ErrDamaged}
+		if f.block != flawFile {
+			bad.Vid, bad.Block, bad.Err, bad.Again = f.vid, f.block, ErrChecksum, !isFresh[f]
+		}
 		l.s.cfg.OnBad(bad)
 	}
 }

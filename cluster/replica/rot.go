@@ -29,6 +29,22 @@ type rotFindings struct {
 
 	mu      sync.Mutex // guards what follows
 	waiting map[rotFinding]bool
+	// Those that count as repaired. The scrub may tell of one again before its repair has arrived.
+	counted map[rotFinding]bool
+}
+
+// countsNow says that the repair of a finding has not been counted yet.
+func (r *rotFindings) countsNow(f rotFinding) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.counted[f] {
+		return false
+	}
+	if r.counted == nil || len(r.counted) >= rotQueueMax {
+		r.counted = map[rotFinding]bool{}
+	}
+	r.counted[f] = true
+	return true
 }
 
 // rotFinding is a bad block of ours, or an object whose tables are lost.
@@ -58,6 +74,9 @@ func (e *Engine) Rotten(bad *objstore.BlockError) {
 	f := findingOf(bad)
 	e.rot.mu.Lock()
 	defer e.rot.mu.Unlock()
+	if !bad.Again {
+		delete(e.rot.counted, f)
+	}
 	if e.rot.waiting[f] {
 		return
 	}
@@ -99,7 +118,7 @@ func (r *repairer) repair(f rotFinding) {
 	switch err := e.group(f.group).healRot(f.bad()); {
 	case err == nil:
 		delete(r.left, f)
-		if !f.tables { // the store counts those
+		if !f.tables && e.rot.countsNow(f) { // the store counts tables
 			e.Stats.RotRepaired.Add(1)
 		}
 		e.log.Debug("what the scrub found is repaired", "group", f.group, "object", f.key.String(), "block", f.block)

@@ -115,6 +115,32 @@ func TestFailure32TwoOfThreeRottenAreRepaired(t *testing.T) {
 	}
 }
 
+// The scrub comes by again, and still sees the block whose repair is on its way.
+func TestRepairIsCountedOnce(t *testing.T) {
+	scrubbed(t, func(t *testing.T, r *one, want []byte) {
+		m := r.others[0]
+		r.when(func(x *world.Message) world.Fate {
+			if x.Kind == wire.KindAppend && x.To == m.Host && x.Group == uint32(r.id) {
+				// That begins the next round.
+				time.AfterFunc(100*time.Millisecond, func() { m.Node().Stores()[0].SetScrubRate(1 << 40) })
+				return world.Fate(time.Second)
+			}
+			return world.Arrives
+		})
+		for n := uint64(1); n <= 2; n++ { // it rots again, and that counts
+			r.rot(m)
+			scrubbing(r.World, "1T")
+			r.Pass(20 * time.Second)
+			if bad, repaired := found(r.World, m); bad != n || repaired != n {
+				t.Fatalf("%d bad, %d repaired; want %d of each", bad, repaired, n)
+			}
+			scrubbing(r.World, "1")
+			r.checkpoint(m)
+		}
+		r.disk.Holds(want, r.off(0), "afterwards")
+	})
+}
+
 // All copies of a block are rotten: that block alone is lost, and said to be; the others are read,
 // and a write of the whole block heals it.
 func TestFailure32AllCopiesRottenCostThatBlockOnly(t *testing.T) {
