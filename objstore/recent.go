@@ -1,8 +1,7 @@
 package objstore
 
-// A group remembers which blocks its last entries changed. Equal checksums do not prove that two
-// blocks are equal (R20). Without that memory, a resync would read all of an object on both ends
-// to find the one block that a replica has missed.
+// A group remembers which blocks its last entries changed, so that a resync can leave the others
+// out. Their checksums alone do not prove them equal (R20), and reading them on both ends is slow.
 //
 // Nothing of it is stored. A replay restores what the journal has.
 
