@@ -234,6 +234,7 @@ func TestThrottledWritesGoOnWhenOthersMadeRoom(t *testing.T) {
 	const bound = 64 << 20
 	scripted(t, func(t *testing.T, s *script, c *client.Client, d *client.Disk) {
 		write(t, d, 0, 1)
+		synctest.Wait() // a look of the tender's that is under way would not be held
 		release := c.HoldTender()
 		c.Stats.Retained.Add(2 * bound)
 		done := start(d, writing(0, 2))
