@@ -27,7 +27,7 @@ func (d *Disk) Follow(m *state.Map) {
 }
 
 // Lapse has the Disk's session opened again.
-func (d *Disk) Lapse() { d.s.lapse() }
+func (d *Disk) Lapse() { d.s.lapse(d.s.ident.Load()) }
 
 // NextEpoch is that of the client's next connection.
 func (c *Client) NextEpoch() uint64 { return c.epochs.Add(1) }

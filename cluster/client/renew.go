@@ -60,14 +60,14 @@ func (s *session) fenced(p *call, index uint64, b *wire.Batch) {
 	}
 	s.lapsed.waiting.push(p)
 	s.mu.Unlock()
-	s.lapse()
+	s.lapse(s.ident.Load()) // not id: p waits for the end of a renewal
 }
 
-// lapse has the session opened again, if that may be.
-func (s *session) lapse() {
+// lapse has the session opened again, unless that has happened since it was seen as ended.
+func (s *session) lapse(ended *ident) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.lapsed.renewing && s.deadErr() == nil {
+	if !s.lapsed.renewing && s.deadErr() == nil && s.ident.Load().sess == ended.sess {
 		s.lapsed.renewing = s.c.spawn(s.renew)
 	}
 }
@@ -87,7 +87,7 @@ func (s *session) ensure(ctx context.Context) error {
 			if ses := c.Map().Session(id.sess); ses != nil && ses.Gen == id.sessGen {
 				return nil
 			}
-			s.lapse()
+			s.lapse(id)
 		}
 		if pause(ctx, latestPause); ctx.Err() != nil {
 			return fmt.Errorf("ask whether the session here has lapsed: %w", context.Cause(ctx))

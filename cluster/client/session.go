@@ -180,7 +180,7 @@ func (s *session) follow(m *state.Map, b *wire.Batch) {
 	case !s.writer:
 		v = s.readable(m, ses)
 	case ses == nil || ses.Gen != old.sessGen:
-		s.lapse()
+		s.lapse(old)
 		return
 	default:
 		v = m.VDI(ses.Vid)
