@@ -63,13 +63,19 @@ func closeAll(list []net.Listener) {
 	}
 }
 
-// freePort is a port that was free on all of nodeHosts a moment ago. It is below those that the
-// system chooses from: other packages' tests, which run beside these, ask for such all the time,
-// and a script's nodes come and go.
-func freePort() (int, error) {
-	list, port, err := listenAll(nodeHosts, func() int { return 10000 + rand.IntN(20000) })
-	closeAll(list)
-	return port, err
+// setFreePorts gives each variable a port of its own that was free on all of nodeHosts a moment
+// ago. The ports are below those that the system chooses from: other packages' tests, which run
+// beside these, ask for such all the time, and a script's nodes come and go.
+func setFreePorts(e *testscript.Env, variables ...string) error {
+	for _, name := range variables {
+		list, port, err := listenAll(nodeHosts, func() int { return 10000 + rand.IntN(20000) })
+		if err != nil {
+			return err
+		}
+		defer closeAll(list) // held to the end, so that no port is drawn twice
+		e.Setenv(name, strconv.Itoa(port))
+	}
+	return nil
 }
 
 // TestScripts runs the stories in testdata/script, each against a made-up cluster of three nodes
@@ -217,12 +223,8 @@ func TestRealNodes(t *testing.T) {
 		testscript.RunT(sequential{t}, testscript.Params{
 			Files: []string{file},
 			Setup: func(e *testscript.Env) error {
-				for _, name := range []string{"PORT", "GOSSIP", "NBD"} {
-					port, err := freePort()
-					if err != nil {
-						return err
-					}
-					e.Setenv(name, strconv.Itoa(port))
+				if err := setFreePorts(e, "PORT", "GOSSIP", "NBD"); err != nil {
+					return err
 				}
 				e.Setenv("SHEEP_ADDRESS", "127.0.0.1:"+e.Getenv("PORT"))
 				e.Setenv("TZ", "UTC")
