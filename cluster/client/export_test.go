@@ -29,6 +29,12 @@ func (d *Disk) Follow(m *state.Map) {
 // Lapse has the Disk's session opened again.
 func (d *Disk) Lapse() { d.s.lapse(d.s.ident.Load()) }
 
+// LapseLater is Lapse by one who looks at the session at once, and acts when it is called.
+func (d *Disk) LapseLater() func() {
+	seen := d.s.ident.Load()
+	return func() { d.s.lapse(seen) }
+}
+
 // NextEpoch is that of the client's next connection.
 func (c *Client) NextEpoch() uint64 { return c.epochs.Add(1) }
 

@@ -204,6 +204,24 @@ func TestR14OpeningAgainWhatHadNotEnded(t *testing.T) {
 	})
 }
 
+// TestR14LateWordOfALapse: one who saw a session end says so when it has been replaced.
+func TestR14LateWordOfALapse(t *testing.T) {
+	each(t, world.Options{}, func(t *testing.T, w *world.World, c *client.Client) {
+		d := open(t, c, "alpha")
+		late := d.LapseLater()
+		lapse(w)
+		time.Sleep(time.Second)
+		write(t, d, 0, 1)
+		late()
+		time.Sleep(5 * time.Second)
+		if n := c.Stats.Renewed.Load(); n != 1 {
+			t.Errorf("renewed %d times", n)
+		}
+		holds(t, d, 0, 1)
+		closeAll(t, c, d)
+	})
+}
+
 // TestR14ClosedWhileOpeningAgain: what was granted to a session that is gone keeps nobody out.
 func TestR14ClosedWhileOpeningAgain(t *testing.T) {
 	run(t, world.Options{Nodes: 1}, func(t *testing.T, w *world.World) {
