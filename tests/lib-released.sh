@@ -1,11 +1,20 @@
-# The programs of the first release, built from the history. `old COMMAND` uses them.
-released=db5511a # the first release: it stays able to share a cluster with every later program until the level is raised
+# The programs of earlier releases, built from the history. `old COMMAND` runs COMMAND with those of
+# commit $released. Each can share a cluster with every later program until the level is raised.
+first_release=db5511a  # level 1
+second_release=847ce16 # level 2
+released=$first_release
 
 known() { git -C "$repo" cat-file -e "$released^{commit}" || { echo "commit $released is not in this clone: this story needs the whole history (git fetch --unshallow)"; return 1; }; }
-build_old() {
-  mkdir -p "$W/old/src" && git -C "$repo" archive "$released" | tar x -C "$W/old/src" && cd "$W/old/src" && go build -buildvcs=false -o "$W/old/" ./cmd/sheep ./cmd/sheep-nbd
-}
-old() { PATH=$W/old:$PATH "$@"; }
+old_programs() { echo "$RIG/released/$released"; }
+# build_old builds them once, and keeps them between runs.
+build_old() (
+  dir=$(old_programs)
+  mkdir -p "$RIG/released" && exec 9>"$dir.lock" && flock 9 || exit
+  [ ! -d "$dir" ] || exit 0
+  mkdir -p "$W/src-$released" && git -C "$repo" archive "$released" | tar x -C "$W/src-$released" &&
+    go build -C "$W/src-$released" -buildvcs=false -o "$dir.new/" ./cmd/sheep ./cmd/sheep-nbd && mv "$dir.new" "$dir"
+)
+old() { PATH=$(old_programs):$PATH "$@"; }
 renew() { # renew N [old]: node N ends, and starts with the program of this tree or with the old one; then all is in sync again
   node_stop "$1" && ${2:-} node_start "$1" && wait_until 60 node_answers "$1" && wait_until 60 healthy "$1"
 }

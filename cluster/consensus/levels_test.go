@@ -81,11 +81,11 @@ func TestStopsWhereTheClusterIsBeyondThisProgram(t *testing.T) {
 	f.Apply(entry(t, 2, 1, 1, &state.Command{Register: &state.Register{UUID: "u", VNodes: 1, Inc: 1}}))
 	f.Apply(entry(t, 3, 1, 1, &state.Command{Format: &state.Format{Cluster: "c", Copies: 1, PGs: 1}}))
 	before := f.cur.Load()
-	refused := raise(3) // it names no node, so nobody applies it
+	refused := raise(state.NewestLevel + 1) // it names no node, so nobody applies it
 	if res, ok := f.Apply(entry(t, 4, 1, 1, refused)).(state.Result); !ok || res.Code != state.Stale || len(told) != 0 {
 		t.Fatalf("a refused raise: %+v, %v", res, told)
 	}
-	cmd := raise(3)
+	cmd := raise(state.NewestLevel + 1)
 	cmd.Raise.Members = []state.Member{{Node: 0, Inc: 1}}
 	for i := range uint64(3) {
 		if err, _ := f.Apply(entry(t, 5+i, 1, 1, cmd)).(error); !errors.Is(err, state.ErrNewer) {
@@ -98,8 +98,8 @@ func TestStopsWhereTheClusterIsBeyondThisProgram(t *testing.T) {
 	}
 	g := newFSM()
 	g.newer = f.newer
-	if err := g.Restore(io.NopCloser(bytes.NewReader([]byte("\x03{}")))); !errors.Is(err, state.ErrNewer) || len(told) != 2 {
-		t.Errorf("restored a map of level 3: %v", err)
+	if err := g.Restore(io.NopCloser(bytes.NewReader([]byte{state.NewestLevel + 1, '{', '}'}))); !errors.Is(err, state.ErrNewer) || len(told) != 2 {
+		t.Errorf("restored a map of a newer level: %v", err)
 	}
 }
 
@@ -112,7 +112,7 @@ func TestStartFromASnapshotBeyondThisProgram(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	sink.Write([]byte("\x03{}"))
+	sink.Write([]byte{state.NewestLevel + 1, '{', '}'})
 	sink.Close()
 	host := memnet.New().Host("n")
 	l, err := host.Listen("n:7000")

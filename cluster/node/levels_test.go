@@ -3,6 +3,7 @@ package node_test
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -15,7 +16,7 @@ import (
 func TestNewClusterBeginsAtTheNewestLevelOfAll(t *testing.T) {
 	for _, old := range []bool{false, true} {
 		world.Run(t, world.Options{LevelOne: old}, func(t *testing.T, w *world.World) {
-			if got := w.Map().AtLevel(2); got == old {
+			if got := w.Map().AtLevel(state.NewestLevel); got == old {
 				t.Errorf("nodes of the first release: %v; level %d", old, w.Map().Level())
 			}
 		})
@@ -106,12 +107,12 @@ func TestNodesEndWhereTheClusterIsBeyondThem(t *testing.T) {
 	run(t, 3, func(t *testing.T, w *world.World) {
 		ctx, cancel := context.WithTimeout(w.Ctx, 2*time.Second)
 		defer cancel()
-		w.Machine(0).Node().Propose(ctx, raise(w, 3))
+		w.Machine(0).Node().Propose(ctx, raise(w, state.NewestLevel+1))
 		gaveUp := func() (n int) {
 			for _, m := range w.Machines() {
 				if err := m.Err(); err == nil {
 					continue
-				} else if n++; !strings.Contains(err.Error(), "raised to level 3, this program can do 2: install a newer release") {
+				} else if n++; !strings.Contains(err.Error(), fmt.Sprintf("raised to level %d, this program can do %d: install a newer release", state.NewestLevel+1, state.NewestLevel)) {
 					t.Errorf("%s says %v", m.Host, err)
 				}
 			}

@@ -91,7 +91,7 @@ func TestCommandsOfAnotherLevelAreRefused(t *testing.T) {
 	}{
 		{"by a node that does not know the level", up, one, "written for level 1, the cluster is at 2", nil},
 		{"after a raise that m lacks", m, two, "written for level 2, the map is at 1", ErrMissed},
-		{"at a level to come", up, append([]byte{3}, two[1:]...), "of level 3, this program can do 2", ErrNewer},
+		{"at a level to come", up, append([]byte{4}, two[1:]...), "of level 4, this program can do 3", ErrNewer},
 		{"by another program of this level", up, []byte("\x02{\"set\":{\"Key\":\"k\",\"Unit\":1}}"), "Unit", ErrNewer},
 		{"by nobody", m, []byte("\x01{\"set\":{\"Key\":\"k\",\"Unit\":1}}"), "Unit", nil},
 		{"by nobody", up, nil, "empty", nil},
@@ -105,15 +105,15 @@ func TestCommandsOfAnotherLevelAreRefused(t *testing.T) {
 
 // The command that raises the level is read by programs that cannot do it: they end their service
 // if it is applied, and go on if it is refused, as everybody does.
-func TestLevelThree(t *testing.T) {
+func TestLevelBeyondThisProgram(t *testing.T) {
 	m, all := cluster(t, 3, 3, 4)
 	for _, at := range []string{"level 1", "level 2"} {
-		c := Command{Raise: &Raise{Level: 3, Members: all}}
+		c := Command{Raise: &Raise{Level: 4, Members: all}}
 		b, err := m.EncodeCommand(&c)
 		if err != nil || b[0] != 2 {
 			t.Fatalf("at %s: %.20q, %v", at, b, err)
 		}
-		if next, _, err := m.Next(m.Index+1, b); next != m || !errors.Is(err, ErrNewer) || !strings.Contains(err.Error(), "raised to level 3, this program can do 2") {
+		if next, _, err := m.Next(m.Index+1, b); next != m || !errors.Is(err, ErrNewer) || !strings.Contains(err.Error(), "raised to level 4, this program can do 3") {
 			t.Errorf("at %s: %v", at, err)
 		}
 		c.Raise.Members = all[1:]
