@@ -1,6 +1,7 @@
 package state
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -13,7 +14,18 @@ const (
 )
 
 // SettingKeys are the names that Set takes, in the order they are shown.
-var SettingKeys = []string{"rebuild-after", "resume-wait", "recovery-speed", "recovery-floor", "scrub-speed", "scrub-floor", "collect-speed"}
+var SettingKeys = append(slices.Clip(level1Keys), "min-copies")
+
+// level1Keys are the settings that every level has. The others need level 3.
+var level1Keys = []string{"rebuild-after", "resume-wait", "recovery-speed", "recovery-floor", "scrub-speed", "scrub-floor", "collect-speed"}
+
+// level is the lowest cluster level that has the setting. c may be nil.
+func (c *Set) level() int {
+	if c != nil && slices.Contains(SettingKeys[len(level1Keys):], c.Key) {
+		return 3
+	}
+	return 1
+}
 
 // set changes one setting; the value "default" takes it back.
 func (e *edit) set(c *Set) *Error {
@@ -34,7 +46,22 @@ func (e *edit) set(c *Set) *Error {
 	case "collect-speed":
 		return setSpeed(&s.CollectSpeed, d.CollectSpeed, c)
 	}
-	return refuse(Invalid, "no setting %.60q: there are %s", c.Key, strings.Join(SettingKeys, ", "))
+	if e.m.AtLevel(3) {
+		return e.setAtLevel3(c)
+	}
+	return noSetting(c.Key, level1Keys) // the text is part of the map, so older levels keep theirs
+}
+
+func (e *edit) setAtLevel3(c *Set) *Error {
+	switch c.Key {
+	case "min-copies":
+		return e.setMinCopies(c.Value)
+	}
+	return noSetting(c.Key, SettingKeys)
+}
+
+func noSetting(key string, known []string) *Error {
+	return refuse(Invalid, "no setting %.60q: there are %s", key, strings.Join(known, ", "))
 }
 
 func setWait(to *time.Duration, normal time.Duration, c *Set) *Error {

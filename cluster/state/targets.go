@@ -110,7 +110,7 @@ func newPool(id, copies, minCopies, pgs int) (*Pool, *Error) {
 		pgs = pgsDefault
 	}
 	if minCopies == 0 {
-		minCopies = min(2, max(1, copies-1))
+		minCopies = DefaultMinCopies(copies)
 	}
 	switch {
 	case id >= poolsMax:

@@ -30,7 +30,7 @@ func (s *shell) clusterCommand() *cli.Command {
 		s.secureCommand(),
 		{Name: "shutdown", Usage: "stop all nodes cleanly", Flags: withAsk(), Action: s.clusterShutdown},
 		{Name: "upgrade", Usage: "use what came with a new release, once all nodes and clients run it", Flags: withAsk(), Action: s.clusterUpgrade},
-		{Name: "set", Usage: "change a setting while the cluster runs", Description: settingsHelp(), ArgsUsage: "KEY VALUE", Flags: withAsk(), Action: s.clusterSet},
+		{Name: "set", Usage: "change a setting while the cluster runs", Description: settingsHelp(), ArgsUsage: "KEY VALUE", Flags: withAsk(forceFlag), Action: s.clusterSet},
 		{Name: "check", Usage: "compare all replicas of everything, versions and bytes, and repair bad blocks", Flags: withAsk(), Action: s.clusterCheck},
 		s.clusterImportCommand(),
 		s.defaultCopiesCommand(),
@@ -106,6 +106,9 @@ func (s *shell) describePools(st *admin.Status) {
 			which = fmt.Sprintf(" (pool %d)", p.ID)
 		}
 		s.printf("Copies%s: %d, at least %d to write; %d placement groups\n", which, p.Copies, p.MinCopies, p.Groups)
+	}
+	if warning := st.MinCopiesWarning(); warning != "" {
+		s.printf("Warning: %s\n", warning)
 	}
 	if len(st.Pools) > 1 {
 		s.printf("Copies of new disks: %d\n", st.DefaultCopies())
@@ -221,13 +224,22 @@ func (s *shell) clusterSet(c *cli.Context) error {
 		return err
 	}
 	key, value := c.Args().Get(0), c.Args().Get(1)
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
+	if key == "min-copies" {
+		if err := s.doubtMinCopies(c, value); err != nil {
+			return err
+		}
+	}
+	err := s.ask(c, func(ctx context.Context, a *admin.Client) error {
 		_, err := propose(ctx, a, &state.Command{ID: rand.Text(), Time: time.Now(), Set: &state.Set{Key: key, Value: settingValue(key, value)}})
 		if err != nil {
 			return fmt.Errorf("Failed to set %s to %s: %w", key, value, err)
 		}
 		return nil
 	})
+	if err != nil || key != "min-copies" {
+		return err
+	}
+	return s.warnOfStalledGroups(c)
 }
 
 // checkSum gathers the lines of a check.

@@ -1,9 +1,14 @@
 package main
 
 import (
+	"context"
 	"fmt"
+	"strconv"
 	"strings"
 
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -16,6 +21,7 @@ var settingWords = map[string]string{
 	"collect-speed":  "objects a second that each node frees of what was deleted, at most (default 4K)",
 	"scrub-speed":    "most that the weekly check of everything reads, in bytes a second and disk (default 10M; above that it never rests)",
 	"scrub-floor":    "what that check always gets, in bytes a second and disk (default 1M)",
+	"min-copies":     "writes wait while fewer copies are in sync; 1 lets a lone survivor take writes, which then have no second copy (default 1 for 1 or 2 copies, else 2)",
 }
 
 // settingsHelp is what `cluster set -h` says of keys and values.
@@ -26,4 +32,48 @@ func settingsHelp() string {
 		fmt.Fprintf(&b, "\n%s: %s", key, settingWords[key])
 	}
 	return b.String()
+}
+
+// doubtMinCopies warns before min-copies is set to a value that is unsafe for some pool.
+func (s *shell) doubtMinCopies(c *cli.Context, value string) error {
+	n, err := strconv.Atoi(value)
+	if err != nil || n < 1 {
+		return nil // "default" is safe, and the cluster refuses the rest
+	}
+	return s.withStatus(c, func(st *admin.Status) error {
+		if st.Levels == nil || st.Levels.Now < 3 {
+			return nil // the cluster refuses it
+		}
+		for i := range st.Pools {
+			st.Pools[i].MinCopies = n
+		}
+		return s.doubt(c, st.MinCopiesWarning())
+	})
+}
+
+// warnOfStalledGroups warns if min-copies now asks for more copies than some groups have.
+func (s *shell) warnOfStalledGroups(c *cli.Context) error {
+	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
+		m, err := a.Map(ctx)
+		if err != nil {
+			return nil // the setting has been changed all the same
+		}
+		if h := admin.HealthOf(m); h.Stalled > 0 {
+			fmt.Fprintf(s.err, "Warning: writes to %d of %d groups wait until they have enough copies in sync\n", h.Stalled, h.Groups)
+		}
+		return nil
+	})
+}
+
+// withStatus calls f with the cluster's status, outside the time limit of the request.
+func (s *shell) withStatus(c *cli.Context, f func(*admin.Status) error) error {
+	var st admin.Status
+	err := s.ask(c, func(ctx context.Context, a *admin.Client) (err error) {
+		st, err = a.Status(ctx)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return f(&st)
 }

@@ -16,6 +16,7 @@ func TestEverySettingIsDocumented(t *testing.T) {
 		}
 		for _, bad := range []string{"", "x", "-1", "1e9", "99999999999999999999", "10 m", "NaN"} {
 			m := state.New()
+			m.Raised = state.NewestLevel
 			_, res := m.Apply(1, &state.Command{Set: &state.Set{Key: key, Value: bad}})
 			if res.Err() == nil || !strings.Contains(res.Error, " like ") {
 				t.Errorf("%s %q: %v", key, bad, res.Err())

@@ -59,6 +59,9 @@ func findings(o *admin.Overview) []finding {
 		all = slices.Insert(all, 0, condition(&o.Status))
 	}
 	slices.SortStableFunc(all, func(a, b finding) int { return cmp.Compare(b.Tone, a.Tone) })
+	if warning := o.Status.MinCopiesWarning(); warning != "" {
+		all = append(all, finding{warn, "Writes need only one copy.", warning, ""})
+	}
 	if sec := o.Status.Security; sec != nil && sec.Warning != "" { // it says nothing of health
 		all = append(all, finding{warn, "The cluster is open.", sec.Warning, sec.Next})
 	}
