@@ -53,7 +53,7 @@ var floors = []struct {
 	{"vdi", []string{"vdi", "nbd", "cluster", "objstore"}},
 	{"cmd", []string{"cmd", "vdi", "nbd", "cluster", "objstore"}},
 	// builds clusters of true daemons for tests, and looks across floors as they do
-	{"tests/world", []string{"cmd/sheep/daemon", "vdi", "cluster", "objstore"}},
+	{"tests/world", []string{"cmd/sheep/daemon", "cmd/sheep/certs", "nbd", "vdi", "cluster", "objstore"}},
 	// follows the agreed map, as clients do
 	{"tests/whole", []string{"cluster/trust", "cluster/admin", "cluster/client", "cluster/wire", "cluster/state"}},
 	// speaks to a node as callers without the right would

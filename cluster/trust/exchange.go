@@ -2,6 +2,7 @@ package trust
 
 import (
 	"context"
+	"crypto"
 	"crypto/ecdsa"
 	"crypto/rand"
 	"crypto/tls"
@@ -187,14 +188,27 @@ func (m *Member) answerLocal(x *exchange) (answer, error) {
 	if !claimedByRoot(x.peer.PublicKey) {
 		return answer{}, refuse(state.Wrong, "only root and the daemon's user on this machine need no credentials")
 	}
+	der, err := m.SignLocal(x.peer.PublicKey)
+	return answer{Cert: der, Trust: m.Trust().Public()}, err
+}
+
+// SignLocal makes the certificate of root on this node's machine, in DER. The caller must have
+// checked that the key is root's.
+func (m *Member) SignLocal(pub crypto.PublicKey) ([]byte, error) {
 	h := m.held.Load()
-	voucher, err := ecdsa.SignASN1(rand.Reader, h.key, vouched(x.peer))
+	if h.cert == nil {
+		return nil, errNoCertificate
+	}
+	key, err := x509.MarshalPKIXPublicKey(pub)
 	if err != nil {
-		return answer{}, err
+		return nil, err
+	}
+	voucher, err := ecdsa.SignASN1(rand.Reader, h.key, vouched(&x509.Certificate{RawSubjectPublicKeyInfo: key}))
+	if err != nil {
+		return nil, err
 	}
 	t := withRole(template(m.cfg.UUID, authorityLife, x509.ExtKeyUsageClientAuth), roleLocal, hex.EncodeToString(voucher))
-	der, err := h.authority.sign(t, x.peer.PublicKey)
-	return answer{Cert: der, Trust: m.Trust().Public()}, err
+	return h.authority.sign(t, pub)
 }
 
 // NotePlain counts a host among those that RequireTLS would cut off, until forget is called. It is

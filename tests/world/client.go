@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
@@ -50,13 +51,16 @@ func (w *World) program(host string, within time.Duration, change func(*client.C
 	for _, m := range w.Machines() {
 		nodes = append(nodes, m.Host+Port)
 	}
-	net, log := w.network(host), w.log(host)
+	net, log, id := w.network(host), w.log(host), host
+	if user := w.asUser(net); user != nil {
+		net, id = user, state.ClientOf(User, host)
+	}
 	p := &Program{Host: host, w: w, closed: make(chan struct{})}
 	var err error
-	if p.watcher, err = client.Watch(ctx, client.WatchConfig{Nodes: nodes, Net: net, ID: host, Logger: log}); err != nil {
+	if p.watcher, err = client.Watch(ctx, client.WatchConfig{Nodes: nodes, Net: net, ID: id, Logger: log}); err != nil {
 		return nil, err
 	}
-	cfg := client.Config{Maps: p.watcher, Net: net, Propose: p.watcher.Propose, Latest: p.watcher.Latest, ID: host, Logger: log}
+	cfg := client.Config{Maps: p.watcher, Net: net, Propose: p.watcher.Propose, Latest: p.watcher.Latest, ID: id, Logger: log}
 	if change != nil {
 		change(&cfg)
 	}

@@ -15,6 +15,8 @@
 //
 // Machine.Attach connects a guest to a node's NBD server, with the protocol and all.
 //
+// Options.Secure makes a secure cluster, and Options.Level one at an older level.
+//
 // Disk.Exercise uses a disk at random and keeps a model of it, and Disk.Holds compares the two.
 //
 // Options.Intercept decides the fate of single messages: they are late, lost, refused, or break

@@ -12,7 +12,7 @@ import (
 // hub is gossip that always works: it decides nothing.
 type hub struct {
 	mu      sync.Mutex
-	old     bool // nodes say nothing of their level, as those of the first release
+	level   int // that all nodes claim (World.ClaimLevel); 0: their own
 	met     map[string]gossip.Meta
 	changed map[string]func() // tells a node that somebody else is another
 }
@@ -24,14 +24,6 @@ func (h *hub) join(self gossip.Meta, changed func()) (node.Finder, error) {
 	defer h.mu.Unlock()
 	h.changed[self.UUID] = changed
 	return f, nil
-}
-
-// HideLevels has nodes say nothing of their level, as those of the first release. A cluster that is
-// formatted so begins at level 1.
-func (w *World) HideLevels(hide bool) {
-	w.hub.mu.Lock()
-	defer w.hub.mu.Unlock()
-	w.hub.old = hide
 }
 
 func (h *hub) forget(addr string) {
@@ -54,10 +46,13 @@ func (f finder) Met() (list []gossip.Meta) {
 	f.h.mu.Lock()
 	defer f.h.mu.Unlock()
 	for _, m := range f.h.met {
-		if f.h.old {
-			m.Level = 0
+		if f.h.level == 1 {
+			m.Level = 0 // the first release has no such field
+		} else if f.h.level > 1 {
+			m.Level = f.h.level
 		}
-		if m.UUID != f.uuid {
+		// A founder that is alone has to meet its own claim.
+		if m.UUID != f.uuid || f.h.level > 1 && len(f.h.met) == 1 {
 			list = append(list, m)
 		}
 	}

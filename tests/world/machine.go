@@ -13,8 +13,11 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/guard"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/certs"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/daemon"
+	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
 )
@@ -145,6 +148,9 @@ func (m *Machine) options() daemon.Options {
 		Net: w.network(m.Host), Raft: m.raft, Finder: w.hub.join, Clock: m.clock(), BootID: fmt.Sprintf("%s-%030d", m.Host, m.boots),
 		Store: objstore.Config{FS: m.FS(), SegmentBytes: 256 << 10, JournalBytesMax: 4 << 20, ReserveBytes: 1 << 20, TableCacheBytes: 1 << 20}}}
 	o.Node.Store.ScrubPeriod = -1 // the scrub runs beside everything that tests do
+	if w.options.Secure {
+		o.Node.Secure, o.Security = true, &certs.Security{OfCluster: true, Mode: nbd.TLSRequired}
+	}
 	if w.options.Setup != nil {
 		w.options.Setup(m, &o)
 	}
@@ -175,7 +181,8 @@ func (m *Machine) Start() {
 
 // TryStart is Start for a daemon that may refuse to.
 func (m *Machine) TryStart() error {
-	n, err := daemon.Start(m.w.Ctx, m.options(), m.w.log(m.Host))
+	o := m.options()
+	n, err := daemon.Start(m.w.Ctx, o, m.w.log(m.Host))
 	if err != nil {
 		return err
 	}
@@ -187,6 +194,9 @@ func (m *Machine) TryStart() error {
 	m.process, m.gaveUp = p, nil
 	m.w.mu.Unlock()
 	m.w.wg.Go(func() { m.run(p, signalled) })
+	if m.w.user.Load() != nil && o.JoinToken == nil {
+		m.w.wg.Go(func() { m.w.admit(p, signalled) })
+	}
 	return nil
 }
 
@@ -243,12 +253,12 @@ func (m *Machine) Log() *consensus.Memory {
 // Memory is about how many bytes of this process's memory its disks and raft's log take.
 func (m *Machine) Memory() int64 { return m.FS().Memory() + m.Log().Memory() }
 
-// Admin asks the machine's node, as `sheep -a` does.
+// Admin asks the machine's node, as `sheep` does for root on that machine.
 func (m *Machine) Admin() *admin.Client {
 	m.w.mu.Lock()
 	defer m.w.mu.Unlock()
 	if m.admin == nil {
-		m.admin = admin.NewClientOn(m.w.Net.Host("admin"), m.Host+Port)
+		m.admin = admin.NewClientOn(root{m}, m.Host+Port)
 	}
 	return m.admin
 }
@@ -330,7 +340,7 @@ func (w *World) Kill(how Way, machines ...*Machine) {
 	w.mu.Unlock()
 	for m, p := range ended {
 		if self := p.Self(); how == Kill && self.Node != state.NoNode {
-			w.wg.Go(func() { w.report(m.Host, self) })
+			w.wg.Go(func() { w.report(m.Host, self, p.Trust().Credentials()) })
 		}
 		p.kill()
 		p.signal()
@@ -341,14 +351,19 @@ func (w *World) Kill(how Way, machines ...*Machine) {
 }
 
 // report is the word of a guardian: incarnation b on the host has ended.
-func (w *World) report(host string, b state.Member) {
+func (w *World) report(host string, b state.Member, credentials *trust.Credentials) {
 	var addrs []string
 	for _, m := range w.Machines() {
 		if m.Host != host {
 			addrs = append(addrs, m.Host+Port)
 		}
 	}
-	guard.Report(w.Net.Host(host), b, addrs)
+	n, err := credentials.Over(w.Net.Host(host))
+	if err != nil {
+		w.T.Errorf("the credentials of %s: %v", host, err)
+		return
+	}
+	guard.Report(n, b, addrs)
 }
 
 // Kill ends the daemon; what it wrote to files stays.

@@ -41,6 +41,7 @@ type nbdCall struct {
 const (
 	nbdNewstyle   = 0x49484156454f5054
 	nbdOptionAck  = 0x3e889045565a9
+	nbdStartTLS   = 5
 	nbdGo         = 7
 	nbdAck        = 1
 	nbdRequest    = 0x25609513
@@ -59,7 +60,16 @@ func (m *Machine) Attach(host, export string) (*NBD, error) {
 		return nil, err
 	}
 	conn.SetDeadline(time.Now().Add(time.Minute))
-	if err := shakeHands(conn, export); err != nil {
+	err = greet(conn)
+	if user := m.w.asUser(nil); user != nil && err == nil {
+		err = ask(conn, nbdStartTLS, nil)
+		conn = wire.TLSClient(conn, user.TLSConfig())
+	}
+	if err == nil {
+		name := append(binary.BigEndian.AppendUint32(nil, uint32(len(export))), export...)
+		err = ask(conn, nbdGo, append(name, 0, 0))
+	}
+	if err != nil {
 		conn.Close()
 		return nil, fmt.Errorf("attach %s at %s: %w", export, m.Host, err)
 	}
@@ -72,8 +82,8 @@ func (m *Machine) Attach(host, export string) (*NBD, error) {
 	return g, nil
 }
 
-// shakeHands asks for an export by NBD_OPT_GO.
-func shakeHands(conn net.Conn, export string) error {
+// greet reads the server's greeting and sends the client's flags.
+func greet(conn net.Conn) error {
 	var greeting struct {
 		Magic, Newstyle uint64
 		Flags           uint16
@@ -84,13 +94,15 @@ func shakeHands(conn net.Conn, export string) error {
 	if greeting.Newstyle != nbdNewstyle {
 		return fmt.Errorf("the server begins with %x", greeting.Newstyle)
 	}
-	b := binary.BigEndian.AppendUint32(nil, 3) // fixed newstyle, no zeroes
-	b = binary.BigEndian.AppendUint64(b, nbdNewstyle)
-	b = binary.BigEndian.AppendUint32(b, nbdGo)
-	b = binary.BigEndian.AppendUint32(b, uint32(4+len(export)+2))
-	b = binary.BigEndian.AppendUint32(b, uint32(len(export)))
-	b = append(append(b, export...), 0, 0)
-	if _, err := conn.Write(b); err != nil {
+	return binary.Write(conn, binary.BigEndian, uint32(3)) // fixed newstyle, no zeroes
+}
+
+// ask sends an option and reads the replies up to the acknowledgement.
+func ask(conn net.Conn, option uint32, data []byte) error {
+	b := binary.BigEndian.AppendUint64(nil, nbdNewstyle)
+	b = binary.BigEndian.AppendUint32(b, option)
+	b = binary.BigEndian.AppendUint32(b, uint32(len(data)))
+	if _, err := conn.Write(append(b, data...)); err != nil {
 		return err
 	}
 	for {

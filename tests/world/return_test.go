@@ -160,7 +160,7 @@ func TestLateWordOfAFormerLeader(t *testing.T) {
 			return leader() != nil && w.Machine(0).Node().Map().Formatted() && w.Machine(1).Node().Map().Formatted()
 		})
 		first := leader()
-		w.wg.Go(func() { w.report(first.Host, former[first]) })
+		w.wg.Go(func() { w.report(first.Host, former[first], nil) })
 		for range 100 {
 			time.Sleep(10 * time.Millisecond)
 			if leader() != first {

@@ -14,6 +14,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/gossip"
 	"github.com/sheepdog-go/sheepdog/cluster/memnet"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/daemon"
 )
@@ -25,7 +26,12 @@ type Options struct {
 	MinCopies int // as `sheep cluster format` has it
 	Groups    int // 16
 
+	Level    int  // at which the cluster begins; the newest. World.Raise raises it.
 	LevelOne bool // nodes hide their level, as HideLevels has it, and the cluster begins at level 1
+
+	// Secure makes a secure cluster, at level 2 or above. Blank nodes are joined to it when they
+	// start. Machine.Admin acts as root on that machine, programs and guests as User.
+	Secure bool
 
 	Seed  uint64 // decides what disks lose when the power is cut
 	Disks int    // of each machine; 1
@@ -51,6 +57,7 @@ type World struct {
 	live    bool // in real time
 	began   time.Time
 	hub     hub
+	user    atomic.Pointer[trust.DialerConfig] // User's credentials; nil in an open cluster
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup // of what runs for the world itself
 
@@ -104,7 +111,7 @@ func New(t testing.TB, o Options) *World {
 	def(&o.Groups, 16)
 	def(&o.Disks, 1)
 	w := &World{T: t, Net: memnet.New(), options: o, began: time.Now(), hub: hub{met: map[string]gossip.Meta{}, changed: map[string]func(){}}, newest: state.New()}
-	w.hub.old = o.LevelOne
+	w.HideLevels(o.LevelOne)
 	w.Ctx, w.cancel = context.WithCancel(context.Background())
 	return w
 }
@@ -116,22 +123,40 @@ func (w *World) Found() {
 	for range w.options.Nodes {
 		w.Add()
 	}
-	for _, m := range w.Machines() {
+	first, later := w.Machines(), []*Machine(nil)
+	if w.options.Secure {
+		first, later = first[:1], first[1:]
+	}
+	for _, m := range first {
 		m.Start()
 	}
 	w.Format()
+	for _, m := range later {
+		m.Start()
+	}
 	w.Until(time.Minute, "the new cluster is whole, and survives the end of a node", func() bool {
-		return w.WholeNow() && !slices.ContainsFunc(w.Machines(), func(m *Machine) bool { return len(m.Node().Voters()) < min(3, w.options.Nodes) })
+		return w.WholeNow() && w.AllServe() && !slices.ContainsFunc(w.Machines(), func(m *Machine) bool { return len(m.Node().Voters()) < min(3, w.options.Nodes) })
 	})
 }
 
-// Format makes a cluster of all nodes that run.
+// Format makes a cluster of all nodes that run. In a secure world only the first may run yet.
 func (w *World) Format() {
 	w.T.Helper()
-	err := w.Machine(0).Admin().Format(w.Ctx, admin.FormatRequest{Copies: w.options.Copies, MinCopies: w.options.MinCopies, PGs: w.options.Groups})
-	if err != nil {
+	if err := w.TryFormat(admin.FormatRequest{Copies: w.options.Copies, MinCopies: w.options.MinCopies, PGs: w.options.Groups}); err != nil {
 		w.T.Fatalf("format: %v", err)
 	}
+}
+
+// TryFormat is Format with other settings than those of Options, and returns its error.
+func (w *World) TryFormat(q admin.FormatRequest) error {
+	if w.options.Level != 0 {
+		w.ClaimLevel(w.options.Level)
+		defer w.ClaimLevel(0)
+	}
+	if w.options.Secure {
+		return w.formatSecure(q)
+	}
+	return w.Machine(0).Admin().Format(w.Ctx, q)
 }
 
 // Machines are all that were added.
