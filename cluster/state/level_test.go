@@ -145,33 +145,34 @@ func TestFieldsOfLevelTwoAreRefusedAtLevelOne(t *testing.T) {
 	}
 }
 
-// testdata/level1-fields.txt lists the fields that the first release knows in commands and in the
-// map. It refuses all others, so each of those needs a `level` tag and must be absent when it is
-// not set.
+// testdata/levelN-fields.txt lists the fields that the release of level N knows in commands and in
+// the map. It refuses all others, so each of those needs a higher `level` tag and must be absent
+// when it is not set.
 func TestNewFieldsHaveALevel(t *testing.T) {
-	var list []string
-	for _, v := range []any{Command{}, Map{}} {
-		fields(t, reflect.TypeOf(v), reflect.TypeOf(v).Name(), &list)
-	}
-	slices.Sort(list)
-	b, err := os.ReadFile("testdata/level1-fields.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	known := strings.Fields(string(b))
-	for _, f := range list {
-		if !slices.Contains(known, f) {
-			t.Errorf("%s has no `level` tag, and the first release does not know it: see docs/develop/levels.md", f)
+	for level := 1; level < NewestLevel; level++ {
+		var list []string
+		for _, v := range []any{Command{}, Map{}} {
+			fields(t, level, reflect.TypeOf(v), reflect.TypeOf(v).Name(), &list)
 		}
-	}
-	for _, f := range known {
-		if !slices.Contains(list, f) {
-			t.Errorf("%s is gone, or has a `level` tag: the first release writes and reads it", f)
+		b, err := os.ReadFile(fmt.Sprintf("testdata/level%d-fields.txt", level))
+		if err != nil {
+			t.Fatal(err)
+		}
+		known := strings.Fields(string(b))
+		for _, f := range list {
+			if !slices.Contains(known, f) {
+				t.Errorf("%s needs a `level` tag above %d, since that release does not know it: see docs/develop/levels.md", f, level)
+			}
+		}
+		for _, f := range known {
+			if !slices.Contains(list, f) {
+				t.Errorf("%s is gone, or has a `level` tag above %d: that release writes and reads it", f, level)
+			}
 		}
 	}
 }
 
-func fields(t *testing.T, in reflect.Type, path string, list *[]string) {
+func fields(t *testing.T, level int, in reflect.Type, path string, list *[]string) {
 	for in.Kind() == reflect.Pointer || in.Kind() == reflect.Slice || in.Kind() == reflect.Array {
 		in = in.Elem()
 	}
@@ -191,19 +192,22 @@ func fields(t *testing.T, in reflect.Type, path string, list *[]string) {
 		if name == "" {
 			name = f.Name
 		}
-		if f.Tag.Get("level") == "" {
-			fields(t, f.Type, path+"."+name, list)
+		if tag, _ := strconv.Atoi(f.Tag.Get("level")); tag <= level {
+			fields(t, level, f.Type, path+"."+name, list)
 		} else if !strings.Contains(rest, "omitempty") && !strings.Contains(rest, "omitzero") {
 			t.Errorf("%s.%s has a `level` tag and is written even when it is not set", path, name)
 		}
 	}
 }
 
-// testdata/level1-history.txt holds histories that the first release has applied: on each line the
-// number of the line before (0: a new map), a hash of the map and the result that it came to, and
-// the command. At level 1 every program comes to the same, to the byte.
-func TestLevelOneIsWhatTheFirstReleaseDoes(t *testing.T) {
-	b, err := os.ReadFile("testdata/level1-history.txt")
+func TestLevelOneIsWhatTheFirstReleaseDoes(t *testing.T)  { replayHistory(t, 1) }
+func TestLevelTwoIsWhatTheSecondReleaseDoes(t *testing.T) { replayHistory(t, 2) }
+
+// testdata/levelN-history.txt holds histories that the release of level N has applied: on each line
+// the number of the line before (0: a new map), a hash of the map and the result that it came to,
+// and the command. Up to that level every program comes to the same, to the byte.
+func replayHistory(t *testing.T, level int) {
+	b, err := os.ReadFile(fmt.Sprintf("testdata/level%d-history.txt", level))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -220,14 +224,18 @@ func TestLevelOneIsWhatTheFirstReleaseDoes(t *testing.T) {
 			maps = append(maps, nil)
 			continue
 		}
-		next, res, err := m.Next(m.Index+1, []byte("\x01"+words[2]))
+		c, err := DecodeCommand(append([]byte{byte(level)}, words[2]...))
+		if err != nil {
+			t.Fatalf("%s: %v", words[2], err)
+		}
+		next, res, err := m.Next(m.Index+1, append([]byte{byte(m.levelOf(c))}, words[2]...))
 		if err != nil {
 			t.Fatalf("%s: %v", words[2], err)
 		}
 		r, _ := json.Marshal(res)
 		if h := sha256.Sum256(append(written(t, next), r...)); fmt.Sprintf("%x", h[:6]) != words[1] {
 			if wrong++; wrong <= 5 {
-				t.Errorf("the first release comes to another map by\n%s result %s\nWhat is new needs AtLevel(2): see docs/develop/levels.md", words[2], r)
+				t.Errorf("the release comes to another map by\n%s result %s\nWhat is new needs AtLevel(%d): see docs/develop/levels.md", words[2], r, NewestLevel)
 			}
 			next = nil
 		}
