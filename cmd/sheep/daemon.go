@@ -203,6 +203,14 @@ func (s *shell) daemon(c *cli.Context) error {
 	}
 	notifySystemd("READY=1")
 	why := n.Wait(c.Context)
+	for errors.Is(why, node.ErrRestart) {
+		if n, err = n.Restart(c.Context); c.Context.Err() != nil && err != nil {
+			return nil
+		} else if err != nil {
+			return &coded{exitFailed, fmt.Sprintf("Failed to restart the node: %v", err)}
+		}
+		why = n.Wait(c.Context)
+	}
 	notifySystemd("STOPPING=1")
 	go exitOnSecondSignal(func() {})
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), stopTimeout)

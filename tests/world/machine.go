@@ -204,6 +204,9 @@ func (m *Machine) TryStart() error {
 func (m *Machine) run(p *process, signalled context.Context) {
 	defer close(p.ended)
 	why := p.Wait(signalled)
+	for errors.Is(why, node.ErrRestart) && !p.dead.Load() {
+		why = m.restart(p, signalled)
+	}
 	if !p.dead.Load() {
 		ctx, cancel := context.WithTimeout(p.killed, stopTimeout)
 		defer cancel()
@@ -217,6 +220,28 @@ func (m *Machine) run(p *process, signalled context.Context) {
 		m.process, m.gaveUp = nil, why
 		m.use(m.disk.Kill())
 	}
+}
+
+// restart starts the node again within its process, and waits as Wait does.
+func (m *Machine) restart(p *process, signalled context.Context) error {
+	n, err := p.Restart(signalled)
+	if err != nil && signalled.Err() != nil {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	m.w.mu.Lock()
+	alive := m.process == p
+	if alive {
+		m.w.learn(p)
+		p.Node = n
+	}
+	m.w.mu.Unlock()
+	if !alive {
+		n.Crash()
+		return nil
+	}
+	return n.Wait(signalled)
 }
 
 // Err is why the last daemon ended by itself; nil: it did not.

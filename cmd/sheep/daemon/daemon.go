@@ -25,6 +25,7 @@ const drainTimeout = 10 * time.Second
 type Node struct {
 	*node.Node
 	options  *Options
+	given    Options // as Start got them
 	gateway  *gateway
 	nbd      nbdServers
 	sheepdog *server.Server
@@ -52,6 +53,9 @@ func Start(ctx context.Context, options Options, log *slog.Logger) (*Node, error
 	o := options.complete(log)
 	for said := false; ; said = true {
 		n, err := start(ctx, o, log)
+		if err == nil {
+			n.given = options
+		}
 		if !vfs.NoRoom(err) {
 			return n, err
 		}
@@ -151,7 +155,7 @@ func (n *Node) Stop(ctx context.Context) error {
 	n.stopOnce.Do(func() {
 		n.unsettle()
 		n.settling.Wait()
-		drain, cancel := context.WithTimeout(ctx, drainTimeout)
+		drain, cancel := context.WithTimeout(ctx, n.drainTime())
 		defer cancel()
 		var closing sync.WaitGroup
 		closing.Go(func() { n.sheepdog.Close(drain) })
