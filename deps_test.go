@@ -32,6 +32,8 @@ var floors = []struct {
 	{"cluster/planted", nil},
 	{"cluster/state", []string{"cluster/place", "cluster/planted", "cluster/retain"}},
 
+	{"cluster/rescue", []string{"cluster/state"}},
+
 	{"cluster/batch", nil},
 	{"cluster/beat", nil},
 	{"cluster/wire", []string{"cluster/batch", "cluster/state"}},
@@ -45,8 +47,8 @@ var floors = []struct {
 	{"cluster/lead", []string{"cluster/beat", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/retain", "cluster/wire", "cluster/state"}},
 	{"cluster/audit", []string{"cluster/state"}},
 	{"cluster/access", []string{"objstore", "cluster/audit", "cluster/trust", "cluster/wire", "cluster/state"}},
-	{"cluster/admin", []string{"cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/admin", "cluster/state"}},
-	{"cluster/node", []string{"cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/replica", "cluster/client", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/guard", "cluster/lead",
+	{"cluster/admin", []string{"cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/admin", "cluster/state"}},
+	{"cluster/node", []string{"cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/replica", "cluster/client", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/guard", "cluster/lead",
 		"cluster/wire", "cluster/state", "objstore"}},
 	{"cluster", []string{"cluster", "objstore"}},
 

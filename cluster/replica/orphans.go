@@ -13,7 +13,7 @@ import (
 // isOrphan says that a map has seen a VDI come and go.
 func isOrphan(m *state.Map, vid objstore.Vid, gen uint64) bool {
 	v := m.VDI(vid)
-	return gen <= m.Index && (v == nil || v.Gen != gen)
+	return gen <= m.Index && (v == nil || v.Gen != gen) && !m.Preserved(vid, gen)
 }
 
 // freeOrphans looks for them once a grant, in our groups that have resumed: a force is a resume.

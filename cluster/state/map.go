@@ -59,6 +59,9 @@ type Map struct {
 	// Trust says who belongs to a secure cluster; nil: the cluster is open.
 	Trust *Trust `json:"trust,omitempty" level:"2"`
 
+	// Rescues are the times that the cluster continued without its quorum, oldest first.
+	Rescues []Rescue `json:"rescues,omitempty" level:"3"`
+
 	// Derived from the rest.
 	starts []int  // where each pool's groups begin in Groups, and where the last pool's end
 	dir    *index // the VDIs by vid, by name and by parent

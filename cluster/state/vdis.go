@@ -48,7 +48,7 @@ func vdiAt(list []*VDI, vid uint32) (int, bool) {
 func (e *edit) newVid(name string) uint32 {
 	vid := HashName(name)
 	for range MaxVid + 1 {
-		if !e.m.dir.taken(vid) {
+		if !e.m.dir.taken(vid) && !e.m.reserved(vid) {
 			return vid
 		}
 		vid = (vid + 1) & MaxVid

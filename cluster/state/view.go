@@ -71,7 +71,7 @@ func (m *Map) outline(u *User) *Map {
 		Index: m.Index, Raised: m.Raised, Cluster: m.Cluster, Created: m.Created, Epoch: m.Epoch, Settings: m.Settings,
 		Pools: m.Pools, Nodes: m.Nodes, Groups: m.Groups, ShutDown: m.ShutDown, NextNode: m.NextNode, NextSess: m.NextSess,
 		FirstTerm: m.FirstTerm, DefaultPool: m.DefaultPool, Transfers: m.Transfers,
-		Access: Access{Users: []*User{u}, Viewer: u.Name}, Trust: m.Trust.Public(),
+		Access: Access{Users: []*User{u}, Viewer: u.Name}, Trust: m.Trust.Public(), Rescues: m.Rescues,
 	}
 }
 
