@@ -1,7 +1,6 @@
 package simulation
 
 import (
-	"context"
 	"fmt"
 	"math/rand/v2"
 	"time"
@@ -28,10 +27,12 @@ func (w *sim) administrate(r *rand.Rand, stop chan struct{}) {
 		case <-time.After(time.Duration(200+r.IntN(3000)) * time.Millisecond):
 		}
 		v := w.volumes[r.IntN(len(w.volumes))]
-		switch k := r.IntN(12); {
-		case k == 11:
+		switch k := r.IntN(11); {
+		case !w.Map().AtLevel(state.NewestLevel) && r.IntN(5) == 0:
 			if err := w.upgrade(r); err != nil {
 				w.event("upgrade: %v", err)
+			} else {
+				w.seen.add("level: raised among the faults")
 			}
 		case k < 5:
 			w.takeSnapshot(v)
@@ -45,24 +46,6 @@ func (w *sim) administrate(r *rand.Rand, stop chan struct{}) {
 			w.shortLived(fmt.Sprint("s", r.IntN(2)))
 		}
 	}
-}
-
-// upgrade raises the cluster's level, if it began at level 1.
-func (w *sim) upgrade(r *rand.Rand) error {
-	if w.Map().AtLevel(2) {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(w.Ctx, 20*time.Second)
-	defer cancel()
-	m := w.Machine(r.IntN(len(w.Machines())))
-	if m.Node() == nil {
-		return fmt.Errorf("%s does not run", m.Host)
-	}
-	_, err := m.Admin().Upgrade(ctx)
-	if err == nil {
-		w.event("the cluster is at level %d", w.Map().Level())
-	}
-	return err
 }
 
 // takeSnapshot takes one of a volume, unless that was deleted: if nobody knows whether it was, the

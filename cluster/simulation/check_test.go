@@ -49,7 +49,7 @@ func (w *sim) conclude() {
 			return
 		}
 	}
-	if !w.until(healTime, "the level can be raised", func() bool { return w.upgrade(w.rng) == nil && w.Map().AtLevel(2) }) {
+	if !w.until(healTime, "the level can be raised", func() bool { return w.upgrade(w.rng) == nil && w.Map().AtLevel(state.NewestLevel) }) {
 		return
 	}
 	w.finalReads()

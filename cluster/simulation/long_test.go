@@ -32,10 +32,10 @@ func TestLong(t *testing.T) {
 		seed = uint64(time.Now().UnixMilli())
 	}
 	synctest.Test(t, func(t *testing.T) {
-		w := newSim(t, seed)
+		w := newSim(t, seed, beginningOf(seed))
 		w.terse = true
 		for range 3 {
-			w.addMachine("", 64).run()
+			w.addMachine("", 64)
 		}
 		if !w.format(3) {
 			t.FailNow()

@@ -18,9 +18,9 @@ import (
 
 // filled is a cluster of three nodes that holds one disk of 28 MiB, whose bytes it returns.
 func filled(t *testing.T) (w *sim, want []byte) {
-	w = newSim(t, 7)
+	w = newSim(t, 7, beginning{})
 	for range 3 {
-		w.addMachine("", 64).run()
+		w.addMachine("", 64)
 	}
 	if !w.format(3) {
 		t.FailNow()

@@ -18,6 +18,7 @@ import (
 // sim is a cluster in virtual time, what uses it, and what is known of that.
 type sim struct {
 	*world.World
+	beginning
 	t      *testing.T
 	seed   uint64
 	copies int
@@ -50,6 +51,7 @@ type sim struct {
 	full           atomic.Int64 // until then, by Now, clients may be told that there is no room
 	terse          bool         // no line for each event
 	done           stats
+	seen           tally
 }
 
 type stats struct {
@@ -73,10 +75,10 @@ type loss struct {
 	families map[uint64]bool // that the group served, by RootGen
 }
 
-func newSim(t *testing.T, seed uint64) *sim {
-	w := &sim{t: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 11)), tables: 1 << 20, checkpoints: 5 * time.Second,
+func newSim(t *testing.T, seed uint64, b beginning) *sim {
+	w := &sim{t: t, seed: seed, beginning: b, rng: rand.New(rand.NewPCG(seed, 11)), tables: 1 << 20, checkpoints: 5 * time.Second,
 		resumes: map[state.GroupID]uint64{}, stop: make(chan struct{})}
-	w.World = world.New(t, world.Options{Seed: seed, Setup: func(_ *world.Machine, o *daemon.Options) {
+	w.World = world.New(t, world.Options{Seed: seed, Level: b.level, Secure: b.secure, Setup: func(_ *world.Machine, o *daemon.Options) {
 		s := &o.Node.Store
 		s.JournalBytesMax, s.ReserveBytes = 2<<20, 256<<10
 		s.TableCacheBytes, s.OpenFilesMax, s.CheckpointInterval = w.tables, w.files, w.checkpoints

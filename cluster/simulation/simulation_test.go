@@ -62,6 +62,8 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -80,15 +82,21 @@ var (
 	simLong   = flag.Int("sim.long", 0, "faults in the life of one cluster, after which its memory is as before; 0: not")
 	simCopies = flag.Int("sim.copies", 0, "copies of each object; 0: two or three, by the seed")
 	simKinds  = flag.String("sim.kinds", "", "only these kinds of faults, by commas; they are in fault_test.go")
+	simLevel  = flag.Int("sim.level", 0, "level at which clusters begin; 0: by the seed")
+	simSecure = flag.Bool("sim.secure", false, "all clusters are secure; otherwise by the seed")
 	simShared = flag.Bool("sim.shared", true, "one of the volumes is shared by two clients")
 )
 
 func TestSimulation(t *testing.T) {
 	first, n := *simFirst, *simSeeds
-	as := ""
-	if *simCopies > 0 {
-		as = fmt.Sprint(" -sim.copies ", *simCopies)
-	}
+	as := "" // the flags that change what a seed does
+	flag.Visit(func(f *flag.Flag) {
+		if name, ok := strings.CutPrefix(f.Name, "sim."); ok && !slices.Contains([]string{"seed", "repeat", "seeds", "first"}, name) {
+			as += fmt.Sprintf(" -%s=%s", f.Name, f.Value)
+		}
+	})
+	var runs tally
+	t.Cleanup(func() { fmt.Printf("of %d runs:\n%s", n, &runs) })
 	if first == 0 {
 		first = 1_000_000 + rand.Uint64N(1e9)
 	}
@@ -110,16 +118,17 @@ func TestSimulation(t *testing.T) {
 					t.Logf("replay with -sim.seed=%d, and -sim.repeat=20 if it passes then: go test ./cluster/simulation -run 'TestSimulation$' -sim.seed=%d%s", seed, seed, as)
 				}
 			}()
-			simulate(t, seed)
+			runs.addRun(simulate(t, seed))
 			ended = true
 		})
 	}
 }
 
-func simulate(t *testing.T, seed uint64) {
+// simulate runs one seed, and returns what happened in it.
+func simulate(t *testing.T, seed uint64) *tally {
 	var w *sim
 	synctest.Test(t, func(t *testing.T) {
-		w = newSim(t, seed)
+		w = newSim(t, seed, beginningOf(seed))
 		if w.build() {
 			w.live(*simFaults)
 			w.conclude()
@@ -140,6 +149,7 @@ func simulate(t *testing.T, seed uint64) {
 	d := &w.done
 	t.Logf("seed %d: %d machines, %d operations answered, %d unknown, %d refused, %d connections of guests broken, %d faults, %d snapshots, %d rollbacks, %d resumes, %d losses, index %d, %v; %d histories not decided", seed, len(w.machines),
 		d.ops.Load(), d.unknown.Load(), d.refused.Load(), d.broken.Load(), d.faults.Load(), d.snapshots.Load(), d.rollbacks.Load(), d.resumes.Load(), len(w.losses), w.Map().Index, w.ended, unknown)
+	return &w.seen
 }
 
 // build makes a cluster and the volumes, and begins to use them.
@@ -169,7 +179,7 @@ func (w *sim) build() bool {
 		if i >= 3 && r.IntN(5) == 0 {
 			vnodes = []int{0, 32, 128}[r.IntN(3)]
 		}
-		w.addMachine(zone, vnodes).run()
+		w.addMachine(zone, vnodes)
 	}
 	if !w.format(copies) {
 		return false
@@ -179,7 +189,7 @@ func (w *sim) build() bool {
 			w.t.Error(err)
 		}
 	}
-	w.event("%d nodes, %d copies, zones %v, two disks %v, %d bytes of tables and %d files kept", n, copies, zones, w.twoDisks, w.tables, w.files)
+	w.event("level %d, secure %v, %d nodes, %d copies, zones %v, two disks %v, %d bytes of tables and %d files kept", w.level, w.secure, n, copies, zones, w.twoDisks, w.tables, w.files)
 	for i := range 2 {
 		if v := w.create(fmt.Sprint("v", i), i == 1 && *simShared); v != nil {
 			w.useVolume(v)
@@ -188,16 +198,27 @@ func (w *sim) build() bool {
 	return true
 }
 
-// format makes a cluster of all machines, with four groups.
+// format starts all machines and makes a cluster of them, with four groups. The founder of a secure
+// cluster begins alone.
 func (w *sim) format(copies int) bool {
 	w.copies = copies
-	w.HideLevels(w.rng.IntN(3) == 0)
-	defer w.HideLevels(false)
-	if err := w.machines[0].Admin().Format(w.Ctx, admin.FormatRequest{Copies: copies, PGs: 4}); err != nil {
+	first := len(w.machines)
+	if w.secure {
+		first = 1
+		w.seen.add("secure")
+	}
+	for _, m := range w.machines[:first] {
+		m.run()
+	}
+	if err := w.TryFormat(admin.FormatRequest{Copies: copies, PGs: 4}); err != nil {
 		w.t.Errorf("format: %v", err)
 		return false
 	}
-	return w.until(10*time.Second, "the new cluster serves", w.WholeNow)
+	w.seen.add(fmt.Sprint("level: began at ", w.Map().Level()))
+	for _, m := range w.machines[first:] {
+		m.run()
+	}
+	return w.until(30*time.Second, "the new cluster serves", w.WholeNow)
 }
 
 // create makes a VDI; nil when that did not work.
