@@ -54,7 +54,8 @@ func newReplay(s *Store, segs []*oldSegment) *replay {
 	return r
 }
 
-func (s *Store) replay(segs []*oldSegment) error {
+// redoJournal applies the journal's records in memory. It writes nothing.
+func (s *Store) redoJournal(segs []*oldSegment) (*replay, error) {
 	r := newReplay(s, segs)
 	// what wrote them may have been configured otherwise
 	size, count := int64(BlockSize), s.cfg.segments()
@@ -72,9 +73,17 @@ func (s *Store) replay(segs []*oldSegment) error {
 	err := r.run()
 	s.disk.phase.Store(diskOpen)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	r.report()
+	return r, nil
+}
+
+func (s *Store) replay(segs []*oldSegment) error {
+	r, err := s.redoJournal(segs)
+	if err != nil {
+		return err
+	}
 	if r.mayKeep(segs) {
 		return s.keepJournal(r, segs)
 	}
