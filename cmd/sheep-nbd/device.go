@@ -125,23 +125,47 @@ func backendName(cluster string, v *state.VDI, o *options) string {
 }
 
 // serveDevice attaches the VDI and serves the device until it is detached, or a signal ends it.
-func serveDevice(ctx context.Context, o *options, log *slog.Logger) (err error) {
+func serveDevice(ctx context.Context, o *options, log *slog.Logger) error {
+	return asDeviceServer(log, func(k attach.Kernel) error {
+		disks, err := connect(ctx, o, log)
+		if err != nil {
+			return err
+		}
+		defer disks.close()
+		observe, stopCounting := disks.countTraffic()
+		defer stopCounting()
+		changed, cancel := disks.watcher.Subscribe()
+		defer cancel()
+		return attachAndServe(ctx, k, o, log, deviceBackend{
+			Backend: vdi.NewBackend(disks.client, vdi.BackendOptions{ReadOnly: o.readOnly, Only: o.target, Identity: disks.vdi.Identity(), Thin: true, Steady: true, Keys: disks.keys}),
+			name:    backendName(disks.client.Map().Cluster, disks.vdi, o), observe: observe,
+			sizes: func(last uint64) <-chan uint64 {
+				return sizes(ctx, disks.watcher.Map, changed, o.target, disks.vdi.Identity(), last)
+			},
+		})
+	})
+}
+
+// asDeviceServer prepares this process for serving a device of the kernel, and calls f.
+func asDeviceServer(log *slog.Logger, f func(attach.Kernel) error) error {
 	time.Local = time.UTC // /etc/localtime may lie on the very disk that waits for us
-	k, closeKernel, err := attach.OpenKernel()
-	if err != nil {
-		return connectError{err}
-	}
-	defer closeKernel()
-	becomeFlusher(log)
-	disks, err := connect(ctx, o, log)
-	if err != nil {
-		return err
-	}
-	defer disks.close()
-	exports := attach.Watch(vdi.NewBackend(disks.client, vdi.BackendOptions{ReadOnly: o.readOnly, Only: o.target, Identity: disks.vdi.Identity(), Thin: true, Steady: true, Keys: disks.keys}))
-	observe, stopCounting := disks.countTraffic()
-	defer stopCounting()
-	server, err := nbd.NewServer(nbd.Config{Logger: log, Observe: observe, OpenTimeout: o.connect}, exports)
+	return withKernel(func(k attach.Kernel) error {
+		becomeFlusher(log)
+		return f(k)
+	})
+}
+
+// deviceBackend is what stands behind a device.
+type deviceBackend struct {
+	nbd.Backend
+	name    string // see backendName
+	observe nbd.Observer
+	sizes   func(last uint64) <-chan uint64 // reports new sizes
+}
+
+func attachAndServe(ctx context.Context, k attach.Kernel, o *options, log *slog.Logger, b deviceBackend) (err error) {
+	exports := attach.Watch(b.Backend)
+	server, err := nbd.NewServer(nbd.Config{Logger: log, Observe: b.observe, OpenTimeout: o.connect}, exports)
 	if err != nil {
 		return err
 	}
@@ -150,7 +174,7 @@ func serveDevice(ctx context.Context, o *options, log *slog.Logger) (err error) 
 		err = errors.Join(err, exports.WaitClosed(stopTimeout))
 	}()
 	cfg := o.device.Config
-	cfg.Backend, cfg.OpenTimeout, cfg.Logger = backendName(disks.client.Map().Cluster, disks.vdi, o), o.connect, log
+	cfg.Backend, cfg.OpenTimeout, cfg.Logger = b.name, o.connect, log
 	a, err := attach.Attach(ctx, k, server, exports, cfg)
 	if err != nil {
 		return err
@@ -167,9 +191,7 @@ func serveDevice(ctx context.Context, o *options, log *slog.Logger) (err error) 
 	if err := ready(); err != nil {
 		return errors.Join(err, a.Leave())
 	}
-	changed, cancel := disks.watcher.Subscribe()
-	defer cancel()
-	return a.Run(ctx, sizes(ctx, disks.watcher.Map, changed, o.target, disks.vdi.Identity(), a.Size()))
+	return a.Run(ctx, b.sizes(a.Size()))
 }
 
 // sizes tells the VDI's size when it is another than last. What another VDI of the same name has,

@@ -19,6 +19,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
+	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
 
@@ -40,10 +41,16 @@ func serve(ctx context.Context, o *options) error {
 		return err
 	}
 	defer disks.close()
-	backend := newCounted(vdi.NewBackend(disks.client, vdi.BackendOptions{ReadOnly: o.readOnly, Only: o.target, As: o.export, Description: o.describe, Keys: disks.keys,
-		Gate: disks.gate, AccessFile: o.security.HasAccessFile()}), o.clients)
+	backend := vdi.NewBackend(disks.client, vdi.BackendOptions{ReadOnly: o.readOnly, Only: o.target, As: o.export, Description: o.describe, Keys: disks.keys,
+		Gate: disks.gate, AccessFile: o.security.HasAccessFile()})
 	observe, stop := disks.countTraffic()
 	defer stop()
+	return serveSockets(ctx, o, backend, observe, log)
+}
+
+// serveSockets serves a backend on the sockets that the options ask for.
+func serveSockets(ctx context.Context, o *options, b nbd.Backend, observe nbd.Observer, log *slog.Logger) error {
+	backend := newCounted(b, o.clients)
 	p, err := openPorts(ctx, o, backend, observe, log)
 	if err != nil {
 		return err

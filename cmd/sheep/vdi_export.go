@@ -58,8 +58,23 @@ func (s *shell) vdiExport(c *cli.Context) error {
 	return nil
 }
 
-// exportFile writes an image that has its name when it is whole and durable.
+// exportFile writes a VDI to a new image file.
 func (s *shell) exportFile(c *cli.Context, name, snap, format, file string) error {
+	return createImage(file, func(f *os.File, part string) error {
+		if format == image.Raw {
+			return s.withDisk(c, name, snap, true, func(ctx context.Context, d *client.Disk) error { return s.sparse(ctx, d, f) })
+		}
+		from := name
+		if snap != "" {
+			from += ":" + snap
+		}
+		return s.convert(c, from, "-f", image.Raw, "-O", format, part)
+	})
+}
+
+// createImage has write fill a temporary file, whose absolute path is part. The file gets its name
+// when it is complete and durable.
+func createImage(file string, write func(f *os.File, part string) error) error {
 	if _, err := os.Lstat(file); err == nil {
 		return fs.ErrExist
 	}
@@ -77,17 +92,9 @@ func (s *shell) exportFile(c *cli.Context, name, snap, format, file string) erro
 		return systemf("%w", err)
 	}
 	defer f.Close()
-	if format == image.Raw {
-		err = s.withDisk(c, name, snap, true, func(ctx context.Context, d *client.Disk) error { return s.sparse(ctx, d, f) })
-	} else {
-		from := name
-		if snap != "" {
-			from += ":" + snap
-		}
-		var path string
-		if path, err = filepath.Abs(part); err == nil {
-			err = s.convert(c, from, "-f", image.Raw, "-O", format, path)
-		}
+	path, err := filepath.Abs(part)
+	if err == nil {
+		err = write(f, path)
 	}
 	if err != nil {
 		return err
