@@ -45,6 +45,7 @@
 //	                  if it was that before (missing.go)
 //
 // Every disk keeps the node's incarnations, in its store's value "incarnations" (incarnation.go).
+// From level 3 on it also keeps a copy of the cluster map, in the value "map" (savedmap.go).
 //
 // # Goroutines
 //
@@ -54,6 +55,7 @@
 //	watch      one for each follower of the map (at most watchersMax)
 //	control    one for each request that has to wait (at most controlsMax)
 //	moveGroups moves groups between the node's disks; sees which fail or come back (moves.go)
+//	saveMaps   saves the map on every disk when it has changed (savedmap.go)
 //	followTrust, keepTrust  end the connections of removed nodes; keep the keys current
 //
 // All end with Stop.

@@ -116,11 +116,16 @@ func (s *stores) tell(history []uint64) map[string]answer {
 // hangPeriod is how often a disk that does not answer is asked whether it has failed.
 const hangPeriod = 100 * time.Millisecond
 
-// setIncarnations tells a disk the incarnations. It returns even if the disk never answers: its
-// store fails then (objstore.Config.HangTimeout).
+// setIncarnations tells a disk the incarnations.
 func setIncarnations(st *objstore.Store, history []uint64) error {
+	return setMeta(st, incarnationsMeta, encodeIncarnations(history))
+}
+
+// setMeta sets a named value. It returns even if the disk never answers: its store fails then
+// (objstore.Config.HangTimeout).
+func setMeta(st *objstore.Store, name string, value []byte) error {
 	done := make(chan error, 1)
-	go func() { done <- st.SetMeta(incarnationsMeta, encodeIncarnations(history)) }()
+	go func() { done <- st.SetMeta(name, value) }()
 	t := time.NewTicker(hangPeriod)
 	defer t.Stop()
 	for {

@@ -81,6 +81,7 @@ func (n *Node) start() error {
 	run(n.service.renew)
 	run(n.joiner.live)
 	run(n.disks.moveGroups)
+	run(n.saveMaps)
 	if len(n.cfg.Guardian) > 0 {
 		g, err := guard.Start(n.cfg.Guardian, n.log)
 		if err != nil {
