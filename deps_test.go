@@ -39,7 +39,8 @@ var floors = []struct {
 	{"cluster/wire", []string{"cluster/batch", "cluster/state"}},
 	{"cluster/replica", []string{"cluster/beat", "cluster/planted", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/client", []string{"cluster/beat", "cluster/planted", "cluster/wire", "cluster/state", "objstore"}},
-	{"cluster/consensus", []string{"cluster/beat", "cluster/wire", "cluster/state"}},
+	{"cluster/metafile", []string{"objstore/vfs"}},
+	{"cluster/consensus", []string{"cluster/metafile", "objstore/vfs", "cluster/beat", "cluster/wire", "cluster/state"}},
 	{"cluster/lease", []string{"cluster/planted", "cluster/wire", "cluster/state"}},
 	{"cluster/gossip", []string{"cluster/beat", "cluster/wire", "cluster/state"}},
 	{"cluster/trust", []string{"cluster/beat", "cluster/wire", "cluster/state"}},
@@ -48,7 +49,7 @@ var floors = []struct {
 	{"cluster/audit", []string{"cluster/state"}},
 	{"cluster/access", []string{"objstore", "cluster/audit", "cluster/trust", "cluster/wire", "cluster/state"}},
 	{"cluster/admin", []string{"cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/admin", "cluster/state"}},
-	{"cluster/node", []string{"cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/replica", "cluster/client", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/guard", "cluster/lead",
+	{"cluster/node", []string{"cluster/metafile", "cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/replica", "cluster/client", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/guard", "cluster/lead",
 		"cluster/wire", "cluster/state", "objstore"}},
 	{"cluster", []string{"cluster", "objstore"}},
 

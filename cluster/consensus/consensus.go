@@ -5,16 +5,12 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-	"go.etcd.io/bbolt"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -35,9 +31,6 @@ const (
 	snapshotsKept     = 2
 )
 
-// LogName is the file of raft's log in Config.Dir.
-const LogName = "log.db"
-
 // Config is what a Consensus needs.
 type Config struct {
 	UUID    string        // this node: raft's server id
@@ -51,6 +44,12 @@ type Config struct {
 	Peers  *wire.Callers // for asking the leader
 	// Lookup finds the present address of a node. If it is "", raft's own record counts.
 	Lookup func(uuid string) string
+
+	// Member says that this node may have voted before. If its log is damaged or missing, it
+	// fetches the log from the others (fetch.go). Alone says that there are no others: Open fails.
+	Member, Alone bool
+	// Others lists the nodes of this cluster that can be asked now.
+	Others func() []Peer
 
 	// Level is the highest level that this node has seen its cluster at, in earlier lives too:
 	// after a start the map is older than that.
@@ -82,7 +81,11 @@ type Consensus struct {
 	trans  *raft.NetworkTransport
 	store  *timedStore
 	room   *room
-	bolt   *raftboltdb.BoltStore // nil: in memory
+	logs   *store // beneath store
+	fetch  fetching
+	digest digests
+
+	suspect chan struct{} // has Scrub run soon
 
 	proposing mutex         // log order is the order of Prepare
 	changing  mutex         // one change of raft's members at a time
@@ -104,6 +107,7 @@ func Open(cfg Config) (*Consensus, error) {
 		shared = cfg.Memory.Maps
 	}
 	c := &Consensus{cfg: cfg, log: cfg.Logger, fsm: newFSMOf(shared), proposing: newMutex(), changing: newMutex(), closing: make(chan struct{})}
+	c.suspect = make(chan struct{}, 1)
 	c.leader.changed = make(chan struct{})
 	c.nudger = nudger{c: c, peers: map[raft.ServerID]uint64{}}
 	c.fsm.applied = c.nudger.applied
@@ -116,10 +120,6 @@ func Open(cfg Config) (*Consensus, error) {
 	c.store = &timedStore{LogStore: logs, stable: stable, room: c.room, now: time.Now, fatal: func(err error) { cfg.Fatal(fmt.Errorf("raft's disk failed: %w", err)) }, slow: func(what string, d time.Duration) {
 		c.log.Warn("raft's disk is slow", "call", what, "took", d, "next", "check the disk of the node's first directory")
 	}}
-	cache, err := raft.NewLogCache(512, c.store)
-	if err != nil {
-		return nil, err
-	}
 	hlog := raftLogger(c.log)
 	c.stream = newStream(cfg.Listen, cfg.Net, cfg.UUID, cfg.Addr, cfg.Cluster)
 	// One RPC in flight to each peer: raft's pipeline gains little and, when its reader ends over a
@@ -127,8 +127,9 @@ func Open(cfg Config) (*Consensus, error) {
 	// simulation).
 	c.trans = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		ServerAddressProvider: c, Logger: hlog, Stream: c.stream, MaxPool: 3, MaxRPCsInFlight: 1, Timeout: rpcTimeout})
+	c.stream.mute(c.fetch.silent())
 	t := &transport{c.trans, c, make(chan raft.RPC)}
-	c.raft, err = raft.NewRaft(c.raftConfig(hlog), c.fsm, cache, c.store, snaps, t)
+	c.raft, err = raft.NewRaft(c.raftConfig(hlog), c.fsm, c.store, c.store, snaps, t)
 	if err != nil {
 		c.trans.Close()
 		c.closeStore()
@@ -142,9 +143,12 @@ func Open(cfg Config) (*Consensus, error) {
 	go c.observe()
 	go c.leadership()
 	go c.watch()
-	if c.bolt != nil {
+	if d, ok := c.logs.medium.(*directory); ok {
 		c.wg.Add(1)
-		go c.keepReserve()
+		go c.keepReserve(d)
+	}
+	if c.Fetching() {
+		c.wg.Go(c.fetchLog)
 	}
 	return c, nil
 }
@@ -163,44 +167,10 @@ func (c *Consensus) raftConfig(l hclog.Logger) *raft.Config {
 	rc.TrailingLogs = trailingLogs
 	rc.NoLegacyTelemetry = true
 	rc.Logger = l
+	if c.Fetching() {
+		rc.HeartbeatTimeout, rc.ElectionTimeout = never, never
+	}
 	return rc
-}
-
-// openStore opens raft's log: on disk, or a simulation's.
-func (c *Consensus) openStore() (raft.LogStore, raft.StableStore, raft.SnapshotStore, error) {
-	if c.cfg.Dir == "" {
-		logs, stable, snaps := c.cfg.Memory.open()
-		return logs, stable, snaps, nil
-	}
-	if err := os.MkdirAll(c.cfg.Dir, 0o700); err != nil {
-		return nil, nil, nil, err
-	}
-	path := filepath.Join(c.cfg.Dir, LogName)
-	bolt, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: boltOptions()})
-	if err != nil {
-		return nil, nil, nil, fmt.Errorf("open raft's log %s: %w", path, typed(err))
-	}
-	snaps, err := raft.NewFileSnapshotStoreWithLogger(c.cfg.Dir, snapshotsKept, raftLogger(c.log))
-	if err != nil {
-		bolt.Close()
-		return nil, nil, nil, fmt.Errorf("open raft's snapshots in %s: %w", c.cfg.Dir, typed(err))
-	}
-	c.bolt = bolt
-	c.room.filled(fillReserve(bolt, c.cfg.Dir))
-	return bolt, bolt, newSnapshots(snaps, c.cfg.Dir), nil
-}
-
-// boltOptions are the log's. NoFreelistSync: one write less for each append; the list is rebuilt at
-// open. A second daemon does not get this far (the directory is locked), so a wait for bbolt's own
-// lock is a mistake of ours.
-func boltOptions() *bbolt.Options {
-	return &bbolt.Options{NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, Timeout: 5 * time.Second, OpenFile: openInPlace}
-}
-
-func (c *Consensus) closeStore() {
-	if c.bolt != nil {
-		c.bolt.Close()
-	}
 }
 
 // Close ends this node's raft. It may be called more than once.
@@ -245,11 +215,11 @@ func (c *Consensus) Leading() uint64 {
 
 // Blank says that nothing was ever agreed here: no raft configuration is known.
 func (c *Consensus) Blank() bool {
-	return len(c.raft.GetConfiguration().Configuration().Servers) == 0 && c.raft.LastIndex() == 0
+	return len(c.Servers()) == 0 && c.raft.LastIndex() == 0 && !c.Fetching()
 }
 
 // currentTerm is raft's name for the term in its store.
-var currentTerm = []byte("CurrentTerm")
+var currentTerm = []byte(termKey)
 
 // Bootstrap makes this node the only voter of a new cluster.
 func (c *Consensus) Bootstrap() error {

@@ -41,6 +41,8 @@ type fsm struct {
 	newer   func(error)              // told once that this program is too old for the cluster
 	stuck   error                    // that error; after it nothing is applied
 
+	checkpoint atomic.Pointer[state.Map] // for comparing with other nodes (compare.go)
+
 	mu    sync.Mutex // guards what follows
 	hist  []Command
 	bytes int
@@ -98,6 +100,9 @@ func (f *fsm) Apply(l *raft.Log) any {
 	}
 	if next == m {
 		return res
+	}
+	if next.Index/checkpointEvery != m.Index/checkpointEvery {
+		f.checkpoint.Store(next)
 	}
 	f.publish(next, Command{Index: l.Index, Encoded: l.Data[entryHead:]})
 	f.applied(l.Index, l.Term)
@@ -193,6 +198,7 @@ func (f *fsm) Restore(rc io.ReadCloser) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.cur.Store(m)
+	f.checkpoint.Store(nil)
 	f.hist, f.bytes, f.base = nil, 0, m.Index
 	f.wake()
 	return nil

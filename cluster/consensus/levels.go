@@ -46,6 +46,9 @@ func (t *transport) judge() {
 	for {
 		select {
 		case rpc := <-t.NetworkTransport.Consumer():
+			if t.c.refusesDamaged(rpc) || t.c.answersWhileFetching(rpc) {
+				continue
+			}
 			if r, ok := rpc.Command.(*raft.RequestVoteRequest); ok && t.level() > candidateLevel(r.Candidate) {
 				t.c.log.Warn("no vote for a node whose program is too old for this cluster's level", "node", string(r.ID), "level", t.level(),
 					"next", "upgrade that node")

@@ -19,8 +19,9 @@ type Server struct {
 }
 
 // Servers is raft's latest configuration as this node knows it.
-func (c *Consensus) Servers() []Server {
-	conf := c.raft.GetConfiguration().Configuration()
+func (c *Consensus) Servers() []Server { return serversOf(c.raft.GetConfiguration().Configuration()) }
+
+func serversOf(conf raft.Configuration) []Server {
 	list := make([]Server, len(conf.Servers))
 	for i, s := range conf.Servers {
 		_, addr := splitServer(s.Address)

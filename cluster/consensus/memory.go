@@ -2,6 +2,8 @@ package consensus
 
 import (
 	"io/fs"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"syscall"
 
@@ -14,6 +16,11 @@ type Memory struct {
 	Snaps raft.SnapshotStore
 	Maps  *SharedMaps // nil: this node makes all maps itself
 
+	mu     sync.Mutex // guards what follows, and changes of Store
+	snaps  []memorySnapshot
+	tx     uint64 // counts transactions, as bbolt does
+	absent bool   // there is no log, or only a partial one
+
 	full atomic.Bool
 	dead atomic.Bool                   // the process that uses it was killed
 	hung atomic.Pointer[chan struct{}] // closed when the log answers again; nil: it does
@@ -21,11 +28,15 @@ type Memory struct {
 
 // NewMemory makes an empty one.
 func NewMemory() *Memory {
-	return &Memory{Store: raft.NewInmemStore(), Snaps: raft.NewInmemSnapshotStore()}
+	m := &Memory{Store: raft.NewInmemStore()}
+	m.Snaps = snapshots{m, func() {}}
+	return m
 }
 
 // Memory is about how many bytes the log takes.
 func (m *Memory) Memory() (n int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	first, _ := m.Store.FirstIndex()
 	last, _ := m.Store.LastIndex()
 	for i := first; i <= last && i > 0; i++ {
@@ -43,8 +54,11 @@ func (m *Memory) SetFull(full bool) { m.full.Store(full) }
 // Kill ends the process that uses it: what that still writes goes nowhere. The next process gets
 // what is returned, with all that was written before.
 func (m *Memory) Kill() *Memory {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	m.dead.Store(true)
-	next := &Memory{Store: m.Store, Snaps: m.Snaps, Maps: m.Maps}
+	next := NewMemory()
+	next.Store, next.Maps, next.snaps, next.tx, next.absent = m.Store, m.Maps, slices.Clone(m.snaps), m.tx, m.absent
 	next.SetFull(m.full.Load())
 	return next
 }
@@ -71,68 +85,109 @@ func (m *Memory) takes() (bool, error) {
 	return true, nil
 }
 
-// open is the store as raft sees it.
-func (m *Memory) open() (raft.LogStore, raft.StableStore, raft.SnapshotStore) {
-	logs := raft.LogStore(m.Store)
-	if m.Maps != nil {
-		logs = sharedLogs{m.Store, m.Maps}
+func (m *Memory) load() (c content, tx uint64, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.absent {
+		return c, 0, &fs.PathError{Op: "open", Path: LogName, Err: fs.ErrNotExist}
 	}
-	return memoryLogs{logs, m}, memoryStable{m.Store, m}, memorySnaps{m.Snaps, m}
+	first, _ := m.Store.FirstIndex()
+	last, _ := m.Store.LastIndex()
+	for i := first; i <= last && i > 0; i++ {
+		if e := new(raft.Log); m.Store.GetLog(i, e) == nil {
+			if e.Index != i {
+				return c, 0, damaged("entry %d is stored as entry %d", e.Index, i)
+			}
+			c.entries = append(c.entries, e)
+		}
+	}
+	c.values = map[string][]byte{}
+	for _, k := range append([]string{sealKey}, voteKeys...) {
+		if n, _ := m.Store.GetUint64([]byte(k)); n != 0 {
+			c.values[k] = be.AppendUint64(nil, n)
+		} else if v, err := m.Store.Get([]byte(k)); err == nil {
+			c.values[k] = v
+		}
+	}
+	return c, m.tx, nil
 }
 
-type memoryLogs struct {
-	raft.LogStore
-	m *Memory
+// write runs f unless the process is dead or the drive is full.
+func (m *Memory) write(f func()) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	ok, err := m.takes()
+	if ok {
+		f()
+	}
+	return err
 }
 
-func (l memoryLogs) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{e}) }
+// rename is write for a change that needs no room.
+func (m *Memory) rename(f func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.dead.Load() {
+		f()
+	}
+}
 
-func (l memoryLogs) StoreLogs(list []*raft.Log) error {
-	if gate := l.m.hung.Load(); gate != nil {
+func (m *Memory) open(partial bool) error {
+	m.rename(func() { m.absent = partial })
+	return nil
+}
+
+func (m *Memory) complete() error { return m.open(false) }
+
+func (m *Memory) discard() error { return m.open(true) }
+
+func (m *Memory) commit(ch change, result content) error {
+	if gate := m.hung.Load(); gate != nil && len(ch.put) > 0 {
 		<-*gate
 	}
-	if ok, err := l.m.takes(); !ok {
-		return err
+	if m.Maps != nil {
+		m.Maps.share(ch.put)
 	}
-	return l.LogStore.StoreLogs(list)
+	return m.write(func() { m.apply(ch, result) })
 }
 
-func (l memoryLogs) DeleteRange(lo, hi uint64) error {
-	if ok, err := l.m.takes(); !ok {
-		return err
+func (m *Memory) apply(ch change, result content) {
+	if n := len(ch.drop); n > 0 {
+		m.Store.DeleteRange(ch.drop[0].Index, ch.drop[n-1].Index)
 	}
-	return l.LogStore.DeleteRange(lo, hi)
-}
-
-type memoryStable struct {
-	raft.StableStore
-	m *Memory
-}
-
-func (s memoryStable) Set(k, v []byte) error {
-	if ok, err := s.m.takes(); !ok {
-		return err
+	m.Store.StoreLogs(ch.put)
+	if ch.key != "" {
+		m.set(ch.key, ch.value)
 	}
-	return s.StableStore.Set(k, v)
+	m.tx++
+	m.set(sealKey, result.seal(m.tx))
 }
 
-func (s memoryStable) SetUint64(k []byte, v uint64) error {
-	if ok, err := s.m.takes(); !ok {
-		return err
+// set stores raft's numbers as numbers too, for code that hands m.Store to raft itself.
+func (m *Memory) set(key string, value []byte) {
+	m.Store.Set([]byte(key), value)
+	if key == termKey || key == voteTermKey {
+		m.Store.SetUint64([]byte(key), be.Uint64(value))
 	}
-	return s.StableStore.SetUint64(k, v)
 }
 
-type memorySnaps struct {
-	raft.SnapshotStore
-	m *Memory
+func (m *Memory) rewrite(c content) error {
+	return m.write(func() {
+		m.Store = raft.NewInmemStore()
+		for k, v := range c.values {
+			m.set(k, v)
+		}
+		m.apply(change{put: c.entries}, c)
+	})
 }
 
-func (s memorySnaps) Create(v raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, t raft.Transport) (raft.SnapshotSink, error) {
-	if ok, err := s.m.takes(); err != nil {
-		return nil, err
-	} else if !ok {
-		return raft.NewDiscardSnapshotStore().Create(v, index, term, conf, confIndex, t)
-	}
-	return s.SnapshotStore.Create(v, index, term, conf, confIndex, t)
+func (m *Memory) setAside() (where string, err error) {
+	m.rename(m.lose)
+	return "", nil
 }
+
+func (m *Memory) lose() {
+	m.Store, m.snaps, m.tx, m.absent = raft.NewInmemStore(), nil, 0, true
+}
+
+func (m *Memory) close() {}

@@ -98,16 +98,16 @@ func (c *Consensus) attempt(ctx context.Context, cmd *state.Command) (state.Resu
 		case <-ctx.Done():
 		}
 	}()
-	return c.proposeAt(ctx, addr, cmd)
+	return c.proposeAt(ctx, addr, wire.FlagPassedOn, cmd)
 }
 
-// proposeAt asks the node at addr, which ought to lead.
-func (c *Consensus) proposeAt(ctx context.Context, addr string, cmd *state.Command) (res state.Result, err error) {
+// proposeAt asks the node at addr. With wire.FlagPassedOn, that node must be the leader.
+func (c *Consensus) proposeAt(ctx context.Context, addr string, flags uint8, cmd *state.Command) (res state.Result, err error) {
 	b, err := state.EncodeCommand(cmd)
 	if err != nil {
 		return res, err
 	}
-	ans, meta, err := c.cfg.Peers.Do(ctx, addr, wire.Header{Kind: wire.KindPropose, Flags: wire.FlagPassedOn}.WithLevel(cmd.Proposer), b)
+	ans, meta, err := c.cfg.Peers.Do(ctx, addr, wire.Header{Kind: wire.KindPropose, Flags: flags}.WithLevel(cmd.Proposer), b)
 	if err != nil {
 		return res, err
 	}

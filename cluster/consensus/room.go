@@ -11,7 +11,6 @@ import (
 	"syscall"
 	"time"
 
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"golang.org/x/sys/unix"
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
@@ -158,29 +157,30 @@ func openInPlace(name string, flag int, mode os.FileMode) (*os.File, error) {
 
 // fillReserve makes the log's file longer if less than half of its reserve is left, by a value that
 // takes the pages and gives them back.
-func fillReserve(b *raftboltdb.BoltStore, dir string) error {
-	if s := b.Stats(); (s.FreePageN+s.PendingPageN)*os.Getpagesize() >= reserveBytes/2 {
+func fillReserve(s *store, d *directory) error {
+	defer s.lock()()
+	if st := d.db.Stats(); (st.FreePageN+st.PendingPageN)*os.Getpagesize() >= reserveBytes/2 {
 		return nil
 	}
 	var fs unix.Statfs_t
-	if err := unix.Statfs(dir, &fs); err == nil && int64(fs.Bavail)*fs.Bsize < 2*reserveBytes {
-		return fmt.Errorf("fill up the reserve of the cluster's log in %s: %w", dir, syscall.ENOSPC)
+	if err := unix.Statfs(d.path, &fs); err == nil && int64(fs.Bavail)*fs.Bsize < 2*reserveBytes {
+		return fmt.Errorf("fill up the reserve of the cluster's log in %s: %w", d.path, syscall.ENOSPC)
 	}
-	if err := b.Set([]byte(reserveKey), make([]byte, reserveBytes)); err != nil {
+	if err := d.commit(change{key: reserveKey, value: make([]byte, reserveBytes)}, *s.now.Load()); err != nil {
 		return err
 	}
-	return b.Set([]byte(reserveKey), nil)
+	return d.commit(change{key: reserveKey}, *s.now.Load())
 }
 
 // keepReserve fills the reserve up when there is room.
-func (c *Consensus) keepReserve() {
+func (c *Consensus) keepReserve(d *directory) {
 	defer c.wg.Done()
 	for {
 		select {
 		case <-c.closing:
 			return
 		case <-beat.After(reservePeriod):
-			c.room.filled(fillReserve(c.bolt, c.cfg.Dir))
+			c.room.filled(fillReserve(c.logs, d))
 		}
 	}
 }

@@ -6,14 +6,12 @@ import (
 	"errors"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
 // Something fills the leader's file system: another node leads. When there is room again the node
@@ -110,12 +108,12 @@ func TestCloseWithProposalsInTheQueue(t *testing.T) {
 
 // The log's file has its room before it needs it.
 func TestReserve(t *testing.T) {
-	path := filepath.Join(t.TempDir(), LogName)
-	b, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: boltOptions()})
-	if err != nil {
+	d := &directory{path: t.TempDir()}
+	if err := d.open(false); err != nil {
 		t.Fatal(err)
 	}
-	defer b.Close()
+	path, b := d.file(LogName), newStore(d, content{})
+	defer b.close()
 	size := func() int64 {
 		var st syscall.Stat_t
 		if err := syscall.Stat(path, &st); err != nil {
@@ -123,7 +121,7 @@ func TestReserve(t *testing.T) {
 		}
 		return st.Blocks * 512
 	}
-	if err := fillReserve(b, t.TempDir()); err != nil {
+	if err := fillReserve(b, d); err != nil {
 		t.Fatal(err)
 	}
 	was := size()
@@ -147,13 +145,13 @@ func TestReserve(t *testing.T) {
 	for range 20 {
 		appendLogs(250)
 	}
-	if s := b.Stats(); (s.FreePageN+s.PendingPageN)*os.Getpagesize() >= reserveBytes/2 {
+	if s := d.db.Stats(); (s.FreePageN+s.PendingPageN)*os.Getpagesize() >= reserveBytes/2 {
 		t.Fatalf("%d pages are free after %d entries", s.FreePageN+s.PendingPageN, index)
 	}
-	if err := fillReserve(b, t.TempDir()); err != nil {
+	if err := fillReserve(b, d); err != nil {
 		t.Fatal(err)
 	}
-	if s := b.Stats(); (s.FreePageN+s.PendingPageN)*os.Getpagesize() < reserveBytes {
+	if s := d.db.Stats(); (s.FreePageN+s.PendingPageN)*os.Getpagesize() < reserveBytes {
 		t.Errorf("the reserve was not filled up: %d pages", s.FreePageN+s.PendingPageN)
 	}
 }
@@ -171,12 +169,13 @@ func TestFullFileSystem(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer syscall.Unmount(dir, syscall.MNT_DETACH)
-	open := func() *raftboltdb.BoltStore {
-		b, err := raftboltdb.New(raftboltdb.Options{Path: filepath.Join(dir, LogName), BoltOptions: boltOptions()})
-		if err != nil {
+	open := func() *store {
+		d := &directory{path: dir}
+		c, _, _ := d.load()
+		if err := d.open(false); err != nil {
 			t.Fatal(err)
 		}
-		return b
+		return newStore(d, c)
 	}
 	b := open()
 	entry := func(i uint64) *raft.Log {
@@ -196,11 +195,9 @@ func TestFullFileSystem(t *testing.T) {
 	if err := b.StoreLog(entry(n)); err != nil {
 		t.Fatalf("with room: %v", err)
 	}
-	if err := b.Close(); err != nil {
-		t.Fatal(err)
-	}
+	b.close()
 	b = open()
-	defer b.Close()
+	defer b.close()
 	for i := uint64(1); i <= n; i++ {
 		var l raft.Log
 		if err := b.GetLog(i, &l); err != nil || !bytes.Equal(l.Data, entry(i).Data) {
@@ -209,33 +206,30 @@ func TestFullFileSystem(t *testing.T) {
 	}
 }
 
-// fullSnaps is raft's store of snapshots on a file system without room: it leaves what it had
-// begun.
-type fullSnaps struct {
-	raft.SnapshotStore
-	dir string
-}
-
-func (f fullSnaps) Create(raft.SnapshotVersion, uint64, uint64, raft.Configuration, uint64, raft.Transport) (raft.SnapshotSink, error) {
-	if err := os.MkdirAll(filepath.Join(f.dir, "2-10-1"+unfinished), 0o700); err != nil {
-		return nil, err
-	}
-	return nil, &fs.PathError{Op: "write", Err: syscall.ENOSPC}
-}
-
+// Raft leaves the directory of a snapshot behind that it could not begin or finish.
 func TestSnapshotWithoutRoomLeavesNothing(t *testing.T) {
-	dir := t.TempDir()
-	// an earlier process's
-	if err := os.MkdirAll(filepath.Join(dir, "1-5-1"+unfinished), 0o700); err != nil {
+	d := &directory{path: t.TempDir()}
+	leave := func() {
+		if err := os.MkdirAll(d.snapshotPath("1-5-1"+unfinished, ""), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	empty := func(when string) {
+		if list, _ := os.ReadDir(d.file(snapshotsDir)); len(list) != 0 {
+			t.Errorf("%s, %v is left", when, list)
+		}
+	}
+	leave()
+	if err := d.open(false); err != nil {
 		t.Fatal(err)
 	}
-	s := newSnapshots(fullSnaps{dir: dir}, dir)
-	if _, err := s.Create(1, 10, 2, raft.Configuration{}, 1, nil); !errors.Is(err, syscall.ENOSPC) {
-		t.Errorf("create: %v", err)
+	defer d.close()
+	empty("after a start")
+	leave()
+	if _, err := d.createSnapshot(raft.SnapshotMeta{Version: 0}, nil); err == nil {
+		t.Error("a snapshot of version 0 was begun")
 	}
-	if list, _ := os.ReadDir(dir); len(list) != 0 {
-		t.Errorf("%v is left", list)
-	}
+	empty("after a failure")
 }
 
 func TestNoRoom(t *testing.T) {

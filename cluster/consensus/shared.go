@@ -69,25 +69,17 @@ func (s *SharedMaps) same(m *state.Map) *state.Map {
 	return x.next
 }
 
-// sharedLogs is a node's log that shares the bytes of its entries with the logs of other nodes.
-// Hundreds of logs are most of the memory that a large cluster in one process takes.
-type sharedLogs struct {
-	raft.LogStore
-	s *SharedMaps
-}
-
-func (l sharedLogs) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{e}) }
-
-func (l sharedLogs) StoreLogs(list []*raft.Log) error {
-	l.s.mu.Lock()
+// share has entries use the same bytes as the logs of other nodes. Hundreds of logs are most of the
+// memory that a large cluster in one process takes.
+func (s *SharedMaps) share(list []*raft.Log) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for _, e := range list {
-		if b, ok := l.s.data[e.Index]; ok && bytes.Equal(b, e.Data) {
+		if b, ok := s.data[e.Index]; ok && bytes.Equal(b, e.Data) {
 			e.Data = b
 			continue
 		}
-		l.s.data[e.Index] = e.Data
-		delete(l.s.data, e.Index-sharedMax)
+		s.data[e.Index] = e.Data
+		delete(s.data, e.Index-sharedMax)
 	}
-	l.s.mu.Unlock()
-	return l.LogStore.StoreLogs(list)
 }

@@ -57,7 +57,12 @@ func TestSharedMapsAreWhatANodeMakesItself(t *testing.T) {
 
 func TestSharedLogsKeepWhatTheyWereGiven(t *testing.T) {
 	shared := NewSharedMaps()
-	a, b := sharedLogs{raft.NewInmemStore(), shared}, sharedLogs{raft.NewInmemStore(), shared}
+	sharing := func() *store {
+		m := NewMemory()
+		m.Maps = shared
+		return newStore(m, content{})
+	}
+	a, b := sharing(), sharing()
 	for i, e := range []struct{ a, b string }{{"x", "x"}, {"y", "z"}, {"", "w"}, {"v", "v"}} {
 		n := uint64(i + 1)
 		if err := errors.Join(a.StoreLog(&raft.Log{Index: n, Data: []byte(e.a)}), b.StoreLog(&raft.Log{Index: n, Data: []byte(e.b)})); err != nil {

@@ -1,68 +1,169 @@
 package consensus
 
 import (
-	"os"
-	"path/filepath"
-	"strings"
-	"sync"
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc64"
+	"io"
+	"io/fs"
+	"slices"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/sheepdog-go/sheepdog/cluster/metafile"
 )
 
-// snapshots is raft's store of snapshots, which leaves nothing behind of one that failed. Raft's
-// own leaves its folder, perhaps with all of the state in it, each time that it finds no room, and
-// never removes it.
-type snapshots struct {
-	raft.SnapshotStore
-	dir string
+// A snapshot has two parts, as raft.FileSnapshotStore writes them: the map, and a description in
+// JSON with the map's CRC-64. Raft leaves the description itself unprotected, although it holds the
+// index and the voters. So it gets a checksum of package metafile.
 
-	mu   sync.Mutex          // guards busy
-	busy map[string]struct{} // folders that are being written
+// shelf is where a medium keeps snapshots.
+type shelf interface {
+	// snapshotIDs lists the complete snapshots.
+	snapshotIDs() ([]string, error)
+	snapshotMeta(id string) ([]byte, error)
+	snapshotData(id string) (io.ReadCloser, error)
+	createSnapshot(meta raft.SnapshotMeta, t raft.Transport) (raft.SnapshotSink, error)
+	// sealSnapshot adds the checksum to a description that has none.
+	sealSnapshot(id string) error
+	setSnapshotAside(id string) error
 }
 
-const unfinished = ".tmp" // ends the name of a snapshot's folder until it is whole
-
-func newSnapshots(s raft.SnapshotStore, dir string) *snapshots {
-	o := &snapshots{SnapshotStore: s, dir: dir, busy: map[string]struct{}{}}
-	o.sweep()
-	return o
+// snapshotMeta is a snapshot's description.
+type snapshotMeta struct {
+	raft.SnapshotMeta
+	CRC []byte
 }
 
-func (s *snapshots) Create(v raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, t raft.Transport) (raft.SnapshotSink, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	sink, err := s.SnapshotStore.Create(v, index, term, conf, confIndex, t)
-	if err != nil {
-		s.sweep()
-		return nil, err
+var ecma = crc64.MakeTable(crc64.ECMA)
+
+// indexOf is the index in a snapshot's ID, TERM-INDEX-TIME.
+func indexOf(id string) (term, index uint64) {
+	fmt.Sscanf(id, "%d-%d-", &term, &index)
+	return term, index
+}
+
+func parseSnapshotMeta(id string, b []byte) (m snapshotMeta, err error) {
+	if plain, err := metafile.Unseal(b); err == nil {
+		b = plain
+	} else if !errors.Is(err, metafile.ErrNoChecksum) {
+		return m, damaged("its description does not match its checksum")
 	}
-	s.busy[sink.ID()+unfinished] = struct{}{}
-	return &snapshotSink{sink, s}, nil
+	if err := metafile.DecodeStrictly(b, &m); err != nil {
+		return m, damaged("its description cannot be decoded: %v", err)
+	}
+	if term, index := indexOf(id); m.ID != id || m.Term != term || m.Index != index || m.Version != 1 {
+		return m, damaged("its description is that of another snapshot")
+	}
+	return m, nil
 }
 
-// sweep removes what nobody writes any more. mu is held, or nobody else knows s.
-func (s *snapshots) sweep() {
-	list, _ := os.ReadDir(s.dir)
-	for _, e := range list {
-		if _, busy := s.busy[e.Name()]; !busy && e.IsDir() && strings.HasSuffix(e.Name(), unfinished) {
-			os.RemoveAll(filepath.Join(s.dir, e.Name()))
+// verifySnapshot reads all of a snapshot, and returns its description.
+func verifySnapshot(s shelf, id string) (m snapshotMeta, err error) {
+	defer func() {
+		if errors.Is(err, fs.ErrNotExist) {
+			err = damaged("%v", err)
+		}
+		if err = unreadable(err); errors.Is(err, ErrDamaged) {
+			err = fmt.Errorf("snapshot %s is %w", id, err)
+		}
+	}()
+	b, err := s.snapshotMeta(id)
+	if err != nil {
+		return m, err
+	}
+	if m, err = parseSnapshotMeta(id, b); err != nil {
+		return m, err
+	}
+	r, err := s.snapshotData(id)
+	if err != nil {
+		return m, err
+	}
+	defer r.Close()
+	sum := crc64.New(ecma)
+	size, err := io.Copy(sum, r)
+	if err == nil && (size != m.Size || !bytes.Equal(sum.Sum(nil), m.CRC)) {
+		err = damaged("its map does not match its checksum")
+	}
+	return m, err
+}
+
+// survey is the result of verifying all snapshots.
+type survey struct {
+	good []snapshotMeta // newest first
+	bad  []badSnapshot
+}
+
+type badSnapshot struct {
+	id    string
+	index uint64
+	err   error
+}
+
+func surveySnapshots(s shelf) (v survey, err error) {
+	ids, err := s.snapshotIDs()
+	if err != nil {
+		return v, err
+	}
+	for _, id := range ids {
+		switch m, err := verifySnapshot(s, id); {
+		case err == nil:
+			v.good = append(v.good, m)
+		case !errors.Is(err, ErrDamaged):
+			return v, err
+		default:
+			// Raft may have removed it meanwhile, after taking a newer one.
+			if now, _ := s.snapshotIDs(); slices.Contains(now, id) {
+				_, index := indexOf(id)
+				v.bad = append(v.bad, badSnapshot{id, index, err})
+			}
 		}
 	}
+	slices.SortFunc(v.good, func(a, b snapshotMeta) int {
+		return cmp.Or(cmp.Compare(b.Term, a.Term), cmp.Compare(b.Index, a.Index), cmp.Compare(b.ID, a.ID))
+	})
+	return v, nil
 }
 
-type snapshotSink struct {
-	raft.SnapshotSink
-	s *snapshots
+// snapshots is raft's store of snapshots. It hands out only those that it has just verified.
+type snapshots struct {
+	shelf shelf
+	found func() // is called when one is damaged; must not block
 }
 
-func (k *snapshotSink) Close() error { return k.ended(k.SnapshotSink.Close()) }
+func (s snapshots) Create(v raft.SnapshotVersion, index, term uint64, conf raft.Configuration,
+	confIndex uint64, t raft.Transport) (raft.SnapshotSink, error) {
+	return s.shelf.createSnapshot(raft.SnapshotMeta{Version: v, Index: index, Term: term,
+		Configuration: conf, ConfigurationIndex: confIndex}, t)
+}
 
-func (k *snapshotSink) Cancel() error { return k.ended(k.SnapshotSink.Cancel()) }
+func (s snapshots) List() (list []*raft.SnapshotMeta, err error) {
+	v, err := surveySnapshots(s.shelf)
+	if len(v.bad) > 0 {
+		s.found()
+	}
+	for _, m := range v.good {
+		list = append(list, &m.SnapshotMeta)
+	}
+	return list, err
+}
 
-func (k *snapshotSink) ended(err error) error {
-	k.s.mu.Lock()
-	defer k.s.mu.Unlock()
-	delete(k.s.busy, k.ID()+unfinished)
-	k.s.sweep()
-	return err
+func (s snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	m, err := verifySnapshot(s.shelf, id)
+	if err != nil {
+		return nil, nil, err
+	}
+	r, err := s.shelf.snapshotData(id)
+	return &m.SnapshotMeta, r, err
+}
+
+func encodeSnapshotMeta(m snapshotMeta) ([]byte, error) {
+	b, err := json.Marshal(&m)
+	if err != nil {
+		return nil, err
+	}
+	return metafile.Seal(b), nil
 }

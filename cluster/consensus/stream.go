@@ -252,3 +252,9 @@ func (s *stream) Dial(a raft.ServerAddress, timeout time.Duration) (net.Conn, er
 	c.SetDeadline(time.Time{})
 	return t, nil
 }
+
+func (s *stream) isMuted() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.muted
+}

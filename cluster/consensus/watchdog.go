@@ -118,7 +118,7 @@ func (t *timedStore) GetUint64(k []byte) (uint64, error) { return t.stable.GetUi
 // watch mutes raft while the store hangs, or while this node gives way.
 func (c *Consensus) watch() {
 	defer c.wg.Done()
-	muted, told := false, false
+	muted, told := c.stream.isMuted(), false
 	for {
 		select {
 		case <-c.closing:
@@ -126,7 +126,7 @@ func (c *Consensus) watch() {
 		case <-beat.After(watchPeriod):
 		}
 		hung, quiet := c.store.hung(), time.Now().UnixNano() < c.giving.quiet.Load()
-		if mute := hung || quiet; mute != muted {
+		if mute := hung || quiet || c.fetch.silent(); mute != muted {
 			muted = mute
 			c.stream.mute(mute)
 		}

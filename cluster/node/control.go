@@ -57,6 +57,7 @@ func (k *control) Closed(c *wire.Conn, err error) {
 //	closed   a primary                  this node leads    at once; it may be lost, and is repeated
 //	keep     a client program           yes                by a goroutine
 //	join     a node                     yes                by a goroutine
+//	report   a node                     no                 by a goroutine
 //	who      anybody                    no                 at once
 func (k *control) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	if f.Kind&^wire.KindAnswer < controlKinds {
@@ -80,6 +81,8 @@ func (k *control) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		k.later(c, f, b, k.answerExited)
 	case wire.KindKeep:
 		k.later(c, f, b, k.answerKeep)
+	case wire.KindReport:
+		k.later(c, f, b, k.answerReport)
 	case wire.KindJoin:
 		k.later(c, f, b, k.answerJoin)
 	default:

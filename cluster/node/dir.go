@@ -14,7 +14,7 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/sheepdog-go/sheepdog/cluster/consensus"
+	"github.com/sheepdog-go/sheepdog/cluster/metafile"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
@@ -26,8 +26,7 @@ const (
 	// incarnationsMax is how many incarnations are remembered. What counts is the newest that was
 	// registered. It is among these, unless the node was restarted this often without reaching the
 	// cluster once.
-	incarnationsMax  = 256
-	identityBytesMax = 1 << 20
+	incarnationsMax = 256
 )
 
 // identity is what a directory knows of its node, in epoch/node.json.
@@ -55,6 +54,10 @@ type identity struct {
 	Disks []knownDisk `json:"disks,omitempty"`
 	// Gone are disks that were removed from this node. If one turns up again it is not used.
 	Gone []string `json:"gone,omitempty"`
+	// Alone says that the cluster has no other node from which raft's log could be fetched.
+	Alone bool `json:"alone,omitempty"`
+	// Repairs records the damage that the node has found in its metadata (metadata.go).
+	Repairs Repairs `json:"repairs,omitzero"`
 }
 
 // knownDisk is a store of this node: who it is, and where it was last.
@@ -76,8 +79,9 @@ type dir struct {
 	fs   vfs.FS
 	lock io.Closer
 
-	mu sync.Mutex // guards id
-	id identity
+	mu   sync.Mutex // guards what follows, and the two files
+	id   identity
+	keys []byte // what keys.json holds; nil: there is none
 }
 
 // openDir locks a directory and reads the node's identity, or makes one. A nil fsys is the
@@ -135,11 +139,9 @@ func lockDir(fsys vfs.FS, path string) (io.Closer, error) {
 
 func (d *dir) close() { d.lock.Close() }
 
-func (d *dir) file() string { return filepath.Join(d.path, epochDir, identityName) }
-
 // read reads the identity; a directory without one gets one.
 func (d *dir) read() error {
-	b, err := readFile(d.fs, d.file())
+	id, _, err := readIdentity(d.fs, d.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, err := d.fs.ReadDir(d.raft()); err == nil {
 			return fmt.Errorf("directory %s has raft's log but no %s: it is not complete", d.path, filepath.Join(epochDir, identityName))
@@ -147,133 +149,94 @@ func (d *dir) read() error {
 		d.id = identity{Format: 1, UUID: newUUID()}
 		return d.write(d.id)
 	}
-	if err != nil {
-		return fmt.Errorf("read node identity: %w", err)
-	}
-	id, err := parseIdentity(b)
-	if err != nil {
-		return fmt.Errorf("read %s: %w", d.file(), err)
+	if errors.Is(err, metafile.ErrDamaged) || metafile.Unreadable(err) {
+		return fmt.Errorf("%w; %s", err, nextWithoutIdentity)
 	}
 	d.id = id
-	return nil
+	return err
+}
+
+// nextWithoutIdentity is the advice for a file that the node cannot repair.
+const nextWithoutIdentity = `check the drive, then see "Damaged metadata" in the manual`
+
+// checksumLevel is the first level at which every program writes checksums.
+const checksumLevel = 3
+
+func identityFile(fsys vfs.FS, path string) metafile.Mirror {
+	if fsys == nil {
+		fsys = vfs.OS{}
+	}
+	return metafile.Mirror{FS: fsys, Name: filepath.Join(path, epochDir, identityName)}
+}
+
+// readIdentity reads node.json, or its spare if it is damaged, and changes nothing.
+func readIdentity(fsys vfs.FS, path string) (id identity, sealed bool, err error) {
+	file := identityFile(fsys, path)
+	c, err := file.Read(func(spare []byte) bool {
+		var id identity
+		return json.Unmarshal(spare, &id) == nil && id.Format >= checksumLevel
+	})
+	if err == nil {
+		id, err = parseIdentity(c.JSON, c.Sealed)
+	}
+	if err != nil {
+		return id, false, fmt.Errorf("read %s: %w", file.Name, err)
+	}
+	return id, c.Sealed, nil
 }
 
 // ClusterOf reads from a node's first directory which cluster it belongs to; "": none. It is also
 // "" if the directory cannot be read: Start says why. A nil fsys is the operating system's file
 // system.
 func ClusterOf(dir string, fsys vfs.FS) string {
-	if fsys == nil {
-		fsys = vfs.OS{}
-	}
-	b, err := readFile(fsys, filepath.Join(dir, epochDir, identityName))
-	if err != nil {
-		return ""
-	}
-	id, err := parseIdentity(b)
+	id, _, err := readIdentity(fsys, dir)
 	if err != nil {
 		return ""
 	}
 	return id.Cluster
 }
 
-func parseIdentity(b []byte) (id identity, err error) {
-	if err := json.Unmarshal(b, &id); err != nil {
+// parseIdentity decodes node.json. sealed says that its checksum was verified. If it has none, an
+// older program wrote it, so its format and its members are among those that they know.
+func parseIdentity(b []byte, sealed bool) (id identity, err error) {
+	decode := metafile.DecodeStrictly
+	if sealed {
+		decode = json.Unmarshal
+	}
+	if err := decode(b, &id); err != nil {
 		return id, err
 	}
 	switch {
+	case !sealed && id.Format >= checksumLevel:
+		return id, fmt.Errorf("format %d: %w", id.Format, metafile.ErrNoChecksum)
 	case id.Format < 1:
-		return id, fmt.Errorf("format %d, which there is none", id.Format)
+		return id, fmt.Errorf("%w: there is no format %d", metafile.ErrDamaged, id.Format)
 	case id.Format > state.NewestLevel:
 		return id, fmt.Errorf("format %d, this program knows %d: the cluster is at that level, %w", id.Format, state.NewestLevel, state.ErrNewer)
 	case id.UUID == "" || len(id.UUID) > 64 || len(id.Cluster) > 64:
-		return id, fmt.Errorf("it names no node")
+		return id, fmt.Errorf("%w: it names no node", metafile.ErrDamaged)
 	}
 	return id, nil
 }
 
-// checkLog refuses a directory that has lost raft's log. With an empty log this voter could vote
-// twice in one term.
-func (d *dir) checkLog() error {
-	if !d.get().Formatted {
-		return nil
+func (id identity) encode() []byte {
+	b, err := json.MarshalIndent(id, "", "  ")
+	if err != nil {
+		panic(err) // it has only strings, numbers and lists of them
 	}
-	if _, err := os.Stat(filepath.Join(d.raft(), consensus.LogName)); err != nil {
-		return fmt.Errorf("directory %s has lost raft's log: remove this node from the cluster and let it join anew with an empty directory (%w)", d.path, err)
-	}
-	return nil
+	return append(b, '\n')
 }
 
 // write replaces the identity durably. After a crash the old or the new one is there.
 func (d *dir) write(id identity) error {
-	b, err := json.MarshalIndent(id, "", "  ")
-	if err != nil {
-		return err
-	}
-	if err := replaceFile(d.fs, d.file(), append(b, '\n')); err != nil {
+	if err := identityFile(d.fs, d.path).Write(id.encode()); err != nil {
 		return fmt.Errorf("write node identity: %w", err)
 	}
 	return nil
 }
 
-func readFile(fsys vfs.FS, name string) ([]byte, error) {
-	f, err := fsys.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	n, err := f.Size()
-	if err != nil {
-		return nil, err
-	}
-	b := make([]byte, min(n, identityBytesMax))
-	k, err := f.ReadAt(b, 0)
-	if err == io.EOF {
-		err = nil
-	}
-	return b[:k], err
-}
-
-// spareName ends the name of the spare file, in which the previous version stays. The next version
-// is written over it, and then the two files trade names. So a file can be replaced on a full file
-// system.
-const spareName = ".new"
-
-// replaceFile replaces a file durably. After a crash the old or the new one is there.
-func replaceFile(fsys vfs.FS, name string, b []byte) error {
-	spare := name + spareName
-	f, err := fsys.Open(spare)
-	if errors.Is(err, fs.ErrNotExist) {
-		if f, err = fsys.Create(spare); err == nil {
-			vfs.WriteInPlace(f)
-		}
-	}
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteAt(b, 0)
-	if err == nil {
-		err = f.(vfs.Truncater).Truncate(int64(len(b)))
-	}
-	if err == nil {
-		err = f.Datasync()
-	}
-	if cerr := f.Close(); err == nil {
-		err = cerr
-	}
-	if err != nil {
-		return err
-	}
-	// The first version has nothing to trade names with. Some file systems cannot do it.
-	if err := fsys.(vfs.Exchanger).Exchange(spare, name); err != nil {
-		if err := fsys.Rename(spare, name); err != nil {
-			return err
-		}
-	}
-	return fsys.SyncDir(filepath.Dir(name))
-}
-
 // raft is where raft's log lies.
-func (d *dir) raft() string { return filepath.Join(d.path, epochDir, "raft") }
+func (d *dir) raft() string { return RaftDir(d.path) }
 
 func (d *dir) get() identity {
 	d.mu.Lock()

@@ -64,5 +64,8 @@ func TestDamagedIdentityIsRefused(t *testing.T) {
 
 func FuzzIdentity(f *testing.F) {
 	f.Add([]byte(`{"format":1,"uuid":"x","incarnations":[1,2]}`))
-	f.Fuzz(func(t *testing.T, b []byte) { parseIdentity(b) })
+	f.Fuzz(func(t *testing.T, b []byte) {
+		parseIdentity(b, false)
+		parseIdentity(b, true)
+	})
 }

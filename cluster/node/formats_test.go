@@ -1,11 +1,14 @@
 package node
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
 // edit replaces text in a file of a stopped node.
@@ -29,13 +32,19 @@ func edit(t *testing.T, name, from, to string) {
 func TestFailure50NewerDirectoryIsRefused(t *testing.T) {
 	dir := t.TempDir()
 	first := single(t, dir, 1)
-	eventually(t, 5*time.Second, "the directory says the cluster's level", func() bool { return first.dir.get().Format == 2 })
+	eventually(t, 5*time.Second, "the directory says the cluster's level", func() bool { return first.dir.get().Format == state.NewestLevel })
 	stop(t, first)
 	cfg := config(t, dir, 1)
-	identity := filepath.Join(cfg.Dirs[0], epochDir, identityName)
-	edit(t, identity, `"format": 2`, `"format": 3`)
-	refusedAtStart(t, cfg, "format 3, this program knows 2")
-	edit(t, identity, `"format": 3`, `"format": 2`)
+	id := first.dir.get()
+	write := func(format int) {
+		id.Format = format
+		if err := identityFile(nil, cfg.Dirs[0]).Write(id.encode()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write(state.NewestLevel + 1)
+	refusedAtStart(t, cfg, fmt.Sprintf("format %d, this program knows %d", state.NewestLevel+1, state.NewestLevel))
+	write(state.NewestLevel)
 	store, err := filepath.Glob(filepath.Join(cfg.Dirs[0], "*"))
 	if err != nil {
 		t.Fatal(err)

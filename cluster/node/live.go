@@ -70,7 +70,7 @@ func (j *joiner) liveOnce(refusedSince *time.Time) error {
 		if final := j.admission(refusedSince); final != nil {
 			return final
 		}
-		if uuid, _ := j.cons.Leader(); uuid == "" {
+		if uuid, _ := j.cons.Leader(); uuid == "" || j.cons.Fetching() {
 			return nil
 		}
 		return j.register()
@@ -96,12 +96,14 @@ func (j *joiner) liveOnce(refusedSince *time.Time) error {
 	return j.noteFormatted(m)
 }
 
-// noteFormatted makes it durable that the directory's cluster is formatted.
+// noteFormatted makes it durable that the directory's cluster is formatted, and whether it has
+// other nodes.
 func (j *joiner) noteFormatted(m *state.Map) error {
-	if !m.Formatted() || j.dir.get().Formatted {
+	alone := len(j.cons.Servers()) == 1
+	if id := j.dir.get(); !m.Formatted() || id.Formatted && id.Alone == alone {
 		return nil
 	}
-	return j.dir.change(func(id *identity) { id.Formatted = true })
+	return j.dir.change(func(id *identity) { id.Formatted, id.Alone = true, alone })
 }
 
 // registration is one that has no outcome yet.

@@ -61,5 +61,7 @@ func (m *membership) knows(inc uint64) bool {
 	return slices.Contains(m.dir.get().Incarnations, inc)
 }
 
-// votes says whether this node is one of raft's voters.
-func (m *membership) votes() bool { return slices.Contains(m.cons.Voters(), m.UUID()) }
+// votes says whether this node is one of raft's voters, and has the log to act as one.
+func (m *membership) votes() bool {
+	return !m.cons.Fetching() && slices.Contains(m.cons.Voters(), m.UUID())
+}

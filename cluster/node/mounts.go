@@ -65,7 +65,7 @@ func refuseWithoutFirst(cfg *Config) error {
 		fsys = vfs.OS{}
 	}
 	first := cfg.Dirs[0]
-	if _, err := readFile(fsys, filepath.Join(first, epochDir, identityName)); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := ReadIdentity(first, fsys); !errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	for _, dir := range cfg.Dirs[1:] {

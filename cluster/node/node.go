@@ -36,6 +36,8 @@ type Node struct {
 	control *control
 	guard   *guard.Guard // nil: none
 
+	findings findings // about its metadata
+
 	stopOnce sync.Once
 	stopErr  error
 }
@@ -80,6 +82,8 @@ func (n *Node) start() error {
 	run(n.service.follow)
 	run(n.service.renew)
 	run(n.joiner.live)
+	run(n.scrubMetadata)
+	run(n.compareMaps)
 	run(n.disks.moveGroups)
 	run(n.saveMaps)
 	if len(n.cfg.Guardian) > 0 {
@@ -112,6 +116,9 @@ func (n *Node) open() error {
 	if err := n.openTrust(); err != nil {
 		return err
 	}
+	if err := n.repairAtStart(); err != nil {
+		return err
+	}
 	n.port, err = openPort(&n.cfg, n.trust, n.others)
 	return err
 }
@@ -137,14 +144,14 @@ func (n *Node) startRaft() (err error) {
 	dir := n.dir.raft()
 	if n.cfg.Raft != nil {
 		dir = ""
-	} else if err := n.dir.checkLog(); err != nil {
-		return err
 	}
+	id := n.dir.get()
 	n.cons, err = consensus.Open(consensus.Config{
 		UUID: n.UUID(), Addr: n.addr, Cluster: n.Cluster, Dir: dir, Memory: n.cfg.Raft,
 		Listen: n.port.raft, Net: n.port.net, Peers: n.port.peers, Lookup: n.joiner.lookup,
 		Level:   func() int { return n.dir.get().Format },
 		Prepare: n.leader.Prepare, Begin: n.leader.Begin, Lead: n.leader.Run,
-		Fatal: n.service.fail, Logger: n.log})
-	return err
+		Member: id.Formatted, Alone: id.Alone, Others: n.raftPeers,
+		Fatal: n.raftFailed, Logger: n.log})
+	return explainRaft(err)
 }

@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/cluster/gossip"
+	"github.com/sheepdog-go/sheepdog/cluster/metafile"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
@@ -25,7 +26,9 @@ const keysName = "keys.json"
 // Trust says who is at the other end of the node's connections.
 func (n *Node) Trust() *trust.Member { return n.trust }
 
-func (d *dir) keysFile() string { return filepath.Join(d.path, epochDir, keysName) }
+func keysFile(fsys vfs.FS, path string) metafile.Mirror {
+	return metafile.Mirror{FS: fsys, Name: filepath.Join(path, epochDir, keysName)}
+}
 
 // HasKeys says whether the node in a first directory has begun to take part in a secure cluster.
 func HasKeys(dir string) bool {
@@ -34,16 +37,37 @@ func HasKeys(dir string) bool {
 }
 
 func (n *Node) openTrust() error {
-	saved, err := readFile(n.dir.fs, n.dir.keysFile())
+	saved, _, err := readKeys(n.dir.fs, n.dir.path, n.dir.get())
 	if err == nil || errors.Is(err, fs.ErrNotExist) && !n.dir.get().Keys {
 		n.trust, err = trust.NewMember(trust.Config{UUID: n.UUID(), Addr: n.addr, Gossip: n.cfg.gossipAddr(),
 			Hosts: n.cfg.hosts(), Seeds: n.cfg.seeds(), Locked: n.cfg.Secure && n.Cluster() == "",
 			Saved: saved, Node: trusting{n}, Net: n.cfg.Net, Logger: n.log})
 	}
 	if err != nil {
-		return fmt.Errorf("read the node's keys in %s: %w; restore the file, or remove this node and let it join with an empty directory", n.dir.keysFile(), err)
+		return fmt.Errorf("read the node's keys in %s: %w; restore the file, or remove this node and let it join with an empty directory", keysFile(n.dir.fs, n.dir.path).Name, err)
 	}
+	n.dir.keys = saved
 	return nil
+}
+
+// readKeys reads keys.json, or its spare if it is damaged, and changes nothing.
+func readKeys(fsys vfs.FS, path string, id identity) (saved []byte, sealed bool, err error) {
+	c, err := keysFile(fsys, path).Read(func([]byte) bool { return id.Format >= checksumLevel })
+	if err == nil && !c.Sealed {
+		err = trust.CheckSaved(c.JSON, metafile.DecodeStrictly)
+	}
+	return c.JSON, c.Sealed, err
+}
+
+// saveKeys replaces keys.json durably.
+func (d *dir) saveKeys(b []byte) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	err := keysFile(d.fs, d.path).Write(b)
+	if err == nil {
+		d.keys = b
+	}
+	return err
 }
 
 // followTrust has connections judged by each new map.
@@ -70,7 +94,7 @@ func (n *Node) keepTrust() {
 type trusting struct{ *Node }
 
 func (t trusting) Agreed() *state.Trust {
-	if !t.started.Load() {
+	if !t.started.Load() || t.cons.Fetching() {
 		return nil
 	}
 	return t.Map().Trust
@@ -82,15 +106,7 @@ func (t trusting) Leader() string {
 }
 
 func (t trusting) Save(b []byte) error {
-	name := t.dir.keysFile()
-	if _, ok := t.dir.fs.(vfs.OS); ok { // replaceFile would make it readable for all
-		f, err := os.OpenFile(name+spareName, os.O_CREATE|os.O_WRONLY, 0o600)
-		if err != nil {
-			return err
-		}
-		f.Close()
-	}
-	if err := replaceFile(t.dir.fs, name, b); err != nil || t.dir.get().Keys {
+	if err := t.dir.saveKeys(b); err != nil || t.dir.get().Keys {
 		return err
 	}
 	return t.dir.change(func(id *identity) { id.Keys = true })

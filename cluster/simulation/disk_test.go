@@ -3,11 +3,11 @@ package simulation
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"strings"
 	"sync/atomic"
 	"syscall"
 
+	"github.com/sheepdog-go/sheepdog/cluster/metafile"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
 )
 
@@ -101,20 +101,11 @@ func mend(d *simfs.FS, dir string) error {
 			delete(k, "why")
 		}
 	}
+	delete(all, "crc32c")
 	if b, err = json.Marshal(all); err != nil {
 		return err
 	}
-	if err := d.Remove(name); err != nil {
-		return err
-	}
-	if f, err = d.Create(name); err != nil {
-		return err
-	}
-	defer f.Close()
-	if _, err := f.WriteAt(b, 0); err != nil {
-		return err
-	}
-	return errors.Join(f.Datasync(), d.SyncDir(dir+"/epoch"))
+	return metafile.Mirror{FS: d, Name: name}.Write(b)
 }
 
 func (f *diskFaults) clear() {

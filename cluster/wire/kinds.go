@@ -65,6 +65,9 @@ const (
 
 	// A node to a watcher that sees only a part of the map, in place of KindCommand.
 	KindView Kind = 80 // what state.EncodeChange writes
+
+	// Between nodes whose programs can do level 3, at any level of the cluster.
+	KindReport Kind = 74 // JSON: map indexes → JSON: their digests, and the state of raft
 )
 
 var kindNames = map[Kind]string{
@@ -82,7 +85,7 @@ var kindNames = map[Kind]string{
 
 	KindPropose: "propose", KindRenew: "renew", KindWatch: "watch", KindMap: "map",
 	KindCommand: "command", KindExited: "exited", KindClosed: "closed", KindKeep: "keep",
-	KindJoin: "join", KindWho: "who", KindView: "view",
+	KindJoin: "join", KindWho: "who", KindView: "view", KindReport: "report",
 }
 
 func (k Kind) String() string {

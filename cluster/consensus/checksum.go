@@ -1,0 +1,136 @@
+package consensus
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"maps"
+	"slices"
+
+	"github.com/hashicorp/raft"
+)
+
+// Two kinds of checksums protect raft's log. Older programs ignore both, so they are written at
+// every level.
+//
+// Each entry has one in raft.Log.Extensions. The leader computes it, and it travels with the entry:
+//
+//	CRC-32C of   index 8 │ term 8 │ type 1 │ data
+//
+// The seal covers the log as a whole: raft's term and vote, and which entries exist. Every
+// transaction writes it:
+//
+//	transaction 8 │ CRC-32C of that 4 │ CRC-32C of the summary 4
+//	summary:  entries 8 │ sum of their checksums 8 │ for each of voteKeys: size 4 │ value
+//
+// If the seal names an earlier transaction than the file's newest, an older program has written
+// since. Then the seal says nothing, and only the entries' own checksums count.
+const (
+	sealKey  = "!seal" // sorts first: a page that loses elements loses its last ones
+	sealSize = 16
+
+	termKey      = "CurrentTerm"
+	voteTermKey  = "LastVoteTerm"
+	candidateKey = "LastVoteCand"
+)
+
+// voteKeys are the values that raft stores besides its entries.
+var voteKeys = []string{termKey, voteTermKey, candidateKey}
+
+var (
+	castagnoli = crc32.MakeTable(crc32.Castagnoli)
+	be         = binary.BigEndian
+)
+
+// ErrDamaged reports that raft's log or a snapshot is not what was written.
+var ErrDamaged = errors.New("damaged")
+
+func damaged(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", ErrDamaged, fmt.Sprintf(format, args...))
+}
+
+func entryChecksum(e *raft.Log) []byte {
+	head := append(be.AppendUint64(be.AppendUint64(nil, e.Index), e.Term), byte(e.Type))
+	sum := crc32.Update(crc32.Checksum(head, castagnoli), castagnoli, e.Data)
+	return be.AppendUint32(nil, sum)
+}
+
+// checkEntry verifies an entry's checksum. An entry of an older program has none, and passes.
+func checkEntry(e *raft.Log) error {
+	if len(e.Extensions) > 0 && !bytes.Equal(e.Extensions, entryChecksum(e)) {
+		return damaged("entry %d does not match its checksum", e.Index)
+	}
+	return nil
+}
+
+// withChecksum returns the entry, or a copy of it that has a checksum.
+func withChecksum(e *raft.Log) *raft.Log {
+	if len(e.Extensions) > 0 {
+		return e
+	}
+	own := *e
+	own.Extensions = entryChecksum(e)
+	return &own
+}
+
+// content is what raft's log holds. Entries and values are never changed in place.
+type content struct {
+	entries []*raft.Log // by index, ascending; there may be a gap before a snapshot's index
+	values  map[string][]byte
+}
+
+func (c content) number(key string) uint64 {
+	if v := c.values[key]; len(v) == 8 {
+		return be.Uint64(v)
+	}
+	return 0
+}
+
+// seal is the seal of c in a transaction. All entries have their checksums.
+func (c content) seal(tx uint64) []byte {
+	var sum uint64
+	for _, e := range c.entries {
+		sum += uint64(be.Uint32(e.Extensions))
+	}
+	summary := be.AppendUint64(be.AppendUint64(nil, uint64(len(c.entries))), sum)
+	for _, k := range voteKeys {
+		summary = append(be.AppendUint32(summary, uint32(len(c.values[k]))), c.values[k]...)
+	}
+	b := be.AppendUint64(nil, tx)
+	b = be.AppendUint32(b, crc32.Checksum(b, castagnoli))
+	return be.AppendUint32(b, crc32.Checksum(summary, castagnoli))
+}
+
+// verify checks what was loaded from transaction tx, and gives all entries their checksums. sealed
+// is false if an older program wrote last.
+func (c content) verify(tx uint64) (sealed bool, err error) {
+	for i, e := range c.entries {
+		if err := checkEntry(e); err != nil {
+			return false, err
+		}
+		c.entries[i] = withChecksum(e)
+	}
+	for _, k := range slices.Sorted(maps.Keys(c.values)) {
+		switch size := len(c.values[k]); {
+		case k == candidateKey, k == reserveKey, k == sealKey && size == sealSize:
+		case (k == termKey || k == voteTermKey) && size == 8:
+		default:
+			return false, damaged("it has a value %.20q of %d bytes", k, size)
+		}
+	}
+	if n := len(c.entries); n > 0 && c.entries[n-1].Term > c.number(termKey) {
+		return false, damaged("its term is %d, its last entry's %d", c.number(termKey), c.entries[n-1].Term)
+	}
+	seal, ok := c.values[sealKey]
+	switch {
+	case !ok:
+		return false, nil
+	case be.Uint32(seal[8:]) == crc32.Checksum(seal[:8], castagnoli) && be.Uint64(seal) < tx:
+		return false, nil
+	case !bytes.Equal(seal, c.seal(tx)):
+		return false, damaged("its term, its vote or its list of entries does not match the checksum")
+	}
+	return true, nil
+}

@@ -1,0 +1,98 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/sheepdog-go/sheepdog/cluster/consensus"
+	"github.com/sheepdog-go/sheepdog/cluster/metafile"
+	"github.com/sheepdog-go/sheepdog/objstore/vfs"
+)
+
+// Identity is what a node's first directory says about the node.
+type Identity struct {
+	Level     int    // that the node has seen its cluster at
+	UUID      string // of the node
+	Cluster   string // "": it has not joined one
+	Formatted bool   // it has seen its cluster formatted
+	Drives    []Drive
+}
+
+// Drive is a store of a node, and where it was last.
+type Drive struct {
+	UUID, Dir string
+	State     DiskState
+}
+
+// ReadIdentity reads and verifies epoch/node.json in a node's first directory. It never writes. Its
+// error wraps fs.ErrNotExist if dir is no first directory. A nil fsys is the operating system's
+// file system.
+func ReadIdentity(dir string, fsys vfs.FS) (Identity, error) {
+	id, _, err := readIdentity(fsys, dir)
+	if err != nil {
+		return Identity{}, err
+	}
+	out := Identity{Level: id.Format, UUID: id.UUID, Cluster: id.Cluster, Formatted: id.Formatted}
+	for _, k := range id.Disks {
+		out.Drives = append(out.Drives, Drive{k.UUID, k.Dir, k.State})
+	}
+	return out, nil
+}
+
+// RaftDir is where raft's log lies in a node's first directory. consensus.Read reads it.
+func RaftDir(dir string) string { return filepath.Join(dir, epochDir, "raft") }
+
+// Finding is a damaged metadata file.
+type Finding struct {
+	File    string // relative to the directory
+	Problem string
+	// Repairable says that the node repairs it at its next start.
+	Repairable bool
+}
+
+// CheckMetadata verifies node.json, keys.json and raft's files in a stopped node's first directory.
+// It never writes. Its error wraps fs.ErrNotExist if dir is no first directory.
+func CheckMetadata(dir string) (list []Finding, err error) {
+	fsys := vfs.OS{}
+	add := func(name string, problem error, repairable bool) {
+		rel, _ := filepath.Rel(dir, name)
+		list = append(list, Finding{rel, problem.Error(), repairable})
+	}
+	mirror := func(file metafile.Mirror, err error) {
+		if err != nil {
+			add(file.Name, err, false)
+			return
+		}
+		for _, name := range file.Damaged() {
+			add(name, errors.New("it does not match its checksum"), true)
+		}
+	}
+	id, _, err := readIdentity(fsys, dir)
+	if _, noRaft := fsys.ReadDir(RaftDir(dir)); errors.Is(err, fs.ErrNotExist) && noRaft != nil {
+		return nil, err
+	}
+	if errors.Is(err, fs.ErrPermission) {
+		return nil, err
+	}
+	mirror(identityFile(fsys, dir), err)
+	if _, _, err := readKeys(fsys, dir, id); id.Keys || !errors.Is(err, fs.ErrNotExist) {
+		mirror(keysFile(fsys, dir), err)
+	}
+	stored, err := consensus.Read(RaftDir(dir))
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && !id.Formatted:
+	case errors.Is(err, fs.ErrNotExist):
+		add(RaftDir(dir), fmt.Errorf("%s is missing", consensus.LogName), !id.Alone)
+	case errors.Is(err, consensus.ErrDamaged):
+		add(RaftDir(dir), err, !id.Alone)
+	case err != nil:
+		return list, err
+	default:
+		for _, err := range stored.Unneeded {
+			add(RaftDir(dir), err, true)
+		}
+	}
+	return list, nil
+}
