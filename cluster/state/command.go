@@ -316,6 +316,14 @@ type RestoreVDI struct {
 
 	// of the working VDI when it was compared with the snapshot
 	Gen, SessGen uint64 `json:",omitempty"`
+
+	// Staged is the identity of the VDI that the proposer filled: another one under that name is
+	// refused. With it, the snapshot may continue any snapshot of the VDI that it replaces.
+	Staged uint64 `json:",omitempty" level:"3"`
+	// NextSess is Map.NextSess at the comparison. It guards a shared VDI, whose SessGen stays.
+	NextSess uint64 `json:",omitempty" level:"3"`
+	// SnapshotOnly adds the snapshot and leaves the working VDI as it is.
+	SnapshotOnly bool `json:",omitempty" level:"3"`
 }
 
 // SetVDI changes settings and attributes of a disk, kept in its working VDI.

@@ -2,6 +2,7 @@ package state
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 )
 
@@ -44,8 +45,16 @@ func (m *Map) OriginOf(v *VDI) string {
 	if v.Origin != "" {
 		return v.Origin
 	}
+	if runTag.MatchString(v.Tag) {
+		return fmt.Sprintf("%s/%d/%06x", m.Cluster, v.Gen, v.Vid)
+	}
 	return fmt.Sprintf("%s/%d", m.Cluster, v.Gen)
 }
+
+// runTag matches the snapshots that a backup run takes of several VDIs at once. Such VDIs share
+// their Gen, so the origin includes the vid. Other snapshots keep the form that existing backups
+// refer to.
+var runTag = regexp.MustCompile(`^backup-.+-[0-9a-f]{8}-\d{4}-\d\d-\d\dT\d{6}Z$`)
 
 // restoreVDI gives a restored disk its name. What changed since a snapshot takes the place of the
 // working VDI, which must be as that snapshot is: whoever proposes this has looked, and Gen and
@@ -64,6 +73,9 @@ func (e *edit) restoreVDI(c *RestoreVDI) *Error {
 	if work == nil {
 		return refuse(Missing, "nothing is being restored as %s", c.Name)
 	}
+	if c.Staged != 0 && c.Staged != work.Identity() {
+		return refuse(Stale, "another restore or import of %s has replaced this one", c.Name)
+	}
 	snap := e.m.VDI(work.Parent)
 	whole := snap != nil && snap.State == Frozen && snap.Name == work.Name && len(e.m.Snapshots(work.Name)) == 1
 	if !whole || work.State == Closing || len(e.m.SessionsOf(work.Vid)) > 0 {
@@ -77,11 +89,15 @@ func (e *edit) restoreVDI(c *RestoreVDI) *Error {
 		return err
 	}
 	now := e.vdi(work.Vid)
-	if old == nil {
+	switch {
+	case old == nil:
 		now.LastSnap = 0
 		e.moveOutlived(c.Name)
-	} else {
-		now.LastSnap, now.Settings, now.Attributes = old.LastSnap, old.Settings, old.Attributes
+	case c.SnapshotOnly:
+		e.putVDI(e.deleted(work.Vid))
+		now = e.vdi(old.Vid)
+	default:
+		now.LastSnap, now.Settings, now.Attributes, now.Shared = old.LastSnap, old.Settings, old.Attributes, old.Shared
 		e.releaseSessions(func(s *Session) bool { return s.Vid == old.Vid })
 		e.putVDI(e.deleted(old.Vid))
 	}
@@ -109,16 +125,23 @@ func (e *edit) replaces(c *RestoreVDI, old, snap *VDI) *Error {
 		return refuse(Missing, textNoVDI)
 	case snap.Parent == 0:
 		return refuse(Exists, textExists)
-	case old.Shared:
+	case old.Shared && c.Staged == 0:
 		return refuse(Invalid, "%s may have several writers: restore the backups under another name", c.Name)
 	case old.State == Closing:
 		return refuse(Busy, "a snapshot of %s is being taken", c.Name)
-	case len(e.m.UsersOf(old.Vid)) > 0:
+	case !c.SnapshotOnly && len(e.m.UsersOf(old.Vid)) > 0:
 		return refuse(Busy, "VDI %s is in use by %s", c.Name, e.m.UsersOf(old.Vid)[0].Owner)
-	case old.Parent != snap.Parent || old.Gen != c.Gen || old.SessGen != c.SessGen:
+	case !e.continues(c, old, snap):
 		return refuse(Stale, "%s has changed since the snapshot that the backup continues", c.Name)
 	case c.Tag != "" && e.m.snapshot(e.m.dir.naming(c.Name), c.Tag) != nil:
 		return refuse(Exists, "%s has a snapshot with the tag %s already", c.Name, c.Tag)
 	}
 	return nil
+}
+
+// continues reports whether old is still the working VDI that the proposer examined.
+func (e *edit) continues(c *RestoreVDI, old, snap *VDI) bool {
+	related := old.Parent == snap.Parent || c.Staged != 0 && old.Root == snap.Root && old.RootGen == snap.RootGen
+	unopened := old.Gen == c.Gen && old.SessGen == c.SessGen && (!old.Shared || e.m.NextSess == c.NextSess)
+	return related && (c.SnapshotOnly || unopened)
 }

@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"os"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -27,16 +29,20 @@ import (
 // clusterScheme begins the name of a cluster that keeps backups, where a directory could stand.
 const clusterScheme = "sheep://"
 
+// targetToken is the environment variable for the token of that cluster.
+const targetToken = "SHEEP_TARGET_TOKEN"
+
 func (s *shell) backupCommand() *cli.Command {
 	look := []cli.Flag{
 		&cli.BoolFlag{Name: "raw", Aliases: []string{"r"}, Usage: "one record a line, fields by single spaces, bytes and Unix seconds"},
 		&cli.BoolFlag{Name: "json", Usage: "print JSON"}}
 	return &cli.Command{Name: "backup", Usage: "keep backups of VDIs up to date", Subcommands: []*cli.Command{
 		{Name: "run", Usage: "back up what changed since the last run, and thin out old backups", ArgsUsage: "DIR|sheep://HOST [NAME|PATTERN]...", Action: s.backupRun,
-			Description: "DIR exists, and sheep://HOST is a node of another cluster. Without a NAME all VDIs are backed up. A timer calls this every hour.",
-			Flags:       withAsk(&cli.StringFlag{Name: "keep", Value: "24 hourly, 7 daily, 4 weekly", Usage: "`RULE` for old backups: the newest of so many hours, days before them, and so on"})},
+			Description: "DIR exists, and sheep://HOST is a node of another cluster. Without a NAME all VDIs are backed up. The backups of one run are of one moment. A timer calls this every hour.",
+			Flags: withAsk(&cli.StringFlag{Name: "keep", Value: "24 hourly, 7 daily, 4 weekly", Usage: "`RULE` for old backups: the newest of so many hours, days before them, and so on"},
+				&cli.BoolFlag{Name: "new", Usage: "begin a new archive in DIR, although earlier runs found another file system there"})},
 		{Name: "list", Usage: "what can be restored", ArgsUsage: "DIR [NAME]", Action: s.backupList, Flags: append(look,
-			&cli.DurationFlag{Name: "late", Usage: "only the newest backups, if they are older than `TIME`; fails if there are any"})},
+			&cli.DurationFlag{Name: "late", Usage: "only the newest backups, if they are older than `TIME`; fails if there are any, or a VDI has none"})},
 		{Name: "restore", Usage: "make a VDI as it was at a moment", ArgsUsage: "DIR NAME [NEW]", Action: s.backupRestore, Flags: withAsk(
 			&cli.StringFlag{Name: "at", DefaultText: "the newest", Usage: "the last backup up to `TIME`: '2026-12-20 18:00', 2026-12-20, or as `sheep backup list` shows it"},
 			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "the cluster's default", Usage: "keep `N` copies"})},
@@ -79,12 +85,13 @@ func (s *shell) backupRun(c *cli.Context) error {
 		return usagef("%s: %v", c.Command.HelpName, err)
 	}
 	err = s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
-		return s.archiveAt(ctx, to, cl.Map(), func(t archive.Target) error {
+		return s.archiveAt(ctx, to, c.Bool("new"), cl.Map(), func(t archive.Target) error {
 			disks, missing := chosen(cl.Map(), names)
-			if len(disks) == 0 {
-				return cmp.Or(missing, errors.New("there is no VDI"))
+			run := &archive.Run{Client: cl, Propose: propose, To: t, Keep: rule, Warn: s.backupWarning}
+			if len(disks) == 0 { // the last VDI may have left a snapshot
+				return cmp.Or(run.Disks(ctx, nil, nil), missing, errors.New("there is no VDI"))
 			}
-			rows, err := s.backupDisks(ctx, style(c), &archive.Run{Client: cl, Propose: propose, To: t, Keep: rule}, disks)
+			rows, err := s.backupDisks(ctx, style(c), run, disks)
 			if style(c) == output.JSON {
 				output.Value(s.out, rows)
 			}
@@ -98,15 +105,50 @@ func (s *shell) backupRun(c *cli.Context) error {
 		err = fmt.Errorf("%w; the other cluster takes its token from SHEEP_TARGET_TOKEN", err)
 	}
 	if err != nil {
-		return fmt.Errorf("Failed to back up to %s: %w", to, err)
+		return fmt.Errorf("Failed to back up to %s: %w", to, accessOf(c).Direct(err))
 	}
 	return nil
 }
 
+func (s *shell) backupWarning(text string) { fmt.Fprintf(s.err, "Warning: %s\n", text) }
+
+// accessOf is how a suggested command reaches the cluster that the command line names.
+func accessOf(c *cli.Context) backup.Access {
+	if !c.IsSet("address") && !c.IsSet("port") {
+		return backup.Access{}
+	}
+	list, _ := candidates(c)
+	return backup.Access{Address: strings.Join(list, ",")}
+}
+
+// targetEnv gives a suggested command the token of the other cluster, without showing it.
+func targetEnv() string {
+	if os.Getenv(targetToken) != "" {
+		return `SHEEP_TOKEN="$` + targetToken + `"`
+	}
+	file := os.Getenv(targetToken + "_FILE")
+	if own, err := nodes.Token(); file == "" && own == nil && err == nil {
+		return ""
+	}
+	if file != "" {
+		file, _ = filepath.Abs(file)
+		file = backup.Quote(file)
+	}
+	return "SHEEP_TOKEN= SHEEP_TOKEN_FILE=" + file
+}
+
 // archiveAt opens a directory, or another cluster.
-func (s *shell) archiveAt(ctx context.Context, to string, from *state.Map, f func(archive.Target) error) error {
+func (s *shell) archiveAt(ctx context.Context, to string, fresh bool, from *state.Map, f func(archive.Target) error) error {
 	host, ok := strings.CutPrefix(to, clusterScheme)
 	if !ok {
+		warning, err := archive.CheckNew(to, from)
+		switch {
+		case fresh:
+		case errors.Is(err, archive.ErrUnmounted):
+			return fmt.Errorf("%w; mount it, or add --new to begin another archive", err)
+		case warning != "":
+			s.backupWarning(warning)
+		}
 		d, err := archive.Write(to)
 		if err != nil {
 			return err
@@ -117,15 +159,16 @@ func (s *shell) archiveAt(ctx context.Context, to string, from *state.Map, f fun
 	if _, _, err := net.SplitHostPort(host); err != nil {
 		host = net.JoinHostPort(strings.Trim(host, "[]"), fmt.Sprint(defaultPort))
 	}
-	token, err := nodes.TokenIn("SHEEP_TARGET_TOKEN")
+	token, err := nodes.TokenIn(targetToken)
 	if err != nil {
 		return err
 	}
 	return clientAt(ctx, host, token, func(_ context.Context, cl *client.Client, propose proposer) error {
-		t, err := archive.NewCluster(backup.Target{Client: cl, Propose: propose}, from)
+		t, err := archive.NewCluster(backup.Target{Client: cl, Propose: propose, Warn: s.backupWarning}, from)
 		if err != nil {
 			return err
 		}
+		t.Access = backup.Access{Address: host, Env: targetEnv()}
 		return f(t)
 	})
 }
@@ -160,13 +203,13 @@ func (s *shell) backupDisks(ctx context.Context, st output.Style, run *archive.R
 	rows := []backupRow{}
 	var failed []error
 	begin, written := time.Now(), int64(0)
-	for _, name := range disks {
+	err := run.Disks(ctx, disks, func(name string, save func() (*archive.Done, error)) {
 		bars := bars{s: s, of: " " + name}
 		run.Report = bars.report
-		done, err := run.Disk(ctx, name)
+		done, err := save()
 		bars.end()
 		if ctx.Err() != nil {
-			return rows, context.Cause(ctx)
+			return
 		}
 		row := backupRow{Name: name}
 		if done != nil {
@@ -185,6 +228,9 @@ func (s *shell) backupDisks(ctx context.Context, st output.Style, run *archive.R
 			s.printf("%s: %s written, %s\n", name, units.Human(uint64(row.Written)), row.left())
 		}
 		s.out.Flush() // a run may take hours
+	})
+	if err = cmp.Or(err, context.Cause(ctx)); err != nil {
+		return rows, err
 	}
 	if st == output.Text {
 		s.printf("%d of %d VDIs backed up in %s, %s written\n", len(disks)-len(failed), len(disks), time.Since(begin).Round(time.Second), units.Human(uint64(written)))
@@ -218,7 +264,7 @@ func (s *shell) backupRestore(c *cli.Context) error {
 	}
 	dir, name, fresh := c.Args().Get(0), c.Args().Get(1), c.Args().Get(2)
 	if fresh == "" {
-		fresh = name
+		fresh = strings.TrimSuffix(name, "/")
 	}
 	if err := newName(fresh); err != nil {
 		return err
@@ -237,7 +283,7 @@ func (s *shell) backupRestore(c *cli.Context) error {
 		err = s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) (err error) {
 			bars := bars{s: s}
 			defer bars.end()
-			to := &backup.Target{Client: cl, Propose: propose, Copies: copies, Report: bars.report}
+			to := &backup.Target{Client: cl, Propose: propose, Copies: copies, Report: bars.report, Warn: s.backupWarning}
 			h, err = d.Restore(ctx, to, name, at, fresh)
 			return err
 		})
@@ -246,7 +292,7 @@ func (s *shell) backupRestore(c *cli.Context) error {
 		err = fmt.Errorf("there is a VDI %s already: give it another name: %w", fresh, fs.ErrExist)
 	}
 	if err != nil {
-		return fmt.Errorf("Failed to restore %s from %s: %w", name, dir, err)
+		return fmt.Errorf("Failed to restore %s from %s: %w", name, dir, accessOf(c).Direct(err))
 	}
 	s.printf("%s is as %s was at %s\n", fresh, name, h.Taken.Local().Format(time.DateTime))
 	return nil

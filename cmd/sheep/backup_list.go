@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io/fs"
 	"time"
@@ -20,10 +21,11 @@ type pointRow struct {
 	Size   uint64    `json:"size"`   // of the disk
 	Stored int64     `json:"stored"` // bytes of the file
 	File   string    `json:"file"`
+	Folder string    `json:"folder"` // what restore takes in place of the name, to tell namesakes apart
 }
 
-// diskArguments opens a directory of backups, and returns the disks that are meant.
-func diskArguments(c *cli.Context) (*archive.Dir, []string, error) {
+// folderArguments opens a directory of backups, and returns the folders that are meant.
+func folderArguments(c *cli.Context) (*archive.Dir, []*archive.Folder, error) {
 	if err := arguments(c, "DIR", "[NAME]"); err != nil {
 		return nil, nil, err
 	}
@@ -31,51 +33,66 @@ func diskArguments(c *cli.Context) (*archive.Dir, []string, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	if c.NArg() == 2 {
-		return d, c.Args().Tail(), nil
+	folders, err := d.Find(c.Args().Get(1))
+	return d, folders, err
+}
+
+func noBackups(c *cli.Context) error {
+	return fmt.Errorf("%s has no backups of %s: %w", c.Args().First(), cmp.Or(c.Args().Get(1), "any VDI"), fs.ErrNotExist)
+}
+
+func pointRows(f *archive.Folder, points []*archive.Point) (rows []pointRow) {
+	for _, p := range points {
+		h := p.Head
+		rows = append(rows, pointRow{f.Name, h.Taken.UTC().Format(archive.Stamp), h.Taken, h.Size, p.Bytes, p.File, f.Key + "/"})
 	}
-	disks, err := d.Disks()
-	return d, disks, err
+	return rows
 }
 
 func (s *shell) backupList(c *cli.Context) error {
-	d, disks, err := diskArguments(c)
+	_, folders, err := folderArguments(c)
 	if err != nil {
 		return err
 	}
-	late := c.Duration("late")
+	if late := c.Duration("late"); late > 0 {
+		return s.backupLate(c, folders, late)
+	}
 	rows := []pointRow{}
 	var broken []error
-	for _, disk := range disks {
-		points, err := d.Points(c.Context, disk)
-		if err != nil {
+	for _, f := range folders {
+		rows, broken = append(rows, pointRows(f, f.Points)...), append(broken, f.Broken()...)
+	}
+	if len(rows)+len(broken) == 0 {
+		return noBackups(c)
+	}
+	return cmp.Or(s.printPoints(style(c), rows), inOneLine(broken))
+}
+
+// backupLate fails unless each VDI has a recent backup that can be restored.
+func (s *shell) backupLate(c *cli.Context, folders []*archive.Folder, late time.Duration) error {
+	rows := []pointRow{}
+	var alarms []error
+	if len(folders) == 0 {
+		alarms = append(alarms, fmt.Errorf("%s has no backup", c.Args().Get(1)))
+	}
+	for _, f := range archive.Current(folders) {
+		bars := bars{s: s}
+		err := f.Verify(c.Context, bars.report)
+		if bars.end(); err != nil {
 			return err
 		}
-		bad, err := d.Broken(disk)
-		if err != nil {
-			return err
-		}
-		broken = append(broken, bad...)
-		if n := len(points); late > 0 && n > 0 {
-			if points = points[n-1:]; time.Since(points[0].Head.Taken) <= late {
-				continue
-			}
-		}
-		for _, p := range points {
-			h := p.Head
-			rows = append(rows, pointRow{disk, h.Taken.UTC().Format(archive.Stamp), h.Taken, h.Size, p.Bytes, p.File})
+		alarms = append(alarms, f.Broken()...)
+		// A backup from the future would keep the alarm quiet until then.
+		if n := len(f.Points); n == 0 {
+			alarms = append(alarms, fmt.Errorf("%s has no backup", f.Name))
+		} else if time.Since(f.Points[n-1].Head.Taken).Abs() > late {
+			rows = append(rows, pointRows(f, f.Points[n-1:])...)
 		}
 	}
-	if c.NArg() == 2 && late == 0 && len(rows)+len(broken) == 0 {
-		return fmt.Errorf("%s has no backups of %s: %w", c.Args().First(), disks[0], fs.ErrNotExist)
+	if len(rows) > 0 {
+		alarms = append(alarms, fmt.Errorf("%d VDIs have no backup that is younger than %s", len(rows), late))
 	}
-	if err := s.printPoints(style(c), rows); err != nil {
-		return err
-	}
-	if late > 0 && len(rows) > 0 {
-		broken = append(broken, fmt.Errorf("%d VDIs have no backup that is younger than %s", len(rows), late))
-	}
-	return inOneLine(broken)
+	return cmp.Or(s.printPoints(style(c), rows), inOneLine(alarms))
 }
 
 func (s *shell) printPoints(st output.Style, rows []pointRow) error {
@@ -89,6 +106,9 @@ func (s *shell) printPoints(st output.Style, rows []pointRow) error {
 			output.Fields(s.out, r.Name, r.Backup, r.Time, r.Size, r.Stored, r.File)
 			continue
 		}
+		if r.Folder != r.Name+"/" {
+			r.Name += " (" + r.Folder + ")"
+		}
 		t.Row(r.Name, r.Time.Local().Format(time.DateTime), r.Backup, units.Human(r.Size), units.Human(uint64(r.Stored)))
 	}
 	if st == output.Raw {
@@ -98,14 +118,14 @@ func (s *shell) printPoints(st output.Style, rows []pointRow) error {
 }
 
 func (s *shell) backupCheck(c *cli.Context) error {
-	d, disks, err := diskArguments(c)
+	d, folders, err := folderArguments(c)
 	if err != nil {
 		return err
 	}
 	files, bytes := 0, int64(0)
 	var broken []error
-	for _, disk := range disks {
-		bad, err := d.Check(c.Context, disk, func(p *archive.Point) {
+	for _, f := range folders {
+		bad, err := d.Check(c.Context, f.Key, func(p *archive.Point) {
 			files++
 			bytes += p.Bytes
 		})
@@ -118,9 +138,9 @@ func (s *shell) backupCheck(c *cli.Context) error {
 		return inOneLine(broken)
 	}
 	if files == 0 {
-		return fmt.Errorf("%s has no backups of %s: %w", c.Args().First(), disks[0], fs.ErrNotExist)
+		return noBackups(c)
 	}
-	s.printf("OK: %d backups of %d VDIs, %s read\n", files, len(disks), units.Human(uint64(bytes)))
+	s.printf("OK: %d backups of %d VDIs, %s read\n", files, len(folders), units.Human(uint64(bytes)))
 	return nil
 }
 

@@ -27,7 +27,8 @@ func (s *shell) vdiBackup(c *cli.Context) error {
 	name, file := c.Args().Get(0), c.Args().Get(1)
 	snap, from := c.String("snapshot"), c.String("from")
 	if snap == "" {
-		return usagef("%s: say with -s which snapshot of %s is meant; `sheep vdi snapshot %s -s TAG` takes one", c.Command.HelpName, name, name)
+		return accessOf(c).Direct(usagef("%s: say with -s which snapshot of %s is meant; %s takes one", c.Command.HelpName, name,
+			backup.Suggest("vdi snapshot", []string{name}, "-s", "TAG")))
 	}
 	toStdout := file == "" || file == "-"
 	if toStdout && terminal(s.stdout) {
@@ -152,8 +153,8 @@ func (s *shell) vdiRestore(c *cli.Context) error {
 	}
 	return s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
 		for _, file := range files {
-			if err := s.restoreFile(ctx, &backup.Target{Client: cl, Propose: propose, Copies: copies}, name, file); err != nil {
-				return fmt.Errorf("Failed to restore %s from %s: %w", name, file, err)
+			if err := s.restoreFile(ctx, &backup.Target{Client: cl, Propose: propose, Copies: copies, Warn: s.backupWarning}, name, file); err != nil {
+				return fmt.Errorf("Failed to restore %s from %s: %w", name, file, accessOf(c).Direct(err))
 			}
 		}
 		return nil

@@ -46,6 +46,9 @@
 //	changes.go             which blocks changed, as the cluster knows it
 //	save.go                from a snapshot to a stream
 //	restore.go, staged.go  from a stream to a snapshot
+//	unchanged.go           whether a restore may replace a working VDI
+//	settings.go            the VDI's settings and attributes
+//	advice.go              commands that messages suggest
 //	readback.go            what was restored is read again, and compared
 //
 // # What it promises

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
@@ -15,8 +16,8 @@ const (
 	magic  = "sheepbak"
 	format = 1
 
-	headMax  = 64 << 10 // bytes of a head, as JSON
-	extraMax = 256      // bytes beside each block
+	headMax  = 2 << 20 // bytes of a head, as JSON: room for state.AttributesMax in the shortest keys
+	extraMax = 256     // bytes beside each block
 )
 
 // Head says which snapshot a stream holds, and what it builds on.
@@ -37,6 +38,16 @@ type Head struct {
 	// Encryption, if not nil, says that the blocks are ciphertext, and holds the wrapped data key.
 	Encryption *state.Encryption `json:"encryption,omitempty"`
 
+	// VDI tells the snapshot's VDI from others, whatever they are called (see Identity). Sequence
+	// orders the backups of an archive without a clock. Older backups have neither.
+	VDI      string `json:"vdi,omitempty"`
+	Sequence uint64 `json:"sequence,omitempty"`
+
+	// Shared, Settings and Attributes are those of the working VDI when the backup was made.
+	Shared     bool              `json:"shared,omitempty"`
+	Settings   map[string]string `json:"settings,omitempty"`
+	Attributes []state.Attribute `json:"attributes,omitempty"`
+
 	Extra int      `json:"extra,omitempty"` // bytes beside each block
 	Needs []string `json:"needs,omitempty"` // what a reader has to know to make sense of the stream
 }
@@ -56,11 +67,27 @@ func (h *Head) Name() string {
 	return v.Address()
 }
 
-// same says that two heads begin the same stream.
+// same says that two heads begin streams of the same blocks.
 func (h *Head) same(other *Head) bool {
-	a, _ := json.Marshal(h)
-	b, _ := json.Marshal(other)
-	return string(a) == string(b)
+	blocks := func(h Head) string {
+		h.VDI, h.Sequence, h.Shared, h.Settings, h.Attributes = "", 0, false, nil, nil
+		b, _ := json.Marshal(h)
+		return string(b)
+	}
+	return blocks(*h) == blocks(*other)
+}
+
+// Identity names a VDI in backups: CLUSTER/NUMBER. It survives a rename and a rescue of the
+// cluster. A rollback gives the working VDI a new one, while its snapshots keep theirs.
+func Identity(m *state.Map, v *state.VDI) string {
+	return fmt.Sprintf("%s/%d", ClusterOf(m.Cluster), v.Disk)
+}
+
+// ClusterOf returns the cluster in an origin, an identity or a cluster's ID, without the part after
+// "+" that a rescue adds.
+func ClusterOf(id string) string {
+	cluster, _, _ := strings.Cut(id, "/")
+	return state.BaseIdentity(cluster)
 }
 
 func parseHead(b []byte) (*Head, error) {

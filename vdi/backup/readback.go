@@ -24,8 +24,8 @@ func (w *written) expect(c *changed) {
 
 // readBack reads from the snapshot what was written to it. So a restore does not say that it
 // succeeded because it wrote, but because the bytes are there.
-func (s *staged) readBack(ctx context.Context) error {
-	d, err := s.Client.Open(ctx, state.RestoringName(s.Name), "1", client.OpenOptions{Ciphertext: true})
+func (s *staged) readBack(ctx context.Context, snap *state.VDI) error {
+	d, err := s.Client.Open(ctx, snap.Name, number(snap), client.OpenOptions{Ciphertext: true, Identity: snap.Identity()})
 	if err != nil {
 		return err
 	}

@@ -22,20 +22,48 @@ type Target struct {
 	Copies  int // of a new VDI; 0: as the cluster was formatted
 	// Report is told what is being done, and how much of the disk that has done.
 	Report func(what string, done, size uint64)
+	// Warn, if not nil, is told of settings that could not be restored.
+	Warn func(text string)
+	// Final says that no later backup will continue the VDI. Below level 3, only such a VDI can be
+	// shared or have a snapshot rule.
+	Final bool
 }
 
-// ErrThere says that a VDI has the snapshot already.
-var ErrThere = errors.New("it has this snapshot already")
+var (
+	// ErrThere says that a VDI has the snapshot already.
+	ErrThere = errors.New("it has this snapshot already")
+	// ErrChanged says that a VDI holds writes that a restore would discard.
+	ErrChanged = errors.New("has changed")
+	// ErrSnapshotOnly says that Update added the snapshot, but left the working VDI as it was.
+	ErrSnapshotOnly = errors.New("the backup is stored as a snapshot only")
+)
 
 // Restore makes a snapshot of a VDI out of the next stream that in holds. The first backup makes
-// the VDI, too. After an error nothing has changed. ErrThere comes after the whole stream was read
-// and found good.
+// the VDI, too. After an error nothing has changed, unless the error says so. ErrThere comes after
+// the whole stream was read and found good.
 func (t *Target) Restore(ctx context.Context, name string, in *bufio.Reader) (*Head, error) {
+	return t.stage(name).run(ctx, in)
+}
+
+// Update is Restore for a copy that follows its original. A full backup becomes one more snapshot
+// of the copy. From level 3 on, a copy that is in use or has changed still gets the snapshot: the
+// error then wraps ErrSnapshotOnly and the reason.
+func (t *Target) Update(ctx context.Context, name string, in *bufio.Reader) (*Head, error) {
+	s := t.stage(name)
+	s.update = true
+	return s.run(ctx, in)
+}
+
+func (t *Target) stage(name string) *staged {
+	return &staged{Disk: staging.Disk{Client: t.Client, Propose: t.Propose, Name: name}, t: t}
+}
+
+func (s *staged) run(ctx context.Context, in *bufio.Reader) (*Head, error) {
 	r, err := NewReader(in)
 	if err != nil {
 		return nil, err
 	}
-	s := &staged{Disk: staging.Disk{Client: t.Client, Propose: t.Propose, Name: name}, t: t, head: r.Head}
+	s.head = r.Head
 	err = s.fits(ctx)
 	if errors.Is(err, ErrThere) {
 		if damaged := r.rest(); damaged != nil {
@@ -45,13 +73,17 @@ func (t *Target) Restore(ctx context.Context, name string, in *bufio.Reader) (*H
 	if err != nil {
 		return r.Head, err
 	}
+	defer s.dropScaffold(ctx)
 	if err := s.begin(ctx); err != nil {
 		return r.Head, err
 	}
 	if err := s.restore(ctx, r); err != nil {
 		return r.Head, errors.Join(err, s.Abandon(ctx))
 	}
-	return r.Head, nil
+	if s.kept != nil {
+		return r.Head, s.snapshotOnly()
+	}
+	return r.Head, s.configure(ctx)
 }
 
 // rest reads a stream to its end, and says whether it is good.
@@ -80,56 +112,31 @@ func (s *staged) fits(ctx context.Context) error {
 	if from(h.Origin) >= 0 && work != nil {
 		return ErrThere
 	}
-	if h.Base == "" {
-		if work != nil {
-			return refuse(state.Exists, "there is a VDI %s already, and this backup would be a new one: give it another name", s.Name)
-		}
-		return nil
-	}
+	s.level3 = m.AtLevel(3)
 	at := from(h.Base)
 	switch {
+	case h.Base == "" && work == nil:
+		return nil
+	case h.Base == "" && !s.update:
+		return refuse(state.Exists, "there is a VDI %s already, and this backup would be a new one: give it another name", s.Name)
 	case work == nil:
 		return refuse(state.Missing, "this backup holds what changed since %s: restore that one first", h.BaseName)
-	case at < 0:
+	case h.Base != "" && at < 0:
 		return refuse(state.Missing, "this backup holds what changed since %s, which VDI %s does not have: restore that one first", h.BaseName, s.Name)
 	case h.Tag != "" && slices.ContainsFunc(snaps, func(v *state.VDI) bool { return v.Tag == h.Tag }):
 		return refuse(state.Exists, "%s has another snapshot with the tag %s", s.Name, h.Tag)
+	case !work.Encryption.SameBlocks(h.Encryption):
+		return refuse(state.Invalid, "the backup is not encrypted as %s is", s.Name)
+	case h.Base != "":
+		s.base = snaps[at]
 	}
-	s.base, s.over = snaps[at], work
-	return s.unchanged(ctx, m)
+	s.over = work
+	return s.examine(ctx)
 }
 
 // refuse is an error of the kind that the cluster itself would give.
 func refuse(c state.Code, format string, args ...any) error {
 	return &state.Error{Code: c, Text: fmt.Sprintf(format, args...)}
-}
-
-// unchanged says whether the working VDI is as the snapshot that the stream builds on.
-func (s *staged) unchanged(ctx context.Context, m *state.Map) error {
-	if held := m.SessionsOf(s.over.Vid); len(held) > 0 {
-		return refuse(state.Busy, "VDI %s is in use by %s", s.Name, held[0].Owner)
-	}
-	same := s.over.Parent == s.base.Vid && s.over.Size == s.base.Size
-	if same {
-		d, err := s.Client.Open(ctx, s.Name, "", client.OpenOptions{ReadOnly: true, Ciphertext: true, Identity: s.over.Identity()})
-		if err != nil {
-			return err
-		}
-		defer d.Close(ctx)
-		c := changes{d: d, clean: m.Chain(s.base.Vid)}
-		err = c.each(ctx, 0, func(uint32, []run) bool {
-			same = false
-			return false
-		})
-		if err != nil {
-			return err
-		}
-	}
-	if !same {
-		return fmt.Errorf("VDI %s has changed since its snapshot %s, which this backup continues: "+
-			"`sheep vdi rollback %s -s %d` gives these changes up", s.Name, s.base.Address(), s.Name, s.base.SnapID)
-	}
-	return nil
 }
 
 // write has the stream's blocks written, some objects at a time, and notes what they ought to be.

@@ -44,6 +44,7 @@ func (s *Source) open(ctx context.Context, c *client.Client, name, snap, from st
 		return fmt.Errorf("%s is no snapshot", s.changes.d.Name())
 	}
 	s.Head = &Head{Disk: v.Name, Tag: v.Tag, Number: v.SnapID, Size: v.Size, Taken: v.Frozen, Origin: m.OriginOf(v)}
+	s.Head.describe(m, v)
 	if v.Encryption != nil {
 		s.Head.Encryption, s.Head.Needs = v.Encryption, []string{needsEncryption}
 	}

@@ -3,58 +3,105 @@ package backup
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strconv"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
 )
 
+const (
+	// scaffoldTag is the tag of a snapshot that exists only so that a restore can clone it.
+	scaffoldTag = "before-restore"
+	// commitTries bounds how often a restore examines a VDI again that others keep opening.
+	commitTries = 5
+)
+
 // staged is a disk under the name restoring/NAME, until it gets its own:
 //
-//	fits ─▶ begin ─▶ write ─▶ snapshot ─▶ read back ─▶ name
+//	fits ─▶ begin ─▶ write ─▶ snapshot ─▶ read back ─▶ name ─▶ settings
 //	           └────────┴─────────┴───────────┴─▶ abandon
 type staged struct {
 	staging.Disk
-	t    *Target
-	head *Head
-	base *state.VDI // the snapshot that the stream continues; nil: none
-	over *state.VDI // the working VDI that it takes the place of; nil: none
+	t      *Target
+	head   *Head
+	update bool // see Target.Update
+	level3 bool
+
+	base     *state.VDI // the snapshot that the stream continues; nil: none
+	over     *state.VDI // the working VDI that it takes the place of, as last examined; nil: none
+	nextSess uint64     // of the map in which over was examined
+	kept     error      // why over stays as it is; nil: it is replaced
 
 	wrote []*written
 }
 
-// begin makes the disk: a new one, or a clone of the snapshot that the stream continues.
+func number(v *state.VDI) string { return strconv.FormatUint(uint64(v.SnapID), 10) }
+
+// begin makes the disk: a new one, or a clone of a snapshot of the VDI that it continues.
 func (s *staged) begin(ctx context.Context) error {
 	if err := s.Clear(ctx); err != nil {
 		return err
 	}
 	fresh := state.RestoringName(s.Name)
-	if s.base == nil {
-		_, err := s.Do(ctx, state.Command{CreateVDI: &state.CreateVDI{Name: fresh, Size: s.head.Size, Copies: s.t.Copies, Encryption: s.head.Encryption}})
+	if s.over == nil {
+		_, err := s.Begin(ctx, state.Command{CreateVDI: &state.CreateVDI{Name: fresh, Size: s.head.Size, Copies: s.t.Copies,
+			Shared: s.head.Shared && s.takesAll(), Encryption: s.head.Encryption}})
 		return err
 	}
-	number := strconv.FormatUint(uint64(s.base.SnapID), 10)
-	if _, err := s.Do(ctx, state.Command{CloneVDI: &state.CloneVDI{Name: s.Name, Snap: number, New: fresh}}); err != nil {
+	from, err := s.parent(ctx)
+	if err != nil {
 		return err
 	}
-	if s.head.Size == s.base.Size {
-		return nil
+	v, err := s.Begin(ctx, state.Command{CloneVDI: &state.CloneVDI{Name: s.Name, Snap: number(from), New: fresh}})
+	if err != nil {
+		return err
 	}
-	if err := s.resize(ctx, fresh); err != nil {
+	if v.Parent != from.Vid {
+		err = fmt.Errorf("%s was renamed or deleted meanwhile", s.Name)
+	} else if v.Size != s.head.Size {
+		err = s.resize(ctx, v)
+	}
+	if err != nil {
 		return errors.Join(err, s.Abandon(ctx))
 	}
 	return nil
 }
 
+// parent returns the snapshot to clone. Below level 3 that must be the working VDI's own parent,
+// which examine found equal to the base. For a full stream any snapshot will do.
+func (s *staged) parent(ctx context.Context) (*state.VDI, error) {
+	if s.level3 && s.base != nil {
+		return s.base, nil
+	}
+	if v := s.Client.Map().VDI(s.over.Parent); v != nil && v.State == state.Frozen && v.Name == s.Name {
+		return v, nil
+	}
+	s.dropScaffold(ctx)
+	v, err := s.Snapshot(ctx, s.Name, scaffoldTag)
+	if err != nil {
+		return nil, err
+	}
+	return v, s.examine(ctx)
+}
+
+// dropScaffold deletes the snapshot that parent took. If that fails, the next restore does it.
+func (s *staged) dropScaffold(ctx context.Context) {
+	if v, err := s.Client.Map().Lookup(s.Name, scaffoldTag); err == nil {
+		s.Discard(ctx, v)
+	}
+}
+
 // resize gives the clone the size that the disk had when the backup was made.
-func (s *staged) resize(ctx context.Context, fresh string) error {
-	if s.head.Size > s.base.Size {
-		_, err := s.Do(ctx, state.Command{ResizeVDI: &state.ResizeVDI{Name: fresh, Size: s.head.Size}})
+func (s *staged) resize(ctx context.Context, v *state.VDI) error {
+	if s.head.Size > v.Size {
+		_, err := s.Do(ctx, state.Command{ResizeVDI: &state.ResizeVDI{Name: v.Name, Size: s.head.Size}})
 		return err
 	}
-	d, err := s.Client.Open(ctx, fresh, "", client.OpenOptions{Ciphertext: true})
+	d, err := s.Client.Open(ctx, v.Name, "", client.OpenOptions{Ciphertext: true, Identity: v.Identity()})
 	if err != nil {
 		return err
 	}
@@ -64,27 +111,105 @@ func (s *staged) resize(ctx context.Context, fresh string) error {
 
 // restore fills the disk from the stream, and gives it its name.
 func (s *staged) restore(ctx context.Context, r *Reader) error {
-	d, err := s.Client.Open(ctx, state.RestoringName(s.Name), "", client.OpenOptions{Ciphertext: true})
+	v, err := s.Own(ctx)
 	if err != nil {
 		return err
 	}
-	err = s.write(ctx, r, d)
+	d, err := s.Client.Open(ctx, v.Name, "", client.OpenOptions{Ciphertext: true, Identity: v.Identity()})
+	if err != nil {
+		return err
+	}
+	if s.over != nil && s.base == nil {
+		err = s.erase(ctx, d)
+	}
+	if err == nil {
+		err = s.write(ctx, r, d)
+	}
 	if closed := staging.Close(ctx, d); err == nil {
 		err = closed
 	}
 	if err != nil {
 		return err
 	}
-	if err := s.Freeze(ctx); err != nil {
+	if _, err := s.Own(ctx); err != nil {
 		return err
 	}
-	if err := s.readBack(ctx); err != nil {
+	snap, err := s.Snapshot(ctx, v.Name, "")
+	if err != nil {
 		return err
 	}
+	if snap.Disk != v.Disk {
+		return fmt.Errorf("%s: %w", v.Name, staging.ErrReplaced)
+	}
+	if err := s.readBack(ctx, snap); err != nil {
+		return err
+	}
+	return s.commit(ctx, snap)
+}
+
+// erase zeroes a clone that a full stream is to fill: the stream does not mention its holes.
+func (s *staged) erase(ctx context.Context, d *client.Disk) error {
+	var failed error
+	all := changes{d: d}
+	err := all.each(ctx, 0, func(index uint32, runs []run) bool {
+		s.t.Report("erasing", uint64(index)*client.ObjectSize, s.head.Size)
+		var ops []*client.Op
+		for i := range runs {
+			runs[i].data = false
+			off, n := runs[i].span(index, d.Size())
+			ops = append(ops, &client.Op{Kind: wire.KindZero, Off: off, Len: n})
+		}
+		if failed = do(ctx, d, ops...); failed == nil {
+			failed = (&written{index: index, runs: runs}).checkZeros(ctx, d)
+		}
+		return failed == nil
+	})
+	return errors.Join(err, failed)
+}
+
+// commit gives the snapshot its name. If the working VDI was opened in the meantime, it is examined
+// again.
+func (s *staged) commit(ctx context.Context, snap *state.VDI) error {
+	for try := 1; ; try++ {
+		if _, err := s.Own(ctx); err != nil {
+			return err
+		}
+		r, err := s.Do(ctx, state.Command{RestoreVDI: s.command(snap)})
+		if err == nil {
+			return s.confirm(ctx, r, snap)
+		}
+		if s.over == nil || r.Code != state.Stale && r.Code != state.Busy || try == commitTries {
+			return err
+		}
+		if again := s.examine(ctx); again != nil {
+			return again
+		}
+		if try == commitTries-1 && s.update && s.level3 {
+			s.kept = refuse(state.Busy, "%v", err)
+		}
+	}
+}
+
+func (s *staged) command(snap *state.VDI) *state.RestoreVDI {
 	cmd := &state.RestoreVDI{Name: s.Name, Tag: s.head.Tag, Origin: s.head.Origin, Taken: s.head.Taken, Encryption: s.head.Encryption}
 	if s.over != nil {
 		cmd.Gen, cmd.SessGen = s.over.Gen, s.over.SessGen
 	}
-	_, err = s.Do(ctx, state.Command{RestoreVDI: cmd})
-	return err
+	if s.level3 {
+		cmd.Staged, cmd.NextSess, cmd.SnapshotOnly = snap.Disk, s.nextSess, s.kept != nil
+	}
+	return cmd
+}
+
+// confirm checks that the snapshot that got the name is the one that was read back. Below level 3
+// the command cannot say which one it means.
+func (s *staged) confirm(ctx context.Context, r state.Result, snap *state.VDI) error {
+	m, err := s.Client.WaitMap(ctx, r.Index)
+	if err != nil {
+		return fmt.Errorf("%s is restored, but this node does not list it yet: %w", s.Name, err)
+	}
+	if v := m.VDI(r.Vid); v != nil && (v.Vid != snap.Vid || v.Gen != snap.Gen) {
+		return fmt.Errorf("another restore of %s ran at the same time, and %s holds its data: delete that snapshot, and restore again", s.Name, v.Address())
+	}
+	return nil
 }

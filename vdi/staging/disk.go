@@ -32,7 +32,12 @@ type Disk struct {
 	// Encryption, if not nil, has Make make an encrypted disk, which Keys unlock.
 	Encryption *state.Encryption
 	Keys       client.Keys
+
+	made uint64 // the identity of the VDI that Begin made; 0: none
 }
+
+// ErrReplaced says that the staging VDI is no longer the one that Begin made.
+var ErrReplaced = errors.New("it was deleted meanwhile, or another restore or import has replaced it")
 
 // Do has a command done. A refusal is an error.
 func (d *Disk) Do(ctx context.Context, cmd state.Command) (state.Result, error) {
@@ -59,7 +64,7 @@ func (d *Disk) Latest(ctx context.Context) (*state.Map, error) {
 
 // Clear deletes what an earlier try left.
 func (d *Disk) Clear(ctx context.Context) error {
-	err := d.remove(ctx, false)
+	err := d.remove(ctx, d.current(ctx), false)
 	if errors.Is(err, syscall.EBUSY) {
 		return fmt.Errorf("another restore or import of %s is under way, or was killed a moment ago: %w", d.Name, err)
 	}
@@ -67,6 +72,37 @@ func (d *Disk) Clear(ctx context.Context) error {
 		return fmt.Errorf("delete what an earlier restore or import of %s left: %w", d.Name, err)
 	}
 	return nil
+}
+
+// Begin makes the staging VDI with a CreateVDI or CloneVDI command, and remembers which VDI that
+// is. Two programs may compete for one name: later steps use Own to touch only their own VDI.
+func (d *Disk) Begin(ctx context.Context, cmd state.Command) (*state.VDI, error) {
+	r, err := d.Do(ctx, cmd)
+	if err != nil {
+		return nil, err
+	}
+	d.made = r.Index
+	if _, err := d.Client.WaitMap(ctx, r.Index); err != nil {
+		return nil, errors.Join(err, d.Abandon(ctx))
+	}
+	return d.Own(ctx)
+}
+
+// Own returns the staging VDI if it is still the one that Begin made.
+func (d *Disk) Own(ctx context.Context) (*state.VDI, error) {
+	name := state.RestoringName(d.Name)
+	if v := d.current(ctx).Working(name); v != nil && v.Identity() == d.made {
+		return v, nil
+	}
+	return nil, fmt.Errorf("%s: %w", name, ErrReplaced)
+}
+
+func (d *Disk) current(ctx context.Context) *state.Map { return Newest(ctx, d.Client) }
+
+// Newest returns the cluster's newest map, or the client's own if the leader does not answer.
+func Newest(ctx context.Context, c *client.Client) *state.Map {
+	_, m, _ := c.Lookup(ctx, state.RestoringName(""), "") // no VDI has this name, so the leader is asked
+	return m
 }
 
 // Freeze takes a snapshot of what was written.
@@ -77,8 +113,13 @@ func (d *Disk) Freeze(ctx context.Context) error {
 
 // Snapshot takes a snapshot of any disk, and tries again while not every group can take part.
 func (d *Disk) Snapshot(ctx context.Context, name, tag string) (*state.VDI, error) {
+	return d.Snapshots(ctx, []string{name}, tag)
+}
+
+// Snapshots takes snapshots of several VDIs at one moment, and returns that of the first.
+func (d *Disk) Snapshots(ctx context.Context, names []string, tag string) (*state.VDI, error) {
 	for {
-		r, err := d.Do(ctx, state.Command{CloseVDI: &state.CloseVDI{Name: name, Tag: tag}})
+		r, err := d.Do(ctx, state.Command{CloseVDI: &state.CloseVDI{Name: names[0], Tag: tag, Also: append([]string(nil), names[1:]...)}})
 		if err != nil {
 			return nil, err
 		}
@@ -91,7 +132,7 @@ func (d *Disk) Snapshot(ctx context.Context, name, tag string) (*state.VDI, erro
 		}
 		switch v := m.VDI(r.Vid); {
 		case v == nil || v.State == state.Deleted:
-			return nil, fmt.Errorf("%s was deleted meanwhile", name)
+			return nil, fmt.Errorf("%s was deleted meanwhile", names[0])
 		case v.State == state.Frozen:
 			return v, nil
 		}
@@ -103,22 +144,45 @@ func (d *Disk) Snapshot(ctx context.Context, name, tag string) (*state.VDI, erro
 	}
 }
 
-// Abandon deletes what there is of the disk.
+// Discard deletes a tagged snapshot that the program took for its own use. It may be gone already.
+func (d *Disk) Discard(ctx context.Context, snap *state.VDI) error {
+	m := d.Client.Map()
+	v := m.VDI(snap.Vid) // it may have been renamed
+	if v == nil || v.Gen != snap.Gen || v.State != state.Frozen {
+		return nil
+	}
+	_, err := d.Do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: v.Name, Snap: v.Tag}})
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("delete the snapshot %s: %w", v.Address(), err)
+	}
+	return nil
+}
+
+// Abandon deletes what there is of the disk. It leaves alone one that replaced the VDI of Begin.
 func (d *Disk) Abandon(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endTimeout)
 	defer cancel()
-	if err := d.remove(ctx, true); err != nil {
+	m := d.current(ctx)
+	if v := m.Working(state.RestoringName(d.Name)); d.made != 0 && v != nil && v.Identity() != d.made {
+		return nil
+	}
+	if err := d.remove(ctx, m, true); err != nil {
 		return fmt.Errorf("%s is left, until %s is restored or imported again: %w", state.RestoringName(d.Name), d.Name, err)
 	}
 	return nil
 }
 
-// remove deletes the disk and its snapshot, if there are any.
-func (d *Disk) remove(ctx context.Context, force bool) error {
+// remove deletes the disk and its snapshot as m has them, if there are any.
+func (d *Disk) remove(ctx context.Context, m *state.Map, force bool) error {
 	name := state.RestoringName(d.Name)
-	_, m, _ := d.Client.Lookup(ctx, name, "") // also what was made a moment ago
-	if m.Working(name) == nil && len(m.Snapshots(name)) == 0 {
+	snaps := m.Snapshots(name)
+	if m.Working(name) == nil && len(snaps) == 0 {
 		return nil
+	}
+	for _, v := range snaps {
+		if readers := m.ReadersOf(v.Vid); len(readers) > 0 && !force { // a restore verifies its data
+			return &state.Error{Code: state.Busy, Text: fmt.Sprintf("%s is read by %s", name, readers[0].Owner)}
+		}
 	}
 	_, err := d.Do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: name, Force: force, Snapshots: m.Index}})
 	return err

@@ -32,7 +32,7 @@ func (d *Disk) Make(ctx context.Context, size uint64, copies int, fill func(cont
 	if err := d.Clear(ctx); err != nil {
 		return err
 	}
-	made, err := d.Do(ctx, state.Command{CreateVDI: &state.CreateVDI{Name: state.RestoringName(d.Name), Size: size, Copies: copies, Encryption: d.Encryption}})
+	made, err := d.Begin(ctx, state.Command{CreateVDI: &state.CreateVDI{Name: state.RestoringName(d.Name), Size: size, Copies: copies, Encryption: d.Encryption}})
 	if err != nil {
 		return err
 	}
@@ -43,15 +43,7 @@ func (d *Disk) Make(ctx context.Context, size uint64, copies int, fill func(cont
 }
 
 // whole fills the disk and gives it its name.
-func (d *Disk) whole(ctx context.Context, made state.Result, fill func(context.Context, *client.Disk) error) error {
-	m, err := d.Client.WaitMap(ctx, made.Index)
-	if err != nil {
-		return err
-	}
-	v := m.VDI(made.Vid)
-	if v == nil {
-		return fmt.Errorf("%s was deleted meanwhile", state.RestoringName(d.Name))
-	}
+func (d *Disk) whole(ctx context.Context, v *state.VDI, fill func(context.Context, *client.Disk) error) error {
 	open, err := d.Client.Open(ctx, state.RestoringName(d.Name), "", client.OpenOptions{Identity: v.Identity(), Keys: d.Keys})
 	if err != nil {
 		return err

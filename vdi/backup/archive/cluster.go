@@ -2,15 +2,12 @@ package archive
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"slices"
-	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
@@ -19,8 +16,9 @@ import (
 
 // Cluster keeps backups as snapshots in another cluster. Its disks have the same names.
 type Cluster struct {
-	To backup.Target
-	id string
+	To     backup.Target
+	Access backup.Access // for the commands that errors suggest
+	id     string
 }
 
 // NewCluster returns a target. It refuses the cluster that the disks are in.
@@ -32,24 +30,34 @@ func NewCluster(to backup.Target, from *state.Map) (*Cluster, error) {
 	if m.Cluster == from.Cluster {
 		return nil, errors.New("it is the cluster that has the disks: `sheep vdi set NAME snapshots=RULE` keeps snapshots there")
 	}
-	return &Cluster{To: to, id: fmt.Sprintf("%x", sha256.Sum256([]byte(m.Cluster)))[:6]}, nil
+	return &Cluster{To: to, id: fmt.Sprintf("%x", sha256.Sum256([]byte(backup.ClusterOf(m.Cluster))))[:6]}, nil
 }
 
 func (c *Cluster) ID() string { return c.id }
 
+func (c *Cluster) admin() *staging.Disk {
+	return &staging.Disk{Client: c.To.Client, Propose: c.To.Propose}
+}
+
+// Points are the restored snapshots of a copy. Those that were taken of it there are no backups.
 func (c *Cluster) Points(ctx context.Context, disk string) (list []*Point, err error) {
 	_, m, err := c.To.Client.Lookup(ctx, disk, "")
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, err
+		return nil, c.Access.Direct(err)
 	}
 	for _, v := range m.Snapshots(disk) {
-		list = append(list, &Point{Head: &backup.Head{Disk: disk, Tag: v.Tag, Number: v.SnapID, Size: v.Size, Taken: v.Frozen, Origin: m.OriginOf(v)}})
+		if v.Origin != "" {
+			list = append(list, pointOf(m, v))
+		}
 	}
-	slices.SortStableFunc(list, func(a, b *Point) int { return cmp.Compare(a.Head.Number, b.Head.Number) })
 	return list, nil
+}
+
+func pointOf(m *state.Map, v *state.VDI) *Point {
+	return &Point{Head: &backup.Head{Disk: v.Name, Tag: v.Tag, Number: v.SnapID, Size: v.Size, Taken: v.Frozen, Origin: m.OriginOf(v)}}
 }
 
 // Put sends a backup and has it restored.
@@ -69,26 +77,28 @@ func (c *Cluster) Put(ctx context.Context, disk string, src *backup.Source, repo
 	}()
 	to := c.To
 	to.Report = report
-	h, err := to.Restore(ctx, disk, bufio.NewReaderSize(r, readBytes))
+	h, err := to.Update(ctx, disk, bufio.NewReaderSize(r, readBytes))
 	r.Close()
 	bytes := <-sent
-	if err != nil && !errors.Is(err, backup.ErrThere) {
-		return nil, err
+	if errors.Is(err, backup.ErrThere) {
+		err = nil
 	}
-	return &Point{Head: h, Bytes: bytes}, nil
+	if err != nil && !errors.Is(err, backup.ErrSnapshotOnly) {
+		return nil, c.Access.Direct(err)
+	}
+	return &Point{Head: h, Bytes: bytes}, c.Access.Direct(err)
 }
 
 // Thin deletes snapshots that runs for this cluster sent. The cluster merges what others need.
 func (c *Cluster) Thin(ctx context.Context, disk string, points []*Point, keep []bool) (left int, err error) {
-	s := staging.Disk{Client: c.To.Client, Propose: c.To.Propose}
 	left = len(points)
 	for i, p := range points {
-		if keep[i] || !strings.HasPrefix(p.Head.Tag, "backup-"+c.id+"-") {
+		v, _ := c.To.Client.Map().Lookup(disk, p.Head.Tag)
+		if keep[i] || v == nil || !c.sent(v) {
 			continue
 		}
-		_, err := s.Do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: disk, Snap: p.Head.Tag}})
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return left, err
+		if err := c.admin().Discard(ctx, v); err != nil {
+			return left, c.Access.Direct(err)
 		}
 		left--
 	}

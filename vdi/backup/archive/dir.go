@@ -123,7 +123,7 @@ func (d *Dir) Close() error {
 
 func (d *Dir) ID() string { return d.id.ID }
 
-// folder is where a disk's backups are. A name may be ".." or begin with a dot.
+// folder is the path of the folder with this key. A key may be ".." or begin with a dot.
 func (d *Dir) folder(disk string) string {
 	name := strings.ReplaceAll(disk, "%", "%25")
 	if rest, ok := strings.CutPrefix(name, "."); ok {
@@ -132,14 +132,19 @@ func (d *Dir) folder(disk string) string {
 	return filepath.Join(d.path, name)
 }
 
-// Disks are the names of the disks that have backups.
+// Disks are the keys of the folders that have backups, or wait for their first. A key is its VDI's
+// name, unless another folder had that already.
 func (d *Dir) Disks() (list []string, err error) {
 	entries, err := os.ReadDir(d.path)
 	for _, e := range entries {
 		if e.IsDir() && !strings.HasPrefix(e.Name(), ".") && e.Name() != "lost+found" {
-			name := strings.NewReplacer("%2E", ".", "%25", "%").Replace(e.Name())
-			if files, _ := filepath.Glob(escape(d.folder(name)) + "/*" + fileSuffix); len(files) > 0 {
-				list = append(list, name)
+			key := strings.NewReplacer("%2E", ".", "%25", "%").Replace(e.Name())
+			inside, err := os.ReadDir(d.folder(key))
+			if errors.Is(err, unix.EIO) {
+				return nil, err
+			}
+			if slices.ContainsFunc(inside, func(e fs.DirEntry) bool { return strings.HasSuffix(e.Name(), fileSuffix) || e.Name() == waitingFile }) {
+				list = append(list, key)
 			}
 		}
 	}
@@ -154,62 +159,14 @@ func escape(path string) string {
 // Points are the backups that can be restored. Others are there, too, if a file that they build on
 // is damaged or gone: Broken has them.
 func (d *Dir) Points(_ context.Context, disk string) ([]*Point, error) {
-	points, _, err := d.read(disk)
-	return points, err
+	f, err := d.read(disk)
+	return f.Points, err
 }
 
 // Broken says what is wrong with files of a disk that can't be restored.
 func (d *Dir) Broken(disk string) (list []error, err error) {
-	_, list, err = d.read(disk)
-	return list, err
-}
-
-func (d *Dir) read(disk string) (points []*Point, broken []error, err error) {
-	entries, err := os.ReadDir(d.folder(disk))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, nil, err
-	}
-	for _, e := range entries {
-		if !strings.HasSuffix(e.Name(), fileSuffix) {
-			continue
-		}
-		p, err := readPoint(filepath.Join(d.folder(disk), e.Name()))
-		if errors.Is(err, fs.ErrNotExist) { // a run has merged it a moment ago
-			continue
-		}
-		if err != nil {
-			broken = append(broken, err)
-			continue
-		}
-		points = append(points, p)
-	}
-	slices.SortStableFunc(points, func(a, b *Point) int {
-		return cmp.Or(a.Head.Taken.Compare(b.Head.Taken), cmp.Compare(a.Head.Number, b.Head.Number))
-	})
-	whole := slices.DeleteFunc(slices.Clone(points), func(p *Point) bool { return chain(points, p) == nil })
-	for _, p := range points {
-		if !slices.Contains(whole, p) {
-			broken = append(broken, fmt.Errorf("%s can't be restored: a backup that it builds on is gone or damaged", p.File))
-		}
-	}
-	return whole, broken, nil
-}
-
-func readPoint(file string) (*Point, error) {
-	f, err := os.Open(file)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	h, err := backup.ReadHead(f)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", file, err)
-	}
-	info, err := f.Stat()
-	if err != nil {
-		return nil, err
-	}
-	return &Point{Head: h, Bytes: info.Size(), File: file}, nil
+	f, err := d.read(disk)
+	return f.Broken(), err
 }
 
 // chain is a point with all that it builds on, oldest first; nil: something is missing.
@@ -233,9 +190,11 @@ func base(points []*Point, p *Point) *Point {
 	return nil
 }
 
+func noRoom(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
+
 // fullDisk says what to do when a file system has no room.
 func fullDisk(path string, err error) error {
-	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
+	if noRoom(err) {
 		return fmt.Errorf("%s is full: make room, or use fewer backups with --keep. Those that are there stay: %w", path, unix.ENOSPC)
 	}
 	return err
@@ -248,15 +207,4 @@ func syncDir(path string) error {
 	}
 	defer f.Close()
 	return f.Sync()
-}
-
-// check reads a file to its end.
-func (p *Point) check(ctx context.Context) error {
-	f, err := os.Open(p.File)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	_, err = backup.Check(heed{ctx, f})
-	return err
 }

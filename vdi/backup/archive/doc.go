@@ -1,22 +1,34 @@
-// Package archive keeps backups of disks up to date, in a directory or in another cluster, and
-// thins them out by a rule (package retain).
+// Package archive keeps backups of VDIs up to date, in a directory or in another cluster, and thins
+// them out by a rule (package retain).
 //
-// One run for one disk:
+// One run:
 //
-//	finish what an earlier run began ─▶ snapshot ─▶ write what changed ─▶ check it
+//	find each VDI's backups ─▶ snapshot all VDIs at one moment ─▶ then for each VDI:
+//	    finish what an earlier run began ─▶ write what changed ─▶ check it
 //	    ─▶ delete the older snapshots of this archive ─▶ thin the archive out
 //
-// Wherever it ends, the archive is whole, and the next run goes on. An archive has one snapshot in
-// the cluster, from which its next backup starts: backup-ID-TIME. If that one is gone, the next
-// backup holds everything.
+// Wherever it ends, the archive is consistent, and the next run continues. An archive has one
+// snapshot of each VDI in the cluster, from which its next backup starts: backup-ID-PLACE-TIME. If
+// that one is gone, the next backup holds everything.
+//
+// # Identity
+//
+// Backups belong to a VDI, not to a name. The newest backup records the VDI's backup.Identity. A
+// rollback changes that, but the VDI's snapshots keep the earlier ones, and they follow it through
+// a rename and never pass to a namesake. So a VDI owns the backups whose identity it or one of its
+// snapshots has. When in doubt a run starts a new series, which deletes nothing.
 //
 // # A directory
 //
-//	DIR/sheep-backup.json           its ID; locked while something writes
-//	DIR/vm/2026-12-20T101821Z.backup    a stream of package backup
+//	DIR/sheep-backup.json                        its ID; locked while something writes
+//	DIR/vm/2026-12-20T101821Z.backup             a stream of package backup
+//	DIR/vm/.2026-12-20T101821Z.backup.checked    what its last verification found (verify.go)
+//	DIR/vm.2/                                    another VDI that is called vm
+//	DIR/db/.waiting                              the name of a VDI that has no backup yet
 //
-// Streams build on each other by the origins in their heads; the names of the files are for people.
-// A stream that the rule gives up is merged into those that continue it:
+// Streams build on each other by the origins in their heads, and are ordered by the sequence
+// numbers there. The names of files and folders are for people. A stream that the rule gives up is
+// merged into those that continue it:
 //
 //	full ◀─ 10:00 ◀─ 11:00 ◀─ 12:00        10:00 and 11:00 go:   full ◀─ 12:00
 //

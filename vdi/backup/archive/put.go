@@ -43,18 +43,25 @@ func (d *Dir) Put(ctx context.Context, disk string, src *backup.Source, report R
 	if err != nil {
 		return nil, fullDisk(d.path, err)
 	}
+	if err := removeIfThere(filepath.Join(folder, waitingFile)); err != nil {
+		return nil, err
+	}
 	return readPoint(file)
 }
 
-// freeName is what a backup's file is called. Two snapshots have one time if a clock was set back.
+// freeName is what a backup's file is called. Two snapshots have one time if a clock was set back,
+// and a snapshot whose file is damaged is backed up again.
 func freeName(folder string, h *backup.Head) (string, error) {
 	name := filepath.Join(folder, stamp(h.Taken))
-	for _, file := range []string{name + fileSuffix, fmt.Sprintf("%s-%d%s", name, h.Number, fileSuffix)} {
+	file := name + fileSuffix
+	for n := h.Number; ; n++ {
 		if _, err := os.Lstat(file); errors.Is(err, os.ErrNotExist) {
 			return file, nil
+		} else if err != nil {
+			return "", err
 		}
+		file = fmt.Sprintf("%s-%d%s", name, n, fileSuffix)
 	}
-	return "", fmt.Errorf("%s%s: %w", name, fileSuffix, os.ErrExist)
 }
 
 // dropParts deletes what broken off runs left, but for one file.
@@ -62,9 +69,10 @@ func dropParts(folder, but string) error {
 	parts, err := filepath.Glob(escape(folder) + "/*" + partSuffix)
 	for _, part := range parts {
 		if part != but {
-			err = errors.Join(err, os.Remove(part))
+			err = errors.Join(err, removeIfThere(part))
 		}
 	}
+	dropVerdicts(folder)
 	return err
 }
 
@@ -80,7 +88,7 @@ func whole(part, file string, write func(f *os.File) error) error {
 	if err == nil {
 		err = f.Sync()
 	}
-	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
+	if noRoom(err) {
 		return errors.Join(err, os.Remove(part))
 	}
 	if err != nil {
@@ -95,6 +103,9 @@ func whole(part, file string, write func(f *os.File) error) error {
 	}
 	if err := os.Rename(part, file); err != nil {
 		return err
+	}
+	if info, err := f.Stat(); err == nil {
+		writeVerdict(file, info, nil)
 	}
 	return syncDir(filepath.Dir(file))
 }

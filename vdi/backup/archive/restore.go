@@ -7,34 +7,128 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
 // Restore makes a new VDI of a disk as it was: of the newest backup that is no later than a moment.
-// The VDI has one snapshot, from which the next run of this archive goes on.
+// disk is as for Find. If that backup cannot be restored, no older one takes its place. The VDI has
+// one snapshot, from which the next run of this archive goes on.
 func (d *Dir) Restore(ctx context.Context, to *backup.Target, disk string, at time.Time, name string) (*backup.Head, error) {
+	final := *to
+	final.Final = true
 	for {
-		points, broken, err := d.read(disk)
+		all, err := d.Folders()
 		if err != nil {
 			return nil, err
 		}
-		var p *Point
-		for _, is := range points {
-			if !is.Head.Taken.Truncate(time.Second).After(at) {
-				p = is
+		here := backup.ClusterOf(to.Client.Map().Cluster)
+		f, p, err := choose(called(all, disk), at, here)
+		if f == nil && err == nil {
+			f, p, err = choose(formerly(all, disk), at, here)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if f == nil {
+			return nil, fmt.Errorf("there is no backup of %s up to then: %w", disk, fs.ErrNotExist)
+		}
+		h, err := restore(ctx, &final, chain(f.Points, p), name)
+		if errors.Is(err, errChanged) {
+			continue
+		}
+		if err == nil && to.Warn != nil {
+			for _, broken := range f.Broken() {
+				to.Warn(broken.Error())
 			}
 		}
-		if p == nil {
-			why := fmt.Errorf("there is no backup of %s up to then: %w", disk, fs.ErrNotExist)
-			return nil, errors.Join(append([]error{why}, broken...)...)
+		return h, err
+	}
+}
+
+// candidate is a backup that a restore may mean, whether or not it can be restored.
+type candidate struct {
+	folder *Folder
+	loss   // err is nil if it can
+}
+
+// candidates lists the backups of folders in the order in which they were made. A file without a
+// head has only the time in its name to go by.
+func candidates(folders []*Folder) (list []candidate) {
+	var headless []candidate
+	for _, f := range folders {
+		for _, p := range f.Points {
+			list = append(list, candidate{f, loss{p, p.Head.Taken, nil}})
 		}
-		h, err := restore(ctx, to, chain(points, p), name)
-		if !errors.Is(err, errChanged) {
-			return h, err
+		for _, l := range f.lost {
+			if l.point == nil {
+				headless = append(headless, candidate{f, l})
+			} else {
+				list = append(list, candidate{f, l})
+			}
 		}
 	}
+	slices.SortStableFunc(list, func(a, b candidate) int { return order(a.point.Head, b.point.Head) })
+	for _, c := range headless {
+		at := len(list)
+		for at > 0 && !list[at-1].taken.Before(c.taken) {
+			at--
+		}
+		list = slices.Insert(list, at, c)
+	}
+	return list
+}
+
+// choose returns the backup that a moment means, or nil. A moment after all of them means the one
+// that was made last, whatever its clock said.
+func choose(folders []*Folder, at time.Time, here string) (*Folder, *Point, error) {
+	list := candidates(folders)
+	second := func(c candidate) time.Time { return c.taken.Truncate(time.Second) }
+	if slices.ContainsFunc(list, func(c candidate) bool { return !second(c).Before(at.Truncate(time.Second)) }) {
+		list = slices.DeleteFunc(list, func(c candidate) bool { return second(c).After(at) })
+		slices.SortStableFunc(list, func(a, b candidate) int { return second(a).Compare(second(b)) })
+	}
+	if n := len(list); n > 0 && second(list[n-1]).Equal(at.Truncate(time.Second)) { // as a listing names it
+		exact := slices.DeleteFunc(slices.Clone(list), func(c candidate) bool { return !second(c).Equal(second(list[n-1])) || c.err != nil })
+		if len(exact) > 0 {
+			list = exact
+		}
+	}
+	list, err := oneCluster(list, here)
+	if len(list) == 0 || err != nil {
+		return nil, nil, err
+	}
+	c := list[len(list)-1]
+	if c.err == nil {
+		return c.folder, c.point, nil
+	}
+	for _, older := range slices.Backward(list) {
+		if older.err == nil {
+			return nil, nil, fmt.Errorf("the newest backup cannot be restored: %w; `--at %s` restores an older one", c.err, stamp(older.taken))
+		}
+	}
+	return nil, nil, fmt.Errorf("no backup up to then can be restored: %w: %w", c.err, fs.ErrNotExist)
+}
+
+// oneCluster narrows backups of namesakes in several clusters to those of the cluster here.
+func oneCluster(list []candidate, here string) ([]candidate, error) {
+	clusters := map[string]bool{}
+	var keys []string
+	for _, c := range list {
+		if key := backup.Quote(c.folder.Key + "/"); c.folder.cluster() != "" && !slices.Contains(keys, key) {
+			clusters[c.folder.cluster()], keys = true, append(keys, key)
+		}
+	}
+	switch {
+	case len(clusters) < 2:
+		return list, nil
+	case !clusters[here]:
+		return nil, fmt.Errorf("VDIs of several clusters have this name: in its place, name one of the folders %s", strings.Join(keys, " "))
+	}
+	return slices.DeleteFunc(list, func(c candidate) bool { return c.folder.cluster() != here }), nil
 }
 
 // restore gives the target one stream of all files together.
@@ -43,20 +137,4 @@ func restore(ctx context.Context, to *backup.Target, list []*Point, name string)
 	defer r.Close()
 	go func() { w.CloseWithError(merge(ctx, w, list)) }()
 	return to.Restore(ctx, name, bufio.NewReaderSize(r, readBytes))
-}
-
-// Check reads all backups of a disk, and says what is wrong with them. f is told of each file that
-// is looked at.
-func (d *Dir) Check(ctx context.Context, disk string, f func(*Point)) (broken []error, err error) {
-	points, broken, err := d.read(disk)
-	for _, p := range points {
-		if ctx.Err() != nil {
-			return broken, context.Cause(ctx)
-		}
-		f(p)
-		if err := p.check(ctx); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			broken = append(broken, fmt.Errorf("%s: %w", p.File, err))
-		}
-	}
-	return broken, err
 }

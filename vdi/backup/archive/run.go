@@ -4,10 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"slices"
 	"strconv"
-	"strings"
+	"syscall"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
@@ -22,6 +21,9 @@ type Point struct {
 	Head  *backup.Head
 	Bytes int64  // of its file
 	File  string // or "": it is in a cluster
+
+	verified bool  // the file has not changed since it was read to its end
+	damage   error // what that found
 }
 
 // Target is what keeps backups.
@@ -30,7 +32,8 @@ type Target interface {
 	ID() string
 	// Points are the backups of a disk that can be restored, oldest first.
 	Points(ctx context.Context, disk string) ([]*Point, error)
-	// Put adds a backup. Without an error it is durable and was read again.
+	// Put adds a backup. Without an error, or with backup.ErrSnapshotOnly, it is durable and was
+	// read again.
 	Put(ctx context.Context, disk string, src *backup.Source, report Report) (*Point, error)
 	// Thin removes the points that need not be kept. All others can be restored as before, at every
 	// moment and after an error. It returns how many are left.
@@ -48,6 +51,7 @@ type Run struct {
 	To      Target
 	Keep    retain.Rule
 	Report  Report
+	Warn    func(text string) // is told of problems that the run got around; may be nil
 }
 
 // Done says what a run did for one disk.
@@ -57,42 +61,144 @@ type Done struct {
 	Points int   // that can be restored
 }
 
-// prefix begins the tags of the archive's snapshots.
-func (r *Run) prefix() string { return "backup-" + r.To.ID() + "-" }
+// job is the part of a run for one VDI.
+type job struct {
+	*Subject
+	pending *state.VDI // a snapshot that an earlier run did not finish; nil: none
+	snap    *state.VDI // this run's
+	done    Done
+}
 
-// own are the snapshots that runs for this archive made, oldest first.
-func (r *Run) own(m *state.Map, disk string) []*state.VDI {
-	return slices.DeleteFunc(slices.Clone(m.Snapshots(disk)), func(v *state.VDI) bool { return !strings.HasPrefix(v.Tag, r.prefix()) })
+func healthy(jobs []*job) []*job {
+	return slices.DeleteFunc(slices.Clone(jobs), func(j *job) bool { return j.Err != nil })
 }
 
 // Disk takes a snapshot of a disk and backs it up.
-func (r *Run) Disk(ctx context.Context, disk string) (*Done, error) {
-	points, err := r.To.Points(ctx, disk)
-	if err != nil {
-		return nil, err
+func (r *Run) Disk(ctx context.Context, disk string) (done *Done, err error) {
+	failed := r.Disks(ctx, []string{disk}, func(_ string, save func() (*Done, error)) { done, err = save() })
+	return done, errors.Join(err, failed)
+}
+
+// Disks takes snapshots of VDIs at one moment. Then it calls each for one VDI after the other, with
+// the function that backs it up. One VDI's failure does not affect the others. Disks also deletes
+// the archive's snapshots of VDIs that no longer exist.
+func (r *Run) Disks(ctx context.Context, names []string, each func(name string, save func() (*Done, error))) error {
+	m := staging.Newest(ctx, r.Client)
+	r.sweep(ctx, m)
+	var jobs []*job
+	var found []*Subject
+	for _, name := range names {
+		v := newSubject(m, name)
+		if jobs = append(jobs, &job{Subject: v}); v.Err == nil {
+			found = append(found, v)
+		}
 	}
-	_, m, err := r.Client.Lookup(ctx, disk, "")
-	if err != nil {
-		return nil, err
+	if err := r.locator().Locate(ctx, found, r.warn); err != nil {
+		return err
 	}
-	done := new(Done)
-	if own := r.own(m, disk); len(own) > 0 {
-		// An earlier run may have ended after the snapshot. Perhaps most of it is written.
-		if last := own[len(own)-1]; !has(points, m.OriginOf(last)) {
-			if points, err = r.save(ctx, last, points, done); err != nil {
+	for _, j := range healthy(jobs) {
+		j.Err = r.findPending(ctx, j)
+	}
+	r.snapshot(ctx, healthy(jobs))
+	for _, j := range jobs {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		each(j.Name, func() (*Done, error) { return r.backUp(ctx, j) })
+	}
+	return nil
+}
+
+func (r *Run) admin() *staging.Disk { return &staging.Disk{Client: r.Client, Propose: r.Propose} }
+
+func (r *Run) warn(text string) {
+	if r.Warn != nil {
+		r.Warn(text)
+	}
+}
+
+// sweep deletes the archive's snapshots that have outlived their VDIs. No backup will continue
+// them, and they hold all their VDIs' space.
+func (r *Run) sweep(ctx context.Context, m *state.Map) {
+	for _, v := range m.VDIs {
+		if r.owns(v) && m.Outlived(v) {
+			if err := r.admin().Discard(ctx, v); err != nil && ctx.Err() == nil {
+				r.warn(err.Error())
+			}
+		}
+	}
+}
+
+// findPending finds the snapshots that earlier runs took and did not back up. It keeps the oldest,
+// of which most may be written already, and deletes the others. So failing runs fill no cluster.
+func (r *Run) findPending(ctx context.Context, j *job) error {
+	points, err := r.To.Points(ctx, j.Key)
+	if err != nil {
+		return err
+	}
+	for _, v := range slices.Backward(j.snaps) {
+		if has(points, j.m.OriginOf(v)) {
+			break
+		}
+		if !r.owns(v) || v.Origin != "" {
+			continue
+		}
+		if j.pending != nil {
+			if err := r.admin().Discard(ctx, j.pending); err != nil {
+				return err
+			}
+		}
+		j.pending = v
+	}
+	return nil
+}
+
+func has(points []*Point, origin string) bool {
+	return slices.ContainsFunc(points, func(p *Point) bool { return p.Head.Origin == origin })
+}
+
+// backUp saves a job's snapshots, and thins out its backups.
+func (r *Run) backUp(ctx context.Context, j *job) (*Done, error) {
+	if j.Err != nil {
+		return nil, j.Err
+	}
+	if j.pending != nil {
+		// It may never succeed, for instance because of a bad block that was overwritten since.
+		if err := r.save(ctx, j, j.pending); err != nil && !errors.Is(err, backup.ErrSnapshotOnly) {
+			if ctx.Err() != nil {
+				return nil, err
+			}
+			r.warn(fmt.Sprintf("%s: the unfinished backup of %s is given up: %v", j.Name, stamp(j.pending.Frozen), err))
+			if err := r.admin().Discard(ctx, j.pending); err != nil {
 				return nil, err
 			}
 		}
 	}
-	snap, err := r.snapshot(ctx, disk)
-	if err != nil {
-		return nil, fmt.Errorf("take a snapshot: %w", err)
+	saved := r.save(ctx, j, j.snap)
+	if saved != nil && !errors.Is(saved, backup.ErrSnapshotOnly) {
+		return nil, saved
 	}
-	if points, err = r.save(ctx, snap, points, done); err != nil {
+	if errors.Is(saved, syscall.EBUSY) { // the next run brings the copy up to date
+		r.warn(fmt.Sprintf("%s: %v", j.Name, saved))
+		saved = nil
+	}
+	if err := r.forget(ctx, j.snap); err != nil {
 		return nil, err
 	}
-	if err := r.forget(ctx, snap); err != nil {
-		return nil, err
+	switch _, err := r.thin(ctx, j); {
+	case errors.Is(err, errUnmerged):
+		r.warn(fmt.Sprintf("%s: %v", j.Name, err))
+	case err != nil:
+		return &j.done, fmt.Errorf("it is backed up, but older backups could not be thinned out: %w", err)
+	}
+	return &j.done, saved
+}
+
+// thin applies the rule, and reports whether any backup went.
+func (r *Run) thin(ctx context.Context, j *job) (fewer bool, err error) {
+	points, err := r.To.Points(ctx, j.Key)
+	if err != nil || len(points) == 0 {
+		return false, err
 	}
 	times := make([]time.Time, len(points))
 	for i, p := range points {
@@ -100,60 +206,56 @@ func (r *Run) Disk(ctx context.Context, disk string) (*Done, error) {
 	}
 	keep := r.Keep.Keep(time.Now(), times)
 	keep[len(keep)-1] = true // the next backup continues it
-	done.Points, err = r.To.Thin(ctx, disk, points, keep)
-	if err != nil {
-		return done, fmt.Errorf("it is backed up, but older backups could not be thinned out: %w", err)
-	}
-	return done, nil
+	r.locator().Pin(j.Subject, points, keep)
+	j.done.Points, err = r.To.Thin(ctx, j.Key, points, keep)
+	return j.done.Points < len(points), err
 }
 
-func has(points []*Point, origin string) bool {
-	return slices.ContainsFunc(points, func(p *Point) bool { return p.Head.Origin == origin })
-}
-
-// snapshot takes the archive's next snapshot. Its tag has the time to the second.
-func (r *Run) snapshot(ctx context.Context, disk string) (*state.VDI, error) {
-	s := staging.Disk{Client: r.Client, Propose: r.Propose, Name: disk}
-	for {
-		v, err := s.Snapshot(ctx, disk, r.prefix()+stamp(time.Now()))
-		if !errors.Is(err, fs.ErrExist) {
-			return v, err
-		}
-		select {
-		case <-time.After(time.Second):
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
+// save backs a snapshot up. If the target is full, it applies the rule first and tries again.
+func (r *Run) save(ctx context.Context, j *job, snap *state.VDI) error {
+	err := r.put(ctx, j, snap)
+	if noRoom(err) {
+		if fewer, _ := r.thin(ctx, j); fewer {
+			err = r.put(ctx, j, snap)
 		}
 	}
+	return err
 }
 
-// Stamp is the form of a time, in UTC, that names files and snapshots.
-const Stamp = "2006-01-02T150405Z"
-
-func stamp(t time.Time) string { return t.UTC().Format(Stamp) }
-
-// save backs a snapshot up: what changed since the newest one beneath it that the archive has.
-func (r *Run) save(ctx context.Context, snap *state.VDI, points []*Point, done *Done) ([]*Point, error) {
-	src, err := backup.Open(ctx, r.Client, snap.Name, number(snap), r.base(snap, points))
+// put writes what changed since the newest snapshot beneath snap that the archive has.
+func (r *Run) put(ctx context.Context, j *job, snap *state.VDI) error {
+	bases, err := r.locator().Bases(ctx, j.Subject, r.Report)
 	if err != nil {
-		return nil, err
+		return err
+	}
+	m := r.Client.Map()
+	now := m.VDI(snap.Vid) // it may have been renamed
+	if now == nil || now.Gen != snap.Gen || now.State != state.Frozen {
+		return errReplaced
+	}
+	src, err := backup.Open(ctx, r.Client, now.Name, number(now), baseOf(m, now, bases))
+	if err != nil {
+		return err
 	}
 	defer src.Close(context.WithoutCancel(ctx))
-	p, err := r.To.Put(ctx, snap.Name, src, r.Report)
-	if err != nil {
-		return nil, err
+	if src.Head.Origin != m.OriginOf(now) {
+		return errReplaced
 	}
-	done.Bytes += p.Bytes
-	done.Full = done.Full || p.Head.Base == ""
-	return append(points, p), nil
+	j.Sequence++
+	src.Head.Sequence = j.Sequence
+	p, err := r.To.Put(ctx, j.Key, src, r.Report)
+	if p != nil {
+		j.done.Bytes += p.Bytes
+		j.done.Full = j.done.Full || p.Head.Base == ""
+	}
+	return err
 }
 
-// base is the snapshot that the next backup continues; "": it holds everything.
-func (r *Run) base(snap *state.VDI, points []*Point) string {
-	m := r.Client.Map()
+// baseOf is the snapshot that the next backup continues; "": it holds everything.
+func baseOf(m *state.Map, snap *state.VDI, bases []*Point) string {
 	for _, a := range m.Chain(snap.Vid) {
 		v := m.VDI(a.Vid)
-		if v != nil && v.Vid != snap.Vid && v.State == state.Frozen && v.Name == snap.Name && has(points, m.OriginOf(v)) {
+		if v != nil && v.Vid != snap.Vid && v.State == state.Frozen && v.Name == snap.Name && has(bases, m.OriginOf(v)) {
 			return number(v)
 		}
 	}
@@ -162,17 +264,39 @@ func (r *Run) base(snap *state.VDI, points []*Point) string {
 
 func number(v *state.VDI) string { return strconv.FormatUint(uint64(v.SnapID), 10) }
 
-// forget deletes the archive's snapshots but for this one.
+// forget deletes the archive's snapshots of a VDI that are older than this one.
 func (r *Run) forget(ctx context.Context, last *state.VDI) error {
-	s := staging.Disk{Client: r.Client, Propose: r.Propose}
-	for _, v := range r.own(r.Client.Map(), last.Name) {
-		if v.Vid == last.Vid {
-			continue
-		}
-		_, err := s.Do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: v.Name, Snap: number(v)}})
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("delete the snapshot %s: %w", v.Address(), err)
+	m := r.Client.Map()
+	if last = m.VDI(last.Vid); last == nil || last.State != state.Frozen {
+		return nil
+	}
+	for _, v := range m.Snapshots(last.Name) {
+		if r.owns(v) && v.SnapID < last.SnapID {
+			if err := r.admin().Discard(ctx, v); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
+}
+
+func (r *Run) locator() Locator {
+	if l, ok := r.To.(Locator); ok {
+		return l
+	}
+	return byName{r.To}
+}
+
+// byName is the Locator of a Target that has none.
+type byName struct{ Target }
+
+// nowhere is the Place of an archive that is no directory.
+const nowhere = "00000000"
+
+func (byName) Place() string                                          { return nowhere }
+func (byName) Locate(context.Context, []*Subject, func(string)) error { return nil }
+func (byName) Pin(*Subject, []*Point, []bool)                         {}
+
+func (t byName) Bases(ctx context.Context, v *Subject, _ Report) ([]*Point, error) {
+	return t.Points(ctx, v.Key)
 }

@@ -2,12 +2,14 @@ package archive
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"slices"
+	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
@@ -25,36 +27,66 @@ func (d *Dir) Thin(ctx context.Context, disk string, points []*Point, keep []boo
 			}
 		}
 	}
-	left = len(points)
-	for _, p := range points {
-		if !stays[p] {
+	// Files are deleted as early as possible, and the small merges come first: each makes room.
+	rest, err := removeUnneeded(points, stays)
+	var full error
+	for _, p := range slices.Backward(points) {
+		if err != nil || !stays[p] {
 			continue
 		}
-		if err := d.mergeInto(ctx, points, p, stays); err != nil {
-			return left, fullDisk(d.path, err)
+		list := merged(rest, p, stays)
+		if err = d.mergeInto(ctx, list); noRoom(err) { // the oldest file is usually the largest
+			full, stays[list[0]] = errUnmerged, true
+			if err = d.mergeInto(ctx, list[1:]); noRoom(err) || errors.Is(err, backup.ErrShrunk) {
+				err = nil
+			}
+		}
+		if err == nil {
+			rest, err = removeUnneeded(rest, stays)
 		}
 	}
-	gone := slices.DeleteFunc(slices.Clone(points), func(p *Point) bool { return stays[p] })
-	slices.SortFunc(gone, func(a, b *Point) int { return len(chain(points, b)) - len(chain(points, a)) })
-	for _, p := range gone { // none before those that build on it
-		if err := os.Remove(p.File); err != nil {
-			return left, err
-		}
-		left--
-	}
-	return left, syncDir(d.folder(disk))
+	return len(rest), cmp.Or(err, syncDir(d.folder(disk)), full)
 }
 
-// mergeInto has a backup hold also what those hold that go and that it builds on.
-func (d *Dir) mergeInto(ctx context.Context, points []*Point, p *Point, stays map[*Point]bool) error {
+// errUnmerged says that more backups are left than the rule wants.
+var errUnmerged = fmt.Errorf("old backups stay, because there is no room to merge them: %w", syscall.ENOSPC)
+
+// removeUnneeded deletes the files that go and that nothing builds on, and returns the others.
+func removeUnneeded(points []*Point, stays map[*Point]bool) (rest []*Point, err error) {
+	rest = slices.Clone(points)
+	for {
+		needed := map[*Point]bool{}
+		for _, p := range rest {
+			needed[base(rest, p)] = true
+		}
+		i := slices.IndexFunc(rest, func(p *Point) bool { return !stays[p] && !needed[p] })
+		if i < 0 {
+			return rest, nil
+		}
+		if err := os.Remove(rest[i].File); err != nil {
+			return rest, err
+		}
+		os.Remove(verdictFile(rest[i].File))
+		rest = slices.Delete(rest, i, i+1)
+	}
+}
+
+// merged lists a backup that stays with those beneath it that go, oldest first.
+func merged(points []*Point, p *Point, stays map[*Point]bool) []*Point {
 	list := []*Point{p}
 	for b := base(points, p); b != nil && !stays[b]; b = base(points, b) {
 		list = append(list, b)
 	}
-	if len(list) == 1 {
+	slices.Reverse(list)
+	return list
+}
+
+// mergeInto has the last backup of a chain hold also what the others hold.
+func (d *Dir) mergeInto(ctx context.Context, list []*Point) error {
+	if len(list) < 2 {
 		return nil
 	}
-	slices.Reverse(list)
+	p := list[len(list)-1]
 	part := p.File + partSuffix
 	err := whole(part, p.File, func(f *os.File) error {
 		if err := f.Truncate(0); err != nil {
@@ -62,12 +94,17 @@ func (d *Dir) mergeInto(ctx context.Context, points []*Point, p *Point, stays ma
 		}
 		return merge(ctx, f, list)
 	})
+	if damage(err) { // so that the next run does not build on it
+		for _, q := range list {
+			q.verify(ctx)
+		}
+	}
 	if err != nil {
 		return errors.Join(err, removeIfThere(part))
 	}
-	merged, err := readPoint(p.File)
+	now, err := readPoint(p.File)
 	if err == nil {
-		*p = *merged
+		*p = *now
 	}
 	return err
 }

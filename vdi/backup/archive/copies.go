@@ -1,0 +1,167 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
+	"github.com/sheepdog-go/sheepdog/vdi/staging"
+)
+
+// Locate finds each VDI's copy, and gives it the VDI's name. The copy of an earlier VDI of that
+// name is renamed and stays.
+func (c *Cluster) Locate(ctx context.Context, vdis []*Subject, warn func(string)) error {
+	m := staging.Newest(ctx, c.To.Client)
+	marked := map[string][]*state.VDI{}
+	for _, w := range m.VDIs {
+		if m.Working(w.Name) == w {
+			marked[backup.Original(w)] = append(marked[backup.Original(w)], w)
+		}
+	}
+	for _, v := range vdis {
+		v.Err = c.Access.Direct(c.locate(ctx, v, c.copyOf(m, marked, v), warn))
+	}
+	return nil
+}
+
+// copyOf returns the working VDI of a VDI's copy, or nil. marked are all by backup.Original.
+func (c *Cluster) copyOf(m *state.Map, marked map[string][]*state.VDI, v *Subject) *state.VDI {
+	var found *state.VDI
+	for _, id := range v.identities() {
+		for _, w := range marked[id] {
+			last := backup.LastRestored(m, w)
+			if (last == nil || v.confirms(pointOf(m, last).Head)) && (found == nil || w.Name == v.Name) {
+				found = w
+			}
+		}
+	}
+	// Copies from older releases have no mark, and a restored VDI has a new identity. Either shares
+	// a snapshot with its copy.
+	shares := func(w *state.VDI, also func(mine *state.VDI) bool) bool {
+		return slices.ContainsFunc(m.Snapshots(w.Name), func(s *state.VDI) bool {
+			mine := v.snapshotOf(pointOf(m, s).Head)
+			return mine != nil && also(mine)
+		})
+	}
+	if w := m.Working(v.Name); w != nil && w != found && shares(w, func(mine *state.VDI) bool {
+		return mine.Origin == "" || !lives(v.m, &backup.Head{VDI: backup.Original(w)})
+	}) {
+		return w
+	}
+	for _, w := range marked[""] {
+		if found == nil && shares(w, func(mine *state.VDI) bool { return mine.Origin == "" && c.sent(mine) }) {
+			found = w
+		}
+	}
+	return found
+}
+
+// sent reports whether a snapshot is one of a run to this cluster.
+func (c *Cluster) sent(v *state.VDI) bool { return strings.HasPrefix(v.Tag, "backup-"+c.id+"-") }
+
+// locate sets the key of a VDI. own is its copy, or nil.
+func (c *Cluster) locate(ctx context.Context, v *Subject, own *state.VDI, warn func(string)) error {
+	if own != nil {
+		own = c.To.Client.Map().Disk(own.Name, own.Identity()) // it may have made way for another
+	}
+	if own == nil {
+		return c.vacate(ctx, v, warn)
+	}
+	if v.Key = own.Name; own.Name == v.Name {
+		return nil
+	}
+	err := c.To.Unchanged(ctx, own.Name)
+	if errors.Is(err, backup.ErrChanged) { // somebody has taken the copy for other work
+		v.Key = v.Name
+		return c.vacate(ctx, v, warn)
+	}
+	if err == nil {
+		err = c.vacate(ctx, v, warn)
+	}
+	if err == nil {
+		err = c.rename(ctx, own.Name, v.Name)
+	}
+	if err != nil {
+		warn(fmt.Sprintf("the copy of %s keeps the name %s: %v", v.Name, own.Name, c.Access.Direct(err)))
+		return nil
+	}
+	v.Key = v.Name
+	return nil
+}
+
+// vacate frees a VDI's name in the other cluster. It renames only an unused and unchanged copy from
+// the VDI's own cluster: anything else may be at work under that name.
+func (c *Cluster) vacate(ctx context.Context, v *Subject, warn func(string)) error {
+	m := c.To.Client.Map()
+	w := m.Working(v.Name)
+	if w == nil {
+		return nil
+	}
+	aside := v.Name
+	for n := 2; m.Newest(aside) != nil || v.m.Working(aside) != nil; n++ {
+		aside = numbered(v.Name, n)
+	}
+	from := backup.Original(w)
+	if last := backup.LastRestored(m, w); from == "" && last != nil && c.sent(last) {
+		from = last.Origin
+	}
+	if backup.ClusterOf(from) != backup.ClusterOf(v.m.Cluster) || c.To.Unchanged(ctx, v.Name) != nil {
+		return fmt.Errorf("the other cluster has a different VDI of this name: %s makes way: %w",
+			backup.Suggest("vdi rename", []string{v.Name, aside}), fs.ErrExist)
+	}
+	if err := c.rename(ctx, v.Name, aside); err != nil {
+		return err
+	}
+	warn(fmt.Sprintf("the other cluster's %s is the copy of another VDI: it is called %s now", v.Name, aside))
+	return nil
+}
+
+func (c *Cluster) rename(ctx context.Context, name, to string) error {
+	r, err := c.admin().Do(ctx, state.Command{RenameVDI: &state.RenameVDI{Name: name, New: to}})
+	if err == nil {
+		_, err = c.To.Client.WaitMap(ctx, r.Index)
+	}
+	if err != nil {
+		return fmt.Errorf("rename %s in the other cluster: %w", name, err)
+	}
+	return nil
+}
+
+// Place is the same for all clusters: their ID tells them apart.
+func (c *Cluster) Place() string { return nowhere }
+
+// Bases are the snapshots of the copy. Below level 3 a backup can continue only one that the
+// working VDI still equals.
+func (c *Cluster) Bases(ctx context.Context, v *Subject, _ Report) (list []*Point, err error) {
+	m := staging.Newest(ctx, c.To.Client)
+	work := m.Working(v.Key)
+	if work == nil {
+		return nil, nil
+	}
+	last := backup.LastRestored(m, work)
+	for _, s := range m.Snapshots(v.Key) {
+		beneath := slices.Contains(m.Chain(work.Vid), state.VidGen{Vid: s.Vid, Gen: s.Gen})
+		if m.AtLevel(3) || beneath && (last == nil || s.SnapID >= last.SnapID) {
+			list = append(list, pointOf(m, s))
+		}
+	}
+	return list, nil
+}
+
+// Pin keeps the snapshot that the copy's working VDI stands on: it shows whether that has changed.
+func (c *Cluster) Pin(v *Subject, points []*Point, keep []bool) {
+	v.pinOtherClusters(points, keep)
+	m := c.To.Client.Map()
+	if work := m.Working(v.Key); work != nil {
+		if last := backup.LastRestored(m, work); last != nil {
+			for i, p := range points {
+				keep[i] = keep[i] || p.Head.Origin == last.Origin
+			}
+		}
+	}
+}

@@ -1,0 +1,197 @@
+package archive
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
+)
+
+// waitingFile holds the name of a VDI whose first backup has not succeeded yet.
+const waitingFile = ".waiting"
+
+// Folder holds the backups of one VDI.
+type Folder struct {
+	Key    string   // see Dir.Disks
+	Name   string   // of the VDI at its latest backup
+	Points []*Point // that can be restored, oldest first
+
+	heads []*Point // all files whose head can be read, oldest first
+	lost  []loss
+}
+
+// loss is a backup that cannot be restored.
+type loss struct {
+	point *Point    // nil: its head cannot be read
+	taken time.Time // from the head, or else from the file's name
+	err   error
+}
+
+// Broken says what is wrong with the files that cannot be restored.
+func (f *Folder) Broken() (list []error) {
+	for _, l := range f.lost {
+		list = append(list, l.err)
+	}
+	return list
+}
+
+// latest is the head of the last backup that was made, or nil.
+func (f *Folder) latest() *backup.Head {
+	if len(f.heads) == 0 {
+		return nil
+	}
+	return f.heads[len(f.heads)-1].Head
+}
+
+// cluster is the one that made the last backup, or "".
+func (f *Folder) cluster() string {
+	if h := f.latest(); h != nil {
+		return backup.ClusterOf(h.Origin)
+	}
+	return ""
+}
+
+// order compares two backups by when they were made. Clocks decide only between backups without a
+// sequence number from different clusters.
+func order(a, b *backup.Head) int {
+	clusterA, genA := splitOrigin(a.Origin)
+	clusterB, genB := splitOrigin(b.Origin)
+	if clusterA == clusterB && (a.Sequence == 0 || b.Sequence == 0) {
+		return cmp.Or(cmp.Compare(genA, genB), cmp.Compare(a.Sequence, b.Sequence))
+	}
+	return cmp.Or(cmp.Compare(a.Sequence, b.Sequence), a.Taken.Compare(b.Taken))
+}
+
+// Folders returns all folders by their VDIs' names. Of namesakes the latest comes last.
+func (d *Dir) Folders() ([]*Folder, error) {
+	keys, err := d.Disks()
+	if err != nil {
+		return nil, err
+	}
+	var list []*Folder
+	for _, key := range keys {
+		f, err := d.read(key)
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, f)
+	}
+	slices.SortStableFunc(list, func(a, b *Folder) int {
+		if a.Name != b.Name || a.latest() == nil || b.latest() == nil {
+			return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(len(b.heads), len(a.heads)))
+		}
+		return order(a.latest(), b.latest())
+	})
+	return list, nil
+}
+
+// Find returns the folders of the VDIs that are called name, or else of those that once were. A
+// name that ends with a slash means the folder with that key. "" means all.
+func (d *Dir) Find(name string) ([]*Folder, error) {
+	all, err := d.Folders()
+	if list := called(all, name); len(list) > 0 || err != nil {
+		return list, err
+	}
+	return formerly(all, name), nil
+}
+
+func called(all []*Folder, name string) []*Folder {
+	return slices.DeleteFunc(slices.Clone(all), func(f *Folder) bool { return name != "" && f.Name != name && f.Key+"/" != name })
+}
+
+func formerly(all []*Folder, name string) []*Folder {
+	return slices.DeleteFunc(slices.Clone(all), func(f *Folder) bool {
+		return !slices.ContainsFunc(f.heads, func(p *Point) bool { return p.Head.Disk == name })
+	})
+}
+
+// Current omits the folders of deleted or renamed VDIs whose name a later VDI of the same cluster
+// has. folders are in the order of Folders.
+func Current(folders []*Folder) (list []*Folder) {
+	for i, f := range folders {
+		if !slices.ContainsFunc(folders[i+1:], func(g *Folder) bool { return g.Name == f.Name && g.cluster() == f.cluster() }) {
+			list = append(list, f)
+		}
+	}
+	return list
+}
+
+// read reads the heads of a folder's files. The Folder is never nil.
+func (d *Dir) read(key string) (*Folder, error) {
+	f := &Folder{Key: key, Name: key}
+	entries, err := os.ReadDir(d.folder(key))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return f, err
+	}
+	for _, e := range entries {
+		if !strings.HasSuffix(e.Name(), fileSuffix) {
+			continue
+		}
+		switch p, err := readPoint(filepath.Join(d.folder(key), e.Name())); {
+		case errors.Is(err, fs.ErrNotExist): // a run has merged it a moment ago
+		case err != nil:
+			taken, _ := time.Parse(Stamp, e.Name()[:min(len(e.Name()), len(Stamp))])
+			f.lost = append(f.lost, loss{taken: taken, err: err})
+		default:
+			f.heads = append(f.heads, p)
+		}
+	}
+	slices.SortStableFunc(f.heads, func(a, b *Point) int { return order(a.Head, b.Head) })
+	if h := f.latest(); h != nil {
+		f.Name = h.Disk
+	} else if name, _ := os.ReadFile(filepath.Join(d.folder(key), waitingFile)); len(name) > 0 {
+		f.Name = string(name)
+	}
+	f.sortOut()
+	return f, nil
+}
+
+// sortOut divides the files into those that can be restored and the others.
+func (f *Folder) sortOut() {
+	f.Points, f.lost = nil, slices.DeleteFunc(f.lost, func(l loss) bool { return l.point != nil })
+	good, origins := map[*Point]bool{}, map[string]bool{"": true}
+	for more := true; more; {
+		more = false
+		for _, p := range f.heads {
+			if !good[p] && p.damage == nil && origins[p.Head.Base] {
+				good[p], origins[p.Head.Origin], more = true, true, true
+			}
+		}
+	}
+	for _, p := range f.heads {
+		switch {
+		case good[p]:
+			f.Points = append(f.Points, p)
+		case p.damage != nil:
+			f.lost = append(f.lost, loss{p, p.Head.Taken, fmt.Errorf("%s: %w", p.File, p.damage)})
+		default:
+			f.lost = append(f.lost, loss{p, p.Head.Taken, fmt.Errorf("%s can't be restored: a backup that it builds on is gone or damaged", p.File)})
+		}
+	}
+}
+
+func readPoint(file string) (*Point, error) {
+	f, err := os.Open(file)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	h, err := backup.ReadHead(f)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	info, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	p := &Point{Head: h, Bytes: info.Size(), File: file}
+	p.verified, p.damage = readVerdict(file, info)
+	return p, nil
+}

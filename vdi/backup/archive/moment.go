@@ -1,0 +1,150 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+const (
+	// togetherMax is how many VDIs get their snapshots at one moment. While they do, each lists all
+	// the others in the cluster map.
+	togetherMax = 500
+	// snapshotTimeout bounds the wait for a snapshot, so that VDIs in a pool that is unavailable do
+	// not hold up the others for ever.
+	snapshotTimeout = 5 * time.Minute
+)
+
+// Stamp is the form of a time, in UTC, that names files and snapshots.
+const Stamp = "2006-01-02T150405Z"
+
+func stamp(t time.Time) string { return t.UTC().Format(Stamp) }
+
+// ownTag matches the tags of all archives' snapshots. Those of older releases lack the place.
+var ownTag = regexp.MustCompile(`^backup-[^-]+-(?:([0-9a-f]{8})-)?\d{4}-\d\d-\d\dT\d{6}Z$`)
+
+// prefix begins the tags of the archive's snapshots.
+func (r *Run) prefix() string { return "backup-" + r.To.ID() + "-" }
+
+func (r *Run) owns(v *state.VDI) bool {
+	return v.State == state.Frozen && strings.HasPrefix(v.Tag, r.prefix())
+}
+
+// snapshot gives each job its snapshot, or an error.
+func (r *Run) snapshot(ctx context.Context, jobs []*job) {
+	most := togetherMax
+	if !r.Client.Map().AtLevel(2) {
+		most = 1
+	}
+	if len(jobs) > 1 && most == 1 {
+		r.warn("the snapshots are taken one after the other: one moment for all needs level 2")
+	}
+	for _, batch := range batches(jobs, most) {
+		r.together(ctx, batch)
+	}
+}
+
+// batches divides jobs by their names. It cuts where neighbouring names have least in common, so
+// that the VDIs of one machine stay together.
+func batches(jobs []*job, most int) (list [][]*job) {
+	jobs = slices.SortedFunc(slices.Values(jobs), func(a, b *job) int { return strings.Compare(a.Name, b.Name) })
+	common := func(i int) (n int) {
+		for a, b := jobs[i-1].Name, jobs[i].Name; n < min(len(a), len(b)) && a[n] == b[n]; {
+			n++
+		}
+		return n
+	}
+	for len(jobs) > most {
+		cut := most
+		for i := most; i > most/2; i-- {
+			if common(i) < common(cut) {
+				cut = i
+			}
+		}
+		list, jobs = append(list, jobs[:cut]), jobs[cut:]
+	}
+	if len(jobs) > 0 {
+		list = append(list, jobs)
+	}
+	return list
+}
+
+// together takes snapshots at one moment. One VDI can make that fail for all. Then it tries each
+// pool or VDI by itself to find those at fault, and takes the others' snapshots together again.
+func (r *Run) together(ctx context.Context, jobs []*job) {
+	err := r.take(ctx, jobs)
+	if err == nil {
+		return
+	}
+	parts := map[int][]*job{}
+	for i, j := range jobs {
+		if errors.Is(err, context.DeadlineExceeded) {
+			i = int(j.work.Pool)
+		}
+		parts[i] = append(parts[i], j)
+	}
+	if len(parts) > 1 && ctx.Err() == nil {
+		for _, part := range parts {
+			fail(part, r.take(ctx, part))
+		}
+		if jobs = healthy(jobs); len(jobs) == 0 {
+			return
+		}
+		err = r.take(ctx, jobs)
+	}
+	fail(jobs, err)
+}
+
+func fail(jobs []*job, err error) {
+	for _, j := range jobs {
+		if err != nil {
+			j.Err = fmt.Errorf("take a snapshot: %w", err)
+		}
+	}
+}
+
+// take takes the archive's next snapshots. Their tag has the time to the second.
+func (r *Run) take(ctx context.Context, jobs []*job) error {
+	ctx, cancel := context.WithTimeout(ctx, snapshotTimeout)
+	defer cancel()
+	var names []string
+	for _, j := range jobs {
+		names = append(names, j.Name)
+	}
+	for {
+		tag := r.prefix() + r.locator().Place() + "-" + stamp(time.Now())
+		_, err := r.admin().Snapshots(ctx, names, tag)
+		if err == nil {
+			r.assign(jobs, tag)
+			return nil
+		}
+		if !errors.Is(err, fs.ErrExist) && !errors.Is(err, syscall.EBUSY) {
+			return err
+		}
+		select {
+		case <-time.After(time.Second):
+		case <-ctx.Done():
+			return fmt.Errorf("%v: %w", err, context.Cause(ctx))
+		}
+	}
+}
+
+// assign hands the jobs their snapshots.
+func (r *Run) assign(jobs []*job, tag string) {
+	m := r.Client.Map()
+	for _, j := range jobs {
+		if j.snap, _ = m.Lookup(j.Name, tag); j.snap == nil || j.snap.Disk != j.work.Disk {
+			j.Err = errReplaced
+		}
+	}
+}
+
+var errReplaced = errors.New("it was renamed, rolled back or deleted during the run")

@@ -1,0 +1,131 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
+)
+
+// A verdict records what was found when a backup was last read to its end, so that runs and alarms
+// need not read it again. It is a hidden file beside the backup:
+//
+//	1 SIZE MTIME good|damaged        format, bytes, Unix nanoseconds
+//
+// It counts only while the backup has that size and time. A lost verdict costs one more read, so
+// verdicts are not synced, and errors in writing them are ignored.
+const verdictSuffix = ".checked"
+
+func verdictFile(file string) string {
+	return filepath.Join(filepath.Dir(file), "."+filepath.Base(file)+verdictSuffix)
+}
+
+func verdict(info fs.FileInfo, good bool) string {
+	word := "damaged"
+	if good {
+		word = "good"
+	}
+	return fmt.Sprintf("1 %d %d %s\n", info.Size(), info.ModTime().UnixNano(), word)
+}
+
+func readVerdict(file string, info fs.FileInfo) (verified bool, damage error) {
+	text, _ := os.ReadFile(verdictFile(file))
+	if string(text) == verdict(info, false) {
+		return true, backup.ErrDamaged
+	}
+	return string(text) == verdict(info, true), nil
+}
+
+func writeVerdict(file string, info fs.FileInfo, damage error) {
+	os.Remove(verdictFile(file)) // it may be another user's
+	os.WriteFile(verdictFile(file), []byte(verdict(info, damage == nil)), 0o644)
+}
+
+// dropVerdicts deletes the verdicts of backups that are gone.
+func dropVerdicts(folder string) {
+	list, _ := filepath.Glob(escape(folder) + "/.*" + verdictSuffix)
+	for _, name := range list {
+		file := filepath.Join(folder, strings.TrimSuffix(filepath.Base(name)[1:], verdictSuffix))
+		if _, err := os.Lstat(file); errors.Is(err, fs.ErrNotExist) {
+			os.Remove(name)
+		}
+	}
+}
+
+// damage reports whether an error lies in a file's content or its medium.
+func damage(err error) bool {
+	return errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrCut) || errors.Is(err, backup.ErrNoBackup) || errors.Is(err, syscall.EIO)
+}
+
+// verify reads a file to its end, and records the verdict.
+func (p *Point) verify(ctx context.Context) error {
+	f, err := os.Open(p.File)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	if _, err = backup.Check(heed{ctx, f}); err == nil || damage(err) {
+		p.verified, p.damage = true, err
+		writeVerdict(p.File, info, err)
+	}
+	return err
+}
+
+// Verify reads the files that the folder's newest backup needs, unless they are unchanged since
+// they were last read. Afterwards Points and Broken reflect what was found.
+func (f *Folder) Verify(ctx context.Context, report Report) error {
+	for len(f.Points) > 0 {
+		damaged := false
+		for _, p := range chain(f.Points, f.Points[len(f.Points)-1]) {
+			if p.verified {
+				continue
+			}
+			report("verifying "+filepath.Base(p.File), 0, uint64(p.Bytes))
+			if err := p.verify(ctx); damage(err) {
+				damaged = true
+			} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return fmt.Errorf("%s: %w", p.File, err)
+			}
+		}
+		if !damaged {
+			break
+		}
+		f.sortOut()
+	}
+	return nil
+}
+
+// Check reads all backups of a disk, and says what is wrong with them. f is told of each file that
+// is looked at.
+func (d *Dir) Check(ctx context.Context, disk string, f func(*Point)) (broken []error, err error) {
+	folder, err := d.read(disk)
+	for _, p := range folder.heads {
+		f(p)
+		switch err := p.verify(ctx); {
+		case ctx.Err() != nil:
+			return broken, context.Cause(ctx)
+		case err != nil && !damage(err) && !errors.Is(err, fs.ErrNotExist):
+			broken = append(broken, fmt.Errorf("%s: %w", p.File, err))
+		}
+	}
+	folder.sortOut()
+	for _, l := range folder.lost {
+		if l.point != nil && l.point.damage != nil && l.point != folder.heads[len(folder.heads)-1] {
+			l.err = fmt.Errorf("%w; no backup that builds on it can be restored", l.err)
+		}
+		if l.point == nil || l.point.damage != nil || chain(folder.heads, l.point) == nil {
+			broken = append(broken, l.err)
+		}
+	}
+	return broken, err
+}

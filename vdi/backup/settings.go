@@ -1,0 +1,86 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// describe records what belongs to the VDI of a snapshot. Snapshots have no settings of their own.
+func (h *Head) describe(m *state.Map, snap *state.VDI) {
+	h.VDI = Identity(m, snap)
+	work := m.Working(snap.Name)
+	if work == nil {
+		return
+	}
+	h.Shared, h.Settings = work.Shared, maps.Clone(work.Settings)
+	for _, a := range work.Attributes {
+		if string(a.Key) != CopyAttribute {
+			h.Attributes = append(h.Attributes, a)
+		}
+	}
+}
+
+// takesAll reports whether the VDI may be shared and have a snapshot rule. Below level 3 either
+// would keep the next backup from continuing it.
+func (s *staged) takesAll() bool { return s.level3 || s.t.Final }
+
+func (s *staged) warn(format string, args ...any) {
+	if s.t.Warn != nil {
+		s.t.Warn(fmt.Sprintf(format, args...))
+	}
+}
+
+// configure gives the restored VDI the settings and attributes of its backup. Others that it has
+// stay. This comes last, because a limit would slow the restore down, and a rule would take
+// snapshots of an incomplete VDI.
+func (s *staged) configure(ctx context.Context) error {
+	m := s.Client.Map()
+	work := m.Working(s.Name)
+	if work == nil {
+		return nil
+	}
+	if s.head.Shared && !work.Shared && s.over == nil {
+		s.warn("%s is not shared, unlike its original: that needs level 3", s.Name)
+	}
+	if s.update && len(m.SessionsOf(work.Vid)) == 0 { // on its own, in case the other attributes leave no room
+		mark := state.Attribute{Key: []byte(CopyAttribute), Value: []byte(copyMark(s.head.VDI, work))}
+		if r, err := s.Do(ctx, state.Command{SetVDI: &state.SetVDI{Name: s.Name, Attributes: []state.Attribute{mark}}}); err != nil && r.Code != state.Invalid {
+			return fmt.Errorf("%s is restored, but not marked as a copy: %w", s.Name, err)
+		}
+	}
+	set := &state.SetVDI{Name: s.Name, Settings: s.settings(work), Attributes: s.head.Attributes}
+	if len(set.Settings)+len(set.Attributes) == 0 {
+		return nil
+	}
+	r, err := s.Do(ctx, state.Command{SetVDI: set})
+	if r.Code == state.Invalid {
+		s.warn("%s is restored without its settings and attributes: %v", s.Name, err)
+	} else if err != nil {
+		return fmt.Errorf("%s is restored, but without its settings and attributes: %w", s.Name, err)
+	}
+	return nil
+}
+
+// settings are those of the backup that the VDI lacks and can have.
+func (s *staged) settings(work *state.VDI) map[string]string {
+	set := map[string]string{}
+	for _, key := range slices.Sorted(maps.Keys(s.head.Settings)) {
+		value := s.head.Settings[key]
+		switch _, err := state.ParseDiskSetting(key, value); {
+		case work.Settings[key] == value:
+		case err != nil:
+			s.warn("%s is restored without the setting %q: %v", s.Name, key, err)
+		case key == state.SnapshotsSetting && !s.takesAll():
+			if s.over == nil {
+				s.warn("%s is restored without its snapshot rule (%s): that needs level 3", s.Name, value)
+			}
+		default:
+			set[key] = value
+		}
+	}
+	return set
+}
