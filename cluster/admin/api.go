@@ -36,6 +36,9 @@ type Status struct {
 	// addresses of --join that a node without a cluster does not reach
 	Join []JoinTarget `json:"join,omitempty"`
 
+	// of nodes whose metadata is damaged, or was repaired within the last day
+	Metadata []Metadata `json:"metadata,omitempty"`
+
 	Transfers []Transfer `json:"transfers,omitempty"`
 	Security  *Security  `json:"security,omitempty"`
 }
@@ -117,6 +120,7 @@ type Self struct {
 	Counters   map[string]uint64 `json:"counters,omitempty"` // see /metrics
 	Rot        Rot               `json:"rot"`
 	NoRoom     *NoRoom           `json:"noRoom,omitempty"`
+	Metadata   *Metadata         `json:"metadata,omitempty"` // absent: it was never damaged
 	// requests to its primaries, and of its clients, that wait for long
 	Waits []Wait `json:"waits,omitempty"`
 	// bytes that deleted disks and snapshots hold in groups that it is primary of

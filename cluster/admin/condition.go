@@ -162,7 +162,7 @@ func diagnose(f *facts) diagnosis {
 
 // withoutLease says why this node serves nothing.
 func (f *facts) withoutLease() diagnosis {
-	var silent, full []string
+	var silent, full, fetching []string
 	answer, leader := 0, ""
 	for i := range f.nodes {
 		n := &f.nodes[i]
@@ -175,6 +175,8 @@ func (f *facts) withoutLease() diagnosis {
 		switch {
 		case n.Self == nil:
 			silent = append(silent, n.addr())
+		case n.Self.fetching():
+			fetching = append(fetching, n.addr())
 		case n.Self.NoRoom != nil && n.Self.NoRoom.Seconds > 0:
 			r := *n.Self.NoRoom
 			r.Node = n.addr()
@@ -187,6 +189,8 @@ func (f *facts) withoutLease() diagnosis {
 	switch {
 	case answer < need && len(full) > 0:
 		return diagnosis{NoRoomToVote, "waiting: " + strings.Join(full, "; "), "free space there"}
+	case answer < need && len(fetching) > 0:
+		return withoutLogs(fetching, silent)
 	case answer < need && len(silent) > 0:
 		d := diagnosis{NoMajority, fmt.Sprintf("waiting: this node serves nothing, since only %d of the %d nodes that vote answer it and %d are needed; nothing that was flushed is lost meanwhile",
 			answer, len(f.voters), need), "start " + some(silent) + ", or mend the network to there"}

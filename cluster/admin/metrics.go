@@ -50,7 +50,8 @@ var (
 
 func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descNode, descLease, descLeader, descIndex, descEpoch, descGroups, descRoles, descSpace, descFailed, descFull, descNear, descInodes, descOnDisk, descScrubbed, descScrubBad, descRounds, descRot,
-		descRecovery, descRecNodes, descCopied, descWaiting, descLongest, descNoRoom, descFreeing, descCounter, descSize, descAvail, descScrubEnd, descVoter, descVoters} {
+		descRecovery, descRecNodes, descCopied, descWaiting, descLongest, descNoRoom, descFreeing, descCounter, descSize, descAvail, descScrubEnd, descVoter, descVoters,
+		descMetadata, descMetadataFaults} {
 		ch <- d
 	}
 }
@@ -112,6 +113,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	for _, what := range []string{"log", "record"} {
 		gauge(descNoRoom, number(self.NoRoom != nil && self.NoRoom.For == what), what)
 	}
+	collectMetadata(ch, self.Metadata)
 	gauge(descFreeing, float64(self.Deleted))
 	type what struct{ disk, reason string }
 	waiting, longest := map[what]int{}, map[what]int{}

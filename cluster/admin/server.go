@@ -234,6 +234,9 @@ func (s *Server) statusOf(m *state.Map, nodes []Node) Status {
 		}
 		f.disks = st.Disks
 	}
+	if st.Metadata = metadataOf(nodes); nodes == nil {
+		st.Metadata = metadataOf([]Node{s.thisNode()})
+	}
 	st.Join = f.join
 	d := diagnose(f)
 	st.State, st.Text, st.Is, st.Next = d.state(), d.text+st.Moving.words(), d.Condition, d.next

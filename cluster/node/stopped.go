@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
 	"github.com/sheepdog-go/sheepdog/cluster/metafile"
@@ -44,6 +45,13 @@ func ReadIdentity(dir string, fsys vfs.FS) (Identity, error) {
 // RaftDir is where raft's log lies in a node's first directory. consensus.Read reads it.
 func RaftDir(dir string) string { return filepath.Join(dir, epochDir, "raft") }
 
+// IsMetadata reports whether a path in a first directory is the node's and not its store's. That
+// includes files that were set aside.
+func IsMetadata(path string) bool {
+	name, ok := strings.CutPrefix(path, epochDir+"/")
+	return ok && (strings.HasPrefix(name, "raft") || strings.Contains(name, ".json"))
+}
+
 // Finding is a damaged metadata file.
 type Finding struct {
 	File    string // relative to the directory
@@ -79,6 +87,14 @@ func CheckMetadata(dir string) (list []Finding, err error) {
 	mirror(identityFile(fsys, dir), err)
 	if _, _, err := readKeys(fsys, dir, id); id.Keys || !errors.Is(err, fs.ErrNotExist) {
 		mirror(keysFile(fsys, dir), err)
+	}
+	others, _ := filepath.Glob(filepath.Join(dir, epochDir, "*.json"))
+	for _, name := range others {
+		if base := filepath.Base(name); base != identityName && base != keysName {
+			if err := metafile.Read(fsys, name, new(any)); err != nil {
+				add(name, err, base == "applied.json") // the node writes that one from time to time
+			}
+		}
 	}
 	stored, err := consensus.Read(RaftDir(dir))
 	switch {

@@ -67,6 +67,10 @@ func (s *shell) clusterInfo(c *cli.Context) error {
 				}
 				s.printf("Disk %s: %s of %s (%s)\n", d.State, d.Path, d.Node, why)
 			}
+			for _, m := range st.Metadata {
+				problem, next := m.Text()
+				s.printf("Metadata: %s: %s\n", problem, next)
+			}
 			for _, r := range st.NoRoom {
 				s.printf("No room: %s\n", r.Text())
 			}

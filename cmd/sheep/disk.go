@@ -1,12 +1,16 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/units"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -33,12 +37,21 @@ func (s *shell) diskCheck(c *cli.Context) error {
 	dir := c.Args().First()
 	problems := []string{}
 	var where []string
+	metadata, err := node.CheckMetadata(dir)
+	first := !errors.Is(err, fs.ErrNotExist)
+	if err != nil && first {
+		return diskError("check", dir, err)
+	}
+	for _, f := range metadata {
+		problems = append(problems, f.File+": "+f.Problem)
+	}
 	sum, err := objstore.Check(objstore.Config{Dir: dir}, func(p objstore.Problem) {
 		if !nodesOwn(p.Path) {
 			problems, where = append(problems, p.String()), append(where, p.Path)
 		}
 	})
-	if err != nil {
+	// A gateway's directory has only metadata, and so has that of a node without a cluster.
+	if err != nil && !(first && errors.Is(err, objstore.ErrNotStore)) {
 		return diskError("check", dir, err)
 	}
 	if c.Bool("json") {
@@ -48,7 +61,7 @@ func (s *shell) diskCheck(c *cli.Context) error {
 		for _, p := range problems {
 			s.printf("%s\n", p)
 		}
-		for _, line := range whatToDo(where, dir) {
+		for _, line := range append(metadataAdvice(metadata), whatToDo(where, dir)...) {
 			s.printf("%s\n", line)
 		}
 	}
@@ -84,11 +97,19 @@ func whatToDo(paths []string, dir string) (lines []string) {
 	return lines
 }
 
-// nodesOwn says that a file belongs to the node, which shares the directory with the store: its
-// identity, its keys, raft's log.
-func nodesOwn(path string) bool {
-	return path == "epoch/node.json" || path == "epoch/keys.json" || path == "identity.removed" || path == "epoch/raft" || strings.HasPrefix(path, "epoch/raft/")
+// metadataAdvice says what to do about damaged metadata.
+func metadataAdvice(list []node.Finding) []string {
+	switch {
+	case len(list) == 0:
+		return nil
+	case slices.ContainsFunc(list, func(f node.Finding) bool { return !f.Repairable }):
+		return []string{`The node's metadata: the node cannot repair this by itself. See "Damaged metadata" in the manual.`}
+	}
+	return []string{"The node's metadata: start the node, and it repairs this. To replace raft's log it needs a quorum of the other nodes."}
 }
+
+// nodesOwn says that a file belongs to the node, which shares the directory with the store.
+func nodesOwn(path string) bool { return path == "identity.removed" || node.IsMetadata(path) }
 
 func (s *shell) diskDump(c *cli.Context) error {
 	if err := arguments(c, "DIR", "[OBJECT]"); err != nil {

@@ -50,6 +50,21 @@ groups:
           summary: "The scrub of {{ $labels.instance }} found damage that it could not repair"
           description: "Run `sheep cluster check`. Restore the VDIs that it cannot repair from a backup."
 
+      - alert: MetadataDamaged
+        expr: max by (job, instance) (sheepdog_metadata_problem) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The metadata of {{ $labels.instance }} is damaged, or its cluster map differs"
+          description: "Run `sheep cluster info`. It names the problem and the next step."
+
+      - alert: MetadataRepaired
+        expr: sum by (job, instance) (increase(sheepdog_metadata_faults_total[1d])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The metadata of {{ $labels.instance }} had to be repaired"
+          description: "Check that machine's first drive and its memory."
+
       - alert: NodeDown
         expr: up{job="sheepdog"} == 0
         for: 5m

@@ -212,3 +212,25 @@ tests:
             exp_annotations:
               summary: "A client keeps the space of a deleted snapshot"
               description: "`sheep cluster info` names the client. Stop it."
+
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_metadata_problem{job="sheepdog",instance="a:7000",problem="map-differs"}', values: 0x9 1x30}
+      - {series: 'sheepdog_metadata_faults_total{job="sheepdog",instance="a:7000",what="map"}', values: 0x9 1x30}
+    alert_rule_test:
+      - {alertname: MetadataDamaged, eval_time: 11m, exp_alerts: []}
+      - alertname: MetadataDamaged
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: sheepdog, instance: "a:7000"}
+            exp_annotations:
+              summary: "The metadata of a:7000 is damaged, or its cluster map differs"
+              description: "Run `sheep cluster info`. It names the problem and the next step."
+      - {alertname: MetadataRepaired, eval_time: 9m, exp_alerts: []}
+      - alertname: MetadataRepaired
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sheepdog, instance: "a:7000"}
+            exp_annotations:
+              summary: "The metadata of a:7000 had to be repaired"
+              description: "Check that machine's first drive and its memory."

@@ -109,6 +109,13 @@ func diskFindings(st *admin.Status) (list []finding) {
 			list = append(list, finding{warn, "A disk is missing.", detail, "mount it"})
 		}
 	}
+	for _, m := range st.Metadata {
+		f := finding{Tone: warn, Sentence: "A node's metadata is damaged."}
+		if f.Detail, f.Next = m.Text(); m.Repaired() {
+			f.Sentence = "A node's metadata was damaged, and is repaired."
+		}
+		list = append(list, f)
+	}
 	for _, r := range st.NoRoom {
 		list = append(list, finding{warn, "A node's first directory is full.", "directory " + r.Path + " on " + r.Node, "free space there"})
 	}

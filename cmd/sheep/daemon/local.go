@@ -70,6 +70,7 @@ func (l *localNode) Self() admin.Self {
 		Differ: uint64(stats.Differ.Load())}
 	s.Deleted = uint64(stats.CollectBytes.Load())
 	s.Level, s.Clients, s.Heard = levelsOf(node)
+	s.Metadata = metadataOf(node.Metadata())
 	if r := node.NoRoom(); r != nil {
 		s.NoRoom = &admin.NoRoom{Path: r.Dir, For: "record", Seconds: int(math.Ceil(r.Waiting.Seconds()))}
 		if r.Log {
