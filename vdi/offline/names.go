@@ -1,0 +1,34 @@
+package offline
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// Entry is a VDI or a snapshot that can be read.
+type Entry struct {
+	// Name is what Lookup and Open take. A snapshot also needs its tag or number.
+	Name string
+	VDI  *state.VDI
+}
+
+// List returns all that can be read, by name. The snapshots of a name come before its working VDI.
+func (v *View) List() (list []Entry) {
+	for _, x := range v.m.VDIs {
+		if x.State != state.Deleted {
+			list = append(list, Entry{x.Name, x})
+		}
+	}
+	slices.SortFunc(list, func(a, b Entry) int {
+		// The working VDI's number 0 wraps around to the end.
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.VDI.SnapID-1, b.VDI.SnapID-1))
+	})
+	return list
+}
+
+// Lookup finds a VDI, or with snap its snapshot of that tag or number.
+func (v *View) Lookup(name, snap string) (*state.VDI, error) {
+	return v.m.Lookup(name, snap)
+}
