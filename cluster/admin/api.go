@@ -39,8 +39,9 @@ type Status struct {
 	// of nodes whose metadata is damaged, or was repaired within the last day
 	Metadata []Metadata `json:"metadata,omitempty"`
 
-	Transfers []Transfer `json:"transfers,omitempty"`
-	Security  *Security  `json:"security,omitempty"`
+	Transfers []Transfer    `json:"transfers,omitempty"`
+	Security  *Security     `json:"security,omitempty"`
+	Rescue    *RescueStatus `json:"rescue,omitempty"`
 }
 
 // DiskTrouble is a disk that a person should look after.
@@ -136,6 +137,8 @@ type Self struct {
 	Clients []ClientLevel `json:"clients,omitempty"`
 	// nodes that are down, as this one last heard of them
 	Heard []NodeLevel `json:"heard,omitempty"`
+	// absent unless the cluster was rescued, or a rescue is pending here
+	Rescue *RescueStatus `json:"rescue,omitempty"`
 }
 
 // ClientLevel is a program that uses the cluster and is no node, and the highest level that it can

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -16,6 +17,8 @@ type Condition string
 
 const (
 	Unformatted Condition = "unformatted" // there is no cluster yet
+	Superseded  Condition = "superseded"  // the cluster was rescued without this node
+	Rescuing    Condition = "rescuing"    // this node is a survivor in a rescue that is not finished
 	// this node was started, and has not heard from its cluster
 	Joining      Condition = "joining"
 	ShuttingDown Condition = "shutting-down" // all nodes stop
@@ -38,7 +41,7 @@ const (
 )
 
 // Conditions are all of them, the worst first.
-var Conditions = []Condition{Unformatted, Joining, ShuttingDown, NoRoomToVote, NoMajority, CutOff, Electing, DisksLost, DataAway, Returning, TooFewCopies, Slow, DiskMissing, SlowNode, Degraded, Detour, Moving, Running}
+var Conditions = []Condition{Unformatted, Superseded, Rescuing, Joining, ShuttingDown, NoRoomToVote, NoMajority, CutOff, Electing, DisksLost, DataAway, Returning, TooFewCopies, Slow, DiskMissing, SlowNode, Degraded, Detour, Moving, Running}
 
 // state is the word for it that Status.State had in the first release.
 func (c Condition) state() string {
@@ -75,7 +78,9 @@ func (d *diagnosis) told() Told { return Told{d.Condition, d.text, d.next} }
 func (c Condition) Waits() bool { return c.state() == "waiting" || c == Joining }
 
 // hopeless says that nothing can be agreed on until a person has done something.
-func (d *diagnosis) hopeless() bool { return d.Condition == NoMajority || d.Condition == NoRoomToVote }
+func (d *diagnosis) hopeless() bool {
+	return d.Condition == NoMajority || d.Condition == NoRoomToVote || d.Condition == Superseded || d.Condition == Rescuing
+}
 
 // facts are what a node knows when it is asked how the cluster is.
 type facts struct {
@@ -87,6 +92,7 @@ type facts struct {
 	voters  []string // uuids
 	nodes   []Node   // with their own words, of those that answered; nil: nobody was asked
 	health  Health
+	rescue  rescue.Pending
 	waits   []Wait
 	disks   []DiskTrouble
 	join    []JoinTarget // that are not reached
@@ -99,8 +105,10 @@ func diagnose(f *facts) diagnosis {
 	m, h := f.m, f.health
 	of := func(n int) string { return fmt.Sprintf("%d of %d groups", n, h.Groups) }
 	switch {
+	case f.rescue != rescue.Pending{}:
+		return f.duringRescue()
 	case !m.Formatted() && f.cluster != "":
-		return diagnosis{Joining, "waiting for the other nodes of the cluster: a majority must be up", "start the other nodes"}
+		return diagnosis{Joining, "waiting for the other nodes of the cluster: a majority must be up", "start the other nodes" + ifLost}
 	case !m.Formatted() && len(f.join) > 0:
 		return diagnosis{Unformatted, state.ErrUnformatted.Error(), joinStep(f.join)}
 	case !m.Formatted() && f.secure:
@@ -193,7 +201,7 @@ func (f *facts) withoutLease() diagnosis {
 		return withoutLogs(fetching, silent)
 	case answer < need && len(silent) > 0:
 		d := diagnosis{NoMajority, fmt.Sprintf("waiting: this node serves nothing, since only %d of the %d nodes that vote answer it and %d are needed; nothing that was flushed is lost meanwhile",
-			answer, len(f.voters), need), "start " + some(silent) + ", or mend the network to there"}
+			answer, len(f.voters), need), "start " + some(silent) + ", or mend the network to there" + ifLost}
 		if len(f.voters) == 2 {
 			d.next += ". (Two nodes alone can't tell a dead peer from a cut cable; a third with --vnodes 0 can decide and stores nothing)"
 		}

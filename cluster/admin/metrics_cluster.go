@@ -12,6 +12,7 @@ var (
 	descLed     = prometheus.NewDesc("sheepdog_raft_has_leader", "1 while this node knows who leads raft. Without a leader nothing is agreed, and leases run out.", nil, nil)
 	descIs      = prometheus.NewDesc("sheepdog_condition", "1 for the condition that the cluster is in, as this node sees it; docs/operate/when-something-breaks.md lists them.", []string{"condition"}, nil)
 	descDeleted = prometheus.NewDesc("sheepdog_deleted", "Deleted disks and snapshots that take room: freeing, their data is being freed; read, clients still read them.", []string{"state"}, nil)
+	descRescues = prometheus.NewDesc("sheepdog_rescues", "How often the cluster has continued from its survivors after losing its quorum.", nil, nil)
 	descSeconds = prometheus.NewDesc("sheepdog_recovery_seconds", "Seconds until all nodes are up to date, at the present pace; -1: not known.", nil, nil)
 )
 
@@ -28,6 +29,7 @@ func (c clusterCollector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- descLed
 	ch <- descIs
 	ch <- descDeleted
+	ch <- descRescues
 	ch <- descSeconds
 }
 
@@ -45,6 +47,7 @@ func (c clusterCollector) Collect(ch chan<- prometheus.Metric) {
 	for state, n := range count {
 		gauge(descNodes, float64(n), state)
 	}
+	gauge(descRescues, float64(len(m.Rescues)))
 	gauge(descLed, number(c.node.Leader() != ""))
 	if d := c.known.Load(); d != nil {
 		for _, is := range Conditions {

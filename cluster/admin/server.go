@@ -204,13 +204,14 @@ func (s *Server) status(ctx context.Context) Status {
 
 // statusOf sums up the map and the nodes' answers.
 func (s *Server) statusOf(m *state.Map, nodes []Node) Status {
-	st := Status{Cluster: m.Cluster, Created: m.Created, Index: m.Index, Epoch: m.Epoch, Epochs: epochsOf(m), Health: HealthOf(m), Settings: m.Settings,
+	st := Status{Cluster: state.BaseIdentity(m.Cluster), Created: m.Created, Index: m.Index, Epoch: m.Epoch, Epochs: epochsOf(m), Health: HealthOf(m), Settings: m.Settings,
 		Leader: s.node.Leader()}
 	for _, p := range m.Pools {
 		st.Pools = append(st.Pools, Pool{ID: p.ID, Copies: p.Copies, MinCopies: p.MinCopies, Groups: p.PGs, Default: p.ID == m.DefaultPool})
 	}
 	st.Transfers = transfersOf(m)
 	st.Security = s.Security()
+	st.Rescue = s.rescueStatus(m)
 	if st.Health.Full < st.Health.Groups {
 		st.Moving = sum(s.samples.progress(time.Now(), m))
 	}
@@ -266,6 +267,7 @@ func (s *Server) thisNode() Node {
 func (s *Server) self() Self {
 	self := s.node.Self()
 	self.CopyPerSec = s.samples.perSec()
+	self.Rescue = s.rescueStatus(s.node.Map())
 	return self
 }
 

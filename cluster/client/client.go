@@ -66,23 +66,26 @@ func (c *Client) Map() *state.Map { return c.cfg.Maps.Map() }
 
 // Close fails whatever is under way and ends all connections. Disks should be closed before;
 // sessions that were not end with their holder's lease.
-func (c *Client) Close() {
+func (c *Client) Close() { c.closeWith(ErrClosed) }
+
+// closeWith is Close with the error that requests get.
+func (c *Client) closeWith(why error) {
 	c.live.Lock()
 	was := c.closed()
-	c.end(ErrClosed)
+	c.end(why)
 	c.live.Unlock()
 	if was {
 		return
 	}
 	var b wire.Batch
 	for _, s := range c.books.sessions() {
-		s.kill(ErrClosed, &b)
+		s.kill(why, &b)
 	}
 	c.wg.Wait()
 	c.peers.Range(func(_, v any) bool {
 		calls := v.(*peer).close()
 		for p := calls.pop(); p != nil; p = calls.pop() {
-			p.job.settled(ErrClosed, &b)
+			p.job.settled(why, &b)
 		}
 		return true
 	})
@@ -91,7 +94,7 @@ func (c *Client) Close() {
 	c.parked.over = true
 	c.parked.mu.Unlock()
 	for p := calls.pop(); p != nil; p = calls.pop() {
-		p.job.settled(ErrClosed, &b)
+		p.job.settled(why, &b)
 	}
 	b.End()
 }
@@ -157,6 +160,7 @@ func (c *Client) tend(changed <-chan struct{}) {
 			return
 		case <-changed:
 			c.rouse()
+			c.endIfAbandoned()
 		case <-c.wake:
 			c.rouse()
 		case <-soon.C:

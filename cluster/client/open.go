@@ -37,7 +37,7 @@ type Disk struct {
 // the Disk takes it with its first change.
 func (c *Client) Open(ctx context.Context, name, snap string, o OpenOptions) (*Disk, error) {
 	if c.closed() {
-		return nil, fmt.Errorf("open %s: %w", name, ErrClosed)
+		return nil, fmt.Errorf("open %s: %w", name, context.Cause(c.ctx))
 	}
 	if err := c.waitInService(ctx); err != nil {
 		return nil, fmt.Errorf("open %s: %w", exportName(name, snap), err)

@@ -34,6 +34,8 @@ type Watcher struct {
 	closed sync.Once
 	wg     sync.WaitGroup
 
+	abandoned atomic.Pointer[error] // see Abandoned
+
 	mu   sync.Mutex // guards what follows
 	subs map[chan struct{}]struct{}
 	why  error  // why no node answers; nil: one does
@@ -126,6 +128,11 @@ func (w *Watcher) publish(m *state.Map) {
 	if old == nil {
 		close(w.first)
 	}
+	w.notify()
+}
+
+// notify wakes the subscribers.
+func (w *Watcher) notify() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for ch := range w.subs {
@@ -327,8 +334,9 @@ func (s *watchStream) Frame(conn *wire.Conn, f *wire.Frame, _ *wire.Batch) {
 				return // more follows
 			}
 			if old := s.w.Map(); old != nil && old.Formatted() && m.Cluster != old.Cluster {
-				err = fmt.Errorf("it belongs to cluster %q, not to %s", m.Cluster, old.Cluster)
-				break
+				if err = s.w.crossTo(old, m); err != nil {
+					break
+				}
 			}
 			s.view = m
 			s.w.publish(m)

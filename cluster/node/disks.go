@@ -127,7 +127,7 @@ func (ds *disks) takeDir(ctx context.Context, dir string) (string, error) {
 		return "", fmt.Errorf("it holds disk %s, which was removed from this node: empty the directory first: %w", id.Disk, fs.ErrExist)
 	case slices.ContainsFunc(self.Disks, func(k knownDisk) bool { return k.UUID == id.Disk }):
 		return "", fmt.Errorf("it is a copy of disk %s of this node: empty the directory first: %w", id.Disk, fs.ErrExist)
-	case id.Cluster == ds.Cluster() && id.Node == self.UUID:
+	case id.Cluster == state.BaseIdentity(ds.Cluster()) && id.Node == self.UUID:
 		f.disk = id.Disk // an earlier attempt
 	default:
 		return "", fmt.Errorf("it belongs to node %s of cluster %s: %w", id.Node, id.Cluster, fs.ErrExist)

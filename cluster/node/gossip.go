@@ -16,6 +16,9 @@ func (j *joiner) startGossip() error {
 	g, err := gossip.Start(gossip.Config{Host: j.cfg.host(), Known: j.cfg.Advertise, Port: j.cfg.GossipPort, Join: j.cfg.Join,
 		Self: j.meta(j.Cluster()), Key: j.trust.GossipKey(), Changed: j.metChanged, Logger: j.log,
 		Refused: func(addr, cluster string) {
+			if state.Related(cluster, j.Cluster()) {
+				return // the two sides of a rescue: see rescuer.watch
+			}
 			s := fmt.Sprintf("node %s belongs to cluster %s", addr, cluster)
 			j.refused.Store(&s)
 			j.poke()

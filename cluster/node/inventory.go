@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -69,7 +70,7 @@ func (v *inventory) look(dir string, named bool) error {
 	case id.Disk == "":
 		v.list = append(v.list, found{dir: dir})
 		return nil
-	case id.Cluster != v.cluster:
+	case id.Cluster != state.BaseIdentity(v.cluster):
 		return fmt.Errorf("directory %s belongs to cluster %s, this node to %q", dir, id.Cluster, v.cluster)
 	case id.Node != "" && id.Node != v.self.UUID:
 		return fmt.Errorf("directory %s belongs to node %s, this is node %s", dir, id.Node, v.self.UUID)

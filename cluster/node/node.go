@@ -34,6 +34,7 @@ type Node struct {
 	joiner  *joiner
 	levels  levels
 	control *control
+	rescuer *rescuer
 	guard   *guard.Guard // nil: none
 
 	findings findings // about its metadata
@@ -69,7 +70,9 @@ func (n *Node) start() error {
 	if err := n.join(); err != nil {
 		return err
 	}
-	if err := n.joiner.startGossip(); err != nil {
+	if n.rescuer.parked {
+		n.joiner.gossip = noGossip{}
+	} else if err := n.joiner.startGossip(); err != nil {
 		return err
 	}
 	n.started.Store(true)
@@ -85,6 +88,7 @@ func (n *Node) start() error {
 	run(n.scrubMetadata)
 	run(n.compareMaps)
 	run(n.disks.moveGroups)
+	run(n.rescuer.run)
 	run(n.saveMaps)
 	if len(n.cfg.Guardian) > 0 {
 		g, err := guard.Start(n.cfg.Guardian, n.log)
@@ -106,13 +110,19 @@ func (n *Node) open() error {
 	if err != nil {
 		return err
 	}
+	n.rescuer, err = openRescuer(n, dir)
 	n.membership = newMembership(dir, n.cfg.addr())
+	if err != nil {
+		return err
+	}
+	n.leaving.Store(n.rescuer.parked)
 	// When the first disk is opened there is an engine.
 	n.cfg.Store.OnBad = func(bad *objstore.BlockError) { n.engine.Rotten(bad) }
 	n.cfg.Store.ScrubPeriod = cmp.Or(n.cfg.Store.ScrubPeriod, scrubPeriod)
 	if n.stores, err = newStores(n.cfg, dir); err != nil {
 		return err
 	}
+	n.stores.prepare = n.rescuer.markDiverged
 	if err := n.openTrust(); err != nil {
 		return err
 	}
@@ -132,7 +142,7 @@ func (n *Node) join() error {
 	if err := n.startRaft(); err != nil {
 		return err
 	}
-	n.engine = replica.New(replica.Config{Self: n.Self, Net: n.port.net, Store: n.stores.home, LostDisk: n.stores.lostDisk,
+	n.engine = replica.New(replica.Config{Self: n.Self, Net: n.port.net, Store: n.stores.home, LostDisk: n.rescuer.lostCopies,
 		Leased: n.service.holder.Valid, Propose: n.Propose, ReportClosed: n.control.reportClosed,
 		GiveWay: func() { n.cons.GiveWay() }, ScrubPeriod: n.cfg.Store.ScrubPeriod, Logger: n.log})
 	n.service.engine = n.engine
@@ -147,7 +157,7 @@ func (n *Node) startRaft() (err error) {
 	}
 	id := n.dir.get()
 	n.cons, err = consensus.Open(consensus.Config{
-		UUID: n.UUID(), Addr: n.addr, Cluster: n.Cluster, Dir: dir, Memory: n.cfg.Raft,
+		UUID: n.UUID(), Addr: n.addr, Cluster: n.rescuer.raftCluster, Dir: dir, Memory: n.cfg.Raft,
 		Listen: n.port.raft, Net: n.port.net, Peers: n.port.peers, Lookup: n.joiner.lookup,
 		Level:   func() int { return n.dir.get().Format },
 		Prepare: n.leader.Prepare, Begin: n.leader.Begin, Lead: n.leader.Run,

@@ -143,7 +143,7 @@ func (s *stores) create(f *found, cluster string) error {
 	if f.disk != "" {
 		return nil
 	}
-	id := objstore.Identity{Cluster: cluster, Disk: newUUID(), Node: s.self.get().UUID}
+	id := objstore.Identity{Cluster: state.BaseIdentity(cluster), Disk: newUUID(), Node: s.self.get().UUID}
 	if err := objstore.Create(s.config(f.dir), id); err != nil {
 		return err
 	}
@@ -193,5 +193,11 @@ func (s *stores) openStore(dir string, others bool) (*objstore.Store, error) {
 	}
 	st, err := objstore.Open(cfg)
 	self.Store(st)
+	if err == nil && s.prepare != nil {
+		if err = s.prepare(st); err != nil {
+			st.Close()
+			return nil, err
+		}
+	}
 	return st, err
 }

@@ -22,6 +22,8 @@ import (
 
 // stores are the node's disks. They are opened, or made, once the node belongs to a cluster.
 type stores struct {
+	prepare func(*objstore.Store) error // if set, runs on each store that is opened
+
 	cfg     objstore.Config
 	named   []string // the directories that the node was started with
 	self    *dir     // the node's, which remembers its disks

@@ -9,6 +9,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
@@ -19,7 +20,10 @@ func (k *control) startWatch(c *wire.Conn, f *wire.Frame, b *wire.Batch, watch f
 	var from uint64
 	if len(f.Meta) >= 8 {
 		from = binary.LittleEndian.Uint64(f.Meta)
-		if theirs, ours := string(f.Meta[8:]), k.n.Map().Cluster; theirs != "" && theirs != ours {
+		theirs, ours := string(f.Meta[8:]), k.n.Map().Cluster
+		if state.RescueFrom(k.n.Map().Rescues, theirs) != nil {
+			from = 0 // the client decides by the whole map whether it may continue
+		} else if theirs != "" && theirs != ours {
 			reply(c, f.Header, wire.StatusInvalid, fmt.Appendf(nil, "node %s belongs to cluster %q, not to %q", k.n.addr, ours, theirs), b)
 			return
 		}

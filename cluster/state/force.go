@@ -30,6 +30,9 @@ func (m *Map) Fate(g *Group, leased []Member) (fate Fate, set []Member, left tim
 	if set, left = m.newestOld(g, leased); len(set) > 0 {
 		return Older, set, left
 	}
+	if set = m.diverged(g, leased); len(set) > 0 {
+		return Empty, set, left
+	}
 	for _, id := range g.Target {
 		set = append(set, m.Current(id))
 	}

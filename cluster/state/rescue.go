@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/planted"
 )
 
 // A rescue continues a cluster that has lost its quorum from the nodes that are left
@@ -14,9 +16,9 @@ import (
 // rescueStep is added to every counter that the lost nodes may have advanced too (N3).
 const rescueStep = 1 << 32
 
-// rescueLevel is the level that a rescue raises the cluster to. Older programs can follow neither
+// RescueLevel is the level that a rescue raises the cluster to. Older programs can follow neither
 // Map.Rescues nor the new identity.
-const rescueLevel = 3
+const RescueLevel = 3
 
 // BaseIdentity is the part of a cluster's identity that a rescue keeps. Drives carry only this part
 // (N2).
@@ -49,7 +51,8 @@ type Rescue struct {
 	From      string    `json:"from"` // the cluster's identity before it
 	Time      time.Time `json:"time"`
 	Survivors []NodeID  `json:"survivors"`
-	End       LogEnd    `json:"end"` // of the log that it continued from
+	Lost      []Member  `json:"lost,omitempty"` // the last incarnations of the other nodes
+	End       LogEnd    `json:"end"`            // of the log that it continued from
 	// Sure is the index up to which that log is known to have been committed. The lost nodes may
 	// have replaced later entries.
 	Sure uint64 `json:"sure"`
@@ -79,6 +82,26 @@ func (m *Map) Continues(old *Map) bool {
 	return m.Cluster == old.Cluster || r != nil && old.Index <= r.Sure
 }
 
+// MissedRescue reports whether a rescue has given up a node that has not registered since. Its
+// drives may hold data of the lost history.
+func (m *Map) MissedRescue(id NodeID) bool {
+	return slices.ContainsFunc(m.Rescues, func(r Rescue) bool { return slices.Contains(r.Lost, m.Current(id)) })
+}
+
+// diverged are the members of a group that have returned after a rescue, if they report no usable
+// copy. They may hold a copy of the lost history. Force tries them alone first, because the empty
+// copy of another node would win against theirs.
+func (m *Map) diverged(g *Group, leased []Member) []Member {
+	if !g.Lost() || g.RecoveredAt == g.Resumes || g.Forced == g.Granted {
+		return nil
+	}
+	return slices.DeleteFunc(m.serving(g.InSync, leased), func(b Member) bool {
+		return !slices.ContainsFunc(m.Rescues, func(r Rescue) bool {
+			return slices.ContainsFunc(r.Lost, func(l Member) bool { return l.Node == b.Node })
+		})
+	})
+}
+
 // Preserved reports whether a rescue found this layer and protects it from the collector.
 func (m *Map) Preserved(vid uint32, gen uint64) bool {
 	return m.preserves(func(l Layer) bool { return l.Vid == vid && l.Gen == gen })
@@ -100,14 +123,14 @@ func (m *Map) Rescued(r Rescue, suffix string) (*Map, error) {
 	if err := m.checkRescue(&r); err != nil {
 		return nil, err
 	}
-	r.From, r.Time = m.Cluster, normal(r.Time)
+	r.From, r.Time, r.Lost = m.Cluster, normal(r.Time), nil
 	e := &edit{old: m, m: new(Map), index: max(m.Index, r.End.Index) + rescueStep, now: r.Time}
 	*e.m = *m
 	var all []Member
 	for _, n := range m.Nodes {
 		all = append(all, m.Current(n.ID))
 	}
-	for level := m.Level() + 1; level <= rescueLevel; level++ {
+	for level := m.Level() + 1; level <= RescueLevel; level++ {
 		if err := e.raise(&Raise{Level: level, Members: all}); err != nil {
 			return nil, err
 		}
@@ -125,6 +148,7 @@ func (m *Map) Rescued(r Rescue, suffix string) (*Map, error) {
 	for _, n := range m.Nodes {
 		if !slices.Contains(r.Survivors, n.ID) {
 			e.node(n.ID).Out = true
+			r.Lost = append(r.Lost, m.Current(n.ID))
 		} else if !n.Draining {
 			e.node(n.ID).Out = false
 		}
@@ -158,6 +182,9 @@ func (e *edit) advanceCounters() {
 	e.m.NextSess += rescueStep
 	if e.m.Trust != nil {
 		e.trust().Tokens = nil // the lost nodes may have counted uses, or deleted tokens
+	}
+	if planted.Broken("N3") {
+		return
 	}
 	e.m.FirstTerm += rescueStep
 	for i := range e.m.Groups {

@@ -133,6 +133,9 @@ func (m *Member) serveExchange(c *wire.TLSConn) {
 	a, err := m.answer(&exchange{c, chain[0]}, &q)
 	if err != nil {
 		a = answer{Error: err.Error(), Final: errors.Is(err, ErrRemoved) || errors.Is(err, state.ErrWrong)}
+		if errors.Is(err, ErrRemoved) {
+			a.Index = m.Trust().Index
+		}
 		if q.Op != opLocal { // every user's sheep tries that
 			m.logRefusal(c, err)
 		}

@@ -166,10 +166,13 @@ func (m *Member) fetch(ctx context.Context, addr string) error {
 	t := m.Trust()
 	unlisted := checkListed(t, x.peer)
 	switch {
-	case a.Final && unlisted == nil:
+	// An older list is that of the nodes which a rescue has given up. Older programs send no index.
+	case a.Final && unlisted == nil && (a.Index == 0 || a.Index >= t.Index):
 		return ErrRemoved
 	case err != nil:
 		return err
+	case state.Related(a.Cluster, m.cfg.Node.Cluster()):
+		return errors.New("it is on the other side of a rescue")
 	case unlisted != nil && !hmac.Equal(a.Proof, x.proof(m.secret(t), answerer)):
 		return fmt.Errorf("its answer does not count: %v", unlisted)
 	case newer(t, a.Trust) == t && !m.lacks():

@@ -63,6 +63,9 @@ const (
 	KindJoin    Kind = 68 // a node asks to be admitted to raft: JSON
 	KindWho     Kind = 69 // who are you: → JSON identity
 
+	// A node to a node that can do level 3, whatever the cluster's level is.
+	KindRescue Kind = 75 // a step of a rescue: JSON → JSON (cluster/node/rescuesurvey.go)
+
 	// A node to a watcher that sees only a part of the map, in place of KindCommand.
 	KindView Kind = 80 // what state.EncodeChange writes
 
@@ -85,7 +88,7 @@ var kindNames = map[Kind]string{
 
 	KindPropose: "propose", KindRenew: "renew", KindWatch: "watch", KindMap: "map",
 	KindCommand: "command", KindExited: "exited", KindClosed: "closed", KindKeep: "keep",
-	KindJoin: "join", KindWho: "who", KindView: "view", KindReport: "report",
+	KindJoin: "join", KindWho: "who", KindView: "view", KindRescue: "rescue", KindReport: "report",
 }
 
 func (k Kind) String() string {

@@ -138,7 +138,7 @@ func serveDevice(ctx context.Context, o *options, log *slog.Logger) error {
 		defer cancel()
 		return attachAndServe(ctx, k, o, log, deviceBackend{
 			Backend: vdi.NewBackend(disks.client, vdi.BackendOptions{ReadOnly: o.readOnly, Only: o.target, Identity: disks.vdi.Identity(), Thin: true, Steady: true, Keys: disks.keys}),
-			name:    backendName(disks.client.Map().Cluster, disks.vdi, o), observe: observe,
+			name:    backendName(state.BaseIdentity(disks.client.Map().Cluster), disks.vdi, o), observe: observe,
 			sizes: func(last uint64) <-chan uint64 {
 				return sizes(ctx, disks.watcher.Map, changed, o.target, disks.vdi.Identity(), last)
 			},

@@ -35,6 +35,7 @@ func (s *shell) clusterCommand() *cli.Command {
 		s.clusterImportCommand(),
 		s.defaultCopiesCommand(),
 		s.recoverCommand(),
+		s.rescueCommand(),
 	}}
 }
 
@@ -85,6 +86,7 @@ func (s *shell) clusterInfo(c *cli.Context) error {
 				s.printf("Security: %s\n", words)
 			}
 			s.describePools(&st)
+			s.describeRescue(st.Rescue)
 		}
 		s.lastEpochs(c, st)
 		return nil

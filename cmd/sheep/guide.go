@@ -102,6 +102,7 @@ var examples = map[string][]string{
 	"cluster alter-copy":    {"sheep cluster alter-copy --copies 2"},
 	"cluster import":        {"sheep cluster import sheepdog://10.0.1.1 --snapshots-only", "sheep cluster import sheepdog://10.0.1.1"},
 	"cluster check":         {"sheep cluster check"},
+	"cluster rescue":        {"sheep cluster rescue --dry-run", "sheep cluster rescue", "sheep cluster rescue --join"},
 	"cluster recover force": {"sheep cluster recover force"},
 
 	"node list":        {"sheep node list"},

@@ -4,7 +4,7 @@ groups:
   - name: sheepdog
     rules:
       - alert: GuestsWait
-        expr: max by (job) (sheepdog_condition{condition=~"no-majority|no-room|cut-off|joining|electing|disks-lost|data-away|returning|too-few-copies|requests-wait"}) == 1
+        expr: max by (job) (sheepdog_condition{condition=~"no-majority|rescuing|no-room|cut-off|joining|electing|disks-lost|data-away|returning|too-few-copies|requests-wait"}) == 1
         for: 1m
         labels: {severity: critical}
         annotations:

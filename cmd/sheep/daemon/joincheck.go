@@ -84,7 +84,7 @@ func (o *Options) askWhose(ctx context.Context, ours string, left map[string]boo
 	for range len(left) {
 		switch a := <-answers; a.cluster {
 		case "":
-		case ours:
+		case state.BaseIdentity(ours): // the two sides of a rescue are kept apart by the node
 			delete(left, a.addr)
 		default:
 			return fmt.Errorf("directory %s belongs to cluster %s, but %s, which --join names, to cluster %s: use another directory, or other nodes",

@@ -1,0 +1,176 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/access"
+	"github.com/sheepdog-go/sheepdog/cluster/rescue"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// Rescuer is a LocalNode that can continue a cluster which has lost its quorum.
+type Rescuer interface {
+	// RescuePending is the node's part in a rescue that is not finished.
+	RescuePending() rescue.Pending
+	// RescuePreview changes nothing.
+	RescuePreview(ctx context.Context) (rescue.Preview, error)
+	// Rescue returns nil once all survivors have saved the plan.
+	Rescue(ctx context.Context, survivors []state.NodeID) error
+	// RescueJoin returns nil once the node's next start is in the rescued cluster.
+	RescueJoin(ctx context.Context) error
+	// RescueCancel returns the addresses of the nodes that go back to the old cluster.
+	RescueCancel(ctx context.Context) ([]string, error)
+}
+
+// RescueRequest confirms a preview.
+type RescueRequest struct {
+	Survivors []state.NodeID `json:"survivors" required:"true" description:"as the preview lists them"`
+}
+
+// RescueCancelled lists the nodes that went back to the old cluster.
+type RescueCancelled struct {
+	Nodes []string `json:"nodes"`
+}
+
+// RescueStatus says what a node knows of rescues.
+type RescueStatus struct {
+	// History is the cluster's full identity, which each rescue changes. Status.Cluster stays.
+	History string    `json:"history"`
+	Count   int       `json:"count"`
+	Last    time.Time `json:"last,omitzero"`
+	rescue.Pending
+}
+
+func (s *Server) rescueRoutes() []route {
+	return []route{
+		{pattern: "GET /v1/rescue", id: "previewRescue", need: access.Administrator, answer: s.rescuing(getRescue), out: rescue.Preview{},
+			summary: "What a rescue of a cluster without a quorum would keep and lose"},
+		{pattern: "POST /v1/rescue", id: "rescue", need: access.Administrator, answer: s.rescuing(postRescue), in: RescueRequest{}, out: Done{},
+			summary: "Continue a cluster without a quorum from its survivors, which restart"},
+		{pattern: "POST /v1/rescue/join", id: "joinRescue", need: access.Administrator, answer: s.rescuing(postRescueJoin), out: Done{},
+			summary: "Move this superseded node to the rescued cluster; it restarts"},
+		{pattern: "POST /v1/rescue/cancel", id: "cancelRescue", need: access.Administrator, answer: s.rescuing(postRescueCancel), out: RescueCancelled{},
+			summary: "Return waiting and superseded nodes to the old cluster"},
+	}
+}
+
+// rescuing gives a handler the node as a Rescuer, and a deadline.
+func (s *Server) rescuing(f func(Rescuer, http.ResponseWriter, *http.Request) (any, error)) func(http.ResponseWriter, *http.Request) (any, error) {
+	return func(w http.ResponseWriter, r *http.Request) (any, error) {
+		n, ok := s.node.(Rescuer)
+		if !ok {
+			return nil, refuse(fs.ErrInvalid, "this node cannot take part in a rescue")
+		}
+		ctx, cancel := context.WithTimeoutCause(r.Context(), proposeWait, ErrNoAnswer)
+		defer cancel()
+		return f(n, w, r.WithContext(ctx))
+	}
+}
+
+func getRescue(n Rescuer, _ http.ResponseWriter, r *http.Request) (any, error) {
+	return n.RescuePreview(r.Context())
+}
+
+func postRescue(n Rescuer, w http.ResponseWriter, r *http.Request) (any, error) {
+	var q RescueRequest
+	if err := body(w, r, &q); err != nil {
+		return nil, err
+	}
+	if len(q.Survivors) == 0 {
+		return nil, refuse(fs.ErrInvalid, "name the survivors, as GET /v1/rescue lists them")
+	}
+	note(r.Context(), fmt.Sprintf("survivors %v", q.Survivors))
+	return Done{true}, n.Rescue(r.Context(), q.Survivors)
+}
+
+func postRescueJoin(n Rescuer, _ http.ResponseWriter, r *http.Request) (any, error) {
+	return Done{true}, n.RescueJoin(r.Context())
+}
+
+func postRescueCancel(n Rescuer, _ http.ResponseWriter, r *http.Request) (any, error) {
+	addrs, err := n.RescueCancel(r.Context())
+	return RescueCancelled{append([]string{}, addrs...)}, err
+}
+
+func (s *Server) rescuePending() rescue.Pending {
+	if n, ok := s.node.(Rescuer); ok {
+		return n.RescuePending()
+	}
+	return rescue.Pending{}
+}
+
+// rescueStatus is nil for a cluster that has never had to do with a rescue.
+func (s *Server) rescueStatus(m *state.Map) *RescueStatus {
+	st := &RescueStatus{History: s.node.Cluster(), Count: len(m.Rescues), Pending: s.rescuePending()}
+	if st.Count > 0 {
+		st.Last = m.Rescues[st.Count-1].Time
+	} else if st.Pending == (rescue.Pending{}) {
+		return nil
+	}
+	return st
+}
+
+// ifLost ends the advice for a cluster without a quorum.
+const ifLost = "; if they are permanently lost, `sheep cluster rescue` continues without them"
+
+// duringRescue is the condition of a node whose part in a rescue is pending.
+func (f *facts) duringRescue() diagnosis {
+	if by := f.rescue.Successor; by != nil {
+		return diagnosis{Superseded, fmt.Sprintf("superseded: this node serves nothing and keeps its data, since the cluster was rescued without it at %s; %s is a rescued node",
+			by.Time.Local().Format(time.DateTime), by.Addr), "`sheep cluster rescue --join` on this node"}
+	}
+	return diagnosis{Rescuing, "waiting: a rescue has begun with " + f.rescue.Plan.Addrs(),
+		"if this lasts, start these nodes and run `sheep cluster rescue` again; `sheep cluster rescue --cancel` gives it up"}
+}
+
+// RescuePreview asks what a rescue would do. The node refuses while the cluster has a quorum.
+func (c *Client) RescuePreview(ctx context.Context) (rescue.Preview, error) {
+	var p rescue.Preview
+	return p, c.ask(ctx, http.MethodGet, "/v1/rescue", nil, &p)
+}
+
+// Rescue begins the rescue that a preview describes. AwaitRescue waits for its end.
+func (c *Client) Rescue(ctx context.Context, p rescue.Preview) error {
+	var q RescueRequest
+	for _, n := range p.Survivors {
+		q.Survivors = append(q.Survivors, n.ID)
+	}
+	return c.ask(ctx, http.MethodPost, "/v1/rescue", q, nil)
+}
+
+// RescueJoin has a superseded node join the rescued cluster. AwaitRescue waits until it has.
+func (c *Client) RescueJoin(ctx context.Context) error {
+	return c.ask(ctx, http.MethodPost, "/v1/rescue/join", struct{}{}, nil)
+}
+
+// RescueCancel returns waiting and superseded nodes to the old cluster.
+func (c *Client) RescueCancel(ctx context.Context) (RescueCancelled, error) {
+	var r RescueCancelled
+	return r, c.ask(ctx, http.MethodPost, "/v1/rescue/cancel", struct{}{}, &r)
+}
+
+// awaitPause is the time between two questions of AwaitRescue.
+const awaitPause = 200 * time.Millisecond
+
+// AwaitRescue waits until the node is in service in a cluster that has replaced the identity from.
+// The node does not answer while it restarts.
+func (c *Client) AwaitRescue(ctx context.Context, from string) error {
+	for {
+		n, err := c.Node(ctx)
+		if err == nil && n.Self != nil && n.Self.Lease {
+			if n.Self.Rescue == nil || n.Self.Rescue.History == from {
+				return refuse(state.ErrStale, "the cluster has a quorum again, so the rescue was cancelled")
+			}
+			return nil
+		}
+		select {
+		case <-time.After(awaitPause):
+		case <-ctx.Done():
+			return fmt.Errorf("wait for node %s: %w", c.addr, context.Cause(ctx))
+		}
+	}
+}

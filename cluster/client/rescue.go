@@ -1,0 +1,49 @@
+package client
+
+import (
+	"fmt"
+	"syscall"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// After a rescue a client may continue only if the rescued history includes every map that it has
+// used (state.Map.Continues). Otherwise its guests have seen data or snapshots that no longer
+// exist, and to continue would hide that from them.
+
+// crossTo decides whether the Watcher may move from its map to one with another identity.
+func (w *Watcher) crossTo(old, m *state.Map) error {
+	r := state.RescueFrom(m.Rescues, old.Cluster)
+	if r == nil {
+		return fmt.Errorf("it belongs to cluster %q, not to %s", m.Cluster, old.Cluster)
+	}
+	if m.Continues(old) {
+		w.log.Warn("the cluster was rescued: continuing with the surviving nodes", "cluster", m.Cluster, "next", "see `sheep cluster info`")
+		return nil
+	}
+	err := fmt.Errorf("the cluster was rescued at %s from a state that is older than what this program has seen (map %d, here %d): "+
+		"restart this program and its guests: %w", r.Time.Local().Format(time.DateTime), r.Sure, old.Index, syscall.EIO)
+	if w.abandoned.CompareAndSwap(nil, &err) {
+		w.log.Error("all requests fail from now on", "why", err, "next", "restart this program, and check its guests' file systems")
+		w.closed.Do(func() { close(w.ended) })
+		w.notify()
+	}
+	return err
+}
+
+// Abandoned is an error once the Watcher has stopped because a rescue gave up the history that it
+// followed. A Client on this Watcher then fails all requests with that error.
+func (w *Watcher) Abandoned() error {
+	if err := w.abandoned.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// endIfAbandoned runs in the tender, for which closeWith waits.
+func (c *Client) endIfAbandoned() {
+	if maps, ok := c.cfg.Maps.(interface{ Abandoned() error }); ok && maps.Abandoned() != nil {
+		go c.closeWith(maps.Abandoned())
+	}
+}

@@ -1,0 +1,186 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/sheepdog-go/sheepdog/cluster/consensus"
+	"github.com/sheepdog-go/sheepdog/cluster/metafile"
+	"github.com/sheepdog-go/sheepdog/cluster/rescue"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/objstore"
+)
+
+const (
+	rescueName  = "rescue.json"
+	appliedName = "applied.json"
+	// rescueFormat is the version of both files.
+	rescueFormat = 1
+)
+
+// rescueFile is epoch/rescue.json. It exists only while one of its fields is set.
+type rescueFile struct {
+	Format int `json:"format"`
+	rescue.Pending
+	// Switch is a move to the rescued cluster that is decided. The next start completes it.
+	Switch *raftSwitch `json:"switch,omitempty"`
+	// Diverged means that the node joined with data of the lost history, and that an in-sync set
+	// may still name it for that data. Unmarked are the drives whose groups are not yet marked as
+	// mixtures.
+	Diverged bool     `json:"diverged,omitempty"`
+	Unmarked []string `json:"unmarked,omitempty"`
+}
+
+// raftSwitch names the cluster that a node moves to. The founder also has its first snapshot.
+type raftSwitch struct {
+	Cluster string       `json:"cluster"`
+	Map     []byte       `json:"map,omitempty"`
+	End     state.LogEnd `json:"end,omitzero"`
+}
+
+func (f *rescueFile) pending() bool { return f.Plan != nil || f.Successor != nil }
+
+func (d *dir) epochFile(name string) string { return filepath.Join(d.path, epochDir, name) }
+
+func (r *rescuer) load() error {
+	f, name := new(rescueFile), r.dir.epochFile(rescueName)
+	switch err := metafile.Read(r.dir.fs, name, f); {
+	case errors.Is(err, fs.ErrNotExist):
+	case err != nil:
+		return fmt.Errorf("%w: restore the file, or remove this node from the cluster and let it join with empty directories", err)
+	case f.Format != rescueFormat:
+		return fmt.Errorf("%s has format %d, this program knows %d: %w", name, f.Format, rescueFormat, state.ErrNewer)
+	}
+	r.file.Store(f)
+	return nil
+}
+
+// change makes a change of the file durable, unless edit returns an error.
+func (r *rescuer) change(edit func(*rescueFile) error) (err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	f, name := *r.file.Load(), r.dir.epochFile(rescueName)
+	if err := edit(&f); err != nil {
+		return err
+	}
+	if f.Format = rescueFormat; f.pending() || f.Switch != nil || f.Diverged || len(f.Unmarked) > 0 {
+		err = metafile.Write(r.dir.fs, name, &f)
+	} else {
+		err = metafile.Remove(r.dir.fs, name)
+	}
+	if err != nil {
+		return fmt.Errorf("save the state of the rescue: %w", err)
+	}
+	r.file.Store(&f)
+	return nil
+}
+
+// completeSwitch runs at a start, before raft is opened. Each step can be repeated.
+func (r *rescuer) completeSwitch() error {
+	f := r.file.Load()
+	if f.Switch == nil {
+		return nil
+	}
+	_, suffix, _ := strings.Cut(f.Switch.Cluster, "+")
+	next := consensus.Replacement{Memory: r.cfg.Raft, Map: f.Switch.Map, End: f.Switch.End, UUID: r.dir.get().UUID, Addr: r.cfg.addr()}
+	if r.cfg.Raft == nil {
+		next.Dir, next.Keep = r.dir.raft(), r.dir.raft()+".before-"+suffix
+	}
+	if err := consensus.Replace(next); err != nil {
+		return err
+	}
+	err := r.dir.change(func(id *identity) {
+		id.Cluster, id.Format = f.Switch.Cluster, max(id.Format, state.RescueLevel)
+		if f.Diverged {
+			id.Since = 0 // no set may resume at once on its word (whole.go)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	r.log.Info("this node now belongs to the rescued cluster", "cluster", f.Switch.Cluster, "old log", next.Keep)
+	return r.change(func(f *rescueFile) error {
+		f.Switch = nil
+		return nil
+	})
+}
+
+// distrustDrives records that drives hold data of a lost history. Call it before they are opened.
+func (r *rescuer) distrustDrives(drives []string) error {
+	return r.change(func(f *rescueFile) error {
+		f.Diverged, f.Unmarked = true, drives
+		return nil
+	})
+}
+
+// markDiverged marks all groups of a drive as mixtures if the drive holds data of a lost history.
+// It runs before the drive is used, which for a missing drive is long after the node has joined.
+func (r *rescuer) markDiverged(st *objstore.Store) error {
+	drive := st.Identity().Disk
+	if !slices.Contains(r.file.Load().Unmarked, drive) {
+		return nil
+	}
+	for _, id := range st.Groups() {
+		if err := st.Group(id).SetSyncing(); err != nil {
+			return err
+		}
+	}
+	if err := st.SyncWait(); err != nil {
+		return err
+	}
+	return r.change(func(f *rescueFile) error {
+		f.Diverged = true
+		f.Unmarked = slices.DeleteFunc(slices.Clone(f.Unmarked), func(d string) bool { return d == drive })
+		return nil
+	})
+}
+
+// lostCopies reports whether mixtures on this node count as lost copies, which are never served
+// (package replica, lost.go).
+func (r *rescuer) lostCopies() bool { return r.n.stores.lostDisk() || r.file.Load().Diverged }
+
+// endDivergence clears the flag once no in-sync set names this node for a diverged copy.
+func (r *rescuer) endDivergence() error {
+	if !r.file.Load().Diverged || !r.n.Leased() || r.n.engine.LostGroups() > 0 {
+		return nil
+	}
+	return r.change(func(f *rescueFile) error {
+		f.Diverged = false
+		return nil
+	})
+}
+
+// appliedFile is epoch/applied.json. Raft does not store how much of its log is committed, and a
+// node that restarts without a quorum never learns it. The file is a lower bound for state.Rescue's
+// Sure. If it is old, damaged or missing, a rescue is only more cautious.
+type appliedFile struct {
+	Format  int    `json:"format"`
+	Cluster string `json:"cluster"`
+	Index   uint64 `json:"index"`
+}
+
+func (r *rescuer) loadApplied() {
+	var f appliedFile
+	err := metafile.Read(r.dir.fs, r.dir.epochFile(appliedName), &f)
+	if err == nil && f.Format == rescueFormat && f.Cluster == r.dir.get().Cluster {
+		r.applied.Store(f.Index)
+	}
+}
+
+func (r *rescuer) saveApplied() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	m := r.n.Map()
+	if !m.Formatted() || m.Index <= r.applied.Load() {
+		return
+	}
+	if err := metafile.Write(r.dir.fs, r.dir.epochFile(appliedName), &appliedFile{rescueFormat, m.Cluster, m.Index}); err != nil {
+		r.log.Debug("save the applied index", "err", err)
+		return
+	}
+	r.applied.Store(m.Index)
+}

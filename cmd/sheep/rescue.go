@@ -1,0 +1,181 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/rescue"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
+)
+
+// rescueTimeout bounds each step of a rescue. In the longest, the survivors restart twice.
+const rescueTimeout = 5 * time.Minute
+
+const rescueHelp = "Run it on a surviving node when a majority of the voters is permanently lost. All nodes that answer " +
+	"continue as a cluster of their own; their daemons restart by themselves. The command first shows the survivors, the lost nodes " +
+	"and what is left of each VDI. It deletes no data. If it is interrupted, run it again."
+
+func (s *shell) rescueCommand() *cli.Command {
+	return &cli.Command{Name: "rescue", Usage: "continue from the surviving nodes after the quorum is lost", Description: rescueHelp, Action: s.clusterRescue,
+		Flags: withAsk(forceFlag,
+			&cli.BoolFlag{Name: "dry-run", Usage: "show what would happen, and change nothing"},
+			&cli.BoolFlag{Name: "join", Usage: "add this node, which the rescue had given up, to the rescued cluster"},
+			&cli.BoolFlag{Name: "cancel", Usage: "give up an unfinished rescue, or one whose nodes are all lost"})}
+}
+
+func (s *shell) clusterRescue(c *cli.Context) error {
+	if err := arguments(c); err != nil {
+		return err
+	}
+	step := s.rescue
+	switch {
+	case c.Bool("cancel") && (c.Bool("join") || c.Bool("dry-run")):
+		return usagef("sheep cluster rescue: --cancel goes with neither --join nor --dry-run")
+	case c.Bool("cancel"):
+		step = s.rescueCancel
+	case c.Bool("join"):
+		if err := oneNode(c); err != nil {
+			return err
+		}
+		step = s.rescueJoin
+	}
+	addr, err := address(c)
+	if err != nil {
+		return err
+	}
+	a := nodes.Admin(addr)
+	defer a.Close()
+	return step(c, a)
+}
+
+// within runs one step under its own deadline: the time at the prompt does not count.
+func within[T any](c *cli.Context, step func(context.Context) (T, error)) (T, error) {
+	ctx, cancel := context.WithTimeout(c.Context, rescueTimeout)
+	defer cancel()
+	return step(ctx)
+}
+
+// rescueResult is what --json prints.
+type rescueResult struct {
+	rescue.Preview
+	Rescued bool `json:"rescued"`
+}
+
+func (s *shell) rescue(c *cli.Context, a *admin.Client) error {
+	p, err := within(c, a.RescuePreview)
+	if err != nil {
+		return fmt.Errorf("Failed to rescue the cluster: %w", err)
+	}
+	switch style(c) {
+	case output.Raw:
+		s.rescueRaw(&p)
+	case output.Text:
+		s.rescuePreview(&p)
+	}
+	if !c.Bool("dry-run") {
+		s.out.Flush()
+		if err = s.confirm(c, rescueWarning(&p)); err == nil {
+			err = s.awaitRescue(c, a, p.Cluster, "rescue the cluster", func(ctx context.Context) error { return a.Rescue(ctx, p) })
+		}
+	}
+	done := err == nil && !c.Bool("dry-run")
+	if style(c) == output.JSON {
+		if err := output.Value(s.out, rescueResult{p, done}); err != nil {
+			return err
+		}
+	}
+	if done && style(c) == output.Text {
+		s.rescueNextSteps(&p)
+	}
+	return err
+}
+
+// awaitRescue calls begin, and waits until the node serves in a cluster that has replaced from.
+func (s *shell) awaitRescue(c *cli.Context, a *admin.Client, from, what string, begin func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(c.Context, rescueTimeout)
+	defer cancel()
+	if err := begin(ctx); err != nil {
+		return fmt.Errorf("Failed to %s: %w", what, err)
+	}
+	if style(c) == output.Text {
+		s.printf("\nWaiting for %s to restart in the rescued cluster...\n", a.Addr())
+		s.out.Flush()
+	}
+	if err := a.AwaitRescue(ctx, from); err != nil && ctx.Err() != nil {
+		return fmt.Errorf("Failed to %s: %w; the nodes keep trying, see `sheep cluster info`", what, err)
+	} else if err != nil {
+		return fmt.Errorf("Failed to %s: %w", what, err)
+	}
+	return nil
+}
+
+func (s *shell) rescueJoin(c *cli.Context, a *admin.Client) error {
+	n, err := within(c, a.Node)
+	if err != nil {
+		return err
+	}
+	if n.Self == nil || n.Self.Rescue == nil || n.Self.Rescue.Successor == nil {
+		if n.Self != nil && n.Self.Rescue != nil && n.Self.Rescue.Count > 0 && n.Self.Lease {
+			return &coded{exitExists, fmt.Sprintf("Node %s is in service in a rescued cluster already", a.Addr())}
+		}
+		return &coded{exitFailed, fmt.Sprintf("Failed to join: node %s has not met a rescued node of its cluster. Check the network, "+
+			"or name a rescued node in its daemon's --join", a.Addr())}
+	}
+	by := n.Self.Rescue.Successor
+	what := fmt.Sprintf("The cluster was rescued without node %s at %s. The node's data fits the rescued cluster, and will be brought up to date.",
+		a.Addr(), by.Time.Local().Format(time.DateTime))
+	if by.Diverged {
+		what = fmt.Sprintf("The cluster was rescued without node %s at %s, and the node has seen changes that the rescued cluster lacks. "+
+			"Its copies will be overwritten: what was written only there IS LOST. To save that first, stop the node and use `sheep disk export`.",
+			a.Addr(), by.Time.Local().Format(time.DateTime))
+	}
+	if style(c) == output.Text && (c.Bool("dry-run") || c.Bool("force")) {
+		s.printf("%s\n", what)
+	}
+	if !c.Bool("dry-run") {
+		if err = s.confirm(c, what); err == nil {
+			err = s.awaitRescue(c, a, n.Self.Rescue.History, "join the rescued cluster", a.RescueJoin)
+		}
+	}
+	done := err == nil && !c.Bool("dry-run")
+	switch {
+	case style(c) == output.JSON && err == nil:
+		return output.Value(s.out, struct {
+			*rescue.Successor
+			Joined bool `json:"joined"`
+		}{by, done})
+	case style(c) == output.Text && done:
+		s.printf("The node is in service again. `sheep node recovery` shows how far its resync is.\n")
+	}
+	return err
+}
+
+func (s *shell) rescueCancel(c *cli.Context, a *admin.Client) error {
+	err := s.confirm(c, "The nodes that wait for a rescue, or are superseded by one, will return to the old cluster. "+
+		"If a rescued node starts later, they stop serving again, and one of the two sides has to be given up.")
+	if err != nil {
+		return err
+	}
+	r, err := within(c, a.RescueCancel)
+	switch {
+	case err != nil:
+		return fmt.Errorf("Failed to cancel the rescue: %w", err)
+	case style(c) == output.JSON:
+		return output.Value(s.out, r)
+	case style(c) == output.Raw:
+		for _, addr := range r.Nodes {
+			s.printf("%s\n", addr)
+		}
+	case len(r.Nodes) == 0:
+		s.printf("Nothing to cancel: no node that answers waits for a rescue\n")
+	default:
+		s.printf("Back in the old cluster: %s\n", strings.Join(r.Nodes, ", "))
+	}
+	return nil
+}
