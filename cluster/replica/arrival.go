@@ -109,8 +109,13 @@ func (l *leading) takeEntries(ctx context.Context, m *wire.Transfer, data []byte
 
 // dropFamily deletes all that the group holds of a family, for as long as valid allows it.
 func (l *leading) dropFamily(ctx context.Context, root uint32, valid func() bool) error {
+	checked := checkedDrops{}
 	return l.eachLayer(ctx, root, func(o *objectHere, v objstore.UnitVersion) error {
-		return l.numberOwn(ctx, objstore.Entry{Kind: objstore.KindDelete, Key: o.key, Vid: v.Vid, Gen: v.Gen}, valid)
+		drop := objstore.Entry{Kind: objstore.KindDelete, Key: o.key, Vid: v.Vid, Gen: v.Gen}
+		if err := checked.check(ctx, l, drop); err != nil {
+			return err
+		}
+		return l.numberOwn(ctx, drop, valid)
 	})
 }
 

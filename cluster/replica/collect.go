@@ -65,8 +65,9 @@ type doomed struct {
 	l     *leading
 	sg    *state.Group
 	st    *objstore.Group
-	holds bool // some of them have tables here
-	clean bool // that the others have none is durable
+	holds bool             // some of them have tables here
+	frees []objstore.Entry // what is to be done about those, without an object
+	clean bool             // that the others have none is durable
 }
 
 // collect is the collector's goroutine.
@@ -156,8 +157,9 @@ func (c *collector) look(r *round, sg *state.Group) {
 		return
 	}
 	for vid, u := range used {
-		if _, ok := r.places[vid]; ok {
+		if i, ok := r.places[vid]; ok {
 			d.holds, r.busy[vid] = true, true
+			d.frees = append(d.frees, entryOf(r.steps[i], 0))
 			r.bytes += u.Present * objstore.BlockSize
 		}
 	}
@@ -201,6 +203,9 @@ func (c *collector) flushAll(list []*leading) {
 
 // free frees some of what deleted VDIs have in a group. It says whether that was anything.
 func (c *collector) free(r *round, d *doomed) bool {
+	if d.l.checkFrees(c.e.ctx, d.frees...) != nil { // R28
+		return false
+	}
 	was := c.freed[d.l.id]
 	before := was.lsn
 	var keys []objstore.Key
@@ -257,14 +262,20 @@ func (d *doomed) freeOne(key objstore.Key, s state.CollectStep, b *wire.Batch) u
 		return 0
 	}
 	en := getEntry()
-	en.Kind, en.Key, en.Vid, en.Gen = objstore.KindDelete, key, s.VDI.Vid, s.VDI.Gen
-	if s.Into != nil {
-		en.Kind, en.Into, en.IntoGen = objstore.KindMerge, s.Into.Vid, s.Into.Gen
-	}
+	en.Entry = entryOf(s, key)
 	if !l.number(en, nil, b) {
 		return 0
 	}
 	return l.log.last
+}
+
+// entryOf is the entry that does a step to one object.
+func entryOf(s state.CollectStep, key objstore.Key) objstore.Entry {
+	en := objstore.Entry{Kind: objstore.KindDelete, Key: key, Vid: s.VDI.Vid, Gen: s.VDI.Gen}
+	if s.Into != nil {
+		en.Kind, en.Into, en.IntoGen = objstore.KindMerge, s.Into.Vid, s.Into.Gen
+	}
+	return en
 }
 
 // mayFree waits until another object may be freed (Settings.CollectSpeed); false when the engine

@@ -25,6 +25,10 @@ func (l *leading) copyTo(ctx context.Context, m *member, key objstore.Key, commo
 	if err := c.ahead(); err != nil {
 		return err
 	}
+	// finishCopy asks again, but should seldom have to wait for the map while writes are paused.
+	if err := l.checkMap(ctx, m, nil); err != nil {
+		return err
+	}
 	if err := l.finishCopy(&c, there, back); err != nil {
 		return err
 	}
@@ -41,6 +45,9 @@ func (l *leading) finishCopy(c *copier, there *objectThere, back bool) error {
 	defer resume()
 	if back && !l.hasAll(m, key) {
 		return fmt.Errorf("the set is changing: %w", errLater)
+	}
+	if err := l.checkMap(there.ctx, m, nil); err != nil { // R27
+		return err
 	}
 	err = c.finish()
 	if errors.Is(err, objstore.ErrDamaged) { // ours cannot be a source before it is whole itself

@@ -1,5 +1,5 @@
 // Package replica keeps placement groups: it is the primary of some, a secondary of others
-// (PacificA). The rules R1 to R26, which are named in the code, stand in
+// (PacificA). The rules R1 to R28, which are named in the code, stand in
 // docs/design/replication.md. It takes its orders from the agreed map and asks raft, through
 // Config.Propose, to change in-sync sets.
 //
@@ -61,6 +61,7 @@
 //	rot.go  repair.go  source.go                       what scrubs and reads find, and its repair
 //	transfer.go  departure.go  arrival.go              a family gets another number of copies
 //	done.go        changes of shared VDIs              slow.go       nodes that can't keep up
+//	mapcheck.go    a replica stores only what its own map accounts for
 //
 // # Goroutines
 //

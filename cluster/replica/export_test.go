@@ -139,3 +139,10 @@ func (e *Engine) RepairAround(id state.GroupID, bad *objstore.BlockError, betwee
 	between()
 	return l.rewrite(bad, was, data)
 }
+
+// Believe replaces the map in use by a wrong one of the same index, as bad memory could.
+func (e *Engine) Believe(wrong *state.Map) {
+	old := e.inUse.view()
+	wrong.Index = old.m.Index
+	e.inUse.cur.Store(newView(wrong, old))
+}

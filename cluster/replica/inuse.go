@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -22,7 +23,7 @@ type inUse struct {
 
 func (u *inUse) init() {
 	u.raised = make(chan struct{})
-	u.cur.Store(&view{m: state.New(), chains: new(sync.Map)})
+	u.cur.Store(newView(state.New(), nil))
 }
 
 func (u *inUse) view() *view { return u.cur.Load() }
@@ -31,6 +32,23 @@ func (u *inUse) view() *view { return u.cur.Load() }
 type view struct {
 	m      *state.Map
 	chains *sync.Map // vid → []objstore.VidGen, of this directory
+
+	changed uint64    // a map index since which no VDI and no transfer has changed
+	bases   *sync.Map // vid → the same for one VDI (mapcheck.go)
+	frees   func() *state.Frees
+}
+
+// newView derives what it cannot take over from the view before, if there is one.
+func newView(m *state.Map, old *view) *view {
+	v := &view{m: m, chains: new(sync.Map), changed: m.Index, bases: new(sync.Map), frees: sync.OnceValue(m.Frees)}
+	switch {
+	case old == nil:
+	case sameVDIs(m.VDIs, old.m.VDIs) && slices.Equal(m.Transfers, old.m.Transfers):
+		v.chains, v.changed, v.bases = old.chains, old.changed, old.bases
+	default:
+		v.keepBases(old)
+	}
+	return v
 }
 
 // MapChanged takes a newer agreed map into use. Maps in between may be left out.
@@ -44,12 +62,8 @@ func (e *Engine) MapChanged(m *state.Map) {
 	if old.m.Cluster != "" && m.Cluster != old.m.Cluster {
 		e.formatted()
 	}
-	v := &view{m: m, chains: old.chains}
 	dirChanged := !sameVDIs(m.VDIs, old.m.VDIs)
-	if dirChanged {
-		v.chains = new(sync.Map)
-	}
-	e.inUse.cur.Store(v)
+	e.inUse.cur.Store(newView(m, old))
 	if !sameNodes(m.Nodes, old.m.Nodes) {
 		e.nodesChanged(m)
 	}

@@ -109,6 +109,7 @@ type entry struct {
 	owner  wire.Holder   // of Data
 	change wire.ChangeID // of the request it is of
 	part   wire.Part     // which of its entries
+	basis  uint64        // the map index that it rests on (R27)
 	req    *wire.Request // whom to answer when it is committed; nil: nobody
 	gauge  *gauge        // measures how long it takes to its commit; nil: it is not measured
 	began  time.Duration // when it was numbered, since start

@@ -49,6 +49,7 @@ func (c *collector) sweep(m *state.Map, d *doomed) bool {
 	if err != nil {
 		return false
 	}
+	checked := checkedDrops{}
 	free := func(o *objectHere, v objstore.UnitVersion) error {
 		if !isOrphan(m, v.Vid, v.Gen) {
 			return nil
@@ -56,6 +57,9 @@ func (c *collector) sweep(m *state.Map, d *doomed) bool {
 		var b wire.Batch
 		defer b.End()
 		step := state.CollectStep{VDI: &state.VDI{Vid: v.Vid, Gen: v.Gen}}
+		if err := checked.check(c.e.ctx, d.l, entryOf(step, o.key)); err != nil {
+			return err
+		}
 		if !c.mayFree(&b) || d.freeOne(o.key, step, &b) == 0 {
 			return errLater
 		}

@@ -30,6 +30,8 @@ func (e *Engine) fromPrimary(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		g.sync(c, f, b)
 	case wire.KindActivate:
 		g.position(c, f, b)
+	case wire.KindMapCheck:
+		g.answerMapCheck(c, f, b)
 	case wire.KindSyncStart:
 		g.syncStart(c, f, b)
 	case wire.KindUnitList:
@@ -97,7 +99,7 @@ func (g *group) deny(c *wire.Conn, f *wire.Frame, s wire.Status, meta []byte, b 
 // append takes the next entry of the group (R1). It is acknowledged when the journal has it.
 func (g *group) append(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	var m wire.Append
-	head, err := m.Parse(f.Meta)
+	head, err := m.Parse(f.Meta, f.Flags)
 	en := getEntry()
 	if err == nil {
 		_, err = en.ParseHead(head)
@@ -133,6 +135,9 @@ func (g *group) append(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	case lsn != g.log.last+1 && !broken("R1"):
 		en.free()
 		g.deny(c, f, wire.StatusGap, nil, b)
+	case !g.e.inUse.view().accountsFor(g.id, &en.Entry, m.Basis): // R27, R28
+		en.free()
+		g.deny(c, f, wire.StatusBehind, nil, b)
 	default:
 		if err := g.local.data.Stage(&en.Entry); err != nil {
 			en.free()
@@ -143,7 +148,7 @@ func (g *group) append(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 			buf := f.Keep()
 			en.Data, en.owner = buf.B, buf
 		}
-		en.change, en.part = m.Once, m.Part
+		en.change, en.part, en.basis = m.Once, m.Part, m.Basis
 		g.done.note(en.change, en.part, lsn)
 		g.log.add(en)
 		b.Journal(g.local.store)

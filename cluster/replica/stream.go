@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -76,12 +77,13 @@ const flagHole = 1
 // gets an empty entry of the same number.
 func (l *leading) send(m *member, en *entry, b *wire.Batch) {
 	h := wire.Header{Kind: wire.KindAppend, Group: uint32(l.id), Term: l.term, From: l.e.self().Inc, To: m.Inc}
-	ap := wire.Append{Commit: l.log.commit, Once: en.change, Part: en.part}
+	ap := wire.Append{Commit: l.log.commit, Once: en.change, Part: en.part, Basis: en.basis}
+	h.Flags = ap.Flags()
 	meta := ap.Append(l.scratch[:0])
 	if m.joiner != nil && m.joiner.lacks(en) {
 		hole := entry{}
 		hole.Number = en.Number
-		h.Flags = flagHole
+		h.Flags |= flagHole
 		meta = hole.AppendHead(meta)
 		m.conn.Send(&h, meta, nil, nil)
 	} else {
@@ -133,7 +135,12 @@ func (g *group) refused(p *peer, c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		}
 		m.sent = m.acked // sent again by tick
 		switch f.Status {
-		case wire.StatusOldTerm, wire.StatusGap, wire.StatusBehind, wire.StatusBusy:
+		case wire.StatusOldTerm, wire.StatusGap, wire.StatusBusy:
+		case wire.StatusBehind:
+			if !m.owing.IsZero() && time.Since(m.owing) > replicaSilenceMax {
+				g.e.log.sparsely("replicas refused entries", m.Node, g.id, errors.New("the node's cluster map is behind"))
+				l.suspect(m)
+			}
 		default:
 			g.e.log.sparsely("replicas refused entries", m.Node, g.id, fmt.Errorf("%v: %s", f.Status, f.Meta))
 			l.suspect(m)

@@ -247,6 +247,9 @@ func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
 		return err
 	}
 	en.req = r
+	if v := l.e.inUse.view(); v.m.AtLevel(3) && en.Kind != objstore.KindNoop {
+		en.basis = v.basis(en.Vid)
+	}
 	if r != nil && en.Number.LSN%paceSample == 0 {
 		en.gauge = l.e.pace.writes.of(l.receivers())
 		en.began = en.gauge.begin()

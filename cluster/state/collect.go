@@ -25,13 +25,29 @@ type CollectStep struct {
 // in any order. VDIs that stand on a deleted one may go, and none is added. So steps by a newer map
 // may follow steps by an older one, never the other way round.
 func (m *Map) CollectSteps() []CollectStep {
-	dead := m.Deleted()
-	// Children come first: they are newer.
-	slices.SortFunc(dead, func(a, b *VDI) int { return cmp.Compare(b.Gen, a.Gen) })
-	// For each dead VDI the one that stays in its place: itself if several stand on it.
-	heirs := make(map[uint32]*VDI, len(dead))
+	dead := m.deadNewestFirst()
+	heirs := m.heirsOf(dead)
 	steps := make([]CollectStep, 0, len(dead))
 	for _, v := range dead {
+		if heir := heirs[v.Vid]; heir != v && m.TransferOf(v.Root) == nil {
+			steps = append(steps, CollectStep{v, heir})
+		}
+	}
+	return steps
+}
+
+// deadNewestFirst is Deleted with children before their parents.
+func (m *Map) deadNewestFirst() []*VDI {
+	dead := m.Deleted()
+	slices.SortFunc(dead, func(a, b *VDI) int { return cmp.Compare(b.Gen, a.Gen) })
+	return dead
+}
+
+// heirsOf finds for each dead VDI the one that stays in its place: itself if several stand on it,
+// nil if none does.
+func (m *Map) heirsOf(deadNewestFirst []*VDI) map[uint32]*VDI {
+	heirs := make(map[uint32]*VDI, len(deadNewestFirst))
+	for _, v := range deadNewestFirst {
 		var heir *VDI
 		for _, vid := range m.dir.children(v.Vid) {
 			child := m.VDI(vid)
@@ -45,11 +61,8 @@ func (m *Map) CollectSteps() []CollectStep {
 			heir = cmp.Or(heir, child)
 		}
 		heirs[v.Vid] = heir
-		if heir != v && m.TransferOf(v.Root) == nil {
-			steps = append(steps, CollectStep{v, heir})
-		}
 	}
-	return steps
+	return heirs
 }
 
 // CollectedIn says whether a group has reported a deleted VDI collected.

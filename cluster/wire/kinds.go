@@ -29,6 +29,7 @@ const (
 	KindSync     Kind = 23 // make all you have of the group durable → its last lsn, or nothing
 	KindActivate Kind = 24 // a new primary makes its term known → Position
 	KindPing     Kind = 25 // → nothing
+	KindMapCheck Kind = 26 // MapCheck → nothing; from level 3 on
 
 	// Resync, a primary to a replica (Group, Term; From, To).
 	// Where do you stand? → Position with term starts. With Flags 1 the resync begins: the replica
@@ -78,7 +79,7 @@ var kindNames = map[Kind]string{
 	KindFlush: "flush", KindExtents: "extents", KindVacant: "vacant", KindRelay: "relay",
 
 	KindAppend: "append", KindAcks: "acks", KindCommits: "commits", KindSync: "sync",
-	KindActivate: "activate", KindPing: "ping",
+	KindActivate: "activate", KindPing: "ping", KindMapCheck: "map-check",
 
 	KindSyncStart: "sync-start", KindUnitList: "unit-list", KindUnitGet: "unit-get",
 	KindCopyData: "copy-data", KindCopyEnd: "copy-end", KindCopyDrop: "copy-drop",

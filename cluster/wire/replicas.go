@@ -2,10 +2,26 @@ package wire
 
 // Append begins the meta of KindAppend; the entry's head (objstore's format) follows, its data is
 // the frame's.
+//
+//	┌────────┬──────┬──────┬──────────────────────┬────────┐
+//	│ commit │ once │ part │ basis, if FlagBasis  │ head … │
+//	└────────┴──────┴──────┴──────────────────────┴────────┘
 type Append struct {
 	Commit uint64   // how far the primary knows the group committed
 	Once   ChangeID // of the request that the entry is of
 	Part   Part     // which of its entries
+	Basis  uint64   // the map index that the entry rests on (R27); 0 below level 3
+}
+
+// FlagBasis says that the meta of KindAppend has a basis.
+const FlagBasis = 0x40
+
+// Flags are those that the frame's header needs.
+func (m *Append) Flags() uint8 {
+	if m.Basis == 0 {
+		return 0
+	}
+	return FlagBasis
 }
 
 // Part says which of a request's entries one is: their count before it, and PartLast.
@@ -16,16 +32,23 @@ const PartLast Part = 0x80
 const appendBytes = 8 + changeIDBytes + 1
 
 func (m *Append) Append(b []byte) []byte {
-	return append(m.Once.Append(le.AppendUint64(b, m.Commit)), byte(m.Part))
+	b = append(m.Once.Append(le.AppendUint64(b, m.Commit)), byte(m.Part))
+	if m.Basis != 0 {
+		b = le.AppendUint64(b, m.Basis)
+	}
+	return b
 }
 
 // Parse returns the entry's head.
-func (m *Append) Parse(b []byte) (head []byte, err error) {
-	if len(b) < appendBytes {
+func (m *Append) Parse(b []byte, flags uint8) (head []byte, err error) {
+	if len(b) < appendBytes || flags&FlagBasis != 0 && len(b) < appendBytes+8 {
 		return nil, errShort
 	}
-	*m = Append{le.Uint64(b), parseChangeID(b[8:]), Part(b[appendBytes-1])}
-	return b[appendBytes:], nil
+	*m = Append{Commit: le.Uint64(b), Once: parseChangeID(b[8:]), Part: Part(b[appendBytes-1])}
+	if b = b[appendBytes:]; flags&FlagBasis != 0 {
+		m.Basis, b = le.Uint64(b), b[8:]
+	}
+	return b, nil
 }
 
 // GroupPos names a position in a group: in KindAcks the last entry the replica has, in KindCommits
