@@ -27,6 +27,9 @@ type Space struct {
 	NearFull   bool
 }
 
+// NearFullBelow is the value of Free below which the drive is nearly full.
+func (s Space) NearFullBelow() int64 { return max(s.Total/nearFullPart, min(nearFullMin, s.Total/4)) }
+
 // space remembers what the file system said last; asking is a system call.
 type space struct {
 	mu   sync.Mutex
@@ -83,7 +86,7 @@ func (s *Store) Space() Space {
 		v.InodesFree = max(0, st.InodesFree-s.checkpoints.objects.Load()-sp.dirs-inodesKept)
 	}
 	v.Full = v.Free < objectCost || v.InodesFree == 0
-	v.NearFull = v.Full || v.Free < max(st.Total/nearFullPart, min(nearFullMin, st.Total/4)) || st.Inodes > 0 && v.InodesFree < st.Inodes/nearFullPart
+	v.NearFull = v.Full || v.Free < v.NearFullBelow() || st.Inodes > 0 && v.InodesFree < st.Inodes/nearFullPart
 	if (v.Full || v.Free < min(nearFullMin/2, st.Total/8)) && now.Sub(sp.kicked) >= fullCheckpoint {
 		sp.kicked = now
 		s.checkpoints.wantNow()

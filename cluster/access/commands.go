@@ -20,12 +20,13 @@ var Commands = map[string]Need{
 	"createVDI": Operator, "deleteVDI": Operator, "cloneVDI": Operator, "rollback": Operator, "resizeVDI": Operator,
 	"restoreVDI": Operator, "renameVDI": Operator, "alterCopy": Operator, "defaultCopies": Operator, "addPool": Operator,
 	"changeKey": Operator, "set": Operator, "setGrants": Operator, "nodeOut": Operator,
+	"undelete": Operator, "purgeTrash": Operator,
 
 	"force": Administrator, "setUser": Administrator, "setPublic": Administrator,
 
 	"format": Node, "register": Node, "ended": Node, "inService": Node, "resume": Node, "sync": Node, "recovered": Node,
 	"disks": Node, "shutdown": Node, "freezeVDI": Node, "abortClose": Node, "collected": Node, "transferred": Node,
-	"raise": Node, "trust": Node,
+	"raise": Node, "trust": Node, "ageTrash": Node,
 }
 
 // commandIDBytesMax bounds a client's command id, which the map keeps for a while.
@@ -156,6 +157,8 @@ func Describe(cmd *state.Command) audit.Entry {
 		e.Kind = ""
 	case cmd.CloseVDI != nil:
 		e.VDIs = append(e.VDIs, cmd.CloseVDI.Also...)
+	case cmd.Undelete != nil && cmd.Undelete.Snap == "" && cmd.Undelete.As != "":
+		e.VDIs = append(e.VDIs, cmd.Undelete.As)
 	case cmd.SetGrants != nil:
 		for _, g := range cmd.SetGrants.Grant {
 			e.VDIs = append(e.VDIs, g.Pattern)
@@ -179,8 +182,8 @@ func details(order reflect.Value, named bool) string {
 			word += "=" + x.Key
 		case *state.UserToken:
 			word += "=" + x.ID()
-		case []string, []state.Grant, map[string]string:
-			b, _ := json.Marshal(x) // strings always encode
+		case []string, []uint64, []state.Grant, map[string]string:
+			b, _ := json.Marshal(x) // these always encode
 			word += "=" + string(b)
 		default:
 			if v.CanInt() || v.CanUint() || v.Kind() == reflect.Bool || v.Kind() == reflect.String {

@@ -33,6 +33,7 @@ type Status struct {
 	Levels  *Levels  `json:"levels,omitempty"` // absent: not formatted
 	Waits   []Wait   `json:"waits,omitempty"`  // requests that wait for long, and what for
 	Deleted *Deleted `json:"deleted,omitempty"`
+	Trash   *Trash   `json:"trash,omitempty"` // absent: it is empty
 	// addresses of --join that a node without a cluster does not reach
 	Join []JoinTarget `json:"join,omitempty"`
 
@@ -126,6 +127,8 @@ type Self struct {
 	Waits []Wait `json:"waits,omitempty"`
 	// bytes that deleted disks and snapshots hold in groups that it is primary of
 	Deleted uint64 `json:"deleted,omitempty"`
+	// bytes that the trash holds in these groups
+	Trash uint64 `json:"trash,omitempty"`
 	// addresses of nodes that it does without where it can, since they can't keep up
 	SlowNodes []string `json:"slowNodes,omitempty"`
 	// addresses of nodes that it reaches only by way of others

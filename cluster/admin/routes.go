@@ -46,7 +46,7 @@ type Healthy struct {
 
 // routes is the whole API.
 func (s *Server) routes() []route {
-	return slices.Concat(s.clusterRoutes(), s.rescueRoutes(), s.vdiRoutes(), s.trustRoutes(), s.accessRoutes(), s.nodeRoutes())
+	return slices.Concat(s.clusterRoutes(), s.rescueRoutes(), s.vdiRoutes(), s.trashRoutes(), s.trustRoutes(), s.accessRoutes(), s.nodeRoutes())
 }
 
 func (s *Server) clusterRoutes() []route {

@@ -42,15 +42,15 @@ func (s *Server) vdiRoutes() []route {
 		{pattern: "GET /v1/vdis/{name}", id: "getVDI", need: access.Client, answer: s.getVDI, out: VDI{},
 			summary: "One VDI"},
 		{pattern: "DELETE /v1/vdis/{name}", id: "deleteVDI", need: access.Operator, answer: s.deleteVDI, out: Done{},
-			summary: "Delete a VDI that has no writer; its snapshots stay"},
+			summary: "Delete a VDI that has no writer; its snapshots stay", query: purgeQuery},
 		{pattern: "POST /v1/vdis/{name}/resize", id: "resizeVDI", need: access.Operator, answer: s.postResize, in: ResizeRequest{}, out: VDI{},
 			summary: "Make a VDI larger"},
 		{pattern: "POST /v1/vdis/{name}/snapshots", id: "takeSnapshot", need: access.Client, answer: s.postSnapshot, in: SnapshotRequest{}, out: Snapshot{},
 			summary: "Take a snapshot; answers when it is complete"},
 		{pattern: "DELETE /v1/vdis/{name}/snapshots/{snapshot}", id: "deleteSnapshot", need: access.Operator, answer: s.deleteVDI, out: Done{},
-			summary: "Delete a snapshot, by its tag or number"},
+			summary: "Delete a snapshot, by its tag or number", query: purgeQuery},
 		{pattern: "POST /v1/vdis/{name}/snapshots/{snapshot}/rollback", id: "rollBack", need: access.Operator, answer: s.postRollback, out: VDI{},
-			summary: "Return to a snapshot; later writes are lost"},
+			summary: "Return to a snapshot; later writes go to the trash", query: purgeQuery},
 		{pattern: "GET /v1/traffic", id: "getTraffic", need: access.Reader, answer: s.getTraffic, out: map[string]traffic.Load{},
 			summary: "Throughput and latency of each busy VDI",
 			query:   []param{{"self", "1: only this node's part"}}},
@@ -116,9 +116,9 @@ func (c *CreateRequest) command(m *state.Map) (*state.Command, error) {
 		}
 	}
 	source, snapshot, _ := strings.Cut(c.From, ":")
-	switch {
-	case strings.ContainsFunc(c.Name, unicode.IsSpace):
-		return nil, refuse(fs.ErrInvalid, "the name %.255q may not hold spaces", c.Name)
+	switch err := checkNoSpaces(c.Name); {
+	case err != nil:
+		return nil, err
 	case m.Formatted() && c.Copies > nodes:
 		return nil, refuse(fs.ErrInvalid, "number of copies (%d) is larger than number of nodes (%d)", c.Copies, nodes)
 	case c.From == "" && c.Size == 0:
@@ -133,8 +133,19 @@ func (c *CreateRequest) command(m *state.Map) (*state.Command, error) {
 	return &state.Command{CloneVDI: &state.CloneVDI{Name: source, Snap: snapshot, New: c.Name}}, nil
 }
 
+func checkNoSpaces(name string) error {
+	if strings.ContainsFunc(name, unicode.IsSpace) {
+		return refuse(fs.ErrInvalid, "the name %.255q may not hold spaces", name)
+	}
+	return nil
+}
+
 func (s *Server) deleteVDI(_ http.ResponseWriter, r *http.Request) (any, error) {
-	_, err := s.change(r.Context(), &state.Command{DeleteVDI: &state.DeleteVDI{Name: r.PathValue("name"), Snap: r.PathValue("snapshot")}})
+	purge, err := s.wantsPurge(r)
+	if err != nil {
+		return nil, err
+	}
+	_, err = s.change(r.Context(), &state.Command{DeleteVDI: &state.DeleteVDI{Name: r.PathValue("name"), Snap: r.PathValue("snapshot"), Purge: purge}})
 	return Done{true}, err
 }
 
@@ -148,8 +159,12 @@ func (s *Server) postResize(w http.ResponseWriter, r *http.Request) (any, error)
 }
 
 func (s *Server) postRollback(_ http.ResponseWriter, r *http.Request) (any, error) {
+	purge, err := s.wantsPurge(r)
+	if err != nil {
+		return nil, err
+	}
 	name := r.PathValue("name")
-	return s.changeVDI(r.Context(), name, &state.Command{Rollback: &state.Rollback{Name: name, Snap: r.PathValue("snapshot")}})
+	return s.changeVDI(r.Context(), name, &state.Command{Rollback: &state.Rollback{Name: name, Snap: r.PathValue("snapshot"), Purge: purge}})
 }
 
 // postSnapshot begins a snapshot and waits until it is frozen (R22).

@@ -222,7 +222,7 @@ func (s *Server) statusOf(m *state.Map, nodes []Node) Status {
 		st.Waits = waitsOf(nodes)
 		f.nodes, f.waits = nodes, st.Waits
 		st.NoRoom = noRoomOf(nodes)
-		st.Deleted = deletedOf(m, nodes)
+		st.Deleted, st.Trash = deletedOf(m, nodes), trashOf(m, nodes)
 		for _, n := range nodes {
 			if n.Self == nil {
 				continue
@@ -365,6 +365,7 @@ func (s *Server) agree(request context.Context, cmd *state.Command) (state.Resul
 func allowed(c *state.Command) bool {
 	return changesRights(c) || c.Set != nil || c.AddPool != nil || c.AlterCopy != nil || c.DefaultCopies != nil ||
 		c.CreateVDI != nil || c.DeleteVDI != nil || c.CloseVDI != nil || c.CloneVDI != nil || c.Rollback != nil ||
+		c.Undelete != nil || c.PurgeTrash != nil ||
 		c.ResizeVDI != nil || c.RenameVDI != nil || c.ChangeKey != nil || c.SetVDI != nil || c.Unlock != nil || c.HandoverVDI != nil || c.EndHandover != nil || c.NodeOut != nil || c.Force != nil
 }
 

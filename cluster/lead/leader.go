@@ -42,6 +42,9 @@ type Leader struct {
 	ruleNext time.Time
 	ruleLast map[uint64]time.Time // by generation, when a rule's snapshot was begun
 
+	trashed    bool // the trash is not empty
+	trashTimer trashTimer
+
 	wg sync.WaitGroup // tasks
 }
 
@@ -74,7 +77,7 @@ func (l *Leader) Begin(c *consensus.Consensus, term uint64) {
 	l.down = map[state.NodeID]time.Time{}
 	l.raftNext, l.ruleNext = time.Time{}, time.Time{}
 	l.ruleLast = map[uint64]time.Time{}
-	l.seen = nil
+	l.seen, l.trashTimer = nil, trashTimer{}
 	l.mu.Unlock()
 	l.keeper.Begin(c, term, c.Map())
 }
@@ -123,6 +126,7 @@ func (l *Leader) step(ctx context.Context, m *state.Map) {
 			l.handovers(ctx, m)
 		}
 		l.byRules(ctx, m)
+		l.ageTrash(ctx, m)
 		l.giveUpNodes(ctx, m)
 		l.sessions(ctx, m)
 	}
@@ -154,10 +158,11 @@ func (l *Leader) look(m *state.Map) {
 	}
 	l.seen = m
 	l.waits = slices.ContainsFunc(m.Groups, func(g *state.Group) bool { return g.Primary.Node == state.NoNode })
-	l.closes, l.hands = false, false
+	l.closes, l.hands, l.trashed = false, false, false
 	for _, v := range m.VDIs {
 		l.closes = l.closes || v.State == state.Closing
 		l.hands = l.hands || v.Handover != nil
+		l.trashed = l.trashed || v.Trash != nil
 	}
 	l.ruled = ruled(m)
 	l.mu.Lock()

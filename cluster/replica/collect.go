@@ -77,6 +77,7 @@ func (e *Engine) collect() {
 		pause = collectPause
 		m, bytes := e.agreed(), int64(0)
 		c.freeOrphans(m)
+		c.yieldTrash(m)
 		pools := map[uint16]*round{}
 		for _, s := range m.CollectSteps() {
 			r := pools[s.VDI.Pool]

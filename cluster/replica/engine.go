@@ -85,6 +85,7 @@ type Engine struct {
 	ownCold  atomic.Int32  // reads from secondaries that wait for cold blocks
 	pace     pace
 	slow     slowness
+	trash    trashWatch
 
 	Stats Stats
 }

@@ -325,6 +325,10 @@ func (l *leading) fail(r *wire.Request, err error, b *wire.Batch) {
 		l.refuse(r, wire.StatusBusy, b)
 		return
 	}
+	if s == wire.StatusNoSpace && l.e.trash.worthRetrying(l.e.agreed()) {
+		l.refuse(r, wire.StatusBusy, b)
+		return
+	}
 	r.Message = err.Error()
 	if s == wire.StatusFailed {
 		l.e.log.Error("request failed", "kind", r.Kind.String(), "group", l.id, "key", fmt.Sprintf("%016x", r.IO.Key), "off", r.IO.Off, "error", err,

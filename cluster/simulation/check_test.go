@@ -179,6 +179,7 @@ func (w *sim) agree() {
 
 // collected deletes everything and waits until nothing is left of it on any disk.
 func (w *sim) collected() {
+	w.NoTrash()
 	for _, d := range w.Map().VDIs {
 		if d.State == state.Deleted || d.Name == "" {
 			continue

@@ -122,6 +122,12 @@ func (e *edit) runOnVDI(c *Command) *Error {
 		return e.createVDI(c.CreateVDI)
 	case c.DeleteVDI != nil:
 		return e.deleteVDI(c.DeleteVDI)
+	case c.Undelete != nil:
+		return e.undelete(c.Undelete)
+	case c.PurgeTrash != nil:
+		return e.purgeTrash(c.PurgeTrash)
+	case c.AgeTrash != nil:
+		return e.ageTrash(c.AgeTrash)
 	case c.CloseVDI != nil:
 		return e.closeVDI(c.CloseVDI)
 	case c.FreezeVDI != nil:
@@ -172,6 +178,7 @@ func (c *Command) count() int {
 		c.ResizeVDI != nil, c.RestoreVDI != nil, c.RenameVDI != nil, c.SetVDI != nil, c.Collected != nil, c.OpenSess != nil, c.OpenRead != nil, c.CloseSess != nil, c.Replayed != nil, c.Unlock != nil, c.Force != nil, c.Raise != nil,
 		c.ChangeKey != nil, c.AlterCopy != nil, c.DefaultCopies != nil, c.Transferred != nil, c.Trust != nil,
 		c.SetUser != nil, c.SetGrants != nil, c.SetPublic != nil,
+		c.Undelete != nil, c.PurgeTrash != nil, c.AgeTrash != nil,
 		c.HandoverVDI != nil, c.EndHandover != nil,
 	} {
 		if set {
@@ -181,8 +188,11 @@ func (c *Command) count() int {
 	return n
 }
 
-// seal does what follows from every change alike: terms (R2) and the epoch.
+// seal does what follows from every change alike: terms (R2), the epoch, a new level's defaults.
 func (e *edit) seal() {
+	if e.m.AtLevel(3) && !e.old.AtLevel(3) {
+		e.m.Settings.TrashTime = DefaultTrashTime
+	}
 	if e.ownGroups && len(e.old.Groups) <= len(e.m.Groups) && e.old.Cluster == e.m.Cluster {
 		for i, was := range e.old.Groups {
 			g := e.m.Groups[i]

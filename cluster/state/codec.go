@@ -28,7 +28,7 @@ func EncodeCommand(c *Command) ([]byte, error) { return encode("command", needs(
 // is refused with an *Error.
 func (m *Map) EncodeCommand(c *Command) ([]byte, error) {
 	level := m.levelOf(c)
-	if n := max(needs(c), c.Set.level()); n > level {
+	if n := max(needs(c), c.Set.level(), c.SetVDI.level()); n > level {
 		return nil, refuse(Invalid, "this needs level %d and the cluster is at %d: `sheep cluster upgrade` raises it", n, level)
 	}
 	return encode("command", level, c)

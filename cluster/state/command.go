@@ -58,6 +58,10 @@ type Command struct {
 	DefaultCopies *DefaultCopies `json:"defaultCopies,omitempty" level:"2"`
 	Transferred   *Transferred   `json:"transferred,omitempty" level:"2"`
 
+	Undelete   *Undelete   `json:"undelete,omitempty" level:"3"`
+	PurgeTrash *PurgeTrash `json:"purgeTrash,omitempty" level:"3"`
+	AgeTrash   *AgeTrash   `json:"ageTrash,omitempty" level:"3"`
+
 	Trust *TrustChange `json:"trust,omitempty" level:"2"`
 
 	Raise *Raise `json:"raise,omitempty" level:"2"`
@@ -244,6 +248,8 @@ type DeleteVDI struct {
 	// ByRule, if not 0, is the generation of a snapshot that its disk's rule gives up (VDI.ByRule).
 	// If the name or the number is another one's by then, the outcome is Stale.
 	ByRule uint64 `json:",omitempty" level:"2"`
+	// Purge bypasses the trash. Unless Snap is set, it also purges what the trash has of the disk.
+	Purge bool `json:",omitempty" level:"3"`
 }
 
 // CloseVDI begins a snapshot (R22). Result.Index is the closing id.
@@ -289,7 +295,13 @@ type CloneVDI struct {
 
 // Rollback has a working VDI begin again as one of its snapshots. It is refused while a client has
 // the VDI open for writing, whose memory is of the VDI as it was. Sessions that read it end.
-type Rollback struct{ Name, Snap string }
+type Rollback struct {
+	Name, Snap string
+	// Purge keeps the replaced contents out of the trash.
+	Purge bool `json:",omitempty" level:"3"`
+	// Undo, in place of Snap, returns to what the last rollback replaced.
+	Undo bool `json:",omitempty" level:"3"`
+}
 
 type ResizeVDI struct {
 	Name string

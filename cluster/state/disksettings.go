@@ -33,6 +33,18 @@ var DiskSettings = []DiskSetting{
 		rule, err := retain.Parse(value)
 		return rule.String(), err
 	}},
+	{ProtectedSetting, "true: the VDI cannot be deleted or rolled back until this is set to false", parseProtected},
+}
+
+// needsLevel3 says that a setting came after the others, which level 2 has.
+func needsLevel3(key string) bool { return key == ProtectedSetting }
+
+// level is the lowest cluster level that has all settings of the command. c may be nil.
+func (c *SetVDI) level() int {
+	if c != nil && slices.ContainsFunc(slices.Collect(maps.Keys(c.Settings)), needsLevel3) {
+		return 3
+	}
+	return 1
 }
 
 // SnapshotsSetting is the key of a disk's rule for snapshots (package retain).
@@ -41,10 +53,14 @@ const SnapshotsSetting = "snapshots"
 // ParseDiskSetting checks a setting and returns its value as it is kept. The value "" takes a
 // setting away.
 func ParseDiskSetting(key, value string) (string, error) {
-	i := slices.IndexFunc(DiskSettings, func(s DiskSetting) bool { return s.Key == key })
+	return parseAmong(DiskSettings, key, value)
+}
+
+func parseAmong(known []DiskSetting, key, value string) (string, error) {
+	i := slices.IndexFunc(known, func(s DiskSetting) bool { return s.Key == key })
 	if i < 0 {
 		var keys []string
-		for _, s := range DiskSettings {
+		for _, s := range known {
 			keys = append(keys, s.Key)
 		}
 		return "", refuse(Invalid, "no setting %.60q: there are %s", key, strings.Join(keys, ", "))
@@ -52,7 +68,7 @@ func ParseDiskSetting(key, value string) (string, error) {
 	if value == "" {
 		return "", nil
 	}
-	kept, err := DiskSettings[i].Parse(value)
+	kept, err := known[i].Parse(value)
 	if err != nil {
 		return "", refuse(Invalid, "%v", err)
 	}
@@ -116,9 +132,12 @@ func (e *edit) setVDI(c *SetVDI) *Error {
 		return refuse(Missing, textNoVDI)
 	}
 	v = e.vdi(v.Vid)
-	settings := maps.Clone(v.Settings)
+	settings, known := maps.Clone(v.Settings), DiskSettings
+	if !e.m.AtLevel(3) {
+		known = slices.DeleteFunc(slices.Clone(known), func(s DiskSetting) bool { return needsLevel3(s.Key) })
+	}
 	for _, key := range slices.Sorted(maps.Keys(c.Settings)) {
-		value, err := ParseDiskSetting(key, c.Settings[key])
+		value, err := parseAmong(known, key, c.Settings[key])
 		if err != nil {
 			return asError(err)
 		}

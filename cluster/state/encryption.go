@@ -85,7 +85,7 @@ func (e *edit) rewrap(name string, to *Encryption) {
 		return
 	}
 	for _, v := range slices.Clone(e.m.VDIs) {
-		if v.Name == name && to.SameBlocks(v.Encryption) && *to != *v.Encryption {
+		if v.diskName() == name && to.SameBlocks(v.Encryption) && *to != *v.Encryption {
 			v = e.vdi(v.Vid)
 			v.Encryption = to
 			e.putVDI(v)

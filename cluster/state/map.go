@@ -62,6 +62,9 @@ type Map struct {
 	// Rescues are the times that the cluster continued without its quorum, oldest first.
 	Rescues []Rescue `json:"rescues,omitempty" level:"3"`
 
+	// TrashClock is the time that leaders have measured while the trash was not empty (AgeTrash).
+	TrashClock time.Duration `json:"trashClock,omitempty" level:"3"`
+
 	// Derived from the rest.
 	starts []int  // where each pool's groups begin in Groups, and where the last pool's end
 	dir    *index // the VDIs by vid, by name and by parent
@@ -90,6 +93,9 @@ type Settings struct {
 
 	// CollectSpeed is how many objects a node's collector frees in a second; 0: default 4096.
 	CollectSpeed int64 `json:"collectSpeed"`
+
+	// TrashTime is how long deleted VDIs are kept; 0: there is no trash.
+	TrashTime time.Duration `json:"trashTime,omitempty" level:"3"`
 }
 
 // Pool is one redundancy and the placement groups that have it.
@@ -215,6 +221,8 @@ type VDI struct {
 	// Held says that clients still read a Deleted VDI. It stays whole until the last of them has
 	// gone.
 	Held bool `json:"held,omitempty" level:"2"`
+	// Trash says that a Deleted VDI is kept, and can be brought back (trash.go).
+	Trash *Trash `json:"trash,omitempty" level:"3"`
 	// Origin is the snapshot of which this one is a copy, restored from a backup, in whatever
 	// cluster (Map.OriginOf).
 	Origin string `json:"origin,omitempty" level:"2"`
@@ -250,8 +258,8 @@ func (v *VDI) Address() string {
 	return v.Name + ":" + cmp.Or(v.Tag, strconv.FormatUint(uint64(v.SnapID), 10))
 }
 
-// Dead says that the VDI is deleted and nobody reads it any more: it is the collector's.
-func (v *VDI) Dead() bool { return v.State == Deleted && !v.Held }
+// Dead says that the VDI is deleted, not in the trash, and has no reader: it is the collector's.
+func (v *VDI) Dead() bool { return v.State == Deleted && !v.Held && v.Trash == nil }
 
 // Session is a client's right to write one VDI (R14), or to go on reading one that is deleted.
 type Session struct {

@@ -37,10 +37,12 @@ func CutOutlived(name string) (disk string, ok bool) {
 // took the name while the cluster was at level 1.
 func (m *Map) Outlived(v *VDI) bool { return v.State == Frozen && m.Working(v.Name) == nil }
 
-// moveOutlived moves away the snapshots that deleted disks left under a new disk's name.
+// moveOutlived moves away the snapshots and the trash that a deleted disk left under a new disk's
+// name.
 func (e *edit) moveOutlived(name string) {
 	if e.m.AtLevel(2) {
 		e.moveSnapshots(e.m.Snapshots(name))
+		e.moveTrash(name, outlivedName(name, e.index))
 	}
 }
 

@@ -28,19 +28,30 @@ func (e *edit) renameVDI(c *RenameVDI) *Error {
 		return err
 	}
 	e.moveOutlived(c.New)
-	mine := e.m.Snapshots(c.Name)
+	var mine []*VDI
 	for _, a := range e.m.Chain(v.Vid) { // also deleted states in between
 		if w := e.m.VDI(a.Vid); w.Name == c.Name && w.State != Frozen {
 			mine = append(mine, w)
 		}
 	}
-	for i, w := range mine {
-		mine[i] = e.vdi(w.Vid)
-		mine[i].Name = c.New
-	}
-	e.putVDI(mine...)
+	e.setName(mine, c.New)
+	e.moveDisk(c.Name, c.New)
 	e.res.Vid = v.Vid
 	return nil
+}
+
+// moveDisk moves the snapshots and the trash of a disk to a name that has none.
+func (e *edit) moveDisk(from, to string) {
+	e.setName(e.m.Snapshots(from), to)
+	e.moveTrash(from, to)
+}
+
+func (e *edit) setName(list []*VDI, name string) {
+	for _, v := range list {
+		v = e.vdi(v.Vid)
+		v.Name = name
+		e.putVDI(v)
+	}
 }
 
 // Disk is the working VDI of the disk with this identity, nil if the disk is gone. It had this name

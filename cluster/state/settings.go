@@ -14,7 +14,7 @@ const (
 )
 
 // SettingKeys are the names that Set takes, in the order they are shown.
-var SettingKeys = append(slices.Clip(level1Keys), "min-copies")
+var SettingKeys = append(slices.Clip(level1Keys), "min-copies", "trash-time")
 
 // level1Keys are the settings that every level has. The others need level 3.
 var level1Keys = []string{"rebuild-after", "resume-wait", "recovery-speed", "recovery-floor", "scrub-speed", "scrub-floor", "collect-speed"}
@@ -56,6 +56,8 @@ func (e *edit) setAtLevel3(c *Set) *Error {
 	switch c.Key {
 	case "min-copies":
 		return e.setMinCopies(c.Value)
+	case "trash-time":
+		return setWait(&e.m.Settings.TrashTime, DefaultTrashTime, c)
 	}
 	return noSetting(c.Key, SettingKeys)
 }

@@ -75,6 +75,9 @@ func (e *edit) format(c *Format) *Error {
 	if e.m.Formatted() && !c.Force {
 		return refuse(Formatted, "the cluster is formatted already (formatting again destroys every VDI)")
 	}
+	if err := e.m.checkNoneProtected(); err != nil {
+		return err
+	}
 	if c.Cluster == "" || len(c.Cluster) > wordBytesMax || c.Cluster == e.m.Cluster {
 		return refuse(Invalid, "format: a new cluster needs an identity of its own")
 	}

@@ -129,6 +129,8 @@ func (e *edit) cloneVDI(c *CloneVDI) *Error {
 	}
 	if !c.Adopt || c.New != c.Name {
 		e.moveOutlived(c.New)
+	} else {
+		v.LastSnap = max(v.LastSnap, e.adoptTrash(c.New))
 	}
 	e.putVDI(v)
 	e.res.Vid = vid
@@ -138,6 +140,9 @@ func (e *edit) cloneVDI(c *CloneVDI) *Error {
 // rollback is a deletion and a clone in one. The outcome is another disk: a client whose session of
 // the old one has lapsed does not get this one for it.
 func (e *edit) rollback(c *Rollback) *Error {
+	if c.Undo {
+		return e.undoRollback(c)
+	}
 	if c.Snap == "" {
 		return refuse(Invalid, "A VDI can only be rolled back to a snapshot")
 	}
@@ -152,25 +157,39 @@ func (e *edit) rollback(c *Rollback) *Error {
 		return refuse(Missing, "its disk is deleted: clone the snapshot")
 	case v == nil:
 		return refuse(Missing, "there is no working VDI %s any more: a clone of its snapshot may take the name", c.Name)
-	case v.State == Closing:
-		return refuse(Busy, "a snapshot of %s is being taken", c.Name)
 	}
-	if held := e.m.UsersOf(v.Vid); len(held) > 0 {
-		return refuse(Busy, "VDI %s is in use by %s", c.Name, held[0].Owner)
+	if err := e.mayRollBack(v); err != nil {
+		return err
 	}
 	vid := e.newVid(c.Name)
 	if vid == 0 {
 		return refuse(Invalid, "every VDI number is in use")
 	}
 	e.releaseSessions(func(s *Session) bool { return s.Vid == v.Vid }) // readers' data would change
-	old := e.vdi(v.Vid)
-	old.State, old.Settings, old.Attributes, old.Handover = Deleted, nil, nil, nil
-	e.putVDI(old)
+	if e.m.Trashes(c.Name) && !c.Purge {
+		e.putVDI(e.toTrash(v.Vid, true))
+	} else {
+		e.putVDI(e.deleted(v.Vid))
+	}
 	e.putVDI(&VDI{
 		Vid: vid, Gen: e.index, Name: c.Name, Size: to.Size, Parent: to.Vid, Root: to.Root, RootGen: to.RootGen, Disk: e.index, Pool: to.Pool,
 		Created: e.now, Shared: v.Shared, LastSnap: v.LastSnap, Settings: v.Settings, Attributes: v.Attributes, Encryption: to.Encryption,
 	})
 	e.res.Vid = vid
+	return nil
+}
+
+// mayRollBack says why a working VDI cannot be replaced by another state of its disk.
+func (e *edit) mayRollBack(v *VDI) *Error {
+	if err := v.CheckUnprotected(); err != nil {
+		return asError(err)
+	}
+	if v.State == Closing {
+		return refuse(Busy, "a snapshot of %s is being taken", v.Name)
+	}
+	if held := e.m.UsersOf(v.Vid); len(held) > 0 {
+		return refuse(Busy, "VDI %s is in use by %s", v.Name, held[0].Owner)
+	}
 	return nil
 }
 
@@ -222,7 +241,7 @@ func (e *edit) mayShrink(v *VDI, sess uint64) *Error {
 }
 
 // deleteVDI marks a working VDI or a snapshot deleted. Its name and tag are free, and nobody may
-// open it. The collector takes over when the last reader has gone.
+// open it. The collector takes over when it has left the trash and the last reader has gone.
 func (e *edit) deleteVDI(c *DeleteVDI) *Error {
 	if c.Snapshots != 0 {
 		return e.deleteAll(c)
@@ -237,7 +256,7 @@ func (e *edit) deleteVDI(c *DeleteVDI) *Error {
 	if err := e.release(v, c); err != nil {
 		return err
 	}
-	e.putVDI(e.deleted(v.Vid))
+	e.discard(c, v)
 	e.res.Vid = v.Vid
 	return nil
 }
@@ -262,16 +281,31 @@ func (e *edit) deleteAll(c *DeleteVDI) *Error {
 		}
 		e.res.Vid = work.Vid
 	}
-	for i, v := range all {
-		all[i] = e.deleted(v.Vid)
-	}
-	e.putVDI(all...)
+	e.discard(c, all...)
 	return nil
+}
+
+// discard deletes VDIs, into the trash if the command and the cluster allow that. A disk that is
+// purged takes its trash with it.
+func (e *edit) discard(c *DeleteVDI, list ...*VDI) {
+	for _, v := range list {
+		if e.m.Trashes(c.Name) && !c.Purge && c.ByRule == 0 {
+			e.putVDI(e.toTrash(v.Vid, false))
+		} else {
+			e.putVDI(e.deleted(v.Vid))
+		}
+	}
+	if c.Purge && c.Snap == "" {
+		e.purge(e.m.trashAt(c.Name))
+	}
 }
 
 // release ends the sessions of a VDI that is to be deleted, or refuses and names a client that uses
 // it.
 func (e *edit) release(v *VDI, c *DeleteVDI) *Error {
+	if err := v.CheckUnprotected(); err != nil {
+		return asError(err)
+	}
 	if v.State == Closing && !c.Force {
 		return refuse(Busy, "a snapshot of %s is being taken", c.Name)
 	}

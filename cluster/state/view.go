@@ -52,12 +52,17 @@ func (m *Map) Hides(name string) bool {
 	return u != nil && !u.Knows(name)
 }
 
-// sees is v without its attributes and its wrapped key, unless a grant names it.
+// sees is v without its attributes and its wrapped key, unless a grant names it. No grant names
+// what is in the trash, because its name may have passed to another user.
 func (u *User) sees(v *VDI) *VDI {
-	if v.Attributes == nil && v.Encryption == nil || u.Knows(v.Name) {
+	if v.Trash == nil && (v.Attributes == nil && v.Encryption == nil || u.Knows(v.Name)) {
 		return v
 	}
 	bare := *v
+	if v.Trash != nil {
+		bare.Trash = new(*v.Trash)
+		bare.Trash.Attributes = nil
+	}
 	if bare.Attributes = nil; v.Encryption != nil {
 		bare.Encryption = new(*v.Encryption)
 		bare.Encryption.Wrapped = "hidden"
@@ -70,7 +75,7 @@ func (m *Map) outline(u *User) *Map {
 	return &Map{
 		Index: m.Index, Raised: m.Raised, Cluster: m.Cluster, Created: m.Created, Epoch: m.Epoch, Settings: m.Settings,
 		Pools: m.Pools, Nodes: m.Nodes, Groups: m.Groups, ShutDown: m.ShutDown, NextNode: m.NextNode, NextSess: m.NextSess,
-		FirstTerm: m.FirstTerm, DefaultPool: m.DefaultPool, Transfers: m.Transfers,
+		FirstTerm: m.FirstTerm, DefaultPool: m.DefaultPool, Transfers: m.Transfers, TrashClock: m.TrashClock,
 		Access: Access{Users: []*User{u}, Viewer: u.Name}, Trust: m.Trust.Public(), Rescues: m.Rescues,
 	}
 }

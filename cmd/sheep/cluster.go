@@ -79,6 +79,7 @@ func (s *shell) clusterInfo(c *cli.Context) error {
 				s.printf("Waiting: %s\n", w.Text())
 			}
 			s.describeDeleted(st.Deleted)
+			s.describeTrash(st.Trash)
 			if st.Levels != nil && st.Levels.Words() != "" {
 				s.printf("Cluster level: %s\n", st.Levels.Words())
 			}

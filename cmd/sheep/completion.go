@@ -44,6 +44,8 @@ var completions = complete.Sources{
 	"vdi set KEY":             {Words: diskSettingKeys},
 	"vdi backup --from":       complete.Snapshots,
 	"vdi export NAME":         complete.Exports,
+	"vdi undelete NAME":       complete.Trashed,
+	"vdi undelete --snapshot": complete.TrashedSnapshots,
 	"vdi create NAME":         {},
 	"vdi import NAME":         {},
 	"vdi snapshot --snapshot": {},

@@ -21,6 +21,7 @@ var settingWords = map[string]string{
 	"collect-speed":  "objects a second that each node frees of what was deleted, at most (default 4K)",
 	"scrub-speed":    "most that the weekly check of everything reads, in bytes a second and disk (default 10M; above that it never rests)",
 	"scrub-floor":    "what that check always gets, in bytes a second and disk (default 1M)",
+	"trash-time":     "deleted VDIs and snapshots, and what rollbacks replaced, can be brought back for this long; 0s empties the trash and turns it off (a time; default 24h)",
 	"min-copies":     "writes wait while fewer copies are in sync; 1 lets a lone survivor take writes, which then have no second copy (default 1 for 1 or 2 copies, else 2)",
 }
 

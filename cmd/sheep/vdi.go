@@ -28,17 +28,19 @@ func (s *shell) vdiCommand() *cli.Command {
 			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "the cluster's default", Usage: "keep `N` copies"},
 			&cli.BoolFlag{Name: "shared", Usage: "several clients may write it at once"},
 			&cli.BoolFlag{Name: "prealloc", Aliases: []string{"P"}, Usage: "write zeros everywhere, so that it has its space from the start"}, verboseFlag)},
-		{Name: "list", Usage: "VDIs and snapshots", ArgsUsage: "[NAME]", Flags: withAsk(), Action: s.vdiList},
+		{Name: "list", Usage: "VDIs and snapshots", ArgsUsage: "[NAME]", Flags: withAsk(trashFlag), Action: s.vdiList},
 		{Name: "tree", Usage: "how VDIs and snapshots descend from each other", Flags: withAsk(), Action: s.vdiTree},
 		{Name: "graph", Usage: "the same for Graphviz: sheep vdi graph | dot -Tsvg", Flags: withAsk(), Action: s.vdiGraph},
 		{Name: "check", Usage: "compare all copies of a VDI's data, and repair bad blocks", ArgsUsage: "NAME...", Flags: withAsk(), Action: s.vdiCheck},
 		{Name: "delete", Usage: "delete VDIs, or one snapshot of each", ArgsUsage: "NAME...", Action: s.vdiDelete, Flags: withAsk(snapshotFlag, forceFlag,
-			&cli.BoolFlag{Name: "with-snapshots", Usage: "delete all its snapshots too; without this they stay"})},
+			&cli.BoolFlag{Name: "with-snapshots", Usage: "delete all its snapshots too; without this they stay"},
+			&cli.BoolFlag{Name: "purge", Usage: "destroy it at once, or remove it from the trash"}, itemFlag)},
+		s.undeleteCommand(),
 		{Name: "snapshot", Usage: "freeze what a VDI holds now under a tag, or what several hold at the same moment", ArgsUsage: "NAME...", Action: s.vdiSnapshot, Flags: withAsk(
 			&cli.StringFlag{Name: "snapshot", Aliases: []string{"s"}, Usage: "the snapshot's `TAG`; without one it has its number alone"}, verboseFlag)},
 		{Name: "clone", Usage: "make a VDI that begins as a snapshot", ArgsUsage: "NAME NEW", Action: s.vdiClone, Flags: withKey(encryptFlag, snapshotFlag, verboseFlag,
 			&cli.BoolFlag{Name: "copy", Usage: "copy all its data, so that the new VDI shares nothing with the snapshot"})},
-		{Name: "rollback", Usage: "have a VDI begin again as one of its snapshots", ArgsUsage: "NAME", Flags: withAsk(snapshotFlag, forceFlag), Action: s.vdiRollback},
+		s.rollbackCommand(),
 		{Name: "rename", Usage: "give a VDI and its snapshots another name, also while it is in use", ArgsUsage: "NAME NEW", Flags: withAsk(), Action: s.vdiRename},
 		{Name: "resize", Usage: "make a VDI larger, or cut off its end", ArgsUsage: "NAME SIZE", Action: s.vdiResize, Flags: withKey(forceFlag,
 			&cli.BoolFlag{Name: "reconnect", Usage: "end the VDI's NBD connections, for clients that connect again by themselves and see the new size then; others get I/O errors"})},
@@ -238,32 +240,6 @@ func (s *shell) vdiClone(c *cli.Context) error {
 		}
 		return nil
 	})
-}
-
-func (s *shell) vdiRollback(c *cli.Context) error {
-	if err := arguments(c, "NAME"); err != nil {
-		return err
-	}
-	name, snap := c.Args().First(), c.String("snapshot")
-	if snap == "" {
-		return usagef("sheep vdi rollback: say with -s which snapshot of %s is meant", name)
-	}
-	err := s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		m, err := a.Family(ctx, name)
-		if err != nil {
-			return err
-		}
-		_, err = lookup(m, name, snap)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	what := fmt.Sprintf("VDI %s to snapshot %s", name, snap)
-	if err := s.confirm(c, fmt.Sprintf("This rolls back %s: what was written since its last snapshot is lost.", what)); err != nil {
-		return err
-	}
-	return s.tell(c, "Failed to roll back "+what, state.Command{Rollback: &state.Rollback{Name: name, Snap: snap}}, nil)
 }
 
 func (s *shell) vdiRename(c *cli.Context) error {

@@ -45,16 +45,27 @@ func (s *shell) deleteOne(c *cli.Context, name string) error {
 		return usagef("sheep vdi delete: the snapshot's tag is empty")
 	case cmd.Snap != "" && all:
 		return usagef("sheep vdi delete: use either -s SNAPSHOT or --with-snapshots")
+	case c.IsSet("id") && (!c.Bool("purge") || cmd.Snap != "" || all):
+		return usagef("sheep vdi delete: --id needs --purge, and takes neither -s nor --with-snapshots")
 	}
 	subject := "VDI " + cmd.Name
 	if cmd.Snap != "" {
 		subject = fmt.Sprintf("snapshot %s of VDI %s", cmd.Snap, cmd.Name)
 	}
+	if c.Bool("purge") {
+		if done, err := s.purgeTrashed(c, name, subject); done || err != nil {
+			return err
+		}
+	}
 	what, rest := subject, ""
+	var keep time.Duration // in the trash
 	err := s.ask(c, func(ctx context.Context, a *admin.Client) error {
 		m, err := a.Family(ctx, cmd.Name)
 		if err != nil {
 			return err
+		}
+		if cmd.Purge = c.Bool("purge") && m.AtLevel(3); m.Trashes(name) && !cmd.Purge {
+			keep = m.Settings.TrashTime
 		}
 		snaps := m.Snapshots(cmd.Name)
 		v, err := lookup(m, cmd.Name, cmd.Snap)
@@ -62,6 +73,8 @@ func (s *shell) deleteOne(c *cli.Context, name string) error {
 		case err != nil && !(all && len(snaps) > 0):
 			// what a deleted disk left can be deleted as a whole, too
 			return err
+		case v.CheckUnprotected() != nil:
+			return fmt.Errorf("Failed to delete %s: %w", subject, v.CheckUnprotected())
 		case cmd.Snap != "" || len(snaps) == 0:
 			rest = readersOf(m, v)
 			return nil
@@ -81,7 +94,7 @@ func (s *shell) deleteOne(c *cli.Context, name string) error {
 		return err
 	}
 	rest = strings.TrimSpace(rest)
-	if err := s.confirm(c, strings.TrimSpace("This destroys "+what+" and everything that only it holds. "+rest)); err != nil {
+	if err := s.confirm(c, strings.TrimSpace(fateOf(what, keep)+" "+rest)); err != nil {
 		return err
 	}
 	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
@@ -93,6 +106,14 @@ func (s *shell) deleteOne(c *cli.Context, name string) error {
 		}
 		return nil
 	})
+}
+
+// fateOf says what a deletion does. keep is how long the trash keeps it; 0: not at all.
+func fateOf(what string, keep time.Duration) string {
+	if keep == 0 {
+		return "This destroys " + what + " and everything that only it holds."
+	}
+	return fmt.Sprintf("This deletes %s. The trash keeps it for %s, unless space runs short.", what, timeLeft(keep))
 }
 
 // readersOf says who still reads what is to be deleted, "" if nobody does.

@@ -33,6 +33,9 @@ type Options struct {
 	// start. Machine.Admin acts as root on that machine, programs and guests as User.
 	Secure bool
 
+	// Trash leaves the trash on. Otherwise Found turns it off, so that deletions reach the collector.
+	Trash bool
+
 	Seed  uint64 // decides what disks lose when the power is cut
 	Disks int    // of each machine; 1
 
@@ -137,6 +140,9 @@ func (w *World) Found() {
 	w.Until(time.Minute, "the new cluster is whole, and survives the end of a node", func() bool {
 		return w.WholeNow() && w.AllServe() && !slices.ContainsFunc(w.Machines(), func(m *Machine) bool { return len(m.Node().Voters()) < min(3, w.options.Nodes) })
 	})
+	if !w.options.Trash {
+		w.NoTrash()
+	}
 }
 
 // Format makes a cluster of all nodes that run. In a secure world only the first may run yet.

@@ -144,14 +144,14 @@ func (d *Disk) Snapshots(ctx context.Context, names []string, tag string) (*stat
 	}
 }
 
-// Discard deletes a tagged snapshot that the program took for its own use. It may be gone already.
+// Discard purges a tagged snapshot that the program took for its own use. It may be gone already.
 func (d *Disk) Discard(ctx context.Context, snap *state.VDI) error {
 	m := d.Client.Map()
 	v := m.VDI(snap.Vid) // it may have been renamed
 	if v == nil || v.Gen != snap.Gen || v.State != state.Frozen {
 		return nil
 	}
-	_, err := d.Do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: v.Name, Snap: v.Tag}})
+	_, err := d.Do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: v.Name, Snap: v.Tag, Purge: m.AtLevel(3)}})
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("delete the snapshot %s: %w", v.Address(), err)
 	}

@@ -125,7 +125,7 @@ func (j *job) place(ctx context.Context, name string, base *state.VDI, size uint
 	case base == nil && v.Parent == 0, base != nil && v.Parent == base.Vid:
 		return nil
 	case base != nil && base.Name == name:
-		return j.do(ctx, state.Command{Rollback: &state.Rollback{Name: name, Snap: number(base)}})
+		return j.do(ctx, state.Command{Rollback: &state.Rollback{Name: name, Snap: number(base), Purge: j.Client.Map().AtLevel(3)}})
 	default:
 		if err := j.remove(ctx, name); err != nil {
 			return err
@@ -143,7 +143,7 @@ func (j *job) remove(ctx context.Context, name string) error {
 	if m.Working(name) == nil {
 		return nil
 	}
-	return j.do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: name, Snapshots: m.Index}})
+	return j.do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: name, Snapshots: m.Index, Purge: m.AtLevel(3)}})
 }
 
 // snapshot adds one snapshot to the unfinished disk.
@@ -199,7 +199,7 @@ func (j *job) finish(ctx context.Context) error {
 		return err
 	}
 	if j.working == nil {
-		return j.do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: j.name}})
+		return j.do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: j.name, Purge: j.Client.Map().AtLevel(3)}})
 	}
 	j.report(*j.working, nil, Imported)
 	return nil
