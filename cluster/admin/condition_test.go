@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -48,6 +49,8 @@ func TestConditions(t *testing.T) {
 	}{
 		{Unformatted, func(f *facts) { f.m, f.cluster = state.New(), "" }, "formatted", "sheep cluster format", ""},
 		{Joining, func(f *facts) { f.m = state.New() }, "majority", "start the other nodes", ""},
+		{Superseded, func(f *facts) { f.m, f.rescue.Successor = state.New(), &rescue.Successor{Addr: "10.0.0.3:7000"} }, "10.0.0.3:7000 is a rescued node", "rescue --join", ""},
+		{Rescuing, func(f *facts) { f.rescue.Plan = &rescue.Plan{Survivors: []rescue.Peer{{Addr: "10.0.0.2:7000"}}} }, "begun with 10.0.0.2:7000", "rescue --cancel", ""},
 		{ShuttingDown, func(f *facts) { f.m.ShutDown = true }, "shutting down", "", ""},
 		{NoRoomToVote, func(f *facts) {
 			f.lease = false
