@@ -108,7 +108,11 @@ func diagnose(f *facts) diagnosis {
 	case f.rescue != rescue.Pending{}:
 		return f.duringRescue()
 	case !m.Formatted() && f.cluster != "":
-		return diagnosis{Joining, "waiting for the other nodes of the cluster: a majority must be up", "start the other nodes" + ifLost}
+		d := diagnosis{Joining, "waiting for the other nodes of the cluster: a majority must be up", "start the other nodes"}
+		if len(f.voters) > 1 { // otherwise the cluster or this node is new
+			d.next += ifLost
+		}
+		return d
 	case !m.Formatted() && len(f.join) > 0:
 		return diagnosis{Unformatted, state.ErrUnformatted.Error(), joinStep(f.join)}
 	case !m.Formatted() && f.secure:

@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
 const (
@@ -267,7 +268,8 @@ func (g *Gossip) judge(n *memberlist.Node) error {
 		return nil
 	}
 	g.foreign = m
-	if !g.refused[m.Cluster] && len(g.refused) < 64 {
+	// The two sides of a rescue are no mistake in --join. Package node reports them.
+	if !state.Related(m.Cluster, g.self.Cluster) && !g.refused[m.Cluster] && len(g.refused) < 64 {
 		g.refused[m.Cluster] = true
 		g.log.Warn("refused a node of another cluster", "node", m.Addr, "cluster", m.Cluster, "ours", g.self.Cluster,
 			"next", "correct --join here or there")
