@@ -71,7 +71,7 @@ func (s *Server) authority(ctx context.Context) (*x509.Certificate, error) {
 	if cert := s.gate.Member.Authority(); cert != nil {
 		return cert, nil
 	}
-	return nil, state.ErrUnformatted
+	return nil, s.errNoMap()
 }
 
 func (s *Server) getAccess(_ http.ResponseWriter, r *http.Request) (any, error) {

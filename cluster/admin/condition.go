@@ -98,6 +98,8 @@ type facts struct {
 	join    []JoinTarget // that are not reached
 	slow    []string     // addresses of nodes that can't keep up
 	detours []string     // addresses of nodes that others reach only by way of others
+
+	replaces bool // this node has yet to take over the drives of another
 }
 
 // diagnose finds the condition. What is worse comes first.
@@ -107,6 +109,8 @@ func diagnose(f *facts) diagnosis {
 	switch {
 	case f.rescue != rescue.Pending{}:
 		return f.duringRescue()
+	case f.replaces:
+		return f.replacing()
 	case !m.Formatted() && f.cluster != "":
 		d := diagnosis{Joining, "waiting for the other nodes of the cluster: a majority must be up", "start the other nodes"}
 		if len(f.voters) > 1 { // otherwise the cluster or this node is new

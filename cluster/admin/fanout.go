@@ -91,7 +91,8 @@ func (s *Server) askEach(ctx context.Context, nodes []Node) {
 	})
 }
 
-// strangers are the nodes that a format would make a cluster of.
+// strangers are the nodes that gossip knows, for a node without a map: those that a format would
+// make a cluster of, or members that wait for their quorum.
 func (s *Server) strangers(ctx context.Context) []Node {
 	nodes := metNodes(s.node.Met())
 	each(nodes, func(_ int, n *Node) {
@@ -102,7 +103,9 @@ func (s *Server) strangers(ctx context.Context) []Node {
 			n.Fault = err.Error()
 			return
 		}
-		n.Self = answer.Self
+		if n.Self = answer.Self; answer.State == stateWaiting {
+			n.State = stateWaiting
+		}
 	})
 	return nodes
 }
@@ -143,7 +146,7 @@ func (s *Server) usageOf(ctx context.Context, n *Node) (Usage, error) {
 // postCheck streams the check of this node's primaries, or of everybody's.
 func (s *Server) postCheck(w http.ResponseWriter, r *http.Request) {
 	if !s.node.Map().Formatted() {
-		s.answer(w, r, func(http.ResponseWriter, *http.Request) (any, error) { return nil, state.ErrUnformatted })
+		s.answer(w, r, func(http.ResponseWriter, *http.Request) (any, error) { return nil, s.errNoMap() })
 		return
 	}
 	var req CheckRequest
@@ -251,7 +254,7 @@ func (s *Server) checkSelf(ctx context.Context, r *CheckRequest, event func(Chec
 // postShutdown tells every node to stop, this one last, so that it can still say how it went.
 func (s *Server) postShutdown(_ http.ResponseWriter, r *http.Request) (any, error) {
 	if !s.node.Map().Formatted() {
-		return nil, state.ErrUnformatted
+		return nil, s.errNoMap()
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), proposeWait)
 	defer cancel()

@@ -27,6 +27,9 @@ type knower interface {
 // started, or is cut off, has an older one, which lacks disks.
 func (s *Server) newest(ctx context.Context) (*state.Map, error) {
 	node, ok := s.node.(knower)
+	if s.isReplacing() && s.node.Cluster() == "" {
+		return nil, s.errNoMap()
+	}
 	if !ok || !s.node.Map().Formatted() && s.node.Cluster() == "" {
 		return s.node.Map(), nil
 	}

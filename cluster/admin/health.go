@@ -127,7 +127,10 @@ func metNodes(met []Peer) []Node {
 	out := make([]Node, len(met))
 	for i, p := range met {
 		host, port := splitAddr(p.Addr)
-		out[i] = Node{ID: state.NodeID(i), UUID: p.UUID, Host: host, Port: port, Zone: p.Zone, VNodes: p.VNodes, State: "unformatted"}
+		out[i] = Node{ID: state.NodeID(i), UUID: p.UUID, Host: host, Port: port, Zone: p.Zone, VNodes: p.VNodes, State: stateUnformatted}
+		if p.Cluster != "" {
+			out[i].State = stateWaiting
+		}
 	}
 	return out
 }

@@ -97,7 +97,7 @@ func levelsOf(m *state.Map, nodes []Node) Levels {
 // postUpgrade raises the cluster's level to the newest that all programs can do.
 func (s *Server) postUpgrade(_ http.ResponseWriter, r *http.Request) (any, error) {
 	if !s.node.Map().Formatted() {
-		return nil, state.ErrUnformatted
+		return nil, s.errNoMap()
 	}
 	ctx, cancel := context.WithTimeoutCause(r.Context(), proposeWait, ErrNoAnswer)
 	defer cancel()

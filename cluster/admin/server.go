@@ -65,6 +65,7 @@ type LocalNode interface {
 type Peer struct {
 	UUID, Addr, Zone string
 	VNodes           int
+	Cluster          string // that it belongs to; "": none
 }
 
 const (
@@ -254,7 +255,7 @@ func (s *Server) getNode(_ http.ResponseWriter, r *http.Request) (any, error) {
 // thisNode joins the map's words about this node with its own.
 func (s *Server) thisNode() Node {
 	self := s.self()
-	n := Node{ID: s.node.ID(), UUID: s.node.UUID(), State: "unformatted"}
+	n := Node{ID: s.node.ID(), UUID: s.node.UUID(), State: s.stateWithoutMap()}
 	for _, known := range nodesOf(s.node.Map()) {
 		if known.ID == n.ID {
 			n = known
@@ -344,7 +345,7 @@ func (s *Server) agree(request context.Context, cmd *state.Command) (state.Resul
 		cmd.Time = time.Now()
 	}
 	if !s.node.Map().Formatted() && s.node.Cluster() == "" {
-		return state.Result{}, state.ErrUnformatted // there is nobody to agree with
+		return state.Result{}, s.errNoMap() // there is nobody to agree with
 	}
 	if d := s.known.Load(); d != nil && d.hopeless() {
 		return state.Result{}, fmt.Errorf("nothing was changed: %s. Next step: %s", d.text, d.next)
@@ -377,6 +378,9 @@ func (s *Server) postFormat(w http.ResponseWriter, r *http.Request) (any, error)
 	if f.Copies < 1 || f.MinCopies < 0 || f.MinCopies > f.Copies || f.PGs < 0 || f.PGs&(f.PGs-1) != 0 || f.PGs > 1<<16 {
 		return nil, fmt.Errorf("format with %d copies, at least %d, and %d groups: copies are at least 1 and not fewer than min-copies, groups a power of two up to 65536: %w",
 			f.Copies, f.MinCopies, f.PGs, fs.ErrInvalid)
+	}
+	if err := s.refuseFormat(); err != nil {
+		return nil, err
 	}
 	f.Few = f.Few || s.securityStep() != state.SecurityOff // the others join afterwards
 	nodes := 0

@@ -102,7 +102,7 @@ func (s *Server) securing(f func(*trust.Member, http.ResponseWriter, *http.Reque
 			return nil, errNotSecurable
 		}
 		if s.node.Cluster() == "" {
-			return nil, state.ErrUnformatted
+			return nil, s.errNoMap()
 		}
 		ctx, cancel := context.WithTimeoutCause(r.Context(), proposeWait, ErrNoAnswer)
 		defer cancel()

@@ -57,6 +57,12 @@ var errUnsure = fmt.Errorf("%w: the leader does not know yet who else is alive",
 // leases that it took for granted have run out.
 func (l *Leader) prepareRegister(r *state.Register) error {
 	n := l.cons.Map().NodeByUUID(r.UUID)
+	if n == nil && r.Replaces != "" {
+		n = l.cons.Map().NodeByUUID(r.Replaces)
+		if n != nil && !n.Ended { // Apply refuses it, so the node must keep its lease
+			n = nil
+		}
+	}
 	if n == nil {
 		r.Leased = l.keeper.Leased()
 		return nil

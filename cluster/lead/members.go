@@ -124,6 +124,11 @@ func (l *Leader) change(m *state.Map) func() error {
 	servers := l.cons.Servers()
 	var list []candidate
 	for _, n := range m.Nodes {
+		for _, s := range servers {
+			if s.UUID != l.self && slices.Contains(n.Former, s.UUID) {
+				return func() error { return l.logged("remove the replaced identity of", n, l.cons.Remove(s.UUID)) }
+			}
+		}
 		i := slices.IndexFunc(servers, func(s consensus.Server) bool { return s.UUID == n.UUID })
 		if n.Removed {
 			if i >= 0 && n.UUID != l.self {
@@ -192,6 +197,9 @@ var ErrRefused = errors.New("refused")
 // Admit has raft's log sent to a node that asks to join. The node registers itself when it has the
 // log.
 func (l *Leader) Admit(ctx context.Context, c *consensus.Consensus, w *wire.Who) error {
+	if err := c.Map().CheckReplaced(w.UUID); err != nil {
+		return fmt.Errorf("%w: %w", ErrRefused, err)
+	}
 	if n := c.Map().NodeByUUID(w.UUID); n != nil {
 		if n.Removed {
 			return fmt.Errorf("%w: node %d was removed from this cluster: empty its directory to join anew", ErrRefused, n.ID)

@@ -35,6 +35,7 @@ type Config struct {
 	NBD        string   // host:port of its NBD server, for people
 	Guardian   []string // command that runs guard.Main; empty: no guardian
 	Secure     bool     // a blank node founds or joins a secure cluster, and no other
+	Replace    bool     // if the first directory has no usable identity, take over the drives in Dirs
 
 	// A simulation's stand-ins; nil is the real thing.
 	Raft   *consensus.Memory                                      // instead of the directory's log

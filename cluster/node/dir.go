@@ -58,6 +58,10 @@ type identity struct {
 	Alone bool `json:"alone,omitempty"`
 	// Repairs records the damage that the node has found in its metadata (metadata.go).
 	Repairs Repairs `json:"repairs,omitzero"`
+	// Replacing says that the node has yet to take over the drives of another (replace.go). After
+	// that, Former are the UUIDs that its drives may name. The last is the one that it replaced.
+	Replacing bool     `json:"replacing,omitempty"`
+	Former    []string `json:"former,omitempty"`
 }
 
 // knownDisk is a store of this node: who it is, and where it was last.
@@ -71,6 +75,8 @@ type knownDisk struct {
 	// Inc is the last incarnation that the disk was told: a disk that does not know it is an older
 	// copy. 0: it was told none yet.
 	Inc uint64 `json:"incarnation,omitempty"`
+	// Lost says that it went with the first directory of a replaced node, and is not expected back.
+	Lost bool `json:"lost,omitempty"`
 }
 
 // dir is a node's first directory, locked.
@@ -144,13 +150,13 @@ func (d *dir) read() error {
 	id, _, err := readIdentity(d.fs, d.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, err := d.fs.ReadDir(d.raft()); err == nil {
-			return fmt.Errorf("directory %s has raft's log but no %s: it is not complete", d.path, filepath.Join(epochDir, identityName))
+			return identityLost(fmt.Errorf("directory %s has raft's log but no %s: it is not complete", d.path, filepath.Join(epochDir, identityName)))
 		}
 		d.id = identity{Format: 1, UUID: newUUID()}
 		return d.write(d.id)
 	}
 	if errors.Is(err, metafile.ErrDamaged) || metafile.Unreadable(err) {
-		return fmt.Errorf("%w; %s", err, nextWithoutIdentity)
+		return identityLost(err)
 	}
 	d.id = id
 	return err
@@ -183,6 +189,12 @@ func readIdentity(fsys vfs.FS, path string) (id identity, sealed bool, err error
 		return id, false, fmt.Errorf("read %s: %w", file.Name, err)
 	}
 	return id, c.Sealed, nil
+}
+
+// isBlank reports whether a first directory holds no node, or one that has never had a cluster.
+func isBlank(dir string, fsys vfs.FS) bool {
+	id, _, err := readIdentity(fsys, dir)
+	return errors.Is(err, fs.ErrNotExist) || err == nil && id.Cluster == "" && !id.Replacing
 }
 
 // ClusterOf reads from a node's first directory which cluster it belongs to; "": none. It is also

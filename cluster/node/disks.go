@@ -50,6 +50,7 @@ type disks struct {
 	log    *slog.Logger
 	stores *stores
 	engine *replica.Engine
+	leased func() bool
 
 	wake    chan struct{} // has moveGroups look at the disks now
 	looking atomic.Bool   // for a missing disk
@@ -57,7 +58,7 @@ type disks struct {
 }
 
 func newDisks(n *Node) *disks {
-	return &disks{membership: n.membership, life: n.life, log: n.log, stores: n.stores, engine: n.engine, wake: make(chan struct{}, 1)}
+	return &disks{membership: n.membership, life: n.life, log: n.log, stores: n.stores, engine: n.engine, leased: n.Leased, wake: make(chan struct{}, 1)}
 }
 
 // infos describes the disks.
@@ -129,13 +130,13 @@ func (ds *disks) takeDir(ctx context.Context, dir string) (string, error) {
 		return "", fmt.Errorf("it is a copy of disk %s of this node: empty the directory first: %w", id.Disk, fs.ErrExist)
 	case id.Cluster == state.BaseIdentity(ds.Cluster()) && id.Node == self.UUID:
 		f.disk = id.Disk // an earlier attempt
+	case id.Cluster == state.BaseIdentity(ds.Cluster()):
+		return "", fmt.Errorf("it belongs to node %s. If that node has lost its first directory, start it with --replace and this directory: %w", id.Node, fs.ErrExist)
 	default:
 		return "", fmt.Errorf("it belongs to node %s of cluster %s: %w", id.Node, id.Cluster, fs.ErrExist)
 	}
-	if s.cfg.FS == nil {
-		if err := s.claim(dir); err != nil {
-			return "", err
-		}
+	if err := s.claim(dir); err != nil {
+		return "", err
 	}
 	d, err := ds.takeIn(ctx, &f)
 	if err != nil {
@@ -303,6 +304,9 @@ func (ds *disks) letGo(d *disk) error {
 	}
 	s.publish(slices.DeleteFunc(slices.Clone(s.disks()), func(o *disk) bool { return o == d }))
 	s.release(d.Dir)
+	s.incMu.Lock()
+	s.spreadDriveList()
+	s.incMu.Unlock()
 	ds.log.Info("disk removed", "dir", d.Dir, "disk", d.UUID)
 	ds.life.spawn(func() { // if this fails, the next registration tells the cluster
 		if err := ds.proposeDisks(ds.life.ctx, s.disks()); err != nil {

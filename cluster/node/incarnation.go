@@ -96,7 +96,7 @@ func (s *stores) tell(history []uint64) map[string]answer {
 			continue
 		}
 		wg.Go(func() {
-			a := answer{err: setIncarnations(d.store, history)}
+			a := answer{err: unlessFailed(d.store, func() error { return s.tellDrive(d.store, history) })}
 			if a.err != nil {
 				a.failed = d.store.Err() != nil
 			}
@@ -113,6 +113,30 @@ func (s *stores) tell(history []uint64) map[string]answer {
 	return told
 }
 
+// strangeMax bounds the incarnations that a drive keeps although node.json does not know them.
+const strangeMax = 16
+
+// tellDrive writes the list of drives and then the incarnations. So a drive that knows an
+// incarnation has a list that is at least as new.
+//
+// The drive keeps incarnations that came after those of node.json. If the first directory is an
+// older copy, the cluster will refuse the node, and they prove to its replacement that this drive is
+// current.
+func (s *stores) tellDrive(st *objstore.Store, history []uint64) error {
+	if err := s.writeDriveList(st); err != nil {
+		return err
+	}
+	b, _ := st.Meta(incarnationsMeta)
+	had, _ := parseIncarnations(b)
+	known := len(had)
+	for known > 0 && !slices.Contains(history, had[known-1]) {
+		known--
+	}
+	strange := had[max(known, len(had)-strangeMax):]
+	history = history[max(0, len(history)+len(strange)-incarnationsMax):]
+	return st.SetMeta(incarnationsMeta, encodeIncarnations(slices.Concat(history, strange)))
+}
+
 // hangPeriod is how often a disk that does not answer is asked whether it has failed.
 const hangPeriod = 100 * time.Millisecond
 
@@ -121,11 +145,16 @@ func setIncarnations(st *objstore.Store, history []uint64) error {
 	return setMeta(st, incarnationsMeta, encodeIncarnations(history))
 }
 
-// setMeta sets a named value. It returns even if the disk never answers: its store fails then
-// (objstore.Config.HangTimeout).
+// setMeta sets a named value, unless the disk hangs.
 func setMeta(st *objstore.Store, name string, value []byte) error {
+	return unlessFailed(st, func() error { return st.SetMeta(name, value) })
+}
+
+// unlessFailed calls f, which uses st. It returns even if the disk never answers: its store fails
+// then (objstore.Config.HangTimeout).
+func unlessFailed(st *objstore.Store, f func() error) error {
 	done := make(chan error, 1)
-	go func() { done <- st.SetMeta(name, value) }()
+	go func() { done <- f() }()
 	t := time.NewTicker(hangPeriod)
 	defer t.Stop()
 	for {

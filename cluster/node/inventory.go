@@ -24,6 +24,9 @@ type found struct {
 // alone.
 func (s *stores) check(cluster string) (list []found, missing []knownDisk, err error) {
 	v := inventory{s: s, cluster: cluster, self: s.self.get(), at: map[string]string{}, fails: map[string]string{}}
+	if v.self.Replacing {
+		return nil, nil, s.checkInherited(cluster)
+	}
 	for _, d := range s.named {
 		if err := v.look(d, true); err != nil {
 			return nil, nil, err
@@ -72,7 +75,7 @@ func (v *inventory) look(dir string, named bool) error {
 		return nil
 	case id.Cluster != state.BaseIdentity(v.cluster):
 		return fmt.Errorf("directory %s belongs to cluster %s, this node to %q", dir, id.Cluster, v.cluster)
-	case id.Node != "" && id.Node != v.self.UUID:
+	case id.Node != "" && !v.self.owns(id.Node):
 		return fmt.Errorf("directory %s belongs to node %s, this is node %s", dir, id.Node, v.self.UUID)
 	case v.at[id.Disk] != "":
 		return fmt.Errorf("directories %s and %s hold the same disk %s: one is a copy", v.at[id.Disk], dir, id.Disk)
@@ -80,6 +83,9 @@ func (v *inventory) look(dir string, named bool) error {
 		v.s.log.Warn("this disk was removed from the node and is left alone",
 			"dir", dir, "disk", id.Disk, "next", "to use it again, empty it and run `sheep node disk add`")
 		return nil
+	}
+	if err := v.s.refuseTakenOver(dir, &v.self); err != nil {
+		return err
 	}
 	v.at[id.Disk] = dir
 	switch k.State {
@@ -134,7 +140,7 @@ func (s *stores) identity(dir string) (objstore.Identity, error) {
 // retired says whether a directory was a disk of this node that was removed.
 func (s *stores) retired(dir string, self identity) bool {
 	id, err := objstore.Retired(s.config(dir))
-	if err != nil || id.Node != self.UUID {
+	if err != nil || !self.owns(id.Node) {
 		return false
 	}
 	s.log.Info("this directory was a disk of the node and was removed: `sheep node disk add` takes it in again", "dir", dir, "disk", id.Disk)

@@ -42,6 +42,7 @@ type joiner struct {
 	joinMu      sync.Mutex    // held while the node's cluster is decided
 	formatMu    sync.Mutex
 	registering *registration          // without an outcome yet; live's own
+	mapCurrent  time.Time              // since when a replacement has a current map; live's own
 	refused     atomic.Pointer[string] // says which node of another cluster was met
 	record      record                 // room for what the node keeps of itself
 }
@@ -164,6 +165,9 @@ func (j *joiner) format(ctx context.Context, f state.Format, authority *trust.Au
 			return fmt.Errorf("formatting again is not supported: stop all nodes and empty their directories")
 		}
 		return &state.Error{Code: state.Formatted, Text: "the cluster is formatted already"}
+	}
+	if id := j.dir.get(); id.member() {
+		return &state.Error{Code: state.Formatted, Text: "this node holds data of a cluster and is waiting for its other nodes"}
 	}
 	if f.Secure, err = j.founding(authority); err != nil {
 		return err

@@ -64,14 +64,20 @@ func (j *joiner) liveOnce(refusedSince *time.Time) error {
 		return nil
 	}
 	if j.Self().Node == state.NoNode {
-		if err := j.stores.open(j.Cluster()); err != nil {
-			return err
+		replacing := j.dir.get().Replacing
+		if !replacing {
+			if err := j.stores.open(j.Cluster()); err != nil {
+				return err
+			}
 		}
 		if final := j.admission(refusedSince); final != nil {
 			return final
 		}
 		if uuid, _ := j.cons.Leader(); uuid == "" || j.cons.Fetching() {
 			return nil
+		}
+		if replacing {
+			return j.replaceOld()
 		}
 		return j.register()
 	}
@@ -155,6 +161,9 @@ func (j *joiner) newRegistration() (*registration, error) {
 	if k := len(known.Incarnations); k > 0 {
 		r.PrevInc = known.Incarnations[k-1]
 	}
+	if k := len(known.Former); k > 0 {
+		r.Replaces = known.Former[k-1]
+	}
 	if known.Formatted {
 		r.Cluster = known.Cluster
 	}
@@ -183,7 +192,7 @@ func (j *joiner) warnOfFormer(self state.NodeID) {
 	for _, o := range j.Map().Nodes {
 		if o.ID != self && !o.Removed && !o.Up && o.Addr == j.addr {
 			j.log.Warn("this node is new, and another one had its address. If that ran on this machine, its first directory is not mounted: stop this node, "+
-				"`sheep node rm` it, mount the directory and start again", "this", self, "other", o.ID, "directory", j.dir.path,
+				"`sheep node rm` it, mount the directory and start again. If it is lost, start with --replace and the drives that are left", "this", self, "other", o.ID, "directory", j.dir.path,
 				"next", "see `sheep node list`")
 		}
 	}

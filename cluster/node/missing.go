@@ -38,6 +38,8 @@ func (k knownDisk) missing(dir, why string) knownDisk {
 	switch {
 	case dir != "":
 		k.Dir, k.Why = dir, whyBack
+	case k.Lost:
+		k.Why = whyLost
 	case why != "":
 		k.Why = why
 	default:
@@ -71,7 +73,7 @@ func (s *stores) withoutNew(list []found, missing []knownDisk) []found {
 func (s *stores) noteMissing(missing []knownDisk) error {
 	changed := false
 	for _, k := range missing {
-		if k.Why != whyBack {
+		if k.Why != whyBack && !k.Lost {
 			s.log.Error("a disk of this node is missing: its other disks serve",
 				"dir", k.Dir, "disk", k.UUID, "why", k.Why, "next", "mount it; if it is lost for good, run `sheep node disk remove`")
 		}
@@ -140,11 +142,9 @@ func (ds *disks) lookFor(d *disk) {
 func (ds *disks) takeBack(ctx context.Context, uuid, dir string) error {
 	s := ds.stores
 	d := *s.find(uuid)
-	d.Dir = dir
-	if s.cfg.FS == nil {
-		if err := s.claim(dir); err != nil {
-			return err
-		}
+	d.Dir, d.Lost = dir, false
+	if err := s.claim(dir); err != nil {
+		return err
 	}
 	why, err := s.stale(dir, d.knownDisk)
 	if err == nil && why == "" {

@@ -3,16 +3,11 @@ package node
 import (
 	"bufio"
 	"bytes"
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
-
-	"github.com/sheepdog-go/sheepdog/objstore"
-	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
 // An empty directory may be where a disk should have been mounted. The node cannot be sure of that,
@@ -55,28 +50,6 @@ func (ds *disks) doubt(dir string) string {
 		return fmt.Sprintf("%s is on the root file system: is its disk mounted?", dir)
 	}
 	return ""
-}
-
-// refuseWithoutFirst refuses to make a new node if its first directory is empty, and another one is
-// a node's disk.
-func refuseWithoutFirst(cfg *Config) error {
-	fsys := cfg.Store.FS
-	if fsys == nil {
-		fsys = vfs.OS{}
-	}
-	first := cfg.Dirs[0]
-	if _, err := ReadIdentity(first, fsys); !errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	for _, dir := range cfg.Dirs[1:] {
-		store := cfg.Store
-		store.Dir = dir
-		if id, err := objstore.ReadIdentity(store); err == nil && id.Node != "" {
-			return fmt.Errorf("directory %s holds no node, and %s is a disk of node %s: mount the disk that belongs to %s. If that is lost for good, so is the node's identity: "+
-				"let the others go on, remove the node from the cluster (`sheep node rm`), and let it join anew with empty directories", first, dir, id.Node, first)
-		}
-	}
-	return nil
 }
 
 // device is the file system of a disk; 0: it is not known.

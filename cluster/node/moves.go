@@ -31,7 +31,10 @@ func (ds *disks) moveGroups() {
 		}
 		for _, d := range ds.stores.disks() {
 			switch {
+			case d.Lost && d.store == nil && d.Why != whyBack:
+				ds.forgetLost(d)
 			case d.State == DiskFailed:
+				ds.reportFailed(d)
 			case d.State == DiskMissing:
 				ds.lookFor(d)
 			case d.closed(): // it is empty, and to be let go

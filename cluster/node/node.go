@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"errors"
 	"log/slog"
 	"sync"
 
@@ -55,6 +56,17 @@ func Start(cfg Config) (*Node, error) {
 			return nil, err
 		}
 	}
+	n, err := startOnce(cfg)
+	if cfg.Replace && errors.Is(err, errNoIdentity) {
+		if err := beginReplacement(&cfg); err != nil {
+			return nil, err
+		}
+		return startOnce(cfg)
+	}
+	return n, err
+}
+
+func startOnce(cfg Config) (*Node, error) {
 	n := &Node{cfg: cfg, log: cfg.Logger, life: newLifetime()}
 	if err := n.start(); err != nil {
 		n.teardown(false)

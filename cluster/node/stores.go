@@ -31,6 +31,8 @@ type stores struct {
 	boot    string   // of the machine
 	log     *slog.Logger
 
+	replaceFlag bool // the node was started with Config.Replace
+
 	opMu  opMutex              // one change of the list at a time; guards locks
 	locks map[string]io.Closer // of the directories but the node's own
 	incMu sync.Mutex           // one at a time tells disks the incarnations; taken after opMu
@@ -65,7 +67,8 @@ func (d *disk) usable() bool {
 // newStores refuses disks that cannot be this node's, locks their directories, and makes sure that
 // a store can live in each.
 func newStores(cfg Config, self *dir) (*stores, error) {
-	s := &stores{cfg: cfg.Store, self: self, gateway: cfg.VNodes == 0, boot: cfg.BootID, log: cfg.Logger, locks: map[string]io.Closer{}, opMu: make(opMutex, 1)}
+	s := &stores{cfg: cfg.Store, self: self, gateway: cfg.VNodes == 0, boot: cfg.BootID, log: cfg.Logger, locks: map[string]io.Closer{}, opMu: make(opMutex, 1),
+		replaceFlag: cfg.Replace}
 	for _, d := range cfg.Dirs {
 		if s.cfg.FS == nil {
 			if abs, err := filepath.Abs(d); err == nil {
@@ -74,26 +77,34 @@ func newStores(cfg Config, self *dir) (*stores, error) {
 		}
 		s.named = append(s.named, d)
 	}
-	// This comes first: nothing is written to a directory whose disk is not mounted.
-	disks, _, err := s.check(self.get().Cluster)
-	if err != nil {
+	if err := s.claimAll(); err != nil {
+		s.unlock()
 		return nil, err
 	}
-	if s.cfg.FS != nil { // a simulation's: nobody else has it
-		return s, nil
+	return s, nil
+}
+
+// claimAll claims the directories of all drives that are there.
+func (s *stores) claimAll() error {
+	// This comes first: nothing is written to a directory whose disk is not mounted.
+	disks, _, err := s.check(s.self.get().Cluster)
+	if err != nil {
+		return err
 	}
 	for _, f := range disks {
 		if err := s.claim(f.dir); err != nil {
-			s.unlock()
-			return nil, err
+			return err
 		}
 	}
-	return s, nil
+	return nil
 }
 
 // claim locks a directory, and sees whether objects can live there. The node's own is locked
 // already.
 func (s *stores) claim(dir string) error {
+	if s.cfg.FS != nil { // a simulation's: nobody else has it
+		return nil
+	}
 	if dir == s.named[0] {
 		return probeXattr(dir)
 	}
@@ -293,6 +304,7 @@ func (s *stores) join(d *disk) error {
 		list = append(list, d)
 	}
 	s.publish(list)
+	s.spreadDriveList()
 	return nil
 }
 

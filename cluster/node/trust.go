@@ -44,7 +44,7 @@ func (n *Node) openTrust() error {
 			Saved: saved, Node: trusting{n}, Net: n.cfg.Net, Logger: n.log})
 	}
 	if err != nil {
-		return fmt.Errorf("read the node's keys in %s: %w; restore the file, or remove this node and let it join with an empty directory", keysFile(n.dir.fs, n.dir.path).Name, err)
+		return identityLost(fmt.Errorf("read the node's keys in %s: %w; restore the file", keysFile(n.dir.fs, n.dir.path).Name, err))
 	}
 	n.dir.keys = saved
 	return nil

@@ -136,6 +136,8 @@ type Register struct {
 	// Kept are the earlier incarnations of which the directory has every acknowledged write
 	// (Node.Kept).
 	Kept []uint64 `json:",omitempty" level:"2"`
+	// Replaces is the UUID of the node whose number and drives a new UUID takes over (replace.go).
+	Replaces string `json:",omitempty" level:"3"`
 }
 
 // Ended says that members are gone for sure: their leases ran out, or their guardians saw them exit

@@ -20,7 +20,7 @@ var (
 	// ErrNewer says that a command or a map is of a level that this program cannot do.
 	ErrNewer = errors.New("install a newer release")
 	// ErrMissed says that a map lacks commands that other nodes have applied.
-	ErrMissed = errors.New("an older program ran here after the cluster's level was raised, and skipped what was agreed: remove this node and let it join anew with an empty directory")
+	ErrMissed = errors.New("an older program ran here after the cluster's level was raised, and skipped what was agreed: delete epoch/node.json* in its first directory and start it with --replace")
 )
 
 // Level is the cluster's level: 1 or more.

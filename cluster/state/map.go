@@ -129,6 +129,8 @@ type Node struct {
 	// that was acknowledged: since then its processes ended in order, or its machine went on
 	// (resume.go).
 	Kept []uint64 `json:"kept,omitempty" level:"2"`
+	// Former are the UUIDs that it had before it was replaced. They are never used again.
+	Former []string `json:"former,omitempty" level:"3"`
 }
 
 // Disk is a disk of a node, by the identity that is stored on it. A disk belongs to one node.

@@ -18,7 +18,13 @@ func (e *edit) register(c *Register) *Error {
 	if c.Cluster != "" && c.Cluster != e.m.Cluster {
 		return refuse(Wrong, "the directory belongs to cluster %s, this one is %q", c.Cluster, e.m.Cluster)
 	}
+	if err := e.m.CheckReplaced(c.UUID); err != nil {
+		return err
+	}
 	n := e.m.NodeByUUID(c.UUID)
+	if n == nil && c.Replaces != "" {
+		return e.replaceNode(c)
+	}
 	if err := e.checkDisks(n, c.Disks); err != nil {
 		return err
 	}

@@ -208,6 +208,8 @@ func (e *edit) admit(c *Admission) *Error {
 		return refuse(Wrong, "this node was removed from the cluster: empty its directory to join anew")
 	case k != nil && bytes.Equal(k.Key, c.Node.Key):
 		return nil // it did not get the first answer
+	case k != nil && e.m.AtLevel(3):
+		return refuse(Wrong, "the cluster knows this node by another key: delete epoch/node.json* in its first directory and start it with --replace")
 	case k != nil:
 		return refuse(Wrong, "the cluster knows this node by another key: remove it, and let it join with an empty directory")
 	case n != nil && e.m.Security() == AcceptTLS:

@@ -46,6 +46,7 @@ func (s *shell) daemonCommand() *cli.Command {
 		&cli.BoolFlag{Name: "secure", Usage: "encrypt all traffic and let nobody in without credentials; a new node waits for sheep cluster format or join"},
 		&cli.StringFlag{Name: "join-token", EnvVars: []string{"SHEEP_JOIN_TOKEN"}, Usage: "a new node joins the secure cluster that made this `TOKEN`; implies --secure"},
 		&cli.StringFlag{Name: "join-token-file", Usage: "read the join token from `FILE`"},
+		&cli.BoolFlag{Name: "replace", Usage: "if the first DIR has lost the node's identity, come back as that node with the data in all DIRs; otherwise it does nothing"},
 		&cli.StringFlag{Name: "nbd", Value: defaultNBD, Usage: "`HOST:PORT` for NBD clients, or off"},
 		&cli.StringFlag{Name: "nbd-socket", Usage: "unix socket `PATH` for NBD clients, or off (default: DIR/nbd.sock)"},
 		&cli.BoolFlag{Name: "sheepdog-protocol", Usage: "serve the original protocol (tgt, old QEMU) to other machines too, without authentication; =false: to nobody"},
@@ -62,6 +63,7 @@ func daemonOptions(c *cli.Context) (*daemon.Options, error) {
 	}
 	o := &daemon.Options{Node: node.Config{Advertise: c.String("advertise"), GossipPort: c.Int("gossip-port"), Zone: c.String("zone"), VNodes: c.Int("vnodes")}}
 	o.Sheepdog = sheepdogReach(c)
+	o.Node.Replace = c.Bool("replace")
 	o.Node.Store.HangTimeout = c.Duration("disk-timeout")
 	if exe, err := os.Executable(); err == nil {
 		o.Node.Guardian = []string{exe, guardianName}

@@ -92,7 +92,8 @@ func whatToDo(paths []string, dir string) (lines []string) {
 		}
 	}
 	if len(lines) > 0 {
-		lines = append(lines, fmt.Sprintf("If the node refuses to start on %s: let the others go on, remove this node from the cluster (`sheep node rm`), and let it join anew with empty directories.", dir))
+		lines = append(lines, fmt.Sprintf("If the node refuses to start on %s: put an empty directory in its place, and keep the node's other drives. "+
+			"If it is the node's first directory, start the node with --replace and name them all.", dir))
 	}
 	return lines
 }
@@ -109,7 +110,9 @@ func metadataAdvice(list []node.Finding) []string {
 }
 
 // nodesOwn says that a file belongs to the node, which shares the directory with the store.
-func nodesOwn(path string) bool { return path == "identity.removed" || node.IsMetadata(path) }
+func nodesOwn(path string) bool {
+	return path == "identity.removed" || node.IsMetadata(path) || strings.HasPrefix(path, "epoch/"+node.ReplacedPrefix)
+}
 
 func (s *shell) diskDump(c *cli.Context) error {
 	if err := arguments(c, "DIR", "[OBJECT]"); err != nil {

@@ -55,6 +55,8 @@ func stateWords(n *admin.Node) string {
 		text = "empty, can be removed"
 	}
 	switch silent := n.Self == nil; {
+	case n.State == "waiting":
+		return "waiting for its cluster"
 	case silent && n.State == "out":
 		return "down (given up)"
 	case silent && n.State == "draining":
@@ -75,7 +77,11 @@ func (s *shell) nodeList(c *cli.Context) error {
 			if st == output.Raw {
 				output.Fields(s.out, n.ID, hostPort(n), n.VNodes, zoneOf(n), n.State)
 			}
-			t.Row(fmt.Sprint(n.ID), hostPort(n), fmt.Sprint(n.VNodes), zoneOf(n), stateWords(n))
+			id := fmt.Sprint(n.ID)
+			if n.State == "waiting" { // only the cluster map has its number
+				id = "-"
+			}
+			t.Row(id, hostPort(n), fmt.Sprint(n.VNodes), zoneOf(n), stateWords(n))
 		}
 		if st == output.Raw {
 			return nil

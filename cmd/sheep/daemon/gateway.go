@@ -109,7 +109,7 @@ func (g *gateway) Open(ctx context.Context, name string) (nbd.Device, nbd.Export
 
 // formatted waits until there is something to serve, if there will be.
 func (g *gateway) formatted(ctx context.Context, name string) (*served, error) {
-	if g.node.Cluster() != "" {
+	if g.node.Cluster() != "" || g.node.Member() {
 		wait, cancel := context.WithTimeout(ctx, openWaitMax)
 		defer cancel()
 		select {

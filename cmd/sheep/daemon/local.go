@@ -25,6 +25,8 @@ func (l *localNode) Leader() string   { return l.n.LeaderAddr() }
 func (l *localNode) Voters() []string { return l.n.Voters() }
 func (l *localNode) UUID() string     { return l.n.UUID() }
 func (l *localNode) Cluster() string  { return l.n.Cluster() }
+func (l *localNode) Member() bool     { return l.n.Member() }
+func (l *localNode) Replacing() bool  { return l.n.Replacing() }
 func (l *localNode) Stop()            { l.n.tell() }
 
 // Latest is the index of the map that the leader has.
@@ -45,7 +47,7 @@ func (l *localNode) Format(ctx context.Context, r admin.FormatRequest) error {
 func (l *localNode) Met() []admin.Peer {
 	var list []admin.Peer
 	for _, m := range l.n.Met() {
-		list = append(list, admin.Peer{UUID: m.UUID, Addr: m.Addr, Zone: m.Zone, VNodes: m.VNodes})
+		list = append(list, admin.Peer{UUID: m.UUID, Addr: m.Addr, Zone: m.Zone, VNodes: m.VNodes, Cluster: m.Cluster})
 	}
 	return list
 }
