@@ -89,8 +89,9 @@ type Node struct {
 	NBD    string       `json:"nbd,omitempty"`
 	Zone   string       `json:"zone,omitempty"`
 	VNodes int          `json:"vnodes"`
-	// up, down, out, draining; unformatted: met, but not yet part of a cluster; waiting: part of one,
-	// but the node that answers has no map yet. With the last two, ID is only a position in the list.
+	// up, down, out, draining; unformatted: met, but not yet part of a cluster; waiting: part of
+	// one, but the node that answers has no map yet. With the last two, ID is only a position in
+	// the list.
 	State string    `json:"state"`
 	Since time.Time `json:"since,omitzero"`
 	// a string: JSON numbers end at 2^53 for many readers

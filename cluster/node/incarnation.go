@@ -120,8 +120,8 @@ const strangeMax = 16
 // incarnation has a list that is at least as new.
 //
 // The drive keeps incarnations that came after those of node.json. If the first directory is an
-// older copy, the cluster will refuse the node, and they prove to its replacement that this drive is
-// current.
+// older copy, the cluster will refuse the node, and they prove to its replacement that this drive
+// is current.
 func (s *stores) tellDrive(st *objstore.Store, history []uint64) error {
 	if err := s.writeDriveList(st); err != nil {
 		return err

@@ -132,8 +132,8 @@ func (h *inheritance) diverged(m *state.Map, old *state.Node) bool {
 	return r == nil || !r.Complete && !slices.Contains(r.Survivors, old.ID)
 }
 
-// markDiverged marks all copies as mixtures: they shorten a resync, and serve only by force. A drive
-// that cannot be marked now is never used.
+// markDiverged marks all copies as mixtures: they shorten a resync, and serve only by force. A
+// drive that cannot be marked now is never used.
 func (s *stores) markDiverged(known []knownDisk, at map[string]string) error {
 	for i := range known {
 		k := &known[i]

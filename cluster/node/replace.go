@@ -31,8 +31,8 @@ import (
 const (
 	// replaceLevel is the cluster level that a replacement needs.
 	replaceLevel = 3
-	// ReplacedPrefix begins the names of the files in epoch/ that are left of a replaced identity.
-	ReplacedPrefix = "replaced-"
+	// replacedPrefix begins the names of the files in epoch/ that are left of a replaced identity.
+	replacedPrefix = "replaced-"
 	// oldEndsWait is how long the old node may stay in service: many times the length of a lease.
 	oldEndsWait = time.Minute
 )
@@ -91,7 +91,11 @@ func refuseWithoutFirst(cfg *Config) error {
 	if !isBlank(first, cfg.fs()) {
 		return nil
 	}
-	if drives := drivesIn(cfg.Store, cfg.Dirs); len(drives) > 0 {
+	drives := drivesIn(cfg.Store, cfg.Dirs)
+	if len(drives) > 0 && drives[0].dir == first {
+		return identityLost(fmt.Errorf("the data in %s belongs to cluster %s, but its node's %s is gone", first, drives[0].Cluster, filepath.Join(epochDir, identityName)))
+	}
+	if len(drives) > 0 {
 		return identityLost(fmt.Errorf("directory %s holds no node, and %s is a disk of node %s: mount the disk that belongs to %s", first, drives[0].dir, drives[0].Node, first))
 	}
 	if cfg.Replace {
@@ -146,7 +150,7 @@ func setIdentityAside(fsys vfs.FS, first string) error {
 		return err
 	}
 	defer lock.Close()
-	epoch, prefix := filepath.Join(first, epochDir), ReplacedPrefix+newUUID()[:8]+"."
+	epoch, prefix := filepath.Join(first, epochDir), replacedPrefix+newUUID()[:8]+"."
 	// node.json goes first: without it, no start uses the rest.
 	for _, name := range []string{identityName + metafile.Spare, identityName, keysName + metafile.Spare, keysName, "raft"} {
 		err := fsys.Rename(filepath.Join(epoch, name), filepath.Join(epoch, prefix+name))

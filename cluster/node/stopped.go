@@ -49,7 +49,7 @@ func RaftDir(dir string) string { return filepath.Join(dir, epochDir, "raft") }
 // includes files that were set aside.
 func IsMetadata(path string) bool {
 	name, ok := strings.CutPrefix(path, epochDir+"/")
-	return ok && (strings.HasPrefix(name, "raft") || strings.Contains(name, ".json"))
+	return ok && (strings.HasPrefix(name, "raft") || strings.Contains(name, ".json") || strings.HasPrefix(name, replacedPrefix))
 }
 
 // Finding is a damaged metadata file.

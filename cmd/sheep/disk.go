@@ -110,9 +110,7 @@ func metadataAdvice(list []node.Finding) []string {
 }
 
 // nodesOwn says that a file belongs to the node, which shares the directory with the store.
-func nodesOwn(path string) bool {
-	return path == "identity.removed" || node.IsMetadata(path) || strings.HasPrefix(path, "epoch/"+node.ReplacedPrefix)
-}
+func nodesOwn(path string) bool { return path == "identity.removed" || node.IsMetadata(path) }
 
 func (s *shell) diskDump(c *cli.Context) error {
 	if err := arguments(c, "DIR", "[OBJECT]"); err != nil {

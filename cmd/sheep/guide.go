@@ -86,8 +86,9 @@ var argumentWords = map[string]string{
 
 // examples has at least one command line for each command.
 var examples = map[string][]string{
-	"daemon": {"sheep daemon --secure --listen 10.0.0.1:7000 /var/lib/sheepdog", "sheep daemon --listen 10.0.0.2:7000 --join-token-file token.txt"},
-	"dev":    {"sheep dev", "sheep dev --nodes 5 --dir ./cluster"},
+	"daemon": {"sheep daemon --secure --listen 10.0.0.1:7000 /var/lib/sheepdog", "sheep daemon --listen 10.0.0.2:7000 --join-token-file token.txt",
+		"sheep daemon --replace --secure --listen 10.0.0.3:7000 /var/lib/sheepdog,/mnt/disk2"},
+	"dev": {"sheep dev", "sheep dev --nodes 5 --dir ./cluster"},
 
 	"cluster info":          {"sheep cluster info", "sheep cluster info -a 10.0.0.1,10.0.0.2 --json"},
 	"cluster join":          {"sheep cluster join - <token.txt"},
