@@ -78,6 +78,8 @@ func (s *staged) settings(work *state.VDI) map[string]string {
 			if s.over == nil {
 				s.warn("%s is restored without its snapshot rule (%s): that needs level 3", s.Name, value)
 			}
+		case key == state.ProtectedSetting && !s.level3:
+			s.warn("%s is not protected, unlike its original: that needs level 3", s.Name)
 		default:
 			set[key] = value
 		}

@@ -14,8 +14,9 @@ import (
 )
 
 const (
-	// scaffoldTag is the tag of a snapshot that exists only so that a restore can clone it.
-	scaffoldTag = "before-restore"
+	// scaffoldTag is the tag of a snapshot that exists only so that a restore can clone it. Such a
+	// snapshot is purged, so no user may happen to choose this tag.
+	scaffoldTag = "sheep-restore-scaffold-7f3a"
 	// commitTries bounds how often a restore examines a VDI again that others keep opening.
 	commitTries = 5
 )

@@ -148,7 +148,11 @@ func (s *staged) withRollback(err error, to *state.VDI) error {
 	if to == nil {
 		return fmt.Errorf("%w: rename or delete it", err)
 	}
-	return fmt.Errorf("%w: %s gives these changes up", err, Suggest("vdi rollback", []string{s.Name}, "-s", number(to)))
+	advice := Suggest("vdi rollback", []string{s.Name}, "-s", number(to))
+	if s.over.CheckUnprotected() != nil {
+		advice = Suggest("vdi set", []string{s.Name, state.ProtectedSetting + "=false"}) + ", then " + advice
+	}
+	return fmt.Errorf("%w: %s gives these changes up", err, advice)
 }
 
 // snapshotOnly explains why Update did not replace the working VDI.

@@ -23,8 +23,9 @@ type Folder struct {
 	Name   string   // of the VDI at its latest backup
 	Points []*Point // that can be restored, oldest first
 
-	heads []*Point // all files whose head can be read, oldest first
-	lost  []loss
+	heads   []*Point // all files whose head can be read, oldest first
+	lost    []loss
+	waiting bool // Name is that of waitingFile
 }
 
 // loss is a backup that cannot be restored.
@@ -147,7 +148,7 @@ func (d *Dir) read(key string) (*Folder, error) {
 	if h := f.latest(); h != nil {
 		f.Name = h.Disk
 	} else if name, _ := os.ReadFile(filepath.Join(d.folder(key), waitingFile)); len(name) > 0 {
-		f.Name = string(name)
+		f.Name, f.waiting = string(name), true
 	}
 	f.sortOut()
 	return f, nil

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/tests/world"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 )
@@ -260,6 +261,76 @@ func TestSnapshotOfDeletedVDI(t *testing.T) {
 		s.run()
 		if left := s.m().Snapshots("vm"); len(left) != 1 || left[0].Tag != "mine" {
 			s.Errorf("left: %+v", left)
+		}
+	})
+}
+
+// TestTrash: runs put nothing into it, and a VDI that comes back continues its backups.
+func TestTrash(t *testing.T) {
+	sites(t, 3, func(a, b *site) {
+		a.create("vm", "1")
+		for range 2 {
+			a.run("vm")
+			a.runTo(b.asTarget(a), "vm")
+		}
+		if items := append(a.m().Trash(), b.m().Trash()...); len(items) > 0 {
+			a.Errorf("in the trash: %+v", items)
+		}
+		a.do(state.Command{DeleteVDI: &state.DeleteVDI{Name: "vm"}})
+		a.run()
+		a.do(state.Command{Undelete: &state.Undelete{Name: "vm"}})
+		if done := a.run("vm"); done.Full || len(a.folders("")) != 1 {
+			a.Errorf("after the VDI came back: %+v", done)
+		}
+		a.do(state.Command{DeleteVDI: &state.DeleteVDI{Name: "vm", Purge: true}})
+		if a.run(); len(a.m().Snapshots("vm")) != 1 {
+			a.Error("only the other archive's snapshot should be left")
+		}
+	})
+}
+
+// TestProtectedBelowLevelThree: a setting that a cluster lacks does not cost the others.
+func TestProtectedBelowLevelThree(t *testing.T) {
+	sites(t, 2, func(a, b *site) {
+		a.w.Raise(3)
+		a.create("vm", "1")
+		a.do(state.Command{SetVDI: &state.SetVDI{Name: "vm", Settings: map[string]string{"iops": "500", "protected": "true"}}})
+		a.run("vm")
+		b.restore("vm", newest, "vm")
+		b.warned("not protected")
+		if got := b.m().Working("vm").Settings; !maps.Equal(got, map[string]string{"iops": "500"}) {
+			b.Error(got)
+		}
+	})
+}
+
+// TestRescuedCluster: its VDIs continue their backups and their copies, under new origins.
+func TestRescuedCluster(t *testing.T) {
+	dir := t.TempDir()
+	world.Run(t, world.Options{Nodes: 3, Groups: 2, MinCopies: 1}, func(t *testing.T, w *world.World) {
+		other := world.New(t, world.Options{Nodes: 1, Groups: 2})
+		defer other.End()
+		other.Found()
+		a, b := newSite(t, w, dir), newSite(t, other, dir)
+		a.create("vm", "before")
+		a.run("vm")
+		a.runTo(b.asTarget(a), "vm")
+		was := a.m().Cluster
+		w.Kill(world.Kill, w.Others(w.Machine(0))...)
+		w.Until(5*time.Minute, "the cluster is rescued", func() bool {
+			_, err := w.Machine(0).Rescue()
+			return err == nil
+		})
+		a.write("vm", 0, "after")
+		for _, done := range []*archive.Done{a.run("vm"), a.runTo(b.asTarget(a), "vm")} {
+			if done.Full || done.Points != 1 {
+				a.Errorf("%+v", done)
+			}
+		}
+		b.reads("vm", "after")
+		b.restores("vm/", "after")
+		if origin := a.folders("vm")[0].Points[0].Head.Origin; strings.HasPrefix(origin, was+"/") {
+			a.Errorf("the old history could give out the origin %s, too", origin)
 		}
 	})
 }

@@ -107,7 +107,7 @@ func (d *Dir) newFolder(name string) (key string, err error) {
 	for n := 1; ; n++ {
 		key = numbered(stem, n)
 		f, err := d.read(key)
-		if errors.Is(err, syscall.ENOTDIR) || err == nil && (len(f.heads) > 0 || f.Name != name && f.Name != key) {
+		if errors.Is(err, syscall.ENOTDIR) || err == nil && (len(f.heads) > 0 || f.waiting && f.Name != name) {
 			continue
 		}
 		if err == nil {

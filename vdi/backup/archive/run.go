@@ -118,10 +118,16 @@ func (r *Run) warn(text string) {
 }
 
 // sweep deletes the archive's snapshots that have outlived their VDIs. No backup will continue
-// them, and they hold all their VDIs' space.
+// them, and they hold all their VDIs' space. A VDI in the trash may come back, and keeps its own.
 func (r *Run) sweep(ctx context.Context, m *state.Map) {
+	trashed := map[string]bool{}
+	for _, item := range m.Trash() {
+		if item.Kind == state.TrashedVDI {
+			trashed[item.Last().Trash.Home] = true
+		}
+	}
 	for _, v := range m.VDIs {
-		if r.owns(v) && m.Outlived(v) {
+		if r.owns(v) && m.Outlived(v) && !trashed[v.Name] {
 			if err := r.admin().Discard(ctx, v); err != nil && ctx.Err() == nil {
 				r.warn(err.Error())
 			}
@@ -165,7 +171,7 @@ func (r *Run) backUp(ctx context.Context, j *job) (*Done, error) {
 	if j.pending != nil {
 		// It may never succeed, for instance because of a bad block that was overwritten since.
 		if err := r.save(ctx, j, j.pending); err != nil && !errors.Is(err, backup.ErrSnapshotOnly) {
-			if ctx.Err() != nil {
+			if ctx.Err() != nil || errors.Is(err, syscall.EBUSY) { // another run may be sending it
 				return nil, err
 			}
 			r.warn(fmt.Sprintf("%s: the unfinished backup of %s is given up: %v", j.Name, stamp(j.pending.Frozen), err))

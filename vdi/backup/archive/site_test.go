@@ -23,15 +23,19 @@ type site struct {
 	warnings []string
 }
 
+func newSite(t *testing.T, w *world.World, dir string) *site {
+	return &site{bench: &bench{T: t, w: w, dir: dir}, rule: "1 daily"}
+}
+
 // sites runs f on two clusters of a level, which share a directory.
 func sites(t *testing.T, level int, f func(a, b *site)) {
 	dir := t.TempDir()
-	o := world.Options{Nodes: 1, Groups: 2, Level: level}
+	o := world.Options{Nodes: 1, Groups: 2, Level: level, Trash: true}
 	world.Run(t, o, func(t *testing.T, w *world.World) {
 		other := world.New(t, o)
 		defer other.End()
 		other.Found()
-		f(&site{bench: &bench{T: t, w: w, dir: dir}, rule: "1 daily"}, &site{bench: &bench{T: t, w: other, dir: dir}, rule: "1 daily"})
+		f(newSite(t, w, dir), newSite(t, other, dir))
 	})
 }
 
