@@ -35,6 +35,7 @@ var floors = []struct {
 	{"cluster/rescue", []string{"cluster/state"}},
 
 	{"cluster/batch", nil},
+	{"cluster/textfile", nil},
 	{"cluster/beat", nil},
 	{"cluster/wire", []string{"cluster/batch", "cluster/state"}},
 	{"cluster/replica", []string{"cluster/beat", "cluster/planted", "cluster/wire", "cluster/state", "objstore"}},
@@ -78,7 +79,7 @@ var rooms = []struct {
 	{"github.com/hashicorp/memberlist", []string{"cluster/gossip"}},
 	{"github.com/hashicorp/raft", []string{"cluster/consensus"}},
 	{"lukechampine.com/adiantum", []string{"vdi/crypt"}},
-	{"github.com/klauspost/compress", []string{"vdi/backup"}},
+	{"github.com/klauspost/compress", []string{"vdi/backup", "cmd/sheep/image"}},
 	// a node asks early whether its file system has them
 	{"github.com/cespare/xxhash", []string{"cluster/replica"}},
 	{"github.com/pkg/xattr", []string{"objstore", "cluster/node"}},

@@ -14,6 +14,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/cluster/textfile"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
 	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
@@ -150,7 +151,7 @@ func readJoinToken(r io.Reader) (*trust.Token, error) {
 	if err != nil {
 		return nil, fmt.Errorf("Failed to read the join token: %w", err)
 	}
-	token, err := trust.ParseToken(string(text))
+	token, err := trust.ParseToken(textfile.Value(textfile.Decode(text)))
 	if err != nil {
 		return nil, usageError(err)
 	}

@@ -63,8 +63,8 @@ func newEncryption(c *cli.Context, name string) (*state.Encryption, client.Keys,
 }
 
 // keysOfCopy returns the keys that open a snapshot, and gives its copy d a data key of its own. The
-// copy of an encrypted snapshot is encrypted with the same key.
-func keysOfCopy(c *cli.Context, d *staging.Disk, name, snap string) (client.Keys, error) {
+// copy of an encrypted snapshot has the same key, unless --encrypt finds another for its name.
+func (s *shell) keysOfCopy(c *cli.Context, d *staging.Disk, name, snap string) (client.Keys, error) {
 	v, _, err := d.Client.Lookup(c.Context, name, snap)
 	if err != nil {
 		return nil, err
@@ -79,6 +79,17 @@ func keysOfCopy(c *cli.Context, d *staging.Disk, name, snap string) (client.Keys
 	key, old, err := findKey(c, v)
 	if err != nil {
 		return nil, err
+	}
+	if c.Bool("encrypt") {
+		// A file has just opened the snapshot. Only a command can give each VDI its own key.
+		if source, _ := keySource(c); source.Path == "" && source.Command != "" {
+			if own, err := source.Key(c.Context, d.Name); err == nil {
+				key = own
+			}
+		}
+		if key.String() == v.Encryption.Key {
+			fmt.Fprintf(s.err, "Warning: %s gets the same key as %s, %s. To give it another one afterwards, use `sheep vdi change-key`.\n", d.Name, name, key)
+		}
 	}
 	data := crypt.NewDataKey()
 	d.Encryption, d.Keys = key.Wrap(data), data

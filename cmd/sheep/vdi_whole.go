@@ -47,7 +47,7 @@ func (s *shell) cloneWhole(c *cli.Context, what, name, snap, fresh string) error
 		return err
 	}
 	return s.makeWhole(c, what, fresh, func(ctx context.Context, d *staging.Disk) error {
-		keys, err := keysOfCopy(c, d, name, snap)
+		keys, err := s.keysOfCopy(c, d, name, snap)
 		if err != nil {
 			return err
 		}

@@ -8,8 +8,12 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"strings"
+
+	"golang.org/x/text/encoding/unicode"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/textfile"
 )
 
 // The names of the constructions. They are stored.
@@ -28,11 +32,50 @@ const (
 type Key struct {
 	fingerprint string
 	wrap        cipher.AEAD
+	other       *Key // a list of the keys that the same text gives when it is saved in other ways
 }
 
 // ParseKey reads a key. Line ends at its end do not count, unless the key would be too short
 // without them. So a file and a command give the same key.
 func ParseKey(secret []byte) (*Key, error) {
+	k, err := parseExact(secret)
+	if err != nil {
+		return nil, err
+	}
+	for _, text := range savedOtherwise(secret) {
+		if other, err := parseExact(text); err == nil && k.as(other.fingerprint) == nil {
+			k.other, other.other = other, k.other
+		}
+		clear(text)
+	}
+	return k, nil
+}
+
+// savedOtherwise returns what a key may have been before an editor saved it, or what an editor may
+// have made of it. A key counts byte for byte, so these serve only to find an existing VDI's key by
+// its fingerprint.
+func savedOtherwise(secret []byte) (list [][]byte) {
+	text := textfile.Decode(secret)
+	value := textfile.Value(text)
+	wide := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder()
+	for _, lf := range []string{text, strings.TrimSpace(text), value, value + "\n", value + " \n"} {
+		for _, saved := range []string{lf, strings.ReplaceAll(lf, "\n", "\r\n")} {
+			utf16, _ := wide.Bytes([]byte(saved))
+			list = append(list, []byte(saved), []byte("\ufeff"+saved), utf16)
+		}
+	}
+	return list
+}
+
+// as returns the form of the key that has this fingerprint, or nil.
+func (k *Key) as(fingerprint string) *Key {
+	for k != nil && k.fingerprint != fingerprint {
+		k = k.other
+	}
+	return k
+}
+
+func parseExact(secret []byte) (*Key, error) {
 	n := len(secret)
 	if n < keyBytesMin || n > keyBytesMax {
 		return nil, fmt.Errorf("a key has %d to %d random bytes: make one with `head -c 32 /dev/urandom | base64`", keyBytesMin, keyBytesMax)
@@ -48,7 +91,7 @@ func ParseKey(secret []byte) (*Key, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Key{hex.EncodeToString(derive(secret[:n], "key fingerprint", 8)), wrap}, nil
+	return &Key{fingerprint: hex.EncodeToString(derive(secret[:n], "key fingerprint", 8)), wrap: wrap}, nil
 }
 
 // String is the key's fingerprint, which is no secret.

@@ -57,7 +57,7 @@ func (s Source) Find(ctx context.Context, v *state.VDI) (*Key, *DataKey, error) 
 	}
 	keys, err := s.read(ctx, v.Name, x.Key)
 	for _, k := range keys {
-		if k.fingerprint == x.Key {
+		if k = k.as(x.Key); k != nil {
 			d, err := k.unwrap(x)
 			return k, d, err
 		}

@@ -5,6 +5,8 @@ import (
 	"net"
 	"os"
 	"strings"
+
+	"github.com/sheepdog-go/sheepdog/cluster/textfile"
 )
 
 // Loopback is the node to ask on a machine without a configuration.
@@ -26,7 +28,7 @@ func Configured() Config {
 	text := ""
 	for _, file := range files {
 		b, _ := os.ReadFile(file)
-		text += string(b) + "\n\n"
+		text += textfile.Decode(b) + "\n\n"
 	}
 	return parseConfig(text)
 }
@@ -59,8 +61,8 @@ func addresses(vars map[string]string) Config {
 	return Config{Own: net.JoinHostPort(host, port), Peers: strings.Join(peers, ",")}
 }
 
-// variables reads lines of NAME=VALUE. A value goes on in the next line after a backslash, and
-// within quotes.
+// variables reads lines of NAME=VALUE or export NAME=VALUE. A value goes on in the next line after
+// a backslash, and within quotes.
 func variables(text string) map[string]string {
 	vars := map[string]string{}
 	for rest := strings.ReplaceAll(text, "\\\n", ""); rest != ""; {
@@ -72,6 +74,9 @@ func variables(text string) map[string]string {
 		}
 		if value = strings.TrimSpace(value); strings.IndexAny(value, `"'`) == 0 {
 			value, rest, _ = strings.Cut(value[1:]+"\n"+rest, value[:1])
+		}
+		if words := strings.Fields(name); len(words) == 2 && words[0] == "export" {
+			name = words[1]
 		}
 		vars[strings.TrimSpace(name)] = value
 	}

@@ -31,3 +31,25 @@ func TestTokenOfTheMachine(t *testing.T) {
 		}
 	}
 }
+
+func TestFilesAsEditorsSaveThem(t *testing.T) {
+	defer func(was []string) { files = was }(files)
+	files = []string{filepath.Join(t.TempDir(), "sheep.conf")}
+	token := "sheepuser1." + strings.Repeat("a", 64) + "." + strings.Repeat("1", 64) + ".ann"
+	for name, save := range map[string]func(line string) string{
+		"byte-order mark": func(line string) string { return "\ufeff" + line + "\r\n" },
+		"export":          func(line string) string { return "export " + line + " \n" },
+		"UTF-16": func(line string) string {
+			return "\xff\xfe" + strings.Join(strings.Split(line+"\r\n", ""), "\x00") + "\x00"
+		},
+	} {
+		os.WriteFile(files[0], []byte(save("SHEEP_ADDRESS=10.0.0.9")), 0o600)
+		if got := Configured().Own; got != "10.0.0.9" {
+			t.Errorf("%s: the address is %q", name, got)
+		}
+		os.WriteFile(files[0], []byte(save("SHEEP_TOKEN="+token)), 0o600)
+		if got, err := ReadToken(files[0]); err != nil || got.Text() != token {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

@@ -15,6 +15,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/textfile"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
@@ -63,7 +64,7 @@ func ReadToken(file string) (*access.Token, error) {
 }
 
 func parseToken(where, text string) (*access.Token, error) {
-	t, err := access.ParseToken(text)
+	t, err := access.ParseToken(textfile.Value(textfile.Decode([]byte(text))))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %v", where, err)
 	}
