@@ -21,7 +21,7 @@ type Backend struct {
 
 	writers writers
 
-	served atomic.Uint64 // identity of what Only named last, 0: none
+	served atomic.Pointer[served] // what Only named last, nil: nothing
 }
 
 // BackendOptions narrow what a Backend serves.
@@ -59,7 +59,7 @@ func NewBackend(c *client.Client, o BackendOptions) *Backend {
 	if o.Only != "" {
 		name, snap := SplitName(o.Only)
 		if v, err := c.Map().Lookup(name, snap); err == nil {
-			b.remember(v)
+			b.remember(c.Map(), v)
 		}
 	}
 	return b
@@ -142,7 +142,7 @@ func (b *Backend) Open(ctx context.Context, export string) (nbd.Device, nbd.Expo
 		d.Close(ctx)
 		return nil, nbd.ExportInfo{}, err
 	}
-	b.remember(v)
+	b.remember(m, v)
 	info.Size = d.Size()
 	info.ReadOnly = d.ReadOnly()
 	dev := NewDevice(d)
@@ -173,13 +173,20 @@ func (b *Backend) resolve(export string) (string, error) {
 }
 
 // only is where to find what Only names. What was served so goes on being served when it is
-// renamed, and a snapshot also when its disk is deleted, though another disk may take the name.
+// renamed or rolled back, and a snapshot also when its disk is deleted, though another disk may
+// take the name.
 func (b *Backend) only(m *state.Map) string {
-	identity := cmp.Or(b.o.Identity, b.served.Load())
+	identity, last := b.o.Identity, b.served.Load()
+	name, snap := SplitName(b.o.Only)
+	if identity == 0 && last != nil {
+		if snap == "" {
+			return last.currentName(m)
+		}
+		identity = last.identity
+	}
 	if identity == 0 {
 		return b.o.Only
 	}
-	name, snap := SplitName(b.o.Only)
 	if snap == "" {
 		if v := m.Disk(name, identity); v != nil {
 			return v.Name
@@ -195,9 +202,9 @@ func (b *Backend) only(m *state.Map) string {
 	return b.o.Only
 }
 
-func (b *Backend) remember(v *state.VDI) {
+func (b *Backend) remember(m *state.Map, v *state.VDI) {
 	if b.o.Only != "" {
-		b.served.Store(v.Identity())
+		b.served.Store(newServed(m, v))
 	}
 }
 
