@@ -56,10 +56,10 @@ var argumentWords = map[string]string{
 	"cluster secure STEP": "accept, prefer or require",
 
 	"vdi create NAME":   "the new VDI's name, without spaces, / and :",
-	"vdi import SOURCE": "an image file, an nbd:// or sheepdog:// address, or - for stdin",
+	"vdi import SOURCE": "an image file, which may be compressed, an nbd:// or sheepdog:// address, or - for stdin",
 	"vdi import NAME":   "the new VDI's name",
 	"vdi export NAME":   "a VDI; NAME:SNAP is one of its snapshots",
-	"vdi export TARGET": "a new image file, an nbd:// address, or - for stdout",
+	"vdi export TARGET": "a new image file, a block device, an nbd:// address, or - for stdout",
 	"vdi backup FILE":   "the file to write; stdout if it is left out",
 	"vdi restore FILE":  "backups, the oldest first; stdin if none is named",
 	"vdi set KEY":       "one of the settings above, with = and its value",

@@ -1,13 +1,16 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 
 	"github.com/urfave/cli/v2"
 
@@ -28,17 +31,19 @@ func (s *shell) vdiExport(c *cli.Context) error {
 	if snap == "" && strings.HasSuffix(from, ":") {
 		return usagef("%s: the snapshot's tag or number is missing in %s", c.Command.HelpName, from)
 	}
-	direct := to == "-" || image.Remote(to)
+	info, err := os.Stat(to)
+	device := err == nil && to != "-" && info.Mode().Type() == fs.ModeDevice
+	direct := to == "-" || image.Remote(to) || device
 	if direct && format != "" && format != image.Raw {
 		return usagef("%s: only a file can have the format %s", c.Command.HelpName, format)
 	}
-	if format == "" && !direct {
-		format = image.FormatOf(to)
+	format, compression, err := image.OutputOf(to, format)
+	if err != nil && !direct {
+		return usagef("%s: %v", c.Command.HelpName, err)
 	}
 	if err := s.reachable(c, name, snap); err != nil {
 		return err
 	}
-	var err error
 	switch {
 	case to == "-" && terminal(s.stdout):
 		return usagef("%s: a disk is no text for a terminal: name a file, or redirect the output", c.Command.HelpName)
@@ -48,9 +53,13 @@ func (s *shell) vdiExport(c *cli.Context) error {
 		if err := s.confirm(c, fmt.Sprintf("This overwrites the disk %s with %s.", to, from)); err != nil {
 			return err
 		}
-		err = s.convert(c, from, "-n", "-W", "-m", "16", "-f", image.Raw, "-O", image.Raw, to)
+		if device {
+			err = s.withDisk(c, name, snap, true, func(ctx context.Context, d *client.Disk) error { return s.exportDevice(ctx, d, to) })
+		} else {
+			err = s.convert(c, from, "-n", "-W", "-m", "16", "-f", image.Raw, "-O", image.Raw, to)
+		}
 	default:
-		err = s.exportFile(c, name, snap, format, to)
+		err = s.exportFile(c, from, format, compression, to)
 	}
 	if err != nil {
 		return fmt.Errorf("Failed to export %s to %s: %w", from, to, err)
@@ -58,17 +67,79 @@ func (s *shell) vdiExport(c *cli.Context) error {
 	return nil
 }
 
+// exportDevice overwrites the beginning of a block device, holes included.
+func (s *shell) exportDevice(ctx context.Context, d *client.Disk, device string) error {
+	f, err := os.OpenFile(device, os.O_WRONLY|os.O_EXCL, 0) // refused while it is mounted
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	size, err := f.Seek(0, io.SeekEnd)
+	if err != nil {
+		return err
+	}
+	if uint64(size) < d.Size() {
+		return fmt.Errorf("the device has %d bytes, and the VDI %d: %w", size, d.Size(), syscall.ENOSPC)
+	}
+	if err := s.exportAll(ctx, d, io.NewOffsetWriter(f, 0)); err != nil {
+		return err
+	}
+	return f.Sync()
+}
+
+// exportAll writes every byte of a disk, in order.
+func (s *shell) exportAll(ctx context.Context, d *client.Disk, to io.Writer) error {
+	bar := s.dataProgress("exporting", nil)
+	defer bar.end()
+	stream, size := vdi.NewStream(ctx, d), d.Size()
+	return inOrder(span{0, size}, func(off uint64, n int) ([]byte, error) {
+		buf := make([]byte, n)
+		_, err := stream.ReadAt(buf, int64(off))
+		return buf, err
+	}, func(off uint64, chunk []byte) error {
+		bar.set(int64(off)+int64(len(chunk)), int64(size))
+		_, err := to.Write(chunk)
+		return err
+	})
+}
+
 // exportFile writes a VDI to a new image file.
-func (s *shell) exportFile(c *cli.Context, name, snap, format, file string) error {
-	return createImage(file, func(f *os.File, part string) error {
-		if format == image.Raw {
-			return s.withDisk(c, name, snap, true, func(ctx context.Context, d *client.Disk) error { return s.sparse(ctx, d, f) })
+func (s *shell) exportFile(c *cli.Context, from, format, compression, file string) error {
+	name, snap := vdi.SplitName(from)
+	if format != image.Raw {
+		return s.createCompressed(c.Context, file, compression, func(_ *os.File, part string) error {
+			return s.convert(c, from, append(image.OutputOptions(format), "-f", image.Raw, part)...)
+		})
+	}
+	return createImage(file, func(f *os.File, _ string) error {
+		return s.withDisk(c, name, snap, true, func(ctx context.Context, d *client.Disk) error {
+			if compression == "" {
+				return s.sparse(ctx, d, f)
+			}
+			return image.Compress(ctx, f, compression, func(w io.Writer) error { return s.exportAll(ctx, d, w) })
+		})
+	})
+}
+
+// createCompressed is createImage for a file that is compressed after write has filled it.
+// compression may be "".
+func (s *shell) createCompressed(ctx context.Context, file, compression string, write func(f *os.File, part string) error) error {
+	if compression == "" {
+		return createImage(file, write)
+	}
+	return createImage(file, func(packed *os.File, part string) error {
+		name := cmp.Or(strings.TrimSuffix(filepath.Base(part), filepath.Ext(part)), "image")
+		plain, err := os.Create(filepath.Join(filepath.Dir(part), name))
+		if err != nil {
+			return systemf("%w", err)
 		}
-		from := name
-		if snap != "" {
-			from += ":" + snap
+		defer plain.Close()
+		if err := write(plain, plain.Name()); err != nil {
+			return err
 		}
-		return s.convert(c, from, "-f", image.Raw, "-O", format, part)
+		bars := bars{s: s}
+		defer bars.end()
+		return image.CompressFile(ctx, packed, compression, plain.Name(), func(done, size uint64) { bars.report("compressing", done, size) })
 	})
 }
 

@@ -1,4 +1,5 @@
-// Package image knows disk images: which format a file has, and how qemu-img reads and writes it.
+// Package image knows disk images: which format a file has, how it is unpacked, whether it is
+// complete, and how qemu-img reads and writes it.
 package image
 
 import (
@@ -7,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -14,8 +17,8 @@ import (
 // Raw is the format of a file that has a disk's bytes and nothing else.
 const Raw = "raw"
 
-// Formats are all that images may have, by the names that qemu-img gives them.
-var Formats = []string{Raw, "qcow2", "vmdk", "vhdx", "vdi"}
+// Formats are all that images may have.
+var Formats = []string{Raw, "qcow2", "vmdk", "vhd", "vhdx", "vdi"}
 
 // CheckFormat refuses what is none of Formats.
 func CheckFormat(name string) error {
@@ -25,59 +28,154 @@ func CheckFormat(name string) error {
 	return fmt.Errorf("unknown format '%s': use %s or %s", name, strings.Join(Formats[:len(Formats)-1], ", "), Formats[len(Formats)-1])
 }
 
-// FormatOf is the format that a file's name ends with, else raw.
-func FormatOf(file string) string {
-	_, end, _ := cutLast(file, ".")
-	if end = strings.ToLower(end); slices.Contains(Formats, end) {
-		return end
+// driver is the name that qemu-img has for a format.
+func driver(format string) string {
+	if format == "vhd" {
+		return "vpc"
 	}
-	return Raw
+	return format
 }
 
-func cutLast(s, sep string) (before, after string, found bool) {
-	if i := strings.LastIndex(s, sep); i >= 0 {
-		return s[:i], s[i+len(sep):], true
+// OutputOptions have qemu-img write an image of this format.
+func OutputOptions(format string) []string {
+	if format == "vhd" { // or the size is rounded to cylinders
+		return []string{"-O", driver(format), "-o", "force_size=on"}
 	}
-	return s, "", false
+	return []string{"-O", format}
 }
 
-// marks are the bytes by which files are known.
-var marks = []struct {
-	at     int
-	bytes  string
-	format string // "": it is no disk image, but what
-	what   string
-}{
-	{0, "QFI\xfb", "qcow2", ""},
-	{0, "KDMV", "vmdk", ""},
-	{0, "COWD", "vmdk", ""},
-	{0, "# Disk DescriptorFile", "vmdk", ""},
-	{0, "vhdxfile", "vhdx", ""},
-	{0x40, "\x7f\x10\xda\xbe", "vdi", ""},
-	{0, "conectix", "", "a VHD image: `qemu-img convert -f vpc -O qcow2` makes one that can be imported"},
-	{0, "\x1f\x8b\x08", "", "compressed by gzip: unpack it first"},
-	{0, "BZh9", "", "compressed by bzip2: unpack it first"},
-	{0, "\xfd7zXZ\x00", "", "compressed by xz: unpack it first"},
-	{0, "\x28\xb5\x2f\xfd", "", "compressed by zstd: unpack it first"},
-	{0, "PK\x03\x04", "", "a zip archive: unpack it first"},
-	{257, "ustar", "", "a tar archive, as .ova files are: unpack it, and import the disk that is in it"},
+// A kind of file: one of Formats, a wrapping around an image, or something that is refused.
+type kind struct {
+	name    string
+	endings string // of file names, separated by spaces
+	at      int
+	marks   []string // one of which it has at that offset
+	refusal string   // "": it is read
 }
+
+const (
+	unpackFirst = "unpack it first"
+	convertIt   = "convert it to qcow2 with qemu-img first"
+	restoreIt   = "restore it to a disk image with the program that made it"
+)
+
+var kinds = []kind{
+	{"qcow2", ".qcow2", 0, []string{"QFI\xfb"}, ""},
+	{"vmdk", ".vmdk", 0, []string{"KDMV", "COWD", "# Disk DescriptorFile"}, ""},
+	{"vhd", ".vhd .vpc", 0, []string{vhdCookie}, ""},
+	{"vhdx", ".vhdx", 0, []string{"vhdxfile"}, ""},
+	{"vdi", ".vdi", 0x40, []string{"\x7f\x10\xda\xbe"}, ""},
+
+	{"gzip", ".gz", 0, []string{"\x1f\x8b\x08"}, ""},
+	{"xz", ".xz", 0, []string{"\xfd7zXZ\x00"}, ""},
+	{"zstd", ".zst .zstd", 0, []string{"\x28\xb5\x2f\xfd", "\x50\x2a\x4d\x18"}, ""}, // pzstd begins with a skippable frame
+	{"bzip2", ".bz2", 4, []string{"1AY&SY"}, ""},
+	{"tar", ".ova .tar .tgz .txz", 257, []string{"ustar"}, ""},
+
+	{"a zip archive", ".zip", 0, []string{"PK\x03\x04"}, unpackFirst},
+	{"a 7z archive", ".7z", 0, []string{"7z\xbc\xaf\x27\x1c"}, unpackFirst},
+	{"a rar archive", ".rar", 0, []string{"Rar!\x1a\x07"}, unpackFirst},
+	{"compressed by lz4", ".lz4", 0, []string{"\x04\x22\x4d\x18", "\x02\x21\x4c\x18"}, unpackFirst},
+	{"compressed by lzma", ".lzma", 0, []string{"\x5d\x00\x00"}, unpackFirst},
+	{"compressed by lzip", ".lz", 0, []string{"LZIP\x01"}, unpackFirst},
+	{"compressed by lzop", ".lzo", 0, []string{"\x89LZO\x00"}, unpackFirst},
+	{"a qcow image", ".qcow", 0, nil, convertIt},
+	{"a QED image", ".qed", 0, []string{"QED\x00"}, convertIt},
+	{"a Parallels image", ".hds", 0, []string{"WithoutFreeSpace", "WithouFreSpacExt"}, convertIt},
+	{"a Bochs image", "", 0, []string{"Bochs Virtual HD Image"}, convertIt},
+	{"an Apple disk image", ".dmg", 0, nil, convertIt},
+	{"an Android sparse image", ".simg", 0, []string{"\x3a\xff\x26\xed"}, "convert it with simg2img first"},
+	{"a Proxmox VE backup", ".vma", 0, []string{"VMA\x00"}, restoreIt},
+	{"a partclone image", "", 0, []string{"partclone-image"}, restoreIt},
+	{"a Windows imaging file", ".wim", 0, []string{"MSWIM\x00"}, restoreIt},
+	{"an export of Ceph RBD", "", 0, []string{"rbd diff v", "rbd image v2"}, restoreIt},
+	{"a Sheepdog backup", "", 0, []string{"sheepbak"}, "`sheep vdi restore` reads it"},
+	{"the description of a virtual machine", ".ovf .vmx", 0, nil, "import the disk image beside it"},
+}
+
+// webPage matches what servers send in place of a file.
+var webPage = regexp.MustCompile(`(?i)^(\x{feff})?\s*(<!doctype |<html|<head|<body|<\?xml|<!--|<error>|\{\s*"[\w-]+"\s*:|(\d{3}:? )?not found|version https://git-lfs)`)
 
 // HeadBytes is how much of a file Detect needs.
 const HeadBytes = 512
 
-// Detect says which format a file has that begins so. What is known to be no disk image is refused.
-func Detect(head []byte) (string, error) {
-	for _, m := range marks {
-		if len(head) < m.at || !bytes.HasPrefix(head[m.at:], []byte(m.bytes)) {
-			continue
+// byContent returns the kind of a file that begins so, or nil.
+func byContent(head []byte) *kind {
+	for i, k := range kinds {
+		for _, mark := range k.marks {
+			if len(head) >= k.at && bytes.HasPrefix(head[k.at:], []byte(mark)) {
+				return &kinds[i]
+			}
 		}
-		if m.format == "" {
-			return "", fmt.Errorf("it is %s (or say --format raw, if a disk begins so)", m.what)
-		}
-		return m.format, nil
 	}
-	return Raw, nil
+	if webPage.Match(head) && !bytes.ContainsRune(head, 0) {
+		return &kind{name: "a web page or other text", refusal: "perhaps its download failed"}
+	}
+	return nil
+}
+
+// byName returns the kind that a file's name ends with, or nil.
+func byName(file string) *kind {
+	file = strings.ToLower(file)
+	if strings.HasSuffix(file, "-flat.vmdk") { // the raw part of a vmdk
+		return nil
+	}
+	for i, k := range kinds {
+		if slices.Contains(strings.Fields(k.endings), filepath.Ext(file)) {
+			return &kinds[i]
+		}
+	}
+	return nil
+}
+
+func (k *kind) isFormat() bool { return slices.Contains(Formats, k.name) }
+
+// unwrapped is a compressed file's name without the ending of its compression.
+func unwrapped(file string) string {
+	if k := byName(file); k != nil && decoders[k.name] != nil {
+		return strings.TrimSuffix(file, filepath.Ext(file))
+	}
+	return file
+}
+
+const rawHint = "(or say --format raw, if these are the bytes of a disk)"
+
+// Detect says what a file is that begins so: one of Formats, a compression or "tar". It is raw only
+// if neither its content nor its name says otherwise.
+func Detect(head []byte, file string) (string, error) {
+	k, named := byContent(head), byName(file)
+	switch {
+	case k != nil && k.refusal != "":
+		return "", fmt.Errorf("it is %s: %s %s", k.name, k.refusal, rawHint)
+	case k != nil:
+		return k.name, nil
+	case named == nil:
+		return Raw, nil
+	case named.name == "vhd": // a fixed one has only a footer
+		return named.name, nil
+	case named.refusal != "":
+		return "", fmt.Errorf("its name says that it is %s: %s %s", named.name, named.refusal, rawHint)
+	}
+	return "", fmt.Errorf("its name says %s, but it does not begin like such a file %s", named.name, rawHint)
+}
+
+// OutputOf returns the format and the compression that a new file's name asks for. format, if not
+// "", takes the place of the former.
+func OutputOf(file, format string) (_, compression string, err error) {
+	k := byName(file)
+	if k != nil && encoders[k.name] != nil {
+		file, compression = unwrapped(file), k.name
+		k = byName(file)
+	}
+	switch {
+	case format != "":
+		return format, compression, nil
+	case k == nil:
+		return Raw, compression, nil
+	case k.isFormat():
+		return k.name, compression, nil
+	}
+	return "", "", fmt.Errorf("sheep writes no %s files: end the name with .raw, .qcow2, .vmdk, .vhd, .vhdx or .vdi, and add .gz, .xz or .zst to compress it", filepath.Ext(file))
 }
 
 const (

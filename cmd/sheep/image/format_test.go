@@ -40,16 +40,17 @@ func TestDetect(t *testing.T) {
 		{"flat.vmdk", "vmdk", true, []string{"-o", "subformat=monolithicFlat", "1M"}},
 		{"backed.vmdk", "vmdk", true, []string{"-b", "a.vmdk", "-F", "vmdk"}},
 		{"a.vhdx", "vhdx", false, []string{"1M"}},
+		{"a.vhd", "vhd", false, []string{"-o", "force_size=on", "1M"}},
 		{"a.vdi", "vdi", false, []string{"1M"}},
 	} {
 		if c.args != nil {
-			create(append([]string{"-f", c.format, c.file}, c.args...)...)
+			create(append([]string{"-f", driver(c.format), c.file}, c.args...)...)
 		}
 		b, err := os.ReadFile(c.file)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if format, err := Detect(b[:min(len(b), HeadBytes)]); format != c.format || err != nil {
+		if format, err := Detect(b[:min(len(b), HeadBytes)], ""); format != c.format || err != nil {
 			t.Errorf("%s is %s, not %s: %v", c.file, c.format, format, err)
 		}
 		if names, err := NamesFiles(bytes.NewReader(b), c.format); names != c.names || err != nil {
@@ -75,23 +76,29 @@ func TestDetectParts(t *testing.T) {
 }
 
 func TestDetectNoImage(t *testing.T) {
-	tar := append(make([]byte, 257), "ustar"...)
-	for _, head := range []string{"\x1f\x8b\x08\x00", "\xfd7zXZ\x00", "conectix", string(tar)} {
-		if format, err := Detect([]byte(head)); err == nil || !strings.Contains(err.Error(), "--format raw") {
-			t.Errorf("%q is %s, %v", head, format, err)
+	for _, c := range [][2]string{
+		{"PK\x03\x04"}, {"QED\x00"}, {"WithouFreSpacExt"}, {"\x04\x22\x4d\x18"}, {"\x5d\x00\x00\x10\x00"}, {"7z\xbc\xaf\x27\x1c"},
+		{"<!DOCTYPE html>"}, {"\xef\xbb\xbf\r\n<HTML>"}, {`{"message": "gone"}`}, {"404: Not Found"},
+		{"anything", "a.qcow2"}, {"anything", "A.VMDK"}, {"anything", "a.img.gz"}, {"anything", "a.ova"}, {"anything", "a.dmg"},
+	} {
+		if format, err := Detect([]byte(c[0]), c[1]); err == nil || !strings.Contains(err.Error(), "--format raw") {
+			t.Errorf("%q is %s, %v", c, format, err)
 		}
 	}
-	for _, head := range []string{"", "QFI", "\x00\x00"} {
-		if format, err := Detect([]byte(head)); format != Raw || err != nil {
-			t.Errorf("%q is %s, %v", head, format, err)
+	for _, c := range [][2]string{{}, {"QFI"}, {"\x00\x00", "a.iso"}, {"<html>\x00"}, {"LUKS\xba\xbe"}, {"anything", "a-flat.vmdk"}, {"anything", "a.gz/b"}} {
+		if format, err := Detect([]byte(c[0]), c[1]); format != Raw || err != nil {
+			t.Errorf("%q is %s, %v", c, format, err)
 		}
 	}
 }
 
-func TestFormatOf(t *testing.T) {
-	for file, want := range map[string]string{"a.qcow2": "qcow2", "a/b.VMDK": "vmdk", "vm.vdi": "vdi", "qcow2": Raw, "a.qcow2/vm": Raw, "disk.img": Raw, "": Raw} {
-		if got := FormatOf(file); got != want {
-			t.Errorf("%s: %s, not %s", file, got, want)
+func TestOutputOf(t *testing.T) {
+	for file, want := range map[string]string{
+		"a.qcow2": "qcow2", "a/b.VMDK": "vmdk", "vm.vdi": "vdi", "vm.vhd": "vhd", "qcow2": Raw, "a.qcow2/vm": Raw, "disk.img": Raw, "": Raw,
+		"a.gz": "raw gzip", "a.qcow2.xz": "qcow2 xz", "a.raw.zst": "raw zstd", "a.ova": "", "a.img.bz2": "", "a.tar.gz": "", "a.gz.gz": "",
+	} {
+		if format, compression, err := OutputOf(file, ""); strings.TrimSpace(format+" "+compression) != want || (err != nil) != (want == "") {
+			t.Errorf("%s: %s %s, %v", file, format, compression, err)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"os/exec"
 	"strings"
 	"syscall"
@@ -20,13 +21,14 @@ var ErrNoQEMU = errors.New("this takes qemu-img, which is not installed: it is i
 // killAfter is how long qemu-img has to end when it is told to.
 const killAfter = 5 * time.Second
 
-// Size asks qemu-img how large the disk in an image is.
-func Size(ctx context.Context, format, from string) (uint64, error) {
+// Size asks qemu-img how large the disk in an image is. open are files that qemu-img inherits, from
+// /dev/fd/3 on.
+func Size(ctx context.Context, format, from string, open ...*os.File) (uint64, error) {
 	var info struct {
 		Size uint64 `json:"virtual-size"`
 	}
 	var out bytes.Buffer
-	err := run(ctx, &out, "info", "--output=json", "-f", format, from)
+	err := run(ctx, &out, open, "info", "--output=json", "-f", driver(format), from)
 	if err == nil {
 		err = json.Unmarshal(out.Bytes(), &info)
 	}
@@ -35,6 +37,10 @@ func Size(ctx context.Context, format, from string) (uint64, error) {
 
 // Convert has qemu-img copy a disk. report is told how much of it is done, in percent.
 func Convert(ctx context.Context, report func(percent float64), args ...string) error {
+	return convert(ctx, report, nil, args...)
+}
+
+func convert(ctx context.Context, report func(percent float64), open []*os.File, args ...string) error {
 	r, w := io.Pipe()
 	told := make(chan struct{})
 	go func() {
@@ -42,7 +48,7 @@ func Convert(ctx context.Context, report func(percent float64), args ...string) 
 		follow(r, report)
 		io.Copy(io.Discard, r)
 	}()
-	err := run(ctx, w, append([]string{"convert", "-p"}, args...)...)
+	err := run(ctx, w, open, append([]string{"convert", "-p"}, args...)...)
 	w.Close()
 	<-told
 	return err
@@ -65,10 +71,10 @@ func follow(r io.Reader, report func(percent float64)) {
 	}
 }
 
-func run(ctx context.Context, out io.Writer, args ...string) error {
+func run(ctx context.Context, out io.Writer, open []*os.File, args ...string) error {
 	cmd := exec.CommandContext(ctx, "qemu-img", args...)
 	var said bytes.Buffer
-	cmd.Stdout, cmd.Stderr = out, &said
+	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = out, &said, open
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = killAfter
 	err := cmd.Run()

@@ -1,0 +1,176 @@
+package image
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"math/bits"
+)
+
+// ErrCut says that the end of an image is missing.
+var ErrCut = errors.New("the image is cut off: download or copy it again")
+
+var be, le = binary.BigEndian, binary.LittleEndian
+
+const (
+	sector    = 512
+	vhdCookie = "conectix"
+	// tableBytesMax bounds a table that is read into memory. It is QEMU's limit for qcow2.
+	tableBytesMax = 32 << 20
+)
+
+// checkComplete refuses an image whose tables point behind the end of its file: qemu-img would read
+// zeros there. It makes that check for vhdx itself, and refuses headers that make no sense.
+func checkComplete(r io.ReaderAt, size int64, format string) error {
+	f := &bounded{r: r, size: uint64(size)}
+	switch format {
+	case "qcow2":
+		f.qcow2()
+	case "vmdk":
+		f.vmdk()
+	case "vdi":
+		f.vdi()
+	case "vhd":
+		f.vhd()
+	}
+	return f.err
+}
+
+// bounded is a file that remembers the first access behind its end.
+type bounded struct {
+	r    io.ReaderAt
+	size uint64
+	err  error
+}
+
+func (f *bounded) need(off, n uint64) {
+	if f.err == nil && (off > f.size || n > f.size-off) {
+		f.err = ErrCut
+	}
+}
+
+// read returns zeros after an error.
+func (f *bounded) read(off, n uint64) []byte {
+	if n > tableBytesMax {
+		f.err, n = errors.New("the image is damaged: one of its tables is too large"), 0
+	}
+	b := make([]byte, n)
+	if f.need(off, n); f.err == nil && n > 0 {
+		_, f.err = f.r.ReadAt(b, int64(off))
+	}
+	return b
+}
+
+// qcow2 follows both levels of the cluster table (QEMU, docs/interop/qcow2).
+func (f *bounded) qcow2() {
+	const offsetMask, compressed, allZero, extendedL2 = 0x00ff_ffff_ffff_fe00, 1 << 62, 1, 1 << 4
+	h := f.read(0, 80)
+	version, shift, diskSize := be.Uint32(h[4:]), uint64(be.Uint32(h[20:])), be.Uint64(h[24:])
+	features, entryBytes := uint64(0), uint64(8)
+	if version >= 3 {
+		features = be.Uint64(h[72:])
+	}
+	if string(h[:4]) != "QFI\xfb" || version < 2 || shift < 9 || shift > 21 {
+		return
+	}
+	if features&extendedL2 != 0 {
+		entryBytes = 16
+	}
+	cluster := uint64(1) << shift
+	l1 := f.read(be.Uint64(h[40:]), 8*uint64(be.Uint32(h[36:])))
+	for i := uint64(0); i < uint64(len(l1))/8 && f.err == nil; i++ {
+		table := be.Uint64(l1[8*i:]) & offsetMask
+		if table == 0 {
+			continue
+		}
+		l2 := f.read(table, cluster)
+		for j := range cluster / entryBytes {
+			e, guest := be.Uint64(l2[j*entryBytes:]), (i*(cluster/entryBytes)+j)<<shift
+			switch {
+			case guest >= diskSize || features&qcow2DataFile != 0:
+			case e&compressed != 0: // it need not fill its last sector
+				split := 62 - (shift - 8)
+				f.need(e&(1<<split-1)&^(sector-1), e>>split&(1<<(shift-8)-1)*sector+1)
+			case e&offsetMask == 0:
+			case entryBytes == 16:
+				if used := uint64(bits.Len32(be.Uint32(l2[j*16+12:]))); used > 0 {
+					f.need(e&offsetMask, min(used*cluster/32, diskSize-guest))
+				}
+			case e&allZero == 0:
+				f.need(e&offsetMask, min(cluster, diskSize-guest))
+			}
+		}
+	}
+}
+
+// vmdk follows the grain directory of a hosted sparse extent.
+func (f *bounded) vmdk() {
+	const compressed, atEnd, zeroGrain = 1 << 16, ^uint64(0), 1
+	if string(f.read(0, 4)) != "KDMV" {
+		return
+	}
+	h := f.read(0, sector)
+	if be.Uint64(h[56:]) == atEnd && f.size >= 2*sector { // a stream repeats the header before its end
+		if h = f.read(f.size-2*sector, sector); string(h[:4]) != "KDMV" {
+			f.need(f.size, 1)
+		}
+	}
+	capacity, grain, perTable := le.Uint64(h[12:]), le.Uint64(h[20:]), uint64(le.Uint32(h[44:]))
+	if capacity == 0 || capacity > 1<<48 || grain == 0 || grain > 1<<21 || perTable == 0 || perTable > 512 {
+		return
+	}
+	tables := (capacity + grain*perTable - 1) / (grain * perTable)
+	directory, last := f.read(le.Uint64(h[56:])*sector, 4*tables), uint64(0)
+	for i := uint64(0); i < tables && f.err == nil; i++ {
+		at := uint64(le.Uint32(directory[4*i:]))
+		if at == 0 {
+			continue
+		}
+		table := f.read(at*sector, 4*perTable)
+		for j := range perTable {
+			at, guest := uint64(le.Uint32(table[4*j:])), (i*perTable+j)*grain
+			switch {
+			case at <= zeroGrain || guest >= capacity:
+			case le.Uint32(h[8:])&compressed != 0:
+				last = max(last, at)
+			default:
+				f.need(at*sector, min(grain, capacity-guest)*sector)
+			}
+		}
+	}
+	if last > 0 { // a compressed grain begins with its place (8 bytes) and its length (4)
+		f.need(last*sector+12, uint64(le.Uint32(f.read(last*sector, 12)[8:])))
+	}
+}
+
+// vdi has its allocated blocks one after the other.
+func (f *bounded) vdi() {
+	h := f.read(0, 0x188)
+	if string(h[0x40:0x44]) == "\x7f\x10\xda\xbe" {
+		f.need(uint64(le.Uint32(h[0x158:])), uint64(le.Uint32(h[0x178:]))*uint64(le.Uint32(h[0x184:])))
+	}
+}
+
+// vhd ends with a footer, of which a dynamic image has a copy at its beginning.
+func (f *bounded) vhd() {
+	const fixed, differencing = 2, 4
+	footer := f.read(f.size-min(f.size, sector), sector)
+	switch found := string(footer[:8]) == vhdCookie; {
+	case !found && string(f.read(0, 8)) == vhdCookie:
+		f.need(f.size, 1)
+	case !found:
+		f.err = fmt.Errorf("it has no vhd footer, so it is cut off or no vhd %s", rawHint)
+	case be.Uint32(footer[60:]) == differencing: // qemu-img would read its parent's part as zeros
+		f.err = errors.New("it holds only the differences to another vhd: merge the two first")
+	case be.Uint32(footer[60:]) == fixed:
+		f.need(be.Uint64(footer[48:]), sector)
+	}
+}
+
+// fixedVHD reports whether a file is a disk's bytes followed by their vhd footer.
+func fixedVHD(r io.ReaderAt, size int64) bool {
+	f := &bounded{r: r, size: uint64(size)}
+	footer := f.read(f.size-sector, sector)
+	return string(footer[:8]) == vhdCookie && be.Uint64(footer[48:]) == f.size-sector
+}

@@ -1,0 +1,283 @@
+package image
+
+import (
+	"archive/tar"
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+const (
+	// layersMax bounds the wrappings around an image: vm.ova.gz may hold disk.vmdk.gz.
+	layersMax  = 3
+	chunkBytes = 1 << 20
+)
+
+// Options say how an image is read.
+type Options struct {
+	Format     string            // one of Formats; "": it is detected. Raw is not unpacked.
+	OtherFiles bool              // it may name other files, such as a backing file
+	Report     func(done uint64) // is told how many bytes were unpacked to a temporary file
+}
+
+// Image is an opened image. Its disk is read from File or Stream if one is set, or else by CopyTo.
+type Image struct {
+	Size   uint64    // of the disk; not known for a Stream
+	File   *os.File  // a raw file, at its beginning
+	Stream io.Reader // raw bytes
+
+	o      Options
+	format string
+	path   string     // what qemu-img opens
+	passed []*os.File // what it inherits for that
+	files  []*os.File // to be closed
+	cancel context.CancelFunc
+}
+
+// Open opens an image: a file, a named pipe, a block device, or a disk of an NBD server.
+func Open(ctx context.Context, name string, o Options) (*Image, error) {
+	return opened(ctx, o, func(ctx context.Context, im *Image) (err error) {
+		if Remote(name) {
+			im.format, im.path = Raw, name
+			im.Size, err = Size(ctx, Raw, name)
+			return err
+		}
+		f, err := os.Open(name)
+		if err != nil {
+			return err
+		}
+		im.files = append(im.files, f)
+		return im.openFile(ctx, f)
+	})
+}
+
+// Read opens an image that can be read only once.
+func Read(ctx context.Context, in io.Reader, o Options) (*Image, error) {
+	return opened(ctx, o, func(ctx context.Context, im *Image) error { return im.unpack(ctx, interruptible(ctx, in), "", 0) })
+}
+
+func opened(ctx context.Context, o Options, open func(context.Context, *Image) error) (*Image, error) {
+	im := &Image{o: o}
+	ctx, im.cancel = context.WithCancel(ctx)
+	if err := open(ctx, im); err != nil {
+		im.Close()
+		return nil, err
+	}
+	return im, nil
+}
+
+// Close releases the image, and its temporary file with it.
+func (im *Image) Close() {
+	im.cancel()
+	for _, f := range im.files {
+		f.Close()
+	}
+}
+
+// CopyTo has qemu-img write the disk to an NBD export that reads as zeros.
+func (im *Image) CopyTo(ctx context.Context, uri string, report func(percent float64)) error {
+	return convert(ctx, report, im.passed, "-n", "--target-is-zero", "-W", "-m", "16", "-f", driver(im.format), "-O", Raw, im.path, uri)
+}
+
+// interruptible ends reads when ctx does, even while a pipe has nothing to give.
+func interruptible(ctx context.Context, in io.Reader) io.Reader {
+	r, w := io.Pipe()
+	context.AfterFunc(ctx, func() { w.CloseWithError(context.Cause(ctx)) })
+	go func() {
+		_, err := io.CopyBuffer(w, struct{ io.Reader }{in}, make([]byte, chunkBytes))
+		w.CloseWithError(err)
+	}()
+	return r
+}
+
+// detect is Detect unless the format is given. A wrapping is removed in any case, but from raw.
+func (im *Image) detect(head []byte, name string) (string, error) {
+	if k := byContent(head); im.o.Format == Raw || im.o.Format != "" && (k == nil || k.isFormat() || k.refusal != "") {
+		return im.o.Format, nil
+	}
+	return Detect(head, name)
+}
+
+func (im *Image) openFile(ctx context.Context, f *os.File) error {
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	if info.Mode()&(os.ModeNamedPipe|os.ModeCharDevice) != 0 {
+		return im.unpack(ctx, interruptible(ctx, f), f.Name(), 0)
+	}
+	head := make([]byte, HeadBytes)
+	n, err := f.ReadAt(head, 0)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
+	if im.format, err = im.detect(head[:n], f.Name()); err != nil {
+		return err
+	}
+	if !slices.Contains(Formats, im.format) {
+		return im.unpack(ctx, f, f.Name(), 0)
+	}
+	// An absolute path is never taken for one of QEMU's protocols.
+	if im.path, err = filepath.Abs(f.Name()); err != nil {
+		return err
+	}
+	return im.examine(ctx, f)
+}
+
+// examine checks a file that holds the image itself, and measures its disk.
+func (im *Image) examine(ctx context.Context, f *os.File) error {
+	size, err := f.Seek(0, io.SeekEnd) // also of a block device
+	if err == nil {
+		_, err = f.Seek(0, io.SeekStart)
+	}
+	if err != nil {
+		return err
+	}
+	if im.format == Raw && im.o.Format == "" && fixedVHD(f, size) {
+		im.format = "vhd"
+	}
+	if im.format == Raw {
+		im.File, im.Size = f, uint64(size)
+		return nil
+	}
+	names, err := NamesFiles(f, im.format)
+	if err != nil {
+		return err
+	}
+	if err := checkComplete(f, size, im.format); err != nil {
+		return err
+	}
+	if names && !im.o.OtherFiles {
+		return errors.New("the image names other files, whose bytes would be read too: --other-files allows it, if you trust whoever made the image")
+	}
+	im.Size, err = Size(ctx, im.format, im.path, im.passed...)
+	return err
+}
+
+// unpack removes the wrappings of a stream. A raw disk stays a stream. Other images go to a
+// temporary file, because qemu-img reads no pipes.
+func (im *Image) unpack(ctx context.Context, in io.Reader, name string, layers int) error {
+	r := bufio.NewReaderSize(in, chunkBytes)
+	head, err := r.Peek(HeadBytes)
+	if err != nil && err != io.EOF {
+		return err
+	}
+	if im.format, err = im.detect(head, name); err != nil {
+		return err
+	}
+	switch {
+	case im.format == Raw:
+		im.Stream = r
+		return nil
+	case slices.Contains(Formats, im.format):
+		return im.spool(ctx, r)
+	case layers == layersMax:
+		return fmt.Errorf("it is packed more than %d times: %s", layersMax, unpackFirst)
+	case im.format == "tar":
+		return im.untar(ctx, r, layers+1)
+	}
+	layer := strict{layer: im.format}
+	if layer.in, err = decoders[im.format](ctx, r); err != nil {
+		return layer.explain(err)
+	}
+	return im.unpack(ctx, layer, unwrapped(name), layers+1)
+}
+
+// untar takes the only disk image out of a tar archive, such as an OVA.
+func (im *Image) untar(ctx context.Context, in io.Reader, layers int) error {
+	archive := tar.NewReader(in)
+	layer, disk := strict{archive, "tar"}, ""
+	for {
+		h, err := archive.Next()
+		if err == io.EOF {
+			break
+		}
+		if err != nil {
+			return layer.explain(err)
+		}
+		if !h.FileInfo().Mode().IsRegular() || !diskName(h.Name) {
+			continue
+		}
+		if disk != "" {
+			return fmt.Errorf("it holds several disks, %q and %q: unpack it with tar, and import each", disk, h.Name)
+		}
+		disk = h.Name
+		if err = im.unpack(ctx, layer, disk, layers); err == nil && im.Stream != nil {
+			err = im.spool(ctx, im.Stream) // the rest of the archive is still to be checked
+		}
+		if err != nil {
+			return fmt.Errorf("%q in it: %w", disk, err)
+		}
+	}
+	if disk == "" {
+		return errors.New("it is a tar archive, and no file in it is named like a disk image: unpack it, and import the disk " + rawHint)
+	}
+	_, err := io.Copy(io.Discard, in) // a compression has its checksum at the end
+	return err
+}
+
+// diskName reports whether a file in an archive is named like a disk image.
+func diskName(name string) bool {
+	name = strings.ToLower(unwrapped(name))
+	k := byName(name)
+	return !strings.HasPrefix(filepath.Base(name), "._") && // macOS puts a file's metadata there
+		(k != nil && k.isFormat() || strings.HasSuffix(name, ".raw") || strings.HasSuffix(name, ".img"))
+}
+
+// spool copies an image to a sparse temporary file. That has no name, so a killed import leaves
+// nothing behind.
+func (im *Image) spool(ctx context.Context, in io.Reader) error {
+	dir := cmp.Or(os.Getenv("TMPDIR"), "/var/tmp") // /tmp is often in memory
+	f, err := os.CreateTemp(dir, "sheep-import-")
+	if err != nil {
+		return fmt.Errorf("make a temporary file: %v; TMPDIR names another directory", err)
+	}
+	im.files, im.passed, im.path, im.Stream = append(im.files, f), []*os.File{f}, "/dev/fd/3", nil
+	if err := os.Remove(f.Name()); err != nil {
+		return err
+	}
+	zeros, size := make([]byte, chunkBytes), int64(0)
+	err = eachChunk(ctx, in, func(chunk []byte, off int64) error {
+		if size = off + int64(len(chunk)); im.o.Report != nil {
+			im.o.Report(uint64(size))
+		}
+		if bytes.Equal(chunk, zeros[:len(chunk)]) {
+			return nil
+		}
+		if _, err := f.WriteAt(chunk, off); err != nil {
+			return fmt.Errorf("unpack it in %s: %w; TMPDIR names another directory", dir, err)
+		}
+		return nil
+	})
+	if err == nil {
+		err = f.Truncate(size)
+	}
+	if err != nil {
+		return err
+	}
+	return im.examine(ctx, f)
+}
+
+// eachChunk reads to the end, or until ctx ends.
+func eachChunk(ctx context.Context, in io.Reader, f func(chunk []byte, off int64) error) error {
+	buf := make([]byte, chunkBytes)
+	for off := int64(0); ctx.Err() == nil; {
+		n, err := io.ReadFull(in, buf)
+		if err != nil && err != io.EOF && err != io.ErrUnexpectedEOF {
+			return err
+		}
+		if failed := f(buf[:n], off); failed != nil || err != nil {
+			return failed
+		}
+		off += int64(n)
+	}
+	return context.Cause(ctx)
+}
