@@ -143,6 +143,17 @@ func TestUndeleteKeepsTheDiskAndFencesItsWriter(t *testing.T) {
 	}
 }
 
+func TestRulesBypassTheTrash(t *testing.T) {
+	m := after(t, story(t, 3), "create a")
+	m, _ = must(t, m, Command{SetVDI: &SetVDI{Name: "a", Settings: map[string]string{SnapshotsSetting: "1 daily", ProtectedSetting: "true"}}})
+	v := m.Working("a")
+	m, begun := must(t, m, Command{CloseVDI: &CloseVDI{Name: "a", ByRule: v.Gen}})
+	m, _ = must(t, m, Command{FreezeVDI: &FreezeVDI{Vid: v.Vid, Closing: begun.Index, Terms: []uint64{m.Groups[0].Term}}})
+	if m, _ = must(t, m, Command{DeleteVDI: &DeleteVDI{Name: "a", Snap: "1", ByRule: v.Gen}}); !m.VDI(v.Vid).Dead() {
+		t.Errorf("the trash is %q", trashWords(m))
+	}
+}
+
 func TestLateCommandsSpareTheTrash(t *testing.T) {
 	m := after(t, story(t, 3), "create a, delete a, age 1s")
 	purge := Command{PurgeTrash: &PurgeTrash{Items: []uint64{m.Trash()[0].ID}}}

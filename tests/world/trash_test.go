@@ -283,3 +283,49 @@ func TestTrashOverHTTP(t *testing.T) {
 		}
 	})
 }
+
+// A reader goes on through a deletion and its undoing. A writer that was thrown out stays out.
+func TestUndeleteWithOpenClients(t *testing.T) {
+	Run(t, Options{Trash: true, Groups: 4}, func(t *testing.T, w *World) {
+		w.Create("alpha", 1<<20)
+		writer, want := w.Program("guest").Disk("alpha"), bytes.Repeat([]byte{7}, 4096)
+		if err := fillUp(writer, 1, 7); err != nil {
+			t.Fatal(err)
+		}
+		w.Snapshot("alpha", "monday")
+		reader := w.Program("backup").Disk("alpha:monday")
+		w.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "alpha", Snapshots: w.Map().Index, Force: true}})
+		reader.Holds(want, 0, "in the trash")
+		w.Propose(&state.Command{Undelete: &state.Undelete{Name: "alpha", As: "beta"}})
+		w.Pass(5 * time.Second)
+		if err := fillUp(writer, 1, 8); err == nil {
+			t.Error("the old writer wrote the undeleted VDI")
+		}
+		w.Machine(1).Disk("beta").Holds(want, 0, "undeleted")
+		w.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "beta", Snap: "monday", Purge: true}})
+		w.Pass(5 * time.Second)
+		reader.Holds(want, 0, "undeleted, then purged")
+	})
+}
+
+// The trash of a family moves with it to another number of copies.
+func TestTrashFollowsAChangeOfCopies(t *testing.T) {
+	Run(t, Options{Trash: true, Groups: 4}, func(t *testing.T, w *World) {
+		w.Create("alpha", 1<<20)
+		w.Snapshot("alpha", "empty")
+		p := w.Program("guest")
+		d := p.Disk("alpha")
+		if err := errors.Join(fillUp(d, 1, 7), d.Close()); err != nil {
+			t.Fatal(err)
+		}
+		w.Propose(&state.Command{Rollback: &state.Rollback{Name: "alpha", Snap: "empty"}})
+		w.Propose(&state.Command{AlterCopy: &state.AlterCopy{Name: "alpha", Copies: 2}})
+		w.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "alpha", Snapshots: w.Map().Index}})
+		w.Until(time.Minute, "the transfer ends", func() bool { return len(w.Map().Transfers) == 0 })
+		w.Propose(&state.Command{Undelete: &state.Undelete{Name: "alpha"}})
+		undone := w.Propose(&state.Command{Rollback: &state.Rollback{Name: "alpha", Undo: true}})
+		p.Client.WaitMap(w.Ctx, undone.Index)
+		p.Disk("alpha").Holds(bytes.Repeat([]byte{7}, 1<<20), 0, "after the transfer")
+		w.Whole()
+	})
+}
