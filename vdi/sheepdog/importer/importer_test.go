@@ -18,7 +18,7 @@ import (
 const mib = 1 << 20
 
 func run(t *testing.T, f func(t *testing.T, w *world.World, o *original, im *importer.Importer)) {
-	world.Run(t, world.Options{}, func(t *testing.T, w *world.World) {
+	world.Run(t, world.Options{Trash: true}, func(t *testing.T, w *world.World) {
 		o := newOriginal()
 		from := sheepdog.NewClient(o.dial)
 		defer from.Close()
@@ -26,6 +26,9 @@ func run(t *testing.T, f func(t *testing.T, w *world.World, o *original, im *imp
 			From: from, Client: w.Program("import").Client, Propose: w.Machine(0).Node().Propose,
 			Progress: func(string, int64, int64) {}, Report: func(importer.Outcome) {},
 		})
+		if items := w.Map().Trash(); len(items) > 0 {
+			t.Errorf("the import left %s in the trash", items[0].Name)
+		}
 		w.Whole()
 	})
 }
