@@ -45,6 +45,7 @@ type boltFile struct {
 	root     uint64
 	tx       uint64
 	seen     map[uint64]bool // pages that were reached
+	buckets  []string        // that were reached
 }
 
 // openBoltFile reads the meta pages. Both must be valid: nothing says which of them was the newer.
@@ -82,6 +83,7 @@ type visitor func(flags uint32, key, value []byte) error
 // each calls visit for every key of every bucket.
 func (f *boltFile) each(visit func(bucket string, key, value []byte) error) error {
 	return f.walk(f.root, nil, 0, ascending(func(flags uint32, name, b []byte) error {
+		f.buckets = append(f.buckets, string(name))
 		if flags != bucketLeaf || len(b) < bucketHead {
 			return damaged("%.20q is not a bucket", name)
 		}
@@ -147,7 +149,7 @@ func (f *boltFile) elements(page, first []byte, depth int, visit visitor) error 
 	id, kind, count := native.Uint64(page), native.Uint16(page[8:]), uint64(native.Uint16(page[10:]))
 	next := pageHead + count*elementSize
 	if kind != leafPage && kind != branchPage || next > uint64(len(page)) ||
-		count == 0 && (first != nil || kind == branchPage) {
+		count == 0 && (first != nil || kind == branchPage || id == 0 && len(page) > pageHead) {
 		return damaged("page %d has a wrong header", id)
 	}
 	for i := range count {

@@ -120,14 +120,12 @@ func (c content) verify(tx uint64) (sealed bool, err error) {
 			return false, damaged("it has a value %.20q of %d bytes", k, size)
 		}
 	}
-	if n := len(c.entries); n > 0 && c.entries[n-1].Term > c.number(termKey) {
-		return false, damaged("its term is %d, its last entry's %d", c.number(termKey), c.entries[n-1].Term)
-	}
 	seal, ok := c.values[sealKey]
 	switch {
-	case !ok:
-		return false, nil
-	case be.Uint32(seal[8:]) == crc32.Checksum(seal[:8], castagnoli) && be.Uint64(seal) < tx:
+	case !ok, be.Uint32(seal[8:]) == crc32.Checksum(seal[:8], castagnoli) && be.Uint64(seal) < tx:
+		if n := len(c.entries); n > 0 && c.entries[n-1].Term > c.number(termKey) {
+			return false, damaged("its term is %d, its last entry's %d", c.number(termKey), c.entries[n-1].Term)
+		}
 		return false, nil
 	case !bytes.Equal(seal, c.seal(tx)):
 		return false, damaged("its term, its vote or its list of entries does not match the checksum")

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"time"
 
@@ -107,20 +108,21 @@ func parseLog(r io.ReaderAt, size int64) (c content, tx uint64, err error) {
 	}
 	c.values = map[string][]byte{}
 	err = f.each(func(bucket string, key, value []byte) error {
-		switch bucket {
-		case valuesBucket:
+		if bucket != entriesBucket {
 			c.values[string(key)] = bytes.Clone(value)
-		case entriesBucket:
-			e := new(raft.Log)
-			if err := decodeMsgpack(value, e); err != nil || len(key) != 8 || e.Index != be.Uint64(key) {
-				return damaged("the entry with key %.8x cannot be decoded", key)
-			}
-			c.entries = append(c.entries, e)
-		default:
-			return damaged("it has a bucket %.20q", bucket)
+			return nil
 		}
+		e := new(raft.Log)
+		if err := decodeMsgpack(value, e); err != nil || len(key) != 8 || e.Index != be.Uint64(key) {
+			return damaged("the entry with key %.8x cannot be decoded", key)
+		}
+		c.entries = append(c.entries, e)
 		return nil
 	})
+	// bbolt itself makes transactions 0 and 1. The next one creates both buckets.
+	if err == nil && f.tx > 1 && !slices.Equal(f.buckets, []string{valuesBucket, entriesBucket}) {
+		err = damaged("it has the buckets %.20q", f.buckets)
+	}
 	return c, f.tx, err
 }
 
@@ -195,6 +197,9 @@ func commitTo(db *bbolt.DB, ch change, result content) (err error) {
 }
 
 func (d *directory) rewrite(c content) (err error) {
+	if err := os.MkdirAll(d.path, 0o700); err != nil {
+		return err
+	}
 	os.Remove(d.file(partialName))
 	db, err := bbolt.Open(d.file(partialName), 0o600, boltOptions())
 	if err != nil {

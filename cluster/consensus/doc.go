@@ -33,13 +33,17 @@
 // cut (watchdog.go), so that the others elect a leader whose disk works. Raft itself would go on
 // sending heartbeats. A store that has failed once is not used again, and Config.Fatal is called.
 //
+// Damage: the log and the snapshots have checksums (checksum.go), and are verified at each start
+// and by [Consensus.Scrub]. A node that cannot use its log fetches it from the others, and does not
+// vote meanwhile (fetch.go). [Consensus.Compare] checks the map against the other nodes' maps.
+//
 // Raft connections (stream.go) begin with the cluster's identity and the identity of the node
 // meant. A node refuses connections that are meant for another. Raft itself would believe whoever
 // answers at an address, and could count one voter twice.
 //
 // Goroutines, besides raft's own: accept (one, stream.go), one short-lived per raft connection for
 // its hello, leadership (one), lead (at most one), watchdog (one), observe (one), nudges (one per
-// peer, short-lived, nudge.go). All end with Close.
+// peer, short-lived, nudge.go), fetch (at most one). All end with Close.
 //
 // What it does not do: decide who is alive or leased (packages lease and lead), or who should vote
 // (package lead).

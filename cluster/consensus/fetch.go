@@ -51,8 +51,6 @@ type fetching struct {
 	// In a cluster of two: the other node, and where its log ended when it last confirmed that.
 	partner    string
 	partnerEnd uint64
-
-	asked int // attempts to have the marker committed; fetchLog's own
 }
 
 func (f *fetching) begin(why error) { f.set(func() { f.why = why }) }
@@ -128,9 +126,10 @@ func (c *Consensus) fetchLog() {
 		case <-ctx.Done():
 		}
 	}()
-	// The marker is a command without an order. Every release commits it, and refuses it on applying.
+	// The marker is a command without an order. Every release commits it, and then refuses it.
 	cmd := &state.Command{ID: NewID(), Time: time.Now(), Proposer: state.NewestLevel}
 	began, remind := time.Now(), time.Now().Add(fetchPatience)
+	attempt := 0
 	for marker := uint64(0); marker == 0 || c.Map().Index < marker; {
 		select {
 		case <-time.After(fetchPause):
@@ -138,17 +137,18 @@ func (c *Consensus) fetchLog() {
 			return
 		}
 		others := c.cfg.Others()
-		if len(others) == 1 {
-			c.askPartner(ctx, others[0])
-		}
-		if marker == 0 {
-			marker = c.commitMarker(ctx, others, cmd)
-			c.fetch.set(func() { c.fetch.marker = marker })
+		if attempt++; len(others) > 0 {
+			p := others[attempt%len(others)]
+			c.askPartner(ctx, p)
+			if marker == 0 {
+				marker = c.commitMarker(ctx, p, cmd)
+			}
 		}
 		if marker == 0 && time.Now().After(remind) {
 			remind = time.Now().Add(fetchRemind)
 			c.log.Error("cannot fetch raft's log: the other nodes have no quorum without this one", "reachable", len(others),
-				"next", "start the other nodes; if they are lost, see \"Disaster recovery\" in the manual")
+				"next", "start the other nodes (of two nodes, the other needs this release); "+
+					`if they are lost, see "Disaster recovery" in the manual`)
 		}
 	}
 	if err := c.finishFetching(); err != nil {
@@ -159,19 +159,15 @@ func (c *Consensus) fetchLog() {
 		"took", time.Since(began).Round(time.Millisecond))
 }
 
-// commitMarker returns the index at which the others have committed cmd, or 0.
-func (c *Consensus) commitMarker(ctx context.Context, others []Peer, cmd *state.Command) uint64 {
-	if len(others) == 0 {
-		return 0
-	}
+// commitMarker has p pass cmd on to the leader. It returns the index of cmd once committed, or 0.
+func (c *Consensus) commitMarker(ctx context.Context, p Peer, cmd *state.Command) uint64 {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	// Any node passes the command on to the leader. Each attempt asks the next one.
-	c.fetch.asked++
-	res, err := c.proposeAt(ctx, others[c.fetch.asked%len(others)].Addr, 0, cmd)
+	res, err := c.proposeAt(ctx, p.Addr, 0, cmd)
 	if err != nil || res.Code != state.Invalid {
 		return 0
 	}
+	c.fetch.set(func() { c.fetch.marker = res.Index })
 	return res.Index
 }
 

@@ -20,13 +20,14 @@ const (
 
 // compareMaps checks this node's cluster map against the voters' maps for as long as the node runs.
 func (n *Node) compareMaps() {
+	n.noteFetching(true)
 	for pause := beat.Base; ; {
 		select {
 		case <-beat.After(pause):
 		case <-n.life.ctx.Done():
 			return
 		}
-		n.noteFetching() // if node.json cannot be written now, the next round tries again
+		n.noteFetching(false) // if node.json cannot be written now, the next round tries again
 		if leader, _ := n.cons.Leader(); leader == "" || n.Fetching() || n.Map().Index == 0 {
 			continue
 		}

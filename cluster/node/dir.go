@@ -162,9 +162,6 @@ func (d *dir) read() error {
 	return err
 }
 
-// nextWithoutIdentity is the advice for a file that the node cannot repair.
-const nextWithoutIdentity = `check the drive, then see "Damaged metadata" in the manual`
-
 // checksumLevel is the first level at which every program writes checksums.
 const checksumLevel = 3
 

@@ -29,6 +29,9 @@
 //	epoch/keys.json    in a secure cluster: its key, and the secrets that nodes share (trust.go)
 //	epoch/raft/        raft's log and snapshots
 //
+// These files have checksums. The node scrubs and repairs them (metadata.go), and compares its
+// cluster map with the other nodes' (compare.go).
+//
 // Its disks are those of node.json: named on the command line at the first start or added later
 // (disks.go). What a disk is:
 //

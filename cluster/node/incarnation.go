@@ -7,11 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"sync"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/metafile"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
@@ -177,6 +179,10 @@ func (s *stores) stale(dir string, k knownDisk) (why string, err error) {
 	}
 	b, err := objstore.ReadMeta(s.config(dir), incarnationsMeta)
 	switch {
+	case (errors.Is(err, objstore.ErrChecksum) || errors.Is(err, objstore.ErrFormat)) && s.stillNames(dir, k.Inc):
+		s.log.Warn("a drive's list of incarnations is damaged, and is written again", "dir", dir, "err", err,
+			"next", "check this drive")
+		return "", nil
 	case errors.Is(err, objstore.ErrChecksum):
 		return "the incarnations it keeps are damaged, so it may be an older copy of itself", nil
 	case errors.Is(err, fs.ErrNotExist):
@@ -191,6 +197,25 @@ func (s *stores) stale(dir string, k knownDisk) (why string, err error) {
 		return fmt.Sprintf("it is an older copy of itself, as of a restored image or snapshot: it does not know this node's incarnation %x", k.Inc), nil
 	}
 	return "", nil
+}
+
+// stillNames reports whether a drive's damaged list contains an incarnation, but for one character
+// at most. Incarnations are 64 random bits, so an older copy of the drive cannot.
+func (s *stores) stillNames(dir string, inc uint64) bool {
+	b, _ := metafile.ReadDirect(s.self.fs, filepath.Join(dir, epochDir, incarnationsMeta))
+	want := strconv.FormatUint(inc, 16)
+	for ; len(b) >= len(want); b = b[1:] {
+		wrong := 0
+		for i := range len(want) {
+			if b[i] != want[i] {
+				wrong++
+			}
+		}
+		if wrong <= 1 {
+			return true
+		}
+	}
+	return false
 }
 
 // setAside makes it durable that stale disks have failed, and returns the others.

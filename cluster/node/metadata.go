@@ -78,9 +78,10 @@ func (n *Node) noteRepair(what string, count func(*Repairs)) error {
 }
 
 // noteFetching counts a lost log once, however often the node starts before it has the log back.
-func (n *Node) noteFetching() error {
+// A damaged log is always news at a start: while the node fetches, the log is missing.
+func (n *Node) noteFetching(start bool) error {
 	switch why, counted := n.cons.FetchReason(), n.dir.get().Repairs.Refetch; {
-	case why != nil && !counted:
+	case why != nil && (!counted || start && errors.Is(why, consensus.ErrDamaged)):
 		return n.noteRepair(why.Error(), func(r *Repairs) { r.Files, r.Refetch = r.Files+1, true })
 	case why == nil && counted:
 		return n.dir.change(func(id *identity) { id.Repairs.Refetch = false })
@@ -182,7 +183,8 @@ func explainRaft(err error) error {
 	if !errors.Is(err, consensus.ErrOnlyCopy) {
 		return err
 	}
-	return fmt.Errorf("this node has lost raft's log: %w. Nothing was changed: %s", err, nextWithoutIdentity)
+	return fmt.Errorf("this node has lost raft's log: %w. Nothing was changed. "+
+		"Save the VDIs with `sheep disk export`: see \"Damaged metadata\" in the manual", err)
 }
 
 // raftPeers lists the other nodes of this cluster that gossip knows.

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"path/filepath"
 
+	"github.com/sheepdog-go/sheepdog/cluster/metafile"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
@@ -62,8 +63,15 @@ func readLockFile(fsys vfs.FS, name string) ([]record, error) {
 		return nil, err
 	}
 	defer f.Close()
+	b, err := io.ReadAll(io.NewSectionReader(f, 0, lockFileBytesMax))
+	if err != nil {
+		return nil, err
+	}
+	if _, err := metafile.Unseal(b); err != nil && !errors.Is(err, metafile.ErrNoChecksum) { // older programs write none
+		return nil, err
+	}
 	var file lockFile
-	if err := json.NewDecoder(io.NewSectionReader(f, 0, lockFileBytesMax)).Decode(&file); err != nil {
+	if err := json.Unmarshal(b, &file); err != nil {
 		return nil, err
 	}
 	if file.Format != lockFileFormat {
@@ -93,7 +101,7 @@ func (ls *locks) save() {
 	ls.mu.Unlock()
 	cfg := &ls.s.cfg
 	if err == nil && !bytes.Equal(b, ls.saved) {
-		err = replaceFile(cfg.FS, cfg.LockFile, b)
+		err = replaceFile(cfg.FS, cfg.LockFile, metafile.Seal(b))
 	}
 	if err != nil {
 		cfg.Logger.Error("locks of the Sheepdog protocol will not survive a restart", "file", cfg.LockFile, "err", err,
