@@ -145,6 +145,9 @@ func diagnose(f *facts) diagnosis {
 		if len(away) == 0 {
 			d.next = "wait until the nodes that were just started are in service"
 		}
+		if next := f.afterRescue(); next != "" {
+			d.next = next
+		}
 		return d
 	case h.Stalled > 0 && f.secure && len(m.Nodes) == 1:
 		return diagnosis{TooFewCopies, "degraded: writes wait until more nodes have joined", "`sheep cluster token create` prints the command by which they join"}
@@ -285,6 +288,9 @@ func some(addrs []string) string {
 
 // startDown is the next step when copies are missing since nodes are.
 func (f *facts) startDown() string {
+	if next := f.afterRescue(); next != "" {
+		return next
+	}
 	var down []string
 	for _, n := range f.missing() {
 		if f.answers(n) == nil {

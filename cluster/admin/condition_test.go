@@ -37,6 +37,15 @@ func (f *facts) down(ids ...int) {
 	}
 }
 
+// rescuedWithout ends nodes, and has a rescue give them up.
+func (f *facts) rescuedWithout(ids ...int) {
+	f.down(ids...)
+	f.m.Rescues = []state.Rescue{{}}
+	for _, id := range ids {
+		f.m.Rescues[0].Lost = append(f.m.Rescues[0].Lost, f.m.Current(state.NodeID(id)))
+	}
+}
+
 // TestConditions has each condition once or more, with what must and must not be said.
 func TestConditions(t *testing.T) {
 	seen := map[Condition]bool{}
@@ -51,6 +60,11 @@ func TestConditions(t *testing.T) {
 		{Joining, func(f *facts) { f.m = state.New() }, "majority", "start the other nodes", ""},
 		{Superseded, func(f *facts) { f.m, f.rescue.Successor = state.New(), &rescue.Successor{Addr: "10.0.0.3:7000"} }, "10.0.0.3:7000 is a rescued node", "rescue --join", ""},
 		{Rescuing, func(f *facts) { f.rescue.Plan = &rescue.Plan{Survivors: []rescue.Peer{{Addr: "10.0.0.2:7000"}}} }, "begun with 10.0.0.2:7000", "rescue --cancel", ""},
+		{TooFewCopies, func(f *facts) { f.rescuedWithout(1, 2) }, "writes to 1 of 1", "add new nodes in place of 10.0.0.2:7000, 10.0.0.3:7000, or write", "start"},
+		{Degraded, func(f *facts) {
+			f.rescuedWithout(2)
+			f.nodes[2].Self = &Self{Rescue: &RescueStatus{Pending: rescue.Pending{Successor: new(rescue.Successor)}}}
+		}, "fewer than 3 copies", "rescue --join` on 10.0.0.3:7000", "add new"},
 		{ShuttingDown, func(f *facts) { f.m.ShutDown = true }, "shutting down", "", ""},
 		{NoRoomToVote, func(f *facts) {
 			f.lease = false

@@ -127,6 +127,32 @@ func (f *facts) duringRescue() diagnosis {
 		"if this lasts, start these nodes and run `sheep cluster rescue` again; `sheep cluster rescue --cancel` gives it up"}
 }
 
+// afterRescue is the next step while all nodes that are down were given up by a rescue; else "".
+func (f *facts) afterRescue() string {
+	var lost, superseded []string
+	for _, n := range f.missing() {
+		switch x := f.answers(n); {
+		case !f.m.MissedRescue(n.ID):
+			return ""
+		case x == nil || x.Self == nil:
+			lost = append(lost, n.Addr)
+		case x.Self.Rescue != nil && x.Self.Rescue.Successor != nil:
+			superseded = append(superseded, n.Addr)
+		}
+	}
+	switch {
+	case len(superseded) > 0:
+		return "run `sheep cluster rescue --join` on " + some(superseded)
+	case len(lost) == 0:
+		return ""
+	case f.health.Waiting > 0:
+		return "bring back " + some(lost) + "; `sheep cluster recover force` gives up the data that only they have"
+	case f.health.Stalled > 0:
+		return "add new nodes in place of " + some(lost) + ", or write with fewer copies: `sheep cluster set min-copies 1`"
+	}
+	return "add new nodes in place of " + some(lost) + ", and remove these with `sheep node rm`"
+}
+
 // RescuePreview asks what a rescue would do. The node refuses while the cluster has a quorum.
 func (c *Client) RescuePreview(ctx context.Context) (rescue.Preview, error) {
 	var p rescue.Preview

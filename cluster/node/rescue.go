@@ -36,8 +36,6 @@ const (
 	rescuePoll = 200 * time.Millisecond
 	// successorPoll is how often a node asks those out of service whether they were rescued.
 	successorPoll = 2 * time.Second
-	// appliedEvery is how often a node in service saves its applied index, if that has changed.
-	appliedEvery = 30 * time.Second
 )
 
 // rescuer is this node's part in a rescue.
@@ -89,10 +87,11 @@ func (noGossip) Close()             {}
 
 // run moves the node through the states above.
 func (r *rescuer) run() {
-	ctx, saved, said := r.n.life.ctx, time.Now(), ""
+	ctx, said := r.n.life.ctx, ""
 	for r.n.Err() == nil {
 		var err error
 		pause := successorPoll
+		r.saveApplied()
 		switch f := r.file.Load(); {
 		case f.Plan != nil:
 			pause, err = rescuePoll, r.advance(ctx, f.Plan)
@@ -102,10 +101,6 @@ func (r *rescuer) run() {
 		if err != nil && ctx.Err() == nil && err.Error() != said {
 			said = err.Error()
 			r.log.Error("the rescue cannot continue yet", "err", err, "next", "see `sheep cluster info`")
-		}
-		if !r.n.Leased() || time.Since(saved) >= appliedEvery {
-			saved = time.Now()
-			r.saveApplied()
 		}
 		select {
 		case <-beat.After(pause):

@@ -11,7 +11,13 @@ import (
 )
 
 // RescuePending is this node's part in a rescue that is not finished.
-func (n *Node) RescuePending() rescue.Pending { return n.rescuer.file.Load().Pending }
+func (n *Node) RescuePending() rescue.Pending {
+	p := n.rescuer.file.Load().Pending
+	if !n.rescuer.parked {
+		p.Successor = nil // the node is about to restart, and cannot join before that
+	}
+	return p
+}
 
 // RescuePreview asks all nodes, and says what a rescue would do. It changes nothing.
 func (n *Node) RescuePreview(ctx context.Context) (rescue.Preview, error) {
@@ -64,7 +70,8 @@ func (r *rescuer) preview(ctx context.Context, forward bool) (rescue.Preview, *r
 		}
 	}
 	if err == nil && (a.Plan == nil || !a.Plan.Has(r.n.UUID())) {
-		err = rescue.Refuse(state.Wrong, "node %s is not in the newest cluster map, or not reached by the node that has it: run the command on another survivor", r.n.addr)
+		err = rescue.Refuse(state.Wrong, "node %s is not in the newest cluster map, or not reached by the node that has it: "+
+			"repair the network, or stop this node and run the command on another survivor", r.n.addr)
 	}
 	return a.Preview, a.Plan, err
 }
@@ -96,7 +103,7 @@ func (r *rescuer) survey(ctx context.Context) (stored *consensus.Stored, reports
 // RescueJoin moves a superseded node to the rescued cluster. The node restarts (ErrRestart).
 func (n *Node) RescueJoin(ctx context.Context) error {
 	r := n.rescuer
-	if n.RescuePending().Successor == nil || !r.parked {
+	if n.RescuePending().Successor == nil {
 		return rescue.Refuse(state.Wrong, "node %s has not met a rescued node, so there is nothing to join: see `sheep cluster info`", n.addr)
 	}
 	rep, record := r.findSuccessor(ctx)

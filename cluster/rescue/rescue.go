@@ -190,6 +190,6 @@ type Successor struct {
 	Addr    string    `json:"addr"` // of a rescued node
 	Time    time.Time `json:"time"` // of the rescue
 	// Diverged means that this node's log has entries which the rescued cluster lacks. If the node
-	// joins, its copies are overwritten, and are served only after `sheep cluster recover force`.
+	// joins, its copies are overwritten, or served only after `sheep cluster recover force`.
 	Diverged bool `json:"diverged"`
 }

@@ -204,7 +204,8 @@ func (e *edit) keepOrigins(r *Rescue) {
 	}
 	var changed []*VDI
 	for _, v := range e.m.VDIs {
-		if v.State != Frozen || v.Origin != "" || slices.ContainsFunc(e.m.PoolsOf(v), func(p uint16) bool { return incomplete[p] }) {
+		snapshot := v.State == Frozen || v.Trash != nil && v.SnapID != 0
+		if !snapshot || v.Origin != "" || slices.ContainsFunc(e.m.PoolsOf(v), func(p uint16) bool { return incomplete[p] }) {
 			continue
 		}
 		// The freeze created the VDI that took over the name.

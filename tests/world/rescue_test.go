@@ -16,6 +16,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
 // stripes is one block in each object of a VDI, so that all groups have some of it.
@@ -208,10 +209,8 @@ func TestN2N3OldMajorityKeepsRunning(t *testing.T) {
 					t.Fatal(err)
 				}
 				writeStripes(t, guest, 4)
-				if m := w.Map(); m.VDI(vid).State != state.Frozen {
-					time.Sleep(time.Second)
-				}
-				if m := w.Map(); m.OriginOf(m.VDI(vid)) == theirs.OriginOf(theirs.VDI(vid)) {
+				time.Sleep(time.Second)
+				if m := w.Map(); m.VDI(vid).State != state.Frozen || m.OriginOf(m.VDI(vid)) == theirs.OriginOf(theirs.VDI(vid)) {
 					t.Errorf("two different snapshots have the origin %s", m.OriginOf(m.VDI(vid)))
 				}
 
@@ -350,8 +349,11 @@ func TestN5UnknownLayersAreKept(t *testing.T) {
 		w.Until(time.Minute, "the groups are served", w.Served)
 		w.Snapshot("vm", "tuesday") // would get the unknown layer's vid
 		storeStripes(t, survivor, "vm", 3).areOn(survivor, "vm", "beside the unknown layer")
-		w.Pass(time.Minute)
-		if usage, err := survivor.Admin().Usage(w.Ctx, false); err != nil || usage[unknown.Vid] != want[0].Bytes {
+		w.Add().Start()
+		w.Until(time.Minute, "a new node serves", func() bool { return w.AllServe(survivor, w.Machine(3)) })
+		w.Whole()
+		w.Pass(10 * time.Second)
+		if usage, err := survivor.Admin().Usage(w.Ctx, true); err != nil || usage[unknown.Vid] != want[0].Bytes {
 			t.Errorf("the unknown layer has %d bytes left (%v)", usage[unknown.Vid], err)
 		}
 	})
@@ -384,6 +386,58 @@ func TestRescueOfTwoNodes(t *testing.T) {
 		survivor.Start()
 		mustRejoin(t, survivor)
 		w.Whole()
+	})
+}
+
+// TestRescueKeepsTrashAndTransfers: the quorum is lost while a VDI changes its number of copies,
+// and another is in the trash.
+func TestRescueKeepsTrashAndTransfers(t *testing.T) {
+	Run(t, Options{Trash: true}, func(t *testing.T, w *World) {
+		survivor, lost := w.Machine(0), w.Others(w.Machine(0))
+		w.createStriped("moving")
+		w.createStriped("deleted")
+		moving, deleted := storeStripes(t, survivor, "moving", 1), storeStripes(t, survivor, "deleted", 2)
+		w.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "deleted"}})
+		w.Propose(&state.Command{AlterCopy: &state.AlterCopy{Name: "moving", Copies: 4}})
+		w.Kill(Power, lost...)
+		w.untilNoLease(survivor)
+		mustRescue(t, survivor)
+		if len(w.Map().Transfers) == 0 {
+			t.Fatal("the transfer ended before the nodes were lost")
+		}
+		for _, m := range lost {
+			m.Replace()
+			m.Start()
+		}
+		w.Until(5*time.Minute, "the transfer ends", func() bool { return len(w.Map().Transfers) == 0 })
+		w.Propose(&state.Command{Undelete: &state.Undelete{Name: "deleted"}})
+		moving.areOn(survivor, "moving", "after its transfer")
+		deleted.areOn(survivor, "deleted", "back from the trash")
+		w.Whole()
+	})
+}
+
+// TestMalformedRescueRequests: they are refused, and the node keeps serving.
+func TestMalformedRescueRequests(t *testing.T) {
+	Run(t, Options{}, func(t *testing.T, w *World) {
+		n, callers := w.Machine(0).Node(), wire.NewCallers(w.Net.Host("test"))
+		defer callers.Close()
+		ours := fmt.Sprintf(`"cluster":%q`, n.Cluster())
+		for request, want := range map[string]string{
+			`{"op":`:                     "unexpected end",
+			`{"op":"cancel"}`:            "belongs to cluster",
+			`{"op":"fly",` + ours + `}`:  "no rescue request",
+			`{"op":"plan",` + ours + `}`: "does not name",
+			`{"op":"plan",` + ours + `,"plan":{"survivors":[{"uuid":"` + n.UUID() + `"}]}}`: "has a quorum",
+		} {
+			_, answer, err := callers.Do(w.Ctx, n.Addr(), wire.Header{Kind: wire.KindRescue}, []byte(request))
+			if err != nil || !strings.Contains(string(answer), want) {
+				t.Errorf("%s: %s, %v; want %q", request, answer, err, want)
+			}
+		}
+		if w.Pass(time.Second); w.Machine(0).Node() != n || !w.AllServe() {
+			t.Error("the node restarted, or does not serve")
+		}
 	})
 }
 
