@@ -147,6 +147,7 @@ func TestOlderCopies(t *testing.T) {
 		warns(t, view, "catalog is damaged")
 		holds(t, view, "vm:b", offline.Options{}, r.want["vm:b"])
 		fails(t, view, "vm", offline.Options{}, "stale")
+		fails(t, view, "vm", offline.Options{Holes: func(offline.Gap) {}}, "--stale")
 		holds(t, view, "vm", offline.Options{Stale: true}, then)
 		if h := view.Health(view.Map().Working("vm")); len(h.Stale) != h.Groups {
 			t.Errorf("health %+v", h)

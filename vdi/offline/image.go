@@ -47,7 +47,7 @@ type Options struct {
 	// are newer than the map. The image may then mix different times.
 	Stale bool
 	// Holes, if set, makes missing data read as zeros, and is told each such range. It may be called
-	// concurrently.
+	// concurrently. A VDI with stale groups also needs Stale.
 	Holes func(Gap)
 	// Layers are the vids of layers that the map does not know, to be read as parts of the VDI.
 	Layers []uint32
@@ -88,6 +88,9 @@ func (v *View) Open(ctx context.Context, name, snap string, o Options) (*Image, 
 	if newer := v.newerLayers(x); len(newer) > 0 && len(o.Layers) == 0 && !o.Stale {
 		return nil, fmt.Errorf("%w: layer %06x is newer than the cluster map and may hold later writes; add it with --layer %06[2]x, or leave it out with --stale",
 			ErrMissing, newer[0].Vid)
+	}
+	if h := v.Health(x); len(h.Stale) > 0 && o.Holes != nil && !o.Stale { // zeros would replace data that exists
+		return nil, fmt.Errorf("%w: %d of its %d placement groups have only out-of-date copies: use --stale together with --holes", ErrMissing, len(h.Stale), h.Groups)
 	}
 	im := &Image{vdi: x, m: v.m, size: int64(size), options: o, lineage: v.lineageOf(x, o.Layers)}
 	if o.Keys != nil {

@@ -17,8 +17,8 @@ type Layer struct {
 	Vid  uint32
 	Gen  uint64 // the map index at which the VDI was created
 	Root uint32 // of its family; 0: all its objects are damaged
-	// Newer means that the VDI was created after the map ends. Otherwise the map has forgotten it:
-	// it was deleted, and an older copy still has its data.
+	// Newer means that the VDI was created after the map ends. Otherwise it was deleted and an older
+	// copy still has its data, or a rescue has preserved it (state.Map.Preserved).
 	Newer bool
 	Used  uint64 // bytes
 	End   uint64 // where its last object ends
@@ -99,7 +99,7 @@ func (v *View) sizeWith(x *state.VDI, vids []uint32) (uint64, error) {
 		if i < 0 {
 			return 0, fmt.Errorf("its family has no layer %06x outside the map (`sheep disk list` shows the layers): %w", vid, fs.ErrInvalid)
 		}
-		if l := v.layers()[i]; l.Newer && l.End-objstore.ObjectSize >= x.Size {
+		if l := v.layers()[i]; (l.Newer || v.m.Preserved(l.Vid, l.Gen)) && l.End-objstore.ObjectSize >= x.Size {
 			size = max(size, l.End)
 		}
 	}

@@ -2,7 +2,10 @@ package offline
 
 import (
 	"cmp"
+	"fmt"
+	"io/fs"
 	"slices"
+	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -21,6 +24,11 @@ func (v *View) List() (list []Entry) {
 			list = append(list, Entry{x.Name, x})
 		}
 	}
+	for _, item := range v.m.Trash() {
+		for _, x := range item.VDIs {
+			list = append(list, Entry{trashName(item), x})
+		}
+	}
 	slices.SortFunc(list, func(a, b Entry) int {
 		// The working VDI's number 0 wraps around to the end.
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.VDI.SnapID-1, b.VDI.SnapID-1))
@@ -30,5 +38,24 @@ func (v *View) List() (list []Entry) {
 
 // Lookup finds a VDI, or with snap its snapshot of that tag or number.
 func (v *View) Lookup(name, snap string) (*state.VDI, error) {
-	return v.m.Lookup(name, snap)
+	if !strings.HasPrefix(name, trashPrefix) {
+		return v.m.Lookup(name, snap)
+	}
+	for _, item := range v.m.Trash() {
+		x := item.Snapshot(snap)
+		if snap == "" && item.Last().SnapID == 0 {
+			x = item.Last()
+		}
+		if x != nil && trashName(item) == name {
+			return x, nil
+		}
+	}
+	return nil, fmt.Errorf("it is not in the trash (`sheep disk list` shows what is): %w", fs.ErrNotExist)
+}
+
+// A VDI in the trash has no name in the map. Here it is trash/NAME/ID, which no other VDI can be.
+const trashPrefix = "trash/"
+
+func trashName(item state.TrashItem) string {
+	return fmt.Sprintf("%s%s/%d", trashPrefix, item.Name, item.ID)
 }

@@ -103,6 +103,34 @@ func TestEncryptedAndShrunk(t *testing.T) {
 	})
 }
 
+func TestTrashIsRead(t *testing.T) {
+	run(t, world.Options{Nodes: 1}, func(t *testing.T, r *rig) {
+		r.Propose(&state.Command{Set: &state.Set{Key: "trash-time", Value: "1h"}})
+		r.create("vm")
+		r.write("vm")
+		r.snapshot("vm", "a")
+		r.write("vm")
+		undone := r.Propose(&state.Command{Rollback: &state.Rollback{Name: "vm", Snap: "a"}}).Index
+		deleted := r.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "vm", Snapshots: undone}}).Index
+		r.want = map[string][]byte{
+			fmt.Sprint("trash/vm/", undone):        r.want["vm"],
+			fmt.Sprint("trash/vm/", deleted):       r.want["vm:a"],
+			fmt.Sprint("trash/vm/", deleted, ":a"): r.want["vm:a"],
+		}
+		r.create("vm")
+		r.write("vm")
+		r.stop()
+		view := r.open(r.Machine(0).OfflineDirs())
+		r.holdsAll(view)
+		if list := view.List(); len(list) != len(r.want) {
+			t.Errorf("the list is %v", list)
+		}
+		if _, err := read(t, view, fmt.Sprint("trash/vm/", undone, ":a"), offline.Options{}); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("a snapshot of another item: %v", err)
+		}
+	})
+}
+
 func TestRefusals(t *testing.T) {
 	run(t, world.Options{Nodes: 1, Level: 2}, func(t *testing.T, r *rig) {
 		m := r.Machine(0)
