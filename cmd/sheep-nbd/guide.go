@@ -14,6 +14,7 @@ var guide = &manual.Guide{
 		"sheep-nbd -r -p 10810 vm1:monday",
 		"sheep-nbd -c /dev/nbd0 --fork data",
 		"sheep-nbd -d /dev/nbd0",
+		"sheep-nbd --offline /mnt/node1,/mnt/node2 -k vm1.sock vm1",
 	}},
 	Sections: []manual.Section{
 		{Title: "FILES", Terms: [][2]string{
@@ -37,6 +38,7 @@ var completions = complete.Sources{
 	"--tab":        complete.VDIs,
 	"--tab-file":   complete.Files,
 	"--tls":        complete.OneOf("off", "allow", "require"),
+	"--offline":    complete.Dirs,
 	"--tls-dir":    complete.Dirs,
 	"--tls-access": complete.Files,
 	"--log-level":  complete.OneOf("debug", "info", "warn", "error"),

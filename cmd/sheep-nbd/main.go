@@ -63,6 +63,7 @@ type options struct {
 	level    string
 	device   deviceOptions
 	key      keyOptions
+	offline  offlineOptions
 	token    *access.Token   // nil: none
 	security *certs.Security // by TCP
 }
@@ -138,7 +139,7 @@ func newApp(out, errs io.Writer) *cli.App {
 			&cli.BoolFlag{Name: "verbose", Aliases: []string{"v"}, Usage: "the same as --log-level debug"},
 			&cli.BoolFlag{Name: "version", Aliases: []string{"V"}, Usage: "print the version, and end", DisableDefaultText: true},
 			&cli.BoolFlag{Name: "man", Usage: "print the manual page, and end: sheep-nbd --man | man -l -", DisableDefaultText: true},
-		}, slices.Concat(unixsock.Flags(""), certs.Flags(""), keyflags.Flags(), deviceFlags(), tabFlags())...),
+		}, slices.Concat(unixsock.Flags(""), certs.Flags(""), keyflags.Flags(), deviceFlags(), offlineFlags(), tabFlags())...),
 		Action: func(c *cli.Context) error {
 			if c.Bool("version") || c.Bool("man") {
 				return aboutItself(c, out)
@@ -228,6 +229,9 @@ func parse(c *cli.Context) (*options, error) {
 	o.bind = net.JoinHostPort(c.String("bind"), strconv.Itoa(port))
 	if err := parseSecurity(c, o); err != nil {
 		return nil, err
+	}
+	if o.offline, err = parseOffline(c); err != nil || len(o.offline.dirs) > 0 {
+		return o, err
 	}
 	address := c.String("address")
 	if address == "" { // only then: /etc may lie on the device that waits for this process

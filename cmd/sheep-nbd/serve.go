@@ -33,6 +33,9 @@ func serve(ctx context.Context, o *options) error {
 		return usageError{fmt.Errorf("invalid log level '%s': use debug, info, warn or error", o.level)}
 	}
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level}))
+	if len(o.offline.dirs) > 0 {
+		return serveOffline(ctx, o, log)
+	}
 	if o.device.wanted {
 		return serveDevice(ctx, o, log)
 	}

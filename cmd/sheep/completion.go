@@ -50,6 +50,7 @@ var completions = complete.Sources{
 	"vdi import NAME":         {},
 	"vdi snapshot --snapshot": {},
 	"tls NAME":                {},
+	"disk export NAME":        {},
 
 	"access USER":        complete.Users,
 	"access --user":      complete.Users,

@@ -21,6 +21,8 @@ func (s *shell) diskCommand() *cli.Command {
 		{Name: "check", Usage: "verify everything in it, every block; changes nothing", ArgsUsage: "DIR", Action: s.diskCheck,
 			Flags: []cli.Flag{&cli.BoolFlag{Name: "json", Usage: "print JSON"}}},
 		{Name: "dump", Usage: "explain in words what is in it, or one object (its file's name, 16 hex digits)", ArgsUsage: "DIR [OBJECT]", Action: s.diskDump},
+		s.diskListCommand(),
+		s.diskExportCommand(),
 	}}
 }
 

@@ -82,6 +82,9 @@ var argumentWords = map[string]string{
 	"tls NAME":        "the client's name in its certificate",
 	"disk DIR":        "a data directory of a stopped node",
 	"disk OBJECT":     "the name of an object's file",
+
+	"disk export NAME": "a VDI as sheep disk list shows it; NAME:SNAP is one of its snapshots",
+	"disk export FILE": "a new image file, or - for stdout",
 }
 
 // examples has at least one command line for each command.
@@ -166,6 +169,9 @@ var examples = map[string][]string{
 	"tls server": {"sheep tls server ./node2 --host node2,10.0.0.2"},
 	"tls client": {"sheep tls client web1 ./web1"},
 	"tls show":   {"sheep tls show"},
+
+	"disk list":   {"sheep disk list /mnt/node1 /mnt/node2"},
+	"disk export": {"sheep disk export /var/lib/sheepdog vm1:monday vm1.qcow2", "sheep disk export /mnt/node1 /mnt/node2 vm1 vm1.raw --stale --holes"},
 
 	"disk check": {"sheep disk check /var/lib/sheepdog"},
 	"disk dump":  {"sheep disk dump /var/lib/sheepdog"},

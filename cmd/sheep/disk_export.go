@@ -1,0 +1,288 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/image"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/keyflags"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/offlineflags"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/units"
+	"github.com/sheepdog-go/sheepdog/vdi"
+	"github.com/sheepdog-go/sheepdog/vdi/offline"
+)
+
+func (s *shell) diskExportCommand() *cli.Command {
+	format := &cli.StringFlag{Name: "format", DefaultText: "as the file's name ends, else raw", Usage: "the image's `FORMAT`: raw, qcow2, vmdk, vhd, vhdx or vdi"}
+	return &cli.Command{Name: "export", Usage: "write a VDI or a snapshot from the directories of stopped nodes to a new file, or - for stdout",
+		ArgsUsage: "DIR... NAME[:SNAP] FILE", Action: s.diskExport,
+		Flags: withStyle(slices.Concat([]cli.Flag{format}, offlineflags.Flags(""), keyflags.Flags())...)}
+}
+
+// offlineExport is one run of `disk export`. Its exported fields are the output of --json.
+type offlineExport struct {
+	VDI         string         `json:"vdi"`
+	File        string         `json:"file"`
+	Size        int64          `json:"size"`
+	Missing     []missingRange `json:"missing"`
+	StaleGroups []string       `json:"staleGroups"`
+	Warnings    []string       `json:"warnings"`
+
+	dirs                []string
+	format, compression string
+	mu                  sync.Mutex // guards Missing
+}
+
+type missingRange struct {
+	Offset int64  `json:"offset"`
+	Length int64  `json:"length"`
+	Reason string `json:"reason"` // of its first part
+}
+
+func parseDiskExport(c *cli.Context) (*offlineExport, error) {
+	args := c.Args().Slice()
+	if len(args) < 3 {
+		return nil, arguments(c, "DIR...", "NAME[:SNAP]", "FILE")
+	}
+	if err := formatOption(c); err != nil {
+		return nil, err
+	}
+	n := len(args) - 2
+	x := &offlineExport{dirs: args[:n], VDI: args[n], File: args[n+1], Missing: []missingRange{}, StaleGroups: []string{}, Warnings: []string{}}
+	var err error
+	x.format, x.compression, err = image.OutputOf(x.File, c.String("format"))
+	switch {
+	case err != nil:
+		return nil, usagef("%s: %v", c.Command.HelpName, err)
+	case strings.HasSuffix(x.VDI, ":"):
+		return nil, usagef("%s: the snapshot's tag or number is missing in %s", c.Command.HelpName, x.VDI)
+	case x.File == "" || image.Remote(x.File):
+		return nil, usagef("%s: '%s' is not a file's name", c.Command.HelpName, x.File)
+	case x.File == "-" && (x.format != image.Raw || style(c) != output.Text):
+		return nil, usagef("%s: stdout takes only the raw image: leave out --format, --raw and --json", c.Command.HelpName)
+	}
+	if dir := x.enclosingDir(); dir != "" {
+		return nil, usagef("%s: %s lies in %s, which must stay unchanged: write the image elsewhere", c.Command.HelpName, x.File, dir)
+	}
+	return x, nil
+}
+
+// enclosingDir returns the node's directory in which the image would be created; "": none.
+func (x *offlineExport) enclosingDir() string {
+	dirs, _ := offline.ParseDirs(x.dirs...) // openOffline reports the error
+	parent, err := filepath.Abs(filepath.Dir(x.File))
+	if err == nil {
+		parent, err = filepath.EvalSymlinks(parent)
+	}
+	for ; err == nil && x.File != "-" && parent != "/"; parent = filepath.Dir(parent) {
+		for _, d := range dirs {
+			a, errA := os.Stat(parent)
+			b, errB := os.Stat(d.Path)
+			if errA == nil && errB == nil && os.SameFile(a, b) {
+				return d.Path
+			}
+		}
+	}
+	return ""
+}
+
+func (s *shell) diskExport(c *cli.Context) error {
+	x, err := parseDiskExport(c)
+	if err != nil {
+		return err
+	}
+	if x.File == "-" && terminal(s.stdout) {
+		return usagef("%s: an image is not text for a terminal: name a file, or redirect the output", c.Command.HelpName)
+	}
+	o, err := offlineflags.Options(c, x.addMissing)
+	if err != nil {
+		return usagef("%s: %v", c.Command.HelpName, err)
+	}
+	view, err := s.openOffline(c, x.dirs)
+	if err != nil {
+		return err
+	}
+	defer view.Close()
+	if err := s.exportOffline(c.Context, x, view, o); err != nil {
+		if errors.As(err, new(*offline.Gap)) {
+			err = fmt.Errorf("%w; add the directories of more nodes, or use --holes to get zeros there", err)
+		}
+		return fmt.Errorf("Failed to export %s to %s: %w", x.VDI, x.File, err)
+	}
+	return s.printExport(style(c), x)
+}
+
+func (s *shell) exportOffline(ctx context.Context, x *offlineExport, view *offline.View, o offline.Options) error {
+	name, snap := vdi.SplitName(x.VDI)
+	im, err := view.Open(ctx, name, snap, o)
+	if err != nil {
+		return err
+	}
+	h := view.Health(im.VDI())
+	if why := offlineflags.Unreadable(h, o); why != "" {
+		return errors.New(why)
+	}
+	x.Size, x.Warnings = im.Size(), append(x.Warnings, offlineflags.Doubts(h, o, im)...)
+	for _, w := range x.Warnings {
+		fmt.Fprintf(s.err, "Warning: %s\n", w)
+	}
+	x.Warnings = append(x.Warnings, view.Warnings()...)
+	for _, id := range h.Stale {
+		x.StaleGroups = append(x.StaleGroups, fmt.Sprintf("%x", id))
+	}
+	return s.writeImage(ctx, x, im, o.Holes)
+}
+
+// writeImage writes an image to the export's file, in its format.
+func (s *shell) writeImage(ctx context.Context, x *offlineExport, im *offline.Image, holes func(offline.Gap)) error {
+	bar := s.newProgress("exporting", true)
+	end := sync.OnceFunc(bar.end)
+	defer end()
+	report := func(done int64) { bar.set(done, im.Size()) }
+	switch {
+	case x.File == "-":
+		return emitImage(ctx, im, s.out, report)
+	case x.format != image.Raw:
+		return s.createCompressed(ctx, x.File, x.compression, func(_ *os.File, part string) error {
+			defer end() // compressing has its own bar
+			return convertImage(ctx, im, x.format, part, report)
+		})
+	}
+	return createImage(x.File, func(f *os.File, _ string) error {
+		if x.compression == "" {
+			return copyImage(ctx, im, f, holes, report)
+		}
+		return image.Compress(ctx, f, x.compression, func(w io.Writer) error { return emitImage(ctx, im, w, report) })
+	})
+}
+
+// copyImage copies an image to a new sparse file. With holes, missing objects are only reported.
+func copyImage(ctx context.Context, im *offline.Image, f *os.File, holes func(offline.Gap), report func(done int64)) error {
+	if err := f.Truncate(im.Size()); err != nil {
+		return systemf("%w", err)
+	}
+	crew := newCrew(ctx)
+	done := int64(0) // all chunks before are on their way
+	for e := range im.Extents(0, im.Size()) {
+		end := e.Offset + e.Length
+		if e.Missing != nil && holes != nil {
+			holes(offline.Gap{Offset: e.Offset, Length: e.Length, Cause: e.Missing})
+		} else if !e.Zero {
+			for done = max(done, e.Offset-e.Offset%chunkBytes); done < end; done += chunkBytes {
+				at := done
+				crew.do(func() error {
+					buf := make([]byte, min(chunkBytes, im.Size()-at))
+					if _, err := im.ReadAt(buf, at); err != nil {
+						return err
+					}
+					return put(fileSink{f}, buf, uint64(at))
+				})
+			}
+		}
+		if report(end); crew.ctx.Err() != nil {
+			break
+		}
+	}
+	return crew.wait()
+}
+
+// emitImage writes every byte of an image, in order.
+func emitImage(ctx context.Context, im *offline.Image, to io.Writer, report func(done int64)) error {
+	buf := make([]byte, chunkBytes)
+	for off := int64(0); off < im.Size(); off += chunkBytes {
+		chunk := buf[:min(chunkBytes, im.Size()-off)]
+		if _, err := im.ReadAt(chunk, off); err != nil || ctx.Err() != nil {
+			return cmp.Or(err, ctx.Err())
+		}
+		if _, err := to.Write(chunk); err != nil {
+			return err
+		}
+		report(off + int64(len(chunk)))
+	}
+	return nil
+}
+
+// convertImage has qemu-img write an image in another format.
+func convertImage(ctx context.Context, im *offline.Image, format, file string, report func(done int64)) error {
+	var mu sync.Mutex
+	var failed error // qemu-img knows only that it got EIO
+	uri, stop, err := image.Serve(ctx, offline.Backend(im, "", "", func(err error) {
+		mu.Lock()
+		defer mu.Unlock()
+		failed = cmp.Or(failed, err)
+	}))
+	if err != nil {
+		return err
+	}
+	args := append(image.OutputOptions(format), "-f", image.Raw, uri, file)
+	err = image.Convert(ctx, func(percent float64) { report(int64(percent / 100 * float64(im.Size()))) }, args...)
+	err = errors.Join(err, stop())
+	mu.Lock()
+	defer mu.Unlock()
+	return cmp.Or(failed, err)
+}
+
+// addMissing notes a range that was exported as zeros.
+func (x *offlineExport) addMissing(g offline.Gap) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if last := len(x.Missing) - 1; last >= 0 && x.Missing[last].Offset+x.Missing[last].Length == g.Offset {
+		x.Missing[last].Length += g.Length
+		return
+	}
+	x.Missing = append(x.Missing, missingRange{g.Offset, g.Length, g.Cause.Error()})
+}
+
+// joinRanges sorts ranges, and joins those that touch or overlap.
+func joinRanges(list []missingRange) []missingRange {
+	slices.SortFunc(list, func(a, b missingRange) int { return cmp.Compare(a.Offset, b.Offset) })
+	joined := list[:0]
+	for _, r := range list {
+		if last := len(joined) - 1; last >= 0 && r.Offset <= joined[last].Offset+joined[last].Length {
+			joined[last].Length = max(joined[last].Length, r.Offset+r.Length-joined[last].Offset)
+		} else {
+			joined = append(joined, r)
+		}
+	}
+	return joined
+}
+
+// printExport lists the missing ranges: on stdout, unless the image went there.
+func (s *shell) printExport(st output.Style, x *offlineExport) error {
+	x.Missing = joinRanges(x.Missing)
+	if st == output.JSON {
+		return output.Value(s.out, x)
+	}
+	if len(x.Missing) == 0 {
+		return nil
+	}
+	t := output.NewTable(output.Column{Title: "Offset", Right: true}, output.Column{Title: "Length", Right: true}, output.Column{Title: "Reason"})
+	total := uint64(0)
+	for _, r := range x.Missing {
+		total += uint64(r.Length)
+		if st == output.Raw {
+			output.Fields(s.out, r.Offset, r.Length)
+		} else {
+			t.Row(fmt.Sprint(r.Offset), fmt.Sprint(r.Length), r.Reason)
+		}
+	}
+	fmt.Fprintf(s.err, "Warning: %s of %s are missing, and are zeros in the image\n", units.Human(total), x.VDI)
+	switch {
+	case st == output.Raw:
+		return nil
+	case x.File == "-":
+		return t.Write(s.err)
+	}
+	return t.Write(s.out)
+}
