@@ -3,6 +3,7 @@ package simulation
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -12,59 +13,120 @@ import (
 
 // snapshot is one that was taken.
 type snapshot struct {
-	v   *volume
-	tag string
-	e   *event   // a read of all registers at one point in time
-	got []uint64 // what it holds
+	v     *volume
+	tag   string
+	since uint64       // index of a map from which on it exists
+	e     *event       // a read of all registers at one point in time
+	got   []uint64     // what it holds
+	void  map[int]bool // registers that a rescue may have changed since it was last read
 }
 
-// administrate does what people do with VDIs, beside the faults, until stopped.
-func (w *sim) administrate(r *rand.Rand, stop chan struct{}) {
+func (s *snapshot) export() string { return s.v.name + ":" + s.tag }
+
+// administrators is how many goroutines give commands beside the faults.
+const administrators = 2
+
+// repeat calls do until stopped, after random pauses of up to most. They are shorter while a raft
+// log is held back.
+func (w *sim) repeat(r *rand.Rand, stop chan struct{}, most time.Duration, do func(*rand.Rand)) {
 	for {
-		select {
-		case <-stop:
-			return
-		case <-time.After(time.Duration(200+r.IntN(3000)) * time.Millisecond):
-		}
-		v := w.volumes[r.IntN(len(w.volumes))]
-		switch k := r.IntN(11); {
-		case !w.Map().AtLevel(state.NewestLevel) && r.IntN(5) == 0:
-			if err := w.upgrade(r); err != nil {
-				w.event("upgrade: %v", err)
-			} else {
-				w.seen.add("level: raised among the faults")
+		left := time.Duration(r.Int64N(int64(most)))
+		for step := 50 * time.Millisecond; left >= 0; left -= step {
+			select {
+			case <-stop:
+				return
+			case <-time.After(step):
 			}
-		case k < 5:
-			w.takeSnapshot(v)
-		case k < 7:
-			w.dropSnapshot(r)
-		case k < 9 && len(w.volumes) < 5:
-			w.clone(r)
-		case k == 10 && len(w.volumes) < 8:
-			w.rollback(r)
-		default:
-			w.shortLived(fmt.Sprint("s", r.IntN(2)))
+			if w.busy.Load() {
+				left -= 5 * step
+			}
 		}
+		w.desks <- struct{}{}
+		if !w.stranded.Load() {
+			do(r)
+		}
+		<-w.desks
+	}
+}
+
+// withoutAdministrators calls f when their commands have ended, and lets them begin no others.
+func (w *sim) withoutAdministrators(f func()) {
+	for range administrators {
+		w.desks <- struct{}{}
+		defer func() { <-w.desks }()
+	}
+	f()
+}
+
+// try proposes a command for up to 20 s. It gives up when the majority is destroyed, so that no
+// command that was meant for the lost history reaches the rescued one.
+func (w *sim) try(cmd *state.Command) (res state.Result, err error) {
+	err = world.ErrUnknown
+	for end := time.Now().Add(20 * time.Second); err == world.ErrUnknown && time.Now().Before(end) && !w.stranded.Load(); {
+		res, err = w.Try(time.Millisecond, cmd)
+	}
+	return res, err
+}
+
+// administrate does one of the things that people do with VDIs.
+func (w *sim) administrate(r *rand.Rand) {
+	if !w.Map().AtLevel(state.NewestLevel) && r.IntN(5) == 0 {
+		if err := w.upgrade(r); err != nil {
+			w.event("upgrade: %v", err)
+		} else {
+			w.seen.add("level: raised among the faults")
+		}
+		return
+	}
+	open := slices.DeleteFunc(slices.Clone(w.volumes), (*volume).isClosed)
+	if len(open) == 0 {
+		if v := w.create(fmt.Sprint("v", w.seq.Add(1)), false); v != nil {
+			w.useVolume(v)
+		}
+		return
+	}
+	v := open[r.IntN(len(open))]
+	switch k := r.IntN(16); {
+	case k < 6:
+		w.takeSnapshot(v)
+	case k < 9:
+		w.dropSnapshot(r)
+	case k < 11 && len(open) < 4:
+		w.clone(r)
+	case k < 13 && len(w.volumes) < 10:
+		w.rollback(r)
+	case k == 13:
+		w.deleteByMistake(v, r)
+	case k == 14:
+		w.changeSetting(r)
+	default:
+		w.shortLived(fmt.Sprint("s", r.IntN(2)), r)
+	}
+	switch r.IntN(4) {
+	case 0:
+		w.undeleteSnapshot(r)
+	case 1, 2:
+		w.undoRollback(v)
 	}
 }
 
 // takeSnapshot takes one of a volume, unless that was deleted: if nobody knows whether it was, the
 // VDI of that name may be another's.
 func (w *sim) takeSnapshot(v *volume) {
-	v.mu.Lock()
-	closed := v.closed
-	v.mu.Unlock()
-	if closed {
+	if v.isClosed() {
 		return
 	}
 	tag := fmt.Sprint("t", w.seq.Add(1))
 	e := &event{kind: wire.KindRead, first: 0, last: len(v.regs), call: w.seq.Add(1), what: tag}
-	res, err := w.Try(20*time.Second, &state.Command{CloseVDI: &state.CloseVDI{Name: v.name, Tag: tag}})
+	res, err := w.try(&state.Command{CloseVDI: &state.CloseVDI{Name: v.name, Tag: tag}})
 	if err != nil {
 		w.event("snapshot of %s: %v", v.name, err)
 		return
 	}
 	for {
+		if w.stranded.Load() {
+			return
+		}
 		d := w.Map().VDI(res.Vid)
 		if d == nil {
 			w.t.Errorf("snapshot %s of %s: the vid is gone", tag, v.name)
@@ -85,7 +147,7 @@ func (w *sim) takeSnapshot(v *volume) {
 	w.done.snapshots.Add(1)
 	w.event("snapshot %s of %s between #%d and #%d", tag, v.name, e.call, e.ret)
 	w.mu.Lock()
-	w.snapshots = append(w.snapshots, &snapshot{v: v, tag: tag, e: e})
+	w.snapshots = append(w.snapshots, &snapshot{v: v, tag: tag, since: w.Map().Index, e: e, void: map[int]bool{}})
 	w.mu.Unlock()
 }
 
@@ -104,7 +166,7 @@ func (w *sim) read(v *volume, name, tag string, within time.Duration) ([]uint64,
 	var d *world.Disk
 	for d == nil {
 		if d, err = w.TryOpen(p.Client, export); err != nil {
-			if time.Now().After(end) {
+			if time.Now().After(end) || w.stranded.Load() {
 				return nil, false
 			}
 			time.Sleep(50 * time.Millisecond)
@@ -116,7 +178,7 @@ func (w *sim) read(v *volume, name, tag string, within time.Duration) ([]uint64,
 	}
 	done := make(chan answer, 1)
 	go func() {
-		got, err := v.all(w, d)
+		got, err := v.all(w, d.Do)
 		done <- answer{got, err}
 	}()
 	select {
@@ -139,11 +201,14 @@ func (w *sim) hold(s *snapshot, within time.Duration) bool {
 		return false
 	}
 	for i := range got {
-		if s.got != nil && s.got[i] != got[i] {
+		if s.got != nil && s.got[i] != got[i] && !s.void[i] {
 			w.t.Errorf("snapshot %s of %s at %d: holds %d, held %d", s.tag, s.v.name, s.v.regs[i].off, got[i], s.got[i])
 		}
 	}
-	s.got = got
+	if s.got == nil {
+		s.e.got, s.e.void = got, s.void
+	}
+	s.got, s.void = got, map[int]bool{}
 	return true
 }
 
@@ -156,7 +221,7 @@ func (w *sim) dropSnapshot(r *rand.Rand) {
 	if s.got == nil && !w.hold(s, 5*time.Second) {
 		return
 	}
-	_, err := w.Try(20*time.Second, &state.Command{DeleteVDI: &state.DeleteVDI{Name: s.v.name, Snap: s.tag}})
+	_, err := w.try(&state.Command{DeleteVDI: &state.DeleteVDI{Name: s.v.name, Snap: s.tag, Purge: w.purges(r)}})
 	w.event("delete snapshot %s of %s: %v", s.tag, s.v.name, err)
 	w.snapshots = append(w.snapshots[:i:i], w.snapshots[i+1:]...)
 	w.old = append(w.old, s)
@@ -172,7 +237,7 @@ func (w *sim) clone(r *rand.Rand) {
 		return
 	}
 	name := fmt.Sprint("c", w.seq.Add(1))
-	res, err := w.Try(20*time.Second, &state.Command{CloneVDI: &state.CloneVDI{Name: s.v.name, Snap: s.tag, New: name}})
+	res, err := w.try(&state.Command{CloneVDI: &state.CloneVDI{Name: s.v.name, Snap: s.tag, New: name}})
 	w.event("clone %s of %s:%s: %v", name, s.v.name, s.tag, err)
 	if err != nil {
 		return
@@ -189,51 +254,58 @@ func (w *sim) rollback(r *rand.Rand) {
 		return
 	}
 	s := w.snapshots[r.IntN(len(w.snapshots))]
-	s.v.mu.Lock()
-	closed := s.v.closed
-	s.v.mu.Unlock()
-	if closed || !w.hold(s, 5*time.Second) {
+	if s.v.isClosed() || !w.hold(s, 5*time.Second) {
 		return
 	}
-	s.v.mu.Lock()
-	s.v.closed, s.v.stolen = true, true
-	s.v.mu.Unlock()
-	left := make(chan struct{})
-	go func() { s.v.users.Wait(); close(left) }()
-	for end := time.Now().Add(time.Minute); time.Now().Before(end); {
-		w.Try(20*time.Second, &state.Command{Unlock: &state.Unlock{Name: s.v.name}})
-		select {
-		case <-left: // nobody is just opening it
-		case <-time.After(time.Second):
+	res, err := w.rollBack(s.v, state.Rollback{Name: s.v.name, Snap: s.tag, Purge: w.purges(r)})
+	w.event("roll %s back to %s: %v", s.v.name, s.tag, err)
+	if err == nil {
+		v := w.volume(s.v.name, s.v.shared, res.Vid)
+		v.from = s.got
+		w.done.rollbacks.Add(1)
+		w.useVolume(v)
+	}
+}
+
+// rollBack closes a volume, and gives the command once its clients have ended.
+func (w *sim) rollBack(v *volume, cmd state.Rollback) (state.Result, error) {
+	v.close()
+	for end := time.Now().Add(time.Minute); time.Now().Before(end) && !w.stranded.Load(); {
+		w.try(&state.Command{Unlock: &state.Unlock{Name: v.name}})
+		if !w.idle(v, time.Second) { // one may be just opening it
 			continue
 		}
-		res, err := w.Try(20*time.Second, &state.Command{Rollback: &state.Rollback{Name: s.v.name, Snap: s.tag}})
-		w.event("roll %s back to %s: %v", s.v.name, s.tag, err)
-		switch {
-		case err == nil:
-			v := w.volume(s.v.name, s.v.shared, res.Vid)
-			v.from = s.got
-			w.done.rollbacks.Add(1)
-			w.useVolume(v)
-			return
-		case res.Code != state.Busy:
-			return
+		if res, err := w.try(&state.Command{Rollback: &cmd}); res.Code != state.Busy {
+			return res, err
 		}
 	}
+	return state.Result{}, world.ErrUnknown
+}
+
+// idle waits until the clients of a closed volume have ended.
+func (w *sim) idle(v *volume, within time.Duration) bool {
+	for end := time.Now().Add(within); v.users.Load() > 0; time.Sleep(20 * time.Millisecond) {
+		if time.Now().After(end) || w.stranded.Load() {
+			return false
+		}
+	}
+	return true
 }
 
 // shortLived makes a VDI, writes to it, checks that nothing of an earlier one of the name shows,
 // and deletes it.
-func (w *sim) shortLived(name string) {
+func (w *sim) shortLived(name string, r *rand.Rand) {
 	v := w.create(name, false)
 	if v == nil {
 		return
 	}
 	w.useVolume(v)
-	time.Sleep(2 * time.Second)
-	v.mu.Lock()
-	v.closed, v.stolen = true, true
-	v.mu.Unlock()
-	_, err := w.Try(20*time.Second, &state.Command{DeleteVDI: &state.DeleteVDI{Name: name, Force: true}})
+	if w.busy.Load() {
+		time.Sleep(300 * time.Millisecond)
+	} else {
+		time.Sleep(2 * time.Second)
+	}
+	v.close()
+	_, err := w.try(&state.Command{DeleteVDI: &state.DeleteVDI{Name: name, Force: true, Purge: w.purges(r)}})
 	w.event("delete %s: %v", name, err)
 }

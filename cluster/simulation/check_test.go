@@ -37,9 +37,11 @@ func (w *sim) conclude() {
 		w.t.Error("a request is not answered though nothing is wrong any more")
 		return
 	}
+	var exported contents
 	if w.rng.IntN(3) == 0 && !w.twins() { // once more, when nobody is there to send anything again
 		w.event("the last power cut")
 		w.end(world.Power, w.machines...)
+		exported = w.export()
 		for _, m := range w.machines {
 			if !m.gone {
 				m.run()
@@ -49,17 +51,21 @@ func (w *sim) conclude() {
 			return
 		}
 	}
+	if exported == nil {
+		exported = w.export()
+	}
 	if !w.until(healTime, "the level can be raised", func() bool { return w.upgrade(w.rng) == nil && w.Map().AtLevel(state.NewestLevel) }) {
 		return
 	}
-	w.finalReads()
+	w.compareExport(exported, w.finalReads())
 	w.equal()
 	w.agree()
 	w.collected()
 }
 
 // finalReads looks at every volume and snapshot once more.
-func (w *sim) finalReads() {
+func (w *sim) finalReads() contents {
+	read := contents{}
 	for _, v := range w.volumes {
 		if v.closed {
 			continue
@@ -72,18 +78,20 @@ func (w *sim) finalReads() {
 		}
 		e.got, e.ret = got, w.seq.Add(1)
 		v.begin(e)
+		read[v.name] = got
 	}
 	for _, s := range w.snapshots {
 		if !w.hold(s, 60*time.Second) {
 			w.t.Errorf("snapshot %s of %s cannot be read at the end", s.tag, s.v.name)
 		}
+		read[s.export()] = s.got
 	}
 	for _, s := range append(w.old, w.snapshots...) {
 		if s.got != nil {
-			s.e.got = s.got
 			s.v.begin(s.e)
 		}
 	}
+	return read
 }
 
 // equal compares all replicas byte by byte (invariant 11).

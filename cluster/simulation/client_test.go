@@ -74,6 +74,9 @@ func (p *process) open(name string) (d disk, by any, err error) {
 	return g, n, nil
 }
 
+// superseded says that a program has seen a history which a rescue has given up.
+func (p *process) superseded() bool { return p.at == nil && !p.w.Map().Continues(p.p.Map()) }
+
 // kill ends the process: nothing it did not hear before counts as heard.
 func (p *process) kill() {
 	if p.dead.Swap(true) {
@@ -114,7 +117,7 @@ func (s *slot) use(seed uint64) {
 	rng := rand.New(rand.NewPCG(seed, 3))
 	w := s.w
 	for !w.stopped(s.v) {
-		if w.resting.Load() {
+		if w.resting.Load() || w.stranded.Load() {
 			time.Sleep(50 * time.Millisecond)
 			continue
 		}
@@ -156,7 +159,7 @@ func (s *slot) session(p *process, rng *rand.Rand) {
 	var d disk
 	var by any
 	for d == nil {
-		if w.stopped(v) || w.resting.Load() || p.dead.Load() || p.at != nil && p.at.Node() == nil {
+		if w.stopped(v) || w.resting.Load() || w.stranded.Load() || p.dead.Load() || p.at != nil && p.at.Node() == nil || p.superseded() {
 			return
 		}
 		var err error
@@ -164,6 +167,9 @@ func (s *slot) session(p *process, rng *rand.Rand) {
 			d = nil
 			time.Sleep(100 * time.Millisecond)
 		}
+	}
+	if w.stranded.Load() || w.stopped(v) { // after a rescue, the name may be another volume's
+		return
 	}
 	v.mu.Lock()
 	x := &session{id: len(v.sessions) + 1, v: v, p: p, d: d, by: by, born: w.seq.Add(1)}
@@ -195,9 +201,7 @@ func (w *sim) stopped(v *volume) bool {
 		return true
 	default:
 	}
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return v.closed
+	return v.isClosed()
 }
 
 // Registers of a volume: places where something is at stake. Blocks that large writes and small
@@ -327,7 +331,7 @@ func (s *session) refused(e *event, err error) {
 	v.mu.Unlock()
 	var code syscall.Errno
 	switch {
-	case deleted:
+	case deleted, s.p.superseded():
 		s.over.Store(true)
 	case errors.Is(err, world.ErrDisconnected): // whether it was done is not known
 		w.done.broken.Add(1)
@@ -369,11 +373,11 @@ func (v *volume) contents(w *sim, off uint64, data []byte, first, last int) (got
 }
 
 // all reads every register of a disk.
-func (v *volume) all(w *sim, d disk) ([]uint64, error) {
+func (v *volume) all(w *sim, do func(*client.Op) error) ([]uint64, error) {
 	var got []uint64
 	for n, r := range v.regs {
 		op := &client.Op{Kind: wire.KindRead, Off: r.off, Len: r.len, Data: make([]byte, r.len)}
-		if err := d.Do(op); err != nil {
+		if err := do(op); err != nil {
 			return nil, err
 		}
 		got = append(got, v.contents(w, r.off, op.Data, n, n+1)...)

@@ -2,32 +2,24 @@ package simulation
 
 import (
 	"math/rand/v2"
-	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// alterCopies gives disks one more copy and takes it away again, until stopped (R25). It does not
-// wait for a transfer, so some are turned back. The faults count on the cluster's own number of
-// copies, so no disk gets fewer.
-func (w *sim) alterCopies(r *rand.Rand, stop chan struct{}) {
-	for {
-		select {
-		case <-stop:
-			return
-		case <-time.After(time.Duration(r.IntN(4000)) * time.Millisecond):
-		}
-		m := w.Map()
-		if !m.AtLevel(2) || len(m.VDIs) == 0 {
-			continue
-		}
-		v, copies := m.VDIs[r.IntN(len(m.VDIs))], w.copies
-		if v.Pool == 0 && r.IntN(4) > 0 {
-			copies++
-		}
-		_, err := w.Try(20*time.Second, &state.Command{AlterCopy: &state.AlterCopy{Name: v.Name, Copies: copies}})
-		w.event("%d copies of %s: %v", copies, v.Name, err)
+// alterCopies gives a disk one more copy, or takes it away again (R25). It does not wait for a
+// transfer, so some are turned back. The faults count on the cluster's own number of copies, so no
+// disk gets fewer.
+func (w *sim) alterCopies(r *rand.Rand) {
+	m := w.Map()
+	if !m.AtLevel(2) || len(m.VDIs) == 0 {
+		return
 	}
+	v, copies := m.VDIs[r.IntN(len(m.VDIs))], w.copies
+	if v.Pool == 0 && r.IntN(4) > 0 {
+		copies++
+	}
+	_, err := w.try(&state.Command{AlterCopy: &state.AlterCopy{Name: v.Name, Copies: copies}})
+	w.event("%d copies of %s: %v", copies, v.Name, err)
 }
 
 // place names a group by its index alone, which an object keeps in every pool.

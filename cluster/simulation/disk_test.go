@@ -29,7 +29,7 @@ type deadDisk struct {
 	spares func(op string) bool // calls that still work
 }
 
-const secondDisk = "/e"
+const secondDisk = "/disk1"
 
 var deadDisks = []*deadDisk{
 	{"dies", syscall.EIO, func(op string) bool { return false }},

@@ -48,6 +48,9 @@ var kinds = []kind{
 	{"clients", 2, (*driver).clients},
 	{"people", 2, (*driver).people},
 	{"restart", 1, (*driver).restart},
+	{"damage", 2, (*driver).damage},
+	{"replace", 1, (*driver).replace},
+	{"rescue", 2, (*driver).rescue},
 }
 
 // only are the kinds with these names, as often as their weight says; without a name, all.
@@ -307,8 +310,8 @@ func (d *driver) disk() {
 	d.undo = append(d.undo, func() { d.newDisk(m) })
 }
 
-// wellAgain undoes what is wrong and says that all copies are there.
-func (d *driver) wellAgain() bool {
+// undoAll undoes what is wrong. What cannot be undone yet stays in undo.
+func (d *driver) undoAll() {
 	for range 3 {
 		list := d.undo
 		d.undo = nil
@@ -316,6 +319,11 @@ func (d *driver) wellAgain() bool {
 			u()
 		}
 	}
+}
+
+// wellAgain undoes what is wrong and says that all copies are there.
+func (d *driver) wellAgain() bool {
+	d.undoAll()
 	for range 50 {
 		if len(d.undo) == 0 && d.w.WholeNow() {
 			return true
@@ -432,7 +440,7 @@ func (d *driver) people() {
 	switch k := d.r.IntN(3); {
 	case w.twoDisks && d.r.IntN(3) == 0:
 		d.removeDisk(m)
-	case k == 0 && len(w.machines) < 9:
+	case k == 0 && len(d.present()) < 9:
 		x := w.addMachine("", 64)
 		w.event("%s joins", x.Host)
 		x.run()
@@ -447,7 +455,7 @@ func (d *driver) people() {
 		var undrain func()
 		undrain = func() {
 			w.event("undrain %s", m.Host)
-			if _, err := w.Try(20*time.Second, &state.Command{NodeOut: &state.NodeOut{Node: id}}); err != nil {
+			if _, err := w.try(&state.Command{NodeOut: &state.NodeOut{Node: id}}); err == world.ErrUnknown {
 				d.undo = append(d.undo, undrain) // nobody leads: once more
 			}
 		}
@@ -515,11 +523,7 @@ func (d *driver) heal() {
 		d.start(m)
 		m.faults.clear()
 	}
-	for range 20 {
-		list := d.undo
-		d.undo = nil
-		for _, u := range list {
-			u()
-		}
+	for range 7 {
+		d.undoAll()
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/anishathalye/porcupine"
@@ -32,13 +33,45 @@ type volume struct {
 	// contents of the registers at the beginning: 0, or the snapshot's that it was cloned from
 	from []uint64
 
-	users sync.WaitGroup
+	users atomic.Int64 // slots that use it
 
 	mu       sync.Mutex // guards what follows
 	events   []*event
 	sessions []*session
 	stolen   bool // an administrator unlocked it, or deleted it: sessions may end with an error
 	closed   bool // its runner shall end
+
+	since uint64          // index of a map from which on it has been open
+	gens  map[uint64]bool // generations of the working VDIs that it has been
+}
+
+// close has the volume's clients end, and allows them errors.
+func (v *volume) close() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.closed, v.stolen = true, true
+}
+
+func (v *volume) isClosed() bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.closed
+}
+
+// follow notes an open volume's working VDI, which is another one after each snapshot.
+func (v *volume) follow(m *state.Map) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if d := m.Working(v.name); d != nil && !v.closed && m.Index >= v.since {
+		v.gens[d.Gen] = true
+	}
+}
+
+// was says whether a VDI has been this volume's working VDI.
+func (v *volume) was(d *state.VDI) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.gens[d.Gen]
 }
 
 // event is one operation of a client, or a snapshot: a read of everything at one point in time.
@@ -49,6 +82,7 @@ type event struct {
 	last      int
 	value     uint64 // written; unique. Of a zero or a trim too, which reads as 0
 	got       []uint64
+	void      map[int]bool // registers for which got does not count
 	fua       bool
 	call, ret int64 // ret 0: no outcome known
 	refused   int64 // then, for want of room; 0: not, or an earlier copy of it may have been done
@@ -82,6 +116,7 @@ func (v *volume) begin(e *event) {
 //	loss       falls back to any of them, but not behind what a client that lives on has been answered: it sends that again (R17)
 //	maybe      a write without an answer appends, or never came; or one that was there for a while, before a loss took it back and it was sent again
 //	read       sees the last
+//	anything   a rescue had no survivor in sync: the next read decides the value
 //
 // Where there is no loss, only the last value counts: every write is as good as a fua.
 type input struct {
@@ -106,10 +141,16 @@ func (vs *values) model() porcupine.Model {
 			i := in.(input)
 			switch i.kind {
 			case "read":
-				if vs.content[number(log[len(log)-1])] != out.(uint64) {
-					return nil
+				seen := "=" + strconv.FormatUint(out.(uint64), 10)
+				switch last := log[len(log)-1]; {
+				case last == "?":
+					return []any{strings.TrimSuffix(st.(string), "?") + seen}
+				case last == seen || last[0] != '=' && vs.content[number(last)] == out.(uint64):
+					return []any{st}
 				}
-				return []any{st}
+				return nil
+			case "anything":
+				return []any{"?"}
 			case "write":
 				return []any{st.(string) + "," + strconv.FormatUint(i.id, 10)}
 			case "fua":
@@ -235,7 +276,7 @@ func (v *volume) history(n int, losses []loss) ([]porcupine.Operation, *values) 
 	}
 	for _, e := range v.events {
 		if e.kind == wire.KindFlush {
-			if e.ret != 0 && len(mine) > 0 {
+			if e.ret != 0 && len(mine) > 0 && !unheard(e, mine) {
 				at := e.call
 				// what a client that died had written was lost before this flush could cover it
 				for _, l := range mine {
@@ -255,7 +296,7 @@ func (v *volume) history(n int, losses []loss) ([]porcupine.Operation, *values) 
 			continue
 		}
 		if !e.writes() {
-			if e.ret != 0 {
+			if e.ret != 0 && !e.void[n] {
 				add(e.call, e.ret, input{kind: "read"}, e.got[n-e.first])
 			}
 			continue
@@ -269,7 +310,7 @@ func (v *volume) history(n int, losses []loss) ([]porcupine.Operation, *values) 
 		}
 		vs.writer[e.value] = e.sess
 		ret, kind := e.ret, "write"
-		if e.fua && ret != 0 {
+		if e.fua && ret != 0 && !unheard(e, mine) {
 			kind = "fua"
 		}
 		switch {
@@ -289,9 +330,20 @@ func (v *volume) history(n int, losses []loss) ([]porcupine.Operation, *values) 
 		add(e.call, ret, input{kind: kind, id: e.value}, nil)
 	}
 	for _, l := range mine {
-		add(l.before, l.after, input{kind: "loss", flying: flying(l.before, l.after), live: v.liveAt(l)}, nil)
+		in := input{kind: "loss", flying: flying(l.before, l.after)}
+		if l.anything {
+			in.kind = "anything"
+		} else if l.left == 0 {
+			in.live = v.liveAt(l)
+		}
+		add(l.before, l.after, in, nil)
 	}
 	return ops, vs
+}
+
+// unheard says that a flush was answered after the survivors of a rescue had left the set.
+func unheard(e *event, losses []loss) bool {
+	return slices.ContainsFunc(losses, func(l loss) bool { return l.left != 0 && e.ret > l.left && e.call < l.after })
 }
 
 // checkTime bounds the search for an order of one register's operations.

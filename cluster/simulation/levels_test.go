@@ -11,15 +11,16 @@ import (
 
 // beginning is how a seed's cluster is formatted.
 type beginning struct {
-	level  int
-	secure bool
+	level    int
+	secure   bool
+	twoDisks bool // of each machine
 }
 
 // beginningOf lets two of five clusters begin at an older level. Two of five are secure, of those
 // whose level allows it.
 func beginningOf(seed uint64) beginning {
 	r := rand.New(rand.NewPCG(seed, 12))
-	b := beginning{level: state.NewestLevel}
+	b := beginning{level: state.NewestLevel, twoDisks: r.IntN(3) == 0}
 	if r.IntN(5) < 2 {
 		b.level = 1 + r.IntN(state.NewestLevel-1)
 	}

@@ -86,7 +86,9 @@ func least(list []use) use {
 
 // faults happens to the cluster, everything but joining and leaving.
 func (w *sim) faults(r *rand.Rand, n int) {
-	d := &driver{w: w, r: r, kinds: slices.DeleteFunc(only(), func(k kind) bool { return k.name == "people" || k.name == "dies" })}
+	d := &driver{w: w, r: r, kinds: slices.DeleteFunc(only(), func(k kind) bool {
+		return slices.Contains([]string{"people", "dies", "rescue", "damage", "replace"}, k.name)
+	})}
 	for range n {
 		d.fault()
 	}
@@ -105,7 +107,7 @@ func (w *sim) rest() bool {
 		v.mu.Unlock()
 	}
 	w.mu.Lock()
-	w.losses = nil
+	w.losses, w.sightings = nil, nil
 	w.mu.Unlock()
 	time.Sleep(time.Minute) // timers of what has ended
 	return ok

@@ -152,7 +152,7 @@ func written(fs *simfs.FS, name string) (list []int64) {
 	defer f.Close()
 	b := make([]byte, objstore.BlockSize)
 	size, _ := f.Size()
-	for at := range size / objstore.BlockSize {
+	for at := range (size + objstore.BlockSize - 1) / objstore.BlockSize {
 		if n, _ := f.ReadAt(b, at*objstore.BlockSize); len(bytes.Trim(b[:n], "\x00")) > 0 {
 			list = append(list, at)
 		}

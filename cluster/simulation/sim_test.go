@@ -26,17 +26,17 @@ type sim struct {
 
 	tables      int64 // how much of its tables a store keeps in memory, in bytes
 	files       int   // how many files it keeps open; 0: the default
-	twoDisks    bool  // of each machine
 	checkpoints time.Duration
 
 	seq atomic.Int64 // orders everything that clients call and are told
 
-	mu       sync.Mutex // guards what follows
-	machines []*machine
-	cuts     int64 // power cuts of any machine, counted
-	resumes  map[state.GroupID]uint64
-	losses   []loss
-	marks    [4]int64 // of the last looks at the map
+	mu        sync.Mutex // guards what follows
+	machines  []*machine
+	cuts      int64 // power cuts of any machine, counted
+	resumes   map[state.GroupID]uint64
+	losses    []loss
+	marks     [4]int64   // of the last looks at the map
+	sightings []sighting // of every map that watch has seen, in order
 
 	volumes []*volume
 	slots   []*slot
@@ -45,11 +45,16 @@ type sim struct {
 	snapshots, old []*snapshot   // there, and deleted
 	stop           chan struct{} // closed when clients shall come to an end
 	wg             sync.WaitGroup
-	clients        atomic.Int64 // names given
-	resting        atomic.Bool  // nobody uses anything for a while
-	using          atomic.Int64 // processes that do
-	full           atomic.Int64 // until then, by Now, clients may be told that there is no room
-	terse          bool         // no line for each event
+	clients        atomic.Int64  // names given
+	resting        atomic.Bool   // nobody uses anything for a while
+	using          atomic.Int64  // processes that do
+	full           atomic.Int64  // until then, by Now, clients may be told that there is no room
+	desks          chan struct{} // an administrator has one while it acts
+	busy           atomic.Bool   // administrators act more often
+	stranded       atomic.Bool   // from the loss of the majority until the model knows what the rescue kept
+	forced         atomic.Bool   // a group was forced
+	abandoned      bool          // the cluster could not be rescued
+	terse          bool          // no line for each event
 	done           stats
 	seen           tally
 }
@@ -62,29 +67,34 @@ type stats struct {
 type machine struct {
 	*world.Machine
 	w      *sim
-	gone   bool // removed from the cluster
+	uuid   string // of its node, at the last start
+	gone   bool   // removed from the cluster
 	faults diskFaults
 }
 
 // loss is a moment at which a group went on with what was left after all its members had ended, at
-// least one by a power cut.
+// least one by a power cut, or after a rescue.
 type loss struct {
 	group    state.GroupID
 	before   int64 // between these two
 	after    int64
 	families map[uint64]bool // that the group served, by RootGen
+
+	left     int64 // of a rescue: later flushes may not have reached a survivor; 0: all did
+	anything bool  // of a rescue: no survivor was in sync
 }
 
 func newSim(t *testing.T, seed uint64, b beginning) *sim {
 	w := &sim{t: t, seed: seed, beginning: b, rng: rand.New(rand.NewPCG(seed, 11)), tables: 1 << 20, checkpoints: 5 * time.Second,
-		resumes: map[state.GroupID]uint64{}, stop: make(chan struct{})}
-	w.World = world.New(t, world.Options{Seed: seed, Level: b.level, Secure: b.secure, Setup: func(_ *world.Machine, o *daemon.Options) {
+		resumes: map[state.GroupID]uint64{}, stop: make(chan struct{}), desks: make(chan struct{}, administrators)}
+	disks := 1
+	if b.twoDisks {
+		disks = 2
+	}
+	w.World = world.New(t, world.Options{Seed: seed, Disks: disks, Level: b.level, Secure: b.secure, Setup: func(_ *world.Machine, o *daemon.Options) {
 		s := &o.Node.Store
 		s.JournalBytesMax, s.ReserveBytes = 2<<20, 256<<10
 		s.TableCacheBytes, s.OpenFilesMax, s.CheckpointInterval = w.tables, w.files, w.checkpoints
-		if w.twoDisks {
-			o.Node.Dirs = append(o.Node.Dirs, secondDisk)
-		}
 	}})
 	return w
 }
@@ -117,10 +127,17 @@ func (m *machine) run() {
 	if err := mend(disk, m.Dirs()[0]); err != nil {
 		m.w.t.Errorf("mend %s: %v", m.Host, err)
 	}
-	if m.w.twoDisks {
-		disk.Mkdir(secondDisk) // unless it is there
+	if err := m.started(m.TryStart()); err != nil {
+		m.w.t.Errorf("start %s: %v", m.Host, err)
 	}
-	m.Start()
+}
+
+// started notes the identity of the node after an attempt to start it, and returns its error.
+func (m *machine) started(err error) error {
+	if n := m.Node(); n != nil {
+		m.uuid = n.UUID()
+	}
+	return err
 }
 
 // end ends daemons at the same instant.
@@ -183,8 +200,11 @@ func (w *sim) checkServed(was map[*daemon.Node]served) error {
 }
 
 // checkOrphans says which node found data of a VDI that counts as collected (R24). Only a force may
-// bring that back, and nobody forces here.
+// bring that back.
 func (w *sim) checkOrphans() error {
+	if w.forced.Load() {
+		return nil
+	}
 	for _, m := range w.Machines() {
 		if n := m.Node(); n != nil && n.Engine().Stats.Orphans.Load() > 0 {
 			return fmt.Errorf("R24: %s found data of a VDI that was collected", m.Host)
@@ -196,7 +216,10 @@ func (w *sim) checkOrphans() error {
 // watch asserts what must hold at any instant, and notes when groups go on after all their members
 // had ended.
 func (w *sim) watch(stop chan struct{}) {
-	was := state.New() // looked at before
+	was := w.Map() // looked at before
+	w.mu.Lock()
+	w.follow(was, was)
+	w.mu.Unlock()
 	served := map[*daemon.Node]served{}
 	told := false // the same may be wrong for long
 	for look := 0; ; look++ {
@@ -211,7 +234,7 @@ func (w *sim) watch(stop chan struct{}) {
 				w.t.Errorf("%9.3fs %v", w.Now().Seconds(), err)
 			}
 		}
-		m := w.Map()
+		mark, m := w.seq.Add(1), w.Map()
 		w.mu.Lock()
 		for _, x := range w.machines {
 			if err := x.Err(); err != nil && !x.gone && !x.faults.any.Load() {
@@ -220,22 +243,36 @@ func (w *sim) watch(stop chan struct{}) {
 			}
 		}
 		if m != was {
-			for _, g := range m.Groups {
-				if g.Resumes == w.resumes[g.ID] {
-					continue
-				}
-				w.resumes[g.ID] = g.Resumes
-				w.done.resumes.Add(1)
-				w.checkResume(was, m, g)
-				if w.cuts > 0 {
-					w.losses = append(w.losses, loss{place(g.ID), w.marks[0], w.seq.Add(1), servedBy(g.ID, was, m)})
-				}
-			}
+			w.follow(was, m)
 		}
+		w.sightings[len(w.sightings)-1].until = mark
 		was = m
 		copy(w.marks[:], w.marks[1:])
 		w.marks[3] = w.seq.Add(1)
 		w.mu.Unlock()
+	}
+}
+
+// follow notes what a new map says of volumes and of groups that resumed. mu is held.
+func (w *sim) follow(was, m *state.Map) {
+	w.sightings = append(w.sightings, sighting{m: m})
+	rescued := len(m.Rescues) > len(was.Rescues) // noteLosses accounts for that
+	if !w.stranded.Load() {
+		for _, v := range w.volumes {
+			v.follow(m)
+		}
+	}
+	for _, g := range m.Groups {
+		resumed := g.Resumes != w.resumes[g.ID]
+		w.resumes[g.ID] = g.Resumes
+		if !resumed || rescued {
+			continue
+		}
+		w.done.resumes.Add(1)
+		w.checkResume(was, m, g)
+		if w.cuts > 0 {
+			w.losses = append(w.losses, loss{group: place(g.ID), before: w.marks[0], after: w.seq.Add(1), families: servedBy(g.ID, was, m)})
+		}
 	}
 }
 

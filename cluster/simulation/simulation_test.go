@@ -28,9 +28,18 @@
 // the time. Something else fills file systems, those that write in place and those that copy on
 // write, and frees them again.
 //
+// Files: a bit flips in an object, or in any other file of a node, while all copies are there. A
+// node loses its raft log, its node.json or its first directory. Where it cannot repair that by
+// itself, the operator does what the manual says (damage_test.go).
+//
+// Disasters: a majority of the voters is destroyed, often while a survivor's raft log lags, and the
+// cluster is rescued. The lost nodes rejoin or are replaced (rescue_test.go).
+//
 // People: nodes join, are drained, taken back, removed; snapshots are taken and deleted, clones
 // made, written and deleted; VDIs are created and deleted, and rolled back; a VDI is taken from who
-// has it. With half of the seeds, VDIs get another number of copies.
+// has it. With half of the seeds, VDIs get another number of copies. What was deleted
+// or rolled back is brought back from the trash. Some clusters are secure, and some begin at an
+// older level and are raised.
 //
 // Each kind of fault has a line in the table in fault_test.go; -sim.kinds=disk,pause has only
 // those.
@@ -52,7 +61,8 @@
 // is collected; no goroutine is left. At every instant: no lease without being in service
 // and no read answered without a lease (invariant 4), no set resumed while a member serves (R6);
 // each copy in sync has what is committed (invariant 1), is no mixture (R11), and holds the same
-// versions of objects as its primary's where nothing is under way.
+// versions of objects as its primary's where nothing is under way. aftermath_test.go says what must
+// survive a rescue. At the end the offline export equals what clients read (offline_test.go).
 //
 // A seed fixes what is done and when; goroutines still run in any order. A failing seed is printed:
 // replay it with -sim.seed=N, several times with -sim.repeat=N.
@@ -62,6 +72,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -88,6 +99,8 @@ var (
 )
 
 func TestSimulation(t *testing.T) {
+	gc := debug.SetGCPercent(400) // a run holds little, and makes much garbage
+	t.Cleanup(func() { debug.SetGCPercent(gc) })
 	first, n := *simFirst, *simSeeds
 	as := "" // the flags that change what a seed does
 	flag.Visit(func(f *flag.Flag) {
@@ -131,7 +144,9 @@ func simulate(t *testing.T, seed uint64) *tally {
 		w = newSim(t, seed, beginningOf(seed))
 		if w.build() {
 			w.live(*simFaults)
-			w.conclude()
+			if !w.abandoned {
+				w.conclude()
+			}
 		}
 		w.endAll()
 	})
@@ -158,7 +173,6 @@ func (w *sim) build() bool {
 	if r.IntN(3) > 0 { // hardly anything is kept in memory
 		w.tables, w.files, w.checkpoints = 1+r.Int64N(30<<10), 1+r.IntN(3), time.Duration(200+r.IntN(1000))*time.Millisecond
 	}
-	w.twoDisks = r.IntN(3) == 0
 	n := 3 + min(r.IntN(3), r.IntN(3))
 	if r.IntN(10) == 0 {
 		n = 6 + r.IntN(4)
@@ -223,7 +237,7 @@ func (w *sim) format(copies int) bool {
 
 // create makes a VDI; nil when that did not work.
 func (w *sim) create(name string, shared bool) *volume {
-	res, err := w.Try(20*time.Second, &state.Command{CreateVDI: &state.CreateVDI{Name: name, Size: volumeBytes, Shared: shared}})
+	res, err := w.try(&state.Command{CreateVDI: &state.CreateVDI{Name: name, Size: volumeBytes, Shared: shared}})
 	if err != nil {
 		w.event("create %s: %v", name, err)
 		return nil
@@ -242,7 +256,7 @@ func (w *sim) volume(name string, shared bool, vid uint32) *volume {
 		}
 	}
 	v := newVolume(name, shared, func(index uint32) state.GroupID { return place(m.GroupFor(d, index)) })
-	v.family = d.RootGen
+	v.family, v.since, v.gens = d.RootGen, m.Index, map[uint64]bool{d.Gen: true}
 	w.mu.Lock()
 	w.volumes = append(w.volumes, v)
 	w.mu.Unlock()
@@ -263,7 +277,7 @@ func (w *sim) useVolume(v *volume) {
 		w.mu.Unlock()
 		v.users.Add(1)
 		w.wg.Go(func() {
-			defer v.users.Done()
+			defer v.users.Add(-1)
 			s.use(uint64(seed))
 		})
 	}
@@ -274,23 +288,23 @@ func (w *sim) live(n int) {
 	quiet := make(chan struct{})
 	done := make(chan struct{})
 	go func() { defer close(done); w.watch(quiet) }()
-	admin := make(chan struct{})
 	adminSeed := w.rng.Uint64()
 	stopAdmin := make(chan struct{})
-	go func() { defer close(admin); w.administrate(rand.New(rand.NewPCG(adminSeed, 5)), stopAdmin) }()
-	var copies sync.WaitGroup
+	var admins sync.WaitGroup
+	admins.Go(func() {
+		w.repeat(rand.New(rand.NewPCG(adminSeed, 5)), stopAdmin, 2500*time.Millisecond, w.administrate)
+	})
 	if adminSeed%2 == 0 {
-		copies.Go(func() { w.alterCopies(rand.New(rand.NewPCG(adminSeed, 6)), stopAdmin) })
+		admins.Go(func() { w.repeat(rand.New(rand.NewPCG(adminSeed, 6)), stopAdmin, 4*time.Second, w.alterCopies) })
 	}
 	w.pass(time.Second)
 	d := newDriver(w, w.rng)
-	for range n {
+	for w.done.faults.Load() < int64(n) && !w.abandoned {
 		d.fault()
 	}
 	close(stopAdmin)
 	d.heal()
-	<-admin
-	copies.Wait()
+	admins.Wait()
 	close(quiet)
 	<-done
 }
