@@ -58,6 +58,7 @@ type disks struct {
 }
 
 func newDisks(n *Node) *disks {
+	n.stores.rescuer = n.rescuer
 	return &disks{membership: n.membership, life: n.life, log: n.log, stores: n.stores, engine: n.engine, leased: n.Leased, wake: make(chan struct{}, 1)}
 }
 

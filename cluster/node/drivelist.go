@@ -30,6 +30,9 @@ type driveList struct {
 	First   string      `json:"first"`   // the node's first directory
 	Drives  []knownDisk `json:"drives"`
 	Gone    []string    `json:"gone,omitempty"`
+	// Diverged and Unmarked are those of epoch/rescue.json.
+	Diverged bool     `json:"diverged,omitempty"`
+	Unmarked []string `json:"unmarked,omitempty"`
 }
 
 func parseDriveList(b []byte) *driveList {
@@ -57,7 +60,9 @@ func (s *stores) writeDriveList(st *objstore.Store) error {
 			k.Inc = 0 // the map has it, and the list need not change at every start
 		}
 	}
-	list, err := json.Marshal(driveList{Version: 1, Node: self.UUID, Cluster: self.Cluster, First: s.named[0], Drives: self.Disks, Gone: self.Gone})
+	rescued := s.rescuer.file.Load()
+	list, err := json.Marshal(driveList{Version: 1, Node: self.UUID, Cluster: self.Cluster, First: s.named[0], Drives: self.Disks, Gone: self.Gone,
+		Diverged: rescued.Diverged, Unmarked: rescued.Unmarked})
 	if err == nil {
 		err = updateMeta(st, driveListMeta, list)
 	}

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 
@@ -36,15 +35,11 @@ func (s *stores) inherit(m *state.Map, old *state.Node, drives []drive) error {
 	known := h.knownDisks(old, s.named[0])
 	// Unless the old first directory was no drive, the new one becomes one.
 	firstStores := h.list.First == "" || slices.ContainsFunc(h.list.Drives, func(k knownDisk) bool { return k.Dir == h.list.First })
-	diverged := h.diverged(m, old)
-	if diverged {
-		if err := s.markDiverged(known, h.at); err != nil {
-			return err
-		}
+	if err := s.inheritDivergence(h, known, h.diverged(m, old)); err != nil {
+		return err
 	}
-	if diverged || h.list.Node == "" {
-		// Groups may be incomplete or absent although no drive is known to be lost. While a drive
-		// is missing, such groups never pass for whole.
+	if h.list.Node == "" {
+		// A drive may have been lost earlier. While one is missing, no group passes for empty.
 		known = append(known, knownDisk{UUID: newUUID(), Dir: s.named[0], Inc: old.Inc, Lost: true})
 	}
 	known, err := s.prepareFirst(known, m.Cluster, firstStores)
@@ -125,39 +120,23 @@ func (h *inheritance) knownDisks(old *state.Node, first string) []knownDisk {
 
 // diverged reports whether the drives may hold writes of a history that a rescue has given up.
 func (h *inheritance) diverged(m *state.Map, old *state.Node) bool {
-	if h.list.Cluster == m.Cluster || h.list.Cluster == "" && len(m.Rescues) == 0 {
-		return false
-	}
 	r := state.RescueFrom(m.Rescues, h.list.Cluster)
-	return r == nil || !r.Complete && !slices.Contains(r.Survivors, old.ID)
+	return m.MissedRescue(old.ID) && (r == nil || !r.Complete)
 }
 
-// markDiverged marks all copies as mixtures: they shorten a resync, and serve only by force. A
-// drive that cannot be marked now is never used.
-func (s *stores) markDiverged(known []knownDisk, at map[string]string) error {
-	for i := range known {
-		k := &known[i]
-		if k.State == DiskFailed {
-			continue
-		}
-		if at[k.UUID] == "" {
-			k.State, k.Why = DiskFailed, "it may hold writes from before the cluster was rescued"
-			continue
-		}
-		st, err := s.openStore(k.Dir, false)
-		if err != nil {
-			return err
-		}
-		for _, id := range st.Groups() {
-			if err == nil {
-				err = st.Group(id).SetSyncing()
-			}
-		}
-		if err := errors.Join(err, st.SyncWait(), st.Close()); err != nil {
-			return err
+// inheritDivergence has copies of a lost history marked as mixtures, as `sheep cluster rescue
+// --join` does. If the old node had begun with that, the new one continues.
+func (s *stores) inheritDivergence(h *inheritance, known []knownDisk, diverged bool) error {
+	unmarked := h.list.Unmarked
+	if diverged {
+		for _, k := range known {
+			unmarked = append(unmarked, k.UUID)
 		}
 	}
-	return nil
+	if !h.list.Diverged && len(unmarked) == 0 {
+		return nil
+	}
+	return s.rescuer.distrustDrives(unmarked)
 }
 
 // prepareFirst gives an empty first directory a store, and adds it to known. If the directory is

@@ -152,7 +152,8 @@ func setIdentityAside(fsys vfs.FS, first string) error {
 	defer lock.Close()
 	epoch, prefix := filepath.Join(first, epochDir), replacedPrefix+newUUID()[:8]+"."
 	// node.json goes first: without it, no start uses the rest.
-	for _, name := range []string{identityName + metafile.Spare, identityName, keysName + metafile.Spare, keysName, "raft"} {
+	for _, name := range []string{identityName + metafile.Spare, identityName, keysName + metafile.Spare, keysName,
+		rescueName + metafile.Spare, rescueName, "raft"} {
 		err := fsys.Rename(filepath.Join(epoch, name), filepath.Join(epoch, prefix+name))
 		if err == nil {
 			err = fsys.SyncDir(epoch)

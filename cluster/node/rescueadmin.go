@@ -79,6 +79,8 @@ func (r *rescuer) preview(ctx context.Context, forward bool) (rescue.Preview, *r
 // survey replays this node's log, and collects the reports of all nodes of the same history.
 func (r *rescuer) survey(ctx context.Context) (stored *consensus.Stored, reports []rescue.Report, err error) {
 	switch {
+	case r.n.Replacing():
+		return nil, nil, rescue.Refuse(state.Wrong, "node %s is replacing another, and is no member yet: run the command on another survivor", r.n.addr)
 	case r.n.Cluster() == "":
 		return nil, nil, rescue.Refuse(state.Unformatted, "%v", state.ErrUnformatted)
 	case r.n.Leased():

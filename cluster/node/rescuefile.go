@@ -51,7 +51,7 @@ func (r *rescuer) load() error {
 	switch err := metafile.Read(r.dir.fs, name, f); {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
-		return fmt.Errorf("%w: restore the file, or remove this node from the cluster and let it join with empty directories", err)
+		return identityLost(fmt.Errorf("%w: restore the file", err))
 	case f.Format != rescueFormat:
 		return fmt.Errorf("%s has format %d, this program knows %d: %w", name, f.Format, rescueFormat, state.ErrNewer)
 	}

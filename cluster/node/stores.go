@@ -31,7 +31,8 @@ type stores struct {
 	boot    string   // of the machine
 	log     *slog.Logger
 
-	replaceFlag bool // the node was started with Config.Replace
+	replaceFlag bool     // the node was started with Config.Replace
+	rescuer     *rescuer // set by newDisks
 
 	opMu  opMutex              // one change of the list at a time; guards locks
 	locks map[string]io.Closer // of the directories but the node's own
