@@ -50,7 +50,7 @@ var completions = complete.Sources{
 	"vdi import NAME":         {},
 	"vdi snapshot --snapshot": {},
 	"tls NAME":                {},
-	"disk export NAME":        {},
+	"disk export NAME":        complete.Dirs, // it may be another DIR
 
 	"access USER":        complete.Users,
 	"access --user":      complete.Users,

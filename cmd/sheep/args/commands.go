@@ -59,7 +59,7 @@ func Name(c *cli.Command, i int) string {
 	switch names := Names(c); {
 	case i < len(names):
 		return names[i]
-	case strings.HasSuffix(c.ArgsUsage, "..."):
+	case strings.Contains(c.ArgsUsage+" ", "... "): // one of the arguments may be repeated
 		return names[len(names)-1]
 	}
 	return ""
