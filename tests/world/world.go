@@ -33,7 +33,7 @@ type Options struct {
 	// start. Machine.Admin acts as root on that machine, programs and guests as User.
 	Secure bool
 
-	// Trash leaves the trash on. Otherwise Found turns it off, so that deletions reach the collector.
+	// Trash leaves the trash on. Otherwise Found turns it off, so deletions reach the collector.
 	Trash bool
 
 	Seed  uint64 // decides what disks lose when the power is cut
