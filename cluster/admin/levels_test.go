@@ -18,9 +18,10 @@ func TestLevelsOfNodesThatAreDown(t *testing.T) {
 		{"nobody heard of it", nil, 1, "waits for node c:1 (it does not answer: start it, or remove it)"},
 		{"another incarnation was heard of", []NodeLevel{{2, 6, 2}}, 1, "waits for node c:1"},
 		{"it ran the first release", []NodeLevel{{2, 7, 1}}, 1, "waits for node c:1"},
-		{"it ran this release", []NodeLevel{{2, 7, 2}}, 2, "all nodes and clients can do 2"},
+		{"it ran the second release", []NodeLevel{{2, 7, 2}}, 2, "all nodes and clients can do 2"},
+		{"it ran this release", []NodeLevel{{2, 7, 3}}, 3, "all nodes and clients can do 3"},
 	} {
-		l := levelsOf(state.New(), []Node{{ID: 0, Host: "a", Port: 1, Self: answers(2)}, {ID: 1, Host: "b", Port: 1, Self: answers(2, c.heard...)},
+		l := levelsOf(state.New(), []Node{{ID: 0, Host: "a", Port: 1, Self: answers(3)}, {ID: 1, Host: "b", Port: 1, Self: answers(3, c.heard...)},
 			{ID: 2, Host: "c", Port: 1, Incarnation: 7}})
 		if l.Now != 1 || l.Can != c.can || !strings.Contains(l.Words(), c.words) {
 			t.Errorf("%s: %+v: %s", c.name, l, l.Words())
