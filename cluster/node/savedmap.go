@@ -18,13 +18,13 @@ import (
 )
 
 // From level 3 on, a node saves a copy of the cluster map on each of its drives. Objects know
-// neither the names, the sizes nor the parents of their VDIs, and the raft log is on the first drive
-// only. With the copy, package vdi/offline can read any drive that survives. The node itself never
-// reads the copy, because it may be a moment behind the data.
+// neither the names, the sizes nor the parents of their VDIs, and the raft log is on the first
+// drive only. With the copy, package vdi/offline can read any drive that survives. The node itself
+// never reads the copy, because it may be a moment behind the data.
 //
-// The copy is the store's named value "map" (epoch/map), so the store checksums, replaces and scrubs
-// it. The value is a gzip stream (RFC 1952) of what state.WriteMap writes, whose first byte is the
-// format's version. The modification time in the gzip header is the time of saving.
+// The copy is the store's named value "map" (epoch/map), so the store checksums, replaces and
+// scrubs it. The value is a gzip stream (RFC 1952) of what state.WriteMap writes, whose first byte
+// is the format's version. The modification time in the gzip header is the time of saving.
 const savedMapName = "map"
 
 const (
@@ -37,7 +37,8 @@ const (
 	// encoding it takes at most one part in saveMapShare of a processor.
 	saveMapPause = time.Second
 	saveMapShare = 20
-	// saveMapRetry is how often drives without the current map are tried again: new ones, full ones.
+	// saveMapRetry is how often drives without the current map are tried again: new ones, full
+	// ones.
 	saveMapRetry = 10 * time.Second
 )
 
@@ -138,8 +139,8 @@ func (s *mapSaver) write() error {
 }
 
 // ReadSavedMap returns the copy of the cluster map on a stopped node's drive, and the time at which
-// it was saved. The map has no users, keys or sessions. The error is fs.ErrNotExist if the drive has
-// no copy, as in clusters below level 3. A nil fsys is the operating system's file system.
+// it was saved. The map has no users, keys or sessions. The error is fs.ErrNotExist if the drive
+// has no copy, as in clusters below level 3. A nil fsys is the operating system's file system.
 func ReadSavedMap(dir string, fsys vfs.FS) (*state.Map, time.Time, error) {
 	b, err := objstore.ReadMeta(objstore.Config{Dir: dir, FS: readOnly(fsys)}, savedMapName)
 	if err != nil {
@@ -158,8 +159,8 @@ func parseSavedMap(b []byte) (*state.Map, time.Time, error) {
 	return m, at, err
 }
 
-// ReadIncarnations returns the incarnations of its node in which a drive was in use, the newest last
-// (store rule 21). A nil fsys is the operating system's file system.
+// ReadIncarnations returns the incarnations of its node in which a drive was in use, the newest
+// last (store rule 21). A nil fsys is the operating system's file system.
 func ReadIncarnations(dir string, fsys vfs.FS) ([]uint64, error) {
 	b, err := objstore.ReadMeta(objstore.Config{Dir: dir, FS: readOnly(fsys)}, incarnationsMeta)
 	if err != nil {

@@ -2,8 +2,8 @@ package world
 
 import "github.com/sheepdog-go/sheepdog/vdi/offline"
 
-// Offline reads the drives of stopped machines, or of all machines, as `sheep disk export` does. The
-// test fails if they cannot be opened. Close the view before a daemon starts on them.
+// Offline reads the drives of stopped machines, or of all machines, as `sheep disk export` does.
+// The test fails if they cannot be opened. Close the view before a daemon starts on them.
 func (w *World) Offline(machines ...*Machine) *offline.View {
 	w.T.Helper()
 	view, err := w.TryOffline(machines...)
@@ -25,8 +25,8 @@ func (w *World) TryOffline(machines ...*Machine) (*offline.View, error) {
 	return offline.Open(w.Ctx, dirs, w.log("offline"))
 }
 
-// OfflineDirs are the machine's drives for offline.Open. The first has the raft log. A machine whose
-// daemon never ran has none.
+// OfflineDirs are the machine's drives for offline.Open. The first has the raft log. A machine
+// whose daemon never ran has none.
 func (m *Machine) OfflineDirs() (dirs []offline.Dir) {
 	for _, path := range m.Dirs() {
 		if names, _ := m.FS().ReadDir(path); len(names) > 0 {

@@ -61,8 +61,9 @@ func (v *View) rateCopies() {
 		if isAhead {
 			ahead++
 		}
-		// Two kinds of copies are behind the best one, although the map has them in sync: those that
-		// missed a term which the map does not know, and what a move between drives left behind.
+		// Two kinds of copies are behind the best one, although the map has them in sync: those
+		// that missed a term which the map does not know, and what a move between drives left
+		// behind.
 		for i := 1; i < len(list) && list[i].rating == current; i++ {
 			left := func(o replica) bool { return o.drive.sameNode(list[i].drive) && o.last() != list[i].last() }
 			if isAhead && list[i].last().Term < list[0].last().Term || slices.ContainsFunc(list[:i], left) {
@@ -131,9 +132,9 @@ func (v *View) findEmpty() {
 	}
 }
 
-// allDrivesOf returns all drives of a drive's node, or nil unless they are all there and intact. The
-// node's own map has to be there too: by an older one, the node may seem to hold a group that it has
-// given away.
+// allDrivesOf returns all drives of a drive's node, or nil unless they are all there and intact.
+// The node's own map has to be there too: by an older one, the node may seem to hold a group that
+// it has given away.
 func (v *View) allDrivesOf(d *drive) (all []*drive) {
 	i := slices.IndexFunc(v.m.Nodes, func(n *state.Node) bool {
 		return slices.ContainsFunc(n.Disks, func(k state.Disk) bool { return k.UUID == d.id.Disk })

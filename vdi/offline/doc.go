@@ -33,7 +33,8 @@
 // A group of which no drive has a trace is empty only if all drives of an in-sync node are there.
 //
 // Among copies of one rating, the longest log wins (R7). A block that cannot be read comes from the
-// next current or complete copy, or from any copy whose object has the same version (store rule 10).
+// next current or complete copy, or from any copy whose object has the same version (store rule
+// 10).
 //
 // # Layers
 //
@@ -41,8 +42,9 @@
 // may still have layers that the cluster has merged and forgotten since. The older maps on the
 // drives show where these belong (lineage.go).
 //
-// Drives may also have layers that are newer than the map (layers.go). Their place is never guessed,
-// because the data of a snapshot and of a rollback look alike. Options.Layers adds them by hand.
+// Drives may also have layers that are newer than the map (layers.go). Their place is never
+// guessed, because the data of a snapshot and of a rollback look alike. Options.Layers adds them by
+// hand.
 //
 // # Rescued clusters
 //

@@ -46,8 +46,8 @@ type Options struct {
 	// Stale accepts data that may be out of date: stale copies, and a VDI without the layers that
 	// are newer than the map. The image may then mix different times.
 	Stale bool
-	// Holes, if set, makes missing data read as zeros, and is told each such range. It may be called
-	// concurrently. A VDI with stale groups also needs Stale.
+	// Holes, if set, makes missing data read as zeros, and is told each such range. It may be
+	// called concurrently. A VDI with stale groups also needs Stale.
 	Holes func(Gap)
 	// Layers are the vids of layers that the map does not know, to be read as parts of the VDI.
 	Layers []uint32
@@ -74,8 +74,8 @@ type group struct {
 	moved []replica
 }
 
-// Open opens a VDI, or with snap one of its snapshots. Missing groups do not make it fail: they fail
-// the reads that need them, and Health lists them beforehand.
+// Open opens a VDI, or with snap one of its snapshots. Missing groups do not make it fail: they
+// fail the reads that need them, and Health lists them beforehand.
 func (v *View) Open(ctx context.Context, name, snap string, o Options) (*Image, error) {
 	x, err := v.Lookup(name, snap)
 	if err != nil {
@@ -146,8 +146,8 @@ func (o object) read(first int, dst []byte) error {
 	return o.data.Read(o.key, o.chain, first, len(dst)/blockSize, dst, nil, false)
 }
 
-// sources yields the copies that an object may be read from, the best first, or the reasons why they
-// cannot be used. It yields at least once.
+// sources yields the copies that an object may be read from, the best first, or the reasons why
+// they cannot be used. It yields at least once.
 func (im *Image) sources(index uint32) iter.Seq2[object, error] {
 	return func(yield func(object, error) bool) {
 		key := objstore.MakeKey(im.vdi.Root, index)

@@ -17,8 +17,8 @@ type Layer struct {
 	Vid  uint32
 	Gen  uint64 // the map index at which the VDI was created
 	Root uint32 // of its family; 0: all its objects are damaged
-	// Newer means that the VDI was created after the map ends. Otherwise it was deleted and an older
-	// copy still has its data, or a rescue has preserved it (state.Map.Preserved).
+	// Newer means that the VDI was created after the map ends. Otherwise it was deleted and an
+	// older copy still has its data, or a rescue has preserved it (state.Map.Preserved).
 	Newer bool
 	Used  uint64 // bytes
 	End   uint64 // where its last object ends
@@ -90,8 +90,9 @@ func (v *View) newerLayers(x *state.VDI) (list []Layer) {
 	return list
 }
 
-// sizeWith checks the layers that a user adds to a VDI, and returns the VDI's size with them. The map
-// does not know whether the VDI has grown since, so the size covers all objects of newer layers.
+// sizeWith checks the layers that a user adds to a VDI, and returns the VDI's size with them. The
+// map does not know whether the VDI has grown since, so the size covers all objects of newer
+// layers.
 func (v *View) sizeWith(x *state.VDI, vids []uint32) (uint64, error) {
 	size := x.Size
 	for _, vid := range vids {

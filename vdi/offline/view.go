@@ -56,8 +56,8 @@ const (
 )
 
 // Open reads the directories' maps and journals, and locks the directories against daemons until
-// Close. A damaged directory is left out, with a warning. The error is objstore.ErrLocked if a daemon
-// runs on one. log gets the stores' details; it may be nil.
+// Close. A damaged directory is left out, with a warning. The error is objstore.ErrLocked if a
+// daemon runs on one. log gets the stores' details; it may be nil.
 func Open(ctx context.Context, dirs []Dir, log *slog.Logger) (*View, error) {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)

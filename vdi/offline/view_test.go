@@ -20,8 +20,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/vdi/offline"
 )
 
-// TestEachNodeAloneHasEveryFlushedWrite cuts the power right after the last flush, so the writes are
-// only in the journals.
+// TestEachNodeAloneHasEveryFlushedWrite cuts the power right after the last flush, so the writes
+// are only in the journals.
 func TestEachNodeAloneHasEveryFlushedWrite(t *testing.T) {
 	for level := 1; level <= state.NewestLevel; level++ {
 		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
