@@ -28,6 +28,7 @@
 //	epoch/node.json    identity: uuid, cluster, incarnations, disks (dir.go)
 //	epoch/keys.json    in a secure cluster: its key, and the secrets that nodes share (trust.go)
 //	epoch/raft/        raft's log and snapshots
+//	epoch/rescue.json  its part in an unfinished rescue; beside it, applied.json (rescuefile.go)
 //
 // These files have checksums. The node scrubs and repairs them (metadata.go), and compares its
 // cluster map with the other nodes' (compare.go).
@@ -60,6 +61,7 @@
 //	watch      one for each follower of the map (at most watchersMax)
 //	control    one for each request that has to wait (at most controlsMax)
 //	moveGroups moves groups between the node's disks; sees which fail or come back (moves.go)
+//	rescuer.run takes the node through a rescue, and notices one that left it out (rescue.go)
 //	saveMaps   saves the map on every disk when it has changed (savedmap.go)
 //	followTrust, keepTrust  end the connections of removed nodes; keep the keys current
 //
