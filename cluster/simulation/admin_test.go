@@ -68,6 +68,9 @@ func (w *sim) try(cmd *state.Command) (res state.Result, err error) {
 	return res, err
 }
 
+// open are the volumes that clients use.
+func (w *sim) open() []*volume { return slices.DeleteFunc(slices.Clone(w.volumes), (*volume).isClosed) }
+
 // administrate does one of the things that people do with VDIs.
 func (w *sim) administrate(r *rand.Rand) {
 	if !w.Map().AtLevel(state.NewestLevel) && r.IntN(5) == 0 {
@@ -78,7 +81,7 @@ func (w *sim) administrate(r *rand.Rand) {
 		}
 		return
 	}
-	open := slices.DeleteFunc(slices.Clone(w.volumes), (*volume).isClosed)
+	open := w.open()
 	if len(open) == 0 {
 		if v := w.create(fmt.Sprint("v", w.seq.Add(1)), false); v != nil {
 			w.useVolume(v)
@@ -217,11 +220,14 @@ func (w *sim) dropSnapshot(r *rand.Rand) {
 		return
 	}
 	i := r.IntN(len(w.snapshots))
-	s := w.snapshots[i]
-	if s.got == nil && !w.hold(s, 5*time.Second) {
-		return
+	if s := w.snapshots[i]; s.got != nil || w.hold(s, 5*time.Second) {
+		w.deleteSnapshot(i, w.purges(r))
 	}
-	_, err := w.try(&state.Command{DeleteVDI: &state.DeleteVDI{Name: s.v.name, Snap: s.tag, Purge: w.purges(r)}})
+}
+
+func (w *sim) deleteSnapshot(i int, purge bool) {
+	s := w.snapshots[i]
+	_, err := w.try(&state.Command{DeleteVDI: &state.DeleteVDI{Name: s.v.name, Snap: s.tag, Purge: purge}})
 	w.event("delete snapshot %s of %s: %v", s.tag, s.v.name, err)
 	w.snapshots = append(w.snapshots[:i:i], w.snapshots[i+1:]...)
 	w.old = append(w.old, s)

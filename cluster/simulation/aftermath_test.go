@@ -55,6 +55,9 @@ func (w *sim) checkRescued(c *disaster) bool {
 	if r.End.Index < c.known {
 		w.t.Errorf("N1: the rescue continues from index %d, and a survivor had applied %d", r.End.Index, c.known)
 	}
+	if len(r.Layers) > 0 {
+		w.t.Errorf("R27: the survivors have layers that their map does not know: %+v", r.Layers)
+	}
 	if len(r.Survivors) != len(c.survivors) {
 		w.t.Errorf("%s survive, but the rescue continues with nodes %v", hosts(c.survivors), r.Survivors)
 	}

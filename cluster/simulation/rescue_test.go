@@ -4,9 +4,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cmd/sheep/daemon"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -27,6 +29,9 @@ func (d *driver) rescue() {
 		return
 	}
 	first := d.machine()
+	if n := first.Node(); n != nil && n.IsLeader() { // whose log holds everybody back
+		first = d.machine()
+	}
 	if _, serves := first.Serves(); !serves {
 		return
 	}
@@ -53,28 +58,58 @@ func (d *driver) rescue() {
 	w.withoutAdministrators(func() { d.recoverFrom(c) })
 }
 
-// holdBack lets a node's raft log hang for some seconds, in which administrators are busy. The hang
-// often begins while a snapshot is being taken, so that the node misses its freeze.
+// holdBack lets a node's raft log hang for up to some seconds, in which administrators are busy.
+// Mostly the hang begins before the freeze of a snapshot, so that new writes go to a layer that the
+// node does not know, or before the deletion of one, whose layer is then merged.
 func (d *driver) holdBack(m *machine) (release func()) {
 	w, n := d.w, m.Node()
-	w.busy.Store(true)
-	defer w.busy.Store(false)
-	w.pass(2 * time.Second)
-	if d.r.IntN(2) == 0 {
-		sub := n.Subscribe()
-		closing := func(v *state.VDI) bool { return v.State == state.Closing }
-		for end := time.Now().Add(3 * time.Second); time.Now().Before(end) && !slices.ContainsFunc(n.Map().VDIs, closing); {
-			select {
-			case <-sub.C:
-			case <-time.After(time.Until(end)):
+	hang := sync.OnceFunc(func() {
+		w.event("the raft log of %s hangs behind index %d", m.Host, n.Map().Index)
+		release = m.Log().Hang()
+	})
+	w.withoutAdministrators(func() {
+		open := w.open()
+		if len(open) == 0 {
+			return
+		}
+		switch v, k := open[d.r.IntN(len(open))], d.r.IntN(5); {
+		case k < 2:
+			stop := whenClosing(n, hang)
+			w.takeSnapshot(v)
+			stop()
+		case k < 4:
+			w.takeSnapshot(v)
+			w.pass(time.Second)
+			if last := len(w.snapshots) - 1; last >= 0 && w.hold(w.snapshots[last], 5*time.Second) {
+				hang()
+				w.deleteSnapshot(last, true)
 			}
 		}
-		sub.Cancel()
-	}
-	w.event("the raft log of %s hangs behind index %d", m.Host, n.Map().Index)
-	release = m.Log().Hang()
+	})
+	hang()
+	w.busy.Store(true)
 	w.pass([]time.Duration{time.Second, 2 * time.Second, 5 * time.Second}[d.r.IntN(3)])
+	w.busy.Store(false)
 	return release
+}
+
+// whenClosing calls f as soon as a node's map shows that a snapshot is being taken, unless stop is
+// called before.
+func whenClosing(n *daemon.Node, f func()) (stop func()) {
+	sub, stopped := n.Subscribe(), make(chan struct{})
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		defer sub.Cancel()
+		for !slices.ContainsFunc(n.Map().VDIs, func(v *state.VDI) bool { return v.State == state.Closing }) {
+			select {
+			case <-sub.C:
+			case <-stopped:
+				return
+			}
+		}
+		f()
+	})
+	return func() { close(stopped); wg.Wait() }
 }
 
 // divide chooses survivors that have no majority, by any node's list of voters. No machine is lost
