@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"time"
 )
@@ -32,6 +33,7 @@ type checkpoint struct {
 	groups     []cutGroup
 	dropped    []droppedGroup // whose drop it takes
 	plans      []*plan
+	progress   *progress
 	written    int  // how many of the plans are
 	blocksLost bool // it found journaled blocks that are bad
 }
@@ -55,11 +57,16 @@ func (c *checkpointer) try() error {
 	p := &checkpoint{s: s, number: c.next, began: time.Now(), complete: c.catalog.isFull() || c.rotten.Swap(false)}
 	c.next++
 	c.complete.Store(p.complete)
+	superseded := s.space.superseded.Load()
+	room, _ := s.journal.roomLeft(s.Space())
 	p.cut = s.journal.beginCut(p.number)
+	p.progress = &progress{cut: p.cut, began: p.began, budget: min(room, s.cfg.JournalBytesMax/2)}
 	c.large.Store(0)
 	p.takeGroups()
 	s.journal.endCut()
 	c.cut.Store(uint64(p.cut))
+	c.progress.Store(p.progress)
+	defer c.progress.Store(nil)
 
 	if err := p.write(); err != nil {
 		p.abort()
@@ -73,6 +80,10 @@ func (c *checkpointer) try() error {
 	s.journal.retire(p.cut)
 	s.cacheShrink(nil)
 	s.spaceChanged()
+	s.space.superseded.Add(-superseded)
+	if p.progress.limiting.Load() {
+		c.wantNow()
+	}
 	s.counters.checkpoints.Add(1)
 	s.counters.checkpointTime.Add(int64(time.Since(p.began)))
 	return nil
@@ -92,6 +103,9 @@ func (c *checkpoint) takeGroups() {
 		}
 		if g.cutState != nil || g.cutObjects != nil {
 			c.groups = append(c.groups, cutGroup{g, g.cutState, g.cutObjects})
+			for _, o := range g.cutObjects {
+				c.progress.total += int64(o.t.unplaced) + workTables + workFinish
+			}
 			g.cutState, g.cutObjects = nil, nil
 		}
 		g.mu.Unlock()
@@ -132,9 +146,9 @@ func (c *checkpoint) write() error {
 	return c.s.withReserve(c.commit)
 }
 
-// A wave is what a checkpoint has written and not yet synced. It is bounded so
-// that a flush beside it never waits for a flood (rule 6), and smaller where
-// there is time to rest behind it.
+// A wave is what a checkpoint has written and not yet synced. It is bounded, in bytes and by the
+// drive's speed, so that a flush beside it never waits for a flood (rules 6 and 22). It is smaller
+// where there is time to rest behind it.
 const (
 	waveBytes  = 16 << 20
 	aheadBytes = 4 << 20
@@ -153,18 +167,47 @@ func (c *checkpoint) waveMax() int {
 	return waveBytes
 }
 
+// waveRequestsMax bounds a wave by the drive's speed.
+func (c *checkpoint) waveRequestsMax() int64 {
+	if c.s.disk.phase.Load() == diskSettling || broken("wavesByBytes") {
+		return math.MaxInt64
+	}
+	return c.s.checkpoints.speed.batch.Load()
+}
+
 // writeWave writes and syncs one wave of what is left.
 func (c *checkpoint) writeWave() error {
 	var wave []*plan
-	for bytes, most := 0, c.waveMax(); c.written < len(c.plans) && bytes < most && len(wave) < max(1, c.s.cfg.OpenFilesMax/2); c.written++ {
+	var requests int64
+	bytesMax, filesMax := c.waveMax(), max(1, c.s.cfg.OpenFilesMax/2)
+	for bytes := 0; c.written < len(c.plans) && bytes < bytesMax && len(wave) < filesMax && requests < c.waveRequestsMax(); c.written++ {
 		p := c.plans[c.written]
 		if err := c.s.withReserve(func() error { return p.write(c) }); err != nil {
 			return err
 		}
 		wave = append(wave, p)
 		bytes += p.bytes()
+		requests += p.requests
+		c.progress.done.Add(workTables)
 	}
-	return c.s.syncPlans(wave)
+	began := time.Now()
+	err := c.s.syncPlans(wave)
+	c.s.checkpoints.speed.measured(requests, time.Since(began))
+	return err
+}
+
+// syncPart syncs what a plan has written so far, if that alone is a wave.
+func (c *checkpoint) syncPart(p *plan) error {
+	if p.requests < c.waveRequestsMax() {
+		return nil
+	}
+	began := time.Now()
+	if err := p.file.sync(false); err != nil {
+		return c.s.disk.fail("sync checkpoint", err)
+	}
+	c.s.checkpoints.speed.measured(p.requests, time.Since(began))
+	p.requests = 0
+	return nil
 }
 
 // syncPlans makes a wave durable and lets go of its files.
@@ -266,6 +309,7 @@ func (c *checkpoint) finish() {
 			s.punch(p.o, punch)
 		}
 		p.snap.free()
+		c.progress.done.Add(workFinish)
 	}
 }
 

@@ -18,6 +18,9 @@ type checkpointer struct {
 	doneCut pos        // and its cut
 	catalog catalog    // what they commit
 	buf     planBuffer // for what they write
+	speed   *speed     // of their waves
+
+	progress atomic.Pointer[progress] // of the one under way; nil: there is none
 
 	cut      atomic.Uint64 // pos of the last cut, also of one that is not durable yet
 	complete atomic.Bool   // the one under way writes the catalog anew
@@ -34,7 +37,7 @@ type checkpointer struct {
 func newCheckpointer(s *Store) *checkpointer {
 	return &checkpointer{
 		s: s, running: newIOMutex(), catalog: catalog{fs: s.fs, dir: s.cfg.Dir, disk: s.disk},
-		wake: make(chan struct{}, 1), hurry: make(chan struct{}, 1),
+		wake: make(chan struct{}, 1), hurry: make(chan struct{}, 1), speed: newSpeed(),
 	}
 }
 
@@ -46,6 +49,16 @@ func (c *checkpointer) wantNow() {
 	c.atOnce.Store(true)
 	poke(c.hurry)
 	poke(c.wake)
+}
+
+// hasten has the running checkpoint finish without rests, or one made at once if none is running.
+func (c *checkpointer) hasten() {
+	if run := c.progress.Load(); run != nil {
+		run.awaited.Store(true)
+		poke(c.hurry)
+		return
+	}
+	c.wantNow()
 }
 
 // objectChanged counts an object that the next checkpoint takes.

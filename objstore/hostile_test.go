@@ -668,6 +668,7 @@ func TestRule2ObjectComesBack(t *testing.T) {
 // descriptor still knows.
 func TestRule8ErrorBehindSyncFS(t *testing.T) {
 	sim, _, s := simStore(t, func(c *Config) { c.OpenFilesMax = 100 })
+	s.sync.speed.set(time.Microsecond) // on a slow drive the store would sync before the test does
 	g := s.Group(1)
 	for i := range syncfsFrom + 5 {
 		stage(t, g, Entry{Kind: KindWrite, Key: MakeKey(1, uint32(i)), Vid: 1, Gen: 1, Data: fill(1, 8)})

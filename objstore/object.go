@@ -46,6 +46,7 @@ type objFile struct {
 
 	// bytes written that the write-behind was not told of; guarded by the syncer's mu
 	notStarted int64
+	nextSlot   uint32 // behind the last large write; guarded by the syncer's mu
 }
 
 // tables is the part of an object that is in memory only when needed.
@@ -172,6 +173,7 @@ func (o *object) set(v *table, block int, c cell, p pos) {
 			return
 		}
 		o.t.slots.supersede(old.value(), p)
+		o.g.s.space.superseded.Add(1)
 	}
 }
 

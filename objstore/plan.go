@@ -8,6 +8,8 @@ type plan struct {
 	snap  *snapshot
 	moved []moved
 	file  *objFile // held
+
+	requests int64 // written and not synced, in the unit of speed
 }
 
 // moved is a run of journaled blocks and the slots they are copied to.
@@ -91,10 +93,17 @@ func (p *plan) write(c *checkpoint) error {
 		p.noteDamage()
 	}
 	for i := range p.moved {
-		if err := p.moveBlocks(c, &p.moved[i]); err != nil {
+		m := &p.moved[i]
+		if err := p.moveBlocks(c, m); err != nil {
+			return err
+		}
+		c.progress.done.Add(int64(m.run.n))
+		p.requests += 1 + int64(m.run.n)*BlockSize/requestBytes
+		if err := c.syncPart(p); err != nil {
 			return err
 		}
 	}
+	p.requests += int64(len(snap.tables)+len(snap.marks)) + 1 // one for the inode
 	buf := s.checkpoints.buf.table[:]
 	head := tableHead{key: p.o.key, birth: p.o.fileBirth(), checkpoint: c.number}
 	for i := range snap.tables {

@@ -22,7 +22,7 @@ var plantedRuns = flag.Int("planted.runs", 500, "model runs per planted bug")
 // is made for it where the model cannot find it. The model's own runs find the
 // others.
 //
-// What a store alone cannot break of rules 1 to 21 lies above it: of rule 13
+// What a store alone cannot break of rules 1 to 23 lies above it: of rule 13
 // that the primary decides, of 16 that a replica catches up on merges, of 17
 // how long a tombstone stays, of 19 who gives numbers, and all of 21.
 var plantedBugs = []struct {
@@ -68,6 +68,9 @@ var plantedBugs = []struct {
 	{"usageMerge", "18", "a merge moves no counters", "", nil},
 	{"nothingPromised", "19", "the journal is not counted as used", "it never fills a disk", func(uint64) error { return fullOnce() }},
 	{"reserveKept", "20", "the reserve is not given up", "it never fills a disk", func(uint64) error { return reserveOnce() }},
+	{"noPressure", "22", "writers are not told to slow down", "it writes nothing beside a checkpoint", pressureOnce},
+	{"wavesByBytes", "22", "waves ignore the drive's speed", "it counts no requests", wavesOnce},
+	{"fullTooEarly", "23", "writes do not wait for room", "it never fills a disk", roomComesOnce},
 	{"oddKept", "9", "a journal with a hole goes on", "", nil},
 	{"endUnknown", "9", "dropped records come back in a later life", "each of its syncs succeeds", func(uint64) error { return droppedOnce() }},
 	{"priorLife", "1, 9", "a killed process's writes count as durable", "", nil},

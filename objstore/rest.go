@@ -10,6 +10,9 @@ func (c *checkpoint) isAhead() bool {
 	if all.waiting.Load() > 0 || all.atOnce.Load() || s.journal.full() || s.Space().NearFull {
 		return false
 	}
+	if c.progress.awaited.Load() || c.progress.excess(s.journal.sinceCut(c.cut)) > 0 {
+		return false
+	}
 	room := (s.cfg.JournalBytesMax - s.cfg.CheckpointBytes) / 2
 	return float64(c.written)/float64(len(c.plans)) > max(
 		time.Since(c.began).Seconds()/s.cfg.CheckpointInterval.Seconds(),

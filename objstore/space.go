@@ -23,8 +23,21 @@ type Space struct {
 	// the journal may still grow by.
 	Free       int64
 	InodesFree int64 // -1 where they are not counted
-	Full       bool  // writes fail with ENOSPC
-	NearFull   bool
+	// Full says that writes fail with ENOSPC, and that a checkpoint did not or cannot help.
+	Full     bool
+	NearFull bool
+
+	// What a checkpoint may add to Free and InodesFree, at most: the part of the promises that it
+	// does not need, and the slots of blocks that were overwritten or freed.
+	coming, inodesComing int64
+}
+
+// short says that there is no room for a write now.
+func (s Space) short() bool { return s.Free < objectCost || s.InodesFree == 0 }
+
+// roomComes says that there is no room for a write now, and that a checkpoint may bring some.
+func (s Space) roomComes() bool {
+	return s.short() && s.Free+s.coming >= objectCost && s.InodesFree+s.inodesComing != 0
 }
 
 // NearFullBelow is the value of Free below which the drive is nearly full.
@@ -41,6 +54,7 @@ type space struct {
 
 	spent       atomic.Int64 // bytes of large writes since
 	unplaced    atomic.Int64 // journaled blocks that have no slot yet
+	superseded  atomic.Int64 // slots that the next checkpoints free
 	reserveHeld atomic.Bool
 }
 
@@ -76,18 +90,26 @@ func (s *Store) Space() Space {
 	if st.Total == 0 { // it never told: writes will find out
 		return Space{Free: math.MaxInt64, InodesFree: -1}
 	}
-	promised := s.space.unplaced.Load()*BlockSize + s.checkpoints.objects.Load()*objectCost + s.journal.growth() + s.reserveMissing() +
+	objects := s.checkpoints.objects.Load()
+	promised := s.space.unplaced.Load()*BlockSize + objects*objectCost + s.journal.growth() + s.reserveMissing() +
 		freeKept + sp.spent.Load()
 	if broken("nothingPromised") {
 		promised = 0
 	}
 	v := Space{Total: st.Total, Used: st.Total - st.Free, Free: max(0, st.Free-promised), InodesFree: -1}
 	if st.Inodes > 0 {
-		v.InodesFree = max(0, st.InodesFree-s.checkpoints.objects.Load()-sp.dirs-inodesKept)
+		v.InodesFree = max(0, st.InodesFree-objects-sp.dirs-inodesKept)
 	}
-	v.Full = v.Free < objectCost || v.InodesFree == 0
-	v.NearFull = v.Full || v.Free < v.NearFullBelow() || st.Inodes > 0 && v.InodesFree < st.Inodes/nearFullPart
-	if (v.Full || v.Free < min(nearFullMin/2, st.Total/8)) && now.Sub(sp.kicked) >= fullCheckpoint {
+	if !s.disk.stuck.Load() && !broken("fullTooEarly") {
+		v.coming = max(0, st.Free-promised+objects*objectCost+sp.superseded.Load()*BlockSize) - v.Free
+		if st.Inodes > 0 {
+			v.inodesComing = max(0, st.InodesFree-sp.dirs-inodesKept) - v.InodesFree
+		}
+	}
+	// A full drive stays full until there is room. Otherwise every trim would end that state.
+	v.Full = v.short() && (!v.roomComes() || s.disk.full.Load())
+	v.NearFull = v.short() || v.Free < v.NearFullBelow() || st.Inodes > 0 && v.InodesFree < st.Inodes/nearFullPart
+	if (v.short() || v.Free < max(v.coming, min(nearFullMin/2, st.Total/8))) && now.Sub(sp.kicked) >= fullCheckpoint {
 		sp.kicked = now
 		s.checkpoints.wantNow()
 	}
@@ -98,9 +120,28 @@ func (s *Store) Space() Space {
 	return v
 }
 
-// refuseWhenFull is asked before every write.
-func (s *Store) refuseWhenFull() error {
-	if s.Space().Full {
+// MakeRoom reports whether a checkpoint may add to Space.Free so that it is at least n. If so, it
+// requests that checkpoint, and does not wait for it.
+func (s *Store) MakeRoom(n int64) bool {
+	v := s.Space()
+	may := (v.coming > 0 || v.roomComes()) && v.Free+v.coming >= n && v.InodesFree+v.inodesComing != 0
+	if may {
+		s.checkpoints.hasten()
+	}
+	return may
+}
+
+// waitSpace returns nil if there is room for a write. Where a checkpoint may bring the room, it
+// waits for one (rule 23).
+func (s *Store) waitSpace() error {
+	v := s.Space()
+	if v.roomComes() {
+		if err := s.checkpoints.makeSoon(); err != nil {
+			return err
+		}
+		v = s.Space()
+	}
+	if v.short() {
 		return syscall.ENOSPC
 	}
 	return nil

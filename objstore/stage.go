@@ -9,7 +9,8 @@ import (
 // Stage takes the next entry of the group: it joins the journal's pending
 // batch, and reads see it at once. A large write's data go to the object's
 // file first. Neither e nor what it points to is kept. At a bound (journal,
-// unsynced bytes) Stage waits; on an error nothing was staged.
+// unsynced bytes, space that a checkpoint will return) Stage waits; see Pressure for how to avoid
+// that. On an error nothing was staged.
 func (g *Group) Stage(e *Entry) error {
 	if err := e.Validate(); err != nil {
 		return err
@@ -45,12 +46,8 @@ func (g *Group) admit(e *Entry) error {
 	if err := s.Err(); err != nil {
 		return err
 	}
-	if e.Kind.creates() {
-		err := s.refuseWhenFull()
-		if err != nil && e.Kind == KindZero && g.hasVersion(e.Key, e.Vid) {
-			err = nil
-		}
-		if err != nil {
+	if e.Kind.creates() && s.Space().short() && !(e.Kind == KindZero && g.hasVersion(e.Key, e.Vid)) {
+		if err := s.waitSpace(); err != nil {
 			return fmt.Errorf("entry %v: %v to object %v: %w", e.Number, e.Kind, e.Key, err)
 		}
 	}
@@ -245,6 +242,7 @@ func (s *Store) writeSlots(o *object, runs, old []slotRun, data []byte) error {
 	if err := s.writeRuns(f, runs, data); err != nil {
 		return err
 	}
+	s.sync.countSeeks(f, runs)
 	s.written(f, int64(len(data)))
 	return nil
 }

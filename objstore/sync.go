@@ -32,6 +32,10 @@ type syncer struct {
 	syncingBytes int64      // bytes the round under way covers
 	changed      *sync.Cond // dirty shrank, or the disk failed
 
+	seeks           int64  // writes among dirty that did not continue the previous one
+	syncingRequests int64  // what the round under way covers, in the unit of speed
+	speed           *speed // of rounds
+
 	round ioMutex // one round at a time
 	role  chan struct{}
 }
@@ -40,6 +44,7 @@ func newSyncer() *syncer {
 	y := &syncer{
 		files: map[*objFile]struct{}{}, dirs: map[string]struct{}{}, round: newIOMutex(),
 		role: make(chan struct{}, 1), behind: writeBehind{wake: make(chan struct{}, 1)},
+		speed: newSpeed(),
 	}
 	y.changed = sync.NewCond(&y.mu)
 	return y
@@ -238,14 +243,18 @@ func (s *Store) syncNow() error {
 	if len(y.dirs) > 0 {
 		dirSet, y.dirs = y.dirs, map[string]struct{}{}
 	}
+	requests := y.requests()
 	y.syncingBytes, y.dirty, y.syncingDirs = y.dirty, 0, dirSet
+	y.syncingRequests, y.seeks = requests, 0
 	y.mu.Unlock()
 
 	syncFiles := fileSet
 	if broken("flushJournal") {
 		syncFiles = nil
 	}
+	began := time.Now()
 	err := s.syncSet(s.journal.takeUnsynced(), syncFiles, dirSet)
+	y.speed.measured(requests, time.Since(began))
 	if err != nil && !broken("syncRetried") {
 		// before the files are let go: a descriptor opened after that is told nothing
 		err = s.disk.fail("sync", err)
@@ -254,7 +263,7 @@ func (s *Store) syncNow() error {
 		f.release()
 	}
 	y.mu.Lock()
-	y.syncingBytes, y.syncingDirs = 0, nil
+	y.syncingBytes, y.syncingRequests, y.syncingDirs = 0, 0, nil
 	y.changed.Broadcast()
 	y.mu.Unlock()
 	if err != nil {
@@ -368,13 +377,28 @@ func (s *Store) namesChanged(dir string) {
 	s.sync.mu.Unlock()
 }
 
-// addDirty counts bytes that a flush would have to wait for; from half the
-// bound on they are synced without anybody asking.
+// countSeeks notes which of the runs that were written to a file do not continue its last write.
+func (y *syncer) countSeeks(f *objFile, runs []slotRun) {
+	y.mu.Lock()
+	defer y.mu.Unlock()
+	for _, r := range runs {
+		if r.slot != f.nextSlot {
+			y.seeks++
+		}
+		f.nextSlot = r.slot + r.n
+	}
+}
+
+// requests is what the next round has to sync, in the unit of speed. mu is held.
+func (y *syncer) requests() int64 { return y.seeks + y.dirty/requestBytes }
+
+// addDirty counts bytes that a flush would have to wait for. They are synced without a flush once
+// they reach half of DirtyBytesMax, or half of what the drive can sync in a batch.
 func (s *Store) addDirty(n int64) {
 	y := s.sync
 	y.mu.Lock()
 	y.dirty += n
-	if y.dirty > s.cfg.DirtyBytesMax/2 {
+	if y.dirty > s.cfg.DirtyBytesMax/2 || y.requests() > max(batchMin, y.speed.batch.Load()/2) {
 		s.wantRound()
 	}
 	y.mu.Unlock()

@@ -127,7 +127,10 @@ func (w *Wait) reason() string {
 	case "resync":
 		return "what they change is being copied to another node"
 	case "disk":
-		return "a disk of " + w.Node + " is busy or hangs"
+		if len(w.Nodes) == 0 {
+			who = w.Node
+		}
+		return "a disk of " + who + " is busy or hangs"
 	case "lease":
 		return "" + w.Node + " has no lease"
 	case "primary":

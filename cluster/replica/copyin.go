@@ -35,7 +35,7 @@ func (g *group) syncStart(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		pos := g.where()
 		// it may have every entry, and still need objects
 		pos.Lost = pos.Lost || g.local.data.Damaged()
-		g.deny(c, f, wire.StatusOK, pos.Append(nil), b)
+		g.tellPosition(c, f, pos, b)
 		return
 	}
 	nums := wire.ParseNumbers(f.Meta)

@@ -21,7 +21,7 @@ const roomFresh = 100 * time.Millisecond
 // credit is what we promise for this group. mu is held.
 func (g *group) credit() wire.Credit {
 	sp := g.local.store.Space()
-	if sp.Full { // also where bytes are left, and inodes are not
+	if sp.Full || sp.InodesFree == 0 { // also where bytes are left, and inodes are not
 		sp.Free = 0
 	}
 	return wire.Credit{Bytes: uint64(sp.Free), Disk: g.e.disks.number(g.local.store)}
@@ -41,17 +41,27 @@ func (d *disks) number(s *objstore.Store) uint32 {
 	return n.(uint32)
 }
 
+// peerDrive is what another node reported last about one of its drives.
+type peerDrive struct {
+	bytes atomic.Uint64 // that it can still take
+
+	// See pressure.go.
+	roomComes atomic.Bool
+	wait      atomic.Bool
+	until     atomic.Int64 // writes are held back until then, as time since start; 0: they are not
+}
+
 // takeCredit notes a promise. All groups on that disk share what it returns, which always holds the
 // newest promise.
-func (p *peer) takeCredit(c wire.Credit) *atomic.Uint64 {
+func (p *peer) takeCredit(c wire.Credit) *peerDrive {
 	p.mu.Lock()
 	room := p.credits[c.Disk]
 	if room == nil {
-		room = new(atomic.Uint64)
+		room = new(peerDrive)
 		p.credits[c.Disk] = room
 	}
 	p.mu.Unlock()
-	room.Store(c.Bytes)
+	room.bytes.Store(c.Bytes)
 	return room
 }
 
@@ -74,6 +84,7 @@ func (l *leading) askRoom(m *member) {
 			m.asking = false
 			if a != nil && a.Status == wire.StatusOK && pos.Parse(a.Meta) == nil {
 				m.room, m.asked = m.p.takeCredit(pos.Credit), time.Now()
+				m.room.takePressure(&a.Header)
 				l.rerun(b)
 			}
 		}

@@ -45,7 +45,7 @@
 //	takeover.go    a new primary                       insync.go     changes of sets
 //	clients.go     requests of other processes         suspect.go    replicas that may have to leave
 //	handle.go      what a request may do               park.go       requests that wait
-//	waits.go       what they wait for
+//	waits.go       what they wait for                  pressure.go   drives that do not keep up
 //	write.go  read.go  ownread.go  flush.go  vacant.go requests
 //	peer.go        connections to replicas             credit.go     space
 //	resyncer.go    who is brought up to date, when     pace.go       how fast that goes

@@ -25,6 +25,7 @@ const (
 	parkCopying
 	parkMoving
 	parkSealed
+	parkHeld
 )
 
 // submit runs a request from now or later.
@@ -62,7 +63,7 @@ func (l *leading) handle(r *wire.Request, v *view, b *wire.Batch) {
 		case wire.KindExtents:
 			l.extents(r, v, b)
 		case wire.KindWrite:
-			if !l.doneBefore(r, b) {
+			if !l.doneBefore(r, b) && !l.holdBack(r, b) {
 				l.write(r, v, b)
 			}
 		case wire.KindZero, wire.KindTrim:
@@ -134,6 +135,8 @@ func (l *leading) judge(r *wire.Request, v *view) (verdict, wire.Status) {
 		return parkCopying, 0
 	case l.local.paused():
 		return parkMoving, 0
+	case l.hold.active && r.Kind == wire.KindWrite:
+		return parkHeld, 0
 	}
 	return proceed, 0
 }

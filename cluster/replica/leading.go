@@ -25,6 +25,7 @@ type leading struct {
 	askedSkipped time.Time // when skipped members were asked last (skipped.go)
 
 	waiting
+	hold     hold                 // of writes, for drives that do not keep up (pressure.go)
 	pauses   map[objstore.Key]int // of writes to objects (pause.go)
 	repairs  repairs
 	flushes  flushState
@@ -256,6 +257,7 @@ func (l *leading) tick(now time.Time, seldom bool, b *wire.Batch) {
 	if broken("R10") {
 		l.advance(b)
 	}
+	l.releaseHold(now, b)
 	if l.leaseOut || len(l.parked) > 0 || len(l.reads) > 0 {
 		l.advance(b)
 		l.rerun(b)

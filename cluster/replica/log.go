@@ -21,12 +21,15 @@ type log struct {
 	journaled uint64   // in our journal's file
 	commit    uint64   // known to be on every in-sync replica
 	tail      []*entry // up to last, oldest first
+
+	restarts uint64 // how often numbers may have been taken back
 }
 
 // restart has the log go on behind lsn, with nothing that is not committed.
 func (l *log) restart(lsn uint64) {
 	l.release(len(l.tail))
 	l.last, l.journaled, l.commit = lsn, lsn, 0
+	l.restarts++
 }
 
 // endAt moves the end to where the store has it.
@@ -35,6 +38,7 @@ func (l *log) endAt(lsn uint64) {
 		l.journaled = lsn
 	}
 	l.last, l.journaled = lsn, min(l.journaled, lsn)
+	l.restarts++
 }
 
 // add takes the next entry, which is staged.

@@ -19,8 +19,8 @@ type member struct {
 
 	mapIndex atomic.Uint64 // its map is known to have reached this (mapcheck.go)
 
-	room   *atomic.Uint64 // what its disk can still take; nil: not heard of
-	asked  time.Time      // when it last answered a question for that
+	room   *peerDrive // what its disk can still take; nil: not heard of
+	asked  time.Time  // when it last answered a question for that
 	asking bool
 }
 

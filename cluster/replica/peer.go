@@ -32,8 +32,8 @@ type peer struct {
 	dialing bool
 	closed  bool
 	tried   time.Time
-	// by disk: bytes it can still take, as it said last (store rule 19)
-	credits map[uint32]*atomic.Uint64
+	// by disk: its room and its pressure, as it said last (store rules 19 and 22)
+	credits map[uint32]*peerDrive
 	calls   *wire.Calls // on conn
 }
 
@@ -57,7 +57,7 @@ func (e *Engine) peer(id state.NodeID) *peer {
 	defer e.peers.mu.Unlock()
 	p := e.peers.nodes[id]
 	if p == nil {
-		p = &peer{e: e, node: id, calls: new(wire.Calls), credits: map[uint32]*atomic.Uint64{}}
+		p = &peer{e: e, node: id, calls: new(wire.Calls), credits: map[uint32]*peerDrive{}}
 		if e.peers.nodes == nil {
 			e.peers.nodes = map[state.NodeID]*peer{}
 		}
@@ -204,6 +204,7 @@ func (p *peer) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		credit, list, err := wire.ParseAcks(f.Meta)
 		if err == nil {
 			room := p.takeCredit(credit)
+			room.takePressure(&f.Header)
 			err = wire.EachGroupPos(list, func(pos wire.GroupPos) {
 				p.e.group(state.GroupID(pos.Group)).acked(p, f.From, pos, room, b)
 			})

@@ -127,8 +127,7 @@ func (g *group) append(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	switch lsn := en.Number.LSN; {
 	case lsn <= g.log.last: // again
 		en.free()
-		b.Journal(g.local.store)
-		b.Finish(g, g.log.last)
+		g.journal(g.log.last, b)
 		if g.log.journaled == g.log.last {
 			g.ack(b)
 		}
@@ -151,8 +150,7 @@ func (g *group) append(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		en.change, en.part, en.basis = m.Once, m.Part, m.Basis
 		g.done.note(en.change, en.part, lsn)
 		g.log.add(en)
-		b.Journal(g.local.store)
-		b.Finish(g, lsn)
+		g.journal(lsn, b)
 	}
 	g.learnCommit(m.Commit)
 }
@@ -196,9 +194,11 @@ func (g *group) ack(b *wire.Batch) {
 		return
 	}
 	var buf [12 + 20]byte
-	meta := wire.AppendAcks(buf[:0], g.credit())
+	credit := g.credit()
+	meta := wire.AppendAcks(buf[:0], credit)
 	pos := wire.GroupPos{Group: uint32(g.id), Term: f.term, LSN: g.log.journaled}
 	h := wire.Header{Kind: wire.KindAcks, Group: uint32(g.id), Term: f.term, From: g.e.self().Inc}
+	g.reportPressure(&h, credit)
 	f.conn.Send(&h, pos.Append(meta), nil, nil)
 	b.Flush(f.conn)
 }

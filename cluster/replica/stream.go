@@ -3,7 +3,6 @@ package replica
 import (
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -94,7 +93,7 @@ func (l *leading) send(m *member, en *entry, b *wire.Batch) {
 }
 
 // acked notes what a replica has, and commits what that allows.
-func (g *group) acked(p *peer, inc uint64, pos wire.GroupPos, room *atomic.Uint64, b *wire.Batch) {
+func (g *group) acked(p *peer, inc uint64, pos wire.GroupPos, room *peerDrive, b *wire.Batch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	l := g.leading

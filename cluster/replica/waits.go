@@ -108,6 +108,8 @@ func (l *leading) eachWaiting(f func(*wire.Request, wire.Wait)) {
 		what, _ := l.judge(r, l.e.inUse.view())
 		if why, ok := reasons[what]; ok {
 			f(r, wire.Wait{For: why, Nodes: l.missing(why)})
+		} else if what == parkHeld {
+			f(r, l.heldFor())
 		}
 	}
 	if len(l.log.tail) > 0 {

@@ -266,11 +266,10 @@ func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
 	if ahead {
 		l.flushes.begin(l, l.log.last, b)
 	}
-	b.Journal(l.local.store)
+	l.journal(l.log.last, b)
 	if l.local.store.Large(len(en.Data)) {
 		b.Behind(l.local.store)
 	}
-	b.Finish(l.group, l.log.last)
 	return nil
 }
 
@@ -293,13 +292,14 @@ func (l *leading) hasRoom(en *entry) (err error) {
 		return nil // frees, trims and merges go on when the disk is full
 	}
 	for _, m := range l.members {
-		if !m.inSync() || m.room == nil || m.room.Load() >= need {
+		if !m.inSync() || m.room == nil || m.room.bytes.Load() >= need {
 			continue
 		}
-		if time.Since(m.asked) < roomFresh {
+		if time.Since(m.asked) >= roomFresh {
+			l.askRoom(m)
+		} else if !m.room.roomComes.Load() { // store rule 23
 			return syscall.ENOSPC
 		}
-		l.askRoom(m)
 		err = errAsked
 	}
 	return err
@@ -369,6 +369,11 @@ func statusOf(err error) wire.Status {
 func (g *group) Finish(b *wire.Batch, upTo uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	g.finish(upTo, b)
+}
+
+// finish is Finish with mu held.
+func (g *group) finish(upTo uint64, b *wire.Batch) {
 	if g.local.store == nil || upTo <= g.log.journaled {
 		return
 	}

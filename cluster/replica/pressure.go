@@ -1,0 +1,177 @@
+package replica
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore"
+)
+
+// Back pressure (store rule 22). A store that does not keep up blocks whoever stages an entry. That
+// goroutine holds a group's lock and reads a connection, so the node would appear to hang. Instead,
+// the primary parks client writes before they get a number, for as long as its own store or the
+// store of an in-sync replica asks for it. Reads, flushes and the replicas' answers are not held up.
+//
+// Replicas report their pressure in the header of acknowledgements, in fields that older programs
+// leave zero and ignore.
+
+// Flags of KindAcks, and of the answer to a KindSyncStart that only asks for the position.
+const (
+	flagWait      = 1 // objstore.Pressure.Wait
+	flagRoomComes = 2 // the credit is low, and a checkpoint may raise it
+)
+
+// reportPressure adds the state of the group's drive to a message that carries its credit. In
+// KindAcks, ID is objstore.Pressure.Delay in microseconds. mu is held.
+func (g *group) reportPressure(h *wire.Header, c wire.Credit) {
+	p := g.local.store.Pressure()
+	if p.Wait {
+		h.Flags |= flagWait
+	}
+	if c.Bytes < RoomMargin+objstore.ObjectSize && g.local.store.MakeRoom(RoomMargin) {
+		h.Flags |= flagRoomComes
+	}
+	if h.Kind == wire.KindAcks {
+		h.ID = uint64(p.Delay.Microseconds())
+	}
+}
+
+// tellPosition answers a primary that asks for the position and the credit. mu is held.
+func (g *group) tellPosition(c *wire.Conn, f *wire.Frame, pos *wire.Position, b *wire.Batch) {
+	h := wire.Header{Kind: f.Kind | wire.KindAnswer, ID: f.ID, Group: f.Group, Term: g.fence, From: g.e.self().Inc}
+	g.reportPressure(&h, pos.Credit)
+	c.Send(&h, pos.Append(nil), nil, nil)
+	b.Flush(c)
+}
+
+// takePressure is the other end of reportPressure.
+func (d *peerDrive) takePressure(h *wire.Header) {
+	d.wait.Store(h.Flags&flagWait != 0)
+	d.roomComes.Store(h.Flags&flagRoomComes != 0)
+	switch {
+	case h.Kind != wire.KindAcks:
+	case h.ID == 0:
+		d.until.Store(0)
+	default:
+		delay := time.Duration(min(h.ID, uint64(objstore.DelayMax.Microseconds()))) * time.Microsecond
+		d.until.Store(int64(time.Since(start) + delay))
+	}
+}
+
+// delay is how long a write for the drive should be held back now.
+func (d *peerDrive) delay() time.Duration {
+	until := time.Duration(d.until.Load())
+	if until == 0 {
+		return 0
+	}
+	return max(0, until-time.Since(start))
+}
+
+// journal has the journal written, and then calls Finish for the entries up to lsn. The batch does
+// that, unless the drive is busy: the batch's owner is the ticker or a connection's reader, and
+// others take the node for dead if it stalls for 2 s. mu is held.
+func (g *group) journal(lsn uint64, b *wire.Batch) {
+	store, restarts := g.local.store, g.log.restarts
+	if !store.Busy() {
+		b.Journal(store)
+		b.Finish(g, lsn)
+		return
+	}
+	g.e.wg.Go(func() {
+		var done atomic.Bool
+		g.ackUntil(&done)
+		store.Commit() // finish sees an error
+		done.Store(true)
+		var b wire.Batch
+		defer b.End()
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		switch {
+		case g.log.restarts == restarts:
+			g.finish(lsn, &b)
+		case g.local.store != nil: // lsn may be the number of an entry that was staged later
+			g.journal(g.log.last, &b)
+		}
+	})
+}
+
+// ackUntil has a secondary repeat its last acknowledgement until done, so that the primary does not
+// find it silent while it waits for its drive.
+func (g *group) ackUntil(done *atomic.Bool) {
+	time.AfterFunc(replicaSilenceMax/4, func() {
+		if done.Load() || g.e.ctx.Err() != nil {
+			return
+		}
+		var b wire.Batch
+		defer b.End()
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if g.local.store != nil {
+			g.ack(&b)
+		}
+		g.ackUntil(done)
+	})
+}
+
+// hold is a primary's state of back pressure. The first write that meets pressure fixes the end of
+// the hold, and later writes to the group queue behind it. They all proceed at that time, even if
+// other groups have raised the pressure again, so that a busy group cannot starve a quiet one.
+type hold struct {
+	active    bool
+	until     time.Time
+	releasing bool // the writes that were held are being handled
+}
+
+// holdBack parks a write if a drive of the group is under pressure. mu is held.
+func (l *leading) holdBack(r *wire.Request, b *wire.Batch) bool {
+	if l.hold.releasing {
+		return false
+	}
+	p := l.pressure()
+	if p == (objstore.Pressure{}) {
+		return false
+	}
+	l.hold = hold{active: true, until: time.Now().Add(p.Delay)}
+	l.park(r, b)
+	return true
+}
+
+// pressure is the highest among the in-sync replicas, this one included. mu is held.
+func (l *leading) pressure() objstore.Pressure {
+	p := l.local.store.Pressure()
+	for _, m := range l.members {
+		if m.inSync() && m.room != nil {
+			p.Delay, p.Wait = max(p.Delay, m.room.delay()), p.Wait || m.room.wait.Load()
+		}
+	}
+	return p
+}
+
+// releaseHold lets the held writes proceed when their time has come and no drive makes them wait.
+// The ticker calls it. mu is held.
+func (l *leading) releaseHold(now time.Time, b *wire.Batch) {
+	if !l.hold.active || now.Before(l.hold.until) {
+		return
+	}
+	if len(l.parked) > 0 && l.pressure().Wait {
+		// There are no acknowledgements while nothing is numbered, so the replicas are asked.
+		for _, m := range l.members {
+			if m.makesWait() && now.Sub(m.asked) >= roomFresh {
+				l.askRoom(m)
+			}
+		}
+		return
+	}
+	l.hold = hold{releasing: true}
+	l.rerun(b)
+	l.hold = hold{}
+}
+
+// makesWait says that writes wait for the member's drive.
+func (m *member) makesWait() bool { return m.inSync() && m.room != nil && m.room.wait.Load() }
+
+// heldFor says whose drives the held writes wait for; no nodes means this one. mu is held.
+func (l *leading) heldFor() wire.Wait {
+	return wire.Wait{For: wire.ForDisk, Nodes: nodesOf(l.members, (*member).makesWait)}
+}

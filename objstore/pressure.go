@@ -1,0 +1,131 @@
+package objstore
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// Pressure tells writers to slow down because the drive does not keep up (rule 22).
+//
+// Stage blocks at the store's bounds, and its caller usually holds locks then. A caller that asks
+// for the pressure before each write, and obeys it without holding locks, stays clear of these
+// bounds.
+type Pressure struct {
+	// Delay is how long a write that arrives now should be held back, once. It is DelayMax at most.
+	Delay time.Duration
+	// Wait says that no write should be staged until Wait is false again. The store's own
+	// background work ends the wait.
+	Wait bool
+}
+
+// DelayMax is the longest Pressure.Delay.
+const DelayMax = 750 * time.Millisecond
+
+// Pressure reports how far writers are ahead of the drive. It is zero where waiting is of no use:
+// on a drive that is full or has failed, Stage returns the error.
+func (s *Store) Pressure() Pressure {
+	if s.Err() != nil || broken("noPressure") {
+		return Pressure{}
+	}
+	c := s.checkpoints
+	var p Pressure
+	if run := c.progress.Load(); run != nil {
+		if p = run.pressure(s.journal.sinceCut(run.cut)); p != (Pressure{}) {
+			poke(c.hurry)
+		}
+	}
+	unsynced := s.sync.delay()
+	p.Delay = min(max(p.Delay, unsynced), DelayMax)
+	sp := s.Space()
+	room, growing := s.journal.roomLeft(sp)
+	if sp.roomComes() || room < s.journal.lastPart() && !s.disk.stuck.Load() {
+		p.Wait = true
+		c.hasten()
+	}
+	p.Wait = p.Wait || growing || unsynced > DelayMax
+	return p
+}
+
+// lastPart is the room that the journal keeps for writes that are on their way when Wait begins.
+func (j *journal) lastPart() int64 { return j.segBytes / 4 }
+
+// roomLeft is how many bytes the journal can take before a checkpoint has to free a segment.
+// growing says that nearly all of that room is in segments that are still being created.
+func (j *journal) roomLeft(sp Space) (n int64, growing bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	n = int64(len(j.free)) * j.segBytes
+	if j.cur != nil {
+		n += j.segBytes - j.end
+	}
+	// A new segment takes its size twice: for itself, and for the blocks that it will hold.
+	more := min(int64(len(j.segs))-j.made.Load(), sp.Free/(2*j.segBytes))
+	return n + more*j.segBytes, j.building && n < j.lastPart()
+}
+
+// progress relates a running checkpoint to the writes that arrive meanwhile. Segments are freed
+// only when the checkpoint ends, so writers get the journal's remaining room step by step:
+//
+//	share of the budget
+//	that writers used   ▲        Wait   ╱ Delay ╱
+//	                    │            ╱       ╱
+//	                    │         ╱       ╱
+//	                    │      ╱       ╱    full speed
+//	                    │   ╱       ╱
+//	                    └────────────────────────▶ share of the checkpoint that is done
+type progress struct {
+	cut    pos
+	began  time.Time
+	budget int64 // bytes of the journal that may be used until the checkpoint ends
+
+	total int64 // work of the checkpoint, in blocks
+	done  atomic.Int64
+	// Writers were held back in the second half. The next checkpoint then follows at once, so that
+	// they see a steady rate and not a burst and a stall.
+	limiting atomic.Bool
+	awaited  atomic.Bool // writes wait for its end
+}
+
+// Shares of the budget. What they leave is for writes that are on their way.
+const (
+	shareAtOnce = 1.0 / 16  // writers may use this before the checkpoint has done anything
+	shareEarned = 10.0 / 16 // and this in step with the checkpoint
+	shareLate   = 2.0 / 16  // and this with a Delay
+)
+
+// The work of a checkpoint for one object besides its blocks, in blocks.
+const (
+	workTables = tableBytes / BlockSize
+	workFinish = 1
+)
+
+// share is how much of the checkpoint is done, from 0 to 1.
+func (p *progress) share() float64 { return min(1, float64(p.done.Load())/float64(max(p.total, 1))) }
+
+// excess is the share of the budget that writers have used too early; negative if they have not.
+func (p *progress) excess(used int64) float64 {
+	return float64(used)/float64(max(p.budget, 1)) - shareAtOnce - shareEarned*p.share()
+}
+
+// pressure is for writers that have used so many bytes of the journal since the cut.
+func (p *progress) pressure(used int64) Pressure {
+	excess, share := p.excess(used), p.share()
+	if excess <= 0 {
+		return Pressure{}
+	}
+	if share > 0.5 {
+		p.limiting.Store(true)
+	}
+	// The delay is the time that the checkpoint needs to earn the excess, at its speed so far.
+	whole := time.Since(p.began).Seconds() / max(share, 1.0/64)
+	delay := time.Duration(min(excess/shareEarned*whole, DelayMax.Seconds()) * float64(time.Second))
+	return Pressure{Delay: delay, Wait: excess > shareLate}
+}
+
+// delay is how long the drive needs for the unsynced writes beyond two batches: one that is
+// being synced, and the next.
+func (y *syncer) delay() time.Duration {
+	y.mu.Lock()
+	defer y.mu.Unlock()
+	return y.speed.timeFor(max(0, y.requests()+y.syncingRequests-2*y.speed.batch.Load()))
+}
