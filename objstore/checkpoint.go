@@ -179,7 +179,7 @@ func (c *checkpoint) waveRequestsMax() int64 {
 func (c *checkpoint) writeWave() error {
 	var wave []*plan
 	var requests int64
-	bytesMax, filesMax := c.waveMax(), max(1, c.s.cfg.OpenFilesMax/2)
+	bytesMax, filesMax := c.waveMax(), max(1, c.s.openFilesMax()/2)
 	for bytes := 0; c.written < len(c.plans) && bytes < bytesMax && len(wave) < filesMax && requests < c.waveRequestsMax(); c.written++ {
 		p := c.plans[c.written]
 		if err := c.s.withReserve(func() error { return p.write(c) }); err != nil {

@@ -135,6 +135,7 @@ func (c *checkpointer) loop() {
 		}
 		s.giveBackSpares()
 		s.cacheAge()
+		s.trimFiles(nil)
 		if !due || s.Err() != nil {
 			continue
 		}

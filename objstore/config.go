@@ -45,7 +45,8 @@ type Config struct {
 	// those with changes that are not checkpointed stay beyond it. Tables that are
 	// not used for some minutes leave, down to a sixteenth of it.
 	TableCacheBytes int64
-	// OpenFilesMax bounds the object files kept open (1024).
+	// OpenFilesMax bounds the object files kept open. By default the stores of a process share a
+	// third of its RLIMIT_NOFILE, and 131,072 files at most.
 	OpenFilesMax int
 	// ReserveBytes is the size of the file that is given up to finish a
 	// checkpoint on a full disk (64 MiB, at most a 64th of the disk).
@@ -99,7 +100,6 @@ func (c Config) sized(f vfs.FS) (Config, error) {
 	def(&c.DirtyBytesMax, 64<<20)
 	def(&c.PendingBytesMax, 8<<20)
 	def(&c.TableCacheBytes, 256<<20)
-	def(&c.OpenFilesMax, 1024)
 	def(&c.ReserveBytes, min(64<<20, st.Total/64))
 	def(&c.ScrubBytesPerSecond, 4<<20)
 	switch {

@@ -98,6 +98,7 @@ func (s *Store) acquire(o *object, create bool) (*objFile, error) {
 	o.g.mu.Lock()
 	f = o.hold()
 	birth, damaged, dropped := o.birth, o.damaged, o.g.dropped && o.g.objects[o.key] != o
+	checked := o.headerChecked && !damaged && o.g.objects[o.key] == o
 	o.g.mu.Unlock()
 	if f != nil {
 		return f, nil
@@ -112,7 +113,7 @@ func (s *Store) acquire(o *object, create bool) (*objFile, error) {
 	if birth == 0 {
 		f, birth, err = s.createFile(o)
 	} else {
-		f, err = s.openFile(o, birth)
+		f, err = s.openFile(o, birth, checked)
 		if create && damaged && isLost(err) {
 			f, birth, err = s.createFile(o)
 		}
@@ -123,7 +124,7 @@ func (s *Store) acquire(o *object, create bool) (*objFile, error) {
 	f.refs.Store(1)
 	f.used.Store(true)
 	o.g.mu.Lock()
-	o.file, o.birth = f, birth
+	o.file, o.birth, o.headerChecked = f, birth, true
 	o.g.mu.Unlock()
 	s.keepOpen(f)
 	return f, nil
@@ -179,10 +180,16 @@ func isShortage(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM)
 }
 
-func (s *Store) openFile(o *object, birth uint64) (*objFile, error) {
+// openFile opens the object's file and checks its header, unless that was done before. The check
+// costs a request to the drive, and a read at a file's start makes the kernel read ahead. If the
+// file is replaced later, the checksums of its blocks and the scrub reveal that.
+func (s *Store) openFile(o *object, birth uint64, checked bool) (*objFile, error) {
 	var f vfs.File
 	if err := s.lookUp("open object "+o.key.String(), func() (err error) { f, err = s.fs.Open(s.objectName(o)); return }); err != nil {
 		return nil, err
+	}
+	if checked {
+		return newObjFile(f, o), nil
 	}
 	var err error
 	b := make([]byte, headerBytes)
@@ -322,9 +329,8 @@ func (s *Store) keepOpen(f *objFile) {
 	c.mu.Lock()
 	f.at = len(c.clock)
 	c.clock = append(c.clock, f)
-	over := len(c.clock) - s.cfg.OpenFilesMax
 	c.mu.Unlock()
-	s.closeUnused(f, over, 2*s.cfg.OpenFilesMax)
+	s.trimFiles(f)
 }
 
 // closeSome gives a part of the open files back, where there are no descriptors any more.

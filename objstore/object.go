@@ -24,6 +24,8 @@ type object struct {
 	damaged          bool   // a table or the file is lost: no read may trust it
 	damagedInCatalog bool
 
+	headerChecked bool // since the store was opened: the file is this object's
+
 	// Of an object that is being installed in parts (parts.go), and damaged until it has all.
 	builder  *Copy // the last that installed one; nil: none did, or not since the start
 	wasWhole bool  // before

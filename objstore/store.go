@@ -138,6 +138,7 @@ func Open(cfg Config) (*Store, error) {
 		s.lock.Close()
 		return nil, fmt.Errorf("open store %s: %w", cfg.Dir, err)
 	}
+	s.shareFiles(1)
 	s.wg.Add(4)
 	go s.behindLoop()
 	go s.checkpoints.loop()
@@ -264,6 +265,7 @@ func (s *Store) Close() error {
 	s.checkpoints.running.Lock()
 	s.closeFiles()
 	s.checkpoints.running.Unlock()
+	s.shareFiles(-1)
 	s.lock.Close()
 	return err
 }
