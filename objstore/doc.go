@@ -32,6 +32,9 @@
 // objects (unit.go, copy.go, install.go, syncing.go), and asks which blocks
 // have changed (recent.go). What state the disk is in, disk.go says.
 //
+// Writers are told to slow down before they reach a bound (pressure.go). Work is
+// handed to the drive in batches that follow its measured speed (speed.go).
+//
 // # Invariants
 //
 //   - Bytes that count are never overwritten: data go to free slots, tables to
@@ -46,7 +49,8 @@
 // # Locks
 //
 // A group's mutex guards its state and its objects; then come the journal's,
-// the syncer's, the caches', the spares' and the list of groups'. None is held across I/O.
+// the syncer's, the caches', the spares', the reclaimer's and the list of groups'. None is held
+// across I/O.
 // What is held across I/O is an ioMutex: one checkpoint, one sync round, one
 // creation or removal of a file per stripe, one named value at a time.
 //
@@ -55,10 +59,11 @@
 //	rounds          at most 1 that waits, from the first Sync on: rounds of Sync; another one for each round that is wanted while one
 //	                still answers the last
 //	answers of Sync one for each but a round's last: whom they tell may take locks
-//	behindLoop      1, Open until the disk ends, as the next three: has the disk begin with large writes
+//	behindLoop      1, Open until the disk ends, as the next four: has the disk begin with large writes
 //	checkpointer    1: checkpoints, the reserve
 //	segmentLoop     1: makes segments before they are needed
 //	scrubLoop       1: reads everything, slowly
+//	reclaimLoop     1: gives scattered free slots back to the file system, slowly
 //	parallel        at most 8 for the length of a sync round
 //	wakeAll         1, once, when the disk failed
 //	watch           1, likewise: looks whether calls come back

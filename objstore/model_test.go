@@ -260,6 +260,7 @@ func (w *world) step() error {
 			return err
 		}
 		w.settled()
+		w.s.reclaimQueued(noRest)
 	case is(m.resync):
 		return w.resync(gid)
 	case is(m.drop):

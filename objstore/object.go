@@ -25,6 +25,7 @@ type object struct {
 	damagedInCatalog bool
 
 	headerChecked bool // since the store was opened: the file is this object's
+	queued        bool // for the reclaimer
 
 	// Of an object that is being installed in parts (parts.go), and damaged until it has all.
 	builder  *Copy // the last that installed one; nil: none did, or not since the start

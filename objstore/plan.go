@@ -245,20 +245,12 @@ func (p *plan) finish(c *checkpoint, maySpare bool) (punch []slotRun) {
 	if snap.gone {
 		o.checkpoint = 0
 	}
-	spare := t.slots.taken
-	t.slots.taken = 0
-	for _, r := range t.slots.freeSuperseded(c.cut, nil) {
-		if r.n < punchMin || snap.gone {
-			continue
-		}
-		if maySpare && int(r.n) <= spare && g.s.keepSpare(o) {
-			spare -= int(r.n)
-			continue
-		}
-		t.slots.use(r) // until it is punched
-		punch = append(punch, r)
+	if freed := t.slots.freeSuperseded(c.cut, nil); !snap.gone {
+		punch = o.toPunch(freed, maySpare)
 	}
+	t.slots.taken = 0
 	if len(punch) > 0 {
+		t.slots.use(punch...) // until they are punched
 		t.pins++
 	}
 	if !t.dirty {

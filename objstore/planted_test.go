@@ -40,6 +40,8 @@ var plantedBugs = []struct {
 	{"tableUnchecked", "2", "an older table replaces a rotten one", "nothing rots in it", rotOnce},
 	{"slotsNotReused", "3", "free slots are not reused", "it looks at no size", layoutOnce},
 	{"neverPunched", "3", "free runs are not given back", "it looks at no size", layoutOnce},
+	{"neverReclaimed", "3", "short free runs are not given back", "it looks at no size", reclaimOnce},
+	{"reclaimDamaged", "3", "slots of unreadable tables are given back", "no call fails in it", reclaimUnreadableOnce},
 	{"flushJournal", "4", "a flush leaves large writes out", "", nil},
 	{"copyUnsynced", "4", "a copy is taken for synced", "", nil},
 	{"unseeded", "5", "records' checksums have no seed", "", nil},

@@ -1,8 +1,32 @@
 package objstore
 
 // punchMin is the shortest run that is given back to the file system by a
-// checkpoint; shorter ones are used again first, and given back when idle.
+// checkpoint; shorter ones are used again, or left to the reclaimer and the scrub.
 const punchMin = 16
+
+// toPunch picks, among the runs that a checkpoint has freed, those that it punches itself. Short
+// runs wait for the next overwrites. If the object freed more than it wrote, they are not going to
+// be needed: the reclaimer punches them, or the checkpoint if space is scarce. Holds the group's
+// mutex.
+func (o *object) toPunch(freed []slotRun, plenty bool) (punch []slotRun) {
+	s, spare, all := o.g.s, o.t.slots.taken, 0
+	for _, r := range freed {
+		all += int(r.n)
+	}
+	shrinks := all > spare
+	for _, r := range freed {
+		switch {
+		case r.n < punchMin && !shrinks:
+		case r.n < punchMin && plenty:
+			s.queueReclaim(o)
+		case plenty && int(r.n) <= spare && s.keepSpare(o):
+			spare -= int(r.n)
+		default:
+			punch = append(punch, r)
+		}
+	}
+	return punch
+}
 
 // punch gives runs of free slots back to the file system, then lets them be
 // used again. The caller has pinned the object.

@@ -25,7 +25,7 @@ func TestScrubKeepsItsPeriodAcrossRestarts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(100 * time.Second)
+			time.Sleep(100*time.Second + time.Millisecond) // not at the instant of a look, which would be repeated
 			s.Close()
 			blocks, rounds = blocks+s.Scrub().Blocks, rounds+s.Scrub().Rounds
 		}

@@ -1,6 +1,9 @@
 package objstore
 
-import "math/bits"
+import (
+	"math"
+	"math/bits"
+)
 
 // slots knows which data slots of an object's file hold something, and gives out free ones
 // (rule 3). What is in them it does not know. The group's mutex guards it.
@@ -57,9 +60,13 @@ func (s *slots) use(runs ...slotRun) {
 }
 
 // freeOnes are all runs of free slots.
-func (s *slots) freeOnes() (runs []slotRun) {
-	for k := range s.used {
-		for n := 0; n < BlocksPerObject; {
+func (s *slots) freeOnes() []slotRun { return s.freeFrom(0, math.MaxInt) }
+
+// freeFrom are the first runs of free slots from a slot on, so many at most.
+func (s *slots) freeFrom(slot uint32, most int) (runs []slotRun) {
+	k, n, _ := slotPlace(slot)
+	for n = max(n, 0); k < len(s.used); k, n = k+1, 0 {
+		for n < BlocksPerObject && len(runs) < most {
 			c := s.freeAt(slotPoint{k, n}, BlocksPerObject)
 			if c == 0 {
 				n++

@@ -69,11 +69,14 @@ func (s *Store) giveBackSpares() {
 }
 
 // giveBackSpare says whether an object has no spare slots any more. One whose table left memory
-// meanwhile is left to the scrub.
+// meanwhile is left to the reclaimer.
 func (s *Store) giveBackSpare(o *object) bool {
 	g := o.g
 	g.mu.Lock()
 	if g.objects[o.key] != o || o.t == nil || !o.exists() {
+		if o.t == nil {
+			s.queueReclaim(o)
+		}
 		g.mu.Unlock()
 		return true
 	}

@@ -28,6 +28,7 @@ type Store struct {
 	files       *files // of objects
 	tables      tableCache
 	spares      spares
+	reclaim     reclaimer
 	space       space
 	values      values
 	scrub       scrubber
@@ -139,11 +140,12 @@ func Open(cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("open store %s: %w", cfg.Dir, err)
 	}
 	s.shareFiles(1)
-	s.wg.Add(4)
+	s.wg.Add(5)
 	go s.behindLoop()
 	go s.checkpoints.loop()
 	go s.journal.segmentLoop()
 	go s.scrubLoop()
+	go s.reclaimLoop()
 	return s, nil
 }
 
@@ -179,6 +181,7 @@ func newStore(cfg Config, id Identity) *Store {
 	s.fs = watchedFS{cfg.FS, s.disk.watch}
 	s.checkpoints = newCheckpointer(s)
 	s.scrub.wake = make(chan struct{}, 1)
+	s.reclaim.wake = make(chan struct{}, 1)
 	s.scrub.rate.Store(cfg.ScrubBytesPerSecond)
 	s.scrub.period.Store(int64(cfg.ScrubPeriod))
 	return s
