@@ -63,7 +63,7 @@ func (o *object) apply(e *Entry, p pos, at func(i int) uint32) {
 	case KindDelete:
 		o.drop(v, p)
 	}
-	v.version, v.changed = e.Number, true
+	v.version, v.changed, v.recent = e.Number, true, true
 	if broken("versionKept") && e.Kind == KindMerge {
 		return
 	}

@@ -15,11 +15,14 @@ type tableCache struct {
 	hand  int
 
 	count atomic.Int64 // tables in memory
+	bare  atomic.Int64 // and those whose cells are not
 	aged  time.Time    // when cacheAge last went round; the checkpointer's
 }
 
 // tableCost is what a version's table takes in memory.
 const tableCost = BlocksPerObject*8 + 128
+
+func (c *tableCache) bytes() int64 { return c.count.Load()*tableCost + c.bare.Load()*bareCost }
 
 func (s *Store) cacheGrew(tables int) { s.tables.count.Add(int64(tables)) }
 
@@ -42,7 +45,8 @@ func (s *Store) cacheRemove(o *object) {
 	c.clock[o.t.at], last.t.at = last, o.t.at
 	c.clock = c.clock[:len(c.clock)-1]
 	c.mu.Unlock()
-	s.cacheGrew(-len(o.t.list))
+	s.cacheGrew(o.t.bare - len(o.t.list))
+	c.bare.Add(-int64(o.t.bare))
 }
 
 // cacheShrink drops tables that were not used lately until the bound holds.
@@ -50,9 +54,9 @@ func (s *Store) cacheRemove(o *object) {
 func (s *Store) cacheShrink(keep *object) {
 	c := &s.tables
 	c.mu.Lock()
-	tries := 2 * len(c.clock)
+	tries := 3 * len(c.clock) // used, then unused, then bare
 	c.mu.Unlock()
-	for ; tries > 0 && s.tables.count.Load()*tableCost > s.cfg.TableCacheBytes; tries-- {
+	for ; tries > 0 && c.bytes() > s.cfg.TableCacheBytes; tries-- {
 		c.mu.Lock()
 		if len(c.clock) == 0 {
 			c.mu.Unlock()
@@ -67,14 +71,15 @@ func (s *Store) cacheShrink(keep *object) {
 	}
 }
 
-// cachePass drops an object's tables if nobody has used them since the last pass.
+// cachePass drops the cells of an object's tables that nobody has used since the last pass. If there
+// are none, and the object was not used either, it drops the rest.
 func (s *Store) cachePass(o *object) {
 	o.g.mu.Lock()
 	defer o.g.mu.Unlock()
 	if o.g.dropped || o.g.objects[o.key] != o { // it has left the clock meanwhile
 		return
 	}
-	if o.t != nil && o.t.recent {
+	if o.t != nil && (s.shed(o) || o.t.recent) {
 		o.t.recent = false
 	} else if o.t != nil && !o.t.busy() && len(o.t.list) > 0 && !o.damaged {
 		s.cacheRemove(o)
@@ -99,7 +104,7 @@ func (s *Store) cacheAge() {
 	all := slices.Clone(c.clock)
 	c.mu.Unlock()
 	for _, o := range all {
-		if c.count.Load()*tableCost <= s.cfg.TableCacheBytes/ageFloor {
+		if c.bytes() <= s.cfg.TableCacheBytes/ageFloor {
 			return
 		}
 		s.cachePass(o)

@@ -378,7 +378,7 @@ func TestScrubReadsOverGaps(t *testing.T) {
 	}
 	g.mu.Lock()
 	o := g.objects[key]
-	cells := o.t.list[0].cells
+	cells := *o.t.list[0].cells
 	g.mu.Unlock()
 	scrub := func(at uint32) []int {
 		bad, disk.reads, disk.bad = nil, 0, int64(at)*BlockSize+5

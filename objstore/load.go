@@ -7,14 +7,16 @@ import (
 	"sync"
 )
 
-// load brings an object's tables into memory. A damaged object loads, too:
-// it says so to every read. The error is the disk's.
-func (s *Store) load(o *object) error {
+// load brings the needed tables of an object into memory; all of them, if it has none there. A
+// damaged object loads, too: it says so to every read. The error is the disk's.
+func (s *Store) load(o *object, n need) error {
 	for {
 		o.g.mu.Lock()
 		if o.t != nil {
+			err := s.loadBare(o, n)
 			o.g.mu.Unlock()
-			return nil
+			s.cacheShrink(o)
+			return err
 		}
 		want, sum, birth := o.checkpoint, o.sum, o.birth
 		o.g.mu.Unlock()
@@ -36,10 +38,9 @@ func (s *Store) load(o *object) error {
 			o.t = t
 			t.durable = o.version
 			t.recent = true
+			n.each(t, func(v *table) { v.recent = true })
 			if damaged && !o.damaged {
-				o.g.markDamaged(o)
-				s.log.Error("block table is damaged", "dir", s.cfg.Dir, "object", o.key, "group", uint32(o.g.id),
-					"next", "run `sheep cluster check`; replace the disk if this repeats")
+				s.tableDamaged(o)
 			}
 			for _, v := range t.list {
 				v.u = o.g.usageOf(v.vid, v.gen)
@@ -51,6 +52,21 @@ func (s *Store) load(o *object) error {
 		}
 		o.g.mu.Unlock()
 	}
+}
+
+// tableDamaged notes that one of the object's tables is lost. Holds the group's mutex.
+func (s *Store) tableDamaged(o *object) {
+	if !o.damaged {
+		s.log.Error("block table is damaged", "dir", s.cfg.Dir, "object", o.key, "group", uint32(o.g.id),
+			"next", "run `sheep cluster check`; replace the disk if this repeats")
+	}
+	o.g.markDamaged(o)
+}
+
+func (s *Store) tableUnreadable(o *object, err error) {
+	s.counters.readErrors.Add(1)
+	s.log.Error("block table is unreadable", "dir", s.cfg.Dir, "object", o.key, "group", uint32(o.g.id), "error", err,
+		"next", "run `sheep cluster check`; replace the disk if this repeats")
 }
 
 // readTables reads every chunk's table places. Of the two the one with the
@@ -83,9 +99,7 @@ func (s *Store) readTables(o *object, want, birth uint64, direct bool) (*tables,
 	}
 	for k := 0; int64(tableSlot(k, 0))*BlockSize < size; k++ {
 		if err := readPlaces(read, buf, k); err != nil {
-			s.counters.readErrors.Add(1)
-			s.log.Error("block table is unreadable", "dir", s.cfg.Dir, "object", o.key, "group", uint32(o.g.id), "error", err,
-				"next", "run `sheep cluster check`; replace the disk if this repeats")
+			s.tableUnreadable(o, err)
 			clear(buf[:]) // the sum over the tables will tell
 		}
 		t.grow(k + 1)
@@ -150,8 +164,8 @@ func chooseTable(b *[2 * tableBytes]byte, key Key, birth uint64, k int, want uin
 		return c, nil
 	}
 	c.key = tableKey{h.vid, h.gen, h.checkpoint}
-	v = &table{vid: h.vid, gen: h.gen, version: h.version, chunk: k}
-	parseTable(b[best*tableBytes:(best+1)*tableBytes], &v.cells)
+	v = &table{vid: h.vid, gen: h.gen, version: h.version, chunk: k, cells: new([BlocksPerObject]cell)}
+	parseTable(b[best*tableBytes:(best+1)*tableBytes], v.cells)
 	c.owner = v
 	return c, v
 }

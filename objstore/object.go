@@ -62,6 +62,7 @@ type tables struct {
 
 	durable  Number // version in the catalog
 	unplaced int    // cells that point into the journal
+	bare     int    // tables whose cells are not in memory
 	pins     int    // calls that work on it without the mutex
 
 	dirty bool      // in g.dirty: changed since the last cut
@@ -109,7 +110,8 @@ type table struct {
 	chunk   int
 	changed bool // since the last cut
 	u       *Usage
-	cells   [BlocksPerObject]cell
+	recent  bool                   // used since the cache's clock hand passed
+	cells   *[BlocksPerObject]cell // nil: the table is bare (layers.go)
 }
 
 func (t *tables) find(vid Vid) *table {
@@ -142,7 +144,7 @@ func (o *object) add(vid Vid, gen uint64) *table {
 		k++
 	}
 	t.grow(k + 1)
-	v := &table{vid: vid, gen: gen, chunk: k, u: o.g.usageOf(vid, gen)}
+	v := &table{vid: vid, gen: gen, chunk: k, u: o.g.usageOf(vid, gen), cells: new([BlocksPerObject]cell)}
 	t.resolved = nil
 	v.u.Objects++
 	t.chunks[k].owner = v

@@ -286,11 +286,11 @@ func (p *plan) settle(m *moved) {
 // holder is the version that has the journaled cell for a block: the one it
 // was in at the cut, unless a merge moved it since.
 func (t *tables) holder(was *table, block int, from cell) *table {
-	if was.cells[block] == from && t.find(was.vid) == was {
+	if t.find(was.vid) == was && was.cells[block] == from {
 		return was
 	}
 	for _, v := range t.list {
-		if v.cells[block] == from {
+		if v.cells != nil && v.cells[block] == from {
 			return v
 		}
 	}

@@ -38,6 +38,8 @@ var plantedBugs = []struct {
 	{"attributeLate", "2", "the attribute comes after the name", "", nil},
 	{"unfinished", "2", "unfinished checkpoints' tables count", "", nil},
 	{"tableUnchecked", "2", "an older table replaces a rotten one", "nothing rots in it", rotOnce},
+	{"bareUnchecked", "2", "an older table replaces a bare one", "nothing rots in it", bareRotOnce},
+	{"shedChanged", "7", "a changed table leaves memory", "", nil},
 	{"slotsNotReused", "3", "free slots are not reused", "it looks at no size", layoutOnce},
 	{"neverPunched", "3", "free runs are not given back", "it looks at no size", layoutOnce},
 	{"neverReclaimed", "3", "short free runs are not given back", "it looks at no size", reclaimOnce},

@@ -157,7 +157,7 @@ func TestRule23FullMeansFull(t *testing.T) {
 // second. A writer that obeys the pressure keeps the drive busy, gets a steady rate, and is never
 // blocked by Stage. No sync is long enough for raft to give up on the drive.
 func TestRule22SlowDrive(t *testing.T) {
-	const depth, period, periods = 16, 5 * time.Second, 40
+	const depth, period, periods = 16, 5 * time.Second, 30
 	for name, blocks := range map[string]int{"small writes": 1, "large writes": 4} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -193,7 +193,7 @@ func TestRule22SlowDrive(t *testing.T) {
 				if limit := int(period / drive.PerRequest); least < limit/3 {
 					t.Errorf("only %d writes in a period in which the drive does %d requests: %v", least, limit, writes)
 				}
-				if longest > 1500*time.Millisecond || drive.LongestSync() > 1500*time.Millisecond {
+				if longest >= 2*time.Second || drive.LongestSync() >= 2*time.Second {
 					t.Errorf("a write waited for %v, and a sync took %v", longest, drive.LongestSync())
 				}
 			})

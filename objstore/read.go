@@ -136,13 +136,7 @@ func (p *piece) lookup() error {
 			return nil
 		}
 		if p.o.t == nil {
-			if p.nowait {
-				return ErrWouldBlock
-			}
-			g.mu.Unlock()
-			err := g.s.load(p.o)
-			g.mu.Lock()
-			if err != nil {
+			if err := p.loadChain(); err != nil {
 				return err
 			}
 			continue
@@ -152,6 +146,12 @@ func (p *piece) lookup() error {
 		}
 		p.o.t.recent = true
 		slots, err := p.resolve()
+		if err == errBare {
+			if err := p.loadChain(); err != nil {
+				return err
+			}
+			continue
+		}
 		if err != nil || !slots {
 			return err
 		}
@@ -165,6 +165,16 @@ func (p *piece) lookup() error {
 			return err
 		}
 	}
+}
+
+// loadChain loads the chain's tables. Holds the group's mutex, but lets go of it meanwhile.
+func (p *piece) loadChain() error {
+	if p.nowait {
+		return ErrWouldBlock
+	}
+	p.g.mu.Unlock()
+	defer p.g.mu.Lock()
+	return p.g.s.load(p.o, need{chain: p.chain})
 }
 
 // openPinned opens the object's file for somebody who will hold it next.
@@ -372,85 +382,6 @@ func (p *piece) blockError(i int, err error) error {
 	return &BlockError{Group: p.g.id, Key: p.key, Block: p.first + i, Vid: p.vids[i], Err: err}
 }
 
-// Extents yields runs of blocks with the same state and the same version, as
-// the vid at chain[0] sees them. vid is 0 where no version has them. A
-// damaged object is one bad extent.
-func (g *Group) Extents(key Key, chain []VidGen, first, count int, yield func(first, count int, st State, vid Vid)) error {
-	if len(chain) == 0 || first < 0 || count < 0 || first+count > BlocksPerObject {
-		return fmt.Errorf("extents of object %v blocks %d+%d: %w", key, first, count, ErrFormat)
-	}
-	start, n := first, 0
-	var st State
-	var vid Vid
-	for count > 0 {
-		p := piece{g: g, key: key, chain: chain, first: first, count: min(count, pieceBlocks)}
-		err := p.lookup()
-		if p.f != nil {
-			p.f.release()
-		}
-		var bad *BlockError
-		if errors.As(err, &bad) {
-			for i := range p.count {
-				p.cells[i] = cell{at: cellBad}
-			}
-		} else if err != nil {
-			return err
-		}
-		for i := range p.count {
-			s, v := p.cells[i].state(), p.vids[i]
-			if s == Absent {
-				v = 0
-			}
-			if n > 0 && (s != st || v != vid) {
-				yield(start, n, st, vid)
-				start, n = first+i, 0
-			}
-			st, vid = s, v
-			n++
-		}
-		first, count = first+p.count, count-p.count
-	}
-	if n > 0 {
-		yield(start, n, st, vid)
-	}
-	return nil
-}
-
-// Exists says that the group may have something of an object, whoever's it is.
-// No table is read for that.
-func (g *Group) Exists(key Key) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	_, ok := g.objects[key]
-	return ok || g.dropped
-}
-
-// Empty says that blocks read as zeros, as the vid at chain[0] sees them, because
-// no version has bytes for them.
-func (g *Group) Empty(key Key, chain []VidGen, first, count int) (bool, error) {
-	if len(chain) == 0 || first < 0 || count < 0 || first+count > BlocksPerObject {
-		return false, fmt.Errorf("look at object %v blocks %d+%d: %w", key, first, count, ErrFormat)
-	}
-	o, unlock, err := g.lockLoaded(key)
-	if err != nil || o == nil {
-		return err == nil, err
-	}
-	defer unlock()
-	if o.damaged {
-		return false, nil
-	}
-	for b := first; b < first+count; b++ {
-		v, err := o.t.through(key, chain, b)
-		if err != nil {
-			return false, err
-		}
-		if v != nil && v.cells[b].kind() != cellZero {
-			return false, nil
-		}
-	}
-	return true, nil
-}
-
 // ReadSlotOf reads one version's own block, not an ancestor's, and checks it.
 func (g *Group) ReadSlotOf(key Key, vid Vid, block int, dst []byte) error {
 	return g.ReadSlotsOf(key, vid, block, 1, dst, nil)
@@ -463,10 +394,10 @@ func (g *Group) ReadSlotsOf(key Key, vid Vid, first, count int, dst []byte, crcs
 		return fmt.Errorf("read object %v blocks %d+%d: %w", key, first, count, ErrFormat)
 	}
 	g.mu.Lock()
-	o := g.objects[key]
-	for o != nil && o.t == nil {
+	o, n := g.objects[key], need{chain: []VidGen{{Vid: vid}}}
+	for o != nil && !o.has(n) {
 		g.mu.Unlock()
-		if err := g.s.load(o); err != nil {
+		if err := g.s.load(o, n); err != nil {
 			return err
 		}
 		g.mu.Lock()

@@ -92,7 +92,7 @@ func (s *Store) reclaimQueued(rest func(time.Duration) bool) {
 
 // reclaimFrom punches some of the object's free runs from a slot on, and says where to continue.
 func (s *Store) reclaimFrom(o *object, from uint32) (next uint32, more bool) {
-	loaded, unlock, err := o.g.lockLoaded(o.key)
+	loaded, unlock, err := o.g.lockFor(o.key, need{})
 	if err != nil || loaded == nil {
 		return 0, false
 	}

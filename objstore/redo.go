@@ -92,8 +92,8 @@ func (r *replay) object(g *Group, key Key, make bool) (*object, error) {
 		}
 		return g.newObject(key), nil
 	}
-	if o.t == nil {
-		if err := r.s.load(o); err != nil {
+	if !o.has(needAll) {
+		if err := r.s.load(o, needAll); err != nil {
 			return nil, err
 		}
 	}

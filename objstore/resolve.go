@@ -20,7 +20,7 @@ const (
 )
 
 // through finds a block's newest version in the chain; nil if none has it.
-// Holds the group's mutex.
+// Holds the group's mutex. With errBare the chain's tables have to be loaded first.
 func (t *tables) through(key Key, chain []VidGen, block int) (*table, error) {
 	if len(chain) < resolveFrom {
 		for _, vg := range chain {
@@ -31,8 +31,8 @@ func (t *tables) through(key Key, chain []VidGen, block int) (*table, error) {
 			if v.gen != vg.Gen {
 				return nil, generationError(key, v, vg)
 			}
-			if v.cells[block].at != cellAbsent {
-				return v, nil
+			if err := v.use(); err != nil || v.cells[block].at != cellAbsent {
+				return v, err
 			}
 		}
 		return nil, nil
@@ -50,9 +50,12 @@ func (t *tables) through(key Key, chain []VidGen, block int) (*table, error) {
 	case nowhere:
 		return nil, nil
 	default:
-		return r.order[i-1], nil
+		return r.order[i-1], r.order[i-1].use()
 	}
 	for i, v := range r.order {
+		if err := v.use(); err != nil {
+			return nil, err
+		}
 		if v.cells[block].at != cellAbsent {
 			r.at[block] = uint16(min(i+1, nowhere-1))
 			if i+1 >= nowhere {

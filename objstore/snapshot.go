@@ -52,7 +52,7 @@ func (o *object) snapshot() *snapshot {
 		case v != nil && (v.changed || c.stale):
 			v.changed = false
 			cells := cellBuffers.Get().(*[BlocksPerObject]cell)
-			*cells = v.cells
+			*cells = *v.cells
 			s.tables = append(s.tables, tableCopy{v, v.vid, v.gen, v.version, tablePlace{k, c.next()}, cells})
 			s.keys[k] = tableKey{vid: v.vid, gen: v.gen}
 		case v != nil:

@@ -63,7 +63,7 @@ func (g *Group) admit(e *Entry) error {
 }
 
 func (g *Group) hasVersion(key Key, vid Vid) bool {
-	o, unlock, err := g.lockLoaded(key)
+	o, unlock, err := g.lockFor(key, need{})
 	if err != nil || o == nil {
 		return false
 	}
@@ -97,6 +97,7 @@ func (g *Group) stageSmall(e *Entry) error {
 // prepare checks that the entry is next and brings its object into memory;
 // nil where the entry changes nothing. Holds mu, but lets go of it to load.
 func (g *Group) prepare(e *Entry) (*object, error) {
+	n := need{chain: []VidGen{{Vid: e.Vid}, {Vid: e.Into}}}
 	for {
 		if err := g.next(e.Number); err != nil {
 			return nil, err
@@ -110,9 +111,9 @@ func (g *Group) prepare(e *Entry) (*object, error) {
 			return nil, nil
 		case o == nil:
 			o = g.newObject(e.Key)
-		case o.t == nil:
+		case !o.has(n):
 			g.mu.Unlock()
-			err := g.s.load(o)
+			err := g.s.load(o, n)
 			g.mu.Lock()
 			if err != nil {
 				return nil, err

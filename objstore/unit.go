@@ -67,7 +67,7 @@ func (c cell) describe(block int) UnitBlock {
 
 // Block says what a version has for a block, whatever its parents have. Absent: it has nothing.
 func (g *Group) Block(key Key, vid Vid, block int) (UnitBlock, error) {
-	o, unlock, err := g.lockLoaded(key)
+	o, unlock, err := g.lockFor(key, need{chain: []VidGen{{Vid: vid}}})
 	if err != nil || o == nil {
 		return UnitBlock{}, err
 	}
@@ -84,7 +84,10 @@ func (g *Group) Block(key Key, vid Vid, block int) (UnitBlock, error) {
 
 // lockLoaded returns the object with its tables in memory and the group
 // locked, or nil with nothing locked.
-func (g *Group) lockLoaded(key Key) (*object, func(), error) {
+func (g *Group) lockLoaded(key Key) (*object, func(), error) { return g.lockFor(key, needAll) }
+
+// lockFor is lockLoaded for a caller that uses the cells of some tables only.
+func (g *Group) lockFor(key Key, n need) (*object, func(), error) {
 	if err := g.s.Err(); err != nil {
 		return nil, nil, err
 	}
@@ -99,12 +102,12 @@ func (g *Group) lockLoaded(key Key) (*object, func(), error) {
 			g.mu.Unlock()
 			return nil, nil, nil
 		}
-		if o.t != nil {
+		if o.has(n) {
 			o.t.recent = true
 			return o, g.mu.Unlock, nil
 		}
 		g.mu.Unlock()
-		if err := g.s.load(o); err != nil {
+		if err := g.s.load(o, n); err != nil {
 			return nil, nil, err
 		}
 		g.mu.Lock()
@@ -124,7 +127,7 @@ func (g *Group) VersionOf(key Key) Number {
 
 // Has says whether an object has a version of a vid. An object that cannot be read has none.
 func (g *Group) Has(key Key, vid Vid) bool {
-	o, unlock, err := g.lockLoaded(key)
+	o, unlock, err := g.lockFor(key, need{})
 	if err != nil || o == nil {
 		return false
 	}
@@ -134,7 +137,7 @@ func (g *Group) Has(key Key, vid Vid) bool {
 
 // Vids are those of which an object has a version. An object that cannot be read has none.
 func (g *Group) Vids(key Key) []Vid {
-	o, unlock, err := g.lockLoaded(key)
+	o, unlock, err := g.lockFor(key, need{})
 	if err != nil || o == nil {
 		return nil
 	}

@@ -18,13 +18,13 @@ func (g *Group) recount() error {
 		}
 	}()
 	for o := g.unpinned(pinned); o != nil; o = g.unpinned(pinned) {
-		if o.t != nil {
+		if o.has(needAll) {
 			o.t.pins++
 			pinned[o] = true
 			continue
 		}
 		g.mu.Unlock()
-		err := g.s.load(o)
+		err := g.s.load(o, needAll)
 		g.mu.Lock()
 		if err != nil {
 			return err

@@ -19,7 +19,7 @@ func verify(t testing.TB, s *Store) {
 func verifyStore(s *Store) error {
 	s.checkpoints.running.Lock()
 	defer s.checkpoints.running.Unlock()
-	var unplaced, dirty, tables int64
+	var unplaced, dirty, tables, bare int64
 	all := slices.Collect(maps.Values(s.groups.all))
 	for _, d := range s.groups.dropping { // they count until a checkpoint has taken the drop
 		all = append(all, d.g)
@@ -43,7 +43,8 @@ func verifyStore(s *Store) error {
 				return fmt.Errorf("group %d object %v: dirty %v, listed %v", g.id, o.key, o.t.dirty, inDirty[o])
 			}
 			unplaced += int64(n)
-			tables += int64(len(o.t.list))
+			tables += int64(len(o.t.list) - o.t.bare)
+			bare += int64(o.t.bare)
 			if o.t.dirty {
 				dirty++
 			}
@@ -53,7 +54,31 @@ func verifyStore(s *Store) error {
 		return fmt.Errorf("counted %d unplaced %d dirty %d tables, kept %d %d %d",
 			unplaced, dirty, tables, s.space.unplaced.Load(), s.checkpoints.objects.Load(), s.tables.count.Load())
 	}
+	if bare != s.tables.bare.Load() {
+		return fmt.Errorf("counted %d bare tables, kept %d", bare, s.tables.bare.Load())
+	}
 	return nil
+}
+
+// cellsOf returns a table's cells, from the file if the table is bare.
+func (o *object) cellsOf(v *table) (*[BlocksPerObject]cell, error) {
+	if v.cells != nil {
+		return v.cells, nil
+	}
+	f, err := o.g.s.fs.Open(o.g.s.objectName(o))
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	buf := new([2 * tableBytes]byte)
+	if err := readPlaces(f.ReadAt, buf, v.chunk); err != nil {
+		return nil, err
+	}
+	c, stored := chooseTable(buf, o.key, o.birth, v.chunk, o.checkpoint)
+	if stored == nil || c.key != o.t.chunks[v.chunk].key || stored.vid != v.vid || stored.version != v.version || v.changed {
+		return nil, fmt.Errorf("vid %06x is bare, and the file does not have its table", v.vid)
+	}
+	return stored.cells, nil
 }
 
 func (o *object) verify() (unplaced int, err error) {
@@ -67,7 +92,11 @@ func (o *object) verify() (unplaced int, err error) {
 		if o.t.chunks[v.chunk].owner != v {
 			return 0, fmt.Errorf("vid %06x is not its chunk's owner", v.vid)
 		}
-		for b, c := range v.cells {
+		cells, err := o.cellsOf(v)
+		if err != nil {
+			return 0, err
+		}
+		for b, c := range cells {
 			switch c.kind() {
 			case cellJournal:
 				unplaced++

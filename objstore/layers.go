@@ -1,0 +1,143 @@
+package objstore
+
+import "errors"
+
+// An image with hundreds of clones has hundreds of tables in each object, and a request needs only
+// those of its own chain. So the cache drops the cells of unused tables one by one. Such a table is
+// bare: the object still knows the table's vid, its place and the slots that are in use, and reads
+// the cells again when a request needs them.
+//
+// A table is bare only while the place that counts holds exactly its cells. No table becomes bare
+// while its object is pinned, or while a checkpoint works on the object.
+
+// bareCost is what a bare table, its chunk and the chunk's slots take in memory.
+const bareCost = 320
+
+// need names the tables of an object whose cells a caller uses. The zero value names none.
+type need struct {
+	all   bool
+	chain []VidGen // only the vids count
+}
+
+var needAll = need{all: true}
+
+// errBare has a reader load the tables of its chain and try again.
+var errBare = errors.New("a table is not in memory")
+
+// each calls f for the needed tables that the object has.
+func (n need) each(t *tables, f func(*table)) {
+	if n.all {
+		for _, v := range t.list {
+			f(v)
+		}
+	}
+	for _, vg := range n.chain {
+		if v := t.find(vg.Vid); v != nil {
+			f(v)
+		}
+	}
+}
+
+// has says that the needed tables are in memory. Holds the group's mutex.
+func (o *object) has(n need) bool {
+	if o.t == nil || o.t.bare == 0 {
+		return o.t != nil
+	}
+	ok := true
+	n.each(o.t, func(v *table) { ok = ok && v.cells != nil })
+	return ok
+}
+
+// use notes that a reader uses the table, and returns errBare if it cannot.
+func (v *table) use() error {
+	v.recent = true
+	if v.cells == nil {
+		return errBare
+	}
+	return nil
+}
+
+// shed drops the cells of the tables that were not used since the last call, and says whether there
+// were any. Holds the group's mutex.
+func (s *Store) shed(o *object) bool {
+	t, was := o.t, o.t.bare
+	if len(t.list) < 2 || t.cut || t.plan || t.snap != nil || t.pins > 0 || o.damaged {
+		return false
+	}
+	for _, v := range t.list {
+		switch {
+		case v.recent:
+			v.recent = false
+		case v.cells != nil && (!v.changed || broken("shedChanged")) && !t.chunks[v.chunk].stale:
+			v.cells = nil
+			s.countBare(t, 1)
+		}
+	}
+	return t.bare > was
+}
+
+func (s *Store) countBare(t *tables, n int) {
+	t.bare += n
+	s.tables.bare.Add(int64(n))
+	s.cacheGrew(-n)
+}
+
+// loadBare reads the cells of the needed tables that are bare. If one is lost, the object is
+// damaged, and the table empty. The error is the disk's. Holds the group's mutex, but releases it
+// for each read.
+func (s *Store) loadBare(o *object, n need) error {
+	g, t := o.g, o.t
+	var bare []*table
+	n.each(t, func(v *table) {
+		if v.recent = true; v.cells == nil {
+			bare = append(bare, v)
+		}
+	})
+	t.pins++
+	defer func() { t.pins-- }()
+	for _, v := range bare {
+		if v.cells != nil {
+			continue
+		}
+		key, birth := t.chunks[v.chunk].key, o.birth
+		g.mu.Unlock()
+		cells, err := s.readCells(o, birth, v.chunk, key)
+		g.mu.Lock()
+		if err != nil || g.objects[o.key] != o {
+			return err
+		}
+		if v.cells != nil { // another caller was faster
+			continue
+		}
+		if cells == nil {
+			cells = new([BlocksPerObject]cell)
+			s.tableDamaged(o)
+		}
+		v.cells = cells
+		s.countBare(t, -1)
+	}
+	return nil
+}
+
+// readCells reads one table of a chunk. No cells and no error means that the table is lost.
+func (s *Store) readCells(o *object, birth uint64, chunk int, key tableKey) (*[BlocksPerObject]cell, error) {
+	s.counters.loads.Add(1)
+	f, err := s.acquire(o, false)
+	if isLost(err) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	defer f.release()
+	buf := placeBuffers.Get().(*[2 * tableBytes]byte)
+	defer placeBuffers.Put(buf)
+	if err := readPlaces(f.f.ReadAt, buf, chunk); err != nil {
+		s.tableUnreadable(o, err)
+		return nil, nil
+	}
+	c, v := chooseTable(buf, o.key, birth, chunk, key.checkpoint)
+	if v == nil || c.key != key && !broken("bareUnchecked") {
+		return nil, nil
+	}
+	return v.cells, nil
+}
