@@ -31,6 +31,7 @@ func (g *group) credit() wire.Credit {
 type disks struct {
 	numbers sync.Map // *objstore.Store → uint32
 	last    atomic.Uint32
+	writers sync.Map // *objstore.Store → *journalWriter
 }
 
 func (d *disks) number(s *objstore.Store) uint32 {

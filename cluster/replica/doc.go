@@ -48,6 +48,7 @@
 //	waits.go       what they wait for                  pressure.go   drives that do not keep up
 //	write.go  read.go  ownread.go  flush.go  vacant.go requests
 //	peer.go        connections to replicas             credit.go     space
+//	busy.go        journals on busy drives
 //	resyncer.go    who is brought up to date, when     pace.go       how fast that goes
 //	resync.go  copyout.go  copyin.go                   how, and both ends of a copy
 //	copier.go  object.go                               how any object is copied
@@ -70,6 +71,8 @@
 // resyncs (resyncsMax, of which copiersMax copy), one for each frame of copied blocks that arrives
 // (copiersMax for each primary), and a dialer for each peer that cannot be reached. All end with
 // Close. Everything else runs in the goroutine that brought the frame or request.
+//
+// A busy drive has one goroutine that writes its journal, while there is something to write.
 //
 // Transfers have a scheduler, a proposer, workers (transfersMax) with a watcher each, one goroutine
 // for each group that rests after a failure, and one for each step that arrives.

@@ -95,6 +95,7 @@ type Stats struct {
 	Reads, Writes, Flushes    atomic.Int64
 	ReadBytes, WriteBytes     atomic.Int64
 	Takeovers, Shrinks, Joins atomic.Int64
+	Holds                     atomic.Int64 // of a group's writes, for a drive that does not keep up
 	// changes of shared VDIs that came again and were answered without doing them again
 	DoneBefore   atomic.Int64
 	ResyncBytes  atomic.Int64

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"sync/atomic"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -68,52 +67,6 @@ func (d *peerDrive) delay() time.Duration {
 	return max(0, until-time.Since(start))
 }
 
-// journal has the journal written, and then calls Finish for the entries up to lsn. The batch does
-// that, unless the drive is busy: the batch's owner is the ticker or a connection's reader, and
-// others take the node for dead if it stalls for 2 s. mu is held.
-func (g *group) journal(lsn uint64, b *wire.Batch) {
-	store, restarts := g.local.store, g.log.restarts
-	if !store.Busy() {
-		b.Journal(store)
-		b.Finish(g, lsn)
-		return
-	}
-	g.e.wg.Go(func() {
-		var done atomic.Bool
-		g.ackUntil(&done)
-		store.Commit() // finish sees an error
-		done.Store(true)
-		var b wire.Batch
-		defer b.End()
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		switch {
-		case g.log.restarts == restarts:
-			g.finish(lsn, &b)
-		case g.local.store != nil: // lsn may be the number of an entry that was staged later
-			g.journal(g.log.last, &b)
-		}
-	})
-}
-
-// ackUntil has a secondary repeat its last acknowledgement until done, so that the primary does not
-// find it silent while it waits for its drive.
-func (g *group) ackUntil(done *atomic.Bool) {
-	time.AfterFunc(replicaSilenceMax/4, func() {
-		if done.Load() || g.e.ctx.Err() != nil {
-			return
-		}
-		var b wire.Batch
-		defer b.End()
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		if g.local.store != nil {
-			g.ack(&b)
-		}
-		g.ackUntil(done)
-	})
-}
-
 // hold is a primary's state of back pressure. The first write that meets pressure fixes the end of
 // the hold, and later writes to the group queue behind it. They all proceed at that time, even if
 // other groups have raised the pressure again, so that a busy group cannot starve a quiet one.
@@ -132,6 +85,7 @@ func (l *leading) holdBack(r *wire.Request, b *wire.Batch) bool {
 	if p == (objstore.Pressure{}) {
 		return false
 	}
+	l.e.Stats.Holds.Add(1)
 	l.hold = hold{active: true, until: time.Now().Add(p.Delay)}
 	l.park(r, b)
 	return true
