@@ -71,8 +71,8 @@ func (s *Store) cacheShrink(keep *object) {
 	}
 }
 
-// cachePass drops the cells of an object's tables that nobody has used since the last pass. If there
-// are none, and the object was not used either, it drops the rest.
+// cachePass drops the cells of an object's tables that nobody has used since the last pass. If
+// there are none, and the object was not used either, it drops the rest.
 func (s *Store) cachePass(o *object) {
 	o.g.mu.Lock()
 	defer o.g.mu.Unlock()

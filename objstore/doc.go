@@ -59,7 +59,7 @@
 //	rounds          at most 1 that waits, from the first Sync on: rounds of Sync; another one for each round that is wanted while one
 //	                still answers the last
 //	answers of Sync one for each but a round's last: whom they tell may take locks
-//	behindLoop      1, Open until the disk ends, as the next four: has the disk begin with large writes
+//	behindLoop      1, Open until the disk ends, as the next four: starts write-back of large writes
 //	checkpointer    1: checkpoints, the reserve
 //	segmentLoop     1: makes segments before they are needed
 //	scrubLoop       1: reads everything, slowly

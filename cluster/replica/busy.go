@@ -48,7 +48,7 @@ type unwritten struct {
 	restarts uint64 // of the group's log, then
 }
 
-// Flush starts the goroutine. A batch calls it at its end, so that one write covers all its entries.
+// Flush starts the goroutine. A batch calls it at its end, so that one write covers it all.
 func (w *journalWriter) Flush() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 // Back pressure (store rule 22). A store that does not keep up blocks whoever stages an entry. That
 // goroutine holds a group's lock and reads a connection, so the node would appear to hang. Instead,
 // the primary parks client writes before they get a number, for as long as its own store or the
-// store of an in-sync replica asks for it. Reads, flushes and the replicas' answers are not held up.
+// store of an in-sync replica asks for it. Reads, flushes and acknowledgements continue.
 //
 // Replicas report their pressure in the header of acknowledgements, in fields that older programs
 // leave zero and ignore.
