@@ -127,7 +127,7 @@ type fileSink struct {
 func (k *fileSink) Close() error {
 	err := k.SnapshotSink.Close()
 	if err == nil {
-		k.d.sealSnapshot(k.ID()) // if this fails the snapshot is still valid, and the scrub tries again
+		k.d.sealSnapshot(k.ID()) // if this fails, the scrub tries again
 	}
 	return k.ended(err)
 }

@@ -11,7 +11,7 @@ import (
 
 const (
 	// comparePeriod is how often a node compares its cluster map with the voters' maps. After a
-	// start it does so sooner, since a map that was replayed from the drive is the likeliest to differ.
+	// start it does so sooner, since a map replayed from the drive is the likeliest to differ.
 	comparePeriod = 32 * time.Second
 	// A node whose map differs again within this time does not fetch it again: its memory or its
 	// program is at fault, or the leader sent it the wrong map.
