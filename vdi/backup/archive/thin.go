@@ -35,17 +35,27 @@ func (d *Dir) Thin(ctx context.Context, disk string, points []*Point, keep []boo
 			continue
 		}
 		list := merged(rest, p, stays)
-		if err = d.mergeInto(ctx, list); noRoom(err) { // the oldest file is usually the largest
-			full, stays[list[0]] = errUnmerged, true
-			if err = d.mergeInto(ctx, list[1:]); noRoom(err) || errors.Is(err, backup.ErrShrunk) {
-				err = nil
+		for err = d.mergeInto(ctx, list); noRoom(err); err = d.mergeInto(ctx, list) {
+			full = errUnmerged
+			for half := total(list) / 2; len(list) > 1 && total(list) > half; list = list[1:] {
+				stays[list[0]] = true // the oldest files are usually the largest
 			}
+		}
+		if errors.Is(err, backup.ErrShrunk) && full != nil { // it needs the full backup that now stays
+			err = nil
 		}
 		if err == nil {
 			rest, err = removeUnneeded(rest, stays)
 		}
 	}
 	return len(rest), cmp.Or(err, syncDir(d.folder(disk)), full)
+}
+
+func total(list []*Point) (bytes int64) {
+	for _, p := range list {
+		bytes += p.Bytes
+	}
+	return bytes
 }
 
 // errUnmerged says that more backups are left than the rule wants.
