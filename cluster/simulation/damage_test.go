@@ -120,7 +120,8 @@ func (m *machine) damageFile(r *rand.Rand) string {
 	fs := m.FS()
 	sizes, byKind := fs.Files(), map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(sizes)) {
-		if !strings.Contains(name, "/obj/") && len(written(fs, name)) > 0 {
+		unused := strings.Contains(name, "replaced-") || strings.Contains(name, ".damaged-")
+		if !unused && !strings.Contains(name, "/obj/") && len(written(fs, name)) > 0 {
 			byKind[kindOf(name)] = append(byKind[kindOf(name)], name)
 		}
 	}

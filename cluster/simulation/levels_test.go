@@ -16,15 +16,15 @@ type beginning struct {
 	twoDisks bool // of each machine
 }
 
-// beginningOf lets two of five clusters begin at an older level. Two of five are secure, of those
-// whose level allows it.
+// beginningOf lets two of five clusters begin at an older level. A third is secure, of those whose
+// level allows it.
 func beginningOf(seed uint64) beginning {
 	r := rand.New(rand.NewPCG(seed, 12))
 	b := beginning{level: state.NewestLevel, twoDisks: r.IntN(3) == 0}
 	if r.IntN(5) < 2 {
 		b.level = 1 + r.IntN(state.NewestLevel-1)
 	}
-	b.secure = r.IntN(5) < 2
+	b.secure = r.IntN(3) == 0
 	if *simLevel != 0 {
 		b.level = *simLevel
 	}

@@ -23,6 +23,9 @@ func (d *driver) rescue() {
 	if w.copies < 2 || len(w.Map().Rescues) >= rescuesMax {
 		return
 	}
+	if d.r.IntN(3) > 0 {
+		w.upgrade(d.r) // which may fail among the other faults
+	}
 	// Below level 3 there is no R27, and only a survivor with the newest map is safe.
 	older := !w.Map().AtLevel(3)
 	if (older || d.r.IntN(3) > 0) && !d.wellAgain() {
