@@ -70,7 +70,7 @@ func (r *rescuer) preview(ctx context.Context, forward bool) (rescue.Preview, *r
 		}
 	}
 	if err == nil && (a.Plan == nil || !a.Plan.Has(r.n.UUID())) {
-		err = rescue.Refuse(state.Wrong, "node %s is not in the newest cluster map, or not reached by the node that has it: "+
+		err = rescue.Refuse(state.Wrong, "node %s does not fit the newest cluster map, or is not reached by the node that has it: "+
 			"repair the network, or stop this node and run the command on another survivor", r.n.addr)
 	}
 	return a.Preview, a.Plan, err

@@ -118,7 +118,7 @@ func (r *rescuer) report(q *rescueRequest) (rescue.Report, error) {
 	if f.Switch != nil {
 		return rep, fmt.Errorf("node %s is joining a rescued cluster", n.addr)
 	}
-	if q.After > 0 && q.Cluster == rep.Cluster {
+	if q.After > 0 && q.Cluster == rep.Cluster && !n.Replacing() { // which has no drives yet
 		if err := n.stores.open(rep.Cluster); err != nil {
 			return rep, err
 		}
@@ -261,6 +261,10 @@ func (r *rescuer) findSuccessor(ctx context.Context) (*rescue.Report, *state.Res
 }
 
 // surveyOf keeps the reports of those nodes that a replayed log lists.
+//
+// It leaves out a node that has lost its own log after applying more than this one holds. That
+// node's data is ahead of the map (R27), and would overwrite the copies that fit the map. The
+// rescue gives it up, so it can return only as a diverged node.
 func surveyOf(stored *consensus.Stored, reports []rescue.Report) *rescue.Survey {
 	s := &rescue.Survey{Map: stored.Map}
 	for _, server := range stored.Servers {
@@ -269,9 +273,11 @@ func surveyOf(stored *consensus.Stored, reports []rescue.Report) *rescue.Survey 
 		}
 	}
 	for _, n := range stored.Map.Nodes {
-		if i := slices.IndexFunc(reports, func(rep rescue.Report) bool { return rep.UUID == n.UUID }); i >= 0 && !n.Removed {
-			s.Reports = append(s.Reports, reports[i])
+		i := slices.IndexFunc(reports, func(rep rescue.Report) bool { return rep.UUID == n.UUID })
+		if i < 0 || n.Removed || reports[i].End.Index == 0 && reports[i].Applied > stored.Index {
+			continue
 		}
+		s.Reports = append(s.Reports, reports[i])
 	}
 	return s
 }

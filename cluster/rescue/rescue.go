@@ -102,7 +102,6 @@ func (s *Survey) Record(now time.Time) state.Rescue {
 			}
 		}
 	}
-	// A survivor that has lost its log may remember an index beyond all logs that are left.
 	if r.Complete || r.Sure > r.End.Index {
 		r.Sure = r.End.Index
 	}

@@ -60,3 +60,24 @@ func TestReplaceServesNoLostHistory(t *testing.T) {
 		}
 	})
 }
+
+// A preview asks every node for its layers. A replacement that waits for a quorum must not conclude
+// from that question that it has no drives.
+func TestReplaceOutlivesARescuePreview(t *testing.T) {
+	Run(t, Options{}, func(t *testing.T, w *World) {
+		m, _ := withData(w)
+		others := w.Others(m)
+		w.Kill(Kill, m, others[0])
+		m.DestroyEpochFile("node.json")
+		if err := m.StartReplacing(); err != nil {
+			t.Fatal(err)
+		}
+		w.Pass(10 * time.Second)
+		if _, err := others[1].Admin().RescuePreview(w.Ctx); err != nil {
+			t.Fatal(err)
+		}
+		others[0].Start()
+		w.Until(time.Minute, "the replacement serves", func() bool { return w.AllServe() })
+		w.Whole()
+	})
+}

@@ -594,6 +594,34 @@ func TestRescueWithASurvivorThatHasNoLog(t *testing.T) {
 	})
 }
 
+// TestRescueGivesUpANodeAheadOfAllLogs: a node has merged a snapshot away, and then lost the log that
+// said so. Its copies must not replace those of the survivor whose map still has the snapshot.
+func TestRescueGivesUpANodeAheadOfAllLogs(t *testing.T) {
+	Run(t, Options{}, func(t *testing.T, w *World) {
+		behind, ahead := w.Machine(0), w.Machine(1)
+		w.createStriped("vm")
+		monday := storeStripes(t, ahead, "vm", 1)
+		w.Snapshot("vm", "monday")
+		storeStripes(t, ahead, "vm", 2)
+		w.Pass(time.Second)
+		behind.Kill()
+		w.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "vm", Snap: "monday"}})
+		w.Until(time.Minute, "the snapshot is merged", func() bool { return len(w.Map().VDIs) == 1 })
+		w.Pass(5 * time.Second)
+		w.Kill(Power, ahead, w.Machine(2))
+		ahead.Log().Lose()
+		ahead.Start()
+		behind.Start()
+		w.Pass(5 * time.Second)
+		if p := mustRescue(t, behind); len(p.Survivors) != 1 {
+			t.Errorf("survivors %+v", p.Survivors)
+		}
+		mustRejoin(t, ahead)
+		w.Pass(time.Minute)
+		monday.areOn(ahead, "vm:monday", "after the rescue")
+	})
+}
+
 // TestMistakenRescueIsCancelled: the rescued minority is given up, and the old majority continues.
 func TestMistakenRescueIsCancelled(t *testing.T) {
 	Run(t, Options{Secure: true}, func(t *testing.T, w *World) {
