@@ -69,10 +69,10 @@ func (p *peer) takeCredit(c wire.Credit) *peerDrive {
 // askRoom asks a replica where it stands, since its answer brings its credit. Then parked requests
 // are looked at again. mu is held.
 func (l *leading) askRoom(m *member) {
-	if m.asking {
+	if !m.asking.IsZero() {
 		return
 	}
-	m.asking = true
+	m.asking = time.Now()
 	term := l.term
 	l.e.wg.Go(func() {
 		var b wire.Batch
@@ -82,7 +82,7 @@ func (l *leading) askRoom(m *member) {
 			var pos wire.Position
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			m.asking = false
+			m.asking = time.Time{}
 			if a != nil && a.Status == wire.StatusOK && pos.Parse(a.Meta) == nil {
 				m.room, m.asked = m.p.takeCredit(pos.Credit), time.Now()
 				m.room.takePressure(&a.Header)

@@ -21,7 +21,7 @@ type member struct {
 
 	room   *peerDrive // what its disk can still take; nil: not heard of
 	asked  time.Time  // when it last answered a question for that
-	asking bool
+	asking time.Time  // since when such a question is under way; zero: none is
 }
 
 // membership says what part a member has in the in-sync set.

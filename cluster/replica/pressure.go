@@ -113,6 +113,7 @@ func (l *leading) releaseHold(now time.Time, b *wire.Batch) {
 		for _, m := range l.members {
 			if m.makesWait() && now.Sub(m.asked) >= roomFresh {
 				l.askRoom(m)
+				m.watchQuestion(now)
 			}
 		}
 		return
@@ -120,6 +121,15 @@ func (l *leading) releaseHold(now time.Time, b *wire.Batch) {
 	l.hold = hold{releasing: true}
 	l.rerun(b)
 	l.hold = hold{}
+}
+
+// watchQuestion ends the connection to a member that owes an answer to askRoom and is silent (R8).
+// It owes no acknowledgement while writes are held, so watch would not notice. mu is held.
+func (m *member) watchQuestion(now time.Time) {
+	if conn := m.p.current(); conn != nil && min(now.Sub(m.asking), now.Sub(m.p.lastHeard())) > replicaSilenceMax {
+		m.p.stalled(conn)
+		m.asking = now
+	}
 }
 
 // makesWait says that writes wait for the member's drive.
