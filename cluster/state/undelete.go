@@ -63,9 +63,9 @@ func (e *edit) undeleteVDI(it TrashItem, name string) *Error {
 	}
 	v, home := it.Last(), it.Last().Trash.Home
 	e.res.Vid = v.Vid
-	if it.Kind == TrashedRollback { // the snapshots stay with the disk that lived on
+	if it.Kind == TrashedRollback { // snapshots and backups stay with the disk that lived on
 		e.moveOutlived(name)
-		e.revive(v.Vid, name, func(v *VDI) { v.LastSnap = 0 })
+		e.revive(v.Vid, name, func(v *VDI) { v.LastSnap, v.Disk = 0, e.index })
 		return nil
 	}
 	if name != home {
