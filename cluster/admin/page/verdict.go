@@ -36,6 +36,8 @@ var sentences = map[admin.Condition]finding{
 	admin.ShuttingDown: {Tone: warn, Sentence: "The cluster is shutting down."},
 	admin.NoRoomToVote: {Tone: bad, Sentence: "Guests are paused: the cluster's log has no room."},
 	admin.NoMajority:   {Tone: bad, Sentence: "Guests are paused: too few nodes answer."},
+	admin.Rescuing:     {Tone: bad, Sentence: "Guests are paused: the cluster is being rescued."},
+	admin.Superseded:   {Tone: bad, Sentence: "This node serves nothing: the cluster was rescued without it."},
 	admin.CutOff:       {Tone: bad, Sentence: "This node is cut off from its cluster."},
 	admin.Electing:     {Tone: warn, Sentence: "The nodes are choosing a leader."},
 	admin.DisksLost:    {Tone: bad, Sentence: "The disks with the only copies of some data are gone."},
