@@ -53,6 +53,7 @@ func TestR14FencedIsDead(t *testing.T) {
 		d := open(t, c, "alpha")
 		write(t, d, 0, 1)
 		unlock(w)
+		w.Until(time.Second, "every primary has the new map", w.Agree)
 		lost(t, "a fenced write", do(d, writing(0, 2)))
 		lost(t, "a fenced flush", flush(d))
 		d.Close(w.Ctx)
