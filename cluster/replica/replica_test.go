@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
@@ -43,7 +44,13 @@ func TestInvariant8RottenBlockIsRepaired(t *testing.T) {
 // A snapshot is one point in time: what was acknowledged before is in it, what is written
 // afterwards is not; its content never changes (invariant 9).
 func TestInvariant9SnapshotUnderWrites(t *testing.T) {
-	world.Run(t, world.Options{}, func(t *testing.T, w *world.World) {
+	lateReports := func(m *world.Message) world.Fate {
+		if m.Kind == wire.KindClosed && !m.Answer {
+			return world.Fate(500 * time.Millisecond)
+		}
+		return world.Arrives
+	}
+	world.Run(t, world.Options{Intercept: lateReports}, func(t *testing.T, w *world.World) {
 		w.Create("d", 1<<30)
 		d := w.Program("guest").Disk("d")
 		const objects = 16
@@ -56,6 +63,10 @@ func TestInvariant9SnapshotUnderWrites(t *testing.T) {
 		}
 		put(1)
 		vid := w.Propose(&state.Command{CloseVDI: &state.CloseVDI{Name: "d", Tag: "s"}}).Vid
+		w.Until(time.Second, "every primary knows of the snapshot", w.Agree)
+		if w.Map().VDI(vid).State != state.Closing {
+			t.Fatal("the snapshot was taken before the writes began")
+		}
 		var wg sync.WaitGroup
 		wg.Go(func() { put(2) })
 		w.Until(time.Minute, "the snapshot", func() bool { v := w.Map().VDI(vid); return v != nil && v.State == state.Frozen })

@@ -244,13 +244,7 @@ func TestTrashLosesNothing(t *testing.T) {
 
 // Backups find a VDI's snapshots by Disk, so what becomes a VDI of its own must not share that.
 func TestUndeletedRollbackHasItsOwnIdentity(t *testing.T) {
-	m, all := cluster(t, 1, 1, 1)
-	m, _ = must(t, m, Command{Raise: &Raise{Level: 3, Members: all}})
-	m, _ = must(t, m, trashCommand(t, m, "create a"))
-	m = frozen(t, m, "a", "s")
-	for _, line := range []string{"rollback a s", "undelete-oldest a b"} {
-		m, _ = must(t, m, trashCommand(t, m, line))
-	}
+	m := after(t, story(t, 3), "create a, snapshot a s, rollback a s, undelete-oldest a b")
 	if disk := m.Working("b").Disk; disk == m.Working("a").Disk || disk == m.Snapshots("a")[0].Disk {
 		t.Errorf("b shares the identity %d with a or its snapshot", disk)
 	}
