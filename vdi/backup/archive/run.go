@@ -97,7 +97,7 @@ func (r *Run) Disks(ctx context.Context, names []string, each func(name string, 
 		return err
 	}
 	for _, j := range healthy(jobs) {
-		j.Err = r.findPending(ctx, j)
+		j.Err = r.prepare(ctx, j)
 	}
 	r.snapshot(ctx, healthy(jobs))
 	for _, j := range jobs {
@@ -135,13 +135,21 @@ func (r *Run) sweep(ctx context.Context, m *state.Map) {
 	}
 }
 
-// findPending finds the snapshots that earlier runs took and did not back up. It keeps the oldest,
-// of which most may be written already, and deletes the others. So failing runs fill no cluster.
-func (r *Run) findPending(ctx context.Context, j *job) error {
+// prepare deals with what earlier runs left.
+func (r *Run) prepare(ctx context.Context, j *job) error {
 	points, err := r.To.Points(ctx, j.Key)
+	if err == nil {
+		err = r.keepLost(ctx, j.Subject, points)
+	}
 	if err != nil {
 		return err
 	}
+	return r.findPending(ctx, j, points)
+}
+
+// findPending finds the snapshots that earlier runs took and did not back up. It keeps the oldest,
+// of which most may be written already, and deletes the others. So failing runs fill no cluster.
+func (r *Run) findPending(ctx context.Context, j *job, points []*Point) error {
 	for _, v := range slices.Backward(j.snaps) {
 		if has(points, j.m.OriginOf(v)) {
 			break
@@ -213,6 +221,7 @@ func (r *Run) thin(ctx context.Context, j *job) (fewer bool, err error) {
 	keep := r.Keep.Keep(time.Now(), times)
 	keep[len(keep)-1] = true // the next backup continues it
 	r.locator().Pin(j.Subject, points, keep)
+	r.pinMarked(j.Subject, points, keep)
 	j.done.Points, err = r.To.Thin(ctx, j.Key, points, keep)
 	return j.done.Points < len(points), err
 }

@@ -20,6 +20,7 @@ import (
 type site struct {
 	*bench
 	rule     string // for runs
+	node     int    // the machine that it uses
 	warnings []string
 }
 
@@ -45,7 +46,7 @@ func atLevels(t *testing.T, f func(t *testing.T, level int)) {
 	}
 }
 
-func (s *site) m() *state.Map { return staging.Newest(s.w.Ctx, s.w.Machine(0).Gateway()) }
+func (s *site) m() *state.Map { return staging.Newest(s.w.Ctx, s.w.Machine(s.node).Gateway()) }
 
 func (s *site) do(cmd state.Command) { s.Helper(); s.w.Propose(&cmd) }
 
@@ -73,7 +74,7 @@ func (s *site) dropSnapshots(name string) {
 
 func (s *site) write(name string, at int64, word string) {
 	s.Helper()
-	d := s.w.Machine(0).Disk(name)
+	d := s.w.Machine(s.node).Disk(name)
 	defer d.Close()
 	if _, err := d.WriteAt(fmt.Appendf(nil, "%-16s", word), at); err != nil {
 		s.Fatal(err)
@@ -82,7 +83,7 @@ func (s *site) write(name string, at int64, word string) {
 
 func (s *site) read(name string, at int64) string {
 	s.Helper()
-	d := s.w.Machine(0).Disk(name)
+	d := s.w.Machine(s.node).Disk(name)
 	defer d.Close()
 	b := make([]byte, 16)
 	if _, err := d.ReadAt(b, at); err != nil {
@@ -108,7 +109,7 @@ func (s *site) warned(part string) {
 }
 
 func (s *site) target() *backup.Target {
-	return &backup.Target{Client: s.w.Machine(0).Gateway(), Propose: s.propose, Report: silent, Warn: s.warn}
+	return &backup.Target{Client: s.w.Machine(s.node).Gateway(), Propose: s.propose, Report: silent, Warn: s.warn}
 }
 
 // asTarget is the site as the other cluster of from's runs.
@@ -126,7 +127,7 @@ func (s *site) newRun(to archive.Target) *archive.Run {
 	if err != nil {
 		s.Fatal(err)
 	}
-	return &archive.Run{Client: s.w.Machine(0).Gateway(), Propose: s.propose, To: to, Keep: rule, Report: silent, Warn: s.warn}
+	return &archive.Run{Client: s.w.Machine(s.node).Gateway(), Propose: s.propose, To: to, Keep: rule, Report: silent, Warn: s.warn}
 }
 
 // tryTo makes one run, and returns what it did for the first VDI and the first error.
