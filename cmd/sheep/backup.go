@@ -84,6 +84,13 @@ func (s *shell) backupRun(c *cli.Context) error {
 	if err != nil {
 		return usagef("%s: %v", c.Command.HelpName, err)
 	}
+	addr, err := address(c)
+	if err != nil {
+		return fmt.Errorf("Failed to back up to %s: %w", to, err)
+	}
+	node := nodes.Admin(addr)
+	defer node.Close()
+	defer s.sayWhatFor(c.Context, node)()
 	err = s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
 		return s.archiveAt(ctx, to, c.Bool("new"), cl.Map(), func(t archive.Target) error {
 			disks, missing := chosen(cl.Map(), names)

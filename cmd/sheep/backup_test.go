@@ -1,0 +1,47 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/sheepdog-go/sheepdog/cluster/admin"
+)
+
+// interrupter is a user who presses Ctrl-C after the first message.
+type interrupter struct {
+	first  chan string
+	cancel func()
+}
+
+func (i interrupter) Write(b []byte) (int, error) {
+	select {
+	case i.first <- string(b):
+	default:
+	}
+	i.cancel()
+	return len(b), nil
+}
+
+// TestBackupRunSaysWhyItWaits: the node answers nothing but its condition.
+func TestBackupRunSaysWhyItWaits(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/v1/condition" {
+			panic(http.ErrAbortHandler)
+		}
+		json.NewEncoder(w).Encode(admin.Told{Is: admin.TooFewCopies, Text: "waiting: too few copies", Next: "start a node"})
+	}))
+	defer node.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	user := interrupter{make(chan string, 1), cancel}
+	run(ctx, []string{"sheep", "backup", "run", "-a", strings.TrimPrefix(node.URL, "http://"), t.TempDir()}, nil, io.Discard, user)
+	close(user.first)
+	if got := <-user.first; got != "Waiting: too few copies. Next step: start a node\n" {
+		t.Errorf("the first message is %q", got)
+	}
+}
