@@ -99,6 +99,7 @@ type facts struct {
 	slow    []string     // addresses of nodes that can't keep up
 	detours []string     // addresses of nodes that others reach only by way of others
 
+	fetching bool // this node has lost raft's log
 	replaces bool // this node has yet to take over the drives of another
 }
 
@@ -113,7 +114,9 @@ func diagnose(f *facts) diagnosis {
 		return f.replacing()
 	case !m.Formatted() && f.cluster != "":
 		d := diagnosis{Joining, "waiting for the other nodes of the cluster: a majority must be up", "start the other nodes"}
-		if len(f.voters) > 1 { // otherwise the cluster or this node is new
+		if f.fetching {
+			d.next = "start the other nodes; if a majority has lost raft's log or is permanently lost, " + rescueWithLog
+		} else if len(f.voters) > 1 { // otherwise the cluster or this node is new
 			d.next += ifLost
 		}
 		return d

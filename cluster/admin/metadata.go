@@ -72,9 +72,27 @@ func metadataOf(nodes []Node) (list []Metadata) {
 
 func (s *Self) fetching() bool { return s != nil && s.Metadata != nil && s.Metadata.Fetching != "" }
 
+// rescueWithLog is the way out when a majority of the voters has lost raft's log.
+const rescueWithLog = "run `sheep cluster rescue` on a node that has its log"
+
+// ownMetadata is metadataOf for a node without a map, where only gossip has its address.
+func (s *Server) ownMetadata() []Metadata {
+	self := s.thisNode()
+	for _, n := range metNodes(s.node.Met()) {
+		if n.UUID == self.UUID {
+			self.Host, self.Port = n.Host, n.Port
+		}
+	}
+	list := metadataOf([]Node{self})
+	if len(list) > 0 && self.Host == "" {
+		list[0].Node = "this node"
+	}
+	return list
+}
+
 // withoutLogs is the diagnosis if the quorum is lost because voters have lost raft's log.
 func withoutLogs(fetching, silent []string) diagnosis {
-	next := `see "Disaster recovery" in the manual`
+	next := rescueWithLog
 	if len(silent) > 0 {
 		next = "start " + some(silent) + "; if that is impossible, " + next
 	}

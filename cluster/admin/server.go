@@ -237,7 +237,7 @@ func (s *Server) statusOf(m *state.Map, nodes []Node) Status {
 		f.disks = st.Disks
 	}
 	if st.Metadata = metadataOf(nodes); nodes == nil {
-		st.Metadata = metadataOf([]Node{s.thisNode()})
+		st.Metadata = s.ownMetadata()
 	}
 	st.Join = f.join
 	d := diagnose(f)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -110,6 +111,9 @@ func beginReplacement(cfg *Config) error {
 	if len(drives) == 0 {
 		return errNoDrives(cfg.Dirs)
 	}
+	if err := refuseWrongOrder(cfg, drives); err != nil {
+		return err
+	}
 	if err := refuseLeftoverFlag(cfg, drives); err != nil {
 		return err
 	}
@@ -123,6 +127,28 @@ func beginReplacement(cfg *Config) error {
 	defer d.close()
 	cfg.Logger.Info("this node replaces another and keeps its drives", "old", drives[0].Node, "new", d.get().UUID)
 	return d.change(func(id *identity) { id.Replacing = true })
+}
+
+// refuseWrongOrder refuses to make another of the old node's drives the first directory while a
+// directory without a drive is named after it. The replacement would leave that one unused.
+func refuseWrongOrder(cfg *Config, drives []drive) error {
+	first, store := drives[0], cfg.Store
+	if first.dir != cfg.Dirs[0] || !isBlank(first.dir, cfg.fs()) {
+		return nil
+	}
+	store.Dir = first.dir
+	b, _ := objstore.ReadMeta(store, driveListMeta) // without a list, the order is unknown
+	l := parseDriveList(b)
+	if l == nil || slices.ContainsFunc(l.Drives, func(k knownDisk) bool { return k.UUID == first.Disk && k.Dir == l.First }) {
+		return nil
+	}
+	for _, dir := range cfg.Dirs[1:] {
+		if !slices.ContainsFunc(drives, func(d drive) bool { return d.dir == dir }) {
+			return fmt.Errorf("%s is a drive of the old node but was not its first directory, and %s holds no drive: "+
+				"name the new, empty directory first. Nothing was changed", first.dir, dir)
+		}
+	}
+	return nil
 }
 
 // refuseLeftoverFlag makes --replace harmless in a unit file. If the node ran with the flag before,

@@ -261,7 +261,7 @@ func (r *rescuer) savePlan(cluster string, plan *rescue.Plan) error {
 		case cluster != r.n.Cluster() || f.Successor != nil || f.Switch != nil:
 			return rescue.Refuse(state.Stale, "node %s has seen another rescue meanwhile: see `sheep cluster info`", r.n.addr)
 		case r.n.Leased():
-			return rescue.Refuse(state.Busy, "the cluster has a quorum: node %s is in service", r.n.addr)
+			return r.refuseInService()
 		case f.Plan == nil:
 			r.log.Warn("a rescue has begun", "survivors", plan.Addrs(), "next", "see `sheep cluster info`")
 			f.Plan = plan

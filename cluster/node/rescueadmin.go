@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
@@ -84,7 +85,7 @@ func (r *rescuer) survey(ctx context.Context) (stored *consensus.Stored, reports
 	case r.n.Cluster() == "":
 		return nil, nil, rescue.Refuse(state.Unformatted, "%v", state.ErrUnformatted)
 	case r.n.Leased():
-		return nil, nil, rescue.Refuse(state.Busy, "the cluster has a quorum: node %s is in service", r.n.addr)
+		return nil, nil, r.refuseInService()
 	case r.n.cons.Fetching():
 		stored = &consensus.Stored{Map: state.New()}
 	default:
@@ -100,6 +101,15 @@ func (r *rescuer) survey(ctx context.Context) (stored *consensus.Stored, reports
 			"`sheep cluster rescue --join` adds this node", rep.Addr)
 	}
 	return stored, slices.DeleteFunc(reports, func(rep rescue.Report) bool { return rep.Cluster != r.n.Cluster() }), nil
+}
+
+// refuseInService refuses a rescue on a node that has its lease.
+func (r *rescuer) refuseInService() error {
+	rescued := ""
+	if list := r.n.Map().Rescues; len(list) > 0 {
+		rescued = fmt.Sprintf(". The cluster was rescued at %s: see `sheep cluster info`", list[len(list)-1].Time.Local().Format(time.DateTime))
+	}
+	return rescue.Refuse(state.Busy, "the cluster has a quorum: node %s is in service%s", r.n.addr, rescued)
 }
 
 // RescueJoin moves a superseded node to the rescued cluster. The node restarts (ErrRestart).

@@ -116,7 +116,7 @@ func (r *rescuer) report(q *rescueRequest) (rescue.Report, error) {
 		Applied: max(m.Index, r.applied.Load()), Plan: f.Plan, Left: r.parked, Superseded: f.Successor != nil,
 		Rescues: m.Rescues, Member: asker != nil && !asker.Removed}
 	if f.Switch != nil {
-		return rep, fmt.Errorf("node %s is joining a rescued cluster", n.addr)
+		return rep, rescue.Refuse(state.Busy, "node %s is joining a rescued cluster", n.addr)
 	}
 	if q.After > 0 && q.Cluster == rep.Cluster && !n.Replacing() { // which has no drives yet
 		if err := n.stores.open(rep.Cluster); err != nil {

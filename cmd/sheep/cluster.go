@@ -231,8 +231,13 @@ func (s *shell) clusterSet(c *cli.Context) error {
 		return err
 	}
 	key, value := c.Args().Get(0), c.Args().Get(1)
-	if key == "min-copies" {
+	switch key {
+	case "min-copies":
 		if err := s.doubtMinCopies(c, value); err != nil {
+			return err
+		}
+	case "trash-time":
+		if err := s.confirmTrashTime(c, value); err != nil {
 			return err
 		}
 	}

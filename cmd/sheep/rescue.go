@@ -2,8 +2,10 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -16,6 +18,14 @@ import (
 
 // rescueTimeout bounds each step of a rescue. In the longest, the survivors restart twice.
 const rescueTimeout = 5 * time.Minute
+
+// A command that is run again waits for the rescue that it had begun: rescueSettle in all, and
+// rescueRestart for a node that has not answered yet.
+const (
+	rescueSettle  = 30 * time.Second
+	rescueRestart = 5 * time.Second
+	rescuePause   = 200 * time.Millisecond
+)
 
 const rescueHelp = "Run it on a surviving node when a majority of the voters is permanently lost. All nodes that answer " +
 	"continue as a cluster of their own; their daemons restart by themselves. The command first shows the survivors, the lost nodes " +
@@ -67,10 +77,57 @@ type rescueResult struct {
 	Rescued bool `json:"rescued"`
 }
 
+// settledPreview asks for a preview. The survivors give none while they restart and join the
+// rescued cluster, so it waits for that. rescued says that a rescue was completed meanwhile.
+func (s *shell) settledPreview(c *cli.Context, a *admin.Client) (p rescue.Preview, rescued bool, err error) {
+	start, limit := time.Now(), rescueRestart
+	for waited := false; ; waited = true {
+		if p, err = within(c, a.RescuePreview); err == nil || c.Bool("dry-run") {
+			return p, false, err
+		}
+		n, nodeErr := within(c, a.Node)
+		_, interrupted := errors.AsType[*admin.ConnError](err)
+		_, silent := errors.AsType[*admin.ConnError](nodeErr)
+		switch {
+		case silent:
+		case nodeErr != nil || n.Self == nil:
+			return p, false, err
+		case n.Self.Lease:
+			if r := n.Self.Rescue; (waited || interrupted) && r != nil && time.Since(r.Last) < rescueTimeout {
+				return p, true, nil
+			}
+			return p, false, err
+		case interrupted, errors.Is(err, syscall.EBUSY), n.Self.Rescue != nil && n.Self.Rescue.Plan != nil:
+			limit = rescueSettle
+		default:
+			return p, false, err
+		}
+		if time.Since(start) > limit {
+			return p, false, err
+		}
+		if !waited && style(c) == output.Text {
+			fmt.Fprintf(s.err, "Waiting for %s, which may be completing a rescue...\n", a.Addr())
+		}
+		select {
+		case <-time.After(rescuePause):
+		case <-c.Context.Done():
+			return p, false, err
+		}
+	}
+}
+
 func (s *shell) rescue(c *cli.Context, a *admin.Client) error {
-	p, err := within(c, a.RescuePreview)
-	if err != nil {
+	p, rescued, err := s.settledPreview(c, a)
+	switch {
+	case err != nil:
 		return fmt.Errorf("Failed to rescue the cluster: %w", err)
+	case rescued && style(c) == output.JSON:
+		return output.Value(s.out, rescueResult{Rescued: true})
+	case rescued:
+		if style(c) == output.Text {
+			s.printf("The cluster is rescued. `sheep cluster info` shows the next step.\n")
+		}
+		return nil
 	}
 	switch style(c) {
 	case output.Raw:

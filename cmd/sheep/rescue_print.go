@@ -125,6 +125,10 @@ func (s *shell) rescueRaw(p *rescue.Preview) {
 }
 
 func (s *shell) rescueNextSteps(p *rescue.Preview) {
+	if len(p.Lost)+p.Groups.ReadOnly+p.Groups.Older+p.Groups.Missing == 0 {
+		s.printf("The cluster is rescued. `sheep cluster info` shows its state.\n")
+		return
+	}
 	s.printf("The cluster is rescued. Next steps:\n")
 	if p.Groups.ReadOnly > 0 {
 		s.printf("- Writes wait until more nodes have joined. To write with fewer copies: `sheep cluster set min-copies 1`.\n")

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -50,6 +51,41 @@ func (s *shell) doubtMinCopies(c *cli.Context, value string) error {
 		}
 		return s.doubt(c, st.MinCopiesWarning())
 	})
+}
+
+// trashClockLag is how much of an item's age the trash clock may not have counted yet: two steps.
+const trashClockLag = 10 * time.Minute
+
+// confirmTrashTime asks before trash-time becomes so short that items in the trash expire.
+func (s *shell) confirmTrashTime(c *cli.Context, value string) error {
+	keep, err := time.ParseDuration(value)
+	if value == "default" {
+		keep = state.DefaultTrashTime
+	} else if err != nil || keep < 0 {
+		return nil // the cluster refuses it
+	}
+	var m *state.Map
+	err = s.ask(c, func(ctx context.Context, a *admin.Client) (err error) {
+		if m, err = a.Map(ctx); err != nil {
+			return fmt.Errorf("Failed to set trash-time to %s: %w", value, err)
+		}
+		return nil
+	})
+	if err != nil || keep >= m.Settings.TrashTime {
+		return err
+	}
+	items, expired := m.Trash(), 0
+	for _, it := range items {
+		t := it.Last().Trash
+		if age := m.Settings.TrashTime - m.TrashLeft(t); max(age, min(time.Since(t.Time), age+trashClockLag)) >= keep {
+			expired++
+		}
+	}
+	if expired == 0 {
+		return nil
+	}
+	return s.confirm(c, fmt.Sprintf("This destroys the items that have been in the trash for %s or longer: %d of %d. "+
+		"`sheep vdi list --trash` shows them.", timeLeft(keep), expired, len(items)))
 }
 
 // warnOfStalledGroups warns if min-copies now asks for more copies than some groups have.

@@ -147,6 +147,14 @@ func (s *shell) vdiChangeKey(c *cli.Context) error {
 				fmt.Fprintf(s.err, "%s shares its data key and still has the old key.\n", other.Name)
 			}
 		}
+		for _, it := range m.Trash() {
+			other := it.Last()
+			// Deleted snapshots and rollbacks get their key with their VDI, which is named above.
+			covered := other.Trash.Home == name || it.Kind != state.TrashedVDI && m.Newest(other.Trash.Home) != nil
+			if !covered && to.SameBlocks(other.Encryption) && other.Encryption.Key == v.Encryption.Key {
+				fmt.Fprintf(s.err, "%s (item %d of the trash) shares its data key and still has the old key.\n", it.Name, it.ID)
+			}
+		}
 		return nil
 	})
 }

@@ -130,6 +130,11 @@ func (s *shell) vdiUndelete(c *cli.Context) error {
 		it, err := cmd.Find(m)
 		switch {
 		case err != nil: // the cluster refuses it, and records a lack of rights
+			for _, it := range m.Trash() {
+				if it.ID == cmd.Item && it.Name != cmd.Name && it.Last().Trash.Home != cmd.Name {
+					return fmt.Errorf("%s: %w", what, missing("item %d is in the trash under the name %s", it.ID, it.Name))
+				}
+			}
 		case cmd.Snap != "" || it.Kind == state.TrashedSnapshots:
 			cmd.Item, home = it.ID, it.Last().Trash.Home
 		default:

@@ -382,6 +382,18 @@ func TestReplaceOnASystemDisk(t *testing.T) {
 	})
 }
 
+func TestReplaceRefusesTheWrongOrder(t *testing.T) {
+	Run(t, Options{Disks: 2}, func(t *testing.T, w *World) {
+		m, old := withData(w)
+		m.LoseFirstDir()
+		m.Setup = func(o *daemon.Options) { o.Node.Dirs = []string{"/disk1", "/disk0"} }
+		m.refuses(m.StartReplacing, "name the new, empty directory first")
+		m.Setup = nil
+		m.mustReplace()
+		m.replaced(old)
+	})
+}
+
 func TestReplaceNeedsLevel3(t *testing.T) {
 	Run(t, Options{Disks: 2, Level: 2}, func(t *testing.T, w *World) {
 		m := w.Machine(1)
