@@ -594,8 +594,8 @@ func TestRescueWithASurvivorThatHasNoLog(t *testing.T) {
 	})
 }
 
-// TestRescueGivesUpANodeAheadOfAllLogs: a node has merged a snapshot away, and then lost the log that
-// said so. Its copies must not replace those of the survivor whose map still has the snapshot.
+// TestRescueGivesUpANodeAheadOfAllLogs: a node has merged a snapshot away, and then lost the log
+// that said so. Its copies must not replace those of the survivor whose map still has the snapshot.
 func TestRescueGivesUpANodeAheadOfAllLogs(t *testing.T) {
 	Run(t, Options{}, func(t *testing.T, w *World) {
 		behind, ahead := w.Machine(0), w.Machine(1)
