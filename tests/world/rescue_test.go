@@ -282,6 +282,7 @@ func TestN5LateNodeBringsItsCopies(t *testing.T) {
 				w.Pass(time.Second)
 				if diverged {
 					survivor.Isolate()
+					w.untilNoLease(survivor) // as the leader it would take the command into its log
 					w.Create("theirs", 1<<20)
 				}
 				w.lose(late...)
