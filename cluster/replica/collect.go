@@ -259,11 +259,13 @@ func (d *doomed) freeOne(key objstore.Key, s state.CollectStep, b *wire.Batch) u
 	if !l.serves() || l.agree != d.sg || l.low() || l.handTo != state.NoNode || l.isPaused(key) || len(l.log.tail) >= collectTail {
 		return 0
 	}
-	if l.e.agreed().TransferOf(key.Root()) != nil { // it began during this round (R25)
+	// A transfer may have begun during this round, or even have made this group the home (R25).
+	v, free := l.e.inUse.view(), entryOf(s, key)
+	if v.m.TransferOf(key.Root()) != nil || !v.allows(l.id, &free) {
 		return 0
 	}
 	en := getEntry()
-	en.Entry = entryOf(s, key)
+	en.Entry = free
 	if !l.number(en, nil, b) {
 		return 0
 	}

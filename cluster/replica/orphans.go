@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"slices"
+
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -8,12 +10,15 @@ import (
 
 // An orphan is a layer of a VDI that has left the directory. Only a force brings one back, with a
 // copy from the time before the VDI was collected. Nobody can read it, and it would block the next
-// VDI that gets its vid (R24).
+// VDI that gets its vid (R24). A forced copy can also hold layers of a VDI that is in another pool
+// now (R25). The collector would never look for those here, so they are orphans too.
 
-// isOrphan says that a map has seen a VDI come and go.
-func isOrphan(m *state.Map, vid objstore.Vid, gen uint64) bool {
-	v := m.VDI(vid)
-	return gen <= m.Index && (v == nil || v.Gen != gen) && !m.Preserved(vid, gen)
+// isOrphan says that by this map a layer does not belong in a group, and never will.
+func isOrphan(m *state.Map, id state.GroupID, vid objstore.Vid, gen uint64) bool {
+	if v := m.VDI(vid); v != nil && v.Gen == gen {
+		return !slices.Contains(m.PoolsOf(v), id.Pool())
+	}
+	return gen <= m.Index && !m.Preserved(vid, gen)
 }
 
 // freeOrphans looks for them once a grant, in our groups that have resumed: a force is a resume.
@@ -34,9 +39,9 @@ func (c *collector) ridOfOrphans(m *state.Map, sg *state.Group) bool {
 	}
 	var some, more bool
 	for vid, u := range used {
-		some = some || isOrphan(m, vid, u.Gen)
-		// What the group reported before the force is about to leave the directory.
-		if v := m.VDI(vid); v != nil && m.CollectedIn(v, sg.ID) {
+		some = some || isOrphan(m, sg.ID, vid, u.Gen)
+		// What the group reported before the force is about to leave the directory, or the pool.
+		if v := m.VDI(vid); v != nil && (m.CollectedIn(v, sg.ID) || m.TransferOf(v.Root) != nil) {
 			more = true
 		}
 	}
@@ -51,7 +56,7 @@ func (c *collector) sweep(m *state.Map, d *doomed) bool {
 	}
 	checked := checkedDrops{}
 	free := func(o *objectHere, v objstore.UnitVersion) error {
-		if !isOrphan(m, v.Vid, v.Gen) {
+		if !isOrphan(m, d.sg.ID, v.Vid, v.Gen) {
 			return nil
 		}
 		var b wire.Batch

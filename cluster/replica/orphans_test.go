@@ -63,3 +63,16 @@ func TestLivingLayersAreNoOrphans(t *testing.T) {
 		}
 	})
 }
+
+// A force brings back objects of a VDI that has moved to another pool since.
+func TestR25OrphansOfAnotherPoolAreFreed(t *testing.T) {
+	withSmallestSet(t, func(t *testing.T, r *one) {
+		vid := r.Map().Working("d").Vid
+		r.Propose(&state.Command{AlterCopy: &state.AlterCopy{Name: "d", Copies: 2}})
+		r.Until(5*time.Minute, "the VDI has moved", func() bool { return len(r.Map().Transfers) == 0 })
+		r.forceOlderCopy()
+		if u := r.others[1].Node().Stores()[0].Group(objstore.GroupID(r.id)).Used(vid); u.Objects != 0 {
+			t.Errorf("%d objects are back in the VDI's old pool", u.Objects)
+		}
+	})
+}
