@@ -191,6 +191,12 @@ func (d *driver) recoverFrom(c *disaster) {
 	if early {
 		d.rejoin(returning)
 	}
+	// If only gateways are left, a force has no node to give the groups to.
+	if !slices.ContainsFunc(w.Map().Nodes, func(n *state.Node) bool { return n.VNodes > 0 && !n.Out && !n.Draining && !n.Removed }) {
+		m := w.addMachine("", 64)
+		w.event("%s joins", m.Host)
+		m.run()
+	}
 	if !w.resumeGroups(c) {
 		w.abandoned = true
 		return
