@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -74,7 +75,20 @@ func (d *driver) dispensable() *machine {
 			return nil
 		}
 	}
-	return d.machine()
+	if m := d.machine(); m.replaceable() {
+		return m
+	}
+	return nil
+}
+
+// replaceable says that the node's drives know its incarnation. They do not if they were full when
+// it started, and --replace then rightly refuses them (docs/operate/disks-and-nodes.md).
+func (m *machine) replaceable() bool {
+	inc := strconv.FormatUint(m.Node().Self().Inc, 16)
+	return !slices.ContainsFunc(m.Node().Stores(), func(st *objstore.Store) bool {
+		known, _ := st.Meta("incarnations")
+		return !slices.Contains(strings.Fields(string(known)), inc)
+	})
 }
 
 // stop ends a machine's daemon in any of the three ways.
