@@ -68,7 +68,7 @@ func (d *driver) holdBack(m *machine) (release func()) {
 	w, n := d.w, m.Node()
 	hang := sync.OnceFunc(func() {
 		w.event("the raft log of %s hangs behind index %d", m.Host, n.Map().Index)
-		release = m.Log().Hang()
+		release = sync.OnceFunc(m.Log().Hang())
 	})
 	w.withoutAdministrators(func() {
 		open := w.open()
@@ -78,7 +78,10 @@ func (d *driver) holdBack(m *machine) (release func()) {
 		switch v, k := open[d.r.IntN(len(open))], d.r.IntN(5); {
 		case k < 2:
 			stop := whenClosing(n, hang)
+			// Among other faults the hang can cost the quorum, and then the snapshot never ends.
+			limit := time.AfterFunc(30*time.Second, func() { hang(); release() })
 			w.takeSnapshot(v)
+			limit.Stop()
 			stop()
 		case k < 4:
 			w.takeSnapshot(v)
