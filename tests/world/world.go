@@ -142,6 +142,9 @@ func (w *World) Found() {
 	})
 	if !w.options.Trash {
 		w.NoTrash()
+		// Tests begin on a cluster at rest: no node is still taking that command into use.
+		w.Until(time.Minute, "all nodes have the same map", w.Agree)
+		time.Sleep(time.Millisecond)
 	}
 }
 
