@@ -12,7 +12,7 @@ import (
 
 // Condition is one of the states that an operator can meet. `cluster info`, the health check, the
 // metric sheepdog_condition and the log all tell the one that diagnose finds. Each has a row in
-// docs/operate/when-something-breaks.md.
+// docs/operate/troubleshooting.md.
 type Condition string
 
 const (

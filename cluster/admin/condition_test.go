@@ -130,7 +130,7 @@ func TestConditions(t *testing.T) {
 		}
 		seen[c.is] = true
 	}
-	page, err := os.ReadFile("../../docs/operate/when-something-breaks.md")
+	page, err := os.ReadFile("../../docs/operate/troubleshooting.md")
 	if err != nil {
 		t.Fatal(err)
 	}

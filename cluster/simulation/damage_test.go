@@ -82,7 +82,7 @@ func (d *driver) dispensable() *machine {
 }
 
 // replaceable says that the node's drives know its incarnation. They do not if they were full when
-// it started, and --replace then rightly refuses them (docs/operate/disks-and-nodes.md).
+// it started, and --replace then rightly refuses them (docs/operate/nodes-and-drives.md).
 func (m *machine) replaceable() bool {
 	inc := strconv.FormatUint(m.Node().Self().Inc, 16)
 	return !slices.ContainsFunc(m.Node().Stores(), func(st *objstore.Store) bool {

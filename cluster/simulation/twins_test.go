@@ -8,7 +8,7 @@ import (
 
 // In one seed of eight, all blocks that clients fill have the same checksum, and a resync must tell
 // them apart by other means (R20). Those seeds tear no write, since a replay would take an older
-// block for the one that is missing (docs/operate/limits.md).
+// block for the one that is missing (docs/reference/limits.md).
 
 func (w *sim) twins() bool { return w.seed%8 == 7 && *simKinds == "" }
 

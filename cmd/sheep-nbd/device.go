@@ -12,8 +12,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep-nbd/attach"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/units"
+	"github.com/sheepdog-go/sheepdog/internal/nbdkernel"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
@@ -37,7 +37,7 @@ func deviceFlags() []cli.Flag {
 // deviceOptions is what the command line says of a device of the kernel.
 type deviceOptions struct {
 	wanted bool // -c
-	attach.Config
+	nbdkernel.Config
 }
 
 // parseDevice checks the flags of -c.
@@ -56,7 +56,7 @@ func parseDevice(c *cli.Context) (d deviceOptions, err error) {
 		}
 	}
 	d.wanted, d.Keep = true, c.Bool("keep-device")
-	if d.Device, err = attach.ParseDevice(c.String("connect")); err != nil {
+	if d.Device, err = nbdkernel.ParseDevice(c.String("connect")); err != nil {
 		return d, usageError{err}
 	}
 	block, err := units.ParseSize(c.String("block-size"))
@@ -77,14 +77,14 @@ func parseDevice(c *cli.Context) (d deviceOptions, err error) {
 func aboutDevices(c *cli.Context, out io.Writer) (done bool, err error) {
 	switch {
 	case c.IsSet("disconnect"):
-		index, err := attach.ParseDevice(c.String("disconnect"))
-		if err != nil || index == attach.AnyDevice {
+		index, err := nbdkernel.ParseDevice(c.String("disconnect"))
+		if err != nil || index == nbdkernel.AnyDevice {
 			return true, usageError{fmt.Errorf("'%s' is no NBD device: use /dev/nbdN", c.String("disconnect"))}
 		}
 		if c.NArg() > 0 {
 			return true, usageError{fmt.Errorf("-d takes no VDI")}
 		}
-		return true, withKernel(func(k attach.Kernel) error { return attach.Detach(k, index, c.Bool("force")) })
+		return true, withKernel(func(k nbdkernel.Kernel) error { return nbdkernel.Detach(k, index, c.Bool("force")) })
 	case c.Bool("list"):
 		return true, listDevices(out, c.Bool("json"))
 	case c.Bool("json"):
@@ -95,8 +95,8 @@ func aboutDevices(c *cli.Context, out io.Writer) (done bool, err error) {
 	return false, nil
 }
 
-func withKernel(f func(attach.Kernel) error) error {
-	k, done, err := attach.OpenKernel()
+func withKernel(f func(nbdkernel.Kernel) error) error {
+	k, done, err := nbdkernel.OpenKernel()
 	if err != nil {
 		return connectError{err}
 	}
@@ -126,7 +126,7 @@ func backendName(cluster string, v *state.VDI, o *options) string {
 
 // serveDevice attaches the VDI and serves the device until it is detached, or a signal ends it.
 func serveDevice(ctx context.Context, o *options, log *slog.Logger) error {
-	return asDeviceServer(log, func(k attach.Kernel) error {
+	return asDeviceServer(log, func(k nbdkernel.Kernel) error {
 		disks, err := connect(ctx, o, log)
 		if err != nil {
 			return err
@@ -147,9 +147,9 @@ func serveDevice(ctx context.Context, o *options, log *slog.Logger) error {
 }
 
 // asDeviceServer prepares this process for serving a device of the kernel, and calls f.
-func asDeviceServer(log *slog.Logger, f func(attach.Kernel) error) error {
+func asDeviceServer(log *slog.Logger, f func(nbdkernel.Kernel) error) error {
 	time.Local = time.UTC // /etc/localtime may lie on the very disk that waits for us
-	return withKernel(func(k attach.Kernel) error {
+	return withKernel(func(k nbdkernel.Kernel) error {
 		becomeFlusher(log)
 		return f(k)
 	})
@@ -163,8 +163,8 @@ type deviceBackend struct {
 	sizes   func(last uint64) <-chan uint64 // reports new sizes
 }
 
-func attachAndServe(ctx context.Context, k attach.Kernel, o *options, log *slog.Logger, b deviceBackend) (err error) {
-	exports := attach.Watch(b.Backend)
+func attachAndServe(ctx context.Context, k nbdkernel.Kernel, o *options, log *slog.Logger, b deviceBackend) (err error) {
+	exports := nbdkernel.Watch(b.Backend)
 	server, err := nbd.NewServer(nbd.Config{Logger: log, Observe: b.observe, OpenTimeout: o.connect}, exports)
 	if err != nil {
 		return err
@@ -175,7 +175,7 @@ func attachAndServe(ctx context.Context, k attach.Kernel, o *options, log *slog.
 	}()
 	cfg := o.device.Config
 	cfg.Backend, cfg.OpenTimeout, cfg.Logger = b.name, o.connect, log
-	a, err := attach.Attach(ctx, k, server, exports, cfg)
+	a, err := nbdkernel.Attach(ctx, k, server, exports, cfg)
 	if err != nil {
 		return err
 	}
@@ -185,8 +185,8 @@ func attachAndServe(ctx context.Context, k attach.Kernel, o *options, log *slog.
 		return errors.Join(err, a.Leave())
 	}
 	defer removePid()
-	if o.device.Device == attach.AnyDevice {
-		fmt.Fprintln(os.Stdout, attach.DeviceName(a.Index()))
+	if o.device.Device == nbdkernel.AnyDevice {
+		fmt.Fprintln(os.Stdout, nbdkernel.DeviceName(a.Index()))
 	}
 	if err := ready(); err != nil {
 		return errors.Join(err, a.Leave())

@@ -8,6 +8,6 @@
 //	ports.go    the sockets: TCP with TLS, unix, or systemd's
 //	tab.go      --tab: a table of what is served, for service managers
 //	fork.go     --fork: the parent returns once clients can connect
-//	device.go   -c, -d, -l: devices of the kernel (package attach)
+//	device.go   -c, -d, -l: devices of the kernel (package nbdkernel)
 //	flusher.go  -c: what the kernel must know of a process that disks go through
 package main

@@ -1,12 +1,11 @@
 package main
 
 import (
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/complete"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/manual"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 )
 
 // guide goes into --help and the manual page.
-var guide = &manual.Guide{
+var guide = &cmdline.Guide{
 	Arguments: map[string]string{"NAME": "the VDI to serve; NAME:SNAP is one of its snapshots"},
 	Examples: map[string][]string{"": {
 		"sheep-nbd -t -k /run/sheep-nbd/vm1.sock vm1",
@@ -16,7 +15,7 @@ var guide = &manual.Guide{
 		"sheep-nbd -d /dev/nbd0",
 		"sheep-nbd --offline /mnt/node1,/mnt/node2 -k vm1.sock vm1",
 	}},
-	Sections: []manual.Section{
+	Sections: []cmdline.Section{
 		{Title: "FILES", Terms: [][2]string{
 			{"/etc/sheepdog/sheep.conf", "names the nodes and the token's file; it is not read with --address or SHEEP_ADDRESS"},
 			{defaultTab, "one line for each service sheep-nbd@NAME that needs options: NAME VDI OPTION..."},
@@ -27,20 +26,20 @@ var guide = &manual.Guide{
 }
 
 // completions say what shells offer for the argument and for the values of flags.
-var completions = complete.Sources{
-	"NAME":         complete.Exports,
-	"--socket":     complete.Files,
-	"--key-file":   complete.Files,
-	"--token-file": complete.Files,
-	"--pid-file":   complete.Files,
-	"--connect":    complete.Files,
-	"--disconnect": complete.Files,
-	"--tab":        complete.VDIs,
-	"--tab-file":   complete.Files,
-	"--tls":        complete.OneOf("off", "allow", "require"),
-	"--offline":    complete.Dirs,
-	"--tls-dir":    complete.Dirs,
-	"--tls-access": complete.Files,
-	"--log-level":  complete.OneOf("debug", "info", "warn", "error"),
-	"--block-size": complete.OneOf("512", "1024", "2048", "4096"),
+var completions = cmdline.Sources{
+	"NAME":         cmdline.Exports,
+	"--socket":     cmdline.Files,
+	"--key-file":   cmdline.Files,
+	"--token-file": cmdline.Files,
+	"--pid-file":   cmdline.Files,
+	"--connect":    cmdline.Files,
+	"--disconnect": cmdline.Files,
+	"--tab":        cmdline.VDIs,
+	"--tab-file":   cmdline.Files,
+	"--tls":        cmdline.OneOf("off", "allow", "require"),
+	"--offline":    cmdline.Dirs,
+	"--tls-dir":    cmdline.Dirs,
+	"--tls-access": cmdline.Files,
+	"--log-level":  cmdline.OneOf("debug", "info", "warn", "error"),
+	"--block-size": cmdline.OneOf("512", "1024", "2048", "4096"),
 }

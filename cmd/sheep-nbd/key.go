@@ -3,7 +3,7 @@ package main
 import (
 	"context"
 
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/keyflags"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
 	"github.com/sheepdog-go/sheepdog/vdi/crypt"
 )
 
@@ -17,7 +17,7 @@ type keyOptions struct {
 // touch no file, and go on after the key was changed.
 func (d *disks) unlock(ctx context.Context, o keyOptions) (err error) {
 	if o.given && d.vdi.Encryption == nil {
-		return keyflags.ErrPlain
+		return cliflags.ErrPlain
 	}
 	d.keys, err = d.client.Unlock(ctx, d.vdi, o.source)
 	return err

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/sheepdog-go/sheepdog/cmd/sheep-nbd/attach"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/units"
+	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/nbdkernel"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 // deviceRow is one attached device. A device of another program has no Cluster and no VDI.
@@ -28,16 +28,16 @@ type deviceRow struct {
 // listDevices prints what is attached.
 func listDevices(out io.Writer, asJSON bool) error {
 	if _, err := os.Stat("/sys/module/nbd"); err != nil {
-		return connectError{attach.ErrNoModule}
+		return connectError{nbdkernel.ErrNoModule}
 	}
-	devices, err := attach.List()
+	devices, err := nbdkernel.List()
 	if err != nil {
 		return err
 	}
 	rows := []deviceRow{}
 	for _, d := range devices {
-		row := deviceRow{Device: attach.DeviceName(d.Index), Size: d.Size, ReadOnly: d.ReadOnly, Backend: d.Backend}
-		row.Served, row.Connections = attach.Served(d.Index)
+		row := deviceRow{Device: nbdkernel.DeviceName(d.Index), Size: d.Size, ReadOnly: d.ReadOnly, Backend: d.Backend}
+		row.Served, row.Connections = nbdkernel.Served(d.Index)
 		row.Cluster, row.VDI = splitBackend(d.Backend)
 		rows = append(rows, row)
 	}

@@ -20,13 +20,11 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/args"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/certs"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/complete"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/keyflags"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/unixsock"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/version"
+	"github.com/sheepdog-go/sheepdog/internal/certs"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
+	"github.com/sheepdog-go/sheepdog/internal/version"
 	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
@@ -77,11 +75,11 @@ func main() {
 
 func run(ctx context.Context, line []string, out, errs io.Writer) int {
 	app := newApp(out, errs)
-	if complete.Answer(ctx, out, app, completions, line) {
+	if cmdline.Complete(ctx, out, app, completions, line) {
 		return 0
 	}
 	guide.AddToHelp(app)
-	err := app.RunContext(ctx, args.Reorder(app, line))
+	err := app.RunContext(ctx, cmdline.Reorder(app, line))
 	if err != nil {
 		fmt.Fprintln(errs, "sheep-nbd: "+strings.Join(strings.Fields(err.Error()), " "))
 	}
@@ -117,7 +115,7 @@ func newApp(out, errs io.Writer) *cli.App {
 		Name: "sheep-nbd", HelpName: "sheep-nbd", Usage: "serve one VDI of a Sheepdog cluster over NBD", ArgsUsage: "NAME[:SNAP]", HideVersion: true,
 		Writer: out, ErrWriter: errs, HideHelpCommand: true, ExitErrHandler: func(*cli.Context, error) {},
 		OnUsageError: func(c *cli.Context, err error, _ bool) error {
-			return usageError{fmt.Errorf("%w%s", err, cmp.Or(args.SuggestFlag(c.Command, err), "; see sheep-nbd --help"))}
+			return usageError{fmt.Errorf("%w%s", err, cmp.Or(cmdline.SuggestFlag(c.Command, err), "; see sheep-nbd --help"))}
 		},
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "address", Aliases: []string{"a"}, EnvVars: []string{"SHEEP_ADDRESS"}, DefaultText: "this machine's node and those that it joins",
@@ -139,7 +137,7 @@ func newApp(out, errs io.Writer) *cli.App {
 			&cli.BoolFlag{Name: "verbose", Aliases: []string{"v"}, Usage: "the same as --log-level debug"},
 			&cli.BoolFlag{Name: "version", Aliases: []string{"V"}, Usage: "print the version, and end", DisableDefaultText: true},
 			&cli.BoolFlag{Name: "man", Usage: "print the manual page, and end: sheep-nbd --man | man -l -", DisableDefaultText: true},
-		}, slices.Concat(unixsock.Flags(""), certs.Flags(""), keyflags.Flags(), deviceFlags(), offlineFlags(), tabFlags())...),
+		}, slices.Concat(cliflags.Socket(""), certs.Flags(""), cliflags.Key(), deviceFlags(), offlineFlags(), tabFlags())...),
 		Action: func(c *cli.Context) error {
 			if c.Bool("version") || c.Bool("man") {
 				return aboutItself(c, out)
@@ -191,11 +189,11 @@ func parse(c *cli.Context) (*options, error) {
 		o.level = "debug"
 	}
 	var err error
-	if o.socket, err = unixsock.FromFlags(c, "", c.String("socket")); err != nil {
+	if o.socket, err = cliflags.SocketOptions(c, "", c.String("socket")); err != nil {
 		return nil, usageError{err}
 	}
-	o.key.given = keyflags.Given(c)
-	if o.key.source, err = keyflags.Source(c); err != nil {
+	o.key.given = cliflags.KeyGiven(c)
+	if o.key.source, err = cliflags.KeySource(c); err != nil {
 		return nil, usageError{err}
 	}
 	device, err := parseDevice(c)

@@ -16,7 +16,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/args"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
 
@@ -30,7 +30,7 @@ func parseLine(t *testing.T, line string) (*options, error) {
 		return err
 	}
 	words := append([]string{"sheep-nbd"}, strings.Fields(line)...)
-	return got, app.Run(args.Reorder(app, words))
+	return got, app.Run(cmdline.Reorder(app, words))
 }
 
 func TestParse(t *testing.T) {

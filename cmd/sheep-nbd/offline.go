@@ -9,8 +9,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cmd/sheep-nbd/attach"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/offlineflags"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
+	"github.com/sheepdog-go/sheepdog/internal/nbdkernel"
 	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vdi/offline"
 )
@@ -18,7 +18,7 @@ import (
 func offlineFlags() []cli.Flag {
 	return append([]cli.Flag{
 		&cli.StringFlag{Name: "offline", Usage: "serve it read-only from the directories of stopped nodes, without a cluster: `DIR,...`"},
-	}, offlineflags.Flags("with --offline: ")...)
+	}, cliflags.Offline("with --offline: ")...)
 }
 
 // offlineOptions is what the command line says about reading without a cluster.
@@ -41,7 +41,7 @@ func parseOffline(c *cli.Context) (o offlineOptions, err error) {
 		return o, usageError{errors.New("--token-file does not go with --offline: no cluster is contacted")}
 	}
 	if o.dirs, err = offline.ParseDirs(c.String("offline")); err == nil {
-		o.read, err = offlineflags.Options(c, func(offline.Gap) {}) // openOffline has the log
+		o.read, err = cliflags.OfflineOptions(c, func(offline.Gap) {}) // openOffline has the log
 	}
 	if err != nil {
 		return o, usageError{err}
@@ -64,7 +64,7 @@ func serveOffline(ctx context.Context, o *options, log *slog.Logger) error {
 	if !o.device.wanted {
 		return serveSockets(ctx, o, backend, nil, log)
 	}
-	return asDeviceServer(log, func(k attach.Kernel) error {
+	return asDeviceServer(log, func(k nbdkernel.Kernel) error {
 		// Its own name keeps it from taking over a device that the cluster served.
 		name := backendName(view.Map().Cluster, im.VDI(), o) + " offline"
 		return attachAndServe(ctx, k, o, log, deviceBackend{Backend: backend, name: name, sizes: func(uint64) <-chan uint64 { return nil }})
@@ -92,10 +92,10 @@ func openOffline(ctx context.Context, view *offline.View, o *options, log *slog.
 		return nil, err
 	}
 	h := view.Health(im.VDI())
-	if why := offlineflags.Unreadable(h, read); why != "" {
+	if why := cliflags.Unreadable(h, read); why != "" {
 		warn("some reads will fail: " + why)
 	}
-	for _, w := range offlineflags.Doubts(h, read, im) {
+	for _, w := range cliflags.Doubts(h, read, im) {
 		warn(w)
 	}
 	return im, nil

@@ -12,8 +12,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/bind"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/certs"
+	"github.com/sheepdog-go/sheepdog/internal/bind"
+	"github.com/sheepdog-go/sheepdog/internal/certs"
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
 

@@ -7,17 +7,17 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/reference"
+	"github.com/sheepdog-go/sheepdog/internal/cli/clitest"
 )
 
-// TestCommandReference: docs/operate/sheep-nbd.md is what the program's help says.
+// TestCommandReference: docs/reference/sheep-nbd.md is what the program's help says.
 func TestCommandReference(t *testing.T) {
-	reference.Check(t, newApp(io.Discard, io.Discard), "../../docs/operate/sheep-nbd.md")
+	clitest.Check(t, newApp(io.Discard, io.Discard), "../../docs/reference/sheep-nbd.md")
 }
 
 func TestHelpManualAndCompletionAgree(t *testing.T) {
 	app := func() *cli.App { return newApp(io.Discard, io.Discard) }
-	reference.Program{App: app, Man: []string{"--man"}, Run: func(words ...string) string {
+	clitest.Program{App: app, Man: []string{"--man"}, Run: func(words ...string) string {
 		var out strings.Builder
 		if code := run(t.Context(), append([]string{"sheep-nbd"}, words...), &out, &out); code != 0 {
 			t.Errorf("%q: exit code %d: %s", words, code, &out)

@@ -9,7 +9,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
+	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
 

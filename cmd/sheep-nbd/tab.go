@@ -12,8 +12,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/args"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/tables"
+	"github.com/sheepdog-go/sheepdog/cluster/textfile"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 )
 
 // A table of what is served, for service managers. One line each:
@@ -44,7 +44,7 @@ func runTab(c *cli.Context, out, errs io.Writer) error {
 		return err
 	}
 	app := newApp(out, errs)
-	err = app.RunContext(c.Context, args.Reorder(app, append([]string{"sheep-nbd"}, words...)))
+	err = app.RunContext(c.Context, cmdline.Reorder(app, append([]string{"sheep-nbd"}, words...)))
 	var usage usageError
 	if errors.As(err, &usage) {
 		return usageError{fmt.Errorf("%s: the line of %s: %w", file, c.String("tab"), err)}
@@ -88,7 +88,7 @@ func defaultLine(name string) ([]string, error) {
 // findInTab finds the line of a name, and returns its VDI and flags.
 func findInTab(r io.Reader, name string) ([]string, error) {
 	var found []string
-	lines := tables.Lines(r)
+	lines := textfile.Lines(r)
 	for n := 1; lines.Scan(); n++ {
 		words := tabWords(lines.Text())
 		if len(words) == 0 || words[0] != name {

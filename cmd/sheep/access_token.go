@@ -18,9 +18,9 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/certs"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
+	"github.com/sheepdog-go/sheepdog/internal/certs"
+	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
+	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
 // userTokenRow is a token as it is printed. Only a new one has its text.

@@ -19,9 +19,9 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/retain"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/units"
+	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
+	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 )

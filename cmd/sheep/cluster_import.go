@@ -12,8 +12,8 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/keyflags"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
+	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/vdi/sheepdog"
 	"github.com/sheepdog-go/sheepdog/vdi/sheepdog/importer"
 )
@@ -77,7 +77,7 @@ func (s *shell) vdiImportSheepdog(c *cli.Context) error {
 		return usagef("%s: %v", c.Command.HelpName, err)
 	case from.Name == "":
 		return usagef("%s: the address names no disk: add /NAME, or copy all disks with `sheep cluster import`", c.Command.HelpName)
-	case c.Bool("encrypt") || keyflags.Given(c):
+	case c.Bool("encrypt") || cliflags.KeyGiven(c):
 		return usagef("%s: a disk of an old cluster is encrypted through a pipe: `dog vdi read NAME | sheep vdi import --encrypt - NAME`", c.Command.HelpName)
 	case c.IsSet("format") && c.String("format") != "raw", c.Bool("other-files"):
 		return usagef("%s: a Sheepdog cluster gives a raw disk, so --format and --other-files do not fit", c.Command.HelpName)

@@ -12,8 +12,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/certs"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
+	"github.com/sheepdog-go/sheepdog/internal/certs"
+	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
 const secureHelp = "An open cluster becomes a secure one in three steps, while it serves. At accept, the nodes get certificates and answer TLS too. " +

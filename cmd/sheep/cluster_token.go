@@ -16,8 +16,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/textfile"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
+	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
+	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
 // joinTokenBytesMax bounds what is read as a join token.

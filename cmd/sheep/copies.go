@@ -11,8 +11,8 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/units"
+	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 var newCopiesFlag = &cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "none", Usage: "keep `N` copies"}

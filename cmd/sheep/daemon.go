@@ -16,10 +16,9 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/certs"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/daemon"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/keyflags"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/unixsock"
+	"github.com/sheepdog-go/sheepdog/internal/certs"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
+	"github.com/sheepdog-go/sheepdog/internal/daemon"
 )
 
 const (
@@ -53,7 +52,7 @@ func (s *shell) daemonCommand() *cli.Command {
 		&cli.StringFlag{Name: "zone", Usage: "`NAME` of what fails together, a rack or a room: copies go to different zones (default: each node is one)"},
 		&cli.DurationFlag{Name: "disk-timeout", Value: diskTimeout, Usage: "a disk that does not answer a call for this `TIME` has failed, unless it is the node's last"},
 		&cli.IntFlag{Name: "vnodes", Value: 64, Usage: "weight: its share of the data; 0: a gateway, which votes and exports and stores nothing"},
-	}, slices.Concat(unixsock.Flags("nbd-"), certs.Flags("nbd-"), keyflags.Flags(), logFlags("info"))...)}
+	}, slices.Concat(cliflags.Socket("nbd-"), certs.Flags("nbd-"), cliflags.Key(), logFlags("info"))...)}
 }
 
 // daemonOptions checks the flags.
@@ -128,7 +127,7 @@ func daemonOptions(c *cli.Context) (*daemon.Options, error) {
 	case "":
 		socket = filepath.Join(o.Node.Dirs[0], "nbd.sock")
 	}
-	if o.Socket, err = unixsock.FromFlags(c, "nbd-", socket); err != nil {
+	if o.Socket, err = cliflags.SocketOptions(c, "nbd-", socket); err != nil {
 		return nil, usageError(err)
 	}
 	return o, nil

@@ -14,12 +14,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/image"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/keyflags"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/offlineflags"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/units"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
+	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/vdi"
+	"github.com/sheepdog-go/sheepdog/vdi/image"
 	"github.com/sheepdog-go/sheepdog/vdi/offline"
 )
 
@@ -27,7 +26,7 @@ func (s *shell) diskExportCommand() *cli.Command {
 	format := &cli.StringFlag{Name: "format", DefaultText: "as the file's name ends, else raw", Usage: "the image's `FORMAT`: raw, qcow2, vmdk, vhd, vhdx or vdi"}
 	return &cli.Command{Name: "export", Usage: "write a VDI or a snapshot from the directories of stopped nodes to a new file, or - for stdout",
 		ArgsUsage: "DIR... NAME[:SNAP] FILE", Action: s.diskExport,
-		Flags: withStyle(slices.Concat([]cli.Flag{format}, offlineflags.Flags(""), keyflags.Flags())...)}
+		Flags: withStyle(slices.Concat([]cli.Flag{format}, cliflags.Offline(""), cliflags.Key())...)}
 }
 
 // offlineExport is one run of `disk export`. Its exported fields are the output of --json.
@@ -105,7 +104,7 @@ func (s *shell) diskExport(c *cli.Context) error {
 	if x.File == "-" && terminal(s.stdout) {
 		return usagef("%s: an image is not text for a terminal: name a file, or redirect the output", c.Command.HelpName)
 	}
-	o, err := offlineflags.Options(c, x.addMissing)
+	o, err := cliflags.OfflineOptions(c, x.addMissing)
 	if err != nil {
 		return usagef("%s: %v", c.Command.HelpName, err)
 	}
@@ -130,10 +129,10 @@ func (s *shell) exportOffline(ctx context.Context, x *offlineExport, view *offli
 		return err
 	}
 	h := view.Health(im.VDI())
-	if why := offlineflags.Unreadable(h, o); why != "" {
+	if why := cliflags.Unreadable(h, o); why != "" {
 		return errors.New(why)
 	}
-	x.Size, x.Warnings = im.Size(), append(x.Warnings, offlineflags.Doubts(h, o, im)...)
+	x.Size, x.Warnings = im.Size(), append(x.Warnings, cliflags.Doubts(h, o, im)...)
 	for _, w := range x.Warnings {
 		fmt.Fprintf(s.err, "Warning: %s\n", w)
 	}

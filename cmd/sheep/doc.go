@@ -12,6 +12,5 @@
 //	completion.go        what shells offer for each argument
 //	confirm.go progress.go
 //
-// Packages beneath: units (sizes), args (flags after arguments), output (tables, raw lines, JSON),
-// daemon (a running node), nodes (which node to ask), manual and complete.
+// What it shares with sheep-nbd is below internal/cli.
 package main

@@ -12,7 +12,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
+	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
 // nodeOut has the cluster drain or remove a node, or take it back.

@@ -3,7 +3,7 @@ package main
 import (
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/manual"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 )
 
 func (s *shell) manCommand() *cli.Command {
@@ -14,7 +14,7 @@ func (s *shell) manCommand() *cli.Command {
 }
 
 // guide goes into --help and the manual page.
-var guide = &manual.Guide{Arguments: argumentWords, Examples: examples, Sections: []manual.Section{
+var guide = &cmdline.Guide{Arguments: argumentWords, Examples: examples, Sections: []cmdline.Section{
 	{Title: "EXIT STATUS", Terms: [][2]string{
 		{"0", "done"}, {"1", "refused or failed"}, {"2", "no connection, or the system failed"}, {"3", "exists already"},
 		{"4", "no space"}, {"5", "there is no such thing"}, {"64", "wrong use of the command"},

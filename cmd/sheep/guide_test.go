@@ -7,13 +7,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/complete"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/reference"
+	"github.com/sheepdog-go/sheepdog/internal/cli/clitest"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 )
 
 func TestHelpManualAndCompletionAgree(t *testing.T) {
 	s := &shell{out: bufio.NewWriter(io.Discard)}
-	reference.Program{App: s.app, Man: []string{"man"}, Run: func(words ...string) string {
+	clitest.Program{App: s.app, Man: []string{"man"}, Run: func(words ...string) string {
 		var out strings.Builder
 		if code := run(t.Context(), append([]string{"sheep"}, words...), nil, &out, &out); code != 0 {
 			t.Errorf("%q: exit code %d: %s", words, code, &out)
@@ -30,7 +30,7 @@ func FuzzCompletion(f *testing.F) {
 	s := &shell{out: bufio.NewWriter(io.Discard)}
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, line := range []string{"sheep --complete " + text, "sheep " + text + " --generate-bash-completion"} {
-			if !complete.Answer(context.Background(), io.Discard, s.app(), nil, strings.Split(line, " ")) {
+			if !cmdline.Complete(context.Background(), io.Discard, s.app(), nil, strings.Split(line, " ")) {
 				t.Errorf("%q would be run", line)
 			}
 		}

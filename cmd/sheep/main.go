@@ -12,9 +12,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/args"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/complete"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/version"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/internal/version"
 )
 
 func main() {
@@ -37,7 +36,7 @@ func run(ctx context.Context, line []string, in io.Reader, out, errs io.Writer) 
 		s.original(app, name)
 	}
 	var err error
-	if !complete.Answer(ctx, buffered, app, completions, line) {
+	if !cmdline.Complete(ctx, buffered, app, completions, line) {
 		err = execute(ctx, app, line)
 	}
 	if flushed := buffered.Flush(); err == nil && flushed != nil {
@@ -53,13 +52,13 @@ func run(ctx context.Context, line []string, in io.Reader, out, errs io.Writer) 
 
 // execute runs the command that a line names.
 func execute(ctx context.Context, app *cli.App, line []string) error {
-	l := args.Parse(app, line[1:])
-	name := args.Join(app.HelpName, l.Path)
+	l := cmdline.Parse(app, line[1:])
+	name := cmdline.Join(app.HelpName, l.Path)
 	switch {
 	case len(l.Command.Subcommands) > 0 && len(l.Args) > 0:
-		return usagef("%s: unknown command '%s'%s", name, l.Args[0], cmp.Or(args.SuggestCommand(l.Command, l.Args[0]), seeHelp(name)))
+		return usagef("%s: unknown command '%s'%s", name, l.Args[0], cmp.Or(cmdline.SuggestCommand(l.Command, l.Args[0]), seeHelp(name)))
 	case l.Pending != nil: // the parser would take the first argument for the value
-		return usagef("%s: %s needs a value%s", name, args.Dashed(l.Pending.Names()[0]), seeHelp(name))
+		return usagef("%s: %s needs a value%s", name, cmdline.Dashed(l.Pending.Names()[0]), seeHelp(name))
 	}
 	joinSizes(l)
 	guide.AddToHelp(app)
@@ -121,7 +120,7 @@ func prepare(commands []*cli.Command) {
 }
 
 func onUsageError(c *cli.Context, err error, _ bool) error {
-	return usagef("%s: %v%s", c.Command.HelpName, err, cmp.Or(args.SuggestFlag(c.Command, err), seeHelp(c.Command.HelpName)))
+	return usagef("%s: %v%s", c.Command.HelpName, err, cmp.Or(cmdline.SuggestFlag(c.Command, err), seeHelp(c.Command.HelpName)))
 }
 
 // group is the action of a command that has others below it: reached when none of them was named.

@@ -5,11 +5,11 @@ import (
 	"io"
 	"testing"
 
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/reference"
+	"github.com/sheepdog-go/sheepdog/internal/cli/clitest"
 )
 
-// TestCommandReference: docs/operate/sheep.md is what the program's help says.
+// TestCommandReference: docs/reference/sheep.md is what the program's help says.
 func TestCommandReference(t *testing.T) {
 	s := &shell{out: bufio.NewWriter(io.Discard)}
-	reference.Check(t, s.app(), "../../docs/operate/sheep.md")
+	clitest.Check(t, s.app(), "../../docs/reference/sheep.md")
 }

@@ -5,14 +5,14 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/args"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/units"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 // joinSizes makes one argument of a size that was typed as two words: 10 GiB.
-func joinSizes(l *args.Line) {
+func joinSizes(l *cmdline.Line) {
 	for i := 0; i+1 < len(l.Args); i++ {
-		name := args.Name(l.Command, i)
+		name := cmdline.Name(l.Command, i)
 		size := name == "SIZE" || name == "OFFSET" || name == "LENGTH" || l.Path == "cluster set" && name == "VALUE" ||
 			l.Path == "vdi set" && name == "KEY"
 		if size && units.IsUnit(l.Args[i+1]) {

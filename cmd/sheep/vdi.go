@@ -12,9 +12,9 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/keyflags"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/units"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
+	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 var (
@@ -231,7 +231,7 @@ func (s *shell) vdiClone(c *cli.Context) error {
 	if c.Bool("copy") {
 		return s.cloneWhole(c, what, name, snap, fresh)
 	}
-	if c.IsSet("encrypt") || keyflags.Given(c) {
+	if c.IsSet("encrypt") || cliflags.KeyGiven(c) {
 		return usagef("sheep vdi clone: --encrypt and keys go with --copy: a clone shares the snapshot's blocks and key")
 	}
 	return s.tell(c, what, state.Command{CloneVDI: &state.CloneVDI{Name: name, Snap: snap, New: fresh}}, func(r state.Result) error {

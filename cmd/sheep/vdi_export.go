@@ -15,8 +15,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/image"
 	"github.com/sheepdog-go/sheepdog/vdi"
+	"github.com/sheepdog-go/sheepdog/vdi/image"
 )
 
 func (s *shell) vdiExport(c *cli.Context) error {

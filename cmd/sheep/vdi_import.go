@@ -10,8 +10,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/image"
 	"github.com/sheepdog-go/sheepdog/vdi"
+	"github.com/sheepdog-go/sheepdog/vdi/image"
 	"github.com/sheepdog-go/sheepdog/vdi/sheepdog"
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
 )

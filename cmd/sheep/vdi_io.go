@@ -17,9 +17,9 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/keyflags"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/nodes"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/units"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
+	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
 
@@ -111,8 +111,8 @@ func (s *shell) withDisk(c *cli.Context, name, snap string, readOnly bool, f fun
 // useDisk opens a VDI by a client that there is.
 func useDisk(c *cli.Context, cl *client.Client, name, snap string, readOnly bool, f func(d *client.Disk) error) (err error) {
 	keys, err := unlock(c, cl, name, snap)
-	if err == nil && keys == nil && !readOnly && keyflags.Given(c) {
-		err = keyflags.ErrPlain
+	if err == nil && keys == nil && !readOnly && cliflags.KeyGiven(c) {
+		err = cliflags.ErrPlain
 	}
 	if err != nil {
 		return fmt.Errorf("Failed to open VDI %s: %w", name, err)

@@ -10,7 +10,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/keyflags"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
 	"github.com/sheepdog-go/sheepdog/vdi/crypt"
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
 )
@@ -18,10 +18,10 @@ import (
 var encryptFlag = &cli.BoolFlag{Name: "encrypt", Usage: "encrypt the new VDI; without its key nobody can read it"}
 
 // withKey is withAsk for commands that may need the key of an encrypted VDI.
-func withKey(flags ...cli.Flag) []cli.Flag { return withAsk(append(flags, keyflags.Flags()...)...) }
+func withKey(flags ...cli.Flag) []cli.Flag { return withAsk(append(flags, cliflags.Key()...)...) }
 
 func keySource(c *cli.Context) (crypt.Source, error) {
-	source, err := keyflags.Source(c)
+	source, err := cliflags.KeySource(c)
 	if err != nil {
 		return source, usagef("%s: %v", c.Command.HelpName, err)
 	}
@@ -47,7 +47,7 @@ func newEncryption(c *cli.Context, name string) (*state.Encryption, client.Keys,
 	switch {
 	case err != nil:
 		return nil, nil, err
-	case !c.Bool("encrypt") && keyflags.Given(c):
+	case !c.Bool("encrypt") && cliflags.KeyGiven(c):
 		return nil, nil, usagef("%s: a key was given: add --encrypt, or leave the key out", c.Command.HelpName)
 	case !c.Bool("encrypt"):
 		return nil, nil, nil
@@ -120,7 +120,7 @@ func (s *shell) vdiChangeKey(c *cli.Context) error {
 	if err := arguments(c, "NAME"); err != nil {
 		return err
 	}
-	fresh, err := keyflags.Named(c, "new-")
+	fresh, err := cliflags.NamedKey(c, "new-")
 	if err != nil {
 		return usagef("%s: %v", c.Command.HelpName, err)
 	}

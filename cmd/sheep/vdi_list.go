@@ -11,8 +11,8 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/units"
+	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 // vdiRow is one line of `vdi list`.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/output"
+	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
 // setCommands change what belongs to a disk besides its contents.

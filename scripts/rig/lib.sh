@@ -47,5 +47,5 @@ listening_at() { ss -Hltn "src $1 and sport = :$2" | grep -q .; }
 build_witness() {
   local out=$RIG/witness
   [ -z "${WITNESS_BUILT:-}" ] || return 0
-  (cd "$repo" && CGO_ENABLED=0 go build -ldflags='-s -w' -trimpath -o "$out.$$" ./tests/witness && mv "$out.$$" "$out")
+  (cd "$repo" && CGO_ENABLED=0 go build -ldflags='-s -w' -trimpath -o "$out.$$" ./tests/tools/witness && mv "$out.$$" "$out")
 }

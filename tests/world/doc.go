@@ -1,4 +1,4 @@
-// Package world runs whole clusters in one process, for tests: true daemons (cmd/sheep/daemon) with
+// Package world runs whole clusters in one process, for tests: true daemons (internal/daemon) with
 // everything that `sheep daemon` runs. Only their disks (objstore/vfs/simfs), the network
 // (cluster/memnet), time (testing/synctest) and gossip are simulated.
 //

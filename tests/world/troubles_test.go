@@ -26,7 +26,7 @@ var (
 
 // TestTroubles: nodes are stopped, killed, replaced, emptied and filled, and their network is
 // crippled, in any order, one or two at a time. After each step all works that can work, and
-// `cluster info` says what docs/operate/when-something-breaks.md has for it. In the end everything
+// `cluster info` says what docs/operate/troubleshooting.md has for it. In the end everything
 // that was written is there.
 func TestTroubles(t *testing.T) {
 	for i := range *troubleSeeds {

@@ -16,7 +16,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
-	"github.com/sheepdog-go/sheepdog/cmd/sheep/daemon"
+	"github.com/sheepdog-go/sheepdog/internal/daemon"
 )
 
 // Options say what a world is like. Zero means the default.

@@ -1,4 +1,4 @@
-# The package under a true systemd, for tests/s49-systemd. It prints "SHOWN what" after each step.
+# The package under a true systemd, for tests/e2e/packaging/s49-systemd. It prints "SHOWN what" after each step.
 set -ex
 trap '[ $? = 0 ] || journalctl -n 20 --no-pager' EXIT
 eventually() { for _ in $(seq 120); do if "$@"; then return; fi; sleep 1; done; false; }

@@ -1,0 +1,172 @@
+#!/usr/bin/perl -T
+# A guest's whole life, with a true QEMU on a true cluster. tests/e2e/integrations/s53-proxmox starts the cluster.
+# Two directories for sockets stand for two hosts. TEST_SYSTEMD=1 runs sheep-nbd as a service.
+use v5.36;
+use lib qw(lib t/stubs);
+use File::Temp qw(tempdir);
+use JSON::PP qw(encode_json);
+use Test::More;
+
+use Guest;
+use PVE::QemuServer::Monitor;
+use PVE::Storage::Custom::Sheepdog::Cluster qw(ask run);
+use PVE::Storage::Custom::SheepdogPlugin;
+
+plan skip_all => 'needs a cluster: run tests/e2e/integrations/s53-proxmox' if !$ENV{TEST_CLUSTER};
+($ENV{PATH}) = $ENV{PATH} =~ /(.*)/;
+delete @ENV{qw(IFS CDPATH ENV BASH_ENV)};
+$PVE::Storage::Custom::Sheepdog::Server::SYSTEMD = $ENV{TEST_SYSTEMD};
+
+my $plugin = 'PVE::Storage::Custom::SheepdogPlugin';
+my $scfg = { 'sheepdog-address' => $ENV{TEST_CLUSTER}, 'sheepdog-prefix' => 'lab.' };
+$scfg->{'sheepdog-token-file'} = $ENV{TEST_TOKEN_FILE};    # for a secure cluster
+my $guests = \%PVE::QemuServer::Monitor::GUESTS;
+my $dir = tempdir(CLEANUP => 1);
+my $MiB = 1 << 20;
+my @servers;
+END { local $?; %$guests = (); $_->stop for @servers }
+
+sub on_host($name) { $PVE::Storage::Custom::Sheepdog::Server::DIR = "$dir/$name" }
+sub eventually($holds) { PVE::Storage::Custom::Sheepdog::Server::wait_until(120, $holds) }
+sub refused($code, $words, $name) { like(eval { $code->(); 'it worked' } // $@, $words, $name) }
+sub volumes(@filter) { [map { $_->{volid} } $plugin->list_images('s', $scfg, @filter)->@*] }
+
+sub activate($volume, $snap = undef) {
+    push @servers, PVE::Storage::Custom::Sheepdog::Server->new('s', $volume, $snap);
+    $plugin->activate_volume('s', $scfg, $volume, $snap);
+    return scalar $plugin->path($scfg, $volume, 's', $snap);
+}
+
+sub holds($byte, @volume) {
+    return run(qw(qemu-io -r -f raw -c), "read -P $byte 0 4k", activate(@volume));
+}
+
+sub start($volume, @options) {
+    activate($volume);
+    my $file = { $plugin->qemu_blockdev_options($scfg, 's', $volume)->%*, 'node-name' => 'file' };
+    my $disk = { driver => 'raw', 'node-name' => 'disk', file => $file };
+    return Guest->new('-blockdev', encode_json($disk), @options);
+}
+
+on_host('a');
+my ($disk, $base, $clone) = qw(vm-100-disk-0 base-100-disk-0 vm-101-disk-0);
+
+subtest 'status' => sub {
+    my ($total, $free, $used, $active) = $plugin->status('s', $scfg);
+    ok($active && $free > 0 && $free + $used <= $total, 'active, with free space');
+    like($plugin->get_identity($scfg, 's'), qr{\A[-0-9a-f]{36}/lab\.\z}, 'identity');
+};
+
+subtest 'token' => sub {
+    plan skip_all => 'the cluster is open' if !$ENV{TEST_TOKEN_FILE};
+    my $add = sub($file) { $plugin->on_add_hook('s', { %$scfg, 'sheepdog-token-file' => $file }) };
+    refused(sub { $add->(undef) }, qr/token/, 'no storage without a token');
+    refused(sub { $add->("$dir/none") }, qr/none: no such file/, 'or with a missing file');
+    local $ENV{SHEEP_TOKEN} = 'of another cluster';
+    is_deeply(volumes(), [], "the storage's token wins over the caller's");
+
+    local $scfg->{'sheepdog-token-file'} = "$dir/token";
+    run('cp', "$ENV{TEST_TOKEN_FILE}.old", "$dir/token");
+    activate($plugin->alloc_image('s', $scfg, 100, 'raw', $disk, 1024));
+    my $old = $servers[-1]->pid;
+    run('cp', $ENV{TEST_TOKEN_FILE}, "$dir/token");
+    ok(holds(0, $disk) && $servers[-1]->pid != $old, 'an idle server gets a replaced token');
+    $plugin->free_image('s', $scfg, $disk);
+};
+
+subtest 'allocate' => sub {
+    is($plugin->alloc_image('s', $scfg, 100, 'raw', undef, 8192), $disk, 'a free name');
+    my ($size, undef, undef, undef, $created) = $plugin->volume_size_info($scfg, 's', $disk);
+    is($size, 8 * $MiB, 'its size');
+    cmp_ok(abs(time - $created), '<', 900, 'its age');
+    refused(sub { $plugin->alloc_image('s', $scfg, 100, 'raw', $disk, 1) }, qr/exists/, 'twice');
+    refused(sub { $plugin->alloc_image('s', $scfg, 100, 'qcow2', '', 1) }, qr/use raw/, 'qcow2');
+    local $scfg->{'sheepdog-nbd-options'} = '--log-level loud';
+    refused(sub { activate($disk) }, qr/cannot serve/, 'options reach sheep-nbd');
+    local $scfg->{'sheepdog-prefix'};
+    is_deeply(volumes(), [], 'a storage with another prefix does not see it');
+};
+
+subtest 'start, snapshot, roll back' => sub {
+    my $guest = start($disk);
+    ok($guest->io(write => 1), 'the guest writes');
+    $plugin->volume_snapshot($scfg, 's', $disk, 'one');
+    kill('KILL', $servers[-1]->pid);
+    activate($disk) if !$ENV{TEST_SYSTEMD} && eventually(sub { !$servers[-1]->pid });
+    ok($guest->io(write => 2), 'it outlives a killed sheep-nbd');
+    ok(holds(1, $disk, 'one'), 'the snapshot has the old data');
+    my $roll_back = sub { $plugin->volume_snapshot_rollback($scfg, 's', $disk, 'one') };
+    refused($roll_back, qr/in use/, 'no rollback under a running guest');
+    undef $guest;
+    $roll_back->();
+    ok(holds(1, $disk), 'the old data is back');
+    is_deeply([keys $plugin->volume_snapshot_info($scfg, 's', $disk)->%*], ['one'], 'listed');
+    $plugin->volume_snapshot_delete($scfg, 's', $disk, 'one');
+    refused(sub { activate($disk, 'one') }, qr/no snapshot/, 'deleted');
+};
+
+subtest 'template, linked clone' => sub {
+    on_host('b');
+    is($plugin->create_base('s', $scfg, $disk), $base, 'a template');
+    is($plugin->clone_image($scfg, 's', $base, 101), $clone, 'a clone');
+    is_deeply(volumes(101), ["s:$clone"], 'listed by guest');
+    is_deeply(volumes(undef, ["s:$base"]), ["s:$base"], 'listed by name');
+    ok(holds(1, $base), 'the template can be read');
+    $plugin->alloc_image('s', $scfg, 100, 'raw', $disk, 1024);
+    on_host('a');
+    ok(holds(0, $disk), 'a forgotten server does not show the template under its old name');
+    run(qw(qemu-img dd -f raw -O raw bs=4k count=1),
+        'if=' . activate($base), 'of=' . activate($disk));
+    is($plugin->rename_volume($scfg, 's', $disk, 102), 's:vm-102-disk-0', 'a new owner');
+    ok(holds(1, 'vm-102-disk-0'), 'it has what qemu-img wrote');
+    $plugin->free_image('s', $scfg, $_) for $base, 'vm-102-disk-0';
+    ok(holds(1, $clone), 'the clone outlives its template');
+};
+
+subtest 'resize' => sub {
+    my $resize = sub($mib, $runs) { $plugin->volume_resize($scfg, 's', $clone, $mib * $MiB, $runs) };
+    refused(sub { $resize->(1, 0) }, qr/shrink/, 'not smaller');
+    $resize->(16, 0);
+    $guests->{101} = Guest->new('-drive', 'if=none,id=disk,format=raw,file=' . activate($clone));
+    refused(sub { $resize->(32, 1) }, qr/shut it down/, 'not without a reconnect delay');
+    ok($guests->{101}->io(write => 3, '15M'), 'it grew while the guest was off');
+    delete $guests->{101};
+    $guests->{101} = start($clone);
+    $resize->(32, 1);
+    $guests->{101}->qmp('block_resize', 'node-name' => 'disk', size => 32 * $MiB);
+    ok($guests->{101}->io(write => 4, '31M'), 'it grows while the guest runs');
+};
+
+subtest 'migrate' => sub {
+    my $incoming = sub {
+        local $ENV{PVE_MIGRATED_FROM} = 'a';
+        return start($clone, '-incoming', "unix:$dir/migration");
+    };
+    on_host('b');
+    refused(sub { $plugin->free_image('s', $scfg, $clone) }, qr/sheep-nbd/, 'no deletion meanwhile');
+    $incoming->();
+    $plugin->deactivate_volume('s', $scfg, $clone);
+    refused(sub { start($clone) }, qr/already locked/, 'no second start after a failed migration');
+
+    my $target = $incoming->();
+    ok($guests->{101}->io(write => 5), 'the source still writes');
+    $guests->{101}->qmp('migrate', uri => "unix:$dir/migration");
+    ok(eventually(sub { $target->qmp('query-status')->{running} }), 'the guest has moved');
+    ok($target->io(write => 6, '1M'), 'the target writes');
+    delete $guests->{101};
+    on_host('a');
+    $plugin->deactivate_volume('s', $scfg, $clone);
+    ok($target->io(read => @$_), "the data at $_->[1]") for [5, 0], [6, '1M'], [4, '31M'];
+};
+
+subtest 'delete' => sub {
+    on_host('b');
+    $plugin->volume_snapshot($scfg, 's', $clone, 'last');
+    activate($clone, 'last');
+    $plugin->deactivate_volume('s', $scfg, $base);
+    $plugin->free_image('s', $scfg, $clone) for 1, 2;
+    is_deeply(ask($scfg, 'vdi list'), [], 'no VDI is left');
+    is_deeply([map { $_->pid } @servers], [], 'no sheep-nbd is left');
+};
+
+done_testing;

@@ -1,0 +1,124 @@
+package certs
+
+import (
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+	"unicode"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/textfile"
+	"github.com/sheepdog-go/sheepdog/nbd"
+)
+
+// Access is the list of who may open what. What no line allows is denied.
+//
+//	# client      exports
+//	web1          web1 web1:*
+//	backup        *:*
+//	*             public
+//	"Web Server"  web2
+//
+// A client is the common name in its certificate, or * for anybody, also without one. In an
+// export's name * stands for any characters, none included. web1:* is about the snapshots of the
+// disk that has the name web1. What deleted disks left is deleted/web1/N:TAG once another disk has
+// the name.
+type Access struct{ lines []accessLine }
+
+type accessLine struct {
+	client  string
+	exports []string
+}
+
+// ReadAccess reads the list from a file.
+func ReadAccess(file string) (*Access, error) {
+	f, err := os.Open(file)
+	if err != nil {
+		return nil, fmt.Errorf("read who may open what: %w", err)
+	}
+	defer f.Close()
+	a, err := parseAccess(f)
+	if err != nil {
+		return nil, fmt.Errorf("read who may open what: %s: %w", file, err)
+	}
+	return a, nil
+}
+
+func parseAccess(r io.Reader) (*Access, error) {
+	a := new(Access)
+	lines := textfile.Lines(r)
+	for n := 1; lines.Scan(); n++ {
+		words, err := words(lines.Text())
+		switch {
+		case err != nil:
+			return nil, fmt.Errorf("line %d: %w", n, err)
+		case len(words) == 0:
+		case len(words) == 1:
+			return nil, fmt.Errorf("line %d: client %s, but no export", n, words[0])
+		default:
+			a.lines = append(a.lines, accessLine{words[0], words[1:]})
+		}
+	}
+	return a, lines.Err()
+}
+
+// words splits a line. One that has spaces in it begins and ends with a double quote.
+func words(line string) (list []string, err error) {
+	for {
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' {
+			return list, nil
+		}
+		if line[0] == '"' {
+			word, rest, ended := strings.Cut(line[1:], `"`)
+			if !ended {
+				return nil, fmt.Errorf("the quote before %s has no end", word)
+			}
+			list, line = append(list, word), rest
+			continue
+		}
+		end := strings.IndexFunc(line, func(r rune) bool { return r == '#' || unicode.IsSpace(r) })
+		if end < 0 {
+			end = len(line)
+		}
+		list, line = append(list, line[:end]), line[end:]
+	}
+}
+
+// Allows says whether a client may open an export.
+func (a *Access) Allows(client, export string) bool {
+	for _, l := range a.lines {
+		if l.client != "*" && l.client != client {
+			continue
+		}
+		for _, pattern := range l.exports {
+			if state.Glob(pattern, export) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// named is a client that the list knows by name, "" if it is about anybody alone.
+func (a *Access) named() string {
+	for _, l := range a.lines {
+		if l.client != "*" {
+			return l.client
+		}
+	}
+	return ""
+}
+
+// authorize is nbd.Config.Authorize.
+func (a *Access) authorize(p nbd.Peer, export string) error {
+	if client := p.CommonName(); !a.Allows(client, export) {
+		if client == "" {
+			client = "a client without a certificate"
+		}
+		return fmt.Errorf("%s may not open export %q: %w", client, export, fs.ErrPermission)
+	}
+	return nil
+}

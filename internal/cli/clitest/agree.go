@@ -1,0 +1,90 @@
+package clitest
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
+)
+
+// Program is a program under test.
+type Program struct {
+	App func() *cli.App              // makes its definitions anew
+	Run func(words ...string) string // runs it, and returns what it printed
+	Man []string                     // the words that print its manual page
+}
+
+var (
+	flagsInHelp = regexp.MustCompile(`(?m)^   (-.*?)  `)
+	flagsInMan  = regexp.MustCompile(`(?m)^\.B\n(-.*)`)
+	flagsListed = regexp.MustCompile(`(?m)^(-.*)\t`)
+	flagName    = regexp.MustCompile(`(?:^|, )(-[-\w]+)`)
+	plumbing    = regexp.MustCompile(` [|<>].*`)
+)
+
+// Agree walks all commands. Help, manual page and completion must name the same flags. Help and
+// manual page must explain every argument, and have the same examples, which the parser accepts.
+func (p Program) Agree(t *testing.T) {
+	app := p.App()
+	page := strings.NewReplacer(`\-`, "-", `\(aq`, "'").Replace(p.Run(p.Man...))
+	for path, c := range cmdline.Commands(app) {
+		name, words := cmdline.Join(app.Name, path), strings.Fields(path)
+		help, man := p.Run(append(words, "--help")...), page
+		if path != "" {
+			_, man, _ = strings.Cut(page, ".SS\n"+name+"\n")
+			man, _, _ = strings.Cut(man, "\n.S")
+		}
+		for i, word := range words {
+			if !strings.Contains(p.complete(words[:i], ""), "\n"+word+"\t") {
+				t.Errorf("%s: completion does not offer %s", name, word)
+			}
+		}
+		a, b, d := flagsOf(flagsInHelp, help), flagsOf(flagsInMan, man+"\n.B\n--help, -h"), flagsOf(flagsListed, p.complete(words, "-"))
+		if !slices.Equal(a, b) || !slices.Equal(a, d) {
+			t.Errorf("%s: the flags differ:\nhelp       %v\nmanual     %v\ncompletion %v", name, a, b, d)
+		}
+		_, examples, _ := strings.Cut(help, "EXAMPLES:\n")
+		if examples == "" {
+			t.Errorf("%s: give it an example in guide.go", name)
+		}
+		for _, arg := range cmdline.Names(c) {
+			m := regexp.MustCompile(`(?m)^   ` + arg + `  +(\S.*)`).FindStringSubmatch(help)
+			if m == nil || !strings.Contains(man, arg+"\n"+m[1]) {
+				t.Errorf("%s: explain the argument %q in guide.go", name, arg)
+			}
+		}
+		for line := range strings.Lines(examples) {
+			if line = strings.TrimSpace(line); !strings.Contains(man, line) || !p.accepts(path, line) {
+				t.Errorf("%s: the example %q is wrong, or missing in the manual page", name, line)
+			}
+		}
+	}
+}
+
+func (p Program) complete(words []string, begun string) string {
+	return p.Run(slices.Concat([]string{"--complete"}, words, []string{begun})...)
+}
+
+func flagsOf(lines *regexp.Regexp, text string) (names []string) {
+	for _, line := range lines.FindAllStringSubmatch(text, -1) {
+		for _, m := range flagName.FindAllStringSubmatch(line[1], -1) {
+			names = append(names, m[1])
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// accepts parses an example without running it.
+func (p Program) accepts(path, example string) bool {
+	app, line := p.App(), strings.Fields(plumbing.ReplaceAllString(example, ""))
+	l := cmdline.Parse(app, line[1:])
+	app.Action = func(*cli.Context) error { return nil }
+	l.Command.Action = app.Action
+	surplus := len(l.Args) > 0 && cmdline.Name(l.Command, len(l.Args)-1) == ""
+	return l.Path == path && !surplus && app.Run(cmdline.Reorder(app, line)) == nil
+}

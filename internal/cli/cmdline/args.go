@@ -1,0 +1,138 @@
+package cmdline
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+)
+
+// Line is a command line, taken apart.
+type Line struct {
+	Command *cli.Command      // the last command that it names; without one, the program
+	Path    string            // of that command, without aliases: "vdi list"
+	Args    []string          // the words that are neither commands nor flags
+	Values  map[string]string // of the flags that have one, by their long names
+	Pending cli.Flag          // the flag that ends the line and lacks its value
+	Dashed  bool              // a "--" has ended the flags
+
+	flags []string
+}
+
+// Reorder sorts line (program name first) for app.
+func Reorder(app *cli.App, line []string) []string {
+	return append(line[:1:1], Parse(app, line[1:]).Words()...)
+}
+
+// Parse takes apart the words after the program's name. It refuses nothing.
+func Parse(app *cli.App, words []string) *Line {
+	l := &Line{Command: root(app), Values: map[string]string{}}
+	commands, known := app.Commands, app.Flags
+	for _, word := range words {
+		switch {
+		case l.Pending != nil:
+			l.addFlag(nil, word)
+		case l.Dashed:
+			l.Args = append(l.Args, word)
+		case word == "--":
+			l.Dashed = true
+		case len(word) > 1 && word[0] == '-':
+			all := visible(known, commands)
+			for _, part := range split(all, word) {
+				l.addFlag(all, part)
+			}
+		default:
+			if c := find(commands, word); c != nil {
+				l.Command, l.Path = c, Join(l.Path, c.Name)
+				commands, known = c.Subcommands, append(slices.Clip(known), c.Flags...)
+				continue
+			}
+			l.Args = append(l.Args, word)
+			commands = nil // what follows an argument is no command
+		}
+	}
+	return l
+}
+
+// addFlag takes one flag, or the value of the pending one.
+func (l *Line) addFlag(known []cli.Flag, word string) {
+	l.flags = append(l.flags, word)
+	if l.Pending != nil {
+		l.Values[l.Pending.Names()[0]], l.Pending = word, nil
+		return
+	}
+	name, value, assigned := strings.Cut(strings.TrimLeft(word, "-"), "=")
+	switch f := lookup(known, name); {
+	case !takesValue(f):
+	case assigned:
+		l.Values[f.Names()[0]] = value
+	default:
+		l.Pending = f
+	}
+}
+
+// Words is the line in the order that urfave/cli wants.
+func (l *Line) Words() []string {
+	words := append(strings.Fields(l.Path), l.flags...)
+	if slices.ContainsFunc(l.Args, func(s string) bool { return strings.HasPrefix(s, "-") }) {
+		words = append(words, "--")
+	}
+	return append(words, l.Args...)
+}
+
+func find(commands []*cli.Command, name string) *cli.Command {
+	for _, c := range commands {
+		if c.HasName(name) {
+			return c
+		}
+	}
+	return nil
+}
+
+// visible is what a flag may be at this place: a flag of the commands so far, or one of any command
+// below.
+func visible(known []cli.Flag, commands []*cli.Command) []cli.Flag {
+	all := slices.Clip(known)
+	for _, c := range commands {
+		all = append(all, c.Flags...)
+		all = visible(all, c.Subcommands)
+	}
+	return all
+}
+
+// split takes one word that begins with a dash apart: -xVALUE becomes -x VALUE, and -xy (both
+// without value) -x -y. It leaves an unknown flag as it is, for the parser to refuse.
+func split(known []cli.Flag, word string) (names []string) {
+	name, _, _ := strings.Cut(strings.TrimLeft(word, "-"), "=")
+	if lookup(known, name) != nil || strings.HasPrefix(word, "--") {
+		return []string{word}
+	}
+	for rest := word[1:]; rest != ""; rest = rest[1:] {
+		f := lookup(known, rest[:1])
+		if f == nil {
+			return []string{word}
+		}
+		names = append(names, "-"+rest[:1])
+		if takesValue(f) {
+			if rest[1:] != "" {
+				return append(names, rest[1:])
+			}
+			return names
+		}
+	}
+	return names
+}
+
+func lookup(known []cli.Flag, name string) cli.Flag {
+	for _, f := range known {
+		if slices.Contains(f.Names(), name) {
+			return f
+		}
+	}
+	return nil
+}
+
+func takesValue(f cli.Flag) bool {
+	d, ok := f.(cli.DocGenerationFlag)
+	return ok && d.TakesValue()
+}

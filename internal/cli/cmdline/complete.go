@@ -1,0 +1,137 @@
+package cmdline
+
+import (
+	"context"
+	"embed"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/urfave/cli/v2"
+)
+
+// CompletionScripts has a script for each shell, under the shell's name.
+//
+//go:embed bash zsh fish
+var CompletionScripts embed.FS
+
+const (
+	request = "--complete"
+	// oldRequest ends the lines of the first release's scripts. They expect bare words.
+	oldRequest = "--generate-bash-completion"
+	// patience bounds how long a silent cluster holds up the shell.
+	patience = 3 * time.Second
+)
+
+// Word is one completion.
+type Word struct{ Text, About string }
+
+// Source says what an argument, or a flag's value, may be. The zero Source offers nothing.
+type Source struct {
+	paths string // "files" or "dirs": the shell lists them
+	// Words may return too many: those that do not continue the begun word are dropped.
+	Words func(ctx context.Context, l *Line, begun string) []Word
+}
+
+// Sources that the shell completes by itself.
+var (
+	Files = Source{paths: "files"}
+	Dirs  = Source{paths: "dirs"}
+)
+
+// OneOf offers fixed words.
+func OneOf(texts ...string) Source {
+	return Source{Words: func(context.Context, *Line, string) (words []Word) {
+		for _, text := range texts {
+			words = append(words, Word{Text: text})
+		}
+		return words
+	}}
+}
+
+// Sources is a table for Nearest. Its keys end with an argument's name or a flag's long name.
+type Sources map[string]Source
+
+// Complete says whether line (program name first) asks for completions, and prints them if so.
+func Complete(ctx context.Context, w io.Writer, app *cli.App, sources Sources, line []string) bool {
+	last := len(line) - 1
+	if last < 1 || line[1] != request && line[last] != oldRequest {
+		return false
+	}
+	old, typed := line[1] != request, line[2:]
+	if old {
+		typed = line[1:last]
+	}
+	begun := ""
+	if n := len(typed) - 1; n >= 0 && (!old || strings.HasPrefix(typed[n], "-")) {
+		typed, begun = typed[:n], typed[n]
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	kind, words := sources.next(ctx, app, typed, begun)
+	if !old {
+		fmt.Fprintln(w, kind)
+	}
+	for _, word := range words {
+		switch {
+		case !old:
+			fmt.Fprintf(w, "%s\t%s\n", word.Text, Join(word.About))
+		case !strings.ContainsAny(word.Text, "$`<>"): // the old script for bash expands its words
+			fmt.Fprintln(w, word.Text)
+		}
+	}
+	return true
+}
+
+// next finds the words that continue begun.
+func (s Sources) next(ctx context.Context, app *cli.App, typed []string, begun string) (kind string, words []Word) {
+	l, prefix := Parse(app, typed), ""
+	isFlag := strings.HasPrefix(begun, "-") && l.Pending == nil && !l.Dashed
+	if name, value, ok := strings.Cut(begun, "="); ok && isFlag {
+		l, prefix, begun = Parse(app, append(slices.Clip(typed), name)), name+"=", value
+	}
+	var source Source
+	switch {
+	case l.Pending != nil:
+		source = Nearest(s, l.Path, Dashed(l.Pending.Names()[0]))
+	case prefix != "": // that flag takes no value
+	case isFlag:
+		words = flags(l.Command)
+		if l.Path == "" && app.Version != "" {
+			words = append(words, Word{"--version", "print the version"})
+		}
+	case len(l.Command.Subcommands) > 0 && len(l.Args) == 0:
+		for _, c := range l.Command.VisibleCommands() {
+			words = append(words, Word{c.Name, c.Usage})
+		}
+	default:
+		source = Nearest(s, l.Path, Name(l.Command, len(l.Args)))
+	}
+	if source.paths != "" {
+		return source.paths, nil
+	}
+	if source.Words != nil {
+		words = source.Words(ctx, l, begun)
+	}
+	words = slices.DeleteFunc(words, func(w Word) bool {
+		return !strings.HasPrefix(w.Text, begun) || strings.ContainsFunc(w.Text, unicode.IsControl)
+	})
+	for i := range words {
+		words[i].Text = prefix + words[i].Text
+	}
+	slices.SortStableFunc(words, func(a, b Word) int { return strings.Compare(a.Text, b.Text) })
+	return "words", slices.CompactFunc(words, func(a, b Word) bool { return a.Text == b.Text })
+}
+
+func flags(c *cli.Command) (words []Word) {
+	for _, f := range append(c.VisibleFlags(), cli.HelpFlag) {
+		about := strings.ReplaceAll(f.(cli.DocGenerationFlag).GetUsage(), "`", "")
+		for _, name := range f.Names() {
+			words = append(words, Word{Dashed(name), about})
+		}
+	}
+	return words
+}

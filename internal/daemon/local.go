@@ -1,0 +1,219 @@
+package daemon
+
+import (
+	"context"
+	"math"
+	"os"
+	"runtime"
+	"slices"
+
+	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/cluster/replica"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/version"
+	"github.com/sheepdog-go/sheepdog/objstore"
+)
+
+// localNode is a running node as the admin API wants to see it (admin.LocalNode).
+type localNode struct{ n *Node }
+
+func (l *localNode) ID() state.NodeID { return l.n.Self().Node }
+func (l *localNode) Map() *state.Map  { return l.n.Map() }
+func (l *localNode) Leader() string   { return l.n.LeaderAddr() }
+func (l *localNode) Voters() []string { return l.n.Voters() }
+func (l *localNode) UUID() string     { return l.n.UUID() }
+func (l *localNode) Cluster() string  { return l.n.Cluster() }
+func (l *localNode) Member() bool     { return l.n.Member() }
+func (l *localNode) Replacing() bool  { return l.n.Replacing() }
+func (l *localNode) Stop()            { l.n.tell() }
+
+// Latest is the index of the map that the leader has.
+func (l *localNode) Latest(ctx context.Context) (uint64, error) { return l.n.Latest(ctx) }
+
+func (l *localNode) Wait(ctx context.Context, index uint64) error {
+	return l.n.WaitApplied(ctx, index)
+}
+
+func (l *localNode) Propose(ctx context.Context, cmd *state.Command) (state.Result, error) {
+	return l.n.Propose(ctx, cmd)
+}
+
+func (l *localNode) Format(ctx context.Context, r admin.FormatRequest) error {
+	return l.n.FormatWith(ctx, state.Format{Copies: r.Copies, MinCopies: r.MinCopies, PGs: r.PGs, Force: r.Force}, r.Authority)
+}
+
+func (l *localNode) Met() []admin.Peer {
+	var list []admin.Peer
+	for _, m := range l.n.Met() {
+		list = append(list, admin.Peer{UUID: m.UUID, Addr: m.Addr, Zone: m.Zone, VNodes: m.VNodes, Cluster: m.Cluster})
+	}
+	return list
+}
+
+func (l *localNode) Self() admin.Self {
+	node := l.n
+	s := admin.Self{Pid: os.Getpid(), Version: version.String(), Started: l.n.started, Leader: node.IsLeader(), Voter: slices.Contains(node.Voters(), node.UUID()), Lease: node.Leased(), Index: node.Map().Index,
+		Disks: []admin.Disk{}, Counters: map[string]uint64{}, Goroutines: runtime.NumGoroutine()}
+	for _, i := range node.Disks() {
+		s.Disks = append(s.Disks, diskOf(i))
+		if i.Store != nil {
+			countersOf(s.Counters, "store", i.Store.Metrics())
+		}
+	}
+	stats := &node.Engine().Stats
+	countersOf(s.Counters, "engine", stats)
+	mended := int64(0)
+	for _, st := range node.Stores() {
+		mended += st.Scrub().Mended
+	}
+	s.Rot = admin.Rot{Repaired: uint64(stats.RotRepaired.Load() + mended), Unrepairable: uint64(stats.RotLeft.Load()), Compared: uint64(stats.Compared.Load()),
+		Differ: uint64(stats.Differ.Load())}
+	s.Deleted = uint64(stats.CollectBytes.Load())
+	s.Trash = admin.TrashBytes(node.Map(), l.Usage)
+	s.Level, s.Clients, s.Heard = levelsOf(node)
+	s.Metadata = metadataOf(node.Metadata())
+	if r := node.NoRoom(); r != nil {
+		s.NoRoom = &admin.NoRoom{Path: r.Dir, For: "record", Seconds: int(math.Ceil(r.Waiting.Seconds()))}
+		if r.Log {
+			s.NoRoom.For = "log"
+		}
+	}
+	for _, id := range node.Engine().Slow() {
+		if n := node.Map().Node(id); n != nil && n.Up {
+			s.SlowNodes = append(s.SlowNodes, n.Addr)
+		}
+	}
+	s.Detours = node.Detours()
+	waits := node.Engine().Waits()
+	if g := l.n.gateway.ready.Load(); g != nil {
+		countersOf(s.Counters, "client", &g.client.Stats)
+		waits = append(waits, g.client.Waits()...)
+	}
+	for _, w := range waits {
+		s.Waits = append(s.Waits, waitOf(node.Map(), w))
+	}
+	return s
+}
+
+// levelsOf is what a node knows of the levels that other programs can do.
+func levelsOf(n *Node) (own int, clients []admin.ClientLevel, heard []admin.NodeLevel) {
+	for _, c := range n.Clients() {
+		clients = append(clients, admin.ClientLevel{Addr: c.Addr, Level: c.Level})
+	}
+	for _, x := range n.Map().Nodes {
+		if x.Up || x.Removed {
+			continue
+		}
+		if level := n.LevelOf(state.Member{Node: x.ID, Inc: x.Inc}); level > 0 {
+			heard = append(heard, admin.NodeLevel{Node: x.ID, Incarnation: x.Inc, Level: level})
+		}
+	}
+	return state.NewestLevel, clients, heard
+}
+
+func (l *localNode) ResyncBytes() uint64 { return uint64(l.n.Engine().Stats.ResyncBytes.Load()) }
+
+// Usage sums what VDIs hold in the groups that this node is primary of.
+func (l *localNode) Usage() admin.Usage {
+	u := admin.Usage{}
+	m, self := l.Map(), l.ID()
+	for _, st := range l.n.Stores() {
+		for _, id := range st.Groups() {
+			g := m.Group(state.GroupID(id))
+			if g == nil || g.Primary.Node != self {
+				continue
+			}
+			st.Group(id).UsedAll(func(vid objstore.Vid, used objstore.Usage) bool {
+				if v := m.VDI(vid); v != nil && m.Home(v, g.ID.Index()) != g.ID {
+					return true // a transfer has it in two groups
+				}
+				u[vid] += uint64(used.Present) * objstore.BlockSize
+				return true
+			})
+		}
+	}
+	return u
+}
+
+func (l *localNode) Check(ctx context.Context, only []uint32, event func(admin.CheckEvent)) error {
+	return l.n.Engine().Repair(ctx, only, tellCheck(event))
+}
+
+func (l *localNode) CheckFamily(ctx context.Context, root uint32, only []uint32, event func(admin.CheckEvent)) error {
+	return l.n.Engine().RepairFamily(ctx, objstore.Vid(root), only, tellCheck(event))
+}
+
+func tellCheck(event func(admin.CheckEvent)) func(replica.CheckProgress) {
+	return func(p replica.CheckProgress) {
+		e := admin.CheckEvent{Groups: p.GroupsDone, Total: p.Groups, Objects: uint64(p.Objects), Repaired: uint64(p.Repaired), Left: uint64(p.Left)}
+		for _, f := range p.Findings {
+			e.Finding = f
+			event(e)
+		}
+		e.Finding, e.Checked = "", p.Checked
+		event(e)
+	}
+}
+
+// waitOf gives a wait the names that people know.
+func waitOf(m *state.Map, w *wire.Wait) admin.Wait {
+	x := admin.Wait{For: string(w.For), Detail: w.Detail, Reads: w.Reads, Writes: w.Writes, Flushes: w.Flushes, Groups: w.Groups, Seconds: int(w.Longest.Seconds())}
+	if v := m.VDI(w.Vid); v != nil {
+		x.Disk = v.Name
+	}
+	for _, id := range w.Nodes {
+		if n := m.Node(id); n != nil {
+			x.Nodes = append(x.Nodes, n.Addr)
+		}
+	}
+	return x
+}
+
+// Resting says that the node has its lease, and has seen no request and no new map for a while.
+func (l *localNode) Resting() bool {
+	g := l.n.gateway.ready.Load()
+	return l.n.Leased() && l.n.Engine().Resting() && (g == nil || g.client.Resting())
+}
+
+// diskOf describes one disk.
+func diskOf(i node.DiskInfo) admin.Disk {
+	d := admin.Disk{ID: i.UUID, Path: i.Dir, State: "ok", Inodes: -1, Groups: i.Groups}
+	if i.Store != nil {
+		space, scrub := i.Store.Space(), i.Store.Scrub()
+		d.Size, d.Used, d.Avail, d.Inodes = uint64(space.Total), uint64(space.Used), uint64(space.Free), space.InodesFree
+		d.Full, d.Near = space.Full || space.Free < replica.RoomMargin, space.NearFull || space.Free < replica.RoomMargin
+		d.FileSystem, d.Data = fileSystemID(i.Device), new(uint64(i.Store.DataBytes()))
+		if i.Sharing > 1 {
+			d.Sharing = i.Sharing
+		}
+		d.Scrub = admin.Scrub{PerSec: scrub.Rate, Started: scrub.Started, Rounds: scrub.Rounds, LastRound: int(scrub.LastRound.Seconds()), LastEnd: scrub.LastEnd,
+			Blocks: scrub.Blocks, Bad: scrub.Bad}
+	}
+	switch {
+	case i.State == node.DiskFailed:
+		d.State, d.Fault, d.Full, d.Near = "failed", i.Why, false, false
+	case i.State == node.DiskMissing:
+		d.State, d.Fault = "missing", i.Why
+	case i.State == node.DiskRemoving:
+		d.State, d.Note, d.Total = "removing", i.Why, max(i.Total, i.Groups)
+	case d.Full:
+		d.State = "full"
+	case d.Near:
+		d.State = "near full"
+	case i.State == node.DiskFilling:
+		d.State, d.Note = "filling", i.Why
+	}
+	return d
+}
+
+func (l *localNode) AddDisk(ctx context.Context, dir string) error {
+	_, err := l.n.AddDisk(ctx, dir)
+	return err
+}
+
+func (l *localNode) RemoveDisk(disk string) error { return l.n.RemoveDisk(disk) }
+
+// DiskDoubt says why a directory may not be the disk that somebody means to add.
+func (l *localNode) DiskDoubt(dir string) string { return l.n.DiskDoubt(dir) }

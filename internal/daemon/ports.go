@@ -1,0 +1,150 @@
+package daemon
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/access"
+	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
+	"github.com/sheepdog-go/sheepdog/internal/certs"
+	"github.com/sheepdog-go/sheepdog/nbd"
+)
+
+// nbdServers are a node's two ways to the same exports: TCP, with TLS and the list of who may open
+// what as the flags say, and unix sockets, which their file modes guard.
+type nbdServers struct {
+	tcp, local *nbd.Server
+	tls        *tls.Config // of tcp; nil without
+}
+
+func newNBDServers(o *Options, cfg nbd.Config, b *gateway, listeners []net.Listener) (s nbdServers, err error) {
+	if s.local, err = nbd.NewServer(cfg, b); err != nil {
+		return s, err
+	}
+	if cfg, err = o.Security.Apply(cfg, cfg.Logger); err != nil {
+		return s, err
+	}
+	s.tls = cfg.TLS
+	if o.Security.OfCluster {
+		cfg.TLS, cfg.Authorize = b.node.Trust().ServerConfig(), b.usersOnly
+		if slices.ContainsFunc(listeners, beyondLoopback) {
+			cfg.TLSMode = nbd.TLSRequired
+		}
+	}
+	s.tcp, err = nbd.NewServer(cfg, b)
+	return s, err
+}
+
+// usersOnly guards a port with the cluster's certificates while the gate still admits strangers.
+// That port may be on another network than the nodes.
+func (g *gateway) usersOnly(p nbd.Peer, _ string) error {
+	gate := g.node.Gate()
+	if p.TLS != nil && gate.Security() < state.RequireTLS && gate.NBDCaller(p.Addr, p.TLS, false).Kind != trust.Client {
+		return &access.Denial{Why: "this port needs a certificate from `sheep access certificate`"}
+	}
+	return nil
+}
+
+func beyondLoopback(l net.Listener) bool {
+	at, ok := l.Addr().(*net.TCPAddr)
+	return ok && !at.IP.IsLoopback()
+}
+
+// metrics are those that only a node with TLS has.
+func (s nbdServers) metrics() []admin.Metrics {
+	if s.tls == nil {
+		return nil
+	}
+	return []admin.Metrics{admin.CertificateExpiry(func() time.Time { return certs.NotAfter(s.tls) })}
+}
+
+// behind is the server for a listener.
+func (s nbdServers) behind(l net.Listener) *nbd.Server {
+	if l.Addr().Network() == "unix" {
+		return s.local
+	}
+	return s.tcp
+}
+
+// Shutdown drains both.
+func (s nbdServers) Shutdown(ctx context.Context) error {
+	local := make(chan error, 1)
+	go func() { local <- s.local.Shutdown(ctx) }()
+	return errors.Join(s.tcp.Shutdown(ctx), <-local)
+}
+
+// listenNBD opens the ports for NBD clients: those that systemd passed, or else those that the
+// flags name.
+func (o *Options) listenNBD(ctx context.Context) (list []net.Listener, err error) {
+	if _, err := o.Security.Apply(nbd.Config{}, slog.New(slog.DiscardHandler)); err != nil {
+		return nil, err // before the node joins
+	}
+	list, err = nbd.SystemdListeners()
+	if err != nil {
+		return nil, err
+	}
+	if len(list) > 0 {
+		return list, o.checkPassed(ctx, list)
+	}
+	if o.nbd != "" {
+		if o.Node.Net == nil {
+			if err := o.Security.Check(ctx, o.nbd); err != nil {
+				return nil, err // a name may stand for something else than when the flags were read
+			}
+		}
+		l, err := o.network().Listen(o.nbd)
+		if err != nil {
+			return nil, fmt.Errorf("listen for NBD clients on %s: %w", o.Node.NBD, rootCause(err))
+		}
+		list = append(list, l)
+	}
+	if o.Socket.Path != "" {
+		// the socket has a mode of its own
+		dir, mode := filepath.Dir(o.Socket.Path), fs.FileMode(0o755)
+		if dir == filepath.Clean(o.Node.Dirs[0]) {
+			mode = 0o700 // this one is the node's
+		}
+		if err := os.MkdirAll(dir, mode); err != nil {
+			closeAll(list)
+			return nil, err
+		}
+		l, err := nbd.ListenUnix(o.Socket)
+		if err != nil {
+			closeAll(list)
+			return nil, err
+		}
+		list = append(list, l)
+	}
+	return list, nil
+}
+
+// checkPassed refuses ports from systemd that the flags would not open.
+func (o *Options) checkPassed(ctx context.Context, list []net.Listener) error {
+	for _, l := range list {
+		if l.Addr().Network() == "unix" {
+			continue
+		}
+		if err := o.Security.Check(ctx, l.Addr().String()); err != nil {
+			closeAll(list)
+			return fmt.Errorf("socket from systemd: %w", err)
+		}
+	}
+	return nil
+}
+
+func closeAll(list []net.Listener) {
+	for _, l := range list {
+		l.Close()
+	}
+}

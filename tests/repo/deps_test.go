@@ -1,0 +1,174 @@
+package repo
+
+import (
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"path"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+const module = "github.com/sheepdog-go/sheepdog/"
+
+// floors says which packages of ours a package may import; a name stands for what is below it too.
+// Imports point down only: nbd knows nothing of clusters, cluster nothing of VDIs, objstore of
+// nobody. A package that no line names may import nothing of ours.
+//
+// The first line that fits a package counts.
+var floors = []struct {
+	packages string
+	may      []string
+}{
+	{"nbd", []string{"nbd"}},
+	{"objstore", []string{"objstore"}},
+
+	// The agreed state is pure: what it imports is pure too.
+	{"cluster/place", nil},
+	{"cluster/retain", nil},
+	// rules broken on purpose, in test builds alone: whoever keeps a rule may ask
+	{"cluster/planted", nil},
+	{"cluster/state", []string{"cluster/place", "cluster/planted", "cluster/retain"}},
+
+	{"cluster/rescue", []string{"cluster/state"}},
+
+	{"cluster/batch", nil},
+	{"cluster/textfile", nil},
+	{"cluster/beat", nil},
+	{"cluster/wire", []string{"cluster/batch", "cluster/state"}},
+	{"cluster/replica", []string{"cluster/beat", "cluster/planted", "cluster/wire", "cluster/state", "objstore"}},
+	{"cluster/client", []string{"cluster/beat", "cluster/planted", "cluster/wire", "cluster/state", "objstore"}},
+	{"cluster/metafile", []string{"objstore/vfs"}},
+	{"cluster/consensus", []string{"cluster/metafile", "objstore/vfs", "cluster/beat", "cluster/wire", "cluster/state"}},
+	{"cluster/lease", []string{"cluster/planted", "cluster/wire", "cluster/state"}},
+	{"cluster/gossip", []string{"cluster/beat", "cluster/wire", "cluster/state"}},
+	{"cluster/trust", []string{"cluster/beat", "cluster/wire", "cluster/state"}},
+	{"cluster/guard", []string{"cluster/trust", "cluster/wire", "cluster/state"}},
+	{"cluster/lead", []string{"cluster/beat", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/retain", "cluster/wire", "cluster/state"}},
+	{"cluster/audit", []string{"cluster/state"}},
+	{"cluster/access", []string{"objstore", "cluster/audit", "cluster/trust", "cluster/wire", "cluster/state"}},
+	{"cluster/admin", []string{"cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/admin", "cluster/state"}},
+	{"cluster/node", []string{"cluster/metafile", "cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/replica", "cluster/client", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/guard", "cluster/lead",
+		"cluster/wire", "cluster/state", "objstore"}},
+	{"cluster", []string{"cluster", "objstore"}},
+
+	{"vdi", []string{"vdi", "nbd", "cluster", "objstore"}},
+	{"internal", []string{"internal", "vdi", "nbd", "cluster", "objstore"}},
+	{"cmd", []string{"internal", "vdi", "nbd", "cluster", "objstore"}},
+	// builds clusters of true daemons for tests, and looks across floors as they do
+	{"tests/world", []string{"internal/daemon", "internal/certs", "nbd", "vdi", "cluster", "objstore"}},
+	// follows the agreed map, as clients do
+	{"tests/tools/whole", []string{"cluster/trust", "cluster/admin", "cluster/client", "cluster/wire", "cluster/state"}},
+	// speaks to a node as callers without the right would
+	{"tests/tools/refused", []string{"cluster/trust", "cluster/admin", "cluster/wire", "cluster/state"}},
+	// what looks at us from outside
+	{"tests", []string{"tests", "nbd"}},
+}
+
+// rooms says where else's modules live: only there may they be imported.
+var rooms = []struct {
+	module string
+	in     []string
+}{
+	{"github.com/urfave/cli", []string{"cmd", "internal/cli", "internal/certs"}},
+	{"github.com/vbauerster/mpb", []string{"cmd"}},
+	{"github.com/prometheus/client_golang", []string{"cluster/admin"}},
+	{"github.com/swaggest", []string{"cluster/admin"}},
+	{"github.com/mdlayher", []string{"internal/nbdkernel"}},
+	{"github.com/hashicorp/memberlist", []string{"cluster/gossip"}},
+	{"github.com/hashicorp/raft", []string{"cluster/consensus"}},
+	{"lukechampine.com/adiantum", []string{"vdi/crypt"}},
+	{"github.com/klauspost/compress", []string{"vdi/backup", "vdi/image"}},
+	// a node asks early whether its file system has them
+	{"github.com/cespare/xxhash", []string{"cluster/replica"}},
+	{"github.com/pkg/xattr", []string{"objstore", "cluster/node"}},
+	{"github.com/pojntfx/go-nbd", []string{"nbd", "tests"}},
+}
+
+// TestImportsPointDown reads the imports of every file of the module. Tests may look across floors,
+// at what they test through.
+func TestImportsPointDown(t *testing.T) {
+	files := 0
+	err := filepath.WalkDir(".", func(name string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if d.IsDir() && name != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata") {
+			return filepath.SkipDir
+		}
+		if d.IsDir() || !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") {
+			return nil
+		}
+		files++
+		f, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ImportsOnly)
+		if err != nil {
+			return err
+		}
+		for _, spec := range f.Imports {
+			imported, err := strconv.Unquote(spec.Path.Value)
+			if err != nil {
+				return err
+			}
+			check(t, filepath.ToSlash(name), imported)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if files < 20 {
+		t.Errorf("only %d files seen: the test runs in the wrong directory", files)
+	}
+}
+
+func check(t *testing.T, file, imported string) {
+	pkg := path.Dir(file)
+	if ours, ok := strings.CutPrefix(imported, module); ok {
+		if !allowed(pkg, ours) {
+			t.Errorf("%s imports %s: imports point down only (see floors in deps_test.go)", file, ours)
+		}
+		return
+	}
+	for _, r := range rooms {
+		if within(imported, r.module) && !anyWithin(pkg, r.in) {
+			t.Errorf("%s imports %s, which lives in %v (see rooms in deps_test.go)", file, imported, r.in)
+		}
+	}
+}
+
+func allowed(pkg, imported string) bool {
+	for _, f := range floors {
+		if within(pkg, f.packages) {
+			return anyWithin(imported, f.may)
+		}
+	}
+	return false
+}
+
+func anyWithin(pkg string, roots []string) bool {
+	for _, r := range roots {
+		if within(pkg, r) {
+			return true
+		}
+	}
+	return false
+}
+
+func within(pkg, root string) bool { return pkg == root || strings.HasPrefix(pkg, root+"/") }
+
+// TestFloorsHaveTeeth: the table refuses what it is there to refuse.
+func TestFloorsHaveTeeth(t *testing.T) {
+	for _, bad := range [][2]string{{"nbd", "vdi"}, {"objstore", "cluster/state"}, {"cluster/replica", "vdi"}, {"cluster/state", "cluster/wire"},
+		{"vdi", "cmd/sheep"}, {"cluster/client", "nbd"}, {"stranger", "nbd"}} {
+		if allowed(bad[0], bad[1]) {
+			t.Errorf("%s may import %s", bad[0], bad[1])
+		}
+	}
+	for _, good := range [][2]string{{"cmd/sheep-nbd", "vdi"}, {"nbd/nbdtest", "nbd"}, {"cluster/replica", "objstore"}} {
+		if !allowed(good[0], good[1]) {
+			t.Errorf("%s may not import %s", good[0], good[1])
+		}
+	}
+}
