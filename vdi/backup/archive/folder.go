@@ -93,15 +93,8 @@ func (d *Dir) Folders() ([]*Folder, error) {
 	return list, nil
 }
 
-// Find returns the folders of the VDIs that are called name, or else of those that once were. A
-// name that ends with a slash means the folder with that key. "" means all.
-func (d *Dir) Find(name string) ([]*Folder, error) {
-	all, err := d.Folders()
-	if list := called(all, name); len(list) > 0 || err != nil {
-		return list, err
-	}
-	return formerly(all, name), nil
-}
+// Find is the function Find for a directory.
+func (d *Dir) Find(name string) ([]*Folder, error) { return Find(d, name) }
 
 func called(all []*Folder, name string) []*Folder {
 	return slices.DeleteFunc(slices.Clone(all), func(f *Folder) bool { return name != "" && f.Name != name && f.Key+"/" != name })

@@ -17,26 +17,15 @@ import (
 // Restore makes a new VDI of a disk as it was: of the newest backup that is no later than a moment.
 // disk is as for Find. If that backup cannot be restored, no older one takes its place. The VDI has
 // one snapshot, from which the next run of this archive goes on.
-func (d *Dir) Restore(ctx context.Context, to *backup.Target, disk string, at time.Time, name string) (*backup.Head, error) {
+func Restore(ctx context.Context, a Archive, to *backup.Target, disk string, at time.Time, name string) (*backup.Head, error) {
 	final := *to
 	final.Final = true
 	for {
-		all, err := d.Folders()
+		f, p, err := Choose(a, disk, at, backup.ClusterOf(to.Client.Map().Cluster))
 		if err != nil {
 			return nil, err
 		}
-		here := backup.ClusterOf(to.Client.Map().Cluster)
-		f, p, err := choose(called(all, disk), at, here)
-		if f == nil && err == nil {
-			f, p, err = choose(formerly(all, disk), at, here)
-		}
-		if err != nil {
-			return nil, err
-		}
-		if f == nil {
-			return nil, fmt.Errorf("there is no backup of %s up to then: %w", disk, fs.ErrNotExist)
-		}
-		h, err := restore(ctx, &final, chain(f.Points, p), name)
+		h, err := restore(ctx, a, &final, f, p, name)
 		if errors.Is(err, errChanged) {
 			continue
 		}
@@ -47,6 +36,11 @@ func (d *Dir) Restore(ctx context.Context, to *backup.Target, disk string, at ti
 		}
 		return h, err
 	}
+}
+
+// Restore is the function Restore for a directory.
+func (d *Dir) Restore(ctx context.Context, to *backup.Target, disk string, at time.Time, name string) (*backup.Head, error) {
+	return Restore(ctx, d, to, disk, at, name)
 }
 
 // candidate is a backup that a restore may mean, whether or not it can be restored.
@@ -131,10 +125,10 @@ func oneCluster(list []candidate, here string) ([]candidate, error) {
 	return slices.DeleteFunc(list, func(c candidate) bool { return c.folder.cluster() != here }), nil
 }
 
-// restore gives the target one stream of all files together.
-func restore(ctx context.Context, to *backup.Target, list []*Point, name string) (*backup.Head, error) {
+// restore gives the target one stream that holds all of a backup.
+func restore(ctx context.Context, a Archive, to *backup.Target, f *Folder, p *Point, name string) (*backup.Head, error) {
 	r, w := io.Pipe()
 	defer r.Close()
-	go func() { w.CloseWithError(merge(ctx, w, list)) }()
+	go func() { w.CloseWithError(a.Stream(ctx, w, f, p, nil)) }()
 	return to.Restore(ctx, name, bufio.NewReaderSize(r, readBytes))
 }

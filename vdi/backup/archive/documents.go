@@ -1,0 +1,63 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+const (
+	// documentsFolder begins with a dot, so it is no VDI's folder.
+	documentsFolder = ".documents"
+	documentSuffix  = ".json"
+)
+
+func (d *Dir) documentFile(name string) string {
+	return filepath.Join(d.path, documentsFolder, url.PathEscape(name)+documentSuffix)
+}
+
+// WriteDocument replaces a file atomically.
+func (d *Dir) WriteDocument(_ context.Context, name string, body []byte) error {
+	file := d.documentFile(name)
+	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+		return fullDisk(d.path, err)
+	}
+	f, err := os.OpenFile(file+partSuffix, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return fullDisk(d.path, err)
+	}
+	_, err = f.Write(body)
+	if err = cmp.Or(err, f.Sync(), f.Close()); err == nil {
+		err = os.Rename(f.Name(), file)
+	}
+	if err != nil {
+		os.Remove(f.Name())
+		return fullDisk(d.path, err)
+	}
+	return cmp.Or(syncDir(filepath.Dir(file)), syncDir(d.path))
+}
+
+func (d *Dir) ReadDocument(_ context.Context, name string) ([]byte, error) {
+	return os.ReadFile(d.documentFile(name))
+}
+
+func (d *Dir) Documents(context.Context) (names []string, err error) {
+	entries, err := os.ReadDir(filepath.Join(d.path, documentsFolder))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	for _, e := range entries {
+		escaped, ok := strings.CutSuffix(e.Name(), documentSuffix)
+		if name, err := url.PathUnescape(escaped); ok && err == nil {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names, err
+}
