@@ -20,6 +20,14 @@ var errNotExist = fs.ErrNotExist
 // closeTimeout bounds how long a connection's end waits for the last flush.
 const closeTimeout = 10 * time.Second
 
+// The NBD server uses these optional interfaces.
+var _ interface {
+	nbd.Preparer
+	nbd.Sharer
+	nbd.Waiter
+	nbd.Explainer
+} = (*Device)(nil)
+
 // Device is an opened disk on one NBD connection.
 type Device struct {
 	d *client.Disk

@@ -41,9 +41,10 @@ func (w *Watcher) Abandoned() error {
 	return nil
 }
 
-// endIfAbandoned runs in the tender, for which closeWith waits.
+// endIfAbandoned runs in the tender, for which closeWith waits. It is no option of Config, because
+// a program that forgot the option would keep running on an abandoned history.
 func (c *Client) endIfAbandoned() {
-	if maps, ok := c.cfg.Maps.(interface{ Abandoned() error }); ok && maps.Abandoned() != nil {
-		go c.closeWith(maps.Abandoned())
+	if w, ok := c.cfg.Maps.(*Watcher); ok && w.Abandoned() != nil {
+		go c.closeWith(w.Abandoned())
 	}
 }

@@ -42,6 +42,10 @@ type Watcher struct {
 	good string // address that worked last
 }
 
+// MapFollower is a WatchConfig.Net that needs each new map. A trust.Dialer learns the nodes' keys
+// from it.
+type MapFollower interface{ Follow(*state.Map) }
+
 // WatchConfig says whom to ask.
 type WatchConfig struct {
 	Nodes  []string // host:port of nodes to begin with
@@ -121,8 +125,8 @@ func (w *Watcher) publish(m *state.Map) {
 	if old != nil && m.Index <= old.Index {
 		return
 	}
-	if n, ok := w.cfg.Net.(interface{ Follow(*state.Map) }); ok {
-		n.Follow(m) // a trust.Dialer learns the nodes' keys
+	if n, ok := w.cfg.Net.(MapFollower); ok {
+		n.Follow(m)
 	}
 	w.cur.Store(m)
 	if old == nil {

@@ -53,6 +53,9 @@ type Finder interface {
 	Met() []gossip.Meta      // everybody there but this node
 	Addr(uuid string) string // where a node is; "": not met
 	Update(self gossip.Meta) // what this node is now
+	// UseKey encrypts gossip with key from now on. members are the addresses of the other nodes.
+	UseKey(key []byte, members []string) error
+	Targets() []gossip.Target // the outcome of joining through each entry of Config.Join
 	Close()
 }
 

@@ -54,12 +54,7 @@ func (j *joiner) lookup(uuid string) string {
 }
 
 // JoinTargets says how joining through each entry of Config.Join has fared.
-func (n *Node) JoinTargets() []gossip.Target {
-	if g, ok := n.joiner.gossip.(*gossip.Gossip); ok {
-		return g.Targets()
-	}
-	return nil
-}
+func (n *Node) JoinTargets() []gossip.Target { return n.joiner.gossip.Targets() }
 
 // storing counts the nodes that gossip knows and that store data, with this one.
 func (j *joiner) storing() (nodes int) {

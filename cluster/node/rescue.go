@@ -80,10 +80,12 @@ func (r *rescuer) raftCluster() string {
 // noGossip is the Finder of a parked node. Blank nodes must not join the cluster that it has left.
 type noGossip struct{}
 
-func (noGossip) Met() []gossip.Meta { return nil }
-func (noGossip) Addr(string) string { return "" }
-func (noGossip) Update(gossip.Meta) {}
-func (noGossip) Close()             {}
+func (noGossip) Met() []gossip.Meta            { return nil }
+func (noGossip) Addr(string) string            { return "" }
+func (noGossip) Update(gossip.Meta)            {}
+func (noGossip) UseKey([]byte, []string) error { return nil }
+func (noGossip) Targets() []gossip.Target      { return nil }
+func (noGossip) Close()                        {}
 
 // run moves the node through the states above.
 func (r *rescuer) run() {

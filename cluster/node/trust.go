@@ -13,7 +13,6 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/sheepdog-go/sheepdog/cluster/gossip"
 	"github.com/sheepdog-go/sheepdog/cluster/metafile"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
@@ -113,10 +112,8 @@ func (t trusting) Save(b []byte) error {
 }
 
 func (t trusting) UseGossipKey(key []byte, addrs []string) {
-	if g, ok := t.joiner.gossip.(*gossip.Gossip); ok {
-		if err := g.UseKey(key, addrs); err != nil {
-			t.service.fail(fmt.Errorf("change the gossip key: %w", err))
-		}
+	if err := t.joiner.gossip.UseKey(key, addrs); err != nil {
+		t.service.fail(fmt.Errorf("change the gossip key: %w", err))
 	}
 }
 

@@ -12,10 +12,18 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
+
+// The client uses these optional interfaces of its Config.Local.
+var _ interface {
+	wire.OwnReader
+	wire.Finder
+} = (*replica.Engine)(nil)
 
 // A client that comes while the node takes its place in the cluster waits for so long.
 const openWaitMax = 15 * time.Second

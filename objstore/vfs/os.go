@@ -21,6 +21,15 @@ import (
 // OS is the operating system's file system.
 type OS struct{}
 
+// The optional interfaces that OS and its files implement.
+var (
+	_ Exchanger      = OS{}
+	_ sharer         = OS{}
+	_ Truncater      = (*osFile)(nil)
+	_ InPlacer       = (*osFile)(nil)
+	_ AheadAllocator = (*osFile)(nil)
+)
+
 func (OS) Open(name string) (File, error) { return asFile(openOS(name, unix.O_RDWR, 0)) }
 
 func (OS) Create(name string) (File, error) {

@@ -77,6 +77,9 @@ func (f finder) Update(m gossip.Meta) {
 	}
 }
 
+func (finder) UseKey([]byte, []string) error { return nil }
+func (finder) Targets() []gossip.Target      { return nil }
+
 func (f finder) Close() {
 	f.h.mu.Lock()
 	defer f.h.mu.Unlock()

@@ -14,6 +14,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/textfile"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
@@ -119,6 +120,8 @@ func (n *userNetwork) login(addr string) error {
 	n.dialer.CompareAndSwap(nil, trust.NewDialer(cfg))
 	return nil
 }
+
+var _, _ client.MapFollower = (*userNetwork)(nil), (*trust.Dialer)(nil)
 
 // Follow is told of each new map, which says who the nodes are.
 func (n *userNetwork) Follow(m *state.Map) {
