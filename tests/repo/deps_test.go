@@ -59,6 +59,8 @@ var floors = []struct {
 	{"cmd", []string{"internal", "vdi", "nbd", "cluster", "objstore"}},
 	// builds clusters of true daemons for tests, and looks across floors as they do
 	{"tests/world", []string{"internal/daemon", "internal/certs", "nbd", "vdi", "cluster", "objstore"}},
+	// runs a real daemon for the examples
+	{"tests/example", []string{"internal/daemon", "cluster", "objstore"}},
 	// follows the agreed map, as clients do
 	{"tests/tools/whole", []string{"cluster/trust", "cluster/admin", "cluster/client", "cluster/wire", "cluster/state"}},
 	// speaks to a node as callers without the right would
