@@ -5,9 +5,6 @@ import "fmt"
 // check holds the refusals that depend on what the object has: nothing that
 // an entry does may touch another generation of its vids (rule 11).
 func (o *object) check(e *Entry) error {
-	if broken("generations") {
-		return nil
-	}
 	if v := o.t.find(e.Vid); v != nil && v.gen != e.Gen {
 		return fmt.Errorf("%v entry %v object %v: vid %06x has generation %d, not %d: %w",
 			e.Kind, e.Number, e.Key, e.Vid, v.gen, e.Gen, ErrGeneration)
@@ -64,18 +61,10 @@ func (o *object) apply(e *Entry, p pos, at func(i int) uint32) {
 		o.drop(v, p)
 	}
 	v.version, v.changed, v.recent = e.Number, true, true
-	if broken("versionKept") && e.Kind == KindMerge {
-		return
-	}
 	o.version = e.Number
 }
 
-func badCell() cell {
-	if broken("badIsZero") {
-		return cell{}
-	}
-	return cell{at: cellBad}
-}
+func badCell() cell { return cell{at: cellBad} }
 
 // merge moves to Into what it lacks of v (rule 16). No data moves; where
 // Into has no table yet, v's becomes its.
@@ -91,7 +80,7 @@ func (o *object) merge(v *table, e *Entry, p pos) *table {
 		return v
 	}
 	for b := range v.cells {
-		if (into.cells[b].at == cellAbsent || broken("mergeOver")) && v.cells[b].at != cellAbsent {
+		if into.cells[b].at == cellAbsent && v.cells[b].at != cellAbsent {
 			o.move(v, into, b)
 		}
 	}
@@ -105,12 +94,6 @@ func (o *object) move(from, to *table, block int) {
 	c := from.cells[block]
 	o.t.resolved = nil
 	from.cells[block], to.cells[block] = cell{}, c
-	if broken("mergeFrees") && c.kind() == cellSlot {
-		o.t.slots.free(c.value())
-	}
-	if broken("usageMerge") {
-		return
-	}
 	o.count(from, c, -1)
 	o.count(to, c, 1)
 }

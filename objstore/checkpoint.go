@@ -125,9 +125,6 @@ func (c *checkpoint) write() error {
 	if err := c.s.journal.commit(); err != nil {
 		return err
 	}
-	if broken("retireEarly") {
-		c.s.journal.retire(c.cut)
-	}
 	for c.written < len(c.plans) && c.s.Err() == nil {
 		began := time.Now()
 		if err := c.writeWave(); err != nil {
@@ -169,7 +166,7 @@ func (c *checkpoint) waveMax() int {
 
 // waveRequestsMax bounds a wave by the drive's speed.
 func (c *checkpoint) waveRequestsMax() int64 {
-	if c.s.disk.phase.Load() == diskSettling || broken("wavesByBytes") {
+	if c.s.disk.phase.Load() == diskSettling {
 		return math.MaxInt64
 	}
 	return c.s.checkpoints.speed.batch.Load()
@@ -217,12 +214,6 @@ func (s *Store) syncPlans(wave []*plan) error {
 	maps.Copy(dirs, s.sync.syncingDirs) // and one under way may not have come to them yet
 	s.sync.mu.Unlock()
 	files := map[*objFile]struct{}{}
-	if broken("commitEarly") {
-		for _, p := range wave {
-			p.releaseFile()
-		}
-		return nil
-	}
 	for _, p := range wave {
 		if p.file != nil {
 			files[p.file] = struct{}{}
@@ -239,11 +230,6 @@ func (s *Store) syncPlans(wave []*plan) error {
 
 // commit writes the catalog: from then on the new tables count.
 func (c *checkpoint) commit() error {
-	for _, p := range c.plans {
-		if broken("unlinkEarly") && p.snap.gone {
-			c.s.fs.Remove(c.s.objectName(p.o))
-		}
-	}
 	b := beginBatch(c.number, c.cut, c.complete)
 	for _, d := range c.dropped {
 		if !c.complete {

@@ -184,11 +184,7 @@ func (c *Copy) Sync() error {
 		return nil
 	}
 	defer f.release()
-	var err error
-	if !broken("copyUnsynced") {
-		err = f.sync(false)
-	}
-	if err != nil {
+	if err := f.sync(false); err != nil {
 		return s.disk.fail("sync copy of object "+c.o.key.String(), err)
 	}
 	c.g.mu.Lock()

@@ -255,7 +255,7 @@ func (s *Store) createFile(o *object) (*objFile, uint64, error) {
 		return nil, 0, s.writeError("create object "+o.key.String(), err)
 	}
 	_, err = f.WriteAt(fileHeader{o.key, birth, o.g.id}.encode(), 0)
-	if err == nil && !broken("attributeLate") {
+	if err == nil {
 		err = f.SetXattr(xattrName, s.describe(o))
 	}
 	if err == nil {
@@ -270,9 +270,6 @@ func (s *Store) createFile(o *object) (*objFile, uint64, error) {
 	if err != nil {
 		f.Close()
 		return nil, 0, s.writeError("create object "+o.key.String(), err)
-	}
-	if broken("attributeLate") {
-		f.SetXattr(xattrName, s.describe(o))
 	}
 	s.namesChanged(dir)
 	s.counters.created.Add(1)

@@ -232,7 +232,7 @@ func (g *Group) control(kind recordKind, body []byte, do func(pl place)) (place,
 // willChange prepares an object for a change, as it did for its group.
 func (o *object) willChange() {
 	t := o.t
-	if t.cut && !broken("lateCut") {
+	if t.cut {
 		t.snap, t.cut = o.snapshot(), false
 	}
 	if !t.dirty {

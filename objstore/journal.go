@@ -293,7 +293,7 @@ func (j *journal) seal() pos {
 
 func (j *journal) sealLocked() pos {
 	p := j.endPos()
-	if p > pos(j.durable.Load()) && !broken("noFreshBatch") {
+	if p > pos(j.durable.Load()) {
 		j.sealed = true
 	}
 	return p

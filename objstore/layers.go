@@ -68,7 +68,7 @@ func (s *Store) shed(o *object) bool {
 		switch {
 		case v.recent:
 			v.recent = false
-		case v.cells != nil && (!v.changed || broken("shedChanged")) && !t.chunks[v.chunk].stale:
+		case v.cells != nil && !v.changed && !t.chunks[v.chunk].stale:
 			v.cells = nil
 			s.countBare(t, 1)
 		}
@@ -136,7 +136,7 @@ func (s *Store) readCells(o *object, birth uint64, chunk int, key tableKey) (*[B
 		return nil, nil
 	}
 	c, v := chooseTable(buf, o.key, birth, chunk, key.checkpoint)
-	if v == nil || c.key != key && !broken("bareUnchecked") {
+	if v == nil || c.key != key {
 		return nil, nil
 	}
 	return v.cells, nil

@@ -25,7 +25,7 @@ func (s *Store) load(o *object, n need) error {
 		if err != nil {
 			return err
 		}
-		damaged := t == nil || sumOf(keys) != sum && !broken("tableUnchecked") && !broken("unfinished")
+		damaged := t == nil || sumOf(keys) != sum
 		if t == nil {
 			t = &tables{}
 		}
@@ -146,7 +146,7 @@ func chooseTable(b *[2 * tableBytes]byte, key Key, birth uint64, k int, want uin
 		if st != placeFree && st != placeTable || h.key != key || h.chunk != k || h.birth != birth {
 			continue
 		}
-		if h.checkpoint > want && !broken("unfinished") {
+		if h.checkpoint > want {
 			c.stale = true
 			continue
 		}

@@ -739,6 +739,9 @@ func TestModelCuts(t *testing.T) {
 	var entries, cuts, lives int
 	start := time.Now()
 	eachOf(*modelSeeds, func(i int) {
+		if t.Failed() {
+			return
+		}
 		seed := *modelFrom + uint64(i)
 		if *modelVerbose {
 			fmt.Println("seed", seed)

@@ -93,7 +93,7 @@ type tableKey struct {
 
 // next is the place that the next checkpoint writes.
 func (c *chunkState) next() uint8 {
-	if !c.held || broken("tableInPlace") {
+	if !c.held {
 		return 0
 	}
 	return c.side ^ 1
@@ -173,10 +173,6 @@ func (o *object) set(v *table, block int, c cell, p pos) {
 	o.count(v, old, -1)
 	o.count(v, c, 1)
 	if old.kind() == cellSlot {
-		if broken("slotFreeAtOnce") {
-			o.t.slots.free(old.value())
-			return
-		}
 		o.t.slots.supersede(old.value(), p)
 		o.g.s.space.superseded.Add(1)
 	}

@@ -24,7 +24,7 @@ const DelayMax = 750 * time.Millisecond
 // Pressure reports how far writers are ahead of the drive. It is zero where waiting is of no use:
 // on a drive that is full or has failed, Stage returns the error.
 func (s *Store) Pressure() Pressure {
-	if s.Err() != nil || broken("noPressure") {
+	if s.Err() != nil {
 		return Pressure{}
 	}
 	c := s.checkpoints

@@ -34,9 +34,6 @@ func (s *Store) punch(o *object, runs []slotRun) {
 	f, err := s.acquire(o, false)
 	if err == nil {
 		for _, r := range runs {
-			if broken("neverPunched") {
-				break
-			}
 			if err = f.f.Punch(int64(r.slot)*BlockSize, int64(r.n)*BlockSize); err != nil {
 				break
 			}

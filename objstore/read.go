@@ -80,7 +80,7 @@ func (g *Group) readOne(key Key, chain []VidGen, block int, dst []byte, crcs []u
 	if f != nil {
 		f.release()
 	}
-	if err != nil || kind != cellAbsent && kind != cellZero && Checksum(dst) != c.sum && !broken("readTrusted") {
+	if err != nil || kind != cellAbsent && kind != cellZero && Checksum(dst) != c.sum {
 		return false
 	}
 	if crcs != nil {
@@ -334,9 +334,6 @@ func (p *piece) readCell(c cell, dst []byte, nowait bool) error {
 // or been written meanwhile. It is bad only if nothing changed (rule 12).
 func (p *piece) retry(i int, dst []byte) error {
 	old := p.cells[i]
-	if broken("readOnce") {
-		return p.blockError(i, ErrChecksum)
-	}
 	for range 8 {
 		q := piece{g: p.g, key: p.key, chain: p.chain, first: p.first + i, count: 1}
 		if err := q.lookup(); err != nil {

@@ -26,7 +26,7 @@ const (
 
 // queueReclaim has the object's free slots punched soon. Holds the group's mutex.
 func (s *Store) queueReclaim(o *object) {
-	if o.queued || broken("neverReclaimed") {
+	if o.queued {
 		return
 	}
 	o.queued = true
@@ -98,7 +98,7 @@ func (s *Store) reclaimFrom(o *object, from uint32) (next uint32, more bool) {
 	}
 	var runs []slotRun
 	// The slots of a table that could not be read look free, and may hold the only copy.
-	if loaded == o && o.birth != 0 && (!o.damaged || broken("reclaimDamaged")) {
+	if loaded == o && o.birth != 0 && !o.damaged {
 		runs = o.t.slots.freeFrom(from, reclaimRuns)
 	}
 	if len(runs) == 0 {

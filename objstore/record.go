@@ -89,9 +89,6 @@ func endFrame(b []byte, at int, kind recordKind, group GroupID, dataLen int, gen
 func recordSum(head []byte, gen uint32, off int64) uint32 {
 	// Multiplied so that neighbouring seeds differ in many bits.
 	seed := gen*0x9e3779b1 ^ uint32(off)*0x85ebca6b
-	if broken("unseeded") {
-		seed = 0
-	}
 	return crcUpdate(seed, head[4:])
 }
 

@@ -18,11 +18,6 @@ import (
 
 func (r *replay) stop(g *Group, p pos, why error) {
 	r.stopped[g.id] = true
-	if broken("gapTaken") {
-		delete(r.stopped, g.id)
-		g.anyNext, g.syncing = true, true
-		defer func() { g.anyNext, g.syncing = false, false }()
-	}
 	level := r.s.log.Info
 	if p < r.durable {
 		level = r.s.log.Error
@@ -191,7 +186,7 @@ func (r *replay) redoLarge(g *Group, rec record, p pos) error {
 	if bad != nil && !isLost(bad) {
 		return bad
 	}
-	if bad == nil && p >= r.durable && !broken("largeTrusted") {
+	if bad == nil && p >= r.durable {
 		bad = r.verifySlots(o, runs, e.CRCs)
 	}
 	if bad != nil && p >= r.durable {

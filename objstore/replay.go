@@ -118,8 +118,6 @@ func (r *replay) run() error {
 				return fmt.Errorf("read journal segment %03d: %w", g.index, err)
 			}
 			buf = b // one for all: nothing that a record says is kept as it lies there
-		}
-		if i+1 < len(r.segs) && !broken("endUnknown") {
 			b = g.upto(b, r.segs[i+1])
 		}
 		off := int64(0)
@@ -184,9 +182,6 @@ func (r *replay) findDurable() ([]byte, error) {
 				r.durable = max(r.durable, m.durable)
 			}
 		}
-	}
-	if broken("noMark") {
-		r.durable = 0
 	}
 	return b, nil
 }

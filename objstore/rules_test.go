@@ -1,7 +1,7 @@
 package objstore
 
 // What the model cannot find when a rule is broken: each of these makes the one situation for which
-// the rule is there. TestPlanted uses them, too.
+// the rule is there. The patches in tests/mutations/store name them.
 
 import (
 	"errors"
@@ -58,8 +58,10 @@ func rotOnce(seed uint64) error {
 }
 
 func TestRule12RotIsFound(t *testing.T) {
-	if err := rotOnce(1); err != nil {
-		t.Fatal(err)
+	for seed := range uint64(10) {
+		if err := rotOnce(seed + 1); err != nil {
+			t.Fatalf("seed %d: %v", seed+1, err)
+		}
 	}
 }
 

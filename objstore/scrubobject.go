@@ -155,10 +155,6 @@ func (l *objectScrub) tellAll(fresh []flaw) {
 func (l *objectScrub) blocks(f vfs.File, list []spot) {
 	slices.SortFunc(list, func(a, b spot) int { return cmp.Compare(a.c.at, b.c.at) })
 	buf := alignedBuffer(scrubRun * BlockSize)
-	read := f.ReadDirect
-	if broken("scrubCached") {
-		read = f.ReadAt
-	}
 	for at := 0; at < len(list) && l.s.Err() == nil; {
 		first, k := list[at].c.value(), 1
 		for at+k < len(list) && list[at+k].c.value()-first < scrubRun && list[at+k].c.value()-list[at+k-1].c.value() <= scrubGap+1 {
@@ -166,14 +162,14 @@ func (l *objectScrub) blocks(f vfs.File, list []spot) {
 		}
 		some := list[at : at+k]
 		b := buf[:(some[k-1].c.value()-first+1)*BlockSize]
-		_, err := read(b, int64(first)*BlockSize)
+		_, err := f.ReadDirect(b, int64(first)*BlockSize)
 		l.bytes += int64(len(b))
 		l.s.counters.scrubbed.Add(int64(k))
 		for _, p := range some {
 			d := b[(p.c.value()-first)*BlockSize:][:BlockSize]
 			bad := err != nil
 			if bad && len(b) > BlockSize { // which of them is it, or is one between them?
-				_, err := read(d, int64(p.c.value())*BlockSize)
+				_, err := f.ReadDirect(d, int64(p.c.value())*BlockSize)
 				bad = err != nil
 			}
 			if bad || Checksum(d) != p.c.sum {
@@ -195,7 +191,7 @@ func (l *objectScrub) tables() bool {
 	if want == 0 {
 		return true
 	}
-	t, keys, err := s.readTables(o, want, l.birth, !broken("scrubCached"))
+	t, keys, err := s.readTables(o, want, l.birth, true)
 	if err != nil || t != nil && sumOf(keys) == sum {
 		return true
 	}

@@ -130,10 +130,6 @@ func (s *slots) takeRun(k, n, count int, runs []slotRun) []slotRun {
 // else where they fit; only then in a new chunk (rule 3).
 func (s *slots) alloc(home, first, count int, runs []slotRun) []slotRun {
 	s.grow(home + 1)
-	if broken("slotsNotReused") && !s.runFree(home, first, count) {
-		s.grow(len(s.used) + 1)
-		return s.takeRun(len(s.used)-1, first, count, runs)
-	}
 	if k, ok := s.chunkFor(home, first, count); ok {
 		return s.takeRun(k, first, count, runs)
 	}

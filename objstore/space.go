@@ -93,14 +93,11 @@ func (s *Store) Space() Space {
 	objects := s.checkpoints.objects.Load()
 	promised := s.space.unplaced.Load()*BlockSize + objects*objectCost + s.journal.growth() + s.reserveMissing() +
 		freeKept + sp.spent.Load()
-	if broken("nothingPromised") {
-		promised = 0
-	}
 	v := Space{Total: st.Total, Used: st.Total - st.Free, Free: max(0, st.Free-promised), InodesFree: -1}
 	if st.Inodes > 0 {
 		v.InodesFree = max(0, st.InodesFree-objects-sp.dirs-inodesKept)
 	}
-	if !s.disk.stuck.Load() && !broken("fullTooEarly") {
+	if !s.disk.stuck.Load() {
 		v.coming = max(0, st.Free-promised+objects*objectCost+sp.superseded.Load()*BlockSize) - v.Free
 		if st.Inodes > 0 {
 			v.inodesComing = max(0, st.InodesFree-sp.dirs-inodesKept) - v.InodesFree
@@ -208,7 +205,7 @@ func (s *Store) findReserve() bool {
 
 // giveUpReserve frees the reserve; false if there was none.
 func (s *Store) giveUpReserve() bool {
-	if broken("reserveKept") || !s.space.reserveHeld.Swap(false) {
+	if !s.space.reserveHeld.Swap(false) {
 		return false
 	}
 	err := s.fs.Remove(s.reserveName())

@@ -51,9 +51,6 @@ func (g *Group) admit(e *Entry) error {
 			return fmt.Errorf("entry %v: %v to object %v: %w", e.Number, e.Kind, e.Key, err)
 		}
 	}
-	if broken("noBound") {
-		return nil
-	}
 	if s.journal.pendingBytes() > s.cfg.PendingBytesMax {
 		if err := s.journal.commit(); err != nil {
 			return err

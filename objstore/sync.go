@@ -248,14 +248,10 @@ func (s *Store) syncNow() error {
 	y.syncingRequests, y.seeks = requests, 0
 	y.mu.Unlock()
 
-	syncFiles := fileSet
-	if broken("flushJournal") {
-		syncFiles = nil
-	}
 	began := time.Now()
-	err := s.syncSet(s.journal.takeUnsynced(), syncFiles, dirSet)
+	err := s.syncSet(s.journal.takeUnsynced(), fileSet, dirSet)
 	y.speed.measured(requests, time.Since(began))
-	if err != nil && !broken("syncRetried") {
+	if err != nil {
 		// before the files are let go: a descriptor opened after that is told nothing
 		err = s.disk.fail("sync", err)
 	}
@@ -369,9 +365,6 @@ func (s *Store) written(f *objFile, n int64) {
 
 // namesChanged has the next sync cover a directory.
 func (s *Store) namesChanged(dir string) {
-	if broken("nameUnsynced") {
-		return
-	}
 	s.sync.mu.Lock()
 	s.sync.dirs[filepath.Clean(dir)] = struct{}{}
 	s.sync.mu.Unlock()

@@ -1,7 +1,5 @@
 package client
 
-import "github.com/sheepdog-go/sheepdog/cluster/planted"
-
 // overlap holds the unanswered changes of a session, so that there is at most one for each 4 KiB
 // block (R15). A later change waits behind all earlier ones that touch its blocks. Each bucket is a
 // chain, oldest first. The number of buckets grows: four connections that zero 128 MiB with each
@@ -25,7 +23,7 @@ func (o *overlap) add(p *piece) bool {
 	p.chain, p.blockers = nil, 0
 	at := o.bucket(p)
 	for q := *at; q != nil; q = *at {
-		if q.index() == p.index() && q.touches(p) && !planted.Broken("R15b") {
+		if q.index() == p.index() && q.touches(p) {
 			p.blockers++
 		}
 		at = &q.chain
@@ -75,7 +73,7 @@ func (o *overlap) remove(p *piece) (free callList) {
 	*at = p.chain
 	o.n--
 	for q := p.chain; q != nil; q = q.chain {
-		if q.index() == p.index() && q.touches(p) && !planted.Broken("R15b") {
+		if q.index() == p.index() && q.touches(p) {
 			if q.blockers--; q.blockers == 0 {
 				free.push(&q.call)
 			}

@@ -3,7 +3,6 @@ package client
 import (
 	"slices"
 
-	"github.com/sheepdog-go/sheepdog/cluster/planted"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
@@ -62,7 +61,7 @@ func (p *call) ownAnswered(b *wire.Batch) {
 // raiseMark notes what a primary's good answer showed, before anybody else hears of that answer.
 func (p *call) raiseMark() {
 	s, seen := p.s, p.req.Mark
-	if done := p.req.Done; p.changes() && !planted.Broken("R26") {
+	if done := p.req.Done; p.changes() {
 		seen = wire.Mark{Term: done.Term, Commit: done.LSN, Index: done.Index}
 	}
 	if seen.Term == 0 || !s.keepsMarks() {

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"github.com/sheepdog-go/sheepdog/cluster/planted"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
@@ -14,7 +13,7 @@ import (
 
 // unreachable says that requests should take another way. mu is held.
 func (p *peer) unreachable() bool {
-	return !planted.Broken("R18") && p.outage.since != 0 && p.c.now.Load()-p.outage.since >= ticks(p.c.cfg.RelayAfter)
+	return p.outage.since != 0 && p.c.now.Load()-p.outage.since >= ticks(p.c.cfg.RelayAfter)
 }
 
 // relayEpoch is what a relayed request goes under. mu is held.

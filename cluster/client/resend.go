@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"github.com/sheepdog-go/sheepdog/cluster/planted"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
@@ -70,7 +69,7 @@ func (s *session) resume(sg *sgroup, b *wire.Batch) {
 	if g.Term > sg.resumedTerm {
 		sg.resumedTerm = g.Term
 	}
-	if sg.keep.first == nil || planted.Broken("R17") {
+	if sg.keep.first == nil {
 		s.resumed(sg, g.Resumes)
 		s.releaseHeld(sg, b)
 		return

@@ -5,7 +5,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/planted"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
@@ -93,9 +92,6 @@ func (h *Holder) Applied() {
 func (h *Holder) useGrant() {
 	if h.next.Granted == 0 || h.applied() < h.next.Index {
 		return
-	}
-	if planted.Broken("R13") {
-		h.next.Granted = int64(h.clock())
 	}
 	if until := h.next.Granted + int64(Length); until > h.until.Load() {
 		h.until.Store(until)

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/planted"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -46,9 +45,6 @@ func (k *Keeper) Lapsed() []state.Member {
 	k.touch(now)
 	var list []state.Member
 	for _, n := range k.m.Nodes {
-		if planted.Broken("R8") {
-			now = k.clock() + Length
-		}
 		if h := k.nodes[n.ID]; h != nil && (h.gone || h.until <= now) {
 			h.ending = true
 			list = append(list, h.member)
@@ -162,7 +158,7 @@ func (k *Keeper) Over(m state.Member) bool {
 	}
 	now := k.clock()
 	k.touch(now)
-	if !h.gone && h.until > now && !planted.Broken("R8") {
+	if !h.gone && h.until > now {
 		return false
 	}
 	h.ending = true

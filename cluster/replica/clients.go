@@ -80,7 +80,7 @@ func (e *Engine) hello(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 func (c *clientState) raise(epoch uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if epoch < c.epoch && !broken("R15") {
+	if epoch < c.epoch {
 		return false
 	}
 	c.epoch = epoch
@@ -191,7 +191,7 @@ func (e *Engine) serve(c *wire.Conn, f *wire.Frame, kind wire.Kind, meta []byte,
 	}
 	cs.seen.Store(int64(time.Since(start)))
 	cs.mu.RLock()
-	if cs.epoch != epoch && !broken("R15") {
+	if cs.epoch != epoch {
 		r.Status = wire.StatusOldConn
 		b.Complete(&r.Request)
 	} else {

@@ -107,7 +107,7 @@ func (c *collector) run(pool uint16, r *round) bool {
 	}
 	var flush []*leading
 	for _, d := range r.groups {
-		if d.holds && !broken("R23") || !c.isClean(d.l) { // what hides blocks must be durable first
+		if d.holds || !c.isClean(d.l) { // what hides blocks must be durable first
 			flush = append(flush, d.l)
 		}
 	}

@@ -65,7 +65,7 @@ func (d *departure) note(en *objstore.Entry) {
 
 // seals says that requests to a family have to wait. mu is held.
 func (d *departure) seals(root uint32) bool {
-	return d != nil && d.sealed && d.root == root && !broken("R25")
+	return d != nil && d.sealed && d.root == root
 }
 
 // depart begins an attempt; nil if none is needed, or none can succeed now.
@@ -76,7 +76,7 @@ func (l *leading) depart(t *state.Transfer, try uint64) *departure {
 	if t = current(m, t); t == nil || t.Switched.Has(i) || !m.MaySwitch(t, i) {
 		return nil
 	}
-	if !l.serves() || owed(m, t.Root, l.agree) && !broken("R25b") {
+	if !l.serves() || owed(m, t.Root, l.agree) {
 		return nil
 	}
 	l.departure = &departure{l: l, root: t.Root, attempt: wire.Attempt{ID: t.ID, Term: l.term, Try: try},

@@ -61,7 +61,7 @@ func (c *doneChanges) note(id wire.ChangeID, part wire.Part, lsn uint64) {
 
 // parts says how many entries of a change are numbered.
 func (c doneChanges) parts(id wire.ChangeID) int {
-	if s := c[id.Sess]; s != nil && !broken("Invariant7") {
+	if s := c[id.Sess]; s != nil {
 		if d, ok := s.done[id.Seq]; ok {
 			return int(d.part&^wire.PartLast) + 1
 		}
@@ -83,7 +83,7 @@ func (c doneChanges) forgetEnded(m *state.Map) {
 func (l *leading) doneBefore(r *wire.Request, b *wire.Batch) bool {
 	id := r.IO.Once
 	s := l.done[id.Sess]
-	if s == nil || broken("Invariant7") {
+	if s == nil {
 		return false
 	}
 	d, ok := s.done[id.Seq]

@@ -48,7 +48,7 @@ func (l *leading) flush(r *wire.Request, b *wire.Batch) {
 }
 
 func (f *flushState) add(l *leading, r *wire.Request, lsn uint64, b *wire.Batch) {
-	if lsn <= l.durable || broken("Invariant2") {
+	if lsn <= l.durable {
 		r.Status = wire.StatusOK
 		b.Complete(r)
 		return
@@ -206,9 +206,7 @@ func (rd *flushRound) limit(meta []byte) {
 	if len(meta) == 8 {
 		had = max(had, binary.LittleEndian.Uint64(meta))
 	}
-	if !broken("Invariant2b") {
-		rd.upTo = min(rd.upTo, had)
-	}
+	rd.upTo = min(rd.upTo, had)
 }
 
 func (rd *flushRound) drop(m *member) {
@@ -234,7 +232,7 @@ func (f *flushState) finish(l *leading, rd *flushRound, b *wire.Batch) {
 	}
 	f.round = nil
 	rd.gauge.record(rd.began)
-	if !l.low() || broken("R10b") {
+	if !l.low() {
 		l.durable = max(l.durable, min(rd.upTo, l.log.commit))
 	}
 	waiters := append(rd.waiters, f.next...)

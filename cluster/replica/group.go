@@ -77,7 +77,7 @@ func (g *group) update(sg *state.Group, b *wire.Batch) {
 			g.stepDown(b)
 			g.lead(b)
 		}
-	case g.needed(self.Node) && !(broken("R21") && !isMember(sg.InSync, self)):
+	case g.needed(self.Node):
 		g.fence = sg.Term
 		g.follow(b)
 		if isMember(sg.InSync, self) {

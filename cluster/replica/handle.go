@@ -93,7 +93,7 @@ func (l *leading) judge(r *wire.Request, v *view) (verdict, wire.Status) {
 		return refuse, wire.StatusOldTerm
 	case r.Term > l.term || r.IO.Index > v.m.Index:
 		return refuse, wire.StatusBehind
-	case !l.e.cfg.Leased() && !broken("Invariant4"): // invariant 4
+	case !l.e.cfg.Leased(): // invariant 4
 		return refuse, wire.StatusBehind
 	case l.resigned(): // resigned, unless raft refuses (R8)
 		return parkResigned, 0
@@ -120,7 +120,7 @@ func (l *leading) judge(r *wire.Request, v *view) (verdict, wire.Status) {
 		return proceed, 0
 	case r.IO.SessGen == 0 || d.State == state.Frozen || d.State == state.Deleted:
 		return refuse, wire.StatusReadOnly
-	case d.State == state.Closing && !(r.Flags&wire.FlagAgain != 0 && v.m.Owing(d.Vid) != nil) && !broken("R22"):
+	case d.State == state.Closing && !(r.Flags&wire.FlagAgain != 0 && v.m.Owing(d.Vid) != nil):
 		// R22: what was answered before it began belongs to it
 		return parkClosing, 0
 	case l.low():
@@ -151,7 +151,7 @@ func (v *view) admit(io *wire.IO) wire.Status {
 		return wire.StatusInvalid
 	case io.SessGen != 0 && (d.State == state.Frozen || d.State == state.Deleted):
 		return wire.StatusReadOnly // the session follows its disk to the next vid
-	case io.SessGen != 0 && io.SessGen != d.SessGen && !broken("R14"):
+	case io.SessGen != 0 && io.SessGen != d.SessGen:
 		return wire.StatusFenced // R14
 	case io.Once.Sess != 0 && v.m.Session(io.Once.Sess) == nil:
 		return wire.StatusFenced // what was done once of an ended session is forgotten

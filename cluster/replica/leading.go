@@ -91,11 +91,6 @@ func (l *leading) end(b *wire.Batch) {
 // goOn continues as primary under a new term of the same grant: the set changed. mu is held.
 func (l *leading) goOn(b *wire.Batch) {
 	l.term = l.agree.Term
-	if broken("R3") {
-		for _, en := range l.log.tail {
-			en.Number.Term = l.term
-		}
-	}
 	if l.change != nil && l.change.term < l.term {
 		l.change = nil
 	}
@@ -212,19 +207,13 @@ func (l *leading) low() bool {
 // required says whether commits wait for m: it is in the set, or its joining is proposed and
 // undecided (R9).
 func (l *leading) required(m *member) bool {
-	if broken("R9") {
-		return m.inSync() && !(l.change != nil && isMember(l.change.Remove, m.Member))
-	}
-	if broken("R10") {
-		return m.inSync() && !m.suspected()
-	}
 	return m.inSync() || l.change != nil && l.change.adds(m.Member)
 }
 
 // mustSync says whether flushes wait for m: commits do (R9), or it has everything and is about to
 // join (R11).
 func (l *leading) mustSync(m *member) bool {
-	return l.required(m) || (m.membership == ready || m.membership == durable) && !broken("R11")
+	return l.required(m) || m.membership == ready || m.membership == durable
 }
 
 // minCopies is the pool's.
@@ -254,9 +243,6 @@ func (l *leading) tick(now time.Time, seldom bool, b *wire.Batch) {
 	}
 	l.dropEnded()
 	l.askSkipped(now, b)
-	if broken("R10") {
-		l.advance(b)
-	}
 	l.releaseHold(now, b)
 	if l.leaseOut || len(l.parked) > 0 || len(l.reads) > 0 {
 		l.advance(b)

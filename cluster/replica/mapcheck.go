@@ -51,10 +51,10 @@ func (v *view) keepBases(old *view) {
 
 // accountsFor says that the map knows what an entry of a group rests on, and allows it.
 func (v *view) accountsFor(id state.GroupID, en *objstore.Entry, basis uint64) bool {
-	if max(basis, en.Gen) > v.m.Index && !broken("R27") {
+	if max(basis, en.Gen) > v.m.Index {
 		return false
 	}
-	return v.allows(id, en) || broken("R27")
+	return v.allows(id, en)
 }
 
 // allows says that an entry frees nothing that a living VDI reads in this group.
@@ -62,9 +62,9 @@ func (v *view) allows(id state.GroupID, en *objstore.Entry) bool {
 	layer := state.VidGen{Vid: en.Vid, Gen: en.Gen}
 	switch en.Kind {
 	case objstore.KindFree, objstore.KindDelete:
-		return v.frees().MayDrop(layer, id) || broken("R28")
+		return v.frees().MayDrop(layer, id)
 	case objstore.KindMerge:
-		return v.frees().MayMerge(layer, state.VidGen{Vid: en.Into, Gen: en.IntoGen}) || broken("R28")
+		return v.frees().MayMerge(layer, state.VidGen{Vid: en.Into, Gen: en.IntoGen})
 	}
 	return true
 }
@@ -100,7 +100,7 @@ func (g *group) answerMapCheck(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 // Nodes below level 3 do not know the question.
 func (l *leading) checkMap(ctx context.Context, m *member, frees []objstore.Entry) error {
 	v := l.e.inUse.view()
-	if !v.m.AtLevel(3) || broken("R27") || len(frees) == 0 && m.mapIndex.Load() >= v.changed {
+	if !v.m.AtLevel(3) || len(frees) == 0 && m.mapIndex.Load() >= v.changed {
 		return nil
 	}
 	meta := (&wire.MapCheck{Index: v.changed}).Append(nil)

@@ -58,7 +58,7 @@ func (g *group) reaching(mark wire.Mark) *objstore.Group {
 // object has no version: such an entry may have deleted it.
 func unchanged(data *objstore.Group, r *wire.Request) bool {
 	lsn := data.VersionOf(objstore.Key(r.IO.Key)).LSN
-	return lsn != 0 && lsn <= r.Mark.Commit || broken("R26b")
+	return lsn != 0 && lsn <= r.Mark.Commit
 }
 
 // readOwnLater lets a goroutine wait for the disk.

@@ -11,9 +11,6 @@ import (
 // uncommitted returns the newest entry behind since that changes these blocks and is not committed;
 // 0: none. mu is held.
 func (l *leading) uncommitted(key objstore.Key, first, count int, since uint64) uint64 {
-	if broken("R16") {
-		return 0
-	}
 	return l.log.newest(key, first, count, since, true)
 }
 
@@ -21,9 +18,6 @@ func (l *leading) uncommitted(key objstore.Key, first, count int, since uint64) 
 // same bytes before and after it. A repair may take long if a replica does not answer and cannot
 // leave the set. mu is held.
 func (l *leading) unreadable(key objstore.Key, first, count int, since uint64) uint64 {
-	if broken("R16") {
-		return 0
-	}
 	return l.log.newest(key, first, count, since, false)
 }
 

@@ -35,7 +35,7 @@ var errJoined = errors.New("resync ended")
 
 // lacks says whether the replica must not apply en itself. mu of the group is held.
 func (j *joiner) lacks(en *entry) bool {
-	if en.Kind == objstore.KindNoop || broken("R20") {
+	if en.Kind == objstore.KindNoop {
 		return false
 	}
 	if !j.listed {
@@ -120,9 +120,6 @@ func (r *resync) begin(pos *wire.Position) error {
 	common, since, same, err := r.startStream(pos)
 	if err != nil || same {
 		return err
-	}
-	if broken("Rule10") {
-		common = since
 	}
 	// all: what we deleted while it was away has an old version there (store rule 17)
 	theirs, err := l.listOf(r.j.ctx, r.x)
@@ -253,11 +250,6 @@ func (r *resync) finish() error {
 	l.mu.Lock()
 	if !r.inSet {
 		r.x.membership, r.x.readyIn = ready, l.term
-	}
-	if broken("R11") {
-		r.x.membership = max(r.x.membership, durable)
-		l.mu.Unlock()
-		return nil
 	}
 	last := l.log.last
 	terms := l.where().Terms

@@ -59,9 +59,9 @@ func (e *Engine) fromPrimary(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 // the only place that does. A later term than ours ends our role as primary. mu is held.
 func (g *group) admit(f *wire.Frame, b *wire.Batch) wire.Status {
 	switch {
-	case f.To != g.e.self().Inc && !broken("R5"):
+	case f.To != g.e.self().Inc:
 		return wire.StatusWrongInc
-	case f.Term < g.fence && !g.sameGrant(f.From, f.Term) && !broken("Invariant6"):
+	case f.Term < g.fence && !g.sameGrant(f.From, f.Term):
 		return wire.StatusOldTerm
 	case g.agree != nil && g.agree.Term == f.Term && g.agree.Primary.Inc != f.From:
 		return wire.StatusWrongInc
@@ -131,7 +131,7 @@ func (g *group) append(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		if g.log.journaled == g.log.last {
 			g.ack(b)
 		}
-	case lsn != g.log.last+1 && !broken("R1"):
+	case lsn != g.log.last+1:
 		en.free()
 		g.deny(c, f, wire.StatusGap, nil, b)
 	case !g.e.inUse.view().accountsFor(g.id, &en.Entry, m.Basis): // R27, R28

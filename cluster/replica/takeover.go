@@ -167,7 +167,7 @@ func (t *takeover) step(l *leading, b *wire.Batch) {
 	// a resync of us ended early, or just now: we are where our entries are, not where its stream
 	// began
 	l.log.endAt(last.LSN)
-	if to := t.longer(l, wire.Number(last)); to != state.NoNode && !broken("R7") {
+	if to := t.longer(l, wire.Number(last)); to != state.NoNode {
 		l.handTo = to
 		l.wantSet()
 		return
@@ -182,10 +182,6 @@ func (t *takeover) step(l *leading, b *wire.Batch) {
 			continue
 		}
 		pos := t.positions[m]
-		if broken("R7") || broken("R19") {
-			m.sendBehind(l.log.last, m.p.current())
-			continue
-		}
 		if newer(pos.Last, wire.Number(last)) && !pos.Syncing && !l.local.data.Syncing() {
 			// it has more than we do and could not be given the group: it goes first, or leaves the
 			// set

@@ -377,7 +377,7 @@ func (g *group) finish(upTo uint64, b *wire.Batch) {
 	if g.local.store == nil || upTo <= g.log.journaled {
 		return
 	}
-	if err := g.local.store.Err(); err != nil && !broken("R4") {
+	if err := g.local.store.Err(); err != nil {
 		g.e.diskFailed(err)
 		return // nothing of ours is acknowledged any more; the others will go on without us
 	}

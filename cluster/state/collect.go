@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"math/bits"
 	"slices"
-
-	"github.com/sheepdog-go/sheepdog/cluster/planted"
 )
 
 // CollectStep is what every group has to do to get rid of one deleted VDI.
@@ -209,7 +207,7 @@ func (e *edit) collected(c *Collected) *Error {
 	v = e.vdi(c.Vid)
 	v.Collected = done
 	e.putVDI(v)
-	if popcount(done) == pgs || planted.Broken("R24") {
+	if popcount(done) == pgs {
 		e.forget(v)
 	}
 	return nil
@@ -240,7 +238,7 @@ func (e *edit) collectedAll(c *Collected) *Error {
 		v = e.vdi(v.Vid) // whose parent may have been forgotten just now
 		v.Collected = marks
 		e.putVDI(v)
-		if popcount(marks) == pgs || planted.Broken("R24") {
+		if popcount(marks) == pgs {
 			e.forget(v)
 		}
 		done = true

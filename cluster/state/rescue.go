@@ -5,8 +5,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/sheepdog-go/sheepdog/cluster/planted"
 )
 
 // A rescue continues a cluster that has lost its quorum from the nodes that are left
@@ -182,9 +180,6 @@ func (e *edit) advanceCounters() {
 	e.m.NextSess += rescueStep
 	if e.m.Trust != nil {
 		e.trust().Tokens = nil // the lost nodes may have counted uses, or deleted tokens
-	}
-	if planted.Broken("N3") {
-		return
 	}
 	e.m.FirstTerm += rescueStep
 	for i := range e.m.Groups {

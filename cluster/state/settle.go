@@ -3,8 +3,6 @@ package state
 import (
 	"slices"
 	"time"
-
-	"github.com/sheepdog-go/sheepdog/cluster/planted"
 )
 
 // settle brings a group's set and primary up to date after members came or went. doc.go has the
@@ -31,7 +29,7 @@ func (e *edit) settle(i int, leased []Member) {
 			primary = e.choose(g, serving)
 		}
 	}
-	if primary == g.Primary && len(stay) == len(g.InSync) && g.Back == nil && !planted.Broken("R6") {
+	if primary == g.Primary && len(stay) == len(g.InSync) && g.Back == nil {
 		return
 	}
 	g = e.group(i)
@@ -111,9 +109,6 @@ func (m *Map) serving(set, leased []Member) []Member {
 func (e *edit) leavers(g *Group) (stay, ended []Member) {
 	for _, b := range g.InSync {
 		n := e.m.Nodes[b.Node]
-		if planted.Broken("R6") {
-			b.Inc = n.Inc
-		}
 		if n.Inc != b.Inc || n.Removed {
 			continue
 		}

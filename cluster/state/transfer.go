@@ -3,8 +3,6 @@ package state
 import (
 	"fmt"
 	"slices"
-
-	"github.com/sheepdog-go/sheepdog/cluster/planted"
 )
 
 // Transfer is a family on its way to a pool with another number of copies (R25). Both pools have
@@ -107,7 +105,7 @@ func (m *Map) CopiesOf(v *VDI) int {
 func (m *Map) MaySwitch(t *Transfer, index int) bool {
 	g, to := m.Group(NewGroupID(t.To, index)), m.Pools[t.To]
 	need := max(to.MinCopies, min(to.Copies, m.Pools[t.From].Copies))
-	return m.hasPrimary(g) && (m.intactIn(g) >= need || planted.Broken("Invariant13"))
+	return m.hasPrimary(g) && m.intactIn(g) >= need
 }
 
 // poolWith finds or makes a pool with so many copies and groups.

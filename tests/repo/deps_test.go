@@ -28,9 +28,7 @@ var floors = []struct {
 	// The agreed state is pure: what it imports is pure too.
 	{"cluster/place", nil},
 	{"cluster/retain", nil},
-	// rules broken on purpose, in test builds alone: whoever keeps a rule may ask
-	{"cluster/planted", nil},
-	{"cluster/state", []string{"cluster/place", "cluster/planted", "cluster/retain"}},
+	{"cluster/state", []string{"cluster/place", "cluster/retain"}},
 
 	{"cluster/rescue", []string{"cluster/state"}},
 
@@ -38,11 +36,11 @@ var floors = []struct {
 	{"cluster/textfile", nil},
 	{"cluster/beat", nil},
 	{"cluster/wire", []string{"cluster/batch", "cluster/state"}},
-	{"cluster/replica", []string{"cluster/beat", "cluster/planted", "cluster/wire", "cluster/state", "objstore"}},
-	{"cluster/client", []string{"cluster/beat", "cluster/planted", "cluster/wire", "cluster/state", "objstore"}},
+	{"cluster/replica", []string{"cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
+	{"cluster/client", []string{"cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/metafile", []string{"objstore/vfs"}},
 	{"cluster/consensus", []string{"cluster/metafile", "objstore/vfs", "cluster/beat", "cluster/wire", "cluster/state"}},
-	{"cluster/lease", []string{"cluster/planted", "cluster/wire", "cluster/state"}},
+	{"cluster/lease", []string{"cluster/wire", "cluster/state"}},
 	{"cluster/gossip", []string{"cluster/beat", "cluster/wire", "cluster/state"}},
 	{"cluster/trust", []string{"cluster/beat", "cluster/wire", "cluster/state"}},
 	{"cluster/guard", []string{"cluster/trust", "cluster/wire", "cluster/state"}},

@@ -2,16 +2,14 @@ package repo
 
 import (
 	"fmt"
-	"io/fs"
 	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 )
 
-// TestRulesAreFoundBroken: tests/RULES.md has a line for each rule of replication, and for
-// everything that can be broken on purpose; the tests in it exist; where none is named it says why.
+// TestRulesAreFoundBroken: tests/RULES.md has a line for each rule of replication; the tests in
+// it exist; where none is named it says why.
 func TestRulesAreFoundBroken(t *testing.T) {
 	b, err := os.ReadFile("tests/RULES.md")
 	if err != nil {
@@ -45,29 +43,4 @@ func TestRulesAreFoundBroken(t *testing.T) {
 			t.Errorf("no line for %s", r)
 		}
 	}
-	for r := range planted(t) {
-		if !rules[r] {
-			t.Errorf("%s can be broken on purpose, and has no line", r)
-		}
-	}
-}
-
-// planted are the rules that the code breaks when it is told to.
-func planted(t *testing.T) map[string]bool {
-	rules := map[string]bool{}
-	asks := regexp.MustCompile(`\b(?:planted\.Broken|broken)\("(\w+)"\)`)
-	err := filepath.WalkDir("cluster", func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() || !strings.HasSuffix(path, ".go") {
-			return err
-		}
-		b, err := os.ReadFile(path)
-		for _, m := range asks.FindAllSubmatch(b, -1) {
-			rules[string(m[1])] = true
-		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return rules
 }
