@@ -35,6 +35,10 @@ type Head struct {
 	BaseName string `json:"baseName,omitempty"`
 	BaseSize uint64 `json:"baseSize,omitempty"` // bytes
 
+	// Parent is the origin of a snapshot that the VDI shares with clones. An archive stores it once,
+	// apart from the VDI's backups. The first of these has it as its Base.
+	Parent string `json:"parent,omitempty"`
+
 	// Encryption, if not nil, says that the blocks are ciphertext, and holds the wrapped data key.
 	Encryption *state.Encryption `json:"encryption,omitempty"`
 
@@ -48,6 +52,9 @@ type Head struct {
 	Settings   map[string]string `json:"settings,omitempty"`
 	Attributes []state.Attribute `json:"attributes,omitempty"`
 
+	// Copies is the VDI's number of copies, unless that is its cluster's default.
+	Copies int `json:"copies,omitempty"`
+
 	Extra int      `json:"extra,omitempty"` // bytes beside each block
 	Needs []string `json:"needs,omitempty"` // what a reader has to know to make sense of the stream
 }
@@ -57,6 +64,9 @@ var known = []string{needsEncryption}
 
 // needsEncryption keeps out readers that would restore ciphertext as a plain disk.
 const needsEncryption = "encryption"
+
+// First reports whether the stream builds on no earlier backup of its VDI.
+func (h *Head) First() bool { return h.Base == h.Parent }
 
 // storedSize is how many bytes of the disk's blocks count.
 func (h *Head) storedSize() uint64 { return client.StoredSize(h.Size, h.Encryption) }
@@ -70,7 +80,7 @@ func (h *Head) Name() string {
 // same says that two heads begin streams of the same blocks.
 func (h *Head) same(other *Head) bool {
 	blocks := func(h Head) string {
-		h.VDI, h.Sequence, h.Shared, h.Settings, h.Attributes = "", 0, false, nil, nil
+		h.VDI, h.Sequence, h.Shared, h.Settings, h.Attributes, h.Copies = "", 0, false, nil, nil, 0
 		b, _ := json.Marshal(h)
 		return string(b)
 	}

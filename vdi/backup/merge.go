@@ -19,40 +19,39 @@ import (
 //
 //	everything ─▶ monday ─▶ tuesday      monday goes:     everything ─▶ tuesday
 func Merge(out io.Writer, chain []*Reader) (*Writer, error) {
-	if err := linked(chain); err != nil {
+	r, err := Join(chain)
+	if err != nil {
 		return nil, err
 	}
-	h := *chain[len(chain)-1].Head
-	first := chain[0].Head
-	h.Base, h.BaseName, h.BaseSize, h.Extra = first.Base, first.BaseName, first.BaseSize, 0
+	h := *r.Head
 	w, err := NewWriter(out, &h)
 	if err != nil {
 		return nil, err
 	}
-	m, err := newMerging(chain)
-	if err != nil {
-		return nil, err
-	}
-	defer m.close()
 	for {
-		index, more, err := m.next()
-		if err != nil {
-			return nil, err
-		}
-		if !more {
+		rec, err := r.next()
+		if errors.Is(err, io.EOF) {
 			return w, w.End()
 		}
-		body, err := m.object(index)
+		if err == nil {
+			err = w.object(rec.index, rec.body)
+		}
 		if err != nil {
 			return nil, err
 		}
-		if body == nil {
-			continue
-		}
-		if err := w.object(index, body); err != nil {
-			return nil, err
-		}
+		recycle(rec.body)
 	}
+}
+
+// Join returns a Reader of the stream that Merge would write.
+func Join(chain []*Reader) (*Reader, error) {
+	if err := linked(chain); err != nil {
+		return nil, err
+	}
+	h, first := *chain[len(chain)-1].Head, chain[0].Head
+	h.Base, h.BaseName, h.BaseSize, h.Parent, h.Extra = first.Base, first.BaseName, first.BaseSize, first.Parent, 0
+	m, err := newMerging(chain)
+	return &Reader{Head: &h, joined: m}, err
 }
 
 // ErrShrunk says that streams can't be merged, because the disk became smaller and what lay behind
@@ -98,9 +97,20 @@ func newMerging(chain []*Reader) (*merging, error) {
 	return m, err
 }
 
-func (m *merging) close() {
-	m.enc.Close()
-	m.dec.Close()
+// record returns the next object of the merged stream, or io.EOF.
+func (m *merging) record() (*record, error) {
+	for {
+		index, more, err := m.next()
+		if err != nil {
+			return nil, err
+		}
+		if !more {
+			return nil, io.EOF
+		}
+		if body, err := m.object(index); err != nil || body != nil {
+			return &record{kind: kindObject, index: index, body: body}, err
+		}
+	}
 }
 
 // next is the least object that any stream holds. At the end every stream has ended as it should.
@@ -147,6 +157,8 @@ func (m *merging) object(index uint32) ([]byte, error) {
 			return nil, err
 		}
 		m.layers.beneath(c, m.limits[i])
+		recycle(rec.body)
+		recycle(c.memory)
 	}
 	c := m.layers.drain(index)
 	if len(c.runs) == 0 {
@@ -242,15 +254,24 @@ func ReadHead(in io.Reader) (*Head, error) {
 }
 
 // Check reads a stream to its end and says whether it is good. Nothing may follow it.
-func Check(in io.Reader) (*Head, error) {
-	r, err := NewReader(bufio.NewReaderSize(in, 1<<20))
+func Check(in io.Reader) (*Head, error) { return check(in, true) }
+
+// CheckRecords is Check without the SHA-256 of the whole stream, which takes most of the time. The
+// checksums of the records still cover every byte. It is meant for a stream that was just written.
+func CheckRecords(in io.Reader) (*Head, error) { return check(in, false) }
+
+func check(in io.Reader, sum bool) (*Head, error) {
+	r, err := NewReader(bufio.NewReaderSize(in, 64<<10))
 	if err != nil {
 		return nil, err
+	}
+	if !sum {
+		r.sum = nil
 	}
 	if err := r.rest(); err != nil {
 		return r.Head, err
 	}
-	if more, err := More(r.in); err != nil || more {
+	if more, err := r.more(); err != nil || more {
 		return r.Head, cmp.Or(err, fmt.Errorf("%w: another one follows its end", ErrDamaged))
 	}
 	return r.Head, nil

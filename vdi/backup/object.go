@@ -2,7 +2,6 @@ package backup
 
 import (
 	"fmt"
-	"sync"
 
 	"github.com/klauspost/compress/zstd"
 
@@ -25,9 +24,10 @@ type run struct {
 
 // changed is what changed in one object.
 type changed struct {
-	index uint32
-	runs  []run
-	data  []byte // of the runs with data, one after the other
+	index  uint32
+	runs   []run
+	data   []byte // of the runs with data, one after the other
+	memory []byte // the buffer that holds data, for recycle
 }
 
 // dataBlocks is how many blocks of the runs hold bytes.
@@ -50,30 +50,31 @@ func newDecoder(atOnce int) (*zstd.Decoder, error) {
 
 // pack is a record's body.
 func (c *changed) pack(z *zstd.Encoder) []byte {
-	plain := plainPool.Get().(*[]byte)
-	defer plainPool.Put(plain)
-	b := le.AppendUint32((*plain)[:0], uint32(len(c.runs)))
+	list := le.AppendUint32(make([]byte, 0, 4+len(c.runs)*runBytes), uint32(len(c.runs)))
 	for _, r := range c.runs {
 		holds := uint32(0)
 		if r.data {
 			holds = 1
 		}
-		b = le.AppendUint16(b, r.first)
-		b = le.AppendUint16(b, r.blocks)
-		b = le.AppendUint32(b, holds)
+		list = le.AppendUint16(list, r.first)
+		list = le.AppendUint16(list, r.blocks)
+		list = le.AppendUint32(list, holds)
 	}
-	b = append(b, c.data...)
-	*plain = b
-	return z.EncodeAll(b, make([]byte, 0, len(b)+len(b)/64+64)) // with room for what can't be compressed
+	n := len(list) + len(c.data)
+	body := buffer(n + n/64 + 64)[:0] // with room for data that cannot be compressed
+	if incompressible(c.data) {
+		return appendRawFrame(body, list, c.data)
+	}
+	plain := append(append(buffer(n)[:0], list...), c.data...)
+	defer recycle(plain)
+	return z.EncodeAll(plain, body)
 }
-
-// plainPool has memory for what is compressed: a whole object each time would keep the garbage
-// collector from seeing that little is in use.
-var plainPool = sync.Pool{New: func() any { return new([]byte) }}
 
 // unpack reads a record's body. Runs are in order and do not touch the end of the disk.
 func unpack(z *zstd.Decoder, index uint32, body []byte, h *Head) (*changed, error) {
-	b, err := z.DecodeAll(body, nil)
+	var frame zstd.Header
+	frame.Decode(body) // DecodeAll reports a bad one
+	b, err := z.DecodeAll(body, buffer(int(min(frame.FrameContentSize, uint64(plainMax))))[:0])
 	if err != nil {
 		return nil, fmt.Errorf("%w: object %d: %w", ErrDamaged, index, err)
 	}
@@ -82,11 +83,11 @@ func unpack(z *zstd.Decoder, index uint32, body []byte, h *Head) (*changed, erro
 		return nil, damaged
 	}
 	n := le.Uint32(b)
-	b = b[4:]
+	memory, b := b, b[4:]
 	if n == 0 || n > blocksPerObject || len(b) < int(n)*runBytes {
 		return nil, damaged
 	}
-	c := &changed{index: index, runs: make([]run, n)}
+	c := &changed{index: index, runs: make([]run, n), memory: memory}
 	end := blocksIn(h.Size, index)
 	next := 0
 	for i := range c.runs {

@@ -61,6 +61,7 @@ func (w *written) check(ctx context.Context, d *client.Disk) error {
 	if crc32.Checksum(c.data, castagnoli) != w.sum {
 		return fmt.Errorf("object %d of %s does not hold what was written to it", w.index, d.Name())
 	}
+	recycle(c.memory)
 	return w.checkZeros(ctx, d)
 }
 

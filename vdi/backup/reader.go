@@ -11,8 +11,9 @@ import (
 type Reader struct {
 	Head *Head
 
-	in    *bufio.Reader
-	ended bool // well
+	in     *bufio.Reader
+	joined *merging // if not nil, it supplies the records in place of in
+	ended  bool     // well
 	tally
 }
 
@@ -55,6 +56,9 @@ func NewReader(in *bufio.Reader) (*Reader, error) {
 
 // next returns the next object, or io.EOF when the stream ended as it should.
 func (r *Reader) next() (*record, error) {
+	if r.joined != nil {
+		return r.joined.record()
+	}
 	rec, err := readRecord(r.in)
 	if err != nil {
 		return nil, err
@@ -71,6 +75,13 @@ func (r *Reader) next() (*record, error) {
 		return nil, fmt.Errorf("%w: its end does not fit the rest", ErrDamaged)
 	}
 	return nil, fmt.Errorf("%w: a record of kind %d, index %d stands in the wrong place", ErrDamaged, rec.kind, rec.index)
+}
+
+func (r *Reader) more() (bool, error) {
+	if r.joined != nil {
+		return false, nil
+	}
+	return More(r.in)
 }
 
 // More says whether another stream follows the one that ended.

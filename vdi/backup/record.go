@@ -76,7 +76,7 @@ func readRecord(in io.Reader) (*record, error) {
 	if most := bodyMax(r.kind); most < 0 || length > uint32(most) {
 		return nil, fmt.Errorf("%w: a record of kind %d is %d bytes long", ErrDamaged, r.kind, length)
 	}
-	r.body = make([]byte, length)
+	r.body = buffer(int(length))
 	if _, err := io.ReadFull(in, r.body); err != nil {
 		return nil, cut(err)
 	}

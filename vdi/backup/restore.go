@@ -42,29 +42,38 @@ var (
 // the VDI, too. After an error nothing has changed, unless the error says so. ErrThere comes after
 // the whole stream was read and found good.
 func (t *Target) Restore(ctx context.Context, name string, in *bufio.Reader) (*Head, error) {
-	return t.stage(name).run(ctx, in)
+	r, err := NewReader(in)
+	if err != nil {
+		return nil, err
+	}
+	return t.RestoreFrom(ctx, name, r)
+}
+
+// RestoreFrom is Restore for a Reader of which only the head has been read.
+func (t *Target) RestoreFrom(ctx context.Context, name string, r *Reader) (*Head, error) {
+	return t.stage(name).run(ctx, r)
 }
 
 // Update is Restore for a copy that follows its original. A full backup becomes one more snapshot
 // of the copy. From level 3 on, a copy that is in use or has changed still gets the snapshot: the
 // error then wraps ErrSnapshotOnly and the reason.
 func (t *Target) Update(ctx context.Context, name string, in *bufio.Reader) (*Head, error) {
+	r, err := NewReader(in)
+	if err != nil {
+		return nil, err
+	}
 	s := t.stage(name)
 	s.update = true
-	return s.run(ctx, in)
+	return s.run(ctx, r)
 }
 
 func (t *Target) stage(name string) *staged {
 	return &staged{Disk: staging.Disk{Client: t.Client, Propose: t.Propose, Name: name}, t: t}
 }
 
-func (s *staged) run(ctx context.Context, in *bufio.Reader) (*Head, error) {
-	r, err := NewReader(in)
-	if err != nil {
-		return nil, err
-	}
+func (s *staged) run(ctx context.Context, r *Reader) (*Head, error) {
 	s.head = r.Head
-	err = s.fits(ctx)
+	err := s.fits(ctx)
 	if errors.Is(err, ErrThere) {
 		if damaged := r.rest(); damaged != nil {
 			return r.Head, damaged
@@ -89,13 +98,15 @@ func (s *staged) run(ctx context.Context, in *bufio.Reader) (*Head, error) {
 // rest reads a stream to its end, and says whether it is good.
 func (r *Reader) rest() error {
 	for {
-		switch _, err := r.next(); {
-		case errors.Is(err, io.EOF):
-			_, err = More(r.in)
-			return err
-		case err != nil:
+		rec, err := r.next()
+		if errors.Is(err, io.EOF) {
+			_, err = r.more()
 			return err
 		}
+		if err != nil {
+			return err
+		}
+		recycle(rec.body)
 	}
 }
 
@@ -165,13 +176,13 @@ func (s *staged) write(ctx context.Context, r *Reader, d *client.Disk) error {
 			defer func() { <-turns }()
 			c, err := unpack(z, rec.index, rec.body, s.head)
 			if err == nil {
+				recycle(rec.body)
+				w.expect(c)
 				err = c.write(ctx, d)
 			}
 			if err != nil {
 				cancel(err)
-				return
 			}
-			w.expect(c)
 		}()
 	}
 	for range inFlight {
@@ -180,31 +191,29 @@ func (s *staged) write(ctx context.Context, r *Reader, d *client.Disk) error {
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
-	if _, err := More(r.in); err != nil {
+	if _, err := r.more(); err != nil {
 		return err
 	}
 	return do(ctx, d, &client.Op{Kind: wire.KindFlush})
 }
 
-// write does to a disk what changed.
+// write applies the changes to a VDI, and gives up their memory.
 func (c *changed) write(ctx context.Context, d *client.Disk) error {
 	size := d.Size()
 	var ops []*client.Op
-	rest := c.data
+	rest, owner := c.data, lend(c.memory)
 	for _, r := range c.runs {
 		off, n := r.span(c.index, size)
 		op := &client.Op{Kind: wire.KindZero, Off: off, Len: n}
 		if r.data {
-			op.Kind, op.Data, op.Owner = wire.KindWrite, rest[:n:n], kept{}
+			op.Kind, op.Data, op.Owner = wire.KindWrite, rest[:n:n], owner
 			rest = rest[int(r.blocks)*client.BlockSize:]
 		}
 		ops = append(ops, op)
 	}
-	return do(ctx, d, ops...)
+	if err := do(ctx, d, ops...); err != nil {
+		return err // the client may still use the memory
+	}
+	owner.Release()
+	return nil
 }
-
-// kept is the owner of bytes that nobody changes.
-type kept struct{}
-
-func (kept) Retain()  {}
-func (kept) Release() {}

@@ -13,7 +13,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
-// inFlight is how many objects are worked on at a time: up to 8 MiB of memory each.
+// inFlight is how many objects are worked on at a time: up to 14 MiB of memory each.
 const inFlight = 4
 
 // Source is a snapshot that is to be backed up. Both snapshots stay whole until it is closed,
@@ -118,6 +118,7 @@ func (s *Source) Save(ctx context.Context, w *Writer, report func(done, size uin
 		if err := w.object(p.index, p.body); err != nil {
 			return err
 		}
+		recycle(p.body)
 		report(uint64(p.index)*client.ObjectSize, s.Head.Size)
 	}
 	return w.End()
@@ -138,6 +139,7 @@ func (s *Source) pack(ctx context.Context, z *zstd.Encoder, from uint64, coming 
 			c := changed{index: index, runs: runs}
 			if p.err = c.read(ctx, s.changes.d); p.err == nil {
 				p.body = c.pack(z)
+				recycle(c.memory)
 			}
 		}()
 		return true
@@ -155,7 +157,8 @@ func (s *Source) pack(ctx context.Context, z *zstd.Encoder, from uint64, coming 
 // read gets the bytes of the runs.
 func (c *changed) read(ctx context.Context, d *client.Disk) error {
 	size := d.Size()
-	c.data = make([]byte, dataBlocks(c.runs)*client.BlockSize)
+	c.memory = buffer(dataBlocks(c.runs) * client.BlockSize)
+	c.data = c.memory
 	var ops []*client.Op
 	rest := c.data
 	for _, r := range c.runs {
@@ -164,6 +167,7 @@ func (c *changed) read(ctx context.Context, d *client.Disk) error {
 		}
 		off, n := r.span(c.index, size)
 		ops = append(ops, &client.Op{Kind: wire.KindRead, Off: off, Len: n, Data: rest[:n:n]})
+		clear(rest[n : int(r.blocks)*client.BlockSize]) // beyond the VDI's end
 		rest = rest[int(r.blocks)*client.BlockSize:]
 	}
 	return do(ctx, d, ops...)

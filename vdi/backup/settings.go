@@ -12,6 +12,9 @@ import (
 // describe records what belongs to the VDI of a snapshot. Snapshots have no settings of their own.
 func (h *Head) describe(m *state.Map, snap *state.VDI) {
 	h.VDI = Identity(m, snap)
+	if snap.Pool != m.DefaultPool {
+		h.Copies = m.Pool(snap.Pool).Copies
+	}
 	work := m.Working(snap.Name)
 	if work == nil {
 		return

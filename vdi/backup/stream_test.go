@@ -23,9 +23,9 @@ func sample() (*Head, []*changed) {
 	h := &Head{Disk: "vm", Tag: "tuesday", Number: 2, Size: 12<<20 + 512, Origin: "here/9", Base: "here/7", BaseName: "vm:monday"}
 	block := func(b byte) []byte { return bytes.Repeat([]byte{b}, client.BlockSize) }
 	return h, []*changed{
-		{0, []run{{0, 1, true}, {7, 1017, false}}, block(1)},
-		{2, []run{{5, 2, true}}, append(block(2), block(3)...)},
-		{3, []run{{0, 1, true}}, block(4)},
+		{index: 0, runs: []run{{0, 1, true}, {7, 1017, false}}, data: block(1)},
+		{index: 2, runs: []run{{5, 2, true}}, data: append(block(2), block(3)...)},
+		{index: 3, runs: []run{{0, 1, true}}, data: block(4)},
 	}
 }
 
@@ -68,6 +68,7 @@ func parse(b []byte) (h *Head, list []*changed, err error) {
 		if err != nil {
 			return r.Head, list, err
 		}
+		c.memory = nil
 		list = append(list, c)
 	}
 }
@@ -108,10 +109,10 @@ func TestRecordsInTheWrongPlaces(t *testing.T) {
 	beyond := &changed{index: 4, runs: list[2].runs, data: list[2].data}
 	for name, some := range map[string][]*changed{
 		"twice": {list[0], list[0]}, "in another order": {list[1], list[0]}, "beyond the end of the disk": {beyond},
-		"a run beyond the end of the disk": {{3, []run{{1, 1, true}}, list[2].data}},
-		"runs that overlap":                {{0, []run{{0, 2, false}, {1, 1, true}}, list[2].data}},
-		"too few bytes":                    {{0, []run{{0, 2, true}}, list[2].data}},
-		"no runs":                          {{0, nil, nil}},
+		"a run beyond the end of the disk": {{index: 3, runs: []run{{1, 1, true}}, data: list[2].data}},
+		"runs that overlap":                {{index: 0, runs: []run{{0, 2, false}, {1, 1, true}}, data: list[2].data}},
+		"too few bytes":                    {{index: 0, runs: []run{{0, 2, true}}, data: list[2].data}},
+		"no runs":                          {{}},
 	} {
 		if _, _, err := parse(stream(t, h, some, true)); !errors.Is(err, ErrDamaged) {
 			t.Errorf("%s: %v", name, err)

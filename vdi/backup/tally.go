@@ -8,7 +8,7 @@ import (
 
 // tally is how far a stream was written or read, record by record. Its end says the same.
 type tally struct {
-	sum     hash.Hash // of all bytes
+	sum     hash.Hash // of all bytes; nil: it is not checked
 	bytes   int64
 	objects uint64
 	next    uint64 // the least index that the next object may have
@@ -22,7 +22,9 @@ func newTally(preface []byte) tally {
 
 func (t *tally) add(parts ...[]byte) {
 	for _, b := range parts {
-		t.sum.Write(b)
+		if t.sum != nil {
+			t.sum.Write(b)
+		}
 		t.bytes += int64(len(b))
 	}
 }
@@ -38,4 +40,9 @@ func (t *tally) trailer() []byte {
 	return t.sum.Sum(le.AppendUint64(nil, t.objects))
 }
 
-func (t *tally) endsWith(body []byte) bool { return bytes.Equal(body, t.trailer()) }
+func (t *tally) endsWith(body []byte) bool {
+	if t.sum == nil {
+		return len(body) == endBytes && le.Uint64(body) == t.objects
+	}
+	return bytes.Equal(body, t.trailer())
+}

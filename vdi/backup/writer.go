@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 )
 
 // Writer writes a stream.
@@ -97,11 +98,13 @@ func (w *Writer) End() error {
 
 func (w *Writer) write(r *record) error {
 	head := r.header()
+	var summed sync.WaitGroup // hashing takes about as long as writing
+	defer summed.Wait()
+	summed.Go(func() { w.add(head, r.body) })
 	for _, b := range [][]byte{head, r.body} {
 		if _, err := w.out.Write(b); err != nil {
 			return fmt.Errorf("write the backup: %w", err)
 		}
 	}
-	w.add(head, r.body)
 	return nil
 }

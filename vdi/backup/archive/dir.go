@@ -169,11 +169,11 @@ func (d *Dir) Broken(disk string) (list []error, err error) {
 	return f.Broken(), err
 }
 
-// chain is a point with all that it builds on, oldest first; nil: something is missing.
+// chain is a point with all that it builds on in its folder, oldest first; nil: something is missing.
 func chain(points []*Point, p *Point) (list []*Point) {
 	for p != nil && len(list) < len(points) {
 		list = append(list, p)
-		if p.Head.Base == "" {
+		if p.Head.First() {
 			slices.Reverse(list)
 			return list
 		}

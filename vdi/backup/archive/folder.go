@@ -25,7 +25,8 @@ type Folder struct {
 
 	heads   []*Point // all files whose head can be read, oldest first
 	lost    []loss
-	waiting bool // Name is that of waitingFile
+	parents []*Point // in a Dir: the files of other folders that these build on
+	waiting bool     // Name is that of waitingFile
 }
 
 // loss is a backup that cannot be restored.
@@ -97,12 +98,14 @@ func (d *Dir) Folders() ([]*Folder, error) {
 func (d *Dir) Find(name string) ([]*Folder, error) { return Find(d, name) }
 
 func called(all []*Folder, name string) []*Folder {
-	return slices.DeleteFunc(slices.Clone(all), func(f *Folder) bool { return name != "" && f.Name != name && f.Key+"/" != name })
+	return slices.DeleteFunc(slices.Clone(all), func(f *Folder) bool {
+		return f.IsParent() || name != "" && f.Name != name && f.Key+"/" != name
+	})
 }
 
 func formerly(all []*Folder, name string) []*Folder {
 	return slices.DeleteFunc(slices.Clone(all), func(f *Folder) bool {
-		return !slices.ContainsFunc(f.heads, func(p *Point) bool { return p.Head.Disk == name })
+		return f.IsParent() || !slices.ContainsFunc(f.heads, func(p *Point) bool { return p.Head.Disk == name })
 	})
 }
 
@@ -110,15 +113,31 @@ func formerly(all []*Folder, name string) []*Folder {
 // has. folders are in the order of Folders.
 func Current(folders []*Folder) (list []*Folder) {
 	for i, f := range folders {
-		if !slices.ContainsFunc(folders[i+1:], func(g *Folder) bool { return g.Name == f.Name && g.cluster() == f.cluster() }) {
+		namesake := func(g *Folder) bool { return g.Name == f.Name && g.cluster() == f.cluster() && !g.IsParent() }
+		if !f.IsParent() && !slices.ContainsFunc(folders[i+1:], namesake) {
 			list = append(list, f)
 		}
 	}
 	return list
 }
 
-// read reads the heads of a folder's files. The Folder is never nil.
+// read reads the heads of a folder's files, and those of their parents. The Folder is never nil.
 func (d *Dir) read(key string) (*Folder, error) {
+	f, err := d.readOwn(key)
+	seen := map[string]bool{"": true}
+	for todo := slices.Clone(f.heads); len(todo) > 0 && err == nil; todo = todo[1:] {
+		if origin := todo[0].Head.Parent; !seen[origin] {
+			seen[origin] = true
+			var parent *Folder
+			parent, err = d.readOwn(ParentKey(origin))
+			f.parents, todo = append(f.parents, parent.heads...), append(todo, parent.heads...)
+		}
+	}
+	f.sortOut()
+	return f, err
+}
+
+func (d *Dir) readOwn(key string) (*Folder, error) {
 	f := &Folder{Key: key, Name: key}
 	entries, err := os.ReadDir(d.folder(key))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -143,7 +162,6 @@ func (d *Dir) read(key string) (*Folder, error) {
 	} else if name, _ := os.ReadFile(filepath.Join(d.folder(key), waitingFile)); len(name) > 0 {
 		f.Name, f.waiting = string(name), true
 	}
-	f.sortOut()
 	return f, nil
 }
 
@@ -153,7 +171,7 @@ func (f *Folder) sortOut() {
 	good, origins := map[*Point]bool{}, map[string]bool{"": true}
 	for more := true; more; {
 		more = false
-		for _, p := range f.heads {
+		for _, p := range slices.Concat(f.parents, f.heads) {
 			if !good[p] && p.damage == nil && origins[p.Head.Base] {
 				good[p], origins[p.Head.Origin], more = true, true, true
 			}

@@ -50,7 +50,7 @@ func match(folders []*Folder, vdis []*Subject) map[*Subject]*Folder {
 	owned, taken := map[*Subject]*Folder{}, map[*Folder]bool{}
 	byIdentity, byOrigin := map[string][]*Folder{}, map[string][]*Folder{}
 	for _, f := range slices.Backward(folders) {
-		if h := f.latest(); h != nil {
+		if h := f.latest(); h != nil && !f.IsParent() {
 			byIdentity[h.VDI], byOrigin[h.Origin] = append(byIdentity[h.VDI], f), append(byOrigin[h.Origin], f)
 		}
 	}

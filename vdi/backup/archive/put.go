@@ -29,10 +29,11 @@ func (d *Dir) Put(ctx context.Context, disk string, src *backup.Source, report R
 		return nil, err
 	}
 	err = whole(part, file, func(f *os.File) error {
-		w, err := backup.Continue(f, src.Head)
+		out := &writeBehind{File: f}
+		w, err := backup.Continue(out, src.Head)
 		if errors.Is(err, backup.ErrOther) || errors.Is(err, backup.ErrNoBackup) || errors.Is(err, backup.ErrDamaged) {
 			if err = f.Truncate(0); err == nil {
-				w, err = backup.Continue(f, src.Head)
+				w, err = backup.Continue(out, src.Head)
 			}
 		}
 		if err != nil {
@@ -47,6 +48,24 @@ func (d *Dir) Put(ctx context.Context, disk string, src *backup.Source, report R
 		return nil, err
 	}
 	return readPoint(file)
+}
+
+// writeBehind starts the writeback of a file while it is written, so that the final sync has little
+// left to wait for.
+type writeBehind struct {
+	*os.File
+	dirty int
+}
+
+const writeBehindBytes = 16 << 20
+
+func (f *writeBehind) Write(b []byte) (int, error) {
+	n, err := f.File.Write(b)
+	if f.dirty += n; f.dirty >= writeBehindBytes {
+		f.dirty = 0
+		unix.SyncFileRange(int(f.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE) // the sync reports errors
+	}
+	return n, err
 }
 
 // freeName is what a backup's file is called. Two snapshots have one time if a clock was set back,
@@ -98,7 +117,7 @@ func whole(part, file string, write func(f *os.File) error) error {
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
-	if _, err := backup.Check(f); err != nil {
+	if _, err := backup.CheckRecords(f); err != nil {
 		return errors.Join(fmt.Errorf("%s was written, and reads otherwise: is its disk failing? %w", part, err), os.Remove(part))
 	}
 	if err := os.Rename(part, file); err != nil {

@@ -1,11 +1,9 @@
 package archive
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"slices"
 	"strings"
@@ -17,7 +15,7 @@ import (
 // Restore makes a new VDI of a disk as it was: of the newest backup that is no later than a moment.
 // disk is as for Find. If that backup cannot be restored, no older one takes its place. The VDI has
 // one snapshot, from which the next run of this archive goes on.
-func Restore(ctx context.Context, a Archive, to *backup.Target, disk string, at time.Time, name string) (*backup.Head, error) {
+func Restore(ctx context.Context, a Source, to *backup.Target, disk string, at time.Time, name string) (*backup.Head, error) {
 	final := *to
 	final.Final = true
 	for {
@@ -125,10 +123,32 @@ func oneCluster(list []candidate, here string) ([]candidate, error) {
 	return slices.DeleteFunc(list, func(c candidate) bool { return c.folder.cluster() != here }), nil
 }
 
-// restore gives the target one stream that holds all of a backup.
-func restore(ctx context.Context, a Archive, to *backup.Target, f *Folder, p *Point, name string) (*backup.Head, error) {
-	r, w := io.Pipe()
-	defer r.Close()
-	go func() { w.CloseWithError(a.Stream(ctx, w, f, p, nil)) }()
-	return to.Restore(ctx, name, bufio.NewReaderSize(r, readBytes))
+// restore gives the target one stream that holds a point and its parents.
+func restore(ctx context.Context, a Source, to *backup.Target, f *Folder, p *Point, name string) (*backup.Head, error) {
+	links := []Link{{f, p}}
+	if p.Head.Parent != "" {
+		all, err := a.Folders()
+		if err != nil {
+			return nil, err
+		}
+		if links, err = Lineage(all, f, p); err != nil {
+			return nil, err
+		}
+	}
+	return restoreLinks(ctx, a, to, links, name)
+}
+
+func restoreLinks(ctx context.Context, a Source, to *backup.Target, links []Link, name string) (*backup.Head, error) {
+	var in inputs
+	defer in.close()
+	for _, l := range links {
+		if err := in.add(ctx, a, l); err != nil {
+			return nil, err
+		}
+	}
+	r, err := backup.Join(in.readers)
+	if err != nil {
+		return nil, err
+	}
+	return to.RestoreFrom(ctx, name, r)
 }

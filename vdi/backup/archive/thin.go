@@ -128,34 +128,20 @@ func removeIfThere(file string) error {
 
 // merge writes one stream that holds what a chain of files does.
 func merge(ctx context.Context, to io.Writer, list []*Point) error {
-	var readers []*backup.Reader
-	for _, p := range list {
-		f, err := os.Open(p.File)
-		if errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("%s: %w", p.File, errChanged)
-		}
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		r, err := backup.NewReader(bufio.NewReaderSize(heed{ctx, f}, readBytes))
-		if err != nil {
-			return fmt.Errorf("%s: %w", p.File, err)
-		}
-		if r.Head.Origin != p.Head.Origin || r.Head.Base != p.Head.Base {
-			return fmt.Errorf("%s: %w", p.File, errChanged)
-		}
-		readers = append(readers, r)
+	var in inputs
+	defer in.close()
+	if err := in.addFiles(ctx, list); err != nil {
+		return err
 	}
 	out := bufio.NewWriterSize(to, readBytes)
-	if _, err := backup.Merge(out, readers); err != nil {
+	if _, err := backup.Merge(out, in.readers); err != nil {
 		return err
 	}
 	return out.Flush()
 }
 
-// readBytes is read from a file at a time.
-const readBytes = 256 << 10
+// readBytes is the size of a stream's buffer. Larger records bypass it.
+const readBytes = 64 << 10
 
 // errChanged says that a run merged files while they were looked up.
 var errChanged = errors.New("it has changed a moment ago")

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -86,7 +87,7 @@ func (p *Point) verify(ctx context.Context) error {
 func (f *Folder) Verify(ctx context.Context, report Report) error {
 	for len(f.Points) > 0 {
 		damaged := false
-		for _, p := range chain(f.Points, f.Points[len(f.Points)-1]) {
+		for _, p := range f.needed(f.Points[len(f.Points)-1]) {
 			if p.verified {
 				continue
 			}
@@ -103,6 +104,20 @@ func (f *Folder) Verify(ctx context.Context, report Report) error {
 		f.sortOut()
 	}
 	return nil
+}
+
+// needed lists the files that a point builds on, including those of its parents.
+func (f *Folder) needed(p *Point) []*Point {
+	list := chain(f.Points, p)
+	for range f.parents {
+		i := slices.IndexFunc(f.parents, func(q *Point) bool { return q.Head.Origin == p.Head.Parent && q.damage == nil })
+		if i < 0 {
+			break
+		}
+		p = f.parents[i]
+		list = append(list, p)
+	}
+	return list
 }
 
 // Check reads all backups of a disk, and says what is wrong with them. f is told of each file that
@@ -123,7 +138,7 @@ func (d *Dir) Check(ctx context.Context, disk string, f func(*Point)) (broken []
 		if l.point != nil && l.point.damage != nil && l.point != folder.heads[len(folder.heads)-1] {
 			l.err = fmt.Errorf("%w; no backup that builds on it can be restored", l.err)
 		}
-		if l.point == nil || l.point.damage != nil || chain(folder.heads, l.point) == nil {
+		if l.point == nil || l.point.damage != nil || chain(folder.heads, l.point) == nil || l.point.Head.First() {
 			broken = append(broken, l.err)
 		}
 	}

@@ -13,18 +13,18 @@ import (
 )
 
 const (
-	// documentsFolder begins with a dot, so it is no VDI's folder.
-	documentsFolder = ".documents"
-	documentSuffix  = ".json"
+	// notesFolder begins with a dot, so it is no VDI's folder.
+	notesFolder = ".notes"
+	noteSuffix  = ".json"
 )
 
-func (d *Dir) documentFile(name string) string {
-	return filepath.Join(d.path, documentsFolder, url.PathEscape(name)+documentSuffix)
+func (d *Dir) noteFile(name string) string {
+	return filepath.Join(d.path, notesFolder, url.PathEscape(name)+noteSuffix)
 }
 
-// WriteDocument replaces a file atomically.
-func (d *Dir) WriteDocument(_ context.Context, name string, body []byte) error {
-	file := d.documentFile(name)
+// WriteNote writes a file atomically.
+func (d *Dir) WriteNote(_ context.Context, name string, body []byte) error {
+	file := d.noteFile(name)
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return fullDisk(d.path, err)
 	}
@@ -43,21 +43,25 @@ func (d *Dir) WriteDocument(_ context.Context, name string, body []byte) error {
 	return cmp.Or(syncDir(filepath.Dir(file)), syncDir(d.path))
 }
 
-func (d *Dir) ReadDocument(_ context.Context, name string) ([]byte, error) {
-	return os.ReadFile(d.documentFile(name))
+func (d *Dir) ReadNote(_ context.Context, name string) ([]byte, error) {
+	return os.ReadFile(d.noteFile(name))
 }
 
-func (d *Dir) Documents(context.Context) (names []string, err error) {
-	entries, err := os.ReadDir(filepath.Join(d.path, documentsFolder))
+func (d *Dir) NoteNames(context.Context) (names []string, err error) {
+	entries, err := os.ReadDir(filepath.Join(d.path, notesFolder))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	for _, e := range entries {
-		escaped, ok := strings.CutSuffix(e.Name(), documentSuffix)
+		escaped, ok := strings.CutSuffix(e.Name(), noteSuffix)
 		if name, err := url.PathUnescape(escaped); ok && err == nil {
 			names = append(names, name)
 		}
 	}
 	slices.Sort(names)
 	return names, err
+}
+
+func (d *Dir) DeleteNote(_ context.Context, name string) error {
+	return removeIfThere(d.noteFile(name))
 }

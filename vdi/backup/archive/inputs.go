@@ -1,0 +1,67 @@
+package archive
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
+)
+
+// inputs are open streams, each of which continues the previous one.
+type inputs struct {
+	readers []*backup.Reader
+	closers []func()
+}
+
+func (in *inputs) close() {
+	for _, f := range in.closers {
+		f()
+	}
+}
+
+// add opens the streams of a point. The files of a Dir are read directly, which saves writing and
+// checking a merged stream.
+func (in *inputs) add(ctx context.Context, a Source, l Link) error {
+	if _, ok := a.(*Dir); ok {
+		return in.addFiles(ctx, chain(l.Folder.Points, l.Point))
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	r, w := io.Pipe()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		w.CloseWithError(a.Stream(ctx, w, l.Folder, l.Point))
+	}()
+	in.closers = append(in.closers, func() { cancel(); r.Close(); <-done })
+	stream, err := backup.NewReader(bufio.NewReaderSize(r, readBytes))
+	if err == nil {
+		in.readers = append(in.readers, stream)
+	}
+	return err
+}
+
+func (in *inputs) addFiles(ctx context.Context, list []*Point) error {
+	for _, p := range list {
+		f, err := os.Open(p.File)
+		if errors.Is(err, os.ErrNotExist) {
+			return fmt.Errorf("%s: %w", p.File, errChanged)
+		}
+		if err != nil {
+			return err
+		}
+		in.closers = append(in.closers, func() { f.Close() })
+		r, err := backup.NewReader(bufio.NewReaderSize(heed{ctx, f}, readBytes))
+		if err != nil {
+			return fmt.Errorf("%s: %w", p.File, err)
+		}
+		if r.Head.Origin != p.Head.Origin || r.Head.Base != p.Head.Base {
+			return fmt.Errorf("%s: %w", p.File, errChanged)
+		}
+		in.readers = append(in.readers, r)
+	}
+	return nil
+}
