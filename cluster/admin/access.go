@@ -14,32 +14,6 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
 
-// AccessTable is the table of users, as far as the caller may see it.
-type AccessTable struct {
-	state.Access
-	Authority string `json:"authority" description:"SHA-256 of the authority's public key"`
-	Enforced  bool   `json:"enforced" description:"false: plain connections may still do everything"`
-}
-
-// LoginRequest asks for the certificate of a token's key. It holds no secret, and the certificate
-// is useless without the token.
-type LoginRequest struct {
-	User      string `json:"user" required:"true"`
-	PublicKey []byte `json:"publicKey" required:"true" description:"PKIX, DER"`
-}
-
-// ServerCertificateRequest asks for the certificate of an NBD server.
-type ServerCertificateRequest struct {
-	Hosts     []string `json:"hosts" required:"true" description:"its names and addresses"`
-	PublicKey []byte   `json:"publicKey" required:"true" description:"PKIX, DER"`
-}
-
-// Signed is a new certificate and that of its authority, both in DER.
-type Signed struct {
-	Certificate []byte `json:"certificate"`
-	Authority   []byte `json:"authority"`
-}
-
 const (
 	// userCertificateLife can be long, because each use is checked against the table.
 	userCertificateLife   = 10 * 365 * 24 * time.Hour
@@ -83,7 +57,7 @@ func (s *Server) getAccess(_ http.ResponseWriter, r *http.Request) (any, error) 
 	if err != nil {
 		return nil, err
 	}
-	table := AccessTable{m.Access, trust.Fingerprint(authority.PublicKey), s.gate.Security() == state.RequireTLS}
+	table := AccessTable{Access: m.Access, Authority: trust.Fingerprint(authority.PublicKey), Enforced: s.gate.Security() == state.RequireTLS}
 	table.Users = append([]*state.User{}, visible(r.Context(), m).Access.Users...)
 	return table, nil
 }
@@ -108,7 +82,7 @@ func (s *Server) postLogin(w http.ResponseWriter, r *http.Request) (any, error) 
 		return nil, s.refusal(c, audit.Entry{Action: "login"}, err)
 	}
 	cert, err := s.gate.Member.SignClient(q.User, key, userCertificateLife)
-	return Signed{cert, authority.Raw}, err
+	return Signed{Certificate: cert, Authority: authority.Raw}, err
 }
 
 func (s *Server) postServerCertificate(w http.ResponseWriter, r *http.Request) (any, error) {
@@ -126,7 +100,7 @@ func (s *Server) postServerCertificate(w http.ResponseWriter, r *http.Request) (
 		return nil, refuse(fs.ErrInvalid, "a server's certificate needs hosts, and a public key in PKIX form")
 	}
 	cert, err := s.gate.Member.SignServer(q.Hosts, key, serverCertificateLife)
-	return Signed{cert, authority.Raw}, err
+	return Signed{Certificate: cert, Authority: authority.Raw}, err
 }
 
 func changesRights(c *state.Command) bool {
@@ -141,32 +115,10 @@ func (s *Server) spread(ctx context.Context, index uint64) {
 	s.node.Wait(ctx, index)
 	each(nodesOf(s.node.Map()), func(_ int, n *Node) {
 		for n.ID != s.node.ID() && n.State != "down" {
-			if answer, err := s.peer(n.addr()).Node(ctx); err != nil || answer.Self == nil || answer.Self.Index >= index {
+			if answer, err := s.peer(n.Addr()).Node(ctx); err != nil || answer.Self == nil || answer.Self.Index >= index {
 				return
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
 	})
-}
-
-// Access asks for the table of users.
-func (c *Client) Access(ctx context.Context) (AccessTable, error) {
-	var t AccessTable
-	return t, c.ask(ctx, http.MethodGet, "/v1/access", nil, &t)
-}
-
-// Login asks for the certificate of a token.
-func (c *Client) Login(ctx context.Context, t *access.Token) (Signed, error) {
-	var s Signed
-	key, err := x509.MarshalPKIXPublicKey(t.Key.Public())
-	if err != nil {
-		return s, err
-	}
-	return s, c.ask(ctx, http.MethodPost, "/v1/login", LoginRequest{t.User, key}, &s)
-}
-
-// ServerCertificate asks for the certificate of an NBD server.
-func (c *Client) ServerCertificate(ctx context.Context, q ServerCertificateRequest) (Signed, error) {
-	var s Signed
-	return s, c.ask(ctx, http.MethodPost, "/v1/server-certificate", q, &s)
 }

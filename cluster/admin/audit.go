@@ -15,12 +15,6 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
 )
 
-// AuditLog is the answer of /v1/audit.
-type AuditLog struct {
-	Entries []audit.Entry `json:"entries"`
-	Missing []string      `json:"missing,omitempty" description:"the nodes whose entries are missing, and why"`
-}
-
 const (
 	auditLimitMax = 100_000
 	auditWait     = 20 * time.Second // for a node to search its files
@@ -66,24 +60,12 @@ func (s *Server) getAudit(_ http.ResponseWriter, r *http.Request) (any, error) {
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), auditWait)
 		defer cancel()
-		part, err := s.peer(n.addr()).audit(ctx, f, "1")
+		part, err := s.peer(n.Addr()).OwnAudit(ctx, f)
 		mu.Lock()
 		defer mu.Unlock()
 		if all.Entries = f.Newest(append(all.Entries, part.Entries...)); err != nil {
-			all.Missing = append(all.Missing, fmt.Sprintf("%s: %v", n.addr(), err))
+			all.Missing = append(all.Missing, fmt.Sprintf("%s: %v", n.Addr(), err))
 		}
 	})
 	return all, nil
-}
-
-// Audit asks for the audit log of all nodes. The filter needs a limit.
-func (c *Client) Audit(ctx context.Context, f audit.Filter) (AuditLog, error) {
-	return c.audit(ctx, f, "")
-}
-
-func (c *Client) audit(ctx context.Context, f audit.Filter, self string) (AuditLog, error) {
-	q := url.Values{"user": {f.User}, "vdi": {f.VDI}, "kind": {string(f.Kind)}, "since": {f.Since.Format(time.RFC3339Nano)},
-		"limit": {strconv.Itoa(f.Limit)}, "self": {self}}
-	var l AuditLog
-	return l, c.ask(ctx, http.MethodGet, "/v1/audit?"+q.Encode(), nil, &l)
 }

@@ -7,10 +7,8 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net"
 	"net/http"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -48,8 +46,6 @@ func each(nodes []Node, f func(i int, n *Node)) {
 	wg.Wait()
 }
 
-func (n *Node) addr() string { return net.JoinHostPort(n.Host, strconv.Itoa(n.Port)) }
-
 // allNodes asks every node of the map for itself.
 func (s *Server) allNodes(ctx context.Context) []Node {
 	m := s.node.Map()
@@ -79,7 +75,7 @@ func (s *Server) askEach(ctx context.Context, nodes []Node) {
 		}
 		ctx, cancel := context.WithTimeout(ctx, fanOutWait)
 		defer cancel()
-		answer, err := s.peer(n.addr()).Node(ctx)
+		answer, err := s.peer(n.Addr()).Node(ctx)
 		if err == nil && answer.UUID != n.UUID {
 			err, n.Taken = fmt.Errorf("node %d answers at the address of node %d", answer.ID, n.ID), &answer.ID
 		}
@@ -98,7 +94,7 @@ func (s *Server) strangers(ctx context.Context) []Node {
 	each(nodes, func(_ int, n *Node) {
 		ctx, cancel := context.WithTimeout(ctx, fanOutWait)
 		defer cancel()
-		answer, err := s.peer(n.addr()).Node(ctx)
+		answer, err := s.peer(n.Addr()).Node(ctx)
 		if err != nil {
 			n.Fault = err.Error()
 			return
@@ -125,7 +121,7 @@ func (s *Server) allUsage(ctx context.Context) (Usage, error) {
 		mu.Lock()
 		defer mu.Unlock()
 		if err != nil {
-			failed = fmt.Errorf("ask %s for its usage: %w", n.addr(), err)
+			failed = fmt.Errorf("ask %s for its usage: %w", n.Addr(), err)
 		}
 		for vid, bytes := range u {
 			sum[vid] += bytes
@@ -140,7 +136,7 @@ func (s *Server) usageOf(ctx context.Context, n *Node) (Usage, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, fanOutWait)
 	defer cancel()
-	return s.peer(n.addr()).Usage(ctx, false)
+	return s.peer(n.Addr()).Usage(ctx, false)
 }
 
 // postCheck streams the check of this node's primaries, or of everybody's.
@@ -203,11 +199,11 @@ func (s *Server) checkAll(ctx context.Context, root uint32, event func(CheckEven
 		each(nodesOf(m), func(i int, n *Node) {
 			switch {
 			case n.ID == self:
-				s.checkSelf(ctx, &CheckRequest{missing, root}, counted)
+				s.checkSelf(ctx, &CheckRequest{Groups: missing, Root: root}, counted)
 			case n.Primaries == 0:
 			default:
-				if err := s.peer(n.addr()).check(ctx, true, &CheckRequest{missing, root}, counted); err != nil {
-					event(CheckEvent{Node: n.ID, Error: fmt.Sprintf("check the groups of %s: %v", n.addr(), err), End: true})
+				if err := s.peer(n.Addr()).CheckScope(ctx, true, &CheckRequest{Groups: missing, Root: root}, counted); err != nil {
+					event(CheckEvent{Node: n.ID, Error: fmt.Sprintf("check the groups of %s: %v", n.Addr(), err), End: true})
 				}
 			}
 		})
@@ -275,12 +271,12 @@ func (s *Server) postShutdown(_ http.ResponseWriter, r *http.Request) (any, erro
 		}
 		ctx, cancel := context.WithTimeout(ctx, fanOutWait)
 		defer cancel()
-		if err := s.peer(n.addr()).Stop(ctx); err != nil {
-			faults[i] = fmt.Errorf("stop %s: %w", n.addr(), err)
+		if err := s.peer(n.Addr()).Stop(ctx); err != nil {
+			faults[i] = fmt.Errorf("stop %s: %w", n.Addr(), err)
 		}
 	})
 	s.node.Stop()
-	return Done{true}, errors.Join(faults...)
+	return Done{OK: true}, errors.Join(faults...)
 }
 
 // startingWait bounds how long a node that is down, by the map, is waited for.
@@ -291,7 +287,7 @@ const startingWait = time.Second
 func (s *Server) stopStarting(ctx context.Context, n *Node) {
 	ctx, cancel := context.WithTimeout(ctx, startingWait)
 	defer cancel()
-	if answer, err := s.peer(n.addr()).Node(ctx); err == nil && answer.UUID == n.UUID {
-		s.peer(n.addr()).Stop(ctx)
+	if answer, err := s.peer(n.Addr()).Node(ctx); err == nil && answer.UUID == n.UUID {
+		s.peer(n.Addr()).Stop(ctx)
 	}
 }

@@ -2,10 +2,10 @@ package admin
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -13,9 +13,6 @@ const (
 	freshWait  = 10 * time.Second // that a node may take to learn what its cluster agreed on
 	freshPause = 100 * time.Millisecond
 )
-
-// errStarting says that a node cannot tell what its cluster agreed on.
-var errStarting = errors.New("this node does not know the cluster's disks yet")
 
 // knower is a LocalNode that can ask who leads the cluster.
 type knower interface {
@@ -43,9 +40,9 @@ func (s *Server) newest(ctx context.Context) (*state.Map, error) {
 		d := s.known.Load()
 		switch {
 		case d != nil && (d.hopeless() || ctx.Err() != nil && d.Waits()):
-			return nil, fmt.Errorf("%w: %s. Next step: %s", errStarting, d.text, d.next)
+			return nil, fmt.Errorf("%w: %s. Next step: %s", manage.ErrStarting, d.text, d.next)
 		case ctx.Err() != nil:
-			return nil, fmt.Errorf("%w: %w", errStarting, err)
+			return nil, fmt.Errorf("%w: %w", manage.ErrStarting, err)
 		}
 		select {
 		case <-ctx.Done():

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"net"
 	"net/http"
@@ -14,12 +13,10 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
-
-// ErrUnauthenticated stands for a caller that has not proved who it is.
-var ErrUnauthenticated = fmt.Errorf("no valid credentials: %w", fs.ErrPermission)
 
 // visit is a request to a secure cluster.
 type visit struct {
@@ -125,7 +122,7 @@ func (s *Server) refusal(c *access.Caller, e audit.Entry, err error) error {
 	d, ok := errors.AsType[*access.Denial](err)
 	stranger := ok && d.Unknown
 	if stranger && c.Kind == trust.Client && !s.node.Self().Lease {
-		return refuse(errStarting, "%v", access.ErrBehind)
+		return refuse(manage.ErrStarting, "%v", access.ErrBehind)
 	}
 	s.gate.Record(c, e, err)
 	if stranger {

@@ -10,65 +10,6 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// Health counts groups by how well they are.
-type Health struct {
-	Groups   int `json:"groups"`
-	Full     int `json:"full"`     // all copies in sync, where they shall be
-	Moving   int `json:"moving"`   // all copies in sync, but not yet where they shall be
-	Degraded int `json:"degraded"` // fewer copies in sync than asked for; reads and writes go on
-	Stalled  int `json:"stalled"`  // fewer than min-copies: writes wait, reads go on
-	Waiting  int `json:"waiting"`  // no primary: reads and writes wait
-	// the disks of all who answer have failed under them: reads and writes wait
-	Lost   int `json:"lost"`
-	Copies int `json:"copies"` // the largest number of copies asked for: for the words
-}
-
-// HealthOf counts the groups of m.
-func HealthOf(m *state.Map) Health {
-	pools := make(map[uint16]*state.Pool, len(m.Pools))
-	h := Health{Groups: len(m.Groups)}
-	for _, p := range m.Pools {
-		pools[p.ID] = p
-		h.Copies = max(h.Copies, p.Copies)
-	}
-	for _, g := range m.Groups {
-		p := pools[uint16(g.ID>>16)]
-		copies := 0 // of nodes in service: a set that may not get smaller names the others too
-		for _, b := range g.InSync {
-			if m.InService(b) {
-				copies++
-			}
-		}
-		switch {
-		case g.Lost():
-			h.Lost++
-		case g.Primary.Node == state.NoNode:
-			h.Waiting++
-		case p != nil && copies < p.MinCopies:
-			h.Stalled++
-		case p != nil && copies < p.Copies:
-			h.Degraded++
-		case !inPlace(g):
-			h.Moving++
-		default:
-			h.Full++
-		}
-	}
-	return h
-}
-
-func inPlace(g *state.Group) bool {
-	if len(g.InSync) != len(g.Target) {
-		return false
-	}
-	for _, m := range g.InSync {
-		if !slices.Contains(g.Target, m.Node) {
-			return false
-		}
-	}
-	return true
-}
-
 // epochsOf writes the history with the newest first.
 func epochsOf(m *state.Map) []Epoch {
 	out := make([]Epoch, 0, len(m.Epochs))

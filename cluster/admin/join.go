@@ -7,12 +7,6 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// JoinTarget is an address from a node's --join.
-type JoinTarget struct {
-	Addr  string `json:"addr"`            // as it was typed
-	Fault string `json:"fault,omitempty"` // why no node was reached there; absent: one was
-}
-
 // joining is a LocalNode that knows how its --join has fared.
 type joining interface {
 	JoinTargets() []JoinTarget

@@ -23,6 +23,9 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, h func(http.Resp
 		v, status = encodeError(err)
 		s.log.Debug("admin request refused", "request", r.Method+" "+r.URL.Path, "from", r.RemoteAddr, "error", err)
 	}
+	if _, ok := v.(streamed); ok {
+		return
+	}
 	if m, ok := v.(*state.Map); ok {
 		w.Header().Set("Content-Type", "application/json")
 		if err := state.WriteMap(w, m); err != nil {

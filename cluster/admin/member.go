@@ -3,6 +3,7 @@ package admin
 import (
 	"fmt"
 
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -46,7 +47,7 @@ func (s *Server) errNoMap() error {
 	if !s.isMember() {
 		return state.ErrUnformatted
 	}
-	return fmt.Errorf("%w: it is waiting for the other nodes of its cluster; see `sheep cluster info`", errStarting)
+	return fmt.Errorf("%w: it is waiting for the other nodes of its cluster; see `sheep cluster info`", manage.ErrStarting)
 }
 
 // refuseFormat refuses to format a member that has no map yet. With a map, the node itself refuses.

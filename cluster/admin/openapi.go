@@ -63,9 +63,9 @@ func (rt *route) parameters(path string) (list []openapi3.ParameterOrRef) {
 	return list
 }
 
-// schemaName names this package's types without a prefix.
+// schemaName names the API's own types without a prefix.
 func schemaName(t reflect.Type, name string) string {
-	if path.Base(t.PkgPath()) == "admin" {
+	if pkg := path.Base(t.PkgPath()); pkg == "admin" || pkg == "manage" {
 		return t.Name()
 	}
 	return name
@@ -74,7 +74,7 @@ func schemaName(t reflect.Type, name string) string {
 // adjustField tells the reflector what it cannot see in a field's type.
 func adjustField(p jsonschema.InterceptPropParams) error {
 	if !p.Processed {
-		if internalCommand(p.Field) {
+		if internalCommand(p.Field) || p.Field.Tag.Get("path")+p.Field.Tag.Get("query") != "" { // see parameters
 			return jsonschema.ErrSkipProperty
 		}
 		return nil

@@ -128,7 +128,7 @@ func (s *Server) allTraffic(ctx context.Context) map[string]traffic.Load {
 	parts := make([]map[string]traffic.Load, len(nodes))
 	each(nodes, func(i int, n *Node) {
 		if n.UUID != s.node.UUID() && m.Node(n.ID).Up {
-			s.peer(n.addr()).ask(ctx, http.MethodGet, "/v1/traffic?self=1", nil, &parts[i])
+			s.peer(n.Addr()).Call(ctx, http.MethodGet, "/v1/traffic?self=1", nil, &parts[i])
 		}
 	})
 	all := s.traffic.Loads(s.node.Map)
@@ -159,5 +159,5 @@ func (s *Server) postTraffic(w http.ResponseWriter, r *http.Request) (any, error
 		return nil, refuse(fs.ErrNotExist, "there is no VDI %.255q", report.VDI)
 	}
 	s.traffic.Counter(v).Add(&report.Counts)
-	return Done{true}, nil
+	return Done{OK: true}, nil
 }

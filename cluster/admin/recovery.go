@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -18,48 +17,6 @@ const (
 	sampleEvery = time.Second
 	samplesMax  = 20
 )
-
-// Recovery is one node in service that is being brought up to date.
-type Recovery struct {
-	Node     Node     `json:"node"`
-	Progress Progress `json:"progress"`
-}
-
-// Progress says how far it is, in groups.
-type Progress struct {
-	Nodes   int    `json:"nodes"`   // in service, and not in sync for all they shall hold
-	Left    int    `json:"left"`    // groups that a node still lacks
-	Total   int    `json:"total"`   // groups that these nodes shall hold
-	PerSec  uint64 `json:"perSec"`  // bytes copied per second at present
-	Seconds int    `json:"seconds"` // left, if it goes on like that; -1: not known
-}
-
-// Percent is how much is done.
-func (p Progress) Percent() float64 {
-	if p.Total == 0 {
-		return 0
-	}
-	return 100 * float64(p.Total-p.Left) / float64(p.Total)
-}
-
-// words says it in a line.
-func (p Progress) words() string {
-	if p.Nodes == 0 {
-		return ""
-	}
-	what := "1 node is being brought up to date"
-	if p.Nodes > 1 {
-		what = fmt.Sprintf("%d nodes are being brought up to date", p.Nodes)
-	}
-	s := fmt.Sprintf("; %s: %.1f%% done", what, p.Percent())
-	if p.PerSec > 0 {
-		s += fmt.Sprintf(", %.1f MB/s", float64(p.PerSec)/(1<<20))
-	}
-	if p.Seconds >= 0 {
-		s += fmt.Sprintf(", about %v left", time.Duration(p.Seconds)*time.Second)
-	}
-	return s
-}
 
 // lacking counts, for every node in service, the groups with a primary that it shall hold and those
 // of them that it is not in sync for.

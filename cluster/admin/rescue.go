@@ -26,25 +26,6 @@ type Rescuer interface {
 	RescueCancel(ctx context.Context) ([]string, error)
 }
 
-// RescueRequest confirms a preview.
-type RescueRequest struct {
-	Survivors []state.NodeID `json:"survivors" required:"true" description:"as the preview lists them"`
-}
-
-// RescueCancelled lists the nodes that went back to the old cluster.
-type RescueCancelled struct {
-	Nodes []string `json:"nodes"`
-}
-
-// RescueStatus says what a node knows of rescues.
-type RescueStatus struct {
-	// History is the cluster's full identity, which each rescue changes. Status.Cluster stays.
-	History string    `json:"history"`
-	Count   int       `json:"count"`
-	Last    time.Time `json:"last,omitzero"`
-	rescue.Pending
-}
-
 func (s *Server) rescueRoutes() []route {
 	return []route{
 		{pattern: "GET /v1/rescue", id: "previewRescue", need: access.Administrator, answer: s.rescuing(getRescue), out: rescue.Preview{},
@@ -84,16 +65,16 @@ func postRescue(n Rescuer, w http.ResponseWriter, r *http.Request) (any, error) 
 		return nil, refuse(fs.ErrInvalid, "name the survivors, as GET /v1/rescue lists them")
 	}
 	note(r.Context(), fmt.Sprintf("survivors %v", q.Survivors))
-	return Done{true}, n.Rescue(r.Context(), q.Survivors)
+	return Done{OK: true}, n.Rescue(r.Context(), q.Survivors)
 }
 
 func postRescueJoin(n Rescuer, _ http.ResponseWriter, r *http.Request) (any, error) {
-	return Done{true}, n.RescueJoin(r.Context())
+	return Done{OK: true}, n.RescueJoin(r.Context())
 }
 
 func postRescueCancel(n Rescuer, _ http.ResponseWriter, r *http.Request) (any, error) {
 	addrs, err := n.RescueCancel(r.Context())
-	return RescueCancelled{append([]string{}, addrs...)}, err
+	return RescueCancelled{Nodes: append([]string{}, addrs...)}, err
 }
 
 func (s *Server) rescuePending() rescue.Pending {
@@ -151,52 +132,4 @@ func (f *facts) afterRescue() string {
 		return "add new nodes in place of " + some(lost) + ", or write with fewer copies: `sheep cluster set min-copies 1`"
 	}
 	return "add new nodes in place of " + some(lost) + ", and remove these with `sheep node rm`"
-}
-
-// RescuePreview asks what a rescue would do. The node refuses while the cluster has a quorum.
-func (c *Client) RescuePreview(ctx context.Context) (rescue.Preview, error) {
-	var p rescue.Preview
-	return p, c.ask(ctx, http.MethodGet, "/v1/rescue", nil, &p)
-}
-
-// Rescue begins the rescue that a preview describes. AwaitRescue waits for its end.
-func (c *Client) Rescue(ctx context.Context, p rescue.Preview) error {
-	var q RescueRequest
-	for _, n := range p.Survivors {
-		q.Survivors = append(q.Survivors, n.ID)
-	}
-	return c.ask(ctx, http.MethodPost, "/v1/rescue", q, nil)
-}
-
-// RescueJoin has a superseded node join the rescued cluster. AwaitRescue waits until it has.
-func (c *Client) RescueJoin(ctx context.Context) error {
-	return c.ask(ctx, http.MethodPost, "/v1/rescue/join", struct{}{}, nil)
-}
-
-// RescueCancel returns waiting and superseded nodes to the old cluster.
-func (c *Client) RescueCancel(ctx context.Context) (RescueCancelled, error) {
-	var r RescueCancelled
-	return r, c.ask(ctx, http.MethodPost, "/v1/rescue/cancel", struct{}{}, &r)
-}
-
-// awaitPause is the time between two questions of AwaitRescue.
-const awaitPause = 200 * time.Millisecond
-
-// AwaitRescue waits until the node is in service in a cluster that has replaced the identity from.
-// The node does not answer while it restarts.
-func (c *Client) AwaitRescue(ctx context.Context, from string) error {
-	for {
-		n, err := c.Node(ctx)
-		if err == nil && n.Self != nil && n.Self.Lease {
-			if n.Self.Rescue == nil || n.Self.Rescue.History == from {
-				return refuse(state.ErrStale, "the cluster has a quorum again, so the rescue was cancelled")
-			}
-			return nil
-		}
-		select {
-		case <-time.After(awaitPause):
-		case <-ctx.Done():
-			return fmt.Errorf("wait for node %s: %w", c.addr, context.Cause(ctx))
-		}
-	}
 }

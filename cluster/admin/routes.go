@@ -8,6 +8,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -23,6 +24,7 @@ type route struct {
 
 	need     access.Need // in a secure cluster
 	metrics  bool        // state.Access.PublicMetrics opens it to everybody
+	strict   bool        // unknown query parameters are refused; released routes ignore them
 	harmless bool        // it is no GET, but changes nothing that the audit log should have
 
 	// One of these two serves it. What answer returns is sent as JSON.
@@ -32,11 +34,6 @@ type route struct {
 
 // param is a parameter of a request's query.
 type param struct{ name, help string }
-
-// Done is the answer to a request that has nothing else to tell.
-type Done struct {
-	OK bool `json:"ok"`
-}
 
 // Healthy is the answer of /v1/health.
 type Healthy struct {
@@ -118,25 +115,29 @@ func (s *Server) mux() *http.ServeMux {
 		if serve == nil {
 			serve = func(w http.ResponseWriter, r *http.Request) { s.answer(w, r, rt.answer) }
 		}
-		mux.Handle(rt.pattern, s.guard(rt, serve))
+		mux.Handle(rt.pattern, s.guard(rt, func(w http.ResponseWriter, r *http.Request) {
+			if err := rt.checkQuery(r); rt.strict && err != nil {
+				e, status := encodeError(err)
+				writeJSON(w, r, status, e)
+				return
+			}
+			serve(w, r)
+		}))
 		method, path, _ := strings.Cut(rt.pattern, " ")
 		methods[path] = append(methods[path], method)
 	}
 	for path, list := range methods {
 		mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Allow", strings.Join(list, ", "))
-			writeJSON(w, r, http.StatusMethodNotAllowed, &Error{noRoute, fmt.Sprintf("%.100s takes %s, not %.20s", r.URL.Path, strings.Join(list, " or "), r.Method)})
+			writeJSON(w, r, http.StatusMethodNotAllowed, &Error{Code: manage.NoRoute, Text: fmt.Sprintf("%.100s takes %s, not %.20s", r.URL.Path, strings.Join(list, " or "), r.Method)})
 		})
 	}
 	mux.HandleFunc("GET /v1/{$}", s.guard(route{pattern: "GET /v1/", id: "listRoutes", need: access.Client}, s.listRoutes))
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		writeJSON(w, r, http.StatusNotFound, &Error{noRoute, fmt.Sprintf("there is no route %.100s: GET /v1 lists all", r.URL.Path)})
+		writeJSON(w, r, http.StatusNotFound, &Error{Code: manage.NoRoute, Text: fmt.Sprintf("there is no route %.100s: GET /v1 lists all", r.URL.Path)})
 	})
 	return mux
 }
-
-// noRoute is the code of the error for a request that this release does not know.
-const noRoute = "no-route"
 
 func (s *Server) listRoutes(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -51,6 +52,7 @@ func (s *Server) vdiRoutes() []route {
 			summary: "Delete a snapshot, by its tag or number", query: purgeQuery},
 		{pattern: "POST /v1/vdis/{name}/snapshots/{snapshot}/rollback", id: "rollBack", need: access.Operator, answer: s.postRollback, out: VDI{},
 			summary: "Return to a snapshot; later writes go to the trash", query: purgeQuery},
+		operation(s, "POST /v1/vdis/{name}/rename", "renameVDI", access.Operator, "Rename a VDI and its snapshots", (*manage.Manager).RenameVDI),
 		{pattern: "GET /v1/traffic", id: "getTraffic", need: access.Reader, answer: s.getTraffic, out: map[string]traffic.Load{},
 			summary: "Throughput and latency of each busy VDI",
 			query:   []param{{"self", "1: only this node's part"}}},
@@ -146,7 +148,7 @@ func (s *Server) deleteVDI(_ http.ResponseWriter, r *http.Request) (any, error) 
 		return nil, err
 	}
 	_, err = s.change(r.Context(), &state.Command{DeleteVDI: &state.DeleteVDI{Name: r.PathValue("name"), Snap: r.PathValue("snapshot"), Purge: purge}})
-	return Done{true}, err
+	return Done{OK: true}, err
 }
 
 func (s *Server) postResize(w http.ResponseWriter, r *http.Request) (any, error) {
@@ -187,7 +189,7 @@ func (s *Server) postSnapshot(w http.ResponseWriter, r *http.Request) (any, erro
 		case v == nil || v.State == state.Deleted:
 			return nil, refuse(fs.ErrNotExist, "the VDI was deleted meanwhile")
 		case v.State == state.Frozen && v.Tag == req.Tag:
-			return snapshotOf(v), nil
+			return manage.SnapshotOf(v), nil
 		case v.State != state.Closing || v.Closing != begun.Index:
 			return nil, refuse(syscall.EBUSY, "the snapshot was given up, because some groups did not answer: see /v1/status, then try again")
 		}

@@ -241,7 +241,7 @@ func (s *Server) statusOf(m *state.Map, nodes []Node) Status {
 	}
 	st.Join = f.join
 	d := diagnose(f)
-	st.State, st.Text, st.Is, st.Next = d.state(), d.text+st.Moving.words(), d.Condition, d.next
+	st.State, st.Text, st.Is, st.Next = d.State(), d.text+st.Moving.Words(), d.Condition, d.next
 	return st
 }
 
@@ -278,7 +278,7 @@ func (s *Server) getRecovery(http.ResponseWriter, *http.Request) (any, error) {
 	rows := []Recovery{}
 	for _, n := range nodesOf(m) {
 		if p, ok := progress[n.ID]; ok {
-			rows = append(rows, Recovery{n, p})
+			rows = append(rows, Recovery{Node: n, Progress: p})
 		}
 	}
 	return rows, nil
@@ -295,13 +295,13 @@ func (s *Server) getHealth(_ http.ResponseWriter, r *http.Request) (any, error) 
 		d, why = nil, "`sheep cluster info` says why"
 	}
 	if !s.node.Self().Lease {
-		if d != nil && d.state() != "running" {
+		if d != nil && d.State() != "running" {
 			why = d.text
 		}
 		return nil, fmt.Errorf("this node holds no lease: it serves nothing (%s)", why)
 	}
 	if d == nil {
-		return Done{true}, nil
+		return Done{OK: true}, nil
 	}
 	return Healthy{true, d.told()}, nil
 }
@@ -315,11 +315,7 @@ func (s *Server) getCondition(http.ResponseWriter, *http.Request) (any, error) {
 }
 
 func (s *Server) getUsage(_ http.ResponseWriter, r *http.Request) (any, error) {
-	if r.URL.Query().Get("all") == "" {
-		return s.visibleUsage(r.Context(), s.node.Usage()), nil
-	}
-	all, err := s.allUsage(r.Context())
-	return s.visibleUsage(r.Context(), all), err
+	return local{s}.Usage(r.Context(), r.URL.Query().Get("all") != "")
 }
 
 func (s *Server) postPropose(w http.ResponseWriter, r *http.Request) (any, error) {
@@ -400,12 +396,12 @@ func (s *Server) postFormat(w http.ResponseWriter, r *http.Request) (any, error)
 	if err := s.node.Format(ctx, f); err != nil {
 		return nil, err
 	}
-	return Done{true}, nil
+	return Done{OK: true}, nil
 }
 
 func (s *Server) postStop(http.ResponseWriter, *http.Request) (any, error) {
 	s.node.Stop()
-	return Done{true}, nil
+	return Done{OK: true}, nil
 }
 
 func (s *Server) postDiskAdd(w http.ResponseWriter, r *http.Request) (any, error) {
@@ -419,7 +415,7 @@ func (s *Server) postDiskAdd(w http.ResponseWriter, r *http.Request) (any, error
 	if err := s.node.AddDisk(ctx, d.Disk); err != nil {
 		return nil, err
 	}
-	return Done{true}, nil
+	return Done{OK: true}, nil
 }
 
 // doubter is a LocalNode that can tell an empty mount point.
@@ -450,7 +446,7 @@ func (s *Server) postDiskRemove(w http.ResponseWriter, r *http.Request) (any, er
 	if err := s.node.RemoveDisk(d.Disk); err != nil {
 		return nil, err
 	}
-	return Done{true}, nil
+	return Done{OK: true}, nil
 }
 
 // troubles are the disks of a node that a person should look after.
@@ -469,7 +465,7 @@ func troubles(n *Node) (list []DiskTrouble) {
 		default:
 			continue
 		}
-		list = append(list, DiskTrouble{Node: n.addr(), Path: d.Path, State: state, Avail: d.Avail, Size: d.Size, Fault: d.Fault})
+		list = append(list, DiskTrouble{Node: n.Addr(), Path: d.Path, State: state, Avail: d.Avail, Size: d.Size, Fault: d.Fault})
 	}
 	return list
 }

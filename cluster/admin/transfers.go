@@ -1,61 +1,10 @@
 package admin
 
-import (
-	"cmp"
-	"fmt"
-
-	"github.com/sheepdog-go/sheepdog/cluster/state"
-)
-
-// Transfer is a family of disks whose number of copies is changing.
-type Transfer struct {
-	Name    string `json:"name"` // of its oldest disk; "": all are deleted
-	From    int    `json:"from"` // copies
-	To      int    `json:"to"`
-	Groups  int    `json:"groups"`
-	Done    int    `json:"done"`    // groups
-	Waiting int    `json:"waiting"` // groups that cannot go on before more copies are in sync
-}
-
-// Text says it in a line.
-func (t Transfer) Text() string {
-	text := fmt.Sprintf("%s from %d to %d, %d of %d groups are done", cmp.Or(t.Name, "a deleted disk"), t.From, t.To, t.Done, t.Groups)
-	if t.Waiting > 0 {
-		text += fmt.Sprintf(", %d wait for copies that are not in sync", t.Waiting)
-	}
-	return text
-}
-
-// DescribeTransfer says how far a transfer is.
-func DescribeTransfer(m *state.Map, t *state.Transfer) Transfer {
-	d := Transfer{From: m.Pool(t.From).Copies, To: m.Pool(t.To).Copies, Groups: m.Pool(t.To).PGs, Done: t.Freed.Count()}
-	oldest := ^uint64(0)
-	for _, v := range m.VDIs {
-		if v.Root == t.Root && v.State != state.Deleted && v.Disk < oldest {
-			d.Name, oldest = v.Name, v.Disk
-		}
-	}
-	for i := range d.Groups {
-		if !t.Switched.Has(i) && !m.MaySwitch(t, i) {
-			d.Waiting++
-		}
-	}
-	return d
-}
+import "github.com/sheepdog-go/sheepdog/cluster/state"
 
 func transfersOf(m *state.Map) (list []Transfer) {
 	for _, t := range m.Transfers {
 		list = append(list, DescribeTransfer(m, t))
 	}
 	return list
-}
-
-// DefaultCopies is the number of copies that new disks get; 0 before the cluster is formatted.
-func (st *Status) DefaultCopies() (copies int) {
-	for i, p := range st.Pools {
-		if i == 0 || p.Default { // older nodes mark none
-			copies = p.Copies
-		}
-	}
-	return copies
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"net/http"
-	"net/url"
 	"slices"
 	"time"
 
@@ -15,55 +14,6 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
-
-// Security is how far the cluster insists on TLS.
-type Security struct {
-	Step string `json:"step"` // off, accept, prefer or require
-	// Warning says that anybody may do everything, and Next how to change that. Both are absent at
-	// step require, and in an open cluster on loopback.
-	Warning string `json:"warning,omitempty"`
-	Next    string `json:"next,omitempty"`
-
-	// Only /v1/security has these.
-	Authority string         `json:"authority,omitempty"` // its certificate, in PEM
-	Nodes     []NodeSecurity `json:"nodes,omitempty"`
-}
-
-// NodeSecurity is how far a node is with TLS.
-type NodeSecurity struct {
-	Addr  string    `json:"addr"`
-	Key   string    `json:"key,omitempty"`   // SHA-256 of its public key
-	Until time.Time `json:"until,omitzero"`  // when its certificate expires
-	Plain []string  `json:"plain,omitempty"` // hosts that are connected to it without TLS
-	Fault string    `json:"fault,omitempty"` // why it is not ready for the next step
-}
-
-// SecurityRequest takes a cluster to another step.
-type SecurityRequest struct {
-	Step      string               `json:"step"`
-	Authority *trust.AuthorityPair `json:"authority,omitempty"` // accept: take this one over
-	// accept: replace the authority; require: cut plain clients off
-	Force bool `json:"force,omitempty"`
-}
-
-// JoinToken lets nodes join a secure cluster.
-type JoinToken struct {
-	ID    string    `json:"id"`
-	Until time.Time `json:"until"`
-	Uses  int       `json:"uses"`            // left
-	Token string    `json:"token,omitempty"` // only when it is created
-}
-
-// JoinTokenRequest asks for a JoinToken.
-type JoinTokenRequest struct {
-	Seconds int64 `json:"seconds,omitempty"` // of its life; 3600
-	Uses    int   `json:"uses,omitempty"`    // 1
-}
-
-// JoinRequest has a blank node join a secure cluster.
-type JoinRequest struct {
-	Token string `json:"token"`
-}
 
 // JoinTokenLifeMax is the longest life of a join token.
 const JoinTokenLifeMax = 365 * 24 * time.Hour
@@ -193,11 +143,11 @@ func postJoinToken(m *trust.Member, w http.ResponseWriter, r *http.Request) (any
 	if err != nil {
 		return nil, err
 	}
-	return JoinToken{token.ID, until, uses, token.Text()}, nil
+	return JoinToken{ID: token.ID, Until: until, Uses: uses, Token: token.Text()}, nil
 }
 
 func deleteJoinToken(m *trust.Member, _ http.ResponseWriter, r *http.Request) (any, error) {
-	return Done{true}, m.DeleteToken(r.Context(), r.PathValue("id"))
+	return Done{OK: true}, m.DeleteToken(r.Context(), r.PathValue("id"))
 }
 
 func (s *Server) postJoin(w http.ResponseWriter, r *http.Request) (any, error) {
@@ -223,44 +173,10 @@ func (s *Server) postJoin(w http.ResponseWriter, r *http.Request) (any, error) {
 			return nil, refuse(ErrNoAnswer, "this node is admitted but not in service yet, and keeps trying: do the nodes reach each other's ports, gossip's too?")
 		}
 	}
-	return Done{true}, nil
+	return Done{OK: true}, nil
 }
 
 func inService(m *state.Map, uuid string) bool {
 	n := m.NodeByUUID(uuid)
 	return n != nil && n.Up
-}
-
-// Security asks how far the cluster and each node are with TLS.
-func (c *Client) Security(ctx context.Context) (sec Security, err error) {
-	err = c.ask(ctx, http.MethodGet, "/v1/security", nil, &sec)
-	return sec, err
-}
-
-// Secure takes the cluster to another step.
-func (c *Client) Secure(ctx context.Context, q SecurityRequest) (sec Security, err error) {
-	err = c.ask(ctx, http.MethodPost, "/v1/security", q, &sec)
-	return sec, err
-}
-
-// JoinTokens lists the join tokens that still work.
-func (c *Client) JoinTokens(ctx context.Context) (list []JoinToken, err error) {
-	err = c.ask(ctx, http.MethodGet, "/v1/join-tokens", nil, &list)
-	return list, err
-}
-
-// CreateJoinToken makes a join token.
-func (c *Client) CreateJoinToken(ctx context.Context, q JoinTokenRequest) (t JoinToken, err error) {
-	err = c.ask(ctx, http.MethodPost, "/v1/join-tokens", q, &t)
-	return t, err
-}
-
-// DeleteJoinToken ends a join token.
-func (c *Client) DeleteJoinToken(ctx context.Context, id string) error {
-	return c.ask(ctx, http.MethodDelete, "/v1/join-tokens/"+url.PathEscape(id), nil, nil)
-}
-
-// Join returns nil once the node is in service in the cluster that made the token.
-func (c *Client) Join(ctx context.Context, token string) error {
-	return c.ask(ctx, http.MethodPost, "/v1/join", JoinRequest{token}, nil)
 }

@@ -2,28 +2,8 @@ package admin
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
-	"strings"
-	"time"
 )
-
-// Wait says what requests to one disk wait for that have waited for more than 10 s. Primaries know
-// it of the requests that they have, and nodes of those that their NBD clients sent.
-type Wait struct {
-	Node string `json:"node"`           // address of the one who says so
-	Disk string `json:"disk,omitempty"` // the VDI's name
-	// copies, replicas, takeover, handover, snapshot, resync, disk, lease, primary, answer,
-	// service, session, memory, resent
-	For     string   `json:"for"`
-	Nodes   []string `json:"nodes,omitempty"`  // addresses of those who are waited for
-	Detail  string   `json:"detail,omitempty"` // what the node said that is waited for
-	Reads   int      `json:"reads"`
-	Writes  int      `json:"writes"`
-	Flushes int      `json:"flushes"`
-	Groups  []uint32 `json:"groups,omitempty"`
-	Seconds int      `json:"seconds"` // the longest of them
-}
 
 // waitsOf lists what all nodes that answered say, the longest wait first. Where a primary says
 // itself why requests wait, what their clients' nodes say of them is left out.
@@ -34,8 +14,8 @@ func waitsOf(nodes []Node) []Wait {
 			continue
 		}
 		for _, w := range nodes[i].Self.Waits {
-			if !w.atOther() {
-				said[[2]string{nodes[i].addr(), w.Disk}] = true
+			if !atOther(w) {
+				said[[2]string{nodes[i].Addr(), w.Disk}] = true
 			}
 		}
 	}
@@ -45,12 +25,12 @@ func waitsOf(nodes []Node) []Wait {
 			continue
 		}
 		for _, w := range nodes[i].Self.Waits {
-			if w.atOther() && len(w.Nodes) == 1 && said[[2]string{w.Nodes[0], w.Disk}] {
+			if atOther(w) && len(w.Nodes) == 1 && said[[2]string{w.Nodes[0], w.Disk}] {
 				continue
 			}
-			w.Node = nodes[i].addr()
-			if j := slices.IndexFunc(all, w.same); j >= 0 {
-				all[j].add(&w)
+			w.Node = nodes[i].Addr()
+			if j := slices.IndexFunc(all, func(x Wait) bool { return sameWait(&w, x) }); j >= 0 {
+				addWait(&all[j], &w)
 			} else {
 				all = append(all, w)
 			}
@@ -60,13 +40,13 @@ func waitsOf(nodes []Node) []Wait {
 	return all
 }
 
-// same says that two nodes' requests wait for the same thing.
-func (w *Wait) same(x Wait) bool {
+// sameWait says that two nodes' requests wait for the same thing.
+func sameWait(w *Wait, x Wait) bool {
 	own := w.For == "disk" || w.For == "lease" // of that very node
 	return w.Disk == x.Disk && w.For == x.For && w.Detail == x.Detail && slices.Equal(w.Nodes, x.Nodes) && (!own || w.Node == x.Node)
 }
 
-func (w *Wait) add(x *Wait) {
+func addWait(w, x *Wait) {
 	w.Reads, w.Writes, w.Flushes, w.Seconds = w.Reads+x.Reads, w.Writes+x.Writes, w.Flushes+x.Flushes, max(w.Seconds, x.Seconds)
 	w.Groups = slices.Concat(w.Groups, x.Groups)
 	slices.Sort(w.Groups)
@@ -74,77 +54,4 @@ func (w *Wait) add(x *Wait) {
 }
 
 // atOther says that a primary on another node has the requests, or should have.
-func (w *Wait) atOther() bool { return w.For == "answer" || w.For == "service" }
-
-// Text says it in a line.
-func (w *Wait) Text() string {
-	var what []string
-	for _, k := range []struct {
-		n         int
-		one, many string
-	}{{w.Writes, "write", "writes"}, {w.Reads, "read", "reads"}, {w.Flushes, "flush", "flushes"}} {
-		switch {
-		case k.n == 1:
-			what = append(what, "1 "+k.one)
-		case k.n > 1:
-			what = append(what, fmt.Sprintf("%d %s", k.n, k.many))
-		}
-	}
-	s := strings.Join(what, ", ")
-	if s == "" {
-		s = "requests"
-	}
-	if w.Disk != "" {
-		s += " of " + w.Disk
-	}
-	switch len(w.Groups) {
-	case 0:
-	case 1:
-		s += fmt.Sprintf(" (group %d)", w.Groups[0])
-	default:
-		s += fmt.Sprintf(" (%d groups, %d among them)", len(w.Groups), w.Groups[0])
-	}
-	return fmt.Sprintf("%s: waiting for %v, since %s", s, time.Duration(w.Seconds)*time.Second, w.reason())
-}
-
-// reason is the part of Text that says why.
-func (w *Wait) reason() string {
-	who := strings.Join(w.Nodes, ", ")
-	if who == "" {
-		who = "other nodes"
-	}
-	switch w.For {
-	case "copies":
-		return "too few copies are in sync; not in service: " + who
-	case "replicas":
-		return "not every copy has them yet; no answer from " + who
-	case "takeover":
-		return "their new primary is not ready; it has not heard from " + who
-	case "handover":
-		return "their groups are being given to another primary"
-	case "snapshot":
-		return "a snapshot is being taken"
-	case "resync":
-		return "what they change is being copied to another node"
-	case "disk":
-		if len(w.Nodes) == 0 {
-			who = w.Node
-		}
-		return "a disk of " + who + " is busy or hangs"
-	case "lease":
-		return "" + w.Node + " has no lease"
-	case "primary":
-		return "nobody who has all their data is in service: start " + who
-	case "answer":
-		return "there is no answer from " + who
-	case "service":
-		return fmt.Sprintf("%s does not serve them now (%s)", who, w.Detail)
-	case "session":
-		return "the right to write the disk had lapsed and is not given again yet"
-	case "memory":
-		return "too much is kept that is not flushed yet"
-	case "resent":
-		return "writes that a power cut took are sent again first"
-	}
-	return "they wait for: " + w.For
-}
+func atOther(w Wait) bool { return w.For == "answer" || w.For == "service" }

@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 )
 
 // Exit codes, as Sheepdog's scripts know them.
@@ -53,6 +54,8 @@ func exitCode(err error) int {
 		return exitOK
 	case errors.As(err, &c):
 		return c.code
+	case manage.ReasonOf(err) == manage.BadRequest:
+		return exitUsage
 	case errors.As(err, &conn), errors.As(err, &sys):
 		return exitSystem
 	case errors.Is(err, fs.ErrExist):
@@ -74,10 +77,12 @@ func errorLine(err error) string {
 	switch {
 	case errors.As(err, &conn) && errors.Is(err, syscall.ECONNREFUSED):
 		text += "; start a node there with `sheep daemon`, or name another with -a"
-	case errors.Is(err, errUnknown):
+	case errors.Is(err, manage.ErrOutcomeUnknown):
 		return strings.Replace(text, "Failed to ", "No answer to the request to ", 1)
 	case errors.Is(err, context.Canceled):
 		return "interrupted"
+	case advice[manage.ReasonOf(err)] != "":
+		text += ": " + advice[manage.ReasonOf(err)]
 	}
 	return text
 }

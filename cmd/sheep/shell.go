@@ -4,10 +4,8 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"strings"
 	"time"
@@ -159,42 +157,10 @@ func arguments(c *cli.Context, names ...string) error {
 	return nil
 }
 
-// propose gives the cluster a command and turns a refusal into an error. A command is done once,
-// however often it is sent: where an answer got lost it asks again.
+// propose gives the cluster a command and turns a refusal into an error.
 func propose(ctx context.Context, a *admin.Client, cmd *state.Command) (state.Result, error) {
-	sent, until := false, time.Now().Add(unknownWait)
-	for {
-		r, err := a.Propose(ctx, cmd)
-		if err == nil {
-			return r, r.Err()
-		}
-		var conn *admin.ConnError
-		var dial *net.OpError
-		answered := !errors.As(err, &conn) && !errors.Is(err, admin.ErrNoAnswer) && ctx.Err() == nil
-		switch {
-		case answered && sent: // refused this time, which says nothing of the first
-			return r, fmt.Errorf("%w (%w)", errUnknown, err)
-		case answered:
-			return r, err
-		}
-		sent = sent || !errors.As(err, &dial) || dial.Op != "dial"
-		switch {
-		case !sent:
-			return r, err
-		case ctx.Err() != nil || time.Now().After(until):
-			return r, fmt.Errorf("%w (%w)", errUnknown, err)
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(500 * time.Millisecond):
-		}
-	}
+	return a.Do(ctx, *cmd)
 }
-
-// unknownWait is for how long a lost answer is asked for.
-const unknownWait = 10 * time.Second
-
-var errUnknown = errors.New("it may have been done: look before you try again")
 
 // terminal says whether a stream is one.
 func terminal(stream any) bool {

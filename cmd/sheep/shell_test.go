@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -25,7 +26,7 @@ func TestLostAnswerIsNoRefusal(t *testing.T) {
 		}))
 		a := admin.NewClient(strings.TrimPrefix(s.URL, "http://"))
 		_, err := propose(t.Context(), a, &state.Command{ID: "x"})
-		if err == nil || errors.Is(err, errUnknown) != unknown {
+		if err == nil || errors.Is(err, manage.ErrOutcomeUnknown) != unknown {
 			t.Errorf("%d answers lost: %v", lost, err)
 		}
 		a.Close()

@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
@@ -246,11 +247,11 @@ func (s *shell) vdiRename(c *cli.Context) error {
 	if err := arguments(c, "NAME", "NEW"); err != nil {
 		return err
 	}
-	name, fresh := c.Args().Get(0), c.Args().Get(1)
-	if err := newName(fresh); err != nil {
+	r := manage.RenameRequest{Name: c.Args().Get(0), To: c.Args().Get(1)}
+	return s.manage(c, fmt.Sprintf("Failed to rename VDI %s to %s", r.Name, r.To), func(ctx context.Context, m *manage.Client) error {
+		_, err := m.RenameVDI(ctx, r)
 		return err
-	}
-	return s.tell(c, fmt.Sprintf("Failed to rename VDI %s to %s", name, fresh), state.Command{RenameVDI: &state.RenameVDI{Name: name, New: fresh}}, nil)
+	})
 }
 
 func (s *shell) lockList(c *cli.Context) error {

@@ -1,4 +1,4 @@
-package admin
+package manage
 
 import (
 	"cmp"
@@ -67,7 +67,7 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 			*d.Used += usage[v.Vid]
 		}
 		if v.State == state.Frozen {
-			d.Snapshots = append(d.Snapshots, snapshotOf(v))
+			d.Snapshots = append(d.Snapshots, SnapshotOf(v))
 			continue
 		}
 		for _, s := range m.SessionsOf(v.Vid) {
@@ -77,7 +77,8 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 	return list
 }
 
-func snapshotOf(v *state.VDI) Snapshot {
+// SnapshotOf describes a snapshot.
+func SnapshotOf(v *state.VDI) Snapshot {
 	return Snapshot{ID: v.SnapID, Tag: v.Tag, Export: v.Address(), Size: v.Size, Taken: v.Frozen}
 }
 

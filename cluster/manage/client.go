@@ -1,4 +1,4 @@
-package admin
+package manage
 
 import (
 	"bufio"
@@ -21,14 +21,29 @@ import (
 // answerBytesMax bounds every answer but the map, which is read as it comes and may have any size.
 const answerBytesMax = 256 << 20
 
+// lineBytesMax bounds a line of a streamed answer, which may name every group.
+const lineBytesMax = 16 << 20
+
 // mapSilenceMax is for how long a node may send nothing of a map: longer than it waits for a newer
 // one (mapWait).
 const mapSilenceMax = 45 * time.Second
 
-// Client asks one node. Safe for concurrent use.
+// Client is the Go client of a cluster, by way of one node. It is safe for concurrent use.
+//
+// It has every operation of [Manager]. These run in the caller's process, on the routes for the map
+// and for commands: so they work with nodes of every release, and a command whose answer is lost
+// can be repeated without being applied twice.
 type Client struct {
+	*Manager
 	addr string
 	http *http.Client
+}
+
+// Observed returns a client that shares c's connections, and whose operations report to o.
+func (c *Client) Observed(o Observer) *Client {
+	m := *c.Manager
+	m.Observer = o
+	return &Client{Manager: &m, addr: c.addr, http: c.http}
 }
 
 const dialTimeout = 5 * time.Second
@@ -49,7 +64,9 @@ func NewClientOn(n Network, addr string) *Client {
 }
 
 func newClient(addr string, dial func(ctx context.Context, network, addr string) (net.Conn, error)) *Client {
-	return &Client{addr: addr, http: &http.Client{Transport: &http.Transport{DialContext: dial, IdleConnTimeout: 30 * time.Second}}}
+	c := &Client{addr: addr, http: &http.Client{Transport: &http.Transport{DialContext: dial, IdleConnTimeout: 30 * time.Second}}}
+	c.Manager = &Manager{Cluster: c, Reports: c}
+	return c
 }
 
 // Addr is who is asked.
@@ -91,14 +108,14 @@ func (c *Client) do(ctx context.Context, method, path string, body any) (io.Read
 	defer resp.Body.Close()
 	e := new(Error)
 	b, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
-	if json.Unmarshal(b, e) != nil || e.Text == "" || e.Code == noRoute {
+	if json.Unmarshal(b, e) != nil || e.Text == "" || e.Code == NoRoute {
 		return nil, &ConnError{c.addr, fmt.Errorf("it answers %s to %s %s: no sheep daemon of this version", resp.Status, method, path)}
 	}
 	return nil, e
 }
 
-// get asks for path and decodes the answer into v.
-func (c *Client) ask(ctx context.Context, method, path string, body, v any) error {
+// Call sends a request to any route, and decodes the answer into v. body and v may be nil.
+func (c *Client) Call(ctx context.Context, method, path string, body, v any) error {
 	r, err := c.do(ctx, method, path, body)
 	if err != nil {
 		return err
@@ -120,7 +137,7 @@ func (c *Client) ask(ctx context.Context, method, path string, body, v any) erro
 // Condition asks how the cluster is, as that node sees it by itself. It answers at once.
 func (c *Client) Condition(ctx context.Context) (Told, error) {
 	var t Told
-	return t, c.ask(ctx, http.MethodGet, "/v1/condition", nil, &t)
+	return t, c.Call(ctx, http.MethodGet, "/v1/condition", nil, &t)
 }
 
 // Map fetches the newest agreed map. A node that cannot know it refuses.
@@ -184,32 +201,32 @@ func (r *mapBody) Read(b []byte) (int, error) {
 // taken; a refusal is in the result.
 func (c *Client) Propose(ctx context.Context, cmd *state.Command) (state.Result, error) {
 	var r state.Result
-	err := c.ask(ctx, http.MethodPost, "/v1/propose", cmd, &r)
+	err := c.Call(ctx, http.MethodPost, "/v1/propose", cmd, &r)
 	return r, err
 }
 
 // Status asks how the cluster is.
 func (c *Client) Status(ctx context.Context) (Status, error) {
 	var s Status
-	return s, c.ask(ctx, http.MethodGet, "/v1/status", nil, &s)
+	return s, c.Call(ctx, http.MethodGet, "/v1/status", nil, &s)
 }
 
 // Node asks the node for itself.
 func (c *Client) Node(ctx context.Context) (Node, error) {
 	var n Node
-	return n, c.ask(ctx, http.MethodGet, "/v1/node", nil, &n)
+	return n, c.Call(ctx, http.MethodGet, "/v1/node", nil, &n)
 }
 
 // Nodes asks for all nodes.
 func (c *Client) Nodes(ctx context.Context) ([]Node, error) {
 	var n []Node
-	return n, c.ask(ctx, http.MethodGet, "/v1/nodes", nil, &n)
+	return n, c.Call(ctx, http.MethodGet, "/v1/nodes", nil, &n)
 }
 
 // Recovery asks which nodes are being brought up to date.
 func (c *Client) Recovery(ctx context.Context) ([]Recovery, error) {
 	var r []Recovery
-	return r, c.ask(ctx, http.MethodGet, "/v1/recovery", nil, &r)
+	return r, c.Call(ctx, http.MethodGet, "/v1/recovery", nil, &r)
 }
 
 // Usage asks what VDIs hold on the groups that the node is primary of, or on all.
@@ -219,40 +236,40 @@ func (c *Client) Usage(ctx context.Context, all bool) (Usage, error) {
 		path += "?" + url.Values{"all": {"1"}}.Encode()
 	}
 	var u Usage
-	return u, c.ask(ctx, http.MethodGet, path, nil, &u)
+	return u, c.Call(ctx, http.MethodGet, path, nil, &u)
 }
 
 // Format makes a cluster.
 func (c *Client) Format(ctx context.Context, r FormatRequest) error {
-	return c.ask(ctx, http.MethodPost, "/v1/format", r, nil)
+	return c.Call(ctx, http.MethodPost, "/v1/format", r, nil)
 }
 
 // Upgrade raises the cluster's level to the newest that all its nodes and clients can do.
 func (c *Client) Upgrade(ctx context.Context) (Levels, error) {
 	var l Levels
-	return l, c.ask(ctx, http.MethodPost, "/v1/upgrade", struct{}{}, &l)
+	return l, c.Call(ctx, http.MethodPost, "/v1/upgrade", struct{}{}, &l)
 }
 
 // Shutdown stops all nodes.
 func (c *Client) Shutdown(ctx context.Context) error {
-	return c.ask(ctx, http.MethodPost, "/v1/shutdown", struct{}{}, nil)
+	return c.Call(ctx, http.MethodPost, "/v1/shutdown", struct{}{}, nil)
 }
 
 // Stop stops the node asked.
 func (c *Client) Stop(ctx context.Context) error {
-	return c.ask(ctx, http.MethodPost, "/v1/stop", struct{}{}, nil)
+	return c.Call(ctx, http.MethodPost, "/v1/stop", struct{}{}, nil)
 }
 
 // AddDisk gives the node asked another disk, a directory of its machine.
 func (c *Client) AddDisk(ctx context.Context, dir string) error {
-	return c.ask(ctx, http.MethodPost, "/v1/disk/add", DiskRequest{dir}, nil)
+	return c.Call(ctx, http.MethodPost, "/v1/disk/add", DiskRequest{dir}, nil)
 }
 
 // DiskDoubt says why a directory of the node's machine may not be the disk that is meant; "":
 // nothing speaks against it, or the node is too old to tell.
 func (c *Client) DiskDoubt(ctx context.Context, dir string) string {
 	var d DiskDoubt
-	if err := c.ask(ctx, http.MethodPost, "/v1/disk/doubt", DiskRequest{dir}, &d); err != nil {
+	if err := c.Call(ctx, http.MethodPost, "/v1/disk/doubt", DiskRequest{dir}, &d); err != nil {
 		return ""
 	}
 	return d.Doubt
@@ -261,22 +278,24 @@ func (c *Client) DiskDoubt(ctx context.Context, dir string) string {
 // RemoveDisk has the node asked move everything off a disk and let it go; Node shows how far that
 // is.
 func (c *Client) RemoveDisk(ctx context.Context, disk string) error {
-	return c.ask(ctx, http.MethodPost, "/v1/disk/remove", DiskRequest{disk}, nil)
+	return c.Call(ctx, http.MethodPost, "/v1/disk/remove", DiskRequest{disk}, nil)
 }
 
 // Check has all replicas compared, or those of the node's own primaries, of all groups or of those
 // in only; event is called for each line.
 func (c *Client) Check(ctx context.Context, self bool, only []uint32, event func(CheckEvent)) error {
-	return c.check(ctx, self, &CheckRequest{Groups: only}, event)
+	return c.CheckScope(ctx, self, &CheckRequest{Groups: only}, event)
 }
 
 // CheckFamily has all replicas of one disk's objects compared, which its snapshots and clones
 // share; root is their root vid.
 func (c *Client) CheckFamily(ctx context.Context, root uint32, event func(CheckEvent)) error {
-	return c.check(ctx, false, &CheckRequest{Root: root}, event)
+	return c.CheckScope(ctx, false, &CheckRequest{Root: root}, event)
 }
 
-func (c *Client) check(ctx context.Context, self bool, q *CheckRequest, event func(CheckEvent)) error {
+// CheckScope is Check and CheckFamily in one. With self, only the groups that the node is primary
+// of are checked.
+func (c *Client) CheckScope(ctx context.Context, self bool, q *CheckRequest, event func(CheckEvent)) error {
 	path := "/v1/check"
 	if self {
 		path += "?self=1"
@@ -287,7 +306,7 @@ func (c *Client) check(ctx context.Context, self bool, q *CheckRequest, event fu
 	}
 	defer r.Close()
 	lines := bufio.NewScanner(r)
-	lines.Buffer(nil, bodyBytesMax)
+	lines.Buffer(nil, lineBytesMax)
 	ended := false
 	for lines.Scan() {
 		var e CheckEvent

@@ -1,6 +1,8 @@
-package admin
+package manage
 
 import (
+	"net"
+	"strconv"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -266,4 +268,12 @@ type CheckEvent struct {
 
 	Error string `json:"error,omitempty"` // the check itself could not go on there
 	End   bool   `json:"end,omitempty"`   // the last line, or this node's last in the whole
+}
+
+// Addr is the node's host:port.
+func (n *Node) Addr() string { return net.JoinHostPort(n.Host, strconv.Itoa(n.Port)) }
+
+// Done is the answer to a request that has nothing else to tell.
+type Done struct {
+	OK bool `json:"ok"`
 }

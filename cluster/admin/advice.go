@@ -1,0 +1,30 @@
+package admin
+
+import (
+	"errors"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+)
+
+// advice says what an HTTP caller can do about an error.
+var advice = map[manage.Reason]string{
+	manage.NeedsUpgrade: "POST /v1/upgrade raises the level",
+
+	// VDIs
+
+	// The cluster and its nodes
+}
+
+// encodeError returns err as it is sent, and its HTTP status.
+func encodeError(err error) (*Error, int) {
+	e, status := manage.Encode(err)
+	if e.Advice = advice[e.Reason]; errors.Is(err, manage.ErrUnconfirmed) {
+		e.Advice = "nothing was changed; repeat the request with ?force=1 to continue"
+	}
+	return e, status
+}
+
+// refuse makes an error of a standard kind, without the kind's own text.
+func refuse(kind error, format string, args ...any) error {
+	return manage.Refuse(kind, "", format, args...)
+}

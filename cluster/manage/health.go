@@ -1,0 +1,166 @@
+package manage
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// Health counts groups by how well they are.
+type Health struct {
+	Groups   int `json:"groups"`
+	Full     int `json:"full"`     // all copies in sync, where they shall be
+	Moving   int `json:"moving"`   // all copies in sync, but not yet where they shall be
+	Degraded int `json:"degraded"` // fewer copies in sync than asked for; reads and writes go on
+	Stalled  int `json:"stalled"`  // fewer than min-copies: writes wait, reads go on
+	Waiting  int `json:"waiting"`  // no primary: reads and writes wait
+	// the disks of all who answer have failed under them: reads and writes wait
+	Lost   int `json:"lost"`
+	Copies int `json:"copies"` // the largest number of copies asked for: for the words
+}
+
+// HealthOf counts the groups of m.
+func HealthOf(m *state.Map) Health {
+	pools := make(map[uint16]*state.Pool, len(m.Pools))
+	h := Health{Groups: len(m.Groups)}
+	for _, p := range m.Pools {
+		pools[p.ID] = p
+		h.Copies = max(h.Copies, p.Copies)
+	}
+	for _, g := range m.Groups {
+		p := pools[uint16(g.ID>>16)]
+		copies := 0 // of nodes in service: a set that may not get smaller names the others too
+		for _, b := range g.InSync {
+			if m.InService(b) {
+				copies++
+			}
+		}
+		switch {
+		case g.Lost():
+			h.Lost++
+		case g.Primary.Node == state.NoNode:
+			h.Waiting++
+		case p != nil && copies < p.MinCopies:
+			h.Stalled++
+		case p != nil && copies < p.Copies:
+			h.Degraded++
+		case !inPlace(g):
+			h.Moving++
+		default:
+			h.Full++
+		}
+	}
+	return h
+}
+
+func inPlace(g *state.Group) bool {
+	if len(g.InSync) != len(g.Target) {
+		return false
+	}
+	for _, m := range g.InSync {
+		if !slices.Contains(g.Target, m.Node) {
+			return false
+		}
+	}
+	return true
+}
+
+// Recovery is one node in service that is being brought up to date.
+type Recovery struct {
+	Node     Node     `json:"node"`
+	Progress Progress `json:"progress"`
+}
+
+// Progress says how far it is, in groups.
+type Progress struct {
+	Nodes   int    `json:"nodes"`   // in service, and not in sync for all they shall hold
+	Left    int    `json:"left"`    // groups that a node still lacks
+	Total   int    `json:"total"`   // groups that these nodes shall hold
+	PerSec  uint64 `json:"perSec"`  // bytes copied per second at present
+	Seconds int    `json:"seconds"` // left, if it goes on like that; -1: not known
+}
+
+// Percent is how much is done.
+func (p Progress) Percent() float64 {
+	if p.Total == 0 {
+		return 0
+	}
+	return 100 * float64(p.Total-p.Left) / float64(p.Total)
+}
+
+// Words is the clause that follows the status line; "" if no node resyncs.
+func (p Progress) Words() string {
+	if p.Nodes == 0 {
+		return ""
+	}
+	what := "1 node is being brought up to date"
+	if p.Nodes > 1 {
+		what = fmt.Sprintf("%d nodes are being brought up to date", p.Nodes)
+	}
+	s := fmt.Sprintf("; %s: %.1f%% done", what, p.Percent())
+	if p.PerSec > 0 {
+		s += fmt.Sprintf(", %.1f MB/s", float64(p.PerSec)/(1<<20))
+	}
+	if p.Seconds >= 0 {
+		s += fmt.Sprintf(", about %v left", time.Duration(p.Seconds)*time.Second)
+	}
+	return s
+}
+
+// Deleted is what takes room though it was deleted.
+type Deleted struct {
+	Waiting int `json:"waiting"` // disks and snapshots whose data is being freed
+	// what they hold, one copy of it; some of it may move to snapshots and clones that need it
+	Bytes uint64      `json:"bytes"`
+	Read  []ReadStill `json:"read,omitempty"`
+}
+
+// ReadStill is a deleted disk or snapshot that stays until its readers have gone.
+type ReadStill struct {
+	Name    string   `json:"name"` // as it was opened: NAME or NAME:SNAPSHOT
+	Vid     string   `json:"vid"`
+	Readers []string `json:"readers"`
+}
+
+// OwnersOf names the clients that have sessions, each once.
+func OwnersOf(sessions []*state.Session) (list []string) {
+	known := map[string]bool{}
+	for _, s := range sessions {
+		if !known[s.Client] {
+			known[s.Client] = true
+			list = append(list, s.Owner)
+		}
+	}
+	return list
+}
+
+// MinCopiesWarning returns a warning if a pool's min-copies is below its default, and "" otherwise.
+func (st *Status) MinCopiesWarning() string {
+	for _, p := range st.Pools {
+		if p.MinCopies < state.DefaultMinCopies(p.Copies) {
+			return "with min-copies 1, a write may be stored on one node only, and is lost if that node's drive fails. " +
+				"`sheep cluster set min-copies default` restores the safe value."
+		}
+	}
+	return ""
+}
+
+// Text says it in a line, with what to do.
+func (r *NoRoom) Text() string {
+	what := "the cluster's log"
+	if r.For == "record" {
+		what = "the node's own record"
+	}
+	if r.Seconds == 0 {
+		return fmt.Sprintf("%s: no room in %s for %s, which lives on its reserve: free space there", r.Node, r.Path, what)
+	}
+	return fmt.Sprintf("%s: no room in %s for %s, for %v: it takes no part until there is; free space there", r.Node, r.Path, what, time.Duration(r.Seconds)*time.Second)
+}
+
+// JoinTarget is an address from a node's --join.
+type JoinTarget struct {
+	Addr  string `json:"addr"`            // as it was typed
+	Fault string `json:"fault,omitempty"` // why no node was reached there; absent: one was
+}

@@ -1,0 +1,58 @@
+package manage
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// Levels says what the cluster's programs may say to each other, and what they could.
+type Levels struct {
+	Now    int      `json:"now"`              // the cluster's level
+	Can    int      `json:"can"`              // the highest that all nodes and clients can do
+	Newest int      `json:"newest"`           // the highest that the node asked can do
+	Behind []Behind `json:"behind,omitempty"` // who cannot do Newest
+}
+
+// Behind is a program that keeps the cluster from a higher level.
+type Behind struct {
+	Node    *state.NodeID `json:"node,omitempty"` // absent: a client
+	Addr    string        `json:"addr"`           // host:port
+	Program string        `json:"program"`
+	Level   int           `json:"level"` // that it can do; 0: nobody knows
+}
+
+func (b Behind) String() string {
+	if b.Node == nil {
+		return fmt.Sprintf("client %s (%s)", b.Addr, b.Program)
+	}
+	return fmt.Sprintf("node %s (%s)", b.Addr, b.Program)
+}
+
+// Words is the line that `cluster info` has for it; "" when there is nothing to say.
+func (l *Levels) Words() string {
+	switch {
+	case l.Can > l.Now:
+		return fmt.Sprintf("%d; all nodes and clients can do %d: `sheep cluster upgrade` raises it, and ends the way back to older programs", l.Now, l.Can)
+	case l.Now < l.Newest:
+		return fmt.Sprintf("%d; level %d waits for %s", l.Now, l.Newest, BehindNames(l.Behind))
+	}
+	return ""
+}
+
+// behindMost bounds how many programs one line names.
+const behindMost = 8
+
+// BehindNames lists programs in one line.
+func BehindNames(list []Behind) string {
+	var words []string
+	for i, b := range list {
+		if i == behindMost {
+			words = append(words, fmt.Sprintf("%d more", len(list)-i))
+			break
+		}
+		words = append(words, b.String())
+	}
+	return strings.Join(words, ", ")
+}

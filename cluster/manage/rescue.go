@@ -1,0 +1,78 @@
+package manage
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/rescue"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// RescueRequest confirms a preview.
+type RescueRequest struct {
+	Survivors []state.NodeID `json:"survivors" required:"true" description:"as the preview lists them"`
+}
+
+// RescueCancelled lists the nodes that went back to the old cluster.
+type RescueCancelled struct {
+	Nodes []string `json:"nodes"`
+}
+
+// RescueStatus says what a node knows of rescues.
+type RescueStatus struct {
+	// History is the cluster's full identity, which each rescue changes. Status.Cluster stays.
+	History string    `json:"history"`
+	Count   int       `json:"count"`
+	Last    time.Time `json:"last,omitzero"`
+	rescue.Pending
+}
+
+// RescuePreview asks what a rescue would do. The node refuses while the cluster has a quorum.
+func (c *Client) RescuePreview(ctx context.Context) (rescue.Preview, error) {
+	var p rescue.Preview
+	return p, c.Call(ctx, http.MethodGet, "/v1/rescue", nil, &p)
+}
+
+// Rescue begins the rescue that a preview describes. AwaitRescue waits for its end.
+func (c *Client) Rescue(ctx context.Context, p rescue.Preview) error {
+	var q RescueRequest
+	for _, n := range p.Survivors {
+		q.Survivors = append(q.Survivors, n.ID)
+	}
+	return c.Call(ctx, http.MethodPost, "/v1/rescue", q, nil)
+}
+
+// RescueJoin has a superseded node join the rescued cluster. AwaitRescue waits until it has.
+func (c *Client) RescueJoin(ctx context.Context) error {
+	return c.Call(ctx, http.MethodPost, "/v1/rescue/join", struct{}{}, nil)
+}
+
+// RescueCancel returns waiting and superseded nodes to the old cluster.
+func (c *Client) RescueCancel(ctx context.Context) (RescueCancelled, error) {
+	var r RescueCancelled
+	return r, c.Call(ctx, http.MethodPost, "/v1/rescue/cancel", struct{}{}, &r)
+}
+
+// awaitPause is the time between two questions of AwaitRescue.
+const awaitPause = 200 * time.Millisecond
+
+// AwaitRescue waits until the node is in service in a cluster that has replaced the identity from.
+// The node does not answer while it restarts.
+func (c *Client) AwaitRescue(ctx context.Context, from string) error {
+	for {
+		n, err := c.Node(ctx)
+		if err == nil && n.Self != nil && n.Self.Lease {
+			if n.Self.Rescue == nil || n.Self.Rescue.History == from {
+				return Refuse(state.ErrStale, "", "the cluster has a quorum again, so the rescue was cancelled")
+			}
+			return nil
+		}
+		select {
+		case <-time.After(awaitPause):
+		case <-ctx.Done():
+			return fmt.Errorf("wait for node %s: %w", c.addr, context.Cause(ctx))
+		}
+	}
+}

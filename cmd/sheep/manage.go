@@ -1,0 +1,59 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
+)
+
+// manage runs operations on the cluster that the flags name. Their questions, warnings and progress
+// go to the terminal. what, such as "Failed to rename VDI a", precedes an error; it may be "".
+func (s *shell) manage(c *cli.Context, what string, f func(ctx context.Context, m *manage.Client) error) error {
+	addr, err := address(c)
+	if err != nil {
+		return err
+	}
+	client := nodes.Admin(addr)
+	defer client.Close()
+	quiet := sync.OnceFunc(s.sayWhatFor(c.Context, client))
+	defer quiet()
+	var bar *progress
+	endBar := func() {
+		if bar != nil {
+			bar.end()
+			bar = nil
+		}
+	}
+	defer endBar()
+	err = f(c.Context, client.Observed(manage.Observer{
+		Confirm: func(n manage.Notice) error {
+			quiet()
+			endBar()
+			return s.confirm(c, advised(n))
+		},
+		Warn: func(n manage.Notice) {
+			quiet()
+			endBar()
+			fmt.Fprintln(s.err, advised(n))
+		},
+		Progress: func(p manage.Step) {
+			if bar == nil || bar.what != p.What {
+				quiet()
+				endBar()
+				bar = s.newProgress(p.What, p.Bytes)
+				bar.silent = p.Bytes && !terminal(s.err) // in a script, stderr is for errors
+			}
+			bar.set(p.Done, p.Total)
+		},
+	}))
+	if _, own := errors.AsType[*coded](err); err == nil || own || what == "" {
+		return err
+	}
+	return fmt.Errorf("%s: %w", what, err)
+}
