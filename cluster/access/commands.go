@@ -1,9 +1,11 @@
 package access
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,51 +13,26 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// Commands says who may propose each order of a state.Command, by the order's name in JSON. For a
-// client, grantsAllow decides further.
-var Commands = map[string]Need{
-	"openSess": Client, "openRead": Client, "closeSess": Client, "replayed": Client, "closeVDI": Client,
-	"handoverVDI": Client, "endHandover": Client, "unlock": Client, "setVDI": Client,
-
-	"createVDI": Operator, "deleteVDI": Operator, "cloneVDI": Operator, "rollback": Operator, "resizeVDI": Operator,
-	"restoreVDI": Operator, "renameVDI": Operator, "alterCopy": Operator, "defaultCopies": Operator, "addPool": Operator,
-	"changeKey": Operator, "set": Operator, "setGrants": Operator, "nodeOut": Operator,
-	"undelete": Operator, "purgeTrash": Operator,
-
-	"force": Administrator, "setUser": Administrator, "setPublic": Administrator,
-
-	"format": Node, "register": Node, "ended": Node, "inService": Node, "resume": Node, "sync": Node, "recovered": Node,
-	"disks": Node, "shutdown": Node, "freezeVDI": Node, "abortClose": Node, "collected": Node, "transferred": Node,
-	"raise": Node, "trust": Node, "ageTrash": Node,
-}
-
 // commandIDBytesMax bounds a client's command id, which the map keeps for a while.
 const commandIDBytesMax = 128
 
-// order finds the one order of a command. If there are none or several, the name is "command".
-func order(cmd *state.Command) (name string, value reflect.Value) {
-	found := 0
-	for f, v := range reflect.ValueOf(cmd).Elem().Fields() {
-		if v.Kind() == reflect.Pointer && !v.IsNil() {
-			name, _, _ = strings.Cut(f.Tag.Get("json"), ",")
-			value = v.Elem()
-			found++
-		}
+// needOf is the least that the proposer of a kind of command must be. For a client, grantsAllow
+// decides further.
+func needOf(kind state.CommandKind) Need {
+	if i := slices.Index(state.UserRoles, kind.Role); i >= 0 {
+		return Client + Need(i)
 	}
-	if found != 1 {
-		return "command", reflect.ValueOf(struct{}{})
-	}
-	return name, value
+	return Node
 }
 
 // Command says why a caller may not propose a command. For a user below an operator it sets the
 // command's time, by which the map forgets the outcomes of other commands.
 func (g *Gate) Command(m *state.Map, c *Caller, cmd *state.Command) error {
-	name, _ := order(cmd)
-	need := Commands[name]
+	kind, _ := cmd.Kind()
+	need := needOf(kind)
 	switch {
 	case cmd.OpenSess != nil && cmd.OpenSess.Holder.Node != state.NoNode,
-		cmd.OpenRead != nil && cmd.OpenRead.Holder.Node != state.NoNode, need == 0:
+		cmd.OpenRead != nil && cmd.OpenRead.Holder.Node != state.NoNode:
 		need = Node
 	case cmd.NodeOut != nil && cmd.NodeOut.Remove:
 		need = Administrator
@@ -128,16 +105,11 @@ func ownsSession(m *state.Map, u *state.User, id uint64) error {
 	return nil
 }
 
-// actions are the audit log's words for orders whose names would mislead.
-var actions = map[string]string{"openSess": "openWrite", "closeVDI": "snapshot"}
-
 // Describe is a command's entry for the audit log. It has no Kind if only its refusal matters.
 func Describe(cmd *state.Command) audit.Entry {
-	name, v := order(cmd)
-	e := audit.Entry{Kind: audit.Change, Action: name}
-	if word, ok := actions[name]; ok {
-		e.Action = word
-	}
+	kind, args := cmd.Kind()
+	v := reflect.ValueOf(args).Elem()
+	e := audit.Entry{Kind: audit.Change, Action: cmp.Or(kind.AuditAction, kind.Name)}
 	text := func(field string) string {
 		if f := v.FieldByName(field); f.Kind() == reflect.String && cmd.SetUser == nil {
 			return f.String()
@@ -153,7 +125,7 @@ func Describe(cmd *state.Command) audit.Entry {
 	switch {
 	case cmd.OpenSess != nil, cmd.OpenRead != nil:
 		e.Kind, e.Detail = audit.Opened, text("Owner")
-	case cmd.CloseSess != nil, cmd.Replayed != nil:
+	case kind.Routine:
 		e.Kind = ""
 	case cmd.CloseVDI != nil:
 		e.VDIs = append(e.VDIs, cmd.CloseVDI.Also...)

@@ -91,7 +91,13 @@ func TestEveryOrderAndKindHasARight(t *testing.T) {
 	}
 	for f := range reflect.TypeFor[state.Command]().Fields() {
 		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); f.Type.Kind() == reflect.Pointer {
-			check("Commands", name, Commands[name])
+			var cmd state.Command
+			reflect.ValueOf(&cmd).Elem().FieldByIndex(f.Index).Set(reflect.New(f.Type.Elem()))
+			if kind, _ := cmd.Kind(); kind.Name != name {
+				t.Errorf("state.commandTable needs exactly one row for %s", name)
+			} else {
+				check("state.commandTable", name, needOf(kind))
+			}
 		}
 	}
 	for k := range wire.KindAnswer {

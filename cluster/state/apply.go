@@ -57,133 +57,14 @@ type edit struct {
 }
 
 func (e *edit) run(c *Command) *Error {
-	if c.count() != 1 {
-		return refuse(Invalid, "a command holds exactly one order, this one %d", c.count())
+	r, args, count := c.lookup()
+	if count != 1 {
+		return refuse(Invalid, "a command holds exactly one order, this one %d", count)
 	}
-	switch {
-	case c.Format != nil:
-		return e.format(c.Format)
-	case c.Register != nil:
-		return e.register(c.Register)
-	case c.Ended != nil:
-		return e.ended(c.Ended)
-	case c.InService != nil:
-		return e.inService(c.InService)
-	case c.NodeOut != nil:
-		return e.nodeOut(c.NodeOut)
-	case c.Disks != nil:
-		return e.setDisks(c.Disks)
-	case c.Set != nil:
-		return e.set(c.Set)
-	case c.Shutdown != nil:
-		return e.shutdown(c.Shutdown)
-	}
-	if !e.m.Formatted() {
+	if !r.beforeFormat && !e.m.Formatted() {
 		return refuse(Unformatted, textUnformatted)
 	}
-	switch {
-	case c.Resume != nil:
-		return e.resume(c.Resume)
-	case c.Sync != nil:
-		return e.syncChange(c.Sync)
-	case c.Recovered != nil:
-		return e.recovered(c.Recovered)
-	case c.Force != nil:
-		return e.force(c.Force)
-	case c.Trust != nil:
-		return e.changeTrust(c.Trust)
-	case c.Raise != nil:
-		return e.raise(c.Raise)
-	case c.SetUser != nil:
-		return e.setUser(c.SetUser)
-	case c.SetGrants != nil:
-		return e.setGrants(c.SetGrants)
-	case c.SetPublic != nil:
-		e.m.Access.PublicMetrics = c.SetPublic.Metrics
-		return nil
-	case c.AddPool != nil:
-		return e.addPool(c.AddPool)
-	case c.DefaultCopies != nil:
-		return e.defaultCopies(c.DefaultCopies)
-	}
-	return e.runOnVDI(c)
-}
-
-// runOnVDI is run for the commands that concern disks and their sessions.
-func (e *edit) runOnVDI(c *Command) *Error {
-	switch {
-	case c.AlterCopy != nil:
-		return e.alterCopy(c.AlterCopy)
-	case c.Transferred != nil:
-		return e.transferred(c.Transferred)
-	case c.CreateVDI != nil:
-		return e.createVDI(c.CreateVDI)
-	case c.DeleteVDI != nil:
-		return e.deleteVDI(c.DeleteVDI)
-	case c.Undelete != nil:
-		return e.undelete(c.Undelete)
-	case c.PurgeTrash != nil:
-		return e.purgeTrash(c.PurgeTrash)
-	case c.AgeTrash != nil:
-		return e.ageTrash(c.AgeTrash)
-	case c.CloseVDI != nil:
-		return e.closeVDI(c.CloseVDI)
-	case c.FreezeVDI != nil:
-		return e.freezeVDI(c.FreezeVDI)
-	case c.AbortClose != nil:
-		return e.abortClose(c.AbortClose)
-	case c.CloneVDI != nil:
-		return e.cloneVDI(c.CloneVDI)
-	case c.Rollback != nil:
-		return e.rollback(c.Rollback)
-	case c.ResizeVDI != nil:
-		return e.resizeVDI(c.ResizeVDI)
-	case c.RestoreVDI != nil:
-		return e.restoreVDI(c.RestoreVDI)
-	case c.RenameVDI != nil:
-		return e.renameVDI(c.RenameVDI)
-	case c.ChangeKey != nil:
-		return e.changeKey(c.ChangeKey)
-	case c.SetVDI != nil:
-		return e.setVDI(c.SetVDI)
-	case c.Collected != nil:
-		return e.collected(c.Collected)
-	case c.OpenSess != nil:
-		return e.openSess(c.OpenSess)
-	case c.OpenRead != nil:
-		return e.openRead(c.OpenRead)
-	case c.CloseSess != nil:
-		return e.closeSess(c.CloseSess)
-	case c.Replayed != nil:
-		return e.replayed(c.Replayed)
-	case c.Unlock != nil:
-		return e.unlock(c.Unlock)
-	case c.HandoverVDI != nil:
-		return e.handoverVDI(c.HandoverVDI)
-	case c.EndHandover != nil:
-		return e.giveUpHandover(c.EndHandover)
-	}
-	panic("a command that Command.count knows and edit.run does not")
-}
-
-// count says how many orders a command holds.
-func (c *Command) count() int {
-	n := 0
-	for _, set := range [...]bool{
-		c.Format != nil, c.Register != nil, c.Ended != nil, c.InService != nil, c.Resume != nil, c.Sync != nil,
-		c.Recovered != nil, c.NodeOut != nil, c.Disks != nil, c.Set != nil, c.Shutdown != nil, c.AddPool != nil, c.CreateVDI != nil,
-		c.DeleteVDI != nil, c.CloseVDI != nil, c.FreezeVDI != nil, c.AbortClose != nil, c.CloneVDI != nil, c.Rollback != nil,
-		c.ResizeVDI != nil, c.RestoreVDI != nil, c.RenameVDI != nil, c.SetVDI != nil, c.Collected != nil, c.OpenSess != nil, c.OpenRead != nil, c.CloseSess != nil, c.Replayed != nil, c.Unlock != nil, c.Force != nil, c.Raise != nil,
-		c.ChangeKey != nil, c.AlterCopy != nil, c.DefaultCopies != nil, c.Transferred != nil, c.Trust != nil,
-		c.SetUser != nil, c.SetGrants != nil, c.SetPublic != nil,
-		c.Undelete != nil, c.PurgeTrash != nil, c.AgeTrash != nil,
-		c.HandoverVDI != nil, c.EndHandover != nil,
-	} {
-		if set {
-			n++
-		}
-	}
-	return n
+	return r.apply(e, args)
 }
 
 // seal does what follows from every change alike: terms (R2), the epoch, a new level's defaults.

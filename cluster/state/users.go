@@ -34,6 +34,11 @@ type SetGrants struct {
 // SetPublic says what needs no credentials.
 type SetPublic struct{ Metrics bool }
 
+func (e *edit) setPublic(c *SetPublic) *Error {
+	e.m.Access.PublicMetrics = c.Metrics
+	return nil
+}
+
 var (
 	userName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$`)
 	tokenKey = regexp.MustCompile(`^[0-9a-f]{64}$`)

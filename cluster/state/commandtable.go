@@ -1,0 +1,182 @@
+package state
+
+import (
+	"reflect"
+	"strings"
+	"time"
+)
+
+// Command is one raft entry. Exactly one of the pointers is set. It has all that Apply needs: the
+// time, the proposer's random choices, and what the leader knew of leases (R6).
+//
+// A field that the first release does not know has a `level` tag: the cluster's level from which on
+// it may be set.
+type Command struct {
+	ID   string    `json:"id"`   // unique: a repeated command gets its first outcome
+	Time time.Time `json:"time"` // the proposer's wall clock, for people and for join tokens
+
+	// Proposer is the highest level that the proposer's program can do; 0: that of this program. It
+	// goes as far as the leader, in the header of KindPropose.
+	Proposer int `json:"-"`
+
+	Format     *Format     `json:"format,omitempty"`
+	Register   *Register   `json:"register,omitempty"`
+	Ended      *Ended      `json:"ended,omitempty"`
+	InService  *InService  `json:"inService,omitempty"`
+	Resume     *Resume     `json:"resume,omitempty"`
+	Sync       *SyncChange `json:"sync,omitempty"`
+	Recovered  *Recovered  `json:"recovered,omitempty"`
+	NodeOut    *NodeOut    `json:"nodeOut,omitempty"`
+	Disks      *Disks      `json:"disks,omitempty"`
+	Set        *Set        `json:"set,omitempty"`
+	Shutdown   *Shutdown   `json:"shutdown,omitempty"`
+	AddPool    *AddPool    `json:"addPool,omitempty"`
+	CreateVDI  *CreateVDI  `json:"createVDI,omitempty"`
+	DeleteVDI  *DeleteVDI  `json:"deleteVDI,omitempty"`
+	CloseVDI   *CloseVDI   `json:"closeVDI,omitempty"`
+	FreezeVDI  *FreezeVDI  `json:"freezeVDI,omitempty"`
+	AbortClose *AbortClose `json:"abortClose,omitempty"`
+	CloneVDI   *CloneVDI   `json:"cloneVDI,omitempty"`
+	Rollback   *Rollback   `json:"rollback,omitempty"`
+	ResizeVDI  *ResizeVDI  `json:"resizeVDI,omitempty"`
+	RestoreVDI *RestoreVDI `json:"restoreVDI,omitempty" level:"2"`
+	RenameVDI  *RenameVDI  `json:"renameVDI,omitempty" level:"2"`
+	SetVDI     *SetVDI     `json:"setVDI,omitempty" level:"2"`
+	ChangeKey  *ChangeKey  `json:"changeKey,omitempty" level:"2"`
+	Collected  *Collected  `json:"collected,omitempty"`
+	OpenSess   *OpenSess   `json:"openSess,omitempty"`
+	OpenRead   *OpenRead   `json:"openRead,omitempty" level:"2"`
+	CloseSess  *CloseSess  `json:"closeSess,omitempty"`
+	Replayed   *Replayed   `json:"replayed,omitempty"`
+	Unlock     *Unlock     `json:"unlock,omitempty"`
+	Force      *Force      `json:"force,omitempty"`
+
+	SetUser   *SetUser   `json:"setUser,omitempty" level:"2"`
+	SetGrants *SetGrants `json:"setGrants,omitempty" level:"2"`
+	SetPublic *SetPublic `json:"setPublic,omitempty" level:"2"`
+
+	HandoverVDI *HandoverVDI `json:"handoverVDI,omitempty" level:"2"`
+	EndHandover *EndHandover `json:"endHandover,omitempty" level:"2"`
+
+	AlterCopy     *AlterCopy     `json:"alterCopy,omitempty" level:"2"`
+	DefaultCopies *DefaultCopies `json:"defaultCopies,omitempty" level:"2"`
+	Transferred   *Transferred   `json:"transferred,omitempty" level:"2"`
+
+	Undelete   *Undelete   `json:"undelete,omitempty" level:"3"`
+	PurgeTrash *PurgeTrash `json:"purgeTrash,omitempty" level:"3"`
+	AgeTrash   *AgeTrash   `json:"ageTrash,omitempty" level:"3"`
+
+	Trust *TrustChange `json:"trust,omitempty" level:"2"`
+
+	Raise *Raise `json:"raise,omitempty" level:"2"`
+}
+
+// commandTable has a row for each pointer field of Command, which gives the row its name and level.
+var commandTable = []commandRow{
+	// Nodes and the cluster.
+	row((*edit).format, CommandKind{beforeFormat: true}),
+	row((*edit).register, CommandKind{beforeFormat: true}),
+	row((*edit).ended, CommandKind{beforeFormat: true}),
+	row((*edit).inService, CommandKind{beforeFormat: true}),
+	row((*edit).setDisks, CommandKind{beforeFormat: true}),
+	row((*edit).shutdown, CommandKind{beforeFormat: true}),
+	row((*edit).nodeOut, CommandKind{Role: Operator, HTTP: true, beforeFormat: true}),
+	row((*edit).set, CommandKind{Role: Operator, HTTP: true, beforeFormat: true}),
+	row((*edit).raise, CommandKind{}),
+
+	// Placement groups and pools.
+	row((*edit).resume, CommandKind{}),
+	row((*edit).syncChange, CommandKind{}),
+	row((*edit).recovered, CommandKind{}),
+	row((*edit).transferred, CommandKind{}),
+	row((*edit).force, CommandKind{Role: Administrator, HTTP: true}),
+	row((*edit).addPool, CommandKind{Role: Operator, HTTP: true}),
+	row((*edit).defaultCopies, CommandKind{Role: Operator, HTTP: true}),
+	row((*edit).alterCopy, CommandKind{Role: Operator, HTTP: true}),
+
+	// Trust and access.
+	row((*edit).changeTrust, CommandKind{}),
+	row((*edit).setUser, CommandKind{Role: Administrator, HTTP: true, ChangesRights: true}),
+	row((*edit).setPublic, CommandKind{Role: Administrator, HTTP: true, ChangesRights: true}),
+	row((*edit).setGrants, CommandKind{Role: Operator, HTTP: true, ChangesRights: true}),
+
+	// VDIs.
+	row((*edit).createVDI, CommandKind{Role: Operator, HTTP: true}),
+	row((*edit).deleteVDI, CommandKind{Role: Operator, HTTP: true}),
+	row((*edit).resizeVDI, CommandKind{Role: Operator, HTTP: true}),
+	row((*edit).renameVDI, CommandKind{Role: Operator, HTTP: true}),
+	row((*edit).changeKey, CommandKind{Role: Operator, HTTP: true}),
+	row((*edit).setVDI, CommandKind{Role: Client, HTTP: true}),
+	row((*edit).restoreVDI, CommandKind{Role: Operator}),
+	row((*edit).collected, CommandKind{}),
+
+	// Snapshots and the trash.
+	row((*edit).closeVDI, CommandKind{Role: Client, HTTP: true, AuditAction: "snapshot"}),
+	row((*edit).freezeVDI, CommandKind{}),
+	row((*edit).abortClose, CommandKind{}),
+	row((*edit).cloneVDI, CommandKind{Role: Operator, HTTP: true}),
+	row((*edit).rollback, CommandKind{Role: Operator, HTTP: true}),
+	row((*edit).undelete, CommandKind{Role: Operator, HTTP: true}),
+	row((*edit).purgeTrash, CommandKind{Role: Operator, HTTP: true}),
+	row((*edit).ageTrash, CommandKind{}),
+
+	// Sessions.
+	row((*edit).openSess, CommandKind{Role: Client, AuditAction: "openWrite"}),
+	row((*edit).openRead, CommandKind{Role: Client}),
+	row((*edit).closeSess, CommandKind{Role: Client, Routine: true}),
+	row((*edit).replayed, CommandKind{Role: Client, Routine: true}),
+	row((*edit).unlock, CommandKind{Role: Client, HTTP: true}),
+	row((*edit).handoverVDI, CommandKind{Role: Client, HTTP: true}),
+	row((*edit).giveUpHandover, CommandKind{Role: Client, HTTP: true}),
+}
+
+// CommandKind describes one kind of Command. The zero value is the most restrictive one.
+type CommandKind struct {
+	Name          string   // of the field in JSON
+	Role          UserRole // the least role that may propose it; "": only nodes
+	HTTP          bool     // the route /v1/propose accepts it
+	ChangesRights bool     // its proposer waits until all nodes have applied it
+	AuditAction   string   // its name in the audit log; "": Name
+	Routine       bool     // the audit log records it only if it is refused
+
+	beforeFormat bool // it is valid in an unformatted cluster
+}
+
+type commandRow struct {
+	CommandKind
+	field int // in Command
+	apply func(e *edit, args any) *Error
+}
+
+// row binds apply to the field of Command that has the type of its argument.
+func row[T any](apply func(*edit, *T) *Error, kind CommandKind) commandRow {
+	for f := range reflect.TypeFor[Command]().Fields() {
+		if f.Type == reflect.TypeFor[*T]() {
+			kind.Name, _, _ = strings.Cut(f.Tag.Get("json"), ",")
+			return commandRow{kind, f.Index[0], func(e *edit, args any) *Error { return apply(e, args.(*T)) }}
+		}
+	}
+	panic("Command has no field of type " + reflect.TypeFor[*T]().String())
+}
+
+// lookup returns the row and the value of a field that is set, and the number of such fields.
+func (c *Command) lookup() (r *commandRow, args any, count int) {
+	fields := reflect.ValueOf(c).Elem()
+	for i := range commandTable {
+		if f := fields.Field(commandTable[i].field); !f.IsNil() {
+			r, args = &commandTable[i], f.Interface()
+			count++
+		}
+	}
+	return r, args, count
+}
+
+// Kind returns the command's kind and its one field that is set, such as a *CreateVDI. If none or
+// several are set, the kind is named "command" and is only for nodes.
+func (c *Command) Kind() (kind CommandKind, args any) {
+	r, args, count := c.lookup()
+	if count != 1 {
+		return CommandKind{Name: "command"}, &struct{}{}
+	}
+	return r.CommandKind, args
+}
