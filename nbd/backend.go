@@ -186,9 +186,9 @@ func (e *ExportInfo) check(asked string, maxPayload uint32) error {
 	case e.Size >= 1<<63:
 		return fmt.Errorf("export %q: a size of %d bytes is beyond 2^63", clip(e.Name), e.Size)
 	case bits.OnesCount32(e.MinBlock) != 1 || e.MinBlock > 1<<16:
-		return fmt.Errorf("export %q: minimum block %d is no power of two up to 65536", clip(e.Name), e.MinBlock)
+		return fmt.Errorf("export %q: minimum block %d is not a power of two up to 65536", clip(e.Name), e.MinBlock)
 	case bits.OnesCount32(e.PreferredBlock) != 1 || e.PreferredBlock < max(512, e.MinBlock):
-		return fmt.Errorf("export %q: preferred block %d is no power of two from %d", clip(e.Name), e.PreferredBlock, max(512, e.MinBlock))
+		return fmt.Errorf("export %q: preferred block %d is not a power of two of at least %d", clip(e.Name), e.PreferredBlock, max(512, e.MinBlock))
 	case e.MaxBlock < e.PreferredBlock:
 		return fmt.Errorf("export %q: maximum block %d is below the preferred %d", clip(e.Name), e.MaxBlock, e.PreferredBlock)
 	case len(e.Name) > stringMax || len(e.Description) > stringMax:

@@ -102,7 +102,7 @@ func (c *Conn) finish(err error) {
 	stopLogging()
 	c.life.cancel()
 	if err := c.gate.dev.Close(); err != nil {
-		c.log.Warn("nbd device did not close well", "err", err, "next", "check the storage behind this export")
+		c.log.Warn("cannot close an nbd device", "err", err, "next", "check the storage behind this export")
 	}
 	c.life.end(net.ErrClosed)
 	c.mu.Lock()

@@ -51,7 +51,7 @@ func (c *Conn) logLingering() (stop func()) {
 			if len(why) > lingerLogMax {
 				why = append(why[:lingerLogMax:lingerLogMax], fmt.Sprintf("and %d more", len(why)-lingerLogMax))
 			}
-			c.log.Warn("an nbd connection has ended, and its requests are still under way", "requests", left, "for", time.Since(since).Round(time.Second), "waiting", strings.Join(why, "; "),
+			c.log.Warn("an nbd connection has ended with requests still pending", "requests", left, "for", time.Since(since).Round(time.Second), "waiting", strings.Join(why, "; "),
 				"next", "check the storage behind this export")
 		}
 	}()
@@ -85,7 +85,7 @@ func (g *deadBytes) refuse(export string, total int64) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if n := g.of[export]; n > total/deadOfOne || n > 0 && g.all > total/deadOfAll {
-		return fmt.Errorf("export %q: %d bytes of requests of clients that left are still under way: %w", clip(export), n, syscall.EBUSY)
+		return fmt.Errorf("export %q: %d bytes of requests from disconnected clients are still pending: %w", clip(export), n, syscall.EBUSY)
 	}
 	return nil
 }

@@ -62,7 +62,7 @@ func TestDeadConnectionsLeaveTheBudget(t *testing.T) {
 		w.greet(fixed)
 		list := w.option(optGo, infoData("stuck"))
 		if last := list[len(list)-1]; last.kind != repAck {
-			if !strings.Contains(string(last.data), "still under way") {
+			if !strings.Contains(string(last.data), "still pending") {
 				t.Errorf("refused with %q", last.data)
 			}
 			w.nc.Close()

@@ -31,7 +31,7 @@ import (
 const optionMax = 64 << 10
 
 var (
-	errTooMany   = &refusal{syscall.EBUSY, "the server has as many connections as it may have"}
+	errTooMany   = &refusal{syscall.EBUSY, "the server has reached its connection limit"}
 	errAbandoned = errors.New("the handshake was cut off")
 )
 

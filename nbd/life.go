@@ -49,8 +49,8 @@ func (l *lifetime) givenUp(err error) bool { return errors.Is(err, context.Cance
 
 var (
 	errDisconnect = errors.New("nbd: the client disconnected") // its orderly goodbye
-	errGivenUp    = errors.New("nbd: a request was given up, since its client had left")
-	errKilled     = errors.New("nbd: the connection was cut off by the server")
+	errGivenUp    = errors.New("nbd: a request was cancelled, because its client disconnected")
+	errKilled     = errors.New("nbd: the server closed the connection")
 )
 
 // expected says whether a connection ended as it should: by a goodbye, or with the server.

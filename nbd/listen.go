@@ -33,7 +33,7 @@ func ListenUnix(u UnixSocket) (net.Listener, error) {
 		u.Mode = 0o600
 	}
 	if len(u.Path) > pathMax {
-		return nil, fmt.Errorf("listen on %s: a path of %d bytes, and a unix socket's may have %d", u.Path, len(u.Path), pathMax)
+		return nil, fmt.Errorf("listen on %s: the path has %d bytes, but a unix socket allows %d", u.Path, len(u.Path), pathMax)
 	}
 	if strings.HasPrefix(u.Path, "@") {
 		u.Path = "./" + u.Path // package net takes it for a name of the abstract namespace
@@ -91,7 +91,7 @@ func removeStale(path string) error {
 		return fmt.Errorf("listen on %s: %w", path, err)
 	}
 	if st.Mode()&fs.ModeSocket == 0 {
-		return fmt.Errorf("listen on %s: a file that is no socket is in the way: %w", path, fs.ErrExist)
+		return fmt.Errorf("listen on %s: the path exists and is not a socket: %w", path, fs.ErrExist)
 	}
 	c, err := net.Dial("unix", path)
 	switch {

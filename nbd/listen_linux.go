@@ -71,7 +71,7 @@ func SystemdListeners() ([]net.Listener, error) {
 	}
 	n, err := strconv.Atoi(fds)
 	if err != nil || n < 0 {
-		return nil, fmt.Errorf("LISTEN_FDS=%q is no number", fds)
+		return nil, fmt.Errorf("LISTEN_FDS=%q is not a number", fds)
 	}
 	var list []net.Listener
 	for fd := listenFDsStart; fd < listenFDsStart+n; fd++ {

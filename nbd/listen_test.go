@@ -93,7 +93,7 @@ func TestListenUnixLeavesOtherFilesAlone(t *testing.T) {
 func TestListenUnixPath(t *testing.T) {
 	t.Chdir(t.TempDir())
 	long := strings.Repeat("x", pathMax+1)
-	if _, err := ListenUnix(UnixSocket{Path: long}); err == nil || !strings.Contains(err.Error(), "a path of 108 bytes") {
+	if _, err := ListenUnix(UnixSocket{Path: long}); err == nil || !strings.Contains(err.Error(), "the path has 108 bytes") {
 		t.Errorf("a long path: %v", err)
 	}
 	l, err := ListenUnix(UnixSocket{Path: long[1:]})

@@ -34,7 +34,7 @@ func (h *handshake) metaContext(id uint32, data []byte) error {
 		h.metaExport, h.contexts = "", nil
 	}
 	if h.mode == simpleReplies && set {
-		return h.fail(id, repErrInvalid, "structured replies come first")
+		return h.fail(id, repErrInvalid, "structured replies must be negotiated first")
 	}
 	q, ok := parseMeta(data)
 	if !ok {

@@ -70,12 +70,12 @@ func TestLogOfTheDead(t *testing.T) {
 		for _, goodbye := range []bool{false, true} {
 			leave(goodbye)
 			time.Sleep(9 * time.Second)
-			if got := log.take(); strings.Contains(got, "under way") {
+			if got := log.take(); strings.Contains(got, "still pending") {
 				t.Errorf("after 9 s: %s", got)
 			}
 			for _, d := range []time.Duration{2 * time.Second, time.Minute} {
 				time.Sleep(d)
-				if got := log.take(); strings.Count(got, "still under way") != 1 || !strings.Contains(got, "requests=1") || !strings.Contains(got, "the write waits for group 7") {
+				if got := log.take(); strings.Count(got, "still pending") != 1 || !strings.Contains(got, "requests=1") || !strings.Contains(got, "the write waits for group 7") {
 					t.Errorf("%s later: %s", d, got)
 				}
 			}
@@ -84,7 +84,7 @@ func TestLogOfTheDead(t *testing.T) {
 		leave(false)
 		done()
 		time.Sleep(time.Hour)
-		if got := log.take(); strings.Contains(got, "under way") {
+		if got := log.take(); strings.Contains(got, "still pending") {
 			t.Errorf("when all was done: %s", got)
 		}
 	})

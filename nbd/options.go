@@ -117,7 +117,7 @@ func (h *handshake) list(data []byte) error {
 	case h.srv.lists <- struct{}{}:
 		defer func() { <-h.srv.lists }()
 	case <-time.After(time.Until(h.until) / 2):
-		return h.fail(optList, repErrPlatform, "too many clients ask for the list")
+		return h.fail(optList, repErrPlatform, "too many clients are listing exports")
 	case <-h.ctx.Done():
 		return errAbandoned
 	}

@@ -107,7 +107,7 @@ func (s *Server) Serve(l net.Listener) error {
 		}
 		// Out of descriptors, most likely. They come back as clients leave.
 		wait = min(max(2*wait, 5*time.Millisecond), time.Second)
-		s.log.Warn("nbd accept failed, will try again", "listener", l.Addr().String(), "err", err,
+		s.log.Warn("nbd accept failed; retrying", "listener", l.Addr().String(), "err", err,
 			"next", "if this repeats, raise the limit of open files")
 		select {
 		case <-time.After(wait):

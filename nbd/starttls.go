@@ -19,7 +19,7 @@ func (h *handshake) startTLS(data []byte) error {
 	case h.srv.cfg.TLSMode == TLSOff:
 		return h.fail(optStartTLS, repErrPolicy, "this server does not offer TLS")
 	case h.rd.Buffered() > 0:
-		return &protocolError{"data in the clear behind STARTTLS"}
+		return &protocolError{"unencrypted data after STARTTLS"}
 	}
 	if err := h.ack(optStartTLS); err != nil {
 		return err

@@ -65,16 +65,16 @@ func (r *refusal) Unwrap() error { return r.errno }
 // The refusals. They are values so that refusing allocates nothing.
 var (
 	errUnknownCommand = &refusal{syscall.EINVAL, "unknown command, or one that this export does not offer"}
-	errFlags          = &refusal{syscall.EINVAL, "a command flag that this command or this connection does not know"}
+	errFlags          = &refusal{syscall.EINVAL, "unsupported command flag"}
 	errReadOnly       = &refusal{syscall.EPERM, "the export is read-only"}
 	errReadBounds     = &refusal{syscall.EINVAL, "the range ends beyond the export"}
 	errWriteBounds    = &refusal{syscall.ENOSPC, "the range ends beyond the export"}
 	errFlushRange     = &refusal{syscall.EINVAL, "a flush has no offset and no length"}
 	errTooLong        = &refusal{syscall.EINVAL, "the request is longer than the maximum block size"}
 	errTooLongDF      = &refusal{syscall.EOVERFLOW, "the read is too long for one chunk"}
-	errAlignment      = &refusal{syscall.EINVAL, "offset or length is no multiple of the minimum block size"}
+	errAlignment      = &refusal{syscall.EINVAL, "offset or length is not a multiple of the minimum block size"}
 	errNoContext      = &refusal{syscall.EINVAL, "no metadata context was selected"}
-	errEmptyStatus    = &refusal{syscall.EINVAL, "a block status request of no bytes"}
+	errEmptyStatus    = &refusal{syscall.EINVAL, "a block status request of length 0"}
 	errStatusPayload  = &refusal{syscall.EINVAL, "the list of metadata contexts is malformed or unknown"}
 	errDraining       = &refusal{syscall.ESHUTDOWN, "the server is shutting down"}
 )

@@ -143,14 +143,14 @@ func (c *checkpointer) loop() {
 		if err != nil && s.Err() == nil {
 			if pause == 0 { // it says so once
 				s.log.Warn("a checkpoint did not finish", "dir", s.cfg.Dir, "error", err,
-					"next", "check this disk: `sheep node disk list`, `dmesg`")
+					"next", "check this drive: `sheep node disk list`, `dmesg`")
 			}
 			pause = min(max(2*pause, checkpointRetry), checkpointRetryMax)
 			c.waitAfterFailure(pause)
 			c.wantNow()
 		} else if pause > 0 {
 			pause = 0
-			s.log.Info("checkpoints go on", "dir", s.cfg.Dir)
+			s.log.Info("checkpoints resumed", "dir", s.cfg.Dir)
 		}
 		timer.Reset(s.cfg.CheckpointInterval)
 		c.want() // more than starts a checkpoint may have changed beside this one

@@ -69,7 +69,7 @@ func (d *disk) fail(what string, cause error) error {
 		err = cause
 	}
 	if d.end(err) {
-		d.log.Error("disk failed", "dir", d.dir, "doing", what, "error", cause, "next", "replace the disk")
+		d.log.Error("drive failed", "dir", d.dir, "doing", what, "error", cause, "next", "replace the drive")
 		go d.onFail(err)
 	}
 	return d.err()
@@ -103,18 +103,18 @@ func (s *Store) Late() time.Duration {
 func (d *disk) noteSpace(v Space) {
 	if d.nearFull.Swap(v.NearFull) != v.NearFull {
 		if v.NearFull {
-			d.log.Warn("disk is nearly full", "dir", d.dir, "free", v.Free, "of", v.Total, "inodes", v.InodesFree,
+			d.log.Warn("drive is nearly full", "dir", d.dir, "free", v.Free, "of", v.Total, "inodes", v.InodesFree,
 				"next", "delete VDIs or snapshots, or run `sheep node disk add`")
 		} else {
-			d.log.Info("disk has room again", "dir", d.dir, "free", v.Free, "of", v.Total, "inodes", v.InodesFree)
+			d.log.Info("drive has free space again", "dir", d.dir, "free", v.Free, "of", v.Total, "inodes", v.InodesFree)
 		}
 	}
 	if d.full.Swap(v.Full) != v.Full {
 		if v.Full {
-			d.log.Warn("disk is full: writes are refused", "dir", d.dir, "free", v.Free, "inodes", v.InodesFree,
+			d.log.Warn("drive is full: writes are refused", "dir", d.dir, "free", v.Free, "inodes", v.InodesFree,
 				"next", "delete VDIs or snapshots, or run `sheep node disk add`")
 		} else {
-			d.log.Info("disk takes writes again", "dir", d.dir, "free", v.Free, "inodes", v.InodesFree)
+			d.log.Info("drive accepts writes again", "dir", d.dir, "free", v.Free, "inodes", v.InodesFree)
 		}
 	}
 }

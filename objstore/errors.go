@@ -12,7 +12,7 @@ var (
 	ErrFormat     = errors.New("malformed")
 	ErrWouldBlock = errors.New("would block")
 	ErrClosed     = errors.New("store is closed")
-	ErrDiskFailed = errors.New("disk failed")
+	ErrDiskFailed = errors.New("drive failed")
 	ErrCluster    = errors.New("directory belongs to another cluster")
 	ErrLocked     = errors.New("directory is in use by another process")
 	ErrNotStore   = errors.New("not a store's directory")

@@ -139,7 +139,7 @@ func (s *Store) acquireForWrite(o *object) (*objFile, error) {
 		return f, err
 	}
 	s.log.Error("object's file is lost", "dir", s.cfg.Dir, "object", o.key, "group", uint32(o.g.id), "error", err,
-		"next", "run `sheep cluster check`; replace the disk if this repeats")
+		"next", "run `sheep cluster check`; replace the drive if this repeats")
 	o.g.mu.Lock()
 	o.g.markDamaged(o)
 	o.g.mu.Unlock()
@@ -416,7 +416,7 @@ func (s *Store) removeGone(o *object) {
 	}
 	if err := s.fs.Remove(s.objectName(o)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		s.log.Warn("cannot remove an object's file", "dir", s.cfg.Dir, "object", o.key, "error", err,
-			"next", "check this disk: `sheep node disk list`, `dmesg`")
+			"next", "check this drive: `sheep node disk list`, `dmesg`")
 	}
 	s.counters.removed.Add(1)
 	s.spaceChanged()

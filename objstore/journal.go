@@ -372,7 +372,7 @@ func (j *journal) waitRoom() error {
 				asked, j.building = true, true // until the segmenter has been there
 				poke(j.wake)
 			} else if j.s.disk.stuck.Load() {
-				return fmt.Errorf("the journal is full, and its blocks find no place: %w", syscall.ENOSPC)
+				return fmt.Errorf("the journal is full, and there is no space for a checkpoint: %w", syscall.ENOSPC)
 			} else {
 				j.s.checkpoints.wantNow()
 			}

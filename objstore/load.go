@@ -58,7 +58,7 @@ func (s *Store) load(o *object, n need) error {
 func (s *Store) tableDamaged(o *object) {
 	if !o.damaged {
 		s.log.Error("block table is damaged", "dir", s.cfg.Dir, "object", o.key, "group", uint32(o.g.id),
-			"next", "run `sheep cluster check`; replace the disk if this repeats")
+			"next", "run `sheep cluster check`; replace the drive if this repeats")
 	}
 	o.g.markDamaged(o)
 }
@@ -66,7 +66,7 @@ func (s *Store) tableDamaged(o *object) {
 func (s *Store) tableUnreadable(o *object, err error) {
 	s.counters.readErrors.Add(1)
 	s.log.Error("block table is unreadable", "dir", s.cfg.Dir, "object", o.key, "group", uint32(o.g.id), "error", err,
-		"next", "run `sheep cluster check`; replace the disk if this repeats")
+		"next", "run `sheep cluster check`; replace the drive if this repeats")
 }
 
 // readTables reads every chunk's table places. Of the two the one with the
@@ -79,7 +79,7 @@ func (s *Store) readTables(o *object, want, birth uint64, direct bool) (*tables,
 	switch {
 	case isLost(err):
 		s.log.Error("object's file is lost", "dir", s.cfg.Dir, "object", o.key, "group", uint32(o.g.id), "error", err,
-			"next", "run `sheep cluster check`; replace the disk if this repeats")
+			"next", "run `sheep cluster check`; replace the drive if this repeats")
 		return nil, nil, nil
 	case err != nil:
 		return nil, nil, err

@@ -42,7 +42,7 @@ func decodeNamed(b []byte) ([]byte, error) {
 		return nil, fmt.Errorf("first line %.40q: %w", line, ErrFormat)
 	}
 	if format != storeFormat {
-		return nil, fmt.Errorf("format %d, this program knows %d: %w", format, storeFormat, ErrFormat)
+		return nil, fmt.Errorf("format %d, but this program supports up to %d: %w", format, storeFormat, ErrFormat)
 	}
 	if n != len(value) || Checksum(value) != sum || !bytes.Equal(encodeNamed(value)[:len(line)], line) {
 		return nil, ErrChecksum

@@ -186,7 +186,7 @@ func (p *plan) lostBlock(c *checkpoint, m *moved, k int, err error) {
 	s := c.s
 	s.counters.badBlocks.Add(1)
 	s.log.Error("journaled block is bad", "dir", s.cfg.Dir, "object", p.o.key, "block", m.block+k, "error", err,
-		"next", "run `sheep cluster check`; replace the disk if this repeats")
+		"next", "run `sheep cluster check`; replace the drive if this repeats")
 	c.blocksLost = true
 	g := p.o.g
 	g.mu.Lock()

@@ -149,7 +149,7 @@ func (r *replay) redoEntry(g *Group, rec record, data []byte, seg *oldSegment, p
 	if len(bad) > 0 {
 		r.partial = true
 		r.s.log.Error("journaled blocks are bad", "dir", r.s.cfg.Dir, "object", e.Key, "entry", e.Number, "blocks", len(bad),
-			"next", "run `sheep cluster check`; replace the disk if this repeats")
+			"next", "run `sheep cluster check`; replace the drive if this repeats")
 		o.clean(&e, bad)
 	}
 	return nil
@@ -258,7 +258,7 @@ func (r *replay) verifySlots(o *object, runs []slotRun, sums []uint32) error {
 			}
 			if err != nil && err != io.EOF && err != ErrChecksum {
 				r.s.log.Error("journaled block is unreadable", "dir", r.s.cfg.Dir, "object", o.key, "slot", run.slot+k, "error", err,
-					"next", "run `sheep cluster check`; replace the disk if this repeats")
+					"next", "run `sheep cluster check`; replace the drive if this repeats")
 				err = nil
 			}
 			if err != nil {

@@ -189,8 +189,8 @@ func (r *replay) findDurable() ([]byte, error) {
 // damage notes that something which was durable cannot be read any more.
 func (r *replay) damage(at pos) {
 	if !r.lost {
-		r.s.log.Error("journal is damaged below what was synced: all groups have to be compared with others", "dir", r.s.cfg.Dir,
-			"at", at, "durable", r.durable, "next", "run `sheep cluster check`; replace the disk if this repeats")
+		r.s.log.Error("the synced part of the journal is damaged: all placement groups must be compared with their replicas", "dir", r.s.cfg.Dir,
+			"at", at, "durable", r.durable, "next", "run `sheep cluster check`; replace the drive if this repeats")
 	}
 	r.lost = true
 }
@@ -224,7 +224,7 @@ func (r *replay) report() {
 	for _, g := range r.s.groups.all {
 		if err := g.recount(); err != nil {
 			r.s.log.Warn("cannot count the space that VDIs use", "dir", r.s.cfg.Dir, "group", uint32(g.id), "error", err,
-				"next", "check this disk: `sheep node disk list`, `dmesg`")
+				"next", "check this drive: `sheep node disk list`, `dmesg`")
 		}
 	}
 	if r.lost {

@@ -148,9 +148,9 @@ func (f flaw) String() string {
 	case flawFile:
 		return "the file or a table of it is lost"
 	case flawTable:
-		return "a table, which is written anew"
+		return "a table, which is rewritten"
 	case flawHeader:
-		return "the file's header, which is written anew"
+		return "the file's header, which is rewritten"
 	}
 	return fmt.Sprintf("block %d of vid %06x", f.block, uint32(f.vid))
 }

@@ -27,7 +27,7 @@ func (d *disk) untilRoom(what string, err error, call func() error) error {
 	since := time.Now()
 	d.waiting.Store(since.UnixNano())
 	defer d.waiting.Store(0)
-	d.log.Error("a file system refuses writes although it reports free space: they wait", "dir", d.dir, "doing", what, "error", err,
+	d.log.Error("the file system refuses writes although it reports free space; writes are waiting", "dir", d.dir, "doing", what, "error", err,
 		"next", "free space on that file system")
 	for vfs.NoRoom(err) && !d.closing() {
 		t := time.NewTimer(roomPeriod)
@@ -40,7 +40,7 @@ func (d *disk) untilRoom(what string, err error, call func() error) error {
 		err = call()
 	}
 	if err == nil {
-		d.log.Info("a disk has room again: writes to it go on", "dir", d.dir, "waited", time.Since(since).Round(time.Millisecond))
+		d.log.Info("a drive has free space again; writes resumed", "dir", d.dir, "waited", time.Since(since).Round(time.Millisecond))
 	}
 	return err
 }

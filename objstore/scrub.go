@@ -267,7 +267,7 @@ func (s *Store) loadScrub() {
 	}
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
-			s.log.Warn("scrub begins anew", "dir", s.cfg.Dir, "error", err, "next", "nothing to do")
+			s.log.Warn("restarting the scrub", "dir", s.cfg.Dir, "error", err, "next", "nothing to do")
 		}
 		return
 	}
@@ -297,7 +297,7 @@ func appendUnix(b []byte, t time.Time) []byte {
 
 func (s *Store) saveScrub() {
 	if err := s.noteScrub(); err != nil {
-		s.writeError("note the scrub's place", err)
+		s.writeError("save the scrub's position", err)
 	}
 }
 
@@ -336,7 +336,7 @@ func (s *Store) removeOrphans(id GroupID, gone bool) {
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		s.log.Warn("cannot remove files that belong to no object", "dir", s.cfg.Dir, "group", uint32(id), "error", err,
-			"next", "check this disk: `sheep node disk list`, `dmesg`")
+			"next", "check this drive: `sheep node disk list`, `dmesg`")
 	}
 }
 

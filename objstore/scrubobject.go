@@ -36,7 +36,7 @@ func (s *Store) scrubObject(o *object) int64 {
 		}
 	}
 	s.log.Error("the scrub found bad blocks or tables", "dir", s.cfg.Dir, "object", o.key, "group", uint32(o.g.id), "found", len(fresh), "first", fresh[0].String(),
-		"next", "run `sheep cluster check`; replace the disk if this repeats")
+		"next", "run `sheep cluster check`; replace the drive if this repeats")
 	return l.bytes
 }
 

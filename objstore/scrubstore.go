@@ -39,8 +39,8 @@ func (s *Store) scrubNamed(name string, value []byte) {
 func (s *Store) mended(name string) {
 	s.counters.scrubBad.Add(1)
 	s.counters.scrubMended.Add(1)
-	s.log.Error("a file of the store has rotted and is written anew", "dir", s.cfg.Dir, "file", name,
-		"next", "replace the disk if this repeats")
+	s.log.Error("a file of the store is corrupt; rewriting it", "dir", s.cfg.Dir, "file", name,
+		"next", "replace the drive if this repeats")
 }
 
 // catalogRotten says that an Open would not find in the catalog what was committed.

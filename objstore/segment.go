@@ -62,8 +62,8 @@ func (j *journal) segmentLoop() {
 		case <-j.wake:
 		}
 		if err := j.addSegment(); err != nil && s.Err() == nil {
-			s.log.Warn("cannot make a journal segment", "dir", s.cfg.Dir, "error", err,
-				"next", "check this disk: `sheep node disk list`, `dmesg`")
+			s.log.Warn("cannot create a journal segment", "dir", s.cfg.Dir, "error", err,
+				"next", "check this drive: `sheep node disk list`, `dmesg`")
 		}
 	}
 }
@@ -104,7 +104,7 @@ func (j *journal) addSegment() error {
 	j.changed.Broadcast()
 	j.mu.Unlock()
 	if err != nil {
-		return s.writeError("make journal segment", err)
+		return s.writeError("create journal segment", err)
 	}
 	return nil
 }

@@ -210,11 +210,11 @@ func (s *Store) giveUpReserve() bool {
 	}
 	err := s.fs.Remove(s.reserveName())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.log.Error("cannot release the disk's reserve", "dir", s.cfg.Dir, "error", err,
-			"next", "check this disk: `sheep node disk list`, `dmesg`")
+		s.log.Error("cannot release the drive's reserve", "dir", s.cfg.Dir, "error", err,
+			"next", "check this drive: `sheep node disk list`, `dmesg`")
 		return false
 	}
-	s.log.Warn("disk is full: the reserve is given up to finish a checkpoint", "dir", s.cfg.Dir,
+	s.log.Warn("drive is full; releasing the reserve to finish a checkpoint", "dir", s.cfg.Dir,
 		"next", "delete VDIs or snapshots, or run `sheep node disk add`")
 	s.spaceChanged()
 	return true

@@ -210,7 +210,7 @@ func (s *Store) open() error {
 		return err
 	}
 	if err := s.makeReserve(); err != nil {
-		s.log.Warn("no reserve for checkpoints on a full disk", "dir", s.cfg.Dir, "error", err,
+		s.log.Warn("no reserve for checkpoints on a full drive", "dir", s.cfg.Dir, "error", err,
 			"next", "free space on that file system")
 	}
 	return nil

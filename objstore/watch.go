@@ -59,8 +59,8 @@ const (
 	callClose
 )
 
-var callNames = [...]string{"open", "create", "link", "make directory", "remove", "rename", "read directory", "sync directory", "sync file system", "ask for free space of",
-	"lock", "read", "write", "sync", "begin write-back of", "wait for write-back of", "begin to read", "drop from memory part of", "punch", "allocate", "ask for the size of", "set attribute of", "get attribute of", "close"}
+var callNames = [...]string{"open", "create", "link", "make directory", "remove", "rename", "read directory", "sync directory", "sync file system", "query free space of",
+	"lock", "read", "write", "sync", "begin write-back of", "wait for write-back of", "begin to read", "drop from memory part of", "punch", "allocate", "query the size of", "set attribute of", "get attribute of", "close"}
 
 type watchSlot struct {
 	since atomic.Int64 // tick it began at; 0: free
@@ -124,7 +124,7 @@ func (w *watch) check(now int64) {
 	}
 	if age <= watchTicks {
 		if w.late.Swap(0) != 0 {
-			w.d.log.Info("the disk answers again", "dir", w.d.dir)
+			w.d.log.Info("the drive responds again", "dir", w.d.dir)
 		}
 		return
 	}
@@ -138,8 +138,8 @@ func (w *watch) check(now int64) {
 		return
 	}
 	if w.late.Swap(age) == 0 {
-		w.d.log.Error("a disk does not answer", "dir", w.d.dir, "doing", doing, "for", w.limit,
-			"next", "check this disk: `sheep node disk list`, `dmesg`")
+		w.d.log.Error("a drive does not answer", "dir", w.d.dir, "doing", doing, "for", w.limit,
+			"next", "check this drive: `sheep node disk list`, `dmesg`")
 	}
 }
 

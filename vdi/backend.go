@@ -133,7 +133,7 @@ func (b *Backend) Open(ctx context.Context, export string) (nbd.Device, nbd.Expo
 	m := b.c.Map()
 	info, v, err := b.info(m, target)
 	if err == nil && v.Identity() != d.Identity() {
-		err = fmt.Errorf("export %q: it was deleted just now, and made anew: %w", target, errNotExist)
+		err = fmt.Errorf("export %q: it has just been deleted and recreated: %w", target, errNotExist)
 	}
 	if err == nil {
 		err = who.opened(ctx, b.c, d)
@@ -237,7 +237,7 @@ func description(m *state.Map, v *state.VDI) string {
 	if v.State == state.Frozen {
 		of := ""
 		if m.Outlived(v) {
-			of = " of a deleted disk"
+			of = " of a deleted VDI"
 		}
 		return fmt.Sprintf("snapshot %d%s, %s", v.SnapID, of, v.Frozen.Local().Format("2006-01-02 15:04"))
 	}

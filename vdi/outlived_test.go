@@ -106,7 +106,7 @@ func TestNewDiskOfAnOldName(t *testing.T) {
 		left := all[i]
 		looks(w.Machine(0).Disk(left), 'a')
 		for _, e := range exports {
-			if says := strings.Contains(e.Description, "of a deleted disk"); says != (e.Name == left) {
+			if says := strings.Contains(e.Description, "of a deleted VDI"); says != (e.Name == left) {
 				t.Errorf("%s is described as %q", e.Name, e.Description)
 			}
 		}

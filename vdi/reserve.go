@@ -9,7 +9,7 @@ import (
 )
 
 // ErrOvertaken says that another client has changed a disk while a Reservation had yielded it.
-var ErrOvertaken = errors.New("another client has changed the disk meanwhile")
+var ErrOvertaken = errors.New("another client has changed the VDI meanwhile")
 
 // Reservation gives a client of another protocol a place among the writers of a disk (writers.go).
 // While it has taken the disk, the Backend's NBD clients can read the disk and cannot change it.
@@ -38,7 +38,7 @@ func (r *Reservation) Take() error {
 	defer w.mu.Unlock()
 	switch {
 	case u.disk.writer != nil && u.disk.writer != u:
-		return fmt.Errorf("%s writes the disk: %w", u.disk.writer.name, syscall.EBUSY)
+		return fmt.Errorf("%s writes the VDI: %w", u.disk.writer.name, syscall.EBUSY)
 	case u.late:
 		return ErrOvertaken
 	}

@@ -134,7 +134,7 @@ func (s *seat) askLocked() (wait bool, err error) {
 		return false, context.Canceled
 	case disk.writer == u:
 	case u.refused && u.late:
-		return false, &takenError{u.name + " was refused to change this disk, and another client has changed it since: start it anew"}
+		return false, &takenError{u.name + " was refused write access to this VDI, and another client has changed it since: restart it"}
 	case disk.writer == nil:
 		disk.writer, u.refused = u, false
 	case u.refused:
@@ -163,7 +163,7 @@ func (u *user) writeLocked() {
 }
 
 func (u *user) taken() error {
-	return &takenError{fmt.Sprintf("%s may not change this disk while %s does", u.name, u.disk.writer.name)}
+	return &takenError{fmt.Sprintf("%s may not change this VDI while %s does", u.name, u.disk.writer.name)}
 }
 
 // refuse ends a client's waiting.

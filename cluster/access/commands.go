@@ -91,7 +91,7 @@ func writes(u *state.User, names ...string) error {
 }
 
 func foreignClient(u *state.User) error {
-	return deny("the id of a client of %s must begin with %s", u.Name, state.ClientOf(u.Name, ""))
+	return deny("the client ID of user %s must begin with %s", u.Name, state.ClientOf(u.Name, ""))
 }
 
 // ownsSession lets a session pass that has ended: its number is never used again.

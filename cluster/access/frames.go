@@ -43,7 +43,7 @@ func (g *Gate) Frame(c *Caller, f *wire.Frame, current bool) (wire.Status, []byt
 		need = Node
 	}
 	if g.relayed(c) {
-		return wire.StatusBehind, []byte("this program has not got root's certificate from the node on its machine")
+		return wire.StatusBehind, []byte("this program has not obtained root's certificate from the local node")
 	}
 	r, err := g.Require(m, c, need)
 	if err == nil && !r.Limited() {

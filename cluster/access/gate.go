@@ -64,7 +64,7 @@ func unknown(format string, v ...any) (Rights, error) {
 }
 
 // ErrBehind says that the map here is too old to decide.
-var ErrBehind = errors.New("this node does not know the newest rights: ask another one")
+var ErrBehind = errors.New("this node's copy of the access rights may be out of date: use another node")
 
 // Gate decides for one program. Safe for concurrent use.
 type Gate struct {
@@ -105,13 +105,13 @@ func (g *Gate) Rights(m *state.Map, c *Caller) (Rights, error) {
 	case c.Via == "nbd":
 		return unknown("this cluster is secure: use TLS with a certificate from `sheep access certificate`")
 	}
-	return unknown("this cluster is secure: be root on a node that runs, or show a token (SHEEP_TOKEN, or as bearer over https)")
+	return unknown("this cluster is secure: run as root on a running node, or supply a token (SHEEP_TOKEN, or a bearer token over https)")
 }
 
 func userRights(m *state.Map, c *Caller) (Rights, error) {
 	u := m.Access.User(c.Name)
 	if u == nil || u.Token(c.Key) == nil {
-		return unknown("this token or certificate of %.64q is unknown, or was withdrawn: ask an administrator for a new one", c.Name)
+		return unknown("this token or certificate of %.64q is unknown or revoked: ask an administrator for a new one", c.Name)
 	}
 	until := u.Token(c.Key).Until
 	if !until.IsZero() && !time.Now().Before(until) {
@@ -129,9 +129,9 @@ func (g *Gate) Require(m *state.Map, c *Caller, need Need) (Rights, error) {
 	case err != nil:
 		return r, err
 	case need == Node:
-		return r, deny("only nodes may do this, and %s is none", g.Name(c))
+		return r, deny("only nodes may do this, and %s is not a node", g.Name(c))
 	case g.relayed(c):
-		return r, deny("without a certificate root may only look: use sheep, or a token of an %s", need)
+		return r, deny("without a certificate, root has read-only access: use sheep, or the token of an %s", need)
 	}
 	return r, deny("this needs the role %s, and %s has the role %s", need, g.Name(c), r.Rank)
 }

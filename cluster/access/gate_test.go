@@ -194,7 +194,7 @@ func TestCredentialsEnd(t *testing.T) {
 	s.user("ann", state.Administrator, time.Time{})
 	posing := s.user("eve", state.Client, time.Time{})
 	posing.Name = "ann"
-	for c, want := range map[*Caller]string{late: "expired", bob: "withdrawn", s.ann: "withdrawn", posing: "unknown", {}: "secure"} {
+	for c, want := range map[*Caller]string{late: "expired", bob: "revoked", s.ann: "revoked", posing: "unknown", {}: "secure"} {
 		if _, err := s.Require(s.m, c, Client); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %s", c.Name, err, want)
 		}

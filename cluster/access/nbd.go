@@ -44,7 +44,7 @@ func (g *Gate) NBDCaller(from net.Addr, session *tls.ConnectionState, listed boo
 	case foreign != nil:
 		c.Fault = fmt.Errorf("the certificate of %.64q is not valid in this cluster: %w", c.Name, foreign)
 	default:
-		c.Fault = fmt.Errorf("the certificate of %.64q is unknown here, or was withdrawn", c.Name)
+		c.Fault = fmt.Errorf("the certificate of %.64q is unknown or revoked", c.Name)
 	}
 	return c
 }

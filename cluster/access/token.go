@@ -33,7 +33,7 @@ func NewToken(user, authority string) (*Token, error) {
 }
 
 // errToken repeats nothing of the text, which may be a secret.
-var errToken = errors.New("this is no user's token, or a part is missing: `sheep access token create` prints one")
+var errToken = errors.New("this is not a complete user token: `sheep access token create` prints one")
 
 // ParseToken reads what Text wrote.
 func ParseToken(text string) (*Token, error) {

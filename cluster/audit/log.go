@@ -106,7 +106,7 @@ func (l *Log) enqueue(e Entry) {
 	}
 	l.mu.Unlock()
 	if !room {
-		l.lost([]Entry{e}, "the disk is too slow, or the node is stopping")
+		l.lost([]Entry{e}, "the drive is too slow, or the node is stopping")
 	}
 }
 
@@ -114,7 +114,7 @@ func (l *Log) enqueue(e Entry) {
 func (l *Log) lost(list []Entry, why string) {
 	for _, e := range list {
 		if e.Kind != Refusal {
-			l.cfg.Logger.Error("the audit log lacks an entry", "entry", e, "why", why, "next", "check the disk and its space at "+l.cfg.Dir)
+			l.cfg.Logger.Error("an audit log entry was not written", "entry", e, "why", why, "next", "check the drive and its free space at "+l.cfg.Dir)
 		}
 	}
 }

@@ -155,7 +155,7 @@ func (p *call) copyRead(f *wire.Frame) error {
 	}
 	for at, sums := 0, f.Meta; at < len(f.Data); at, sums = at+step, sums[4:] {
 		if wire.Checksum(f.Data[at:at+step]) != binary.LittleEndian.Uint32(sums) {
-			return fmt.Errorf("object %016x at %d: checksum mismatch on the way: %w", r.IO.Key, int(r.IO.Off)+at, syscall.EIO)
+			return fmt.Errorf("object %016x at %d: checksum mismatch in transit: %w", r.IO.Key, int(r.IO.Off)+at, syscall.EIO)
 		}
 	}
 	copy(r.Dst, f.Data)

@@ -21,9 +21,9 @@ func (s *session) numberChange(p *piece, g *state.Group) error {
 	id, o := s.ident.Load(), &p.req.IO.Once
 	switch {
 	case o.Seq != 0 && p.resumes != g.Resumes:
-		return p.errorf(syscall.EIO, "it is not known whether it was done: all nodes of its group ended meanwhile")
+		return p.errorf(syscall.EIO, "the outcome is unknown: all replicas of its placement group stopped meanwhile")
 	case o.Seq != 0 && o.Sess != id.sess:
-		return p.errorf(syscall.EIO, "it is not known whether it was done: the session lapsed meanwhile")
+		return p.errorf(syscall.EIO, "the outcome is unknown: the session expired meanwhile")
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

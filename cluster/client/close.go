@@ -58,7 +58,7 @@ func (s *session) leave(ctx context.Context) error {
 			return nil
 		}
 		if s.deadErr() == nil {
-			c.log.Warn("the last flush of a VDI goes on after its closing", "vdi", s.name, "error", err,
+			c.log.Warn("a VDI was closed, and its final flush is still running", "vdi", s.name, "error", err,
 				"next", "keep this program running, and see `sheep cluster info`")
 		}
 		return fmt.Errorf("close %s: flush: %w", s.name, err)
@@ -68,7 +68,7 @@ func (s *session) leave(ctx context.Context) error {
 		return nil
 	}
 	if err := c.waitEnd(id, endTimeout); err != nil {
-		c.log.Warn("the ending of a session goes on after the closing of its VDI", "vdi", s.name, "error", err,
+		c.log.Warn("a VDI was closed, and its session has not ended yet", "vdi", s.name, "error", err,
 			"next", "see `sheep cluster info`")
 		return fmt.Errorf("close %s: end the session: %w", s.name, err)
 	}

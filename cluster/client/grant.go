@@ -37,7 +37,7 @@ func (c *Client) newWriter(ctx context.Context, o *opening) (*session, error) {
 	}
 	v := m.VDI(ses.Vid)
 	if v == nil {
-		return nil, fmt.Errorf("vid %06x is gone again: %w", ses.Vid, syscall.EIO)
+		return nil, fmt.Errorf("vid %06x no longer exists: %w", ses.Vid, syscall.EIO)
 	}
 	return c.newSession(m, v, ses, o.name, false), nil
 }
@@ -71,7 +71,7 @@ func (c *Client) grant(ctx context.Context, open *state.Command) (*state.Session
 	if now := m.Session(res.Sess.ID); now != nil {
 		return now, m, nil
 	}
-	return res.Sess, m, fmt.Errorf("the session ended at once: %w", syscall.EBUSY)
+	return res.Sess, m, fmt.Errorf("the session ended immediately: %w", syscall.EBUSY)
 }
 
 // holder is whose lease a session lives under: our node's, or nobody's for a program.

@@ -195,16 +195,16 @@ func (s *session) takeNow() (*session, error) {
 		switch {
 		case err == nil && next.identity != s.identity:
 			next.leave(c.ctx)
-			return nil, fmt.Errorf("%s was deleted, and made anew: %w", s.name, syscall.EIO)
+			return nil, fmt.Errorf("%s was deleted and recreated: %w", s.name, syscall.EIO)
 		case err == nil:
 			next.settle(s.ctx, before)
-			c.log.Info("took a VDI over", "vdi", s.name)
+			c.log.Info("took over a VDI", "vdi", s.name)
 			return next, nil
 		case errors.Is(err, syscall.EBUSY) && !s.mayTake(c.Map()):
-			c.log.Error("may not take a VDI over", "vdi", s.name, "error", err, "next", "`sheep vdi lock list` shows its writer")
+			c.log.Error("not allowed to take over a VDI", "vdi", s.name, "error", err, "next", "`sheep vdi lock list` shows its writer")
 			return nil, &takenError{"change " + s.name, err}
 		}
-		c.log.Info("a VDI is not taken over yet", "vdi", s.name, "error", err)
+		c.log.Info("cannot take over a VDI yet", "vdi", s.name, "error", err)
 		pause(s.ctx, renewInterval)
 	}
 	return nil, context.Cause(s.ctx)
@@ -249,7 +249,7 @@ func (s *session) settle(ctx context.Context, before *state.Map) {
 	m := s.c.Map()
 	for _, g := range m.GroupsOf(cmp.Or(s.disk(m), v)) {
 		if g.ResumedAt > before.Index {
-			s.losses.flush = fmt.Errorf("%s: the nodes of group %d lost power while it was taken over; what %s wrote and had not flushed may be lost: %w", s.name, uint32(g.ID), w.Owner, syscall.EIO)
+			s.losses.flush = fmt.Errorf("%s: the nodes of group %d lost power during the handover; unflushed writes of %s may be lost: %w", s.name, uint32(g.ID), w.Owner, syscall.EIO)
 		}
 	}
 }

@@ -86,7 +86,7 @@ func (c *Client) unlockAndOpen(ctx context.Context, m *state.Map, v *state.VDI, 
 	}
 	if !d.s.encryption.SameBlocks(v.Encryption) {
 		d.Close(ctx)
-		return nil, fmt.Errorf("open %s: another disk took this name just now, try again: %w", exportName(name, snap), fs.ErrNotExist)
+		return nil, fmt.Errorf("open %s: another VDI has just taken this name, try again: %w", exportName(name, snap), fs.ErrNotExist)
 	}
 	d.cipher = cipher
 	return d, nil

@@ -70,7 +70,7 @@ func WaitFor(ctx context.Context, maps Maps, ok func(*state.Map) bool) (*state.M
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return nil, fmt.Errorf("wait for the agreed map: %w", context.Cause(ctx))
+			return nil, fmt.Errorf("wait for the cluster map: %w", context.Cause(ctx))
 		}
 	}
 }

@@ -26,7 +26,7 @@ func (l *losses) set(ranges []lostRange) {
 func (s *session) lose(it *retainedItem, why error) {
 	r := lostRange{it.index, it.off / blockSize, (it.off + it.len + blockSize - 1) / blockSize}
 	s.losses.set(append(s.losses.ranges, r))
-	s.losses.flush = fmt.Errorf("%s: an acknowledged %s of object %016x at %d+%d was lost when its nodes lost power, and could not be sent again (%v): %w",
+	s.losses.flush = fmt.Errorf("%s: an acknowledged %s of object %016x at %d+%d was lost in a power failure and could not be resent (%v): %w",
 		s.name, it.kind, uint64(s.root)<<32|uint64(it.index), it.off, it.len, why, syscall.EIO)
 	s.c.Stats.Lost.Add(1)
 	s.c.log.Error("acknowledged write lost", "vdi", s.name, "object", it.index, "offset", it.off, "bytes", it.len, "error", why,

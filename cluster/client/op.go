@@ -145,7 +145,7 @@ func (s *session) admit(op *Op, readOnly bool) error {
 			return fmt.Errorf("%s %s: it was opened read-only: %w", op.Kind, s.name, syscall.EROFS)
 		}
 	default:
-		return fmt.Errorf("%s %s: not a request for a disk: %w", op.Kind, s.name, syscall.EINVAL)
+		return fmt.Errorf("%s %s: not a request for a VDI: %w", op.Kind, s.name, syscall.EINVAL)
 	}
 	switch {
 	case op.Kind == wire.KindFlush:
@@ -179,7 +179,7 @@ func (op *Op) issue(b *wire.Batch) {
 		for op.next < op.Off+op.Len && op.flying.Load() < window && op.failed.Load() == nil {
 			end := op.Off + op.Len
 			if op.Gone != nil && op.Gone.Load() {
-				op.fail(fmt.Errorf("%s %s at %d+%d: given up before %d, since nobody waits for it: %w", op.Kind, op.s.name, op.Off, op.Len, op.next, context.Canceled))
+				op.fail(fmt.Errorf("%s %s at %d+%d: cancelled before %d, because the caller has gone: %w", op.Kind, op.s.name, op.Off, op.Len, op.next, context.Canceled))
 				break
 			}
 			if op.Objects > 0 && op.objects == op.Objects {

@@ -224,7 +224,7 @@ func (p *peer) Frame(conn *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	}
 	if err := pc.parse(f); err != nil {
 		p.c.Stats.Mismatches.Add(1)
-		p.c.log.Warn("a node's answer cannot be read", "node", p.node, "kind", f.Kind, "error", err,
+		p.c.log.Warn("cannot decode a node's response", "node", p.node, "kind", f.Kind, "error", err,
 			"next", "check the network to that node")
 		p.c.retry(pc, 0)
 		conn.Close(err)
@@ -233,7 +233,7 @@ func (p *peer) Frame(conn *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	superseded := pc.req.Status == wire.StatusOldConn && pc.epoch == 0
 	pc.job.Answered(&pc.req, b)
 	if superseded { // by what was relayed under a higher epoch: this connection is refused for ever
-		conn.Close(fmt.Errorf("node %d has heard of a newer connection", p.node))
+		conn.Close(fmt.Errorf("node %d has a newer connection from this client", p.node))
 	}
 }
 
@@ -247,7 +247,7 @@ func (p *peer) greeted(conn *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	}
 	if f.Status != wire.StatusOK && f.Status != wire.StatusDenied { // denied: each request is told so
 		p.mu.Unlock()
-		conn.Close(fmt.Errorf("greeting refused: %s %s", f.Status, f.Meta))
+		conn.Close(fmt.Errorf("handshake refused: %s %s", f.Status, f.Meta))
 		return
 	}
 	p.set(peerReady)
@@ -336,12 +336,12 @@ func (p *peer) look(m *state.Map, now int64, b *wire.Batch) {
 		}
 	case peerGreeting:
 		if now-p.since >= silence {
-			end, why = p.conn, fmt.Errorf("node %d does not answer a greeting", p.node)
+			end, why = p.conn, fmt.Errorf("node %d does not answer the handshake", p.node)
 		}
 	case peerReady:
 		// Where it was started again, or cut off, its end of this connection may be gone.
 		if n := m.Node(p.node); n != nil && n.Up && n.Inc != p.inc {
-			end, why = p.conn, fmt.Errorf("node %d has come back", p.node)
+			end, why = p.conn, fmt.Errorf("node %d has reconnected", p.node)
 		} else {
 			end, why = p.silent(now, silence)
 		}
@@ -372,9 +372,9 @@ func (p *peer) silent(now, silence int64) (*wire.Conn, error) {
 	quiet := now - max(p.heard.Load(), sent)
 	switch {
 	case quiet >= silence:
-		return p.conn, fmt.Errorf("node %d owes answers and says nothing", p.node)
+		return p.conn, fmt.Errorf("node %d does not answer pending requests", p.node)
 	case now-sent >= ticks(answerMax):
-		return p.conn, fmt.Errorf("node %d owes an answer for %s", p.node, answerMax)
+		return p.conn, fmt.Errorf("node %d has not answered for %s", p.node, answerMax)
 	case quiet >= ticks(pingAfter) && !p.pinged:
 		p.pinged = true
 		p.conn.Send(&wire.Header{Kind: wire.KindPing}, nil, wire.Life(), nil)

@@ -130,7 +130,7 @@ func (p *piece) heldBy(g *state.Group) *sgroup {
 func (p *piece) ready(g *state.Group, b *wire.Batch) bool {
 	err := p.s.numberChange(p, g)
 	if p.s.losses.any.Load() && p.req.Kind == wire.KindRead && p.s.isLost(p) {
-		err = p.errorf(syscall.EIO, "acknowledged writes there were lost and not written again")
+		err = p.errorf(syscall.EIO, "acknowledged writes to this range were lost and have not been rewritten")
 	}
 	if err != nil {
 		p.settled(err, b)

@@ -57,7 +57,7 @@ func (w *Watcher) proposeOnce(ctx context.Context, meta []byte) (res state.Resul
 
 // ask asks one node after the other until one answers well.
 func (w *Watcher) ask(ctx context.Context, kind wire.Kind, meta []byte) ([]byte, error) {
-	last := errors.New("no node to ask")
+	last := errors.New("no node is known")
 	for _, addr := range w.nodes() {
 		if ctx.Err() != nil || w.done() {
 			break
@@ -66,7 +66,7 @@ func (w *Watcher) ask(ctx context.Context, kind wire.Kind, meta []byte) ([]byte,
 		if _, denied := errors.AsType[*state.Error](err); err == nil || denied {
 			return b, err
 		}
-		last = fmt.Errorf("%s by way of %s: %w", kind, addr, err)
+		last = fmt.Errorf("%s through %s: %w", kind, addr, err)
 	}
 	return nil, last
 }

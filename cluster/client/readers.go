@@ -79,7 +79,7 @@ func (s *session) renewReader(v *state.VDI) {
 			ses, _, err = c.grant(s.ctx, c.opensReader(v.Name, snap, false))
 		}
 		if err != nil {
-			c.log.Debug("count as a reader", "vdi", s.name, "error", err)
+			c.log.Debug("register as a reader", "vdi", s.name, "error", err)
 			pause(s.ctx, renewInterval)
 		}
 		s.mu.Lock()

@@ -39,7 +39,7 @@ func (s *session) fenced(p *call, index uint64, b *wire.Batch) {
 	id := s.ident.Load()
 	switch {
 	case !s.writer:
-		p.job.settled(p.errorf(syscall.EIO, "refused: the VDI may only be read through a session now"), b)
+		p.job.settled(p.errorf(syscall.EIO, "refused: reading this VDI now requires a session"), b)
 		return
 	case index > m.Index:
 		c.retry(p, index)
@@ -90,7 +90,7 @@ func (s *session) ensure(ctx context.Context) error {
 			s.lapse(id)
 		}
 		if pause(ctx, latestPause); ctx.Err() != nil {
-			return fmt.Errorf("ask whether the session here has lapsed: %w", context.Cause(ctx))
+			return fmt.Errorf("check whether the session has expired: %w", context.Cause(ctx))
 		}
 	}
 	return nil
@@ -111,14 +111,14 @@ func (s *session) renew() {
 			return
 		case final:
 			c.Stats.Fenced.Add(1)
-			c.log.Error("session ended by others", "vdi", s.name, "error", err,
+			c.log.Error("the session was ended by another client or an operator", "vdi", s.name, "error", err,
 				"next", "stop this guest; `sheep vdi lock list` shows the VDI's writer")
 			var b wire.Batch
 			s.kill(fmt.Errorf("%s is fenced: %w: %w", s.name, err, syscall.EIO), &b)
 			b.End()
 			return
 		}
-		c.log.Warn("cannot open a lapsed session again", "vdi", s.name, "error", err, "next", "see `sheep cluster info`")
+		c.log.Warn("cannot reopen an expired session", "vdi", s.name, "error", err, "next", "see `sheep cluster info`")
 		pause(s.ctx, renewInterval)
 	}
 }
@@ -163,7 +163,7 @@ func (s *session) renewOnce(ctx context.Context, r *renewal) (err error, final b
 	v := m.VDI(ses.Vid)
 	switch {
 	case !unbroken || v == nil || v.Identity() != s.identity:
-		return fmt.Errorf("another client had the VDI meanwhile (generation %d, ours was %d)", ses.Gen, r.gen), true
+		return fmt.Errorf("another client opened the VDI meanwhile (generation %d, ours was %d)", ses.Gen, r.gen), true
 	case ses.ID == s.ident.Load().sess:
 		return nil, false // it had not ended
 	}
@@ -208,7 +208,7 @@ func (c *Client) unbroken(v *state.VDI, gen uint64) uint64 {
 // renewed lets go what waited.
 func (s *session) renewed() {
 	s.c.Stats.Renewed.Add(1)
-	s.c.log.Warn("opened a lapsed session again; nobody had the VDI meanwhile", "vdi", s.name,
+	s.c.log.Warn("reopened an expired session; no other client used the VDI meanwhile", "vdi", s.name,
 		"next", "check this machine's network and load")
 	s.mu.Lock()
 	s.lapsed.renewing = false

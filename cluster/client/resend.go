@@ -101,7 +101,7 @@ func (s *session) resume(sg *sgroup, b *wire.Batch) {
 		s.releaseHeld(sg, b)
 		return
 	}
-	s.c.log.Warn("sending acknowledged writes again", "vdi", s.name, "group", uint32(sg.id), "writes", len(items), "recovered", g.Recovered,
+	s.c.log.Warn("resending acknowledged writes", "vdi", s.name, "group", uint32(sg.id), "writes", len(items), "recovered", g.Recovered,
 		"next", "keep this program running")
 	sg.resending = &resending{target: g.Resumes, items: items}
 	s.pump(sg, b)
@@ -132,11 +132,11 @@ func (s *session) passed(frozenAt uint64) {
 }
 
 // A snapshot holds all that was answered before it, or that is lost.
-var errSnapshotLacksIt = errors.New("a snapshot was taken meanwhile, while the session had lapsed")
+var errSnapshotLacksIt = errors.New("a snapshot was taken while the session was expired")
 
 // Whether another client of a shared VDI wrote there since is not known: sending again might take
 // its later write back (invariant 7).
-var errMayBeOverwritten = errors.New("the VDI is shared, and others may have written there since")
+var errMayBeOverwritten = errors.New("the VDI is shared, and other clients may have written there since")
 
 // resumed notes that all that was acknowledged here is there again, or known to be lost. If other
 // clients may have lost what they had not flushed, the next flush fails: it would have to cover
@@ -153,7 +153,7 @@ func (s *session) resumed(sg *sgroup, count uint64) {
 	id := s.ident.Load()
 	for _, other := range s.c.cfg.Maps.Map().SessionsOf(id.vid) {
 		if other.ID != id.sess {
-			s.losses.flush = fmt.Errorf("%s: the nodes of group %d lost power; what other clients wrote and had not flushed may be lost: %w", s.name, uint32(sg.id), syscall.EIO)
+			s.losses.flush = fmt.Errorf("%s: the nodes of group %d lost power; unflushed writes of other clients may be lost: %w", s.name, uint32(sg.id), syscall.EIO)
 			return
 		}
 	}

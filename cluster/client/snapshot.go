@@ -57,7 +57,7 @@ func (c *Client) tell(s *session, sess, index uint64) {
 	c.books.telling[sess] = struct{}{}
 	c.spawn(func() {
 		if err := c.flushAndTell(s, sess, index); err != nil {
-			c.log.Warn("cannot tell the cluster that lost writes were sent again", "session", sess, "error", err,
+			c.log.Warn("cannot report resent writes to the cluster", "session", sess, "error", err,
 				"next", "if this repeats, see `sheep cluster info`")
 			pause(c.ctx, renewInterval)
 		}

@@ -14,7 +14,7 @@ import (
 // group, and begins afresh with the new one.
 
 // A switch waits until sessions have sent again what a group lost, but not for lapsed sessions.
-var errSwitched = errors.New("the VDI got another number of copies meanwhile, while the session had lapsed")
+var errSwitched = errors.New("the VDI's number of copies changed while the session was expired")
 
 // home is the group that serves the session's objects in place of id. ok is false if the map does
 // not have the session's vid: one of the two is behind.

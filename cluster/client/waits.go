@@ -30,7 +30,7 @@ func (c *Client) sayWaits(m *state.Map) {
 	w := &c.waits
 	switch {
 	case why == "" && w.said != 0:
-		c.log.Info("requests go on", "waited", time.Duration(now-w.since)*tick)
+		c.log.Info("requests resumed", "waited", time.Duration(now-w.since)*tick)
 		*w = waits{}
 	case why != "" && (w.said == 0 || now-w.said >= ticks(waitSaidAgain)):
 		if w.said == 0 {
@@ -156,11 +156,11 @@ func (p *call) words(m *state.Map, what wire.Reason) string {
 	case wire.ForService:
 		return p.whyParked(m)
 	case wire.ForSession:
-		return fmt.Sprintf("the right to write %s had lapsed, and the cluster has not given it again yet", p.s.name)
+		return fmt.Sprintf("the session for %s has expired, and the cluster has not renewed it yet", p.s.name)
 	case wire.ForMemory:
-		return "what is kept until the next flush takes too much memory, and that flush is not done"
+		return "unflushed writes have reached their memory limit, and the flush has not finished"
 	}
-	return fmt.Sprintf("acknowledged writes to group %d were lost with its nodes' power and are sent again first", p.group())
+	return fmt.Sprintf("acknowledged writes to group %d were lost in a power failure and are being resent", p.group())
 }
 
 // whyParked is what the map and the last answer say of a request that can't be sent, or was sent
@@ -175,13 +175,13 @@ func (p *call) whyParked(m *state.Map) string {
 		for _, b := range g.InSync {
 			names = append(names, nameOf(m, b.Node))
 		}
-		return fmt.Sprintf("none of the nodes that hold all of group %d is in service: start %s", g.ID, strings.Join(names, " or "))
+		return fmt.Sprintf("no node with a complete copy of group %d is in service: start %s", g.ID, strings.Join(names, " or "))
 	}
 	said := p.req.Status.String()
 	if p.req.Message != "" {
 		said += ", " + p.req.Message
 	}
-	return fmt.Sprintf("%s, primary of group %d, does not serve it now (%s): it, or the nodes that it needs, may be down or cut off; see `sheep cluster info`", nameOf(m, p.node), g.ID, said)
+	return fmt.Sprintf("%s, the primary of group %d, is not serving it (%s): it or its replicas may be down or unreachable; see `sheep cluster info`", nameOf(m, p.node), g.ID, said)
 }
 
 // whyUnanswered is what the map says of a node that owes an answer.

@@ -88,7 +88,7 @@ func TestWaitsAreSaid(t *testing.T) {
 		if w := c.Waits(); len(w) != 0 {
 			t.Errorf("after 9 s: %+v", w[0])
 		}
-		log.says(t, "requests wait", "none of the nodes that hold all of group", "start node", "for=5s")
+		log.says(t, "requests wait", "no node with a complete copy of group", "start node", "for=5s")
 		time.Sleep(time.Minute)
 		log.says(t, "requests wait")
 		if x := waitsFor(t, c, wire.ForPrimary); len(x.Groups) != 1 || x.Groups[0] != uint32(id) || x.Longest.Round(time.Second) != 69*time.Second {
@@ -99,7 +99,7 @@ func TestWaitsAreSaid(t *testing.T) {
 			t.Error(err)
 		}
 		time.Sleep(time.Second)
-		log.says(t, "requests go on", "waited=1m")
+		log.says(t, "requests resumed", "waited=1m")
 		closeAll(t, c, d)
 	})
 }

@@ -68,7 +68,7 @@ const (
 // Watch begins to follow the map, and returns when it has one. Close it.
 func Watch(ctx context.Context, cfg WatchConfig) (*Watcher, error) {
 	if len(cfg.Nodes) == 0 || cfg.Net == nil {
-		return nil, errors.New("watch the cluster: no node to ask")
+		return nil, errors.New("watch the cluster: no node is known")
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
@@ -224,7 +224,7 @@ func (w *Watcher) follow() {
 		w.mu.Unlock()
 		if now := time.Now(); why != nil && now.Sub(complained) >= complainEvery {
 			complained = now
-			w.log.Warn("no node of the cluster answers; trying on", "nodes", strings.Join(w.nodes(), ","), "error", why,
+			w.log.Warn("no node of the cluster answers; retrying", "nodes", strings.Join(w.nodes(), ","), "error", why,
 				"next", next)
 		}
 		if w.pause(pause) {
@@ -299,7 +299,7 @@ func (s *watchStream) run(addr string) error {
 		case <-every.C:
 		}
 		if silent.after(s.frames.Load(), s.busy.Load()) {
-			conn.Close(fmt.Errorf("%s says nothing", addr))
+			conn.Close(fmt.Errorf("%s does not respond", addr))
 			continue
 		}
 		conn.Send(&wire.Header{Kind: wire.KindPing, ID: 2}, nil, nil, nil)
@@ -360,7 +360,7 @@ func (s *watchStream) Frame(conn *wire.Conn, f *wire.Frame, _ *wire.Batch) {
 		return
 	}
 	if err != nil {
-		conn.Close(fmt.Errorf("watch by %s: %w", s.addr, err))
+		conn.Close(fmt.Errorf("watch through %s: %w", s.addr, err))
 		return
 	}
 	if !s.useful.Load() {
@@ -378,7 +378,7 @@ func (s *watchStream) command(meta []byte) error {
 	}
 	m := s.w.Map()
 	if m == nil {
-		return errors.New("a command before any map")
+		return errors.New("received a command before the cluster map")
 	}
 	if index <= m.Index {
 		return nil

@@ -117,8 +117,8 @@ func Open(cfg Config) (*Consensus, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.store = &timedStore{LogStore: logs, stable: stable, room: c.room, now: time.Now, fatal: func(err error) { cfg.Fatal(fmt.Errorf("raft's disk failed: %w", err)) }, slow: func(what string, d time.Duration) {
-		c.log.Warn("raft's disk is slow", "call", what, "took", d, "next", "check the disk of the node's first directory")
+	c.store = &timedStore{LogStore: logs, stable: stable, room: c.room, now: time.Now, fatal: func(err error) { cfg.Fatal(fmt.Errorf("the drive of the raft log failed: %w", err)) }, slow: func(what string, d time.Duration) {
+		c.log.Warn("the drive of the raft log is slow", "call", what, "took", d, "next", "check the drive of the node's first directory")
 	}}
 	hlog := raftLogger(c.log)
 	c.stream = newStream(cfg.Listen, cfg.Net, cfg.UUID, cfg.Addr, cfg.Cluster)
@@ -225,13 +225,13 @@ var currentTerm = []byte(termKey)
 func (c *Consensus) Bootstrap() error {
 	if c.Blank() { // raft refuses to begin if an earlier try ended between its first term and entry
 		if err := c.store.SetUint64(currentTerm, 0); err != nil {
-			return fmt.Errorf("begin a new cluster: %w", err)
+			return fmt.Errorf("bootstrap a new cluster: %w", err)
 		}
 	}
 	err := c.outcome(c.raft.BootstrapCluster(raft.Configuration{Servers: []raft.Server{{
 		Suffrage: raft.Voter, ID: raft.ServerID(c.cfg.UUID), Address: serverAddress(c.cfg.UUID, c.cfg.Addr)}}}))
 	if err != nil {
-		return fmt.Errorf("begin a new cluster: %w", err)
+		return fmt.Errorf("bootstrap a new cluster: %w", err)
 	}
 	c.Campaign()
 	return nil

@@ -24,7 +24,7 @@ const (
 
 // errTermMoved is the outcome of a command that was written under an earlier leadership: it was not
 // applied.
-var errTermMoved = errors.New("the leadership under which this was written is over")
+var errTermMoved = errors.New("the leader that proposed this command has lost its leadership")
 
 // Command is an applied command, as it was encoded.
 type Command struct {

@@ -30,7 +30,7 @@ func (c *Consensus) barrier() error {
 	late := time.AfterFunc(most, func() {
 		if c.GiveWay() {
 			c.giving.failed.Add(1)
-			c.log.Warn("this node was elected, and the others do not get what it has to say: another one takes over", "for", most,
+			c.log.Warn("this node is the leader, but its messages do not reach the others; transferring leadership", "for", most,
 				"next", "check this node's network and load")
 		}
 	})
@@ -89,6 +89,6 @@ func (c *Consensus) stand(uuid, addr string) {
 	var resp raft.TimeoutNowResponse
 	err := c.trans.TimeoutNow(raft.ServerID(uuid), serverAddress(uuid, addr), &args, &resp)
 	if err != nil {
-		c.log.Debug("have a node stand for election", "node", uuid, "err", err)
+		c.log.Debug("ask a node to start an election", "node", uuid, "err", err)
 	}
 }

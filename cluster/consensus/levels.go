@@ -50,7 +50,7 @@ func (t *transport) judge() {
 				continue
 			}
 			if r, ok := rpc.Command.(*raft.RequestVoteRequest); ok && t.level() > candidateLevel(r.Candidate) {
-				t.c.log.Warn("no vote for a node whose program is too old for this cluster's level", "node", string(r.ID), "level", t.level(),
+				t.c.log.Warn("refusing a vote to a node whose program is too old for the cluster's level", "node", string(r.ID), "level", t.level(),
 					"next", "upgrade that node")
 				rpc.Respond(&raft.RequestVoteResponse{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: r.Term}, nil)
 				continue

@@ -89,10 +89,10 @@ func (c *Consensus) HandOver(timeout time.Duration) {
 	select {
 	case err := <-done:
 		if err != nil {
-			c.log.Debug("hand the lead over", "err", err)
+			c.log.Debug("transfer leadership", "err", err)
 		}
 	case <-time.After(timeout):
-		c.log.Info("nobody took the lead over in time")
+		c.log.Info("no node took over the leadership in time")
 	}
 }
 

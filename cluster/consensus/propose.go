@@ -26,7 +26,7 @@ const (
 )
 
 // errNotLeading says that this node does not lead (any more), or has not begun to.
-var errNotLeading = errors.New("this node does not lead the cluster")
+var errNotLeading = errors.New("this node is not the leader")
 
 // ErrNoLeader is why a proposal found nobody to decide it.
 var ErrNoLeader = errors.New("the cluster has no leader at present: a majority of its voters must be reachable")

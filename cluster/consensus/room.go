@@ -97,7 +97,7 @@ func (r *room) begin(err error) {
 	defer r.mu.Unlock()
 	if r.waiting++; r.waiting == 1 {
 		r.since = time.Now()
-		r.log.Error("no room for the cluster's log: this node takes no part in decisions until there is space", "dir", r.dir, "err", err,
+		r.log.Error("no space for the raft log; this node does not vote until there is space", "dir", r.dir, "err", err,
 			"next", "free space on that file system")
 	}
 }
@@ -106,7 +106,7 @@ func (r *room) end() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.waiting--; r.waiting == 0 {
-		r.log.Info("the cluster's log is written again", "dir", r.dir, "waited", time.Since(r.since).Round(time.Millisecond))
+		r.log.Info("the raft log is writable again", "dir", r.dir, "waited", time.Since(r.since).Round(time.Millisecond))
 	}
 }
 
@@ -119,10 +119,10 @@ func (r *room) filled(err error) {
 		return
 	}
 	if r.full = full; full {
-		r.log.Warn("the file system of the cluster's log is full: the log lives on its reserve", "dir", r.dir, "err", err,
+		r.log.Warn("the file system of the raft log is full; using the reserve", "dir", r.dir, "err", err,
 			"next", "free space on that file system")
 	} else {
-		r.log.Info("the cluster's log has its reserve again", "dir", r.dir)
+		r.log.Info("the reserve of the raft log is restored", "dir", r.dir)
 	}
 }
 
@@ -164,7 +164,7 @@ func fillReserve(s *store, d *directory) error {
 	}
 	var fs unix.Statfs_t
 	if err := unix.Statfs(d.path, &fs); err == nil && int64(fs.Bavail)*fs.Bsize < 2*reserveBytes {
-		return fmt.Errorf("fill up the reserve of the cluster's log in %s: %w", d.path, syscall.ENOSPC)
+		return fmt.Errorf("restore the reserve of the raft log in %s: %w", d.path, syscall.ENOSPC)
 	}
 	if err := d.commit(change{key: reserveKey, value: make([]byte, reserveBytes)}, *s.now.Load()); err != nil {
 		return err

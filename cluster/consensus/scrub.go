@@ -56,7 +56,7 @@ func (s *store) compare() error {
 	case errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("%s is %w", LogName, damaged("it has disappeared"))
 	case err == nil && string(stored.seal(0)) != string(s.now.Load().seal(0)):
-		return fmt.Errorf("%s is %w", LogName, damaged("it lacks what was written last"))
+		return fmt.Errorf("%s is %w", LogName, damaged("its last write is missing"))
 	}
 	return err
 }

@@ -234,7 +234,7 @@ func (s *stream) Dial(a raft.ServerAddress, timeout time.Duration) (net.Conn, er
 	}
 	if !s.track(c) {
 		c.Close()
-		return nil, fmt.Errorf("raft connection to %s: this node leaves raft to the others for now", addr)
+		return nil, fmt.Errorf("raft connection to %s: this node has suspended raft", addr)
 	}
 	t := tracked{c, s}
 	c.SetDeadline(time.Now().Add(timeout))

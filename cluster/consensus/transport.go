@@ -42,7 +42,7 @@ func (t *transport) AppendEntries(id raft.ServerID, a raft.ServerAddress, r *raf
 
 func (t *transport) InstallSnapshot(id raft.ServerID, a raft.ServerAddress, r *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	if !t.reach(id, a, r.Term) {
-		return fmt.Errorf("send snapshot to %s: not reached while this node led", a)
+		return fmt.Errorf("send snapshot to %s: unreachable while this node was the leader", a)
 	}
 	return t.NetworkTransport.InstallSnapshot(id, a, r, resp, data)
 }

@@ -135,10 +135,10 @@ func (c *Consensus) watch() {
 			switch {
 			case c.Room().Waiting > 0: // which has been said
 			case hung:
-				c.log.Warn("raft's disk does not answer: leaving raft to the others until it does", "for", storeHangMax,
-					"next", "check the disk of the node's first directory")
+				c.log.Warn("the drive of the raft log does not answer; suspending raft on this node", "for", storeHangMax,
+					"next", "check the drive of the node's first directory")
 			default:
-				c.log.Info("raft's disk answers again")
+				c.log.Info("the drive of the raft log responds again")
 			}
 		}
 	}

@@ -87,7 +87,7 @@ type peer struct {
 // Start listens and begins to look for others.
 func Start(cfg Config) (*Gossip, error) {
 	if cfg.Host != "" && net.ParseIP(cfg.Host) == nil { // memberlist would listen everywhere
-		return nil, fmt.Errorf("gossip cannot listen on %q: it takes an IP address without a zone", cfg.Host)
+		return nil, fmt.Errorf("gossip cannot listen on %q: use an IP address without a zone", cfg.Host)
 	}
 	g := &Gossip{cfg: cfg, log: cfg.Logger, self: cfg.Self, refused: map[string]bool{}, met: map[string]peer{}}
 	g.ctx, g.cancel = context.WithCancel(context.Background())
@@ -169,7 +169,7 @@ func (g *Gossip) Addr(uuid string) string {
 
 func parseMeta(b []byte) (m Meta, err error) {
 	if err = json.Unmarshal(b, &m); err == nil && (m.UUID == "" || m.Addr == "") {
-		err = fmt.Errorf("gossip: a node says neither who nor where it is: %.60q", b)
+		err = fmt.Errorf("gossip: a node sent no identity and no address: %.60q", b)
 	}
 	return m, err
 }

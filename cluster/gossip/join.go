@@ -86,8 +86,8 @@ func (g *Gossip) seeds() (list []*seed) {
 		}
 		n, err := strconv.ParseUint(port, 10, 16)
 		if err != nil || n == 0 || host == "" {
-			g.log.Warn("nobody can be joined there", "join", text, "next", "use HOST or HOST:PORT in --join")
-			g.setFault(text, "it is neither HOST nor HOST:PORT")
+			g.log.Warn("this address cannot be joined", "join", text, "next", "use HOST or HOST:PORT in --join")
+			g.setFault(text, "it is not of the form HOST or HOST:PORT")
 			continue
 		}
 		list = append(list, &seed{text: text, host: host, port: uint16(n), joined: map[netip.AddrPort]int{}})
@@ -104,10 +104,10 @@ func (g *Gossip) look(s *seed) bool {
 	ips, err := resolve(g.ctx, s.host)
 	if err != nil {
 		if !s.failed && g.ctx.Err() == nil {
-			g.log.Warn("a node to join through is not found; it is looked for again and again", "join", s.host, "error", err,
+			g.log.Warn("cannot resolve a name in --join; retrying", "join", s.host, "error", err,
 				"next", "correct the name in --join, or add it to DNS")
 		}
-		s.failed, s.fault = true, "the name is not found"
+		s.failed, s.fault = true, "the name cannot be resolved"
 		return false
 	}
 	s.failed, s.resolved = false, time.Now()
@@ -169,7 +169,7 @@ func (g *Gossip) known() (string, error) {
 	everywhere := !own.IsValid() || own.IsUnspecified()
 	switch {
 	case err != nil && !everywhere: // others may know the name
-		g.log.Warn("the name that this node is known by is not found here", "name", g.cfg.Known, "gossip is at", own, "error", err,
+		g.log.Warn("cannot resolve this node's advertised name", "name", g.cfg.Known, "gossip is at", own, "error", err,
 			"next", "correct --advertise, or add the name to DNS")
 		return "", nil
 	case err != nil:
@@ -197,7 +197,7 @@ func (g *Gossip) checkKnown(told bool) bool {
 		return false
 	}
 	if !told {
-		g.log.Warn("this node's name stands for another address now; others find it there when it is restarted", "name", g.cfg.Known, "was", at, "is", ips[0],
+		g.log.Warn("this node's name now resolves to another address, which takes effect at the next restart", "name", g.cfg.Known, "was", at, "is", ips[0],
 			"next", "restart this node")
 	}
 	return true

@@ -66,18 +66,18 @@ func Start(argv []string, log *slog.Logger) (*Guard, error) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
-		return nil, fmt.Errorf("start the guardian: %w", err)
+		return nil, fmt.Errorf("start the watchdog: %w", err)
 	}
 	in, ok := stdin.(pipe)
 	if !ok {
-		return nil, fmt.Errorf("start the guardian: a %T has no deadlines", stdin)
+		return nil, fmt.Errorf("start the watchdog: a %T has no deadlines", stdin)
 	}
 	out, err := cmd.StdoutPipe()
 	if err != nil {
-		return nil, fmt.Errorf("start the guardian: %w", err)
+		return nil, fmt.Errorf("start the watchdog: %w", err)
 	}
 	if err := cmd.Start(); err != nil {
-		return nil, fmt.Errorf("start the guardian: %w", err)
+		return nil, fmt.Errorf("start the watchdog: %w", err)
 	}
 	late := time.AfterFunc(readyTimeout, func() { cmd.Process.Kill() })
 	_, err = io.ReadFull(out, make([]byte, len(readyWord)))
@@ -85,7 +85,7 @@ func Start(argv []string, log *slog.Logger) (*Guard, error) {
 	if err != nil {
 		cmd.Process.Kill()
 		cmd.Wait()
-		return nil, fmt.Errorf("start the guardian %q: it does not get ready: %w", argv, err)
+		return nil, fmt.Errorf("start the watchdog %q: it did not become ready: %w", argv, err)
 	}
 	g := &Guard{cmd: cmd, in: in, done: make(chan struct{})}
 	go func() {
@@ -94,7 +94,7 @@ func Start(argv []string, log *slog.Logger) (*Guard, error) {
 		stopped := g.stopped
 		g.mu.Unlock()
 		if !stopped {
-			log.Error("the guardian ended", "err", err, "next", "restart this node when the cluster can spare it")
+			log.Error("the watchdog process exited", "err", err, "next", "restart this node when the cluster can spare it")
 		}
 		close(g.done)
 	}()
@@ -121,10 +121,10 @@ func (g *Guard) write(l line) error {
 	}
 	g.stopped = l.Bye
 	if err := g.in.SetWriteDeadline(time.Now().Add(pipeTimeout)); err != nil {
-		return fmt.Errorf("tell the guardian: %w", err)
+		return fmt.Errorf("notify the watchdog: %w", err)
 	}
 	if _, err := g.in.Write(append(b, '\n')); err != nil {
-		return fmt.Errorf("tell the guardian: %w", err)
+		return fmt.Errorf("notify the watchdog: %w", err)
 	}
 	return nil
 }

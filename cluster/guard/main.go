@@ -110,7 +110,7 @@ func lastWord(heard <-chan line, last line) (line, bool) {
 func parent() (fd int, err error) {
 	pid, err := strconv.Atoi(os.Getenv(parentEnv))
 	if err != nil {
-		return -1, errors.New("this is started by `sheep daemon` only")
+		return -1, errors.New("only `sheep daemon` starts this command")
 	}
 	fd, err = unix.PidfdOpen(pid, 0)
 	if err != nil {
@@ -118,7 +118,7 @@ func parent() (fd int, err error) {
 	}
 	if os.Getppid() != pid { // it died before, and the number may be another's by now
 		unix.Close(fd)
-		return -1, fmt.Errorf("process %d is not the parent any more", pid)
+		return -1, fmt.Errorf("process %d is no longer the parent", pid)
 	}
 	return fd, nil
 }
@@ -170,7 +170,7 @@ func Report(n wire.Network, dead state.Member, addrs []string) error {
 		case <-ctx.Done():
 		}
 	}
-	return fmt.Errorf("nobody took the word that node %d is gone", dead.Node)
+	return fmt.Errorf("no node accepted the report that node %d has exited", dead.Node)
 }
 
 // tellSome tells some nodes at once; true as soon as one has it through the leader.

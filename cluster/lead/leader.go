@@ -145,7 +145,7 @@ func (l *Leader) giveWay() {
 		return
 	}
 	if l.cons.GiveWay() {
-		l.log.Warn("most nodes do not get through to this one, which leads: another one takes over", "for", d.Round(time.Millisecond),
+		l.log.Warn("a majority of the nodes cannot reach this leader; transferring leadership", "for", d.Round(time.Millisecond),
 			"next", "check this node's network and load")
 	}
 }

@@ -29,7 +29,7 @@ func (l *Leader) Prepare(_ uint64, cmd *state.Command) error {
 		// groups that lost all their nodes must be known: the last writer sends them something
 		// again
 		if l.keeper.Unsure() || len(l.keeper.Lapsed()) > 0 {
-			return fmt.Errorf("%w: this leader does not know yet who is alive", consensus.ErrNotNow)
+			return fmt.Errorf("%w: the leader does not know yet which nodes are alive", consensus.ErrNotNow)
 		}
 	case cmd.InService != nil:
 		leased := l.keeper.Leased()
@@ -50,7 +50,7 @@ func (l *Leader) Prepare(_ uint64, cmd *state.Command) error {
 	return nil
 }
 
-var errUnsure = fmt.Errorf("%w: the leader does not know yet who else is alive", consensus.ErrNotNow)
+var errUnsure = fmt.Errorf("%w: the leader does not know yet which other nodes are alive", consensus.ErrNotNow)
 
 // prepareRegister: a new incarnation leaves every set of which another member has a lease, so it
 // matters that this is known and not assumed. A new leader knows within a renewal, or when the
@@ -69,7 +69,7 @@ func (l *Leader) prepareRegister(r *state.Register) error {
 	}
 	former := state.Member{Node: n.ID, Inc: n.Inc}
 	if n.Inc != r.Inc && n.Boot != r.Boot && !l.keeper.Over(former) {
-		return fmt.Errorf("%w: node %d may still have a lease, given to it before a reboot", consensus.ErrNotNow, n.ID)
+		return fmt.Errorf("%w: node %d may still hold a lease from before a reboot", consensus.ErrNotNow, n.ID)
 	}
 	if l.cons.Map().Formatted() && l.keeper.Unsure(former) {
 		return errUnsure
@@ -88,9 +88,9 @@ func (l *Leader) prepareRaise(r *state.Raise) error {
 		switch level := l.kept[s.ID].level; {
 		case s.Holder.Node != state.NoNode || level >= r.Level:
 		case level == 0:
-			return fmt.Errorf("%w: this leader has not heard of client %s yet", consensus.ErrNotNow, s.Owner)
+			return fmt.Errorf("%w: the leader has not heard from client %s yet", consensus.ErrNotNow, s.Owner)
 		default:
-			return &state.Error{Code: state.Busy, Text: fmt.Sprintf("client %s uses VDI %s and can do level %d only: install the newer release there first", s.Owner, m.VDI(s.Vid).Name, level)}
+			return &state.Error{Code: state.Busy, Text: fmt.Sprintf("client %s uses VDI %s and supports only level %d: install the newer release there first", s.Owner, m.VDI(s.Vid).Name, level)}
 		}
 	}
 	return nil
@@ -122,7 +122,7 @@ func (l *Leader) endLapsed(ctx context.Context) {
 			return false
 		}
 		for _, b := range lapsed {
-			l.log.Warn("node is out of service: it stopped, or its lease ran out", "node", b.Node, "incarnation", fmt.Sprintf("%x", b.Inc),
+			l.log.Warn("node is out of service: it stopped, or its lease expired", "node", b.Node, "incarnation", fmt.Sprintf("%x", b.Inc),
 				"next", "start it; `sheep node list` shows its address")
 		}
 		return true
@@ -136,8 +136,8 @@ func (l *Leader) endSilent(ctx context.Context) {
 	if len(silent) == 0 {
 		return
 	}
-	l.task(ctx, "ended before it came", func(ctx context.Context) bool {
-		return l.propose(ctx, "ended", &state.Command{Ended: &state.Ended{Members: silent, Why: "it was registered, and never asked for a lease", IfDown: true}})
+	l.task(ctx, "node stopped before it entered service", func(ctx context.Context) bool {
+		return l.propose(ctx, "ended", &state.Command{Ended: &state.Ended{Members: silent, Why: "it registered, but never requested a lease", IfDown: true}})
 	})
 }
 
@@ -205,7 +205,7 @@ func (l *Leader) resume(ctx context.Context, m *state.Map) {
 	l.task(ctx, "resume", func(ctx context.Context) bool {
 		ok := l.propose(ctx, "resume", &state.Command{Resume: &state.Resume{Groups: due}})
 		if ok {
-			l.log.Info("groups go on after all their members restarted", "groups", len(due))
+			l.log.Info("placement groups resume after all their replicas restarted", "groups", len(due))
 		}
 		return ok
 	})
@@ -218,7 +218,7 @@ func (l *Leader) giveUpNodes(ctx context.Context, m *state.Map) {
 			l.task(ctx, fmt.Sprintf("out %d", n.ID), func(ctx context.Context) bool {
 				ok := l.propose(ctx, "node out", &state.Command{NodeOut: &state.NodeOut{Node: n.ID, Out: true, IfDown: true}})
 				if ok {
-					l.log.Warn("node is down for too long: its groups are given to others", "node", n.ID, "addr", n.Addr,
+					l.log.Warn("node has been down for too long; rebuilding its data on other nodes", "node", n.ID, "addr", n.Addr,
 						"next", "start it, or remove it from the cluster")
 				}
 				return ok

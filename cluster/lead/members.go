@@ -138,7 +138,7 @@ func (l *Leader) change(m *state.Map) func() error {
 		}
 		if i < 0 || servers[i].Addr != n.Addr {
 			if _, _, heard := l.keeper.Heard(n.UUID); i < 0 || heard {
-				return func() error { return l.logged("tell address of", n, l.cons.AddLearner(n.UUID, n.Addr)) }
+				return func() error { return l.logged("update the address of", n, l.cons.AddLearner(n.UUID, n.Addr)) }
 			}
 		}
 		list = append(list, l.candidate(m, n, i >= 0 && servers[i].Voter))
@@ -188,7 +188,7 @@ func (l *Leader) prepareRemove(cmd *state.Command) error {
 		return res.Err()
 	}
 	l.cons.GiveWay()
-	return fmt.Errorf("%w: the other node has to lead first", consensus.ErrNotNow)
+	return fmt.Errorf("%w: leadership must move to the other node first", consensus.ErrNotNow)
 }
 
 // ErrRefused is for nodes that may not join.
@@ -202,10 +202,10 @@ func (l *Leader) Admit(ctx context.Context, c *consensus.Consensus, w *wire.Who)
 	}
 	if n := c.Map().NodeByUUID(w.UUID); n != nil {
 		if n.Removed {
-			return fmt.Errorf("%w: node %d was removed from this cluster: empty its directory to join anew", ErrRefused, n.ID)
+			return fmt.Errorf("%w: node %d was removed from this cluster: empty its directory to join again", ErrRefused, n.ID)
 		}
 		if ago, _, ok := l.keeper.Heard(w.UUID); ok && ago < silentMax && n.Addr != w.Addr {
-			return fmt.Errorf("%w: node %d is alive at %s: the directory at %s is a copy of its", ErrRefused, n.ID, n.Addr, w.Addr)
+			return fmt.Errorf("%w: node %d is running at %s: the directory at %s is a copy of its directory", ErrRefused, n.ID, n.Addr, w.Addr)
 		}
 	}
 	if err := c.Map().CheckProgram("node "+w.Addr, w.Level); err != nil {

@@ -97,7 +97,7 @@ func (l *Leader) judge(m *state.Map, all []*state.VDI) []due {
 		default:
 			why = fmt.Sprintf("%d of %d groups have reported after %s", len(c.reports), len(m.GroupsOf(v)), closeTimeout)
 			if owing != nil {
-				why += fmt.Sprintf(", and %s has not sent again what groups lost with their nodes' power", owing.Owner)
+				why += fmt.Sprintf(", and %s has not yet resent the writes that were lost in a power failure", owing.Owner)
 			}
 		}
 		for _, pool := range m.PoolsOf(v) {

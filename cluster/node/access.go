@@ -91,11 +91,11 @@ func (n *Node) Latest(ctx context.Context) (index uint64, err error) {
 	}
 	h, meta, err := n.port.peers.Do(ctx, leader, wire.Header{Kind: wire.KindWho}, nil)
 	if err != nil {
-		return 0, fmt.Errorf("ask the leader %s for its map's index: %w", leader, err)
+		return 0, fmt.Errorf("request the map index from the leader %s: %w", leader, err)
 	}
 	var who wire.Who
 	if h.Status != wire.StatusOK {
-		return 0, fmt.Errorf("ask the leader %s for its map's index: %s: %s", leader, h.Status, meta)
+		return 0, fmt.Errorf("request the map index from the leader %s: %s: %s", leader, h.Status, meta)
 	}
 	if err := who.Parse(meta); err != nil {
 		return 0, fmt.Errorf("the leader %s: %w", leader, err)

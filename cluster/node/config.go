@@ -76,11 +76,11 @@ func (c Config) withDefaults() (Config, error) {
 		return c, fmt.Errorf("node: listen on %q: want host:port: %w", c.Listen, err)
 	}
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
-		return c, fmt.Errorf("node: listen on %q: the port is no number", c.Listen)
+		return c, fmt.Errorf("node: listen on %q: the port is not a number", c.Listen)
 	}
 	if c.Advertise == "" {
 		if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
-			return c, fmt.Errorf("node: listening on %s: say with --advertise which address other nodes dial", c.Listen)
+			return c, fmt.Errorf("node: listening on %s: use --advertise to name the address that other nodes connect to", c.Listen)
 		}
 		c.Advertise = host
 	}

@@ -90,7 +90,7 @@ func (k *control) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		k.later(c, f, b, k.answerJoin)
 	default:
 		if f.Kind&wire.KindAnswer == 0 {
-			reply(c, f.Header, wire.StatusInvalid, fmt.Appendf(nil, "no request of %s", f.Kind), b)
+			reply(c, f.Header, wire.StatusInvalid, fmt.Appendf(nil, "%s is not a request", f.Kind), b)
 		}
 	}
 }
@@ -202,11 +202,11 @@ func (k *control) answerKeep(ctx context.Context, h wire.Header, meta []byte) (w
 func (k *control) answerJoin(ctx context.Context, h wire.Header, meta []byte) (wire.Status, []byte) {
 	var w wire.Who
 	if err := w.Parse(meta); err != nil || w.UUID == "" || w.Addr == "" {
-		return wire.StatusInvalid, []byte("a join says neither who nor where")
+		return wire.StatusInvalid, []byte("the join request has no identity or no address")
 	}
 	if h.Flags&wire.FlagInvite != 0 {
 		if k.n.trust.Mode() != state.SecurityOff {
-			return wire.StatusInvalid, []byte("this node is secure: it joins with a token")
+			return wire.StatusInvalid, []byte("this node is secure: it needs a join token")
 		}
 		if err := k.n.joiner.adopt(w.Cluster); err != nil {
 			return wire.StatusInvalid, []byte(err.Error())
@@ -216,7 +216,7 @@ func (k *control) answerJoin(ctx context.Context, h wire.Header, meta []byte) (w
 	own := k.n.Cluster()
 	switch {
 	case own == "":
-		return wire.StatusGone, []byte("this node belongs to no cluster yet")
+		return wire.StatusGone, []byte("this node does not belong to a cluster yet")
 	case w.Cluster != own:
 		return wire.StatusInvalid, fmt.Appendf(nil, "this is cluster %s, the node belongs to %q", own, w.Cluster)
 	case k.n.cons.Leading() == 0:

@@ -150,7 +150,7 @@ func (d *dir) read() error {
 	id, _, err := readIdentity(d.fs, d.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, err := d.fs.ReadDir(d.raft()); err == nil {
-			return identityLost(fmt.Errorf("directory %s has raft's log but no %s: it is not complete", d.path, filepath.Join(epochDir, identityName)))
+			return identityLost(fmt.Errorf("directory %s is incomplete: it has a raft log but no %s", d.path, filepath.Join(epochDir, identityName)))
 		}
 		d.id = identity{Format: 1, UUID: newUUID()}
 		return d.write(d.id)
@@ -221,7 +221,7 @@ func parseIdentity(b []byte, sealed bool) (id identity, err error) {
 	case id.Format < 1:
 		return id, fmt.Errorf("%w: there is no format %d", metafile.ErrDamaged, id.Format)
 	case id.Format > state.NewestLevel:
-		return id, fmt.Errorf("format %d, this program knows %d: the cluster is at that level, %w", id.Format, state.NewestLevel, state.ErrNewer)
+		return id, fmt.Errorf("format %d, but this program supports up to %d: the cluster is at that level, %w", id.Format, state.NewestLevel, state.ErrNewer)
 	case id.UUID == "" || len(id.UUID) > 64 || len(id.Cluster) > 64:
 		return id, fmt.Errorf("%w: it names no node", metafile.ErrDamaged)
 	}

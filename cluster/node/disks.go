@@ -93,7 +93,7 @@ func (ds *disks) add(ctx context.Context, dir string) (uuid string, err error) {
 	s.opMu.Lock()
 	defer s.opMu.Unlock()
 	if uuid, err = ds.takeDir(ctx, dir); err != nil {
-		return "", fmt.Errorf("add disk %s: %w", dir, err)
+		return "", fmt.Errorf("add drive %s: %w", dir, err)
 	}
 	ds.poke()
 	return uuid, nil
@@ -105,9 +105,9 @@ func (ds *disks) takeDir(ctx context.Context, dir string) (string, error) {
 	case ds.Self().Node == state.NoNode || s.list.Load() == nil:
 		return "", fmt.Errorf("this node is not part of a cluster yet: %w", syscall.EAGAIN)
 	case s.gateway:
-		return "", fmt.Errorf("this node is a gateway, which stores nothing: start it with --vnodes: %w", fs.ErrInvalid)
+		return "", fmt.Errorf("this node is a gateway and stores no data: start it with --vnodes: %w", fs.ErrInvalid)
 	case !filepath.IsAbs(dir):
-		return "", fmt.Errorf("name the directory from the root on: %w", fs.ErrInvalid)
+		return "", fmt.Errorf("use an absolute path: %w", fs.ErrInvalid)
 	}
 	dir = filepath.Clean(dir)
 	if err := s.refuseDir(dir); err != nil {
@@ -126,9 +126,9 @@ func (ds *disks) takeDir(ctx context.Context, dir string) (string, error) {
 	case ds.isMissing(id.Disk):
 		return id.Disk, ds.takeBack(ctx, id.Disk, dir)
 	case slices.Contains(self.Gone, id.Disk):
-		return "", fmt.Errorf("it holds disk %s, which was removed from this node: empty the directory first: %w", id.Disk, fs.ErrExist)
+		return "", fmt.Errorf("it holds drive %s, which was removed from this node: empty the directory first: %w", id.Disk, fs.ErrExist)
 	case slices.ContainsFunc(self.Disks, func(k knownDisk) bool { return k.UUID == id.Disk }):
-		return "", fmt.Errorf("it is a copy of disk %s of this node: empty the directory first: %w", id.Disk, fs.ErrExist)
+		return "", fmt.Errorf("it is a copy of drive %s of this node: empty the directory first: %w", id.Disk, fs.ErrExist)
 	case id.Cluster == state.BaseIdentity(ds.Cluster()) && id.Node == self.UUID:
 		f.disk = id.Disk // an earlier attempt
 	case id.Cluster == state.BaseIdentity(ds.Cluster()):
@@ -144,7 +144,7 @@ func (ds *disks) takeDir(ctx context.Context, dir string) (string, error) {
 		s.release(dir)
 		return "", err
 	}
-	ds.log.Info("disk added", "dir", dir, "disk", d.UUID)
+	ds.log.Info("drive added", "dir", dir, "disk", d.UUID)
 	return d.UUID, nil
 }
 
@@ -179,7 +179,7 @@ func (ds *disks) proposeDisks(ctx context.Context, disks []*disk) error {
 	defer cancel()
 	res, err := ds.Propose(ctx, &state.Command{ID: consensus.NewID(), Time: time.Now(), Disks: &state.Disks{By: ds.Self(), Disks: registered(disks)}})
 	if err != nil {
-		return fmt.Errorf("agree on it with the cluster: %w", err)
+		return fmt.Errorf("register it with the cluster: %w", err)
 	}
 	return res.Err()
 }
@@ -193,7 +193,7 @@ func (ds *disks) poke() {
 }
 
 // ErrLastDisk: the node would have no disk left.
-var ErrLastDisk = errors.New("it is the only disk of this node that works: drain the node, or add another disk first")
+var ErrLastDisk = errors.New("it is the last working drive of this node: drain the node, or add another drive first")
 
 // remove begins to empty a disk: see Node.RemoveDisk.
 func (ds *disks) remove(name string) error {
@@ -202,10 +202,10 @@ func (ds *disks) remove(name string) error {
 	defer s.opMu.Unlock()
 	d := s.find(name)
 	if d == nil {
-		return fmt.Errorf("remove disk %s: it is no disk of this node: %w", name, fs.ErrNotExist)
+		return fmt.Errorf("remove drive %s: it is not a drive of this node: %w", name, fs.ErrNotExist)
 	}
 	if err := ds.refuseRemoval(d); err != nil {
-		return fmt.Errorf("remove disk %s: %w", d.Dir, err)
+		return fmt.Errorf("remove drive %s: %w", d.Dir, err)
 	}
 	if d.State == DiskRemoving {
 		return nil
@@ -219,7 +219,7 @@ func (ds *disks) remove(name string) error {
 		return err
 	}
 	s.replace(d, &now)
-	ds.log.Info("a disk's groups are moved to the node's others", "dir", d.Dir, "disk", d.UUID, "groups", now.total)
+	ds.log.Info("moving a drive's data to the node's other drives", "dir", d.Dir, "disk", d.UUID, "groups", now.total)
 	ds.poke()
 	return nil
 }
@@ -243,7 +243,7 @@ func (ds *disks) refuseRemoval(d *disk) error {
 		return fmt.Errorf("%w: %w", ErrLastDisk, syscall.EBUSY)
 	}
 	if need := bytesOn(d.store); need > room {
-		return fmt.Errorf("the node's other disks have room for %d MiB, it holds %d MiB: add a disk, or drain the node: %w", room>>20, need>>20, syscall.ENOSPC)
+		return fmt.Errorf("the node's other drives have room for %d MiB, but it holds %d MiB: add a drive, or drain the node: %w", room>>20, need>>20, syscall.ENOSPC)
 	}
 	return nil
 }
@@ -253,7 +253,7 @@ func (ds *disks) refuseRemoval(d *disk) error {
 func (ds *disks) refuseLoss(d *disk) error {
 	self := ds.Self()
 	if me := ds.Map().Node(self.Node); me == nil || me.Inc != self.Inc { // an old map
-		return fmt.Errorf("this node does not take part in the cluster yet, so whether it has the only copy of something is not known: %w", syscall.EAGAIN)
+		return fmt.Errorf("this node is not in service yet, so it cannot tell whether the drive holds the only copy of any data: %w", syscall.EAGAIN)
 	}
 	left := ds.engine.LostGroups()
 	if d.store != nil {
@@ -262,8 +262,8 @@ func (ds *disks) refuseLoss(d *disk) error {
 	if left == 0 {
 		return nil
 	}
-	return fmt.Errorf("%d groups have their only copy on it, or on another lost disk of this node: wait until other replicas have them, "+
-		"or give them up by `sheep cluster recover force`: %w", left, syscall.EBUSY)
+	return fmt.Errorf("%d groups have their only copy on it, or on another lost drive of this node: wait until other replicas have them, "+
+		"or abandon them with `sheep cluster recover force`: %w", left, syscall.EBUSY)
 }
 
 // One part in nearFullPart of a disk does not count as room when groups are to move to it.
@@ -308,10 +308,10 @@ func (ds *disks) letGo(d *disk) error {
 	s.incMu.Lock()
 	s.spreadDriveList()
 	s.incMu.Unlock()
-	ds.log.Info("disk removed", "dir", d.Dir, "disk", d.UUID)
+	ds.log.Info("drive removed", "dir", d.Dir, "disk", d.UUID)
 	ds.life.spawn(func() { // if this fails, the next registration tells the cluster
 		if err := ds.proposeDisks(ds.life.ctx, s.disks()); err != nil {
-			ds.log.Info("tell the cluster of a disk that was removed", "err", err)
+			ds.log.Info("report a removed drive to the cluster", "err", err)
 		}
 	})
 	return nil

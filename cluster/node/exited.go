@@ -98,7 +98,7 @@ func (n *Node) campaign(ctx context.Context, gone string) {
 	select {
 	case <-time.After(time.Duration(rank) * campaignStagger):
 		if uuid, _ := n.cons.Leader(); uuid == gone || uuid == "" {
-			n.log.Info("the leader is gone: standing for election")
+			n.log.Info("the leader has exited; starting an election")
 			n.cons.Campaign()
 		}
 	case <-changed:

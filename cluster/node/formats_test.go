@@ -43,7 +43,7 @@ func TestFailure50NewerDirectoryIsRefused(t *testing.T) {
 		}
 	}
 	write(state.NewestLevel + 1)
-	refusedAtStart(t, cfg, fmt.Sprintf("format %d, this program knows %d", state.NewestLevel+1, state.NewestLevel))
+	refusedAtStart(t, cfg, fmt.Sprintf("format %d, but this program supports up to %d", state.NewestLevel+1, state.NewestLevel))
 	write(state.NewestLevel)
 	store, err := filepath.Glob(filepath.Join(cfg.Dirs[0], "*"))
 	if err != nil {
@@ -58,7 +58,7 @@ func TestFailure50NewerDirectoryIsRefused(t *testing.T) {
 		found = true
 		for _, other := range []string{"1", "3"} {
 			edit(t, name, "sheepdog 2 ", "sheepdog "+other+" ")
-			refusedAtStart(t, cfg, "format "+other+", this program knows 2")
+			refusedAtStart(t, cfg, "format "+other+", but this program supports up to 2")
 			edit(t, name, "sheepdog "+other+" ", "sheepdog 2 ")
 		}
 	}

@@ -16,7 +16,7 @@ func (n *Node) tellGuardian() {
 		self, addrs := n.Self(), n.peerAddrs()
 		if self.Node != state.NoNode && (renewed || self != toldOf || !slices.Equal(addrs, told)) {
 			if err := n.guard.Tell(self, addrs, n.trust.Credentials()); err != nil {
-				n.log.Error("the guardian is gone: if this process is killed, it takes a lease's length until others notice", "err", err,
+				n.log.Error("the watchdog has exited: if this process is killed, failover waits until its lease expires", "err", err,
 					"next", "restart this node when the cluster can spare it")
 				return
 			}

@@ -42,7 +42,7 @@ func parseIncarnations(b []byte) (list []uint64, err error) {
 	for line := range bytes.Lines(b) {
 		inc, err := strconv.ParseUint(string(bytes.TrimSuffix(line, []byte("\n"))), 16, 64)
 		if err != nil || len(list) == incarnationsMax {
-			return nil, fmt.Errorf("line %d of a disk's incarnations is %.40q: %w", len(list)+1, line, objstore.ErrFormat)
+			return nil, fmt.Errorf("line %d of a drive's incarnations is %.40q: %w", len(list)+1, line, objstore.ErrFormat)
 		}
 		list = append(list, inc)
 	}
@@ -103,8 +103,8 @@ func (s *stores) tell(history []uint64) map[string]answer {
 				a.failed = d.store.Err() != nil
 			}
 			if a.err != nil && !vfs.NoRoom(a.err) { // a full disk is reported elsewhere
-				s.log.Warn("a disk did not take this node's incarnation", "dir", d.Dir, "disk", d.UUID, "err", a.err,
-					"next", "check this disk: `sheep node disk list`, `dmesg`")
+				s.log.Warn("cannot record this node's incarnation on a drive", "dir", d.Dir, "disk", d.UUID, "err", a.err,
+					"next", "check this drive: `sheep node disk list`, `dmesg`")
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -180,11 +180,11 @@ func (s *stores) stale(dir string, k knownDisk) (why string, err error) {
 	b, err := objstore.ReadMeta(s.config(dir), incarnationsMeta)
 	switch {
 	case (errors.Is(err, objstore.ErrChecksum) || errors.Is(err, objstore.ErrFormat)) && s.stillNames(dir, k.Inc):
-		s.log.Warn("a drive's list of incarnations is damaged, and is written again", "dir", dir, "err", err,
+		s.log.Warn("a drive's list of incarnations is damaged; rewriting it", "dir", dir, "err", err,
 			"next", "check this drive")
 		return "", nil
 	case errors.Is(err, objstore.ErrChecksum):
-		return "the incarnations it keeps are damaged, so it may be an older copy of itself", nil
+		return "its list of incarnations is damaged, so it may be an outdated copy of the drive", nil
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return "", err
@@ -194,7 +194,7 @@ func (s *stores) stale(dir string, k knownDisk) (why string, err error) {
 		return "", fmt.Errorf("directory %s: %w", dir, err)
 	}
 	if !slices.Contains(list, k.Inc) {
-		return fmt.Sprintf("it is an older copy of itself, as of a restored image or snapshot: it does not know this node's incarnation %x", k.Inc), nil
+		return fmt.Sprintf("it is an outdated copy of the drive, such as a restored image: it does not know this node's incarnation %x", k.Inc), nil
 	}
 	return "", nil
 }
@@ -227,7 +227,7 @@ func (s *stores) setAside(disks []found) (good []found, err error) {
 			continue
 		}
 		why[f.disk] = f.stale
-		s.log.Error("a disk is not served: its groups are brought up to date elsewhere",
+		s.log.Error("a drive is not used; its data is rebuilt on other drives",
 			"dir", f.dir, "disk", f.disk, "why", f.stale,
 			"next", "`sheep node disk remove` it, empty its directory, then add it again")
 	}

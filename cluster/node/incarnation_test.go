@@ -116,7 +116,7 @@ func TestRule21OlderCopyOfASecondDiskIsNotServed(t *testing.T) {
 	check := func() {
 		t.Helper()
 		eventually(t, 20*time.Second, "all is in sync", func() bool { return allServe(nodes...)() && healthy(nodes[1].Map(), 2) })
-		if d := info(nodes[0], second); d == nil || d.State != DiskFailed || !strings.Contains(d.Why, "older copy") || d.Store != nil {
+		if d := info(nodes[0], second); d == nil || d.State != DiskFailed || !strings.Contains(d.Why, "outdated copy") || d.Store != nil {
 			t.Errorf("the older copy: %+v", d)
 		}
 		if len(nodes[0].Stores()) != 1 || !nodes[0].stores.lostDisk() || len(nodes[0].Map().Node(nodes[0].Self().Node).Disks) != 1 {

@@ -25,7 +25,7 @@ func (s *stores) inherit(m *state.Map, old *state.Node, drives []drive) error {
 	defer s.opMu.Unlock()
 	h := s.readInheritance(old, drives)
 	if h.history == nil {
-		return fmt.Errorf("no drive knows its last incarnation %x: they are older copies, or had failed. Name its other drives too", old.Inc)
+		return fmt.Errorf("no drive knows its last incarnation %x: they are outdated copies, or had failed. Name its other drives too", old.Inc)
 	}
 	for _, d := range drives {
 		if err := s.claim(d.dir); err != nil {
@@ -180,6 +180,6 @@ func (ds *disks) reportFailed(d *disk) {
 	ds.stores.opMu.Lock()
 	defer ds.stores.opMu.Unlock()
 	if err := ds.proposeDisks(ds.life.ctx, ds.stores.disks()); err != nil {
-		ds.log.Info("tell the cluster of a drive that failed", "err", err)
+		ds.log.Info("report a failed drive to the cluster", "err", err)
 	}
 }

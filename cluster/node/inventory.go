@@ -78,9 +78,9 @@ func (v *inventory) look(dir string, named bool) error {
 	case id.Node != "" && !v.self.owns(id.Node):
 		return fmt.Errorf("directory %s belongs to node %s, this is node %s", dir, id.Node, v.self.UUID)
 	case v.at[id.Disk] != "":
-		return fmt.Errorf("directories %s and %s hold the same disk %s: one is a copy", v.at[id.Disk], dir, id.Disk)
+		return fmt.Errorf("directories %s and %s hold the same drive %s: one is a copy", v.at[id.Disk], dir, id.Disk)
 	case slices.Contains(v.self.Gone, id.Disk):
-		v.s.log.Warn("this disk was removed from the node and is left alone",
+		v.s.log.Warn("this drive was removed from the node and is not used",
 			"dir", dir, "disk", id.Disk, "next", "to use it again, empty it and run `sheep node disk add`")
 		return nil
 	}
@@ -90,7 +90,7 @@ func (v *inventory) look(dir string, named bool) error {
 	v.at[id.Disk] = dir
 	switch k.State {
 	case DiskFailed:
-		v.s.log.Warn("this disk has failed and is left alone", "dir", dir, "disk", id.Disk, "why", k.Why,
+		v.s.log.Warn("this drive has failed and is not used", "dir", dir, "disk", id.Disk, "why", k.Why,
 			"next", "run `sheep node disk remove`")
 		return nil
 	case DiskMissing: // it is taken back when the node is in service
@@ -143,6 +143,6 @@ func (s *stores) retired(dir string, self identity) bool {
 	if err != nil || !self.owns(id.Node) {
 		return false
 	}
-	s.log.Info("this directory was a disk of the node and was removed: `sheep node disk add` takes it in again", "dir", dir, "disk", id.Disk)
+	s.log.Info("this directory is a drive that was removed from the node: `sheep node disk add` adds it again", "dir", dir, "disk", id.Disk)
 	return true
 }

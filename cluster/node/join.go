@@ -68,7 +68,7 @@ func (j *joiner) meetCluster() {
 	for _, m := range j.gossip.Met() {
 		if m.Cluster != "" {
 			if err := j.adopt(m.Cluster); err != nil {
-				j.log.Info("join the cluster met", "node", m.Addr, "cluster", m.Cluster, "err", err)
+				j.log.Info("join the discovered cluster", "node", m.Addr, "cluster", m.Cluster, "err", err)
 			}
 			return
 		}
@@ -157,7 +157,7 @@ func (j *joiner) askToJoin() (last error) {
 // format makes a cluster: see Node.Format.
 func (j *joiner) format(ctx context.Context, f state.Format, authority *trust.AuthorityPair) (err error) {
 	if !j.formatMu.TryLock() {
-		return fmt.Errorf("this node is formatting already: %w", syscall.EBUSY)
+		return fmt.Errorf("this node is already formatting: %w", syscall.EBUSY)
 	}
 	defer j.formatMu.Unlock()
 	if j.Map().Formatted() {
@@ -250,14 +250,14 @@ func (j *joiner) gather(ctx context.Context) error {
 			return nil
 		}
 		if err := j.life.why(); err != nil {
-			return fmt.Errorf("format: this node cannot go on: %w", err)
+			return fmt.Errorf("format: this node cannot continue: %w", err)
 		}
 		sleep(wait, formatPeriod)
 	}
 	if j.Self().Node == state.NoNode {
-		return fmt.Errorf("format: this node is not registered after %s: no majority of raft's voters answers", formatTimeout)
+		return fmt.Errorf("format: this node is not registered after %s: the cluster has no quorum", formatTimeout)
 	}
-	j.log.Warn("the cluster is formatted without some nodes that did not answer",
+	j.log.Warn("the cluster was formatted without some nodes, which did not answer",
 		"next", "see `sheep node list`, and the logs of the missing nodes")
 	return nil
 }

@@ -77,7 +77,7 @@ func TestProgramsBelowTheLevelAreRefused(t *testing.T) {
 			}
 		}
 		keep(0)
-		if r, err := w.Try(5*time.Second, up); r.Code != state.Busy || !strings.Contains(r.Error, "client sheep-nbd 7 on far uses VDI a and can do level 1 only") {
+		if r, err := w.Try(5*time.Second, up); r.Code != state.Busy || !strings.Contains(r.Error, "client sheep-nbd 7 on far uses VDI a and supports only level 1") {
 			t.Errorf("raise over a client: %+v, %v", r, err)
 		}
 		keep(2)
@@ -112,7 +112,7 @@ func TestNodesEndWhereTheClusterIsBeyondThem(t *testing.T) {
 			for _, m := range w.Machines() {
 				if err := m.Err(); err == nil {
 					continue
-				} else if n++; !strings.Contains(err.Error(), fmt.Sprintf("raised to level %d, this program can do %d: install a newer release", state.NewestLevel+1, state.NewestLevel)) {
+				} else if n++; !strings.Contains(err.Error(), fmt.Sprintf("raised to level %d, but this program supports up to %d: install a newer release", state.NewestLevel+1, state.NewestLevel)) {
 					t.Errorf("%s says %v", m.Host, err)
 				}
 			}

@@ -89,11 +89,11 @@ func (j *joiner) liveOnce(refusedSince *time.Time) error {
 	switch {
 	case me == nil || m.Index == 0:
 	case me.Removed:
-		return fmt.Errorf("this node (%d) was removed from the cluster: empty its directory to join anew", me.ID)
+		return fmt.Errorf("this node (%d) was removed from the cluster: empty its directory to join again", me.ID)
 	case me.Inc != self.Inc && !j.knows(me.Inc):
-		return fmt.Errorf("node %d was started on a copy of this directory: this one stops", me.ID)
+		return fmt.Errorf("node %d was started on a copy of this directory, so this node stops", me.ID)
 	case me.Inc == self.Inc && me.Ended:
-		j.log.Warn("this node was silent for too long and lost its place: taking a new incarnation", "node", me.ID, "incarnation", fmt.Sprintf("%x", self.Inc),
+		j.log.Warn("this node's lease expired; rejoining with a new incarnation", "node", me.ID, "incarnation", fmt.Sprintf("%x", self.Inc),
 			"next", "check this node's network and load")
 		j.service.holder.Drop()
 		return j.register()
@@ -210,6 +210,6 @@ func (j *joiner) noteLevel(m *state.Map) {
 	j.levels.tried = time.Now()
 	if err := j.dir.change(func(id *identity) { id.Format = m.Level() }); err != nil {
 		j.log.Warn("cannot save the cluster's level", "level", m.Level(), "err", err,
-			"next", "check the disk of the node's first directory")
+			"next", "check the drive of the node's first directory")
 	}
 }

@@ -159,7 +159,7 @@ func (n *Node) scrubMetadata() {
 		}
 		err := n.ScrubMetadata()
 		if err != nil && !retry && n.life.ctx.Err() == nil {
-			n.log.Warn("the scrub of the node's metadata failed, and is tried again", "dir", n.dir.path, "err", err,
+			n.log.Warn("the scrub of the node's metadata failed; retrying", "dir", n.dir.path, "err", err,
 				"next", "check the drive of the node's first directory")
 		}
 		retry = err != nil

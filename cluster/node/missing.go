@@ -28,7 +28,7 @@ import (
 //	                                          as a mixture, and is used only if somebody forces it
 
 // whyBack is said of a disk that was missing, and is there when the node starts.
-const whyBack = "it is there again, and is taken back when the node is in service"
+const whyBack = "it is back, and will be used when the node is in service"
 
 // missing describes a known disk that is missing. dir is where it was found; "": nowhere.
 func (k knownDisk) missing(dir, why string) knownDisk {
@@ -43,7 +43,7 @@ func (k knownDisk) missing(dir, why string) knownDisk {
 	case why != "":
 		k.Why = why
 	default:
-		k.Why = "nothing is mounted there, or another disk"
+		k.Why = "nothing is mounted there, or a different drive is"
 	}
 	return k
 }
@@ -62,8 +62,8 @@ func (s *stores) withoutNew(list []found, missing []knownDisk) []found {
 	}
 	return slices.DeleteFunc(list, func(f found) bool {
 		if f.disk == "" && f.dir != s.named[0] {
-			s.log.Warn("this directory is empty, and a disk of the node is missing: nothing is written here", "dir", f.dir,
-				"next", "mount the disk, or run `sheep node disk add` for a new one")
+			s.log.Warn("this directory is empty while a drive of the node is missing, so it is not used", "dir", f.dir,
+				"next", "mount the drive, or run `sheep node disk add` for a new one")
 		}
 		return f.disk == ""
 	})
@@ -74,8 +74,8 @@ func (s *stores) noteMissing(missing []knownDisk) error {
 	changed := false
 	for _, k := range missing {
 		if k.Why != whyBack && !k.Lost {
-			s.log.Error("a disk of this node is missing: its other disks serve",
-				"dir", k.Dir, "disk", k.UUID, "why", k.Why, "next", "mount it; if it is lost for good, run `sheep node disk remove`")
+			s.log.Error("a drive of this node is missing; continuing with the other drives",
+				"dir", k.Dir, "disk", k.UUID, "why", k.Why, "next", "mount it; if it is permanently lost, run `sheep node disk remove`")
 		}
 		changed = changed || !slices.Contains(s.self.get().Disks, k)
 	}
@@ -93,7 +93,7 @@ func (s *stores) noteMissing(missing []knownDisk) error {
 func (s *stores) refuseInstead(dir string) error {
 	for _, d := range s.disks() {
 		if d.State == DiskMissing && d.Dir == dir {
-			return fmt.Errorf("disk %s of this node is missing here: mount it, and it is taken back; if it is lost for good, `sheep node disk remove %s` first: %w",
+			return fmt.Errorf("drive %s of this node is missing here: mount it, and it is used again; if it is permanently lost, `sheep node disk remove %s` first: %w",
 				d.UUID, d.UUID, fs.ErrExist)
 		}
 	}
@@ -133,8 +133,8 @@ func (ds *disks) lookFor(d *disk) {
 		return
 	}
 	if err := ds.takeBack(ds.life.ctx, d.UUID, d.Dir); err != nil && ds.life.ctx.Err() == nil {
-		ds.log.Warn("cannot take a missing disk back", "dir", d.Dir, "disk", d.UUID, "err", err,
-			"next", "check this disk: `sheep node disk list`, `dmesg`")
+		ds.log.Warn("cannot reopen a missing drive", "dir", d.Dir, "disk", d.UUID, "err", err,
+			"next", "check this drive: `sheep node disk list`, `dmesg`")
 	}
 }
 
@@ -154,8 +154,8 @@ func (ds *disks) takeBack(ctx context.Context, uuid, dir string) error {
 	}
 	if why != "" {
 		d.State, d.Why = DiskFailed, why
-		ds.log.Error("a disk that was missing is back and cannot be used", "dir", dir, "disk", uuid, "why", why,
-			"next", "check this disk: `sheep node disk list`, `dmesg`")
+		ds.log.Error("a drive that was missing is back, but cannot be used", "dir", dir, "disk", uuid, "why", why,
+			"next", "check this drive: `sheep node disk list`, `dmesg`")
 		if err := s.note(&d); err != nil {
 			return err
 		}
@@ -176,7 +176,7 @@ func (ds *disks) takeBack(ctx context.Context, uuid, dir string) error {
 	if err != nil {
 		return err
 	}
-	ds.log.Info("a disk that was missing is back", "dir", dir, "disk", uuid, "copies used", kept)
+	ds.log.Info("a drive that was missing is back", "dir", dir, "disk", uuid, "copies used", kept)
 	ds.poke()
 	return nil
 }

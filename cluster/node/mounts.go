@@ -22,11 +22,11 @@ func NewDirDoubt(dirs []string, joins bool) string {
 	}
 	for _, dir := range dirs {
 		if at := unmounted(dir); at != "" {
-			return fmt.Sprintf("A new node is to be made in %s, and nothing is mounted at %s, though /etc/fstab names it.", dir, at)
+			return fmt.Sprintf("A new node would be created in %s, but nothing is mounted at %s, although /etc/fstab names it.", dir, at)
 		}
 	}
 	if joins && device(dirs[0]) == device("/") {
-		return fmt.Sprintf("A new node is to be made in %s, which is on the root file system: is its disk mounted?", dirs[0])
+		return fmt.Sprintf("A new node would be created in %s, which is on the root file system: is its drive mounted?", dirs[0])
 	}
 	return ""
 }
@@ -38,16 +38,16 @@ func (ds *disks) doubt(dir string) string {
 		return "" // it is a disk, or it will be refused
 	}
 	if at := unmounted(dir); at != "" {
-		return fmt.Sprintf("Nothing is mounted at %s, though /etc/fstab names it.", at)
+		return fmt.Sprintf("Nothing is mounted at %s, although /etc/fstab names it.", at)
 	}
 	dev := device(dir)
 	for _, d := range s.disks() {
 		if dev != 0 && d.device == dev {
-			return fmt.Sprintf("%s is on the file system of %s, which is a disk of this node already: is its own disk mounted? It adds no space.", dir, d.Dir)
+			return fmt.Sprintf("%s is on the file system of %s, which is already a drive of this node: is its own drive mounted? It adds no space.", dir, d.Dir)
 		}
 	}
 	if dev != 0 && dev == device("/") {
-		return fmt.Sprintf("%s is on the root file system: is its disk mounted?", dir)
+		return fmt.Sprintf("%s is on the root file system: is its drive mounted?", dir)
 	}
 	return ""
 }

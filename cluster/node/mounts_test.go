@@ -69,7 +69,7 @@ func TestFirstDirectoryIsNotMounted(t *testing.T) {
 	if err := os.Mkdir(cfg.Dirs[0], 0o700); err != nil {
 		t.Fatal(err)
 	}
-	refusedAtStart(t, cfg, "mount the disk that belongs to "+cfg.Dirs[0])
+	refusedAtStart(t, cfg, "mount the drive that belongs to "+cfg.Dirs[0])
 	if err := os.Remove(cfg.Dirs[0]); err != nil { // it is empty
 		t.Error(err)
 	}

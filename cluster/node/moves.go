@@ -69,13 +69,13 @@ func (ds *disks) diskFailed(d *disk) {
 	now := *d
 	now.State, now.Why = DiskFailed, d.store.Err().Error()
 	if err := s.note(&now); err != nil {
-		ds.log.Error("cannot record that a disk failed", "dir", d.Dir, "err", err,
-			"next", "check the disk of the node's first directory")
+		ds.log.Error("cannot record that a drive failed", "dir", d.Dir, "err", err,
+			"next", "check the drive of the node's first directory")
 		return
 	}
 	s.replace(d, &now)
-	ds.log.Error("a disk has failed: its groups go elsewhere, the node's others go on",
-		"dir", d.Dir, "disk", d.UUID, "why", now.Why, "next", "`sheep node disk add` another disk, then remove this one")
+	ds.log.Error("a drive has failed; rebuilding its data while the node's other drives continue",
+		"dir", d.Dir, "disk", d.UUID, "why", now.Why, "next", "`sheep node disk add` another drive, then remove this one")
 }
 
 // leaveIfNoDisk gives the node's groups to other nodes when none of its disks works. The node stays
@@ -96,16 +96,16 @@ func (ds *disks) leaveIfNoDisk() {
 	case !works && missing && time.Since(ds.stores.opened) < m.Settings.RebuildAfter:
 		return
 	case works:
-		ds.log.Info("a disk of this node works again: it takes groups again")
+		ds.log.Info("this node has a working drive again and accepts data")
 	default:
-		ds.log.Error("no disk of this node works: its groups go to other nodes", "next", "run `sheep node disk add`")
+		ds.log.Error("this node has no working drive; rebuilding its data on other nodes", "next", "run `sheep node disk add`")
 	}
 	res, err := ds.Propose(ds.life.ctx, &state.Command{ID: consensus.NewID(), Time: time.Now(), NodeOut: &state.NodeOut{Node: me.ID, Out: !works}})
 	if err == nil {
 		err = res.Err()
 	}
 	if err != nil {
-		ds.log.Warn("cannot tell the cluster whether this node has a working disk", "err", err,
+		ds.log.Warn("cannot report the state of this node's drives to the cluster", "err", err,
 			"next", "if this repeats, see `sheep cluster info`")
 		return
 	}
@@ -148,7 +148,7 @@ func (s *stores) showStuck(d *disk, why string) {
 	now.stuck = why
 	s.replace(d, &now)
 	if why != "" {
-		s.log.Info("not all groups move yet that shall move to or from a disk", "dir", d.Dir, "why", why)
+		s.log.Info("some placement groups cannot move between drives yet", "dir", d.Dir, "why", why)
 	}
 }
 
@@ -183,12 +183,12 @@ func (ds *disks) fill(d *disk) {
 	now := *d
 	now.State, now.stuck = DiskInUse, ""
 	if err := s.note(&now); err != nil {
-		ds.log.Error("cannot record that a new disk has its share", "dir", d.Dir, "err", err,
-			"next", "check the disk of the node's first directory")
+		ds.log.Error("cannot record that a new drive is rebalanced", "dir", d.Dir, "err", err,
+			"next", "check the drive of the node's first directory")
 		return
 	}
 	s.replace(d, &now)
-	ds.log.Info("a new disk has its share of the groups", "dir", d.Dir, "groups", len(ds.engine.GroupsOn(d.store)))
+	ds.log.Info("rebalancing to a new drive is complete", "dir", d.Dir, "groups", len(ds.engine.GroupsOn(d.store)))
 }
 
 // movesMax is how many groups move at once: they share the disks' syncs.

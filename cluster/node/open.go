@@ -101,7 +101,7 @@ func dropSecondCopies(opened []*objstore.Store, log *slog.Logger) error {
 				if preferred(drop.Group(id), keep.Group(id)) {
 					keep, drop = drop, keep
 				}
-				log.Info("a second copy of a group is discarded", "group", uint32(id), "disk", drop.Identity().Disk, "kept", keep.Identity().Disk)
+				log.Info("discarding a duplicate copy of a placement group", "group", uint32(id), "disk", drop.Identity().Disk, "kept", keep.Identity().Disk)
 				if err := drop.DropGroup(id); err != nil {
 					return err
 				}

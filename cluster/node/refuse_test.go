@@ -212,7 +212,7 @@ func TestR5MissingDiskIsNotReplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	cfg.Dirs = append(cfg.Dirs, elsewhere, filepath.Join(dir, "copy"))
-	refusedAtStart(t, cfg, "the same disk")
+	refusedAtStart(t, cfg, "the same drive")
 }
 
 // A disk that another place names while the node runs is taken back at once.

@@ -53,13 +53,13 @@ func (s *service) renew() {
 		if d > 0 != stuck {
 			switch stuck = d > 0; {
 			case stuck && s.cons.Room().Waiting > 0:
-				s.log.Error("no room for the cluster's log: this node asks for no lease, so that others take over", "for", d.Round(time.Millisecond),
+				s.log.Error("no space for the raft log; releasing this node's lease so that other nodes take over", "for", d.Round(time.Millisecond),
 					"next", "free space on that file system")
 			case stuck:
-				s.log.Error("a disk hangs: this node asks for no lease, so that others take over", "for", d.Round(time.Millisecond),
-					"next", "check the disks: `sheep node disk list`, `dmesg`")
+				s.log.Error("a drive hangs; releasing this node's lease so that other nodes take over", "for", d.Round(time.Millisecond),
+					"next", "check the drives: `sheep node disk list`, `dmesg`")
 			default:
-				s.log.Info("the disk answers again: this node asks for its lease")
+				s.log.Info("the drive responds again; renewing this node's lease")
 			}
 		}
 		fresh := func() bool { return s.holder.Left() >= lease.Length-3*lease.Period }

@@ -97,7 +97,7 @@ func refuseWithoutFirst(cfg *Config) error {
 		return identityLost(fmt.Errorf("the data in %s belongs to cluster %s, but its node's %s is gone", first, drives[0].Cluster, filepath.Join(epochDir, identityName)))
 	}
 	if len(drives) > 0 {
-		return identityLost(fmt.Errorf("directory %s holds no node, and %s is a disk of node %s: mount the disk that belongs to %s", first, drives[0].dir, drives[0].Node, first))
+		return identityLost(fmt.Errorf("directory %s holds no node, and %s is a drive of node %s: mount the drive that belongs to %s", first, drives[0].dir, drives[0].Node, first))
 	}
 	if cfg.Replace {
 		return errNoDrives(cfg.Dirs)
@@ -241,7 +241,7 @@ func (j *joiner) replaceOld() error {
 func (j *joiner) catchUp() bool {
 	ctx, cancel := context.WithTimeout(j.life.ctx, registerTimeout)
 	defer cancel()
-	res, err := j.Propose(ctx, &state.Command{ID: consensus.NewID(), Time: time.Now(), Ended: &state.Ended{Why: "a replacement reads the map"}})
+	res, err := j.Propose(ctx, &state.Command{ID: consensus.NewID(), Time: time.Now(), Ended: &state.Ended{Why: "read the cluster map for a replacement"}})
 	if err == nil {
 		err = j.cons.WaitApplied(ctx, res.Index) // Propose does not wait for a refused command
 	}

@@ -167,7 +167,7 @@ func (r *rescuer) found(ctx context.Context, plan *rescue.Plan) error {
 	}
 	survey := surveyOf(stored, reports)
 	if !plan.Equal(survey.Plan()) {
-		return errors.New("a survivor is not in the cluster map any more: run `sheep cluster rescue --cancel` and begin again")
+		return errors.New("a survivor is no longer in the cluster map: run `sheep cluster rescue --cancel` and begin again")
 	}
 	record := survey.Record(time.Now())
 	m, err := stored.Map.Rescued(record, strings.ToLower(rand.Text()[:12]))
@@ -178,7 +178,7 @@ func (r *rescuer) found(ctx context.Context, plan *rescue.Plan) error {
 	if err != nil {
 		return err
 	}
-	r.log.Warn("founding the rescued cluster", "cluster", m.Cluster, "survivors", plan.Addrs(), "log index", record.End.Index,
+	r.log.Warn("starting the rescued cluster", "cluster", m.Cluster, "survivors", plan.Addrs(), "log index", record.End.Index,
 		"committed", record.Sure, "unknown layers", len(record.Layers), "next", "see `sheep cluster info`")
 	end := state.LogEnd{Term: max(stored.CurrentTerm, stored.Term) + 1, Index: m.Index}
 	return r.switchTo(&raftSwitch{Cluster: m.Cluster, Map: encoded, End: end}, false, plan)

@@ -81,7 +81,7 @@ func (r *rescuer) preview(ctx context.Context, forward bool) (rescue.Preview, *r
 func (r *rescuer) survey(ctx context.Context) (stored *consensus.Stored, reports []rescue.Report, err error) {
 	switch {
 	case r.n.Replacing():
-		return nil, nil, rescue.Refuse(state.Wrong, "node %s is replacing another, and is no member yet: run the command on another survivor", r.n.addr)
+		return nil, nil, rescue.Refuse(state.Wrong, "node %s is replacing another and is not a member yet: run the command on another survivor", r.n.addr)
 	case r.n.Cluster() == "":
 		return nil, nil, rescue.Refuse(state.Unformatted, "%v", state.ErrUnformatted)
 	case r.n.Leased():

@@ -53,7 +53,7 @@ func (r *rescuer) load() error {
 	case err != nil:
 		return identityLost(fmt.Errorf("%w: restore the file", err))
 	case f.Format != rescueFormat:
-		return fmt.Errorf("%s has format %d, this program knows %d: %w", name, f.Format, rescueFormat, state.ErrNewer)
+		return fmt.Errorf("%s has format %d, but this program supports up to %d: %w", name, f.Format, rescueFormat, state.ErrNewer)
 	}
 	r.file.Store(f)
 	return nil

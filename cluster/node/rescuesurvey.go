@@ -101,7 +101,7 @@ func (r *rescuer) ask(ctx context.Context, p rescue.Peer, q rescueRequest) (a re
 		err = json.Unmarshal(meta, &a)
 	}
 	if err != nil {
-		return a, fmt.Errorf("ask node %s: %w", p.Addr, err)
+		return a, fmt.Errorf("query node %s: %w", p.Addr, err)
 	}
 	if a.Code != state.OK {
 		return a, rescue.Refuse(a.Code, "%s", a.Error)

@@ -33,10 +33,10 @@ func (r *record) lacks(err error, dir string, log *slog.Logger) bool {
 	switch {
 	case no && r.since.IsZero():
 		r.since = time.Now()
-		log.Error("no room for what this node keeps of itself: it waits until there is space", "dir", dir, "err", err,
+		log.Error("no space for this node's metadata; waiting for free space", "dir", dir, "err", err,
 			"next", "free space on that file system")
 	case !no && !r.since.IsZero():
-		log.Info("there is room again for what this node keeps of itself", "dir", dir, "waited", time.Since(r.since).Round(time.Millisecond))
+		log.Info("there is space for this node's metadata again", "dir", dir, "waited", time.Since(r.since).Round(time.Millisecond))
 		r.since = time.Time{}
 	}
 	return no

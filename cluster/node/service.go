@@ -85,5 +85,5 @@ func (s *service) outdated() error {
 	if d <= outdatedAfter || !s.Map().Formatted() && !s.dir.get().Formatted {
 		return nil
 	}
-	return fmt.Errorf("node %s has had no lease for %s: its map may be old", s.addr, d.Round(time.Second))
+	return fmt.Errorf("node %s has had no lease for %s: its cluster map may be out of date", s.addr, d.Round(time.Second))
 }

@@ -36,7 +36,7 @@ func (n *Node) leaveService(ctx context.Context) {
 	defer cancel()
 	if m := n.Map(); m.Formatted() && !m.ShutDown && n.othersServe(m) {
 		if err := n.engine.Resign(ctx); err != nil {
-			n.log.Info("not every group could be handed over before stopping", "err", err)
+			n.log.Info("not every placement group could be handed over before stopping", "err", err)
 		}
 	}
 	n.cons.HandOver(handOverTimeout)

@@ -136,7 +136,7 @@ func probeXattr(dir string) error {
 	defer os.Remove(f.Name())
 	defer f.Close()
 	if err := xattr.FSet(f, "user.sheepdog", []byte("probe")); err != nil && !vfs.NoRoom(err) {
-		return fmt.Errorf("the file system of %s keeps no user extended attributes: use ext4, xfs or btrfs, or mount it with user_xattr (%w)", dir, err)
+		return fmt.Errorf("the file system of %s does not support user extended attributes: use ext4, xfs or btrfs, or mount it with user_xattr (%w)", dir, err)
 	}
 	return nil
 }
@@ -319,14 +319,14 @@ func (s *stores) refuseDir(dir string) error {
 		return err
 	}
 	if !st.IsDir() {
-		return fmt.Errorf("it is no directory: %w", syscall.ENOTDIR)
+		return fmt.Errorf("it is not a directory: %w", syscall.ENOTDIR)
 	}
 	for _, d := range s.disks() {
 		if d.State == DiskMissing {
 			continue
 		}
 		if have, err := os.Stat(d.Dir); err == nil && os.SameFile(st, have) {
-			return fmt.Errorf("it is a disk of this node already (%s): %w", d.UUID, fs.ErrExist)
+			return fmt.Errorf("it is already a drive of this node (%s): %w", d.UUID, fs.ErrExist)
 		}
 	}
 	return nil

@@ -121,14 +121,14 @@ func (t trusting) UseGossipKey(key []byte, addrs []string) {
 // service in the background.
 func (n *Node) Join(ctx context.Context, token trust.Token) error {
 	if !n.joiner.formatMu.TryLock() {
-		return fmt.Errorf("this node is joining or formatting already: %w", syscall.EBUSY)
+		return fmt.Errorf("this node is already joining or formatting: %w", syscall.EBUSY)
 	}
 	defer n.joiner.formatMu.Unlock()
 	switch {
 	case n.Cluster() != "" || n.trust.Trust() != nil:
-		return &state.Error{Code: state.Exists, Text: "this node belongs to a cluster already"}
+		return &state.Error{Code: state.Exists, Text: "this node already belongs to a cluster"}
 	case n.trust.Mode() == state.SecurityOff:
-		return &state.Error{Code: state.Wrong, Text: "this node is open to everybody: start it with --secure"}
+		return &state.Error{Code: state.Wrong, Text: "this node is not secure: start it with --secure"}
 	case trust.Loopback(n.addr) && !trust.Loopback(token.Addr):
 		return &state.Error{Code: state.Wrong, Text: "other machines cannot reach this node at " + n.addr + ": start it with --listen and its address"}
 	}
@@ -152,7 +152,7 @@ func (j *joiner) founding(authority *trust.AuthorityPair) (*state.Founding, erro
 	case j.trust.Mode() != state.SecurityOff:
 		return j.trust.Found(authority)
 	case authority != nil:
-		return nil, &state.Error{Code: state.Invalid, Text: "an open cluster has no authority: start the node with --secure"}
+		return nil, &state.Error{Code: state.Invalid, Text: "an open cluster has no certificate authority: start the node with --secure"}
 	}
 	return nil, nil
 }

@@ -40,7 +40,7 @@ func (k *control) startWatch(c *wire.Conn, f *wire.Frame, b *wire.Batch, watch f
 	select {
 	case k.watchers <- struct{}{}:
 	default:
-		reply(c, f.Header, wire.StatusBusy, fmt.Appendf(nil, "%d follow the map by way of this node already", watchersMax), b)
+		reply(c, f.Header, wire.StatusBusy, fmt.Appendf(nil, "%d clients already watch the cluster map through this node", watchersMax), b)
 		return
 	}
 	h := f.Header

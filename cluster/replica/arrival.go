@@ -192,7 +192,7 @@ func (l *leading) tryOwn(what objstore.Entry, valid func() bool) error {
 	return l.tryNumber(en, nil, &b)
 }
 
-var errLow = errors.New("the group has too few copies in sync")
+var errLow = errors.New("the placement group has too few copies in sync")
 
 // commitAll waits until all entries are committed that have numbers now.
 func (l *leading) commitAll(ctx context.Context) error {

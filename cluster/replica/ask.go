@@ -8,7 +8,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
-var errNotPrimary = errors.New("not the primary any more")
+var errNotPrimary = errors.New("no longer the primary")
 
 // asked is a question to a node whose answer somebody waits for.
 type asked struct {
@@ -37,7 +37,7 @@ func (q *asked) answer(ctx context.Context) (a wire.Frame, err error) {
 		case f == nil:
 			return a, fmt.Errorf("%v: no connection to node %d, or it was lost", q.kind, q.p.node)
 		case f.Status != wire.StatusOK:
-			err = fmt.Errorf("%v: node %d says %v %s", q.kind, q.p.node, f.Status, f.Meta)
+			err = fmt.Errorf("%v: node %d answered %v %s", q.kind, q.p.node, f.Status, f.Meta)
 		}
 		return *f, err
 	case <-ctx.Done():

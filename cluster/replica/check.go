@@ -35,7 +35,7 @@ const (
 )
 
 // errMoved says that another node has to check the group.
-var errMoved = errors.New("not its primary any more")
+var errMoved = errors.New("no longer its primary")
 
 // Check compares every object on all in-sync replicas, versions and bytes (invariant 11), and
 // reports as it goes. It looks at the groups that this node leads, or at those of them that only

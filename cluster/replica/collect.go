@@ -338,7 +338,7 @@ func (c *collector) propose(r *state.Collected) {
 	defer cancel()
 	res, err := c.e.cfg.Propose(ctx, &state.Command{ID: rand.Text(), Time: time.Now(), Collected: r})
 	if err != nil {
-		c.e.log.Warn("cannot tell the cluster that deleted VDIs are freed", "vdis", 1+len(r.Others), "error", err,
+		c.e.log.Warn("cannot report freed VDIs to the cluster", "vdis", 1+len(r.Others), "error", err,
 			"next", "if this repeats, see `sheep cluster info`")
 		return
 	}

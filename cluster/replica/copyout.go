@@ -44,7 +44,7 @@ func (l *leading) finishCopy(c *copier, there *objectThere, back bool) error {
 	}
 	defer resume()
 	if back && !l.hasAll(m, key) {
-		return fmt.Errorf("the set is changing: %w", errLater)
+		return fmt.Errorf("the in-sync set is changing: %w", errLater)
 	}
 	if err := l.checkMap(there.ctx, m, nil); err != nil { // R27
 		return err
@@ -77,10 +77,10 @@ func (l *leading) restore(m *member, key objstore.Key) error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if len(l.agree.InSync) <= max(l.minCopies(), 1) {
-			return fmt.Errorf("a replica has lost an object, and the set is too small to resync it: raise the cluster's level: %w", errLater)
+			return fmt.Errorf("a replica has lost an object, and the in-sync set is too small to resync it: raise the cluster's level: %w", errLater)
 		}
-		l.e.log.Warn("a replica has lost an object: it is resynced", "group", l.id, "node", m.Node, "object", key.String(),
-			"next", "if this repeats, check that node's disks")
+		l.e.log.Warn("a replica has lost an object; resyncing it", "group", l.id, "node", m.Node, "object", key.String(),
+			"next", "if this repeats, check that node's drives")
 		l.suspect(m)
 		return nil
 	}

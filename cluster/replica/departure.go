@@ -15,7 +15,7 @@ import (
 // catchUpsMax is how often changed blocks are sent before requests have to wait for the rest.
 const catchUpsMax = 8
 
-var errOvertaken = errors.New("one of the two groups has another term, or the transfer was turned back")
+var errOvertaken = errors.New("one of the two groups has another term, or the transfer was reversed")
 
 // departure is one attempt to take a group's share of a family to its new group (R25):
 //

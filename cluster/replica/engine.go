@@ -293,7 +293,7 @@ func (e *Engine) tick() {
 func (e *Engine) diskFailed(err error) {
 	if err != nil && !errors.Is(err, objstore.ErrClosed) {
 		// the store has said so, and the node does: this is once for each group
-		e.log.Debug("disk failed", "error", err)
+		e.log.Debug("drive failed", "error", err)
 	}
 }
 

@@ -177,7 +177,7 @@ func (g *group) giveUp(sg *state.Group) {
 	if !g.open() {
 		return
 	}
-	g.e.log.summed(slog.LevelDebug, "copies are given up, which other nodes keep")
+	g.e.log.summed(slog.LevelDebug, "deleting copies that have moved to other nodes")
 	g.drop()
 }
 

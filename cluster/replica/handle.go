@@ -192,7 +192,7 @@ func (l *leading) sendAway(r *wire.Request, b *wire.Batch) {
 	switch {
 	case l.doneBefore(r, b):
 	case l.done.parts(r.IO.Once) > 0:
-		r.Message = "only a part was done before the object went to another group"
+		r.Message = "the object moved to another group before the request was complete"
 		l.refuse(r, wire.StatusFailed, b)
 	default:
 		l.refuse(r, wire.StatusElsewhere, b)

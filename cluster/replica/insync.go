@@ -171,7 +171,7 @@ func (p *proposer) propose(cmd *state.Command) {
 			p.answered.Store(int64(time.Since(start)))
 			return
 		}
-		p.e.log.Warn("a change of in-sync sets has no outcome yet", "error", err,
+		p.e.log.Warn("a change of in-sync sets is still pending", "error", err,
 			"next", "if this repeats, see `sheep cluster info`")
 		select {
 		case <-p.e.ctx.Done():

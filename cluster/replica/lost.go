@@ -71,7 +71,7 @@ func (g *group) leave() {
 	if s := g.e.cfg.Store(g.id); s == nil || s.Err() != nil {
 		return
 	}
-	g.e.log.summed(slog.LevelWarn, "groups leave a disk that failed")
+	g.e.log.summed(slog.LevelWarn, "moving placement groups off a failed drive")
 	g.forget()
 	g.local.state = lost
 }
@@ -187,7 +187,7 @@ func (t *takeover) giveLost(l *leading) (wait bool) {
 		l.wantSet()
 		return true
 	}
-	l.e.log.summed(slog.LevelWarn, "groups go on with nothing, by `cluster recover force`")
+	l.e.log.summed(slog.LevelWarn, "placement groups restart empty after `cluster recover force`")
 	l.local.found()
 	return false
 }

@@ -365,7 +365,7 @@ func (o *objectThere) check(r objstore.Range) (bad int, u *objstore.Unit, more b
 func (o *objectThere) ask(kind wire.Kind, flags uint8, meta, data []byte, owner wire.Holder) (a wire.Frame, err error) {
 	a, err = o.l.ask(o.ctx, o.m, kind, flags|o.flags, meta, data, owner)
 	if o.term != 0 && !o.l.under(o.term) {
-		return wire.Frame{}, errors.New("the set changed meanwhile")
+		return wire.Frame{}, errors.New("the in-sync set changed meanwhile")
 	}
 	return a, err
 }

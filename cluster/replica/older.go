@@ -41,10 +41,10 @@ func (e *Engine) DeleteOld(ctx context.Context, s *objstore.Store) {
 		err = e.waitApplied(ctx, res.Index)
 	}
 	if err != nil {
-		e.log.Debug("make room on a disk that is nearly full", "error", err)
+		e.log.Debug("free space on a drive that is nearly full", "error", err)
 		return
 	}
 	for range change.Changes {
-		e.log.summed(slog.LevelInfo, "older copies are deleted: their disk is nearly full")
+		e.log.summed(slog.LevelInfo, "deleting outdated copies, because their drive is nearly full")
 	}
 }

@@ -256,7 +256,7 @@ func (p *peer) lastHeard() time.Time { return start.Add(time.Duration(p.heard.Lo
 
 // stalled gives a silent connection up.
 func (p *peer) stalled(conn *wire.Conn) {
-	err := fmt.Errorf("node %d owes an answer and is silent for %v", p.node, time.Since(p.lastHeard()).Round(time.Millisecond))
+	err := fmt.Errorf("node %d has not answered for %v", p.node, time.Since(p.lastHeard()).Round(time.Millisecond))
 	p.e.wg.Go(func() {
 		p.e.peerFailed(p, err)
 		conn.Close(err)
@@ -270,6 +270,6 @@ func (p *peer) close() {
 	conn := p.conn
 	p.mu.Unlock()
 	if conn != nil {
-		conn.Close(fmt.Errorf("node %d is not needed any more", p.node))
+		conn.Close(fmt.Errorf("node %d is no longer needed", p.node))
 	}
 }

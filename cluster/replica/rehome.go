@@ -39,9 +39,9 @@ const (
 var (
 	// ErrBusy: the group cannot be moved now, because it is being resynced or taken over; later it
 	// can.
-	ErrBusy = errors.New("the group is being brought up to date")
+	ErrBusy = errors.New("the group is being resynced")
 	// ErrSourceFailed: the disk that the group should leave takes no orders any more.
-	ErrSourceFailed = errors.New("the disk it is on has failed")
+	ErrSourceFailed = errors.New("its drive has failed")
 )
 
 // GroupsOn lists the groups that a disk keeps, also those of which nothing is written yet. A copy
@@ -77,7 +77,7 @@ func (e *Engine) Move(ctx context.Context, id state.GroupID, to *objstore.Store,
 	switch {
 	case !g.open():
 		g.mu.Unlock()
-		return fmt.Errorf("move group %d: it has no disk", id)
+		return fmt.Errorf("move group %d: it has no drive", id)
 	case g.local.store == to:
 		g.mu.Unlock()
 		return nil

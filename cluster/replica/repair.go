@@ -15,7 +15,7 @@ import (
 // failure of the repair says nothing of the other copies, so the request waits. mu is held.
 func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
 	l.e.log.Warn("a request found a bad block", "group", l.id, "error", bad,
-		"next", "run `sheep cluster check`; replace the disk if this repeats")
+		"next", "run `sheep cluster check`; replace the drive if this repeats")
 	l.fetch(r)
 	l.e.wg.Go(func() {
 		l.e.readers <- struct{}{}
@@ -47,7 +47,7 @@ func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
 		case l.local.store.Err() != nil:
 			l.fail(r, l.local.store.Err(), &b)
 		default:
-			l.e.log.sparsely("bad blocks wait for their repair", l.node(), l.id, err)
+			l.e.log.sparsely("bad blocks are waiting for repair", l.node(), l.id, err)
 			l.refuse(r, wire.StatusBehind, &b)
 		}
 		l.mu.Unlock()
@@ -61,7 +61,7 @@ var (
 	// nothing, like every other error: another is primary, or does not answer, or the set is just
 	// changing
 	errLater  = errors.New("not now")
-	errNoRoom = errors.New("no room to write a good copy again") // there is a good copy
+	errNoRoom = errors.New("no space to rewrite a good copy") // there is a good copy
 	// readAround's: the bytes are there
 	errRead = errors.New("read from good copies")
 )
@@ -151,7 +151,7 @@ func (l *leading) goodCopy(bad *objstore.BlockError) (data []byte, was objstore.
 			"next", "run `sheep cluster check`")
 	}
 	if silent != nil {
-		return nil, was, fmt.Errorf("a replica did not say whether it has a good copy: %w", silent)
+		return nil, was, fmt.Errorf("a replica did not report whether it has a good copy: %w", silent)
 	}
 	// written meanwhile: they have what is newer than ours was
 	if is, err := here.data.Block(bad.Key, bad.Vid, bad.Block); err != nil || is != was {
@@ -224,7 +224,7 @@ func (l *leading) rewrite(bad *objstore.BlockError, was objstore.UnitBlock, data
 	}
 	if !l.serves() || l.isPaused(bad.Key) {
 		en.free()
-		return fmt.Errorf("the group moved on meanwhile: %w", errLater)
+		return fmt.Errorf("the group changed meanwhile: %w", errLater)
 	}
 	if len(l.log.tail) >= tailMax { // a replica does not answer, and may not leave the set
 		en.free()

@@ -184,7 +184,7 @@ func (s *resyncer) ended(l *leading, x *member, err error) {
 	s.failed[l.group] = time.Now().Add(resyncRetry)
 	s.mu.Unlock()
 	if s.e.ctx.Err() == nil {
-		s.e.log.sparsely("resyncs ended early and are tried again", x.Node, l.id, err)
+		s.e.log.sparsely("resyncs were interrupted; retrying", x.Node, l.id, err)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -121,19 +121,19 @@ func (r *repairer) repair(f rotFinding) {
 		if !f.tables && e.rot.countsNow(f) { // the store counts tables
 			e.Stats.RotRepaired.Add(1)
 		}
-		e.log.Debug("what the scrub found is repaired", "group", f.group, "object", f.key.String(), "block", f.block)
+		e.log.Debug("repaired the corruption that the scrub found", "group", f.group, "object", f.key.String(), "block", f.block)
 	case !errors.Is(err, errNoCopy):
 		r.until[f.group] = time.Now().Add(rotPause)
-		e.log.sparsely("what the scrub found cannot be repaired now, and is tried again", e.self().Node, f.group, err)
+		e.log.sparsely("cannot repair the corruption that the scrub found; retrying", e.self().Node, f.group, err)
 	case !r.left[f]:
 		if len(r.left) >= rotLeftMax {
 			clear(r.left)
 		}
 		r.left[f] = true
 		e.Stats.RotLeft.Add(1)
-		e.log.Error("what the scrub found cannot be repaired: no replica has it whole", "group", f.group, "object", f.key.String(),
+		e.log.Error("cannot repair the corruption that the scrub found: no replica has a good copy", "group", f.group, "object", f.key.String(),
 			"block", f.block, "vid", fmt.Sprintf("%06x", f.vid), "error", err,
-			"next", "run `sheep cluster check`, and restore from a backup what stays bad")
+			"next", "run `sheep cluster check`, and restore the remaining bad blocks from a backup")
 	}
 }
 
@@ -221,7 +221,7 @@ func (g *group) healFor(from, to uint64, m *wire.Damage) error {
 		l.mu.Unlock()
 		return l.restore(x, objstore.Key(m.Block.Key))
 	case wire.DamagedDisk:
-		l.e.log.sparsely("disks of replicas have failed", x.Node, l.id, objstore.ErrDiskFailed)
+		l.e.log.sparsely("drives of replicas have failed", x.Node, l.id, objstore.ErrDiskFailed)
 		l.suspect(x)
 		l.mu.Unlock()
 		return nil

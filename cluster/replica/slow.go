@@ -167,7 +167,7 @@ func (e *Engine) lookForSlow(all []*peer, now time.Time, b *wire.Batch) {
 			slow = append(slow, p)
 		}
 		if back {
-			e.log.Info("a slow node keeps up again", "node", p.node)
+			e.log.Info("a slow node has recovered", "node", p.node)
 			e.resyncer.poke()
 		}
 		if s.asked.IsZero() && now.After(s.next) && (busy && len(ask) < signsMax || told || p.slow.Load() || !s.since.IsZero()) {
@@ -181,7 +181,7 @@ func (e *Engine) lookForSlow(all []*peer, now time.Time, b *wire.Batch) {
 	}
 	e.slow.mu.Unlock()
 	if self && !e.slow.self.Swap(self) {
-		e.log.Warn("this node's network is much slower than that of the others: it gives its groups to them",
+		e.log.Warn("this node's network is much slower than that of the others; moving its primaries to them",
 			"next", "check this node's network and load")
 	}
 	e.slow.self.Store(self)
@@ -189,7 +189,7 @@ func (e *Engine) lookForSlow(all []*peer, now time.Time, b *wire.Batch) {
 		e.wg.Go(e.cfg.GiveWay)
 	}
 	for _, p := range slow {
-		e.log.Warn("a node is much slower than the others: it leaves the sets in which enough copies stay", "node", p.node,
+		e.log.Warn("a node is much slower than the others; removing it from in-sync sets that have enough other copies", "node", p.node,
 			"next", "check that node's network and load")
 		e.dropJoiners(p)
 	}

@@ -55,7 +55,7 @@ func (l *leading) pump(m *member, b *wire.Batch) {
 	}
 	if l.log.first() > m.sent+1 {
 		if m.joiner != nil {
-			m.joiner.fail(fmt.Errorf("node %d is behind what we still hold", m.Node))
+			m.joiner.fail(fmt.Errorf("node %d is behind the oldest retained entry", m.Node))
 		} else {
 			l.suspect(m)
 		}

@@ -65,7 +65,7 @@ func (t *takeover) tick(l *leading, now time.Time, b *wire.Batch) {
 	l.wantSet()
 	if !t.slow && now.Sub(t.began) > slowTakeover {
 		t.slow = true
-		l.e.log.sparsely("groups wait for their replicas", waitsFor(t, l), l.id, fmt.Errorf("%d of %d answered for term %d", len(t.positions), len(l.members), l.term))
+		l.e.log.sparsely("placement groups are waiting for their replicas", waitsFor(t, l), l.id, fmt.Errorf("%d of %d answered for term %d", len(t.positions), len(l.members), l.term))
 	}
 }
 
@@ -113,7 +113,7 @@ func (t *takeover) answered(l *leading, m *member, a *wire.Frame, b *wire.Batch)
 		l.fence = max(l.fence, a.Term)
 		l.stepDown(b)
 	case a.Status != wire.StatusOK || pos.Parse(a.Meta) != nil:
-		l.e.log.sparsely("members did not say where they stand", m.Node, l.id, errors.New(a.Status.String()))
+		l.e.log.sparsely("replicas did not report their positions", m.Node, l.id, errors.New(a.Status.String()))
 		l.suspect(m)
 		// it may say more the next time
 		if t.failed[m] = a.Status == wire.StatusFailed; !t.failed[m] {
@@ -254,7 +254,7 @@ func (t *takeover) repaired(l *leading, m *member, err error, b *wire.Batch) {
 	}
 	t.repairing = false
 	if err != nil {
-		l.e.log.sparsely("members could not be made equal and are tried again", m.Node, l.id, err)
+		l.e.log.sparsely("cannot reconcile replicas; retrying", m.Node, l.id, err)
 		delete(t.positions, m)
 		delete(t.asked, m)
 		m.live = false
@@ -275,7 +275,7 @@ func (t *takeover) sign(l *leading, b *wire.Batch) {
 	en := getEntry()
 	en.Kind = objstore.KindNoop
 	if !l.number(en, nil, b) {
-		l.e.log.sparsely("groups cannot be taken over", l.node(), l.id, fmt.Errorf("at %d, the store at %v: %v", l.log.last, l.local.data.Last(), l.local.store.Err()))
+		l.e.log.sparsely("cannot take over placement groups", l.node(), l.id, fmt.Errorf("at %d, the store at %v: %v", l.log.last, l.local.data.Last(), l.local.store.Err()))
 		return
 	}
 	t.mark = l.log.last

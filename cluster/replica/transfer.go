@@ -74,7 +74,7 @@ func (x *transferrer) start(id state.GroupID) {
 		if err == nil || x.e.ctx.Err() != nil {
 			return
 		}
-		x.e.log.sparsely("a change of copies is tried again", x.e.self().Node, id, err)
+		x.e.log.sparsely("retrying a change of the number of copies", x.e.self().Node, id, err)
 		x.backOff(err)
 	})
 }

@@ -57,7 +57,7 @@ func (g *group) vacant(r *wire.Request, key objstore.Key) bool {
 func (e *Engine) vacantFrame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	r := &wire.Request{Kind: f.Kind, To: vacantAnswer{c, f.ID}}
 	if err := r.IO.Parse(f.Meta); err != nil || r.IO.Len > wire.VacantMost {
-		e.answer(c, f, wire.StatusInvalid, []byte("malformed question for vacant objects"), b)
+		e.answer(c, f, wire.StatusInvalid, []byte("malformed request for vacant objects"), b)
 		return
 	}
 	r.IO.CRCs = nil // the frame's

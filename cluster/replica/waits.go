@@ -22,7 +22,7 @@ var reasons = map[verdict]wire.Reason{
 func (e *Engine) Waits() []*wire.Wait {
 	var w wire.Waits
 	if d := e.Stuck(); d >= wire.LongWait {
-		w.Add(&wire.Request{}, d, wire.Wait{For: wire.ForDisk, Detail: "the node cannot get round to its groups"})
+		w.Add(&wire.Request{}, d, wire.Wait{For: wire.ForDisk, Detail: "the node is too busy to serve its placement groups"})
 	}
 	now := time.Since(start)
 	e.eachWaiting(func(g *group, r *wire.Request, why wire.Wait) {
@@ -55,7 +55,7 @@ func (e *Engine) sayWaits(said, now time.Time) time.Time {
 	if line == "" {
 		return said
 	}
-	e.log.Warn("a request waits", "for", longest.Round(time.Second), "request", line, "next", "see `sheep cluster info`")
+	e.log.Warn("a request is waiting", "for", longest.Round(time.Second), "request", line, "next", "see `sheep cluster info`")
 	return now
 }
 
@@ -212,10 +212,10 @@ func (g *group) describe() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "group %d: %s, term %d, entries up to %d, %d in the journal, %d committed", g.id, g.role(), g.fence, g.log.last, g.log.journaled, g.log.commit)
 	if g.local.paused() {
-		b.WriteString("; it moves to another disk")
+		b.WriteString("; it is moving to another drive")
 	}
 	if g.local.syncing() {
-		b.WriteString("; its copy here is being brought up to date")
+		b.WriteString("; its copy here is being resynced")
 	}
 	if g.leading != nil {
 		g.leading.describe(&b)
@@ -233,10 +233,10 @@ func (l *leading) describe(b *strings.Builder) {
 		is   bool
 		what string
 	}{
-		{l.change != nil, "a change of its set is undecided"},
-		{l.handTo != state.NoNode, "it is to be handed over"},
+		{l.change != nil, "a change of its in-sync set is pending"},
+		{l.handTo != state.NoNode, "a handover is pending"},
 		{l.leaseOut, "no lease"},
-		{l.namesGone, "its set names a member that ended, or whose disk failed"},
+		{l.namesGone, "its in-sync set has a member that stopped, or whose drive failed"},
 		{len(l.pauses) > 0, "objects are being copied"},
 	} {
 		if x.is {

@@ -35,7 +35,7 @@ func (l *leading) write(r *wire.Request, v *view, b *wire.Batch) {
 	}
 	// changed on its way: the client sends it again
 	if errors.Is(err, objstore.ErrChecksum) && r.Crossed {
-		l.e.log.Warn("data changed on its way from a client", "client", r.Client, "group", l.id, "error", err,
+		l.e.log.Warn("data from a client was corrupted in transit", "client", r.Client, "group", l.id, "error", err,
 			"next", "if this repeats, check the client's memory and network")
 		l.refuse(r, wire.StatusBusy, b)
 		return
@@ -230,7 +230,7 @@ func (l *leading) number(en *entry, r *wire.Request, b *wire.Batch) bool {
 	return err == nil
 }
 
-var errPaused = errors.New("the group moves to another disk")
+var errPaused = errors.New("the group is moving to another drive")
 
 // tryNumber is number, but leaves the answer to its caller if the entry gets no number. mu is held.
 func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
@@ -278,7 +278,7 @@ func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
 const RoomMargin = 64 << 20
 
 // errAsked says that a replica had no room when it was last heard of, and is asked again.
-var errAsked = errors.New("it is not known whether a replica has room again")
+var errAsked = errors.New("a replica has not reported its free space yet")
 
 // hasRoom says whether every replica promised space for the entry: nil, ENOSPC or errAsked.
 func (l *leading) hasRoom(en *entry) (err error) {
@@ -313,7 +313,7 @@ func (l *leading) fail(r *wire.Request, err error, b *wire.Batch) {
 	}
 	s := statusOf(err)
 	if s == wire.StatusFailed && l.local.store.Err() != nil {
-		l.e.log.sparsely("requests wait: this node's disk has failed", l.node(), l.id, err)
+		l.e.log.sparsely("requests are waiting: this node's drive has failed", l.node(), l.id, err)
 		// the group goes to another, if there is one; the client asks there. Else it waits for one,
 		// as for a node that is down
 		l.wantSet()
@@ -321,7 +321,7 @@ func (l *leading) fail(r *wire.Request, err error, b *wire.Batch) {
 		return
 	}
 	if s == wire.StatusFailed && passes(err) {
-		l.e.log.sparsely("requests wait for what will pass", l.node(), l.id, err)
+		l.e.log.sparsely("transient store error; retrying requests", l.node(), l.id, err)
 		l.refuse(r, wire.StatusBusy, b)
 		return
 	}

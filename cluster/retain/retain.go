@@ -73,7 +73,7 @@ func Parse(text string) (Rule, error) {
 		case err != nil || n < 1 || n > mostOf:
 			return Rule{}, fmt.Errorf("invalid rule %q: %q is not a number from 1 to %d", text, words[0], mostOf)
 		case r.counts[at] != 0:
-			return Rule{}, fmt.Errorf("invalid rule %q: it says %s twice", text, words[1])
+			return Rule{}, fmt.Errorf("invalid rule %q: %s occurs twice", text, words[1])
 		}
 		r.counts[at] = n
 	}

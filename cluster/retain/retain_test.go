@@ -42,7 +42,7 @@ func TestParse(t *testing.T) {
 		"-1 daily":                      "is not a number from 1",
 		"10001 daily":                   "is not a number from 1",
 		"9999999999999999999999 yearly": "is not a number from 1",
-		"1 daily, 2 daily":              "says daily twice",
+		"1 daily, 2 daily":              "daily occurs twice",
 	} {
 		r, err := Parse(text)
 		got := r.String()

@@ -346,8 +346,8 @@ func (s *session) refused(e *event, err error) {
 			w.t.Errorf("%s: %v, though nobody took it over", e.kind, err)
 		}
 	case w.noRoom(e, err):
-	case v.shared && errors.Is(err, syscall.EIO) && (w.resumed() || strings.Contains(err.Error(), "the session lapsed meanwhile")):
-	case w.copies == 1 && errors.Is(err, syscall.EIO) && w.resumed() && (s.p.at != nil || strings.Contains(err.Error(), "meanwhile, while the session had lapsed") || strings.Contains(err.Error(), "acknowledged writes there were lost")):
+	case v.shared && errors.Is(err, syscall.EIO) && (w.resumed() || strings.Contains(err.Error(), "the session expired meanwhile")):
+	case w.copies == 1 && errors.Is(err, syscall.EIO) && w.resumed() && (s.p.at != nil || strings.Contains(err.Error(), "while the session was expired") || strings.Contains(err.Error(), "acknowledged writes to this range were lost")):
 		// The one copy's node lost power while the client's was cut off for so long that its
 		// session lapsed, and a snapshot or a switch did not wait for it.
 		s.told.Store(true)

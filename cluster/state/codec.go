@@ -55,7 +55,7 @@ func DecodeMap(b []byte) (*Map, error) { return ReadMap(bytes.NewReader(b)) }
 
 func encode(what string, level int, v any) ([]byte, error) {
 	if level > NewestLevel {
-		return nil, fmt.Errorf("encode %s: no level %d, this program knows %d", what, level, NewestLevel)
+		return nil, fmt.Errorf("encode %s: no level %d, this program supports up to %d", what, level, NewestLevel)
 	}
 	b := bytes.NewBuffer([]byte{byte(level)})
 	w := json.NewEncoder(b)
@@ -90,10 +90,10 @@ func decode(what string, b []byte, v any) error {
 
 func checkLevel(what string, level int) error {
 	if level > NewestLevel {
-		return fmt.Errorf("decode %s: it is of level %d, this program can do %d: %w", what, level, NewestLevel, ErrNewer)
+		return fmt.Errorf("decode %s: it is of level %d, but this program supports up to %d: %w", what, level, NewestLevel, ErrNewer)
 	}
 	if level == 0 {
-		return fmt.Errorf("decode %s: it is of level 0, which there is none", what)
+		return fmt.Errorf("decode %s: level 0 does not exist", what)
 	}
 	return nil
 }

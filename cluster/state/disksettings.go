@@ -26,10 +26,10 @@ type DiskSetting struct {
 // DiskSettings are the settings that there are, in the order they are shown. `sheep vdi set` and
 // its help follow this table.
 var DiskSettings = []DiskSetting{
-	{"iops", "the most requests a second that the VDI's clients get, such as 500", parseIOPS},
-	{"bandwidth", "the most bytes a second that they read and write, such as 100M", parseBandwidth},
-	{"burst", "what iops and bandwidth left unused for so long may be used at once, such as 10s; 100ms without it", parseBurst},
-	{SnapshotsSetting, "snapshots that the cluster takes and deletes by itself, as in '24 hourly, 7 daily'", func(value string) (string, error) {
+	{"iops", "maximum requests per second for the VDI's clients, such as 500", parseIOPS},
+	{"bandwidth", "maximum bytes per second that they read and write, such as 100M", parseBandwidth},
+	{"burst", "how long unused iops and bandwidth accumulate for a burst, such as 10s (default 100ms)", parseBurst},
+	{SnapshotsSetting, "automatic snapshots and their retention, such as '24 hourly, 7 daily'", func(value string) (string, error) {
 		rule, err := retain.Parse(value)
 		return rule.String(), err
 	}},

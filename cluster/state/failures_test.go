@@ -66,7 +66,7 @@ func TestFailure50UnknownVersionsAreRefused(t *testing.T) {
 	} {
 		newer := slices.Clone(x.b)
 		newer[0] = NewestLevel + 1
-		if err := x.read(newer); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("level %d, this program can do %d", NewestLevel+1, NewestLevel)) {
+		if err := x.read(newer); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("level %d, but this program supports up to %d", NewestLevel+1, NewestLevel)) {
 			t.Errorf("%s of a newer version: %v", x.what, err)
 		}
 		field := append(slices.Clone(x.b[:2]), (`"fromTheFuture":1,` + string(x.b[2:]))...)

@@ -96,7 +96,7 @@ func (m *Map) Next(index uint64, encoded []byte) (*Map, Result, error) {
 	}
 	next, res := m.Apply(index, c)
 	if next.Level() > NewestLevel {
-		return m, res, fmt.Errorf("the cluster was raised to level %d, this program can do %d: %w", next.Level(), NewestLevel, ErrNewer)
+		return m, res, fmt.Errorf("the cluster was raised to level %d, but this program supports up to %d: %w", next.Level(), NewestLevel, ErrNewer)
 	}
 	return next, res, nil
 }

@@ -91,7 +91,7 @@ func TestCommandsOfAnotherLevelAreRefused(t *testing.T) {
 	}{
 		{"by a node that does not know the level", up, one, "written for level 1, the cluster is at 2", nil},
 		{"after a raise that m lacks", m, two, "written for level 2, the map is at 1", ErrMissed},
-		{"at a level to come", up, append([]byte{4}, two[1:]...), "of level 4, this program can do 3", ErrNewer},
+		{"at a level to come", up, append([]byte{4}, two[1:]...), "of level 4, but this program supports up to 3", ErrNewer},
 		{"by another program of this level", up, []byte("\x02{\"set\":{\"Key\":\"k\",\"Unit\":1}}"), "Unit", ErrNewer},
 		{"by nobody", m, []byte("\x01{\"set\":{\"Key\":\"k\",\"Unit\":1}}"), "Unit", nil},
 		{"by nobody", up, nil, "empty", nil},
@@ -113,7 +113,7 @@ func TestLevelBeyondThisProgram(t *testing.T) {
 		if err != nil || b[0] != 2 {
 			t.Fatalf("at %s: %.20q, %v", at, b, err)
 		}
-		if next, _, err := m.Next(m.Index+1, b); next != m || !errors.Is(err, ErrNewer) || !strings.Contains(err.Error(), "raised to level 4, this program can do 3") {
+		if next, _, err := m.Next(m.Index+1, b); next != m || !errors.Is(err, ErrNewer) || !strings.Contains(err.Error(), "raised to level 4, but this program supports up to 3") {
 			t.Errorf("at %s: %v", at, err)
 		}
 		c.Raise.Members = all[1:]

@@ -96,7 +96,7 @@ func TestTrashStories(t *testing.T) {
 		{"in two steps", "delete a, delete-all a, undelete a", "a a:x a:y", ""},
 		{"not what went before", "delete a x, delete a, undelete a", "a a:y", "snapshot:a:1"},
 		{"a snapshot", "delete a x, !undelete a, undelete a x", "a a:x a:y", ""},
-		{"one snapshot of a deleted disk", "delete-all a, undelete a y", "a:y", "vdi:a:2"},
+		{"one snapshot of a deleted VDI", "delete-all a, undelete a y", "a:y", "vdi:a:2"},
 		{"the tag is taken", "delete a x, snapshot a x, !undelete a x, undelete a x z", "a a:x a:y a:z", ""},
 		{"the name is taken", "delete a, create a, !undelete a, undelete a - b", "a b b:x b:y", ""},
 		{"the newest first", "delete-all a, create a, snapshot a z, delete a, undelete a", "a a:z", "vdi:a:3"},

@@ -84,7 +84,7 @@ func (p AuthorityPair) open() (*authority, error) {
 	}
 	key, ok := parsed.(crypto.Signer)
 	if !ok || !cert.IsCA || Fingerprint(key.Public()) != Fingerprint(cert.PublicKey) {
-		return nil, errors.New("the certificate is no authority's, or the key is not its key")
+		return nil, errors.New("the certificate is not a CA certificate, or the key does not match it")
 	}
 	return &authority{cert, key}, nil
 }

@@ -158,7 +158,7 @@ func (m *Member) answer(x *exchange, q *request) (answer, error) {
 	case opLocal:
 		return m.answerLocal(x)
 	}
-	return answer{}, fmt.Errorf("there is no request %.20q", q.Op)
+	return answer{}, fmt.Errorf("unknown request %.20q", q.Op)
 }
 
 // share gives a listed node all that nodes have in common, and proves s.

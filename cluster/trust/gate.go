@@ -106,7 +106,7 @@ func (m *Member) Admit(nc net.Conn, preface string) bool {
 		}
 		time.AfterFunc(refusedLife, func() { nc.Close() })
 	case nodesOnly && id.Kind != Node && (id.TLS || m.Mode() == state.RequireTLS):
-		m.logRefusal(nc, errors.New("raft and detours are for nodes alone"))
+		m.logRefusal(nc, errors.New("only nodes may open raft and relay connections"))
 		return false
 	}
 	return c.name == m.cfg.UUID || !c.removed(m.Trust())
@@ -202,6 +202,6 @@ func (m *Member) logRefusal(nc net.Conn, why error) {
 	host, _, _ := net.SplitHostPort(nc.RemoteAddr().String())
 	if m.refusals.isNews(host + " " + why.Error()) {
 		m.cfg.Logger.Warn("refused a connection", "peer", host, "why", why,
-			"next", "if this goes on, stop the program there or give it valid credentials")
+			"next", "if this continues, stop the program there or give it valid credentials")
 	}
 }

@@ -43,7 +43,7 @@ func (s secret) forToken(id string) secret { return s.derive("token " + id)[:16]
 // CreateToken makes a token for so many nodes.
 func (m *Member) CreateToken(ctx context.Context, until time.Time, uses int) (Token, error) {
 	if !speaksTLS(m.Trust()) {
-		return Token{}, refuse(state.Invalid, "the cluster is open, and nodes join it with --join alone: `sheep cluster secure` shows how to change that")
+		return Token{}, refuse(state.Invalid, "the cluster is open, so nodes join it with --join alone: `sheep cluster secure` shows how to change that")
 	}
 	id := hex.EncodeToString(newSecret()[:4])
 	for {
@@ -79,7 +79,7 @@ func (m *Member) Join(ctx context.Context, token Token) (cluster string, err err
 		case a.Final:
 			return "", refuse(state.Wrong, "%s refuses: %v", addr, err)
 		}
-		first = cmp.Or(first, fmt.Errorf("ask %s: %w", addr, err))
+		first = cmp.Or(first, fmt.Errorf("contact %s: %w", addr, err))
 	}
 	return "", first
 }
@@ -91,19 +91,19 @@ func (m *Member) askToJoin(ctx context.Context, addr string, token Token) (answe
 	}
 	a, err := x.ask(request{Op: opJoin, Token: token.ID, Proof: x.proof(token.secret, asker), Addr: m.cfg.Addr, Gossip: m.cfg.Gossip})
 	if err == nil && !hmac.Equal(a.Proof, x.proof(token.secret, answerer)) {
-		return answer{}, errors.New("it is not the cluster that made the token")
+		return answer{}, errors.New("it is not the cluster that issued the token")
 	}
 	return a, err
 }
 
 func (m *Member) answerJoin(x *exchange, q *request) (answer, error) {
 	if m.cfg.Node.Leader() == "" { // its list may be old
-		return answer{}, errors.New("this node is not in touch with a majority of its cluster")
+		return answer{}, errors.New("this node cannot reach a majority of its cluster")
 	}
 	token := m.Trust().Token(q.Token)
 	if token == nil {
 		return answer{}, refuse(state.Wrong, "the cluster has no such join token: it expired, was deleted, or ended when a node was removed; "+
-			"make another with `sheep cluster token create`")
+			"create another with `sheep cluster token create`")
 	}
 	s := m.held.Load().secret(token.Secret)
 	if s == nil {

@@ -51,7 +51,7 @@ func (m *Member) Step(ctx context.Context, to state.Security, pair *AuthorityPai
 	defer m.stepMu.Unlock()
 	switch from := m.Mode(); {
 	case to == state.SecurityOff:
-		return refuse(state.Invalid, "there is no way back to off: `sheep cluster secure prefer` lets plain clients in")
+		return refuse(state.Invalid, "security cannot be switched off again: `sheep cluster secure prefer` admits clients without TLS")
 	case to == state.AcceptTLS && (from == state.SecurityOff || from == to && force):
 		founding, err := m.Found(pair)
 		if err == nil {

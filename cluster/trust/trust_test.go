@@ -75,7 +75,7 @@ func TestRaftAndDetoursAreForNodesAlone(t *testing.T) {
 			says(t, a.sees(from, wire.PrefaceRaft), "")
 			says(t, a.sees(from, wire.PrefaceThrough), "")
 		}
-		for op, want := range map[string]string{opFetch: "no node", opStatus: "no node", opLocal: "only root", opJoin: "no such", "x": "no request"} {
+		for op, want := range map[string]string{opFetch: "no node", opStatus: "no node", opLocal: "only root", opJoin: "no such", "x": "unknown request"} {
 			_, err := must(openExchange(t.Context(), cfg.Net, a.cfg.Addr, "a", must(newKey()), askTimeout)).ask(request{Op: op})
 			says(t, err, want)
 		}
@@ -126,7 +126,7 @@ func TestANewcomerDoesNotJoinWhoLacksTheToken(t *testing.T) {
 		token := a.token()
 		token.Addr = "x:7000"
 		_, err := r.blank("b").Join(t.Context(), token)
-		says(t, err, "not the cluster that made the token")
+		says(t, err, "not the cluster that issued the token")
 	})
 }
 
@@ -187,7 +187,7 @@ func TestARemovedNodeCannotHandOutAList(t *testing.T) {
 		must(0, b.change(func(r *record) { r.Trust = &forged }))
 		r.locked(func() { r.leader = "nobody" }) // so the old secret stays
 		r.remove(b)
-		says(t, a.fetch(t.Context(), b.cfg.Addr), "does not count")
+		says(t, a.fetch(t.Context(), b.cfg.Addr), "response is invalid")
 		says(t, a.sees(b, http), "removed node")
 	})
 }

@@ -35,12 +35,12 @@ func (m *Member) Run(ctx context.Context) error {
 			m.tellGossip()
 			switch {
 			case errors.Is(err, ErrRemoved):
-				return errors.New("this node was removed from the cluster: empty its directory to join anew")
+				return errors.New("this node was removed from the cluster: empty its directory to join again")
 			case err == nil:
 				later, retry = beat.After(upkeepPeriod), retryPause
 			default:
 				if retry == upkeepPeriod && ctx.Err() == nil && m.refusals.isNews("upkeep") {
-					m.cfg.Logger.Warn("this node cannot bring its keys up to date", "err", err, "next", "see `sheep cluster secure`")
+					m.cfg.Logger.Warn("cannot update this node's keys", "err", err, "next", "see `sheep cluster secure`")
 				}
 				later, retry = time.After(retry), min(2*retry, upkeepPeriod)
 			}
@@ -88,7 +88,7 @@ func (m *Member) upkeep(ctx context.Context) error {
 		return m.lead(ctx)
 	}
 	if m.lacks() {
-		return errors.New("no node that answers has the cluster's secrets")
+		return errors.New("no reachable node has the cluster's secrets")
 	}
 	return nil
 }
@@ -174,7 +174,7 @@ func (m *Member) fetch(ctx context.Context, addr string) error {
 	case state.Related(a.Cluster, m.cfg.Node.Cluster()):
 		return errors.New("it is on the other side of a rescue")
 	case unlisted != nil && !hmac.Equal(a.Proof, x.proof(m.secret(t), answerer)):
-		return fmt.Errorf("its answer does not count: %v", unlisted)
+		return fmt.Errorf("its response is invalid: %v", unlisted)
 	case newer(t, a.Trust) == t && !m.lacks():
 		return nil
 	}

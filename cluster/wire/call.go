@@ -133,7 +133,7 @@ func (c *Caller) Do(ctx context.Context, h Header, meta, data []byte) (Header, [
 		silent := !c.owed.IsZero() && time.Since(c.owed) >= silenceMax
 		c.mu.Unlock()
 		if silent {
-			c.conn.Close(fmt.Errorf("%s says nothing", c.conn.RemoteAddr()))
+			c.conn.Close(fmt.Errorf("%s does not respond", c.conn.RemoteAddr()))
 		}
 		return Header{}, nil, nil, fmt.Errorf("%s of %s: %w", h.Kind, c.conn.RemoteAddr(), context.Cause(ctx))
 	}

@@ -86,7 +86,7 @@ func (cs *Callers) dial(n *callee, addr string) {
 	defer cs.mu.Unlock()
 	if err == nil && (cs.ended || cs.nodes[addr] != n) {
 		c.Close()
-		err = fmt.Errorf("dial %s: given up meanwhile", addr)
+		err = fmt.Errorf("dial %s: cancelled", addr)
 	}
 	n.c, n.err = c, err
 	close(n.dialed)

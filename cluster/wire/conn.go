@@ -137,7 +137,7 @@ func (c *Conn) Send(h *Header, meta, data []byte, owner Holder) {
 		return
 	}
 	if c.queued > queueBytesMax {
-		go c.Close(fmt.Errorf("%s does not read: %d bytes wait for it", c.RemoteAddr(), c.queued))
+		go c.Close(fmt.Errorf("%s is not reading: %d bytes are queued for it", c.RemoteAddr(), c.queued))
 		return
 	}
 	inline := len(meta)

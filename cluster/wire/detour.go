@@ -174,7 +174,7 @@ func (d *Detour) through(via, addr string, timeout time.Duration) (net.Conn, err
 	}
 	if err != nil {
 		nc.Close()
-		return nil, fmt.Errorf("reach %s by way of %s: %w", addr, via, err)
+		return nil, fmt.Errorf("reach %s through %s: %w", addr, via, err)
 	}
 	nc.SetDeadline(time.Time{})
 	ctx, cancel := context.WithCancel(context.Background())

@@ -59,7 +59,7 @@ func (e *partWriter) Write(b []byte) (int, error) {
 func (e *EncodedMap) Send(c *Conn, level int) error {
 	if level < 2 {
 		if e.size > wholeMapMax {
-			return fmt.Errorf("the cluster's map has %d MiB, and this program's release takes %d at most: install a newer one", e.size>>20, wholeMapMax>>20)
+			return fmt.Errorf("the cluster map has %d MiB, but this release accepts at most %d: install a newer one", e.size>>20, wholeMapMax>>20)
 		}
 		whole := make([]byte, 0, e.size)
 		for _, p := range e.parts {
@@ -126,7 +126,7 @@ func (r *MapReader) Frame(f *Frame) (*state.Map, error) {
 // Close gives up a map of which only a part has come.
 func (r *MapReader) Close() {
 	if r.to != nil {
-		r.to.CloseWithError(errors.New("the rest of the map did not come"))
+		r.to.CloseWithError(errors.New("the cluster map was received incompletely"))
 		<-r.read
 		r.to = nil
 	}

@@ -30,7 +30,7 @@ func Resolve(ctx context.Context, host string) ([]netip.Addr, error) {
 		err = &net.DNSError{Err: "it has none", Name: host, IsNotFound: true}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("find the address of %q: %w", host, err)
+		return nil, fmt.Errorf("resolve %q: %w", host, err)
 	}
 	var list []netip.Addr
 	for _, ip := range found {

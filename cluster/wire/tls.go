@@ -189,7 +189,7 @@ func newRecords(nc net.Conn) *records {
 // wouldWait is an error after which crypto/tls can go on reading.
 type wouldWait struct{}
 
-func (wouldWait) Error() string   { return "nothing more has arrived" }
+func (wouldWait) Error() string   { return "no data is available" }
 func (wouldWait) Timeout() bool   { return true }
 func (wouldWait) Temporary() bool { return true }
 

@@ -21,15 +21,15 @@ import (
 // deviceFlags are those about devices of the kernel.
 func deviceFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "connect", Aliases: []string{"c"}, Usage: "attach it as the kernel's `DEVICE` (/dev/nbdN, or /dev/nbd for any that is free) and serve that"},
-		&cli.IntFlag{Name: "connections", Aliases: []string{"C"}, Value: 1, Usage: "with -c: `NUM` connections between the kernel and us"},
-		&cli.StringFlag{Name: "block-size", Value: "512", Usage: "with -c: the device's sector, 512 to 4096 `BYTES`"},
-		&cli.DurationFlag{Name: "io-timeout", DefaultText: "15s", Usage: "with -c: the kernel sends a request again that was not answered for so long"},
-		&cli.DurationFlag{Name: "dead-timeout", DefaultText: "10m", Usage: "with -c: how long the device's users wait for sheep-nbd to come back before they see an error"},
-		&cli.BoolFlag{Name: "keep-device", Usage: "with -c: leave the device attached at the end, even if nobody has it open"},
-		&cli.StringFlag{Name: "disconnect", Aliases: []string{"d"}, Usage: "detach `DEVICE`, and end"},
-		&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "with -d: although it is in use; its users get errors"},
-		&cli.BoolFlag{Name: "list", Aliases: []string{"l"}, Usage: "list the attached devices, and end"},
+		&cli.StringFlag{Name: "connect", Aliases: []string{"c"}, Usage: "attach the VDI as the kernel's `DEVICE` (/dev/nbdN, or /dev/nbd for any free device)"},
+		&cli.IntFlag{Name: "connections", Aliases: []string{"C"}, Value: 1, Usage: "with -c: use `NUM` connections to the kernel"},
+		&cli.StringFlag{Name: "block-size", Value: "512", Usage: "with -c: the sector size, 512 to 4096 `BYTES`"},
+		&cli.DurationFlag{Name: "io-timeout", DefaultText: "15s", Usage: "with -c: how long the kernel waits before it resends a request"},
+		&cli.DurationFlag{Name: "dead-timeout", DefaultText: "10m", Usage: "with -c: how long requests wait for sheep-nbd to restart before they fail"},
+		&cli.BoolFlag{Name: "keep-device", Usage: "with -c: leave the device attached on exit, even if it is not in use"},
+		&cli.StringFlag{Name: "disconnect", Aliases: []string{"d"}, Usage: "detach `DEVICE` and exit"},
+		&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "with -d: detach even if the device is in use; its users get errors"},
+		&cli.BoolFlag{Name: "list", Aliases: []string{"l"}, Usage: "list the attached devices and exit"},
 		&cli.BoolFlag{Name: "json", Usage: "with -l: print JSON"},
 	}
 }
@@ -45,14 +45,14 @@ func parseDevice(c *cli.Context) (d deviceOptions, err error) {
 	if !c.IsSet("connect") {
 		for _, name := range []string{"connections", "block-size", "io-timeout", "dead-timeout", "keep-device"} {
 			if c.IsSet(name) {
-				return d, usageError{fmt.Errorf("--%s goes with -c DEVICE", name)}
+				return d, usageError{fmt.Errorf("--%s requires -c DEVICE", name)}
 			}
 		}
 		return d, nil
 	}
 	for _, name := range []string{"socket", "bind", "port", "persistent", "shared", "export-name", "description", "handshake-limit"} {
 		if c.IsSet(name) {
-			return d, usageError{fmt.Errorf("--%s does not go with -c DEVICE: the kernel is the only client then", name)}
+			return d, usageError{fmt.Errorf("--%s cannot be used with -c DEVICE, where the kernel is the only client", name)}
 		}
 	}
 	d.wanted, d.Keep = true, c.Bool("keep-device")
@@ -79,7 +79,7 @@ func aboutDevices(c *cli.Context, out io.Writer) (done bool, err error) {
 	case c.IsSet("disconnect"):
 		index, err := nbdkernel.ParseDevice(c.String("disconnect"))
 		if err != nil || index == nbdkernel.AnyDevice {
-			return true, usageError{fmt.Errorf("'%s' is no NBD device: use /dev/nbdN", c.String("disconnect"))}
+			return true, usageError{fmt.Errorf("'%s' is not an NBD device: use /dev/nbdN", c.String("disconnect"))}
 		}
 		if c.NArg() > 0 {
 			return true, usageError{fmt.Errorf("-d takes no VDI")}
@@ -88,9 +88,9 @@ func aboutDevices(c *cli.Context, out io.Writer) (done bool, err error) {
 	case c.Bool("list"):
 		return true, listDevices(out, c.Bool("json"))
 	case c.Bool("json"):
-		return true, usageError{errors.New("--json goes with -l")}
+		return true, usageError{errors.New("--json requires -l")}
 	case c.Bool("force"):
-		return true, usageError{errors.New("-f goes with -d DEVICE")}
+		return true, usageError{errors.New("-f requires -d DEVICE")}
 	}
 	return false, nil
 }

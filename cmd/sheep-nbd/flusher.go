@@ -27,6 +27,6 @@ func becomeFlusher(log *slog.Logger) {
 	if err == nil {
 		err = syscall.Exec(exe, os.Args, os.Environ())
 	}
-	log.Warn("not marked as the one through whom a disk's I/O goes: under a shortage of memory the device may hang", "err", err,
+	log.Warn("cannot mark this process as an I/O flusher: the device may hang when memory is short", "err", err,
 		"next", "run sheep-nbd with CAP_SYS_RESOURCE, on Linux 5.6 or later")
 }

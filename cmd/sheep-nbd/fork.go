@@ -34,7 +34,7 @@ func forkAndWait(ctx context.Context) error {
 	}
 	r, w, err := os.Pipe()
 	if err != nil {
-		return fmt.Errorf("make a pipe to the background process: %w", err)
+		return fmt.Errorf("create a pipe to the background process: %w", err)
 	}
 	defer r.Close()
 	child := exec.Command(exe, os.Args[1:]...)
@@ -97,11 +97,11 @@ func ready() error {
 	}
 	fd, err := strconv.Atoi(os.Getenv(forkedVariable))
 	if err != nil {
-		return fmt.Errorf("%s is no descriptor: %w", forkedVariable, err)
+		return fmt.Errorf("%s is not a file descriptor: %w", forkedVariable, err)
 	}
 	pipe := os.NewFile(uintptr(fd), "pipe to the parent")
 	if _, err := pipe.WriteString(readyWord); err != nil {
-		return fmt.Errorf("tell the parent process: %w", err)
+		return fmt.Errorf("notify the parent process: %w", err)
 	}
 	pipe.Close()
 	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
@@ -111,7 +111,7 @@ func ready() error {
 	defer null.Close()
 	for fd := range 3 {
 		if err := unix.Dup3(int(null.Fd()), fd, 0); err != nil {
-			return fmt.Errorf("let go of the terminal: %w", err)
+			return fmt.Errorf("detach from the terminal: %w", err)
 		}
 	}
 	return nil

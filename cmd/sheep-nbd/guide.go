@@ -17,7 +17,7 @@ var guide = &cmdline.Guide{
 	}},
 	Sections: []cmdline.Section{
 		{Title: "FILES", Terms: [][2]string{
-			{"/etc/sheepdog/sheep.conf", "names the nodes and the token's file; it is not read with --address or SHEEP_ADDRESS"},
+			{"/etc/sheepdog/sheep.conf", "names the nodes and the token file; ignored with --address or SHEEP_ADDRESS"},
 			{defaultTab, "one line for each service sheep-nbd@NAME that needs options: NAME VDI OPTION..."},
 			{socketDir + "/NAME.sock", "where sheep-nbd@NAME serves the VDI NAME if the table has no line for it"},
 		}},

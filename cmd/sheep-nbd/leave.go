@@ -40,7 +40,7 @@ func (c *counted) Open(ctx context.Context, name string) (nbd.Device, nbd.Export
 	}
 	c.mu.Unlock()
 	if full {
-		return nil, nbd.ExportInfo{}, fmt.Errorf("%d clients are connected already (-e): %w", c.most, syscall.EBUSY)
+		return nil, nbd.ExportInfo{}, fmt.Errorf("%d clients are already connected (-e): %w", c.most, syscall.EBUSY)
 	}
 	d, info, err := c.Backend.Open(ctx, name)
 	if err != nil {

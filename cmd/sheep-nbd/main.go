@@ -119,24 +119,24 @@ func newApp(out, errs io.Writer) *cli.App {
 		},
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "address", Aliases: []string{"a"}, EnvVars: []string{"SHEEP_ADDRESS"}, DefaultText: "this machine's node and those that it joins",
-				Usage: "nodes to learn the cluster from: `HOST[:PORT],...`; any one that answers will do"},
+				Usage: "nodes to contact first, as `HOST[:PORT],...`; one reachable node is enough"},
 			&cli.StringFlag{Name: "token-file", DefaultText: "$SHEEP_TOKEN, or $SHEEP_TOKEN_FILE", Usage: "`FILE` with a user's token for a secure cluster"},
-			&cli.StringFlag{Name: "socket", Aliases: []string{"k"}, Usage: "listen on the unix socket `PATH`; sockets that systemd passes take the place of this, -b and -p"},
+			&cli.StringFlag{Name: "socket", Aliases: []string{"k"}, Usage: "listen on the unix socket `PATH`; sockets passed by systemd replace this, -b and -p"},
 			&cli.StringFlag{Name: "bind", Aliases: []string{"b"}, Value: "127.0.0.1", Usage: "listen on `HOST`"},
 			&cli.IntFlag{Name: "port", Aliases: []string{"p"}, Value: defaultNBDPort, Usage: "listen on `PORT`"},
-			&cli.BoolFlag{Name: "persistent", Aliases: []string{"t"}, Usage: "stay after the last client has left"},
-			&cli.BoolFlag{Name: "read-only", Aliases: []string{"r"}, Usage: "serve it read-only; then it may be open elsewhere"},
-			&cli.StringFlag{Name: "export-name", Aliases: []string{"x"}, Usage: "export it as `NAME`"},
-			&cli.StringFlag{Name: "description", Aliases: []string{"D"}, Usage: "describe it to clients as `TEXT`"},
-			&cli.IntFlag{Name: "shared", Aliases: []string{"e"}, Usage: "serve at most `NUM` connections at a time; 0: any number"},
-			&cli.IntFlag{Name: "handshake-limit", Value: 10, Usage: "cut clients off whose handshake takes more than `SECONDS`"},
-			&cli.BoolFlag{Name: "fork", Usage: "return once clients can connect, and go on in the background"},
+			&cli.BoolFlag{Name: "persistent", Aliases: []string{"t"}, Usage: "keep running after the last client disconnects"},
+			&cli.BoolFlag{Name: "read-only", Aliases: []string{"r"}, Usage: "serve the VDI read-only; it may then be open elsewhere"},
+			&cli.StringFlag{Name: "export-name", Aliases: []string{"x"}, Usage: "export the VDI as `NAME`"},
+			&cli.StringFlag{Name: "description", Aliases: []string{"D"}, Usage: "describe the export to clients as `TEXT`"},
+			&cli.IntFlag{Name: "shared", Aliases: []string{"e"}, Usage: "serve at most `NUM` connections at a time; 0 means no limit"},
+			&cli.IntFlag{Name: "handshake-limit", Value: 10, Usage: "disconnect clients whose handshake takes more than `SECONDS`"},
+			&cli.BoolFlag{Name: "fork", Usage: "continue in the background once clients can connect"},
 			&cli.StringFlag{Name: "pid-file", Usage: "write the process id to `FILE`"},
-			&cli.DurationFlag{Name: "connect-timeout", Value: 30 * time.Second, Usage: "how long to look for the cluster at the start; that none answers is said at once"},
+			&cli.DurationFlag{Name: "connect-timeout", Value: 30 * time.Second, Usage: "how long to wait for the cluster at startup"},
 			&cli.StringFlag{Name: "log-level", Value: "warn", Usage: "debug, info, warn or error"},
 			&cli.BoolFlag{Name: "verbose", Aliases: []string{"v"}, Usage: "the same as --log-level debug"},
-			&cli.BoolFlag{Name: "version", Aliases: []string{"V"}, Usage: "print the version, and end", DisableDefaultText: true},
-			&cli.BoolFlag{Name: "man", Usage: "print the manual page, and end: sheep-nbd --man | man -l -", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "version", Aliases: []string{"V"}, Usage: "print the version and exit", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "man", Usage: "print the manual page and exit: sheep-nbd --man | man -l -", DisableDefaultText: true},
 		}, slices.Concat(cliflags.Socket(""), certs.Flags(""), cliflags.Key(), deviceFlags(), offlineFlags(), tabFlags())...),
 		Action: func(c *cli.Context) error {
 			if c.Bool("version") || c.Bool("man") {
@@ -176,11 +176,11 @@ func parse(c *cli.Context) (*options, error) {
 		clients: c.Int("shared"), shaking: time.Duration(c.Int("handshake-limit")) * time.Second, fork: c.Bool("fork"), pidFile: c.String("pid-file"), connect: c.Duration("connect-timeout"), level: c.String("log-level")}
 	usage := func(format string, v ...any) (*options, error) { return nil, usageError{fmt.Errorf(format, v...)} }
 	if c.NArg() != 1 {
-		return usage("say which VDI to serve: sheep-nbd [flags] NAME[:SNAP]; see sheep-nbd --help")
+		return usage("name the VDI to serve: sheep-nbd [flags] NAME[:SNAP]; see sheep-nbd --help")
 	}
 	o.target = c.Args().First()
 	if name, snap := vdi.SplitName(o.target); name == "" || strings.Contains(o.target, ":") && snap == "" {
-		return usage("'%s' is no NAME or NAME:SNAP", o.target)
+		return usage("'%s' is not of the form NAME or NAME:SNAP", o.target)
 	}
 	if c.Bool("verbose") {
 		if c.IsSet("log-level") {
@@ -206,7 +206,7 @@ func parse(c *cli.Context) (*options, error) {
 	case port < 1 || port > 65535:
 		return usage("invalid port %d: use 1 to 65535", port)
 	case o.clients < 0:
-		return usage("invalid number of clients %d: use 0 for any number", o.clients)
+		return usage("invalid number of clients %d: use 0 for no limit", o.clients)
 	case o.socket.Path != "" && (c.IsSet("bind") || c.IsSet("port")):
 		return usage("use either -k PATH or -b HOST -p PORT")
 	case c.IsSet("socket") && o.socket.Path == "":
@@ -219,7 +219,7 @@ func parse(c *cli.Context) (*options, error) {
 	for what, text := range map[string]string{"a description": o.describe, "an export name": o.export} {
 		switch {
 		case len(text) > stringMax:
-			return usage("%s of %d bytes: the most is %d", what, len(text), stringMax)
+			return usage("%s of %d bytes: the limit is %d", what, len(text), stringMax)
 		case !utf8.ValidString(text):
 			return usage("%s that is not UTF-8: %q", what, text)
 		}

@@ -93,7 +93,7 @@ func TestWritePid(t *testing.T) {
 	if b, _ := os.ReadFile(file); string(b) != pid+"\n" {
 		t.Errorf("%q", b)
 	}
-	if _, err := writePid(file); err == nil || !strings.Contains(err.Error(), "process "+pid+", which runs") {
+	if _, err := writePid(file); err == nil || !strings.Contains(err.Error(), "process "+pid+", which is running") {
 		t.Errorf("a second one: %v", err)
 	}
 	if b, _ := os.ReadFile(file); string(b) != pid+"\n" {
@@ -119,7 +119,7 @@ func TestWritePid(t *testing.T) {
 	if _, err := os.Stat(file); err != nil {
 		t.Errorf("another's was removed: %v", err)
 	}
-	if _, err := writePid(t.TempDir()); err == nil || !strings.Contains(err.Error(), "is no file") {
+	if _, err := writePid(t.TempDir()); err == nil || !strings.Contains(err.Error(), "is not a regular file") {
 		t.Errorf("a directory: %v", err)
 	}
 }

@@ -17,7 +17,7 @@ import (
 
 func offlineFlags() []cli.Flag {
 	return append([]cli.Flag{
-		&cli.StringFlag{Name: "offline", Usage: "serve it read-only from the directories of stopped nodes, without a cluster: `DIR,...`"},
+		&cli.StringFlag{Name: "offline", Usage: "serve the VDI read-only from the directories of stopped nodes, without a cluster: `DIR,...`"},
 	}, cliflags.Offline("with --offline: ")...)
 }
 
@@ -32,13 +32,13 @@ func parseOffline(c *cli.Context) (o offlineOptions, err error) {
 	if !c.IsSet("offline") {
 		for _, name := range []string{"stale", "holes", "layer"} {
 			if c.IsSet(name) {
-				return o, usageError{fmt.Errorf("--%s goes with --offline DIR", name)}
+				return o, usageError{fmt.Errorf("--%s requires --offline DIR", name)}
 			}
 		}
 		return o, nil
 	}
 	if c.IsSet("token-file") {
-		return o, usageError{errors.New("--token-file does not go with --offline: no cluster is contacted")}
+		return o, usageError{errors.New("--token-file cannot be used with --offline: no cluster is contacted")}
 	}
 	if o.dirs, err = offline.ParseDirs(c.String("offline")); err == nil {
 		o.read, err = cliflags.OfflineOptions(c, func(offline.Gap) {}) // openOffline has the log

@@ -16,7 +16,7 @@ func TestParseOffline(t *testing.T) {
 		t.Errorf("%+v", o)
 	}
 	for line, want := range map[string]string{
-		"--holes vm":                       "--holes goes with --offline",
+		"--holes vm":                       "--holes requires --offline",
 		"--offline /a, vm":                 "is empty",
 		"--offline /a --layer xyz vm":      "invalid layer",
 		"--offline /a --token-file tok vm": "no cluster is contacted",

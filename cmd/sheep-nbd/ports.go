@@ -26,7 +26,7 @@ func parseSecurity(c *cli.Context, o *options) (err error) {
 		}
 	}
 	if err == nil && (o.socket.Path != "" || o.device.wanted) && (o.security.Mode != nbd.TLSOff || o.security.Insecure) {
-		return usageError{errors.New("TLS is for -b HOST: a unix socket is guarded by its mode")}
+		return usageError{errors.New("TLS requires -b HOST: a unix socket is protected by its mode")}
 	}
 	if errors.Is(err, certs.ErrUsage) {
 		return usageError{err}
@@ -83,7 +83,7 @@ func openPorts(ctx context.Context, o *options, b nbd.Backend, observe nbd.Obser
 func listen(ctx context.Context, o *options, log *slog.Logger) (net.Listener, error) {
 	if o.socket.Path != "" {
 		if err := os.MkdirAll(filepath.Dir(o.socket.Path), 0o755); err != nil { // /run may be empty
-			return nil, fmt.Errorf("make a directory for the socket: %w", err)
+			return nil, fmt.Errorf("create a directory for the socket: %w", err)
 		}
 		return nbd.ListenUnix(o.socket)
 	}

@@ -33,7 +33,7 @@ func newGate(agreed func() *state.Map, log *slog.Logger) *access.Gate {
 // checkRights says at the start what would otherwise fail with the first NBD client.
 func (d *disks) checkRights(m *state.Map, o *options) error {
 	if o.security.Insecure && m.Security() == state.RequireTLS {
-		return usageError{fmt.Errorf("the cluster is secure: in place of --insecure, say --tls require --tls-verify")}
+		return usageError{fmt.Errorf("the cluster is secure: use --tls require --tls-verify instead of --insecure")}
 	}
 	if o.token == nil {
 		return nil
@@ -41,7 +41,7 @@ func (d *disks) checkRights(m *state.Map, o *options) error {
 	name, snap := vdi.SplitName(o.target)
 	right, err := d.gate.Export(m, &access.Caller{Identity: o.token.Identity()}, name, snap)
 	if right == state.MayRead && snap == "" && !o.readOnly {
-		return &access.Denial{Why: o.token.User + " may only read it: say -r"}
+		return &access.Denial{Why: o.token.User + " may only read it: use -r"}
 	}
 	return err
 }

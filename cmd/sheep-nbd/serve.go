@@ -209,7 +209,7 @@ func checkPid(file string) error {
 		return nil
 	}
 	if err == nil && !st.Mode().IsRegular() {
-		return fmt.Errorf("%s is no file", file)
+		return fmt.Errorf("%s is not a regular file", file)
 	}
 	f, err := os.Open(file)
 	if err != nil {
@@ -218,7 +218,7 @@ func checkPid(file string) error {
 	defer f.Close()
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
 		pid, _ := io.ReadAll(io.LimitReader(f, 20))
-		return fmt.Errorf("%s is that of process %s, which runs", file, bytes.TrimSpace(pid))
+		return fmt.Errorf("%s belongs to process %s, which is running", file, bytes.TrimSpace(pid))
 	} else if err != nil {
 		return fmt.Errorf("lock %s: %w", file, err)
 	}

@@ -25,15 +25,15 @@ const defaultTab = "/etc/sheepdog/nbdtab"
 
 func tabFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "tab", Usage: "serve what the line of the table that begins with `NAME` says; without such a line, the VDI NAME at " + socketDir + "/NAME.sock"},
-		&cli.StringFlag{Name: "tab-file", Value: defaultTab, Usage: "the table; one that is named here must have the line"},
+		&cli.StringFlag{Name: "tab", Usage: "serve the table's entry for `NAME`; without an entry, serve the VDI NAME at " + socketDir + "/NAME.sock"},
+		&cli.StringFlag{Name: "tab-file", Value: defaultTab, Usage: "the table; if it is named here, it must have the entry"},
 	}
 }
 
 // runTab runs the line that --tab names.
 func runTab(c *cli.Context, out, errs io.Writer) error {
 	if c.NArg() > 0 || c.NumFlags() != 1 && !(c.NumFlags() == 2 && c.IsSet("tab-file")) {
-		return usageError{fmt.Errorf("--tab goes with nothing but --tab-file: the table says all the rest")}
+		return usageError{fmt.Errorf("--tab can only be used with --tab-file: all other options come from the table")}
 	}
 	file := c.String("tab-file")
 	words, err := readTab(file, c.String("tab"))
@@ -76,7 +76,7 @@ func defaultLine(name string) ([]string, error) {
 		name = plain // systemd writes unusual bytes of an instance's name as \xNN
 	}
 	if name == "" || strings.Contains(name, "/") {
-		return nil, usageError{fmt.Errorf("%q is no VDI's name, and no line of %s begins with it", name, defaultTab)}
+		return nil, usageError{fmt.Errorf("%q is not a valid VDI name, and no line of %s begins with it", name, defaultTab)}
 	}
 	words := []string{"-t", "-k", socketDir + "/" + name + ".sock"}
 	if _, err := user.LookupGroup("kvm"); err == nil && os.Geteuid() == 0 {
@@ -95,7 +95,7 @@ func findInTab(r io.Reader, name string) ([]string, error) {
 			continue
 		}
 		if len(words) < 2 || strings.HasPrefix(words[1], "-") {
-			return nil, usageError{fmt.Errorf("line %d: %s is followed by no VDI", n, name)}
+			return nil, usageError{fmt.Errorf("line %d: no VDI after %s", n, name)}
 		}
 		if found != nil {
 			return nil, usageError{fmt.Errorf("line %d: a second line for %s", n, name)}

@@ -79,7 +79,7 @@ func diskSettingKeys(context.Context, *cmdline.Line, string) (words []cmdline.Wo
 }
 
 func (s *shell) completionCommand() *cli.Command {
-	return &cli.Command{Name: "completion", Usage: "print what a shell needs to complete words: eval \"$(sheep completion bash)\"", ArgsUsage: "SHELL",
+	return &cli.Command{Name: "completion", Usage: "print the shell completion script: eval \"$(sheep completion bash)\"", ArgsUsage: "SHELL",
 		Action: func(c *cli.Context) error {
 			if err := arguments(c, "SHELL"); err != nil {
 				return err

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-var forceFlag = &cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do not ask"}
+var forceFlag = &cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do not ask for confirmation"}
 
 // confirm returns nil if -f was given or somebody at a terminal says yes. Without a terminal nobody
 // can: then only -f will do.
@@ -19,7 +19,7 @@ func (s *shell) confirm(c *cli.Context, what string) error {
 		return nil
 	}
 	if !terminal(s.in) {
-		return &coded{exitFailed, what + " Nothing was done: say -f to do it without being asked"}
+		return &coded{exitFailed, what + " Nothing was done: use -f to skip the confirmation"}
 	}
 	fmt.Fprintf(s.err, "%s\nAre you sure you want to continue? [yes/no]: ", what)
 	answer, _ := bufio.NewReader(s.in).ReadString('\n')

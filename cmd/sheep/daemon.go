@@ -23,7 +23,7 @@ import (
 
 const (
 	defaultDir        = "/var/lib/sheepdog"
-	daemonDirs        = "DIR is where the node keeps its data, " + defaultDir + " if none is named. Each DIR is a disk; the first also holds what makes the node itself."
+	daemonDirs        = "DIR is where the node stores its data, " + defaultDir + " by default. Each DIR is one drive; the first also holds the node's identity and metadata."
 	defaultGossipPort = 7946
 	defaultNBD        = "127.0.0.1:10809"
 	off               = "off"
@@ -38,20 +38,20 @@ const (
 
 func (s *shell) daemonCommand() *cli.Command {
 	return &cli.Command{Name: "daemon", Usage: "run a node", ArgsUsage: "[DIR[,DIR...]]", Description: daemonDirs, Action: s.daemon, Flags: append([]cli.Flag{
-		&cli.StringFlag{Name: "listen", Value: "127.0.0.1:7000", Usage: "`HOST:PORT` for nodes and for administration"},
-		&cli.StringFlag{Name: "advertise", Usage: "the `HOST` that others shall use (default: that of --listen)"},
-		&cli.IntFlag{Name: "gossip-port", Value: defaultGossipPort, Usage: "TCP and UDP `PORT` on the same host by which nodes find each other"},
-		&cli.StringFlag{Name: "join", Usage: "any nodes of the cluster: `HOST[:PORT],...`; the port is their gossip port"},
-		&cli.BoolFlag{Name: "secure", Usage: "encrypt all traffic and let nobody in without credentials; a new node waits for sheep cluster format or join"},
-		&cli.StringFlag{Name: "join-token", EnvVars: []string{"SHEEP_JOIN_TOKEN"}, Usage: "a new node joins the secure cluster that made this `TOKEN`; implies --secure"},
+		&cli.StringFlag{Name: "listen", Value: "127.0.0.1:7000", Usage: "`HOST:PORT` for other nodes and for administration"},
+		&cli.StringFlag{Name: "advertise", Usage: "the `HOST` that other machines connect to (default: that of --listen)"},
+		&cli.IntFlag{Name: "gossip-port", Value: defaultGossipPort, Usage: "TCP and UDP `PORT` for discovering other nodes"},
+		&cli.StringFlag{Name: "join", Usage: "existing nodes of the cluster, as `HOST[:PORT],...` with their gossip port"},
+		&cli.BoolFlag{Name: "secure", Usage: "encrypt all traffic and require credentials; a new node waits for sheep cluster format or join"},
+		&cli.StringFlag{Name: "join-token", EnvVars: []string{"SHEEP_JOIN_TOKEN"}, Usage: "join the secure cluster that issued this `TOKEN`; implies --secure"},
 		&cli.StringFlag{Name: "join-token-file", Usage: "read the join token from `FILE`"},
-		&cli.BoolFlag{Name: "replace", Usage: "if the first DIR has lost the node's identity, come back as that node with the data in all DIRs; otherwise it does nothing"},
+		&cli.BoolFlag{Name: "replace", Usage: "if the first DIR has lost the node's identity, rejoin as that node with the data in all DIRs; otherwise it has no effect"},
 		&cli.StringFlag{Name: "nbd", Value: defaultNBD, Usage: "`HOST:PORT` for NBD clients, or off"},
 		&cli.StringFlag{Name: "nbd-socket", Usage: "unix socket `PATH` for NBD clients, or off (default: DIR/nbd.sock)"},
-		&cli.BoolFlag{Name: "sheepdog-protocol", Usage: "serve the original protocol (tgt, old QEMU) to other machines too, without authentication; =false: to nobody"},
-		&cli.StringFlag{Name: "zone", Usage: "`NAME` of what fails together, a rack or a room: copies go to different zones (default: each node is one)"},
-		&cli.DurationFlag{Name: "disk-timeout", Value: diskTimeout, Usage: "a disk that does not answer a call for this `TIME` has failed, unless it is the node's last"},
-		&cli.IntFlag{Name: "vnodes", Value: 64, Usage: "weight: its share of the data; 0: a gateway, which votes and exports and stores nothing"},
+		&cli.BoolFlag{Name: "sheepdog-protocol", Usage: "serve the original protocol (tgt, old QEMU) to other machines too, without authentication; =false disables it entirely"},
+		&cli.StringFlag{Name: "zone", Usage: "`NAME` of the failure domain, such as a rack: copies go to different zones (default: one zone per node)"},
+		&cli.DurationFlag{Name: "disk-timeout", Value: diskTimeout, Usage: "treat a drive as failed if it does not answer for this `TIME`, unless it is the node's last"},
+		&cli.IntFlag{Name: "vnodes", Value: 64, Usage: "the node's weight in data placement; 0 makes it a gateway, which votes and exports VDIs but stores no data"},
 	}, slices.Concat(cliflags.Socket("nbd-"), certs.Flags("nbd-"), cliflags.Key(), logFlags("info"))...)}
 }
 
@@ -87,7 +87,7 @@ func daemonOptions(c *cli.Context) (*daemon.Options, error) {
 	}
 	host, _, _ := net.SplitHostPort(o.Node.Listen)
 	if ip := net.ParseIP(host); o.Node.Advertise == "" && (host == "" || ip != nil && ip.IsUnspecified()) {
-		return nil, usagef("sheep daemon: --listen %s is every address of this machine: say with --advertise by which one others shall find it", o.Node.Listen)
+		return nil, usagef("sheep daemon: --listen %s is every address of this machine: use --advertise to name the one that other nodes connect to", o.Node.Listen)
 	}
 	if o.Node.GossipPort < 1 || o.Node.GossipPort > 65535 {
 		return nil, usagef("Invalid --gossip-port %d: use 1 to 65535", o.Node.GossipPort)
@@ -196,7 +196,7 @@ func (s *shell) daemon(c *cli.Context) error {
 		return err
 	}
 	if err := relaxTimers(); err != nil {
-		log.Debug("timers keep their slack", "err", err)
+		log.Debug("cannot reduce the timer slack", "err", err)
 	}
 	n, err := daemon.Start(c.Context, *o, log)
 	if err != nil {

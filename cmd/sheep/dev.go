@@ -35,13 +35,13 @@ const (
 )
 
 func (s *shell) devCommand() *cli.Command {
-	return &cli.Command{Name: "dev", Usage: "run a whole cluster on this machine, to try it", Action: s.dev, Flags: append([]cli.Flag{
+	return &cli.Command{Name: "dev", Usage: "run a trial cluster on this machine", Action: s.dev, Flags: append([]cli.Flag{
 		&cli.IntFlag{Name: "nodes", Value: 3, Usage: "number of nodes; they listen on 127.0.0.1, 127.0.0.2, ..."},
-		&cli.StringFlag{Name: "dir", Usage: "keep everything in `DIR`, and begin with what is there (default: a temporary directory)"},
-		&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "3, or as many as there are nodes", Usage: "copies of everything"},
-		&cli.IntFlag{Name: "port", Aliases: []string{"p"}, Value: defaultPort, Usage: "port of the nodes"},
-		&cli.IntFlag{Name: "gossip-port", Value: defaultGossipPort, Usage: "port of their gossip"},
-		&cli.IntFlag{Name: "nbd-port", Value: 10809, Usage: "port of their NBD servers"},
+		&cli.StringFlag{Name: "dir", Usage: "store the cluster in `DIR`, and reuse an existing one (default: a temporary directory)"},
+		&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "3, or the number of nodes if fewer", Usage: "number of copies"},
+		&cli.IntFlag{Name: "port", Aliases: []string{"p"}, Value: defaultPort, Usage: "the nodes' port"},
+		&cli.IntFlag{Name: "gossip-port", Value: defaultGossipPort, Usage: "the nodes' gossip port"},
+		&cli.IntFlag{Name: "nbd-port", Value: 10809, Usage: "the nodes' NBD port"},
 	}, logFlags("error")...)}
 }
 
@@ -87,7 +87,7 @@ func (s *shell) dev(c *cli.Context) error {
 	keep := o.dir != ""
 	if !keep {
 		if o.dir, err = os.MkdirTemp("", "sheep-dev-"); err != nil {
-			return systemf("make a temporary directory: %w", err)
+			return systemf("create a temporary directory: %w", err)
 		}
 	}
 	cleanup := func() {
@@ -134,7 +134,7 @@ func startDev(ctx context.Context, o *devOptions, log *slog.Logger) (*devCluster
 		}
 		cluster.nodes = append(cluster.nodes, n)
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, devReady, errors.New("the nodes did not get ready in time"))
+	ctx, cancel := context.WithTimeoutCause(ctx, devReady, errors.New("the nodes did not become ready in time"))
 	defer cancel()
 	client := admin.NewClient(net.JoinHostPort(devHost(0), strconv.Itoa(o.port)))
 	defer client.Close()
@@ -238,7 +238,7 @@ func (d *devCluster) stop(ctx context.Context) error {
 
 // welcome prints what to try. Every line can be pasted into another terminal.
 func (s *shell) welcome(o *devOptions, keep bool) {
-	where := o.dir + " (gone after Ctrl-C; --dir keeps it)"
+	where := o.dir + " (deleted on exit; --dir keeps it)"
 	if keep {
 		where = o.dir
 	}
@@ -246,7 +246,7 @@ func (s *shell) welcome(o *devOptions, keep bool) {
 	if o.nodes == 1 {
 		plural = "node"
 	}
-	s.printf("A cluster of %d %s is running, %d copies of everything, in %s.\n", o.nodes, plural, o.copies, where)
+	s.printf("A cluster of %d %s is running with %d copies, in %s.\n", o.nodes, plural, o.copies, where)
 	s.printf("Every node exports every VDI over NBD. Try, in another terminal:\n\n")
 	sheep, at := s.ownName(), ""
 	if o.port != defaultPort {

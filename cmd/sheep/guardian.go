@@ -10,7 +10,7 @@ import (
 const guardianName = "guardian"
 
 func (s *shell) guardianCommand() *cli.Command {
-	return &cli.Command{Name: guardianName, Hidden: true, Usage: "started by a daemon: reports its death to the cluster", Action: func(*cli.Context) error {
+	return &cli.Command{Name: guardianName, Hidden: true, Usage: "the watchdog that a daemon starts: reports the daemon's exit to the cluster", Action: func(*cli.Context) error {
 		if code := guard.Main(); code != 0 {
 			return &coded{code, ""}
 		}

@@ -17,16 +17,16 @@ func (s *shell) manCommand() *cli.Command {
 var guide = &cmdline.Guide{Arguments: argumentWords, Examples: examples, Sections: []cmdline.Section{
 	{Title: "EXIT STATUS", Terms: [][2]string{
 		{"0", "done"}, {"1", "refused or failed"}, {"2", "no connection, or the system failed"}, {"3", "exists already"},
-		{"4", "no space"}, {"5", "there is no such thing"}, {"64", "wrong use of the command"},
+		{"4", "no space"}, {"5", "not found"}, {"64", "usage error"},
 	}},
 	{Title: "ENVIRONMENT", Terms: [][2]string{
-		{"SHEEP_ADDRESS", "the nodes to ask, unless --address names them"},
+		{"SHEEP_ADDRESS", "the nodes to contact, unless --address is given"},
 		{"SHEEP_KEY_FILE, SHEEP_KEY_COMMAND", "the keys of encrypted VDIs, unless an option names them"},
 		{"SHEEP_TOKEN", "a user's token for a secure cluster"},
 		{"SHEEP_TOKEN_FILE", "a file that holds the token"},
 	}},
 	{Title: "FILES", Terms: [][2]string{
-		{"/etc/sheepdog/sheep.conf", "the options of this machine's node; commands find its address there, or SHEEP_ADDRESS and SHEEP_TOKEN_FILE"},
+		{"/etc/sheepdog/sheep.conf", "the options of the local node; commands read its address there, or SHEEP_ADDRESS and SHEEP_TOKEN_FILE"},
 		{defaultDir, "the node's data"},
 	}},
 	{Title: "SEE ALSO", Terms: [][2]string{
@@ -40,18 +40,18 @@ var argumentWords = map[string]string{
 	"NAME":   "a VDI's name",
 	"NEW":    "the new name, without spaces, / and :",
 	"SIZE":   "bytes, or a number with a unit: 512M, 10 GiB, 1.5T; units are powers of 1024",
-	"OFFSET": "the first byte, such as 4096 or 1G; 0 if it is left out",
-	"LENGTH": "how many bytes; all if it is left out",
+	"OFFSET": "the first byte, such as 4096 or 1G (default: 0)",
+	"LENGTH": "the number of bytes (default: all)",
 	"ID":     "a node's number, as sheep node list shows it",
 	"SHELL":  "bash, zsh or fish",
 
-	"daemon DIR":          "a directory for data, one for each disk",
+	"daemon DIR":          "a data directory, one for each drive",
 	"cluster set KEY":     "one of the settings above",
 	"cluster set VALUE":   "the new value, or default",
 	"cluster import HOST": "any node of the old cluster",
-	"node DIR":            "the disk's directory on the node's machine",
+	"node DIR":            "the drive's directory on the node's machine",
 
-	"cluster join TOKEN":  "what sheep cluster format or sheep cluster token create printed; - reads it from stdin",
+	"cluster join TOKEN":  "the token printed by sheep cluster format or sheep cluster token create; - reads it from stdin",
 	"cluster token ID":    "a token's id, as sheep cluster token list shows it, or the whole token",
 	"cluster secure STEP": "accept, prefer or require",
 
@@ -60,8 +60,8 @@ var argumentWords = map[string]string{
 	"vdi import NAME":   "the new VDI's name",
 	"vdi export NAME":   "a VDI; NAME:SNAP is one of its snapshots",
 	"vdi export TARGET": "a new image file, a block device, an nbd:// address, or - for stdout",
-	"vdi backup FILE":   "the file to write; stdout if it is left out",
-	"vdi restore FILE":  "backups, the oldest first; stdin if none is named",
+	"vdi backup FILE":   "the file to write (default: stdout)",
+	"vdi restore FILE":  "backup files, the oldest first (default: stdin)",
 	"vdi set KEY":       "one of the settings above, with = and its value",
 	"vdi KEY":           "an attribute's name",
 	"vdi VALUE":         "the attribute's value",
@@ -77,7 +77,7 @@ var argumentWords = map[string]string{
 
 	"backup DIR":      "the directory that holds the backups",
 	"backup run NAME": "a VDI's name, or a pattern such as 'vm*'",
-	"tls DIR":         "the directory of the certificates; /etc/sheepdog/tls if it is left out",
+	"tls DIR":         "the directory of the certificates (default: /etc/sheepdog/tls)",
 	"tls OUT-DIR":     "the directory for the new certificate and its key",
 	"tls NAME":        "the client's name in its certificate",
 	"disk DIR":        "a data directory of a stopped node",

@@ -41,10 +41,10 @@ type shell struct {
 // withAsk adds the flags of every command that asks a node.
 func withAsk(flags ...cli.Flag) []cli.Flag {
 	return append(flags,
-		&cli.StringFlag{Name: "address", Aliases: []string{"a"}, EnvVars: []string{"SHEEP_ADDRESS"}, DefaultText: "this machine's node",
-			Usage: "the node to ask, or several to try in turn: `HOST[:PORT],...`"},
-		&cli.IntFlag{Name: "port", Aliases: []string{"p"}, DefaultText: "7000", Usage: "its port, unless the address names one"},
-		&cli.BoolFlag{Name: "raw", Aliases: []string{"r"}, Usage: "one record a line, fields by single spaces, bytes and Unix seconds"},
+		&cli.StringFlag{Name: "address", Aliases: []string{"a"}, EnvVars: []string{"SHEEP_ADDRESS"}, DefaultText: "the local node",
+			Usage: "the node to contact, or several to try in turn: `HOST[:PORT],...`"},
+		&cli.IntFlag{Name: "port", Aliases: []string{"p"}, DefaultText: "7000", Usage: "the node's port, unless the address has one"},
+		&cli.BoolFlag{Name: "raw", Aliases: []string{"r"}, Usage: "print one record per line, with fields separated by spaces, sizes in bytes and Unix times"},
 		&cli.BoolFlag{Name: "json", Usage: "print JSON"},
 	)
 }
@@ -91,7 +91,7 @@ func address(c *cli.Context) (string, error) {
 func oneNode(c *cli.Context) error {
 	list, err := candidates(c)
 	if len(list) > 1 {
-		return usagef("%s changes one node: say with -a which of %s", c.Command.HelpName, strings.Join(list, ", "))
+		return usagef("%s changes one node: use -a to choose one of %s", c.Command.HelpName, strings.Join(list, ", "))
 	}
 	return err
 }

@@ -42,13 +42,13 @@ func Address(ctx context.Context, hostPort string, log *slog.Logger) (string, er
 	for _, ip := range ips {
 		if ours(ip) {
 			if ip.IsLoopback() && host != "localhost" {
-				log.Warn("this name stands for an address that only this machine reaches", "name", host, "address", ip,
+				log.Warn("this name resolves to a loopback address, which other machines cannot reach", "name", host, "address", ip,
 					"next", "use an address, or correct /etc/hosts")
 			}
 			return net.JoinHostPort(ip.String(), port), nil
 		}
 	}
-	return "", fmt.Errorf("%q stands for %v, which is no address of this machine", host, ips)
+	return "", fmt.Errorf("%q resolves to %v, which is not an address of this machine", host, ips)
 }
 
 // Await resolves a name, and tries for a while where nobody answers.
@@ -61,7 +61,7 @@ func Await(ctx context.Context, host string, log *slog.Logger) ([]netip.Addr, er
 			return ips, err
 		}
 		if !told {
-			log.Warn("a name is not resolved yet; it is tried again", "name", host, "error", err,
+			log.Warn("cannot resolve a name; retrying", "name", host, "error", err,
 				"next", "correct the name, or add it to DNS")
 		}
 		select {

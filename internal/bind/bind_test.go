@@ -51,7 +51,7 @@ func TestAddress(t *testing.T) {
 			if got != c.want || (c.want == "" || c.address == "no port") != (err != nil) || time.Since(now) != c.took {
 				t.Errorf("%s: %q, %v after %v", c.address, got, err, time.Since(now))
 			}
-			if told := bytes.Count(log.Bytes(), []byte("tried again")); (c.took > 0) != (told == 1) {
+			if told := bytes.Count(log.Bytes(), []byte("retrying")); (c.took > 0) != (told == 1) {
 				t.Errorf("%s: told %d times", c.address, told)
 			}
 		})

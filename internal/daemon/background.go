@@ -29,7 +29,7 @@ func (n *Node) revive(ctx context.Context) {
 		_, err := n.Propose(try, &state.Command{ID: rand.Text(), Time: time.Now(), Shutdown: &state.Shutdown{Down: false}})
 		cancel()
 		if err == nil {
-			n.log.Info("the cluster was shut down and goes on")
+			n.log.Info("the cluster resumes after a shutdown")
 			return
 		}
 		n.log.Debug("end the cluster's shutdown", "err", err)

@@ -60,7 +60,7 @@ func Start(ctx context.Context, options Options, log *slog.Logger) (*Node, error
 			return n, err
 		}
 		if !said {
-			log.Error("no room to start: waiting until there is space", "directories", o.Node.Dirs, "err", err,
+			log.Error("no space to start; waiting for free space", "directories", o.Node.Dirs, "err", err,
 				"next", "free space on that file system")
 		}
 		select {
@@ -160,7 +160,7 @@ func (n *Node) Stop(ctx context.Context) error {
 		var closing sync.WaitGroup
 		closing.Go(func() { n.sheepdog.Close(drain) })
 		if err := n.nbd.Shutdown(drain); err != nil {
-			n.log.Warn("not every NBD client could be served to the end", "err", err,
+			n.log.Warn("some NBD requests were still pending at shutdown", "err", err,
 				"next", "check the guests that used this node")
 		}
 		closing.Wait()

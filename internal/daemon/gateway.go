@@ -56,7 +56,7 @@ func (g *gateway) open(first func(*client.Client, *vdi.Backend)) {
 		Owner: g.node.Addr(), RetainBytesMax: g.options.RetainBytesMax, Logger: g.log}
 	c, err := client.New(cfg)
 	if err != nil {
-		g.log.Error("NBD clients cannot be served", "err", err, "next", "restart this node")
+		g.log.Error("cannot serve NBD clients", "err", err, "next", "restart this node")
 		return
 	}
 	b := vdi.NewBackend(c, vdi.BackendOptions{Keys: g.options.Keys, Gate: g.node.Gate(), AccessFile: g.options.Security.HasAccessFile()})
@@ -123,7 +123,7 @@ func (g *gateway) formatted(ctx context.Context, name string) (*served, error) {
 		select {
 		case <-g.opened:
 		case <-wait.Done():
-			return nil, fmt.Errorf("open %s: this node is not back in its cluster yet: a majority of the nodes must be up", name)
+			return nil, fmt.Errorf("open %s: this node has not rejoined its cluster yet: a majority of the nodes must be up", name)
 		}
 	}
 	if s := g.ready.Load(); s != nil && g.node.Map().Formatted() {

@@ -87,7 +87,7 @@ func (o *Options) askWhose(ctx context.Context, ours string, left map[string]boo
 		case state.BaseIdentity(ours): // the two sides of a rescue are kept apart by the node
 			delete(left, a.addr)
 		default:
-			return fmt.Errorf("directory %s belongs to cluster %s, but %s, which --join names, to cluster %s: use another directory, or other nodes",
+			return fmt.Errorf("directory %s belongs to cluster %s, but %s, named in --join, belongs to cluster %s: use another directory, or other nodes",
 				o.Node.Dirs[0], ours, a.addr, a.cluster)
 		}
 	}

@@ -64,7 +64,7 @@ func (o *Options) resolve(ctx context.Context) (err error) {
 		o.Node.Advertise = host
 	}
 	if _, err := bind.Await(ctx, o.Node.Advertise, o.Node.Logger); wire.Unanswered(err) {
-		return fmt.Errorf("be known as %s: %w", o.Node.Advertise, err)
+		return fmt.Errorf("advertise %s: %w", o.Node.Advertise, err)
 	}
 	if o.Node.Listen, err = bind.Address(ctx, o.Node.Listen, o.Node.Logger); err != nil {
 		return fmt.Errorf("listen: %w", err)

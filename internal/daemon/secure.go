@@ -46,9 +46,9 @@ func (n *Node) warnOfSecurity() {
 		n.log.Warn(sec.Warning, "next", sec.Next)
 	}
 	if n.options.Node.Secure && n.Cluster() == "" && !trust.KernelNamesOwners(n.options.Node.Listen) {
-		n.log.Warn("the kernel does not say who owns a socket, so this blank node refuses root too", "next", "run `modprobe tcp_diag`, and allow this daemon AF_NETLINK")
+		n.log.Warn("the kernel does not report the owners of sockets, so this new node refuses root too", "next", "run `modprobe tcp_diag`, and allow this daemon AF_NETLINK")
 	}
 	if n.options.Node.Secure && n.Trust().Mode() == state.SecurityOff {
-		n.log.Warn("--secure changes nothing here: this node belongs to an open cluster", "next", "secure the cluster with `sheep cluster secure`")
+		n.log.Warn("--secure has no effect: this node belongs to an open cluster", "next", "secure the cluster with `sheep cluster secure`")
 	}
 }

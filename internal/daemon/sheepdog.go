@@ -81,7 +81,7 @@ func (o *Options) admitSheepdog(nc net.Conn) error {
 	case from == nil || !from.IP.IsLoopback():
 		return errors.New("clients beyond loopback need --sheepdog-protocol")
 	case o.Node.NBD == "" || o.Security.Restricts():
-		return errors.New("NBD by TCP is off or restricted, so clients need the unix socket or --sheepdog-protocol")
+		return errors.New("NBD over TCP is off or restricted, so clients need the unix socket or --sheepdog-protocol")
 	}
 	return nil
 }

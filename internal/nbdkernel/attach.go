@@ -104,7 +104,7 @@ func (a *Attachment) begin(ctx context.Context) error {
 		if d.Backend != "" {
 			what = d.Backend
 		}
-		return fmt.Errorf("%s is attached to %s already; sheep-nbd -d %[1]s detaches it", DeviceName(a.index), what)
+		return fmt.Errorf("%s is already attached to %s; sheep-nbd -d %[1]s detaches it", DeviceName(a.index), what)
 	}
 	// The device keeps what it was made with. Another sector would break the file system that is
 	// mounted from it.
@@ -122,7 +122,7 @@ func (a *Attachment) begin(ctx context.Context) error {
 	err := a.join(ctx)
 	if err == nil {
 		err = a.lock.write(a.cfg.Backend, a.cfg.Connections)
-		a.cfg.Logger.Info("joined a device that was attached already", "device", DeviceName(a.index), "backend", d.Backend)
+		a.cfg.Logger.Info("resumed serving a device that was already attached", "device", DeviceName(a.index), "backend", d.Backend)
 	}
 	return err
 }
@@ -184,7 +184,7 @@ func (a *Attachment) Run(ctx context.Context, resized <-chan uint64) error {
 		}
 		switch {
 		case errors.Is(err, errDetached):
-			a.cfg.Logger.Info("detached by another", "device", DeviceName(a.index))
+			a.cfg.Logger.Info("detached by another process", "device", DeviceName(a.index))
 			return a.quiet()
 		case err != nil && ctx.Err() == nil:
 			return err

@@ -532,8 +532,8 @@ func TestRefusals(t *testing.T) {
 			t.Errorf("%v, want %q", err, want)
 		}
 	}
-	try(func(c *Config) { c.Device = 0 }, "served already, by process")
-	try(func(c *Config) { c.Device, c.HoldDir, c.Backend = 0, t.TempDir(), "other" }, "attached to sheepdog:test/disk already")
+	try(func(c *Config) { c.Device = 0 }, "already served by process")
+	try(func(c *Config) { c.Device, c.HoldDir, c.Backend = 0, t.TempDir(), "other" }, "already attached to sheepdog:test/disk")
 	try(func(c *Config) { c.Connections = 65 }, "1 to 64")
 	try(func(c *Config) { c.BlockSize = 8192 }, "block size")
 	try(func(c *Config) { c.Export = "nonesuch" }, "nonesuch")

@@ -71,7 +71,7 @@ func (c *Config) complete() error {
 	case c.BlockSize < 512 || c.BlockSize > 4096 || c.BlockSize&(c.BlockSize-1) != 0:
 		return fmt.Errorf("block size %d: use 512, 1024, 2048 or 4096", c.BlockSize)
 	case c.Backend == "":
-		return errors.New("a device needs an identity of what is behind it")
+		return errors.New("a device needs the identity of its export")
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ func (a *Attachment) quiet() error {
 		select {
 		case <-a.exports.ended:
 		case <-late:
-			return fmt.Errorf("%s: requests under way were not answered, or the disk not closed, within %v", DeviceName(a.index), leaveTimeout)
+			return fmt.Errorf("%s: pending requests did not finish, or the VDI did not close, within %v", DeviceName(a.index), leaveTimeout)
 		}
 	}
 	return nil
@@ -37,7 +37,7 @@ func (a *Attachment) Leave() error {
 		}
 		return a.quiet() // the next process finds the disk free
 	}
-	a.cfg.Logger.Warn("the device stays attached, because it is in use; its users wait",
+	a.cfg.Logger.Warn("the device is in use and stays attached; its requests wait",
 		"device", DeviceName(a.index), "used-by", by, "wait", a.cfg.DeadTimeout,
 		"next", "start sheep-nbd -c again, or detach it with sheep-nbd -d")
 	return a.quiet()
@@ -69,7 +69,7 @@ func Detach(k Kernel, index int, force bool) error {
 	}
 	by, used := v.inUse(index)
 	if used && !force {
-		return fmt.Errorf("detach %s: it is in use by %s; unmount or close it first (-f detaches it all the same)", DeviceName(index), by)
+		return fmt.Errorf("detach %s: it is in use by %s; unmount or close it first (-f detaches it anyway)", DeviceName(index), by)
 	}
 	if err := k.Disconnect(index); err != nil {
 		return fmt.Errorf("detach %s: %w", DeviceName(index), err)

@@ -142,7 +142,7 @@ func decodeConnect(data []byte) (index int, err error) {
 		return 0, fmt.Errorf("read the kernel's answer: %w", err)
 	}
 	if !found {
-		return 0, errors.New("the kernel does not say which device it took")
+		return 0, errors.New("the kernel did not report which device it attached")
 	}
 	return index, nil
 }

@@ -53,7 +53,7 @@ func shakeHands(c net.Conn, export string, timeout time.Duration) (x Export, err
 	}
 	flags := binary.BigEndian.Uint16(hello[16:])
 	if binary.BigEndian.Uint64(hello[0:]) != magicHello || binary.BigEndian.Uint64(hello[8:]) != magicOption || flags&helloFixedNewstyle == 0 {
-		return x, errors.New("NBD handshake: the other side does not speak fixed newstyle")
+		return x, errors.New("NBD handshake: the server does not support fixed newstyle")
 	}
 	// client flags 4 | "IHAVEOPT" | option 4 | length 4
 	// name length 4 | name | number of information requests 2
@@ -65,7 +65,7 @@ func shakeHands(c net.Conn, export string, timeout time.Duration) (x Export, err
 	say = append(say, export...)
 	say = binary.BigEndian.AppendUint16(say, 0)
 	if _, err := c.Write(say); err != nil {
-		return x, fmt.Errorf("NBD handshake: ask for export %q: %w", export, err)
+		return x, fmt.Errorf("NBD handshake: request export %q: %w", export, err)
 	}
 	return readGo(c, export)
 }
@@ -82,7 +82,7 @@ func readGo(c io.Reader, export string) (x Export, err error) {
 		case kind == repAck && known:
 			return x, nil
 		case kind == repAck:
-			return x, errors.New("NBD handshake: the server does not say how large the export is")
+			return x, errors.New("NBD handshake: the server did not report the export's size")
 		case kind == repInfo && len(data) >= 12 && binary.BigEndian.Uint16(data) == infoSize:
 			// | kind 2 | size 8 | transmission flags 2 |
 			x, known = Export{binary.BigEndian.Uint64(data[2:]), binary.BigEndian.Uint16(data[10:])}, true
@@ -97,7 +97,7 @@ func readGo(c io.Reader, export string) (x Export, err error) {
 			return x, fmt.Errorf("NBD handshake: unexpected reply %#x", kind)
 		}
 	}
-	return x, errors.New("NBD handshake: the server does not come to an end")
+	return x, errors.New("NBD handshake: the server sent too many replies")
 }
 
 // refusal is the server's own sentence, if it has one.
@@ -118,7 +118,7 @@ func readReply(c io.Reader) (kind uint32, data []byte, err error) {
 	}
 	n := binary.BigEndian.Uint32(head[16:])
 	if binary.BigEndian.Uint64(head[0:]) != magicReply || binary.BigEndian.Uint32(head[8:]) != optGo || n > replyMax {
-		return 0, nil, errors.New("NBD handshake: a reply that makes no sense")
+		return 0, nil, errors.New("NBD handshake: malformed reply")
 	}
 	data = make([]byte, n)
 	if _, err := io.ReadFull(c, data); err != nil {

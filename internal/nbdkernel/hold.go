@@ -41,9 +41,9 @@ func hold(dir string, index int) (*holder, error) {
 		f.Close()
 		if errors.Is(err, unix.EWOULDBLOCK) {
 			if who == "" {
-				who = "a process that has only just begun"
+				who = "a process that is still starting"
 			}
-			return nil, fmt.Errorf("take %s: it is served already, by %s", DeviceName(index), who)
+			return nil, fmt.Errorf("take %s: it is already served by %s", DeviceName(index), who)
 		}
 		return nil, fmt.Errorf("take %s: lock %s: %w", DeviceName(index), f.Name(), err)
 	}

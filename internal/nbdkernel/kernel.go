@@ -37,7 +37,7 @@ type netlinkKernel struct {
 func OpenKernel() (Kernel, func(), error) {
 	conn, err := genetlink.Dial(nil)
 	if err != nil {
-		return nil, nil, fmt.Errorf("talk to the kernel by netlink: %w", err)
+		return nil, nil, fmt.Errorf("open a netlink socket: %w", err)
 	}
 	family, err := conn.GetFamily(familyName)
 	if err != nil {
@@ -45,7 +45,7 @@ func OpenKernel() (Kernel, func(), error) {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil, nil, ErrNoModule
 		}
-		return nil, nil, fmt.Errorf("ask the kernel for its NBD client: %w", err)
+		return nil, nil, fmt.Errorf("look up the kernel's NBD client: %w", err)
 	}
 	return &netlinkKernel{conn, family.ID}, func() { conn.Close() }, nil
 }

@@ -15,7 +15,7 @@ const socketBuffer = 1 << 20
 func pair() (server, kernel *net.UnixConn, err error) {
 	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
-		return nil, nil, fmt.Errorf("make a pair of sockets: %w", err)
+		return nil, nil, fmt.Errorf("create a socket pair: %w", err)
 	}
 	var ends [2]*net.UnixConn
 	for i, fd := range fds {
@@ -28,7 +28,7 @@ func pair() (server, kernel *net.UnixConn, err error) {
 			} else {
 				ends[0].Close()
 			}
-			return nil, nil, fmt.Errorf("make a pair of sockets: %w", err)
+			return nil, nil, fmt.Errorf("create a socket pair: %w", err)
 		}
 		ends[i] = c.(*net.UnixConn)
 	}

@@ -39,7 +39,7 @@ func (a *Attachment) renew(ctx context.Context, size uint64, resized <-chan uint
 		if _, attached := a.view.look(a.index); !attached {
 			return errDetached
 		}
-		a.cfg.Logger.Info("the disk has a new size, but does not open with it yet", "device", DeviceName(a.index), "new", size, "err", err)
+		a.cfg.Logger.Info("the VDI was resized, but still opens with its old size", "device", DeviceName(a.index), "new", size, "err", err)
 		select {
 		case <-time.After(wait):
 			wait = min(2*wait, retryMost)
@@ -63,9 +63,9 @@ const staleMost = 8
 // before the kernel does. So a request never lies beyond the disk's end, unless the disk became
 // smaller.
 func (a *Attachment) resize() {
-	a.cfg.Logger.Info("the disk has a new size", "device", DeviceName(a.index), "old", a.size, "new", a.export.Size)
+	a.cfg.Logger.Info("the VDI was resized", "device", DeviceName(a.index), "old", a.size, "new", a.export.Size)
 	if err := a.quiet(); err != nil {
-		a.cfg.Logger.Warn("connections are cut off; the kernel sends again what they did not answer", "device", DeviceName(a.index), "err", err,
+		a.cfg.Logger.Warn("connections were closed; the kernel resends their pending requests", "device", DeviceName(a.index), "err", err,
 			"next", "nothing to do")
 		for _, c := range a.conns {
 			c.Close()

@@ -81,7 +81,7 @@ func (a *Attachment) join(ctx context.Context) error {
 		if err == nil || errors.Is(err, errDetached) {
 			return err
 		}
-		a.cfg.Logger.Warn("the device waits for its disk", "device", DeviceName(a.index), "err", err,
+		a.cfg.Logger.Warn("the device is waiting for its VDI", "device", DeviceName(a.index), "err", err,
 			"next", "see `sheep cluster info`")
 		select {
 		case <-time.After(wait):
@@ -107,7 +107,7 @@ func (a *Attachment) bring(n int) error {
 		return err
 	}
 	if err := a.reconfigure(socks, a.size); err != nil {
-		return fmt.Errorf("bring new sockets for %s: %w", DeviceName(a.index), err)
+		return fmt.Errorf("reconnect %s: %w", DeviceName(a.index), err)
 	}
 	return nil
 }

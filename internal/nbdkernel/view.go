@@ -27,7 +27,7 @@ func ParseDevice(text string) (index int, err error) {
 	}
 	n, err := strconv.ParseUint(digits, 10, 20) // the kernel's minor numbers have 20 bits
 	if !ok || err != nil || digits != strconv.FormatUint(n, 10) {
-		return 0, fmt.Errorf("'%s' is no NBD device: use /dev/nbdN, or /dev/nbd for any that is free", text)
+		return 0, fmt.Errorf("'%s' is not an NBD device: use /dev/nbdN, or /dev/nbd for any free device", text)
 	}
 	return int(n), nil
 }
@@ -62,7 +62,7 @@ func openView(root string) (*view, error) {
 	v.dev, err[2] = os.Open(filepath.Join(root, "dev"))
 	if err := errors.Join(err[:]...); err != nil {
 		v.close()
-		return nil, fmt.Errorf("look at the kernel's devices: %w", err)
+		return nil, fmt.Errorf("list the kernel's devices: %w", err)
 	}
 	return v, nil
 }

@@ -53,7 +53,7 @@ func (w *Watched) WaitClosed(most time.Duration) error {
 		select {
 		case <-w.ended:
 		case <-late:
-			return fmt.Errorf("the disk was not closed within %v", most)
+			return fmt.Errorf("the VDI did not close within %v", most)
 		}
 	}
 	w.mu.Lock()

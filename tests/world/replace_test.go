@@ -311,7 +311,7 @@ func TestReplaceRefusesOutdatedDrives(t *testing.T) {
 		m.Start()
 		w.Until(time.Minute, "the node is back", func() bool { return w.AllServe(m) })
 		m.Kill()
-		clone.refuses(clone.StartReplacing, "older copies")
+		clone.refuses(clone.StartReplacing, "outdated copies")
 	})
 }
 

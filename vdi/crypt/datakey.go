@@ -64,7 +64,7 @@ func (d *DataKey) Decrypt(block []byte, number uint64) {
 // plain disk that has taken the name of an encrypted one.
 func (d *DataKey) Unlock(_ context.Context, v *state.VDI) (client.Cipher, error) {
 	if x := v.Encryption; x == nil || x.Cipher != cipherName || x.DataKey != d.fingerprint {
-		return nil, errors.New("it is not the encrypted disk that this program has unlocked: start the program again")
+		return nil, errors.New("it is not the encrypted VDI that this program has unlocked: restart the program")
 	}
 	return d, nil
 }

@@ -53,7 +53,7 @@ func (s Source) Unlock(ctx context.Context, v *state.VDI) (client.Cipher, error)
 func (s Source) Find(ctx context.Context, v *state.VDI) (*Key, *DataKey, error) {
 	x := v.Encryption
 	if x.Cipher != cipherName || x.Wrap != wrapName {
-		return nil, nil, fmt.Errorf("it is encrypted with %s and %s: use a newer release, which knows these", x.Cipher, x.Wrap)
+		return nil, nil, fmt.Errorf("it is encrypted with %s and %s: use a newer release that supports these", x.Cipher, x.Wrap)
 	}
 	keys, err := s.read(ctx, v.Name, x.Key)
 	for _, k := range keys {
@@ -67,7 +67,7 @@ func (s Source) Find(ctx context.Context, v *state.VDI) (*Key, *DataKey, error) 
 	case len(keys) == 1:
 		err = fmt.Errorf("wrong key: %s gives key %s", s, keys[0])
 	default:
-		err = fmt.Errorf("none of the %d keys in %s fits", len(keys), s)
+		err = fmt.Errorf("none of the %d keys in %s matches", len(keys), s)
 	}
 	return nil, nil, fmt.Errorf("it is encrypted with key %s: %w", x.Key, err)
 }
@@ -87,7 +87,7 @@ func (s Source) Key(ctx context.Context, disk string) (*Key, error) {
 			return nil, err
 		}
 		if again.fingerprint != keys[0].fingerprint {
-			return nil, errors.New("the key command prints another key each time: it has to print a stored one")
+			return nil, errors.New("the key command prints a different key each time: it must print a stored one")
 		}
 	}
 	return keys[0], nil
@@ -100,7 +100,7 @@ func (s Source) read(ctx context.Context, disk, fingerprint string) ([]*Key, err
 	}
 	// A limit of 0 would not stop core dumps that go to a pipe, as systemd's do.
 	if err := unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0); err != nil {
-		return nil, fmt.Errorf("switch core dumps off: %w", err)
+		return nil, fmt.Errorf("disable core dumps: %w", err)
 	}
 	var k *Key
 	var err error

@@ -52,7 +52,7 @@ func TestSources(t *testing.T) {
 	_, err := Source{Path: "others"}.Key(t.Context(), "vm")
 	says(t, err, "holds 2 keys")
 	_, err = Source{Command: "head -c 32 /dev/urandom"}.Key(t.Context(), "vm")
-	says(t, err, "another key each time")
+	says(t, err, "a different key each time")
 	v.Encryption.Cipher = "later"
 	_, err = Source{Path: "."}.Unlock(t.Context(), v)
 	says(t, err, "newer release")

@@ -30,7 +30,7 @@ func ParseURL(text string) (URL, error) {
 	}
 	u, err := url.Parse(text)
 	if err != nil || !IsURL(text) || u.User != nil || u.RawQuery != "" || u.ForceQuery {
-		return bad("is no address of a Sheepdog cluster")
+		return bad("is not the address of a Sheepdog cluster")
 	}
 	name, port := strings.TrimPrefix(u.Path, "/"), cmp.Or(u.Port(), strconv.Itoa(Port))
 	switch n, err := strconv.ParseUint(port, 10, 16); {

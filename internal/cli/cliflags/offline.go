@@ -13,7 +13,7 @@ import (
 // Offline returns the options. prefix begins each description.
 func Offline(prefix string) []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "stale", Usage: prefix + "use out-of-date copies where there is no current one"},
+		&cli.BoolFlag{Name: "stale", Usage: prefix + "use out-of-date copies where no current one exists"},
 		&cli.BoolFlag{Name: "holes", Usage: prefix + "read missing data as zeros, and report each such range"},
 		&cli.StringFlag{Name: "layer", Usage: prefix + "add layers that the cluster map does not know: `VID,...`"},
 	}

@@ -19,8 +19,8 @@ var ErrUsage = errors.New("Invalid")
 // Socket are the flags of a program that listens on one.
 func Socket(prefix string) []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: prefix + "socket-mode", Usage: "the unix socket's `MODE`: who can write to it can connect (default: 0600)"},
-		&cli.StringFlag{Name: prefix + "socket-owner", Usage: "the unix socket's `USER[:GROUP]` or :GROUP, by name or number"},
+		&cli.StringFlag{Name: prefix + "socket-mode", Usage: "`MODE` of the unix socket; write permission allows connecting (default: 0600)"},
+		&cli.StringFlag{Name: prefix + "socket-owner", Usage: "owner of the unix socket, as `USER[:GROUP]` or :GROUP, by name or number"},
 	}
 }
 

@@ -50,7 +50,7 @@ func TokenIn(variable string) (*access.Token, error) {
 // missing VDI.
 func ReadToken(file string) (*access.Token, error) {
 	if _, err := access.ParseToken(file); err == nil {
-		return nil, errors.New("a token stands where the name of its file belongs: put it into SHEEP_TOKEN")
+		return nil, errors.New("expected a file name, but got a token: put the token into SHEEP_TOKEN")
 	}
 	var text []byte
 	f, err := os.Open(file)

@@ -52,7 +52,7 @@ func callers(reader tls.Certificate, removedDir string) []caller {
 		{"expired", signed(template("rita", -time.Hour), reader.PrivateKey, authority, authorityKey), "has expired"},
 		{"foreign", signed(rita, reader.PrivateKey, template("another authority", time.Hour), otherKey), "foreign authority"},
 		{"self-signed", signed(rita, reader.PrivateKey, rita, reader.PrivateKey), "self-signed"},
-		{"unlisted key", signed(rita, otherKey, authority, authorityKey), "unknown, or was withdrawn"},
+		{"unlisted key", signed(rita, otherKey, authority, authorityKey), "unknown or revoked"},
 	}
 }
 

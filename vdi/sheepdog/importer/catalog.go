@@ -84,7 +84,7 @@ func (c catalog) disks() []*disk {
 		delete(states, name)
 		d := newDisk(all)
 		if d.name != name && taken[d.name] > 1 {
-			d.problem = fmt.Errorf("%q would get the name of another disk: give it one with `sheep vdi import`", name)
+			d.problem = fmt.Errorf("%q would get the name of another VDI: give it one with `sheep vdi import`", name)
 		}
 		if parent, ok := c.parent(all[0]); ok {
 			add(parent.Name)

@@ -71,7 +71,7 @@ func (j *job) adopt(ctx context.Context) error {
 	have := m.Snapshots(j.unfinished())
 	ours := slices.ContainsFunc(j.snapshots, func(n sheepdog.Inode) bool { return copyOf(have, n) != nil })
 	if len(have) > 0 && (!ours || m.Working(j.unfinished()) == nil) {
-		return fmt.Errorf("%s is left from another import: finish that one, or delete the disk with its snapshots", j.unfinished())
+		return fmt.Errorf("%s is left from another import: finish that one, or delete the VDI with its snapshots", j.unfinished())
 	}
 	return nil
 }
@@ -212,7 +212,7 @@ func (j *job) compare(ctx context.Context) error {
 	for _, n := range j.snapshots {
 		v := copyOf(have, n)
 		if v == nil {
-			return fmt.Errorf("%w, and it lacks snapshot %d: rename or delete it to import the disk anew", staging.ErrExists, n.Number)
+			return fmt.Errorf("%w, and it lacks snapshot %d: rename or delete it to import the VDI again", staging.ErrExists, n.Number)
 		}
 		j.report(n, v, Present)
 	}
@@ -221,7 +221,7 @@ func (j *job) compare(ctx context.Context) error {
 	}
 	err := j.equal(ctx, *j.working)
 	if errors.Is(err, errDiffers) {
-		return fmt.Errorf("%w, and it differs from the source: rename or delete it to import the disk anew", staging.ErrExists)
+		return fmt.Errorf("%w, and it differs from the source: rename or delete it to import the VDI again", staging.ErrExists)
 	}
 	if err == nil {
 		j.report(*j.working, nil, Present)

@@ -16,7 +16,7 @@ const sizeMax = sheepdog.IndexEntries * client.ObjectSize
 
 var (
 	errDeleted  = fmt.Errorf("%w: it was deleted or rolled back", sheepdog.NoVDI)
-	errTooLarge = fmt.Errorf("%w: this protocol serves disks of up to 4 TiB", sheepdog.Invalid)
+	errTooLarge = fmt.Errorf("%w: this protocol serves VDIs of up to 4 TiB", sheepdog.Invalid)
 )
 
 // handle does what a request asks for.
@@ -73,11 +73,11 @@ func (c *conn) validate(r *request) error {
 	case r.Version > sheepdog.Version:
 		return sheepdog.WrongVersion
 	case (reads || writes) && writes != r.has(sheepdog.FlagWrite):
-		return fmt.Errorf("%w: its flags do not fit", sheepdog.Invalid)
+		return fmt.Errorf("%w: invalid flags", sheepdog.Invalid)
 	case r.Offset > objectBytes || uint64(r.Length) > objectBytes-r.Offset:
 		return fmt.Errorf("%w: it goes beyond the object's end", sheepdog.Invalid)
 	case r.Op == sheepdog.OpReadVDIs && r.Length != sheepdog.BitmapBytes, r.Op == sheepdog.OpNew && r.Length != sheepdog.NameBytes:
-		return fmt.Errorf("%w: its length does not fit", sheepdog.Invalid)
+		return fmt.Errorf("%w: invalid length", sheepdog.Invalid)
 	case r.Op == sheepdog.OpDiscard && r.Object.Kind() != sheepdog.KindData:
 		return fmt.Errorf("%w: only data can be discarded", sheepdog.Invalid)
 	case !c.cfg.Formatted():

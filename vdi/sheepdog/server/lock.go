@@ -58,7 +58,7 @@ const (
 	firstLinger = 30 * time.Second
 )
 
-var errFenced = fmt.Errorf("%w: the disk was unlocked, or another client has had it", sheepdog.NotLocked)
+var errFenced = fmt.Errorf("%w: the VDI was unlocked, or another client has opened it", sheepdog.NotLocked)
 
 // working is the lock's disk in a map, or nil.
 func (l *lock) working(m *state.Map) *state.VDI { return m.Disk(l.Name, l.Disk) }
@@ -150,7 +150,7 @@ func (l *lock) open(ctx context.Context, v *state.VDI) error {
 	session := c.Map().Session(d.Session())
 	switch {
 	case session == nil:
-		err = fmt.Errorf("its session has lapsed: %w", syscall.EBUSY)
+		err = fmt.Errorf("its session has expired: %w", syscall.EBUSY)
 	case session.Read: // an heir's index would be stale when it takes the disk
 		err = fmt.Errorf("it is being handed over: %w", syscall.EBUSY)
 	case session.Gen > v.SessGen+1:

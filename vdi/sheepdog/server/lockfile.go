@@ -48,7 +48,7 @@ func loadLocks(s *Server, b *vdi.Backend) *locks {
 	ls := &locks{s: s, backend: b, saving: make(chan struct{}, 1)}
 	records, err := readLockFile(s.cfg.FS, s.cfg.LockFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.cfg.Logger.Error("clients of the Sheepdog protocol have to open their disks anew", "file", s.cfg.LockFile, "err", err,
+		s.cfg.Logger.Error("clients of the Sheepdog protocol must reopen their VDIs", "file", s.cfg.LockFile, "err", err,
 			"next", "restart those clients")
 	}
 	for _, r := range records {

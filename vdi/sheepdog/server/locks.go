@@ -131,7 +131,7 @@ func (ls *locks) take(c *conn, v *state.VDI, name string, shared bool) error {
 			return err
 		}
 		if time.Now().After(end) || !pause(c.ctx, tendInterval) {
-			return fmt.Errorf("%w: only a disk created with --shared takes several writers: %v", sheepdog.Locked, err)
+			return fmt.Errorf("%w: only a VDI created with --shared takes several writers: %v", sheepdog.Locked, err)
 		}
 	}
 }
@@ -195,7 +195,7 @@ func (ls *locks) freeVid(c *conn, v *state.VDI) error {
 		case l == nil:
 			return nil
 		case held:
-			return fmt.Errorf("%w: %s uses vid %06x for the disk %s: open that one anew first", sheepdog.Locked, l.Owner, v.Vid, l.Name)
+			return fmt.Errorf("%w: %s uses vid %06x for the VDI %s: reopen that one first", sheepdog.Locked, l.Owner, v.Vid, l.Name)
 		}
 		if err := l.exclusively(c.ctx, l.end); err != nil {
 			return err

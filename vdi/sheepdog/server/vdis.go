@@ -151,7 +151,7 @@ func (c *conn) create(q named) (*state.VDI, error) {
 	}
 	switch {
 	case q.Erasure != 0:
-		return nil, fmt.Errorf("%w: there are no erasure codes: ask for copies", sheepdog.Invalid)
+		return nil, fmt.Errorf("%w: erasure codes are not supported: use copies", sheepdog.Invalid)
 	case int(q.Copies) > nodes && q.Copies != q.answer.Copies:
 		return nil, fmt.Errorf("%w: %d copies need more than %d nodes", sheepdog.Invalid, q.Copies, nodes)
 	}
