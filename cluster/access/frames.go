@@ -21,7 +21,7 @@ var Kinds = map[wire.Kind]Need{
 	wire.KindAppend: Node, wire.KindAcks: Node, wire.KindCommits: Node, wire.KindSync: Node, wire.KindActivate: Node,
 	wire.KindSyncStart: Node, wire.KindUnitList: Node, wire.KindUnitGet: Node, wire.KindCopyData: Node, wire.KindCopyEnd: Node,
 	wire.KindCopyDrop: Node, wire.KindSyncEnd: Node, wire.KindVerify: Node, wire.KindOnce: Node, wire.KindDigests: Node,
-	wire.KindFetch: Node, wire.KindRotten: Node, wire.KindTransfer: Node, wire.KindMapCheck: Node,
+	wire.KindFetch: Node, wire.KindRotten: Node, wire.KindTransfer: Node, wire.KindMapCheck: Node, wire.KindPreload: Node,
 	wire.KindRenew: Node, wire.KindMap: Node, wire.KindCommand: Node, wire.KindView: Node, wire.KindExited: Node,
 	wire.KindClosed: Node, wire.KindJoin: Node, wire.KindRescue: Node, wire.KindReport: Node,
 }

@@ -171,6 +171,7 @@ func (l *leading) numberOwn(ctx context.Context, what objstore.Entry, valid func
 func (l *leading) tryOwn(what objstore.Entry, valid func() bool) error {
 	var b wire.Batch
 	defer b.End()
+	l.load(&what)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {

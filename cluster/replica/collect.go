@@ -253,14 +253,15 @@ func (c *collector) freeObject(r *round, d *doomed, key objstore.Key, lsn *uint6
 
 // freeOne rids one object of one VDI. It returns the entry's number, or 0 if that cannot be now.
 func (d *doomed) freeOne(key objstore.Key, s state.CollectStep, b *wire.Batch) uint64 {
-	l := d.l
+	l, free := d.l, entryOf(s, key)
+	l.load(&free)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.serves() || l.agree != d.sg || l.low() || l.handTo != state.NoNode || l.isPaused(key) || len(l.log.tail) >= collectTail {
 		return 0
 	}
 	// A transfer may have begun during this round, or even have made this group the home (R25).
-	v, free := l.e.inUse.view(), entryOf(s, key)
+	v := l.e.inUse.view()
 	if v.m.TransferOf(key.Root()) != nil || !v.allows(l.id, &free) {
 		return 0
 	}

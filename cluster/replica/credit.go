@@ -32,6 +32,7 @@ type disks struct {
 	numbers sync.Map // *objstore.Store → uint32
 	last    atomic.Uint32
 	writers sync.Map // *objstore.Store → *journalWriter
+	loaders sync.Map // *objstore.Store → *loader
 }
 
 func (d *disks) number(s *objstore.Store) uint32 {

@@ -1,5 +1,5 @@
 // Package replica keeps placement groups: it is the primary of some, a secondary of others
-// (PacificA). The rules R1 to R28, which are named in the code, stand in
+// (PacificA). The rules R1 to R30, which are named in the code, stand in
 // docs/design/replication.md. It takes its orders from the agreed map and asks raft, through
 // Config.Propose, to change in-sync sets.
 //
@@ -48,7 +48,8 @@
 //	waits.go       what they wait for                  pressure.go   drives that do not keep up
 //	write.go  read.go  ownread.go  flush.go  vacant.go requests
 //	peer.go        connections to replicas             credit.go     space
-//	busy.go        journals on busy drives
+//	busy.go        journals on busy drives             loader.go     tables from the drive
+//	loading.go  backlog.go                             what waits for tables: primary, secondary
 //	resyncer.go    who is brought up to date, when     pace.go       how fast that goes
 //	resync.go  copyout.go  copyin.go                   how, and both ends of a copy
 //	copier.go  object.go                               how any object is copied
@@ -72,7 +73,9 @@
 // (copiersMax for each primary), and a dialer for each peer that cannot be reached. All end with
 // Close. Everything else runs in the goroutine that brought the frame or request.
 //
-// A busy drive has one goroutine that writes its journal, while there is something to write.
+// A busy drive has one goroutine that writes its journal, while there is something to write. Each
+// request that waits for tables has one, and so has each group with a backlog; up to preloadsMax
+// for each drive load ahead.
 //
 // Transfers have a scheduler, a proposer, workers (transfersMax) with a watcher each, one goroutine
 // for each group that rests after a failure, and one for each step that arrives.
@@ -80,7 +83,7 @@
 // # Locks
 //
 // In this order: clientState.mu, group.mu, objectHere.mu, slowness.mu, then any one of the others:
-// those of peer, peers, clients, due, inUse, or a connection. None is held while waiting for disk
-// or network, except that staging a large entry may write its data. Requests are answered without
-// any lock, through the Batch.
+// those of peer, peers, clients, due, inUse, a backlog, a loader, or a connection. None is held
+// while waiting for disk or network, except that staging a large entry may write its data. Requests
+// are answered without any lock, through the Batch.
 package replica

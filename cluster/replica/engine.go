@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -36,7 +38,10 @@ type Config struct {
 	GiveWay func()
 	// ScrubPeriod is how often tables are compared, as objstore.Config.ScrubPeriod.
 	ScrubPeriod time.Duration
-	Logger      *slog.Logger
+	// BacklogBytesMax bounds the messages that wait for tables on this node's secondaries (R29).
+	// Beyond it, connections are not read. Default 64 MiB.
+	BacklogBytesMax int64
+	Logger          *slog.Logger
 }
 
 // ClosedReport says that these groups, at these terms, have made all writes to Vid durable and park
@@ -75,6 +80,8 @@ type Engine struct {
 	peers   peers
 	clients clients
 	disks   disks
+
+	backlogRoom *semaphore.Weighted // bytes
 
 	due      due
 	proposer proposer
@@ -118,8 +125,12 @@ func New(cfg Config) *Engine {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
 	}
+	if cfg.BacklogBytesMax <= 0 {
+		cfg.BacklogBytesMax = defaultBacklogBytes
+	}
 	e := &Engine{cfg: cfg, log: logger{Logger: cfg.Logger}, readers: make(chan struct{}, readersMax)}
 	e.ctx, e.cancel = context.WithCancel(context.Background())
+	e.backlogRoom = semaphore.NewWeighted(cfg.BacklogBytesMax)
 	e.groups.init()
 	e.inUse.init()
 	e.rot.found, e.rot.waiting = make(chan rotFinding, rotQueueMax), map[rotFinding]bool{}
@@ -207,6 +218,8 @@ func (e *Engine) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		e.relay(c, f, b)
 	case wire.KindTransfer:
 		e.transferFrame(c, f)
+	case wire.KindPreload:
+		e.announced(f)
 	case wire.KindRotten:
 		e.rotten(c, f, b)
 	case wire.KindPing:

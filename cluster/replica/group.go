@@ -15,6 +15,8 @@ type group struct {
 	e  *Engine
 	id state.GroupID
 
+	backlog backlog // has its own lock
+
 	mu        sync.Mutex // guards what follows
 	agree     *state.Group
 	fence     uint64 // the highest term known: messages of a lower one change nothing (invariant 6)

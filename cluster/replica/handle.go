@@ -61,13 +61,15 @@ func (l *leading) handle(r *wire.Request, v *view, b *wire.Batch) {
 		case wire.KindRead:
 			l.read(r, v, b)
 		case wire.KindExtents:
-			l.extents(r, v, b)
+			if l.hasTables(r, v, b) {
+				l.extents(r, v, b)
+			}
 		case wire.KindWrite:
-			if !l.doneBefore(r, b) && !l.holdBack(r, b) {
+			if !l.doneBefore(r, b) && !l.holdBack(r, b) && l.hasTables(r, v, b) {
 				l.write(r, v, b)
 			}
 		case wire.KindZero, wire.KindTrim:
-			if !l.doneBefore(r, b) {
+			if !l.doneBefore(r, b) && l.hasTables(r, v, b) {
 				l.zero(r, v, b)
 			}
 		case wire.KindFlush:
@@ -135,7 +137,7 @@ func (l *leading) judge(r *wire.Request, v *view) (verdict, wire.Status) {
 		return parkCopying, 0
 	case l.local.paused():
 		return parkMoving, 0
-	case l.hold.active && r.Kind == wire.KindWrite:
+	case l.hold.active && r.Kind == wire.KindWrite && !l.justLoaded(r):
 		return parkHeld, 0
 	}
 	return proceed, 0

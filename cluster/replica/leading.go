@@ -81,11 +81,14 @@ func (l *leading) end(b *wire.Batch) {
 	for _, r := range append(l.parked, l.takeReads(forever)...) {
 		l.refuse(r, wire.StatusNotPrimary, b)
 	}
+	for _, x := range l.loads {
+		l.refuse(x.r, wire.StatusNotPrimary, b)
+	}
 	l.flushes.abandon(l, b)
 	l.wakeWaiters(forever)
 	// who still has it finds nothing to do
 	l.members, l.change, l.takeover, l.handTo = nil, nil, nil, state.NoNode
-	l.parked, l.pauses = nil, nil
+	l.parked, l.loads, l.pauses = nil, nil, nil
 }
 
 // goOn continues as primary under a new term of the same grant: the set changed. mu is held.

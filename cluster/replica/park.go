@@ -12,6 +12,8 @@ type waiting struct {
 	parked  []*wire.Request // until judge lets them proceed: it is asked again when something changes
 	reads   []parkedRead
 	waiters []commitWaiter
+	loads   []*loading // until the drive has been read (loading.go)
+	loaded  *loading   // whose request is being handled again
 }
 
 // parkedRead waits until lsn is committed (R16).

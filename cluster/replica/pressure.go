@@ -82,7 +82,7 @@ func (l *leading) holdBack(r *wire.Request, b *wire.Batch) bool {
 		return false
 	}
 	p := l.pressure()
-	if p == (objstore.Pressure{}) {
+	if !p.Wait && (p.Delay == 0 || l.justLoaded(r)) { // a write is delayed once, before its load
 		return false
 	}
 	l.e.Stats.Holds.Add(1)

@@ -21,11 +21,19 @@ func (e *Engine) fromPrimary(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		return
 	}
 	g := e.group(state.GroupID(f.Group))
+	if g.backlog.size.Load() > 0 || !g.take(c, f, false, b) {
+		g.postpone(c, f, b)
+	}
+}
+
+// take handles a message from a primary. Unless mayWait is set, it returns false for one that would
+// read the drive, and leaves it unhandled (R29).
+func (g *group) take(c *wire.Conn, f *wire.Frame, mayWait bool, b *wire.Batch) bool {
 	switch f.Kind {
 	case wire.KindAppend:
-		g.append(c, f, b)
+		return g.append(c, f, mayWait, b)
 	case wire.KindCommits:
-		wire.EachGroupPos(f.Meta, func(pos wire.GroupPos) { e.group(state.GroupID(pos.Group)).takeCommit(f, pos) })
+		wire.EachGroupPos(f.Meta, func(pos wire.GroupPos) { g.e.group(state.GroupID(pos.Group)).takeCommit(f, pos) })
 	case wire.KindSync:
 		g.sync(c, f, b)
 	case wire.KindActivate:
@@ -37,6 +45,9 @@ func (e *Engine) fromPrimary(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	case wire.KindUnitList:
 		g.unitList(c, f, b)
 	case wire.KindUnitGet, wire.KindVerify:
+		if !mayWait && f.Kind == wire.KindUnitGet { // it needs all tables of the object
+			return false
+		}
 		g.unitGet(c, f, b)
 	case wire.KindDigests:
 		g.tellDigests(c, f, b)
@@ -51,8 +62,9 @@ func (e *Engine) fromPrimary(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	case wire.KindFetch:
 		g.fetchBlock(c, f, b)
 	default:
-		e.answer(c, f, wire.StatusInvalid, []byte("unknown kind"), b)
+		g.e.answer(c, f, wire.StatusInvalid, []byte("unknown kind"), b)
 	}
+	return true
 }
 
 // admit compares the incarnations and the term of a message from a primary (R5, invariant 6). It is
@@ -96,8 +108,9 @@ func (g *group) deny(c *wire.Conn, f *wire.Frame, s wire.Status, meta []byte, b 
 	b.Flush(c)
 }
 
-// append takes the next entry of the group (R1). It is acknowledged when the journal has it.
-func (g *group) append(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
+// append takes the next entry of the group (R1). It is acknowledged when the journal has it. mayWait
+// and the result are those of take.
+func (g *group) append(c *wire.Conn, f *wire.Frame, mayWait bool, b *wire.Batch) bool {
 	var m wire.Append
 	head, err := m.Parse(f.Meta, f.Flags)
 	en := getEntry()
@@ -116,12 +129,12 @@ func (g *group) append(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 			"next", "if this repeats, check both nodes' memory and network")
 		en.free()
 		c.Close(err)
-		return
+		return true
 	}
 	if s := g.admitEntry(c, f, b); s != wire.StatusOK {
 		en.free()
 		g.deny(c, f, s, nil, b)
-		return
+		return true
 	}
 	g.following.conn, g.following.term, g.following.from = c, f.Term, f.From
 	switch lsn := en.Number.LSN; {
@@ -137,11 +150,14 @@ func (g *group) append(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	case !g.e.inUse.view().accountsFor(g.id, &en.Entry, m.Basis): // R27, R28
 		en.free()
 		g.deny(c, f, wire.StatusBehind, nil, b)
+	case !mayWait && !tablesOf(&en.Entry, g.local.store).in(g.local.data):
+		en.free()
+		return false
 	default:
 		if err := g.local.data.Stage(&en.Entry); err != nil {
 			en.free()
 			g.deny(c, f, statusOf(err), []byte(err.Error()), b)
-			return
+			return true
 		}
 		if len(f.Data) > 0 {
 			buf := f.Keep()
@@ -153,6 +169,7 @@ func (g *group) append(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		g.journal(lsn, b)
 	}
 	g.learnCommit(m.Commit)
+	return true
 }
 
 // admitEntry is admit for an entry. While we are brought up to date, all entries come on one

@@ -112,6 +112,9 @@ func (l *leading) eachWaiting(f func(*wire.Request, wire.Wait)) {
 			f(r, l.heldFor())
 		}
 	}
+	for _, x := range l.loads {
+		f(x.r, wire.Wait{For: wire.ForDisk})
+	}
 	if len(l.log.tail) > 0 {
 		why := l.uncommittedFor()
 		for _, en := range l.log.tail {

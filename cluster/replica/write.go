@@ -28,9 +28,7 @@ func (l *leading) write(r *wire.Request, v *view, b *wire.Batch) {
 	} else {
 		en, err = l.merged(r, v, r.IO.Off, r.Data)
 	}
-	var bad *objstore.BlockError
-	if errors.As(err, &bad) { // the rest of its block is rotten here
-		l.repair(r, v, bad)
+	if l.fetchEdge(r, v, err, b) {
 		return
 	}
 	// changed on its way: the client sends it again
@@ -89,11 +87,15 @@ func (l *leading) merged(r *wire.Request, v *view, off uint32, data []byte) (*en
 	}
 	first := int(off / objstore.BlockSize)
 	end := (int(off) + len(data) + objstore.BlockSize - 1) / objstore.BlockSize
-	if err := l.local.store.Commit(); err != nil {
-		return nil, err
-	}
 	buf := wire.GetBuf((end - first) * objstore.BlockSize)
-	err := l.local.data.Read(objstore.Key(r.IO.Key), v.chain(r.IO.Vid), first, end-first, buf.B, nil, false)
+	head, tail := off%objstore.BlockSize != 0, (int(off)+len(data))%objstore.BlockSize != 0
+	var err error
+	if head {
+		err = l.readEdge(r, v, first, buf.B[:objstore.BlockSize])
+	}
+	if err == nil && tail && (!head || end-first > 1) {
+		err = l.readEdge(r, v, end-1, buf.B[len(buf.B)-objstore.BlockSize:])
+	}
 	if err != nil {
 		buf.Release()
 		return nil, err
@@ -105,6 +107,20 @@ func (l *leading) merged(r *wire.Request, v *view, off uint32, data []byte) (*en
 	en.Data, en.owner = buf.B, buf
 	en.SumData()
 	return en, nil
+}
+
+// fetchEdge takes over a request for which merged failed, if the block has to come from the drive
+// or from another replica. The request is handled again afterwards. mu is held.
+func (l *leading) fetchEdge(r *wire.Request, v *view, err error, b *wire.Batch) bool {
+	if bad, ok := errors.AsType[*objstore.BlockError](err); ok {
+		l.repair(r, v, bad)
+		return true
+	}
+	if errors.Is(err, objstore.ErrWouldBlock) {
+		l.loadLater(r, v, b)
+		return true
+	}
+	return false
 }
 
 var zeros [objstore.BlockSize]byte
@@ -149,12 +165,9 @@ func (l *leading) zero(r *wire.Request, v *view, b *wire.Batch) {
 		for _, en := range list {
 			en.free()
 		}
-		var bad *objstore.BlockError
-		if errors.As(err, &bad) { // the rest of an edge's block cannot be read here
-			l.repair(r, v, bad)
-			return
+		if !l.fetchEdge(r, v, err, b) {
+			l.fail(r, err, b)
 		}
-		l.fail(r, err, b)
 		return
 	}
 	done := l.done.parts(r.IO.Once)

@@ -59,6 +59,23 @@ func (f *Frame) Keep() *Buf {
 	return b
 }
 
+// Hold returns a frame that outlives the handler, until Release. Large data is not copied.
+func (f *Frame) Hold() *Frame {
+	h := &Frame{Header: f.Header, Meta: append([]byte(nil), f.Meta...)}
+	if len(f.Data) > 0 {
+		h.buf = f.Keep()
+		h.Data = h.buf.B
+	}
+	return h
+}
+
+// Release ends the use of a frame that Hold returned.
+func (f *Frame) Release() {
+	if f.buf != nil {
+		f.buf.Release()
+	}
+}
+
 // Clone returns a copy that outlives the handler; nil of nil.
 func (f *Frame) Clone() *Frame {
 	if f == nil {

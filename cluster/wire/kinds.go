@@ -30,6 +30,7 @@ const (
 	KindActivate Kind = 24 // a new primary makes its term known → Position
 	KindPing     Kind = 25 // → nothing
 	KindMapCheck Kind = 26 // MapCheck → nothing; from level 3 on
+	KindPreload  Kind = 27 // Block: a change of its layer will follow; no answer; from level 3 on
 
 	// Resync, a primary to a replica (Group, Term; From, To).
 	// Where do you stand? → Position with term starts. With Flags 1 the resync begins: the replica
@@ -79,7 +80,7 @@ var kindNames = map[Kind]string{
 	KindFlush: "flush", KindExtents: "extents", KindVacant: "vacant", KindRelay: "relay",
 
 	KindAppend: "append", KindAcks: "acks", KindCommits: "commits", KindSync: "sync",
-	KindActivate: "activate", KindPing: "ping", KindMapCheck: "map-check",
+	KindActivate: "activate", KindPing: "ping", KindMapCheck: "map-check", KindPreload: "preload",
 
 	KindSyncStart: "sync-start", KindUnitList: "unit-list", KindUnitGet: "unit-get",
 	KindCopyData: "copy-data", KindCopyEnd: "copy-end", KindCopyDrop: "copy-drop",

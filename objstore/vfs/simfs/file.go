@@ -126,7 +126,15 @@ func (h *file) readAt(b []byte, off int64) (int, error) {
 	return n, nil
 }
 
-func (h *file) ReadNowait(b []byte, off int64) (int, error) { return h.ReadAt(b, off) }
+// SetUncached has ReadNowait find nothing in memory, or everything again.
+func (f *FS) SetUncached(yes bool) { f.uncached.Store(yes) }
+
+func (h *file) ReadNowait(b []byte, off int64) (int, error) {
+	if h.fs.uncached.Load() {
+		return 0, vfs.ErrWouldBlock
+	}
+	return h.ReadAt(b, off)
+}
 
 // ReadDirect writes back what is dirty and reads the disk.
 func (h *file) ReadDirect(b []byte, off int64) (int, error) {

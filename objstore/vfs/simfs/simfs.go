@@ -38,6 +38,7 @@ var ErrPower = errors.New("power is off")
 // FS is a simulated file system. Its root directory "/" exists.
 type FS struct {
 	hook     atomic.Pointer[func(op, name string) error] // of Before
+	uncached atomic.Bool
 	mu       sync.Mutex
 	rng      *rand.Rand
 	root     *dir

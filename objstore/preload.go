@@ -1,0 +1,28 @@
+package objstore
+
+// Stage, Empty and Extents read an object's tables from the drive if they are not in memory. A
+// caller that holds a lock, or serves others, asks Loaded first and leaves Load to a goroutine.
+
+// Loaded says that an object's tables for the layers in chain are in memory, or that there is no
+// such object. With file, the object's file has to be open too, as large writes and Extents need
+// it. Loaded does not access the drive.
+func (g *Group) Loaded(key Key, chain []VidGen, file bool) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	o := g.objects[key]
+	return o == nil || o.has(need{chain: chain}) && (!file || o.file != nil || o.birth == 0)
+}
+
+// Load makes Loaded true. Nothing is pinned: a cache that is much too small may drop the tables
+// again, and the call that needs them then reads them itself.
+func (g *Group) Load(key Key, chain []VidGen, file bool) error {
+	o, unlock, err := g.lockFor(key, need{chain: chain})
+	if err != nil || o == nil {
+		return err
+	}
+	defer unlock()
+	if !file || o.file != nil || o.birth == 0 {
+		return nil
+	}
+	return g.openPinned(o)
+}
