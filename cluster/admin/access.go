@@ -103,10 +103,6 @@ func (s *Server) postServerCertificate(w http.ResponseWriter, r *http.Request) (
 	return Signed{Certificate: cert, Authority: authority.Raw}, err
 }
 
-func changesRights(c *state.Command) bool {
-	return c.SetUser != nil || c.SetGrants != nil || c.SetPublic != nil
-}
-
 // spread waits until the nodes in service have applied a change, so that it holds everywhere when
 // its proposer hears of it. A node that is cut off for longer loses its lease.
 func (s *Server) spread(ctx context.Context, index uint64) {

@@ -245,7 +245,7 @@ func (s *Server) propose(ctx context.Context, cmd *state.Command) (result state.
 		result, err = s.agree(ctx, cmd)
 	}
 	record(errors.Join(err, result.Err()))
-	if err == nil && changesRights(cmd) {
+	if kind, _ := cmd.Kind(); err == nil && kind.ChangesRights {
 		s.spread(ctx, result.Index)
 	}
 	return result, err

@@ -96,5 +96,6 @@ func internalCommand(f reflect.StructField) bool {
 		return false
 	}
 	v.Set(reflect.New(f.Type.Elem()))
-	return !allowed(&cmd)
+	kind, _ := cmd.Kind()
+	return !kind.HTTP
 }

@@ -323,7 +323,7 @@ func (s *Server) postPropose(w http.ResponseWriter, r *http.Request) (any, error
 	if err := body(w, r, cmd); err != nil {
 		return nil, err
 	}
-	if !allowed(cmd) {
+	if kind, _ := cmd.Kind(); !kind.HTTP {
 		const why = "this is no administrator's command"
 		if v := visitOf(r.Context()); v != nil {
 			v.recorded = true
@@ -356,14 +356,6 @@ func (s *Server) agree(request context.Context, cmd *state.Command) (state.Resul
 		return state.Result{}, err
 	}
 	return result, nil
-}
-
-// allowed says which commands come from people. The others are nodes' own affair.
-func allowed(c *state.Command) bool {
-	return changesRights(c) || c.Set != nil || c.AddPool != nil || c.AlterCopy != nil || c.DefaultCopies != nil ||
-		c.CreateVDI != nil || c.DeleteVDI != nil || c.CloseVDI != nil || c.CloneVDI != nil || c.Rollback != nil ||
-		c.Undelete != nil || c.PurgeTrash != nil ||
-		c.ResizeVDI != nil || c.RenameVDI != nil || c.ChangeKey != nil || c.SetVDI != nil || c.Unlock != nil || c.HandoverVDI != nil || c.EndHandover != nil || c.NodeOut != nil || c.Force != nil
 }
 
 func (s *Server) postFormat(w http.ResponseWriter, r *http.Request) (any, error) {
