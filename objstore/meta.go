@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
@@ -78,25 +79,7 @@ func readNamed(vf vfs.FS, name string) ([]byte, error) {
 
 // writeNamed replaces a value: after a power cut it is the old or the new.
 func writeNamed(vf vfs.FS, name string, value []byte) error {
-	tmp := name + ".new"
-	vf.Remove(tmp)
-	f, err := vf.Create(tmp)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteAt(encodeNamed(value), 0)
-	if err == nil {
-		err = f.Datasync()
-	}
-	f.Close()
-	if err == nil {
-		err = vf.Rename(tmp, name)
-	}
-	if err != nil {
-		vf.Remove(tmp)
-		return err
-	}
-	return vf.SyncDir(filepath.Dir(name))
+	return durable.Replace(vf, name, encodeNamed(value))
 }
 
 // values are the named values that were set since Open.

@@ -3,13 +3,13 @@ package access
 import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
-	"crypto/rand"
 	"encoding/hex"
 	"errors"
 	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
+	"github.com/sheepdog-go/sheepdog/internal/pki"
 )
 
 // Token is all that a user needs to reach its cluster:
@@ -28,7 +28,7 @@ const tokenPrefix = "sheepuser1"
 
 // NewToken draws a token. It counts once the table has its fingerprint.
 func NewToken(user, authority string) (*Token, error) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	key, err := pki.NewKey()
 	return &Token{user, authority, key}, err
 }
 

@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/sheepdog-go/sheepdog/internal/durable"
 )
 
 const (
@@ -53,7 +55,7 @@ func (l *Log) write(file string, list []Entry) error {
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil || size > 0 {
 		return err
 	}
-	return errors.Join(syncDir(l.cfg.Dir), syncDir(filepath.Dir(l.cfg.Dir)))
+	return errors.Join(durable.SyncDir(l.cfg.Dir), durable.SyncDir(filepath.Dir(l.cfg.Dir)))
 }
 
 // makeRoom moves a full file away, and returns the size of the file at path after that.
@@ -68,14 +70,6 @@ func (l *Log) makeRoom(path string) (int64, error) {
 	l.files.Lock()
 	defer l.files.Unlock()
 	return 0, os.Rename(path, path+older)
-}
-
-func syncDir(path string) error {
-	d, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }
 
 // Read returns the entries that a filter picks, oldest first. It skips damaged lines.

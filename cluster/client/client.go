@@ -112,14 +112,6 @@ func (c *Client) spawn(f func()) bool {
 	return true
 }
 
-// pause waits, unless ctx ends.
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-}
-
 // wakeTender has the tender look at what waits.
 func (c *Client) wakeTender() {
 	select {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 // A session ends in two steps. First whoever used it puts it down: when nobody uses it any more,
@@ -149,7 +150,7 @@ func (c *Client) endSession(id uint64) {
 		if err == nil {
 			break
 		}
-		pause(c.ctx, endInterval)
+		wait.Sleep(c.ctx, endInterval)
 	}
 	c.books.mu.Lock()
 	defer c.books.mu.Unlock()

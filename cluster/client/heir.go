@@ -11,6 +11,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 // heir is what a session has that reads a VDI which another client writes, and may take it over
@@ -205,7 +206,7 @@ func (s *session) takeNow() (*session, error) {
 			return nil, &takenError{"change " + s.name, err}
 		}
 		c.log.Info("cannot take over a VDI yet", "vdi", s.name, "error", err)
-		pause(s.ctx, renewInterval)
+		wait.Sleep(s.ctx, renewInterval)
 	}
 	return nil, context.Cause(s.ctx)
 }
@@ -234,7 +235,7 @@ func (s *session) settle(ctx context.Context, before *state.Map) {
 			return
 		}
 		s.c.log.Warn("cannot flush a VDI after taking it over", "vdi", s.name, "error", err, "next", "see `sheep cluster info`")
-		pause(ctx, renewInterval)
+		wait.Sleep(ctx, renewInterval)
 	}
 	v := s.disk(before)
 	if v == nil {

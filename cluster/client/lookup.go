@@ -9,6 +9,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 const (
@@ -43,10 +44,8 @@ func (c *Client) Lookup(ctx context.Context, name, snap string) (*state.VDI, *st
 				return v, newer, err
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, latestPause) != nil {
 			return v, m, err
-		case <-time.After(latestPause):
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 // Readers have sessions with raft too, from level 2 on. What they read stays whole until the last
@@ -80,7 +81,7 @@ func (s *session) renewReader(v *state.VDI) {
 		}
 		if err != nil {
 			c.log.Debug("register as a reader", "vdi", s.name, "error", err)
-			pause(s.ctx, renewInterval)
+			wait.Sleep(s.ctx, renewInterval)
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()

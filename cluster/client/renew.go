@@ -9,6 +9,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 // Others end a session when its holder's lease has run out (the machine was stopped or cut off for
@@ -89,7 +90,7 @@ func (s *session) ensure(ctx context.Context) error {
 			}
 			s.lapse(id)
 		}
-		if pause(ctx, latestPause); ctx.Err() != nil {
+		if wait.Sleep(ctx, latestPause); ctx.Err() != nil {
 			return fmt.Errorf("check whether the session has expired: %w", context.Cause(ctx))
 		}
 	}
@@ -119,7 +120,7 @@ func (s *session) renew() {
 			return
 		}
 		c.log.Warn("cannot reopen an expired session", "vdi", s.name, "error", err, "next", "see `sheep cluster info`")
-		pause(s.ctx, renewInterval)
+		wait.Sleep(s.ctx, renewInterval)
 	}
 }
 

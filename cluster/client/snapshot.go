@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 // A snapshot has all that was answered before it began (R22). Where groups resumed and may have
@@ -59,7 +60,7 @@ func (c *Client) tell(s *session, sess, index uint64) {
 		if err := c.flushAndTell(s, sess, index); err != nil {
 			c.log.Warn("cannot report resent writes to the cluster", "session", sess, "error", err,
 				"next", "if this repeats, see `sheep cluster info`")
-			pause(c.ctx, renewInterval)
+			wait.Sleep(c.ctx, renewInterval)
 		}
 		c.books.mu.Lock()
 		delete(c.books.telling, sess)

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/sheepdog-go/sheepdog/cluster/metafile"
+	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
@@ -150,16 +151,14 @@ func (d *directory) open(partial bool) (err error) {
 		return fmt.Errorf("open raft's log %s: %w", d.file(name), typed(err))
 	}
 	d.direct = true
-	return errors.Join(syncDir(d.path), syncDir(filepath.Dir(d.path)))
+	return errors.Join(durable.SyncDir(d.path), durable.SyncDir(filepath.Dir(d.path)))
 }
-
-func syncDir(path string) error { return vfs.OS{}.SyncDir(path) }
 
 func (d *directory) complete() error {
 	if err := os.Rename(d.file(partialName), d.file(LogName)); err != nil {
 		return err
 	}
-	return syncDir(d.path)
+	return durable.SyncDir(d.path)
 }
 
 func (d *directory) commit(ch change, result content) error { return commitTo(d.db, ch, result) }
@@ -223,14 +222,14 @@ func (d *directory) rewrite(c content) (err error) {
 	}
 	d.db.Close()
 	d.db = db
-	return syncDir(d.path)
+	return durable.SyncDir(d.path)
 }
 
 func (d *directory) discard() error {
 	if err := os.Rename(d.file(LogName), d.file(LogName+".discarded")); err != nil {
 		return err
 	}
-	return syncDir(d.path)
+	return durable.SyncDir(d.path)
 }
 
 // setAside removes an unfinished copy of the other nodes' log instead of keeping it.
@@ -247,7 +246,7 @@ func (d *directory) setAside() (where string, err error) {
 	if err := os.Rename(d.path, where); err != nil {
 		return "", err
 	}
-	return where, syncDir(filepath.Dir(d.path))
+	return where, durable.SyncDir(filepath.Dir(d.path))
 }
 
 func (d *directory) close() {

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 // A node that has lost its log has forgotten whom it voted for and which entries it acknowledged.
@@ -131,9 +132,7 @@ func (c *Consensus) fetchLog() {
 	began, remind := time.Now(), time.Now().Add(fetchPatience)
 	attempt := 0
 	for marker := uint64(0); marker == 0 || c.Map().Index < marker; {
-		select {
-		case <-time.After(fetchPause):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, fetchPause) != nil {
 			return
 		}
 		others := c.cfg.Others()

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/durable"
 )
 
 // End is the last entry of this node's log, or its newest snapshot if that covers more. It is zero
@@ -74,7 +75,7 @@ func keepDirectory(dir, keep string) error {
 	if err := os.Rename(dir, keep); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return syncDir(filepath.Dir(dir))
+	return durable.SyncDir(filepath.Dir(dir))
 }
 
 func (r *Replacement) create(m medium) error {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 const (
@@ -165,10 +166,7 @@ func Report(n wire.Network, dead state.Member, addrs []string) error {
 				return nil
 			}
 		}
-		select {
-		case <-time.After(tellPause):
-		case <-ctx.Done():
-		}
+		wait.Sleep(ctx, tellPause)
 	}
 	return fmt.Errorf("no node accepted the report that node %d has exited", dead.Node)
 }

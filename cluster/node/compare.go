@@ -7,6 +7,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 const (
@@ -67,7 +68,7 @@ func (n *Node) outvoted(c consensus.Comparison) {
 			"next", `test this machine's memory, then see "Damaged metadata" in the manual`)
 		n.noteRepair(what, func(r *Repairs) { r.Maps++ })
 		for n.life.ctx.Err() == nil {
-			sleep(n.life.ctx, beat.Base)
+			wait.Sleep(n.life.ctx, beat.Base)
 			n.withdraw()
 		}
 		return

@@ -14,6 +14,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 const (
@@ -236,14 +237,14 @@ func (j *joiner) bootstrap() error {
 
 // gather invites every blank node that gossip knows and waits for all to be in service.
 func (j *joiner) gather(ctx context.Context) error {
-	wait, cancel := context.WithTimeout(ctx, formatTimeout)
+	waiting, cancel := context.WithTimeout(ctx, formatTimeout)
 	defer cancel()
 	cluster := j.Cluster()
 	invited := map[string]bool{}
-	for wait.Err() == nil {
+	for waiting.Err() == nil {
 		for _, m := range j.gossip.Met() {
 			if m.Cluster == "" && !invited[m.UUID] {
-				invited[m.UUID] = j.invite(wait, m, cluster)
+				invited[m.UUID] = j.invite(waiting, m, cluster)
 			}
 		}
 		if j.allIn() {
@@ -252,7 +253,7 @@ func (j *joiner) gather(ctx context.Context) error {
 		if err := j.life.why(); err != nil {
 			return fmt.Errorf("format: this node cannot continue: %w", err)
 		}
-		sleep(wait, formatPeriod)
+		wait.Sleep(waiting, formatPeriod)
 	}
 	if j.Self().Node == state.NoNode {
 		return fmt.Errorf("format: this node is not registered after %s: the cluster has no quorum", formatTimeout)
@@ -286,13 +287,6 @@ func (j *joiner) allIn() bool {
 		}
 	}
 	return true
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }
 
 // firstLevel is the level of a new cluster: the newest that all nodes can do. Level 1 is 0, as in a

@@ -9,6 +9,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 const (
@@ -29,7 +30,7 @@ func (j *joiner) live() {
 	for {
 		err := j.liveOnce(&refusedSince)
 		if j.record.lacks(err, j.dir.path, j.log) {
-			sleep(j.life.ctx, recordPause)
+			wait.Sleep(j.life.ctx, recordPause)
 			continue
 		}
 		if err != nil && j.life.ctx.Err() == nil {

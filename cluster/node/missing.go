@@ -11,6 +11,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -227,7 +228,7 @@ func (ds *disks) sortOut(d *disk) (kept int, err error) {
 		group := state.GroupID(id)
 		use, err := ds.engine.TakeBack(group, d.store, func() { ds.stores.homes.Store(group, d.store) })
 		for errors.Is(err, replica.ErrBusy) && ds.life.ctx.Err() == nil {
-			sleep(ds.life.ctx, busyPause)
+			wait.Sleep(ds.life.ctx, busyPause)
 			use, err = ds.engine.TakeBack(group, d.store, func() { ds.stores.homes.Store(group, d.store) })
 		}
 		if err == nil && !use {

@@ -16,6 +16,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/gossip"
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 // A node's part in a rescue (docs/design/rescue.md). Each state is saved in epoch/rescue.json, and
@@ -107,7 +108,7 @@ func (r *rescuer) run() {
 		select {
 		case <-beat.After(pause):
 		case <-r.wake:
-			sleep(ctx, rescuePoll) // lets the answer to the plan's sender leave first
+			wait.Sleep(ctx, rescuePoll) // lets the answer to the plan's sender leave first
 		case <-ctx.Done():
 			return
 		}
@@ -291,7 +292,7 @@ func (r *rescuer) cancel() error {
 	})
 	if err == nil && r.parked {
 		r.n.life.spawn(func() {
-			sleep(r.n.life.ctx, rescuePoll) // lets the answer leave first
+			wait.Sleep(r.n.life.ctx, rescuePoll) // lets the answer leave first
 			r.restart("the rescue was cancelled")
 		})
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
@@ -67,7 +68,7 @@ func (n *Node) saveMaps() {
 	defer sub.Cancel()
 	for n.life.ctx.Err() == nil {
 		if pause := s.save(); pause > 0 {
-			sleep(n.life.ctx, pause)
+			wait.Sleep(n.life.ctx, pause)
 			continue
 		}
 		select {

@@ -6,10 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -162,7 +162,7 @@ func (l *leading) numberOwn(ctx context.Context, what objstore.Entry, valid func
 		if err := l.tryOwn(what, valid); !errors.Is(err, errLater) && !errors.Is(err, errAsked) {
 			return err
 		}
-		if err := nap(ctx, collectSoon); err != nil {
+		if err := wait.Sleep(ctx, collectSoon); err != nil {
 			return err
 		}
 	}
@@ -229,16 +229,6 @@ func (l *leading) outcome(ctx context.Context, done <-chan bool) error {
 		case l.low():
 			return errLow
 		}
-		return nil
-	}
-}
-
-// nap waits, unless ctx ends.
-func nap(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-time.After(d):
 		return nil
 	}
 }

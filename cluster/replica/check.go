@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -106,10 +107,8 @@ func (g *group) check(ctx context.Context, p *CheckProgress, how *check) error {
 			return err
 		}
 		p.Repaired = q.Repaired // of these the next try finds nothing
-		select {
-		case <-time.After(checkPause):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := wait.Sleep(ctx, checkPause); err != nil {
+			return err
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -48,12 +49,7 @@ func hadTurn(group, groups int, period time.Duration, since, now time.Time) bool
 
 // rest waits; false when the engine ends.
 func (e *Engine) rest(d time.Duration) bool {
-	select {
-	case <-e.ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
+	return wait.Sleep(e.ctx, d) == nil
 }
 
 // checkTables compares one group's objects, as long as we stay its primary.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -126,7 +127,7 @@ func (x *transferrer) copyAndSwitch(l *leading, t *state.Transfer) error {
 
 // watch cancels an attempt that raft would refuse.
 func (d *departure) watch(ctx context.Context, t *state.Transfer, cancel context.CancelCauseFunc) {
-	for nap(ctx, tickInterval) == nil {
+	for wait.Sleep(ctx, tickInterval) == nil {
 		if m := d.l.e.agreed(); current(m, t) == nil || m.Group(d.to.ID).Term != d.to.Term || !d.l.under(d.attempt.Term) {
 			cancel(errOvertaken)
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 // change is a proposal about a group's set whose outcome is not known yet. Until it is, a commit
@@ -173,10 +174,7 @@ func (p *proposer) propose(cmd *state.Command) {
 		}
 		p.e.log.Warn("a change of in-sync sets is still pending", "error", err,
 			"next", "if this repeats, see `sheep cluster info`")
-		select {
-		case <-p.e.ctx.Done():
-		case <-time.After(100 * time.Millisecond):
-		}
+		wait.Sleep(p.e.ctx, 100*time.Millisecond)
 	}
 }
 

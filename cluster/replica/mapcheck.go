@@ -8,6 +8,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -117,7 +118,7 @@ func (l *leading) checkMap(ctx context.Context, m *member, frees []objstore.Entr
 		case a.Status != wire.StatusBehind:
 			return err
 		}
-		if err := nap(ctx, mapCheckRetry); err != nil {
+		if err := wait.Sleep(ctx, mapCheckRetry); err != nil {
 			return err
 		}
 	}

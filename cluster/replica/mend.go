@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -48,33 +50,27 @@ func (c *check) badBlocks(ctx context.Context, key objstore.Key, m *member, u *o
 		return nil, errLater // ours comes first
 	}
 	there := &objectThere{ctx: ctx, l: c.l, m: m, key: key}
-	var mu sync.Mutex // guards bad and err
-	var wg sync.WaitGroup
-	tokens := make(chan struct{}, askedMax)
-	ask := func(b blockID) {
-		defer wg.Done()
+	var mu sync.Mutex // guards bad
+	var asking errgroup.Group
+	asking.SetLimit(askedMax)
+	ask := func(b blockID) error {
 		var block [objstore.BlockSize]byte
 		var crc [1]uint32
-		asked := there.read(b.vid, int(b.block), block[:], crc[:])
-		<-tokens
+		if err := there.read(b.vid, int(b.block), block[:], crc[:]); !isBad(err) {
+			return err
+		}
 		mu.Lock()
 		defer mu.Unlock()
-		switch {
-		case isBad(asked):
-			bad = append(bad, b)
-		case asked != nil:
-			err = asked
-		}
+		bad = append(bad, b)
+		return nil
 	}
 	for _, v := range u.Versions {
 		for _, bl := range v.Blocks {
 			if bl.State == objstore.Present || bl.State == objstore.Bad {
-				tokens <- struct{}{}
-				wg.Add(1)
-				go ask(blockID{key, v.Vid, uint32(bl.Block)})
+				asking.Go(func() error { return ask(blockID{key, v.Vid, uint32(bl.Block)}) })
 			}
 		}
 	}
-	wg.Wait()
+	err = asking.Wait()
 	return bad, err
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 // pace says how much resync and scrub may take, between their floor and their ceiling: what clients
@@ -257,7 +258,7 @@ func (e *Engine) payCopy(ctx context.Context, n int) error {
 		if ok {
 			bu.bytes -= float64(n)
 		}
-		wait := time.Duration(-bu.bytes / rate * float64(time.Second))
+		delay := time.Duration(-bu.bytes / rate * float64(time.Second))
 		bu.mu.Unlock()
 		if ok {
 			e.pace.taken.Add(int64(n))
@@ -265,12 +266,10 @@ func (e *Engine) payCopy(ctx context.Context, n int) error {
 			return nil
 		}
 		if breath {
-			wait = tickInterval / 2
+			delay = tickInterval / 2
 		}
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-time.After(min(max(wait, time.Millisecond), time.Second)): // the speed may be raised
+		if err := wait.Sleep(ctx, min(max(delay, time.Millisecond), time.Second)); err != nil { // the speed may be raised
+			return err
 		}
 	}
 }

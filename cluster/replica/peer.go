@@ -11,6 +11,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 const (
@@ -104,10 +105,8 @@ func (p *peer) connect(ctx context.Context) error {
 			return fmt.Errorf("node %d cannot be reached", p.node)
 		}
 		p.ensure()
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-time.After(25 * time.Millisecond):
+		if err := wait.Sleep(ctx, 25*time.Millisecond); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -264,10 +265,8 @@ func (r *resync) finish() error {
 		if !live {
 			return errNotPrimary
 		}
-		select {
-		case <-r.j.ctx.Done():
-			return context.Cause(r.j.ctx)
-		case <-time.After(time.Millisecond):
+		if err := wait.Sleep(r.j.ctx, time.Millisecond); err != nil {
+			return err
 		}
 	}
 	m := wire.SyncEnd{Last: wire.Number{Term: termAt(terms, last), LSN: last}, Terms: terms}

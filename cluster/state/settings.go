@@ -92,8 +92,8 @@ func setSpeed(to *int64, normal int64, c *Set) *Error {
 	return nil
 }
 
-// parseSize reads whole numbers with a unit that is a power of 1024. (Fractions would need floating
-// point, and the same digits on every machine.)
+// parseSize reads a whole number with an optional unit, a power of 1024. It is part of Apply, so
+// its grammar is frozen. What users type goes through units.ParseSize before it is proposed.
 func parseSize(s string) (int64, bool) {
 	shift := 0
 	if n := len(s); n > 0 {

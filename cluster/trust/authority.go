@@ -3,26 +3,21 @@ package trust
 import (
 	"crypto"
 	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/hex"
 	"errors"
-	"fmt"
-	"net"
 	"net/url"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/internal/pki"
 )
 
 const (
 	year          = 365 * 24 * time.Hour
 	authorityLife = 30 * year
 	nodeLife      = year
-	// backdating makes a new authority valid on machines whose clocks are late.
-	backdating = 24 * time.Hour
 )
 
 // A certificate states a role in a URI, sheepdog:ROLE?DETAIL. A client's has none.
@@ -42,79 +37,37 @@ func Fingerprint(pub crypto.PublicKey) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// newKey makes a P-256 key, which QEMU and browsers know.
-func newKey() (*ecdsa.PrivateKey, error) { return ecdsa.GenerateKey(elliptic.P256(), rand.Reader) }
-
 // AuthorityPair is a certificate authority as it is stored and sent.
 type AuthorityPair struct {
 	Cert []byte `json:"cert"` // DER
 	Key  []byte `json:"key"`  // PKCS #8, in DER
 }
 
+// PairOf encodes an authority.
+func PairOf(a *pki.Authority) (*AuthorityPair, error) {
+	key, err := x509.MarshalPKCS8PrivateKey(a.Key)
+	return &AuthorityPair{a.Cert.Raw, key}, err
+}
+
 func newAuthorityPair() (*AuthorityPair, error) {
-	key, err := newKey()
+	key, err := pki.NewKey()
 	if err != nil {
 		return nil, err
 	}
-	t := template("Sheepdog cluster "+Fingerprint(key.Public())[:8], authorityLife)
-	t.IsCA, t.MaxPathLenZero = true, true
-	t.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign | x509.KeyUsageDigitalSignature
-	var p AuthorityPair
-	if p.Cert, err = x509.CreateCertificate(rand.Reader, t, t, key.Public(), key); err != nil {
+	a, err := pki.NewAuthority(key, "Sheepdog cluster "+Fingerprint(key.Public())[:8], authorityLife)
+	if err != nil {
 		return nil, err
 	}
-	p.Key, err = x509.MarshalPKCS8PrivateKey(key)
-	return &p, err
+	return PairOf(a)
 }
 
-// authority signs certificates.
-type authority struct {
-	cert *x509.Certificate
-	key  crypto.Signer
-}
+func (p AuthorityPair) open() (*pki.Authority, error) { return pki.ParseAuthority(p.Cert, p.Key) }
 
-func (p AuthorityPair) open() (*authority, error) {
-	cert, err := x509.ParseCertificate(p.Cert)
-	if err != nil {
-		return nil, fmt.Errorf("read the authority's certificate: %w", err)
-	}
-	parsed, err := x509.ParsePKCS8PrivateKey(p.Key)
-	if err != nil {
-		return nil, fmt.Errorf("read the authority's key: %w", err)
-	}
-	key, ok := parsed.(crypto.Signer)
-	if !ok || !cert.IsCA || Fingerprint(key.Public()) != Fingerprint(cert.PublicKey) {
-		return nil, errors.New("the certificate is not a CA certificate, or the key does not match it")
-	}
-	return &authority{cert, key}, nil
-}
-
-// sign makes a certificate that is valid since the authority is: a late clock refuses no renewal.
-func (a *authority) sign(t *x509.Certificate, pub crypto.PublicKey) ([]byte, error) {
-	if a == nil {
+func (h *held) sign(t *x509.Certificate, pub crypto.PublicKey) ([]byte, error) {
+	if h.authority == nil {
 		return nil, errors.New("this node does not have the key of the cluster's authority")
 	}
-	t.NotBefore = a.cert.NotBefore
-	return x509.CreateCertificate(rand.Reader, t, a.cert, pub, a.key)
-}
-
-func template(name string, valid time.Duration, uses ...x509.ExtKeyUsage) *x509.Certificate {
-	now := time.Now()
-	return &x509.Certificate{Subject: pkix.Name{Organization: []string{"Sheepdog"}, CommonName: name},
-		NotBefore: now.Add(-backdating), NotAfter: now.Add(valid), BasicConstraintsValid: true, ExtKeyUsage: uses,
-		// QEMU insists on both usages, whatever the kind of key.
-		KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageKeyEncipherment}
-}
-
-func withHosts(t *x509.Certificate, hosts []string) *x509.Certificate {
-	for _, host := range hosts {
-		if ip := net.ParseIP(host); ip != nil {
-			t.IPAddresses = append(t.IPAddresses, ip)
-		} else {
-			t.DNSNames = append(t.DNSNames, host)
-		}
-	}
-	return t
+	return h.authority.Sign(t, pub)
 }
 
 func withRole(t *x509.Certificate, role, detail string) *x509.Certificate {
@@ -134,17 +87,16 @@ func roleOf(cert *x509.Certificate) (role, detail string) {
 
 // selfSigned shows a key in an exchange, before the authority has signed it.
 func selfSigned(name string, key *ecdsa.PrivateKey) (*tls.Certificate, error) {
-	t := template(name, nodeLife, x509.ExtKeyUsageClientAuth)
-	der, err := x509.CreateCertificate(rand.Reader, t, t, key.Public(), key)
+	der, err := pki.SelfSign(pki.Template(name, nodeLife, x509.ExtKeyUsageClientAuth), key)
 	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, err
 }
 
 // SignClient makes a client's certificate, in DER.
 func (m *Member) SignClient(name string, pub crypto.PublicKey, valid time.Duration) ([]byte, error) {
-	return m.held.Load().authority.sign(template(name, valid, x509.ExtKeyUsageClientAuth), pub)
+	return m.held.Load().sign(pki.Template(name, valid, x509.ExtKeyUsageClientAuth), pub)
 }
 
 // SignServer makes a certificate for an NBD server that is no node, in DER.
 func (m *Member) SignServer(hosts []string, pub crypto.PublicKey, valid time.Duration) ([]byte, error) {
-	return m.held.Load().authority.sign(withHosts(template("NBD server", valid, x509.ExtKeyUsageServerAuth), hosts), pub)
+	return m.held.Load().sign(pki.WithHosts(pki.Template("NBD server", valid, x509.ExtKeyUsageServerAuth), hosts), pub)
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/pki"
 )
 
 // homeTries is how often a running client asks its machine's node after a change of the list.
@@ -191,7 +192,7 @@ func (d *Dialer) askHome(timeout time.Duration, addrs ...string) {
 
 // askLocal believes whoever listens at an address of this machine.
 func (d *Dialer) askLocal(ctx context.Context, addr string, timeout time.Duration) error {
-	key, err := newKey()
+	key, err := pki.NewKey()
 	if err != nil {
 		return err
 	}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/pki"
 )
 
 // An exchange is one request and one answer, in JSON, on a TLS connection of its own. The handshake
@@ -210,8 +211,8 @@ func (m *Member) SignLocal(pub crypto.PublicKey) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := withRole(template(m.cfg.UUID, authorityLife, x509.ExtKeyUsageClientAuth), roleLocal, hex.EncodeToString(voucher))
-	return h.authority.sign(t, pub)
+	t := withRole(pki.Template(m.cfg.UUID, authorityLife, x509.ExtKeyUsageClientAuth), roleLocal, hex.EncodeToString(voucher))
+	return h.sign(t, pub)
 }
 
 // NotePlain counts a host among those that RequireTLS would cut off, until forget is called. It is

@@ -34,7 +34,7 @@ func (m *Member) serverConfig(protocols ...string) (*tls.Config, error) {
 		return nil, errNoCertificate
 	}
 	ours := x509.NewCertPool() // keeps browsers from offering other certificates
-	ours.AddCert(h.authority.cert)
+	ours.AddCert(h.authority.Cert)
 	return &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{*h.cert}, NextProtos: protocols,
 		ClientAuth: tls.RequestClientCert, ClientCAs: ours, SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true}, nil
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 // Token lets a node join. It is written sheep1.ID.SECRET@HOST:PORT. The secret never goes over the
@@ -53,7 +54,7 @@ func (m *Member) CreateToken(ctx context.Context, until time.Time, uses int) (To
 				return Token{ID: id, Addr: m.cfg.Addr, secret: s.forToken(id)}, err
 			}
 		}
-		if !pause(ctx, retryPause) {
+		if wait.Sleep(ctx, retryPause) != nil {
 			return Token{}, fmt.Errorf("wait for the cluster's next secret: %w", context.Cause(ctx))
 		}
 	}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/pki"
 )
 
 // Cluster is what a Member needs of its node.
@@ -85,7 +86,7 @@ type record struct {
 type held struct {
 	record
 	key       *ecdsa.PrivateKey // nil: none was needed yet
-	authority *authority        // nil: its key has not arrived
+	authority *pki.Authority    // nil: its key has not arrived
 	cert      *tls.Certificate  // nil without authority
 }
 
@@ -161,8 +162,8 @@ func (m *Member) hold(r record) (*held, error) {
 	if h.authority == nil {
 		return h, nil // Run fetches its key
 	}
-	t := template(m.cfg.UUID, nodeLife, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
-	der, err := h.authority.sign(withRole(withHosts(t, m.cfg.Hosts), roleNode, m.cfg.Addr), h.key.Public())
+	t := pki.Template(m.cfg.UUID, nodeLife, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
+	der, err := h.sign(withRole(pki.WithHosts(t, m.cfg.Hosts), roleNode, m.cfg.Addr), h.key.Public())
 	if err != nil {
 		return nil, fmt.Errorf("sign the node's certificate: %w", err)
 	}
@@ -177,7 +178,7 @@ func (m *Member) change(f func(*record)) error {
 	defer m.changeMu.Unlock()
 	r := m.held.Load().record
 	if r.Key == nil {
-		key, err := newKey()
+		key, err := pki.NewKey()
 		if err != nil {
 			return err
 		}

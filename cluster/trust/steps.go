@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 // stepWait is how long a step waits for all nodes to have finished the one before.
@@ -30,8 +31,8 @@ func (m *Member) Found(pair *AuthorityPair) (_ *state.Founding, err error) {
 	if err != nil {
 		return nil, refuse(state.Invalid, "%v", err)
 	}
-	if now := time.Now(); now.After(a.cert.NotAfter) || now.Before(a.cert.NotBefore) {
-		return nil, refuse(state.Invalid, "the authority is valid from %s to %s only", a.cert.NotBefore.Format(time.DateOnly), a.cert.NotAfter.Format(time.DateOnly))
+	if now := time.Now(); now.After(a.Cert.NotAfter) || now.Before(a.Cert.NotBefore) {
+		return nil, refuse(state.Invalid, "the authority is valid from %s to %s only", a.Cert.NotBefore.Format(time.DateOnly), a.Cert.NotAfter.Format(time.DateOnly))
 	}
 	s := newSecret()
 	err = m.change(func(r *record) {
@@ -86,7 +87,7 @@ func (m *Member) awaitReady(ctx context.Context, to state.Security) error {
 			err = refuse(state.Busy, "clients on %s are connected without TLS: give them credentials, or say -f to cut them off",
 				strings.Join(slices.Compact(plain), ", "))
 		}
-		if err == nil || time.Now().After(end) || !pause(ctx, 2*retryPause) {
+		if err == nil || time.Now().After(end) || wait.Sleep(ctx, 2*retryPause) != nil {
 			return err
 		}
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/pki"
 )
 
 const http = "GET "
@@ -29,9 +30,9 @@ func says(t *testing.T, got any, want string) {
 	}
 }
 
-func signed(a *authority, template *x509.Certificate) *tls.Certificate {
-	key := must(newKey())
-	return &tls.Certificate{Certificate: [][]byte{must(a.sign(template, key.Public()))}, PrivateKey: key}
+func signed(a *pki.Authority, template *x509.Certificate) *tls.Certificate {
+	key := must(pki.NewKey())
+	return &tls.Certificate{Certificate: [][]byte{must(a.Sign(template, key.Public()))}, PrivateKey: key}
 }
 
 func TestBadCertificatesAreRefusedInWordsAndLoggedOnce(t *testing.T) {
@@ -41,7 +42,7 @@ func TestBadCertificatesAreRefusedInWordsAndLoggedOnce(t *testing.T) {
 		b.stop()
 		r.remove(b)
 		kept := b.held.Load() // what the removed node still has
-		valid := func(d time.Duration) *x509.Certificate { return template("a", d, x509.ExtKeyUsageClientAuth) }
+		valid := func(d time.Duration) *x509.Certificate { return pki.Template("a", d, x509.ExtKeyUsageClientAuth) }
 		for i, c := range []struct {
 			cert *tls.Certificate
 			want string
@@ -52,7 +53,7 @@ func TestBadCertificatesAreRefusedInWordsAndLoggedOnce(t *testing.T) {
 			{kept.cert, "removed node"},
 			{signed(kept.authority, withRole(valid(year), roleNode, "b:7000")), "belongs to no node"},
 			{signed(kept.authority, withRole(valid(year), roleLocal, "00")), "belongs to no node"},
-			{signed(kept.authority, template("a", year, x509.ExtKeyUsageServerAuth)), "not meant for a client"},
+			{signed(kept.authority, pki.Template("a", year, x509.ExtKeyUsageServerAuth)), "not meant for a client"},
 		} {
 			before := r.logged(c.want)
 			d := NewDialer(DialerConfig{Authority: a.Authority(), Certificate: c.cert, Net: r.net(fmt.Sprint("host", i))})
@@ -69,14 +70,14 @@ func TestRaftAndDetoursAreForNodesAlone(t *testing.T) {
 	simulated(t, func(t *testing.T, r *rig, a *testNode) {
 		cfg := DialerConfig{AuthorityHash: Fingerprint(a.Authority().PublicKey), Net: r.net("x")}
 		anonymous := NewDialer(cfg)
-		cfg.Certificate = signed(a.held.Load().authority, template("alice", year, x509.ExtKeyUsageClientAuth))
+		cfg.Certificate = signed(a.held.Load().authority, pki.Template("alice", year, x509.ExtKeyUsageClientAuth))
 		for from, name := range map[wire.Network]string{cfg.Net: "nobody", anonymous: "nobody", NewDialer(cfg): "alice"} {
 			says(t, a.sees(from, http), name)
 			says(t, a.sees(from, wire.PrefaceRaft), "")
 			says(t, a.sees(from, wire.PrefaceThrough), "")
 		}
 		for op, want := range map[string]string{opFetch: "no node", opStatus: "no node", opLocal: "only root", opJoin: "no such", "x": "unknown request"} {
-			_, err := must(openExchange(t.Context(), cfg.Net, a.cfg.Addr, "a", must(newKey()), askTimeout)).ask(request{Op: op})
+			_, err := must(openExchange(t.Context(), cfg.Net, a.cfg.Addr, "a", must(pki.NewKey()), askTimeout)).ask(request{Op: op})
 			says(t, err, want)
 		}
 		cfg.AuthorityHash = "another"
@@ -246,7 +247,7 @@ func TestTheDaemonsUserNeedsNoCredentials(t *testing.T) {
 	says(t, judge(&removed, cert).Fault, "removed node")
 
 	// A relay has the user's socket, but claims no key.
-	_, err := must(openExchange(t.Context(), wire.TCP{}, a.cfg.Addr, "x", must(newKey()), time.Minute)).ask(request{Op: opLocal})
+	_, err := must(openExchange(t.Context(), wire.TCP{}, a.cfg.Addr, "x", must(pki.NewKey()), time.Minute)).ask(request{Op: opLocal})
 	says(t, err, "only root")
 }
 
@@ -325,7 +326,7 @@ func FuzzAStrangersRequestGetsNoSecret(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		simulated(t, func(t *testing.T, r *rig, a *testNode) {
-			x := must(openExchange(t.Context(), r.net("x"), a.cfg.Addr, "a", must(newKey()), time.Minute))
+			x := must(openExchange(t.Context(), r.net("x"), a.cfg.Addr, "a", must(pki.NewKey()), time.Minute))
 			defer x.Close()
 			io.WriteString(x, strings.ReplaceAll(text, "ID", a.token().ID))
 			if b, _ := io.ReadAll(x); len(b) > 0 && !bytes.HasPrefix(b, []byte(`{"Error"`)) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 const (
@@ -78,7 +79,7 @@ func (m *Member) upkeep(ctx context.Context) error {
 	case own == nil:
 		return m.propose(ctx, state.TrustChange{Admit: &state.Admission{Node: m.ownKey()}})
 	case own.Removed:
-		pause(ctx, farewell)
+		wait.Sleep(ctx, farewell)
 		return ErrRemoved
 	}
 	if err := m.catchUp(ctx); err != nil {
@@ -208,15 +209,5 @@ func (m *Member) tellGossip() {
 			addrs = append(addrs, k.Gossip)
 		}
 		m.cfg.Node.UseGossipKey(key, addrs)
-	}
-}
-
-// pause returns false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

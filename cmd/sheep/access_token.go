@@ -3,8 +3,6 @@ package main
 import (
 	"context"
 	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
 	"fmt"
 	"slices"
@@ -21,6 +19,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/certs"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/pki"
 )
 
 // userTokenRow is a token as it is printed. Only a new one has its text.
@@ -166,7 +165,7 @@ func (s *shell) serverCertificate(c *cli.Context) error {
 	if slices.Contains(q.Hosts, "") {
 		return usagef("Invalid --server '%s': use HOST,...", c.String("server"))
 	}
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	key, err := pki.NewKey()
 	if err == nil {
 		q.PublicKey, err = x509.MarshalPKIXPublicKey(key.Public())
 	}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 const (
@@ -64,9 +65,7 @@ func Await(ctx context.Context, host string, log *slog.Logger) ([]netip.Addr, er
 			log.Warn("cannot resolve a name; retrying", "name", host, "error", err,
 				"next", "correct the name, or add it to DNS")
 		}
-		select {
-		case <-time.After(tryEvery):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, tryEvery) != nil {
 			return nil, err
 		}
 	}

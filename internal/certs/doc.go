@@ -1,6 +1,6 @@
 // Package certs is who may use the NBD ports: certificates, and the list of who may open what.
 //
-//	authority.go  makes a certificate authority, and certificates that it signs
+//	authority.go  keeps an authority of package pki in a directory, and issues certificates
 //	show.go       what lies in a directory of them
 //	load.go       the TLS configuration of a server, renewed when its files are
 //	access.go     the list of who may open which export

@@ -12,6 +12,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin/page"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 	"github.com/sheepdog-go/sheepdog/vdi/sheepdog/server"
 )
@@ -63,9 +64,7 @@ func Start(ctx context.Context, options Options, log *slog.Logger) (*Node, error
 			log.Error("no space to start; waiting for free space", "directories", o.Node.Dirs, "err", err,
 				"next", "free space on that file system")
 		}
-		select {
-		case <-time.After(roomPause):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, roomPause) != nil {
 			return nil, err
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 const joinPause = time.Second
@@ -30,10 +31,7 @@ func (n *Node) joinByToken(ctx context.Context) {
 			said = err.Error()
 			n.log.Warn("cannot join with the token; the node keeps trying", "err", err, "next", "start that node, or name another with --join")
 		}
-		select {
-		case <-time.After(joinPause):
-		case <-ctx.Done():
-		}
+		wait.Sleep(ctx, joinPause)
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 // request is what the kernel is told of the device.
@@ -72,7 +74,7 @@ var errDetached = errors.New("detached")
 // join gives the kernel new sockets in place of dead ones. It tries until ctx ends. Meanwhile the
 // device's users wait.
 func (a *Attachment) join(ctx context.Context) error {
-	for wait := retryFirst; ; wait = min(2*wait, retryMost) {
+	for delay := retryFirst; ; delay = min(2*delay, retryMost) {
 		missing := a.cfg.Connections - a.exports.count()
 		if missing <= 0 {
 			return nil
@@ -83,9 +85,7 @@ func (a *Attachment) join(ctx context.Context) error {
 		}
 		a.cfg.Logger.Warn("the device is waiting for its VDI", "device", DeviceName(a.index), "err", err,
 			"next", "see `sheep cluster info`")
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, delay) != nil {
 			return fmt.Errorf("serve %s: %w", DeviceName(a.index), err)
 		}
 	}
@@ -128,9 +128,6 @@ func (a *Attachment) slowDown(ctx context.Context) {
 		return
 	}
 	a.pause = min(max(2*a.pause, retryFirst), retryMost)
-	select {
-	case <-time.After(a.pause):
-	case <-ctx.Done():
-	}
+	wait.Sleep(ctx, a.pause)
 	a.lastJoin = time.Now()
 }

@@ -116,16 +116,20 @@ func scaleFraction(fraction string, power int) (uint64, bool) {
 }
 
 // Human writes a size as Sheepdog does: in MB at least, one decimal below ten.
-func Human(bytes uint64) string {
-	size := float64(bytes) / (1 << 20)
-	unit := 0
-	names := []string{"MB", "GB", "TB", "PB", "EB"}
-	for size >= 1024 && unit < len(names)-1 {
-		size /= 1024
-		unit++
+func Human(bytes uint64) string { return format(bytes, 2) }
+
+// HumanFine is Human, but writes small sizes in B or KB.
+func HumanFine(bytes uint64) string { return format(bytes, 0) }
+
+// format uses a unit of at least 1024^power bytes.
+func format(bytes uint64, power int) string {
+	power = max(power, (bits.Len64(bytes)-1)/10)
+	if power == 0 {
+		return fmt.Sprintf("%d B", bytes)
 	}
+	size, decimals := float64(bytes)/float64(uint64(1)<<(10*power)), 0
 	if size < 10 {
-		return fmt.Sprintf("%.1f %s", size, names[unit])
+		decimals = 1
 	}
-	return fmt.Sprintf("%.0f %s", size, names[unit])
+	return fmt.Sprintf("%.*f %cB", decimals, size, suffixes[power])
 }

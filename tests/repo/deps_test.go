@@ -13,6 +13,9 @@ import (
 
 const module = "github.com/sheepdog-go/sheepdog/"
 
+// helpers may be imported by every package but those of the cluster map, which are pure.
+var helpers = []string{"internal/durable", "internal/pki", "internal/units", "internal/wait"}
+
 // floors says which packages of ours a package may import; a name stands for what is below it too.
 // Imports point down only: nbd knows nothing of clusters, cluster nothing of VDIs, objstore of
 // nobody. A package that no line names may import nothing of ours.
@@ -54,6 +57,10 @@ var floors = []struct {
 	{"cluster", []string{"cluster", "objstore"}},
 
 	{"vdi", []string{"vdi", "nbd", "cluster", "objstore"}},
+	{"internal/durable", []string{"objstore/vfs"}},
+	{"internal/pki", nil},
+	{"internal/units", nil},
+	{"internal/wait", nil},
 	{"internal", []string{"internal", "vdi", "nbd", "cluster", "objstore"}},
 	{"cmd", []string{"internal", "vdi", "nbd", "cluster", "objstore"}},
 	// builds clusters of true daemons for tests, and looks across floors as they do
@@ -140,6 +147,9 @@ func check(t *testing.T, file, imported string) {
 }
 
 func allowed(pkg, imported string) bool {
+	if anyWithin(imported, helpers) && !anyWithin(pkg, []string{"cluster/state", "cluster/place", "cluster/retain"}) {
+		return true
+	}
 	for _, f := range floors {
 		if within(pkg, f.packages) {
 			return anyWithin(imported, f.may)

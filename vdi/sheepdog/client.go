@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"sync/atomic"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 const (
@@ -104,10 +106,7 @@ func (c *Client) do(ctx context.Context, r Request, payload, into []byte) (Answe
 		if ctx.Err() == nil && (!passing(err) || !c.reached.Load() || time.Now().After(end)) {
 			return a, err
 		}
-		select {
-		case <-time.After(retryPause):
-		case <-ctx.Done():
-		}
+		wait.Sleep(ctx, retryPause)
 	}
 	return Answer{}, ctx.Err()
 }

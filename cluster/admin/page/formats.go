@@ -9,12 +9,13 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 // formats are the functions that page.html calls.
 var formats = template.FuncMap{
-	"size":     size,
-	"speed":    func(bytes float64) string { return size(uint64(bytes)) + "/s" },
+	"size":     units.HumanFine,
+	"speed":    func(bytes float64) string { return units.HumanFine(uint64(bytes)) + "/s" },
 	"latency":  latency,
 	"seconds":  func(n int) string { return span(time.Duration(n) * time.Second) },
 	"ago":      func(t time.Time) string { return span(time.Since(t)) + " ago" },
@@ -25,18 +26,6 @@ var formats = template.FuncMap{
 	"curve":    curve,
 	"pieces":   pieces,
 	"diskTone": diskTone,
-}
-
-// size uses powers of 1024 under the names that the command line gives them.
-func size(bytes uint64) string {
-	n, units := float64(bytes), []string{"B", "KB", "MB", "GB", "TB", "PB", "EB"}
-	for n >= 1000 {
-		n, units = n/1024, units[1:]
-	}
-	if n < 9.95 && bytes >= 1000 {
-		return fmt.Sprintf("%.1f %s", n, units[0])
-	}
-	return fmt.Sprintf("%.0f %s", n, units[0])
 }
 
 func latency(r traffic.Rate) string {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 // tone is how urgent something is. Its name is a class in page.css and an icon in page.html.
@@ -99,7 +100,7 @@ func condition(st *admin.Status) finding {
 func diskFindings(st *admin.Status) (list []finding) {
 	const makeRoom = "delete VDIs or snapshots with `sheep vdi delete`, or add a disk with `sheep node disk add`"
 	for _, d := range st.Disks {
-		detail := fmt.Sprintf("disk %s on %s: %s", d.Path, d.Node, cmp.Or(d.Fault, size(d.Avail)+" of "+size(d.Size)+" left"))
+		detail := fmt.Sprintf("disk %s on %s: %s", d.Path, d.Node, cmp.Or(d.Fault, units.HumanFine(d.Avail)+" of "+units.HumanFine(d.Size)+" left"))
 		switch {
 		case d.State == "full":
 			list = append(list, finding{bad, "A disk is full, so writes fail.", detail, makeRoom})

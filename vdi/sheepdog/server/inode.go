@@ -7,6 +7,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vdi/sheepdog"
 )
@@ -175,7 +176,7 @@ func (c *conn) writeHeader(r *request) error {
 func (c *conn) grow(v *state.VDI, size uint64) (*state.VDI, error) {
 	for {
 		grown, err := c.do(c.ctx, state.Command{ResizeVDI: &state.ResizeVDI{Name: v.Name, Size: size}})
-		if !errors.Is(err, syscall.EBUSY) || !pause(c.ctx, retryPause) {
+		if !errors.Is(err, syscall.EBUSY) || wait.Sleep(c.ctx, retryPause) != nil {
 			return grown, err
 		}
 	}

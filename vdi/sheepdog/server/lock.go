@@ -12,6 +12,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vdi/sheepdog"
 )
@@ -132,7 +133,7 @@ func (l *lock) wake(ctx context.Context) error {
 		case errors.Is(err, errFenced):
 			l.end(ctx)
 			return err
-		case errors.Is(err, client.ErrClosed), err != nil && !pause(ctx, retryPause):
+		case errors.Is(err, client.ErrClosed), err != nil && wait.Sleep(ctx, retryPause) != nil:
 			return err
 		}
 	}

@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"path/filepath"
 
 	"github.com/sheepdog-go/sheepdog/cluster/metafile"
+	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
@@ -101,7 +101,7 @@ func (ls *locks) save() {
 	ls.mu.Unlock()
 	cfg := &ls.s.cfg
 	if err == nil && !bytes.Equal(b, ls.saved) {
-		err = replaceFile(cfg.FS, cfg.LockFile, metafile.Seal(b))
+		err = durable.Replace(cfg.FS, cfg.LockFile, metafile.Seal(b))
 	}
 	if err != nil {
 		cfg.Logger.Error("locks of the Sheepdog protocol will not survive a restart", "file", cfg.LockFile, "err", err,
@@ -109,23 +109,4 @@ func (ls *locks) save() {
 		b = nil
 	}
 	ls.saved = b
-}
-
-func replaceFile(fsys vfs.FS, name string, b []byte) error {
-	next := name + ".new"
-	if err := fsys.Remove(next); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	f, err := fsys.Create(next)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteAt(b, 0)
-	if err := errors.Join(err, f.Datasync(), f.Close()); err != nil {
-		return err
-	}
-	if err := fsys.Rename(next, name); err != nil {
-		return err
-	}
-	return fsys.SyncDir(filepath.Dir(name))
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vdi/sheepdog"
 )
@@ -130,7 +131,7 @@ func (ls *locks) take(c *conn, v *state.VDI, name string, shared bool) error {
 		if !errors.Is(err, syscall.EBUSY) && !errors.Is(err, errFenced) {
 			return err
 		}
-		if time.Now().After(end) || !pause(c.ctx, tendInterval) {
+		if time.Now().After(end) || wait.Sleep(c.ctx, tendInterval) != nil {
 			return fmt.Errorf("%w: only a VDI created with --shared takes several writers: %v", sheepdog.Locked, err)
 		}
 	}
@@ -224,7 +225,7 @@ func (ls *locks) catchUp(c *conn, v *state.VDI) error {
 		if now := l.working(m); now == nil || m.Session(d.Session()) == nil || d.Vid() == now.Vid && d.Size() == now.Size {
 			break
 		}
-		if !pause(c.ctx, time.Millisecond) {
+		if wait.Sleep(c.ctx, time.Millisecond) != nil {
 			return c.ctx.Err()
 		}
 	}
@@ -274,7 +275,7 @@ func (ls *locks) replace(c *conn, v *state.VDI, f func() error) error {
 			if len(users) == 0 {
 				return f()
 			}
-			if time.Now().After(end) || !pause(c.ctx, retryPause) {
+			if time.Now().After(end) || wait.Sleep(c.ctx, retryPause) != nil {
 				return fmt.Errorf("%w: it is in use by %s", sheepdog.Locked, users[0].Owner)
 			}
 		}

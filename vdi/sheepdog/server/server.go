@@ -14,6 +14,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
@@ -77,7 +78,7 @@ func (s *Server) Start(c *client.Client, b *vdi.Backend) {
 	s.locks, s.handles = loadLocks(s, b), &handles{s: s, open: map[handleKey]*handle{}}
 	close(s.ready)
 	s.running.Go(func() {
-		for pause(s.ctx, beat.Until(tendInterval)) {
+		for wait.Sleep(s.ctx, beat.Until(tendInterval)) == nil {
 			s.locks.tend()
 			s.handles.tend()
 		}
@@ -96,7 +97,7 @@ func (s *Server) Serve(l net.Listener) {
 			switch {
 			case err == nil:
 				s.running.Go(func() { s.serve(nc) })
-			case errors.Is(err, net.ErrClosed) || !pause(s.ctx, retryPause):
+			case errors.Is(err, net.ErrClosed) || wait.Sleep(s.ctx, retryPause) != nil:
 				return
 			}
 		}
@@ -128,7 +129,7 @@ func (s *Server) latest(ctx context.Context) (*state.Map, error) {
 		if err == nil {
 			return s.c.WaitMap(ctx, index)
 		}
-		if !pause(ctx, retryPause) {
+		if wait.Sleep(ctx, retryPause) != nil {
 			return nil, ctx.Err()
 		}
 	}
@@ -149,14 +150,4 @@ func (s *Server) do(ctx context.Context, cmd state.Command) (*state.VDI, error) 
 		return nil, errDeleted
 	}
 	return v, nil
-}
-
-// pause waits, and says whether ctx goes on.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
