@@ -18,16 +18,16 @@ const (
 )
 
 func (s *shell) tlsCommand() *cli.Command {
-	days := &cli.IntFlag{Name: "days", Value: defaultDays, Usage: "how long it is valid"}
-	hosts := &cli.StringFlag{Name: "host", Usage: "`NAME,ADDRESS,...` by which clients reach the server (default: this machine's name, localhost, 127.0.0.1, ::1)"}
-	dir := &cli.StringFlag{Name: "dir", Value: certs.DefaultDir, Usage: "the authority's `DIR`"}
-	return &cli.Command{Name: "tls", Usage: "certificates for NBD by TLS", Subcommands: []*cli.Command{
-		{Name: "init", Usage: "make an authority, a server's and a client's certificate", ArgsUsage: "[DIR]", Action: s.tlsInit, Flags: []cli.Flag{hosts, days,
-			&cli.StringFlag{Name: "client", Value: "client", Usage: "the client's `NAME`, by which --nbd-tls-access knows it"}}},
-		{Name: "server", Usage: "make a certificate for one more server", ArgsUsage: "OUT-DIR", Action: s.tlsServer, Flags: []cli.Flag{dir, hosts, days}},
-		{Name: "client", Usage: "make a certificate for one more client", ArgsUsage: "NAME OUT-DIR", Action: s.tlsClient, Flags: []cli.Flag{dir, days}},
+	days := &cli.IntFlag{Name: "days", Value: defaultDays, Usage: "validity period in days"}
+	hosts := &cli.StringFlag{Name: "host", Usage: "the server's host names and addresses, as `NAME,ADDRESS,...` (default: this machine's name, localhost, 127.0.0.1, ::1)"}
+	dir := &cli.StringFlag{Name: "dir", Value: certs.DefaultDir, Usage: "`DIR` that contains the certificate authority"}
+	return &cli.Command{Name: "tls", Usage: "manage certificates for NBD over TLS", Subcommands: []*cli.Command{
+		{Name: "init", Usage: "create a certificate authority, a server certificate and a client certificate", ArgsUsage: "[DIR]", Action: s.tlsInit, Flags: []cli.Flag{hosts, days,
+			&cli.StringFlag{Name: "client", Value: "client", Usage: "`NAME` in the client certificate, as used by --nbd-tls-access"}}},
+		{Name: "server", Usage: "issue a server certificate", ArgsUsage: "OUT-DIR", Action: s.tlsServer, Flags: []cli.Flag{dir, hosts, days}},
+		{Name: "client", Usage: "issue a client certificate", ArgsUsage: "NAME OUT-DIR", Action: s.tlsClient, Flags: []cli.Flag{dir, days}},
 		{Name: "show", Usage: "list the certificates in a directory", ArgsUsage: "[DIR]", Action: s.tlsShow, Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "raw", Aliases: []string{"r"}, Usage: "one record a line"}, &cli.BoolFlag{Name: "json", Usage: "print JSON"}}},
+			&cli.BoolFlag{Name: "raw", Aliases: []string{"r"}, Usage: "print one record per line"}, &cli.BoolFlag{Name: "json", Usage: "print JSON"}}},
 	}}
 }
 
@@ -86,13 +86,13 @@ func (s *shell) tlsInit(c *cli.Context) error {
 	if err := a.Issue(dir, certs.Client, c.String("client"), nil, valid); err != nil {
 		return err
 	}
-	s.printf("Made an authority, a certificate for the server %s and one for the client %s in %s.\n\n", strings.Join(hosts, ", "), c.String("client"), dir)
-	s.printf("A server:        sheep daemon --nbd HOST --nbd-tls require --nbd-tls-dir %s\n", dir)
-	s.printf("A client:        nbdinfo 'nbds://%s/NAME?tls-certificates=%s'\n", hosts[0], dir)
+	s.printf("Created a certificate authority, a certificate for the server %s and one for the client %s in %s.\n\n", strings.Join(hosts, ", "), c.String("client"), dir)
+	s.printf("Start a server:  sheep daemon --nbd HOST --nbd-tls require --nbd-tls-dir %s\n", dir)
+	s.printf("Connect:         nbdinfo 'nbds://%s/NAME?tls-certificates=%s'\n", hosts[0], dir)
 	s.printf("                 qemu ... -object tls-creds-x509,id=t,endpoint=client,dir=%s -drive driver=nbd,host=%s,export=NAME,tls-creds=t\n", dir, hosts[0])
-	s.printf("Another server:  sheep tls server OUT-DIR --dir %s --host NAME,ADDRESS\n", dir)
-	s.printf("Another client:  sheep tls client NAME OUT-DIR --dir %s\n", dir)
-	s.printf("Keep ca-key.pem away from servers and clients: who has it can make certificates.\n")
+	s.printf("Add a server:    sheep tls server OUT-DIR --dir %s --host NAME,ADDRESS\n", dir)
+	s.printf("Add a client:    sheep tls client NAME OUT-DIR --dir %s\n", dir)
+	s.printf("Do not copy ca-key.pem to servers or clients: anyone who has it can issue certificates.\n")
 	return nil
 }
 
@@ -123,7 +123,7 @@ func (s *shell) issue(c *cli.Context, out, kind, name string, hosts []string) er
 	if err := a.Issue(out, kind, name, hosts, valid); err != nil {
 		return err
 	}
-	s.printf("Made a certificate for the %s %s in %s.\n", kind, name, out)
+	s.printf("Issued a certificate for the %s %s in %s.\n", kind, name, out)
 	return nil
 }
 

@@ -36,12 +36,12 @@ type accessLine struct {
 func ReadAccess(file string) (*Access, error) {
 	f, err := os.Open(file)
 	if err != nil {
-		return nil, fmt.Errorf("read who may open what: %w", err)
+		return nil, fmt.Errorf("read the access list: %w", err)
 	}
 	defer f.Close()
 	a, err := parseAccess(f)
 	if err != nil {
-		return nil, fmt.Errorf("read who may open what: %s: %w", file, err)
+		return nil, fmt.Errorf("read the access list %s: %w", file, err)
 	}
 	return a, nil
 }
@@ -56,7 +56,7 @@ func parseAccess(r io.Reader) (*Access, error) {
 			return nil, fmt.Errorf("line %d: %w", n, err)
 		case len(words) == 0:
 		case len(words) == 1:
-			return nil, fmt.Errorf("line %d: client %s, but no export", n, words[0])
+			return nil, fmt.Errorf("line %d: no export is listed for client %s", n, words[0])
 		default:
 			a.lines = append(a.lines, accessLine{words[0], words[1:]})
 		}
@@ -74,7 +74,7 @@ func words(line string) (list []string, err error) {
 		if line[0] == '"' {
 			word, rest, ended := strings.Cut(line[1:], `"`)
 			if !ended {
-				return nil, fmt.Errorf("the quote before %s has no end", word)
+				return nil, fmt.Errorf("missing closing quote after %s", word)
 			}
 			list, line = append(list, word), rest
 			continue

@@ -64,7 +64,7 @@ func TestAuthority(t *testing.T) {
 		t.Error("a client got the authority's key:", err)
 	}
 	pool := x509.NewCertPool()
-	pool.AddCert(a.cert)
+	pool.AddCert(a.ca.Cert)
 	for file, usage := range map[string]x509.ExtKeyUsage{filepath.Join(dir, "server-cert.pem"): x509.ExtKeyUsageServerAuth, filepath.Join(other, "client-cert.pem"): x509.ExtKeyUsageClientAuth} {
 		cert, err := readCert(file)
 		if err != nil {
@@ -73,7 +73,7 @@ func TestAuthority(t *testing.T) {
 		if _, err := cert.Verify(x509.VerifyOptions{Roots: pool, KeyUsages: []x509.ExtKeyUsage{usage}}); err != nil {
 			t.Error(file, err)
 		}
-		if cert.NotAfter.After(a.cert.NotAfter) {
+		if cert.NotAfter.After(a.ca.Cert.NotAfter) {
 			t.Error(file, "outlives its authority")
 		}
 	}

@@ -16,7 +16,7 @@ import (
 // its key and its authority. It refuses the directory of another authority.
 func Store(dir, kind string, key crypto.Signer, cert, authority []byte) error {
 	if old, err := readCert(filepath.Join(dir, caCert)); err == nil && !bytes.Equal(old.Raw, authority) {
-		return fmt.Errorf("%s belongs to another authority, so choose another directory: %w", dir, fs.ErrExist)
+		return fmt.Errorf("%s belongs to another certificate authority; choose another directory: %w", dir, fs.ErrExist)
 	}
 	return writeDir(dir, kind, key, cert, authority)
 }
@@ -33,7 +33,7 @@ func ReadClient(dir string) (cert, authority *x509.Certificate, err error) {
 // their own, the node shows the cluster's, and requires TLS beyond loopback.
 func (s *Security) JoinCluster() error {
 	if s.Insecure {
-		return fmt.Errorf("%w --%sinsecure: with --secure, NBD clients beyond loopback need a certificate from `sheep access certificate`", ErrUsage, s.prefix)
+		return fmt.Errorf("%w --%sinsecure: with --secure, NBD clients on other machines need a certificate from `sheep access certificate`", ErrUsage, s.prefix)
 	}
 	_, missing := os.Stat(filepath.Join(s.dir, certFile(Server)))
 	s.OfCluster = s.Mode == nbd.TLSOff || s.dir == DefaultDir && missing != nil && !s.limited && !s.verify

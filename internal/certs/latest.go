@@ -80,12 +80,12 @@ func (l *latest[T]) now() T {
 	if err != nil { // it is tried again: the reason may be one that passes
 		if l.fault != err.Error() {
 			l.fault = err.Error()
-			l.log.Error("the changed "+l.what+" cannot be used; what was read before still is", "err", err,
+			l.log.Error("cannot reload the "+l.what+"; the previous version stays in use", "err", err,
 				"next", "correct the file")
 		}
 		return l.value
 	}
 	l.value, l.stamps, l.fault = value, stamps, ""
-	l.log.Info(l.what+" read again", "files", l.files)
+	l.log.Info("reloaded the "+l.what, "files", l.files)
 	return value
 }

@@ -35,21 +35,21 @@ func certificates(dir string, verify bool, log *slog.Logger) (*latest[*tls.Confi
 	return newLatest("certificates", []string{ca, cert, key}, log, func() (*tls.Config, error) {
 		pair, err := tls.LoadX509KeyPair(cert, key)
 		if err != nil {
-			return nil, fmt.Errorf("read the server's certificate (sheep tls init makes one): %w", err)
+			return nil, fmt.Errorf("load the server certificate (`sheep tls init` creates one): %w", err)
 		}
 		if v := validity(pair.Leaf.NotBefore, pair.Leaf.NotAfter); v != valid {
-			log.Warn("the server's certificate is "+v+": clients that check it go away", "file", cert, "from", pair.Leaf.NotBefore, "until", pair.Leaf.NotAfter,
-				"next", "check the clock, or make a new one with `sheep tls server`")
+			log.Warn("the server certificate is "+v+"; clients will reject it", "file", cert, "from", pair.Leaf.NotBefore, "until", pair.Leaf.NotAfter,
+				"next", "check the clock, or create a new certificate with `sheep tls server`")
 		}
 		cfg := &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}
 		if verify {
 			text, err := os.ReadFile(ca)
 			if err != nil {
-				return nil, fmt.Errorf("read whom to believe: %w", err)
+				return nil, fmt.Errorf("read the CA certificate: %w", err)
 			}
 			cfg.ClientCAs = x509.NewCertPool()
 			if !cfg.ClientCAs.AppendCertsFromPEM(text) {
-				return nil, fmt.Errorf("read whom to believe: %s holds no certificate", ca)
+				return nil, fmt.Errorf("read the CA certificate: %s contains no certificate", ca)
 			}
 			cfg.ClientAuth = tls.RequireAndVerifyClientCert
 		}

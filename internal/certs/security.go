@@ -21,11 +21,11 @@ const DefaultDir = "/etc/sheepdog/tls"
 // modes and need none of this.
 func Flags(prefix string) []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: prefix + "tls", Value: "off", Usage: "TLS for NBD clients by TCP: off, allow or require"},
-		&cli.StringFlag{Name: prefix + "tls-dir", Value: DefaultDir, Usage: "`DIR` with ca-cert.pem, server-cert.pem and server-key.pem, as sheep tls init makes it"},
-		&cli.BoolFlag{Name: prefix + "tls-verify", Usage: "let in only clients with a certificate that ca-cert.pem vouches for"},
-		&cli.StringFlag{Name: prefix + "tls-access", Usage: "`FILE` that lists which client (by the name in its certificate) may open which exports; read again when it changes"},
-		&cli.BoolFlag{Name: prefix + "insecure", Usage: "serve clients without TLS also at addresses that other machines reach"},
+		&cli.StringFlag{Name: prefix + "tls", Value: "off", Usage: "TLS for NBD over TCP: off, allow or require"},
+		&cli.StringFlag{Name: prefix + "tls-dir", Value: DefaultDir, Usage: "`DIR` with ca-cert.pem, server-cert.pem and server-key.pem, as created by sheep tls init"},
+		&cli.BoolFlag{Name: prefix + "tls-verify", Usage: "require a client certificate signed by ca-cert.pem"},
+		&cli.StringFlag{Name: prefix + "tls-access", Usage: "access list: a `FILE` of client names (from their certificates) and the exports that each may open; reloaded when it changes"},
+		&cli.BoolFlag{Name: prefix + "insecure", Usage: "allow NBD without TLS on addresses other than loopback"},
 	}
 }
 
@@ -58,7 +58,7 @@ func FromFlags(c *cli.Context, prefix string) (*Security, error) {
 	if s.Mode == nbd.TLSOff {
 		for _, name := range []string{"tls-dir", "tls-verify", "tls-access"} {
 			if c.IsSet(prefix + name) {
-				return nil, fmt.Errorf("%w --%s%s: it goes with --%[2]stls allow or require", ErrUsage, prefix, name)
+				return nil, fmt.Errorf("%w --%s%s: it requires --%[2]stls allow or --%[2]stls require", ErrUsage, prefix, name)
 			}
 		}
 	}
@@ -78,7 +78,7 @@ func (s *Security) readAccess() (*Access, error) {
 		return nil, err
 	}
 	if name := access.named(); name != "" && !s.verify {
-		return nil, fmt.Errorf("%w --%stls-access: it names %s, and without --%[2]stls-verify nobody's certificate is asked for", ErrUsage, s.prefix, name)
+		return nil, fmt.Errorf("%w --%stls-access: the list names the client %s, which requires --%[2]stls-verify", ErrUsage, s.prefix, name)
 	}
 	return access, nil
 }
@@ -102,8 +102,8 @@ func (s *Security) Check(ctx context.Context, address string) error {
 	if local {
 		return nil
 	}
-	return fmt.Errorf("%w NBD address '%s': other machines reach it, and could read and write every disk without TLS; say --%stls require "+
-		"(sheep tls init makes what that needs), or --%[3]sinsecure if that is meant", ErrUsage, address, s.prefix)
+	return fmt.Errorf("%w NBD address '%s': without TLS, any machine that can reach it can read and write every VDI; use --%stls require "+
+		"(`sheep tls init` creates the certificates), or --%[3]sinsecure to accept the risk", ErrUsage, address, s.prefix)
 }
 
 // loopback says whether an address is this machine's alone: all that its name stands for must be.
@@ -136,7 +136,7 @@ func (s *Security) Apply(cfg nbd.Config, log *slog.Logger) (nbd.Config, error) {
 		cfg.TLS = t
 	}
 	if s.limited {
-		l, err := newLatest("list of who may open what", []string{s.access}, log, s.readAccess)
+		l, err := newLatest("access list", []string{s.access}, log, s.readAccess)
 		if err != nil {
 			return cfg, err
 		}

@@ -24,6 +24,14 @@ func TestParseSize(t *testing.T) {
 	}
 }
 
+func TestHumanFine(t *testing.T) {
+	for bytes, want := range map[uint64]string{0: "0 B", 1023: "1023 B", 1536: "1.5 KB", 1<<20 - 1024: "1023 KB", 64 << 20: "64 MB", 1<<64 - 1: "16 EB"} {
+		if got := HumanFine(bytes); got != want {
+			t.Errorf("HumanFine(%d) = %q, want %q", bytes, got, want)
+		}
+	}
+}
+
 func TestHuman(t *testing.T) {
 	for bytes, want := range map[uint64]string{
 		0: "0.0 MB", 64 << 20: "64 MB", 12 << 20: "12 MB", 4 << 20: "4.0 MB", 5 << 30: "5.0 GB", 8 << 40: "8.0 TB", 81385750528: "76 GB",
