@@ -10,6 +10,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
@@ -22,7 +23,7 @@ const (
 	loginTimeout          = 10 * time.Second
 )
 
-var errNotSecure = refuse(fs.ErrInvalid, "this cluster is not secure, so it has no users and no audit log: see `sheep cluster secure`")
+var errNotSecure = manage.Refuse(fs.ErrInvalid, manage.NotSecure, "this cluster is not secure, so it has no users and no audit log")
 
 func (s *Server) accessRoutes() []route {
 	return []route{
@@ -49,16 +50,21 @@ func (s *Server) authority(ctx context.Context) (*x509.Certificate, error) {
 }
 
 func (s *Server) getAccess(_ http.ResponseWriter, r *http.Request) (any, error) {
-	authority, err := s.authority(r.Context())
+	return local{s}.Access(r.Context())
+}
+
+func (l local) Access(ctx context.Context) (AccessTable, error) {
+	s := l.s
+	authority, err := s.authority(ctx)
 	if err != nil {
-		return nil, err
+		return AccessTable{}, err
 	}
-	m, err := s.newest(r.Context())
+	m, err := s.newest(ctx)
 	if err != nil {
-		return nil, err
+		return AccessTable{}, err
 	}
 	table := AccessTable{Access: m.Access, Authority: trust.Fingerprint(authority.PublicKey), Enforced: s.gate.Security() == state.RequireTLS}
-	table.Users = append([]*state.User{}, visible(r.Context(), m).Access.Users...)
+	table.Users = append([]*state.User{}, visible(ctx, m).Access.Users...)
 	return table, nil
 }
 

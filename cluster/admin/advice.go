@@ -13,6 +13,10 @@ var advice = map[manage.Reason]string{
 	// VDIs
 
 	// The cluster and its nodes
+	manage.TooFewNodes:        "wait for more nodes, or set the field few if they will join later",
+	manage.JoinFails:          "correct the daemon's --join, or set the field few to create a new cluster here",
+	manage.NotSecure:          "POST /v1/security secures it",
+	manage.ForeignCertificate: "POST /v1/login returns a new one",
 }
 
 // encodeError returns err as it is sent, and its HTTP status.

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -34,16 +36,12 @@ func (s *Server) peer(addr string) *Client {
 
 // each calls f for all of nodes, some at a time, and returns when all are done.
 func each(nodes []Node, f func(i int, n *Node)) {
-	var wg sync.WaitGroup
-	tokens := make(chan struct{}, fanOutMax)
+	var g errgroup.Group
+	g.SetLimit(fanOutMax)
 	for i := range nodes {
-		tokens <- struct{}{}
-		wg.Go(func() {
-			f(i, &nodes[i])
-			<-tokens
-		})
+		g.Go(func() error { f(i, &nodes[i]); return nil })
 	}
-	wg.Wait()
+	g.Wait()
 }
 
 // allNodes asks every node of the map for itself.
@@ -140,33 +138,36 @@ func (s *Server) usageOf(ctx context.Context, n *Node) (Usage, error) {
 }
 
 // postCheck streams the check of this node's primaries, or of everybody's.
-func (s *Server) postCheck(w http.ResponseWriter, r *http.Request) {
-	if !s.node.Map().Formatted() {
-		s.answer(w, r, func(http.ResponseWriter, *http.Request) (any, error) { return nil, s.errNoMap() })
-		return
-	}
+func (s *Server) postCheck(w http.ResponseWriter, r *http.Request) (any, error) {
 	var req CheckRequest
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, bodyBytesMax)).Decode(&req); err != nil && !errors.Is(err, io.EOF) {
-		s.answer(w, r, func(http.ResponseWriter, *http.Request) (any, error) {
-			return nil, refuse(fs.ErrInvalid, "understand the request: %v", err)
-		})
-		return
+		return nil, refuse(fs.ErrInvalid, "invalid request body: %v", err)
 	}
 	w.Header().Set("Content-Type", "application/jsonl")
-	var mu sync.Mutex // one line at a time
-	out := json.NewEncoder(w)
-	flusher := http.NewResponseController(w)
-	event := func(e CheckEvent) {
+	err := local{s}.CheckScope(r.Context(), r.URL.Query().Get("self") != "", &req, func(e CheckEvent) {
+		json.NewEncoder(w).Encode(e)
+		http.NewResponseController(w).Flush()
+	})
+	return streamed{}, err
+}
+
+// CheckScope calls event for one event at a time.
+func (l local) CheckScope(ctx context.Context, self bool, q *CheckRequest, event func(CheckEvent)) error {
+	if !l.s.node.Map().Formatted() {
+		return l.s.errNoMap()
+	}
+	var mu sync.Mutex
+	serial := func(e CheckEvent) {
 		mu.Lock()
 		defer mu.Unlock()
-		out.Encode(e)
-		flusher.Flush()
+		event(e)
 	}
-	if r.URL.Query().Get("self") != "" {
-		s.checkSelf(r.Context(), &req, event)
-		return
+	if self {
+		l.s.checkSelf(ctx, q, serial)
+	} else {
+		l.s.checkAll(ctx, q.Root, serial)
 	}
-	s.checkAll(r.Context(), req.Root, event)
+	return context.Cause(ctx)
 }
 
 // checkPasses is how often groups are looked for again that got another primary while it was their
@@ -225,18 +226,12 @@ func (s *Server) checkAll(ctx context.Context, root uint32, event func(CheckEven
 	event(CheckEvent{Node: self, Error: fmt.Sprintf("%d groups were not checked: no primary serves them now", len(missing)), End: true})
 }
 
-// FamilyChecker is a LocalNode that can check the objects of one disk, its snapshots and clones
-// alone: those that have this root vid.
-type FamilyChecker interface {
-	CheckFamily(ctx context.Context, root uint32, only []uint32, event func(CheckEvent)) error
-}
-
 func (s *Server) checkSelf(ctx context.Context, r *CheckRequest, event func(CheckEvent)) {
 	id := s.node.ID()
 	mine := func(e CheckEvent) { e.Node = id; event(e) }
 	var err error
-	if f, ok := s.node.(FamilyChecker); ok && r.Root != 0 {
-		err = f.CheckFamily(ctx, r.Root, r.Groups, mine)
+	if s.can.CheckFamily != nil && r.Root != 0 {
+		err = s.can.CheckFamily(ctx, r.Root, r.Groups, mine)
 	} else {
 		err = s.node.Check(ctx, r.Groups, mine)
 	}

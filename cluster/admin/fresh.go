@@ -14,26 +14,19 @@ const (
 	freshPause = 100 * time.Millisecond
 )
 
-// knower is a LocalNode that can ask who leads the cluster.
-type knower interface {
-	// Latest is the index of the map that the leader has.
-	Latest(ctx context.Context) (index uint64, err error)
-}
-
 // newest is the agreed map, with everything that was agreed before the call. A node that was just
 // started, or is cut off, has an older one, which lacks disks.
 func (s *Server) newest(ctx context.Context) (*state.Map, error) {
-	node, ok := s.node.(knower)
-	if s.isReplacing() && s.node.Cluster() == "" {
+	if s.can.Replacing() && s.node.Cluster() == "" {
 		return nil, s.errNoMap()
 	}
-	if !ok || !s.node.Map().Formatted() && s.node.Cluster() == "" {
+	if s.can.Latest == nil || !s.node.Map().Formatted() && s.node.Cluster() == "" {
 		return s.node.Map(), nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, freshWait)
 	defer cancel()
 	for {
-		index, err := node.Latest(ctx)
+		index, err := s.can.Latest(ctx)
 		if err == nil && s.node.Wait(ctx, index) == nil {
 			return s.node.Map(), nil
 		}

@@ -7,18 +7,12 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// joining is a LocalNode that knows how its --join has fared.
-type joining interface {
-	JoinTargets() []JoinTarget
-}
-
 // joinFaults are the addresses of --join that a node without a cluster does not reach.
 func (s *Server) joinFaults() (faults []JoinTarget) {
-	node, ok := s.node.(joining)
-	if !ok || s.node.Map().Formatted() || s.securityStep() != state.SecurityOff {
+	if s.can.JoinTargets == nil || s.node.Map().Formatted() || s.securityStep() != state.SecurityOff {
 		return nil
 	}
-	for _, t := range node.JoinTargets() {
+	for _, t := range s.can.JoinTargets() {
 		if t.Fault != "" {
 			faults = append(faults, t)
 		}

@@ -16,27 +16,9 @@ const (
 	stateWaiting     = "waiting"     // it belongs to one, and has no map yet
 )
 
-// member is a LocalNode that knows from its own files what it belongs to.
-type member interface {
-	// Member reports whether the node has been part of a formatted cluster.
-	Member() bool
-	// Replacing reports whether the node has yet to take over the drives of the node it replaces.
-	Replacing() bool
-}
-
-func (s *Server) isMember() bool {
-	n, ok := s.node.(member)
-	return ok && n.Member()
-}
-
-func (s *Server) isReplacing() bool {
-	n, ok := s.node.(member)
-	return ok && n.Replacing()
-}
-
 // stateWithoutMap is this node's state while the cluster map does not name it.
 func (s *Server) stateWithoutMap() string {
-	if s.node.Cluster() != "" || s.isMember() {
+	if s.node.Cluster() != "" || s.can.Member() {
 		return stateWaiting
 	}
 	return stateUnformatted
@@ -44,7 +26,7 @@ func (s *Server) stateWithoutMap() string {
 
 // errNoMap is the error of a request that needs a formatted map, on a node that has none.
 func (s *Server) errNoMap() error {
-	if !s.isMember() {
+	if !s.can.Member() {
 		return state.ErrUnformatted
 	}
 	return fmt.Errorf("%w: it is waiting for the other nodes of its cluster; see `sheep cluster info`", manage.ErrStarting)
@@ -52,7 +34,7 @@ func (s *Server) errNoMap() error {
 
 // refuseFormat refuses to format a member that has no map yet. With a map, the node itself refuses.
 func (s *Server) refuseFormat() error {
-	if s.node.Map().Formatted() || !s.isMember() {
+	if s.node.Map().Formatted() || !s.can.Member() {
 		return nil
 	}
 	return refuse(state.ErrFormatted, "this node holds data of a cluster and is waiting for its other nodes; see `sheep cluster info`")

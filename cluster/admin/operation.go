@@ -68,6 +68,7 @@ func operation[In, Out any](s *Server, pattern, id string, need access.Need, sum
 		m := s.manager()
 		if slices.Contains(options, asks) && !flags.Force {
 			m.Observer.Confirm = func(n manage.Notice) error { return manage.Refuse(manage.ErrUnconfirmed, n.Reason, "%s", n.Text) }
+			m.Observer.Doubt = m.Observer.Confirm
 		}
 		if flags.Progress {
 			return stream(w, &m.Observer, func() (any, error) { return run(m, r.Context(), in) })
@@ -207,6 +208,8 @@ func (l local) Propose(ctx context.Context, cmd *state.Command) (state.Result, e
 func (l local) Status(ctx context.Context) (Status, error) { return l.s.status(ctx), nil }
 
 func (l local) Nodes(ctx context.Context) ([]Node, error) { return l.s.allNodes(ctx), nil }
+
+func (l local) Node(context.Context) (Node, error) { return l.s.thisNode(), nil }
 
 func (l local) Usage(ctx context.Context, all bool) (Usage, error) {
 	if !all {

@@ -12,7 +12,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// Rescuer is a LocalNode that can continue a cluster which has lost its quorum.
+// Rescuer continues a cluster which has lost its quorum.
 type Rescuer interface {
 	// RescuePending is the node's part in a rescue that is not finished.
 	RescuePending() rescue.Pending
@@ -28,13 +28,13 @@ type Rescuer interface {
 
 func (s *Server) rescueRoutes() []route {
 	return []route{
-		{pattern: "GET /v1/rescue", id: "previewRescue", need: access.Administrator, answer: s.rescuing(getRescue), out: rescue.Preview{},
+		{pattern: "GET /v1/rescue", id: "previewRescue", need: access.Administrator, strict: true, answer: s.rescuing(getRescue), out: rescue.Preview{},
 			summary: "What a rescue of a cluster without a quorum would keep and lose"},
-		{pattern: "POST /v1/rescue", id: "rescue", need: access.Administrator, answer: s.rescuing(postRescue), in: RescueRequest{}, out: Done{},
+		{pattern: "POST /v1/rescue", id: "rescue", need: access.Administrator, strict: true, answer: s.rescuing(postRescue), in: RescueRequest{}, out: Done{},
 			summary: "Continue a cluster without a quorum from its survivors, which restart"},
-		{pattern: "POST /v1/rescue/join", id: "joinRescue", need: access.Administrator, answer: s.rescuing(postRescueJoin), out: Done{},
+		{pattern: "POST /v1/rescue/join", id: "joinRescue", need: access.Administrator, strict: true, answer: s.rescuing(postRescueJoin), out: Done{},
 			summary: "Move this superseded node to the rescued cluster; it restarts"},
-		{pattern: "POST /v1/rescue/cancel", id: "cancelRescue", need: access.Administrator, answer: s.rescuing(postRescueCancel), out: RescueCancelled{},
+		{pattern: "POST /v1/rescue/cancel", id: "cancelRescue", need: access.Administrator, strict: true, answer: s.rescuing(postRescueCancel), out: RescueCancelled{},
 			summary: "Return waiting and superseded nodes to the old cluster"},
 	}
 }
@@ -42,13 +42,12 @@ func (s *Server) rescueRoutes() []route {
 // rescuing gives a handler the node as a Rescuer, and a deadline.
 func (s *Server) rescuing(f func(Rescuer, http.ResponseWriter, *http.Request) (any, error)) func(http.ResponseWriter, *http.Request) (any, error) {
 	return func(w http.ResponseWriter, r *http.Request) (any, error) {
-		n, ok := s.node.(Rescuer)
-		if !ok {
+		if s.can.Rescuer == nil {
 			return nil, refuse(fs.ErrInvalid, "this node cannot take part in a rescue")
 		}
 		ctx, cancel := context.WithTimeoutCause(r.Context(), proposeWait, ErrNoAnswer)
 		defer cancel()
-		return f(n, w, r.WithContext(ctx))
+		return f(s.can.Rescuer, w, r.WithContext(ctx))
 	}
 }
 
@@ -68,18 +67,32 @@ func postRescue(n Rescuer, w http.ResponseWriter, r *http.Request) (any, error) 
 	return Done{OK: true}, n.Rescue(r.Context(), q.Survivors)
 }
 
-func postRescueJoin(n Rescuer, _ http.ResponseWriter, r *http.Request) (any, error) {
+func postRescueJoin(n Rescuer, w http.ResponseWriter, r *http.Request) (any, error) {
+	if err := noFields(w, r); err != nil {
+		return nil, err
+	}
 	return Done{OK: true}, n.RescueJoin(r.Context())
 }
 
-func postRescueCancel(n Rescuer, _ http.ResponseWriter, r *http.Request) (any, error) {
+func postRescueCancel(n Rescuer, w http.ResponseWriter, r *http.Request) (any, error) {
+	if err := noFields(w, r); err != nil {
+		return nil, err
+	}
 	addrs, err := n.RescueCancel(r.Context())
 	return RescueCancelled{Nodes: append([]string{}, addrs...)}, err
 }
 
+// noFields accepts no body, or an empty object.
+func noFields(w http.ResponseWriter, r *http.Request) error {
+	if r.ContentLength == 0 {
+		return nil
+	}
+	return body(w, r, &struct{}{})
+}
+
 func (s *Server) rescuePending() rescue.Pending {
-	if n, ok := s.node.(Rescuer); ok {
-		return n.RescuePending()
+	if s.can.Rescuer != nil {
+		return s.can.Rescuer.RescuePending()
 	}
 	return rescue.Pending{}
 }

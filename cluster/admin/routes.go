@@ -43,7 +43,7 @@ type Healthy struct {
 
 // routes is the whole API.
 func (s *Server) routes() []route {
-	return slices.Concat(s.clusterRoutes(), s.rescueRoutes(), s.vdiRoutes(), s.trashRoutes(), s.trustRoutes(), s.accessRoutes(), s.nodeRoutes())
+	return slices.Concat(s.clusterRoutes(), s.maintenanceRoutes(), s.rescueRoutes(), s.vdiRoutes(), s.trashRoutes(), s.trustRoutes(), s.accessRoutes(), s.userRoutes(), s.nodeRoutes())
 }
 
 func (s *Server) clusterRoutes() []route {
@@ -68,7 +68,7 @@ func (s *Server) clusterRoutes() []route {
 			summary: "Change the agreed map; a refusal has status 200 and a code other than 0"},
 		{pattern: "POST /v1/format", id: "format", need: access.Administrator, answer: s.postFormat, in: FormatRequest{}, out: Done{},
 			summary: "Make a cluster of the nodes that have met"},
-		{pattern: "POST /v1/check", id: "check", need: access.Operator, serve: s.postCheck, in: CheckRequest{}, out: CheckEvent{}, media: "application/jsonl",
+		{pattern: "POST /v1/check", id: "check", need: access.Operator, answer: s.postCheck, in: CheckRequest{}, out: CheckEvent{}, media: "application/jsonl",
 			summary: "Compare all replicas and repair bad blocks; streams its progress",
 			query:   []param{{"self", "1: only the groups that this node is primary of"}}},
 		{pattern: "POST /v1/upgrade", id: "upgrade", need: access.Operator, answer: s.postUpgrade, out: Levels{},

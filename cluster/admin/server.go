@@ -16,6 +16,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -81,6 +82,7 @@ const (
 // Server is the API of one node.
 type Server struct {
 	node LocalNode
+	can  Features
 	log  *slog.Logger
 	http *http.Server
 	gate *access.Gate
@@ -102,12 +104,13 @@ type Server struct {
 
 // Config is what a Server needs beside its node. Zero means the default.
 type Config struct {
-	Network Network        // to other nodes; TCP
-	Logger  *slog.Logger   // slog.Default
-	Metrics []Metrics      // more for /metrics
-	Traffic *traffic.Table // where the node counts its clients' requests; an empty one
-	Page    Page           // serves / and /page/; the list of routes
-	Gate    *access.Gate   // checks rights; none, and everybody may do everything
+	Network  Network        // to other nodes; TCP
+	Logger   *slog.Logger   // slog.Default
+	Metrics  []Metrics      // more for /metrics
+	Traffic  *traffic.Table // where the node counts its clients' requests; an empty one
+	Page     Page           // serves / and /page/; the list of routes
+	Gate     *access.Gate   // checks rights; none, and everybody may do everything
+	Features Features       // of the node; none
 }
 
 // NewServer returns the API of node; Serve it. What also collects is part of /metrics: Latencies,
@@ -124,7 +127,7 @@ func NewServerOn(n Network, node LocalNode, log *slog.Logger, also ...Metrics) *
 // New returns the API of node; Serve it.
 func New(node LocalNode, cfg Config) *Server {
 	log := cmp.Or(cfg.Logger, slog.Default())
-	s := &Server{node: node, log: log, gate: cfg.Gate, dial: NewClient, peers: map[string]*Client{}, page: cfg.Page, traffic: cmp.Or(cfg.Traffic, new(traffic.Table))}
+	s := &Server{node: node, can: cfg.Features.withDefaults(node), log: log, gate: cfg.Gate, dial: NewClient, peers: map[string]*Client{}, page: cfg.Page, traffic: cmp.Or(cfg.Traffic, new(traffic.Table))}
 	if cfg.Network != nil {
 		s.dial = func(addr string) *Client { return NewClientOn(cfg.Network, addr) }
 	}
@@ -363,11 +366,7 @@ func (s *Server) postFormat(w http.ResponseWriter, r *http.Request) (any, error)
 	if err := body(w, r, &f); err != nil {
 		return nil, err
 	}
-	if f.Copies < 1 || f.MinCopies < 0 || f.MinCopies > f.Copies || f.PGs < 0 || f.PGs&(f.PGs-1) != 0 || f.PGs > 1<<16 {
-		return nil, fmt.Errorf("format with %d copies, at least %d, and %d groups: copies are at least 1 and not fewer than min-copies, groups a power of two up to 65536: %w",
-			f.Copies, f.MinCopies, f.PGs, fs.ErrInvalid)
-	}
-	if err := s.refuseFormat(); err != nil {
+	if err := cmp.Or(f.Validate(), s.refuseFormat()); err != nil {
 		return nil, err
 	}
 	f.Few = f.Few || s.securityStep() != state.SecurityOff // the others join afterwards
@@ -378,10 +377,10 @@ func (s *Server) postFormat(w http.ResponseWriter, r *http.Request) (any, error)
 		}
 	}
 	if faults := s.joinFaults(); !f.Few && len(faults) > 0 && f.Copies > nodes && nodes == 1 {
-		return nil, refuse(fs.ErrInvalid, "this node is alone, because --join fails (%s); correct it, or say -f to make a new cluster here", joinWords(faults))
+		return nil, manage.Refuse(fs.ErrInvalid, manage.JoinFails, "this node is alone, because it cannot join the others (%s)", joinWords(faults))
 	}
 	if f.Copies > nodes && !f.Few {
-		return nil, fmt.Errorf("number of copies (%d) is larger than number of nodes (%d); wait for more, or say -f if they come later: %w", f.Copies, nodes, fs.ErrInvalid)
+		return nil, manage.Refuse(fs.ErrInvalid, manage.TooFewNodes, "number of copies (%d) is larger than number of nodes (%d)", f.Copies, nodes)
 	}
 	ctx, cancel := context.WithTimeoutCause(r.Context(), formatWait, ErrNoAnswer)
 	defer cancel()
@@ -410,21 +409,14 @@ func (s *Server) postDiskAdd(w http.ResponseWriter, r *http.Request) (any, error
 	return Done{OK: true}, nil
 }
 
-// doubter is a LocalNode that can tell an empty mount point.
-type doubter interface {
-	// DiskDoubt says why a directory may not be the disk that somebody means to add; "": nothing
-	// speaks against it.
-	DiskDoubt(dir string) string
-}
-
 func (s *Server) postDiskDoubt(w http.ResponseWriter, r *http.Request) (any, error) {
 	var d DiskRequest
 	if err := body(w, r, &d); err != nil {
 		return nil, err
 	}
 	var answer DiskDoubt
-	if n, ok := s.node.(doubter); ok {
-		answer.Doubt = n.DiskDoubt(d.Disk)
+	if s.can.DiskDoubt != nil {
+		answer.Doubt = s.can.DiskDoubt(d.Disk)
 	}
 	return answer, nil
 }

@@ -41,7 +41,7 @@ func (s *Server) tell(ctx context.Context) {
 			case <-ctx.Done():
 				return
 			}
-			if seen != Running || said != Running || m != s.node.Map() || !s.resting() {
+			if seen != Running || said != Running || m != s.node.Map() || !s.can.Resting() {
 				break
 			}
 		}
@@ -50,11 +50,6 @@ func (s *Server) tell(ctx context.Context) {
 
 // A look goes through all groups. A healthy node at rest makes one in so many.
 const restLooks = 10
-
-func (s *Server) resting() bool {
-	n, ok := s.node.(interface{ Resting() bool })
-	return ok && n.Resting()
-}
 
 func (s *Server) say(st Status) {
 	s.witnessed.add(Event{time.Now(), st.State != "running", "Cluster status: " + st.Text})
@@ -95,5 +90,5 @@ func (s *Server) factsOf(m *state.Map) *facts {
 	join := s.joinFaults()
 	return &facts{now: time.Now(), m: m, cluster: s.node.Cluster(), lease: n.Self.Lease, voters: s.node.Voters(), health: HealthOf(m), waits: n.Self.Waits, disks: troubles(&n),
 		join: join, rescue: s.rescuePending(), secure: s.securityStep() >= state.PreferTLS, slow: n.Self.SlowNodes, detours: n.Self.Detours,
-		replaces: s.isReplacing(), fetching: fetchesLog(n.Self)}
+		replaces: s.can.Replacing(), fetching: fetchesLog(n.Self)}
 }

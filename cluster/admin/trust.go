@@ -18,13 +18,6 @@ import (
 // JoinTokenLifeMax is the longest life of a join token.
 const JoinTokenLifeMax = 365 * 24 * time.Hour
 
-// securable is a LocalNode that can belong to a secure cluster.
-type securable interface {
-	Trust() *trust.Member
-	// Join returns nil once the cluster has admitted this node.
-	Join(context.Context, trust.Token) error
-}
-
 func (s *Server) trustRoutes() []route {
 	return []route{
 		{pattern: "GET /v1/security", id: "getSecurity", need: access.Reader, answer: s.getSecurity, out: Security{},
@@ -47,8 +40,7 @@ var errNotSecurable = refuse(fs.ErrInvalid, "this node cannot belong to a secure
 // securing gives f the node's Member, and a request that ends in good time.
 func (s *Server) securing(f func(*trust.Member, http.ResponseWriter, *http.Request) (any, error)) func(http.ResponseWriter, *http.Request) (any, error) {
 	return func(w http.ResponseWriter, r *http.Request) (any, error) {
-		n, ok := s.node.(securable)
-		if !ok {
+		if s.can.Trust == nil {
 			return nil, errNotSecurable
 		}
 		if s.node.Cluster() == "" {
@@ -59,13 +51,13 @@ func (s *Server) securing(f func(*trust.Member, http.ResponseWriter, *http.Reque
 		if _, err := s.newest(ctx); err != nil {
 			return nil, err
 		}
-		return f(n.Trust(), w, r.WithContext(ctx))
+		return f(s.can.Trust, w, r.WithContext(ctx))
 	}
 }
 
 func (s *Server) securityStep() state.Security {
-	if n, ok := s.node.(securable); ok {
-		return n.Trust().Mode()
+	if s.can.Trust != nil {
+		return s.can.Trust.Mode()
 	}
 	return state.SecurityOff
 }
@@ -74,9 +66,8 @@ func (s *Server) securityStep() state.Security {
 func (s *Server) Security() *Security {
 	step, m := s.securityStep(), s.node.Map()
 	sec := &Security{Step: step.String()}
-	_, able := s.node.(securable)
 	exposed := slices.ContainsFunc(s.node.Met(), func(p Peer) bool { return !trust.Loopback(p.Addr) })
-	if !able || step == state.RequireTLS || step == state.SecurityOff && !exposed {
+	if s.can.Trust == nil || step == state.RequireTLS || step == state.SecurityOff && !exposed {
 		return sec
 	}
 	sec.Warning = "anybody who reaches this cluster may do everything"
@@ -92,9 +83,9 @@ func (s *Server) Security() *Security {
 
 func (s *Server) getSecurity(_ http.ResponseWriter, r *http.Request) (any, error) {
 	sec := s.Security()
-	if n, ok := s.node.(securable); ok && n.Trust().Trust() != nil {
-		sec.Authority = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: n.Trust().Trust().Authority}))
-		for _, report := range n.Trust().Reports(r.Context()) {
+	if t := s.can.Trust; t != nil && t.Trust() != nil {
+		sec.Authority = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: t.Trust().Authority}))
+		for _, report := range t.Reports(r.Context()) {
 			sec.Nodes = append(sec.Nodes, NodeSecurity(report))
 		}
 	}
@@ -159,13 +150,12 @@ func (s *Server) postJoin(w http.ResponseWriter, r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	n, ok := s.node.(securable)
-	if !ok {
+	if s.can.Join == nil {
 		return nil, errNotSecurable
 	}
 	ctx, cancel := context.WithTimeoutCause(r.Context(), proposeWait, ErrNoAnswer)
 	defer cancel()
-	if err := n.Join(ctx, token); err != nil {
+	if err := s.can.Join(ctx, token); err != nil {
 		return nil, err
 	}
 	for m := s.node.Map(); !inService(m, s.node.UUID()); m = s.node.Map() {

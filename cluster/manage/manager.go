@@ -29,6 +29,9 @@ type Reports interface {
 	Status(ctx context.Context) (Status, error)
 	Nodes(ctx context.Context) ([]Node, error)
 	Usage(ctx context.Context, all bool) (Usage, error)
+	Node(ctx context.Context) (Node, error)
+	Access(ctx context.Context) (AccessTable, error)
+	CheckScope(ctx context.Context, self bool, q *CheckRequest, event func(CheckEvent)) error
 }
 
 // Manager runs operations on a cluster. It is safe for concurrent use.
@@ -43,7 +46,9 @@ type Manager struct {
 type Observer struct {
 	// Confirm is called before a step that destroys data or lowers redundancy. An error stops the
 	// operation. If Confirm is nil, the operation continues.
-	Confirm  func(Notice) error
+	Confirm func(Notice) error
+	// Doubt is Confirm for a step that is risky but destroys nothing.
+	Doubt    func(Notice) error
 	Warn     func(Notice)
 	Progress func(Step)
 }

@@ -2,12 +2,15 @@ package manage
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
+	"syscall"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 // RescueRequest confirms a preview.
@@ -73,6 +76,42 @@ func (c *Client) AwaitRescue(ctx context.Context, from string) error {
 		case <-time.After(awaitPause):
 		case <-ctx.Done():
 			return fmt.Errorf("wait for node %s: %w", c.addr, context.Cause(ctx))
+		}
+	}
+}
+
+// SettledRescuePreview is RescuePreview for a caller that may have begun the rescue before. The
+// survivors give no preview while they restart and join the rescued cluster, so it waits for that.
+// rescued reports that a rescue was completed meanwhile.
+func (c *Client) SettledRescuePreview(ctx context.Context) (p rescue.Preview, rescued bool, err error) {
+	const restartWait, settleWait, recently = 5 * time.Second, 30 * time.Second, 5 * time.Minute
+	start, limit := time.Now(), restartWait
+	for waited := false; ; waited = true {
+		if p, err = c.RescuePreview(ctx); err == nil {
+			return p, false, nil
+		}
+		n, nodeErr := c.Node(ctx)
+		_, interrupted := errors.AsType[*ConnError](err)
+		_, silent := errors.AsType[*ConnError](nodeErr)
+		switch {
+		case silent:
+		case nodeErr != nil || n.Self == nil:
+			return p, false, err
+		case n.Self.Lease:
+			if r := n.Self.Rescue; (waited || interrupted) && r != nil && time.Since(r.Last) < recently {
+				return p, true, nil
+			}
+			return p, false, err
+		case interrupted, errors.Is(err, syscall.EBUSY), n.Self.Rescue != nil && n.Self.Rescue.Plan != nil:
+			limit = settleWait
+		default:
+			return p, false, err
+		}
+		if !waited {
+			c.warn("", "Waiting for %s, which may be completing a rescue...", c.addr)
+		}
+		if time.Since(start) > limit || wait.Sleep(ctx, awaitPause) != nil {
+			return p, false, err
 		}
 	}
 }

@@ -15,12 +15,12 @@ import (
 )
 
 func (s *shell) auditCommand() *cli.Command {
-	return &cli.Command{Name: "log", Usage: "show the audit log of all nodes: who did what to which disk, and from where", Action: s.auditLog,
+	return &cli.Command{Name: "log", Usage: "show the audit log of all nodes: who did what to which VDI, and from where", Action: s.auditLog,
 		Flags: withAsk(
-			&cli.StringFlag{Name: "user", Usage: "only what `USER` did"},
-			&cli.StringFlag{Name: "vdi", Usage: "only disks that match `PATTERN`"},
+			&cli.StringFlag{Name: "user", Usage: "only the entries of `USER`"},
+			&cli.StringFlag{Name: "vdi", Usage: "only VDIs that match `PATTERN`"},
 			&cli.StringFlag{Name: "kind", Usage: "only entries of one `KIND`: change, open or refusal"},
-			&cli.StringFlag{Name: "since", Usage: "only from `TIME` on: 2h, 7d, 2026-12-24 or '2026-12-24 18:00'"},
+			&cli.StringFlag{Name: "since", Usage: "only entries since `TIME`: 2h, 7d, 2026-12-24 or '2026-12-24 18:00'"},
 			&cli.IntFlag{Name: "limit", Aliases: []string{"n"}, Value: 100, Usage: "only the newest `NUM` entries"},
 		)}
 }
@@ -38,9 +38,6 @@ func sinceOption(text string) (time.Time, error) {
 }
 
 func (s *shell) auditLog(c *cli.Context) (err error) {
-	if err := arguments(c); err != nil {
-		return err
-	}
 	f := audit.Filter{User: c.String("user"), VDI: c.String("vdi"), Kind: audit.Kind(c.String("kind")), Limit: c.Int("limit")}
 	if f.Kind != "" && !slices.Contains(audit.Kinds, f.Kind) {
 		return usagef("Invalid --kind '%s': use change, open or refusal", f.Kind)

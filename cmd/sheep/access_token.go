@@ -5,6 +5,7 @@ import (
 	"crypto/ecdsa"
 	"crypto/x509"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,24 +13,13 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
-	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/cluster/trust"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/internal/certs"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/pki"
 )
-
-// userTokenRow is a token as it is printed. Only a new one has its text.
-type userTokenRow struct {
-	User    string    `json:"user"`
-	ID      string    `json:"id"`
-	Created time.Time `json:"created"`
-	Until   time.Time `json:"until,omitzero"`
-	Token   string    `json:"token,omitempty"`
-}
 
 // parseSpan reads a time above zero, such as 30m, 12h or 90d.
 func parseSpan(text string) (span time.Duration, ok bool) {
@@ -42,75 +32,49 @@ func parseSpan(text string) (span time.Duration, ok bool) {
 }
 
 func (s *shell) userTokenCreate(c *cli.Context) error {
-	if err := arguments(c, "USER"); err != nil {
-		return err
-	}
-	return s.addUserToken(c, "create a token for "+c.Args().First(), &state.SetUser{Name: c.Args().First()})
-}
-
-// addUserToken draws a token here, so that the cluster never sees its secret, and prints it.
-func (s *shell) addUserToken(c *cli.Context, what string, set *state.SetUser) error {
-	kept := &state.UserToken{Created: time.Now()}
-	if c.IsSet("for") {
-		span, ok := parseSpan(c.String("for"))
-		if !ok {
-			return usagef("Invalid --for '%s': use a time such as 30m, 12h or 90d", c.String("for"))
-		}
-		kept.Until = kept.Created.Add(span)
-	}
-	table, err := s.accessTable(c)
-	if err != nil {
-		return fmt.Errorf("Failed to %s: %w", what, err)
-	}
-	token, err := access.NewToken(set.Name, table.Authority)
-	if err != nil {
-		return err
-	}
-	kept.Key, set.AddToken = token.Fingerprint(), kept
-	return s.tell(c, "Failed to "+what, state.Command{SetUser: set}, func(state.Result) error {
-		if style(c) == output.JSON {
-			return output.Value(s.out, userTokenRow{set.Name, kept.ID(), kept.Created, kept.Until, token.Text()})
-		}
-		if terminal(s.stdout) {
-			fmt.Fprintf(s.err, "This token is shown only once. %s puts it into SHEEP_TOKEN, or into a file that SHEEP_TOKEN_FILE names.\n", set.Name)
-		}
-		s.printf("%s\n", token.Text())
-		return nil
+	return s.newToken(c, func(seconds int64) (manage.UserToken, error) {
+		r := manage.CreateTokenRequest{User: c.Args().First(), Seconds: seconds}
+		return call(s, c, "Failed to create a token for "+r.User, (*manage.Client).CreateToken, r)
 	})
 }
 
-func (s *shell) userTokenImport(c *cli.Context) error {
-	if err := arguments(c, "DIR"); err != nil {
-		return err
+// newToken creates a token with the lifetime that --for gives, and prints it.
+func (s *shell) newToken(c *cli.Context, create func(seconds int64) (manage.UserToken, error)) error {
+	span, ok := parseSpan(c.String("for"))
+	if !ok && c.IsSet("for") {
+		return usagef("Invalid --for '%s': use a time such as 30m, 12h or 90d", c.String("for"))
 	}
+	t, err := create(int64(math.Ceil(span.Seconds())))
+	switch {
+	case err != nil:
+		return err
+	case style(c) == output.JSON:
+		return output.Value(s.out, t)
+	case terminal(s.stdout):
+		fmt.Fprintf(s.err, "This token is shown only once. %s puts it into SHEEP_TOKEN, or into a file that SHEEP_TOKEN_FILE names.\n", t.User)
+	}
+	s.printf("%s\n", t.Token)
+	return nil
+}
+
+func (s *shell) userTokenImport(c *cli.Context) error {
 	cert, authority, err := certs.ReadClient(c.Args().First())
 	if err != nil {
 		return err
 	}
-	table, err := s.accessTable(c)
-	if err != nil {
-		return err
-	}
-	what := "Failed to import the certificate in " + c.Args().First()
-	if trust.Fingerprint(authority.PublicKey) != table.Authority || cert.CheckSignatureFrom(authority) != nil {
-		return fmt.Errorf("%s: this cluster's authority has not signed it; `sheep access certificate` makes a new one", what)
-	}
-	kept := &state.UserToken{Key: trust.Fingerprint(cert.PublicKey), Until: cert.NotAfter}
-	return s.tell(c, what, state.Command{SetUser: &state.SetUser{Name: cert.Subject.CommonName, AddToken: kept}}, nil)
+	r := manage.ImportCertificateRequest{Certificate: cert.Raw, Authority: authority.Raw}
+	return perform(s, c, "Failed to import the certificate in "+c.Args().First(), (*manage.Client).ImportCertificate, r)
 }
 
 func (s *shell) userTokenList(c *cli.Context) error {
-	if err := arguments(c); err != nil {
-		return err
-	}
-	table, err := s.accessTable(c)
+	table, err := request(s, c, "", (*manage.Client).Users)
 	if err != nil {
 		return err
 	}
-	list, rows := []userTokenRow{}, [][]string{}
+	list, rows := []manage.UserToken{}, [][]string{}
 	for _, u := range table.Users {
 		for _, t := range u.Tokens {
-			list = append(list, userTokenRow{User: u.Name, ID: t.ID(), Created: t.Created, Until: t.Until})
+			list = append(list, manage.UserToken{User: u.Name, ID: t.ID(), Created: t.Created, Until: t.Until})
 			rows = append(rows, []string{u.Name, t.ID(), timeCell(c, t.Created), timeCell(c, t.Until)})
 		}
 	}
@@ -131,20 +95,11 @@ func timeCell(c *cli.Context, t time.Time) string {
 }
 
 func (s *shell) userTokenDelete(c *cli.Context) error {
-	if err := arguments(c, "USER", "ID"); err != nil {
-		return err
-	}
-	set := &state.SetUser{Name: c.Args().First(), DeleteToken: c.Args().Get(1)}
-	if _, err := strconv.ParseUint(set.DeleteToken, 16, 64); err != nil { // it may be a whole token, which no log should get
-		return usagef("Invalid ID: use the 16 digits that `sheep access token list` shows")
-	}
-	return s.changeAccess(c, "delete a token of "+set.Name, state.Command{SetUser: set})
+	r := manage.TokenRequest{User: c.Args().First(), ID: c.Args().Get(1)}
+	return perform(s, c, "Failed to delete a token of "+r.User, (*manage.Client).DeleteToken, r)
 }
 
 func (s *shell) accessCertificate(c *cli.Context) error {
-	if err := arguments(c, "DIR"); err != nil {
-		return err
-	}
 	if c.IsSet("server") {
 		return s.serverCertificate(c)
 	}
@@ -155,7 +110,7 @@ func (s *shell) accessCertificate(c *cli.Context) error {
 	if token == nil {
 		return usagef("%s needs a user's token in SHEEP_TOKEN or SHEEP_TOKEN_FILE: `sheep access create` prints one", c.Command.HelpName)
 	}
-	return s.storeCertificate(c, certs.Client, token.Key, func(ctx context.Context, a *admin.Client) (admin.Signed, error) {
+	return s.storeCertificate(c, certs.Client, token.Key, func(a *admin.Client, ctx context.Context) (admin.Signed, error) {
 		return a.Login(ctx, token)
 	})
 }
@@ -172,18 +127,16 @@ func (s *shell) serverCertificate(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return s.storeCertificate(c, certs.Server, key, func(ctx context.Context, a *admin.Client) (admin.Signed, error) {
+	return s.storeCertificate(c, certs.Server, key, func(a *admin.Client, ctx context.Context) (admin.Signed, error) {
 		return a.ServerCertificate(ctx, q)
 	})
 }
 
 // storeCertificate has a key signed, and writes the directory that the command names.
-func (s *shell) storeCertificate(c *cli.Context, kind string, key *ecdsa.PrivateKey, sign func(context.Context, *admin.Client) (admin.Signed, error)) error {
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		signed, err := sign(ctx, a)
-		if err != nil {
-			return fmt.Errorf("Failed to get a certificate: %w", err)
-		}
-		return certs.Store(c.Args().First(), kind, key, signed.Certificate, signed.Authority)
-	})
+func (s *shell) storeCertificate(c *cli.Context, kind string, key *ecdsa.PrivateKey, sign func(*admin.Client, context.Context) (admin.Signed, error)) error {
+	signed, err := request(s, c, "Failed to get a certificate", sign)
+	if err != nil {
+		return err
+	}
+	return certs.Store(c.Args().First(), kind, key, signed.Certificate, signed.Authority)
 }

@@ -13,6 +13,14 @@ var advice = map[manage.Reason]string{
 	// VDIs
 
 	// The cluster and its nodes
+	manage.TooFewNodes:        "wait for more nodes, or use -f if they will join later",
+	manage.JoinFails:          "correct --join, or use -f to create a new cluster here",
+	manage.NotSecure:          "see `sheep cluster secure`",
+	manage.NotEnforced:        "See `sheep cluster secure`.",
+	manage.ForeignCertificate: "`sheep access certificate` creates a new one",
+	manage.UnsafeMinCopies:    "`sheep cluster set min-copies default` restores the safe value.",
+	manage.ExpiresTrash:       "`sheep vdi list --trash` shows them.",
+	manage.EndsLocalClients:   "See `sheep vdi lock list`.",
 }
 
 // advised returns the sentences of a notice, followed by the advice for its reason.

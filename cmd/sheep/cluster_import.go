@@ -31,9 +31,6 @@ func (s *shell) clusterImportCommand() *cli.Command {
 }
 
 func (s *shell) clusterImport(c *cli.Context) error {
-	if err := arguments(c, clusterURL); err != nil {
-		return err
-	}
 	from, err := sheepdog.ParseURL(c.Args().First())
 	if err != nil {
 		return usagef("%s: %v", c.Command.HelpName, err)

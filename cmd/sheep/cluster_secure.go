@@ -16,23 +16,20 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
-const secureHelp = "An open cluster becomes a secure one in three steps, while it serves. At accept, the nodes get certificates and answer TLS too. " +
-	"At prefer, they speak TLS with each other and encrypt gossip. At require, nobody is served without credentials."
+const secureHelp = "An open cluster is secured in three steps, while it keeps serving. At accept, the nodes get certificates and also accept TLS. " +
+	"At prefer, they use TLS between each other and encrypt gossip. At require, every client needs credentials."
 
 func authorityFlag() cli.Flag {
-	return &cli.StringFlag{Name: "authority", DefaultText: "a new one", Usage: "take over the certificate authority that sheep tls init made in `DIR`"}
+	return &cli.StringFlag{Name: "authority", DefaultText: "a new one", Usage: "use the certificate authority that sheep tls init created in `DIR`"}
 }
 
 func (s *shell) secureCommand() *cli.Command {
-	return &cli.Command{Name: "secure", Usage: "show how secure the cluster is, or take the next step", ArgsUsage: "[STEP]", Description: secureHelp,
+	return &cli.Command{Name: "secure", Usage: "show the cluster's security, or take the next step to secure it", ArgsUsage: "[STEP]", Description: secureHelp,
 		Action: s.clusterSecure, Flags: withAsk(authorityFlag(),
-			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "require: also if that cuts clients off; accept: replace the authority of that step"})}
+			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "with require: disconnect clients without TLS; with accept: replace the certificate authority"})}
 }
 
 func (s *shell) clusterSecure(c *cli.Context) error {
-	if err := arguments(c, "[STEP]"); err != nil {
-		return err
-	}
 	q := admin.SecurityRequest{Step: c.Args().First(), Force: c.Bool("force")}
 	if _, ok := state.ParseSecurity(q.Step); !ok && (c.NArg() > 0 || q.Force || c.IsSet("authority")) {
 		return usagef("Invalid step '%s': use accept, prefer or require", q.Step)
@@ -41,28 +38,21 @@ func (s *shell) clusterSecure(c *cli.Context) error {
 	if q.Authority, err = authorityToTakeOver(c); err != nil {
 		return err
 	}
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		var sec admin.Security
-		if q.Step == "" {
-			sec, err = a.Security(ctx)
-		} else if sec, err = a.Secure(ctx, q); err != nil {
-			err = fmt.Errorf("Failed to take step %s: %w", q.Step, err)
-		}
-		if err != nil {
-			return err
-		}
-		return s.printSecurity(style(c), &sec)
-	})
-}
-
-func (s *shell) printSecurity(st output.Style, sec *admin.Security) error {
-	switch st {
+	what, op := "", (*admin.Client).Security
+	if q.Step != "" {
+		what, op = "Failed to take step "+q.Step, func(a *admin.Client, ctx context.Context) (admin.Security, error) { return a.Secure(ctx, q) }
+	}
+	sec, err := request(s, c, what, op)
+	if err != nil {
+		return err
+	}
+	switch style(c) {
 	case output.JSON:
 		return output.Value(s.out, sec)
 	case output.Raw:
 		return output.Fields(s.out, sec.Step)
 	}
-	s.printf("Security: %s\n", cmp.Or(securityWords(sec), "off; only this machine reaches the cluster. `sheep cluster secure accept` is step 1 of 3 to secure it"))
+	s.printf("Security: %s\n", cmp.Or(securityWords(&sec), "off; only this machine can reach the cluster. `sheep cluster secure accept` is step 1 of 3 to secure it"))
 	if len(sec.Nodes) == 0 {
 		return nil
 	}
@@ -106,7 +96,7 @@ func authorityToTakeOver(c *cli.Context) (*trust.AuthorityPair, error) {
 	}
 	a, err := certs.OpenAuthority(c.String("authority"))
 	if err != nil {
-		return nil, fmt.Errorf("Failed to take over the authority: %w", err)
+		return nil, fmt.Errorf("Failed to open the certificate authority: %w", err)
 	}
 	return a.Pair()
 }
@@ -124,21 +114,4 @@ func ownNode(c *cli.Context, secret string) error {
 		return usagef("%s: %s would cross the network unencrypted: run this on the machine of %s", c.Command.HelpName, secret, addr)
 	}
 	return nil
-}
-
-// afterFormat says how other nodes join a secure cluster, or that the cluster is open. sec is what
-// the node said before the format.
-func (s *shell) afterFormat(c *cli.Context, sec *admin.Security, copies int) error {
-	if securityWords(sec) == "" {
-		return nil
-	}
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		if requiresTLS(sec) {
-			return s.createJoinToken(ctx, c, a, admin.JoinTokenRequest{Uses: max(2, copies-1)})
-		}
-		if now, err := a.Security(ctx); err == nil {
-			fmt.Fprintf(s.err, "Warning: %s: %s\n", now.Warning, now.Next)
-		}
-		return nil
-	})
 }

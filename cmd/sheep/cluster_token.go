@@ -16,7 +16,6 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/textfile"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
-	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
@@ -24,23 +23,20 @@ import (
 const joinTokenBytesMax = 1 << 10
 
 func (s *shell) joinTokenCommand() *cli.Command {
-	return &cli.Command{Name: "token", Usage: "tokens with which nodes join a secure cluster", Subcommands: []*cli.Command{
-		{Name: "create", Usage: "make a join token, and print the command that uses it", Action: s.joinTokenCreate, Flags: withAsk(
-			&cli.DurationFlag{Name: "for", Value: time.Hour, DefaultText: "1h", Usage: "the token works for this `TIME`"},
+	return &cli.Command{Name: "token", Usage: "manage the tokens with which nodes join a secure cluster", Subcommands: []*cli.Command{
+		{Name: "create", Usage: "create a join token, and print the command that uses it", Action: s.joinTokenCreate, Flags: withAsk(
+			&cli.DurationFlag{Name: "for", Value: time.Hour, DefaultText: "1h", Usage: "the token's lifetime, a `TIME`"},
 			&cli.IntFlag{Name: "uses", Value: 1, Usage: "`N` nodes may join with it"})},
-		{Name: "list", Usage: "list the join tokens that still work", Action: s.joinTokenList, Flags: withAsk()},
-		{Name: "delete", Usage: "end a join token", ArgsUsage: "ID", Action: s.joinTokenDelete, Flags: withAsk()},
+		{Name: "list", Usage: "list the join tokens that are still valid", Action: s.joinTokenList, Flags: withAsk()},
+		{Name: "delete", Usage: "revoke a join token", ArgsUsage: "ID", Action: s.joinTokenDelete, Flags: withAsk()},
 	}}
 }
 
 func (s *shell) joinCommand() *cli.Command {
-	return &cli.Command{Name: "join", Usage: "have this machine's blank node join a secure cluster", ArgsUsage: "TOKEN", Action: s.clusterJoin, Flags: withAsk()}
+	return &cli.Command{Name: "join", Usage: "add this machine's unformatted node to a secure cluster", ArgsUsage: "TOKEN", Action: s.clusterJoin, Flags: withAsk()}
 }
 
 func (s *shell) joinTokenCreate(c *cli.Context) error {
-	if err := arguments(c); err != nil {
-		return err
-	}
 	life, uses := c.Duration("for"), c.Int("uses")
 	if life < time.Second || life > admin.JoinTokenLifeMax {
 		return usagef("Invalid --for %v: use 1s to %.0fh", life, admin.JoinTokenLifeMax.Hours())
@@ -48,16 +44,14 @@ func (s *shell) joinTokenCreate(c *cli.Context) error {
 	if uses < 1 {
 		return usagef("Invalid --uses %d: use at least 1", uses)
 	}
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		return s.createJoinToken(ctx, c, a, admin.JoinTokenRequest{Seconds: int64(life.Seconds()), Uses: uses})
-	})
+	return s.createJoinToken(c, admin.JoinTokenRequest{Seconds: int64(life.Seconds()), Uses: uses})
 }
 
-func (s *shell) createJoinToken(ctx context.Context, c *cli.Context, a *admin.Client, q admin.JoinTokenRequest) error {
-	t, err := a.CreateJoinToken(ctx, q)
+func (s *shell) createJoinToken(c *cli.Context, q admin.JoinTokenRequest) error {
+	t, err := request(s, c, "Failed to create a join token", func(a *admin.Client, ctx context.Context) (admin.JoinToken, error) { return a.CreateJoinToken(ctx, q) })
 	switch {
 	case err != nil:
-		return fmt.Errorf("Failed to create a join token: %w", err)
+		return err
 	case style(c) == output.JSON:
 		return output.Value(s.out, t)
 	case style(c) == output.Raw:
@@ -72,55 +66,39 @@ func (s *shell) createJoinToken(ctx context.Context, c *cli.Context, a *admin.Cl
 	}
 	s.printf("%s may join until %s. Run this as root where `sheep daemon --secure` waits:\n\n", who, t.Until.Local().Format(time.DateTime))
 	s.printf("    sheep cluster join %s\n\n", t.Token)
-	s.printf("Or give the token to `sheep daemon --join-token`. `sheep cluster token create` makes more.\n")
+	s.printf("Or give the token to `sheep daemon --join-token`. `sheep cluster token create` creates more tokens.\n")
 	return nil
 }
 
 func (s *shell) joinTokenList(c *cli.Context) error {
-	if err := arguments(c); err != nil {
+	list, err := request(s, c, "Failed to list the join tokens", (*admin.Client).JoinTokens)
+	switch {
+	case err != nil:
 		return err
-	}
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		list, err := a.JoinTokens(ctx)
-		switch {
-		case err != nil:
-			return fmt.Errorf("Failed to list the join tokens: %w", err)
-		case style(c) == output.JSON:
-			return output.Value(s.out, list)
-		case style(c) == output.Raw:
-			for _, k := range list {
-				output.Fields(s.out, k.ID, k.Uses, k.Until)
-			}
-			return nil
-		}
-		t := output.NewTable(output.Column{Title: "Id", Width: 8}, output.Column{Title: "Uses left", Right: true}, output.Column{Title: "Until"})
+	case style(c) == output.JSON:
+		return output.Value(s.out, list)
+	case style(c) == output.Raw:
 		for _, k := range list {
-			t.Row(k.ID, fmt.Sprint(k.Uses), k.Until.Local().Format(time.DateTime))
+			output.Fields(s.out, k.ID, k.Uses, k.Until)
 		}
-		return t.Write(s.out)
-	})
+		return nil
+	}
+	t := output.NewTable(output.Column{Title: "Id", Width: 8}, output.Column{Title: "Uses left", Right: true}, output.Column{Title: "Until"})
+	for _, k := range list {
+		t.Row(k.ID, fmt.Sprint(k.Uses), k.Until.Local().Format(time.DateTime))
+	}
+	return t.Write(s.out)
 }
 
 func (s *shell) joinTokenDelete(c *cli.Context) error {
-	if err := arguments(c, "ID"); err != nil {
-		return err
-	}
 	id, _, _ := strings.Cut(strings.TrimPrefix(c.Args().First(), "sheep1."), ".")
 	if id == "" {
 		return usagef("Invalid id of a join token: see `sheep cluster token list`")
 	}
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		if err := a.DeleteJoinToken(ctx, id); err != nil {
-			return fmt.Errorf("Failed to delete the join token: %w", err)
-		}
-		return nil
-	})
+	return s.send(c, "Failed to delete the join token", func(a *admin.Client, ctx context.Context) error { return a.DeleteJoinToken(ctx, id) })
 }
 
 func (s *shell) clusterJoin(c *cli.Context) error {
-	if err := arguments(c, "TOKEN"); err != nil {
-		return err
-	}
 	from := s.in
 	if text := c.Args().First(); text != "-" {
 		from = strings.NewReader(text)
@@ -132,18 +110,9 @@ func (s *shell) clusterJoin(c *cli.Context) error {
 	if err := ownNode(c, "the token"); err != nil {
 		return err
 	}
-	addr, err := address(c)
-	if err != nil {
-		return err
-	}
-	a := nodes.Admin(addr) // s.ask would take a node that joins for one that waits for a majority
-	defer a.Close()
 	ctx, cancel := context.WithTimeout(c.Context, askTimeout)
 	defer cancel()
-	if err := a.Join(ctx, token.Text()); err != nil {
-		return fmt.Errorf("Failed to join the cluster: %w", err)
-	}
-	return nil
+	return direct(c, "Failed to join the cluster", func(a *admin.Client) error { return a.Join(ctx, token.Text()) })
 }
 
 func readJoinToken(r io.Reader) (*trust.Token, error) {

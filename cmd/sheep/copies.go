@@ -23,11 +23,6 @@ func (s *shell) alterCopyCommand() *cli.Command {
 			&cli.BoolFlag{Name: "no-wait", Usage: "return at once; the cluster goes on by itself"})}
 }
 
-func (s *shell) defaultCopiesCommand() *cli.Command {
-	return &cli.Command{Name: "alter-copy", Usage: "change the number of copies that new VDIs get", Action: s.defaultCopies(false),
-		Flags: withAsk(newCopiesFlag, forceFlag)}
-}
-
 // newCopies reads --copies, checks that the cluster can hold so many, and fetches the family of a
 // name. what begins its errors.
 func (s *shell) newCopies(c *cli.Context, what, name string) (copies int, m *state.Map, err error) {
@@ -53,35 +48,6 @@ func (s *shell) newCopies(c *cli.Context, what, name string) (copies int, m *sta
 		return 0, nil, fmt.Errorf("%s: %w", what, err)
 	}
 	return copies, m, nil
-}
-
-// defaultCopies is `cluster alter-copy`. original: it answers as dog did.
-func (s *shell) defaultCopies(original bool) cli.ActionFunc {
-	return func(c *cli.Context) error {
-		if err := arguments(c); err != nil {
-			return err
-		}
-		const what = "Failed to change the copies of new VDIs"
-		copies, m, err := s.newCopies(c, what, "")
-		if err != nil {
-			return err
-		}
-		old := m.Pool(m.DefaultPool).Copies
-		if copies < old {
-			if err := s.confirm(c, fmt.Sprintf("New VDIs will have %s instead of %d.", nCopies(copies), old)); err != nil {
-				return err
-			}
-		}
-		if err := s.tell(c, what, state.Command{DefaultCopies: &state.DefaultCopies{Copies: copies}}, nil); err != nil {
-			return err
-		}
-		if original {
-			fmt.Fprintf(s.err, "The cluster's redundancy level is set to %d, the old one was %d.\n", copies, old)
-		} else if style(c) == output.Text {
-			s.printf("New VDIs get %s. `sheep vdi alter-copy` changes those that exist.\n", nCopies(copies))
-		}
-		return nil
-	}
 }
 
 // alterCopy is `vdi alter-copy`. original: it answers as dog did.

@@ -67,7 +67,7 @@ var argumentWords = map[string]string{
 	"vdi VALUE":         "the attribute's value",
 
 	"access USER":             "a user's name",
-	"access ROLE":             roleWords,
+	"access ROLE":             "client, reader, operator or administrator",
 	"access RIGHT":            "read or write; write includes read",
 	"access PATTERN":          "a VDI's name, a pattern such as 'web-*', or NAME:SNAP for snapshots alone",
 	"access ID":               "a token's id, as sheep access token list shows it",

@@ -37,6 +37,10 @@ func (s *shell) manage(c *cli.Context, what string, f func(ctx context.Context, 
 			endBar()
 			return s.confirm(c, advised(n))
 		},
+		Doubt: func(n manage.Notice) error {
+			quiet()
+			return s.doubt(c, advised(n))
+		},
 		Warn: func(n manage.Notice) {
 			quiet()
 			endBar()

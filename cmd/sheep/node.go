@@ -1,58 +1,61 @@
 package main
 
 import (
-	"context"
+	"cmp"
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
-	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
 func (s *shell) nodeCommand() *cli.Command {
-	return &cli.Command{Name: "node", Usage: "single nodes", Subcommands: []*cli.Command{
-		{Name: "list", Usage: "who belongs to the cluster", Flags: withAsk(), Action: s.nodeList},
-		{Name: "info", Usage: "space of the nodes; with --json everything they say of themselves", Flags: withAsk(), Action: s.nodeInfo},
-		{Name: "recovery", Usage: "which nodes are being brought up to date, and how far they are", Flags: withAsk(), Action: s.nodeRecovery},
-		{Name: "drain", Usage: "give a node's groups to others; it keeps serving meanwhile", ArgsUsage: "ID", Flags: withAsk(
-			&cli.BoolFlag{Name: "undo", Usage: "take the node back in"}), Action: s.nodeDrain},
-		{Name: "rm", Usage: "remove a node for good: it may never come back with what it holds", ArgsUsage: "ID", Flags: withAsk(forceFlag), Action: s.nodeRemove},
+	return checked(&cli.Command{Name: "node", Usage: "manage nodes and their drives", Subcommands: []*cli.Command{
+		{Name: "list", Usage: "list the nodes of the cluster", Flags: withAsk(), Action: s.nodeList},
+		{Name: "info", Usage: "show the nodes' space and scrub results; with --json, all that they report", Flags: withAsk(), Action: s.nodeInfo},
+		{Name: "recovery", Usage: "show the nodes that are resyncing, and their progress", Action: s.nodeRecovery, Flags: withAsk(
+			&cli.BoolFlag{Name: "wait", Usage: "first wait until all groups have all their copies in sync and in place"})},
+		{Name: "drain", Usage: "move a node's data to other nodes; it keeps serving meanwhile", ArgsUsage: "ID", Action: s.nodeDrain, Flags: withAsk(
+			&cli.BoolFlag{Name: "undo", Usage: "cancel the drain"},
+			&cli.BoolFlag{Name: "wait", Usage: "wait until the node can be removed, also without a terminal"})},
+		{Name: "rm", Usage: "remove a node permanently; it cannot rejoin with its data", ArgsUsage: "ID", Flags: withAsk(forceFlag), Action: s.nodeRemove},
 		s.nodeDiskCommand(),
-	}}
+	}})
 }
 
-// askNodes fetches all nodes and prints them by one of three functions.
+// askNodes fetches all nodes for show.
 func (s *shell) askNodes(c *cli.Context, show func(st output.Style, nodes []admin.Node) error) error {
 	if err := arguments(c); err != nil {
 		return err
 	}
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		nodes, err := a.Nodes(ctx)
-		if err != nil {
-			return err
-		}
-		return show(style(c), nodes)
-	})
+	nodes, err := request(s, c, "", (*manage.Client).Nodes)
+	if err != nil {
+		return err
+	}
+	return show(style(c), nodes)
 }
 
 func hostPort(n *admin.Node) string { return fmt.Sprintf("%s:%d", n.Host, n.Port) }
 
-func zoneOf(n *admin.Node) string {
-	if n.Zone == "" {
-		return "-"
-	}
-	return n.Zone
-}
+func zoneOf(n *admin.Node) string { return cmp.Or(n.Zone, "-") }
 
 // stateWords is a node's state for people.
 func stateWords(n *admin.Node) string {
-	text := n.State + drainedSoFar(n)
-	if r := n.Removal; r != nil && r.Busy == 0 && n.InSync == 0 && costs(r) == "" {
-		text = "empty, can be removed"
+	text := n.State
+	if n.Removal != nil {
+		switch d := (manage.Drain{Removal: *n.Removal}); {
+		case d.Busy > 0:
+			text += " (" + d.Remaining() + ")"
+		case d.Cost() != "":
+			text += " (can be removed: " + d.Cost() + ")"
+		case n.InSync > 0:
+			text += " (can be removed)"
+		default:
+			text = "empty, can be removed"
+		}
 	}
 	switch silent := n.Self == nil; {
 	case n.State == "waiting":
@@ -145,20 +148,16 @@ func percent(part, whole uint64) string {
 }
 
 func (s *shell) nodeRecovery(c *cli.Context) error {
-	if err := arguments(c); err != nil {
-		return err
-	}
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		rows, err := a.Recovery(ctx)
-		if err != nil {
+	if c.Bool("wait") {
+		if err := perform(s, c, "Failed to wait for the recovery", (*manage.Client).AwaitRecovery, struct{}{}); err != nil {
 			return err
 		}
-		return s.printRecovery(style(c), rows)
-	})
-}
-
-func (s *shell) printRecovery(st output.Style, rows []admin.Recovery) error {
-	switch st {
+	}
+	rows, err := request(s, c, "", (*manage.Client).Recovery)
+	if err != nil {
+		return err
+	}
+	switch style(c) {
 	case output.JSON:
 		return output.Value(s.out, rows)
 	case output.Raw:
@@ -180,16 +179,4 @@ func (s *shell) printRecovery(st output.Style, rows []admin.Recovery) error {
 			fmt.Sprintf("%.1f%%", r.Progress.Percent()), left)
 	}
 	return t.Write(s.out)
-}
-
-// nodeArgument reads a node's number.
-func nodeArgument(c *cli.Context) (state.NodeID, error) {
-	if err := arguments(c, "ID"); err != nil {
-		return 0, err
-	}
-	id, err := strconv.ParseUint(c.Args().First(), 10, 32)
-	if err != nil || state.NodeID(id) == state.NoNode {
-		return 0, usagef("Invalid node id '%.20s': use a number that `sheep node list` shows", c.Args().First())
-	}
-	return state.NodeID(id), nil
 }

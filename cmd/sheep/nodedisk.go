@@ -1,24 +1,25 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
-	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 func (s *shell) nodeDiskCommand() *cli.Command {
-	return &cli.Command{Name: "disk", Usage: "the disks of a running node", Subcommands: []*cli.Command{
-		{Name: "list", Usage: "the disks of all nodes, and how they are", Flags: withAsk(), Action: s.nodeDiskList},
-		{Name: "add", Usage: "take a directory of the node's machine in as another disk of the node asked", ArgsUsage: "DIR", Flags: withAsk(forceFlag), Action: s.nodeDiskAdd},
-		{Name: "remove", Usage: "move everything on a disk of the node asked to its others, then let it go", ArgsUsage: "DIR", Flags: withAsk(), Action: s.nodeDiskRemove},
+	return &cli.Command{Name: "disk", Usage: "manage the drives of a running node", Subcommands: []*cli.Command{
+		{Name: "list", Usage: "list the drives of all nodes, with their state", Flags: withAsk(), Action: s.nodeDiskList},
+		{Name: "add", Usage: "add a directory on the node's machine as a drive of that node", ArgsUsage: "DIR", Flags: withAsk(forceFlag), Action: s.nodeDiskAdd},
+		{Name: "remove", Usage: "move a drive's data to the node's other drives, then remove the drive", ArgsUsage: "DIR", Flags: withAsk(), Action: s.nodeDiskRemove},
 	}}
 }
 
@@ -84,130 +85,52 @@ func (s *shell) nodeDiskList(c *cli.Context) error {
 	})
 }
 
-// diskDir reads the argument: a directory as the daemon, which may run in another folder, would
-// name it.
-func diskDir(c *cli.Context) (string, error) {
-	if err := arguments(c, "DIR"); err != nil {
-		return "", err
-	}
-	if err := oneNode(c); err != nil {
-		return "", err
-	}
-	return filepath.Abs(c.Args().First())
-}
-
 func (s *shell) nodeDiskAdd(c *cli.Context) error {
-	dir, err := diskDir(c)
-	if err != nil {
+	dir, err := filepath.Abs(c.Args().First()) // the daemon has another working directory
+	if err := cmp.Or(oneNode(c), err); err != nil {
 		return err
 	}
-	doubt := ""
-	if err := s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		doubt = a.DiskDoubt(ctx, dir)
-		return nil
-	}); err != nil {
+	doubt, err := request(s, c, "", func(m *manage.Client, ctx context.Context) (string, error) { return m.DiskDoubt(ctx, dir), nil })
+	if err := cmp.Or(err, s.doubt(c, doubt)); err != nil {
 		return err
 	}
-	if err := s.doubt(c, doubt); err != nil {
+	if err := s.send(c, "", func(m *manage.Client, ctx context.Context) error { return m.AddDisk(ctx, dir) }); err != nil {
+		return fmt.Errorf("Failed to %w", err)
+	}
+	n, err := request(s, c, "", (*manage.Client).Node)
+	switch d := n.Drive(dir); {
+	case err != nil:
 		return err
+	case d != nil && style(c) == output.JSON:
+		return output.Value(s.out, d)
+	case d != nil && style(c) == output.Raw:
+		return output.Fields(s.out, uint32(n.ID), d.Path, d.ID, d.Size, d.Used, d.Avail, d.Groups, d.State, d.Total)
 	}
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		if err := a.AddDisk(ctx, dir); err != nil {
-			return fmt.Errorf("Failed to %w", err)
-		}
-		n, err := a.Node(ctx)
-		if err != nil {
-			return err
-		}
-		if style(c) != output.Text {
-			return s.printDisk(style(c), &n, dir)
-		}
-		size, _, _ := n.Self.Space()
-		s.printf("%s is a disk of node %d now, also after a restart; the node's groups spread over its disks by size (%s in all).\n", dir, n.ID, units.Human(size))
-		s.printf("Its share of the cluster's data stays %d V-Nodes: start it with a greater --vnodes to give it more.\n", n.VNodes)
-		return nil
-	})
-}
-
-// printDisk prints one disk for programs.
-func (s *shell) printDisk(st output.Style, n *admin.Node, dir string) error {
-	for i := range n.Self.Disks {
-		if d := &n.Self.Disks[i]; d.Path == dir {
-			if st == output.JSON {
-				return output.Value(s.out, d)
-			}
-			output.Fields(s.out, uint32(n.ID), d.Path, d.ID, d.Size, d.Used, d.Avail, d.Groups, d.State, d.Total)
-		}
-	}
+	size, _, _ := n.Self.Space()
+	s.inform(c, "%s is now a drive of node %d, also after a restart. The node spreads its groups over its drives by size (%s in total).\n", dir, n.ID, units.Human(size))
+	s.inform(c, "Its share of the cluster's data stays %d V-Nodes; restart it with a larger --vnodes to raise that.\n", n.VNodes)
 	return nil
 }
 
-// removePoll is how often a removal is looked at.
-const removePoll = 200 * time.Millisecond
-
 func (s *shell) nodeDiskRemove(c *cli.Context) error {
-	if err := arguments(c, "DIR"); err != nil {
+	if err := oneNode(c); err != nil {
 		return err
 	}
-	if err := oneNode(c); err != nil {
+	n, err := request(s, c, "", (*manage.Client).Node)
+	if err != nil {
 		return err
 	}
 	name := c.Args().First()
-	addr, err := address(c)
-	if err != nil {
-		return err
-	}
-	a := nodes.Admin(addr)
-	defer a.Close()
-	find := func() (*admin.Disk, error) {
-		ctx, cancel := context.WithTimeout(c.Context, askTimeout)
-		defer cancel()
-		n, err := a.Node(ctx)
-		if err != nil {
-			return nil, err
-		}
-		abs, _ := filepath.Abs(name)
-		for i := range n.Self.Disks {
-			if d := &n.Self.Disks[i]; d.Path == abs || d.ID == name {
-				return d, nil
-			}
-		}
-		return nil, nil
-	}
-	d, err := find()
-	if err != nil {
-		return err
-	}
-	target := name
-	if d != nil {
-		target, name = d.ID, d.ID
-	}
-	if err := s.ask(c, func(ctx context.Context, a *admin.Client) error { return a.RemoveDisk(ctx, target) }); err != nil {
+	dir, _ := filepath.Abs(name)
+	d := cmp.Or(n.Drive(dir), n.Drive(name), &admin.Disk{ID: name, Path: name})
+	if err := s.send(c, "", func(m *manage.Client, ctx context.Context) error { return m.RemoveDisk(ctx, d.ID) }); err != nil {
 		return fmt.Errorf("Failed to %w", err)
 	}
-	bar := s.newProgress("moving groups", false)
-	bar.silent = style(c) != output.Text
-	defer bar.end()
-	for {
-		now, err := find()
-		if err != nil {
-			return fmt.Errorf("The removal of %s goes on, but the node does not answer: %w", target, err)
-		}
-		if now == nil {
-			break
-		}
-		if now.State != "removing" && now.Fault != "" {
-			return fmt.Errorf("disk %s failed while it was being removed: %s", now.Path, now.Fault)
-		}
-		bar.set(int64(now.Total-now.Groups), int64(now.Total))
-		select {
-		case <-time.After(removePoll):
-		case <-c.Context.Done():
-			return fmt.Errorf("the removal goes on; `sheep node disk list` shows how far it is")
-		}
+	err = perform(s, c, "Failed to watch the removal of "+d.Path, (*manage.Client).AwaitDriveRemoval, manage.DriveRequest{Drive: d.ID})
+	if c.Context.Err() != nil {
+		return errors.New("The removal continues; `sheep node disk list` shows its progress")
+	} else if err == nil {
+		s.inform(c, "%s is no longer a drive of the node.\n", d.Path)
 	}
-	if style(c) == output.Text && d != nil {
-		s.printf("%s is no disk of the node any more.\n", d.Path)
-	}
-	return nil
+	return err
 }

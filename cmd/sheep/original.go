@@ -1,8 +1,6 @@
 package main
 
 import (
-	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,8 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
-	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 )
 
 // Called as dog or collie, the program answers as the original Sheepdog's tools did, so that old
@@ -61,6 +58,7 @@ func (s *shell) original(app *cli.App, name string) {
 	instead(func(c *cli.Context) error { return s.treeOf(c, originalLabel) }, "vdi", "tree")
 	instead(s.alterCopy(true), "vdi", "alter-copy")
 	instead(s.defaultCopies(true), "cluster", "alter-copy")
+	checked(find("cluster", "alter-copy"))
 	instead(s.originalDelete, "vdi", "delete")
 	instead(unasked(s.lockUnlock), "vdi", "lock", "unlock")
 	flags("vdi", "create",
@@ -79,12 +77,12 @@ func (s *shell) original(app *cli.App, name string) {
 		{Name: "location", Usage: "who holds an object", ArgsUsage: "NAME", Flags: withAsk(snapshotFlag, index), Action: s.vdiObject},
 	}
 	add("vdi", &cli.Command{Name: "track", Usage: "who holds an object", ArgsUsage: "NAME", Flags: withAsk(snapshotFlag, index), Action: s.vdiObject})
-	add("node", &cli.Command{Name: "md", Usage: "the disks of a node", Subcommands: []*cli.Command{
+	add("node", checked(&cli.Command{Name: "md", Usage: "the disks of a node", Subcommands: []*cli.Command{
 		{Name: "info", Usage: "the disks of the node asked", Action: s.originalDisks, Flags: withAsk(
 			&cli.BoolFlag{Name: "all", Aliases: []string{"A"}, Usage: "those of all nodes"})},
 		{Name: "plug", Usage: "add a disk to the node asked", ArgsUsage: "DIR", Flags: withAsk(forceFlag), Action: s.nodeDiskAdd},
 		{Name: "unplug", Usage: "take a disk from the node asked", ArgsUsage: "DIR", Flags: withAsk(), Action: s.nodeDiskRemove},
-	}})
+	}}))
 	for _, g := range gone {
 		add(g.group, &cli.Command{Name: g.name, Usage: g.instead, Hidden: true, SkipFlagParsing: true, Action: func(*cli.Context) error {
 			return usagef("%s %s %s does not exist here: %s", name, g.group, g.name, g.instead)
@@ -161,12 +159,10 @@ func (s *shell) originalRecover(value string) cli.ActionFunc {
 		if err := arguments(c); err != nil {
 			return err
 		}
-		return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-			if _, err := propose(ctx, a, &state.Command{ID: rand.Text(), Time: time.Now(), Set: &state.Set{Key: "rebuild-after", Value: value}}); err != nil {
-				return fmt.Errorf("Failed to %s recovery: %w", c.Command.Name, err)
-			}
+		err := perform(s, c, "Failed to "+c.Command.Name+" recovery", (*manage.Client).Configure, manage.ConfigureRequest{Key: "rebuild-after", Value: value})
+		if err == nil {
 			s.printf("Cluster recovery: %s\n", c.Command.Name)
-			return nil
-		})
+		}
+		return err
 	}
 }

@@ -2,30 +2,20 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
-	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
 // rescueTimeout bounds each step of a rescue. In the longest, the survivors restart twice.
 const rescueTimeout = 5 * time.Minute
-
-// A command that is run again waits for the rescue that it had begun: rescueSettle in all, and
-// rescueRestart for a node that has not answered yet.
-const (
-	rescueSettle  = 30 * time.Second
-	rescueRestart = 5 * time.Second
-	rescuePause   = 200 * time.Millisecond
-)
 
 const rescueHelp = "Run it on a surviving node when a majority of the voters is permanently lost. All nodes that answer " +
 	"continue as a cluster of their own; their daemons restart by themselves. The command first shows the survivors, the lost nodes " +
@@ -36,17 +26,14 @@ func (s *shell) rescueCommand() *cli.Command {
 		Flags: withAsk(forceFlag,
 			&cli.BoolFlag{Name: "dry-run", Usage: "show what would happen, and change nothing"},
 			&cli.BoolFlag{Name: "join", Usage: "add this node, which the rescue had given up, to the rescued cluster"},
-			&cli.BoolFlag{Name: "cancel", Usage: "give up an unfinished rescue, or one whose nodes are all lost"})}
+			&cli.BoolFlag{Name: "cancel", Usage: "cancel an unfinished rescue, or one whose nodes are all lost"})}
 }
 
 func (s *shell) clusterRescue(c *cli.Context) error {
-	if err := arguments(c); err != nil {
-		return err
-	}
 	step := s.rescue
 	switch {
 	case c.Bool("cancel") && (c.Bool("join") || c.Bool("dry-run")):
-		return usagef("sheep cluster rescue: --cancel goes with neither --join nor --dry-run")
+		return usagef("sheep cluster rescue: --cancel cannot be combined with --join or --dry-run")
 	case c.Bool("cancel"):
 		step = s.rescueCancel
 	case c.Bool("join"):
@@ -55,13 +42,7 @@ func (s *shell) clusterRescue(c *cli.Context) error {
 		}
 		step = s.rescueJoin
 	}
-	addr, err := address(c)
-	if err != nil {
-		return err
-	}
-	a := nodes.Admin(addr)
-	defer a.Close()
-	return step(c, a)
+	return direct(c, "", func(a *admin.Client) error { return step(c, a) })
 }
 
 // within runs one step under its own deadline: the time at the prompt does not count.
@@ -77,56 +58,22 @@ type rescueResult struct {
 	Rescued bool `json:"rescued"`
 }
 
-// settledPreview asks for a preview. The survivors give none while they restart and join the
-// rescued cluster, so it waits for that. rescued says that a rescue was completed meanwhile.
-func (s *shell) settledPreview(c *cli.Context, a *admin.Client) (p rescue.Preview, rescued bool, err error) {
-	start, limit := time.Now(), rescueRestart
-	for waited := false; ; waited = true {
-		if p, err = within(c, a.RescuePreview); err == nil || c.Bool("dry-run") {
-			return p, false, err
-		}
-		n, nodeErr := within(c, a.Node)
-		_, interrupted := errors.AsType[*admin.ConnError](err)
-		_, silent := errors.AsType[*admin.ConnError](nodeErr)
-		switch {
-		case silent:
-		case nodeErr != nil || n.Self == nil:
-			return p, false, err
-		case n.Self.Lease:
-			if r := n.Self.Rescue; (waited || interrupted) && r != nil && time.Since(r.Last) < rescueTimeout {
-				return p, true, nil
-			}
-			return p, false, err
-		case interrupted, errors.Is(err, syscall.EBUSY), n.Self.Rescue != nil && n.Self.Rescue.Plan != nil:
-			limit = rescueSettle
-		default:
-			return p, false, err
-		}
-		if time.Since(start) > limit {
-			return p, false, err
-		}
-		if !waited && style(c) == output.Text {
-			fmt.Fprintf(s.err, "Waiting for %s, which may be completing a rescue...\n", a.Addr())
-		}
-		select {
-		case <-time.After(rescuePause):
-		case <-c.Context.Done():
-			return p, false, err
-		}
-	}
-}
-
 func (s *shell) rescue(c *cli.Context, a *admin.Client) error {
-	p, rescued, err := s.settledPreview(c, a)
+	rescued := false
+	p, err := within(c, func(ctx context.Context) (p rescue.Preview, err error) {
+		if c.Bool("dry-run") {
+			return a.RescuePreview(ctx)
+		}
+		p, rescued, err = a.Observed(manage.Observer{Warn: func(n manage.Notice) { fmt.Fprintln(s.err, n.Text) }}).SettledRescuePreview(ctx)
+		return p, err
+	})
 	switch {
 	case err != nil:
 		return fmt.Errorf("Failed to rescue the cluster: %w", err)
 	case rescued && style(c) == output.JSON:
 		return output.Value(s.out, rescueResult{Rescued: true})
 	case rescued:
-		if style(c) == output.Text {
-			s.printf("The cluster is rescued. `sheep cluster info` shows the next step.\n")
-		}
+		s.inform(c, "The cluster is rescued. `sheep cluster info` shows the next step.\n")
 		return nil
 	}
 	switch style(c) {
@@ -160,10 +107,8 @@ func (s *shell) awaitRescue(c *cli.Context, a *admin.Client, from, what string, 
 	if err := begin(ctx); err != nil {
 		return fmt.Errorf("Failed to %s: %w", what, err)
 	}
-	if style(c) == output.Text {
-		s.printf("\nWaiting for %s to restart in the rescued cluster...\n", a.Addr())
-		s.out.Flush()
-	}
+	s.inform(c, "\nWaiting for %s to restart in the rescued cluster...\n", a.Addr())
+	s.out.Flush()
 	if err := a.AwaitRescue(ctx, from); err != nil && ctx.Err() != nil {
 		return fmt.Errorf("Failed to %s: %w; the nodes keep trying, see `sheep cluster info`", what, err)
 	} else if err != nil {
@@ -208,7 +153,7 @@ func (s *shell) rescueJoin(c *cli.Context, a *admin.Client) error {
 			Joined bool `json:"joined"`
 		}{by, done})
 	case style(c) == output.Text && done:
-		s.printf("The node is in service again. `sheep node recovery` shows how far its resync is.\n")
+		s.printf("The node is in service again. `sheep node recovery` shows the progress of its resync.\n")
 	}
 	return err
 }

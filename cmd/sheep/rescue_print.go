@@ -5,7 +5,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
@@ -145,12 +144,5 @@ func (s *shell) rescueNextSteps(p *rescue.Preview) {
 	}
 	if len(lost) > 0 {
 		s.printf("- Add new nodes, and remove those that never return: %s.\n", removals(lost))
-	}
-}
-
-// describeRescue is the line of `cluster info` for a cluster that was rescued.
-func (s *shell) describeRescue(r *admin.RescueStatus) {
-	if r != nil && r.Count > 0 {
-		s.printf("Cluster rescued at %s\n", r.Last.Local().Format(time.ANSIC))
 	}
 }

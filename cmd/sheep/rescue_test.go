@@ -45,7 +45,8 @@ func TestRescueWaitsForAJoiningNode(t *testing.T) {
 	}
 	defer l.Close()
 	addr := l.Addr().String()
-	node := admin.NewServer(&joiningNode{LocalNode: admintest.New(addr).Node(0)}, slog.New(slog.DiscardHandler))
+	joining := &joiningNode{LocalNode: admintest.New(addr).Node(0)}
+	node := admin.New(joining, admin.Config{Logger: slog.New(slog.DiscardHandler), Features: admin.Features{Rescuer: joining}})
 	defer node.Shutdown(t.Context())
 	go node.Serve(l)
 

@@ -1,116 +1,57 @@
 package main
 
 import (
-	"context"
 	"fmt"
-	"strconv"
-	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
 // settingWords say what each key of `cluster set` does.
 var settingWords = map[string]string{
-	"rebuild-after":  "a node that is down for this long is given up: its groups are given to others (a time like 90s, 10m, 1h30m; default 10m)",
-	"resume-wait":    "groups all of whose members restarted wait this long for those that are not back, unless one that is surely has everything (a time; default 30s)",
-	"recovery-speed": "most that a node copies to bring others up to date, in bytes a second (like 512K, 100M, 2G; default 100M)",
-	"recovery-floor": "what such copying always gets, however busy clients are, in bytes a second (default 10M)",
-	"collect-speed":  "objects a second that each node frees of what was deleted, at most (default 4K)",
-	"scrub-speed":    "most that the weekly check of everything reads, in bytes a second and disk (default 10M; above that it never rests)",
-	"scrub-floor":    "what that check always gets, in bytes a second and disk (default 1M)",
-	"trash-time":     "deleted VDIs and snapshots, and what rollbacks replaced, can be brought back for this long; 0s empties the trash and turns it off (a time; default 24h)",
+	"rebuild-after":  "how long a node may be down before its data is rebuilt on other nodes (a time like 90s, 10m, 1h30m; default 10m)",
+	"resume-wait":    "how long a group whose members all restarted waits for the missing ones, unless a member that is back has every write (a time; default 30s)",
+	"recovery-speed": "maximum rate at which a node resyncs others, in bytes per second (like 512K, 100M, 2G; default 100M)",
+	"recovery-floor": "rate that a resync gets however busy the clients are, in bytes per second (default 10M)",
+	"collect-speed":  "maximum number of deleted objects that each node frees per second (default 4K)",
+	"scrub-speed":    "maximum rate of the weekly scrub, in bytes per second and drive (default 10M; at a higher rate the scrub runs continuously)",
+	"scrub-floor":    "rate that the scrub gets however busy the clients are, in bytes per second and drive (default 1M)",
+	"trash-time":     "how long deleted VDIs and snapshots, and data replaced by rollbacks, can be restored; 0s empties and disables the trash (a time; default 24h)",
 	"min-copies":     "writes wait while fewer copies are in sync; 1 lets a lone survivor take writes, which then have no second copy (default 1 for 1 or 2 copies, else 2)",
 }
 
 // settingsHelp is what `cluster set -h` says of keys and values.
 func settingsHelp() string {
-	var b strings.Builder
-	b.WriteString("It counts at once, on all nodes, and is kept. The value \"default\" takes it back. `sheep cluster info --json` shows all.\n")
+	text := "A setting takes effect at once on all nodes, and survives restarts. The value \"default\" resets it. `sheep cluster info --json` shows all settings.\n"
 	for _, key := range state.SettingKeys {
-		fmt.Fprintf(&b, "\n%s: %s", key, settingWords[key])
+		text += fmt.Sprintf("\n%s: %s", key, settingWords[key])
 	}
-	return b.String()
+	return text
 }
 
-// doubtMinCopies warns before min-copies is set to a value that is unsafe for some pool.
-func (s *shell) doubtMinCopies(c *cli.Context, value string) error {
-	n, err := strconv.Atoi(value)
-	if err != nil || n < 1 {
-		return nil // "default" is safe, and the cluster refuses the rest
+func (s *shell) clusterSet(c *cli.Context) error {
+	r := manage.ConfigureRequest{Key: c.Args().Get(0), Value: c.Args().Get(1)}
+	now, err := call(s, c, fmt.Sprintf("Failed to set %s to %s", r.Key, r.Value), (*manage.Client).Configure, r)
+	if h := now.Health; r.Key == "min-copies" && h.Stalled > 0 {
+		fmt.Fprintf(s.err, "Warning: writes to %d of %d groups wait until they have enough copies in sync\n", h.Stalled, h.Groups)
 	}
-	return s.withStatus(c, func(st *admin.Status) error {
-		if st.Levels == nil || st.Levels.Now < 3 {
-			return nil // the cluster refuses it
-		}
-		for i := range st.Pools {
-			st.Pools[i].MinCopies = n
-		}
-		return s.doubt(c, st.MinCopiesWarning())
-	})
+	return err
 }
 
-// trashClockLag is how much of an item's age the trash clock may not have counted yet: two steps.
-const trashClockLag = 10 * time.Minute
-
-// confirmTrashTime asks before trash-time becomes so short that items in the trash expire.
-func (s *shell) confirmTrashTime(c *cli.Context, value string) error {
-	keep, err := time.ParseDuration(value)
-	if value == "default" {
-		keep = state.DefaultTrashTime
-	} else if err != nil || keep < 0 {
-		return nil // the cluster refuses it
-	}
-	var m *state.Map
-	err = s.ask(c, func(ctx context.Context, a *admin.Client) (err error) {
-		if m, err = a.Map(ctx); err != nil {
-			return fmt.Errorf("Failed to set trash-time to %s: %w", value, err)
+// defaultCopies is `cluster alter-copy`. original: it answers as dog did.
+func (s *shell) defaultCopies(original bool) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		if !c.IsSet("copies") {
+			return usagef("%s: specify the number of copies with --copies N", c.Command.HelpName)
 		}
-		return nil
-	})
-	if err != nil || keep >= m.Settings.TrashTime {
+		r, err := call(s, c, "Failed to change the copies of new VDIs", (*manage.Client).SetDefaultCopies, manage.DefaultCopiesRequest{Copies: c.Int("copies")})
+		if err == nil && original {
+			fmt.Fprintf(s.err, "The cluster's redundancy level is set to %d, the old one was %d.\n", r.Copies, r.Previous)
+		} else if err == nil {
+			s.inform(c, "New VDIs get %s. `sheep vdi alter-copy` changes existing VDIs.\n", manage.Copies(r.Copies))
+		}
 		return err
 	}
-	items, expired := m.Trash(), 0
-	for _, it := range items {
-		t := it.Last().Trash
-		if age := m.Settings.TrashTime - m.TrashLeft(t); max(age, min(time.Since(t.Time), age+trashClockLag)) >= keep {
-			expired++
-		}
-	}
-	if expired == 0 {
-		return nil
-	}
-	return s.confirm(c, fmt.Sprintf("This destroys the items that have been in the trash for %s or longer: %d of %d. "+
-		"`sheep vdi list --trash` shows them.", timeLeft(keep), expired, len(items)))
-}
-
-// warnOfStalledGroups warns if min-copies now asks for more copies than some groups have.
-func (s *shell) warnOfStalledGroups(c *cli.Context) error {
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		m, err := a.Map(ctx)
-		if err != nil {
-			return nil // the setting has been changed all the same
-		}
-		if h := admin.HealthOf(m); h.Stalled > 0 {
-			fmt.Fprintf(s.err, "Warning: writes to %d of %d groups wait until they have enough copies in sync\n", h.Stalled, h.Groups)
-		}
-		return nil
-	})
-}
-
-// withStatus calls f with the cluster's status, outside the time limit of the request.
-func (s *shell) withStatus(c *cli.Context, f func(*admin.Status) error) error {
-	var st admin.Status
-	err := s.ask(c, func(ctx context.Context, a *admin.Client) (err error) {
-		st, err = a.Status(ctx)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	return f(&st)
 }

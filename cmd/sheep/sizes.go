@@ -2,8 +2,6 @@ package main
 
 import (
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/units"
@@ -19,15 +17,4 @@ func joinSizes(l *cmdline.Line) {
 			l.Args = slices.Replace(l.Args, i, i+2, l.Args[i]+" "+l.Args[i+1])
 		}
 	}
-}
-
-// settingValue writes a speed such as "1,5 GiB" in bytes, which nodes of every release take. Other
-// values stay as they are.
-func settingValue(key, value string) string {
-	speed := key == "bandwidth" || strings.HasSuffix(key, "-speed") || strings.HasSuffix(key, "-floor")
-	n, err := units.ParseSize(value)
-	if !speed || err != nil || !strings.ContainsAny(value, " ,.iIbB") {
-		return value
-	}
-	return strconv.FormatUint(n, 10)
 }

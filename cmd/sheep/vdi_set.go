@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
@@ -50,7 +51,7 @@ func (s *shell) vdiSet(c *cli.Context) error {
 		if _, twice := set.Settings[key]; !ok || twice {
 			return usagef("sheep vdi set: '%s' is not KEY=VALUE, or names a key for the second time", word)
 		}
-		value = settingValue(key, value)
+		value = manage.SettingValue(key, value)
 		if _, err := state.ParseDiskSetting(key, value); err != nil {
 			return usagef("sheep vdi set: %v", err)
 		}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
-	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
 )
@@ -86,34 +86,13 @@ func (s *shell) vdiCheck(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	addr, err := address(c)
-	if err != nil {
-		return err
-	}
-	a := nodes.Admin(addr)
-	defer a.Close()
 	var first error
 	for _, name := range names {
-		m, err := a.Family(c.Context, name)
+		v, err := call(s, c, "Failed to check VDI "+name, (*manage.Client).Verify, manage.VerifyRequest{VDI: name})
 		if err != nil {
 			return err
 		}
-		v, err := lookup(m, name, "")
-		if err != nil {
-			return err
-		}
-		sum := newCheckSum()
-		bar := s.newProgress("checking "+name, false)
-		err = a.CheckFamily(c.Context, v.Root, func(e admin.CheckEvent) {
-			sum.add(e)
-			done, total, _ := sum.totals()
-			bar.set(int64(done), int64(total))
-		})
-		bar.end()
-		if err != nil {
-			return fmt.Errorf("Failed to check VDI %s: %w", name, err)
-		}
-		if err := s.checkVerdict(c, sum, "check of "+name); err != nil && first == nil {
+		if err := s.checkVerdict(c, v, "check of "+name); err != nil && first == nil {
 			first = err
 		}
 	}

@@ -95,7 +95,7 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 		closeAll(listeners)
 		return nil, errors.Join(err, n.Node.Stop(ctx))
 	}
-	n.admin = admin.New(&localNode{n}, admin.Config{Network: n.Net(), Logger: log, Traffic: &n.gateway.traffic, Page: page.Serve, Gate: n.Gate(),
+	n.admin = admin.New(&localNode{n}, admin.Config{Features: (&localNode{n}).features(), Network: n.Net(), Logger: log, Traffic: &n.gateway.traffic, Page: page.Serve, Gate: n.Gate(),
 		Metrics: append(n.nbd.metrics(), requests.all(), admin.Limits(n.Map, n.gateway.limited))})
 	n.serve(func() error { return n.admin.Serve(n.HTTP()) })
 	for _, l := range listeners {

@@ -108,7 +108,7 @@ func (o *Options) clusterAt(ctx context.Context, addr string) string {
 }
 
 // JoinTargets tells the admin API how --join has fared.
-func (l *localNode) JoinTargets() (list []admin.JoinTarget) {
+func (l *localNode) joinTargets() (list []admin.JoinTarget) {
 	for _, t := range l.n.JoinTargets() {
 		list = append(list, admin.JoinTarget(t))
 	}

@@ -25,12 +25,13 @@ func (l *localNode) Leader() string   { return l.n.LeaderAddr() }
 func (l *localNode) Voters() []string { return l.n.Voters() }
 func (l *localNode) UUID() string     { return l.n.UUID() }
 func (l *localNode) Cluster() string  { return l.n.Cluster() }
-func (l *localNode) Member() bool     { return l.n.Member() }
-func (l *localNode) Replacing() bool  { return l.n.Replacing() }
 func (l *localNode) Stop()            { l.n.tell() }
 
-// Latest is the index of the map that the leader has.
-func (l *localNode) Latest(ctx context.Context) (uint64, error) { return l.n.Latest(ctx) }
+func (l *localNode) features() admin.Features {
+	n := l.n.Node
+	return admin.Features{Latest: n.Latest, Member: n.Member, Replacing: n.Replacing, DiskDoubt: n.DiskDoubt, Trust: n.Trust(), Join: n.Join, Rescuer: n,
+		Resting: l.resting, JoinTargets: l.joinTargets, CheckFamily: l.checkFamily}
+}
 
 func (l *localNode) Wait(ctx context.Context, index uint64) error {
 	return l.n.WaitApplied(ctx, index)
@@ -141,7 +142,7 @@ func (l *localNode) Check(ctx context.Context, only []uint32, event func(admin.C
 	return l.n.Engine().Repair(ctx, only, tellCheck(event))
 }
 
-func (l *localNode) CheckFamily(ctx context.Context, root uint32, only []uint32, event func(admin.CheckEvent)) error {
+func (l *localNode) checkFamily(ctx context.Context, root uint32, only []uint32, event func(admin.CheckEvent)) error {
 	return l.n.Engine().RepairFamily(ctx, objstore.Vid(root), only, tellCheck(event))
 }
 
@@ -171,8 +172,8 @@ func waitOf(m *state.Map, w *wire.Wait) admin.Wait {
 	return x
 }
 
-// Resting says that the node has its lease, and has seen no request and no new map for a while.
-func (l *localNode) Resting() bool {
+// resting says that the node has its lease, and has seen no request and no new map for a while.
+func (l *localNode) resting() bool {
 	g := l.n.gateway.ready.Load()
 	return l.n.Leased() && l.n.Engine().Resting() && (g == nil || g.client.Resting())
 }
@@ -214,6 +215,3 @@ func (l *localNode) AddDisk(ctx context.Context, dir string) error {
 }
 
 func (l *localNode) RemoveDisk(disk string) error { return l.n.RemoveDisk(disk) }
-
-// DiskDoubt says why a directory may not be the disk that somebody means to add.
-func (l *localNode) DiskDoubt(dir string) string { return l.n.DiskDoubt(dir) }

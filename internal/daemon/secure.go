@@ -14,10 +14,6 @@ import (
 
 const joinPause = time.Second
 
-func (l *localNode) Trust() *trust.Member { return l.n.Trust() }
-
-func (l *localNode) Join(ctx context.Context, token trust.Token) error { return l.n.Join(ctx, token) }
-
 // joinByToken tries until the cluster answers. A node that has a cluster ignores its token.
 func (n *Node) joinByToken(ctx context.Context) {
 	for said := ""; n.options.JoinToken != nil; {

@@ -1,4 +1,4 @@
-package main
+package manage
 
 import (
 	"strings"
@@ -26,7 +26,7 @@ func TestRecoverWarns(t *testing.T) {
 	step(state.Command{Format: &state.Format{Cluster: "c", Copies: 1, PGs: 4}})
 	step(state.Command{CreateVDI: &state.CreateVDI{Name: "small", Size: 4 << 20}})
 	step(state.Command{CreateVDI: &state.CreateVDI{Name: "large", Size: 1 << 30}})
-	if k := stuckGroups(m); len(k.terms) != 0 || k.warning(m) != "" {
+	if k, _ := planForce(m); len(k.Groups) != 0 || k.warning(m) != "" {
 		t.Errorf("nothing is stuck: %q", k.warning(m))
 	}
 	small := m.GroupFor(m.Working("small"), 0)
@@ -37,15 +37,15 @@ func TestRecoverWarns(t *testing.T) {
 		}
 	}
 	step(state.Command{Sync: &state.SyncChange{By: a, Leased: []state.Member{a}, Changes: []state.SetChange{{Group: lost, Term: m.Group(lost).Term, To: state.NoNode, NoCopy: true}}}})
-	k := stuckGroups(m)
+	k, _ := planForce(m)
 	text := k.warning(m)
-	for _, want := range []string{"only copies of some groups were on disks of 10.0.0.1:7000 that failed", "a copy of 1 groups", "EMPTY", "IS LOST FOR EVER", "\n  large (1.0 GB): ", "MB gone, which read as zeros"} {
+	for _, want := range []string{"only copies of some groups were on failed drives of 10.0.0.1:7000", "a copy of 1 groups", "EMPTY", "ARE LOST PERMANENTLY", "\n  large (1.0 GB): ", "MB gone, which read as zeros"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q in: %s", want, text)
 		}
 	}
-	if strings.Contains(text, "small") || len(k.terms) != 1 {
-		t.Errorf("%d groups: %s", len(k.terms), text)
+	if strings.Contains(text, "small") || len(k.Groups) != 1 {
+		t.Errorf("%d groups: %s", len(k.Groups), text)
 	}
 }
 
@@ -89,12 +89,10 @@ func TestRecoverSaysHowOld(t *testing.T) {
 	end(3)
 	step(state.Command{Register: &state.Register{UUID: "10.0.0.1:7000", Addr: "10.0.0.1:7000", VNodes: 64, Inc: 8, PrevInc: 7, Cluster: "c", Boot: "b"}})
 	step(state.Command{InService: &state.InService{Members: []state.Member{{Node: 0, Inc: 8}}, Leased: []state.Member{{Node: 0, Inc: 8}}}})
-	k := stuckGroups(m)
-	for _, text := range []string{k.warning(m), k.result(m)} {
-		for _, want := range []string{"1 groups ", "\n  a (10 MB): 10 MB as of 2026-05-04 03:08:00\n"} {
-			if !strings.Contains(text, want) {
-				t.Errorf("no %q in: %s", want, text)
-			}
+	k, _ := planForce(m)
+	for _, text := range []string{k.warning(m), k.Affected() + "\n"} {
+		if want := "\n  a (10 MB): 10 MB as of 2026-05-04 03:08:00\n"; k.Older != 1 || !strings.Contains(text, want) {
+			t.Errorf("%d older groups, and no %q in: %s", k.Older, want, text)
 		}
 	}
 	if text := k.warning(m); !strings.Contains(text, "Start 10.0.0.2:7000, 10.0.0.3:7000 first: newer copies") {

@@ -1,0 +1,51 @@
+package admin
+
+import (
+	"context"
+
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
+)
+
+// Features are what a node can do beyond LocalNode. Each field may be nil.
+type Features struct {
+	// Latest returns the index of the leader's map; nil: the node's own map is the newest.
+	Latest func(ctx context.Context) (index uint64, err error)
+	// Resting reports that the node has had no work for a while, so that it is polled less often.
+	Resting func() bool
+	// Member reports from the node's own files that it has been part of a formatted cluster.
+	Member func() bool
+	// Replacing reports that the node has yet to take over the drives of the node it replaces.
+	Replacing func() bool
+	// JoinTargets returns the outcome for each address of the node's --join.
+	JoinTargets func() []JoinTarget
+	// DiskDoubt says why a directory may be the wrong one to add as a drive; "": no doubt.
+	DiskDoubt func(dir string) string
+	// CheckFamily is LocalNode.Check for the objects with one root vid; nil: all are checked.
+	CheckFamily func(ctx context.Context, root uint32, only []uint32, event func(CheckEvent)) error
+
+	// Trust and Join, both or neither, let the node belong to a secure cluster. Join returns nil
+	// once the cluster has admitted the node.
+	Trust *trust.Member
+	Join  func(context.Context, trust.Token) error
+
+	Rescuer Rescuer
+}
+
+// FamilyChecker is a LocalNode that supplies Features.CheckFamily by itself.
+//
+// Deprecated: set Features.CheckFamily.
+type FamilyChecker interface {
+	CheckFamily(ctx context.Context, root uint32, only []uint32, event func(CheckEvent)) error
+}
+
+func (f Features) withDefaults(node LocalNode) Features {
+	for _, is := range []*func() bool{&f.Resting, &f.Member, &f.Replacing} {
+		if *is == nil {
+			*is = func() bool { return false }
+		}
+	}
+	if released, ok := node.(FamilyChecker); ok && f.CheckFamily == nil {
+		f.CheckFamily = released.CheckFamily
+	}
+	return f
+}

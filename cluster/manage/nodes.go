@@ -1,0 +1,132 @@
+package manage
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"strings"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// EndsLocalClients is the removal of a node from a secure cluster, which also ends the credentials
+// of the clients on its machine.
+const EndsLocalClients Reason = "ends-local-clients"
+
+// NodeRequest names a node.
+type NodeRequest struct {
+	ID state.NodeID `path:"id" json:"-"`
+}
+
+// Drain is the state of a node that is being drained. It can be removed when Busy is 0.
+type Drain struct {
+	state.Removal
+	SameZone int `json:"sameZone,omitempty" description:"how many more groups will have several copies in one zone; only at the start"`
+}
+
+// DrainNode begins to move a node's data to other nodes. The node keeps serving meanwhile.
+func (m *Manager) DrainNode(ctx context.Context, r NodeRequest) (Drain, error) {
+	was, err := m.Cluster.Family(ctx, "")
+	if err != nil {
+		return Drain{}, err
+	}
+	_, now, err := m.change(ctx, was, "", state.Command{NodeOut: &state.NodeOut{Node: r.ID, Drain: true, Out: true}})
+	if err != nil {
+		return Drain{}, err
+	}
+	return Drain{now.Removal(r.ID), max(0, sameZone(now)-sameZone(was))}, nil
+}
+
+// sameZone counts the groups that place two of their copies in one zone.
+func sameZone(m *state.Map) (n int) {
+	for _, g := range m.Groups {
+		seen := map[string]bool{}
+		for _, id := range g.Target {
+			zone := m.Node(id).Zone
+			if zone != "" && seen[zone] {
+				n++
+				break
+			}
+			seen[zone] = true
+		}
+	}
+	return n
+}
+
+// CancelDrain has a drained node store data again.
+func (m *Manager) CancelDrain(ctx context.Context, r NodeRequest) (Done, error) {
+	return m.done(ctx, state.Command{NodeOut: &state.NodeOut{Node: r.ID}})
+}
+
+// AwaitDrain reports the progress of a drain, and returns when the node can be removed.
+func (m *Manager) AwaitDrain(ctx context.Context, r NodeRequest) (d Drain, err error) {
+	total, reported := 0, ""
+	err = m.watch(ctx, func(now *state.Map) (bool, error) {
+		if n := now.Node(r.ID); n == nil || n.Removed || !n.Draining {
+			return false, Refuse(fs.ErrNotExist, "", "node %d is not being drained", r.ID)
+		}
+		d.Removal = now.Removal(r.ID)
+		total = max(total, d.Busy)
+		if down := fmt.Sprint(d.Down); len(d.Down) > 0 && down != reported {
+			reported = down
+			m.warn("", "Waiting: %s", d.Remaining())
+		}
+		m.progress(Step{What: "Groups moved", Done: int64(total - d.Busy), Total: int64(total)})
+		return d.Busy == 0, nil
+	})
+	return d, err
+}
+
+// Remaining describes the work that is left, and names the nodes that hold it up.
+func (d Drain) Remaining() string {
+	text, separator := fmt.Sprintf("%d groups left", d.Busy), "; down: node "
+	for _, id := range d.Down {
+		text, separator = fmt.Sprint(text, separator, id), ", "
+	}
+	return text
+}
+
+// Cost describes the redundancy that is lost with the node's removal; "": none.
+func (d Drain) Cost() string {
+	var parts []string
+	if d.Stalled > 0 {
+		parts = append(parts, fmt.Sprintf("writes to %d groups would wait, fewer than min-copies would be left", d.Stalled))
+	}
+	for _, l := range d.Fewer {
+		parts = append(parts, fmt.Sprintf("%d groups will have %s", l.Groups, Copies(l.Copies)))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// RemoveNode removes a node permanently, after confirmation. The cluster refuses while it needs the
+// node.
+func (m *Manager) RemoveNode(ctx context.Context, r NodeRequest) (Done, error) {
+	now, err := m.Cluster.Family(ctx, "")
+	if err != nil {
+		return Done{}, err
+	}
+	reason, text := Reason(""), fmt.Sprintf("Node %d will be removed permanently.", r.ID)
+	if n := now.Node(r.ID); n == nil || !n.Draining {
+		text += " Data that only this node has is lost; drain it first to lose nothing."
+	} else if cost := (Drain{Removal: now.Removal(r.ID)}).Cost(); cost != "" {
+		text += " Without it " + cost + "."
+	}
+	if now.Trust != nil {
+		reason, text = EndsLocalClients, text+" A sheep-nbd that runs on its machine without a token loses its VDI."
+	}
+	if err := m.confirm(reason, "%s", text); err != nil {
+		return Done{}, err
+	}
+	return m.done(ctx, state.Command{NodeOut: &state.NodeOut{Node: r.ID, Remove: true}})
+}
+
+// AwaitRecovery reports the progress of recovery and rebalancing. It returns when every group has
+// all its copies in sync on the nodes that should hold them.
+func (m *Manager) AwaitRecovery(ctx context.Context, _ struct{}) (h Health, err error) {
+	err = m.watch(ctx, func(now *state.Map) (bool, error) {
+		h = HealthOf(now)
+		m.progress(Step{What: "Healthy groups", Done: int64(h.Full), Total: int64(h.Groups)})
+		return h.Full == h.Groups, nil
+	})
+	return h, err
+}

@@ -1,0 +1,65 @@
+package manage
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// VerifyRequest says which replicas to compare.
+type VerifyRequest struct {
+	VDI string `json:"vdi,omitempty" description:"only this VDI with its snapshots and clones; absent: everything"`
+}
+
+// Verdict is the outcome of a comparison of replicas.
+type Verdict struct {
+	OK       bool     `json:"ok" description:"there are no findings and no errors"`
+	Groups   int      `json:"groups"`
+	Objects  uint64   `json:"objects"`
+	Repaired uint64   `json:"repaired" description:"bad blocks and block tables that were repaired"`
+	Left     uint64   `json:"left" description:"bad blocks and block tables that were not"`
+	Findings []string `json:"findings" description:"damage that could not be repaired"`
+	Errors   []string `json:"errors" description:"why some groups could not be compared"`
+}
+
+// Verify compares all replicas byte by byte, and repairs bad blocks. Damage is no error: it is in
+// the verdict.
+func (m *Manager) Verify(ctx context.Context, r VerifyRequest) (Verdict, error) {
+	scope, what := new(CheckRequest), "Groups checked"
+	if r.VDI != "" {
+		now, err := m.Cluster.Family(ctx, r.VDI)
+		if err != nil || !now.Formatted() {
+			return Verdict{}, cmp.Or(err, state.ErrUnformatted)
+		}
+		vdi, err := now.Lookup(r.VDI, "")
+		if err != nil {
+			return Verdict{}, err
+		}
+		scope.Root, what = vdi.Root, "Groups of "+r.VDI+" checked"
+	}
+	v := Verdict{Findings: []string{}, Errors: []string{}}
+	total, checked := 0, map[uint32]bool{}
+	counted := map[state.NodeID]CheckEvent{} // a node's counts are cumulative within one pass
+	err := m.Reports.CheckScope(ctx, false, scope, func(e CheckEvent) {
+		if e.Finding != "" {
+			v.Findings = append(v.Findings, fmt.Sprintf("node %d: %s", e.Node, e.Finding))
+		}
+		if e.Error != "" {
+			v.Errors = append(v.Errors, fmt.Sprintf("node %d: %s", e.Node, e.Error))
+		}
+		for _, id := range e.Checked {
+			checked[id] = true
+		}
+		if last := counted[e.Node]; e.End { // groups that moved meanwhile get another pass
+			delete(counted, e.Node)
+		} else if e.Groups > 0 || e.Objects > 0 || e.Total > 0 {
+			total, counted[e.Node] = total+e.Total-last.Total, e
+			v.Objects, v.Repaired, v.Left = v.Objects+e.Objects-last.Objects, v.Repaired+e.Repaired-last.Repaired, v.Left+e.Left-last.Left
+		}
+		m.progress(Step{What: what, Done: int64(len(checked)), Total: int64(max(total, len(checked)))})
+	})
+	v.Groups, v.OK = len(checked), err == nil && len(v.Findings)+len(v.Errors) == 0
+	return v, err
+}

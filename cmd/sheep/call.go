@@ -1,0 +1,73 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
+)
+
+// call runs one operation, as shell.manage does, and returns its result.
+func call[In, Out any](s *shell, c *cli.Context, what string, op func(*manage.Client, context.Context, In) (Out, error), in In) (out Out, err error) {
+	err = s.manage(c, what, func(ctx context.Context, m *manage.Client) (err error) {
+		out, err = op(m, ctx, in)
+		return err
+	})
+	return out, err
+}
+
+// perform is call for a command that prints nothing.
+func perform[In, Out any](s *shell, c *cli.Context, what string, op func(*manage.Client, context.Context, In) (Out, error), in In) error {
+	_, err := call(s, c, what, op, in)
+	return err
+}
+
+// request is call for a single request to a node, which must be answered within askTimeout.
+func request[Out any](s *shell, c *cli.Context, what string, op func(*manage.Client, context.Context) (Out, error)) (Out, error) {
+	return call(s, c, what, func(m *manage.Client, ctx context.Context, _ struct{}) (Out, error) {
+		ctx, cancel := context.WithTimeout(ctx, askTimeout)
+		defer cancel()
+		return op(m, ctx)
+	}, struct{}{})
+}
+
+// send is request without a result.
+func (s *shell) send(c *cli.Context, what string, op func(*manage.Client, context.Context) error) error {
+	_, err := request(s, c, what, func(m *manage.Client, ctx context.Context) (any, error) { return nil, op(m, ctx) })
+	return err
+}
+
+// direct gives f a client of the node. Unlike shell.manage it does not report that the node waits
+// for a quorum, which is expected while a node joins or is rescued.
+func direct(c *cli.Context, what string, f func(*manage.Client) error) error {
+	addr, err := address(c)
+	if err != nil {
+		return err
+	}
+	m := nodes.Admin(addr)
+	defer m.Close()
+	if err = f(m); err != nil && what != "" {
+		return fmt.Errorf("%s: %w", what, err)
+	}
+	return err
+}
+
+// checked has a command, and those below it, check their arguments against their ArgsUsage.
+func checked(cmd *cli.Command) *cli.Command {
+	for _, below := range cmd.Subcommands {
+		checked(below)
+	}
+	if action, names := cmd.Action, strings.Fields(cmd.ArgsUsage); action != nil {
+		cmd.Action = func(c *cli.Context) error {
+			if err := arguments(c, names...); err != nil && (c.NArg() < len(names) || !strings.HasSuffix(cmd.ArgsUsage, "...")) {
+				return err
+			}
+			return action(c)
+		}
+	}
+	return cmd
+}
