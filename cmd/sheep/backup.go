@@ -33,18 +33,23 @@ const clusterScheme = "sheep://"
 const targetToken = "SHEEP_TARGET_TOKEN"
 
 func (s *shell) backupCommand() *cli.Command {
-	look := []cli.Flag{
-		&cli.BoolFlag{Name: "raw", Aliases: []string{"r"}, Usage: "one record a line, fields by single spaces, bytes and Unix seconds"},
+	formats := []cli.Flag{
+		&cli.BoolFlag{Name: "raw", Aliases: []string{"r"}, Usage: "print one record per line, with sizes in bytes and times in Unix seconds"},
 		&cli.BoolFlag{Name: "json", Usage: "print JSON"}}
-	return &cli.Command{Name: "backup", Usage: "keep backups of VDIs up to date", Subcommands: []*cli.Command{
-		{Name: "run", Usage: "back up what changed since the last run, and thin out old backups", ArgsUsage: "DIR|sheep://HOST [NAME|PATTERN]...", Action: s.backupRun,
-			Description: "DIR exists, and sheep://HOST is a node of another cluster. Without a NAME all VDIs are backed up. The backups of one run are of one moment. A timer calls this every hour.",
-			Flags: withAsk(&cli.StringFlag{Name: "keep", Value: "24 hourly, 7 daily, 4 weekly", Usage: "`RULE` for old backups: the newest of so many hours, days before them, and so on"},
-				&cli.BoolFlag{Name: "new", Usage: "begin a new archive in DIR, although earlier runs found another file system there"})},
-		{Name: "list", Usage: "what can be restored", ArgsUsage: "DIR [NAME]", Action: s.backupList, Flags: append(look,
-			&cli.DurationFlag{Name: "late", Usage: "only the newest backups, if they are older than `TIME`; fails if there are any, or a VDI has none"})},
+	return &cli.Command{Name: "backup", Usage: "back up VDIs to a directory, to S3 or to another cluster", Subcommands: []*cli.Command{
+		{Name: "run", Usage: "back up the changes since the last run, and delete old backups", ArgsUsage: "TARGET [NAME|PATTERN]...", Action: s.backupRun,
+			Description: "Without a NAME, all VDIs are backed up. Their snapshots are taken at one moment. " +
+				"S3 takes its credentials from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or from a credentials file, and its server from AWS_ENDPOINT_URL.",
+			Flags: withAsk(withArchive(
+				&cli.StringFlag{Name: "keep", Value: "24 hourly, 7 daily, 4 weekly", Usage: "retention `RULE`: how many hourly, daily, weekly, monthly and yearly backups to keep"},
+				&cli.BoolFlag{Name: "new", Usage: "start a new archive in a directory where earlier runs found another file system"},
+				&cli.StringFlag{Name: "lock", Usage: "protect new backups in S3 from deletion for a `PERIOD` such as 30d, with object lock"})...)},
+		{Name: "list", Usage: "list the backups that can be restored", ArgsUsage: "TARGET [NAME]", Action: s.backupList, Flags: withArchive(append(formats,
+			&cli.DurationFlag{Name: "late", Usage: "list only VDIs whose newest backup is older than `TIME`, and fail if there are any or a VDI has no backup"})...)},
 		s.backupRestoreCommand(),
-		{Name: "check", Usage: "read all backups and verify them", ArgsUsage: "DIR [NAME]", Action: s.backupCheck},
+		s.backupServeCommand(),
+		{Name: "check", Usage: "read all backups and verify their checksums", ArgsUsage: "TARGET [NAME]", Action: s.backupCheck, Flags: withArchive()},
+		s.backupDeleteCommand(),
 	}}
 }
 
@@ -59,18 +64,22 @@ type backupRow struct {
 
 // left says how many backups there are.
 func (r *backupRow) left() string {
-	switch {
-	case r.Backups == 1:
-		return "it has 1 backup"
-	case r.Full:
-		return fmt.Sprintf("all of it again, it has %d backups", r.Backups)
+	if r.Full && r.Backups > 1 {
+		return "a full backup, it has " + backups(r.Backups)
 	}
-	return fmt.Sprintf("it has %d backups", r.Backups)
+	return "it has " + backups(r.Backups)
+}
+
+func backups(n int) string {
+	if n == 1 {
+		return "1 backup"
+	}
+	return fmt.Sprintf("%d backups", n)
 }
 
 func (s *shell) backupRun(c *cli.Context) error {
 	if c.NArg() == 0 {
-		return arguments(c, "DIR|sheep://HOST", "[NAME|PATTERN]...")
+		return arguments(c, "TARGET", "[NAME|PATTERN]...")
 	}
 	to, names := c.Args().First(), c.Args().Tail()
 	for _, p := range names {
@@ -82,6 +91,9 @@ func (s *shell) backupRun(c *cli.Context) error {
 	if err != nil {
 		return usagef("%s: %v", c.Command.HelpName, err)
 	}
+	if err := checkBucketOptions(c, to); err != nil {
+		return err
+	}
 	addr, err := address(c)
 	if err != nil {
 		return fmt.Errorf("Failed to back up to %s: %w", to, err)
@@ -90,11 +102,11 @@ func (s *shell) backupRun(c *cli.Context) error {
 	defer node.Close()
 	defer s.sayWhatFor(c.Context, node)()
 	err = s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
-		return s.archiveAt(ctx, to, c.Bool("new"), cl.Map(), func(t archive.Target) error {
+		return s.archiveAt(ctx, c, to, cl.Map(), func(t archive.Target) error {
 			disks, missing := chosen(cl.Map(), names)
 			run := &archive.Run{Client: cl, Propose: propose, To: t, Keep: rule, Warn: s.backupWarning}
 			if len(disks) == 0 { // the last VDI may have left a snapshot
-				return cmp.Or(run.Disks(ctx, nil, nil), missing, errors.New("there is no VDI"))
+				return cmp.Or(run.Disks(ctx, nil, nil), missing, errors.New("the cluster has no VDIs"))
 			}
 			rows, err := s.backupDisks(ctx, style(c), run, disks)
 			if style(c) == output.JSON {
@@ -142,15 +154,18 @@ func targetEnv() string {
 	return "SHEEP_TOKEN= SHEEP_TOKEN_FILE=" + file
 }
 
-// archiveAt opens a directory, or another cluster.
-func (s *shell) archiveAt(ctx context.Context, to string, fresh bool, from *state.Map, f func(archive.Target) error) error {
+// archiveAt opens a directory, a bucket or another cluster for a run.
+func (s *shell) archiveAt(ctx context.Context, c *cli.Context, to string, from *state.Map, f func(archive.Target) error) error {
+	if isBucket(to) {
+		return s.writeBucket(c, to, func(b *archive.Bucket) error { return f(b) })
+	}
 	host, ok := strings.CutPrefix(to, clusterScheme)
 	if !ok {
 		warning, err := archive.CheckNew(to, from)
 		switch {
-		case fresh:
+		case c.Bool("new"):
 		case errors.Is(err, archive.ErrUnmounted):
-			return fmt.Errorf("%w; mount it, or add --new to begin another archive", err)
+			return fmt.Errorf("%w; mount it, or add --new to start a new archive", err)
 		case warning != "":
 			s.backupWarning(warning)
 		}
@@ -198,7 +213,7 @@ func chosen(m *state.Map, names []string) (disks []string, missing error) {
 	}
 	slices.Sort(disks)
 	if i := slices.Index(fits, false); i >= 0 {
-		missing = fmt.Errorf("no VDI is called %s: %w", names[i], fs.ErrNotExist)
+		missing = fmt.Errorf("no VDI matches %s: %w", names[i], fs.ErrNotExist)
 	}
 	return disks, missing
 }

@@ -24,16 +24,16 @@ type pointRow struct {
 	Folder string    `json:"folder"` // what restore takes in place of the name, to tell namesakes apart
 }
 
-// folderArguments opens a directory of backups, and returns the folders that are meant.
-func folderArguments(c *cli.Context) (*archive.Dir, []*archive.Folder, error) {
-	if err := arguments(c, "DIR", "[NAME]"); err != nil {
+// folderArguments opens an archive, and returns the folders that the command line names.
+func (s *shell) folderArguments(c *cli.Context) (archive.Archive, []*archive.Folder, error) {
+	if err := arguments(c, "TARGET", "[NAME]"); err != nil {
 		return nil, nil, err
 	}
-	d, err := archive.Read(c.Args().First())
+	d, err := s.readArchive(c, c.Args().First())
 	if err != nil {
 		return nil, nil, err
 	}
-	folders, err := d.Find(c.Args().Get(1))
+	folders, err := archive.Find(d, c.Args().Get(1))
 	return d, folders, err
 }
 
@@ -50,7 +50,7 @@ func pointRows(f *archive.Folder, points []*archive.Point) (rows []pointRow) {
 }
 
 func (s *shell) backupList(c *cli.Context) error {
-	_, folders, err := folderArguments(c)
+	_, folders, err := s.folderArguments(c)
 	if err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ func (s *shell) backupLate(c *cli.Context, folders []*archive.Folder, late time.
 		}
 	}
 	if len(rows) > 0 {
-		alarms = append(alarms, fmt.Errorf("%d VDIs have no backup that is younger than %s", len(rows), late))
+		alarms = append(alarms, fmt.Errorf("the newest backup is older than %s for %d VDIs", late, len(rows)))
 	}
 	return cmp.Or(s.printPoints(style(c), rows), inOneLine(alarms))
 }
@@ -118,18 +118,27 @@ func (s *shell) printPoints(st output.Style, rows []pointRow) error {
 }
 
 func (s *shell) backupCheck(c *cli.Context) error {
-	d, folders, err := folderArguments(c)
+	d, folders, err := s.folderArguments(c)
 	if err != nil {
 		return err
 	}
+	all, err := d.Folders()
+	if err != nil {
+		return err
+	}
+	bars := bars{s: s}
+	if b, ok := d.(*archive.Bucket); ok {
+		b.Progress = bars.report
+	}
 	files, bytes := 0, int64(0)
 	var broken []error
-	for _, f := range folders {
+	for _, f := range archive.WithParents(all, folders) {
 		bad, err := d.Check(c.Context, f.Key, func(p *archive.Point) {
-			files++
-			bytes += p.Bytes
+			if bytes += p.Bytes; !f.IsParent() {
+				files++
+			}
 		})
-		if err != nil {
+		if bars.end(); err != nil {
 			return err
 		}
 		broken = append(broken, bad...)

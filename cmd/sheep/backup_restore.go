@@ -16,13 +16,13 @@ import (
 )
 
 func (s *shell) backupRestoreCommand() *cli.Command {
-	return &cli.Command{Name: "restore", Usage: "make a VDI as it was at a moment", ArgsUsage: "DIR NAME [NEW]", Action: s.backupRestore, Flags: withAsk(
+	return &cli.Command{Name: "restore", Usage: "make a VDI as it was at a moment", ArgsUsage: "TARGET NAME [NEW]", Action: s.backupRestore, Flags: withAsk(withArchive(
 		&cli.StringFlag{Name: "at", DefaultText: "the newest", Usage: "the last backup up to `TIME`: '2026-12-20 18:00', 2026-12-20, or as `sheep backup list` shows it"},
-		&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "the cluster's default", Usage: "keep `N` copies"})}
+		&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "the cluster's default", Usage: "keep `N` copies"})...)}
 }
 
 func (s *shell) backupRestore(c *cli.Context) error {
-	if err := arguments(c, "DIR", "NAME", "[NEW]"); err != nil {
+	if err := arguments(c, "TARGET", "NAME", "[NEW]"); err != nil {
 		return err
 	}
 	dir, name, fresh := c.Args().Get(0), c.Args().Get(1), c.Args().Get(2)
@@ -41,13 +41,13 @@ func (s *shell) backupRestore(c *cli.Context) error {
 		return err
 	}
 	var h *backup.Head
-	d, err := archive.Read(dir)
+	d, err := s.readArchive(c, dir)
 	if err == nil {
 		err = s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) (err error) {
 			bars := bars{s: s}
 			defer bars.end()
 			to := &backup.Target{Client: cl, Propose: propose, Copies: copies, Report: bars.report, Warn: s.backupWarning}
-			h, err = d.Restore(ctx, to, name, at, fresh)
+			h, err = archive.Restore(ctx, d, to, name, at, fresh)
 			return err
 		})
 	}

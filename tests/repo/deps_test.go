@@ -88,6 +88,8 @@ var rooms = []struct {
 	{"github.com/hashicorp/memberlist", []string{"cluster/gossip"}},
 	{"github.com/hashicorp/raft", []string{"cluster/consensus"}},
 	{"lukechampine.com/adiantum", []string{"vdi/crypt"}},
+	{"github.com/minio", []string{"vdi/backup/s3"}},
+	{"gopkg.in/ini.v1", []string{"vdi/backup/s3"}},
 	{"github.com/klauspost/compress", []string{"vdi/backup", "vdi/image"}},
 	// a node asks early whether its file system has them
 	{"github.com/cespare/xxhash", []string{"cluster/replica"}},

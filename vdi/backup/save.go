@@ -21,13 +21,14 @@ const inFlight = 4
 type Source struct {
 	Head *Head
 
+	client  *client.Client
 	changes changes
 	base    *client.Disk // nil: all of the snapshot
 }
 
 // Open finds a snapshot, and the one since which changes are wanted; "": everything is.
 func Open(ctx context.Context, c *client.Client, name, snap, from string) (*Source, error) {
-	s := new(Source)
+	s := &Source{client: c}
 	if err := s.open(ctx, c, name, snap, from); err != nil {
 		return nil, errors.Join(err, s.Close(ctx))
 	}

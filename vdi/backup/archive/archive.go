@@ -6,6 +6,8 @@ import (
 	"io"
 	"io/fs"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
 // Source is a target from which backups can be restored: an Archive or a Cluster.
@@ -25,6 +27,9 @@ type Archive interface {
 	// Check reads all backups of a folder and returns the damage that it finds. It calls each
 	// before it reads a backup.
 	Check(ctx context.Context, key string, each func(*Point)) (broken []error, err error)
+	// Layers gives random access to what Stream would write, oldest layer first. The caller must
+	// call release when it has finished reading.
+	Layers(ctx context.Context, f *Folder, p *Point) (layers []backup.Layer, release func(), err error)
 }
 
 // Notes are small files beside the backups that never change. A name consists of letters, digits

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
+	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket"
 )
 
 const (
@@ -41,7 +42,7 @@ type identity struct {
 
 var (
 	// ErrBusy says that something else writes the archive.
-	ErrBusy = errors.New("another run writes to it")
+	ErrBusy = bucket.ErrBusy
 	// ErrNoArchive says that a directory has no backups.
 	ErrNoArchive = fmt.Errorf("it holds no backups of `sheep backup run`: %w", fs.ErrNotExist)
 )

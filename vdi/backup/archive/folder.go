@@ -85,13 +85,17 @@ func (d *Dir) Folders() ([]*Folder, error) {
 		}
 		list = append(list, f)
 	}
+	sortFolders(list)
+	return list, nil
+}
+
+func sortFolders(list []*Folder) {
 	slices.SortStableFunc(list, func(a, b *Folder) int {
 		if a.Name != b.Name || a.latest() == nil || b.latest() == nil {
 			return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(len(b.heads), len(a.heads)))
 		}
 		return order(a.latest(), b.latest())
 	})
-	return list, nil
 }
 
 // Find is the function Find for a directory.

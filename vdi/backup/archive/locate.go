@@ -22,13 +22,7 @@ func (d *Dir) Locate(_ context.Context, vdis []*Subject, warn func(string)) erro
 	if err != nil {
 		return err
 	}
-	sequence := uint64(0)
-	for _, f := range folders {
-		for _, p := range f.heads {
-			sequence = max(sequence, p.Head.Sequence)
-		}
-	}
-	owned := match(folders, vdis)
+	sequence, owned := lastSequence(folders), match(folders, vdis)
 	for _, v := range vdis { // first, because this frees names
 		if f := owned[v]; f != nil {
 			v.Key = d.follow(f, v.Name)
@@ -43,6 +37,15 @@ func (d *Dir) Locate(_ context.Context, vdis []*Subject, warn func(string)) erro
 		}
 	}
 	return nil
+}
+
+func lastSequence(folders []*Folder) (sequence uint64) {
+	for _, f := range folders {
+		for _, p := range f.heads {
+			sequence = max(sequence, p.Head.Sequence)
+		}
+	}
+	return sequence
 }
 
 // match finds the folders that VDIs own.

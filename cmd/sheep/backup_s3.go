@@ -1,0 +1,207 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
+	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket"
+	"github.com/sheepdog-go/sheepdog/vdi/backup/s3"
+	"github.com/sheepdog-go/sheepdog/vdi/crypt"
+)
+
+const (
+	archiveKeyOption   = "archive-key-file"
+	archiveKeyVariable = "SHEEP_ARCHIVE_KEY_FILE"
+	// lockDaysMax guards against a typing error, because nobody can shorten an object lock.
+	lockDaysMax = 3660
+)
+
+// withArchive adds the options of commands that open an archive.
+func withArchive(flags ...cli.Flag) []cli.Flag {
+	return append(flags, &cli.StringFlag{Name: archiveKeyOption,
+		Usage: "`PATH` of the key that encrypts an S3 archive (also " + archiveKeyVariable + ")"})
+}
+
+func archiveKeyFile(c *cli.Context) string {
+	return cmp.Or(c.String(archiveKeyOption), os.Getenv(archiveKeyVariable))
+}
+
+func isBucket(target string) bool { return strings.HasPrefix(target, s3.Scheme) }
+
+// readArchive opens a directory or a bucket for reading.
+func (s *shell) readArchive(c *cli.Context, target string) (archive.Archive, error) {
+	if !isBucket(target) {
+		if strings.Contains(target, "://") {
+			if _, err := os.Stat(target); err != nil {
+				return nil, usagef("%s: TARGET must be a directory or s3://BUCKET/PATH", c.Command.HelpName)
+			}
+		}
+		return archive.Read(target)
+	}
+	b, err := s.openBucket(c, target, bucket.Read)
+	if errors.Is(err, bucket.ErrNoArchive) {
+		err = fmt.Errorf("%s: %w", target, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return bucketArchive(c, b), nil
+}
+
+// writeBucket calls f while it holds a bucket's lock.
+func (s *shell) writeBucket(c *cli.Context, target string, f func(*archive.Bucket) error) error {
+	b, err := s.openBucket(c, target, bucket.Write)
+	if err != nil {
+		return err
+	}
+	err = f(bucketArchive(c, b))
+	return cmp.Or(err, b.Close(c.Context))
+}
+
+func bucketArchive(c *cli.Context, b *bucket.Bucket) *archive.Bucket {
+	a := archive.NewBucket(b)
+	if file := archiveKeyFile(c); file != "" {
+		file, _ = filepath.Abs(file)
+		a.Options = []string{"--" + archiveKeyOption, file}
+	}
+	return a
+}
+
+func (s *shell) openBucket(c *cli.Context, target string, open func(context.Context, bucket.Store, bucket.Options) (*bucket.Bucket, error)) (*bucket.Bucket, error) {
+	lock, err := lockPeriod(c.String("lock"))
+	if err != nil {
+		return nil, usagef("%s: %v", c.Command.HelpName, err)
+	}
+	config, err := s3.FromEnvironment(os.Getenv)
+	if err != nil {
+		return nil, err
+	}
+	store, err := s3.New(target, config)
+	if err != nil {
+		return nil, usagef("%s: %v", c.Command.HelpName, err)
+	}
+	b, err := open(c.Context, store, bucket.Options{Key: crypt.Source{Path: archiveKeyFile(c)}, Lock: lock, Warn: s.backupWarning})
+	switch {
+	case errors.Is(err, bucket.ErrNeedsKey):
+		err = fmt.Errorf("%w: name it with --%s", err, archiveKeyOption)
+	case errors.Is(err, bucket.ErrNotEncrypted):
+		err = fmt.Errorf("%w: omit --%s and %s, or use a new PATH", err, archiveKeyOption, archiveKeyVariable)
+	}
+	return b, err
+}
+
+// lockPeriod parses 30d or 12h. "" means no lock.
+func lockPeriod(text string) (time.Duration, error) {
+	if text == "" {
+		return 0, nil
+	}
+	period, err := time.ParseDuration(text)
+	if digits, ok := strings.CutSuffix(text, "d"); ok {
+		var days uint64
+		days, err = strconv.ParseUint(digits, 10, 16)
+		period = time.Duration(days) * 24 * time.Hour
+	}
+	if err != nil || period < time.Second || period > lockDaysMax*24*time.Hour {
+		return 0, fmt.Errorf("invalid --lock '%s': use a period such as 30d or 12h, of at most %dd", text, lockDaysMax)
+	}
+	return period, nil
+}
+
+// checkBucketOptions refuses a run that would silently lack the protection that was asked for.
+func checkBucketOptions(c *cli.Context, target string) error {
+	switch _, err := lockPeriod(c.String("lock")); {
+	case err != nil:
+		return usagef("%s: %v", c.Command.HelpName, err)
+	case isBucket(target):
+	case c.String("lock") != "":
+		return usagef("%s: --lock requires an s3:// target", c.Command.HelpName)
+	case archiveKeyFile(c) != "":
+		return usagef("%s: only an s3:// target can be encrypted: omit --%s and %s", c.Command.HelpName, archiveKeyOption, archiveKeyVariable)
+	}
+	return nil
+}
+
+func (s *shell) backupDeleteCommand() *cli.Command {
+	return &cli.Command{Name: "delete", Usage: "delete a VDI's backups from an S3 archive", ArgsUsage: "TARGET NAME", Action: s.backupDelete,
+		Description: "Use it for the backups of a deleted VDI, and for damaged backups. In a directory, delete the files instead.",
+		Flags:       withArchive(&cli.StringFlag{Name: "at", DefaultText: "all", Usage: "delete only the backup of exactly this `TIME`"}, forceFlag)}
+}
+
+func (s *shell) backupDelete(c *cli.Context) error {
+	if err := arguments(c, "TARGET", "NAME"); err != nil {
+		return err
+	}
+	target, name := c.Args().Get(0), c.Args().Get(1)
+	at, err := moment(c.String("at"))
+	switch {
+	case err != nil:
+		return usagef("%s: %v", c.Command.HelpName, err)
+	case !isBucket(target):
+		return usagef("%s: TARGET must be s3://BUCKET/PATH; in a directory, delete the VDI's folder", c.Command.HelpName)
+	case name == "" || c.IsSet("at") && c.String("at") == "":
+		return usagef("%s: NAME and TIME must not be empty", c.Command.HelpName)
+	}
+	a, err := s.readArchive(c, target)
+	if err != nil {
+		return err
+	}
+	key, err := onlyFolder(a, name)
+	if err != nil {
+		return fmt.Errorf("Failed to delete from %s: %w", target, err)
+	}
+	what, selected := "all backups", func(time.Time) bool { return true }
+	if c.IsSet("at") {
+		what, selected = "the backup of "+at.UTC().Format(archive.Stamp), at.Equal
+	}
+	if err := s.confirm(c, fmt.Sprintf("This deletes %s in the folder %s/ of %s.", what, key, target)); err != nil {
+		return err
+	}
+	err = s.writeBucket(c, target, func(b *archive.Bucket) error {
+		deleted, locked, err := b.Delete(c.Context, key, selected)
+		switch {
+		case err != nil:
+			return err
+		case locked > 0:
+			return fmt.Errorf("deleted %s; object lock still protects %d", backups(deleted), locked)
+		case deleted == 0:
+			return fmt.Errorf("%s has no backup of exactly that time: %w", name, fs.ErrNotExist)
+		}
+		s.printf("Deleted %s\n", backups(deleted))
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("Failed to delete from %s: %w", target, err)
+	}
+	return nil
+}
+
+// onlyFolder returns the key of the folder that a name means, unless the name is ambiguous.
+func onlyFolder(a archive.Archive, name string) (string, error) {
+	all, err := a.Folders()
+	var keys []string
+	for _, f := range all {
+		if f.Key+"/" == name || f.Name == name && !f.IsParent() {
+			keys = append(keys, f.Key)
+		}
+	}
+	switch {
+	case err != nil:
+		return "", err
+	case len(keys) == 0:
+		return "", fmt.Errorf("there are no backups of %s: %w", name, fs.ErrNotExist)
+	case len(keys) > 1:
+		return "", fmt.Errorf("several VDIs were called %s: name one of the folders %s/", name, strings.Join(keys, "/ "))
+	}
+	return keys[0], nil
+}

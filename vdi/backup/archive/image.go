@@ -1,0 +1,94 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
+)
+
+// Image is a backup that is open for random access.
+type Image struct {
+	*backup.Image
+	releases []func()
+}
+
+// OpenImage opens the backup that Choose selects. It needs no cluster.
+func OpenImage(ctx context.Context, a Archive, name string, at time.Time) (*Image, error) {
+	for {
+		f, p, err := Choose(a, name, at, "")
+		if err != nil {
+			return nil, err
+		}
+		m := new(Image)
+		if err = m.open(ctx, a, f, p); err == nil {
+			return m, nil
+		}
+		if m.Close(); !errors.Is(err, errChanged) {
+			return nil, err
+		}
+	}
+}
+
+func (m *Image) open(ctx context.Context, a Archive, f *Folder, p *Point) error {
+	all, err := a.Folders()
+	if err != nil {
+		return err
+	}
+	links, err := Lineage(all, f, p)
+	if err != nil {
+		return err
+	}
+	var chain []backup.Layer
+	for _, l := range links {
+		layers, release, err := a.Layers(ctx, l.Folder, l.Point)
+		if err != nil {
+			return err
+		}
+		chain, m.releases = append(chain, layers...), append(m.releases, release)
+	}
+	if m.Image, err = backup.NewImage(chain); err == nil {
+		m.releases = append(m.releases, m.Image.Close)
+	}
+	return err
+}
+
+// Close releases the backup's files.
+func (m *Image) Close() {
+	for _, release := range m.releases {
+		release()
+	}
+	m.releases = nil
+}
+
+// Layers keeps the files open, so they stay readable when a run merges or deletes them.
+func (d *Dir) Layers(ctx context.Context, f *Folder, p *Point) ([]backup.Layer, func(), error) {
+	var layers []backup.Layer
+	var files []*os.File
+	release := func() {
+		for _, file := range files {
+			file.Close()
+		}
+	}
+	for _, q := range chain(f.Points, p) {
+		var l backup.Layer
+		file, err := os.Open(q.File)
+		if err == nil {
+			files = append(files, file)
+			l, err = backup.IndexStream(ctx, file)
+		}
+		if errors.Is(err, fs.ErrNotExist) || err == nil && (l.Head.Origin != q.Head.Origin || l.Head.Base != q.Head.Base) {
+			err = errChanged
+		}
+		if err != nil {
+			release()
+			return nil, nil, fmt.Errorf("%s: %w", q.File, err)
+		}
+		layers = append(layers, l)
+	}
+	return layers, release, nil
+}

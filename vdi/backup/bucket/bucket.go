@@ -1,0 +1,236 @@
+package bucket
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
+	"github.com/sheepdog-go/sheepdog/vdi/crypt"
+)
+
+const (
+	configKey = "sheep-backup.json"
+	// format 1 is an archive in a directory, so a copy of one kind is never taken for the other.
+	format = 2
+
+	defaultPackBytes = 32 << 20
+	// lockMarginMax is how much longer than necessary packs are locked, so that their locks need
+	// not be extended by every run.
+	lockMarginMax = 7 * 24 * time.Hour
+)
+
+var (
+	// ErrNoArchive means that nothing was ever backed up to the location.
+	ErrNoArchive = fmt.Errorf("it contains no backups: %w", fs.ErrNotExist)
+	// ErrNeedsKey means that the archive is encrypted, and no key was given.
+	ErrNeedsKey = errors.New("the archive is encrypted, and no key was given")
+	// ErrNotEncrypted means that a key was given for an archive that was created without one.
+	ErrNotEncrypted = errors.New("a key was given, but the archive is not encrypted")
+)
+
+// Options configure a Bucket. The zero value is an archive without encryption and object lock.
+type Options struct {
+	// Key opens an encrypted archive, and makes a new archive an encrypted one.
+	Key crypt.Source
+	// Lock is how long each new backup is protected from deletion by the store's object lock.
+	Lock time.Duration
+	// PackBytes is the size at which a pack is full. The default is 32 MiB.
+	PackBytes int
+	// Warn, if not nil, is told of delays and of problems that do not fail a run.
+	Warn func(text string)
+}
+
+// config is the content of configKey.
+type config struct {
+	Format     int               `json:"format"`
+	ID         string            `json:"id"`
+	Encryption *state.Encryption `json:"encryption,omitempty"`
+}
+
+// Bucket is an archive in an object store. It is safe for concurrent use, except that one folder
+// must not be changed by two goroutines at once.
+type Bucket struct {
+	store   Store
+	options Options
+	config  config
+	sealer  sealer
+	lock    *runLock    // nil: read-only
+	buffers chan []byte // free buffers for packs
+
+	mu         sync.Mutex
+	configFile *file
+	points     map[string]*Point // by key
+	packs      map[packID]*file
+	uses       map[packID]int  // how many points need each pack
+	writing    map[uint64]bool // the writes whose packs are not in a point yet
+	notes      map[string]*file
+	obsolete   map[string]bool // keys of notes that could not be deleted
+	warned     bool            // of points that prevent sweeping
+}
+
+func newBucket(store Store, o Options) *Bucket {
+	o.PackBytes = cmp.Or(o.PackBytes, defaultPackBytes)
+	if o.Warn == nil {
+		o.Warn = func(string) {}
+	}
+	return &Bucket{store: store, options: o, writing: map[uint64]bool{}, obsolete: map[string]bool{}}
+}
+
+// Read opens an archive for reading. It takes no lock, and works while a run writes.
+func Read(ctx context.Context, store Store, o Options) (*Bucket, error) {
+	b := newBucket(store, o)
+	if err := b.readConfig(ctx); err != nil {
+		return nil, err
+	}
+	if err := b.Reload(ctx); err != nil {
+		return nil, err
+	}
+	if len(b.points) == 0 {
+		return nil, ErrNoArchive
+	}
+	return b, nil
+}
+
+// Write opens an archive for writing, and creates it if necessary. The caller must call Close.
+func Write(ctx context.Context, store Store, o Options) (*Bucket, error) {
+	b := newBucket(store, o)
+	b.buffers = make(chan []byte, packBuffers)
+	for range packBuffers {
+		b.buffers <- nil
+	}
+	var err error
+	b.lock, err = acquire(ctx, store, func() {
+		b.options.Warn(fmt.Sprintf("%s is in use by another run; waiting up to %s to see whether that run is still alive", store, staleAfter))
+	})
+	if err != nil {
+		return nil, err
+	}
+	if err = b.readConfig(ctx); err == nil {
+		err = b.Reload(ctx)
+	}
+	if err == nil && b.configFile == nil {
+		err = b.create(ctx)
+	}
+	if err == nil && o.Lock > 0 { // first, so that a bucket without object lock fails before any upload
+		err = store.Lock(ctx, configKey, b.configFile.Version, b.packLockEnd())
+	}
+	if err != nil {
+		b.lock.release(ctx)
+		return nil, err
+	}
+	return b, nil
+}
+
+// Close extends the object lock of what every backup needs, and lets other runs write.
+func (b *Bucket) Close(ctx context.Context) (err error) {
+	if b.lock == nil {
+		return nil
+	}
+	if b.options.Lock > 0 && ctx.Err() == nil {
+		b.mu.Lock()
+		files := slices.DeleteFunc(slices.Collect(maps.Values(b.notes)), func(f *file) bool { return b.obsolete[f.Key] })
+		b.mu.Unlock()
+		until := b.packLockEnd()
+		err = forEach(ctx, append(files, b.configFile), func(ctx context.Context, f *file) error {
+			return b.store.Lock(ctx, f.Key, f.Version, until)
+		})
+	}
+	if err := b.lock.release(ctx); err != nil { // the next run takes it over
+		b.options.Warn(fmt.Sprintf("could not release the lock on %s: %v", b.store, err))
+	}
+	return err
+}
+
+// ID distinguishes the archive from others.
+func (b *Bucket) ID() string { return b.config.ID }
+
+// String is the archive's URL.
+func (b *Bucket) String() string { return b.store.String() }
+
+// URL is the address of an object in the archive.
+func (b *Bucket) URL(key string) string { return b.store.String() + "/" + key }
+
+// readConfig finds the archive's ID and key. An archive that is not encrypted can be read without.
+func (b *Bucket) readConfig(ctx context.Context) error {
+	files, err := listFiles(ctx, b.store, configKey)
+	if b.configFile = files[configKey]; b.configFile == nil {
+		return err
+	}
+	text, err := b.store.Get(ctx, configKey, b.configFile.Version, 0, 0)
+	if err != nil {
+		return err
+	}
+	if b.config, err = parseConfig(text); err != nil {
+		return fmt.Errorf("%s: %w", b.URL(configKey), err)
+	}
+	switch encrypted, given := b.config.Encryption != nil, b.options.Key != (crypt.Source{}); {
+	case encrypted && !given:
+		return ErrNeedsKey
+	case given && !encrypted:
+		return ErrNotEncrypted
+	case encrypted:
+		_, b.sealer.key, err = b.options.Key.Find(ctx, &state.VDI{Encryption: b.config.Encryption})
+	}
+	return err
+}
+
+func parseConfig(text []byte) (c config, err error) {
+	switch err := json.Unmarshal(text, &c); {
+	case err == nil && c.Format > format:
+		return c, backup.ErrNewer
+	case err == nil && c.Format == 1:
+		return c, errors.New("this is a copy of a backup directory: download it to use it")
+	case err != nil || c.Format != format || c.ID == "" || c.Encryption.Check() != nil:
+		return c, backup.ErrDamaged
+	}
+	return c, nil
+}
+
+// create gives a new archive its ID and its data key.
+func (b *Bucket) create(ctx context.Context) error {
+	b.config = config{Format: format, ID: randomHex(3)}
+	if b.options.Key != (crypt.Source{}) {
+		if len(b.points) > 0 {
+			return fmt.Errorf("%s, which holds the key of the existing backups, is missing: restore it, or use another path", b.URL(configKey))
+		}
+		key, err := b.options.Key.Key(ctx, "")
+		if err != nil {
+			return err
+		}
+		b.sealer.key = crypt.NewDataKey()
+		b.config.Encryption = key.Wrap(b.sealer.key)
+	}
+	text, err := json.Marshal(b.config)
+	if err == nil {
+		err = b.lock.check(ctx)
+	}
+	if err == nil {
+		b.configFile, err = putFile(ctx, b.store, configKey, append(text, '\n'), time.Time{})
+	}
+	return err
+}
+
+// lockEnd is when the object lock of a backup that is written now may end; zero: it has none.
+func (b *Bucket) lockEnd() time.Time {
+	if b.options.Lock == 0 {
+		return time.Time{}
+	}
+	return b.lock.now().Add(b.options.Lock + time.Second).Truncate(time.Second)
+}
+
+// packLockEnd is lockEnd with a margin.
+func (b *Bucket) packLockEnd() time.Time {
+	if b.options.Lock == 0 {
+		return time.Time{}
+	}
+	return b.lockEnd().Add(min(b.options.Lock/4, lockMarginMax).Truncate(time.Second))
+}

@@ -1,0 +1,79 @@
+package bucket
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+)
+
+const notesPrefix = "notes/"
+
+// NoteNames returns the names of all notes, sorted. A note is a small file that never changes.
+func (b *Bucket) NoteNames(context.Context) (names []string, err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for key := range b.notes {
+		names = append(names, strings.TrimPrefix(key, notesPrefix))
+	}
+	slices.Sort(names)
+	return names, nil
+}
+
+func (b *Bucket) note(name string) *file {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.notes[notesPrefix+name]
+}
+
+// ReadNote returns the content of a note.
+func (b *Bucket) ReadNote(ctx context.Context, name string) ([]byte, error) {
+	f := b.note(name)
+	if f == nil {
+		return nil, fmt.Errorf("%s: %w", b.URL(notesPrefix+name), fs.ErrNotExist)
+	}
+	text, err := b.store.Get(ctx, f.Key, f.Version, 0, 0)
+	if err != nil {
+		return nil, err
+	}
+	if text, err = b.sealer.decodeFile(f.Key, text); err != nil {
+		return nil, fmt.Errorf("%s: %w", b.URL(f.Key), err)
+	}
+	return text, nil
+}
+
+// WriteNote stores a note under a new name.
+func (b *Bucket) WriteNote(ctx context.Context, name string, text []byte) error {
+	key := notesPrefix + name
+	if b.note(name) != nil {
+		return fmt.Errorf("%s: %w", b.URL(key), fs.ErrExist)
+	}
+	f, err := putFile(ctx, b.store, key, b.sealer.encodeFile(key, text), b.packLockEnd())
+	if err != nil {
+		return err
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.notes[key] = f
+	return nil
+}
+
+// DeleteNote deletes a note. A locked note stays, but Close does not extend its lock.
+func (b *Bucket) DeleteNote(ctx context.Context, name string) error {
+	f := b.note(name)
+	if f == nil {
+		return nil
+	}
+	err := f.remove(ctx, b.store)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.obsolete[f.Key] = true; err == nil {
+		delete(b.notes, f.Key)
+	}
+	if errors.Is(err, ErrLocked) {
+		return nil
+	}
+	return err
+}

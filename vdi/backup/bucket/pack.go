@@ -1,0 +1,189 @@
+package bucket
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
+)
+
+const (
+	packsPrefix = "packs/"
+	// packBuffers is how many packs are filled or uploaded at a time, for all VDIs together.
+	packBuffers = 4
+	// smallPackBytes is how far a buffer grows gradually. Beyond that it gets a pack's full size.
+	smallPackBytes = 1 << 20
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// packID names a pack. Write is drawn at random for each backup.
+type packID struct {
+	Write  uint64 `json:"write"`
+	Number uint32 `json:"number"`
+}
+
+func (id packID) key() string { return fmt.Sprintf("%s%016x-%d", packsPrefix, id.Write, id.Number) }
+
+func (id packID) compare(other packID) int {
+	return cmp.Or(cmp.Compare(id.Write, other.Write), cmp.Compare(id.Number, other.Number))
+}
+
+func parsePackKey(key string) (id packID, ok bool) {
+	_, err := fmt.Sscanf(key, packsPrefix+"%x-%d", &id.Write, &id.Number)
+	return id, err == nil && id.key() == key
+}
+
+// ref locates a record, a page or a root. Length and CRC are those of the stored bytes.
+type ref struct {
+	Pack   packID `json:"pack"`
+	Offset uint32 `json:"offset"`
+	Length uint32 `json:"length"`
+	CRC    uint32 `json:"crc32c"`
+}
+
+func (b *Bucket) pack(id packID) *file {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.packs[id]
+}
+
+// errMissing is the damage of a point whose pack is gone.
+var errMissing = fmt.Errorf("%w: the pack is missing", backup.ErrDamaged)
+
+// getPack reads a part of a pack, or all of it if length is 0.
+func (b *Bucket) getPack(ctx context.Context, id packID, offset, length uint32) ([]byte, error) {
+	f := b.pack(id)
+	if f == nil {
+		return nil, fmt.Errorf("%s: %w", id.key(), errMissing)
+	}
+	stored, err := b.store.Get(ctx, f.Key, f.Version, int64(offset), int64(length))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("%s: %w", f.Key, errMissing)
+	}
+	return stored, err
+}
+
+// fetch reads and verifies what a ref locates.
+func (b *Bucket) fetch(ctx context.Context, r ref) ([]byte, error) {
+	stored, err := b.getPack(ctx, r.Pack, r.Offset, r.Length)
+	if err != nil {
+		return nil, err
+	}
+	return b.verify(r, stored)
+}
+
+func (b *Bucket) verify(r ref, stored []byte) (plain []byte, err error) {
+	if len(stored) != int(r.Length) || crc32.Checksum(stored, castagnoli) != r.CRC {
+		err = fmt.Errorf("%w: wrong checksum", backup.ErrDamaged)
+	} else {
+		plain, err = b.sealer.open(r.Pack.key(), r.Offset, stored)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s at byte %d: %w", r.Pack.key(), r.Offset, err)
+	}
+	return plain, nil
+}
+
+// packer fills packs and uploads them in the background.
+type packer struct {
+	b       *Bucket
+	id      packID    // of the open pack, or else the next one
+	lockEnd time.Time // of the open pack
+	buffer  []byte
+	open    bool
+	written int64
+
+	uploads errgroup.Group
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+}
+
+// newPacker returns a packer whose packs Sweep spares until close.
+func (b *Bucket) newPacker(ctx context.Context) *packer {
+	p := &packer{b: b}
+	binary.Read(rand.Reader, binary.LittleEndian, &p.id.Write)
+	p.ctx, p.cancel = context.WithCancelCause(ctx)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.writing[p.id.Write] = true
+	return p
+}
+
+// add appends bytes to the open pack. They are stored once wait has returned nil.
+func (p *packer) add(plain []byte) (ref, error) {
+	if p.open && len(p.buffer)+len(plain) > p.b.options.PackBytes {
+		p.flush()
+	}
+	if !p.open {
+		select {
+		case p.buffer = <-p.b.buffers:
+			p.open, p.lockEnd = true, p.b.packLockEnd()
+		case <-p.ctx.Done():
+		}
+	}
+	if p.ctx.Err() != nil {
+		return ref{}, context.Cause(p.ctx)
+	}
+	offset := len(p.buffer)
+	if offset+len(plain) > smallPackBytes {
+		const sealBytes = 64 // at least what encryption adds
+		p.buffer = slices.Grow(p.buffer, p.b.options.PackBytes+sealBytes-offset)
+	}
+	p.buffer = p.b.sealer.seal(p.id.key(), p.buffer, plain)
+	stored := p.buffer[offset:]
+	p.written += int64(len(stored))
+	return ref{p.id, uint32(offset), uint32(len(stored)), crc32.Checksum(stored, castagnoli)}, nil
+}
+
+// flush starts the upload of the open pack.
+func (p *packer) flush() {
+	if !p.open {
+		return
+	}
+	b, id, buffer, lockEnd := p.b, p.id, p.buffer, p.lockEnd
+	p.open, p.buffer = false, nil
+	p.id.Number++
+	p.uploads.Go(func() error {
+		f, err := putFile(p.ctx, b.store, id.key(), buffer, lockEnd)
+		if err != nil {
+			p.cancel(err)
+			b.buffers <- nil // an abandoned request may still be reading the buffer
+			return err
+		}
+		b.buffers <- buffer[:0]
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.packs[id] = f
+		return nil
+	})
+}
+
+// wait stores everything that was added.
+func (p *packer) wait() error {
+	p.flush()
+	p.uploads.Wait()
+	return context.Cause(p.ctx)
+}
+
+// close abandons what is not stored yet.
+func (p *packer) close() {
+	p.cancel(nil)
+	p.uploads.Wait()
+	if p.open {
+		p.b.buffers <- p.buffer[:0]
+	}
+	p.b.mu.Lock()
+	defer p.b.mu.Unlock()
+	delete(p.b.writing, p.id.Write)
+}

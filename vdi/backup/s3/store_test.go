@@ -1,0 +1,201 @@
+package s3
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/iotest"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket/buckettest"
+)
+
+// TestRealServer needs the server and the buckets of the end-to-end test s77-s3, which runs it.
+func TestRealServer(t *testing.T) {
+	if os.Getenv("SHEEP_TEST_S3") == "" {
+		t.Skip("tests/e2e/backup/s77-s3 runs this test")
+	}
+	c, err := FromEnvironment(os.Getenv)
+	if err != nil || !strings.HasPrefix(c.Endpoint, "http://127.0.0.1:") {
+		t.Fatalf("the test needs a server on loopback: %q, %v", c.Endpoint, err)
+	}
+	for name, locking := range map[string]bool{"plain": false, "locked": true} {
+		t.Run(name, func(t *testing.T) {
+			s, err := New(Scheme+name+"/conformance", c)
+			if err != nil {
+				t.Fatal(err)
+			}
+			buckettest.Conform(t, s, locking)
+		})
+	}
+}
+
+func TestStoreInMemory(t *testing.T) {
+	buckettest.Conform(t, &buckettest.Store{}, false)
+	buckettest.Conform(t, &buckettest.Store{Versioned: true}, true)
+}
+
+const mockEndpoint = "http://127.0.0.1:9"
+
+// mock answers requests without a network.
+type mock func(*http.Request) (status int, body io.Reader)
+
+func (m mock) RoundTrip(r *http.Request) (*http.Response, error) {
+	status, body := m(r)
+	header := http.Header{"Last-Modified": {time.Now().UTC().Format(http.TimeFormat)}}
+	return &http.Response{StatusCode: status, Header: header, Body: io.NopCloser(body), Request: r}, nil
+}
+
+func refusal(status int, code string) (int, io.Reader) {
+	return status, strings.NewReader("<Error><Code>" + code + "</Code><Message>no</Message></Error>")
+}
+
+func mocked(t *testing.T, m mock) *Store {
+	s, err := New("s3://bucket/path", Config{Endpoint: mockEndpoint, Region: "test", AccessKey: "id", SecretKey: "secret", Transport: m})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func environment(pairs ...string) func(string) string {
+	return func(name string) string {
+		for i := 0; i < len(pairs); i += 2 {
+			if pairs[i] == name {
+				return pairs[i+1]
+			}
+		}
+		return ""
+	}
+}
+
+// TestOnlyTheEndpointIsContacted: without a key there is no client at all, and a key that the server
+// refuses does not send the client elsewhere for another.
+func TestOnlyTheEndpointIsContacted(t *testing.T) {
+	requests := 0
+	refuse := mock(func(r *http.Request) (int, io.Reader) {
+		if requests++; "http://"+r.URL.Host != mockEndpoint || !strings.Contains(r.Header.Get("Authorization"), "Credential=id/") {
+			t.Errorf("%s %s, authorized by %q", r.Method, r.URL, r.Header.Get("Authorization"))
+		}
+		return refusal(http.StatusForbidden, "InvalidAccessKeyId")
+	})
+	c, err := FromEnvironment(environment("HOME", t.TempDir(), "AWS_ENDPOINT_URL", mockEndpoint))
+	if !errors.Is(err, ErrNoCredentials) {
+		t.Errorf("no key in the environment: %v", err)
+	}
+	c.Transport = refuse
+	if _, err := New("s3://bucket", c); !errors.Is(err, ErrNoCredentials) || requests > 0 {
+		t.Errorf("a client without a key: %v, %d requests", err, requests)
+	}
+	c.AccessKey, c.SecretKey = "id", "secret"
+	s, err := New("s3://bucket", c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx := t.Context()
+	_, put := s.Put(ctx, "key", nil, time.Time{})
+	_, get := s.Get(ctx, "key", "", 0, 0)
+	_, list := s.List(ctx, "")
+	for _, err := range []error{put, get, list, s.Delete(ctx, "key", "1"), s.Lock(ctx, "key", "1", time.Now())} {
+		if err == nil || !strings.Contains(err.Error(), "InvalidAccessKeyId") {
+			t.Errorf("a refused request: %v", err)
+		}
+	}
+}
+
+// TestOnlyStaticCredentials keeps the library's other providers out of this package.
+func TestOnlyStaticCredentials(t *testing.T) {
+	for _, file := range []string{"config.go", "store.go"} {
+		text, err := os.ReadFile(file)
+		if rest := strings.ReplaceAll(string(text), "credentials.NewStaticV4", ""); err != nil || strings.Contains(rest, " credentials.New") {
+			t.Errorf("%s constructs another provider (%v)", file, err)
+		}
+	}
+}
+
+func TestCredentialsFile(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "credentials")
+	text := "\ufeff[default]\r\naws_access_key_id = id\r\naws_secret_access_key = a#b;c \r\n[program]\r\ncredential_process = false now\r\n"
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if c, err := FromEnvironment(environment("AWS_SHARED_CREDENTIALS_FILE", file)); err != nil || c.AccessKey != "id" || c.SecretKey != "a#b;c" {
+		t.Errorf("%+v, %v", c, err)
+	}
+	for _, env := range [][]string{{"AWS_PROFILE", "program"}, {"AWS_PROFILE", "missing"}, {"AWS_ACCESS_KEY_ID", "half"}} {
+		if _, err := FromEnvironment(environment(append(env, "AWS_SHARED_CREDENTIALS_FILE", file)...)); err == nil {
+			t.Errorf("%v is accepted", env)
+		}
+	}
+}
+
+func TestErrorKinds(t *testing.T) {
+	for code, want := range map[string]error{"NoSuchBucket": fs.ErrNotExist, "QuotaExceeded": syscall.ENOSPC} {
+		s := mocked(t, func(*http.Request) (int, io.Reader) { return refusal(http.StatusForbidden, code) })
+		if _, err := s.Put(t.Context(), "key", []byte("x"), time.Time{}); !errors.Is(err, want) {
+			t.Errorf("%s: %v", code, err)
+		}
+	}
+}
+
+func TestServerWithoutVersions(t *testing.T) {
+	s := mocked(t, func(r *http.Request) (int, io.Reader) {
+		if r.URL.Query().Has("versions") {
+			return refusal(http.StatusNotImplemented, "NotImplemented")
+		}
+		return http.StatusOK, strings.NewReader("<ListBucketResult><Contents><Key>path/a</Key></Contents></ListBucketResult>")
+	})
+	if list, err := s.List(t.Context(), ""); err != nil || len(list) != 1 || list[0].Key != "a" {
+		t.Errorf("%+v, %v", list, err)
+	}
+}
+
+// TestInterruptedListingFails: a listing that lacks points would have their packs deleted.
+func TestInterruptedListingFails(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	s := mocked(t, func(*http.Request) (int, io.Reader) {
+		cancel()
+		return http.StatusOK, strings.NewReader("<ListVersionsResult><IsTruncated>true</IsTruncated><NextKeyMarker>a</NextKeyMarker></ListVersionsResult>")
+	})
+	if _, err := s.List(ctx, ""); !errors.Is(err, context.Canceled) {
+		t.Errorf("an interrupted listing: %v", err)
+	}
+}
+
+func TestBrokenDownloadIsRepeated(t *testing.T) {
+	tries := 0
+	s := mocked(t, func(*http.Request) (int, io.Reader) {
+		if tries++; tries == 1 {
+			return http.StatusOK, io.MultiReader(strings.NewReader("ha"), iotest.ErrReader(syscall.ECONNRESET))
+		}
+		return http.StatusOK, strings.NewReader("whole")
+	})
+	if body, err := s.Get(t.Context(), "key", "", 0, 0); err != nil || string(body) != "whole" {
+		t.Errorf("%q, %v", body, err)
+	}
+}
+
+func FuzzConfiguration(f *testing.F) {
+	for _, seed := range []string{"s3://bucket//a/b/", "s3://bucket/../x", "s3://", "https://host:1/x", "[default]\naws_access_key_id=a\naws_secret_access_key=b"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		if _, prefix, err := parseLocation(text); err == nil && (strings.Contains("/"+prefix, "//") || strings.Contains("/"+prefix, "/../")) {
+			t.Errorf("prefix %q", prefix)
+		}
+		c := Config{Endpoint: text}
+		if host, _, err := c.endpoint(); err == nil && host == "" {
+			t.Error("an endpoint without a host")
+		}
+		if c.parseCredentials([]byte(text), "default") == nil && (c.AccessKey == "" || c.SecretKey == "") {
+			t.Error("incomplete credentials")
+		}
+	})
+}
