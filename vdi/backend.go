@@ -19,7 +19,7 @@ type Backend struct {
 	c *client.Client
 	o BackendOptions
 
-	writers writers
+	writers *writers // a pointer, so that Backend stays comparable
 
 	served atomic.Pointer[served] // what Only named last, nil: nothing
 }
@@ -55,7 +55,7 @@ type BackendOptions struct {
 
 // NewBackend serves the VDIs that c sees.
 func NewBackend(c *client.Client, o BackendOptions) *Backend {
-	b := &Backend{c: c, o: o}
+	b := &Backend{c: c, o: o, writers: new(writers)}
 	if o.Only != "" {
 		name, snap := SplitName(o.Only)
 		if v, err := c.Map().Lookup(name, snap); err == nil {
