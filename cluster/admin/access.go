@@ -34,7 +34,7 @@ func (s *Server) accessRoutes() []route {
 		{pattern: "POST /v1/server-certificate", id: "signServer", need: access.Administrator, answer: s.postServerCertificate,
 			in: ServerCertificateRequest{}, out: Signed{}, summary: "Get a certificate for an NBD server, such as sheep-nbd"},
 		{pattern: "GET /v1/audit", id: "getAudit", need: access.Operator, answer: s.getAudit, out: AuditLog{},
-			summary: "Who did what, from all nodes, oldest first", query: auditQuery},
+			summary: "The audit log of all nodes, oldest first", query: auditQuery},
 	}
 }
 

@@ -22,20 +22,20 @@ const (
 
 var auditQuery = []param{
 	{"user", "only this user"}, {"vdi", "only VDIs that match this pattern"}, {"kind", "only change, open or refusal"},
-	{"since", "only from this time on, in RFC 3339"}, {"limit", "only so many of the newest; 1000 if it is left out"},
+	{"since", "only entries since this time, in RFC 3339"}, {"limit", "the maximum number of entries, the newest; default 1000"},
 	{"self", "1: only this node's entries"},
 }
 
 func parseFilter(q url.Values) (f audit.Filter, err error) {
 	f = audit.Filter{User: q.Get("user"), VDI: q.Get("vdi"), Kind: audit.Kind(q.Get("kind"))}
 	if f.Kind != "" && !slices.Contains(audit.Kinds, f.Kind) {
-		return f, refuse(fs.ErrInvalid, "%.40q is no kind: use change, open or refusal", f.Kind)
+		return f, refuse(fs.ErrInvalid, "invalid kind %.40q: use change, open or refusal", f.Kind)
 	}
 	if f.Limit, err = strconv.Atoi(cmp.Or(q.Get("limit"), "1000")); err != nil || f.Limit < 1 || f.Limit > auditLimitMax {
-		return f, refuse(fs.ErrInvalid, "%.40q is no limit: use 1 to %d", q.Get("limit"), auditLimitMax)
+		return f, refuse(fs.ErrInvalid, "invalid limit %.40q: use 1 to %d", q.Get("limit"), auditLimitMax)
 	}
 	if since := q.Get("since"); since != "" && f.Since.UnmarshalText([]byte(since)) != nil {
-		return f, refuse(fs.ErrInvalid, "%.40q is no time: write it as 2026-12-24T18:00:00Z", since)
+		return f, refuse(fs.ErrInvalid, "invalid time %.40q: use the form 2026-12-24T18:00:00Z", since)
 	}
 	return f, nil
 }

@@ -73,19 +73,19 @@ func diagnose(f *facts) diagnosis {
 	case !f.lease:
 		return f.withoutLease()
 	case h.Lost > 0:
-		d := diagnosis{DisksLost, fmt.Sprintf("degraded: %s wait, the disks with their only copies have failed%s", of(h.Lost), f.downNodes()),
-			"start nodes that are down and have a copy; `sheep cluster recover force` gives up what nobody has"}
+		d := diagnosis{DisksLost, fmt.Sprintf("degraded: %s wait, the drives with their only copies have failed%s", of(h.Lost), f.downNodes()),
+			"start the nodes that are down and have a copy; otherwise `sheep cluster recover force` accepts the loss of that data"}
 		if away := f.missingDisks(); len(away) > 0 {
-			d.text = fmt.Sprintf("degraded: %s wait, the disks with their only copies are lost; missing: %s%s", of(h.Lost), some(away), f.downNodes())
-			d.next = "mount " + some(away) + "; `sheep cluster recover force` gives up what nobody has"
+			d.text = fmt.Sprintf("degraded: %s wait, the drives with their only copies are lost; missing: %s%s", of(h.Lost), some(away), f.downNodes())
+			d.next = "mount " + some(away) + "; otherwise `sheep cluster recover force` accepts the loss of that data"
 		}
 		return d
 	case h.Waiting > 0 && f.returning() == h.Waiting:
 		return diagnosis{Returning, fmt.Sprintf("degraded: %s wait for the rest of their nodes%s", of(h.Waiting), f.downNodes()),
-			fmt.Sprintf("none: they go on by themselves after %v", m.Settings.ResumeWait)}
+			fmt.Sprintf("none: they resume automatically after %v", m.Settings.ResumeWait)}
 	case h.Waiting > 0:
 		away := f.away()
-		d := diagnosis{DataAway, fmt.Sprintf("degraded: %s wait, nobody in service has all that was written to them%s", of(h.Waiting), f.downNodes()), ""}
+		d := diagnosis{DataAway, fmt.Sprintf("degraded: %s wait, no node in service has all their writes%s", of(h.Waiting), f.downNodes()), ""}
 		d.next = "start " + some(away)
 		if len(away) == 0 {
 			d.next = "wait until the nodes that were just started are in service"
@@ -95,29 +95,29 @@ func diagnose(f *facts) diagnosis {
 		}
 		return d
 	case h.Stalled > 0 && f.secure && len(m.Nodes) == 1:
-		return diagnosis{TooFewCopies, "degraded: writes wait until more nodes have joined", "`sheep cluster token create` prints the command by which they join"}
+		return diagnosis{TooFewCopies, "degraded: writes wait until more nodes have joined", "`sheep cluster token create` prints the command that adds them"}
 	case h.Stalled > 0:
 		return diagnosis{TooFewCopies, fmt.Sprintf("degraded: writes to %s wait, too few copies are in sync%s", of(h.Stalled), f.downNodes()), f.startDown()}
 	case len(f.waits) > 0:
-		d := diagnosis{Slow, "degraded: " + f.waits[0].Text(), "see what is waited for: a node, its disk or the network to it"}
+		d := diagnosis{Slow, "degraded: " + f.waits[0].Text(), "check the node that the requests wait for, its drives and its network"}
 		if n := len(f.waits) - 1; n > 0 {
 			d.text += fmt.Sprintf("; %d more", n)
 		}
 		return d
 	case len(f.missingDisks()) > 0 && f.startDown() == "":
 		away := f.missingDisks()
-		d := diagnosis{DiskMissing, "degraded: missing: " + some(away), "mount it; if it is lost for good, `sheep node disk remove` lets it go"}
+		d := diagnosis{DiskMissing, "degraded: missing: " + some(away), "mount it; if it is permanently lost, remove it with `sheep node disk remove`"}
 		if h.Degraded > 0 {
 			d.text += fmt.Sprintf("; %s have fewer than %d copies in sync", of(h.Degraded), h.Copies)
 		}
 		return d
 	case len(f.slow) > 0:
-		return diagnosis{SlowNode, fmt.Sprintf("degraded: %s can't keep up with the others, which wait for it only where too few copies would be left%s", some(f.slow), f.downNodes()),
-			"mend the network to " + some(f.slow) + ", or see what keeps that machine busy; it returns by itself"}
+		return diagnosis{SlowNode, fmt.Sprintf("degraded: %s cannot keep up; writes wait for it only where too few copies would remain%s", some(f.slow), f.downNodes()),
+			"repair the network to " + some(f.slow) + ", or check that machine's load; it rejoins automatically"}
 	case h.Degraded > 0:
 		return diagnosis{Degraded, fmt.Sprintf("degraded: %s have fewer than %d copies in sync%s", of(h.Degraded), h.Copies, f.downNodes()), f.startDown()}
 	case len(f.detours) > 0:
-		return diagnosis{Detour, fmt.Sprintf("running, but some nodes reach %s only by way of others", some(f.detours)), "mend the network between " + some(f.detours)}
+		return diagnosis{Detour, fmt.Sprintf("running, but some nodes reach %s only through other nodes", some(f.detours)), "repair the network between " + some(f.detours)}
 	case h.Moving > 0:
 		return diagnosis{Moving, fmt.Sprintf("running, %s are being moved", of(h.Moving)), ""}
 	}
@@ -156,19 +156,19 @@ func (f *facts) withoutLease() diagnosis {
 	case answer < need && len(fetching) > 0:
 		return withoutLogs(fetching, silent)
 	case answer < need && len(silent) > 0:
-		d := diagnosis{NoMajority, fmt.Sprintf("waiting: this node serves nothing, since only %d of the %d nodes that vote answer it and %d are needed; nothing that was flushed is lost meanwhile",
-			answer, len(f.voters), need), "start " + some(silent) + ", or mend the network to there" + ifLost}
+		d := diagnosis{NoMajority, fmt.Sprintf("waiting: this node has no quorum, since only %d of the %d voters respond and %d are needed; flushed data is safe meanwhile",
+			answer, len(f.voters), need), "start " + some(silent) + ", or repair the network to them" + ifLost}
 		if len(f.voters) == 2 {
-			d.next += ". (Two nodes alone can't tell a dead peer from a cut cable; a third with --vnodes 0 can decide and stores nothing)"
+			d.next += ". (Two nodes cannot tell a failed peer from a failed link; a third node with --vnodes 0 breaks the tie and stores no data)"
 		}
 		return d
 	case leader != "":
-		return diagnosis{CutOff, fmt.Sprintf("waiting: this node serves nothing, since %s, which leads the cluster, gives it no lease", leader),
-			"a node that was just started has one within seconds; otherwise mend the network between the two"}
+		return diagnosis{CutOff, fmt.Sprintf("waiting: this node is not serving, since the leader %s grants it no lease", leader),
+			"a node that was just started gets one within seconds; otherwise repair the network between the two"}
 	case f.othersServe() && len(silent) > 0:
-		return diagnosis{CutOff, "waiting: this node serves nothing, since it does not reach who leads the cluster; others do", "mend the network to " + some(silent)}
+		return diagnosis{CutOff, "waiting: this node is not serving, since it cannot reach the leader; other nodes can", "repair the network to " + some(silent)}
 	}
-	return diagnosis{Electing, "waiting for a lease: this node was just started, or its cluster is choosing who leads", "none: that takes some seconds"}
+	return diagnosis{Electing, "waiting for a lease: this node was just started, or its cluster is electing a leader", "none: this takes a few seconds"}
 }
 
 func (f *facts) othersServe() bool {
@@ -210,7 +210,7 @@ func (f *facts) away() (list []string) {
 func (f *facts) missingDisks() (list []string) {
 	for _, d := range f.disks {
 		if d.State == "missing" {
-			list = append(list, fmt.Sprintf("disk %s of %s", d.Path, d.Node))
+			list = append(list, fmt.Sprintf("drive %s of %s", d.Path, d.Node))
 		}
 	}
 	return list
@@ -294,7 +294,7 @@ func (f *facts) downNodes() string {
 		}
 	}
 	if len(starting) > 0 {
-		s = "; started, and not in service yet: " + strings.Join(starting, ", ") + s
+		s = "; started, but not in service yet: " + strings.Join(starting, ", ") + s
 	}
 	switch len(silent) {
 	case 0:
@@ -317,7 +317,7 @@ func givenUp(now time.Time, m *state.Map, n *state.Node, up int) string {
 	if up < maxCopies(m) || n.Out || wait <= 0 {
 		return ""
 	}
-	return fmt.Sprintf(", its groups go to others in %v", wait.Round(time.Second))
+	return fmt.Sprintf(", its data will be rebuilt on other nodes in %v", wait.Round(time.Second))
 }
 
 func maxCopies(m *state.Map) int {

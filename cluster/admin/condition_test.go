@@ -71,21 +71,21 @@ func TestConditions(t *testing.T) {
 			f.lease = false
 			f.down(1)
 			f.nodes[2].Self.NoRoom = &NoRoom{Path: "/srv", For: "log", Seconds: 7}
-		}, "10.0.0.3:7000: no room in /srv for the cluster's log, for 7s", "free space", "10.0.0.2"},
-		{NoMajority, func(f *facts) { f.lease = false; f.down(1, 2) }, "only 1 of the 3", "start 10.0.0.2:7000, 10.0.0.3:7000, or mend the network", "--vnodes 0"},
+		}, "10.0.0.3:7000: no space in /srv for raft's log, for 7s", "free space", "10.0.0.2"},
+		{NoMajority, func(f *facts) { f.lease = false; f.down(1, 2) }, "only 1 of the 3", "start 10.0.0.2:7000, 10.0.0.3:7000, or repair the network", "--vnodes 0"},
 		{NoMajority, func(f *facts) { f.lease, f.voters = false, f.voters[:2]; f.down(1) }, "only 1 of the 2", "--vnodes 0", "10.0.0.3"},
-		{CutOff, func(f *facts) { f.lease, f.nodes[0].Self.Lease = false, false }, "10.0.0.3:7000, which leads", "network", "start 10"},
-		{CutOff, func(f *facts) { f.lease, f.nodes[0].Self.Lease, f.nodes[2].Self = false, false, nil }, "does not reach who leads", "mend the network to 10.0.0.3:7000", "start 10"},
+		{CutOff, func(f *facts) { f.lease, f.nodes[0].Self.Lease = false, false }, "the leader 10.0.0.3:7000", "network", "start 10"},
+		{CutOff, func(f *facts) { f.lease, f.nodes[0].Self.Lease, f.nodes[2].Self = false, false, nil }, "cannot reach the leader", "repair the network to 10.0.0.3:7000", "start 10"},
 		{Electing, func(f *facts) {
 			f.lease = false
 			for i := range f.nodes {
 				f.nodes[i].Self = &Self{}
 			}
-		}, "choosing who leads", "some seconds", "10.0.0"},
+		}, "electing a leader", "a few seconds", "10.0.0"},
 		{DisksLost, func(f *facts) {
 			f.m.Groups[0].Primary, f.m.Groups[0].InSync = state.Member{Node: state.NoNode}, f.m.Groups[0].InSync[:1]
 			f.m.Groups[0].NoCopy = 1
-		}, "disks with their only copies have failed", "recover force", ""},
+		}, "drives with their only copies have failed", "recover force", ""},
 		{DataAway, func(f *facts) {
 			f.m.Groups[0].Primary, f.m.Groups[0].InSync = state.Member{Node: state.NoNode}, f.m.Groups[0].InSync[1:2]
 			f.down(1)
@@ -96,24 +96,24 @@ func TestConditions(t *testing.T) {
 				n.Inc = 2
 			}
 			f.down(1)
-		}, "wait for the rest", "by themselves after 30s", "start"},
+		}, "wait for the rest", "automatically after 30s", "start"},
 		{TooFewCopies, func(f *facts) { f.down(1, 2) }, "writes to 1 of 1 groups wait", "start 10.0.0.2:7000, 10.0.0.3:7000", ""},
-		{Slow, func(f *facts) { f.waits = []Wait{{Node: "10.0.0.1:7000", For: "disk", Writes: 1, Seconds: 12}} }, "1 write", "its disk", ""},
+		{Slow, func(f *facts) { f.waits = []Wait{{Node: "10.0.0.1:7000", For: "disk", Writes: 1, Seconds: 12}} }, "1 write", "its drives", ""},
 		{DisksLost, func(f *facts) {
 			f.m.Groups[0].NoCopy = 1
 			f.disks = missing
-		}, "missing: disk /srv/b of 10.0.0.2:7000", "mount disk /srv/b of 10.0.0.2:7000", "start"},
-		{DiskMissing, func(f *facts) { f.disks = missing }, "missing: disk /srv/b of 10.0.0.2:7000", "mount it", "copies"},
+		}, "missing: drive /srv/b of 10.0.0.2:7000", "mount drive /srv/b of 10.0.0.2:7000", "start"},
+		{DiskMissing, func(f *facts) { f.disks = missing }, "missing: drive /srv/b of 10.0.0.2:7000", "mount it", "copies"},
 		{DiskMissing, func(f *facts) {
 			f.m.Groups[0].InSync = f.m.Groups[0].InSync[:2]
 			f.disks = missing
 		}, "1 of 1 groups have fewer than 3 copies", "disk remove", "down"},
 		{Degraded, func(f *facts) { f.down(2); f.disks = missing }, "10.0.0.3:7000 is down", "start 10.0.0.3:7000", "/srv/a"},
 		{Running, func(f *facts) { f.disks = []DiskTrouble{{State: "near full"}} }, "running", "", ""},
-		{SlowNode, func(f *facts) { f.slow = []string{"10.0.0.3:7000"} }, "10.0.0.3:7000 can't keep up", "network to 10.0.0.3:7000", "start"},
-		{Detour, func(f *facts) { f.detours = []string{"10.0.0.1:7000", "10.0.0.3:7000"} }, "by way of others", "between 10.0.0.1:7000, 10.0.0.3:7000", "start"},
+		{SlowNode, func(f *facts) { f.slow = []string{"10.0.0.3:7000"} }, "10.0.0.3:7000 cannot keep up", "network to 10.0.0.3:7000", "start"},
+		{Detour, func(f *facts) { f.detours = []string{"10.0.0.1:7000", "10.0.0.3:7000"} }, "through other nodes", "between 10.0.0.1:7000, 10.0.0.3:7000", "start"},
 		{Degraded, func(f *facts) { f.down(2) }, "10.0.0.3:7000 is down", "start 10.0.0.3:7000", "10.0.0.2"},
-		{Degraded, func(f *facts) { f.m.Nodes[2].Up = false }, "started, and not in service yet: 10.0.0.3:7000", "", "is down"},
+		{Degraded, func(f *facts) { f.m.Nodes[2].Up = false }, "started, but not in service yet: 10.0.0.3:7000", "", "is down"},
 		{Degraded, func(f *facts) {
 			f.down(2)
 			other := state.NodeID(7)

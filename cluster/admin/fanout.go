@@ -119,7 +119,7 @@ func (s *Server) allUsage(ctx context.Context) (Usage, error) {
 		mu.Lock()
 		defer mu.Unlock()
 		if err != nil {
-			failed = fmt.Errorf("ask %s for its usage: %w", n.Addr(), err)
+			failed = fmt.Errorf("get the usage of %s: %w", n.Addr(), err)
 		}
 		for vid, bytes := range u {
 			sum[vid] += bytes
@@ -223,7 +223,7 @@ func (s *Server) checkAll(ctx context.Context, root uint32, event func(CheckEven
 			return
 		}
 	}
-	event(CheckEvent{Node: self, Error: fmt.Sprintf("%d groups were not checked: no primary serves them now", len(missing)), End: true})
+	event(CheckEvent{Node: self, Error: fmt.Sprintf("%d groups were not checked: they have no primary now", len(missing)), End: true})
 }
 
 func (s *Server) checkSelf(ctx context.Context, r *CheckRequest, event func(CheckEvent)) {
@@ -251,7 +251,7 @@ func (s *Server) postShutdown(_ http.ResponseWriter, r *http.Request) (any, erro
 	defer cancel()
 	cmd := &state.Command{ID: newID(), Time: time.Now(), Shutdown: &state.Shutdown{Down: true}}
 	if _, err := s.node.Propose(ctx, cmd); err != nil {
-		return nil, fmt.Errorf("agree to shut down: %w", err)
+		return nil, fmt.Errorf("commit the shutdown: %w", err)
 	}
 	nodes := nodesOf(s.node.Map())
 	faults := make([]error, len(nodes))

@@ -29,7 +29,7 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, h func(http.Resp
 	if m, ok := v.(*state.Map); ok {
 		w.Header().Set("Content-Type", "application/json")
 		if err := state.WriteMap(w, m); err != nil {
-			s.log.Debug("the map was not sent", "to", r.RemoteAddr, "error", err)
+			s.log.Debug("failed to send the cluster map", "to", r.RemoteAddr, "error", err)
 			panic(http.ErrAbortHandler) // so that what was sent does not look whole
 		}
 		return
@@ -62,7 +62,7 @@ func body(w http.ResponseWriter, r *http.Request, v any) error {
 	} else if ok || err == io.EOF {
 		why = "it must be a JSON object"
 	}
-	return refuse(fs.ErrInvalid, "understand the body of %s: %.200s; /v1/openapi.json describes it", r.URL.Path, why)
+	return refuse(fs.ErrInvalid, "invalid body for %s: %.200s; /v1/openapi.json describes it", r.URL.Path, why)
 }
 
 // jsonKind names a Go type for somebody who writes JSON.

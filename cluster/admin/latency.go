@@ -38,7 +38,7 @@ func (l *Latency) Observe(bytes uint64, took time.Duration, failed bool) {
 
 var (
 	descLatency = prometheus.NewDesc("sheepdog_nbd_request_seconds", "Time from a request's arrival until its reply was written.", []string{"op"}, nil)
-	descBytes   = prometheus.NewDesc("sheepdog_nbd_bytes_total", "Bytes that requests were about.", []string{"op"}, nil)
+	descBytes   = prometheus.NewDesc("sheepdog_nbd_bytes_total", "Bytes covered by NBD requests.", []string{"op"}, nil)
 	descErrors  = prometheus.NewDesc("sheepdog_nbd_errors_total", "Requests that were answered with an error.", []string{"op"}, nil)
 )
 

@@ -15,11 +15,11 @@ func TestLevelsOfNodesThatAreDown(t *testing.T) {
 		can   int
 		words string
 	}{
-		{"nobody heard of it", nil, 1, "waits for node c:1 (it does not answer: start it, or remove it)"},
+		{"nobody heard of it", nil, 1, "waits for node c:1 (it does not respond: start it, or remove it)"},
 		{"another incarnation was heard of", []NodeLevel{{Node: 2, Incarnation: 6, Level: 2}}, 1, "waits for node c:1"},
 		{"it ran the first release", []NodeLevel{{Node: 2, Incarnation: 7, Level: 1}}, 1, "waits for node c:1"},
-		{"it ran the second release", []NodeLevel{{Node: 2, Incarnation: 7, Level: 2}}, 2, "all nodes and clients can do 2"},
-		{"it ran this release", []NodeLevel{{Node: 2, Incarnation: 7, Level: 3}}, 3, "all nodes and clients can do 3"},
+		{"it ran the second release", []NodeLevel{{Node: 2, Incarnation: 7, Level: 2}}, 2, "all nodes and clients support level 2"},
+		{"it ran this release", []NodeLevel{{Node: 2, Incarnation: 7, Level: 3}}, 3, "all nodes and clients support level 3"},
 	} {
 		l := levelsOf(state.New(), []Node{{ID: 0, Host: "a", Port: 1, Self: answers(3)}, {ID: 1, Host: "b", Port: 1, Self: answers(3, c.heard...)},
 			{ID: 2, Host: "c", Port: 1, Incarnation: 7}})

@@ -9,8 +9,8 @@ import (
 )
 
 var (
-	descLimit  = prometheus.NewDesc("sheepdog_vdi_limit", "What the clients of a VDI get at most in a second: iops are requests, bandwidth is bytes.", []string{"vdi", "limit"}, nil)
-	descLimits = prometheus.NewDesc("sheepdog_vdi_limit_wait_seconds_total", "How long requests of this node's NBD clients have waited for their VDI's limits, added up.", []string{"vdi"}, nil)
+	descLimit  = prometheus.NewDesc("sheepdog_vdi_limit", "A VDI's limit per second: requests for iops, bytes for bandwidth.", []string{"vdi", "limit"}, nil)
+	descLimits = prometheus.NewDesc("sheepdog_vdi_limit_wait_seconds_total", "How long requests of this node's NBD clients have waited for their VDI's limits, in total.", []string{"vdi"}, nil)
 )
 
 // limits tells what VDIs are limited to, and what that costs.

@@ -54,7 +54,7 @@ func TestAMapMayTakeItsTime(t *testing.T) {
 			}
 			io.WriteString(w, "0\r\n\r\n")
 		}},
-		{"stops", "sent nothing for 45s", 45 * time.Second, func(w net.Conn) {
+		{"stops", "sent no data for 45s", 45 * time.Second, func(w net.Conn) {
 			chunk(w, whole[:half])
 			io.Copy(io.Discard, w) // until the client gives up
 		}},

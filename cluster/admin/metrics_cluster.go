@@ -9,11 +9,11 @@ import (
 
 var (
 	descNodes   = prometheus.NewDesc("sheepdog_nodes", "Nodes of the cluster by state, as this node knows.", []string{"state"}, nil)
-	descLed     = prometheus.NewDesc("sheepdog_raft_has_leader", "1 while this node knows who leads raft. Without a leader nothing is agreed, and leases run out.", nil, nil)
+	descLed     = prometheus.NewDesc("sheepdog_raft_has_leader", "1 while this node knows a raft leader. Without one, the cluster map cannot change and leases expire.", nil, nil)
 	descIs      = prometheus.NewDesc("sheepdog_condition", "1 for the condition that the cluster is in, as this node sees it; docs/operate/troubleshooting.md lists them.", []string{"condition"}, nil)
-	descDeleted = prometheus.NewDesc("sheepdog_deleted", "Deleted disks and snapshots that take room: freeing, their data is being freed; read, clients still read them.", []string{"state"}, nil)
+	descDeleted = prometheus.NewDesc("sheepdog_deleted", "Deleted VDIs and snapshots that still use space: freeing, their data is being freed; read, clients still read them.", []string{"state"}, nil)
 	descRescues = prometheus.NewDesc("sheepdog_rescues", "How often the cluster has continued from its survivors after losing its quorum.", nil, nil)
-	descSeconds = prometheus.NewDesc("sheepdog_recovery_seconds", "Seconds until all nodes are up to date, at the present pace; -1: not known.", nil, nil)
+	descSeconds = prometheus.NewDesc("sheepdog_recovery_seconds", "Seconds until all nodes are up to date, at the current rate; -1: unknown.", nil, nil)
 )
 
 // clusterCollector says what is down and how long it will still take: what an alarm asks for. It

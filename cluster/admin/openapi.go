@@ -19,8 +19,8 @@ import (
 func (s *Server) getOpenAPI(http.ResponseWriter, *http.Request) (any, error) {
 	r := openapi3.NewReflector()
 	r.Spec.Info.WithTitle("Sheepdog").WithVersion("1").
-		WithDescription("Every node serves this API for the whole cluster. Sizes are bytes. Later releases may add fields to the answers.")
-	r.Spec.SetHTTPBearerTokenSecurity("token", "", "A secure cluster wants https, and a user's token or client certificate.")
+		WithDescription("Every node serves this API for the whole cluster. Sizes are bytes. Later releases may add fields to the responses.")
+	r.Spec.SetHTTPBearerTokenSecurity("token", "", "A secure cluster requires https, and a user's token or client certificate.")
 	r.Spec.Security = []map[string][]string{{"token": {}}, {}}
 	r.DefaultOptions = append(r.DefaultOptions, jsonschema.ProcessWithoutTags, jsonschema.InterceptDefName(schemaName), jsonschema.InterceptProp(adjustField))
 	for _, rt := range s.routes() {

@@ -95,7 +95,7 @@ func needed(m *state.Map, nodes []Node, voters []string) map[state.NodeID]string
 	}
 	if len(voting)-1 <= len(voters)/2 {
 		for _, id := range voting {
-			why[id] = "too few voting nodes would be left"
+			why[id] = "the cluster would lose its quorum"
 		}
 	}
 	for _, p := range m.Pools {
@@ -105,7 +105,7 @@ func needed(m *state.Map, nodes []Node, voters []string) map[state.NodeID]string
 				continue
 			}
 			for _, b := range copies {
-				why[b.Node] = "too few copies would be left"
+				why[b.Node] = "too few copies would remain"
 			}
 		}
 	}
@@ -151,7 +151,7 @@ func (s *Server) postTraffic(w http.ResponseWriter, r *http.Request) (any, error
 		report.VDI = v.Name
 	}
 	if u := below(r.Context(), access.Operator); u != nil && !u.rights.User.Knows(report.VDI) {
-		err := &access.Denial{Why: "a user reports the traffic of its own disks only"}
+		err := &access.Denial{Why: "a user can report traffic only for its own VDIs"}
 		s.gate.Record(u.caller, audit.Entry{Action: "reportTraffic", VDIs: []string{report.VDI}}, err)
 		return nil, err
 	}

@@ -114,11 +114,11 @@ const ifLost = "; if they are permanently lost, `sheep cluster rescue` continues
 // duringRescue is the condition of a node whose part in a rescue is pending.
 func (f *facts) duringRescue() diagnosis {
 	if by := f.rescue.Successor; by != nil {
-		return diagnosis{Superseded, fmt.Sprintf("superseded: this node serves nothing and keeps its data, since the cluster was rescued without it at %s; %s is a rescued node",
+		return diagnosis{Superseded, fmt.Sprintf("superseded: this node keeps its data but is not serving, since the cluster was rescued without it at %s; %s is a rescued node",
 			by.Time.Local().Format(time.DateTime), by.Addr), "`sheep cluster rescue --join` on this node"}
 	}
 	return diagnosis{Rescuing, "waiting: a rescue has begun with " + f.rescue.Plan.Addrs(),
-		"if this lasts, start these nodes and run `sheep cluster rescue` again; `sheep cluster rescue --cancel` gives it up"}
+		"if this lasts, start these nodes and run `sheep cluster rescue` again; `sheep cluster rescue --cancel` cancels it"}
 }
 
 // afterRescue is the next step while all nodes that are down were given up by a rescue; else "".
@@ -140,7 +140,7 @@ func (f *facts) afterRescue() string {
 	case len(lost) == 0:
 		return ""
 	case f.health.Waiting > 0:
-		return "bring back " + some(lost) + "; `sheep cluster recover force` gives up the data that only they have"
+		return "bring back " + some(lost) + "; `sheep cluster recover force` accepts the loss of the data that only they have"
 	case f.health.Stalled > 0:
 		return "add new nodes in place of " + some(lost) + ", or write with fewer copies: `sheep cluster set min-copies 1`"
 	}

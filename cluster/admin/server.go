@@ -174,7 +174,7 @@ func (s *Server) getMap(_ http.ResponseWriter, r *http.Request) (any, error) {
 	if after != "" {
 		index, err := strconv.ParseUint(after, 10, 64)
 		if err != nil {
-			return nil, fmt.Errorf("after=%.20q is no index: %w", after, fs.ErrInvalid)
+			return nil, fmt.Errorf("after=%.20q is not a map index: %w", after, fs.ErrInvalid)
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), mapWait)
 		defer cancel()
@@ -295,13 +295,13 @@ func (s *Server) getHealth(_ http.ResponseWriter, r *http.Request) (any, error) 
 	d := s.known.Load()
 	why := "it was just started"
 	if below(r.Context(), access.Reader) != nil {
-		d, why = nil, "`sheep cluster info` says why"
+		d, why = nil, "`sheep cluster info` shows the reason"
 	}
 	if !s.node.Self().Lease {
 		if d != nil && d.State() != "running" {
 			why = d.text
 		}
-		return nil, fmt.Errorf("this node holds no lease: it serves nothing (%s)", why)
+		return nil, fmt.Errorf("this node has no lease and is not serving (%s)", why)
 	}
 	if d == nil {
 		return Done{OK: true}, nil
@@ -327,7 +327,7 @@ func (s *Server) postPropose(w http.ResponseWriter, r *http.Request) (any, error
 		return nil, err
 	}
 	if kind, _ := cmd.Kind(); !kind.HTTP {
-		const why = "this is no administrator's command"
+		const why = "this is not an administrative command"
 		if v := visitOf(r.Context()); v != nil {
 			v.recorded = true
 			s.gate.Record(v.caller, access.Describe(cmd), &access.Denial{Why: why})
@@ -354,7 +354,7 @@ func (s *Server) agree(request context.Context, cmd *state.Command) (state.Resul
 	result, err := s.node.Propose(ctx, cmd)
 	if err != nil {
 		if ctx.Err() != nil && request.Err() == nil {
-			return state.Result{}, fmt.Errorf("agree on it with the cluster: %w", context.Cause(ctx))
+			return state.Result{}, fmt.Errorf("commit the change: %w", context.Cause(ctx))
 		}
 		return state.Result{}, err
 	}

@@ -105,7 +105,7 @@ func TestStatusDegraded(t *testing.T) {
 	c.Kill(1)
 	st, err = clients[2].Status(t.Context())
 	if err != nil || st.State != "degraded" || st.Health.Degraded != 64 ||
-		!strings.HasPrefix(st.Text, "degraded: 64 of 64 groups have fewer than 3 copies in sync; ") || !strings.Contains(st.Text, "; started, and not in service yet: ") {
+		!strings.HasPrefix(st.Text, "degraded: 64 of 64 groups have fewer than 3 copies in sync; ") || !strings.Contains(st.Text, "; started, but not in service yet: ") {
 		// the dead answer here
 		t.Errorf("status %q %+v, %v", st.Text, st.Health, err)
 	}
@@ -149,7 +149,7 @@ func TestStatusSaysWhatRequestsWaitFor(t *testing.T) {
 		}
 	}
 	c.SetWaits(1) // then nobody knows better than who waits for it
-	if st = ask(); len(st.Waits) != 2 || !strings.Contains(st.Waits[0].Text(), "since there is no answer from "+at1) {
+	if st = ask(); len(st.Waits) != 2 || !strings.Contains(st.Waits[0].Text(), "since there is no response from "+at1) {
 		t.Errorf("%+v", st.Waits)
 	}
 	c.SetWaits(0)
@@ -164,7 +164,7 @@ func TestRecovery(t *testing.T) {
 	format(t, clients[0], 3)
 	c.Kill(1)
 	st, err := clients[0].Status(t.Context())
-	if err != nil || !strings.Contains(st.Text, "its groups go to others in ") && c.Node(0).Map().Settings.RebuildAfter > time.Since(admintest.Start) {
+	if err != nil || !strings.Contains(st.Text, "rebuilt on other nodes in ") && c.Node(0).Map().Settings.RebuildAfter > time.Since(admintest.Start) {
 		t.Errorf("status %q, %v", st.Text, err)
 	}
 	if rows, err := clients[0].Recovery(t.Context()); err != nil || len(rows) != 0 {
@@ -175,7 +175,7 @@ func TestRecovery(t *testing.T) {
 	if err != nil || len(rows) != 1 || rows[0].Node.ID != 1 || rows[0].Progress.Left != rows[0].Progress.Total || rows[0].Progress.Seconds != -1 {
 		t.Errorf("%+v, %v", rows, err)
 	}
-	if st, err = clients[0].Status(t.Context()); err != nil || !strings.HasSuffix(st.Text, "; 1 node is being brought up to date: 0.0% done") {
+	if st, err = clients[0].Status(t.Context()); err != nil || !strings.HasSuffix(st.Text, "; 1 node is resyncing: 0.0% done") {
 		t.Errorf("status %q, %v", st.Text, err)
 	}
 	m := c.Node(0).Map()

@@ -21,17 +21,17 @@ const JoinTokenLifeMax = 365 * 24 * time.Hour
 func (s *Server) trustRoutes() []route {
 	return []route{
 		{pattern: "GET /v1/security", id: "getSecurity", need: access.Reader, answer: s.getSecurity, out: Security{},
-			summary: "How far the cluster insists on TLS, its authority, and each node's certificate"},
+			summary: "The cluster's TLS step, its certificate authority, and each node's certificate"},
 		{pattern: "POST /v1/security", id: "setSecurity", need: access.Administrator, answer: s.securing(s.postSecurity), in: SecurityRequest{}, out: Security{},
 			summary: "Take the next step to secure an open cluster"},
 		{pattern: "GET /v1/join-tokens", id: "listJoinTokens", need: access.Administrator, answer: s.getJoinTokens, out: []JoinToken{},
-			summary: "The join tokens that still work, without their secrets"},
+			summary: "The valid join tokens, without their secrets"},
 		{pattern: "POST /v1/join-tokens", id: "createJoinToken", need: access.Administrator, answer: s.securing(postJoinToken), in: JoinTokenRequest{}, out: JoinToken{},
-			summary: "Make a token with which nodes join"},
+			summary: "Create a token with which nodes join"},
 		{pattern: "DELETE /v1/join-tokens/{id}", id: "deleteJoinToken", need: access.Administrator, answer: s.securing(deleteJoinToken), out: Done{},
-			summary: "End a join token"},
+			summary: "Revoke a join token"},
 		{pattern: "POST /v1/join", id: "join", need: access.Administrator, answer: s.postJoin, in: JoinRequest{}, out: Done{},
-			summary: "Have this blank node join the cluster that made a token"},
+			summary: "Add this unformatted node to the cluster that issued a token"},
 	}
 }
 
@@ -70,7 +70,7 @@ func (s *Server) Security() *Security {
 	if s.can.Trust == nil || step == state.RequireTLS || step == state.SecurityOff && !exposed {
 		return sec
 	}
-	sec.Warning = "anybody who reaches this cluster may do everything"
+	sec.Warning = "anyone who can reach this cluster has full access"
 	sec.Next = fmt.Sprintf("`sheep cluster secure %s` is step %d of 3 to change that", step+1, step+1)
 	switch {
 	case s.node.Cluster() == "":
@@ -99,7 +99,7 @@ func (s *Server) postSecurity(m *trust.Member, w http.ResponseWriter, r *http.Re
 	}
 	step, ok := state.ParseSecurity(q.Step)
 	if !ok {
-		return nil, refuse(fs.ErrInvalid, "there is no step %.20q: use accept, prefer or require", q.Step)
+		return nil, refuse(fs.ErrInvalid, "invalid step %.20q: use accept, prefer or require", q.Step)
 	}
 	if err := m.Step(r.Context(), step, q.Authority, q.Force); err != nil {
 		return nil, err
@@ -127,7 +127,7 @@ func postJoinToken(m *trust.Member, w http.ResponseWriter, r *http.Request) (any
 		return nil, err
 	}
 	if q.Uses < 0 || q.Seconds < 0 || q.Seconds > int64(JoinTokenLifeMax.Seconds()) {
-		return nil, refuse(fs.ErrInvalid, "a join token needs at least one use, and lives for a year at most")
+		return nil, refuse(fs.ErrInvalid, "a join token needs at least one use, and is valid for a year at most")
 	}
 	until, uses := time.Now().Add(cmp.Or(time.Duration(q.Seconds)*time.Second, time.Hour)), cmp.Or(q.Uses, 1)
 	token, err := m.CreateToken(r.Context(), until, uses)
@@ -160,7 +160,7 @@ func (s *Server) postJoin(w http.ResponseWriter, r *http.Request) (any, error) {
 	}
 	for m := s.node.Map(); !inService(m, s.node.UUID()); m = s.node.Map() {
 		if s.node.Wait(ctx, m.Index+1) != nil {
-			return nil, refuse(ErrNoAnswer, "this node is admitted but not in service yet, and keeps trying: do the nodes reach each other's ports, gossip's too?")
+			return nil, refuse(ErrNoAnswer, "this node is admitted but not in service yet, and keeps trying: check that the nodes can reach each other's ports, including gossip's")
 		}
 	}
 	return Done{OK: true}, nil

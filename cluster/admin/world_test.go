@@ -52,12 +52,12 @@ func TestConditionsOfTrueNodes(t *testing.T) {
 		lonely := w.Others(leader)[0]
 		w.Net.Cut(leader.Host, lonely.Host)
 		w.Net.Cut(lonely.Host, leader.Host)
-		expect(lonely, admin.Detour, "mend the network between ")
+		expect(lonely, admin.Detour, "repair the network between ")
 		w.Net.HealAll()
 		expect(lonely, admin.Running, "")
 		w.Net.Narrow(leader.Host, lonely.Host, 1200)
 		w.Net.Narrow(lonely.Host, leader.Host, 1200)
-		expect(lonely, admin.CutOff, "mend the network ")
+		expect(lonely, admin.CutOff, "repair the network ")
 	})
 }
 

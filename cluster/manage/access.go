@@ -17,7 +17,7 @@ import (
 type AccessTable struct {
 	state.Access
 	Authority string `json:"authority" description:"SHA-256 of the authority's public key"`
-	Enforced  bool   `json:"enforced" description:"false: plain connections may still do everything"`
+	Enforced  bool   `json:"enforced" description:"false: connections without TLS still have all rights"`
 }
 
 // LoginRequest asks for the certificate of a token's key. It holds no secret, and the certificate

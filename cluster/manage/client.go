@@ -109,7 +109,7 @@ func (c *Client) do(ctx context.Context, method, path string, body any) (io.Read
 	e := new(Error)
 	b, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
 	if json.Unmarshal(b, e) != nil || e.Text == "" || e.Code == NoRoute {
-		return nil, &ConnError{c.addr, fmt.Errorf("it answers %s to %s %s: no sheep daemon of this version", resp.Status, method, path)}
+		return nil, &ConnError{c.addr, fmt.Errorf("it answers %s to %s %s: it is not a sheep daemon of this version", resp.Status, method, path)}
 	}
 	return nil, e
 }
@@ -129,7 +129,7 @@ func (c *Client) Call(ctx context.Context, method, path string, body, v any) err
 		return nil
 	}
 	if err := json.Unmarshal(b, v); err != nil {
-		return fmt.Errorf("understand the answer of %s to %s: %w", c.addr, path, err)
+		return fmt.Errorf("parse the response of %s to %s: %w", c.addr, path, err)
 	}
 	return nil
 }
@@ -163,7 +163,7 @@ func (c *Client) FamilyAfter(ctx context.Context, name string, index uint64) (*s
 func (c *Client) getMap(ctx context.Context, path string) (*state.Map, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silent := time.AfterFunc(mapSilenceMax, func() { cancel(fmt.Errorf("it has sent nothing for %s", mapSilenceMax)) })
+	silent := time.AfterFunc(mapSilenceMax, func() { cancel(fmt.Errorf("it has sent no data for %s", mapSilenceMax)) })
 	defer silent.Stop()
 	r, err := c.do(ctx, http.MethodGet, path, nil)
 	if err != nil {
@@ -176,7 +176,7 @@ func (c *Client) getMap(ctx context.Context, path string) (*state.Map, error) {
 		return nil, &ConnError{c.addr, cmp.Or(context.Cause(ctx), from.err)}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("understand the map that %s sent: %w", c.addr, err)
+		return nil, fmt.Errorf("parse the cluster map that %s sent: %w", c.addr, err)
 	}
 	return m, nil
 }
@@ -311,7 +311,7 @@ func (c *Client) CheckScope(ctx context.Context, self bool, q *CheckRequest, eve
 	for lines.Scan() {
 		var e CheckEvent
 		if err := json.Unmarshal(lines.Bytes(), &e); err != nil {
-			return fmt.Errorf("understand the check of %s: %w", c.addr, err)
+			return fmt.Errorf("parse the check results of %s: %w", c.addr, err)
 		}
 		ended = ended || e.End
 		event(e)

@@ -45,7 +45,7 @@ func (e *Error) Unwrap() error {
 }
 
 // ErrNoAnswer stands for a cluster that could not agree in time.
-var ErrNoAnswer = errors.New("no answer in time")
+var ErrNoAnswer = errors.New("no response in time")
 
 // ErrUnconfirmed says that an operation stopped at its question, and changed nothing.
 var ErrUnconfirmed = errors.New("not confirmed")
@@ -147,4 +147,4 @@ func rootCause(err error) error {
 var ErrUnauthenticated = fmt.Errorf("no valid credentials: %w", fs.ErrPermission)
 
 // ErrStarting says that a node cannot tell what its cluster agreed on.
-var ErrStarting = errors.New("this node does not know the cluster's disks yet")
+var ErrStarting = errors.New("this node does not have the current cluster map yet")

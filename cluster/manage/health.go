@@ -95,9 +95,9 @@ func (p Progress) Words() string {
 	if p.Nodes == 0 {
 		return ""
 	}
-	what := "1 node is being brought up to date"
+	what := "1 node is resyncing"
 	if p.Nodes > 1 {
-		what = fmt.Sprintf("%d nodes are being brought up to date", p.Nodes)
+		what = fmt.Sprintf("%d nodes are resyncing", p.Nodes)
 	}
 	s := fmt.Sprintf("; %s: %.1f%% done", what, p.Percent())
 	if p.PerSec > 0 {
@@ -148,14 +148,14 @@ func (st *Status) MinCopiesWarning() string {
 
 // Text says it in a line, with what to do.
 func (r *NoRoom) Text() string {
-	what := "the cluster's log"
+	what := "raft's log"
 	if r.For == "record" {
-		what = "the node's own record"
+		what = "the node's identity file"
 	}
 	if r.Seconds == 0 {
-		return fmt.Sprintf("%s: no room in %s for %s, which lives on its reserve: free space there", r.Node, r.Path, what)
+		return fmt.Sprintf("%s: no space in %s for %s, which is using its reserve: free space there", r.Node, r.Path, what)
 	}
-	return fmt.Sprintf("%s: no room in %s for %s, for %v: it takes no part until there is; free space there", r.Node, r.Path, what, time.Duration(r.Seconds)*time.Second)
+	return fmt.Sprintf("%s: no space in %s for %s, for %v: the node cannot take part in the cluster; free space there", r.Node, r.Path, what, time.Duration(r.Seconds)*time.Second)
 }
 
 // JoinTarget is an address from a node's --join.

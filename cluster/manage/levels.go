@@ -34,7 +34,7 @@ func (b Behind) String() string {
 func (l *Levels) Words() string {
 	switch {
 	case l.Can > l.Now:
-		return fmt.Sprintf("%d; all nodes and clients can do %d: `sheep cluster upgrade` raises it, and ends the way back to older programs", l.Now, l.Can)
+		return fmt.Sprintf("%d; all nodes and clients support level %d: `sheep cluster upgrade` raises it, after which older releases cannot be used", l.Now, l.Can)
 	case l.Now < l.Newest:
 		return fmt.Sprintf("%d; level %d waits for %s", l.Now, l.Newest, BehindNames(l.Behind))
 	}

@@ -19,7 +19,7 @@ type Transfer struct {
 
 // Text says it in a line.
 func (t Transfer) Text() string {
-	text := fmt.Sprintf("%s from %d to %d, %d of %d groups are done", cmp.Or(t.Name, "a deleted disk"), t.From, t.To, t.Done, t.Groups)
+	text := fmt.Sprintf("%s from %d to %d, %d of %d groups are done", cmp.Or(t.Name, "a deleted VDI"), t.From, t.To, t.Done, t.Groups)
 	if t.Waiting > 0 {
 		text += fmt.Sprintf(", %d wait for copies that are not in sync", t.Waiting)
 	}

@@ -64,34 +64,34 @@ func (w *Wait) reason() string {
 	case "copies":
 		return "too few copies are in sync; not in service: " + who
 	case "replicas":
-		return "not every copy has them yet; no answer from " + who
+		return "not all replicas have them yet; no response from " + who
 	case "takeover":
 		return "their new primary is not ready; it has not heard from " + who
 	case "handover":
-		return "their groups are being given to another primary"
+		return "their groups are moving to another primary"
 	case "snapshot":
 		return "a snapshot is being taken"
 	case "resync":
-		return "what they change is being copied to another node"
+		return "the objects that they change are being copied to another node"
 	case "disk":
 		if len(w.Nodes) == 0 {
 			who = w.Node
 		}
-		return "a disk of " + who + " is busy or hangs"
+		return "a drive of " + who + " is busy or hangs"
 	case "lease":
 		return "" + w.Node + " has no lease"
 	case "primary":
-		return "nobody who has all their data is in service: start " + who
+		return "no node that has all their data is in service: start " + who
 	case "answer":
-		return "there is no answer from " + who
+		return "there is no response from " + who
 	case "service":
-		return fmt.Sprintf("%s does not serve them now (%s)", who, w.Detail)
+		return fmt.Sprintf("%s is not serving them now (%s)", who, w.Detail)
 	case "session":
-		return "the right to write the disk had lapsed and is not given again yet"
+		return "the VDI's write session has expired and is not renewed yet"
 	case "memory":
-		return "too much is kept that is not flushed yet"
+		return "the buffer of unflushed writes is full"
 	case "resent":
-		return "writes that a power cut took are sent again first"
+		return "writes that were lost in a power failure are being resent first"
 	}
 	return "they wait for: " + w.For
 }

@@ -22,10 +22,10 @@ const clusterURL = "sheepdog://HOST[:PORT]"
 
 func (s *shell) clusterImportCommand() *cli.Command {
 	return &cli.Command{
-		Name: "import", Usage: "copy all disks of an original Sheepdog cluster, with their snapshots and clones", ArgsUsage: clusterURL,
-		Description: "The old cluster is only read. Every copy is verified. After a break, the same command continues.",
+		Name: "import", Usage: "copy all VDIs of an original Sheepdog cluster, with their snapshots and clones", ArgsUsage: clusterURL,
+		Description: "The old cluster is only read. Every copy is verified. If it is interrupted, run it again to continue.",
 		Action:      s.clusterImport, Flags: withAsk(
-			&cli.BoolFlag{Name: "snapshots-only", Usage: "copy the snapshots while the machines still run; a later run finishes the disks"},
+			&cli.BoolFlag{Name: "snapshots-only", Usage: "copy the snapshots while the machines still run; a later run completes the VDIs"},
 			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "as the cluster was formatted", Usage: "keep `N` copies"}),
 	}
 }
@@ -36,7 +36,7 @@ func (s *shell) clusterImport(c *cli.Context) error {
 		return usagef("%s: %v", c.Command.HelpName, err)
 	}
 	if from.Name != "" {
-		return usagef("%s: the address names the disk %q: `sheep vdi import` copies one disk", c.Command.HelpName, from.Name)
+		return usagef("%s: the address names the VDI %q: `sheep vdi import` copies a single VDI", c.Command.HelpName, from.Name)
 	}
 	outcomes := []importer.Outcome{}
 	report := func(o importer.Outcome) {
@@ -73,11 +73,11 @@ func (s *shell) vdiImportSheepdog(c *cli.Context) error {
 	case err != nil:
 		return usagef("%s: %v", c.Command.HelpName, err)
 	case from.Name == "":
-		return usagef("%s: the address names no disk: add /NAME, or copy all disks with `sheep cluster import`", c.Command.HelpName)
+		return usagef("%s: the address names no VDI: add /NAME, or copy all VDIs with `sheep cluster import`", c.Command.HelpName)
 	case c.Bool("encrypt") || cliflags.KeyGiven(c):
-		return usagef("%s: a disk of an old cluster is encrypted through a pipe: `dog vdi read NAME | sheep vdi import --encrypt - NAME`", c.Command.HelpName)
+		return usagef("%s: to encrypt a VDI of an old cluster, use a pipe: `dog vdi read NAME | sheep vdi import --encrypt - NAME`", c.Command.HelpName)
 	case c.IsSet("format") && c.String("format") != "raw", c.Bool("other-files"):
-		return usagef("%s: a Sheepdog cluster gives a raw disk, so --format and --other-files do not fit", c.Command.HelpName)
+		return usagef("%s: a Sheepdog cluster delivers a raw image, so --format and --other-files do not apply", c.Command.HelpName)
 	}
 	name := from.Name
 	if c.NArg() == 2 {

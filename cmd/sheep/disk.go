@@ -17,10 +17,10 @@ import (
 )
 
 func (s *shell) diskCommand() *cli.Command {
-	return &cli.Command{Name: "disk", Usage: "the directory of a node that is stopped", Subcommands: []*cli.Command{
-		{Name: "check", Usage: "verify everything in it, every block; changes nothing", ArgsUsage: "DIR", Action: s.diskCheck,
+	return &cli.Command{Name: "disk", Usage: "inspect the drives of a stopped node", Subcommands: []*cli.Command{
+		{Name: "check", Usage: "verify a drive's metadata and every block; changes nothing", ArgsUsage: "DIR", Action: s.diskCheck,
 			Flags: []cli.Flag{&cli.BoolFlag{Name: "json", Usage: "print JSON"}}},
-		{Name: "dump", Usage: "explain in words what is in it, or one object (its file's name, 16 hex digits)", ArgsUsage: "DIR [OBJECT]", Action: s.diskDump},
+		{Name: "dump", Usage: "describe a drive's contents, or one object (its file name, 16 hex digits)", ArgsUsage: "DIR [OBJECT]", Action: s.diskDump},
 		s.diskListCommand(),
 		s.diskExportCommand(),
 	}}
@@ -80,11 +80,11 @@ func (s *shell) diskCheck(c *cli.Context) error {
 // whatToDo says, once for each kind of damage, what it means and what helps.
 func whatToDo(paths []string, dir string) (lines []string) {
 	for _, k := range [...]struct{ prefix, text string }{
-		{"obj/", "An object's file: what is named above is bad on this disk alone. Start the node: reads and the scrub repair it from the other replicas, and `sheep node info` counts that. " +
+		{"obj/", "An object's file: the damage listed above is on this drive only. Start the node: reads and the scrub repair it from the other replicas, and `sheep node info` counts the repairs. " +
 			"Blocks that are bad on all replicas fail with EIO until they are written again or the VDI is restored."},
-		{"journal/", "The journal: what was written since the last checkpoint may not all be there. When the node starts, the objects concerned are marked and copied again from other replicas."},
-		{"epoch/", "The store's index: without it nothing on this disk can be trusted."},
-		{"identity", "The disk does not say whose it is: nothing on it can be trusted."},
+		{"journal/", "The journal: writes since the last checkpoint may be incomplete. When the node starts, the affected objects are marked and copied again from other replicas."},
+		{"epoch/", "The store's index: without it nothing on this drive can be trusted."},
+		{"identity", "The drive's identity is unreadable: nothing on the drive can be trusted."},
 	} {
 		for _, p := range paths {
 			if p == strings.TrimSuffix(k.prefix, "/") || strings.HasPrefix(p, k.prefix) {

@@ -23,7 +23,7 @@ import (
 )
 
 func (s *shell) diskExportCommand() *cli.Command {
-	format := &cli.StringFlag{Name: "format", DefaultText: "as the file's name ends, else raw", Usage: "the image's `FORMAT`: raw, qcow2, vmdk, vhd, vhdx or vdi"}
+	format := &cli.StringFlag{Name: "format", DefaultText: "by the file name's extension, else raw", Usage: "the image's `FORMAT`: raw, qcow2, vmdk, vhd, vhdx or vdi"}
 	return &cli.Command{Name: "export", Usage: "write a VDI or a snapshot from the directories of stopped nodes to a new file, or - for stdout",
 		ArgsUsage: "DIR... NAME[:SNAP] FILE", Action: s.diskExport,
 		Flags: withStyle(slices.Concat([]cli.Flag{format}, cliflags.Offline(""), cliflags.Key())...)}
@@ -67,7 +67,7 @@ func parseDiskExport(c *cli.Context) (*offlineExport, error) {
 	case strings.HasSuffix(x.VDI, ":"):
 		return nil, usagef("%s: the snapshot's tag or number is missing in %s", c.Command.HelpName, x.VDI)
 	case x.File == "" || image.Remote(x.File):
-		return nil, usagef("%s: '%s' is not a file's name", c.Command.HelpName, x.File)
+		return nil, usagef("%s: '%s' is not a file name", c.Command.HelpName, x.File)
 	case x.File == "-" && (x.format != image.Raw || style(c) != output.Text):
 		return nil, usagef("%s: stdout takes only the raw image: leave out --format, --raw and --json", c.Command.HelpName)
 	}

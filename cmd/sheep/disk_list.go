@@ -17,7 +17,7 @@ import (
 // withStyle adds the flags that choose the output's style, for commands that ask no node.
 func withStyle(flags ...cli.Flag) []cli.Flag {
 	return append(flags,
-		&cli.BoolFlag{Name: "raw", Aliases: []string{"r"}, Usage: "one record a line, fields by single spaces, bytes and Unix seconds"},
+		&cli.BoolFlag{Name: "raw", Aliases: []string{"r"}, Usage: "print one record per line, with fields separated by spaces, sizes in bytes and Unix times"},
 		&cli.BoolFlag{Name: "json", Usage: "print JSON"})
 }
 

@@ -130,7 +130,7 @@ func (s *shell) rescueJoin(c *cli.Context, a *admin.Client) error {
 			"or name a rescued node in its daemon's --join", a.Addr())}
 	}
 	by := n.Self.Rescue.Successor
-	what := fmt.Sprintf("The cluster was rescued without node %s at %s. The node's data fits the rescued cluster, and will be brought up to date.",
+	what := fmt.Sprintf("The cluster was rescued without node %s at %s. The node's data fits the rescued cluster, and will be resynced.",
 		a.Addr(), by.Time.Local().Format(time.DateTime))
 	if by.Diverged {
 		what = fmt.Sprintf("The cluster was rescued without node %s at %s, and the node has seen changes that the rescued cluster lacks. "+

@@ -42,12 +42,12 @@ func TestPageFollowsTheCluster(t *testing.T) {
 	}
 	cluster.Apply(&state.Command{CreateVDI: &state.CreateVDI{Name: "<i>", Size: 1 << 30}})
 	cluster.Apply(&state.Command{CloseVDI: &state.CloseVDI{Name: "<i>", Tag: "<i>"}})
-	page := await(t, url+"?q=%3Ci%3E", "The cluster is healthy", "&lt;i&gt;:&lt;i&gt;", "1.0 GB", "can spare it")
+	page := await(t, url+"?q=%3Ci%3E", "The cluster is healthy", "&lt;i&gt;:&lt;i&gt;", "1.0 GB", "safe to restart")
 	if strings.Contains(page, "<i>") || strings.Contains(page, "Do not stop") {
 		t.Error(page)
 	}
 	cluster.Kill(2)
-	await(t, url, "some copies are missing", ">2 of 3<", "too few copies would be left", addrs[2]+" went out of service")
+	await(t, url, "some copies are missing", ">2 of 3<", "too few copies would remain", addrs[2]+" went out of service")
 	cluster.Return(2)
 	await(t, url, "being rebuilt", "4 of 4 groups left")
 }
@@ -83,7 +83,7 @@ func TestTroubleIsNeverCalledHealthy(t *testing.T) {
 		"is full":          {Status: admin.Status{Disks: []admin.DiskTrouble{{State: "near full"}, {State: "full"}}}},
 		"has failed":       {Status: admin.Status{Disks: []admin.DiskTrouble{{State: "failed"}}}},
 		"first directory":  {Status: admin.Status{NoRoom: []admin.NoRoom{{}}}},
-		"does not answer":  {Nodes: []admin.Node{{}}},
+		"does not respond": {Nodes: []admin.Node{{}}},
 		"could not repair": {Nodes: []admin.Node{{Self: &admin.Self{Rot: admin.Rot{Unrepairable: 1}}}}},
 	} {
 		o.Status.Is, o.Status.State = admin.Running, "running"

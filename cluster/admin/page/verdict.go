@@ -33,20 +33,20 @@ type finding struct {
 // sentences say what each condition means for guests.
 var sentences = map[admin.Condition]finding{
 	admin.Unformatted:  {Tone: busy, Sentence: "There is no cluster yet."},
-	admin.Joining:      {Tone: warn, Sentence: "This node waits for its cluster."},
+	admin.Joining:      {Tone: warn, Sentence: "This node is waiting for its cluster."},
 	admin.ShuttingDown: {Tone: warn, Sentence: "The cluster is shutting down."},
-	admin.NoRoomToVote: {Tone: bad, Sentence: "Guests are paused: the cluster's log has no room."},
-	admin.NoMajority:   {Tone: bad, Sentence: "Guests are paused: too few nodes answer."},
+	admin.NoRoomToVote: {Tone: bad, Sentence: "Guests are paused: there is no space for raft's log."},
+	admin.NoMajority:   {Tone: bad, Sentence: "Guests are paused: the cluster has no quorum."},
 	admin.Rescuing:     {Tone: bad, Sentence: "Guests are paused: the cluster is being rescued."},
-	admin.Superseded:   {Tone: bad, Sentence: "This node serves nothing: the cluster was rescued without it."},
+	admin.Superseded:   {Tone: bad, Sentence: "This node is not serving: the cluster was rescued without it."},
 	admin.CutOff:       {Tone: bad, Sentence: "This node is cut off from its cluster."},
-	admin.Electing:     {Tone: warn, Sentence: "The nodes are choosing a leader."},
-	admin.DisksLost:    {Tone: bad, Sentence: "The disks with the only copies of some data are gone."},
+	admin.Electing:     {Tone: warn, Sentence: "The nodes are electing a leader."},
+	admin.DisksLost:    {Tone: bad, Sentence: "The drives with the only copies of some data are lost."},
 	admin.DataAway:     {Tone: bad, Sentence: "Some guests are paused: their data is on a node that is down."},
 	admin.Returning:    {Tone: warn, Sentence: "Some guests are paused while nodes return."},
 	admin.TooFewCopies: {Tone: bad, Sentence: "Some writes are paused: too few copies are left."},
 	admin.Slow:         {Tone: bad, Sentence: "Some requests are stuck."},
-	admin.DiskMissing:  {Tone: warn, Sentence: "Guests run, but a disk is missing."},
+	admin.DiskMissing:  {Tone: warn, Sentence: "Guests run, but a drive is missing."},
 	admin.SlowNode:     {Tone: warn, Sentence: "Guests run, but a node cannot keep up."},
 	admin.Degraded:     {Tone: warn, Sentence: "Guests run, but some copies are missing."},
 	admin.Detour:       {Tone: warn, Sentence: "Guests run, but some nodes cannot reach each other."},
@@ -98,18 +98,18 @@ func condition(st *admin.Status) finding {
 }
 
 func diskFindings(st *admin.Status) (list []finding) {
-	const makeRoom = "delete VDIs or snapshots with `sheep vdi delete`, or add a disk with `sheep node disk add`"
+	const makeRoom = "delete VDIs or snapshots with `sheep vdi delete`, or add a drive with `sheep node disk add`"
 	for _, d := range st.Disks {
-		detail := fmt.Sprintf("disk %s on %s: %s", d.Path, d.Node, cmp.Or(d.Fault, units.HumanFine(d.Avail)+" of "+units.HumanFine(d.Size)+" left"))
+		detail := fmt.Sprintf("drive %s on %s: %s", d.Path, d.Node, cmp.Or(d.Fault, units.HumanFine(d.Avail)+" of "+units.HumanFine(d.Size)+" left"))
 		switch {
 		case d.State == "full":
-			list = append(list, finding{bad, "A disk is full, so writes fail.", detail, makeRoom})
+			list = append(list, finding{bad, "A drive is full, so writes fail.", detail, makeRoom})
 		case d.State == "near full":
-			list = append(list, finding{warn, "A disk is nearly full.", detail, makeRoom})
+			list = append(list, finding{warn, "A drive is nearly full.", detail, makeRoom})
 		case d.State == "failed":
-			list = append(list, finding{warn, "A disk has failed.", detail, "replace it with `sheep node disk add` and `sheep node disk remove`"})
+			list = append(list, finding{warn, "A drive has failed.", detail, "replace it with `sheep node disk add` and `sheep node disk remove`"})
 		case st.Is != admin.DiskMissing:
-			list = append(list, finding{warn, "A disk is missing.", detail, "mount it"})
+			list = append(list, finding{warn, "A drive is missing.", detail, "mount it"})
 		}
 	}
 	for _, m := range st.Metadata {
@@ -132,7 +132,7 @@ func nodeFindings(o *admin.Overview) (list []finding) {
 	for _, n := range o.Nodes {
 		switch {
 		case n.Self == nil && o.Status.State == "running":
-			list = append(list, finding{warn, "A node does not answer.", "no answer from " + address(&n), "start it, or remove it from the cluster"})
+			list = append(list, finding{warn, "A node does not respond.", "no response from " + address(&n), "start it, or remove it from the cluster"})
 		case n.Self != nil && n.Self.Rot.Unrepairable+n.Self.Rot.Differ > 0:
 			list = append(list, finding{warn, "The scrub found damage that it could not repair.", "found by " + address(&n) + " since its start", "run `sheep cluster check`"})
 		}

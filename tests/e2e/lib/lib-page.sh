@@ -65,10 +65,10 @@ page_scenes() {
   verdict "is healthy\."
 
   must "another file fills a disk" fallocate -l $(($(stat -f -c '%f * %S' "$W/disks/2/m") - (48 << 20))) "$W/disks/2/m/filler"
-  verdict "disk is full"
+  verdict "drive is full"
   "$1" full
 
   node_vanish 2 3
-  verdict "too few nodes answer"
+  verdict "has no quorum"
   "$1" no-majority
 }

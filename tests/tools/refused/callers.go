@@ -45,7 +45,7 @@ func callers(reader tls.Certificate, removedDir string) []caller {
 	rita, node := template("rita", time.Hour), template(removed.UUID, time.Hour)
 	node.URIs = []*url.URL{{Scheme: "sheepdog", Opaque: "node"}}
 	return []caller{
-		{"reader", with(&reader), "rita|its own disks"},
+		{"reader", with(&reader), "rita|its own VDIs"},
 		{"nobody", wire.TCP{}, "this cluster is secure"},
 		{"nobody with TLS", with(nil), "this cluster is secure"},
 		{"removed node", signed(node, nodeKey, authority, authorityKey), "removed node"},

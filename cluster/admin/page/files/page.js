@@ -75,7 +75,7 @@ async function update() {
     updated = new Date();
     offline.textContent = "";
   } else {
-    offline.textContent ||= `This node does not answer. The page shows the state of ${updated.toLocaleString()}. Try another node.`;
+    offline.textContent ||= `This node does not respond. The page shows the state of ${updated.toLocaleString()}. Try another node.`;
   }
   document.title = page?.title ?? "No answer · Sheepdog";
   document.body.classList.toggle("stale", !page || paused);

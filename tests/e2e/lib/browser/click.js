@@ -44,7 +44,7 @@ browse(url, async (open) => {
   await page.reload();
   await shows("#found", "2 of 5");
   await page.getByRole("searchbox").fill("");
-  await shows("#found", "5 in all");
+  await shows("#found", "5 in total");
 
   console.log("updates pause and resume");
   await page.getByRole("button", { name: "Pause updates" }).click();
@@ -56,7 +56,7 @@ browse(url, async (open) => {
 
   console.log("the page says when it has lost its node, and recovers");
   await page.context().setOffline(true);
-  await shows("[role=alert]", "This node does not answer");
+  await shows("[role=alert]", "This node does not respond");
   await page.context().setOffline(false);
   await lacks("body.stale");
 
