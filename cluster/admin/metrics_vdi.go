@@ -14,6 +14,7 @@ var (
 	descVDIUsed      = prometheus.NewDesc("sheepdog_vdi_used_bytes", "Data of a VDI and its snapshots in the groups that this node is primary of. The sum over all nodes is one copy.", []string{"vdi"}, nil)
 	descVDISize      = prometheus.NewDesc("sheepdog_vdi_size_bytes", "Size of a VDI. Only the leader reports it.", []string{"vdi"}, nil)
 	descVDISnapshots = prometheus.NewDesc("sheepdog_vdi_snapshots", "Snapshots of a VDI. Only the leader reports them.", []string{"vdi"}, nil)
+	descVDIBackup    = prometheus.NewDesc("sheepdog_vdi_last_backup_timestamp_seconds", "Time of a VDI's last good backup, or 0 if it has none. Only the leader reports it.", []string{"vdi"}, nil)
 )
 
 // vdiCollector has the metrics of each VDI. All of them can be summed over the nodes.
@@ -23,7 +24,7 @@ type vdiCollector struct {
 }
 
 func (c vdiCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descVDILatency, descVDIBytes, descVDIErrors, descVDIUsed, descVDISize, descVDISnapshots} {
+	for _, d := range []*prometheus.Desc{descVDILatency, descVDIBytes, descVDIErrors, descVDIUsed, descVDISize, descVDISnapshots, descVDIBackup} {
 		ch <- d
 	}
 }
@@ -50,6 +51,9 @@ func (c vdiCollector) Collect(ch chan<- prometheus.Metric) {
 		if v.State <= state.Closing {
 			ch <- prometheus.MustNewConstMetric(descVDISize, prometheus.GaugeValue, float64(v.Size), v.Name)
 			ch <- prometheus.MustNewConstMetric(descVDISnapshots, prometheus.GaugeValue, float64(len(m.Snapshots(v.Name))), v.Name)
+		}
+		if v.ExpectsBackup() && m.AtLevel(3) {
+			ch <- prometheus.MustNewConstMetric(descVDIBackup, prometheus.GaugeValue, float64(max(0, v.LastBackup.Unix())), v.Name)
 		}
 	}
 }

@@ -22,6 +22,7 @@ type VDI struct {
 	Snapshots []Snapshot        `json:"snapshots" description:"oldest first"`
 
 	Encryption *Encryption `json:"encryption,omitempty"`
+	LastBackup time.Time   `json:"lastBackup,omitzero" description:"the time of the snapshot that its last good backup holds; absent if it has none"`
 }
 
 // Encryption describes an encrypted VDI.
@@ -61,7 +62,7 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 		}
 		d := &list[len(list)-1]
 		d.Size, d.Shared, d.Settings, d.Deleted = v.Size, v.Shared, v.Settings, v.State == state.Frozen
-		d.Copies, d.Encryption = m.CopiesOf(v), EncryptionOf(v)
+		d.Copies, d.Encryption, d.LastBackup = m.CopiesOf(v), EncryptionOf(v), v.LastBackup
 		if usage != nil {
 			d.Used = cmp.Or(d.Used, new(uint64))
 			*d.Used += usage[v.Vid]

@@ -317,7 +317,7 @@ func renamed(cmd *Command, was, v *VDI) bool {
 func outlived(old, now *Map, cmd *Command, was, v *VDI) bool {
 	before, taken := old.Working(was.Name), now.Working(was.Name)
 	return v.Name == outlivedName(was.Name, now.Index) && taken != nil &&
-		(before == nil && (taken.Gen == now.Index || cmd.RenameVDI != nil) && now.AtLevel(2) || before == taken && cmd.Raise != nil)
+		(before == nil && (taken.Gen == now.Index || cmd.RenameVDI != nil || cmd.RestoreVDI != nil) && now.AtLevel(2) || before == taken && cmd.Raise != nil)
 }
 
 // checkR24: a new VDI's vid means nothing to anybody; a vid leaves only when every group collected

@@ -273,6 +273,8 @@ type RestoreVDI struct {
 	NextSess uint64 `json:",omitempty" level:"3"`
 	// SnapshotOnly adds the snapshot and leaves the working VDI as it is.
 	SnapshotOnly bool `json:",omitempty" level:"3"`
+	// Clone allows a new VDI that descends from a snapshot.
+	Clone *RestoredClone `json:",omitempty" level:"3"`
 }
 
 // SetVDI changes settings and attributes of a disk, kept in its working VDI.

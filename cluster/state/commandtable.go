@@ -66,6 +66,8 @@ type Command struct {
 	PurgeTrash *PurgeTrash `json:"purgeTrash,omitempty" level:"3"`
 	AgeTrash   *AgeTrash   `json:"ageTrash,omitempty" level:"3"`
 
+	BackedUp *BackedUp `json:"backedUp,omitempty" level:"3"`
+
 	Trust *TrustChange `json:"trust,omitempty" level:"2"`
 
 	Raise *Raise `json:"raise,omitempty" level:"2"`
@@ -108,6 +110,7 @@ var commandTable = []commandRow{
 	row((*edit).changeKey, CommandKind{Role: Operator, HTTP: true}),
 	row((*edit).setVDI, CommandKind{Role: Client, HTTP: true}),
 	row((*edit).restoreVDI, CommandKind{Role: Operator}),
+	row((*edit).backedUp, CommandKind{Role: Operator}),
 	row((*edit).collected, CommandKind{}),
 
 	// Snapshots and the trash.

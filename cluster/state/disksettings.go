@@ -34,10 +34,11 @@ var DiskSettings = []DiskSetting{
 		return rule.String(), err
 	}},
 	{ProtectedSetting, "true: the VDI cannot be deleted or rolled back until this is set to false", parseProtected},
+	{BackupSetting, "false: `sheep backup run` skips the VDI unless it is named, and no alert asks for its backup", parseBackup},
 }
 
 // needsLevel3 says that a setting came after the others, which level 2 has.
-func needsLevel3(key string) bool { return key == ProtectedSetting }
+func needsLevel3(key string) bool { return key == ProtectedSetting || key == BackupSetting }
 
 // level is the lowest cluster level that has all settings of the command. c may be nil.
 func (c *SetVDI) level() int {

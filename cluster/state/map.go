@@ -228,6 +228,10 @@ type VDI struct {
 	// Origin is the snapshot of which this one is a copy, restored from a backup, in whatever
 	// cluster (Map.OriginOf).
 	Origin string `json:"origin,omitempty" level:"2"`
+	// UniqueOrigin says that a snapshot was taken at level 3, so no other one has its origin.
+	UniqueOrigin bool `json:"uniqueOrigin,omitempty" level:"3"`
+	// LastBackup is the time of the newest snapshot of a working VDI that was backed up (BackedUp).
+	LastBackup time.Time `json:"lastBackup,omitzero" level:"3"`
 	// Encryption says how its blocks are encrypted; nil: they are not.
 	Encryption *Encryption `json:"encryption,omitempty" level:"2"`
 	// Settings of the disk by their keys, and its attributes by theirs, in order (disksettings.go).

@@ -45,15 +45,15 @@ func (m *Map) OriginOf(v *VDI) string {
 	if v.Origin != "" {
 		return v.Origin
 	}
-	if runTag.MatchString(v.Tag) {
+	if v.UniqueOrigin || runTag.MatchString(v.Tag) {
 		return fmt.Sprintf("%s/%d/%06x", m.Cluster, v.Gen, v.Vid)
 	}
 	return fmt.Sprintf("%s/%d", m.Cluster, v.Gen)
 }
 
 // runTag matches the snapshots that a backup run takes of several VDIs at once. Such VDIs share
-// their Gen, so the origin includes the vid. Other snapshots keep the form that existing backups
-// refer to.
+// their Gen, so the origin includes the vid. Other snapshots from before level 3 keep the form that
+// existing backups refer to.
 var runTag = regexp.MustCompile(`^backup-.+-[0-9a-f]{8}-\d{4}-\d\d-\d\dT\d{6}Z$`)
 
 // restoreVDI gives a restored disk its name. What changed since a snapshot takes the place of the
@@ -93,11 +93,16 @@ func (e *edit) restoreVDI(c *RestoreVDI) *Error {
 	case old == nil:
 		now.LastSnap = 0
 		e.moveOutlived(c.Name)
+		if c.Clone != nil {
+			now.Shared = c.Clone.Shared
+			e.adopt(c, now)
+		}
 	case c.SnapshotOnly:
 		e.putVDI(e.deleted(work.Vid))
 		now = e.vdi(old.Vid)
 	default:
 		now.LastSnap, now.Settings, now.Attributes, now.Shared = old.LastSnap, old.Settings, old.Attributes, old.Shared
+		now.LastBackup = old.LastBackup
 		e.releaseSessions(func(s *Session) bool { return s.Vid == old.Vid })
 		e.putVDI(e.deleted(old.Vid))
 	}
@@ -111,6 +116,8 @@ func (e *edit) restoreVDI(c *RestoreVDI) *Error {
 	e.putVDI(done, now)
 	if old != nil {
 		e.rewrap(c.Name, restoredKey(old.Encryption, c.Encryption))
+	} else if c.Clone != nil { // its key may differ from its parent's
+		e.rewrap(c.Name, c.Encryption)
 	}
 	e.res.Vid = done.Vid
 	return nil
@@ -119,11 +126,11 @@ func (e *edit) restoreVDI(c *RestoreVDI) *Error {
 // replaces says why a restored snapshot can't take the place of a working VDI, or of none.
 func (e *edit) replaces(c *RestoreVDI, old, snap *VDI) *Error {
 	switch {
-	case old == nil && snap.Parent == 0:
+	case old == nil && (snap.Parent == 0 || c.Clone != nil):
 		return nil
 	case old == nil:
 		return refuse(Missing, textNoVDI)
-	case snap.Parent == 0:
+	case snap.Parent == 0 || c.Clone != nil:
 		return refuse(Exists, textExists)
 	case old.Shared && c.Staged == 0:
 		return refuse(Invalid, "%s may have several writers: restore the backups under another name", c.Name)

@@ -3,6 +3,7 @@ package state
 import (
 	"cmp"
 	"slices"
+	"time"
 )
 
 // closeVDI begins a snapshot, or those of several VDIs at once: primaries park new writes to the
@@ -156,6 +157,7 @@ func (e *edit) freeze(v *VDI, vid uint32) {
 	snap.State, snap.Tag, snap.SnapID, snap.Frozen, snap.Next = Frozen, v.CloseTag, v.LastSnap+1, e.now, vid
 	snap.Closing, snap.CloseTag, snap.CloseWith, snap.LastSnap, snap.SessFor = 0, "", nil, 0, ""
 	snap.Settings, snap.Attributes, snap.Handover = nil, nil, nil
+	snap.LastBackup, snap.UniqueOrigin = time.Time{}, e.m.AtLevel(3)
 	e.putVDI(snap)
 	next.Vid, next.Gen, next.Parent, next.Created = vid, e.index, v.Vid, e.now
 	next.State, next.Closing, next.CloseTag, next.CloseWith, next.LastSnap, next.ByRule = Working, 0, "", nil, v.LastSnap+1, false

@@ -3,6 +3,7 @@ package state
 import (
 	"cmp"
 	"slices"
+	"time"
 )
 
 // Undelete brings the newest VDI of a name back from the trash, or one of its snapshots.
@@ -65,7 +66,7 @@ func (e *edit) undeleteVDI(it TrashItem, name string) *Error {
 	e.res.Vid = v.Vid
 	if it.Kind == TrashedRollback { // snapshots and backups stay with the disk that lived on
 		e.moveOutlived(name)
-		e.revive(v.Vid, name, func(v *VDI) { v.LastSnap, v.Disk = 0, e.index })
+		e.revive(v.Vid, name, func(v *VDI) { v.LastSnap, v.Disk, v.LastBackup = 0, e.index, time.Time{} })
 		return nil
 	}
 	if name != home {
@@ -162,6 +163,7 @@ func (e *edit) undoRollback(c *Rollback) *Error {
 	e.putVDI(e.toTrash(v.Vid, true))
 	e.revive(back.Vid, c.Name, func(now *VDI) {
 		now.Shared, now.LastSnap, now.Settings, now.Attributes = v.Shared, v.LastSnap, v.Settings, v.Attributes
+		now.LastBackup = v.LastBackup
 	})
 	e.res.Vid = back.Vid
 	return nil

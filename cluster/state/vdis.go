@@ -174,6 +174,7 @@ func (e *edit) rollback(c *Rollback) *Error {
 	e.putVDI(&VDI{
 		Vid: vid, Gen: e.index, Name: c.Name, Size: to.Size, Parent: to.Vid, Root: to.Root, RootGen: to.RootGen, Disk: e.index, Pool: to.Pool,
 		Created: e.now, Shared: v.Shared, LastSnap: v.LastSnap, Settings: v.Settings, Attributes: v.Attributes, Encryption: to.Encryption,
+		LastBackup: v.LastBackup,
 	})
 	e.res.Vid = vid
 	return nil

@@ -5,12 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"os"
 	"path"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -103,7 +101,7 @@ func (s *shell) backupRun(c *cli.Context) error {
 	defer s.sayWhatFor(c.Context, node)()
 	err = s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
 		return s.archiveAt(ctx, c, to, cl.Map(), func(t archive.Target) error {
-			disks, missing := chosen(cl.Map(), names)
+			disks, missing := archive.Select(cl.Map(), names)
 			run := &archive.Run{Client: cl, Propose: propose, To: t, Keep: rule, Warn: s.backupWarning}
 			if len(disks) == 0 { // the last VDI may have left a snapshot
 				return cmp.Or(run.Disks(ctx, nil, nil), missing, errors.New("the cluster has no VDIs"))
@@ -191,31 +189,6 @@ func (s *shell) archiveAt(ctx context.Context, c *cli.Context, to string, from *
 		t.Access = backup.Access{Address: host, Env: targetEnv()}
 		return f(t)
 	})
-}
-
-// chosen are the disks that have one of the names or fit a pattern; no names: all. The error names
-// what no disk fits.
-func chosen(m *state.Map, names []string) (disks []string, missing error) {
-	fits := make([]bool, len(names))
-	for _, v := range m.VDIs {
-		if m.Working(v.Name) != v || strings.HasPrefix(v.Name, state.RestoringName("")) {
-			continue
-		}
-		is := len(names) == 0
-		for i, p := range names {
-			if ok, _ := path.Match(p, v.Name); ok || p == v.Name {
-				is, fits[i] = true, true
-			}
-		}
-		if is {
-			disks = append(disks, v.Name)
-		}
-	}
-	slices.Sort(disks)
-	if i := slices.Index(fits, false); i >= 0 {
-		missing = fmt.Errorf("no VDI matches %s: %w", names[i], fs.ErrNotExist)
-	}
-	return disks, missing
 }
 
 // backupDisks backs up one disk after the other, also when some fail.

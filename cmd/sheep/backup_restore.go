@@ -16,12 +16,35 @@ import (
 )
 
 func (s *shell) backupRestoreCommand() *cli.Command {
-	return &cli.Command{Name: "restore", Usage: "make a VDI as it was at a moment", ArgsUsage: "TARGET NAME [NEW]", Action: s.backupRestore, Flags: withAsk(withArchive(
-		&cli.StringFlag{Name: "at", DefaultText: "the newest", Usage: "the last backup up to `TIME`: '2026-12-20 18:00', 2026-12-20, or as `sheep backup list` shows it"},
-		&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "the cluster's default", Usage: "keep `N` copies"})...)}
+	return &cli.Command{Name: "restore", Usage: "restore one VDI, or all, from backups", ArgsUsage: "TARGET [NAME] [NEW]", Action: s.backupRestore,
+		Description: "Restores the VDI NAME under the name NEW, or under its own. With --all, restores every VDI that existed at the time, " +
+			"or those that match the names and patterns after the target. Repeat the command to continue after an interruption.",
+		Flags: withAsk(withArchive(
+			&cli.StringFlag{Name: "at", DefaultText: "the newest", Usage: "use the last backup up to `TIME`: '2026-12-20 18:00', 2026-12-20, or as `sheep backup list` shows it"},
+			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "the cluster's default", Usage: "keep `N` copies"},
+			&cli.BoolFlag{Name: "all", Usage: "restore all VDIs under their own names; clones share their parent's blocks again"},
+			&cli.BoolFlag{Name: "settings", Usage: "with --all: also restore the cluster's settings, users and grants"},
+			&cli.StringFlag{Name: "cluster", Usage: "with --all: use the backups of the cluster whose ID begins with `ID`, if there are several"},
+			&cli.IntFlag{Name: "jobs", Value: archive.DefaultJobs, Usage: "with --all: restore `N` VDIs at a time"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "with --all: list the backups that would be restored"})...)}
 }
 
 func (s *shell) backupRestore(c *cli.Context) error {
+	at, err := moment(c.String("at"))
+	if err != nil {
+		return usagef("%s: %v", c.Command.HelpName, err)
+	}
+	if c.Bool("all") {
+		return s.backupRestoreAll(c, at)
+	}
+	for _, flag := range []string{"settings", "cluster", "jobs", "dry-run"} {
+		if c.IsSet(flag) {
+			return usagef("%s: --%s needs --all", c.Command.HelpName, flag)
+		}
+	}
+	if c.NArg() == 1 {
+		return usagef("%s: name a VDI, or add --all to restore all of them", c.Command.HelpName)
+	}
 	if err := arguments(c, "TARGET", "NAME", "[NEW]"); err != nil {
 		return err
 	}
@@ -32,39 +55,58 @@ func (s *shell) backupRestore(c *cli.Context) error {
 	if err := newName(fresh); err != nil {
 		return err
 	}
-	at, err := moment(c.String("at"))
-	if err != nil {
-		return usagef("%s: %v", c.Command.HelpName, err)
-	}
-	copies, err := copiesOption(c)
-	if err != nil {
-		return err
-	}
 	var h *backup.Head
-	d, err := s.readArchive(c, dir)
-	if err == nil {
-		err = s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) (err error) {
-			bars := bars{s: s}
-			defer bars.end()
-			to := &backup.Target{Client: cl, Propose: propose, Copies: copies, Report: bars.report, Warn: s.backupWarning}
-			h, err = archive.Restore(ctx, d, to, name, at, fresh)
-			return err
-		})
-	}
+	err = s.withRestore(c, func(ctx context.Context, from archive.Source, to *backup.Target) (err error) {
+		bars := bars{s: s}
+		defer bars.end()
+		to.Report = bars.report
+		h, err = archive.Restore(ctx, from, to, name, at, fresh)
+		return err
+	})
 	if errors.Is(err, backup.ErrThere) {
 		err = fmt.Errorf("there is a VDI %s already: give it another name: %w", fresh, fs.ErrExist)
 	}
 	if err != nil {
-		return fmt.Errorf("Failed to restore %s from %s: %w", name, dir, accessOf(c).Direct(err))
+		return fmt.Errorf("Failed to restore %s from %s: %w", name, dir, accessOf(c).Direct(withOlder(err)))
 	}
 	s.printf("%s is as %s was at %s\n", fresh, name, h.Taken.Local().Format(time.DateTime))
 	return nil
 }
 
-// moment reads a time as people write it. A day alone means its end.
+// withRestore opens the backups that the first argument names, and the cluster to restore them to.
+func (s *shell) withRestore(c *cli.Context, f func(context.Context, archive.Source, *backup.Target) error) error {
+	copies, err := copiesOption(c)
+	if err != nil {
+		return err
+	}
+	var from archive.Source
+	where := c.Args().First()
+	if !strings.HasPrefix(where, clusterScheme) {
+		if from, err = s.readArchive(c, where); err != nil {
+			return err
+		}
+	}
+	return s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
+		to := &backup.Target{Client: cl, Propose: propose, Copies: copies, Warn: s.backupWarning}
+		if from != nil {
+			return f(ctx, from, to)
+		}
+		return s.archiveAt(ctx, c, where, cl.Map(), func(t archive.Target) error { return f(ctx, t.(*archive.Cluster), to) })
+	})
+}
+
+// withOlder adds the way out to an error about a backup that cannot be restored.
+func withOlder(err error) error {
+	if e, ok := errors.AsType[*archive.LostError](err); ok {
+		return fmt.Errorf("%w; `--at %s` restores an older one", err, e.Older.UTC().Format(archive.Stamp))
+	}
+	return err
+}
+
+// moment parses a time as people write it. A day alone means its end.
 func moment(text string) (time.Time, error) {
 	if text == "" {
-		return time.Unix(1<<40, 0), nil
+		return archive.Latest, nil
 	}
 	for _, layout := range []string{archive.Stamp, time.RFC3339} {
 		if t, err := time.Parse(layout, text); err == nil {

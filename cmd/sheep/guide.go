@@ -150,7 +150,7 @@ var examples = map[string][]string{
 
 	"backup run":     {"sheep backup run /mnt/backup db 'vm*'", "sheep backup run s3://backups/sheep --lock 30d"},
 	"backup list":    {"sheep backup list /mnt/backup", "sheep backup list /mnt/backup --late 2h"},
-	"backup restore": {"sheep backup restore /mnt/backup db db-old --at 2026-12-20"},
+	"backup restore": {"sheep backup restore /mnt/backup db db-old --at 2026-12-20", "sheep backup restore /mnt/backup --all --settings", "sheep backup restore /mnt/backup --all 'shop-*'"},
 	"backup serve":   {"sheep backup serve /mnt/backup db --at 2026-12-20 -k /run/db.sock"},
 	"backup delete":  {"sheep backup delete s3://backups/sheep db-old"},
 	"backup check":   {"sheep backup check /mnt/backup"},

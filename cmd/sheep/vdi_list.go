@@ -35,6 +35,7 @@ type vdiRow struct {
 	MultiWriter bool `json:"multiWriter,omitempty"` // created with --shared
 
 	Encryption *admin.Encryption `json:"encryption,omitempty"`
+	LastBackup time.Time         `json:"lastBackup,omitzero"`
 
 	Settings   map[string]string `json:"settings,omitempty"`
 	Attributes map[string]string `json:"attributes,omitempty"`
@@ -117,7 +118,7 @@ func vdiRows(m *state.Map, usage admin.Usage, only string) []vdiRow {
 			}
 			row.Attributes[string(a.Key)] = string(a.Value)
 		}
-		row.Copies, row.Encryption = m.CopiesOf(v), admin.EncryptionOf(v)
+		row.Copies, row.Encryption, row.LastBackup = m.CopiesOf(v), admin.EncryptionOf(v), v.LastBackup
 		if t := m.TransferOf(v.Root); t != nil {
 			row.NextCopies = m.Pool(t.To).Copies
 		}

@@ -112,6 +112,26 @@ groups:
           summary: "Requests to VDI {{ $labels.vdi }} fail"
           description: "The log of the node or of the sheep-nbd that serves it says why."
 
+      # A backup from the future would keep the alert quiet until then.
+      - alert: BackupLate
+        expr: abs(time() - (max by (job, vdi) (sheepdog_vdi_last_backup_timestamp_seconds) > 0)) > 26 * 3600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "VDI {{ $labels.vdi }} has no backup of the last 26 hours"
+          description: "Check the output of `sheep backup run`, and the nodes' clocks."
+
+      # Only in clusters that make backups.
+      - alert: BackupMissing
+        expr: >-
+          max by (job, vdi) (last_over_time(sheepdog_vdi_last_backup_timestamp_seconds[10m])) == 0
+          and on (job) max by (job) (last_over_time(sheepdog_vdi_last_backup_timestamp_seconds[10m])) > 0
+        for: 26h
+        labels: {severity: warning}
+        annotations:
+          summary: "VDI {{ $labels.vdi }} has never been backed up"
+          description: "Include it in `sheep backup run`, or exempt it with `sheep vdi set NAME backup=false`."
+
       - alert: CertificateExpires
         expr: sheepdog_nbd_tls_certificate_expiration_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}

@@ -234,3 +234,28 @@ tests:
             exp_annotations:
               summary: "The metadata of a:7000 had to be repaired"
               description: "Check that machine's first drive and its memory."
+
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_vdi_last_backup_timestamp_seconds{job="sheepdog",instance="a:7000",vdi="good"}', values: 60+60x1600}
+      - {series: 'sheepdog_vdi_last_backup_timestamp_seconds{job="sheepdog",instance="a:7000",vdi="stuck"}', values: 60x1600}
+      - {series: 'sheepdog_vdi_last_backup_timestamp_seconds{job="sheepdog",instance="a:7000",vdi="never"}', values: 0x800 stale}
+      - {series: 'sheepdog_vdi_last_backup_timestamp_seconds{job="sheepdog",instance="b:7000",vdi="never"}', values: _x803 0x800}
+      - {series: 'sheepdog_vdi_last_backup_timestamp_seconds{job="without",instance="c:7000",vdi="never"}', values: 0x1600}
+    alert_rule_test:
+      - {alertname: BackupLate, eval_time: 1571m, exp_alerts: []}
+      - alertname: BackupLate
+        eval_time: 1572m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sheepdog, vdi: stuck}
+            exp_annotations:
+              summary: "VDI stuck has no backup of the last 26 hours"
+              description: "Check the output of `sheep backup run`, and the nodes' clocks."
+      - {alertname: BackupMissing, eval_time: 1559m, exp_alerts: []}
+      - alertname: BackupMissing
+        eval_time: 1560m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sheepdog, vdi: never}
+            exp_annotations:
+              summary: "VDI never has never been backed up"
+              description: "Include it in `sheep backup run`, or exempt it with `sheep vdi set NAME backup=false`."

@@ -35,8 +35,8 @@ type Head struct {
 	BaseName string `json:"baseName,omitempty"`
 	BaseSize uint64 `json:"baseSize,omitempty"` // bytes
 
-	// Parent is the origin of a snapshot that the VDI shares with clones. An archive stores it once,
-	// apart from the VDI's backups. The first of these has it as its Base.
+	// Parent is the origin of a snapshot that the VDI shares with clones. An archive stores it
+	// once, apart from the VDI's backups. The first of these has it as its Base.
 	Parent string `json:"parent,omitempty"`
 
 	// Encryption, if not nil, says that the blocks are ciphertext, and holds the wrapped data key.

@@ -8,8 +8,8 @@ import (
 
 const (
 	sampleBytes = 64 // of each block
-	// sampleDistinctMin is how many different values a sample of random bytes has at least. The mean
-	// is 57 with a deviation of 2.2; base64 text has 41.
+	// sampleDistinctMin is how many different values a sample of random bytes has at least. The
+	// mean is 57 with a deviation of 2.2; base64 text has 41.
 	sampleDistinctMin = 48
 
 	zstdMagic     = 0xFD2FB528

@@ -7,6 +7,10 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -27,6 +31,15 @@ type Target struct {
 	// Final says that no later backup will continue the VDI. Below level 3, only such a VDI can be
 	// shared or have a snapshot rule.
 	Final bool
+
+	// Parent, if not nil, is a snapshot with the origin Head.Parent. A stream that holds the
+	// changes since that parent is restored as a clone of it. This needs level 3.
+	Parent *state.VDI
+	// Adopt lists ancestors of such a clone that become its own snapshots.
+	Adopt []state.VidGen
+	// Resumable keeps the data of an interrupted restore of a new VDI. A later restore of the same
+	// stream continues it.
+	Resumable bool
 }
 
 var (
@@ -74,6 +87,9 @@ func (t *Target) stage(name string) *staged {
 func (s *staged) run(ctx context.Context, r *Reader) (*Head, error) {
 	s.head = r.Head
 	err := s.fits(ctx)
+	if errors.Is(err, ErrThere) && s.t.Resumable && Unfinished(s.Client.Map().Working(s.Name)) {
+		return r.Head, s.configure(ctx)
+	}
 	if errors.Is(err, ErrThere) {
 		if damaged := r.rest(); damaged != nil {
 			return r.Head, damaged
@@ -87,6 +103,9 @@ func (s *staged) run(ctx context.Context, r *Reader) (*Head, error) {
 		return r.Head, err
 	}
 	if err := s.restore(ctx, r); err != nil {
+		if s.resumable() && (ctx.Err() != nil || errors.Is(err, errRead) && !errors.Is(err, ErrDamaged)) {
+			return r.Head, err
+		}
 		return r.Head, errors.Join(err, s.Abandon(ctx))
 	}
 	if s.kept != nil {
@@ -125,20 +144,24 @@ func (s *staged) fits(ctx context.Context) error {
 	}
 	s.level3 = m.AtLevel(3)
 	at := from(h.Base)
+	if p := s.t.Parent; p != nil && h.First() && m.OriginOf(p) == h.Base {
+		s.base = p
+	}
+	first := h.Base == "" || s.base != nil
 	switch {
-	case h.Base == "" && work == nil:
+	case first && work == nil:
 		return nil
-	case h.Base == "" && !s.update:
+	case first && !s.update:
 		return refuse(state.Exists, "there is a VDI %s already, and this backup would be a new one: give it another name", s.Name)
 	case work == nil:
 		return refuse(state.Missing, "this backup holds what changed since %s: restore that one first", h.BaseName)
-	case h.Base != "" && at < 0:
+	case !first && (at < 0 || h.BaseSize != 0 && h.BaseSize != snaps[at].Size):
 		return refuse(state.Missing, "this backup holds what changed since %s, which VDI %s does not have: restore that one first", h.BaseName, s.Name)
 	case h.Tag != "" && slices.ContainsFunc(snaps, func(v *state.VDI) bool { return v.Tag == h.Tag }):
 		return refuse(state.Exists, "%s has another snapshot with the tag %s", s.Name, h.Tag)
 	case !work.Encryption.SameBlocks(h.Encryption):
 		return refuse(state.Invalid, "the backup is not encrypted as %s is", s.Name)
-	case h.Base != "":
+	case !first:
 		s.base = snaps[at]
 	}
 	s.over = work
@@ -150,7 +173,7 @@ func refuse(c state.Code, format string, args ...any) error {
 	return &state.Error{Code: c, Text: fmt.Sprintf(format, args...)}
 }
 
-// write has the stream's blocks written, some objects at a time, and notes what they ought to be.
+// write writes the stream's objects, several at a time, and notes what they should hold.
 func (s *staged) write(ctx context.Context, r *Reader, d *client.Disk) error {
 	z, err := newDecoder(inFlight)
 	if err != nil {
@@ -159,9 +182,14 @@ func (s *staged) write(ctx context.Context, r *Reader, d *client.Disk) error {
 	defer z.Close()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	turns := make(chan struct{}, inFlight)
-	for ctx.Err() == nil {
+	var running errgroup.Group
+	running.SetLimit(inFlight)
+	for saved := time.Now(); ctx.Err() == nil; {
 		rec, err := r.next()
+		if err == nil && s.resumable() && uint64(rec.index) > s.next && time.Since(saved) >= progressEvery {
+			running.Wait()
+			err, saved = s.checkpoint(ctx, d, uint64(rec.index)), time.Now()
+		}
 		if err != nil {
 			if !errors.Is(err, io.EOF) {
 				cancel(err)
@@ -171,30 +199,39 @@ func (s *staged) write(ctx context.Context, r *Reader, d *client.Disk) error {
 		s.t.Report("writing", uint64(rec.index)*client.ObjectSize, s.head.Size)
 		w := &written{index: rec.index}
 		s.wrote = append(s.wrote, w)
-		turns <- struct{}{}
-		go func() {
-			defer func() { <-turns }()
-			c, err := unpack(z, rec.index, rec.body, s.head)
-			if err == nil {
-				recycle(rec.body)
-				w.expect(c)
-				err = c.write(ctx, d)
-			}
-			if err != nil {
+		running.Go(func() error {
+			if err := s.writeObject(ctx, z, rec, w, d); err != nil {
 				cancel(err)
 			}
-		}()
+			return nil
+		})
 	}
-	for range inFlight {
-		turns <- struct{}{}
-	}
+	running.Wait()
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
 	if _, err := r.more(); err != nil {
 		return err
 	}
+	if s.resumable() {
+		return s.checkpoint(ctx, d, allObjects)
+	}
 	return do(ctx, d, &client.Op{Kind: wire.KindFlush})
+}
+
+// writeObject skips an object that an earlier restore wrote. It is read back like the others.
+func (s *staged) writeObject(ctx context.Context, z *zstd.Decoder, rec *record, w *written, d *client.Disk) error {
+	c, err := unpack(z, rec.index, rec.body, s.head)
+	if err != nil {
+		return err
+	}
+	recycle(rec.body)
+	w.expect(c)
+	if uint64(rec.index) < s.next {
+		recycle(c.memory)
+		return nil
+	}
+	return c.write(ctx, d)
 }
 
 // write applies the changes to a VDI, and gives up their memory.

@@ -35,6 +35,23 @@ func Open(ctx context.Context, c *client.Client, name, snap, from string) (*Sour
 	return s, nil
 }
 
+// OpenSince is Open for snapshots of the cluster map. base may be nil, or any snapshot that snap
+// descends from, also one of the VDI that it was cloned from.
+func OpenSince(ctx context.Context, c *client.Client, snap, base *state.VDI) (*Source, error) {
+	s := new(Source)
+	err := s.open(ctx, c, snap.Name, number(snap), "")
+	if err == nil && base != nil {
+		err = s.openBase(ctx, c, base.Name, number(base))
+	}
+	if err == nil && (s.changes.d.Vid() != snap.Vid || base != nil && s.base.Vid() != base.Vid) {
+		err = fmt.Errorf("%s was renamed or deleted meanwhile", snap.Name)
+	}
+	if err != nil {
+		return nil, errors.Join(err, s.Close(ctx))
+	}
+	return s, nil
+}
+
 func (s *Source) open(ctx context.Context, c *client.Client, name, snap, from string) (err error) {
 	if s.changes.d, err = c.Open(ctx, name, snap, client.OpenOptions{ReadOnly: true, Ciphertext: true}); err != nil {
 		return err
@@ -52,15 +69,19 @@ func (s *Source) open(ctx context.Context, c *client.Client, name, snap, from st
 	if from == "" {
 		return nil
 	}
-	if s.base, err = c.Open(ctx, name, from, client.OpenOptions{ReadOnly: true, Ciphertext: true}); err != nil {
+	return s.openBase(ctx, c, name, from)
+}
+
+func (s *Source) openBase(ctx context.Context, c *client.Client, name, snap string) (err error) {
+	if s.base, err = c.Open(ctx, name, snap, client.OpenOptions{ReadOnly: true, Ciphertext: true}); err != nil {
 		return err
 	}
-	return s.since(m, v)
+	return s.since(c.Map())
 }
 
 // since finds out whose blocks are as they were in the base.
-func (s *Source) since(m *state.Map, v *state.VDI) error {
-	chain := m.Chain(v.Vid)
+func (s *Source) since(m *state.Map) error {
+	chain := m.Chain(s.changes.d.Vid())
 	at := slices.IndexFunc(chain, func(a state.VidGen) bool { return a.Vid == s.base.Vid() && a.Gen == s.base.Identity() })
 	switch {
 	case at == 0:

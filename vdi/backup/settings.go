@@ -21,7 +21,7 @@ func (h *Head) describe(m *state.Map, snap *state.VDI) {
 	}
 	h.Shared, h.Settings = work.Shared, maps.Clone(work.Settings)
 	for _, a := range work.Attributes {
-		if string(a.Key) != CopyAttribute {
+		if key := string(a.Key); key != CopyAttribute && key != progressAttribute {
 			h.Attributes = append(h.Attributes, a)
 		}
 	}
@@ -56,13 +56,20 @@ func (s *staged) configure(ctx context.Context) error {
 		}
 	}
 	set := &state.SetVDI{Name: s.Name, Settings: s.settings(work), Attributes: s.head.Attributes}
-	if len(set.Settings)+len(set.Attributes) == 0 {
+	if Unfinished(work) { // in the same step, since the other attributes may need its room
+		set.Remove = [][]byte{[]byte(progressAttribute)}
+	}
+	if len(set.Settings)+len(set.Attributes)+len(set.Remove) == 0 {
 		return nil
 	}
 	r, err := s.Do(ctx, state.Command{SetVDI: set})
 	if r.Code == state.Invalid {
 		s.warn("%s is restored without its settings and attributes: %v", s.Name, err)
-	} else if err != nil {
+		if err = nil; set.Remove != nil {
+			_, err = s.Do(ctx, state.Command{SetVDI: &state.SetVDI{Name: s.Name, Remove: set.Remove}})
+		}
+	}
+	if err != nil {
 		return fmt.Errorf("%s is restored, but without its settings and attributes: %w", s.Name, err)
 	}
 	return nil
@@ -83,6 +90,7 @@ func (s *staged) settings(work *state.VDI) map[string]string {
 			}
 		case key == state.ProtectedSetting && !s.level3:
 			s.warn("%s is not protected, unlike its original: that needs level 3", s.Name)
+		case key == state.BackupSetting && !s.level3:
 		default:
 			set[key] = value
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"strconv"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
@@ -38,17 +39,21 @@ type staged struct {
 	kept     error      // why over stays as it is; nil: it is replaced
 
 	wrote []*written
+	next  uint64 // an earlier restore has written the objects before this one (resume.go)
 }
 
 func number(v *state.VDI) string { return strconv.FormatUint(uint64(v.SnapID), 10) }
 
 // begin makes the disk: a new one, or a clone of a snapshot of the VDI that it continues.
 func (s *staged) begin(ctx context.Context) error {
+	if resumed, err := s.resume(ctx); resumed || err != nil {
+		return err
+	}
 	if err := s.Clear(ctx); err != nil {
 		return err
 	}
 	fresh := state.RestoringName(s.Name)
-	if s.over == nil {
+	if s.over == nil && s.base == nil {
 		_, err := s.Begin(ctx, state.Command{CreateVDI: &state.CreateVDI{Name: fresh, Size: s.head.Size, Copies: s.t.Copies,
 			Shared: s.head.Shared && s.takesAll(), Encryption: s.head.Encryption}})
 		return err
@@ -57,7 +62,12 @@ func (s *staged) begin(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	v, err := s.Begin(ctx, state.Command{CloneVDI: &state.CloneVDI{Name: s.Name, Snap: number(from), New: fresh}})
+	v, err := s.Begin(ctx, state.Command{CloneVDI: &state.CloneVDI{Name: from.Name, Snap: number(from), New: fresh}})
+	if errors.Is(err, fs.ErrNotExist) { // another restore may have adopted the parent
+		if now := staging.Newest(ctx, s.Client).VDI(from.Vid); now != nil && now.Gen == from.Gen {
+			v, err = s.Begin(ctx, state.Command{CloneVDI: &state.CloneVDI{Name: now.Name, Snap: number(now), New: fresh}})
+		}
+	}
 	if err != nil {
 		return err
 	}
@@ -75,7 +85,7 @@ func (s *staged) begin(ctx context.Context) error {
 // parent returns the snapshot to clone. Below level 3 that must be the working VDI's own parent,
 // which examine found equal to the base. For a full stream any snapshot will do.
 func (s *staged) parent(ctx context.Context) (*state.VDI, error) {
-	if s.level3 && s.base != nil {
+	if s.base != nil && (s.level3 || s.over == nil) {
 		return s.base, nil
 	}
 	if v := s.Client.Map().VDI(s.over.Parent); v != nil && v.State == state.Frozen && v.Name == s.Name {
@@ -135,7 +145,7 @@ func (s *staged) restore(ctx context.Context, r *Reader) error {
 	if _, err := s.Own(ctx); err != nil {
 		return err
 	}
-	snap, err := s.Snapshot(ctx, v.Name, "")
+	snap, err := s.freeze(ctx, v)
 	if err != nil {
 		return err
 	}
@@ -146,6 +156,14 @@ func (s *staged) restore(ctx context.Context, r *Reader) error {
 		return err
 	}
 	return s.commit(ctx, snap)
+}
+
+// freeze takes the staging VDI's snapshot, unless an interrupted restore has done that.
+func (s *staged) freeze(ctx context.Context, v *state.VDI) (*state.VDI, error) {
+	if snaps := s.Client.Map().Snapshots(v.Name); s.next == allObjects && len(snaps) == 1 {
+		return snaps[0], nil
+	}
+	return s.Snapshot(ctx, v.Name, "")
 }
 
 // erase zeroes a clone that a full stream is to fill: the stream does not mention its holes.
@@ -198,6 +216,9 @@ func (s *staged) command(snap *state.VDI) *state.RestoreVDI {
 	}
 	if s.level3 {
 		cmd.Staged, cmd.NextSess, cmd.SnapshotOnly = snap.Disk, s.nextSess, s.kept != nil
+	}
+	if s.over == nil && s.base != nil {
+		cmd.Clone = &state.RestoredClone{Shared: s.head.Shared, Adopt: s.t.Adopt}
 	}
 	return cmd
 }

@@ -88,6 +88,9 @@ func (d *Disk) Begin(ctx context.Context, cmd state.Command) (*state.VDI, error)
 	return d.Own(ctx)
 }
 
+// Resume is Begin for a staging VDI that an earlier try left.
+func (d *Disk) Resume(v *state.VDI) { d.made = v.Identity() }
+
 // Own returns the staging VDI if it is still the one that Begin made.
 func (d *Disk) Own(ctx context.Context) (*state.VDI, error) {
 	name := state.RestoringName(d.Name)

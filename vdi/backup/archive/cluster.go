@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"slices"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
@@ -57,11 +58,22 @@ func (c *Cluster) Points(ctx context.Context, disk string) (list []*Point, err e
 }
 
 func pointOf(m *state.Map, v *state.VDI) *Point {
-	return &Point{Head: &backup.Head{Disk: v.Name, Tag: v.Tag, Number: v.SnapID, Size: v.Size, Taken: v.Frozen, Origin: m.OriginOf(v)}}
+	h := &backup.Head{Disk: v.Name, Tag: v.Tag, Number: v.SnapID, Size: v.Size, Taken: v.Frozen, Origin: m.OriginOf(v)}
+	if parent := parentIn(m, v); parent != nil {
+		h.Base, h.Parent = parent.Origin, parent.Origin
+	}
+	return &Point{Head: h}
 }
 
 // Put sends a backup and has it restored.
 func (c *Cluster) Put(ctx context.Context, disk string, src *backup.Source, report Report) (*Point, error) {
+	to := c.To
+	to.Report, to.Parent = report, c.parent(src.Head.Parent)
+	receive := to.Update
+	if isParentKey(disk) {
+		receive = to.Restore
+		src.Head.Attributes = []state.Attribute{{Key: []byte(parentAttribute), Value: []byte(src.Head.VDI + " " + src.Head.Disk)}}
+	}
 	r, w := io.Pipe()
 	defer r.Close()
 	sent := make(chan int64, 1)
@@ -75,9 +87,7 @@ func (c *Cluster) Put(ctx context.Context, disk string, src *backup.Source, repo
 		w.CloseWithError(err)
 		sent <- bytes
 	}()
-	to := c.To
-	to.Report = report
-	h, err := to.Update(ctx, disk, bufio.NewReaderSize(r, readBytes))
+	h, err := receive(ctx, disk, bufio.NewReaderSize(r, readBytes))
 	r.Close()
 	bytes := <-sent
 	if errors.Is(err, backup.ErrThere) {
@@ -91,6 +101,9 @@ func (c *Cluster) Put(ctx context.Context, disk string, src *backup.Source, repo
 
 // Thin deletes snapshots that runs for this cluster sent. The cluster merges what others need.
 func (c *Cluster) Thin(ctx context.Context, disk string, points []*Point, keep []bool) (left int, err error) {
+	if isParentKey(disk) && !slices.Contains(keep, true) {
+		return 0, c.Access.Direct(purge(ctx, &c.To, staging.Newest(ctx, c.To.Client), disk))
+	}
 	left = len(points)
 	for i, p := range points {
 		v, _ := c.To.Client.Map().Lookup(disk, p.Head.Tag)

@@ -170,7 +170,8 @@ func (d *Dir) Broken(disk string) (list []error, err error) {
 	return f.Broken(), err
 }
 
-// chain is a point with all that it builds on in its folder, oldest first; nil: something is missing.
+// chain is a point with all that it builds on in its folder, oldest first; nil: something is
+// missing.
 func chain(points []*Point, p *Point) (list []*Point) {
 	for p != nil && len(list) < len(points) {
 		list = append(list, p)

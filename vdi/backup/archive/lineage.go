@@ -7,14 +7,13 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
-// reservedPrefix begins the names of the folders and VDIs that an archive keeps for itself.
 const (
-	reservedPrefix = "sheep-backup-"
-	parentPrefix   = reservedPrefix + "parent-"
-	digestDigits   = 20
+	parentPrefix = state.BackupParentPrefix
+	digestDigits = 20
 )
 
 func digest(origin string) string {

@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,11 @@ func (d *Dir) Put(ctx context.Context, disk string, src *backup.Source, report R
 	folder := d.folder(disk)
 	if err := os.MkdirAll(folder, 0o700); err != nil {
 		return nil, fullDisk(d.path, err)
+	}
+	if isParentKey(disk) { // Locate has done this for a VDI
+		if err := cmp.Or(os.WriteFile(filepath.Join(folder, waitingFile), []byte(disk), 0o600), syncDir(d.path)); err != nil {
+			return nil, fullDisk(d.path, err)
+		}
 	}
 	file, err := freeName(folder, src.Head)
 	if err != nil {

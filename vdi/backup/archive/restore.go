@@ -99,11 +99,20 @@ func choose(folders []*Folder, at time.Time, here string) (*Folder, *Point, erro
 	}
 	for _, older := range slices.Backward(list) {
 		if older.err == nil {
-			return nil, nil, fmt.Errorf("the newest backup cannot be restored: %w; `--at %s` restores an older one", c.err, stamp(older.taken))
+			return nil, nil, &LostError{c.err, older.taken}
 		}
 	}
 	return nil, nil, fmt.Errorf("no backup up to then can be restored: %w: %w", c.err, fs.ErrNotExist)
 }
+
+// LostError says that the backup for a time cannot be restored, while an older one can.
+type LostError struct {
+	Err   error
+	Older time.Time
+}
+
+func (e *LostError) Error() string { return "the newest backup cannot be restored: " + e.Err.Error() }
+func (e *LostError) Unwrap() error { return e.Err }
 
 // oneCluster narrows backups of namesakes in several clusters to those of the cluster here.
 func oneCluster(list []candidate, here string) ([]candidate, error) {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"syscall"
 	"time"
 
@@ -67,6 +66,10 @@ type job struct {
 	pending *state.VDI // a snapshot that an earlier run did not finish; nil: none
 	snap    *state.VDI // this run's
 	done    Done
+	saved   bool     // snap is in the archive
+	points  []*Point // when the run began
+	parents *parents // nil: clones share nothing
+	rebased bool     // its last attempt left its chain of backups for a parent
 }
 
 func healthy(jobs []*job) []*job {
@@ -100,11 +103,22 @@ func (r *Run) Disks(ctx context.Context, names []string, each func(name string, 
 		j.Err = r.prepare(ctx, j)
 	}
 	r.snapshot(ctx, healthy(jobs))
+	if a, ok := r.To.(Source); ok && ctx.Err() == nil {
+		r.planParents(ctx, a, healthy(jobs))
+		if err := r.updateCatalog(ctx, a, m, jobs); err != nil && ctx.Err() == nil {
+			r.warn(fmt.Sprintf("the list of VDIs and the cluster's settings were not saved: %v", err))
+		}
+	}
+	good := &recorder{cluster: r.admin(), warn: r.warn, last: time.Now()}
+	defer good.flush(ctx)
 	for _, j := range jobs {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
 		each(j.Name, func() (*Done, error) { return r.backUp(ctx, j) })
+		if j.saved {
+			good.add(ctx, j.snap)
+		}
 	}
 	return nil
 }
@@ -144,6 +158,7 @@ func (r *Run) prepare(ctx context.Context, j *job) error {
 	if err != nil {
 		return err
 	}
+	j.points = points
 	return r.findPending(ctx, j, points)
 }
 
@@ -192,6 +207,7 @@ func (r *Run) backUp(ctx context.Context, j *job) (*Done, error) {
 	if saved != nil && !errors.Is(saved, backup.ErrSnapshotOnly) {
 		return nil, saved
 	}
+	j.saved = true
 	if errors.Is(saved, syscall.EBUSY) { // the next run brings the copy up to date
 		r.warn(fmt.Sprintf("%s: %v", j.Name, saved))
 		saved = nil
@@ -230,7 +246,7 @@ func (r *Run) thin(ctx context.Context, j *job) (fewer bool, err error) {
 func (r *Run) save(ctx context.Context, j *job, snap *state.VDI) error {
 	err := r.put(ctx, j, snap)
 	if noRoom(err) {
-		if fewer, _ := r.thin(ctx, j); fewer {
+		if fewer, _ := r.thin(ctx, j); fewer || j.rebased {
 			err = r.put(ctx, j, snap)
 		}
 	}
@@ -248,7 +264,8 @@ func (r *Run) put(ctx context.Context, j *job, snap *state.VDI) error {
 	if now == nil || now.Gen != snap.Gen || now.State != state.Frozen {
 		return errReplaced
 	}
-	src, err := backup.Open(ctx, r.Client, now.Name, number(now), baseOf(m, now, bases))
+	base, parent := r.startOf(ctx, j, m, now, bases)
+	src, err := backup.OpenSince(ctx, r.Client, now, base)
 	if err != nil {
 		return err
 	}
@@ -257,27 +274,25 @@ func (r *Run) put(ctx context.Context, j *job, snap *state.VDI) error {
 		return errReplaced
 	}
 	j.Sequence++
-	src.Head.Sequence = j.Sequence
+	src.Head.Sequence, src.Head.Parent = j.Sequence, parent
 	p, err := r.To.Put(ctx, j.Key, src, r.Report)
 	if p != nil {
 		j.done.Bytes += p.Bytes
-		j.done.Full = j.done.Full || p.Head.Base == ""
+		j.done.Full = j.done.Full || src.Head.First()
 	}
 	return err
 }
 
-// baseOf is the snapshot that the next backup continues; "": it holds everything.
-func baseOf(m *state.Map, snap *state.VDI, bases []*Point) string {
-	for _, a := range m.Chain(snap.Vid) {
-		v := m.VDI(a.Vid)
-		if v != nil && v.Vid != snap.Vid && v.State == state.Frozen && v.Name == snap.Name && has(bases, m.OriginOf(v)) {
-			return number(v)
+// baseOf returns the newest snapshot beneath snap that the archive has, and its backup.
+func baseOf(m *state.Map, snap *state.VDI, bases []*Point) (*state.VDI, *Point) {
+	for v := range ancestors(m, snap) {
+		origin := m.OriginOf(v)
+		if i := slices.IndexFunc(bases, func(p *Point) bool { return p.Head.Origin == origin }); i >= 0 && v.Name == snap.Name {
+			return v, bases[i]
 		}
 	}
-	return ""
+	return nil, nil
 }
-
-func number(v *state.VDI) string { return strconv.FormatUint(uint64(v.SnapID), 10) }
 
 // forget deletes the archive's snapshots of a VDI that are older than this one.
 func (r *Run) forget(ctx context.Context, last *state.VDI) error {

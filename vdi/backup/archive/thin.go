@@ -16,6 +16,9 @@ import (
 
 // Thin merges what goes into what continues it.
 func (d *Dir) Thin(ctx context.Context, disk string, points []*Point, keep []bool) (left int, err error) {
+	if isParentKey(disk) && !slices.Contains(keep, true) {
+		return 0, os.RemoveAll(d.folder(disk))
+	}
 	stays := map[*Point]bool{}
 	for i, p := range points {
 		stays[p] = stays[p] || keep[i]

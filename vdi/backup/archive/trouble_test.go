@@ -75,7 +75,8 @@ func TestUnreadableNewestBackup(t *testing.T) {
 		os.Truncate(points[1].File, 0)
 		older := points[0].Head.Taken.UTC().Format(archive.Stamp)
 		for _, at := range []time.Time{newest, points[1].Head.Taken} {
-			if err := s.tryRestore("vm", at, "back"); !strings.Contains(fmt.Sprint(err), "`--at "+older+"`") || s.m().Working("back") != nil {
+			err := s.tryRestore("vm", at, "back")
+			if lost, ok := errors.AsType[*archive.LostError](err); !ok || lost.Older.UTC().Format(archive.Stamp) != older || s.m().Working("back") != nil {
 				s.Errorf("at %s: %v", at, err)
 			}
 		}

@@ -1,0 +1,202 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
+	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
+)
+
+const (
+	jobsMax = 64
+	// namesShown is how many VDIs a message lists.
+	namesShown = 10
+)
+
+// restoredRow is the outcome of `backup restore --all` for one VDI.
+type restoredRow struct {
+	Name   string    `json:"name"`
+	Result string    `json:"result"`           // restored, present, failed, deleted, or planned
+	Backup string    `json:"backup,omitempty"` // as `backup list` shows it
+	Time   time.Time `json:"time,omitzero"`
+	Folder string    `json:"folder,omitempty"`
+	Error  string    `json:"error,omitempty"`
+}
+
+// restoreReport prints the rows as they come, and collects them.
+type restoreReport struct {
+	s      *shell
+	style  output.Style
+	rows   []restoredRow
+	failed []error
+}
+
+func (r *restoreReport) add(it *archive.Item, result string, err error) {
+	row := restoredRow{Name: it.Name, Result: result}
+	if it.Folder != nil {
+		row.Folder = it.Folder.Key + "/"
+	}
+	if it.Point != nil {
+		row.Time, row.Backup = it.Point.Head.Taken, it.Point.Head.Taken.UTC().Format(archive.Stamp)
+	}
+	if err != nil {
+		row.Result, row.Error = "failed", withOlder(err).Error()
+		r.failed = append(r.failed, fmt.Errorf("%s: %w", it.Name, withOlder(err)))
+	}
+	r.rows = append(r.rows, row)
+	when := row.Time.Local().Format(time.DateTime)
+	switch {
+	case r.style == output.Raw:
+		output.Fields(r.s.out, row.Name, row.Result, row.Backup, row.Error)
+	case r.style != output.Text:
+	case err != nil:
+		r.s.printf("%s: failed: %s\n", row.Name, row.Error)
+	case result == "deleted":
+		r.s.printf("%s: skipped, because it had been deleted; its backups are in %s\n", row.Name, row.Folder)
+	case result == "present":
+		r.s.printf("%s: exists already, and is left as it is\n", row.Name)
+	case result == "planned":
+		r.s.printf("%s: would be restored as of %s\n", row.Name, when)
+	default:
+		r.s.printf("%s: restored as of %s\n", row.Name, when)
+	}
+	r.s.out.Flush() // a restore may take hours
+}
+
+func (s *shell) backupRestoreAll(c *cli.Context, at time.Time) error {
+	if c.NArg() == 0 {
+		return arguments(c, "TARGET", "[NAME|PATTERN]...")
+	}
+	if n := c.Int("jobs"); n < 1 || n > jobsMax {
+		return usagef("%s: --jobs is a number from 1 to %d", c.Command.HelpName, jobsMax)
+	}
+	sel := archive.Selection{At: at, Cluster: c.String("cluster"), Patterns: c.Args().Tail()}
+	for _, p := range sel.Patterns {
+		if _, err := path.Match(p, ""); err != nil {
+			return usagef("Invalid pattern '%s': %v", p, err)
+		}
+	}
+	report := &restoreReport{s: s, style: style(c), rows: []restoredRow{}}
+	err := s.withRestore(c, func(ctx context.Context, from archive.Source, to *backup.Target) error {
+		plan, err := archive.NewPlan(ctx, from, sel)
+		if err != nil {
+			return planAdvice(plan, err)
+		}
+		err = s.restorePlan(ctx, c, plan, to, report)
+		if report.style == output.JSON {
+			output.Value(s.out, report.rows)
+		}
+		return err
+	})
+	if errors.Is(err, context.Canceled) {
+		fmt.Fprintln(s.err, "The same command continues the restore.")
+	}
+	if err != nil {
+		return fmt.Errorf("Failed to restore from %s: %w", c.Args().First(), accessOf(c).Direct(err))
+	}
+	return nil
+}
+
+func planAdvice(plan *archive.Plan, err error) error {
+	if _, ok := errors.AsType[*archive.ClustersError](err); ok {
+		return fmt.Errorf("%w; choose one with --cluster ID", err)
+	}
+	if !errors.Is(err, archive.ErrAllDeleted) {
+		return err
+	}
+	var last time.Time
+	for _, it := range plan.Deleted {
+		if it.Point != nil && it.Point.Head.Taken.After(last) {
+			last = it.Point.Head.Taken
+		}
+	}
+	return fmt.Errorf("%w; `--at %s` selects their last backup", err, last.UTC().Format(archive.Stamp))
+}
+
+func (s *shell) restorePlan(ctx context.Context, c *cli.Context, plan *archive.Plan, to *backup.Target, report *restoreReport) error {
+	if c.Bool("settings") && plan.Config == nil {
+		return fmt.Errorf("the cluster's settings are not available: %v; leave out --settings: %w", plan.Doubt, fs.ErrNotExist)
+	}
+	if plan.Doubt != nil {
+		s.backupWarning(fmt.Sprintf("deleted VDIs are restored too: %v", plan.Doubt))
+	}
+	if len(plan.Skipped) > 0 {
+		s.backupWarning("no run has included these VDIs: " + someNames(plan.Skipped))
+	}
+	for _, it := range plan.Deleted {
+		report.add(it, "deleted", nil)
+	}
+	if c.Bool("dry-run") {
+		for _, it := range plan.Items {
+			report.add(it, "planned", it.Err)
+		}
+		return report.failure(len(plan.Items))
+	}
+	var unset error
+	if c.Bool("settings") {
+		unset = s.restoreConfig(ctx, plan.Config, to, report.style)
+	}
+	begin, bar := time.Now(), s.newProgress("restoring", true)
+	failed, err := plan.Restore(ctx, to, archive.RestoreOptions{Jobs: c.Int("jobs"), Progress: func(done, total int64) { bar.set(done, total) },
+		Finished: func(it *archive.Item, present bool, err error) {
+			if terminal(s.err) { // the line would tear the bar
+				bar.end()
+				defer func() { bar = s.newProgress("restoring", true) }()
+			}
+			if present {
+				report.add(it, "present", err)
+			} else {
+				report.add(it, "restored", err)
+			}
+		}})
+	if bar.end(); err != nil {
+		return err
+	}
+	if report.style == output.Text {
+		s.printf("%d of %d VDIs restored in %s\n", len(plan.Items)-failed, len(plan.Items), time.Since(begin).Round(time.Second))
+	}
+	if err := report.failure(len(plan.Items)); err != nil {
+		if unset != nil {
+			s.backupWarning(unset.Error())
+		}
+		return err
+	}
+	return unset
+}
+
+func (r *restoreReport) failure(of int) error {
+	if len(r.failed) > namesShown {
+		return fmt.Errorf("%d of %d VDIs failed, among them %w", len(r.failed), of, inOneLine(r.failed[:namesShown]))
+	}
+	return inOneLine(r.failed)
+}
+
+func (s *shell) restoreConfig(ctx context.Context, config *archive.Config, to *backup.Target, st output.Style) error {
+	created, err := config.Restore(ctx, to)
+	if len(created) > 0 {
+		s.backupWarning(fmt.Sprintf("these users have no tokens yet: %s; `sheep access token create USER` makes one", someNames(created)))
+	}
+	if err != nil {
+		return fmt.Errorf("not all settings and users were restored: %s", strings.ReplaceAll(err.Error(), "\n", "; "))
+	}
+	if st == output.Text {
+		s.printf("The cluster's settings, users and grants are restored\n")
+	}
+	return nil
+}
+
+func someNames(names []string) string {
+	if len(names) > namesShown {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:namesShown], ", "), len(names)-namesShown)
+	}
+	return strings.Join(names, ", ")
+}

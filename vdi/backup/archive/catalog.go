@@ -1,0 +1,218 @@
+package archive
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
+)
+
+// catalog describes a cluster that backs up to an archive: which VDIs exist, and its configuration.
+// A run writes it as the note catalog-CLUSTER-NUMBER when it has changed, and deletes the previous
+// one. The note is JSON:
+//
+//	{"format": 1, "crc32c": OF THE NEXT MEMBER'S BYTES, "catalog": {…}}
+type catalog struct {
+	Since   time.Time `json:"since"` // of the first run that wrote a catalog
+	Index   uint64    `json:"index"` // of the cluster map that it was made from
+	VDIs    []entry   `json:"vdis"`
+	Configs []*Config `json:"configs"` // oldest first, thinned out by the rule
+}
+
+// entry is a VDI that exists, or a deleted one that a run has included.
+type entry struct {
+	Name     string    `json:"name"`
+	IDs      []string  `json:"ids"`                // all that it has had (backup.Identity)
+	Included bool      `json:"included,omitempty"` // in a run, which may have failed
+	Deleted  time.Time `json:"deleted,omitzero"`   // the time of the first run without it
+}
+
+const catalogFormat = 1
+
+type sealedCatalog struct {
+	Format  int             `json:"format"`
+	Sum     uint32          `json:"crc32c"`
+	Catalog json.RawMessage `json:"catalog"`
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+func (c *catalog) encode() ([]byte, error) {
+	b, err := json.Marshal(c)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(sealedCatalog{catalogFormat, crc32.Checksum(b, castagnoli), b})
+}
+
+func parseCatalog(b []byte) (*catalog, error) {
+	var sealed sealedCatalog
+	c := new(catalog)
+	switch err := json.Unmarshal(b, &sealed); {
+	case err == nil && sealed.Format > catalogFormat:
+		return nil, backup.ErrNewer
+	case err != nil || crc32.Checksum(sealed.Catalog, castagnoli) != sealed.Sum || json.Unmarshal(sealed.Catalog, c) != nil || slices.Contains(c.Configs, nil):
+		return nil, backup.ErrDamaged
+	}
+	return c, nil
+}
+
+const catalogPrefix = "catalog-"
+
+func catalogsOf(cluster string) string { return catalogPrefix + digest(cluster) + "-" }
+
+// readCatalog returns a cluster's newest catalog, or nil, and the names of all its notes, sorted.
+func readCatalog(ctx context.Context, a Notes, cluster string) (c *catalog, names []string, err error) {
+	for range 2 { // a run may replace the note in between
+		if names, err = a.NoteNames(ctx); err != nil {
+			return nil, nil, err
+		}
+		names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, catalogsOf(cluster)) })
+		if len(names) == 0 {
+			return nil, nil, nil
+		}
+		var b []byte
+		if b, err = a.ReadNote(ctx, names[len(names)-1]); err == nil {
+			c, err = parseCatalog(b)
+		}
+		if !errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+	}
+	if err != nil {
+		err = fmt.Errorf("%s: %w", names[len(names)-1], err)
+	}
+	return c, names, err
+}
+
+// updateCatalog records the cluster as m has it.
+func (r *Run) updateCatalog(ctx context.Context, a Notes, m *state.Map, jobs []*job) error {
+	if m.Access.Viewer != "" { // m lacks other users' VDIs, which would count as deleted
+		return nil
+	}
+	cluster := backup.ClusterOf(m.Cluster)
+	old, names, err := readCatalog(ctx, a, cluster)
+	if errors.Is(err, backup.ErrDamaged) {
+		r.warn(fmt.Sprintf("%v; this run replaces it", err))
+	} else if err != nil {
+		return err
+	}
+	now := time.Now()
+	if good := healthy(jobs); len(good) > 0 {
+		now = good[0].snap.Frozen // the clock that dates the backups
+	}
+	if old == nil {
+		old = &catalog{Since: now}
+	}
+	next := &catalog{Since: old.Since, Index: old.Index, VDIs: old.entries(m, jobs, now), Configs: r.configs(old.Configs, configOf(m, now))}
+	before, _ := old.encode()
+	if after, _ := next.encode(); bytes.Equal(before, after) {
+		names = names[:len(names)-1]
+	} else {
+		next.Index = m.Index
+		err = writeCatalog(ctx, a, catalogsOf(cluster), names, next)
+		if errors.Is(err, errors.ErrUnsupported) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+	var failed []error
+	for _, name := range names {
+		failed = append(failed, a.DeleteNote(ctx, name))
+	}
+	return errors.Join(failed...)
+}
+
+func writeCatalog(ctx context.Context, a Notes, prefix string, older []string, c *catalog) error {
+	number := uint64(0)
+	if len(older) > 0 {
+		number, _ = strconv.ParseUint(strings.TrimPrefix(older[len(older)-1], prefix), 10, 64)
+	}
+	b, err := c.encode()
+	if err != nil {
+		return err
+	}
+	return a.WriteNote(ctx, fmt.Sprintf("%s%010d", prefix, number+1), b)
+}
+
+// byID finds an entry's position by any of its identities.
+func (c *catalog) byID() map[string]int {
+	index := map[string]int{}
+	for i, e := range c.VDIs {
+		for _, id := range e.IDs {
+			index[id] = i
+		}
+	}
+	return index
+}
+
+// entries returns the catalog's entries, brought up to date.
+func (c *catalog) entries(m *state.Map, jobs []*job, now time.Time) (list []entry) {
+	included, index, seen := map[string]bool{}, c.byID(), map[int]bool{}
+	for _, j := range jobs {
+		included[j.Name] = true
+	}
+	for _, name := range vdiNames(m) {
+		e := entry{Name: name, IDs: newSubject(m, name).identities(), Included: included[name]}
+		for _, id := range slices.Clone(e.IDs) {
+			if i, ok := index[id]; ok && !seen[i] {
+				seen[i], e.IDs, e.Included = true, append(e.IDs, c.VDIs[i].IDs...), e.Included || c.VDIs[i].Included
+			}
+		}
+		slices.Sort(e.IDs)
+		e.IDs = slices.Compact(e.IDs)
+		list = append(list, e)
+	}
+	for i, e := range c.VDIs {
+		if e.Deleted.IsZero() {
+			e.Deleted = now
+		}
+		if !seen[i] && e.Included {
+			list = append(list, e)
+		}
+	}
+	return list
+}
+
+// configs adds the present configuration to the earlier ones, if it differs.
+func (r *Run) configs(list []*Config, now *Config) []*Config {
+	if n := len(list); n > 0 {
+		last := *list[n-1]
+		if last.Time = now.Time; reflect.DeepEqual(&last, now) {
+			return list
+		}
+	}
+	times := make([]time.Time, len(list))
+	for i, c := range list {
+		times[i] = c.Time
+	}
+	var kept []*Config
+	for i, keep := range r.Keep.Keep(now.Time, times) {
+		if keep {
+			kept = append(kept, list[i])
+		}
+	}
+	return append(kept, now)
+}
+
+// configAt returns the last configuration up to a time, or else the first one.
+func (c *catalog) configAt(at time.Time) (found *Config) {
+	for _, config := range c.Configs {
+		if found == nil || !config.Time.Truncate(time.Second).After(at) {
+			found = config
+		}
+	}
+	return found
+}

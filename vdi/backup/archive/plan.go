@@ -1,0 +1,262 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
+)
+
+// Latest is later than all backups. It selects the one that was made last, whatever its clock said.
+var Latest = time.Unix(1<<40, 0)
+
+// Selection says what to restore.
+type Selection struct {
+	At       time.Time // zero: Latest
+	Cluster  string    // the beginning of a cluster's ID; "": the archive's only cluster
+	Patterns []string  // names or patterns of VDIs; none: all
+}
+
+// Plan lists the VDIs that one cluster had at a time, with their newest backups up to then.
+type Plan struct {
+	Cluster string
+	Items   []*Item  // sorted by name
+	Deleted []*Item  // VDIs that were deleted by then, and are not restored
+	Skipped []string // VDIs that no run has included
+	Config  *Config  // nil: the archive has none
+	// Doubt, if not nil, says why the archive cannot tell which VDIs were deleted.
+	Doubt error
+
+	from    Source
+	parents map[string]Link
+}
+
+// Item is one VDI of a Plan.
+type Item struct {
+	Name string
+	Link       // Point is nil if Err is set
+	Err  error // why it cannot be restored
+
+	head *backup.Head // of Point, or else of the folder's last backup; may be nil
+}
+
+// ClustersError says that a Selection does not name exactly one of an archive's clusters.
+type ClustersError struct {
+	Plans []*Plan // of the clusters to choose from
+}
+
+func (e *ClustersError) Error() string {
+	var list []string
+	for _, p := range e.Plans {
+		var names []string
+		var newest time.Time
+		for _, it := range p.Items {
+			if names = append(names, it.Name); it.head != nil && it.head.Taken.After(newest) {
+				newest = it.head.Taken
+			}
+		}
+		if len(names) > 3 {
+			names = append(names[:3], fmt.Sprintf("%d more", len(names)-3))
+		}
+		list = append(list, fmt.Sprintf("%s (%s; last backup %s)", p.Cluster, strings.Join(names, ", "), stamp(newest)))
+	}
+	return "the archive has backups of these clusters: " + strings.Join(list, ", ")
+}
+
+// NewPlan reads an archive and decides what to restore.
+func NewPlan(ctx context.Context, a Source, sel Selection) (*Plan, error) {
+	if sel.At.IsZero() {
+		sel.At = Latest
+	}
+	all, err := a.Folders()
+	if err != nil {
+		return nil, err
+	}
+	folders, clusters := called(all, ""), map[string]bool{}
+	for _, f := range folders {
+		for _, p := range f.heads {
+			clusters[backup.ClusterOf(p.Head.Origin)] = true
+		}
+	}
+	var plans []*Plan
+	for _, cluster := range slices.Sorted(maps.Keys(clusters)) {
+		p := &Plan{Cluster: cluster, from: a, parents: parentsByOrigin(all)}
+		if err := p.fill(ctx, folders, sel.At); err != nil {
+			return nil, err
+		}
+		if slices.ContainsFunc(slices.Concat(p.Items, p.Deleted), func(it *Item) bool { return it.head != nil }) {
+			plans = append(plans, p)
+		}
+	}
+	p, err := onePlan(plans, sel)
+	if err != nil {
+		return nil, err
+	}
+	return p, p.narrow(sel.Patterns)
+}
+
+// onePlan picks the cluster. By default it ignores one whose VDIs have all been deleted, or have
+// been restored into another cluster that continues their backups.
+func onePlan(plans []*Plan, sel Selection) (*Plan, error) {
+	if len(plans) == 0 {
+		return nil, fmt.Errorf("there is no backup up to then: %w", fs.ErrNotExist)
+	}
+	fit := slices.DeleteFunc(slices.Clone(plans), func(p *Plan) bool { return !strings.HasPrefix(p.Cluster, sel.Cluster) })
+	if len(fit) > 1 && sel.Cluster == "" {
+		fit = slices.DeleteFunc(fit, func(p *Plan) bool {
+			return !slices.ContainsFunc(p.Items, func(it *Item) bool {
+				if it.head == nil {
+					return false
+				}
+				last := itemAt(it.Folder, it.Folder, sel.At)
+				return last.head == nil || backup.ClusterOf(last.head.Origin) == p.Cluster
+			})
+		})
+	}
+	if len(fit) != 1 {
+		return nil, &ClustersError{plans}
+	}
+	return fit[0], nil
+}
+
+// ofCluster returns the part of a folder that a cluster made, with the files that have no head.
+func (f *Folder) ofCluster(cluster string) *Folder {
+	other := func(p *Point) bool { return p != nil && backup.ClusterOf(p.Head.Origin) != cluster }
+	part := &Folder{Key: f.Key, Name: f.Name, Points: slices.DeleteFunc(slices.Clone(f.Points), other), heads: slices.DeleteFunc(slices.Clone(f.heads), other)}
+	if len(part.heads) > 0 || len(f.heads) == 0 {
+		part.lost = slices.DeleteFunc(slices.Clone(f.lost), func(l loss) bool { return other(l.point) })
+	}
+	return part
+}
+
+// itemAt chooses among the backups in a part of a folder. It returns nil if all are later.
+func itemAt(f, part *Folder, at time.Time) *Item {
+	_, p, err := choose([]*Folder{part}, at, "")
+	it := &Item{Name: f.Name, Link: Link{f, p}, Err: err, head: part.latest()}
+	if p != nil {
+		it.head = p.Head
+	} else if err == nil {
+		return nil
+	}
+	if it.head != nil {
+		it.Name = it.head.Disk
+	}
+	return it
+}
+
+// fill sorts the cluster's folders into Items and Deleted.
+func (p *Plan) fill(ctx context.Context, folders []*Folder, at time.Time) error {
+	c, _, err := readCatalog(ctx, p.from, p.Cluster)
+	if err != nil && !errors.Is(err, backup.ErrDamaged) {
+		return err
+	}
+	if c == nil {
+		c, p.Doubt = &catalog{Since: Latest.Add(time.Second)}, cmp.Or(err, errors.New("no run has saved the list of VDIs"))
+	}
+	p.Config = c.configAt(at)
+	var items []*Item
+	for _, f := range folders {
+		if it := itemAt(f, f.ofCluster(p.Cluster), at); it != nil {
+			items = append(items, it)
+		}
+	}
+	slices.SortStableFunc(items, newestFirst)
+	found, taken := c.finder(), map[string]bool{}
+	covered := map[*entry]bool{}
+	for _, it := range items {
+		e := found(it)
+		if taken[it.Name] && e != nil && !covered[e] { // renamed since its last backup
+			it.Name = e.Name
+		}
+		if c.deleted(it, e, at) || taken[it.Name] {
+			p.Deleted = append(p.Deleted, it)
+			continue
+		}
+		if it.Err == nil {
+			_, it.Err = lineage(p.parents, it.Link)
+		}
+		p.Items, taken[it.Name], covered[e] = append(p.Items, it), true, true
+	}
+	for i := range c.VDIs {
+		switch e := &c.VDIs[i]; {
+		case covered[e] || !e.Deleted.IsZero() || !at.Equal(Latest): // it may not have existed then
+		case e.Included:
+			p.Items = append(p.Items, &Item{Name: e.Name, Err: fmt.Errorf("it has no backup: %w", fs.ErrNotExist)})
+		default:
+			p.Skipped = append(p.Skipped, e.Name)
+		}
+	}
+	slices.SortStableFunc(p.Items, func(a, b *Item) int { return strings.Compare(a.Name, b.Name) })
+	return nil
+}
+
+func newestFirst(a, b *Item) int {
+	switch {
+	case a.head != nil && b.head != nil:
+		return order(b.head, a.head)
+	case a.head != nil:
+		return 1
+	case b.head != nil:
+		return -1
+	}
+	return 0
+}
+
+// finder returns a function that finds an item's entry, or nil. Backups by earlier releases have no
+// identity, and go by their name.
+func (c *catalog) finder() func(*Item) *entry {
+	byID, byName := c.byID(), map[string]int{}
+	for i, e := range slices.Backward(c.VDIs) { // those that exist come first, and win
+		byName[e.Name] = i
+	}
+	return func(it *Item) *entry {
+		i, ok := byName[it.Name]
+		if it.head != nil && it.head.VDI != "" {
+			i, ok = byID[it.head.VDI]
+		}
+		if !ok {
+			return nil
+		}
+		return &c.VDIs[i]
+	}
+}
+
+// deleted reports whether a run up to a time found that an item's VDI was gone.
+func (c *catalog) deleted(it *Item, e *entry, at time.Time) bool {
+	noticed := func(t time.Time) bool { return !t.IsZero() && !t.Truncate(time.Second).After(at) }
+	if e != nil {
+		return noticed(e.Deleted)
+	}
+	if it.head == nil {
+		return false
+	}
+	_, gen := splitOrigin(it.head.Origin) // a later VDI is unknown because the catalog is out of date
+	return gen <= c.Index && noticed(c.Since)
+}
+
+// narrow keeps the VDIs that match the patterns.
+func (p *Plan) narrow(patterns []string) error {
+	f := newFilter(patterns)
+	other := func(it *Item) bool { return !f.matches(it.Name) }
+	p.Items = slices.DeleteFunc(p.Items, other)
+	unused := f.unused()
+	p.Deleted = slices.DeleteFunc(p.Deleted, other)
+	p.Skipped = slices.DeleteFunc(p.Skipped, func(name string) bool { return !f.matches(name) })
+	switch {
+	case len(p.Items) == 0 && len(p.Deleted) > 0:
+		return ErrAllDeleted
+	case unused != "":
+		return fmt.Errorf("no VDI that existed then and has a backup is called %s: %w", unused, fs.ErrNotExist)
+	}
+	return nil
+}
+
+// ErrAllDeleted comes with a Plan that has only deleted VDIs.
+var ErrAllDeleted = fmt.Errorf("all these VDIs had been deleted by then: %w", fs.ErrNotExist)
