@@ -56,7 +56,7 @@ func (s *Store) cacheShrink(keep *object) {
 	c.mu.Lock()
 	tries := 3 * len(c.clock) // used, then unused, then bare
 	c.mu.Unlock()
-	for ; tries > 0 && c.bytes() > s.cfg.TableCacheBytes; tries-- {
+	for ; tries > 0 && c.bytes() > s.tableCacheMax(); tries-- {
 		c.mu.Lock()
 		if len(c.clock) == 0 {
 			c.mu.Unlock()
@@ -104,7 +104,7 @@ func (s *Store) cacheAge() {
 	all := slices.Clone(c.clock)
 	c.mu.Unlock()
 	for _, o := range all {
-		if c.bytes() <= s.cfg.TableCacheBytes/ageFloor {
+		if c.bytes() <= s.tableCacheMax()/ageFloor {
 			return
 		}
 		s.cachePass(o)

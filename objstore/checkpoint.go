@@ -105,6 +105,7 @@ func (c *checkpoint) takeGroups() {
 			c.groups = append(c.groups, cutGroup{g, g.cutState, g.cutObjects})
 			for _, o := range g.cutObjects {
 				c.progress.total += int64(o.t.unplaced) + workTables + workFinish
+				c.progress.objects++
 			}
 			g.cutState, g.cutObjects = nil, nil
 		}

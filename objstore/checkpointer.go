@@ -63,7 +63,7 @@ func (c *checkpointer) hasten() {
 
 // objectChanged counts an object that the next checkpoint takes.
 func (c *checkpointer) objectChanged() {
-	if c.objects.Add(1) == int64(c.s.cfg.CheckpointObjects)+1 {
+	if c.objects.Add(1) == c.s.changedObjectsMax()+1 {
 		c.want()
 	}
 }
@@ -80,7 +80,7 @@ func (c *checkpointer) isDue() bool {
 	cfg := &c.s.cfg
 	return c.s.journal.sinceCut(pos(c.cut.Load())) > cfg.CheckpointBytes ||
 		c.large.Load() > cfg.CheckpointBytes ||
-		c.objects.Load() > int64(cfg.CheckpointObjects)
+		c.objects.Load() > c.s.changedObjectsMax()
 }
 
 // Checkpoint empties the journal as of now.

@@ -45,6 +45,9 @@ type Config struct {
 	// those with changes that are not checkpointed stay beyond it. Tables that are
 	// not used for some minutes leave, down to a sixteenth of it.
 	TableCacheBytes int64
+	// Memory, if set, replaces TableCacheBytes with this store's share of a budget. A small share
+	// also lowers CheckpointObjects and PendingBytesMax, and slows down writers to many objects.
+	Memory *Memory
 	// OpenFilesMax bounds the object files kept open. By default the stores of a process share a
 	// third of its RLIMIT_NOFILE, and 131,072 files at most.
 	OpenFilesMax int

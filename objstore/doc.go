@@ -64,6 +64,7 @@
 //	segmentLoop     1: makes segments before they are needed
 //	scrubLoop       1: reads everything, slowly
 //	reclaimLoop     1: gives scattered free slots back to the file system, slowly
+//	read queue      3, from the first burst of cold reads until the disk ends (readqueue.go)
 //	parallel        at most 8 for the length of a sync round
 //	wakeAll         1, once, when the disk failed
 //	watch           1, likewise: looks whether calls come back

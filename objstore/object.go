@@ -47,6 +47,8 @@ type objFile struct {
 	used atomic.Bool // since the clock hand passed
 	at   int         // place in the clock; guarded by files.mu
 
+	nextRead atomic.Uint32 // the slot behind the last read (coldread.go)
+
 	// bytes written that the write-behind was not told of; guarded by the syncer's mu
 	notStarted int64
 	nextSlot   uint32 // behind the last large write; guarded by the syncer's mu

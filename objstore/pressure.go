@@ -30,7 +30,7 @@ func (s *Store) Pressure() Pressure {
 	c := s.checkpoints
 	var p Pressure
 	if run := c.progress.Load(); run != nil {
-		if p = run.pressure(s.journal.sinceCut(run.cut)); p != (Pressure{}) {
+		if p = run.pressure(max(s.journal.sinceCut(run.cut), s.memoryUsed(run))); p != (Pressure{}) {
 			poke(c.hurry)
 		}
 	}
@@ -78,8 +78,9 @@ type progress struct {
 	began  time.Time
 	budget int64 // bytes of the journal that may be used until the checkpoint ends
 
-	total int64 // work of the checkpoint, in blocks
-	done  atomic.Int64
+	objects int64 // that it writes
+	total   int64 // work of the checkpoint, in blocks
+	done    atomic.Int64
 	// Writers were held back in the second half. The next checkpoint then follows at once, so that
 	// they see a steady rate and not a burst and a stall.
 	limiting atomic.Bool

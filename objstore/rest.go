@@ -18,7 +18,7 @@ func (c *checkpoint) isAhead() bool {
 		time.Since(c.began).Seconds()/s.cfg.CheckpointInterval.Seconds(),
 		float64(s.journal.sinceCut(c.cut))/float64(room),
 		float64(all.large.Load())/float64(s.cfg.CheckpointBytes),
-		float64(all.objects.Load()-int64(len(c.plans)))/float64(s.cfg.CheckpointObjects))
+		float64(all.objects.Load()-int64(len(c.plans)))/float64(s.changedObjectsMax()))
 }
 
 const (

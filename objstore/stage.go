@@ -51,7 +51,7 @@ func (g *Group) admit(e *Entry) error {
 			return fmt.Errorf("entry %v: %v to object %v: %w", e.Number, e.Kind, e.Key, err)
 		}
 	}
-	if s.journal.pendingBytes() > s.cfg.PendingBytesMax {
+	if s.journal.pendingBytes() > s.pendingMax() {
 		if err := s.journal.commit(); err != nil {
 			return err
 		}

@@ -27,6 +27,7 @@ type Store struct {
 	groups      groupList
 	files       *files // of objects
 	tables      tableCache
+	cold        coldReads
 	spares      spares
 	reclaim     reclaimer
 	space       space
@@ -140,6 +141,7 @@ func Open(cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("open store %s: %w", cfg.Dir, err)
 	}
 	s.shareFiles(1)
+	s.cfg.Memory.join(1)
 	s.wg.Add(5)
 	go s.behindLoop()
 	go s.checkpoints.loop()
@@ -267,6 +269,7 @@ func (s *Store) Close() error {
 	s.closeFiles()
 	s.checkpoints.running.Unlock()
 	s.shareFiles(-1)
+	s.cfg.Memory.join(-1)
 	s.lock.Close()
 	return err
 }

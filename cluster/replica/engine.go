@@ -102,6 +102,7 @@ type Engine struct {
 type Stats struct {
 	Reads, Writes, Flushes    atomic.Int64
 	ReadBytes, WriteBytes     atomic.Int64
+	DirectReads               atomic.Int64 // that bypassed the page cache
 	Takeovers, Shrinks, Joins atomic.Int64
 	Holds                     atomic.Int64 // of a group's writes, for a drive that does not keep up
 	// changes of shared VDIs that came again and were answered without doing them again

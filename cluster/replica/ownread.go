@@ -8,8 +8,9 @@ import (
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
-// ownColdMax is how many reads from secondaries may wait for this node's disks. Further reads go to
-// their primaries, so that a client with a deep queue still uses the disks of all nodes.
+// ownColdMax is how many reads from secondaries may block threads on this node's drives. Further
+// reads go to their primaries, so that a client with a deep queue still uses the drives of all
+// nodes. Reads in a drive's read queue do not count: such a drive is faster than the network.
 const ownColdMax = 8
 
 // ReadOwn answers a read of a client in this process from a secondary (R26). It saves two messages
@@ -25,9 +26,9 @@ func (e *Engine) ReadOwn(r *wire.Request, b *wire.Batch) {
 		b.Complete(r)
 		return
 	}
-	err := fetch(data, r, v, true)
+	cold, err := tryFetch(data, r, v)
 	if errors.Is(err, objstore.ErrWouldBlock) {
-		g.readOwnLater(r, v, data)
+		g.readOwnLater(r, v, data, cold)
 		return
 	}
 	g.readOwnDone(r, data, err, b)
@@ -61,23 +62,25 @@ func unchanged(data *objstore.Group, r *wire.Request) bool {
 	return lsn != 0 && lsn <= r.Mark.Commit
 }
 
-// readOwnLater lets a goroutine wait for the disk.
-func (g *group) readOwnLater(r *wire.Request, v *view, data *objstore.Group) {
-	g.e.ownCold.Add(1)
+// readOwnLater waits for the drive in its read queue, or else in a goroutine.
+func (g *group) readOwnLater(r *wire.Request, v *view, data *objstore.Group, cold *objstore.ColdRead) {
+	var weight int32
+	if cold == nil {
+		weight = 1
+	}
+	g.e.ownCold.Add(weight)
 	g.mu.Lock()
 	r.Came = g.e.due.looked.Load()
 	g.fetch(r)
 	g.mu.Unlock()
-	g.e.wg.Go(func() {
-		err := fetch(data, r, v, false)
-		g.e.ownCold.Add(-1)
+	done := func(err error, b *wire.Batch) {
+		g.e.ownCold.Add(-weight)
 		g.mu.Lock()
 		g.fetched(r)
 		g.mu.Unlock()
-		var b wire.Batch
-		g.readOwnDone(r, data, err, &b)
-		b.End()
-	})
+		g.readOwnDone(r, data, err, b)
+	}
+	g.e.awaitRead(cold, done, func() error { return fetch(data, r, v, false) })
 }
 
 // readOwnDone answers a read whose bytes were fetched without a lock, unless the copy or the object

@@ -39,10 +39,10 @@ func (l *leading) read(r *wire.Request, v *view, b *wire.Batch) {
 	}
 	since, st := l.log.last, l.local.data
 	l.mu.Unlock()
-	err := fetch(st, r, v, true)
+	cold, err := tryFetch(st, r, v)
 	l.mu.Lock()
 	if errors.Is(err, objstore.ErrWouldBlock) {
-		l.readLater(r, v, st, since)
+		l.readLater(r, v, st, since, cold)
 		return
 	}
 	l.readDone(r, v, st, err, since, b)
@@ -64,23 +64,23 @@ func fetch(st *objstore.Group, r *wire.Request, v *view, nowait bool) error {
 	return nil
 }
 
-// readLater lets a goroutine wait for the disk.
-func (l *leading) readLater(r *wire.Request, v *view, st *objstore.Group, since uint64) {
+// readLater waits for the drive in its read queue, or else in a goroutine. mu is held.
+func (l *leading) readLater(r *wire.Request, v *view, st *objstore.Group, since uint64, cold *objstore.ColdRead) {
 	l.fetch(r)
-	l.e.wg.Go(func() {
-		l.e.readers <- struct{}{}
-		err := fetch(st, r, v, false)
-		<-l.e.readers
-		var b wire.Batch
+	done := func(err error, b *wire.Batch) {
 		l.mu.Lock()
+		defer l.mu.Unlock()
 		l.fetched(r)
 		if l.e.cfg.Leased() {
-			l.readDone(r, v, st, err, since, &b)
+			l.readDone(r, v, st, err, since, b)
 		} else {
-			l.refuse(r, wire.StatusBehind, &b)
+			l.refuse(r, wire.StatusBehind, b)
 		}
-		l.mu.Unlock()
-		b.End()
+	}
+	l.e.awaitRead(cold, done, func() error {
+		l.e.readers <- struct{}{}
+		defer func() { <-l.e.readers }()
+		return fetch(st, r, v, false)
 	})
 }
 

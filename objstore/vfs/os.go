@@ -215,14 +215,18 @@ func (f *osFile) ReadNowait(p []byte, off int64) (int, error) {
 	return int(n), nil
 }
 
-func (f *osFile) ReadDirect(p []byte, off int64) (int, error) {
+// directFD opens the second descriptor at its first use.
+func (f *osFile) directFD() int {
 	f.directMu.Do(func() {
-		fd, err := unix.Open("/proc/self/fd/"+strconv.Itoa(f.fd), unix.O_RDONLY|unix.O_DIRECT|unix.O_CLOEXEC, 0)
-		if err == nil {
-			f.direct = fd
+		if d, err := openOS(f.procName(), unix.O_RDONLY|unix.O_DIRECT, 0); err == nil {
+			f.direct = d.fd
 		}
 	})
-	if f.direct >= 0 {
+	return f.direct
+}
+
+func (f *osFile) ReadDirect(p []byte, off int64) (int, error) {
+	if f.directFD() >= 0 {
 		n, err := f.readFull(f.direct, p, off)
 		if !errors.Is(err, unix.EINVAL) {
 			return n, err

@@ -1,0 +1,177 @@
+package objstore
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/objstore/vfs"
+	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
+)
+
+// coldObject is a full object that is not in the page cache, on a store with a read queue.
+type coldObject struct {
+	t    *testing.T
+	s    *Store
+	data []byte
+	done chan bool
+}
+
+var coldKey, coldChain = MakeKey(5, 7), []VidGen{{5, 100}}
+
+func newColdObject(t *testing.T, s *Store) *coldObject {
+	c := &coldObject{t: t, s: s, data: fill(1, BlocksPerObject), done: make(chan bool, coldDepth)}
+	stage(t, s.Group(1), Entry{Kind: KindWrite, Key: coldKey, Vid: 5, Gen: 100, Data: c.data})
+	if err := s.syncNow(); err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+// startQueue starts the read queue as frequent misses do.
+func (c *coldObject) startQueue() {
+	for c.s.cold.credit.Load() <= 0 {
+		for range 2 * coldMisses {
+			c.s.noteMiss()
+		}
+		time.Sleep(time.Millisecond)
+	}
+}
+
+func (c *coldObject) ColdReadsDone(reads []*ColdRead) {
+	for _, r := range reads {
+		if r.OK && !bytes.Equal(r.dst, c.data[r.Tag.(int)*BlockSize:][:len(r.dst)]) {
+			c.t.Errorf("block %d: wrong bytes", r.Tag)
+		}
+		c.done <- r.OK
+	}
+}
+
+// queue reports whether a read went to the queue.
+func (c *coldObject) queue(first, count int) bool {
+	r, _ := c.s.Group(1).TryRead(coldKey, coldChain, first, count, make([]byte, count*BlockSize))
+	return r != nil && r.Start(c, first)
+}
+
+func withColdObject(t *testing.T, change func(*Config), f func(*testing.T, *simfs.FS, *coldObject)) {
+	synctest.Test(t, func(t *testing.T) {
+		sim, _, s := simStore(t, change)
+		defer s.Close()
+		c := newColdObject(t, s)
+		sim.SetUncached(true)
+		f(t, sim, c)
+	})
+}
+
+func TestWhichReadsAreQueued(t *testing.T) {
+	withColdObject(t, nil, func(t *testing.T, sim *simfs.FS, c *coldObject) {
+		for i := range 4 * coldMisses {
+			time.Sleep(5 * time.Millisecond)
+			if c.queue(2*i, 1) {
+				t.Fatal("a read was queued at the rate of a hard drive")
+			}
+		}
+		c.startQueue()
+		stage(t, c.s.Group(1), Entry{Kind: KindWrite, Key: coldKey, Vid: 5, Gen: 100, First: 501, Data: fill(2, 1)})
+		for _, step := range []struct {
+			what         string
+			first, count int
+			queued       bool
+		}{
+			{"random", 10, 1, true}, {"sequential", 11, 1, false}, {"several blocks", 100, coldBlocksMax, true},
+			{"repeated", 10, 1, false}, {"large", 200, coldBlocksMax + 1, false}, {"partly in the journal", 500, 2, false},
+			{"beyond the object", BlocksPerObject - 1, 2, false},
+		} {
+			if queued := c.queue(step.first, step.count); queued != step.queued || queued && !<-c.done {
+				t.Errorf("%s read: queued %v", step.what, queued)
+			}
+		}
+		if sim.SetUncached(false); c.queue(700, 1) {
+			t.Error("a cached block was queued")
+		}
+	})
+}
+
+func TestQueuedReadIsVerified(t *testing.T) {
+	withColdObject(t, nil, func(t *testing.T, sim *simfs.FS, c *coldObject) {
+		c.startQueue()
+		o := c.s.Group(1).objects[coldKey]
+		if _, err := o.file.f.WriteAt([]byte("rot"), int64(o.t.find(5).cells[11].value())*BlockSize); err != nil {
+			t.Fatal(err)
+		}
+		if !c.queue(10, 2) || <-c.done {
+			t.Error("a damaged block was not queued, or was returned")
+		}
+		for i, failing := range []string{"submit", "read"} {
+			sim.Before(func(op, _ string) error { return only(op == failing, syscall.EIO) })
+			if !c.queue(20+2*i, 1) || <-c.done {
+				t.Errorf("a failing %s went unnoticed", failing)
+			}
+		}
+		sim.Before(nil)
+	})
+}
+
+// A drive that hangs with a full queue is given up, and every read gets its answer once.
+func TestQueuedReadsOnAHungDrive(t *testing.T) {
+	for _, hanging := range []string{"submit", "read"} {
+		withColdObject(t, func(c *Config) { c.HangTimeout = time.Second }, func(t *testing.T, sim *simfs.FS, c *coldObject) {
+			c.startQueue()
+			release := make(chan struct{})
+			sim.Before(func(op, _ string) error {
+				if op == hanging {
+					<-release
+				}
+				return nil
+			})
+			for i := range coldDepth + 1 {
+				if queued := c.queue(2*i, 1); queued != (i < coldDepth) {
+					t.Errorf("read %d: queued %v", i, queued)
+				}
+			}
+			for range coldDepth {
+				if <-c.done {
+					t.Error("a read succeeded")
+				}
+			}
+			close(release)
+			synctest.Wait()
+			if err := c.s.Err(); !errors.Is(err, errHang) || len(c.done) > 0 || c.queue(900, 1) {
+				t.Errorf("hanging %s: the store's error is %v, %d more answers", hanging, err, len(c.done))
+			}
+		})
+	}
+}
+
+func TestQueuedReadsOnTheRealKernel(t *testing.T) {
+	cfg := testConfig(t)
+	q, err := vfs.OS{}.NewReadQueue(cfg.Dir, 1)
+	if errors.Is(err, errors.ErrUnsupported) || errors.Is(err, os.ErrPermission) {
+		t.Skip(err)
+	} else if err != nil {
+		t.Fatal(err)
+	}
+	q.Close()
+	c := newColdObject(t, openNew(t, cfg))
+	c.startQueue()
+	if c.queue(1000, 1) {
+		t.Error("a cached block was queued")
+	}
+	if err := c.s.Group(1).objects[coldKey].file.f.Forget(0, 2*ObjectSize); err != nil {
+		t.Fatal(err)
+	}
+	var good atomic.Int64
+	eachOf(100, func(i int) {
+		if c.queue(10*i, 1+i%coldBlocksMax) && <-c.done {
+			good.Add(1)
+		}
+	})
+	if good.Load() < 90 { // the kernel refuses a read while the file is locked
+		t.Errorf("%d of 100 reads were queued and succeeded", good.Load())
+	}
+}
