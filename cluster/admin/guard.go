@@ -87,7 +87,9 @@ func (s *Server) guard(rt route, next http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-func (rt *route) changes() bool { return !rt.harmless && !strings.HasPrefix(rt.pattern, "GET ") }
+func (rt *route) changes() bool {
+	return rt.audited || !rt.harmless && !strings.HasPrefix(rt.pattern, "GET ")
+}
 
 // admit finds the caller's rights. A user changes something only by the leader's newest table.
 func (s *Server) admit(ctx context.Context, rt route, v *visit) (err error) {

@@ -26,6 +26,7 @@ type route struct {
 	metrics  bool        // state.Access.PublicMetrics opens it to everybody
 	strict   bool        // unknown query parameters are refused; released routes ignore them
 	harmless bool        // it is no GET, but changes nothing that the audit log should have
+	audited  bool        // it is a GET, but the audit log records it like a change
 
 	// One of these two serves it. What answer returns is sent as JSON.
 	answer func(http.ResponseWriter, *http.Request) (any, error)
@@ -43,7 +44,7 @@ type Healthy struct {
 
 // routes is the whole API.
 func (s *Server) routes() []route {
-	return slices.Concat(s.clusterRoutes(), s.maintenanceRoutes(), s.rescueRoutes(), s.vdiRoutes(), s.trashRoutes(), s.trustRoutes(), s.accessRoutes(), s.userRoutes(), s.nodeRoutes())
+	return slices.Concat(s.clusterRoutes(), s.maintenanceRoutes(), s.rescueRoutes(), s.vdiRoutes(), s.trashRoutes(), s.trustRoutes(), s.accessRoutes(), s.profileRoutes(), s.userRoutes(), s.nodeRoutes())
 }
 
 func (s *Server) clusterRoutes() []route {

@@ -37,6 +37,8 @@ type Config struct {
 	Secure     bool     // a blank node founds or joins a secure cluster, and no other
 	Replace    bool     // if the first directory has no usable identity, take over the drives in Dirs
 
+	BacklogBytesMax int64 // see replica.Config
+
 	// A simulation's stand-ins; nil is the real thing.
 	Raft   *consensus.Memory                                      // instead of the directory's log
 	Finder func(self gossip.Meta, changed func()) (Finder, error) // instead of memberlist

@@ -159,7 +159,7 @@ func (n *Node) join() error {
 	}
 	n.engine = replica.New(replica.Config{Self: n.Self, Net: n.port.net, Store: n.stores.home, LostDisk: n.rescuer.lostCopies,
 		Leased: n.service.holder.Valid, Propose: n.Propose, ReportClosed: n.control.reportClosed,
-		GiveWay: func() { n.cons.GiveWay() }, ScrubPeriod: n.cfg.Store.ScrubPeriod, Logger: n.log})
+		GiveWay: func() { n.cons.GiveWay() }, ScrubPeriod: n.cfg.Store.ScrubPeriod, BacklogBytesMax: n.cfg.BacklogBytesMax, Logger: n.log})
 	n.service.engine = n.engine
 	n.disks = newDisks(n)
 	return nil

@@ -38,6 +38,7 @@ var completions = cmdline.Sources{
 	"--authority":             cmdline.Dirs,
 	"--join-token-file":       cmdline.Files,
 	"cluster secure STEP":     cmdline.OneOf("accept", "prefer", "require"),
+	"node profile KIND":       cmdline.OneOf("cpu", "heap", "allocs", "goroutine"),
 	"cluster token ID":        {},
 	"cluster set KEY":         {Words: clusterSettingKeys},
 	"cluster set VALUE":       cmdline.OneOf("default"),

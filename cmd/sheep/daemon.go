@@ -19,6 +19,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/certs"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
 	"github.com/sheepdog-go/sheepdog/internal/daemon"
+	"github.com/sheepdog-go/sheepdog/internal/membudget"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 const (
@@ -52,6 +54,7 @@ func (s *shell) daemonCommand() *cli.Command {
 		&cli.StringFlag{Name: "zone", Usage: "`NAME` of the failure domain, such as a rack: copies go to different zones (default: one zone per node)"},
 		&cli.DurationFlag{Name: "disk-timeout", Value: diskTimeout, Usage: "treat a drive as failed if it does not answer for this `TIME`, unless it is the node's last"},
 		&cli.IntFlag{Name: "vnodes", Value: 64, Usage: "the node's weight in data placement; 0 makes it a gateway, which votes and exports VDIs but stores no data"},
+		&cli.StringFlag{Name: "memory", Usage: "memory budget: caches and buffers follow this `SIZE`, at least 256M (default: a quarter of the machine's memory or half of the cgroup's limit, at most 16G)"},
 	}, slices.Concat(cliflags.Socket("nbd-"), certs.Flags("nbd-"), cliflags.Key(), logFlags("info"))...)}
 }
 
@@ -117,6 +120,9 @@ func daemonOptions(c *cli.Context) (*daemon.Options, error) {
 			return nil, usageError(err)
 		}
 	}
+	if o.MemoryBytes, err = memoryBudget(c); err != nil {
+		return nil, err
+	}
 	if o.Keys, err = keySource(c); err != nil {
 		return nil, err
 	}
@@ -131,6 +137,18 @@ func daemonOptions(c *cli.Context) (*daemon.Options, error) {
 		return nil, usageError(err)
 	}
 	return o, nil
+}
+
+// memoryBudget reads --memory.
+func memoryBudget(c *cli.Context) (int64, error) {
+	if !c.IsSet("memory") {
+		return membudget.Default(), nil
+	}
+	n, err := units.ParseSize(c.String("memory"))
+	if err != nil || n < membudget.Min || n > 1<<50 {
+		return 0, usagef("Invalid --memory %q: use a size from 256M to 1P, such as 4G", c.String("memory"))
+	}
+	return int64(n), nil
 }
 
 func sheepdogReach(c *cli.Context) daemon.Reach {
@@ -198,6 +216,7 @@ func (s *shell) daemon(c *cli.Context) error {
 	if err := relaxTimers(); err != nil {
 		log.Debug("cannot reduce the timer slack", "err", err)
 	}
+	defer membudget.Limit(o.MemoryBytes, log)()
 	n, err := daemon.Start(c.Context, *o, log)
 	if err != nil {
 		return &coded{exitFailed, fmt.Sprintf("Failed to start the node: %v", err)}

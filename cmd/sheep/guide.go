@@ -50,6 +50,8 @@ var argumentWords = map[string]string{
 	"cluster set VALUE":   "the new value, or default",
 	"cluster import HOST": "any node of the old cluster",
 	"node DIR":            "the drive's directory on the node's machine",
+	"node profile KIND":   "cpu, heap, allocs or goroutine",
+	"node profile FILE":   "a new file for the profile",
 
 	"cluster join TOKEN":  "the token printed by sheep cluster format or sheep cluster token create; - reads it from stdin",
 	"cluster token ID":    "a token's id, as sheep cluster token list shows it, or the whole token",
@@ -116,6 +118,7 @@ var examples = map[string][]string{
 	"node recovery":    {"sheep node recovery"},
 	"node drain":       {"sheep node drain 3", "sheep node drain 3 --undo"},
 	"node rm":          {"sheep node rm 3"},
+	"node profile":     {"sheep node profile cpu cpu.pprof --seconds 10", "sheep node profile heap heap.pprof -a 10.0.0.2"},
 	"node disk list":   {"sheep node disk list"},
 	"node disk add":    {"sheep node disk add /mnt/disk2 -a 10.0.0.2"},
 	"node disk remove": {"sheep node disk remove /mnt/disk2 -a 10.0.0.2"},

@@ -23,6 +23,7 @@ func (s *shell) nodeCommand() *cli.Command {
 			&cli.BoolFlag{Name: "wait", Usage: "wait until the node can be removed, also without a terminal"})},
 		{Name: "rm", Usage: "remove a node permanently; it cannot rejoin with its data", ArgsUsage: "ID", Flags: withAsk(forceFlag), Action: s.nodeRemove},
 		s.nodeDiskCommand(),
+		s.nodeProfileCommand(),
 	}})
 }
 

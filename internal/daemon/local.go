@@ -65,6 +65,7 @@ func (l *localNode) Self() admin.Self {
 	}
 	stats := &node.Engine().Stats
 	countersOf(s.Counters, "engine", stats)
+	s.Counters["memory_budget_bytes"] = uint64(l.n.options.MemoryBytes)
 	mended := int64(0)
 	for _, st := range node.Stores() {
 		mended += st.Scrub().Mended

@@ -29,6 +29,10 @@ type Options struct {
 	Sheepdog Reach           // of the original protocol
 	Keys     client.Keys     // of the encrypted VDIs that NBD clients may open; nil: none
 
+	// MemoryBytes is a budget from which the sizes of caches and buffers follow (memory.go). With 0
+	// each has its own default.
+	MemoryBytes int64
+
 	NBDBytesMax int64 // what NBD requests under way may hold, in bytes (nbd.Config.MaxBytes)
 	// what may be kept of unflushed writes, in bytes (client.Config.RetainBytesMax)
 	RetainBytesMax int64
@@ -41,6 +45,7 @@ func (o Options) complete(log *slog.Logger) *Options {
 	if o.Security == nil {
 		o.Security = new(certs.Security)
 	}
+	o.divideMemory()
 	return &o
 }
 

@@ -1,0 +1,58 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+)
+
+func (s *shell) nodeProfileCommand() *cli.Command {
+	return &cli.Command{Name: "profile", Usage: "save a CPU or memory profile of a node, for go tool pprof", ArgsUsage: "KIND FILE",
+		Action: s.nodeProfile, Flags: withAsk(&cli.IntFlag{Name: "seconds", Value: 30, Usage: "record a CPU profile for `N` seconds"})}
+}
+
+func (s *shell) nodeProfile(c *cli.Context) error {
+	if err := arguments(c, "KIND", "FILE"); err != nil {
+		return err
+	}
+	kind, file, seconds := c.Args().Get(0), c.Args().Get(1), c.Int("seconds")
+	switch most := int(manage.ProfileTimeMax.Seconds()); {
+	case !slices.Contains(manage.ProfileKinds, kind):
+		return usagef("Invalid profile %q: use one of %s", kind, strings.Join(manage.ProfileKinds, ", "))
+	case kind != "cpu" && c.IsSet("seconds"):
+		return usagef("--seconds applies only to the cpu profile")
+	case kind != "cpu":
+		seconds = 0
+	case seconds < 1 || seconds > most:
+		return usagef("Invalid --seconds %d: use 1 to %d", seconds, most)
+	}
+	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	if err != nil {
+		return fmt.Errorf("save the profile: %w", err)
+	}
+	defer f.Close()
+	err = s.askFor(c, time.Duration(seconds)*time.Second+askTimeout, func(ctx context.Context, a *manage.Client) error {
+		if seconds > 0 {
+			fmt.Fprintf(s.err, "Recording the CPU profile of %s for %d s\n", a.Addr(), seconds)
+		}
+		profile, err := a.Profile(ctx, kind, seconds)
+		if err == nil {
+			_, err = f.Write(profile)
+		}
+		return err
+	})
+	if err == nil {
+		err = f.Close()
+	}
+	if err != nil {
+		os.Remove(file)
+	}
+	return err
+}

@@ -1,0 +1,77 @@
+package membudget
+
+import (
+	"log/slog"
+	"math"
+	"runtime"
+	"runtime/debug"
+	"strings"
+	"testing"
+	"testing/fstest"
+	"time"
+)
+
+func system(files map[string]string) fstest.MapFS {
+	root := fstest.MapFS{}
+	for name, text := range files {
+		root[name] = &fstest.MapFile{Data: []byte(text)}
+	}
+	return root
+}
+
+func TestDefaultBudget(t *testing.T) {
+	const list = "proc/self/cgroup"
+	for name, c := range map[string]struct {
+		machine, want int64
+		files         map[string]string
+	}{
+		"no cgroup":     {8 << 30, 2 << 30, nil},
+		"small machine": {512 << 20, Min, nil},
+		"large machine": {1 << 40, defaultMax, nil},
+		"no limit":      {8 << 30, 2 << 30, map[string]string{list: "0::/a\n", "sys/fs/cgroup/a/memory.max": "max\n"}},
+		"the parent's limit": {8 << 30, 512 << 20, map[string]string{list: "0::/a/b\n",
+			"sys/fs/cgroup/a/b/memory.max": "2147483648\n", "sys/fs/cgroup/a/memory.high": "1073741824\n"}},
+		"version 1 in a container": {8 << 30, 512 << 20, map[string]string{list: "5:cpu:/\n4:memory:/docker/x\n",
+			"sys/fs/cgroup/memory/memory.limit_in_bytes": "1073741824\n"}},
+	} {
+		if got := budgetFor(c.machine, cgroupLimit(system(c.files))); got != c.want {
+			t.Errorf("%s: got %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+func FuzzCgroupLimit(f *testing.F) {
+	f.Add("0::/../a\n4:memory:b\n::\n", "-1")
+	f.Add("0::/\n", "99999999999999999999")
+	f.Fuzz(func(t *testing.T, list, limit string) {
+		if n := cgroupLimit(system(map[string]string{"proc/self/cgroup": list, "sys/fs/cgroup/memory.max": limit})); n <= 0 {
+			t.Errorf("limit %d", n)
+		}
+	})
+}
+
+func TestLimitFollowsTheLiveHeap(t *testing.T) {
+	t.Setenv("GOMEMLIMIT", "")
+	const budget = programBytes + 16<<20
+	var log strings.Builder
+	stop := Limit(budget, slog.New(slog.NewTextHandler(&log, nil)))
+	await := func(what string, low, high int64) {
+		for end := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+			runtime.GC()
+			if n := debug.SetMemoryLimit(-1); n >= low && n <= high {
+				return
+			} else if time.Now().After(end) {
+				t.Fatalf("%s: the limit is %d", what, n)
+			}
+		}
+	}
+	await("at the start", 16<<20, 16<<20)
+	held := make([]byte, 60<<20)
+	await("beyond the budget", 80<<20, math.MaxInt32)
+	runtime.KeepAlive(held)
+	await("within the budget again", 16<<20, 16<<20)
+	stop()
+	if n := strings.Count(log.String(), "more memory than its budget"); n != 1 {
+		t.Errorf("%d warnings: %s", n, &log)
+	}
+}
