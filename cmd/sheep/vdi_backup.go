@@ -14,6 +14,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
@@ -112,19 +113,7 @@ func publish(f *os.File, part, file string) error {
 	if err := os.Remove(part); err != nil {
 		return systemf("%w", err)
 	}
-	return syncDir(filepath.Dir(file))
-}
-
-func syncDir(name string) error {
-	d, err := os.Open(name)
-	if err != nil {
-		return systemf("%w", err)
-	}
-	defer d.Close()
-	if err := d.Sync(); err != nil {
-		return systemf("%w", err)
-	}
-	return nil
+	return durable.SyncDir(filepath.Dir(file))
 }
 
 func (s *shell) vdiRestore(c *cli.Context) error {

@@ -34,7 +34,7 @@ type Authority struct{ ca *pki.Authority }
 func NewAuthority(dir, name string, valid time.Duration) (*Authority, error) {
 	for _, file := range []string{caCert, caKey} {
 		if _, err := os.Lstat(filepath.Join(dir, file)); err == nil {
-			return nil, fmt.Errorf("cannot create a certificate authority: %s already exists: %w", filepath.Join(dir, file), fs.ErrExist)
+			return nil, fmt.Errorf("cannot create a certificate authority: %s: %w", filepath.Join(dir, file), fs.ErrExist)
 		}
 	}
 	key, err := pki.NewKey()

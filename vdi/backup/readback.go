@@ -1,9 +1,12 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"hash/crc32"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -30,26 +33,17 @@ func (s *staged) readBack(ctx context.Context, snap *state.VDI) error {
 		return err
 	}
 	defer staging.Close(ctx, d)
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	turns := make(chan struct{}, inFlight)
+	checks, running := errgroup.WithContext(ctx)
+	checks.SetLimit(inFlight)
 	for _, w := range s.wrote {
-		if ctx.Err() != nil {
+		if running.Err() != nil {
 			break
 		}
 		s.t.Report("verifying", uint64(w.index)*client.ObjectSize, s.head.Size)
-		turns <- struct{}{}
-		go func() {
-			defer func() { <-turns }()
-			if err := w.check(ctx, d); err != nil {
-				cancel(err)
-			}
-		}()
+		checks.Go(func() error { return w.check(running, d) })
 	}
-	for range inFlight {
-		turns <- struct{}{}
-	}
-	return context.Cause(ctx)
+	err = checks.Wait()
+	return cmp.Or(context.Cause(ctx), err)
 }
 
 // check compares an object with what was written to it.

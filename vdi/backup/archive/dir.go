@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket"
 )
@@ -111,7 +112,7 @@ func (d *Dir) begin(name string) error {
 		d.lock.Truncate(0)
 		return fullDisk(d.path, err)
 	}
-	return syncDir(d.path)
+	return durable.SyncDir(d.path)
 }
 
 // Close lets others write.
@@ -200,13 +201,4 @@ func fullDisk(path string, err error) error {
 		return fmt.Errorf("%s is full: make room, or use fewer backups with --keep. Those that are there stay: %w", path, unix.ENOSPC)
 	}
 	return err
-}
-
-func syncDir(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	return f.Sync()
 }

@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
@@ -95,7 +96,7 @@ func (d *Dir) follow(f *Folder, name string) string {
 		if os.Rename(d.folder(f.Key), d.folder(key)) != nil {
 			break
 		}
-		syncDir(d.path)
+		durable.SyncDir(d.path)
 		return key
 	}
 	return f.Key
@@ -120,7 +121,7 @@ func (d *Dir) newFolder(name string) (key string, err error) {
 			err = os.WriteFile(filepath.Join(d.folder(key), waitingFile), []byte(name), 0o600)
 		}
 		if err == nil {
-			err = syncDir(d.path)
+			err = durable.SyncDir(d.path)
 		}
 		return key, fullDisk(d.path, err)
 	}

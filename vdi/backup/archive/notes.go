@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/sheepdog-go/sheepdog/internal/durable"
 )
 
 const (
@@ -40,7 +42,7 @@ func (d *Dir) WriteNote(_ context.Context, name string, body []byte) error {
 		os.Remove(f.Name())
 		return fullDisk(d.path, err)
 	}
-	return cmp.Or(syncDir(filepath.Dir(file)), syncDir(d.path))
+	return cmp.Or(durable.SyncDir(filepath.Dir(file)), durable.SyncDir(d.path))
 }
 
 func (d *Dir) ReadNote(_ context.Context, name string) ([]byte, error) {

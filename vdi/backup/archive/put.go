@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
@@ -22,7 +23,7 @@ func (d *Dir) Put(ctx context.Context, disk string, src *backup.Source, report R
 		return nil, fullDisk(d.path, err)
 	}
 	if isParentKey(disk) { // Locate has done this for a VDI
-		if err := cmp.Or(os.WriteFile(filepath.Join(folder, waitingFile), []byte(disk), 0o600), syncDir(d.path)); err != nil {
+		if err := cmp.Or(os.WriteFile(filepath.Join(folder, waitingFile), []byte(disk), 0o600), durable.SyncDir(d.path)); err != nil {
 			return nil, fullDisk(d.path, err)
 		}
 	}
@@ -132,5 +133,5 @@ func whole(part, file string, write func(f *os.File) error) error {
 	if info, err := f.Stat(); err == nil {
 		writeVerdict(file, info, nil)
 	}
-	return syncDir(filepath.Dir(file))
+	return durable.SyncDir(filepath.Dir(file))
 }

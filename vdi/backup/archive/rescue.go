@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
@@ -77,7 +78,7 @@ func (d *Dir) mark(_ context.Context, v *Subject, p *Point) (string, error) {
 	}
 	os.Rename(verdictFile(p.File), verdictFile(stem+keptSuffix)) // without it the file is verified again
 	command := backup.Suggest("backup restore", []string{d.path, v.Key + "/", lostName(v)}, "--at", stamp(p.Head.Taken))
-	return command, syncDir(filepath.Dir(p.File))
+	return command, durable.SyncDir(filepath.Dir(p.File))
 }
 
 // keptOrigins are those of a copy's marked snapshots.

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
@@ -51,7 +52,7 @@ func (d *Dir) Thin(ctx context.Context, disk string, points []*Point, keep []boo
 			rest, err = removeUnneeded(rest, stays)
 		}
 	}
-	return len(rest), cmp.Or(err, syncDir(d.folder(disk)), full)
+	return len(rest), cmp.Or(err, durable.SyncDir(d.folder(disk)), full)
 }
 
 func total(list []*Point) (bytes int64) {
