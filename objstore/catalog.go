@@ -36,6 +36,7 @@ const (
 	catObjectGone = 2
 	catGroup      = 3
 	catGroupGone  = 4
+	catAnnex      = 5 // from level 3 on (annex.go)
 
 	catObjectSize = 56
 	catGoneSize   = 16
@@ -45,9 +46,11 @@ const (
 
 // objectRecord:
 //
-//	kind u8 | flags u8 (1 damaged) | zero u16 | group u32
+//	kind u8 | flags u8 (1 damaged, 2 chores are known) | chores u8 | zero u8 | group u32
 //	key u64 | term u64 | lsn u64 | checkpoint u64 | birth u64
 //	sum u32 | zero u32
+//
+// Programs before level 3 ignore the chores, and write records without them.
 type objectRecord struct {
 	group      GroupID
 	key        Key
@@ -56,14 +59,16 @@ type objectRecord struct {
 	birth      uint64
 	sum        uint32
 	damaged    bool
+	chores     chores
+	annex      *annex
 }
 
 func (r objectRecord) append(b []byte) []byte {
-	flags := byte(0)
+	flags := byte(2)
 	if r.damaged {
-		flags = 1
+		flags |= 1
 	}
-	b = append(b, catObject, flags, 0, 0)
+	b = append(b, catObject, flags, byte(r.chores), 0)
 	b = binary.LittleEndian.AppendUint32(b, uint32(r.group))
 	b = binary.LittleEndian.AppendUint64(b, uint64(r.key))
 	b = binary.LittleEndian.AppendUint64(b, r.version.Term)
@@ -71,7 +76,7 @@ func (r objectRecord) append(b []byte) []byte {
 	b = binary.LittleEndian.AppendUint64(b, r.checkpoint)
 	b = binary.LittleEndian.AppendUint64(b, r.birth)
 	b = binary.LittleEndian.AppendUint32(b, r.sum)
-	return append(b, 0, 0, 0, 0)
+	return r.annex.append(append(b, 0, 0, 0, 0), r.group, r.key)
 }
 
 func appendGone(b []byte, kind byte, group GroupID, key Key) []byte {
@@ -288,6 +293,12 @@ func (s *Store) loadRecord(b []byte) (int, error) {
 		o.checkpoint = binary.LittleEndian.Uint64(b[32:])
 		o.birth = binary.LittleEndian.Uint64(b[40:])
 		o.sum = binary.LittleEndian.Uint32(b[48:])
+		o.setAnnex(nil)
+		if o.chores = 0; b[1]&2 != 0 {
+			o.addChores(chores(b[2]) & choresAll)
+		} else {
+			o.addChores(choreSpace | choreOrder)
+		}
 		o.damagedInCatalog = b[1]&1 != 0
 		if damaged := b[1]&1 != 0; damaged != o.damaged {
 			o.damaged = damaged
@@ -307,11 +318,17 @@ func (s *Store) loadRecord(b []byte) (int, error) {
 			g.suspects--
 			s.counters.damaged.Add(-1)
 		}
+		if o := g.objects[key]; o != nil {
+			o.setAnnex(nil)
+		}
 		delete(g.objects, key)
 		return catGoneSize, nil
+	case catAnnex:
+		return s.loadAnnex(s.groupLocked(id), key, b)
 	case catGroup:
 		return s.groupLocked(id).loadState(b)
 	case catGroupGone:
+		s.groupLocked(id).forgetAnnexes()
 		delete(s.groups.all, id)
 		return catGoneSize, nil
 	}

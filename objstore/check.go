@@ -77,6 +77,34 @@ type checker struct {
 	sum    Summary
 	report func(Problem)
 	inLog  map[Key]bool // objects that the journal still changes
+
+	// Blocks that small writes in the journal replace, and objects in which it merges layers. An
+	// interrupted checkpoint may have written these blocks in place already (rule 26).
+	rewritten map[rewrite]bool
+	merged    map[Key]bool
+}
+
+// rewrite names a block of a layer. Vid 0 stands for any layer.
+type rewrite struct {
+	key   Key
+	vid   Vid
+	block int
+}
+
+func (c *checker) noteEntry(e *Entry) {
+	c.inLog[e.Key] = true
+	c.merged[e.Key] = c.merged[e.Key] || e.Kind == KindMerge
+	for b := range e.DataLen() / BlockSize {
+		c.rewritten[rewrite{e.Key, e.Vid, int(e.First) + b}] = true
+		c.rewritten[rewrite{e.Key, 0, int(e.First) + b}] = true
+	}
+}
+
+func (c *checker) isRewritten(key Key, vid Vid, block int) bool {
+	if c.merged[key] {
+		vid = 0
+	}
+	return c.rewritten[rewrite{key, vid, block}]
 }
 
 func (c *checker) problem(path, format string, args ...any) {
@@ -111,7 +139,7 @@ func (c *checker) journal() error {
 	}
 	defer closeSegments(segs)
 	r := newReplay(c.s, segs)
-	c.inLog = map[Key]bool{}
+	c.inLog, c.merged, c.rewritten = map[Key]bool{}, map[Key]bool{}, map[rewrite]bool{}
 	r.inspect = func(rec record, data []byte, p pos) {
 		c.sum.JournalRecords++
 		switch rec.kind {
@@ -119,7 +147,7 @@ func (c *checker) journal() error {
 			e, _, err := ParseHead(rec.body)
 			e.Data = data
 			if err == nil {
-				c.inLog[e.Key] = true
+				c.noteEntry(&e)
 				err = e.VerifyData()
 			}
 			if err != nil && p < r.durable {
@@ -209,6 +237,11 @@ func (c *checker) object(o *object) {
 		return
 	case sumOf(keys) != o.sum:
 		c.problem(name, "a block table is damaged")
+	case !o.damaged:
+		// An index that does not count is no problem: the tables are read instead.
+		if x := c.s.readIndex(o, o.annex, o.birth, o.sum); x != nil && !sameLayout(x, t) {
+			c.problem(name, "the index of its layers differs from the block tables")
+		}
 	}
 	f, err := c.s.acquire(o, false)
 	if err != nil {
@@ -234,7 +267,7 @@ func (c *checker) object(o *object) {
 			}
 			c.sum.Blocks++
 			_, err := f.f.ReadAt(buf, int64(cl.value())*BlockSize)
-			if err == nil && Checksum(buf) != cl.sum {
+			if err == nil && Checksum(buf) != cl.sum && !c.isRewritten(o.key, v.vid, b) {
 				err = ErrChecksum
 			}
 			if err != nil {

@@ -7,6 +7,8 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -22,20 +24,27 @@ import (
 //
 // A crash before the commit leaves everything as the last checkpoint had it,
 // and the journal from its cut on; a crash after it needs nothing of the
-// journal before the cut. So the journal need not be synced first.
+// journal before the cut. So the journal need not be synced first, unless blocks
+// are written in place (inplace.go).
 
 type checkpoint struct {
-	s          *Store
-	number     uint64
-	cut        pos
-	complete   bool // it writes the catalog anew
-	began      time.Time
-	groups     []cutGroup
-	dropped    []droppedGroup // whose drop it takes
-	plans      []*plan
-	progress   *progress
-	written    int  // how many of the plans are
-	blocksLost bool // it found journaled blocks that are bad
+	s           *Store
+	number      uint64
+	cut         pos
+	complete    bool // it writes the catalog anew
+	began       time.Time
+	groups      []cutGroup
+	dropped     []droppedGroup // whose drop it takes
+	plans       []*plan
+	progress    *progress
+	written     int   // how many of the plans are
+	inPlace     bool  // it may write blocks to the slots that they had
+	requestsMax int64 // of the present wave
+
+	// Shared by the workers.
+	blocksLost  atomic.Bool  // it found journaled blocks that are bad
+	patchGrowth atomic.Int64 // memory that its patches add
+	fetched     sync.Map     // addresses of the journal's pieces that were read back
 }
 
 // cutGroup is a group as a checkpoint takes it.
@@ -126,12 +135,15 @@ func (c *checkpoint) write() error {
 	if err := c.s.journal.commit(); err != nil {
 		return err
 	}
+	if err := c.syncForInPlace(); err != nil {
+		return err
+	}
 	for c.written < len(c.plans) && c.s.Err() == nil {
 		began := time.Now()
 		if err := c.writeWave(); err != nil {
 			return err
 		}
-		if c.blocksLost {
+		if c.blocksLost.Load() {
 			return errBlocksLost
 		}
 		if c.written < len(c.plans) {
@@ -173,30 +185,9 @@ func (c *checkpoint) waveRequestsMax() int64 {
 	return c.s.checkpoints.speed.batch.Load()
 }
 
-// writeWave writes and syncs one wave of what is left.
-func (c *checkpoint) writeWave() error {
-	var wave []*plan
-	var requests int64
-	bytesMax, filesMax := c.waveMax(), max(1, c.s.openFilesMax()/2)
-	for bytes := 0; c.written < len(c.plans) && bytes < bytesMax && len(wave) < filesMax && requests < c.waveRequestsMax(); c.written++ {
-		p := c.plans[c.written]
-		if err := c.s.withReserve(func() error { return p.write(c) }); err != nil {
-			return err
-		}
-		wave = append(wave, p)
-		bytes += p.bytes()
-		requests += p.requests
-		c.progress.done.Add(workTables)
-	}
-	began := time.Now()
-	err := c.s.syncPlans(wave)
-	c.s.checkpoints.speed.measured(requests, time.Since(began))
-	return err
-}
-
 // syncPart syncs what a plan has written so far, if that alone is a wave.
 func (c *checkpoint) syncPart(p *plan) error {
-	if p.requests < c.waveRequestsMax() {
+	if p.requests < c.requestsMax {
 		return nil
 	}
 	began := time.Now()
@@ -274,6 +265,7 @@ func (c *checkpoint) appendOthers(b []byte) []byte {
 			}
 			// What made a damaged object whole is behind the cut, and may be lost.
 			r := objectRecord{group: cg.g.id, key: o.key, version: o.version, checkpoint: o.checkpoint, birth: o.birth, sum: o.sum, damaged: o.damaged || o.damagedInCatalog}
+			r.chores, r.annex = o.chores, o.annex
 			if o.t != nil {
 				r.version = o.t.durable
 			}

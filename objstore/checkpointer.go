@@ -12,13 +12,13 @@ import (
 type checkpointer struct {
 	s *Store
 
-	running ioMutex    // held by the checkpoint that is under way; guards what follows
-	next    uint64     // its number, or the next one's
-	done    uint64     // the last one that is durable
-	doneCut pos        // and its cut
-	catalog catalog    // what they commit
-	buf     planBuffer // for what they write
-	speed   *speed     // of their waves
+	running ioMutex     // held by the checkpoint that is under way; guards what follows
+	next    uint64      // its number, or the next one's
+	done    uint64      // the last one that is durable
+	doneCut pos         // and its cut
+	catalog catalog     // what they commit
+	buffers planBuffers // for what they write
+	speed   *speed      // of their waves
 
 	progress atomic.Pointer[progress] // of the one under way; nil: there is none
 

@@ -35,12 +35,17 @@
 // Writers are told to slow down before they reach a bound (pressure.go). Work is
 // handed to the drive in batches that follow its measured speed (speed.go).
 //
+// From level 3 on (level.go), an object with many layers has an index (index.go), small changes of
+// a table go to the catalog (patch.go, annex.go), and a checkpoint writes replaced blocks to their
+// old slots (inplace.go). Idle objects are tidied in the background (tidy.go, reorder.go).
+//
 // # Invariants
 //
 //   - Bytes that count are never overwritten: data go to free slots, tables to
 //     the place that does not count, records behind those that are synced.
 //   - A slot is free when no table that counts and no record that could be
-//     replayed names it.
+//     replayed names it. A checkpoint may reuse it earlier for the same block,
+//     once the record that replaces the block is synced.
 //   - After a crash a group is at a prefix of its entries, which holds all
 //     that was synced.
 //   - Every block is checked when it is read, wherever it lies.
@@ -65,6 +70,8 @@
 //	scrubLoop       1: reads everything, slowly
 //	reclaimLoop     1: gives scattered free slots back to the file system, slowly
 //	read queue      3, from the first burst of cold reads until the disk ends (readqueue.go)
+//	tidyLoop        1, likewise: puts blocks in order and returns the space of idle objects, slowly
+//	eachPlan        at most 3 beside the checkpointer, for the length of a wave
 //	parallel        at most 8 for the length of a sync round
 //	wakeAll         1, once, when the disk failed
 //	watch           1, likewise: looks whether calls come back

@@ -176,6 +176,7 @@ func (l *groupList) wake() {
 func (g *Group) forget() {
 	s := g.s
 	g.mu.Lock()
+	g.forgetAnnexes()
 	var open []*objFile
 	for k, o := range g.objects {
 		if o.t != nil {

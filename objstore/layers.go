@@ -7,8 +7,8 @@ import "errors"
 // bare: the object still knows the table's vid, its place and the slots that are in use, and reads
 // the cells again when a request needs them.
 //
-// A table is bare only while the place that counts holds exactly its cells. No table becomes bare
-// while its object is pinned, or while a checkpoint works on the object.
+// A table is bare only while the place that counts, with its patch, holds exactly its cells. No
+// table becomes bare while its object is pinned, or while a checkpoint works on the object.
 
 // bareCost is what a bare table, its chunk and the chunk's slots take in memory.
 const bareCost = 320
@@ -20,6 +20,9 @@ type need struct {
 }
 
 var needAll = need{all: true}
+
+// need names the tables that the entry changes.
+func (e *Entry) need() need { return need{chain: []VidGen{{Vid: e.Vid}, {Vid: e.Into}}} }
 
 // errBare has a reader load the tables of its chain and try again.
 var errBare = errors.New("a table is not in memory")
@@ -110,10 +113,12 @@ func (s *Store) loadBare(o *object, n need) error {
 			continue
 		}
 		if cells == nil {
-			cells = new([BlocksPerObject]cell)
+			v.cells, t.leaky = new([BlocksPerObject]cell), true
 			s.tableDamaged(o)
+		} else {
+			v.cells = cells
+			o.annex.apply(v, key)
 		}
-		v.cells = cells
 		s.countBare(t, -1)
 	}
 	return nil

@@ -7,51 +7,57 @@ import (
 	"sync"
 )
 
-// load brings the needed tables of an object into memory; all of them, if it has none there. A
-// damaged object loads, too: it says so to every read. The error is the disk's.
+// load brings the needed tables of an object into memory; all of them, if it has none there and no
+// index. A damaged object loads, too: it says so to every read. The error is the disk's.
 func (s *Store) load(o *object, n need) error {
-	for {
-		o.g.mu.Lock()
-		if o.t != nil {
-			err := s.loadBare(o, n)
-			o.g.mu.Unlock()
-			s.cacheShrink(o)
-			return err
-		}
-		want, sum, birth := o.checkpoint, o.sum, o.birth
-		o.g.mu.Unlock()
-
-		t, keys, err := s.readTables(o, want, birth, false)
-		if err != nil {
-			return err
-		}
-		damaged := t == nil || sumOf(keys) != sum
-		if t == nil {
-			t = &tables{}
-		}
-		o.g.mu.Lock()
-		if o.g.objects[o.key] != o { // dropped meanwhile: what was read says nothing
-			o.g.mu.Unlock()
+	defer s.cacheShrink(o)
+	o.g.mu.Lock()
+	defer o.g.mu.Unlock()
+	for o.t == nil {
+		if o.g.objects[o.key] != o { // dropped meanwhile
 			return nil
 		}
-		if o.t == nil && o.checkpoint == want {
-			o.t = t
-			t.durable = o.version
-			t.recent = true
-			n.each(t, func(v *table) { v.recent = true })
-			if damaged && !o.damaged {
-				s.tableDamaged(o)
-			}
-			for _, v := range t.list {
-				v.u = o.g.usageOf(v.vid, v.gen)
-			}
-			s.cacheAdd(o)
-			o.g.mu.Unlock()
-			s.cacheShrink(o)
-			return nil
+		if err := s.loadLayers(o); err != nil {
+			return err
 		}
-		o.g.mu.Unlock()
 	}
+	return s.loadBare(o, n)
+}
+
+// loadLayers finds out which layers an object has, and which slots are free. Holds the group's
+// mutex, but releases it to read.
+func (s *Store) loadLayers(o *object) (err error) {
+	want, sum, birth, a := o.checkpoint, o.sum, o.birth, o.annex
+	if o.damaged {
+		a = nil
+	}
+	o.g.mu.Unlock()
+	t := s.readIndex(o, a, birth, sum)
+	indexed, damaged := t != nil, false
+	if !indexed {
+		var keys []tableKey
+		t, keys, err = s.readTables(o, want, birth, false)
+		damaged = t == nil || sumOf(keys) != sum
+	}
+	o.g.mu.Lock()
+	if err != nil || o.g.objects[o.key] != o || o.t != nil || o.checkpoint != want {
+		return err // what was read says nothing
+	}
+	o.t = cmp.Or(t, &tables{})
+	o.t.durable, o.t.recent = o.version, true
+	if damaged && !o.damaged {
+		s.tableDamaged(o)
+	}
+	for _, v := range o.t.list {
+		v.u = o.g.usageOf(v.vid, v.gen)
+	}
+	s.cacheAdd(o)
+	if indexed {
+		s.countBare(t, len(t.list))
+	} else if o.wantsIndex() {
+		o.addChores(choreIndex)
+	}
+	return nil
 }
 
 // tableDamaged notes that one of the object's tables is lost. Holds the group's mutex.
@@ -89,6 +95,9 @@ func (s *Store) readTables(o *object, want, birth uint64, direct bool) (*tables,
 	if err := s.lookUp("read object "+o.key.String(), func() (err error) { size, err = f.f.Size(); return }); err != nil {
 		return nil, nil, err
 	}
+	o.g.mu.Lock()
+	a := o.annex
+	o.g.mu.Unlock()
 	t := &tables{}
 	var keys []tableKey
 	buf := placeBuffers.Get().(*[2 * tableBytes]byte)
@@ -107,6 +116,7 @@ func (s *Store) readTables(o *object, want, birth uint64, direct bool) (*tables,
 		t.chunks[k] = c
 		keys = append(keys, c.key)
 		if v != nil {
+			a.apply(v, c.key)
 			t.list = append(t.list, v)
 		}
 	}

@@ -23,6 +23,10 @@ type counters struct {
 	scrubbed, scrubBad      atomic.Int64
 	scrubRounds             atomic.Int64
 	scrubMended             atomic.Int64
+
+	inPlace, reordered           atomic.Int64
+	tablesWritten, tablesPatched atomic.Int64
+	tablesPunched, indexLoads    atomic.Int64
 }
 
 func (c *counters) syncTime(d time.Duration) {
@@ -56,6 +60,12 @@ type Metrics struct {
 	ScrubBlocks              int64
 	ScrubBad                 int64
 	ScrubRounds              int64
+	BlocksInPlace            int64 // of BlocksMoved, those that went to the slots they had
+	BlocksReordered          int64 // copied in the background, so that they lie in order
+	TablesWritten            int64
+	TablesPatched            int64 // changed by a patch in the catalog, and not written
+	TablesPunched            int64 // of deleted layers, whose space went back
+	IndexesLoaded            int64
 
 	JournalLive    int64 // bytes that a replay would read
 	BlocksUnplaced int64 // journaled, not yet in object files
@@ -63,6 +73,8 @@ type Metrics struct {
 	ObjectsDamaged int64
 	TablesCached   int64
 	FilesOpen      int64
+	ObjectsUntidy  int64 // that wait for background work, as of its last pass
+	PatchBytes     int64 // in memory
 }
 
 // Metrics returns the counters.
@@ -83,5 +95,8 @@ func (s *Store) Metrics() Metrics {
 		Replayed: c.replayed.Load(), ScrubBlocks: c.scrubbed.Load(), ScrubBad: c.scrubBad.Load(), ScrubRounds: c.scrubRounds.Load(),
 		JournalLive: s.journal.liveBytes(), BlocksUnplaced: s.space.unplaced.Load(), ObjectsDirty: s.checkpoints.objects.Load(),
 		ObjectsDamaged: c.damaged.Load(), TablesCached: s.tables.count.Load(), FilesOpen: int64(open),
+		BlocksInPlace: c.inPlace.Load(), BlocksReordered: c.reordered.Load(), IndexesLoaded: c.indexLoads.Load(),
+		TablesWritten: c.tablesWritten.Load(), TablesPatched: c.tablesPatched.Load(), TablesPunched: c.tablesPunched.Load(),
+		ObjectsUntidy: s.tidy.waiting.Load(), PatchBytes: s.patchBytes.Load(),
 	}
 }

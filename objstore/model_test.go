@@ -216,7 +216,9 @@ func newWorldWith(seed uint64, change func(*Config)) (*world, error) {
 		w.h[g] = history{&mGroup{objects: map[Key]*mObject{}}}
 	}
 	var err error
-	w.s, err = Open(w.cfg)
+	if w.s, err = Open(w.cfg); err == nil && seed%4 != 0 { // the others get there on the way
+		w.s.SetLevel(annexLevel)
+	}
 	return w, err
 }
 
@@ -261,6 +263,7 @@ func (w *world) step() error {
 		}
 		w.settled()
 		w.s.reclaimQueued(noRest)
+		w.tidy(gid)
 	case is(m.resync):
 		return w.resync(gid)
 	case is(m.drop):
@@ -290,6 +293,7 @@ func (w *world) step() error {
 		return err
 	case is(m.scrub):
 		w.note("scrub %d", gid)
+		w.tidy(gid)
 		return w.scrub(gid)
 	case is(m.read):
 		return w.read(gid)
@@ -298,6 +302,25 @@ func (w *world) step() error {
 	}
 	return nil
 }
+
+// tidy does the background work, and reorders a layer whether it is scattered or not.
+func (w *world) tidy(gid GroupID) {
+	if w.rng.IntN(4) == 0 {
+		w.s.SetLevel(annexLevel)
+	}
+	if w.rng.IntN(2) == 0 {
+		w.note("tidy")
+		w.s.tidyPass(noPace)
+		w.s.tidyPass(noPace)
+	}
+	o, vid := w.s.Group(gid).objectFrom(MakeKey(1, uint32(w.rng.IntN(worldKeys)))), Vid(1+w.rng.IntN(8))
+	if o != nil && vid <= worldVids {
+		w.note("reorder %d %v vid %d", gid, o.key, vid)
+		w.s.reorderLayer(o, vid, noPace)
+	}
+}
+
+func noPace(int64) bool { return true }
 
 // scrub has the scrub look at a group at once.
 func (w *world) scrub(gid GroupID) error {

@@ -20,12 +20,15 @@ type object struct {
 	// What the catalog has of it.
 	checkpoint       uint64 // that wrote its tables last
 	birth            uint64 // of its file; 0: no file yet
+	annex            *annex
 	sum              uint32 // over its tables' places, so that a lost or rotten table is noticed
 	damaged          bool   // a table or the file is lost: no read may trust it
 	damagedInCatalog bool
 
 	headerChecked bool // since the store was opened: the file is this object's
 	queued        bool // for the reclaimer
+	chores        chores
+	active        bool // a checkpoint has taken it since the tidier's last pass
 
 	// Of an object that is being installed in parts (parts.go), and damaged until it has all.
 	builder  *Copy // the last that installed one; nil: none did, or not since the start
@@ -63,6 +66,8 @@ type tables struct {
 	resolved *resolved // what readers found, for the chain that was asked last
 
 	durable  Number // version in the catalog
+	namedAt  pos    // the last record that gave a block a slot
+	leaky    bool   // a table was lost, and its slots still count as used
 	unplaced int    // cells that point into the journal
 	bare     int    // tables whose cells are not in memory
 	pins     int    // calls that work on it without the mutex
@@ -84,6 +89,8 @@ type chunkState struct {
 	live  bool     // a table
 	stale bool     // the other place holds what a checkpoint left that never finished
 	key   tableKey // of the table there
+
+	clearing bool // its places are being punched, so it takes no table
 }
 
 // tableKey is what the sum over an object's tables is made of.
@@ -141,10 +148,7 @@ func (t *tables) remove(v *table) {
 // add makes an empty table in a free chunk.
 func (o *object) add(vid Vid, gen uint64) *table {
 	t := o.t
-	k := 0
-	for k < len(t.chunks) && t.chunks[k].owner != nil {
-		k++
-	}
+	k := t.freeChunk()
 	t.grow(k + 1)
 	v := &table{vid: vid, gen: gen, chunk: k, u: o.g.usageOf(vid, gen), cells: new([BlocksPerObject]cell)}
 	t.resolved = nil
@@ -153,6 +157,14 @@ func (o *object) add(vid Vid, gen uint64) *table {
 	t.insert(v)
 	o.g.s.cacheGrew(1)
 	return v
+}
+
+// freeChunk is where the next table goes.
+func (t *tables) freeChunk() (k int) {
+	for k < len(t.chunks) && (t.chunks[k].owner != nil || t.chunks[k].clearing) {
+		k++
+	}
+	return k
 }
 
 func (t *tables) grow(chunks int) {
@@ -174,10 +186,18 @@ func (o *object) set(v *table, block int, c cell, p pos) {
 	}
 	o.count(v, old, -1)
 	o.count(v, c, 1)
-	if old.kind() == cellSlot {
-		o.t.slots.supersede(old.value(), p)
-		o.g.s.space.superseded.Add(1)
+	if c.kind() == cellSlot {
+		o.t.namedAt = p
 	}
+	if old.kind() != cellSlot {
+		return
+	}
+	if c.kind() == cellJournal {
+		o.t.slots.supersedeBlock(old.value(), p, v, block)
+	} else {
+		o.t.slots.supersede(old.value(), p)
+	}
+	o.g.s.space.superseded.Add(1)
 }
 
 func (o *object) count(v *table, c cell, d int64) {

@@ -9,6 +9,9 @@ type plan struct {
 	moved []moved
 	file  *objFile // held
 
+	old, annex        *annex // before and after
+	oldChores, chores chores // that the object had, and that this checkpoint adds
+
 	requests int64 // written and not synced, in the unit of speed
 }
 
@@ -17,11 +20,13 @@ type moved struct {
 	table, block int
 	run          slotRun
 	from         []cell // what the blocks' cells were
+	inPlace      bool   // these are the slots that the blocks had (inplace.go)
 }
 
-// planBuffer is memory for what plans write, one after the other.
+// planBuffer is a worker's memory for what plans write, one after the other.
 type planBuffer struct {
 	table  [tableBytes]byte
+	cells  [BlocksPerObject]cell
 	blocks []byte // made when a checkpoint first moves some
 }
 
@@ -33,11 +38,8 @@ func (b *planBuffer) forBlocks() []byte {
 }
 
 // begin takes the snapshot, if no writer had to, and slots for what is in
-// the journal. It may be called again after an error.
-func (p *plan) begin() {
-	if p.snap != nil {
-		return
-	}
+// the journal.
+func (p *plan) begin(c *checkpoint) {
 	g := p.o.g
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -45,10 +47,12 @@ func (p *plan) begin() {
 	if t.snap == nil {
 		t.snap = p.o.snapshot()
 	}
-	p.snap, t.snap, t.cut, t.plan = t.snap, nil, false, true
+	p.snap, t.snap, t.cut, t.plan, p.old = t.snap, nil, false, true, p.o.annex
 	for i := range p.snap.tables {
+		p.reuseSlots(c, i)
 		p.takeSlots(i)
 	}
+	p.noteChores(c.cut)
 }
 
 // takeSlots finds the runs of journaled blocks in a table and gives them
@@ -77,50 +81,99 @@ func (p *plan) takeSlots(i int) {
 	}
 }
 
-// write writes the object's journaled blocks and changed tables.
-func (p *plan) write(c *checkpoint) error {
-	s := c.s
-	p.begin()
+// write writes the object's journaled blocks, its index and, unless they have to wait, its changed
+// tables. It may be called again after an error.
+func (p *plan) write(c *checkpoint, buf *planBuffer) (err error) {
 	snap := p.snap
-	if len(snap.tables) == 0 && len(snap.marks) == 0 {
-		return nil
-	}
-	var err error
-	if p.file == nil {
-		if p.file, err = s.acquireForWrite(p.o); err != nil {
-			return s.writeError("open object "+p.o.key.String(), err)
+	changes := len(snap.tables) > 0 || len(snap.marks) > 0 || snap.index != nil
+	if changes {
+		if err := p.openFile(c.s); err != nil {
+			return err
 		}
-		p.noteDamage()
 	}
+	p.requests = 0
 	for i := range p.moved {
 		m := &p.moved[i]
-		if err := p.moveBlocks(c, m); err != nil {
+		if err := p.moveBlocks(c, m, buf.forBlocks()); err != nil {
 			return err
 		}
 		c.progress.done.Add(int64(m.run.n))
-		p.requests += 1 + int64(m.run.n)*BlockSize/requestBytes
+		p.requests += m.requests()
 		if err := c.syncPart(p); err != nil {
 			return err
 		}
 	}
-	p.requests += int64(len(snap.tables)+len(snap.marks)) + 1 // one for the inode
-	buf := s.checkpoints.buf.table[:]
+	c.progress.done.Add(workTables)
+	a := annex{patches: p.choosePatches(c, buf)}
+	if a.index, err = p.writeIndex(c); err != nil {
+		return err
+	}
+	if p.annex = nil; a.hasIndex() || len(a.patches) > 0 {
+		p.annex = &a
+	}
+	if !changes {
+		return nil
+	}
+	p.requests++ // for the inode
+	snap.eachWritten(func(tablePlace, tableKey) { p.requests++ })
+	if a.hasIndex() {
+		p.requests++
+		p.chores &^= choreIndex
+	}
+	if p.tablesLate() {
+		return nil
+	}
+	return p.writeTables(c, buf)
+}
+
+func (p *plan) openFile(s *Store) (err error) {
+	if p.file != nil {
+		return nil
+	}
+	if p.file, err = s.acquireForWrite(p.o); err != nil {
+		return s.writeError("open object "+p.o.key.String(), err)
+	}
+	p.noteDamage()
+	return nil
+}
+
+// writeTables writes the changed tables that are not patched, and the free marks.
+func (p *plan) writeTables(c *checkpoint, buf *planBuffer) error {
+	s, snap := c.s, p.snap
+	if err := p.openFile(s); err != nil {
+		return err
+	}
 	head := tableHead{key: p.o.key, birth: p.o.fileBirth(), checkpoint: c.number}
 	for i := range snap.tables {
 		t := &snap.tables[i]
+		if t.patched {
+			s.counters.tablesPatched.Add(1)
+			continue
+		}
 		head.chunk, head.vid, head.gen, head.version, head.free = t.at.chunk, t.vid, t.gen, t.version, false
-		if err := p.writePlace(s, t.at, head.encode(buf, t.cells)); err != nil {
+		if err := p.writePlace(s, t.at, head.encode(buf.table[:], t.cells)); err != nil {
 			return err
 		}
-		snap.keys[t.at.chunk].checkpoint = c.number
+		s.counters.tablesWritten.Add(1)
 	}
 	for _, at := range snap.marks {
 		head.chunk, head.vid, head.gen, head.version, head.free = at.chunk, 0, 0, Number{}, true
-		if err := p.writePlace(s, at, head.encode(buf, nil)); err != nil {
+		if err := p.writePlace(s, at, head.encode(buf.table[:], nil)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (m *moved) requests() int64 { return 1 + int64(m.run.n)*BlockSize/requestBytes }
+
+// requestsAtMost is what the plan costs if it patches no table.
+func (p *plan) requestsAtMost() int64 {
+	n := int64(len(p.snap.tables) + len(p.snap.marks) + 1 + min(1, len(p.snap.index)))
+	for i := range p.moved {
+		n += p.moved[i].requests()
+	}
+	return n
 }
 
 // noteDamage has the catalog know of damage that was found since the cut.
@@ -144,13 +197,12 @@ func (p *plan) writePlace(s *Store, at tablePlace, b []byte) error {
 }
 
 // moveBlocks copies a run from the journal to its slots.
-func (p *plan) moveBlocks(c *checkpoint, m *moved) error {
+func (p *plan) moveBlocks(c *checkpoint, m *moved, buf []byte) error {
 	s := c.s
-	buf := s.checkpoints.buf.forBlocks()
 	for done := 0; done < len(m.from); {
 		n := min(len(m.from)-done, len(buf)/BlockSize)
 		for k := range n {
-			if err := s.readJournaled(m.from[done+k], buf[k*BlockSize:(k+1)*BlockSize]); err != nil {
+			if err := c.readJournaled(m.from[done+k], buf[k*BlockSize:(k+1)*BlockSize]); err != nil {
 				p.lostBlock(c, m, done+k, err)
 			}
 		}
@@ -160,6 +212,9 @@ func (p *plan) moveBlocks(c *checkpoint, m *moved) error {
 		done += n
 	}
 	s.counters.moved.Add(int64(len(m.from)))
+	if m.inPlace {
+		s.counters.inPlace.Add(int64(len(m.from)))
+	}
 	return nil
 }
 
@@ -167,10 +222,10 @@ func (p *plan) moveBlocks(c *checkpoint, m *moved) error {
 // bad.
 const journalReads = 3
 
-func (s *Store) readJournaled(c cell, b []byte) (err error) {
+func (c *checkpoint) readJournaled(from cell, b []byte) (err error) {
 	for range journalReads {
-		if err = s.journal.read(c.value(), b, false); err == nil {
-			if Checksum(b) == c.sum {
+		if err = c.readBack(from.value(), b); err == nil {
+			if Checksum(b) == from.sum {
 				return nil
 			}
 			err = ErrChecksum
@@ -187,7 +242,7 @@ func (p *plan) lostBlock(c *checkpoint, m *moved, k int, err error) {
 	s.counters.badBlocks.Add(1)
 	s.log.Error("journaled block is bad", "dir", s.cfg.Dir, "object", p.o.key, "block", m.block+k, "error", err,
 		"next", "run `sheep cluster check`; replace the drive if this repeats")
-	c.blocksLost = true
+	c.blocksLost.Store(true)
 	g := p.o.g
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -219,6 +274,7 @@ func (p *plan) record(n uint64) objectRecord {
 	return objectRecord{
 		group: p.o.g.id, key: p.o.key, version: p.snap.version, checkpoint: n,
 		birth: p.o.fileBirth(), sum: sumOf(p.snap.keys), damaged: p.snap.damaged,
+		chores: p.oldChores | p.chores, annex: p.annex,
 	}
 }
 
@@ -234,13 +290,11 @@ func (p *plan) finish(c *checkpoint, maySpare bool) (punch []slotRun) {
 	for i := range p.moved {
 		p.settle(&p.moved[i])
 	}
-	for i := range snap.tables {
-		at := snap.tables[i].at
-		t.chunks[at.chunk].wrote(at.side, true, snap.keys[at.chunk])
-	}
-	for _, at := range snap.marks {
-		t.chunks[at.chunk].wrote(at.side, false, tableKey{})
-	}
+	snap.eachWritten(func(at tablePlace, key tableKey) { t.chunks[at.chunk].wrote(at.side, key) })
+	o.setAnnex(p.annex)
+	o.chores &^= choreIndex
+	o.addChores(p.chores)
+	o.active = true
 	o.checkpoint, o.sum, t.durable, o.damagedInCatalog = c.number, sumOf(snap.keys), snap.version, snap.damaged
 	if snap.gone {
 		o.checkpoint = 0
@@ -259,9 +313,9 @@ func (p *plan) finish(c *checkpoint, maySpare bool) (punch []slotRun) {
 	return punch
 }
 
-func (c *chunkState) wrote(side uint8, live bool, key tableKey) {
+func (c *chunkState) wrote(side uint8, key tableKey) {
 	c.stale = c.stale && !c.held // where neither place counted, the other one may be stale, too
-	c.side, c.held, c.live, c.key = side, true, live, key
+	c.side, c.held, c.live, c.key = side, true, key.vid != 0, key
 }
 
 // settle has the live tables' cells point to the slots a run was copied to.
@@ -274,7 +328,8 @@ func (p *plan) settle(m *moved) {
 		to := p.snap.tables[m.table].cells[b]
 		v := t.holder(p.snap.tables[m.table].t, b, from)
 		if v == nil {
-			t.slots.supersede(slot, end-1) // the record that superseded it is before the end
+			// the record that superseded it is before the end
+			t.slots.supersedeBlock(slot, end-1, p.snap.tables[m.table].t, b)
 			continue
 		}
 		p.o.count(v, v.cells[b], -1)
@@ -307,8 +362,11 @@ func (p *plan) abort() {
 		snap, t.snap = t.snap, nil
 	}
 	for _, m := range p.moved {
-		t.slots.freeRuns([]slotRun{m.run})
+		if !m.inPlace {
+			t.slots.freeRuns([]slotRun{m.run})
+		}
 	}
+	t.slots.cancelReuse()
 	if snap != nil {
 		for _, c := range snap.tables {
 			c.t.changed = true

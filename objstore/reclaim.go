@@ -8,8 +8,8 @@ import (
 // reclaimer returns scattered free slots to the file system (rule 3). A checkpoint punches only
 // long runs, since it must not take long. When a snapshot is deleted after small overwrites, nearly
 // all runs are short. The checkpoint queues such objects, and one goroutine punches them at a pace
-// that leaves the drive to clients. The queue is not durable: after a restart the scrub does the
-// rest.
+// that leaves the drive to clients. The queue is not durable: after a restart the tidier does the
+// rest (tidy.go).
 type reclaimer struct {
 	wake chan struct{}
 
@@ -76,18 +76,26 @@ func (s *Store) reclaimQueued(rest func(time.Duration) bool) {
 		o.g.mu.Lock()
 		o.queued = false
 		o.g.mu.Unlock()
-		for from, more := uint32(0), true; more; {
-			began := time.Now()
-			from, more = s.reclaimFrom(o, from)
-			took := time.Since(began)
-			if s.Busy() { // the next sync pays for the file system's metadata
-				took += s.checkpoints.speed.timeFor(1)
-			}
-			if !rest(min(restTimes*took, restMax)) {
-				return
-			}
+		if !s.reclaimObject(o, rest) {
+			return
 		}
 	}
+}
+
+// reclaimObject punches all free slots of an object, unless rest returns false.
+func (s *Store) reclaimObject(o *object, rest func(time.Duration) bool) bool {
+	for from, more := uint32(0), true; more; {
+		began := time.Now()
+		from, more = s.reclaimFrom(o, from)
+		took := time.Since(began)
+		if s.Busy() { // the next sync pays for the file system's metadata
+			took += s.checkpoints.speed.timeFor(1)
+		}
+		if !rest(min(restTimes*took, restMax)) {
+			return false
+		}
+	}
+	return true
 }
 
 // reclaimFrom punches some of the object's free runs from a slot on, and says where to continue.

@@ -79,7 +79,7 @@ func (s *Store) dropInReplay(g *Group, p pos) {
 }
 
 // object returns the record's object with its tables, made if need be.
-func (r *replay) object(g *Group, key Key, make bool) (*object, error) {
+func (r *replay) object(g *Group, key Key, make bool, n need) (*object, error) {
 	o := g.objects[key]
 	if o == nil {
 		if !make {
@@ -87,8 +87,8 @@ func (r *replay) object(g *Group, key Key, make bool) (*object, error) {
 		}
 		return g.newObject(key), nil
 	}
-	if !o.has(needAll) {
-		if err := r.s.load(o, needAll); err != nil {
+	if !o.has(n) {
+		if err := r.s.load(o, n); err != nil {
 			return nil, err
 		}
 	}
@@ -107,7 +107,7 @@ func (r *replay) redoEntry(g *Group, rec record, data []byte, seg *oldSegment, p
 	}
 	var o *object
 	if e.Kind != KindNoop {
-		if o, err = r.object(g, e.Key, e.Kind.creates()); err != nil {
+		if o, err = r.object(g, e.Key, e.Kind.creates(), e.need()); err != nil {
 			return err
 		}
 	}
@@ -174,7 +174,7 @@ func (r *replay) redoLarge(g *Group, rec record, p pos) error {
 		r.stop(g, p, err)
 		return nil
 	}
-	o, err := r.object(g, e.Key, true)
+	o, err := r.object(g, e.Key, true, e.need())
 	if err != nil {
 		return err
 	}
@@ -276,7 +276,7 @@ func (r *replay) redoInstall(g *Group, rec record, p pos) error {
 		r.stop(g, p, ErrFormat)
 		return nil
 	}
-	o, err := r.object(g, im.key, true)
+	o, err := r.object(g, im.key, true, needAll)
 	if err != nil {
 		return err
 	}
@@ -320,7 +320,7 @@ func (r *replay) redoDelete(g *Group, rec record, p pos) error {
 		r.stop(g, p, ErrFormat)
 		return nil
 	}
-	o, err := r.object(g, Key(binary.LittleEndian.Uint64(rec.body)), false)
+	o, err := r.object(g, Key(binary.LittleEndian.Uint64(rec.body)), false, needAll)
 	if err != nil || o == nil {
 		return err
 	}

@@ -70,12 +70,8 @@ func (t *tables) through(key Key, chain []VidGen, block int) (*table, error) {
 
 func (t *tables) resolve(key Key, chain []VidGen) (*resolved, error) {
 	r := &resolved{chain: slices.Clone(chain)}
-	here := make(map[Vid]*table, len(t.list))
-	for _, v := range t.list {
-		here[v.vid] = v
-	}
 	for _, vg := range chain {
-		v := here[vg.Vid]
+		v := t.find(vg.Vid)
 		if v == nil {
 			continue
 		}

@@ -207,11 +207,11 @@ func (l *objectScrub) tables() bool {
 	rotten := false
 	for k := range o.t.chunks {
 		c := &o.t.chunks[k]
-		// the next checkpoint writes it in any case
-		if k < len(keys) && keys[k] == c.key || c.stale || c.owner != nil && c.owner.changed {
+		if k < len(keys) && keys[k] == c.key || c.stale {
 			continue
 		}
-		c.stale, rotten = true, true
+		// A changed table goes to the next checkpoint anyway, which must not just patch it.
+		c.stale, rotten = true, rotten || c.owner == nil || !c.owner.changed
 	}
 	if rotten {
 		l.found = append(l.found, flaw{block: flawTable, c: cell{sum: uint32(want)}})

@@ -22,6 +22,11 @@ const chunkWords = BlocksPerObject / 64
 type supersededRun struct {
 	p       pos
 	slot, n uint32
+
+	// Of a single slot whose block a small write replaced (inplace.go).
+	of     *table
+	block  uint16
+	reused bool // the running checkpoint writes the new block to it
 }
 
 type slotRun struct{ slot, n uint32 }
@@ -35,12 +40,12 @@ func (s *slots) grow(chunks int) {
 
 func (s *slots) supersede(slot uint32, p pos) {
 	if k := len(s.superseded); k > 0 {
-		if l := &s.superseded[k-1]; l.p == p && l.slot+l.n == slot {
+		if l := &s.superseded[k-1]; l.p == p && l.slot+l.n == slot && l.of == nil {
 			l.n++
 			return
 		}
 	}
-	s.superseded = append(s.superseded, supersededRun{p, slot, 1})
+	s.superseded = append(s.superseded, supersededRun{p: p, slot: slot, n: 1})
 }
 
 func (s *slots) markUsed(slot uint32) {
@@ -284,8 +289,11 @@ func (s *slots) freeSuperseded(cut pos, freed []slotRun) []slotRun {
 			kept = append(kept, l)
 			continue
 		}
-		freed = append(freed, slotRun{l.slot, l.n})
+		if !l.reused {
+			freed = append(freed, slotRun{l.slot, l.n})
+		}
 	}
+	clear(s.superseded[len(kept):])
 	s.superseded = kept
 	s.freeRuns(freed)
 	return freed

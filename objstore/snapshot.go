@@ -11,6 +11,7 @@ type snapshot struct {
 	tables  []tableCopy
 	marks   []tablePlace // chunks whose dead table gets a free mark
 	keys    []tableKey   // by chunk, for the sum; those this checkpoint writes have its number
+	index   index        // as of the cut; nil: the object gets none
 }
 
 // tableCopy is a version's table at the cut and the place it goes to.
@@ -21,6 +22,8 @@ type tableCopy struct {
 	version Number
 	at      tablePlace
 	cells   *[BlocksPerObject]cell
+	stored  tableKey // of the table in the file, if a patch may build on it
+	patched bool     // it is not written (patch.go)
 }
 
 // tablePlace is a table place.
@@ -53,13 +56,32 @@ func (o *object) snapshot() *snapshot {
 			v.changed = false
 			cells := cellBuffers.Get().(*[BlocksPerObject]cell)
 			*cells = *v.cells
-			s.tables = append(s.tables, tableCopy{v, v.vid, v.gen, v.version, tablePlace{k, c.next()}, cells})
+			copied := tableCopy{t: v, vid: v.vid, gen: v.gen, version: v.version, at: tablePlace{k, c.next()}, cells: cells}
+			if c.live && !c.stale && c.key.vid == v.vid && c.key.gen == v.gen {
+				copied.stored = c.key
+			}
+			s.tables = append(s.tables, copied)
 			s.keys[k] = tableKey{vid: v.vid, gen: v.gen}
 		case v != nil:
 			s.keys[k] = c.key
 		}
 	}
+	if o.wantsIndex() {
+		s.index = o.draftIndex()
+	}
 	return s
+}
+
+// eachWritten calls f for the places that the checkpoint writes. A free mark has the zero key.
+func (s *snapshot) eachWritten(f func(tablePlace, tableKey)) {
+	for _, t := range s.tables {
+		if !t.patched {
+			f(t.at, s.keys[t.at.chunk])
+		}
+	}
+	for _, at := range s.marks {
+		f(at, tableKey{})
+	}
 }
 
 func (s *snapshot) free() {

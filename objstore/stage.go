@@ -94,7 +94,7 @@ func (g *Group) stageSmall(e *Entry) error {
 // prepare checks that the entry is next and brings its object into memory;
 // nil where the entry changes nothing. Holds mu, but lets go of it to load.
 func (g *Group) prepare(e *Entry) (*object, error) {
-	n := need{chain: []VidGen{{Vid: e.Vid}, {Vid: e.Into}}}
+	n := e.need()
 	for {
 		if err := g.next(e.Number); err != nil {
 			return nil, err
@@ -174,7 +174,6 @@ func (g *Group) stageLarge(e *Entry) error {
 
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	o.t.pins--
 	if err == nil {
 		err = g.next(e.Number)
 	}
@@ -187,6 +186,7 @@ func (g *Group) stageLarge(e *Entry) error {
 	}
 	if err != nil {
 		o.t.slots.freeRuns(runs)
+		o.t.pins--
 		g.abandon(o)
 		return err
 	}
@@ -194,6 +194,7 @@ func (g *Group) stageLarge(e *Entry) error {
 	g.advance(e)
 	o.willChange()
 	o.apply(e, pl.pos, slotsOf(runs))
+	o.t.pins-- // not before: a snapshot must see that slots are taken (draftIndex)
 	g.s.counters.stagedLarge.Add(1)
 	g.s.space.spent.Add(int64(len(e.Data)))
 	g.s.checkpoints.wroteLarge(int64(len(e.Data)))
@@ -205,11 +206,7 @@ func (t *tables) homeOf(vid Vid) int {
 	if v := t.find(vid); v != nil {
 		return v.chunk
 	}
-	k := 0
-	for k < len(t.chunks) && t.chunks[k].owner != nil {
-		k++
-	}
-	return k
+	return t.freeChunk()
 }
 
 // slotsOf gives the i-th block's cell, for rising i.

@@ -8,6 +8,8 @@ import (
 	"log/slog"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
@@ -30,9 +32,13 @@ type Store struct {
 	cold        coldReads
 	spares      spares
 	reclaim     reclaimer
+	tidy        tidier
 	space       space
 	values      values
 	scrub       scrubber
+
+	annexes    atomic.Bool  // the directory may have the formats of annexLevel
+	patchBytes atomic.Int64 // memory of all patches
 
 	counters counters
 	wg       sync.WaitGroup // goroutines that Close waits for
@@ -148,6 +154,7 @@ func Open(cfg Config) (*Store, error) {
 	go s.journal.segmentLoop()
 	go s.scrubLoop()
 	go s.reclaimLoop()
+	s.wg.Go(s.tidyLoop)
 	return s, nil
 }
 
@@ -183,6 +190,7 @@ func newStore(cfg Config, id Identity) *Store {
 	s.fs = watchedFS{cfg.FS, s.disk.watch}
 	s.checkpoints = newCheckpointer(s)
 	s.scrub.wake = make(chan struct{}, 1)
+	s.tidy.reordered = map[*object]time.Time{}
 	s.reclaim.wake = make(chan struct{}, 1)
 	s.scrub.rate.Store(cfg.ScrubBytesPerSecond)
 	s.scrub.period.Store(int64(cfg.ScrubPeriod))

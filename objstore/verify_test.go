@@ -75,6 +75,9 @@ func (o *object) cellsOf(v *table) (*[BlocksPerObject]cell, error) {
 		return nil, err
 	}
 	c, stored := chooseTable(buf, o.key, o.birth, v.chunk, o.checkpoint)
+	if stored != nil {
+		o.annex.apply(stored, c.key)
+	}
 	if stored == nil || c.key != o.t.chunks[v.chunk].key || stored.vid != v.vid || stored.version != v.version || v.changed {
 		return nil, fmt.Errorf("vid %06x is bare, and the file does not have its table", v.vid)
 	}

@@ -100,6 +100,9 @@ func (j *joiner) liveOnce(refusedSince *time.Time) error {
 		return j.register()
 	}
 	j.noteLevel(m)
+	for _, st := range j.stores.all() {
+		st.SetLevel(j.dir.get().Format) // not the map's level: older programs must be locked out first
+	}
 	return j.noteFormatted(m)
 }
 

@@ -261,10 +261,10 @@ func TestFailure24BadBlocksAreHealedAsTheirGroupMoves(t *testing.T) {
 			scrubbedWith(t, world.Options{Disks: 2}, func(t *testing.T, r *one, want []byte) {
 				n := r.others[0]
 				from, to := r.disks(n)
-				var failed atomic.Bool
+				var failed, checkpointing atomic.Bool // a checkpoint reads tables, too
 				var writes atomic.Int32
 				n.Disturb(func(op, name string) error {
-					if op != "read" || !strings.Contains(name, "/obj/") {
+					if op != "read" || !strings.Contains(name, "/obj/") || checkpointing.Load() {
 						return nil
 					}
 					if !sealed || n.Node().Engine().Sealed(r.id) {
@@ -272,13 +272,16 @@ func TestFailure24BadBlocksAreHealedAsTheirGroupMoves(t *testing.T) {
 						return syscall.EIO
 					}
 					// one while most is copied, one with the rest: so something is left to copy
-					if n := writes.Add(1); n <= 2 {
-						if _, err := r.disk.WriteAt(bytes.Repeat([]byte{byte(n)}, 512), r.off(0)+512); err != nil {
+					// (each is written in place, so the read that it interrupts is repeated)
+					if n := writes.Add(1); n == 1 || n == 3 {
+						if _, err := r.disk.WriteAt(bytes.Repeat([]byte{byte(n+1) / 2}, 512), r.off(0)+512); err != nil {
 							t.Error(err)
 						}
+						checkpointing.Store(true)
 						if err := from.Checkpoint(); err != nil {
 							t.Error(err)
 						}
+						checkpointing.Store(false)
 					}
 					return nil
 				})

@@ -189,3 +189,10 @@ func (f *FS) inodeImage(g *FS, i *inode) *inode {
 	}
 	return n
 }
+
+// Reseed changes what the next power cuts keep, so that clones of one file system can differ.
+func (f *FS) Reseed(seed uint64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.rng = rand.New(rand.NewPCG(seed, 0x5eed))
+}

@@ -1,0 +1,15 @@
+package objstore
+
+// annexLevel is the cluster level from which no older program opens the directory. From then on
+// checkpoints write indexes (index.go) and patches (patch.go), and overwrite blocks in place
+// (inplace.go).
+const annexLevel = 3
+
+// SetLevel tells the store that only programs of this cluster level or a higher one will open its
+// directory. Until then it writes only what every release can read and check. The level never goes
+// down, and a store that has used the formats of a level continues to use them after a restart.
+func (s *Store) SetLevel(level int) {
+	if level >= annexLevel && !s.annexes.Swap(true) {
+		s.tidy.pending.Store(true)
+	}
+}
