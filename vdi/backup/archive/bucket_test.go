@@ -95,13 +95,13 @@ func (s *bucketSite) objects(prefix string) []bucket.Object {
 	return list
 }
 
-// fill writes random bytes to the beginning of some objects.
-func (s *bucketSite) fill(name string, from, to int64, bytes int) {
+// fill writes length bytes to each of some objects, of which the first are random.
+func (s *bucketSite) fill(name string, from, to int64, random, length int) {
 	d := s.w.Machine(0).Disk(name)
 	defer d.Close()
-	data := make([]byte, bytes)
+	data := make([]byte, length)
 	for object := from; object < to; object++ {
-		rand.NewChaCha8([32]byte{byte(object), byte(from), byte(to)}).Read(data)
+		rand.NewChaCha8([32]byte{byte(object), byte(from), byte(to)}).Read(data[:random])
 		if _, err := d.WriteAt(data, object*client.ObjectSize); err != nil {
 			s.Fatal(err)
 		}
@@ -141,7 +141,7 @@ func TestSecondRunFindsTheBucketBusy(t *testing.T) {
 func TestSuspendedRun(t *testing.T) {
 	withBucket(t, func(s *bucketSite) {
 		s.create("vm", "first")
-		s.fill("vm", 1, 2, 4096)
+		s.fill("vm", 1, 2, 4096, 4096)
 		s.run("vm")
 		for at, reached := int32(1), true; reached; at++ {
 			s.write("vm", 0, "suspended")
@@ -220,7 +220,7 @@ func TestEncryptedBucket(t *testing.T) {
 	withBucket(t, func(s *bucketSite) {
 		s.options.Key = testKey(s.site)
 		s.create("payroll", "")
-		s.fill("payroll", 0, 1, 4096)
+		s.fill("payroll", 0, 1, 4096, 4096)
 		plain := []byte(s.read("payroll", 0))
 		s.run("payroll")
 		for _, o := range s.objects("") {
@@ -295,7 +295,7 @@ func TestInterruptedUploadContinues(t *testing.T) {
 	withBucket(t, func(s *bucketSite) {
 		s.options.PackBytes = 1024 // a checkpoint after every 8 objects
 		s.w.Create("vm", 40*client.ObjectSize)
-		s.fill("vm", 0, 40, 4096)
+		s.fill("vm", 0, 40, 4096, 4096)
 		var packs atomic.Int32
 		counted := buckettest.Hooked{Store: s.store, Hook: func(op, key string, call func() error) error {
 			if op == "Put" && strings.HasPrefix(key, "packs/") && packs.Add(1) == 35 {
@@ -316,13 +316,13 @@ func TestInterruptedUploadContinues(t *testing.T) {
 // TestSpaceIsReclaimed: packs of which little is needed do not stay for ever.
 func TestSpaceIsReclaimed(t *testing.T) {
 	withBucket(t, func(s *bucketSite) {
-		const objects, bytes = 12, 16 << 10
+		const objects, bytes = 6, 64 << 10
 		s.w.Create("vm", objects*client.ObjectSize)
 		for from := range int64(objects) { // each run's pack holds one object that is never overwritten
-			s.fill("vm", from, objects, bytes)
+			s.fill("vm", from, objects, bytes, client.ObjectSize)
 			s.run("vm")
 		}
-		if stored := s.store.Bytes(); stored > 3*objects*bytes {
+		if stored := s.store.Bytes(); stored > 2*objects*bytes {
 			s.Errorf("%d bytes are stored for %d", stored, objects*bytes)
 		}
 		s.restores("vm", newest, s.read("vm", 0))

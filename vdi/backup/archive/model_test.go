@@ -47,6 +47,7 @@ func TestEveryCallFails(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			withModel(t, kind, 1, func(m *model) {
 				m.rule = "1 yearly" // every run has something to delete
+				m.target.options.Lock = min(m.target.options.Lock, time.Second)
 				v := m.create("vm")
 				m.run(&fault{})
 				for _, mode := range []faultMode{refused, unanswered, killed} {
@@ -348,6 +349,11 @@ func (m *model) backupsOf(v *modelVDI, links []archive.Link) (list []datedBackup
 // checkPromises compares a VDI's listed backups with those that it had, and those that a run added.
 func (m *model) checkPromises(v *modelVDI, before []archive.Link, stored []datedBackup, succeeded, undisturbed bool) {
 	all, now := m.backupsOf(v, before), m.backupsOf(v, m.listed)
+	for _, b := range now { // it was stored, although the call failed
+		if same := func(c datedBackup) bool { return c.origin == b.origin }; !slices.ContainsFunc(all, same) && !slices.ContainsFunc(stored, same) {
+			all = append(all, b)
+		}
+	}
 	had := len(all)
 	for _, b := range stored {
 		if m.snapshots[b.origin].of == v {
