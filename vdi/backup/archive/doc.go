@@ -1,5 +1,5 @@
-// Package archive keeps backups of VDIs up to date, in a directory or in another cluster, and thins
-// them out by a rule (package retain).
+// Package archive keeps backups of VDIs up to date, in a directory, a bucket (package bucket) or
+// another cluster, and thins them out by a rule (package retain).
 //
 // One run:
 //

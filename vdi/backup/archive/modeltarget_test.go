@@ -157,6 +157,12 @@ func (t *modelTarget) run(names []string, f *fault) (stored []datedBackup, succe
 	}
 	faulty := &faultyTarget{anyTarget: to, model: t.model, fault: f}
 	r := t.newRun(faulty)
+	if c, ok := to.(archive.Choosy); ok {
+		r.To = struct {
+			*faultyTarget
+			archive.Choosy
+		}{faulty, c}
+	}
 	r.Propose = func(ctx context.Context, cmd *state.Command) (state.Result, error) {
 		if f.is(killed) {
 			return state.Result{}, errInjected
