@@ -13,8 +13,8 @@ import (
 )
 
 // Store is a directory in an object store. A completed change must be visible to every later call.
-// A call that returns an error may still have taken effect. Errors wrap fs.ErrNotExist for a missing
-// object, and syscall.ENOSPC for a full store.
+// A call that returns an error may still have taken effect. Errors wrap fs.ErrNotExist for a
+// missing object, and syscall.ENOSPC for a full store.
 type Store interface {
 	// String is the directory's URL.
 	String() string

@@ -76,8 +76,8 @@ func environment(pairs ...string) func(string) string {
 	}
 }
 
-// TestOnlyTheEndpointIsContacted: without a key there is no client at all, and a key that the server
-// refuses does not send the client elsewhere for another.
+// TestOnlyTheEndpointIsContacted: without a key there is no client at all, and a key that the
+// server refuses does not send the client elsewhere for another.
 func TestOnlyTheEndpointIsContacted(t *testing.T) {
 	requests := 0
 	refuse := mock(func(r *http.Request) (int, io.Reader) {
