@@ -31,19 +31,17 @@ const clusterScheme = "sheep://"
 const targetToken = "SHEEP_TARGET_TOKEN"
 
 func (s *shell) backupCommand() *cli.Command {
-	formats := []cli.Flag{
-		&cli.BoolFlag{Name: "raw", Aliases: []string{"r"}, Usage: "print one record per line, with sizes in bytes and times in Unix seconds"},
-		&cli.BoolFlag{Name: "json", Usage: "print JSON"}}
 	return &cli.Command{Name: "backup", Usage: "back up VDIs to a directory, to S3 or to another cluster", Subcommands: []*cli.Command{
 		{Name: "run", Usage: "back up the changes since the last run, and delete old backups", ArgsUsage: "TARGET [NAME|PATTERN]...", Action: s.backupRun,
-			Description: "Without a NAME, all VDIs are backed up. Their snapshots are taken at one moment. " +
+			Description: "Without a NAME, all VDIs are backed up, except those with the setting backup=false. Their snapshots are taken at one moment. " +
 				"S3 takes its credentials from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or from a credentials file, and its server from AWS_ENDPOINT_URL.",
 			Flags: withAsk(withArchive(
 				&cli.StringFlag{Name: "keep", Value: "24 hourly, 7 daily, 4 weekly", Usage: "retention `RULE`: how many hourly, daily, weekly, monthly and yearly backups to keep"},
 				&cli.BoolFlag{Name: "new", Usage: "start a new archive in a directory where earlier runs found another file system"},
 				&cli.StringFlag{Name: "lock", Usage: "protect new backups in S3 from deletion for a `PERIOD` such as 30d, with object lock"})...)},
-		{Name: "list", Usage: "list the backups that can be restored", ArgsUsage: "TARGET [NAME]", Action: s.backupList, Flags: withArchive(append(formats,
-			&cli.DurationFlag{Name: "late", Usage: "list only VDIs whose newest backup is older than `TIME`, and fail if there are any or a VDI has no backup"})...)},
+		{Name: "list", Usage: "list the backups that can be restored", ArgsUsage: "TARGET [NAME]", Action: s.backupList,
+			Description: "The command needs no cluster. If one answers, --late also reports its VDIs that have never been backed up.", Flags: withAsk(withArchive(
+				&cli.DurationFlag{Name: "late", Usage: "list only VDIs whose newest backup is older than `TIME`, and fail if there are any or a VDI has no backup"})...)},
 		s.backupRestoreCommand(),
 		s.backupServeCommand(),
 		{Name: "check", Usage: "read all backups and verify their checksums", ArgsUsage: "TARGET [NAME]", Action: s.backupCheck, Flags: withArchive()},
@@ -116,6 +114,9 @@ func (s *shell) backupRun(c *cli.Context) error {
 			return err
 		})
 	})
+	if errors.Is(err, archive.ErrFull) {
+		err = fmt.Errorf("%w; free some space, or keep fewer backups with --keep", err)
+	}
 	if e, ok := errors.AsType[*state.Error](err); ok && e.Code == state.Denied && strings.HasPrefix(to, clusterScheme) {
 		err = fmt.Errorf("%w; the other cluster takes its token from SHEEP_TARGET_TOKEN", err)
 	}

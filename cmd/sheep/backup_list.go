@@ -2,14 +2,17 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"io/fs"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 )
 
@@ -89,10 +92,33 @@ func (s *shell) backupLate(c *cli.Context, folders []*archive.Folder, late time.
 			rows = append(rows, pointRows(f, f.Points[n-1:])...)
 		}
 	}
+	if c.Args().Get(1) == "" {
+		alarms = append(alarms, s.neverBackedUp(c, folders, late)...)
+	}
 	if len(rows) > 0 {
 		alarms = append(alarms, fmt.Errorf("the newest backup is older than %s for %d VDIs", late, len(rows)))
 	}
 	return cmp.Or(s.printPoints(style(c), rows), inOneLine(alarms))
+}
+
+// neverBackedUp asks the cluster for the VDIs that no run has tried. The archive may be on a host
+// that has no cluster, so a failure is worth a warning only if an address was given.
+func (s *shell) neverBackedUp(c *cli.Context, folders []*archive.Folder, late time.Duration) (alarms []error) {
+	err := s.ask(c, func(ctx context.Context, a *admin.Client) error {
+		m, err := a.Map(ctx)
+		if err != nil {
+			return err
+		}
+		if names := archive.NeverBackedUp(m, folders, late); len(names) > 0 {
+			alarms = append(alarms, accessOf(c).Direct(fmt.Errorf("no run has included %s (%s exempts a VDI)",
+				someNames(names), backup.Suggest("vdi set", []string{names[0], "backup=false"}))))
+		}
+		return nil
+	})
+	if err != nil && (c.IsSet("address") || c.IsSet("port")) {
+		s.backupWarning(fmt.Sprintf("VDIs that no run has included are not reported: %v", err))
+	}
+	return alarms
 }
 
 func (s *shell) printPoints(st output.Style, rows []pointRow) error {

@@ -33,7 +33,7 @@ func (s *shell) vdiBackup(c *cli.Context) error {
 	}
 	toStdout := file == "" || file == "-"
 	if toStdout && terminal(s.stdout) {
-		return usagef("%s: a backup is no text for a terminal: name a file, or redirect the output", c.Command.HelpName)
+		return usagef("%s: refusing to write a backup to a terminal: name a file, or redirect the output", c.Command.HelpName)
 	}
 	if !toStdout {
 		if _, err := os.Lstat(file); err == nil {
@@ -62,6 +62,9 @@ func (s *shell) vdiBackup(c *cli.Context) error {
 		}
 		return s.saveFile(ctx, src, file)
 	})
+	if errors.Is(err, backup.ErrUnrelated) {
+		err = fmt.Errorf("%w. Leave out -F to back up everything", err)
+	}
 	if err != nil {
 		return fmt.Errorf("Failed to back up %s:%s: %w", name, snap, err)
 	}
@@ -95,7 +98,7 @@ func (s *shell) saveFile(ctx context.Context, src *backup.Source, file string) e
 	}
 	if err := s.save(ctx, src, w); err != nil {
 		if errors.Is(err, context.Canceled) {
-			fmt.Fprintf(s.err, "%s has what was written; the same command continues it\n", part)
+			fmt.Fprintf(s.err, "%s holds the partial backup; repeat the command to continue it\n", part)
 		}
 		return err
 	}
@@ -132,7 +135,7 @@ func (s *shell) vdiRestore(c *cli.Context) error {
 		files = []string{"-"}
 	}
 	if files[0] == "-" && terminal(s.in) {
-		return usagef("%s: no backup is given: name its file, or redirect the input", c.Command.HelpName)
+		return usagef("%s: name a backup file, or redirect the input", c.Command.HelpName)
 	}
 	if copies > 0 {
 		err := s.ask(c, func(ctx context.Context, a *admin.Client) error { return enoughNodes(ctx, a, copies) })

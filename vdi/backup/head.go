@@ -103,7 +103,7 @@ func ClusterOf(id string) string {
 func parseHead(b []byte) (*Head, error) {
 	h := new(Head)
 	if err := json.Unmarshal(b, h); err != nil {
-		return nil, fmt.Errorf("%w: its head: %w", ErrDamaged, err)
+		return nil, fmt.Errorf("%w: invalid header: %w", ErrDamaged, err)
 	}
 	for _, need := range h.Needs {
 		if !slices.Contains(known, need) {
@@ -116,11 +116,11 @@ func parseHead(b []byte) (*Head, error) {
 	}
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("%w: its head: %w", ErrDamaged, err)
+		return nil, fmt.Errorf("%w: invalid header: %w", ErrDamaged, err)
 	case slices.Contains(h.Needs, needsEncryption) != (h.Encryption != nil):
-		return nil, fmt.Errorf("%w: its head is unclear about encryption", ErrDamaged)
+		return nil, fmt.Errorf("%w: its header is inconsistent about encryption", ErrDamaged)
 	case size != h.Size || h.Origin == "" || h.Extra < 0 || h.Extra > extraMax:
-		return nil, fmt.Errorf("%w: its head says size %d, origin %q, %d extra bytes", ErrDamaged, h.Size, h.Origin, h.Extra)
+		return nil, fmt.Errorf("%w: its header has size %d, origin %q, %d extra bytes", ErrDamaged, h.Size, h.Origin, h.Extra)
 	}
 	return h, nil
 }

@@ -56,7 +56,7 @@ func Join(chain []*Reader) (*Reader, error) {
 
 // ErrShrunk says that streams can't be merged, because the disk became smaller and what lay behind
 // its end is not zero in what they build on.
-var ErrShrunk = errors.New("the disk was made smaller: these backups can't be merged")
+var ErrShrunk = errors.New("these backups cannot be merged, because the VDI was shrunk")
 
 // linked says whether each stream continues the one before it.
 func linked(chain []*Reader) error {
@@ -146,7 +146,7 @@ func (m *merging) object(index uint32) ([]byte, error) {
 			return nil, fmt.Errorf("%s: %w", r.Head.Name(), err)
 		}
 		if rec.index != index {
-			return nil, fmt.Errorf("%w: object %d stands in the place of %d", ErrDamaged, rec.index, index)
+			return nil, fmt.Errorf("%w: found object %d in place of %d", ErrDamaged, rec.index, index)
 		}
 		whole := m.limits[i] == r.Head.storedSize() || uint64(index+1)*client.ObjectSize <= m.limits[i]
 		if len(holding) == 1 && whole && r.Head.Extra == 0 {
@@ -241,7 +241,7 @@ func (r *Reader) peek() (index uint32, holds bool, err error) {
 	case err != nil:
 		return 0, false, err
 	}
-	return 0, false, fmt.Errorf("%w: a record stands in the wrong place", ErrDamaged)
+	return 0, false, fmt.Errorf("%w: a record is out of order", ErrDamaged)
 }
 
 // ReadHead reads the beginning of a stream.
@@ -272,7 +272,7 @@ func check(in io.Reader, sum bool) (*Head, error) {
 		return r.Head, err
 	}
 	if more, err := r.more(); err != nil || more {
-		return r.Head, cmp.Or(err, fmt.Errorf("%w: another one follows its end", ErrDamaged))
+		return r.Head, cmp.Or(err, fmt.Errorf("%w: a second backup follows its end", ErrDamaged))
 	}
 	return r.Head, nil
 }

@@ -78,7 +78,7 @@ func unpack(z *zstd.Decoder, index uint32, body []byte, h *Head) (*changed, erro
 	if err != nil {
 		return nil, fmt.Errorf("%w: object %d: %w", ErrDamaged, index, err)
 	}
-	damaged := fmt.Errorf("%w: object %d makes no sense", ErrDamaged, index)
+	damaged := fmt.Errorf("%w: object %d is malformed", ErrDamaged, index)
 	if len(b) < 4 {
 		return nil, damaged
 	}

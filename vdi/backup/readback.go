@@ -53,7 +53,7 @@ func (w *written) check(ctx context.Context, d *client.Disk) error {
 		return err
 	}
 	if crc32.Checksum(c.data, castagnoli) != w.sum {
-		return fmt.Errorf("object %d of %s does not hold what was written to it", w.index, d.Name())
+		return fmt.Errorf("object %d of %s does not read back as it was written", w.index, d.Name())
 	}
 	recycle(c.memory)
 	return w.checkZeros(ctx, d)

@@ -39,7 +39,7 @@ func NewReader(in *bufio.Reader) (*Reader, error) {
 	case version > format:
 		return nil, fmt.Errorf("%w (format %d)", ErrNewer, version)
 	case version != format:
-		return nil, fmt.Errorf("%w: it says format %d", ErrDamaged, version)
+		return nil, fmt.Errorf("%w: invalid format %d", ErrDamaged, version)
 	}
 	r := &Reader{in: in, tally: newTally(preface)}
 	head, err := readRecord(in)
@@ -47,7 +47,7 @@ func NewReader(in *bufio.Reader) (*Reader, error) {
 		return nil, err
 	}
 	if head.kind != kindHead {
-		return nil, fmt.Errorf("%w: it has no head", ErrDamaged)
+		return nil, fmt.Errorf("%w: it has no header", ErrDamaged)
 	}
 	r.add(head.header(), head.body)
 	r.Head, err = parseHead(head.body)
@@ -72,9 +72,9 @@ func (r *Reader) next() (*record, error) {
 		r.ended = true
 		return nil, io.EOF
 	case rec.kind == kindEnd:
-		return nil, fmt.Errorf("%w: its end does not fit the rest", ErrDamaged)
+		return nil, fmt.Errorf("%w: its final checksum is wrong", ErrDamaged)
 	}
-	return nil, fmt.Errorf("%w: a record of kind %d, index %d stands in the wrong place", ErrDamaged, rec.kind, rec.index)
+	return nil, fmt.Errorf("%w: a record of kind %d, index %d is out of order", ErrDamaged, rec.kind, rec.index)
 }
 
 func (r *Reader) more() (bool, error) {
@@ -93,7 +93,7 @@ func More(in *bufio.Reader) (bool, error) {
 	case err != nil && !errors.Is(err, io.EOF):
 		return false, fmt.Errorf("%w: %w", errRead, err)
 	case string(b) != magic:
-		return false, fmt.Errorf("%w: something follows its end", ErrDamaged)
+		return false, fmt.Errorf("%w: unexpected data follows its end", ErrDamaged)
 	}
 	return true, nil
 }

@@ -16,7 +16,7 @@ var (
 	// ErrNewer says that a newer program wrote the stream.
 	ErrNewer = errors.New("a newer release of sheep wrote this backup; use that one to read it")
 	// ErrNoBackup says that something else was given.
-	ErrNoBackup = errors.New("this is no backup made by `sheep vdi backup`")
+	ErrNoBackup = errors.New("this is not a backup made by `sheep vdi backup`")
 )
 
 // Kinds of records.

@@ -16,6 +16,9 @@ import (
 // inFlight is how many objects are worked on at a time: up to 14 MiB of memory each.
 const inFlight = 4
 
+// ErrUnrelated says why a snapshot's changes since another one cannot be backed up.
+var ErrUnrelated = errors.New("it is older, or the VDI was rolled back between them")
+
 // Source is a snapshot that is to be backed up. Both snapshots stay whole until it is closed,
 // though somebody deletes them meanwhile.
 type Source struct {
@@ -59,7 +62,7 @@ func (s *Source) open(ctx context.Context, c *client.Client, name, snap, from st
 	m := c.Map()
 	v := m.VDI(s.changes.d.Vid())
 	if v == nil || v.State != state.Frozen {
-		return fmt.Errorf("%s is no snapshot", s.changes.d.Name())
+		return fmt.Errorf("%s is not a snapshot", s.changes.d.Name())
 	}
 	s.Head = &Head{Disk: v.Name, Tag: v.Tag, Number: v.SnapID, Size: v.Size, Taken: v.Frozen, Origin: m.OriginOf(v)}
 	s.Head.describe(m, v)
@@ -87,8 +90,7 @@ func (s *Source) since(m *state.Map) error {
 	case at == 0:
 		return fmt.Errorf("%s and %s are the same snapshot", s.changes.d.Name(), s.base.Name())
 	case at < 0:
-		return fmt.Errorf("%s does not descend from %s: it is older, or the VDI was rolled back between them. "+
-			"Leave out -F to back up everything", s.changes.d.Name(), s.base.Name())
+		return fmt.Errorf("%s does not descend from %s: %w", s.changes.d.Name(), s.base.Name(), ErrUnrelated)
 	}
 	b := m.VDI(s.base.Vid())
 	s.changes.clean = chain[at:]

@@ -152,7 +152,7 @@ func (s *staged) withRollback(err error, to *state.VDI) error {
 	if s.over.CheckUnprotected() != nil {
 		advice = Suggest("vdi set", []string{s.Name, state.ProtectedSetting + "=false"}) + ", then " + advice
 	}
-	return fmt.Errorf("%w: %s gives these changes up", err, advice)
+	return fmt.Errorf("%w: %s discards these changes", err, advice)
 }
 
 // snapshotOnly explains why Update did not replace the working VDI.

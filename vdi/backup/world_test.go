@@ -174,7 +174,7 @@ func TestWhatDoesNotFitIsRefused(t *testing.T) {
 		bad := bytes.Clone(one)
 		bad[len(bad)-60] ^= 4 // of the last object: all others are written by then
 		refused(t, w, "copy", bad, backup.ErrDamaged, "")
-		refused(t, w, "copy", append(bytes.Clone(one), 'x'), backup.ErrDamaged, "something follows")
+		refused(t, w, "copy", append(bytes.Clone(one), 'x'), backup.ErrDamaged, "unexpected data follows")
 		refused(t, w, "alpha", one, backup.ErrThere, "")
 
 		restore(t, w, "copy", one)
@@ -188,14 +188,14 @@ func TestWhatDoesNotFitIsRefused(t *testing.T) {
 		refused(t, w, "copy", two, syscall.EBUSY, "in use by")
 		d.Close()
 		fill(t, w, "copy", 0, 512, 3)
-		refused(t, w, "copy", two, nil, "`sheep vdi rollback copy -s 1` gives these changes up")
+		refused(t, w, "copy", two, nil, "`sheep vdi rollback copy -s 1` discards these changes")
 		w.Propose(&state.Command{Rollback: &state.Rollback{Name: "copy", Snap: "1"}})
 		restore(t, w, "copy", two)
 
 		// After a rollback to before the base the changes since it are not known.
 		w.Propose(&state.Command{Rollback: &state.Rollback{Name: "alpha", Snap: "one"}})
 		w.Snapshot("alpha", "three")
-		if _, err := trySave(w, "alpha", "three", "two"); err == nil || !strings.Contains(err.Error(), "Leave out -F") {
+		if _, err := trySave(w, "alpha", "three", "two"); !errors.Is(err, backup.ErrUnrelated) {
 			t.Errorf("changes since a snapshot that was rolled back: %v", err)
 		}
 		if _, err := trySave(w, "alpha", "one", "two"); err == nil || !strings.Contains(err.Error(), "does not descend") {

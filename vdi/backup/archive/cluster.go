@@ -29,7 +29,7 @@ func NewCluster(to backup.Target, from *state.Map) (*Cluster, error) {
 		return nil, state.ErrUnformatted
 	}
 	if m.Cluster == from.Cluster {
-		return nil, errors.New("it is the cluster that has the disks: `sheep vdi set NAME snapshots=RULE` keeps snapshots there")
+		return nil, errors.New("the source and the target are the same cluster: `sheep vdi set NAME snapshots=RULE` keeps snapshots within a cluster")
 	}
 	return &Cluster{To: to, id: fmt.Sprintf("%x", sha256.Sum256([]byte(backup.ClusterOf(m.Cluster))))[:6]}, nil
 }

@@ -44,6 +44,8 @@ type identity struct {
 var (
 	// ErrBusy says that something else writes the archive.
 	ErrBusy = bucket.ErrBusy
+	// ErrFull says that a directory's file system is full.
+	ErrFull = fmt.Errorf("is full, and its existing backups are intact: %w", unix.ENOSPC)
 	// ErrNoArchive says that a directory has no backups.
 	ErrNoArchive = fmt.Errorf("it holds no backups of `sheep backup run`: %w", fs.ErrNotExist)
 )
@@ -195,10 +197,10 @@ func base(points []*Point, p *Point) *Point {
 
 func noRoom(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
 
-// fullDisk says what to do when a file system has no room.
+// fullDisk names the directory whose file system has no room.
 func fullDisk(path string, err error) error {
 	if noRoom(err) {
-		return fmt.Errorf("%s is full: make room, or use fewer backups with --keep. Those that are there stay: %w", path, unix.ENOSPC)
+		return fmt.Errorf("%s %w", path, ErrFull)
 	}
 	return err
 }

@@ -188,7 +188,7 @@ func (f *Folder) sortOut() {
 		case p.damage != nil:
 			f.lost = append(f.lost, loss{p, p.Head.Taken, fmt.Errorf("%s: %w", p.File, p.damage)})
 		default:
-			f.lost = append(f.lost, loss{p, p.Head.Taken, fmt.Errorf("%s can't be restored: a backup that it builds on is gone or damaged", p.File)})
+			f.lost = append(f.lost, loss{p, p.Head.Taken, fmt.Errorf("%s cannot be restored: a backup that it builds on is gone or damaged", p.File)})
 		}
 	}
 }

@@ -125,7 +125,7 @@ func whole(part, file string, write func(f *os.File) error) error {
 		return err
 	}
 	if _, err := backup.CheckRecords(f); err != nil {
-		return errors.Join(fmt.Errorf("%s was written, and reads otherwise: is its disk failing? %w", part, err), os.Remove(part))
+		return errors.Join(fmt.Errorf("%s failed verification after it was written; its drive may be failing: %w", part, err), os.Remove(part))
 	}
 	if err := os.Rename(part, file); err != nil {
 		return err

@@ -19,6 +19,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
+	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket"
+	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket/buckettest"
 )
 
 const templateBytes = 512 << 10
@@ -514,6 +516,37 @@ func TestSnapshotsOfOneMomentHaveTheirOwnOrigins(t *testing.T) {
 		log, _ := m.Lookup("log", "mine")
 		if db.Gen != log.Gen || m.OriginOf(db) == m.OriginOf(log) {
 			t.Errorf("origins %s and %s", m.OriginOf(db), m.OriginOf(log))
+		}
+	})
+}
+
+// TestRestoreAllFromABucket also has a clone whose backups have been thinned out.
+func TestRestoreAllFromABucket(t *testing.T) {
+	sites(t, 3, func(a, b *site) {
+		store := &buckettest.Store{}
+		with := func(f func(*archive.Bucket)) {
+			open, err := bucket.Write(a.w.Ctx, store, bucket.Options{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer open.Close(a.w.Ctx)
+			f(archive.NewBucket(open))
+		}
+		a.template("tmpl", "web1", "web2")
+		a.create("gone", "gone")
+		with(func(to *archive.Bucket) { a.runTo(to, a.all()...) })
+		a.remove("gone")
+		a.write("web1", 0, "later")
+		with(func(to *archive.Bucket) {
+			if done := a.runTo(to, "web1"); done.Full || done.Points != 1 {
+				t.Errorf("%+v", done)
+			}
+			b.restoreAll(to, archive.Selection{})
+		})
+		b.has("tmpl tmpl:base web1 web2")
+		b.oneFamily(b.all()...)
+		if got := b.read("web1", 0) + b.read("web1", 1<<20); got != "laterinherited" || len(a.warnings) > 0 {
+			t.Errorf("web1 holds %q; warnings: %q", got, a.warnings)
 		}
 	})
 }

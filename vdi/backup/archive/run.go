@@ -197,7 +197,7 @@ func (r *Run) backUp(ctx context.Context, j *job) (*Done, error) {
 			if ctx.Err() != nil || errors.Is(err, syscall.EBUSY) { // another run may be sending it
 				return nil, err
 			}
-			r.warn(fmt.Sprintf("%s: the unfinished backup of %s is given up: %v", j.Name, stamp(j.pending.Frozen), err))
+			r.warn(fmt.Sprintf("%s: abandoning the unfinished backup of %s: %v", j.Name, stamp(j.pending.Frozen), err))
 			if err := r.admin().Discard(ctx, j.pending); err != nil {
 				return nil, err
 			}
@@ -224,8 +224,18 @@ func (r *Run) backUp(ctx context.Context, j *job) (*Done, error) {
 	return &j.done, saved
 }
 
-// thin applies the rule, and reports whether any backup went.
+// thin applies the rule, and reports whether it removed any backup. Where space is short, each
+// merge may make room for another.
 func (r *Run) thin(ctx context.Context, j *job) (fewer bool, err error) {
+	for {
+		removed, err := r.thinOnce(ctx, j)
+		if fewer = fewer || removed; !removed || !errors.Is(err, errUnmerged) {
+			return fewer, err
+		}
+	}
+}
+
+func (r *Run) thinOnce(ctx context.Context, j *job) (fewer bool, err error) {
 	points, err := r.To.Points(ctx, j.Key)
 	if err != nil || len(points) == 0 {
 		return false, err

@@ -40,6 +40,9 @@ func (d *Dir) Thin(ctx context.Context, disk string, points []*Point, keep []boo
 		}
 		list := merged(rest, p, stays)
 		for err = d.mergeInto(ctx, list); noRoom(err); err = d.mergeInto(ctx, list) {
+			if d.useReserve() {
+				continue
+			}
 			full = errUnmerged
 			for half := total(list) / 2; len(list) > 1 && total(list) > half; list = list[1:] {
 				stays[list[0]] = true // the oldest files are usually the largest
@@ -52,6 +55,7 @@ func (d *Dir) Thin(ctx context.Context, disk string, points []*Point, keep []boo
 			rest, err = removeUnneeded(rest, stays)
 		}
 	}
+	d.keepReserve(rest)
 	return len(rest), cmp.Or(err, durable.SyncDir(d.folder(disk)), full)
 }
 
@@ -148,7 +152,7 @@ func merge(ctx context.Context, to io.Writer, list []*Point) error {
 const readBytes = 64 << 10
 
 // errChanged says that a run merged files while they were looked up.
-var errChanged = errors.New("it has changed a moment ago")
+var errChanged = errors.New("a backup run has just changed it")
 
 // heed reads until a context ends.
 type heed struct {

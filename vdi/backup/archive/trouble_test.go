@@ -34,7 +34,7 @@ func TestSnapshotThatNeverReads(t *testing.T) {
 		}
 		s.write("vm", 0, "overwritten")
 		s.runTo(to, "vm")
-		s.warned("given up")
+		s.warned("abandoning")
 		s.restores("vm", "overwritten")
 	})
 }
