@@ -1,8 +1,8 @@
-# Random writes of 4 KiB over 256 GiB, on one node on which all 65,536 objects exist. The count of
-# bytes includes the file system's own, and the checkpoint at the node's stop.
+# Random writes of 4 KiB over 256 GiB, on one node on which all 65,536 objects (OBJECTS) exist. The
+# count of bytes includes the file system's own, and the checkpoint at the node's stop.
 
 scenario_amplification() {
-  local objects=65536 writes written
+  local objects=${OBJECTS:-65536} writes written
   writes=$(pick 20000 400000)
   serve 1 16G
   slow_scrub

@@ -1,11 +1,12 @@
 # Random reads of 4 KiB at depth 32 over 32 GiB worth of objects, of which the first 128 KiB exist.
 # The tables are in memory, the data is not, and no block is read twice. The count of drive reads
-# includes other programs that use the same drive.
+# includes other programs that use the same drive. A node keeps the files open only if `ulimit -Hn`
+# is three times the number of objects (OBJECTS); other reads cannot use the read queue.
 declare -A baselines; baselines[cold-read]="drive qemu-nbd"
 
 scenario_cold_read() {
   local objects pass cpu reads requests
-  objects=$(pick 8192 16384)
+  objects=${OBJECTS:-$(pick 8192 16384)}
   serve 3
   slow_scrub
   volume cold $((objects * 4))M
