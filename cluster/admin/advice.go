@@ -11,6 +11,11 @@ var advice = map[manage.Reason]string{
 	manage.NeedsUpgrade: "POST /v1/upgrade raises the level",
 
 	// VDIs
+	manage.WouldShrink:     "POST /v1/vdis/{name}/shrink makes a VDI smaller",
+	manage.NeedsKey:        "nodes accept no keys: use `sheep vdi` or the Go package vdi/image",
+	manage.SnapshotAborted: "check /v1/status, then try again",
+	manage.NotInTrash:      "GET /v1/trash lists the items",
+	manage.AlsoInTrash:     "DELETE /v1/trash/{id} purges that item; to purge the living one, delete it without purge first",
 
 	// The cluster and its nodes
 	manage.TooFewNodes:        "wait for more nodes, or set the field few if they will join later",

@@ -13,6 +13,9 @@ type (
 	Behind                   = manage.Behind
 	CheckEvent               = manage.CheckEvent
 	CheckRequest             = manage.CheckRequest
+	CreateRequest            = manage.CreateRequest
+	ResizeRequest            = manage.ResizeRequest
+	SnapshotRequest          = manage.SnapshotRequest
 	Client                   = manage.Client
 	ClientLevel              = manage.ClientLevel
 	Condition                = manage.Condition
@@ -60,7 +63,6 @@ type (
 	Transfer                 = manage.Transfer
 	Trash                    = manage.Trash
 	TrashItem                = manage.TrashItem
-	UndeleteRequest          = manage.UndeleteRequest
 	Usage                    = manage.Usage
 	VDI                      = manage.VDI
 	Wait                     = manage.Wait

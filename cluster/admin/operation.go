@@ -33,11 +33,12 @@ const (
 func operation[In, Out any](s *Server, pattern, id string, need access.Need, summary string,
 	run func(*manage.Manager, context.Context, In) (Out, error), options ...option) route {
 	rt := route{pattern: pattern, id: id, need: need, summary: summary, out: *new(Out), strict: !slices.Contains(options, lenient)}
+	needsBody := false
 	for f := range reflect.TypeFor[In]().Fields() {
 		if name := f.Tag.Get("query"); name != "" {
 			rt.query = append(rt.query, param{name, f.Tag.Get("description")})
 		} else if f.Tag.Get("json") != "-" {
-			rt.in = *new(In)
+			rt.in, needsBody = *new(In), needsBody || f.Tag.Get("required") != ""
 		}
 	}
 	if slices.Contains(options, asks) {
@@ -52,7 +53,7 @@ func operation[In, Out any](s *Server, pattern, id string, need access.Need, sum
 			Force    bool `query:"force"`
 			Progress bool `query:"progress"`
 		}
-		if (rt.in != nil || rt.strict) && r.ContentLength != 0 {
+		if needsBody || (rt.in != nil || rt.strict) && r.ContentLength != 0 {
 			if err := body(w, r, &in); err != nil {
 				return nil, err
 			}
@@ -172,7 +173,7 @@ func stream(w http.ResponseWriter, o *manage.Observer, run func() (any, error)) 
 
 // manager runs operations on this node, with the rights of the caller in their context.
 func (s *Server) manager() *manage.Manager {
-	return &manage.Manager{Cluster: local{s}, Reports: local{s}}
+	return &manage.Manager{Cluster: local{s}, Reports: local{s}, Data: s.data}
 }
 
 // local is the cluster as the caller of a request may see and change it.

@@ -75,7 +75,7 @@ func (s *Server) gather(ctx context.Context) *Overview {
 	var wg sync.WaitGroup
 	wg.Go(func() { o.Nodes = s.allNodes(ctx) })
 	wg.Go(func() { o.Traffic = s.allTraffic(ctx) })
-	wg.Go(func() { o.Usage = s.knownUsage(ctx) })
+	wg.Go(func() { o.Usage = s.manager().KnownUsage(ctx, s.node.Map()) })
 	wg.Wait()
 	o.Status = s.statusOf(m, o.Nodes)
 	o.Resync = s.samples.progress(o.Time, m)

@@ -88,6 +88,7 @@ type Server struct {
 	gate *access.Gate
 	dial func(addr string) *Client // to other nodes
 
+	data      manage.DataMover
 	page      Page
 	overviews overviews
 	witnessed witnessed
@@ -104,13 +105,14 @@ type Server struct {
 
 // Config is what a Server needs beside its node. Zero means the default.
 type Config struct {
-	Network  Network        // to other nodes; TCP
-	Logger   *slog.Logger   // slog.Default
-	Metrics  []Metrics      // more for /metrics
-	Traffic  *traffic.Table // where the node counts its clients' requests; an empty one
-	Page     Page           // serves / and /page/; the list of routes
-	Gate     *access.Gate   // checks rights; none, and everybody may do everything
-	Features Features       // of the node; none
+	Network  Network          // to other nodes; TCP
+	Logger   *slog.Logger     // slog.Default
+	Metrics  []Metrics        // more for /metrics
+	Traffic  *traffic.Table   // where the node counts its clients' requests; an empty one
+	Page     Page             // serves / and /page/; the list of routes
+	Gate     *access.Gate     // checks rights; none, and everybody may do everything
+	Data     manage.DataMover // preallocates, copies and shrinks VDIs; none, and these fail
+	Features Features         // of the node; none
 }
 
 // NewServer returns the API of node; Serve it. What also collects is part of /metrics: Latencies,
@@ -127,7 +129,7 @@ func NewServerOn(n Network, node LocalNode, log *slog.Logger, also ...Metrics) *
 // New returns the API of node; Serve it.
 func New(node LocalNode, cfg Config) *Server {
 	log := cmp.Or(cfg.Logger, slog.Default())
-	s := &Server{node: node, can: cfg.Features.withDefaults(node), log: log, gate: cfg.Gate, dial: NewClient, peers: map[string]*Client{}, page: cfg.Page, traffic: cmp.Or(cfg.Traffic, new(traffic.Table))}
+	s := &Server{node: node, can: cfg.Features.withDefaults(node), log: log, gate: cfg.Gate, dial: NewClient, peers: map[string]*Client{}, data: cfg.Data, page: cfg.Page, traffic: cmp.Or(cfg.Traffic, new(traffic.Table))}
 	if cfg.Network != nil {
 		s.dial = func(addr string) *Client { return NewClientOn(cfg.Network, addr) }
 	}
@@ -348,6 +350,10 @@ func (s *Server) agree(request context.Context, cmd *state.Command) (state.Resul
 	}
 	if d := s.known.Load(); d != nil && d.hopeless() {
 		return state.Result{}, fmt.Errorf("nothing was changed: %s. Next step: %s", d.text, d.next)
+	}
+	manage.Normalize(cmd)
+	if no, ok := errors.AsType[*state.Error](s.node.Map().Admit(cmd)); ok {
+		return state.Result{Code: no.Code, Error: no.Text}, nil
 	}
 	ctx, cancel := context.WithTimeoutCause(request, proposeWait, fmt.Errorf("%w: is a majority of the voters up?", ErrNoAnswer))
 	defer cancel()

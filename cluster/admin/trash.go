@@ -1,47 +1,33 @@
 package admin
 
 import (
-	"io/fs"
+	"context"
 	"net/http"
 	"slices"
-	"strconv"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-var purgeQuery = []param{{"purge", "1: keep nothing in the trash"}}
-
-func (s *Server) trashRoutes() []route {
-	return []route{
-		{pattern: "GET /v1/trash", id: "listTrash", need: access.Reader, answer: s.getTrash, out: []TrashItem{},
-			summary: "What is in the trash, oldest first", query: []param{{"vdi", "only the items of this name"}}},
-		{pattern: "DELETE /v1/trash/{id}", id: "purgeTrash", need: access.Operator, answer: s.deleteTrash, out: Done{},
-			summary: "Destroy an item of the trash"},
-		{pattern: "POST /v1/vdis/{name}/undelete", id: "undelete", need: access.Operator, answer: s.postUndelete, in: UndeleteRequest{}, out: VDI{},
-			summary: "Bring a VDI or a snapshot back from the trash"},
-		{pattern: "POST /v1/vdis/{name}/undo-rollback", id: "undoRollback", need: access.Operator, answer: s.postUndoRollback, out: VDI{},
-			summary: "Return to what the VDI held before its last rollback"},
-	}
+func (s *Server) getTrash(_ http.ResponseWriter, r *http.Request) (any, error) {
+	return local{s}.Trash(r.Context(), r.URL.Query().Get("vdi"))
 }
 
-func (s *Server) getTrash(_ http.ResponseWriter, r *http.Request) (any, error) {
-	m, err := s.newest(r.Context())
+func (l local) Trash(ctx context.Context, name string) ([]TrashItem, error) {
+	m, err := l.Map(ctx)
 	if err != nil {
 		return nil, err
 	}
-	m = visible(r.Context(), m)
 	items := m.Trash()
-	if name := r.URL.Query().Get("vdi"); name != "" {
+	if name != "" {
 		items = m.TrashOf(name)
 	}
 	list := []TrashItem{}
 	if len(items) == 0 {
 		return list, nil
 	}
-	usage := s.knownUsage(r.Context())
+	usage := l.s.manager().KnownUsage(ctx, m)
 	for _, it := range items {
 		list = append(list, trashItemOf(m, it, usage))
 	}
@@ -63,65 +49,6 @@ func trashItemOf(m *state.Map, it state.TrashItem, usage Usage) TrashItem {
 		item.Used = &used
 	}
 	return item
-}
-
-func (s *Server) deleteTrash(_ http.ResponseWriter, r *http.Request) (any, error) {
-	id, err := strconv.ParseUint(r.PathValue("id"), 10, 64)
-	if err != nil {
-		return nil, refuse(fs.ErrInvalid, "%.60q is not the id of an item: GET /v1/trash lists all", r.PathValue("id"))
-	}
-	m, err := s.newest(r.Context())
-	if err != nil {
-		return nil, err
-	}
-	purge, items := &state.PurgeTrash{Items: []uint64{id}}, m.Trash()
-	if i := slices.IndexFunc(items, func(it state.TrashItem) bool { return it.ID == id }); i >= 0 {
-		purge.Name = items[i].Name
-	}
-	_, err = s.change(r.Context(), &state.Command{PurgeTrash: purge})
-	return Done{OK: true}, err
-}
-
-func (s *Server) postUndelete(w http.ResponseWriter, r *http.Request) (any, error) {
-	var req UndeleteRequest
-	if r.ContentLength != 0 {
-		if err := body(w, r, &req); err != nil {
-			return nil, err
-		}
-	}
-	if req.Snapshot == "" {
-		if err := checkNoSpaces(req.As); err != nil {
-			return nil, err
-		}
-	}
-	result, err := s.change(r.Context(), &state.Command{Undelete: &state.Undelete{Name: r.PathValue("name"), Snap: req.Snapshot, As: req.As, Item: req.ID}})
-	if err != nil {
-		return nil, err
-	}
-	m := s.node.Map()
-	v := m.VDI(result.Vid)
-	if v == nil {
-		return nil, refuse(fs.ErrNotExist, "it was deleted again meanwhile")
-	}
-	return oneVDI(m, v.Name, nil)
-}
-
-func (s *Server) postUndoRollback(_ http.ResponseWriter, r *http.Request) (any, error) {
-	name := r.PathValue("name")
-	return s.changeVDI(r.Context(), name, &state.Command{Rollback: &state.Rollback{Name: name, Undo: true}})
-}
-
-// wantsPurge reads the query parameter purge. Below level 3 there is no trash to bypass.
-func (s *Server) wantsPurge(r *http.Request) (bool, error) {
-	text := r.URL.Query().Get("purge")
-	if text == "" {
-		return false, nil
-	}
-	purge, err := strconv.ParseBool(text)
-	if err != nil {
-		return false, refuse(fs.ErrInvalid, "purge is 1 or 0, not %.60q", text)
-	}
-	return purge && s.node.Map().AtLevel(3), nil
 }
 
 // trashOf adds up what the nodes report; nil: the trash is empty.

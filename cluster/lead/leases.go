@@ -11,8 +11,11 @@ import (
 )
 
 // Prepare fills in what the leader knows of leases as it writes a command (R6), and holds back what
-// has to wait.
+// has to wait. It refuses what state.Map.Admit refuses.
 func (l *Leader) Prepare(_ uint64, cmd *state.Command) error {
+	if err := l.cons.Map().Admit(cmd); err != nil {
+		return err
+	}
 	switch {
 	case cmd.Register != nil:
 		if err := l.cons.Map().CheckProgram("node "+cmd.Register.Addr, cmd.Proposer); err != nil {

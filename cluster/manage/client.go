@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os"
 	"strconv"
 	"time"
 
@@ -65,7 +66,7 @@ func NewClientOn(n Network, addr string) *Client {
 
 func newClient(addr string, dial func(ctx context.Context, network, addr string) (net.Conn, error)) *Client {
 	c := &Client{addr: addr, http: &http.Client{Transport: &http.Transport{DialContext: dial, IdleConnTimeout: 30 * time.Second}}}
-	c.Manager = &Manager{Cluster: c, Reports: c}
+	c.Manager = &Manager{Cluster: c, Reports: c, Data: nodeMover{c}}
 	return c
 }
 
@@ -200,6 +201,8 @@ func (r *mapBody) Read(b []byte) (int, error) {
 // Propose gives the cluster a command. An error means that it is not known whether the command was
 // taken; a refusal is in the result.
 func (c *Client) Propose(ctx context.Context, cmd *state.Command) (state.Result, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, proposeTimeout, &ConnError{c.addr, os.ErrDeadlineExceeded})
+	defer cancel()
 	var r state.Result
 	err := c.Call(ctx, http.MethodPost, "/v1/propose", cmd, &r)
 	return r, err

@@ -86,8 +86,8 @@ const unsafeMinCopies = "with min-copies 1, a write may be stored on one node on
 func (m *Manager) doubtMinCopies(now *state.Map, value string) error {
 	n, _ := strconv.Atoi(value) // "default" is safe, and the cluster refuses other words
 	for _, p := range now.Pools {
-		if n > 0 && n < state.DefaultMinCopies(p.Copies) && m.Observer.Doubt != nil {
-			return m.Observer.Doubt(Notice{UnsafeMinCopies, unsafeMinCopies})
+		if n > 0 && n < state.DefaultMinCopies(p.Copies) {
+			return m.doubt(UnsafeMinCopies, unsafeMinCopies)
 		}
 	}
 	return nil

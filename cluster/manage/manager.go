@@ -1,6 +1,7 @@
 package manage
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -29,6 +30,7 @@ type Reports interface {
 	Status(ctx context.Context) (Status, error)
 	Nodes(ctx context.Context) ([]Node, error)
 	Usage(ctx context.Context, all bool) (Usage, error)
+	Trash(ctx context.Context, name string) ([]TrashItem, error)
 	Node(ctx context.Context) (Node, error)
 	Access(ctx context.Context) (AccessTable, error)
 	CheckScope(ctx context.Context, self bool, q *CheckRequest, event func(CheckEvent)) error
@@ -37,7 +39,8 @@ type Reports interface {
 // Manager runs operations on a cluster. It is safe for concurrent use.
 type Manager struct {
 	Cluster  Cluster
-	Reports  Reports // may be nil for operations that need only the map
+	Reports  Reports   // may be nil for operations that need only the map
+	Data     DataMover // may be nil likewise
 	Observer Observer
 }
 
@@ -74,6 +77,14 @@ func (m *Manager) confirm(reason Reason, format string, args ...any) error {
 	return m.Observer.Confirm(Notice{reason, fmt.Sprintf(format, args...)})
 }
 
+func (m *Manager) doubt(reason Reason, format string, args ...any) error {
+	if m.Observer.Doubt == nil {
+		m.warn(reason, format, args...)
+		return nil
+	}
+	return m.Observer.Doubt(Notice{reason, fmt.Sprintf(format, args...)})
+}
+
 func (m *Manager) warn(reason Reason, format string, args ...any) {
 	if m.Observer.Warn != nil {
 		m.Observer.Warn(Notice{reason, fmt.Sprintf(format, args...)})
@@ -99,8 +110,9 @@ const (
 func (m *Manager) Do(ctx context.Context, cmd state.Command) (state.Result, error) {
 	cmd.ID, cmd.Time = rand.Text(), time.Now()
 	sent, until := false, time.Now().Add(retryFor)
-	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
-	defer cancel()
+	if ctx.Err() != nil {
+		return state.Result{}, context.Cause(ctx)
+	}
 	for {
 		r, err := m.Cluster.Propose(ctx, &cmd)
 		if err == nil {
@@ -141,11 +153,13 @@ func (m *Manager) Await(ctx context.Context, name string, index uint64, done fun
 	}
 }
 
-// change proposes a command that is checked against the map now, and returns the map that shows its
-// outcome.
+// change proposes a command, and returns the map that shows its outcome. It first checks the
+// command against now, unless that is nil.
 func (m *Manager) change(ctx context.Context, now *state.Map, name string, cmd state.Command) (state.Result, *state.Map, error) {
-	if err := Supported(now, &cmd); err != nil {
-		return state.Result{}, nil, err
+	if now != nil {
+		if err := cmp.Or(Supported(now, &cmd), now.Admit(&cmd)); err != nil { // older nodes do not call Admit
+			return state.Result{}, nil, err
+		}
 	}
 	r, err := m.Do(ctx, cmd)
 	if err != nil {

@@ -1,13 +1,18 @@
 package manage
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"io/fs"
 	"net/http"
 	"net/url"
-	"strconv"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 // Trash is the size of the trash.
@@ -30,35 +35,149 @@ type TrashItem struct {
 	Encryption *Encryption `json:"encryption,omitempty"`
 }
 
+// Trash lists the trash, oldest first: the items of one name, or all for "".
+func (c *Client) Trash(ctx context.Context, name string) (list []TrashItem, err error) {
+	path := "/v1/trash"
+	if name != "" {
+		path += "?vdi=" + url.QueryEscape(name)
+	}
+	err = c.Call(ctx, http.MethodGet, path, nil, &list)
+	return list, err
+}
+
+// Reasons for refusals that concern the trash.
+const (
+	// NotInTrash: the trash has no such item.
+	NotInTrash Reason = "not-in-trash"
+	// AlsoInTrash: a name to purge means both a living VDI or snapshot and a deleted one.
+	AlsoInTrash Reason = "also-in-trash"
+)
+
 // UndeleteRequest brings a VDI or a snapshot back from the trash.
 type UndeleteRequest struct {
+	Name     string `path:"name" json:"-"`
 	Snapshot string `json:"snapshot,omitempty" description:"a tag or a number; absent: the VDI"`
 	As       string `json:"as,omitempty" description:"another name for the VDI, or another tag for the snapshot"`
 	ID       uint64 `json:"id,omitempty" description:"an item of /v1/trash; absent: the newest that fits"`
 }
 
-// Trash lists the trash, oldest first: the items of one name, or all for "".
-func (c *Client) Trash(ctx context.Context, name string) ([]TrashItem, error) {
-	var list []TrashItem
-	err := c.Call(ctx, http.MethodGet, "/v1/trash?vdi="+url.QueryEscape(name), nil, &list)
-	return list, err
+// Undelete brings a VDI or a snapshot back from the trash, and returns the VDI.
+func (m *Manager) Undelete(ctx context.Context, r UndeleteRequest) (VDI, error) {
+	if err := state.CheckNewName(r.As); err != nil && r.As != "" && r.Snapshot == "" {
+		return VDI{}, malformed(err)
+	}
+	now, err := m.Cluster.Map(ctx)
+	if err != nil {
+		return VDI{}, err
+	}
+	cmd := &state.Undelete{Name: r.Name, Snap: r.Snapshot, As: r.As, Item: r.ID}
+	it, err := cmd.Find(now)
+	if err != nil {
+		for _, it := range now.Trash() {
+			if it.ID == r.ID && it.Name != r.Name && it.Last().Trash.Home != r.Name {
+				return VDI{}, Refuse(fs.ErrNotExist, "", "item %d is in the trash under the name %s", it.ID, it.Name)
+			}
+		}
+		// The cluster refuses it, and records it if the caller lacks the right.
+		return m.changeVDI(ctx, now, cmp.Or(r.As, r.Name), state.Command{Undelete: cmd})
+	}
+	cmd.Item = it.ID
+	name, snapshots := cmp.Or(r.As, it.Name), r.Snapshot != "" || it.Kind == state.TrashedSnapshots
+	if snapshots {
+		name = it.Last().Trash.Home
+	} else if users := grantees(now, name); users != nil && now.Working(name) == nil {
+		if err := m.doubt("", "These users have a grant for the name %s, and will have access to the data: %s.", name, strings.Join(users, ", ")); err != nil {
+			return VDI{}, err
+		}
+	}
+	v, err := m.changeVDI(ctx, now, name, state.Command{Undelete: cmd})
+	if err == nil && snapshots && name != r.Name {
+		m.warn("", "It belongs to an earlier VDI of that name, so it is listed under %s.", name)
+	}
+	return v, err
+}
+
+// grantees are the users with a grant for a name. It may be newer than the deletion.
+func grantees(m *state.Map, name string) (users []string) {
+	for _, u := range m.Access.Users {
+		if !u.Operates() && u.Knows(name) {
+			users = append(users, u.Name)
+		}
+	}
+	return users
+}
+
+// PurgeRequest destroys an item of the trash.
+type PurgeRequest struct {
+	ID   uint64 `path:"id" json:"-"`
+	Name string `query:"vdi" json:"-" description:"refuse an item that does not have this name"`
 }
 
 // PurgeTrash destroys an item of the trash.
-func (c *Client) PurgeTrash(ctx context.Context, id uint64) error {
-	return c.Call(ctx, http.MethodDelete, "/v1/trash/"+strconv.FormatUint(id, 10), nil, new(Done))
+func (m *Manager) PurgeTrash(ctx context.Context, r PurgeRequest) (Done, error) {
+	now, err := m.Cluster.Family(ctx, "")
+	if err == nil {
+		err = Supported(now, &state.Command{PurgeTrash: &state.PurgeTrash{}})
+	}
+	if err != nil {
+		return Done{}, err
+	}
+	items, err := m.Reports.Trash(ctx, r.Name)
+	if err != nil {
+		return Done{}, err
+	}
+	if items = slices.DeleteFunc(items, func(it TrashItem) bool { return it.ID != r.ID }); len(items) == 0 {
+		return Done{}, Refuse(fs.ErrNotExist, NotInTrash, "the trash has no item %d of that name", r.ID)
+	}
+	err = m.purge(ctx, now, cmp.Or(r.Name, items[0].Name), items)
+	return Done{OK: err == nil}, err
 }
 
-// Undelete brings a VDI or a snapshot back from the trash, and returns the VDI.
-func (c *Client) Undelete(ctx context.Context, name string, req UndeleteRequest) (VDI, error) {
-	var v VDI
-	err := c.Call(ctx, http.MethodPost, "/v1/vdis/"+url.PathEscape(name)+"/undelete", req, &v)
-	return v, err
+// purgeDeleted destroys what the trash has of the request's VDI or snapshot, unless that is living.
+// It refuses to guess between a living one and a deleted one.
+func (m *Manager) purgeDeleted(ctx context.Context, now *state.Map, r DeleteRequest, living bool) (purged bool, err error) {
+	items, err := m.Reports.Trash(ctx, r.Name)
+	items = slices.DeleteFunc(items, func(it TrashItem) bool {
+		if r.Snapshot == "" {
+			return living && it.Kind != state.TrashedVDI
+		}
+		return it.Kind != state.TrashedSnapshots || len(it.Snapshots) != 1 || it.Snapshots[0].Tag != r.Snapshot && fmt.Sprint(it.Snapshots[0].ID) != r.Snapshot
+	})
+	switch {
+	case err != nil || len(items) == 0:
+		return false, err
+	case living:
+		return false, Refuse(fs.ErrInvalid, AlsoInTrash, "it exists, and the trash has an earlier one as item %d", items[0].ID)
+	}
+	err = m.purge(ctx, now, r.Name, items)
+	return err == nil, err
 }
 
-// UndoRollback returns a VDI to what it held before its last rollback.
-func (c *Client) UndoRollback(ctx context.Context, name string) (VDI, error) {
-	var v VDI
-	err := c.Call(ctx, http.MethodPost, "/v1/vdis/"+url.PathEscape(name)+"/undo-rollback", nil, &v)
-	return v, err
+func (m *Manager) purge(ctx context.Context, now *state.Map, name string, items []TrashItem) error {
+	cmd := &state.PurgeTrash{Name: name}
+	var words []string
+	for _, it := range items {
+		cmd.Items, words = append(cmd.Items, it.ID), append(words, fmt.Sprintf("item %d (%s, %s)", it.ID, it.Contents(), units.Minute(it.Deleted)))
+	}
+	err := m.confirm("", "This destroys what the trash has of %s: %s.", name, strings.Join(words, ", "))
+	if err == nil {
+		_, _, err = m.change(ctx, now, "", state.Command{PurgeTrash: cmd})
+	}
+	return err
+}
+
+// Contents describes the item in a few words.
+func (it TrashItem) Contents() string {
+	switch n := len(it.Snapshots); {
+	case it.Kind == state.TrashedRollback:
+		return "state before a rollback"
+	case it.Kind == state.TrashedVDI && n == 0:
+		return "VDI"
+	case it.Kind == state.TrashedVDI:
+		return "VDI with " + Snapshots(n)
+	case n == 1:
+		return "snapshot " + cmp.Or(it.Snapshots[0].Tag, fmt.Sprint(it.Snapshots[0].ID))
+	default:
+		return Snapshots(n)
+	}
 }

@@ -2,6 +2,9 @@ package manage
 
 import (
 	"cmp"
+	"context"
+	"fmt"
+	"io/fs"
 	"slices"
 	"time"
 
@@ -14,7 +17,7 @@ type VDI struct {
 	Size      uint64            `json:"size" description:"bytes"`
 	Used      *uint64           `json:"used,omitempty" description:"bytes of one copy, with the snapshots; only in answers to GET, while all primaries answer"`
 	Copies    int               `json:"copies"`
-	Shared    bool              `json:"shared" description:"it may have several writers"`
+	Shared    bool              `json:"shared" description:"deprecated: the same as multiWriter"`
 	Deleted   bool              `json:"deleted,omitempty" description:"only its snapshots are left"`
 	From      string            `json:"from,omitempty" description:"NAME:SNAPSHOT that it is a clone of"`
 	Writers   []string          `json:"writers" description:"the nodes and programs that have it open for writing"`
@@ -23,6 +26,12 @@ type VDI struct {
 
 	Encryption *Encryption `json:"encryption,omitempty"`
 	LastBackup time.Time   `json:"lastBackup,omitzero" description:"the time of the snapshot that its last good backup holds; absent if it has none"`
+
+	Vid         string            `json:"vid,omitempty" description:"the VDI id, six hexadecimal digits"`
+	MultiWriter bool              `json:"multiWriter" description:"several clients may write it at once"`
+	Attributes  map[string]string `json:"attributes,omitempty"`
+	Handover    string            `json:"handover,omitempty" description:"who may take it over"`
+	NextCopies  int               `json:"nextCopies,omitempty" description:"only while the number of copies changes"`
 }
 
 // Encryption describes an encrypted VDI.
@@ -50,11 +59,7 @@ type Snapshot struct {
 
 // VDIsOf lists the VDIs of m by name. usage may be nil.
 func VDIsOf(m *state.Map, usage Usage) []VDI {
-	living := slices.DeleteFunc(slices.Clone(m.VDIs), func(v *state.VDI) bool { return v.State == state.Deleted })
-	slices.SortFunc(living, func(a, b *state.VDI) int {
-		// The working VDI's number 0 wraps around, so it follows its snapshots.
-		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.SnapID-1, b.SnapID-1))
-	})
+	living := Living(m)
 	list := []VDI{}
 	for i, v := range living {
 		if i == 0 || living[i-1].Name != v.Name {
@@ -62,15 +67,17 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 		}
 		d := &list[len(list)-1]
 		d.Size, d.Shared, d.Settings, d.Deleted = v.Size, v.Shared, v.Settings, v.State == state.Frozen
-		d.Copies, d.Encryption, d.LastBackup = m.CopiesOf(v), EncryptionOf(v), v.LastBackup
+		d.Copies, d.NextCopies, d.Encryption, d.MultiWriter = m.CopiesOf(v), NextCopies(m, v), EncryptionOf(v), v.Shared
+		d.LastBackup = v.LastBackup
 		if usage != nil {
 			d.Used = cmp.Or(d.Used, new(uint64))
 			*d.Used += usage[v.Vid]
 		}
 		if v.State == state.Frozen {
-			d.Snapshots = append(d.Snapshots, SnapshotOf(v))
+			d.Snapshots = append(d.Snapshots, snapshotOf(v))
 			continue
 		}
+		d.Vid, d.Attributes, d.Handover = fmt.Sprintf("%06x", v.Vid), AttributesOf(v), HandoverOf(m, v)
 		for _, s := range m.SessionsOf(v.Vid) {
 			d.Writers = append(d.Writers, s.Owner)
 		}
@@ -78,8 +85,7 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 	return list
 }
 
-// SnapshotOf describes a snapshot.
-func SnapshotOf(v *state.VDI) Snapshot {
+func snapshotOf(v *state.VDI) Snapshot {
 	return Snapshot{ID: v.SnapID, Tag: v.Tag, Export: v.Address(), Size: v.Size, Taken: v.Frozen}
 }
 
@@ -91,4 +97,113 @@ func sourceOf(m *state.Map, v *state.VDI) string {
 		}
 	}
 	return ""
+}
+
+// Living returns the VDIs and snapshots that can be opened, by name. The snapshots of a name come in
+// their order, before the working VDI.
+func Living(m *state.Map) []*state.VDI {
+	list := slices.DeleteFunc(slices.Clone(m.VDIs), func(v *state.VDI) bool { return v.State == state.Deleted })
+	slices.SortFunc(list, func(a, b *state.VDI) int {
+		// The working VDI's number 0 wraps around, so it follows its snapshots.
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.SnapID-1, b.SnapID-1))
+	})
+	return list
+}
+
+// VDIRequest names a VDI.
+type VDIRequest struct {
+	Name string `path:"name" json:"-"`
+}
+
+// ListVDIs returns all VDIs that the caller may see.
+func (m *Manager) ListVDIs(ctx context.Context, _ struct{}) ([]VDI, error) {
+	now, err := m.Cluster.Map(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return VDIsOf(now, m.KnownUsage(ctx, now)), nil
+}
+
+// GetVDI returns one VDI, or the snapshots that a deleted VDI has left.
+func (m *Manager) GetVDI(ctx context.Context, r VDIRequest) (VDI, error) {
+	now, err := m.Cluster.Family(ctx, r.Name)
+	if err != nil {
+		return VDI{}, err
+	}
+	if now.Newest(r.Name) == nil {
+		return VDI{}, Refuse(fs.ErrNotExist, "", "there is no VDI %.255q", r.Name)
+	}
+	return describe(now, r.Name, m.KnownUsage(ctx, now)), nil
+}
+
+// usageTimeout is how long an operation waits for a usage that it can do without.
+const usageTimeout = 10 * time.Second
+
+// KnownUsage is the usage of the whole cluster, or nil if a part of it is missing.
+func (m *Manager) KnownUsage(ctx context.Context, now *state.Map) Usage {
+	ctx, cancel := context.WithTimeout(ctx, usageTimeout)
+	defer cancel()
+	if u, err := m.Reports.Usage(ctx, true); err == nil && HealthOf(now).Waiting == 0 {
+		return u
+	}
+	return nil
+}
+
+func describe(m *state.Map, name string, usage Usage) VDI {
+	for _, v := range VDIsOf(m.Family(name), usage) {
+		if v.Name == name {
+			return v
+		}
+	}
+	return VDI{Name: name, Deleted: true, Writers: []string{}, Snapshots: []Snapshot{}} // a moment ago
+}
+
+// changeVDI proposes a command, and returns the VDI that has the name afterwards. now may be nil.
+func (m *Manager) changeVDI(ctx context.Context, now *state.Map, name string, cmd state.Command) (_ VDI, err error) {
+	// A command that every release takes, and whose request was fully checked, saves fetching a map.
+	if _, newer := state.New().EncodeCommand(&cmd); now == nil && (newer != nil || cmd.CreateVDI != nil && cmd.CreateVDI.Copies > 0) {
+		now, err = m.Cluster.Family(ctx, "")
+	}
+	if err == nil {
+		_, now, err = m.change(ctx, now, name, cmd)
+	}
+	if err != nil {
+		return VDI{}, err
+	}
+	return describe(now, name, nil), nil
+}
+
+// CannotOpen is the reason of Lookup's errors.
+const CannotOpen Reason = "cannot-open"
+
+// Lookup finds a VDI, or one of its snapshots. Its errors have the words of the original Sheepdog,
+// which scripts match.
+func Lookup(m *state.Map, name, snap string) (*state.VDI, error) {
+	v, err := m.Lookup(name, snap)
+	if !m.Formatted() {
+		err, snap = state.ErrUnformatted, ""
+	}
+	if err == nil {
+		return v, nil
+	}
+	detail := ""
+	if snap != "" {
+		for _, v := range m.VDIs {
+			if disk, _ := state.CutOutlived(v.Name); v.State == state.Frozen && disk == name && (v.Tag == snap || fmt.Sprint(v.SnapID) == snap) {
+				detail += "; a deleted VDI has " + v.Address()
+			}
+		}
+		detail = " (snapshot: " + snap + detail + ")"
+	}
+	return nil, Refuse(err, CannotOpen, "Failed to open VDI %s%s: %v", name, detail, err)
+}
+
+// Find is Lookup in the newest map of the name's family. It also returns that map, if it got one.
+func (m *Manager) Find(ctx context.Context, name, snap string) (*state.Map, *state.VDI, error) {
+	now, err := m.Cluster.Family(ctx, name)
+	if err != nil {
+		return nil, nil, err
+	}
+	v, err := Lookup(now, name, snap)
+	return now, v, err
 }

@@ -11,6 +11,11 @@ var advice = map[manage.Reason]string{
 	manage.NeedsUpgrade: "`sheep cluster upgrade` raises it",
 
 	// VDIs
+	manage.SnapshotAborted: "check `sheep cluster info`, then try again",
+	manage.NotInTrash:      "`sheep vdi list --trash` lists the items",
+	manage.AlsoInTrash:     "purge that item with --id, or delete the existing one without --purge first",
+	manage.SnapshotsRemain: "Run the command with --with-snapshots to delete the snapshots too.",
+	manage.CopiesStalled:   "`sheep cluster info` shows nodes that are down and drives that are full.",
 
 	// The cluster and its nodes
 	manage.TooFewNodes:        "wait for more nodes, or use -f if they will join later",

@@ -101,7 +101,7 @@ func (s *shell) withImporter(c *cli.Context, from sheepdog.URL, name string, rep
 	if err != nil {
 		return err
 	}
-	if err := s.ask(c, func(ctx context.Context, a *admin.Client) error { return vacant(ctx, a, name, copies) }); err != nil {
+	if err := s.ask(c, func(ctx context.Context, a *admin.Client) error { return a.CheckVacant(ctx, name, copies) }); err != nil {
 		return err
 	}
 	dialer := net.Dialer{Timeout: connectTimeout}

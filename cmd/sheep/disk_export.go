@@ -5,18 +5,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
+	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vdi/image"
 	"github.com/sheepdog-go/sheepdog/vdi/offline"
@@ -143,93 +145,37 @@ func (s *shell) exportOffline(ctx context.Context, x *offlineExport, view *offli
 	return s.writeImage(ctx, x, im, o.Holes)
 }
 
-// writeImage writes an image to the export's file, in its format.
+// writeImage writes an image to the export's file, in its format. With holes, missing objects are
+// only reported.
 func (s *shell) writeImage(ctx context.Context, x *offlineExport, im *offline.Image, holes func(offline.Gap)) error {
-	bar := s.newProgress("exporting", true)
-	end := sync.OnceFunc(bar.end)
-	defer end()
-	report := func(done int64) { bar.set(done, im.Size()) }
-	switch {
-	case x.File == "-":
-		return emitImage(ctx, im, s.out, report)
-	case x.format != image.Raw:
-		return s.createCompressed(ctx, x.File, x.compression, func(_ *os.File, part string) error {
-			defer end() // compressing has its own bar
-			return convertImage(ctx, im, x.format, part, report)
-		})
-	}
-	return createImage(x.File, func(f *os.File, _ string) error {
-		if x.compression == "" {
-			return copyImage(ctx, im, f, holes, report)
-		}
-		return image.Compress(ctx, f, x.compression, func(w io.Writer) error { return emitImage(ctx, im, w, report) })
-	})
-}
-
-// copyImage copies an image to a new sparse file. With holes, missing objects are only reported.
-func copyImage(ctx context.Context, im *offline.Image, f *os.File, holes func(offline.Gap), report func(done int64)) error {
-	if err := f.Truncate(im.Size()); err != nil {
-		return systemf("%w", err)
-	}
-	crew := newCrew(ctx)
-	done := int64(0) // all chunks before are on their way
-	for e := range im.Extents(0, im.Size()) {
-		end := e.Offset + e.Length
-		if e.Missing != nil && holes != nil {
-			holes(offline.Gap{Offset: e.Offset, Length: e.Length, Cause: e.Missing})
-		} else if !e.Zero {
-			for done = max(done, e.Offset-e.Offset%chunkBytes); done < end; done += chunkBytes {
-				at := done
-				crew.do(func() error {
-					buf := make([]byte, min(chunkBytes, im.Size()-at))
-					if _, err := im.ReadAt(buf, at); err != nil {
+	var failed atomic.Pointer[error] // qemu-img knows only that it got EIO
+	source := &image.Source{ReaderAt: im, Size: uint64(im.Size()), Sequential: true,
+		Backend: func() nbd.Backend {
+			return offline.Backend(im, "", "", func(err error) { failed.CompareAndSwap(nil, &err) })
+		},
+		EachData: func(f func(off, n int64) error) error {
+			for e := range im.Extents(0, im.Size()) {
+				if e.Missing != nil && holes != nil {
+					holes(offline.Gap{Offset: e.Offset, Length: e.Length, Cause: e.Missing})
+				} else if !e.Zero {
+					if err := f(e.Offset, e.Length); err != nil {
 						return err
 					}
-					return put(fileSink{f}, buf, uint64(at))
-				})
+				}
 			}
-		}
-		if report(end); crew.ctx.Err() != nil {
-			break
-		}
+			return nil
+		}}
+	bars := &stepBars{shell: s, last: time.Now()}
+	defer bars.end()
+	report := func(phase string, done, total uint64) { bars.set(phase, int64(done), int64(total)) }
+	if x.File == "-" {
+		return source.WriteRange(ctx, s.out, 0, source.Size, report)
 	}
-	return crew.wait()
-}
-
-// emitImage writes every byte of an image, in order.
-func emitImage(ctx context.Context, im *offline.Image, to io.Writer, report func(done int64)) error {
-	buf := make([]byte, chunkBytes)
-	for off := int64(0); off < im.Size(); off += chunkBytes {
-		chunk := buf[:min(chunkBytes, im.Size()-off)]
-		if _, err := im.ReadAt(chunk, off); err != nil || ctx.Err() != nil {
-			return cmp.Or(err, ctx.Err())
-		}
-		if _, err := to.Write(chunk); err != nil {
-			return err
-		}
-		report(off + int64(len(chunk)))
+	err := source.ToFile(ctx, x.File, x.format, x.compression, report)
+	if first := failed.Load(); first != nil && err != nil {
+		return *first
 	}
-	return nil
-}
-
-// convertImage has qemu-img write an image in another format.
-func convertImage(ctx context.Context, im *offline.Image, format, file string, report func(done int64)) error {
-	var mu sync.Mutex
-	var failed error // qemu-img knows only that it got EIO
-	uri, stop, err := image.Serve(ctx, offline.Backend(im, "", "", func(err error) {
-		mu.Lock()
-		defer mu.Unlock()
-		failed = cmp.Or(failed, err)
-	}))
-	if err != nil {
-		return err
-	}
-	args := append(image.OutputOptions(format), "-f", image.Raw, uri, file)
-	err = image.Convert(ctx, func(percent float64) { report(int64(percent / 100 * float64(im.Size()))) }, args...)
-	err = errors.Join(err, stop())
-	mu.Lock()
-	defer mu.Unlock()
-	return cmp.Or(failed, err)
+	return err
 }
 
 // addMissing notes a range that was exported as zeros.

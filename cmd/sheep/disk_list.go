@@ -160,7 +160,7 @@ func (r offlineRow) describe() string {
 func (s *shell) printOffline(list offlineList) error {
 	from := "the raft log in " + list.MapDir
 	if !list.MapSaved.IsZero() {
-		from = fmt.Sprintf("the copy saved in %s at %s", list.MapDir, minute(list.MapSaved))
+		from = fmt.Sprintf("the copy saved in %s at %s", list.MapDir, units.Minute(list.MapSaved))
 	}
 	s.printf("Cluster %s, level %d\nMap index %d, from %s\n\n", list.Cluster, list.Level, list.MapIndex, from)
 	right := func(title string) output.Column { return output.Column{Title: title, Right: true} }
@@ -171,7 +171,7 @@ func (s *shell) printOffline(list offlineList) error {
 		if kind == "=" {
 			kind = ""
 		}
-		t.Row(kind, r.Name, fmt.Sprint(r.ID), units.Human(r.Size), units.Human(r.Used), minute(r.Created), r.Vid, r.Tag, r.describe())
+		t.Row(kind, r.Name, fmt.Sprint(r.ID), units.Human(r.Size), units.Human(r.Used), units.Minute(r.Created), r.Vid, r.Tag, r.describe())
 	}
 	if err := t.Write(s.out); err != nil || len(list.Layers) == 0 {
 		return err

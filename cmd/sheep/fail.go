@@ -11,6 +11,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/vdi/image"
 )
 
 // Exit codes, as Sheepdog's scripts know them.
@@ -36,18 +37,14 @@ func usagef(format string, v ...any) error { return &coded{exitUsage, fmt.Sprint
 
 // systemf is for what this machine refused: a port in use, a directory that cannot be read.
 func systemf(format string, v ...any) error {
-	return &systemError{fmt.Errorf(format, v...)}
+	return &image.SystemError{Err: fmt.Errorf(format, v...)}
 }
-
-type systemError struct{ error }
-
-func (e *systemError) Unwrap() error { return e.error }
 
 // exitCode finds the code of an error.
 func exitCode(err error) int {
 	var c *coded
 	var conn *admin.ConnError
-	var sys *systemError
+	var sys *image.SystemError
 	var op *net.OpError
 	switch {
 	case err == nil:

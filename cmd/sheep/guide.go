@@ -1,6 +1,8 @@
 package main
 
 import (
+	"maps"
+
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
@@ -14,7 +16,7 @@ func (s *shell) manCommand() *cli.Command {
 }
 
 // guide goes into --help and the manual page.
-var guide = &cmdline.Guide{Arguments: argumentWords, Examples: examples, Sections: []cmdline.Section{
+var guide = &cmdline.Guide{Arguments: argumentWords, Examples: merged(examples, vdiExamples), Sections: []cmdline.Section{
 	{Title: "EXIT STATUS", Terms: [][2]string{
 		{"0", "done"}, {"1", "refused or failed"}, {"2", "no connection, or the system failed"}, {"3", "exists already"},
 		{"4", "no space"}, {"5", "not found"}, {"64", "usage error"},
@@ -123,34 +125,6 @@ var examples = map[string][]string{
 	"node disk add":    {"sheep node disk add /mnt/disk2 -a 10.0.0.2"},
 	"node disk remove": {"sheep node disk remove /mnt/disk2 -a 10.0.0.2"},
 
-	"vdi create":      {"sheep vdi create vm1 20G", "sheep vdi create scratch 1.5T --copies 2 --json", "sheep vdi create secret 20G --encrypt --key-file secret.key"},
-	"vdi list":        {"sheep vdi list", "sheep vdi list vm1 --json", "sheep vdi list --trash"},
-	"vdi tree":        {"sheep vdi tree"},
-	"vdi graph":       {"sheep vdi graph | dot -Tsvg >disks.svg"},
-	"vdi check":       {"sheep vdi check vm1"},
-	"vdi delete":      {"sheep vdi delete vm1 -s monday", "sheep vdi delete vm1 --with-snapshots", "sheep vdi delete scratch --purge"},
-	"vdi undelete":    {"sheep vdi undelete vm1", "sheep vdi undelete vm1 --as vm1-old", "sheep vdi undelete vm1 -s monday"},
-	"vdi snapshot":    {"sheep vdi snapshot vm1 -s monday", "sheep vdi snapshot db db-log -s before-upgrade"},
-	"vdi clone":       {"sheep vdi clone debian -s v1 vm2"},
-	"vdi rollback":    {"sheep vdi rollback vm1 -s monday", "sheep vdi rollback vm1 --undo"},
-	"vdi rename":      {"sheep vdi rename vm1 web1"},
-	"vdi change-key":  {"sheep vdi change-key vm1 --key-file old.key --new-key-file new.key"},
-	"vdi resize":      {"sheep vdi resize vm1 40G"},
-	"vdi alter-copy":  {"sheep vdi alter-copy vm1 --copies 3"},
-	"vdi read":        {"sheep vdi read vm1 0 512 | od -c"},
-	"vdi write":       {"sheep vdi write vm1 <disk.img"},
-	"vdi import":      {"sheep vdi import debian.qcow2 debian"},
-	"vdi export":      {"sheep vdi export vm1:monday vm1.qcow2"},
-	"vdi backup":      {"sheep vdi backup vm1 -s monday full.bak", "sheep vdi backup vm1 -s tuesday --from monday changes.bak"},
-	"vdi restore":     {"sheep vdi restore vm1 full.bak changes.bak"},
-	"vdi object":      {"sheep vdi object vm1 --index 0"},
-	"vdi handover":    {"sheep vdi handover vm1 --to host2"},
-	"vdi lock list":   {"sheep vdi lock list"},
-	"vdi lock unlock": {"sheep vdi lock unlock vm1"},
-	"vdi set":         {"sheep vdi set vm1 iops=500 bandwidth=100M", "sheep vdi set vm1 iops=", "sheep vdi set vm1 protected=true"},
-	"vdi setattr":     {"sheep vdi setattr vm1 owner alice"},
-	"vdi getattr":     {"sheep vdi getattr vm1 owner"},
-
 	"backup run":     {"sheep backup run /mnt/backup db 'vm*'", "sheep backup run s3://backups/sheep --lock 30d"},
 	"backup list":    {"sheep backup list /mnt/backup", "sheep backup list /mnt/backup --late 2h"},
 	"backup restore": {"sheep backup restore /mnt/backup db db-old --at 2026-12-20", "sheep backup restore /mnt/backup --all --settings", "sheep backup restore /mnt/backup --all 'shop-*'"},
@@ -184,4 +158,10 @@ var examples = map[string][]string{
 	"disk dump":  {"sheep disk dump /var/lib/sheepdog"},
 	"completion": {"sheep completion bash >/etc/bash_completion.d/sheep", "sheep completion fish | source"},
 	"man":        {"sheep man | man -l -"},
+}
+
+func merged(a, b map[string][]string) map[string][]string {
+	all := maps.Clone(a)
+	maps.Copy(all, b)
+	return all
 }

@@ -56,7 +56,7 @@ func (s *shell) manage(c *cli.Context, what string, f func(ctx context.Context, 
 			bar.set(p.Done, p.Total)
 		},
 	}))
-	if _, own := errors.AsType[*coded](err); err == nil || own || what == "" {
+	if _, own := errors.AsType[*coded](err); err == nil || own || what == "" || manage.ReasonOf(err) == manage.CannotOpen {
 		return err
 	}
 	return fmt.Errorf("%s: %w", what, err)

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
@@ -113,7 +114,7 @@ func (s *shell) originalSpace(c *cli.Context) error {
 			return err
 		}
 		disks := uint64(0) // sizes of all VDIs
-		for _, v := range living(m) {
+		for _, v := range manage.Living(m) {
 			if v.SnapID == 0 {
 				disks += v.Size
 			}
@@ -232,7 +233,7 @@ func (s *shell) originalVDIs(c *cli.Context) error {
 				kind = " "
 			}
 			s.printf("%s %-8s %5d %7s %7s %7s %s  %7s %6s %13s %3s\n", kind, r.Name, r.ID, units.Human(r.Size), units.Human(r.Used), units.Human(r.Shared),
-				minute(r.Created), strings.TrimLeft(r.Vid, "0"), strconv.Itoa(r.Copies), r.Tag, strconv.Itoa(blockSizeShift))
+				units.Minute(r.Created), strings.TrimLeft(r.Vid, "0"), strconv.Itoa(r.Copies), r.Tag, strconv.Itoa(blockSizeShift))
 		}
 		return nil
 	})

@@ -40,7 +40,7 @@ func (s *shell) vdiBackup(c *cli.Context) error {
 			return fmt.Errorf("Failed to back up %s: %s: %w", name, file, fs.ErrExist)
 		}
 	}
-	if err := s.reachable(c, name, snap); err != nil {
+	if _, err := s.find(c, name, snap); err != nil {
 		return err
 	}
 	err := s.withClient(c, func(ctx context.Context, cl *client.Client, _ proposer) (err error) {
@@ -138,7 +138,7 @@ func (s *shell) vdiRestore(c *cli.Context) error {
 		return usagef("%s: name a backup file, or redirect the input", c.Command.HelpName)
 	}
 	if copies > 0 {
-		err := s.ask(c, func(ctx context.Context, a *admin.Client) error { return enoughNodes(ctx, a, copies) })
+		err := s.ask(c, func(ctx context.Context, a *admin.Client) error { return a.CheckVacant(ctx, "", copies) })
 		if err != nil {
 			return fmt.Errorf("Failed to restore %s: %w", name, err)
 		}

@@ -1,7 +1,7 @@
 package main
 
 import (
-	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,47 +9,62 @@ import (
 	"log/slog"
 	"math"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/units"
+	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/vdi"
+	"github.com/sheepdog-go/sheepdog/vdi/image"
 )
 
 const (
 	chunkBytes     = 1 << 20
-	chunksInFlight = 4
 	connectTimeout = 15 * time.Second
 	closeTimeout   = 15 * time.Second
 )
 
-// span is the part of a VDI that a command is about.
-type span struct{ offset, length uint64 }
-
-// spanArguments reads [OFFSET [LENGTH]]; whole says that no length was given.
-func spanArguments(c *cli.Context) (sp span, whole bool, err error) {
-	if err := arguments(c, "NAME", "[OFFSET", "[LENGTH]]"); err != nil {
-		return sp, false, err
+// dataCommands read and write the contents of VDIs.
+func (s *shell) dataCommands() []*cli.Command {
+	const formats = "the image's `FORMAT`: raw, qcow2, vmdk, vhd, vhdx or vdi"
+	return []*cli.Command{
+		{Name: "read", Usage: "copy a VDI's bytes to stdout", ArgsUsage: "NAME [OFFSET [LENGTH]]", Flags: withKey(snapshotFlag), Action: s.vdiRead},
+		{Name: "write", Usage: "copy stdin to a VDI", ArgsUsage: "NAME [OFFSET [LENGTH]]", Flags: withKey(), Action: s.vdiWrite},
+		{Name: "import", Usage: "create a VDI from a disk image: a file, an NBD export, a VDI of the original Sheepdog, or - for stdin", ArgsUsage: "SOURCE NAME", Action: s.vdiImport, Flags: withKey(encryptFlag,
+			&cli.StringFlag{Name: "format", DefaultText: "detected from the content", Usage: formats},
+			&cli.BoolFlag{Name: "other-files", Usage: "also read the files that the image refers to, such as its backing file"}, copiesFlag)},
+		checked(&cli.Command{Name: "export", Usage: "write a VDI or a snapshot to a disk image: a new file, a block device, an NBD export, or - for stdout", ArgsUsage: "NAME[:SNAP] TARGET",
+			Action: s.vdiExport, Flags: withKey(forceFlag, &cli.StringFlag{Name: "format", DefaultText: "by the file's extension, else raw", Usage: formats})}),
+		{Name: "backup", Usage: "write a snapshot, or its changes since an earlier one, to a file", ArgsUsage: "NAME [FILE]", Action: s.vdiBackup, Flags: withAsk(snapshotFlag,
+			&cli.StringFlag{Name: "from", Aliases: []string{"F"}, Usage: "only the changes since snapshot `FROM`"})},
+		{Name: "restore", Usage: "restore a VDI and its snapshots from backup files", ArgsUsage: "NAME [FILE]...", Action: s.vdiRestore, Flags: withAsk(
+			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "the cluster's default", Usage: "keep `N` copies of a new VDI"})},
 	}
-	if text := c.Args().Get(1); c.NArg() > 1 {
-		if sp.offset, err = units.ParseSize(text); err != nil {
-			return sp, false, usagef("Offset: %v", err)
+}
+
+// rangeArguments reads [OFFSET [LENGTH]]. Without a length, whole is true.
+func rangeArguments(c *cli.Context) (offset, length uint64, whole bool, err error) {
+	if err := arguments(c, "NAME", "[OFFSET", "[LENGTH]]"); err != nil {
+		return 0, 0, false, err
+	}
+	if c.NArg() > 1 {
+		if offset, err = units.ParseSize(c.Args().Get(1)); err != nil {
+			return 0, 0, false, usagef("Offset: %v", err)
 		}
 	}
-	if c.NArg() < 3 {
-		return sp, true, nil
+	if c.NArg() > 2 {
+		if length, err = units.ParseSize(c.Args().Get(2)); err != nil {
+			return 0, 0, false, usagef("Length: %v", err)
+		}
 	}
-	if sp.length, err = units.ParseSize(c.Args().Get(2)); err != nil {
-		return sp, false, usagef("Length: %v", err)
-	}
-	return sp, false, nil
+	return offset, length, c.NArg() < 3, nil
 }
 
 // proposer has the cluster agree on a command.
@@ -98,170 +113,88 @@ func clientAt(ctx context.Context, addr string, token *access.Token, f func(ctx 
 	return f(ctx, cl, w.Propose)
 }
 
-// withDisk opens a VDI.
-func (s *shell) withDisk(c *cli.Context, name, snap string, readOnly bool, f func(ctx context.Context, d *client.Disk) error) error {
-	if err := s.reachable(c, name, snap); err != nil {
-		return err
-	}
-	return s.withClient(c, func(ctx context.Context, cl *client.Client, _ proposer) error {
-		return useDisk(c, cl, name, snap, readOnly, func(d *client.Disk) error { return f(ctx, d) })
-	})
-}
-
-// useDisk opens a VDI by a client that there is.
-func useDisk(c *cli.Context, cl *client.Client, name, snap string, readOnly bool, f func(d *client.Disk) error) (err error) {
-	keys, err := unlock(c, cl, name, snap)
-	if err == nil && keys == nil && !readOnly && cliflags.KeyGiven(c) {
-		err = cliflags.ErrPlain
-	}
-	if err != nil {
-		return fmt.Errorf("Failed to open VDI %s: %w", name, err)
-	}
-	ctx := c.Context
-	wait, cancel := context.WithTimeout(ctx, connectTimeout)
-	defer cancel()
-	d, err := cl.Open(wait, name, snap, client.OpenOptions{ReadOnly: readOnly, Keys: keys})
-	if err != nil {
-		return fmt.Errorf("Failed to open VDI %s: %w", name, err)
-	}
-	defer func() {
-		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
-		defer cancel()
-		if closed := d.Close(end); err == nil {
-			err = closed
-		}
-	}()
-	return f(d)
-}
-
-// reachable finds out with one short question whether there is a node and such a VDI, for a quick
-// and clear answer.
-func (s *shell) reachable(c *cli.Context, name, snap string) error {
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		m, err := a.Family(ctx, name)
-		if err != nil {
-			return err
-		}
-		_, err = lookup(m, name, snap)
-		return err
-	})
-}
-
-func (s *shell) vdiRead(c *cli.Context) error {
-	sp, whole, err := spanArguments(c)
+// withDisk opens a VDI. f also gets it as a source for copies.
+func (s *shell) withDisk(c *cli.Context, what, name, snap string, readOnly bool, f func(*client.Disk, *image.Source) error) error {
+	v, err := s.find(c, name, snap)
 	if err != nil {
 		return err
 	}
-	return s.withDisk(c, c.Args().First(), c.String("snapshot"), true, func(ctx context.Context, d *client.Disk) error {
-		size := d.Size()
-		if sp.offset >= size {
-			return fmt.Errorf("Failed to read VDI %s: offset %d is past its end at %d", d.Name(), sp.offset, size)
-		}
-		if whole || sp.length > size-sp.offset {
-			sp.length = size - sp.offset
-		}
-		if err := s.emit(ctx, d, sp); err != nil {
-			return fmt.Errorf("Failed to read VDI %s: %w", d.Name(), err)
-		}
-		return nil
-	})
-}
-
-// emit writes a part of a disk to stdout.
-func (s *shell) emit(ctx context.Context, d *client.Disk, sp span) error {
-	bar := s.dataProgress("reading", s.stdout)
-	defer bar.end()
-	stream := vdi.NewStream(ctx, d)
-	return inOrder(sp, func(off uint64, n int) ([]byte, error) {
-		buf := make([]byte, n)
-		_, err := stream.ReadAt(buf, int64(off))
-		return buf, err
-	}, func(off uint64, chunk []byte) error {
-		bar.set(int64(off-sp.offset)+int64(len(chunk)), int64(sp.length))
-		_, err := s.out.Write(chunk)
-		return err
-	})
-}
-
-// inOrder fetches the chunks of a span, some at a time, and hands them on in order.
-func inOrder(sp span, fetch func(off uint64, n int) ([]byte, error), emit func(off uint64, chunk []byte) error) error {
-	type result struct {
-		off   uint64
-		chunk []byte
-		err   error
+	keys, err := keysFor(c, v, !readOnly)
+	if err == nil {
+		err = s.withClient(c, func(ctx context.Context, cl *client.Client, _ proposer) error {
+			return image.WithVDI(ctx, cl, name, snap, client.OpenOptions{ReadOnly: readOnly, Keys: keys}, func(d *client.Disk, keys client.Keys) error {
+				source := image.VDI(ctx, d)
+				source.Backend = func() nbd.Backend {
+					return vdi.NewBackend(cl, vdi.BackendOptions{Only: strings.TrimSuffix(name+":"+snap, ":"), ReadOnly: true, Keys: keys})
+				}
+				return f(d, source)
+			})
+		})
 	}
-	coming := make(chan chan result, chunksInFlight)
-	stop := make(chan struct{})
-	go func() {
-		defer close(coming)
-		for done := uint64(0); done < sp.length; {
-			off, n := sp.offset+done, min(sp.length-done, chunkBytes-(sp.offset+done)%chunkBytes)
-			done += n
-			one := make(chan result, 1)
-			select {
-			case coming <- one:
-			case <-stop:
-				return
-			}
-			go func() {
-				chunk, err := fetch(off, int(n))
-				one <- result{off, chunk, err}
-			}()
-		}
-	}()
-	defer close(stop)
-	for one := range coming {
-		r := <-one
-		if r.err != nil {
-			return r.err
-		}
-		if err := emit(r.off, r.chunk); err != nil {
-			return err
-		}
+	if err != nil {
+		return fmt.Errorf("%s: %w", what, err)
 	}
 	return nil
 }
 
-func (s *shell) vdiWrite(c *cli.Context) error {
-	sp, whole, err := spanArguments(c)
+// find looks a VDI up by HTTP, which fails faster and more clearly than a client of the cluster.
+func (s *shell) find(c *cli.Context, name, snap string) (v *state.VDI, err error) {
+	err = s.manage(c, "", func(ctx context.Context, m *manage.Client) (err error) {
+		_, v, err = m.Find(ctx, name, snap)
+		return err
+	})
+	return v, err
+}
+
+func (s *shell) vdiRead(c *cli.Context) error {
+	offset, length, whole, err := rangeArguments(c)
 	if err != nil {
 		return err
 	}
-	return s.withDisk(c, c.Args().First(), "", false, func(ctx context.Context, d *client.Disk) error {
-		size := d.Size()
-		if sp.offset > size || sp.length > size-sp.offset {
-			return fmt.Errorf("Failed to write VDI %s: offset %d and length %d are past its end at %d", d.Name(), sp.offset, sp.length, size)
+	name := c.Args().First()
+	return s.withDisk(c, "Failed to read VDI "+name, name, c.String("snapshot"), true, func(_ *client.Disk, from *image.Source) error {
+		if offset >= from.Size {
+			return fmt.Errorf("offset %d is past its end at %d", offset, from.Size)
 		}
-		wanted := sp.length
-		if whole {
-			sp.length, wanted = size-sp.offset, math.MaxUint64
+		if whole || length > from.Size-offset {
+			length = from.Size - offset
 		}
-		in := heed(ctx, s.in, wanted)
-		bar := s.dataProgress("writing", nil)
+		bar := s.dataProgress("reading", s.stdout)
 		defer bar.end()
-		stream := vdi.NewStream(ctx, d)
-		written, err := pour(ctx, in, sp, stream, func(done uint64) { bar.set(int64(done), int64(sp.length)) })
-		if flushed := stream.Flush(); err == nil {
-			err = flushed
-		}
-		switch {
-		case err != nil:
-		case !whole && written < sp.length:
-			err = fmt.Errorf("stdin ended after %d of %d bytes", written, sp.length)
-		case whole && written == sp.length && !atEnd(in):
-			err = fmt.Errorf("stdin has more than fits: the VDI ends after %d bytes", size)
-		}
-		if err != nil {
-			return fmt.Errorf("Failed to write VDI %s: %w", d.Name(), err)
-		}
-		return nil
+		return from.WriteRange(c.Context, s.out, offset, length, func(_ string, done, total uint64) { bar.set(int64(done), int64(total)) })
 	})
 }
 
-// atEnd says whether in has nothing more to give.
-func atEnd(in io.Reader) bool {
-	_, err := bufio.NewReaderSize(in, 16).Peek(1)
-	return err != nil
+func (s *shell) vdiWrite(c *cli.Context) error {
+	offset, length, whole, err := rangeArguments(c)
+	if err != nil {
+		return err
+	}
+	name := c.Args().First()
+	return s.withDisk(c, "Failed to write VDI "+name, name, "", false, func(d *client.Disk, _ *image.Source) error {
+		size, wanted := d.Size(), length
+		if offset > size || length > size-offset {
+			return fmt.Errorf("offset %d and length %d are past its end at %d", offset, length, size)
+		}
+		if whole {
+			length, wanted = size-offset, math.MaxUint64
+		}
+		in, to, bars := image.Interruptible(c.Context, s.in, wanted), vdi.NewStream(c.Context, d), bars{s: s}
+		defer bars.end()
+		written, err := image.Write(c.Context, to, in, offset, length, bars.report)
+		if err = cmp.Or(err, to.Flush()); err != nil {
+			return err
+		}
+		if !whole && written < length {
+			return fmt.Errorf("stdin ended after %d of %d bytes", written, length)
+		}
+		if whole && written == length {
+			if n, _ := io.ReadFull(in, make([]byte, 1)); n > 0 {
+				return fmt.Errorf("stdin has more than fits: the VDI ends after %d bytes", size)
+			}
+		}
+		return nil
+	})
 }
 
 // dataProgress draws a bar, unless the data itself goes to the terminal; without a terminal it says

@@ -7,15 +7,15 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
 	"github.com/sheepdog-go/sheepdog/vdi/crypt"
-	"github.com/sheepdog-go/sheepdog/vdi/staging"
+	"github.com/sheepdog-go/sheepdog/vdi/image"
 )
 
-var encryptFlag = &cli.BoolFlag{Name: "encrypt", Usage: "encrypt the new VDI; without its key nobody can read it"}
+var encryptFlag = &cli.BoolFlag{Name: "encrypt", Usage: "encrypt the new VDI; it cannot be read without its key"}
 
 // withKey is withAsk for commands that may need the key of an encrypted VDI.
 func withKey(flags ...cli.Flag) []cli.Flag { return withAsk(append(flags, cliflags.Key()...)...) }
@@ -28,17 +28,13 @@ func keySource(c *cli.Context) (crypt.Source, error) {
 	return source, nil
 }
 
-// unlock returns the keys that open a VDI; nil if it is not encrypted.
-func unlock(c *cli.Context, cl *client.Client, name, snap string) (client.Keys, error) {
-	source, err := keySource(c)
-	if err != nil {
-		return nil, err
+// keysFor returns the keys that the flags name for a VDI. A key for a plain VDI is refused before
+// a write, because the user expects the data to be encrypted.
+func keysFor(c *cli.Context, v *state.VDI, write bool) (client.Keys, error) {
+	if v.Encryption == nil && write && cliflags.KeyGiven(c) {
+		return nil, cliflags.ErrPlain
 	}
-	v, _, err := cl.Lookup(c.Context, name, snap)
-	if err != nil {
-		return nil, err
-	}
-	return cl.Unlock(c.Context, v, source)
+	return keySource(c)
 }
 
 // newEncryption draws the data key of a new VDI, if --encrypt asks for one.
@@ -62,38 +58,34 @@ func newEncryption(c *cli.Context, name string) (*state.Encryption, client.Keys,
 	return key.Wrap(data), data, nil
 }
 
-// keysOfCopy returns the keys that open a snapshot, and gives its copy d a data key of its own. The
-// copy of an encrypted snapshot has the same key, unless --encrypt finds another for its name.
-func (s *shell) keysOfCopy(c *cli.Context, d *staging.Disk, name, snap string) (client.Keys, error) {
-	v, _, err := d.Client.Lookup(c.Context, name, snap)
-	if err != nil {
-		return nil, err
-	}
+// keysOfCopy unlocks the snapshot v, and gives its copy a data key of its own. The copy of an
+// encrypted snapshot has the same key, unless --encrypt finds another one for its name.
+func (s *shell) keysOfCopy(c *cli.Context, v *state.VDI, r *manage.CreateRequest, mover *image.Mover) (err error) {
 	if v.Encryption == nil {
-		d.Encryption, d.Keys, err = newEncryption(c, d.Name)
-		return nil, err
+		r.Encryption, mover.NewKeys, err = newEncryption(c, r.Name)
+		return err
 	}
 	if c.IsSet("encrypt") && !c.Bool("encrypt") {
-		return nil, usagef("the copy of an encrypted VDI is encrypted: export and import it to get a plain one")
+		return usagef("the copy of an encrypted VDI is encrypted: export and import it to get a plain one")
 	}
 	key, old, err := findKey(c, v)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if c.Bool("encrypt") {
 		// A file has just opened the snapshot. Only a command can give each VDI its own key.
 		if source, _ := keySource(c); source.Path == "" && source.Command != "" {
-			if own, err := source.Key(c.Context, d.Name); err == nil {
+			if own, err := source.Key(c.Context, r.Name); err == nil {
 				key = own
 			}
 		}
 		if key.String() == v.Encryption.Key {
-			fmt.Fprintf(s.err, "Warning: %s gets the same key as %s, %s. To give it another one afterwards, use `sheep vdi change-key`.\n", d.Name, name, key)
+			fmt.Fprintf(s.err, "Warning: %s gets the same key as %s, %s. To give it another one afterwards, use `sheep vdi change-key`.\n", r.Name, v.Name, key)
 		}
 	}
 	data := crypt.NewDataKey()
-	d.Encryption, d.Keys = key.Wrap(data), data
-	return old, nil
+	r.Encryption, mover.Keys, mover.NewKeys = key.Wrap(data), old, data
+	return nil
 }
 
 // findKey returns the key and the data key of an encrypted VDI.
@@ -109,53 +101,22 @@ func findKey(c *cli.Context, v *state.VDI) (*crypt.Key, *crypt.DataKey, error) {
 	return key, data, nil
 }
 
-func (s *shell) changeKeyCommand() *cli.Command {
-	return &cli.Command{Name: "change-key", Usage: "give an encrypted VDI and its snapshots another key, also while it is in use", ArgsUsage: "NAME",
-		Action: s.vdiChangeKey, Flags: withKey(
-			&cli.StringFlag{Name: "new-key-file", Usage: "`PATH` of the new key"},
-			&cli.StringFlag{Name: "new-key-command", Usage: "a shell `COMMAND` that prints the new key"})}
-}
-
 func (s *shell) vdiChangeKey(c *cli.Context) error {
-	if err := arguments(c, "NAME"); err != nil {
-		return err
-	}
 	fresh, err := cliflags.NamedKey(c, "new-")
 	if err != nil {
 		return usagef("%s: %v", c.Command.HelpName, err)
 	}
 	name := c.Args().First()
-	var m *state.Map
-	err = s.ask(c, func(ctx context.Context, a *admin.Client) (err error) {
-		if m, err = a.Family(ctx, name); err == nil && m.Newest(name) == nil {
-			_, err = lookup(m, name, "")
+	return s.manage(c, "Failed to change the key of VDI "+name, func(ctx context.Context, m *manage.Client) error {
+		now, _, err := m.Find(ctx, name, "")
+		if now == nil || now.Newest(name) == nil { // the snapshots of a deleted VDI have a key too
+			return err
+		}
+		to, err := rewrap(c, now.Newest(name), fresh)
+		if err == nil {
+			_, err = m.ChangeKey(ctx, manage.ChangeKeyRequest{Name: name, Encryption: *to})
 		}
 		return err
-	})
-	if err != nil {
-		return err
-	}
-	v, what := m.Newest(name), "Failed to change the key of VDI "+name
-	to, err := rewrap(c, v, fresh)
-	if err != nil {
-		return fmt.Errorf("%s: %w", what, err)
-	}
-	return s.tell(c, what, state.Command{ChangeKey: &state.ChangeKey{Name: name, To: *to}}, func(state.Result) error {
-		fmt.Fprintf(s.err, "%s has key %s now. Keep key %s for earlier backups.\n", name, to.Key, v.Encryption.Key)
-		for _, other := range living(m) {
-			if other.Name != name && other == m.Newest(other.Name) && to.SameBlocks(other.Encryption) && other.Encryption.Key == v.Encryption.Key {
-				fmt.Fprintf(s.err, "%s shares its data key and still has the old key.\n", other.Name)
-			}
-		}
-		for _, it := range m.Trash() {
-			other := it.Last()
-			// Deleted snapshots and rollbacks get their key with their VDI, which is named above.
-			covered := other.Trash.Home == name || it.Kind != state.TrashedVDI && m.Newest(other.Trash.Home) != nil
-			if !covered && to.SameBlocks(other.Encryption) && other.Encryption.Key == v.Encryption.Key {
-				fmt.Fprintf(s.err, "%s (item %d of the trash) shares its data key and still has the old key.\n", it.Name, it.ID)
-			}
-		}
-		return nil
 	})
 }
 

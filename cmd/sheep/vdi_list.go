@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -9,7 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
@@ -22,7 +21,7 @@ type vdiRow struct {
 	ID      uint32    `json:"id"` // of a snapshot; 0: working
 	Size    uint64    `json:"size"`
 	Used    uint64    `json:"used"`   // what it holds itself
-	Shared  uint64    `json:"shared"` // what it sees of its ancestors, at most
+	Shared  uint64    `json:"shared"` // deprecated: in the HTTP API this name is a boolean
 	Created time.Time `json:"created"`
 	Vid     string    `json:"vid"`
 	Copies  int       `json:"copies"`
@@ -32,10 +31,11 @@ type vdiRow struct {
 	Handover   string `json:"handover,omitempty"`   // who may take it over
 	NextCopies int    `json:"nextCopies,omitempty"` // while the number of copies changes
 
-	MultiWriter bool `json:"multiWriter,omitempty"` // created with --shared
+	MultiWriter bool   `json:"multiWriter,omitempty"` // created with --shared
+	SharedBytes uint64 `json:"sharedBytes"`           // what it sees of its ancestors, at most
 
-	Encryption *admin.Encryption `json:"encryption,omitempty"`
-	LastBackup time.Time         `json:"lastBackup,omitzero"`
+	Encryption *manage.Encryption `json:"encryption,omitempty"`
+	LastBackup time.Time          `json:"lastBackup,omitzero"`
 
 	Settings   map[string]string `json:"settings,omitempty"`
 	Attributes map[string]string `json:"attributes,omitempty"`
@@ -45,14 +45,14 @@ func (s *shell) vdiList(c *cli.Context) error { return s.listVDIs(c, s.printVDIs
 
 // listVDIs fetches the rows of `vdi list` and shows them.
 func (s *shell) listVDIs(c *cli.Context, show func(output.Style, []vdiRow) error) error {
-	if c.Bool("trash") {
-		return s.listTrash(c)
-	}
 	if err := arguments(c, "[NAME]"); err != nil {
 		return err
 	}
+	if c.Bool("trash") {
+		return s.listTrash(c)
+	}
 	name := c.Args().First()
-	return s.askFor(c, listTimeout, func(ctx context.Context, a *admin.Client) error {
+	return s.askFor(c, listTimeout, func(ctx context.Context, a *manage.Client) error {
 		fetch := a.Map
 		if name != "" {
 			fetch = func(ctx context.Context) (*state.Map, error) { return a.Family(ctx, name) }
@@ -61,7 +61,7 @@ func (s *shell) listVDIs(c *cli.Context, show func(output.Style, []vdiRow) error
 		if err != nil {
 			return err
 		}
-		usage := admin.Usage{}
+		usage := manage.Usage{}
 		if len(m.VDIs) > 0 {
 			ctx, cancel := context.WithTimeout(ctx, askTimeout)
 			defer cancel()
@@ -73,57 +73,34 @@ func (s *shell) listVDIs(c *cli.Context, show func(output.Style, []vdiRow) error
 	})
 }
 
-// printNew prints a VDI that was just made, as an element of `vdi list --json`.
-func (s *shell) printNew(ctx context.Context, a *admin.Client, name string, used uint64) error {
-	m, err := a.Family(ctx, name)
+// printNew prints a VDI that was just created, as an element of `vdi list --json`.
+func (s *shell) printNew(ctx context.Context, m *manage.Client, r manage.CreateRequest) error {
+	now, v, err := m.Find(ctx, r.Name, "")
 	if err != nil {
-		return fmt.Errorf("VDI %s was created, but cannot be shown: %w", name, err)
+		return fmt.Errorf("it was created, but cannot be shown: %w", err)
 	}
-	v, err := lookup(m, name, "")
-	if err != nil {
-		return err
+	usage := manage.Usage{}
+	if r.Prealloc {
+		usage[v.Vid] = r.Size
 	}
-	rows := vdiRows(m, admin.Usage{v.Vid: used}, name)
-	return output.Value(s.out, rows[len(rows)-1]) // snapshots of a deleted disk come first
+	rows := vdiRows(now, usage, r.Name)
+	return output.Value(s.out, rows[len(rows)-1]) // snapshots of a deleted VDI come first
 }
 
-// living are the VDIs and snapshots that somebody may still open, those of one name together:
-// snapshots in their order, then the working VDI.
-func living(m *state.Map) []*state.VDI {
-	var list []*state.VDI
-	for _, v := range m.VDIs {
-		if v.State != state.Deleted {
-			list = append(list, v)
-		}
-	}
-	slices.SortFunc(list, func(a, b *state.VDI) int {
-		// 0, working, wraps around to the end
-		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.SnapID-1, b.SnapID-1))
-	})
-	return list
-}
-
-func vdiRows(m *state.Map, usage admin.Usage, only string) []vdiRow {
+func vdiRows(m *state.Map, usage manage.Usage, only string) []vdiRow {
 	rows := []vdiRow{}
 	beneath := heldBeneath(m, usage)
-	for _, v := range living(m) {
+	for _, v := range manage.Living(m) {
 		if only != "" && v.Name != only {
 			continue
 		}
 		row := vdiRow{Kind: kindOf(m, v), Name: v.Name, ID: v.SnapID, Size: v.Size, Used: usage[v.Vid], Created: bornAt(v),
-			Vid: fmt.Sprintf("%06x", v.Vid), Tag: v.Tag, Alone: m.Outlived(v), Settings: v.Settings, Handover: handoverOf(m, v), MultiWriter: v.Shared}
-		for _, a := range v.Attributes {
-			if row.Attributes == nil {
-				row.Attributes = map[string]string{}
-			}
-			row.Attributes[string(a.Key)] = string(a.Value)
-		}
-		row.Copies, row.Encryption, row.LastBackup = m.CopiesOf(v), admin.EncryptionOf(v), v.LastBackup
-		if t := m.TransferOf(v.Root); t != nil {
-			row.NextCopies = m.Pool(t.To).Copies
-		}
+			Vid: fmt.Sprintf("%06x", v.Vid), Tag: v.Tag, Alone: m.Outlived(v), Settings: v.Settings, Handover: manage.HandoverOf(m, v), MultiWriter: v.Shared,
+			LastBackup: v.LastBackup}
+		row.Copies, row.NextCopies, row.Encryption, row.Attributes = m.CopiesOf(v), manage.NextCopies(m, v), manage.EncryptionOf(v), manage.AttributesOf(v)
 		// blocks that it has overwritten are not told apart
 		row.Shared = min(beneath(v), v.Size-min(v.Size, row.Used))
+		row.SharedBytes = row.Shared
 		rows = append(rows, row)
 	}
 	return rows
@@ -131,7 +108,7 @@ func vdiRows(m *state.Map, usage admin.Usage, only string) []vdiRow {
 
 // heldBeneath says how much the ancestors of a VDI hold together. Each sum is made once, out of its
 // parent's: chains may have a thousand VDIs.
-func heldBeneath(m *state.Map, usage admin.Usage) func(*state.VDI) uint64 {
+func heldBeneath(m *state.Map, usage manage.Usage) func(*state.VDI) uint64 {
 	known := map[uint32]uint64{0: 0} // by parent: it and what is beneath
 	return func(v *state.VDI) uint64 {
 		var way []*state.VDI
@@ -196,7 +173,7 @@ func (s *shell) printVDIs(st output.Style, rows []vdiRow) error {
 		if kind == "=" {
 			kind = ""
 		}
-		cells := []string{kind, r.Name, fmt.Sprint(r.ID), units.Human(r.Size), units.Human(r.Used), units.Human(r.Shared), minute(r.Created), r.Vid, fmt.Sprint(r.Copies), r.Tag}
+		cells := []string{kind, r.Name, fmt.Sprint(r.ID), units.Human(r.Size), units.Human(r.Used), units.Human(r.Shared), units.Minute(r.Created), r.Vid, fmt.Sprint(r.Copies), r.Tag}
 		switch {
 		case r.Alone:
 			cells = append(cells, "deleted")
@@ -216,5 +193,3 @@ func (s *shell) printVDIs(st output.Style, rows []vdiRow) error {
 	}
 	return t.Write(s.out)
 }
-
-func minute(t time.Time) string { return t.Local().Format("2006-01-02 15:04") }

@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
@@ -39,7 +40,7 @@ func (s *shell) vdiObject(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		v, err := lookup(m, c.Args().First(), c.String("snapshot"))
+		v, err := manage.Lookup(m, c.Args().First(), c.String("snapshot"))
 		if err != nil {
 			return err
 		}

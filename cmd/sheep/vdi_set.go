@@ -10,59 +10,69 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
-// setCommands change what belongs to a disk besides its contents.
-func (s *shell) setCommands() []*cli.Command {
-	return []*cli.Command{
-		{Name: "set", Usage: "change a VDI's settings, or list them", ArgsUsage: "NAME [KEY=VALUE]...", Description: diskSettingsHelp(), Flags: withAsk(), Action: s.vdiSet,
-			Hidden: len(state.DiskSettings) == 0},
-		{Name: "setattr", Usage: "keep a word of your own with a VDI; without VALUE it is read from stdin", ArgsUsage: "NAME KEY [VALUE]", Action: s.vdiSetattr, Flags: withAsk(
+// propertyCommands show and change what belongs to a VDI besides its contents.
+func (s *shell) propertyCommands() []*cli.Command {
+	return checked(&cli.Command{Subcommands: []*cli.Command{
+		{Name: "object", Usage: "show which nodes hold a VDI's objects", ArgsUsage: "NAME", Action: s.vdiObject, Flags: withAsk(snapshotFlag,
+			&cli.Int64Flag{Name: "index", Aliases: []string{"i"}, Value: -1, Usage: "only the object with this `INDEX`"})},
+		{Name: "alter-copy", Usage: "change the number of copies of a VDI, its snapshots and their clones, also while they are in use",
+			ArgsUsage: "NAME", Action: s.alterCopy(false), Flags: withAsk(newCopiesFlag, forceFlag,
+				&cli.BoolFlag{Name: "no-wait", Usage: "return at once; the cluster continues by itself"})},
+		{Name: "handover", Usage: "let a second client take a VDI over with its first write, for a live migration", ArgsUsage: "NAME", Action: s.vdiHandover, Flags: withAsk(
+			&cli.StringFlag{Name: "to", DefaultText: "any", Usage: "only a client on `HOST`"},
+			&cli.DurationFlag{Name: "for", Value: manage.DefaultHandoverTime, Usage: "how long the client may take to open the VDI"},
+			&cli.BoolFlag{Name: "cancel", Usage: "cancel the handover; a client that has opened the VDI for it becomes read-only"})},
+		{Name: "change-key", Usage: "change the key of an encrypted VDI and its snapshots, also while it is in use", ArgsUsage: "NAME", Action: s.vdiChangeKey, Flags: withKey(
+			&cli.StringFlag{Name: "new-key-file", Usage: "`PATH` of the new key"},
+			&cli.StringFlag{Name: "new-key-command", Usage: "a shell `COMMAND` that prints the new key"})},
+		{Name: "lock", Usage: "list and break the locks of clients", Subcommands: []*cli.Command{
+			{Name: "list", Usage: "list the clients that have a VDI or a snapshot open; the column Access marks readers and handovers", Flags: withAsk(), Action: s.lockList},
+			{Name: "unlock", Usage: "break the lock on a VDI; its client gets I/O errors", ArgsUsage: "NAME", Flags: withAsk(forceFlag), Action: s.lockUnlock},
+		}},
+		{Name: "set", Usage: "change or list a VDI's settings", ArgsUsage: "NAME [KEY=VALUE]...", Description: diskSettingsHelp(), Flags: withAsk(), Action: s.vdiSet},
+		{Name: "setattr", Usage: "set a custom attribute on a VDI; without VALUE, read it from stdin", ArgsUsage: "NAME KEY [VALUE]", Action: s.vdiSetattr, Flags: withAsk(
 			&cli.BoolFlag{Name: "exclusive", Aliases: []string{"x"}, Usage: "fail if the VDI has that attribute already"},
 			&cli.BoolFlag{Name: "delete", Aliases: []string{"d"}, Usage: "delete the attribute"})},
-		{Name: "getattr", Usage: "print an attribute of a VDI as it was given", ArgsUsage: "NAME KEY", Flags: withAsk(), Action: s.vdiGetattr},
-	}
+		{Name: "getattr", Usage: "print a custom attribute of a VDI", ArgsUsage: "NAME KEY", Flags: withAsk(), Action: s.vdiGetattr},
+	}}).Subcommands
 }
 
 // diskSettingsHelp is what `vdi set -h` says of keys and values.
 func diskSettingsHelp() string {
-	var b strings.Builder
-	b.WriteString("It counts at once, also while the VDI is in use. An empty value takes a setting away: KEY=\n")
+	text := "A change applies at once, also while the VDI is in use. An empty value removes a setting: KEY=\n"
 	for _, d := range state.DiskSettings {
-		fmt.Fprintf(&b, "\n%s: %s", d.Key, d.Help)
+		text += fmt.Sprintf("\n%s: %s", d.Key, d.Help)
 	}
-	return b.String()
+	return text
 }
 
 func (s *shell) vdiSet(c *cli.Context) error {
-	if c.NArg() < 2 {
-		if err := arguments(c, "NAME"); err != nil {
-			return err
-		}
-		return s.listSettings(c, c.Args().First())
+	r := manage.SettingsRequest{Name: c.Args().First(), Settings: map[string]string{}}
+	if c.NArg() == 1 {
+		return s.listSettings(c, r.Name)
 	}
-	set := state.SetVDI{Name: c.Args().First(), Settings: map[string]string{}}
 	for _, word := range c.Args().Tail() {
 		key, value, ok := strings.Cut(word, "=")
-		if _, twice := set.Settings[key]; !ok || twice {
-			return usagef("sheep vdi set: '%s' is not KEY=VALUE, or names a key for the second time", word)
+		if _, twice := r.Settings[key]; !ok || twice {
+			return usagef("sheep vdi set: '%s' is not KEY=VALUE, or repeats a key", word)
 		}
-		value = manage.SettingValue(key, value)
-		if _, err := state.ParseDiskSetting(key, value); err != nil {
-			return usagef("sheep vdi set: %v", err)
-		}
-		set.Settings[key] = value
+		r.Settings[key] = value
 	}
-	return s.tell(c, "Failed to change the settings of VDI "+set.Name, state.Command{SetVDI: &set}, nil)
+	return perform(s, c, "Failed to change the settings of VDI "+r.Name, (*manage.Client).ConfigureVDI, r)
 }
 
 // listSettings prints settings in the form in which they are given.
 func (s *shell) listSettings(c *cli.Context, name string) error {
-	return s.onDisk(c, name, func(v *state.VDI) error {
+	return s.manage(c, "", func(ctx context.Context, m *manage.Client) error {
+		_, v, err := m.Find(ctx, name, "")
+		if err != nil {
+			return err
+		}
 		if style(c) == output.JSON {
 			settings := v.Settings
 			if settings == nil {
@@ -81,61 +91,61 @@ func (s *shell) listSettings(c *cli.Context, name string) error {
 	})
 }
 
-// onDisk gives f the working VDI of a name.
-func (s *shell) onDisk(c *cli.Context, name string, f func(*state.VDI) error) error {
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		m, err := a.Family(ctx, name)
-		if err != nil {
-			return err
-		}
-		v, err := lookup(m, name, "")
-		if err != nil {
-			return err
-		}
-		return f(v)
-	})
-}
-
-func (s *shell) vdiSetattr(c *cli.Context) error {
-	if err := arguments(c, "NAME", "KEY", "[VALUE]"); err != nil {
-		return err
-	}
-	set, key := state.SetVDI{Name: c.Args().Get(0), Create: c.Bool("exclusive")}, []byte(c.Args().Get(1))
+func (s *shell) vdiSetattr(c *cli.Context) (err error) {
+	r := manage.SetAttributeRequest{Name: c.Args().Get(0), Key: c.Args().Get(1), Value: c.Args().Get(2), Exclusive: c.Bool("exclusive")}
+	what := "Failed to change attributes of VDI " + r.Name
 	switch {
-	case c.Bool("delete") && (c.NArg() > 2 || set.Create):
-		return usagef("sheep vdi setattr: -d deletes the attribute, so give neither VALUE nor -x")
+	case c.Bool("delete") && (c.NArg() > 2 || r.Exclusive):
+		return usagef("sheep vdi setattr: -d takes neither VALUE nor -x")
 	case c.Bool("delete"):
-		set.Remove = [][]byte{key}
-	default:
-		value := []byte(c.Args().Get(2))
-		if c.NArg() < 3 {
-			var err error
-			if value, err = io.ReadAll(io.LimitReader(s.in, state.AttributesMax+1)); err != nil {
-				return systemf("read the attribute's value: %w", err)
-			}
+		return perform(s, c, what, (*manage.Client).DeleteAttribute, manage.AttributeRequest{Name: r.Name, Key: r.Key})
+	case c.NArg() < 3:
+		if r.Base64, err = io.ReadAll(io.LimitReader(s.in, state.AttributesMax+1)); err != nil {
+			return systemf("read the attribute's value: %w", err)
 		}
-		set.Attributes = []state.Attribute{{Key: key, Value: value}}
 	}
-	if err := state.CheckAttributes(set.Attributes); err != nil {
-		return usagef("sheep vdi setattr: %v", err)
-	}
-	return s.tell(c, "Failed to change attributes of VDI "+set.Name, state.Command{SetVDI: &set}, nil)
+	return perform(s, c, what, (*manage.Client).SetAttribute, r)
 }
 
 func (s *shell) vdiGetattr(c *cli.Context) error {
-	if err := arguments(c, "NAME", "KEY"); err != nil {
-		return err
+	a, err := call(s, c, "", (*manage.Client).GetAttribute, manage.AttributeRequest{Name: c.Args().Get(0), Key: c.Args().Get(1)})
+	if err == nil && style(c) == output.JSON {
+		return output.Value(s.out, a.Value)
 	}
-	return s.onDisk(c, c.Args().First(), func(v *state.VDI) error {
-		key := []byte(c.Args().Get(1))
-		value, ok := v.Attribute(key)
-		if !ok {
-			return state.NoAttribute(key)
-		}
-		if style(c) == output.JSON {
-			return output.Value(s.out, string(value))
-		}
-		_, err := s.out.Write(value)
-		return err
-	})
+	s.printf("%s", a.Value)
+	return err
 }
+
+// alterCopy is `vdi alter-copy`. With original, it prints what dog did.
+func (s *shell) alterCopy(original bool) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		if err := arguments(c, "NAME"); err != nil {
+			return err
+		}
+		if !c.IsSet("copies") {
+			return usagef("%s: give the number of copies with --copies N", c.Command.HelpName)
+		}
+		name := c.Args().First()
+		change, err := call(s, c, "Failed to change the copies of VDI "+name, (*manage.Client).ChangeCopies, manage.CopiesRequest{Name: name, Copies: c.Int("copies")})
+		if err != nil || c.Bool("no-wait") {
+			return err
+		}
+		const continues = "the change of copies continues, and `sheep cluster info` shows its progress"
+		v, err := call(s, c, "", (*manage.Client).AwaitCopies, manage.VDIRequest{Name: name})
+		switch {
+		case c.Context.Err() != nil:
+			return &coded{exitFailed, "Interrupted; " + continues}
+		case err != nil:
+			return fmt.Errorf("Stopped waiting; %s: %w", continues, err)
+		case v.Copies != change.Copies:
+			return fmt.Errorf("VDI %s has %s: another command changed the number meanwhile", name, manage.Copies(v.Copies))
+		case original:
+			fmt.Fprintf(s.err, "%s's redundancy level is set to %d, the old one was %d.\n", name, change.Copies, change.Previous)
+		case style(c) == output.Text:
+			s.printf("%s has %s.\n", change.Subject(name), manage.Copies(change.Copies))
+		}
+		return nil
+	}
+}
+
+var newCopiesFlag = &cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "none", Usage: "keep `N` copies"}

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
@@ -37,7 +38,7 @@ func (n *vdiNode) title() string {
 // forest hangs every living VDI below its nearest living ancestor; the deleted ones between are
 // left out.
 func forest(m *state.Map) []*vdiNode {
-	list := living(m)
+	list := manage.Living(m)
 	nodes := make(map[uint32]*vdiNode, len(list))
 	for _, v := range list {
 		nodes[v.Vid] = &vdiNode{vdi: v, Name: v.Name, ID: v.SnapID, Tag: v.Tag, Vid: fmt.Sprintf("%06x", v.Vid), Alone: m.Outlived(v)}
@@ -154,7 +155,7 @@ func nodeLabel(v *state.VDI) string {
 	if v.Tag == "" {
 		return originalLabel(v)
 	}
-	return "[" + minute(bornAt(v)) + " " + v.Tag + "]"
+	return "[" + units.Minute(bornAt(v)) + " " + v.Tag + "]"
 }
 
 // originalLabel is without the tag.
@@ -162,7 +163,7 @@ func originalLabel(v *state.VDI) string {
 	if v.SnapID == 0 {
 		return "(you are here)"
 	}
-	return "[" + minute(bornAt(v)) + "]"
+	return "[" + units.Minute(bornAt(v)) + "]"
 }
 
 func (s *shell) vdiGraph(c *cli.Context) error {

@@ -3,30 +3,25 @@ package main
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 	"sync/atomic"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 )
 
 // topologyKey has a cluster's id as its value. A machine that reaches the cluster reaches all of
 // its volumes, so the topology has no finer parts.
 const topologyKey = driverName + "/cluster"
 
-// clusterInfo is the output of `sheep cluster info`.
-type clusterInfo struct {
-	Cluster string
-	State   string
-	Text    string
-	Pools   []struct{ Copies int } // the first one has the default number
-}
-
-func askCluster(ctx context.Context) (clusterInfo, error) {
-	info, err := ask[clusterInfo](ctx, "sheep", "cluster", "info", "--json")
+func askCluster(ctx context.Context) (info manage.Status, err error) {
+	err = withCluster(ctx, func(c *manage.Client) (err error) {
+		info, err = c.Status(ctx)
+		return err
+	})
 	if err == nil && (info.Cluster == "" || len(info.Pools) == 0) {
 		err = status.Errorf(codes.Unavailable, "the cluster is not ready: %s", info.Text)
 	}
@@ -60,17 +55,17 @@ func (c *cluster) topology(ctx context.Context, allowed ...*csi.Topology) ([]*cs
 	return []*csi.Topology{{Segments: map[string]string{topologyKey: id}}}, nil
 }
 
-// freeBytes is the free space on the disks of all nodes.
-func freeBytes(ctx context.Context) (int64, error) {
-	out, err := run(ctx, "sheep", "node", "info", "--raw")
-	if err != nil {
-		return 0, err
-	}
-	for line := range strings.Lines(string(out)) {
-		var size, used, free int64
-		if _, err := fmt.Sscanf(line, "Total %d %d %d", &size, &used, &free); err == nil {
-			return free, nil
+// freeBytes is the free space on the drives of all nodes that answer.
+func freeBytes(ctx context.Context) (free int64, err error) {
+	err = withCluster(ctx, func(c *manage.Client) error {
+		list, err := c.Nodes(ctx)
+		for _, n := range list {
+			if n.Self != nil {
+				_, _, avail := n.Self.Space()
+				free += int64(avail)
+			}
 		}
-	}
-	return 0, fmt.Errorf("sheep node info printed no total: %q", out)
+		return err
+	})
+	return free, err
 }

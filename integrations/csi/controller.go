@@ -3,11 +3,12 @@ package main
 import (
 	"cmp"
 	"context"
-	"fmt"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 )
 
 // controller manages volumes and snapshots. The orchestrator uses one controller at a time.
@@ -63,7 +64,7 @@ func (c *controller) DeleteVolume(ctx context.Context, req *csi.DeleteVolumeRequ
 		if nodes := v.nodes(); len(nodes) > 0 {
 			return status.Errorf(codes.FailedPrecondition, "volume %q is still published on %q", v.Name, nodes)
 		}
-		return sheepVDI(ctx, "delete", "-f", "--", v.Name)
+		return do(ctx, (*manage.Client).DeleteVDI, manage.DeleteRequest{Name: v.Name})
 	})
 	return &csi.DeleteVolumeResponse{}, ignore(codes.NotFound, err)
 }
@@ -87,7 +88,7 @@ func grow(ctx context.Context, v vdi, r *csi.CapacityRange) (int64, error) {
 	if err != nil || size == v.Size {
 		return size, err
 	}
-	return size, sheepVDI(ctx, "resize", "--", v.Name, fmt.Sprint(size))
+	return size, do(ctx, (*manage.Client).ResizeVDI, manage.ResizeRequest{Name: v.Name, Size: uint64(size)})
 }
 
 func (c *controller) ControllerModifyVolume(ctx context.Context, req *csi.ControllerModifyVolumeRequest) (*csi.ControllerModifyVolumeResponse, error) {
@@ -100,11 +101,11 @@ func (c *controller) ControllerModifyVolume(ctx context.Context, req *csi.Contro
 	})
 }
 
-func setLimits(ctx context.Context, v vdi, limits []string) error {
+func setLimits(ctx context.Context, v vdi, limits map[string]string) error {
 	if len(limits) == 0 {
 		return nil
 	}
-	return sheepVDI(ctx, append([]string{"set", "--", v.Name}, limits...)...)
+	return do(ctx, (*manage.Client).ConfigureVDI, manage.SettingsRequest{Name: v.Name, Settings: limits})
 }
 
 func (*controller) ValidateVolumeCapabilities(ctx context.Context, req *csi.ValidateVolumeCapabilitiesRequest) (*csi.ValidateVolumeCapabilitiesResponse, error) {
@@ -170,5 +171,5 @@ func (c *controller) GetCapacity(ctx context.Context, req *csi.GetCapacityReques
 		return nil, err
 	}
 	free, err := freeBytes(ctx)
-	return &csi.GetCapacityResponse{AvailableCapacity: free / int64(cmp.Or(p.copies, info.Pools[0].Copies))}, err
+	return &csi.GetCapacityResponse{AvailableCapacity: free / int64(cmp.Or(p.copies, info.DefaultCopies()))}, err
 }

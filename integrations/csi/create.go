@@ -3,12 +3,13 @@ package main
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 )
 
 // order is a checked request for a volume.
@@ -70,7 +71,7 @@ func (c *controller) CreateVolume(ctx context.Context, req *csi.CreateVolumeRequ
 	}
 	if code := status.Code(err); isNew && (code == codes.InvalidArgument || code == codes.OutOfRange) {
 		// The orchestrator never learns of this VDI, so it would never delete it.
-		err = cmp.Or(sheepVDI(ctx, "delete", "-f", "--", o.id), err)
+		err = cmp.Or(do(ctx, (*manage.Client).DeleteVDI, manage.DeleteRequest{Name: o.id}), err)
 	}
 	volume := &csi.Volume{VolumeId: o.id, CapacityBytes: v.Size, ContentSource: req.VolumeContentSource, AccessibleTopology: topology}
 	return &csi.CreateVolumeResponse{Volume: volume}, err
@@ -86,22 +87,16 @@ func (o order) makeVDI(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		return sheepVDI(ctx, "clone", "--snapshot="+s.Tag, "--", s.Name, o.id)
+		return do(ctx, (*manage.Client).CreateVDI, manage.CreateRequest{Name: o.id, From: s.Name + ":" + s.Tag})
 	case o.fromVolume != "":
 		tag := clonePrefix + o.id
-		if err := ignore(codes.AlreadyExists, sheepVDI(ctx, "snapshot", "-s", tag, "--", o.fromVolume)); err != nil {
+		if err := ignore(codes.AlreadyExists, do(ctx, (*manage.Client).TakeSnapshot, manage.SnapshotRequest{Name: o.fromVolume, Tag: tag})); err != nil {
 			return err
 		}
-		return sheepVDI(ctx, "clone", "-s", tag, "--", o.fromVolume, o.id)
+		return do(ctx, (*manage.Client).CreateVDI, manage.CreateRequest{Name: o.id, From: o.fromVolume + ":" + tag})
 	}
-	args := []string{"create"}
-	if o.copies > 0 {
-		args = append(args, "--copies", fmt.Sprint(o.copies))
-	}
-	if slices.ContainsFunc(o.VolumeCapabilities, multiWriter) {
-		args = append(args, "--shared")
-	}
-	return sheepVDI(ctx, append(args, "--", o.id, fmt.Sprint(size))...)
+	return do(ctx, (*manage.Client).CreateVDI, manage.CreateRequest{Name: o.id, Size: uint64(size), Copies: o.copies,
+		MultiWriter: slices.ContainsFunc(o.VolumeCapabilities, multiWriter)})
 }
 
 // finish does the steps after makeVDI, and returns the volume's size.

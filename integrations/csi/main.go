@@ -1,7 +1,7 @@
 // Sheep-csi is Sheepdog's driver for the Container Storage Interface (CSI). It gives Kubernetes and
 // Nomad volumes that are VDIs.
 //
-//	orchestrator ─gRPC─┬▶ controller ─▶ sheep … --json ─────────────────────▶ the cluster
+//	orchestrator ─gRPC─┬▶ controller ─▶ manage.Client ──────────────────────▶ the cluster
 //	                   └▶ node ─▶ mount ─▶ /dev/nbdN ─▶ sheep-nbd -c ───────▶ the cluster
 //
 // The controller keeps its state in attributes of the VDIs. The node service keeps a file for each
@@ -12,12 +12,10 @@ package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"log/slog"
 	"os"
-	"os/exec"
 	"os/signal"
 	"strings"
 	"syscall"
@@ -55,9 +53,6 @@ func main() {
 func serve(c config) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
-	if _, err := exec.LookPath("sheep"); err != nil {
-		return errors.New("the program sheep is not on the PATH: install it")
-	}
 	listener, err := listen(c.endpoint)
 	if err != nil {
 		return err

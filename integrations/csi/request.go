@@ -36,11 +36,12 @@ var limitKeys = []string{"iops", "bandwidth", "burst"}
 
 // parameters come from a StorageClass and a VolumeAttributesClass.
 type parameters struct {
-	copies int      // 0: the cluster's default
-	limits []string // KEY=VALUE
+	copies int // 0: the cluster's default
+	limits map[string]string
 }
 
 func parseParameters(fixed, mutable map[string]string) (p parameters, err error) {
+	p.limits = map[string]string{}
 	for key, value := range fixed {
 		switch _, replaced := mutable[key]; {
 		case replaced, strings.HasPrefix(key, "csi.storage.k8s.io/"):
@@ -49,7 +50,7 @@ func parseParameters(fixed, mutable map[string]string) (p parameters, err error)
 				return p, invalid("copies is %q: use a number from 1 on", value)
 			}
 		case slices.Contains(limitKeys, key):
-			p.limits = append(p.limits, key+"="+value)
+			p.limits[key] = value
 		default:
 			return p, invalid("there is no parameter %q: use copies, %s", key, strings.Join(limitKeys, ", "))
 		}
@@ -58,7 +59,7 @@ func parseParameters(fixed, mutable map[string]string) (p parameters, err error)
 		if !slices.Contains(limitKeys, key) {
 			return p, invalid("%q cannot be changed: use %s", key, strings.Join(limitKeys, ", "))
 		}
-		p.limits = append(p.limits, key+"="+value)
+		p.limits[key] = value
 	}
 	return p, nil
 }

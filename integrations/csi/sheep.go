@@ -1,81 +1,100 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"os/exec"
-	"slices"
+	"io/fs"
+	"os"
 	"strings"
+	"syscall"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 )
 
-// exitCodes translates the exit codes of sheep and sheep-nbd (docs/reference/scripts.md).
-var exitCodes = map[int]codes.Code{
-	1:  codes.FailedPrecondition,
-	2:  codes.Unavailable,
-	3:  codes.AlreadyExists,
-	4:  codes.ResourceExhausted,
-	5:  codes.NotFound,
-	64: codes.InvalidArgument,
+// withCluster calls f with a client of the first node of SHEEP_ADDRESS that serves, and gives its
+// error a code of gRPC. It reads the token each time, because the Secret may have changed.
+func withCluster(ctx context.Context, f func(*manage.Client) error) error {
+	list := nodes.Split(cmp.Or(os.Getenv("SHEEP_ADDRESS"), nodes.Configured().Own), 0)
+	if len(list) == 0 {
+		return invalid("SHEEP_ADDRESS names no node: use HOST[:PORT],...")
+	}
+	addr, err := nodes.Choose(ctx, list)
+	if err == nil {
+		c := nodes.Admin(addr)
+		defer c.Close()
+		err = f(c)
+	}
+	code := codes.FailedPrecondition
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return status.FromContextError(ctx.Err()).Err()
+	case manage.ReasonOf(err) == manage.BadRequest:
+		code = codes.InvalidArgument
+	case errors.As(err, new(*manage.ConnError)), errors.Is(err, manage.ErrNoAnswer), errors.Is(err, manage.ErrStarting):
+		code = codes.Unavailable
+	case errors.Is(err, fs.ErrExist):
+		code = codes.AlreadyExists
+	case errors.Is(err, syscall.ENOSPC):
+		code = codes.ResourceExhausted
+	case errors.Is(err, fs.ErrNotExist):
+		code = codes.NotFound
+	}
+	return status.Error(code, err.Error())
 }
 
-// run runs sheep or sheep-nbd and returns its output. Both read SHEEP_ADDRESS and the token
-// themselves.
-func run(ctx context.Context, program string, args ...string) ([]byte, error) {
-	out, err := exec.CommandContext(ctx, program, args...).Output()
-	if err != nil && ctx.Err() != nil {
-		return nil, status.FromContextError(ctx.Err()).Err()
-	}
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		text := cmp.Or(string(bytes.TrimSpace(exit.Stderr)), exit.Error())
-		return nil, status.Errorf(cmp.Or(exitCodes[exit.ExitCode()], codes.Internal), "%s: %s", program, text)
-	}
-	return out, err
+// do runs an operation on the cluster.
+func do[In, Out any](ctx context.Context, op func(*manage.Client, context.Context, In) (Out, error), request In) error {
+	return withCluster(ctx, func(c *manage.Client) error {
+		_, err := op(c, ctx, request)
+		return err
+	})
 }
 
-// ask runs a command that prints JSON.
-func ask[T any](ctx context.Context, program string, args ...string) (answer T, err error) {
-	out, err := run(ctx, program, args...)
-	if err != nil {
-		return answer, err
-	}
-	if err := json.Unmarshal(out, &answer); err != nil {
-		return answer, fmt.Errorf("read the output of %s %q: %w", program, args, err)
-	}
-	return answer, nil
-}
-
-// sheepVDI runs `sheep vdi`. Callers put "--" before names, so that no name becomes an option.
-func sheepVDI(ctx context.Context, args ...string) error {
-	_, err := run(ctx, "sheep", append([]string{"vdi"}, args...)...)
-	return err
-}
-
-// vdi is a row of `sheep vdi list`: a disk or a snapshot.
+// vdi is a VDI or a snapshot.
 type vdi struct {
-	Kind        string
+	Snapshot    bool
 	Name        string
 	Tag         string
 	Size        int64
 	Copies      int
-	Created     time.Time
+	Created     time.Time // of a snapshot
 	MultiWriter bool
 	Attributes  map[string]string
 }
 
-func (v vdi) isSnapshot() bool { return v.Kind == "s" }
+func (v vdi) isSnapshot() bool { return v.Snapshot }
 
 // listVDIs returns the rows that keep accepts: of all VDIs, or of the one that is named.
-func listVDIs(ctx context.Context, keep func(vdi) bool, name ...string) ([]vdi, error) {
-	rows, err := ask[[]vdi](ctx, "sheep", append([]string{"vdi", "list", "--json", "--"}, name...)...)
-	return slices.DeleteFunc(rows, func(v vdi) bool { return !keep(v) }), err
+func listVDIs(ctx context.Context, keep func(vdi) bool, name ...string) (rows []vdi, err error) {
+	var m *state.Map
+	err = withCluster(ctx, func(c *manage.Client) (err error) {
+		if len(name) > 0 {
+			m, err = c.Family(ctx, name[0])
+		} else {
+			m, err = c.Map(ctx)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, v := range manage.Living(m) {
+		row := vdi{Snapshot: v.SnapID > 0, Name: v.Name, Tag: v.Tag, Size: int64(v.Size), Copies: m.CopiesOf(v), Created: v.Frozen,
+			MultiWriter: v.Shared, Attributes: manage.AttributesOf(v)}
+		if (len(name) == 0 || v.Name == name[0]) && keep(row) {
+			rows = append(rows, row)
+		}
+	}
+	return rows, nil
 }
 
 // findVolume returns a disk, or the code NotFound.
@@ -105,9 +124,9 @@ const (
 )
 
 func setAttribute(ctx context.Context, volume, key, value string) error {
-	return sheepVDI(ctx, "setattr", "--", volume, key, value)
+	return do(ctx, (*manage.Client).SetAttribute, manage.SetAttributeRequest{Name: volume, Key: key, Value: value})
 }
 
 func deleteAttribute(ctx context.Context, volume, key string) error {
-	return ignore(codes.NotFound, sheepVDI(ctx, "setattr", "-d", "--", volume, key))
+	return ignore(codes.NotFound, do(ctx, (*manage.Client).DeleteAttribute, manage.AttributeRequest{Name: volume, Key: key}))
 }

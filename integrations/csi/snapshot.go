@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 )
 
 func (c *controller) CreateSnapshot(ctx context.Context, req *csi.CreateSnapshotRequest) (*csi.CreateSnapshotResponse, error) {
@@ -37,7 +39,7 @@ func (c *controller) takeSnapshots(ctx context.Context, tag string, volumes ...s
 	defer c.busy.end(":" + tag)
 	rows, err := tagged(ctx, tag)
 	if err == nil && len(rows) == 0 {
-		if err = sheepVDI(ctx, append([]string{"snapshot", "-s", tag, "--"}, volumes...)...); err == nil {
+		if err = do(ctx, (*manage.Client).TakeGroupSnapshot, manage.GroupSnapshotRequest{VDIs: volumes, Tag: tag}); err == nil {
 			rows, err = tagged(ctx, tag)
 		}
 	}
@@ -79,7 +81,10 @@ func findSnapshot(ctx context.Context, id string) (vdi, error) {
 }
 
 func deleteSnapshot(ctx context.Context, s vdi) error {
-	return ignore(codes.NotFound, sheepVDI(ctx, "delete", "-f", "--snapshot="+s.Tag, "--", s.Name))
+	if s.Tag == "" { // the request would delete the volume
+		return invalid("a snapshot of %q has no tag", s.Name)
+	}
+	return ignore(codes.NotFound, do(ctx, (*manage.Client).DeleteVDI, manage.DeleteRequest{Name: s.Name, Snapshot: s.Tag}))
 }
 
 func (*controller) DeleteSnapshot(ctx context.Context, req *csi.DeleteSnapshotRequest) (*csi.DeleteSnapshotResponse, error) {

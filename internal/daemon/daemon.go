@@ -14,6 +14,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
+	"github.com/sheepdog-go/sheepdog/vdi/image"
 	"github.com/sheepdog-go/sheepdog/vdi/sheepdog/server"
 )
 
@@ -96,6 +97,7 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 		return nil, errors.Join(err, n.Node.Stop(ctx))
 	}
 	n.admin = admin.New(&localNode{n}, admin.Config{Features: (&localNode{n}).features(), Network: n.Net(), Logger: log, Traffic: &n.gateway.traffic, Page: page.Serve, Gate: n.Gate(),
+		Data:    &image.Mover{Connect: n.gateway.connect},
 		Metrics: append(n.nbd.metrics(), requests.all(), admin.Limits(n.Map, n.gateway.limited))})
 	n.serve(func() error { return n.admin.Serve(n.HTTP()) })
 	for _, l := range listeners {

@@ -399,7 +399,7 @@ func TestRescueKeepsTrashAndTransfers(t *testing.T) {
 		w.createStriped("deleted")
 		moving, deleted := storeStripes(t, survivor, "moving", 1), storeStripes(t, survivor, "deleted", 2)
 		w.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "deleted"}})
-		w.Propose(&state.Command{AlterCopy: &state.AlterCopy{Name: "moving", Copies: 4}})
+		w.Propose(&state.Command{AlterCopy: &state.AlterCopy{Name: "moving", Copies: 2}})
 		w.Kill(Power, lost...)
 		w.untilNoLease(survivor)
 		mustRescue(t, survivor)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -267,18 +268,18 @@ func TestTrashOverHTTP(t *testing.T) {
 		w.Snapshot("alpha", "monday")
 		was := w.Map().Working("alpha").Vid
 		w.Propose(&state.Command{Rollback: &state.Rollback{Name: "alpha", Snap: "monday"}})
-		if _, err := a.UndoRollback(w.Ctx, "alpha"); err != nil || w.Map().Working("alpha").Vid != was {
+		if _, err := a.UndoRollback(w.Ctx, manage.VDIRequest{Name: "alpha"}); err != nil || w.Map().Working("alpha").Vid != was {
 			t.Errorf("undo: %v", err)
 		}
 		w.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "alpha", Snapshots: w.Map().Index}})
-		if v, err := a.Undelete(w.Ctx, "alpha", admin.UndeleteRequest{As: "beta"}); err != nil || v.Name != "beta" || len(v.Snapshots) != 1 {
+		if v, err := a.Undelete(w.Ctx, manage.UndeleteRequest{Name: "alpha", As: "beta"}); err != nil || v.Name != "beta" || len(v.Snapshots) != 1 {
 			t.Errorf("undelete gives %+v: %v", v, err)
 		}
 		items, err := a.Trash(w.Ctx, "beta")
 		if err != nil || len(items) != 1 || items[0].Kind != state.TrashedRollback {
 			t.Fatalf("the trash has %+v: %v", items, err)
 		}
-		if err := a.PurgeTrash(w.Ctx, items[0].ID); err != nil || len(w.Map().Trash()) != 0 {
+		if _, err := a.PurgeTrash(w.Ctx, manage.PurgeRequest{ID: items[0].ID}); err != nil || len(w.Map().Trash()) != 0 {
 			t.Errorf("purge: %v", err)
 		}
 	})

@@ -1,4 +1,6 @@
-// Package image knows disk images: which format a file has, how it is unpacked, whether it is
+// Package image moves the data of VDIs: import, export, preallocation, full copies and shrinking.
+//
+// It also knows disk images: which format a file has, how it is unpacked, whether it is
 // complete, and how qemu-img reads and writes it.
 package image
 

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -61,7 +62,9 @@ func Open(ctx context.Context, name string, o Options) (*Image, error) {
 
 // Read opens an image that can be read only once.
 func Read(ctx context.Context, in io.Reader, o Options) (*Image, error) {
-	return opened(ctx, o, func(ctx context.Context, im *Image) error { return im.unpack(ctx, interruptible(ctx, in), "", 0) })
+	return opened(ctx, o, func(ctx context.Context, im *Image) error {
+		return im.unpack(ctx, pipeFrom(ctx, in, math.MaxInt64), "", 0)
+	})
 }
 
 func opened(ctx context.Context, o Options, open func(context.Context, *Image) error) (*Image, error) {
@@ -87,17 +90,6 @@ func (im *Image) CopyTo(ctx context.Context, uri string, report func(percent flo
 	return convert(ctx, report, im.passed, "-n", "--target-is-zero", "-W", "-m", "16", "-f", driver(im.format), "-O", Raw, im.path, uri)
 }
 
-// interruptible ends reads when ctx does, even while a pipe has nothing to give.
-func interruptible(ctx context.Context, in io.Reader) io.Reader {
-	r, w := io.Pipe()
-	context.AfterFunc(ctx, func() { w.CloseWithError(context.Cause(ctx)) })
-	go func() {
-		_, err := io.CopyBuffer(w, struct{ io.Reader }{in}, make([]byte, chunkBytes))
-		w.CloseWithError(err)
-	}()
-	return r
-}
-
 // detect is Detect unless the format is given. A wrapping is removed in any case, but from raw.
 func (im *Image) detect(head []byte, name string) (string, error) {
 	if k := byContent(head); im.o.Format == Raw || im.o.Format != "" && (k == nil || k.isFormat() || k.refusal != "") {
@@ -112,7 +104,7 @@ func (im *Image) openFile(ctx context.Context, f *os.File) error {
 		return err
 	}
 	if info.Mode()&(os.ModeNamedPipe|os.ModeCharDevice) != 0 {
-		return im.unpack(ctx, interruptible(ctx, f), f.Name(), 0)
+		return im.unpack(ctx, pipeFrom(ctx, f, math.MaxInt64), f.Name(), 0)
 	}
 	head := make([]byte, HeadBytes)
 	n, err := f.ReadAt(head, 0)

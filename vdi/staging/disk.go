@@ -4,7 +4,6 @@ package staging
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,7 +11,9 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 const (
@@ -41,12 +42,23 @@ var ErrReplaced = errors.New("it was deleted meanwhile, or another restore or im
 
 // Do has a command done. A refusal is an error.
 func (d *Disk) Do(ctx context.Context, cmd state.Command) (state.Result, error) {
-	cmd.ID, cmd.Time = rand.Text(), time.Now()
-	r, err := d.Propose(ctx, &cmd)
-	if err == nil {
-		err = r.Err()
-	}
-	return r, err
+	return d.manager().Do(ctx, cmd)
+}
+
+func (d *Disk) manager() *manage.Manager { return &manage.Manager{Cluster: wired{d}} }
+
+// wired is the cluster as the Disk's client sees it.
+type wired struct{ d *Disk }
+
+func (w wired) Map(ctx context.Context) (*state.Map, error)              { return w.d.current(ctx), nil }
+func (w wired) Family(ctx context.Context, _ string) (*state.Map, error) { return w.Map(ctx) }
+
+func (w wired) FamilyAfter(ctx context.Context, _ string, index uint64) (*state.Map, error) {
+	return w.d.Client.WaitMap(ctx, index+1)
+}
+
+func (w wired) Propose(ctx context.Context, cmd *state.Command) (state.Result, error) {
+	return w.d.Propose(ctx, cmd)
 }
 
 // Latest is the newest map, if the cluster can have such disks.
@@ -122,27 +134,12 @@ func (d *Disk) Snapshot(ctx context.Context, name, tag string) (*state.VDI, erro
 // Snapshots takes snapshots of several VDIs at one moment, and returns that of the first.
 func (d *Disk) Snapshots(ctx context.Context, names []string, tag string) (*state.VDI, error) {
 	for {
-		r, err := d.Do(ctx, state.Command{CloseVDI: &state.CloseVDI{Name: names[0], Tag: tag, Also: append([]string(nil), names[1:]...)}})
-		if err != nil {
+		v, err := d.manager().Freeze(ctx, manage.GroupSnapshotRequest{VDIs: names, Tag: tag})
+		if manage.ReasonOf(err) != manage.SnapshotAborted {
+			return v, err
+		}
+		if err := wait.Sleep(ctx, againPause); err != nil {
 			return nil, err
-		}
-		m, err := d.Client.WaitMap(ctx, r.Index)
-		for err == nil && m.VDI(r.Vid) != nil && m.VDI(r.Vid).State == state.Closing {
-			m, err = d.Client.WaitMap(ctx, m.Index+1)
-		}
-		if err != nil {
-			return nil, err
-		}
-		switch v := m.VDI(r.Vid); {
-		case v == nil || v.State == state.Deleted:
-			return nil, fmt.Errorf("%s was deleted meanwhile", names[0])
-		case v.State == state.Frozen:
-			return v, nil
-		}
-		select {
-		case <-time.After(againPause):
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
 		}
 	}
 }

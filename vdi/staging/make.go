@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
 
@@ -15,7 +17,7 @@ import (
 const growPause = time.Millisecond
 
 // ErrExists says that the name is taken.
-var ErrExists error = &state.Error{Code: state.Exists, Text: "there is a VDI of that name already"}
+var ErrExists = manage.ErrNameTaken
 
 // Make makes a disk that has no snapshots. After an error there is none, unless the error says so.
 //
@@ -77,10 +79,8 @@ func (d *Disk) Grow(ctx context.Context, open *client.Disk, size uint64) error {
 		return err
 	}
 	for open.Size() < size {
-		select {
-		case <-time.After(growPause):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := wait.Sleep(ctx, growPause); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -2,7 +2,7 @@ package nodes
 
 import (
 	"github.com/sheepdog-go/sheepdog/cluster/access"
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
@@ -25,10 +25,10 @@ func Home() []string {
 }
 
 // Admin returns a client of the node at addr, with the environment's token.
-func Admin(addr string) *admin.Client {
+func Admin(addr string) *manage.Client {
 	token, err := Token()
 	if err != nil {
-		return admin.NewClientOn(noNetwork{err}, addr)
+		return manage.NewClientOn(noNetwork{err}, addr)
 	}
-	return admin.NewClientOn(Network(token, Home()...), addr)
+	return manage.NewClientOn(Network(token, Home()...), addr)
 }

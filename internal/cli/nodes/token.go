@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/textfile"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
@@ -106,10 +106,10 @@ func (n *userNetwork) login(addr string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), loginTimeout)
 	defer cancel()
 	cfg := trust.DialerConfig{AuthorityHash: n.token.Authority}
-	node := admin.NewClientOn(trust.NewDialer(cfg), addr)
+	node := manage.NewClientOn(trust.NewDialer(cfg), addr)
 	defer node.Close()
 	signed, err := node.Login(ctx, n.token)
-	if e, ok := errors.AsType[*admin.Error](err); ok && errors.Is(e, fs.ErrPermission) {
+	if e, ok := errors.AsType[*manage.Error](err); ok && errors.Is(e, fs.ErrPermission) {
 		return &state.Error{Code: state.Denied, Text: e.Text}
 	} else if ok {
 		return errors.New(e.Text)

@@ -143,21 +143,15 @@ func (c *conn) newVDI(q named) (*state.VDI, error) {
 
 // create ignores the size of objects that the client asks for. Clients read it from the inode.
 func (c *conn) create(q named) (*state.VDI, error) {
-	nodes := 0
-	for _, n := range q.m.Nodes {
-		if n.VNodes > 0 && !n.Removed {
-			nodes++
-		}
-	}
-	switch {
-	case q.Erasure != 0:
-		return nil, fmt.Errorf("%w: erasure codes are not supported: use copies", sheepdog.Invalid)
-	case int(q.Copies) > nodes && q.Copies != q.answer.Copies:
-		return nil, fmt.Errorf("%w: %d copies need more than %d nodes", sheepdog.Invalid, q.Copies, nodes)
+	if q.Erasure != 0 {
+		return nil, fmt.Errorf("%w: erasure coding is not supported: use copies", sheepdog.Invalid)
 	}
 	// QEMU creates a disk without a size for a format such as qcow2, and lets it grow.
-	size := max(q.Size, state.SectorSize)
-	return c.do(c.ctx, state.Command{CreateVDI: &state.CreateVDI{Name: q.name, Size: size, Copies: int(q.Copies)}})
+	create := &state.CreateVDI{Name: q.name, Size: max(q.Size, state.SectorSize)}
+	if q.Copies != q.answer.Copies { // the default is allowed even with too few nodes
+		create.Copies = int(q.Copies)
+	}
+	return c.do(c.ctx, state.Command{CreateVDI: create})
 }
 
 func (c *conn) clone(q named, base *state.VDI) (*state.VDI, error) {

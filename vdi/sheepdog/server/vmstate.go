@@ -58,6 +58,9 @@ func (c *conn) writeVMState(r *request) error {
 	if memory == nil {
 		c.sweepVMStates()
 		create := &state.CreateVDI{Name: vmstateName(v), Size: sizeMax, Copies: int(copies(m, v))}
+		if m.CheckCopies(create.Copies) != nil { // nodes were removed since the VDI was created
+			create.Copies = 0
+		}
 		if memory, err = c.do(c.ctx, state.Command{CreateVDI: create}); err != nil {
 			return err
 		}

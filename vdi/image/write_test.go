@@ -1,4 +1,4 @@
-package main
+package image
 
 import (
 	"bytes"
@@ -16,7 +16,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 )
 
-// memory is a disk to pour into.
+// memory is a disk to write to.
 type memory struct {
 	mu    sync.Mutex
 	bytes []byte
@@ -45,29 +45,28 @@ func (m *memory) ZeroAt(off, n int64) error {
 	return nil
 }
 
-func TestPourAndFetchInOrder(t *testing.T) {
+func TestWriteAndReadBack(t *testing.T) {
 	data := make([]byte, 5*chunkBytes+777)
 	rng := rand.NewChaCha8([32]byte{1})
 	rng.Read(data)
 	for _, offset := range []uint64{0, 1, 511, chunkBytes - 1, chunkBytes + 3} {
 		m := &memory{bytes: make([]byte, int(offset)+len(data)+10)}
-		sp := span{offset, uint64(len(data))}
-		n, err := pour(t.Context(), iotest.HalfReader(bytes.NewReader(append(data, 1, 2, 3))), sp, m, func(uint64) {})
-		if err != nil || n != sp.length || !bytes.Equal(m.bytes[offset:offset+sp.length], data) || m.bytes[offset+sp.length] != 0 {
+		length := uint64(len(data))
+		n, err := Write(t.Context(), m, iotest.HalfReader(bytes.NewReader(append(data, 1, 2, 3))), offset, length, silent)
+		if err != nil || n != length || !bytes.Equal(m.bytes[offset:offset+length], data) || m.bytes[offset+length] != 0 {
 			t.Fatalf("offset %d: %d bytes, %v", offset, n, err)
 		}
 		var out bytes.Buffer
-		err = inOrder(sp, func(off uint64, n int) ([]byte, error) { return m.bytes[off : off+uint64(n)], nil },
-			func(_ uint64, chunk []byte) error { _, err := out.Write(chunk); return err })
+		err = (&Source{ReaderAt: bytes.NewReader(m.bytes)}).WriteRange(t.Context(), &out, offset, length, silent)
 		if err != nil || !bytes.Equal(out.Bytes(), data) {
 			t.Fatalf("offset %d: %d bytes came back, %v", offset, out.Len(), err)
 		}
 	}
 }
 
-// TestPourHoles: holes in a sparse file and zeros amid its data are not written, and what was there
+// TestWriteHoles: holes in a sparse file and zeros amid its data are not written, and what was there
 // before them is gone.
-func TestPourHoles(t *testing.T) {
+func TestWriteHoles(t *testing.T) {
 	const size = 9*chunkBytes + 1234
 	want := make([]byte, size)
 	rng := rand.NewChaCha8([32]byte{2})
@@ -91,7 +90,7 @@ func TestPourHoles(t *testing.T) {
 				t.Fatal(err)
 			}
 			m := &memory{bytes: bytes.Repeat([]byte{0xff}, offset+size+10)}
-			n, err := pour(t.Context(), in, span{uint64(offset), size + 10}, m, func(uint64) {})
+			n, err := Write(t.Context(), m, in, uint64(offset), size+10, silent)
 			if err != nil || n != size || !bytes.Equal(m.bytes[offset:offset+size], want) || m.bytes[offset+size] != 0xff {
 				t.Errorf("%s at %d: %d bytes, %v, or they differ", name, offset, n, err)
 			}
@@ -102,22 +101,22 @@ func TestPourHoles(t *testing.T) {
 	}
 }
 
-func TestPourEnds(t *testing.T) {
+func TestWriteEnds(t *testing.T) {
 	short := &memory{bytes: make([]byte, 4*chunkBytes)}
-	n, err := pour(t.Context(), bytes.NewReader(make([]byte, 1000)), span{0, 2000}, short, func(uint64) {})
+	n, err := Write(t.Context(), short, bytes.NewReader(make([]byte, 1000)), 0, 2000, silent)
 	if n != 1000 || err != nil {
 		t.Error(n, err)
 	}
 	broken := errors.New("no such luck")
-	if _, err := pour(t.Context(), bytes.NewReader(make([]byte, 100)), span{0, 100}, &memory{fail: broken}, func(uint64) {}); !errors.Is(err, broken) {
+	if _, err := Write(t.Context(), &memory{fail: broken}, bytes.NewReader(make([]byte, 100)), 0, 100, silent); !errors.Is(err, broken) {
 		t.Error(err)
 	}
-	if _, err := pour(t.Context(), iotest.ErrReader(broken), span{0, 100}, short, func(uint64) {}); !errors.Is(err, broken) {
+	if _, err := Write(t.Context(), short, iotest.ErrReader(broken), 0, 100, silent); !errors.Is(err, broken) {
 		t.Error(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := pour(ctx, bytes.NewReader(make([]byte, 100)), span{0, 100}, short, func(uint64) {}); !errors.Is(err, context.Canceled) {
+	if _, err := Write(ctx, short, bytes.NewReader(make([]byte, 100)), 0, 100, silent); !errors.Is(err, context.Canceled) {
 		t.Error(err)
 	}
 }
@@ -134,7 +133,7 @@ func TestHeed(t *testing.T) {
 	if _, err := w.WriteString("first second"); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := io.ReadAll(heed(t.Context(), r, 6)); string(got) != "first " || err != nil {
+	if got, err := io.ReadAll(Interruptible(t.Context(), r, 6)); string(got) != "first " || err != nil {
 		t.Errorf("%q, %v", got, err)
 	}
 	rest := make([]byte, 6)
@@ -143,25 +142,26 @@ func TestHeed(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	time.AfterFunc(10*time.Millisecond, cancel)
-	if _, err := io.ReadAll(heed(ctx, r, 6)); !errors.Is(err, context.Canceled) {
+	if _, err := io.ReadAll(Interruptible(ctx, r, 6)); !errors.Is(err, context.Canceled) {
 		t.Error(err)
 	}
 }
 
-func TestInOrderEnds(t *testing.T) {
-	broken := errors.New("no such luck")
-	if err := inOrder(span{0, 10 * chunkBytes}, func(uint64, int) ([]byte, error) { return nil, broken }, nil); !errors.Is(err, broken) {
-		t.Error(err)
+// failing is a disk and a writer that always fails.
+type failing struct{ err error }
+
+func (f failing) ReadAt([]byte, int64) (int, error) { return 0, f.err }
+func (f failing) Write([]byte) (int, error)         { return 0, f.err }
+
+func TestWriteRangeStops(t *testing.T) {
+	const size = 10 * chunkBytes
+	broken := failing{errors.New("broken")}
+	if err := (&Source{ReaderAt: broken}).WriteRange(t.Context(), io.Discard, 0, size, silent); !errors.Is(err, broken.err) {
+		t.Errorf("a read fails, and the result is %v", err)
 	}
-	err := inOrder(span{0, 10 * chunkBytes}, func(_ uint64, n int) ([]byte, error) { return make([]byte, n), nil },
-		func(uint64, []byte) error { return io.ErrClosedPipe })
-	if !errors.Is(err, io.ErrClosedPipe) {
-		t.Error(err)
+	if err := (&Source{ReaderAt: bytes.NewReader(make([]byte, size))}).WriteRange(t.Context(), broken, 0, size, silent); !errors.Is(err, broken.err) {
+		t.Errorf("a write fails, and the result is %v", err)
 	}
 }
 
-func TestAtEnd(t *testing.T) {
-	if !atEnd(bytes.NewReader(nil)) || atEnd(bytes.NewReader([]byte{1})) {
-		t.Error("wrong")
-	}
-}
+func silent(string, uint64, uint64) {}

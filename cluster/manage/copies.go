@@ -1,0 +1,139 @@
+package manage
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/units"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
+)
+
+// CopiesRequest changes the number of copies of a VDI, its snapshots and their clones.
+type CopiesRequest struct {
+	Name   string `path:"name" json:"-"`
+	Copies int    `json:"copies" required:"true"`
+}
+
+// CopiesChange is a change of the number of copies that has begun.
+type CopiesChange struct {
+	Copies   int      `json:"copies"`
+	Previous int      `json:"previous"`
+	Related  []string `json:"related,omitempty" description:"other VDIs that share its data, and change with it"`
+}
+
+// Subject names the VDIs that change.
+func (c CopiesChange) Subject(name string) string {
+	others := c.Related
+	if len(others) == 0 {
+		return "VDI " + name
+	}
+	if n := len(others) - namesMax; n > 0 {
+		others = append(others[:namesMax:namesMax], fmt.Sprintf("%d more", n))
+	}
+	return fmt.Sprintf("VDI %s (and with it %s)", name, strings.Join(others, ", "))
+}
+
+// ChangeCopies begins the change, which the cluster continues by itself. AwaitCopies waits for it.
+func (m *Manager) ChangeCopies(ctx context.Context, r CopiesRequest) (c CopiesChange, err error) {
+	if r.Copies < 1 {
+		return c, Malformed("Invalid number of copies %d: use at least 1", r.Copies)
+	}
+	cmd := state.Command{AlterCopy: &state.AlterCopy{Name: r.Name, Copies: r.Copies}}
+	now, v, err := m.Find(ctx, r.Name, "")
+	if now != nil {
+		err = cmp.Or(Supported(now, &cmd), now.Admit(&cmd), err)
+	}
+	if err != nil {
+		return c, err
+	}
+	c = CopiesChange{Copies: r.Copies, Previous: now.CopiesOf(v)}
+	for _, w := range Living(now) {
+		if w.Root == v.Root && w.Name != v.Name && w == now.Newest(w.Name) {
+			c.Related = append(c.Related, w.Name)
+		}
+	}
+	if c.Copies < c.Previous {
+		err = m.confirm("", "%s will have %s instead of %d.", c.Subject(r.Name), Copies(c.Copies), c.Previous)
+	} else if c.Copies > c.Previous && now.TransferOf(v.Root) == nil {
+		err = m.confirmSpace(ctx, now, v, c.Copies-c.Previous)
+	}
+	if err == nil {
+		_, _, err = m.change(ctx, now, "", cmd)
+	}
+	return c, err
+}
+
+// confirmSpace asks before more copies fill the cluster, which would stop the writes of all guests.
+func (m *Manager) confirmSpace(ctx context.Context, now *state.Map, v *state.VDI, more int) error {
+	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
+	defer cancel()
+	usage, err := m.Reports.Usage(ctx, true)
+	if err != nil {
+		return err
+	}
+	var need, free uint64
+	for _, w := range now.VDIs {
+		if w.Root == v.Root {
+			need += usage[w.Vid] * uint64(more)
+		}
+	}
+	nodes, err := m.Reports.Nodes(ctx)
+	for _, n := range nodes {
+		if n.Self != nil && n.VNodes > 0 {
+			_, _, avail := n.Self.Space()
+			free += avail
+		}
+	}
+	if err != nil || need <= free {
+		return err
+	}
+	return m.confirm("", "The new copies need %s, and the nodes have %s free.", units.Human(need), units.Human(free))
+}
+
+// CopiesStalled is a change of the number of copies that makes no progress.
+const CopiesStalled Reason = "copies-stalled"
+
+const copiesStallAfter = 30 * time.Second
+
+// AwaitCopies waits until no change of a VDI's number of copies is under way.
+func (m *Manager) AwaitCopies(ctx context.Context, r VDIRequest) (VDI, error) {
+	now, v, err := m.Find(ctx, r.Name, "")
+	if err != nil {
+		return VDI{}, err
+	}
+	done, since := 0, time.Now()
+	now, err = m.Await(ctx, r.Name, now.Index, func(now *state.Map) (bool, error) {
+		t := now.TransferOf(v.Root)
+		if t == nil {
+			return true, nil
+		}
+		step := DescribeTransfer(now, t)
+		if step.Done != done {
+			done, since = step.Done, time.Now()
+		} else if time.Since(since) > copiesStallAfter {
+			since = time.Now()
+			m.warn(CopiesStalled, "Waiting: %s.", step.Text())
+		}
+		m.progress(Step{What: "Groups with " + Copies(now.Pool(t.To).Copies), Done: int64(step.Done), Total: int64(step.Groups)})
+		return false, wait.Sleep(ctx, watchEvery)
+	})
+	if err != nil {
+		return VDI{}, err
+	}
+	if w := now.Newest(r.Name); w == nil || w.RootGen != v.RootGen {
+		return VDI{}, Refuse(state.ErrStale, "", "VDI %s was renamed or deleted meanwhile", r.Name)
+	}
+	return describe(now, r.Name, nil), nil
+}
+
+// NextCopies is the number of copies that a VDI is changing to, or 0.
+func NextCopies(m *state.Map, v *state.VDI) int {
+	if t := m.TransferOf(v.Root); t != nil {
+		return m.Pool(t.To).Copies
+	}
+	return 0
+}

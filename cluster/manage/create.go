@@ -1,0 +1,120 @@
+package manage
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// CreateRequest creates an empty VDI, a clone, or a full copy of a snapshot.
+type CreateRequest struct {
+	Name   string `json:"name" required:"true"`
+	Size   uint64 `json:"size,omitempty" description:"bytes of an empty VDI"`
+	Copies int    `json:"copies,omitempty" description:"absent: the cluster's default"`
+	Shared bool   `json:"shared,omitempty" description:"deprecated: the same as multiWriter"`
+	From   string `json:"from,omitempty" description:"NAME:SNAPSHOT to clone, in place of size, copies and multiWriter"`
+
+	MultiWriter bool `json:"multiWriter,omitempty" description:"several clients may write it at once"`
+	Prealloc    bool `json:"prealloc,omitempty" description:"allocate all space by writing zeros"`
+	FullCopy    bool `json:"fullCopy,omitempty" description:"with from: copy all data, and share none"`
+	// Encryption comes from crypt.Key.Wrap. It holds no secret.
+	Encryption *state.Encryption `json:"encryption,omitempty" description:"a data key that the caller has wrapped"`
+}
+
+// CreateVDI creates a VDI. A preallocated VDI or a full copy appears only when it is complete.
+func (m *Manager) CreateVDI(ctx context.Context, r CreateRequest) (VDI, error) {
+	source, snap, _ := strings.Cut(r.From, ":")
+	r.MultiWriter = r.MultiWriter || r.Shared
+	if err := r.check(snap); err != nil {
+		return VDI{}, err
+	}
+	switch {
+	case r.Prealloc || r.FullCopy:
+		return m.createFilled(ctx, r)
+	case r.From != "":
+		return m.changeVDI(ctx, nil, r.Name, state.Command{CloneVDI: &state.CloneVDI{Name: source, Snap: snap, New: r.Name}})
+	}
+	v, err := m.changeVDI(ctx, nil, r.Name, state.Command{CreateVDI: &state.CreateVDI{Name: r.Name, Size: r.Size, Copies: r.Copies, Shared: r.MultiWriter, Encryption: r.Encryption}})
+	if err == nil && r.MultiWriter && r.Encryption != nil {
+		m.warn("", "%s is shared and encrypted, so it accepts only whole blocks: configure its clients with sectors of 4096 bytes.", r.Name)
+	}
+	return v, err
+}
+
+func (r *CreateRequest) check(snap string) error {
+	switch err := cmp.Or(state.CheckNewName(r.Name), r.Encryption.Check()); {
+	case err != nil:
+		return malformed(err)
+	case r.Copies < 0:
+		return Malformed("Invalid number of copies %d: use at least 1", r.Copies)
+	case r.From == "" && (r.Size == 0 || r.FullCopy):
+		return Malformed("a new VDI needs a size, and a clone or a copy needs a snapshot")
+	case r.Prealloc && (r.MultiWriter || r.From != ""):
+		return Malformed("a shared VDI or a clone cannot be preallocated")
+	case r.From == "":
+		_, err := state.RoundSize(r.Size)
+		return malformed(err)
+	case snap == "":
+		return Malformed("%.255q is not a snapshot: use NAME:SNAPSHOT", r.From)
+	case r.Size != 0 || r.Copies != 0 || r.MultiWriter:
+		return Malformed("a clone takes its properties from its snapshot: leave out size, copies and multiWriter")
+	case r.Encryption != nil && !r.FullCopy:
+		return Malformed("a clone shares the key of its snapshot: only a full copy has its own")
+	}
+	return nil
+}
+
+func (m *Manager) createFilled(ctx context.Context, r CreateRequest) (VDI, error) {
+	if source, snap, _ := strings.Cut(r.From, ":"); r.FullCopy {
+		if _, _, err := m.Find(ctx, source, snap); err != nil {
+			return VDI{}, err
+		}
+	}
+	err := m.CheckVacant(ctx, r.Name, r.Copies)
+	if err == nil {
+		err = m.mover().Fill(ctx, m, r)
+	}
+	if err != nil {
+		return VDI{}, err
+	}
+	now, err := m.Cluster.Family(ctx, r.Name)
+	if err != nil {
+		return VDI{}, fmt.Errorf("the VDI was created, but cannot be shown: %w", err)
+	}
+	return describe(now, r.Name, nil), nil
+}
+
+// ErrNameTaken says that a VDI with the wanted name exists.
+var ErrNameTaken error = &state.Error{Code: state.Exists, Text: "a VDI of that name already exists"}
+
+// CheckVacant refuses early what the cluster would refuse after long work: a name that is taken, or
+// too many copies.
+func (m *Manager) CheckVacant(ctx context.Context, name string, copies int) error {
+	now, err := m.Cluster.Family(ctx, name)
+	switch {
+	case err != nil:
+		return err
+	case !now.Formatted():
+		return state.ErrUnformatted
+	case now.Working(name) != nil:
+		return ErrNameTaken
+	}
+	return now.CheckCopies(copies)
+}
+
+// RenameRequest gives a VDI and its snapshots another name.
+type RenameRequest struct {
+	Name string `path:"name" json:"-"`
+	To   string `json:"to" required:"true" description:"the new name"`
+}
+
+// RenameVDI renames a VDI and its snapshots, also while they are in use.
+func (m *Manager) RenameVDI(ctx context.Context, r RenameRequest) (VDI, error) {
+	if err := state.CheckNewName(r.To); err != nil {
+		return VDI{}, malformed(err)
+	}
+	return m.changeVDI(ctx, nil, r.To, state.Command{RenameVDI: &state.RenameVDI{Name: r.Name, New: r.To}})
+}

@@ -1,0 +1,173 @@
+package manage
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/units"
+)
+
+// DeleteRequest deletes a VDI or one of its snapshots.
+type DeleteRequest struct {
+	Name          string `path:"name" json:"-"`
+	Snapshot      string `path:"snapshot" json:"-"` // a tag or a number; "": the VDI
+	WithSnapshots bool   `query:"withSnapshots" json:"-" description:"1: delete all its snapshots too"`
+	Purge         bool   `query:"purge" json:"-" description:"1: keep nothing in the trash"`
+}
+
+// Deletion is the result of DeleteVDI.
+type Deletion struct {
+	OK      bool    `json:"ok"`
+	Remains *Notice `json:"remains,omitempty" description:"snapshots, clones and readers that still take space"`
+}
+
+// SnapshotsRemain is the deletion of a VDI without its snapshots.
+const SnapshotsRemain Reason = "snapshots-remain"
+
+// DeleteVDI deletes a VDI that has no writer, or a snapshot. With Purge it also destroys one that is
+// in the trash already.
+func (m *Manager) DeleteVDI(ctx context.Context, r DeleteRequest) (Deletion, error) {
+	if r.Snapshot != "" && r.WithSnapshots {
+		return Deletion{}, Malformed("delete either one snapshot, or the VDI with all its snapshots")
+	}
+	now, v, missing := m.Find(ctx, r.Name, r.Snapshot)
+	if now == nil {
+		return Deletion{}, missing
+	}
+	cmd := &state.DeleteVDI{Name: r.Name, Snap: r.Snapshot, Purge: r.Purge && now.AtLevel(3)}
+	snaps := now.Snapshots(r.Name)
+	all := r.WithSnapshots && len(snaps) > 0 // also those that a deleted VDI has left
+	if cmd.Purge && (v != nil || !all) {
+		if purged, err := m.purgeDeleted(ctx, now, r, v != nil); purged || err != nil {
+			return Deletion{OK: purged}, err
+		}
+	}
+	if missing != nil && !all {
+		return Deletion{}, missing
+	}
+	what, remains := "VDI "+r.Name, Notice{Text: readersOf(now, v)}
+	switch {
+	case r.Snapshot != "":
+		what = fmt.Sprintf("snapshot %s of %s", r.Snapshot, what)
+	case all && v == nil:
+		what = fmt.Sprintf("%s of a deleted VDI (%s)", Snapshots(len(snaps)), addressesOf(snaps))
+	case all:
+		what += fmt.Sprintf(" with %s (%s)", Snapshots(len(snaps)), addressesOf(snaps))
+	case len(snaps) > 0:
+		remains = Notice{SnapshotsRemain, m.remaining(ctx, now, v, snaps) + remains.Text}
+	}
+	if all {
+		cmd.Snapshots, remains.Text = now.Index, clonesOf(now, snaps)+readersOf(now, snaps...)+remains.Text
+	}
+	if err := cmp.Or(v.CheckUnprotected(), Supported(now, &state.Command{DeleteVDI: cmd})); err != nil {
+		return Deletion{}, err
+	}
+	fate := fmt.Sprintf("This destroys %s and all data that belongs only to it.", what)
+	if now.Trashes(r.Name) && !cmd.Purge {
+		fate = fmt.Sprintf("This deletes %s. The trash keeps it for %s, unless space runs short.", what, units.Duration(now.Settings.TrashTime))
+	}
+	if err := m.confirm(remains.Reason, "%s%s", fate, remains.Text); err != nil {
+		return Deletion{}, err
+	}
+	_, _, err := m.change(ctx, now, "", state.Command{DeleteVDI: cmd})
+	if remains.Text = strings.TrimSpace(remains.Text); remains.Text == "" || err != nil {
+		return Deletion{OK: err == nil}, err
+	}
+	return Deletion{true, &remains}, nil
+}
+
+// namesMax bounds how many snapshots or clones a sentence names.
+const namesMax = 20
+
+// remaining says which snapshots outlive their VDI, and how much space they take. Like readersOf and
+// clonesOf, it begins with a space.
+func (m *Manager) remaining(ctx context.Context, now *state.Map, v *state.VDI, snaps []*state.VDI) string {
+	size, verb, more := "space", "stay and take", ""
+	if m.Observer.Confirm != nil { // without a reader, the figure is not worth a request to all nodes
+		if usage := m.KnownUsage(ctx, now); usage != nil {
+			size = units.Human(heldBy(now, v, snaps, usage))
+		}
+	}
+	if len(snaps) == 1 {
+		verb = "stays and takes"
+	}
+	if n := len(snaps) - namesMax; n > 0 {
+		more = fmt.Sprintf(", and %d more", n)
+	}
+	return fmt.Sprintf(" %s of %s %s %s: %s%s.", Snapshots(len(snaps)), v.Name, verb, size, addressesOf(snaps[:min(len(snaps), namesMax)]), more)
+}
+
+// readersOf says who still reads what is to be deleted, "" if nobody does.
+func readersOf(m *state.Map, vs ...*state.VDI) (text string) {
+	for _, v := range vs {
+		if v == nil { // deleted before its snapshots
+			continue
+		}
+		if names := OwnersOf(m.ReadersOf(v.Vid)); names != nil {
+			text += fmt.Sprintf(" %s is being read by %s, and takes space until the reading ends.", v.Address(), strings.Join(names, ", "))
+		}
+	}
+	return text
+}
+
+// heldBy is how much space snapshots take once their disk is deleted: what lies in them, and in
+// deleted ones beneath them that nobody else reads.
+func heldBy(m *state.Map, disk *state.VDI, snaps []*state.VDI, usage Usage) (bytes uint64) {
+	others := map[uint32]bool{}
+	for _, v := range m.VDIs {
+		if v.State != state.Deleted && v.Root == disk.Root && v != disk && !slices.Contains(snaps, v) {
+			for _, above := range m.Chain(v.Vid) {
+				others[above.Vid] = true
+			}
+		}
+	}
+	counted := map[uint32]bool{}
+	for _, s := range snaps {
+		for _, above := range m.Chain(s.Vid) {
+			if v := m.VDI(above.Vid); !counted[v.Vid] && (v == s || v.State == state.Deleted && !others[v.Vid]) {
+				counted[v.Vid] = true
+				bytes += usage[v.Vid]
+			}
+		}
+	}
+	return bytes
+}
+
+// clonesOf names the disks that stand on snapshots of another, "" if there are none.
+func clonesOf(m *state.Map, snaps []*state.VDI) string {
+	var names []string
+	for _, v := range Living(m) {
+		if v.Root != snaps[0].Root || v.Name == snaps[0].Name || slices.Contains(names, v.Name) {
+			continue
+		}
+		if slices.ContainsFunc(m.Chain(v.Vid), func(a state.VidGen) bool {
+			return slices.ContainsFunc(snaps, func(s *state.VDI) bool { return s.Vid == a.Vid })
+		}) {
+			names = append(names, v.Name)
+		}
+	}
+	if names == nil {
+		return ""
+	}
+	return " Clones keep all their data: " + strings.Join(names, ", ") + "."
+}
+
+// Snapshots is "1 snapshot" or "2 snapshots".
+func Snapshots(snapshots int) string {
+	if snapshots == 1 {
+		return "1 snapshot"
+	}
+	return fmt.Sprintf("%d snapshots", snapshots)
+}
+
+func addressesOf(vs []*state.VDI) string {
+	names := make([]string, len(vs))
+	for i, v := range vs {
+		names[i] = v.Address()
+	}
+	return strings.Join(names, ", ")
+}

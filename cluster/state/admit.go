@@ -1,0 +1,74 @@
+package state
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"unicode"
+)
+
+// Admit refuses a command that Apply would carry out, but that no proposer may have. Apply cannot
+// do this: its results at released levels are frozen. The leader calls Admit for every command. So
+// does the node that takes a command by HTTP, because the leader may run an older release.
+func (m *Map) Admit(c *Command) error {
+	if _, repeated := m.Recent.find(c.ID); repeated {
+		return nil // it gets its first outcome
+	}
+	switch {
+	case c.CreateVDI != nil:
+		return cmp.Or(checkNoSpaces(c.CreateVDI.Name), m.admitCreate(c.CreateVDI))
+	case c.CloneVDI != nil && c.CloneVDI.New != c.CloneVDI.Name:
+		return checkNoSpaces(c.CloneVDI.New)
+	case c.RenameVDI != nil:
+		return checkNoSpaces(c.RenameVDI.New)
+	case c.Undelete != nil && c.Undelete.Snap == "":
+		return checkNoSpaces(c.Undelete.As)
+	case c.CloseVDI != nil:
+		names := append([]string{c.CloseVDI.Name}, c.CloseVDI.Also...)
+		if slices.Sort(names); len(slices.Compact(names)) <= len(c.CloseVDI.Also) {
+			return refuse(Invalid, "a group snapshot names a VDI twice")
+		}
+	case c.AlterCopy != nil:
+		return m.CheckCopies(c.AlterCopy.Copies)
+	case c.DefaultCopies != nil:
+		return m.CheckCopies(c.DefaultCopies.Copies)
+	case c.AddPool != nil:
+		return m.CheckCopies(c.AddPool.Copies)
+	}
+	return nil
+}
+
+// admitCreate lets a copy or a restore keep the number of copies of its source, also after nodes
+// were removed.
+func (m *Map) admitCreate(c *CreateVDI) error {
+	if _, staged := cutRestoring(c.Name); staged && m.poolFor(c.Copies, 0) != nil {
+		return nil
+	}
+	return m.CheckCopies(c.Copies)
+}
+
+// CheckCopies refuses more copies than there are nodes that store data. The groups of such a pool
+// would be degraded permanently.
+func (m *Map) CheckCopies(copies int) error {
+	nodes := 0
+	for _, n := range m.Nodes {
+		if n.VNodes > 0 && !n.Removed {
+			nodes++
+		}
+	}
+	if m.Formatted() && copies > nodes {
+		return refuse(Invalid, "number of copies (%d) is larger than number of nodes (%d)", copies, nodes)
+	}
+	return nil
+}
+
+// CheckNewName is CheckName for a VDI that is created or renamed. Older VDIs may have spaces in
+// their names.
+func CheckNewName(name string) error { return cmp.Or(CheckName(name), checkNoSpaces(name)) }
+
+func checkNoSpaces(name string) error {
+	if strings.ContainsFunc(name, unicode.IsSpace) {
+		return refuse(Invalid, "Invalid VDI name %.255q: it must not contain spaces", name)
+	}
+	return nil
+}

@@ -1,0 +1,151 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/units"
+)
+
+func (s *shell) vdiSnapshot(c *cli.Context) error {
+	names, err := severalNames(c)
+	if err != nil {
+		return err
+	}
+	if err := state.CheckTag(c.String("snapshot")); err != nil {
+		return usagef("%v", err) // the original's words, alone on their line
+	}
+	return s.manage(c, "Failed to create snapshot for "+strings.Join(names, ", "), func(ctx context.Context, m *manage.Client) error {
+		list, err := m.TakeGroupSnapshot(ctx, manage.GroupSnapshotRequest{VDIs: names, Tag: c.String("snapshot")})
+		for i := 0; i < len(list) && err == nil && c.Bool("verbose"); i++ {
+			var v *state.VDI
+			if _, v, err = m.Find(ctx, names[i], fmt.Sprint(list[i].ID)); err == nil {
+				s.printf("new VID of original VDI: %06x, VDI ID of newly created snapshot: %06x\n", v.Next, v.Vid)
+			}
+		}
+		return err
+	})
+}
+
+func (s *shell) vdiRollback(c *cli.Context) error {
+	r := manage.RollbackRequest{Name: c.Args().First(), Snapshot: c.String("snapshot"), Purge: c.Bool("purge")}
+	switch undo := c.Bool("undo"); {
+	case undo && (c.IsSet("snapshot") || r.Purge):
+		return usagef("sheep vdi rollback: --undo takes neither -s nor --purge")
+	case undo:
+		return perform(s, c, "Failed to undo the rollback of VDI "+r.Name, (*manage.Client).UndoRollback, manage.VDIRequest{Name: r.Name})
+	case r.Snapshot == "":
+		return usagef("sheep vdi rollback: name a snapshot of %s with -s", r.Name)
+	}
+	return perform(s, c, fmt.Sprintf("Failed to roll back VDI %s to snapshot %s", r.Name, r.Snapshot), (*manage.Client).RollBack, r)
+}
+
+func (s *shell) vdiDelete(c *cli.Context) error {
+	names, err := severalNames(c)
+	r := manage.DeleteRequest{Snapshot: c.String("snapshot"), WithSnapshots: c.Bool("with-snapshots"), Purge: c.Bool("purge")}
+	switch {
+	case err != nil:
+		return err
+	case r.Snapshot == "" && c.IsSet("snapshot"):
+		return usagef("sheep vdi delete: the snapshot's tag is empty")
+	case c.IsSet("id") && (!r.Purge || r.Snapshot != "" || r.WithSnapshots):
+		return usagef("sheep vdi delete: --id needs --purge, and takes neither -s nor --with-snapshots")
+	}
+	for i, name := range names {
+		r.Name = name
+		if err := s.deleteOne(c, r); err != nil && i+1 < len(names) {
+			return fmt.Errorf("%w; not deleted either: %s", err, strings.Join(names[i+1:], ", "))
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *shell) deleteOne(c *cli.Context, r manage.DeleteRequest) error {
+	if c.IsSet("id") {
+		return perform(s, c, "Failed to purge VDI "+r.Name, (*manage.Client).PurgeTrash, manage.PurgeRequest{Name: r.Name, ID: c.Uint64("id")})
+	}
+	d, err := call(s, c, "Failed to delete "+subject(r.Name, r.Snapshot), (*manage.Client).DeleteVDI, r)
+	if d.Remains != nil && c.Bool("force") { // otherwise it was part of the question
+		fmt.Fprintln(s.err, advised(*d.Remains))
+	}
+	return err
+}
+
+func subject(name, snap string) string {
+	if snap != "" {
+		return fmt.Sprintf("snapshot %s of VDI %s", snap, name)
+	}
+	return "VDI " + name
+}
+
+func (s *shell) vdiUndelete(c *cli.Context) error {
+	r := manage.UndeleteRequest{Name: c.Args().First(), Snapshot: c.String("snapshot"), As: c.String("as"), ID: c.Uint64("id")}
+	if r.Snapshot == "" && c.IsSet("snapshot") || r.As == "" && c.IsSet("as") || r.ID == 0 && c.IsSet("id") {
+		return usagef("sheep vdi undelete: -s, --as and --id each need a value that is not empty or 0")
+	}
+	return perform(s, c, "Failed to undelete "+subject(r.Name, r.Snapshot), (*manage.Client).Undelete, r)
+}
+
+// listTrash is `vdi list --trash`.
+func (s *shell) listTrash(c *cli.Context) error {
+	return s.askFor(c, listTimeout, func(ctx context.Context, a *manage.Client) error {
+		m, err := a.Family(ctx, "")
+		items := []manage.TrashItem{}
+		if err == nil && m.AtLevel(3) {
+			items, err = a.Trash(ctx, c.Args().First())
+		}
+		switch {
+		case err != nil:
+			return err
+		case !m.AtLevel(3):
+			fmt.Fprintf(s.err, "The trash needs level 3, and the cluster is at %d: `sheep cluster upgrade` raises it.\n", m.Level())
+		case !m.Trashes(""):
+			fmt.Fprintln(s.err, "The trash is off: `sheep cluster set trash-time default` turns it on.")
+		}
+		return s.printTrash(style(c), items)
+	})
+}
+
+func (s *shell) printTrash(st output.Style, items []manage.TrashItem) error {
+	if st == output.JSON {
+		return output.Value(s.out, items)
+	}
+	t := output.NewTable(output.Column{Title: "Id", Width: 4, Right: true}, output.Column{Title: "Name", Width: 8},
+		output.Column{Title: "Size", Width: 7, Right: true}, output.Column{Title: "Used", Width: 7, Right: true},
+		output.Column{Title: "Deleted"}, output.Column{Title: "Left", Right: true}, output.Column{Title: "Contents"})
+	for _, it := range items {
+		raw, used := "-", "-"
+		if it.Used != nil {
+			raw, used = fmt.Sprint(*it.Used), units.Human(*it.Used)
+		}
+		if st == output.Raw {
+			output.Fields(s.out, it.ID, it.Name, string(it.Kind), it.Size, raw, it.Deleted, it.Seconds, len(it.Snapshots))
+			continue
+		}
+		t.Row(fmt.Sprint(it.ID), it.Name, units.Human(it.Size), used, units.Minute(it.Deleted), units.Duration(time.Duration(it.Seconds)*time.Second), it.Contents())
+	}
+	if st == output.Raw {
+		return nil
+	}
+	return t.Write(s.out)
+}
+
+func (s *shell) describeTrash(t *manage.Trash) {
+	if t == nil {
+		return
+	}
+	items := fmt.Sprintf("%d items", t.Items)
+	if t.Items == 1 {
+		items = "1 item"
+	}
+	s.printf("Trash: %s, %s\n", items, units.Human(t.Bytes))
+}

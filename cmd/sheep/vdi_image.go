@@ -1,0 +1,123 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/vdi"
+	"github.com/sheepdog-go/sheepdog/vdi/image"
+	"github.com/sheepdog-go/sheepdog/vdi/sheepdog"
+	"github.com/sheepdog-go/sheepdog/vdi/staging"
+)
+
+func (s *shell) vdiImport(c *cli.Context) error {
+	if sheepdog.IsURL(c.Args().First()) {
+		return s.vdiImportSheepdog(c)
+	}
+	from, name, format := c.Args().Get(0), c.Args().Get(1), c.String("format")
+	copies, err := copiesOption(c)
+	switch err := cmp.Or(arguments(c, "SOURCE", "NAME"), newName(name), err, formatOption(c)); {
+	case err != nil:
+		return err
+	case from == "-" && terminal(s.in):
+		return usagef("%s: stdin is a terminal: name an image file, or redirect the input", c.Command.HelpName)
+	case image.Remote(from) && format != "" && format != image.Raw:
+		return usagef("%s: an NBD export is raw, so it cannot have --format %s", c.Command.HelpName, format)
+	}
+	err = s.manage(c, "", func(ctx context.Context, m *manage.Client) error { return m.CheckVacant(ctx, name, copies) })
+	if err == nil {
+		err = s.importImage(c, from, name, copies)
+	}
+	if err != nil {
+		return fmt.Errorf("Failed to import %s as %s: %w", from, name, err)
+	}
+	return nil
+}
+
+func (s *shell) importImage(c *cli.Context, from, name string, copies int) error {
+	encryption, keys, err := newEncryption(c, name)
+	if err != nil {
+		return err
+	}
+	bars := bars{s: s}
+	defer bars.end()
+	o := image.Options{Format: c.String("format"), OtherFiles: c.Bool("other-files"), Report: func(done uint64) { bars.report("unpacking", done, 0) }}
+	var im *image.Image
+	if from == "-" {
+		im, err = image.Read(c.Context, s.in, o)
+	} else {
+		im, err = image.Open(c.Context, from, o)
+	}
+	if err != nil {
+		return err
+	}
+	defer im.Close()
+	job, err := image.NewImport(c.Context, im)
+	if err != nil {
+		return err
+	}
+	return s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
+		return job.Run(ctx, &staging.Disk{Client: cl, Propose: propose, Name: name, Encryption: encryption, Keys: keys}, copies, bars.report)
+	})
+}
+
+func formatOption(c *cli.Context) error {
+	if format := c.String("format"); c.IsSet("format") {
+		if err := image.CheckFormat(format); err != nil {
+			return usagef("%s: %v", c.Command.HelpName, err)
+		}
+	}
+	return nil
+}
+
+func (s *shell) vdiExport(c *cli.Context) error {
+	if err := formatOption(c); err != nil {
+		return err
+	}
+	from, to, given := c.Args().Get(0), c.Args().Get(1), c.String("format")
+	name, snap := vdi.SplitName(from)
+	info, absent := os.Stat(to)
+	device := absent == nil && to != "-" && info.Mode().Type() == fs.ModeDevice
+	file := to != "-" && !image.Remote(to) && !device
+	format, compression, err := image.OutputOf(to, given)
+	switch {
+	case snap == "" && strings.HasSuffix(from, ":"):
+		return usagef("%s: the snapshot's tag or number is missing in %s", c.Command.HelpName, from)
+	case !file && given != "" && given != image.Raw:
+		return usagef("%s: only a file can have the format %s", c.Command.HelpName, given)
+	case file && err != nil:
+		return usagef("%s: %v", c.Command.HelpName, err)
+	case to == "-" && terminal(s.stdout):
+		return usagef("%s: stdout is a terminal: name a file, or redirect the output", c.Command.HelpName)
+	}
+	what := fmt.Sprintf("Failed to export %s to %s", from, to)
+	if _, err = s.find(c, name, snap); err == nil && file && absent == nil {
+		err = fmt.Errorf("%s: %w", what, fs.ErrExist)
+	} else if err == nil && !file && to != "-" {
+		err = s.confirm(c, fmt.Sprintf("This overwrites %s with %s.", to, from))
+	}
+	if err != nil {
+		return err
+	}
+	return s.withDisk(c, what, name, snap, true, func(_ *client.Disk, source *image.Source) error {
+		bars := bars{s: s}
+		defer bars.end()
+		switch {
+		case file:
+			return source.ToFile(c.Context, to, format, compression, bars.report)
+		case device:
+			return source.ToDevice(c.Context, to, bars.report)
+		case to == "-":
+			return source.WriteRange(c.Context, s.out, 0, source.Size, bars.report)
+		}
+		return source.ToServer(c.Context, to, bars.report)
+	})
+}

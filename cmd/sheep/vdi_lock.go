@@ -1,0 +1,73 @@
+package main
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+)
+
+func (s *shell) lockList(c *cli.Context) error {
+	locks, err := call(s, c, "", (*manage.Client).ListLocks, struct{}{})
+	if err != nil {
+		return err
+	} else if style(c) == output.JSON {
+		return output.Value(s.out, locks)
+	}
+	t := output.NewTable(output.Column{Width: 1}, output.Column{Title: "Name", Width: 8, Gap: 1}, output.Column{Title: "Id", Width: 5, Right: true, Gap: 1},
+		output.Column{Title: "VDI id", Width: 7, Right: true, Gap: 1}, output.Column{Title: "Since", Width: 19}, output.Column{Title: "Owner node(s)"}, output.Column{Title: "Access"})
+	for _, l := range locks {
+		t.Row("", l.Name, fmt.Sprint(l.ID), l.Vid, l.Since.Local().Format(time.DateTime), l.Owner, lockAccess(l))
+		if fields := []any{l.Name, l.ID, l.Vid, l.Since, l.Owner}; style(c) == output.Raw {
+			if l.ReadOnly {
+				fields = append(fields, "reads")
+			}
+			output.Fields(s.out, fields...)
+		}
+	}
+	if style(c) == output.Raw {
+		return nil
+	}
+	return t.Write(s.out)
+}
+
+// lockAccess describes a client that is not an ordinary writer.
+func lockAccess(l manage.Lock) string {
+	switch {
+	case l.Deleted:
+		return "reads, deleted"
+	case l.Heir:
+		return "reads, may take over"
+	case l.Handover != "":
+		return "hands over, " + l.Handover
+	case l.ReadOnly:
+		return "reads"
+	}
+	return ""
+}
+
+func (s *shell) lockUnlock(c *cli.Context) error {
+	if err := arguments(c, "NAME"); err != nil {
+		return err
+	}
+	r := manage.VDIRequest{Name: c.Args().First()}
+	return perform(s, c, "Failed to unlock VDI "+r.Name, (*manage.Client).UnlockVDI, r)
+}
+
+func (s *shell) vdiHandover(c *cli.Context) error {
+	r := manage.HandoverRequest{Name: c.Args().First(), To: c.String("to"), Seconds: c.Duration("for").Seconds()}
+	switch {
+	case c.Bool("cancel") && (c.IsSet("to") || c.IsSet("for")):
+		return usagef("sheep vdi handover: --cancel takes neither --to nor --for")
+	case c.Bool("cancel"):
+		return perform(s, c, "Failed to cancel the handover of VDI "+r.Name, (*manage.Client).CancelHandover, manage.VDIRequest{Name: r.Name})
+	case c.IsSet("to") && r.To == "":
+		return usagef("sheep vdi handover: --to needs a host")
+	case r.Seconds <= 0:
+		return usagef("sheep vdi handover: --for must be more than 0")
+	}
+	return perform(s, c, "Failed to hand over VDI "+r.Name, (*manage.Client).HandOver, r)
+}

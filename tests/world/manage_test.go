@@ -1,0 +1,119 @@
+package world
+
+import (
+	"bytes"
+	"errors"
+	"net/http"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/vdi/crypt"
+)
+
+// The leader refuses what no front end may propose, also from a client on the wire.
+func TestLeaderAdmitsCommands(t *testing.T) {
+	Run(t, Options{Groups: 4}, func(t *testing.T, w *World) {
+		w.Create("alpha", 1<<20)
+		for _, cmd := range []*state.Command{
+			{CreateVDI: &state.CreateVDI{Name: "nine", Size: 512, Copies: 9}},
+			{CreateVDI: &state.CreateVDI{Name: state.RestoringName("nine"), Size: 512, Copies: 9}},
+			{CreateVDI: &state.CreateVDI{Name: "a b", Size: 512}},
+			{AlterCopy: &state.AlterCopy{Name: "alpha", Copies: 9}},
+			{AddPool: &state.AddPool{Copies: 9}},
+		} {
+			if r, err := w.Try(time.Minute, cmd); r.Code != state.Invalid {
+				t.Errorf("%+v: %v", r, err)
+			}
+		}
+		if m := w.Map(); len(m.Pools) != 1 || len(m.VDIs) != 1 {
+			t.Errorf("there are %d pools and %d VDIs", len(m.Pools), len(m.VDIs))
+		}
+	})
+}
+
+// A node preallocates, copies and shrinks for a caller that has only HTTP.
+func TestNodeMovesData(t *testing.T) {
+	openAndSecure(t, Options{Groups: 4}, func(t *testing.T, w *World) {
+		const size = 6 << 20
+		var steps, questions int
+		answer := errors.New("no")
+		a := w.Machine(1).Admin().Observed(manage.Observer{
+			Progress: func(manage.Step) { steps++ },
+			Confirm:  func(manage.Notice) error { questions++; return answer },
+		})
+		if _, err := a.CreateVDI(w.Ctx, manage.CreateRequest{Name: "alpha", Size: size, Prealloc: true}); err != nil || steps == 0 {
+			t.Fatalf("preallocate: %v, after %d steps", err, steps)
+		}
+		w.Until(time.Minute, "it has its space", func() bool {
+			v, err := a.GetVDI(w.Ctx, manage.VDIRequest{Name: "alpha"})
+			return err == nil && v.Used != nil && *v.Used == size
+		})
+
+		want := bytes.Repeat([]byte("sheep!"), 1<<20)
+		guest := w.Machine(1).Disk("alpha")
+		if _, err := guest.Stream.WriteAt(want, 0); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := a.TakeSnapshot(w.Ctx, manage.SnapshotRequest{Name: "alpha", Tag: "one"}); err != nil {
+			t.Fatal(err)
+		}
+		if v, err := a.CreateVDI(w.Ctx, manage.CreateRequest{Name: "beta", From: "alpha:one", FullCopy: true}); err != nil || v.From != "" {
+			t.Fatalf("the copy is %+v: %v", v, err)
+		}
+		copied := w.Machine(0).Disk("beta")
+		copied.Holds(want, 0, "after the copy")
+		copied.Close()
+
+		shrink := manage.ShrinkRequest{Name: "alpha", Size: 1 << 20}
+		if _, err := a.ShrinkVDI(w.Ctx, shrink); !errors.Is(err, syscall.EBUSY) {
+			t.Errorf("shrink under a guest: %v", err)
+		}
+		guest.Close()
+		if _, err := a.ShrinkVDI(w.Ctx, shrink); err != answer || w.Map().Working("alpha").Size != size {
+			t.Errorf("shrink without confirmation: %v", err)
+		}
+		answer = nil
+		if v, err := a.ShrinkVDI(w.Ctx, shrink); err != nil || v.Size != shrink.Size || questions != 2 {
+			t.Fatalf("shrink gives %+v after %d questions: %v", v, questions, err)
+		}
+		if _, err := a.ResizeVDI(w.Ctx, manage.ResizeRequest{Name: "alpha", Size: size}); err != nil {
+			t.Fatal(err)
+		}
+		clear(want[shrink.Size:])
+		guest = w.Machine(1).Disk("alpha")
+		defer guest.Close()
+		guest.Holds(want, 0, "after shrinking and growing")
+	})
+}
+
+// A node takes a wrapped data key, and refuses all work that needs the key itself.
+func TestNodeTakesNoKeys(t *testing.T) {
+	Run(t, Options{Groups: 4}, func(t *testing.T, w *World) {
+		a := w.Machine(1).Admin()
+		key, err := crypt.ParseKey(bytes.Repeat([]byte("0123456789abcdef"), 4))
+		if err != nil {
+			t.Fatal(err)
+		}
+		create := manage.CreateRequest{Name: "alpha", Size: 1 << 20, Encryption: key.Wrap(crypt.NewDataKey())}
+		var v manage.VDI
+		if err := a.Call(w.Ctx, http.MethodPost, "/v1/vdis", create, &v); err != nil || v.Encryption.Key != key.String() {
+			t.Fatalf("%+v: %v", v, err)
+		}
+		w.Snapshot("alpha", "one")
+		create.Name, create.Prealloc = "beta", true
+		_, prealloc := a.CreateVDI(w.Ctx, create)
+		_, copying := a.CreateVDI(w.Ctx, manage.CreateRequest{Name: "beta", From: "alpha:one", FullCopy: true})
+		_, shrink := a.ShrinkVDI(w.Ctx, manage.ShrinkRequest{Name: "alpha", Size: 4096})
+		for _, err := range []error{prealloc, copying, shrink} {
+			if manage.ReasonOf(err) != manage.NeedsKey {
+				t.Errorf("got %v, want a refusal for the key", err)
+			}
+		}
+		if n := len(w.Map().VDIs); n != 2 {
+			t.Errorf("there are %d VDIs", n)
+		}
+	})
+}
