@@ -28,8 +28,8 @@ type Deletion struct {
 // SnapshotsRemain is the deletion of a VDI without its snapshots.
 const SnapshotsRemain Reason = "snapshots-remain"
 
-// DeleteVDI deletes a VDI that has no writer, or a snapshot. With Purge it also destroys one that is
-// in the trash already.
+// DeleteVDI deletes a VDI that has no writer, or a snapshot. With Purge it also destroys one that
+// is in the trash already.
 func (m *Manager) DeleteVDI(ctx context.Context, r DeleteRequest) (Deletion, error) {
 	if r.Snapshot != "" && r.WithSnapshots {
 		return Deletion{}, Malformed("delete either one snapshot, or the VDI with all its snapshots")
@@ -83,8 +83,8 @@ func (m *Manager) DeleteVDI(ctx context.Context, r DeleteRequest) (Deletion, err
 // namesMax bounds how many snapshots or clones a sentence names.
 const namesMax = 20
 
-// remaining says which snapshots outlive their VDI, and how much space they take. Like readersOf and
-// clonesOf, it begins with a space.
+// remaining says which snapshots outlive their VDI, and how much space they take. Like readersOf
+// and clonesOf, it begins with a space.
 func (m *Manager) remaining(ctx context.Context, now *state.Map, v *state.VDI, snaps []*state.VDI) string {
 	size, verb, more := "space", "stay and take", ""
 	if m.Observer.Confirm != nil { // without a reader, the figure is not worth a request to all nodes

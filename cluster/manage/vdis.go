@@ -99,8 +99,8 @@ func sourceOf(m *state.Map, v *state.VDI) string {
 	return ""
 }
 
-// Living returns the VDIs and snapshots that can be opened, by name. The snapshots of a name come in
-// their order, before the working VDI.
+// Living returns the VDIs and snapshots that can be opened, by name. The snapshots of a name come
+// in their order, before the working VDI.
 func Living(m *state.Map) []*state.VDI {
 	list := slices.DeleteFunc(slices.Clone(m.VDIs), func(v *state.VDI) bool { return v.State == state.Deleted })
 	slices.SortFunc(list, func(a, b *state.VDI) int {
@@ -160,7 +160,8 @@ func describe(m *state.Map, name string, usage Usage) VDI {
 
 // changeVDI proposes a command, and returns the VDI that has the name afterwards. now may be nil.
 func (m *Manager) changeVDI(ctx context.Context, now *state.Map, name string, cmd state.Command) (_ VDI, err error) {
-	// A command that every release takes, and whose request was fully checked, saves fetching a map.
+	// A command that every release takes, and whose request was fully checked, saves fetching a
+	// map.
 	if _, newer := state.New().EncodeCommand(&cmd); now == nil && (newer != nil || cmd.CreateVDI != nil && cmd.CreateVDI.Copies > 0) {
 		now, err = m.Cluster.Family(ctx, "")
 	}

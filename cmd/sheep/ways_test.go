@@ -253,8 +253,8 @@ func TestRoutesRefuseWhatTheyDoNotUnderstand(t *testing.T) {
 	}
 }
 
-// routeOf has the operation ids that do what a command does. Commands that move the contents of VDIs
-// between a file and the cluster have "NBD": HTTP carries no data.
+// routeOf has the operation ids that do what a command does. Commands that move the contents of
+// VDIs between a file and the cluster have "NBD": HTTP carries no data.
 var routeOf = map[string]string{
 	"cluster info": "getStatus", "cluster format": "format", "cluster shutdown": "shutdown", "cluster upgrade": "upgrade",
 	"cluster check": "verify", "cluster set": "configure", "cluster alter-copy": "setDefaultCopies",

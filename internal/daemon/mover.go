@@ -8,8 +8,9 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 )
 
-// connect gives an operation of the HTTP API a client of its own. With the gateway's client it would
-// share sessions with the node's guests, and so it would not exclude them from a VDI that shrinks.
+// connect gives an operation of the HTTP API a client of its own. With the gateway's client it
+// would share sessions with the node's guests, and so it would not exclude them from a VDI that
+// shrinks.
 func (g *gateway) connect(ctx context.Context, f func(*client.Client) error) error {
 	id, log := "sheep-"+rand.Text(), slog.New(slog.DiscardHandler)
 	connecting, cancel := context.WithTimeout(ctx, openWaitMax)

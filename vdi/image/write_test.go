@@ -64,8 +64,8 @@ func TestWriteAndReadBack(t *testing.T) {
 	}
 }
 
-// TestWriteHoles: holes in a sparse file and zeros amid its data are not written, and what was there
-// before them is gone.
+// TestWriteHoles: holes in a sparse file and zeros amid its data are not written, and what was
+// there before them is gone.
 func TestWriteHoles(t *testing.T) {
 	const size = 9*chunkBytes + 1234
 	want := make([]byte, size)
