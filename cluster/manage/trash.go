@@ -3,6 +3,7 @@ package manage
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"net/http"
@@ -49,6 +50,8 @@ func (c *Client) Trash(ctx context.Context, name string) (list []TrashItem, err 
 const (
 	// NotInTrash: the trash has no such item.
 	NotInTrash Reason = "not-in-trash"
+	// NameReused: the name or tag of an item is in use again.
+	NameReused Reason = "name-reused"
 	// AlsoInTrash: a name to purge means both a living VDI or snapshot and a deleted one.
 	AlsoInTrash Reason = "also-in-trash"
 )
@@ -79,7 +82,7 @@ func (m *Manager) Undelete(ctx context.Context, r UndeleteRequest) (VDI, error) 
 			}
 		}
 		// The cluster refuses it, and records it if the caller lacks the right.
-		return m.changeVDI(ctx, now, cmp.Or(r.As, r.Name), state.Command{Undelete: cmd})
+		return m.undelete(ctx, now, cmp.Or(r.As, r.Name), cmd)
 	}
 	cmd.Item = it.ID
 	name, snapshots := cmp.Or(r.As, it.Name), r.Snapshot != "" || it.Kind == state.TrashedSnapshots
@@ -90,9 +93,20 @@ func (m *Manager) Undelete(ctx context.Context, r UndeleteRequest) (VDI, error) 
 			return VDI{}, err
 		}
 	}
-	v, err := m.changeVDI(ctx, now, name, state.Command{Undelete: cmd})
+	v, err := m.undelete(ctx, now, name, cmd)
 	if err == nil && snapshots && name != r.Name {
 		m.warn("", "It belongs to an earlier VDI of that name, so it is listed under %s.", name)
+	}
+	return v, err
+}
+
+// undelete proposes the command, and gives the usual refusals their reasons.
+func (m *Manager) undelete(ctx context.Context, now *state.Map, name string, cmd *state.Undelete) (VDI, error) {
+	v, err := m.changeVDI(ctx, now, name, state.Command{Undelete: cmd})
+	if errors.Is(err, fs.ErrExist) {
+		err = Refuse(err, NameReused, "%v", err)
+	} else if errors.Is(err, fs.ErrNotExist) {
+		err = Refuse(err, NotInTrash, "%v", err)
 	}
 	return v, err
 }

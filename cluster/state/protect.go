@@ -20,7 +20,7 @@ func (v *VDI) CheckUnprotected() error {
 	if v == nil || v.Settings[ProtectedSetting] == "" {
 		return nil
 	}
-	return refuse(Busy, "VDI %s is protected: first set protected=false with `sheep vdi set`", v.Name)
+	return refuse(Busy, "VDI %s is protected: first give it the setting protected=false", v.Name)
 }
 
 // checkNoneProtected refuses to format a cluster again while it has a protected VDI.

@@ -197,7 +197,7 @@ func (e *edit) purgeTrash(c *PurgeTrash) *Error {
 		return found
 	})
 	if len(list) == 0 {
-		return refuse(Missing, "the trash has no such item: `sheep vdi list --trash` shows all")
+		return refuse(Missing, "the trash has no such item")
 	}
 	e.purge(list)
 	return nil

@@ -30,9 +30,9 @@ func (c *Undelete) Find(m *Map) (TrashItem, error) {
 		}
 	}
 	if len(items) > 0 {
-		return TrashItem{}, refuse(Missing, "the trash has no deleted VDI %s, only snapshots or rollbacks of it: see `sheep vdi list --trash`", c.Name)
+		return TrashItem{}, refuse(Missing, "the trash has no deleted VDI %s, only snapshots or rollbacks of it", c.Name)
 	}
-	return TrashItem{}, refuse(Missing, "it is not in the trash: `sheep vdi list --trash` shows what is")
+	return TrashItem{}, refuse(Missing, "it is not in the trash")
 }
 
 func (e *edit) undelete(c *Undelete) *Error {
@@ -43,7 +43,7 @@ func (e *edit) undelete(c *Undelete) *Error {
 	case c.Snap != "":
 		return e.undeleteSnapshot(it.Snapshot(c.Snap), c.As)
 	case it.Kind == TrashedSnapshots && c.As != "" && len(it.VDIs) > 1:
-		return refuse(Invalid, "item %d has %d snapshots, which cannot share a tag: choose one with -s", it.ID, len(it.VDIs))
+		return refuse(Invalid, "item %d has %d snapshots, which cannot share a tag: undelete one at a time", it.ID, len(it.VDIs))
 	case it.Kind == TrashedSnapshots:
 		for _, v := range it.VDIs {
 			if err := e.undeleteSnapshot(v, c.As); err != nil {
@@ -60,7 +60,7 @@ func (e *edit) undeleteVDI(it TrashItem, name string) *Error {
 		return asError(err)
 	}
 	if e.m.Working(name) != nil {
-		return refuse(Exists, "another VDI has the name %s: choose a free name with --as", name)
+		return refuse(Exists, "another VDI has the name %s", name)
 	}
 	v, home := it.Last(), it.Last().Trash.Home
 	e.res.Vid = v.Vid
@@ -103,11 +103,11 @@ func (e *edit) undeleteSnapshot(s *VDI, as string) *Error {
 // mayRevive says why a snapshot cannot return to the disk of this name with this tag.
 func (e *edit) mayRevive(s *VDI, name, tag string) *Error {
 	if w := e.m.Working(name); w != nil && w.State == Closing && tag != "" && w.CloseTag == tag {
-		return refuse(Exists, "a snapshot of %s with the tag %s is being taken: choose another tag with --as", name, tag)
+		return refuse(Exists, "a snapshot of %s with the tag %s is being taken", name, tag)
 	}
 	for _, other := range e.m.Snapshots(name) {
 		if tag != "" && other.Tag == tag {
-			return refuse(Exists, "%s has another snapshot with the tag %s: choose a free tag with --as", name, tag)
+			return refuse(Exists, "%s has another snapshot with the tag %s", name, tag)
 		}
 		if other.SnapID == s.SnapID { // only in a damaged map: a disk never reuses a number
 			return refuse(Exists, "%s has another snapshot with the number %d", name, s.SnapID)
@@ -154,7 +154,7 @@ func (e *edit) undoRollback(c *Rollback) *Error {
 	case v == nil:
 		return refuse(Missing, textNoVDI)
 	case back == nil:
-		return refuse(Missing, "the trash has no rollback of %s: `sheep vdi list --trash` shows what it has", c.Name)
+		return refuse(Missing, "the trash has no rollback of %s", c.Name)
 	}
 	if err := e.mayRollBack(v); err != nil {
 		return err

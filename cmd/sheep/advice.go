@@ -12,6 +12,7 @@ var advice = map[manage.Reason]string{
 
 	// VDIs
 	manage.SnapshotAborted: "check `sheep cluster info`, then try again",
+	manage.NameReused:      "choose another with --as",
 	manage.NotInTrash:      "`sheep vdi list --trash` lists the items",
 	manage.AlsoInTrash:     "purge that item with --id, or delete the existing one without --purge first",
 	manage.SnapshotsRemain: "Run the command with --with-snapshots to delete the snapshots too.",
