@@ -70,8 +70,8 @@ func (m *Manager) Configure(ctx context.Context, r ConfigureRequest) (Configured
 	return Configured{now.Settings, HealthOf(now)}, nil
 }
 
-// SettingValue writes a speed such as "1.5 GiB" in bytes, which nodes of every release accept. Other
-// values stay as they are.
+// SettingValue writes a speed such as "1.5 GiB" in bytes, which nodes of every release accept.
+// Other values stay as they are.
 func SettingValue(key, value string) string {
 	speed := key == "bandwidth" || strings.HasSuffix(key, "-speed") || strings.HasSuffix(key, "-floor")
 	n, err := units.ParseSize(value)

@@ -393,13 +393,14 @@ func TestRescueOfTwoNodes(t *testing.T) {
 // TestRescueKeepsTrashAndTransfers: the quorum is lost while a VDI changes its number of copies,
 // and another is in the trash.
 func TestRescueKeepsTrashAndTransfers(t *testing.T) {
-	Run(t, Options{Trash: true}, func(t *testing.T, w *World) {
+	// From 4 copies to 3, on three nodes: the survivor is in every group of both pools.
+	Run(t, Options{Trash: true, Copies: 4}, func(t *testing.T, w *World) {
 		survivor, lost := w.Machine(0), w.Others(w.Machine(0))
 		w.createStriped("moving")
 		w.createStriped("deleted")
 		moving, deleted := storeStripes(t, survivor, "moving", 1), storeStripes(t, survivor, "deleted", 2)
 		w.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "deleted"}})
-		w.Propose(&state.Command{AlterCopy: &state.AlterCopy{Name: "moving", Copies: 2}})
+		w.Propose(&state.Command{AlterCopy: &state.AlterCopy{Name: "moving", Copies: 3}})
 		w.Kill(Power, lost...)
 		w.untilNoLease(survivor)
 		mustRescue(t, survivor)

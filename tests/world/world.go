@@ -151,7 +151,7 @@ func (w *World) Found() {
 // Format makes a cluster of all nodes that run. In a secure world only the first may run yet.
 func (w *World) Format() {
 	w.T.Helper()
-	if err := w.TryFormat(admin.FormatRequest{Copies: w.options.Copies, MinCopies: w.options.MinCopies, PGs: w.options.Groups}); err != nil {
+	if err := w.TryFormat(admin.FormatRequest{Copies: w.options.Copies, MinCopies: w.options.MinCopies, PGs: w.options.Groups, Few: w.options.Copies > w.options.Nodes}); err != nil {
 		w.T.Fatalf("format: %v", err)
 	}
 }
