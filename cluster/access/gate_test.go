@@ -78,7 +78,7 @@ func frame(kind wire.Kind, meta []byte) *wire.Frame {
 
 // A new order or kind is for nodes alone, and fails here until a table and the manual name it.
 func TestEveryOrderAndKindHasARight(t *testing.T) {
-	page, err := os.ReadFile("../../docs/operate/security.md")
+	page, err := os.ReadFile("../../docs/reference/rights.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -86,7 +86,7 @@ func TestEveryOrderAndKindHasARight(t *testing.T) {
 		if need == 0 {
 			t.Errorf("%s does not say who may send %s", what, name)
 		} else if !regexp.MustCompile(fmt.Sprintf("(?m)^\\| %s \\|.*`%s`", need, name)).Match(page) {
-			t.Errorf("security.md lacks `%s` in the row of %s", name, need)
+			t.Errorf("rights.md lacks `%s` in the row of %s", name, need)
 		}
 	}
 	for f := range reflect.TypeFor[state.Command]().Fields() {

@@ -139,7 +139,7 @@ func TestConditions(t *testing.T) {
 			t.Errorf("%s was not tried", is)
 		}
 		if !strings.Contains(string(page), "| `"+string(is)+"` |") {
-			t.Errorf("when-something-breaks.md has no row for %s", is)
+			t.Errorf("troubleshooting.md has no row for %s", is)
 		}
 	}
 }

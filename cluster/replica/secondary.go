@@ -108,8 +108,8 @@ func (g *group) deny(c *wire.Conn, f *wire.Frame, s wire.Status, meta []byte, b 
 	b.Flush(c)
 }
 
-// append takes the next entry of the group (R1). It is acknowledged when the journal has it. mayWait
-// and the result are those of take.
+// append takes the next entry of the group (R1). It is acknowledged when the journal has it.
+// mayWait and the result are those of take.
 func (g *group) append(c *wire.Conn, f *wire.Frame, mayWait bool, b *wire.Batch) bool {
 	var m wire.Append
 	head, err := m.Parse(f.Meta, f.Flags)
