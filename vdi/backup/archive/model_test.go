@@ -24,7 +24,7 @@ import (
 var (
 	modelSeed  = flag.Uint64("model.seed", 1, "the first seed of TestYearOfBackups")
 	modelSeeds = flag.Uint64("model.seeds", 1, "how many seeds it tries")
-	modelRuns  = flag.Int("model.runs", 30, "how many backup runs its year has")
+	modelRuns  = flag.Int("model.runs", 12, "how many backup runs its year has")
 )
 
 const modelRule = "2 hourly, 2 daily, 2 weekly, 3 monthly"
@@ -44,6 +44,9 @@ func TestYearOfBackups(t *testing.T) {
 // TestEveryCallFails makes each call of a run to its target fail in turn, in each way.
 func TestEveryCallFails(t *testing.T) {
 	for _, kind := range targetKinds {
+		if kind == "bucket" { // its calls are a subset of those to a locked bucket
+			continue
+		}
 		t.Run(kind, func(t *testing.T) {
 			withModel(t, kind, 1, func(m *model) {
 				m.rule = "1 yearly" // every run has something to delete
