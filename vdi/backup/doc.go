@@ -46,6 +46,8 @@
 //	changes.go             which blocks changed, as the cluster knows it
 //	save.go                from a snapshot to a stream
 //	restore.go, staged.go  from a stream to a snapshot
+//	resume.go              restores that continue after an interruption
+//	buffers.go, raw.go     pooled memory; objects that are not worth compressing
 //	unchanged.go           whether a restore may replace a working VDI
 //	settings.go            the VDI's settings and attributes
 //	advice.go              commands that messages suggest

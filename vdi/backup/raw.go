@@ -18,7 +18,7 @@ const (
 )
 
 // incompressible reports whether nearly all blocks of a large object look random, as encrypted and
-// compressed data do. Trying to compress those would take a third of a backup's processor time.
+// compressed data do. Trying to compress those costs processor time and saves no space.
 func incompressible(data []byte) bool {
 	blocks := len(data) / client.BlockSize
 	if len(data) < pooledMin {

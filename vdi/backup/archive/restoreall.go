@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
 )
@@ -260,10 +261,8 @@ func (r *restoreAll) retry(ctx context.Context, to *backup.Target, name string, 
 		if !errors.Is(err, syscall.EBUSY) && !errors.Is(err, errChanged) || time.Since(begin) > busyWait {
 			return err
 		}
-		select {
-		case <-time.After(busyPause):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := wait.Sleep(ctx, busyPause); err != nil {
+			return err
 		}
 		if errors.Is(err, errChanged) {
 			if links, err = reread(r.from, links); err != nil {
