@@ -5,11 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
@@ -35,12 +32,11 @@ func (d *Dir) Put(ctx context.Context, disk string, src *backup.Source, report R
 	if err := dropParts(folder, part); err != nil {
 		return nil, err
 	}
-	err = whole(part, file, func(f *os.File) error {
-		out := &writeBehind{File: f}
-		w, err := backup.Continue(out, src.Head)
+	err = whole(part, file, func(f *followed) error {
+		w, err := backup.Continue(f, src.Head)
 		if errors.Is(err, backup.ErrOther) || errors.Is(err, backup.ErrNoBackup) || errors.Is(err, backup.ErrDamaged) {
 			if err = f.Truncate(0); err == nil {
-				w, err = backup.Continue(out, src.Head)
+				w, err = backup.Continue(f, src.Head)
 			}
 		}
 		if err != nil {
@@ -55,24 +51,6 @@ func (d *Dir) Put(ctx context.Context, disk string, src *backup.Source, report R
 		return nil, err
 	}
 	return readPoint(file)
-}
-
-// writeBehind starts the writeback of a file while it is written, so that the final sync has little
-// left to wait for.
-type writeBehind struct {
-	*os.File
-	dirty int
-}
-
-const writeBehindBytes = 16 << 20
-
-func (f *writeBehind) Write(b []byte) (int, error) {
-	n, err := f.File.Write(b)
-	if f.dirty += n; f.dirty >= writeBehindBytes {
-		f.dirty = 0
-		unix.SyncFileRange(int(f.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE) // the sync reports errors
-	}
-	return n, err
 }
 
 // freeName is what a backup's file is called. Two snapshots have one time if a clock was set back,
@@ -104,15 +82,18 @@ func dropParts(folder, but string) error {
 
 // whole has a file written under another name, and gives it its name when it is durable and a good
 // backup. Where the disk is full, nothing of it is left, so that others have room.
-func whole(part, file string, write func(f *os.File) error) error {
+func whole(part, file string, write func(f *followed) error) error {
 	f, err := os.OpenFile(part, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	err = write(f)
-	if err == nil {
-		err = f.Sync()
+	var damage error
+	w := follow(f)
+	if err = write(w); err == nil {
+		err, damage = w.finish()
+	} else {
+		w.abort()
 	}
 	if noRoom(err) {
 		return errors.Join(err, os.Remove(part))
@@ -120,12 +101,8 @@ func whole(part, file string, write func(f *os.File) error) error {
 	if err != nil {
 		return err
 	}
-	unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // so that it is read from the disk
-	if _, err := f.Seek(0, io.SeekStart); err != nil {
-		return err
-	}
-	if _, err := backup.CheckRecords(f); err != nil {
-		return errors.Join(fmt.Errorf("%s failed verification after it was written; its drive may be failing: %w", part, err), os.Remove(part))
+	if damage != nil {
+		return errors.Join(fmt.Errorf("%s failed verification after it was written; its drive may be failing: %w", part, damage), os.Remove(part))
 	}
 	if err := os.Rename(part, file); err != nil {
 		return err

@@ -106,7 +106,7 @@ func (d *Dir) mergeInto(ctx context.Context, list []*Point) error {
 	}
 	p := list[len(list)-1]
 	part := p.File + partSuffix
-	err := whole(part, p.File, func(f *os.File) error {
+	err := whole(part, p.File, func(f *followed) error {
 		if err := f.Truncate(0); err != nil {
 			return err
 		}
