@@ -31,9 +31,9 @@ type aioQueue struct {
 // aioRequest is struct iocb of linux/aio_abi.h, as little-endian machines have it.
 type aioRequest struct {
 	data         uint64
-	key, rwFlags uint32
-	opcode       uint16 // 0: read
-	priority     int16
+	_            uint32 // key
+	rwFlags      uint32
+	_            uint32 // opcode and priority; 0 is a read
 	fd           uint32
 	buf, bytes   uint64
 	offset       int64
