@@ -84,7 +84,7 @@ func (m *Member) awaitReady(ctx context.Context, to state.Security) error {
 			}
 		}
 		if slices.Sort(plain); err == nil && to == state.RequireTLS && len(plain) > 0 {
-			err = refuse(state.Busy, "clients on %s are connected without TLS: give them credentials, or say -f to cut them off",
+			err = refuse(state.Busy, "clients on %s are connected without TLS: give them credentials, or use -f to cut them off",
 				strings.Join(slices.Compact(plain), ", "))
 		}
 		if err == nil || time.Now().After(end) || wait.Sleep(ctx, 2*retryPause) != nil {

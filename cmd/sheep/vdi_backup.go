@@ -28,7 +28,7 @@ func (s *shell) vdiBackup(c *cli.Context) error {
 	name, file := c.Args().Get(0), c.Args().Get(1)
 	snap, from := c.String("snapshot"), c.String("from")
 	if snap == "" {
-		return accessOf(c).Direct(usagef("%s: say with -s which snapshot of %s is meant; %s takes one", c.Command.HelpName, name,
+		return accessOf(c).Direct(usagef("%s: choose a snapshot of %s with -s; %s takes one", c.Command.HelpName, name,
 			backup.Suggest("vdi snapshot", []string{name}, "-s", "TAG")))
 	}
 	toStdout := file == "" || file == "-"

@@ -92,7 +92,7 @@ func (n *node) checkFreeDevices(ctx context.Context) error {
 func (n *node) checkRepeated(s stage, d device) error {
 	switch old, err := n.stages.load(s.Volume); {
 	case status.Code(err) == codes.NotFound:
-		return status.Errorf(codes.FailedPrecondition, "somebody else attached volume %q: sheep-nbd -d %s detaches it", s.Volume, d.Path)
+		return status.Errorf(codes.FailedPrecondition, "another program attached volume %q: sheep-nbd -d %s detaches it", s.Volume, d.Path)
 	case err != nil:
 		return err
 	case old.Ticket != s.Ticket:

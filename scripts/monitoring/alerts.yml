@@ -24,7 +24,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Disk {{ $labels.disk }} of {{ $labels.instance }} is full"
+          summary: "Drive {{ $labels.disk }} of {{ $labels.instance }} is full"
           description: "Writes fail. Delete VDIs or snapshots, or run `sheep node disk add`."
 
       - alert: DiskNearFull
@@ -32,7 +32,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "Disk {{ $labels.disk }} of {{ $labels.instance }} is nearly full"
+          summary: "Drive {{ $labels.disk }} of {{ $labels.instance }} is nearly full"
           description: "Writes will fail soon. Delete VDIs or snapshots, or run `sheep node disk add`."
 
       - alert: NoRoomForLog
@@ -86,7 +86,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Disk {{ $labels.disk }} of {{ $labels.instance }} has failed or is missing"
+          summary: "Drive {{ $labels.disk }} of {{ $labels.instance }} has failed or is missing"
           description: "Mount it, or replace it. `sheep node disk list` shows the error."
 
       - alert: CopiesMissing
@@ -103,7 +103,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A resync makes no progress"
-          description: "`sheep node recovery` names the node. Check its log, its disks and its network."
+          description: "`sheep node recovery` names the node. Check its log, its drives and its network."
 
       - alert: RequestsFail
         expr: sum by (job, vdi) (increase(sheepdog_vdi_request_errors_total[10m])) > 0
@@ -143,8 +143,8 @@ groups:
         expr: increase(sheepdog_scrub_bad_total[1d]) > 0
         labels: {severity: info}
         annotations:
-          summary: "Disk {{ $labels.disk }} of {{ $labels.instance }} had bad blocks"
-          description: "The scrub repairs them from other copies. Replace the disk if this goes on."
+          summary: "Drive {{ $labels.disk }} of {{ $labels.instance }} had bad blocks"
+          description: "The scrub repairs them from other copies. Replace the drive if this continues."
 
       - alert: DeletedStillRead
         expr: max by (job) (sheepdog_deleted{state="read"}) > 0

@@ -41,7 +41,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: sheepdog, instance: "a:7000", disk: "/d"}
             exp_annotations:
-              summary: "Disk /d of a:7000 is full"
+              summary: "Drive /d of a:7000 is full"
               description: "Writes fail. Delete VDIs or snapshots, or run `sheep node disk add`."
 
   - interval: 1m
@@ -55,7 +55,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: sheepdog, instance: "a:7000", disk: "/d"}
             exp_annotations:
-              summary: "Disk /d of a:7000 is nearly full"
+              summary: "Drive /d of a:7000 is nearly full"
               description: "Writes will fail soon. Delete VDIs or snapshots, or run `sheep node disk add`."
 
   - interval: 1m
@@ -128,7 +128,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: sheepdog, instance: "a:7000", disk: "/d"}
             exp_annotations:
-              summary: "Disk /d of a:7000 has failed or is missing"
+              summary: "Drive /d of a:7000 has failed or is missing"
               description: "Mount it, or replace it. `sheep node disk list` shows the error."
 
   - interval: 1m
@@ -159,7 +159,7 @@ tests:
           - exp_labels: {severity: warning, job: sheepdog}
             exp_annotations:
               summary: "A resync makes no progress"
-              description: "`sheep node recovery` names the node. Check its log, its disks and its network."
+              description: "`sheep node recovery` names the node. Check its log, its drives and its network."
 
   - interval: 1m
     input_series:
@@ -197,8 +197,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, job: sheepdog, instance: "a:7000", disk: "/d"}
             exp_annotations:
-              summary: "Disk /d of a:7000 had bad blocks"
-              description: "The scrub repairs them from other copies. Replace the disk if this goes on."
+              summary: "Drive /d of a:7000 had bad blocks"
+              description: "The scrub repairs them from other copies. Replace the drive if this continues."
 
   - interval: 1m
     input_series:

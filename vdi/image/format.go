@@ -140,7 +140,7 @@ func unwrapped(file string) string {
 	return file
 }
 
-const rawHint = "(or say --format raw, if these are the bytes of a disk)"
+const rawHint = "(or use --format raw, if these are the bytes of a disk)"
 
 // Detect says what a file is that begins so: one of Formats, a compression or "tar". It is raw only
 // if neither its content nor its name says otherwise.

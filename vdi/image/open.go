@@ -148,7 +148,7 @@ func (im *Image) examine(ctx context.Context, f *os.File) error {
 		return err
 	}
 	if names && !im.o.OtherFiles {
-		return errors.New("the image names other files, whose bytes would be read too: --other-files allows it, if you trust whoever made the image")
+		return errors.New("the image names other files, whose bytes would be read too: --other-files allows it, if you trust the image's source")
 	}
 	im.Size, err = Size(ctx, im.format, im.path, im.passed...)
 	return err
