@@ -31,7 +31,7 @@ func (s *Server) accessRoutes() []route {
 			summary: "The users and their rights; a user below an operator sees only itself"},
 		{pattern: "POST /v1/login", id: "login", need: access.Anybody, harmless: true, answer: s.postLogin, in: LoginRequest{}, out: Signed{},
 			summary: "Get the client certificate for a token's public key"},
-		{pattern: "POST /v1/server-certificate", id: "signServer", need: access.Administrator, answer: s.postServerCertificate,
+		{pattern: "POST /v1/server-certificate", id: "signServer", need: access.Administrator, answer: withBody(proposeWait, s.postServerCertificate),
 			in: ServerCertificateRequest{}, out: Signed{}, summary: "Get a certificate for an NBD server, such as sheep-nbd"},
 		{pattern: "GET /v1/audit", id: "getAudit", need: access.Operator, answer: s.getAudit, out: AuditLog{},
 			summary: "The audit log of all nodes, oldest first", query: auditQuery},
@@ -91,16 +91,12 @@ func (s *Server) postLogin(w http.ResponseWriter, r *http.Request) (any, error) 
 	return Signed{Certificate: cert, Authority: authority.Raw}, err
 }
 
-func (s *Server) postServerCertificate(w http.ResponseWriter, r *http.Request) (any, error) {
-	authority, err := s.authority(r.Context())
+func (s *Server) postServerCertificate(ctx context.Context, q ServerCertificateRequest) (any, error) {
+	authority, err := s.authority(ctx)
 	if err != nil {
 		return nil, err
 	}
-	var q ServerCertificateRequest
-	if err := body(w, r, &q); err != nil {
-		return nil, err
-	}
-	note(r.Context(), strings.Join(q.Hosts, ","))
+	note(ctx, strings.Join(q.Hosts, ","))
 	key, err := x509.ParsePKIXPublicKey(q.PublicKey)
 	if err != nil || len(q.Hosts) == 0 {
 		return nil, refuse(fs.ErrInvalid, "a server's certificate needs hosts, and a public key in PKIX form")

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 const (
@@ -217,9 +218,7 @@ func (s *Server) checkAll(ctx context.Context, root uint32, event func(CheckEven
 		if len(missing) == 0 {
 			return
 		}
-		select {
-		case <-time.After(checkPause):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, checkPause) != nil {
 			return
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 const (
@@ -37,9 +38,6 @@ func (s *Server) newest(ctx context.Context) (*state.Map, error) {
 		case ctx.Err() != nil:
 			return nil, fmt.Errorf("%w: %w", manage.ErrStarting, err)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(freshPause):
-		}
+		wait.Sleep(ctx, freshPause)
 	}
 }

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"io"
@@ -8,6 +9,7 @@ import (
 	"net/http"
 	"reflect"
 	"strings"
+	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -63,6 +65,22 @@ func body(w http.ResponseWriter, r *http.Request, v any) error {
 		why = "it must be a JSON object"
 	}
 	return refuse(fs.ErrInvalid, "invalid body for %s: %.200s; /v1/openapi.json describes it", r.URL.Path, why)
+}
+
+// withBody makes a handler of f, which gets the decoded body and a deadline. A request without
+// fields needs no body.
+func withBody[In any](limit time.Duration, f func(context.Context, In) (any, error)) func(http.ResponseWriter, *http.Request) (any, error) {
+	return func(w http.ResponseWriter, r *http.Request) (any, error) {
+		var in In
+		if r.ContentLength != 0 || reflect.TypeFor[In]().NumField() > 0 {
+			if err := body(w, r, &in); err != nil {
+				return nil, err
+			}
+		}
+		ctx, cancel := context.WithTimeoutCause(r.Context(), limit, ErrNoAnswer)
+		defer cancel()
+		return f(ctx, in)
+	}
 }
 
 // jsonKind names a Go type for somebody who writes JSON.

@@ -28,66 +28,44 @@ type Rescuer interface {
 
 func (s *Server) rescueRoutes() []route {
 	return []route{
-		{pattern: "GET /v1/rescue", id: "previewRescue", need: access.Administrator, strict: true, answer: s.rescuing(getRescue), out: rescue.Preview{},
+		{pattern: "GET /v1/rescue", id: "previewRescue", need: access.Administrator, strict: true, answer: rescuing(s, getRescue), out: rescue.Preview{},
 			summary: "What a rescue of a cluster without a quorum would keep and lose"},
-		{pattern: "POST /v1/rescue", id: "rescue", need: access.Administrator, strict: true, answer: s.rescuing(postRescue), in: RescueRequest{}, out: Done{},
+		{pattern: "POST /v1/rescue", id: "rescue", need: access.Administrator, strict: true, answer: rescuing(s, postRescue), in: RescueRequest{}, out: Done{},
 			summary: "Continue a cluster without a quorum from its survivors, which restart"},
-		{pattern: "POST /v1/rescue/join", id: "joinRescue", need: access.Administrator, strict: true, answer: s.rescuing(postRescueJoin), out: Done{},
+		{pattern: "POST /v1/rescue/join", id: "joinRescue", need: access.Administrator, strict: true, answer: rescuing(s, postRescueJoin), out: Done{},
 			summary: "Move this superseded node to the rescued cluster; it restarts"},
-		{pattern: "POST /v1/rescue/cancel", id: "cancelRescue", need: access.Administrator, strict: true, answer: s.rescuing(postRescueCancel), out: RescueCancelled{},
+		{pattern: "POST /v1/rescue/cancel", id: "cancelRescue", need: access.Administrator, strict: true, answer: rescuing(s, postRescueCancel), out: RescueCancelled{},
 			summary: "Return waiting and superseded nodes to the old cluster"},
 	}
 }
 
-// rescuing gives a handler the node as a Rescuer, and a deadline.
-func (s *Server) rescuing(f func(Rescuer, http.ResponseWriter, *http.Request) (any, error)) func(http.ResponseWriter, *http.Request) (any, error) {
-	return func(w http.ResponseWriter, r *http.Request) (any, error) {
+// rescuing makes a handler of f, which gets the node's Rescuer.
+func rescuing[In any](s *Server, f func(context.Context, Rescuer, In) (any, error)) func(http.ResponseWriter, *http.Request) (any, error) {
+	return withBody(proposeWait, func(ctx context.Context, in In) (any, error) {
 		if s.can.Rescuer == nil {
 			return nil, refuse(fs.ErrInvalid, "this node cannot take part in a rescue")
 		}
-		ctx, cancel := context.WithTimeoutCause(r.Context(), proposeWait, ErrNoAnswer)
-		defer cancel()
-		return f(s.can.Rescuer, w, r.WithContext(ctx))
-	}
+		return f(ctx, s.can.Rescuer, in)
+	})
 }
 
-func getRescue(n Rescuer, _ http.ResponseWriter, r *http.Request) (any, error) {
-	return n.RescuePreview(r.Context())
-}
+func getRescue(ctx context.Context, n Rescuer, _ struct{}) (any, error) { return n.RescuePreview(ctx) }
 
-func postRescue(n Rescuer, w http.ResponseWriter, r *http.Request) (any, error) {
-	var q RescueRequest
-	if err := body(w, r, &q); err != nil {
-		return nil, err
-	}
+func postRescue(ctx context.Context, n Rescuer, q RescueRequest) (any, error) {
 	if len(q.Survivors) == 0 {
 		return nil, refuse(fs.ErrInvalid, "name the survivors, as GET /v1/rescue lists them")
 	}
-	note(r.Context(), fmt.Sprintf("survivors %v", q.Survivors))
-	return Done{OK: true}, n.Rescue(r.Context(), q.Survivors)
+	note(ctx, fmt.Sprintf("survivors %v", q.Survivors))
+	return Done{OK: true}, n.Rescue(ctx, q.Survivors)
 }
 
-func postRescueJoin(n Rescuer, w http.ResponseWriter, r *http.Request) (any, error) {
-	if err := noFields(w, r); err != nil {
-		return nil, err
-	}
-	return Done{OK: true}, n.RescueJoin(r.Context())
+func postRescueJoin(ctx context.Context, n Rescuer, _ struct{}) (any, error) {
+	return Done{OK: true}, n.RescueJoin(ctx)
 }
 
-func postRescueCancel(n Rescuer, w http.ResponseWriter, r *http.Request) (any, error) {
-	if err := noFields(w, r); err != nil {
-		return nil, err
-	}
-	addrs, err := n.RescueCancel(r.Context())
+func postRescueCancel(ctx context.Context, n Rescuer, _ struct{}) (any, error) {
+	addrs, err := n.RescueCancel(ctx)
 	return RescueCancelled{Nodes: append([]string{}, addrs...)}, err
-}
-
-// noFields accepts no body, or an empty object.
-func noFields(w http.ResponseWriter, r *http.Request) error {
-	if r.ContentLength == 0 {
-		return nil
-	}
-	return body(w, r, &struct{}{})
 }
 
 func (s *Server) rescuePending() rescue.Pending {

@@ -367,11 +367,7 @@ func (s *Server) agree(request context.Context, cmd *state.Command) (state.Resul
 	return result, nil
 }
 
-func (s *Server) postFormat(w http.ResponseWriter, r *http.Request) (any, error) {
-	var f FormatRequest
-	if err := body(w, r, &f); err != nil {
-		return nil, err
-	}
+func (s *Server) postFormat(ctx context.Context, f FormatRequest) (any, error) {
 	if err := cmp.Or(f.Validate(), s.refuseFormat()); err != nil {
 		return nil, err
 	}
@@ -388,12 +384,7 @@ func (s *Server) postFormat(w http.ResponseWriter, r *http.Request) (any, error)
 	if f.Copies > nodes && !f.Few {
 		return nil, manage.Refuse(fs.ErrInvalid, manage.TooFewNodes, "number of copies (%d) is larger than number of nodes (%d)", f.Copies, nodes)
 	}
-	ctx, cancel := context.WithTimeoutCause(r.Context(), formatWait, ErrNoAnswer)
-	defer cancel()
-	if err := s.node.Format(ctx, f); err != nil {
-		return nil, err
-	}
-	return Done{OK: true}, nil
+	return Done{OK: true}, s.node.Format(ctx, f)
 }
 
 func (s *Server) postStop(http.ResponseWriter, *http.Request) (any, error) {
@@ -401,25 +392,12 @@ func (s *Server) postStop(http.ResponseWriter, *http.Request) (any, error) {
 	return Done{OK: true}, nil
 }
 
-func (s *Server) postDiskAdd(w http.ResponseWriter, r *http.Request) (any, error) {
-	var d DiskRequest
-	if err := body(w, r, &d); err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeoutCause(r.Context(), proposeWait, ErrNoAnswer)
-	defer cancel()
+func (s *Server) postDiskAdd(ctx context.Context, d DiskRequest) (any, error) {
 	note(ctx, d.Disk)
-	if err := s.node.AddDisk(ctx, d.Disk); err != nil {
-		return nil, err
-	}
-	return Done{OK: true}, nil
+	return Done{OK: true}, s.node.AddDisk(ctx, d.Disk)
 }
 
-func (s *Server) postDiskDoubt(w http.ResponseWriter, r *http.Request) (any, error) {
-	var d DiskRequest
-	if err := body(w, r, &d); err != nil {
-		return nil, err
-	}
+func (s *Server) postDiskDoubt(_ context.Context, d DiskRequest) (any, error) {
 	var answer DiskDoubt
 	if s.can.DiskDoubt != nil {
 		answer.Doubt = s.can.DiskDoubt(d.Disk)
@@ -427,16 +405,9 @@ func (s *Server) postDiskDoubt(w http.ResponseWriter, r *http.Request) (any, err
 	return answer, nil
 }
 
-func (s *Server) postDiskRemove(w http.ResponseWriter, r *http.Request) (any, error) {
-	var d DiskRequest
-	if err := body(w, r, &d); err != nil {
-		return nil, err
-	}
-	note(r.Context(), d.Disk)
-	if err := s.node.RemoveDisk(d.Disk); err != nil {
-		return nil, err
-	}
-	return Done{OK: true}, nil
+func (s *Server) postDiskRemove(ctx context.Context, d DiskRequest) (any, error) {
+	note(ctx, d.Disk)
+	return Done{OK: true}, s.node.RemoveDisk(d.Disk)
 }
 
 // troubles are the disks of a node that a person should look after.

@@ -22,37 +22,31 @@ func (s *Server) trustRoutes() []route {
 	return []route{
 		{pattern: "GET /v1/security", id: "getSecurity", need: access.Reader, answer: s.getSecurity, out: Security{},
 			summary: "The cluster's TLS step, its certificate authority, and each node's certificate"},
-		{pattern: "POST /v1/security", id: "setSecurity", need: access.Administrator, answer: s.securing(s.postSecurity), in: SecurityRequest{}, out: Security{},
+		{pattern: "POST /v1/security", id: "setSecurity", need: access.Administrator, answer: withBody(proposeWait, s.postSecurity), in: SecurityRequest{}, out: Security{},
 			summary: "Take the next step to secure an open cluster"},
 		{pattern: "GET /v1/join-tokens", id: "listJoinTokens", need: access.Administrator, answer: s.getJoinTokens, out: []JoinToken{},
 			summary: "The valid join tokens, without their secrets"},
-		{pattern: "POST /v1/join-tokens", id: "createJoinToken", need: access.Administrator, answer: s.securing(postJoinToken), in: JoinTokenRequest{}, out: JoinToken{},
+		{pattern: "POST /v1/join-tokens", id: "createJoinToken", need: access.Administrator, answer: withBody(proposeWait, s.postJoinToken), in: JoinTokenRequest{}, out: JoinToken{},
 			summary: "Create a token with which nodes join"},
-		{pattern: "DELETE /v1/join-tokens/{id}", id: "deleteJoinToken", need: access.Administrator, answer: s.securing(deleteJoinToken), out: Done{},
+		{pattern: "DELETE /v1/join-tokens/{id}", id: "deleteJoinToken", need: access.Administrator, answer: s.deleteJoinToken, out: Done{},
 			summary: "Revoke a join token"},
-		{pattern: "POST /v1/join", id: "join", need: access.Administrator, answer: s.postJoin, in: JoinRequest{}, out: Done{},
+		{pattern: "POST /v1/join", id: "join", need: access.Administrator, answer: withBody(proposeWait, s.postJoin), in: JoinRequest{}, out: Done{},
 			summary: "Add this unformatted node to the cluster that issued a token"},
 	}
 }
 
 var errNotSecurable = refuse(fs.ErrInvalid, "this node cannot belong to a secure cluster")
 
-// securing gives f the node's Member, and a request that ends in good time.
-func (s *Server) securing(f func(*trust.Member, http.ResponseWriter, *http.Request) (any, error)) func(http.ResponseWriter, *http.Request) (any, error) {
-	return func(w http.ResponseWriter, r *http.Request) (any, error) {
-		if s.can.Trust == nil {
-			return nil, errNotSecurable
-		}
-		if s.node.Cluster() == "" {
-			return nil, s.errNoMap()
-		}
-		ctx, cancel := context.WithTimeoutCause(r.Context(), proposeWait, ErrNoAnswer)
-		defer cancel()
-		if _, err := s.newest(ctx); err != nil {
-			return nil, err
-		}
-		return f(s.can.Trust, w, r.WithContext(ctx))
+// mayChangeTrust returns nil if the node can change the cluster's security, and has the newest map.
+func (s *Server) mayChangeTrust(ctx context.Context) error {
+	if s.can.Trust == nil {
+		return errNotSecurable
 	}
+	if s.node.Cluster() == "" {
+		return s.errNoMap()
+	}
+	_, err := s.newest(ctx)
+	return err
 }
 
 func (s *Server) securityStep() state.Security {
@@ -92,19 +86,16 @@ func (s *Server) getSecurity(_ http.ResponseWriter, r *http.Request) (any, error
 	return sec, nil
 }
 
-func (s *Server) postSecurity(m *trust.Member, w http.ResponseWriter, r *http.Request) (any, error) {
-	var q SecurityRequest
-	if err := body(w, r, &q); err != nil {
+func (s *Server) postSecurity(ctx context.Context, q SecurityRequest) (any, error) {
+	if err := s.mayChangeTrust(ctx); err != nil {
 		return nil, err
 	}
 	step, ok := state.ParseSecurity(q.Step)
 	if !ok {
 		return nil, refuse(fs.ErrInvalid, "invalid step %.20q: use accept, prefer or require", q.Step)
 	}
-	if err := m.Step(r.Context(), step, q.Authority, q.Force); err != nil {
-		return nil, err
-	}
-	return s.Security(), nil
+	err := s.can.Trust.Step(ctx, step, q.Authority, q.Force)
+	return s.Security(), err
 }
 
 func (s *Server) getJoinTokens(_ http.ResponseWriter, r *http.Request) (any, error) {
@@ -121,31 +112,31 @@ func (s *Server) getJoinTokens(_ http.ResponseWriter, r *http.Request) (any, err
 	return list, nil
 }
 
-func postJoinToken(m *trust.Member, w http.ResponseWriter, r *http.Request) (any, error) {
-	var q JoinTokenRequest
-	if err := body(w, r, &q); err != nil {
+func (s *Server) postJoinToken(ctx context.Context, q JoinTokenRequest) (any, error) {
+	if err := s.mayChangeTrust(ctx); err != nil {
 		return nil, err
 	}
 	if q.Uses < 0 || q.Seconds < 0 || q.Seconds > int64(JoinTokenLifeMax.Seconds()) {
 		return nil, refuse(fs.ErrInvalid, "a join token needs at least one use, and is valid for a year at most")
 	}
 	until, uses := time.Now().Add(cmp.Or(time.Duration(q.Seconds)*time.Second, time.Hour)), cmp.Or(q.Uses, 1)
-	token, err := m.CreateToken(r.Context(), until, uses)
+	token, err := s.can.Trust.CreateToken(ctx, until, uses)
 	if err != nil {
 		return nil, err
 	}
 	return JoinToken{ID: token.ID, Until: until, Uses: uses, Token: token.Text()}, nil
 }
 
-func deleteJoinToken(m *trust.Member, _ http.ResponseWriter, r *http.Request) (any, error) {
-	return Done{OK: true}, m.DeleteToken(r.Context(), r.PathValue("id"))
-}
-
-func (s *Server) postJoin(w http.ResponseWriter, r *http.Request) (any, error) {
-	var q JoinRequest
-	if err := body(w, r, &q); err != nil {
+func (s *Server) deleteJoinToken(_ http.ResponseWriter, r *http.Request) (any, error) {
+	ctx, cancel := context.WithTimeoutCause(r.Context(), proposeWait, ErrNoAnswer)
+	defer cancel()
+	if err := s.mayChangeTrust(ctx); err != nil {
 		return nil, err
 	}
+	return Done{OK: true}, s.can.Trust.DeleteToken(ctx, r.PathValue("id"))
+}
+
+func (s *Server) postJoin(ctx context.Context, q JoinRequest) (any, error) {
 	token, err := trust.ParseToken(q.Token)
 	if err != nil {
 		return nil, err
@@ -153,8 +144,6 @@ func (s *Server) postJoin(w http.ResponseWriter, r *http.Request) (any, error) {
 	if s.can.Join == nil {
 		return nil, errNotSecurable
 	}
-	ctx, cancel := context.WithTimeoutCause(r.Context(), proposeWait, ErrNoAnswer)
-	defer cancel()
 	if err := s.can.Join(ctx, token); err != nil {
 		return nil, err
 	}

@@ -41,8 +41,7 @@ type Signed struct {
 
 // Access asks for the table of users.
 func (c *Client) Access(ctx context.Context) (AccessTable, error) {
-	var t AccessTable
-	return t, c.Call(ctx, http.MethodGet, "/v1/access", nil, &t)
+	return fetch[AccessTable](ctx, c, http.MethodGet, "/v1/access", nil)
 }
 
 // Login asks for the certificate of a token.
@@ -57,8 +56,7 @@ func (c *Client) Login(ctx context.Context, t *access.Token) (Signed, error) {
 
 // ServerCertificate asks for the certificate of an NBD server.
 func (c *Client) ServerCertificate(ctx context.Context, q ServerCertificateRequest) (Signed, error) {
-	var s Signed
-	return s, c.Call(ctx, http.MethodPost, "/v1/server-certificate", q, &s)
+	return fetch[Signed](ctx, c, http.MethodPost, "/v1/server-certificate", q)
 }
 
 // AuditLog is the answer of /v1/audit.
@@ -80,6 +78,5 @@ func (c *Client) OwnAudit(ctx context.Context, f audit.Filter) (AuditLog, error)
 func (c *Client) audit(ctx context.Context, f audit.Filter, self string) (AuditLog, error) {
 	q := url.Values{"user": {f.User}, "vdi": {f.VDI}, "kind": {string(f.Kind)}, "since": {f.Since.Format(time.RFC3339Nano)},
 		"limit": {strconv.Itoa(f.Limit)}, "self": {self}}
-	var l AuditLog
-	return l, c.Call(ctx, http.MethodGet, "/v1/audit?"+q.Encode(), nil, &l)
+	return fetch[AuditLog](ctx, c, http.MethodGet, "/v1/audit?"+q.Encode(), nil)
 }

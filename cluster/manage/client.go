@@ -135,10 +135,15 @@ func (c *Client) Call(ctx context.Context, method, path string, body, v any) err
 	return nil
 }
 
+// fetch is Call with a typed result.
+func fetch[T any](ctx context.Context, c *Client, method, path string, body any) (v T, err error) {
+	err = c.Call(ctx, method, path, body, &v)
+	return v, err
+}
+
 // Condition asks how the cluster is, as that node sees it by itself. It answers at once.
 func (c *Client) Condition(ctx context.Context) (Told, error) {
-	var t Told
-	return t, c.Call(ctx, http.MethodGet, "/v1/condition", nil, &t)
+	return fetch[Told](ctx, c, http.MethodGet, "/v1/condition", nil)
 }
 
 // Map fetches the newest agreed map. A node that cannot know it refuses.
@@ -203,33 +208,27 @@ func (r *mapBody) Read(b []byte) (int, error) {
 func (c *Client) Propose(ctx context.Context, cmd *state.Command) (state.Result, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, proposeTimeout, &ConnError{c.addr, os.ErrDeadlineExceeded})
 	defer cancel()
-	var r state.Result
-	err := c.Call(ctx, http.MethodPost, "/v1/propose", cmd, &r)
-	return r, err
+	return fetch[state.Result](ctx, c, http.MethodPost, "/v1/propose", cmd)
 }
 
 // Status asks how the cluster is.
 func (c *Client) Status(ctx context.Context) (Status, error) {
-	var s Status
-	return s, c.Call(ctx, http.MethodGet, "/v1/status", nil, &s)
+	return fetch[Status](ctx, c, http.MethodGet, "/v1/status", nil)
 }
 
 // Node asks the node for itself.
 func (c *Client) Node(ctx context.Context) (Node, error) {
-	var n Node
-	return n, c.Call(ctx, http.MethodGet, "/v1/node", nil, &n)
+	return fetch[Node](ctx, c, http.MethodGet, "/v1/node", nil)
 }
 
 // Nodes asks for all nodes.
 func (c *Client) Nodes(ctx context.Context) ([]Node, error) {
-	var n []Node
-	return n, c.Call(ctx, http.MethodGet, "/v1/nodes", nil, &n)
+	return fetch[[]Node](ctx, c, http.MethodGet, "/v1/nodes", nil)
 }
 
 // Recovery asks which nodes are being brought up to date.
 func (c *Client) Recovery(ctx context.Context) ([]Recovery, error) {
-	var r []Recovery
-	return r, c.Call(ctx, http.MethodGet, "/v1/recovery", nil, &r)
+	return fetch[[]Recovery](ctx, c, http.MethodGet, "/v1/recovery", nil)
 }
 
 // Usage asks what VDIs hold on the groups that the node is primary of, or on all.
@@ -238,8 +237,7 @@ func (c *Client) Usage(ctx context.Context, all bool) (Usage, error) {
 	if all {
 		path += "?" + url.Values{"all": {"1"}}.Encode()
 	}
-	var u Usage
-	return u, c.Call(ctx, http.MethodGet, path, nil, &u)
+	return fetch[Usage](ctx, c, http.MethodGet, path, nil)
 }
 
 // Format makes a cluster.
@@ -249,8 +247,7 @@ func (c *Client) Format(ctx context.Context, r FormatRequest) error {
 
 // Upgrade raises the cluster's level to the newest that all its nodes and clients can do.
 func (c *Client) Upgrade(ctx context.Context) (Levels, error) {
-	var l Levels
-	return l, c.Call(ctx, http.MethodPost, "/v1/upgrade", struct{}{}, &l)
+	return fetch[Levels](ctx, c, http.MethodPost, "/v1/upgrade", struct{}{})
 }
 
 // Shutdown stops all nodes.

@@ -34,8 +34,7 @@ type RescueStatus struct {
 
 // RescuePreview asks what a rescue would do. The node refuses while the cluster has a quorum.
 func (c *Client) RescuePreview(ctx context.Context) (rescue.Preview, error) {
-	var p rescue.Preview
-	return p, c.Call(ctx, http.MethodGet, "/v1/rescue", nil, &p)
+	return fetch[rescue.Preview](ctx, c, http.MethodGet, "/v1/rescue", nil)
 }
 
 // Rescue begins the rescue that a preview describes. AwaitRescue waits for its end.
@@ -54,8 +53,7 @@ func (c *Client) RescueJoin(ctx context.Context) error {
 
 // RescueCancel returns waiting and superseded nodes to the old cluster.
 func (c *Client) RescueCancel(ctx context.Context) (RescueCancelled, error) {
-	var r RescueCancelled
-	return r, c.Call(ctx, http.MethodPost, "/v1/rescue/cancel", struct{}{}, &r)
+	return fetch[RescueCancelled](ctx, c, http.MethodPost, "/v1/rescue/cancel", struct{}{})
 }
 
 // awaitPause is the time between two questions of AwaitRescue.
@@ -72,10 +70,8 @@ func (c *Client) AwaitRescue(ctx context.Context, from string) error {
 			}
 			return nil
 		}
-		select {
-		case <-time.After(awaitPause):
-		case <-ctx.Done():
-			return fmt.Errorf("wait for node %s: %w", c.addr, context.Cause(ctx))
+		if err := wait.Sleep(ctx, awaitPause); err != nil {
+			return fmt.Errorf("wait for node %s: %w", c.addr, err)
 		}
 	}
 }

@@ -59,27 +59,23 @@ type JoinRequest struct {
 }
 
 // Security asks how far the cluster and each node are with TLS.
-func (c *Client) Security(ctx context.Context) (sec Security, err error) {
-	err = c.Call(ctx, http.MethodGet, "/v1/security", nil, &sec)
-	return sec, err
+func (c *Client) Security(ctx context.Context) (Security, error) {
+	return fetch[Security](ctx, c, http.MethodGet, "/v1/security", nil)
 }
 
 // Secure takes the cluster to another step.
-func (c *Client) Secure(ctx context.Context, q SecurityRequest) (sec Security, err error) {
-	err = c.Call(ctx, http.MethodPost, "/v1/security", q, &sec)
-	return sec, err
+func (c *Client) Secure(ctx context.Context, q SecurityRequest) (Security, error) {
+	return fetch[Security](ctx, c, http.MethodPost, "/v1/security", q)
 }
 
 // JoinTokens lists the join tokens that still work.
-func (c *Client) JoinTokens(ctx context.Context) (list []JoinToken, err error) {
-	err = c.Call(ctx, http.MethodGet, "/v1/join-tokens", nil, &list)
-	return list, err
+func (c *Client) JoinTokens(ctx context.Context) ([]JoinToken, error) {
+	return fetch[[]JoinToken](ctx, c, http.MethodGet, "/v1/join-tokens", nil)
 }
 
 // CreateJoinToken makes a join token.
-func (c *Client) CreateJoinToken(ctx context.Context, q JoinTokenRequest) (t JoinToken, err error) {
-	err = c.Call(ctx, http.MethodPost, "/v1/join-tokens", q, &t)
-	return t, err
+func (c *Client) CreateJoinToken(ctx context.Context, q JoinTokenRequest) (JoinToken, error) {
+	return fetch[JoinToken](ctx, c, http.MethodPost, "/v1/join-tokens", q)
 }
 
 // DeleteJoinToken ends a join token.

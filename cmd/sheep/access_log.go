@@ -47,26 +47,24 @@ func (s *shell) auditLog(c *cli.Context) (err error) {
 			return err
 		}
 	}
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		log, err := a.Audit(ctx, f)
-		if err != nil {
-			return fmt.Errorf("Failed to read the audit log: %w", err)
-		}
-		for _, node := range log.Missing {
-			fmt.Fprintf(s.err, "Warning: entries are missing from %s\n", node)
-		}
-		if len(log.Entries) == f.Limit && !c.IsSet("limit") {
-			fmt.Fprintf(s.err, "These are the newest %d entries; --limit shows more.\n", f.Limit)
-		}
-		if style(c) == output.JSON {
-			return output.Value(s.out, log)
-		}
-		var rows [][]string
-		for _, e := range log.Entries {
-			rows = append(rows, auditRow(c, e))
-		}
-		return s.printRows(c, rows, "Time", "User", "From", "Via", "Action", "VDI", "Outcome", "Detail")
-	})
+	log, err := request(s, c, "Failed to read the audit log", func(a *admin.Client, ctx context.Context) (admin.AuditLog, error) { return a.Audit(ctx, f) })
+	if err != nil {
+		return err
+	}
+	for _, node := range log.Missing {
+		fmt.Fprintf(s.err, "Warning: entries are missing from %s\n", node)
+	}
+	if len(log.Entries) == f.Limit && !c.IsSet("limit") {
+		fmt.Fprintf(s.err, "These are the newest %d entries; --limit shows more.\n", f.Limit)
+	}
+	if style(c) == output.JSON {
+		return output.Value(s.out, log)
+	}
+	var rows [][]string
+	for _, e := range log.Entries {
+		rows = append(rows, auditRow(c, e))
+	}
+	return s.printRows(c, rows, "Time", "User", "From", "Via", "Action", "VDI", "Outcome", "Detail")
 }
 
 func auditRow(c *cli.Context, e audit.Entry) []string {

@@ -141,9 +141,7 @@ func (s *shell) lastEpochs(c *cli.Context, st admin.Status) {
 }
 
 func (s *shell) epochs(c *cli.Context, st *admin.Status) {
-	if style(c) == output.Text {
-		s.printf("\nEpoch Time           Version [Host:Port:V-Nodes,,,]\n")
-	}
+	s.inform(c, "\nEpoch Time           Version [Host:Port:V-Nodes,,,]\n")
 	for _, e := range st.Epochs {
 		nodes := "[" + strings.Join(e.Nodes, ", ") + "]"
 		if style(c) == output.Raw {

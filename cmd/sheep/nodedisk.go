@@ -53,6 +53,7 @@ func (s *shell) nodeDiskList(c *cli.Context) error {
 		lines := []line{}
 		for _, n := range nodes {
 			if n.Self == nil {
+				s.inform(c, "node %d does not respond: %s\n", n.ID, n.Fault)
 				continue
 			}
 			for _, d := range n.Self.Disks {
@@ -72,11 +73,6 @@ func (s *shell) nodeDiskList(c *cli.Context) error {
 				continue
 			}
 			t.Row(fmt.Sprint(lines[i].Node), d.Path, d.ID, units.Human(d.Size), units.Human(d.Used), units.Human(d.Avail), fmt.Sprint(d.Groups), diskState(d))
-		}
-		for _, n := range nodes {
-			if n.Self == nil && st == output.Text {
-				s.printf("node %d does not answer: %s\n", n.ID, n.Fault)
-			}
 		}
 		if st == output.Raw {
 			return nil

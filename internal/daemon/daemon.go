@@ -96,7 +96,8 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 		closeAll(listeners)
 		return nil, errors.Join(err, n.Node.Stop(ctx))
 	}
-	n.admin = admin.New(&localNode{n}, admin.Config{Features: (&localNode{n}).features(), Network: n.Net(), Logger: log, Traffic: &n.gateway.traffic, Page: page.Serve, Gate: n.Gate(),
+	local := &localNode{n.Node, n}
+	n.admin = admin.New(local, admin.Config{Features: local.features(), Network: n.Net(), Logger: log, Traffic: &n.gateway.traffic, Page: page.Serve, Gate: n.Gate(),
 		Data:    &image.Mover{Connect: n.gateway.connect},
 		Metrics: append(n.nbd.metrics(), requests.all(), admin.Limits(n.Map, n.gateway.limited))})
 	n.serve(func() error { return n.admin.Serve(n.HTTP()) })

@@ -17,28 +17,23 @@ import (
 )
 
 // localNode is a running node as the admin API wants to see it (admin.LocalNode).
-type localNode struct{ n *Node }
+type localNode struct {
+	*node.Node
+	n *Node
+}
 
 func (l *localNode) ID() state.NodeID { return l.n.Self().Node }
-func (l *localNode) Map() *state.Map  { return l.n.Map() }
-func (l *localNode) Leader() string   { return l.n.LeaderAddr() }
-func (l *localNode) Voters() []string { return l.n.Voters() }
-func (l *localNode) UUID() string     { return l.n.UUID() }
-func (l *localNode) Cluster() string  { return l.n.Cluster() }
+func (l *localNode) Leader() string   { return l.LeaderAddr() }
 func (l *localNode) Stop()            { l.n.tell() }
 
 func (l *localNode) features() admin.Features {
-	n := l.n.Node
+	n := l.Node
 	return admin.Features{Latest: n.Latest, Member: n.Member, Replacing: n.Replacing, DiskDoubt: n.DiskDoubt, Trust: n.Trust(), Join: n.Join, Rescuer: n,
 		Resting: l.resting, JoinTargets: l.joinTargets, CheckFamily: l.checkFamily}
 }
 
 func (l *localNode) Wait(ctx context.Context, index uint64) error {
 	return l.n.WaitApplied(ctx, index)
-}
-
-func (l *localNode) Propose(ctx context.Context, cmd *state.Command) (state.Result, error) {
-	return l.n.Propose(ctx, cmd)
 }
 
 func (l *localNode) Format(ctx context.Context, r admin.FormatRequest) error {
@@ -214,5 +209,3 @@ func (l *localNode) AddDisk(ctx context.Context, dir string) error {
 	_, err := l.n.AddDisk(ctx, dir)
 	return err
 }
-
-func (l *localNode) RemoveDisk(disk string) error { return l.n.RemoveDisk(disk) }
