@@ -1,6 +1,7 @@
 package manage
 
 import (
+	"cmp"
 	"context"
 	"strconv"
 	"strings"
@@ -147,7 +148,7 @@ func (m *Manager) SetDefaultCopies(ctx context.Context, r DefaultCopiesRequest) 
 	cmd := state.Command{DefaultCopies: &state.DefaultCopies{Copies: r.Copies}}
 	now, err := m.Cluster.Family(ctx, "")
 	if err == nil {
-		err = Supported(now, &cmd)
+		err = cmp.Or(Supported(now, &cmd), now.Admit(&cmd))
 	}
 	if err != nil {
 		return out, err

@@ -1,7 +1,6 @@
 package manage
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
@@ -30,10 +29,10 @@ func (m *Manager) Verify(ctx context.Context, r VerifyRequest) (Verdict, error) 
 	scope, what := new(CheckRequest), "Groups checked"
 	if r.VDI != "" {
 		now, err := m.Cluster.Family(ctx, r.VDI)
-		if err != nil || !now.Formatted() {
-			return Verdict{}, cmp.Or(err, state.ErrUnformatted)
+		if err != nil {
+			return Verdict{}, err
 		}
-		vdi, err := now.Lookup(r.VDI, "")
+		vdi, err := Lookup(now, r.VDI, "")
 		if err != nil {
 			return Verdict{}, err
 		}

@@ -32,6 +32,9 @@ func (m *Map) Admit(c *Command) error {
 		return m.CheckCopies(c.AlterCopy.Copies)
 	case c.DefaultCopies != nil:
 		return m.CheckCopies(c.DefaultCopies.Copies)
+	case (c.SetUser != nil || c.SetGrants != nil || c.SetPublic != nil) && m.Formatted() && m.Trust == nil:
+		// Anybody could plant an administrator for the day when the cluster is secured.
+		return refuse(Invalid, "this cluster is not secure, so it has no users")
 	case c.AddPool != nil:
 		return m.CheckCopies(c.AddPool.Copies)
 	}

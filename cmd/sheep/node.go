@@ -29,9 +29,6 @@ func (s *shell) nodeCommand() *cli.Command {
 
 // askNodes fetches all nodes for show.
 func (s *shell) askNodes(c *cli.Context, show func(st output.Style, nodes []admin.Node) error) error {
-	if err := arguments(c); err != nil {
-		return err
-	}
 	nodes, err := request(s, c, "", (*manage.Client).Nodes)
 	if err != nil {
 		return err

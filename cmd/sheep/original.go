@@ -58,7 +58,6 @@ func (s *shell) original(app *cli.App, name string) {
 	instead(func(c *cli.Context) error { return s.treeOf(c, originalLabel) }, "vdi", "tree")
 	instead(s.alterCopy(true), "vdi", "alter-copy")
 	instead(s.defaultCopies(true), "cluster", "alter-copy")
-	checked(find("cluster", "alter-copy"))
 	instead(s.originalDelete, "vdi", "delete")
 	instead(unasked(s.lockUnlock), "vdi", "lock", "unlock")
 	flags("vdi", "create",
@@ -68,8 +67,8 @@ func (s *shell) original(app *cli.App, name string) {
 	find("vdi", "clone").Flags[independent].(*cli.BoolFlag).Aliases = []string{"n"}
 	recover := find("cluster", "recover")
 	recover.Subcommands = append(recover.Subcommands,
-		&cli.Command{Name: "enable", Usage: "give up nodes that stay away", Flags: withAsk(), Action: s.originalRecover("default")},
-		&cli.Command{Name: "disable", Usage: "wait for nodes that are away, however long", Flags: withAsk(), Action: s.originalRecover(never.String())})
+		&cli.Command{Name: "enable", Usage: "rebuild the data of nodes that stay down", Flags: withAsk(), Action: s.originalRecover("default")},
+		&cli.Command{Name: "disable", Usage: "wait indefinitely for nodes that are down", Flags: withAsk(), Action: s.originalRecover(never.String())})
 	index := &cli.Int64Flag{Name: "index", Aliases: []string{"i"}, Value: -1, Usage: "only the object with this `INDEX`"}
 	object := find("vdi", "object")
 	object.Action, object.Flags = nil, nil
@@ -77,12 +76,14 @@ func (s *shell) original(app *cli.App, name string) {
 		{Name: "location", Usage: "who holds an object", ArgsUsage: "NAME", Flags: withAsk(snapshotFlag, index), Action: s.vdiObject},
 	}
 	add("vdi", &cli.Command{Name: "track", Usage: "who holds an object", ArgsUsage: "NAME", Flags: withAsk(snapshotFlag, index), Action: s.vdiObject})
-	add("node", checked(&cli.Command{Name: "md", Usage: "the disks of a node", Subcommands: []*cli.Command{
-		{Name: "info", Usage: "the disks of the node asked", Action: s.originalDisks, Flags: withAsk(
-			&cli.BoolFlag{Name: "all", Aliases: []string{"A"}, Usage: "those of all nodes"})},
-		{Name: "plug", Usage: "add a disk to the node asked", ArgsUsage: "DIR", Flags: withAsk(forceFlag), Action: s.nodeDiskAdd},
-		{Name: "unplug", Usage: "take a disk from the node asked", ArgsUsage: "DIR", Flags: withAsk(), Action: s.nodeDiskRemove},
-	}}))
+	add("node", &cli.Command{Name: "md", Usage: "manage the drives of a node", Subcommands: []*cli.Command{
+		{Name: "info", Usage: "list the drives of the node", Action: s.originalDisks, Flags: withAsk(
+			&cli.BoolFlag{Name: "all", Aliases: []string{"A"}, Usage: "list those of all nodes"})},
+		{Name: "plug", Usage: "add a drive to the node", ArgsUsage: "DIR", Flags: withAsk(forceFlag), Action: s.nodeDiskAdd},
+		{Name: "unplug", Usage: "remove a drive from the node", ArgsUsage: "DIR", Flags: withAsk(), Action: s.nodeDiskRemove},
+	}})
+	checked(find("cluster"))
+	checked(find("node"))
 	for _, g := range gone {
 		add(g.group, &cli.Command{Name: g.name, Usage: g.instead, Hidden: true, SkipFlagParsing: true, Action: func(*cli.Context) error {
 			return usagef("%s %s %s does not exist here: %s", name, g.group, g.name, g.instead)
@@ -156,9 +157,6 @@ const never = 365 * 24 * time.Hour
 // originalRecover sets after what time nodes are given up.
 func (s *shell) originalRecover(value string) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		if err := arguments(c); err != nil {
-			return err
-		}
 		err := perform(s, c, "Failed to "+c.Command.Name+" recovery", (*manage.Client).Configure, manage.ConfigureRequest{Key: "rebuild-after", Value: value})
 		if err == nil {
 			s.printf("Cluster recovery: %s\n", c.Command.Name)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -31,9 +32,6 @@ func (s *shell) record(fields ...any) {
 func (s *shell) originalInfo(c *cli.Context) error {
 	if style(c) == output.JSON {
 		return s.clusterInfo(c)
-	}
-	if err := arguments(c); err != nil {
-		return err
 	}
 	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
 		st, err := a.Status(ctx)
@@ -67,12 +65,7 @@ func (s *shell) originalInfo(c *cli.Context) error {
 }
 
 // originalZone is a number: nodes without a zone have their own.
-func originalZone(n *admin.Node) string {
-	if n.Zone == "" {
-		return fmt.Sprint(n.ID)
-	}
-	return n.Zone
-}
+func originalZone(n *admin.Node) string { return cmp.Or(n.Zone, fmt.Sprint(n.ID)) }
 
 // originalNodes lists nodes that are there: the original forgot others.
 func (s *shell) originalNodes(c *cli.Context) error {
@@ -99,9 +92,6 @@ func (s *shell) originalNodes(c *cli.Context) error {
 
 func (s *shell) originalSpace(c *cli.Context) error {
 	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		if err := arguments(c); err != nil {
-			return err
-		}
 		nodes, err := a.Nodes(ctx)
 		if err != nil {
 			return err
@@ -147,9 +137,6 @@ func (s *shell) originalSpace(c *cli.Context) error {
 
 func (s *shell) originalRecovery(c *cli.Context) error {
 	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		if err := arguments(c); err != nil {
-			return err
-		}
 		rows, err := a.Recovery(ctx)
 		if err != nil {
 			return err
@@ -173,9 +160,6 @@ func (s *shell) originalRecovery(c *cli.Context) error {
 
 // originalDisks lists the disks of the node asked, or with -A of all.
 func (s *shell) originalDisks(c *cli.Context) error {
-	if err := arguments(c); err != nil {
-		return err
-	}
 	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
 		nodes, all := []admin.Node(nil), c.Bool("all")
 		var err error

@@ -97,8 +97,24 @@ var sameWays = []struct {
 
 	{"ok", "cluster set scrub-speed 1.5M", `PUT /v1/settings/scrub-speed {"value":"1.5M"}`, `"set":{"Key":"scrub-speed","Value":"1.5M"}`},
 	{"invalid", "cluster set scrub-speed fast", `PUT /v1/settings/scrub-speed {"value":"fast"}`, `"set":{"Key":"scrub-speed","Value":"fast"}`},
+	{"invalid", "cluster set color red", `PUT /v1/settings/color {"value":"red"}`, `"set":{"Key":"color","Value":"red"}`},
+	{"ok", "cluster set min-copies 1", `PUT /v1/settings/min-copies?force=1 {"value":"1"}`, `"set":{"Key":"min-copies","Value":"1"}`},
+	{"invalid", "cluster set min-copies 4", `PUT /v1/settings/min-copies {"value":"4"}`, `"set":{"Key":"min-copies","Value":"4"}`},
+	{"ok", "cluster set trash-time 0s -f", `PUT /v1/settings/trash-time?force=1 {"value":"0s"}`, `"set":{"Key":"trash-time","Value":"0s"}`},
+	{"invalid", "cluster alter-copy -c 0 -f", `PUT /v1/default-copies?force=1 {"copies":0}`, `"defaultCopies":{}`},
 	{"ok", "cluster alter-copy -c 2 -f", `PUT /v1/default-copies?force=1 {"copies":2}`, `"defaultCopies":{"Copies":2}`},
 	{"invalid", "cluster alter-copy -c 9 -f", `PUT /v1/default-copies?force=1 {"copies":9}`, `"defaultCopies":{"Copies":9}`},
+
+	{"ok", "node drain 1", `POST /v1/nodes/1/drain`, `"nodeOut":{"Node":1,"Drain":true,"Out":true}`},
+	{"missing", "node drain 7", `POST /v1/nodes/7/drain`, `"nodeOut":{"Node":7,"Drain":true,"Out":true}`},
+	{"missing", "node drain 7 --undo", `DELETE /v1/nodes/7/drain`, `"nodeOut":{"Node":7}`},
+	{"busy", "node rm 1 -f", `DELETE /v1/nodes/1?force=1`, `"nodeOut":{"Node":1,"Remove":true}`},
+	{"missing", "node rm 7 -f", `DELETE /v1/nodes/7?force=1`, `"nodeOut":{"Node":7,"Remove":true}`},
+
+	// This cluster is open. TestUsersByHTTP has a secure one.
+	{"invalid", "access create eve --role administrator", `POST /v1/users {"user":"eve","role":"administrator"}`, `"setUser":{"Name":"eve","Create":true,"Role":"administrator"}`},
+	{"invalid", "access grant eve write vm", `POST /v1/users/eve/grant {"right":"write","patterns":["vm"]}`, `"setGrants":{"User":"eve","Grant":[{"pattern":"vm","write":true}]}`},
+	{"invalid", "access metrics everybody", `PUT /v1/public-metrics {"public":true}`, `"setPublic":{"Metrics":true}`},
 }
 
 // waysCluster is a cluster of three nodes, of which one serves HTTP.
@@ -187,7 +203,7 @@ func (w *waysCluster) request(request string, ok any) (failed manage.Error) {
 // contents is what the ways must agree on.
 func (w *waysCluster) contents() string {
 	m := w.node.Map()
-	text, _ := json.Marshal([]any{m.VDIs, m.Sessions, m.Settings, m.Pools, m.DefaultPool, m.Transfers})
+	text, _ := json.Marshal([]any{m.VDIs, m.Sessions, m.Settings, m.Pools, m.DefaultPool, m.Transfers, m.Access, manage.HealthOf(m), m.Removal(1)})
 	return string(text)
 }
 
@@ -242,6 +258,11 @@ func TestRoutesRefuseWhatTheyDoNotUnderstand(t *testing.T) {
 		`POST /v1/vdis/vm/resize {"size":512}`:             "invalid",
 		`DELETE /v1/vdis/open/lock`:                        "unconfirmed",
 		`POST /v1/vdis/vm/copies {"copies":1}`:             "unconfirmed",
+		`PUT /v1/settings/trash-time {"value":"0s"}`:       "unconfirmed",
+		`PUT /v1/settings/min-copies {"value":"1"}`:        "unconfirmed",
+		`PUT /v1/default-copies {"copies":1}`:              "unconfirmed",
+		`POST /v1/verify {"root":1}`:                       "invalid",
+		`GET /v1/rescue?dryRun=1`:                          "invalid",
 		`GET /v1/vdis/vm?releasedRoutes=ignoreThis`:        "",
 	} {
 		if got := w.request(request, new(any)); got.Code != want || strings.Contains(got.Text+got.Advice, " -") {
@@ -268,7 +289,8 @@ var routeOf = map[string]string{
 	"access metrics": "setPublicMetrics", "access log": "getAudit",
 
 	"node list": "listNodes", "node info": "listNodes", "node recovery": "getRecovery", "node drain": "drainNode awaitDrain cancelDrain",
-	"node rm": "removeNode", "node disk list": "getNode", "node disk add": "addDisk", "node disk remove": "removeDisk awaitDriveRemoval",
+	"node profile": "getProfile",
+	"node rm":      "removeNode", "node disk list": "getNode", "node disk add": "addDisk", "node disk remove": "removeDisk awaitDriveRemoval",
 
 	"vdi create": "createVDI", "vdi clone": "createVDI", "vdi list": "listVDIs listTrash", "vdi tree": "getMap", "vdi graph": "getMap",
 	"vdi object": "getMap", "vdi check": "verify", "vdi delete": "deleteVDI deleteSnapshot purgeTrash", "vdi undelete": "undelete",
