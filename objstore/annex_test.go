@@ -66,7 +66,7 @@ func reopenMetered(t *testing.T, s *Store, sim *simfs.FS) (*Store, *meter) {
 
 func level3Store(t testing.TB, change func(*Config)) (*simfs.FS, *Store) {
 	sim, _, s := simStore(t, func(c *Config) {
-		if c.TableCacheBytes, c.OpenFilesMax = 0, 0; change != nil {
+		if c.TableCacheBytes, c.OpenFilesMax = 0, 64; change != nil {
 			change(c)
 		}
 	})
@@ -160,7 +160,7 @@ func TestRule24IndexHidesNoTable(t *testing.T) {
 	writeLayers(t, s, 0, 4, 0)
 	must(t, s.Close())
 	key := MakeKey(1, 0)
-	eachCut(t, s.cfg, sim, 12, func(s *Store) error {
+	eachCut(t, s.cfg, sim, 48, func(s *Store) error {
 		g := s.Group(1)
 		drop := func(vid Vid) error {
 			return g.Stage(&Entry{Kind: KindDelete, Key: key, Vid: vid, Gen: 1, Number: Number{1, g.Last().LSN + 1}})
@@ -219,6 +219,19 @@ func TestRule25CorruptTableIsNotPatched(t *testing.T) {
 	must(t, s.Checkpoint())
 	if m := s.Metrics(); m.TablesWritten != 1 {
 		t.Errorf("%d tables were written, %d patched", m.TablesWritten, m.TablesPatched)
+	}
+}
+
+func TestDumpShowsPatchedTables(t *testing.T) {
+	_, s := level3Store(t, nil)
+	writeLayers(t, s, 0, 4, 0)
+	must(t, s.Checkpoint(), writeBlocks(s.Group(1), 0, 77, pattern(1)), s.Close())
+	var out strings.Builder
+	must(t, DumpObject(s.cfg, MakeKey(1, 0), &out))
+	for _, want := range []string{"index of", "patches 1 entries of the table in chunk 0", "blocks 77 to 77: in slots"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("%q is missing from\n%s", want, &out)
+		}
 	}
 }
 

@@ -77,6 +77,7 @@ func (s *Store) dumpObject(o *object, w io.Writer) error {
 	if o.damaged {
 		fmt.Fprintln(w, "  damaged: to be copied again from another replica")
 	}
+	o.annex.dump(w)
 	t, keys, err := s.readTables(o, o.checkpoint, o.birth, false)
 	if err != nil {
 		return err
@@ -110,6 +111,18 @@ func (s *Store) dumpObject(o *object, w io.Writer) error {
 		}
 	}
 	return nil
+}
+
+func (a *annex) dump(w io.Writer) {
+	if a == nil {
+		return
+	}
+	if a.hasIndex() {
+		fmt.Fprintf(w, "  index of %d bytes in slot %d\n", a.index.length, indexSlot)
+	}
+	for _, p := range a.patches {
+		fmt.Fprintf(w, "  the catalog patches %d entries of the table in chunk %d\n", len(p.cells), p.chunk)
+	}
 }
 
 func (s *Store) dumpRun(f *objFile, v *table, b, n int, buf []byte) string {

@@ -102,9 +102,9 @@ func (s *Store) loadBare(o *object, n need) error {
 		if v.cells != nil {
 			continue
 		}
-		key, birth := t.chunks[v.chunk].key, o.birth
+		key, birth, at := t.chunks[v.chunk].key, o.birth, tablePlace{v.chunk, t.chunks[v.chunk].side}
 		g.mu.Unlock()
-		cells, err := s.readCells(o, birth, v.chunk, key)
+		cells, err := s.readCells(o, birth, at, key)
 		g.mu.Lock()
 		if err != nil || g.objects[o.key] != o {
 			return err
@@ -125,7 +125,7 @@ func (s *Store) loadBare(o *object, n need) error {
 }
 
 // readCells reads one table of a chunk. No cells and no error means that the table is lost.
-func (s *Store) readCells(o *object, birth uint64, chunk int, key tableKey) (*[BlocksPerObject]cell, error) {
+func (s *Store) readCells(o *object, birth uint64, at tablePlace, key tableKey) (*[BlocksPerObject]cell, error) {
 	s.counters.loads.Add(1)
 	f, err := s.acquire(o, false)
 	if isLost(err) {
@@ -136,13 +136,23 @@ func (s *Store) readCells(o *object, birth uint64, chunk int, key tableKey) (*[B
 	defer f.release()
 	buf := placeBuffers.Get().(*[2 * tableBytes]byte)
 	defer placeBuffers.Put(buf)
-	if err := readPlaces(f.f.ReadAt, buf, chunk); err != nil {
+	b := buf[:tableUsed]
+	if err := readRetrying(f.f.ReadAt, b, tableSlot(at.chunk, at.side)); err != nil {
 		s.tableUnreadable(o, err)
 		return nil, nil
 	}
-	c, v := chooseTable(buf, o.key, birth, chunk, key.checkpoint)
-	if v == nil || c.key != key {
+	cells := new([BlocksPerObject]cell)
+	if !parseStored(b, cells, o.key, birth, at.chunk, key) {
 		return nil, nil
 	}
-	return v.cells, nil
+	return cells, nil
+}
+
+// parseStored fills cells from a place, and says whether that holds the expected table.
+func parseStored(b []byte, cells *[BlocksPerObject]cell, key Key, birth uint64, chunk int, want tableKey) bool {
+	h, state := parseTable(b, cells)
+	if state != placeTable || h.key != key || h.birth != birth || h.chunk != chunk {
+		return false
+	}
+	return want == tableKey{h.vid, h.gen, h.checkpoint}
 }

@@ -133,7 +133,7 @@ func TestBareTablesBesideEverything(t *testing.T) {
 
 // bareRotOnce corrupts the place that holds a bare table. The older table in the other place must
 // not be taken for it (rule 2).
-func bareRotOnce(uint64) error {
+func bareRotOnce(misdirected bool) error {
 	return withSimStore(func(*Config) {}, func(sim *simfs.FS, s *Store) error {
 		g := s.Group(1)
 		for round := range 2 {
@@ -149,7 +149,15 @@ func bareRotOnce(uint64) error {
 			return errors.New("the table is not bare")
 		}
 		place := int64(tableSlot(v.chunk, o.t.chunks[v.chunk].side)) * BlockSize
-		if err := sim.Flip(s.objectName(o), (place+1000)*8); err != nil {
+		var err error
+		if misdirected { // the place holds the older table, intact
+			b := make([]byte, tableBytes)
+			o.file.f.ReadAt(b, int64(tableSlot(v.chunk, o.t.chunks[v.chunk].next()))*BlockSize)
+			_, err = o.file.f.WriteAt(b, place)
+		} else {
+			err = sim.Flip(s.objectName(o), (place+1000)*8)
+		}
+		if err != nil {
 			return err
 		}
 		if err := readLayer(g, 0, 2, 1); !errors.Is(err, ErrDamaged) {
@@ -160,7 +168,7 @@ func bareRotOnce(uint64) error {
 }
 
 func TestRule2CorruptBareTable(t *testing.T) {
-	if err := bareRotOnce(1); err != nil {
+	if err := errors.Join(bareRotOnce(false), bareRotOnce(true)); err != nil {
 		t.Fatal(err)
 	}
 }

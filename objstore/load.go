@@ -135,10 +135,14 @@ func (s *Store) readTables(o *object, want, birth uint64, direct bool) (*tables,
 // lost: with it goes the whole object until it is copied again.
 const tableReads = 3
 
-func readPlaces(read func([]byte, int64) (int, error), buf *[2 * tableBytes]byte, chunk int) (err error) {
+func readPlaces(read func([]byte, int64) (int, error), buf *[2 * tableBytes]byte, chunk int) error {
+	return readRetrying(read, buf[:], tableSlot(chunk, 0))
+}
+
+func readRetrying(read func([]byte, int64) (int, error), b []byte, slot uint32) (err error) {
 	for range tableReads {
-		clear(buf[:])
-		if _, err = read(buf[:], int64(tableSlot(chunk, 0))*BlockSize); err == nil || err == io.EOF {
+		clear(b)
+		if _, err = read(b, int64(slot)*BlockSize); err == nil || err == io.EOF {
 			return nil
 		}
 	}

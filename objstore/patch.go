@@ -104,9 +104,7 @@ func (p *plan) difference(t *tableCopy, buf *planBuffer) (cells []patchCell, ok 
 	if _, err := p.file.f.ReadAt(b, int64(tableSlot(t.at.chunk, t.at.side^1))*BlockSize); err != nil {
 		return nil, false
 	}
-	h, state := parseTable(b, &buf.cells)
-	if state != placeTable || h.key != p.o.key || h.birth != p.o.fileBirth() || h.chunk != t.at.chunk ||
-		(tableKey{h.vid, h.gen, h.checkpoint}) != t.stored {
+	if !parseStored(b, &buf.cells, p.o.key, p.o.fileBirth(), t.at.chunk, t.stored) {
 		return nil, false
 	}
 	var found [patchCellsMax]patchCell

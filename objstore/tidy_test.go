@@ -107,7 +107,7 @@ func TestRule27PowerCutsWhileReordering(t *testing.T) {
 		// This write takes the old slots, if they are free too early.
 		e := Entry{Kind: KindWrite, Key: MakeKey(1, 0), Vid: 3, Gen: 1, Count: 30, Data: later, Number: Number{1, s.Group(1).Last().LSN + 1}}
 		e.SumData()
-		return errors.Join(s.Checkpoint(), s.Group(1).Stage(&e), s.SyncWait())
+		return errors.Join(s.Group(1).Stage(&e), s.SyncWait(), s.Checkpoint())
 	}, func(s *Store) error { return holds(s, 0, want) })
 }
 
