@@ -74,7 +74,7 @@ func (c *Copy) Put(vid Vid, first int, crcs []uint32, data []byte) error {
 	if err := c.g.s.waitSpace(); err != nil {
 		return fmt.Errorf("copy object %v: %w", c.o.key, err)
 	}
-	if err := c.g.s.waitDirty(); err != nil {
+	if err := c.g.s.waitDirty(true); err != nil {
 		return err
 	}
 	runs := c.alloc(vid, first, len(crcs))

@@ -63,6 +63,7 @@
 //
 //	rounds          at most 1 that waits, from the first Sync on: rounds of Sync; another one for each round that is wanted while one
 //	                still answers the last
+//	group syncs     one for each SyncGroups that does not wait for a round
 //	answers of Sync one for each but a round's last: whom they tell may take locks
 //	behindLoop      1, Open until the disk ends, as the next four: starts write-back of large writes
 //	checkpointer    1: checkpoints, the reserve

@@ -16,6 +16,8 @@ type Pressure struct {
 	// Wait says that no write should be staged until Wait is false again. The store's own
 	// background work ends the wait.
 	Wait bool
+	// Large says that only large writes (Store.Large) cause the pressure, and only they need obey.
+	Large bool
 }
 
 // DelayMax is the longest Pressure.Delay.
@@ -34,15 +36,16 @@ func (s *Store) Pressure() Pressure {
 			poke(c.hurry)
 		}
 	}
-	unsynced := s.sync.delay()
-	p.Delay = min(max(p.Delay, unsynced), DelayMax)
 	sp := s.Space()
 	room, growing := s.journal.roomLeft(sp)
 	if sp.roomComes() || room < s.journal.lastPart() && !s.disk.stuck.Load() {
 		p.Wait = true
 		c.hasten()
 	}
-	p.Wait = p.Wait || growing || unsynced > DelayMax
+	p.Wait = p.Wait || growing
+	unsynced, large := s.sync.delay()
+	p.Large = large && p == Pressure{}
+	p.Delay, p.Wait = min(max(p.Delay, unsynced), DelayMax), p.Wait || unsynced > DelayMax
 	return p
 }
 
@@ -124,9 +127,11 @@ func (p *progress) pressure(used int64) Pressure {
 }
 
 // delay is how long the drive needs for the unsynced writes beyond two batches: one that is
-// being synced, and the next.
-func (y *syncer) delay() time.Duration {
+// being synced, and the next. large says that there would be no delay without the large writes.
+func (y *syncer) delay() (d time.Duration, large bool) {
 	y.mu.Lock()
 	defer y.mu.Unlock()
-	return y.speed.timeFor(max(0, y.requests()+y.syncingRequests-2*y.speed.batch.Load()))
+	most := 2 * y.speed.batch.Load()
+	d = y.speed.timeFor(max(0, y.requests()+y.syncingRequests-most))
+	return d, d > 0 && y.unsynced(false)/requestBytes <= most
 }

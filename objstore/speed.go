@@ -20,6 +20,9 @@ type speed struct {
 	fixed      time.Duration // what a sync takes however small it is; 0 until batches were smallest
 
 	slowAt atomic.Pointer[time.Time] // when a sync last took slowSync
+
+	quick  int                       // syncs in a row that took less than quickSync
+	calmAt atomic.Pointer[time.Time] // when calmSyncs of them had last ended
 }
 
 const (
@@ -36,9 +39,13 @@ const (
 	// has not been slow lately may improve faster, by a factor of speedParts with each sync.
 	speedParts = 4
 
-	// A drive counts as busy for busyTime after a sync that took slowSync.
-	slowSync = syncTarget / 2
-	busyTime = time.Minute
+	// A drive counts as busy for busyTime after a sync that took slowSync, or until calmSyncs in a
+	// row were quick. Otherwise one large sync would cost every flushed write of the next minute
+	// a hand-over to another goroutine.
+	slowSync  = syncTarget / 2
+	busyTime  = time.Minute
+	quickSync = slowSync / 10
+	calmSyncs = 64
 )
 
 func newSpeed() *speed {
@@ -59,6 +66,13 @@ func (v *speed) measured(requests int64, took time.Duration) {
 	if took >= slowSync {
 		now := time.Now()
 		v.slowAt.Store(&now)
+	}
+	if v.quick++; took >= quickSync {
+		v.quick = 0
+	} else if v.quick == calmSyncs {
+		now := time.Now()
+		v.quick = 0
+		v.calmAt.Store(&now)
 	}
 	if requests <= 0 {
 		return
@@ -84,7 +98,15 @@ func (v *speed) busy() bool {
 
 // Busy says that syncs have been slow lately. The file system may then stall any write for seconds,
 // so a goroutine that must stay responsive should leave Commit to another one.
-func (s *Store) Busy() bool { return s.sync.speed.busy() || s.checkpoints.speed.busy() }
+func (s *Store) Busy() bool {
+	calm := s.sync.speed.calmAt.Load()
+	for _, v := range [2]*speed{s.sync.speed, s.checkpoints.speed} {
+		if at := v.slowAt.Load(); at != nil && (calm == nil || at.After(*calm)) && v.busy() {
+			return true
+		}
+	}
+	return false
+}
 
 // timeFor is how long the drive needs for so many requests.
 func (v *speed) timeFor(requests int64) time.Duration {

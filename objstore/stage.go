@@ -56,7 +56,7 @@ func (g *Group) admit(e *Entry) error {
 			return err
 		}
 	}
-	return s.waitDirty()
+	return s.waitDirty(s.Large(len(e.Data)))
 }
 
 func (g *Group) hasVersion(key Key, vid Vid) bool {

@@ -4,6 +4,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -21,20 +22,30 @@ type syncer struct {
 	held    bool          // somebody has the role: who comes now is in his next round
 	idle    int           // goroutines that wait for the role; at most one stays
 	began   time.Time     // the round under way; zero: there is none
+	ended   time.Time     // the last round
 
-	files       map[*objFile]struct{} // written since the last round took them; each is held
-	dirs        map[string]struct{}   // with names that are not durable yet
-	syncingDirs map[string]struct{}   // those that the round under way syncs
+	files        map[*objFile]int64  // written since the last round took them, and how much; each is held
+	syncingFiles map[*objFile]int64  // those that the round under way syncs
+	dirs         map[string]struct{} // with names that are not durable yet
+	syncingDirs  map[string]struct{} // those that the round under way syncs
 
 	behind writeBehind
 
 	dirty        int64      // bytes written since the last round took them
 	syncingBytes int64      // bytes the round under way covers
+	large        int64      // the part of dirty that went to objects' files
+	syncingLarge int64      // and that of syncingBytes
 	changed      *sync.Cond // dirty shrank, or the disk failed
 
 	seeks           int64  // writes among dirty that did not continue the previous one
 	syncingRequests int64  // what the round under way covers, in the unit of speed
 	speed           *speed // of rounds
+
+	groupSyncs map[*groupSync]struct{} // under way (groupsync.go)
+	withFiles  int                     // of these
+
+	journal      ioMutex       // one sync of the journal at a time
+	journalSyncs atomic.Uint64 // that have begun
 
 	round ioMutex // one round at a time
 	role  chan struct{}
@@ -42,9 +53,9 @@ type syncer struct {
 
 func newSyncer() *syncer {
 	y := &syncer{
-		files: map[*objFile]struct{}{}, dirs: map[string]struct{}{}, round: newIOMutex(),
+		files: map[*objFile]int64{}, dirs: map[string]struct{}{}, round: newIOMutex(),
 		role: make(chan struct{}, 1), behind: writeBehind{wake: make(chan struct{}, 1)},
-		speed: newSpeed(),
+		speed: newSpeed(), groupSyncs: map[*groupSync]struct{}{}, journal: newIOMutex(),
 	}
 	y.changed = sync.NewCond(&y.mu)
 	return y
@@ -163,7 +174,7 @@ func (s *Store) makeRound() {
 	y.mu.Unlock()
 	err := s.syncNow()
 	y.mu.Lock()
-	y.began = time.Time{}
+	y.began, y.ended = time.Time{}, time.Now()
 	list := y.running // nil: the disk ended, and they have been told
 	y.running = nil
 	s.giveRole()
@@ -213,6 +224,10 @@ func (s *Store) answer(err error) {
 	y.mu.Lock()
 	list := append(y.running, y.waiting...)
 	y.running, y.waiting = nil, nil
+	for x := range y.groupSyncs {
+		list = append(list, x.done)
+	}
+	clear(y.groupSyncs)
 	y.changed.Broadcast()
 	y.mu.Unlock()
 	for _, done := range list {
@@ -238,7 +253,11 @@ func (s *Store) syncNow() error {
 	var fileSet map[*objFile]struct{}
 	var dirSet map[string]struct{}
 	if len(y.files) > 0 {
-		fileSet, y.files = y.files, map[*objFile]struct{}{}
+		y.syncingFiles, y.files = y.files, map[*objFile]int64{}
+		fileSet = make(map[*objFile]struct{}, len(y.syncingFiles))
+		for f := range y.syncingFiles {
+			fileSet[f] = struct{}{}
+		}
 	}
 	if len(y.dirs) > 0 {
 		dirSet, y.dirs = y.dirs, map[string]struct{}{}
@@ -246,20 +265,18 @@ func (s *Store) syncNow() error {
 	requests := y.requests()
 	y.syncingBytes, y.dirty, y.syncingDirs = y.dirty, 0, dirSet
 	y.syncingRequests, y.seeks = requests, 0
+	y.syncingLarge, y.large = y.large, 0
 	y.mu.Unlock()
 
 	began := time.Now()
-	err := s.syncSet(s.journal.takeUnsynced(), fileSet, dirSet)
+	err := s.syncWithJournal(fileSet, dirSet)
 	y.speed.measured(requests, time.Since(began))
-	if err != nil {
-		// before the files are let go: a descriptor opened after that is told nothing
-		err = s.disk.fail("sync", err)
-	}
+	y.mu.Lock()
 	for f := range fileSet {
 		f.release()
 	}
-	y.mu.Lock()
-	y.syncingBytes, y.syncingRequests, y.syncingDirs = 0, 0, nil
+	y.syncingBytes, y.syncingLarge, y.syncingRequests = 0, 0, 0
+	y.syncingFiles, y.syncingDirs = nil, nil
 	y.changed.Broadcast()
 	y.mu.Unlock()
 	if err != nil {
@@ -351,16 +368,17 @@ func (s *Store) written(f *objFile, n int64) {
 	y.mu.Lock()
 	if _, ok := y.files[f]; !ok {
 		f.refs.Add(1)
-		y.files[f] = struct{}{}
 	}
+	y.files[f] += n
+	y.large += n
 	if f.notStarted += n; f.notStarted >= writeBehindBytes {
 		f.notStarted = 0
 		f.refs.Add(1)
 		y.behind.files = append(y.behind.files, f)
 		y.behind.due.Store(true)
 	}
+	s.countDirty(n)
 	y.mu.Unlock()
-	s.addDirty(n)
 }
 
 // namesChanged has the next sync cover a directory.
@@ -388,13 +406,18 @@ func (y *syncer) requests() int64 { return y.seeks + y.dirty/requestBytes }
 // addDirty counts bytes that a flush would have to wait for. They are synced without a flush once
 // they reach half of DirtyBytesMax, or half of what the drive can sync in a batch.
 func (s *Store) addDirty(n int64) {
+	s.sync.mu.Lock()
+	s.countDirty(n)
+	s.sync.mu.Unlock()
+}
+
+// countDirty is addDirty with mu held.
+func (s *Store) countDirty(n int64) {
 	y := s.sync
-	y.mu.Lock()
 	y.dirty += n
 	if y.dirty > s.cfg.DirtyBytesMax/2 || y.requests() > max(batchMin, y.speed.batch.Load()/2) {
 		s.wantRound()
 	}
-	y.mu.Unlock()
 }
 
 // wantRound has a round made that nobody may wait for. mu is held.
@@ -405,12 +428,21 @@ func (s *Store) wantRound() {
 	}
 }
 
+// unsynced is how many bytes hold a write back: for a small one, only the journal's (rule 24). mu
+// is held.
+func (y *syncer) unsynced(large bool) int64 {
+	if large {
+		return y.dirty + y.syncingBytes
+	}
+	return y.dirty + y.syncingBytes - y.large - y.syncingLarge
+}
+
 // waitDirty holds writers at the bound.
-func (s *Store) waitDirty() error {
+func (s *Store) waitDirty(large bool) error {
 	y := s.sync
 	y.mu.Lock()
 	defer y.mu.Unlock()
-	for y.dirty+y.syncingBytes > s.cfg.DirtyBytesMax {
+	for y.unsynced(large) > s.cfg.DirtyBytesMax {
 		if err := s.Err(); err != nil {
 			return err
 		}

@@ -31,6 +31,8 @@ type Client struct {
 	wake    chan struct{}
 	due     atomic.Bool // the tender is to follow the map once more
 
+	retaining atomic.Int64 // sessions that retain something (budget.go)
+
 	parked parked
 	waits  waits
 	books  books

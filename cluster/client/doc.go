@@ -38,6 +38,7 @@
 //	            books.go     the sessions that this client holds and asks for
 //	durability  flush.go     flushes, by group; lockstep.go: those that can be foreseen
 //	            retain.go    what is acknowledged and not flushed (R17)
+//	            budget.go    how much of that each VDI may have
 //	            resend.go    what a group lost is sent again (R17)
 //	            losses.go    what can't be sent again
 //	            snapshot.go  a snapshot waits for what is sent again (R22)

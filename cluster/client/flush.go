@@ -207,11 +207,12 @@ func (s *session) roundDown(r *round, b *wire.Batch) {
 	}
 }
 
-// flushSelf begins a flush that nobody waits for, if there is something to flush and none is under
-// way.
+// flushSelf begins a flush that nobody waits for, if the session is over its budget or has writers
+// waiting, and none is under way.
 func (s *session) flushSelf(b *wire.Batch) bool {
 	s.mu.Lock()
-	if s.flushes.round != nil || len(s.flushes.dirty) == 0 || s.deadErr() != nil {
+	due := s.overBudget() || s.changes.throttled.n > 0
+	if !due || s.flushes.round != nil || len(s.flushes.dirty) == 0 || s.deadErr() != nil {
 		s.mu.Unlock()
 		return false
 	}

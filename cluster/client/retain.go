@@ -166,19 +166,6 @@ func (k *retained) drop() (n int64) {
 	return n
 }
 
-// account adds to what is retained, has the tender flush when that is too much, and let go what
-// waits when it is so no more. mu is held.
-func (s *session) account(n int64) {
-	s.changes.retained += n
-	now := s.c.Stats.Retained.Add(n)
-	switch bound := s.c.cfg.RetainBytesMax; {
-	case n > 0 && now >= bound && now-n < bound:
-		s.c.wakeTender()
-	case n < 0 && now < 2*bound && now-n >= 2*bound:
-		s.c.wakeTender()
-	}
-}
-
 // remember keeps what an acknowledged change wrote until it is flushed (R17). mu is held.
 func (s *session) remember(sg *sgroup, p *piece) {
 	if len(s.losses.ranges) > 0 {

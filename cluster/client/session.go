@@ -102,7 +102,7 @@ func (s *session) submit(p *piece, b *wire.Batch) {
 		return
 	}
 	s.mu.Lock()
-	if s.c.Stats.Retained.Load() >= 2*s.c.cfg.RetainBytesMax && p.req.Flags&wire.FlagFUA == 0 && s.changes.retained > 0 && s.deadErr() == nil {
+	if s.mustWait() && p.req.Flags&wire.FlagFUA == 0 && s.deadErr() == nil {
 		s.changes.throttled.push(&p.call)
 		s.c.Stats.Throttled.Add(1)
 		s.mu.Unlock()

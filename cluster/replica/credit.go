@@ -50,6 +50,7 @@ type peerDrive struct {
 	// See pressure.go.
 	roomComes atomic.Bool
 	wait      atomic.Bool
+	large     atomic.Bool
 	until     atomic.Int64 // writes are held back until then, as time since start; 0: they are not
 }
 

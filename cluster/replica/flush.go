@@ -163,7 +163,20 @@ type disk struct {
 	e     *Engine
 }
 
-func (d disk) Sync(list []wire.Synced) { d.store.Sync(func(err error) { synced(list, err) }) }
+// groupSynced is what the list of a disk's Sync consists of.
+type groupSynced interface{ groupID() state.GroupID }
+
+func (d *syncedHere) groupID() state.GroupID { return d.l.id }
+func (d *syncedFor) groupID() state.GroupID  { return d.g.id }
+
+// Sync waits only for the groups that asked (store rule 24).
+func (d disk) Sync(list []wire.Synced) {
+	ids := make([]objstore.GroupID, len(list))
+	for i, x := range list {
+		ids[i] = objstore.GroupID(x.(groupSynced).groupID())
+	}
+	d.store.SyncGroups(ids, func(err error) { synced(list, err) })
+}
 
 func synced(list []wire.Synced, err error) {
 	var b wire.Batch

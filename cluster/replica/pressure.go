@@ -19,6 +19,7 @@ import (
 const (
 	flagWait      = 1 // objstore.Pressure.Wait
 	flagRoomComes = 2 // the credit is low, and a checkpoint may raise it
+	flagLarge     = 4 // objstore.Pressure.Large
 )
 
 // reportPressure adds the state of the group's drive to a message that carries its credit. In
@@ -27,6 +28,9 @@ func (g *group) reportPressure(h *wire.Header, c wire.Credit) {
 	p := g.local.store.Pressure()
 	if p.Wait {
 		h.Flags |= flagWait
+	}
+	if p.Large {
+		h.Flags |= flagLarge
 	}
 	if c.Bytes < RoomMargin+objstore.ObjectSize && g.local.store.MakeRoom(RoomMargin) {
 		h.Flags |= flagRoomComes
@@ -47,6 +51,7 @@ func (g *group) tellPosition(c *wire.Conn, f *wire.Frame, pos *wire.Position, b 
 // takePressure is the other end of reportPressure.
 func (d *peerDrive) takePressure(h *wire.Header) {
 	d.wait.Store(h.Flags&flagWait != 0)
+	d.large.Store(h.Flags&flagLarge != 0)
 	d.roomComes.Store(h.Flags&flagRoomComes != 0)
 	switch {
 	case h.Kind != wire.KindAcks:
@@ -81,7 +86,7 @@ func (l *leading) holdBack(r *wire.Request, b *wire.Batch) bool {
 	if l.hold.releasing {
 		return false
 	}
-	p := l.pressure()
+	p := l.pressure(l.local.store.Large(len(r.Data)))
 	if !p.Wait && (p.Delay == 0 || l.justLoaded(r)) { // a write is delayed once, before its load
 		return false
 	}
@@ -91,11 +96,15 @@ func (l *leading) holdBack(r *wire.Request, b *wire.Batch) bool {
 	return true
 }
 
-// pressure is the highest among the in-sync replicas, this one included. mu is held.
-func (l *leading) pressure() objstore.Pressure {
+// pressure is the highest among the in-sync replicas, this one included, for a large or a small
+// write. mu is held.
+func (l *leading) pressure(large bool) objstore.Pressure {
 	p := l.local.store.Pressure()
+	if p.Large && !large {
+		p = objstore.Pressure{}
+	}
 	for _, m := range l.members {
-		if m.inSync() && m.room != nil {
+		if m.inSync() && m.room != nil && (large || !m.room.large.Load()) {
 			p.Delay, p.Wait = max(p.Delay, m.room.delay()), p.Wait || m.room.wait.Load()
 		}
 	}
@@ -108,7 +117,7 @@ func (l *leading) releaseHold(now time.Time, b *wire.Batch) {
 	if !l.hold.active || now.Before(l.hold.until) {
 		return
 	}
-	if len(l.parked) > 0 && l.pressure().Wait {
+	if len(l.parked) > 0 && l.pressure(true).Wait {
 		// There are no acknowledgements while nothing is numbered, so the replicas are asked.
 		for _, m := range l.members {
 			if m.makesWait() && now.Sub(m.asked) >= roomFresh {
