@@ -38,7 +38,7 @@ func (p *call) Answered(r *wire.Request, b *wire.Batch) {
 		}
 	case wire.StatusBehind, wire.StatusBusy, wire.StatusOldConn, wire.StatusGap:
 		if p.epoch != 0 {
-			c.peer(p.node).renewRelay(p.epoch)
+			c.peer(p.node, p.lane()).renewRelay(p.epoch)
 		}
 		c.retry(p, 0)
 	case wire.StatusFenced:

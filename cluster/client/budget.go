@@ -7,7 +7,8 @@ package client
 //	RetainBytesMax         is flushed by the client       is left alone
 //	twice as much          also has its writers wait      is left alone
 //
-// So a bulk writer pays for its own data, and the client retains three times RetainBytesMax at most.
+// So a bulk writer pays for its own data, and the client retains at most three times
+// RetainBytesMax.
 
 // overBudget says that a session retains its share or more. mu is held.
 func (s *session) overBudget() bool {

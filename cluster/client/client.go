@@ -22,7 +22,8 @@ type Client struct {
 	live sync.Mutex // held while a goroutine is started, or the Client ends
 	wg   sync.WaitGroup
 
-	peers   sync.Map // state.NodeID → *peer
+	lanes   wire.Lanes
+	peers   sync.Map // state.NodeID → []*peer, by lane
 	epochs  atomic.Uint64
 	seqs    atomic.Uint64 // given to changes of shared VDIs
 	now     atomic.Int64  // ticks since the start, from 1
@@ -49,6 +50,7 @@ func New(cfg Config) (*Client, error) {
 	}
 	c := &Client{cfg: cfg, log: cfg.Logger, started: time.Now(), wake: make(chan struct{}, 1), books: newBooks()}
 	c.ctx, c.end = context.WithCancelCause(context.Background())
+	c.lanes = wire.MachineLanes()
 	c.epochs.Store(localEpoch)
 	c.now.Store(1)
 	c.ticker = beat.NewTicker(tick)
@@ -84,12 +86,11 @@ func (c *Client) closeWith(why error) {
 		s.kill(why, &b)
 	}
 	c.wg.Wait()
-	c.peers.Range(func(_, v any) bool {
-		calls := v.(*peer).close()
+	c.eachPeer(func(x *peer) {
+		calls := x.close()
 		for p := calls.pop(); p != nil; p = calls.pop() {
 			p.job.settled(why, &b)
 		}
-		return true
 	})
 	c.parked.mu.Lock()
 	calls := c.parked.calls.drain()
@@ -187,19 +188,13 @@ func (c *Client) followMap(m *state.Map, b *wire.Batch) {
 	}
 	c.endUnheld(m)
 	c.tellResent(m)
-	c.peers.Range(func(_, v any) bool {
-		v.(*peer).sweep(m, b)
-		return true
-	})
+	c.eachPeer(func(p *peer) { p.sweep(m, b) })
 }
 
 // lookAround is what time, not maps, brings about.
 func (c *Client) lookAround(m *state.Map, b *wire.Batch) {
 	now := c.now.Load()
-	c.peers.Range(func(_, v any) bool {
-		v.(*peer).look(m, now, b)
-		return true
-	})
+	c.eachPeer(func(p *peer) { p.look(m, now, b) })
 	retained := c.Stats.Retained.Load()
 	full, room := retained >= c.cfg.RetainBytesMax, c.Stats.Throttled.Load() > 0 && retained < 2*c.cfg.RetainBytesMax
 	if !full && !room {

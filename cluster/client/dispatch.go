@@ -62,6 +62,6 @@ func (c *Client) sendTo(p *call, m *state.Map, g *state.Group, b *wire.Batch) {
 		return
 	}
 	if !c.readOwn(p, g, b) {
-		c.peer(p.node).send(p, m, b)
+		c.peer(p.node, p.lane()).send(p, m, b)
 	}
 }

@@ -28,6 +28,7 @@
 //	            answer.go    what an answer means
 //	            park.go      calls that wait
 //	            peer.go      the connection to a node's primaries
+//	            lanes.go     which of several connections a call takes (R30)
 //	            relay.go     the way through another node (R18)
 //	sessions    open.go      Disk, and how it is opened
 //	            grant.go     how the cluster grants a session (R14)

@@ -50,3 +50,9 @@ func (c *Client) Refollow() { c.refollow() }
 // Landed and Release are what the end of a piece does to its Op.
 func (op *Op) Landed(b *wire.Batch)  { op.landed(b) }
 func (op *Op) Release(b *wire.Batch) { op.release(b) }
+
+// RetainForOthers pretends that sessions of 4 KiB each retain so many bytes more.
+func (c *Client) RetainForOthers(bytes int64) {
+	c.Stats.Retained.Add(bytes)
+	c.retaining.Add(bytes / blockSize)
+}

@@ -81,6 +81,7 @@ func (s *session) begin(r *round, b *wire.Batch) {
 		f := groupFlushes.Get().(*groupFlush)
 		f.begin(s, f)
 		f.sg, f.round, f.upTo, f.all = sg, r, upTo, sg.inherit
+		f.bulk = sg.keep.last != nil && len(sg.keep.last.data) >= wire.BulkBytes
 		f.req.Kind, f.req.Group = wire.KindFlush, uint32(sg.id)
 		list[i] = f
 	}
@@ -124,6 +125,7 @@ type groupFlush struct {
 	round *round
 	upTo  uint64 // acknowledgements it covers
 	all   bool   // it covers predecessors too
+	bulk  bool   // it follows bulk data, whose group may keep a connection's reader waiting
 }
 
 var groupFlushes = sync.Pool{New: func() any { return new(groupFlush) }}

@@ -236,12 +236,12 @@ func TestThrottledWritesGoOnWhenOthersMadeRoom(t *testing.T) {
 		write(t, d, 0, 1)
 		synctest.Wait() // a look of the tender's that is under way would not be held
 		release := c.HoldTender()
-		c.Stats.Retained.Add(2 * bound)
+		c.RetainForOthers(2 * bound)
 		done := start(d, writing(0, 2))
 		if n := c.Stats.Throttled.Load(); n != 1 {
 			t.Errorf("%d writes wait", n)
 		}
-		c.Stats.Retained.Add(-2 * bound)
+		c.RetainForOthers(-2 * bound)
 		release()
 		time.Sleep(time.Minute)
 		select {

@@ -10,8 +10,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
-// peer is the way to one node's primaries. It is no wire.Caller: what is unanswered when a
-// connection ends does not fail, but goes again, to wherever the newest map has its group.
+// peer is one lane to a node's primaries (lanes.go). It is no wire.Caller: what is unanswered when
+// a connection ends does not fail, but goes again, to wherever the newest map has its group.
 //
 //	                                  (hello answered, R15)
 //	idle ─(a request)─▶ dialing ─▶ greeting ─▶ ready ─(lost, silent)─▶ broken ─(a moment)─▶ dialing
@@ -23,6 +23,8 @@ import (
 type peer struct {
 	c     *Client
 	node  state.NodeID
+	lane  int
+	name  string       // of the client on this lane
 	heard atomic.Int64 // tick of the last frame
 
 	mu      sync.Mutex // guards what follows
@@ -70,15 +72,6 @@ const (
 )
 
 func ticks(d time.Duration) int64 { return int64((d + tick - 1) / tick) }
-
-// peer is the way to a node.
-func (c *Client) peer(id state.NodeID) *peer {
-	if p, ok := c.peers.Load(id); ok {
-		return p.(*peer)
-	}
-	p, _ := c.peers.LoadOrStore(id, &peer{c: c, node: id})
-	return p.(*peer)
-}
 
 // send sends a call, or keeps it until that is possible.
 func (p *peer) send(pc *call, m *state.Map, b *wire.Batch) {
@@ -192,7 +185,7 @@ func (p *peer) connect(addr string, epoch uint64) {
 	p.heard.Store(p.c.now.Load())
 	p.pinged = false
 	conn.Start()
-	hello := wire.ClientHello{Client: p.c.cfg.ID, Epoch: epoch}
+	hello := wire.ClientHello{Client: p.name, Epoch: epoch}
 	conn.Send(&wire.Header{Kind: wire.KindHello, From: epoch}, hello.Append(nil), wire.Life(), nil)
 	conn.Flush()
 }
@@ -284,7 +277,7 @@ func (p *peer) Closed(conn *wire.Conn, err error) {
 	p.broken()
 	p.mu.Unlock()
 	for pc := relayed.pop(); pc != nil; pc = relayed.pop() {
-		p.c.peer(pc.node).renewRelay(pc.epoch)
+		p.c.peer(pc.node, p.lane).renewRelay(pc.epoch)
 		p.c.retry(pc, 0)
 	}
 }

@@ -46,7 +46,7 @@ func (c *Client) relay(pc *call, m *state.Map, b *wire.Batch) bool {
 		if n.ID == pc.node || !n.Up || n.ID == c.cfg.LocalNode {
 			continue
 		}
-		p := c.peer(n.ID)
+		p := c.peer(n.ID, pc.lane())
 		p.mu.Lock()
 		if p.state == peerReady {
 			conn := p.conn
@@ -69,7 +69,7 @@ func (c *Client) relay(pc *call, m *state.Map, b *wire.Batch) bool {
 func (p *peer) putRelayed(pc *call) {
 	r := &pc.req
 	pc.sent = p.c.now.Load()
-	wrap := wire.Relay{Kind: r.Kind, Client: p.c.cfg.ID, Epoch: pc.epoch, Meta: r.IO.Append(nil)}
+	wrap := wire.Relay{Kind: r.Kind, Client: p.name, Epoch: pc.epoch, Meta: r.IO.Append(nil)}
 	p.meta = wrap.Append(p.meta[:0])
 	h := wire.Header{Kind: wire.KindRelay, Flags: r.Flags, ID: p.sent.Add(pc), Group: r.Group, Term: r.Term, To: pc.inc}
 	p.conn.Send(&h, p.meta, r.Data, r.Owner)

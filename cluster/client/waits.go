@@ -107,15 +107,13 @@ func (c *Client) eachWaiting(f func(p *call, what wire.Reason)) {
 	c.parked.mu.Lock()
 	each(&c.parked.calls, wire.ForService)
 	c.parked.mu.Unlock()
-	c.peers.Range(func(_, v any) bool {
-		x := v.(*peer)
+	c.eachPeer(func(x *peer) {
 		x.mu.Lock()
 		defer x.mu.Unlock()
 		each(&x.waiting, wire.ForAnswer)
 		for p := range x.sent.All() {
 			f(p, wire.ForAnswer)
 		}
-		return true
 	})
 	for _, s := range c.books.sessions() {
 		s.mu.Lock()

@@ -55,7 +55,7 @@ func (l *leading) ask(ctx context.Context, m *member, kind wire.Kind, flags uint
 		return a, errNotPrimary
 	}
 	var b wire.Batch
-	q := m.p.ask(h, meta, data, owner, &b)
+	q := m.peer().ask(h, meta, data, owner, &b)
 	b.End()
 	return q.answer(ctx)
 }

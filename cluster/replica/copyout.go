@@ -19,6 +19,9 @@ func (l *leading) copyTo(ctx context.Context, m *member, key objstore.Key, commo
 	there := &objectThere{ctx: ctx, l: l, m: m, key: key}
 	if back {
 		there.flags = flagBack
+		l.mu.Lock()
+		m.keepsLane = true // R30
+		l.mu.Unlock()
 	}
 	pay := func(n int) error { return l.e.payCopy(ctx, n) }
 	c := copier{from: here, to: there, pay: pay, heal: l.heal, layers: l.e.layers(copyPart), common: common}

@@ -57,13 +57,13 @@ type peerDrive struct {
 // takeCredit notes a promise. All groups on that disk share what it returns, which always holds the
 // newest promise.
 func (p *peer) takeCredit(c wire.Credit) *peerDrive {
-	p.mu.Lock()
+	p.creditsMu.Lock()
 	room := p.credits[c.Disk]
 	if room == nil {
 		room = new(peerDrive)
 		p.credits[c.Disk] = room
 	}
-	p.mu.Unlock()
+	p.creditsMu.Unlock()
 	room.bytes.Store(c.Bytes)
 	return room
 }
@@ -86,12 +86,12 @@ func (l *leading) askRoom(m *member) {
 			defer l.mu.Unlock()
 			m.asking = time.Time{}
 			if a != nil && a.Status == wire.StatusOK && pos.Parse(a.Meta) == nil {
-				m.room, m.asked = m.p.takeCredit(pos.Credit), time.Now()
+				m.room, m.asked = m.peer().takeCredit(pos.Credit), time.Now()
 				m.room.takePressure(&a.Header)
 				l.rerun(b)
 			}
 		}
-		if !m.p.call(&h, nil, nil, nil, callLimit, answered, &b) {
+		if !m.peer().call(&h, nil, nil, nil, callLimit, answered, &b) {
 			answered(nil, &b)
 		}
 	})

@@ -314,7 +314,7 @@ func (d *departure) send(ctx context.Context, step wire.TransferStep) error {
 	if d.to.Primary == e.self() {
 		return e.arrive(ctx, d.to.ID, d.to.Term, &m, data)
 	}
-	p := e.peer(d.to.Primary.Node)
+	p := e.peer(d.to.Primary.Node).lane(d.to.ID, true)
 	if err := p.connect(ctx); err != nil {
 		return err
 	}

@@ -50,6 +50,7 @@
 //	peer.go        connections to replicas             credit.go     space
 //	busy.go        journals on busy drives             loader.go     tables from the drive
 //	loading.go  backlog.go                             what waits for tables: primary, secondary
+//	lanes.go       which connection a group uses
 //	resyncer.go    who is brought up to date, when     pace.go       how fast that goes
 //	resync.go  copyout.go  copyin.go                   how, and both ends of a copy
 //	copier.go  object.go                               how any object is copied

@@ -122,7 +122,7 @@ func (l *leading) tellDone(m *member, b *wire.Batch) *asked {
 	if len(meta) == 0 {
 		return nil
 	}
-	return m.p.ask(wire.Header{Kind: wire.KindOnce, Group: uint32(l.id), Term: l.term, From: l.e.self().Inc, To: m.Inc}, meta, nil, nil, b)
+	return m.peer().ask(wire.Header{Kind: wire.KindOnce, Group: uint32(l.id), Term: l.term, From: l.e.self().Inc, To: m.Inc}, meta, nil, nil, b)
 }
 
 // takeDone takes the primary's word in place of what is known here.

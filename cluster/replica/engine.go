@@ -79,6 +79,7 @@ type Engine struct {
 	inUse   inUse
 	groups  table
 	peers   peers
+	lanes   wire.Lanes
 	clients clients
 	disks   disks
 
@@ -133,6 +134,7 @@ func New(cfg Config) *Engine {
 	e := &Engine{cfg: cfg, log: logger{Logger: cfg.Logger}, readers: make(chan struct{}, readersMax)}
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 	e.backlogRoom = semaphore.NewWeighted(cfg.BacklogBytesMax)
+	e.lanes = wire.MachineLanes()
 	e.groups.init()
 	e.inUse.init()
 	e.rot.found, e.rot.waiting = make(chan rotFinding, rotQueueMax), map[rotFinding]bool{}
@@ -280,7 +282,9 @@ func (e *Engine) tick() {
 		}
 		now, peers := time.Now(), e.peers.all()
 		for _, p := range peers {
-			p.expire(now)
+			for _, lane := range p.lanes {
+				lane.expire(now)
+			}
 		}
 		if n%slowTicks == 0 {
 			e.lookForSlow(peers, now, &b)

@@ -146,3 +146,15 @@ func (e *Engine) Believe(wrong *state.Map) {
 	wrong.Index = old.m.Index
 	e.inUse.cur.Store(newView(wrong, old))
 }
+
+// LanesUsed is how many connections this node has to others, as a primary.
+func (e *Engine) LanesUsed() (n int) {
+	for _, p := range e.peers.all() {
+		for _, lane := range p.lanes {
+			if lane.current() != nil {
+				n++
+			}
+		}
+	}
+	return n
+}

@@ -190,7 +190,7 @@ func synced(list []wire.Synced, err error) {
 func (rd *flushRound) ask(l *leading, m *member, b *wire.Batch) {
 	delete(rd.retry, m)
 	h := wire.Header{Kind: wire.KindSync, Group: uint32(l.id), Term: l.term, From: l.e.self().Inc, To: m.Inc}
-	ok := m.p.call(&h, nil, nil, nil, syncSilenceMax, func(a *wire.Frame, b *wire.Batch) {
+	ok := m.peer().call(&h, nil, nil, nil, syncSilenceMax, func(a *wire.Frame, b *wire.Batch) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if l.flushes.round != rd {
@@ -278,7 +278,7 @@ func (f *flushState) setChanged(l *leading, b *wire.Batch) {
 		i++
 	}
 	for _, m := range rd.members {
-		if rd.retry[m] && m.p.current() != nil {
+		if rd.retry[m] && m.peer().current() != nil {
 			rd.ask(l, m, b)
 		}
 	}

@@ -210,7 +210,7 @@ func (l *leading) wanted() *change {
 		if m.suspected() && size > max(l.minCopies(), 1) { // R10
 			ch.Remove = append(ch.Remove, m.Member)
 			size--
-		} else if m.inSync() && size > max(l.minCopies(), slowCopies) && m.p.slow.Load() {
+		} else if m.inSync() && size > max(l.minCopies(), slowCopies) && m.peer().slow.Load() {
 			ch.Remove = append(ch.Remove, m.Member)
 			size--
 		}
@@ -288,7 +288,7 @@ func (l *leading) preferOther(m *state.Map) bool {
 		}
 	}
 	x := l.inSyncNode(l.agree.Target[0])
-	if x == nil || x.suspected() || x.p.slow.Load() || !m.InService(x.Member) || x.p.current() == nil || !l.e.proposer.healthy() {
+	if x == nil || x.suspected() || x.peer().slow.Load() || !m.InService(x.Member) || x.peer().current() == nil || !l.e.proposer.healthy() {
 		return false
 	}
 	l.handTo = x.Node

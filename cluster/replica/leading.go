@@ -126,7 +126,7 @@ func (l *leading) setMembers() {
 			continue
 		}
 		if x == nil {
-			x = &member{Member: m, p: l.e.peer(m.Node)}
+			x = l.newMember(m, false)
 		}
 		if x.joiner != nil { // has become a member
 			x.joiner.end()

@@ -10,7 +10,8 @@ import (
 // member is another node as its primary sees it: one of the in-sync set, or one that is to join it.
 type member struct {
 	state.Member
-	p          *peer
+	lane       atomic.Pointer[peer] // changed under the group's mu (lanes.go)
+	keepsLane  bool                 // a copied object may be on its way, also one whose answer was given up
 	membership membership
 	joiner     *joiner // not nil: it is being brought up to date
 	readyIn    uint64  // the term in which it became ready

@@ -20,25 +20,22 @@ const (
 	callLimit   = 20 * time.Second // of most questions
 )
 
-// peer is the connection on which this node, as a primary, talks to another node.
+// peer is a connection on which this node, as a primary, talks to another node: one of its lanes.
 type peer struct {
-	e     *Engine
-	node  state.NodeID
-	heard atomic.Int64 // when it last said anything, as time since start
-	slow  atomic.Bool  // it stays out of our sets for its slowness (slow.go)
-	signs signs        // of its speed
+	*peerNode
+	e         *Engine
+	heardHere atomic.Int64 // peerNode.heard, of this lane alone
+	carried   atomic.Int64 // bytes of data, since peerNode.busiest looked
 
 	mu      sync.Mutex
 	conn    *wire.Conn
 	dialing bool
 	closed  bool
 	tried   time.Time
-	// by disk: its room and its pressure, as it said last (store rules 19 and 22)
-	credits map[uint32]*peerDrive
 	calls   *wire.Calls // on conn
 }
 
-// peers are those that this node has talked to.
+// peers are the nodes that this one has talked to, each by its first lane.
 type peers struct {
 	mu    sync.Mutex
 	nodes map[state.NodeID]*peer
@@ -52,13 +49,13 @@ func (ps *peers) all() []*peer {
 
 var start = time.Now()
 
-// peer returns the connection to a node, made at first use.
+// peer returns the first lane to a node, made at first use.
 func (e *Engine) peer(id state.NodeID) *peer {
 	e.peers.mu.Lock()
 	defer e.peers.mu.Unlock()
 	p := e.peers.nodes[id]
 	if p == nil {
-		p = &peer{e: e, node: id, calls: new(wire.Calls), credits: map[uint32]*peerDrive{}}
+		p = newPeerNode(e, id).lanes[0]
 		if e.peers.nodes == nil {
 			e.peers.nodes = map[state.NodeID]*peer{}
 		}
@@ -127,11 +124,11 @@ func (p *peer) dial() {
 	}
 	if err == nil {
 		p.conn = conn
-		p.heard.Store(int64(time.Since(start)))
+		p.hear()
 	}
 	p.mu.Unlock()
 	if err != nil {
-		p.e.peerFailed(p, err)
+		p.e.peerFailed(p, false, err)
 		return
 	}
 	conn.Start()
@@ -141,11 +138,15 @@ func (p *peer) dial() {
 // peerUp resumes the streams of all groups to p.
 func (e *Engine) peerUp(p *peer) {
 	var b wire.Batch
-	e.eachMember(p, func(l *leading, m *member) { l.pump(m, &b) })
+	e.eachMember(p, func(l *leading, m *member) {
+		if m.peer() == p {
+			l.pump(m, &b)
+		}
+	})
 	b.End()
 }
 
-// eachMember calls f for every group in which a node follows us, with its mu held.
+// eachMember calls f for every group in which a node follows us, on any lane, with its mu held.
 func (e *Engine) eachMember(p *peer, f func(*leading, *member)) {
 	e.eachGroup(func(g *group) {
 		g.mu.Lock()
@@ -154,20 +155,22 @@ func (e *Engine) eachMember(p *peer, f func(*leading, *member)) {
 			return
 		}
 		for _, m := range g.leading.members {
-			if m.p == p {
+			if m.peer().peerNode == p.peerNode {
 				f(g.leading, m)
 			}
 		}
 	})
 }
 
-// peerFailed has p taken out of every set of ours (R8): it cannot be reached, or owes an answer and
-// is silent.
-func (e *Engine) peerFailed(p *peer, err error) {
+// peerFailed has a node taken out of our sets (R8): out of all, because it owes an answer and is
+// silent, or out of those on the lane p, which cannot be connected.
+func (e *Engine) peerFailed(p *peer, all bool, err error) {
 	n := 0
 	e.eachMember(p, func(l *leading, m *member) {
-		l.suspect(m)
-		n++
+		if all || m.peer() == p {
+			l.suspect(m)
+			n++
+		}
 	})
 	if n > 0 {
 		e.log.sparsely("a replica does not answer", p.node, 0, fmt.Errorf("%d groups: %w", n, err))
@@ -187,6 +190,9 @@ func (p *peer) call(h *wire.Header, meta, data []byte, owner wire.Holder, limit 
 	}
 	h.ID = p.calls.Add(time.Now().Add(limit), done)
 	p.mu.Unlock()
+	if h.Kind != wire.KindPing {
+		p.carried.Add(int64(len(data)))
+	}
 	conn.Send(h, meta, data, owner)
 	b.Flush(conn)
 	return true
@@ -194,7 +200,7 @@ func (p *peer) call(h *wire.Header, meta, data []byte, owner wire.Holder, limit 
 
 // Frame takes answers and acknowledgements.
 func (p *peer) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
-	p.heard.Store(int64(time.Since(start)))
+	p.hear()
 	if f.Kind != wire.KindPing|wire.KindAnswer {
 		p.e.slow.exchange()
 	}
@@ -245,30 +251,56 @@ func (p *peer) expire(now time.Time) {
 	case !calls.Late(now):
 	case now.Sub(p.lastHeard()) <= replicaSilenceMax:
 		// it talks, but some answer did not come in time
+		p.renewIfSilent(now)
 		calls.GiveUp(now, false)
 	case conn != nil:
-		p.stalled(conn)
+		p.stalled()
 	}
+}
+
+func (p *peer) hear() {
+	now := int64(time.Since(start))
+	p.heard.Store(now)
+	p.heardHere.Store(now)
 }
 
 func (p *peer) lastHeard() time.Time { return start.Add(time.Duration(p.heard.Load())) }
 
-// stalled gives a silent connection up.
-func (p *peer) stalled(conn *wire.Conn) {
+// renewIfSilent replaces a connection that owes an answer and is silent while other lanes talk. A
+// firewall may have forgotten it.
+func (p *peer) renewIfSilent(now time.Time) {
+	silence := now.Sub(start) - time.Duration(p.heardHere.Load())
+	if conn := p.current(); conn != nil && silence > replicaSilenceMax {
+		conn.Close(fmt.Errorf("a connection to node %d is silent for %v", p.node, silence.Round(time.Millisecond)))
+	}
+}
+
+// stalled gives up the connections to a silent node.
+func (p *peer) stalled() {
+	var conns []*wire.Conn
+	for _, x := range p.lanes {
+		if conn := x.current(); conn != nil {
+			conns = append(conns, conn)
+		}
+	}
 	err := fmt.Errorf("node %d has not answered for %v", p.node, time.Since(p.lastHeard()).Round(time.Millisecond))
 	p.e.wg.Go(func() {
-		p.e.peerFailed(p, err)
-		conn.Close(err)
+		p.e.peerFailed(p, true, err)
+		for _, conn := range conns {
+			conn.Close(err)
+		}
 	})
 }
 
-// close ends the connection for good.
-func (p *peer) close() {
-	p.mu.Lock()
-	p.closed = true
-	conn := p.conn
-	p.mu.Unlock()
-	if conn != nil {
-		conn.Close(fmt.Errorf("node %d is no longer needed", p.node))
+// close ends all connections to the node for good.
+func (n *peerNode) close() {
+	for _, p := range n.lanes {
+		p.mu.Lock()
+		p.closed = true
+		conn := p.conn
+		p.mu.Unlock()
+		if conn != nil {
+			conn.Close(fmt.Errorf("node %d is not needed any more", n.node))
+		}
 	}
 }

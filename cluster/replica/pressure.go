@@ -135,8 +135,8 @@ func (l *leading) releaseHold(now time.Time, b *wire.Batch) {
 // watchQuestion ends the connection to a member that owes an answer to askRoom and is silent (R8).
 // It owes no acknowledgement while writes are held, so watch would not notice. mu is held.
 func (m *member) watchQuestion(now time.Time) {
-	if conn := m.p.current(); conn != nil && min(now.Sub(m.asking), now.Sub(m.p.lastHeard())) > replicaSilenceMax {
-		m.p.stalled(conn)
+	if conn := m.peer().current(); conn != nil && min(now.Sub(m.asking), now.Sub(m.peer().lastHeard())) > replicaSilenceMax {
+		m.peer().stalled()
 		m.asking = now
 	}
 }

@@ -56,7 +56,7 @@ func newJoiner(ctx context.Context) *joiner {
 // bring makes x equal to us; when it returns without error all that x holds is durable and it
 // follows the stream.
 func (s *resyncer) bring(l *leading, x *member, j *joiner, inSet bool, pos *wire.Position) error {
-	if err := x.p.connect(j.ctx); err != nil {
+	if err := x.peer().connect(j.ctx); err != nil {
 		return err
 	}
 	r := &resync{l: l, x: x, j: j, inSet: inSet}
@@ -71,7 +71,7 @@ func (s *resyncer) bring(l *leading, x *member, j *joiner, inSet bool, pos *wire
 		}
 	}
 	l.mu.Lock()
-	x.room = x.p.takeCredit(pos.Credit)
+	x.room = x.peer().takeCredit(pos.Credit)
 	l.mu.Unlock()
 	if err := r.begin(pos); err != nil {
 		return err
@@ -163,7 +163,7 @@ func (r *resync) inOurLog(v wire.Number) uint64 {
 func (r *resync) startStream(pos *wire.Position) (common, since uint64, same bool, err error) {
 	l := r.l
 	l.mu.Lock()
-	conn := r.x.p.current()
+	conn := r.x.peer().current()
 	if l.ended() || conn == nil {
 		defer l.mu.Unlock()
 		if l.ended() {
@@ -185,7 +185,7 @@ func (r *resync) startStream(pos *wire.Position) (common, since uint64, same boo
 	} else {
 		base := wire.Number(mine.Last)
 		h := wire.Header{Kind: wire.KindSyncStart, Flags: 1, Group: uint32(l.id), Term: l.term, From: l.e.self().Inc, To: r.x.Inc}
-		begun = r.x.p.ask(h, base.Append(nil), nil, nil, &b)
+		begun = r.x.peer().ask(h, base.Append(nil), nil, nil, &b)
 	}
 	since = l.log.last
 	r.x.sendBehind(since, conn)

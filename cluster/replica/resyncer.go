@@ -158,7 +158,7 @@ func (s *resyncer) consider(l *leading, m *state.Map, t state.NodeID) {
 		s.starved.Store(true)
 		return
 	}
-	x := &member{Member: state.Member{Node: t, Inc: n.Inc}, p: s.e.peer(t)}
+	x := l.newMember(state.Member{Node: t, Inc: n.Inc}, true)
 	j := newJoiner(s.e.ctx)
 	x.joiner = j
 	l.members = append(l.members, x)

@@ -14,7 +14,7 @@ import (
 // enough copies stay, and returns when it keeps up.
 //
 // Everybody is slow in a busy cluster, so slowness is a comparison. Nodes that exchange data ask
-// each other for signs of life, on the connections that carry the data, and so behind the data that
+// each other for signs of life, on the lane that carries the most, and so behind the data that
 // waits there. A node whose signs take long, while those of most others come in time, is slow:
 //
 //	         two late signs, or one that does not come while the node talks
@@ -149,7 +149,7 @@ func (e *Engine) lookForSlow(all []*peer, now time.Time, b *wire.Batch) {
 	late := 0
 	m := e.agreed()
 	for _, p := range all {
-		if p.current() != nil || !p.signs.asked.IsZero() {
+		if p.connected() || !p.signs.asked.IsZero() {
 			peers = append(peers, p)
 		} else if n := m.Node(p.node); p.slow.Load() && n != nil && n.Up {
 			// no group has a connection to it made
@@ -216,7 +216,7 @@ func (p *peer) askForSign(now time.Time, b *wire.Batch) {
 			data = nil
 		}
 	}
-	if !p.call(&h, nil, data, nil, callLimit, func(a *wire.Frame, _ *wire.Batch) { p.gaveSign(now, a != nil && data != nil) }, b) {
+	if !p.busiest().call(&h, nil, data, nil, callLimit, func(a *wire.Frame, _ *wire.Batch) { p.gaveSign(now, a != nil && data != nil) }, b) {
 		p.gaveSign(now, false)
 	}
 }

@@ -26,7 +26,7 @@ func (s *stream) sendBehind(lsn uint64, conn *wire.Conn) {
 // them. mu is held.
 func (l *leading) receivers() (n int) {
 	for _, m := range l.members {
-		if m.live && m.p.current() != nil {
+		if m.live && m.peer().current() != nil {
 			n++
 		}
 	}
@@ -35,9 +35,9 @@ func (l *leading) receivers() (n int) {
 
 // pump sends m what it has not been sent. mu of the group is held.
 func (l *leading) pump(m *member, b *wire.Batch) {
-	conn := m.p.current()
+	conn := m.peer().current()
 	if conn == nil {
-		m.p.ensure()
+		m.peer().ensure()
 		return
 	}
 	if !m.live {
@@ -87,6 +87,7 @@ func (l *leading) send(m *member, en *entry, b *wire.Batch) {
 		m.conn.Send(&h, meta, nil, nil)
 	} else {
 		meta = en.AppendHead(meta)
+		m.peer().carried.Add(int64(len(en.Data)))
 		m.conn.Send(&h, meta, en.Data, en.owner)
 	}
 	l.scratch = meta
@@ -101,7 +102,7 @@ func (g *group) acked(p *peer, inc uint64, pos wire.GroupPos, room *peerDrive, b
 		return
 	}
 	for _, m := range l.members {
-		if m.p != p || m.Inc != inc || pos.LSN <= m.acked || pos.LSN > m.sent {
+		if m.peer().peerNode != p.peerNode || m.Inc != inc || pos.LSN <= m.acked || pos.LSN > m.sent {
 			continue
 		}
 		m.acked, m.room = pos.LSN, room
@@ -129,7 +130,7 @@ func (g *group) refused(p *peer, c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		return
 	}
 	for _, m := range l.members {
-		if m.p != p || m.conn != c {
+		if m.peer() != p || m.conn != c {
 			continue
 		}
 		m.sent = m.acked // sent again by tick
@@ -154,16 +155,17 @@ func (l *leading) watch(m *member, now time.Time) {
 		m.owing = time.Time{}
 	case m.owing.IsZero():
 		m.owing = now
-	case now.Sub(m.owing) > replicaSilenceMax && now.Sub(m.p.lastHeard()) > replicaSilenceMax:
-		if conn := m.p.current(); conn != nil {
-			m.p.stalled(conn)
+	case now.Sub(m.owing) > replicaSilenceMax && now.Sub(m.peer().lastHeard()) > replicaSilenceMax:
+		if conn := m.peer().current(); conn != nil {
+			m.peer().stalled()
 		}
 		m.owing = now
 	case now.Sub(m.owing) > syncSilenceMax: // it talks, but not of this group
+		m.peer().renewIfSilent(now)
 		l.suspect(m)
 		m.owing = now
 	}
-	if m.conn != nil && m.p.current() == nil {
-		m.p.ensure()
+	if m.conn != nil && m.peer().current() == nil {
+		m.peer().ensure()
 	}
 }

@@ -52,13 +52,13 @@ type question struct {
 // confirm asks a suspected member to make the group durable, as for a flush. A member that does so
 // can be reached, takes our term, and has a disk that works. mu is held.
 func (l *leading) confirm(m *member, now time.Time, b *wire.Batch) {
-	conn := m.p.current()
+	conn := m.peer().current()
 	if !m.suspected() || l.change != nil || conn == nil || m.question.conn == conn && now.Sub(m.question.at) < suspectInterval {
 		return
 	}
 	m.question = question{conn, now}
 	h := wire.Header{Kind: wire.KindSync, Group: uint32(l.id), Term: l.term, From: l.e.self().Inc, To: m.Inc}
-	m.p.call(&h, nil, nil, nil, syncSilenceMax, func(a *wire.Frame, b *wire.Batch) {
+	m.peer().call(&h, nil, nil, nil, syncSilenceMax, func(a *wire.Frame, b *wire.Batch) {
 		if a == nil || a.Status != wire.StatusOK {
 			return
 		}

@@ -82,9 +82,9 @@ func waitsFor(t *takeover, l *leading) state.NodeID {
 // ask sends our term to everybody who has not answered on its present connection.
 func (t *takeover) ask(l *leading, b *wire.Batch) {
 	for _, m := range l.members {
-		conn := m.p.current()
+		conn := m.peer().current()
 		if conn == nil {
-			m.p.ensure()
+			m.peer().ensure()
 			continue
 		}
 		if m.live || t.asked[m] == conn {
@@ -93,7 +93,7 @@ func (t *takeover) ask(l *leading, b *wire.Batch) {
 		delete(t.positions, m) // said on an older connection
 		t.asked[m] = conn
 		h := wire.Header{Kind: wire.KindActivate, Group: uint32(l.id), Term: l.term, From: l.e.self().Inc, To: m.Inc}
-		m.p.call(&h, nil, nil, nil, replicaSilenceMax, func(a *wire.Frame, b *wire.Batch) { t.answered(l, m, a, b) }, b)
+		m.peer().call(&h, nil, nil, nil, replicaSilenceMax, func(a *wire.Frame, b *wire.Batch) { t.answered(l, m, a, b) }, b)
 	}
 }
 
@@ -121,7 +121,7 @@ func (t *takeover) answered(l *leading, m *member, a *wire.Frame, b *wire.Batch)
 		}
 		t.step(l, b)
 	default:
-		m.room = m.p.takeCredit(pos.Credit)
+		m.room = m.peer().takeCredit(pos.Credit)
 		m.trust()
 		t.positions[m] = &pos
 		delete(t.failed, m)
@@ -194,7 +194,7 @@ func (t *takeover) step(l *leading, b *wire.Batch) {
 		}
 		same := !pos.Syncing && !pos.Lost && !l.local.data.Syncing() && pos.Last.LSN <= l.log.last && (pos.Last.LSN == 0 || termAt(terms, pos.Last.LSN) == pos.Last.Term)
 		if same && pos.Last.LSN+1 >= l.log.first() {
-			m.sendBehind(pos.Last.LSN, m.p.current())
+			m.sendBehind(pos.Last.LSN, m.peer().current())
 			l.pump(m, b)
 			continue
 		}

@@ -247,6 +247,6 @@ func (l *leading) describe(b *strings.Builder) {
 		}
 	}
 	for _, m := range l.members {
-		fmt.Fprintf(b, "; node %d: sent %d, has %d, in sync %v, suspected %v, connected %v", m.Node, m.sent, m.acked, m.inSync(), m.suspected(), m.conn != nil && m.conn == m.p.current())
+		fmt.Fprintf(b, "; node %d: sent %d, has %d, in sync %v, suspected %v, connected %v", m.Node, m.sent, m.acked, m.inSync(), m.suspected(), m.conn != nil && m.conn == m.peer().current())
 	}
 }

@@ -268,6 +268,9 @@ func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
 		en.began = en.gauge.begin()
 	}
 	l.stir()
+	for _, m := range l.members {
+		l.steer(m, en)
+	}
 	l.log.add(en)
 	l.done.note(en.change, en.part, l.log.last)
 	l.departure.note(&en.Entry)

@@ -1,0 +1,97 @@
+package replica
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore"
+)
+
+// R30: a primary has several connections to another node, its lanes. All that a group sends to a
+// member uses one of them, which keeps its order. The group changes to another lane only when the
+// member has acknowledged every entry. The member needs no knowledge of this: it takes the change
+// for a new connection.
+
+// peerNode is what the lanes to one node share.
+type peerNode struct {
+	node  state.NodeID
+	lanes []*peer      // each is dialed at its first use
+	heard atomic.Int64 // when the node last said anything, as time since start
+	slow  atomic.Bool  // it stays out of our sets for its slowness (slow.go)
+	signs signs        // of its speed
+
+	signLane atomic.Pointer[peer] // on which the last sign was asked for
+
+	creditsMu sync.Mutex
+	// by disk: its room and its pressure, as it said last (store rules 19 and 22)
+	credits map[uint32]*peerDrive
+}
+
+func newPeerNode(e *Engine, id state.NodeID) *peerNode {
+	n := &peerNode{node: id, credits: map[uint32]*peerDrive{}}
+	for range e.lanes.Count() {
+		n.lanes = append(n.lanes, &peer{peerNode: n, e: e, calls: new(wire.Calls)})
+	}
+	n.signLane.Store(n.lanes[0])
+	return n
+}
+
+// lane returns the connection to the same node that suits a group's traffic.
+func (p *peer) lane(id state.GroupID, bulk bool) *peer {
+	return p.lanes[p.e.lanes.Of(id.Index(), bulk)]
+}
+
+// connected says that some lane is.
+func (n *peerNode) connected() bool {
+	for _, p := range n.lanes {
+		if p.current() != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// busiest returns the lane that has carried the most data since the last call; without any, the
+// same as then. A lane that is connected goes before one that is not.
+func (n *peerNode) busiest() *peer {
+	best, most := n.signLane.Load(), int64(0)
+	for _, p := range n.lanes {
+		if bytes := p.carried.Swap(0); p.current() != nil && (bytes > most || best.current() == nil) {
+			best, most = p, bytes
+		}
+	}
+	n.signLane.Store(best)
+	return best
+}
+
+// newMember returns a member whose messages begin on the group's lane for small or bulk data.
+func (l *leading) newMember(who state.Member, bulk bool) *member {
+	m := &member{Member: who}
+	m.lane.Store(l.e.peer(who.Node).lane(l.id, bulk))
+	return m
+}
+
+// peer is the lane that the group uses for a member now.
+func (m *member) peer() *peer { return m.lane.Load() }
+
+// steer moves a member to the lane that suits an entry, before that is added to the log. mu is
+// held.
+func (l *leading) steer(m *member, en *entry) {
+	to := m.peer().lane(l.id, len(en.Data) >= wire.BulkBytes)
+	if to == m.peer() || en.Kind != objstore.KindWrite || !l.mayChangeLane(m) {
+		return
+	}
+	if to.current() == nil {
+		to.ensure()
+		return
+	}
+	m.lane.Store(to)
+}
+
+// mayChangeLane says that nothing is on its way to a member that later entries must not overtake.
+// mu is held.
+func (l *leading) mayChangeLane(m *member) bool {
+	return l.serves() && m.membership == inSync && m.joiner == nil && !m.keepsLane && m.acked == l.log.last
+}

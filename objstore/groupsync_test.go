@@ -1,0 +1,138 @@
+package objstore
+
+import (
+	"fmt"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
+)
+
+const bulkGroup, quietGroup = 1, 2
+
+// besideBulk runs f on a store that is beyond its bound for unsynced bytes with the large writes of
+// bulkGroup. A round has taken these, and one large write of quietGroup, and does not end.
+func besideBulk(t *testing.T, seed uint64, fault func(op, name string) error, f func(*simfs.FS, Config, *Store)) {
+	synctest.Test(t, func(t *testing.T) {
+		sim := simfs.New(seed)
+		cfg := simConfig(sim)
+		cfg.LargeWriteBytes, cfg.DirtyBytesMax, cfg.HangTimeout, cfg.CheckpointInterval = 64<<10, bulkBytes, -1, time.Hour
+		cfg.CheckpointBytes, cfg.JournalBytesMax = 8<<20, 16<<20
+		s := openNew(t, cfg)
+		defer abandonStore(s)
+		held := make(chan struct{})
+		defer close(held)
+		sim.Before(func(op, name string) error {
+			if op == "sync" && strings.HasPrefix(name, s.groupDir(bulkGroup)) {
+				<-held
+			}
+			return fault(op, name)
+		})
+		stage(t, s.Group(quietGroup), Entry{Kind: KindWrite, Key: 2 << 32, Vid: 2, Gen: 1, Data: fill(1, 16)})
+		stage(t, s.Group(bulkGroup), Entry{Kind: KindWrite, Key: 1 << 32, Vid: 1, Gen: 1, Data: fill(2, 512)})
+		synctest.Wait()
+		f(sim, cfg, s)
+	})
+}
+
+// flushQuiet stages a small write and flushes its group.
+func flushQuiet(s *Store, block int) error {
+	done := make(chan error, 1)
+	go func() {
+		e := Entry{Kind: KindWrite, Key: 2<<32 | 1, Vid: 2, Gen: 1, First: uint16(block), Count: 1, Data: fill(3, 1)}
+		e.Number = Number{1, s.Group(quietGroup).Last().LSN + 1}
+		e.SumData()
+		if err := s.Group(quietGroup).Stage(&e); err != nil {
+			done <- err
+			return
+		}
+		s.SyncGroups([]GroupID{quietGroup}, func(err error) { done <- err })
+	}()
+	select {
+	case err := <-done:
+		return err
+	case <-time.After(time.Second):
+		return fmt.Errorf("write %d or its flush waits for another group's data", block)
+	}
+}
+
+// Small writes and their flushes pass a round that hangs on another group. After a power cut their
+// group has everything, and the other one has its write whole or not at all.
+func TestRule24FlushWaitsForItsOwnData(t *testing.T) {
+	for seed := range uint64(20) {
+		besideBulk(t, seed, func(string, string) error { return nil }, func(sim *simfs.FS, cfg Config, s *Store) {
+			// This large write is in no round, and neither is its file's name.
+			s.cfg.DirtyBytesMax *= 8
+			stage(t, s.Group(quietGroup), Entry{Kind: KindWrite, Key: 2<<32 | 2, Vid: 2, Gen: 1, Data: fill(4, 16)})
+			s.cfg.DirtyBytesMax /= 8
+			for block := range 2 { // the second flush writes the mark that follows the first
+				if err := flushQuiet(s, block); err != nil {
+					t.Error(err)
+					return
+				}
+			}
+			cfg.FS = sim.Cut()
+			after := reopen(t, cfg)
+			defer abandonStore(after)
+			quiet, chain := after.Group(quietGroup), []VidGen{{2, 1}}
+			wantRead(t, quiet, 2<<32, chain, 0, fill(1, 16))
+			wantRead(t, quiet, 2<<32|2, chain, 0, fill(4, 16))
+			wantRead(t, quiet, 2<<32|1, chain, 1, fill(3, 1))
+			if bulk := after.Group(bulkGroup); bulk.Last().LSN > 0 {
+				wantRead(t, bulk, 1<<32, []VidGen{{1, 1}}, 0, fill(2, 512))
+			}
+		})
+	}
+}
+
+// A group sync that fails ends the drive, like a round (rule 8).
+func TestRule24FailedGroupSyncEndsTheDrive(t *testing.T) {
+	fails := false
+	fault := func(op, name string) error {
+		if fails && op == "sync" && strings.Contains(name, "/journal/") {
+			return syscall.EIO
+		}
+		return nil
+	}
+	besideBulk(t, 1, fault, func(_ *simfs.FS, _ Config, s *Store) {
+		fails = true
+		if err := flushQuiet(s, 0); err == nil || s.Err() == nil {
+			t.Errorf("the flush says %v, and the store %v", err, s.Err())
+		}
+	})
+}
+
+// One slow sync makes a drive busy, and a run of quick ones ends that.
+func TestQuickSyncsEndBusy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sim, _, s := simStore(t, nil)
+		defer abandonStore(s)
+		flushes := func(n int, each time.Duration) bool {
+			sim.Before(func(op, _ string) error {
+				if op == "sync" {
+					time.Sleep(each)
+				}
+				return nil
+			})
+			for range n {
+				dirty(t, s)
+				if err := s.SyncWait(); err != nil {
+					t.Fatal(err)
+				}
+			}
+			return s.Busy()
+		}
+		if !flushes(1, slowSync) || !flushes(2*calmSyncs, quickSync) {
+			t.Error("a slow drive is not busy")
+		}
+		if flushes(2*calmSyncs, time.Millisecond) {
+			t.Error("a quick drive stays busy")
+		}
+		if !flushes(1, slowSync) {
+			t.Error("a drive that is slow again is not busy")
+		}
+	})
+}
