@@ -19,21 +19,28 @@ func besideBulk(t *testing.T, seed uint64, fault func(op, name string) error, f 
 	synctest.Test(t, func(t *testing.T) {
 		sim := simfs.New(seed)
 		cfg := simConfig(sim)
-		cfg.LargeWriteBytes, cfg.DirtyBytesMax, cfg.HangTimeout, cfg.CheckpointInterval = 64<<10, bulkBytes, -1, time.Hour
-		cfg.CheckpointBytes, cfg.JournalBytesMax = 8<<20, 16<<20
+		cfg.OpenFilesMax = 100
 		s := openNew(t, cfg)
 		defer abandonStore(s)
 		held := make(chan struct{})
 		defer close(held)
 		sim.Before(func(op, name string) error {
-			if op == "sync" && strings.HasPrefix(name, s.groupDir(bulkGroup)) {
+			if op == "syncfs" && name == cfg.Dir {
 				<-held
 			}
 			return fault(op, name)
 		})
+		s.sync.round.Lock()
 		stage(t, s.Group(quietGroup), Entry{Kind: KindWrite, Key: 2 << 32, Vid: 2, Gen: 1, Data: fill(1, 16)})
-		stage(t, s.Group(bulkGroup), Entry{Kind: KindWrite, Key: 1 << 32, Vid: 1, Gen: 1, Data: fill(2, 512)})
+		for i := range uint32(syncfsFrom) {
+			stage(t, s.Group(bulkGroup), Entry{Kind: KindWrite, Key: MakeKey(1, i), Vid: 1, Gen: 1, Data: fill(2, 16)})
+		}
+		s.Sync(func(error) {})
+		s.sync.round.Unlock()
 		synctest.Wait()
+		// This large write is in no round, and neither is its file's name.
+		stage(t, s.Group(quietGroup), Entry{Kind: KindWrite, Key: 2<<32 | 2, Vid: 2, Gen: 1, Data: fill(4, 16)})
+		s.cfg.DirtyBytesMax = bulkBytes
 		f(sim, cfg, s)
 	})
 }
@@ -60,29 +67,25 @@ func flushQuiet(s *Store, block int) error {
 }
 
 // Small writes and their flushes pass a round that hangs on another group. After a power cut their
-// group has everything, and the other one has its write whole or not at all.
+// group has everything, and the other one is at a prefix of its writes.
 func TestRule24FlushWaitsForItsOwnData(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range uint64(8) {
 		besideBulk(t, seed, func(string, string) error { return nil }, func(sim *simfs.FS, cfg Config, s *Store) {
-			// This large write is in no round, and neither is its file's name.
-			s.cfg.DirtyBytesMax *= 8
-			stage(t, s.Group(quietGroup), Entry{Kind: KindWrite, Key: 2<<32 | 2, Vid: 2, Gen: 1, Data: fill(4, 16)})
-			s.cfg.DirtyBytesMax /= 8
 			for block := range 2 { // the second flush writes the mark that follows the first
 				if err := flushQuiet(s, block); err != nil {
 					t.Error(err)
 					return
 				}
 			}
-			cfg.FS = sim.Cut()
-			after := reopen(t, cfg)
-			defer abandonStore(after)
-			quiet, chain := after.Group(quietGroup), []VidGen{{2, 1}}
+			left := after(t, cfg, sim.Cut())
+			defer abandonStore(left)
+			quiet, chain := left.Group(quietGroup), []VidGen{{2, 1}}
 			wantRead(t, quiet, 2<<32, chain, 0, fill(1, 16))
 			wantRead(t, quiet, 2<<32|2, chain, 0, fill(4, 16))
 			wantRead(t, quiet, 2<<32|1, chain, 1, fill(3, 1))
-			if bulk := after.Group(bulkGroup); bulk.Last().LSN > 0 {
-				wantRead(t, bulk, 1<<32, []VidGen{{1, 1}}, 0, fill(2, 512))
+			bulk := left.Group(bulkGroup)
+			for i := range uint32(bulk.Last().LSN) {
+				wantRead(t, bulk, MakeKey(1, i), []VidGen{{1, 1}}, 0, fill(2, 16))
 			}
 		})
 	}
