@@ -119,7 +119,7 @@ func (op *Op) ask(first uint32, left uint64, m *state.Map, b *wire.Batch) {
 		g := m.Group(home)
 		if g != nil && g.Primary.Node != state.NoNode && !slices.Contains(asked, g.Primary.Node) {
 			asked = append(asked, g.Primary.Node)
-			list.push(l.question(g))
+			list.push(l.question(m, g))
 		}
 	}
 	l.left.Store(int32(list.n) + 1)
@@ -136,13 +136,16 @@ type question struct {
 	look *look
 }
 
-func (l *look) question(g *state.Group) *call {
+func (l *look) question(m *state.Map, g *state.Group) *call {
 	s, q := l.op.s, &question{look: l}
 	q.begin(s, q)
 	q.node = g.Primary.Node
 	r := &q.req
 	r.Kind, r.Group = wire.KindVacant, uint32(g.ID)
 	r.IO = wire.IO{Key: uint64(s.root)<<32 | uint64(l.first), Len: l.n}
+	if since := l.op.Since; l.op.Kind == wire.KindExtents && since.Vid != 0 && m.AtLevel(3) {
+		r.IO.SetSince(since.Vid, since.Gen)
+	}
 	r.Dst = make([]byte, wire.VacantBytes(l.n))
 	return &q.call
 }

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
@@ -40,6 +41,9 @@ type Op struct {
 	// Objects has KindExtents end early, when it has looked into so many objects that hold
 	// something: Len says how far it got. 0: it goes to the end.
 	Objects int
+	// Since lets KindExtents report objects as absent that have not changed since this snapshot, an
+	// ancestor of the VDI. They cost no request of their own. Zero: all objects are reported.
+	Since state.VidGen
 	// Gone, if not nil, says when nobody waits for the outcome any more: pieces that have not begun
 	// then do not, and the Op ends as soon as the others have.
 	Gone *atomic.Bool

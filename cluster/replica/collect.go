@@ -62,12 +62,13 @@ type round struct {
 
 // doomed is a group that has yet to report deleted VDIs.
 type doomed struct {
-	l     *leading
-	sg    *state.Group
-	st    *objstore.Group
-	holds bool             // some of them have tables here
-	frees []objstore.Entry // what is to be done about those, without an object
-	clean bool             // that the others have none is durable
+	l      *leading
+	sg     *state.Group
+	st     *objstore.Group
+	holds  bool                               // some of them have tables here
+	frees  []objstore.Entry                   // what is to be done about those, without an object
+	layers map[objstore.Vid][]objstore.VidGen // those, by the root of their family
+	clean  bool                               // that the others have none is durable
 }
 
 // collect is the collector's goroutine.
@@ -157,10 +158,13 @@ func (c *collector) look(r *round, sg *state.Group) {
 	if d == nil {
 		return
 	}
+	d.layers = map[objstore.Vid][]objstore.VidGen{}
 	for vid, u := range used {
 		if i, ok := r.places[vid]; ok {
 			d.holds, r.busy[vid] = true, true
 			d.frees = append(d.frees, entryOf(r.steps[i], 0))
+			v := r.steps[i].VDI
+			d.layers[v.Root] = append(d.layers[v.Root], objstore.VidGen{Vid: v.Vid, Gen: v.Gen})
 			r.bytes += u.Present * objstore.BlockSize
 		}
 	}
@@ -211,7 +215,7 @@ func (c *collector) free(r *round, d *doomed) bool {
 	before := was.lsn
 	var keys []objstore.Key
 	d.st.Objects(0, func(o objstore.ObjectInfo) bool {
-		if o.Key >= was.key {
+		if o.Key >= was.key && d.layers[o.Key.Root()] != nil {
 			keys = append(keys, o.Key)
 		}
 		return true
@@ -231,6 +235,9 @@ func (c *collector) free(r *round, d *doomed) bool {
 
 // freeObject rids one object of the deleted VDIs; false: the group has to stop there for now.
 func (c *collector) freeObject(r *round, d *doomed, key objstore.Key, lsn *uint64, b *wire.Batch) bool {
+	if !d.st.MayHold(key, d.layers[key.Root()]) { // its tables need not be loaded
+		return true
+	}
 	var todo []int
 	for _, vid := range d.st.Vids(key) {
 		if i, ok := r.places[vid]; ok {

@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"slices"
+
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
@@ -9,6 +11,9 @@ import (
 // asks each node once which objects hold nothing, and then leaves those out. An object that a disk
 // sees does not cease to exist while the disk lives. So no entry under way, no takeover and no
 // power cut makes a true answer false, and the answer needs no number.
+//
+// A backup asks in the same way which objects have no layer that is newer than a snapshot. The
+// collector moves blocks only into newer layers, so it cannot make such a layer disappear.
 
 // vacant says of a stretch of a VDI's objects which hold nothing, so far as this node serves their
 // groups.
@@ -33,24 +38,36 @@ func (e *Engine) vacant(r *wire.Request, b *wire.Batch) {
 func (e *Engine) markVacant(r *wire.Request, v *view) {
 	first := objstore.Key(r.IO.Key)
 	d, self := v.m.VDI(r.IO.Vid), e.self()
+	var newer []objstore.VidGen
+	vid, gen := r.IO.Since()
+	if at := slices.Index(v.chain(d.Vid), objstore.VidGen{Vid: vid, Gen: gen}); at > 0 {
+		newer = v.chain(d.Vid)[:at]
+	}
 	for i := range r.IO.Len {
 		key := objstore.MakeKey(first.Root(), first.Index()+i)
 		id := v.m.GroupFor(d, key.Index())
-		if v.m.Group(id).Primary == self && e.group(id).vacant(r, key) {
+		if v.m.Group(id).Primary == self && e.group(id).vacant(r, key, newer) {
 			r.Dst[i/8] |= 1 << (i % 8)
 		}
 	}
 }
 
-// vacant says that we serve the group, and have nothing of an object.
-func (g *group) vacant(r *wire.Request, key objstore.Key) bool {
+// vacant says that we serve the group, and have nothing of an object; if layers are given, none of
+// these.
+func (g *group) vacant(r *wire.Request, key objstore.Key, layers []objstore.VidGen) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.departure.seals(key.Root()) || g.collectible(r) { // its home may be another by now (R25)
 		return false
 	}
 	l := g.leading
-	return l.serves() && !l.resigned() && g.local.store.Err() == nil && !g.local.data.Exists(key)
+	if !l.serves() || l.resigned() || g.local.store.Err() != nil {
+		return false
+	}
+	if layers != nil {
+		return !g.local.data.MayHold(key, layers)
+	}
+	return !g.local.data.Exists(key)
 }
 
 // vacantFrame is vacant for a client of another process.
@@ -60,7 +77,6 @@ func (e *Engine) vacantFrame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		e.answer(c, f, wire.StatusInvalid, []byte("malformed request for vacant objects"), b)
 		return
 	}
-	r.IO.CRCs = nil // the frame's
 	r.Dst = make([]byte, wire.VacantBytes(r.IO.Len))
 	e.vacant(r, b)
 }

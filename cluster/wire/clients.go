@@ -162,6 +162,20 @@ func EachExtent(b []byte, f func(Extent)) error {
 // their number.
 const VacantMost = 8192
 
+// SetSince narrows KindVacant to the layers that are newer than an ancestor of the VDI: an object
+// that has only older ones counts as vacant. From level 3 on. It takes the place of the checksums.
+func (m *IO) SetSince(vid uint32, gen uint64) {
+	m.CRCs = le.AppendUint32(le.AppendUint64(nil, gen), vid)
+}
+
+// Since is what SetSince has set, or zero.
+func (m *IO) Since() (vid uint32, gen uint64) {
+	if len(m.CRCs) != 12 {
+		return 0, 0
+	}
+	return le.Uint32(m.CRCs[8:]), le.Uint64(m.CRCs)
+}
+
 // Vacant answers KindVacant with a bit for each object: the node is primary of its group, and no
 // version that the VDI sees has anything there.
 //

@@ -35,6 +35,9 @@ func (c *changes) each(ctx context.Context, from uint64, f func(index uint32, ru
 // disk.
 func (c *changes) in(ctx context.Context, at, until uint64, f func(index uint32, runs []run) (more bool)) error {
 	op := &client.Op{Kind: wire.KindExtents, Objects: lookObjects}
+	if len(c.clean) > 0 {
+		op.Since = c.clean[0]
+	}
 	for at < until {
 		op.Off, op.Len = at, until-at
 		if err := do(ctx, c.d, op); err != nil {
