@@ -8,7 +8,7 @@ import (
 
 // A sync round covers the large writes of all groups. Beside a bulk writer, a small flush would
 // wait for up to DirtyBytesMax of another VDI's data. So it gets a sync of its own, which covers
-// the journal and the files of its groups only (rule 24). That is enough, because replay judges
+// the journal and the files of its groups only (rule 28). That is enough, because replay judges
 // each group by itself (rule 9).
 //
 // Such a sync does not move the journal's durable mark: replay trusts the large writes before the

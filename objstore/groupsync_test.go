@@ -68,7 +68,7 @@ func flushQuiet(s *Store, block int) error {
 
 // Small writes and their flushes pass a round that hangs on another group. After a power cut their
 // group has everything, and the other one is at a prefix of its writes.
-func TestRule24FlushWaitsForItsOwnData(t *testing.T) {
+func TestRule28FlushWaitsForItsOwnData(t *testing.T) {
 	for seed := range uint64(8) {
 		besideBulk(t, seed, func(string, string) error { return nil }, func(sim *simfs.FS, cfg Config, s *Store) {
 			for block := range 2 { // the second flush writes the mark that follows the first
@@ -92,7 +92,7 @@ func TestRule24FlushWaitsForItsOwnData(t *testing.T) {
 }
 
 // A group sync that fails ends the drive, like a round (rule 8).
-func TestRule24FailedGroupSyncEndsTheDrive(t *testing.T) {
+func TestRule28FailedGroupSyncEndsTheDrive(t *testing.T) {
 	fails := false
 	fault := func(op, name string) error {
 		if fails && op == "sync" && strings.Contains(name, "/journal/") {

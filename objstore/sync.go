@@ -428,7 +428,7 @@ func (s *Store) wantRound() {
 	}
 }
 
-// unsynced is how many bytes hold a write back: for a small one, only the journal's (rule 24). mu
+// unsynced is how many bytes hold a write back: for a small one, only the journal's (rule 28). mu
 // is held.
 func (y *syncer) unsynced(large bool) int64 {
 	if large {

@@ -169,7 +169,7 @@ type groupSynced interface{ groupID() state.GroupID }
 func (d *syncedHere) groupID() state.GroupID { return d.l.id }
 func (d *syncedFor) groupID() state.GroupID  { return d.g.id }
 
-// Sync waits only for the groups that asked (store rule 24).
+// Sync waits only for the groups that asked (store rule 28).
 func (d disk) Sync(list []wire.Synced) {
 	ids := make([]objstore.GroupID, len(list))
 	for i, x := range list {

@@ -43,7 +43,7 @@ func (d *slowFiles) call(op, name string) error {
 }
 
 // A VDI that flushes after each small write keeps a third of its rate beside one that writes 1 MiB
-// at depth 8, through the same client (store rules 22 and 24, R30).
+// at depth 8, through the same client (store rules 22 and 28, R30).
 func TestSmallWriterBesideBulk(t *testing.T) {
 	for name, slow := range map[string]func(*world.World, *world.Machine){
 		"drives": func(_ *world.World, m *world.Machine) { m.Disturb((&slowFiles{writes: map[string]int{}}).call) },
