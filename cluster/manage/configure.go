@@ -17,8 +17,8 @@ const (
 	UnsafeMinCopies Reason = "unsafe-min-copies"
 	// ExpiresTrash is a trash-time so short that items in the trash expire.
 	ExpiresTrash Reason = "expires-trash"
-	// TooFewNodes is a format with more copies than nodes, and JoinFails one on a node that is alone
-	// because it cannot reach the nodes that it should join.
+	// TooFewNodes is a format with more copies than nodes, and JoinFails one on a node that is
+	// alone because it cannot reach the nodes that it should join.
 	TooFewNodes Reason = "too-few-nodes"
 	JoinFails   Reason = "join-fails"
 )
