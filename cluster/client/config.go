@@ -42,8 +42,8 @@ type Config struct {
 	Logger *slog.Logger // default: slog.Default()
 
 	// RetainBytesMax bounds what is kept of acknowledged and not yet flushed writes (R17): from
-	// there on the client flushes by itself, and from twice as much on writers wait. Both apply only
-	// to VDIs that hold more than an equal share of it. Bytes, default 64 MiB.
+	// there on the client flushes by itself, and from twice as much on writers wait. Both apply
+	// only to VDIs that hold more than an equal share of it. Bytes, default 64 MiB.
 	RetainBytesMax int64
 	// SilenceMax is how long a primary that owes an answer may say nothing before the connection is
 	// given up. Default 3 s.

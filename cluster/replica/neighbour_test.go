@@ -53,7 +53,7 @@ func TestSmallWriterBesideBulk(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			// A journal of the default size: a small one would slow down all writers (store rule 22).
+			// The default size: a small journal would slow down all writers (store rule 22).
 			journal := func(_ *world.Machine, o *daemon.Options) { o.Node.Store.JournalBytesMax = 1 << 30 }
 			world.Run(t, world.Options{Groups: 64, Setup: journal}, func(t *testing.T, w *world.World) {
 				w.Create("small", 1<<30)
