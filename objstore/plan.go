@@ -12,6 +12,9 @@ type plan struct {
 	old, annex        *annex // before and after
 	oldChores, chores chores // that the object had, and that this checkpoint adds
 
+	patches       []patch
+	patchesChosen bool
+
 	requests int64 // written and not synced, in the unit of speed
 }
 
@@ -104,7 +107,10 @@ func (p *plan) write(c *checkpoint, buf *planBuffer) (err error) {
 		}
 	}
 	c.progress.done.Add(workTables)
-	a := annex{patches: p.choosePatches(c, buf)}
+	if !p.patchesChosen { // a retry must not patch a table that the first attempt has written
+		p.patches, p.patchesChosen = p.choosePatches(c, buf), true
+	}
+	a := annex{patches: p.patches}
 	if a.index, err = p.writeIndex(c); err != nil {
 		return err
 	}

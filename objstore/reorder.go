@@ -64,11 +64,12 @@ func (s *Store) reorderObject(o *object, pace pacer) bool {
 
 // reordering is the copy of one layer.
 type reordering struct {
-	o     *object
-	v     *table
-	birth uint64
-	cells [BlocksPerObject]cell // as they were when it began
-	chunk int                   // where the blocks go
+	o       *object
+	v       *table
+	birth   uint64
+	version Number
+	cells   [BlocksPerObject]cell // as they were when it began
+	chunk   int                   // where the blocks go
 }
 
 // reorderLayer moves the blocks of a layer to their own slots in an empty chunk.
@@ -98,7 +99,7 @@ func beginReordering(o *object, vid Vid) *reordering {
 		return nil
 	}
 	t := o.t
-	r := &reordering{o: o, v: v, birth: o.birth, cells: *v.cells, chunk: slices.Index(t.slots.used, [chunkWords]uint64{})}
+	r := &reordering{o: o, v: v, birth: o.birth, version: v.version, cells: *v.cells, chunk: slices.Index(t.slots.used, [chunkWords]uint64{})}
 	if r.chunk < 0 {
 		r.chunk = len(t.slots.used)
 	}
@@ -179,11 +180,15 @@ func (r *reordering) copyRun(f *objFile, first int, buf []byte) bool {
 	return true
 }
 
-// switchOver has the table name the new slots of the blocks that have not changed meanwhile. Holds
-// the group's mutex.
+// switchOver has the table name the new slots, unless the layer has changed meanwhile. Equal cells
+// do not show that: a new block may have the old one's slot (rule 26) and checksum (R20). Holds the
+// group's mutex.
 func (r *reordering) switchOver() bool {
 	o, v := r.o, r.v
 	if o.g.dropped || o.damaged || o.birth != r.birth || o.t.find(v.vid) != v {
+		return false
+	}
+	if v.version != r.version {
 		return false
 	}
 	p, err := o.touch()

@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"compress/gzip"
+	"encoding/binary"
 	"errors"
 	"io"
 	"os"
@@ -111,21 +112,29 @@ func TestRule27PowerCutsWhileReordering(t *testing.T) {
 	}, func(s *Store) error { return holds(s, 0, want) })
 }
 
-// TestRule27WritesBesideReordering overwrites a block, with a checkpoint, while the layer is
-// copied.
+// TestRule27WritesBesideReordering overwrites a block that has been copied already. The checkpoint
+// gives the new block the old one's slot, and both have the same checksum.
 func TestRule27WritesBesideReordering(t *testing.T) {
 	sim, s, want := agedStore(t, 2*reorderPiece, nil)
-	block := 0
-	s.reorderLayer(s.Group(1).objectFrom(0), 1, func(int64) bool {
-		block++
-		copy(want[block*BlockSize:], pattern(99))
-		must(t, writeBlocks(s.Group(1), 0, block, pattern(99)), s.Checkpoint())
+	write := func(seed uint64) {
+		block := pattern(seed)[:BlockSize-4]
+		block = binary.LittleEndian.AppendUint32(block, Checksum(block))
+		copy(want, block)
+		must(t, writeBlocks(s.Group(1), 0, 0, block), s.Checkpoint())
+	}
+	write(98)
+	o := s.Group(1).objectFrom(0)
+	before := o.t.find(1).cells[0]
+	s.reorderLayer(o, 1, func(int64) bool {
+		if write(99); o.t.find(1).cells[0] != before {
+			t.Error("the write changed the block's cell, so this test shows nothing")
+		}
 		return true
 	})
-	if n := s.Metrics().BlocksReordered; n != int64(2*reorderPiece-block) {
-		t.Errorf("%d blocks were reordered", n)
-	}
 	must(t, holds(s, 0, want), verifyStore(s))
+	if !s.reorderLayer(o, 1, noPace) {
+		t.Error("the layer was not reordered when it was idle again")
+	}
 	s, _ = reopenMetered(t, s, sim)
 	must(t, holds(s, 0, want))
 }
