@@ -52,7 +52,7 @@ func (s *Store) startGroupSync(ids []GroupID, done func(error)) bool {
 	if own > bulkBytes || bulk-own < bulkBytes || len(files) > syncParallel || len(files) > 0 && y.withFiles == groupSyncsMax {
 		return false
 	}
-	x := &groupSync{files: files, dirs: s.dirsOf(files), done: done}
+	x := &groupSync{files: files, dirs: s.dirsOf(ids), done: done}
 	for f := range files {
 		f.refs.Add(1)
 		if _, ok := y.files[f]; ok {
@@ -89,12 +89,12 @@ func (y *syncer) filesOf(ids []GroupID) (files map[*objFile]struct{}, bytes int6
 	return files, bytes
 }
 
-// dirsOf returns the directories above the files in which names are not durable yet. The syncer's
-// mu is held.
-func (s *Store) dirsOf(files map[*objFile]struct{}) map[string]struct{} {
+// dirsOf returns the groups' directories in which names are not durable yet. That includes the
+// names of copied objects, whose data is synced already. The syncer's mu is held.
+func (s *Store) dirsOf(ids []GroupID) map[string]struct{} {
 	dirs := map[string]struct{}{}
-	for f := range files {
-		own := s.groupDir(f.o.g.id)
+	for _, id := range ids {
+		own := s.groupDir(id)
 		for _, dir := range []string{own, filepath.Dir(own)} {
 			_, waiting := s.sync.dirs[dir]
 			if _, syncing := s.sync.syncingDirs[dir]; waiting || syncing {
