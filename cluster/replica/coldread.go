@@ -16,24 +16,29 @@ func tryFetch(st *objstore.Group, r *wire.Request, v *view) (*objstore.ColdRead,
 
 // pendingRead is a read that waits for a drive.
 type pendingRead struct {
+	g     *group
 	fetch func() error             // blocks until the bytes are there
-	done  func(error, *wire.Batch) // is called without locks
+	done  func(error, *wire.Batch) // is called with g.mu held, and releases it
 }
 
 // awaitRead completes a read in the background: in the drive's read queue if cold is not nil, and
 // otherwise by fetch.
-func (e *Engine) awaitRead(cold *objstore.ColdRead, done func(error, *wire.Batch), fetch func() error) {
-	p := &pendingRead{fetch, done}
+func (g *group) awaitRead(cold *objstore.ColdRead, done func(error, *wire.Batch), fetch func() error) {
+	e, p := g.e, &pendingRead{g, fetch, done}
 	e.wg.Add(1)
 	if cold == nil || !cold.Start(coldReader{e}, p) {
 		go e.blockingRead(p)
 	}
 }
 
-func (e *Engine) blockingRead(p *pendingRead) {
+func (e *Engine) blockingRead(p *pendingRead) { e.finishRead(p, p.fetch()) }
+
+// finishRead waits for the group's mutex, and answers a read.
+func (e *Engine) finishRead(p *pendingRead, err error) {
 	defer e.wg.Done()
 	var b wire.Batch
-	p.done(p.fetch(), &b)
+	p.g.mu.Lock()
+	p.done(err, &b)
 	b.End()
 }
 
@@ -41,18 +46,26 @@ func (e *Engine) blockingRead(p *pendingRead) {
 // write to each connection.
 type coldReader struct{ e *Engine }
 
+// ColdReadsDone runs in the drive's only collector, so it never waits for a group. Otherwise one
+// blocked group would stall all reads of the drive, which would then be taken for hung.
 func (c coldReader) ColdReadsDone(reads []*objstore.ColdRead) {
 	var b wire.Batch
-	answered := 0
+	direct, answered := 0, 0
 	for _, r := range reads {
-		if p := r.Tag.(*pendingRead); r.OK {
+		p := r.Tag.(*pendingRead)
+		if !r.OK {
+			go c.e.blockingRead(p)
+			continue
+		}
+		direct++
+		if p.g.mu.TryLock() {
 			p.done(nil, &b)
 			answered++
 		} else {
-			go c.e.blockingRead(p)
+			go c.e.finishRead(p, nil)
 		}
 	}
 	b.End()
-	c.e.Stats.DirectReads.Add(int64(answered))
+	c.e.Stats.DirectReads.Add(int64(direct))
 	c.e.wg.Add(-answered)
 }

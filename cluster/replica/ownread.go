@@ -75,12 +75,11 @@ func (g *group) readOwnLater(r *wire.Request, v *view, data *objstore.Group, col
 	g.mu.Unlock()
 	done := func(err error, b *wire.Batch) {
 		g.e.ownCold.Add(-weight)
-		g.mu.Lock()
 		g.fetched(r)
 		g.mu.Unlock()
 		g.readOwnDone(r, data, err, b)
 	}
-	g.e.awaitRead(cold, done, func() error { return fetch(data, r, v, false) })
+	g.awaitRead(cold, done, func() error { return fetch(data, r, v, false) })
 }
 
 // readOwnDone answers a read whose bytes were fetched without a lock, unless the copy or the object

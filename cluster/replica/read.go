@@ -68,7 +68,6 @@ func fetch(st *objstore.Group, r *wire.Request, v *view, nowait bool) error {
 func (l *leading) readLater(r *wire.Request, v *view, st *objstore.Group, since uint64, cold *objstore.ColdRead) {
 	l.fetch(r)
 	done := func(err error, b *wire.Batch) {
-		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.fetched(r)
 		if l.e.cfg.Leased() {
@@ -77,7 +76,7 @@ func (l *leading) readLater(r *wire.Request, v *view, st *objstore.Group, since 
 			l.refuse(r, wire.StatusBehind, b)
 		}
 	}
-	l.e.awaitRead(cold, done, func() error {
+	l.awaitRead(cold, done, func() error {
 		l.e.readers <- struct{}{}
 		defer func() { <-l.e.readers }()
 		return fetch(st, r, v, false)
