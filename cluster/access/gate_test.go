@@ -133,6 +133,20 @@ func TestTheLeastRoleForACommand(t *testing.T) {
 	}
 }
 
+// A false report of a backup would silence the alert for a missing one.
+func TestOnlyOperatorsReportBackups(t *testing.T) {
+	s := newSite(t)
+	v := s.m.Working("mine")
+	cmd := &state.Command{BackedUp: &state.BackedUp{Snapshots: []state.VidGen{{Vid: v.Vid, Gen: v.Gen}}}}
+	for i, role := range state.UserRoles {
+		s.do(fmt.Sprintf(`"setUser":{"Name":"ann","Role":%q}`, role))
+		err := s.Command(s.m, s.ann, cmd)
+		if may := Client+Need(i) >= Operator; may != (err == nil) || !may && !errors.Is(err, fs.ErrPermission) {
+			t.Errorf("%s reports a backup: %v", role, err)
+		}
+	}
+}
+
 func TestAClientReachesOnlyItsDisks(t *testing.T) {
 	s := newSite(t)
 	expect := func(kind wire.Kind, io wire.IO, want wire.Status) {

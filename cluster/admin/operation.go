@@ -22,6 +22,9 @@ const (
 	// asks: the operation stops at its question unless the query has force. The error then says
 	// what would happen, which makes it a preview.
 	asks option = iota
+	// asksForTrash is asks for the question manage.OnlyInTrash alone. Otherwise a repeated deletion
+	// with purge would go on to destroy what the trash has of that name.
+	asksForTrash
 	// long: with the parameter progress, the answer is a stream of manage.Line.
 	long
 	// lenient: the route is released, and so it keeps ignoring unknown query parameters.
@@ -41,8 +44,8 @@ func operation[In, Out any](s *Server, pattern, id string, need access.Need, sum
 			rt.in, needsBody = *new(In), needsBody || f.Tag.Get("required") != ""
 		}
 	}
-	if slices.Contains(options, asks) {
-		rt.query = append(rt.query, param{"force", "1: continue although data or redundancy is lost"})
+	if slices.Contains(options, asks) || slices.Contains(options, asksForTrash) {
+		rt.query = append(rt.query, param{"force", "1: continue where the answer would be the code unconfirmed"})
 	}
 	if slices.Contains(options, long) {
 		rt.query = append(rt.query, param{"progress", "1: stream JSON lines with the progress; the last has the result or the error"})
@@ -61,14 +64,20 @@ func operation[In, Out any](s *Server, pattern, id string, need access.Need, sum
 		if err := bind(r, &in); err != nil {
 			return nil, err
 		}
-		if slices.Contains(options, asks) || slices.Contains(options, long) {
+		always, forTrash := slices.Contains(options, asks), slices.Contains(options, asksForTrash) && r.URL.Query().Has("purge")
+		if always || forTrash || slices.Contains(options, long) {
 			if err := bind(r, &flags); err != nil {
 				return nil, err
 			}
 		}
 		m := s.manager()
-		if slices.Contains(options, asks) && !flags.Force {
-			m.Observer.Confirm = func(n manage.Notice) error { return manage.Refuse(manage.ErrUnconfirmed, n.Reason, "%s", n.Text) }
+		if (always || forTrash) && !flags.Force {
+			m.Observer.Confirm = func(n manage.Notice) error {
+				if !always && n.Reason != manage.OnlyInTrash {
+					return nil
+				}
+				return manage.Refuse(manage.ErrUnconfirmed, n.Reason, "%s", n.Text)
+			}
 			m.Observer.Doubt = m.Observer.Confirm
 		}
 		if flags.Progress {

@@ -14,7 +14,7 @@ func (s *Server) vdiRoutes() []route {
 		operation(s, "GET /v1/vdis", "listVDIs", client, "List all VDIs with their snapshots", m.ListVDIs, lenient),
 		operation(s, "POST /v1/vdis", "createVDI", operator, "Create a VDI, a clone, or a full copy of a snapshot", m.CreateVDI, lenient, long),
 		operation(s, "GET /v1/vdis/{name}", "getVDI", client, "Show one VDI", m.GetVDI, lenient),
-		operation(s, "DELETE /v1/vdis/{name}", "deleteVDI", operator, "Delete a VDI that has no writer", m.DeleteVDI, lenient),
+		operation(s, "DELETE /v1/vdis/{name}", "deleteVDI", operator, "Delete a VDI that has no writer", m.DeleteVDI, lenient, asksForTrash),
 		operation(s, "POST /v1/vdis/{name}/rename", "renameVDI", operator, "Rename a VDI and its snapshots", m.RenameVDI),
 		operation(s, "POST /v1/vdis/{name}/resize", "resizeVDI", operator, "Make a VDI larger", m.ResizeVDI, lenient),
 		operation(s, "POST /v1/vdis/{name}/shrink", "shrinkVDI", operator, "Cut off the end of a VDI that is not in use", m.ShrinkVDI, asks, long),
@@ -34,14 +34,14 @@ func (s *Server) vdiRoutes() []route {
 
 		operation(s, "POST /v1/vdis/{name}/snapshots", "takeSnapshot", client, "Take a snapshot", m.TakeSnapshot, lenient),
 		operation(s, "POST /v1/snapshots", "takeGroupSnapshot", client, "Take snapshots of several VDIs at the same moment", m.TakeGroupSnapshot),
-		operation(s, "DELETE /v1/vdis/{name}/snapshots/{snapshot}", "deleteSnapshot", operator, "Delete a snapshot, by its tag or number", m.DeleteVDI, lenient),
+		operation(s, "DELETE /v1/vdis/{name}/snapshots/{snapshot}", "deleteSnapshot", operator, "Delete a snapshot, by its tag or number", m.DeleteVDI, lenient, asksForTrash),
 		operation(s, "POST /v1/vdis/{name}/snapshots/{snapshot}/rollback", "rollBack", operator, "Roll a VDI back to a snapshot", m.RollBack, lenient),
 		operation(s, "POST /v1/vdis/{name}/undo-rollback", "undoRollback", operator, "Undo the last rollback", m.UndoRollback),
 
 		{pattern: "GET /v1/trash", id: "listTrash", need: access.Reader, strict: true, answer: s.getTrash, out: []TrashItem{},
 			summary: "List the trash, oldest first", query: []param{{"vdi", "only the items of this name"}}},
 		operation(s, "DELETE /v1/trash/{id}", "purgeTrash", operator, "Destroy an item of the trash", m.PurgeTrash),
-		operation(s, "POST /v1/vdis/{name}/undelete", "undelete", operator, "Bring a VDI or a snapshot back from the trash", m.Undelete),
+		operation(s, "POST /v1/vdis/{name}/undelete", "undelete", operator, "Bring a VDI or a snapshot back from the trash", m.Undelete, asks),
 
 		{pattern: "GET /v1/traffic", id: "getTraffic", need: access.Reader, answer: s.getTraffic, out: map[string]traffic.Load{},
 			summary: "Show the throughput and latency of each busy VDI",

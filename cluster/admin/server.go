@@ -352,7 +352,8 @@ func (s *Server) agree(request context.Context, cmd *state.Command) (state.Resul
 		return state.Result{}, fmt.Errorf("nothing was changed: %s. Next step: %s", d.text, d.next)
 	}
 	manage.Normalize(cmd)
-	if no, ok := errors.AsType[*state.Error](s.node.Map().Admit(cmd)); ok {
+	m := s.node.Map()
+	if no, ok := errors.AsType[*state.Error](cmp.Or(m.AdmitName(cmd), m.Admit(cmd))); ok {
 		return state.Result{Code: no.Code, Error: no.Text}, nil
 	}
 	ctx, cancel := context.WithTimeoutCause(request, proposeWait, fmt.Errorf("%w: is a majority of the voters up?", ErrNoAnswer))

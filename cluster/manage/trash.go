@@ -54,6 +54,8 @@ const (
 	NameReused Reason = "name-reused"
 	// AlsoInTrash: a name to purge means both a living VDI or snapshot and a deleted one.
 	AlsoInTrash Reason = "also-in-trash"
+	// OnlyInTrash: a name to purge means nothing but items of the trash.
+	OnlyInTrash Reason = "only-in-trash"
 )
 
 // UndeleteRequest brings a VDI or a snapshot back from the trash.
@@ -143,7 +145,7 @@ func (m *Manager) PurgeTrash(ctx context.Context, r PurgeRequest) (Done, error) 
 	if items = slices.DeleteFunc(items, func(it TrashItem) bool { return it.ID != r.ID }); len(items) == 0 {
 		return Done{}, Refuse(fs.ErrNotExist, NotInTrash, "the trash has no item %d of that name", r.ID)
 	}
-	err = m.purge(ctx, now, cmp.Or(r.Name, items[0].Name), items)
+	err = m.purge(ctx, now, "", cmp.Or(r.Name, items[0].Name), items)
 	return Done{OK: err == nil}, err
 }
 
@@ -163,17 +165,17 @@ func (m *Manager) purgeDeleted(ctx context.Context, now *state.Map, r DeleteRequ
 	case living:
 		return false, Refuse(fs.ErrInvalid, AlsoInTrash, "it exists, and the trash has an earlier one as item %d", items[0].ID)
 	}
-	err = m.purge(ctx, now, r.Name, items)
+	err = m.purge(ctx, now, OnlyInTrash, r.Name, items)
 	return err == nil, err
 }
 
-func (m *Manager) purge(ctx context.Context, now *state.Map, name string, items []TrashItem) error {
+func (m *Manager) purge(ctx context.Context, now *state.Map, reason Reason, name string, items []TrashItem) error {
 	cmd := &state.PurgeTrash{Name: name}
 	var words []string
 	for _, it := range items {
 		cmd.Items, words = append(cmd.Items, it.ID), append(words, fmt.Sprintf("item %d (%s, %s)", it.ID, it.Contents(), units.Minute(it.Deleted)))
 	}
-	err := m.confirm("", "This destroys what the trash has of %s: %s.", name, strings.Join(words, ", "))
+	err := m.confirm(reason, "This destroys what the trash has of %s: %s.", name, strings.Join(words, ", "))
 	if err == nil {
 		_, _, err = m.change(ctx, now, "", state.Command{PurgeTrash: cmd})
 	}

@@ -16,13 +16,7 @@ func (m *Map) Admit(c *Command) error {
 	}
 	switch {
 	case c.CreateVDI != nil:
-		return cmp.Or(checkNoSpaces(c.CreateVDI.Name), m.admitCreate(c.CreateVDI))
-	case c.CloneVDI != nil && c.CloneVDI.New != c.CloneVDI.Name:
-		return checkNoSpaces(c.CloneVDI.New)
-	case c.RenameVDI != nil:
-		return checkNoSpaces(c.RenameVDI.New)
-	case c.Undelete != nil && c.Undelete.Snap == "":
-		return checkNoSpaces(c.Undelete.As)
+		return m.admitCreate(c.CreateVDI)
 	case c.CloseVDI != nil:
 		names := append([]string{c.CloseVDI.Name}, c.CloseVDI.Also...)
 		if slices.Sort(names); len(slices.Compact(names)) <= len(c.CloseVDI.Also) {
@@ -65,8 +59,30 @@ func (m *Map) CheckCopies(copies int) error {
 	return nil
 }
 
-// CheckNewName is CheckName for a VDI that is created or renamed. Older VDIs may have spaces in
-// their names.
+// AdmitName refuses a command that gives a VDI a new name with spaces. It applies to commands that
+// come by HTTP. The leader does not call it: the original protocol allows such names, and a restore
+// or an import must be able to keep one.
+func (m *Map) AdmitName(c *Command) error {
+	name := ""
+	switch {
+	case c.CreateVDI != nil:
+		name = c.CreateVDI.Name
+	case c.CloneVDI != nil && c.CloneVDI.New != c.CloneVDI.Name:
+		name = c.CloneVDI.New
+	case c.RenameVDI != nil:
+		name = c.RenameVDI.New
+	case c.Undelete != nil && c.Undelete.Snap == "":
+		name = c.Undelete.As
+	}
+	_, repeated := m.Recent.find(c.ID)
+	if _, staged := cutRestoring(name); staged || repeated {
+		return nil
+	}
+	return checkNoSpaces(name)
+}
+
+// CheckNewName is CheckName for a name that a user chooses. Existing VDIs may have spaces in their
+// names (AdmitName).
 func CheckNewName(name string) error { return cmp.Or(CheckName(name), checkNoSpaces(name)) }
 
 func checkNoSpaces(name string) error {

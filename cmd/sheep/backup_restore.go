@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 )
@@ -52,7 +53,7 @@ func (s *shell) backupRestore(c *cli.Context) error {
 	if fresh == "" {
 		fresh = strings.TrimSuffix(name, "/")
 	}
-	if err := newName(fresh); err != nil {
+	if err := restoredName(fresh, strings.TrimSuffix(name, "/")); err != nil {
 		return err
 	}
 	var h *backup.Head
@@ -71,6 +72,14 @@ func (s *shell) backupRestore(c *cli.Context) error {
 	}
 	s.printf("%s is as %s was at %s\n", fresh, name, h.Taken.Local().Format(time.DateTime))
 	return nil
+}
+
+// restoredName is newName, but lets a VDI keep the name that it has in its backup.
+func restoredName(name, stored string) error {
+	if name == stored && state.CheckName(name) == nil {
+		return nil
+	}
+	return newName(name)
 }
 
 // withRestore opens the backups that the first argument names, and the cluster to restore them to.

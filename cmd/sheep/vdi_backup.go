@@ -124,7 +124,7 @@ func (s *shell) vdiRestore(c *cli.Context) error {
 		return arguments(c, "NAME", "[FILE]...")
 	}
 	name, files := c.Args().First(), c.Args().Tail()
-	if err := newName(name); err != nil {
+	if err := restoredName(name, name); err != nil { // restoreOne compares it with the stored name
 		return err
 	}
 	copies, err := copiesOption(c)
@@ -184,5 +184,12 @@ func (s *shell) restoreOne(ctx context.Context, t *backup.Target, name string, i
 	bars := bars{s: s}
 	defer bars.end()
 	t.Report = bars.report
-	return t.Restore(ctx, name, in)
+	r, err := backup.NewReader(in)
+	if err != nil {
+		return nil, err
+	}
+	if err := restoredName(name, r.Head.Disk); err != nil {
+		return nil, err
+	}
+	return t.RestoreFrom(ctx, name, r)
 }

@@ -92,6 +92,7 @@ var sameWays = []struct {
 	{"ok", "vdi undelete gone --as back", `POST /v1/vdis/gone/undelete {"as":"back"}`, `"undelete":{"Name":"gone","As":"back"}`},
 	{"exists", "vdi undelete gone --as vm", `POST /v1/vdis/gone/undelete {"as":"vm"}`, `"undelete":{"Name":"gone","As":"vm"}`},
 	{"invalid", "vdi undelete gone --as a_b", `POST /v1/vdis/gone/undelete {"as":"a b"}`, `"undelete":{"Name":"gone","As":"a b"}`},
+	{"ok", "vdi delete gone --purge -f", `DELETE /v1/vdis/gone?purge=1&force=1`, `"purgeTrash":{"Name":"gone","Items":[ITEM]}`},
 	{"ok", "vdi delete gone --purge --id ITEM -f", `DELETE /v1/trash/ITEM`, `"purgeTrash":{"Name":"gone","Items":[ITEM]}`},
 	{"missing", "vdi delete gone --purge --id 1 -f", `DELETE /v1/trash/1`, `"purgeTrash":{"Name":"gone","Items":[1]}`},
 
@@ -263,6 +264,8 @@ func TestRoutesRefuseWhatTheyDoNotUnderstand(t *testing.T) {
 		`PUT /v1/default-copies {"copies":1}`:              "unconfirmed",
 		`POST /v1/verify {"root":1}`:                       "invalid",
 		`GET /v1/rescue?dryRun=1`:                          "invalid",
+		`DELETE /v1/vdis/gone?purge=1`:                     "unconfirmed",
+		`DELETE /v1/vdis/gone?force=maybe`:                 "missing",
 		`GET /v1/vdis/vm?releasedRoutes=ignoreThis`:        "",
 	} {
 		if got := w.request(request, new(any)); got.Code != want || strings.Contains(got.Text+got.Advice, " -") {
@@ -271,6 +274,41 @@ func TestRoutesRefuseWhatTheyDoNotUnderstand(t *testing.T) {
 	}
 	if w.contents() != before {
 		t.Error("a refused request has changed the cluster")
+	}
+}
+
+func TestRoutesAskAboutTheTrash(t *testing.T) {
+	w := startWays(t)
+	for _, step := range [][2]string{
+		{`DELETE /v1/vdis/vm/snapshots/one`, ""},
+		{`DELETE /v1/vdis/vm/snapshots/one?purge=1`, "unconfirmed"},
+		{`DELETE /v1/vdis/vm/snapshots/one?purge=1&force=1`, ""},
+		{`POST /v1/vdis/gone/undelete`, "unconfirmed"},
+		{`POST /v1/vdis/gone/undelete?force=1`, ""},
+	} {
+		if step[0] == `POST /v1/vdis/gone/undelete` {
+			w.grant("ann", "gone")
+		}
+		if got := w.request(step[0], new(any)); got.Code != step[1] {
+			t.Errorf("%s: %+v, want %q", step[0], got, step[1])
+		}
+	}
+}
+
+func (w *waysCluster) grant(user, name string) {
+	for _, cmd := range []state.Command{
+		{SetUser: &state.SetUser{Name: user, Create: true, Role: state.Client}},
+		{SetGrants: &state.SetGrants{User: user, Grant: []state.Grant{{Pattern: name}}}},
+	} {
+		if r, err := w.node.Propose(w.t.Context(), &cmd); err != nil || r.Err() != nil {
+			w.t.Fatal(err, r.Err())
+		}
+	}
+}
+
+func TestOnlyAStoredNameMayHaveSpaces(t *testing.T) {
+	if restoredName("my vm", "my vm") != nil || restoredName("my vm", "vm") == nil || restoredName("a:b", "a:b") == nil {
+		t.Error("a restore must accept the stored name, and check any other like a new one")
 	}
 }
 

@@ -49,6 +49,13 @@ func TestCreateWriteGrowDiscardDelete(t *testing.T) {
 	})
 }
 
+func TestNameWithSpaces(t *testing.T) {
+	run(t, func(t *testing.T, w *world.World) {
+		_, err := qemu(w, "a", 0).create("my vm", object, 0)
+		is(t, err, nil)
+	})
+}
+
 func TestSnapshotsClonesAndGoingBack(t *testing.T) {
 	run(t, func(t *testing.T, w *world.World) {
 		w.Create("vm", 2*object)
