@@ -68,6 +68,10 @@ const needsEncryption = "encryption"
 // First reports whether the stream builds on no earlier backup of its VDI.
 func (h *Head) First() bool { return h.Base == h.Parent }
 
+// Continues reports whether h holds the changes since the backup base. The origin alone does not
+// tell: after a parent is lost, a snapshot may be stored a second time without it.
+func (h *Head) Continues(base *Head) bool { return h.Base == base.Origin && h.Parent == base.Parent }
+
 // storedSize is how many bytes of the disk's blocks count.
 func (h *Head) storedSize() uint64 { return client.StoredSize(h.Size, h.Encryption) }
 

@@ -211,11 +211,19 @@ func (a *Bucket) mark(ctx context.Context, v *Subject, p *Point) (string, error)
 
 // Delete removes backups of a folder, whether or not they can be restored, and frees their space.
 // It calls selected with the time of each. It returns how many it deleted, and how many are locked.
+// Of a parent that readable backups build on, it deletes only damaged copies beside a good one.
 func (a *Bucket) Delete(ctx context.Context, key string, selected func(taken time.Time) bool) (deleted, locked int, err error) {
-	for _, p := range a.b.Folder(key) {
-		if !selected(p.Taken()) {
-			continue
+	points := a.b.Folder(key)
+	good := func(p *bucket.Point) bool { return p.Err == nil && !p.Unfinished }
+	hasGood := slices.ContainsFunc(points, good)
+	points = slices.DeleteFunc(points, func(p *bucket.Point) bool { return !selected(p.Taken()) })
+	if users := a.usersOf(key); len(users) > 0 {
+		if points = slices.DeleteFunc(points, good); !hasGood || len(points) == 0 {
+			return 0, 0, fmt.Errorf("backups in %s/ build on this parent snapshot, and cannot be restored without it: delete them first",
+				strings.Join(users, "/, "))
 		}
+	}
+	for _, p := range points {
 		switch err := a.b.Remove(ctx, p); {
 		case errors.Is(err, bucket.ErrLocked):
 			locked++
@@ -226,4 +234,15 @@ func (a *Bucket) Delete(ctx context.Context, key string, selected func(taken tim
 		}
 	}
 	return deleted, locked, a.b.Sweep(ctx)
+}
+
+// usersOf returns the folders with a readable backup whose parent is in the folder key.
+func (a *Bucket) usersOf(key string) (folders []string) {
+	for _, p := range a.b.Points() {
+		if p.Err == nil && !p.Unfinished && p.Head.Parent != "" && ParentKey(p.Head.Parent) == key {
+			folders = append(folders, p.Folder)
+		}
+	}
+	slices.Sort(folders)
+	return slices.Compact(folders)
 }

@@ -139,20 +139,33 @@ func (d *Dir) folder(disk string) string {
 // Disks are the keys of the folders that have backups, or wait for their first. A key is its VDI's
 // name, unless another folder had that already.
 func (d *Dir) Disks() (list []string, err error) {
+	list, _, err = d.scan()
+	return list, err
+}
+
+// scan is Disks. It also reports whether it skipped something that may hold backups: a symbolic
+// link, or a directory that it could not list.
+func (d *Dir) scan() (list []string, skipped bool, err error) {
 	entries, err := os.ReadDir(d.path)
 	for _, e := range entries {
-		if e.IsDir() && !strings.HasPrefix(e.Name(), ".") && e.Name() != "lost+found" {
-			key := strings.NewReplacer("%2E", ".", "%25", "%").Replace(e.Name())
-			inside, err := os.ReadDir(d.folder(key))
-			if errors.Is(err, unix.EIO) {
-				return nil, err
-			}
-			if slices.ContainsFunc(inside, func(e fs.DirEntry) bool { return strings.HasSuffix(e.Name(), fileSuffix) || e.Name() == waitingFile }) {
-				list = append(list, key)
-			}
+		if strings.HasPrefix(e.Name(), ".") || e.Name() == "lost+found" {
+			continue
+		}
+		if !e.IsDir() {
+			skipped = skipped || e.Type()&fs.ModeSymlink != 0
+			continue
+		}
+		key := strings.NewReplacer("%2E", ".", "%25", "%").Replace(e.Name())
+		inside, err := os.ReadDir(d.folder(key))
+		if errors.Is(err, unix.EIO) {
+			return nil, false, err
+		}
+		skipped = skipped || err != nil
+		if slices.ContainsFunc(inside, func(e fs.DirEntry) bool { return strings.HasSuffix(e.Name(), fileSuffix) || e.Name() == waitingFile }) {
+			list = append(list, key)
 		}
 	}
-	return list, err
+	return list, skipped, err
 }
 
 // escape has a path mean itself in a pattern.
@@ -189,7 +202,7 @@ func chain(points []*Point, p *Point) (list []*Point) {
 
 // base is the point that another one continues; nil: it is not there.
 func base(points []*Point, p *Point) *Point {
-	if i := slices.IndexFunc(points, func(b *Point) bool { return b.Head.Origin == p.Head.Base }); i >= 0 {
+	if i := slices.IndexFunc(points, func(b *Point) bool { return p.Head.Continues(b.Head) }); i >= 0 {
 		return points[i]
 	}
 	return nil

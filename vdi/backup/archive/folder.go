@@ -27,6 +27,7 @@ type Folder struct {
 	lost    []loss
 	parents []*Point // in a Dir: the files of other folders that these build on
 	waiting bool     // Name is that of waitingFile
+	partial bool     // the list of folders that it came in may lack some (Dir.scan)
 }
 
 // loss is a backup that cannot be restored.
@@ -73,7 +74,7 @@ func order(a, b *backup.Head) int {
 
 // Folders returns all folders by their VDIs' names. Of namesakes the latest comes last.
 func (d *Dir) Folders() ([]*Folder, error) {
-	keys, err := d.Disks()
+	keys, skipped, err := d.scan()
 	if err != nil {
 		return nil, err
 	}
@@ -83,6 +84,7 @@ func (d *Dir) Folders() ([]*Folder, error) {
 		if err != nil {
 			return nil, err
 		}
+		f.partial = skipped
 		list = append(list, f)
 	}
 	sortFolders(list)
@@ -152,7 +154,7 @@ func (d *Dir) readOwn(key string) (*Folder, error) {
 			continue
 		}
 		switch p, err := readPoint(filepath.Join(d.folder(key), e.Name())); {
-		case errors.Is(err, fs.ErrNotExist): // a run has merged it a moment ago
+		case errors.Is(err, fs.ErrNotExist) && e.Type()&fs.ModeSymlink == 0: // a run has merged it a moment ago
 		case err != nil:
 			taken, _ := time.Parse(Stamp, e.Name()[:min(len(e.Name()), len(Stamp))])
 			f.lost = append(f.lost, loss{taken: taken, err: err})
@@ -172,12 +174,14 @@ func (d *Dir) readOwn(key string) (*Folder, error) {
 // sortOut divides the files into those that can be restored and the others.
 func (f *Folder) sortOut() {
 	f.Points, f.lost = nil, slices.DeleteFunc(f.lost, func(l loss) bool { return l.point != nil })
-	good, origins := map[*Point]bool{}, map[string]bool{"": true}
+	type link struct{ origin, parent string } // see backup.Head.Continues
+	good, origins, links := map[*Point]bool{}, map[string]bool{"": true}, map[link]bool{}
 	for more := true; more; {
 		more = false
 		for _, p := range slices.Concat(f.parents, f.heads) {
-			if !good[p] && p.damage == nil && origins[p.Head.Base] {
-				good[p], origins[p.Head.Origin], more = true, true, true
+			h := p.Head
+			if !good[p] && p.damage == nil && (h.First() && origins[h.Base] || links[link{h.Base, h.Parent}]) {
+				good[p], origins[h.Origin], links[link{h.Origin, h.Parent}], more = true, true, true, true
 			}
 		}
 	}

@@ -105,7 +105,7 @@ func (r *Run) unusedParents(folders []*Folder, wanted map[string]bool) (unused [
 	}
 	var users []*Folder
 	for _, f := range folders {
-		if !f.IsParent() && slices.ContainsFunc(f.lost, func(l loss) bool { return l.point == nil }) {
+		if f.partial || slices.ContainsFunc(f.lost, func(l loss) bool { return l.point == nil }) {
 			return nil // a backup that cannot be read right now may need any of them
 		}
 		if !f.IsParent() || keys[f.Key] {

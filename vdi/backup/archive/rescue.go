@@ -108,5 +108,6 @@ func (c *Cluster) mark(ctx context.Context, v *Subject, p *Point) (string, error
 
 // lostName is the name that a message suggests for the restored backup.
 func lostName(v *Subject) string {
-	return strings.ToValidUTF8(v.Name[:min(len(v.Name), nameBytesMax)], "") + "-lost"
+	name := strings.Join(strings.Fields(v.Name), "-") // a new name has no spaces
+	return strings.ToValidUTF8(name[:min(len(name), nameBytesMax)], "") + "-lost"
 }

@@ -64,13 +64,12 @@ func (b *Bucket) Put(ctx context.Context, folder string, src *backup.Source, rep
 func (w *writer) findStart(points []*Point) (start *Point, err error) {
 	points = slices.DeleteFunc(points, func(p *Point) bool { return p.Err != nil || p.Head == nil })
 	if h := w.src.Head; !h.First() {
-		i := slices.IndexFunc(points, func(p *Point) bool { return !p.Unfinished && p.Head.Origin == h.Base })
+		i := slices.IndexFunc(points, func(p *Point) bool { return !p.Unfinished && h.Continues(p.Head) })
 		if i < 0 {
 			return nil, fmt.Errorf("the archive has no backup of %s to continue", h.BaseName)
 		}
 		start = points[i]
 		w.head.Base, w.head.BaseName, w.head.BaseSize = start.Head.Base, start.Head.BaseName, start.Head.BaseSize
-		w.head.Parent = start.Head.Parent
 	}
 	for _, p := range points {
 		same := p.Head.Origin == w.head.Origin && p.Head.Taken.Equal(w.head.Taken) && p.Head.Base == w.head.Base
