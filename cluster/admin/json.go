@@ -1,13 +1,16 @@
 package admin
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"io"
 	"io/fs"
+	"maps"
 	"net/http"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 
@@ -52,19 +55,37 @@ func writeJSON(w http.ResponseWriter, r *http.Request, status int, v any) {
 
 // body decodes a request's JSON, strictly. It ignores the content type, so `curl -d` is enough.
 func body(w http.ResponseWriter, r *http.Request, v any) error {
-	d := json.NewDecoder(http.MaxBytesReader(w, r.Body, bodyBytesMax))
+	var read bytes.Buffer
+	d := json.NewDecoder(io.TeeReader(http.MaxBytesReader(w, r.Body, bodyBytesMax), &read))
 	d.DisallowUnknownFields()
 	err := d.Decode(v)
 	if err == nil {
-		return nil
+		if _, err := d.Token(); err == io.EOF {
+			return nil
+		}
+		err = errors.New("it has text after the JSON object")
 	}
 	why := strings.TrimPrefix(err.Error(), "json: ")
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" {
-		why = "the field " + wrong.Field + " takes " + jsonKind(wrong.Type) + ", not this " + wrong.Value
+		why = "the field " + wrongField(read.Bytes(), wrong) + " takes " + jsonKind(wrong.Type) + ", not this " + wrong.Value
 	} else if ok || err == io.EOF {
 		why = "it must be a JSON object"
 	}
 	return refuse(fs.ErrInvalid, "invalid body for %s: %.200s; /v1/openapi.json describes it", r.URL.Path, why)
+}
+
+// wrongField names the field of a type error. In a map, package json leaves out the key.
+func wrongField(body []byte, wrong *json.UnmarshalTypeError) string {
+	var fields, members map[string]json.RawMessage
+	if wrong.Type.Kind() == reflect.String && wrong.Value != "object" &&
+		json.Unmarshal(body, &fields) == nil && json.Unmarshal(fields[wrong.Field], &members) == nil {
+		for _, key := range slices.Sorted(maps.Keys(members)) {
+			if json.Unmarshal(members[key], new(string)) != nil {
+				return wrong.Field + "." + key
+			}
+		}
+	}
+	return wrong.Field
 }
 
 // withBody makes a handler of f, which gets the decoded body and a deadline. A request without

@@ -92,7 +92,7 @@ func Watch(ctx context.Context, cfg WatchConfig) (*Watcher, error) {
 		if w.why != nil {
 			why = fmt.Errorf("%w (%w)", why, w.why)
 		}
-		return nil, fmt.Errorf("watch the cluster: no answer from any of %v: %w", cfg.Nodes, why)
+		return nil, fmt.Errorf("no answer from the cluster at %s: %w", strings.Join(cfg.Nodes, ", "), why)
 	}
 }
 

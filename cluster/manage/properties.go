@@ -1,7 +1,9 @@
 package manage
 
 import (
+	"bytes"
 	"context"
+	"io/fs"
 	"maps"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -48,11 +50,11 @@ type AttributeRequest struct {
 
 // SetAttributeRequest sets a custom attribute of a VDI.
 type SetAttributeRequest struct {
-	Name      string `path:"name" json:"-"`
-	Key       string `path:"key" json:"-"`
-	Value     string `json:"value,omitempty"`
-	Base64    []byte `json:"base64,omitempty" description:"in place of value, for bytes that are not UTF-8"`
-	Exclusive bool   `json:"exclusive,omitempty" description:"fail if the VDI has the attribute already"`
+	Name      string  `path:"name" json:"-"`
+	Key       string  `path:"key" json:"-"`
+	Value     *string `json:"value,omitempty" description:"required unless base64 is given; may be empty"`
+	Base64    []byte  `json:"base64,omitzero" description:"in place of value, for bytes that are not UTF-8"`
+	Exclusive bool    `json:"exclusive,omitempty" description:"fail if the VDI has the attribute already"`
 }
 
 // Attribute is the value of a custom attribute.
@@ -63,9 +65,12 @@ type Attribute struct {
 
 // GetAttribute returns a custom attribute.
 func (m *Manager) GetAttribute(ctx context.Context, r AttributeRequest) (Attribute, error) {
-	_, v, err := m.Find(ctx, r.Name, "")
+	now, v, err := m.Find(ctx, r.Name, "")
 	if err != nil {
 		return Attribute{}, err
+	}
+	if now.Hides(r.Name) {
+		return Attribute{}, Refuse(fs.ErrPermission, "", "user %s needs a grant for %s to read its attributes", now.Access.Viewer, r.Name)
 	}
 	value, ok := v.Attribute([]byte(r.Key))
 	if !ok {
@@ -76,10 +81,14 @@ func (m *Manager) GetAttribute(ctx context.Context, r AttributeRequest) (Attribu
 
 // SetAttribute sets a custom attribute.
 func (m *Manager) SetAttribute(ctx context.Context, r SetAttributeRequest) (VDI, error) {
-	if r.Value != "" && r.Base64 != nil {
+	if (r.Value == nil) == (r.Base64 == nil) {
 		return VDI{}, Malformed("give either value or base64")
 	}
-	list := []state.Attribute{{Key: []byte(r.Key), Value: append([]byte(r.Value), r.Base64...)}}
+	value := bytes.Clone(r.Base64)
+	if r.Value != nil {
+		value = []byte(*r.Value)
+	}
+	list := []state.Attribute{{Key: []byte(r.Key), Value: value}}
 	if err := state.CheckAttributes(list); err != nil {
 		return VDI{}, malformed(err)
 	}

@@ -4,13 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
+	"maps"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
@@ -34,10 +36,12 @@ type restoredRow struct {
 
 // restoreReport prints the rows as they come, and collects them.
 type restoreReport struct {
-	s      *shell
-	style  output.Style
-	rows   []restoredRow
-	failed []error
+	s       *shell
+	style   output.Style
+	rows    []restoredRow
+	failed  []error
+	plan    *archive.Plan
+	present int
 }
 
 func (r *restoreReport) add(it *archive.Item, result string, err error) {
@@ -53,6 +57,9 @@ func (r *restoreReport) add(it *archive.Item, result string, err error) {
 		r.failed = append(r.failed, fmt.Errorf("%s: %w", it.Name, withOlder(err)))
 	}
 	r.rows = append(r.rows, row)
+	if row.Result == "present" {
+		r.present++
+	}
 	when := row.Time.Local().Format(time.DateTime)
 	switch {
 	case r.style == output.Raw:
@@ -60,6 +67,8 @@ func (r *restoreReport) add(it *archive.Item, result string, err error) {
 	case r.style != output.Text:
 	case err != nil:
 		r.s.printf("%s: failed: %s\n", row.Name, row.Error)
+	case result == "deleted" && slices.ContainsFunc(r.plan.Items, func(later *archive.Item) bool { return later.Name == it.Name }):
+		r.s.printf("an earlier VDI named %s: skipped, because it had been deleted; its backups are in %s\n", row.Name, row.Folder)
 	case result == "deleted":
 		r.s.printf("%s: skipped, because it had been deleted; its backups are in %s\n", row.Name, row.Folder)
 	case result == "present":
@@ -87,10 +96,16 @@ func (s *shell) backupRestoreAll(c *cli.Context, at time.Time) error {
 	}
 	report := &restoreReport{s: s, style: style(c), rows: []restoredRow{}}
 	err := s.withRestore(c, func(ctx context.Context, from archive.Source, to *backup.Target) error {
+		sel.Into = to.Client.Map()
+		create := &state.CreateVDI{Name: state.RestoringName("vdi"), Size: 1 << 20, Copies: to.Copies}
+		if err := sel.Into.Admit(&state.Command{CreateVDI: create}); to.Copies > 0 && err != nil {
+			return err
+		}
 		plan, err := archive.NewPlan(ctx, from, sel)
 		if err != nil {
 			return planAdvice(plan, err)
 		}
+		report.plan = plan
 		err = s.restorePlan(ctx, c, plan, to, report)
 		if report.style == output.JSON {
 			output.Value(s.out, report.rows)
@@ -124,7 +139,7 @@ func planAdvice(plan *archive.Plan, err error) error {
 
 func (s *shell) restorePlan(ctx context.Context, c *cli.Context, plan *archive.Plan, to *backup.Target, report *restoreReport) error {
 	if c.Bool("settings") && plan.Config == nil {
-		return fmt.Errorf("the cluster's settings are not available: %v; leave out --settings: %w", plan.Doubt, fs.ErrNotExist)
+		return &coded{exitMissing, fmt.Sprintf("the cluster's settings are not available: %v; leave out --settings", plan.Doubt)}
 	}
 	if plan.Doubt != nil {
 		s.backupWarning(fmt.Sprintf("deleted VDIs are restored too: %v", plan.Doubt))
@@ -136,10 +151,7 @@ func (s *shell) restorePlan(ctx context.Context, c *cli.Context, plan *archive.P
 		report.add(it, "deleted", nil)
 	}
 	if c.Bool("dry-run") {
-		for _, it := range plan.Items {
-			report.add(it, "planned", it.Err)
-		}
-		return report.failure(len(plan.Items))
+		return report.preview(to.Client.Map(), c.Bool("settings"))
 	}
 	var unset error
 	if c.Bool("settings") {
@@ -162,7 +174,11 @@ func (s *shell) restorePlan(ctx context.Context, c *cli.Context, plan *archive.P
 		return err
 	}
 	if report.style == output.Text {
-		s.printf("%d of %d VDIs restored in %s\n", len(plan.Items)-failed, len(plan.Items), time.Since(begin).Round(time.Second))
+		s.printf("%d of %d VDIs restored in %s", len(plan.Items)-failed-report.present, len(plan.Items), time.Since(begin).Round(time.Second))
+		if report.present > 0 {
+			s.printf("; %d existed already", report.present)
+		}
+		s.printf("\n")
 	}
 	if err := report.failure(len(plan.Items)); err != nil {
 		if unset != nil {
@@ -171,6 +187,31 @@ func (s *shell) restorePlan(ctx context.Context, c *cli.Context, plan *archive.P
 		return err
 	}
 	return unset
+}
+
+// preview reports what a restore into the cluster of m would do.
+func (r *restoreReport) preview(m *state.Map, settings bool) error {
+	if config := r.plan.Config; settings && r.style == output.Text {
+		for _, key := range slices.Sorted(maps.Keys(config.Settings)) {
+			r.s.printf("setting %s: would be set to %s\n", key, config.Settings[key])
+		}
+		for _, u := range config.Users {
+			r.s.printf("user %s: would be restored with its grants\n", u.Name)
+		}
+		if config.PublicMetrics {
+			r.s.printf("The metrics would be made public\n")
+		} else if len(config.Settings)+len(config.Users) == 0 {
+			r.s.printf("The saved cluster had the default settings, and no users\n")
+		}
+	}
+	for _, it := range r.plan.Items {
+		if present, err := r.plan.Present(m, it); present {
+			r.add(it, "present", nil)
+		} else {
+			r.add(it, "planned", err)
+		}
+	}
+	return r.failure(len(r.plan.Items))
 }
 
 func (r *restoreReport) failure(of int) error {

@@ -4,12 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io/fs"
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
@@ -41,7 +42,7 @@ func (s *shell) folderArguments(c *cli.Context) (archive.Archive, []*archive.Fol
 }
 
 func noBackups(c *cli.Context) error {
-	return fmt.Errorf("%s has no backups of %s: %w", c.Args().First(), cmp.Or(c.Args().Get(1), "any VDI"), fs.ErrNotExist)
+	return &coded{exitMissing, fmt.Sprintf("%s has no backups of %s", c.Args().First(), cmp.Or(c.Args().Get(1), "any VDI"))}
 }
 
 func pointRows(f *archive.Folder, points []*archive.Point) (rows []pointRow) {
@@ -53,12 +54,12 @@ func pointRows(f *archive.Folder, points []*archive.Point) (rows []pointRow) {
 }
 
 func (s *shell) backupList(c *cli.Context) error {
-	_, folders, err := s.folderArguments(c)
+	d, folders, err := s.folderArguments(c)
 	if err != nil {
 		return err
 	}
 	if late := c.Duration("late"); late > 0 {
-		return s.backupLate(c, folders, late)
+		return s.backupLate(c, d, folders, late)
 	}
 	rows := []pointRow{}
 	var broken []error
@@ -72,7 +73,12 @@ func (s *shell) backupList(c *cli.Context) error {
 }
 
 // backupLate fails unless each VDI has a recent backup that can be restored.
-func (s *shell) backupLate(c *cli.Context, folders []*archive.Folder, late time.Duration) error {
+func (s *shell) backupLate(c *cli.Context, d archive.Archive, folders []*archive.Folder, late time.Duration) error {
+	m := s.mapIfAny(c)
+	retired, err := archive.Retired(c.Context, d, folders, m)
+	if err != nil {
+		return err
+	}
 	rows := []pointRow{}
 	var alarms []error
 	if len(folders) == 0 {
@@ -88,37 +94,45 @@ func (s *shell) backupLate(c *cli.Context, folders []*archive.Folder, late time.
 		// A backup from the future would keep the alarm quiet until then.
 		if n := len(f.Points); n == 0 {
 			alarms = append(alarms, fmt.Errorf("%s has no backup", f.Name))
-		} else if time.Since(f.Points[n-1].Head.Taken).Abs() > late {
+		} else if !retired[f] && time.Since(f.Points[n-1].Head.Taken).Abs() > late {
 			rows = append(rows, pointRows(f, f.Points[n-1:])...)
 		}
 	}
-	if c.Args().Get(1) == "" {
-		alarms = append(alarms, s.neverBackedUp(c, folders, late)...)
-	}
+	alarms = append(alarms, neverBackedUp(c, m, folders, late)...)
 	if len(rows) > 0 {
 		alarms = append(alarms, fmt.Errorf("the newest backup is older than %s for %d VDIs", late, len(rows)))
 	}
 	return cmp.Or(s.printPoints(style(c), rows), inOneLine(alarms))
 }
 
-// neverBackedUp asks the cluster for the VDIs that no run has tried. The archive may be on a host
-// that has no cluster, so a failure is worth a warning only if an address was given.
-func (s *shell) neverBackedUp(c *cli.Context, folders []*archive.Folder, late time.Duration) (alarms []error) {
-	err := s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		m, err := a.Map(ctx)
-		if err != nil {
-			return err
-		}
-		if names := archive.NeverBackedUp(m, folders, late); len(names) > 0 {
-			alarms = append(alarms, accessOf(c).Direct(fmt.Errorf("no run has included %s (%s exempts a VDI)",
-				someNames(names), backup.Suggest("vdi set", []string{names[0], "backup=false"}))))
-		}
-		return nil
+// mapIfAny returns the cluster map, or nil. The archive may be on a host that has no cluster, so a
+// failure is worth a warning only if an address was given.
+func (s *shell) mapIfAny(c *cli.Context) (m *state.Map) {
+	err := s.ask(c, func(ctx context.Context, a *admin.Client) (err error) {
+		m, err = a.Map(ctx)
+		return err
 	})
-	if err != nil && (c.IsSet("address") || c.IsSet("port")) {
+	if err == nil {
+		return m
+	}
+	if c.IsSet("address") || c.IsSet("port") {
 		s.backupWarning(fmt.Sprintf("VDIs that no run has included are not reported: %v", err))
 	}
-	return alarms
+	return nil
+}
+
+// neverBackedUp reports the VDIs that no run has tried. m may be nil.
+func neverBackedUp(c *cli.Context, m *state.Map, folders []*archive.Folder, late time.Duration) []error {
+	if m == nil {
+		return nil
+	}
+	only := c.Args().Get(1)
+	names := slices.DeleteFunc(archive.NeverBackedUp(m, folders, late), func(name string) bool { return only != "" && name != only })
+	if len(names) == 0 {
+		return nil
+	}
+	return []error{accessOf(c).Direct(fmt.Errorf("no run has included %s (%s exempts a VDI)",
+		someNames(names), backup.Suggest("vdi set", []string{names[0], "backup=false"})))}
 }
 
 func (s *shell) printPoints(st output.Style, rows []pointRow) error {

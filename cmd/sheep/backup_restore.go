@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"strings"
 	"time"
 
@@ -65,12 +64,12 @@ func (s *shell) backupRestore(c *cli.Context) error {
 		return err
 	})
 	if errors.Is(err, backup.ErrThere) {
-		err = fmt.Errorf("there is a VDI %s already: give it another name: %w", fresh, fs.ErrExist)
+		err = &coded{exitExists, fmt.Sprintf("there is a VDI %s already: give it another name", fresh)}
 	}
 	if err != nil {
 		return fmt.Errorf("Failed to restore %s from %s: %w", name, dir, accessOf(c).Direct(withOlder(err)))
 	}
-	s.printf("%s is as %s was at %s\n", fresh, name, h.Taken.Local().Format(time.DateTime))
+	s.printf("Restored %s from the backup of %s taken at %s\n", fresh, name, h.Taken.Local().Format(time.DateTime))
 	return nil
 }
 

@@ -35,7 +35,7 @@ func (s *shell) nodeProfile(c *cli.Context) error {
 	}
 	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
 	if err != nil {
-		return fmt.Errorf("save the profile: %w", err)
+		return fmt.Errorf("Failed to save the profile: %w", err)
 	}
 	defer f.Close()
 	err = s.askFor(c, time.Duration(seconds)*time.Second+askTimeout, func(ctx context.Context, a *manage.Client) error {

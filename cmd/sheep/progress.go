@@ -7,6 +7,8 @@ import (
 
 	"github.com/vbauerster/mpb/v8"
 	"github.com/vbauerster/mpb/v8/decor"
+
+	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 // plainEvery is how often a line is printed where there is no terminal to draw on.
@@ -54,6 +56,10 @@ func (p *progress) set(done, total int64) {
 	percent := 0.0
 	if total > 0 {
 		percent = 100 * float64(done) / float64(total)
+	}
+	if p.bytes {
+		fmt.Fprintf(p.out, "%s: %s of %s (%.1f%%)\n", p.what, units.Human(uint64(done)), units.Human(uint64(total)), percent)
+		return
 	}
 	fmt.Fprintf(p.out, "%s: %d of %d (%.1f%%)\n", p.what, done, total, percent)
 }

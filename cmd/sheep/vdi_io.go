@@ -93,7 +93,7 @@ func clientAt(ctx context.Context, addr string, token *access.Token, f func(ctx 
 	host, _ := os.Hostname()
 	id := nodes.ClientID("sheep", token)
 	log := slog.New(slog.DiscardHandler)
-	wait, cancel := context.WithTimeout(ctx, connectTimeout)
+	wait, cancel := context.WithTimeoutCause(ctx, connectTimeout, fmt.Errorf("gave up after %s", connectTimeout))
 	defer cancel()
 	network := nodes.Network(token, nodes.Home()...)
 	w, err := client.Watch(wait, client.WatchConfig{Nodes: []string{addr}, Net: network, ID: id, Logger: log})

@@ -92,7 +92,7 @@ func (s *shell) listSettings(c *cli.Context, name string) error {
 }
 
 func (s *shell) vdiSetattr(c *cli.Context) (err error) {
-	r := manage.SetAttributeRequest{Name: c.Args().Get(0), Key: c.Args().Get(1), Value: c.Args().Get(2), Exclusive: c.Bool("exclusive")}
+	r := manage.SetAttributeRequest{Name: c.Args().Get(0), Key: c.Args().Get(1), Exclusive: c.Bool("exclusive")}
 	what := "Failed to change attributes of VDI " + r.Name
 	switch {
 	case c.Bool("delete") && (c.NArg() > 2 || r.Exclusive):
@@ -103,6 +103,8 @@ func (s *shell) vdiSetattr(c *cli.Context) (err error) {
 		if r.Base64, err = io.ReadAll(io.LimitReader(s.in, state.AttributesMax+1)); err != nil {
 			return systemf("read the attribute's value: %w", err)
 		}
+	default:
+		r.Value = new(c.Args().Get(2))
 	}
 	return perform(s, c, what, (*manage.Client).SetAttribute, r)
 }

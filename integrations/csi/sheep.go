@@ -124,7 +124,7 @@ const (
 )
 
 func setAttribute(ctx context.Context, volume, key, value string) error {
-	return do(ctx, (*manage.Client).SetAttribute, manage.SetAttributeRequest{Name: volume, Key: key, Value: value})
+	return do(ctx, (*manage.Client).SetAttribute, manage.SetAttributeRequest{Name: volume, Key: key, Value: &value})
 }
 
 func deleteAttribute(ctx context.Context, volume, key string) error {

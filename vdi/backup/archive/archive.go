@@ -2,9 +2,7 @@ package archive
 
 import (
 	"context"
-	"fmt"
 	"io"
-	"io/fs"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
@@ -67,7 +65,7 @@ func Choose(a Source, name string, at time.Time, cluster string) (*Folder, *Poin
 		f, p, err = choose(formerly(all, name), at, cluster)
 	}
 	if f == nil && err == nil {
-		err = fmt.Errorf("there is no backup of %s up to then: %w", name, fs.ErrNotExist)
+		err = missingf("there is no backup of %s%s", name, upTo(at))
 	}
 	return f, p, err
 }

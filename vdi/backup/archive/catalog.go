@@ -35,6 +35,7 @@ type entry struct {
 	Name     string    `json:"name"`
 	IDs      []string  `json:"ids"`                // all that it has had (backup.Identity)
 	Included bool      `json:"included,omitempty"` // in a run, which may have failed
+	Exempt   bool      `json:"exempt,omitempty"`   // it has the setting backup=false
 	Deleted  time.Time `json:"deleted,omitzero"`   // the time of the first run without it
 }
 
@@ -165,7 +166,7 @@ func (c *catalog) entries(m *state.Map, jobs []*job, now time.Time) (list []entr
 		included[j.Name] = true
 	}
 	for _, name := range vdiNames(m) {
-		e := entry{Name: name, IDs: newSubject(m, name).identities(), Included: included[name]}
+		e := entry{Name: name, IDs: newSubject(m, name).identities(), Included: included[name], Exempt: !m.Working(name).ExpectsBackup()}
 		for _, id := range slices.Clone(e.IDs) {
 			if i, ok := index[id]; ok && !seen[i] {
 				seen[i], e.IDs, e.Included = true, append(e.IDs, c.VDIs[i].IDs...), e.Included || c.VDIs[i].Included

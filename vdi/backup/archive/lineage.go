@@ -3,7 +3,6 @@ package archive
 import (
 	"crypto/sha256"
 	"fmt"
-	"io/fs"
 	"slices"
 	"strings"
 
@@ -59,7 +58,7 @@ func lineage(parents map[string]Link, l Link) ([]Link, error) {
 	for origin := l.Point.Head.Parent; origin != ""; origin = list[0].Point.Head.Parent {
 		parent, ok := parents[origin]
 		if !ok {
-			return nil, fmt.Errorf("the backup of its parent snapshot, %s, is missing or damaged: %w", ParentKey(origin), fs.ErrNotExist)
+			return nil, missingf("the backup of its parent snapshot, %s, is missing or damaged", ParentKey(origin))
 		}
 		if len(list) > len(parents) {
 			return nil, fmt.Errorf("%w: its parent snapshots form a loop", backup.ErrDamaged)

@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -169,7 +168,7 @@ func device(path string) uint64 {
 }
 
 // ErrUnmounted says that a directory is probably a mount point without its file system.
-var ErrUnmounted = fmt.Errorf("it holds no archive, and earlier runs found another file system there: %w", fs.ErrNotExist)
+var ErrUnmounted = missingf("it holds no archive, and earlier runs found another file system there")
 
 // CheckNew is called before Write. If the directory holds no archive yet, it looks in the cluster
 // for snapshots of earlier runs to this path. It returns ErrUnmounted if these found the path under

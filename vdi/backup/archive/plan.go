@@ -5,12 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
@@ -19,9 +19,10 @@ var Latest = time.Unix(1<<40, 0)
 
 // Selection says what to restore.
 type Selection struct {
-	At       time.Time // zero: Latest
-	Cluster  string    // the beginning of a cluster's ID; "": the archive's only cluster
-	Patterns []string  // names or patterns of VDIs; none: all
+	At       time.Time  // zero: Latest
+	Cluster  string     // the beginning of a cluster's ID; "": the archive's only cluster
+	Patterns []string   // names or patterns of VDIs; none: all
+	Into     *state.Map // of the destination, which helps to choose among clusters; may be nil
 }
 
 // Plan lists the VDIs that one cluster had at a time, with their newest backups up to then.
@@ -29,7 +30,7 @@ type Plan struct {
 	Cluster string
 	Items   []*Item  // sorted by name
 	Deleted []*Item  // VDIs that were deleted by then, and are not restored
-	Skipped []string // VDIs that no run has included
+	Skipped []string // VDIs that expect a backup, and that no run has included
 	Config  *Config  // nil: the archive has none
 	// Doubt, if not nil, says why the archive cannot tell which VDIs were deleted.
 	Doubt error
@@ -99,31 +100,53 @@ func NewPlan(ctx context.Context, a Source, sel Selection) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	return p, p.narrow(sel.Patterns)
+	return p, p.narrow(sel)
 }
 
-// onePlan picks the cluster. By default it ignores one whose VDIs have all been deleted, or have
-// been restored into another cluster that continues their backups.
+// onePlan picks the cluster. Unless the selection names it, each of these rules in turn narrows the
+// choice, if any cluster meets it:
+//
+//  1. It has the VDIs that the patterns name.
+//  2. Not all of them have been deleted, or restored into a cluster that continues their backups.
+//  3. It is not the destination, or the destination lacks one of them.
 func onePlan(plans []*Plan, sel Selection) (*Plan, error) {
 	if len(plans) == 0 {
-		return nil, fmt.Errorf("there is no backup up to then: %w", fs.ErrNotExist)
+		return nil, missingf("there is no backup%s", upTo(sel.At))
 	}
 	fit := slices.DeleteFunc(slices.Clone(plans), func(p *Plan) bool { return !strings.HasPrefix(p.Cluster, sel.Cluster) })
-	if len(fit) > 1 && sel.Cluster == "" {
-		fit = slices.DeleteFunc(fit, func(p *Plan) bool {
-			return !slices.ContainsFunc(p.Items, func(it *Item) bool {
-				if it.head == nil {
-					return false
-				}
-				last := itemAt(it.Folder, it.Folder, sel.At)
-				return last.head == nil || backup.ClusterOf(last.head.Origin) == p.Cluster
-			})
+	prefer := func(rule func(p *Plan, selected []*Item, complete bool) bool) {
+		rest := slices.DeleteFunc(slices.Clone(fit), func(p *Plan) bool {
+			f := newFilter(sel.Patterns)
+			selected := slices.DeleteFunc(slices.Clone(p.Items), func(it *Item) bool { return it.head == nil || !f.matches(it.Name) })
+			return !rule(p, selected, f.unused() == "")
 		})
+		if len(rest) > 0 && sel.Cluster == "" {
+			fit = rest
+		}
 	}
+	prefer(func(_ *Plan, _ []*Item, complete bool) bool { return complete })
+	prefer(func(p *Plan, selected []*Item, _ bool) bool {
+		return slices.ContainsFunc(selected, func(it *Item) bool {
+			last := itemAt(it.Folder, it.Folder, sel.At)
+			return last.head == nil || backup.ClusterOf(last.head.Origin) == p.Cluster
+		})
+	})
+	prefer(func(p *Plan, selected []*Item, _ bool) bool {
+		return sel.Into == nil || p.Cluster != backup.ClusterOf(sel.Into.Cluster) ||
+			slices.ContainsFunc(selected, func(it *Item) bool { return sel.Into.Working(it.Name) == nil })
+	})
 	if len(fit) != 1 {
 		return nil, &ClustersError{plans}
 	}
 	return fit[0], nil
+}
+
+// upTo ends a message about the backups up to a time.
+func upTo(at time.Time) string {
+	if at.Equal(Latest) {
+		return ""
+	}
+	return " up to that time"
 }
 
 // ofCluster returns the part of a folder that a cluster made, with the files that have no head.
@@ -188,8 +211,8 @@ func (p *Plan) fill(ctx context.Context, folders []*Folder, at time.Time) error 
 		switch e := &c.VDIs[i]; {
 		case covered[e] || !e.Deleted.IsZero() || !at.Equal(Latest): // it may not have existed then
 		case e.Included:
-			p.Items = append(p.Items, &Item{Name: e.Name, Err: fmt.Errorf("it has no backup: %w", fs.ErrNotExist)})
-		default:
+			p.Items = append(p.Items, &Item{Name: e.Name, Err: missingf("it has no backup")})
+		case !e.Exempt:
 			p.Skipped = append(p.Skipped, e.Name)
 		}
 	}
@@ -242,8 +265,8 @@ func (c *catalog) deleted(it *Item, e *entry, at time.Time) bool {
 }
 
 // narrow keeps the VDIs that match the patterns.
-func (p *Plan) narrow(patterns []string) error {
-	f := newFilter(patterns)
+func (p *Plan) narrow(sel Selection) error {
+	f := newFilter(sel.Patterns)
 	other := func(it *Item) bool { return !f.matches(it.Name) }
 	p.Items = slices.DeleteFunc(p.Items, other)
 	unused := f.unused()
@@ -253,10 +276,10 @@ func (p *Plan) narrow(patterns []string) error {
 	case len(p.Items) == 0 && len(p.Deleted) > 0:
 		return ErrAllDeleted
 	case unused != "":
-		return fmt.Errorf("no VDI that existed then and has a backup is called %s: %w", unused, fs.ErrNotExist)
+		return missingf("there is no backup of %s%s", unused, upTo(sel.At))
 	}
 	return nil
 }
 
 // ErrAllDeleted comes with a Plan that has only deleted VDIs.
-var ErrAllDeleted = fmt.Errorf("all these VDIs had been deleted by then: %w", fs.ErrNotExist)
+var ErrAllDeleted = missingf("all these VDIs had been deleted")

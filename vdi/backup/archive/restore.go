@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"slices"
 	"strings"
 	"time"
@@ -102,7 +101,7 @@ func choose(folders []*Folder, at time.Time, here string) (*Folder, *Point, erro
 			return nil, nil, &LostError{c.err, older.taken}
 		}
 	}
-	return nil, nil, fmt.Errorf("no backup up to then can be restored: %w: %w", c.err, fs.ErrNotExist)
+	return nil, nil, missingf("no backup up to then can be restored: %w", c.err)
 }
 
 // LostError says that the backup for a time cannot be restored, while an older one can.

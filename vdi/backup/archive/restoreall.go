@@ -139,8 +139,8 @@ func (r *restoreAll) prepare(ctx context.Context, m *state.Map, it *Item) func()
 		}
 		links = links[len(links)-1:]
 	}
-	if work := m.Working(it.Name); work != nil && !backup.Unfinished(work) {
-		return func() (bool, error) { err := r.isRestored(m, it); return err == nil, err }
+	if present, err := r.Present(m, it); present || err != nil {
+		return func() (bool, error) { return present, err }
 	}
 	var own []*restoredParent
 	for _, p := range parents {
@@ -161,14 +161,18 @@ func (r *restoreAll) prepare(ctx context.Context, m *state.Map, it *Item) func()
 	}
 }
 
-// isRestored returns nil if the VDI that has an item's name came from its backup. A later run may
-// have replaced the snapshot that shows it, and has then continued the item's folder.
-func (r *restoreAll) isRestored(m *state.Map, it *Item) error {
-	v, last := newSubject(m, it.Name), it.Folder.latest()
-	if v.snapshotOf(it.head) != nil || backup.ClusterOf(last.Origin) != r.Cluster && slices.Contains(v.identities(), last.VDI) {
-		return nil
+// Present reports whether a cluster has an item's VDI already. The error says why the item cannot
+// be restored there.
+func (p *Plan) Present(m *state.Map, it *Item) (bool, error) {
+	if work := m.Working(it.Name); it.Err != nil || work == nil || backup.Unfinished(work) {
+		return false, it.Err
 	}
-	return fmt.Errorf("the cluster has a different VDI of this name: %w", fs.ErrExist)
+	// A later run may have replaced the backup's snapshot, and has then continued the item's folder.
+	v, last := newSubject(m, it.Name), it.Folder.latest()
+	if v.snapshotOf(it.head) != nil || backup.ClusterOf(last.Origin) != p.Cluster && slices.Contains(v.identities(), last.VDI) {
+		return true, nil
+	}
+	return false, &kindError{errors.New("the cluster has a different VDI of this name"), fs.ErrExist}
 }
 
 // start restores the last of a line of parents, unless the cluster has it.
@@ -281,7 +285,7 @@ func reread(a Source, links []Link) (now []Link, err error) {
 		same := func(p *Point) bool { return p.Head.Origin == l.Point.Head.Origin }
 		i := slices.IndexFunc(all, func(f *Folder) bool { return slices.ContainsFunc(f.Points, same) })
 		if i < 0 {
-			return nil, fmt.Errorf("a backup run has removed the backup of %s: %w", stamp(l.Point.Head.Taken), fs.ErrNotExist)
+			return nil, missingf("a backup run has removed the backup of %s", stamp(l.Point.Head.Taken))
 		}
 		now = append(now, Link{all[i], all[i].Points[slices.IndexFunc(all[i].Points, same)]})
 	}

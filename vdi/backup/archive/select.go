@@ -2,8 +2,6 @@ package archive
 
 import (
 	"cmp"
-	"fmt"
-	"io/fs"
 	"path"
 	"slices"
 
@@ -30,7 +28,7 @@ func Select(m *state.Map, patterns []string) (names []string, missing error) {
 		return !f.matches(name) || len(patterns) == 0 && !m.Working(name).ExpectsBackup()
 	})
 	if p := f.unused(); p != "" {
-		missing = fmt.Errorf("no VDI matches %s: %w", p, fs.ErrNotExist)
+		missing = missingf("no VDI matches %s", p)
 	}
 	return names, missing
 }

@@ -2,6 +2,7 @@ package archive
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -74,4 +75,69 @@ func NeverBackedUp(m *state.Map, folders []*Folder, age time.Duration) (names []
 		}
 	}
 	return names
+}
+
+// Retired returns those of the folders that expect no more backups, because their VDI was deleted
+// or has the setting backup=false. m may be nil. For the folders of its cluster it decides, since
+// it is newer than the catalog.
+func Retired(ctx context.Context, a Notes, folders []*Folder, m *state.Map) (map[*Folder]bool, error) {
+	byCluster, retired := map[string][]*Folder{}, map[*Folder]bool{}
+	for _, f := range folders {
+		if f.latest() != nil {
+			byCluster[f.cluster()] = append(byCluster[f.cluster()], f)
+		}
+	}
+	for cluster, list := range byCluster {
+		c, _, err := readCatalog(ctx, a, cluster)
+		if err != nil && !errors.Is(err, backup.ErrDamaged) {
+			return nil, err
+		}
+		if c == nil {
+			c = &catalog{}
+		}
+		found, expects := c.finder(), expectations(m, cluster)
+		for _, f := range list {
+			it := &Item{Name: f.Name, head: f.latest()}
+			if e := found(it); expects != nil {
+				retired[f] = !expects(it, e)
+			} else {
+				retired[f] = c.deleted(it, e, Latest) || e != nil && e.Exempt
+			}
+		}
+	}
+	return retired, nil
+}
+
+// expectations returns a function that reports whether a cluster has an item's VDI and expects
+// backups of it. It returns nil unless m is that cluster's whole map.
+func expectations(m *state.Map, cluster string) func(*Item, *entry) bool {
+	if m == nil || m.Access.Viewer != "" || backup.ClusterOf(m.Cluster) != cluster {
+		return nil
+	}
+	byID := map[string]*state.VDI{}
+	for _, name := range vdiNames(m) {
+		for _, id := range newSubject(m, name).identities() {
+			byID[id] = m.Working(name)
+		}
+	}
+	return func(it *Item, e *entry) bool {
+		ids := []string{it.head.VDI}
+		if e != nil {
+			ids = append(ids, e.IDs...)
+		}
+		for _, id := range ids {
+			if v := byID[id]; v != nil {
+				return v.ExpectsBackup()
+			}
+		}
+		if e != nil && !e.Deleted.IsZero() {
+			return false
+		}
+		// Until a run tells them apart, a namesake counts as the VDI, unless NeverBackedUp reports it.
+		// A backup without an identity may also belong to a VDI that was renamed.
+		if v := m.Working(it.Name); v != nil {
+			return v.ExpectsBackup() && (it.head.VDI == "" || !m.AtLevel(3) || !v.LastBackup.IsZero())
+		}
+		return it.head.VDI == "" && lives(m, it.head)
+	}
 }
