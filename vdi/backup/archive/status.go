@@ -133,7 +133,7 @@ func expectations(m *state.Map, cluster string) func(*Item, *entry) bool {
 		if e != nil && !e.Deleted.IsZero() {
 			return false
 		}
-		// Until a run tells them apart, a namesake counts as the VDI, unless NeverBackedUp reports it.
+		// Until the next run, a namesake counts as the VDI, unless NeverBackedUp reports it.
 		// A backup without an identity may also belong to a VDI that was renamed.
 		if v := m.Working(it.Name); v != nil {
 			return v.ExpectsBackup() && (it.head.VDI == "" || !m.AtLevel(3) || !v.LastBackup.IsZero())
