@@ -27,7 +27,7 @@ var errNotSecure = manage.Refuse(fs.ErrInvalid, manage.NotSecure, "this cluster 
 
 func (s *Server) accessRoutes() []route {
 	return []route{
-		{pattern: "GET /v1/access", id: "getAccess", need: access.Client, answer: s.getAccess, out: AccessTable{},
+		{pattern: "GET /v1/access", id: "getAccess", need: access.Client, answer: report(local{s}.Access), out: AccessTable{},
 			summary: "The users and their rights; a user below an operator sees only itself"},
 		{pattern: "POST /v1/login", id: "login", need: access.Anybody, harmless: true, answer: s.postLogin, in: LoginRequest{}, out: Signed{},
 			summary: "Get the client certificate for a token's public key"},
@@ -47,10 +47,6 @@ func (s *Server) authority(ctx context.Context) (*x509.Certificate, error) {
 		return cert, nil
 	}
 	return nil, s.errNoMap()
-}
-
-func (s *Server) getAccess(_ http.ResponseWriter, r *http.Request) (any, error) {
-	return local{s}.Access(r.Context())
 }
 
 func (l local) Access(ctx context.Context) (AccessTable, error) {

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -248,7 +249,7 @@ func (s *Server) postShutdown(_ http.ResponseWriter, r *http.Request) (any, erro
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), proposeWait)
 	defer cancel()
-	cmd := &state.Command{ID: newID(), Time: time.Now(), Shutdown: &state.Shutdown{Down: true}}
+	cmd := &state.Command{ID: rand.Text(), Time: time.Now(), Shutdown: &state.Shutdown{Down: true}}
 	if _, err := s.node.Propose(ctx, cmd); err != nil {
 		return nil, fmt.Errorf("commit the shutdown: %w", err)
 	}

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"net/http"
 	"time"
@@ -66,7 +67,7 @@ func (s *Server) postUpgrade(_ http.ResponseWriter, r *http.Request) (any, error
 			raise.Members = append(raise.Members, state.Member{Node: n.ID, Inc: n.Inc})
 		}
 	}
-	res, err := s.node.Propose(ctx, &state.Command{ID: newID(), Time: time.Now(), Raise: raise})
+	res, err := s.node.Propose(ctx, &state.Command{ID: rand.Text(), Time: time.Now(), Raise: raise})
 	if err == nil {
 		err = res.Err()
 	}

@@ -185,6 +185,11 @@ func (s *Server) manager() *manage.Manager {
 	return &manage.Manager{Cluster: local{s}, Reports: local{s}, Data: s.data}
 }
 
+// report makes a handler of a method of local that needs no request.
+func report[Out any](f func(context.Context) (Out, error)) func(http.ResponseWriter, *http.Request) (any, error) {
+	return func(_ http.ResponseWriter, r *http.Request) (any, error) { return f(r.Context()) }
+}
+
 // local is the cluster as the caller of a request may see and change it.
 type local struct{ s *Server }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 // Profiles are in Go's pprof format. They hold call stacks and counts, but no data or keys. That is
@@ -64,10 +65,5 @@ func writeCPUProfile(ctx context.Context, w io.Writer, seconds string) error {
 		return refuse(syscall.EBUSY, "another CPU profile of this node is running: try again when it has finished")
 	}
 	defer pprof.StopCPUProfile()
-	select {
-	case <-time.After(time.Duration(n) * time.Second):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return wait.Sleep(ctx, time.Duration(n)*time.Second)
 }

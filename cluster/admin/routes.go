@@ -49,11 +49,11 @@ func (s *Server) routes() []route {
 
 func (s *Server) clusterRoutes() []route {
 	return []route{
-		{pattern: "GET /v1/status", id: "getStatus", need: access.Reader, answer: s.getStatus, out: Status{},
+		{pattern: "GET /v1/status", id: "getStatus", need: access.Reader, answer: report(local{s}.Status), out: Status{},
 			summary: "The cluster's status and the next step, gathered from all nodes"},
 		{pattern: "GET /v1/condition", id: "getCondition", need: access.Reader, answer: s.getCondition, out: Told{},
 			summary: "The cluster's condition as this node sees it; responds immediately"},
-		{pattern: "GET /v1/nodes", id: "listNodes", need: access.Reader, answer: s.getNodes, out: []Node{},
+		{pattern: "GET /v1/nodes", id: "listNodes", need: access.Reader, answer: report(local{s}.Nodes), out: []Node{},
 			summary: "All nodes with their drives"},
 		{pattern: "GET /v1/recovery", id: "getRecovery", need: access.Reader, answer: s.getRecovery, out: []Recovery{},
 			summary: "The nodes that are resyncing, and their progress"},

@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -195,10 +196,6 @@ func (s *Server) getMap(_ http.ResponseWriter, r *http.Request) (any, error) {
 	return visible(r.Context(), m), nil
 }
 
-func (s *Server) getStatus(_ http.ResponseWriter, r *http.Request) (any, error) {
-	return s.status(r.Context()), nil
-}
-
 // status is the cluster as this node sees it; where something is missing it asks all nodes.
 func (s *Server) status(ctx context.Context) Status {
 	m := s.node.Map()
@@ -289,10 +286,6 @@ func (s *Server) getRecovery(http.ResponseWriter, *http.Request) (any, error) {
 	return rows, nil
 }
 
-func (s *Server) getNodes(_ http.ResponseWriter, r *http.Request) (any, error) {
-	return s.allNodes(r.Context()), nil
-}
-
 func (s *Server) getHealth(_ http.ResponseWriter, r *http.Request) (any, error) {
 	d := s.known.Load()
 	why := "it was just started"
@@ -341,7 +334,7 @@ func (s *Server) postPropose(w http.ResponseWriter, r *http.Request) (any, error
 
 // agree returns nil once the command's result is known. It fills in a missing id and time.
 func (s *Server) agree(request context.Context, cmd *state.Command) (state.Result, error) {
-	cmd.ID = cmp.Or(cmd.ID, newID())
+	cmd.ID = cmp.Or(cmd.ID, rand.Text())
 	if cmd.Time.IsZero() {
 		cmd.Time = time.Now()
 	}

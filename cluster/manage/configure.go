@@ -122,12 +122,7 @@ func (m *Manager) confirmTrashTime(ctx context.Context, value string) error {
 }
 
 // Copies writes a number of copies with its unit.
-func Copies(n int) string {
-	if n == 1 {
-		return "1 copy"
-	}
-	return strconv.Itoa(n) + " copies"
-}
+func Copies(n int) string { return units.Count(n, "copy", "copies") }
 
 // DefaultCopiesRequest sets the number of copies of new VDIs.
 type DefaultCopiesRequest struct {

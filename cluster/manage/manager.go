@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 // Cluster is the cluster map and the way to change it.
@@ -128,10 +129,7 @@ func (m *Manager) Do(ctx context.Context, cmd state.Command) (state.Result, erro
 		if answered || ctx.Err() != nil || time.Now().After(until) { // a refusal now says nothing of the first try
 			return r, fmt.Errorf("%w (%w)", ErrOutcomeUnknown, err)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(retryPause):
-		}
+		wait.Sleep(ctx, retryPause)
 	}
 }
 

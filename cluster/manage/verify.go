@@ -28,11 +28,7 @@ type Verdict struct {
 func (m *Manager) Verify(ctx context.Context, r VerifyRequest) (Verdict, error) {
 	scope, what := new(CheckRequest), "Groups checked"
 	if r.VDI != "" {
-		now, err := m.Cluster.Family(ctx, r.VDI)
-		if err != nil {
-			return Verdict{}, err
-		}
-		vdi, err := Lookup(now, r.VDI, "")
+		_, vdi, err := m.Find(ctx, r.VDI, "")
 		if err != nil {
 			return Verdict{}, err
 		}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 // Wait says what requests to one disk wait for that have waited for more than 10 s. Primaries know
@@ -30,11 +32,8 @@ func (w *Wait) Text() string {
 		n         int
 		one, many string
 	}{{w.Writes, "write", "writes"}, {w.Reads, "read", "reads"}, {w.Flushes, "flush", "flushes"}} {
-		switch {
-		case k.n == 1:
-			what = append(what, "1 "+k.one)
-		case k.n > 1:
-			what = append(what, fmt.Sprintf("%d %s", k.n, k.many))
+		if k.n > 0 {
+			what = append(what, units.Count(k.n, k.one, k.many))
 		}
 	}
 	s := strings.Join(what, ", ")

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/sheepdog-go/sheepdog/internal/sdnotify"
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
 
@@ -91,7 +92,7 @@ func systemdListeners() ([]net.Listener, error) {
 // ready tells the service manager and the parent that clients can connect, and lets go of the
 // parent's terminal.
 func ready() error {
-	notifySystemd("READY=1")
+	sdnotify.Send("READY=1")
 	if !forked() {
 		return nil
 	}

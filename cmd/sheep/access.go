@@ -14,7 +14,7 @@ import (
 
 func (s *shell) accessCommand() *cli.Command {
 	lifetime := &cli.StringFlag{Name: "for", DefaultText: "until it is deleted", Usage: "the token's lifetime: a `TIME` such as 12h or 90d"}
-	return checked(&cli.Command{Name: "access", Usage: "manage the users of a secure cluster, and show its audit log", Subcommands: []*cli.Command{
+	return &cli.Command{Name: "access", Usage: "manage the users of a secure cluster, and show its audit log", Subcommands: []*cli.Command{
 		{Name: "list", Usage: "list the users with their roles and grants", Flags: withAsk(), Action: s.accessList},
 		{Name: "create", Usage: "create a user, and print its first token", ArgsUsage: "USER", Action: s.accessCreate,
 			Flags: withAsk(&cli.StringFlag{Name: "role", Value: "client", Usage: "client, reader, operator or administrator"}, lifetime)},
@@ -35,16 +35,13 @@ func (s *shell) accessCommand() *cli.Command {
 			Action: s.accessCertificate},
 		{Name: "metrics", Usage: "set who may fetch /metrics and /v1/health", ArgsUsage: "WHO", Flags: withAsk(), Action: s.accessMetrics},
 		s.auditCommand(),
-	}})
+	}}
 }
 
 func (s *shell) accessList(c *cli.Context) error {
 	table, err := request(s, c, "", (*manage.Client).Users)
 	if err != nil {
 		return err
-	}
-	if style(c) == output.JSON {
-		return output.Value(s.out, table)
 	}
 	var rows [][]string
 	for _, u := range table.Users {
@@ -57,15 +54,15 @@ func (s *shell) accessList(c *cli.Context) error {
 		}
 		rows = append(rows, []string{u.Name, string(u.Role), strconv.Itoa(len(u.Tokens)), strings.Join(patterns[true], ","), strings.Join(patterns[false], ",")})
 	}
-	err = s.printRows(c, rows, "User", "Role", "Tokens", "May write", "May read")
+	err = s.printRows(c, table, rows, "User", "Role", "Tokens", "May write", "May read")
 	if table.PublicMetrics && style(c) == output.Text {
 		s.printf("\nEverybody may fetch /metrics and /v1/health.\n")
 	}
 	return err
 }
 
-// printRows prints a table, or raw lines.
-func (s *shell) printRows(c *cli.Context, rows [][]string, titles ...string) error {
+// printRows prints a table, raw lines, or v as JSON.
+func (s *shell) printRows(c *cli.Context, v any, rows [][]string, titles ...string) error {
 	var columns []output.Column
 	for _, title := range titles {
 		columns = append(columns, output.Column{Title: title})
@@ -77,14 +74,10 @@ func (s *shell) printRows(c *cli.Context, rows [][]string, titles ...string) err
 			row[i] = cmp.Or(printable(cell), "-")
 			fields = append(fields, row[i])
 		}
-		if table.Row(row...); style(c) == output.Raw {
-			output.Fields(s.out, fields...)
-		}
+		table.Row(row...)
+		table.Record(fields...)
 	}
-	if style(c) == output.Raw {
-		return nil
-	}
-	return table.Write(s.out)
+	return table.Print(s.out, style(c), v)
 }
 
 // printable keeps a stranger's words from steering the terminal.

@@ -11,7 +11,6 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
-	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
 func (s *shell) auditCommand() *cli.Command {
@@ -57,14 +56,11 @@ func (s *shell) auditLog(c *cli.Context) (err error) {
 	if len(log.Entries) == f.Limit && !c.IsSet("limit") {
 		fmt.Fprintf(s.err, "These are the newest %d entries; --limit shows more.\n", f.Limit)
 	}
-	if style(c) == output.JSON {
-		return output.Value(s.out, log)
-	}
 	var rows [][]string
 	for _, e := range log.Entries {
 		rows = append(rows, auditRow(c, e))
 	}
-	return s.printRows(c, rows, "Time", "User", "From", "Via", "Action", "VDI", "Outcome", "Detail")
+	return s.printRows(c, log, rows, "Time", "User", "From", "Via", "Action", "VDI", "Outcome", "Detail")
 }
 
 func auditRow(c *cli.Context, e audit.Entry) []string {

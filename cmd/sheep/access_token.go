@@ -78,10 +78,7 @@ func (s *shell) userTokenList(c *cli.Context) error {
 			rows = append(rows, []string{u.Name, t.ID(), timeCell(c, t.Created), timeCell(c, t.Until)})
 		}
 	}
-	if style(c) == output.JSON {
-		return output.Value(s.out, list)
-	}
-	return s.printRows(c, rows, "User", "Id", "Created", "Until")
+	return s.printRows(c, list, rows, "User", "Id", "Created", "Until")
 }
 
 func timeCell(c *cli.Context, t time.Time) string {

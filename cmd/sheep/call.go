@@ -3,12 +3,15 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
+	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
 // call runs one operation, as shell.manage does, and returns its result.
@@ -35,6 +38,18 @@ func request[Out any](s *shell, c *cli.Context, what string, op func(*manage.Cli
 	}, struct{}{})
 }
 
+// show is request for a command whose JSON output is the result itself. print prints other styles.
+func show[Out any](s *shell, c *cli.Context, what string, op func(*manage.Client, context.Context) (Out, error), print func(Out) error) error {
+	out, err := request(s, c, what, op)
+	switch {
+	case err != nil:
+		return err
+	case style(c) == output.JSON:
+		return output.Value(s.out, out)
+	}
+	return print(out)
+}
+
 // send is request without a result.
 func (s *shell) send(c *cli.Context, what string, op func(*manage.Client, context.Context) error) error {
 	_, err := request(s, c, what, func(m *manage.Client, ctx context.Context) (any, error) { return nil, op(m, ctx) })
@@ -56,18 +71,23 @@ func direct(c *cli.Context, what string, f func(*manage.Client) error) error {
 	return err
 }
 
-// checked has a command, and those below it, check their arguments against their ArgsUsage.
-func checked(cmd *cli.Command) *cli.Command {
-	for _, below := range cmd.Subcommands {
-		checked(below)
-	}
-	if action, names := cmd.Action, strings.Fields(cmd.ArgsUsage); action != nil {
+// ownArguments are the commands that checkArguments leaves out: ArgsUsage is not their rule.
+var ownArguments = []string{"vdi import", "backup", "man"}
+
+// checkArguments has the commands below path check their arguments against their ArgsUsage.
+func checkArguments(path string, commands []*cli.Command) {
+	for _, cmd := range commands {
+		name, action, names := cmdline.Join(path, cmd.Name), cmd.Action, strings.Fields(cmd.ArgsUsage)
+		if cmd.Hidden || slices.Contains(ownArguments, name) {
+			continue
+		}
+		checkArguments(name, cmd.Subcommands)
+		repeats := slices.ContainsFunc(names, func(n string) bool { return strings.HasSuffix(n, "...") })
 		cmd.Action = func(c *cli.Context) error {
-			if err := arguments(c, names...); err != nil && (c.NArg() < len(names) || !strings.HasSuffix(cmd.ArgsUsage, "...")) {
+			if err := arguments(c, names...); err != nil && (c.NArg() < len(names) || !repeats) {
 				return err
 			}
 			return action(c)
 		}
 	}
-	return cmd
 }

@@ -17,7 +17,7 @@ import (
 )
 
 func (s *shell) clusterCommand() *cli.Command {
-	return checked(&cli.Command{Name: "cluster", Usage: "manage the cluster as a whole", Subcommands: []*cli.Command{
+	return &cli.Command{Name: "cluster", Usage: "manage the cluster as a whole", Subcommands: []*cli.Command{
 		{Name: "info", Usage: "show the cluster's status and history", Flags: withAsk(), Action: s.clusterInfo},
 		{Name: "format", Usage: "create a cluster from the nodes that have found each other", Action: s.clusterFormat, Flags: withAsk(
 			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, Value: 3, Usage: "keep `N` copies of all data"},
@@ -38,23 +38,19 @@ func (s *shell) clusterCommand() *cli.Command {
 			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "none", Usage: "keep `N` copies"}, forceFlag)},
 		s.recoverCommand(),
 		s.rescueCommand(),
-	}})
+	}}
 }
 
 func (s *shell) clusterInfo(c *cli.Context) error {
-	st, err := request(s, c, "", (*manage.Client).Status)
-	switch {
-	case err != nil:
-		return err
-	case style(c) == output.JSON:
-		return output.Value(s.out, st)
-	case style(c) == output.Raw:
-		s.printf("%s\n", st.Text)
-	default:
-		s.describeStatus(&st)
-	}
-	s.lastEpochs(c, st)
-	return nil
+	return show(s, c, "", (*manage.Client).Status, func(st admin.Status) error {
+		if style(c) == output.Raw {
+			s.printf("%s\n", st.Text)
+		} else {
+			s.describeStatus(&st)
+		}
+		s.lastEpochs(c, st)
+		return nil
+	})
 }
 
 func (s *shell) describeStatus(st *admin.Status) {
@@ -187,15 +183,10 @@ func (s *shell) clusterFormat(c *cli.Context) error {
 }
 
 func (s *shell) clusterUpgrade(c *cli.Context) error {
-	l, err := request(s, c, "Failed to upgrade the cluster", (*manage.Client).Upgrade)
-	switch {
-	case err != nil:
-		return err
-	case style(c) == output.JSON:
-		return output.Value(s.out, l)
-	}
-	s.printf("Cluster level: %d\n", l.Now)
-	return nil
+	return show(s, c, "Failed to upgrade the cluster", (*manage.Client).Upgrade, func(l manage.Levels) error {
+		s.printf("Cluster level: %d\n", l.Now)
+		return nil
+	})
 }
 
 func (s *shell) clusterCheck(c *cli.Context) error {

@@ -72,22 +72,15 @@ func (s *shell) createJoinToken(c *cli.Context, q admin.JoinTokenRequest) error 
 
 func (s *shell) joinTokenList(c *cli.Context) error {
 	list, err := request(s, c, "Failed to list the join tokens", (*admin.Client).JoinTokens)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case style(c) == output.JSON:
-		return output.Value(s.out, list)
-	case style(c) == output.Raw:
-		for _, k := range list {
-			output.Fields(s.out, k.ID, k.Uses, k.Until)
-		}
-		return nil
 	}
 	t := output.NewTable(output.Column{Title: "Id", Width: 8}, output.Column{Title: "Uses left", Right: true}, output.Column{Title: "Until"})
 	for _, k := range list {
+		t.Record(k.ID, k.Uses, k.Until)
 		t.Row(k.ID, fmt.Sprint(k.Uses), k.Until.Local().Format(time.DateTime))
 	}
-	return t.Write(s.out)
+	return t.Print(s.out, style(c), list)
 }
 
 func (s *shell) joinTokenDelete(c *cli.Context) error {

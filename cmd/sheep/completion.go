@@ -85,9 +85,6 @@ func diskSettingKeys(context.Context, *cmdline.Line, string) (words []cmdline.Wo
 func (s *shell) completionCommand() *cli.Command {
 	return &cli.Command{Name: "completion", Usage: "print the shell completion script: eval \"$(sheep completion bash)\"", ArgsUsage: "SHELL",
 		Action: func(c *cli.Context) error {
-			if err := arguments(c, "SHELL"); err != nil {
-				return err
-			}
 			script, err := cmdline.CompletionScripts.ReadFile(c.Args().First())
 			if err != nil {
 				return usagef("sheep completion: unknown shell '%s': use bash, zsh or fish", c.Args().First())

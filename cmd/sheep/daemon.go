@@ -20,6 +20,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
 	"github.com/sheepdog-go/sheepdog/internal/daemon"
 	"github.com/sheepdog-go/sheepdog/internal/membudget"
+	"github.com/sheepdog-go/sheepdog/internal/sdnotify"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
@@ -60,9 +61,6 @@ func (s *shell) daemonCommand() *cli.Command {
 
 // daemonOptions checks the flags.
 func daemonOptions(c *cli.Context) (*daemon.Options, error) {
-	if err := arguments(c, "[DIR[,DIR...]]"); err != nil {
-		return nil, err
-	}
 	o := &daemon.Options{Node: node.Config{Advertise: c.String("advertise"), GossipPort: c.Int("gossip-port"), Zone: c.String("zone"), VNodes: c.Int("vnodes")}}
 	o.Sheepdog = sheepdogReach(c)
 	o.Node.Replace = c.Bool("replace")
@@ -221,7 +219,7 @@ func (s *shell) daemon(c *cli.Context) error {
 	if err != nil {
 		return &coded{exitFailed, fmt.Sprintf("Failed to start the node: %v", err)}
 	}
-	notifySystemd("READY=1")
+	sdnotify.Send("READY=1")
 	why := n.Wait(c.Context)
 	for errors.Is(why, node.ErrRestart) {
 		if n, err = n.Restart(c.Context); c.Context.Err() != nil && err != nil {
@@ -231,7 +229,7 @@ func (s *shell) daemon(c *cli.Context) error {
 		}
 		why = n.Wait(c.Context)
 	}
-	notifySystemd("STOPPING=1")
+	sdnotify.Send("STOPPING=1")
 	go exitOnSecondSignal(func() {})
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), stopTimeout)
 	defer cancel()

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -22,6 +21,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/daemon"
+	"github.com/sheepdog-go/sheepdog/internal/units"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
@@ -53,9 +54,6 @@ type devOptions struct {
 }
 
 func parseDev(c *cli.Context) (*devOptions, error) {
-	if err := arguments(c); err != nil {
-		return nil, err
-	}
 	o := &devOptions{nodes: c.Int("nodes"), copies: c.Int("copies"), dir: c.String("dir"), port: c.Int("port"), gossipPort: c.Int("gossip-port"), nbdPort: c.Int("nbd-port")}
 	if o.nodes < 1 || o.nodes > devNodesMax {
 		return nil, usagef("Invalid number of nodes %d: use 1 to %d", o.nodes, devNodesMax)
@@ -187,7 +185,7 @@ func prepareDev(ctx context.Context, a *admin.Client, o *devOptions, kept bool) 
 	if kept {
 		return nil
 	}
-	_, err = propose(ctx, a, &state.Command{ID: rand.Text(), Time: time.Now(), CreateVDI: &state.CreateVDI{Name: demoName, Size: demoBytes}})
+	_, err = a.Do(ctx, state.Command{CreateVDI: &state.CreateVDI{Name: demoName, Size: demoBytes}})
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("create the VDI %s: %w", demoName, err)
 	}
@@ -196,17 +194,13 @@ func prepareDev(ctx context.Context, a *admin.Client, o *devOptions, kept bool) 
 
 // eventually asks until it is so; a node that does not answer is asked again, too.
 func eventually(ctx context.Context, every time.Duration, ask func() (bool, error)) error {
-	tick := time.NewTicker(every)
-	defer tick.Stop()
 	for {
 		ok, err := ask()
 		if ok {
 			return nil
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return errors.Join(context.Cause(ctx), err)
+		if ended := wait.Sleep(ctx, every); ended != nil {
+			return errors.Join(ended, err)
 		}
 	}
 }
@@ -242,11 +236,7 @@ func (s *shell) welcome(o *devOptions, keep bool) {
 	if keep {
 		where = o.dir
 	}
-	plural := "nodes"
-	if o.nodes == 1 {
-		plural = "node"
-	}
-	s.printf("A cluster of %d %s is running with %d copies, in %s.\n", o.nodes, plural, o.copies, where)
+	s.printf("A cluster of %s is running with %d copies, in %s.\n", units.Count(o.nodes, "node", "nodes"), o.copies, where)
 	s.printf("Every node exports every VDI over NBD. Try, in another terminal:\n\n")
 	sheep, at := s.ownName(), ""
 	if o.port != defaultPort {

@@ -33,9 +33,6 @@ func diskError(what, dir string, err error) error {
 }
 
 func (s *shell) diskCheck(c *cli.Context) error {
-	if err := arguments(c, "DIR"); err != nil {
-		return err
-	}
 	dir := c.Args().First()
 	problems := []string{}
 	var where []string
@@ -115,9 +112,6 @@ func metadataAdvice(list []node.Finding) []string {
 func nodesOwn(path string) bool { return path == "identity.removed" || node.IsMetadata(path) }
 
 func (s *shell) diskDump(c *cli.Context) error {
-	if err := arguments(c, "DIR", "[OBJECT]"); err != nil {
-		return err
-	}
 	dir, cfg := c.Args().First(), objstore.Config{Dir: c.Args().First()}
 	if c.NArg() == 1 {
 		if err := objstore.Dump(cfg, s.out); err != nil {

@@ -53,9 +53,6 @@ type missingRange struct {
 
 func parseDiskExport(c *cli.Context) (*offlineExport, error) {
 	args := c.Args().Slice()
-	if len(args) < 3 {
-		return nil, arguments(c, "DIR...", "NAME[:SNAP]", "FILE")
-	}
 	if err := formatOption(c); err != nil {
 		return nil, err
 	}

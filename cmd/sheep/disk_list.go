@@ -14,7 +14,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/vdi/offline"
 )
 
-// withStyle adds the flags that choose the output's style, for commands that ask no node.
+// withStyle adds the flags that choose the output's style.
 func withStyle(flags ...cli.Flag) []cli.Flag {
 	return append(flags,
 		&cli.BoolFlag{Name: "raw", Aliases: []string{"r"}, Usage: "print one record per line, with fields separated by spaces, sizes in bytes and Unix times"},
@@ -82,9 +82,6 @@ type offlineLayer struct {
 }
 
 func (s *shell) diskList(c *cli.Context) error {
-	if c.NArg() == 0 {
-		return arguments(c, "DIR...")
-	}
 	view, err := s.openOffline(c, c.Args().Slice())
 	if err != nil {
 		return err
@@ -163,9 +160,8 @@ func (s *shell) printOffline(list offlineList) error {
 		from = fmt.Sprintf("the copy saved in %s at %s", list.MapDir, units.Minute(list.MapSaved))
 	}
 	s.printf("Cluster %s, level %d\nMap index %d, from %s\n\n", list.Cluster, list.Level, list.MapIndex, from)
-	right := func(title string) output.Column { return output.Column{Title: title, Right: true} }
-	t := output.NewTable(output.Column{Width: 1}, output.Column{Title: "Name", Width: 8, Gap: 1}, right("Id"), right("Size"), right("Used"),
-		right("Creation time"), right("VDI id"), output.Column{Title: "Tag"}, output.Column{Title: "State"})
+	t := output.NewTable(output.Column{Width: 1}, output.Column{Title: "Name", Width: 8, Gap: 1}, output.Right("Id", 0), output.Right("Size", 0), output.Right("Used", 0),
+		output.Right("Creation time", 0), output.Right("VDI id", 0), output.Column{Title: "Tag"}, output.Column{Title: "State"})
 	for _, r := range list.VDIs {
 		kind := r.Kind
 		if kind == "=" {
@@ -177,7 +173,7 @@ func (s *shell) printOffline(list offlineList) error {
 		return err
 	}
 	s.printf("\nLayers that the cluster map does not know; `sheep disk export --layer` adds one to a VDI of its family:\n")
-	t = output.NewTable(output.Column{Title: "Layer"}, right("Index"), right("Used"), output.Column{Title: "State"}, output.Column{Title: "Family"})
+	t = output.NewTable(output.Column{Title: "Layer"}, output.Right("Index", 0), output.Right("Used", 0), output.Column{Title: "State"}, output.Column{Title: "Family"})
 	for _, l := range list.Layers {
 		t.Row(l.Vid, fmt.Sprint(l.Index), units.Human(l.Used), l.State, l.Family)
 	}

@@ -97,6 +97,7 @@ func (s *shell) app() *cli.App {
 	}
 	app.Action = group(app.Commands)
 	app.OnUsageError = onUsageError
+	checkArguments("", app.Commands)
 	prepare(app.Commands)
 	return app
 }

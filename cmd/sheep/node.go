@@ -13,7 +13,7 @@ import (
 )
 
 func (s *shell) nodeCommand() *cli.Command {
-	return checked(&cli.Command{Name: "node", Usage: "manage nodes and their drives", Subcommands: []*cli.Command{
+	return &cli.Command{Name: "node", Usage: "manage nodes and their drives", Subcommands: []*cli.Command{
 		{Name: "list", Usage: "list the nodes of the cluster", Flags: withAsk(), Action: s.nodeList},
 		{Name: "info", Usage: "show the nodes' space and scrub results; with --json, all that they report", Flags: withAsk(), Action: s.nodeInfo},
 		{Name: "recovery", Usage: "show the nodes that are resyncing, and their progress", Action: s.nodeRecovery, Flags: withAsk(
@@ -24,16 +24,7 @@ func (s *shell) nodeCommand() *cli.Command {
 		{Name: "rm", Usage: "remove a node permanently; it cannot rejoin with its data", ArgsUsage: "ID", Flags: withAsk(forceFlag), Action: s.nodeRemove},
 		s.nodeDiskCommand(),
 		s.nodeProfileCommand(),
-	}})
-}
-
-// askNodes fetches all nodes for show.
-func (s *shell) askNodes(c *cli.Context, show func(st output.Style, nodes []admin.Node) error) error {
-	nodes, err := request(s, c, "", (*manage.Client).Nodes)
-	if err != nil {
-		return err
-	}
-	return show(style(c), nodes)
+	}}
 }
 
 func hostPort(n *admin.Node) string { return fmt.Sprintf("%s:%d", n.Host, n.Port) }
@@ -67,36 +58,27 @@ func stateWords(n *admin.Node) string {
 }
 
 func (s *shell) nodeList(c *cli.Context) error {
-	return s.askNodes(c, func(st output.Style, nodes []admin.Node) error {
-		if st == output.JSON {
-			return output.Value(s.out, nodes)
+	nodes, err := request(s, c, "", (*manage.Client).Nodes)
+	if err != nil {
+		return err
+	}
+	t := output.NewTable(output.Column{Title: "Id", Width: 4, Right: true}, output.Column{Title: "Host:Port", Width: 21, Gap: 3},
+		output.Column{Title: "V-Nodes", Right: true}, output.Column{Title: "Zone", Width: 8}, output.Column{Title: "State"})
+	for i := range nodes {
+		n := &nodes[i]
+		t.Record(n.ID, hostPort(n), n.VNodes, zoneOf(n), n.State)
+		id := fmt.Sprint(n.ID)
+		if n.State == "waiting" { // only the cluster map has its number
+			id = "-"
 		}
-		t := output.NewTable(output.Column{Title: "Id", Width: 4, Right: true}, output.Column{Title: "Host:Port", Width: 21, Gap: 3},
-			output.Column{Title: "V-Nodes", Right: true}, output.Column{Title: "Zone", Width: 8}, output.Column{Title: "State"})
-		for i := range nodes {
-			n := &nodes[i]
-			if st == output.Raw {
-				output.Fields(s.out, n.ID, hostPort(n), n.VNodes, zoneOf(n), n.State)
-			}
-			id := fmt.Sprint(n.ID)
-			if n.State == "waiting" { // only the cluster map has its number
-				id = "-"
-			}
-			t.Row(id, hostPort(n), fmt.Sprint(n.VNodes), zoneOf(n), stateWords(n))
-		}
-		if st == output.Raw {
-			return nil
-		}
-		return t.Write(s.out)
-	})
+		t.Row(id, hostPort(n), fmt.Sprint(n.VNodes), zoneOf(n), stateWords(n))
+	}
+	return t.Print(s.out, style(c), nodes)
 }
 
 func (s *shell) nodeInfo(c *cli.Context) error {
-	return s.askNodes(c, func(st output.Style, nodes []admin.Node) error {
-		if st == output.JSON {
-			return output.Value(s.out, nodes)
-		}
-		if st == output.Raw {
+	return show(s, c, "", (*manage.Client).Nodes, func(nodes []admin.Node) error {
+		if style(c) == output.Raw {
 			s.spaceLines(nodes)
 			return nil
 		}
@@ -110,11 +92,8 @@ func (s *shell) nodeInfo(c *cli.Context) error {
 // scrubInfo says what the slow check of everything on the disks found.
 func (s *shell) scrubInfo(nodes []admin.Node) error {
 	s.printf("\nScrub:\n")
-	right := func(title string, width int) output.Column {
-		return output.Column{Title: title, Width: width, Right: true}
-	}
-	t := output.NewTable(right("Id", 5), output.Column{Title: "Last full pass", Width: 16}, right("Passes", 6), right("Blocks read", 11), right("Bad", 5),
-		right("Repaired", 8), right("Not repairable", 14), right("Replicas differ", 15))
+	t := output.NewTable(output.Right("Id", 5), output.Column{Title: "Last full pass", Width: 16}, output.Right("Passes", 6), output.Right("Blocks read", 11), output.Right("Bad", 5),
+		output.Right("Repaired", 8), output.Right("Not repairable", 14), output.Right("Replicas differ", 15))
 	for i := range nodes {
 		n := &nodes[i]
 		if n.Self == nil {
@@ -155,16 +134,7 @@ func (s *shell) nodeRecovery(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	switch style(c) {
-	case output.JSON:
-		return output.Value(s.out, rows)
-	case output.Raw:
-		for _, r := range rows {
-			output.Fields(s.out, r.Node.ID, hostPort(&r.Node), r.Node.VNodes, zoneOf(&r.Node), r.Progress.Total-r.Progress.Left, r.Progress.Total, r.Progress.Seconds)
-		}
-		return nil
-	}
-	s.printf("Nodes In Recovery:\n")
+	s.inform(c, "Nodes In Recovery:\n")
 	t := output.NewTable(output.Column{Title: "Id", Width: 4, Right: true}, output.Column{Title: "Host:Port", Width: 21, Gap: 3},
 		output.Column{Title: "V-Nodes", Right: true}, output.Column{Title: "Zone", Width: 8}, output.Column{Title: "Groups left", Right: true},
 		output.Column{Title: "Progress", Right: true}, output.Column{Title: "Time left", Right: true})
@@ -173,8 +143,9 @@ func (s *shell) nodeRecovery(c *cli.Context) error {
 		if r.Progress.Seconds >= 0 {
 			left = (time.Duration(r.Progress.Seconds) * time.Second).String()
 		}
+		t.Record(r.Node.ID, hostPort(&r.Node), r.Node.VNodes, zoneOf(&r.Node), r.Progress.Total-r.Progress.Left, r.Progress.Total, r.Progress.Seconds)
 		t.Row(fmt.Sprint(r.Node.ID), hostPort(&r.Node), fmt.Sprint(r.Node.VNodes), zoneOf(&r.Node), fmt.Sprint(r.Progress.Left),
 			fmt.Sprintf("%.1f%%", r.Progress.Percent()), left)
 	}
-	return t.Write(s.out)
+	return t.Print(s.out, style(c), rows)
 }

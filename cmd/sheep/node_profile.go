@@ -19,9 +19,6 @@ func (s *shell) nodeProfileCommand() *cli.Command {
 }
 
 func (s *shell) nodeProfile(c *cli.Context) error {
-	if err := arguments(c, "KIND", "FILE"); err != nil {
-		return err
-	}
 	kind, file, seconds := c.Args().Get(0), c.Args().Get(1), c.Int("seconds")
 	switch most := int(manage.ProfileTimeMax.Seconds()); {
 	case !slices.Contains(manage.ProfileKinds, kind):

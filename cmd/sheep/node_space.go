@@ -45,11 +45,8 @@ func spaceOf(nodes ...admin.Node) space {
 
 // spaceTable prints the nodes' space for people.
 func (s *shell) spaceTable(nodes []admin.Node) error {
-	right := func(title string, width int) output.Column {
-		return output.Column{Title: title, Width: width, Right: true}
-	}
-	t := output.NewTable(right("Id", 5), right("Size", 7), right("Used", 7), right("Sheepdog", 8), right("Avail", 7), right("Use%", 4),
-		right("Primary", 7), right("In sync", 7), output.Column{Title: "State"})
+	t := output.NewTable(output.Right("Id", 5), output.Right("Size", 7), output.Right("Used", 7), output.Right("Sheepdog", 8), output.Right("Avail", 7), output.Right("Use%", 4),
+		output.Right("Primary", 7), output.Right("In sync", 7), output.Column{Title: "State"})
 	row := func(name string, x space, state string) {
 		human := func(bytes uint64, known bool) string {
 			if !known || x.size == 0 {

@@ -45,40 +45,33 @@ func diskState(d *admin.Disk) string {
 }
 
 func (s *shell) nodeDiskList(c *cli.Context) error {
-	return s.askNodes(c, func(st output.Style, nodes []admin.Node) error {
-		type line struct {
-			Node uint32 `json:"node"`
-			admin.Disk
+	nodes, err := request(s, c, "", (*manage.Client).Nodes)
+	if err != nil {
+		return err
+	}
+	type line struct {
+		Node uint32 `json:"node"`
+		admin.Disk
+	}
+	lines := []line{}
+	for _, n := range nodes {
+		if n.Self == nil {
+			s.inform(c, "node %d does not respond: %s\n", n.ID, n.Fault)
+			continue
 		}
-		lines := []line{}
-		for _, n := range nodes {
-			if n.Self == nil {
-				s.inform(c, "node %d does not respond: %s\n", n.ID, n.Fault)
-				continue
-			}
-			for _, d := range n.Self.Disks {
-				lines = append(lines, line{uint32(n.ID), d})
-			}
+		for _, d := range n.Self.Disks {
+			lines = append(lines, line{uint32(n.ID), d})
 		}
-		if st == output.JSON {
-			return output.Value(s.out, lines)
-		}
-		t := output.NewTable(output.Column{Title: "Node", Width: 4, Right: true}, output.Column{Title: "Directory", Width: 20}, output.Column{Title: "Id", Width: 36},
-			output.Column{Title: "Size", Width: 7, Right: true}, output.Column{Title: "Used", Width: 7, Right: true}, output.Column{Title: "Free", Width: 7, Right: true},
-			output.Column{Title: "Groups", Width: 6, Right: true}, output.Column{Title: "State"})
-		for i := range lines {
-			d := &lines[i].Disk
-			if st == output.Raw {
-				output.Fields(s.out, lines[i].Node, d.Path, d.ID, d.Size, d.Used, d.Avail, d.Groups, d.State, d.Total)
-				continue
-			}
-			t.Row(fmt.Sprint(lines[i].Node), d.Path, d.ID, units.Human(d.Size), units.Human(d.Used), units.Human(d.Avail), fmt.Sprint(d.Groups), diskState(d))
-		}
-		if st == output.Raw {
-			return nil
-		}
-		return t.Write(s.out)
-	})
+	}
+	t := output.NewTable(output.Column{Title: "Node", Width: 4, Right: true}, output.Column{Title: "Directory", Width: 20}, output.Column{Title: "Id", Width: 36},
+		output.Column{Title: "Size", Width: 7, Right: true}, output.Column{Title: "Used", Width: 7, Right: true}, output.Column{Title: "Free", Width: 7, Right: true},
+		output.Column{Title: "Groups", Width: 6, Right: true}, output.Column{Title: "State"})
+	for i := range lines {
+		d := &lines[i].Disk
+		t.Record(lines[i].Node, d.Path, d.ID, d.Size, d.Used, d.Avail, d.Groups, d.State, d.Total)
+		t.Row(fmt.Sprint(lines[i].Node), d.Path, d.ID, units.Human(d.Size), units.Human(d.Used), units.Human(d.Avail), fmt.Sprint(d.Groups), diskState(d))
+	}
+	return t.Print(s.out, style(c), lines)
 }
 
 func (s *shell) nodeDiskAdd(c *cli.Context) error {

@@ -58,7 +58,6 @@ func (s *shell) original(app *cli.App, name string) {
 	instead(func(c *cli.Context) error { return s.treeOf(c, originalLabel) }, "vdi", "tree")
 	instead(s.alterCopy(true), "vdi", "alter-copy")
 	instead(s.defaultCopies(true), "cluster", "alter-copy")
-	instead(s.originalDelete, "vdi", "delete")
 	instead(unasked(s.lockUnlock), "vdi", "lock", "unlock")
 	flags("vdi", "create",
 		&cli.BoolFlag{Name: "hyper", Aliases: []string{"y"}, Usage: "not needed: any VDI may have up to 16 PB", Hidden: true},
@@ -82,8 +81,8 @@ func (s *shell) original(app *cli.App, name string) {
 		{Name: "plug", Usage: "add a drive to the node", ArgsUsage: "DIR", Flags: withAsk(forceFlag), Action: s.nodeDiskAdd},
 		{Name: "unplug", Usage: "remove a drive from the node", ArgsUsage: "DIR", Flags: withAsk(), Action: s.nodeDiskRemove},
 	}})
-	checked(find("cluster"))
-	checked(find("node"))
+	checkArguments("", app.Commands)
+	instead(s.originalDelete, "vdi", "delete") // it takes only one name
 	for _, g := range gone {
 		add(g.group, &cli.Command{Name: g.name, Usage: g.instead, Hidden: true, SkipFlagParsing: true, Action: func(*cli.Context) error {
 			return usagef("%s %s %s does not exist here: %s", name, g.group, g.name, g.instead)

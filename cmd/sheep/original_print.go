@@ -30,14 +30,7 @@ func (s *shell) record(fields ...any) {
 // originalInfo says "running" whenever guests are served: the original had no other word for that,
 // and OpenStack's drivers wait for it.
 func (s *shell) originalInfo(c *cli.Context) error {
-	if style(c) == output.JSON {
-		return s.clusterInfo(c)
-	}
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		st, err := a.Status(ctx)
-		if err != nil {
-			return err
-		}
+	return show(s, c, "", (*manage.Client).Status, func(st admin.Status) error {
 		text := st.Text
 		if st.State == "running" || st.State == "degraded" {
 			text = "running, auto-recovery enabled"
@@ -69,18 +62,13 @@ func originalZone(n *admin.Node) string { return cmp.Or(n.Zone, fmt.Sprint(n.ID)
 
 // originalNodes lists nodes that are there: the original forgot others.
 func (s *shell) originalNodes(c *cli.Context) error {
-	return s.askNodes(c, func(st output.Style, nodes []admin.Node) error {
-		if st == output.JSON {
-			return output.Value(s.out, nodes)
-		}
-		if st == output.Text {
-			s.printf("  Id   Host:Port         V-Nodes       Zone\n")
-		}
+	return show(s, c, "", (*manage.Client).Nodes, func(nodes []admin.Node) error {
+		s.inform(c, "  Id   Host:Port         V-Nodes       Zone\n")
 		for i := range nodes {
 			n := &nodes[i]
 			switch {
 			case n.State == "down" || n.State == "out":
-			case st == output.Raw:
+			case style(c) == output.Raw:
 				s.record(n.ID, hostPort(n), n.VNodes, originalZone(n))
 			default:
 				s.printf("%4d   %-20s\t%2d%11s\n", n.ID, hostPort(n), n.VNodes, originalZone(n))
@@ -91,15 +79,8 @@ func (s *shell) originalNodes(c *cli.Context) error {
 }
 
 func (s *shell) originalSpace(c *cli.Context) error {
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		nodes, err := a.Nodes(ctx)
-		if err != nil {
-			return err
-		}
-		if style(c) == output.JSON {
-			return output.Value(s.out, nodes)
-		}
-		m, err := a.Map(ctx)
+	return show(s, c, "", (*manage.Client).Nodes, func(nodes []admin.Node) error {
+		m, err := request(s, c, "", (*manage.Client).Map)
 		if err != nil {
 			return err
 		}
@@ -109,9 +90,7 @@ func (s *shell) originalSpace(c *cli.Context) error {
 				disks += v.Size
 			}
 		}
-		if style(c) == output.Text {
-			s.printf("Id\tSize\tUsed\tAvail\tUse%%\n")
-		}
+		s.inform(c, "Id\tSize\tUsed\tAvail\tUse%%\n")
 		var size, used, avail uint64
 		for i := range nodes {
 			n := &nodes[i]
@@ -136,17 +115,8 @@ func (s *shell) originalSpace(c *cli.Context) error {
 }
 
 func (s *shell) originalRecovery(c *cli.Context) error {
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		rows, err := a.Recovery(ctx)
-		if err != nil {
-			return err
-		}
-		switch style(c) {
-		case output.JSON:
-			return output.Value(s.out, rows)
-		case output.Text:
-			s.printf("Nodes In Recovery:\n  Id   Host:Port         V-Nodes       Zone       Progress\n")
-		}
+	return show(s, c, "", (*manage.Client).Recovery, func(rows []admin.Recovery) error {
+		s.inform(c, "Nodes In Recovery:\n  Id   Host:Port         V-Nodes       Zone       Progress\n")
 		for _, r := range rows {
 			if style(c) == output.Raw {
 				s.record(r.Node.ID, hostPort(&r.Node), r.Node.VNodes, originalZone(&r.Node), r.Progress.Total-r.Progress.Left, r.Progress.Total)
@@ -173,9 +143,7 @@ func (s *shell) originalDisks(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		if style(c) == output.Text {
-			s.printf("Id\tSize\tUsed\tAvail\tUse%%\tPath\n")
-		}
+		s.inform(c, "Id\tSize\tUsed\tAvail\tUse%%\tPath\n")
 		for i := range nodes {
 			n := &nodes[i]
 			if n.Self == nil {

@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
-	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
 const defaultPort = 7000
@@ -40,13 +40,11 @@ type shell struct {
 
 // withAsk adds the flags of every command that asks a node.
 func withAsk(flags ...cli.Flag) []cli.Flag {
-	return append(flags,
+	return withStyle(append(flags,
 		&cli.StringFlag{Name: "address", Aliases: []string{"a"}, EnvVars: []string{"SHEEP_ADDRESS"}, DefaultText: "the local node",
 			Usage: "the node to contact, or several to try in turn: `HOST[:PORT],...`"},
 		&cli.IntFlag{Name: "port", Aliases: []string{"p"}, DefaultText: "7000", Usage: "the node's port, unless the address has one"},
-		&cli.BoolFlag{Name: "raw", Aliases: []string{"r"}, Usage: "print one record per line, with fields separated by spaces, sizes in bytes and Unix times"},
-		&cli.BoolFlag{Name: "json", Usage: "print JSON"},
-	)
+	)...)
 }
 
 // style is how the command shall print.
@@ -102,16 +100,11 @@ func (s *shell) ask(c *cli.Context, f func(ctx context.Context, a *admin.Client)
 }
 
 func (s *shell) askFor(c *cli.Context, most time.Duration, f func(ctx context.Context, a *admin.Client) error) error {
-	addr, err := address(c)
-	if err != nil {
-		return err
-	}
-	client := nodes.Admin(addr)
-	defer client.Close()
-	ctx, cancel := context.WithTimeout(c.Context, most)
-	defer cancel()
-	defer s.sayWhatFor(ctx, client)()
-	return f(ctx, client)
+	return s.manage(c, "", func(ctx context.Context, a *admin.Client) error {
+		ctx, cancel := context.WithTimeout(ctx, most)
+		defer cancel()
+		return f(ctx, a)
+	})
 }
 
 // patience is after what time a command says what it waits for.
@@ -124,12 +117,7 @@ func (s *shell) sayWhatFor(ctx context.Context, a *admin.Client) (end func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(patience):
-			}
+		for wait.Sleep(ctx, patience) == nil {
 			if t, err := a.Condition(ctx); err == nil && t.Is.Waits() {
 				fmt.Fprintf(s.err, "Waiting: %s. Next step: %s\n", strings.TrimPrefix(t.Text, "waiting: "), cmp.Or(t.Next, "none"))
 				return
@@ -155,11 +143,6 @@ func arguments(c *cli.Context, names ...string) error {
 		return usagef("%s: unexpected argument '%s'; Usage: %s %s", c.Command.HelpName, c.Args().Get(len(names)), c.Command.HelpName, strings.Join(names, " "))
 	}
 	return nil
-}
-
-// propose gives the cluster a command and turns a refusal into an error.
-func propose(ctx context.Context, a *admin.Client, cmd *state.Command) (state.Result, error) {
-	return a.Do(ctx, *cmd)
 }
 
 // terminal says whether a stream is one.

@@ -25,7 +25,7 @@ func TestLostAnswerIsNoRefusal(t *testing.T) {
 			w.Write([]byte(`{"code":"failed","error":"nothing was changed"}`))
 		}))
 		a := admin.NewClient(strings.TrimPrefix(s.URL, "http://"))
-		_, err := propose(t.Context(), a, &state.Command{ID: "x"})
+		_, err := a.Do(t.Context(), state.Command{})
 		if err == nil || errors.Is(err, manage.ErrOutcomeUnknown) != unknown {
 			t.Errorf("%d answers lost: %v", lost, err)
 		}

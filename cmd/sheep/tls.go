@@ -56,21 +56,15 @@ func serverHosts(c *cli.Context) (hosts []string) {
 	return append(hosts, "localhost", "127.0.0.1", "::1")
 }
 
-func dirArgument(c *cli.Context) (string, error) {
-	if err := arguments(c, "[DIR]"); err != nil {
-		return "", err
-	}
+func dirArgument(c *cli.Context) string {
 	if c.NArg() == 1 {
-		return c.Args().First(), nil
+		return c.Args().First()
 	}
-	return certs.DefaultDir, nil
+	return certs.DefaultDir
 }
 
 func (s *shell) tlsInit(c *cli.Context) error {
-	dir, err := dirArgument(c)
-	if err != nil {
-		return err
-	}
+	dir := dirArgument(c)
 	valid, err := validDays(c)
 	if err != nil {
 		return err
@@ -97,17 +91,11 @@ func (s *shell) tlsInit(c *cli.Context) error {
 }
 
 func (s *shell) tlsServer(c *cli.Context) error {
-	if err := arguments(c, "OUT-DIR"); err != nil {
-		return err
-	}
 	hosts := serverHosts(c)
 	return s.issue(c, c.Args().First(), certs.Server, hosts[0], hosts)
 }
 
 func (s *shell) tlsClient(c *cli.Context) error {
-	if err := arguments(c, "NAME", "OUT-DIR"); err != nil {
-		return err
-	}
 	return s.issue(c, c.Args().Get(1), certs.Client, c.Args().First(), nil)
 }
 
@@ -128,10 +116,7 @@ func (s *shell) issue(c *cli.Context, out, kind, name string, hosts []string) er
 }
 
 func (s *shell) tlsShow(c *cli.Context) error {
-	dir, err := dirArgument(c)
-	if err != nil {
-		return err
-	}
+	dir := dirArgument(c)
 	list, err := certs.Show(dir)
 	if err != nil {
 		return err

@@ -2,16 +2,13 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 	"io/fs"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -30,9 +27,9 @@ var (
 
 func (s *shell) vdiCommand() *cli.Command {
 	return &cli.Command{Name: "vdi", Usage: "manage virtual disks (VDIs) and their snapshots", Subcommands: slices.Concat([]*cli.Command{
-		checked(&cli.Command{Name: "create", Usage: "create a VDI, which takes space only as it is written", ArgsUsage: "NAME SIZE", Action: s.vdiCreate, Flags: withKey(encryptFlag, copiesFlag,
+		{Name: "create", Usage: "create a VDI, which takes space only as it is written", ArgsUsage: "NAME SIZE", Action: s.vdiCreate, Flags: withKey(encryptFlag, copiesFlag,
 			&cli.BoolFlag{Name: "shared", Usage: "allow several clients to write it at once"},
-			&cli.BoolFlag{Name: "prealloc", Aliases: []string{"P"}, Usage: "allocate all its space by writing zeros"}, verboseFlag)}),
+			&cli.BoolFlag{Name: "prealloc", Aliases: []string{"P"}, Usage: "allocate all its space by writing zeros"}, verboseFlag)},
 		{Name: "list", Usage: "list VDIs and snapshots", ArgsUsage: "[NAME]", Action: s.vdiList, Flags: withAsk(
 			&cli.BoolFlag{Name: "trash", Usage: "list the trash instead"})},
 		{Name: "tree", Usage: "show the ancestry of VDIs and snapshots", Flags: withAsk(), Action: s.vdiTree},
@@ -41,18 +38,18 @@ func (s *shell) vdiCommand() *cli.Command {
 		{Name: "delete", Usage: "delete VDIs, or one snapshot of each", ArgsUsage: "NAME...", Action: s.vdiDelete, Flags: withAsk(snapshotFlag, forceFlag,
 			&cli.BoolFlag{Name: "with-snapshots", Usage: "also delete all its snapshots, which otherwise stay"},
 			&cli.BoolFlag{Name: "purge", Usage: "destroy it at once, or remove it from the trash"}, itemFlag)},
-		checked(&cli.Command{Name: "undelete", Usage: "bring a deleted VDI or snapshot back from the trash", ArgsUsage: "NAME", Action: s.vdiUndelete, Flags: withAsk(snapshotFlag, itemFlag, forceFlag,
-			&cli.StringFlag{Name: "as", Usage: "give the VDI the name `NEW`, or the snapshot that tag"})}),
+		{Name: "undelete", Usage: "bring a deleted VDI or snapshot back from the trash", ArgsUsage: "NAME", Action: s.vdiUndelete, Flags: withAsk(snapshotFlag, itemFlag, forceFlag,
+			&cli.StringFlag{Name: "as", Usage: "give the VDI the name `NEW`, or the snapshot that tag"})},
 		{Name: "snapshot", Usage: "take a snapshot of a VDI, or of several VDIs at the same moment", ArgsUsage: "NAME...", Action: s.vdiSnapshot, Flags: withAsk(
 			&cli.StringFlag{Name: "snapshot", Aliases: []string{"s"}, Usage: "the snapshot's `TAG`; without one it has only its number"}, verboseFlag)},
-		checked(&cli.Command{Name: "clone", Usage: "create a VDI from a snapshot", ArgsUsage: "NAME NEW", Action: s.vdiClone, Flags: withKey(encryptFlag, snapshotFlag, verboseFlag,
-			&cli.BoolFlag{Name: "copy", Usage: "copy all data, so that the new VDI shares none with the snapshot"})}),
-		checked(&cli.Command{Name: "rollback", Usage: "roll a VDI back to a snapshot", ArgsUsage: "NAME", Action: s.vdiRollback, Flags: withAsk(snapshotFlag, forceFlag,
+		{Name: "clone", Usage: "create a VDI from a snapshot", ArgsUsage: "NAME NEW", Action: s.vdiClone, Flags: withKey(encryptFlag, snapshotFlag, verboseFlag,
+			&cli.BoolFlag{Name: "copy", Usage: "copy all data, so that the new VDI shares none with the snapshot"})},
+		{Name: "rollback", Usage: "roll a VDI back to a snapshot", ArgsUsage: "NAME", Action: s.vdiRollback, Flags: withAsk(snapshotFlag, forceFlag,
 			&cli.BoolFlag{Name: "undo", Usage: "undo the last rollback"},
-			&cli.BoolFlag{Name: "purge", Usage: "do not keep the current contents in the trash"})}),
-		checked(&cli.Command{Name: "rename", Usage: "rename a VDI and its snapshots, also while it is in use", ArgsUsage: "NAME NEW", Flags: withAsk(), Action: s.vdiRename}),
-		checked(&cli.Command{Name: "resize", Usage: "grow or shrink a VDI", ArgsUsage: "NAME SIZE", Action: s.vdiResize, Flags: withKey(forceFlag,
-			&cli.BoolFlag{Name: "reconnect", Usage: "close the VDI's NBD connections: clients that reconnect see the new size, others get I/O errors"})}),
+			&cli.BoolFlag{Name: "purge", Usage: "do not keep the current contents in the trash"})},
+		{Name: "rename", Usage: "rename a VDI and its snapshots, also while it is in use", ArgsUsage: "NAME NEW", Flags: withAsk(), Action: s.vdiRename},
+		{Name: "resize", Usage: "grow or shrink a VDI", ArgsUsage: "NAME SIZE", Action: s.vdiResize, Flags: withKey(forceFlag,
+			&cli.BoolFlag{Name: "reconnect", Usage: "close the VDI's NBD connections: clients that reconnect see the new size, others get I/O errors"})},
 	}, s.dataCommands(), s.propertyCommands())}
 }
 
@@ -85,21 +82,6 @@ var vdiExamples = map[string][]string{
 	"vdi set":         {"sheep vdi set vm1 iops=500 bandwidth=100M", "sheep vdi set vm1 iops=", "sheep vdi set vm1 protected=true"},
 	"vdi setattr":     {"sheep vdi setattr vm1 owner alice"},
 	"vdi getattr":     {"sheep vdi getattr vm1 owner"},
-}
-
-// tell proposes one command about VDIs and wraps its refusal in the words of what was tried.
-func (s *shell) tell(c *cli.Context, what string, cmd state.Command, then func(state.Result) error) error {
-	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		cmd.ID, cmd.Time = rand.Text(), time.Now()
-		r, err := propose(ctx, a, &cmd)
-		if err != nil {
-			return fmt.Errorf("%s: %w", what, err)
-		}
-		if then != nil {
-			return then(r)
-		}
-		return nil
-	})
 }
 
 // sizeArgument reads a size that a VDI may have.
@@ -135,9 +117,6 @@ func newName(name string) error {
 // severalNames returns the arguments of a command that takes any number of VDIs.
 func severalNames(c *cli.Context) ([]string, error) {
 	names := c.Args().Slice()
-	if len(names) == 0 {
-		return nil, arguments(c, "NAME...")
-	}
 	for i, name := range names {
 		if slices.Contains(names[:i], name) {
 			return nil, usagef("%s: %s is named twice", c.Command.HelpName, name)

@@ -22,9 +22,6 @@ import (
 const partSuffix = ".part"
 
 func (s *shell) vdiBackup(c *cli.Context) error {
-	if err := arguments(c, "NAME", "[FILE]"); err != nil {
-		return err
-	}
 	name, file := c.Args().Get(0), c.Args().Get(1)
 	snap, from := c.String("snapshot"), c.String("from")
 	if snap == "" {
@@ -120,9 +117,6 @@ func publish(f *os.File, part, file string) error {
 }
 
 func (s *shell) vdiRestore(c *cli.Context) error {
-	if c.NArg() == 0 {
-		return arguments(c, "NAME", "[FILE]...")
-	}
 	name, files := c.Args().First(), c.Args().Tail()
 	if err := restoredName(name, name); err != nil { // restoreOne compares it with the stored name
 		return err

@@ -116,9 +116,6 @@ func (s *shell) listTrash(c *cli.Context) error {
 }
 
 func (s *shell) printTrash(st output.Style, items []manage.TrashItem) error {
-	if st == output.JSON {
-		return output.Value(s.out, items)
-	}
 	t := output.NewTable(output.Column{Title: "Id", Width: 4, Right: true}, output.Column{Title: "Name", Width: 8},
 		output.Column{Title: "Size", Width: 7, Right: true}, output.Column{Title: "Used", Width: 7, Right: true},
 		output.Column{Title: "Deleted"}, output.Column{Title: "Left", Right: true}, output.Column{Title: "Contents"})
@@ -127,25 +124,15 @@ func (s *shell) printTrash(st output.Style, items []manage.TrashItem) error {
 		if it.Used != nil {
 			raw, used = fmt.Sprint(*it.Used), units.Human(*it.Used)
 		}
-		if st == output.Raw {
-			output.Fields(s.out, it.ID, it.Name, string(it.Kind), it.Size, raw, it.Deleted, it.Seconds, len(it.Snapshots))
-			continue
-		}
+		t.Record(it.ID, it.Name, string(it.Kind), it.Size, raw, it.Deleted, it.Seconds, len(it.Snapshots))
 		t.Row(fmt.Sprint(it.ID), it.Name, units.Human(it.Size), used, units.Minute(it.Deleted), units.Duration(time.Duration(it.Seconds)*time.Second), it.Contents())
 	}
-	if st == output.Raw {
-		return nil
-	}
-	return t.Write(s.out)
+	return t.Print(s.out, st, items)
 }
 
 func (s *shell) describeTrash(t *manage.Trash) {
 	if t == nil {
 		return
 	}
-	items := fmt.Sprintf("%d items", t.Items)
-	if t.Items == 1 {
-		items = "1 item"
-	}
-	s.printf("Trash: %s, %s\n", items, units.Human(t.Bytes))
+	s.printf("Trash: %s, %s\n", units.Count(t.Items, "item", "items"), units.Human(t.Bytes))
 }

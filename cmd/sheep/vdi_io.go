@@ -40,8 +40,8 @@ func (s *shell) dataCommands() []*cli.Command {
 		{Name: "import", Usage: "create a VDI from a disk image: a file, an NBD export, a VDI of the original Sheepdog, or - for stdin", ArgsUsage: "SOURCE NAME", Action: s.vdiImport, Flags: withKey(encryptFlag,
 			&cli.StringFlag{Name: "format", DefaultText: "detected from the content", Usage: formats},
 			&cli.BoolFlag{Name: "other-files", Usage: "also read the files that the image refers to, such as its backing file"}, copiesFlag)},
-		checked(&cli.Command{Name: "export", Usage: "write a VDI or a snapshot to a disk image: a new file, a block device, an NBD export, or - for stdout", ArgsUsage: "NAME[:SNAP] TARGET",
-			Action: s.vdiExport, Flags: withKey(forceFlag, &cli.StringFlag{Name: "format", DefaultText: "by the file's extension, else raw", Usage: formats})}),
+		{Name: "export", Usage: "write a VDI or a snapshot to a disk image: a new file, a block device, an NBD export, or - for stdout", ArgsUsage: "NAME[:SNAP] TARGET",
+			Action: s.vdiExport, Flags: withKey(forceFlag, &cli.StringFlag{Name: "format", DefaultText: "by the file's extension, else raw", Usage: formats})},
 		{Name: "backup", Usage: "write a snapshot, or its changes since an earlier one, to a file", ArgsUsage: "NAME [FILE]", Action: s.vdiBackup, Flags: withAsk(snapshotFlag,
 			&cli.StringFlag{Name: "from", Aliases: []string{"F"}, Usage: "only the changes since snapshot `FROM`"})},
 		{Name: "restore", Usage: "restore a VDI and its snapshots from backup files", ArgsUsage: "NAME [FILE]...", Action: s.vdiRestore, Flags: withAsk(
@@ -51,9 +51,6 @@ func (s *shell) dataCommands() []*cli.Command {
 
 // rangeArguments reads [OFFSET [LENGTH]]. Without a length, whole is true.
 func rangeArguments(c *cli.Context) (offset, length uint64, whole bool, err error) {
-	if err := arguments(c, "NAME", "[OFFSET", "[LENGTH]]"); err != nil {
-		return 0, 0, false, err
-	}
 	if c.NArg() > 1 {
 		if offset, err = units.ParseSize(c.Args().Get(1)); err != nil {
 			return 0, 0, false, usagef("Offset: %v", err)

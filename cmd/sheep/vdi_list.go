@@ -45,9 +45,6 @@ func (s *shell) vdiList(c *cli.Context) error { return s.listVDIs(c, s.printVDIs
 
 // listVDIs fetches the rows of `vdi list` and shows them.
 func (s *shell) listVDIs(c *cli.Context, show func(output.Style, []vdiRow) error) error {
-	if err := arguments(c, "[NAME]"); err != nil {
-		return err
-	}
 	if c.Bool("trash") {
 		return s.listTrash(c)
 	}

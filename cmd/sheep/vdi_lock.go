@@ -14,24 +14,18 @@ func (s *shell) lockList(c *cli.Context) error {
 	locks, err := call(s, c, "", (*manage.Client).ListLocks, struct{}{})
 	if err != nil {
 		return err
-	} else if style(c) == output.JSON {
-		return output.Value(s.out, locks)
 	}
 	t := output.NewTable(output.Column{Width: 1}, output.Column{Title: "Name", Width: 8, Gap: 1}, output.Column{Title: "Id", Width: 5, Right: true, Gap: 1},
 		output.Column{Title: "VDI id", Width: 7, Right: true, Gap: 1}, output.Column{Title: "Since", Width: 19}, output.Column{Title: "Owner node(s)"}, output.Column{Title: "Access"})
 	for _, l := range locks {
 		t.Row("", l.Name, fmt.Sprint(l.ID), l.Vid, l.Since.Local().Format(time.DateTime), l.Owner, lockAccess(l))
-		if fields := []any{l.Name, l.ID, l.Vid, l.Since, l.Owner}; style(c) == output.Raw {
-			if l.ReadOnly {
-				fields = append(fields, "reads")
-			}
-			output.Fields(s.out, fields...)
+		fields := []any{l.Name, l.ID, l.Vid, l.Since, l.Owner}
+		if l.ReadOnly {
+			fields = append(fields, "reads")
 		}
+		t.Record(fields...)
 	}
-	if style(c) == output.Raw {
-		return nil
-	}
-	return t.Write(s.out)
+	return t.Print(s.out, style(c), locks)
 }
 
 // lockAccess describes a client that is not an ordinary writer.
@@ -50,9 +44,6 @@ func lockAccess(l manage.Lock) string {
 }
 
 func (s *shell) lockUnlock(c *cli.Context) error {
-	if err := arguments(c, "NAME"); err != nil {
-		return err
-	}
 	r := manage.VDIRequest{Name: c.Args().First()}
 	return perform(s, c, "Failed to unlock VDI "+r.Name, (*manage.Client).UnlockVDI, r)
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"fmt"
@@ -11,7 +10,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
-	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
@@ -31,16 +29,9 @@ type objectRow struct {
 }
 
 func (s *shell) vdiObject(c *cli.Context) error {
-	if err := arguments(c, "NAME"); err != nil {
-		return err
-	}
 	only := c.Int64("index")
 	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		m, err := a.Family(ctx, c.Args().First())
-		if err != nil {
-			return err
-		}
-		v, err := manage.Lookup(m, c.Args().First(), c.String("snapshot"))
+		m, v, err := a.Find(ctx, c.Args().First(), c.String("snapshot"))
 		if err != nil {
 			return err
 		}
@@ -57,15 +48,14 @@ func (s *shell) printObjects(st output.Style, m *state.Map, v *state.VDI, only, 
 	if only >= 0 {
 		from, to = only, only+1
 	}
-	w := bufio.NewWriter(s.out)
-	err := writeObjects(w, st, func(yield func(objectRow) bool) {
+	err := writeObjects(s.out, st, func(yield func(objectRow) bool) {
 		for i := from; i < to; i++ {
 			if !yield(locate(m, v, uint32(i))) {
 				return
 			}
 		}
 	})
-	return cmp.Or(err, w.Flush())
+	return cmp.Or(err, s.out.Flush())
 }
 
 // writeObjects keeps no row: a large disk has millions.

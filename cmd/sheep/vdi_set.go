@@ -17,7 +17,7 @@ import (
 
 // propertyCommands show and change what belongs to a VDI besides its contents.
 func (s *shell) propertyCommands() []*cli.Command {
-	return checked(&cli.Command{Subcommands: []*cli.Command{
+	return []*cli.Command{
 		{Name: "object", Usage: "show which nodes hold a VDI's objects", ArgsUsage: "NAME", Action: s.vdiObject, Flags: withAsk(snapshotFlag,
 			&cli.Int64Flag{Name: "index", Aliases: []string{"i"}, Value: -1, Usage: "only the object with this `INDEX`"})},
 		{Name: "alter-copy", Usage: "change the number of copies of a VDI, its snapshots and their clones, also while they are in use",
@@ -39,7 +39,7 @@ func (s *shell) propertyCommands() []*cli.Command {
 			&cli.BoolFlag{Name: "exclusive", Aliases: []string{"x"}, Usage: "fail if the VDI has that attribute already"},
 			&cli.BoolFlag{Name: "delete", Aliases: []string{"d"}, Usage: "delete the attribute"})},
 		{Name: "getattr", Usage: "print a custom attribute of a VDI", ArgsUsage: "NAME KEY", Flags: withAsk(), Action: s.vdiGetattr},
-	}}).Subcommands
+	}
 }
 
 // diskSettingsHelp is what `vdi set -h` says of keys and values.
@@ -121,9 +121,6 @@ func (s *shell) vdiGetattr(c *cli.Context) error {
 // alterCopy is `vdi alter-copy`. With original, it prints what dog did.
 func (s *shell) alterCopy(original bool) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		if err := arguments(c, "NAME"); err != nil {
-			return err
-		}
 		if !c.IsSet("copies") {
 			return usagef("%s: give the number of copies with --copies N", c.Command.HelpName)
 		}

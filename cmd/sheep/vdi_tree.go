@@ -76,9 +76,6 @@ func livingParent(m *state.Map, nodes map[uint32]*vdiNode, v *state.VDI) *vdiNod
 
 // withMap fetches the map for a command that needs nothing else.
 func (s *shell) withMap(c *cli.Context, f func(m *state.Map) error) error {
-	if err := arguments(c); err != nil {
-		return err
-	}
 	return s.askFor(c, listTimeout, func(ctx context.Context, a *admin.Client) error {
 		m, err := a.Map(ctx)
 		if err != nil {

@@ -133,3 +133,11 @@ func format(bytes uint64, power int) string {
 	}
 	return fmt.Sprintf("%.*f %cB", decimals, size, suffixes[power])
 }
+
+// Count prints a number with the singular or the plural of its noun.
+func Count(n int, one, many string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return fmt.Sprint(n, " ", many)
+}

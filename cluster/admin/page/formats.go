@@ -22,7 +22,7 @@ var formats = template.FuncMap{
 	"percent":  func(part, whole int) int { return 100 * min(part, whole) / max(whole, 1) },
 	"filled":   func(free, size uint64) int { return int(100 * float64(size-min(free, size)) / float64(max(size, 1))) },
 	"whole":    func(n float64) uint64 { return uint64(math.Ceil(n)) },
-	"count":    count,
+	"count":    units.Count,
 	"curve":    curve,
 	"pieces":   pieces,
 	"diskTone": diskTone,
@@ -50,13 +50,6 @@ func span(d time.Duration) string {
 		return fmt.Sprintf("%.0f hours", d.Hours())
 	}
 	return fmt.Sprintf("%.0f days", d.Hours()/24)
-}
-
-func count(n int, one, many string) string {
-	if n == 1 {
-		return "1 " + one
-	}
-	return fmt.Sprint(n, " ", many)
 }
 
 // curve is the points of a line through a history, in a box of 100 by 100.

@@ -33,6 +33,9 @@ type Column struct {
 	Gap   int  // spaces before it; 0: two
 }
 
+// Right is a column of at least this width that is aligned to the right.
+func Right(title string, width int) Column { return Column{Title: title, Width: width, Right: true} }
+
 // Width is how many cells of a terminal a text takes: 日 and most emoji take two, accents none.
 func Width(text string) int { return uniseg.StringWidth(text) }
 
@@ -40,6 +43,7 @@ func Width(text string) int { return uniseg.StringWidth(text) }
 type Table struct {
 	columns []Column
 	rows    [][]string
+	records [][]any
 }
 
 // NewTable returns a table of these columns.
@@ -47,6 +51,23 @@ func NewTable(columns ...Column) *Table { return &Table{columns: columns} }
 
 // Row adds a row: one cell for each column.
 func (t *Table) Row(cells ...string) { t.rows = append(t.rows, cells) }
+
+// Record adds the raw form of a row.
+func (t *Table) Record(fields ...any) { t.records = append(t.records, fields) }
+
+// Print prints what the style asks for: the table, its records, or v as JSON.
+func (t *Table) Print(w io.Writer, st Style, v any) error {
+	switch st {
+	case JSON:
+		return Value(w, v)
+	case Raw:
+		for _, fields := range t.records {
+			Fields(w, fields...) // the program reports a failed write when it flushes w
+		}
+		return nil
+	}
+	return t.Write(w)
+}
 
 // Write prints heading and rows, without spaces at the ends of lines.
 func (t *Table) Write(w io.Writer) error { return t.WriteRows(w, slices.Values(t.rows)) }

@@ -1,13 +1,13 @@
-package main
+// Package sdnotify reports the state of a service to systemd, as sd_notify(3) does.
+package sdnotify
 
 import (
 	"net"
 	"os"
 )
 
-// notifySystemd tells the service manager how it goes (sd_notify(3): READY=1, STOPPING=1), if one
-// is listening.
-func notifySystemd(state string) {
+// Send sends a state such as READY=1 to the service manager, if one is listening.
+func Send(state string) {
 	path := os.Getenv("NOTIFY_SOCKET")
 	if path == "" {
 		return
