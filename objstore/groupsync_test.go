@@ -19,7 +19,7 @@ func besideBulk(t *testing.T, seed uint64, fault func(op, name string) error, f 
 	synctest.Test(t, func(t *testing.T) {
 		sim := simfs.New(seed)
 		cfg := simConfig(sim)
-		cfg.OpenFilesMax = 100
+		cfg.OpenFilesMax, cfg.JournalBytesMax = 100, 16<<20 // no checkpoint syncs the files
 		s := openNew(t, cfg)
 		defer abandonStore(s)
 		held := make(chan struct{})

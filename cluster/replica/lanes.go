@@ -10,9 +10,8 @@ import (
 )
 
 // R30: a primary has several connections to another node, its lanes. All that a group sends to a
-// member uses one of them, which keeps its order. The group changes to another lane only when the
-// member has acknowledged every entry. The member needs no knowledge of this: it takes the change
-// for a new connection.
+// member uses one of them, which keeps its order. A change of lane is like a new connection: pump
+// sends all unacknowledged entries again, and the member skips those that it has.
 
 // peerNode is what the lanes to one node share.
 type peerNode struct {
@@ -79,8 +78,9 @@ func (m *member) peer() *peer { return m.lane.Load() }
 // steer moves a member to the lane that suits an entry, before that is added to the log. mu is
 // held.
 func (l *leading) steer(m *member, en *entry) {
-	to := m.peer().lane(l.id, len(en.Data) >= wire.BulkBytes)
-	if to == m.peer() || en.Kind != objstore.KindWrite || !l.mayChangeLane(m) {
+	bulk := len(en.Data) >= wire.BulkBytes
+	to := m.peer().lane(l.id, bulk)
+	if to == m.peer() || en.Kind != objstore.KindWrite || !l.mayChangeLane(m, bulk) {
 		return
 	}
 	if to.current() == nil {
@@ -90,8 +90,10 @@ func (l *leading) steer(m *member, en *entry) {
 	m.lane.Store(to)
 }
 
-// mayChangeLane says that nothing is on its way to a member that later entries must not overtake.
-// mu is held.
-func (l *leading) mayChangeLane(m *member) bool {
-	return l.serves() && m.membership == inSync && m.joiner == nil && !m.keepsLane && m.acked == l.log.last
+// mayChangeLane says that nothing but entries is on its way to a member, whose order a change could
+// break. Bulk data leaves the lane of small requests at once, since a busy group always has entries
+// under way. The way back waits until there are none, so that bulk data is not sent twice. mu is
+// held.
+func (l *leading) mayChangeLane(m *member, toBulk bool) bool {
+	return l.serves() && m.membership == inSync && m.joiner == nil && !m.keepsLane && (toBulk || m.acked == l.log.last)
 }

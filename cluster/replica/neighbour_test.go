@@ -60,9 +60,11 @@ func TestSmallWriterBesideBulk(t *testing.T) {
 				w.Create("bulk", objstore.ObjectSize)
 				guest, m := w.Program("guest"), w.Map()
 				small, bulk := guest.Disk("small"), guest.Disk("bulk")
-				var index uint32 // an object in another group than the bulk writer's
-				for m.GroupFor(m.Working("small"), index) == m.GroupFor(m.Working("bulk"), 0) {
-					index++
+				var index uint32 // an object with the bulk writer's primary, in another group
+				for theirs := m.Group(m.GroupFor(m.Working("bulk"), 0)); ; index++ {
+					if g := m.Group(m.GroupFor(m.Working("small"), index)); g != theirs && g.Primary == theirs.Primary {
+						break
+					}
 				}
 				for _, m := range w.Machines() {
 					slow(w, m)
