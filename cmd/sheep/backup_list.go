@@ -213,5 +213,5 @@ func (b *bars) end() {
 	if b.bar != nil {
 		b.bar.end()
 	}
-	b.bar = nil
+	b.bar, b.doing = nil, ""
 }

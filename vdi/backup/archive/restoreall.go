@@ -167,7 +167,8 @@ func (p *Plan) Present(m *state.Map, it *Item) (bool, error) {
 	if work := m.Working(it.Name); it.Err != nil || work == nil || backup.Unfinished(work) {
 		return false, it.Err
 	}
-	// A later run may have replaced the backup's snapshot, and has then continued the item's folder.
+	// A later run may have replaced the backup's snapshot, and has then continued the item's
+	// folder.
 	v, last := newSubject(m, it.Name), it.Folder.latest()
 	if v.snapshotOf(it.head) != nil || backup.ClusterOf(last.Origin) != p.Cluster && slices.Contains(v.identities(), last.VDI) {
 		return true, nil
