@@ -8,6 +8,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -97,17 +98,31 @@ func (n *node) logged(c caller, line string) {
 func (n *node) request(c caller, method, path string) (int, []byte) {
 	dial := func(context.Context, string, string) (net.Conn, error) { return c.net.Dial(n.addr, patience) }
 	client := http.Client{Timeout: patience, Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
-	body := "{}"
-	if path == "/v1/propose" {
+	body, query := "{}", ""
+	switch { // the command decides on these, so the request must be valid
+	case path == "/v1/propose":
 		body = `{"set":{"Key":"scrub-speed","Value":"1"}}`
+	case path == "/v1/snapshots":
+		body = fmt.Sprintf(`{"vdis":[%q]}`, n.disk.Name)
+	case method == "PUT" && strings.Contains(path, "/attributes/"):
+		body = `{"value":"1"}`
+	case strings.HasSuffix(path, "/lock"):
+		query = "?force=1"
 	}
-	resp := must(client.Do(must(http.NewRequest(method, "http://"+n.addr+path, strings.NewReader(body)))))
+	resp := must(client.Do(must(http.NewRequest(method, "http://"+n.addr+path+query, strings.NewReader(body)))))
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusServiceUnavailable { // the node has no lease just now
 		time.Sleep(100 * time.Millisecond)
 		return n.request(c, method, path)
 	}
 	return resp.StatusCode, must(io.ReadAll(resp.Body))
+}
+
+// commandOf has the routes that leave the decision to their command, which the log then names.
+var commandOf = map[string]string{
+	"propose": "set", "takeSnapshot": "snapshot", "takeGroupSnapshot": "snapshot",
+	"setAttribute": "setVDI", "deleteAttribute": "setVDI", "unlockVDI": "unlock",
+	"handOver": "handoverVDI", "cancelHandover": "endHandover",
 }
 
 func (n *node) routes(c caller) {
@@ -119,13 +134,16 @@ func (n *node) routes(c caller) {
 			case r.ID == "login": // for anybody
 			case c.name != "reader":
 				n.expect(c, "http", r.ID, status == http.StatusUnauthorized, answer)
+			case r.ID == "getAttribute": // needs a grant
+				if status != http.StatusForbidden {
+					log.Fatalf("a reader's request for an attribute gives %d: %s", status, answer)
+				}
 			case method == "get" && (r.Role == "client" || r.Role == "reader"):
 				if status == http.StatusUnauthorized || status == http.StatusForbidden {
 					log.Fatalf("a reader cannot get %s: %s", path, answer)
 				}
 			default:
-				action := strings.NewReplacer("propose", "set", "takeSnapshot", "snapshot").Replace(r.ID)
-				n.expect(c, "http", action, status == http.StatusForbidden, answer)
+				n.expect(c, "http", cmp.Or(commandOf[r.ID], r.ID), status == http.StatusForbidden, answer)
 			}
 		}
 	}
