@@ -49,6 +49,7 @@ func TestCopiesWithLostTables(t *testing.T) {
 			}
 		}
 		w.Until(time.Minute, "the loss is noticed", func() bool { look(); return lost() })
+		w.Propose(&state.Command{Set: &state.Set{Key: "scrub-speed", Value: "10M"}}) // it requests the repairs
 		w.Until(time.Minute, "the objects are repaired", func() bool { look(); return !lost() })
 	})
 }
