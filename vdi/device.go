@@ -20,13 +20,8 @@ var errNotExist = fs.ErrNotExist
 // closeTimeout bounds how long a connection's end waits for the last flush.
 const closeTimeout = 10 * time.Second
 
-// The NBD server uses these optional interfaces.
-var _ interface {
-	nbd.Preparer
-	nbd.Sharer
-	nbd.Waiter
-	nbd.Explainer
-} = (*Device)(nil)
+// The NBD server uses this optional interface.
+var _ nbd.Explainer = (*Device)(nil)
 
 // Device is an opened disk on one NBD connection.
 type Device struct {

@@ -1,6 +1,7 @@
 # A full VDI on one node is read through from a cold cache: fresh, and after a tenth was overwritten
 # in pieces of 4 KiB. The second read is repeated until the background work has brought requests and
 # space near to the fresh figures, or the time is up.
+# shellcheck shell=bash disable=SC2034,SC2154 # it shares variables with scripts/bench
 
 scenario_aged() {
   local mib limit began fresh_requests fresh_kib requests kib

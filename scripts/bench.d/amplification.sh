@@ -1,5 +1,6 @@
 # Random writes of 4 KiB over 256 GiB, on one node on which all 65,536 objects (OBJECTS) exist. The
 # count of bytes includes the file system's own, and the checkpoint at the node's stop.
+# shellcheck shell=bash disable=SC2034,SC2154 # it shares variables with scripts/bench
 
 scenario_amplification() {
   local objects=${OBJECTS:-65536} writes written
@@ -7,7 +8,7 @@ scenario_amplification() {
   serve 1 16G
   slow_scrub
   volume wide $((objects * 4))M
-  must "fill" touch_objects "$(uri 1 wide)" $objects -w
+  must "fill" touch_objects "$(uri 1 wide)" "$objects" -w
   stop_nodes
   start_nodes
   sync -f "$(node_dir 1)"

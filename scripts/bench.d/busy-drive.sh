@@ -1,5 +1,6 @@
 # A guest tries to write 32 KiB at random 400 times a second, to drives that take 100 writes a
 # second. Another VDI is read meanwhile.
+# shellcheck shell=bash disable=SC2034,SC2154 # it shares variables with scripts/bench
 declare -A baselines; baselines[busy-drive]=qemu-nbd
 
 scenario_busy_drive() {

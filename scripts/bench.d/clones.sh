@@ -1,6 +1,7 @@
 # Two images on one node, with 2 and with 300 clones. Each clone has written 4 KiB into every object.
 # After a restart one clone of each image is read twice and then written. Bytes are those that the
 # node reads from files and sockets, cached or not.
+# shellcheck shell=bash disable=SC2034,SC2154 # it shares variables with scripts/bench
 
 scenario_clones() {
   local objects count i step
@@ -26,7 +27,7 @@ scenario_clones() {
 
 # compare_clones STEP OBJECTS
 compare_clones() {
-  local count flag= cpu=() bytes=()
+  local count flag='' cpu=() bytes=()
   [ "$1" != write ] || flag=-w
   for count in 2 300; do
     cpu[count]=$(cpu_us) bytes[count]=$(node_io rchar)

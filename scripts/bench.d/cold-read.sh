@@ -2,6 +2,7 @@
 # The tables are in memory, the data is not, and no block is read twice. The count of drive reads
 # includes other programs that use the same drive. A node keeps the files open only if `ulimit -Hn`
 # is three times the number of objects (OBJECTS); other reads cannot use the read queue.
+# shellcheck shell=bash disable=SC2034,SC2154 # it shares variables with scripts/bench
 declare -A baselines; baselines[cold-read]="drive qemu-nbd"
 
 scenario_cold_read() {

@@ -1,5 +1,6 @@
 # Writes of 4 KiB at depth 32, each to another of 8,192 objects, after a restart. Every request to a
 # drive takes 5 ms.
+# shellcheck shell=bash disable=SC2034,SC2154 # it shares variables with scripts/bench
 declare -A baselines; baselines[cold-write]=drive
 
 scenario_cold_write() {

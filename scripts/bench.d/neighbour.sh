@@ -1,5 +1,6 @@
 # A writer of 4 KiB that flushes each write: alone, and beside a writer of 1 MiB at depth 8 on
 # another VDI.
+# shellcheck shell=bash disable=SC2034,SC2154 # it shares variables with scripts/bench
 declare -A baselines; baselines[neighbour]="drive qemu-nbd"
 
 scenario_neighbour() {

@@ -1,6 +1,7 @@
 # What the scenarios share. A scenario is a function scenario_NAME, which runs once for each server
 # ($who) and reports with `note`. Its file lists in baselines[NAME] the servers without Sheepdog
 # that it supports. The helpers below hide the differences between the servers.
+# shellcheck shell=bash disable=SC2034,SC2154 # it shares variables with scripts/bench
 declare -A baselines
 
 is_scenario() { declare -F "scenario_${1//-/_}" >/dev/null; }
@@ -31,6 +32,7 @@ note() { echo "$1 $who $2" >>"$W/figures"; }
 
 print_figures() {
   local figure who value ours line
+  # shellcheck disable=SC2013 # the names are single words
   for figure in $(awk '!seen[$1]++ { print $1 }' "$W/figures"); do
     line="$1 $figure" ours=
     for who in ours before drive qemu-nbd; do

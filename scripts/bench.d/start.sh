@@ -1,5 +1,6 @@
 # One node with 250,000 objects (OBJECTS) and a memory budget of 256 MiB (MEMORY), if its program
 # has that option. A start lasts until a read is answered, with nothing of the drive in the cache.
+# shellcheck shell=bash disable=SC2034,SC2154 # it shares variables with scripts/bench
 
 scenario_start() {
   local objects=${OBJECTS:-250000}

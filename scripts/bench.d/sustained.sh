@@ -1,5 +1,6 @@
 # Random writes of 4 KiB at depth 32 for three times the size of the journal, which is an eighth of
 # the drive. A server that stalls is stopped after a time; "journals" says how far it got.
+# shellcheck shell=bash disable=SC2034,SC2154 # it shares variables with scripts/bench
 declare -A baselines; baselines[sustained]="drive qemu-nbd"
 
 scenario_sustained() {
@@ -16,8 +17,8 @@ scenario_sustained() {
   reader=$spawned
   must "write" load busy --rw=randwrite --bs=4k --iodepth=32 --norandommap \
     --io_size=$((journal_mib * 3))M --runtime="$limit" --write_lat_log="$W/busy"
-  kill -INT $(children $reader | tail -1) 2>/dev/null # fio still reports
-  wait $reader
+  kill -INT "$(children "$reader" | tail -1)" 2>/dev/null # fio still reports
+  wait "$reader"
   note writes-per-second "$(fio_rate busy)"
   note slowest-second "$(slowest_second "$W/busy_clat.1.log")"
   note longest-ms "$(fio_longest_ms busy)"

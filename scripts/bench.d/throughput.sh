@@ -1,5 +1,6 @@
 # The throughput jobs: a small VDI that fits in the page cache. All servers run at the same time and
 # take turns.
+# shellcheck shell=bash disable=SC2034,SC2154 # it shares variables with scripts/bench
 declare -A uri_of=() pids_of=()
 
 fio_flags() {
@@ -17,11 +18,11 @@ fio_flags() {
 # turn JOB WHO: one turn of a job. $W/WHO.turns gets a line: figure p50 p99 max, and what `costs` found for each request.
 turn() {
   local io=write counting figures rate
-  case $1 in *read*) io=read; warm "${uri_of[$2]}" $data_mib || return 1 ;; esac
+  case $1 in *read*) io='read'; warm "${uri_of[$2]}" "$data_mib" || return 1 ;; esac
   costs "$2" & counting=$!
   # shellcheck disable=SC2046 # words wanted
-  timeout $((seconds + ramp + 60)) fio --name="$1" --ioengine=nbd --uri="${uri_of[$2]}" --size=${data_mib}M $(fio_flags "$1") \
-    --runtime=$seconds --ramp_time=$ramp --time_based --randrepeat=0 --norandommap --output-format=json \
+  timeout $((seconds + ramp + 60)) fio --name="$1" --ioengine=nbd --uri="${uri_of[$2]}" --size="${data_mib}"M $(fio_flags "$1") \
+    --runtime="$seconds" --ramp_time="$ramp" --time_based --randrepeat=0 --norandommap --output-format=json \
     >"$W/fio.json" 2>"$W/fio.err" || { cat "$W/fio.err" "$W/fio.json" >&2; wait $counting; return 1; }
   wait $counting || return 1
   # where every write is followed by a flush, the flush's time is the one that counts
@@ -111,7 +112,7 @@ throughput_setup() {
     for who in $secure; do as_secure offer "$who" "$who"; done
   fi
   for who in "${!uri_of[@]}"; do
-    must "fill $who" timeout 300 fio --name=fill --ioengine=nbd --uri="${uri_of[$who]}" --size=${data_mib}M --rw=write --bs=1m --iodepth=8 \
+    must "fill $who" timeout 300 fio --name=fill --ioengine=nbd --uri="${uri_of[$who]}" --size="${data_mib}"M --rw=write --bs=1m --iodepth=8 \
       --end_fsync=1 --output-format=terse
   done
 }
@@ -122,14 +123,14 @@ throughput() {
   for job; do
     rm -f "$W"/*.turns
     for ((i = 0; i < turns; i++)); do
-      for who in ours peer ${before:+before} $secure; do turn "$job" $who || { story_failed=1; continue 3; }; done
+      for who in ours peer ${before:+before} $secure; do turn "$job" "$who" || { story_failed=1; continue 3; }; done
     done
     o=$(median ours 1) p=$(median peer 1); r=$(ratio "$o" "$p")
     echo "bench $job $o $p $r"
     [ -z "$before" ] || { b=$(median before 1); echo "before $job $o $b $(ratio "$o" "$b")"; }
     for who in $secure; do s=$(median "$who" 1); echo "$who $job $s $o $(ratio "$s" "$o")"; done
     echo "latency $job $(median ours 2 3 4) | $(median peer 2 3 4)"
-    for who in ours peer ${before:+before} $secure; do echo "cost $job $who $(median $who 5 6 7 8 9)"; done
+    for who in ours peer ${before:+before} $secure; do echo "cost $job $who $(median "$who" 5 6 7 8 9)"; done
     if [ -n "$floor" ]; then
       case $job in
         randread-32) below "$r" 0.3 >/dev/null && { echo "bench: $job is below its floor of 0.3" >&2; story_failed=1; } ;;

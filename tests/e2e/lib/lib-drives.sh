@@ -1,5 +1,6 @@
 # A drive of its own for each node: ext4 on a loop device, which can be counted, delayed and
 # throttled. Needs root. Source it after lib.sh, and call drives_down from story_cleanup.
+# shellcheck shell=bash disable=SC2154 # lib.sh sets repo
 . "$repo/scripts/rig/power.sh"
 
 declare -A drive_device=()

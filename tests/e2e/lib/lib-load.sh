@@ -1,4 +1,5 @@
 # Load from fio, and its results. Source it after lib.sh.
+# shellcheck shell=bash
 
 # fio_job NAME FLAG...: runs a job, and keeps its result under NAME.
 fio_job() {
