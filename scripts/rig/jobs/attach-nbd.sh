@@ -95,7 +95,7 @@ echo "MARK another"
 made() { /sheep-nbd --fork -a $NODES -k /tmp/s $NAME-made 7<&-; }
 until_true 300 made || fail "the host did not make another disk"
 serve; wait $pid && fail "a disk that was made anew is put beneath the device of the old one"
-grep "attached to sheepdog:.*/$NAME/[0-9]* already" /tmp/nbd.log || fail "no clear words about another disk of the name"
+grep "already attached to sheepdog:.*/$NAME/[0-9]*;" /tmp/nbd.log || fail "no clear words about another disk of the name"
 exec 7<&-
 /sheep-nbd -d /dev/nbd0 -f && [ ! -e /sys/block/nbd0/pid ] || fail "not detached from a disk that was deleted"
 serve; until_true 300 served || fail "the disk that was made anew is not attached"
