@@ -173,7 +173,7 @@ func TestRule27DeadTablesGo(t *testing.T) {
 		s.tidyPass(noPace)
 		return errors.Join(s.Checkpoint(), writeLayer(s.Group(1), 0, 99, 0), s.Checkpoint())
 	}
-	eachCut(t, s.cfg, sim, 6, work, func(s *Store) error { return readLayer(s.Group(1), 0, 2, 0) })
+	eachCut(t, s.cfg, sim, 24, work, func(s *Store) error { return readLayer(s.Group(1), 0, 2, 0) })
 	s = reopen(t, s.cfg)
 	s.tidyPass(noPace)
 	if pages := (usedBesideJournal(sim, s) - empty) / BlockSize; pages > 2*(tableSlots+1)+8 {
