@@ -36,7 +36,13 @@ func (e *edit) keepOld(was, g *Group) {
 		}
 	}
 	for _, b := range was.InSync {
-		keep(OldCopy{b.Node, was.Term, e.now})
+		term := was.Term
+		// A primary that reported no copy is not the newest one. Otherwise repeated forced
+		// recoveries would alternate between two such nodes, and never end.
+		if e.m.AtLevel(3) && was.Lost() && b == was.Primary {
+			term = 0
+		}
+		keep(OldCopy{b.Node, term, e.now})
 	}
 	for _, c := range g.Old {
 		keep(c)

@@ -65,6 +65,7 @@ func TestForceGoesOnWithTheNewestOlderCopy(t *testing.T) {
 // on with the next one.
 func TestForceGoesThroughOlderCopies(t *testing.T) {
 	m, set, others := five(t)
+	m, _ = must(t, m, Command{Raise: &Raise{Level: 3, Members: append(set[:3:3], others...)}})
 	a, b, c := set[0], set[1], set[2]
 	m = ended(t, m, []Member{c}, a, b, others[0], others[1])
 	m, _ = must(t, m, Command{Sync: &SyncChange{By: m.Groups[0].Primary, Changes: []SetChange{{Group: 0, Term: m.Groups[0].Term, To: NoNode, Add: others[:1]}}}})
@@ -81,6 +82,11 @@ func TestForceGoesThroughOlderCopies(t *testing.T) {
 	m = forced(t, m, c, d, others[1])
 	if g := m.Groups[0]; g.Primary != c || g.Forced != 0 {
 		t.Errorf("%+v, node %d has an older copy", g, c.Node)
+	}
+	m, _ = must(t, m, Command{Sync: &SyncChange{By: c, Changes: []SetChange{{Group: 0, Term: m.Groups[0].Term, To: NoNode, NoCopy: true}}}})
+	m = forced(t, m, c, d, others[1])
+	if g := m.Groups[0]; g.Forced == 0 {
+		t.Errorf("%+v, but nodes %d and %d have both reported no copy", g, c.Node, d.Node)
 	}
 }
 
