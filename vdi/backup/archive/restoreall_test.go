@@ -495,7 +495,7 @@ func TestLastBackupFollowsItsVDI(t *testing.T) {
 		a.do(state.Command{Undelete: &state.Undelete{Name: "renamed", As: "back"}})
 		is("back", taken)
 
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute + time.Second) // commands may take no virtual time
 		a.create("young", "")
 		if got := archive.NeverBackedUp(a.m(), a.folders(""), time.Minute); !slices.Equal(got, []string{"clone", "renamed"}) {
 			t.Errorf("never backed up: %q", got)
