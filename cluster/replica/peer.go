@@ -292,7 +292,7 @@ func (p *peer) stalled() {
 	})
 }
 
-// close ends all connections to the node for good.
+// close ends all connections to the node permanently.
 func (n *peerNode) close() {
 	for _, p := range n.lanes {
 		p.mu.Lock()
