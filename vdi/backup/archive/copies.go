@@ -104,7 +104,7 @@ func (c *Cluster) vacate(ctx context.Context, v *Subject, warn func(string)) err
 	}
 	aside := v.Name
 	for n := 2; m.Newest(aside) != nil || v.m.Working(aside) != nil; n++ {
-		aside = numbered(v.Name, n)
+		aside = numbered(strings.Join(strings.Fields(v.Name), "_"), n) // a new name has no spaces
 	}
 	from := backup.Original(w)
 	if last := backup.LastRestored(m, w); from == "" && last != nil && c.sent(last) {
