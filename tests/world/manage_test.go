@@ -20,7 +20,7 @@ func TestLeaderAdmitsCommands(t *testing.T) {
 		for _, cmd := range []*state.Command{
 			{CreateVDI: &state.CreateVDI{Name: "nine", Size: 512, Copies: 9}},
 			{CreateVDI: &state.CreateVDI{Name: state.RestoringName("nine"), Size: 512, Copies: 9}},
-			{CreateVDI: &state.CreateVDI{Name: "a b", Size: 512}},
+			{CloseVDI: &state.CloseVDI{Name: "alpha", Tag: "one", Also: []string{"alpha"}}},
 			{AlterCopy: &state.AlterCopy{Name: "alpha", Copies: 9}},
 			{AddPool: &state.AddPool{Copies: 9}},
 		} {
@@ -31,6 +31,7 @@ func TestLeaderAdmitsCommands(t *testing.T) {
 		if m := w.Map(); len(m.Pools) != 1 || len(m.VDIs) != 1 {
 			t.Errorf("there are %d pools and %d VDIs", len(m.Pools), len(m.VDIs))
 		}
+		w.Create("a b", 512) // only HTTP and the command line refuse spaces: see Map.AdmitName
 	})
 }
 
