@@ -19,6 +19,8 @@ func (s *Server) vdiRoutes() []route {
 		operation(s, "POST /v1/vdis/{name}/resize", "resizeVDI", operator, "Make a VDI larger", m.ResizeVDI, lenient),
 		operation(s, "POST /v1/vdis/{name}/shrink", "shrinkVDI", operator, "Cut off the end of a VDI that is not in use", m.ShrinkVDI, asks, long),
 		operation(s, "POST /v1/vdis/{name}/settings", "configureVDI", operator, "Change settings of a VDI", m.ConfigureVDI),
+		operation(s, "PUT /v1/vdis/{name}/shared", "shareVDI", operator, "Let several clients write a VDI at once", m.ShareVDI),
+		operation(s, "DELETE /v1/vdis/{name}/shared", "unshareVDI", operator, "Limit a VDI to one writer at a time", m.UnshareVDI),
 		operation(s, "POST /v1/vdis/{name}/key", "changeKey", operator, "Replace the wrapped data key of an encrypted VDI", m.ChangeKey, long),
 		operation(s, "POST /v1/vdis/{name}/copies", "changeCopies", operator, "Begin to change the number of copies", m.ChangeCopies, asks),
 		operation(s, "GET /v1/vdis/{name}/copies", "awaitCopies", client, "Wait until the number of copies has changed", m.AwaitCopies, long),

@@ -163,7 +163,7 @@ func (s *session) renewOnce(ctx context.Context, r *renewal) (err error, final b
 	}
 	v := m.VDI(ses.Vid)
 	switch {
-	case !unbroken || v == nil || v.Identity() != s.identity:
+	case !unbroken || v == nil || v.Identity() != s.identity || v.Shared != s.shared:
 		return fmt.Errorf("another client opened the VDI meanwhile (generation %d, ours was %d)", ses.Gen, r.gen), true
 	case ses.ID == s.ident.Load().sess:
 		return nil, false // it had not ended

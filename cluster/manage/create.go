@@ -15,7 +15,7 @@ type CreateRequest struct {
 	Size   uint64 `json:"size,omitempty" description:"bytes of an empty VDI"`
 	Copies int    `json:"copies,omitempty" description:"absent: the cluster's default"`
 	Shared bool   `json:"shared,omitempty" description:"deprecated: the same as multiWriter"`
-	From   string `json:"from,omitempty" description:"NAME:SNAPSHOT to clone, in place of size, copies and multiWriter"`
+	From   string `json:"from,omitempty" description:"NAME:SNAPSHOT to clone, in place of size and copies"`
 
 	MultiWriter bool `json:"multiWriter,omitempty" description:"several clients may write it at once"`
 	Prealloc    bool `json:"prealloc,omitempty" description:"allocate all space by writing zeros"`
@@ -32,15 +32,17 @@ func (m *Manager) CreateVDI(ctx context.Context, r CreateRequest) (VDI, error) {
 		return VDI{}, err
 	}
 	switch {
+	case r.FullCopy && r.MultiWriter:
+		return m.createSharedCopy(ctx, r)
 	case r.Prealloc || r.FullCopy:
 		return m.createFilled(ctx, r)
 	case r.From != "":
-		return m.changeVDI(ctx, nil, r.Name, state.Command{CloneVDI: &state.CloneVDI{Name: source, Snap: snap, New: r.Name}})
+		v, err := m.changeVDI(ctx, nil, r.Name, state.Command{CloneVDI: &state.CloneVDI{Name: source, Snap: snap, New: r.Name, Shared: r.MultiWriter}})
+		m.warnOfSectors(v)
+		return v, err
 	}
 	v, err := m.changeVDI(ctx, nil, r.Name, state.Command{CreateVDI: &state.CreateVDI{Name: r.Name, Size: r.Size, Copies: r.Copies, Shared: r.MultiWriter, Encryption: r.Encryption}})
-	if err == nil && r.MultiWriter && r.Encryption != nil {
-		m.warn("", "%s is shared and encrypted, so it accepts only whole blocks: configure its clients with sectors of 4096 bytes.", r.Name)
-	}
+	m.warnOfSectors(v)
 	return v, err
 }
 
@@ -59,8 +61,8 @@ func (r *CreateRequest) check(snap string) error {
 		return malformed(err)
 	case snap == "":
 		return Malformed("%.255q is not a snapshot: use NAME:SNAPSHOT", r.From)
-	case r.Size != 0 || r.Copies != 0 || r.MultiWriter:
-		return Malformed("a clone takes its properties from its snapshot: leave out size, copies and multiWriter")
+	case r.Size != 0 || r.Copies != 0:
+		return Malformed("a clone takes its properties from its snapshot: leave out size and copies")
 	case r.Encryption != nil && !r.FullCopy:
 		return Malformed("a clone shares the key of its snapshot: only a full copy has its own")
 	}

@@ -228,6 +228,8 @@ type CloneVDI struct {
 	// Adopt has a clone that takes the name of its deleted disk keep that disk's snapshots. Clients
 	// of the original protocol roll back in this way.
 	Adopt bool `json:",omitempty" level:"2"`
+	// Shared lets several clients write the clone at once. It is not inherited from the snapshot.
+	Shared bool `json:",omitempty" level:"3"`
 }
 
 // Rollback has a working VDI begin again as one of its snapshots. It is refused while a client has

@@ -42,6 +42,7 @@ type Command struct {
 	RestoreVDI *RestoreVDI `json:"restoreVDI,omitempty" level:"2"`
 	RenameVDI  *RenameVDI  `json:"renameVDI,omitempty" level:"2"`
 	SetVDI     *SetVDI     `json:"setVDI,omitempty" level:"2"`
+	SetShared  *SetShared  `json:"setShared,omitempty" level:"3"`
 	ChangeKey  *ChangeKey  `json:"changeKey,omitempty" level:"2"`
 	Collected  *Collected  `json:"collected,omitempty"`
 	OpenSess   *OpenSess   `json:"openSess,omitempty"`
@@ -107,6 +108,7 @@ var commandTable = []commandRow{
 	row((*edit).deleteVDI, CommandKind{Role: Operator, HTTP: true}),
 	row((*edit).resizeVDI, CommandKind{Role: Operator, HTTP: true}),
 	row((*edit).renameVDI, CommandKind{Role: Operator, HTTP: true}),
+	row((*edit).setShared, CommandKind{Role: Operator, HTTP: true}),
 	row((*edit).changeKey, CommandKind{Role: Operator, HTTP: true}),
 	row((*edit).setVDI, CommandKind{Role: Client, HTTP: true}),
 	row((*edit).restoreVDI, CommandKind{Role: Operator}),

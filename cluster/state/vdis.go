@@ -125,7 +125,7 @@ func (e *edit) cloneVDI(c *CloneVDI) *Error {
 	}
 	v := &VDI{
 		Vid: vid, Gen: e.index, Name: c.New, Size: from.Size, Parent: from.Vid, Root: from.Root, RootGen: from.RootGen, Disk: e.index, Pool: from.Pool,
-		Created: e.now, LastSnap: e.lastSnap(c.New), Encryption: from.Encryption,
+		Created: e.now, Shared: c.Shared, LastSnap: e.lastSnap(c.New), Encryption: from.Encryption,
 	}
 	if !c.Adopt || c.New != c.Name {
 		e.moveOutlived(c.New)

@@ -27,8 +27,7 @@ var (
 
 func (s *shell) vdiCommand() *cli.Command {
 	return &cli.Command{Name: "vdi", Usage: "manage virtual disks (VDIs) and their snapshots", Subcommands: slices.Concat([]*cli.Command{
-		{Name: "create", Usage: "create a VDI, which takes space only as it is written", ArgsUsage: "NAME SIZE", Action: s.vdiCreate, Flags: withKey(encryptFlag, copiesFlag,
-			&cli.BoolFlag{Name: "shared", Usage: "allow several clients to write it at once"},
+		{Name: "create", Usage: "create a VDI, which takes space only as it is written", ArgsUsage: "NAME SIZE", Action: s.vdiCreate, Flags: withKey(encryptFlag, copiesFlag, sharedFlag,
 			&cli.BoolFlag{Name: "prealloc", Aliases: []string{"P"}, Usage: "allocate all its space by writing zeros"}, verboseFlag)},
 		{Name: "list", Usage: "list VDIs and snapshots", ArgsUsage: "[NAME]", Action: s.vdiList, Flags: withAsk(
 			&cli.BoolFlag{Name: "trash", Usage: "list the trash instead"})},
@@ -42,12 +41,14 @@ func (s *shell) vdiCommand() *cli.Command {
 			&cli.StringFlag{Name: "as", Usage: "give the VDI the name `NEW`, or the snapshot that tag"})},
 		{Name: "snapshot", Usage: "take a snapshot of a VDI, or of several VDIs at the same moment", ArgsUsage: "NAME...", Action: s.vdiSnapshot, Flags: withAsk(
 			&cli.StringFlag{Name: "snapshot", Aliases: []string{"s"}, Usage: "the snapshot's `TAG`; without one it has only its number"}, verboseFlag)},
-		{Name: "clone", Usage: "create a VDI from a snapshot", ArgsUsage: "NAME NEW", Action: s.vdiClone, Flags: withKey(encryptFlag, snapshotFlag, verboseFlag,
+		{Name: "clone", Usage: "create a VDI from a snapshot", ArgsUsage: "NAME NEW", Action: s.vdiClone, Flags: withKey(encryptFlag, snapshotFlag, sharedFlag, verboseFlag,
 			&cli.BoolFlag{Name: "copy", Usage: "copy all data, so that the new VDI shares none with the snapshot"})},
 		{Name: "rollback", Usage: "roll a VDI back to a snapshot", ArgsUsage: "NAME", Action: s.vdiRollback, Flags: withAsk(snapshotFlag, forceFlag,
 			&cli.BoolFlag{Name: "undo", Usage: "undo the last rollback"},
 			&cli.BoolFlag{Name: "purge", Usage: "do not keep the current contents in the trash"})},
 		{Name: "rename", Usage: "rename a VDI and its snapshots, also while it is in use", ArgsUsage: "NAME NEW", Flags: withAsk(), Action: s.vdiRename},
+		{Name: "share", Usage: "allow several clients to write a VDI at once; it must have no writer now", ArgsUsage: "NAME", Flags: withAsk(), Action: s.vdiShare},
+		{Name: "unshare", Usage: "allow only one writer of a VDI at a time; it must have none now", ArgsUsage: "NAME", Flags: withAsk(), Action: s.vdiUnshare},
 		{Name: "resize", Usage: "grow or shrink a VDI", ArgsUsage: "NAME SIZE", Action: s.vdiResize, Flags: withKey(forceFlag,
 			&cli.BoolFlag{Name: "reconnect", Usage: "close the VDI's NBD connections: clients that reconnect see the new size, others get I/O errors"})},
 	}, s.dataCommands(), s.propertyCommands())}
@@ -66,6 +67,8 @@ var vdiExamples = map[string][]string{
 	"vdi clone":       {"sheep vdi clone debian -s v1 vm2"},
 	"vdi rollback":    {"sheep vdi rollback vm1 -s monday", "sheep vdi rollback vm1 --undo"},
 	"vdi rename":      {"sheep vdi rename vm1 web1"},
+	"vdi share":       {"sheep vdi share quorum-disk"},
+	"vdi unshare":     {"sheep vdi unshare quorum-disk"},
 	"vdi change-key":  {"sheep vdi change-key vm1 --key-file old.key --new-key-file new.key"},
 	"vdi resize":      {"sheep vdi resize vm1 40G"},
 	"vdi alter-copy":  {"sheep vdi alter-copy vm1 --copies 3"},
@@ -160,7 +163,7 @@ func (s *shell) moveLocally(c *cli.Context, m *manage.Client) *image.Mover {
 
 func (s *shell) vdiClone(c *cli.Context) error {
 	name, snap := c.Args().Get(0), c.String("snapshot")
-	r := manage.CreateRequest{Name: c.Args().Get(1), From: name + ":" + snap, FullCopy: c.Bool("copy")}
+	r := manage.CreateRequest{Name: c.Args().Get(1), From: name + ":" + snap, FullCopy: c.Bool("copy"), MultiWriter: c.Bool("shared")}
 	switch {
 	case snap == "":
 		return usagef("sheep vdi clone: Only snapshot VDIs can be cloned: name the snapshot with -s")

@@ -59,6 +59,11 @@ var sameWays = []struct {
 	{"invalid", "vdi resize vm 17P", `POST /v1/vdis/vm/resize {"size":19140298416324608}`, `"resizeVDI":{"Name":"vm","Size":19140298416324608}`},
 	{"missing", "vdi resize none 512", `POST /v1/vdis/none/resize {"size":512}`, `"resizeVDI":{"Name":"none","Size":512}`},
 
+	{"ok", "vdi clone vm -s one new --shared", `POST /v1/vdis {"name":"new","from":"vm:one","multiWriter":true}`, `"cloneVDI":{"Name":"vm","Snap":"one","New":"new","Shared":true}`},
+	{"ok", "vdi share vm", `PUT /v1/vdis/vm/shared`, `"setShared":{"Name":"vm","Shared":true}`},
+	{"busy", "vdi share open", `PUT /v1/vdis/open/shared`, `"setShared":{"Name":"open","Shared":true}`},
+	{"missing", "vdi unshare none", `DELETE /v1/vdis/none/shared`, `"setShared":{"Name":"none"}`},
+
 	{"ok", "vdi rename vm new", `POST /v1/vdis/vm/rename {"to":"new"}`, `"renameVDI":{"Name":"vm","New":"new"}`},
 	{"exists", "vdi rename vm open", `POST /v1/vdis/vm/rename {"to":"open"}`, `"renameVDI":{"Name":"vm","New":"open"}`},
 	{"invalid", "vdi rename vm a_b", `POST /v1/vdis/vm/rename {"to":"a b"}`, `"renameVDI":{"Name":"vm","New":"a b"}`},
@@ -335,7 +340,7 @@ var routeOf = map[string]string{
 	"vdi snapshot": "takeSnapshot takeGroupSnapshot", "vdi rollback": "rollBack undoRollback", "vdi rename": "renameVDI",
 	"vdi resize": "resizeVDI shrinkVDI", "vdi alter-copy": "changeCopies awaitCopies", "vdi handover": "handOver cancelHandover",
 	"vdi change-key": "changeKey", "vdi lock list": "listLocks", "vdi lock unlock": "unlockVDI", "vdi set": "getVDI configureVDI",
-	"vdi setattr": "setAttribute deleteAttribute", "vdi getattr": "getAttribute",
+	"vdi setattr": "setAttribute deleteAttribute", "vdi getattr": "getAttribute", "vdi share": "shareVDI", "vdi unshare": "unshareVDI",
 	"vdi read": "NBD", "vdi write": "NBD", "vdi import": "NBD", "vdi export": "NBD", "vdi backup": "NBD", "vdi restore": "NBD",
 }
 
