@@ -42,6 +42,12 @@ type Status struct {
 	// of nodes whose metadata is damaged, or was repaired within the last day
 	Metadata []Metadata `json:"metadata,omitempty"`
 
+	// Absent before the cluster is formatted, and while the node that answers has no lease.
+	Space    *Space    `json:"space,omitempty"`
+	Survives *Survival `json:"survives,omitempty"`
+
+	SlowDrives []SlowDrive `json:"slowDrives,omitempty"`
+
 	Transfers []Transfer    `json:"transfers,omitempty"`
 	Security  *Security     `json:"security,omitempty"`
 	Rescue    *RescueStatus `json:"rescue,omitempty"`
@@ -135,6 +141,10 @@ type Self struct {
 	Trash uint64 `json:"trash,omitempty"`
 	// addresses of nodes that it does without where it can, since they can't keep up
 	SlowNodes []string `json:"slowNodes,omitempty"`
+	// its drives that reads and primaries avoid
+	SlowDrives []SlowDrive `json:"slowDrives,omitempty"`
+	// how the pools are spread over its drives
+	Shares []Share `json:"shares,omitempty"`
 	// addresses of nodes that it reaches only by way of others
 	Detours    []string `json:"detours,omitempty"`
 	Goroutines int      `json:"goroutines"`
@@ -182,6 +192,8 @@ type Disk struct {
 	Groups int    `json:"groups"`          // whose copies it holds
 	Total  int    `json:"total,omitempty"` // removing: that it held when that began
 	Scrub  Scrub  `json:"scrub"`
+
+	Latency Latency `json:"latency,omitzero"`
 	// Sharing: so many disks of the node are on this file system; absent: only this one.
 	Sharing int `json:"sharing,omitempty"`
 	// FileSystem is equal for disks on one file system, also for those of several nodes.

@@ -1,0 +1,135 @@
+package manage
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/sheepdog-go/sheepdog/internal/units"
+)
+
+// Space says how much more can be written to VDIs. Sizes are in bytes as guests see them, not
+// multiplied by the number of copies, unless a field says otherwise.
+type Space struct {
+	Available   uint64      `json:"available" description:"of the default pool"`
+	Provisioned uint64      `json:"provisioned" description:"the sizes of all VDIs, without snapshots and the trash"`
+	Pools       []PoolSpace `json:"pools" description:"pools that share drives share this space: do not add them up"`
+	Rebuild     *Rebuild    `json:"rebuild,omitempty" description:"of the node that holds the most data"`
+	Silent      []string    `json:"silent,omitempty" description:"nodes with data that did not answer; their drives are left out"`
+	Warnings    []string    `json:"warnings,omitempty"`
+}
+
+// PoolSpace is the space of one pool.
+type PoolSpace struct {
+	Pool    uint16 `json:"pool"`
+	Copies  int    `json:"copies"`
+	Class   string `json:"class,omitempty"`
+	Default bool   `json:"default,omitempty"`
+
+	Available   uint64     `json:"available" description:"what can be written before the first drive is full"`
+	Used        uint64     `json:"used" description:"with snapshots and the trash"`
+	Provisioned uint64     `json:"provisioned"`
+	Limit       SpaceLimit `json:"limit"`
+	Forecast    *Forecast  `json:"forecast,omitempty" description:"absent: no growth, or less than a day of history"`
+}
+
+// Total is the pool's usable size.
+func (p PoolSpace) Total() uint64 { return p.Used + p.Available }
+
+// SpaceLimit is the drive or the zone that will be full first.
+type SpaceLimit struct {
+	Zone  string `json:"zone,omitempty" description:"set if all drives of this zone will be full at about the same time"`
+	Node  string `json:"node,omitempty" description:"address"`
+	Drive string `json:"drive,omitempty" description:"path"`
+}
+
+// Text names the limit.
+func (l SpaceLimit) Text() string {
+	switch {
+	case l.Zone != "":
+		return "zone " + l.Zone
+	case l.Node == "":
+		return "the lack of drives"
+	}
+	return fmt.Sprintf("drive %s of %s", l.Drive, l.Node)
+}
+
+// Forecast extrapolates the growth of the last days.
+type Forecast struct {
+	PerDay   uint64  `json:"perDay"`
+	Observed float64 `json:"observedDays"`
+	DaysLeft float64 `json:"daysLeft"`
+}
+
+// Text says when the pool will be full.
+func (f Forecast) Text() string {
+	when := "in about " + units.Count(int(f.DaysLeft+0.5), "day", "days")
+	switch {
+	case f.DaysLeft < 1:
+		when = "within a day"
+	case f.DaysLeft > 365:
+		when = "in more than a year"
+	}
+	return fmt.Sprintf("full %s, at %s a day", when, units.Human(f.PerDay))
+}
+
+// Rebuild says whether the other nodes could take over the copies of a node.
+type Rebuild struct {
+	Node     string `json:"node" description:"address"`
+	Bytes    uint64 `json:"bytes" description:"on its drives"`
+	Possible bool   `json:"possible"`
+	NoNode   bool   `json:"noNode,omitempty" description:"every node that could take a copy has one already"`
+	Missing  uint64 `json:"missing,omitempty" description:"bytes that other drives lack"`
+	Zone     string `json:"zone,omitempty" description:"the zone that lacks them, if the copies must stay in it"`
+}
+
+// Text says it in a sentence without a final period.
+func (r Rebuild) Text() string {
+	subject := fmt.Sprintf("the largest node, %s with %s,", r.Node, units.Human(r.Bytes))
+	switch {
+	case r.Possible:
+		return subject + " could be rebuilt on the others"
+	case r.NoNode:
+		return subject + " could not be rebuilt until it is replaced: there is no spare node"
+	case r.Zone != "":
+		return fmt.Sprintf("%s could not be rebuilt: zone %s lacks %s", subject, r.Zone, units.Human(r.Missing))
+	}
+	return fmt.Sprintf("%s could not be rebuilt: the other nodes lack %s", subject, units.Human(r.Missing))
+}
+
+// For returns the space of VDIs with so many copies and this drive class; 0 and "" mean those of
+// the default pool. If there is no such pool yet, it is estimated from the most similar one. ok is
+// false if no pool uses that class.
+func (s *Space) For(copies int, class string) (space PoolSpace, ok bool) {
+	for _, p := range s.Pools {
+		if p.Default && copies == 0 {
+			copies = p.Copies
+		}
+		if p.Default && class == "" {
+			class = p.Class
+		}
+	}
+	for _, p := range s.Pools {
+		if p.Class == class && p.Copies == copies {
+			return p, true
+		}
+		if p.Class == class && (!ok || p.Default) && copies > 0 {
+			available := p.Available / uint64(copies) * uint64(p.Copies)
+			space, ok = PoolSpace{Copies: copies, Class: class, Available: available, Limit: p.Limit}, true
+		}
+	}
+	return space, ok
+}
+
+// Space returns how much more can be written. Released nodes answer with the code NoRoute.
+func (c *Client) Space(ctx context.Context) (Space, error) {
+	return fetch[Space](ctx, c, http.MethodGet, "/v1/space", nil)
+}
+
+// Share is the part of a pool that one drive of a node holds.
+type Share struct {
+	Drive  string `json:"drive" description:"id"`
+	Pool   uint16 `json:"pool"`
+	Groups int    `json:"groups" description:"that it holds or will hold"`
+	Bytes  uint64 `json:"bytes" description:"of VDIs in these groups"`
+}
