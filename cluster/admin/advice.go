@@ -19,6 +19,7 @@ var advice = map[manage.Reason]string{
 	manage.AlsoInTrash:     "DELETE /v1/trash/{id} purges that item; to purge the living one, delete it without purge first",
 
 	// The cluster and its nodes
+	manage.UnknownNode:        "GET /v1/nodes lists the nodes",
 	manage.TooFewNodes:        "wait for more nodes, or set the field few if they will join later",
 	manage.JoinFails:          "correct the daemon's --join, or set the field few to create a new cluster here",
 	manage.NotSecure:          "POST /v1/security secures it",

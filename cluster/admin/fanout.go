@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
@@ -54,6 +55,7 @@ func (s *Server) allNodes(ctx context.Context) []Node {
 	}
 	nodes := nodesOf(m)
 	s.askEach(ctx, nodes)
+	manage.NameNodes(nodes)
 	if !s.node.Self().Lease { // the map is old: who does not answer is no node that is up
 		for i := range nodes {
 			if n := &nodes[i]; n.Self == nil && n.State == "up" {
@@ -103,6 +105,7 @@ func (s *Server) strangers(ctx context.Context) []Node {
 			n.State = stateWaiting
 		}
 	})
+	manage.NameNodes(nodes)
 	return nodes
 }
 

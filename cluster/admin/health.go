@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -36,8 +37,9 @@ func nodesOf(m *state.Map) []Node {
 		host, port := splitAddr(n.Addr)
 		at[n.ID] = len(out)
 		out = append(out, Node{ID: n.ID, UUID: n.UUID, Host: host, Port: port, NBD: n.NBD, Zone: n.Zone, VNodes: n.VNodes, State: nodeState(n),
-			Since: n.Since, Incarnation: n.Inc})
+			Since: n.Since, Incarnation: n.Inc, Name: n.Name, Maintenance: n.Maintenance})
 	}
+	manage.NameNodes(out)
 	for i := range out {
 		if out[i].State == "draining" {
 			r := m.Removal(out[i].ID)

@@ -72,7 +72,7 @@ func TestDrainAndRemovalByHTTP(t *testing.T) {
 		r := routes{t, w.Ctx, w.Others(w.Machine(i))[0].Admin()}
 		r.send("GET /v1/nodes/3/drain", "", "missing", nil)
 		r.send("POST /v1/nodes/9/drain", "", "missing", nil)
-		r.send("POST /v1/nodes/three/drain", "", "invalid", nil)
+		r.send("POST /v1/nodes/three/drain", "", "missing", nil)
 		r.send("POST /v1/nodes/3/drain?undo=1", "", "invalid", nil)
 		r.send("POST /v1/nodes/3/drain", `{"undo":true}`, "invalid", nil)
 		r.send("DELETE /v1/nodes/3?force=1", "", "busy", nil)

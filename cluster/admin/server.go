@@ -213,6 +213,7 @@ func (s *Server) statusOf(m *state.Map, nodes []Node) Status {
 		st.Pools = append(st.Pools, Pool{ID: p.ID, Copies: p.Copies, MinCopies: p.MinCopies, Groups: p.PGs, Default: p.ID == m.DefaultPool})
 	}
 	st.Transfers = transfersOf(m)
+	st.Maintenance = manage.MaintenanceOf(manage.Named(m, nodes))
 	st.Security = s.Security()
 	st.Rescue = s.rescueStatus(m)
 	if st.Health.Full < st.Health.Groups {

@@ -81,11 +81,22 @@ func (c *Consensus) Remove(uuid string) error {
 // transfer may hang in raft for good (hashicorp/raft#696), and raft refuses all changes meanwhile.
 // So a leader that goes on gives way instead (GiveWay).
 func (c *Consensus) HandOver(timeout time.Duration) {
+	c.transfer(c.raft.LeadershipTransfer, timeout)
+}
+
+// HandOverTo is HandOver to a certain voter.
+func (c *Consensus) HandOverTo(uuid, addr string, timeout time.Duration) {
+	c.transfer(func() raft.Future {
+		return c.raft.LeadershipTransferToServer(raft.ServerID(uuid), serverAddress(uuid, addr))
+	}, timeout)
+}
+
+func (c *Consensus) transfer(begin func() raft.Future, timeout time.Duration) {
 	if c.raft.State() != raft.Leader || len(c.Voters()) < 2 {
 		return
 	}
 	done := make(chan error, 1)
-	go func() { done <- c.outcome(c.raft.LeadershipTransfer()) }()
+	go func() { done <- c.outcome(begin()) }()
 	select {
 	case err := <-done:
 		if err != nil {

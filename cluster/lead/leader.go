@@ -45,6 +45,8 @@ type Leader struct {
 	trashed    bool // the trash is not empty
 	trashTimer trashTimer
 
+	timers maintenanceTimers
+
 	wg sync.WaitGroup // tasks
 }
 
@@ -78,6 +80,7 @@ func (l *Leader) Begin(c *consensus.Consensus, term uint64) {
 	l.raftNext, l.ruleNext = time.Time{}, time.Time{}
 	l.ruleLast = map[uint64]time.Time{}
 	l.seen, l.trashTimer = nil, trashTimer{}
+	l.timers = maintenanceTimers{}
 	l.mu.Unlock()
 	l.keeper.Begin(c, term, c.Map())
 }
@@ -127,6 +130,7 @@ func (l *Leader) step(ctx context.Context, m *state.Map) {
 		}
 		l.byRules(ctx, m)
 		l.ageTrash(ctx, m)
+		l.maintenance(ctx, m)
 		l.giveUpNodes(ctx, m)
 		l.sessions(ctx, m)
 	}

@@ -26,6 +26,8 @@ func (l *Leader) Prepare(_ uint64, cmd *state.Command) error {
 		return l.prepareRaise(cmd.Raise)
 	case cmd.NodeOut != nil && cmd.NodeOut.Remove:
 		return l.prepareRemove(cmd)
+	case cmd.StartMaintenance != nil:
+		return l.prepareMaintenance(cmd)
 	case cmd.Ended != nil:
 		return l.prepareEnded(cmd.Ended)
 	case cmd.OpenSess != nil && cmd.OpenSess.Take:
@@ -217,7 +219,7 @@ func (l *Leader) resume(ctx context.Context, m *state.Map) {
 // giveUpNodes gives the groups of a node to others that was down for longer than rebuild-after.
 func (l *Leader) giveUpNodes(ctx context.Context, m *state.Map) {
 	for _, n := range m.Nodes {
-		if d := l.downFor(n); d >= m.Settings.RebuildAfter && !n.Up && !n.Out && !n.Removed && n.VNodes > 0 && !m.ShutDown {
+		if d := l.downFor(n); d >= m.Settings.RebuildAfter && n.Maintenance == nil && !n.Up && !n.Out && !n.Removed && n.VNodes > 0 && !m.ShutDown {
 			l.task(ctx, fmt.Sprintf("out %d", n.ID), func(ctx context.Context) bool {
 				ok := l.propose(ctx, "node out", &state.Command{NodeOut: &state.NodeOut{Node: n.ID, Out: true, IfDown: true}})
 				if ok {

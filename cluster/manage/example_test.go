@@ -25,7 +25,7 @@ func Example() {
 	}
 	fmt.Println(vdi.Name, vdi.Size)
 
-	_, err = client.DrainNode(ctx, manage.NodeRequest{ID: 7})
+	_, err = client.DrainNode(ctx, manage.NodeRequest{Node: "7"})
 	fmt.Println(errors.Is(err, fs.ErrNotExist))
 	// Output:
 	// web 8388608
@@ -46,7 +46,7 @@ func ExampleObserver() {
 	if _, err := client.AwaitRecovery(ctx, struct{}{}); err != nil {
 		log.Fatal(err)
 	}
-	_, err := client.RemoveNode(ctx, manage.NodeRequest{ID: 0})
+	_, err := client.RemoveNode(ctx, manage.NodeRequest{Node: "0"})
 	fmt.Println(err)
 	// Output:
 	// Healthy groups: 4 of 4

@@ -15,7 +15,7 @@ const EndsLocalClients Reason = "ends-local-clients"
 
 // NodeRequest names a node.
 type NodeRequest struct {
-	ID state.NodeID `path:"id" json:"-"`
+	Node string `path:"id" json:"-"` // its number, name or address, or state.SelfName
 }
 
 // Drain is the state of a node that is being drained. It can be removed when Busy is 0.
@@ -26,15 +26,15 @@ type Drain struct {
 
 // DrainNode begins to move a node's data to other nodes. The node keeps serving meanwhile.
 func (m *Manager) DrainNode(ctx context.Context, r NodeRequest) (Drain, error) {
-	was, err := m.Cluster.Family(ctx, "")
+	was, n, err := m.findNode(ctx, r.Node)
 	if err != nil {
 		return Drain{}, err
 	}
-	_, now, err := m.change(ctx, was, "", state.Command{NodeOut: &state.NodeOut{Node: r.ID, Drain: true, Out: true}})
+	_, now, err := m.change(ctx, was, "", state.Command{NodeOut: &state.NodeOut{Node: n.ID, Drain: true, Out: true}})
 	if err != nil {
 		return Drain{}, err
 	}
-	return Drain{now.Removal(r.ID), max(0, sameZone(now)-sameZone(was))}, nil
+	return Drain{Removal: now.Removal(n.ID), SameZone: max(0, sameZone(now)-sameZone(was))}, nil
 }
 
 // sameZone counts the groups that place two of their copies in one zone.
@@ -55,21 +55,29 @@ func sameZone(m *state.Map) (n int) {
 
 // CancelDrain has a drained node store data again.
 func (m *Manager) CancelDrain(ctx context.Context, r NodeRequest) (Done, error) {
-	return m.done(ctx, state.Command{NodeOut: &state.NodeOut{Node: r.ID}})
+	_, n, err := m.findNode(ctx, r.Node)
+	if err != nil {
+		return Done{}, err
+	}
+	return m.done(ctx, state.Command{NodeOut: &state.NodeOut{Node: n.ID}})
 }
 
 // AwaitDrain reports the progress of a drain, and returns when the node can be removed.
 func (m *Manager) AwaitDrain(ctx context.Context, r NodeRequest) (d Drain, err error) {
+	_, n, err := m.findNode(ctx, r.Node)
+	if err != nil {
+		return d, err
+	}
 	total, reported := 0, ""
 	err = m.watch(ctx, func(now *state.Map) (bool, error) {
-		if n := now.Node(r.ID); n == nil || n.Removed || !n.Draining {
-			return false, Refuse(fs.ErrNotExist, "", "node %d is not being drained", r.ID)
+		if n := now.Node(n.ID); n == nil || n.Removed || !n.Draining {
+			return false, Refuse(fs.ErrNotExist, "", "node %s is not being drained", now.NodeName(n.ID))
 		}
-		d.Removal = now.Removal(r.ID)
+		d.Removal = now.Removal(n.ID)
 		total = max(total, d.Busy)
 		if down := fmt.Sprint(d.Down); len(d.Down) > 0 && down != reported {
 			reported = down
-			m.warn("", "Waiting: %s", d.Remaining())
+			m.warn("", "Waiting: %s", d.RemainingIn(now.NodeName))
 		}
 		m.progress(Step{What: "Groups moved", Done: int64(total - d.Busy), Total: int64(total)})
 		return d.Busy == 0, nil
@@ -79,9 +87,14 @@ func (m *Manager) AwaitDrain(ctx context.Context, r NodeRequest) (d Drain, err e
 
 // Remaining describes the work that is left, and names the nodes that hold it up.
 func (d Drain) Remaining() string {
+	return d.RemainingIn(func(id state.NodeID) string { return fmt.Sprint(id) })
+}
+
+// RemainingIn is Remaining with the nodes' names.
+func (d Drain) RemainingIn(name func(state.NodeID) string) string {
 	text, separator := fmt.Sprintf("%d groups left", d.Busy), "; down: node "
 	for _, id := range d.Down {
-		text, separator = fmt.Sprint(text, separator, id), ", "
+		text, separator = text+separator+name(id), ", "
 	}
 	return text
 }
@@ -101,14 +114,14 @@ func (d Drain) Cost() string {
 // RemoveNode removes a node permanently, after confirmation. The cluster refuses while it needs the
 // node.
 func (m *Manager) RemoveNode(ctx context.Context, r NodeRequest) (Done, error) {
-	now, err := m.Cluster.Family(ctx, "")
+	now, n, err := m.findNode(ctx, r.Node)
 	if err != nil {
 		return Done{}, err
 	}
-	reason, text := Reason(""), fmt.Sprintf("Node %d will be removed permanently.", r.ID)
-	if n := now.Node(r.ID); n == nil || !n.Draining {
+	reason, text := Reason(""), fmt.Sprintf("Node %s will be removed permanently.", now.NodeName(n.ID))
+	if !n.Draining {
 		text += " Data that only this node has is lost; drain it first to lose nothing."
-	} else if cost := (Drain{Removal: now.Removal(r.ID)}).Cost(); cost != "" {
+	} else if cost := (Drain{Removal: now.Removal(n.ID)}).Cost(); cost != "" {
 		text += " Without it " + cost + "."
 	}
 	if now.Trust != nil {
@@ -117,7 +130,7 @@ func (m *Manager) RemoveNode(ctx context.Context, r NodeRequest) (Done, error) {
 	if err := m.confirm(reason, "%s", text); err != nil {
 		return Done{}, err
 	}
-	return m.done(ctx, state.Command{NodeOut: &state.NodeOut{Node: r.ID, Remove: true}})
+	return m.done(ctx, state.Command{NodeOut: &state.NodeOut{Node: n.ID, Remove: true}})
 }
 
 // AwaitRecovery reports the progress of recovery and rebalancing. It returns when every group has

@@ -51,6 +51,8 @@ type Status struct {
 	Transfers []Transfer    `json:"transfers,omitempty"`
 	Security  *Security     `json:"security,omitempty"`
 	Rescue    *RescueStatus `json:"rescue,omitempty"`
+
+	Maintenance []NodeMaintenance `json:"maintenance,omitempty"`
 }
 
 // DiskTrouble is a disk that a person should look after.
@@ -115,18 +117,26 @@ type Node struct {
 
 	// Removal says of a node that is being drained what depends on it, and what its removal costs.
 	Removal *state.Removal `json:"removal,omitempty"`
+
+	Name        string             `json:"name,omitempty" description:"its host name, or the name that it was started with"`
+	Ambiguous   bool               `json:"ambiguous,omitempty" description:"the name does not identify it: another node has it too, or it looks like a number"`
+	Maintenance *state.Maintenance `json:"maintenance,omitempty"`
+	Cause       *Cause             `json:"cause,omitempty" description:"why it cannot be used although it runs"`
 }
 
 // Self is what only the node itself knows.
 type Self struct {
-	Pid     int       `json:"pid"`
-	Version string    `json:"version"`
-	Started time.Time `json:"started"`
-	Leader  bool      `json:"leader"` // leads raft
-	Voter   bool      `json:"voter"`  // votes in raft
-	Lease   bool      `json:"lease"`  // holds its lease now
-	Index   uint64    `json:"index"`  // applied
-	Disks   []Disk    `json:"disks"`
+	Pid      int       `json:"pid"`
+	Version  string    `json:"version"`
+	Started  time.Time `json:"started"`
+	Leader   bool      `json:"leader"` // leads raft
+	Voter    bool      `json:"voter"`  // votes in raft
+	Lease    bool      `json:"lease"`  // holds its lease now
+	Index    uint64    `json:"index"`  // applied
+	Name     string    `json:"name,omitempty"`
+	Hostname string    `json:"hostname,omitempty"`
+	Voters   int       `json:"voters,omitempty"` // how many nodes vote in raft
+	Disks    []Disk    `json:"disks"`
 	// bytes a second that it copies to others to bring them up to date
 	CopyPerSec uint64            `json:"copyPerSec"`
 	Counters   map[string]uint64 `json:"counters,omitempty"` // see /metrics

@@ -11,6 +11,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
 	"github.com/sheepdog-go/sheepdog/cluster/gossip"
 	"github.com/sheepdog-go/sheepdog/cluster/lease"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
@@ -30,6 +31,7 @@ type Config struct {
 	Advertise  string   // host that others dial, which may be a name (Listen's IP)
 	GossipPort int      // 7946, TCP and UDP, on Listen's host
 	Join       []string // host or host:gossip-port of nodes to look for; tried for ever
+	Name       string   // for people, such as the host name: see state.CheckNodeName; "": none
 	Zone       string   // "": a zone of its own
 	VNodes     int      // weight; 0 makes a gateway, which stores nothing
 	NBD        string   // host:port of its NBD server, for people
@@ -88,6 +90,9 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if c.GossipPort == 0 {
 		c.GossipPort = defaultGossipPort
+	}
+	if err := state.CheckNodeName(c.Name); c.Name != "" && err != nil {
+		return c, err
 	}
 	if c.VNodes < 0 {
 		return c, fmt.Errorf("node: %d vnodes", c.VNodes)

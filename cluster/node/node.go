@@ -67,7 +67,8 @@ func Start(cfg Config) (*Node, error) {
 }
 
 func startOnce(cfg Config) (*Node, error) {
-	n := &Node{cfg: cfg, log: cfg.Logger, life: newLifetime()}
+	n := &Node{cfg: cfg, life: newLifetime()}
+	n.log = slog.New(namingHandler{cfg.Logger.Handler(), n})
 	if err := n.start(); err != nil {
 		n.teardown(false)
 		return nil, err
@@ -97,6 +98,7 @@ func (n *Node) start() error {
 	run(n.service.follow)
 	run(n.service.renew)
 	run(n.joiner.live)
+	run(n.announce)
 	run(n.scrubMetadata)
 	run(n.compareMaps)
 	run(n.disks.moveGroups)

@@ -256,7 +256,7 @@ func (l *leading) wantRetire(ch *change) {
 	}
 	if !isTarget(l.agree.Target, l.node()) {
 		if len(l.agree.Target) > 0 && l.handTo == state.NoNode && time.Now().After(l.noHand) && l.e.proposer.healthy() {
-			l.handTo = l.agree.Target[0]
+			l.handTo = l.e.agreed().PreferredPrimary(l.agree)
 		}
 		return
 	}
@@ -279,7 +279,7 @@ func (l *leading) inSyncNode(id state.NodeID) *member {
 // preferOther hands the group to its preferred primary when that one is in sync and reachable. mu
 // is held.
 func (l *leading) preferOther(m *state.Map) bool {
-	if time.Now().Before(l.noHand) || !l.serves() || l.change != nil || l.handTo != state.NoNode || len(l.agree.Target) == 0 || l.agree.Target[0] == l.node() {
+	if time.Now().Before(l.noHand) || !l.serves() || l.change != nil || l.handTo != state.NoNode {
 		return false
 	}
 	for _, m := range l.members { // it would begin anew there
@@ -287,7 +287,7 @@ func (l *leading) preferOther(m *state.Map) bool {
 			return false
 		}
 	}
-	x := l.inSyncNode(l.agree.Target[0])
+	x := l.inSyncNode(m.PreferredPrimary(l.agree)) // nil if it is this node
 	if x == nil || x.suspected() || x.peer().slow.Load() || !m.InService(x.Member) || x.peer().current() == nil || !l.e.proposer.healthy() {
 		return false
 	}

@@ -277,11 +277,14 @@ func (l *leading) otherMember(m *state.Map) state.NodeID {
 				r = i
 			}
 		}
+		if m.InMaintenance(x.Node) {
+			r += len(l.agree.Target) + 1
+		}
 		if x.suspected() {
 			if (l.local.store == nil || l.local.store.Err() == nil) && !l.e.slow.self.Load() {
 				continue
 			}
-			r += len(l.members) + len(l.agree.Target)
+			r += 2 * (len(l.agree.Target) + 1)
 		}
 		if r < rank {
 			best, rank = x.Node, r

@@ -115,7 +115,7 @@ func lacking(m *state.Map, sg *state.Group) bool {
 			return true
 		}
 	}
-	return len(sg.Target) > 0 && sg.Target[0] != sg.Primary.Node
+	return len(sg.Target) > 0 && m.PreferredPrimary(sg) != sg.Primary.Node
 }
 
 // look starts what one group needs, as it is now.

@@ -69,6 +69,10 @@ type Command struct {
 
 	BackedUp *BackedUp `json:"backedUp,omitempty" level:"3"`
 
+	NameNode         *NameNode         `json:"nameNode,omitempty" level:"3"`
+	StartMaintenance *StartMaintenance `json:"startMaintenance,omitempty" level:"3"`
+	EndMaintenance   *EndMaintenance   `json:"endMaintenance,omitempty" level:"3"`
+
 	Trust *TrustChange `json:"trust,omitempty" level:"2"`
 
 	Raise *Raise `json:"raise,omitempty" level:"2"`
@@ -86,6 +90,9 @@ var commandTable = []commandRow{
 	row((*edit).nodeOut, CommandKind{Role: Operator, HTTP: true, beforeFormat: true}),
 	row((*edit).set, CommandKind{Role: Operator, HTTP: true, beforeFormat: true}),
 	row((*edit).raise, CommandKind{}),
+	row((*edit).nameNode, CommandKind{}),
+	row((*edit).startMaintenance, CommandKind{Role: Operator, HTTP: true}),
+	row((*edit).endMaintenance, CommandKind{Role: Operator, HTTP: true}),
 
 	// Placement groups and pools.
 	row((*edit).resume, CommandKind{}),

@@ -131,6 +131,10 @@ type Node struct {
 	Kept []uint64 `json:"kept,omitempty" level:"2"`
 	// Former are the UUIDs that it had before it was replaced. They are never used again.
 	Former []string `json:"former,omitempty" level:"3"`
+	// Name is for people, and need not be unique (nodenames.go).
+	Name string `json:"name,omitempty" level:"3"`
+	// Maintenance is set while the node may stop at any moment.
+	Maintenance *Maintenance `json:"maintenance,omitempty" level:"3"`
 }
 
 // Disk is a disk of a node, by the identity that is stored on it. A disk belongs to one node.

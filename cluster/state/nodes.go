@@ -164,6 +164,7 @@ func (e *edit) inService(c *InService) *Error {
 		}
 		n = e.node(b.Node)
 		n.Up, n.Since = true, e.now
+		n.endRestart()
 		e.nodesMoved = true
 		if n.Out && !n.Draining { // it was down for long; a drained node stays out
 			n.Out, back = false, true
@@ -196,7 +197,7 @@ func (e *edit) nodeOut(c *NodeOut) *Error {
 		return nil
 	}
 	if out && e.storesAlone(n.ID) {
-		return refuse(Busy, "node %d is the only one that stores: add another first", n.ID)
+		return refuse(Busy, "node %s is the only one that stores: add another first", e.m.NodeName(n.ID))
 	}
 	n = e.node(n.ID)
 	n.Out, n.Draining = out, c.Drain
@@ -219,6 +220,7 @@ func (e *edit) removeNode(id NodeID) *Error {
 	}
 	n = e.node(id)
 	n.Up, n.Out, n.Removed, n.Ended, n.Since = false, true, true, true, e.now
+	n.Maintenance = nil
 	e.distrust(n.UUID)
 	e.releaseSessions(func(s *Session) bool { return s.Holder.Node == id })
 	for i, g := range e.m.Groups {
@@ -242,7 +244,7 @@ func (e *edit) removeNode(id NodeID) *Error {
 // mayRemove refuses to remove a node that is needed.
 func (e *edit) mayRemove(id NodeID) *Error {
 	if e.m.AtLevel(2) {
-		return e.m.Removal(id).refuse(e.m.Nodes[id])
+		return e.m.Removal(id).refuse(e.m.Nodes[id], e.m.NodeName(id))
 	}
 	var in, alone int
 	for _, g := range e.m.Groups {

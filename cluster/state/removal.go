@@ -103,19 +103,19 @@ func (m *Map) awaits(g *Group, id NodeID) bool {
 }
 
 // refuse says why a node may not be removed; nil: it may.
-func (r Removal) refuse(n *Node) *Error {
+func (r Removal) refuse(n *Node, name string) *Error {
 	lives := !n.Ended // other members have all that a dead node has in sync
 	switch {
 	case r.Only > 0 && !lives:
-		return refuse(Busy, "node %d holds the only current copy of %d groups: bring it back, or `sheep cluster recover force` gives them up", n.ID, r.Only)
+		return refuse(Busy, "node %s holds the only current copy of %d groups: bring it back, or `sheep cluster recover force` gives them up", name, r.Only)
 	case r.Old > 0:
-		return refuse(Busy, "node %d has the newest copy that is left of %d groups: `sheep cluster recover force` has them go on with it", n.ID, r.Old)
+		return refuse(Busy, "node %s has the newest copy that is left of %d groups: `sheep cluster recover force` has them go on with it", name, r.Old)
 	case lives && !n.Draining && r.InSync > 0:
-		return refuse(Busy, "node %d is still in sync for %d groups: `sheep node drain %d` first", n.ID, r.InSync, n.ID)
+		return refuse(Busy, "node %s is still in sync for %d groups: `sheep node drain %s` first", name, r.InSync, name)
 	case lives && r.Busy > 0:
-		return refuse(Busy, "node %d is being drained, and %d groups still need it: `sheep node list` shows how far that is", n.ID, r.Busy)
+		return refuse(Busy, "node %s is being drained, and %d groups still need it: `sheep node list` shows how far that is", name, r.Busy)
 	case lives && r.Stalled > 0:
-		return refuse(Busy, "without node %d writes to %d groups would wait, fewer than min-copies would be left: add another node first", n.ID, r.Stalled)
+		return refuse(Busy, "without node %s writes to %d groups would wait, fewer than min-copies would be left: add another node first", name, r.Stalled)
 	}
 	return nil
 }

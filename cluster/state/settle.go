@@ -142,7 +142,7 @@ func (e *edit) setPrimary(g *Group, b Member) {
 
 // choose picks a primary among members in service: the preferred one if it is among them. Otherwise
 // it is the one that leads the fewest groups for its weight, so that all survivors share a dead
-// node's load.
+// node's load. Nodes in maintenance come last.
 func (e *edit) choose(g *Group, from []Member) Member {
 	if e.load == nil {
 		e.load = make([]int, len(e.m.Nodes))
@@ -152,6 +152,7 @@ func (e *edit) choose(g *Group, from []Member) Member {
 			}
 		}
 	}
+	from = e.m.outsideMaintenance(from)
 	best := -1
 	for i, b := range from {
 		if len(g.Target) > 0 && b.Node == g.Target[0] {

@@ -36,6 +36,8 @@ func (m *Map) checkNodes() error {
 			return fmt.Errorf("node %d has the identity %q, which is empty or another's", i, n.UUID)
 		case n.VNodes < 0 || n.VNodes > vnodesMax:
 			return fmt.Errorf("node %d has %d vnodes", i, n.VNodes)
+		case n.Name != NodeNameOf(n.Name):
+			return fmt.Errorf("node %d has the invalid name %.80q", i, n.Name)
 		case n.Up && (n.Ended || n.Removed):
 			return fmt.Errorf("node %d is in service and ended", i)
 		}

@@ -19,6 +19,8 @@ var advice = map[manage.Reason]string{
 	manage.CopiesStalled:   "`sheep cluster info` shows nodes that are down and drives that are full.",
 
 	// The cluster and its nodes
+	manage.UnknownNode:        "`sheep node list` shows the nodes",
+	manage.CannotSpare:        "use --wait TIME to wait for the turn, or -f to accept the pause",
 	manage.TooFewNodes:        "wait for more nodes, or use -f if they will join later",
 	manage.JoinFails:          "correct --join, or use -f to create a new cluster here",
 	manage.NotSecure:          "see `sheep cluster secure`",

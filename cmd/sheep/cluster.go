@@ -24,6 +24,7 @@ func (s *shell) clusterCommand() *cli.Command {
 			&cli.IntFlag{Name: "min-copies", DefaultText: "1 for 1 or 2 copies, else 2", Usage: "writes wait while fewer than `N` copies are in sync"},
 			&cli.IntFlag{Name: "pgs", DefaultText: "2048", Usage: "number of placement groups, a power of two; it cannot be changed later"},
 			authorityFlag(), forceFlag)},
+		s.clusterWaitCommand(),
 		s.joinCommand(),
 		s.joinTokenCommand(),
 		s.secureCommand(),
@@ -60,6 +61,9 @@ func (s *shell) describeStatus(st *admin.Status) {
 	}
 	if st.Next != "" {
 		s.printf("Next step: %s\n", st.Next)
+	}
+	for _, n := range st.Maintenance {
+		s.printf("Maintenance: %s\n", n.Text())
 	}
 	for _, d := range st.Disks {
 		s.printf("Disk %s: %s of %s (%s)\n", d.State, d.Path, d.Node, cmp.Or(d.Fault, units.Human(d.Avail)+" of "+units.Human(d.Size)+" left"))

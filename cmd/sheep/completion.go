@@ -13,7 +13,7 @@ import (
 // fits a command counts; {} offers nothing.
 var completions = cmdline.Sources{
 	"NAME":    cmdline.VDIs,
-	"ID":      cmdline.NodeIDs,
+	"NODE":    cmdline.NodeIDs,
 	"DIR":     cmdline.Dirs,
 	"OUT-DIR": cmdline.Dirs,
 	"FILE":    cmdline.Files,
@@ -38,6 +38,7 @@ var completions = cmdline.Sources{
 	"--authority":             cmdline.Dirs,
 	"--join-token-file":       cmdline.Files,
 	"cluster secure STEP":     cmdline.OneOf("accept", "prefer", "require"),
+	"node maintenance SWITCH": cmdline.OneOf("on", "off"),
 	"node profile KIND":       cmdline.OneOf("cpu", "heap", "allocs", "goroutine"),
 	"cluster token ID":        {},
 	"cluster set KEY":         {Words: clusterSettingKeys},

@@ -15,6 +15,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/certs"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
@@ -52,6 +53,7 @@ func (s *shell) daemonCommand() *cli.Command {
 		&cli.StringFlag{Name: "nbd", Value: defaultNBD, Usage: "`HOST:PORT` for NBD clients, or off"},
 		&cli.StringFlag{Name: "nbd-socket", Usage: "unix socket `PATH` for NBD clients, or off (default: DIR/nbd.sock)"},
 		&cli.BoolFlag{Name: "sheepdog-protocol", Usage: "serve the original protocol (tgt, old QEMU) to other machines too, without authentication; =false disables it entirely"},
+		&cli.StringFlag{Name: "name", Usage: "the node's `NAME` in lists, messages and commands (default: the host name)"},
 		&cli.StringFlag{Name: "zone", Usage: "`NAME` of the failure domain, such as a rack: copies go to different zones (default: one zone per node)"},
 		&cli.DurationFlag{Name: "disk-timeout", Value: diskTimeout, Usage: "treat a drive as failed if it does not answer for this `TIME`, unless it is the node's last"},
 		&cli.IntFlag{Name: "vnodes", Value: 64, Usage: "the node's weight in data placement; 0 makes it a gateway, which votes and exports VDIs but stores no data"},
@@ -79,6 +81,9 @@ func daemonOptions(c *cli.Context) (*daemon.Options, error) {
 		o.Node.Dirs = append(o.Node.Dirs, dir)
 	}
 	var err error
+	if o.Node.Name, err = nodeName(c); err != nil {
+		return nil, err
+	}
 	if o.JoinToken, err = daemonJoinToken(c, o.Node.Dirs[0]); err != nil {
 		return nil, err
 	}
@@ -135,6 +140,22 @@ func daemonOptions(c *cli.Context) (*daemon.Options, error) {
 		return nil, usageError(err)
 	}
 	return o, nil
+}
+
+// nodeName reads --name. A host name is only adapted: it must not keep a node from starting.
+func nodeName(c *cli.Context) (string, error) {
+	if !c.IsSet("name") {
+		host, _ := os.Hostname()
+		return state.NodeNameOf(host), nil
+	}
+	name := c.String("name")
+	if err := state.CheckNodeName(name); err != nil {
+		return "", usageError(err)
+	}
+	if state.ReservedNodeName(name) {
+		return "", usagef("Invalid node name %q: commands take a number for a node's id, and self for the node that they contact", name)
+	}
+	return name, nil
 }
 
 // memoryBudget reads --memory.

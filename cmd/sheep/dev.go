@@ -149,7 +149,7 @@ var devStore = objstore.Config{SegmentBytes: 8 << 20, JournalBytesMax: 256 << 20
 func (o *devOptions) node(i int) daemon.Options {
 	dir := filepath.Join(o.dir, fmt.Sprintf("node%d", i+1))
 	n := daemon.Options{Node: node.Config{Dirs: []string{dir}, Listen: net.JoinHostPort(devHost(i), strconv.Itoa(o.port)), GossipPort: o.gossipPort,
-		NBD: net.JoinHostPort(devHost(i), strconv.Itoa(o.nbdPort)), VNodes: 64, Store: devStore},
+		NBD: net.JoinHostPort(devHost(i), strconv.Itoa(o.nbdPort)), VNodes: 64, Name: filepath.Base(dir), Store: devStore},
 		Socket: nbd.UnixSocket{Path: filepath.Join(dir, "nbd.sock")}, NBDBytesMax: 256 << 20, RetainBytesMax: 16 << 20}
 	for other := range o.nodes {
 		if other != i {

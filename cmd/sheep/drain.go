@@ -2,22 +2,16 @@ package main
 
 import (
 	"fmt"
-	"strconv"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
-	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
-// nodeArgument reads a node's number.
+// nodeArgument reads the node that a command is about.
 func nodeArgument(c *cli.Context) (manage.NodeRequest, error) {
-	id, err := strconv.ParseUint(c.Args().First(), 10, 32)
-	if err != nil || state.NodeID(id) == state.NoNode {
-		return manage.NodeRequest{}, usagef("Invalid node id '%.20s': use a number that `sheep node list` shows", c.Args().First())
-	}
-	return manage.NodeRequest{ID: state.NodeID(id)}, nil
+	return manage.NodeRequest{Node: c.Args().First()}, nodeArguments(c, c.Args().First())
 }
 
 func (s *shell) nodeDrain(c *cli.Context) error {
@@ -28,13 +22,13 @@ func (s *shell) nodeDrain(c *cli.Context) error {
 	case c.Bool("undo") && c.Bool("wait"):
 		return usagef("%s: --undo cannot be combined with --wait", c.Command.HelpName)
 	case c.Bool("undo"):
-		return perform(s, c, fmt.Sprintf("Failed to cancel the drain of node %d", r.ID), (*manage.Client).CancelDrain, r)
+		return perform(s, c, fmt.Sprintf("Failed to cancel the drain of node %s", r.Node), (*manage.Client).CancelDrain, r)
 	}
-	d, err := call(s, c, fmt.Sprintf("Failed to drain node %d", r.ID), (*manage.Client).DrainNode, r)
+	d, err := call(s, c, fmt.Sprintf("Failed to drain node %s", r.Node), (*manage.Client).DrainNode, r)
 	if err != nil {
 		return err
 	}
-	s.inform(c, "Node %d is being drained; it keeps serving meanwhile.%s\n", r.ID, drainCost(d))
+	s.inform(c, "Node %s is being drained; it keeps serving meanwhile.%s\n", r.Node, drainCost(d))
 	if d.SameZone > 0 {
 		s.inform(c, "%d groups will have several copies in one zone.\n", d.SameZone)
 	}
@@ -45,7 +39,7 @@ func (s *shell) nodeDrain(c *cli.Context) error {
 	s.inform(c, "If you interrupt this command, the drain continues; `sheep node list` shows its progress.\n")
 	s.out.Flush()
 	if d, err = call(s, c, "Failed to watch the drain", (*manage.Client).AwaitDrain, r); err == nil {
-		s.inform(c, "Node %d can be removed: `sheep node rm %[1]d`.%s\n", r.ID, drainCost(d))
+		s.inform(c, "Node %s can be removed: `sheep node rm %[1]s`.%s\n", r.Node, drainCost(d))
 	} else if c.Context.Err() != nil && !c.Bool("wait") {
 		return nil
 	}
@@ -71,5 +65,5 @@ func (s *shell) nodeRemove(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return perform(s, c, fmt.Sprintf("Failed to remove node %d", r.ID), (*manage.Client).RemoveNode, r)
+	return perform(s, c, fmt.Sprintf("Failed to remove node %s", r.Node), (*manage.Client).RemoveNode, r)
 }

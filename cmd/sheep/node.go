@@ -18,10 +18,12 @@ func (s *shell) nodeCommand() *cli.Command {
 		{Name: "info", Usage: "show the nodes' space and scrub results; with --json, all that they report", Flags: withAsk(), Action: s.nodeInfo},
 		{Name: "recovery", Usage: "show the nodes that are resyncing, and their progress", Action: s.nodeRecovery, Flags: withAsk(
 			&cli.BoolFlag{Name: "wait", Usage: "first wait until all groups have all their copies in sync and in place"})},
-		{Name: "drain", Usage: "move a node's data to other nodes; it keeps serving meanwhile", ArgsUsage: "ID", Action: s.nodeDrain, Flags: withAsk(
+		{Name: "drain", Usage: "move a node's data to other nodes; it keeps serving meanwhile", ArgsUsage: "NODE", Action: s.nodeDrain, Flags: withAsk(
 			&cli.BoolFlag{Name: "undo", Usage: "cancel the drain"},
 			&cli.BoolFlag{Name: "wait", Usage: "wait until the node can be removed, also without a terminal"})},
-		{Name: "rm", Usage: "remove a node permanently; it cannot rejoin with its data", ArgsUsage: "ID", Flags: withAsk(forceFlag), Action: s.nodeRemove},
+		{Name: "rm", Usage: "remove a node permanently; it cannot rejoin with its data", ArgsUsage: "NODE", Flags: withAsk(forceFlag), Action: s.nodeRemove},
+		s.okToStopCommand(),
+		s.maintenanceCommand(),
 		s.nodeDiskCommand(),
 		s.nodeProfileCommand(),
 	}}

@@ -114,6 +114,8 @@ var sameWays = []struct {
 	{"ok", "node drain 1", `POST /v1/nodes/1/drain`, `"nodeOut":{"Node":1,"Drain":true,"Out":true}`},
 	{"missing", "node drain 7", `POST /v1/nodes/7/drain`, `"nodeOut":{"Node":7,"Drain":true,"Out":true}`},
 	{"missing", "node drain 7 --undo", `DELETE /v1/nodes/7/drain`, `"nodeOut":{"Node":7}`},
+	{"invalid", "node maintenance 1 on --for 999h", `PUT /v1/nodes/1/maintenance {"seconds":3596400}`, `"startMaintenance":{"Node":1,"For":3596400000000000}`},
+	{"missing", "node maintenance none off", `DELETE /v1/nodes/none/maintenance`, `"endMaintenance":{"Node":7}`},
 	{"busy", "node rm 1 -f", `DELETE /v1/nodes/1?force=1`, `"nodeOut":{"Node":1,"Remove":true}`},
 	{"missing", "node rm 7 -f", `DELETE /v1/nodes/7?force=1`, `"nodeOut":{"Node":7,"Remove":true}`},
 
@@ -332,6 +334,7 @@ var routeOf = map[string]string{
 	"access metrics": "setPublicMetrics", "access log": "getAudit",
 
 	"node list": "listNodes", "node info": "listNodes", "node recovery": "getRecovery", "node drain": "drainNode awaitDrain cancelDrain",
+	"node ok-to-stop": "okToStop", "node maintenance": "startMaintenance endMaintenance", "cluster wait": "awaitStatus",
 	"node profile": "getProfile",
 	"node rm":      "removeNode", "node disk list": "getNode", "node disk add": "addDisk", "node disk remove": "removeDisk awaitDriveRemoval",
 

@@ -52,6 +52,8 @@ func (l *localNode) Self() admin.Self {
 	node := l.n
 	s := admin.Self{Pid: os.Getpid(), Version: version.String(), Started: l.n.started, Leader: node.IsLeader(), Voter: slices.Contains(node.Voters(), node.UUID()), Lease: node.Leased(), Index: node.Map().Index,
 		Disks: []admin.Disk{}, Counters: map[string]uint64{}, Goroutines: runtime.NumGoroutine()}
+	s.Name, s.Voters = node.Name(), len(node.Voters())
+	s.Hostname, _ = os.Hostname()
 	for _, i := range node.Disks() {
 		s.Disks = append(s.Disks, diskOf(i))
 		if i.Store != nil {

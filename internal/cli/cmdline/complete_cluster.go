@@ -132,7 +132,7 @@ func nodeIDs(ctx context.Context, q query) (words []Word) {
 	}
 	for _, n := range m.Nodes {
 		if !n.Removed {
-			words = append(words, Word{fmt.Sprint(n.ID), n.Addr})
+			words = append(words, Word{m.NodeName(n.ID), n.Addr})
 		}
 	}
 	return words

@@ -1,0 +1,140 @@
+package manage
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// StopRequest names the nodes that would stop together.
+type StopRequest struct {
+	// Nodes are numbers, names or addresses, separated by commas. A name stands for all nodes that
+	// have it.
+	Nodes string `path:"id" json:"-"`
+}
+
+// StopCheck says whether nodes can stop without making guests wait.
+type StopCheck struct {
+	Nodes   []string `json:"nodes" description:"the nodes that were checked"`
+	OK      bool     `json:"ok" description:"the cluster keeps its quorum and min-copies without them"`
+	Reasons []string `json:"reasons,omitempty"`
+	Guests  []Guest  `json:"guests,omitempty" description:"clients that depend on these nodes or their machines; they do not affect ok"`
+}
+
+// Guest is an open VDI whose client depends on a node.
+type Guest struct {
+	VDI    string `json:"vdi"`
+	Node   string `json:"node"`
+	Client string `json:"client"`
+	Served bool   `json:"served" description:"true: the node itself serves it; false: a program on the node's machine does"`
+}
+
+// OKToStop checks whether the cluster can spare some nodes now. It reserves nothing:
+// StartMaintenance does.
+func (m *Manager) OKToStop(ctx context.Context, r StopRequest) (StopCheck, error) {
+	s, err := m.survey(ctx)
+	if err != nil {
+		return StopCheck{}, err
+	}
+	var ids []state.NodeID
+	for text := range strings.SplitSeq(r.Nodes, ",") {
+		if text, err = m.resolveSelf(ctx, text); err != nil {
+			return StopCheck{}, err
+		}
+		found, err := s.now.FindNodes(text)
+		if err != nil {
+			return StopCheck{}, unknownNode(text, err)
+		}
+		for _, n := range found {
+			ids = append(ids, n.ID)
+		}
+	}
+	slices.Sort(ids)
+	return s.check(slices.Compact(ids)...), nil
+}
+
+// survey is the map together with what the nodes report.
+type survey struct {
+	now   *state.Map
+	nodes []Node
+}
+
+func (m *Manager) survey(ctx context.Context) (survey, error) {
+	nodes, err := m.Reports.Nodes(ctx) // first, because a silent node delays it
+	if err != nil {
+		return survey{}, err
+	}
+	now, err := m.Cluster.Map(ctx)
+	if err != nil {
+		return survey{}, err
+	}
+	if !now.Formatted() {
+		return survey{}, state.ErrUnformatted
+	}
+	return survey{Named(now, nodes), nodes}, nil
+}
+
+func (s survey) obstacles(ids ...state.NodeID) state.Obstacles {
+	return StopObstacles(s.now, s.nodes, ids...)
+}
+
+// StopObstacles is state.Map.StopObstacles, with the voters and leases that nodes report.
+func StopObstacles(m *state.Map, nodes []Node, ids ...state.NodeID) state.Obstacles {
+	var voters []state.NodeID
+	var leased []state.Member
+	count := 0 // of voters, including silent ones
+	for _, n := range nodes {
+		if n.Self == nil {
+			continue
+		}
+		if n.Self.Voter {
+			voters = append(voters, n.ID)
+		}
+		if n.Self.Lease {
+			leased = append(leased, state.Member{Node: n.ID, Inc: n.Incarnation})
+			count = max(count, n.Self.Voters)
+		}
+	}
+	if count == 0 { // older releases do not report it, and choose it like this
+		if count = min(len(nodes), 5); count == 4 {
+			count = 3
+		}
+	}
+	for len(voters) < count {
+		voters = append(voters, state.NoNode)
+	}
+	return m.StopObstacles(ids, voters, leased)
+}
+
+func (s survey) check(ids ...state.NodeID) StopCheck {
+	c := StopCheck{Reasons: s.obstacles(ids...).Reasons}
+	c.OK = len(c.Reasons) == 0
+	for _, id := range ids {
+		c.Nodes = append(c.Nodes, s.now.NodeName(id))
+	}
+	for _, ses := range s.now.Sessions {
+		v := s.now.VDI(ses.Vid)
+		i := slices.IndexFunc(ids, func(id state.NodeID) bool { return s.dependsOn(ses, id) })
+		if v == nil || i < 0 {
+			continue
+		}
+		g := Guest{VDI: v.Address(), Node: c.Nodes[i], Client: ses.Owner, Served: ses.Holder.Node != state.NoNode}
+		if !slices.Contains(c.Guests, g) {
+			c.Guests = append(c.Guests, g)
+		}
+	}
+	return c
+}
+
+// dependsOn reports whether a session is the node's own, or that of a program on its machine. Such
+// programs call themselves "PROGRAM PID on HOST".
+func (s survey) dependsOn(ses *state.Session, id state.NodeID) bool {
+	if ses.Holder.Node != state.NoNode {
+		return ses.Holder.Node == id
+	}
+	return slices.ContainsFunc(s.nodes, func(n Node) bool {
+		return n.ID == id && n.Self != nil && n.Self.Hostname != "" && strings.HasSuffix(ses.Owner, " on "+n.Self.Hostname)
+	})
+}

@@ -1,0 +1,89 @@
+package node
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
+)
+
+// announcePause is the time between two attempts of announce.
+const announcePause = time.Second
+
+// Name is Config.Name.
+func (n *Node) Name() string { return n.cfg.Name }
+
+// announce runs once per process. When the node is in service, it returns the node's restart
+// ticket, and puts the node's name into the map as soon as the cluster's level allows that.
+func (n *Node) announce() {
+	sub := n.cons.Subscribe()
+	defer sub.Cancel()
+	for returned := false; ; {
+		m, self := n.Map(), n.Self()
+		var cmd state.Command
+		switch {
+		case !m.Formatted() || !m.InService(self):
+		case !returned && m.Ticket(self.Node) != nil:
+			cmd.DeleteVDI = &state.DeleteVDI{Name: state.TicketName(self.Node)}
+		case !m.AtLevel(3):
+			returned = true // a later ticket is for the next restart
+		case n.cfg.Name == "" || m.Node(self.Node).Name == n.cfg.Name:
+			return
+		default:
+			cmd.NameNode = &state.NameNode{By: self, To: n.cfg.Name}
+		}
+		if cmd.DeleteVDI != nil || cmd.NameNode != nil {
+			res, err := n.proposeOnce(&cmd)
+			returned = returned || err == nil // also if it is refused: somebody uses that VDI
+			if (err != nil || res.Code != state.OK) && wait.Sleep(n.life.ctx, announcePause) != nil {
+				return
+			}
+			continue
+		}
+		select {
+		case <-sub.C:
+		case <-n.life.ctx.Done():
+			return
+		}
+	}
+}
+
+func (n *Node) proposeOnce(cmd *state.Command) (state.Result, error) {
+	ctx, cancel := context.WithTimeout(n.life.ctx, registerTimeout)
+	defer cancel()
+	cmd.Time = time.Now()
+	return n.Propose(ctx, cmd)
+}
+
+// namingHandler adds the attribute nodeName to log records whose attribute node is a node's number.
+type namingHandler struct {
+	slog.Handler
+	n *Node
+}
+
+func (h namingHandler) Handle(ctx context.Context, r slog.Record) error {
+	var named *state.Node
+	if h.n.membership != nil && h.n.started.Load() {
+		r.Attrs(func(a slog.Attr) bool {
+			if id, ok := a.Value.Any().(state.NodeID); ok && a.Key == "node" {
+				named = h.n.Map().Node(id)
+			}
+			return named == nil
+		})
+	}
+	if named != nil && named.Name != "" {
+		r = r.Clone()
+		r.AddAttrs(slog.String("nodeName", named.Name))
+	}
+	return h.Handler.Handle(ctx, r)
+}
+
+func (h namingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return namingHandler{h.Handler.WithAttrs(attrs), h.n}
+}
+
+func (h namingHandler) WithGroup(name string) slog.Handler {
+	return namingHandler{h.Handler.WithGroup(name), h.n}
+}
