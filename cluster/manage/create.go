@@ -17,9 +17,10 @@ type CreateRequest struct {
 	Shared bool   `json:"shared,omitempty" description:"deprecated: the same as multiWriter"`
 	From   string `json:"from,omitempty" description:"NAME:SNAPSHOT to clone, in place of size and copies"`
 
-	MultiWriter bool `json:"multiWriter,omitempty" description:"several clients may write it at once"`
-	Prealloc    bool `json:"prealloc,omitempty" description:"allocate all space by writing zeros"`
-	FullCopy    bool `json:"fullCopy,omitempty" description:"with from: copy all data, and share none"`
+	MultiWriter bool   `json:"multiWriter,omitempty" description:"several clients may write it at once"`
+	Prealloc    bool   `json:"prealloc,omitempty" description:"allocate all space by writing zeros"`
+	FullCopy    bool   `json:"fullCopy,omitempty" description:"with from: copy all data, and share none"`
+	Class       string `json:"class,omitempty" description:"the class of the drives that keep it, or any; absent: the cluster's default, or that of the snapshot"`
 	// Encryption comes from crypt.Key.Wrap. It holds no secret.
 	Encryption *state.Encryption `json:"encryption,omitempty" description:"a data key that the caller has wrapped"`
 }
@@ -41,7 +42,7 @@ func (m *Manager) CreateVDI(ctx context.Context, r CreateRequest) (VDI, error) {
 		m.warnOfSectors(v)
 		return v, err
 	}
-	v, err := m.changeVDI(ctx, nil, r.Name, state.Command{CreateVDI: &state.CreateVDI{Name: r.Name, Size: r.Size, Copies: r.Copies, Shared: r.MultiWriter, Encryption: r.Encryption}})
+	v, err := m.changeVDI(ctx, nil, r.Name, state.Command{CreateVDI: &state.CreateVDI{Name: r.Name, Size: r.Size, Copies: r.Copies, Class: r.Class, Shared: r.MultiWriter, Encryption: r.Encryption}})
 	m.warnOfSectors(v)
 	return v, err
 }
@@ -52,6 +53,10 @@ func (r *CreateRequest) check(snap string) error {
 		return malformed(err)
 	case r.Copies < 0:
 		return Malformed("Invalid number of copies %d: use at least 1", r.Copies)
+	case r.Class != "" && state.CheckClassName(r.Class) != nil:
+		return malformed(state.CheckClassName(r.Class))
+	case r.Class != "" && r.From != "" && !r.FullCopy:
+		return Malformed("a clone has the class of its snapshot: only a full copy can have another")
 	case r.From == "" && (r.Size == 0 || r.FullCopy):
 		return Malformed("a new VDI needs a size, and a clone or a copy needs a snapshot")
 	case r.Prealloc && (r.MultiWriter || r.From != ""):

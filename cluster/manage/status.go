@@ -88,6 +88,7 @@ type Pool struct {
 	MinCopies int    `json:"minCopies"`
 	Groups    int    `json:"groups"`
 	Default   bool   `json:"default,omitempty"` // new disks go there
+	Class     string `json:"class,omitempty"`   // of the drives that keep it; absent: all drives
 }
 
 // Node is what one node says of itself, joined with what the map says of it.
@@ -204,6 +205,8 @@ type Disk struct {
 	Scrub  Scrub  `json:"scrub"`
 
 	Latency Latency `json:"latency,omitzero"`
+	// Class is ssd, hdd or a name that an operator chose; absent: the node does not tell.
+	Class string `json:"class,omitempty"`
 	// Sharing: so many disks of the node are on this file system; absent: only this one.
 	Sharing int `json:"sharing,omitempty"`
 	// FileSystem is equal for disks on one file system, also for those of several nodes.

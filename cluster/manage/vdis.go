@@ -32,6 +32,8 @@ type VDI struct {
 	Attributes  map[string]string `json:"attributes,omitempty"`
 	Handover    string            `json:"handover,omitempty" description:"who may take it over"`
 	NextCopies  int               `json:"nextCopies,omitempty" description:"only while the number of copies changes"`
+	Class       string            `json:"class,omitempty" description:"the class of the drives that keep it; absent: all drives"`
+	NextClass   string            `json:"nextClass,omitempty" description:"only while the class changes; any: all drives"`
 }
 
 // Encryption describes an encrypted VDI.
@@ -68,7 +70,7 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 		d := &list[len(list)-1]
 		d.Size, d.Shared, d.Settings, d.Deleted = v.Size, v.Shared, v.Settings, v.State == state.Frozen
 		d.Copies, d.NextCopies, d.Encryption, d.MultiWriter = m.CopiesOf(v), NextCopies(m, v), EncryptionOf(v), v.Shared
-		d.LastBackup = v.LastBackup
+		d.LastBackup, d.Class, d.NextClass = v.LastBackup, m.ClassOf(v), NextClass(m, v)
 		if usage != nil {
 			d.Used = cmp.Or(d.Used, new(uint64))
 			*d.Used += usage[v.Vid]

@@ -19,6 +19,13 @@ type Node[ID ~uint32] struct {
 // one entry per group (nil or empty for new ones), and only says how many groups there are and what
 // to keep. Neither prev nor nodes is changed; entries that stay the same may be shared with prev.
 func Assign[ID ~uint32](prev [][]ID, nodes []Node[ID], copies int) [][]ID {
+	return Adjust(prev, nodes, copies, func(ID) bool { return true })
+}
+
+// Adjust is Assign for an assignment that a balancer may have changed. Only the nodes for which
+// anew is true get their exact shares. The others keep what they have, except for what those nodes
+// take, and what has lost its node.
+func Adjust[ID ~uint32](prev [][]ID, nodes []Node[ID], copies int, anew func(ID) bool) [][]ID {
 	p := newPlan(nodes, copies, len(prev))
 	if len(p.nodes) == 0 || p.spread.copies < 1 {
 		return make([][]ID, len(prev))
@@ -38,6 +45,7 @@ func Assign[ID ~uint32](prev [][]ID, nodes []Node[ID], copies int) [][]ID {
 	for g, set := range p.sets {
 		p.kept[g] = slices.Clone(set)
 	}
+	p.keepLoads(func(n int) bool { return !anew(ID(p.nodes[n].id)) })
 	p.fill()
 	p.lead()
 	out := make([][]ID, len(prev))

@@ -22,5 +22,5 @@
 // # What it does not do
 //
 // It does not know who is up, what is stored where now, or what a move costs. It gives the plan;
-// primaries carry it out.
+// package balance corrects it by the real sizes of the groups, and primaries carry it out.
 package place

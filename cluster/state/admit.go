@@ -23,9 +23,9 @@ func (m *Map) Admit(c *Command) error {
 			return refuse(Invalid, "a group snapshot names a VDI twice")
 		}
 	case c.AlterCopy != nil:
-		return m.CheckCopies(c.AlterCopy.Copies)
+		return m.admitAlter(c.AlterCopy)
 	case c.DefaultCopies != nil:
-		return m.CheckCopies(c.DefaultCopies.Copies)
+		return cmp.Or(m.CheckCopies(c.DefaultCopies.Copies), m.CheckClass(c.DefaultCopies.Class, c.DefaultCopies.Copies))
 	case (c.SetUser != nil || c.SetGrants != nil || c.SetPublic != nil) && m.Formatted() && m.Trust == nil:
 		// Anybody could plant an administrator for the day when the cluster is secured.
 		return refuse(Invalid, "this cluster is not secure, so it has no users")
@@ -38,8 +38,19 @@ func (m *Map) Admit(c *Command) error {
 // admitCreate lets a copy or a restore keep the number of copies of its source, also after nodes
 // were removed.
 func (m *Map) admitCreate(c *CreateVDI) error {
-	if _, staged := cutRestoring(c.Name); staged && m.poolFor(c.Copies, 0) != nil {
+	if _, staged := cutRestoring(c.Name); staged && m.Formatted() && m.poolFor(c.Copies, 0, classOr(c.Class, m.Pools[m.DefaultPool].Class)) != nil {
 		return nil
+	}
+	return cmp.Or(m.CheckCopies(c.Copies), m.CheckClass(c.Class, c.Copies))
+}
+
+// admitAlter always lets a transfer between classes turn back, whatever drives are left.
+func (m *Map) admitAlter(c *AlterCopy) error {
+	if v := m.Working(c.Name); v != nil {
+		from, next := m.Pools[v.Pool], m.Destination(v)
+		if copies, class := next.Altered(c.Copies, c.Class); from == next || copies != from.Copies || class != from.Class {
+			return cmp.Or(m.CheckCopies(c.Copies), m.checkClass(next, c.Class, c.Copies))
+		}
 	}
 	return m.CheckCopies(c.Copies)
 }

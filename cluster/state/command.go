@@ -153,6 +153,8 @@ type NodeOut struct {
 type Disks struct {
 	By    Member
 	Disks []Disk
+	// FixedVNodes says that the node was started with --vnodes (Node.FixedVNodes).
+	FixedVNodes bool `json:",omitempty" level:"3"`
 }
 
 // Set changes a setting by the name `cluster set` uses.
@@ -171,6 +173,8 @@ type CreateVDI struct {
 	Shared bool
 
 	Encryption *Encryption `json:",omitempty" level:"2"`
+	// Class is that of the drives that keep the VDI: empty for the default pool's, AnyClass for all.
+	Class string `json:",omitempty" level:"3"`
 }
 
 // DeleteVDI marks a VDI or one snapshot deleted. Clients that read it go on reading (VDI.Held).

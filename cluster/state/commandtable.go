@@ -73,6 +73,9 @@ type Command struct {
 	StartMaintenance *StartMaintenance `json:"startMaintenance,omitempty" level:"3"`
 	EndMaintenance   *EndMaintenance   `json:"endMaintenance,omitempty" level:"3"`
 
+	SetClass  *SetClass  `json:"setClass,omitempty" level:"3"`
+	Rebalance *Rebalance `json:"rebalance,omitempty" level:"3"`
+
 	Trust *TrustChange `json:"trust,omitempty" level:"2"`
 
 	Raise *Raise `json:"raise,omitempty" level:"2"`
@@ -99,6 +102,8 @@ var commandTable = []commandRow{
 	row((*edit).syncChange, CommandKind{}),
 	row((*edit).recovered, CommandKind{}),
 	row((*edit).transferred, CommandKind{}),
+	row((*edit).rebalance, CommandKind{}),
+	row((*edit).setClass, CommandKind{Role: Operator, HTTP: true}),
 	row((*edit).force, CommandKind{Role: Administrator, HTTP: true}),
 	row((*edit).addPool, CommandKind{Role: Operator, HTTP: true}),
 	row((*edit).defaultCopies, CommandKind{Role: Operator, HTTP: true}),

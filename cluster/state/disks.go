@@ -15,10 +15,11 @@ func (e *edit) setDisks(c *Disks) *Error {
 		return err
 	}
 	n = e.node(n.ID)
-	n.Disks, n.Disk = slices.Clone(c.Disks), 0
+	n.Disks, n.Disk, n.FixedVNodes = withClasses(c.Disks, n.Disks), 0, c.FixedVNodes
 	for _, d := range c.Disks {
 		n.Disk += d.Bytes
 	}
+	e.drivesChanged(n.ID)
 	return nil
 }
 
@@ -31,6 +32,9 @@ func (e *edit) checkDisks(n *Node, disks []Disk) *Error {
 	for i, d := range disks {
 		if d.UUID == "" || len(d.UUID) > wordBytesMax || d.Bytes > countMax/disksMax {
 			return refuse(Invalid, "disk %d has the identity %.40q and %d bytes", i, d.UUID, d.Bytes)
+		}
+		if d.Class != "" && CheckDriveClass(d.Class) != nil {
+			return refuse(Invalid, "disk %s has the class %.40q", d.UUID, d.Class)
 		}
 		if holdsDisk(disks[:i], d.UUID) {
 			return refuse(Invalid, "disk %s is named twice", d.UUID)

@@ -96,6 +96,11 @@ type Settings struct {
 
 	// TrashTime is how long deleted VDIs are kept; 0: there is no trash.
 	TrashTime time.Duration `json:"trashTime,omitempty" level:"3"`
+
+	// Placement is ByCapacity, or empty: then vnodes alone decide a node's share.
+	Placement string `json:"placement,omitempty" level:"3"`
+	// FillLimit is how full copying may make a drive, in percent; 0: DefaultFillLimit.
+	FillLimit int `json:"fillLimit,omitempty" level:"3"`
 }
 
 // Pool is one redundancy and the placement groups that have it.
@@ -104,6 +109,8 @@ type Pool struct {
 	Copies    int    `json:"copies"`
 	MinCopies int    `json:"minCopies"`
 	PGs       int    `json:"pgs"` // a power of two
+	// Class is that of the drives that keep its groups; "": all drives.
+	Class string `json:"class,omitempty" level:"3"`
 }
 
 // Node is one storage node or gateway (VNodes == 0).
@@ -131,6 +138,10 @@ type Node struct {
 	Kept []uint64 `json:"kept,omitempty" level:"2"`
 	// Former are the UUIDs that it had before it was replaced. They are never used again.
 	Former []string `json:"former,omitempty" level:"3"`
+	// FixedVNodes says that VNodes decides its share, even if it is DefaultVNodes.
+	FixedVNodes bool `json:"fixedVNodes,omitempty" level:"3"`
+	// Classes are those that an operator gave to its drives, by UUID (ClassOf).
+	Classes map[string]string `json:"classes,omitempty" level:"3"`
 	// Name is for people, and need not be unique (nodenames.go).
 	Name string `json:"name,omitempty" level:"3"`
 	// Maintenance is set while the node may stop at any moment.
@@ -141,6 +152,7 @@ type Node struct {
 type Disk struct {
 	UUID  string `json:"uuid"`
 	Bytes uint64 `json:"bytes"`
+	Class string `json:"class,omitempty" level:"3"` // as its node reports it; see Node.ClassOf
 }
 
 // Group is one placement group (PG).

@@ -89,9 +89,11 @@ func (e *edit) update(id NodeID, c *Register) {
 	n := e.node(id)
 	moved := n.Zone != c.Zone || n.VNodes != c.VNodes
 	n.Addr, n.Gossip, n.NBD, n.Zone, n.VNodes, n.Disk, n.Inc, n.Boot = c.Addr, c.Gossip, c.NBD, c.Zone, c.VNodes, c.Disk, c.Inc, c.Boot
-	n.Disks = slices.Clone(c.Disks)
+	n.Disks = withClasses(c.Disks, n.Disks)
 	if moved {
 		e.retarget()
+	} else {
+		e.drivesChanged(id)
 	}
 }
 

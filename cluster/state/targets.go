@@ -19,20 +19,23 @@ func (n *Node) stores() bool { return n.VNodes > 0 && !n.Out && !n.Draining && !
 // retarget decides anew which nodes should hold which group, with as little movement as possible.
 // Sets and primaries stay as they are: primaries bring the new targets in, and then let the old
 // ones go.
-func (e *edit) retarget() {
-	weights := e.weights((*Node).stores)
-	if len(weights) == 0 {
-		return
-	}
+//
+// From level 3 on it keeps the balancer's moves, except in the pools that are named.
+func (e *edit) retarget(anew ...*Pool) {
 	for _, p := range e.m.Pools {
+		weights := e.m.Weights(p.Class)
+		if len(weights) == 0 {
+			continue
+		}
 		first := e.m.starts[p.ID]
 		prev := make([][]NodeID, p.PGs)
 		for i := range prev {
 			prev[i] = e.m.Groups[first+i].Target
 		}
-		for i, target := range place.Assign(prev, weights, p.Copies) {
+		all := !e.m.AtLevel(3) || slices.Contains(anew, p)
+		for i, target := range place.Adjust(prev, weights, p.Copies, func(id NodeID) bool { return all || e.sharesAnew(id, p.Class) }) {
 			if e.m.AtLevel(2) {
-				target = e.withDrained(e.m.Groups[first+i], target, p.Copies)
+				target = e.withDrained(e.m.Groups[first+i], target, p)
 			}
 			if !slices.Equal(target, prev[i]) {
 				e.group(first + i).Target = target
@@ -42,10 +45,13 @@ func (e *edit) retarget() {
 }
 
 // withDrained has draining nodes keep the copies that no other node can take. They are the last
-// targets, until there is another node or they are removed.
-func (e *edit) withDrained(g *Group, target []NodeID, copies int) []NodeID {
+// targets, until there is another node or they are removed. The same holds for nodes that have no
+// drive of the pool's class any more.
+func (e *edit) withDrained(g *Group, target []NodeID, p *Pool) []NodeID {
 	stay := func(id NodeID) {
-		if n := e.m.Nodes[id]; len(target) < copies && n.Draining && !n.Removed && !slices.Contains(target, id) {
+		n := e.m.Nodes[id]
+		leaves := n.Draining && !n.Removed || n.stores() && !n.HasClass(p.Class)
+		if len(target) < p.Copies && leaves && !slices.Contains(target, id) {
 			target = append(slices.Clip(target), id)
 		}
 	}
@@ -58,16 +64,6 @@ func (e *edit) withDrained(g *Group, target []NodeID, copies int) []NodeID {
 		stay(id)
 	}
 	return target
-}
-
-func (e *edit) weights(which func(*Node) bool) []place.Node[NodeID] {
-	var list []place.Node[NodeID]
-	for _, n := range e.m.Nodes {
-		if which(n) {
-			list = append(list, place.Node[NodeID]{ID: n.ID, Weight: uint64(n.VNodes), Zone: n.Zone})
-		}
-	}
-	return list
 }
 
 // format makes the cluster.
@@ -95,6 +91,9 @@ func (e *edit) format(c *Format) *Error {
 	m.Cluster, m.Created = c.Cluster, e.now
 	if c.Level > m.Level() {
 		m.Raised = c.Level
+	}
+	if m.AtLevel(3) {
+		m.Settings.Placement = ByCapacity
 	}
 	m.Pools, m.Groups, m.VDIs, m.Sessions, m.ShutDown = nil, nil, nil, nil, false
 	m.starts, m.dir = []int{0}, newIndex()
@@ -138,16 +137,16 @@ func (e *edit) addPool(c *AddPool) *Error {
 	if err != nil {
 		return err
 	}
-	if e.m.poolFor(p.Copies, p.MinCopies) != nil {
+	if e.m.poolFor(p.Copies, p.MinCopies, "") != nil {
 		return refuse(Exists, "there is a pool with %d copies and min-copies %d", p.Copies, p.MinCopies)
 	}
 	return e.fillPool(p)
 }
 
-// poolFor is the first pool with this redundancy; minCopies 0 takes any.
-func (m *Map) poolFor(copies, minCopies int) *Pool {
+// poolFor is the first pool with this redundancy and class; minCopies 0 takes any.
+func (m *Map) poolFor(copies, minCopies int, class string) *Pool {
 	for _, p := range m.Pools {
-		if p.Copies == copies && (minCopies == 0 || p.MinCopies == minCopies) {
+		if p.Copies == copies && p.Class == class && (minCopies == 0 || p.MinCopies == minCopies) {
 			return p
 		}
 	}
@@ -159,7 +158,7 @@ func (m *Map) poolFor(copies, minCopies int) *Pool {
 // as down: if one never comes, no other node would take its place.
 func (e *edit) fillPool(p *Pool) *Error {
 	first := p.ID == 0
-	here := e.weights(func(n *Node) bool { return n.stores() && (n.Up || first && !n.Ended) })
+	here := e.m.weights(p.Class, e.m.Settings.Placement == ByCapacity, func(n *Node) bool { return n.stores() && (n.Up || first && !n.Ended) })
 	if err := p.enoughNodes(len(here), first && e.m.Trust != nil); err != nil {
 		return err
 	}
@@ -176,6 +175,6 @@ func (e *edit) fillPool(p *Pool) *Error {
 	m.Groups, e.ownGroups = groups, true
 	m.Pools = append(slices.Clip(slices.Clone(m.Pools)), p)
 	m.starts = append(slices.Clip(slices.Clone(m.starts)), len(groups))
-	e.retarget()
+	e.retarget(p)
 	return nil
 }

@@ -1,13 +1,14 @@
 package state
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 )
 
-// Transfer is a family on its way to a pool with another number of copies (R25). Both pools have
-// equally many groups, so the objects of group i of one pool belong to group i of the other. Each
-// such pair takes two steps, independently of the other pairs:
+// Transfer is a family on its way to a pool with another number of copies or another class (R25).
+// Both pools have equally many groups, so the objects of group i of one pool belong to group i of
+// the other. Each such pair takes two steps, independently of the other pairs:
 //
 //	From is the home ──(To has a durable copy)──▶ Switched ──(From holds nothing)──▶ Freed
 //
@@ -34,14 +35,19 @@ func (k Marks) Count() int { return popcount(k) }
 
 func (k Marks) set(i int) { k[i/8] |= 1 << (i % 8) }
 
-// AlterCopy gives the family of a disk another number of copies.
+// AlterCopy gives the family of a disk another number of copies, another class, or both.
 type AlterCopy struct {
 	Name   string
-	Copies int
+	Copies int // 0, with a Class: unchanged
+	// Class is empty if it does not change, and AnyClass for all drives.
+	Class string `json:",omitempty" level:"3"`
 }
 
-// DefaultCopies sets the number of copies that new disks get.
-type DefaultCopies struct{ Copies int }
+// DefaultCopies sets the number of copies and the class that new disks get, as in AlterCopy.
+type DefaultCopies struct {
+	Copies int
+	Class  string `json:",omitempty" level:"3"`
+}
 
 // Transferred reports steps of transfers. A step that does not fit the map is left out, and will
 // never fit a later map.
@@ -108,22 +114,47 @@ func (m *Map) MaySwitch(t *Transfer, index int) bool {
 	return m.hasPrimary(g) && m.intactIn(g) >= need
 }
 
-// poolWith finds or makes a pool with so many copies and groups.
-func (e *edit) poolWith(copies, groups int) (*Pool, *Error) {
+// poolWith finds or makes a pool with so many copies and groups, and this class.
+func (e *edit) poolWith(copies, groups int, class string) (*Pool, *Error) {
+	minCopies := 0
 	for _, p := range e.m.Pools {
-		if p.Copies == copies && p.PGs == groups {
+		if p.Copies == copies && p.PGs == groups && p.Class == class {
 			return p, nil
+		} else if p.Copies == copies && p.Class != class && minCopies == 0 {
+			minCopies = p.MinCopies
 		}
 	}
-	p, err := newPool(len(e.m.Pools), copies, 0, groups)
+	p, err := newPool(len(e.m.Pools), copies, minCopies, groups)
+	if err == nil && class != "" {
+		err = asError(CheckClassName(class))
+	}
 	if err != nil {
 		return nil, err
 	}
+	p.Class = class
 	return p, e.fillPool(p)
 }
 
+// Altered is the number of copies and the class that result if AlterCopy or DefaultCopies asks for
+// a change of this pool's.
+func (p *Pool) Altered(copies int, class string) (int, string) {
+	if copies == 0 && class != "" {
+		copies = p.Copies
+	}
+	return copies, classOr(class, p.Class)
+}
+
+// Destination is the pool that a VDI is in when its transfer has ended, if one is under way.
+func (m *Map) Destination(v *VDI) *Pool {
+	if t := m.TransferOf(v.Root); t != nil {
+		return m.Pools[t.To]
+	}
+	return m.Pools[v.Pool]
+}
+
 func (e *edit) defaultCopies(c *DefaultCopies) *Error {
-	p, err := e.poolWith(c.Copies, e.m.Pools[0].PGs)
+	copies, class := e.m.Pools[e.m.DefaultPool].Altered(c.Copies, c.Class)
+	p, err := e.poolWith(copies, e.m.Pools[0].PGs, class)
 	if err == nil {
 		e.m.DefaultPool = p.ID
 	}
@@ -137,17 +168,21 @@ func (e *edit) alterCopy(c *AlterCopy) *Error {
 		return refuse(Missing, textNoVDI)
 	}
 	e.res.Vid = v.Vid
-	from, t := e.m.Pools[v.Pool], e.m.TransferOf(v.Root)
+	from, next, t := e.m.Pools[v.Pool], e.m.Destination(v), e.m.TransferOf(v.Root)
+	copies, class := next.Altered(c.Copies, c.Class)
 	switch {
-	case t == nil && c.Copies == from.Copies, t != nil && c.Copies == e.m.Pools[t.To].Copies:
+	case copies == next.Copies && class == next.Class:
 		return nil
-	case t != nil && c.Copies == from.Copies:
+	case t != nil && copies == from.Copies && class == from.Class:
 		e.turnBack(t)
 		return nil
+	case t != nil && from.Class != next.Class:
+		return refuse(Busy, "%s is going to class %s: wait for that, or go back to %d copies and class %s first",
+			c.Name, cmp.Or(next.Class, AnyClass), from.Copies, cmp.Or(from.Class, AnyClass))
 	case t != nil:
-		return refuse(Busy, "%s is going from %d to %d copies: wait for that, or go back to %[2]d first", c.Name, from.Copies, e.m.Pools[t.To].Copies)
+		return refuse(Busy, "%s is going from %d to %d copies: wait for that, or go back to %[2]d first", c.Name, from.Copies, next.Copies)
 	}
-	to, err := e.poolWith(c.Copies, from.PGs)
+	to, err := e.poolWith(copies, from.PGs, class)
 	if err != nil {
 		return err
 	}

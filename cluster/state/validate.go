@@ -50,6 +50,9 @@ func (m *Map) checkPools() error {
 	if m.Formatted() == (len(m.Pools) == 0) {
 		return fmt.Errorf("cluster %q has %d pools", m.Cluster, len(m.Pools))
 	}
+	if s := m.Settings; s.Placement != "" && s.Placement != ByCapacity || s.FillLimit != 0 && (s.FillLimit < fillLimitMin || s.FillLimit > fillLimitMax) {
+		return fmt.Errorf("placement %.40q, fill limit %d", s.Placement, s.FillLimit)
+	}
 	m.starts = []int{0}
 	for i, p := range m.Pools {
 		if p == nil || int(p.ID) != i {

@@ -1,6 +1,9 @@
 package state
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // vdi returns a copy of a VDI that may be changed and then put.
 func (e *edit) vdi(vid uint32) *VDI {
@@ -70,15 +73,9 @@ func (e *edit) createVDI(c *CreateVDI) *Error {
 	if e.m.Working(c.Name) != nil {
 		return refuse(Exists, textExists)
 	}
-	pool := e.m.Pools[e.m.DefaultPool]
-	if c.Copies != 0 && c.Copies != pool.Copies {
-		pool = e.m.poolFor(c.Copies, 0)
-		if pool == nil {
-			if err := e.addPool(&AddPool{Copies: c.Copies}); err != nil {
-				return err
-			}
-			pool = e.m.Pools[len(e.m.Pools)-1]
-		}
+	pool, refused := e.poolOfNew(c)
+	if refused != nil {
+		return refused
 	}
 	vid := e.newVid(c.Name)
 	if vid == 0 {
@@ -92,6 +89,19 @@ func (e *edit) createVDI(c *CreateVDI) *Error {
 	e.putVDI(v)
 	e.res.Vid = vid
 	return nil
+}
+
+// poolOfNew finds or makes the pool for a new VDI.
+func (e *edit) poolOfNew(c *CreateVDI) (*Pool, *Error) {
+	pool := e.m.Pools[e.m.DefaultPool]
+	copies, class := cmp.Or(c.Copies, pool.Copies), classOr(c.Class, pool.Class)
+	if copies != pool.Copies || class != pool.Class {
+		pool = e.m.poolFor(copies, 0, class)
+	}
+	if pool != nil {
+		return pool, nil
+	}
+	return e.poolWith(copies, e.m.Pools[0].PGs, class)
 }
 
 // lastSnap is the greatest snapshot number under a name whose working VDI is gone.

@@ -19,6 +19,8 @@ var settingWords = map[string]string{
 	"scrub-speed":    "maximum rate of the weekly scrub, in bytes per second and drive (default 10M; at a higher rate the scrub runs continuously)",
 	"scrub-floor":    "rate that the scrub gets however busy the clients are, in bytes per second and drive (default 1M)",
 	"trash-time":     "how long deleted VDIs and snapshots, and data replaced by rollbacks, can be restored; 0s empties and disables the trash (a time; default 24h)",
+	"placement":      "what decides a node's share of the data: capacity (the size of its drives, evened out by the balancer) or vnodes (default capacity; upgraded clusters keep vnodes)",
+	"fill-limit":     "how full rebuilds, rebalancing and alter-copy may make a drive; the rest is left to guests (a percentage from 50 to 99; default 90)",
 	"min-copies":     "writes wait while fewer copies are in sync; 1 lets a lone survivor take writes, which then have no second copy (default 1 for 1 or 2 copies, else 2)",
 }
 
