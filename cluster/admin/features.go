@@ -29,6 +29,7 @@ type Features struct {
 	Join  func(context.Context, trust.Token) error
 
 	Rescuer Rescuer
+	Machine Machine
 }
 
 // FamilyChecker is a LocalNode that supplies Features.CheckFamily by itself.

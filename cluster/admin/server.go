@@ -92,6 +92,7 @@ type Server struct {
 	data      manage.DataMover
 	page      Page
 	overviews overviews
+	checkups  checkups
 	witnessed witnessed
 	traffic   *traffic.Table
 	metrics   http.Handler

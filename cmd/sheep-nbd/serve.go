@@ -32,7 +32,7 @@ func serve(ctx context.Context, o *options) error {
 	if err := level.UnmarshalText([]byte(o.level)); err != nil {
 		return usageError{fmt.Errorf("invalid log level '%s': use debug, info, warn or error", o.level)}
 	}
-	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level}))
+	log := slog.New(versioned{slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})})
 	if len(o.offline.dirs) > 0 {
 		return serveOffline(ctx, o, log)
 	}

@@ -34,6 +34,7 @@ func (s *shell) clusterCommand() *cli.Command {
 		{Name: "upgrade", Usage: "enable the features of a new release, once all nodes and clients run it", Flags: withAsk(), Action: s.clusterUpgrade},
 		{Name: "set", Usage: "change a setting of the running cluster", Description: settingsHelp(), ArgsUsage: "KEY VALUE", Flags: withAsk(forceFlag), Action: s.clusterSet},
 		{Name: "check", Usage: "compare all replicas byte by byte, and repair bad blocks", Flags: withAsk(), Action: s.clusterCheck},
+		s.doctorCommand(),
 		s.clusterImportCommand(),
 		{Name: "alter-copy", Usage: "change the number of copies that new VDIs get", Action: s.defaultCopies(false), Flags: withAsk(
 			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "none", Usage: "keep `N` copies"}, forceFlag)},

@@ -35,6 +35,7 @@ var completions = cmdline.Sources{
 	"--nbd-tls-dir":      cmdline.Dirs,
 	"--nbd-tls-access":   cmdline.Files,
 
+	"--bundle":                cmdline.Files,
 	"--authority":             cmdline.Dirs,
 	"--join-token-file":       cmdline.Files,
 	"cluster secure STEP":     cmdline.OneOf("accept", "prefer", "require"),

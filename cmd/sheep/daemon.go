@@ -20,6 +20,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/certs"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
 	"github.com/sheepdog-go/sheepdog/internal/daemon"
+	"github.com/sheepdog-go/sheepdog/internal/logtail"
 	"github.com/sheepdog-go/sheepdog/internal/membudget"
 	"github.com/sheepdog-go/sheepdog/internal/sdnotify"
 	"github.com/sheepdog-go/sheepdog/internal/units"
@@ -229,6 +230,8 @@ func (s *shell) daemon(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	o.Log = new(logtail.Tail)
+	log = o.Log.Tee(log)
 	if err := s.doubt(c, node.NewDirDoubt(o.Node.Dirs, len(o.Node.Join) > 0 || o.JoinToken != nil)); err != nil {
 		return err
 	}

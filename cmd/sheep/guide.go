@@ -102,6 +102,7 @@ var examples = map[string][]string{
 
 	"cluster info":          {"sheep cluster info", "sheep cluster info -a 10.0.0.1,10.0.0.2 --json"},
 	"cluster wait":          {"sheep cluster wait --healthy", "sheep cluster wait --available --timeout 5m"},
+	"cluster doctor":        {"sheep cluster doctor", "sheep cluster doctor --skip backups,restarts --json", "sheep cluster doctor --bundle report.tar.gz"},
 	"cluster join":          {"sheep cluster join - <token.txt"},
 	"cluster token create":  {"sheep cluster token create", "sheep cluster token create --for 24h --uses 10 --raw"},
 	"cluster token list":    {"sheep cluster token list"},

@@ -326,6 +326,7 @@ var routeOf = map[string]string{
 	"cluster check": "verify", "cluster set": "configure", "cluster alter-copy": "setDefaultCopies",
 	"cluster join": "join", "cluster secure": "getSecurity setSecurity", "cluster recover force": "previewForce forceRecovery",
 	"cluster token create": "createJoinToken", "cluster token list": "listJoinTokens", "cluster token delete": "deleteJoinToken",
+	"cluster doctor": "doctor bundle",
 	"cluster rescue": "previewRescue rescue joinRescue cancelRescue", "cluster import": "NBD",
 
 	"access list": "getAccess", "access create": "createUser", "access delete": "deleteUser", "access role": "setRole",

@@ -12,6 +12,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin/page"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/internal/version"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 	"github.com/sheepdog-go/sheepdog/vdi/image"
@@ -120,7 +121,7 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 			n.gateway.open(n.sheepdog.Start)
 		}
 	})
-	log.Info("node started", "address", n.Addr(), "directories", o.Node.Dirs, "nbd", o.Node.NBD, "socket", o.Socket.Path, "uuid", n.UUID())
+	log.Info("node started", "version", version.String(), "address", n.Addr(), "directories", o.Node.Dirs, "nbd", o.Node.NBD, "socket", o.Socket.Path, "uuid", n.UUID())
 	n.warnOfSecurity()
 	return n, nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/bind"
 	"github.com/sheepdog-go/sheepdog/internal/certs"
+	"github.com/sheepdog-go/sheepdog/internal/logtail"
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
 
@@ -36,6 +37,8 @@ type Options struct {
 	NBDBytesMax int64 // what NBD requests under way may hold, in bytes (nbd.Config.MaxBytes)
 	// what may be kept of unflushed writes, in bytes (client.Config.RetainBytesMax)
 	RetainBytesMax int64
+
+	Log *logtail.Tail // the end of the log, for bug reports; nil: none
 
 	nbd string // Node.NBD with an address in place of a name
 }

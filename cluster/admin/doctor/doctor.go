@@ -1,0 +1,158 @@
+// Package doctor finds common mistakes in the setup of a cluster, for `sheep cluster doctor`.
+//
+// It only judges: package admin collects the measurements, and [Judge] compares them with the
+// limits. To add a check, write a method of examiner, and add it to the table checks and to
+// docs/operate/doctor.md.
+package doctor
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// Facts are what the checks look at.
+type Facts struct {
+	Time   time.Time
+	Map    *state.Map
+	Status manage.Status
+	Nodes  []manage.Node
+	Needed map[state.NodeID]string // why guests would pause if a node stopped now
+	Exams  []manage.Examination    // in the order of Nodes
+}
+
+// The checks that put a load on nodes. If they are skipped, so are their measurements.
+const (
+	Throughput = "throughput"
+	DriveSync  = "drive-sync"
+)
+
+// check reports its findings to the examiner, and returns a summary for when there are none.
+type check struct {
+	name string
+	run  func(*examiner) string
+}
+
+var checks = []check{
+	{"status", (*examiner).status},
+	{"clocks", (*examiner).clocks},
+	{"mtu", (*examiner).mtu},
+	{"round-trip", (*examiner).roundTrip},
+	{Throughput, (*examiner).throughput},
+	{DriveSync, (*examiner).driveSync},
+	{"file-systems", (*examiner).fileSystems},
+	{"space", (*examiner).space},
+	{"open-files", (*examiner).openFiles},
+	{"versions", (*examiner).versions},
+	{"security", (*examiner).security},
+	{"certificates", (*examiner).certificates},
+	{"redundancy", (*examiner).redundancy},
+	{"restarts", (*examiner).restarts},
+	{"backups", (*examiner).backups},
+}
+
+// Names lists the checks.
+func Names() (names []string) {
+	for _, c := range checks {
+		names = append(names, c.name)
+	}
+	return names
+}
+
+// CheckNames refuses a name that is not that of a check.
+func CheckNames(names []string) error {
+	for _, name := range names {
+		if !slices.Contains(Names(), name) {
+			return manage.Malformed("unknown check %.40q: use one of %s", name, strings.Join(Names(), ", "))
+		}
+	}
+	return nil
+}
+
+// Judge runs all checks that are not in skip.
+func Judge(f *Facts, skip []string) manage.DoctorReport {
+	report := manage.DoctorReport{OK: true, Time: f.Time, Nodes: f.Exams, Checks: []manage.DoctorCheck{}}
+	for _, c := range checks {
+		if slices.Contains(skip, c.name) {
+			continue
+		}
+		e := &examiner{Facts: f, result: manage.DoctorCheck{Name: c.name, Severity: manage.SeverityOK}}
+		if summary := c.run(e); len(e.result.Findings) == 0 {
+			e.result.Summary = summary
+		}
+		report.Checks = append(report.Checks, e.result)
+		report.OK = report.OK && !e.result.Severity.Exceeds(note)
+	}
+	return report
+}
+
+const (
+	note    = manage.SeverityNote
+	warning = manage.SeverityWarning
+	problem = manage.SeverityProblem
+)
+
+const notMeasured = "nothing to measure"
+
+// examiner collects the findings of one check.
+type examiner struct {
+	*Facts
+	result manage.DoctorCheck
+}
+
+func (e *examiner) found(severity manage.Severity, next, format string, args ...any) {
+	e.result.Findings = append(e.result.Findings, manage.Finding{Severity: severity, Text: fmt.Sprintf(format, args...), Next: next})
+	if severity.Exceeds(e.result.Severity) {
+		e.result.Severity = severity
+	}
+}
+
+// examined iterates over the nodes that returned their measurements.
+func (f *Facts) examined(yield func(*manage.Node, *manage.Examination) bool) {
+	for i := range f.Exams {
+		if f.Exams[i].Fault == "" && !yield(&f.Nodes[i], &f.Exams[i]) {
+			return
+		}
+	}
+}
+
+// label names the node at an address.
+func (f *Facts) label(addr string) string {
+	for i := range f.Nodes {
+		if f.Nodes[i].Addr() == addr {
+			return f.Nodes[i].Label()
+		}
+	}
+	return addr
+}
+
+// namesMax bounds how many names a finding lists.
+const namesMax = 8
+
+func list(names []string) string {
+	if len(names) > namesMax {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:namesMax], ", "), len(names)-namesMax)
+	}
+	return strings.Join(names, ", ")
+}
+
+// span writes a number of seconds with a suitable unit.
+func span(seconds float64) string {
+	switch {
+	case seconds < 0.01:
+		return fmt.Sprintf("%.2f ms", seconds*1000)
+	case seconds < 1:
+		return fmt.Sprintf("%.0f ms", seconds*1000)
+	case seconds < 120:
+		return fmt.Sprintf("%.1f s", seconds)
+	case seconds < 2*3600:
+		return fmt.Sprintf("%.0f minutes", seconds/60)
+	case seconds < 48*3600:
+		return fmt.Sprintf("%.0f hours", seconds/3600)
+	}
+	return fmt.Sprintf("%.0f days", seconds/(24*3600))
+}

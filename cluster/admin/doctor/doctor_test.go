@@ -1,0 +1,46 @@
+package doctor
+
+import (
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// The tests of package admin provoke the checks in running clusters.
+
+func TestEveryCheckIsDocumented(t *testing.T) {
+	page, err := os.ReadFile("../../../docs/operate/doctor.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range Names() {
+		if !strings.Contains(string(page), "\n| `"+name+"` |") {
+			t.Errorf("doctor.md has no row for %s", name)
+		}
+	}
+}
+
+func TestBackupsThatAreLateOrExempt(t *testing.T) {
+	now, m := time.Now(), state.New()
+	m.Raised, m.VDIs = 3, []*state.VDI{
+		{Name: "late", LastBackup: now.Add(-27 * time.Hour)},
+		{Name: "recent", LastBackup: now.Add(-25 * time.Hour)},
+		{Name: "exempt", Settings: map[string]string{state.BackupSetting: "false"}},
+		{Name: "snapshot", State: state.Frozen},
+	}
+	e := &examiner{Facts: &Facts{Time: now, Map: m}}
+	if e.backups(); len(e.result.Findings) != 1 || !strings.HasSuffix(e.result.Findings[0].Text, "26 hours: late") {
+		t.Errorf("%+v", e.result)
+	}
+}
+
+func TestASlowAnswerIsNoClockSkew(t *testing.T) {
+	e := &examiner{Facts: &Facts{Map: state.New(), Nodes: make([]manage.Node, 2), Exams: []manage.Examination{{}, {ClockOffset: 1.2, ClockError: 1.3}}}}
+	if e.clocks(); len(e.result.Findings) > 0 {
+		t.Errorf("%+v", e.result)
+	}
+}

@@ -1,0 +1,143 @@
+package doctor
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+)
+
+const (
+	// Seconds. A hard disk needs up to two revolutions, 17 ms at 7,200 rpm.
+	syncWarning, syncProblem = 0.03, 0.5
+	// A node keeps up to a third of its limit open for objects. The rest is for connections.
+	openFilesWarning = 65536
+)
+
+func (e *examiner) driveSync() string {
+	const next = "check its load and `smartctl -a`; an SSD with power-loss protection syncs fastest"
+	slowest := -1.0
+	for n, x := range e.examined {
+		for _, d := range x.Drives {
+			switch {
+			case d.Fault != "":
+				e.found(problem, "check the drive and `dmesg`", "drive %s of %s: %s", d.Path, n.Label(), d.Fault)
+			case d.Sync == nil:
+			case *d.Sync >= syncProblem:
+				e.found(problem, next, "drive %s of %s takes %s to sync a block", d.Path, n.Label(), span(*d.Sync))
+			case *d.Sync >= syncWarning:
+				e.found(warning, next, "drive %s of %s takes %s to sync a block", d.Path, n.Label(), span(*d.Sync))
+			default:
+				slowest = max(slowest, *d.Sync)
+			}
+		}
+	}
+	for _, d := range e.Status.SlowDrives {
+		e.found(warning, next, "%s", d.Text())
+	}
+	if slowest < 0 {
+		return notMeasured
+	}
+	return "at most " + span(slowest)
+}
+
+// flaw is what speaks against a file system or a mount option.
+type flaw struct {
+	severity manage.Severity
+	why      string
+}
+
+var (
+	volatile    = flaw{problem, "loses all data at a reboot"}
+	remote      = flaw{warning, "is not a local drive, so copies may fail together"}
+	copyOnWrite = flaw{note, "copies on write, so objects fragment"}
+	noFlush     = flaw{problem, "lets a power failure lose flushed writes"}
+
+	fileSystemFlaws = map[string]flaw{
+		"tmpfs": volatile, "ramfs": volatile,
+		"nfs": remote, "nfs4": remote, "cifs": remote, "smb3": remote, "9p": remote, "ceph": remote, "virtiofs": remote,
+		"btrfs": copyOnWrite, "zfs": copyOnWrite,
+		"overlay": {warning, "is discarded with its container"},
+		"fuse":    {warning, "may not make flushed writes durable"},
+		"ext2":    {warning, "has no journal"},
+	}
+	optionFlaws = map[string]flaw{
+		"nobarrier": noFlush, "barrier=0": noFlush, "volatile": noFlush, "fsync=volatile": noFlush,
+		"ro":             {problem, "prevents all writes"},
+		"data=writeback": {warning, "can expose old contents after a power failure"},
+		"data=journal":   {warning, "writes all data twice"},
+		"sync":           {warning, "makes every write wait for the drive"},
+	}
+)
+
+// Matters reports whether a check looks at a mount option. Others may hold names of users and
+// servers, and are not collected.
+func Matters(option string) bool { return optionFlaws[option].why != "" }
+
+func (e *examiner) fileSystems() string {
+	const move = "move its data to ext4 or XFS on a drive of its own, with `sheep node disk add` and `sheep node disk remove`"
+	types := map[string]bool{}
+	for n, x := range e.examined {
+		for _, d := range x.Drives {
+			if d.FileSystem == "" {
+				continue
+			}
+			types[d.FileSystem] = true
+			family, _, _ := strings.Cut(d.FileSystem, ".")
+			if f, ok := fileSystemFlaws[family]; ok {
+				e.found(f.severity, move, "drive %s of %s is on %s, which %s", d.Path, n.Label(), d.FileSystem, f.why)
+			} else if d.MountPoint == "/" {
+				e.found(note, move, "drive %s of %s is on the root file system, which guests can fill", d.Path, n.Label())
+			}
+			for _, option := range d.Options {
+				if f, ok := optionFlaws[option]; ok {
+					e.found(f.severity, fmt.Sprintf("mount %s without %s, and correct /etc/fstab", d.MountPoint, option),
+						"drive %s of %s is mounted with %s, which %s", d.Path, n.Label(), option, f.why)
+				}
+			}
+		}
+	}
+	e.sharedFileSystems()
+	if len(types) == 0 {
+		return notMeasured
+	}
+	return list(slices.Sorted(maps.Keys(types))) + ", with safe mount options"
+}
+
+// sharedFileSystems finds drives that fail together, because one of them was never mounted.
+func (e *examiner) sharedFileSystems() {
+	drives := map[string][]string{}
+	for i := range e.Nodes {
+		if n := &e.Nodes[i]; n.Self != nil && n.VNodes > 0 {
+			for _, d := range n.Self.Disks {
+				drives[d.FileSystem] = append(drives[d.FileSystem], d.Path+" of "+n.Label())
+			}
+		}
+	}
+	delete(drives, "")
+	for _, id := range slices.Sorted(maps.Keys(drives)) {
+		if len(drives[id]) > 1 {
+			e.found(warning, "give each directory a drive of its own, and check that it is mounted",
+				"these drives are on one file system, so they fill and fail together: %s", list(drives[id]))
+		}
+	}
+}
+
+func (e *examiner) openFiles() string {
+	var limits []uint64
+	for n, x := range e.examined {
+		if x.OpenFiles == 0 {
+			continue
+		}
+		if limits = append(limits, x.OpenFiles); x.OpenFiles < openFilesWarning {
+			e.found(warning, "set LimitNOFILE=1048576 in its systemd unit, or raise `ulimit -Hn`, and restart it",
+				"%s may open only %d files, so it keeps reopening objects and may refuse clients", n.Label(), x.OpenFiles)
+		}
+	}
+	if len(limits) == 0 {
+		return notMeasured
+	}
+	return fmt.Sprintf("the limit is at least %d", slices.Min(limits))
+}
