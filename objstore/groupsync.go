@@ -34,6 +34,7 @@ type groupSync struct {
 // SyncGroups is Sync for the entries of some groups. It does not wait for the large writes of other
 // groups, if these are many.
 func (s *Store) SyncGroups(ids []GroupID, done func(error)) {
+	done = s.timeFlush(done)
 	if !s.startGroupSync(ids, done) {
 		s.Sync(done)
 	}

@@ -18,6 +18,9 @@ type Pressure struct {
 	Wait bool
 	// Large says that only large writes (Store.Large) cause the pressure, and only they need obey.
 	Large bool
+	// Bulk says that small flushes have their turn (rule 28). Only the large writes of those who
+	// write much without flushing need obey. It implies Large.
+	Bulk bool
 }
 
 // DelayMax is the longest Pressure.Delay.
@@ -46,6 +49,9 @@ func (s *Store) Pressure() Pressure {
 	unsynced, large := s.sync.delay()
 	p.Large = large && p == Pressure{}
 	p.Delay, p.Wait = min(max(p.Delay, unsynced), DelayMax), p.Wait || unsynced > DelayMax
+	if turn := s.sync.turns.left(); turn > 0 && p == (Pressure{}) {
+		return Pressure{Delay: turn, Large: true, Bulk: true}
+	}
 	return p
 }
 
@@ -132,6 +138,10 @@ func (y *syncer) delay() (d time.Duration, large bool) {
 	y.mu.Lock()
 	defer y.mu.Unlock()
 	most := 2 * y.speed.batch.Load()
-	d = y.speed.timeFor(max(0, y.requests()+y.syncingRequests-most))
+	limit := most
+	if y.large+y.syncingLarge > 0 {
+		limit = 2 * y.turns.batch(most/2)
+	}
+	d = y.speed.timeFor(max(0, y.requests()+y.syncingRequests-limit))
 	return d, d > 0 && y.unsynced(false)/requestBytes <= most
 }

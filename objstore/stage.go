@@ -88,6 +88,9 @@ func (g *Group) stageSmall(e *Entry) error {
 	o.willChange()
 	o.apply(e, pl.pos, func(i int) uint32 { return cellJournal | (pl.data + uint32(i)*(BlockSize/recordAlign)) })
 	g.s.counters.staged.Add(1)
+	if e.Kind == KindWrite {
+		g.s.sync.turns.small.Store(true)
+	}
 	return nil
 }
 

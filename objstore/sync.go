@@ -35,6 +35,7 @@ type syncer struct {
 	syncingBytes int64      // bytes the round under way covers
 	large        int64      // the part of dirty that went to objects' files
 	syncingLarge int64      // and that of syncingBytes
+	lastLarge    time.Time  // when an object's file was last written
 	changed      *sync.Cond // dirty shrank, or the disk failed
 
 	seeks           int64  // writes among dirty that did not continue the previous one
@@ -43,6 +44,8 @@ type syncer struct {
 
 	groupSyncs map[*groupSync]struct{} // under way (groupsync.go)
 	withFiles  int                     // of these
+
+	turns turns
 
 	journal      ioMutex       // one sync of the journal at a time
 	journalSyncs atomic.Uint64 // that have begun
@@ -371,6 +374,7 @@ func (s *Store) written(f *objFile, n int64) {
 	}
 	y.files[f] += n
 	y.large += n
+	y.lastLarge = time.Now()
 	if f.notStarted += n; f.notStarted >= writeBehindBytes {
 		f.notStarted = 0
 		f.refs.Add(1)
@@ -415,7 +419,7 @@ func (s *Store) addDirty(n int64) {
 func (s *Store) countDirty(n int64) {
 	y := s.sync
 	y.dirty += n
-	if y.dirty > s.cfg.DirtyBytesMax/2 || y.requests() > max(batchMin, y.speed.batch.Load()/2) {
+	if y.dirty > s.cfg.DirtyBytesMax/2 || y.requests() > y.turns.batch(max(batchMin, y.speed.batch.Load()/2)) {
 		s.wantRound()
 	}
 }

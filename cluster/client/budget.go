@@ -10,6 +10,10 @@ package client
 // So a bulk writer pays for its own data, and the client retains at most three times
 // RetainBytesMax.
 
+// bulkRetained is the amount of unflushed data from which a session counts as a bulk writer, which
+// drives may ask to pause (store rule 28).
+const bulkRetained = 4 << 20
+
 // overBudget says that a session retains its share or more. mu is held.
 func (s *session) overBudget() bool {
 	return s.changes.retained >= s.c.cfg.RetainBytesMax/max(1, s.c.retaining.Load())

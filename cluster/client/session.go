@@ -112,6 +112,9 @@ func (s *session) submit(p *piece, b *wire.Batch) {
 	if s.flushes.lockstep.change() && !s.shared {
 		p.req.Flags |= wire.FlagFUA
 	}
+	if s.changes.retained >= bulkRetained {
+		p.req.Flags |= wire.FlagBulk
+	}
 	free := s.changes.under.add(p)
 	s.mu.Unlock()
 	if free {

@@ -167,7 +167,7 @@ func (e *Engine) serve(c *wire.Conn, f *wire.Frame, kind wire.Kind, meta []byte,
 	r := connRequests.Get().(*connRequest)
 	crcs, m := r.crcs[:0], r.meta[:0]
 	*r = connRequest{conn: c, id: f.ID, client: cs, meta: m}
-	r.Kind, r.Flags, r.Group, r.Term = kind, f.Flags&(wire.FlagFUA|wire.FlagAgain|wire.FlagMark), f.Group, f.Term
+	r.Kind, r.Flags, r.Group, r.Term = kind, f.Flags&(wire.FlagFUA|wire.FlagAgain|wire.FlagMark|wire.FlagBulk), f.Group, f.Term
 	r.Client, r.Epoch, r.Crossed, r.To = name, epoch, true, r
 	if err := r.IO.Parse(meta); err != nil {
 		r.Status, r.Message = wire.StatusInvalid, err.Error()

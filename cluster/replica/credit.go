@@ -51,6 +51,7 @@ type peerDrive struct {
 	roomComes atomic.Bool
 	wait      atomic.Bool
 	large     atomic.Bool
+	bulk      atomic.Bool
 	until     atomic.Int64 // writes are held back until then, as time since start; 0: they are not
 }
 

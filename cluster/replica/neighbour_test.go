@@ -42,17 +42,42 @@ func (d *slowFiles) call(op, name string) error {
 	return nil
 }
 
+// oneCache is a drive whose every sync waits for all that was written to objects' files, as a
+// drive with a volatile cache does: 4 ms, and 20 ms more for each write.
+type oneCache struct {
+	mu   sync.Mutex
+	done time.Time // when the cache is empty
+}
+
+func (d *oneCache) call(op, name string) error {
+	d.mu.Lock()
+	left := max(0, time.Until(d.done))
+	if op == "write" && strings.Contains(name, "/obj/") {
+		d.done = time.Now().Add(left + 20*time.Millisecond)
+	}
+	d.mu.Unlock()
+	if op == "sync" || op == "syncfs" {
+		time.Sleep(left + 4*time.Millisecond)
+	}
+	return nil
+}
+
 // A VDI that flushes after each small write keeps a third of its rate beside one that writes 1 MiB
 // at depth 8, through the same client (store rules 22 and 28, R30).
 func TestSmallWriterBesideBulk(t *testing.T) {
 	for name, slow := range map[string]func(*world.World, *world.Machine){
 		"drives": func(_ *world.World, m *world.Machine) { m.Disturb((&slowFiles{writes: map[string]int{}}).call) },
+		"cache":  func(_ *world.World, m *world.Machine) { m.Disturb((&oneCache{}).call) },
 		"network": func(w *world.World, m *world.Machine) {
 			w.Net.Slow(m.Host, 50<<20)
 			m.Disturb((&slowFiles{}).onlyJournal)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			seconds, part := time.Duration(1), 3
+			if name == "cache" {
+				seconds, part = 4, 5 // few turns fit into the test, and the first one comes late
+			}
 			// The default size: a small journal would slow down all writers (store rule 22).
 			journal := func(_ *world.Machine, o *daemon.Options) { o.Node.Store.JournalBytesMax = 1 << 30 }
 			world.Run(t, world.Options{Groups: 64, Setup: journal}, func(t *testing.T, w *world.World) {
@@ -69,15 +94,15 @@ func TestSmallWriterBesideBulk(t *testing.T) {
 				for _, m := range w.Machines() {
 					slow(w, m)
 				}
-				rate := func() (n int) {
-					for end := w.Now() + time.Second; w.Now() < end; n++ {
+				rate := func(seconds time.Duration) (n int) {
+					for end := w.Now() + seconds*time.Second; w.Now() < end; n++ {
 						if _, err := small.WriteAt(fill(1), int64(index)*objstore.ObjectSize); err != nil || small.Flush() != nil {
 							t.Fatal("write and flush:", err)
 						}
 					}
-					return n
+					return n / int(seconds)
 				}
-				alone := rate()
+				alone := rate(1)
 				var stop atomic.Bool
 				var written atomic.Int32
 				var wg sync.WaitGroup
@@ -92,11 +117,11 @@ func TestSmallWriterBesideBulk(t *testing.T) {
 					})
 				}
 				time.Sleep(500 * time.Millisecond)
-				beside := rate()
+				beside := rate(seconds)
 				stop.Store(true)
 				wg.Wait()
 				t.Logf("%d flushed writes a second alone, %d beside %d MiB", alone, beside, written.Load())
-				if beside < alone/3 || written.Load() < 16 {
+				if beside < alone/part || written.Load() < 16 {
 					t.Fail()
 				}
 				thaw(w)

@@ -20,6 +20,7 @@ const (
 	flagWait      = 1 // objstore.Pressure.Wait
 	flagRoomComes = 2 // the credit is low, and a checkpoint may raise it
 	flagLarge     = 4 // objstore.Pressure.Large
+	flagBulk      = 8 // objstore.Pressure.Bulk
 )
 
 // reportPressure adds the state of the group's drive to a message that carries its credit. In
@@ -31,6 +32,9 @@ func (g *group) reportPressure(h *wire.Header, c wire.Credit) {
 	}
 	if p.Large {
 		h.Flags |= flagLarge
+	}
+	if p.Bulk {
+		h.Flags |= flagBulk
 	}
 	if c.Bytes < RoomMargin+objstore.ObjectSize && g.local.store.MakeRoom(RoomMargin) {
 		h.Flags |= flagRoomComes
@@ -52,6 +56,7 @@ func (g *group) tellPosition(c *wire.Conn, f *wire.Frame, pos *wire.Position, b 
 func (d *peerDrive) takePressure(h *wire.Header) {
 	d.wait.Store(h.Flags&flagWait != 0)
 	d.large.Store(h.Flags&flagLarge != 0)
+	d.bulk.Store(h.Flags&flagBulk != 0)
 	d.roomComes.Store(h.Flags&flagRoomComes != 0)
 	switch {
 	case h.Kind != wire.KindAcks:
@@ -86,7 +91,7 @@ func (l *leading) holdBack(r *wire.Request, b *wire.Batch) bool {
 	if l.hold.releasing {
 		return false
 	}
-	p := l.pressure(l.local.store.Large(len(r.Data)))
+	p := l.pressure(l.local.store.Large(len(r.Data)), r.Flags&wire.FlagBulk != 0)
 	if !p.Wait && (p.Delay == 0 || l.justLoaded(r)) { // a write is delayed once, before its load
 		return false
 	}
@@ -97,14 +102,14 @@ func (l *leading) holdBack(r *wire.Request, b *wire.Batch) bool {
 }
 
 // pressure is the highest among the in-sync replicas, this one included, for a large or a small
-// write. mu is held.
-func (l *leading) pressure(large bool) objstore.Pressure {
+// write. bulk says that it has wire.FlagBulk. mu is held.
+func (l *leading) pressure(large, bulk bool) objstore.Pressure {
 	p := l.local.store.Pressure()
-	if p.Large && !large {
+	if p.Large && !large || p.Bulk && !bulk {
 		p = objstore.Pressure{}
 	}
 	for _, m := range l.members {
-		if m.inSync() && m.room != nil && (large || !m.room.large.Load()) {
+		if m.inSync() && m.room != nil && (large || !m.room.large.Load()) && (bulk || !m.room.bulk.Load()) {
 			p.Delay, p.Wait = max(p.Delay, m.room.delay()), p.Wait || m.room.wait.Load()
 		}
 	}
@@ -117,7 +122,7 @@ func (l *leading) releaseHold(now time.Time, b *wire.Batch) {
 	if !l.hold.active || now.Before(l.hold.until) {
 		return
 	}
-	if len(l.parked) > 0 && l.pressure(true).Wait {
+	if len(l.parked) > 0 && l.pressure(true, true).Wait {
 		// There are no acknowledgements while nothing is numbered, so the replicas are asked.
 		for _, m := range l.members {
 			if m.makesWait() && now.Sub(m.asked) >= roomFresh {

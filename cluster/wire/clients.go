@@ -25,6 +25,7 @@ const (
 	FlagFUA   = 1 // durable on every in-sync replica before the answer
 	FlagAgain = 2 // of a change: it was answered before, and lost since (R17)
 	FlagMark  = 4 // of a read: the answer is to have a Mark (R26); the first release ignores it
+	FlagBulk  = 8 // of a write: its VDI has much unflushed data (store rule 28); releases ignore it
 	FlagMore  = 1 // KindUnitList answers, KindMap: more follows
 )
 
