@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -41,12 +42,22 @@ type facts struct {
 	slow    []string     // addresses of nodes that can't keep up
 	detours []string     // addresses of nodes that others reach only by way of others
 
-	fetching bool // this node has lost raft's log
-	replaces bool // this node has yet to take over the drives of another
+	labels manage.Labels
+	self   string // this node's uuid
+
+	formatted bool // this node has seen its cluster formatted
+	fetching  bool // this node has lost raft's log
+	replaces  bool // this node has yet to take over the drives of another
 }
 
-// diagnose finds the condition. What is worse comes first.
+// diagnose finds the condition, and words it.
 func diagnose(f *facts) diagnosis {
+	d := f.withCauses(f.worst())
+	return diagnosis{d.Condition, f.labels.Apply(d.text), f.labels.Apply(d.next)}
+}
+
+// worst finds the condition. What is worse comes first.
+func (f *facts) worst() diagnosis {
 	m, h := f.m, f.health
 	of := func(n int) string { return fmt.Sprintf("%d of %d groups", n, h.Groups) }
 	switch {
@@ -55,13 +66,7 @@ func diagnose(f *facts) diagnosis {
 	case f.replaces:
 		return f.replacing()
 	case !m.Formatted() && f.cluster != "":
-		d := diagnosis{Joining, "waiting for the other nodes of the cluster: a majority must be up", "start the other nodes"}
-		if f.fetching {
-			d.next = "start the other nodes; if a majority has lost raft's log or is permanently lost, " + rescueWithLog
-		} else if len(f.voters) > 1 { // otherwise the cluster or this node is new
-			d.next += ifLost
-		}
-		return d
+		return f.joining()
 	case !m.Formatted() && len(f.join) > 0:
 		return diagnosis{Unformatted, state.ErrUnformatted.Error(), joinStep(f.join)}
 	case !m.Formatted() && f.secure:
@@ -127,7 +132,7 @@ func diagnose(f *facts) diagnosis {
 // withoutLease says why this node serves nothing.
 func (f *facts) withoutLease() diagnosis {
 	var silent, full, fetching []string
-	answer, leader := 0, ""
+	answer, unusable, leader := 0, 0, ""
 	for i := range f.nodes {
 		n := &f.nodes[i]
 		if n.Self != nil && n.Self.Leader {
@@ -137,6 +142,8 @@ func (f *facts) withoutLease() diagnosis {
 			continue
 		}
 		switch {
+		case n.Self == nil && n.Cause != nil:
+			unusable++
 		case n.Self == nil:
 			silent = append(silent, n.Addr())
 		case fetchesLog(n.Self):
@@ -155,6 +162,9 @@ func (f *facts) withoutLease() diagnosis {
 		return diagnosis{NoRoomToVote, "waiting: " + strings.Join(full, "; "), "free space there"}
 	case answer < need && len(fetching) > 0:
 		return withoutLogs(fetching, silent)
+	case answer < need && unusable > 0 && len(silent) == 0:
+		return diagnosis{NoMajority, fmt.Sprintf("waiting: this node has no quorum, since it can use only %d of the %d voters and %d are needed; flushed data is safe meanwhile",
+			answer, len(f.voters), need), ""} // withCauses adds the rest
 	case answer < need && len(silent) > 0:
 		d := diagnosis{NoMajority, fmt.Sprintf("waiting: this node has no quorum, since only %d of the %d voters respond and %d are needed; flushed data is safe meanwhile",
 			answer, len(f.voters), need), "start " + some(silent) + ", or repair the network to them" + ifLost}
@@ -261,7 +271,7 @@ func (f *facts) missing() (list []*state.Node) {
 // answers is what a node says that is out of service by the map; nil: nothing.
 func (f *facts) answers(n *state.Node) *Node {
 	i := slices.IndexFunc(f.nodes, func(x Node) bool { return x.ID == n.ID })
-	if i < 0 || f.nodes[i].Self == nil && f.nodes[i].Taken == nil {
+	if i < 0 || f.nodes[i].Self == nil && f.nodes[i].Taken == nil && f.nodes[i].Cause == nil {
 		return nil
 	}
 	return &f.nodes[i]
@@ -277,7 +287,11 @@ func (f *facts) downNodes() string {
 	}
 	switch {
 	case len(down) > 3:
-		return fmt.Sprintf("; %d of %d nodes are down", len(down), up+len(down))
+		word := "down"
+		if slices.ContainsFunc(down, func(n *state.Node) bool { return f.answers(n) != nil }) {
+			word = "out of service"
+		}
+		return fmt.Sprintf("; %d of %d nodes are %s", len(down), up+len(down), word)
 	case len(down) == 0 && up < maxCopies(f.m):
 		return fmt.Sprintf("; there are only %d nodes", up)
 	}
@@ -287,8 +301,10 @@ func (f *facts) downNodes() string {
 		switch x := f.answers(n); {
 		case x == nil:
 			silent = append(silent, n.Addr)
+		case x.Cause != nil: // withCauses names it
 		case x.Taken != nil:
-			s += fmt.Sprintf("; node %d is out of service, and node %d uses its address %s: give each its own, or mount the first directory of node %d if both are one machine", n.ID, *x.Taken, n.Addr, n.ID)
+			s += fmt.Sprintf("; node %[1]s is out of service, and node %[2]s uses its address %[3]s: give each its own, or mount the first directory of node %[1]s if both are one machine",
+				f.m.NodeName(n.ID), f.m.NodeName(*x.Taken), n.Addr)
 		default:
 			starting = append(starting, n.Addr)
 		}
@@ -313,11 +329,14 @@ func (f *facts) downNodes() string {
 // givenUp says when a node's groups will be given to others, if there are others that could take
 // them.
 func givenUp(now time.Time, m *state.Map, n *state.Node, up int) string {
-	wait := m.Settings.RebuildAfter - now.Sub(n.Since)
-	if up < maxCopies(m) || n.Out || wait <= 0 {
-		return ""
+	wait, why := m.Settings.RebuildAfter-now.Sub(n.Since), ""
+	if n.Maintenance != nil {
+		wait, why = max(wait, n.Maintenance.Until.Sub(now)), " for maintenance"
 	}
-	return fmt.Sprintf(", its data will be rebuilt on other nodes in %v", wait.Round(time.Second))
+	if up < maxCopies(m) || n.Out || wait <= 0 {
+		return why
+	}
+	return fmt.Sprintf("%s, its data will be rebuilt on other nodes in %v", why, wait.Round(time.Second))
 }
 
 func maxCopies(m *state.Map) int {

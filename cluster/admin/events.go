@@ -58,9 +58,9 @@ func nodeEvents(m *state.Map) (list []Event) {
 		for _, n := range m.Nodes {
 			switch was, is := slices.Contains(before.Nodes, n.ID), slices.Contains(e.Nodes, n.ID); {
 			case was && !is:
-				list = append(list, Event{e.Time, true, fmt.Sprintf("Node %s went out of service", n.Addr)})
+				list = append(list, Event{e.Time, true, fmt.Sprintf("Node %s went out of service", m.NodeLabel(n.ID))})
 			case is && !was:
-				list = append(list, Event{e.Time, false, fmt.Sprintf("Node %s came into service", n.Addr)})
+				list = append(list, Event{e.Time, false, fmt.Sprintf("Node %s came into service", m.NodeLabel(n.ID))})
 			}
 		}
 	}

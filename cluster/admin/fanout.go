@@ -83,9 +83,10 @@ func (s *Server) askEach(ctx context.Context, nodes []Node) {
 		}
 		if err != nil {
 			n.Fault = err.Error()
-			return
+		} else {
+			n.Self = answer.Self
 		}
-		n.Self = answer.Self
+		s.explain(n, err)
 	})
 }
 
@@ -94,11 +95,19 @@ func (s *Server) askEach(ctx context.Context, nodes []Node) {
 func (s *Server) strangers(ctx context.Context) []Node {
 	nodes := metNodes(s.node.Met())
 	each(nodes, func(_ int, n *Node) {
+		if n.UUID == s.node.UUID() { // with a wrong clock it would refuse its own certificate
+			n.Self = new(s.self())
+			if s.thisNode().State == stateWaiting {
+				n.State = stateWaiting
+			}
+			return
+		}
 		ctx, cancel := context.WithTimeout(ctx, fanOutWait)
 		defer cancel()
 		answer, err := s.peer(n.Addr()).Node(ctx)
 		if err != nil {
 			n.Fault = err.Error()
+			s.explain(n, err)
 			return
 		}
 		if n.Self = answer.Self; answer.State == stateWaiting {

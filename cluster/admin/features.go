@@ -16,6 +16,10 @@ type Features struct {
 	Member func() bool
 	// Replacing reports that the node has yet to take over the drives of the node it replaces.
 	Replacing func() bool
+	// Formatting reports that the node is formatting a cluster now.
+	Formatting func() bool
+	// LastLevel is the level that another node's program supported when it was last met, or 0.
+	LastLevel func(uuid string) int
 	// JoinTargets returns the outcome for each address of the node's --join.
 	JoinTargets func() []JoinTarget
 	// DiskDoubt says why a directory may be the wrong one to add as a drive; "": no doubt.
@@ -40,7 +44,7 @@ type FamilyChecker interface {
 }
 
 func (f Features) withDefaults(node LocalNode) Features {
-	for _, is := range []*func() bool{&f.Resting, &f.Member, &f.Replacing} {
+	for _, is := range []*func() bool{&f.Resting, &f.Member, &f.Replacing, &f.Formatting} {
 		if *is == nil {
 			*is = func() bool { return false }
 		}

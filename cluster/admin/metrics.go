@@ -16,7 +16,7 @@ import (
 type collector struct{ node LocalNode }
 
 var (
-	descNode     = prometheus.NewDesc("sheepdog_node_info", "Always 1; the labels identify this node.", []string{"node", "version"}, nil)
+	descNode     = prometheus.NewDesc("sheepdog_node_info", "Always 1; the labels identify this node.", []string{"node", "node_name", "version"}, nil)
 	descLease    = prometheus.NewDesc("sheepdog_lease", "1 while this node holds its lease and may serve.", nil, nil)
 	descLeader   = prometheus.NewDesc("sheepdog_raft_leader", "1 while this node is the raft leader.", nil, nil)
 	descIndex    = prometheus.NewDesc("sheepdog_raft_applied_index", "Raft index that this node has applied.", nil, nil)
@@ -61,7 +61,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
 	m, self := c.node.Map(), c.node.Self()
-	gauge(descNode, 1, strconv.FormatUint(uint64(c.node.ID()), 10), self.Version)
+	gauge(descNode, 1, strconv.FormatUint(uint64(c.node.ID()), 10), self.Name, self.Version)
 	gauge(descLease, number(self.Lease))
 	gauge(descLeader, number(self.Leader))
 	gauge(descVoter, number(self.Voter))
@@ -142,7 +142,7 @@ func number(b bool) float64 {
 func metricsHandler(s *Server, also []Metrics, log *slog.Logger) http.Handler {
 	r := prometheus.NewRegistry()
 	r.MustRegister(collector{s.node}, clusterCollector{s.node, &s.samples, &s.known}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	r.MustRegister(vdiCollector{s.node, s.traffic}, trashCollector{s.node}, &s.checkups)
+	r.MustRegister(vdiCollector{s.node, s.traffic}, trashCollector{s.node}, memberCollector{s.node}, &s.checkups)
 	r.MustRegister(also...)
 	return promhttp.HandlerFor(r, promhttp.HandlerOpts{ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn), EnableOpenMetrics: true})
 }

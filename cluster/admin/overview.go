@@ -5,13 +5,14 @@ import (
 	"context"
 	"io/fs"
 	"net/http"
-	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -79,34 +80,20 @@ func (s *Server) gather(ctx context.Context) *Overview {
 	wg.Wait()
 	o.Status = s.statusOf(m, o.Nodes)
 	o.Resync = s.samples.progress(o.Time, m)
-	o.Needed = needed(m, o.Nodes, s.node.Voters())
+	o.Needed = needed(m, o.Nodes)
 	return o
 }
 
 // needed finds the nodes that cannot stop now without a pause for guests, and says why.
-func needed(m *state.Map, nodes []Node, voters []string) map[state.NodeID]string {
-	why, answers := map[state.NodeID]string{}, map[state.NodeID]bool{}
-	var voting []state.NodeID
+func needed(m *state.Map, nodes []Node) map[state.NodeID]string {
+	why := map[state.NodeID]string{}
+	if !m.Formatted() {
+		return why
+	}
+	m = manage.Named(m, nodes)
 	for _, n := range nodes {
-		answers[n.ID] = n.Self != nil && n.Self.Lease
-		if answers[n.ID] && slices.Contains(voters, n.UUID) {
-			voting = append(voting, n.ID)
-		}
-	}
-	if len(voting)-1 <= len(voters)/2 {
-		for _, id := range voting {
-			why[id] = "the cluster would lose its quorum"
-		}
-	}
-	for _, p := range m.Pools {
-		for _, g := range m.PoolGroups(p.ID) {
-			copies := slices.DeleteFunc(slices.Clone(g.InSync), func(b state.Member) bool { return !m.InService(b) || !answers[b.Node] })
-			if len(copies) > p.MinCopies {
-				continue
-			}
-			for _, b := range copies {
-				why[b.Node] = "too few copies would remain"
-			}
+		if o := manage.StopObstacles(m, nodes, n.ID); len(o.Reasons) > 0 {
+			why[n.ID] = strings.Join(o.Reasons, "; ")
 		}
 	}
 	return why

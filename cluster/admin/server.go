@@ -200,7 +200,7 @@ func (s *Server) getMap(_ http.ResponseWriter, r *http.Request) (any, error) {
 // status is the cluster as this node sees it; where something is missing it asks all nodes.
 func (s *Server) status(ctx context.Context) Status {
 	m := s.node.Map()
-	if !m.Formatted() {
+	if !m.Formatted() && s.node.Cluster() == "" {
 		return s.statusOf(m, nil)
 	}
 	return s.statusOf(m, s.allNodes(ctx))
@@ -221,11 +221,13 @@ func (s *Server) statusOf(m *state.Map, nodes []Node) Status {
 		st.Moving = sum(s.samples.progress(time.Now(), m))
 	}
 	f := s.factsOf(m)
+	st.Names = manage.LabelsOf(nodes)
+	f.nodes, f.labels = nodes, st.Names
 	if m.Formatted() {
 		l := levelsOf(m, nodes)
 		st.Levels = &l
 		st.Waits = waitsOf(nodes)
-		f.nodes, f.waits = nodes, st.Waits
+		f.waits = st.Waits
 		st.NoRoom = noRoomOf(nodes)
 		st.Deleted, st.Trash = deletedOf(m, nodes), trashOf(m, nodes)
 		for _, n := range nodes {
@@ -240,7 +242,7 @@ func (s *Server) statusOf(m *state.Map, nodes []Node) Status {
 		}
 		f.disks = st.Disks
 	}
-	if st.Metadata = metadataOf(nodes); nodes == nil {
+	if st.Metadata = metadataOf(nodes); !m.Formatted() {
 		st.Metadata = s.ownMetadata()
 	}
 	st.Join = f.join
@@ -272,6 +274,7 @@ func (s *Server) thisNode() Node {
 func (s *Server) self() Self {
 	self := s.node.Self()
 	self.CopyPerSec = s.samples.perSec()
+	self.Formatted, self.Formatting = s.can.Member(), s.can.Formatting()
 	self.Rescue = s.rescueStatus(s.node.Map())
 	return self
 }

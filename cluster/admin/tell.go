@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -74,10 +75,17 @@ func (s *Server) sayJoined(first state.NodeID) state.NodeID {
 	return m.NextNode
 }
 
-// look finds the condition from what this node knows. Without a lease it asks the nodes that vote.
+// look finds the condition from what this node knows. It asks only the nodes that may explain why
+// something is missing.
 func (s *Server) look(ctx context.Context) diagnosis {
 	f := s.factsOf(s.node.Map())
-	if f.m.Formatted() && !f.m.ShutDown && !f.lease {
+	switch {
+	case !f.m.Formatted() && f.cluster != "":
+		f.nodes = s.strangers(ctx)
+	case !f.m.Formatted() || f.m.ShutDown:
+	case f.lease:
+		f.nodes = s.lookAtMissing(ctx, f)
+	default:
 		f.nodes = slices.DeleteFunc(nodesOf(f.m), func(n Node) bool { return !slices.Contains(f.voters, n.UUID) })
 		s.askEach(ctx, f.nodes)
 	}
@@ -90,5 +98,5 @@ func (s *Server) factsOf(m *state.Map) *facts {
 	join := s.joinFaults()
 	return &facts{now: time.Now(), m: m, cluster: s.node.Cluster(), lease: n.Self.Lease, voters: s.node.Voters(), health: HealthOf(m), waits: n.Self.Waits, disks: troubles(&n),
 		join: join, rescue: s.rescuePending(), secure: s.securityStep() >= state.PreferTLS, slow: n.Self.SlowNodes, detours: n.Self.Detours,
-		replaces: s.can.Replacing(), fetching: fetchesLog(n.Self)}
+		self: n.UUID, formatted: n.Self.Formatted, labels: manage.LabelsOf(nodesOf(m)), replaces: s.can.Replacing(), fetching: fetchesLog(n.Self)}
 }

@@ -208,7 +208,7 @@ func whyUnanswered(m *state.Map, node state.NodeID) string {
 
 func nameOf(m *state.Map, id state.NodeID) string {
 	if n := m.Node(id); n != nil {
-		return fmt.Sprintf("node %d (%s)", id, n.Addr)
+		return fmt.Sprintf("node %s (%s)", m.NodeName(id), n.Addr)
 	}
 	return fmt.Sprintf("node %d", id)
 }

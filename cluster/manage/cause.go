@@ -2,7 +2,15 @@ package manage
 
 // Cause says why a node cannot be used although it runs.
 type Cause struct {
-	Kind string `json:"kind" description:"clock, certificate, address or level"`
-	Text string `json:"text"`
+	Kind string `json:"kind" enum:"clock,certificate,address,level"`
+	Text string `json:"text" description:"a clause about the node, such as: its certificate is not from this cluster"`
 	Next string `json:"next" description:"what to do about it"`
 }
+
+// The kinds of Cause.
+const (
+	WrongClock       = "clock"
+	WrongCertificate = "certificate"
+	WrongAddress     = "address"
+	WrongLevel       = "level"
+)

@@ -77,7 +77,7 @@ func (m *Manager) AwaitDrain(ctx context.Context, r NodeRequest) (d Drain, err e
 		total = max(total, d.Busy)
 		if down := fmt.Sprint(d.Down); len(d.Down) > 0 && down != reported {
 			reported = down
-			m.warn("", "Waiting: %s", d.RemainingIn(now.NodeName))
+			m.warn("", "Waiting: %s", d.Remaining(now.NodeName))
 		}
 		m.progress(Step{What: "Groups moved", Done: int64(total - d.Busy), Total: int64(total)})
 		return d.Busy == 0, nil
@@ -86,12 +86,7 @@ func (m *Manager) AwaitDrain(ctx context.Context, r NodeRequest) (d Drain, err e
 }
 
 // Remaining describes the work that is left, and names the nodes that hold it up.
-func (d Drain) Remaining() string {
-	return d.RemainingIn(func(id state.NodeID) string { return fmt.Sprint(id) })
-}
-
-// RemainingIn is Remaining with the nodes' names.
-func (d Drain) RemainingIn(name func(state.NodeID) string) string {
+func (d Drain) Remaining(name func(state.NodeID) string) string {
 	text, separator := fmt.Sprintf("%d groups left", d.Busy), "; down: node "
 	for _, id := range d.Down {
 		text, separator = text+separator+name(id), ", "

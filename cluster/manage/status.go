@@ -53,6 +53,7 @@ type Status struct {
 	Rescue    *RescueStatus `json:"rescue,omitempty"`
 
 	Maintenance []NodeMaintenance `json:"maintenance,omitempty"`
+	Names       Labels            `json:"names,omitempty" description:"the names that identify nodes, by address"`
 }
 
 // DiskTrouble is a disk that a person should look after.
@@ -127,17 +128,20 @@ type Node struct {
 
 // Self is what only the node itself knows.
 type Self struct {
-	Pid      int       `json:"pid"`
-	Version  string    `json:"version"`
-	Started  time.Time `json:"started"`
-	Leader   bool      `json:"leader"` // leads raft
-	Voter    bool      `json:"voter"`  // votes in raft
-	Lease    bool      `json:"lease"`  // holds its lease now
-	Index    uint64    `json:"index"`  // applied
-	Name     string    `json:"name,omitempty"`
-	Hostname string    `json:"hostname,omitempty"`
-	Voters   int       `json:"voters,omitempty"` // how many nodes vote in raft
-	Disks    []Disk    `json:"disks"`
+	Pid     int       `json:"pid"`
+	Version string    `json:"version"`
+	Started time.Time `json:"started"`
+	Leader  bool      `json:"leader"` // leads raft
+	Voter   bool      `json:"voter"`  // votes in raft
+	Lease   bool      `json:"lease"`  // holds its lease now
+	Index   uint64    `json:"index"`  // applied
+	Name    string    `json:"name,omitempty"`
+	// Formatted says that it has seen its cluster formatted, Formatting that it formats one now.
+	Formatted  bool   `json:"formatted,omitempty"`
+	Formatting bool   `json:"formatting,omitempty"`
+	Hostname   string `json:"hostname,omitempty"`
+	Voters     int    `json:"voters,omitempty"` // how many nodes vote in raft
+	Disks      []Disk `json:"disks"`
 	// bytes a second that it copies to others to bring them up to date
 	CopyPerSec uint64            `json:"copyPerSec"`
 	Counters   map[string]uint64 `json:"counters,omitempty"` // see /metrics

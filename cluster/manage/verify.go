@@ -3,6 +3,7 @@ package manage
 import (
 	"context"
 	"fmt"
+	"sync"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -35,14 +36,21 @@ func (m *Manager) Verify(ctx context.Context, r VerifyRequest) (Verdict, error) 
 		scope.Root, what = vdi.Root, "Groups of "+r.VDI+" checked"
 	}
 	v := Verdict{Findings: []string{}, Errors: []string{}}
+	names := sync.OnceValues(func() (*state.Map, error) { return m.Cluster.Family(ctx, "") })
+	name := func(id state.NodeID) string {
+		if now, err := names(); err == nil {
+			return now.NodeName(id)
+		}
+		return fmt.Sprint(id)
+	}
 	total, checked := 0, map[uint32]bool{}
 	counted := map[state.NodeID]CheckEvent{} // a node's counts are cumulative within one pass
 	err := m.Reports.CheckScope(ctx, false, scope, func(e CheckEvent) {
 		if e.Finding != "" {
-			v.Findings = append(v.Findings, fmt.Sprintf("node %d: %s", e.Node, e.Finding))
+			v.Findings = append(v.Findings, fmt.Sprintf("node %s: %s", name(e.Node), e.Finding))
 		}
 		if e.Error != "" {
-			v.Errors = append(v.Errors, fmt.Sprintf("node %d: %s", e.Node, e.Error))
+			v.Errors = append(v.Errors, fmt.Sprintf("node %s: %s", name(e.Node), e.Error))
 		}
 		for _, id := range e.Checked {
 			checked[id] = true

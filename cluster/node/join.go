@@ -42,6 +42,7 @@ type joiner struct {
 	wake        chan struct{} // has live look at what has changed
 	joinMu      sync.Mutex    // held while the node's cluster is decided
 	formatMu    sync.Mutex
+	formatting  atomic.Bool
 	registering *registration          // without an outcome yet; live's own
 	mapCurrent  time.Time              // since when a replacement has a current map; live's own
 	refused     atomic.Pointer[string] // says which node of another cluster was met
@@ -170,6 +171,8 @@ func (j *joiner) format(ctx context.Context, f state.Format, authority *trust.Au
 	if id := j.dir.get(); id.member() {
 		return &state.Error{Code: state.Formatted, Text: "this node holds data of a cluster and is waiting for its other nodes"}
 	}
+	j.formatting.Store(true)
+	defer j.formatting.Store(false)
 	if f.Secure, err = j.founding(authority); err != nil {
 		return err
 	}
@@ -199,6 +202,9 @@ func (j *joiner) format(ctx context.Context, f state.Format, authority *trust.Au
 	}
 	return res.Err()
 }
+
+// Formatting reports whether the node is formatting a cluster now.
+func (n *Node) Formatting() bool { return n.joiner.formatting.Load() }
 
 // blank says whether this node never took part in raft, and is not forming a cluster.
 func (j *joiner) blank() bool {

@@ -66,6 +66,16 @@ func (l *levels) watchers() []Client {
 	return list
 }
 
+// LastLevel is the level that a node's program supported when gossip last listed it; 0: unknown.
+func (n *Node) LastLevel(uuid string) int {
+	n.levels.mu.Lock()
+	defer n.levels.mu.Unlock()
+	if m, ok := n.levels.nodes[uuid]; ok {
+		return max(m.Level, 1)
+	}
+	return 0
+}
+
 // of is what an incarnation of a node said of its level; 0: it was never met.
 func (l *levels) of(uuid string, inc uint64) int {
 	l.mu.Lock()

@@ -29,6 +29,7 @@ type Preview struct {
 type Node struct {
 	ID        state.NodeID `json:"id"`
 	Addr      string       `json:"addr"`
+	Name      string       `json:"name,omitempty"`
 	Voter     bool         `json:"voter"`
 	Founder   bool         `json:"founder,omitempty" description:"the cluster map comes from its log"`
 	NoLog     bool         `json:"noLog,omitempty"`
@@ -79,7 +80,7 @@ func (s *Survey) Preview() (Preview, error) {
 	m, record, founder := s.Map, s.Record(time.Time{}), Founder(s.Reports)
 	p := Preview{Cluster: m.Cluster, Lost: []Node{}, MapTime: m.LastChange(), Complete: record.Complete, Level: m.Level(), Layers: record.Layers}
 	for _, n := range m.Nodes {
-		node := Node{ID: n.ID, Addr: n.Addr, Voter: slices.Contains(s.Voters, n.UUID)}
+		node := Node{ID: n.ID, Addr: n.Addr, Name: n.Name, Voter: slices.Contains(s.Voters, n.UUID)}
 		if i := slices.IndexFunc(s.Reports, func(r Report) bool { return r.UUID == n.UUID }); i >= 0 {
 			r := s.Reports[i]
 			node.Addr, node.Founder, node.NoLog, node.LostDrive = r.Addr, r.UUID == founder.UUID, r.End.Index == 0, r.LostDrive

@@ -113,10 +113,10 @@ func (s *stopping) checkGroups() {
 		}
 	}
 	if gone > 0 {
-		s.Reasons = append(s.Reasons, fmt.Sprintf("%d groups would have no copy in service, so reads and writes would wait", gone))
+		s.Reasons = append(s.Reasons, fmt.Sprintf("too few copies would remain: %d groups would have none, so reads and writes would wait", gone))
 	}
 	if stalled > 0 {
-		s.Reasons = append(s.Reasons, fmt.Sprintf("%d groups would have fewer than min-copies in sync, so writes would wait", stalled))
+		s.Reasons = append(s.Reasons, fmt.Sprintf("too few copies would remain: %d groups would be below min-copies, so writes would wait", stalled))
 	}
 }
 

@@ -3,10 +3,13 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 )
 
@@ -40,7 +43,49 @@ func (s *shell) awaitStatus(c *cli.Context, r manage.WaitRequest) (manage.Status
 	if err != nil {
 		return manage.Status{}, err
 	}
-	m := manage.Manager{Reports: anyNode{addrs: addrs}}
+	m := manage.Manager{Reports: anyNode{addrs: append(addrs, otherNodes(c, addrs[0])...)}}
 	m.Observer.Warn = func(n manage.Notice) { fmt.Fprintln(s.err, n.Text) }
 	return m.AwaitStatus(c.Context, r)
+}
+
+// ownNodeCommands are about the node that they contact, so no other may stand in for it. Commands
+// that call oneNode need no entry.
+var ownNodeCommands = []string{"cluster format", "cluster join", "cluster rescue", "node profile", "node md"}
+
+// otherNodes are the nodes that may stand in for this machine's. There are none if the user has
+// named a node.
+func otherNodes(c *cli.Context, own string) []string {
+	config := nodes.Configured()
+	if !mayStandIn(c, config) {
+		return nil
+	}
+	addrs := config.Others()
+	if m, _, err := node.ReadSavedMap(config.Dir, nil); err == nil { // an open cluster has no keys
+		for _, n := range m.Nodes {
+			if !n.Removed {
+				addrs = append(addrs, n.Addr)
+			}
+		}
+	}
+	slices.Sort(addrs)
+	return slices.DeleteFunc(slices.Compact(addrs), func(addr string) bool { return addr == own })
+}
+
+func mayStandIn(c *cli.Context, config nodes.Config) bool {
+	return config.Dir != "" && c.String("address") == "" && !c.IsSet("port") &&
+		!slices.ContainsFunc(ownNodeCommands, func(name string) bool { return strings.Contains(c.Command.HelpName, " "+name) })
+}
+
+// standIn returns own, or another node of the cluster if this machine's is down. The command then
+// stays with that one.
+func standIn(c *cli.Context, own string) (string, error) {
+	if !mayStandIn(c, nodes.Configured()) || !nodes.Down(c.Context, own) {
+		return own, nil
+	}
+	other, err := nodes.Choose(c.Context, append(otherNodes(c, own), own))
+	if err != nil || other == own {
+		return own, nil // the command fails with the error of its own node
+	}
+	fmt.Fprintf(c.App.ErrWriter, "This machine's node does not respond; asking %s instead.\n", other)
+	return other, c.Set("address", other)
 }

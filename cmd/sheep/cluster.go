@@ -67,22 +67,22 @@ func (s *shell) describeStatus(st *admin.Status) {
 		s.printf("Maintenance: %s\n", n.Text())
 	}
 	for _, d := range st.Disks {
-		s.printf("Disk %s: %s of %s (%s)\n", d.State, d.Path, d.Node, cmp.Or(d.Fault, units.Human(d.Avail)+" of "+units.Human(d.Size)+" left"))
+		s.printf("Disk %s: %s of %s (%s)\n", d.State, d.Path, st.Names.Apply(d.Node), cmp.Or(d.Fault, units.Human(d.Avail)+" of "+units.Human(d.Size)+" left"))
 	}
 	for _, m := range st.Metadata {
 		problem, next := m.Text()
-		s.printf("Metadata: %s: %s\n", problem, next)
+		s.printf("Metadata: %s: %s\n", st.Names.Apply(problem), next)
 	}
 	for _, r := range st.NoRoom {
-		s.printf("No room: %s\n", r.Text())
+		s.printf("No room: %s\n", st.Names.Apply(r.Text()))
 	}
 	for _, w := range st.Waits {
-		s.printf("Waiting: %s\n", w.Text())
+		s.printf("Waiting: %s\n", st.Names.Apply(w.Text()))
 	}
 	s.describeDeleted(st.Deleted)
 	s.describeTrash(st.Trash)
 	if st.Levels != nil && st.Levels.Words() != "" {
-		s.printf("Cluster level: %s\n", st.Levels.Words())
+		s.printf("Cluster level: %s\n", st.Names.Apply(st.Levels.Words()))
 	}
 	if words := securityWords(st.Security); words != "" {
 		s.printf("Security: %s\n", words)

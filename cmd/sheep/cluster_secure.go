@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/internal/certs"
@@ -56,6 +57,8 @@ func (s *shell) clusterSecure(c *cli.Context) error {
 	if len(sec.Nodes) == 0 {
 		return nil
 	}
+	all, _ := request(s, c, "", (*admin.Client).Nodes) // the table does without names
+	names := manage.LabelsOf(all)
 	t := output.NewTable(output.Column{Title: "Host:Port", Width: 21}, output.Column{Title: "Key"}, output.Column{Title: "Expires"}, output.Column{Title: "State"})
 	for _, n := range sec.Nodes {
 		until, note := "-", "ready"
@@ -65,7 +68,7 @@ func (s *shell) clusterSecure(c *cli.Context) error {
 		if len(n.Plain) > 0 {
 			note = "without TLS: " + strings.Join(n.Plain, ", ")
 		}
-		t.Row(n.Addr, fmt.Sprintf("%.16s", cmp.Or(n.Key, "-")), until, cmp.Or(n.Fault, note))
+		t.Row(names.Apply(n.Addr), fmt.Sprintf("%.16s", cmp.Or(n.Key, "-")), until, cmp.Or(n.Fault, note))
 	}
 	s.printf("\n")
 	return t.Write(s.out)

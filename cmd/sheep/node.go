@@ -3,12 +3,14 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
@@ -31,15 +33,35 @@ func (s *shell) nodeCommand() *cli.Command {
 
 func hostPort(n *admin.Node) string { return fmt.Sprintf("%s:%d", n.Host, n.Port) }
 
+// nameColumn follows a node's number. Nodes of older releases have no names.
+var nameColumn = output.Column{Title: "Name", Optional: true}
+
 func zoneOf(n *admin.Node) string { return cmp.Or(n.Zone, "-") }
 
-// stateWords is a node's state for people.
-func stateWords(n *admin.Node) string {
+// stateWords is a node's state for people. all are the nodes that it may have to name.
+func stateWords(n *admin.Node, all ...admin.Node) string {
+	text := serviceWords(n, all)
+	if n.Cause != nil {
+		text = "unusable (" + n.Cause.Kind + ")"
+	}
+	if n.Maintenance != nil {
+		text += ", in maintenance"
+	}
+	return text
+}
+
+func serviceWords(n *admin.Node, all []admin.Node) string {
+	name := func(id state.NodeID) string {
+		if i := slices.IndexFunc(all, func(n admin.Node) bool { return n.ID == id }); i >= 0 {
+			return all[i].Ref()
+		}
+		return fmt.Sprint(id)
+	}
 	text := n.State
 	if n.Removal != nil {
 		switch d := (manage.Drain{Removal: *n.Removal}); {
 		case d.Busy > 0:
-			text += " (" + d.Remaining() + ")"
+			text += " (" + d.Remaining(name) + ")"
 		case d.Cost() != "":
 			text += " (can be removed: " + d.Cost() + ")"
 		case n.InSync > 0:
@@ -64,7 +86,7 @@ func (s *shell) nodeList(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	t := output.NewTable(output.Column{Title: "Id", Width: 4, Right: true}, output.Column{Title: "Host:Port", Width: 21, Gap: 3},
+	t := output.NewTable(output.Column{Title: "Id", Width: 4, Right: true}, nameColumn, output.Column{Title: "Host:Port", Width: 21, Gap: 3},
 		output.Column{Title: "V-Nodes", Right: true}, output.Column{Title: "Zone", Width: 8}, output.Column{Title: "State"})
 	for i := range nodes {
 		n := &nodes[i]
@@ -73,7 +95,7 @@ func (s *shell) nodeList(c *cli.Context) error {
 		if n.State == "waiting" { // only the cluster map has its number
 			id = "-"
 		}
-		t.Row(id, hostPort(n), fmt.Sprint(n.VNodes), zoneOf(n), stateWords(n))
+		t.Row(id, n.Name, hostPort(n), fmt.Sprint(n.VNodes), zoneOf(n), stateWords(n, nodes...))
 	}
 	return t.Print(s.out, style(c), nodes)
 }
@@ -94,7 +116,7 @@ func (s *shell) nodeInfo(c *cli.Context) error {
 // scrubInfo says what the slow check of everything on the disks found.
 func (s *shell) scrubInfo(nodes []admin.Node) error {
 	s.printf("\nScrub:\n")
-	t := output.NewTable(output.Right("Id", 5), output.Column{Title: "Last full pass", Width: 16}, output.Right("Passes", 6), output.Right("Blocks read", 11), output.Right("Bad", 5),
+	t := output.NewTable(output.Right("Id", 5), nameColumn, output.Column{Title: "Last full pass", Width: 16}, output.Right("Passes", 6), output.Right("Blocks read", 11), output.Right("Bad", 5),
 		output.Right("Repaired", 8), output.Right("Not repairable", 14), output.Right("Replicas differ", 15))
 	for i := range nodes {
 		n := &nodes[i]
@@ -113,7 +135,7 @@ func (s *shell) scrubInfo(nodes []admin.Node) error {
 		if !last.IsZero() {
 			when = last.Local().Format("2006-01-02 15:04")
 		}
-		t.Row(fmt.Sprint(n.ID), when, fmt.Sprint(rounds), fmt.Sprint(blocks), fmt.Sprint(bad), fmt.Sprint(n.Self.Rot.Repaired), fmt.Sprint(n.Self.Rot.Unrepairable),
+		t.Row(fmt.Sprint(n.ID), n.Name, when, fmt.Sprint(rounds), fmt.Sprint(blocks), fmt.Sprint(bad), fmt.Sprint(n.Self.Rot.Repaired), fmt.Sprint(n.Self.Rot.Unrepairable),
 			fmt.Sprint(n.Self.Rot.Differ))
 	}
 	return t.Write(s.out)
@@ -137,7 +159,7 @@ func (s *shell) nodeRecovery(c *cli.Context) error {
 		return err
 	}
 	s.inform(c, "Nodes In Recovery:\n")
-	t := output.NewTable(output.Column{Title: "Id", Width: 4, Right: true}, output.Column{Title: "Host:Port", Width: 21, Gap: 3},
+	t := output.NewTable(output.Column{Title: "Id", Width: 4, Right: true}, nameColumn, output.Column{Title: "Host:Port", Width: 21, Gap: 3},
 		output.Column{Title: "V-Nodes", Right: true}, output.Column{Title: "Zone", Width: 8}, output.Column{Title: "Groups left", Right: true},
 		output.Column{Title: "Progress", Right: true}, output.Column{Title: "Time left", Right: true})
 	for _, r := range rows {
@@ -146,7 +168,7 @@ func (s *shell) nodeRecovery(c *cli.Context) error {
 			left = (time.Duration(r.Progress.Seconds) * time.Second).String()
 		}
 		t.Record(r.Node.ID, hostPort(&r.Node), r.Node.VNodes, zoneOf(&r.Node), r.Progress.Total-r.Progress.Left, r.Progress.Total, r.Progress.Seconds)
-		t.Row(fmt.Sprint(r.Node.ID), hostPort(&r.Node), fmt.Sprint(r.Node.VNodes), zoneOf(&r.Node), fmt.Sprint(r.Progress.Left),
+		t.Row(fmt.Sprint(r.Node.ID), r.Node.Name, hostPort(&r.Node), fmt.Sprint(r.Node.VNodes), zoneOf(&r.Node), fmt.Sprint(r.Progress.Left),
 			fmt.Sprintf("%.1f%%", r.Progress.Percent()), left)
 	}
 	return t.Print(s.out, style(c), rows)

@@ -50,26 +50,27 @@ func (s *shell) nodeDiskList(c *cli.Context) error {
 		return err
 	}
 	type line struct {
-		Node uint32 `json:"node"`
+		Node     uint32 `json:"node"`
+		NodeName string `json:"nodeName,omitempty"`
 		admin.Disk
 	}
 	lines := []line{}
 	for _, n := range nodes {
 		if n.Self == nil {
-			s.inform(c, "node %d does not respond: %s\n", n.ID, n.Fault)
+			s.inform(c, "node %s does not respond: %s\n", n.Ref(), n.Fault)
 			continue
 		}
 		for _, d := range n.Self.Disks {
-			lines = append(lines, line{uint32(n.ID), d})
+			lines = append(lines, line{uint32(n.ID), n.Name, d})
 		}
 	}
-	t := output.NewTable(output.Column{Title: "Node", Width: 4, Right: true}, output.Column{Title: "Directory", Width: 20}, output.Column{Title: "Id", Width: 36},
+	t := output.NewTable(output.Column{Title: "Node", Width: 4, Right: true}, nameColumn, output.Column{Title: "Directory", Width: 20}, output.Column{Title: "Id", Width: 36},
 		output.Column{Title: "Size", Width: 7, Right: true}, output.Column{Title: "Used", Width: 7, Right: true}, output.Column{Title: "Free", Width: 7, Right: true},
 		output.Column{Title: "Groups", Width: 6, Right: true}, output.Column{Title: "State"})
 	for i := range lines {
 		d := &lines[i].Disk
 		t.Record(lines[i].Node, d.Path, d.ID, d.Size, d.Used, d.Avail, d.Groups, d.State, d.Total)
-		t.Row(fmt.Sprint(lines[i].Node), d.Path, d.ID, units.Human(d.Size), units.Human(d.Used), units.Human(d.Avail), fmt.Sprint(d.Groups), diskState(d))
+		t.Row(fmt.Sprint(lines[i].Node), lines[i].NodeName, d.Path, d.ID, units.Human(d.Size), units.Human(d.Used), units.Human(d.Avail), fmt.Sprint(d.Groups), diskState(d))
 	}
 	return t.Print(s.out, style(c), lines)
 }
@@ -96,7 +97,7 @@ func (s *shell) nodeDiskAdd(c *cli.Context) error {
 		return output.Fields(s.out, uint32(n.ID), d.Path, d.ID, d.Size, d.Used, d.Avail, d.Groups, d.State, d.Total)
 	}
 	size, _, _ := n.Self.Space()
-	s.inform(c, "%s is now a drive of node %d, also after a restart. The node spreads its groups over its drives by size (%s in total).\n", dir, n.ID, units.Human(size))
+	s.inform(c, "%s is now a drive of node %s, also after a restart. The node spreads its groups over its drives by size (%s in total).\n", dir, n.Ref(), units.Human(size))
 	s.inform(c, "Its share of the cluster's data stays %d V-Nodes; restart it with a larger --vnodes to raise that.\n", n.VNodes)
 	return nil
 }

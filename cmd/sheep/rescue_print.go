@@ -18,12 +18,12 @@ func (s *shell) rescuePreview(p *rescue.Preview) {
 	if p.Begun {
 		s.printf("This rescue was begun before, and will be continued.\n\n")
 	}
-	t := output.NewTable(output.Column{Title: "Id", Right: true}, output.Column{Title: "Host:Port"}, output.Column{Title: "Fate"})
+	t := output.NewTable(output.Column{Title: "Id", Right: true}, nameColumn, output.Column{Title: "Host:Port"}, output.Column{Title: "Fate"})
 	for _, n := range p.Survivors {
-		t.Row(fmt.Sprint(n.ID), n.Addr, survivorWords(n))
+		t.Row(fmt.Sprint(n.ID), n.Name, n.Addr, survivorWords(n))
 	}
 	for _, n := range p.Lost {
-		t.Row(fmt.Sprint(n.ID), n.Addr, "is given up")
+		t.Row(fmt.Sprint(n.ID), n.Name, n.Addr, "is given up")
 	}
 	t.Write(s.out)
 	if len(p.VDIs) > 0 {

@@ -78,20 +78,27 @@ func address(c *cli.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	if len(list) == 1 {
+		return standIn(c, list[0])
+	}
 	addr, err := nodes.Choose(c.Context, list)
-	if err == nil && len(list) > 1 {
+	if err == nil {
 		err = c.Set("address", addr)
 	}
 	return addr, err
 }
 
-// oneNode refuses several addresses. It guards commands that change the very node that they ask.
+// oneNode refuses several addresses, and lets no other node stand in. It guards commands that
+// change the very node that they ask.
 func oneNode(c *cli.Context) error {
 	list, err := candidates(c)
 	if len(list) > 1 {
 		return usagef("%s changes one node: use -a to choose one of %s", c.Command.HelpName, strings.Join(list, ", "))
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return c.Set("address", list[0])
 }
 
 // ask gives f a client of the node that the flags name, and a context that ends in good time.

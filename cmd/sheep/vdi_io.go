@@ -92,7 +92,7 @@ func clientAt(ctx context.Context, addr string, token *access.Token, f func(ctx 
 	log := slog.New(slog.DiscardHandler)
 	wait, cancel := context.WithTimeoutCause(ctx, connectTimeout, fmt.Errorf("gave up after %s", connectTimeout))
 	defer cancel()
-	network := nodes.Network(token, nodes.Home()...)
+	network := nodes.CommandNetwork(token)
 	w, err := client.Watch(wait, client.WatchConfig{Nodes: []string{addr}, Net: network, ID: id, Logger: log})
 	if errors.Is(err, os.ErrPermission) {
 		return err

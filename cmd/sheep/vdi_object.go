@@ -48,9 +48,15 @@ func (s *shell) printObjects(st output.Style, m *state.Map, v *state.VDI, only, 
 	if only >= 0 {
 		from, to = only, only+1
 	}
+	names := make([]string, len(m.Nodes))
+	for i, n := range m.Nodes {
+		if names[i] = n.Addr; st == output.Text {
+			names[i] = m.NodeLabel(n.ID)
+		}
+	}
 	err := writeObjects(s.out, st, func(yield func(objectRow) bool) {
 		for i := from; i < to; i++ {
-			if !yield(locate(m, v, uint32(i))) {
+			if !yield(locate(m, v, uint32(i), names)) {
 				return
 			}
 		}
@@ -87,7 +93,7 @@ func writeObjects(w io.Writer, st output.Style, rows iter.Seq[objectRow]) error 
 }
 
 // locate says who keeps an object, according to the map.
-func locate(m *state.Map, v *state.VDI, index uint32) objectRow {
+func locate(m *state.Map, v *state.VDI, index uint32, names []string) objectRow {
 	id := m.GroupFor(v, index)
 	row := objectRow{Index: index, Object: fmt.Sprintf("%08x%08x", v.Root, index), Group: fmt.Sprintf("%d.%d", id.Pool(), id.Index())}
 	g := m.Group(id)
@@ -95,8 +101,8 @@ func locate(m *state.Map, v *state.VDI, index uint32) objectRow {
 		return row
 	}
 	name := func(n state.NodeID) string {
-		if node := m.Node(n); node != nil {
-			return node.Addr
+		if m.Node(n) != nil {
+			return names[n]
 		}
 		return "-"
 	}

@@ -12,6 +12,9 @@ import (
 // Loopback is the node to ask on a machine without a configuration.
 const Loopback = "127.0.0.1"
 
+// defaultDir is the SHEEP_DIRS of sheep.service.
+const defaultDir = "/var/lib/sheepdog"
+
 // files are the environment files of sheep.service, in its order: the later one wins.
 var files = []string{"/etc/sheepdog/sheep.env", "/etc/sheepdog/sheep.conf"}
 
@@ -19,6 +22,7 @@ var files = []string{"/etc/sheepdog/sheep.env", "/etc/sheepdog/sheep.conf"}
 type Config struct {
 	Own   string // SHEEP_ADDRESS, else the node in SHEEP_OPTIONS, else Loopback
 	Peers string // the hosts that this node joins
+	Dir   string // the first directory of the node in SHEEP_OPTIONS; "": there is no such node
 
 	TokenFile string // SHEEP_TOKEN_FILE
 }
@@ -58,7 +62,8 @@ func addresses(vars map[string]string) Config {
 		peer, _ := hostPort(gossip)
 		peers = append(peers, net.JoinHostPort(peer, port))
 	}
-	return Config{Own: net.JoinHostPort(host, port), Peers: strings.Join(peers, ",")}
+	dir, _, _ := strings.Cut(cmp.Or(vars["SHEEP_DIRS"], defaultDir), ",")
+	return Config{Own: net.JoinHostPort(host, port), Peers: strings.Join(peers, ","), Dir: dir}
 }
 
 // variables reads lines of NAME=VALUE or export NAME=VALUE. A value goes on in the next line after

@@ -30,5 +30,5 @@ func Admin(addr string) *manage.Client {
 	if err != nil {
 		return manage.NewClientOn(noNetwork{err}, addr)
 	}
-	return manage.NewClientOn(Network(token, Home()...), addr)
+	return manage.NewClientOn(CommandNetwork(token), addr)
 }

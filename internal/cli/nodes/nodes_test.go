@@ -32,11 +32,12 @@ func TestChoose(t *testing.T) {
 var configs = map[string]Config{
 	"":                          {Own: Loopback},
 	"#SHEEP_OPTIONS=--listen a": {Own: Loopback},
-	"SHEEP_OPTIONS=--listen a:7001 --join b,c:7950":           {Own: "a:7001", Peers: "b:7001,c:7001"},
-	"SHEEP_OPTIONS=\"--listen=a\n  --join b\"\n":              {Own: "a:7000", Peers: "b:7000"},
-	"SHEEP_OPTIONS=--zone z \\\n --listen [fd00::1]:7000\r\n": {Own: "[fd00::1]:7000"},
-	"SHEEP_OPTIONS=--listen 0.0.0.0:7000 --advertise a":       {Own: "a:7000"},
-	"SHEEP_OPTIONS=--listen a\nSHEEP_OPTIONS=--listen b":      {Own: "b:7000"},
+	"SHEEP_OPTIONS=--listen a:7001 --join b,c:7950":           {Own: "a:7001", Peers: "b:7001,c:7001", Dir: defaultDir},
+	"SHEEP_OPTIONS=\"--listen=a\n  --join b\"\n":              {Own: "a:7000", Peers: "b:7000", Dir: defaultDir},
+	"SHEEP_OPTIONS=--zone z \\\n --listen [fd00::1]:7000\r\n": {Own: "[fd00::1]:7000", Dir: defaultDir},
+	"SHEEP_OPTIONS=--listen 0.0.0.0:7000 --advertise a":       {Own: "a:7000", Dir: defaultDir},
+	"SHEEP_OPTIONS=--listen a\nSHEEP_DIRS=/a,/b":              {Own: "a:7000", Dir: "/a"},
+	"SHEEP_OPTIONS=--listen a\nSHEEP_OPTIONS=--listen b":      {Own: "b:7000", Dir: defaultDir},
 	"SHEEP_ADDRESS='b,c'\nSHEEP_OPTIONS=--listen a":           {Own: "b,c"},
 }
 

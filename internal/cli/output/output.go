@@ -31,6 +31,8 @@ type Column struct {
 	Width int  // at least
 	Right bool // aligned to the right
 	Gap   int  // spaces before it; 0: two
+	// Optional leaves the column out if all its cells are empty.
+	Optional bool
 }
 
 // Right is a column of at least this width that is aligned to the right.
@@ -77,12 +79,16 @@ func (t *Table) WriteRows(w io.Writer, rows iter.Seq[[]string]) error {
 	widths := make([]int, len(t.columns))
 	head := make([]string, len(t.columns))
 	for i, c := range t.columns {
-		widths[i] = max(c.Width, Width(c.Title))
 		head[i] = c.Title
 	}
 	for row := range rows {
 		for i, cell := range row {
 			widths[i] = max(widths[i], Width(cell))
+		}
+	}
+	for i, c := range t.columns {
+		if widths[i] > 0 || !c.Optional {
+			widths[i] = max(widths[i], c.Width, Width(c.Title))
 		}
 	}
 	if _, err := fmt.Fprintln(w, t.line(head, widths)); err != nil {
@@ -100,6 +106,9 @@ func (t *Table) line(row []string, widths []int) string {
 	var b strings.Builder
 	for i, cell := range row {
 		c := t.columns[i]
+		if c.Optional && widths[i] == 0 {
+			continue
+		}
 		if i > 0 {
 			gap := c.Gap
 			if gap == 0 {

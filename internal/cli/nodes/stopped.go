@@ -1,0 +1,68 @@
+package nodes
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"path/filepath"
+
+	"github.com/sheepdog-go/sheepdog/cluster/access"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/metafile"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore/vfs"
+)
+
+// CommandNetwork is Network for a command, which also works for root while this machine's node is
+// down. Servers do not use it: it reads files when it dials, which may lie on a device that they
+// serve.
+func CommandNetwork(token *access.Token) wire.Network {
+	if token != nil {
+		return Network(token)
+	}
+	return trust.NewRootDialer(trust.DialerConfig{Home: Home()}, Configured().savedKeys)
+}
+
+// savedKeys reads the keys of this machine's node. It returns nil if there are none, or if the user
+// may not read them.
+func (c Config) savedKeys() *trust.SavedKeys {
+	if c.Dir == "" {
+		return nil
+	}
+	read := func(name string) []byte {
+		file := metafile.Mirror{FS: vfs.ReadOnly(vfs.OS{}), Name: filepath.Join(c.Dir, "epoch", name)}
+		content, err := file.Read(func([]byte) bool { return true }) // an older version will do
+		if err != nil {
+			return nil
+		}
+		return content.JSON
+	}
+	var id struct {
+		UUID string `json:"uuid"`
+	}
+	saved := read("keys.json")
+	if saved == nil || json.Unmarshal(read("node.json"), &id) != nil {
+		return nil
+	}
+	keys, err := trust.OpenSavedKeys(id.UUID, saved)
+	if err != nil {
+		return nil
+	}
+	return keys
+}
+
+// Others are the other nodes of this machine's cluster, as far as its keys and its options tell.
+func (c Config) Others() (addrs []string) {
+	if keys := c.savedKeys(); keys != nil {
+		addrs = keys.Others()
+	}
+	return append(addrs, Split(c.Peers, 0)...)
+}
+
+// Down reports whether no node responds at an address. One that refuses the caller does respond.
+func Down(ctx context.Context, addr string) bool {
+	err := ask(ctx, addr).err
+	_, failed := errors.AsType[*manage.ConnError](err)
+	return failed || errors.Is(err, context.DeadlineExceeded)
+}
