@@ -23,7 +23,7 @@ var Kinds = map[wire.Kind]Need{
 	wire.KindCopyDrop: Node, wire.KindSyncEnd: Node, wire.KindVerify: Node, wire.KindOnce: Node, wire.KindDigests: Node,
 	wire.KindFetch: Node, wire.KindRotten: Node, wire.KindTransfer: Node, wire.KindMapCheck: Node, wire.KindPreload: Node,
 	wire.KindRenew: Node, wire.KindMap: Node, wire.KindCommand: Node, wire.KindView: Node, wire.KindExited: Node,
-	wire.KindClosed: Node, wire.KindJoin: Node, wire.KindRescue: Node, wire.KindReport: Node,
+	wire.KindClosed: Node, wire.KindJoin: Node, wire.KindRescue: Node, wire.KindReport: Node, wire.KindDrives: Node,
 }
 
 // outdated is the answer to a request that was made under an older map. A primary would give the

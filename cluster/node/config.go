@@ -39,6 +39,11 @@ type Config struct {
 	Secure     bool     // a blank node founds or joins a secure cluster, and no other
 	Replace    bool     // if the first directory has no usable identity, take over the drives in Dirs
 
+	// FixedVNodes has VNodes decide the node's share even if it is state.DefaultVNodes.
+	FixedVNodes bool
+	// Class is that of the node's drives, unless an operator gives one another; "": detected.
+	Class string
+
 	BacklogBytesMax int64 // see replica.Config
 
 	// A simulation's stand-ins; nil is the real thing.
@@ -96,6 +101,11 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if c.VNodes < 0 {
 		return c, fmt.Errorf("node: %d vnodes", c.VNodes)
+	}
+	if c.Class != "" {
+		if err := state.CheckDriveClass(c.Class); err != nil {
+			return c, fmt.Errorf("node: %w", err)
+		}
 	}
 	if c.Net == nil {
 		tcp := wire.TCP{}

@@ -58,6 +58,7 @@ func (k *control) Closed(c *wire.Conn, err error) {
 //	keep     a client program           yes                by a goroutine
 //	join     a node                     yes                by a goroutine
 //	report   a node                     no                 by a goroutine
+//	drives   the leader                 no                 by a goroutine
 //	rescue   a node                     no                 by a goroutine
 //	who      anybody                    no                 at once
 func (k *control) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
@@ -84,6 +85,8 @@ func (k *control) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		k.later(c, f, b, k.answerKeep)
 	case wire.KindReport:
 		k.later(c, f, b, k.answerReport)
+	case wire.KindDrives:
+		k.later(c, f, b, k.answerDrives)
 	case wire.KindRescue:
 		k.later(c, f, b, k.n.rescuer.answer)
 	case wire.KindJoin:

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/balance"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -40,6 +41,7 @@ type DiskInfo struct {
 	Groups    int             // on it; DiskFailed: that have no other disk yet
 	Sharing   int             // disks of this node on its file system, itself included
 	Device    uint64          // the number of its file system; 0: unknown
+	Class     string          // "": it has no store
 	Total     int             // DiskRemoving: groups on it when that began, or at the node's start
 }
 
@@ -55,11 +57,16 @@ type disks struct {
 	wake    chan struct{} // has moveGroups look at the disks now
 	looking atomic.Bool   // for a missing disk
 	none    bool          // no disk works, and the node's groups went to others; moveGroups' own
+
+	fixedVNodes bool
+	evening     evening
+	misplaced   atomic.Pointer[[]balance.Shortage] // groups for which no drive of their class has room
 }
 
 func newDisks(n *Node) *disks {
 	n.stores.rescuer = n.rescuer
-	return &disks{membership: n.membership, life: n.life, log: n.log, stores: n.stores, engine: n.engine, leased: n.Leased, wake: make(chan struct{}, 1)}
+	return &disks{membership: n.membership, life: n.life, log: n.log, stores: n.stores, engine: n.engine, leased: n.Leased, wake: make(chan struct{}, 1),
+		fixedVNodes: n.cfg.FixedVNodes && n.cfg.VNodes == state.DefaultVNodes}
 }
 
 // infos describes the disks.
@@ -69,7 +76,7 @@ func (ds *disks) infos() []DiskInfo {
 	for _, d := range s.disks() {
 		i := DiskInfo{UUID: d.UUID, Dir: d.Dir, State: d.State, Why: d.Why, Store: d.store, Total: d.total, Device: d.device}
 		if d.store != nil {
-			i.Sharing = sharing(s.disks(), d)
+			i.Sharing, i.Class = sharing(s.disks(), d), s.classOf(d)
 			i.Groups = len(d.store.Groups())
 			// A store that is being let go has another error.
 			if err := d.store.Err(); errors.Is(err, objstore.ErrDiskFailed) && i.State != DiskFailed {
@@ -177,7 +184,7 @@ func (ds *disks) takeIn(ctx context.Context, f *found) (*disk, error) {
 func (ds *disks) proposeDisks(ctx context.Context, disks []*disk) error {
 	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
 	defer cancel()
-	res, err := ds.Propose(ctx, &state.Command{ID: consensus.NewID(), Time: time.Now(), Disks: &state.Disks{By: ds.Self(), Disks: registered(disks)}})
+	res, err := ds.Propose(ctx, &state.Command{ID: consensus.NewID(), Time: time.Now(), Disks: ds.description(disks)})
 	if err != nil {
 		return fmt.Errorf("register it with the cluster: %w", err)
 	}
@@ -230,20 +237,27 @@ func (ds *disks) refuseRemoval(d *disk) error {
 	if d.store == nil || d.State == DiskFailed || d.store.Err() != nil {
 		return ds.refuseLoss(d)
 	}
-	var room int64
-	others := 0
+	m, class := ds.Map(), s.classOf(d)
+	room, others := map[string]int64{}, map[string]int{} // by class; "": all
 	for _, o := range s.disks() {
 		if o != d && o.usable() {
 			sp := o.store.Space()
-			room += max(0, sp.Free-max(sp.Total/nearFullPart, replica.RoomMargin))
-			others++
+			left := min(max(0, m.Settings.CopyRoom(sp.Total, o.store.DataBytes(), sp.Free)), 1<<54)
+			for _, class := range []string{"", s.classOf(o)} {
+				room[class] += left
+				others[class]++
+			}
 		}
 	}
-	if others == 0 {
+	switch all, ofClass := bytesOn(m, d.store, class); {
+	case others[""] == 0:
 		return fmt.Errorf("%w: %w", ErrLastDisk, syscall.EBUSY)
-	}
-	if need := bytesOn(d.store); need > room {
-		return fmt.Errorf("the node's other drives have room for %d MiB, but it holds %d MiB: add a drive, or drain the node: %w", room>>20, need>>20, syscall.ENOSPC)
+	case ofClass > 0 && others[class] == 0:
+		return fmt.Errorf("it is this node's last %s drive, and holds VDIs of that class: add another, or move them to other nodes with `sheep node disk class %s unused`: %w", class, d.Dir, syscall.EBUSY)
+	case ofClass > room[class]:
+		return fmt.Errorf("the node's other %s drives have room for %d MiB, but it holds %d MiB of that class: add a drive, or drain the node: %w", class, room[class]>>20, ofClass>>20, syscall.ENOSPC)
+	case all > room[""]:
+		return fmt.Errorf("the node's other drives have room for %d MiB, but it holds %d MiB: add a drive, or drain the node: %w", room[""]>>20, all>>20, syscall.ENOSPC)
 	}
 	return nil
 }
@@ -266,18 +280,18 @@ func (ds *disks) refuseLoss(d *disk) error {
 		"or abandon them with `sheep cluster recover force`: %w", left, syscall.EBUSY)
 }
 
-// One part in nearFullPart of a disk does not count as room when groups are to move to it.
-const nearFullPart = 16
-
-// bytesOn is what the groups on a disk hold.
-func bytesOn(s *objstore.Store) (sum int64) {
+// bytesOn is what the groups on a disk hold: all of them, and those of pools with a class.
+func bytesOn(m *state.Map, s *objstore.Store, class string) (all, ofClass int64) {
 	for _, id := range s.Groups() {
-		s.Group(id).UsedAll(func(_ objstore.Vid, u objstore.Usage) bool {
-			sum += u.Present * objstore.BlockSize
-			return true
-		})
+		p := m.Pool(state.GroupID(id).Pool())
+		for _, u := range s.Group(id).UsedAll {
+			all += u.Present * objstore.BlockSize
+			if p != nil && p.Class == class {
+				ofClass += u.Present * objstore.BlockSize
+			}
+		}
 	}
-	return sum
+	return all, ofClass
 }
 
 // letGo forgets a disk that is empty or lost. After a crash it is called again, and does the rest.

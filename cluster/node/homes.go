@@ -11,18 +11,19 @@ import (
 )
 
 // home is the disk that holds a group; nil if this node has none. A group stays on its disk, where
-// its folder makes the choice durable. If the disk has failed, or is being removed and has nothing
-// of the group, the group gets another.
+// its folder makes the choice durable. If the disk has failed, the group gets another. So it does if
+// the disk has nothing of the group, and is being removed or is of the wrong class.
 func (s *stores) home(id state.GroupID) *objstore.Store {
 	disks := s.disks()
 	if h, ok := s.homes.Load(id); ok {
 		st := h.(*objstore.Store)
 		i := slices.IndexFunc(disks, func(d *disk) bool { return d.store == st })
-		if i >= 0 && (disks[i].usable() || disks[i].State == DiskRemoving && st.Err() == nil && st.Holds(objstore.GroupID(id))) {
+		if i >= 0 && (disks[i].usable() || disks[i].State == DiskRemoving && st.Err() == nil) &&
+			(st.Holds(objstore.GroupID(id)) || slices.Contains(s.candidates(id), disks[i])) {
 			return st
 		}
 	}
-	d := chooseHome(disks, id)
+	d := s.chooseHome(id)
 	if d == nil {
 		for _, d := range disks { // none is usable: the error of any says why
 			if d.store != nil {
@@ -35,16 +36,32 @@ func (s *stores) home(id state.GroupID) *objstore.Store {
 	return d.store
 }
 
-// chooseHome chooses by rendezvous hashing, weighed by the disks' sizes. So a disk that comes or
-// goes moves no group between the others.
-func chooseHome(disks []*disk, id state.GroupID) *disk {
+func (s *stores) setHome(id state.GroupID, st *objstore.Store) { s.homes.Store(id, st) }
+
+// drivesFor lists the stores to which a resync may bring a group.
+func (s *stores) drivesFor(id state.GroupID) (list []*objstore.Store) {
+	for _, d := range s.eligible(id) {
+		list = append(list, d.store)
+	}
+	return list
+}
+
+// candidates are the drives of a group's class. If the node has none, they are all usable drives:
+// a group that the node still keeps needs a place.
+func (s *stores) candidates(id state.GroupID) []*disk {
+	if list := s.eligible(id); len(list) > 0 {
+		return list
+	}
+	return slices.DeleteFunc(slices.Clone(s.disks()), func(d *disk) bool { return !d.usable() })
+}
+
+// chooseHome chooses by rendezvous hashing, weighed by the disks' capacities. So a disk that comes
+// or goes moves no group between the others.
+func (s *stores) chooseHome(id state.GroupID) *disk {
 	var best *disk
-	bestScore := math.Inf(-1)
-	for _, d := range disks {
-		if !d.usable() {
-			continue
-		}
-		size := float64(max(d.store.Space().Total, 1)) / float64(sharing(disks, d))
+	bestScore, disks := math.Inf(-1), s.disks()
+	for _, d := range s.candidates(id) {
+		size := float64(state.Disk{Bytes: uint64(d.store.Space().Total)}.Capacity()) / float64(sharing(disks, d))
 		if score := scoreOf(d.UUID, id, size); score > bestScore {
 			best, bestScore = d, score
 		}

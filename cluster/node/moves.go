@@ -1,10 +1,15 @@
 package node
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
@@ -52,6 +57,7 @@ func (ds *disks) moveGroups() {
 			}
 		}
 		ds.leaveIfNoDisk()
+		ds.even()
 	}
 }
 
@@ -116,7 +122,14 @@ func (ds *disks) leaveIfNoDisk() {
 func (ds *disks) empty(d *disk) {
 	s := ds.stores
 	stuck := ""
-	if err := ds.moveAll(ds.engine.GroupsOn(d.store), d, func(id state.GroupID) *disk { return chooseHome(s.disks(), id) }); err != nil {
+	to := func(id state.GroupID) []*disk { // its home, or else any other drive that has room
+		list := s.candidates(id)
+		if i := slices.Index(list, s.chooseHome(id)); i > 0 {
+			list[0], list[i] = list[i], list[0]
+		}
+		return list
+	}
+	if err := ds.moveAll(ds.life.ctx, ds.engine.GroupsOn(d.store), ds.unchanged(d), to); err != nil {
 		stuck = err.Error()
 	}
 	if ds.life.ctx.Err() != nil || d.store.Err() != nil && !d.closed() {
@@ -152,7 +165,7 @@ func (s *stores) showStuck(d *disk, why string) {
 	}
 }
 
-// fill moves a new disk's share to it.
+// fill moves a new disk's share to it, as far as it has room.
 func (ds *disks) fill(d *disk) {
 	s := ds.stores
 	var list []state.GroupID
@@ -161,12 +174,13 @@ func (ds *disks) fill(d *disk) {
 			continue
 		}
 		for _, id := range ds.engine.GroupsOn(o.store) {
-			if chooseHome(s.disks(), id) == d {
+			if s.chooseHome(id) == d {
 				list = append(list, id)
 			}
 		}
 	}
-	if err := ds.moveAll(list, d, func(state.GroupID) *disk { return d }); err != nil {
+	err := ds.moveAll(ds.life.ctx, list, ds.unchanged(d), func(state.GroupID) []*disk { return []*disk{d} })
+	if err != nil && !errors.Is(err, syscall.ENOSPC) {
 		s.opMu.Lock()
 		s.showStuck(d, err.Error())
 		s.opMu.Unlock()
@@ -194,48 +208,51 @@ func (ds *disks) fill(d *disk) {
 // movesMax is how many groups move at once: they share the disks' syncs.
 const movesMax = 32
 
-// moveAll moves groups, movesMax at a time. It stops early when about changes, the disk for which
-// the groups move. The error is the last one met.
-func (ds *disks) moveAll(list []state.GroupID, about *disk, to func(state.GroupID) *disk) error {
-	var wg sync.WaitGroup
+// unchanged makes a function that reports whether a disk still works, and is in the same state.
+func (ds *disks) unchanged(d *disk) func() bool {
+	return func() bool { return d.store.Err() == nil && slices.Contains(ds.stores.disks(), d) }
+}
+
+// moveAll moves groups, movesMax at a time, for as long as they are wanted. The error is the last
+// one met; a lack of room counts only if there is no other.
+func (ds *disks) moveAll(ctx context.Context, list []state.GroupID, wanted func() bool, to func(state.GroupID) []*disk) error {
+	var g errgroup.Group
+	g.SetLimit(movesMax)
 	var mu sync.Mutex
 	var failed error
-	next := 0
-	for range movesMax {
-		wg.Go(func() {
-			for {
-				mu.Lock()
-				if next == len(list) || ds.life.ctx.Err() != nil || about.store.Err() != nil || !slices.Contains(ds.stores.disks(), about) {
-					mu.Unlock()
-					return
-				}
-				id := list[next]
-				next++
-				mu.Unlock()
-				err := error(ErrLastDisk)
-				if d := to(id); d != nil {
-					err = ds.move(id, d)
-				}
-				if err != nil {
-					mu.Lock()
-					failed = err
-					mu.Unlock()
-				}
+	for _, id := range list {
+		g.Go(func() error {
+			if ctx.Err() != nil || !wanted() {
+				return nil
 			}
+			err := ds.move(ctx, id, to(id))
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil && (failed == nil || !errors.Is(err, syscall.ENOSPC)) {
+				failed = err
+			}
+			return nil
 		})
 	}
-	wg.Wait()
+	g.Wait()
 	return failed
 }
 
-// move moves one group. If that cannot be now, moveGroups tries again.
-func (ds *disks) move(id state.GroupID, to *disk) error {
-	if sp := to.store.Space(); sp.NearFull {
-		return errors.New("disk " + to.Dir + " is nearly full")
-	}
-	err := ds.engine.Move(ds.life.ctx, id, to.store, func() { ds.stores.homes.Store(id, to.store) })
-	if errors.Is(err, replica.ErrBusy) {
-		ds.log.Debug("a group cannot be moved now", "group", id, "err", err)
+// move moves one group to the first of the disks that has room for it. If that cannot be now,
+// moveGroups tries again.
+func (ds *disks) move(ctx context.Context, id state.GroupID, disks []*disk) error {
+	err := ErrLastDisk
+	for _, to := range disks {
+		err = ds.engine.Move(ctx, id, to.store, func() { ds.stores.setHome(id, to.store) })
+		if errors.Is(err, replica.ErrBusy) {
+			ds.log.Debug("a group cannot be moved now", "group", id, "err", err)
+		}
+		if !errors.Is(err, syscall.ENOSPC) {
+			return err
+		}
+		err = errNoRoom
 	}
 	return err
 }
+
+var errNoRoom = fmt.Errorf("the other drives have reached the fill limit: %w", syscall.ENOSPC)

@@ -102,6 +102,8 @@ func (n *Node) start() error {
 	run(n.scrubMetadata)
 	run(n.compareMaps)
 	run(n.disks.moveGroups)
+	run(n.disks.reportClasses)
+	run(n.balance)
 	run(n.rescuer.run)
 	run(n.saveMaps)
 	if len(n.cfg.Guardian) > 0 {
@@ -159,8 +161,10 @@ func (n *Node) join() error {
 	if err := n.startRaft(); err != nil {
 		return err
 	}
-	n.engine = replica.New(replica.Config{Self: n.Self, Net: n.port.net, Store: n.stores.home, LostDisk: n.rescuer.lostCopies,
-		Leased: n.service.holder.Valid, Propose: n.Propose, ReportClosed: n.control.reportClosed,
+	n.stores.agreed, n.stores.member = n.Map, n.Self
+	n.engine = replica.New(replica.Config{Self: n.Self, Net: n.port.net, Store: n.stores.home, Drives: n.stores.drivesFor, SetStore: n.stores.setHome,
+		LostDisk: n.rescuer.lostCopies,
+		Leased:   n.service.holder.Valid, Propose: n.Propose, ReportClosed: n.control.reportClosed,
 		GiveWay: func() { n.cons.GiveWay() }, ScrubPeriod: n.cfg.Store.ScrubPeriod, BacklogBytesMax: n.cfg.BacklogBytesMax, Logger: n.log})
 	n.service.engine = n.engine
 	n.disks = newDisks(n)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/pkg/xattr"
 
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
@@ -30,6 +31,11 @@ type stores struct {
 	gateway bool     // the node stores nothing: no disk is made
 	boot    string   // of the machine
 	log     *slog.Logger
+
+	class   string              // Config.Class
+	classes sync.Map            // a drive's UUID → the class that was detected
+	agreed  func() *state.Map   // the newest cluster map
+	member  func() state.Member // this node
 
 	replaceFlag bool     // the node was started with Config.Replace
 	rescuer     *rescuer // set by newDisks
@@ -69,7 +75,7 @@ func (d *disk) usable() bool {
 // a store can live in each.
 func newStores(cfg Config, self *dir) (*stores, error) {
 	s := &stores{cfg: cfg.Store, self: self, gateway: cfg.VNodes == 0, boot: cfg.BootID, log: cfg.Logger, locks: map[string]io.Closer{}, opMu: make(opMutex, 1),
-		replaceFlag: cfg.Replace}
+		replaceFlag: cfg.Replace, class: cfg.Class}
 	for _, d := range cfg.Dirs {
 		if s.cfg.FS == nil {
 			if abs, err := filepath.Abs(d); err == nil {

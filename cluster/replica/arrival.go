@@ -55,6 +55,9 @@ func (e *Engine) arrive(ctx context.Context, id state.GroupID, term uint64, m *w
 		l.expect(m.Root, m.Attempt)
 	}
 	ok := expected()
+	if ok {
+		l.noteArrival(m, data)
+	}
 	l.mu.Unlock()
 	switch {
 	case !ok:
@@ -181,6 +184,11 @@ func (l *leading) tryOwn(what objstore.Entry, valid func() bool) error {
 		return errLow
 	case l.resigned() || l.stalled() || l.handTo != state.NoNode || l.isPaused(what.Key) || len(l.log.tail) >= collectTail:
 		return errLater
+	}
+	if what.Kind == objstore.KindWrite {
+		if err := l.roomForTransfer(what.Key.Root()); err != nil {
+			return err
+		}
 	}
 	en := getEntry()
 	what.CRCs = append(en.CRCs, what.CRCs...)

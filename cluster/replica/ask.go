@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
@@ -36,6 +37,8 @@ func (q *asked) answer(ctx context.Context) (a wire.Frame, err error) {
 		switch {
 		case f == nil:
 			return a, fmt.Errorf("%v: no connection to node %d, or it was lost", q.kind, q.p.node)
+		case f.Status == wire.StatusNoSpace:
+			err = fmt.Errorf("%v: node %d answered %w: %s", q.kind, q.p.node, syscall.ENOSPC, f.Meta)
 		case f.Status != wire.StatusOK:
 			err = fmt.Errorf("%v: node %d answered %v %s", q.kind, q.p.node, f.Status, f.Meta)
 		}

@@ -32,6 +32,12 @@ func (g *group) syncStart(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		return
 	}
 	if f.Flags == 0 {
+		if size, ok := parseSize(f.Data); ok {
+			if s := g.findRoom(size); s != wire.StatusOK {
+				g.deny(c, f, s, []byte("its drives have no room below the fill limit"), b)
+				return
+			}
+		}
 		pos := g.where()
 		// it may have every entry, and still need objects
 		pos.Lost = pos.Lost || g.local.data.Damaged()
@@ -207,6 +213,11 @@ func (g *group) copyData(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		g.deny(c, f, s, nil, b)
 		return
 	}
+	if err := g.local.claim.use(len(f.Data)); err != nil && f.Flags&flagBack == 0 {
+		g.local.dropIncoming()
+		g.deny(c, f, wire.StatusNoSpace, []byte(err.Error()), b)
+		return
+	}
 	in := g.local.copyOf(objstore.Key(key))
 	h := f.Header
 	buf := f.Keep()
@@ -293,6 +304,7 @@ func (g *group) syncEnd(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	}
 	h := wire.Header{Kind: f.Kind | wire.KindAnswer, ID: f.ID, Group: f.Group, Term: f.Term}
 	g.local.keepUntil = max(g.local.keepUntil, f.Term+1)
+	g.local.endClaim()
 	if !syncing {
 		b.Sync(disk{g.local.store, g.e}, &syncedFor{g, c, h, g.local.store, g.log.last})
 		return

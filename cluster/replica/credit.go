@@ -33,6 +33,7 @@ type disks struct {
 	last    atomic.Uint32
 	writers sync.Map // *objstore.Store → *journalWriter
 	loaders sync.Map // *objstore.Store → *loader
+	rooms   sync.Map // *objstore.Store → *driveRoom
 }
 
 func (d *disks) number(s *objstore.Store) uint32 {
@@ -46,6 +47,8 @@ func (d *disks) number(s *objstore.Store) uint32 {
 // peerDrive is what another node reported last about one of its drives.
 type peerDrive struct {
 	bytes atomic.Uint64 // that it can still take
+
+	filled atomic.Uint32 // its flags of transferroom.go
 
 	// See pressure.go.
 	roomComes atomic.Bool

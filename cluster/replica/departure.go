@@ -311,6 +311,9 @@ func (d *departure) send(ctx context.Context, step wire.TransferStep) error {
 	m := wire.Transfer{Attempt: d.attempt, Root: d.root, Step: step, Heads: d.heads}
 	d.unpaid += len(d.heads) + len(data)
 	d.heads, d.data = nil, nil
+	if step == wire.TransferBegin {
+		data = appendSize(d.size())
+	}
 	if d.to.Primary == e.self() {
 		return e.arrive(ctx, d.to.ID, d.to.Term, &m, data)
 	}

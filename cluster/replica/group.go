@@ -30,6 +30,8 @@ type group struct {
 
 	departure *departure              // of a family to another group (R25); nil: none
 	arrivals  map[uint32]wire.Attempt // the newest of each family that comes here, by root
+
+	arrivalSizes map[uint32]*arrivalSize // by root
 }
 
 func newGroup(e *Engine, id state.GroupID) *group {
@@ -56,6 +58,7 @@ func (g *group) update(sg *state.Group, b *wire.Batch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.stir()
+	g.reviewClaim(sg)
 	g.agree = sg
 	switch {
 	case sg.Term < g.fence: // somebody told us of a later term than our map holds yet

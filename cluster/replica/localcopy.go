@@ -20,6 +20,9 @@ type localCopy struct {
 	forced   uint64      // the force by which we went on with another disk
 	// keepUntil is the first term in which the last resync cannot make us a member any more (R21).
 	keepUntil uint64
+
+	claim *claim // the room for the resync (R31)
+	lacks int64  // the bytes for which the last resync found no room
 }
 
 // copyState says what a copy is worth. In a takeover one that stands higher here goes first.
@@ -91,6 +94,7 @@ func (c *localCopy) found() {
 // close lets go of the group's place on disk.
 func (c *localCopy) close() {
 	c.dropIncoming()
+	c.endClaim()
 	if c.move != nil {
 		c.move.off = true
 	}

@@ -39,6 +39,7 @@ func (g *group) reportPressure(h *wire.Header, c wire.Credit) {
 	if c.Bytes < RoomMargin+objstore.ObjectSize && g.local.store.MakeRoom(RoomMargin) {
 		h.Flags |= flagRoomComes
 	}
+	h.Flags |= g.e.filledFlags(g.local.store)
 	if h.Kind == wire.KindAcks {
 		h.ID = uint64(p.Delay.Microseconds())
 	}
@@ -55,6 +56,7 @@ func (g *group) tellPosition(c *wire.Conn, f *wire.Frame, pos *wire.Position, b 
 // takePressure is the other end of reportPressure.
 func (d *peerDrive) takePressure(h *wire.Header) {
 	d.wait.Store(h.Flags&flagWait != 0)
+	d.filled.Store(uint32(h.Flags & (flagFilled | flagFilledUrgent)))
 	d.large.Store(h.Flags&flagLarge != 0)
 	d.bulk.Store(h.Flags&flagBulk != 0)
 	d.roomComes.Store(h.Flags&flagRoomComes != 0)

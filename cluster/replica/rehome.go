@@ -90,10 +90,16 @@ func (e *Engine) Move(ctx context.Context, id state.GroupID, to *objstore.Store,
 	}
 	mv := &move{to: to}
 	g.local.move = mv
-	from, src := g.local.store, g.local.data
+	m := &mover{e: e, g: g, mv: mv, from: g.local.store, src: g.local.data, flip: flip, bad: map[objstore.Key][]*objstore.BlockError{}}
 	g.mu.Unlock()
-	err := (&mover{e: e, g: g, mv: mv, from: from, src: src, flip: flip, bad: map[objstore.Key][]*objstore.BlockError{}}).run(ctx)
-	if err != nil {
+	if bytes := bytesOf(m.src); bytes > 0 { // R31
+		if m.room = e.claimRoom(to, bytes, false); m.room == nil {
+			m.release()
+			return fmt.Errorf("move group %d: %w", id, errFillLimit)
+		}
+		defer m.room.release()
+	}
+	if err := m.run(ctx); err != nil {
 		return fmt.Errorf("move group %d: %w", id, err)
 	}
 	return nil
@@ -108,6 +114,7 @@ type mover struct {
 	src  *objstore.Group
 	dst  *objstore.Group
 	flip func()
+	room *claim
 
 	// bad blocks that were to be healed before they were copied
 	heals int
@@ -200,6 +207,9 @@ func (m *mover) pass(ctx context.Context, sealed bool) (bytes int, err error) {
 		}
 		n, err := m.object(ctx, key, theirs[key].LSN, sealed)
 		bytes += n
+		if err == nil && !sealed {
+			err = m.room.use(n)
+		}
 		switch {
 		case errors.Is(err, objstore.ErrStale) && !sealed:
 			// changed while it was read: the next pass has it

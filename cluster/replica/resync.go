@@ -61,7 +61,7 @@ func (s *resyncer) bring(l *leading, x *member, j *joiner, inSet bool, pos *wire
 	}
 	r := &resync{l: l, x: x, j: j, inSet: inSet}
 	if pos == nil {
-		a, err := l.ask(j.ctx, x, wire.KindSyncStart, 0, nil, nil, nil)
+		a, err := l.ask(j.ctx, x, wire.KindSyncStart, 0, nil, l.announcedSize(), nil)
 		if err != nil {
 			return err
 		}

@@ -180,11 +180,15 @@ func (s *resyncer) ended(l *leading, x *member, err error) {
 	if err == nil || errors.Is(err, errJoined) {
 		return
 	}
+	pause, what := resyncRetry, "resyncs were interrupted; retrying"
+	if isNoSpace(err) {
+		pause, what = noRoomRetry, "resyncs wait for space"
+	}
 	s.mu.Lock()
-	s.failed[l.group] = time.Now().Add(resyncRetry)
+	s.failed[l.group] = time.Now().Add(pause)
 	s.mu.Unlock()
 	if s.e.ctx.Err() == nil {
-		s.e.log.sparsely("resyncs were interrupted; retrying", x.Node, l.id, err)
+		s.e.log.sparsely(what, x.Node, l.id, err)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -291,7 +291,7 @@ func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
 
 // RoomMargin is what a replica must have left beyond an entry: what may be under way to it from all
 // primaries at once (store rule 19).
-const RoomMargin = 64 << 20
+const RoomMargin = state.WriteMargin
 
 // errAsked says that a replica had no room when it was last heard of, and is asked again.
 var errAsked = errors.New("a replica has not reported its free space yet")

@@ -68,6 +68,9 @@ const (
 	// A node to a node that can do level 3, whatever the cluster's level is.
 	KindRescue Kind = 75 // a step of a rescue: JSON → JSON (cluster/node/rescuesurvey.go)
 
+	// The leader to a node, from level 3 on.
+	KindDrives Kind = 77 // → JSON balance.Report: what the node's drives hold
+
 	// A node to a watcher that sees only a part of the map, in place of KindCommand.
 	KindView Kind = 80 // what state.EncodeChange writes
 
@@ -91,6 +94,7 @@ var kindNames = map[Kind]string{
 	KindPropose: "propose", KindRenew: "renew", KindWatch: "watch", KindMap: "map",
 	KindCommand: "command", KindExited: "exited", KindClosed: "closed", KindKeep: "keep",
 	KindJoin: "join", KindWho: "who", KindView: "view", KindRescue: "rescue", KindReport: "report",
+	KindDrives: "drives",
 }
 
 func (k Kind) String() string {

@@ -57,7 +57,8 @@ func (s *shell) daemonCommand() *cli.Command {
 		&cli.StringFlag{Name: "name", Usage: "the node's `NAME` in lists, messages and commands (default: the host name)"},
 		&cli.StringFlag{Name: "zone", Usage: "`NAME` of the failure domain, such as a rack: copies go to different zones (default: one zone per node)"},
 		&cli.DurationFlag{Name: "disk-timeout", Value: diskTimeout, Usage: "treat a drive as failed if it does not answer for this `TIME`, unless it is the node's last"},
-		&cli.IntFlag{Name: "vnodes", Value: 64, Usage: "the node's weight in data placement; 0 makes it a gateway, which votes and exports VDIs but stores no data"},
+		&cli.IntFlag{Name: "vnodes", Value: state.DefaultVNodes, Usage: "fix the node's share of the data, where 64 is an average node's; without this flag it follows the drives; 0 makes a gateway, which votes and exports VDIs but stores no data"},
+		&cli.StringFlag{Name: "class", Usage: "the `CLASS` of the node's drives, such as ssd or hdd (default: detected for each drive)"},
 		&cli.StringFlag{Name: "memory", Usage: "memory budget: caches and buffers follow this `SIZE`, at least 256M (default: a quarter of the machine's memory or half of the cgroup's limit, at most 16G)"},
 	}, slices.Concat(cliflags.Socket("nbd-"), certs.Flags("nbd-"), cliflags.Key(), logFlags("info"))...)}
 }
@@ -66,7 +67,10 @@ func (s *shell) daemonCommand() *cli.Command {
 func daemonOptions(c *cli.Context) (*daemon.Options, error) {
 	o := &daemon.Options{Node: node.Config{Advertise: c.String("advertise"), GossipPort: c.Int("gossip-port"), Zone: c.String("zone"), VNodes: c.Int("vnodes")}}
 	o.Sheepdog = sheepdogReach(c)
-	o.Node.Replace = c.Bool("replace")
+	o.Node.Replace, o.Node.FixedVNodes, o.Node.Class = c.Bool("replace"), c.IsSet("vnodes"), c.String("class")
+	if err := state.CheckDriveClass(o.Node.Class); err != nil && c.IsSet("class") {
+		return nil, usagef("%v", err)
+	}
 	o.Node.Store.HangTimeout = c.Duration("disk-timeout")
 	if exe, err := os.Executable(); err == nil {
 		o.Node.Guardian = []string{exe, guardianName}

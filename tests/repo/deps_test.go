@@ -34,6 +34,7 @@ var floors = []struct {
 	{"cluster/state", []string{"cluster/place", "cluster/retain"}},
 
 	{"cluster/rescue", []string{"cluster/state"}},
+	{"cluster/balance", []string{"cluster/place", "cluster/state"}},
 
 	{"cluster/batch", nil},
 	{"cluster/textfile", nil},
@@ -52,7 +53,7 @@ var floors = []struct {
 	{"cluster/access", []string{"objstore", "cluster/audit", "cluster/trust", "cluster/wire", "cluster/state"}},
 	{"cluster/manage", []string{"cluster/rescue", "cluster/access", "cluster/audit", "cluster/trust", "cluster/state", "internal/units"}},
 	{"cluster/admin", []string{"cluster/manage", "cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/admin", "cluster/state"}},
-	{"cluster/node", []string{"cluster/metafile", "cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/replica", "cluster/client", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/guard", "cluster/lead",
+	{"cluster/node", []string{"cluster/balance", "cluster/metafile", "cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/replica", "cluster/client", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/guard", "cluster/lead",
 		"cluster/wire", "cluster/state", "objstore"}},
 	{"cluster", []string{"cluster", "objstore"}},
 
