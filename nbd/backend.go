@@ -227,6 +227,14 @@ type Peer struct {
 	end  *ending
 }
 
+// LocalAddr is the address that the client has connected to; nil if it is not known.
+func (p Peer) LocalAddr() net.Addr {
+	if p.conn == nil {
+		return nil
+	}
+	return p.conn.LocalAddr()
+}
+
 // CommonName is the name in the client's verified certificate, or "".
 func (p Peer) CommonName() string {
 	if p.TLS == nil || len(p.TLS.VerifiedChains) == 0 {

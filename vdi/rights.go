@@ -24,7 +24,7 @@ func (b *Backend) visitor(ctx context.Context) *visitor {
 	if !known || b.o.Gate == nil {
 		return nil
 	}
-	return &visitor{b.o.Gate, b.o.Gate.NBDCaller(peer.Addr, peer.TLS, b.o.AccessFile), peer, b.o.AccessFile}
+	return &visitor{b.o.Gate, b.o.Gate.NBDCaller(peer.Addr, peer.LocalAddr(), peer.TLS, b.o.AccessFile), peer, b.o.AccessFile}
 }
 
 // mayList refuses a stranger.
@@ -70,9 +70,12 @@ func (v *visitor) opened(ctx context.Context, c *client.Client, d *client.Disk) 
 		e.Action, need = "openRead", state.MayRead
 	}
 	_, err := v.gate.Keeps(c.Map(), v.caller, d.Vid(), need) // the map is as new as the session now
-	if err == nil && v.caller.Admitted != access.LocalClient {
+	local := v.caller.Admitted == access.LocalClient
+	// Closing loopback disconnects only clients of nodes: the operator is not shown the others.
+	if err == nil && (!local || v.caller.Unproven && v.gate.Member != nil) {
 		go v.follow(ctx, c, d, need)
-	} else if v.gate.Security() != state.SecurityOff {
+	}
+	if (err != nil || local) && v.gate.Security() != state.SecurityOff {
 		e.Detail = v.peer.Client()
 	}
 	v.gate.Record(v.caller, e, err)
@@ -81,14 +84,15 @@ func (v *visitor) opened(ctx context.Context, c *client.Client, d *client.Disk) 
 
 // follow looks at the client's right with each new map, and when its token ends.
 func (v *visitor) follow(ctx context.Context, c *client.Client, d *client.Disk, need state.Right) {
-	caller, forget := v.caller, func() {}
+	caller, forget := v.caller, v.gate.NoteClient(v.caller, d.Name())
 	defer func() { forget() }()
 	for ctx.Err() == nil {
 		m := c.Map()
-		if caller.Kind != trust.Client { // the cluster may have adopted its authority or its certificate
-			caller = v.gate.NBDCaller(v.peer.Addr, v.peer.TLS, v.listed)
+		// The cluster may have adopted its authority or its certificate.
+		if caller.Kind != trust.Client && !caller.Unproven {
+			caller = v.gate.NBDCaller(v.peer.Addr, v.peer.LocalAddr(), v.peer.TLS, v.listed)
 			last := forget
-			forget = v.gate.NoteStranger(caller)
+			forget = v.gate.NoteClient(caller, d.Name())
 			last()
 		}
 		rights, err := v.gate.Keeps(m, caller, d.Vid(), need)

@@ -36,6 +36,9 @@ type Caller struct {
 	Via  string // http, wire or nbd
 	// Admitted names an NBD client that something other than the table lets in.
 	Admitted string
+	// Unproven says that it is admitted only because it is on loopback. It is neither root nor the
+	// server's user.
+	Unproven bool
 }
 
 // Rights are what a caller is by one map.
@@ -90,6 +93,8 @@ func (g *Gate) relayed(c *Caller) bool {
 // Rights says what a caller is by m, or why it is nobody.
 func (g *Gate) Rights(m *state.Map, c *Caller) (Rights, error) {
 	switch {
+	case closedTo(m, c):
+		return unknown("this cluster is secure, and its NBD port on loopback is closed to local users: use a unix socket, or a certificate from `sheep access certificate`")
 	case c.Admitted != "":
 		return Rights{Rank: Operator}, nil
 	case c.Kind == trust.Client:
@@ -139,9 +144,9 @@ func (g *Gate) Require(m *state.Map, c *Caller, need Need) (Rights, error) {
 // Name is what the audit log calls a caller. A name that was not proved does not count.
 func (g *Gate) Name(c *Caller) string {
 	switch r, _ := g.Rights(g.Map(), c); {
-	case c.Admitted != "":
+	case c.Admitted != "" && r.Rank > Anybody:
 		return c.Admitted
-	case c.Kind == trust.Client && (r.User != nil || c.Cert != nil):
+	case c.Kind == trust.Client && (r.User != nil || c.Cert != nil && !c.Retired):
 		return c.Name
 	case c.Kind == trust.Local:
 		return "root"

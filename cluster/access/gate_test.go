@@ -218,8 +218,8 @@ func TestCredentialsEnd(t *testing.T) {
 func TestNBDBeyondLoopbackNeedsACertificate(t *testing.T) {
 	s := newSite(t)
 	far := &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)}
-	for c, may := range map[*Caller]bool{s.NBDCaller(&net.UnixAddr{Net: "unix"}, nil, false): true, s.NBDCaller(&net.TCPAddr{IP: net.IPv6loopback}, nil, false): true,
-		s.NBDCaller(far, nil, true): false, s.NBDCaller(far, new(tls.ConnectionState), true): false} {
+	for c, may := range map[*Caller]bool{s.NBDCaller(&net.UnixAddr{Net: "unix"}, nil, nil, false): true, s.NBDCaller(&net.TCPAddr{IP: net.IPv6loopback}, nil, nil, false): true,
+		s.NBDCaller(far, nil, nil, true): false, s.NBDCaller(far, nil, new(tls.ConnectionState), true): false} {
 		if _, err := s.Export(s.m, c, "mine", ""); may != (err == nil) {
 			t.Errorf("from %s: %v", c.From, err)
 		}
@@ -276,4 +276,18 @@ func FuzzParseToken(f *testing.F) {
 			t.Errorf("%q became %q", text, token.Text())
 		}
 	})
+}
+
+func TestClosedLoopbackRefusesLocalUsers(t *testing.T) {
+	s := newSite(t)
+	for loopback, may := range map[state.Loopback]bool{"": true, state.LoopbackOpen: true, state.LoopbackClosed: false} {
+		m := *s.m
+		m.Trust = &state.Trust{Mode: state.RequireTLS, Loopback: loopback}
+		if _, err := s.Export(&m, s.NBDCaller(&net.TCPAddr{IP: net.IPv6loopback}, nil, nil, false), "mine", ""); may != (err == nil) {
+			t.Errorf("loopback %q: %v", loopback, err)
+		}
+		if _, err := s.Export(&m, s.NBDCaller(&net.UnixAddr{Net: "unix"}, nil, nil, false), "mine", ""); err != nil {
+			t.Errorf("loopback %q, a unix socket: %v", loopback, err)
+		}
+	}
 }

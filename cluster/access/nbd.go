@@ -13,14 +13,17 @@ import (
 // LocalClient is Caller.Admitted of a client on a unix socket, or on loopback without TLS.
 const LocalClient = "local"
 
-// NBDCaller says who an NBD client is. session is nil without TLS. listed says that the server has
-// an access file, which the client has passed. The first line that fits counts:
+// NBDCaller says who an NBD client is. It has connected to the address to. session is nil without
+// TLS. listed says that the server has an access file, which the client has passed. The first line
+// that fits counts:
 //
-//	unix socket, or loopback without TLS                       admitted
+//	unix socket                                                admitted
+//	loopback without TLS, as root or the server's user         admitted
+//	loopback without TLS, as another user                      admitted unless loopback is closed
 //	certificate of a user in the table                         that user
 //	verified by the server's own authority, or in its file     admitted
 //	any other                                                  refused once TLS is required
-func (g *Gate) NBDCaller(from net.Addr, session *tls.ConnectionState, listed bool) *Caller {
+func (g *Gate) NBDCaller(from, to net.Addr, session *tls.ConnectionState, listed bool) *Caller {
 	c := &Caller{Identity: trust.Identity{Kind: trust.Plain}, From: "socket", Via: "nbd"}
 	if from == nil || from.Network() == "unix" {
 		c.Admitted = LocalClient
@@ -28,7 +31,7 @@ func (g *Gate) NBDCaller(from net.Addr, session *tls.ConnectionState, listed boo
 	}
 	c.From = from.String()
 	if tcp, ok := from.(*net.TCPAddr); ok && tcp.IP.IsLoopback() && session == nil {
-		c.Admitted = LocalClient
+		c.Admitted, c.Unproven = LocalClient, !trust.Privileged(from, to)
 	}
 	if session == nil || len(session.PeerCertificates) == 0 {
 		return c
@@ -49,22 +52,33 @@ func (g *Gate) NBDCaller(from net.Addr, session *tls.ConnectionState, listed boo
 	return c
 }
 
-// NoteStranger has `sheep cluster secure` list an NBD client that its last step would cut off.
-func (g *Gate) NoteStranger(c *Caller) (forget func()) {
-	if g.Member == nil || c.Admitted != "" || c.Kind != trust.Plain {
-		return func() {}
+// NoteClient has `sheep cluster secure` list an NBD client of a node that would be affected by the
+// step require, by closing loopback, or by a rotation of the authority.
+func (g *Gate) NoteClient(c *Caller, vdi string) (forget func()) {
+	switch {
+	case g.Member == nil:
+	case c.Unproven:
+		return g.Member.NoteClient(trust.NBDClient{VDI: vdi})
+	case c.Kind == trust.Client:
+		return g.Member.NoteClient(trust.NBDClient{VDI: vdi, User: c.Name, Token: state.UserToken{Key: c.Key}.ID(), Trusts: trust.Trusts(g.Member.Trust(), c.Cert)})
+	case c.Admitted == "":
+		host, _, _ := net.SplitHostPort(c.From)
+		return g.Member.NotePlain(host)
 	}
-	host, _, _ := net.SplitHostPort(c.From)
-	return g.Member.NotePlain(host)
+	return func() {}
 }
 
-// verify says why the cluster's authority does not vouch for a client's certificate.
+// closedTo says that a local user may not use the NBD port on loopback.
+func closedTo(m *state.Map, c *Caller) bool {
+	return c.Unproven && m.Trust != nil && m.Trust.Loopback == state.LoopbackClosed
+}
+
+// verify says why the cluster does not vouch for a client's certificate. Former authorities count:
+// as foreign ones, they would open every VDI on a server whose directory still has them.
 func verify(m *state.Map, cert *x509.Certificate) error {
 	roots := x509.NewCertPool()
-	if m.Trust != nil {
-		if authority, err := x509.ParseCertificate(m.Trust.Authority); err == nil {
-			roots.AddCert(authority)
-		}
+	for _, authority := range trust.Issuers(m.Trust) {
+		roots.AddCert(authority)
 	}
 	_, err := cert.Verify(x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
 	return err

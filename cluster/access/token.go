@@ -22,6 +22,7 @@ type Token struct {
 	User      string
 	Authority string // the fingerprint of the cluster's authority
 	Key       *ecdsa.PrivateKey
+	File      string // that it was read from; "": none
 }
 
 const tokenPrefix = "sheepuser1"
@@ -29,7 +30,7 @@ const tokenPrefix = "sheepuser1"
 // NewToken draws a token. It counts once the table has its fingerprint.
 func NewToken(user, authority string) (*Token, error) {
 	key, err := pki.NewKey()
-	return &Token{user, authority, key}, err
+	return &Token{User: user, Authority: authority, Key: key}, err
 }
 
 // errToken repeats nothing of the text, which may be a secret.

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"io/fs"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,6 +22,7 @@ const (
 	serverCertificateLife = 365 * 24 * time.Hour
 	loginBytesMax         = 4096
 	loginTimeout          = 10 * time.Second
+	recordTimeout         = 5 * time.Second
 )
 
 var errNotSecure = manage.Refuse(fs.ErrInvalid, manage.NotSecure, "this cluster is not secure, so it has no users and no audit log")
@@ -30,7 +32,8 @@ func (s *Server) accessRoutes() []route {
 		{pattern: "GET /v1/access", id: "getAccess", need: access.Client, answer: report(local{s}.Access), out: AccessTable{},
 			summary: "The users and their rights; a user below an operator sees only itself"},
 		{pattern: "POST /v1/login", id: "login", need: access.Anybody, harmless: true, answer: s.postLogin, in: LoginRequest{}, out: Signed{},
-			summary: "Get the client certificate for a token's public key"},
+			summary: "Get the client certificate for a token's public key",
+			query:   []param{{"stored", "1: the caller has this token, and keeps the certificate in files; a rotation then lists it"}}},
 		{pattern: "POST /v1/server-certificate", id: "signServer", need: access.Administrator, answer: withBody(proposeWait, s.postServerCertificate),
 			in: ServerCertificateRequest{}, out: Signed{}, summary: "Get a certificate for an NBD server, such as sheep-nbd"},
 		{pattern: "GET /v1/audit", id: "getAudit", need: access.Operator, answer: s.getAudit, out: AuditLog{},
@@ -65,8 +68,7 @@ func (l local) Access(ctx context.Context) (AccessTable, error) {
 }
 
 func (s *Server) postLogin(w http.ResponseWriter, r *http.Request) (any, error) {
-	authority, err := s.authority(r.Context())
-	if err != nil {
+	if _, err := s.authority(r.Context()); err != nil {
 		return nil, err
 	}
 	var q LoginRequest
@@ -83,13 +85,63 @@ func (s *Server) postLogin(w http.ResponseWriter, r *http.Request) (any, error) 
 	if _, err := s.gate.Rights(s.node.Map(), c); err != nil {
 		return nil, s.refusal(c, audit.Entry{Action: "login"}, err)
 	}
-	cert, err := s.gate.Member.SignClient(q.User, key, userCertificateLife)
-	return Signed{Certificate: cert, Authority: authority.Raw}, err
+	t := s.gate.Member.Trust()
+	// Anybody may log in with a public key, but only its owner changes the cluster map.
+	if owner := visitOf(r.Context()).caller; r.URL.Query().Get("stored") == "" || owner.Kind != trust.Client || owner.Key != c.Key {
+		cert, err := s.gate.Member.SignClient(q.User, key, userCertificateLife)
+		if err != nil {
+			return nil, err
+		}
+		return signed(t, cert)
+	}
+	cert, err := s.gate.Member.SignStored(q.User, key, userCertificateLife, trust.Bundle(t))
+	if err != nil {
+		return nil, err
+	}
+	s.recordIssued(r.Context(), t, state.Issued{User: q.User, Token: state.UserToken{Key: c.Key}.ID(), Until: time.Now().Add(userCertificateLife)})
+	return signed(t, cert)
+}
+
+// signed adds to a certificate the authorities that its holder needs.
+func signed(t *state.Trust, der []byte) (Signed, error) {
+	cert, err := x509.ParseCertificate(der)
+	if err != nil {
+		return Signed{}, err
+	}
+	issuer := trust.IssuerOf(t, cert)
+	if issuer == nil {
+		return Signed{}, refuse(manage.ErrStarting, "this node is changing its certificate authority: try again")
+	}
+	s, bundle := Signed{Certificate: der, Authority: issuer.Raw}, trust.Bundle(t)
+	for _, a := range trust.Issuers(t) {
+		switch {
+		case a.Equal(issuer):
+		case slices.Contains(bundle, trust.Fingerprint(a.PublicKey)):
+			s.Also = append(s.Also, a.Raw)
+		default:
+			s.Former = append(s.Former, a.Raw)
+		}
+	}
+	return s, nil
+}
+
+// recordIssued remembers a directory of certificates for the next rotation. The certificates are
+// valid without that, so a cluster without a quorum still issues them.
+func (s *Server) recordIssued(ctx context.Context, t *state.Trust, c state.Issued) {
+	if !s.node.Map().AtLevel(3) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
+	defer cancel()
+	c.Trusts = trust.Bundle(t)
+	if err := s.gate.Member.RecordIssued(ctx, c); err != nil {
+		s.log.Warn("a new certificate was not recorded, so a rotation of the authority may not list it", "user", c.User, "hosts", c.Hosts, "err", err,
+			"next", "repeat `sheep access certificate`")
+	}
 }
 
 func (s *Server) postServerCertificate(ctx context.Context, q ServerCertificateRequest) (any, error) {
-	authority, err := s.authority(ctx)
-	if err != nil {
+	if _, err := s.authority(ctx); err != nil {
 		return nil, err
 	}
 	note(ctx, strings.Join(q.Hosts, ","))
@@ -97,8 +149,14 @@ func (s *Server) postServerCertificate(ctx context.Context, q ServerCertificateR
 	if err != nil || len(q.Hosts) == 0 {
 		return nil, refuse(fs.ErrInvalid, "a server's certificate needs hosts, and a public key in PKIX form")
 	}
+	t := s.gate.Member.Trust()
 	cert, err := s.gate.Member.SignServer(q.Hosts, key, serverCertificateLife)
-	return Signed{Certificate: cert, Authority: authority.Raw}, err
+	if err != nil {
+		return nil, err
+	}
+	hosts := strings.Join(q.Hosts, ",") // the cluster map takes 255 bytes, and host names are ASCII
+	s.recordIssued(ctx, t, state.Issued{Hosts: hosts[:min(len(hosts), 255)], Until: time.Now().Add(serverCertificateLife)})
+	return signed(t, cert)
 }
 
 // spread waits until the nodes in service have applied a change, so that it holds everywhere when

@@ -45,6 +45,8 @@ type facts struct {
 	labels manage.Labels
 	self   string // this node's uuid
 
+	movedFrom string // see Server.movedFrom
+
 	formatted bool // this node has seen its cluster formatted
 	fetching  bool // this node has lost raft's log
 	replaces  bool // this node has yet to take over the drives of another
@@ -52,7 +54,7 @@ type facts struct {
 
 // diagnose finds the condition, and words it.
 func diagnose(f *facts) diagnosis {
-	d := f.withCauses(f.worst())
+	d := f.withCauses(f.afterMove(f.worst()))
 	return diagnosis{d.Condition, f.labels.Apply(d.text), f.labels.Apply(d.next)}
 }
 

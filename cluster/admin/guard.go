@@ -66,7 +66,8 @@ func (s *Server) guard(rt route, next http.HandlerFunc) http.HandlerFunc {
 			return
 		}
 		v := &visit{caller: &access.Caller{Identity: s.identify(r), From: r.RemoteAddr, Via: "http"}}
-		e := audit.Entry{Action: rt.id}
+		// A token's id is left out: by mistake it may be the token.
+		e := audit.Entry{Action: rt.id, Detail: strings.Join(strings.Fields(r.PathValue("id")+" "+r.PathValue("user")+" "+r.PathValue("key")+" "+r.PathValue("snapshot")), " ")}
 		if name := r.PathValue("name"); name != "" {
 			e.VDIs = []string{name}
 		}
@@ -81,7 +82,7 @@ func (s *Server) guard(rt route, next http.HandlerFunc) http.HandlerFunc {
 		}
 		answer := &statusWriter{ResponseWriter: w}
 		if next(answer, r); !v.recorded {
-			e.Kind, e.Detail = audit.Change, strings.TrimSpace(r.PathValue("id")+" "+v.detail)
+			e.Kind, e.Detail = audit.Change, strings.TrimSpace(e.Detail+" "+v.detail)
 			s.gate.Record(v.caller, e, answer.failure)
 		}
 	}
@@ -119,11 +120,11 @@ func turnAway(w http.ResponseWriter, r *http.Request, c *access.Caller, err erro
 }
 
 // refusal records a denial, and tells a stranger from a user without the right. A node without a
-// lease may just not have heard of the user yet.
+// lease may just not have heard of the user, or of its authority, yet.
 func (s *Server) refusal(c *access.Caller, e audit.Entry, err error) error {
 	d, ok := errors.AsType[*access.Denial](err)
 	stranger := ok && d.Unknown
-	if stranger && c.Kind == trust.Client && !s.node.Self().Lease {
+	if stranger && (c.Kind == trust.Client || errors.Is(c.Fault, trust.ErrForeign)) && !s.node.Self().Lease {
 		return refuse(manage.ErrStarting, "%v", access.ErrBehind)
 	}
 	s.gate.Record(c, e, err)

@@ -138,7 +138,7 @@ func New(node LocalNode, cfg Config) *Server {
 	s.sampling, s.cancel = context.WithCancel(context.Background())
 	s.metrics = metricsHandler(s, cfg.Metrics, log)
 	s.http = &http.Server{
-		Handler:           crashing(http.NewCrossOriginProtection().Handler(s.mux())),
+		Handler:           crashing(http.NewCrossOriginProtection().Handler(s.leadToHTTPS(s.mux()))),
 		ConnContext:       s.withIdentity,
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       2 * time.Minute,

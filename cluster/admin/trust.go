@@ -23,7 +23,8 @@ func (s *Server) trustRoutes() []route {
 		{pattern: "GET /v1/security", id: "getSecurity", need: access.Reader, answer: s.getSecurity, out: Security{},
 			summary: "The cluster's TLS step, its certificate authority, and each node's certificate"},
 		{pattern: "POST /v1/security", id: "setSecurity", need: access.Administrator, answer: withBody(proposeWait, s.postSecurity), in: SecurityRequest{}, out: Security{},
-			summary: "Take the next step to secure an open cluster"},
+			summary: "Take the next step to secure an open cluster, or open or close NBD on loopback"},
+		s.rotateRoute(),
 		{pattern: "GET /v1/join-tokens", id: "listJoinTokens", need: access.Administrator, answer: s.getJoinTokens, out: []JoinToken{},
 			summary: "The valid join tokens, without their secrets"},
 		{pattern: "POST /v1/join-tokens", id: "createJoinToken", need: access.Administrator, answer: withBody(proposeWait, s.postJoinToken), in: JoinTokenRequest{}, out: JoinToken{},
@@ -60,6 +61,10 @@ func (s *Server) securityStep() state.Security {
 func (s *Server) Security() *Security {
 	step, m := s.securityStep(), s.node.Map()
 	sec := &Security{Step: step.String()}
+	if s.can.Trust != nil && s.can.Trust.Trust() != nil {
+		describeTrust(sec, s.can.Trust.Trust(), m)
+		noteOpenProtocol(sec, s.can.Trust.OwnReport())
+	}
 	exposed := slices.ContainsFunc(s.node.Met(), func(p Peer) bool { return !trust.Loopback(p.Addr) })
 	if s.can.Trust == nil || step == state.RequireTLS || step == state.SecurityOff && !exposed {
 		return sec
@@ -76,26 +81,61 @@ func (s *Server) Security() *Security {
 }
 
 func (s *Server) getSecurity(_ http.ResponseWriter, r *http.Request) (any, error) {
+	return s.fullSecurity(r.Context()), nil
+}
+
+// fullSecurity is Security with the authority's certificate and the answers of all nodes.
+func (s *Server) fullSecurity(ctx context.Context) *Security {
 	sec := s.Security()
-	if t := s.can.Trust; t != nil && t.Trust() != nil {
-		sec.Authority = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: t.Trust().Authority}))
-		for _, report := range t.Reports(r.Context()) {
-			sec.Nodes = append(sec.Nodes, NodeSecurity(report))
-		}
+	if s.can.Trust == nil || s.can.Trust.Trust() == nil {
+		return sec
 	}
-	return sec, nil
+	t, reports := s.can.Trust.Trust(), s.can.Trust.Reports(ctx)
+	sec.Authority = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: t.Authority}))
+	if t.Next != nil {
+		sec.Authority += string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: t.Next.To}))
+	}
+	for _, r := range reports {
+		noteOpenProtocol(sec, r)
+		sec.Nodes = append(sec.Nodes, NodeSecurity{Addr: r.Addr, Key: r.Key, Until: r.Until, Plain: r.Plain, Fault: r.Fault,
+			Authority: r.Authority, APIUntil: r.APIUntil})
+	}
+	if below(ctx, access.Operator) == nil { // the others may not see the users
+		sec.Renew = renewals(s.node.Map(), reports, trust.Bundle(t))
+	}
+	return sec
 }
 
 func (s *Server) postSecurity(ctx context.Context, q SecurityRequest) (any, error) {
 	if err := s.mayChangeTrust(ctx); err != nil {
 		return nil, err
 	}
+	if q.Loopback != "" {
+		return s.setLoopback(ctx, q)
+	}
+	note(ctx, q.Step)
 	step, ok := state.ParseSecurity(q.Step)
 	if !ok {
 		return nil, refuse(fs.ErrInvalid, "invalid step %.20q: use accept, prefer or require", q.Step)
 	}
 	err := s.can.Trust.Step(ctx, step, q.Authority, q.Force)
 	return s.Security(), err
+}
+
+func (s *Server) setLoopback(ctx context.Context, q SecurityRequest) (any, error) {
+	to := state.Loopback(q.Loopback)
+	if to != state.LoopbackOpen && to != state.LoopbackClosed || q.Step != "" || q.Authority != nil {
+		return nil, refuse(fs.ErrInvalid, "the field loopback takes open or closed, and goes with no step and no authority")
+	}
+	note(ctx, "loopback="+q.Loopback)
+	if err := s.mayChangeTrustBy(ctx, state.TrustChange{Loopback: to}); err != nil {
+		return nil, err
+	}
+	if err := s.can.Trust.SetLoopback(ctx, to == state.LoopbackOpen, q.Force); err != nil {
+		return nil, err
+	}
+	s.spread(ctx, s.can.Trust.Trust().Index)
+	return s.Security(), nil
 }
 
 func (s *Server) getJoinTokens(_ http.ResponseWriter, r *http.Request) (any, error) {

@@ -2,9 +2,7 @@ package audit
 
 import (
 	"cmp"
-	"fmt"
 	"log/slog"
-	"net"
 	"sync"
 	"time"
 )
@@ -14,11 +12,6 @@ const (
 	queueMax = 4096
 	// syncWait bounds the wait for the disk: one that hangs must not stop the administration.
 	syncWait = time.Second
-
-	// Within a window each refusal is recorded once, and at most refusalsMax are. One more entry
-	// counts the rest.
-	window      = time.Minute
-	refusalsMax = 1000
 )
 
 // Config says where a log is kept.
@@ -39,8 +32,7 @@ type Log struct {
 	queue    map[string][]Entry // by file
 	written  chan struct{}      // closed when the queue's entries are durable
 	closed   bool
-	refusals map[string]bool // of this window
-	skipped  int
+	refusals *refusals   // of this window; nil: there were none
 	timer    *time.Timer // ends the window
 }
 
@@ -68,30 +60,26 @@ func (l *Log) Record(e Entry) {
 
 // first says whether a refusal is new in this window, and there is room for it.
 func (l *Log) first(e *Entry) bool {
-	host, _, _ := net.SplitHostPort(e.From)
-	key := fmt.Sprintln(e.User, host, e.Via, e.Action, e.Error)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.refusals == nil {
-		l.refusals, l.timer = map[string]bool{}, time.AfterFunc(window, l.endWindow)
+		l.refusals = &refusals{seen: map[string]bool{}, users: map[string]*tally{}}
+		l.timer = time.AfterFunc(window, l.endWindow)
 	}
-	if l.refusals[key] || len(l.refusals) >= refusalsMax {
-		l.skipped++
-		return false
-	}
-	l.refusals[key] = true
-	return true
+	return l.refusals.add(e)
 }
 
 func (l *Log) endWindow() {
 	l.mu.Lock()
-	skipped := l.skipped
-	if l.refusals, l.skipped = nil, 0; l.timer != nil {
+	ended := l.refusals
+	if l.refusals = nil; ended != nil {
 		l.timer.Stop()
 	}
 	l.mu.Unlock()
-	if skipped > 0 {
-		l.enqueue(Entry{Kind: Refusal, Action: "more", Error: fmt.Sprintf("%d further refusals within a minute", skipped)})
+	if ended != nil {
+		for _, e := range ended.summaries() {
+			l.enqueue(e)
+		}
 	}
 }
 

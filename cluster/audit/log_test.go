@@ -104,3 +104,30 @@ func FuzzAfterACrash(f *testing.F) {
 		})
 	})
 }
+
+func TestRefusalsThatDifferAreAllRecorded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := open(t, t.TempDir())
+		for _, e := range []Entry{{}, {Detail: "role=administrator"}, {VDIs: []string{"db"}}, {Token: "2"}, {}} {
+			e.Kind, e.User, e.Action = Refusal, "op", "setUser"
+			l.Record(e)
+		}
+		time.Sleep(2 * window)
+		expect(t, l, Filter{User: "op"}, "setUser setUser setUser setUser more")
+		if last, _ := l.Read(Filter{Limit: 1}); last[0].Detail != "setUser" || !strings.HasSuffix(last[0].Error, "1 repeated, 0 over the limit") {
+			t.Errorf("the summary is %+v", last)
+		}
+	})
+}
+
+func TestAFloodHidesNoOtherUsersRefusal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := open(t, t.TempDir())
+		for i := range 2 * windowMax {
+			l.Record(Entry{Kind: Refusal, User: "nobody", Action: "open", VDIs: []string{fmt.Sprint(i)}})
+		}
+		l.Record(Entry{Kind: Refusal, User: "op", Action: "setUser"})
+		l.sync()
+		expect(t, l, Filter{User: "op"}, "setUser")
+	})
+}

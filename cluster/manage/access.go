@@ -35,8 +35,10 @@ type ServerCertificateRequest struct {
 
 // Signed is a new certificate and that of its authority, both in DER.
 type Signed struct {
-	Certificate []byte `json:"certificate"`
-	Authority   []byte `json:"authority"`
+	Certificate []byte   `json:"certificate"`
+	Authority   []byte   `json:"authority"`
+	Also        [][]byte `json:"also,omitempty" description:"during a rotation, the other authority that the holder should trust"`
+	Former      [][]byte `json:"former,omitempty" description:"the cluster's other authorities, which it should not trust"`
 }
 
 // Access asks for the table of users.
@@ -46,12 +48,22 @@ func (c *Client) Access(ctx context.Context) (AccessTable, error) {
 
 // Login asks for the certificate of a token.
 func (c *Client) Login(ctx context.Context, t *access.Token) (Signed, error) {
+	return c.login(ctx, t, "/v1/login")
+}
+
+// StoredLogin is Login for a certificate that is kept in files. If c has the token's credentials,
+// the cluster records that, and lists the user when a rotation outdates the files.
+func (c *Client) StoredLogin(ctx context.Context, t *access.Token) (Signed, error) {
+	return c.login(ctx, t, "/v1/login?stored=1")
+}
+
+func (c *Client) login(ctx context.Context, t *access.Token, path string) (Signed, error) {
 	var s Signed
 	key, err := x509.MarshalPKIXPublicKey(t.Key.Public())
 	if err != nil {
 		return s, err
 	}
-	return s, c.Call(ctx, http.MethodPost, "/v1/login", LoginRequest{t.User, key}, &s)
+	return s, c.Call(ctx, http.MethodPost, path, LoginRequest{t.User, key}, &s)
 }
 
 // ServerCertificate asks for the certificate of an NBD server.

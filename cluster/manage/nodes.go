@@ -125,7 +125,11 @@ func (m *Manager) RemoveNode(ctx context.Context, r NodeRequest) (Done, error) {
 	if err := m.confirm(reason, "%s", text); err != nil {
 		return Done{}, err
 	}
-	return m.done(ctx, state.Command{NodeOut: &state.NodeOut{Node: n.ID, Remove: true}})
+	done, err := m.done(ctx, state.Command{NodeOut: &state.NodeOut{Node: n.ID, Remove: true}})
+	if err == nil && now.Security() >= state.PreferTLS {
+		m.warn(KnowsAuthority, "The removed node still has the key of the certificate authority.")
+	}
+	return done, err
 }
 
 // AwaitRecovery reports the progress of recovery and rebalancing. It returns when every group has

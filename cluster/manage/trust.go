@@ -17,9 +17,24 @@ type Security struct {
 	Warning string `json:"warning,omitempty"`
 	Next    string `json:"next,omitempty"`
 
+	// These are absent in an open cluster.
+	Notes          []SecurityNote `json:"notes,omitempty"`
+	Loopback       string         `json:"loopback,omitempty" description:"open: local users need no credentials at an NBD port on loopback; closed: only root needs none"`
+	AuthorityUntil time.Time      `json:"authorityUntil,omitzero"`
+	Rotation       string         `json:"rotation,omitempty" description:"prepared: a new authority is announced, and not in use yet"`
+	Exposed        int            `json:"exposed,omitempty" description:"removed nodes that may have the authority's key"`
+
 	// Only /v1/security has these.
-	Authority string         `json:"authority,omitempty"` // its certificate, in PEM
+	// Authority is its certificate in PEM. During a rotation, that of the next one follows.
+	Authority string         `json:"authority,omitempty"`
 	Nodes     []NodeSecurity `json:"nodes,omitempty"`
+	Renew     []Renewal      `json:"renew,omitempty" description:"only for operators and administrators"`
+}
+
+// SecurityNote is a weakness of a secure cluster, and what to do about it.
+type SecurityNote struct {
+	Text string `json:"text"`
+	Next string `json:"next"`
 }
 
 // NodeSecurity is how far a node is with TLS.
@@ -29,13 +44,17 @@ type NodeSecurity struct {
 	Until time.Time `json:"until,omitzero"`  // when its certificate expires
 	Plain []string  `json:"plain,omitempty"` // hosts that are connected to it without TLS
 	Fault string    `json:"fault,omitempty"` // why it is not ready for the next step
+
+	Authority string    `json:"authority,omitempty"` // SHA-256 of the key that has signed its certificate
+	APIUntil  time.Time `json:"apiUntil,omitzero"`   // when the certificate of --api-cert expires
 }
 
-// SecurityRequest takes a cluster to another step.
+// SecurityRequest takes a cluster to another step, or changes Loopback.
 type SecurityRequest struct {
 	Step      string               `json:"step"`
 	Authority *trust.AuthorityPair `json:"authority,omitempty"` // accept: take this one over
-	// accept: replace the authority; require: cut plain clients off
+	Loopback  string               `json:"loopback,omitempty" description:"open or closed; step must be empty then"`
+	// accept: replace the authority; require: cut plain clients off; closed: disconnect local users
 	Force bool `json:"force,omitempty"`
 }
 

@@ -69,7 +69,10 @@ type TokenRequest struct {
 }
 
 // ImportCertificateRequest has a client certificate and that of its authority, both in DER.
-type ImportCertificateRequest Signed
+type ImportCertificateRequest struct {
+	Certificate []byte `json:"certificate"`
+	Authority   []byte `json:"authority"`
+}
 
 // PublicMetricsRequest says who may fetch /metrics and /v1/health.
 type PublicMetricsRequest struct {

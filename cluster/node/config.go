@@ -1,6 +1,7 @@
 package node
 
 import (
+	"crypto/tls"
 	"fmt"
 	"log/slog"
 	"net"
@@ -43,6 +44,9 @@ type Config struct {
 	FixedVNodes bool
 	// Class is that of the node's drives, unless an operator gives one another; "": detected.
 	Class string
+
+	APICertificate func() *tls.Certificate // see trust.Config
+	OpenProtocol   bool                    // likewise
 
 	BacklogBytesMax int64 // see replica.Config
 

@@ -67,7 +67,20 @@ type visitor struct {
 
 // Frame passes on what the gate allows.
 func (v *visitor) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
-	switch status, meta := v.gate.Frame(v.caller, f, v.n.Leased()); {
+	leased := v.n.Leased()
+	// A node that has just returned may not have heard of the authority that signed a client's
+	// certificate. A refusal would reach the guest.
+	if errors.Is(v.caller.Fault, trust.ErrForeign) {
+		if trust.IssuerOf(v.n.Trust().Trust(), v.caller.Cert) != nil {
+			c.Close(access.ErrBehind) // the client dials again
+			return
+		}
+		if !leased {
+			reply(c, f.Header, wire.StatusBehind, []byte(access.ErrBehind.Error()), b)
+			return
+		}
+	}
+	switch status, meta := v.gate.Frame(v.caller, f, leased); {
 	case status != wire.StatusOK:
 		reply(c, f.Header, status, meta, b)
 	case f.Kind == wire.KindPropose:

@@ -48,7 +48,21 @@ type Trust struct {
 	Keys      []NodeKey   `json:"keys"`
 	Secret    Secret      `json:"secret"`
 	Tokens    []JoinToken `json:"tokens,omitempty"`
+
+	Next      *Rotation  `json:"next,omitempty" level:"3"`      // announced, and not yet switched to
+	Rotations []Rotation `json:"rotations,omitempty" level:"3"` // completed, oldest first
+	Issued    []Issued   `json:"issued,omitempty" level:"3"`
+	// Loopback is "" in a cluster that was not secure and at level 3 from its start. That is open.
+	Loopback Loopback `json:"loopback,omitempty" level:"3"`
 }
+
+// Loopback says who may use an NBD port on loopback without a certificate.
+type Loopback string
+
+const (
+	LoopbackOpen   Loopback = "open"   // every local user
+	LoopbackClosed Loopback = "closed" // root, and the user that the server runs as
+)
 
 // NodeKey binds a node to its public key.
 type NodeKey struct {
@@ -91,13 +105,14 @@ func (t *Trust) Token(id string) *JoinToken {
 	return nil
 }
 
-// Public is what a client needs: all but the join tokens. It is nil if t is.
+// Public is what a client needs: all but the join tokens and the issued certificates.
+// It is nil if t is.
 func (t *Trust) Public() *Trust {
 	if t == nil {
 		return nil
 	}
 	public := *t
-	public.Tokens = nil
+	public.Tokens, public.Issued = nil, nil
 	return &public
 }
 
@@ -110,6 +125,11 @@ type TrustChange struct {
 	Secret      string     `json:",omitempty"` // ID of the next secret
 	AddToken    *JoinToken `json:",omitempty"`
 	DeleteToken string     `json:",omitempty"`
+
+	Announce *Rotation        `json:",omitempty" level:"3"`
+	Switch   *AuthoritySwitch `json:",omitempty" level:"3"`
+	Issued   *Issued          `json:",omitempty" level:"3"`
+	Loopback Loopback         `json:",omitempty" level:"3"`
 }
 
 // Founding gives a cluster its authority.
@@ -157,6 +177,14 @@ func (e *edit) changeTrust(c *TrustChange) *Error {
 		e.trust().Secret = Secret{ID: c.Secret, Made: e.now}
 	case c.AddToken != nil:
 		return e.addJoinToken(*c.AddToken)
+	case c.Announce != nil:
+		return e.announce(*c.Announce)
+	case c.Switch != nil:
+		return e.switchAuthority(c.Switch)
+	case c.Issued != nil:
+		return e.recordIssued(*c.Issued)
+	case c.Loopback == LoopbackOpen, c.Loopback == LoopbackClosed:
+		e.trust().Loopback = c.Loopback
 	case e.m.Trust.Token(c.DeleteToken) == nil:
 		return refuse(Missing, "there is no join token %.40q: see `sheep cluster token list`", c.DeleteToken)
 	default:
@@ -177,6 +205,9 @@ func (e *edit) found(c *Founding, mode Security) *Error {
 		return refuse(Invalid, "the authority or the secret is missing or too long")
 	}
 	e.m.Trust = &Trust{Mode: mode, Authority: c.Authority, Secret: Secret{ID: c.Secret, Made: e.now}}
+	if mode == RequireTLS && e.m.AtLevel(3) { // a new cluster has no guests that could lose their VDIs
+		e.m.Trust.Loopback = LoopbackClosed
+	}
 	return e.listKey(c.Founder)
 }
 

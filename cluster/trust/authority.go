@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/pki"
 )
 
@@ -20,11 +21,14 @@ const (
 	nodeLife      = year
 )
 
-// A certificate states a role in a URI, sheepdog:ROLE?DETAIL. A client's has none.
+// A certificate states a role in a URI, sheepdog:ROLE?DETAIL. A client's needs none.
 const (
 	roleScheme = "sheepdog"
 	roleNode   = "node"  // the detail is the node's address
 	roleLocal  = "local" // the detail is the node's signature of the certificate's key, in hex
+
+	roleClient    = "client"    // the detail lists the authorities that the client trusts
+	roleSuccessor = "successor" // the key is that of the next authority
 )
 
 // Fingerprint is the SHA-256 of a public key, in hex; "" if pub is no key.
@@ -54,11 +58,27 @@ func newAuthorityPair() (*AuthorityPair, error) {
 	if err != nil {
 		return nil, err
 	}
-	a, err := pki.NewAuthority(key, "Sheepdog cluster "+Fingerprint(key.Public())[:8], authorityLife)
+	a, err := pki.NewAuthority(key, authorityName(key), authorityLife)
 	if err != nil {
 		return nil, err
 	}
 	return PairOf(a)
+}
+
+func authorityName(key crypto.Signer) string {
+	return "Sheepdog cluster " + Fingerprint(key.Public())[:8]
+}
+
+// openValid is open for an authority that the cluster is about to adopt.
+func (p AuthorityPair) openValid() (*pki.Authority, error) {
+	a, err := p.open()
+	if err != nil {
+		return nil, refuse(state.Invalid, "%v", err)
+	}
+	if now := time.Now(); now.After(a.Cert.NotAfter) || now.Before(a.Cert.NotBefore) {
+		return nil, refuse(state.Invalid, "the authority is valid from %s to %s only", a.Cert.NotBefore.Format(time.DateOnly), a.Cert.NotAfter.Format(time.DateOnly))
+	}
+	return a, nil
 }
 
 func (p AuthorityPair) open() (*pki.Authority, error) { return pki.ParseAuthority(p.Cert, p.Key) }

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -21,7 +22,8 @@ const homeTries = 5
 
 // DialerConfig says what a client knows of its cluster.
 type DialerConfig struct {
-	// With an authority, or the Fingerprint of its key, every connection uses TLS.
+	// With an authority, or the Fingerprint of its key, every connection uses TLS. The Dialer
+	// follows the rotations of that authority.
 	Authority     *x509.Certificate
 	AuthorityHash string
 	Certificate   *tls.Certificate // the client's own; nil: none
@@ -35,8 +37,9 @@ type DialerConfig struct {
 
 // Dialer is a client's way to the nodes of one cluster. Safe for concurrent use.
 type Dialer struct {
-	cfg  DialerConfig
-	open conns
+	cfg       DialerConfig
+	open      conns
+	successor atomic.Pointer[x509.Certificate] // of the configured authority; stored under mu
 
 	askMu sync.Mutex           // held while the machine's node is asked; guards asked
 	asked map[string]time.Time // when an address may be asked again
@@ -79,7 +82,12 @@ func (d *Dialer) Dial(addr string, timeout time.Duration) (net.Conn, error) {
 	c := conn{Conn: nc}
 	switch t, local := d.known(); {
 	case d.pinned():
-		c, err = meetNode(nc, end, d.TLSConfig())
+		was := d.AuthorityHash()
+		if c, err = meetNode(nc, end, d.TLSConfig()); errors.Is(err, ErrForeign) {
+			if d.askRotations(addr, timeout); d.AuthorityHash() != was && time.Now().Before(end) {
+				return d.Dial(addr, time.Until(end))
+			}
+		}
 	case local != nil && speaksTLS(t):
 		c, err = meetNode(nc, end, clientConfig(local, func(chain []*x509.Certificate) error { return checkNode(authorityOf(t), t, chain[0]) }))
 		if errors.Is(err, errNoTLS) && d.leaveHome(addr, nc.RemoteAddr().String()) {
@@ -109,8 +117,8 @@ func (d *Dialer) leaveHome(addrs ...string) bool {
 // TLSConfig accepts the nodes of the configured authority.
 func (d *Dialer) TLSConfig() *tls.Config {
 	return clientConfig(d.cfg.Certificate, func(chain []*x509.Certificate) error {
-		authority := d.cfg.Authority
-		if last := chain[len(chain)-1]; authority == nil && d.pinned() && Fingerprint(last.PublicKey) == d.cfg.AuthorityHash {
+		authority, hash := d.pin()
+		if last := chain[len(chain)-1]; authority == nil && d.pinned() && Fingerprint(last.PublicKey) == hash {
 			authority = last
 		}
 		t, _ := d.known()
@@ -129,6 +137,7 @@ func (d *Dialer) Follow(m *state.Map) {
 	if !changed {
 		return
 	}
+	d.followRotations(m.Trust.Rotations)
 	go func() {
 		var addrs []string
 		for _, k := range m.Trust.Keys {
@@ -214,7 +223,7 @@ func (d *Dialer) askLocal(ctx context.Context, addr string, timeout time.Duratio
 	defer d.mu.Unlock()
 	// During AcceptTLS the authority may still be replaced. Follow brings the step after it.
 	t := newer(d.trust, a.Trust)
-	if a.Trust != nil && speaksTLS(t) && (d.trust == nil || slices.Equal(d.trust.Authority, a.Trust.Authority)) {
+	if a.Trust != nil && speaksTLS(t) && (d.trust == nil || related(d.trust, a.Trust)) {
 		d.trust, d.local = t, &tls.Certificate{Certificate: [][]byte{a.Cert}, PrivateKey: key}
 		d.home = x.peer.Subject.CommonName
 	}

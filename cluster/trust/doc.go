@@ -14,7 +14,11 @@
 //	join.go       join tokens
 //	upkeep.go     renewal, catching up, and new secrets
 //	steps.go      founding an authority, and the switch-over of an open cluster
+//	rotate.go     replacing the authority
+//	clients.go    NBD clients: their certificates, and the port on loopback
+//	apicert.go    the operator's certificate for HTTP clients
 //	dialer.go     a client's connections
+//	follow.go     how a client follows a rotation
 //
 // Goroutines: the node runs Member.Run. An exchange is served by the goroutine that accepted it.
 package trust

@@ -25,15 +25,17 @@ import (
 // An exchange is one request and one answer, in JSON, on a TLS connection of its own. The handshake
 // names the protocol (ALPN), so no detour can carry an exchange under another node's identity.
 //
-//	op      who may ask                     the answer has
-//	join    the holder of a join token      the list, the authority's key, the secrets
-//	fetch   a listed key                    the same
-//	status  a listed key                    the list's index, and the hosts of plain connections
-//	local   root on the node's machine      a certificate, and the list
+//	op         who may ask                  the answer has
+//	join       the holder of a join token   the list, the authorities' keys, the secrets
+//	fetch      a listed key                 the same
+//	status     a listed key                 what a Report needs
+//	local      root on the node's machine   a certificate, and the list
+//	rotations  anybody                      the endorsements of the authority
 const (
 	exchangeProtocol = "sheepdog-trust/1"
+	protocolHTTP     = "http/1.1"
 
-	opJoin, opFetch, opStatus, opLocal = "join", "fetch", "status", "local"
+	opJoin, opFetch, opStatus, opLocal, opRotations = "join", "fetch", "status", "local", "rotations"
 
 	exchangeTimeout = 8 * time.Second // a join waits for raft
 	askTimeout      = 2 * time.Second // the others wait for nothing
@@ -62,6 +64,13 @@ type answer struct {
 	Cert         []byte       `json:",omitempty"`
 	Index        uint64       `json:",omitempty"`
 	Plain        []string     `json:",omitempty"`
+
+	NextKey      []byte           `json:",omitempty"`
+	Next         string           `json:",omitempty"`
+	APIUntil     time.Time        `json:",omitzero"`
+	Clients      []NBDClient      `json:",omitempty"`
+	Rotations    []state.Rotation `json:",omitempty"`
+	OpenProtocol bool             `json:",omitempty"`
 }
 
 // exchange is either end of one.
@@ -155,7 +164,15 @@ func (m *Member) answer(x *exchange, q *request) (answer, error) {
 		if err := checkListed(t, x.peer); err != nil {
 			return answer{}, err
 		}
-		return answer{Index: m.held.Load().Trust.Index, Plain: m.plainHosts()}, nil
+		h := m.held.Load()
+		a := answer{Index: h.Trust.Index, Plain: m.plainHosts(), APIUntil: m.APINotAfter(), Clients: m.nbdClients(), OpenProtocol: m.cfg.OpenProtocol}
+		// A node whose clock is behind the next authority would refuse all others after the switch.
+		if h.next != nil && time.Now().After(h.next.Cert.NotBefore) {
+			a.Next = Fingerprint(h.next.Cert.PublicKey)
+		}
+		return a, nil
+	case opRotations:
+		return answer{Rotations: m.Trust().Rotations}, nil
 	case opLocal:
 		return m.answerLocal(x)
 	}
@@ -169,7 +186,7 @@ func (m *Member) share(x *exchange, s secret) (answer, error) {
 	if err := checkListed(t, x.peer); err != nil {
 		return answer{}, err
 	}
-	return answer{Proof: x.proof(s, answerer), Cluster: m.cfg.Node.Cluster(), Trust: t, AuthorityKey: h.AuthorityKey, Secrets: h.Secrets}, nil
+	return answer{Proof: x.proof(s, answerer), Cluster: m.cfg.Node.Cluster(), Trust: t, AuthorityKey: h.AuthorityKey, NextKey: h.NextKey, Secrets: h.Secrets}, nil
 }
 
 // take saves what another node has shared.
@@ -179,9 +196,7 @@ func (m *Member) take(a *answer) error {
 	}
 	return m.change(func(r *record) {
 		r.Trust = newer(r.Trust, a.Trust)
-		if _, err := (AuthorityPair{r.Trust.Authority, a.AuthorityKey}).open(); err == nil {
-			r.AuthorityKey = a.AuthorityKey
-		}
+		r.keepKeys(a.AuthorityKey, a.NextKey)
 		r.remember(a.Secrets...)
 	})
 }

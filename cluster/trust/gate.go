@@ -1,6 +1,7 @@
 package trust
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -34,7 +35,9 @@ func (m *Member) serverConfig(protocols ...string) (*tls.Config, error) {
 		return nil, errNoCertificate
 	}
 	ours := x509.NewCertPool() // keeps browsers from offering other certificates
-	ours.AddCert(h.authority.Cert)
+	for _, a := range Issuers(h.Trust) {
+		ours.AddCert(a)
+	}
 	return &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{*h.cert}, NextProtos: protocols,
 		ClientAuth: tls.RequestClientCert, ClientCAs: ours, SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true}, nil
 }
@@ -61,9 +64,13 @@ func (m *Member) IdentifyTLS(cs tls.ConnectionState) Identity {
 
 // Handshake implements wire.Gate.
 func (m *Member) Handshake(nc net.Conn) net.Conn {
-	cfg, err := m.serverConfig(exchangeProtocol, "http/1.1")
+	cfg, err := m.serverConfig(exchangeProtocol, protocolHTTP)
 	if err != nil {
 		return nil
+	}
+	own := &cfg.Certificates[0]
+	cfg.Certificates, cfg.GetCertificate = nil, func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+		return cmp.Or(m.apiCertificate(hello), own), nil
 	}
 	c := wire.TLSServer(nc, cfg)
 	if err := c.Handshake(); err != nil {
@@ -98,6 +105,12 @@ func (m *Member) Admit(nc net.Conn, preface string) bool {
 		unlisted := errors.Is(id.Fault, ErrUnlisted)
 		if role == roleNode && unlisted {
 			m.stranger.Store(&addr)
+		} else if role == roleNode && errors.Is(id.Fault, ErrForeign) && m.cfg.Node.Leader() == "" {
+			// It may have joined after a rotation that this node has missed. Anybody can write
+			// such a certificate, so its address counts only on the caller's own host.
+			host, _, _ := net.SplitHostPort(nc.RemoteAddr().String())
+			_, port, _ := net.SplitHostPort(addr)
+			m.stranger.Store(new(net.JoinHostPort(host, port)))
 		}
 		// Our list or our clock may be behind. A node dials again after a lost connection, but it
 		// would pass a refused request on to its guests.

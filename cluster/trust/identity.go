@@ -36,6 +36,8 @@ type Identity struct {
 	Cert  *x509.Certificate // nil: none was shown
 	Fault error             // why it is Refused
 	TLS   bool
+	// Retired says that a former authority has signed Cert, so its name alone proves nothing.
+	Retired bool
 }
 
 func (id Identity) String() string {
@@ -62,8 +64,16 @@ var (
 // judge gives the verdict on a certificate whose key the other end has.
 func judge(t *state.Trust, cert *x509.Certificate) Identity {
 	id := Identity{Kind: Client, Name: cert.Subject.CommonName, Key: Fingerprint(cert.PublicKey), Cert: cert, TLS: true}
-	id.Fault = checkSigned(authorityOf(t), cert)
-	switch role, detail := roleOf(cert); {
+	role, detail := roleOf(cert)
+	if id.Fault = checkSigned(authorityOf(t), cert); id.Fault == ErrForeign && t != nil {
+		issuer := IssuerOf(t, cert)
+		id.Retired = issuer != nil && (t.Next == nil || !bytes.Equal(issuer.Raw, t.Next.To))
+		// A listed key needs no authority. This node may have missed a rotation.
+		if issuer != nil || role == roleNode && checkListed(t, cert) != ErrUnlisted || role == roleLocal && checkVouched(t, cert, detail) != ErrUnlisted {
+			id.Fault = checkDates(cert)
+		}
+	}
+	switch {
 	case id.Fault != nil:
 	case !slices.Contains(cert.ExtKeyUsage, x509.ExtKeyUsageClientAuth):
 		id.Fault = errors.New("the certificate is not meant for a client")
@@ -89,12 +99,17 @@ func authorityOf(t *state.Trust) *x509.Certificate {
 
 // checkSigned ignores the authority's own dates: its expiry must not stop a cluster.
 func checkSigned(authority, cert *x509.Certificate) error {
-	now := time.Now()
 	switch {
 	case bytes.Equal(cert.RawIssuer, cert.RawSubject):
 		return ErrSelfSigned
 	case authority == nil || cert.CheckSignatureFrom(authority) != nil:
 		return ErrForeign
+	}
+	return checkDates(cert)
+}
+
+func checkDates(cert *x509.Certificate) error {
+	switch now := time.Now(); {
 	case now.After(cert.NotAfter):
 		return fmt.Errorf("%w (%s)", ErrExpired, cert.NotAfter.Format(time.RFC3339))
 	case now.Before(cert.NotBefore):
@@ -139,7 +154,11 @@ func vouched(cert *x509.Certificate) []byte {
 
 // checkNode checks the certificate of a node that was dialled. t is nil for a client without a map.
 func checkNode(authority *x509.Certificate, t *state.Trust, cert *x509.Certificate) error {
-	if err := checkSigned(authority, cert); err != nil {
+	err := checkSigned(authority, cert)
+	if err == ErrForeign && t != nil && checkListed(t, cert) != ErrUnlisted {
+		err = checkDates(cert) // one side has missed a rotation, and the list proves more anyway
+	}
+	if err != nil {
 		return err
 	}
 	if role, _ := roleOf(cert); role != roleNode {

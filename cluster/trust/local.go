@@ -40,13 +40,7 @@ func rootOrUs(uid int) bool { return uid == 0 || uid == os.Geteuid() }
 // such sockets for strangers.
 func privileged(nc net.Conn) bool {
 	tcp, ok := beneath[*net.TCPConn](nc)
-	if !ok {
-		return false
-	}
-	here, _ := tcp.LocalAddr().(*net.TCPAddr)
-	there, _ := tcp.RemoteAddr().(*net.TCPAddr)
-	uid, ok := socketOwner(there.AddrPort(), here.AddrPort())
-	return ok && rootOrUs(uid)
+	return ok && Privileged(tcp.RemoteAddr(), tcp.LocalAddr())
 }
 
 // KernelNamesOwners connects to this node's own port, and says whether the kernel tells who did. It
@@ -152,4 +146,16 @@ func OwnAddresses() (list []string) {
 		}
 	}
 	return list
+}
+
+// Privileged says whether the TCP socket at peer, which is connected to local on this machine,
+// belongs to root or to this process's user.
+func Privileged(peer, local net.Addr) bool {
+	there, ok1 := peer.(*net.TCPAddr)
+	here, ok2 := local.(*net.TCPAddr)
+	if !ok1 || !ok2 {
+		return false
+	}
+	uid, ok := socketOwner(there.AddrPort(), here.AddrPort())
+	return ok && rootOrUs(uid)
 }

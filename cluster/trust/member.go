@@ -52,6 +52,11 @@ type Config struct {
 	Node   Cluster
 	Net    wire.Network
 	Logger *slog.Logger
+
+	// APICertificate returns the operator's certificate for HTTP clients, with its Leaf. May be nil.
+	APICertificate func() *tls.Certificate
+	// OpenProtocol says that the node serves the original protocol to local users. It is only reported.
+	OpenProtocol bool
 }
 
 // Member is a node's part in the cluster's trust. In an open cluster it passes everything through.
@@ -60,10 +65,11 @@ type Member struct {
 	held atomic.Pointer[held]
 
 	changeMu sync.Mutex // held while held is replaced
-	stepMu   sync.Mutex // held by Step
+	stepMu   sync.Mutex // held by Step and Rotate
 
 	in, out  conns
 	beside   sync.Map // keys are *string: the hosts of NotePlain
+	clients  sync.Map // keys are *NBDClient
 	refusals refusals
 	followed atomic.Pointer[state.Trust] // what the connections were last judged by
 	stranger atomic.Pointer[string]      // address of a node that is perhaps newer than our list
@@ -77,8 +83,9 @@ type record struct {
 	Locked       bool         `json:"locked,omitempty"`
 	Trust        *state.Trust `json:"trust,omitempty"` // raft needs it before there is a map
 	AuthorityKey []byte       `json:"authorityKey,omitempty"`
+	NextKey      []byte       `json:"nextKey,omitempty"` // of Trust.Next
 	Secrets      []secret     `json:"secrets,omitempty"` // the newest last
-	// Proposed is an authority that this node has founded, until the cluster agrees on it.
+	// Proposed is an authority that this node has made, until the cluster agrees on it.
 	Proposed *AuthorityPair `json:"proposed,omitempty"`
 }
 
@@ -87,6 +94,7 @@ type held struct {
 	record
 	key       *ecdsa.PrivateKey // nil: none was needed yet
 	authority *pki.Authority    // nil: its key has not arrived
+	next      *pki.Authority    // nil: none is announced, or its key has not arrived
 	cert      *tls.Certificate  // nil without authority
 }
 
@@ -157,7 +165,10 @@ func (m *Member) hold(r record) (*held, error) {
 		return nil, errors.New("the node's key is damaged")
 	}
 	if r.Trust != nil {
-		h.authority, _ = AuthorityPair{r.Trust.Authority, r.AuthorityKey}.open()
+		h.authority, _ = newestAuthority(r.Trust.Authorities(), r.AuthorityKey)
+		if r.Trust.Next != nil {
+			h.next, _ = AuthorityPair{r.Trust.Next.To, r.NextKey}.open()
+		}
 	}
 	if h.authority == nil {
 		return h, nil // Run fetches its key
@@ -167,7 +178,7 @@ func (m *Member) hold(r record) (*held, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sign the node's certificate: %w", err)
 	}
-	h.cert = &tls.Certificate{Certificate: [][]byte{der, r.Trust.Authority}, PrivateKey: h.key}
+	h.cert = &tls.Certificate{Certificate: [][]byte{der, h.authority.Cert.Raw}, PrivateKey: h.key}
 	h.cert.Leaf, err = x509.ParseCertificate(der)
 	return h, err
 }
@@ -188,9 +199,7 @@ func (m *Member) change(f func(*record)) error {
 	}
 	r.Trust = m.Trust()
 	f(&r)
-	if r.Proposed != nil && r.Trust != nil && slices.Equal(r.Proposed.Cert, r.Trust.Authority) {
-		r.AuthorityKey, r.Proposed = r.Proposed.Key, nil
-	}
+	r.keepKeys()
 	h, err := m.hold(r)
 	if err != nil {
 		return err

@@ -27,12 +27,8 @@ func (m *Member) Found(pair *AuthorityPair) (_ *state.Founding, err error) {
 			return nil, err
 		}
 	}
-	a, err := pair.open()
-	if err != nil {
-		return nil, refuse(state.Invalid, "%v", err)
-	}
-	if now := time.Now(); now.After(a.Cert.NotAfter) || now.Before(a.Cert.NotBefore) {
-		return nil, refuse(state.Invalid, "the authority is valid from %s to %s only", a.Cert.NotBefore.Format(time.DateOnly), a.Cert.NotAfter.Format(time.DateOnly))
+	if _, err := pair.openValid(); err != nil {
+		return nil, err
 	}
 	s := newSecret()
 	err = m.change(func(r *record) {
@@ -100,6 +96,13 @@ type Report struct {
 	Until time.Time // when its certificate expires
 	Plain []string  // hosts that are connected to it without TLS
 	Fault string    // why it is not ready for the next step; "": it is
+
+	Authority string    // Fingerprint of the one that has signed its certificate; "": no answer
+	Next      string    // Fingerprint of the next authority, if the node is ready to sign with it
+	APIUntil  time.Time // when the operator's certificate expires
+	Clients   []NBDClient
+
+	OpenProtocol bool // see Config
 }
 
 // Reports asks all nodes, also those that are admitted and have not registered.
@@ -108,7 +111,26 @@ func (m *Member) Reports(ctx context.Context) []Report {
 	if t == nil {
 		return nil
 	}
-	keys := slices.DeleteFunc(slices.Clone(t.Keys), func(k state.NodeKey) bool { return k.Removed })
+	list := m.reportsOf(ctx, t, func(k state.NodeKey) bool { return !k.Removed })
+	for _, n := range m.cfg.Node.Map().Nodes {
+		if !n.Removed && t.Key(n.UUID) == nil {
+			list = append(list, Report{Addr: n.Addr, Fault: "it has no key yet"})
+		}
+	}
+	return list
+}
+
+// reportsInService asks this node, and the nodes that are in service.
+func (m *Member) reportsInService(ctx context.Context) []Report {
+	now := m.cfg.Node.Map()
+	return m.reportsOf(ctx, m.Trust(), func(k state.NodeKey) bool {
+		n := now.NodeByUUID(k.UUID)
+		return k.UUID == m.cfg.UUID || !k.Removed && n != nil && n.Up
+	})
+}
+
+func (m *Member) reportsOf(ctx context.Context, t *state.Trust, ask func(state.NodeKey) bool) []Report {
+	keys := slices.DeleteFunc(slices.Clone(t.Keys), func(k state.NodeKey) bool { return !ask(k) })
 	list := make([]Report, len(keys))
 	var wg sync.WaitGroup
 	for i, k := range keys {
@@ -120,11 +142,6 @@ func (m *Member) Reports(ctx context.Context) []Report {
 		})
 	}
 	wg.Wait()
-	for _, n := range m.cfg.Node.Map().Nodes {
-		if !n.Removed && t.Key(n.UUID) == nil {
-			list = append(list, Report{Addr: n.Addr, Fault: "it has no key yet"})
-		}
-	}
 	return list
 }
 
@@ -148,6 +165,9 @@ func (m *Member) report(ctx context.Context, t *state.Trust, r *Report) error {
 		return err
 	}
 	r.Key, r.Until, r.Plain = Fingerprint(x.peer.PublicKey), x.peer.NotAfter, a.Plain
+	r.Next, r.APIUntil, r.Clients, r.OpenProtocol = a.Next, a.APIUntil, a.Clients, a.OpenProtocol
+	chain := x.ConnectionState().PeerCertificates
+	r.Authority = Fingerprint(chain[len(chain)-1].PublicKey)
 	if a.Index < t.Index {
 		return refuse(state.Busy, "it has not saved the last change yet")
 	}

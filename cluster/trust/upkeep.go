@@ -1,6 +1,7 @@
 package trust
 
 import (
+	"bytes"
 	"context"
 	"crypto/hmac"
 	"errors"
@@ -86,7 +87,9 @@ func (m *Member) upkeep(ctx context.Context) error {
 		return err
 	}
 	if m.cfg.Node.Leader() == m.cfg.UUID && m.held.Load().authority != nil {
-		return m.lead(ctx)
+		if err := m.lead(ctx); err != nil {
+			return err
+		}
 	}
 	if m.lacks() {
 		return errors.New("no reachable node has the cluster's secrets")
@@ -113,8 +116,17 @@ func (m *Member) renew() error {
 
 // lacks says whether the list names a key that this node does not have.
 func (m *Member) lacks() bool {
+	h, t := m.held.Load(), m.Trust()
+	return !is(h.authority, t.Authority) || t.Next != nil && !is(h.next, t.Next.To) || h.secret(t.Secret.ID) == nil
+}
+
+// gains says whether an answer may have a key that this node lacks.
+func (m *Member) gains(a *answer) bool {
 	h := m.held.Load()
-	return h.authority == nil || h.secret(m.Trust().Secret.ID) == nil
+	r := h.record
+	r.Trust = m.Trust()
+	r.keepKeys(a.AuthorityKey, a.NextKey)
+	return !bytes.Equal(r.AuthorityKey, h.AuthorityKey) || !bytes.Equal(r.NextKey, h.NextKey) || h.secret(r.Trust.Secret.ID) == nil
 }
 
 // catchUp asks other nodes if this one lacks a key, or if raft may fail for want of a newer list.
@@ -176,7 +188,7 @@ func (m *Member) fetch(ctx context.Context, addr string) error {
 		return errors.New("it is on the other side of a rescue")
 	case unlisted != nil && !hmac.Equal(a.Proof, x.proof(m.secret(t), answerer)):
 		return fmt.Errorf("its response is invalid: %v", unlisted)
-	case newer(t, a.Trust) == t && !m.lacks():
+	case newer(t, a.Trust) == t && !m.gains(&a):
 		return nil
 	}
 	return m.take(&a)

@@ -27,6 +27,7 @@ func (s *shell) accessCommand() *cli.Command {
 			{Name: "create", Usage: "create and print another token for a user", ArgsUsage: "USER", Flags: withAsk(lifetime), Action: s.userTokenCreate},
 			{Name: "import", Usage: "accept a certificate from sheep tls client as a token of the user that it names", ArgsUsage: "DIR",
 				Flags: withAsk(), Action: s.userTokenImport},
+			{Name: "refresh", Usage: "print your token with the cluster's current certificate authority", Flags: withAsk(), Action: s.userTokenRefresh},
 			{Name: "list", Usage: "list the tokens, without their secrets", Flags: withAsk(), Action: s.userTokenList},
 			{Name: "delete", Usage: "revoke a token and its certificates", ArgsUsage: "USER ID", Flags: withAsk(), Action: s.userTokenDelete},
 		}},

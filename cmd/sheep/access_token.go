@@ -13,8 +13,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/certs"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
@@ -55,6 +57,37 @@ func (s *shell) newToken(c *cli.Context, create func(seconds int64) (manage.User
 	}
 	s.printf("%s\n", t.Token)
 	return nil
+}
+
+// userTokenRefresh prints the caller's token with the fingerprint of the current authority.
+func (s *shell) userTokenRefresh(c *cli.Context) error {
+	token, err := ownToken(c)
+	if err != nil {
+		return err
+	}
+	table, err := request(s, c, "Failed to refresh the token", (*manage.Client).Access)
+	if err != nil {
+		return err
+	}
+	token.Authority = table.Authority
+	if style(c) == output.JSON {
+		t := manage.UserToken{User: token.User, ID: state.UserToken{Key: token.Fingerprint()}.ID(), Token: token.Text()}
+		if u := table.User(token.User); u != nil && u.Token(token.Fingerprint()) != nil {
+			t.Created, t.Until = u.Token(token.Fingerprint()).Created, u.Token(token.Fingerprint()).Until
+		}
+		return output.Value(s.out, t)
+	}
+	s.printf("%s\n", token.Text())
+	return nil
+}
+
+// ownToken is the caller's token, for a command that needs one.
+func ownToken(c *cli.Context) (*access.Token, error) {
+	token, err := nodes.Token()
+	if err == nil && token == nil {
+		err = usagef("%s needs a user's token in SHEEP_TOKEN or SHEEP_TOKEN_FILE: `sheep access create` prints one", c.Command.HelpName)
+	}
+	return token, err
 }
 
 func (s *shell) userTokenImport(c *cli.Context) error {
@@ -100,15 +133,12 @@ func (s *shell) accessCertificate(c *cli.Context) error {
 	if c.IsSet("server") {
 		return s.serverCertificate(c)
 	}
-	token, err := nodes.Token()
+	token, err := ownToken(c)
 	if err != nil {
 		return err
 	}
-	if token == nil {
-		return usagef("%s needs a user's token in SHEEP_TOKEN or SHEEP_TOKEN_FILE: `sheep access create` prints one", c.Command.HelpName)
-	}
 	return s.storeCertificate(c, certs.Client, token.Key, func(a *admin.Client, ctx context.Context) (admin.Signed, error) {
-		return a.Login(ctx, token)
+		return a.StoredLogin(ctx, token)
 	})
 }
 
@@ -135,5 +165,5 @@ func (s *shell) storeCertificate(c *cli.Context, kind string, key *ecdsa.Private
 	if err != nil {
 		return err
 	}
-	return certs.Store(c.Args().First(), kind, key, signed.Certificate, signed.Authority)
+	return certs.Store(c.Args().First(), kind, key, signed.Certificate, append([][]byte{signed.Authority}, signed.Also...), signed.Former)
 }

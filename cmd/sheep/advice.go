@@ -19,16 +19,18 @@ var advice = map[manage.Reason]string{
 	manage.CopiesStalled:   "`sheep cluster info` shows nodes that are down and drives that are full.",
 
 	// The cluster and its nodes
-	manage.UnknownNode:        "`sheep node list` shows the nodes",
-	manage.CannotSpare:        "use --wait TIME to wait for the turn, or -f to accept the pause",
-	manage.TooFewNodes:        "wait for more nodes, or use -f if they will join later",
-	manage.JoinFails:          "correct --join, or use -f to create a new cluster here",
-	manage.NotSecure:          "see `sheep cluster secure`",
-	manage.NotEnforced:        "See `sheep cluster secure`.",
-	manage.ForeignCertificate: "`sheep access certificate` creates a new one",
-	manage.UnsafeMinCopies:    "`sheep cluster set min-copies default` restores the safe value.",
-	manage.ExpiresTrash:       "`sheep vdi list --trash` shows them.",
-	manage.EndsLocalClients:   "See `sheep vdi lock list`.",
+	manage.UnknownNode:          "`sheep node list` shows the nodes",
+	manage.CannotSpare:          "use --wait TIME to wait for the turn, or -f to accept the pause",
+	manage.TooFewNodes:          "wait for more nodes, or use -f if they will join later",
+	manage.JoinFails:            "correct --join, or use -f to create a new cluster here",
+	manage.NotSecure:            "see `sheep cluster secure`",
+	manage.OutdatesCertificates: "To renew their certificates first, run `sheep cluster rotate-ca --prepare`.",
+	manage.KnowsAuthority:       "`sheep cluster rotate-ca` replaces it.",
+	manage.NotEnforced:          "See `sheep cluster secure`.",
+	manage.ForeignCertificate:   "`sheep access certificate` creates a new one",
+	manage.UnsafeMinCopies:      "`sheep cluster set min-copies default` restores the safe value.",
+	manage.ExpiresTrash:         "`sheep vdi list --trash` shows them.",
+	manage.EndsLocalClients:     "See `sheep vdi lock list`.",
 }
 
 // advised returns the sentences of a notice, followed by the advice for its reason.

@@ -28,6 +28,7 @@ func (s *shell) clusterCommand() *cli.Command {
 		s.joinCommand(),
 		s.joinTokenCommand(),
 		s.secureCommand(),
+		s.rotateCommand(),
 		{Name: "shutdown", Usage: "stop all nodes cleanly", Flags: withAsk(), Action: func(c *cli.Context) error {
 			return s.send(c, "Failed to shut down the cluster", (*manage.Client).Shutdown)
 		}},
@@ -87,6 +88,7 @@ func (s *shell) describeStatus(st *admin.Status) {
 	if words := securityWords(st.Security); words != "" {
 		s.printf("Security: %s\n", words)
 	}
+	s.securityNotes(st.Security)
 	s.describePools(st)
 	if r := st.Rescue; r != nil && r.Count > 0 {
 		s.printf("Cluster rescued at %s\n", r.Last.Local().Format(time.ANSIC))

@@ -27,12 +27,18 @@ func authorityFlag() cli.Flag {
 func (s *shell) secureCommand() *cli.Command {
 	return &cli.Command{Name: "secure", Usage: "show the cluster's security, or take the next step to secure it", ArgsUsage: "[STEP]", Description: secureHelp,
 		Action: s.clusterSecure, Flags: withAsk(authorityFlag(),
-			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "with require: disconnect clients without TLS; with accept: replace the certificate authority"})}
+			&cli.StringFlag{Name: "loopback", Usage: "`STATE` of the NBD ports on loopback: open to all local users, or closed to all but root"},
+			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "with require or --loopback closed: disconnect the clients that lose access; with accept: replace the certificate authority"})}
 }
 
 func (s *shell) clusterSecure(c *cli.Context) error {
-	q := admin.SecurityRequest{Step: c.Args().First(), Force: c.Bool("force")}
-	if _, ok := state.ParseSecurity(q.Step); !ok && (c.NArg() > 0 || q.Force || c.IsSet("authority")) {
+	q := admin.SecurityRequest{Step: c.Args().First(), Loopback: c.String("loopback"), Force: c.Bool("force")}
+	switch _, ok := state.ParseSecurity(q.Step); {
+	case c.IsSet("loopback") && q.Loopback != string(state.LoopbackOpen) && q.Loopback != string(state.LoopbackClosed):
+		return usagef("Invalid --loopback '%s': use open or closed", q.Loopback)
+	case c.IsSet("loopback") && (c.NArg() > 0 || c.IsSet("authority")):
+		return usagef("sheep cluster secure: --loopback goes with no STEP and no --authority")
+	case !ok && !c.IsSet("loopback") && (c.NArg() > 0 || q.Force || c.IsSet("authority")):
 		return usagef("Invalid step '%s': use accept, prefer or require", q.Step)
 	}
 	var err error
@@ -40,8 +46,11 @@ func (s *shell) clusterSecure(c *cli.Context) error {
 		return err
 	}
 	what, op := "", (*admin.Client).Security
+	change := func(a *admin.Client, ctx context.Context) (admin.Security, error) { return a.Secure(ctx, q) }
 	if q.Step != "" {
-		what, op = "Failed to take step "+q.Step, func(a *admin.Client, ctx context.Context) (admin.Security, error) { return a.Secure(ctx, q) }
+		what, op = "Failed to take step "+q.Step, change
+	} else if q.Loopback != "" {
+		what, op = "Failed to change the NBD port on loopback", change
 	}
 	sec, err := request(s, c, what, op)
 	if err != nil {
@@ -54,11 +63,15 @@ func (s *shell) clusterSecure(c *cli.Context) error {
 		return output.Fields(s.out, sec.Step)
 	}
 	s.printf("Security: %s\n", cmp.Or(securityWords(&sec), "off; only this machine can reach the cluster. `sheep cluster secure accept` is step 1 of 3 to secure it"))
+	s.securityNotes(&sec)
 	if len(sec.Nodes) == 0 {
 		return nil
 	}
 	all, _ := request(s, c, "", (*admin.Client).Nodes) // the table does without names
 	names := manage.LabelsOf(all)
+	if !sec.AuthorityUntil.IsZero() {
+		s.printf("Certificate authority: expires %s\nNBD on loopback: %s\n", sec.AuthorityUntil.Local().Format(time.DateOnly), sec.Loopback)
+	}
 	t := output.NewTable(output.Column{Title: "Host:Port", Width: 21}, output.Column{Title: "Key"}, output.Column{Title: "Expires"}, output.Column{Title: "State"})
 	for _, n := range sec.Nodes {
 		until, note := "-", "ready"
@@ -71,7 +84,20 @@ func (s *shell) clusterSecure(c *cli.Context) error {
 		t.Row(names.Apply(n.Addr), fmt.Sprintf("%.16s", cmp.Or(n.Key, "-")), until, cmp.Or(n.Fault, note))
 	}
 	s.printf("\n")
-	return t.Write(s.out)
+	if err := t.Write(s.out); err != nil {
+		return err
+	}
+	return s.printRenewals(c, sec.Renew)
+}
+
+// securityNotes prints the weaknesses of a secure cluster. sec may be nil.
+func (s *shell) securityNotes(sec *admin.Security) {
+	if sec == nil {
+		return
+	}
+	for _, n := range sec.Notes {
+		s.printf("Warning: %s: %s\n", n.Text, n.Next)
+	}
 }
 
 // securityWords is "" for an open cluster on loopback, and for a node of the first release.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -50,6 +51,8 @@ func (s *shell) daemonCommand() *cli.Command {
 		&cli.BoolFlag{Name: "secure", Usage: "encrypt all traffic and require credentials; a new node waits for sheep cluster format or join"},
 		&cli.StringFlag{Name: "join-token", EnvVars: []string{"SHEEP_JOIN_TOKEN"}, Usage: "join the secure cluster that issued this `TOKEN`; implies --secure"},
 		&cli.StringFlag{Name: "join-token-file", Usage: "read the join token from `FILE`"},
+		&cli.StringFlag{Name: "api-cert", Usage: "PEM `FILE` with your own certificate for the status page and the HTTP API; reloaded when it changes"},
+		&cli.StringFlag{Name: "api-key", DefaultText: "that of --api-cert", Usage: "PEM `FILE` with its private key"},
 		&cli.BoolFlag{Name: "replace", Usage: "if the first DIR has lost the node's identity, rejoin as that node with the data in all DIRs; otherwise it has no effect"},
 		&cli.StringFlag{Name: "nbd", Value: defaultNBD, Usage: "`HOST:PORT` for NBD clients, or off"},
 		&cli.StringFlag{Name: "nbd-socket", Usage: "unix socket `PATH` for NBD clients, or off (default: DIR/nbd.sock)"},
@@ -127,6 +130,9 @@ func daemonOptions(c *cli.Context) (*daemon.Options, error) {
 		if err := o.Security.Check(c.Context, o.Node.NBD); err != nil && !wire.Unanswered(err) {
 			return nil, usageError(err)
 		}
+	}
+	if o.APICert, o.APIKey = c.String("api-cert"), cmp.Or(c.String("api-key"), c.String("api-cert")); o.APICert == "" && o.APIKey != "" {
+		return nil, usagef("sheep daemon: --api-key needs --api-cert")
 	}
 	if o.MemoryBytes, err = memoryBudget(c); err != nil {
 		return nil, err

@@ -329,6 +329,8 @@ var routeOf = map[string]string{
 	"cluster doctor": "doctor bundle",
 	"cluster rescue": "previewRescue rescue joinRescue cancelRescue", "cluster import": "NBD",
 
+	"cluster rotate-ca": "rotateAuthority", "access token refresh": "getAccess",
+
 	"access list": "getAccess", "access create": "createUser", "access delete": "deleteUser", "access role": "setRole",
 	"access grant": "grant", "access revoke": "revoke", "access token create": "createToken", "access token import": "importCertificate",
 	"access token list": "getAccess", "access token delete": "deleteToken", "access certificate": "login signServer",

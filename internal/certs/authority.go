@@ -94,11 +94,11 @@ func (a *Authority) Issue(dir, kind, name string, hosts []string, valid time.Dur
 	return writeDir(dir, kind, key, der, a.ca.Cert.Raw)
 }
 
-func writeDir(dir, kind string, key crypto.Signer, der, authority []byte) error {
+func writeDir(dir, kind string, key crypto.Signer, der []byte, authorities ...[]byte) error {
 	if err := writePair(dir, certFile(kind), keyFile(kind), der, key); err != nil {
 		return err
 	}
-	return writePEM(filepath.Join(dir, caCert), "CERTIFICATE", authority, 0o644)
+	return writePEM(filepath.Join(dir, caCert), "CERTIFICATE", 0o644, authorities...)
 }
 
 // writePair writes a certificate and its key, the key first: a server that looks in between still
@@ -111,14 +111,18 @@ func writePair(dir, cert, keyName string, der []byte, key crypto.Signer) error {
 	if err != nil {
 		return fmt.Errorf("encode a key: %w", err)
 	}
-	if err := writePEM(filepath.Join(dir, keyName), "PRIVATE KEY", k, 0o600); err != nil {
+	if err := writePEM(filepath.Join(dir, keyName), "PRIVATE KEY", 0o600, k); err != nil {
 		return err
 	}
-	return writePEM(filepath.Join(dir, cert), "CERTIFICATE", der, 0o644)
+	return writePEM(filepath.Join(dir, cert), "CERTIFICATE", 0o644, der)
 }
 
-func writePEM(file, kind string, der []byte, mode fs.FileMode) error {
-	if err := durable.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), mode); err != nil {
+func writePEM(file, kind string, mode fs.FileMode, blocks ...[]byte) error {
+	var text []byte
+	for _, der := range blocks {
+		text = append(text, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})...)
+	}
+	if err := durable.WriteFile(file, text, mode); err != nil {
 		return fmt.Errorf("write %s: %w", file, err)
 	}
 	return nil

@@ -8,17 +8,24 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
 
 // Store writes a certificate of a kind (Server, Client) that a cluster has signed into dir, with
-// its key and its authority. It refuses the directory of another authority.
-func Store(dir, kind string, key crypto.Signer, cert, authority []byte) error {
-	if old, err := readCert(filepath.Join(dir, caCert)); err == nil && !bytes.Equal(old.Raw, authority) {
-		return fmt.Errorf("%s belongs to another certificate authority; choose another directory: %w", dir, fs.ErrExist)
+// its key and the authorities to trust. It refuses a directory whose authority is neither among
+// those nor a former one of the cluster.
+func Store(dir, kind string, key crypto.Signer, cert []byte, authorities, former [][]byte) error {
+	if old, err := readCert(filepath.Join(dir, caCert)); err == nil && !bytes.Equal(old.Raw, authorities[0]) {
+		if !slices.ContainsFunc(slices.Concat(authorities, former), func(a []byte) bool { return bytes.Equal(a, old.Raw) }) {
+			return fmt.Errorf("%s belongs to another certificate authority; choose another directory: %w", dir, fs.ErrExist)
+		}
+		if _, err := os.Lstat(filepath.Join(dir, caKey)); err == nil {
+			return fmt.Errorf("%s holds the key of another certificate authority; choose another directory: %w", dir, fs.ErrExist)
+		}
 	}
-	return writeDir(dir, kind, key, cert, authority)
+	return writeDir(dir, kind, key, cert, authorities...)
 }
 
 // ReadClient reads a client's certificate and that of its authority.

@@ -85,7 +85,10 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	n.Node, err = node.Start(o.Node)
+	cfg, err := o.nodeConfig(listeners)
+	if err == nil {
+		n.Node, err = node.Start(cfg)
+	}
 	if err != nil {
 		closeAll(listeners)
 		return nil, err
@@ -119,6 +122,7 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 	n.settling.Go(func() {
 		if n.registered(settle) {
 			n.gateway.open(n.sheepdog.Start)
+			n.warnOfWeaknesses()
 		}
 	})
 	log.Info("node started", "version", version.String(), "address", n.Addr(), "directories", o.Node.Dirs, "nbd", o.Node.NBD, "socket", o.Socket.Path, "uuid", n.UUID())

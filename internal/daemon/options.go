@@ -24,6 +24,8 @@ type Options struct {
 	Node node.Config
 	// JoinToken has a blank node join a secure cluster; nil: none.
 	JoinToken *trust.Token
+	// APICert and APIKey are the PEM files of the certificate for HTTP clients; "": the cluster's.
+	APICert, APIKey string
 
 	Socket   nbd.UnixSocket  // where NBD clients of this machine connect; no path: nowhere
 	Security *certs.Security // of NBD by TCP; nil: no TLS

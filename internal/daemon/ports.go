@@ -50,7 +50,7 @@ func newNBDServers(o *Options, cfg nbd.Config, b *gateway, listeners []net.Liste
 // That port may be on another network than the nodes.
 func (g *gateway) usersOnly(p nbd.Peer, _ string) error {
 	gate := g.node.Gate()
-	if p.TLS != nil && gate.Security() < state.RequireTLS && gate.NBDCaller(p.Addr, p.TLS, false).Kind != trust.Client {
+	if p.TLS != nil && gate.Security() < state.RequireTLS && gate.NBDCaller(p.Addr, p.LocalAddr(), p.TLS, false).Kind != trust.Client {
 		return &access.Denial{Why: "this port needs a certificate from `sheep access certificate`"}
 	}
 	return nil

@@ -5,10 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
+	"github.com/sheepdog-go/sheepdog/internal/certs"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
@@ -42,7 +45,33 @@ func (n *Node) warnOfSecurity() {
 	if n.options.Node.Secure && n.Cluster() == "" && !trust.KernelNamesOwners(n.options.Node.Listen) {
 		n.log.Warn("the kernel does not report the owners of sockets, so this new node refuses root too", "next", "run `modprobe tcp_diag`, and allow this daemon AF_NETLINK")
 	}
+	if n.options.APICert != "" && n.Trust().Mode() == state.SecurityOff {
+		n.log.Warn("--api-cert has no effect yet: an open cluster does not answer https", "next", "secure the cluster with `sheep cluster secure`")
+	}
 	if n.options.Node.Secure && n.Trust().Mode() == state.SecurityOff {
 		n.log.Warn("--secure has no effect: this node belongs to an open cluster", "next", "secure the cluster with `sheep cluster secure`")
 	}
+}
+
+// warnOfWeaknesses logs the notes of a secure cluster's status. It needs the cluster map.
+func (n *Node) warnOfWeaknesses() {
+	for _, note := range n.admin.Security().Notes {
+		n.log.Warn(note.Text, "next", note.Next)
+	}
+}
+
+// nodeConfig completes Options.Node with the operator's certificate, and with an NBD port that
+// systemd has passed: the status warns of the ports that the cluster map lists.
+func (o *Options) nodeConfig(listeners []net.Listener) (cfg node.Config, err error) {
+	cfg = o.Node
+	cfg.OpenProtocol = o.Sheepdog == ReachAll
+	for _, l := range listeners {
+		if cfg.NBD == "" && l.Addr().Network() == "tcp" {
+			cfg.NBD = l.Addr().String()
+		}
+	}
+	if o.APICert != "" {
+		cfg.APICertificate, err = certs.Pair(o.APICert, o.APIKey, cfg.Logger)
+	}
+	return cfg, err
 }

@@ -58,8 +58,8 @@ func (n *Node) serveSheepdog() *server.Server {
 // admitSheepdog says why a connection is not served.
 func (n *Node) admitSheepdog(nc net.Conn) error {
 	gate := n.Gate()
-	caller := gate.NBDCaller(nc.RemoteAddr(), nil, false)
-	caller.Via = "sheepdog"
+	caller := gate.NBDCaller(nc.RemoteAddr(), nc.LocalAddr(), nil, false)
+	caller.Via, caller.Unproven = "sheepdog", false // its own option opens this protocol to loopback
 	err := n.options.admitSheepdog(nc)
 	// The protocol can delete disks, so a secure node opens it to loopback only if it is told to.
 	allowed := nc.LocalAddr().Network() == "unix" || caller.Admitted != "" && n.options.Sheepdog == ReachAll

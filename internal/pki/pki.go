@@ -29,7 +29,23 @@ type Authority struct {
 
 // NewAuthority creates a self-signed authority for key.
 func NewAuthority(key crypto.Signer, name string, valid time.Duration) (*Authority, error) {
+	return newAuthority(key, Template(name, valid))
+}
+
+// NewSuccessor is NewAuthority for one that replaces old. It is valid whenever old is, even if this
+// machine's clock is wrong.
+func NewSuccessor(key crypto.Signer, name string, valid time.Duration, old *x509.Certificate) (*Authority, error) {
 	t := Template(name, valid)
+	if old.NotBefore.Before(t.NotBefore) {
+		t.NotBefore = old.NotBefore
+	}
+	if old.NotAfter.After(t.NotAfter) {
+		t.NotAfter = old.NotAfter
+	}
+	return newAuthority(key, t)
+}
+
+func newAuthority(key crypto.Signer, t *x509.Certificate) (*Authority, error) {
 	t.IsCA, t.MaxPathLenZero = true, true
 	t.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign | x509.KeyUsageDigitalSignature
 	der, err := SelfSign(t, key)

@@ -1,6 +1,7 @@
 package nodes
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -56,13 +58,20 @@ func ReadToken(file string) (*access.Token, error) {
 	f, err := os.Open(file)
 	if err == nil {
 		defer f.Close()
-		text, err = io.ReadAll(io.LimitReader(f, 4096))
+		text, err = io.ReadAll(io.LimitReader(f, tokenBytesMax))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the token: %v", err)
 	}
-	return parseToken(file, string(text))
+	token, err := parseToken(file, string(text))
+	if err == nil {
+		token.File = file
+	}
+	return token, err
 }
+
+// tokenBytesMax is how much of a token's file is read.
+const tokenBytesMax = 4096
 
 func parseToken(where, text string) (*access.Token, error) {
 	t, err := access.ParseToken(textfile.Value(textfile.Decode([]byte(text))))
@@ -87,6 +96,9 @@ type userNetwork struct {
 	wire.TCP
 	token  *access.Token
 	dialer atomic.Pointer[trust.Dialer] // nil before the login
+
+	mu     sync.Mutex // guards stored, and is held while the token's file is written
+	stored string     // the authority that the token's file was given; "": the token's own
 }
 
 // Dial returns a *state.Error if the cluster refuses the token.
@@ -106,7 +118,8 @@ func (n *userNetwork) login(addr string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), loginTimeout)
 	defer cancel()
 	cfg := trust.DialerConfig{AuthorityHash: n.token.Authority}
-	node := manage.NewClientOn(trust.NewDialer(cfg), addr)
+	anonymous := trust.NewDialer(cfg)
+	node := manage.NewClientOn(anonymous, addr)
 	defer node.Close()
 	signed, err := node.Login(ctx, n.token)
 	if e, ok := errors.AsType[*manage.Error](err); ok && errors.Is(e, fs.ErrPermission) {
@@ -117,8 +130,29 @@ func (n *userNetwork) login(addr string) error {
 		return err
 	}
 	cfg.Certificate = &tls.Certificate{Certificate: [][]byte{signed.Certificate}, PrivateKey: n.token.Key}
+	cfg.AuthorityHash = anonymous.AuthorityHash()
 	n.dialer.CompareAndSwap(nil, trust.NewDialer(cfg))
+	if cfg.AuthorityHash != n.token.Authority {
+		// The file may be on the device that this process is about to serve.
+		done := make(chan struct{})
+		go func() { n.storeAuthority(); close(done) }()
+		select {
+		case <-done:
+		case <-time.After(time.Second):
+		}
+	}
 	return nil
+}
+
+// storeAuthority updates the token's file after a rotation of the authority.
+func (n *userNetwork) storeAuthority() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	was := *n.token
+	was.Authority = cmp.Or(n.stored, was.Authority)
+	if n.stored = n.dialer.Load().AuthorityHash(); n.stored != was.Authority {
+		updateTokenFile(&was, n.stored)
+	}
 }
 
 var _, _ client.MapFollower = (*userNetwork)(nil), (*trust.Dialer)(nil)
@@ -126,7 +160,10 @@ var _, _ client.MapFollower = (*userNetwork)(nil), (*trust.Dialer)(nil)
 // Follow is told of each new map, which says who the nodes are.
 func (n *userNetwork) Follow(m *state.Map) {
 	if d := n.dialer.Load(); d != nil {
-		d.Follow(m)
+		was := d.AuthorityHash()
+		if d.Follow(m); d.AuthorityHash() != was {
+			go n.storeAuthority()
+		}
 	}
 }
 

@@ -98,6 +98,7 @@ func (n *node) logged(c caller, line string) {
 func (n *node) request(c caller, method, path string) (int, []byte) {
 	dial := func(context.Context, string, string) (net.Conn, error) { return c.net.Dial(n.addr, patience) }
 	client := http.Client{Timeout: patience, Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
+	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	body, query := "{}", ""
 	switch { // the command decides on these, so the request must be valid
 	case path == "/v1/propose":
@@ -132,6 +133,10 @@ func (n *node) routes(c caller) {
 			status, answer := n.request(c, strings.ToUpper(method), fill.Replace(path))
 			switch {
 			case r.ID == "login": // for anybody
+			case c.name == "nobody" && path == "/":
+				if status != http.StatusTemporaryRedirect {
+					log.Fatalf("the page does not lead to https: %d: %s", status, answer)
+				}
 			case c.name != "reader":
 				n.expect(c, "http", r.ID, status == http.StatusUnauthorized, answer)
 			case r.ID == "getAttribute": // needs a grant
