@@ -1,4 +1,4 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2154,SC2317,SC2046 # lib.sh sets lib_dir, and calls inside for words
 # Nodes whose machines have host names, boot ids and a sheep.conf of their own. Call net_up first.
 . "$lib_dir/lib-machines.sh" # for the manual's text
 unset -f story_cleanup
@@ -46,8 +46,8 @@ END
     spawn $(inside "$CLIENT") timeout 900 bash -c "$(manual=operate/maintenance page "$1")"
   script=$spawned rebooted=
   until gone "$script"; do
-    for n in $(ls "$W/reboot"); do
-      rm "$W/reboot/$n"
+    for n in $(seq $((CLIENT - 1))); do
+      rm "$W/reboot/$n" 2>/dev/null || continue
       node_stop "$n"; new_boot "$n"; sleep "${BOOT_SECONDS:-3}"; node_start "$n"
       rebooted+=$n
     done
