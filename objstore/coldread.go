@@ -49,6 +49,7 @@ type ColdRead struct {
 	sums   [coldBlocksMax]uint32
 	file   *objFile
 	watch  *watchSlot
+	began  time.Time
 	reader ColdReader // set while it is in flight; guarded by the queue's mutex
 }
 
@@ -153,6 +154,7 @@ func (r *ColdRead) Start(reader ColdReader, tag any) bool {
 		return false
 	}
 	r.Tag, r.OK, r.reader = tag, false, reader
+	r.began = time.Now()
 	r.watch = q.s.disk.watch.enter(callRead, &r.file.f.(*watchedFile).name)
 	q.started <- r.slot
 	return true

@@ -124,6 +124,7 @@ func (q *readQueue) finish(done []vfs.Completion, reads []*ColdRead) {
 	}
 	for i, r := range reads {
 		r.watch.leave()
+		q.s.disk.watch.timers.reads.done(r.began, nil) // a failed one is repeated the ordinary way
 		r.file.release()
 		r.OK = r.verify(done[i])
 	}

@@ -80,6 +80,7 @@ type watch struct {
 	slots    [watchSlots]watchSlot
 	stop     chan struct{}
 	stopped  sync.Once
+	timers   driveTimers
 }
 
 func newWatch(d *disk, cfg *Config) *watch {

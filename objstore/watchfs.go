@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"time"
 
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
@@ -60,6 +61,7 @@ func (f watchedFS) SyncDir(name string) error {
 }
 
 func (f watchedFS) SyncFS(name string) error {
+	defer f.w.timers.syncs.done(time.Now(), nil)
 	return f.w.do(callSyncFS, name, func() error { return f.FS.SyncFS(name) })
 }
 
@@ -129,31 +131,32 @@ func (h *watchedFile) Close() error {
 }
 
 func (h *watchedFile) ReadAt(p []byte, off int64) (int, error) {
-	if !h.w.detached.Load() {
-		s := h.w.enter(callRead, &h.name)
-		n, err := h.File.ReadAt(p, off)
-		s.leave()
-		return n, err
-	}
-	return h.readDetached(p, off, h.File.ReadAt)
+	return h.read(p, off, vfs.File.ReadAt)
 }
 
 func (h *watchedFile) ReadDirect(p []byte, off int64) (int, error) {
-	if !h.w.detached.Load() {
+	return h.read(p, off, vfs.File.ReadDirect)
+}
+
+func (h *watchedFile) read(p []byte, off int64, read func(vfs.File, []byte, int64) (int, error)) (n int, err error) {
+	began := time.Now()
+	if h.w.detached.Load() {
+		n, err = h.readDetached(p, off, read)
+	} else {
 		s := h.w.enter(callRead, &h.name)
-		n, err := h.File.ReadDirect(p, off)
+		n, err = read(h.File, p, off)
 		s.leave()
-		return n, err
 	}
-	return h.readDetached(p, off, h.File.ReadDirect)
+	h.w.timers.reads.done(began, err)
+	return n, err
 }
 
 // readDetached reads into memory of its own: what comes late must not land in what is somebody
 // else's by then.
-func (h *watchedFile) readDetached(p []byte, off int64, read func([]byte, int64) (int, error)) (int, error) {
+func (h *watchedFile) readDetached(p []byte, off int64, read func(vfs.File, []byte, int64) (int, error)) (int, error) {
 	b := alignedBuffer(len(p))
 	n, err := h.count(callRead, func() (int64, error) {
-		n, err := read(b, off)
+		n, err := read(h.File, b, off)
 		return int64(n), err
 	})
 	return copy(p, b[:n]), err
@@ -173,7 +176,10 @@ func (h *watchedFile) WriteAt(p []byte, off int64) (int, error) {
 	return int(n), err
 }
 
-func (h *watchedFile) Datasync() error { return h.do(callSync, h.File.Datasync) }
+func (h *watchedFile) Datasync() error {
+	defer h.w.timers.syncs.done(time.Now(), nil)
+	return h.do(callSync, h.File.Datasync)
+}
 
 func (h *watchedFile) StartWriteBack() error { return h.do(callWriteBehind, h.File.StartWriteBack) }
 

@@ -87,6 +87,7 @@ const (
 	DiskMissing  = manage.DiskMissing
 	SlowNode     = manage.SlowNode
 	Degraded     = manage.Degraded
+	DriveSlow    = manage.DriveSlow
 	Detour       = manage.Detour
 	Moving       = manage.Moving
 	Running      = manage.Running

@@ -42,6 +42,8 @@ type facts struct {
 	slow    []string     // addresses of nodes that can't keep up
 	detours []string     // addresses of nodes that others reach only by way of others
 
+	slowDrives []manage.SlowDrive
+
 	labels manage.Labels
 	self   string // this node's uuid
 
@@ -123,6 +125,8 @@ func (f *facts) worst() diagnosis {
 			"repair the network to " + some(f.slow) + ", or check that machine's load; it rejoins automatically"}
 	case h.Degraded > 0:
 		return diagnosis{Degraded, fmt.Sprintf("degraded: %s have fewer than %d copies in sync%s", of(h.Degraded), h.Copies, f.downNodes()), f.startDown()}
+	case len(f.slowDrives) > 0:
+		return f.slowDrive()
 	case len(f.detours) > 0:
 		return diagnosis{Detour, fmt.Sprintf("running, but some nodes reach %s only through other nodes", some(f.detours)), "repair the network between " + some(f.detours)}
 	case h.Moving > 0:

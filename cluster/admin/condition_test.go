@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -111,6 +112,9 @@ func TestConditions(t *testing.T) {
 		{Degraded, func(f *facts) { f.down(2); f.disks = missing }, "10.0.0.3:7000 is down", "start 10.0.0.3:7000", "/srv/a"},
 		{Running, func(f *facts) { f.disks = []DiskTrouble{{State: "near full"}} }, "running", "", ""},
 		{SlowNode, func(f *facts) { f.slow = []string{"10.0.0.3:7000"} }, "10.0.0.3:7000 cannot keep up", "network to 10.0.0.3:7000", "start"},
+		{DriveSlow, func(f *facts) {
+			f.slowDrives = []manage.SlowDrive{{Node: "10.0.0.3:7000", Path: "/srv/b", Call: "sync", Latency: time.Second, Peers: time.Millisecond}}
+		}, "drive /srv/b of 10.0.0.3:7000 is slow: a sync takes 1s, against 1ms", "replace it", "start"},
 		{Detour, func(f *facts) { f.detours = []string{"10.0.0.1:7000", "10.0.0.3:7000"} }, "through other nodes", "between 10.0.0.1:7000, 10.0.0.3:7000", "start"},
 		{Degraded, func(f *facts) { f.down(2) }, "10.0.0.3:7000 is down", "start 10.0.0.3:7000", "10.0.0.2"},
 		{Degraded, func(f *facts) { f.m.Nodes[2].Up = false }, "started, but not in service yet: 10.0.0.3:7000", "", "is down"},

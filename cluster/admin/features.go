@@ -24,6 +24,8 @@ type Features struct {
 	JoinTargets func() []JoinTarget
 	// DiskDoubt says why a directory may be the wrong one to add as a drive; "": no doubt.
 	DiskDoubt func(dir string) string
+	// Drives measures the drives that work; nil: none is ever found slow.
+	Drives func() []DriveMeter
 	// CheckFamily is LocalNode.Check for the objects with one root vid; nil: all are checked.
 	CheckFamily func(ctx context.Context, root uint32, only []uint32, event func(CheckEvent)) error
 

@@ -97,6 +97,7 @@ type Server struct {
 	traffic   *traffic.Table
 	metrics   http.Handler
 	samples   sampler
+	drives    driveWatch
 	known     atomic.Pointer[diagnosis] // the newest look's; nil before the first
 	sampling  context.Context
 	cancel    context.CancelFunc
@@ -154,6 +155,8 @@ func (s *Server) Serve(l net.Listener) error {
 	go s.samples.run(s.sampling, s.node)
 	go s.traffic.Run(s.sampling, s.node.Map)
 	go s.tell(s.sampling)
+	go s.watchDrives(s.sampling)
+	go s.recordSpace(s.sampling)
 	if err := s.http.Serve(newOwnListener(l)); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
 		return fmt.Errorf("serve the admin API on %s: %w", l.Addr(), err)
 	}
@@ -210,8 +213,8 @@ func (s *Server) status(ctx context.Context) Status {
 func (s *Server) statusOf(m *state.Map, nodes []Node) Status {
 	st := Status{Cluster: state.BaseIdentity(m.Cluster), Created: m.Created, Index: m.Index, Epoch: m.Epoch, Epochs: epochsOf(m), Health: HealthOf(m), Settings: m.Settings,
 		Leader: s.node.Leader()}
-	for _, p := range m.Pools {
-		st.Pools = append(st.Pools, Pool{ID: p.ID, Copies: p.Copies, MinCopies: p.MinCopies, Groups: p.PGs, Default: p.ID == m.DefaultPool})
+	for _, p := range m.LivePools() {
+		st.Pools = append(st.Pools, Pool{ID: p.ID, Copies: p.Copies, MinCopies: p.MinCopies, Groups: p.PGs, Default: p.ID == m.DefaultPool, OnlyTrash: onlyTrash(m, p)})
 	}
 	st.Transfers = transfersOf(m)
 	st.Maintenance = manage.MaintenanceOf(manage.Named(m, nodes))
@@ -241,6 +244,7 @@ func (s *Server) statusOf(m *state.Map, nodes []Node) Status {
 			st.Disks = append(st.Disks, troubles(&n)...)
 		}
 		f.disks = st.Disks
+		s.addOutlook(&st, f)
 	}
 	if st.Metadata = metadataOf(nodes); !m.Formatted() {
 		st.Metadata = s.ownMetadata()
@@ -275,6 +279,7 @@ func (s *Server) self() Self {
 	self := s.node.Self()
 	self.CopyPerSec = s.samples.perSec()
 	self.Formatted, self.Formatting = s.can.Member(), s.can.Formatting()
+	s.drives.describe(&self)
 	self.Rescue = s.rescueStatus(s.node.Map())
 	return self
 }
@@ -383,7 +388,8 @@ func (s *Server) postFormat(ctx context.Context, f FormatRequest) (any, error) {
 	if f.Copies > nodes && !f.Few {
 		return nil, manage.Refuse(fs.ErrInvalid, manage.TooFewNodes, "number of copies (%d) is larger than number of nodes (%d)", f.Copies, nodes)
 	}
-	return Done{OK: true}, s.node.Format(ctx, f)
+	warnings := f.Warnings(metNodes(s.node.Met()))
+	return manage.Formatted{OK: true, Warnings: warnings}, s.node.Format(ctx, f)
 }
 
 func (s *Server) postStop(http.ResponseWriter, *http.Request) (any, error) {

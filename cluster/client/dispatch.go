@@ -18,6 +18,10 @@ func (c *Client) dispatch(p *call, b *wire.Batch) {
 			c.retry(p, 0)
 			return
 		}
+		if p.pinned() && m.GroupRemoved(p.group()) {
+			p.failRemoved(b)
+			return
+		}
 		g := m.Group(p.group())
 		if g == nil {
 			c.park(p, m.Index+1, 0)

@@ -52,7 +52,12 @@ func (s *session) hold(p *call, sg *sgroup, b *wire.Batch) bool {
 // resume looks what a group that resumed needs, as far as the map says.
 func (s *session) resume(sg *sgroup, b *wire.Batch) {
 	s.mu.Lock()
-	g := s.c.cfg.Maps.Map().Group(sg.id)
+	m := s.c.cfg.Maps.Map()
+	if m.GroupRemoved(sg.id) && sg.resending == nil {
+		s.resumeRemoved(sg, m, b)
+		return
+	}
+	g := m.Group(sg.id)
 	if g == nil || sg.resending != nil {
 		s.mu.Unlock()
 		return

@@ -210,7 +210,7 @@ func (s *session) followGroups(m *state.Map, b *wire.Batch) {
 	s.mu.Unlock()
 	all := true
 	for _, sg := range groups {
-		if g := m.Group(sg.id); g != nil && g.Resumes != sg.resumes.Load() {
+		if m.ResumesOf(sg.id) != sg.resumes.Load() {
 			s.resume(sg, b)
 		}
 		all = s.followSwitch(sg, m) && all

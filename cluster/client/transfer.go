@@ -62,7 +62,7 @@ func (s *session) followSwitch(sg *sgroup, m *state.Map) bool {
 	if home == sg.id {
 		return ok
 	}
-	if sg.resending != nil || m.Group(sg.id).Resumes != sg.resumes.Load() {
+	if sg.resending != nil || m.ResumesOf(sg.id) != sg.resumes.Load() {
 		return false
 	}
 	g := m.Group(home)

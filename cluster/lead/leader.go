@@ -24,6 +24,8 @@ type Leader struct {
 	self   string
 	log    *slog.Logger
 	wakes  chan struct{}
+	// started is when this process started, not when it began to lead.
+	started time.Time
 
 	mu       sync.Mutex // guards what follows
 	cons     *consensus.Consensus
@@ -47,12 +49,15 @@ type Leader struct {
 
 	timers maintenanceTimers
 
+	blocking []state.NodeID // down, and writes wait for them
+	pools    idlePools
+
 	wg sync.WaitGroup // tasks
 }
 
 // New makes a Leader for the node with that uuid.
 func New(clock lease.Clock, self string, log *slog.Logger) *Leader {
-	l := &Leader{self: self, log: log, wakes: make(chan struct{}, 1)}
+	l := &Leader{self: self, log: log, wakes: make(chan struct{}, 1), started: time.Now()}
 	l.keeper = lease.NewKeeper(clock, self, l.wake)
 	return l
 }
@@ -81,6 +86,7 @@ func (l *Leader) Begin(c *consensus.Consensus, term uint64) {
 	l.ruleLast = map[uint64]time.Time{}
 	l.seen, l.trashTimer = nil, trashTimer{}
 	l.timers = maintenanceTimers{}
+	l.pools = idlePools{}
 	l.mu.Unlock()
 	l.keeper.Begin(c, term, c.Map())
 }
@@ -132,6 +138,8 @@ func (l *Leader) step(ctx context.Context, m *state.Map) {
 		l.ageTrash(ctx, m)
 		l.maintenance(ctx, m)
 		l.giveUpNodes(ctx, m)
+		l.rebuildUrgently(ctx, m)
+		l.removePools(ctx)
 		l.sessions(ctx, m)
 	}
 	l.members(ctx, m)
@@ -168,7 +176,8 @@ func (l *Leader) look(m *state.Map) {
 		l.hands = l.hands || v.Handover != nil
 		l.trashed = l.trashed || v.Trash != nil
 	}
-	l.ruled = ruled(m)
+	l.ruled, l.blocking = ruled(m), m.BlockingNodes()
+	l.pools.look(m)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.waits {

@@ -30,6 +30,8 @@ type candidate struct {
 	ready bool // heard of lately, and caught up
 	away  bool // silent for so long that another should vote
 	self  bool
+	// in maintenance: it gets no vote now, but keeps the one that it has
+	paused bool
 }
 
 // votersFor says how many voters a cluster of n nodes has: an odd number, except that of two nodes
@@ -45,12 +47,46 @@ func votersFor(n int) int {
 	}
 }
 
-// chooseVoters picks the nodes that should vote. They are in as many zones as possible, and those
-// that vote already come first. Voters that are away stay until another node can take their place.
+// chooseVoters picks the nodes that should vote. It prefers three voters in three zones to five of
+// which one zone holds so many that its loss would end the quorum.
 func chooseVoters(list []candidate) []string {
-	want := votersFor(len(list))
+	chosen := pickVoters(list, votersFor(len(list)))
+	if len(chosen) > 3 && zoneDecides(chosen) {
+		if three := pickVoters(list, 3); !zoneDecides(three) && !slices.ContainsFunc(three, (*candidate).gone) {
+			chosen = three
+		}
+	}
+	var uuids []string
+	for _, c := range chosen {
+		uuids = append(uuids, c.uuid)
+	}
+	return uuids
+}
+
+func (c *candidate) gone() bool { return c.away && !c.ready && !c.self }
+
+// zoneDecides reports that the loss of a zone with several voters would leave no majority.
+func zoneDecides(voters []*candidate) bool {
+	present, zones := 0, map[string]int{}
+	for _, c := range voters {
+		if !c.gone() {
+			present++
+			zones[c.zone]++
+		}
+	}
+	for _, n := range zones {
+		if n > 1 && present-n <= len(voters)/2 {
+			return true
+		}
+	}
+	return false
+}
+
+// pickVoters picks so many nodes. They are in as many zones as possible, and those that vote
+// already come first. Voters that are away stay until another node can take their place.
+func pickVoters(list []candidate, want int) []*candidate {
 	zones := map[string]int{}
-	var chosen []string
+	var chosen []*candidate
 	taken := make([]bool, len(list))
 	better := func(a, b *candidate) bool {
 		switch {
@@ -67,7 +103,7 @@ func chooseVoters(list []candidate) []string {
 			best := -1
 			for i := range list {
 				c := &list[i]
-				ok := c.self || c.voter && !c.away || c.ready
+				ok := c.self || c.voter && !c.away || c.ready && (c.voter || !c.paused)
 				if pass == 1 {
 					ok = c.voter
 				}
@@ -80,7 +116,7 @@ func chooseVoters(list []candidate) []string {
 			}
 			taken[best] = true
 			zones[list[best].zone]++
-			chosen = append(chosen, list[best].uuid)
+			chosen = append(chosen, &list[best])
 		}
 	}
 	return chosen
@@ -166,6 +202,7 @@ func (l *Leader) candidate(m *state.Map, n *state.Node, votes bool) candidate {
 	}
 	ago, applied, ok := l.keeper.Heard(n.UUID)
 	c.ready = ok && ago < silentMax && applied+behindMax >= l.cons.AppliedIndex() && n.Up
+	c.paused = n.Maintenance != nil
 	c.away = l.downFor(n) > voterAwayMax
 	return c
 }

@@ -25,6 +25,11 @@ func TestChooseVoters(t *testing.T) {
 		{"a/1/vs b/1/r c/1/r d/2/r e/2/r f/3/r", "a d f b e"},        // five, zones first
 		{"a/1/v b/2/v c/3/vs d/3/v e/1/v f/2/v g/4/r", "c a b g d"},  // self stays
 		{"a/1/vs b/2/v c/3/v d/4/v e/5/va f/6/r g/7/r", "a b c d f"}, //
+		{"a/1/vs b/1/r c/1/r d/2/r e/3/r", "a d e"},                  // five would give zone 1 the majority
+		{"a/1/v b/1/vs c/1/v d/2/v e/3/v", "b d e"},                  // also in a cluster that has five
+		{"a/1/vs b/1/r c/1/r d/2/r e/2/r", "a d b e c"},              // with two zones nothing helps
+		{"a/1/vs b/1/v c/2/v d/2/va e/3/v", "a c e"},                 // without d, zone 1 would be needed
+		{"a/1/vs b/2/v c/3/v d/4/va e/5/va", "a b c d e"},            // without zones nothing changes
 		// one too many after a removal
 		{"a/1/vs b/2/v c/3/v d/4/v", "a b c"},
 	} {

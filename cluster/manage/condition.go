@@ -25,13 +25,14 @@ const (
 	DiskMissing  Condition = "disk-missing" // a disk was not there when its node started
 	SlowNode     Condition = "slow-node"    // a node can't keep up, and the others do without it
 	Degraded     Condition = "degraded"
-	Detour       Condition = "detour" // two nodes reach each other only by way of others
+	DriveSlow    Condition = "slow-drive" // a drive is much slower than its peers, or is failing
+	Detour       Condition = "detour"     // two nodes reach each other only by way of others
 	Moving       Condition = "moving"
 	Running      Condition = "running"
 )
 
 // Conditions are all of them, the worst first.
-var Conditions = []Condition{Unformatted, Superseded, Rescuing, Joining, ShuttingDown, NoRoomToVote, NoMajority, CutOff, Electing, DisksLost, DataAway, Returning, TooFewCopies, Slow, DiskMissing, SlowNode, Degraded, Detour, Moving, Running}
+var Conditions = []Condition{Unformatted, Superseded, Rescuing, Joining, ShuttingDown, NoRoomToVote, NoMajority, CutOff, Electing, DisksLost, DataAway, Returning, TooFewCopies, Slow, DiskMissing, SlowNode, Degraded, DriveSlow, Detour, Moving, Running}
 
 // State is the word for it that Status.State had in the first release.
 func (c Condition) State() string {
@@ -42,7 +43,7 @@ func (c Condition) State() string {
 		return "shutting down"
 	case DiskMissing, SlowNode:
 		return "degraded"
-	case Detour, Moving:
+	case DriveSlow, Detour, Moving:
 		return "running"
 	}
 	return "waiting"

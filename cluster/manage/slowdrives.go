@@ -1,6 +1,7 @@
 package manage
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 )
@@ -15,6 +16,7 @@ type Latency struct {
 // primaries avoid it.
 type SlowDrive struct {
 	Node    string        `json:"node,omitempty" description:"address; absent in a node's own report"`
+	Label   string        `json:"label,omitempty" description:"the node's name and address, for people"`
 	Path    string        `json:"path"`
 	Call    string        `json:"call,omitempty" description:"sync or read; absent if it only has errors"`
 	Latency time.Duration `json:"latency,omitempty" description:"nanoseconds"`
@@ -25,8 +27,8 @@ type SlowDrive struct {
 // Text says it in a line.
 func (d SlowDrive) Text() string {
 	if d.Call == "" {
-		return fmt.Sprintf("drive %s of %s is failing: %d read errors within an hour", d.Path, d.Node, d.Errors)
+		return fmt.Sprintf("drive %s of %s is failing: %d read errors within an hour", d.Path, cmp.Or(d.Label, d.Node), d.Errors)
 	}
-	return fmt.Sprintf("drive %s of %s is slow: a %s takes %v, against %v on other drives", d.Path, d.Node, d.Call,
+	return fmt.Sprintf("drive %s of %s is slow: a %s takes %v, against %v on other drives", d.Path, cmp.Or(d.Label, d.Node), d.Call,
 		d.Latency.Round(time.Millisecond), d.Peers.Round(10*time.Microsecond))
 }

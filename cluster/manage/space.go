@@ -1,9 +1,12 @@
 package manage
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
+	"net/url"
+	"strconv"
 
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
@@ -11,7 +14,7 @@ import (
 // Space says how much more can be written to VDIs. Sizes are in bytes as guests see them, not
 // multiplied by the number of copies, unless a field says otherwise.
 type Space struct {
-	Available   uint64      `json:"available" description:"of the default pool"`
+	Available   uint64      `json:"available" description:"of the first of pools: the default one, or the selected one"`
 	Provisioned uint64      `json:"provisioned" description:"the sizes of all VDIs, without snapshots and the trash"`
 	Pools       []PoolSpace `json:"pools" description:"pools that share drives share this space: do not add them up"`
 	Rebuild     *Rebuild    `json:"rebuild,omitempty" description:"of the node that holds the most data"`
@@ -40,6 +43,7 @@ func (p PoolSpace) Total() uint64 { return p.Used + p.Available }
 type SpaceLimit struct {
 	Zone  string `json:"zone,omitempty" description:"set if all drives of this zone will be full at about the same time"`
 	Node  string `json:"node,omitempty" description:"address"`
+	Label string `json:"label,omitempty" description:"the node's name and address, for people"`
 	Drive string `json:"drive,omitempty" description:"path"`
 }
 
@@ -51,7 +55,7 @@ func (l SpaceLimit) Text() string {
 	case l.Node == "":
 		return "the lack of drives"
 	}
-	return fmt.Sprintf("drive %s of %s", l.Drive, l.Node)
+	return fmt.Sprintf("drive %s of %s", l.Drive, cmp.Or(l.Label, l.Node))
 }
 
 // Forecast extrapolates the growth of the last days.
@@ -76,6 +80,7 @@ func (f Forecast) Text() string {
 // Rebuild says whether the other nodes could take over the copies of a node.
 type Rebuild struct {
 	Node     string `json:"node" description:"address"`
+	Label    string `json:"label,omitempty" description:"the node's name and address, for people"`
 	Bytes    uint64 `json:"bytes" description:"on its drives"`
 	Possible bool   `json:"possible"`
 	NoNode   bool   `json:"noNode,omitempty" description:"every node that could take a copy has one already"`
@@ -85,7 +90,7 @@ type Rebuild struct {
 
 // Text says it in a sentence without a final period.
 func (r Rebuild) Text() string {
-	subject := fmt.Sprintf("the largest node, %s with %s,", r.Node, units.Human(r.Bytes))
+	subject := fmt.Sprintf("the largest node, %s with %s,", cmp.Or(r.Label, r.Node), units.Human(r.Bytes))
 	switch {
 	case r.Possible:
 		return subject + " could be rebuilt on the others"
@@ -99,7 +104,7 @@ func (r Rebuild) Text() string {
 
 // For returns the space of VDIs with so many copies and this drive class; 0 and "" mean those of
 // the default pool. If there is no such pool yet, it is estimated from the most similar one. ok is
-// false if no pool uses that class.
+// false if no pool uses that class; Client.SpaceFor has an answer then, too.
 func (s *Space) For(copies int, class string) (space PoolSpace, ok bool) {
 	for _, p := range s.Pools {
 		if p.Default && copies == 0 {
@@ -121,15 +126,25 @@ func (s *Space) For(copies int, class string) (space PoolSpace, ok bool) {
 	return space, ok
 }
 
-// Space returns how much more can be written. Released nodes answer with the code NoRoute.
-func (c *Client) Space(ctx context.Context) (Space, error) {
-	return fetch[Space](ctx, c, http.MethodGet, "/v1/space", nil)
+// SpaceRequest selects one pool, which need not exist yet. If both fields are zero, it selects all.
+type SpaceRequest struct {
+	Copies int    `query:"copies"` // 0: as new VDIs
+	Class  string `query:"class"`  // "": as new VDIs; state.AnyClass: none
 }
 
-// Share is the part of a pool that one drive of a node holds.
-type Share struct {
-	Drive  string `json:"drive" description:"id"`
-	Pool   uint16 `json:"pool"`
-	Groups int    `json:"groups" description:"that it holds or will hold"`
-	Bytes  uint64 `json:"bytes" description:"of VDIs in these groups"`
+// Space returns how much more can be written to each pool. Released nodes answer with the code
+// NoRoute.
+func (c *Client) Space(ctx context.Context) (Space, error) { return c.SpaceFor(ctx, SpaceRequest{}) }
+
+// SpaceFor is Space for the pool that a new VDI with these settings would be in.
+func (c *Client) SpaceFor(ctx context.Context, r SpaceRequest) (Space, error) {
+	query := url.Values{}
+	if r.Copies != 0 {
+		query.Set("copies", strconv.Itoa(r.Copies))
+	}
+	if r.Class != "" {
+		query.Set("class", r.Class)
+	}
+	target := url.URL{Path: "/v1/space", RawQuery: query.Encode()}
+	return fetch[Space](ctx, c, http.MethodGet, target.String(), nil)
 }

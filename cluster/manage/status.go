@@ -89,7 +89,9 @@ type Pool struct {
 	MinCopies int    `json:"minCopies"`
 	Groups    int    `json:"groups"`
 	Default   bool   `json:"default,omitempty"` // new disks go there
-	Class     string `json:"class,omitempty"`   // of the drives that keep it; absent: all drives
+	// Only VDIs in the trash keep the pool from being removed.
+	OnlyTrash bool   `json:"onlyTrash,omitempty"`
+	Class     string `json:"class,omitempty"` // of the drives that keep it; absent: all drives
 }
 
 // Node is what one node says of itself, joined with what the map says of it.

@@ -52,6 +52,9 @@ func (ds *disks) moveGroups() {
 			case d.State == DiskFilling:
 				ds.fill(d)
 			}
+			if d.usable() {
+				ds.engine.DeleteRemoved(d.store)
+			}
 			if d.store != nil && d.State != DiskFailed && d.store.Err() == nil && d.store.Space().NearFull {
 				ds.engine.DeleteOld(ds.life.ctx, d.store)
 			}

@@ -55,6 +55,7 @@ type peerDrive struct {
 	wait      atomic.Bool
 	large     atomic.Bool
 	bulk      atomic.Bool
+	slow      atomic.Bool
 	until     atomic.Int64 // writes are held back until then, as time since start; 0: they are not
 }
 

@@ -126,7 +126,12 @@ const (
 // Resyncs is how many replicas are brought up to date by this node, and Copies how many of them get
 // objects.
 func (e *Engine) Resyncs() int { return len(e.resyncer.slots) }
-func (e *Engine) Copies() int  { return len(e.resyncer.copiers) }
+
+func (e *Engine) Copies() int {
+	e.resyncer.copiers.mu.Lock()
+	defer e.resyncer.copiers.mu.Unlock()
+	return e.resyncer.copiers.busy
+}
 
 // RepairAround fetches a good copy of a block, calls between, and then numbers that copy.
 func (e *Engine) RepairAround(id state.GroupID, bad *objstore.BlockError, between func()) error {

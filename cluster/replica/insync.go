@@ -288,7 +288,7 @@ func (l *leading) preferOther(m *state.Map) bool {
 		}
 	}
 	x := l.inSyncNode(m.PreferredPrimary(l.agree)) // nil if it is this node
-	if x == nil || x.suspected() || x.peer().slow.Load() || !m.InService(x.Member) || x.peer().current() == nil || !l.e.proposer.healthy() {
+	if x == nil || x.suspected() || x.peer().slow.Load() || !m.InService(x.Member) || x.peer().current() == nil || l.staysFor(x, m) || !l.e.proposer.healthy() {
 		return false
 	}
 	l.handTo = x.Node

@@ -68,10 +68,11 @@ func (e *Engine) MapChanged(m *state.Map) {
 		e.nodesChanged(m)
 	}
 	var b wire.Batch
-	for i, sg := range m.Groups {
+	e.retireRemoved(old.m, m, &b)
+	for _, sg := range m.Groups {
 		var was *state.Group
-		if i < len(old.m.Groups) && m.Cluster == old.m.Cluster {
-			was = old.m.Groups[i]
+		if m.Cluster == old.m.Cluster {
+			was = old.m.Group(sg.ID)
 		}
 		if was != sg {
 			e.group(sg.ID).update(sg, &b)

@@ -49,7 +49,7 @@ func (g *group) reaching(mark wire.Mark) *objstore.Group {
 	}
 	defer g.mu.Unlock()
 	behind := g.log.last < max(mark.Commit, mark.Last)
-	if g.following == nil || g.fence != mark.Term || g.local.state != whole || behind {
+	if g.following == nil || g.fence != mark.Term || g.local.state != whole || behind || g.local.store.Slow() {
 		return nil
 	}
 	return g.local.data

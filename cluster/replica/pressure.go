@@ -17,10 +17,11 @@ import (
 
 // Flags of KindAcks, and of the answer to a KindSyncStart that only asks for the position.
 const (
-	flagWait      = 1 // objstore.Pressure.Wait
-	flagRoomComes = 2 // the credit is low, and a checkpoint may raise it
-	flagLarge     = 4 // objstore.Pressure.Large
-	flagBulk      = 8 // objstore.Pressure.Bulk
+	flagWait      = 1  // objstore.Pressure.Wait
+	flagRoomComes = 2  // the credit is low, and a checkpoint may raise it
+	flagLarge     = 4  // objstore.Pressure.Large
+	flagBulk      = 8  // objstore.Pressure.Bulk
+	flagSlowDrive = 64 // objstore.Store.Slow
 )
 
 // reportPressure adds the state of the group's drive to a message that carries its credit. In
@@ -35,6 +36,9 @@ func (g *group) reportPressure(h *wire.Header, c wire.Credit) {
 	}
 	if p.Bulk {
 		h.Flags |= flagBulk
+	}
+	if g.local.store.Slow() {
+		h.Flags |= flagSlowDrive
 	}
 	if c.Bytes < RoomMargin+objstore.ObjectSize && g.local.store.MakeRoom(RoomMargin) {
 		h.Flags |= flagRoomComes
@@ -59,6 +63,7 @@ func (d *peerDrive) takePressure(h *wire.Header) {
 	d.filled.Store(uint32(h.Flags & (flagFilled | flagFilledUrgent)))
 	d.large.Store(h.Flags&flagLarge != 0)
 	d.bulk.Store(h.Flags&flagBulk != 0)
+	d.slow.Store(h.Flags&flagSlowDrive != 0)
 	d.roomComes.Store(h.Flags&flagRoomComes != 0)
 	switch {
 	case h.Kind != wire.KindAcks:

@@ -88,12 +88,11 @@ func (r *resync) copyAll() error {
 		return nil
 	}
 	if !r.inSet {
-		select {
-		case r.l.e.resyncer.copiers <- struct{}{}:
-			defer func() { <-r.l.e.resyncer.copiers }()
-		case <-r.j.ctx.Done():
-			return context.Cause(r.j.ctx)
+		e := r.l.e
+		if err := e.resyncer.copiers.take(r.j.ctx, r.l.id, e.agreed); err != nil {
+			return err
 		}
+		defer func() { e.resyncer.copiers.release(e.agreed()) }()
 	}
 	for key, common := range r.todo {
 		if err := r.l.copyTo(r.j.ctx, r.x, key, common, false); err != nil {

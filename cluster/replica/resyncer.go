@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +17,8 @@ const (
 	// resyncsMax is how many groups a primary compares at once. Most missed little or nothing, and
 	// share what they wait for: syncs of the replica's disk.
 	resyncsMax = 512
+	// resyncsReserved of them are for groups whose writes wait, or that have one copy left.
+	resyncsReserved = 64
 	// copiersMax is how many of them copy objects. Writes to an object wait while the last of it
 	// follows.
 	copiersMax = 2
@@ -36,7 +39,8 @@ type resyncer struct {
 	e       *Engine
 	wake    chan struct{}
 	slots   chan struct{}
-	copiers chan struct{}
+	copiers turns
+	avoided sync.Map    // the slow drives, by *objstore.Store
 	starved atomic.Bool // a group found no slot
 
 	whole   *state.Map // in which no group of wholeOf lacks anything; run's
@@ -47,7 +51,7 @@ type resyncer struct {
 }
 
 func (s *resyncer) init(e *Engine) {
-	s.e, s.wake, s.slots, s.copiers = e, make(chan struct{}, 1), make(chan struct{}, resyncsMax), make(chan struct{}, copiersMax)
+	s.e, s.wake, s.slots = e, make(chan struct{}, 1), make(chan struct{}, resyncsMax)
 	s.failed = map[*group]time.Time{}
 }
 
@@ -92,17 +96,21 @@ func (s *resyncer) run() {
 func (s *resyncer) scan(moves int) {
 	m := s.e.agreed()
 	self := s.e.self()
-	if m == s.whole && self == s.wholeOf {
+	avoids := s.avoids()
+	if m == s.whole && self == s.wholeOf && !avoids {
 		return
 	}
-	whole := true
+	var todo []*state.Group
 	for _, sg := range m.Groups {
-		if sg.Primary == self && lacking(m, sg) {
-			whole = false
-			s.look(s.e.group(sg.ID), m, &moves)
+		if sg.Primary == self && (avoids || lacking(m, sg)) {
+			todo = append(todo, sg)
 		}
 	}
-	if whole {
+	slices.SortStableFunc(todo, func(a, b *state.Group) int { return urgency(m, a) - urgency(m, b) })
+	for _, sg := range todo {
+		s.look(s.e.group(sg.ID), m, &moves)
+	}
+	if len(todo) == 0 {
 		s.whole, s.wholeOf = m, self
 	}
 }
@@ -129,7 +137,7 @@ func (s *resyncer) look(g *group, m *state.Map, moves *int) {
 	for _, t := range g.agree.Target {
 		s.consider(l, m, t)
 	}
-	if *moves > 0 && l.preferOther(m) {
+	if *moves > 0 && (l.preferOther(m) || l.leaveSlowDrive(m)) {
 		*moves--
 	}
 }
@@ -152,12 +160,15 @@ func (s *resyncer) consider(l *leading, m *state.Map, t state.NodeID) {
 	if time.Now().Before(until) || l.enough() && !s.e.peer(t).keepsUp() {
 		return
 	}
-	select {
-	case s.slots <- struct{}{}:
-	default:
+	limit := resyncsMax
+	if urgency(m, m.Group(l.id)) > 1 {
+		limit -= resyncsReserved
+	}
+	if len(s.slots) >= limit {
 		s.starved.Store(true)
 		return
 	}
+	s.slots <- struct{}{} // only scan fills them
 	x := l.newMember(state.Member{Node: t, Inc: n.Inc}, true)
 	j := newJoiner(s.e.ctx)
 	x.joiner = j

@@ -14,7 +14,7 @@ import (
 
 // Flags of KindAcks, beside those of pressure.go. Older programs leave them zero and ignore them.
 const (
-	flagFilled       = 8  // the drive has reached the fill limit
+	flagFilled       = 32 // the drive has reached the fill limit
 	flagFilledUrgent = 16 // it has no room for urgent copies either
 )
 

@@ -161,7 +161,7 @@ func (e *edit) sharesAnew(id NodeID, class string) bool {
 // drivesChanged retargets after a node's drives or their classes have changed, if that matters.
 func (e *edit) drivesChanged(id NodeID) {
 	was, n := e.old.Node(id), e.m.Nodes[id]
-	if e.m.AtLevel(3) && was != nil && n.stores() && slices.ContainsFunc(e.m.Pools, func(p *Pool) bool {
+	if e.m.AtLevel(3) && was != nil && n.stores() && slices.ContainsFunc(e.m.LivePools(), func(p *Pool) bool {
 		return was.HasClass(p.Class) != n.HasClass(p.Class) || n.HasClass(p.Class) && e.sharesAnew(id, p.Class)
 	}) {
 		e.retarget()

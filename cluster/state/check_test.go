@@ -65,8 +65,11 @@ func eachGroup(old, now *Map, f func(was, is *Group) error) error {
 	if old.Cluster != now.Cluster {
 		return nil
 	}
-	for i, was := range old.Groups {
-		if err := f(was, now.Groups[i]); err != nil {
+	for _, was := range old.Groups {
+		if now.GroupRemoved(was.ID) {
+			continue
+		}
+		if err := f(was, now.Group(was.ID)); err != nil {
 			return fmt.Errorf("group %x: %w", uint32(was.ID), err)
 		}
 	}

@@ -67,6 +67,9 @@ type Command struct {
 	PurgeTrash *PurgeTrash `json:"purgeTrash,omitempty" level:"3"`
 	AgeTrash   *AgeTrash   `json:"ageTrash,omitempty" level:"3"`
 
+	RemovePool  *RemovePool  `json:"removePool,omitempty" level:"3"`
+	RecordSpace *RecordSpace `json:"recordSpace,omitempty" level:"3"`
+
 	BackedUp *BackedUp `json:"backedUp,omitempty" level:"3"`
 
 	NameNode         *NameNode         `json:"nameNode,omitempty" level:"3"`
@@ -106,6 +109,8 @@ var commandTable = []commandRow{
 	row((*edit).setClass, CommandKind{Role: Operator, HTTP: true}),
 	row((*edit).force, CommandKind{Role: Administrator, HTTP: true}),
 	row((*edit).addPool, CommandKind{Role: Operator, HTTP: true}),
+	row((*edit).removePool, CommandKind{}),
+	row((*edit).recordSpace, CommandKind{}),
 	row((*edit).defaultCopies, CommandKind{Role: Operator, HTTP: true}),
 	row((*edit).alterCopy, CommandKind{Role: Operator, HTTP: true}),
 

@@ -63,9 +63,9 @@ func (m *Map) Current(id NodeID) Member {
 	return Member{Node: NoNode}
 }
 
-// Pool is the pool with this number, nil if there is none.
+// Pool is the pool with this number, nil if there is none or it was removed.
 func (m *Map) Pool(id uint16) *Pool {
-	if int(id) < len(m.Pools) {
+	if int(id) < len(m.Pools) && m.Pools[id].Removed == nil {
 		return m.Pools[id] // numbered from 0 without gaps
 	}
 	return nil

@@ -65,6 +65,9 @@ type Map struct {
 	// TrashClock is the time that leaders have measured while the trash was not empty (AgeTrash).
 	TrashClock time.Duration `json:"trashClock,omitempty" level:"3"`
 
+	// SpaceHistory is the space in use over the last days, oldest first.
+	SpaceHistory []SpaceSample `json:"spaceHistory,omitempty" level:"3"`
+
 	// Derived from the rest.
 	starts []int  // where each pool's groups begin in Groups, and where the last pool's end
 	dir    *index // the VDIs by vid, by name and by parent
@@ -111,6 +114,8 @@ type Pool struct {
 	PGs       int    `json:"pgs"` // a power of two
 	// Class is that of the drives that keep its groups; "": all drives.
 	Class string `json:"class,omitempty" level:"3"`
+	// Removed is set on the stub of a removed pool, which has only its ID (pools.go).
+	Removed *RemovedPool `json:"removed,omitempty" level:"3"`
 }
 
 // Node is one storage node or gateway (VNodes == 0).

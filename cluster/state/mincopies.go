@@ -28,6 +28,9 @@ func (e *edit) setMinCopies(value string) *Error {
 	}
 	e.m.Pools = slices.Clone(e.m.Pools)
 	for i, old := range e.m.Pools {
+		if old.Removed != nil {
+			continue
+		}
 		p := *old
 		p.MinCopies = DefaultMinCopies(p.Copies)
 		if value != "default" && (p.Copies == copies || n < p.MinCopies) {

@@ -22,7 +22,7 @@ func (n *Node) stores() bool { return n.VNodes > 0 && !n.Out && !n.Draining && !
 //
 // From level 3 on it keeps the balancer's moves, except in the pools that are named.
 func (e *edit) retarget(anew ...*Pool) {
-	for _, p := range e.m.Pools {
+	for _, p := range e.m.LivePools() {
 		weights := e.m.Weights(p.Class)
 		if len(weights) == 0 {
 			continue
@@ -97,7 +97,7 @@ func (e *edit) format(c *Format) *Error {
 	}
 	m.Pools, m.Groups, m.VDIs, m.Sessions, m.ShutDown = nil, nil, nil, nil, false
 	m.starts, m.dir = []int{0}, newIndex()
-	m.Epochs, m.Transfers, m.DefaultPool = nil, nil, 0
+	m.Epochs, m.Transfers, m.DefaultPool, m.SpaceHistory = nil, nil, 0, nil
 	e.nodesMoved = true
 	if c.Secure != nil {
 		if err := e.found(c.Secure, RequireTLS); err != nil {
@@ -131,9 +131,9 @@ func newPool(id, copies, minCopies, pgs int) (*Pool, *Error) {
 func (e *edit) addPool(c *AddPool) *Error {
 	pgs := c.PGs
 	if pgs == 0 {
-		pgs = e.m.Pools[0].PGs
+		pgs = e.m.Pools[e.m.DefaultPool].PGs
 	}
-	p, err := newPool(len(e.m.Pools), c.Copies, c.MinCopies, pgs)
+	p, err := e.m.nextPool(c.Copies, c.MinCopies, pgs)
 	if err != nil {
 		return err
 	}
@@ -145,7 +145,7 @@ func (e *edit) addPool(c *AddPool) *Error {
 
 // poolFor is the first pool with this redundancy and class; minCopies 0 takes any.
 func (m *Map) poolFor(copies, minCopies int, class string) *Pool {
-	for _, p := range m.Pools {
+	for _, p := range m.LivePools() {
 		if p.Copies == copies && p.Class == class && (minCopies == 0 || p.MinCopies == minCopies) {
 			return p
 		}

@@ -117,14 +117,14 @@ func (m *Map) MaySwitch(t *Transfer, index int) bool {
 // poolWith finds or makes a pool with so many copies and groups, and this class.
 func (e *edit) poolWith(copies, groups int, class string) (*Pool, *Error) {
 	minCopies := 0
-	for _, p := range e.m.Pools {
+	for _, p := range e.m.LivePools() {
 		if p.Copies == copies && p.PGs == groups && p.Class == class {
 			return p, nil
 		} else if p.Copies == copies && p.Class != class && minCopies == 0 {
 			minCopies = p.MinCopies
 		}
 	}
-	p, err := newPool(len(e.m.Pools), copies, minCopies, groups)
+	p, err := e.m.nextPool(copies, minCopies, groups)
 	if err == nil && class != "" {
 		err = asError(CheckClassName(class))
 	}
@@ -154,7 +154,7 @@ func (m *Map) Destination(v *VDI) *Pool {
 
 func (e *edit) defaultCopies(c *DefaultCopies) *Error {
 	copies, class := e.m.Pools[e.m.DefaultPool].Altered(c.Copies, c.Class)
-	p, err := e.poolWith(copies, e.m.Pools[0].PGs, class)
+	p, err := e.poolWith(copies, e.m.Pools[e.m.DefaultPool].PGs, class)
 	if err == nil {
 		e.m.DefaultPool = p.ID
 	}

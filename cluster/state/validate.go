@@ -54,11 +54,20 @@ func (m *Map) checkPools() error {
 		return fmt.Errorf("placement %.40q, fill limit %d", s.Placement, s.FillLimit)
 	}
 	m.starts = []int{0}
+	live := 0
 	for i, p := range m.Pools {
 		if p == nil || int(p.ID) != i {
 			return fmt.Errorf("pool %d is missing", i)
 		}
-		if _, err := newPool(i, p.Copies, p.MinCopies, p.PGs); err != nil {
+		if p.Removed != nil {
+			if err := m.checkRemoved(p); err != nil {
+				return fmt.Errorf("pool %d: %w", i, err)
+			}
+			m.starts = append(m.starts, m.starts[i])
+			continue
+		}
+		live++
+		if _, err := newPool(live-1, p.Copies, p.MinCopies, p.PGs); err != nil {
 			return fmt.Errorf("pool %d: %w", i, err)
 		}
 		if p.PGs == 0 || p.MinCopies == 0 {

@@ -101,7 +101,7 @@ func (e *edit) poolOfNew(c *CreateVDI) (*Pool, *Error) {
 	if pool != nil {
 		return pool, nil
 	}
-	return e.poolWith(copies, e.m.Pools[0].PGs, class)
+	return e.poolWith(copies, e.m.Pools[e.m.DefaultPool].PGs, class)
 }
 
 // lastSnap is the greatest snapshot number under a name whose working VDI is gone.

@@ -119,11 +119,14 @@ func ApplyChange(old *Map, encoded []byte) (*Map, error) {
 		return nil, err
 	}
 	m := &c.Next
-	if old == nil || old.Cluster != m.Cluster || slices.Contains(m.Nodes, nil) || slices.Contains(m.Groups, nil) || slices.Contains(m.VDIs, nil) {
+	if old == nil || old.Cluster != m.Cluster || slices.Contains(m.Nodes, nil) || slices.Contains(m.Pools, nil) || slices.Contains(m.Groups, nil) || slices.Contains(m.VDIs, nil) {
 		return nil, errors.New("decode view: it does not follow the last one")
 	}
 	m.Nodes = overlay(old.Nodes, m.Nodes, func(n *Node) int { return int(n.ID) })
 	m.Groups = overlay(old.Groups, m.Groups, func(g *Group) int { return old.groupAt(g.ID) })
+	if removed := func(g *Group) bool { return m.GroupRemoved(g.ID) }; slices.ContainsFunc(m.Groups, removed) {
+		m.Groups = slices.DeleteFunc(slices.Clone(m.Groups), removed)
+	}
 	set := map[uint32]*VDI{}
 	for _, v := range slices.Concat(old.VDIs, m.VDIs) {
 		set[v.Vid] = v

@@ -24,6 +24,7 @@ func (s *shell) clusterCommand() *cli.Command {
 			&cli.IntFlag{Name: "min-copies", DefaultText: "1 for 1 or 2 copies, else 2", Usage: "writes wait while fewer than `N` copies are in sync"},
 			&cli.IntFlag{Name: "pgs", DefaultText: "2048", Usage: "number of placement groups, a power of two; it cannot be changed later"},
 			authorityFlag(), forceFlag)},
+		s.clusterSpaceCommand(),
 		s.clusterWaitCommand(),
 		s.joinCommand(),
 		s.joinTokenCommand(),
@@ -89,6 +90,9 @@ func (s *shell) describeStatus(st *admin.Status) {
 		s.printf("Security: %s\n", words)
 	}
 	s.securityNotes(st.Security)
+	s.describeSlowDrives(st)
+	s.describeSurvival(st.Survives)
+	s.describeSpace(st.Space)
 	s.describePools(st)
 	if r := st.Rescue; r != nil && r.Count > 0 {
 		s.printf("Cluster rescued at %s\n", r.Last.Local().Format(time.ANSIC))
@@ -114,6 +118,9 @@ func (s *shell) describePools(st *admin.Status) {
 			which = fmt.Sprintf(" (pool %d)", p.ID)
 		}
 		s.printf("Copies%s: %d, at least %d to write; %d placement groups\n", which, p.Copies, p.MinCopies, p.Groups)
+		if p.OnlyTrash {
+			s.printf("  Only the trash uses this pool. It is removed when those VDIs expire or are purged: see `sheep vdi list --trash`.\n")
+		}
 	}
 	if warning := st.MinCopiesWarning(); warning != "" {
 		s.printf("Warning: %s\n", warning)
@@ -175,8 +182,14 @@ func (s *shell) clusterFormat(c *cli.Context) error {
 	if r.Authority, err = authorityToTakeOver(c); err != nil {
 		return err
 	}
-	if err := s.send(c, "Failed to format the cluster", func(m *manage.Client, ctx context.Context) error { return m.Format(ctx, r) }); err != nil {
+	done, err := request(s, c, "Failed to format the cluster", func(m *manage.Client, ctx context.Context) (manage.Formatted, error) {
+		return m.FormatWithWarnings(ctx, r)
+	})
+	if err != nil {
 		return err
+	}
+	for _, warning := range done.Warnings {
+		fmt.Fprintf(s.err, "Warning: %s\n", warning)
 	}
 	if requiresTLS(st.Security) {
 		return s.createJoinToken(c, admin.JoinTokenRequest{Uses: max(2, r.Copies-1)})

@@ -116,6 +116,7 @@ var examples = map[string][]string{
 	"cluster set":           {"sheep cluster set recovery-speed 200M", "sheep cluster set rebuild-after default"},
 	"cluster alter-copy":    {"sheep cluster alter-copy --copies 2"},
 	"cluster import":        {"sheep cluster import sheepdog://10.0.1.1 --snapshots-only", "sheep cluster import sheepdog://10.0.1.1"},
+	"cluster space":         {"sheep cluster space", "sheep cluster space --copies 2 --json"},
 	"cluster check":         {"sheep cluster check"},
 	"cluster rescue":        {"sheep cluster rescue --dry-run", "sheep cluster rescue", "sheep cluster rescue --join"},
 	"cluster recover force": {"sheep cluster recover force"},

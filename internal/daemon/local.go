@@ -29,7 +29,7 @@ func (l *localNode) Stop()            { l.n.tell() }
 func (l *localNode) features() admin.Features {
 	n := l.Node
 	return admin.Features{Latest: n.Latest, Member: n.Member, Replacing: n.Replacing, DiskDoubt: n.DiskDoubt, Trust: n.Trust(), Join: n.Join, Rescuer: n,
-		Formatting: n.Formatting, LastLevel: n.LastLevel, Resting: l.resting, JoinTargets: l.joinTargets, CheckFamily: l.checkFamily, Machine: &machine{n: l.n}}
+		Formatting: n.Formatting, LastLevel: n.LastLevel, Resting: l.resting, JoinTargets: l.joinTargets, CheckFamily: l.checkFamily, Drives: l.driveMeters, Machine: &machine{n: l.n}}
 }
 
 func (l *localNode) Wait(ctx context.Context, index uint64) error {
@@ -85,6 +85,7 @@ func (l *localNode) Self() admin.Self {
 		}
 	}
 	s.Detours = node.Detours()
+	s.Shares = l.shares()
 	waits := node.Engine().Waits()
 	if g := l.n.gateway.ready.Load(); g != nil {
 		countersOf(s.Counters, "client", &g.client.Stats)

@@ -89,6 +89,46 @@ groups:
           summary: "Drive {{ $labels.disk }} of {{ $labels.instance }} has failed or is missing"
           description: "Mount it, or replace it. `sheep node disk list` shows the error."
 
+      - alert: SpaceLow
+        expr: max by (job, copies, class) (sheepdog_pool_available_bytes / (sheepdog_pool_available_bytes + sheepdog_pool_used_bytes)) < 0.2
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Less than 20 % of the space for VDIs with {{ $labels.copies }} copies is left"
+          description: "`sheep cluster space` names the drive or zone that limits it. Add space there."
+
+      - alert: SpaceRunsOut
+        expr: min by (job, copies, class) (sheepdog_pool_full_in_seconds) < 30 * 86400
+        for: 60m
+        labels: {severity: warning}
+        annotations:
+          summary: "The space for VDIs with {{ $labels.copies }} copies will be full within 30 days"
+          description: "`sheep cluster space` has the forecast. Order drives or nodes."
+
+      - alert: NoSpaceToRebuild
+        expr: max by (job) (sheepdog_rebuild_missing_bytes) > 0
+        for: 60m
+        labels: {severity: warning}
+        annotations:
+          summary: "The other nodes lack the space to rebuild the largest one"
+          description: "`sheep cluster space` says how much is missing, and where."
+
+      - alert: LossNotSurvived
+        expr: max by (job, loss) (sheepdog_survives{loss!="drive"}) == 0
+        for: 60m
+        labels: {severity: warning}
+        annotations:
+          summary: "The loss of one {{ $labels.loss }} could pause guests"
+          description: "`sheep cluster info` names the exception and the remedy."
+
+      - alert: DiskSlow
+        expr: sheepdog_disk_slow == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Drive {{ $labels.disk }} of {{ $labels.instance }} is slow or failing"
+          description: "Writes wait for it. Check the drive and what else uses it, or replace it."
+
       - alert: CopiesMissing
         expr: max by (job) (sheepdog_groups{state="degraded"}) > 0
         for: 15m

@@ -33,6 +33,72 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'sheepdog_pool_available_bytes{job="sheepdog",instance="a:7000",pool="0",copies="3"}', values: 50x9 10x90}
+      - {series: 'sheepdog_pool_used_bytes{job="sheepdog",instance="a:7000",pool="0",copies="3"}', values: 50x9 90x90}
+    alert_rule_test:
+      - {alertname: SpaceLow, eval_time: 24m, exp_alerts: []}
+      - alertname: SpaceLow
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sheepdog, copies: "3"}
+            exp_annotations:
+              summary: "Less than 20 % of the space for VDIs with 3 copies is left"
+              description: "`sheep cluster space` names the drive or zone that limits it. Add space there."
+
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_pool_full_in_seconds{job="sheepdog",instance="a:7000",pool="0",copies="3"}', values: 3000000x9 2000000x90}
+    alert_rule_test:
+      - {alertname: SpaceRunsOut, eval_time: 69m, exp_alerts: []}
+      - alertname: SpaceRunsOut
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sheepdog, copies: "3"}
+            exp_annotations:
+              summary: "The space for VDIs with 3 copies will be full within 30 days"
+              description: "`sheep cluster space` has the forecast. Order drives or nodes."
+
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_rebuild_missing_bytes{job="sheepdog",instance="a:7000"}', values: 0x9 5000x90}
+    alert_rule_test:
+      - {alertname: NoSpaceToRebuild, eval_time: 69m, exp_alerts: []}
+      - alertname: NoSpaceToRebuild
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sheepdog}
+            exp_annotations:
+              summary: "The other nodes lack the space to rebuild the largest one"
+              description: "`sheep cluster space` says how much is missing, and where."
+
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_survives{job="sheepdog",instance="a:7000",loss="zone"}', values: 1x9 0x90}
+    alert_rule_test:
+      - {alertname: LossNotSurvived, eval_time: 69m, exp_alerts: []}
+      - alertname: LossNotSurvived
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sheepdog, loss: zone}
+            exp_annotations:
+              summary: "The loss of one zone could pause guests"
+              description: "`sheep cluster info` names the exception and the remedy."
+
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_disk_slow{job="sheepdog",instance="a:7000",disk="/d"}', values: 0x9 1x90}
+    alert_rule_test:
+      - {alertname: DiskSlow, eval_time: 14m, exp_alerts: []}
+      - alertname: DiskSlow
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sheepdog, instance: "a:7000", disk: "/d"}
+            exp_annotations:
+              summary: "Drive /d of a:7000 is slow or failing"
+              description: "Writes wait for it. Check the drive and what else uses it, or replace it."
+
+  - interval: 1m
+    input_series:
       - {series: 'sheepdog_disk_full{job="sheepdog",instance="a:7000",disk="/d"}', values: 0x9 1x30}
     alert_rule_test:
       - {alertname: DiskFull, eval_time: 10m, exp_alerts: []}

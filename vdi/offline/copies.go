@@ -99,8 +99,9 @@ func (v *View) rate(d *drive, data *objstore.Group) replica {
 
 // isAhead reports that a copy has entries of a term, or of a pool, that the map does not know yet.
 func (v *View) isAhead(data *objstore.Group) bool {
-	g := v.m.Group(state.GroupID(data.ID()))
-	return g == nil || data.Last().Term > g.Term
+	id := state.GroupID(data.ID())
+	g := v.m.Group(id)
+	return g == nil && !v.m.GroupRemoved(id) || g != nil && data.Last().Term > g.Term
 }
 
 // inSync reports whether a map has the drive's node in a group's in-sync set, under an incarnation

@@ -47,6 +47,7 @@ var sentences = map[admin.Condition]finding{
 	admin.TooFewCopies: {Tone: bad, Sentence: "Some writes are paused: too few copies are left."},
 	admin.Slow:         {Tone: bad, Sentence: "Some requests are stuck."},
 	admin.DiskMissing:  {Tone: warn, Sentence: "Guests run, but a drive is missing."},
+	admin.DriveSlow:    {Tone: warn, Sentence: "Guests run, but a drive is slow or failing."},
 	admin.SlowNode:     {Tone: warn, Sentence: "Guests run, but a node cannot keep up."},
 	admin.Degraded:     {Tone: warn, Sentence: "Guests run, but some copies are missing."},
 	admin.Detour:       {Tone: warn, Sentence: "Guests run, but some nodes cannot reach each other."},

@@ -1,0 +1,50 @@
+package replica
+
+import (
+	"math"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore"
+)
+
+// retireRemoved ends this node's part in the groups that m no longer has (R31).
+func (e *Engine) retireRemoved(old, m *state.Map, b *wire.Batch) {
+	for _, p := range old.Pools {
+		if p.Removed == nil && m.GroupRemoved(state.NewGroupID(p.ID, 0)) {
+			for _, sg := range old.PoolGroups(p.ID) {
+				e.group(sg.ID).retire(b)
+			}
+		}
+	}
+}
+
+// retire deletes our copy, and refuses the group's late messages.
+func (g *group) retire(b *wire.Batch) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.idle(b)
+	g.fence = math.MaxUint64
+	if g.local.data != nil {
+		g.drop()
+	}
+}
+
+// DeleteRemoved deletes what a drive still has of removed pools. It was missing, or the node was
+// down, when they were removed.
+func (e *Engine) DeleteRemoved(s *objstore.Store) {
+	e.inUse.change.Lock() // retireRemoved is complete
+	m := e.agreed()
+	e.inUse.change.Unlock()
+	if len(m.LivePools()) == len(m.Pools) {
+		return
+	}
+	for _, id := range s.Groups() {
+		if !m.GroupRemoved(state.GroupID(id)) {
+			continue
+		}
+		if err := s.DropGroup(id); err != nil {
+			e.log.Debug("delete a group of a removed pool", "group", id, "error", err)
+		}
+	}
+}
