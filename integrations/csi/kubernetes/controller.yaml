@@ -2,7 +2,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata: {name: sheep-csi-controller}
 spec:
-  replicas: 2 # the sidecars elect one of them
+  replicas: 2 # each sidecar elects its own leader
   selector:
     matchLabels: {app: sheep-csi-controller}
   template:
@@ -12,6 +12,13 @@ spec:
       serviceAccountName: sheep-csi
       priorityClassName: system-cluster-critical
       hostNetwork: true # so that the pods' network needs no way to Sheepdog
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector: {matchLabels: {app: sheep-csi-controller}}
       volumes: [{name: socket, emptyDir: {}}]
       containers:
         - name: driver
@@ -22,18 +29,18 @@ spec:
               valueFrom: {secretKeyRef: {name: sheep-csi, key: token, optional: true}}
           volumeMounts: [{name: socket, mountPath: /csi}]
         - name: provisioner
-          image: registry.k8s.io/sig-storage/csi-provisioner:v6.1.0
+          image: registry.k8s.io/sig-storage/csi-provisioner:v6.3.0
           args: [--csi-address=/csi/csi.sock, --leader-election, --timeout=2m]
           volumeMounts: [{name: socket, mountPath: /csi}]
         - name: attacher
-          image: registry.k8s.io/sig-storage/csi-attacher:v4.10.0
+          image: registry.k8s.io/sig-storage/csi-attacher:v4.12.0
           args: [--csi-address=/csi/csi.sock, --leader-election, --timeout=2m]
           volumeMounts: [{name: socket, mountPath: /csi}]
         - name: resizer
-          image: registry.k8s.io/sig-storage/csi-resizer:v2.0.0
+          image: registry.k8s.io/sig-storage/csi-resizer:v2.2.0
           args: [--csi-address=/csi/csi.sock, --leader-election, --timeout=2m]
           volumeMounts: [{name: socket, mountPath: /csi}]
         - name: snapshotter
-          image: registry.k8s.io/sig-storage/csi-snapshotter:v8.4.0
+          image: registry.k8s.io/sig-storage/csi-snapshotter:v8.6.0
           args: [--csi-address=/csi/csi.sock, --leader-election, --timeout=2m]
           volumeMounts: [{name: socket, mountPath: /csi}]

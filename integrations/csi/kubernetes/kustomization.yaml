@@ -7,6 +7,8 @@ configMapGenerator:
   - name: sheep-csi
     literals:
       - SHEEP_ADDRESS=10.0.0.1,10.0.0.2,10.0.0.3
+      # After a restore into a new cluster, the former one's id:
+      # - SHEEP_CSI_CLUSTER_NAME=
       - CSI_ENDPOINT=unix:///csi/csi.sock
 images:
   - name: sheep-csi

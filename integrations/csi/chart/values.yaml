@@ -1,0 +1,52 @@
+# Install the chart once in a Kubernetes cluster. See docs/integrate/kubernetes.md.
+
+# Required: nodes of the Sheepdog cluster, as HOST or HOST:PORT.
+nodes: []
+# Required: the driver's image with its tag. integrations/csi/image builds it.
+image: ""
+imagePullSecrets: []
+
+# Volumes and machines carry this name permanently. If the driver ran here without the chart, use
+# the value of the machines' label csi.sheepdog-go.github.io/cluster.
+clusterName: sheepdog
+# The Secret whose entry "token" is an operator's token. An open cluster needs none.
+tokenSecret: sheep-csi
+# The provisioner may read Secrets in the chart's namespace and in these, to get encryption keys.
+keyNamespaces: []
+
+# By name. An entry may have parameters, mountOptions, reclaimPolicy, default, and keySecret: the
+# name of a Secret in the chart's namespace, whose key encrypts the volumes.
+storageClasses:
+  sheepdog:
+    parameters: {csi.storage.k8s.io/fstype: ext4}
+    mountOptions: [discard] # deleted files free their space in the cluster
+# The name of a VolumeSnapshotClass. It is created if Kubernetes has the snapshot CRDs.
+snapshotClass: sheepdog
+
+controller:
+  replicas: 2
+  hostNetwork: true # so that the pods' network needs no route to Sheepdog
+  nodeSelector: {kubernetes.io/os: linux}
+  tolerations: []
+  resources: {}
+
+node:
+  kubeletDir: /var/lib/kubelet
+  maxVolumes: 0 # for each machine; 0: any number
+  nbdOptions: "" # more options for sheep-nbd
+  nodeSelector: {kubernetes.io/os: linux}
+  tolerations: [{operator: Exists}]
+  resources: {} # set no memory limit: all I/O of the machine's volumes goes through the driver
+
+# Changed-block tracking for backup programs. It needs the CRD SnapshotMetadataService.
+snapshotMetadata:
+  enabled: false
+  port: 50051
+
+sidecars:
+  provisioner: registry.k8s.io/sig-storage/csi-provisioner:v6.3.0
+  attacher: registry.k8s.io/sig-storage/csi-attacher:v4.12.0
+  resizer: registry.k8s.io/sig-storage/csi-resizer:v2.2.0
+  snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.6.0
+  metadata: registry.k8s.io/sig-storage/csi-snapshot-metadata:v1.1.0
+  registrar: registry.k8s.io/sig-storage/csi-node-driver-registrar:v2.15.0
