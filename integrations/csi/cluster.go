@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"regexp"
 	"slices"
 	"sync/atomic"
 
@@ -11,9 +12,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// topologyKey has a cluster's id as its value. A machine that reaches the cluster reaches all of
+// topologyKey has a cluster's name as its value. A machine that reaches the cluster reaches all of
 // its volumes, so the topology has no finer parts.
 const topologyKey = driverName + "/cluster"
 
@@ -28,23 +30,34 @@ func askCluster(ctx context.Context) (info manage.Status, err error) {
 	return info, err
 }
 
-// cluster remembers the cluster's id. The driver starts without it, even if no node answers.
-type cluster struct{ known atomic.Pointer[string] }
+// cluster has the name by which the orchestrator knows the cluster. Volumes and machines carry it
+// permanently, so a new cluster that backups were restored into must get the same one.
+type cluster struct {
+	chosen string                 // "": the part of the cluster's id that a rescue keeps
+	known  atomic.Pointer[string] // the driver starts without it, even if no node answers
+}
 
-func (c *cluster) id(ctx context.Context) (string, error) {
+func (c *cluster) name(ctx context.Context) (string, error) {
+	if c.chosen != "" {
+		return c.chosen, nil
+	}
 	if id := c.known.Load(); id != nil {
 		return *id, nil
 	}
 	info, err := askCluster(ctx)
+	id := state.BaseIdentity(info.Cluster)
 	if err == nil {
-		c.known.Store(&info.Cluster)
+		c.known.Store(&id)
 	}
-	return info.Cluster, err
+	return id, err
 }
+
+// labelValue is what both CSI and Kubernetes allow in a topology.
+var labelValue = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
 
 // topology is where volumes can be used. It fails if a request allows only other clusters.
 func (c *cluster) topology(ctx context.Context, allowed ...*csi.Topology) ([]*csi.Topology, error) {
-	id, err := c.id(ctx)
+	id, err := c.name(ctx)
 	if err != nil {
 		return nil, err
 	}

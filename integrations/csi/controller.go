@@ -11,7 +11,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 )
 
-// controller manages volumes and snapshots. The orchestrator uses one controller at a time.
+// controller manages volumes and snapshots. Several may work at once: the cluster decides which of
+// them creates a VDI or a snapshot, and which node gets a ticket.
 type controller struct {
 	csi.UnimplementedControllerServer
 	csi.UnimplementedGroupControllerServer
@@ -45,7 +46,7 @@ func (*controller) ControllerGetCapabilities(context.Context, *csi.ControllerGet
 	return &csi.ControllerGetCapabilitiesResponse{Capabilities: list}, nil
 }
 
-// change calls f with a volume that no other call changes meanwhile.
+// change calls f with a volume that no other call of this process changes meanwhile.
 func (c *controller) change(ctx context.Context, id string, f func(vdi) error) error {
 	if err := c.busy.begin(id); err != nil {
 		return err
@@ -84,7 +85,7 @@ func (c *controller) ControllerExpandVolume(ctx context.Context, req *csi.Contro
 
 // grow brings a volume into a range and returns its size. It never shrinks it.
 func grow(ctx context.Context, v vdi, r *csi.CapacityRange) (int64, error) {
-	size, err := sizeFor(r, v.Size)
+	size, err := sizeFor(r, v.Size, sectorOf(v.Encryption != nil))
 	if err != nil || size == v.Size {
 		return size, err
 	}

@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/vdi/crypt"
 )
 
 // order is a checked request for a volume.
@@ -19,6 +21,7 @@ type order struct {
 	id           string
 	fromSnapshot string
 	fromVolume   string
+	key          *crypt.Key // nil: the volume is plain
 }
 
 // source is the value of sourceKey. No volume's id has a slash.
@@ -32,6 +35,9 @@ func parseOrder(req *csi.CreateVolumeRequest) (order, error) {
 		id:                  namePrefix + safeName(req.Name),
 		fromSnapshot:        req.VolumeContentSource.GetSnapshot().GetSnapshotId(),
 		fromVolume:          req.VolumeContentSource.GetVolume().GetVolumeId(),
+	}
+	if err == nil {
+		o.key, err = keyOfNewVolume(p.encrypted, req.Secrets)
 	}
 	if req.VolumeContentSource != nil {
 		err = cmp.Or(err, need("id of the content source", o.fromSnapshot+o.fromVolume))
@@ -54,12 +60,9 @@ func (c *controller) CreateVolume(ctx context.Context, req *csi.CreateVolumeRequ
 	}
 	defer c.busy.end(o.id)
 
-	v, err := findVolume(ctx, o.id)
-	isNew := status.Code(err) == codes.NotFound
-	if isNew {
-		if err = o.makeVDI(ctx); err == nil {
-			v, err = findVolume(ctx, o.id)
-		}
+	v, isNew, err := o.findOrMake(ctx)
+	if o.fromVolume != "" {
+		err = cmp.Or(err, deleteSnapshot(ctx, vdi{Name: o.fromVolume, Tag: clonePrefix + o.id}))
 	}
 	if err != nil {
 		return nil, err
@@ -67,7 +70,7 @@ func (c *controller) CreateVolume(ctx context.Context, req *csi.CreateVolumeRequ
 	if v.Attributes[sourceKey] == "" {
 		v.Size, err = o.finish(ctx, v)
 	} else if !o.matches(v) {
-		err = status.Errorf(codes.AlreadyExists, "volume %q exists with another size, source, access mode or number of copies", o.id)
+		err = status.Errorf(codes.AlreadyExists, "volume %q exists with another size, source, access mode or parameter", o.id)
 	}
 	if code := status.Code(err); isNew && (code == codes.InvalidArgument || code == codes.OutOfRange) {
 		// The orchestrator never learns of this VDI, so it would never delete it.
@@ -77,35 +80,45 @@ func (c *controller) CreateVolume(ctx context.Context, req *csi.CreateVolumeRequ
 	return &csi.CreateVolumeResponse{Volume: volume}, err
 }
 
+// findOrMake returns the volume's VDI, and whether this call has made it.
+func (o order) findOrMake(ctx context.Context) (v vdi, isNew bool, err error) {
+	if v, err = findVolume(ctx, o.id); status.Code(err) != codes.NotFound {
+		return v, false, err
+	}
+	failure := o.makeVDI(ctx) // another controller may be faster
+	if v, err = findVolume(ctx, o.id); status.Code(err) == codes.NotFound {
+		err = cmp.Or(ignore(codes.AlreadyExists, failure), status.Errorf(codes.Aborted, "another controller works on %q: try again", o.id))
+	}
+	return v, failure == nil, err
+}
+
 func (o order) makeVDI(ctx context.Context) error {
-	size, err := sizeFor(o.CapacityRange, 0)
+	size, err := sizeFor(o.CapacityRange, 0, sectorOf(o.encrypted))
+	r := manage.CreateRequest{Name: o.id, MultiWriter: slices.ContainsFunc(o.VolumeCapabilities, multiWriter)}
 	switch {
 	case err != nil:
-		return err
 	case o.fromSnapshot != "":
-		s, err := findSnapshot(ctx, o.fromSnapshot)
-		if err != nil {
-			return err
-		}
-		return do(ctx, (*manage.Client).CreateVDI, manage.CreateRequest{Name: o.id, From: s.Name + ":" + s.Tag})
+		var s vdi
+		s, err = findSnapshot(ctx, o.fromSnapshot)
+		r.From = s.Name + ":" + s.Tag
 	case o.fromVolume != "":
 		tag := clonePrefix + o.id
-		if err := ignore(codes.AlreadyExists, do(ctx, (*manage.Client).TakeSnapshot, manage.SnapshotRequest{Name: o.fromVolume, Tag: tag})); err != nil {
-			return err
+		err = ignore(codes.AlreadyExists, do(ctx, (*manage.Client).TakeSnapshot, manage.SnapshotRequest{Name: o.fromVolume, Tag: tag}))
+		r.From = o.fromVolume + ":" + tag
+	default:
+		r.Size, r.Copies, r.Class = uint64(size), o.copies, o.class
+		if o.key != nil {
+			r.Encryption = o.key.Wrap(crypt.NewDataKey())
 		}
-		return do(ctx, (*manage.Client).CreateVDI, manage.CreateRequest{Name: o.id, From: o.fromVolume + ":" + tag})
 	}
-	return do(ctx, (*manage.Client).CreateVDI, manage.CreateRequest{Name: o.id, Size: uint64(size), Copies: o.copies,
-		MultiWriter: slices.ContainsFunc(o.VolumeCapabilities, multiWriter)})
+	if err != nil {
+		return err
+	}
+	return do(ctx, (*manage.Client).CreateVDI, r)
 }
 
 // finish does the steps after makeVDI, and returns the volume's size.
 func (o order) finish(ctx context.Context, v vdi) (int64, error) {
-	if o.fromVolume != "" {
-		if err := deleteSnapshot(ctx, vdi{Name: o.fromVolume, Tag: clonePrefix + o.id}); err != nil {
-			return 0, err
-		}
-	}
 	if err := o.suits(v); err != nil {
 		return 0, err
 	}
@@ -119,16 +132,22 @@ func (o order) finish(ctx context.Context, v vdi) (int64, error) {
 	return size, setAttribute(ctx, o.id, sourceKey, o.source())
 }
 
-// suits checks the properties that a VDI has for life.
+// suits checks the properties that makeVDI gives. A clone shares its source's blocks, so it has the
+// same copies and drive class, whatever the order says.
 func (o order) suits(v vdi) error {
-	if o.copies > 0 && o.copies != v.Copies {
-		return invalid("volume %q cannot have %d copies: its source has %d", o.id, o.copies, v.Copies)
+	switch {
+	case o.encrypted != (v.Encryption != nil):
+		return invalid("volume %q needs encrypted=%t: a clone is encrypted as its source is", o.id, v.Encryption != nil)
+	case o.VolumeContentSource == nil && o.copies > 0 && o.copies != v.Copies:
+		return invalid("volume %q has %d copies instead of %d", o.id, v.Copies, o.copies)
+	case o.VolumeContentSource == nil && o.class != "" && o.class != cmp.Or(v.Class, state.AnyClass):
+		return invalid("volume %q does not have the class %s", o.id, o.class)
 	}
 	return v.allows(o.VolumeCapabilities...)
 }
 
 // matches says whether a finished volume fulfils the order.
 func (o order) matches(v vdi) bool {
-	size, err := sizeFor(o.CapacityRange, v.Size)
+	size, err := sizeFor(o.CapacityRange, v.Size, sectorOf(o.encrypted))
 	return err == nil && size == v.Size && v.Attributes[sourceKey] == o.source() && o.suits(v) == nil
 }

@@ -5,11 +5,14 @@ import (
 	"log/slog"
 	"os"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
 const (
@@ -65,6 +68,9 @@ func (k *kernelDevices) start(s stage, device string) (*process, error) {
 	args := slices.Concat([]string{"--dead-timeout", deadTimeout.String()}, k.options, []string{"--keep-device", "-c", device})
 	if s.ReadOnly {
 		args = append(args, "-r")
+	}
+	if s.Encrypted {
+		args = append(args, "--key-file", k.stages.keyDir(s.Volume), "--block-size", strconv.Itoa(encryptedSectorBytes))
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -165,7 +171,7 @@ func (k *kernelDevices) revive(ctx context.Context, volume string) error {
 	if lost { // a wrong SHEEP_ADDRESS must not cost the device
 		if info, err := askCluster(ctx); err != nil {
 			return err
-		} else if info.Cluster != s.Cluster {
+		} else if state.BaseIdentity(info.Cluster) != s.Cluster {
 			return status.Errorf(codes.FailedPrecondition, "the volume belongs to the cluster %s: check SHEEP_ADDRESS", s.Cluster)
 		}
 	}

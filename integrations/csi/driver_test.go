@@ -55,7 +55,7 @@ func TestInterruptedClone(t *testing.T) {
 func TestRefusalsLeaveNothing(t *testing.T) {
 	r := newRig(t)
 	req := request("bad", mib, capability("block", oneWriter))
-	for _, req.Parameters = range []map[string]string{{"iops": "many"}, {"copies": "0"}, {"colour": "red"}} {
+	for _, req.Parameters = range []map[string]string{{"iops": "many"}, {"copies": "0"}, {"colour": "red"}, {"class": "Fast!"}, {"encrypted": "maybe"}} {
 		r.want(codes.InvalidArgument, errorOf(r.CreateVolume(r.ctx, req)))
 	}
 	r.want(codes.InvalidArgument, errorOf(r.CreateVolume(r.ctx, request("bad", mib, capability("ext4", manyWriters)))))
@@ -113,7 +113,7 @@ func FuzzSize(f *testing.F) {
 		f.Add(s[0], s[1])
 	}
 	f.Fuzz(func(t *testing.T, required, limit int64) {
-		size, err := sizeFor(&csi.CapacityRange{RequiredBytes: required, LimitBytes: limit}, 0)
+		size, err := sizeFor(&csi.CapacityRange{RequiredBytes: required, LimitBytes: limit}, 0, sectorBytes)
 		if err == nil && (size < max(required, 1) || size%sectorBytes != 0 || size > maxBytes || limit != 0 && size > limit) {
 			t.Errorf("%d to %d gives %d", required, limit, size)
 		}

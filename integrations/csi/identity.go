@@ -2,9 +2,10 @@ package main
 
 import (
 	"context"
-	"runtime/debug"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
+
+	"github.com/sheepdog-go/sheepdog/internal/version"
 )
 
 // driverName stands in every volume's record in the orchestrator. It must never change.
@@ -15,15 +16,7 @@ type identity struct {
 }
 
 func (identity) GetPluginInfo(context.Context, *csi.GetPluginInfoRequest) (*csi.GetPluginInfoResponse, error) {
-	version := "devel"
-	if info, ok := debug.ReadBuildInfo(); ok {
-		for _, s := range info.Settings {
-			if s.Key == "vcs.revision" {
-				version = s.Value
-			}
-		}
-	}
-	return &csi.GetPluginInfoResponse{Name: driverName, VendorVersion: version}, nil
+	return &csi.GetPluginInfoResponse{Name: driverName, VendorVersion: version.String()}, nil
 }
 
 func (identity) GetPluginCapabilities(context.Context, *csi.GetPluginCapabilitiesRequest) (*csi.GetPluginCapabilitiesResponse, error) {
@@ -32,6 +25,7 @@ func (identity) GetPluginCapabilities(context.Context, *csi.GetPluginCapabilitie
 	for _, t := range []csi.PluginCapability_Service_Type{
 		csi.PluginCapability_Service_CONTROLLER_SERVICE,
 		csi.PluginCapability_Service_GROUP_CONTROLLER_SERVICE,
+		csi.PluginCapability_Service_SNAPSHOT_METADATA_SERVICE,
 		csi.PluginCapability_Service_VOLUME_ACCESSIBILITY_CONSTRAINTS,
 		csi.PluginCapability_Service_SNAPSHOT_ACCESSIBILITY_CONSTRAINTS,
 	} {

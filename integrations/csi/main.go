@@ -19,26 +19,40 @@ import (
 	"os/signal"
 	"strings"
 	"syscall"
+
+	"github.com/sheepdog-go/sheepdog/internal/version"
 )
 
 // config is the command line.
 type config struct {
-	endpoint   string
-	nodeName   string
-	stateDir   string
-	nbdOptions string
-	maxVolumes int64
+	endpoint    string
+	clusterName string
+	nodeName    string
+	stateDir    string
+	nbdOptions  string
+	maxVolumes  int64
 }
 
 func main() {
 	var c config
 	host, _ := os.Hostname()
 	flag.StringVar(&c.endpoint, "endpoint", os.Getenv("CSI_ENDPOINT"), "listen at unix:///PATH or tcp://127.0.0.1:PORT; also $CSI_ENDPOINT")
+	flag.StringVar(&c.clusterName, "cluster-name", os.Getenv("SHEEP_CSI_CLUSTER_NAME"),
+		"the cluster's `name` in the topology, which must never change; also $SHEEP_CSI_CLUSTER_NAME (default: the cluster's id)")
 	flag.StringVar(&c.nodeName, "node-name", host, "this machine's `name`, which no other machine has")
 	flag.StringVar(&c.stateDir, "state-dir", "/run/sheep-csi", "a `directory` that outlives the driver's container, but not a reboot")
 	flag.StringVar(&c.nbdOptions, "nbd-options", "", "more `options` for sheep-nbd, such as '-C 4'")
 	flag.Int64Var(&c.maxVolumes, "max-volumes", 0, "the most volumes that one machine gets; 0: any number")
+	printVersion := flag.Bool("version", false, "print the version and exit")
 	flag.Parse()
+	if *printVersion {
+		fmt.Println("sheep-csi version", version.String())
+		return
+	}
+	if c.clusterName != "" && !labelValue.MatchString(c.clusterName) {
+		fmt.Fprintf(os.Stderr, "sheep-csi: invalid cluster name %q: use up to 63 letters and digits, with . _ - between them\n", c.clusterName)
+		os.Exit(64)
+	}
 	if flag.NArg() > 0 || c.nodeName == "" || c.maxVolumes < 0 {
 		fmt.Fprintln(os.Stderr, "sheep-csi: give options only, a node name, and no negative number; see --help")
 		os.Exit(64)
@@ -62,6 +76,6 @@ func serve(c config) error {
 	go devices.watch(ctx)
 	server := newServer(c, devices, kernelMounts{})
 	context.AfterFunc(ctx, server.Stop)
-	slog.Info("listening", "endpoint", c.endpoint, "cluster", os.Getenv("SHEEP_ADDRESS"))
+	slog.Info("listening", "version", version.String(), "endpoint", c.endpoint, "cluster", os.Getenv("SHEEP_ADDRESS"))
 	return server.Serve(listener)
 }

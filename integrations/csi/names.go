@@ -16,7 +16,7 @@ import (
 //	volume          csi-NAME         a VDI
 //	snapshot        VOLUME:csi-NAME  a VDI and a tag
 //	group snapshot  csigroup-NAME    the tag of all its snapshots
-//	node            NAME@CLUSTER
+//	node            NAME@CLUSTER     a machine, and the name of the cluster
 const (
 	namePrefix  = "csi-"
 	groupPrefix = "csigroup-"

@@ -13,6 +13,10 @@ import (
 )
 
 // NodePublishVolume shows a staged volume at the path of one container.
+//
+// A read-only mount does not protect a device, and all containers of a machine share one. If the
+// device is writable, the container runtime enforces a read-only publication: the kubelet grants
+// that container only read access to it.
 func (n *node) NodePublishVolume(ctx context.Context, req *csi.NodePublishVolumeRequest) (*csi.NodePublishVolumeResponse, error) {
 	if err := cmp.Or(need("target path", req.TargetPath), checkCapabilities(req.VolumeCapability)); err != nil {
 		return nil, err
@@ -31,8 +35,6 @@ func (n *node) NodePublishVolume(ctx context.Context, req *csi.NodePublishVolume
 		err = status.Errorf(codes.FailedPrecondition, "volume %q is not staged at %q with this access type", req.VolumeId, req.StagingTargetPath)
 	case repeated && before != readOnly:
 		err = status.Errorf(codes.AlreadyExists, "volume %q is published there with readonly=%t", s.Volume, before)
-	case s.Block && readOnly && !s.ReadOnly: // a read-only mount does not protect a device
-		err = status.Errorf(codes.FailedPrecondition, "the device of volume %q is writable: use a read-only access mode", s.Volume)
 	case hasMode(req.VolumeCapability, csi.VolumeCapability_AccessMode_SINGLE_NODE_SINGLE_WRITER):
 		err = n.checkUnpublished(s, req.TargetPath)
 	}

@@ -25,22 +25,27 @@ func (n *node) NodeStageVolume(ctx context.Context, req *csi.NodeStageVolumeRequ
 	if err != nil {
 		return nil, err
 	}
-	cluster, err := n.cluster.id(ctx)
+	cluster, err := n.cluster.name(ctx)
 	if err != nil {
 		return nil, err
 	}
 	t := v.ticket(n.id(cluster))
-	if others := v.nodes(); t == "" && len(others) > 0 {
+	switch others := v.nodes(); {
+	case t != "":
+	case len(others) > 0:
 		return nil, status.Errorf(codes.FailedPrecondition, "volume %q is published on %q, not here", v.Name, others)
+	case req.PublishContext[ticketContext] != "" || len(v.named(nodeKey)) > 0:
+		// Kubernetes notices that from ListVolumes, and publishes the volume again.
+		return nil, status.Errorf(codes.FailedPrecondition, "volume %q was restored or rolled back, and is not published here yet", v.Name)
 	}
-	s := stage{Volume: v.Name, Cluster: cluster, Node: n.id(cluster), Ticket: t, Path: req.StagingTargetPath,
+	s := stage{Volume: v.Name, Cluster: v.Cluster, Node: n.id(cluster), Ticket: t, Path: req.StagingTargetPath, Encrypted: v.Encryption != nil,
 		Block: req.VolumeCapability.GetBlock() != nil, ReadOnly: t.readOnly() || readerOnly(req.VolumeCapability)}
 	d, err := n.devices.find(ctx, s)
 	switch {
 	case err != nil:
 		return nil, err
 	case d.Path == "":
-		err = n.stageNew(ctx, v, s, req.VolumeCapability)
+		err = n.stageNew(ctx, v, s, req)
 	default:
 		if err = n.checkRepeated(s, d); err == nil {
 			err = n.mount(ctx, v, s, d.Path, req.VolumeCapability)
@@ -51,17 +56,23 @@ func (n *node) NodeStageVolume(ctx context.Context, req *csi.NodeStageVolumeRequ
 
 // stageNew leaves no device behind if it fails. The orchestrator would not unstage the volume, and
 // the device would keep it locked.
-func (n *node) stageNew(ctx context.Context, v vdi, s stage, use *csi.VolumeCapability) error {
+func (n *node) stageNew(ctx context.Context, v vdi, s stage, req *csi.NodeStageVolumeRequest) error {
+	if old, err := n.stages.load(s.Volume); err == nil && old.Cluster != s.Cluster {
+		return status.Errorf(codes.FailedPrecondition, "volume %q is still staged from the cluster %s: reboot this machine", s.Volume, old.Cluster)
+	}
 	if err := n.checkFreeDevices(ctx); err != nil {
 		return err
 	}
 	if err := n.stages.save(s); err != nil {
 		return err
 	}
-	device, err := n.devices.attach(ctx, s)
+	device, err := "", n.stages.saveKeys(ctx, v, req.Secrets)
+	if err == nil {
+		device, err = n.devices.attach(ctx, s)
+	}
 	ctx = context.WithoutCancel(ctx) // a slow mkfs must not start over with each repeated call
 	if err == nil {
-		err = n.mount(ctx, v, s, device, use)
+		err = n.mount(ctx, v, s, device, req.VolumeCapability)
 	}
 	if err == nil {
 		return nil

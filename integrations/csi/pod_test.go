@@ -159,3 +159,22 @@ func TestPodGrowAndClone(t *testing.T) {
 		}
 	}
 }
+
+// TestPodEncrypted: the next driver still has the key, and a shared clone takes writes of any size.
+func TestPodEncrypted(t *testing.T) {
+	r := newPodRig(t)
+	r.secrets = map[string]string{"key": testKey}
+	ext4, many := capability("ext4", oneWriter), capability("block", manyWriters)
+	id := r.create(encrypted(request("secret", 32*mib, ext4)))
+	dir := r.use(id, ext4, false)
+	r.pod.stop(syscall.SIGKILL)
+	r.pod.start()
+	r.ok(write(dir+"/file", "secret"))
+	r.release(id)
+	r.beginsWith(r.use(id, ext4, false)+"/file", "secret")
+
+	clone := r.create(cloneOf(id, encrypted(request("secret-clone", 32*mib, many))))
+	r.ok(write(r.use(clone, many, false), "shared"))
+	r.release(clone)
+	r.beginsWith(r.use(clone, many, false), "shared")
+}

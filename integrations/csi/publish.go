@@ -3,8 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
-	"slices"
 	"strings"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -12,35 +10,9 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// A ticket is a node's right to use a volume: "ro" or "rw", and a random word. It is an attribute
-// of the VDI, and each publication makes a new one.
-//
-// The cluster's lock is not enough, because it ends with sheep-nbd while the mount stays. Another
-// node may then write the volume and release it. If the old mount went on, it would write stale
-// metadata. So a node serves a device again only while the volume has the same ticket.
-type ticket string
-
-func newTicket(readOnly bool) ticket {
-	if readOnly {
-		return ticket("ro " + rand.Text())
-	}
-	return ticket("rw " + rand.Text())
-}
-
-func (t ticket) readOnly() bool { return strings.HasPrefix(string(t), "ro ") }
-
-func (v vdi) ticket(node string) ticket { return ticket(v.Attributes[nodeKey+node]) }
-
-// nodes are the ids of the nodes that have a ticket.
-func (v vdi) nodes() (ids []string) {
-	for key := range v.Attributes {
-		if id, ok := strings.CutPrefix(key, nodeKey); ok {
-			ids = append(ids, id)
-		}
-	}
-	slices.Sort(ids)
-	return ids
-}
+// ticketContext is a key of the publish context. It tells the node that the volume must have a
+// ticket for it.
+const ticketContext = "ticket"
 
 func (c *controller) ControllerPublishVolume(ctx context.Context, req *csi.ControllerPublishVolumeRequest) (*csi.ControllerPublishVolumeResponse, error) {
 	use := req.VolumeCapability
@@ -48,7 +20,8 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, req *csi.Contr
 		return nil, err
 	}
 	readOnly := req.Readonly || readerOnly(use)
-	return &csi.ControllerPublishVolumeResponse{}, c.change(ctx, req.VolumeId, func(v vdi) error {
+	reply := &csi.ControllerPublishVolumeResponse{PublishContext: map[string]string{ticketContext: "required"}}
+	return reply, c.change(ctx, req.VolumeId, func(v vdi) error {
 		if err := v.allows(use); err != nil {
 			return err
 		}
@@ -67,18 +40,18 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, req *csi.Contr
 				return status.Errorf(codes.FailedPrecondition, "volume %q is published on %q", v.Name, other)
 			}
 		}
-		return setAttribute(ctx, v.Name, nodeKey+req.NodeId, string(newTicket(readOnly)))
+		return v.grant(ctx, req.NodeId, readOnly)
 	})
 }
 
 // checkNode refuses a node that uses another cluster or has too many volumes.
 func (c *controller) checkNode(ctx context.Context, node string) error {
-	id, err := c.cluster.id(ctx)
+	name, err := c.cluster.name(ctx)
 	switch {
 	case err != nil:
 		return err
-	case !strings.HasSuffix(node, "@"+id):
-		return status.Errorf(codes.NotFound, "node %q does not use the cluster %s: check its SHEEP_ADDRESS", node, id)
+	case !strings.HasSuffix(node, "@"+name):
+		return status.Errorf(codes.NotFound, "node %q does not use the cluster %s: check its SHEEP_ADDRESS and --cluster-name", node, name)
 	case c.maxVolumes == 0:
 		return nil
 	}
@@ -93,10 +66,11 @@ func (c *controller) checkNode(ctx context.Context, node string) error {
 // lock of a dead node ends by itself.
 func (c *controller) ControllerUnpublishVolume(ctx context.Context, req *csi.ControllerUnpublishVolumeRequest) (*csi.ControllerUnpublishVolumeResponse, error) {
 	err := c.change(ctx, req.VolumeId, func(v vdi) error {
-		for _, node := range v.nodes() {
-			if req.NodeId != "" && req.NodeId != node {
-				continue
-			}
+		nodes := []string{req.NodeId} // even if v lacks the ticket: another controller may be ahead
+		if req.NodeId == "" {
+			nodes = v.named(nodeKey)
+		}
+		for _, node := range nodes {
 			if err := deleteAttribute(ctx, v.Name, nodeKey+node); err != nil {
 				return err
 			}

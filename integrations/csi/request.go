@@ -9,6 +9,8 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
 const (
@@ -19,16 +21,16 @@ const (
 
 // sizeFor picks a size within a range. A volume is never smaller than its source, which has least
 // bytes.
-func sizeFor(r *csi.CapacityRange, least int64) (int64, error) {
+func sizeFor(r *csi.CapacityRange, least, sector int64) (int64, error) {
 	if r.GetRequiredBytes() < 0 || r.GetLimitBytes() < 0 {
 		return 0, invalid("the capacity is negative")
 	}
-	limit := min(cmp.Or(r.GetLimitBytes(), maxBytes), maxBytes) &^ (sectorBytes - 1)
-	size := cmp.Or(max(r.GetRequiredBytes(), least), min(defaultBytes, limit), sectorBytes)
+	limit := min(cmp.Or(r.GetLimitBytes(), maxBytes), maxBytes) &^ (sector - 1)
+	size := cmp.Or(max(r.GetRequiredBytes(), least), min(defaultBytes, limit), sector)
 	if size > limit {
 		return 0, status.Errorf(codes.OutOfRange, "the volume needs %d bytes, and the limit in whole sectors is %d", size, limit)
 	}
-	return (size + sectorBytes - 1) &^ (sectorBytes - 1), nil
+	return (size + sector - 1) &^ (sector - 1), nil
 }
 
 // limitKeys are the parameters that can change later. They are settings of `sheep vdi set`.
@@ -36,8 +38,10 @@ var limitKeys = []string{"iops", "bandwidth", "burst"}
 
 // parameters come from a StorageClass and a VolumeAttributesClass.
 type parameters struct {
-	copies int // 0: the cluster's default
-	limits map[string]string
+	copies    int    // 0: the cluster's default
+	class     string // of drives; "": the cluster's default
+	encrypted bool
+	limits    map[string]string
 }
 
 func parseParameters(fixed, mutable map[string]string) (p parameters, err error) {
@@ -49,10 +53,19 @@ func parseParameters(fixed, mutable map[string]string) (p parameters, err error)
 			if p.copies, err = strconv.Atoi(value); err != nil || p.copies < 1 {
 				return p, invalid("copies is %q: use a number from 1 on", value)
 			}
+		case key == "class":
+			if err := state.CheckClassName(value); err != nil {
+				return p, invalid("%v", err)
+			}
+			p.class = value
+		case key == "encrypted":
+			if p.encrypted, err = strconv.ParseBool(value); err != nil {
+				return p, invalid("encrypted is %q: use true or false", value)
+			}
 		case slices.Contains(limitKeys, key):
 			p.limits[key] = value
 		default:
-			return p, invalid("there is no parameter %q: use copies, %s", key, strings.Join(limitKeys, ", "))
+			return p, invalid("there is no parameter %q: use copies, class, encrypted, %s", key, strings.Join(limitKeys, ", "))
 		}
 	}
 	for key, value := range mutable {
@@ -88,7 +101,7 @@ func checkCapabilities(list ...*csi.VolumeCapability) error {
 // allows refuses uses that this volume does not allow.
 func (v vdi) allows(list ...*csi.VolumeCapability) error {
 	if slices.ContainsFunc(list, multiWriter) && !v.MultiWriter {
-		return invalid("volume %q was not created for several writers, and no clone is", v.Name)
+		return invalid("volume %q takes one writer at a time: `sheep vdi share` changes that", v.Name)
 	}
 	return checkCapabilities(list...)
 }

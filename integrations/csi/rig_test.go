@@ -42,7 +42,8 @@ type rig struct {
 	dir                  string
 	endpoint, controller string
 	nodeID               string
-	pod                  *pod // with -driver
+	pod                  *pod              // with -driver
+	secrets              map[string]string // for staging
 }
 
 func newRig(t *testing.T) *rig {
@@ -139,7 +140,7 @@ func (r *rig) unassign(id string) {
 }
 
 func (r *rig) stage(id string, use *csi.VolumeCapability) error {
-	return errorOf(r.NodeStageVolume(r.ctx, &csi.NodeStageVolumeRequest{VolumeId: id, StagingTargetPath: r.staging(id), VolumeCapability: use}))
+	return errorOf(r.NodeStageVolume(r.ctx, &csi.NodeStageVolumeRequest{VolumeId: id, StagingTargetPath: r.staging(id), VolumeCapability: use, Secrets: r.secrets}))
 }
 
 // use makes the calls that start a pod, and returns the pod's path.

@@ -19,12 +19,13 @@ import (
 )
 
 func newServer(c config, d devices, m mounts) *grpc.Server {
-	s := grpc.NewServer(grpc.UnaryInterceptor(logFailure))
-	cl := new(cluster)
+	s := grpc.NewServer(grpc.UnaryInterceptor(logFailure), grpc.StreamInterceptor(logStreamFailure))
+	cl := &cluster{chosen: c.clusterName}
 	ctl := &controller{cluster: cl, maxVolumes: c.maxVolumes}
 	csi.RegisterIdentityServer(s, identity{})
 	csi.RegisterControllerServer(s, ctl)
 	csi.RegisterGroupControllerServer(s, ctl)
+	csi.RegisterSnapshotMetadataServer(s, snapshotMetadata{})
 	csi.RegisterNodeServer(s, &node{cluster: cl, name: c.nodeName, maxVolumes: c.maxVolumes, stages: stages(c.stateDir), devices: d, mounts: m})
 	return s
 }
@@ -32,13 +33,21 @@ func newServer(c config, d devices, m mounts) *grpc.Server {
 // logFailure leaves the request out of the log: it may hold secrets.
 func logFailure(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 	reply, err := handle(ctx, req)
+	return reply, logged(info.FullMethod, err)
+}
+
+func logStreamFailure(service any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
+	return logged(info.FullMethod, handle(service, stream))
+}
+
+func logged(method string, err error) error {
 	if status.Code(err) == codes.Unknown {
 		err = status.Error(codes.Internal, err.Error())
 	}
 	if err != nil {
-		slog.Warn("failed", "call", path.Base(info.FullMethod), "err", err)
+		slog.Warn("failed", "call", path.Base(method), "err", err)
 	}
-	return reply, err
+	return err
 }
 
 // parseEndpoint allows TCP on loopback only, because CSI has no authentication.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"log/slog"
 	"os"
 	"strings"
 	"syscall"
@@ -13,23 +14,22 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 )
 
-// withCluster calls f with a client of the first node of SHEEP_ADDRESS that serves, and gives its
-// error a code of gRPC. It reads the token each time, because the Secret may have changed.
-func withCluster(ctx context.Context, f func(*manage.Client) error) error {
+// withNode calls f with the first node of SHEEP_ADDRESS that serves, and gives its error a code of
+// gRPC.
+func withNode(ctx context.Context, f func(addr string) error) error {
 	list := nodes.Split(cmp.Or(os.Getenv("SHEEP_ADDRESS"), nodes.Configured().Own), 0)
 	if len(list) == 0 {
 		return invalid("SHEEP_ADDRESS names no node: use HOST[:PORT],...")
 	}
 	addr, err := nodes.Choose(ctx, list)
 	if err == nil {
-		c := nodes.Admin(addr)
-		defer c.Close()
-		err = f(c)
+		err = f(addr)
 	}
 	code := codes.FailedPrecondition
 	switch {
@@ -51,6 +51,39 @@ func withCluster(ctx context.Context, f func(*manage.Client) error) error {
 	return status.Error(code, err.Error())
 }
 
+// withCluster calls f with a client. It reads the token each time, because the Secret may have
+// changed.
+func withCluster(ctx context.Context, f func(*manage.Client) error) error {
+	return withNode(ctx, func(addr string) error {
+		c := nodes.Admin(addr)
+		defer c.Close()
+		return f(c)
+	})
+}
+
+// withData calls f with a client that can open VDIs.
+func withData(ctx context.Context, f func(*client.Client) error) error {
+	return withNode(ctx, func(addr string) error {
+		token, err := nodes.Token()
+		if err != nil {
+			return err
+		}
+		id, network, log := nodes.ClientID("sheep-csi", token), nodes.Network(token, nodes.Home()...), slog.New(slog.DiscardHandler)
+		w, err := client.Watch(ctx, client.WatchConfig{Nodes: []string{addr}, Net: network, ID: id, Logger: log})
+		if err != nil {
+			return err
+		}
+		defer w.Close()
+		host, _ := os.Hostname()
+		c, err := client.New(client.Config{Maps: w, Net: network, Propose: w.Propose, Latest: w.Latest, ID: id, Owner: "sheep-csi on " + host, Logger: log})
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		return f(c)
+	})
+}
+
 // do runs an operation on the cluster.
 func do[In, Out any](ctx context.Context, op func(*manage.Client, context.Context, In) (Out, error), request In) error {
 	return withCluster(ctx, func(c *manage.Client) error {
@@ -61,11 +94,15 @@ func do[In, Out any](ctx context.Context, op func(*manage.Client, context.Contex
 
 // vdi is a VDI or a snapshot.
 type vdi struct {
+	Cluster     string // the part of its id that a rescue keeps
+	Identity    uint64 // state.VDI.Identity
+	Encryption  *state.Encryption
 	Snapshot    bool
 	Name        string
 	Tag         string
 	Size        int64
 	Copies      int
+	Class       string
 	Created     time.Time // of a snapshot
 	MultiWriter bool
 	Attributes  map[string]string
@@ -88,8 +125,8 @@ func listVDIs(ctx context.Context, keep func(vdi) bool, name ...string) (rows []
 		return nil, err
 	}
 	for _, v := range manage.Living(m) {
-		row := vdi{Snapshot: v.SnapID > 0, Name: v.Name, Tag: v.Tag, Size: int64(v.Size), Copies: m.CopiesOf(v), Created: v.Frozen,
-			MultiWriter: v.Shared, Attributes: manage.AttributesOf(v)}
+		row := vdi{Snapshot: v.SnapID > 0, Name: v.Name, Tag: v.Tag, Size: int64(v.Size), Copies: m.CopiesOf(v), Class: m.ClassOf(v), Created: v.Frozen,
+			Cluster: state.BaseIdentity(m.Cluster), Identity: v.Identity(), Encryption: v.Encryption, MultiWriter: v.Shared, Attributes: manage.AttributesOf(v)}
 		if (len(name) == 0 || v.Name == name[0]) && keep(row) {
 			rows = append(rows, row)
 		}
@@ -117,8 +154,11 @@ func findVolume(ctx context.Context, id string) (vdi, error) {
 const (
 	// sourceKey names what the volume was made of. CreateVolume sets it last.
 	sourceKey = "csi.source"
-	// nodeKey and a node's id: the volume is published there. See publish.go.
+	// nodeKey and a node's id: the volume is published there. See tickets.go.
 	nodeKey = "csi.node."
+	// revisionKey and grantedKey keep two controllers from granting tickets at once.
+	revisionKey = "csi.revision."
+	grantedKey  = "csi.granted"
 	// formattingKey says that mkfs began and did not finish.
 	formattingKey = "csi.formatting"
 )

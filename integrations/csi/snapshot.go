@@ -39,8 +39,10 @@ func (c *controller) takeSnapshots(ctx context.Context, tag string, volumes ...s
 	defer c.busy.end(":" + tag)
 	rows, err := tagged(ctx, tag)
 	if err == nil && len(rows) == 0 {
-		if err = do(ctx, (*manage.Client).TakeGroupSnapshot, manage.GroupSnapshotRequest{VDIs: volumes, Tag: tag}); err == nil {
-			rows, err = tagged(ctx, tag)
+		// Another controller may be faster.
+		failure := do(ctx, (*manage.Client).TakeGroupSnapshot, manage.GroupSnapshotRequest{VDIs: volumes, Tag: tag})
+		if rows, err = tagged(ctx, tag); err == nil && len(rows) == 0 {
+			err = cmp.Or(ignore(codes.AlreadyExists, failure), status.Errorf(codes.Aborted, "another controller works on %q: try again", tag))
 		}
 	}
 	if err == nil && !sameIDs(rows, vdi.sourceVolume, volumes) {

@@ -15,14 +15,15 @@ import (
 // stage is the record of a volume on this machine. It is written before a device is attached or a
 // target is mounted, so a killed driver leaves nothing unknown behind. A newer driver reads it too.
 type stage struct {
-	Volume   string          `json:"volume"`
-	Cluster  string          `json:"cluster"`
-	Node     string          `json:"node"`
-	Ticket   ticket          `json:"ticket"`
-	Path     string          `json:"path"`
-	Block    bool            `json:"block"`
-	ReadOnly bool            `json:"readOnly"`
-	Targets  map[string]bool `json:"targets"` // where it is published; true: read-only
+	Volume    string          `json:"volume"`
+	Cluster   string          `json:"cluster"`
+	Node      string          `json:"node"`
+	Ticket    ticket          `json:"ticket"`
+	Path      string          `json:"path"`
+	Block     bool            `json:"block"`
+	ReadOnly  bool            `json:"readOnly"`
+	Encrypted bool            `json:"encrypted,omitempty"`
+	Targets   map[string]bool `json:"targets"` // where it is published; true: read-only
 }
 
 // stages is the directory of these records. They are not synced: a power cut ends the devices too.
@@ -72,7 +73,12 @@ func (dir stages) save(s stage) error {
 	return os.Rename(file+".new", file)
 }
 
-func (dir stages) remove(s stage) error { return os.Remove(dir.file(s.Volume)) }
+func (dir stages) remove(s stage) error {
+	if err := os.RemoveAll(dir.keyDir(s.Volume)); err != nil {
+		return err
+	}
+	return os.Remove(dir.file(s.Volume))
+}
 
 // all returns the records that can be read.
 func (dir stages) all() (list []stage) {

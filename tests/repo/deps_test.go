@@ -64,7 +64,7 @@ var floors = []struct {
 	{"internal/wait", nil},
 	{"internal", []string{"internal", "vdi", "nbd", "cluster", "objstore"}},
 	{"cmd", []string{"internal", "vdi", "nbd", "cluster", "objstore"}},
-	{"integrations/csi", []string{"cluster/manage", "cluster/state", "internal/cli/nodes"}},
+	{"integrations/csi", []string{"vdi/backup", "vdi/crypt", "cluster/client", "cluster/manage", "cluster/state", "internal/cli/nodes", "internal/version"}},
 	// builds clusters of true daemons for tests, and looks across floors as they do
 	{"tests/world", []string{"internal/daemon", "internal/certs", "nbd", "vdi", "cluster", "objstore"}},
 	// runs a real daemon for the examples
