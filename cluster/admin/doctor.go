@@ -121,6 +121,9 @@ func (s *Server) examineSelf(ctx context.Context, r manage.DoctorRequest) (x man
 		if until := t.NotAfter(); !until.IsZero() {
 			x.Certificates = append(x.Certificates, manage.Expiry{Of: "node", Until: until})
 		}
+		if until := t.APINotAfter(); !until.IsZero() {
+			x.Certificates = append(x.Certificates, manage.Expiry{Of: "api", Until: until})
+		}
 		if authority := t.Authority(); authority != nil {
 			x.Certificates = append(x.Certificates, manage.Expiry{Of: "authority", Until: authority.NotAfter})
 		}

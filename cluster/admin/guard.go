@@ -65,14 +65,16 @@ func (s *Server) guard(rt route, next http.HandlerFunc) http.HandlerFunc {
 			next(w, r)
 			return
 		}
-		v := &visit{caller: &access.Caller{Identity: s.identify(r), From: r.RemoteAddr, Via: "http"}}
+		v := &visit{caller: &access.Caller{Identity: s.identify(r), From: r.RemoteAddr, Via: via(r)}}
 		// A token's id is left out: by mistake it may be the token.
 		e := audit.Entry{Action: rt.id, Detail: strings.Join(strings.Fields(r.PathValue("id")+" "+r.PathValue("user")+" "+r.PathValue("key")+" "+r.PathValue("snapshot")), " ")}
 		if name := r.PathValue("name"); name != "" {
 			e.VDIs = []string{name}
 		}
 		if err := s.admit(r.Context(), rt, v); err != nil {
-			turnAway(w, r, v.caller, s.refusal(v.caller, e, err))
+			if !s.offerSignIn(w, r, rt, v.caller, err) {
+				turnAway(w, r, v.caller, s.refusal(v.caller, e, err))
+			}
 			return
 		}
 		r = r.WithContext(context.WithValue(r.Context(), visitKey{}, v))
@@ -107,11 +109,12 @@ func (s *Server) admit(ctx context.Context, rt route, v *visit) (err error) {
 	return err
 }
 
-// turnAway answers a refused request. Over TLS a browser then asks its user for a token.
+// turnAway answers a refused request. Over TLS a browser then asks its user for a token, unless
+// the request is from the status page, which has its own form for that.
 func turnAway(w http.ResponseWriter, r *http.Request, c *access.Caller, err error) {
 	e, status := encodeError(err)
 	if status == http.StatusUnauthorized {
-		if c.TLS {
+		if c.TLS && !strings.HasPrefix(r.Header.Get("Authorization"), "Bearer ") {
 			w.Header().Add("WWW-Authenticate", `Basic realm="Sheepdog: the password is your token"`)
 		}
 		w.Header().Add("WWW-Authenticate", "Bearer")
@@ -148,6 +151,8 @@ func (s *Server) identify(r *http.Request) trust.Identity {
 		return who
 	case !who.TLS:
 		return refused(errors.New("a token needs https; others may have read this one, so replace it"))
+	case strings.HasPrefix(text, sessionPrefix):
+		return s.sessions.identify(text)
 	}
 	token, err := access.ParseToken(text)
 	if err != nil {

@@ -28,9 +28,20 @@ type Overview struct {
 	Usage   Usage                   // nil: a node did not tell its part
 	Traffic map[string]traffic.Load // by VDI
 	Events  []Event
+
+	vdis func() []VDI
 }
 
-// Page answers a browser's request for the status page or one of its files.
+// VDIs lists the VDIs of the map. The readers of an Overview share the list, too.
+func (o *Overview) VDIs() []VDI {
+	if o.vdis == nil {
+		return VDIsOf(o.Map, o.Usage)
+	}
+	return o.vdis()
+}
+
+// Page answers a browser's request for the status page or one of its files. overview is nil if the
+// viewer is a stranger (see [ViewerOf]).
 type Page func(w http.ResponseWriter, r *http.Request, overview func() *Overview)
 
 // overviewAge is how long an Overview is reused, so that many browsers cost as much as one.
@@ -38,9 +49,10 @@ const overviewAge = time.Second
 
 // overviews shares one Overview between the requests that arrive together.
 type overviews struct {
-	mu   sync.Mutex
-	get  func() *Overview
-	done time.Time // when get had its result; zero while it gathers
+	mu    sync.Mutex
+	get   func() *Overview
+	index uint64    // of the map when get began
+	done  time.Time // when get had its result; zero while it gathers
 }
 
 func (s *Server) servePage(w http.ResponseWriter, r *http.Request) {
@@ -48,14 +60,15 @@ func (s *Server) servePage(w http.ResponseWriter, r *http.Request) {
 		s.listRoutes(w, r)
 		return
 	}
-	s.page(w, r, s.overview)
+	s.page(w, withViewer(r, s.viewer(r)), s.overview)
 }
 
 func (s *Server) overview() *Overview {
 	c := &s.overviews
 	c.mu.Lock()
-	if c.get == nil || !c.done.IsZero() && time.Since(c.done) > overviewAge {
-		c.done = time.Time{}
+	index := s.node.Map().Index // a user expects to see the result of an action at once
+	if c.get == nil || !c.done.IsZero() && (time.Since(c.done) > overviewAge || index != c.index) {
+		c.done, c.index = time.Time{}, index
 		c.get = sync.OnceValue(func() *Overview {
 			o := s.gather(s.sampling)
 			c.mu.Lock()
@@ -79,6 +92,7 @@ func (s *Server) gather(ctx context.Context) *Overview {
 	wg.Go(func() { o.Usage = s.manager().KnownUsage(ctx, s.node.Map()) })
 	wg.Wait()
 	o.Status = s.statusOf(m, o.Nodes)
+	o.vdis = sync.OnceValue(func() []VDI { return VDIsOf(m, o.Usage) })
 	o.Resync = s.samples.progress(o.Time, m)
 	o.Needed = needed(m, o.Nodes)
 	return o

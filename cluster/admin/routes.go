@@ -44,7 +44,7 @@ type Healthy struct {
 
 // routes is the whole API.
 func (s *Server) routes() []route {
-	return slices.Concat(s.clusterRoutes(), s.maintenanceRoutes(), s.rescueRoutes(), s.vdiRoutes(), s.trustRoutes(), s.accessRoutes(), s.profileRoutes(), s.doctorRoutes(), s.userRoutes(), s.nodeRoutes())
+	return slices.Concat(s.clusterRoutes(), s.maintenanceRoutes(), s.rescueRoutes(), s.vdiRoutes(), s.trustRoutes(), s.accessRoutes(), s.profileRoutes(), s.doctorRoutes(), s.sessionRoutes(), s.userRoutes(), s.nodeRoutes())
 }
 
 func (s *Server) clusterRoutes() []route {
@@ -105,8 +105,8 @@ func (s *Server) nodeRoutes() []route {
 		{pattern: "GET /{$}", id: "getPage", need: access.Reader, serve: s.servePage, media: "text/html",
 			summary: "The status page",
 			query:   []param{{"q", "only the VDIs whose names contain this text"}}},
-		{pattern: "GET /page/{file}", id: "getPageFile", need: access.Reader, serve: s.servePage, media: "*/*",
-			summary: "The status page's style, script and icon"},
+		{pattern: "GET /page/{file}", id: "getPageFile", need: access.Anybody, serve: s.servePage, media: "*/*",
+			summary: "The status page's style, scripts and icon"},
 	}
 }
 
@@ -120,7 +120,11 @@ func (s *Server) mux() *http.ServeMux {
 			serve = func(w http.ResponseWriter, r *http.Request) { s.answer(w, r, rt.answer) }
 		}
 		mux.Handle(rt.pattern, s.guard(rt, func(w http.ResponseWriter, r *http.Request) {
-			if err := rt.checkQuery(r); rt.strict && err != nil {
+			err := s.admitBrowser(r)
+			if err == nil && rt.strict {
+				err = rt.checkQuery(r)
+			}
+			if err != nil {
 				e, status := encodeError(err)
 				writeJSON(w, r, status, e)
 				return

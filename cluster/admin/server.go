@@ -93,6 +93,7 @@ type Server struct {
 	page      Page
 	overviews overviews
 	checkups  checkups
+	sessions  sessions
 	witnessed witnessed
 	traffic   *traffic.Table
 	metrics   http.Handler

@@ -101,6 +101,9 @@ func (e *examiner) security() string {
 	case sec.Step == state.SecurityOff.String():
 		return "the cluster is open, but only on this machine"
 	}
+	for _, n := range sec.Notes {
+		e.found(warning, n.Next, "%s", n.Text)
+	}
 	return "the cluster requires credentials"
 }
 
@@ -109,7 +112,7 @@ var renewals = map[string]struct{ what, next string }{
 	"node":      {"the certificate of", "nodes renew theirs by themselves: check its clock and its log"},
 	"authority": {"the certificate authority of", "replace it with `sheep cluster rotate-ca`"},
 	"nbd":       {"the NBD certificate of", "replace the files in its --nbd-tls-dir"},
-	"api":       {"the certificate for the page and the API of", "replace its files"},
+	"api":       {"the certificate for the page and the API of", "replace the file of its --api-cert"},
 }
 
 func (e *examiner) certificates() string {

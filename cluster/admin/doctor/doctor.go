@@ -105,7 +105,8 @@ type examiner struct {
 }
 
 func (e *examiner) found(severity manage.Severity, next, format string, args ...any) {
-	e.result.Findings = append(e.result.Findings, manage.Finding{Severity: severity, Text: fmt.Sprintf(format, args...), Next: next})
+	text := e.Status.Names.Apply(fmt.Sprintf(format, args...))
+	e.result.Findings = append(e.result.Findings, manage.Finding{Severity: severity, Text: text, Next: next})
 	if severity.Exceeds(e.result.Severity) {
 		e.result.Severity = severity
 	}

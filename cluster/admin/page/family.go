@@ -2,17 +2,21 @@ package page
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
 // These keep the page small in a large cluster.
 const (
 	vdisShown      = 100
-	snapshotsShown = 10 // of each VDI
+	snapshotsShown = 10   // of each VDI
+	snapshotsFound = 1000 // of the VDI whose name is the query
+	trashShown     = 20
 )
 
 // family is the tree of VDIs: each clone stands beneath the VDI that it was made from.
@@ -27,23 +31,39 @@ type branch struct {
 	admin.VDI
 	Load   traffic.Load
 	Clones []*branch
+	Sought bool // its name is the query
+	Acts   bool // the viewer may change it
 	parent *branch
 }
 
-// newFamily arranges the VDIs whose names contain query. Of too many it keeps the busiest.
-func newFamily(vdis []admin.VDI, loads map[string]traffic.Load, query string) family {
-	f := family{Query: query, Total: len(vdis)}
-	vdis = slices.DeleteFunc(vdis, func(v admin.VDI) bool { return !strings.Contains(strings.ToLower(v.Name), strings.ToLower(query)) })
-	f.Found, f.Shown = len(vdis), min(len(vdis), vdisShown)
+// newFamily arranges the VDIs whose names contain query. Of too many it keeps the one with exactly
+// that name, and the busiest. It does not change all.
+func newFamily(all []admin.VDI, loads map[string]traffic.Load, query string, viewer admin.Viewer) family {
+	type candidate struct {
+		*admin.VDI
+		rank float64
+	}
+	var vdis []candidate
+	for i := range all {
+		if v := &all[i]; v.Name == query {
+			vdis = append(vdis, candidate{v, math.Inf(1)})
+		} else if matches(v.Name, query) {
+			load := loads[v.Name]
+			vdis = append(vdis, candidate{v, load.Read.Requests + load.Write.Requests})
+		}
+	}
+	f := family{Query: query, Total: len(all), Found: len(vdis), Shown: min(len(vdis), vdisShown)}
 	if f.Found > f.Shown {
-		requests := func(name string) float64 { return loads[name].Read.Requests + loads[name].Write.Requests }
-		slices.SortStableFunc(vdis, func(a, b admin.VDI) int { return cmp.Compare(requests(b.Name), requests(a.Name)) })
+		slices.SortStableFunc(vdis, func(a, b candidate) int { return cmp.Compare(b.rank, a.rank) })
 		vdis = vdis[:f.Shown]
-		slices.SortFunc(vdis, func(a, b admin.VDI) int { return cmp.Compare(a.Name, b.Name) })
+		slices.SortFunc(vdis, func(a, b candidate) int { return cmp.Compare(a.Name, b.Name) })
 	}
 	branches := map[string]*branch{}
 	for _, v := range vdis {
-		branches[v.Name] = &branch{VDI: v, Load: loads[v.Name]}
+		b := &branch{VDI: *v.VDI, Load: loads[v.Name], Sought: v.Name == query, Acts: viewer.Operates}
+		if branches[v.Name] = b; !viewer.Operates {
+			b.Attributes = nil // the API hides them from readers
+		}
 	}
 	for _, v := range vdis {
 		source, _, _ := strings.Cut(v.From, ":")
@@ -56,11 +76,31 @@ func newFamily(vdis []admin.VDI, loads map[string]traffic.Load, query string) fa
 	return f
 }
 
+func matches(name, query string) bool {
+	return strings.Contains(strings.ToLower(name), strings.ToLower(query))
+}
+
+// Locked says why the VDI cannot be deleted or rolled back; "" if it can.
+func (b *branch) Locked() string {
+	switch {
+	case b.Settings[state.ProtectedSetting] != "":
+		return "protected"
+	case len(b.Writers) > 0:
+		return "in use"
+	}
+	return ""
+}
+
 // beneath says whether b is top or descends from it. Reused names can make a circle.
 func (b *branch) beneath(top *branch) bool { return b != nil && (b == top || b.parent.beneath(top)) }
 
 // Older is the number of snapshots that Newest leaves out.
-func (b *branch) Older() int { return max(0, len(b.Snapshots)-snapshotsShown) }
+func (b *branch) Older() int {
+	if b.Sought {
+		return max(0, len(b.Snapshots)-snapshotsFound)
+	}
+	return max(0, len(b.Snapshots)-snapshotsShown)
+}
 
 // Newest are the snapshots to show.
 func (b *branch) Newest() []admin.Snapshot { return b.Snapshots[b.Older():] }

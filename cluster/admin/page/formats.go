@@ -1,12 +1,14 @@
 package page
 
 import (
+	"encoding/json"
 	"fmt"
 	"html/template"
 	"math"
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
 	"github.com/sheepdog-go/sheepdog/internal/units"
@@ -14,18 +16,30 @@ import (
 
 // formats are the functions that page.html calls.
 var formats = template.FuncMap{
-	"size":     units.HumanFine,
-	"speed":    func(bytes float64) string { return units.HumanFine(uint64(bytes)) + "/s" },
-	"latency":  latency,
-	"seconds":  func(n int) string { return span(time.Duration(n) * time.Second) },
-	"ago":      func(t time.Time) string { return span(time.Since(t)) + " ago" },
-	"percent":  func(part, whole int) int { return 100 * min(part, whole) / max(whole, 1) },
-	"filled":   func(free, size uint64) int { return int(100 * float64(size-min(free, size)) / float64(max(size, 1))) },
-	"whole":    func(n float64) uint64 { return uint64(math.Ceil(n)) },
-	"count":    units.Count,
-	"curve":    curve,
-	"pieces":   pieces,
-	"diskTone": diskTone,
+	"size":    units.HumanFine,
+	"speed":   func(bytes float64) string { return units.HumanFine(uint64(bytes)) + "/s" },
+	"latency": latency,
+	"seconds": func(n int) string { return span(time.Duration(n) * time.Second) },
+	"ago":     func(t time.Time) string { return span(time.Since(t)) + " ago" },
+	"percent": func(part, whole int) int { return 100 * min(part, whole) / max(whole, 1) },
+	"filled":  func(free, size uint64) int { return int(100 * float64(size-min(free, size)) / float64(max(size, 1))) },
+	"whole":   func(n float64) uint64 { return uint64(math.Ceil(n)) },
+	"count":   units.Count,
+	"curve":   curve,
+	"pieces":  pieces,
+	"until":   func(t time.Time) string { return span(time.Until(t)) },
+	"clip":    func(text string) string { return clip(text, attributeRunesMax) },
+	"json":    func(v any) (string, error) { b, err := json.Marshal(v); return string(b), err },
+}
+
+// attributeRunesMax keeps the page small: an attribute may have 64 KB of any bytes.
+const attributeRunesMax = 120
+
+func clip(text string, most int) string {
+	if utf8.RuneCountInString(text) > most {
+		text = fmt.Sprintf("%.*s…", most, text)
+	}
+	return strings.ToValidUTF8(text, "\uFFFD")
 }
 
 func latency(r traffic.Rate) string {

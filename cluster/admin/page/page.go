@@ -1,8 +1,10 @@
 // Package page is the status page that every node serves at http://NODE:7000/.
 //
-// The node renders the whole page from an [admin.Overview], so it works without scripts. One small
-// script fetches it again every two seconds and changes only what differs. The page changes
-// nothing in the cluster, and its links are relative, so a proxy can show it to anybody.
+// The node renders the whole page from an [admin.Overview], so it can be read without scripts. It
+// has buttons only for what its [admin.Viewer] may do. The scripts in the directory files fetch the
+// page again every two seconds and change only what differs. For a button they open a dialog and
+// call the public API, which checks the rights and writes the audit log: this package changes
+// nothing itself. All links are relative, so a proxy can serve the page under any path.
 package page
 
 import (
@@ -32,11 +34,21 @@ func Serve(w http.ResponseWriter, r *http.Request, overview func() *admin.Overvi
 		http.ServeFileFS(w, r, content, "files/"+file)
 		return
 	}
+	viewer := admin.ViewerOf(r)
+	v, status := &view{Viewer: viewer}, http.StatusUnauthorized
+	if !viewer.Stranger {
+		v, status = newView(overview(), strings.TrimSpace(r.URL.Query().Get("q")), viewer), http.StatusOK
+	}
 	var page bytes.Buffer
-	if err := html.Execute(&page, newView(overview(), strings.TrimSpace(r.URL.Query().Get("q")))); err != nil {
+	if err := html.Execute(&page, v); err != nil {
 		http.Error(w, "render the status page: "+err.Error(), http.StatusInternalServerError)
 		return
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	w.Header().Set("Cache-Control", "no-store")
+	if viewer.Operates || viewer.Stranger { // a dashboard may still embed the read-only page
+		w.Header().Set("Content-Security-Policy", policy+"; frame-ancestors 'none'")
+	}
+	w.WriteHeader(status)
 	w.Write(page.Bytes())
 }

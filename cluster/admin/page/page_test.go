@@ -94,7 +94,7 @@ func TestTroubleIsNeverCalledHealthy(t *testing.T) {
 }
 
 func TestFamily(t *testing.T) {
-	circle := newFamily([]admin.VDI{{Name: "a", From: "b:1"}, {Name: "b", From: "a:1"}}, nil, "")
+	circle := newFamily([]admin.VDI{{Name: "a", From: "b:1"}, {Name: "b", From: "a:1"}}, nil, "", admin.Viewer{})
 	if len(circle.Roots) != 1 || len(circle.Roots[0].Clones) != 1 {
 		t.Errorf("two VDIs that descend from each other's names: %+v", circle)
 	}
@@ -102,8 +102,43 @@ func TestFamily(t *testing.T) {
 	for i := range 1000 {
 		many = append(many, admin.VDI{Name: fmt.Sprintf("vm%03d", i)})
 	}
-	f := newFamily(many, map[string]traffic.Load{"vm999": {Read: traffic.Rate{Requests: 1}}}, "VM")
+	f := newFamily(many, map[string]traffic.Load{"vm999": {Read: traffic.Rate{Requests: 1}}}, "VM", admin.Viewer{})
 	if len(f.Roots) != vdisShown || f.Roots[vdisShown-1].Name != "vm999" {
 		t.Errorf("%d VDIs are shown; the busy one must be the last", len(f.Roots))
+	}
+}
+
+func TestButtonsAndAttributesAreForOperators(t *testing.T) {
+	cluster := admintest.New("127.0.0.1:7000")
+	if err := cluster.Node(0).Format(t.Context(), admin.FormatRequest{Copies: 1, PGs: 4}); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{`"><i>`, "gone"} {
+		cluster.Apply(&state.Command{CreateVDI: &state.CreateVDI{Name: name, Size: 1 << 30}})
+	}
+	cluster.Apply(&state.Command{SetVDI: &state.SetVDI{Name: `"><i>`, Attributes: []state.Attribute{{Key: []byte("<i>"), Value: []byte("hidden-value")}}}})
+	cluster.Apply(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "gone"}})
+	o := &admin.Overview{Map: cluster.Node(0).Map(), Nodes: []admin.Node{{}}}
+	for _, operates := range []bool{true, false} {
+		var page strings.Builder
+		if err := html.Execute(&page, newView(o, "", admin.Viewer{Operates: operates})); err != nil || strings.Contains(page.String(), "<i>") {
+			t.Fatal(err, page.String())
+		}
+		for _, text := range []string{"data-action", `"create"`, `"delete"`, `"undelete"`, `"drain"`, "hidden-value"} {
+			if strings.Contains(page.String(), text) != operates {
+				t.Errorf("operates %v: %s", operates, text)
+			}
+		}
+	}
+}
+
+func TestTheExactNameIsFoundAmongMany(t *testing.T) {
+	var many []admin.VDI
+	for i := range 1000 {
+		many = append(many, admin.VDI{Name: fmt.Sprintf("a%03dvm", i)})
+	}
+	many = append(many, admin.VDI{Name: "vm", Snapshots: make([]admin.Snapshot, 50)})
+	if last := newFamily(many, nil, "vm", admin.Viewer{}).Roots[vdisShown-1]; last.Name != "vm" || len(last.Newest()) != 50 {
+		t.Errorf("%s with %d snapshots", last.Name, len(last.Newest()))
 	}
 }

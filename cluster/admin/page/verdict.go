@@ -69,7 +69,34 @@ func findings(o *admin.Overview) []finding {
 	if sec := o.Status.Security; sec != nil && sec.Warning != "" { // it says nothing of health
 		all = append(all, finding{warn, "The cluster is open.", sec.Warning, sec.Next})
 	}
+	all = append(all, outlook(&o.Status)...)
+	for i := range all {
+		all[i].Detail = o.Status.Names.Apply(all[i].Detail)
+	}
 	return merged(all)
+}
+
+// outlook are the findings about what could go wrong, or is planned.
+func outlook(st *admin.Status) (list []finding) {
+	for _, m := range st.Maintenance {
+		list = append(list, finding{busy, "Maintenance is under way.", m.Text(), ""})
+	}
+	if st.Security != nil {
+		for _, n := range st.Security.Notes {
+			list = append(list, finding{warn, "Security needs attention.", n.Text, n.Next})
+		}
+	}
+	if st.Space != nil {
+		for _, text := range st.Space.Warnings {
+			list = append(list, finding{warn, "Space needs attention.", text, "see `sheep cluster space`"})
+		}
+	}
+	if st.Survives != nil && st.State == "running" { // otherwise the condition says what is missing
+		for _, x := range st.Survives.Exceptions {
+			list = append(list, finding{warn, "One failure could stop guests.", x.Text, x.Next})
+		}
+	}
+	return list
 }
 
 // merged joins the findings that have the same sentence.
@@ -77,6 +104,9 @@ func merged(all []finding) (list []finding) {
 	for _, f := range all {
 		if i := slices.IndexFunc(list, func(g finding) bool { return g.Sentence == f.Sentence }); i >= 0 {
 			list[i].Detail += "; " + f.Detail
+			if !strings.Contains(list[i].Next, f.Next) {
+				list[i].Next = strings.TrimPrefix(list[i].Next+"; "+f.Next, "; ")
+			}
 		} else {
 			list = append(list, f)
 		}
@@ -113,6 +143,11 @@ func diskFindings(st *admin.Status) (list []finding) {
 			list = append(list, finding{warn, "A drive is missing.", detail, "mount it"})
 		}
 	}
+	for _, d := range st.SlowDrives {
+		if !strings.Contains(st.Text, st.Names.Apply(d.Text())) {
+			list = append(list, finding{warn, "A drive is slow or failing.", d.Text(), "check it with `smartctl -a`, and replace it if that lasts"})
+		}
+	}
 	for _, m := range st.Metadata {
 		f := finding{Tone: warn, Sentence: "A node's metadata is damaged."}
 		if f.Detail, f.Next = m.Text(); m.Repaired() {
@@ -133,9 +168,9 @@ func nodeFindings(o *admin.Overview) (list []finding) {
 	for _, n := range o.Nodes {
 		switch {
 		case n.Self == nil && o.Status.State == "running":
-			list = append(list, finding{warn, "A node does not respond.", "no response from " + address(&n), "start it, or remove it from the cluster"})
+			list = append(list, finding{warn, "A node does not respond.", "no response from " + n.Label(), "start it, or remove it from the cluster"})
 		case n.Self != nil && n.Self.Rot.Unrepairable+n.Self.Rot.Differ > 0:
-			list = append(list, finding{warn, "The scrub found damage that it could not repair.", "found by " + address(&n) + " since its start", "run `sheep cluster check`"})
+			list = append(list, finding{warn, "The scrub found damage that it could not repair.", "found by " + n.Label() + " since its start", "run `sheep cluster check`"})
 		}
 	}
 	return list

@@ -2,12 +2,11 @@ package page
 
 import (
 	"cmp"
-	"net"
 	"slices"
-	"strconv"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -16,46 +15,71 @@ const eventsShown = 6
 
 // view is what page.html shows.
 type view struct {
-	*admin.Overview
-	Verdict      finding
-	Also         []finding
-	Here         string // this node's address
-	Cards        []card
-	Answering    int    // nodes
-	Size, Free   uint64 // of their disks
-	Copies       copies
-	Load         traffic.Load
-	Family       family
-	Recent, Past []admin.Event
+	*admin.Overview // nil for a stranger
+	Viewer          admin.Viewer
+	Forms           *forms            // nil: the viewer cannot change VDIs and nodes
+	Pool            *manage.PoolSpace // the default pool; nil: its space is unknown
+	Trash           trash
+	Verdict         finding
+	Also            []finding
+	Here            string // this node's name and address
+	Cards           []card
+	Answering       int    // nodes
+	Size, Free      uint64 // of their disks
+	Copies          copies
+	Load            traffic.Load
+	Family          family
+	Recent, Past    []admin.Event
 }
 
 // card is a node.
 type card struct {
 	admin.Node
-	Addr   string
-	Word   string // its state
-	Tone   tone
-	Resync admin.Progress
-	Needed string
-	Open   int // VDIs that its own clients use
+	Addr      string
+	Title     string // its name, or else its address
+	Drives    []drive
+	Acts      bool   // the viewer may drain it
+	Maintains bool   // the cluster has maintenance
+	Word      string // its state
+	Tone      tone
+	Resync    admin.Progress
+	Needed    string
+	Open      int // VDIs that its own clients use
 }
 
-func newView(o *admin.Overview, query string) *view {
+// drive is a drive of a card.
+type drive struct {
+	admin.Disk
+	Slow bool
+}
+
+func newView(o *admin.Overview, query string, viewer admin.Viewer) *view {
 	all, shown := findings(o), min(len(o.Events), eventsShown)
 	v := &view{Overview: o, Verdict: all[0], Also: all[1:], Copies: countCopies(o.Map),
-		Family: newFamily(admin.VDIsOf(o.Map, o.Usage), o.Traffic, query), Recent: o.Events[:shown], Past: o.Events[shown:]}
+		Family: newFamily(o.VDIs(), o.Traffic, query, viewer), Recent: o.Events[:shown], Past: o.Events[shown:],
+		Viewer: viewer, Trash: newTrash(o.Map, query)}
+	if viewer.Operates && o.Map.Formatted() {
+		v.Forms = newForms(o.Map)
+	}
+	if space := o.Status.Space; space != nil {
+		if pool, ok := space.For(0, ""); ok {
+			v.Pool = &pool
+		}
+	}
 	for _, n := range o.Nodes {
-		v.Cards = append(v.Cards, newCard(o, n))
+		c := newCard(o, n)
+		c.Acts, c.Maintains = v.Forms != nil, o.Map.AtLevel(3)
+		v.Cards = append(v.Cards, c)
 		if n.UUID == o.Self {
-			v.Here = address(&n)
+			v.Here = n.Label()
 		}
 		if n.Self != nil {
 			size, _, free := n.Self.Space()
 			v.Answering, v.Size, v.Free = v.Answering+1, v.Size+size, v.Free+free
 		}
 	}
-	// Shorter addresses first: 10.0.0.9 stands before 10.0.0.10.
-	slices.SortStableFunc(v.Cards, func(a, b card) int { return cmp.Or(len(a.Addr)-len(b.Addr), cmp.Compare(a.Addr, b.Addr)) })
+	// Shorter titles first: node9 stands before node10.
+	slices.SortStableFunc(v.Cards, func(a, b card) int { return cmp.Or(len(a.Title)-len(b.Title), cmp.Compare(a.Title, b.Title)) })
 	for _, load := range o.Traffic {
 		v.Load = v.Load.Plus(load)
 	}
@@ -73,13 +97,25 @@ func (v *view) Current() bool {
 }
 
 func newCard(o *admin.Overview, n admin.Node) card {
-	c := card{Node: n, Addr: address(&n), Word: n.State, Tone: busy, Resync: o.Resync[n.ID], Needed: o.Needed[n.ID]}
+	c := card{Node: n, Addr: n.Addr(), Title: n.Addr(), Word: n.State, Tone: busy, Resync: o.Resync[n.ID], Needed: o.Needed[n.ID]}
+	if n.Name != "" && !n.Ambiguous {
+		c.Title = n.Name
+	}
+	if n.Self != nil {
+		for _, d := range n.Self.Disks {
+			c.Drives = append(c.Drives, drive{d, slices.ContainsFunc(n.Self.SlowDrives, func(s manage.SlowDrive) bool { return s.Path == d.Path })})
+		}
+	}
 	for _, s := range o.Map.Sessions {
 		if s.Holder.Node == n.ID {
 			c.Open++
 		}
 	}
 	switch {
+	case n.Cause != nil:
+		c.Word, c.Tone = "unusable", bad
+	case n.Self == nil && n.Maintenance != nil:
+		c.Word, c.Tone = "down", warn
 	case n.Self == nil:
 		c.Word, c.Tone = "down", bad
 	case n.State == "unformatted", n.State == "draining":
@@ -89,19 +125,20 @@ func newCard(o *admin.Overview, n admin.Node) card {
 		c.Word, c.Tone = "waiting", warn
 	case c.Resync.Left > 0:
 		c.Word = "resyncing"
+	case n.Maintenance != nil:
+		c.Word = "maintenance"
 	default:
 		c.Tone = good
 	}
 	return c
 }
 
-func address(n *admin.Node) string { return net.JoinHostPort(n.Host, strconv.Itoa(n.Port)) }
-
-func diskTone(d admin.Disk) tone {
+// Tone is how urgent the drive's state is.
+func (d drive) Tone() tone {
 	switch {
 	case d.Full || d.Fault != "":
 		return bad
-	case d.Near:
+	case d.Near || d.Slow:
 		return warn
 	}
 	return busy

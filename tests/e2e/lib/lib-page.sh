@@ -20,7 +20,7 @@ story_cleanup() { local d; for d in "$W"/disks/*; do [ ! -d "$d" ] || disk_down 
 # page_node N starts a node that sees its own file system at /srv, as on a machine of its own.
 page_node() {
   spawn unshare --mount sh -c 'mount --bind "$0" /srv && exec "$@"' "$W/disks/$1/m" \
-    sheep daemon /srv/sheepdog --listen "$(addr "$1"):7000" --nbd "$(addr "$1")" --join "$(addr 1),$(addr 2)" --zone "rack$1" >>"$W/n$1.log" 2>&1
+    sheep daemon /srv/sheepdog --listen "$(addr "$1"):7000" --nbd "$(addr "$1")" --join "$(addr 1),$(addr 2)" --zone "rack$1" --name "store$1" >>"$W/n$1.log" 2>&1
   node_pid[$1]=$spawned
 }
 

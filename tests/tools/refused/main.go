@@ -132,13 +132,14 @@ func (n *node) routes(c caller) {
 		for method, r := range methods {
 			status, answer := n.request(c, strings.ToUpper(method), fill.Replace(path))
 			switch {
-			case r.ID == "login": // for anybody
+			case r.ID == "login", r.ID == "getPageFile": // for anybody
 			case c.name == "nobody" && path == "/":
 				if status != http.StatusTemporaryRedirect {
 					log.Fatalf("the page does not lead to https: %d: %s", status, answer)
 				}
 			case c.name != "reader":
 				n.expect(c, "http", r.ID, status == http.StatusUnauthorized, answer)
+			case r.ID == "signIn", r.ID == "signOut": // a reader may, but with a token
 			case r.ID == "getAttribute": // needs a grant
 				if status != http.StatusForbidden {
 					log.Fatalf("a reader's request for an attribute gives %d: %s", status, answer)

@@ -1,28 +1,34 @@
 // What the tests and the screenshots of the status page share.
+const assert = require("node:assert/strict");
+const { source } = require("axe-core");
 const { chromium } = require("playwright-core");
 
+const phone = { viewport: { width: 360, height: 740 }, deviceScaleFactor: 2, isMobile: true };
 const screens = {
   desktop: { viewport: { width: 1200, height: 800 } },
   dark: { viewport: { width: 1200, height: 800 }, colorScheme: "dark" },
-  phone: { viewport: { width: 360, height: 740 }, deviceScaleFactor: 2, isMobile: true },
+  phone,
+  "phone-dark": { ...phone, colorScheme: "dark" },
 };
 
-// browse calls use with a function that opens url on a screen.
+// browse calls use with a function that opens url, or another address, on a screen. Names that end
+// in .test lead to the node.
 async function browse(url, use) {
+  const node = new URL(url).hostname;
   const browser = await chromium.launch({
     executablePath: process.env.CHROMIUM,
     // The browser reaches no host but the node.
-    args: ["--disable-gpu", "--no-proxy-server", `--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE ${new URL(url).hostname}`],
+    args: ["--disable-gpu", "--disable-background-networking", "--no-proxy-server", `--host-resolver-rules=MAP *.test ${node}, MAP * ~NOTFOUND, EXCLUDE ${node}`],
   });
   try {
-    await use(async (screen) => {
-      const page = await browser.newPage(screen);
+    await use(async (screen, address = url) => {
+      const page = await (await browser.newContext({ ignoreHTTPSErrors: true, ...screen })).newPage();
       page.setDefaultTimeout(60000);
       page.complaints = [];
       page.on("pageerror", (error) => page.complaints.push(error.message));
       page.on("console", (line) => line.type() === "error" && page.complaints.push(line.text()));
-      page.on("request", (request) => request.url().startsWith(url) || page.complaints.push(request.url()));
-      await page.goto(url);
+      page.on("request", (request) => new URL(request.url()).host === new URL(address).host || page.complaints.push(request.url()));
+      await page.goto(address);
       return page;
     });
   } finally {
@@ -30,4 +36,13 @@ async function browse(url, use) {
   }
 }
 
-module.exports = { screens, browse };
+// checkReadable requires that the page fits its screen, and passes axe's rules of accessibility.
+async function checkReadable(page, name) {
+  assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), page.viewportSize().width, `${name}: too wide`);
+  await page.evaluate(source);
+  const { violations, passes } = await page.evaluate(() => axe.run());
+  assert.deepEqual(violations.map((v) => `${name}: ${v.help}: ${v.nodes[0].html}`), []);
+  assert.ok(passes.some((rule) => rule.id === "color-contrast"));
+}
+
+module.exports = { screens, browse, checkReadable };

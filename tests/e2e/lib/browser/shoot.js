@@ -5,7 +5,7 @@ const [url, prefix] = process.argv.slice(2);
 browse(url, async (open) => {
   for (const [name, screen] of Object.entries(screens)) {
     const page = await open(screen);
-    if (name === "dark") await page.click("#vdi-db summary");
+    if (name !== "phone") await page.click("#vdi-db summary");
     await page.screenshot({ path: `${prefix}-${name}.png`, fullPage: true });
     await page.close();
   }

@@ -1,0 +1,215 @@
+// The actions on VDIs, snapshots and the trash. Each gets the data attributes of its button and of
+// the button's parent.
+
+import { call, route } from "./api.js";
+import { ask, byId, element, field, input } from "./dialog.js";
+
+/** @typedef {(data: Record<string, string>) => void | Promise<void>} Action */
+
+const units = "KMGTP";
+
+/** @type {(text: string) => number} bytes, with units as the command sheep takes them */
+function parseSize(text) {
+  const match = /^(\d+(?:\.\d+)?) *(?:([KMGTP])(?:i?B)?|B)?$/i.exec(text.trim());
+  const bytes = match ? Math.round(Number(match[1]) * 1024 ** (match[2] ? units.indexOf(match[2].toUpperCase()) + 1 : 0)) : 0;
+  if (bytes < 1 || !Number.isSafeInteger(bytes)) throw new Error("Give the size with a unit, such as 512M, 20G or 1.5T.");
+  return bytes;
+}
+
+/** @type {(bytes: number) => string} */
+function formatSize(bytes) {
+  const power = Math.min(Math.floor(Math.log2(bytes) / 10), units.length);
+  return `${Number((bytes / 1024 ** power).toFixed(2))} ${units[power - 1] ?? ""}B`;
+}
+
+const sizeHint = "Such as 512M, 20G or 1.5T. Space is used only as it is written.";
+const nameHint = "Without spaces, / and :";
+
+/** @type {(what: string) => string} says what becomes of data that an action removes */
+function fateOf(what) {
+  const time = byId("vdis").dataset.trashTime;
+  return time ? `${what} will stay in the trash for ${time}, unless space runs short.` : `${what} will be lost: this cluster has no trash.`;
+}
+
+/** @type {(name: string, size: number, before: number) => void} */
+function shrink(name, size, before) {
+  ask({
+    title: `Shrink ${name}`,
+    text: `It shrinks from ${formatSize(before)} to ${formatSize(size)}. The data beyond that is lost, and does not go to the trash.`,
+    confirm: name,
+    submit: "Shrink",
+    async run() {
+      await call("POST", route`vdis/${name}/shrink`, { body: { size }, force: true });
+      return `${name} now has ${formatSize(size)}.`;
+    },
+  });
+}
+
+/** @type {(key: string, value: string) => HTMLInputElement | HTMLSelectElement} */
+function settingControl(key, value) {
+  /** @type {Record<string, [string, string]>} the default and its opposite */
+  const switches = { protected: ["false", "true"], backup: ["true", "false"] };
+  if (!(key in switches)) return input({ value });
+  const [standard, other] = switches[key];
+  return element("select", {}, new Option(standard, ""), new Option(other, other, false, value === other));
+}
+
+/** @type {Record<string, Action>} */
+export const vdiActions = {
+  create() {
+    const { copies: usual, classes } = byId("vdis").dataset;
+    const name = input({ required: true });
+    const size = input({ required: true });
+    const copies = input({ type: "number", min: "1", placeholder: usual });
+    const drives = element("select", {}, new Option("the cluster's default", ""));
+    for (const name of classes?.split(" ") ?? []) drives.append(new Option(name));
+    ask({
+      title: "Create a VDI",
+      fields: [field("Name", name, nameHint), field("Size", size, sizeHint), field("Copies", copies), ...(classes ? [field("Drive class", drives)] : [])],
+      submit: "Create",
+      async run() {
+        const body = { name: name.value.trim(), size: parseSize(size.value), copies: Number(copies.value) || undefined, class: drives.value || undefined };
+        await call("POST", "vdis", { body });
+        return `Created ${body.name} with ${formatSize(body.size)}.`;
+      },
+    });
+  },
+
+  resize({ name, size: now }) {
+    const size = input({ required: true });
+    ask({
+      title: `Resize ${name}`,
+      text: `It has ${formatSize(Number(now))}. A running guest sees the new size once its client reconnects.`,
+      fields: [field("New size", size, sizeHint)],
+      submit: "Resize",
+      async run() {
+        const bytes = parseSize(size.value);
+        if (bytes < Number(now)) {
+          setTimeout(() => shrink(name, bytes, Number(now))); // after this dialog has closed
+          return "";
+        }
+        await call("POST", route`vdis/${name}/resize`, { body: { size: bytes } });
+        return `${name} now has ${formatSize(bytes)}.`;
+      },
+    });
+  },
+
+  snapshot({ name }) {
+    const tag = input();
+    ask({
+      title: `Take a snapshot of ${name}`,
+      text: "Its guest keeps running.",
+      fields: [field("Tag", tag, "Optional. Without a tag, the snapshot is known by its number.")],
+      submit: "Take snapshot",
+      async run() {
+        const snapshot = await call("POST", route`vdis/${name}/snapshots`, { body: { tag: tag.value.trim() } });
+        return `Took the snapshot ${snapshot.export}.`;
+      },
+    });
+  },
+
+  settings({ name, settings }) {
+    /** @type {Record<string, string>} */
+    const before = JSON.parse(settings) ?? {};
+    /** @type {{key: string, help: string}[]} */
+    const known = JSON.parse(byId("vdis").dataset.settings ?? "[]");
+    const rows = known.map(({ key, help }) => ({ key, help, control: settingControl(key, before[key] ?? "") }));
+    ask({
+      title: `Settings of ${name}`,
+      text: "Changes apply at once. An empty field has no limit or rule.",
+      fields: [element("div", { className: "fields" }, ...rows.map((row) => field(row.key, row.control, row.help)))],
+      wide: true,
+      submit: "Save",
+      async run() {
+        // Only what was edited, so that another person's changes stay.
+        const edited = rows.map((row) => [row.key, row.control.value.trim()]).filter(([key, value]) => value !== (before[key] ?? ""));
+        if (edited.length === 0) return "";
+        await call("POST", route`vdis/${name}/settings`, { body: { settings: Object.fromEntries(edited) } });
+        return `Saved the settings of ${name}.`;
+      },
+    });
+  },
+
+  delete({ name, snapshots }) {
+    const all = input({ type: "checkbox" });
+    ask({
+      title: `Delete ${name}`,
+      text: fateOf("Its data"),
+      fields: snapshots === "0" ? [] : [field(snapshots === "1" ? "Also delete its snapshot" : `Also delete its ${snapshots} snapshots`, all)],
+      confirm: name,
+      submit: "Delete",
+      async run() {
+        await call("DELETE", route`vdis/${name}` + (all.checked ? "?withSnapshots=1" : ""));
+        return `Deleted ${name}.`;
+      },
+    });
+  },
+
+  clone({ name, snapshot, label }) {
+    const to = input({ required: true });
+    ask({
+      title: `Clone ${label}`,
+      text: "The clone is ready at once, and shares the snapshot's data until it is written.",
+      fields: [field("Name of the clone", to, nameHint)],
+      submit: "Clone",
+      async run() {
+        const clone = await call("POST", "vdis", { body: { name: to.value.trim(), from: `${name}:${snapshot}` } });
+        return `Created ${clone.name} from ${label}.`;
+      },
+    });
+  },
+
+  rollBack({ name, snapshot, label }) {
+    ask({
+      title: `Roll ${name} back`,
+      text: `It gets the contents of ${label}. ` + fateOf("What was written since then"),
+      confirm: name,
+      submit: "Roll back",
+      async run() {
+        await call("POST", route`vdis/${name}/snapshots/${snapshot}/rollback`);
+        return `Rolled ${name} back to ${label}.`;
+      },
+    });
+  },
+
+  deleteSnapshot({ name, snapshot, label }) {
+    ask({
+      title: `Delete the snapshot ${label}`,
+      text: "The VDI and its clones keep their data. " + fateOf("The snapshot"),
+      confirm: name,
+      submit: "Delete snapshot",
+      async run() {
+        await call("DELETE", route`vdis/${name}/snapshots/${snapshot}`);
+        return `Deleted ${label}.`;
+      },
+    });
+  },
+
+  undelete({ name, item, kind, label }) {
+    const as = input({ required: true, value: kind === "rollback" ? `${name}-before-rollback` : name });
+    ask({
+      title: `Undelete ${label}`,
+      text: { snapshot: "The snapshots return to their VDI.", rollback: "What the rollback replaced becomes a VDI of its own." }[kind] ?? "It returns with its settings.",
+      fields: kind === "snapshot" ? [] : [field("Name", as, nameHint)],
+      submit: "Undelete",
+      async run(force) {
+        const body = { id: Number(item), as: kind === "snapshot" || as.value.trim() === name ? undefined : as.value.trim() };
+        const vdi = await call("POST", route`vdis/${name}/undelete`, { body, force });
+        return kind === "snapshot" ? `The snapshots of ${vdi.name} are back.` : `${vdi.name} is back.`;
+      },
+    });
+  },
+
+  purge({ name, item, label }) {
+    ask({
+      title: `Destroy ${label} in the trash`,
+      text: "This frees its space, and cannot be undone.",
+      confirm: name,
+      submit: "Destroy",
+      async run() {
+        await call("DELETE", route`trash/${item}?vdi=${name}`);
+        return `Destroyed ${label} in the trash.`;
+      },
+    });
+  },
+};
