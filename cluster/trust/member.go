@@ -53,9 +53,11 @@ type Config struct {
 	Net    wire.Network
 	Logger *slog.Logger
 
-	// APICertificate returns the operator's certificate for HTTP clients, with its Leaf. May be nil.
+	// APICertificate returns the operator's certificate for HTTP clients, with its Leaf. It may be
+	// nil.
 	APICertificate func() *tls.Certificate
-	// OpenProtocol says that the node serves the original protocol to local users. It is only reported.
+	// OpenProtocol says that the node serves the original protocol to local users. It is only
+	// reported.
 	OpenProtocol bool
 }
 
