@@ -7,28 +7,23 @@ use File::Temp qw(tempdir);
 use JSON::PP qw(encode_json);
 use Test::More;
 
+use Fixture qw(refused $MiB $plugin);
 use Guest;
 use PVE::QemuServer::Monitor;
-use PVE::Storage::Custom::Sheepdog::Cluster qw(ask run);
-use PVE::Storage::Custom::SheepdogPlugin;
+use PVE::Storage::Custom::Sheepdog::Cluster qw(ask run wait_until);
 
 plan skip_all => 'needs a cluster: run tests/e2e/integrations/s53-proxmox' if !$ENV{TEST_CLUSTER};
-($ENV{PATH}) = $ENV{PATH} =~ /(.*)/;
-delete @ENV{qw(IFS CDPATH ENV BASH_ENV)};
-$PVE::Storage::Custom::Sheepdog::Server::SYSTEMD = $ENV{TEST_SYSTEMD};
+$PVE::Storage::Custom::Sheepdog::Service::SYSTEMD = $ENV{TEST_SYSTEMD};
 
-my $plugin = 'PVE::Storage::Custom::SheepdogPlugin';
 my $scfg = { 'sheepdog-address' => $ENV{TEST_CLUSTER}, 'sheepdog-prefix' => 'lab.' };
 $scfg->{'sheepdog-token-file'} = $ENV{TEST_TOKEN_FILE};    # for a secure cluster
 my $guests = \%PVE::QemuServer::Monitor::GUESTS;
 my $dir = tempdir(CLEANUP => 1);
-my $MiB = 1 << 20;
 my @servers;
 END { local $?; %$guests = (); $_->stop for @servers }
 
-sub on_host($name) { $PVE::Storage::Custom::Sheepdog::Server::DIR = "$dir/$name" }
-sub eventually($holds) { PVE::Storage::Custom::Sheepdog::Server::wait_until(120, $holds) }
-sub refused($code, $words, $name) { like(eval { $code->(); 'it worked' } // $@, $words, $name) }
+sub on_host($name) { Fixture::on_host("$dir/$name") }
+sub eventually($holds) { wait_until(120, $holds) }
 sub volumes(@filter) { [map { $_->{volid} } $plugin->list_images('s', $scfg, @filter)->@*] }
 
 sub activate($volume, $snap = undef) {
@@ -112,6 +107,10 @@ subtest 'template, linked clone' => sub {
     is_deeply(volumes(101), ["s:$clone"], 'listed by guest');
     is_deeply(volumes(undef, ["s:$base"]), ["s:$base"], 'listed by name');
     ok(holds(1, $base), 'the template can be read');
+    # vzdump starts a template with -snapshot, since its IDE and SATA disks cannot be read-only.
+    my $backup = Guest->new(qw(-snapshot -drive), 'if=none,id=disk,file=' . activate($base));
+    ok($backup->io(read => 1), 'also through a writable drive, for a backup');
+    undef $backup;
     $plugin->alloc_image('s', $scfg, 100, 'raw', $disk, 1024);
     on_host('a');
     ok(holds(0, $disk), 'a forgotten server does not show the template under its old name');
@@ -131,8 +130,13 @@ subtest 'resize' => sub {
     refused(sub { $resize->(32, 1) }, qr/shut it down/, 'not without a reconnect delay');
     ok($guests->{101}->io(write => 3, '15M'), 'it grew while the guest was off');
     delete $guests->{101};
-    $guests->{101} = start($clone);
+
+    # The guest that uses a volume need not be the one in its name.
+    local $PVE::Storage::Custom::Sheepdog::Qemu::DIR = $dir;
+    run('touch', "$dir/200.qmp");
+    $guests->{200} = start($clone);
     $resize->(32, 1);
+    $guests->{101} = delete $guests->{200};
     $guests->{101}->qmp('block_resize', 'node-name' => 'disk', size => 32 * $MiB);
     ok($guests->{101}->io(write => 4, '31M'), 'it grows while the guest runs');
 };
@@ -146,6 +150,7 @@ subtest 'migrate' => sub {
     refused(sub { $plugin->free_image('s', $scfg, $clone) }, qr/sheep-nbd/, 'no deletion meanwhile');
     $incoming->();
     $plugin->deactivate_volume('s', $scfg, $clone);
+    local $PVE::Storage::Custom::SheepdogPlugin::LOCK_WAIT = 0;
     refused(sub { start($clone) }, qr/already locked/, 'no second start after a failed migration');
 
     my $target = $incoming->();

@@ -1,6 +1,7 @@
 package PVE::Tools;
 
-# A stand-in for Proxmox VE's module.
+# A stand-in for Proxmox VE's module. As there, run_command refuses options that it does not know,
+# and closes a descriptor that is passed as input.
 
 use v5.36;
 
@@ -8,11 +9,13 @@ use IPC::Open3 qw(open3);
 use Symbol qw(gensym);
 
 sub run_command($command, %options) {
-    my $pid = open3(my $in, my $out, my $errors = gensym, @$command);
-    close($in);
+    /\A(timeout|input|output|outfunc|errfunc)\z/ or die "unknown option $_\n" for keys %options;
+    my ($in, $out, $errors) = ($options{input} // gensym, $options{output} // gensym, gensym);
+    my $pid = open3($in, $out, $errors, @$command);
+    close($in) if ref($in);
     local $SIG{ALRM} = sub { kill('KILL', $pid) };
     alarm($options{timeout});
-    $options{outfunc}->(s/\n//r) for <$out>;
+    $options{outfunc}->(s/\n//r) for ref($out) ? <$out> : ();
     $options{errfunc}->(s/\n//r) for <$errors>;
     waitpid($pid, 0);
     alarm(0);

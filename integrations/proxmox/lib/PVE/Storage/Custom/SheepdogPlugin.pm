@@ -2,7 +2,8 @@ package PVE::Storage::Custom::SheepdogPlugin;
 
 # Sheepdog as a shared storage of Proxmox VE. A volume is a VDI of the same name.
 #
-#   QEMU --unix socket--> sheep-nbd, one for each active volume --> all nodes
+#   QEMU             --unix socket--> sheep-nbd, one for each active volume --> all nodes
+#   container, swtpm --/dev/nbdN----> sheep-nbd, one for each mapped volume --> all nodes
 #
 # Proxmox VE appends parameters from version to version, so every method accepts further ones.
 
@@ -10,18 +11,26 @@ use v5.36;
 
 use base qw(PVE::Storage::Plugin);
 
-use List::Util qw(any first min);
+use List::Util qw(any first max min);
 use Sys::Hostname qw(hostname);
 use Time::Local qw(timegm_modern);
 
-use PVE::Storage::Custom::Sheepdog::Cluster qw(address ask sheep token_digest token_file);
+use PVE::Storage::Custom::Sheepdog::Cluster
+    qw(ask await_cluster flags is_serving sheep space token_digest wait_until);
+use PVE::Storage::Custom::Sheepdog::Device;
+use PVE::Storage::Custom::Sheepdog::Qemu qw(needs_file_name resize_online);
 use PVE::Storage::Custom::Sheepdog::Server;
+use PVE::Storage::Custom::Sheepdog::Stream qw(check_stream receive_data receive_size send_stream);
 
 use constant {
     NEWEST_API => 15,
     BASE_TAG => '__base__',    # the snapshot of a template that linked clones begin with
     RECONNECT_SECONDS => 300,
+    TPM_BYTES => 4 << 20,    # the size of every volume with TPM state
 };
+
+# Seconds. After a power cut, the old locks last for 10 s from the moment that the cluster is back.
+our $LOCK_WAIT = 30;
 
 my $VOLNAME = qr/(vm|base)-(\d+)-[\w.-]+/a;
 
@@ -35,7 +44,7 @@ sub type(@) { return 'sheepdog' }
 
 sub plugindata(@) {
     return {
-        content => [{ images => 1 }, { images => 1 }],
+        content => [{ images => 1, rootdir => 1 }, { images => 1 }],
         format => [{ raw => 1 }, 'raw'],
         'sensitive-properties' => {},
     };
@@ -48,7 +57,7 @@ sub properties(@) {
             type => 'string',
         },
         'sheepdog-token-file' => {
-            description => "File below /etc/pve/priv with an operator's token for a secure cluster.",
+            description => "File below /etc/pve/priv with an operator's token.",
             type => 'string',
             pattern => '/\S+',
         },
@@ -56,6 +65,22 @@ sub properties(@) {
             description => 'Number of copies of new volumes.',
             type => 'integer',
             minimum => 1,
+        },
+        'sheepdog-class' => {
+            description => 'Class of the drives for new volumes, such as "ssd".',
+            type => 'string',
+            pattern => '\w[\w.-]*',
+        },
+        'sheepdog-key-file' => {
+            description => 'File below /etc/pve/priv with the key that encrypts new volumes.',
+            type => 'string',
+            pattern => '/\S+',
+        },
+        'sheepdog-boot-wait' => {
+            description => "How long guests wait for the cluster after the host's start, in s.",
+            type => 'integer',
+            minimum => 0,
+            default => PVE::Storage::Custom::Sheepdog::Cluster::BOOT_WAIT,
         },
         'sheepdog-prefix' => {
             description => 'Word and dot before the names of the VDIs, such as "lab.".',
@@ -74,6 +99,7 @@ sub options(@) {
         'sheepdog-prefix' => { optional => 1, fixed => 1 },
         map { $_ => { optional => 1 } }
             qw(sheepdog-address sheepdog-token-file sheepdog-copies sheepdog-nbd-options),
+            qw(sheepdog-class sheepdog-key-file sheepdog-boot-wait),
             qw(nodes disable content format shared bwlimit),
     };
 }
@@ -96,6 +122,14 @@ my sub vdi($scfg, $volname) {
 }
 
 my sub server(@names) { return PVE::Storage::Custom::Sheepdog::Server->new(@names) }
+
+my sub device(@names) { return PVE::Storage::Custom::Sheepdog::Device->new(@names) }
+
+# Returns the option with the key for the VDI of a row. A storage may also hold unencrypted VDIs,
+# and the programs refuse a key for those.
+my sub key($scfg, $row) {
+    return $row->{encryption} ? flags($scfg, 'key-file') : ();
+}
 
 # Returns the rows of `sheep vdi list` for a volume and its snapshots.
 my sub rows($scfg, $volname) { return ask($scfg, 'vdi list', vdi($scfg, $volname))->@* }
@@ -132,15 +166,14 @@ sub get_identity($class, $scfg, @) {
     return cluster_info($scfg)->{cluster} . '/' . ($scfg->{'sheepdog-prefix'} // '');
 }
 
-# Sizes are what guests can store: the nodes' bytes divided by the number of copies.
 sub status($class, $storeid, $scfg, @) {
     local $PVE::Storage::Custom::Sheepdog::Cluster::TIMEOUT = 20;    # pvestatd waits for this
     my $info = cluster_info($scfg);
-    my $copies = $scfg->{'sheepdog-copies'} // $info->{pools}[0]{copies};
-    my ($total, $used, $free) = sheep($scfg, 'node info', '--raw') =~ /^Total (\d+) (\d+) (\d+)/m
-        or die "sheep node info printed no total\n";
-    my $active = $info->{state} =~ /\A(running|degraded)\z/ ? 1 : 0;
-    return ((map { int($_ / $copies) } $total, $free, $used), $active);
+    my ($free, $used) = space($scfg, $info);
+    my $active = is_serving($info);
+    eval { PVE::Storage::Custom::Sheepdog::Server->sweep($scfg, $storeid); 1 } or warn $@
+        if $active;
+    return ($free + $used, $free, $used, $active);
 }
 
 sub list_images($class, $storeid, $scfg, $vmid = undef, $vollist = undef, @) {
@@ -157,47 +190,128 @@ sub list_images($class, $storeid, $scfg, $vmid = undef, $vollist = undef, @) {
 }
 
 # Active volumes
+#
+# An active volume has a Server. A mapped one has a Device instead, which all its users share.
+
+# The paths of devices that path() returned before they were attached. activate_volume follows.
+my %promised;
 
 sub path($class, $scfg, $volname, $storeid, $snap = undef, @) {
-    my $vmid = owner($volname);
-    my $uri = "nbd+unix:///$volname?socket=" . server($storeid, $volname, $snap)->path;
-    return wantarray ? ($uri, $vmid, 'images') : $uri;
+    my ($vmid, $device) = (owner($volname), device($storeid, $volname, $snap));
+    $promised{ $device->path } = 1 if needs_file_name();
+    my $path = $device->node || $promised{ $device->path } ? $device->path
+        : "nbd+unix:///$volname?socket=" . server($storeid, $volname, $snap)->path;
+    return wantarray ? ($path, $vmid, 'images') : $path;
 }
 
 sub qemu_blockdev_options($class, $scfg, $storeid, $volname, $machine = undef, $options = {}, @) {
-    my $server = server($storeid, $volname, $options->{'snapshot-name'});
+    my @names = ($storeid, $volname, $options->{'snapshot-name'});
+    my $device = device(@names);
+    return { driver => 'host_device', filename => $device->path } if $device->node;
     return {
         driver => 'nbd',
-        server => { type => 'unix', path => $server->path },
+        server => { type => 'unix', path => server(@names)->path },
         export => $volname,
         'reconnect-delay' => RECONNECT_SECONDS,
     };
 }
 
-sub activate_volume($class, $storeid, $scfg, $volname, $snap = undef, @) {
-    my ($vdi, $row) = (vdi($scfg, $volname), row($scfg, $volname, $snap));
-    my $read_only = $snap || is_base($volname);    # so that several hosts can copy a template
-    my @options = (split(' ', $scfg->{'sheepdog-nbd-options'} // ''),
-        (map { "--token-file=$_" } token_file($scfg)),
-        address($scfg), '-x', $volname, $read_only ? '-r' : ());
-    my $identity = join(' ', $row->@{qw(vid created)}, token_digest($scfg));
-    server($storeid, $volname, $snap)->start($snap ? "$vdi:$snap" : $vdi, $identity, @options);
+# Several hosts can copy a template at once, because it is served read-only.
+my sub is_read_only($volname, $snap) { return $snap || is_base($volname) }
 
-    # qemu-server sets this on the target of a live migration. Any other second start is refused.
-    return 1 if !$ENV{PVE_MIGRATED_FROM} || $read_only || $row->{multiWriter};
-    sheep($scfg, 'vdi handover', '--to', hostname(), $vdi)
-        if any { $_->{name} eq $vdi && !$_->{readOnly} } ask($scfg, 'vdi lock list')->@*;
+# Returns the arguments for the start of a Server or a Device. $options is sheepdog-nbd-options.
+my sub start_arguments($scfg, $volname, $snap, $row, $options) {
+    return (
+        join(':', vdi($scfg, $volname), $snap || ()),
+        join(' ', $row->@{qw(vid created)}, token_digest($scfg)),
+        key($scfg, $row),
+        split(' ', $options),
+        flags($scfg, qw(token-file address)),
+        is_read_only($volname, $snap) ? '-r' : (),
+    );
+}
+
+my sub serve($scfg, $storeid, $volname, $snap, $row, @more) {
+    my @arguments =
+        start_arguments($scfg, $volname, $snap, $row, $scfg->{'sheepdog-nbd-options'} // '');
+    server($storeid, $volname, $snap)->start(@arguments, '-x', $volname, @more);
+    return;
+}
+
+# Returns the client that may write a volume, if there is one.
+my sub writer($scfg, $volname) {
+    my $vdi = vdi($scfg, $volname);
+    return first { $_->{name} eq $vdi && !$_->{readOnly} } ask($scfg, 'vdi lock list')->@*;
+}
+
+# sheep-nbd refuses these options for a device.
+my $SOCKET_OPTION = qr/(?<!\S)--?(?:e|shared|D|description|handshake-limit|socket-\w+)[=\s]+\S+/;
+
+my sub attach($scfg, $storeid, $volname, $snap, $row) {
+    my ($server, $device) = (server($storeid, $volname, $snap), device($storeid, $volname, $snap));
+    $device->node or $server->stop or is_read_only($volname, $snap)
+        or die "volume '$volname' is in use: stop its guest first\n";
+    my $options = ($scfg->{'sheepdog-nbd-options'} // '') =~ s/$SOCKET_OPTION//gr;
+    my $node = eval { $device->start(start_arguments($scfg, $volname, $snap, $row, $options)) };
+    if (!$node) {
+        my $error = $@;
+        my $writer = !is_read_only($volname, $snap) && eval { writer($scfg, $volname) };
+        die $writer ? "volume '$volname' is locked by $writer->{owner}\n" : $error;
+    }
+
+    # vzdump of Proxmox VE 8 gets the path of the TPM state before it starts a stopped guest, which
+    # maps the volume. So that URI has to stay readable.
+    serve($scfg, $storeid, $volname, $snap, $row, '-r') if $row->{size} <= TPM_BYTES;
+    return $node;
+}
+
+# Prepares for a volume that another client has locked. If it stays, the guest's start fails.
+my sub await_lock($scfg, $storeid, $volname) {
+    my $server = server($storeid, $volname);
+    return if $server->connections || !writer($scfg, $volname);
+    if ($ENV{PVE_MIGRATED_FROM}) {    # qemu-server sets this on the target of a live migration
+        $server->record(incoming => hostname());
+        sheep($scfg, 'vdi handover', '--to', hostname(), vdi($scfg, $volname));
+    } else {
+        wait_until($LOCK_WAIT, sub { !writer($scfg, $volname) }, 1);
+    }
+    return;
+}
+
+sub activate_volume($class, $storeid, $scfg, $volname, $snap = undef, @) {
+    my $device = device($storeid, $volname, $snap);
+    my $promised = delete $promised{ $device->path };
+    await_cluster($scfg);
+    my $row = row($scfg, $volname, $snap);
+    return !!attach($scfg, $storeid, $volname, $snap, $row) if $promised || $device->node;
+    $device->stop;    # left by a task that was killed while it mapped the volume
+    serve($scfg, $storeid, $volname, $snap, $row);
+    await_lock($scfg, $storeid, $volname) if !is_read_only($volname, $snap) && !$row->{multiWriter};
     return 1;
 }
 
+sub map_volume($class, $storeid, $scfg, $volname, $snap = undef, @) {
+    await_cluster($scfg);
+    return attach($scfg, $storeid, $volname, $snap, row($scfg, $volname, $snap));
+}
+
+# Two clones may have the same template or snapshot mounted. The last one detaches it.
+sub unmap_volume($class, $storeid, $scfg, $volname, $snap = undef, @) {
+    eval { device($storeid, $volname, $snap)->stop; 1 } or is_read_only($volname, $snap) or die $@;
+    return 1;
+}
+
+# This needs the cluster only after a migration: at a shutdown it may be gone already.
 sub deactivate_volume($class, $storeid, $scfg, $volname, $snap = undef, @) {
     my $server = server($storeid, $volname, $snap);
-    my $ran = $server->pid;
-    return 1 if !$server->stop || !$ran || $snap;
+    my @pids = map { $_->pid } $server, device($storeid, $volname, $snap);
+    $class->unmap_volume($storeid, $scfg, $volname, $snap);
+    return 1 if !$server->stop || !unlink($server->file('incoming'));
 
     # After a failed migration this host must not keep its right to take the disk over.
-    my %ours = map { ("$_ " . hostname()) => 1 } 'awaits', "to sheep-nbd $ran on";
+    my %ours = map { ("$_ " . hostname()) => 1 } 'awaits', map { "to sheep-nbd $_ on" } @pids;
     eval {
+        local $PVE::Storage::Custom::Sheepdog::Cluster::TIMEOUT = 20;
         sheep($scfg, 'vdi handover', '--cancel', vdi($scfg, $volname))
             if any { $ours{ $_->{handover} // '' } } rows($scfg, $volname);
         1;
@@ -205,22 +319,31 @@ sub deactivate_volume($class, $storeid, $scfg, $volname, $snap = undef, @) {
     return 1;
 }
 
-# Ends this host's servers of a volume and its snapshots, and returns their rows.
+# Ends this host's servers and devices of a volume and its snapshots, and returns their rows.
 my sub release($scfg, $storeid, $volname) {
+    device($storeid, $volname)->stop;
     server($storeid, $volname)->stop or die "volume '$volname' is in use: stop its guest first\n";
     my @rows = rows($scfg, $volname);
-    $_->stop for grep { $_->pid } map { server($storeid, $volname, $_->{tag}) } @rows;
+    for my $tag (grep { $_ ne '' } map { $_->{tag} } @rows) {
+        $_->stop for grep { $_->pid } map { $_->($storeid, $volname, $tag) } \&device, \&server;
+    }
     return @rows;
 }
 
 # Volumes
 
+my sub create($scfg, $volname, $bytes) {
+    my @options = flags($scfg, qw(copies class key-file));
+    push @options, '--encrypt' if $scfg->{'sheepdog-key-file'};
+    sheep($scfg, 'vdi create', @options, vdi($scfg, $volname), sprintf('%.0f', $bytes));
+    return;
+}
+
 sub alloc_image($class, $storeid, $scfg, $vmid, $format, $name, $kib, @) {
     die "unsupported format '$format': use raw\n" if ($format // 'raw') ne 'raw';
     $name ||= $class->find_free_diskname($storeid, $scfg, $vmid, 'raw');
     die "invalid volume name '$name': use vm-$vmid-NAME\n" if $name !~ /\Avm-\Q$vmid\E-/;
-    my @copies = map { ('--copies', $_) } $scfg->{'sheepdog-copies'} // ();
-    sheep($scfg, 'vdi create', @copies, vdi($scfg, $name), sprintf('%.0f', $kib * 1024));
+    create($scfg, $name, $kib * 1024);
     return $name;
 }
 
@@ -256,42 +379,26 @@ sub rename_volume($class, $scfg, $storeid, $volname, $vmid, $name = undef, @) {
 }
 
 sub volume_size_info($class, $scfg, $storeid, $volname, @) {
+    # Proxmox VE 8 asks this first when a guest starts, and takes an error for a missing volume.
+    await_cluster($scfg) if $volname =~ /-cloudinit\z/;
     my $row = row($scfg, $volname);
     return wantarray ? ($row->{size}, 'raw', $row->{used}, undef, created($row)) : $row->{size};
-}
-
-# QEMU learns a size only when it connects, and it connects again only for a request. Proxmox VE
-# sends block_resize right after this, so an idle guest's QEMU is made to read.
-my sub resize_online($scfg, $server, $volname, $size) {
-    require PVE::QemuServer::Monitor;
-    my $monitor = sub(@command) { PVE::QemuServer::Monitor::mon_cmd(owner($volname), @command) };
-    my @nodes = map { $_->{'node-name'} }
-        grep { $_->{drv} eq 'nbd' && index($_->{file}, $server->path) >= 0 }
-        $monitor->('query-named-block-nodes')->@*;
-
-    # QEMU names the nodes of -drive itself. They have no reconnect delay, and would fail requests.
-    die "the guest cannot reconnect to '$volname': shut it down, then resize the disk\n"
-        if !@nodes || any { /\A#/ } @nodes;
-
-    my %old = map { $_ => 1 } $server->connections;
-    sheep($scfg, 'vdi resize', '--reconnect', vdi($scfg, $volname), $size);
-    PVE::Storage::Custom::Sheepdog::Server::wait_until(60, sub {
-        my $closed = !any { $old{$_} } $server->connections;
-        $monitor->('human-monitor-command', 'command-line' => qq{qemu-io $_ "read -q 0 512"},
-            timeout => 60) for @nodes;
-        return $closed;
-    }) or die "the guest did not reconnect to '$volname': it gets the new size at its next start\n";
 }
 
 sub volume_resize($class, $scfg, $storeid, $volname, $size, $running = 0, $snap = undef, @) {
     die "a snapshot or a template cannot be resized\n" if $snap || is_base($volname);
     die "volume '$volname' cannot shrink\n" if $size < row($scfg, $volname)->{size};
     $size = sprintf('%.0f', $size);
-    my $server = server($storeid, $volname);
-    if ($running && $server->connections) {
-        resize_online($scfg, $server, $volname, $size);
+    my ($server, $device) = (server($storeid, $volname), device($storeid, $volname));
+    my $resize = sub(@flags) { sheep($scfg, 'vdi resize', @flags, vdi($scfg, $volname), $size) };
+    if ($device->node) {
+        $resize->();
+        wait_until(60, sub { $device->size > $size - 512 })
+            or die "the device of '$volname' did not grow: see sheep-nbd -l\n";
+    } elsif ($running && $server->connections) {
+        resize_online($server, $volname, owner($volname), sub { $resize->('--reconnect') });
     } else {
-        sheep($scfg, 'vdi resize', vdi($scfg, $volname), $size);
+        $resize->();
     }
     return 1;
 }
@@ -310,6 +417,9 @@ sub volume_has_feature($class, $scfg, $feature, $storeid, $volname, $snap = unde
 # Snapshots
 
 sub volume_qemu_snapshot_method(@) { return 'storage' }
+
+# A container's file system is frozen first, since its writes wait in this host's page cache.
+sub volume_snapshot_needs_fsfreeze(@) { return 1 }
 
 sub volume_snapshot($class, $scfg, $storeid, $volname, $snap, @) {
     sheep($scfg, 'vdi snapshot', '-s', $snap, vdi($scfg, $volname));
@@ -334,10 +444,50 @@ sub volume_snapshot_rollback($class, $scfg, $storeid, $volname, $snap, @) {
 }
 
 sub volume_snapshot_delete($class, $scfg, $storeid, $volname, $snap, @) {
-    server($storeid, $volname, $snap)->stop;
+    $_->stop for device($storeid, $volname, $snap), server($storeid, $volname, $snap);
     sheep($scfg, 'vdi delete', '-f', '-s', $snap, vdi($scfg, $volname))
         if any { $_->{tag} eq $snap } rows($scfg, $volname);
     return undef;
+}
+
+# Export and import
+
+sub volume_import_formats($class, $scfg, $storeid, $volname, $snap = undef, $base = undef,
+    $with_snapshots = 0, @) {
+    return $with_snapshots || defined($base) ? () : 'raw+size';
+}
+
+sub volume_export_formats($class, @arguments) { return $class->volume_import_formats(@arguments) }
+
+sub volume_export($class, $scfg, $storeid, $fh, $volname, $format, $snap = undef, $base = undef,
+    $with_snapshots = 0, @) {
+    check_stream($format, $base, $with_snapshots);
+    my $row = row($scfg, $volname, $snap);
+    my @vdi = (key($scfg, $row), $snap ? ('-s', $snap) : (), vdi($scfg, $volname));
+    send_stream($scfg, $fh, $row->{size}, @vdi);
+    return;
+}
+
+sub volume_import($class, $scfg, $storeid, $fh, $volname, $format, $snap = undef, $base = undef,
+    $with_snapshots = 0, $allow_rename = 0, @) {
+    check_stream($format, $base, $with_snapshots);
+    if (rows($scfg, $volname)) {
+        die "volume '$volname' already exists\n" if !$allow_rename;
+        my $free = $class->find_free_diskname($storeid, $scfg, owner($volname), 'raw');
+        $volname = is_base($volname) ? $free =~ s/\Avm-/base-/r : $free;
+    }
+    my $size = receive_size($fh);
+
+    # swtpm shortens a file to the state that it holds, and cannot enlarge a device.
+    create($scfg, $volname, max(TPM_BYTES, $size + -$size % 512));
+    eval {
+        receive_data($scfg, $fh, $size, key($scfg, row($scfg, $volname)), vdi($scfg, $volname));
+        $class->volume_snapshot($scfg, $storeid, $volname, BASE_TAG) if is_base($volname);
+        1;
+    } and return "$storeid:$volname";
+    my $error = $@;
+    eval { $class->free_image($storeid, $scfg, $volname); 1 } or warn $@;
+    die $error;
 }
 
 1;

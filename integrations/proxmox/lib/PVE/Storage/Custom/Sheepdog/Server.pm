@@ -1,29 +1,20 @@
 package PVE::Storage::Custom::Sheepdog::Server;
 
-# The sheep-nbd that serves one volume or snapshot on this host. It locks the VDI only while a
-# client is connected, so an idle server hinders no other host.
+# The sheep-nbd that serves one volume or snapshot to QEMU, on a unix socket. It locks the VDI only
+# while a client is connected, so an idle server hinders no other host.
 
 use v5.36;
 
-use Digest::SHA qw(sha256_hex);
-use Fcntl qw(:flock);
-use File::Path qw(make_path);
-use Time::HiRes qw(sleep time);
+use parent qw(PVE::Storage::Custom::Sheepdog::Service);
 
-use PVE::Storage::Custom::Sheepdog::Cluster qw(run);
+use PVE::Storage::Custom::Sheepdog::Cluster qw(ask uptime wait_until);
 
-our $DIR = '/run/sheepdog-pve';
-our $SYSTEMD = -d '/run/systemd/system';
+use constant {
+    SUFFIX => '',
+    SWEEP_SECONDS => 600,    # pvestatd calls every 10 s, and a list of all VDIs asks every node
+};
 
-# A socket's path has at most 107 bytes, so a hash stands for the long names.
-sub new($class, $storeid, $volname, $snap = undef) {
-    my $hash = sha256_hex(join('/', $DIR, $storeid, $volname, $snap // ''));
-    my ($name) = sprintf('%.32s-%.16s', $volname, $hash) =~ /\A([\w.-]+)\z/a
-        or die "invalid volume name '$volname'\n";
-    return bless { base => "$DIR/$name", unit => "sheepdog-pve-$name.service" }, $class;
-}
-
-sub path($self) { return "$self->{base}.sock" }
+sub path($self) { return $self->file('sock') }
 
 # Returns the inode numbers of the connections to the server.
 sub connections($self) {
@@ -32,79 +23,48 @@ sub connections($self) {
     return map { / $connected +(\d+) \Q$path\E$/ } <$table>;
 }
 
-# A living sheep-nbd holds the lock of its pid file, so a reused number misleads nobody.
-sub pid($self) {
-    open(my $file, '<', "$self->{base}.pid") or return;
-    return if flock($file, LOCK_SH | LOCK_NB);
-    return (<$file> =~ /\A(\d+)/)[0];
-}
-
-sub wait_until($seconds, $condition) {
-    my $end = time + $seconds;
-    until ($condition->()) {
-        return 0 if time > $end;
-        sleep(0.05);
-    }
-    return 1;
-}
-
-# Keeps other tasks away from this server while the returned handle lives.
-my sub exclusive($self) {
-    make_path($DIR, { mode => 0700 });
-    open(my $lock, '>>', "$self->{base}.lock") or die "open $self->{base}.lock: $!\n";
-    flock($lock, LOCK_EX) or die "lock $self->{base}.lock: $!\n";
-    return $lock;
-}
-
-my sub end($self) {
-    if ($SYSTEMD) {
-        # This fails for a unit that does not exist.
-        eval { run('systemctl', 'stop', $self->{unit}); 1 } or !$self->pid or die $@;
-    } elsif (my $pid = $self->pid) {
-        kill('TERM', $pid);
-        wait_until(45, sub { !$self->pid }) or die "sheep-nbd (process $pid) does not end\n";
-    }
-    unlink("$self->{base}.serves");
-}
-
-# In a unit of its own the server outlives pvedaemon, returns after a crash, and stops after the
-# guests when the host shuts down.
-my sub launcher($self) {
-    return ('sheep-nbd', '--fork') if !$SYSTEMD;
-    my @properties = (
-        'Type=notify', 'Restart=on-failure', 'RestartSec=1', 'StartLimitIntervalSec=0',
-        'OOMScoreAdjust=-900', 'After=network-online.target sheep.service',
-        'Before=pve-guests.service pve-ha-lrm.service',
-    );
-    return ('systemd-run', '--quiet', '--collect', "--unit=$self->{unit}",
-        (map { "--property=$_" } @properties), 'sheep-nbd');
-}
-
-# Starts the server unless it runs. An idle one is replaced if its options or the VDI's $identity
-# changed: sheep-nbd follows a renamed VDI, and the old name may belong to another guest by now.
-# $identity also covers the token, which sheep-nbd reads only once.
+# Starts the server unless it runs. An idle one is replaced if it serves something else.
 sub start($self, $target, $identity, @options) {
-    my $lock = exclusive($self);
-    my ($link, $serves) = ("$self->{base}.serves", sha256_hex("$identity @options") =~ /(\w+)/);
-    return if $self->pid && ($self->connections || (readlink($link) // '') eq $serves);
-    end($self);
-    my @own = ('-t', '-k', $self->path, '--pid-file', "$self->{base}.pid");
-    if (!eval { run(launcher($self), @options, @own, '--', $target); 1 }) {
-        my $error = $@;
-        end($self);
-        my $hint = $SYSTEMD ? " (see journalctl -u $self->{unit})" : '';
-        die "cannot serve $target$hint: $error";
-    }
-    symlink($serves, $link) or die "create $link: $!\n";
+    my $lock = $self->exclusive;
+    my $serves = $self->description($target, $identity, @options);
+    return if $self->pid && ($self->connections || $self->recorded('serves') eq $serves);
+    $self->end;
+    $self->launch($target, @options, '-t', '-k', $self->path);
+    $self->record(serves => $serves);
     return;
 }
 
 # Ends the server and returns true, unless a client stays. A guest and a backup may share it.
 sub stop($self) {
-    my $lock = exclusive($self);
+    my $lock = $self->exclusive;
     wait_until(2, sub { !$self->connections }) or return 0;
-    end($self);
+    $self->end;
     return 1;
+}
+
+# Ends the idle servers of a storage whose VDI no longer exists. Proxmox VE leaves a template active
+# after a clone, and another host may delete it.
+sub sweep($class, $scfg, $storeid) {
+    state %swept;
+    return if $swept{$storeid} && uptime() - $swept{$storeid} < SWEEP_SECONDS;
+    opendir(my $dir, $PVE::Storage::Custom::Sheepdog::Service::DIR) or return;
+    my @idle;
+    for my $name (map { /\A([\w.-]+)\.sock\z/a } readdir($dir)) {
+        my $server = $class->named($storeid, $name);
+        my $serves = $server->recorded('serves');
+        my ($target) = $serves =~ /\A\w+ \Q$storeid\E (.+)/ or next;
+        push @idle, [$server, $serves, $target] if !$server->connections;
+    }
+    return if !@idle;
+    $swept{$storeid} = uptime();
+    my %exists = map { ($_->{kind} eq 's' ? "$_->{name}:$_->{tag}" : $_->{name}) => 1 }
+        ask($scfg, 'vdi list')->@*;
+    for (grep { !$exists{ $_->[2] } } @idle) {
+        my ($server, $serves) = @$_;
+        my $lock = $server->exclusive;
+        $server->end if $server->recorded('serves') eq $serves && !$server->connections;
+    }
+    return;
 }
 
 1;
