@@ -68,30 +68,30 @@ func (e *evidence) cause(n *Node) *manage.Cause {
 	switch addr := n.Addr(); {
 	case says(trust.ErrExpired.Error()), says("is not valid before"):
 		if e.agreed {
-			return cause(manage.WrongClock, "its clock is wrong, so certificates are not valid",
+			return cause(manage.WrongClock, "the clock there is wrong, so certificates are not valid",
 				"correct the clock of %s, and restart that node; it is %s here", addr, e.now.UTC().Format(time.RFC3339))
 		}
-		return cause(manage.WrongClock, "its clock and this node's differ so much that certificates are not valid",
+		return cause(manage.WrongClock, "the clocks there and here differ so much that certificates are not valid",
 			"compare `date` on the machines, correct the wrong clock, and restart that node; it is %s here", e.now.UTC().Format(time.RFC3339))
 	case says(trust.ErrForeign.Error()), says(trust.ErrSelfSigned.Error()), says(trust.ErrUnlisted.Error()), says(trust.ErrRemoved.Error()):
 		if theirs {
-			return cause(manage.WrongCertificate, "it refuses this node's certificate: "+strings.TrimPrefix(refusal.Text, "access denied: "),
+			return cause(manage.WrongCertificate, "this node's certificate is refused there: "+strings.TrimPrefix(refusal.Text, "access denied: "),
 				"run `sheep cluster info` on %s, and see the logs of both nodes", addr)
 		}
-		return cause(manage.WrongCertificate, "its certificate is not one of this cluster's nodes",
+		return cause(manage.WrongCertificate, "the certificate there belongs to no node of this cluster",
 			"check that %s runs on its own first directory, and that no other node has its address", addr)
 	case n.Taken != nil && *n.Taken == state.NoNode, says("does not answer TLS") && e.silent > gossipLag:
-		return cause(manage.WrongAddress, "what answers at its address has no identity in this cluster",
+		return cause(manage.WrongAddress, "the daemon at that address has no identity in this cluster",
 			"mount the first directory of %s and restart the daemon; if the directory is lost, start it with --replace", addr)
 	case e.level != 0 && e.level < e.required:
-		return cause(manage.WrongLevel, fmt.Sprintf("its program supports only level %d, and the cluster is at level %d", e.level, e.required),
+		return cause(manage.WrongLevel, fmt.Sprintf("the program there supports only level %d, and the cluster is at level %d", e.level, e.required),
 			"install the release that the other nodes run on %s", addr)
 	case e.err == nil || theirs || e.gossip == nil || e.silent <= gossipLag:
 	case e.gossip.Addr != addr:
 		return cause(manage.WrongAddress, "it has moved to the address "+e.gossip.Addr+", and has not registered from there",
 			"let the nodes reach each other at their new addresses, or restore the --listen of %s", addr)
 	default:
-		return cause(manage.WrongAddress, "only its gossip arrives, and its address cannot be reached",
+		return cause(manage.WrongAddress, "gossip arrives from there, but the address cannot be reached",
 			"check --listen and --advertise of %s, and the firewalls on the way", addr)
 	}
 	return nil

@@ -3,7 +3,7 @@ package manage
 // Cause says why a node cannot be used although it runs.
 type Cause struct {
 	Kind string `json:"kind" enum:"clock,certificate,address,level"`
-	Text string `json:"text" description:"a clause about the node, such as: its certificate is not from this cluster"`
+	Text string `json:"text" description:"a clause that says what is wrong"`
 	Next string `json:"next" description:"what to do about it"`
 }
 

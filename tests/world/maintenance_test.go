@@ -170,7 +170,7 @@ func TestStatusNamesAnUnreachableAddress(t *testing.T) {
 	Run(t, Options{}, func(t *testing.T, w *World) {
 		cut := w.Others(w.Leader())[0]
 		cut.Isolate() // gossip goes on
-		awaitStatus(w, w.Leader(), cut.Host+Port+" cannot be used: only its gossip arrives", "firewalls")
+		awaitStatus(w, w.Leader(), cut.Host+Port+" cannot be used: gossip arrives from there", "firewalls")
 		if st, _ := w.Leader().Admin().Status(w.Ctx); strings.Contains(st.Text, "is down") || strings.Contains(st.Next, "start") {
 			t.Errorf("%q, next %q", st.Text, st.Next)
 		}
