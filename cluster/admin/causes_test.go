@@ -65,6 +65,11 @@ func TestNobodyIsToldToStartNodesThatRun(t *testing.T) {
 			f.m = situation(func(*facts) {}).m
 			wrongClocks(f)
 		},
+		"sheep cluster rescue": func(f *facts) {
+			f.m = situation(func(*facts) {}).m
+			wrongClocks(f)
+			f.nodes[2].Cause = &manage.Cause{Kind: manage.WrongAddress, Text: "no identity", Next: "mount it"}
+		},
 	} {
 		f := situation(func(f *facts) {})
 		f.m, f.self, f.lease = state.New(), "a", false

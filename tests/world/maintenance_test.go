@@ -26,7 +26,7 @@ func awaitNames(w *World) {
 	})
 }
 
-func awaitStatus(w *World, m *Machine, text, next string) {
+func awaitStatusText(w *World, m *Machine, text, next string) {
 	w.T.Helper()
 	var st manage.Status
 	for range 120 {
@@ -64,7 +64,7 @@ func TestMaintenanceMovesRolesAndPostponesTheRebuild(t *testing.T) {
 		}
 		disk.Close()
 		node.Stop()
-		awaitStatus(w, other, fmt.Sprintf("%s (%s%s) is down for maintenance", name, node.Host, Port), "start "+name)
+		awaitStatusText(w, other, fmt.Sprintf("%s (%s%s) is down for maintenance", name, node.Host, Port), "start "+name)
 		if w.Pass(15 * time.Second); w.Map().Node(id).Out {
 			t.Fatal("the node is rebuilt during its maintenance")
 		}
@@ -170,7 +170,7 @@ func TestStatusNamesAnUnreachableAddress(t *testing.T) {
 	Run(t, Options{}, func(t *testing.T, w *World) {
 		cut := w.Others(w.Leader())[0]
 		cut.Isolate() // gossip goes on
-		awaitStatus(w, w.Leader(), cut.Host+Port+" cannot be used: gossip arrives from there", "firewalls")
+		awaitStatusText(w, w.Leader(), cut.Host+Port+" cannot be used: gossip arrives from there", "firewalls")
 		if st, _ := w.Leader().Admin().Status(w.Ctx); strings.Contains(st.Text, "is down") || strings.Contains(st.Next, "start") {
 			t.Errorf("%q, next %q", st.Text, st.Next)
 		}
