@@ -87,14 +87,15 @@ func TestDoctorFindsFaultsOfACluster(t *testing.T) {
 			st, _ := c.Status(w.Ctx)
 			return st.Is == admin.Degraded
 		})
-		expect("warning status: n2:7000 was not examined", "warning restarts: guests would pause", "ok round-trip: at most")
+		expect("warning status: n2:7000 was not examined", "warning restarts: guests would pause", "warning redundancy: ", "ok round-trip: at most")
 	})
 }
 
 func TestDoctorFindsLostLargePackets(t *testing.T) {
 	world.Run(t, world.Options{Groups: 4}, func(t *testing.T, w *world.World) {
 		w.Net.Narrow("n1", "n0", 1500)
-		expectFindings(t, w.Ctx, w.Machine(0).Admin(), "problem mtu: small packets from n1:7000 reach n0:7000")
+		expectFindings(t, w.Ctx, w.Machine(0).Admin(), "problem mtu: small packets from n1:7000 reach n0:7000",
+			"warning security: anyone who can reach")
 	})
 }
 

@@ -38,6 +38,13 @@ func TestBackupsThatAreLateOrExempt(t *testing.T) {
 	}
 }
 
+func TestSpaceWarningsAreFindings(t *testing.T) {
+	e := &examiner{Facts: &Facts{Status: manage.Status{Space: &manage.Space{Warnings: []string{"100% is provisioned"}}}}}
+	if e.space(); e.result.Severity != warning || e.result.Findings[0].Text != "100% is provisioned" {
+		t.Errorf("%+v", e.result)
+	}
+}
+
 func TestASlowAnswerIsNoClockSkew(t *testing.T) {
 	e := &examiner{Facts: &Facts{Map: state.New(), Nodes: make([]manage.Node, 2), Exams: []manage.Examination{{}, {ClockOffset: 1.2, ClockError: 1.3}}}}
 	if e.clocks(); len(e.result.Findings) > 0 {
