@@ -84,7 +84,8 @@ func (d *Dialer) Dial(addr string, timeout time.Duration) (net.Conn, error) {
 	case d.pinned():
 		was := d.AuthorityHash()
 		if c, err = meetNode(nc, end, d.TLSConfig()); errors.Is(err, ErrForeign) {
-			if d.askRotations(addr, timeout); d.AuthorityHash() != was && time.Now().Before(end) {
+			// A stranger may never answer, and the caller should still learn why it was refused.
+			if d.askRotations(addr, time.Until(end)/2); d.AuthorityHash() != was && time.Now().Before(end) {
 				return d.Dial(addr, time.Until(end))
 			}
 		}
