@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"regexp"
 	"slices"
 	"sync/atomic"
@@ -68,17 +69,32 @@ func (c *cluster) topology(ctx context.Context, allowed ...*csi.Topology) ([]*cs
 	return []*csi.Topology{{Segments: map[string]string{topologyKey: id}}}, nil
 }
 
-// freeBytes is the free space on the drives of all nodes that answer.
-func freeBytes(ctx context.Context) (free int64, err error) {
+// availableBytes is how much more can be written to volumes with these parameters.
+func availableBytes(ctx context.Context, p parameters) (available uint64, err error) {
 	err = withCluster(ctx, func(c *manage.Client) error {
+		space, err := c.SpaceFor(ctx, manage.SpaceRequest{Copies: p.copies, Class: p.class})
+		if err == nil && len(space.Pools) > 0 {
+			available = space.Available
+			if p.copies > 0 || p.class != "" {
+				available = space.Pools[0].Available
+			}
+		}
+		if !errors.As(err, new(*manage.ConnError)) {
+			return err
+		}
+		m, failure := c.Family(ctx, "")
+		if failure != nil || m.AtLevel(3) || !m.Formatted() {
+			return err
+		}
+		// A node of an older release has no such figure. Its drives' free space is an upper bound.
 		list, err := c.Nodes(ctx)
 		for _, n := range list {
 			if n.Self != nil {
-				_, _, avail := n.Self.Space()
-				free += int64(avail)
+				_, _, free := n.Self.Space()
+				available += free / uint64(cmp.Or(p.copies, m.Pools[m.DefaultPool].Copies))
 			}
 		}
 		return err
 	})
-	return free, err
+	return available, err
 }

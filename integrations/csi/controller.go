@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -167,10 +166,6 @@ func (c *controller) GetCapacity(ctx context.Context, req *csi.GetCapacityReques
 	if _, err := c.cluster.topology(ctx, req.AccessibleTopology); err != nil {
 		return &csi.GetCapacityResponse{}, ignore(codes.ResourceExhausted, err)
 	}
-	info, err := askCluster(ctx)
-	if err != nil {
-		return nil, err
-	}
-	free, err := freeBytes(ctx)
-	return &csi.GetCapacityResponse{AvailableCapacity: free / int64(cmp.Or(p.copies, info.DefaultCopies()))}, err
+	available, err := availableBytes(ctx, p)
+	return &csi.GetCapacityResponse{AvailableCapacity: int64(available)}, err
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -16,6 +17,8 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 )
 
 // sheep runs a command with some input.
@@ -66,7 +69,7 @@ func TestCloneHasItsOwnAccessMode(t *testing.T) {
 	r.want(codes.InvalidArgument, r.assign(single, r.nodeID, many))
 }
 
-func TestReadOnlyPodOnWritableDevice(t *testing.T) {
+func TestReadOnlyTargetOnWritableDevice(t *testing.T) {
 	r := newRig(t)
 	use := capability("block", oneWriter)
 	r.use(r.create(request("raw", mib, use)), use, true)
@@ -237,6 +240,20 @@ func TestChangedBlocks(t *testing.T) {
 		}
 		if got != q.want {
 			t.Errorf("from %s: %+v: got %q", cmp.Or(q.base, "nothing"), q, got)
+		}
+	}
+}
+
+// Other programs write to the same file system, so the figures agree only roughly.
+func TestCapacity(t *testing.T) {
+	r := newRig(t)
+	for _, copies := range []string{"1", "3"} {
+		var space manage.Space
+		r.ok(json.Unmarshal([]byte(r.sheep("", "cluster", "space", "--json", "--copies", copies)), &space))
+		reply, err := r.GetCapacity(r.ctx, &csi.GetCapacityRequest{Parameters: map[string]string{"copies": copies}})
+		r.ok(err)
+		if got, want := uint64(reply.AvailableCapacity), space.Pools[0].Available; got <= want/2 || got >= want*2 {
+			t.Errorf("%s copies: got %d bytes, want %d", copies, got, want)
 		}
 	}
 }
