@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
@@ -344,4 +345,33 @@ func FuzzParseIndex(f *testing.F) {
 			t.Error("the index changes when it is encoded again")
 		}
 	})
+}
+
+// A checkpoint cannot read two tables to compare them, so it writes them. The drive is full after
+// the first. The retry could read them, but a patch would contradict the table that is written.
+func TestRule25RetryKeepsItsChoice(t *testing.T) {
+	sim, s := level3Store(t, func(c *Config) { c.ReserveBytes = 64 << 10 })
+	writeLayers(t, s, 0, 2, 0)
+	must(t, s.Checkpoint())
+	writeLayers(t, s, 0, 2, 1)
+	compared, written := false, 0
+	sim.Before(func(op, name string) error {
+		switch {
+		case written == 2 || !strings.Contains(name, "/obj/"):
+		case op == "read":
+			compared = true
+			return syscall.EIO
+		case op == "write" && compared:
+			if written++; written == 2 {
+				return syscall.ENOSPC
+			}
+		}
+		return nil
+	})
+	must(t, s.Checkpoint())
+	if written != 2 {
+		t.Fatal("the checkpoint was not retried")
+	}
+	s, _ = reopenMetered(t, s, sim)
+	must(t, readLayer(s.Group(1), 0, 1, 1), readLayer(s.Group(1), 0, 2, 1), verifyStore(s))
 }

@@ -91,6 +91,28 @@ func TestRule28FlushWaitsForItsOwnData(t *testing.T) {
 	}
 }
 
+// A copy syncs its own data, so its group has no unsynced file. The file's name still needs a sync.
+func TestRule28FlushCoversTheNamesOfCopies(t *testing.T) {
+	const copiedGroup, key = 3, 3 << 32
+	data := fill(5, 1)
+	unit := &Unit{Key: key, Version: Number{1, 1},
+		Versions: []UnitVersion{{Vid: 3, Gen: 1, Blocks: []UnitBlock{{State: Present, CRC: Checksum(data)}}}}}
+	for seed := range uint64(8) {
+		besideBulk(t, seed, func(string, string) error { return nil }, func(sim *simfs.FS, cfg Config, s *Store) {
+			s.cfg.DirtyBytesMax = 64 << 20 // a copy waits at this bound
+			c, err := s.Group(copiedGroup).NewCopy(key)
+			must(t, err)
+			must(t, c.Put(3, 0, []uint32{Checksum(data)}, data), c.Sync(), c.Install(unit))
+			done := make(chan error, 1)
+			s.SyncGroups([]GroupID{copiedGroup}, func(err error) { done <- err })
+			must(t, <-done)
+			left := after(t, cfg, sim.Cut())
+			defer abandonStore(left)
+			wantRead(t, left.Group(copiedGroup), key, []VidGen{{3, 1}}, 0, data)
+		})
+	}
+}
+
 // A group sync that fails ends the drive, like a round (rule 8).
 func TestRule28FailedGroupSyncEndsTheDrive(t *testing.T) {
 	fails := false
