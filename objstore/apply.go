@@ -9,7 +9,7 @@ func (o *object) check(e *Entry) error {
 		return fmt.Errorf("%v entry %v object %v: vid %06x has generation %d, not %d: %w",
 			e.Kind, e.Number, e.Key, e.Vid, v.gen, e.Gen, ErrGeneration)
 	}
-	if e.Kind != KindMerge {
+	if !e.Kind.merges() {
 		return nil
 	}
 	if v := o.t.find(e.Into); v != nil && v.gen != e.IntoGen {
@@ -27,6 +27,9 @@ func (k EntryKind) creates() bool { return k == KindWrite || k == KindZero }
 // has passed.
 func (o *object) apply(e *Entry, p pos, at func(i int) uint32) {
 	v := o.t.find(e.Vid)
+	if e.Kind == KindMergeDown {
+		v = o.t.find(e.Into)
+	}
 	if v == nil {
 		if !e.Kind.creates() {
 			// others may have something, and whoever has this number has what was here
@@ -57,6 +60,8 @@ func (o *object) apply(e *Entry, p pos, at func(i int) uint32) {
 		}
 	case KindMerge:
 		v = o.merge(v, e, p)
+	case KindMergeDown:
+		v = o.mergeDown(v, e, p)
 	case KindDelete:
 		o.drop(v, p)
 	}
@@ -71,13 +76,7 @@ func badCell() cell { return cell{at: cellBad} }
 func (o *object) merge(v *table, e *Entry, p pos) *table {
 	into := o.t.find(e.Into)
 	if into == nil {
-		u := o.g.usageOf(e.Into, e.IntoGen)
-		moveUsage(v, u)
-		o.t.remove(v)
-		v.vid, v.gen, v.u = e.Into, e.IntoGen, u
-		o.t.insert(v)
-		o.t.resolved = nil
-		return v
+		return o.rename(v, e.Into, e.IntoGen)
 	}
 	for b := range v.cells {
 		if into.cells[b].at == cellAbsent && v.cells[b].at != cellAbsent {
@@ -86,6 +85,34 @@ func (o *object) merge(v *table, e *Entry, p pos) *table {
 	}
 	o.drop(v, p)
 	return into
+}
+
+// mergeDown moves all blocks of v, which is Into's table, to Vid, and frees those that they
+// replace (rule 16).
+func (o *object) mergeDown(v *table, e *Entry, p pos) *table {
+	base := o.t.find(e.Vid)
+	if base == nil {
+		return o.rename(v, e.Vid, e.Gen)
+	}
+	for b := range v.cells {
+		if v.cells[b].at != cellAbsent {
+			o.set(base, b, cell{}, p)
+			o.move(v, base, b)
+		}
+	}
+	o.drop(v, p)
+	return base
+}
+
+// rename gives a table to a version that has none.
+func (o *object) rename(v *table, vid Vid, gen uint64) *table {
+	u := o.g.usageOf(vid, gen)
+	moveUsage(v, u)
+	o.t.remove(v)
+	v.vid, v.gen, v.u = vid, gen, u
+	o.t.insert(v)
+	o.t.resolved = nil
+	return v
 }
 
 // move hands a block's cell from one version to another without giving up

@@ -93,7 +93,7 @@ type rewrite struct {
 
 func (c *checker) noteEntry(e *Entry) {
 	c.inLog[e.Key] = true
-	c.merged[e.Key] = c.merged[e.Key] || e.Kind == KindMerge
+	c.merged[e.Key] = c.merged[e.Key] || e.Kind.merges()
 	for b := range e.DataLen() / BlockSize {
 		c.rewritten[rewrite{e.Key, e.Vid, int(e.First) + b}] = true
 		c.rewritten[rewrite{e.Key, 0, int(e.First) + b}] = true

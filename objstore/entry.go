@@ -18,11 +18,13 @@ const (
 	KindMerge  EntryKind = 5 // what Into lacks moves there from Vid, then Vid goes
 	KindDelete EntryKind = 6 // version Vid goes; the file goes with the last one
 	KindBad    EntryKind = 7 // blocks are marked bad
+	// KindMergeDown is KindMerge, but the merged version is Vid and Into goes. From level 3 on.
+	KindMergeDown EntryKind = 8
 
-	kindEnd = 8
+	kindEnd = 9
 )
 
-var kindNames = [kindEnd]string{"noop", "write", "zero", "trim", "free", "merge", "delete", "bad"}
+var kindNames = [kindEnd]string{"noop", "write", "zero", "trim", "free", "merge", "delete", "bad", "merge-down"}
 
 func (k EntryKind) String() string {
 	if k < kindEnd {
@@ -30,6 +32,9 @@ func (k EntryKind) String() string {
 	}
 	return fmt.Sprintf("kind(%d)", uint8(k))
 }
+
+// merges says that the entry concerns two versions, Vid and Into.
+func (k EntryKind) merges() bool { return k == KindMerge || k == KindMergeDown }
 
 // Entry is one ordered operation of a group. It looks the same on the wire,
 // in the journal and in replay; only its head is encoded here, the data
@@ -165,7 +170,7 @@ func (e *Entry) ParseHead(b []byte) (n int, err error) {
 // store has; data are not looked at.
 func (e *Entry) Validate() error {
 	first, count := int(e.First), int(e.Count)
-	blocks := e.Kind != KindNoop && e.Kind != KindMerge && e.Kind != KindDelete
+	blocks := e.Kind != KindNoop && !e.Kind.merges() && e.Kind != KindDelete
 	switch {
 	case e.Kind >= kindEnd:
 		return fmt.Errorf("entry %v: %v is unknown: %w", e.Number, e.Kind, ErrFormat)
@@ -177,7 +182,7 @@ func (e *Entry) Validate() error {
 		return fmt.Errorf("entry %v: %d checksums for %d blocks: %w", e.Number, len(e.CRCs), count, ErrFormat)
 	case e.Kind != KindNoop && (e.Vid == 0 || e.Vid > vidMax):
 		return fmt.Errorf("entry %v: vid %x: %w", e.Number, e.Vid, ErrFormat)
-	case e.Kind == KindMerge && (e.Into == 0 || e.Into > vidMax || e.Into == e.Vid):
+	case e.Kind.merges() && (e.Into == 0 || e.Into > vidMax || e.Into == e.Vid):
 		return fmt.Errorf("entry %v: merge %06x into %06x: %w", e.Number, e.Vid, e.Into, ErrFormat)
 	case e.Kind != KindNoop && e.Key.Root() > vidMax:
 		return fmt.Errorf("entry %v: key %v: %w", e.Number, e.Key, ErrFormat)

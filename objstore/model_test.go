@@ -71,6 +71,9 @@ func (g *mGroup) apply(e *Entry, seeds []uint64) *mGroup {
 	has := false
 	if old != nil {
 		_, has = old.vids[e.Vid]
+		if e.Kind == KindMergeDown {
+			_, has = old.vids[e.Into]
+		}
 	}
 	if e.Kind == KindNoop || !has && !e.Kind.creates() {
 		return n
@@ -108,6 +111,9 @@ func (g *mGroup) apply(e *Entry, seeds []uint64) *mGroup {
 		}
 		o.vids[e.Into] = into
 		delete(o.vids, e.Vid)
+	case KindMergeDown:
+		maps.Copy(v.blocks, o.vids[e.Into].blocks)
+		delete(o.vids, e.Into)
 	case KindDelete:
 		delete(o.vids, e.Vid)
 	}
@@ -380,7 +386,7 @@ func (w *world) read(gid GroupID) error {
 func (w *world) randomEntry() (e Entry, seeds []uint64) {
 	e.Kind = EntryKind([]int{1, 1, 1, 1, 1, 1, 1, 2, 2, 3, 4, 4, 7, 0}[w.rng.IntN(14)])
 	if w.rng.IntN(100) < w.mood.deletes {
-		e.Kind = EntryKind([]int{5, 5, 6}[w.rng.IntN(3)])
+		e.Kind = EntryKind([]int{5, 8, 6}[w.rng.IntN(3)])
 	}
 	if e.Kind == KindNoop {
 		return e, nil
@@ -389,7 +395,7 @@ func (w *world) randomEntry() (e Entry, seeds []uint64) {
 	e.Vid = 1 + Vid(w.rng.IntN(w.mood.vids))
 	e.Gen = uint64(e.Vid) * 10
 	switch e.Kind {
-	case KindMerge:
+	case KindMerge, KindMergeDown:
 		e.Into = 1 + e.Vid%max(2, Vid(w.mood.vids))
 		e.IntoGen = uint64(e.Into) * 10
 		return e, nil

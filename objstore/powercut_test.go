@@ -33,10 +33,10 @@ const powerGroups = 3
 // powerEntry is what entry n of a group is, in every process.
 func powerEntry(seed uint64, g GroupID, n uint64) (e Entry, seeds []uint64) {
 	r := rand.New(rand.NewPCG(seed<<8|uint64(g), n))
-	e = Entry{Number: Number{1, n}, Kind: EntryKind([]int{1, 1, 1, 1, 1, 1, 1, 1, 2, 4, 5, 6}[r.IntN(12)]), Key: MakeKey(1, uint32(r.IntN(12))), Vid: 1 + Vid(r.IntN(3))}
+	e = Entry{Number: Number{1, n}, Kind: EntryKind([]int{1, 1, 1, 1, 1, 1, 1, 1, 2, 4, 5, 6, 8}[r.IntN(13)]), Key: MakeKey(1, uint32(r.IntN(12))), Vid: 1 + Vid(r.IntN(3))}
 	e.Gen = uint64(e.Vid)
 	switch e.Kind {
-	case KindMerge:
+	case KindMerge, KindMergeDown:
 		e.Into = 1 + e.Vid%3
 		e.IntoGen = uint64(e.Into)
 		return e, nil

@@ -8,7 +8,7 @@ import (
 
 // deletedOf is nil where nothing waits.
 func deletedOf(m *state.Map, nodes []Node) *Deleted {
-	d := Deleted{Waiting: len(m.CollectSteps()), Read: readStill(m)}
+	d := Deleted{Waiting: m.Freeing(), Read: readStill(m)}
 	if d.Waiting == 0 && d.Read == nil {
 		return nil
 	}

@@ -54,7 +54,7 @@ func (c clusterCollector) Collect(ch chan<- prometheus.Metric) {
 			gauge(descIs, number(is == d.Condition), string(is))
 		}
 	}
-	gauge(descDeleted, float64(len(m.CollectSteps())), "freeing")
+	gauge(descDeleted, float64(m.Freeing()), "freeing")
 	gauge(descDeleted, float64(len(readStill(m))), "read")
 	p := sum(c.samples.progress(time.Now(), m))
 	if p.Nodes == 0 {

@@ -51,13 +51,36 @@ type freed struct {
 
 // round brings the deleted VDIs of one pool forward.
 type round struct {
-	m      *state.Map
-	steps  []state.CollectStep
-	places map[objstore.Vid]int // of each VDI in steps
-	groups []*doomed
-	busy   map[objstore.Vid]bool // VDIs that some of our groups hold
-	bytes  int64                 // what they hold
-	end    time.Time             // nothing is freed any more
+	m       *state.Map
+	steps   []step
+	places  map[objstore.Vid]int   // in steps, by the layer that goes
+	objects map[objstore.Vid]int64 // how many each layer has in our groups
+	groups  []*doomed
+	busy    map[objstore.Vid]bool // VDIs that some of our groups hold
+	bytes   int64                 // what they hold
+	end     time.Time             // nothing is freed any more
+}
+
+// step is a state.CollectStep, or with down the merge of Into down into the base VDI.
+type step struct {
+	VDI, Into *state.VDI
+	down      bool
+}
+
+// goes is the VDI whose tables the step removes.
+func (s step) goes() *state.VDI {
+	if s.down {
+		return s.Into
+	}
+	return s.VDI
+}
+
+// reported says that a group has reported a step as done.
+func (r *round) reported(s step, id state.GroupID) bool {
+	if s.down {
+		return state.KeptBase{VDI: s.VDI, Heir: s.Into}.MergedIn(id)
+	}
+	return r.m.CollectedIn(s.VDI, id)
 }
 
 // doomed is a group that has yet to report deleted VDIs.
@@ -79,17 +102,9 @@ func (e *Engine) collect() {
 		m, bytes := e.agreed(), int64(0)
 		c.freeOrphans(m)
 		c.yieldTrash(m)
-		pools := map[uint16]*round{}
-		for _, s := range m.CollectSteps() {
-			r := pools[s.VDI.Pool]
-			if r == nil {
-				r = &round{m: m, places: map[objstore.Vid]int{}, busy: map[objstore.Vid]bool{}}
-				pools[s.VDI.Pool] = r
-			}
-			r.places[s.VDI.Vid] = len(r.steps)
-			r.steps = append(r.steps, s)
-		}
-		for pool, r := range pools {
+		bases := m.Bases()
+		c.releaseBases(m, bases)
+		for pool, r := range roundsOf(m, bases) {
 			if c.run(pool, r) {
 				pause = collectSoon
 			}
@@ -99,12 +114,38 @@ func (e *Engine) collect() {
 	}
 }
 
+// roundsOf sorts all that is to be done by pool.
+func roundsOf(m *state.Map, bases []state.KeptBase) map[uint16]*round {
+	pools := map[uint16]*round{}
+	add := func(s step) {
+		r := pools[s.VDI.Pool]
+		if r == nil {
+			r = &round{m: m, places: map[objstore.Vid]int{}, objects: map[objstore.Vid]int64{}, busy: map[objstore.Vid]bool{}}
+			pools[s.VDI.Pool] = r
+		}
+		r.places[s.goes().Vid] = len(r.steps)
+		r.steps = append(r.steps, s)
+	}
+	for _, s := range m.CollectSteps() {
+		add(step{VDI: s.VDI, Into: s.Into})
+	}
+	for _, b := range bases {
+		if b.Work == state.BaseMerge {
+			add(step{VDI: b.VDI, Into: b.Heir, down: true})
+		}
+	}
+	return pools
+}
+
 // run makes a round and says whether it got anywhere.
 func (c *collector) run(pool uint16, r *round) bool {
 	for _, sg := range r.m.PoolGroups(pool) {
 		if sg.Primary == c.e.self() && r.owes(sg.ID) {
 			c.look(r, sg)
 		}
+	}
+	if c.keepBases(r) {
+		return true
 	}
 	var flush []*leading
 	for _, d := range r.groups {
@@ -129,12 +170,13 @@ func (c *collector) run(pool uint16, r *round) bool {
 		}
 		any = c.free(r, r.groups[at]) || any
 	}
+	any = c.reportMerged(r) || any
 	return c.report(r) || any
 }
 
 // owes says that a group has not reported all that is deleted.
 func (r *round) owes(id state.GroupID) bool {
-	return slices.ContainsFunc(r.steps, func(s state.CollectStep) bool { return !r.m.CollectedIn(s.VDI, id) })
+	return slices.ContainsFunc(r.steps, func(s step) bool { return !r.reported(s, id) })
 }
 
 // open returns a group and what each VDI uses there; nil: nothing can be freed there now.
@@ -160,10 +202,11 @@ func (c *collector) look(r *round, sg *state.Group) {
 	}
 	d.layers = map[objstore.Vid][]objstore.VidGen{}
 	for vid, u := range used {
+		r.objects[vid] += u.Objects
 		if i, ok := r.places[vid]; ok {
 			d.holds, r.busy[vid] = true, true
 			d.frees = append(d.frees, entryOf(r.steps[i], 0))
-			v := r.steps[i].VDI
+			v := r.steps[i].goes()
 			d.layers[v.Root] = append(d.layers[v.Root], objstore.VidGen{Vid: v.Vid, Gen: v.Gen})
 			r.bytes += u.Present * objstore.BlockSize
 		}
@@ -259,7 +302,7 @@ func (c *collector) freeObject(r *round, d *doomed, key objstore.Key, lsn *uint6
 }
 
 // freeOne rids one object of one VDI. It returns the entry's number, or 0 if that cannot be now.
-func (d *doomed) freeOne(key objstore.Key, s state.CollectStep, b *wire.Batch) uint64 {
+func (d *doomed) freeOne(key objstore.Key, s step, b *wire.Batch) uint64 {
 	l, free := d.l, entryOf(s, key)
 	l.load(&free)
 	l.mu.Lock()
@@ -281,10 +324,13 @@ func (d *doomed) freeOne(key objstore.Key, s state.CollectStep, b *wire.Batch) u
 }
 
 // entryOf is the entry that does a step to one object.
-func entryOf(s state.CollectStep, key objstore.Key) objstore.Entry {
+func entryOf(s step, key objstore.Key) objstore.Entry {
 	en := objstore.Entry{Kind: objstore.KindDelete, Key: key, Vid: s.VDI.Vid, Gen: s.VDI.Gen}
 	if s.Into != nil {
 		en.Kind, en.Into, en.IntoGen = objstore.KindMerge, s.Into.Vid, s.Into.Gen
+	}
+	if s.down {
+		en.Kind = objstore.KindMergeDown
 	}
 	return en
 }
@@ -307,25 +353,34 @@ func (c *collector) mayFree(b *wire.Batch) bool {
 	return true
 }
 
-// report tells of which deleted VDIs nothing is left in our groups. It says whether there were any.
-func (c *collector) report(r *round) bool {
-	var gone []*state.VDI
+// finished returns the steps of one direction that are done in all our groups, and the groups that
+// can report some of them.
+func (r *round) finished(down bool) (done []step, groups []state.GroupID) {
 	for _, s := range r.steps {
-		if !r.busy[s.VDI.Vid] {
-			gone = append(gone, s.VDI)
+		if s.down == down && !r.busy[s.goes().Vid] {
+			done = append(done, s)
 		}
 	}
-	var groups []state.GroupID
 	for _, d := range r.groups {
-		if d.clean && slices.ContainsFunc(gone, func(v *state.VDI) bool { return !r.m.CollectedIn(v, d.l.id) }) {
+		if d.clean && slices.ContainsFunc(done, func(s step) bool { return !r.reported(s, d.l.id) }) {
 			groups = append(groups, d.l.id)
 		}
 	}
+	return done, groups
+}
+
+// report tells of which deleted VDIs nothing is left in our groups. It says whether there were any.
+func (c *collector) report(r *round) bool {
+	gone, groups := r.finished(false)
 	if len(groups) == 0 {
 		return false
 	}
 	one := &state.Collected{Groups: groups}
-	for i, v := range gone {
+	if r.m.AtLevel(3) {
+		one.Index = r.m.Index
+	}
+	for i, s := range gone {
+		v := s.VDI
 		if i > 0 && r.m.AtLevel(2) {
 			one.Others = append(one.Others, state.VidGen{Vid: v.Vid, Gen: v.Gen})
 			continue

@@ -58,6 +58,7 @@
 //	pause.go       writes to one object wait           ask.go        questions to replicas
 //	lost.go        copies that went with a disk        rehome.go     from one disk of ours to another
 //	closing.go     snapshots                           collect.go    freeing what is deleted
+//	bases.go       deleted snapshots that stay
 //	skipped.go                                         members that had no disk at the takeover
 //	orphans.go                                         deleted VDIs that a force brought back
 //	check.go  mend.go  checktables.go                  cluster check, and what it repairs

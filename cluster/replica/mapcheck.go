@@ -66,6 +66,8 @@ func (v *view) allows(id state.GroupID, en *objstore.Entry) bool {
 		return v.frees().MayDrop(layer, id)
 	case objstore.KindMerge:
 		return v.frees().MayMerge(layer, state.VidGen{Vid: en.Into, Gen: en.IntoGen})
+	case objstore.KindMergeDown:
+		return v.frees().MayMergeDown(layer, state.VidGen{Vid: en.Into, Gen: en.IntoGen})
 	}
 	return true
 }

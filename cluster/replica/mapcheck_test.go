@@ -88,6 +88,7 @@ func TestR27R28ReplicaRefusesEntries(t *testing.T) {
 					{Kind: objstore.KindDelete, Vid: top.Vid, Gen: top.Gen},
 					{Kind: objstore.KindFree, Vid: snap.Vid, Gen: snap.Gen, Count: 1},
 					{Kind: objstore.KindMerge, Vid: snap.Vid, Gen: snap.Gen, Into: top.Vid, IntoGen: top.Gen},
+					{Kind: objstore.KindMergeDown, Vid: snap.Vid, Gen: snap.Gen, Into: top.Vid, IntoGen: top.Gen},
 				} {
 					en.Key, en.Number = r.key(), objstore.Number{Term: g.Term, LSN: before.LSN + 1}
 					ctx, cancel := context.WithTimeout(r.Ctx, time.Second)
@@ -109,7 +110,9 @@ func TestR28WrongMapFreesNothing(t *testing.T) {
 		r.Snapshot("d", "s")
 		r.write(0, 2)
 		r.Pass(time.Second)
-		wrong, res := r.Map().Apply(r.Map().Index+1, &state.Command{DeleteVDI: &state.DeleteVDI{Name: "d", Snap: "s", Force: true}})
+		// The collector works only by a map that shares its groups with the primary's own.
+		right := r.primary.Node().Map()
+		wrong, res := right.Apply(right.Index+1, &state.Command{DeleteVDI: &state.DeleteVDI{Name: "d", Snap: "s", Force: true}})
 		if res.Err() != nil || len(wrong.CollectSteps()) != 1 {
 			t.Fatalf("%v; steps %v", res.Err(), wrong.CollectSteps())
 		}

@@ -61,7 +61,7 @@ func (c *collector) sweep(m *state.Map, d *doomed) bool {
 		}
 		var b wire.Batch
 		defer b.End()
-		step := state.CollectStep{VDI: &state.VDI{Vid: v.Vid, Gen: v.Gen}}
+		step := step{VDI: &state.VDI{Vid: v.Vid, Gen: v.Gen}}
 		if err := checked.check(c.e.ctx, d.l, entryOf(step, o.key)); err != nil {
 			return err
 		}

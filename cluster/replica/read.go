@@ -126,8 +126,9 @@ func (l *leading) extents(r *wire.Request, v *view, b *wire.Batch) {
 		return
 	}
 	r.Extents = r.Extents[:0]
-	err := l.local.data.Extents(objstore.Key(r.IO.Key), v.chain(r.IO.Vid), first, count, func(_, n int, s objstore.State, vid objstore.Vid) {
-		r.Extents = append(r.Extents, wire.Extent{Blocks: uint32(n), State: uint8(s), Vid: uint32(vid)})
+	chain := v.chain(r.IO.Vid)
+	err := l.local.data.Extents(objstore.Key(r.IO.Key), chain, first, count, func(_, n int, s objstore.State, vid objstore.Vid) {
+		r.Extents = append(r.Extents, wire.Extent{Blocks: uint32(n), State: uint8(s), Vid: v.owner(chain, vid)})
 	})
 	if err != nil {
 		l.fail(r, err, b)

@@ -84,7 +84,8 @@ type repairs map[*objstore.BlockError]bool
 // note marks the blocks that an entry writes.
 func (r repairs) note(en *entry) {
 	for bad := range r {
-		if !en.renews && en.Key == bad.Key && en.Vid == bad.Vid && int(en.First) <= bad.Block && bad.Block < int(en.First)+int(en.Count) {
+		writes := en.Kind == objstore.KindMergeDown || int(en.First) <= bad.Block && bad.Block < int(en.First)+int(en.Count)
+		if !en.renews && en.Key == bad.Key && en.Vid == bad.Vid && writes {
 			r[bad] = true
 		}
 	}

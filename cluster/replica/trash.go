@@ -83,6 +83,12 @@ func toPurge(m *state.Map, used map[uint32]int64, need int64) (items []state.Tra
 		counted[s.VDI.Vid] = true
 		need -= used[s.VDI.Vid]
 	}
+	for _, b := range m.Bases() {
+		if b.Work != state.BaseIdle {
+			counted[b.VDI.Vid] = true
+			need -= used[b.VDI.Vid]
+		}
+	}
 	for _, it := range m.Trash() {
 		if need <= 0 {
 			break

@@ -13,7 +13,8 @@ import (
 // power cut makes a true answer false, and the answer needs no number.
 //
 // A backup asks in the same way which objects have no layer that is newer than a snapshot. The
-// collector moves blocks only into newer layers, so it cannot make such a layer disappear.
+// collector moves blocks only into newer layers or into a base (R32). So it cannot make such a
+// layer disappear, unless that snapshot is the base.
 
 // vacant says of a stretch of a VDI's objects which hold nothing, so far as this node serves their
 // groups.
@@ -64,7 +65,7 @@ func (g *group) vacant(r *wire.Request, key objstore.Key, layers []objstore.VidG
 	if !l.serves() || l.resigned() || g.local.store.Err() != nil {
 		return false
 	}
-	if layers != nil {
+	if vid, gen := r.IO.Since(); layers != nil && !mayBeBase(g.e.agreed(), vid, gen) {
 		return !g.local.data.MayHold(key, layers)
 	}
 	return !g.local.data.Exists(key)

@@ -90,6 +90,8 @@ func (w *sim) administrate(r *rand.Rand) {
 	}
 	v := open[r.IntN(len(open))]
 	switch k := r.IntN(16); {
+	case k < 3:
+		w.backUp(v)
 	case k < 6:
 		w.takeSnapshot(v)
 	case k < 9:
@@ -225,12 +227,40 @@ func (w *sim) dropSnapshot(r *rand.Rand) {
 	}
 }
 
+// backUp takes a snapshot of a volume and purges the oldest one, as backups do.
+func (w *sim) backUp(v *volume) {
+	own := func(s *snapshot) bool { return s.v == v }
+	if !slices.ContainsFunc(w.snapshots, own) {
+		w.takeSnapshot(v)
+	}
+	w.takeSnapshot(v)
+	if i := slices.IndexFunc(w.snapshots, own); i >= 0 && (w.snapshots[i].got != nil || w.hold(w.snapshots[i], 5*time.Second)) {
+		w.deleteSnapshot(i, w.Map().AtLevel(3))
+	}
+}
+
 func (w *sim) deleteSnapshot(i int, purge bool) {
 	s := w.snapshots[i]
 	_, err := w.try(&state.Command{DeleteVDI: &state.DeleteVDI{Name: s.v.name, Snap: s.tag, Purge: purge}})
 	w.event("delete snapshot %s of %s: %v", s.tag, s.v.name, err)
 	w.snapshots = append(w.snapshots[:i:i], w.snapshots[i+1:]...)
 	w.old = append(w.old, s)
+}
+
+// keepBases makes bases of deleted snapshots (R32), if it is quicker than the collectors. These
+// would do that only for far larger VDIs.
+func (w *sim) keepBases(*rand.Rand) {
+	var keep []state.VidGen
+	for _, s := range w.Map().BaseCandidates() {
+		keep = append(keep, state.VidGen{Vid: s.VDI.Vid, Gen: s.VDI.Gen})
+	}
+	if len(keep) == 0 {
+		return
+	}
+	_, err := w.try(&state.Command{Collected: &state.Collected{Bases: &state.BaseChanges{Keep: keep}}})
+	if w.event("keep the bases %x: %v", keep, err); err == nil {
+		w.seen.add("a deleted snapshot was kept as a base")
+	}
 }
 
 // clone makes a volume of a snapshot and has it used.

@@ -294,6 +294,7 @@ func (w *sim) live(n int) {
 	admins.Go(func() {
 		w.repeat(rand.New(rand.NewPCG(adminSeed, 5)), stopAdmin, 2500*time.Millisecond, w.administrate)
 	})
+	admins.Go(func() { w.repeat(rand.New(rand.NewPCG(adminSeed, 7)), stopAdmin, 100*time.Millisecond, w.keepBases) })
 	if adminSeed%2 == 0 {
 		admins.Go(func() { w.repeat(rand.New(rand.NewPCG(adminSeed, 6)), stopAdmin, 4*time.Second, w.alterCopies) })
 	}

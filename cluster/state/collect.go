@@ -13,7 +13,8 @@ type CollectStep struct {
 }
 
 // CollectSteps are what a group has to do to get rid of all deleted VDIs, in this order. VDIs on
-// which several others stand have to stay, and have no step. Nor has a family during its transfer.
+// which several others stand have to stay, and have no step. Nor has a base (bases.go), or a family
+// during its transfer.
 //
 // A run of deleted VDIs is merged into the VDI above it that stays, from the top down:
 //
@@ -24,7 +25,7 @@ type CollectStep struct {
 // may follow steps by an older one, never the other way round.
 func (m *Map) CollectSteps() []CollectStep {
 	dead := m.deadNewestFirst()
-	heirs := m.heirsOf(dead)
+	heirs := m.heirsOf(dead, true)
 	steps := make([]CollectStep, 0, len(dead))
 	for _, v := range dead {
 		if heir := heirs[v.Vid]; heir != v && m.TransferOf(v.Root) == nil {
@@ -42,8 +43,8 @@ func (m *Map) deadNewestFirst() []*VDI {
 }
 
 // heirsOf finds for each dead VDI the one that stays in its place: itself if several stand on it,
-// nil if none does.
-func (m *Map) heirsOf(deadNewestFirst []*VDI) map[uint32]*VDI {
+// nil if none does. With basesStay, a base stays too.
+func (m *Map) heirsOf(deadNewestFirst []*VDI, basesStay bool) map[uint32]*VDI {
 	heirs := make(map[uint32]*VDI, len(deadNewestFirst))
 	for _, v := range deadNewestFirst {
 		var heir *VDI
@@ -57,6 +58,9 @@ func (m *Map) heirsOf(deadNewestFirst []*VDI) map[uint32]*VDI {
 				break
 			}
 			heir = cmp.Or(heir, child)
+		}
+		if basesStay && v.kept() {
+			heir = v
 		}
 		heirs[v.Vid] = heir
 	}
@@ -85,7 +89,7 @@ const (
 	PlanDrop
 	// PlanMerge: one heir stands on it; entries that the heir lacks move there, then its tables go.
 	PlanMerge
-	// PlanKeep: several heirs share it.
+	// PlanKeep: several heirs share it, or it is a base.
 	PlanKeep
 	// PlanWait: its one heir is itself being merged away; the group does that first, and then this
 	// one.
@@ -106,13 +110,13 @@ func (m *Map) CollectPlan(vid uint32, group GroupID) Plan {
 	}
 	heir, n := m.heirs(vid, group)
 	switch {
+	case n > 1 || v.kept():
+		return Plan{Do: PlanKeep}
 	case n == 0:
 		return Plan{Do: PlanDrop}
-	case n > 1:
-		return Plan{Do: PlanKeep}
 	}
 	h := m.VDI(heir)
-	if h.Dead() {
+	if h.Dead() && !h.kept() {
 		if _, n := m.heirs(heir, group); n == 1 { // it will be merged away
 			return Plan{Do: PlanWait}
 		}
@@ -130,7 +134,7 @@ func (m *Map) heirs(vid uint32, group GroupID) (one uint32, n int) {
 		todo = todo[:len(todo)-1]
 		v := m.VDI(child)
 		switch {
-		case !v.Dead():
+		case !v.Dead() || v.kept():
 			one, n = child, n+1
 		case m.collectedIn(v, group):
 			todo = append(todo, m.dir.children(child)...)
@@ -185,11 +189,14 @@ func (m *Map) Visible(root uint32) []uint32 {
 // collected notes that groups hold nothing of a deleted vid any more. When all groups have said so,
 // the vid leaves the directory (R24).
 func (e *edit) collected(c *Collected) *Error {
+	if c.Bases != nil {
+		return e.changeBases(c.Bases, c.Groups)
+	}
 	if len(c.Others) > 0 {
 		return e.collectedAll(c)
 	}
 	v := e.m.VDI(c.Vid)
-	if v == nil || v.Gen != c.Gen || !v.Dead() || e.m.TransferOf(v.Root) != nil {
+	if v == nil || v.Gen != c.Gen || !v.Dead() || !v.reportable(c.Index) || e.m.TransferOf(v.Root) != nil {
 		return refuse(Stale, "%06x of generation %d is not waiting to be collected", c.Vid, c.Gen)
 	}
 	pgs := e.m.Pools[v.Pool].PGs
@@ -222,7 +229,7 @@ func (e *edit) collectedAll(c *Collected) *Error {
 	done := false
 	for _, of := range append([]VidGen{{c.Vid, c.Gen}}, c.Others...) {
 		v := may[of]
-		if v == nil {
+		if v == nil || !v.reportable(c.Index) {
 			continue
 		}
 		delete(may, of)

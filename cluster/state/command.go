@@ -301,6 +301,10 @@ type Collected struct {
 	// Others are further VDIs of which these groups hold nothing. Those that do not wait for the
 	// collector are skipped.
 	Others []VidGen `json:",omitempty" level:"2"`
+	// Index is that of the map by which the collector worked.
+	Index uint64 `json:",omitempty" level:"3"`
+	// Bases makes it a report about bases instead (bases.go).
+	Bases *BaseChanges `json:",omitempty" level:"3"`
 }
 
 // OpenSess opens a VDI for writing (R14). It is refused while another live client holds the VDI,

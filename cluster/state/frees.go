@@ -11,7 +11,7 @@ type Frees struct {
 }
 
 // Frees prepares the judgement of many entries.
-func (m *Map) Frees() *Frees { return &Frees{m, m.heirsOf(m.deadNewestFirst())} }
+func (m *Map) Frees() *Frees { return &Frees{m, m.heirsOf(m.deadNewestFirst(), false)} }
 
 // MayDrop says that nobody reads a layer in this group: its VDI is gone, or deleted with nothing
 // on top of it, or served by another group (R25).
@@ -33,6 +33,12 @@ func (f *Frees) MayMerge(layer, into VidGen) bool {
 	default:
 		return f.heir(v) == f.heir(to) && v.Root == to.Root
 	}
+}
+
+// MayMergeDown says that a layer is a base, and that all who read it do so through its child heir.
+func (f *Frees) MayMergeDown(base, heir VidGen) bool {
+	v, from := f.find(base), f.find(heir)
+	return f.MayMerge(base, heir) && (v == nil || v.Base != nil && (from == nil || from.Parent == v.Vid))
 }
 
 // find returns a layer's VDI; nil: it is not in the map.

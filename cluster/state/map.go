@@ -264,6 +264,8 @@ type VDI struct {
 	// Collected marks the groups that reported a Deleted VDI collected (R24): a bitmap by their
 	// index in the pool.
 	Collected []byte `json:"collected,omitempty"`
+	// Base says that a dead VDI is, or was, kept as the base of the snapshot above it (bases.go).
+	Base *Base `json:"base,omitempty" level:"3"`
 }
 
 // Identity tells a VDI from others that have its name at another time. It stays the same when a

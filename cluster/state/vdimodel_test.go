@@ -27,6 +27,7 @@ type disks struct {
 	stamp  int
 	leased []Member
 	inc    uint64
+	quick  bool // maps and commands are not checked by their encodings
 }
 
 // life is a vid in one of its lives.
@@ -58,7 +59,10 @@ func newDisks(t rapid.TB, level int) *disks {
 // collector did.
 func (d *disks) apply(t rapid.TB, c Command) Result {
 	old := d.m
-	next, res := apply(t, old, &c)
+	next, res := old.Apply(old.Index+1, &c)
+	if !d.quick {
+		next, res = apply(t, old, &c)
+	}
 	d.m = next
 	for _, v := range next.VDIs {
 		l := life{v.Vid, v.Gen}

@@ -134,6 +134,12 @@ func (l *localNode) Usage() admin.Usage {
 			})
 		}
 	}
+	for _, b := range m.Bases() { // a base holds the blocks of its heir
+		if bytes, ok := u[b.VDI.Vid]; ok && b.Heir != nil {
+			u[b.Heir.Vid] += bytes
+			delete(u, b.VDI.Vid)
+		}
+	}
 	return u
 }
 
