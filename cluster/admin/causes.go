@@ -43,7 +43,7 @@ func (s *Server) explain(n *Node, err error) {
 	m, self := s.node.Map(), s.node.Self()
 	e := evidence{err: err, now: time.Now(), agreed: self.Lease, required: m.Level()}
 	for _, p := range s.node.Met() {
-		if p.UUID == n.UUID {
+		if p.UUID == n.UUID && !p.Gone {
 			e.gossip = &p
 		}
 	}
@@ -116,7 +116,7 @@ func (s *Server) lookAtMissing(ctx context.Context, f *facts) (nodes []Node) {
 	for _, n := range nodesOf(f.m) {
 		switch {
 		case f.m.Node(n.ID).Up:
-		case slices.ContainsFunc(met, func(p Peer) bool { return p.UUID == n.UUID }):
+		case slices.ContainsFunc(met, func(p Peer) bool { return p.UUID == n.UUID && !p.Gone }):
 			running = append(running, n)
 		default:
 			s.explain(&n, nil)

@@ -68,6 +68,7 @@ type Peer struct {
 	UUID, Addr, Zone string
 	VNodes           int
 	Cluster          string // that it belongs to; "": none
+	Gone             bool   // it is remembered, and known not to run
 }
 
 const (

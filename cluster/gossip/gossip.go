@@ -38,6 +38,8 @@ type Meta struct {
 	VNodes  int    `json:"w,omitempty"`
 	// highest that its program can do; 0: the first release, which is 1
 	Level int `json:"l,omitempty"`
+	// Gone is set by a finder that still lists a node after it has ended. Gossip drops such nodes.
+	Gone bool `json:"-"`
 }
 
 // Config is what Start needs.

@@ -43,7 +43,7 @@ func (l *localNode) Format(ctx context.Context, r admin.FormatRequest) error {
 func (l *localNode) Met() []admin.Peer {
 	var list []admin.Peer
 	for _, m := range l.n.Met() {
-		list = append(list, admin.Peer{UUID: m.UUID, Addr: m.Addr, Zone: m.Zone, VNodes: m.VNodes, Cluster: m.Cluster})
+		list = append(list, admin.Peer{UUID: m.UUID, Addr: m.Addr, Zone: m.Zone, VNodes: m.VNodes, Cluster: m.Cluster, Gone: m.Gone})
 	}
 	return list
 }

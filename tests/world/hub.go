@@ -51,6 +51,7 @@ func (f finder) Met() (list []gossip.Meta) {
 		} else if f.h.level > 1 {
 			m.Level = f.h.level
 		}
+		m.Gone = f.h.changed[m.UUID] == nil
 		// A founder that is alone has to meet its own claim.
 		if m.UUID != f.uuid || f.h.level > 1 && len(f.h.met) == 1 {
 			list = append(list, m)

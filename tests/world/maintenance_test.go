@@ -174,5 +174,7 @@ func TestStatusNamesAnUnreachableAddress(t *testing.T) {
 		if st, _ := w.Leader().Admin().Status(w.Ctx); strings.Contains(st.Text, "is down") || strings.Contains(st.Next, "start") {
 			t.Errorf("%q, next %q", st.Text, st.Next)
 		}
+		cut.Kill()
+		awaitStatusText(w, w.Leader(), cut.Host+Port+" is down", "start "+cut.Host)
 	})
 }
