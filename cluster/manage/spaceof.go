@@ -74,6 +74,9 @@ func SelectedSpace(m *state.Map, nodes []Node, now time.Time, r SpaceRequest) (S
 	s := SpaceOf(planned, nodes, now)
 	s.Pools = s.Pools[:1]
 	s.Pools[0].Default = planned.DefaultPool == m.DefaultPool
+	if m.Pool(planned.DefaultPool) == nil {
+		s.Pools[0].Used = 0 // sharesOf guesses otherwise for nodes of a released program
+	}
 	s.Warnings = s.warnings()
 	return s, nil
 }
