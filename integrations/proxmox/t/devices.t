@@ -89,7 +89,8 @@ subtest 'TPM state' => sub {
         $start->("$dir/tpm-b", '-incoming', "unix:$dir/migration");
     };
     $source->qmp('migrate', uri => "unix:$dir/migration");
-    ok(wait_until(120, sub { $target->qmp('query-status')->{status} eq 'paused' }), 'it migrates');
+    wait_until(120, sub { $target->qmp('query-status')->{status} ne 'inmigrate' });
+    is($target->qmp('query-status')->{status}, 'prelaunch', 'it migrates with its run state');
     undef $source;
     on_host("$dir/a");
     deactivate($volume);
