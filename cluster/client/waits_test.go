@@ -153,7 +153,7 @@ func TestWaitsForWhatIsSentAgain(t *testing.T) {
 
 // TestWaitsForCopies: a primary keeps a write, since too few copies are in sync there.
 func TestWaitsForCopies(t *testing.T) {
-	run(t, world.Options{Nodes: 5, MinCopies: 2}, func(t *testing.T, w *world.World) {
+	run(t, world.Options{Nodes: 5, MinCopies: 2, Setup: world.Witnesses("n0", "n1")}, func(t *testing.T, w *world.World) {
 		c, log := logging(w)
 		d := open(t, c, "alpha")
 		write(t, d, 0, 1)

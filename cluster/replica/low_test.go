@@ -12,7 +12,7 @@ import (
 // withSmallestSet has a set that cannot shrink any further: the primary and others[0]. If that one
 // ends, it stays named, and the group may later go on from its copy alone.
 func withSmallestSet(t *testing.T, f func(t *testing.T, r *one)) {
-	withOne(t, world.Options{Nodes: 5}, func(t *testing.T, r *one) {
+	withOne(t, world.Options{Nodes: 5, Setup: world.Witnesses("n0", "n1")}, func(t *testing.T, r *one) {
 		if err := r.disk.Flush(); err != nil {
 			t.Fatal(err)
 		}

@@ -120,7 +120,7 @@ func TestInvariant6OldTermChangesNothing(t *testing.T) {
 // While fewer than min-copies have what is committed, writes wait and reads go on; when one
 // returns, writes go on.
 func TestR10BelowMinCopiesWritesWait(t *testing.T) {
-	withOne(t, world.Options{Nodes: 5}, func(t *testing.T, r *one) {
+	withOne(t, world.Options{Nodes: 5, Setup: world.Witnesses("n0", "n1")}, func(t *testing.T, r *one) {
 		r.Kill(world.Kill, r.others...)
 		time.Sleep(3 * time.Second)
 		if x := r.read(0); x != 1 {

@@ -36,7 +36,7 @@ func TestWaitsSayWhatFor(t *testing.T) {
 		}, func(r *one) { r.when(nil) }},
 	} {
 		t.Run(string(x.why), func(t *testing.T) {
-			withOne(t, world.Options{Nodes: 5, Wire: world.Direct}, func(t *testing.T, r *one) {
+			withOne(t, world.Options{Nodes: 5, Wire: world.Direct, Setup: world.Witnesses("n0", "n1")}, func(t *testing.T, r *one) {
 				x.hinder(r)
 				time.Sleep(500 * time.Millisecond)
 				e := r.primary.Node().Engine()
