@@ -49,7 +49,7 @@ var (
 )
 
 func (c collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descNode, descLease, descLeader, descIndex, descEpoch, descGroups, descRoles, descSpace, descFailed, descFull, descNear, descInodes, descOnDisk, descScrubbed, descScrubBad, descRounds, descRot,
+	for _, d := range []*prometheus.Desc{descClass, descShortage, descNode, descLease, descLeader, descIndex, descEpoch, descGroups, descRoles, descSpace, descFailed, descFull, descNear, descInodes, descOnDisk, descScrubbed, descScrubBad, descRounds, descRot,
 		descRecovery, descRecNodes, descCopied, descWaiting, descLongest, descNoRoom, descFreeing, descCounter, descSize, descAvail, descScrubEnd, descVoter, descVoters,
 		descMetadata, descMetadataFaults} {
 		ch <- d
@@ -82,6 +82,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 			gauge(descRoles, float64(n.Target), "target")
 		}
 	}
+	placementMetrics(&self, gauge)
 	for _, d := range self.Disks {
 		gauge(descSpace, float64(d.Size), d.Path, "size")
 		gauge(descSpace, float64(d.Used), d.Path, "used")

@@ -216,7 +216,7 @@ func (s *Server) statusOf(m *state.Map, nodes []Node) Status {
 	st := Status{Cluster: state.BaseIdentity(m.Cluster), Created: m.Created, Index: m.Index, Epoch: m.Epoch, Epochs: epochsOf(m), Health: HealthOf(m), Settings: m.Settings,
 		Leader: s.node.Leader()}
 	for _, p := range m.LivePools() {
-		st.Pools = append(st.Pools, Pool{ID: p.ID, Copies: p.Copies, MinCopies: p.MinCopies, Groups: p.PGs, Default: p.ID == m.DefaultPool, OnlyTrash: onlyTrash(m, p)})
+		st.Pools = append(st.Pools, Pool{ID: p.ID, Copies: p.Copies, MinCopies: p.MinCopies, Groups: p.PGs, Default: p.ID == m.DefaultPool, Class: p.Class, OnlyTrash: onlyTrash(m, p)})
 	}
 	st.Transfers = transfersOf(m)
 	st.Maintenance = manage.MaintenanceOf(manage.Named(m, nodes))
@@ -254,6 +254,8 @@ func (s *Server) statusOf(m *state.Map, nodes []Node) Status {
 	st.Join = f.join
 	d := diagnose(f)
 	st.State, st.Text, st.Is, st.Next = d.State(), d.text+st.Moving.Words(), d.Condition, d.next
+	st.Placement = manage.PlacementOf(m)
+	explainShortages(&st, manage.ShortagesOf(m, nodes))
 	return st
 }
 

@@ -159,7 +159,7 @@ func Even(m *state.Map, reports []*Report, stays func(state.GroupID) bool) []sta
 	for _, d := range drives {
 		d.copies = slices.DeleteFunc(d.copies, func(cp Copy) bool { return stays(cp.Group) || !complete(m, m.Group(cp.Group)) })
 	}
-	even(drives,
+	even(drives, clusterTolerance,
 		func(cp Copy, from, to *drive) bool {
 			return to.takes(classOf(m, cp.Group)) && c.targets[cp.Group] == nil && c.allows(m.Group(cp.Group), from.node, to.node)
 		},

@@ -9,8 +9,13 @@ import (
 
 const (
 	// A drive may be fuller than the mean by this part of the mean, and always by toleranceMin.
-	tolerancePart = 0.03
-	toleranceMin  = 0.01
+	// Within a node it is larger. Otherwise each group that a node gives away would lower the node's
+	// mean and start another move.
+	clusterTolerance = 0.04
+	nodeTolerance    = 0.045
+	toleranceMin     = 0.01
+	// A drive that is so many tolerances below the mean attracts groups from all above it.
+	emptyTolerances = 4
 	// roundShare is the part of its space that a drive gives, or takes, in one round of moves.
 	roundShare = 0.1
 	// movesMax bounds the moves of one round.
@@ -19,15 +24,16 @@ const (
 
 // drive is a Drive while moves are planned.
 type drive struct {
-	node   state.NodeID
-	index  int // in its node's report
-	class  string
-	usable int64
-	used   int64
-	room   int64
-	copies []Copy // that may still move in this round
-	moved  int64  // bytes given or taken in this round
-	mean   float64
+	node      state.NodeID
+	index     int // in its node's report
+	class     string
+	usable    int64
+	used      int64
+	room      int64
+	copies    []Copy // that may still move in this round
+	moved     int64  // bytes given or taken in this round
+	mean      float64
+	tolerance float64
 }
 
 func drivesOf(r *Report) []*drive {
@@ -43,8 +49,6 @@ func drivesOf(r *Report) []*drive {
 
 // with is the drive's fullness with so many more bytes.
 func (d *drive) with(bytes int64) float64 { return float64(d.used+bytes) / float64(d.usable) }
-
-func (d *drive) tolerance() float64 { return max(toleranceMin, d.mean*tolerancePart) }
 
 // fits counts the group's tables as the receiving node does.
 func (d *drive) fits(bytes int64) bool { return bytes == 0 || bytes+bytes/64 <= d.room }
@@ -77,7 +81,7 @@ func emptiest(drives []*drive, class string, bytes int64) (best *drive) {
 
 // setMeans gives each drive the fullness that it should have: the mean of its class, or of all
 // drives if that is lower, since groups without a class can move to other classes.
-func setMeans(drives []*drive) {
+func setMeans(drives []*drive, tolerance float64) {
 	used, usable := map[string]float64{}, map[string]float64{}
 	for _, d := range drives {
 		for _, class := range []string{d.class, state.AnyClass} {
@@ -87,15 +91,17 @@ func setMeans(drives []*drive) {
 	}
 	for _, d := range drives {
 		d.mean = min(used[d.class]/usable[d.class], used[state.AnyClass]/usable[state.AnyClass])
+		d.tolerance = max(toleranceMin, d.mean*tolerance)
 	}
 }
 
 // even moves copies from the fullest drives to the emptiest, and calls moved for each. may says
 // whether the rules allow a move.
-func even(drives []*drive, may func(c Copy, from, to *drive) bool, moved func(c Copy, from, to *drive)) {
-	setMeans(drives)
+func even(drives []*drive, tolerance float64, may func(c Copy, from, to *drive) bool, moved func(c Copy, from, to *drive)) {
+	setMeans(drives, tolerance)
 	drives = slices.Clone(drives)
 	stuck := map[*drive]bool{}
+	slack := slackOf(drives)
 	for range movesMax {
 		slices.SortStableFunc(drives, func(a, b *drive) int { return cmp.Compare(a.with(0), b.with(0)) })
 		i, from, to := -1, (*drive)(nil), (*drive)(nil)
@@ -103,7 +109,7 @@ func even(drives []*drive, may func(c Copy, from, to *drive) bool, moved func(c 
 			if stuck[from] || from.busy() || from.with(0) <= from.mean {
 				continue
 			}
-			if i, to = relief(from, drives, may); to != nil {
+			if i, to = relief(from, drives, slack, may); to != nil {
 				break
 			}
 			stuck[from] = true
@@ -115,18 +121,33 @@ func even(drives []*drive, may func(c Copy, from, to *drive) bool, moved func(c 
 	}
 }
 
+// slackOf is the part of the tolerance that a round aims at. If many drives are too full, that is
+// half. Otherwise many would rest just below it, and every small change would start moves.
+func slackOf(drives []*drive) float64 {
+	over := 0
+	for _, d := range drives {
+		if d.with(0) > d.mean+d.tolerance {
+			over++
+		}
+	}
+	if over*20 > len(drives) {
+		return 0.5
+	}
+	return 1
+}
+
 // relief finds a copy that a drive should give away, and the drive that should take it. drives has
 // the emptiest first.
-func relief(from *drive, drives []*drive, may func(c Copy, from, to *drive) bool) (int, *drive) {
-	limit := from.with(0) - from.tolerance()/2
-	tooFull := from.with(0) > from.mean+from.tolerance()
+func relief(from *drive, drives []*drive, slack float64, may func(c Copy, from, to *drive) bool) (int, *drive) {
+	limit := from.with(0) - from.tolerance/2
+	tooFull := from.with(0) > from.mean+slack*from.tolerance
 	for _, to := range drives {
 		if to.with(0) >= limit {
 			break
 		}
 		limit := limit
 		if !tooFull { // then only a drive that is far too empty justifies a move
-			if to.with(0) >= to.mean-2*to.tolerance() {
+			if to.with(0) >= to.mean-emptyTolerances*to.tolerance {
 				continue
 			}
 			limit = min(limit, to.mean)

@@ -39,7 +39,7 @@ func withinNode(m *state.Map, drives []*drive) (moves []DriveMove, misplaced []S
 		}
 	}
 	if m.Settings.Placement == state.ByCapacity && len(drives) > 1 {
-		even(drives,
+		even(drives, nodeTolerance,
 			func(c Copy, _, to *drive) bool { return to.takes(classOf(m, c.Group)) },
 			func(c Copy, _, to *drive) { moves = append(moves, DriveMove{c.Group, to.index}) })
 	}

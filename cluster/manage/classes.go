@@ -2,6 +2,7 @@ package manage
 
 import (
 	"cmp"
+	"context"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -12,4 +13,48 @@ func NextClass(m *state.Map, v *state.VDI) string {
 		return cmp.Or(class, state.AnyClass)
 	}
 	return ""
+}
+
+// OnDrives completes a number of copies with their class, if they have one.
+func OnDrives(class string) string {
+	if class == "" {
+		return ""
+	}
+	return " on " + class + " drives"
+}
+
+// checkChange checks the arguments of a change of copies or class. One of them may be absent.
+func checkChange(copies int, class string) error {
+	switch {
+	case copies < 0 || copies == 0 && class == "":
+		return Malformed("Invalid number of copies %d: use at least 1", copies)
+	case class != "":
+		return malformed(state.CheckClassName(class))
+	}
+	return nil
+}
+
+// DriveClassRequest gives a drive a class.
+type DriveClassRequest struct {
+	Drive string `path:"drive" json:"-"` // its id
+	Class string `json:"class" required:"true" description:"such as ssd or hdd; default restores the detected class"`
+}
+
+// SetDriveClass changes the class of a drive. Data of VDIs with another class then moves off it.
+func (m *Manager) SetDriveClass(ctx context.Context, r DriveClassRequest) (Done, error) {
+	if err := state.CheckDriveClass(r.Class); err != nil {
+		return Done{}, malformed(err)
+	}
+	cmd := state.Command{SetClass: &state.SetClass{Disk: r.Drive, Class: r.Class}}
+	if r.Class == "default" {
+		cmd.SetClass.Class = ""
+	}
+	now, err := m.Cluster.Family(ctx, "")
+	if err == nil {
+		err = Supported(now, &cmd)
+	}
+	if err == nil {
+		_, _, err = m.change(ctx, now, "", cmd)
+	}
+	return Done{OK: err == nil}, err
 }

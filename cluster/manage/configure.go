@@ -126,21 +126,23 @@ func Copies(n int) string { return units.Count(n, "copy", "copies") }
 
 // DefaultCopiesRequest sets the number of copies of new VDIs.
 type DefaultCopiesRequest struct {
-	Copies int `json:"copies" required:"true"`
+	Copies int    `json:"copies" description:"may be absent if there is a class"`
+	Class  string `json:"class,omitempty" description:"the class of the drives that keep new VDIs, or any; absent: unchanged"`
 }
 
 // DefaultCopies is the number of copies of new VDIs, after and before a change.
 type DefaultCopies struct {
-	Copies   int `json:"copies"`
-	Previous int `json:"previous"`
+	Copies   int    `json:"copies"`
+	Previous int    `json:"previous"`
+	Class    string `json:"class,omitempty" description:"absent: all drives"`
 }
 
 // SetDefaultCopies changes the number of copies that new VDIs get. Existing VDIs keep theirs.
 func (m *Manager) SetDefaultCopies(ctx context.Context, r DefaultCopiesRequest) (out DefaultCopies, err error) {
-	if r.Copies < 1 {
-		return out, Malformed("Invalid number of copies %d: use at least 1", r.Copies)
+	if err := checkChange(r.Copies, r.Class); err != nil {
+		return out, err
 	}
-	cmd := state.Command{DefaultCopies: &state.DefaultCopies{Copies: r.Copies}}
+	cmd := state.Command{DefaultCopies: &state.DefaultCopies{Copies: r.Copies, Class: r.Class}}
 	now, err := m.Cluster.Family(ctx, "")
 	if err == nil {
 		err = cmp.Or(Supported(now, &cmd), now.Admit(&cmd))
@@ -148,7 +150,8 @@ func (m *Manager) SetDefaultCopies(ctx context.Context, r DefaultCopiesRequest) 
 	if err != nil {
 		return out, err
 	}
-	out = DefaultCopies{r.Copies, now.Pool(now.DefaultPool).Copies}
+	out.Previous = now.Pool(now.DefaultPool).Copies
+	out.Copies, out.Class = now.Pool(now.DefaultPool).Altered(r.Copies, r.Class)
 	if out.Copies < out.Previous {
 		err = m.confirm("", "This lowers the number of copies of new VDIs from %d to %d.", out.Previous, out.Copies)
 	}

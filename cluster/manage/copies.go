@@ -12,10 +12,11 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
-// CopiesRequest changes the number of copies of a VDI, its snapshots and their clones.
+// CopiesRequest changes the copies or the class of a VDI, its snapshots and their clones.
 type CopiesRequest struct {
 	Name   string `path:"name" json:"-"`
-	Copies int    `json:"copies" required:"true"`
+	Copies int    `json:"copies" description:"may be absent if there is a class"`
+	Class  string `json:"class,omitempty" description:"the class of the drives that keep it, or any; absent: unchanged"`
 }
 
 // CopiesChange is a change of the number of copies that has begun.
@@ -23,6 +24,7 @@ type CopiesChange struct {
 	Copies   int      `json:"copies"`
 	Previous int      `json:"previous"`
 	Related  []string `json:"related,omitempty" description:"other VDIs that share its data, and change with it"`
+	Class    string   `json:"class,omitempty" description:"absent: all drives"`
 }
 
 // Subject names the VDIs that change.
@@ -39,10 +41,10 @@ func (c CopiesChange) Subject(name string) string {
 
 // ChangeCopies begins the change, which the cluster continues by itself. AwaitCopies waits for it.
 func (m *Manager) ChangeCopies(ctx context.Context, r CopiesRequest) (c CopiesChange, err error) {
-	if r.Copies < 1 {
-		return c, Malformed("Invalid number of copies %d: use at least 1", r.Copies)
+	if err := checkChange(r.Copies, r.Class); err != nil {
+		return c, err
 	}
-	cmd := state.Command{AlterCopy: &state.AlterCopy{Name: r.Name, Copies: r.Copies}}
+	cmd := state.Command{AlterCopy: &state.AlterCopy{Name: r.Name, Copies: r.Copies, Class: r.Class}}
 	now, v, err := m.Find(ctx, r.Name, "")
 	if now != nil {
 		err = cmp.Or(Supported(now, &cmd), now.Admit(&cmd), err)
@@ -50,7 +52,8 @@ func (m *Manager) ChangeCopies(ctx context.Context, r CopiesRequest) (c CopiesCh
 	if err != nil {
 		return c, err
 	}
-	c = CopiesChange{Copies: r.Copies, Previous: now.CopiesOf(v)}
+	c.Previous = now.CopiesOf(v)
+	c.Copies, c.Class = now.Destination(v).Altered(r.Copies, r.Class)
 	for _, w := range Living(now) {
 		if w.Root == v.Root && w.Name != v.Name && w == now.Newest(w.Name) {
 			c.Related = append(c.Related, w.Name)
@@ -67,7 +70,7 @@ func (m *Manager) ChangeCopies(ctx context.Context, r CopiesRequest) (c CopiesCh
 	return c, err
 }
 
-// confirmSpace asks before more copies fill the cluster, which would stop the writes of all guests.
+// confirmSpace asks before more copies fill the cluster, so that the change would wait for space.
 func (m *Manager) confirmSpace(ctx context.Context, now *state.Map, v *state.VDI, more int) error {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
@@ -118,7 +121,7 @@ func (m *Manager) AwaitCopies(ctx context.Context, r VDIRequest) (VDI, error) {
 			since = time.Now()
 			m.warn(CopiesStalled, "Waiting: %s.", step.Text())
 		}
-		m.progress(Step{What: "Groups with " + Copies(now.Pool(t.To).Copies), Done: int64(step.Done), Total: int64(step.Groups)})
+		m.progress(Step{What: "Groups with " + Copies(now.Pool(t.To).Copies) + OnDrives(now.Pool(t.To).Class), Done: int64(step.Done), Total: int64(step.Groups)})
 		return false, wait.Sleep(ctx, watchEvery)
 	})
 	if err != nil {

@@ -49,6 +49,8 @@ type Status struct {
 	SlowDrives []SlowDrive `json:"slowDrives,omitempty"`
 
 	Transfers []Transfer    `json:"transfers,omitempty"`
+	Shortages []Shortage    `json:"shortages,omitempty"` // copies that wait for space
+	Placement *Placement    `json:"placement,omitempty"` // absent below level 3
 	Security  *Security     `json:"security,omitempty"`
 	Rescue    *RescueStatus `json:"rescue,omitempty"`
 
@@ -154,6 +156,8 @@ type Self struct {
 	Waits []Wait `json:"waits,omitempty"`
 	// bytes that deleted disks and snapshots hold in groups that it is primary of
 	Deleted uint64 `json:"deleted,omitempty"`
+	// copies that it knows to wait for space
+	Shortages []Shortage `json:"shortages,omitempty"`
 	// bytes that the trash holds in these groups
 	Trash uint64 `json:"trash,omitempty"`
 	// addresses of nodes that it does without where it can, since they can't keep up

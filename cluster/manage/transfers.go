@@ -15,11 +15,14 @@ type Transfer struct {
 	Groups  int    `json:"groups"`
 	Done    int    `json:"done"`    // groups
 	Waiting int    `json:"waiting"` // groups that cannot go on before more copies are in sync
+
+	FromClass string `json:"fromClass,omitempty"` // absent: all drives
+	ToClass   string `json:"toClass,omitempty"`
 }
 
 // Text says it in a line.
 func (t Transfer) Text() string {
-	text := fmt.Sprintf("%s from %d to %d, %d of %d groups are done", cmp.Or(t.Name, "a deleted VDI"), t.From, t.To, t.Done, t.Groups)
+	text := fmt.Sprintf("%s from %d%s to %d%s, %d of %d groups are done", cmp.Or(t.Name, "a deleted VDI"), t.From, OnDrives(t.FromClass), t.To, OnDrives(t.ToClass), t.Done, t.Groups)
 	if t.Waiting > 0 {
 		text += fmt.Sprintf(", %d wait for copies that are not in sync", t.Waiting)
 	}
@@ -29,6 +32,7 @@ func (t Transfer) Text() string {
 // DescribeTransfer says how far a transfer is.
 func DescribeTransfer(m *state.Map, t *state.Transfer) Transfer {
 	d := Transfer{From: m.Pool(t.From).Copies, To: m.Pool(t.To).Copies, Groups: m.Pool(t.To).PGs, Done: t.Freed.Count()}
+	d.FromClass, d.ToClass = m.Pool(t.From).Class, m.Pool(t.To).Class
 	oldest := ^uint64(0)
 	for _, v := range m.VDIs {
 		if v.Root == t.Root && v.State != state.Deleted && v.Disk < oldest {
@@ -51,4 +55,14 @@ func (st *Status) DefaultCopies() (copies int) {
 		}
 	}
 	return copies
+}
+
+// DefaultClass is the class that new VDIs get; "": all drives.
+func (st *Status) DefaultClass() string {
+	for _, p := range st.Pools {
+		if p.Default {
+			return p.Class
+		}
+	}
+	return ""
 }

@@ -21,7 +21,7 @@ type localCopy struct {
 	// keepUntil is the first term in which the last resync cannot make us a member any more (R21).
 	keepUntil uint64
 
-	claim *claim // the room for the resync (R31)
+	claim *claim // the room for the resync (R33)
 	lacks int64  // the bytes for which the last resync found no room
 }
 

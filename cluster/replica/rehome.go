@@ -92,7 +92,7 @@ func (e *Engine) Move(ctx context.Context, id state.GroupID, to *objstore.Store,
 	g.local.move = mv
 	m := &mover{e: e, g: g, mv: mv, from: g.local.store, src: g.local.data, flip: flip, bad: map[objstore.Key][]*objstore.BlockError{}}
 	g.mu.Unlock()
-	if bytes := bytesOf(m.src); bytes > 0 { // R31
+	if bytes := bytesOf(m.src); bytes > 0 { // R33
 		if m.room = e.claimRoom(to, bytes, false); m.room == nil {
 			m.release()
 			return fmt.Errorf("move group %d: %w", id, errFillLimit)

@@ -15,7 +15,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
-// The cluster's own copying stops at a drive's fill limit, and leaves the rest to guests (R31). The
+// The cluster's own copying stops at a drive's fill limit, and leaves the rest to guests (R33). The
 // node that would store a copy decides, because only it knows its drives as they are now.
 //
 // A resync or a move between drives claims the room for its whole group before it begins. So
@@ -29,6 +29,8 @@ const (
 	urgentPart = 4
 	// usableFresh is how long a drive's usable size is remembered. Writes do not change it.
 	usableFresh = time.Second
+	// spaceLag is how long written bytes stay claimed: a store's free space shows them only later.
+	spaceLag = 50 * time.Millisecond
 	// noRoomRetry is the pause before a replica without room is asked again.
 	noRoomRetry = 3 * time.Second
 )
@@ -115,7 +117,7 @@ func (c *claim) use(bytes int) error {
 	}
 	n := min(c.rest, int64(bytes))
 	c.rest -= n
-	c.drive.claimed.Add(-n)
+	time.AfterFunc(spaceLag, func() { c.drive.claimed.Add(-n) })
 	return nil
 }
 

@@ -10,7 +10,7 @@ import (
 
 // A transfer (R25) arrives as ordinary entries, which a replica cannot refuse (R4). So replicas
 // report with their acknowledgements that a drive has reached the fill limit, and the primary
-// numbers no more entries of transfers (R31). Each attempt has one message under way at a time.
+// numbers no more entries of transfers (R33). Each attempt has one message under way at a time.
 
 // Flags of KindAcks, beside those of pressure.go. Older programs leave them zero and ignore them.
 const (

@@ -38,8 +38,8 @@ func (s *shell) clusterCommand() *cli.Command {
 		{Name: "check", Usage: "compare all replicas byte by byte, and repair bad blocks", Flags: withAsk(), Action: s.clusterCheck},
 		s.doctorCommand(),
 		s.clusterImportCommand(),
-		{Name: "alter-copy", Usage: "change the number of copies that new VDIs get", Action: s.defaultCopies(false), Flags: withAsk(
-			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "none", Usage: "keep `N` copies"}, forceFlag)},
+		{Name: "alter-copy", Usage: "change the number of copies or the drive class that new VDIs get", Action: s.defaultCopies(false), Flags: withAsk(
+			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "none", Usage: "keep `N` copies"}, newClassFlag, forceFlag)},
 		s.recoverCommand(),
 		s.rescueCommand(),
 	}}
@@ -71,6 +71,7 @@ func (s *shell) describeStatus(st *admin.Status) {
 	for _, d := range st.Disks {
 		s.printf("Disk %s: %s of %s (%s)\n", d.State, d.Path, st.Names.Apply(d.Node), cmp.Or(d.Fault, units.Human(d.Avail)+" of "+units.Human(d.Size)+" left"))
 	}
+	s.describePlacement(st)
 	for _, m := range st.Metadata {
 		problem, next := m.Text()
 		s.printf("Metadata: %s: %s\n", st.Names.Apply(problem), next)
@@ -117,7 +118,7 @@ func (s *shell) describePools(st *admin.Status) {
 		if i > 0 {
 			which = fmt.Sprintf(" (pool %d)", p.ID)
 		}
-		s.printf("Copies%s: %d, at least %d to write; %d placement groups\n", which, p.Copies, p.MinCopies, p.Groups)
+		s.printf("Copies%s: %d%s, at least %d to write; %d placement groups\n", which, p.Copies, manage.OnDrives(p.Class), p.MinCopies, p.Groups)
 		if p.OnlyTrash {
 			s.printf("  Only the trash uses this pool. It is removed when those VDIs expire or are purged: see `sheep vdi list --trash`.\n")
 		}
@@ -126,7 +127,7 @@ func (s *shell) describePools(st *admin.Status) {
 		s.printf("Warning: %s\n", warning)
 	}
 	if len(st.Pools) > 1 {
-		s.printf("Copies of new VDIs: %d\n", st.DefaultCopies())
+		s.printf("Copies of new VDIs: %d%s\n", st.DefaultCopies(), manage.OnDrives(st.DefaultClass()))
 	}
 	for _, t := range st.Transfers {
 		s.printf("Changing copies: %s\n", t.Text())

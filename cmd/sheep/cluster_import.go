@@ -26,7 +26,7 @@ func (s *shell) clusterImportCommand() *cli.Command {
 		Description: "The old cluster is only read. Every copy is verified. If it is interrupted, run it again to continue.",
 		Action:      s.clusterImport, Flags: withAsk(
 			&cli.BoolFlag{Name: "snapshots-only", Usage: "copy the snapshots while the machines still run; a later run completes the VDIs"},
-			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "as the cluster was formatted", Usage: "keep `N` copies"}),
+			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "as the cluster was formatted", Usage: "keep `N` copies"}, classFlag),
 	}
 }
 
@@ -110,7 +110,7 @@ func (s *shell) withImporter(c *cli.Context, from sheepdog.URL, name string, rep
 	bars := &stepBars{shell: s, last: time.Now()}
 	defer bars.end()
 	return s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
-		return f(ctx, &importer.Importer{From: source, Client: cl, Propose: propose, Copies: copies, Progress: bars.set, Report: func(o importer.Outcome) {
+		return f(ctx, &importer.Importer{From: source, Client: cl, Propose: propose, Copies: copies, Class: c.String("class"), Progress: bars.set, Report: func(o importer.Outcome) {
 			bars.end()
 			report(o)
 		}})

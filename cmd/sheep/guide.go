@@ -39,6 +39,7 @@ var guide = &cmdline.Guide{Arguments: argumentWords, Examples: merged(examples, 
 
 // argumentWords explain arguments. The longest key that fits a command counts.
 var argumentWords = map[string]string{
+	"CLASS":  "a drive class, such as ssd or hdd; default restores the detected one",
 	"NAME":   "a VDI's name",
 	"NEW":    "the new name, without spaces, / and :",
 	"SIZE":   "bytes, or a number with a unit: 512M, 10 GiB, 1.5T; units are powers of 1024",
@@ -131,6 +132,7 @@ var examples = map[string][]string{
 	"node profile":     {"sheep node profile cpu cpu.pprof --seconds 10", "sheep node profile heap heap.pprof -a 10.0.0.2"},
 	"node disk list":   {"sheep node disk list"},
 	"node disk add":    {"sheep node disk add /mnt/disk2 -a 10.0.0.2"},
+	"node disk class":  {"sheep node disk class /mnt/disk2 nvme -a 10.0.0.2"},
 	"node disk remove": {"sheep node disk remove /mnt/disk2 -a 10.0.0.2"},
 
 	"backup run":     {"sheep backup run /mnt/backup db 'vm*'", "sheep backup run s3://backups/sheep --lock 30d"},

@@ -18,7 +18,9 @@ import (
 func (s *shell) nodeDiskCommand() *cli.Command {
 	return &cli.Command{Name: "disk", Usage: "manage the drives of a running node", Subcommands: []*cli.Command{
 		{Name: "list", Usage: "list the drives of all nodes, with their state", Flags: withAsk(), Action: s.nodeDiskList},
-		{Name: "add", Usage: "add a directory on the node's machine as a drive of that node", ArgsUsage: "DIR", Flags: withAsk(forceFlag), Action: s.nodeDiskAdd},
+		{Name: "add", Usage: "add a directory on the node's machine as a drive of that node", ArgsUsage: "DIR", Action: s.nodeDiskAdd, Flags: withAsk(forceFlag,
+			&cli.StringFlag{Name: "class", DefaultText: "detected", Usage: "give the drive this `CLASS`"})},
+		{Name: "class", Usage: "change the class of a drive; VDIs with another class move off it", ArgsUsage: "DIR CLASS", Flags: withAsk(), Action: s.nodeDiskClass},
 		{Name: "remove", Usage: "move a drive's data to the node's other drives, then remove the drive", ArgsUsage: "DIR", Flags: withAsk(), Action: s.nodeDiskRemove},
 	}}
 }
@@ -65,19 +67,19 @@ func (s *shell) nodeDiskList(c *cli.Context) error {
 		}
 	}
 	t := output.NewTable(output.Column{Title: "Node", Width: 4, Right: true}, nameColumn, output.Column{Title: "Directory", Width: 20}, output.Column{Title: "Id", Width: 36},
-		output.Column{Title: "Size", Width: 7, Right: true}, output.Column{Title: "Used", Width: 7, Right: true}, output.Column{Title: "Free", Width: 7, Right: true},
+		output.Column{Title: "Class", Width: 5}, output.Column{Title: "Size", Width: 7, Right: true}, output.Column{Title: "Used", Width: 7, Right: true}, output.Column{Title: "Free", Width: 7, Right: true},
 		output.Column{Title: "Groups", Width: 6, Right: true}, output.Column{Title: "State"})
 	for i := range lines {
 		d := &lines[i].Disk
 		t.Record(lines[i].Node, d.Path, d.ID, d.Size, d.Used, d.Avail, d.Groups, d.State, d.Total)
-		t.Row(fmt.Sprint(lines[i].Node), lines[i].NodeName, d.Path, d.ID, units.Human(d.Size), units.Human(d.Used), units.Human(d.Avail), fmt.Sprint(d.Groups), diskState(d))
+		t.Row(fmt.Sprint(lines[i].Node), lines[i].NodeName, d.Path, d.ID, cmp.Or(d.Class, "-"), units.Human(d.Size), units.Human(d.Used), units.Human(d.Avail), fmt.Sprint(d.Groups), diskState(d))
 	}
 	return t.Print(s.out, style(c), lines)
 }
 
 func (s *shell) nodeDiskAdd(c *cli.Context) error {
 	dir, err := filepath.Abs(c.Args().First()) // the daemon has another working directory
-	if err := cmp.Or(oneNode(c), err); err != nil {
+	if err := cmp.Or(oneNode(c), err, checkClassOption(c)); err != nil {
 		return err
 	}
 	doubt, err := request(s, c, "", func(m *manage.Client, ctx context.Context) (string, error) { return m.DiskDoubt(ctx, dir), nil })
@@ -88,6 +90,10 @@ func (s *shell) nodeDiskAdd(c *cli.Context) error {
 		return fmt.Errorf("Failed to %w", err)
 	}
 	n, err := request(s, c, "", (*manage.Client).Node)
+	if d := n.Drive(dir); err == nil && d != nil && c.IsSet("class") {
+		d.Class = c.String("class")
+		err = s.setDriveClass(c, d, d.Class)
+	}
 	switch d := n.Drive(dir); {
 	case err != nil:
 		return err
@@ -98,7 +104,7 @@ func (s *shell) nodeDiskAdd(c *cli.Context) error {
 	}
 	size, _, _ := n.Self.Space()
 	s.inform(c, "%s is now a drive of node %s, also after a restart. The node spreads its groups over its drives by size (%s in total).\n", dir, n.Ref(), units.Human(size))
-	s.inform(c, "Its share of the cluster's data stays %d V-Nodes; restart it with a larger --vnodes to raise that.\n", n.VNodes)
+	s.inform(c, "Its share of the cluster's data follows its drives, unless --vnodes or the setting placement fixes it.\n")
 	return nil
 }
 

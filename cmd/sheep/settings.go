@@ -45,14 +45,14 @@ func (s *shell) clusterSet(c *cli.Context) error {
 // defaultCopies is `cluster alter-copy`. original: it answers as dog did.
 func (s *shell) defaultCopies(original bool) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		if !c.IsSet("copies") {
+		if !c.IsSet("copies") && !c.IsSet("class") {
 			return usagef("%s: specify the number of copies with --copies N", c.Command.HelpName)
 		}
-		r, err := call(s, c, "Failed to change the copies of new VDIs", (*manage.Client).SetDefaultCopies, manage.DefaultCopiesRequest{Copies: c.Int("copies")})
+		r, err := call(s, c, "Failed to change the copies of new VDIs", (*manage.Client).SetDefaultCopies, manage.DefaultCopiesRequest{Copies: c.Int("copies"), Class: c.String("class")})
 		if err == nil && original {
 			fmt.Fprintf(s.err, "The cluster's redundancy level is set to %d, the old one was %d.\n", r.Copies, r.Previous)
 		} else if err == nil {
-			s.inform(c, "New VDIs get %s. `sheep vdi alter-copy` changes existing VDIs.\n", manage.Copies(r.Copies))
+			s.inform(c, "New VDIs get %s. `sheep vdi alter-copy` changes existing VDIs.\n", manage.Copies(r.Copies)+manage.OnDrives(r.Class))
 		}
 		return err
 	}

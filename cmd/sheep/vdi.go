@@ -27,7 +27,7 @@ var (
 
 func (s *shell) vdiCommand() *cli.Command {
 	return &cli.Command{Name: "vdi", Usage: "manage virtual disks (VDIs) and their snapshots", Subcommands: slices.Concat([]*cli.Command{
-		{Name: "create", Usage: "create a VDI, which takes space only as it is written", ArgsUsage: "NAME SIZE", Action: s.vdiCreate, Flags: withKey(encryptFlag, copiesFlag, sharedFlag,
+		{Name: "create", Usage: "create a VDI, which takes space only as it is written", ArgsUsage: "NAME SIZE", Action: s.vdiCreate, Flags: withKey(encryptFlag, copiesFlag, classFlag, sharedFlag,
 			&cli.BoolFlag{Name: "prealloc", Aliases: []string{"P"}, Usage: "allocate all its space by writing zeros"}, verboseFlag)},
 		{Name: "list", Usage: "list VDIs and snapshots", ArgsUsage: "[NAME]", Action: s.vdiList, Flags: withAsk(
 			&cli.BoolFlag{Name: "trash", Usage: "list the trash instead"})},
@@ -71,7 +71,7 @@ var vdiExamples = map[string][]string{
 	"vdi unshare":     {"sheep vdi unshare quorum-disk"},
 	"vdi change-key":  {"sheep vdi change-key vm1 --key-file old.key --new-key-file new.key"},
 	"vdi resize":      {"sheep vdi resize vm1 40G"},
-	"vdi alter-copy":  {"sheep vdi alter-copy vm1 --copies 3"},
+	"vdi alter-copy":  {"sheep vdi alter-copy vm1 --copies 3", "sheep vdi alter-copy vm1 --class ssd"},
 	"vdi read":        {"sheep vdi read vm1 0 512 | od -c"},
 	"vdi write":       {"sheep vdi write vm1 <disk.img"},
 	"vdi import":      {"sheep vdi import debian.qcow2 debian"},
@@ -100,13 +100,13 @@ func sizeArgument(text string) (uint64, error) {
 	return size, nil
 }
 
-// copiesOption is what --copies says; 0: nothing.
+// copiesOption is what --copies says; 0: nothing. It also checks --class.
 func copiesOption(c *cli.Context) (int, error) {
 	copies := c.Int("copies")
 	if c.IsSet("copies") && copies < 1 {
 		return 0, usagef("Invalid number of copies %d: use at least 1", copies)
 	}
-	return copies, nil
+	return copies, checkClassOption(c)
 }
 
 // newName checks the name of a VDI that is to be created.
@@ -129,7 +129,7 @@ func severalNames(c *cli.Context) ([]string, error) {
 }
 
 func (s *shell) vdiCreate(c *cli.Context) (err error) {
-	r := manage.CreateRequest{Name: c.Args().Get(0), MultiWriter: c.Bool("shared"), Prealloc: c.Bool("prealloc")}
+	r := manage.CreateRequest{Name: c.Args().Get(0), Class: c.String("class"), MultiWriter: c.Bool("shared"), Prealloc: c.Bool("prealloc")}
 	if r.Size, err = sizeArgument(c.Args().Get(1)); err != nil {
 		return err
 	}

@@ -139,7 +139,7 @@ func (s *shell) vdiRestore(c *cli.Context) error {
 	}
 	return s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
 		for _, file := range files {
-			if err := s.restoreFile(ctx, &backup.Target{Client: cl, Propose: propose, Copies: copies, Warn: s.backupWarning}, name, file); err != nil {
+			if err := s.restoreFile(ctx, &backup.Target{Client: cl, Propose: propose, Copies: copies, Class: c.String("class"), Warn: s.backupWarning}, name, file); err != nil {
 				return fmt.Errorf("Failed to restore %s from %s: %w", name, file, accessOf(c).Direct(err))
 			}
 		}

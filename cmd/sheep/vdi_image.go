@@ -34,6 +34,9 @@ func (s *shell) vdiImport(c *cli.Context) error {
 	}
 	err = s.manage(c, "", func(ctx context.Context, m *manage.Client) error { return m.CheckVacant(ctx, name, copies) })
 	if err == nil {
+		err = s.checkClass(c)
+	}
+	if err == nil {
 		err = s.importImage(c, from, name, copies)
 	}
 	if err != nil {
@@ -65,7 +68,7 @@ func (s *shell) importImage(c *cli.Context, from, name string, copies int) error
 		return err
 	}
 	return s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
-		return job.Run(ctx, &staging.Disk{Client: cl, Propose: propose, Name: name, Encryption: encryption, Keys: keys}, copies, bars.report)
+		return job.Run(ctx, &staging.Disk{Client: cl, Propose: propose, Name: name, Class: c.String("class"), Encryption: encryption, Keys: keys}, copies, bars.report)
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -30,6 +31,9 @@ type vdiRow struct {
 
 	Handover   string `json:"handover,omitempty"`   // who may take it over
 	NextCopies int    `json:"nextCopies,omitempty"` // while the number of copies changes
+
+	Class     string `json:"class,omitempty"`     // of the drives that keep it
+	NextClass string `json:"nextClass,omitempty"` // while that changes
 
 	MultiWriter bool   `json:"multiWriter,omitempty"` // created with --shared
 	SharedBytes uint64 `json:"sharedBytes"`           // what it sees of its ancestors, at most
@@ -94,6 +98,7 @@ func vdiRows(m *state.Map, usage manage.Usage, only string) []vdiRow {
 		row := vdiRow{Kind: kindOf(m, v), Name: v.Name, ID: v.SnapID, Size: v.Size, Used: usage[v.Vid], Created: bornAt(v),
 			Vid: fmt.Sprintf("%06x", v.Vid), Tag: v.Tag, Alone: m.Outlived(v), Settings: v.Settings, Handover: manage.HandoverOf(m, v), MultiWriter: v.Shared,
 			LastBackup: v.LastBackup}
+		row.Class, row.NextClass = m.ClassOf(v), manage.NextClass(m, v)
 		row.Copies, row.NextCopies, row.Encryption, row.Attributes = m.CopiesOf(v), manage.NextCopies(m, v), manage.EncryptionOf(v), manage.AttributesOf(v)
 		// blocks that it has overwritten are not told apart
 		row.Shared = min(beneath(v), v.Size-min(v.Size, row.Used))
@@ -170,7 +175,7 @@ func (s *shell) printVDIs(st output.Style, rows []vdiRow) error {
 		if kind == "=" {
 			kind = ""
 		}
-		cells := []string{kind, r.Name, fmt.Sprint(r.ID), units.Human(r.Size), units.Human(r.Used), units.Human(r.Shared), units.Minute(r.Created), r.Vid, fmt.Sprint(r.Copies), r.Tag}
+		cells := []string{kind, r.Name, fmt.Sprint(r.ID), units.Human(r.Size), units.Human(r.Used), units.Human(r.Shared), units.Minute(r.Created), r.Vid, strings.TrimSpace(fmt.Sprint(r.Copies, " ", r.Class)), r.Tag}
 		switch {
 		case r.Alone:
 			cells = append(cells, "deleted")

@@ -20,8 +20,8 @@ func (s *shell) propertyCommands() []*cli.Command {
 	return []*cli.Command{
 		{Name: "object", Usage: "show which nodes hold a VDI's objects", ArgsUsage: "NAME", Action: s.vdiObject, Flags: withAsk(snapshotFlag,
 			&cli.Int64Flag{Name: "index", Aliases: []string{"i"}, Value: -1, Usage: "only the object with this `INDEX`"})},
-		{Name: "alter-copy", Usage: "change the number of copies of a VDI, its snapshots and their clones, also while they are in use",
-			ArgsUsage: "NAME", Action: s.alterCopy(false), Flags: withAsk(newCopiesFlag, forceFlag,
+		{Name: "alter-copy", Usage: "change the number of copies or the drive class of a VDI, its snapshots and their clones, also while they are in use",
+			ArgsUsage: "NAME", Action: s.alterCopy(false), Flags: withAsk(newCopiesFlag, newClassFlag, forceFlag,
 				&cli.BoolFlag{Name: "no-wait", Usage: "return at once; the cluster continues by itself"})},
 		{Name: "handover", Usage: "let a second client take a VDI over with its first write, for a live migration", ArgsUsage: "NAME", Action: s.vdiHandover, Flags: withAsk(
 			&cli.StringFlag{Name: "to", DefaultText: "any", Usage: "only a client on `HOST`"},
@@ -121,11 +121,11 @@ func (s *shell) vdiGetattr(c *cli.Context) error {
 // alterCopy is `vdi alter-copy`. With original, it prints what dog did.
 func (s *shell) alterCopy(original bool) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		if !c.IsSet("copies") {
+		if !c.IsSet("copies") && !c.IsSet("class") {
 			return usagef("%s: give the number of copies with --copies N", c.Command.HelpName)
 		}
 		name := c.Args().First()
-		change, err := call(s, c, "Failed to change the copies of VDI "+name, (*manage.Client).ChangeCopies, manage.CopiesRequest{Name: name, Copies: c.Int("copies")})
+		change, err := call(s, c, "Failed to change the copies of VDI "+name, (*manage.Client).ChangeCopies, manage.CopiesRequest{Name: name, Copies: c.Int("copies"), Class: c.String("class")})
 		if err != nil || c.Bool("no-wait") {
 			return err
 		}
@@ -138,10 +138,12 @@ func (s *shell) alterCopy(original bool) cli.ActionFunc {
 			return fmt.Errorf("Stopped waiting; %s: %w", continues, err)
 		case v.Copies != change.Copies:
 			return fmt.Errorf("VDI %s has %s: another command changed the number meanwhile", name, manage.Copies(v.Copies))
+		case v.Class != change.Class:
+			return fmt.Errorf("VDI %s has another class: another command changed it meanwhile", name)
 		case original:
 			fmt.Fprintf(s.err, "%s's redundancy level is set to %d, the old one was %d.\n", name, change.Copies, change.Previous)
 		case style(c) == output.Text:
-			s.printf("%s has %s.\n", change.Subject(name), manage.Copies(change.Copies))
+			s.printf("%s has %s%s.\n", change.Subject(name), manage.Copies(change.Copies), manage.OnDrives(change.Class))
 		}
 		return nil
 	}

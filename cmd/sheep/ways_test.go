@@ -339,7 +339,7 @@ var routeOf = map[string]string{
 	"node list": "listNodes", "node info": "listNodes", "node recovery": "getRecovery", "node drain": "drainNode awaitDrain cancelDrain",
 	"node ok-to-stop": "okToStop", "node maintenance": "startMaintenance endMaintenance", "cluster wait": "awaitStatus",
 	"node profile": "getProfile",
-	"node rm":      "removeNode", "node disk list": "getNode", "node disk add": "addDisk", "node disk remove": "removeDisk awaitDriveRemoval",
+	"node rm":      "removeNode", "node disk list": "getNode", "node disk class": "setDriveClass", "node disk add": "addDisk", "node disk remove": "removeDisk awaitDriveRemoval",
 
 	"vdi create": "createVDI", "vdi clone": "createVDI", "vdi list": "listVDIs listTrash", "vdi tree": "getMap", "vdi graph": "getMap",
 	"vdi object": "getMap", "vdi check": "verify", "vdi delete": "deleteVDI deleteSnapshot purgeTrash", "vdi undelete": "undelete",

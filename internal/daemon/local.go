@@ -69,6 +69,7 @@ func (l *localNode) Self() admin.Self {
 	}
 	s.Rot = admin.Rot{Repaired: uint64(stats.RotRepaired.Load() + mended), Unrepairable: uint64(stats.RotLeft.Load()), Compared: uint64(stats.Compared.Load()),
 		Differ: uint64(stats.Differ.Load())}
+	s.Shortages = shortagesOf(node.Node)
 	s.Deleted = uint64(stats.CollectBytes.Load())
 	s.Trash = admin.TrashBytes(node.Map(), l.Usage)
 	s.Level, s.Clients, s.Heard = levelsOf(node)
@@ -185,7 +186,7 @@ func (l *localNode) resting() bool {
 
 // diskOf describes one disk.
 func diskOf(i node.DiskInfo) admin.Disk {
-	d := admin.Disk{ID: i.UUID, Path: i.Dir, State: "ok", Inodes: -1, Groups: i.Groups}
+	d := admin.Disk{ID: i.UUID, Path: i.Dir, State: "ok", Inodes: -1, Groups: i.Groups, Class: i.Class}
 	if i.Store != nil {
 		space, scrub := i.Store.Space(), i.Store.Scrub()
 		d.Size, d.Used, d.Avail, d.Inodes = uint64(space.Total), uint64(space.Used), uint64(space.Free), space.InodesFree

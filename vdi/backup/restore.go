@@ -23,7 +23,8 @@ type Target struct {
 	Client *client.Client
 	// Propose has a command agreed on. A refusal is no error: the Result's Code says so.
 	Propose func(ctx context.Context, cmd *state.Command) (state.Result, error)
-	Copies  int // of a new VDI; 0: as the cluster was formatted
+	Copies  int    // of a new VDI; 0: as the cluster was formatted
+	Class   string // of a new VDI; "": the cluster's default
 	// Report is told what is being done, and how much of the disk that has done.
 	Report func(what string, done, size uint64)
 	// Warn, if not nil, is told of settings that could not be restored.

@@ -12,7 +12,7 @@ import (
 // describe records what belongs to the VDI of a snapshot. Snapshots have no settings of their own.
 func (h *Head) describe(m *state.Map, snap *state.VDI) {
 	h.VDI = Identity(m, snap)
-	if snap.Pool != m.DefaultPool {
+	if m.Pool(snap.Pool).Copies != m.Pool(m.DefaultPool).Copies {
 		h.Copies = m.Pool(snap.Pool).Copies
 	}
 	work := m.Working(snap.Name)

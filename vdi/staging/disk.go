@@ -34,6 +34,9 @@ type Disk struct {
 	Encryption *state.Encryption
 	Keys       client.Keys
 
+	// Class is that of the drives on which Make keeps the disk; "": the cluster's default.
+	Class string
+
 	made uint64 // the identity of the VDI that Begin made; 0: none
 }
 

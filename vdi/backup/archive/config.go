@@ -35,6 +35,7 @@ func configOf(m *state.Map, now time.Time) *Config {
 	}
 	if m.AtLevel(3) && pool != nil {
 		values["trash-time"] = [2]any{s.TrashTime, time.Duration(state.DefaultTrashTime)}
+		values["fill-limit"] = [2]any{s.FillLimitPercent(), state.DefaultFillLimit}
 		values["min-copies"] = [2]any{pool.MinCopies, state.DefaultMinCopies(pool.Copies)}
 	}
 	maps.DeleteFunc(values, func(_ string, v [2]any) bool { return v[0] == v[1] || v[0] == int64(0) })

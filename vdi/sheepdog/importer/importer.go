@@ -18,7 +18,8 @@ type Importer struct {
 	Client  *client.Client
 	Propose func(context.Context, *state.Command) (state.Result, error)
 
-	Copies int // of disks that are no clones; 0: as the cluster was formatted
+	Copies int    // of disks that are no clones; 0: as the cluster was formatted
+	Class  string // of the same disks; "": the cluster's default
 	// SnapshotsOnly leaves each disk unfinished, without its working state. Its machine may run.
 	SnapshotsOnly bool
 

@@ -132,7 +132,7 @@ func (j *job) place(ctx context.Context, name string, base *state.VDI, size uint
 		}
 	}
 	if base == nil {
-		return j.do(ctx, state.Command{CreateVDI: &state.CreateVDI{Name: name, Size: size, Copies: j.Copies}})
+		return j.do(ctx, state.Command{CreateVDI: &state.CreateVDI{Name: name, Size: size, Copies: j.Copies, Class: j.Class}})
 	}
 	return j.do(ctx, state.Command{CloneVDI: &state.CloneVDI{Name: base.Name, Snap: number(base), New: name}})
 }

@@ -1,0 +1,126 @@
+package manage
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/units"
+)
+
+// Shortage describes the copies that wait for space on a node, because its drives have reached the
+// fill limit and the rules allow no other node that has room.
+type Shortage struct {
+	Node   state.NodeID `json:"node"`
+	Class  string       `json:"class,omitempty" description:"of the drives that they need; absent: any"`
+	Groups int          `json:"groups"`
+	Bytes  uint64       `json:"bytes" description:"that wait to be copied"`
+
+	// The rest is absent in a node's own report.
+	Label   string   `json:"label,omitempty" description:"the node's name and address"`
+	Zone    string   `json:"zone,omitempty"`
+	Drives  []string `json:"drives,omitempty" description:"the node's working drives of the class"`
+	Missing uint64   `json:"missing,omitempty" description:"bytes to free or to add there"`
+}
+
+// Text says how much space is missing, and where.
+func (s Shortage) Text() string {
+	where := s.Label
+	if s.Zone != "" {
+		where += " in zone " + s.Zone
+	}
+	drives := strings.Join(s.Drives, ", ")
+	if drives == "" {
+		drives = strings.Join(strings.Fields("no working "+s.Class+" drive"), " ")
+	}
+	return fmt.Sprintf("%s on %s (%s), for %s", units.Human(s.Missing), where, drives, units.Count(s.Groups, "group", "groups"))
+}
+
+// AddShortage adds s to the entry of its node and class.
+func AddShortage(list []Shortage, s Shortage) []Shortage {
+	i := slices.IndexFunc(list, func(o Shortage) bool { return o.Node == s.Node && o.Class == s.Class })
+	if i < 0 {
+		return append(list, s)
+	}
+	list[i].Groups += s.Groups
+	list[i].Bytes += s.Bytes
+	return list
+}
+
+// ShortagesOf sums up the nodes' reports. The largest shortage comes first.
+func ShortagesOf(m *state.Map, nodes []Node) (list []Shortage) {
+	for _, n := range nodes {
+		if n.Self != nil {
+			for _, s := range n.Self.Shortages {
+				list = AddShortage(list, s)
+			}
+		}
+	}
+	for i := range list {
+		s := &list[i]
+		s.Label, s.Missing = fmt.Sprint("node ", s.Node), s.Bytes
+		if j := slices.IndexFunc(nodes, func(n Node) bool { return n.ID == s.Node }); j >= 0 {
+			s.locate(m, &nodes[j])
+		}
+	}
+	slices.SortStableFunc(list, func(a, b Shortage) int { return cmp.Compare(b.Missing, a.Missing) })
+	return list
+}
+
+// locate compares what waits with the room on the node's drives. A drive beyond the fill limit
+// counts only if all are.
+func (s *Shortage) locate(m *state.Map, n *Node) {
+	s.Label, s.Zone = n.Label(), n.Zone
+	if n.Self == nil {
+		return
+	}
+	room, best := int64(0), int64(math.MinInt64)
+	for _, d := range n.Self.Disks {
+		if d.Fault == "" && d.State != "removing" && d.Data != nil && d.Size > 0 && (s.Class == "" || d.Class == s.Class) {
+			left := m.Settings.CopyRoom(int64(d.Size), int64(*d.Data), int64(d.Avail)) / int64(max(d.Sharing, 1))
+			s.Drives, room, best = append(s.Drives, d.Path), room+max(left, 0), max(best, left)
+		}
+	}
+	if len(s.Drives) > 0 && room == 0 {
+		room = best
+	}
+	s.Missing = uint64(max(int64(s.Bytes)-room, int64(s.Bytes)/int64(max(s.Groups, 1))))
+}
+
+// Placement says what decides the nodes' shares.
+type Placement struct {
+	Mode      string `json:"mode" description:"capacity or vnodes"`
+	FillLimit int    `json:"fillLimit" description:"percent"`
+	// Gain is absent if the mode is capacity, or that mode would gain less than 2 %.
+	Gain *PlacementGain `json:"gain,omitempty"`
+}
+
+// PlacementGain compares how much data the default pool can hold, by the sizes of the drives.
+type PlacementGain struct {
+	Now         uint64 `json:"now" description:"bytes"`
+	ByCapacity  uint64 `json:"byCapacity" description:"bytes"`
+	MovePercent int    `json:"movePercent" description:"the part of the data that the change moves"`
+}
+
+// Text names the gain, its cost and the command.
+func (g PlacementGain) Text() string {
+	return fmt.Sprintf("by vnodes, VDIs can hold %s; by the sizes of the drives they could hold %s, after moving %d%% of the data: `sheep cluster set placement capacity`",
+		units.Human(g.Now), units.Human(g.ByCapacity), g.MovePercent)
+}
+
+// PlacementOf returns nil below level 3, where there is no choice.
+func PlacementOf(m *state.Map) *Placement {
+	if !m.Formatted() || !m.AtLevel(3) {
+		return nil
+	}
+	p := &Placement{Mode: cmp.Or(m.Settings.Placement, state.ByVNodes), FillLimit: m.Settings.FillLimitPercent()}
+	if p.Mode == state.ByVNodes {
+		if now, then, moved := m.CapacityGain(); then > now+now/50 {
+			p.Gain = &PlacementGain{now, then, moved}
+		}
+	}
+	return p
+}

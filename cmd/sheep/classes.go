@@ -1,0 +1,68 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path/filepath"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+var (
+	classFlag    = &cli.StringFlag{Name: "class", DefaultText: "the cluster's default", Usage: "keep the data on drives of this `CLASS`, such as ssd; any: on all drives"}
+	newClassFlag = &cli.StringFlag{Name: "class", DefaultText: "unchanged", Usage: classFlag.Usage}
+)
+
+// checkClassOption refuses a --class that cannot be the name of a class.
+func checkClassOption(c *cli.Context) error {
+	if err := state.CheckClassName(c.String("class")); err != nil && c.IsSet("class") {
+		return usagef("%v", err)
+	}
+	return nil
+}
+
+// checkClass refuses a --class that the cluster lacks, before long work begins.
+func (s *shell) checkClass(c *cli.Context) error {
+	if !c.IsSet("class") {
+		return nil
+	}
+	return s.manage(c, "", func(ctx context.Context, m *manage.Client) error {
+		now, err := m.Cluster.Family(ctx, "")
+		if err != nil {
+			return err
+		}
+		return now.CheckClass(c.String("class"), c.Int("copies"))
+	})
+}
+
+func (s *shell) nodeDiskClass(c *cli.Context) error {
+	name, class := c.Args().Get(0), c.Args().Get(1)
+	if err := oneNode(c); err != nil {
+		return err
+	}
+	n, err := request(s, c, "", (*manage.Client).Node)
+	if err != nil {
+		return err
+	}
+	dir, _ := filepath.Abs(name)
+	d := cmp.Or(n.Drive(dir), n.Drive(name), &manage.Disk{ID: name, Path: name})
+	return s.setDriveClass(c, d, class)
+}
+
+func (s *shell) setDriveClass(c *cli.Context, d *manage.Disk, class string) error {
+	_, err := call(s, c, fmt.Sprintf("Failed to give drive %s the class %s", d.Path, class), (*manage.Client).SetDriveClass, manage.DriveClassRequest{Drive: d.ID, Class: class})
+	return err
+}
+
+func (s *shell) describePlacement(st *manage.Status) {
+	for _, short := range st.Shortages {
+		s.printf("Space missing: %s\n", short.Text())
+	}
+	if p := st.Placement; p != nil && p.Gain != nil {
+		s.printf("Placement: %s\n", p.Gain.Text())
+	}
+}
