@@ -9,8 +9,8 @@ import (
 
 const (
 	// A drive may be fuller than the mean by this part of the mean, and always by toleranceMin.
-	// Within a node it is larger. Otherwise each group that a node gives away would lower the node's
-	// mean and start another move.
+	// Within a node it is larger. Otherwise each group that a node gives away would lower the
+	// node's mean and start another move.
 	clusterTolerance = 0.04
 	nodeTolerance    = 0.045
 	toleranceMin     = 0.01
@@ -152,7 +152,8 @@ func relief(from *drive, drives []*drive, slack float64, may func(c Copy, from, 
 			}
 			limit = min(limit, to.mean)
 		}
-		// The best copy is the largest that takes neither drive across the mean, or else the smallest.
+		// The best copy is the largest that takes neither drive across the mean, or else the
+		// smallest.
 		ideal := min((from.with(0)-from.mean)*float64(from.usable), (from.mean-to.with(0))*float64(to.usable))
 		best := -1
 		for i, c := range from.copies {

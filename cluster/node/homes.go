@@ -11,8 +11,8 @@ import (
 )
 
 // home is the disk that holds a group; nil if this node has none. A group stays on its disk, where
-// its folder makes the choice durable. If the disk has failed, the group gets another. So it does if
-// the disk has nothing of the group, and is being removed or is of the wrong class.
+// its folder makes the choice durable. If the disk has failed, the group gets another. So it does
+// if the disk has nothing of the group, and is being removed or is of the wrong class.
 func (s *stores) home(id state.GroupID) *objstore.Store {
 	disks := s.disks()
 	if h, ok := s.homes.Load(id); ok {

@@ -26,8 +26,8 @@ type Config struct {
 	// and again when the disk it was on has failed and the group is to be brought up to date
 	// elsewhere.
 	Store func(state.GroupID) *objstore.Store
-	// Drives are the working drives that may keep a group, and SetStore has Store answer with one of
-	// them from now on. If they are nil, a resync goes to the group's home or nowhere.
+	// Drives are the working drives that may keep a group, and SetStore has Store answer with one
+	// of them from now on. If they are nil, a resync goes to the group's home or nowhere.
 	Drives   func(state.GroupID) []*objstore.Store
 	SetStore func(state.GroupID, *objstore.Store)
 	// LostDisk says that this node once had a disk that it does not have any more: of a group that

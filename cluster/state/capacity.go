@@ -115,7 +115,7 @@ func (m *Map) WeightsByCapacity(class string) []place.Node[NodeID] {
 }
 
 // weights gives a node whose share does not follow its drives one vnode for every 64th of an
-// average node. If no node has the class any more, all nodes count, so that every group has targets.
+// average node. If no node has the class any more, all nodes count, so that groups have targets.
 func (m *Map) weights(class string, byCapacity bool, which func(*Node) bool) []place.Node[NodeID] {
 	if !slices.ContainsFunc(m.Nodes, func(n *Node) bool { return n.stores() && n.HasClass(class) }) {
 		class = ""

@@ -173,7 +173,7 @@ type CreateVDI struct {
 	Shared bool
 
 	Encryption *Encryption `json:",omitempty" level:"2"`
-	// Class is that of the drives that keep the VDI: empty for the default pool's, AnyClass for all.
+	// Class is that of the VDI's drives: empty for the default pool's, AnyClass for all.
 	Class string `json:",omitempty" level:"3"`
 }
 
