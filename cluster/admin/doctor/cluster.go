@@ -53,6 +53,13 @@ func (e *examiner) space() string {
 	for _, text := range space.Warnings {
 		e.found(warning, "see `sheep cluster space`; add drives, or delete VDIs and snapshots", "%s", text)
 	}
+	for _, s := range e.Status.Shortages {
+		e.found(warning, "free space there, or add a drive with `sheep node disk add`", "copies wait for space; missing: %s", s.Text())
+	}
+	if p := e.Status.Placement; p != nil && p.Gain != nil {
+		text, _, _ := strings.Cut(p.Gain.Text(), ": `")
+		e.found(note, "run `sheep cluster set placement capacity`", "%s", text)
+	}
 	return units.HumanFine(space.Available) + " can still be written"
 }
 

@@ -91,6 +91,13 @@ func outlook(st *admin.Status) (list []finding) {
 			list = append(list, finding{warn, "Space needs attention.", text, "see `sheep cluster space`"})
 		}
 	}
+	for _, s := range st.Shortages {
+		list = append(list, finding{warn, "Some copies wait for space.", "missing: " + s.Text(), "free space there, or add a drive with `sheep node disk add`"})
+	}
+	if p := st.Placement; p != nil && p.Gain != nil {
+		detail, _, _ := strings.Cut(p.Gain.Text(), ": `")
+		list = append(list, finding{busy, "The drives could hold more.", detail, "run `sheep cluster set placement capacity`"})
+	}
 	if st.Survives != nil && st.State == "running" { // otherwise the condition says what is missing
 		for _, x := range st.Survives.Exceptions {
 			list = append(list, finding{warn, "One failure could stop guests.", x.Text, x.Next})
