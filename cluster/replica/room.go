@@ -182,13 +182,17 @@ func (g *group) findRoom(size int64) wire.Status {
 		return wire.StatusOK
 	}
 	low := g.belowMinCopies()
-	urgent := low || g.catchesUp(size-have)
+	m := g.e.agreed()
+	// Below level 3 the operator cannot raise the limit, and no other node can take the copy.
+	urgent := low || g.catchesUp(size-have) || !m.AtLevel(3)
+	pool := m.Pool(g.id.Pool())
+	anyDrive := low || pool != nil && !m.ClassExists(pool.Class)
 	drives := []*objstore.Store{c.store}
 	if g.e.cfg.Drives != nil {
 		drives = g.e.cfg.Drives(g.id)
 	}
 	empty := have == 0 && c.data.Last().LSN == 0
-	if !empty || !g.mayChangeDrive(empty) || len(drives) == 0 && low {
+	if !empty || !g.mayChangeDrive(empty) || len(drives) == 0 && anyDrive {
 		if c.claim = g.e.claimRoom(c.store, size-have, urgent); c.claim != nil {
 			return wire.StatusOK
 		}

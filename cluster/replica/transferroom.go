@@ -43,7 +43,7 @@ func (e *Engine) filledFlags(s *objstore.Store) (flags uint8) {
 
 // roomForTransfer says whether all members may take more of a family: nil, errFillLimit or
 // errAsked. A transfer to fewer copies on the same drives frees space in the end, so it counts as
-// urgent. mu is held.
+// urgent. So does every transfer below level 3, where the limit cannot be raised. mu is held.
 func (l *leading) roomForTransfer(root uint32) (err error) {
 	m := l.e.agreed()
 	t := m.TransferOf(root)
@@ -51,7 +51,7 @@ func (l *leading) roomForTransfer(root uint32) (err error) {
 		return nil
 	}
 	flag := uint8(flagFilled)
-	if from, to := m.Pools[t.From], m.Pools[t.To]; to.Copies < from.Copies && to.Class == from.Class {
+	if from, to := m.Pools[t.From], m.Pools[t.To]; to.Copies < from.Copies && to.Class == from.Class || !m.AtLevel(3) {
 		flag = flagFilledUrgent
 	}
 	var full []state.NodeID

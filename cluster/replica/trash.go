@@ -84,9 +84,12 @@ func toPurge(m *state.Map, used map[uint32]int64, need int64) (items []state.Tra
 		need -= used[s.VDI.Vid]
 	}
 	for _, b := range m.Bases() {
-		if b.Work != state.BaseIdle {
+		switch b.Work {
+		case state.BaseRelease:
 			counted[b.VDI.Vid] = true
 			need -= used[b.VDI.Vid]
+		case state.BaseMerge: // the base stays, and loses only the blocks that its heir overwrote
+			need -= min(used[b.VDI.Vid], used[b.Heir.Vid])
 		}
 	}
 	for _, it := range m.Trash() {

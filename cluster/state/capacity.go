@@ -114,10 +114,15 @@ func (m *Map) WeightsByCapacity(class string) []place.Node[NodeID] {
 	return m.weights(class, true, (*Node).stores)
 }
 
+// ClassExists reports whether a node that stores data has a drive of the class.
+func (m *Map) ClassExists(class string) bool {
+	return slices.ContainsFunc(m.Nodes, func(n *Node) bool { return n.stores() && n.HasClass(class) })
+}
+
 // weights gives a node whose share does not follow its drives one vnode for every 64th of an
 // average node. If no node has the class any more, all nodes count, so that groups have targets.
 func (m *Map) weights(class string, byCapacity bool, which func(*Node) bool) []place.Node[NodeID] {
-	if !slices.ContainsFunc(m.Nodes, func(n *Node) bool { return n.stores() && n.HasClass(class) }) {
+	if !m.ClassExists(class) {
 		class = ""
 	}
 	var list []place.Node[NodeID]

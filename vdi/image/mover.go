@@ -49,14 +49,15 @@ func (mv *Mover) Fill(ctx context.Context, m *manage.Manager, r manage.CreateReq
 		}
 		name, snap := vdi.SplitName(r.From)
 		return mv.open(ctx, cl, name, snap, func(from *client.Disk) error {
-			v := cl.Map().VDI(from.Vid())
+			m := cl.Map()
+			v := m.VDI(from.Vid())
 			if v.Encryption != nil && r.Encryption == nil {
 				return manage.Malformed("the copy of an encrypted VDI must be encrypted")
 			}
-			if m := cl.Map(); d.Class == "" && m.AtLevel(3) {
+			if d.Class == "" && m.AtLevel(3) {
 				d.Class = cmp.Or(m.Destination(v).Class, state.AnyClass)
 			}
-			return d.Make(ctx, from.Size(), cl.Map().Pool(v.Pool).Copies, func(ctx context.Context, to *client.Disk) error {
+			return d.Make(ctx, from.Size(), m.Pool(v.Pool).Copies, func(ctx context.Context, to *client.Disk) error {
 				return VDI(ctx, from).copyData(ctx, vdi.NewStream(ctx, to), report)
 			})
 		})
