@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"net"
+	"slices"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
@@ -21,6 +22,7 @@ const LocalClient = "local"
 //	loopback without TLS, as root or the server's user         admitted
 //	loopback without TLS, as another user                      admitted unless loopback is closed
 //	certificate of a user in the table                         that user
+//	verified by a retired authority of the cluster             refused once TLS is required
 //	verified by the server's own authority, or in its file     admitted
 //	any other                                                  refused once TLS is required
 func (g *Gate) NBDCaller(from, to net.Addr, session *tls.ConnectionState, listed bool) *Caller {
@@ -42,6 +44,8 @@ func (g *Gate) NBDCaller(from, to net.Addr, session *tls.ConnectionState, listed
 	switch {
 	case foreign == nil && u != nil && u.Token(c.Key) != nil:
 		c.Kind = trust.Client
+	case slices.ContainsFunc(slices.Concat(session.VerifiedChains...), func(a *x509.Certificate) bool { return trust.Retired(m.Trust, a) }):
+		c.Fault = fmt.Errorf("the certificate of %.64q belongs to no user, and its authority was replaced: get a new one with `sheep access certificate`", c.Name)
 	case len(session.VerifiedChains) > 0 && (listed || foreign != nil):
 		c.Admitted = "certificate:" + c.Name
 	case foreign != nil:
@@ -73,8 +77,8 @@ func closedTo(m *state.Map, c *Caller) bool {
 	return c.Unproven && m.Trust != nil && m.Trust.Loopback == state.LoopbackClosed
 }
 
-// verify says why the cluster does not vouch for a client's certificate. Former authorities count:
-// as foreign ones, they would open every VDI on a server whose directory still has them.
+// verify says why the cluster does not vouch for a client's certificate. Former authorities count,
+// so that users' certificates outlive a rotation.
 func verify(m *state.Map, cert *x509.Certificate) error {
 	roots := x509.NewCertPool()
 	for _, authority := range trust.Issuers(m.Trust) {

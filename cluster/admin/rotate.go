@@ -81,6 +81,8 @@ func (s *Server) previewRotation(ctx context.Context, q manage.RotateRequest) er
 		}
 	}
 	const text = "The certificate authority will be replaced. Nodes and tokens follow automatically. " +
+		"NBD clients that only an access file admits are disconnected if the old authority has signed their certificates: " +
+		"renew those first, or import them with `sheep access token import`. " +
 		"QEMU, curl and browsers cannot connect again until they have the new authority's certificate."
 	if holders = union(holders, nil); len(holders) > 0 {
 		return manage.Refuse(manage.ErrUnconfirmed, manage.OutdatesCertificates, text+" That affects %s.", some(holders))

@@ -73,7 +73,8 @@ func (t *Trust) Exposed() int {
 // Prepared reports whether a next authority is announced, and no removed node has its key.
 func (t *Trust) Prepared() bool { return t.Next != nil && t.Next.Removals == t.Removals() }
 
-// announce replaces an earlier announcement, whose key may have been lost with its maker.
+// announce replaces an earlier announcement, whose key may have been lost with its maker. That
+// authority stays on record, because directories of certificates may trust it.
 func (e *edit) announce(r Rotation) *Error {
 	t := e.m.Trust
 	known := func(cert []byte) bool {
@@ -84,13 +85,17 @@ func (e *edit) announce(r Rotation) *Error {
 		return refuse(Invalid, "at step accept, `sheep cluster secure accept -f` replaces the authority")
 	case min(len(r.To), len(r.Endorsement)) == 0 || max(len(r.To), len(r.Endorsement)) > derBytesMax || !known(r.From):
 		return refuse(Invalid, "the new authority or its endorsement is missing or too long")
-	case known(r.To):
+	case known(r.To) || slices.ContainsFunc(t.Abandoned, func(a []byte) bool { return bytes.Equal(a, r.To) }):
 		return refuse(Exists, "the cluster has used this authority before")
 	case r.Removals != t.Removals():
 		return refuse(Stale, "a node was removed during the rotation")
 	}
 	r.Time = e.now
-	e.trust().Next = &r
+	t = e.trust()
+	if t.Next != nil && !bytes.Equal(t.Next.To, r.To) {
+		t.Abandoned = append(slices.Clone(t.Abandoned[max(0, len(t.Abandoned)+1-rotationsMax):]), t.Next.To)
+	}
+	t.Next = &r
 	return nil
 }
 

@@ -51,6 +51,7 @@ type Trust struct {
 
 	Next      *Rotation  `json:"next,omitempty" level:"3"`      // announced, and not yet switched to
 	Rotations []Rotation `json:"rotations,omitempty" level:"3"` // completed, oldest first
+	Abandoned [][]byte   `json:"abandoned,omitempty" level:"3"` // announced, and replaced before a switch
 	Issued    []Issued   `json:"issued,omitempty" level:"3"`
 	// Loopback is "" in a cluster that was not secure and at level 3 from its start. That is open.
 	Loopback Loopback `json:"loopback,omitempty" level:"3"`

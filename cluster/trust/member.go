@@ -1,6 +1,7 @@
 package trust
 
 import (
+	"bytes"
 	"context"
 	"crypto/ecdsa"
 	"crypto/hmac"
@@ -87,6 +88,9 @@ type record struct {
 	AuthorityKey []byte       `json:"authorityKey,omitempty"`
 	NextKey      []byte       `json:"nextKey,omitempty"` // of Trust.Next
 	Secrets      []secret     `json:"secrets,omitempty"` // the newest last
+	// FormerKeys are replaced values of AuthorityKey. They are kept while Trust is ahead of the
+	// agreed map, because a rescue would return to that map's authority.
+	FormerKeys [][]byte `json:"formerKeys,omitempty"`
 	// Proposed is an authority that this node has made, until the cluster agrees on it.
 	Proposed *AuthorityPair `json:"proposed,omitempty"`
 }
@@ -200,8 +204,14 @@ func (m *Member) change(f func(*record)) error {
 		}
 	}
 	r.Trust = m.Trust()
+	last := r.AuthorityKey
 	f(&r)
 	r.keepKeys()
+	if m.isAgreed(r.Trust) {
+		r.FormerKeys = nil
+	} else if last != nil && !bytes.Equal(last, r.AuthorityKey) && r.Trust != nil && len(r.Trust.Rotations) > 0 {
+		r.FormerKeys = append(slices.Clip(r.FormerKeys), last)
+	}
 	h, err := m.hold(r)
 	if err != nil {
 		return err
@@ -216,6 +226,12 @@ func (m *Member) change(f func(*record)) error {
 	m.use(h)
 	m.Changed()
 	return nil
+}
+
+// isAgreed reports whether this node's map has caught up with a list.
+func (m *Member) isAgreed(t *state.Trust) bool {
+	agreed := m.cfg.Node.Agreed()
+	return t != nil && agreed != nil && agreed.Index >= t.Index
 }
 
 func (m *Member) use(h *held) {

@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -16,6 +17,10 @@ import (
 // rotationWait is how long a step of a rotation waits for the nodes in service. A node that has
 // failed leaves service well within that time.
 const rotationWait = 20 * time.Second
+
+// rotatedSuffix ends the name of an authority that a rotation has created. It identifies one that
+// the list has lost in a rescue.
+const rotatedSuffix = " (rotated)"
 
 // Rotate replaces the cluster's authority by pair, or by a new one if pair is nil. It continues a
 // rotation that was interrupted. With prepare it stops before the nodes switch. Nodes that are out
@@ -108,13 +113,13 @@ func successor(t *state.Trust, pair *AuthorityPair) (*pki.Authority, error) {
 		if err != nil {
 			return nil, err
 		}
-		return pki.NewSuccessor(key, authorityName(key), authorityLife, authorityOf(t))
+		return pki.NewSuccessor(key, authorityName(key)+rotatedSuffix, authorityLife, authorityOf(t))
 	}
 	a, err := pair.openValid()
 	if err != nil {
 		return nil, err
 	}
-	used := t.Authorities()
+	used := slices.Concat(t.Abandoned, t.Authorities())
 	if t.Next != nil && !t.Prepared() {
 		used = append(used, t.Next.To)
 	}
@@ -150,7 +155,7 @@ func (r *record) keepKeys(offered ...[]byte) {
 	if r.Trust == nil {
 		return
 	}
-	keys := append([][]byte{r.AuthorityKey, r.NextKey}, offered...)
+	keys := slices.Concat([][]byte{r.AuthorityKey, r.NextKey}, offered, r.FormerKeys)
 	if r.Proposed != nil {
 		keys = append(keys, r.Proposed.Key)
 	}
@@ -190,14 +195,14 @@ func fingerprintOf(der []byte) string {
 	return Fingerprint(cert.PublicKey)
 }
 
-// Issuers are all authorities whose client certificates the cluster accepts: the former ones, the
-// current one and the next. Such a certificate has rights only if the cluster map lists its key, so
-// the key of a former authority is of no use. t may be nil.
+// Issuers are all authorities whose client certificates the cluster accepts: the abandoned and the
+// former ones, the current one and the next. Such a certificate has rights only if the cluster map
+// lists its key, so the key of a former authority is of no use. t may be nil.
 func Issuers(t *state.Trust) (list []*x509.Certificate) {
 	if t == nil {
 		return nil
 	}
-	all := t.Authorities()
+	all := slices.Concat(t.Abandoned, t.Authorities())
 	if t.Next != nil {
 		all = append(all, t.Next.To)
 	}
@@ -207,6 +212,17 @@ func Issuers(t *state.Trust) (list []*x509.Certificate) {
 		}
 	}
 	return list
+}
+
+// Retired reports whether an authority was the cluster's or was meant to be, and is now neither the
+// current one nor the next. Removed nodes may have its key. t may be nil.
+func Retired(t *state.Trust, authority *x509.Certificate) bool {
+	key := Fingerprint(authority.PublicKey)
+	if t == nil || slices.Contains(Bundle(t), key) {
+		return false
+	}
+	return strings.HasSuffix(authority.Subject.CommonName, rotatedSuffix) ||
+		slices.ContainsFunc(Issuers(t), func(a *x509.Certificate) bool { return Fingerprint(a.PublicKey) == key })
 }
 
 // IssuerOf finds the one of Issuers that has signed cert; nil if there is none.

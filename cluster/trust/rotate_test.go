@@ -194,6 +194,61 @@ func TestANodeThatMissedRotationsCatchesUp(t *testing.T) {
 	})
 }
 
+func TestAFormerKeyIsKeptUntilTheMapShowsTheSwitch(t *testing.T) {
+	for _, rescue := range []bool{true, false} {
+		rotating(t, func(t *testing.T, r *rig, a *testNode) {
+			b := r.join("b", a)
+			settle()
+			logged, old := *b.Map(), b.held.Load().AuthorityKey
+			b.goAway()
+			a.rotate(false)
+			b.start("b:7000") // it reaches a, but raft does not reach it
+			if settle(); !b.current() {
+				t.Fatal("b has not fetched the new key")
+			}
+			a.goAway()
+			b.stop()
+			r.locked(func() {
+				if b.cutOff, r.leader = false, "b"; rescue { // b's log, with a higher index
+					list := *logged.Trust
+					logged.Index = r.m.Index + 1
+					list.Index, logged.Trust = logged.Index, &list
+					r.m = &logged
+				}
+			})
+			b.start("b:7000")
+			settle()
+			if b.lacks() || !b.current() {
+				t.Fatalf("rescue %v: b has no certificate of the agreed authority", rescue)
+			}
+			if h := b.held.Load(); len(h.FormerKeys) > 0 || bytes.Equal(h.AuthorityKey, old) != rescue {
+				t.Errorf("rescue %v: b keeps a key that it does not need", rescue)
+			}
+		})
+	}
+}
+
+func TestAbandonedAndForgottenAuthoritiesAreRetired(t *testing.T) {
+	rotating(t, func(t *testing.T, r *rig, a *testNode) {
+		before, adopted := a.Trust(), must(newAuthorityPair())
+		cert := must(adopted.open()).Cert
+		b := r.join("b", a)
+		must(0, a.Rotate(t.Context(), adopted, true))
+		if Retired(before, cert) || Retired(a.Trust(), cert) {
+			t.Error("a foreign or a prepared authority is retired")
+		}
+		b.goAway()
+		r.remove(b)
+		if a.rotate(false); !Retired(a.Trust(), cert) || Retired(a.Trust(), a.Authority()) {
+			t.Error("the abandoned authority should be retired, and the current one not")
+		}
+		says(t, a.Rotate(t.Context(), adopted, false), "used this authority's key before")
+		if !Retired(before, a.Authority()) {
+			t.Error("after a rescue, the authority of a lost rotation is foreign")
+		}
+	})
+}
+
 func TestCertificatesInMemoryOutliveARotation(t *testing.T) {
 	rotating(t, func(t *testing.T, r *rig, a *testNode) {
 		key := must(pki.NewKey())

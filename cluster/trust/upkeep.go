@@ -71,7 +71,7 @@ func (m *Member) upkeep(ctx context.Context) error {
 		return err
 	}
 	t := m.Trust()
-	if t != m.held.Load().Trust {
+	if h := m.held.Load(); t != h.Trust || len(h.FormerKeys) > 0 && m.isAgreed(t) {
 		if err := m.Save(); err != nil {
 			return err
 		}
