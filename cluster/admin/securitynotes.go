@@ -33,7 +33,7 @@ func describeTrust(sec *Security, t *state.Trust, m *state.Map) {
 	}
 	if t.Next != nil {
 		sec.Rotation = "prepared"
-		warn("a rotation of the certificate authority has begun", "`sheep cluster rotate-ca` completes it")
+		warn("a rotation of the certificate authority has begun", "renew the certificate directories that QEMU uses, if any; then `sheep cluster rotate-ca` completes it")
 	} else if sec.Exposed > 0 && t.Mode >= state.PreferTLS {
 		warn(fmt.Sprintf("the key of the certificate authority is known to %s", units.Count(sec.Exposed, "removed node", "removed nodes")), "`sheep cluster rotate-ca` replaces it")
 	}

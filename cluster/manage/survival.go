@@ -133,7 +133,9 @@ func nodeRemedy(m *state.Map, voters []string, i state.Impact) string {
 			step = "run `sheep cluster set min-copies default`"
 		case storing <= p.MinCopies && len(down) == 0 && nodes > 1:
 			step = "add a node that stores data"
-			if storing > 1 {
+			if p.Class != "" {
+				step = fmt.Sprintf("add a node with %s drives, or use all drives with `sheep vdi alter-copy NAME --class any`", p.Class)
+			} else if storing > 1 {
 				step += fmt.Sprintf(", or keep %s with `sheep cluster alter-copy` and `sheep vdi alter-copy`", Copies(storing))
 			}
 		}

@@ -114,7 +114,7 @@ func (e *edit) setClass(c *SetClass) *Error {
 	}
 	i := slices.IndexFunc(e.m.Nodes, func(n *Node) bool { return !n.Removed && holdsDisk(n.Disks, c.Disk) })
 	if i < 0 {
-		return refuse(Missing, "no node has a working drive %.60q", c.Disk)
+		return refuse(Missing, "no node has a working drive %.60q: a path names a drive only at its own node", c.Disk)
 	}
 	n := e.node(NodeID(i))
 	classes := map[string]string{}

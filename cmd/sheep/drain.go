@@ -38,7 +38,9 @@ func (s *shell) nodeDrain(c *cli.Context) error {
 	}
 	s.inform(c, "If you interrupt this command, the drain continues; `sheep node list` shows its progress.\n")
 	s.out.Flush()
-	if d, err = call(s, c, "Failed to watch the drain", (*manage.Client).AwaitDrain, r); err == nil {
+	if d, err = call(s, c, "Failed to watch the drain", (*manage.Client).AwaitDrain, r); err == nil && d.Stalled > 0 {
+		s.inform(c, "Node %s cannot be removed yet: %s. Add a node that can take its copies.\n", r.Node, d.Cost())
+	} else if err == nil {
 		s.inform(c, "Node %s can be removed: `sheep node rm %[1]s`.%s\n", r.Node, drainCost(d))
 	} else if c.Context.Err() != nil && !c.Bool("wait") {
 		return nil

@@ -10,12 +10,13 @@ import (
 func TestStateWords(t *testing.T) {
 	alive := &admin.Self{}
 	for want, n := range map[string]admin.Node{
-		"up":                             {State: "up", Self: alive},
-		"down":                           {State: "down"},
-		"down (given up)":                {State: "out"},
-		"empty, can be removed":          {State: "draining", Self: alive, Removal: &state.Removal{}},
-		"draining (can be removed)":      {State: "draining", Self: alive, Removal: &state.Removal{}, InSync: 1},
-		"down, draining (2 groups left)": {State: "draining", Removal: &state.Removal{Busy: 2}},
+		"up":                        {State: "up", Self: alive},
+		"down":                      {State: "down"},
+		"down (given up)":           {State: "out"},
+		"empty, can be removed":     {State: "draining", Self: alive, Removal: &state.Removal{}},
+		"draining (can be removed)": {State: "draining", Self: alive, Removal: &state.Removal{}, InSync: 1},
+		"draining (add a node before removing it)": {State: "draining", Self: alive, Removal: &state.Removal{Stalled: 1}, InSync: 1},
+		"down, draining (2 groups left)":           {State: "draining", Removal: &state.Removal{Busy: 2}},
 	} {
 		if got := stateWords(&n); got != want {
 			t.Errorf("got %q, want %q", got, want)
