@@ -59,7 +59,7 @@ func (e *edit) setFillLimit(value string) *Error {
 	case value == "default" || err == nil && n == DefaultFillLimit:
 		n = 0
 	case err != nil || n < fillLimitMin || n > fillLimitMax:
-		return refuse(Invalid, "set fill-limit: %.60q is not a percentage from %d to %d", value, fillLimitMin, fillLimitMax)
+		return refuse(Invalid, "set fill-limit: %.60q is not a percentage from %d to %d, like 85", value, fillLimitMin, fillLimitMax)
 	}
 	e.m.Settings.FillLimit = n
 	return nil
@@ -73,7 +73,7 @@ func (e *edit) setPlacement(value string) *Error {
 		value = ""
 	case ByCapacity:
 	default:
-		return refuse(Invalid, "set placement: %.60q is neither %s nor %s", value, ByCapacity, ByVNodes)
+		return refuse(Invalid, "set placement: %.60q is not a placement like %s or %s", value, ByCapacity, ByVNodes)
 	}
 	if e.m.Settings.Placement != value {
 		e.m.Settings.Placement = value

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
 )
 
@@ -28,7 +30,7 @@ func TestBusyDrives(t *testing.T) {
 				for _, m := range w.Machines()[:slow] {
 					m.Disturb((&simfs.SlowDrive{PerRequest: 10 * time.Millisecond}).Call)
 				}
-				index, end := w.Map().Index, w.Now()+time.Minute
+				first, end := w.Map(), w.Now()+time.Minute
 				var writes atomic.Int64
 				var wg sync.WaitGroup
 				repeat := func(what string, pause, most time.Duration, do func() error) {
@@ -51,6 +53,11 @@ func TestBusyDrives(t *testing.T) {
 					})
 				}
 				repeat("read", 100*time.Millisecond, 50*time.Millisecond, func() error {
+					for _, g := range w.Map().Groups {
+						if len(g.InSync) != 3 {
+							return errors.New("a node has left a set")
+						}
+					}
 					_, err := beta.ReadAt(make([]byte, 4096), 0)
 					return err
 				})
@@ -58,8 +65,10 @@ func TestBusyDrives(t *testing.T) {
 				if n := writes.Load(); n < 3000 {
 					t.Errorf("only %d writes in the time of 6,000 requests of a drive", n)
 				}
-				if now := w.Map().Index; now != index {
-					t.Errorf("the cluster map changed %d times", now-index)
+				if m := w.Map(); slow == 3 && m.Index != first.Index {
+					t.Errorf("the cluster map changed %d times", m.Index-first.Index)
+				} else if i := slices.IndexFunc(m.Nodes, func(n *state.Node) bool { return !n.Up || n.Inc != first.Nodes[n.ID].Inc }); i >= 0 {
+					t.Errorf("node %d has left service", i) // a single slow drive only loses its primaries
 				}
 				for _, m := range w.Machines() {
 					m.Disturb(nil)

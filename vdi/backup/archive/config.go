@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,6 +37,7 @@ func configOf(m *state.Map, now time.Time) *Config {
 	if m.AtLevel(3) && pool != nil {
 		values["trash-time"] = [2]any{s.TrashTime, time.Duration(state.DefaultTrashTime)}
 		values["fill-limit"] = [2]any{s.FillLimitPercent(), state.DefaultFillLimit}
+		values["placement"] = [2]any{cmp.Or(s.Placement, state.ByVNodes), state.ByCapacity}
 		values["min-copies"] = [2]any{pool.MinCopies, state.DefaultMinCopies(pool.Copies)}
 	}
 	maps.DeleteFunc(values, func(_ string, v [2]any) bool { return v[0] == v[1] || v[0] == int64(0) })
