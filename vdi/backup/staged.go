@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"strconv"
+	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -20,6 +21,8 @@ const (
 	scaffoldTag = "sheep-restore-scaffold-7f3a"
 	// commitTries bounds how often a restore examines a VDI again that others keep opening.
 	commitTries = 5
+	// snapshotWait bounds each wait for a snapshot that somebody else takes.
+	snapshotWait = 10 * time.Second
 )
 
 // staged is a disk under the name restoring/NAME, until it gets its own:
@@ -200,11 +203,24 @@ func (s *staged) commit(ctx context.Context, snap *state.VDI) error {
 		if s.over == nil || r.Code != state.Stale && r.Code != state.Busy || try == commitTries {
 			return err
 		}
+		s.awaitSnapshot(ctx)
 		if again := s.examine(ctx); again != nil {
 			return again
 		}
 		if try == commitTries-1 && s.update && s.level3 {
 			s.kept = refuse(state.Busy, "%v", err)
+		}
+	}
+}
+
+// awaitSnapshot waits while a snapshot of the working VDI is being taken, for example by its
+// snapshot rule. Otherwise all tries would be used up in that moment.
+func (s *staged) awaitSnapshot(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, snapshotWait)
+	defer cancel()
+	for m, err := staging.Newest(ctx, s.Client), error(nil); err == nil; m, err = s.Client.WaitMap(ctx, m.Index+1) {
+		if v := m.Working(s.Name); v == nil || v.State != state.Closing {
+			return
 		}
 	}
 }
