@@ -16,7 +16,7 @@ plan skip_all => 'needs a host: run s98-proxmox-devices' if !$ENV{TEST_DEVICES};
 my $dir = tempdir(CLEANUP => 1);
 my $scfg = { 'sheepdog-nbd-options' => '--handshake-limit 60 --log-level info' };
 my $devices = 'PVE::Storage::Custom::Sheepdog::Device';
-mkdir("$dir/root");
+mkdir("$dir/mounted");
 on_host("$dir/a");
 
 sub mapped($volume, $snap = undef) {
@@ -38,16 +38,16 @@ subtest 'a container' => sub {
     mkdir("$dir/view");
     my $device = mapped($volume);
     run(qw(mkfs.ext4 -q), $device);
-    run('mount', $device, "$dir/root");
-    run('touch', "$dir/root/one");
-    run(qw(fsfreeze -f), "$dir/root");
+    run('mount', $device, "$dir/mounted");
+    run('touch', "$dir/mounted/one");
+    run(qw(fsfreeze -f), "$dir/mounted");
     $plugin->volume_snapshot($scfg, 's', $volume, 'vzdump');
-    run(qw(fsfreeze -u), "$dir/root");
+    run(qw(fsfreeze -u), "$dir/mounted");
     is(mapped($volume), $device, 'a mounted volume keeps its device');
 
     kill('KILL', $devices->new('s', $volume)->pid);
-    run('touch', "$dir/root/two");
-    ok(eval { run(qw(sync -f), "$dir/root"); 1 }, 'it outlives a killed sheep-nbd') or diag($@);
+    run('touch', "$dir/mounted/two");
+    ok(eval { run(qw(sync -f), "$dir/mounted"); 1 }, 'it outlives a killed sheep-nbd') or diag($@);
     is(files_in(mapped($volume, 'vzdump')), "one\n", 'its snapshot can be mounted');
     $plugin->volume_snapshot_delete($scfg, 's', $volume, 'vzdump');
 
@@ -59,7 +59,7 @@ subtest 'a container' => sub {
     local $PVE::Storage::Custom::SheepdogPlugin::LOCK_WAIT = 0;
     refused(sub { mapped($volume) }, qr/locked/, 'another host cannot map it');
     on_host("$dir/a");
-    run('umount', "$dir/root");
+    run('umount', "$dir/mounted");
     deactivate($volume);
     on_host("$dir/b");
     is(files_in(mapped($volume)), "one\ntwo\n", 'but can after a migration');
