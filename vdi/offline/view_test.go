@@ -8,11 +8,13 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 	"github.com/sheepdog-go/sheepdog/vdi"
@@ -221,23 +223,21 @@ func TestNewerLayersAreNeverGuessed(t *testing.T) {
 
 // TestFamilyInTransfer stops the cluster while some groups have switched and others have not.
 func TestFamilyInTransfer(t *testing.T) {
-	run(t, world.Options{Groups: 16}, func(t *testing.T, r *rig) {
+	// One group's transfer hangs, because the entries of its new group do not arrive.
+	var stuck atomic.Uint32
+	lose := func(m *world.Message) world.Fate {
+		if m.Kind == wire.KindAppend && m.Group != 0 && m.Group == stuck.Load() {
+			return world.Lost
+		}
+		return world.Arrives
+	}
+	run(t, world.Options{Groups: 16, Intercept: lose}, func(t *testing.T, r *rig) {
 		r.create("vm")
 		r.write("vm")
 		r.snapshot("vm", "a")
 		r.write("vm")
-		// One group's transfer hangs, because a node cannot create the file for its copy.
 		x := r.Map().Working("vm")
-		stuck := fmt.Sprintf("%08x", uint32(state.NewGroupID(1, r.Map().GroupFor(x, 0).Index())))
-		release := make(chan struct{})
-		for _, m := range r.Machines() {
-			m.Disturb(func(_, name string) error {
-				if strings.Contains(name, stuck) {
-					<-release
-				}
-				return nil
-			})
-		}
+		stuck.Store(uint32(state.NewGroupID(1, r.Map().GroupFor(x, 0).Index())))
 		r.Propose(&state.Command{AlterCopy: &state.AlterCopy{Name: "vm", Copies: 2}})
 		r.Until(time.Minute, "most groups have moved", func() bool { return r.Map().TransferOf(x.Root).Freed.Count() >= 12 })
 		var dirs []offline.Dir
@@ -245,7 +245,7 @@ func TestFamilyInTransfer(t *testing.T) {
 			dirs = append(dirs, offline.Dir{Path: m.Dirs()[0], FS: m.FS().Clone(), Log: m.Log()})
 		}
 		view := r.open(dirs)
-		close(release)
+		stuck.Store(0)
 		if tr := view.Map().TransferOf(x.Root); tr == nil || tr.Switched.Count() == 16 {
 			t.Fatalf("the transfer is %+v", tr)
 		}
