@@ -55,9 +55,10 @@ func TestWritesAfterARefusedRedial(t *testing.T) {
 }
 
 // A write waits, since a node with a copy that it needs is down. `cluster info` asks for the
-// status: it names the disk and the node.
+// status: it names the disk and the node. The third node stores nothing; otherwise an urgent
+// rebuild would end the wait.
 func TestStatusNamesWhatAWriteWaitsFor(t *testing.T) {
-	world.Run(t, world.Options{Nodes: 3, Copies: 2, MinCopies: 2}, func(t *testing.T, w *world.World) {
+	world.Run(t, world.Options{Nodes: 3, Copies: 2, MinCopies: 2, Setup: world.Witnesses("n2")}, func(t *testing.T, w *world.World) {
 		w.Create("a", 64*objectBytes)
 		g, err := w.Machine(0).Attach("guest", "a")
 		if err != nil {
