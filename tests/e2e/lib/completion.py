@@ -50,7 +50,7 @@ TYPED = {
     "sheep vdi set db io": "iops=",
     "sheep vdi import ima": "image.raw",
     "sheep cluster set reb": "rebuild-after",
-    "sheep node drain ": "0",
+    "sheep node drain ": "alpha",
     "sheep-nbd -r db:": "db:monday",
 }
 SHELLS = {

@@ -105,7 +105,8 @@ finish() {
   if [ -n "${KEEP:-}" ]; then echo "    kept: $W"; else rm -rf "$W" >/dev/null 2>&1 & fi # gigabytes: nobody has to wait for that
   took=$(($(now_ms) - story_start))
   [ -z "$story_told" ] || printf -- '--- %s: stories/%s (%d.%02ds)\n' $status "$story_name" $((took / 1000)) $((took % 1000 / 10))
-  [ $status = PASS ]; exit
+  [ $status = PASS ] || [ "$rc" != 0 ] || rc=1
+  exit "$rc"
 }
 
 # stop_started: everything that was started and its descendants, newest first; what is stopped
