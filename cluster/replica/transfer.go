@@ -75,19 +75,29 @@ func (x *transferrer) start(id state.GroupID) {
 			return
 		}
 		x.e.log.sparsely("retrying a change of the number of copies", x.e.self().Node, id, err)
-		x.backOff(err)
+		x.backOff(id, err)
 	})
 }
 
-// backOff rests after a failure. Without room it rests long, unless a disk is deleted or a
-// transfer turns back meanwhile.
-func (x *transferrer) backOff(err error) {
-	was, end := x.e.agreed().VDIs, time.Now().Add(transferFull)
+// backOff rests after a failure. Without room it rests long, unless a disk is deleted, a
+// transfer turns back, or a new group gets other nodes meanwhile.
+func (x *transferrer) backOff(id state.GroupID, err error) {
+	was, end := x.e.agreed(), time.Now().Add(transferFull)
 	for x.e.rest(transferRetry) {
-		if !isNoSpace(err) || time.Now().After(end) || !sameVDIs(was, x.e.agreed().VDIs) {
+		now := x.e.agreed()
+		if !isNoSpace(err) || time.Now().After(end) || !sameVDIs(was.VDIs, now.VDIs) || redirected(was, now, id) {
 			return
 		}
 	}
+}
+
+// redirected reports whether a group to which id transfers a family has other members than before.
+func redirected(was, now *state.Map, id state.GroupID) bool {
+	return slices.ContainsFunc(now.Transfers, func(t *state.Transfer) bool {
+		to := state.NewGroupID(t.To, id.Index())
+		a, b := was.Group(to), now.Group(to)
+		return t.From == id.Pool() && a != nil && b != nil && !slices.Equal(a.InSync, b.InSync)
+	})
 }
 
 // advance takes the steps of a transfer that are left for an old group.
