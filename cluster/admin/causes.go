@@ -159,7 +159,7 @@ func (f *facts) withCauses(d diagnosis) diagnosis {
 	if strings.HasPrefix(d.next, "none: ") || strings.HasPrefix(d.next, "wait until") {
 		d.next = ""
 	}
-	// Machines that were installed again at the same addresses may have lost their nodes for good.
+	// Machines that were installed again at the same addresses may have lost their nodes.
 	if d.Condition == NoMajority && d.next == "" && slices.ContainsFunc(f.nodes, func(n Node) bool {
 		return n.Cause != nil && (n.Cause.Kind == manage.WrongAddress || n.Cause.Kind == manage.WrongCertificate)
 	}) {

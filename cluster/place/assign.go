@@ -23,9 +23,9 @@ func Assign[ID ~uint32](prev [][]ID, nodes []Node[ID], copies int) [][]ID {
 }
 
 // Adjust is Assign for an assignment that a balancer may have changed. Only the nodes for which
-// anew is true get their exact shares. The others keep what they have, except for what those nodes
+// exact is true get their exact shares. The others keep what they have, except for what those nodes
 // take, and what has lost its node.
-func Adjust[ID ~uint32](prev [][]ID, nodes []Node[ID], copies int, anew func(ID) bool) [][]ID {
+func Adjust[ID ~uint32](prev [][]ID, nodes []Node[ID], copies int, exact func(ID) bool) [][]ID {
 	p := newPlan(nodes, copies, len(prev))
 	if len(p.nodes) == 0 || p.spread.copies < 1 {
 		return make([][]ID, len(prev))
@@ -45,7 +45,7 @@ func Adjust[ID ~uint32](prev [][]ID, nodes []Node[ID], copies int, anew func(ID)
 	for g, set := range p.sets {
 		p.kept[g] = slices.Clone(set)
 	}
-	p.keepLoads(func(n int) bool { return !anew(ID(p.nodes[n].id)) })
+	p.keepLoads(func(n int) bool { return !exact(ID(p.nodes[n].id)) })
 	p.fill()
 	p.lead()
 	out := make([][]ID, len(prev))

@@ -16,12 +16,12 @@ const (
 // stores says whether groups are given to a node.
 func (n *Node) stores() bool { return n.VNodes > 0 && !n.Out && !n.Draining && !n.Removed }
 
-// retarget decides anew which nodes should hold which group, with as little movement as possible.
+// retarget recomputes which nodes should hold which group, with as little movement as possible.
 // Sets and primaries stay as they are: primaries bring the new targets in, and then let the old
 // ones go.
 //
 // From level 3 on it keeps the balancer's moves, except in the pools that are named.
-func (e *edit) retarget(anew ...*Pool) {
+func (e *edit) retarget(exact ...*Pool) {
 	for _, p := range e.m.LivePools() {
 		weights := e.m.Weights(p.Class)
 		if len(weights) == 0 {
@@ -32,7 +32,7 @@ func (e *edit) retarget(anew ...*Pool) {
 		for i := range prev {
 			prev[i] = e.m.Groups[first+i].Target
 		}
-		all := !e.m.AtLevel(3) || slices.Contains(anew, p)
+		all := !e.m.AtLevel(3) || slices.Contains(exact, p)
 		for i, target := range place.Adjust(prev, weights, p.Copies, func(id NodeID) bool { return all || e.sharesAnew(id, p.Class) }) {
 			if e.m.AtLevel(2) {
 				target = e.withDrained(e.m.Groups[first+i], target, p)

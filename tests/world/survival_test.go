@@ -110,8 +110,8 @@ func TestUrgentRebuildLetsMachinesBoot(t *testing.T) {
 }
 
 // slowDrives runs a cluster with two drives in each node, of which those that match take 100 ms for
-// a sync until f calls mend.
-func slowDrives(t *testing.T, slow func(m *Machine, file string) bool, f func(w *World, d *Disk, mend func())) {
+// a sync until f calls repair.
+func slowDrives(t *testing.T, slow func(m *Machine, file string) bool, f func(w *World, d *Disk, repair func())) {
 	Run(t, Options{Disks: 2}, func(t *testing.T, w *World) {
 		var mended atomic.Bool
 		for _, m := range w.Machines() {
@@ -138,7 +138,7 @@ func keepWriting(w *World, d *Disk, seconds int) {
 
 func TestSlowDriveIsNamedAndAvoided(t *testing.T) {
 	slow := func(m *Machine, file string) bool { return m.Host == "n0" && strings.HasPrefix(file, m.Dirs()[1]) }
-	slowDrives(t, slow, func(w *World, d *Disk, mend func()) {
+	slowDrives(t, slow, func(w *World, d *Disk, repair func()) {
 		node := w.Machine(0).Node()
 		primariesOn := func(drive int) (n int) {
 			for _, id := range node.Engine().GroupsOn(node.Stores()[drive]) {
@@ -161,7 +161,7 @@ func TestSlowDriveIsNamedAndAvoided(t *testing.T) {
 		if keepWriting(w, d, 14); node.Engine().Stats.Takeovers.Load() != takeovers {
 			t.Error("groups are handed back to the slow drive")
 		}
-		mend()
+		repair()
 		keepWriting(w, d, 24)
 		awaitStatus(w, w.Machine(1), "the drive has recovered", func(st *manage.Status) bool { return st.Is == manage.Running })
 		w.Until(time.Minute, "its primaries return", func() bool { return primariesOn(1) == before[1] })
