@@ -21,6 +21,13 @@ import (
 // detector, too.
 func run(t *testing.T, o world.Options, f func(t *testing.T, w *world.World)) {
 	t.Helper()
+	o.LoseUnsynced = true // fill relies on it
+	runWithRandomLoss(t, o, f)
+}
+
+// runWithRandomLoss is run with power cuts that keep a random part of the unsynced data.
+func runWithRandomLoss(t *testing.T, o world.Options, f func(t *testing.T, w *world.World)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := world.New(t, o)
 		defer w.End()

@@ -53,7 +53,7 @@ const modelSize = 3*object + 512
 func runModel(t *testing.T, seed uint64) {
 	o, fate := faulty()
 	o.Seed = seed
-	run(t, o, func(t *testing.T, w *world.World) {
+	runWithRandomLoss(t, o, func(t *testing.T, w *world.World) {
 		m := &model{World: w, t: t, rnd: rand.New(rand.NewPCG(seed, 1)), want: make([]byte, modelSize)}
 		w.Create("model", modelSize)
 		if m.rnd.IntN(2) == 0 {

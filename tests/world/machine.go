@@ -94,6 +94,9 @@ func (m *Machine) furnish(seed uint64) {
 // use has the machine find this on its disks. World's mu is held, or nobody else knows the machine.
 func (m *Machine) use(d *simfs.FS) {
 	m.disk = d
+	if m.w.options.LoseUnsynced {
+		d.LoseUnsynced()
+	}
 	d.Before(func(op, name string) error {
 		if f := m.faults.Load(); f != nil {
 			return (*f)(op, name)

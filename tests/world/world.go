@@ -39,6 +39,9 @@ type Options struct {
 	Seed  uint64 // decides what disks lose when the power is cut
 	Disks int    // of each machine; 1
 
+	// LoseUnsynced has power cuts discard all unsynced data, for tests that need a write to be lost.
+	LoseUnsynced bool
+
 	// Setup, if set, changes what a daemon is told, at each of its starts. Machine.Setup does so
 	// after it, for one machine.
 	Setup func(m *Machine, o *daemon.Options)

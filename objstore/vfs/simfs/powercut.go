@@ -38,6 +38,14 @@ func (f *FS) cut() {
 	}
 }
 
+// LoseUnsynced makes the next power cut discard all sectors that have not reached the drive.
+// Otherwise each file may keep all, some or none of them, so a test cannot rely on a loss.
+func (f *FS) LoseUnsynced() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.loseUnsynced = true
+}
+
 // Clone copies the file system as it is, as if all of it were synced.
 func (f *FS) Clone() *FS {
 	f.mu.Lock()
@@ -148,6 +156,9 @@ func (f *FS) inodeImage(g *FS, i *inode) *inode {
 	mode := 1
 	if f.rng != nil {
 		mode = f.rng.IntN(4)
+		if f.loseUnsynced {
+			mode = 0
+		}
 	}
 	numbers := make([]int64, 0, len(i.pages))
 	for k := range i.pages {

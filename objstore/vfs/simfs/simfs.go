@@ -50,6 +50,8 @@ type FS struct {
 	cutImage *FS
 	flushOne int // one in so many writes lets some sectors reach the disk
 
+	loseUnsynced bool // see LoseUnsynced
+
 	capacity  int64 // bytes; 0: no bound
 	used      int64
 	inodesMax int64
