@@ -35,8 +35,9 @@ type Config struct {
 	// its table entries are journaled (64 KiB).
 	LargeWriteBytes int
 	// DirtyBytesMax bounds what is written and not yet synced (64 MiB), so
-	// that a flush never waits for a flood. Past it large writes wait; small
-	// ones wait when the journal alone has that much.
+	// that a flush never waits for a flood. Past it large writes meet
+	// Pressure, and Stage blocks them at twice as much. Small writes wait when
+	// the journal alone has that much.
 	DirtyBytesMax int64
 	// PendingBytesMax bounds what is staged and not yet committed (8 MiB).
 	// Past it Stage commits by itself.

@@ -49,10 +49,27 @@ func (s *Store) Pressure() Pressure {
 	unsynced, large := s.sync.delay()
 	p.Large = large && p == Pressure{}
 	p.Delay, p.Wait = min(max(p.Delay, unsynced), DelayMax), p.Wait || unsynced > DelayMax
+	if flood := s.floodPressure(); flood.Large && (p.Large || p == Pressure{}) {
+		p = Pressure{Delay: max(p.Delay, flood.Delay), Wait: p.Wait || flood.Wait, Large: true}
+	}
 	if turn := s.sync.turns.left(); turn > 0 && p == (Pressure{}) {
 		return Pressure{Delay: turn, Large: true, Bulk: true}
 	}
 	return p
+}
+
+// floodPressure keeps large writes near DirtyBytesMax on a drive that is so fast that two batches
+// hold more than that.
+func (s *Store) floodPressure() Pressure {
+	y := s.sync
+	y.mu.Lock()
+	excess := y.unsynced(true) - s.cfg.DirtyBytesMax
+	y.mu.Unlock()
+	if excess <= 0 {
+		return Pressure{}
+	}
+	delay := min(y.speed.timeFor(1+excess/requestBytes), DelayMax)
+	return Pressure{Delay: delay, Wait: excess > s.cfg.DirtyBytesMax/2, Large: true}
 }
 
 // lastPart is the room that the journal keeps for writes that are on their way when Wait begins.

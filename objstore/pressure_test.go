@@ -147,6 +147,38 @@ func TestRule22PressureBeforeTheBounds(t *testing.T) {
 	}
 }
 
+// TestRule22LargeWritesOnAFastDrive stops a sync on a drive that was fast until then. A writer of
+// large blocks is delayed and then told to wait, before Stage blocks it.
+func TestRule22LargeWritesOnAFastDrive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sim, _, s := simStore(t, func(c *Config) { c.DirtyBytesMax, c.CheckpointBytes = 1<<20, 16<<20 })
+		s.sync.speed.set(time.Microsecond)
+		resume := make(chan struct{})
+		sim.Before(func(op, name string) error {
+			if op == "syncfs" || op == "sync" && strings.Contains(name, "/obj/") {
+				<-resume
+			}
+			return nil
+		})
+		release := time.AfterFunc(time.Second, func() { close(resume) })
+		began, delayed := time.Now(), false
+		for i := 0; !s.Pressure().Wait; i++ {
+			delayed = delayed || s.Pressure().Delay > 0
+			if err := writeBlocks(s.Group(1), 0, 16*i, fill(1, 16)); err != nil || time.Since(began) > 0 {
+				t.Fatalf("write %d was blocked for %v: %v", i, time.Since(began), err)
+			}
+		}
+		if p := s.Pressure(); !delayed || !p.Large {
+			t.Errorf("the pressure is %+v; there was a delay before: %v", p, delayed)
+		}
+		release.Reset(0)
+		time.Sleep(time.Second)
+		if p := s.Pressure(); p != (Pressure{}) {
+			t.Errorf("the pressure is %+v after the sync", p)
+		}
+	})
+}
+
 func TestRule23FullMeansFull(t *testing.T) {
 	if err := roomComesOnce(1); err != nil {
 		t.Fatal(err)

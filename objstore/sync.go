@@ -441,12 +441,17 @@ func (y *syncer) unsynced(large bool) int64 {
 	return y.dirty + y.syncingBytes - y.large - y.syncingLarge
 }
 
-// waitDirty holds writers at the bound.
+// waitDirty holds writers at the bound. For large writes it lies above DirtyBytesMax, where the
+// pressure begins, so those who obey that do not wait here with their locks held.
 func (s *Store) waitDirty(large bool) error {
+	bound := s.cfg.DirtyBytesMax
+	if large {
+		bound *= 2
+	}
 	y := s.sync
 	y.mu.Lock()
 	defer y.mu.Unlock()
-	for y.unsynced(large) > s.cfg.DirtyBytesMax {
+	for y.unsynced(large) > bound {
 		if err := s.Err(); err != nil {
 			return err
 		}
