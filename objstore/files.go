@@ -191,6 +191,9 @@ func (s *Store) openFile(o *object, birth uint64, checked bool) (*objFile, error
 	if checked {
 		return newObjFile(f, o), nil
 	}
+	// A plain read at the start of a file makes the kernel read far ahead, into the hole behind the
+	// first tables. Asking for exactly the header and these tables avoids that (bench cold-write).
+	_ = f.WillRead(0, int64(tableSlot(0, 0))*BlockSize+2*tableBytes)
 	var err error
 	b := make([]byte, headerBytes)
 	for range tableReads {
