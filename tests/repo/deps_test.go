@@ -26,6 +26,7 @@ var floors = []struct {
 	may      []string
 }{
 	{"nbd", []string{"nbd"}},
+	{"objstore/stripe", nil},
 	{"objstore", []string{"objstore"}},
 
 	// The agreed state is pure: what it imports is pure too.
@@ -92,9 +93,10 @@ var rooms = []struct {
 	{"lukechampine.com/adiantum", []string{"vdi/crypt"}},
 	{"github.com/minio", []string{"vdi/backup/s3"}},
 	{"gopkg.in/ini.v1", []string{"vdi/backup/s3"}},
-	{"github.com/klauspost/compress", []string{"vdi/backup", "vdi/image"}},
+	{"github.com/klauspost/compress", []string{"vdi/backup", "vdi/image", "objstore/stripe"}},
+	{"github.com/klauspost/reedsolomon", []string{"objstore/stripe"}},
 	// a node asks early whether its file system has them
-	{"github.com/cespare/xxhash", []string{"cluster/replica"}},
+	{"github.com/cespare/xxhash", []string{"cluster/replica", "objstore/stripe"}},
 	{"github.com/pkg/xattr", []string{"objstore", "cluster/node"}},
 	{"github.com/pojntfx/go-nbd", []string{"nbd", "tests"}},
 }
