@@ -54,6 +54,13 @@ func (o *object) apply(e *Entry, p pos, at func(i int) uint32) {
 		for i := range count {
 			o.set(v, first+i, cell{}, p)
 		}
+		if v.vid == RecordVid && v.empty() {
+			o.drop(v, p)
+		}
+	case KindEncoded:
+		for i := range count {
+			o.set(v, first+i, cell{uint32(e.Encoded) + uint32(i), e.CRCs[i]}, p)
+		}
 	case KindBad:
 		for i := range count {
 			o.set(v, first+i, badCell(), p)
@@ -130,7 +137,7 @@ func moveUsage(v *table, u *Usage) {
 	v.u.Objects--
 	u.Objects++
 	for _, c := range v.cells {
-		v.u.add(c.state(), -1)
-		u.add(c.state(), 1)
+		v.u.add(c, -1)
+		u.add(c, 1)
 	}
 }

@@ -37,6 +37,7 @@ const (
 	catGroup      = 3
 	catGroupGone  = 4
 	catAnnex      = 5 // from level 3 on (annex.go)
+	catEncoded    = 6 // likewise (encodedusage.go)
 
 	catObjectSize = 56
 	catGoneSize   = 16
@@ -130,7 +131,7 @@ func (g *Group) appendRecord(b []byte) []byte {
 			b = binary.LittleEndian.AppendUint64(b, v)
 		}
 	}
-	return b
+	return g.appendEncodedUsage(b)
 }
 
 // catalogBatch is a decoded header.
@@ -327,6 +328,8 @@ func (s *Store) loadRecord(b []byte) (int, error) {
 		return s.loadAnnex(s.groupLocked(id), key, b)
 	case catGroup:
 		return s.groupLocked(id).loadState(b)
+	case catEncoded:
+		return s.groupLocked(id).loadEncodedUsage(b)
 	case catGroupGone:
 		s.groupLocked(id).forgetAnnexes()
 		delete(s.groups.all, id)

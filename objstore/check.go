@@ -24,6 +24,7 @@ type Summary struct {
 	Objects        int
 	Versions       int
 	Blocks         int64 // read and verified
+	EncodedBlocks  int64 // whose bytes are in stripes
 	JournalRecords int   // that the next Open will replay
 	Problems       int
 }
@@ -275,4 +276,5 @@ func (c *checker) object(o *object) {
 			}
 		}
 	}
+	c.stripes(name, t, f, buf)
 }

@@ -209,8 +209,9 @@ func (c *Copy) Keep(vid Vid, block int) {
 	}
 }
 
-// Install makes the object exactly u. Every present block of u was put or
-// kept; ErrStale if a kept one is not there with u's checksum.
+// Install makes the object exactly u. Every plain block of u was put or kept;
+// ErrStale if a kept one is not there with u's checksum, or is encoded here.
+// Encoded blocks of u need neither.
 func (c *Copy) Install(u *Unit) error { return c.installOver(u, false, nil) }
 
 // InstallOver is Install for an object that has to be at the number at which
@@ -224,6 +225,9 @@ func (c *Copy) installOver(u *Unit, lay bool, was *Number) error {
 	}
 	if u.Key != c.o.key {
 		return fmt.Errorf("install object %v as %v: %w", u.Key, c.o.key, ErrFormat)
+	}
+	if !c.g.s.annexes.Load() && u.concernsStripes() {
+		return fmt.Errorf("install object %v: %w", u.Key, ErrLevel)
 	}
 	c.leaveToFlush() // whatever makes the record durable makes the rest of its blocks durable too
 	for {
@@ -310,6 +314,10 @@ func (c *Copy) imageBlock(v UnitVersion, b UnitBlock) (imageBlock, error) {
 	if b.State != Present {
 		return ib, nil
 	}
+	if b.Encoded != 0 {
+		ib.how, ib.slot = imageEncoded, uint32(b.Encoded)
+		return ib, nil
+	}
 	id := blockID{v.Vid, b.Block}
 	if p, ok := c.put[id]; ok {
 		if p.sum != b.CRC {
@@ -319,7 +327,7 @@ func (c *Copy) imageBlock(v UnitVersion, b UnitBlock) (imageBlock, error) {
 		return ib, nil
 	}
 	t := c.o.t.find(v.Vid)
-	if !c.keep[id] || t == nil || t.cells[b.Block].state() != Present || t.cells[b.Block].sum != b.CRC || c.o.damaged && c.o.builder == nil {
+	if !c.keep[id] || t == nil || !t.cells[b.Block].plain() || t.cells[b.Block].sum != b.CRC || c.o.damaged && c.o.builder == nil {
 		return ib, fmt.Errorf("neither put nor there: %w", ErrStale)
 	}
 	ib.how = imageKeep

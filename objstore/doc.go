@@ -37,7 +37,9 @@
 //
 // From level 3 on (level.go), an object with many layers has an index (index.go), small changes of
 // a table go to the catalog (patch.go, annex.go), and a checkpoint writes replaced blocks to their
-// old slots (inplace.go). Idle objects are tidied in the background (tidy.go, reorder.go).
+// old slots (inplace.go). Idle objects are tidied in the background (tidy.go, reorder.go). Blocks
+// may be encoded: their cells point into stripes, whose records the object holds (encoded.go,
+// encodedread.go, package stripe).
 //
 // # Invariants
 //

@@ -38,7 +38,15 @@ func Dump(cfg Config, w io.Writer) error {
 		slices.Sort(vids)
 		for _, v := range vids {
 			u := g.usage[v]
-			fmt.Fprintf(w, "  vid %06x generation %d: %d objects, %d blocks, %d zero, %d bad\n", v, u.Gen, u.Objects, u.Present, u.Zero, u.Bad)
+			if v == RecordVid {
+				fmt.Fprintf(w, "  stripes: %d objects, %d records, %d bad\n", u.Objects, u.Present, u.Bad)
+				continue
+			}
+			fmt.Fprintf(w, "  vid %06x generation %d: %d objects, %d blocks, %d zero, %d bad", v, u.Gen, u.Objects, u.Present, u.Zero, u.Bad)
+			if u.Encoded > 0 {
+				fmt.Fprintf(w, ", %d of the blocks encoded in %d bytes", u.Encoded, u.Packed)
+			}
+			fmt.Fprintln(w)
 		}
 	}
 	return nil
@@ -95,19 +103,24 @@ func (s *Store) dumpObject(o *object, w io.Writer) error {
 	}
 	defer f.release()
 	buf := make([]byte, BlockSize)
-	for _, v := range t.list {
+	for _, v := range t.ofVDIs() {
 		fmt.Fprintf(w, "  vid %06x generation %d, changed by %v, table in chunk %d\n", v.vid, v.gen, v.version, v.chunk)
 		for b := 0; b < BlocksPerObject; {
 			c := v.cells[b]
 			n := 1
 			for b+n < BlocksPerObject && v.cells[b+n].kind() == c.kind() &&
-				(c.kind() != cellSlot || v.cells[b+n].value() == c.value()+uint32(n)) {
+				(c.state() != Present || v.cells[b+n].value() == c.value()+uint32(n)) {
 				n++
 			}
 			if c.kind() != cellAbsent {
 				fmt.Fprintf(w, "    blocks %d to %d: %s\n", b, b+n-1, s.dumpRun(f, v, b, n, buf))
 			}
 			b += n
+		}
+	}
+	for i := range BlocksPerObject {
+		if c := t.recordCell(i); c.at != cellAbsent {
+			fmt.Fprintf(w, "  stripe %d: %s\n", i, describeRecord(f, c, buf))
 		}
 	}
 	return nil
@@ -127,6 +140,9 @@ func (a *annex) dump(w io.Writer) {
 
 func (s *Store) dumpRun(f *objFile, v *table, b, n int, buf []byte) string {
 	c := v.cells[b]
+	if p := c.pointer(); p != 0 {
+		return fmt.Sprintf("encoded in stripe %d, places %d to %d", p.Stripe(), p.Place(), p.Place()+n-1)
+	}
 	if c.kind() != cellSlot {
 		return c.state().String()
 	}

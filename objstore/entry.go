@@ -20,11 +20,13 @@ const (
 	KindBad    EntryKind = 7 // blocks are marked bad
 	// KindMergeDown is KindMerge, but the merged version is Vid and Into goes. From level 3 on.
 	KindMergeDown EntryKind = 8
+	// KindEncoded gives up the bytes of blocks: they are in a stripe now. From level 3 on.
+	KindEncoded EntryKind = 9
 
-	kindEnd = 9
+	kindEnd = 10
 )
 
-var kindNames = [kindEnd]string{"noop", "write", "zero", "trim", "free", "merge", "delete", "bad", "merge-down"}
+var kindNames = [kindEnd]string{"noop", "write", "zero", "trim", "free", "merge", "delete", "bad", "merge-down", "encoded"}
 
 func (k EntryKind) String() string {
 	if k < kindEnd {
@@ -35,6 +37,9 @@ func (k EntryKind) String() string {
 
 // merges says that the entry concerns two versions, Vid and Into.
 func (k EntryKind) merges() bool { return k == KindMerge || k == KindMergeDown }
+
+// hasCRCs says that the entry has a checksum for each of its blocks.
+func (k EntryKind) hasCRCs() bool { return k == KindWrite || k == KindEncoded }
 
 // Entry is one ordered operation of a group. It looks the same on the wire,
 // in the journal and in replay; only its head is encoded here, the data
@@ -47,9 +52,9 @@ func (k EntryKind) merges() bool { return k == KindMerge || k == KindMergeDown }
 //	32  vid     u32 | into u32
 //	40  gen     u64
 //	48  intoGen u64
-//	56  zero    u32
+//	56  pointer u32        zero, except in KindEncoded
 //	60  crc     u32        CRC-32C of bytes 0..60 and of all that follows in the head
-//	64  CRC-32C u32 × count, in a write only
+//	64  CRC-32C u32 × count, in a write and in KindEncoded
 //
 // All numbers are little-endian.
 type Entry struct {
@@ -62,8 +67,9 @@ type Entry struct {
 	IntoGen uint64
 	First   uint16
 	Count   uint16
-	CRCs    []uint32 // of a write's blocks
+	CRCs    []uint32 // of the blocks of a write, or of KindEncoded
 	Data    []byte   // of a write; Count blocks
+	Encoded Pointer  // of KindEncoded: to its first block; the others have the following places
 }
 
 const (
@@ -76,7 +82,7 @@ const (
 
 // HeadSize is how much AppendHead appends.
 func (e *Entry) HeadSize() int {
-	if e.Kind == KindWrite {
+	if e.Kind.hasCRCs() {
 		return entryHeadSize + 4*len(e.CRCs)
 	}
 	return entryHeadSize
@@ -104,8 +110,9 @@ func (e *Entry) AppendHead(dst []byte) []byte {
 	dst = binary.LittleEndian.AppendUint32(dst, e.Into)
 	dst = binary.LittleEndian.AppendUint64(dst, e.Gen)
 	dst = binary.LittleEndian.AppendUint64(dst, e.IntoGen)
-	dst = append(dst, 0, 0, 0, 0, 0, 0, 0, 0)
-	if e.Kind == KindWrite {
+	dst = binary.LittleEndian.AppendUint32(dst, uint32(e.Encoded))
+	dst = append(dst, 0, 0, 0, 0)
+	if e.Kind.hasCRCs() {
 		for _, c := range e.CRCs {
 			dst = binary.LittleEndian.AppendUint32(dst, c)
 		}
@@ -145,10 +152,11 @@ func (e *Entry) ParseHead(b []byte) (n int, err error) {
 		Into:    binary.LittleEndian.Uint32(b[36:]),
 		Gen:     binary.LittleEndian.Uint64(b[40:]),
 		IntoGen: binary.LittleEndian.Uint64(b[48:]),
+		Encoded: Pointer(binary.LittleEndian.Uint32(b[56:])),
 		CRCs:    crcs,
 	}
 	n = entryHeadSize
-	if e.Kind == KindWrite {
+	if e.Kind.hasCRCs() {
 		n += 4 * int(e.Count)
 	}
 	if e.Count > BlocksPerObject || len(b) < n {
@@ -157,7 +165,7 @@ func (e *Entry) ParseHead(b []byte) (n int, err error) {
 	if sum := binary.LittleEndian.Uint32(b[60:]); sum != headSum(b[:n]) {
 		return 0, fmt.Errorf("entry head: %w", ErrChecksum)
 	}
-	if binary.LittleEndian.Uint16(b[6:]) != 0 || binary.LittleEndian.Uint32(b[56:]) != 0 {
+	if binary.LittleEndian.Uint16(b[6:]) != 0 {
 		return 0, fmt.Errorf("entry head: reserved bytes are not zero: %w", ErrFormat)
 	}
 	for at := entryHeadSize; at < n; at += 4 {
@@ -178,9 +186,11 @@ func (e *Entry) Validate() error {
 		return fmt.Errorf("entry %v: blocks %d+%d: %w", e.Number, first, count, ErrFormat)
 	case !blocks && (first != 0 || count != 0):
 		return fmt.Errorf("entry %v: %v has no blocks: %w", e.Number, e.Kind, ErrFormat)
-	case e.Kind == KindWrite && len(e.CRCs) != count:
+	case e.Kind.hasCRCs() && len(e.CRCs) != count:
 		return fmt.Errorf("entry %v: %d checksums for %d blocks: %w", e.Number, len(e.CRCs), count, ErrFormat)
-	case e.Kind != KindNoop && (e.Vid == 0 || e.Vid > vidMax):
+	case e.Kind != KindEncoded && e.Encoded != 0, e.Kind == KindEncoded && !e.Encoded.begins(count):
+		return fmt.Errorf("entry %v: %v of %d blocks with pointer %08x: %w", e.Number, e.Kind, count, uint32(e.Encoded), ErrFormat)
+	case e.Kind != KindNoop && (e.Vid == 0 || e.Vid > vidMax) && !(e.Vid == RecordVid && e.suitsRecords()):
 		return fmt.Errorf("entry %v: vid %x: %w", e.Number, e.Vid, ErrFormat)
 	case e.Kind.merges() && (e.Into == 0 || e.Into > vidMax || e.Into == e.Vid):
 		return fmt.Errorf("entry %v: merge %06x into %06x: %w", e.Number, e.Vid, e.Into, ErrFormat)

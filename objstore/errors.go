@@ -21,6 +21,11 @@ var (
 	ErrSyncing    = errors.New("group is not being resynced")
 	ErrDropped    = errors.New("group is dropped")
 	ErrStale      = errors.New("object changed meanwhile")
+
+	// ErrEncoded says that a block's bytes are in a stripe. ReadAround says where.
+	ErrEncoded     = errors.New("block is encoded")
+	ErrStripeInUse = errors.New("stripe is in use")
+	ErrLevel       = errors.New("encoded blocks need cluster level 3")
 )
 
 // BlockError says that a block's bytes could not be read or failed their

@@ -45,6 +45,8 @@ type Usage struct {
 	Present int64 // blocks
 	Zero    int64
 	Bad     int64
+	Encoded int64 // those of the present blocks that are in stripes
+	Packed  int64 // bytes that these take in data shards
 }
 
 const termsKept = 64
@@ -95,13 +97,13 @@ func (g *Group) Used(vid Vid) Usage {
 	return Usage{}
 }
 
-// UsedAll yields every vid that has a table in the group.
+// UsedAll yields every vid that has a table in the group, except RecordVid.
 func (g *Group) UsedAll(yield func(Vid, Usage) bool) {
 	g.mu.Lock()
 	vids := make([]Vid, 0, len(g.usage))
 	used := make([]Usage, 0, len(g.usage))
 	for v, u := range g.usage {
-		if u.Objects > 0 {
+		if u.Objects > 0 && v != RecordVid {
 			vids, used = append(vids, v), append(used, *u)
 		}
 	}

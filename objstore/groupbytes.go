@@ -9,7 +9,7 @@ func (s *Store) BytesIn(id GroupID) (bytes int64, held bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, u := range g.usage {
-		bytes += u.Present * BlockSize
+		bytes += (u.Present - u.Encoded) * BlockSize
 	}
 	return bytes, true
 }

@@ -61,7 +61,7 @@ func TestHealedBehindTheCut(t *testing.T) {
 								if err := c.Put(5, first+i, []uint32{Checksum(b)}, b); err != nil {
 									t.Error(err)
 								}
-								u.Versions[0].Blocks = append(u.Versions[0].Blocks, UnitBlock{uint16(first + i), Present, Checksum(b)})
+								u.Versions[0].Blocks = append(u.Versions[0].Blocks, UnitBlock{Block: uint16(first + i), State: Present, CRC: Checksum(b)})
 							}
 						}
 						put(3, data)
@@ -106,7 +106,7 @@ func TestCopyWhoseFileIsLost(t *testing.T) {
 	u := &Unit{Key: key, Version: Number{1, 1}, Versions: []UnitVersion{{Vid: 5, Gen: 100}}}
 	for i := range 2 {
 		b := d[i*BlockSize:][:BlockSize]
-		u.Versions[0].Blocks = append(u.Versions[0].Blocks, UnitBlock{uint16(i), Present, Checksum(b)})
+		u.Versions[0].Blocks = append(u.Versions[0].Blocks, UnitBlock{Block: uint16(i), State: Present, CRC: Checksum(b)})
 	}
 	if err := c.Put(5, 0, []uint32{Checksum(d[:BlockSize])}, d[:BlockSize]); err != nil {
 		t.Fatal(err)

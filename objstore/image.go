@@ -60,13 +60,18 @@ const (
 	imageNone = 0 // no bytes
 	imageSlot = 1 // in the slot
 	imageKeep = 2 // where the object's version has it at this point of the journal
+	// imageEncoded has the pointer in place of the slot. From level 3 on.
+	imageEncoded = 3
 
 	imageRunHead = 12
 )
 
+// advances says that the next block of a run has the next slot, or the next pointer.
+func (b imageBlock) advances() bool { return b.how == imageSlot || b.how == imageEncoded }
+
 // follows says that b may be in the same run as a, which stands before it.
 func (b imageBlock) follows(a imageBlock) bool {
-	return b.block == a.block+1 && b.state == a.state && b.how == a.how && (b.how != imageSlot || b.slot == a.slot+1)
+	return b.block == a.block+1 && b.state == a.state && b.how == a.how && (!b.advances() || b.slot == a.slot+1)
 }
 
 func (im *image) append(b []byte) []byte {
@@ -159,6 +164,8 @@ func (v *imageVersion) parseRun(b []byte) (used int, ok bool) {
 	case k.state == Present && k.how == imageSlot:
 		_, n, inChunk := slotPlace(k.slot)
 		ok = inChunk && n+count <= BlocksPerObject
+	case k.state == Present && k.how == imageEncoded:
+		ok = Pointer(k.slot).begins(1) && Pointer(k.slot+uint32(count)-1).begins(1)
 	case k.state == Present:
 		ok = k.how == imageKeep && k.slot == 0
 	default:
@@ -173,7 +180,7 @@ func (v *imageVersion) parseRun(b []byte) (used int, ok bool) {
 			k.sum = binary.LittleEndian.Uint32(b[imageRunHead+4*i:])
 		}
 		v.blocks = append(v.blocks, k)
-		if k.how == imageSlot {
+		if k.advances() {
 			k.slot++
 		}
 	}

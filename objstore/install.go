@@ -31,7 +31,9 @@ func (o *object) install(im *image, p pos) {
 				c[b.block] = cell{at: cellBad}
 			case b.how == imageSlot:
 				c[b.block] = cell{cellSlot | b.slot, b.sum}
-			case v != nil && v.cells[b.block].state() == Present && v.cells[b.block].sum == b.sum:
+			case b.how == imageEncoded:
+				c[b.block] = cell{b.slot, b.sum}
+			case v != nil && v.cells[b.block].plain() && v.cells[b.block].sum == b.sum:
 				c[b.block] = v.cells[b.block]
 				o.count(v, v.cells[b.block], -1)
 				v.cells[b.block] = cell{} // moved, not freed

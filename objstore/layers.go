@@ -15,14 +15,17 @@ const bareCost = 320
 
 // need names the tables of an object whose cells a caller uses. The zero value names none.
 type need struct {
-	all   bool
-	chain []VidGen // only the vids count
+	all     bool
+	records bool     // that of RecordVid
+	chain   []VidGen // only the vids count
 }
 
 var needAll = need{all: true}
 
-// need names the tables that the entry changes.
-func (e *Entry) need() need { return need{chain: []VidGen{{Vid: e.Vid}, {Vid: e.Into}}} }
+// need names the tables that the entry changes, and those that checkStripes reads.
+func (e *Entry) need() need {
+	return need{all: e.Vid == RecordVid, records: e.Kind == KindEncoded, chain: []VidGen{{Vid: e.Vid}, {Vid: e.Into}}}
+}
 
 // errBare has a reader load the tables of its chain and try again.
 var errBare = errors.New("a table is not in memory")
@@ -31,6 +34,11 @@ var errBare = errors.New("a table is not in memory")
 func (n need) each(t *tables, f func(*table)) {
 	if n.all {
 		for _, v := range t.list {
+			f(v)
+		}
+	}
+	if n.records {
+		if v := t.find(RecordVid); v != nil {
 			f(v)
 		}
 	}

@@ -2,7 +2,7 @@ package objstore
 
 // annexLevel is the cluster level from which no older program opens the directory. From then on
 // checkpoints write indexes (index.go) and patches (patch.go), and overwrite blocks in place
-// (inplace.go).
+// (inplace.go), and blocks may be encoded (encoded.go).
 const annexLevel = 3
 
 // SetLevel tells the store that only programs of this cluster level or a higher one will open its

@@ -23,8 +23,9 @@ import (
 // The model: what a store must hold after a prefix of what was done to it.
 
 type mBlock struct {
-	state State
-	seed  uint64
+	state   State
+	seed    uint64
+	encoded Pointer
 }
 
 type mVersion struct {
@@ -89,7 +90,9 @@ func (g *mGroup) apply(e *Entry, seeds []uint64) *mGroup {
 		b := int(e.First) + i
 		switch e.Kind {
 		case KindWrite:
-			v.blocks[b] = mBlock{Present, seeds[i]}
+			v.blocks[b] = mBlock{state: Present, seed: seeds[i]}
+		case KindEncoded:
+			v.blocks[b] = mBlock{Present, seeds[i], e.Encoded + Pointer(i)}
 		case KindZero:
 			v.blocks[b] = mBlock{state: Zero}
 		case KindBad:
@@ -117,6 +120,9 @@ func (g *mGroup) apply(e *Entry, seeds []uint64) *mGroup {
 	case KindDelete:
 		delete(o.vids, e.Vid)
 	}
+	if len(o.vids[RecordVid].blocks) == 0 {
+		delete(o.vids, RecordVid)
+	}
 	if len(o.vids) == 0 {
 		delete(n.objects, e.Key)
 	}
@@ -130,7 +136,7 @@ func (o *mObject) unit(key Key) *Unit {
 		uv := UnitVersion{Vid: vid, Gen: v.gen}
 		for _, b := range slices.Sorted(maps.Keys(v.blocks)) {
 			m := v.blocks[b]
-			ub := UnitBlock{Block: uint16(b), State: m.state}
+			ub := UnitBlock{Block: uint16(b), State: m.state, Encoded: m.encoded}
 			if m.state == Present {
 				ub.CRC = Checksum(pattern(m.seed))
 			}
@@ -142,6 +148,9 @@ func (o *mObject) unit(key Key) *Unit {
 }
 
 func pattern(seed uint64) []byte {
+	if r := modelRecord(seed); r != nil {
+		return r.Marshal()
+	}
 	b := make([]byte, BlockSize)
 	for at := 0; at < len(b); at += 16 {
 		binary.LittleEndian.PutUint64(b[at:], seed)
@@ -169,6 +178,8 @@ type world struct {
 	trace []string
 	big   bool // wide block ranges and large writes more often
 	mood  mood
+
+	stripes bool // blocks are encoded, too (encodedmodel_test.go)
 
 	entries, cuts, lives int  // done so far
 	early                bool // the first cut came before the end of its steps
@@ -213,7 +224,7 @@ func newWorldWith(seed uint64, change func(*Config)) (*world, error) {
 	w := &world{fs: simfs.New(seed), rng: rand.New(rand.NewPCG(seed, 2)), h: map[GroupID]history{}}
 	w.cfg = simConfig(w.fs)
 	change(&w.cfg)
-	w.big = seed%7 == 0
+	w.big, w.stripes = seed%7 == 0, seed >= stripeSeeds
 	w.mood = moods[seed%uint64(len(moods))]
 	if err := Create(w.cfg, testIdentity); err != nil {
 		return nil, err
@@ -303,6 +314,8 @@ func (w *world) step() error {
 		return w.scrub(gid)
 	case is(m.read):
 		return w.read(gid)
+	case w.stripes && is(150):
+		return w.stripeStep(gid)
 	default:
 		return w.entry(gid)
 	}
@@ -365,6 +378,9 @@ func (w *world) read(gid GroupID) error {
 	w.note("read %d %v %v from %d", gid, key, chain, first)
 	buf := make([]byte, 4*BlockSize)
 	err := w.s.Group(gid).Read(key, chain, first, 4, buf, nil, false)
+	if errors.Is(err, ErrEncoded) {
+		err = w.readEncoded(gid, key, chain, first, buf)
+	}
 	o := w.h[gid].top().objects[key]
 	for i := 0; i < 4 && o != nil; i++ {
 		b := mBlock{}
@@ -528,13 +544,13 @@ func (w *world) copyObject(g *Group, push func(func(*mGroup))) error {
 		v := mVersion{uint64(vid) * 10, map[int]mBlock{}}
 		for range w.rng.IntN(12) {
 			b := w.rng.IntN(24)
-			if k, ok := kept[vid][b]; ok && k.state == Present && w.rng.IntN(2) == 0 {
+			if k, ok := kept[vid][b]; ok && k.state == Present && k.encoded == 0 && w.rng.IntN(2) == 0 {
 				v.blocks[b] = k
 				c.Keep(vid, b)
 				continue
 			}
 			w.seeds++
-			v.blocks[b] = mBlock{State(1 + w.rng.IntN(3)), w.seeds}
+			v.blocks[b] = mBlock{state: State(1 + w.rng.IntN(3)), seed: w.seeds}
 			if m := v.blocks[b]; m.state == Present {
 				if err := c.Put(vid, b, []uint32{Checksum(pattern(m.seed))}, pattern(m.seed)); err != nil {
 					c.Abort()
@@ -545,6 +561,10 @@ func (w *world) copyObject(g *Group, push func(func(*mGroup))) error {
 			}
 		}
 		o.vids[vid] = v
+	}
+	if err := w.copyStripe(c, key, o); err != nil {
+		c.Abort()
+		return err
 	}
 	if w.rng.IntN(2) == 0 {
 		if err := c.Sync(); err != nil {
@@ -617,7 +637,7 @@ func (w *world) same(gid GroupID, m *mGroup) error {
 			return fmt.Errorf("object %v: %w", key, err)
 		}
 	}
-	for vid := Vid(1); vid <= worldVids; vid++ {
+	for _, vid := range []Vid{1, 2, 3, worldVids, RecordVid} {
 		want := usage[vid]
 		got := g.Used(vid)
 		got.Gen = 0
@@ -644,6 +664,10 @@ func (w *world) sameObject(g *Group, key Key, o *mObject, usage map[Vid]Usage) e
 			switch m.state {
 			case Present:
 				us.Present++
+				if m.encoded != 0 {
+					us.Encoded, us.Packed = us.Encoded+1, us.Packed+int64(m.encoded.Size())
+					continue
+				}
 				if err := g.ReadSlotOf(key, vid, b, buf); err != nil {
 					return err
 				}
@@ -658,7 +682,7 @@ func (w *world) sameObject(g *Group, key Key, o *mObject, usage map[Vid]Usage) e
 		}
 		usage[vid] = us
 	}
-	return nil
+	return sameStripes(g, key, o)
 }
 
 // compare checks the running store against the newest state.

@@ -208,6 +208,8 @@ func (o *object) count(v *table, c cell, d int64) {
 		v.u.Bad += d
 	case cellSlot:
 		v.u.Present += d
+	case cellEncoded:
+		v.u.add(c, d)
 	case cellJournal:
 		v.u.Present += d
 		o.t.unplaced += int(d)

@@ -13,7 +13,7 @@ import (
 
 func sampleUnit() *Unit {
 	return &Unit{Key: MakeKey(1, 2), Version: Number{3, 4}, Versions: []UnitVersion{
-		{Vid: 1, Gen: 5, Blocks: []UnitBlock{{0, Zero, 0}, {7, Present, 9}, {1023, Bad, 0}}},
+		{Vid: 1, Gen: 5, Blocks: []UnitBlock{{0, Zero, 0, 0}, {7, Present, 9, 0}, {1023, Bad, 0, 0}}},
 		{Vid: 9, Gen: 6},
 	}}
 }
@@ -35,12 +35,15 @@ func TestUnitRoundTrip(t *testing.T) {
 
 func FuzzParseUnit(f *testing.F) {
 	f.Add(sampleUnit().Append(nil)[8:])
+	f.Add(encodedUnit().Append(nil)[8:])
 	f.Fuzz(func(t *testing.T, tail []byte) {
-		// The checksum is made right, or the fuzzer would see nothing else.
-		b := append([]byte{unitFormat, 0, 0, 0, 0, 0, 0, 0}, tail...)
-		putSum(b[4:], Checksum(tail))
-		if u, err := ParseUnit(b); err == nil && !bytes.Equal(u.Append(nil), b) {
-			t.Fatalf("%x encodes again as %x", b, u.Append(nil))
+		for _, format := range []byte{unitFormat, unitFormat2} {
+			// The checksum is made right, or the fuzzer would see nothing else.
+			b := append([]byte{format, 0, 0, 0, 0, 0, 0, 0}, tail...)
+			putSum(b[4:], Checksum(tail))
+			if u, err := ParseUnit(b); err == nil && !bytes.Equal(u.Append(nil), b) {
+				t.Fatalf("%x encodes again as %x", b, u.Append(nil))
+			}
 		}
 	})
 }
@@ -117,6 +120,8 @@ func TestImageRoundTrip(t *testing.T) {
 func FuzzParseImage(f *testing.F) {
 	im := sampleImage()
 	f.Add(im.append(nil))
+	im.versions[1].blocks = []imageBlock{{1, Present, imageEncoded, 7, cellEncoded | 1023}, {2, Present, imageEncoded, 8, cellEncoded | 1024}}
+	f.Add(im.append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if im, ok := parseImage(b); ok && !bytes.Equal(im.append(nil), b) {
 			t.Fatalf("%x encodes again otherwise", b)
@@ -148,7 +153,7 @@ func FuzzCatalog(f *testing.F) {
 	s := newStore(Config{Logger: quiet()}, testIdentity)
 	g := s.groupLocked(3)
 	g.terms = []Number{{1, 2}}
-	g.usageOf(4, 5).Objects = 1
+	*g.usageOf(4, 5) = Usage{Gen: 5, Objects: 1, Present: 2, Encoded: 1, Packed: 8}
 	b := g.appendRecord(nil)
 	b = objectRecord{group: 3, key: 4, damaged: true}.append(b)
 	b = appendGone(b, catObjectGone, 3, 4)

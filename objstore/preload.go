@@ -12,13 +12,18 @@ func (g *Group) Loaded(key Key, chain []VidGen, file bool) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	o := g.objects[key]
-	return o == nil || o.has(need{chain: chain}) && (!file || o.file != nil || o.birth == 0)
+	return o == nil || o.has(needFor(chain)) && (!file || o.file != nil || o.birth == 0)
+}
+
+// needFor includes what an entry for the chain's first layer needs: all tables, to change a record.
+func needFor(chain []VidGen) need {
+	return need{all: len(chain) > 0 && chain[0].Vid == RecordVid, chain: chain}
 }
 
 // Load makes Loaded true. Nothing is pinned: a cache that is much too small may drop the tables
 // again, and the call that needs them then reads them itself.
 func (g *Group) Load(key Key, chain []VidGen, file bool) error {
-	o, unlock, err := g.lockFor(key, need{chain: chain})
+	o, unlock, err := g.lockFor(key, needFor(chain))
 	if err != nil || o == nil {
 		return err
 	}

@@ -13,7 +13,7 @@ import (
 // ancestors, nearest first. What no version has reads as zeros. Every block
 // is checked; *BlockError names the first bad one. crcs, if not nil, gets the
 // blocks' checksums. With nowait, ErrWouldBlock says that the disk would have
-// to be asked.
+// to be asked. An encoded block gives ErrEncoded (rule 29).
 func (g *Group) Read(key Key, chain []VidGen, first, count int, dst []byte, crcs []uint32, nowait bool) error {
 	if len(chain) == 0 || first < 0 || count < 0 || first+count > BlocksPerObject || len(dst) < count*BlockSize || crcs != nil && len(crcs) < count {
 		return fmt.Errorf("read object %v blocks %d+%d: %w", key, first, count, ErrFormat)
@@ -278,6 +278,8 @@ func (p *piece) fill(dst []byte, crcs []uint32) error {
 			}
 		case cellBad:
 			return p.blockError(i, ErrMarkedBad)
+		case cellEncoded:
+			return p.encodedError(i)
 		default:
 			n = p.run(i)
 			if err := p.fetch(i, n, dst[i*BlockSize:(i+n)*BlockSize]); err != nil {
@@ -349,6 +351,8 @@ func (p *piece) retry(i int, dst []byte) error {
 			}
 		case cellBad:
 			err = ErrMarkedBad
+		case cellEncoded: // its slot was freed under the read
+			return p.encodedError(i)
 		default:
 			clear(dst)
 			c.sum = zeroSum // as fill says of blocks that were zeros from the first
@@ -370,6 +374,10 @@ func (p *piece) retry(i int, dst []byte) error {
 		old = c
 	}
 	return fmt.Errorf("read object %v block %d: %w", p.key, p.first+i, ErrStale)
+}
+
+func (p *piece) encodedError(i int) error {
+	return fmt.Errorf("read object %v block %d: %w", p.key, p.first+i, ErrEncoded)
 }
 
 func (p *piece) blockError(i int, err error) error {

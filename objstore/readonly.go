@@ -87,8 +87,8 @@ func (r *Reader) Groups() []*Group {
 	return list
 }
 
-// Layers lists the layers of an object, in the order of their vids. An object that does not exist
-// has none. A damaged object gives a *BlockError.
+// Layers lists the layers of an object, in the order of their vids and without RecordVid. An object
+// that does not exist has none. A damaged object gives a *BlockError.
 func (g *Group) Layers(key Key) ([]VidGen, error) {
 	o, unlock, err := g.lockLoaded(key)
 	if err != nil || o == nil {
@@ -98,8 +98,9 @@ func (g *Group) Layers(key Key) ([]VidGen, error) {
 	if o.damaged {
 		return nil, &BlockError{Group: g.id, Key: key, Err: ErrDamaged}
 	}
-	list := make([]VidGen, len(o.t.list))
-	for i, v := range o.t.list {
+	layers := o.t.ofVDIs()
+	list := make([]VidGen, len(layers))
+	for i, v := range layers {
 		list[i] = VidGen{Vid: v.vid, Gen: v.gen}
 	}
 	return list, nil

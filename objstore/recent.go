@@ -27,7 +27,7 @@ func (h *recentChanges) add(e *Entry) {
 	c := change{root: e.Key.Root(), index: e.Key.Index()}
 	switch e.Kind {
 	case KindNoop:
-	case KindWrite, KindZero, KindTrim, KindFree, KindBad:
+	case KindWrite, KindZero, KindTrim, KindFree, KindBad, KindEncoded:
 		c.first, c.count = e.First, e.Count
 	default:
 		c.count = BlocksPerObject

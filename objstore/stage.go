@@ -40,13 +40,17 @@ func (g *Group) Stage(e *Entry) error {
 
 // admit waits at the bounds that are the store's and refuses what there is
 // no space for: writes, and zeros that need a table. Everything else goes on
-// when the disk is full.
+// when the disk is full, and so does a stripe's record, which frees more than it takes.
 func (g *Group) admit(e *Entry) error {
 	s := g.s
 	if err := s.Err(); err != nil {
 		return err
 	}
-	if e.Kind.creates() && s.Space().short() && !(e.Kind == KindZero && g.hasVersion(e.Key, e.Vid)) {
+	if e.concernsStripes() {
+		if err := s.admitStripes(e); err != nil {
+			return err
+		}
+	} else if e.Kind.creates() && s.Space().short() && !(e.Kind == KindZero && g.hasVersion(e.Key, e.Vid)) {
 		if err := s.waitSpace(); err != nil {
 			return fmt.Errorf("entry %v: %v to object %v: %w", e.Number, e.Kind, e.Key, err)
 		}
@@ -121,7 +125,11 @@ func (g *Group) prepare(e *Entry) (*object, error) {
 			continue
 		}
 		o.t.recent = true
-		if err := o.check(e); err != nil {
+		err := o.check(e)
+		if err == nil && e.concernsStripes() {
+			err = o.checkStripes(e)
+		}
+		if err != nil {
 			g.abandon(o)
 			return nil, err
 		}

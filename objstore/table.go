@@ -7,8 +7,8 @@ import (
 // A cell says what a version has for one block and where. In memory at may
 // point into the journal; on disk it never does.
 //
-//	at   kind in the top three bits; slot of the object's file, or address
-//	     in the journal, below
+//	at   kind in the top three bits; slot of the object's file, address in
+//	     the journal, or place in a stripe (Pointer), below
 //	sum  CRC-32C of the block's bytes
 type cell struct{ at, sum uint32 }
 
@@ -18,6 +18,7 @@ const (
 	cellBad     = 2 << 29
 	cellSlot    = 3 << 29
 	cellJournal = 4 << 29
+	cellEncoded = 5 << 29 // from level 3 on
 
 	cellKind  = 7 << 29
 	cellValue = 1<<29 - 1
@@ -32,7 +33,7 @@ func (c cell) state() State {
 		return Absent
 	case cellZero:
 		return Zero
-	case cellSlot, cellJournal:
+	case cellSlot, cellJournal, cellEncoded:
 		return Present
 	}
 	return Bad
@@ -206,6 +207,8 @@ func (c cell) validOnDisk() bool {
 	case cellSlot:
 		_, _, ok := slotPlace(c.value())
 		return ok
+	case cellEncoded:
+		return true
 	}
 	return false
 }

@@ -61,7 +61,7 @@ type State uint8
 const (
 	Absent  State = iota // nothing: look at the ancestor
 	Zero                 // reads as zeros, hides the ancestor
-	Present              // has its own bytes
+	Present              // has its own bytes, in this store or encoded in a stripe
 	Bad                  // had bytes that are lost; only a full write heals it
 )
 

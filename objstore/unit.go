@@ -22,9 +22,10 @@ type UnitVersion struct {
 }
 
 type UnitBlock struct {
-	Block uint16
-	State State
-	CRC   uint32 // of a Present block
+	Block   uint16
+	State   State
+	CRC     uint32  // of a Present block
+	Encoded Pointer // of a Present block that is in a stripe
 }
 
 // Unit describes an object; nil and no error if there is none.
@@ -60,7 +61,7 @@ func (v *table) describe() UnitVersion {
 func (c cell) describe(block int) UnitBlock {
 	ub := UnitBlock{Block: uint16(block), State: c.state()}
 	if ub.State == Present {
-		ub.CRC = c.sum
+		ub.CRC, ub.Encoded = c.sum, c.pointer()
 	}
 	return ub
 }
@@ -88,6 +89,11 @@ func (g *Group) lockLoaded(key Key) (*object, func(), error) { return g.lockFor(
 
 // lockFor is lockLoaded for a caller that uses the cells of some tables only.
 func (g *Group) lockFor(key Key, n need) (*object, func(), error) {
+	return g.lockOrFail(key, n, false)
+}
+
+// lockOrFail is lockFor. With nowait it returns ErrWouldBlock instead of reading tables.
+func (g *Group) lockOrFail(key Key, n need, nowait bool) (*object, func(), error) {
 	if err := g.s.Err(); err != nil {
 		return nil, nil, err
 	}
@@ -107,6 +113,9 @@ func (g *Group) lockFor(key Key, n need) (*object, func(), error) {
 			return o, g.mu.Unlock, nil
 		}
 		g.mu.Unlock()
+		if nowait {
+			return nil, nil, ErrWouldBlock
+		}
 		if err := g.s.load(o, n); err != nil {
 			return nil, nil, err
 		}
@@ -135,7 +144,8 @@ func (g *Group) Has(key Key, vid Vid) bool {
 	return !o.damaged && o.t.find(vid) != nil
 }
 
-// Vids are those of which an object has a version. An object that cannot be read has none.
+// Vids are those of which an object has a version, except RecordVid. An object that cannot be read
+// has none.
 func (g *Group) Vids(key Key) []Vid {
 	o, unlock, err := g.lockFor(key, need{})
 	if err != nil || o == nil {
@@ -145,8 +155,9 @@ func (g *Group) Vids(key Key) []Vid {
 	if o.damaged {
 		return nil
 	}
-	list := make([]Vid, len(o.t.list))
-	for i, v := range o.t.list {
+	layers := o.t.ofVDIs()
+	list := make([]Vid, len(layers))
+	for i, v := range layers {
 		list[i] = v.vid
 	}
 	return list
@@ -154,7 +165,7 @@ func (g *Group) Vids(key Key) []Vid {
 
 // A unit on the wire:
 //
-//	 0  format   u32 = 1
+//	 0  format   u32 = 1 or 2
 //	 4  crc      u32   CRC-32C of all that follows
 //	 8  key      u64
 //	16  term     u64 | lsn u64
@@ -162,18 +173,29 @@ func (g *Group) Vids(key Key) []Vid {
 //	40  { vid u32 | blocks u32 | gen u64 | { block u16 | state u8 | zero u8 | crc u32 } × blocks } × versions
 //
 // Where blocks is unitSame, none follow: the version is as was told before.
+//
+// A unit has format 2 if, and only if, it has encoded blocks or RecordVid (level 3). An encoded block
+// has 1 in place of the zero, and its pointer, a u32, behind the crc.
 const (
 	unitFormat      = 1
+	unitFormat2     = 2
 	unitHead        = 40
 	unitVersionHead = 16
 	unitBlockSize   = 8
 	unitSame        = 1<<32 - 1
 )
 
+func (u *Unit) format() uint32 {
+	if u.concernsStripes() {
+		return unitFormat2
+	}
+	return unitFormat
+}
+
 // Append appends the encoded unit.
 func (u *Unit) Append(dst []byte) []byte {
 	at := len(dst)
-	dst = binary.LittleEndian.AppendUint32(dst, unitFormat)
+	dst = binary.LittleEndian.AppendUint32(dst, u.format())
 	dst = binary.LittleEndian.AppendUint32(dst, 0)
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(u.Key))
 	dst = binary.LittleEndian.AppendUint64(dst, u.Version.Term)
@@ -190,8 +212,11 @@ func (u *Unit) Append(dst []byte) []byte {
 		dst = binary.LittleEndian.AppendUint64(dst, v.Gen)
 		for _, b := range v.Blocks {
 			dst = binary.LittleEndian.AppendUint16(dst, b.Block)
-			dst = append(dst, byte(b.State), 0)
+			dst = append(dst, byte(b.State), byte(min(b.Encoded, 1)))
 			dst = binary.LittleEndian.AppendUint32(dst, b.CRC)
+			if b.Encoded != 0 {
+				dst = binary.LittleEndian.AppendUint32(dst, uint32(b.Encoded))
+			}
 		}
 	}
 	binary.LittleEndian.PutUint32(dst[at+4:], Checksum(dst[at+8:]))
@@ -204,8 +229,9 @@ func ParseUnit(b []byte) (*Unit, error) {
 	if len(b) < unitHead {
 		return nil, fmt.Errorf("unit: %d bytes: %w", len(b), ErrFormat)
 	}
-	if f := binary.LittleEndian.Uint32(b); f != unitFormat {
-		return nil, fmt.Errorf("unit: format %d is unknown: %w", f, ErrFormat)
+	format := binary.LittleEndian.Uint32(b)
+	if format != unitFormat && format != unitFormat2 {
+		return nil, fmt.Errorf("unit: format %d is unknown: %w", format, ErrFormat)
 	}
 	if Checksum(b[8:]) != binary.LittleEndian.Uint32(b[4:]) {
 		return nil, fmt.Errorf("unit: %w", ErrChecksum)
@@ -228,6 +254,9 @@ func ParseUnit(b []byte) (*Unit, error) {
 	if len(b) != 0 || zero != 0 {
 		return nil, fmt.Errorf("unit %v: %d bytes too many: %w", u.Key, len(b), ErrFormat)
 	}
+	if format != u.format() {
+		return nil, fmt.Errorf("unit %v: its blocks do not suit format %d: %w", u.Key, format, ErrFormat)
+	}
 	return u, u.Validate()
 }
 
@@ -241,26 +270,37 @@ func parseUnitVersion(b []byte) (v UnitVersion, n int, ok bool) {
 		v.Same = true
 		return v, unitVersionHead, true
 	}
-	n = unitVersionHead + unitBlockSize*count
-	if count > BlocksPerObject || len(b) < n {
+	if count > BlocksPerObject {
 		return v, 0, false
 	}
-	for at := unitVersionHead; at < n; at += unitBlockSize {
-		if b[at+3] != 0 {
+	n = unitVersionHead
+	for range count {
+		ub, used, ok := parseUnitBlock(b[n:])
+		if !ok {
 			return v, 0, false
 		}
-		v.Blocks = append(v.Blocks, UnitBlock{
-			Block: binary.LittleEndian.Uint16(b[at:]), State: State(b[at+2]), CRC: binary.LittleEndian.Uint32(b[at+4:]),
-		})
+		v.Blocks, n = append(v.Blocks, ub), n+used
 	}
 	return v, n, true
+}
+
+func parseUnitBlock(b []byte) (ub UnitBlock, n int, ok bool) {
+	if len(b) < unitBlockSize {
+		return ub, 0, false
+	}
+	ub = UnitBlock{Block: binary.LittleEndian.Uint16(b), State: State(b[2]), CRC: binary.LittleEndian.Uint32(b[4:])}
+	if b[3] != 1 || len(b) < unitBlockSize+4 {
+		return ub, unitBlockSize, b[3] == 0
+	}
+	ub.Encoded = Pointer(binary.LittleEndian.Uint32(b[unitBlockSize:]))
+	return ub, unitBlockSize + 4, ub.Encoded != 0
 }
 
 // Validate holds the refusals of a unit.
 func (u *Unit) Validate() error {
 	last := Vid(0)
 	for _, v := range u.Versions {
-		if v.Vid <= last || v.Vid > vidMax {
+		if v.Vid <= last || v.Vid > RecordVid || v.Vid == RecordVid && v.Gen != 0 {
 			return fmt.Errorf("unit %v: vid %06x after %06x: %w", u.Key, v.Vid, last, ErrFormat)
 		}
 		last = v.Vid
@@ -271,6 +311,9 @@ func (u *Unit) Validate() error {
 		for _, b := range v.Blocks {
 			if int(b.Block) < next || b.Block >= BlocksPerObject || b.State == Absent || b.State > Bad || b.State != Present && b.CRC != 0 {
 				return fmt.Errorf("unit %v: vid %06x block %d %v: %w", u.Key, v.Vid, b.Block, b.State, ErrFormat)
+			}
+			if b.Encoded != 0 && (b.State != Present || v.Vid == RecordVid || !b.Encoded.begins(1)) {
+				return fmt.Errorf("unit %v: vid %06x block %d has pointer %08x: %w", u.Key, v.Vid, b.Block, uint32(b.Encoded), ErrFormat)
 			}
 			next = int(b.Block) + 1
 		}

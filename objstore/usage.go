@@ -41,7 +41,7 @@ func (g *Group) recount() error {
 			v.u = g.usageOf(v.vid, v.gen)
 			v.u.Objects++
 			for _, c := range v.cells {
-				v.u.add(c.state(), 1)
+				v.u.add(c, 1)
 			}
 		}
 	}
@@ -62,9 +62,13 @@ func (g *Group) unpinned(pinned map[*object]bool) *object {
 	return nil
 }
 
-// add counts n blocks of a state.
-func (u *Usage) add(st State, n int64) {
-	switch st {
+// add counts n blocks like c.
+func (u *Usage) add(c cell, n int64) {
+	if p := c.pointer(); p != 0 {
+		u.Encoded += n
+		u.Packed += n * int64(p.Size())
+	}
+	switch c.state() {
 	case Zero:
 		u.Zero += n
 	case Bad:
@@ -81,7 +85,7 @@ func (s *Store) DataBytes() int64 {
 		if g := s.groupIfAny(id); g != nil {
 			g.mu.Lock()
 			for _, u := range g.usage {
-				blocks += u.Present
+				blocks += u.Present - u.Encoded
 			}
 			g.mu.Unlock()
 		}

@@ -193,6 +193,9 @@ func (s *stores) openStore(dir string, others bool) (*objstore.Store, error) {
 	}
 	st, err := objstore.Open(cfg)
 	self.Store(st)
+	if err == nil { // a resync may bring encoded blocks at once
+		st.SetLevel(s.self.get().Format)
+	}
 	if err == nil && s.prepare != nil {
 		if err = s.prepare(st); err != nil {
 			st.Close()
