@@ -151,7 +151,8 @@ func (m *Manager) SetDefaultCopies(ctx context.Context, r DefaultCopiesRequest) 
 		return out, err
 	}
 	out.Previous = now.Pool(now.DefaultPool).Copies
-	out.Copies, out.Class = now.Pool(now.DefaultPool).Altered(r.Copies, r.Class)
+	l := now.Pool(now.DefaultPool).Layout().With(r.Copies, nil, r.Class)
+	out.Copies, out.Class = l.Copies, l.Class
 	if out.Copies < out.Previous {
 		err = m.confirm("", "This lowers the number of copies of new VDIs from %d to %d.", out.Previous, out.Copies)
 	}

@@ -53,7 +53,8 @@ func (m *Manager) ChangeCopies(ctx context.Context, r CopiesRequest) (c CopiesCh
 		return c, err
 	}
 	c.Previous = now.CopiesOf(v)
-	c.Copies, c.Class = now.Destination(v).Altered(r.Copies, r.Class)
+	l := now.Destination(v).Layout().With(r.Copies, nil, r.Class)
+	c.Copies, c.Class = l.Copies, l.Class
 	for _, w := range Living(now) {
 		if w.Root == v.Root && w.Name != v.Name && w == now.Newest(w.Name) {
 			c.Related = append(c.Related, w.Name)

@@ -18,6 +18,9 @@ func NewRules[ID ~uint32](nodes []Node[ID], copies int) *Rules[ID] {
 	return r
 }
 
+// PerZone is the most nodes of one zone that a group has.
+func (r *Rules[ID]) PerZone() int { return r.perZone }
+
 // Allow reports whether node to may take the place of node from in a group's set.
 func (r *Rules[ID]) Allow(set []ID, from, to ID) bool {
 	zone, ok := r.zones[to]

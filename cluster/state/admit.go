@@ -25,7 +25,7 @@ func (m *Map) Admit(c *Command) error {
 	case c.AlterCopy != nil:
 		return m.admitAlter(c.AlterCopy)
 	case c.DefaultCopies != nil:
-		return cmp.Or(m.CheckCopies(c.DefaultCopies.Copies), m.CheckClass(c.DefaultCopies.Class, c.DefaultCopies.Copies))
+		return m.CheckNew(c.DefaultCopies.Copies, c.DefaultCopies.Code, c.DefaultCopies.Class)
 	case (c.SetUser != nil || c.SetGrants != nil || c.SetPublic != nil) && m.Formatted() && m.Trust == nil:
 		// Anybody could plant an administrator for the day when the cluster is secured.
 		return refuse(Invalid, "this cluster is not secure, so it has no users")
@@ -38,18 +38,29 @@ func (m *Map) Admit(c *Command) error {
 // admitCreate lets a copy or a restore keep the number of copies of its source, also after nodes
 // were removed.
 func (m *Map) admitCreate(c *CreateVDI) error {
-	if _, staged := cutRestoring(c.Name); staged && m.Formatted() && m.poolFor(c.Copies, 0, classOr(c.Class, m.Pools[m.DefaultPool].Class)) != nil {
+	if _, staged := cutRestoring(c.Name); staged && m.Formatted() && c.Copies != 0 &&
+		m.poolFor(m.Pools[m.DefaultPool].Layout().With(c.Copies, c.Code, c.Class), 0) != nil {
 		return nil
 	}
-	return cmp.Or(m.CheckCopies(c.Copies), m.CheckClass(c.Class, c.Copies))
+	return m.CheckNew(c.Copies, c.Code, c.Class)
 }
 
-// admitAlter always lets a transfer between classes turn back, whatever drives are left.
+// CheckNew refuses what the cluster cannot hold, if a new VDI asks for these changes to the default
+// layout.
+func (m *Map) CheckNew(copies int, code *Coding, class string) error {
+	return m.checkChange(m.Pool(m.DefaultPool), copies, code, class)
+}
+
+func (m *Map) checkChange(like *Pool, copies int, code *Coding, class string) error {
+	return cmp.Or(m.admitCode(like, copies, code, class), m.CheckCopies(copies), m.checkClass(like, class, copies))
+}
+
+// admitAlter always lets a transfer between classes or codes turn back, whatever drives are left.
 func (m *Map) admitAlter(c *AlterCopy) error {
 	if v := m.Working(c.Name); v != nil {
 		from, next := m.Pools[v.Pool], m.Destination(v)
-		if copies, class := next.Altered(c.Copies, c.Class); from == next || copies != from.Copies || class != from.Class {
-			return cmp.Or(m.CheckCopies(c.Copies), m.checkClass(next, c.Class, c.Copies))
+		if from == next || next.Layout().With(c.Copies, c.Code, c.Class) != from.Layout() {
+			return m.checkChange(next, c.Copies, c.Code, c.Class)
 		}
 	}
 	return m.CheckCopies(c.Copies)

@@ -44,7 +44,7 @@ func apply(t rapid.TB, m *Map, cmd *Command) (*Map, Result) {
 			t.Fatalf("%s was refused (%s) and changed something", line, res.Error)
 		}
 	}
-	for _, check := range []func(old, now *Map, cmd *Command) error{checkTerms, checkEntry, checkR6, checkR9, checkR10, checkR14, checkHandover, checkR22, checkR24, checkIndex, checkEpoch} {
+	for _, check := range []func(old, now *Map, cmd *Command) error{checkTerms, checkEntry, checkR6, checkR9, checkR10, checkR14, checkHandover, checkR22, checkR24, checkIndex, checkEpoch, checkE6} {
 		if err := check(m, next, cmd); err != nil {
 			t.Fatalf("%s (%v): %v\nbefore %s\nafter  %s", line, res.Err(), err, before, after)
 		}
@@ -82,7 +82,7 @@ func checkTerms(old, now *Map, cmd *Command) error {
 	return eachGroup(old, now, func(was, is *Group) error {
 		same := was.Primary == is.Primary && slices.Equal(was.InSync, is.InSync)
 		asked := cmd.Sync != nil && slices.ContainsFunc(cmd.Sync.Changes, func(c SetChange) bool { return c.Group == was.ID && c.To == was.Primary.Node })
-		forced := cmd.Force != nil && is.Forced == is.Term
+		forced := cmd.Force != nil && (is.Forced == is.Term || is.GaveUp == is.Term)
 		switched := slices.ContainsFunc(old.VDIs, func(v *VDI) bool { // R25
 			i := was.ID.Index()
 			return cmd.Transferred != nil && old.Home(v, i) == was.ID && now.Home(now.VDI(v.Vid), i) != was.ID

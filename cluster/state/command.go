@@ -48,6 +48,8 @@ type Format struct {
 	Level int `json:"level,omitempty" level:"2"`
 	// Secure makes a cluster that requires TLS. It begins with one node, whatever MinCopies is.
 	Secure *Founding `json:"secure,omitempty" level:"2"`
+	// Code is that of the first pool, as in Layout.With.
+	Code *Coding `json:"code,omitempty" level:"3"`
 }
 
 // Register makes a node, or a node's new incarnation, known (R5, R6).
@@ -175,6 +177,8 @@ type CreateVDI struct {
 	Encryption *Encryption `json:",omitempty" level:"2"`
 	// Class is that of the VDI's drives: empty for the default pool's, AnyClass for all.
 	Class string `json:",omitempty" level:"3"`
+	// Code asks for an erasure code, or for other compression than the default: see Layout.With.
+	Code *Coding `json:",omitempty" level:"3"`
 }
 
 // DeleteVDI marks a VDI or one snapshot deleted. Clients that read it go on reading (VDI.Held).
@@ -371,4 +375,6 @@ type EndHandover struct {
 type Force struct {
 	Groups []GroupTerm
 	Leased []Member
+	// Shards are groups that give up the encoded blocks which cannot be decoded (Group.GaveUp).
+	Shards []GroupTerm `json:",omitempty" level:"3"`
 }

@@ -79,6 +79,8 @@ type Command struct {
 	SetClass  *SetClass  `json:"setClass,omitempty" level:"3"`
 	Rebalance *Rebalance `json:"rebalance,omitempty" level:"3"`
 
+	ReplaceHolders *ReplaceHolders `json:"replaceHolders,omitempty" level:"3"`
+
 	Trust *TrustChange `json:"trust,omitempty" level:"2"`
 
 	Raise *Raise `json:"raise,omitempty" level:"2"`
@@ -106,6 +108,7 @@ var commandTable = []commandRow{
 	row((*edit).recovered, CommandKind{}),
 	row((*edit).transferred, CommandKind{}),
 	row((*edit).rebalance, CommandKind{}),
+	row((*edit).replaceHolders, CommandKind{}),
 	row((*edit).setClass, CommandKind{Role: Operator, HTTP: true}),
 	row((*edit).force, CommandKind{Role: Administrator, HTTP: true}),
 	row((*edit).addPool, CommandKind{Role: Operator, HTTP: true}),

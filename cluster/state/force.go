@@ -59,8 +59,16 @@ func (e *edit) force(c *Force) *Error {
 			done++
 		}
 	}
+	for _, t := range c.Shards {
+		if e.forceShards(t, c.Leased) {
+			done++
+		}
+	}
 	if done == 0 {
 		return refuse(Stale, "every group has moved on, or nobody who might hold it is in service")
+	}
+	if len(c.Shards) > 0 {
+		e.retarget() // finds successors for the holders that were given up
 	}
 	return nil
 }
@@ -82,6 +90,9 @@ func (e *edit) forceGroup(i int, leased []Member) bool {
 		return true
 	}
 	e.goOn(i, set, nil)
+	if fate != Unflushed { // an older copy may name stripes whose shards were deleted since
+		e.giveUpStripes(i)
+	}
 	if fate == Older {
 		// Its last numbers may have gone to other writes since, so they say nothing of what
 		// survived. Clients send again all that they have not flushed (R17).

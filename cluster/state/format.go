@@ -3,7 +3,7 @@ package state
 // Check refuses a format that a cluster with so many storing nodes would refuse. A node asks before
 // it founds a cluster, because it cannot undo that.
 func (c *Format) Check(nodes int) error {
-	p, err := newPool(0, c.Copies, c.MinCopies, c.PGs)
+	p, err := c.pool()
 	if err == nil {
 		err = p.enoughNodes(nodes, c.Secure != nil)
 	}
@@ -11,6 +11,17 @@ func (c *Format) Check(nodes int) error {
 		return err
 	}
 	return nil
+}
+
+// pool is the first pool of the cluster.
+func (c *Format) pool() (*Pool, *Error) {
+	l := Layout{}.With(c.Copies, c.Code, "")
+	p, err := newPool(0, l.Copies, c.MinCopies, c.PGs)
+	if err != nil {
+		return nil, err
+	}
+	p.Code = l.Code
+	return p, asError(l.Check())
 }
 
 // enoughNodes lets the founder of a secure cluster begin alone. Writes wait for the others (R10).

@@ -104,6 +104,9 @@ type Settings struct {
 	Placement string `json:"placement,omitempty" level:"3"`
 	// FillLimit is how full copying may make a drive, in percent; 0: DefaultFillLimit.
 	FillLimit int `json:"fillLimit,omitempty" level:"3"`
+
+	// EncodeAfter is how long data rests before it is encoded; 0: DefaultEncodeAfter.
+	EncodeAfter time.Duration `json:"encodeAfter,omitempty" level:"3"`
 }
 
 // Pool is one redundancy and the placement groups that have it.
@@ -114,6 +117,8 @@ type Pool struct {
 	PGs       int    `json:"pgs"` // a power of two
 	// Class is that of the drives that keep its groups; "": all drives.
 	Class string `json:"class,omitempty" level:"3"`
+	// Code says how blocks at rest are stored; zero: as plain copies. It never changes.
+	Code Coding `json:"code,omitzero" level:"3"`
 	// Removed is set on the stub of a removed pool, which has only its ID (pools.go).
 	Removed *RemovedPool `json:"removed,omitempty" level:"3"`
 }
@@ -194,6 +199,18 @@ type Group struct {
 	// lies beyond.
 	Recovered   uint64 `json:"recovered"`
 	RecoveredAt uint64 `json:"recoveredAt"`
+
+	// Holders have the shards of the group's stripes, by position (holders.go). An entry is NoNode
+	// if its node was removed or given up. The list is empty if the pool has no code, and until the
+	// cluster has had enough nodes for it.
+	Holders []NodeID `json:"holders,omitempty" level:"3"`
+	// NextHolders are the nodes that should hold the shards; nil: Holders are.
+	NextHolders []NodeID `json:"nextHolders,omitempty" level:"3"`
+	// HoldersAt is the map index of the last change of Holders or NextHolders.
+	HoldersAt uint64 `json:"holdersAt,omitempty" level:"3"`
+	// GaveUp is the term that Force gave last to a group with holders. A stripe of an earlier term
+	// is lost if all holders have answered and fewer than K have its shards.
+	GaveUp uint64 `json:"gaveUp,omitempty" level:"3"`
 }
 
 // Lost says whether no member that answers has a copy of the group.

@@ -229,6 +229,9 @@ func (e *edit) removeNode(id NodeID) *Error {
 		if g.KeepsOld(id) {
 			e.group(i) // keepOld forgets the copy
 		}
+		if g.HoldsShards(id) {
+			e.dropHolders(i, func(holder NodeID) bool { return holder == id })
+		}
 		if !slices.ContainsFunc(g.InSync, func(b Member) bool { return b.Node == id }) {
 			continue
 		}

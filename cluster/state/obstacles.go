@@ -28,9 +28,9 @@ type stopping struct {
 	leased map[Member]bool
 }
 
-// StopObstacles checks whether the cluster would keep its quorum, and min-copies in every group,
-// without the nodes ids. Nodes in maintenance count as stopped. voters are raft's, with NoNode for
-// one that is not known; leased are the members that have a lease.
+// StopObstacles checks whether the cluster would keep its quorum, and min-copies and K holders in
+// every group, without the nodes ids. Nodes in maintenance count as stopped. voters are raft's,
+// with NoNode for one that is not known; leased are the members that have a lease.
 func (m *Map) StopObstacles(ids, voters []NodeID, leased []Member) Obstacles {
 	s := &stopping{m: m, ids: ids, leased: map[Member]bool{}}
 	for _, b := range leased {
@@ -97,8 +97,11 @@ func (s *stopping) checkGroups() {
 	for _, t := range s.m.Transfers {
 		used[t.From], used[t.To] = true, true
 	}
-	var stalled, gone int
+	var stalled, gone, undecodable int
 	for _, g := range s.m.Groups {
+		if used[g.ID.Pool()] && s.lacksShards(g) {
+			undecodable++
+		}
 		left, affected := s.count(g.InSync)
 		if pool := g.ID.Pool(); !affected || !used[pool] || left >= s.m.Pools[pool].MinCopies {
 			continue
@@ -118,6 +121,27 @@ func (s *stopping) checkGroups() {
 	if stalled > 0 {
 		s.Reasons = append(s.Reasons, fmt.Sprintf("too few copies would remain: %d groups would be below min-copies, so writes would wait", stalled))
 	}
+	if undecodable > 0 {
+		s.Reasons = append(s.Reasons, fmt.Sprintf("too few shards would remain: %d groups could not be decoded, so reads would wait", undecodable))
+	}
+}
+
+// lacksShards reports whether the stop would leave a group fewer than K holders, and notes those
+// that the group cannot count on.
+func (s *stopping) lacksShards(g *Group) bool {
+	var holders []Member
+	for _, id := range g.Holders {
+		if id != NoNode {
+			holders = append(holders, s.m.Current(id))
+		}
+	}
+	if left, affected := s.count(holders); !affected || left >= s.m.ShardsNeeded(g) {
+		return false
+	}
+	for _, b := range holders {
+		s.lacks(b.Node, holders)
+	}
+	return true
 }
 
 // explain adds why the cluster cannot count on a node.

@@ -16,6 +16,8 @@ type Move struct {
 	Group    GroupID
 	Term     uint64
 	From, To NodeID
+	// Shards makes it replace one of the planned holders instead.
+	Shards bool `json:",omitempty" level:"3"`
 }
 
 // Rules says which moves keep a pool's rules for classes and zones.
@@ -28,6 +30,7 @@ func (e *edit) rebalance(c *Rebalance) *Error {
 		return refuse(Invalid, "rebalancing needs level 3")
 	}
 	rules := make([]*place.Rules[NodeID], len(e.m.Pools))
+	holderRules := make([]*place.Rules[NodeID], len(e.m.Pools))
 	done := 0
 	for _, mv := range c.Moves {
 		i := e.m.groupAt(mv.Group)
@@ -36,18 +39,31 @@ func (e *edit) rebalance(c *Rebalance) *Error {
 		}
 		g, pool := e.m.Groups[i], mv.Group.Pool()
 		if rules[pool] == nil {
-			rules[pool] = e.m.Rules(e.m.Pools[pool])
+			rules[pool], holderRules[pool] = e.m.Rules(e.m.Pools[pool]), e.m.HolderRules(e.m.Pools[pool])
 		}
-		if g.Term != mv.Term || !e.m.hasPrimary(g) || !rules[pool].Allow(g.Target, mv.From, mv.To) {
+		if g.Term != mv.Term || !e.m.hasPrimary(g) {
 			continue
 		}
-		target := slices.Clone(g.Target)
-		target[slices.Index(target, mv.From)] = mv.To
-		e.group(i).Target = target
-		done++
+		if mv.Shards && e.moveShards(i, mv, holderRules[pool]) || !mv.Shards && e.moveCopy(i, mv, rules[pool]) {
+			done++
+		}
 	}
 	if done == 0 {
 		return refuse(Stale, "none of the moves fits the cluster map any more")
 	}
 	return nil
+}
+
+func (e *edit) moveCopy(i int, mv Move, rules *place.Rules[NodeID]) bool {
+	g := e.m.Groups[i]
+	if !rules.Allow(g.Target, mv.From, mv.To) {
+		return false
+	}
+	target := slices.Clone(g.Target)
+	target[slices.Index(target, mv.From)] = mv.To
+	e.group(i).Target = target
+	if e.m.CodeOf(g.ID).Data == 1 {
+		e.wantHolders(i, target)
+	}
+	return true
 }

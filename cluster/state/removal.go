@@ -24,6 +24,15 @@ type Removal struct {
 	// Fewer are the others whose copy no other node can take. They would have fewer copies than
 	// asked for. The fewest copies come first.
 	Fewer []Left `json:"fewer,omitempty"`
+
+	// Shards are the groups of which the node holds shards.
+	Shards int `json:"shards,omitempty"`
+	// Undecodable are those of them that have fewer than K other holders in service.
+	Undecodable int `json:"undecodable,omitempty"`
+	// Unprotected are those whose shards no other node can take, and that would be left without
+	// parity. FewerShards are the others whose shards no other node can take.
+	Unprotected int `json:"unprotected,omitempty"`
+	FewerShards int `json:"fewerShards,omitempty"`
 }
 
 // Left counts groups by the copies that would be left.
@@ -37,9 +46,13 @@ func (m *Map) Removal(id NodeID) Removal {
 	var r Removal
 	drained := m.Nodes[id].Draining
 	for _, g := range m.Groups {
+		moving := r.countShards(m, g, id)
 		if !slices.ContainsFunc(g.InSync, func(b Member) bool { return b.Node == id }) {
 			if c := g.oldOf(id); c != nil && c.Term > 0 && !m.hasPrimary(g) && m.newestOf(g) == c.Term {
 				r.Old++
+			}
+			if moving {
+				r.Busy++
 			}
 			continue
 		}
@@ -47,7 +60,7 @@ func (m *Map) Removal(id NodeID) Removal {
 		if len(g.InSync) == 1 {
 			r.Only++
 		}
-		if g.Primary.Node == id || m.awaits(g, id) {
+		if moving || g.Primary.Node == id || m.awaits(g, id) {
 			r.Busy++
 			r.waits(m, g)
 		}
@@ -65,10 +78,35 @@ func (m *Map) Removal(id NodeID) Removal {
 	return r
 }
 
-// waits notes the targets of a group that are down.
+// countShards counts a group if the node holds shards of it. It reports whether they are on their
+// way to a successor.
+func (r *Removal) countShards(m *Map, g *Group, id NodeID) (moving bool) {
+	at := slices.Index(g.Holders, id)
+	if at < 0 {
+		return false
+	}
+	r.Shards++
+	code, left := m.CodeOf(g.ID), m.holdersWithout(g, []NodeID{id})
+	if left < m.ShardsNeeded(g) {
+		r.Undecodable++
+	}
+	switch {
+	case g.Successor(at) != NoNode:
+		r.waits(m, g)
+		return true
+	case !m.Nodes[id].Draining || code.Data == 1: // compressed copies count as the copies do
+	case left <= m.ShardsNeeded(g):
+		r.Unprotected++
+	default:
+		r.FewerShards++
+	}
+	return false
+}
+
+// waits notes the targets and the planned holders of a group that are down.
 func (r *Removal) waits(m *Map, g *Group) {
-	for _, id := range g.Target {
-		if !m.Nodes[id].Up && !slices.Contains(r.Down, id) {
+	for _, id := range slices.Concat(g.Target, g.NextHolders) {
+		if id != NoNode && !m.Nodes[id].Up && !slices.Contains(r.Down, id) {
 			r.Down = append(r.Down, id)
 		}
 	}
@@ -112,10 +150,17 @@ func (r Removal) refuse(n *Node, name string) *Error {
 		return refuse(Busy, "node %s has the newest copy that is left of %d groups: `sheep cluster recover force` has them go on with it", name, r.Old)
 	case lives && !n.Draining && r.InSync > 0:
 		return refuse(Busy, "node %s is still in sync for %d groups: `sheep node drain %s` first", name, r.InSync, name)
+	case lives && !n.Draining && r.Shards > 0:
+		return refuse(Busy, "node %s still holds shards of %d groups: `sheep node drain %s` first", name, r.Shards, name)
+	case !lives && r.Undecodable > 0:
+		return refuse(Busy, "node %s holds shards without which %d groups cannot be decoded: bring it back, or `sheep cluster recover force` gives them up", name, r.Undecodable)
 	case lives && r.Busy > 0:
 		return refuse(Busy, "node %s is being drained, and %d groups still need it: `sheep node list` shows how far that is", name, r.Busy)
 	case lives && r.Stalled > 0:
 		return refuse(Busy, "without node %s writes to %d groups would wait, fewer than min-copies would be left: add another node first", name, r.Stalled)
+	case lives && r.Undecodable+r.Unprotected > 0:
+		return refuse(Busy, "without node %s the encoded data of %d groups would have no redundancy: add another node first, or choose a smaller code with `sheep vdi alter-copy`",
+			name, max(r.Undecodable, r.Unprotected))
 	}
 	return nil
 }

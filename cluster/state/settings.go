@@ -14,7 +14,7 @@ const (
 )
 
 // SettingKeys are the names that Set takes, in the order they are shown.
-var SettingKeys = append(slices.Clip(level1Keys), "min-copies", "trash-time", "placement", "fill-limit")
+var SettingKeys = append(slices.Clip(level1Keys), "min-copies", "trash-time", "placement", "fill-limit", "encode-after")
 
 // level1Keys are the settings that every level has. The others need level 3.
 var level1Keys = []string{"rebuild-after", "resume-wait", "recovery-speed", "recovery-floor", "scrub-speed", "scrub-floor", "collect-speed"}
@@ -60,6 +60,8 @@ func (e *edit) setAtLevel3(c *Set) *Error {
 		return e.setPlacement(c.Value)
 	case "fill-limit":
 		return e.setFillLimit(c.Value)
+	case "encode-after":
+		return e.setEncodeAfter(c)
 	case "trash-time":
 		return setWait(&e.m.Settings.TrashTime, DefaultTrashTime, c)
 	}

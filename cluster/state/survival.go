@@ -7,9 +7,10 @@ import (
 
 // Impact is what guests would notice if some nodes were lost now.
 type Impact struct {
-	NoQuorum   bool `json:"noQuorum,omitempty"`   // all requests would wait
-	Unreadable int  `json:"unreadable,omitempty"` // groups without a copy in sync
-	Unwritable int  `json:"unwritable,omitempty"` // groups with fewer than min-copies, but not none
+	NoQuorum    bool `json:"noQuorum,omitempty"`    // all requests would wait
+	Unreadable  int  `json:"unreadable,omitempty"`  // groups without a copy in sync
+	Unwritable  int  `json:"unwritable,omitempty"`  // groups with fewer than min-copies, but not none
+	Undecodable int  `json:"undecodable,omitempty"` // groups with fewer than K holders
 }
 
 // Survived reports that all reads and writes would continue.
@@ -69,8 +70,11 @@ func (m *Map) ImpactOf(voters []string, lost ...NodeID) Impact {
 	impact.NoQuorum = votes <= len(voters)/2
 	for _, p := range m.Pools {
 		for _, g := range m.PoolGroups(p.ID) {
-			left := slices.DeleteFunc(m.Holders(g), func(n *Node) bool { return slices.Contains(lost, n.ID) })
+			left := slices.DeleteFunc(m.replicas(g), func(n *Node) bool { return slices.Contains(lost, n.ID) })
 			impact.count(1, len(left), p)
+			if m.holdersWithout(g, lost) < m.ShardsNeeded(g) {
+				impact.Undecodable++
+			}
 		}
 	}
 	return impact
@@ -97,23 +101,44 @@ func impacts[D comparable](m *Map, voters []string, domain func(*Node) D) map[D]
 	for _, p := range m.Pools {
 		for _, g := range m.PoolGroups(p.ID) {
 			clear(held)
-			holders := m.Holders(g)
-			for _, n := range holders {
+			copies := m.replicas(g)
+			for _, n := range copies {
 				held[domain(n)]++
 			}
-			for d, copies := range held {
+			for d, lost := range held {
 				impact := all[d]
-				impact.count(-1, len(holders), p)
-				impact.count(1, len(holders)-copies, p)
+				impact.count(-1, len(copies), p)
+				impact.count(1, len(copies)-lost, p)
 				all[d] = impact
 			}
+			shardImpacts(m, g, domain, all)
 		}
 	}
 	return all
 }
 
-// Holders are the nodes in service that have a group's copy in sync.
-func (m *Map) Holders(g *Group) []*Node {
+// shardImpacts counts a group for each domain without which it could no longer be decoded.
+func shardImpacts[D comparable](m *Map, g *Group, domain func(*Node) D, all map[D]Impact) {
+	spare := m.HoldersUp(g) - m.ShardsNeeded(g)
+	if m.ShardsNeeded(g) == 0 || spare < 0 {
+		return
+	}
+	held := map[D]int{}
+	for _, id := range g.Holders {
+		if n := m.Node(id); n != nil && n.Up {
+			held[domain(n)]++
+		}
+	}
+	for d, shards := range held {
+		if impact := all[d]; shards > spare {
+			impact.Undecodable++
+			all[d] = impact
+		}
+	}
+}
+
+// replicas are the nodes in service that have a group's copy in sync.
+func (m *Map) replicas(g *Group) []*Node {
 	if g.Lost() {
 		return nil
 	}

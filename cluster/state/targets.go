@@ -33,13 +33,17 @@ func (e *edit) retarget(exact ...*Pool) {
 			prev[i] = e.m.Groups[first+i].Target
 		}
 		all := !e.m.AtLevel(3) || slices.Contains(exact, p)
-		for i, target := range place.Adjust(prev, weights, p.Copies, func(id NodeID) bool { return all || e.sharesAnew(id, p.Class) }) {
+		anew := func(id NodeID) bool { return all || e.sharesAnew(id, p.Class) }
+		for i, target := range place.Adjust(prev, weights, p.Copies, anew) {
 			if e.m.AtLevel(2) {
 				target = e.withDrained(e.m.Groups[first+i], target, p)
 			}
 			if !slices.Equal(target, prev[i]) {
 				e.group(first + i).Target = target
 			}
+		}
+		if p.Code.Encodes() {
+			e.planHolders(p, weights, anew)
 		}
 	}
 }
@@ -77,9 +81,12 @@ func (e *edit) format(c *Format) *Error {
 	if c.Cluster == "" || len(c.Cluster) > wordBytesMax || c.Cluster == e.m.Cluster {
 		return refuse(Invalid, "format: a new cluster needs an identity of its own")
 	}
-	p, err := newPool(0, c.Copies, c.MinCopies, c.PGs)
+	p, err := c.pool()
 	if err != nil {
 		return err
+	}
+	if level := max(c.Level, e.m.Level()); p.Code.Encodes() && level < 3 {
+		return errCodeLevel(level)
 	}
 	if c.Level > levelMax {
 		return refuse(Invalid, "format: there is no level %d", c.Level)
@@ -137,16 +144,16 @@ func (e *edit) addPool(c *AddPool) *Error {
 	if err != nil {
 		return err
 	}
-	if e.m.poolFor(p.Copies, p.MinCopies, "") != nil {
+	if e.m.poolFor(p.Layout(), p.MinCopies) != nil {
 		return refuse(Exists, "there is a pool with %d copies and min-copies %d", p.Copies, p.MinCopies)
 	}
 	return e.fillPool(p)
 }
 
-// poolFor is the first pool with this redundancy and class; minCopies 0 takes any.
-func (m *Map) poolFor(copies, minCopies int, class string) *Pool {
+// poolFor is the first pool with this layout; minCopies 0 takes any.
+func (m *Map) poolFor(l Layout, minCopies int) *Pool {
 	for _, p := range m.LivePools() {
-		if p.Copies == copies && p.Class == class && (minCopies == 0 || p.MinCopies == minCopies) {
+		if p.Layout() == l && (minCopies == 0 || p.MinCopies == minCopies) {
 			return p
 		}
 	}

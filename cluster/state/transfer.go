@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Transfer is a family on its way to a pool with another number of copies or another class (R25).
+// Transfer is a family on its way to a pool with another layout (R25).
 // Both pools have equally many groups, so the objects of group i of one pool belong to group i of
 // the other. Each such pair takes two steps, independently of the other pairs:
 //
@@ -35,18 +35,21 @@ func (k Marks) Count() int { return popcount(k) }
 
 func (k Marks) set(i int) { k[i/8] |= 1 << (i % 8) }
 
-// AlterCopy gives the family of a disk another number of copies, another class, or both.
+// AlterCopy gives the family of a disk another number of copies, code or class.
 type AlterCopy struct {
 	Name   string
-	Copies int // 0, with a Class: unchanged
+	Copies int // 0, with a Class or a Code: unchanged
 	// Class is empty if it does not change, and AnyClass for all drives.
 	Class string `json:",omitempty" level:"3"`
+	// Code is as in Layout.With.
+	Code *Coding `json:",omitempty" level:"3"`
 }
 
-// DefaultCopies sets the number of copies and the class that new disks get, as in AlterCopy.
+// DefaultCopies sets the number of copies, the code and the class that new disks get, as in AlterCopy.
 type DefaultCopies struct {
 	Copies int
-	Class  string `json:",omitempty" level:"3"`
+	Class  string  `json:",omitempty" level:"3"`
+	Code   *Coding `json:",omitempty" level:"3"`
 }
 
 // Transferred reports steps of transfers. A step that does not fit the map is left out, and will
@@ -114,34 +117,31 @@ func (m *Map) MaySwitch(t *Transfer, index int) bool {
 	return m.hasPrimary(g) && m.intactIn(g) >= need
 }
 
-// poolWith finds or makes a pool with so many copies and groups, and this class.
-func (e *edit) poolWith(copies, groups int, class string) (*Pool, *Error) {
+// poolWith finds or makes a pool with this layout and so many groups.
+func (e *edit) poolWith(l Layout, groups int) (*Pool, *Error) {
 	minCopies := 0
 	for _, p := range e.m.LivePools() {
-		if p.Copies == copies && p.PGs == groups && p.Class == class {
+		if p.Layout() == l && p.PGs == groups {
 			return p, nil
-		} else if p.Copies == copies && p.Class != class && minCopies == 0 {
+		} else if p.Copies == l.Copies && p.Layout() != l && minCopies == 0 {
 			minCopies = p.MinCopies
 		}
 	}
-	p, err := e.m.nextPool(copies, minCopies, groups)
-	if err == nil && class != "" {
-		err = asError(CheckClassName(class))
+	p, err := e.m.nextPool(l.Copies, minCopies, groups)
+	if err == nil && l.Class != "" {
+		err = asError(CheckClassName(l.Class))
+	}
+	if err == nil {
+		err = asError(l.Check())
+	}
+	if err == nil && l.Code.Encodes() && !e.m.AtLevel(3) {
+		err = errCodeLevel(e.m.Level())
 	}
 	if err != nil {
 		return nil, err
 	}
-	p.Class = class
+	p.Class, p.Code = l.Class, l.Code
 	return p, e.fillPool(p)
-}
-
-// Altered is the number of copies and the class that result if AlterCopy or DefaultCopies asks for
-// a change of this pool's.
-func (p *Pool) Altered(copies int, class string) (int, string) {
-	if copies == 0 && class != "" {
-		copies = p.Copies
-	}
-	return copies, classOr(class, p.Class)
 }
 
 // Destination is the pool that a VDI is in when its transfer has ended, if one is under way.
@@ -153,8 +153,8 @@ func (m *Map) Destination(v *VDI) *Pool {
 }
 
 func (e *edit) defaultCopies(c *DefaultCopies) *Error {
-	copies, class := e.m.Pools[e.m.DefaultPool].Altered(c.Copies, c.Class)
-	p, err := e.poolWith(copies, e.m.Pools[e.m.DefaultPool].PGs, class)
+	old := e.m.Pools[e.m.DefaultPool]
+	p, err := e.poolWith(old.Layout().changed(c.Copies, c.Code, c.Class), old.PGs)
 	if err == nil {
 		e.m.DefaultPool = p.ID
 	}
@@ -169,20 +169,22 @@ func (e *edit) alterCopy(c *AlterCopy) *Error {
 	}
 	e.res.Vid = v.Vid
 	from, next, t := e.m.Pools[v.Pool], e.m.Destination(v), e.m.TransferOf(v.Root)
-	copies, class := next.Altered(c.Copies, c.Class)
+	l := next.Layout().changed(c.Copies, c.Code, c.Class)
 	switch {
-	case copies == next.Copies && class == next.Class:
+	case l == next.Layout():
 		return nil
-	case t != nil && copies == from.Copies && class == from.Class:
+	case t != nil && l == from.Layout():
 		e.turnBack(t)
 		return nil
+	case t != nil && (from.Code.Encodes() || next.Code.Encodes()) && from.Class == next.Class:
+		return refuse(Busy, "%s is going from %s to %s: wait for that, or go back to %[2]s first", c.Name, from.Layout().Redundancy(), next.Layout().Redundancy())
 	case t != nil && from.Class != next.Class:
-		return refuse(Busy, "%s is going to class %s: wait for that, or go back to %d copies and class %s first",
-			c.Name, cmp.Or(next.Class, AnyClass), from.Copies, cmp.Or(from.Class, AnyClass))
+		return refuse(Busy, "%s is going to class %s: wait for that, or go back to %s and class %s first",
+			c.Name, cmp.Or(next.Class, AnyClass), from.Layout().Redundancy(), cmp.Or(from.Class, AnyClass))
 	case t != nil:
 		return refuse(Busy, "%s is going from %d to %d copies: wait for that, or go back to %[2]d first", c.Name, from.Copies, next.Copies)
 	}
-	to, err := e.poolWith(copies, from.PGs, class)
+	to, err := e.poolWith(l, from.PGs)
 	if err != nil {
 		return err
 	}

@@ -23,7 +23,7 @@ func (m *Map) BlockingNodes() []NodeID {
 		}
 		for _, g := range m.PoolGroups(p.ID) {
 			down := slices.DeleteFunc(slices.Clone(g.Target), func(id NodeID) bool { return !m.Nodes[id].Ended })
-			if len(g.Target)-len(down) >= p.MinCopies || !m.hasPrimary(g) || len(m.Holders(g)) >= p.MinCopies {
+			if len(g.Target)-len(down) >= p.MinCopies || !m.hasPrimary(g) || len(m.replicas(g)) >= p.MinCopies {
 				continue
 			}
 			for _, id := range down {

@@ -53,6 +53,9 @@ func (m *Map) checkPools() error {
 	if s := m.Settings; s.Placement != "" && s.Placement != ByCapacity || s.FillLimit != 0 && (s.FillLimit < fillLimitMin || s.FillLimit > fillLimitMax) {
 		return fmt.Errorf("placement %.40q, fill limit %d", s.Placement, s.FillLimit)
 	}
+	if d := m.Settings.EncodeAfter; d < 0 || d > waitMax {
+		return fmt.Errorf("encode-after %v", d)
+	}
 	m.starts = []int{0}
 	live := 0
 	for i, p := range m.Pools {
@@ -68,6 +71,9 @@ func (m *Map) checkPools() error {
 		}
 		live++
 		if _, err := newPool(live-1, p.Copies, p.MinCopies, p.PGs); err != nil {
+			return fmt.Errorf("pool %d: %w", i, err)
+		}
+		if err := p.Layout().Check(); err != nil {
 			return fmt.Errorf("pool %d: %w", i, err)
 		}
 		if p.PGs == 0 || p.MinCopies == 0 {
@@ -120,7 +126,7 @@ func (m *Map) checkGroup(g *Group) error {
 			return fmt.Errorf("target %d, node %d, is unknown or there twice", i, id)
 		}
 	}
-	return nil
+	return m.checkHolders(g)
 }
 
 func (m *Map) checkVDIs() error {

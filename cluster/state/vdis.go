@@ -1,9 +1,6 @@
 package state
 
-import (
-	"cmp"
-	"slices"
-)
+import "slices"
 
 // vdi returns a copy of a VDI that may be changed and then put.
 func (e *edit) vdi(vid uint32) *VDI {
@@ -94,14 +91,14 @@ func (e *edit) createVDI(c *CreateVDI) *Error {
 // poolOfNew finds or makes the pool for a new VDI.
 func (e *edit) poolOfNew(c *CreateVDI) (*Pool, *Error) {
 	pool := e.m.Pools[e.m.DefaultPool]
-	copies, class := cmp.Or(c.Copies, pool.Copies), classOr(c.Class, pool.Class)
-	if copies != pool.Copies || class != pool.Class {
-		pool = e.m.poolFor(copies, 0, class)
+	l := pool.Layout().With(c.Copies, c.Code, c.Class)
+	if l != pool.Layout() {
+		pool = e.m.poolFor(l, 0)
 	}
 	if pool != nil {
 		return pool, nil
 	}
-	return e.poolWith(copies, e.m.Pools[e.m.DefaultPool].PGs, class)
+	return e.poolWith(l, e.m.Pools[e.m.DefaultPool].PGs)
 }
 
 // lastSnap is the greatest snapshot number under a name whose working VDI is gone.

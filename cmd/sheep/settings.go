@@ -21,6 +21,7 @@ var settingWords = map[string]string{
 	"trash-time":     "how long deleted VDIs and snapshots, and data replaced by rollbacks, can be restored; 0s empties and disables the trash (a time; default 24h)",
 	"placement":      "what decides a node's share of the data: capacity (the size of its drives, evened out by the balancer) or vnodes (default capacity; upgraded clusters keep vnodes)",
 	"fill-limit":     "how full rebuilds, rebalancing and alter-copy may make a drive; the rest is left to guests (a percentage from 50 to 99; default 90)",
+	"encode-after":   "how long data of VDIs with an erasure code or compression rests before it is encoded (a time; default 1h)",
 	"min-copies":     "writes wait while fewer copies are in sync; 1 lets a lone survivor take writes, which then have no second copy (default 1 for 1 or 2 copies, else 2)",
 }
 

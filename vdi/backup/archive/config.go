@@ -37,6 +37,7 @@ func configOf(m *state.Map, now time.Time) *Config {
 	if m.AtLevel(3) && pool != nil {
 		values["trash-time"] = [2]any{s.TrashTime, time.Duration(state.DefaultTrashTime)}
 		values["fill-limit"] = [2]any{s.FillLimitPercent(), state.DefaultFillLimit}
+		values["encode-after"] = [2]any{s.EncodeDelay(), state.DefaultEncodeAfter}
 		values["placement"] = [2]any{cmp.Or(s.Placement, state.ByVNodes), state.ByCapacity}
 		values["min-copies"] = [2]any{pool.MinCopies, state.DefaultMinCopies(pool.Copies)}
 	}

@@ -420,7 +420,7 @@ func TestRestoreAllBelowLevel3(t *testing.T) {
 
 func TestEverySettingIsSaved(t *testing.T) {
 	values := map[string]string{"min-copies": "2", "rebuild-after": "7m", "resume-wait": "7s", "trash-time": "7h",
-		"fill-limit": "77", "placement": "vnodes"}
+		"fill-limit": "77", "encode-after": "7m", "placement": "vnodes"}
 	dir, o := t.TempDir(), world.Options{Nodes: 2, Copies: 2, Groups: 2, Level: 3}
 	world.Run(t, o, func(t *testing.T, w *world.World) {
 		a := newSite(t, w, dir)
