@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/objstore/shard"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
@@ -36,6 +37,7 @@ type Store struct {
 	space       space
 	values      values
 	scrub       scrubber
+	shards      *shard.Dir
 
 	annexes    atomic.Bool  // the directory may have the formats of annexLevel
 	patchBytes atomic.Int64 // memory of all patches
@@ -188,6 +190,7 @@ func newStore(cfg Config, id Identity) *Store {
 	}
 	s.disk = newDisk(&cfg, s.wakeAll)
 	s.fs = watchedFS{cfg.FS, s.disk.watch}
+	s.shards = shard.New(s.fs, cfg.Dir, shardDrive{s})
 	s.checkpoints = newCheckpointer(s)
 	s.scrub.wake = make(chan struct{}, 1)
 	s.tidy.reordered = map[*object]time.Time{}
@@ -211,6 +214,9 @@ func (s *Store) open() error {
 		return err
 	}
 	s.files.groupDirs.Store(int64(len(dirs)))
+	if err := s.shards.Load(); err != nil {
+		return err
+	}
 	segs, err := s.openSegments()
 	if err != nil {
 		return err
@@ -283,6 +289,7 @@ func (s *Store) Close() error {
 }
 
 func (s *Store) closeFiles() {
+	s.shards.Close()
 	s.files.mu.Lock() // somebody may ask for metrics
 	for _, f := range s.files.clock {
 		f.f.Close()

@@ -53,6 +53,14 @@ const (
 	// The primary of a family's old group to that of its new one (Group, Term). From level 2 on.
 	KindTransfer Kind = 45 // Transfer, data → nothing
 
+	// Shards, from level 3 on. A primary to a holder (Group, Term; From, To), but for two.
+	KindShardRead   Kind = 50 // any node to a holder, without a term: ShardRead → data
+	KindShardPut    Kind = 51 // ShardOrder, data → nothing, once the shard is durable
+	KindShardList   Kind = 52 // ShardOrder → list of Shard
+	KindShardDelete Kind = 53 // ShardOrder → nothing
+	KindShardVerify Kind = 54 // ShardOrder → nothing, if the drive has a shard with that hash
+	KindShardNotice Kind = 55 // any node to the primary: ShardNotice → nothing
+
 	// Control: any node to any node, sheep-nbd to any node. (L): with Header.Level.
 	KindPropose Kind = 60 // JSON state.Command → JSON state.Result; passed on to the leader (L)
 	KindRenew   Kind = 61 // lease: Renew → Grant
@@ -90,6 +98,9 @@ var kindNames = map[Kind]string{
 	KindSyncEnd: "sync-end", KindVerify: "verify", KindOnce: "once", KindDigests: "digests",
 
 	KindFetch: "fetch", KindRotten: "rotten", KindTransfer: "transfer",
+
+	KindShardRead: "shard-read", KindShardPut: "shard-put", KindShardList: "shard-list",
+	KindShardDelete: "shard-delete", KindShardVerify: "shard-verify", KindShardNotice: "shard-notice",
 
 	KindPropose: "propose", KindRenew: "renew", KindWatch: "watch", KindMap: "map",
 	KindCommand: "command", KindExited: "exited", KindClosed: "closed", KindKeep: "keep",

@@ -1,0 +1,22 @@
+package objstore
+
+import "github.com/sheepdog-go/sheepdog/objstore/shard"
+
+// Shards are the shard files on the store's drive. They share its space, its limit of open files
+// and its fate, but not its journal.
+func (s *Store) Shards() *shard.Dir { return s.shards }
+
+// shardDrive implements shard.Drive.
+type shardDrive struct{ s *Store }
+
+func (d shardDrive) Err() error                               { return d.s.Err() }
+func (d shardDrive) WriteFailed(what string, err error) error { return d.s.writeError(what, err) }
+func (d shardDrive) Spent(bytes int64)                        { d.s.space.spent.Add(bytes) }
+func (d shardDrive) OpenFilesMax() int                        { return d.s.openFilesMax() / 2 }
+
+func (d shardDrive) SyncFailed(what string, err error) error {
+	if isShortage(err) { // the folder could not be opened, so no sync was tried
+		return d.s.writeError(what, err)
+	}
+	return d.s.disk.fail(what, err)
+}
