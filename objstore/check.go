@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+
+	"github.com/sheepdog-go/sheepdog/objstore/shard"
 )
 
 // Problem is one thing that Check found.
@@ -25,14 +27,15 @@ type Summary struct {
 	Versions       int
 	Blocks         int64 // read and verified
 	EncodedBlocks  int64 // whose bytes are in stripes
+	Shards         int   // files that were read and verified
 	JournalRecords int   // that the next Open will replay
 	Problems       int
 }
 
 // Check verifies a stopped store: the identity, the catalog, the journal
-// beyond the last checkpoint, every object's file, tables and blocks, and the
-// named values. It changes nothing. What an interrupted process left and the
-// next Open clears up is no problem.
+// beyond the last checkpoint, every object's file, tables and blocks, the
+// shards, and the named values. It changes nothing. What an interrupted process
+// left and the next Open clears up is no problem.
 func Check(cfg Config, report func(Problem)) (Summary, error) {
 	s, unlock, err := openOffline(cfg)
 	if err != nil {
@@ -42,6 +45,7 @@ func Check(cfg Config, report func(Problem)) (Summary, error) {
 	c := &checker{s: s, report: report}
 	c.sum.Identity = s.id
 	c.named()
+	c.sum.Shards = shard.Check(s.fs, s.cfg.Dir, func(path string, err error) { c.problem(path, "%v", err) })
 	if err := s.loadCatalog(); err != nil {
 		c.problem(s.checkpoints.catalog.name(), "%v", err)
 		return c.sum, nil

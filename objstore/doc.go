@@ -10,6 +10,7 @@
 //	journal/NNN        segments of the journal (record.go, segment.go)
 //	obj/GGGGGGGG/KEY   one file per object, by group (table.go); each has one
 //	                   extended attribute, user.sheepdog, that says what it is
+//	shards/GGGGGGGG/…  shards of encoded stripes (package shard)
 //	epoch/NAME         named values of whoever uses the store (meta.go)
 //	reserve            space to finish a checkpoint with
 //

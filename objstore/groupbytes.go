@@ -1,6 +1,7 @@
 package objstore
 
-// BytesIn is one group's part of DataBytes. held is false if the store does not have the group.
+// BytesIn is one group's part of DataBytes, without its shards. held is false if the store does not
+// have the group.
 func (s *Store) BytesIn(id GroupID) (bytes int64, held bool) {
 	g := s.groupIfAny(id)
 	if g == nil {

@@ -78,7 +78,8 @@ func (u *Usage) add(c cell, n int64) {
 	}
 }
 
-// DataBytes is the size of all blocks that the store holds, without its tables and its journal.
+// DataBytes is the size of all blocks and shards that the store holds, without its tables and its
+// journal.
 func (s *Store) DataBytes() int64 {
 	var blocks int64
 	for _, id := range s.Groups() {
@@ -90,5 +91,5 @@ func (s *Store) DataBytes() int64 {
 			g.mu.Unlock()
 		}
 	}
-	return blocks * BlockSize
+	return blocks*BlockSize + s.shards.Bytes()
 }

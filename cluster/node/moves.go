@@ -135,12 +135,15 @@ func (ds *disks) empty(d *disk) {
 	if err := ds.moveAll(ds.life.ctx, ds.engine.GroupsOn(d.store), ds.unchanged(d), to); err != nil {
 		stuck = err.Error()
 	}
+	if err := ds.moveShards(ds.life.ctx, d, shardGroups(d.store), ds.unchanged(d), to); err != nil {
+		stuck = err.Error()
+	}
 	if ds.life.ctx.Err() != nil || d.store.Err() != nil && !d.closed() {
 		return
 	}
 	s.opMu.Lock()
 	defer s.opMu.Unlock()
-	if len(ds.engine.GroupsOn(d.store)) == 0 {
+	if len(ds.engine.GroupsOn(d.store)) == 0 && d.store.Shards().Seal() {
 		err := ds.letGo(d)
 		if err == nil {
 			return
@@ -183,6 +186,9 @@ func (ds *disks) fill(d *disk) {
 		}
 	}
 	err := ds.moveAll(ds.life.ctx, list, ds.unchanged(d), func(state.GroupID) []*disk { return []*disk{d} })
+	if err == nil {
+		err = ds.fillShards(d)
+	}
 	if err != nil && !errors.Is(err, syscall.ENOSPC) {
 		s.opMu.Lock()
 		s.showStuck(d, err.Error())
@@ -219,8 +225,12 @@ func (ds *disks) unchanged(d *disk) func() bool {
 // moveAll moves groups, movesMax at a time, for as long as they are wanted. The error is the last
 // one met; a lack of room counts only if there is no other.
 func (ds *disks) moveAll(ctx context.Context, list []state.GroupID, wanted func() bool, to func(state.GroupID) []*disk) error {
+	return inParallel(ctx, list, movesMax, wanted, func(id state.GroupID) error { return ds.move(ctx, id, to(id)) })
+}
+
+func inParallel(ctx context.Context, list []state.GroupID, limit int, wanted func() bool, move func(state.GroupID) error) error {
 	var g errgroup.Group
-	g.SetLimit(movesMax)
+	g.SetLimit(limit)
 	var mu sync.Mutex
 	var failed error
 	for _, id := range list {
@@ -228,7 +238,7 @@ func (ds *disks) moveAll(ctx context.Context, list []state.GroupID, wanted func(
 			if ctx.Err() != nil || !wanted() {
 				return nil
 			}
-			err := ds.move(ctx, id, to(id))
+			err := move(id)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil && (failed == nil || !errors.Is(err, syscall.ENOSPC)) {

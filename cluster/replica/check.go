@@ -152,7 +152,7 @@ func (c *check) run(ctx context.Context) error {
 		}
 		c.p.Objects++
 	}
-	return nil
+	return c.shards(ctx)
 }
 
 // checkPart is how many blocks of an object are read while writes to it wait. Tests have shorter

@@ -65,6 +65,9 @@
 //	rot.go  repair.go  source.go                       what scrubs and reads find, and its repair
 //	transfer.go  departure.go  arrival.go              a family gets another number of copies
 //	done.go        changes of shared VDIs              slow.go       nodes that can't keep up
+//	holder.go  shardcalls.go  notices.go               shards on this node, and messages about them
+//	surveyor.go  survey.go                             which shards a group has, and when to look
+//	rebuild.go  sweep.go  shardcheck.go                missing, needless and corrupt shards
 //	mapcheck.go    a replica stores only what its own map accounts for
 //
 // # Goroutines
@@ -81,6 +84,9 @@
 //
 // Transfers have a scheduler, a proposer, workers (transfersMax) with a watcher each, one goroutine
 // for each group that rests after a failure, and one for each step that arrives.
+//
+// Shards have a surveyor with its workers (surveysMax), rebuilders (rebuildersMax), a scrub, and a
+// sender of notices. A holder has one goroutine for each order, and for each read from a drive.
 //
 // # Locks
 //

@@ -30,6 +30,9 @@ type Config struct {
 	// of them from now on. If they are nil, a resync goes to the group's home or nowhere.
 	Drives   func(state.GroupID) []*objstore.Store
 	SetStore func(state.GroupID, *objstore.Store)
+	// Stores returns a new list of all open drives of the node. If it is nil, the node can hold no
+	// shards.
+	Stores func() []*objstore.Store
 	// LostDisk says that this node once had a disk that it does not have any more: of a group that
 	// it has nothing of, it cannot know whether it held something.
 	LostDisk func() bool
@@ -99,6 +102,7 @@ type Engine struct {
 	pace     pace
 	slow     slowness
 	trash    trashWatch
+	shards   shardWork
 
 	Stats Stats
 }
@@ -125,6 +129,11 @@ type Stats struct {
 	// data of deleted VDIs that waits to be collected, in groups that we are primary of
 	CollectBytes atomic.Int64
 	Orphans      atomic.Int64 // layers that were freed as such (orphans.go)
+
+	// as a primary: shards that were stored again or on a successor, and those that were deleted
+	ShardsRebuilt, ShardBytesRebuilt, ShardsSwept atomic.Int64
+	// as a holder: shards that were compared with their records, and those found corrupt in any way
+	ShardsVerified, ShardsCorrupt atomic.Int64
 }
 
 // New makes an engine; MapChanged gives it its groups.
@@ -155,6 +164,7 @@ func New(cfg Config) *Engine {
 	e.wg.Go(e.transfer)
 	e.wg.Go(e.repairRot)
 	e.wg.Go(e.checkTables)
+	e.startShards()
 	return e
 }
 
@@ -230,6 +240,8 @@ func (e *Engine) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		e.announced(f)
 	case wire.KindRotten:
 		e.rotten(c, f, b)
+	case wire.KindShardRead, wire.KindShardPut, wire.KindShardList, wire.KindShardDelete, wire.KindShardVerify, wire.KindShardNotice:
+		e.shardFrame(c, f, b)
 	case wire.KindPing:
 		if f.Flags&flagYouAreSlow != 0 {
 			e.slow.mu.Lock()

@@ -28,6 +28,7 @@ type leading struct {
 	hold     hold                 // of writes, for drives that do not keep up (pressure.go)
 	pauses   map[objstore.Key]int // of writes to objects (pause.go)
 	repairs  repairs
+	shards   groupShards
 	flushes  flushState
 	durable  uint64 // on every in-sync replica, surviving a power cut
 	told     uint64 // the commit point the replicas were last told

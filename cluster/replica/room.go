@@ -265,6 +265,8 @@ type Holding struct {
 	Group state.GroupID
 	Store *objstore.Store
 	Bytes int64
+	// Shards says that these are shards of the group's stripes, and not the node's copy of it.
+	Shards bool
 }
 
 // Shortage is a copy of a group that waits for room on a node.
@@ -274,7 +276,7 @@ type Shortage struct {
 	Bytes int64
 }
 
-// Holdings lists the groups that are open on this node's working drives.
+// Holdings lists the groups that are open on this node's working drives, and their shards.
 func (e *Engine) Holdings() (list []Holding) {
 	e.eachGroup(func(g *group) {
 		g.mu.Lock()
@@ -286,14 +288,14 @@ func (e *Engine) Holdings() (list []Holding) {
 		}
 		g.mu.Unlock()
 		if data != nil && store.Err() == nil {
-			list = append(list, Holding{g.id, store, bytesOf(data)})
+			list = append(list, Holding{Group: g.id, Store: store, Bytes: bytesOf(data)})
 		}
 	})
-	return list
+	return append(list, e.shardHoldings()...)
 }
 
-// Shortages lists the resyncs that this node has refused, and the transfers into groups that it
-// leads for which a member has no room.
+// Shortages lists the resyncs that this node has refused, and the transfers and shards of groups
+// that it leads for which a node has no room.
 func (e *Engine) Shortages() (list []Shortage) {
 	m := e.agreed()
 	e.eachGroup(func(g *group) {
@@ -304,6 +306,7 @@ func (e *Engine) Shortages() (list []Shortage) {
 		}
 		if g.leading != nil {
 			list = append(list, g.leading.transferShortages(m)...)
+			list = append(list, g.leading.shards.shortages...)
 		}
 	})
 	return list

@@ -79,6 +79,7 @@ func whatToDo(paths []string, dir string) (lines []string) {
 	for _, k := range [...]struct{ prefix, text string }{
 		{"obj/", "An object's file: the damage listed above is on this drive only. Start the node: reads and the scrub repair it from the other replicas, and `sheep node info` counts the repairs. " +
 			"Blocks that are bad on all replicas fail with EIO until they are written again or the VDI is restored."},
+		{"shards/", "A shard of encoded data: start the node. Reads decode around it, and `sheep cluster check` or the scrub rebuilds it from the other shards."},
 		{"journal/", "The journal: writes since the last checkpoint may be incomplete. When the node starts, the affected objects are marked and copied again from other replicas."},
 		{"epoch/", "The store's index: without it nothing on this drive can be trusted."},
 		{"identity", "The drive's identity is unreadable: nothing on the drive can be trusted."},

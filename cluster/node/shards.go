@@ -1,0 +1,56 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"syscall"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/objstore"
+)
+
+// A group's shards may lie on any drive of their holder, and need not be where the node keeps its
+// copy of the group. They move by themselves, one file at a time.
+
+// shardGroups lists the groups that have shards on a drive.
+func shardGroups(s *objstore.Store) (list []state.GroupID) {
+	for _, id := range slices.Sorted(maps.Keys(s.Shards().Usage())) {
+		list = append(list, state.GroupID(id))
+	}
+	return list
+}
+
+// moveShards moves the shards of groups off a drive for as long as that is wanted, each group's to
+// the first of its drives that has room. The error is as that of moveAll.
+func (ds *disks) moveShards(ctx context.Context, from *disk, list []state.GroupID, wanted func() bool, to func(state.GroupID) []*disk) error {
+	return inParallel(ctx, list, shardMovesMax, wanted, func(id state.GroupID) error {
+		err := ErrLastDisk
+		for _, d := range to(id) {
+			if err = ds.engine.MoveShards(ctx, id, from.store, d.store); !errors.Is(err, syscall.ENOSPC) {
+				return err
+			}
+			err = errNoRoom
+		}
+		return err
+	})
+}
+
+// shardMovesMax is how many groups' shards move at once. Each move holds a shard in memory twice.
+const shardMovesMax = 4
+
+// fillShards moves a new drive's share of the shards to it, as far as it has room.
+func (ds *disks) fillShards(d *disk) error {
+	for _, from := range ds.stores.disks() {
+		if from == d || !from.usable() {
+			continue
+		}
+		list := slices.DeleteFunc(shardGroups(from.store), func(id state.GroupID) bool { return ds.stores.chooseHome(id) != d })
+		err := ds.moveShards(ds.life.ctx, from, list, ds.unchanged(d), func(state.GroupID) []*disk { return []*disk{d} })
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

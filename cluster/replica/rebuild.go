@@ -1,0 +1,247 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore/shard"
+	"github.com/sheepdog-go/sheepdog/objstore/stripe"
+)
+
+// A primary rebuilds the shards that holders and successors lack. It copies a shard that another
+// node has, and computes the others from K shards. Every shard is compared with the hash in its
+// record before it is used or stored. Rebuilds share the speed of resyncs (pace.go).
+
+const (
+	rebuildersMax = 4
+	// After rebuildTurn a group makes way for one that may be worse off by then.
+	rebuildTurn = 10 * time.Second
+)
+
+// startRebuilders starts goroutines that rebuild until no group has work for them.
+func (e *Engine) startRebuilders() {
+	for e.shards.rebuilders.Load() < rebuildersMax {
+		l := e.takeWorst()
+		if l == nil {
+			return
+		}
+		e.shards.rebuilders.Add(1)
+		e.wg.Go(func() {
+			defer e.shards.rebuilders.Add(-1)
+			for ; l != nil; l = e.takeWorst() {
+				l.rebuildShards()
+				l.releaseShards()
+			}
+		})
+	}
+}
+
+// takeWorst takes the turn of the group with the fewest spare shards that has work; nil: none.
+func (e *Engine) takeWorst() *leading {
+	for e.ctx.Err() == nil {
+		var worst *leading
+		spare := 0
+		e.eachCoded(func(_ state.GroupID, l *leading) {
+			if l != nil && l.shards.rebuild && len(l.shards.turn) == 0 && (worst == nil || l.shards.health.Spare < spare) {
+				worst, spare = l, l.shards.health.Spare
+			}
+		})
+		if worst == nil {
+			return nil
+		}
+		worst.mu.Lock()
+		free := worst.tryShards()
+		worst.mu.Unlock()
+		if free {
+			return worst
+		}
+	}
+	return nil
+}
+
+// rebuildShards works on a group for one turn. A survey follows, which shows the result.
+func (l *leading) rebuildShards() {
+	s, err := l.recordedSurvey(l.e.ctx)
+	if err != nil {
+		return
+	}
+	r := &rebuilder{survey: s, failed: map[state.NodeID]error{}}
+	err = r.run(l.e.ctx, time.Now().Add(rebuildTurn))
+	health, _ := s.health()
+	shortages := r.shortages()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	g := &l.shards
+	g.health, g.shortages, g.rebuild, g.again, g.notBefore = health, shortages, false, true, time.Time{}
+	if r.stored > 0 {
+		g.retry = 0
+		l.e.log.summed(slog.LevelInfo, "rebuilt shards")
+	}
+	if err != nil && l.serves() && l.e.ctx.Err() == nil {
+		g.failed(err)
+		l.e.log.sparsely("cannot rebuild shards; retrying", l.node(), l.id, err)
+	}
+}
+
+// rebuilder fills the gaps of a survey, and keeps its lists current.
+type rebuilder struct {
+	*survey
+	failed map[state.NodeID]error // nodes that took no shard; they get no more
+	stored int
+}
+
+// run rebuilds the worst stripes first, and begins none after the deadline, unless that is zero.
+func (r *rebuilder) run(ctx context.Context, deadline time.Time) (err error) {
+	held := map[*stripe.Record]int{}
+	var todo []*stripe.Record
+	for _, rec := range r.stripes {
+		if len(r.fillable(rec)) > 0 {
+			held[rec], _ = r.count(rec)
+			todo = append(todo, rec)
+		}
+	}
+	slices.SortStableFunc(todo, func(a, b *stripe.Record) int { return cmp.Compare(held[a], held[b]) })
+	for i, rec := range todo {
+		if i > 0 && !deadline.IsZero() && time.Now().After(deadline) {
+			break
+		}
+		if failed := r.stripe(ctx, rec); failed != nil {
+			err = fmt.Errorf("stripe %v: %w", rec.Name, failed)
+		}
+		if ctx.Err() != nil || errors.Is(err, errNotPrimary) || errors.Is(err, errHolderDown) {
+			break
+		}
+	}
+	return err
+}
+
+// stripe fills the gaps of one stripe.
+func (r *rebuilder) stripe(ctx context.Context, rec *stripe.Record) (err error) {
+	gaps := slices.DeleteFunc(r.fillable(rec), func(g gap) bool { return r.failed[g.node] != nil })
+	if len(gaps) == 0 {
+		return nil
+	}
+	// K shards, and for each gap the shard and its copy on the way.
+	e := r.l.e
+	cost := min(int64((rec.Code.K+2*len(gaps))*rec.ShardSize()), e.cfg.BacklogBytesMax)
+	if err := e.shards.rebuildRoom.Acquire(ctx, cost); err != nil {
+		return err
+	}
+	defer e.shards.rebuildRoom.Release(cost)
+	shards := make([][]byte, rec.Code.Shards())
+	for _, g := range gaps {
+		if failed := r.obtain(ctx, rec, shards, g.index); failed != nil {
+			err = failed
+		} else if failed := r.store(ctx, rec, g, shards[g.index]); failed != nil {
+			err, r.failed[g.node] = failed, failed
+		}
+	}
+	return err
+}
+
+// obtain fills shards[index], and other elements if it needs them.
+func (r *rebuilder) obtain(ctx context.Context, rec *stripe.Record, shards [][]byte, index int) (err error) {
+	tried := make([]bool, len(shards))
+	for want := []int{index}; len(want) > 0; {
+		for _, i := range want {
+			tried[i] = true
+		}
+		if failed := r.fetch(ctx, rec, shards, want); failed != nil {
+			err = failed
+		}
+		if shards[index] != nil {
+			return nil
+		}
+		lacking := rec.Code.K
+		for _, s := range shards {
+			if s != nil {
+				lacking--
+			}
+		}
+		if lacking <= 0 {
+			shards[index], err = rec.Rebuild(shards, index)
+			return err
+		}
+		want = nil
+		for i := 0; i < len(shards) && len(want) < lacking; i++ {
+			if shards[i] == nil && !tried[i] && len(r.sources(shardID(r.l.id, rec, i))) > 0 {
+				want = append(want, i)
+			}
+		}
+	}
+	return errors.Join(stripe.ErrTooFew, err)
+}
+
+// fetch reads whole shards at once, as far as nodes have them. It leaves out those that fail.
+func (r *rebuilder) fetch(ctx context.Context, rec *stripe.Record, shards [][]byte, want []int) error {
+	errs := make([]error, len(want))
+	var wg sync.WaitGroup
+	for n, i := range want {
+		id := shardID(r.l.id, rec, i)
+		sources := r.sources(id)
+		if shards[i] != nil || len(sources) == 0 {
+			continue
+		}
+		if errs[n] = r.l.e.payCopy(ctx, rec.ShardSize()); errs[n] != nil {
+			break
+		}
+		wg.Go(func() {
+			data := make([]byte, rec.ShardSize())
+			for _, node := range sources {
+				if errs[n] = r.l.e.fetchShard(ctx, node, id, 0, data); errs[n] != nil {
+					continue
+				}
+				if errs[n] = rec.CheckShard(i, data); errs[n] == nil {
+					shards[i] = data
+					return
+				}
+				r.verifyOn(ctx, node, rec, i) // so that its next list has it as corrupt
+			}
+		})
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+// store puts a shard on the node that lacks it.
+func (r *rebuilder) store(ctx context.Context, rec *stripe.Record, g gap, data []byte) error {
+	id, list := shardID(r.l.id, rec, g.index), r.lists[g.node]
+	o := order{to: list.Member, kind: wire.KindShardPut, flags: wire.FlagRebuilt, hash: rec.Hashes[g.index], ids: []shard.ID{id}, data: data}
+	_, corrupt := list.good[id]
+	if held, _ := r.count(rec); corrupt || held <= rec.Code.K && held < rec.Code.Shards() {
+		o.flags |= wire.FlagUrgent
+	}
+	if _, err := r.l.order(ctx, r.sg, o); err != nil {
+		return err
+	}
+	list.good[id] = true
+	r.stored++
+	r.l.e.Stats.ShardsRebuilt.Add(1)
+	r.l.e.Stats.ShardBytesRebuilt.Add(int64(len(data)))
+	return nil
+}
+
+// shortages lists what the nodes without room still lack.
+func (r *rebuilder) shortages() (list []Shortage) {
+	for node, err := range r.failed {
+		if !isNoSpace(err) {
+			continue
+		}
+		short := Shortage{Group: r.l.id, Node: node}
+		for _, rec := range r.stripes {
+			if slices.ContainsFunc(r.gaps(rec), func(g gap) bool { return g.node == node }) {
+				short.Bytes += int64(rec.ShardSize())
+			}
+		}
+		list = append(list, short)
+	}
+	return list
+}

@@ -1,0 +1,163 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/objstore"
+	"github.com/sheepdog-go/sheepdog/objstore/shard"
+	"github.com/sheepdog-go/sheepdog/objstore/stripe"
+)
+
+// The scrub and `sheep cluster check` both have each holder read its shards from the drive, and
+// compare them with the hashes in the records. No shard crosses the network for that.
+
+// scrubShards is the goroutine that verifies the shards of the groups that this node leads, each
+// group in its turn (hadTurn). A survey ends the turn, so lost files and leftovers are found too.
+func (e *Engine) scrubShards() {
+	for since := time.Now(); e.rest(beat.Until(tablesRest)); {
+		now, period, groups := time.Now(), e.ScrubPeriod(), len(e.agreed().Groups)
+		var due []*leading
+		e.eachCoded(func(id state.GroupID, l *leading) {
+			if l != nil && hadTurn(int(id), groups, period, since, now) {
+				due = append(due, l)
+			}
+		})
+		for _, l := range due {
+			l.scrubShards()
+			l.mu.Lock()
+			l.shards.again = true
+			l.mu.Unlock()
+		}
+		since = now
+	}
+}
+
+// scrubShards reads at the scrub's speed for each drive of this node. All primaries do, so every
+// drive is read at about that speed.
+func (l *leading) scrubShards() {
+	e := l.e
+	s, err := l.readStripes(e.ctx)
+	if err != nil {
+		return
+	}
+	for _, r := range s.stripes {
+		rate := e.ScrubSpeed() * int64(max(1, len(e.workingStores())))
+		l.mu.Lock()
+		serves := l.serves()
+		s.sg = l.agree
+		l.mu.Unlock()
+		if !serves || e.agreed().Settings.ScrubSpeed <= 0 {
+			return
+		}
+		s.verifyStripe(e.ctx, r)
+		if !e.rest(time.Duration(float64(r.StoredSize()) / float64(rate) * float64(time.Second))) {
+			return
+		}
+	}
+}
+
+// verifyStripe has all holders in service verify their shards of a stripe. Their next lists show
+// the result. The error says that one of them could not.
+func (s *survey) verifyStripe(ctx context.Context, r *stripe.Record) (bytes int64, err error) {
+	errs := make([]error, r.Code.Shards())
+	var wg sync.WaitGroup
+	m := s.l.e.agreed()
+	for i := range errs {
+		if !m.InService(m.Current(s.holder(r, i))) {
+			continue
+		}
+		bytes += int64(r.ShardSize())
+		wg.Go(func() {
+			if err := s.verify(ctx, r, i); !errors.Is(err, shard.ErrMissing) && !errors.Is(err, shard.ErrCorrupt) {
+				errs[i] = err
+			}
+		})
+	}
+	wg.Wait()
+	return bytes, errors.Join(errs...)
+}
+
+// shards is the part of a group's check that concerns its shards. Holders that are down are no
+// finding, unless a stripe cannot be read without them.
+func (c *check) shards(ctx context.Context) error {
+	l := c.l
+	if !l.e.agreed().CodeOf(l.id).Encodes() {
+		return nil
+	}
+	s, err := l.readStripes(ctx)
+	if err != nil {
+		return err
+	}
+	for _, r := range c.chosen(s.stripes) {
+		bytes, err := s.verifyStripe(ctx, r)
+		if err != nil {
+			return err
+		}
+		c.p.Bytes += bytes
+	}
+	if err := l.takeShards(ctx); err != nil {
+		return err
+	}
+	defer l.releaseShards()
+	if s, err = l.survey(ctx); err != nil {
+		return err
+	}
+	for _, node := range s.sg.Holders {
+		if err := s.silent[node]; err != nil {
+			return err
+		}
+	}
+	s.stripes = c.chosen(s.stripes)
+	before, _ := s.health()
+	var why error
+	if c.repairs && before.Missing > 0 {
+		why = (&rebuilder{survey: s, failed: map[state.NodeID]error{}}).run(ctx, time.Time{})
+	}
+	after, _ := s.health()
+	c.p.Left, c.p.Repaired = c.p.Left+int64(after.Missing), c.p.Repaired+int64(max(0, before.Missing-after.Missing))
+	for _, r := range s.stripes {
+		c.noteStripe(s, r, why)
+	}
+	if before.Missing > 0 {
+		l.mu.Lock()
+		l.shards.doubt()
+		l.mu.Unlock()
+	}
+	return nil
+}
+
+// chosen leaves the stripes of the family that is checked.
+func (c *check) chosen(stripes []*stripe.Record) []*stripe.Record {
+	return slices.DeleteFunc(stripes, func(r *stripe.Record) bool { return c.root != 0 && objstore.Key(r.Name.Key).Root() != c.root })
+}
+
+// noteStripe adds the findings of a stripe; why is what kept it from being repaired.
+func (c *check) noteStripe(s *survey, r *stripe.Record, why error) {
+	note := func(format string, args ...any) {
+		c.p.Findings = append(c.p.Findings, fmt.Sprintf("object %v (group %d): ", objstore.Key(r.Name.Key), c.l.id)+fmt.Sprintf(format, args...))
+	}
+	if held, _ := s.count(r); held < r.Code.K {
+		note("stripe %v cannot be read: it has %d good shards on nodes in service, and needs %d", r.Name, held, r.Code.K)
+		return
+	}
+	for _, g := range s.gaps(r) {
+		if g.node != s.holder(r, g.index) {
+			continue
+		}
+		what := "missing"
+		if _, there := s.lists[g.node].good[shardID(c.l.id, r, g.index)]; there {
+			what = "corrupt"
+		}
+		if why != nil {
+			what += " and cannot be rebuilt (" + why.Error() + ")"
+		}
+		note("shard %d of stripe %v on node %d is %s", g.index, r.Name, g.node, what)
+	}
+}

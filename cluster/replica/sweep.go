@@ -1,0 +1,171 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore"
+	"github.com/sheepdog-go/sheepdog/objstore/shard"
+	"github.com/sheepdog-go/sheepdog/objstore/stripe"
+)
+
+// The sweep is the only code that deletes shards of a living group. It deletes two kinds:
+//
+//	unnamed   no record names its stripe: the record was freed, or the encoding was given up (E4)
+//	surplus   it is on another node than its holder or successor, and its holder has it too
+
+const (
+	// deletesMax is how many shards one order deletes. The holder lists none of the group meanwhile.
+	deletesMax = 256
+	// surplusMax is how many surplus shards one sweep deletes, since each costs a read.
+	surplusMax = 64
+)
+
+// errSweepWaits says that unnamed shards stay, because an older copy of the group may name them.
+var errSweepWaits = errors.New("the group lacks copies")
+
+// sweepSoon asks for a sweep, after a record was freed or an encoding was given up. mu is held.
+func (l *leading) sweepSoon() { l.shards.sweep = true }
+
+// sweep deletes what the survey shows to be unnamed or surplus.
+func (s *survey) sweep(ctx context.Context) error {
+	named := make(map[stripe.Name]*stripe.Record, len(s.stripes))
+	for _, r := range s.stripes {
+		named[r.Name] = r
+	}
+	unnamed := map[stripe.Name]bool{}
+	for _, list := range s.lists {
+		for id := range list.good {
+			if name := stripeOfShard(id); named[name] == nil && s.unread[objstore.Key(id.Key)] == nil {
+				unnamed[name] = true
+			}
+		}
+	}
+	err := s.l.proveUnnamed(ctx, unnamed)
+	if err != nil {
+		clear(unnamed)
+	}
+	for _, list := range s.lists {
+		var ids []shard.ID
+		for id := range list.good {
+			name := stripeOfShard(id)
+			if unnamed[name] {
+				ids = append(ids, id)
+			} else if s.surplus(list.Node, id, named[name]) && s.verified < surplusMax {
+				// The holder's shard is about to be the only one, so it is read once more.
+				s.verified++
+				if failed := s.verify(ctx, named[name], int(id.Index)); failed != nil {
+					err = failed
+				} else {
+					ids = append(ids, id)
+				}
+			}
+		}
+		if failed := s.delete(ctx, list, ids); failed != nil {
+			err = failed
+		}
+	}
+	return err
+}
+
+// proveUnnamed leaves in names only the stripes that no record can ever name again (E4). Their
+// shards were listed before the call. The order of the steps matters.
+func (l *leading) proveUnnamed(ctx context.Context, names map[stripe.Name]bool) error {
+	// 1. A stripe that is not being written now either has its record, or never gets one.
+	l.mu.Lock()
+	data, whole := l.local.data, l.e.agreed().HasAllCopies(l.agree)
+	keys := map[objstore.Key]bool{}
+	for name := range names {
+		if l.inFlight(name) || name.Term > l.term {
+			delete(names, name)
+		} else {
+			keys[objstore.Key(name.Key)] = true
+		}
+	}
+	l.mu.Unlock()
+	switch {
+	case len(names) == 0:
+		return nil
+	case data == nil:
+		return errNotPrimary
+	case !whole: // a forced recovery may continue with an older copy (R21)
+		return errSweepWaits
+	}
+	// 2. Records may have come since the survey.
+	for key := range keys {
+		records, err := l.recordsOf(data, key)
+		if err != nil {
+			return err
+		}
+		for _, r := range records {
+			delete(names, r.Name)
+		}
+	}
+	if err := l.stillHas(data); err != nil || len(names) == 0 {
+		return err
+	}
+	// 3. No power cut may bring a freed record back, and no member may have missed its end.
+	if err := l.makeDurable(ctx); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.e.agreed().HasAllCopies(l.agree) {
+		return errSweepWaits
+	}
+	return nil
+}
+
+// surplus reports whether a node's shard belongs to another node, which has it. r is the stripe's
+// record, or nil.
+func (s *survey) surplus(node state.NodeID, id shard.ID, r *stripe.Record) bool {
+	index := int(id.Index)
+	if r == nil || index >= r.Code.Shards() {
+		return false
+	}
+	return node != s.holder(r, index) && node != s.successor(r, index) && s.has(s.holder(r, index), id)
+}
+
+func (s *survey) delete(ctx context.Context, list *shardList, ids []shard.ID) error {
+	for ids := range slices.Chunk(ids, deletesMax) {
+		if _, err := s.l.order(ctx, s.sg, order{to: list.Member, kind: wire.KindShardDelete, ids: ids}); err != nil {
+			return err
+		}
+		for _, id := range ids {
+			delete(list.good, id)
+		}
+		s.l.e.Stats.ShardsSwept.Add(int64(len(ids)))
+	}
+	return nil
+}
+
+// replacement returns the change that makes holders of the successors that have every shard of
+// their positions (E6), or nil. The survey has all records, since the group encodes nothing while
+// it has successors.
+func (s *survey) replacement(ctx context.Context) (*state.HolderChange, error) {
+	var ready []state.Member
+	for at := range s.sg.Holders {
+		if list := s.lists[s.sg.Successor(at)]; list != nil && s.complete(list.Node, at) {
+			ready = append(ready, list.Member)
+		}
+	}
+	if len(ready) == 0 || s.unreadRecords() != nil {
+		return nil, nil
+	}
+	// A power cut could bring back a record that was freed before the survey.
+	if err := s.l.makeDurable(ctx); err != nil {
+		return nil, err
+	}
+	return &state.HolderChange{Group: s.l.id, Term: s.sg.Term, HoldersAt: s.sg.HoldersAt, To: ready}, nil
+}
+
+// complete reports whether a node has all shards of a position that can still exist.
+func (s *survey) complete(node state.NodeID, position int) bool {
+	return !slices.ContainsFunc(s.stripes, func(r *stripe.Record) bool {
+		id := shardID(s.l.id, r, r.Name.ShardAt(position, r.Code.Shards()))
+		return !s.has(node, id) && (!s.lost(r) || len(s.sources(id)) > 0)
+	})
+}
