@@ -43,6 +43,8 @@ type Grant struct {
 	// stands for any characters but the slash, so it does not match what deleted disks have left.
 	Pattern string `json:"pattern"`
 	Write   bool   `json:"write,omitempty"`
+	// Mirror makes Pattern one of mirror sets, which the user may pull. It gives no right to a VDI.
+	Mirror bool `json:"mirror,omitempty" level:"3"`
 }
 
 // UserToken is what the cluster keeps of a token. A token stands for a private key. A certificate
@@ -98,7 +100,7 @@ func (u *User) RightTo(name string, snapshot ...string) Right {
 	for _, g := range u.Grants {
 		disk, snap, narrow := strings.Cut(g.Pattern, ":")
 		switch {
-		case !matchName(disk, name):
+		case g.Mirror || !matchName(disk, name):
 		case g.Write:
 			return MayWrite
 		case !narrow || slices.ContainsFunc(snapshot, func(s string) bool { return s != "" && Glob(snap, s) }):
@@ -120,8 +122,13 @@ func (u *User) RightToVDI(v *VDI) Right {
 func (u *User) Knows(name string) bool {
 	return slices.ContainsFunc(u.Grants, func(g Grant) bool {
 		disk, _, _ := strings.Cut(g.Pattern, ":")
-		return matchName(disk, name)
+		return !g.Mirror && matchName(disk, name)
 	})
+}
+
+// Mirrors says that the user may act as the other site of a mirror set.
+func (u *User) Mirrors(set string) bool {
+	return u.Operates() || slices.ContainsFunc(u.Grants, func(g Grant) bool { return g.Mirror && Glob(g.Pattern, set) })
 }
 
 // ClientOf makes the id of a user's client process (Session.Client). Nodes let a user act only

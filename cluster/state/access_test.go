@@ -7,7 +7,7 @@ import (
 )
 
 func grant(pattern string, write bool) Command {
-	return Command{SetGrants: &SetGrants{User: "ann", Grant: []Grant{{pattern, write}}}}
+	return Command{SetGrants: &SetGrants{User: "ann", Grant: []Grant{{Pattern: pattern, Write: write}}}}
 }
 
 // withAnn has the disks mine and theirs, and a user who has mine open.
@@ -26,8 +26,8 @@ func withAnn(t testing.TB) *Map {
 }
 
 func TestPatternsOfGrants(t *testing.T) {
-	u := &User{Role: Reader, Grants: []Grant{{"*", false}, {"web-*", true}}}
-	narrow := &User{Role: Client, Grants: []Grant{{"db:*", false}, {"debian:v1", false}, {"deleted/old/*", false}}}
+	u := &User{Role: Reader, Grants: []Grant{{Pattern: "*"}, {Pattern: "web-*", Write: true}}}
+	narrow := &User{Role: Client, Grants: []Grant{{Pattern: "db:*"}, {Pattern: "debian:v1"}, {Pattern: "deleted/old/*"}}}
 	for _, c := range []struct {
 		user *User
 		vdi  VDI

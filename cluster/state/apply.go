@@ -64,7 +64,10 @@ func (e *edit) run(c *Command) *Error {
 	if !r.beforeFormat && !e.m.Formatted() {
 		return refuse(Unformatted, textUnformatted)
 	}
-	return r.apply(e, args)
+	if err := e.m.CheckMirrors(c); err != nil {
+		return asError(err)
+	}
+	return e.old.blameRound(r.apply(e, args))
 }
 
 // seal does what follows from every change alike: terms (R2), the epoch, a new level's defaults.

@@ -72,6 +72,17 @@ type Command struct {
 
 	BackedUp *BackedUp `json:"backedUp,omitempty" level:"3"`
 
+	MirrorSnapshot *MirrorSnapshot `json:"mirrorSnapshot,omitempty" level:"3"`
+	MirrorConfirm  *MirrorConfirm  `json:"mirrorConfirm,omitempty" level:"3"`
+	MirrorThin     *MirrorThin     `json:"mirrorThin,omitempty" level:"3"`
+	MirrorDiverged *MirrorDiverged `json:"mirrorDiverged,omitempty" level:"3"`
+	MirrorFollow   *MirrorFollow   `json:"mirrorFollow,omitempty" level:"3"`
+	MirrorUpdate   *MirrorUpdate   `json:"mirrorUpdate,omitempty" level:"3"`
+	MirrorDemote   *MirrorDemote   `json:"mirrorDemote,omitempty" level:"3"`
+	MirrorPromote  *MirrorPromote  `json:"mirrorPromote,omitempty" level:"3"`
+	MirrorYield    *MirrorYield    `json:"mirrorYield,omitempty" level:"3"`
+	MirrorEnd      *MirrorEnd      `json:"mirrorEnd,omitempty" level:"3"`
+
 	NameNode         *NameNode         `json:"nameNode,omitempty" level:"3"`
 	StartMaintenance *StartMaintenance `json:"startMaintenance,omitempty" level:"3"`
 	EndMaintenance   *EndMaintenance   `json:"endMaintenance,omitempty" level:"3"`
@@ -144,6 +155,18 @@ var commandTable = []commandRow{
 	row((*edit).undelete, CommandKind{Role: Operator, HTTP: true}),
 	row((*edit).purgeTrash, CommandKind{Role: Operator, HTTP: true}),
 	row((*edit).ageTrash, CommandKind{}),
+
+	// Mirror sets.
+	row((*edit).mirrorSnapshot, CommandKind{Role: Operator, Routine: true}),
+	row((*edit).mirrorConfirm, CommandKind{Role: Operator, Routine: true}),
+	row((*edit).mirrorThin, CommandKind{Role: Operator, Routine: true}),
+	row((*edit).mirrorDiverged, CommandKind{Role: Operator}),
+	row((*edit).mirrorFollow, CommandKind{Role: Operator}),
+	row((*edit).mirrorUpdate, CommandKind{Role: Operator}),
+	row((*edit).mirrorDemote, CommandKind{Role: Operator, HTTP: true}),
+	row((*edit).mirrorPromote, CommandKind{Role: Operator, HTTP: true}),
+	row((*edit).mirrorYield, CommandKind{Role: Operator, HTTP: true}),
+	row((*edit).mirrorEnd, CommandKind{Role: Operator, HTTP: true}),
 
 	// Sessions.
 	row((*edit).openSess, CommandKind{Role: Client, AuditAction: "openWrite"}),

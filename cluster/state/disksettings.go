@@ -35,10 +35,13 @@ var DiskSettings = []DiskSetting{
 	}},
 	{ProtectedSetting, "true: the VDI cannot be deleted or rolled back until this is set to false", parseProtected},
 	{BackupSetting, "false: `sheep backup run` skips the VDI unless it is named, and no alert asks for its backup", parseBackup},
+	{MirrorSetting, "the mirror set with which a second cluster copies the VDI, such as shop", parseMirror},
 }
 
 // needsLevel3 says that a setting came after the others, which level 2 has.
-func needsLevel3(key string) bool { return key == ProtectedSetting || key == BackupSetting }
+func needsLevel3(key string) bool {
+	return key == ProtectedSetting || key == BackupSetting || key == MirrorSetting
+}
 
 // level is the lowest cluster level that has all settings of the command. c may be nil.
 func (c *SetVDI) level() int {
@@ -158,8 +161,13 @@ func (e *edit) setVDI(c *SetVDI) *Error {
 	if err != nil {
 		return err
 	}
+	was := e.m.VDI(v.Vid)
 	v.Settings, v.Attributes = settings, attributes
+	if err := e.changeSet(was, v); err != nil {
+		return err
+	}
 	e.putVDI(v)
+	e.afterLeaving(was)
 	e.res.Vid = v.Vid
 	return nil
 }

@@ -68,6 +68,9 @@ type Map struct {
 	// SpaceHistory is the space in use over the last days, oldest first.
 	SpaceHistory []SpaceSample `json:"spaceHistory,omitempty" level:"3"`
 
+	// Mirrors are the mirror sets, ordered by name (mirror.go).
+	Mirrors []*MirrorSet `json:"mirrors,omitempty" level:"3"`
+
 	// Derived from the rest.
 	starts []int  // where each pool's groups begin in Groups, and where the last pool's end
 	dir    *index // the VDIs by vid, by name and by parent
@@ -270,6 +273,11 @@ type VDI struct {
 	UniqueOrigin bool `json:"uniqueOrigin,omitempty" level:"3"`
 	// LastBackup is the time of the newest snapshot of a working VDI that was backed up (BackedUp).
 	LastBackup time.Time `json:"lastBackup,omitzero" level:"3"`
+	// MirrorID is what both sites know a working VDI of a mirror set by, whatever its name is.
+	MirrorID string `json:"mirrorID,omitempty" level:"3"`
+	// Mirror is the set in whose round a snapshot was taken. Common says that both sites have it.
+	Mirror string `json:"mirror,omitempty" level:"3"`
+	Common bool   `json:"common,omitempty" level:"3"`
 	// Encryption says how its blocks are encrypted; nil: they are not.
 	Encryption *Encryption `json:"encryption,omitempty" level:"2"`
 	// Settings of the disk by their keys, and its attributes by theirs, in order (disksettings.go).

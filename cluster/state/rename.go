@@ -27,17 +27,22 @@ func (e *edit) renameVDI(c *RenameVDI) *Error {
 	if err := e.m.keepsRights(c); err != nil {
 		return err
 	}
-	e.moveOutlived(c.New)
+	e.rename(c.Name, c.New)
+	e.res.Vid = v.Vid
+	return nil
+}
+
+// rename gives a working VDI, and all that belongs to it, a name that no other working VDI has.
+func (e *edit) rename(from, to string) {
+	e.moveOutlived(to)
 	var mine []*VDI
-	for _, a := range e.m.Chain(v.Vid) { // also deleted states in between
-		if w := e.m.VDI(a.Vid); w.Name == c.Name && w.State != Frozen {
+	for _, a := range e.m.Chain(e.m.Working(from).Vid) { // also deleted states in between
+		if w := e.m.VDI(a.Vid); w.Name == from && w.State != Frozen {
 			mine = append(mine, w)
 		}
 	}
-	e.setName(mine, c.New)
-	e.moveDisk(c.Name, c.New)
-	e.res.Vid = v.Vid
-	return nil
+	e.setName(mine, to)
+	e.moveDisk(from, to)
 }
 
 // moveDisk moves the snapshots and the trash of a disk to a name that has none.

@@ -120,6 +120,7 @@ func (e *edit) freezeVDI(c *FreezeVDI) *Error {
 			e.res.Vid = vid
 		}
 	}
+	e.setFrozen(all)
 	return nil
 }
 
@@ -156,7 +157,7 @@ func (e *edit) freeze(v *VDI, vid uint32) {
 	next := e.vdi(v.Vid)
 	snap.State, snap.Tag, snap.SnapID, snap.Frozen, snap.Next = Frozen, v.CloseTag, v.LastSnap+1, e.now, vid
 	snap.Closing, snap.CloseTag, snap.CloseWith, snap.LastSnap, snap.SessFor = 0, "", nil, 0, ""
-	snap.Settings, snap.Attributes, snap.Handover = nil, nil, nil
+	snap.Settings, snap.Attributes, snap.Handover, snap.MirrorID = nil, nil, nil, ""
 	snap.LastBackup, snap.UniqueOrigin = time.Time{}, e.m.AtLevel(3)
 	e.putVDI(snap)
 	next.Vid, next.Gen, next.Parent, next.Created = vid, e.index, v.Vid, e.now

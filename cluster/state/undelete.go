@@ -66,7 +66,7 @@ func (e *edit) undeleteVDI(it TrashItem, name string) *Error {
 	e.res.Vid = v.Vid
 	if it.Kind == TrashedRollback { // snapshots and backups stay with the disk that lived on
 		e.moveOutlived(name)
-		e.revive(v.Vid, name, func(v *VDI) { v.LastSnap, v.Disk, v.LastBackup = 0, e.index, time.Time{} })
+		e.revive(v.Vid, name, func(v *VDI) { v.LastSnap, v.Disk, v.LastBackup, v.MirrorID = 0, e.index, time.Time{}, "" })
 		return nil
 	}
 	if name != home {
@@ -83,6 +83,7 @@ func (e *edit) undeleteVDI(it TrashItem, name string) *Error {
 		}
 	}
 	e.revive(v.Vid, name, nil)
+	e.rejoin(v.Vid)
 	return nil
 }
 
@@ -95,7 +96,7 @@ func (e *edit) undeleteSnapshot(s *VDI, as string) *Error {
 		return err
 	}
 	// It is the user's from now on: the rule that took it might purge it at once.
-	e.revive(s.Vid, s.Trash.Home, func(v *VDI) { v.Tag, v.ByRule = tag, false })
+	e.revive(s.Vid, s.Trash.Home, func(v *VDI) { v.Tag, v.ByRule, v.Mirror, v.Common = tag, false, "", false })
 	e.res.Vid = s.Vid
 	return nil
 }
@@ -163,7 +164,7 @@ func (e *edit) undoRollback(c *Rollback) *Error {
 	e.putVDI(e.toTrash(v.Vid, true))
 	e.revive(back.Vid, c.Name, func(now *VDI) {
 		now.Shared, now.LastSnap, now.Settings, now.Attributes = v.Shared, v.LastSnap, v.Settings, v.Attributes
-		now.LastBackup = v.LastBackup
+		now.LastBackup, now.MirrorID = v.LastBackup, v.MirrorID
 	})
 	e.res.Vid = back.Vid
 	return nil

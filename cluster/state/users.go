@@ -24,7 +24,7 @@ type SetUser struct {
 	DeleteToken string     `json:",omitempty"` // its id
 }
 
-// SetGrants changes a user's grants. A grant replaces one of the same pattern.
+// SetGrants changes a user's grants. A grant replaces one of the same kind and pattern.
 type SetGrants struct {
 	User   string
 	Grant  []Grant  `json:",omitempty"`
@@ -59,6 +59,8 @@ func CheckUserName(name string) error {
 func (g Grant) Check() error {
 	disk, snap, narrow := strings.Cut(g.Pattern, ":")
 	switch {
+	case g.Mirror && (g.Write || CheckMirrorSet(strings.ReplaceAll(g.Pattern, "*", "x")) != nil):
+		return refuse(Invalid, "Invalid pattern %.80q: name a mirror set, which cannot be granted for writing", g.Pattern)
 	case narrow && (disk == "" || snap == ""):
 		return refuse(Invalid, "Invalid pattern %.80q: use NAME or NAME:SNAPSHOT", g.Pattern)
 	case narrow && g.Write:
@@ -132,13 +134,13 @@ func (e *edit) setGrants(c *SetGrants) *Error {
 	}
 	u := *old
 	u.Grants = slices.Clone(u.Grants)
-	drop := func(pattern string) (found bool) {
+	drop := func(which func(Grant) bool) (found bool) {
 		n := len(u.Grants)
-		u.Grants = slices.DeleteFunc(u.Grants, func(g Grant) bool { return g.Pattern == pattern })
+		u.Grants = slices.DeleteFunc(u.Grants, which)
 		return len(u.Grants) < n
 	}
 	for _, pattern := range c.Revoke {
-		if !drop(pattern) {
+		if !drop(func(g Grant) bool { return g.Pattern == pattern }) {
 			return refuse(Missing, "user %s has no grant %.80q: name the pattern as `sheep access list` shows it", u.Name, pattern)
 		}
 	}
@@ -146,7 +148,7 @@ func (e *edit) setGrants(c *SetGrants) *Error {
 		if err := g.Check(); err != nil {
 			return asError(err)
 		}
-		drop(g.Pattern)
+		drop(func(old Grant) bool { return old.Pattern == g.Pattern && old.Mirror == g.Mirror })
 		if u.Grants = append(u.Grants, g); len(u.Grants) > grantsMax {
 			return refuse(Invalid, "a user has at most %d grants: use patterns such as 'web-*'", grantsMax)
 		}

@@ -181,7 +181,7 @@ func (e *edit) rollback(c *Rollback) *Error {
 	e.putVDI(&VDI{
 		Vid: vid, Gen: e.index, Name: c.Name, Size: to.Size, Parent: to.Vid, Root: to.Root, RootGen: to.RootGen, Disk: e.index, Pool: to.Pool,
 		Created: e.now, Shared: v.Shared, LastSnap: v.LastSnap, Settings: v.Settings, Attributes: v.Attributes, Encryption: to.Encryption,
-		LastBackup: v.LastBackup,
+		LastBackup: v.LastBackup, MirrorID: v.MirrorID,
 	})
 	e.res.Vid = vid
 	return nil
@@ -264,6 +264,9 @@ func (e *edit) deleteVDI(c *DeleteVDI) *Error {
 	if err := e.release(v, c); err != nil {
 		return err
 	}
+	if v.MirrorID != "" { // nobody would thin the mirror's snapshots any more
+		e.discard(c, e.m.mirrorSnapshots(v.Name)...)
+	}
 	e.discard(c, v)
 	e.res.Vid = v.Vid
 	return nil
@@ -302,6 +305,7 @@ func (e *edit) discard(c *DeleteVDI, list ...*VDI) {
 		} else {
 			e.putVDI(e.deleted(v.Vid))
 		}
+		e.afterLeaving(v)
 	}
 	if c.Purge && c.Snap == "" {
 		e.purge(e.m.trashAt(c.Name))

@@ -33,13 +33,14 @@ func (m *Map) View(u *User) *Map {
 		}
 	}
 	view.VDIs = byVid(shown)
+	view.Mirrors = m.mirrorsOf(view.VDIs)
 	return view.derived()
 }
 
 // Listing is the map for a reader: it has all disks and sessions.
 func (m *Map) Listing(u *User) *Map {
 	view := m.outline(u)
-	view.Epochs, view.Sessions, view.VDIs = m.Epochs, m.Sessions, slices.Clone(m.VDIs)
+	view.Epochs, view.Sessions, view.VDIs, view.Mirrors = m.Epochs, m.Sessions, slices.Clone(m.VDIs), m.Mirrors
 	for i, v := range view.VDIs {
 		view.VDIs[i] = u.sees(v)
 	}
