@@ -3,7 +3,9 @@ package vdi
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -122,7 +124,12 @@ func (b *Backend) Open(ctx context.Context, export string) (nbd.Device, nbd.Expo
 	if err != nil {
 		return nil, nbd.ExportInfo{}, err
 	}
-	d, err := b.c.Open(ctx, name, snap, client.OpenOptions{ReadOnly: b.o.ReadOnly || readOnly, Identity: b.o.Identity, Keys: b.o.Keys})
+	o := client.OpenOptions{ReadOnly: b.o.ReadOnly || readOnly, Identity: b.o.Identity, Keys: b.o.Keys}
+	d, err := b.c.Open(ctx, name, snap, o)
+	if m := b.c.Map(); errors.Is(err, fs.ErrInvalid) && !o.ReadOnly && b.offersReadOnly(m, m.Working(name)) {
+		o.ReadOnly = true // only after the refusal, because this map may lack a promotion
+		d, err = b.c.Open(ctx, name, snap, o)
+	}
 	if err != nil {
 		return nil, nbd.ExportInfo{}, err
 	}
@@ -155,6 +162,12 @@ func (b *Backend) Open(ctx context.Context, export string) (nbd.Device, nbd.Expo
 		dev.leave()
 	})
 	return dev, info, nil
+}
+
+// offersReadOnly says that v is a standby VDI, and that its export is read-only. A server for one
+// VDI refuses it instead: its user has said whether it is to be written.
+func (b *Backend) offersReadOnly(m *state.Map, v *state.VDI) bool {
+	return b.o.Only == "" && m.Standby(v)
 }
 
 // resolve says which VDI an export name means.
@@ -228,7 +241,7 @@ func (b *Backend) info(m *state.Map, target string) (nbd.ExportInfo, *state.VDI,
 
 func (b *Backend) describe(m *state.Map, v *state.VDI) nbd.ExportInfo {
 	return nbd.ExportInfo{
-		Name: v.Address(), Description: cmp.Or(b.o.Description, description(m, v)), Size: v.Size, ReadOnly: b.o.ReadOnly || v.State == state.Frozen, MultiConn: true,
+		Name: v.Address(), Description: cmp.Or(b.o.Description, description(m, v)), Size: v.Size, ReadOnly: b.o.ReadOnly || v.State == state.Frozen || b.offersReadOnly(m, v), MultiConn: true,
 		CanTrim: true, CanZero: true, CanFastZero: true, CanCache: true, BlockStatus: true,
 	}
 }

@@ -18,6 +18,11 @@ var advice = map[manage.Reason]string{
 	manage.NotInTrash:      "GET /v1/trash lists the items",
 	manage.AlsoInTrash:     "DELETE /v1/trash/{id} purges that item; to purge the living one, delete it without purge first",
 
+	// Mirrors
+	manage.UnknownMirror: "GET /v1/mirrors lists the sets",
+	manage.NotHandedOver: "demote the other site and set the field wait; if that site is lost, set the field force",
+	manage.MirrorNeedsIt: "repeat the request with ?resend=1 to delete it anyway",
+
 	// The cluster and its nodes
 	manage.UnknownNode:        "GET /v1/nodes lists the nodes",
 	manage.TooFewNodes:        "wait for more nodes, or set the field few if they will join later",

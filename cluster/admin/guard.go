@@ -22,6 +22,7 @@ import (
 type visit struct {
 	caller   *access.Caller
 	rights   access.Rights
+	action   string // the id of its route
 	recorded bool   // the audit log has it
 	detail   string // for the audit log
 }
@@ -65,9 +66,9 @@ func (s *Server) guard(rt route, next http.HandlerFunc) http.HandlerFunc {
 			next(w, r)
 			return
 		}
-		v := &visit{caller: &access.Caller{Identity: s.identify(r), From: r.RemoteAddr, Via: via(r)}}
+		v := &visit{action: rt.id, caller: &access.Caller{Identity: s.identify(r), From: r.RemoteAddr, Via: via(r)}}
 		// A token's id is left out: by mistake it may be the token.
-		e := audit.Entry{Action: rt.id, Detail: strings.Join(strings.Fields(r.PathValue("id")+" "+r.PathValue("user")+" "+r.PathValue("key")+" "+r.PathValue("snapshot")), " ")}
+		e := audit.Entry{Action: rt.id, Detail: strings.Join(strings.Fields(r.PathValue("id")+" "+r.PathValue("user")+" "+r.PathValue("set")+" "+r.PathValue("key")+" "+r.PathValue("snapshot")), " ")}
 		if name := r.PathValue("name"); name != "" {
 			e.VDIs = []string{name}
 		}

@@ -100,6 +100,7 @@ type Server struct {
 	metrics   http.Handler
 	samples   sampler
 	drives    driveWatch
+	mirrors   mirrorBoard
 	known     atomic.Pointer[diagnosis] // the newest look's; nil before the first
 	sampling  context.Context
 	cancel    context.CancelFunc
@@ -218,7 +219,7 @@ func (s *Server) statusOf(m *state.Map, nodes []Node) Status {
 	for _, p := range m.LivePools() {
 		st.Pools = append(st.Pools, Pool{ID: p.ID, Copies: p.Copies, MinCopies: p.MinCopies, Groups: p.PGs, Default: p.ID == m.DefaultPool, Class: p.Class, OnlyTrash: onlyTrash(m, p)})
 	}
-	st.Transfers = transfersOf(m)
+	st.Transfers, st.Mirrors = transfersOf(m), s.mirrors.describe(m)
 	st.Maintenance = manage.MaintenanceOf(manage.Named(m, nodes))
 	st.Security = s.Security()
 	st.Rescue = s.rescueStatus(m)

@@ -17,6 +17,7 @@ type DeleteRequest struct {
 	Snapshot      string `path:"snapshot" json:"-"` // a tag or a number; "": the VDI
 	WithSnapshots bool   `query:"withSnapshots" json:"-" description:"1: delete all its snapshots too"`
 	Purge         bool   `query:"purge" json:"-" description:"1: keep nothing in the trash"`
+	Resend        bool   `query:"resend" json:"-" description:"1: also a snapshot that a mirror needs; the VDI may have to be sent again"`
 }
 
 // Deletion is the result of DeleteVDI.
@@ -57,11 +58,19 @@ func (m *Manager) DeleteVDI(ctx context.Context, r DeleteRequest) (Deletion, err
 		what = fmt.Sprintf("%s of a deleted VDI (%s)", Snapshots(len(snaps)), addressesOf(snaps))
 	case all:
 		what += fmt.Sprintf(" with %s (%s)", Snapshots(len(snaps)), addressesOf(snaps))
-	case len(snaps) > 0:
+	case slices.ContainsFunc(snaps, func(s *state.VDI) bool { return s.Mirror == "" }):
+		snaps = slices.DeleteFunc(snaps, func(s *state.VDI) bool { return s.Mirror != "" }) // these go with the VDI
 		remains = Notice{SnapshotsRemain, m.remaining(ctx, now, v, snaps) + remains.Text}
 	}
 	if all {
 		cmd.Snapshots, remains.Text = now.Index, clonesOf(now, snaps)+readersOf(now, snaps...)+remains.Text
+	}
+	cmd.Force = r.Resend && v != nil && now.MirrorKeeps(v)
+	if err := now.CheckMirrors(&state.Command{DeleteVDI: cmd}); err != nil {
+		if r.Snapshot != "" && !r.Resend {
+			err = Refuse(err, MirrorNeedsIt, "%v", err)
+		}
+		return Deletion{}, err
 	}
 	if err := cmp.Or(v.CheckUnprotected(), Supported(now, &state.Command{DeleteVDI: cmd})); err != nil {
 		return Deletion{}, err

@@ -106,7 +106,7 @@ func (m *Manager) RollBack(ctx context.Context, r RollbackRequest) (VDI, error) 
 	}
 	now, _, err := m.Find(ctx, r.Name, r.Snapshot)
 	if err == nil {
-		err = now.Working(r.Name).CheckUnprotected()
+		err = cmp.Or(now.CheckWritable(now.Working(r.Name)), now.Working(r.Name).CheckUnprotected())
 	}
 	if err != nil {
 		return VDI{}, err

@@ -54,6 +54,8 @@ type Status struct {
 	Security  *Security     `json:"security,omitempty"`
 	Rescue    *RescueStatus `json:"rescue,omitempty"`
 
+	Mirrors []MirrorStatus `json:"mirrors,omitempty"`
+
 	Maintenance []NodeMaintenance `json:"maintenance,omitempty"`
 	Names       Labels            `json:"names,omitempty" description:"the names that identify nodes, by address"`
 }

@@ -46,7 +46,7 @@ type RoleRequest struct {
 // GrantRequest lets a user read or write VDIs.
 type GrantRequest struct {
 	User     string   `path:"user" json:"-"`
-	Right    string   `json:"right" required:"true" description:"read or write"`
+	Right    string   `json:"right" required:"true" description:"read, write, or mirror for patterns of mirror sets"`
 	Patterns []string `json:"patterns" required:"true" description:"NAME or NAME:SNAPSHOT; * matches any characters"`
 }
 
@@ -192,16 +192,16 @@ func (m *Manager) SetRole(ctx context.Context, r RoleRequest) (Done, error) {
 
 var errNoPattern = Malformed("name at least one pattern")
 
-// Grant lets a user read or write the VDIs whose names match.
+// Grant lets a user read or write the VDIs whose names match, or pull such mirror sets.
 func (m *Manager) Grant(ctx context.Context, r GrantRequest) (Done, error) {
-	if r.Right != "read" && r.Right != "write" {
-		return Done{}, Malformed("Invalid right '%.40s': use read or write", r.Right)
+	if r.Right != "read" && r.Right != "write" && r.Right != "mirror" {
+		return Done{}, Malformed("Invalid right '%.40s': use read, write or mirror", r.Right)
 	} else if len(r.Patterns) == 0 {
 		return Done{}, errNoPattern
 	}
 	set := &state.SetGrants{User: r.User}
 	for _, pattern := range r.Patterns {
-		g := state.Grant{Pattern: pattern, Write: r.Right == "write"}
+		g := state.Grant{Pattern: pattern, Write: r.Right == "write", Mirror: r.Right == "mirror"}
 		if err := g.Check(); err != nil {
 			return Done{}, malformed(err)
 		}

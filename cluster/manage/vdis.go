@@ -34,6 +34,7 @@ type VDI struct {
 	NextCopies  int               `json:"nextCopies,omitempty" description:"only while the number of copies changes"`
 	Class       string            `json:"class,omitempty" description:"the class of the drives that keep it; absent: all drives"`
 	NextClass   string            `json:"nextClass,omitempty" description:"only while the class changes; any: all drives"`
+	Standby     bool              `json:"standby,omitempty" description:"it is read-only, because this cluster is not the primary site of its mirror set"`
 }
 
 // Encryption describes an encrypted VDI.
@@ -80,6 +81,7 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 			continue
 		}
 		d.Vid, d.Attributes, d.Handover = fmt.Sprintf("%06x", v.Vid), AttributesOf(v), HandoverOf(m, v)
+		d.Standby = m.Standby(v)
 		for _, s := range m.SessionsOf(v.Vid) {
 			d.Writers = append(d.Writers, s.Owner)
 		}

@@ -21,7 +21,7 @@ func (s *shell) accessCommand() *cli.Command {
 		{Name: "delete", Usage: "delete a user, revoke its tokens and certificates, and close its connections", ArgsUsage: "USER",
 			Flags: withAsk(forceFlag), Action: s.accessDelete},
 		{Name: "role", Usage: "change the role of a user", ArgsUsage: "USER ROLE", Flags: withAsk(), Action: s.accessRole},
-		{Name: "grant", Usage: "let a user read or write VDIs", ArgsUsage: "USER RIGHT PATTERN...", Flags: withAsk(), Action: s.accessGrant},
+		{Name: "grant", Usage: "let a user read or write VDIs, or pull mirror sets", ArgsUsage: "USER RIGHT PATTERN...", Flags: withAsk(), Action: s.accessGrant},
 		{Name: "revoke", Usage: "revoke grants, also for open connections", ArgsUsage: "USER PATTERN...", Flags: withAsk(), Action: s.accessRevoke},
 		{Name: "token", Usage: "manage the tokens that authenticate users", Subcommands: []*cli.Command{
 			{Name: "create", Usage: "create and print another token for a user", ArgsUsage: "USER", Flags: withAsk(lifetime), Action: s.userTokenCreate},
@@ -48,6 +48,9 @@ func (s *shell) accessList(c *cli.Context) error {
 	for _, u := range table.Users {
 		patterns := map[bool][]string{}
 		for _, g := range u.Grants {
+			if g.Mirror {
+				g.Pattern = "mirror/" + g.Pattern // no VDI has such a name
+			}
 			patterns[g.Write] = append(patterns[g.Write], g.Pattern)
 		}
 		if u.Operates() {

@@ -18,6 +18,11 @@ var advice = map[manage.Reason]string{
 	manage.SnapshotsRemain: "Run the command with --with-snapshots to delete the snapshots too.",
 	manage.CopiesStalled:   "`sheep cluster info` shows nodes that are down and drives that are full.",
 
+	// Mirrors
+	manage.UnknownMirror: "`sheep mirror status` lists the sets",
+	manage.NotHandedOver: "demote the other site and use --wait TIME; if that site is lost, use --force",
+	manage.MirrorNeedsIt: "use -f to delete it anyway",
+
 	// The cluster and its nodes
 	manage.UnknownNode:          "`sheep node list` shows the nodes",
 	manage.CannotSpare:          "use --wait TIME to wait for the turn, or -f to accept the pause",

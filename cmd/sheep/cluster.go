@@ -82,6 +82,7 @@ func (s *shell) describeStatus(st *admin.Status) {
 	for _, w := range st.Waits {
 		s.printf("Waiting: %s\n", st.Names.Apply(w.Text()))
 	}
+	s.describeMirrors(st.Mirrors)
 	s.describeDeleted(st.Deleted)
 	s.describeTrash(st.Trash)
 	if st.Levels != nil && st.Levels.Words() != "" {

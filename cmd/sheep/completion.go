@@ -19,6 +19,7 @@ var completions = cmdline.Sources{
 	"FILE":    cmdline.Files,
 	"SOURCE":  cmdline.Files,
 	"TARGET":  cmdline.Files,
+	"SET":     cmdline.MirrorSets,
 	"SHELL":   cmdline.OneOf("bash", "zsh", "fish"),
 
 	"--snapshot":         cmdline.Snapshots,
@@ -63,7 +64,7 @@ var completions = cmdline.Sources{
 	"access --vdi":       cmdline.VDIs,
 	"access ROLE":        cmdline.OneOf("client", "reader", "operator", "administrator"),
 	"access --role":      cmdline.OneOf("client", "reader", "operator", "administrator"),
-	"access RIGHT":       cmdline.OneOf("read", "write"),
+	"access RIGHT":       cmdline.OneOf("read", "write", "mirror"),
 	"access WHO":         cmdline.OneOf("everybody", "readers"),
 	"access --kind":      cmdline.OneOf("change", "open", "refusal"),
 	"access create USER": {},

@@ -46,6 +46,7 @@ var argumentWords = map[string]string{
 	"OFFSET": "the first byte, such as 4096 or 1G (default: 0)",
 	"LENGTH": "the number of bytes (default: all)",
 	"NODE":   "a node's name, number or HOST:PORT, or self for the node that is contacted",
+	"SET":    "a mirror set's name",
 	"SHELL":  "bash, zsh or fish",
 
 	"daemon DIR":              "a data directory, one for each drive",
@@ -74,8 +75,8 @@ var argumentWords = map[string]string{
 
 	"access USER":             "a user's name",
 	"access ROLE":             "client, reader, operator or administrator",
-	"access RIGHT":            "read or write; write includes read",
-	"access PATTERN":          "a VDI's name, a pattern such as 'web-*', or NAME:SNAP for snapshots alone",
+	"access RIGHT":            "read, write or mirror; write includes read",
+	"access PATTERN":          "a VDI's name, a pattern such as 'web-*', or NAME:SNAP for snapshots alone; with mirror, a mirror set",
 	"access ID":               "a token's id, as sheep access token list shows it",
 	"access DIR":              "the directory for the certificates and the key",
 	"access token import DIR": "the directory with client-cert.pem and ca-cert.pem",
@@ -142,11 +143,18 @@ var examples = map[string][]string{
 	"backup delete":  {"sheep backup delete s3://backups/sheep db-old"},
 	"backup check":   {"sheep backup check /mnt/backup"},
 
+	"mirror status":  {"sheep mirror status", "sheep mirror status --json"},
+	"mirror demote":  {"sheep mirror demote shop"},
+	"mirror promote": {"sheep mirror promote shop --wait 10m", "sheep mirror promote shop --force"},
+	"mirror yield":   {"sheep mirror yield shop"},
+	"mirror unpair":  {"sheep mirror unpair shop"},
+	"mirror end":     {"sheep mirror end shop"},
+
 	"access list":         {"sheep access list"},
 	"access create":       {"sheep access create host1 >host1.token", "sheep access create alice --role operator --for 90d"},
 	"access delete":       {"sheep access delete alice"},
 	"access role":         {"sheep access role alice administrator"},
-	"access grant":        {"sheep access grant host1 write 'web-*'", "sheep access grant host1 read debian:v1"},
+	"access grant":        {"sheep access grant host1 write 'web-*'", "sheep access grant host1 read debian:v1", "sheep access grant site-b mirror shop"},
 	"access revoke":       {"sheep access revoke host1 'web-*'"},
 	"access token create": {"sheep access token create host1 --for 12h"},
 	"access token import": {"sheep access token import ./web1"},

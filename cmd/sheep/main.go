@@ -87,6 +87,7 @@ func (s *shell) app() *cli.App {
 			s.nodeCommand(),
 			s.vdiCommand(),
 			s.backupCommand(),
+			s.mirrorCommand(),
 			s.accessCommand(),
 			s.tlsCommand(),
 			s.diskCommand(),

@@ -49,7 +49,7 @@ func (s *shell) vdiRollback(c *cli.Context) error {
 
 func (s *shell) vdiDelete(c *cli.Context) error {
 	names, err := severalNames(c)
-	r := manage.DeleteRequest{Snapshot: c.String("snapshot"), WithSnapshots: c.Bool("with-snapshots"), Purge: c.Bool("purge")}
+	r := manage.DeleteRequest{Snapshot: c.String("snapshot"), WithSnapshots: c.Bool("with-snapshots"), Purge: c.Bool("purge"), Resend: c.Bool("force")}
 	switch {
 	case err != nil:
 		return err

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -119,6 +120,12 @@ var sameWays = []struct {
 	{"busy", "node rm 1 -f", `DELETE /v1/nodes/1?force=1`, `"nodeOut":{"Node":1,"Remove":true}`},
 	{"missing", "node rm 7 -f", `DELETE /v1/nodes/7?force=1`, `"nodeOut":{"Node":7,"Remove":true}`},
 
+	{"invalid", "vdi set vm mirror=a/b", `POST /v1/vdis/vm/settings {"settings":{"mirror":"a/b"}}`, `"setVDI":{"Name":"vm","Settings":{"mirror":"a/b"}}`},
+	{"invalid", "mirror demote shop", `POST /v1/mirrors/shop/demote`, `"mirrorDemote":{"Set":"shop"}`},
+	{"missing", "mirror promote none", `POST /v1/mirrors/none/promote`, `"mirrorPromote":{"Set":"none"}`},
+	{"missing", "mirror yield none -f", `POST /v1/mirrors/none/yield?force=1`, `"mirrorYield":{"Set":"none"}`},
+	{"ok", "mirror end shop -f", `DELETE /v1/mirrors/shop?force=1`, `"mirrorEnd":{"Set":"shop"}`},
+
 	// This cluster is open. TestUsersByHTTP has a secure one.
 	{"invalid", "access create eve --role administrator", `POST /v1/users {"user":"eve","role":"administrator"}`, `"setUser":{"Name":"eve","Create":true,"Role":"administrator"}`},
 	{"invalid", "access grant eve write vm", `POST /v1/users/eve/grant {"right":"write","patterns":["vm"]}`, `"setGrants":{"User":"eve","Grant":[{"pattern":"vm","write":true}]}`},
@@ -134,7 +141,7 @@ type waysCluster struct {
 }
 
 // startWays has the VDIs vm (with a snapshot and an attribute), open (with a writer) and kept
-// (protected), and gone in the trash.
+// (protected, in the mirror set shop), and gone in the trash.
 func startWays(t *testing.T) *waysCluster {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -161,7 +168,7 @@ func startWays(t *testing.T) *waysCluster {
 		{CloseVDI: &state.CloseVDI{Name: "vm", Tag: "one"}},
 		{SetVDI: &state.SetVDI{Name: "vm", Attributes: []state.Attribute{{Key: []byte("k")}}}},
 		{OpenSess: &state.OpenSess{Name: "open", Client: "c", Holder: state.Member{Node: state.NoNode}, Owner: "host"}},
-		{SetVDI: &state.SetVDI{Name: "kept", Settings: map[string]string{"protected": "true"}}},
+		{SetVDI: &state.SetVDI{Name: "kept", Settings: map[string]string{"protected": "true", "mirror": "shop"}}},
 		{DeleteVDI: &state.DeleteVDI{Name: "gone"}},
 	} {
 		if r := c.Apply(&cmd); r.Err() != nil {
@@ -212,7 +219,7 @@ func (w *waysCluster) request(request string, ok any) (failed manage.Error) {
 func (w *waysCluster) contents() string {
 	m := w.node.Map()
 	text, _ := json.Marshal([]any{m.VDIs, m.Sessions, m.Settings, m.Pools, m.DefaultPool, m.Transfers, m.Access, manage.HealthOf(m), m.Removal(1)})
-	return string(text)
+	return regexp.MustCompile(`"mirrorID":"\w+"`).ReplaceAllString(string(text), "mirrorID") // it depends on the cluster's identity
 }
 
 func TestEveryWayInHasTheSameOutcome(t *testing.T) {
@@ -340,6 +347,9 @@ var routeOf = map[string]string{
 	"node ok-to-stop": "okToStop", "node maintenance": "startMaintenance endMaintenance", "cluster wait": "awaitStatus",
 	"node profile": "getProfile",
 	"node rm":      "removeNode", "node disk list": "getNode", "node disk class": "setDriveClass", "node disk add": "addDisk", "node disk remove": "removeDisk awaitDriveRemoval",
+
+	"mirror status": "listMirrors getMirror", "mirror demote": "demoteMirror", "mirror promote": "promoteMirror", "mirror yield": "yieldMirror",
+	"mirror unpair": "unpairMirror", "mirror end": "endMirror",
 
 	"vdi create": "createVDI", "vdi clone": "createVDI", "vdi list": "listVDIs listTrash", "vdi tree": "getMap", "vdi graph": "getMap",
 	"vdi object": "getMap", "vdi check": "verify", "vdi delete": "deleteVDI deleteSnapshot purgeTrash", "vdi undelete": "undelete",

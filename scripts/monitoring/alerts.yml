@@ -172,6 +172,22 @@ groups:
           summary: "VDI {{ $labels.vdi }} has never been backed up"
           description: "Include it in `sheep backup run`, or exempt it with `sheep vdi set NAME backup=false`."
 
+      # Each node's figure is an upper bound, so the smallest one counts.
+      - alert: MirrorLagging
+        expr: min by (job, set) (sheepdog_mirror_lag_seconds) > max by (job, set) (sheepdog_mirror_lag_limit_seconds)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby of mirror set {{ $labels.set }} is behind"
+          description: "A disaster would lose more data than planned. `sheep mirror status` has the reason."
+
+      - alert: MirrorDiverged
+        expr: max by (job, set) (sheepdog_mirror_diverged) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The two sites of mirror set {{ $labels.set }} have diverged"
+          description: "Nothing is copied. Choose a site, and run `sheep mirror yield` at the other."
+
       - alert: CertificateExpires
         expr: sheepdog_nbd_tls_certificate_expiration_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}

@@ -325,3 +325,30 @@ tests:
             exp_annotations:
               summary: "VDI never has never been backed up"
               description: "Include it in `sheep backup run`, or exempt it with `sheep vdi set NAME backup=false`."
+
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_mirror_lag_seconds{job="sheepdog",instance="a:7000",set="shop"}', values: 0+60x30}
+      - {series: 'sheepdog_mirror_lag_limit_seconds{job="sheepdog",instance="a:7000",set="shop"}', values: 360x30}
+      # One node has missed the reports on web.
+      - {series: 'sheepdog_mirror_lag_seconds{job="sheepdog",instance="a:7000",set="web"}', values: 0+60x30}
+      - {series: 'sheepdog_mirror_lag_seconds{job="sheepdog",instance="b:7000",set="web"}', values: 20x30}
+      - {series: 'sheepdog_mirror_lag_limit_seconds{job="sheepdog",instance="b:7000",set="web"}', values: 360x30}
+      - {series: 'sheepdog_mirror_diverged{job="sheepdog",instance="a:7000",set="shop"}', values: 0x19 1x10}
+    alert_rule_test:
+      - {alertname: MirrorLagging, eval_time: 11m, exp_alerts: []}
+      - alertname: MirrorLagging
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sheepdog, set: shop}
+            exp_annotations:
+              summary: "The standby of mirror set shop is behind"
+              description: "A disaster would lose more data than planned. `sheep mirror status` has the reason."
+      - {alertname: MirrorDiverged, eval_time: 19m, exp_alerts: []}
+      - alertname: MirrorDiverged
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: sheepdog, set: shop}
+            exp_annotations:
+              summary: "The two sites of mirror set shop have diverged"
+              description: "Nothing is copied. Choose a site, and run `sheep mirror yield` at the other."

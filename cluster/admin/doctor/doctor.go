@@ -53,6 +53,7 @@ var checks = []check{
 	{"redundancy", (*examiner).redundancy},
 	{"restarts", (*examiner).restarts},
 	{"backups", (*examiner).backups},
+	{"mirrors", (*examiner).mirrors},
 }
 
 // Names lists the checks.

@@ -83,6 +83,8 @@ func matches(name, query string) bool {
 // Locked says why the VDI cannot be deleted or rolled back; "" if it can.
 func (b *branch) Locked() string {
 	switch {
+	case b.Standby:
+		return "a standby"
 	case b.Settings[state.ProtectedSetting] != "":
 		return "protected"
 	case len(b.Writers) > 0:

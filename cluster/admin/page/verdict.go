@@ -69,7 +69,7 @@ func findings(o *admin.Overview) []finding {
 	if sec := o.Status.Security; sec != nil && sec.Warning != "" { // it says nothing of health
 		all = append(all, finding{warn, "The cluster is open.", sec.Warning, sec.Next})
 	}
-	all = append(all, outlook(&o.Status)...)
+	all = slices.Concat(all, mirrorFindings(&o.Status), outlook(&o.Status))
 	for i := range all {
 		all[i].Detail = o.Status.Names.Apply(all[i].Detail)
 	}
@@ -101,6 +101,15 @@ func outlook(st *admin.Status) (list []finding) {
 	if st.Survives != nil && st.State == "running" { // otherwise the condition says what is missing
 		for _, x := range st.Survives.Exceptions {
 			list = append(list, finding{warn, "One failure could stop guests.", x.Text, x.Next})
+		}
+	}
+	return list
+}
+
+func mirrorFindings(st *admin.Status) (list []finding) {
+	for _, set := range st.Mirrors {
+		if text, next := set.Advice(); set.Troubled() {
+			list = append(list, finding{warn, "A mirror needs attention.", "set " + set.Name + ": " + text, next})
 		}
 	}
 	return list

@@ -22,6 +22,7 @@ var (
 	Attributes = asking(attributes) // keys of the VDI in the first argument
 	NodeIDs    = asking(nodeIDs)
 	Users      = asking(users)
+	MirrorSets = asking(mirrorSets)
 )
 
 // query is a completion that needs the cluster.
@@ -134,6 +135,14 @@ func nodeIDs(ctx context.Context, q query) (words []Word) {
 		if !n.Removed {
 			words = append(words, Word{m.NodeName(n.ID), n.Addr})
 		}
+	}
+	return words
+}
+
+func mirrorSets(ctx context.Context, q query) (words []Word) {
+	all, _ := q.node.Mirrors(ctx)
+	for _, set := range all.Sets {
+		words = append(words, Word{Text: set.Name, About: string(set.Role)})
 	}
 	return words
 }

@@ -1,0 +1,187 @@
+package manage
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/units"
+)
+
+// MirrorLagLimit is how far a standby may be behind, beyond two intervals of its service, before
+// the set counts as lagging.
+const MirrorLagLimit = 5 * time.Minute
+
+// Mirrors are the mirror sets of one site.
+type Mirrors struct {
+	Cluster string         `json:"cluster" description:"the identity by which the other site knows this one"`
+	Now     time.Time      `json:"now" description:"this site's clock"`
+	Sets    []MirrorStatus `json:"sets"`
+}
+
+// MirrorCondition sums up a set.
+type MirrorCondition string
+
+const (
+	MirrorOK         MirrorCondition = "ok"
+	MirrorNoCopy     MirrorCondition = "no-copy"    // the first round is not complete
+	MirrorLagging    MirrorCondition = "lagging"    // the lag is above its limit
+	MirrorFailing    MirrorCondition = "failing"    // a service reports an error
+	MirrorDiverged   MirrorCondition = "diverged"   // both sites have writes of their own
+	MirrorUnfinished MirrorCondition = "unfinished" // demote or yield lacks its snapshot
+	MirrorMoving     MirrorCondition = "moving"     // the other site is yet to be promoted
+	MirrorReady      MirrorCondition = "ready"      // this site can be promoted without a loss
+)
+
+// MirrorStatus describes a set.
+type MirrorStatus struct {
+	state.MirrorSet
+	Condition MirrorCondition `json:"condition" description:"ok, no-copy, lagging, failing, diverged, unfinished, moving or ready"`
+	// Lag is an upper bound: the standby has all writes that are older.
+	Lag      *float64 `json:"lag,omitempty" description:"seconds since the standby was last known to be equal; absent: unknown"`
+	LagLimit float64  `json:"lagLimit" description:"seconds above which the set is lagging"`
+	Error    string   `json:"error,omitempty" description:"why the last round failed"`
+	VDIs     []string `json:"vdis"`
+	Kept     []string `json:"kept,omitempty" description:"copies whose originals were deleted or left the set"`
+}
+
+// MirrorReport is what a site's service tells both sites after it has looked at a set. The nodes
+// keep it in memory, so that an idle set needs no raft command.
+type MirrorReport struct {
+	Set   string `path:"set" json:"-"`
+	Site  string `json:"site,omitempty" description:"the cluster whose service reports; absent: this one"`
+	Since uint64 `json:"since" description:"the set's field since, at the site that gets the report"`
+	// Equal is a reading of the receiving site's own clock (Mirrors.Now), taken before the sets
+	// were compared. So neither the other site's clock nor a slow line can improve the lag.
+	Equal time.Time `json:"equal,omitzero" description:"the standby has all writes until this time, by the clock of the site that gets the report"`
+	Every int       `json:"every,omitempty" description:"seconds between two rounds"`
+	Error string    `json:"error,omitempty" description:"why the round failed"`
+	Self  bool      `query:"self" json:"-" description:"1: do not pass it on to the other nodes"`
+}
+
+// MirrorNews is what the reports on a set add to the cluster map.
+type MirrorNews struct {
+	Equal time.Time
+	Every time.Duration
+	Error string
+}
+
+// MirrorStatusOf describes a set at the time now.
+func MirrorStatusOf(m *state.Map, set *state.MirrorSet, news MirrorNews, now time.Time) MirrorStatus {
+	st := MirrorStatus{MirrorSet: *set, LagLimit: (MirrorLagLimit + 2*news.Every).Seconds(), Error: news.Error, VDIs: []string{}}
+	for _, v := range m.Members(set.Name) {
+		if set.HasLeft(v) {
+			st.Kept = append(st.Kept, v.Name)
+		} else {
+			st.VDIs = append(st.VDIs, v.Name)
+		}
+	}
+	for _, equal := range []time.Time{set.Equal, news.Equal} {
+		// A time in the future comes from a wrong clock, and proves nothing.
+		if lag := now.Sub(equal); !equal.IsZero() && lag > -ClockSlack && (st.Lag == nil || lag.Seconds() < *st.Lag) {
+			st.Lag = new(max(0, lag).Seconds())
+		}
+	}
+	switch {
+	case set.Role == state.MirrorDemoting || set.Role == state.MirrorYielding:
+		st.Condition = MirrorUnfinished
+	case set.Diverged:
+		st.Condition = MirrorDiverged
+	case m.Inherits(set):
+		st.Condition = MirrorReady
+	case st.Error != "":
+		st.Condition = MirrorFailing
+	case set.Role == state.MirrorDemoted && (st.Lag == nil || *st.Lag <= st.LagLimit):
+		st.Condition = MirrorMoving
+	case st.Lag == nil && set.Equal.IsZero():
+		st.Condition = MirrorNoCopy
+	case st.Lag == nil || *st.Lag > st.LagLimit:
+		st.Condition = MirrorLagging
+	default:
+		st.Condition = MirrorOK
+	}
+	return st
+}
+
+// ClockSlack is how far the clocks of one cluster's nodes may differ without hiding a mirror's lag.
+const ClockSlack = time.Second
+
+// LagText is the lag for people. It is rounded up.
+func (st *MirrorStatus) LagText() string {
+	if st.Lag == nil {
+		return "unknown"
+	}
+	return (time.Duration(math.Ceil(*st.Lag)) * time.Second).String()
+}
+
+// Advice explains a set's condition, and gives the next step. Both are empty if all is well.
+func (st *MirrorStatus) Advice() (text, next string) {
+	service, holds := "check `sheep mirror run` at the standby", ""
+	if st.Sends() && st.Round != "" {
+		holds = "; its snapshots here keep all overwritten data until the standby catches up"
+	}
+	switch st.Condition {
+	case MirrorUnfinished:
+		verb := map[state.MirrorRole]string{state.MirrorDemoting: "demote", state.MirrorYielding: "yield"}[st.Role]
+		return "its VDIs are read-only, and their snapshots are not complete", fmt.Sprintf("if this lasts, repeat `sheep mirror %s %s`", verb, st.Name)
+	case MirrorDiverged:
+		return "both sites may have writes of their own, and nothing is copied",
+			fmt.Sprintf("run `sheep mirror yield %s` at the site that is to become the standby", st.Name)
+	case MirrorReady:
+		return "the other site is demoted, and this one has all its writes", fmt.Sprintf("run `sheep mirror promote %s`", st.Name)
+	case MirrorFailing:
+		return "the last round failed: " + st.Error + holds, "see the log of `sheep mirror run` at both sites"
+	case MirrorMoving:
+		if st.Confirmed != st.Round {
+			return "the other site does not have the last writes yet", "wait for its next round"
+		}
+		return "the other site has all writes", fmt.Sprintf("run `sheep mirror promote %s` there", st.Name)
+	case MirrorNoCopy:
+		return "the standby has no complete copy of the primary's data yet" + holds, "wait for the first round, or " + service
+	case MirrorLagging:
+		return "the standby is not keeping up" + holds, service
+	}
+	return "", ""
+}
+
+// Troubled says that the set would lose more than expected in a disaster, or needs a decision.
+func (st *MirrorStatus) Troubled() bool {
+	return st.Condition != MirrorOK && st.Condition != MirrorMoving && st.Condition != MirrorReady
+}
+
+// KeptAdvice is Advice for the copies that have left the set.
+func (st *MirrorStatus) KeptAdvice() (text, next string) {
+	if len(st.Kept) == 0 {
+		return "", ""
+	}
+	return "no longer mirrored, because the original was deleted or left the set: " + strings.Join(st.Kept, ", "),
+		"delete such a copy, or keep it with `sheep vdi set NAME mirror=`"
+}
+
+// Text is one line about the set.
+func (st *MirrorStatus) Text() string {
+	line := fmt.Sprintf("%s: %s, %s, lag %s", st.Name, st.Role, units.Count(len(st.VDIs), "VDI", "VDIs"), st.LagText())
+	if text, _ := st.Advice(); text != "" {
+		line += fmt.Sprintf(" (%s: %s)", st.Condition, text)
+	}
+	return line
+}
+
+// Mirrors lists the mirror sets. A user below a reader gets those that its grants name.
+func (c *Client) Mirrors(ctx context.Context) (Mirrors, error) {
+	return fetch[Mirrors](ctx, c, http.MethodGet, "/v1/mirrors", nil)
+}
+
+// ReportMirror hands a report to all nodes that are up.
+func (c *Client) ReportMirror(ctx context.Context, r MirrorReport) error {
+	path := "/v1/mirrors/" + url.PathEscape(r.Set) + "/report"
+	if r.Self {
+		path += "?self=1"
+	}
+	return c.Call(ctx, http.MethodPost, path, r, nil)
+}
