@@ -52,6 +52,8 @@ func (m *Manager) ShrinkVDI(ctx context.Context, r ShrinkRequest) (_ VDI, err er
 	}
 	open := append(now.SessionsOf(v.Vid), now.ReadersOf(v.Vid)...)
 	switch {
+	case now.Standby(v):
+		err = now.CheckWritable(v)
 	case r.Size >= v.Size:
 		err = Refuse(fs.ErrInvalid, "", "the VDI has only %d bytes", v.Size)
 	case !now.AtLevel(2):
