@@ -157,7 +157,7 @@ var commandTable = []commandRow{
 	row((*edit).ageTrash, CommandKind{}),
 
 	// Mirror sets.
-	row((*edit).mirrorSnapshot, CommandKind{Role: Operator, Routine: true}),
+	row((*edit).mirrorSnapshot, CommandKind{Role: Operator, HTTP: true, Routine: true}),
 	row((*edit).mirrorConfirm, CommandKind{Role: Operator, Routine: true}),
 	row((*edit).mirrorThin, CommandKind{Role: Operator, Routine: true}),
 	row((*edit).mirrorDiverged, CommandKind{Role: Operator}),

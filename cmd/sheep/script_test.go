@@ -111,6 +111,10 @@ func TestScripts(t *testing.T) {
 			"open": openSession,
 			"read": readSession,
 			"heir": openHeir,
+			"round": func(ts *testscript.TestScript, _ bool, args []string) { // SET PEER
+				r := fake(ts).Apply(&state.Command{MirrorSnapshot: &state.MirrorSnapshot{Set: args[0], Peer: args[1]}})
+				ts.Check(r.Err())
+			},
 			"level": func(ts *testscript.TestScript, _ bool, args []string) {
 				fake(ts).SetLevel(int(number(ts, args[0])), int(number(ts, args[1])))
 			},

@@ -36,6 +36,7 @@ type vdiRow struct {
 	NextClass string `json:"nextClass,omitempty"` // while that changes
 
 	MultiWriter bool   `json:"multiWriter,omitempty"` // created with --shared
+	Standby     bool   `json:"standby,omitempty"`     // read-only: its mirror set has another primary site
 	SharedBytes uint64 `json:"sharedBytes"`           // what it sees of its ancestors, at most
 
 	Encryption *manage.Encryption `json:"encryption,omitempty"`
@@ -97,7 +98,7 @@ func vdiRows(m *state.Map, usage manage.Usage, only string) []vdiRow {
 		}
 		row := vdiRow{Kind: kindOf(m, v), Name: v.Name, ID: v.SnapID, Size: v.Size, Used: usage[v.Vid], Created: bornAt(v),
 			Vid: fmt.Sprintf("%06x", v.Vid), Tag: v.Tag, Alone: m.Outlived(v), Settings: v.Settings, Handover: manage.HandoverOf(m, v), MultiWriter: v.Shared,
-			LastBackup: v.LastBackup}
+			LastBackup: v.LastBackup, Standby: m.Standby(v)}
 		row.Class, row.NextClass = m.ClassOf(v), manage.NextClass(m, v)
 		row.Copies, row.NextCopies, row.Encryption, row.Attributes = m.CopiesOf(v), manage.NextCopies(m, v), manage.EncryptionOf(v), manage.AttributesOf(v)
 		// blocks that it has overwritten are not told apart

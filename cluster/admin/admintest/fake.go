@@ -142,7 +142,7 @@ func (c *Cluster) apply(cmd *state.Command) state.Result {
 	c.m = next
 	close(c.changed)
 	c.changed = make(chan struct{})
-	if cmd.CloseVDI != nil && r.Code == state.OK {
+	if v := next.VDI(r.Vid); v != nil && v.State == state.Closing && v.Closing == r.Index {
 		c.freeze(r)
 	}
 	return r

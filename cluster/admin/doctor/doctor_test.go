@@ -45,6 +45,18 @@ func TestSpaceWarningsAreFindings(t *testing.T) {
 	}
 }
 
+func TestMirrorsThatNeedAttention(t *testing.T) {
+	for condition, want := range map[manage.MirrorCondition]manage.Severity{
+		manage.MirrorOK: manage.SeverityOK, manage.MirrorReady: note, manage.MirrorLagging: warning, manage.MirrorDiverged: problem,
+	} {
+		sets := []manage.MirrorStatus{{Condition: condition, Lag: new(12.5)}}
+		e := &examiner{Facts: &Facts{Status: manage.Status{Mirrors: sets}}, result: manage.DoctorCheck{Severity: manage.SeverityOK}}
+		if summary := e.mirrors(); e.result.Severity != want || want == manage.SeverityOK && summary != "1 set, with a lag of at most 13s" {
+			t.Errorf("%s: %q, %+v", condition, summary, e.result)
+		}
+	}
+}
+
 func TestASlowAnswerIsNoClockSkew(t *testing.T) {
 	e := &examiner{Facts: &Facts{Map: state.New(), Nodes: make([]manage.Node, 2), Exams: []manage.Examination{{}, {ClockOffset: 1.2, ClockError: 1.3}}}}
 	if e.clocks(); len(e.result.Findings) > 0 {

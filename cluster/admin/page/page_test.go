@@ -46,6 +46,9 @@ func TestPageFollowsTheCluster(t *testing.T) {
 	if strings.Contains(page, "<i>") || strings.Contains(page, "Do not stop") {
 		t.Error(page)
 	}
+	cluster.Apply(&state.Command{SetVDI: &state.SetVDI{Name: "<i>", Settings: map[string]string{"mirror": "shop"}}})
+	await(t, url, "A mirror needs attention", "Lag unknown", "no-copy, 1 VDI")
+	await(t, url+"metrics", `sheepdog_mirror_lag_seconds{set="shop"} +Inf`, `sheepdog_mirror_diverged{set="shop"} 0`)
 	cluster.Kill(2)
 	await(t, url, "some copies are missing", ">2 of 3<", "too few copies would remain", addrs[2]+" went out of service")
 	cluster.Return(2)
