@@ -165,7 +165,8 @@ func (n *Node) join() error {
 	n.engine = replica.New(replica.Config{Self: n.Self, Net: n.port.net, Store: n.stores.home, Drives: n.stores.drivesFor, SetStore: n.stores.setHome,
 		Stores: n.stores.all, LostDisk: n.rescuer.lostCopies,
 		Leased: n.service.holder.Valid, Propose: n.Propose, ReportClosed: n.control.reportClosed,
-		GiveWay: func() { n.cons.GiveWay() }, ScrubPeriod: n.cfg.Store.ScrubPeriod, BacklogBytesMax: n.cfg.BacklogBytesMax, Logger: n.log})
+		GiveWay: func() { n.cons.GiveWay() }, ScrubPeriod: n.cfg.Store.ScrubPeriod, BacklogBytesMax: n.cfg.BacklogBytesMax,
+		StripeBlocksMin: n.cfg.StripeBlocksMin, Logger: n.log})
 	n.service.engine = n.engine
 	n.disks = newDisks(n)
 	return nil

@@ -96,7 +96,7 @@ func (l *leading) takeEntries(ctx context.Context, m *wire.Transfer, data []byte
 		if err != nil {
 			return err
 		}
-		if en.Key.Root() != m.Root || en.DataLen() > len(data) {
+		if en.Key.Root() != m.Root || en.Vid == objstore.RecordVid || en.Kind == objstore.KindEncoded || en.DataLen() > len(data) {
 			return fmt.Errorf("entry of a transfer, for object %v: %w", en.Key, objstore.ErrFormat)
 		}
 		en.Data, data, heads = data[:en.DataLen()], data[en.DataLen():], heads[n:]
@@ -147,10 +147,12 @@ func (l *leading) eachLayerOf(o *objectHere, f func(*objectHere, objstore.UnitVe
 			return err
 		}
 		for _, v := range u.Versions {
+			if r.After = v.Vid; v.Vid == objstore.RecordVid { // only the encoder frees records
+				continue
+			}
 			if err := f(o, v); err != nil {
 				return err
 			}
-			r.After = v.Vid
 		}
 		if !more {
 			return nil
@@ -182,13 +184,14 @@ func (l *leading) tryOwn(what objstore.Entry, valid func() bool) error {
 		return errOvertaken
 	case l.low():
 		return errLow
-	case l.resigned() || l.stalled() || l.handTo != state.NoNode || l.isPaused(what.Key) || len(l.log.tail) >= collectTail:
+	case l.postpones(what.Key):
 		return errLater
 	}
 	if what.Kind == objstore.KindWrite {
 		if err := l.roomForTransfer(what.Key.Root()); err != nil {
 			return err
 		}
+		l.encoding.noteArrival(what.Key)
 	}
 	en := getEntry()
 	what.CRCs = append(en.CRCs, what.CRCs...)
@@ -199,6 +202,11 @@ func (l *leading) tryOwn(what objstore.Entry, valid func() bool) error {
 		en.Data, en.owner = buf.B, buf
 	}
 	return l.tryNumber(en, nil, &b)
+}
+
+// postpones says that an entry which no client asked for has to wait. mu is held.
+func (l *leading) postpones(key objstore.Key) bool {
+	return l.resigned() || l.stalled() || l.handTo != state.NoNode || l.isPaused(key) || len(l.log.tail) >= collectTail
 }
 
 var errLow = errors.New("the placement group has too few copies in sync")

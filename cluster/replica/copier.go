@@ -218,7 +218,7 @@ func (c *copier) read(vid objstore.Vid, list []objstore.UnitBlock) (int, error) 
 			n = bad.Block - first
 		case n > 1 && !isBad:
 			n /= 2
-		case !isBad && c.early && errors.Is(err, objstore.ErrStale): // it is not there any more
+		case !isBad && c.early && notPlain(err): // it is not there any more
 			return 0, nil
 		case !isBad || c.whole:
 			return 0, err

@@ -48,7 +48,8 @@ func (d *disks) number(s *objstore.Store) uint32 {
 type peerDrive struct {
 	bytes atomic.Uint64 // that it can still take
 
-	filled atomic.Uint32 // its flags of transferroom.go
+	filled atomic.Uint32             // its flags of transferroom.go and encoderoom.go
+	polled atomic.Pointer[time.Time] // when the encoder last asked for them
 
 	// See pressure.go.
 	roomComes atomic.Bool

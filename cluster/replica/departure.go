@@ -50,7 +50,7 @@ type blockSet [objstore.BlocksPerObject]bool
 // note remembers the blocks that an entry changes. The collector leaves the family alone, so no
 // entry changes a layer as a whole. mu is held.
 func (d *departure) note(en *objstore.Entry) {
-	if d == nil || en.Count == 0 || en.Key.Root() != d.root {
+	if d == nil || en.Count == 0 || en.Key.Root() != d.root || en.Vid == objstore.RecordVid {
 		return
 	}
 	id := layerID{en.Key, objstore.VidGen{Vid: en.Vid, Gen: en.Gen}}
@@ -241,7 +241,7 @@ func (d *departure) addLayer(ctx context.Context, o *objectHere, v objstore.Unit
 			n++
 		}
 		en := objstore.Entry{Kind: makes[states[first]], Key: o.key, Vid: v.Vid, Gen: v.Gen, First: uint16(first), Count: uint16(n)}
-		err := d.addRun(o, en)
+		err := d.addRun(ctx, o, en)
 		if err == nil && len(d.heads)+len(d.data) >= copyFrame {
 			err = d.send(ctx, wire.TransferEntries)
 		}
@@ -256,12 +256,12 @@ func (d *departure) addLayer(ctx context.Context, o *objectHere, v objstore.Unit
 }
 
 // addRun gathers an entry with its data. If the run cannot be read at once, it goes block by block.
-func (d *departure) addRun(o *objectHere, en objstore.Entry) (err error) {
+func (d *departure) addRun(ctx context.Context, o *objectHere, en objstore.Entry) (err error) {
 	data := d.data
 	switch en.Kind {
 	case objstore.KindWrite:
 		data, en.CRCs = append(data, make([]byte, en.DataLen())...), make([]uint32, en.Count)
-		err = o.read(en.Vid, int(en.First), data[len(d.data):], en.CRCs)
+		err = d.l.readLayer(ctx, o, objstore.VidGen{Vid: en.Vid, Gen: en.Gen}, int(en.First), data[len(d.data):], en.CRCs)
 	case objstore.KindBad: // another replica may have it
 		err = &objstore.BlockError{Group: o.data.ID(), Key: en.Key, Vid: en.Vid, Block: int(en.First), Err: objstore.ErrChecksum}
 	}
@@ -275,7 +275,7 @@ func (d *departure) addRun(o *objectHere, en objstore.Entry) (err error) {
 	for i := range en.Count {
 		one := en
 		one.First, one.Count = en.First+i, 1
-		if err := d.addRun(o, one); err != nil {
+		if err := d.addRun(ctx, o, one); err != nil {
 			return err
 		}
 	}
@@ -290,7 +290,7 @@ func (d *departure) addUnreadable(en objstore.Entry, err error) error {
 		err = d.l.heal(bad)
 	}
 	switch {
-	case errors.Is(err, errNoCopy):
+	case errors.Is(err, errNoCopy), errors.Is(err, errStripeLost):
 		// KindBad alone makes no layer.
 		for _, en.Kind = range []objstore.EntryKind{objstore.KindZero, objstore.KindBad} {
 			d.heads = en.AppendHead(d.heads)

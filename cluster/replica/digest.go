@@ -43,7 +43,7 @@ func (o *objectHere) digests(vid objstore.Vid, wanted *objstore.Blocks) (*digest
 		return d, err
 	}
 	list := slices.DeleteFunc(u.Versions[0].Blocks, func(b objstore.UnitBlock) bool {
-		return b.State != objstore.Present || wanted != nil && !wanted[b.Block]
+		return !b.Plain() || wanted != nil && !wanted[b.Block]
 	})
 	for len(list) > 0 && err == nil {
 		n := 1
@@ -56,7 +56,7 @@ func (o *objectHere) digests(vid objstore.Vid, wanted *objstore.Blocks) (*digest
 	return d, err
 }
 
-// digestRun reads n neighbours. It leaves out those that are bad or have just been freed.
+// digestRun reads n neighbours. It leaves out those that are bad or are no longer plain.
 func (o *objectHere) digestRun(d *digests, vid objstore.Vid, first, n int) error {
 	buf := wire.GetBuf(n * objstore.BlockSize)
 	defer buf.Release()
@@ -65,7 +65,7 @@ func (o *objectHere) digestRun(d *digests, vid objstore.Vid, first, n int) error
 		for i := range n {
 			d[first+i] = digestOf(buf.B[i*objstore.BlockSize:][:objstore.BlockSize])
 		}
-	case !isBad(err) && !errors.Is(err, objstore.ErrStale):
+	case !isBad(err) && !notPlain(err):
 		return err
 	case n > 1:
 		return errors.Join(o.digestRun(d, vid, first, n/2), o.digestRun(d, vid, first+n/2, n-n/2))

@@ -69,6 +69,9 @@
 //	surveyor.go  survey.go                             which shards a group has, and when to look
 //	rebuild.go  sweep.go  shardcheck.go                missing, needless and corrupt shards
 //	mapcheck.go    a replica stores only what its own map accounts for
+//	encoder.go  compact.go  encoderoom.go              when blocks are encoded
+//	encode.go  candidates.go                           how a stripe is made and freed
+//	encodedread.go  decode.go                          requests that meet encoded blocks
 //
 // # Goroutines
 //
@@ -87,6 +90,9 @@
 //
 // Shards have a surveyor with its workers (surveysMax), rebuilders (rebuildersMax), a scrub, and a
 // sender of notices. A holder has one goroutine for each order, and for each read from a drive.
+//
+// The encoder has a scheduler, and one goroutine for each group with work, of which attemptsMax
+// encode at once. A read of encoded blocks has one, and more if it needs several shards.
 //
 // # Locks
 //

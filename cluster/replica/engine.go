@@ -48,7 +48,10 @@ type Config struct {
 	ScrubPeriod time.Duration
 	// BacklogBytesMax bounds the messages that wait for tables on this node's secondaries (R29).
 	// Beyond it, connections are not read. Default 64 MiB.
+	// The encoder takes about as much memory again.
 	BacklogBytesMax int64
+	// StripeBlocksMin is how many plain blocks an object needs before they are encoded. Default 64.
+	StripeBlocksMin int
 	Logger          *slog.Logger
 }
 
@@ -103,6 +106,7 @@ type Engine struct {
 	slow     slowness
 	trash    trashWatch
 	shards   shardWork
+	encoder  encoder
 
 	Stats Stats
 }
@@ -134,6 +138,12 @@ type Stats struct {
 	ShardsRebuilt, ShardBytesRebuilt, ShardsSwept atomic.Int64
 	// as a holder: shards that were compared with their records, and those found corrupt in any way
 	ShardsVerified, ShardsCorrupt atomic.Int64
+
+	EncodedBytes          atomic.Int64 // of blocks that were put into stripes
+	Stripes, StripesFreed atomic.Int64
+	Repacked              atomic.Int64 // blocks that moved from one stripe to another
+	// runs of encoded blocks that were read, and ranges that had to be decoded from other shards
+	EncodedReads, DegradedReads atomic.Int64
 }
 
 // New makes an engine; MapChanged gives it its groups.
@@ -150,6 +160,7 @@ func New(cfg Config) *Engine {
 	e.lanes = wire.MachineLanes()
 	e.groups.init()
 	e.inUse.init()
+	e.encoder.init(&e.cfg)
 	e.rot.found, e.rot.waiting = make(chan rotFinding, rotQueueMax), map[rotFinding]bool{}
 	e.proposer.init(e)
 	e.resyncer.init(e)
@@ -162,6 +173,7 @@ func New(cfg Config) *Engine {
 	e.wg.Go(e.resyncer.run)
 	e.wg.Go(e.collect)
 	e.wg.Go(e.transfer)
+	e.wg.Go(e.encode)
 	e.wg.Go(e.repairRot)
 	e.wg.Go(e.checkTables)
 	e.startShards()

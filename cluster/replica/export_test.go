@@ -163,3 +163,11 @@ func (e *Engine) LanesUsed() (n int) {
 	}
 	return n
 }
+
+// SweepSoon has the primary of a group look for shards without a record.
+func (e *Engine) SweepSoon(id state.GroupID) {
+	l := e.group(id).served()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.sweepSoon()
+}

@@ -65,7 +65,7 @@ func (l *leading) handle(r *wire.Request, v *view, b *wire.Batch) {
 				l.extents(r, v, b)
 			}
 		case wire.KindWrite:
-			if !l.doneBefore(r, b) && !l.holdBack(r, b) && l.hasTables(r, v, b) {
+			if !l.doneBefore(r, b) && !l.holdBack(r, b) && !l.yieldToEncoder(r, b) && l.hasTables(r, v, b) {
 				l.write(r, v, b)
 			}
 		case wire.KindZero, wire.KindTrim:

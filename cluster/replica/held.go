@@ -21,7 +21,7 @@ type held struct {
 
 func (c *copier) lacks(v objstore.Vid, bl *objstore.UnitBlock) bool {
 	h, ok := c.has[versionBlock{v, bl.Block}]
-	return bl.State == objstore.Present && !(ok && h.crc == bl.CRC)
+	return bl.Plain() && !(ok && h.crc == bl.CRC)
 }
 
 // look finds out which blocks of u the other end has. A second look forgets those that have changed
@@ -72,7 +72,7 @@ func (c *copier) listHeld(u *objstore.Unit) error {
 	c.has = map[versionBlock]held{}
 	return c.eachLayer(c.to, u, 0, func(v objstore.UnitVersion) {
 		for _, bl := range v.Blocks {
-			if bl.State == objstore.Present {
+			if bl.Plain() {
 				c.has[versionBlock{v.Vid, bl.Block}] = held{crc: bl.CRC}
 			}
 		}
@@ -85,7 +85,7 @@ func (c *copier) listHeld(u *objstore.Unit) error {
 func (c *copier) confirm(v objstore.UnitVersion, changed *objstore.Blocks) (err error) {
 	var ours, theirs *digests // read at first need
 	for _, bl := range v.Blocks {
-		if bl.State != objstore.Present || c.lacks(v.Vid, &bl) || changed != nil && !changed[bl.Block] {
+		if !bl.Plain() || c.lacks(v.Vid, &bl) || changed != nil && !changed[bl.Block] {
 			continue
 		}
 		vb := versionBlock{v.Vid, bl.Block}

@@ -29,6 +29,7 @@ type leading struct {
 	pauses   map[objstore.Key]int // of writes to objects (pause.go)
 	repairs  repairs
 	shards   groupShards
+	encoding *encoding // nil: the pool has no code
 	flushes  flushState
 	durable  uint64 // on every in-sync replica, surviving a power cut
 	told     uint64 // the commit point the replicas were last told
@@ -42,6 +43,7 @@ func (g *group) lead(b *wire.Batch) {
 	g.local.unpause()
 	l := &leading{group: g, granted: g.agree.Granted, term: g.agree.Term, handTo: state.NoNode, noHand: time.Now().Add(handPause)}
 	l.takeover = newTakeover()
+	l.encoding = newEncoding(g.e.agreed().CodeOf(g.id))
 	g.leading, g.following = l, nil
 	l.setMembers()
 	l.takeover.ask(l, b)

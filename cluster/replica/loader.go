@@ -29,7 +29,11 @@ type tables struct {
 
 // tablesOf is what staging an entry needs.
 func tablesOf(en *objstore.Entry, store *objstore.Store) tables {
-	return tables{en.Key, []objstore.VidGen{{Vid: en.Vid}, {Vid: en.Into}}, store.Large(en.DataLen())}
+	other := en.Into
+	if en.Kind == objstore.KindEncoded {
+		other = objstore.RecordVid
+	}
+	return tables{en.Key, []objstore.VidGen{{Vid: en.Vid}, {Vid: other}}, store.Large(en.DataLen())}
 }
 
 // in says that a copy of a group has the tables in memory.

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"errors"
 	"slices"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -84,6 +85,9 @@ func (l *leading) loadLater(r *wire.Request, v *view, b *wire.Batch) {
 			ld.slots <- struct{}{}
 			e.err = x.data.Read(t.key, chain, e.block, 1, e.bytes, nil, false)
 			<-ld.slots
+			if errors.Is(e.err, objstore.ErrEncoded) {
+				e.err = l.awaitShards(l.readBlocks(l.e.ctx, x.data, t.key, chain, e.block, e.bytes, nil))
+			}
 		}
 		l.loadDone(x)
 	})
@@ -104,7 +108,7 @@ func (l *leading) loadDone(x *loading) {
 }
 
 // readEdge reads a block as it is after all entries so far. It uses the request's load if no entry
-// has changed the block since. ErrWouldBlock asks for a load. mu is held.
+// has changed the block since. ErrWouldBlock and ErrEncoded ask for a load. mu is held.
 func (l *leading) readEdge(r *wire.Request, v *view, block int, dst []byte) error {
 	key := objstore.Key(r.IO.Key)
 	if x := l.loaded; l.justLoaded(r) && x.data == l.local.data {

@@ -66,7 +66,7 @@ func (c *check) badBlocks(ctx context.Context, key objstore.Key, m *member, u *o
 	}
 	for _, v := range u.Versions {
 		for _, bl := range v.Blocks {
-			if bl.State == objstore.Present || bl.State == objstore.Bad {
+			if bl.Plain() || bl.State == objstore.Bad {
 				asking.Go(func() error { return ask(blockID{key, v.Vid, uint32(bl.Block)}) })
 			}
 		}

@@ -55,10 +55,11 @@ type versionBlock struct {
 	block uint16
 }
 
+// eachPresent calls f for the blocks whose bytes the replicas hold: not for encoded ones.
 func eachPresent(u *objstore.Unit, f func(versionBlock, uint32)) {
 	for _, v := range u.Versions {
 		for _, bl := range v.Blocks {
-			if bl.State == objstore.Present {
+			if bl.Plain() {
 				f(versionBlock{v.Vid, bl.Block}, bl.CRC)
 			}
 		}
@@ -70,6 +71,11 @@ func eachPresent(u *objstore.Unit, f func(versionBlock, uint32)) {
 func isBad(err error) bool {
 	var bad *objstore.BlockError
 	return errors.As(err, &bad)
+}
+
+// notPlain says that a block which was to be read has been freed or encoded.
+func notPlain(err error) bool {
+	return errors.Is(err, objstore.ErrStale) || errors.Is(err, objstore.ErrEncoded)
 }
 
 // layers is a range of all layers of an object, to be described in parts of so many blocks. In a
@@ -225,10 +231,10 @@ func (o *objectHere) check(r objstore.Range) (bad []blockID, u *objstore.Unit, m
 	for _, v := range u.Versions {
 		for _, bl := range v.Blocks {
 			m := blockID{o.key, v.Vid, uint32(bl.Block)}
-			switch bl.State {
-			case objstore.Bad:
+			switch {
+			case bl.State == objstore.Bad:
 				bad = append(bad, m)
-			case objstore.Present:
+			case bl.Plain():
 				err := o.data.ReadSlotOf(o.key, v.Vid, int(bl.Block), block[:])
 				var be *objstore.BlockError
 				if errors.Is(err, objstore.ErrDamaged) {

@@ -27,8 +27,8 @@ func (e *Engine) ReadOwn(r *wire.Request, b *wire.Batch) {
 		return
 	}
 	cold, err := tryFetch(data, r, v)
-	if errors.Is(err, objstore.ErrWouldBlock) {
-		g.readOwnLater(r, v, data, cold)
+	if mustFetch(err) {
+		g.readOwnLater(r, v, data, cold, errors.Is(err, objstore.ErrEncoded))
 		return
 	}
 	g.readOwnDone(r, data, err, b)
@@ -63,9 +63,9 @@ func unchanged(data *objstore.Group, r *wire.Request) bool {
 }
 
 // readOwnLater waits for the drive in its read queue, or else in a goroutine.
-func (g *group) readOwnLater(r *wire.Request, v *view, data *objstore.Group, cold *objstore.ColdRead) {
+func (g *group) readOwnLater(r *wire.Request, v *view, data *objstore.Group, cold *objstore.ColdRead, encoded bool) {
 	var weight int32
-	if cold == nil {
+	if cold == nil && !encoded { // the primary would have to ask the same holders
 		weight = 1
 	}
 	g.e.ownCold.Add(weight)
@@ -79,7 +79,12 @@ func (g *group) readOwnLater(r *wire.Request, v *view, data *objstore.Group, col
 		g.mu.Unlock()
 		g.readOwnDone(r, data, err, b)
 	}
-	g.awaitRead(cold, done, func() error { return fetch(data, r, v, false) })
+	g.awaitRead(cold, done, func() error {
+		if v.m.CodeOf(g.id).Encodes() {
+			return g.fetchDecoding(data, r, v)
+		}
+		return fetch(data, r, v, false)
+	})
 }
 
 // readOwnDone answers a read whose bytes were fetched without a lock, unless the copy or the object

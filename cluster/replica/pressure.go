@@ -60,7 +60,7 @@ func (g *group) tellPosition(c *wire.Conn, f *wire.Frame, pos *wire.Position, b 
 // takePressure is the other end of reportPressure.
 func (d *peerDrive) takePressure(h *wire.Header) {
 	d.wait.Store(h.Flags&flagWait != 0)
-	d.filled.Store(uint32(h.Flags & (flagFilled | flagFilledUrgent)))
+	d.filled.Store(uint32(h.Flags & (flagFilled | flagFilledUrgent | flagCrowded)))
 	d.large.Store(h.Flags&flagLarge != 0)
 	d.bulk.Store(h.Flags&flagBulk != 0)
 	d.slow.Store(h.Flags&flagSlowDrive != 0)

@@ -41,7 +41,7 @@ func (l *leading) read(r *wire.Request, v *view, b *wire.Batch) {
 	l.mu.Unlock()
 	cold, err := tryFetch(st, r, v)
 	l.mu.Lock()
-	if errors.Is(err, objstore.ErrWouldBlock) {
+	if mustFetch(err) {
 		l.readLater(r, v, st, since, cold)
 		return
 	}
@@ -77,6 +77,9 @@ func (l *leading) readLater(r *wire.Request, v *view, st *objstore.Group, since 
 		}
 	}
 	l.awaitRead(cold, done, func() error {
+		if l.encoding != nil {
+			return l.awaitShards(l.fetchDecoding(st, r, v))
+		}
 		l.e.readers <- struct{}{}
 		defer func() { <-l.e.readers }()
 		return fetch(st, r, v, false)
@@ -99,6 +102,8 @@ func (l *leading) readDone(r *wire.Request, v *view, st *objstore.Group, err err
 		l.handleParked(r, b)
 	case errors.As(err, &bad):
 		l.repair(r, v, bad)
+	case errors.Is(err, errShardsAway):
+		l.retryDecoding(r, b)
 	case err != nil:
 		l.fail(r, err, b)
 	default:

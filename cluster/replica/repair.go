@@ -20,10 +20,10 @@ func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
 	l.e.wg.Go(func() {
 		l.e.readers <- struct{}{}
 		err := l.heal(bad)
+		<-l.e.readers
 		if errors.Is(err, errNoRoom) && r.Kind == wire.KindRead {
 			err = l.readAround(r, v)
 		}
-		<-l.e.readers
 		var b wire.Batch
 		l.mu.Lock()
 		l.fetched(r)
@@ -85,7 +85,8 @@ type repairs map[*objstore.BlockError]bool
 func (r repairs) note(en *entry) {
 	for bad := range r {
 		writes := en.Kind == objstore.KindMergeDown || int(en.First) <= bad.Block && bad.Block < int(en.First)+int(en.Count)
-		if !en.renews && en.Key == bad.Key && en.Vid == bad.Vid && writes {
+		// The encoder renews what clients read, but not the records.
+		if (!en.renews || en.Vid == objstore.RecordVid) && en.Key == bad.Key && en.Vid == bad.Vid && writes {
 			r[bad] = true
 		}
 	}
@@ -135,7 +136,7 @@ func (l *leading) goodCopy(bad *objstore.BlockError) (data []byte, was objstore.
 		return nil, was, errLater
 	}
 	was, err = here.data.Block(bad.Key, bad.Vid, bad.Block)
-	if err != nil || was.State == objstore.Absent {
+	if err != nil || was.State == objstore.Absent || was.Encoded != 0 {
 		return nil, was, err
 	}
 	block, crc := make([]byte, objstore.BlockSize), make([]uint32, 1)
@@ -177,9 +178,9 @@ func (l *leading) readAround(r *wire.Request, v *view) error {
 	defer buf.Release()
 	for i := range count {
 		block := buf.B[i*objstore.BlockSize:][:objstore.BlockSize]
-		err := st.Read(key, chain, first+i, 1, block, nil, false)
+		err := l.readBlocks(l.e.ctx, st, key, chain, first+i, block, nil)
 		var bad *objstore.BlockError
-		if errors.As(err, &bad) {
+		if errors.As(err, &bad) && bad.Vid != objstore.RecordVid {
 			var data []byte
 			if data, _, err = l.goodCopy(bad); err == nil && data == nil {
 				return nil
@@ -202,14 +203,16 @@ func (l *leading) readAround(r *wire.Request, v *view) error {
 // rewrite numbers the block's bytes as an entry, unless they are not those that it should have, or
 // it is not what it was any more.
 func (l *leading) rewrite(bad *objstore.BlockError, was objstore.UnitBlock, data []byte) error {
-	d := l.e.agreed().VDI(uint32(bad.Vid))
-	if d == nil {
+	var gen uint64 // records have none
+	if d := l.e.agreed().VDI(uint32(bad.Vid)); d != nil {
+		gen = d.Gen
+	} else if bad.Vid != objstore.RecordVid {
 		return fmt.Errorf("vid %06x is not in the directory", bad.Vid)
 	}
 	buf := wire.GetBuf(objstore.BlockSize)
 	copy(buf.B, data)
 	en := getEntry()
-	en.Kind, en.Key, en.Vid, en.Gen, en.First, en.Count = objstore.KindWrite, bad.Key, bad.Vid, d.Gen, uint16(bad.Block), 1
+	en.Kind, en.Key, en.Vid, en.Gen, en.First, en.Count = objstore.KindWrite, bad.Key, bad.Vid, gen, uint16(bad.Block), 1
 	en.Data, en.owner = buf.B, buf
 	en.SumData()
 	en.renews = true
@@ -326,7 +329,7 @@ func (g *group) fetchBlock(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		switch h.Status = statusOf(err); {
 		case err == nil:
 			data = buf.B
-		case errors.Is(err, objstore.ErrStale):
+		case notPlain(err):
 			// an in-sync replica without the block: no copy either
 			h.Status = wire.StatusBad
 			fallthrough

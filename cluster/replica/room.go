@@ -40,6 +40,8 @@ type driveRoom struct {
 	store   *objstore.Store
 	claimed atomic.Int64 // bytes that copies under way have yet to bring
 	sample  atomic.Pointer[roomSample]
+
+	crowding atomic.Uint32 // its flags for the encoder (encoderoom.go)
 }
 
 type roomSample struct {
@@ -142,10 +144,10 @@ func (g *group) reviewClaim(next *state.Group) {
 	}
 }
 
-// bytesOf is the data that a copy holds.
+// bytesOf is the data that a copy holds. Encoded blocks are with the holders.
 func bytesOf(data *objstore.Group) (bytes int64) {
 	for _, u := range data.UsedAll {
-		bytes += u.Present * objstore.BlockSize
+		bytes += (u.Present - u.Encoded) * objstore.BlockSize
 	}
 	return bytes
 }

@@ -261,7 +261,7 @@ func (l *leading) renew(m *blockID) error {
 	switch {
 	case err == nil:
 		return l.rewrite(bad, is, block[:])
-	case errors.Is(err, objstore.ErrStale): // written meanwhile
+	case notPlain(err): // changed meanwhile
 		return nil
 	case errors.As(err, &mine): // ours is bad, too
 		return l.heal(mine)

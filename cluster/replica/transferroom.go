@@ -25,15 +25,16 @@ type arrivalSize struct {
 	full     []state.NodeID // the members that had no room at the last attempt
 }
 
-// filledFlags describes a drive while a transfer is under way.
+// filledFlags describes a drive while a transfer is under way, or a pool has a code.
 func (e *Engine) filledFlags(s *objstore.Store) (flags uint8) {
 	m := e.agreed()
-	if len(m.Transfers) == 0 {
-		return 0
+	if flags = e.crowding(s); len(m.Transfers) == 0 {
+		return flags
 	}
+	flags &= flagCrowded
 	r := e.disks.room(s)
 	if r.left(m.Settings, false) < r.claimed.Load()+copyFrame {
-		flags = flagFilled
+		flags |= flagFilled
 		if r.left(m.Settings, true) < r.claimed.Load()+copyFrame {
 			flags |= flagFilledUrgent
 		}
@@ -42,8 +43,8 @@ func (e *Engine) filledFlags(s *objstore.Store) (flags uint8) {
 }
 
 // roomForTransfer says whether all members may take more of a family: nil, errFillLimit or
-// errAsked. A transfer to fewer copies on the same drives frees space in the end, so it counts as
-// urgent. So does every transfer below level 3, where the limit cannot be raised. mu is held.
+// errAsked. A transfer that frees space on the same drives in the end counts as urgent. So does
+// every transfer below level 3, where the limit cannot be raised. mu is held.
 func (l *leading) roomForTransfer(root uint32) (err error) {
 	m := l.e.agreed()
 	t := m.TransferOf(root)
@@ -51,7 +52,7 @@ func (l *leading) roomForTransfer(root uint32) (err error) {
 		return nil
 	}
 	flag := uint8(flagFilled)
-	if from, to := m.Pools[t.From], m.Pools[t.To]; to.Copies < from.Copies && to.Class == from.Class || !m.AtLevel(3) {
+	if from, to := m.Pools[t.From], m.Pools[t.To]; savesSpace(from, to) && to.Class == from.Class || !m.AtLevel(3) {
 		flag = flagFilledUrgent
 	}
 	var full []state.NodeID
@@ -71,10 +72,24 @@ func (l *leading) roomForTransfer(root uint32) (err error) {
 	if err != nil || full == nil {
 		return err
 	}
+	if l.encoding != nil && l.e.encoder.room.worthRetrying() {
+		return errLater
+	}
 	if s := l.arrivalSizes[root]; s != nil {
 		s.full = full
 	}
 	return errFillLimit
+}
+
+// savesSpace says that data at rest takes less space in one pool than in another.
+func savesSpace(from, to *state.Pool) bool {
+	factor := func(p *state.Pool) float64 {
+		if p.Code.Encodes() {
+			return float64(p.Code.Shards()) / float64(p.Code.Data)
+		}
+		return float64(p.Copies)
+	}
+	return factor(to) < factor(from) || factor(to) == factor(from) && to.Code.Compress && !from.Code.Compress
 }
 
 // noteArrival follows the steps of an attempt, for transferShortages. mu is held.

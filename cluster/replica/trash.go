@@ -36,6 +36,9 @@ func (c *collector) yieldTrash(m *state.Map) {
 	if has, _ := c.e.trash.follow(m); !has {
 		return
 	}
+	if c.e.encoder.room.gainedWithin(gainLag) { // the encoder may bring enough room
+		return
+	}
 	drives := map[*objstore.Store][]*group{}
 	c.e.eachGroup(func(g *group) {
 		g.mu.Lock()

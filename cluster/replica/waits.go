@@ -98,7 +98,7 @@ func (g *group) eachWaiting(f func(*wire.Request, wire.Wait)) {
 		g.leading.eachWaiting(f)
 	}
 	for _, r := range g.fetching {
-		f(r, wire.Wait{For: wire.ForDisk})
+		f(r, g.fetchingFor())
 	}
 }
 
@@ -113,7 +113,7 @@ func (l *leading) eachWaiting(f func(*wire.Request, wire.Wait)) {
 		}
 	}
 	for _, x := range l.loads {
-		f(x.r, wire.Wait{For: wire.ForDisk})
+		f(x.r, l.fetchingFor())
 	}
 	if len(l.log.tail) > 0 {
 		why := l.uncommittedFor()

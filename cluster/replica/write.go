@@ -109,15 +109,19 @@ func (l *leading) merged(r *wire.Request, v *view, off uint32, data []byte) (*en
 	return en, nil
 }
 
-// fetchEdge takes over a request for which merged failed, if the block has to come from the drive
-// or from another replica. The request is handled again afterwards. mu is held.
+// fetchEdge takes over a request for which merged failed, if the block has to come from the drive,
+// a stripe or another replica. The request is handled again afterwards. mu is held.
 func (l *leading) fetchEdge(r *wire.Request, v *view, err error, b *wire.Batch) bool {
 	if bad, ok := errors.AsType[*objstore.BlockError](err); ok {
 		l.repair(r, v, bad)
 		return true
 	}
-	if errors.Is(err, objstore.ErrWouldBlock) {
+	if mustFetch(err) {
 		l.loadLater(r, v, b)
+		return true
+	}
+	if errors.Is(err, errShardsAway) {
+		l.retryDecoding(r, b)
 		return true
 	}
 	return false
@@ -275,6 +279,7 @@ func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
 	l.done.note(en.change, en.part, l.log.last)
 	l.departure.note(&en.Entry)
 	l.repairs.note(en)
+	l.encoding.note(&en.Entry)
 	ahead := r != nil && r.Flags&wire.FlagFUA != 0 && l.flushes.mayGoAhead(l)
 	for _, m := range l.members {
 		l.pump(m, b)
@@ -301,6 +306,9 @@ func (l *leading) hasRoom(en *entry) (err error) {
 	need := uint64(len(en.Data)) + RoomMargin
 	switch en.Kind {
 	case objstore.KindWrite:
+		if en.Vid == objstore.RecordVid {
+			need = recordMargin
+		}
 	case objstore.KindZero:
 		// may need a table; a full replica refuses it only then, so it may take half of the margin
 		need = RoomMargin / 2
@@ -341,7 +349,7 @@ func (l *leading) fail(r *wire.Request, err error, b *wire.Batch) {
 		l.refuse(r, wire.StatusBusy, b)
 		return
 	}
-	if s == wire.StatusNoSpace && l.e.trash.worthRetrying(l.e.agreed()) {
+	if s == wire.StatusNoSpace && l.e.roomMayCome() {
 		l.refuse(r, wire.StatusBusy, b)
 		return
 	}
@@ -369,7 +377,7 @@ func statusOf(err error) wire.Status {
 	switch {
 	case err == nil:
 		return wire.StatusOK
-	case errors.As(err, &bad):
+	case errors.As(err, &bad), errors.Is(err, errStripeLost):
 		return wire.StatusBad
 	case isNoSpace(err):
 		return wire.StatusNoSpace

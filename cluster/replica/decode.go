@@ -1,0 +1,254 @@
+package replica
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore"
+	"github.com/sheepdog-go/sheepdog/objstore/shard"
+	"github.com/sheepdog-go/sheepdog/objstore/stripe"
+)
+
+const (
+	// hedgeAfter is how long a holder may be silent before its bytes are decoded from other shards.
+	hedgeAfter = 50 * time.Millisecond
+	// runsMax is how many runs of encoded blocks one read fetches at once.
+	runsMax = 16
+)
+
+var (
+	// errShardsAway says that a stripe cannot be decoded now. The reader waits and tries again.
+	errShardsAway = errors.New("too few shards are available")
+	// errStripeLost says that a forced recovery has given up the shards that a stripe lacks.
+	errStripeLost = errors.New("too many shards are lost")
+)
+
+// readBlocks is objstore.Group.Read for blocks that may be encoded. It waits for drives and for the
+// network, so no lock is held. crcs may be nil.
+func (g *group) readBlocks(ctx context.Context, data *objstore.Group, key objstore.Key, chain []objstore.VidGen, first int, dst []byte, crcs []uint32) error {
+	locate := func() ([]objstore.EncodedRun, error) {
+		g.e.readers <- struct{}{}
+		defer func() { <-g.e.readers }()
+		return data.ReadAround(key, chain, first, len(dst)/objstore.BlockSize, dst, crcs, false)
+	}
+	runs, err := locate()
+	for err == nil {
+		failed := g.decodeRuns(ctx, runs, first, dst)
+		if failed == nil {
+			return nil
+		}
+		// A stripe may have been freed since its cells were read (store rule 12).
+		before := runs
+		if runs, err = locate(); err == nil && slices.EqualFunc(runs, before, sameRun) {
+			return failed
+		}
+	}
+	return err
+}
+
+func sameRun(a, b objstore.EncodedRun) bool {
+	return a.First == b.First && a.Record.Name == b.Record.Name
+}
+
+// decodeRuns fills the encoded parts of dst, which begins with block first.
+func (g *group) decodeRuns(ctx context.Context, runs []objstore.EncodedRun, first int, dst []byte) error {
+	m := g.e.agreed()
+	return inParallel(len(runs), func(i int) error {
+		run := &runs[i]
+		d := decoder{g: g, ctx: ctx, sg: m.Group(g.id), rec: run.Record}
+		return d.read(run.Place, dst[(run.First-first)*objstore.BlockSize:][:len(run.CRCs)*objstore.BlockSize], run.CRCs)
+	})
+}
+
+// inParallel calls f for 0 to n-1, and returns the first error when all calls have ended.
+func inParallel(n int, f func(i int) error) error {
+	if n == 1 {
+		return f(0)
+	}
+	var all errgroup.Group
+	all.SetLimit(runsMax)
+	for i := range n {
+		all.Go(func() error { return f(i) })
+	}
+	return all.Wait()
+}
+
+// decoder reads from one stripe.
+type decoder struct {
+	g   *group
+	ctx context.Context
+	sg  *state.Group
+	rec *stripe.Record
+}
+
+// read decodes neighbouring blocks. They match the checksums of their cells, or it fails (E5).
+func (d *decoder) read(place int, dst []byte, crcs []uint32) error {
+	if d.sg == nil || len(d.sg.Holders) != d.rec.Code.Shards() {
+		return fmt.Errorf("stripe %v: the cluster map names no holders: %w", d.rec.Name, errShardsAway)
+	}
+	d.g.e.Stats.EncodedReads.Add(1)
+	ranges := d.rec.Ranges(place, len(crcs))
+	parts := make([][]byte, len(ranges))
+	err := inParallel(len(ranges), func(i int) (err error) {
+		parts[i], err = d.fetch(ranges[i], nil)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	packed := parts[0]
+	if len(parts) > 1 {
+		packed = slices.Concat(parts...)
+	}
+	if d.rec.Unpack(place, packed, dst, crcs) == nil {
+		return nil
+	}
+	return d.readVerified(place, ranges, dst, crcs)
+}
+
+// readVerified is read after a holder has sent wrong bytes. It uses only complete shards that match
+// the record's hashes.
+func (d *decoder) readVerified(place int, ranges []stripe.Range, dst []byte, crcs []uint32) error {
+	var packed []byte
+	for _, r := range ranges {
+		all, err := d.fetch(stripe.Range{Shard: r.Shard, Len: d.rec.ShardSize()}, d.rec.CheckShard)
+		if err != nil {
+			return err
+		}
+		packed = append(packed, all[r.Off:][:r.Len]...)
+	}
+	if err := d.rec.Unpack(place, packed, dst, crcs); err != nil {
+		return fmt.Errorf("stripe %v does not hold the blocks that point to it: %w: %w", d.rec.Name, err, errStripeLost)
+	}
+	return nil
+}
+
+// shardPart is a holder's answer.
+type shardPart struct {
+	shard int
+	data  []byte
+	err   error
+}
+
+// fetch returns a range of a shard. If its holder fails or is silent, the same range of K other
+// shards replaces it. If one of those is silent too, all holders are asked. check may be nil.
+func (d *decoder) fetch(r stripe.Range, check func(shard int, data []byte) error) ([]byte, error) {
+	code, order := d.rec.Code, d.order(r.Shard)
+	answers := make(chan shardPart, len(order))
+	parts := make([][]byte, len(order))
+	timer := time.NewTimer(hedgeAfter)
+	defer timer.Stop()
+	var failures []shardPart
+	asked, got, silences := 0, 0, 0
+	for want := 1; ; {
+		for ; asked < min(want, len(order)); asked++ {
+			d.ask(order[asked], r, answers)
+		}
+		if got+len(failures) == len(order) {
+			return nil, d.undecodable(failures)
+		}
+		select {
+		case <-d.ctx.Done():
+			return nil, fmt.Errorf("stripe %v: %w: %w", d.rec.Name, context.Cause(d.ctx), errShardsAway)
+		case <-timer.C:
+			if silences++; silences > 2 {
+				return nil, d.undecodable(failures)
+			}
+			if want = max(want, 1+code.K); silences == 1 {
+				timer.Reset(hedgeAfter)
+			} else {
+				want = len(order)
+				timer.Reset(syncSilenceMax)
+			}
+		case p := <-answers:
+			if p.err == nil && check != nil {
+				p.err = check(p.shard, p.data)
+			}
+			switch {
+			case p.err != nil:
+				d.report(p)
+				failures = append(failures, p)
+				if p.shard != order[0] {
+					want++
+				}
+				want = max(want, 1+code.K)
+			case p.shard == order[0]:
+				return p.data, nil
+			default:
+				if parts[p.shard], got = p.data, got+1; got == code.K {
+					d.g.e.Stats.DegradedReads.Add(1)
+					return code.Reconstruct(parts, order[0])
+				}
+			}
+		}
+	}
+}
+
+// order lists the shards as they are asked for: first the wanted one, then the one on this node.
+// With one data shard all shards are equal, and this node's is the first.
+func (d *decoder) order(wanted int) []int {
+	n := d.rec.Code.Shards()
+	order := make([]int, n)
+	for i := range order {
+		order[i] = (wanted + i) % n
+	}
+	own := slices.IndexFunc(order, func(shard int) bool { return d.holder(shard) == d.g.node() })
+	if at := min(1, d.rec.Code.K-1); own > at {
+		order[at], order[own] = order[own], order[at]
+	}
+	return order
+}
+
+func (d *decoder) holder(shard int) state.NodeID {
+	return d.sg.Holders[d.rec.Name.Position(shard, len(d.sg.Holders))]
+}
+
+// ask requests the range from the holder of another shard. answers has room for the answer.
+func (d *decoder) ask(index int, r stripe.Range, answers chan<- shardPart) {
+	node := d.holder(index)
+	if node == state.NoNode {
+		answers <- shardPart{shard: index, err: errNoHolder}
+		return
+	}
+	var b wire.Batch
+	d.g.e.readShard(node, shardID(d.g.id, d.rec, index), r.Off, r.Len, &b, func(data []byte, err error, _ *wire.Batch) {
+		answers <- shardPart{index, bytes.Clone(data), err}
+	})
+	b.End()
+}
+
+var errNoHolder = errors.New("its holder has left the cluster")
+
+// report has a shard checked and rebuilt that its holder lacks, or has with wrong bytes.
+func (d *decoder) report(p shardPart) {
+	if errors.Is(p.err, shard.ErrMissing) || errors.Is(p.err, stripe.ErrCorrupt) {
+		d.g.suspectShard(shardID(d.g.id, d.rec, p.shard))
+	}
+}
+
+// undecodable explains a fetch that failed. A stripe is lost only if a force came after it, and
+// more than M shards are surely gone. A holder that is being replaced proves nothing, because its
+// successor may have the shard.
+func (d *decoder) undecodable(failures []shardPart) error {
+	gone, last := 0, errors.New("holders do not answer")
+	for _, p := range failures {
+		last = fmt.Errorf("shard %d: %w", p.shard, p.err)
+		absent := errors.Is(p.err, shard.ErrMissing) || errors.Is(p.err, shard.ErrCorrupt) || errors.Is(p.err, stripe.ErrCorrupt)
+		if p.err == errNoHolder || absent && d.sg.Successor(d.rec.Name.Position(p.shard, len(d.sg.Holders))) == state.NoNode {
+			gone++
+		}
+	}
+	verdict := errShardsAway
+	if d.rec.Name.Term < d.sg.GaveUp && gone > d.rec.Code.M {
+		verdict = errStripeLost
+	}
+	return fmt.Errorf("stripe %v (group %d): %w (%v)", d.rec.Name, d.g.id, verdict, last)
+}

@@ -1,0 +1,86 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore"
+)
+
+// A request that meets encoded blocks is treated like one that waits for a drive: a goroutine gets
+// the bytes (decode.go), and then all checks are repeated under the group's lock.
+
+const (
+	// shardsRetry is the pause before a request tries again to decode a stripe.
+	shardsRetry = 250 * time.Millisecond
+	// shardsPatience is how long a request from a connection waits here for shards. Then its client
+	// has to send it again, which ends the requests of clients that are gone.
+	shardsPatience = time.Minute
+)
+
+// mustFetch says that a read which must not wait has met a block that needs a drive or a holder.
+func mustFetch(err error) bool {
+	return errors.Is(err, objstore.ErrWouldBlock) || errors.Is(err, objstore.ErrEncoded)
+}
+
+// fetchDecoding is fetch in a group that may have encoded blocks. No lock is held.
+func (g *group) fetchDecoding(data *objstore.Group, r *wire.Request, v *view) error {
+	first, count := blocksOf(&r.IO)
+	key, chain := objstore.Key(r.IO.Key), v.chain(r.IO.Vid)
+	if int(r.IO.Len) == count*objstore.BlockSize {
+		return g.readBlocks(g.e.ctx, data, key, chain, first, r.Dst[:r.IO.Len], nil)
+	}
+	buf := wire.GetBuf(count * objstore.BlockSize)
+	defer buf.Release()
+	if err := g.readBlocks(g.e.ctx, data, key, chain, first, buf.B, nil); err != nil {
+		return err
+	}
+	copy(r.Dst, buf.B[r.IO.Off%objstore.BlockSize:])
+	return nil
+}
+
+// awaitShards passes an error on, after a pause if the request is going to try again.
+func (l *leading) awaitShards(err error) error {
+	if errors.Is(err, errShardsAway) && l.e.rest(shardsRetry) {
+		l.e.log.sparsely("requests are waiting for shards", l.node(), l.id, err)
+	}
+	return err
+}
+
+// retryDecoding handles a request again that found too few shards. mu is held.
+func (l *leading) retryDecoding(r *wire.Request, b *wire.Batch) {
+	if l.e.ctx.Err() != nil || r.Crossed && time.Since(start)-time.Duration(r.Came) > shardsPatience {
+		l.refuse(r, wire.StatusBehind, b)
+		return
+	}
+	if r.Kind == wire.KindRead {
+		l.handleParked(r, b)
+	} else {
+		l.loadLater(r, l.e.inUse.view(), b)
+	}
+}
+
+// readLayer is objectHere.read for blocks that may be encoded.
+func (l *leading) readLayer(ctx context.Context, o *objectHere, layer objstore.VidGen, first int, dst []byte, crcs []uint32) error {
+	err := o.read(layer.Vid, first, dst, crcs)
+	if errors.Is(err, objstore.ErrEncoded) {
+		err = l.readBlocks(ctx, o.data, o.key, []objstore.VidGen{layer}, first, dst, crcs)
+	}
+	return err
+}
+
+// fetchingFor is what the requests wait for that goroutines are fetching blocks for. mu is held.
+func (g *group) fetchingFor() wire.Wait {
+	m := g.e.agreed()
+	if g.agree == nil || !m.Undecodable(g.agree) {
+		return wire.Wait{For: wire.ForDisk}
+	}
+	down := slices.DeleteFunc(slices.Clone(g.agree.Holders), func(id state.NodeID) bool {
+		return id == state.NoNode || m.InService(m.Current(id))
+	})
+	return wire.Wait{For: wire.ForCopies, Nodes: down}
+}
