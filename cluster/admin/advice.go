@@ -14,6 +14,8 @@ var advice = map[manage.Reason]string{
 	manage.WouldShrink:     "POST /v1/vdis/{name}/shrink makes a VDI smaller",
 	manage.NeedsKey:        "nodes accept no keys: use `sheep vdi` or the Go package vdi/image",
 	manage.SnapshotAborted: "check /v1/status, then try again",
+	manage.PlainCopies:     "POST /v1/vdis/{name}/copies with code or compress changes that",
+	manage.CannotEncode:    "check /v1/status, then try again",
 	manage.NameReused:      "choose another with the field as",
 	manage.NotInTrash:      "GET /v1/trash lists the items",
 	manage.AlsoInTrash:     "DELETE /v1/trash/{id} purges that item; to purge the living one, delete it without purge first",

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -103,6 +104,9 @@ func (f *facts) worst() diagnosis {
 			d.next = next
 		}
 		return d
+	case h.Undecodable > 0:
+		return diagnosis{DataAway, fmt.Sprintf("degraded: reads of encoded data wait in %s, too few of their shards are in service%s", of(h.Undecodable), f.downNodes()),
+			cmp.Or(f.startDown(), "wait until the nodes that were just started are in service")}
 	case h.Stalled > 0 && f.secure && len(m.Nodes) == 1:
 		return diagnosis{TooFewCopies, "degraded: writes wait until more nodes have joined", "`sheep cluster token create` prints the command that adds them"}
 	case h.Stalled > 0:
@@ -117,14 +121,14 @@ func (f *facts) worst() diagnosis {
 		away := f.missingDisks()
 		d := diagnosis{DiskMissing, "degraded: missing: " + some(away), "mount it; if it is permanently lost, remove it with `sheep node disk remove`"}
 		if h.Degraded > 0 {
-			d.text += fmt.Sprintf("; %s have fewer than %d copies in sync", of(h.Degraded), h.Copies)
+			d.text += "; " + degradation(h)
 		}
 		return d
 	case len(f.slow) > 0:
 		return diagnosis{SlowNode, fmt.Sprintf("degraded: %s cannot keep up; writes wait for it only where too few copies would remain%s", some(f.slow), f.downNodes()),
 			"repair the network to " + some(f.slow) + ", or check that machine's load; it rejoins automatically"}
 	case h.Degraded > 0:
-		return diagnosis{Degraded, fmt.Sprintf("degraded: %s have fewer than %d copies in sync%s", of(h.Degraded), h.Copies, f.downNodes()), f.startDown()}
+		return diagnosis{Degraded, "degraded: " + degradation(h) + f.downNodes(), f.startDown()}
 	case len(f.slowDrives) > 0:
 		return f.slowDrive()
 	case len(f.detours) > 0:
@@ -133,6 +137,18 @@ func (f *facts) worst() diagnosis {
 		return diagnosis{Moving, fmt.Sprintf("running, %s are being moved", of(h.Moving)), ""}
 	}
 	return diagnosis{Running, "running", ""}
+}
+
+// degradation says what the degraded groups lack.
+func degradation(h Health) string {
+	copies := fmt.Sprintf("%d of %d groups have fewer than %d copies in sync", h.Degraded-h.FewerShards, h.Groups, h.Copies)
+	switch h.FewerShards {
+	case 0:
+		return copies
+	case h.Degraded:
+		return fmt.Sprintf("%d of %d groups lack a holder of their shards", h.Degraded, h.Groups)
+	}
+	return fmt.Sprintf("%s, and %d more lack a holder of their shards", copies, h.FewerShards)
 }
 
 // withoutLease says why this node serves nothing.
@@ -298,7 +314,7 @@ func (f *facts) downNodes() string {
 			word = "out of service"
 		}
 		return fmt.Sprintf("; %d of %d nodes are %s", len(down), up+len(down), word)
-	case len(down) == 0 && up < maxCopies(f.m):
+	case len(down) == 0 && (up < maxCopies(f.m) || up < maxHolders(f.m)):
 		return fmt.Sprintf("; there are only %d nodes", up)
 	}
 	var silent, starting []string
@@ -339,7 +355,7 @@ func givenUp(now time.Time, m *state.Map, n *state.Node, up int) string {
 	if n.Maintenance != nil {
 		wait, why = max(wait, n.Maintenance.Until.Sub(now)), " for maintenance"
 	}
-	if up < maxCopies(m) || n.Out || wait <= 0 {
+	if up < max(maxCopies(m), maxHolders(m)) || n.Out || wait <= 0 {
 		return why
 	}
 	return fmt.Sprintf("%s, its data will be rebuilt on other nodes in %v", why, wait.Round(time.Second))
@@ -349,6 +365,13 @@ func maxCopies(m *state.Map) int {
 	n := 0
 	for _, p := range m.Pools {
 		n = max(n, p.Copies)
+	}
+	return n
+}
+
+func maxHolders(m *state.Map) (n int) {
+	for _, g := range m.Groups {
+		n = max(n, len(g.Holders))
 	}
 	return n
 }

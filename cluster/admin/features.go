@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
 
@@ -28,6 +29,11 @@ type Features struct {
 	Drives func() []DriveMeter
 	// CheckFamily is LocalNode.Check for the objects with one root vid; nil: all are checked.
 	CheckFamily func(ctx context.Context, root uint32, only []uint32, event func(CheckEvent)) error
+	// Compact encodes the objects with one root vid now, in those of the groups that the node is
+	// primary of. It reports as CheckFamily does.
+	Compact func(ctx context.Context, root uint32, groups []uint32, event func(CheckEvent)) error
+	// Footprints are those of the groups that the node is primary of, in a new map.
+	Footprints func() manage.Footprints
 
 	// Trust and Join, both or neither, let the node belong to a secure cluster. Join returns nil
 	// once the cluster has admitted the node.
@@ -50,6 +56,9 @@ func (f Features) withDefaults(node LocalNode) Features {
 		if *is == nil {
 			*is = func() bool { return false }
 		}
+	}
+	if f.Footprints == nil {
+		f.Footprints = func() manage.Footprints { return manage.Footprints{} }
 	}
 	if released, ok := node.(FamilyChecker); ok && f.CheckFamily == nil {
 		f.CheckFamily = released.CheckFamily

@@ -107,6 +107,8 @@ func withBody[In any](limit time.Duration, f func(context.Context, In) (any, err
 // jsonKind names a Go type for somebody who writes JSON.
 func jsonKind(t reflect.Type) string {
 	switch v := reflect.Zero(t); {
+	case t.Kind() == reflect.Pointer:
+		return jsonKind(t.Elem())
 	case v.CanInt(), v.CanUint():
 		return "a whole number"
 	case t.Kind() == reflect.Bool:

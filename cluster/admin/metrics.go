@@ -72,7 +72,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	for _, s := range []struct {
 		name  string
 		count int
-	}{{"full", h.Full}, {"moving", h.Moving}, {"degraded", h.Degraded}, {"stalled", h.Stalled}, {"waiting", h.Waiting}, {"lost", h.Lost}} {
+	}{{"full", h.Full}, {"moving", h.Moving}, {"degraded", h.Degraded}, {"stalled", h.Stalled}, {"waiting", h.Waiting}, {"lost", h.Lost}, {"undecodable", h.Undecodable}} {
 		gauge(descGroups, float64(s.count), s.name)
 	}
 	for _, n := range nodesOf(m) {
@@ -143,7 +143,7 @@ func number(b bool) float64 {
 func metricsHandler(s *Server, also []Metrics, log *slog.Logger) http.Handler {
 	r := prometheus.NewRegistry()
 	r.MustRegister(collector{s.node}, clusterCollector{s.node, &s.samples, &s.known}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	r.MustRegister(vdiCollector{s.node, s.traffic}, trashCollector{s.node}, memberCollector{s.node}, &s.checkups, outlookCollector{s})
+	r.MustRegister(vdiCollector{s.node, s.traffic}, trashCollector{s.node}, memberCollector{s.node}, &s.checkups, outlookCollector{s}, footprintCollector{s})
 	r.MustRegister(also...)
 	r.MustRegister(securityCollector{s}, mirrorCollector{s})
 	return promhttp.HandlerFor(r, promhttp.HandlerOpts{ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn), EnableOpenMetrics: true})

@@ -10,10 +10,11 @@ import (
 )
 
 var (
-	poolLabels = []string{"pool", "copies", "class"}
+	poolLabels = []string{"pool", "copies", "class", "code", "compress"}
 
 	descPoolAvailable   = prometheus.NewDesc("sheepdog_pool_available_bytes", "What can still be written to the pool's VDIs before a drive is full. Voters report it.", poolLabels, nil)
 	descPoolUsed        = prometheus.NewDesc("sheepdog_pool_used_bytes", "Data of the pool's VDIs, snapshots and trash, counted once.", poolLabels, nil)
+	descPoolStored      = prometheus.NewDesc("sheepdog_pool_stored_bytes", "What the pool's data takes on all drives: with copies and parity, after compression.", poolLabels, nil)
 	descPoolProvisioned = prometheus.NewDesc("sheepdog_pool_provisioned_bytes", "Sum of the sizes of the pool's VDIs.", poolLabels, nil)
 	descPoolFull        = prometheus.NewDesc("sheepdog_pool_full_in_seconds", "Time until the pool is full, at the growth of the last days. Absent without growth.", poolLabels, nil)
 	descPoolLimit       = prometheus.NewDesc("sheepdog_pool_limit_info", "Always 1; the labels name the drive, and possibly the zone, that will be full first.", []string{"pool", "zone", "node", "disk"}, nil)
@@ -29,7 +30,7 @@ var (
 type outlookCollector struct{ s *Server }
 
 func (outlookCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descPoolAvailable, descPoolUsed, descPoolProvisioned, descPoolFull, descPoolLimit,
+	for _, d := range []*prometheus.Desc{descPoolAvailable, descPoolUsed, descPoolStored, descPoolProvisioned, descPoolFull, descPoolLimit,
 		descRebuildMissing, descRebuildPossible, descSurvives, descDriveSlow, descDriveLatency, descPeerLatency} {
 		ch <- d
 	}
@@ -59,7 +60,11 @@ func (c outlookCollector) Collect(ch chan<- prometheus.Metric) {
 
 func (g gauges) space(s manage.Space) {
 	for _, p := range s.Pools {
-		labels := []string{strconv.Itoa(int(p.Pool)), strconv.Itoa(p.Copies), p.Class}
+		labels := []string{strconv.Itoa(int(p.Pool)), strconv.Itoa(p.Copies), p.Class, p.Code, ""}
+		if p.Compress { // Prometheus takes an empty label for none
+			labels[len(labels)-1] = "true"
+		}
+		g.set(descPoolStored, float64(p.Stored), labels...)
 		g.set(descPoolAvailable, float64(p.Available), labels...)
 		g.set(descPoolUsed, float64(p.Used), labels...)
 		g.set(descPoolProvisioned, float64(p.Provisioned), labels...)

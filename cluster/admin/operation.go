@@ -106,6 +106,9 @@ func bind(r *http.Request, v any) error {
 
 func parseInto(field reflect.Value, text string) bool {
 	switch {
+	case field.Kind() == reflect.Pointer:
+		field.Set(reflect.New(field.Type().Elem()))
+		return parseInto(field.Elem(), text)
 	case field.Kind() == reflect.Bool:
 		b, err := strconv.ParseBool(text)
 		field.SetBool(b)

@@ -89,10 +89,14 @@ func (s *Server) gather(ctx context.Context) *Overview {
 	var wg sync.WaitGroup
 	wg.Go(func() { o.Nodes = s.allNodes(ctx) })
 	wg.Go(func() { o.Traffic = s.allTraffic(ctx) })
-	wg.Go(func() { o.Usage = s.manager().KnownUsage(ctx, s.node.Map()) })
+	var footprints manage.Footprints
+	wg.Go(func() {
+		o.Usage = s.manager().KnownUsage(ctx, s.node.Map())
+		footprints = s.manager().KnownFootprints(ctx, m, o.Usage)
+	})
 	wg.Wait()
 	o.Status = s.statusOf(m, o.Nodes)
-	o.vdis = sync.OnceValue(func() []VDI { return VDIsOf(m, o.Usage) })
+	o.vdis = sync.OnceValue(func() []VDI { return footprints.AddTo(m, VDIsOf(m, o.Usage)) })
 	o.Resync = s.samples.progress(o.Time, m)
 	o.Needed = needed(m, o.Nodes)
 	return o

@@ -19,7 +19,7 @@ const (
 )
 
 // lacking counts, for every node in service, the groups with a primary that it shall hold and those
-// of them that it is not in sync for.
+// of them that it is not in sync for. A group's shards count like another group.
 func lacking(m *state.Map) map[state.NodeID]Progress {
 	all := map[state.NodeID]Progress{}
 	for _, g := range m.Groups {
@@ -37,6 +37,15 @@ func lacking(m *state.Map) map[state.NodeID]Progress {
 				p.Left++
 			}
 			all[id] = p
+		}
+		for at, id := range g.PlannedHolders() {
+			if n := m.Node(id); n != nil && n.Up {
+				p := all[id]
+				if p.Total++; g.Successor(at) == id {
+					p.Left++
+				}
+				all[id] = p
+			}
 		}
 	}
 	for id, p := range all {

@@ -44,7 +44,7 @@ type Healthy struct {
 
 // routes is the whole API.
 func (s *Server) routes() []route {
-	return slices.Concat(s.clusterRoutes(), s.maintenanceRoutes(), s.rescueRoutes(), s.vdiRoutes(), s.mirrorRoutes(), s.trustRoutes(), s.accessRoutes(), s.profileRoutes(), s.doctorRoutes(), s.sessionRoutes(), s.userRoutes(), s.nodeRoutes())
+	return slices.Concat(s.clusterRoutes(), s.maintenanceRoutes(), s.rescueRoutes(), s.vdiRoutes(), s.encodingRoutes(), s.mirrorRoutes(), s.trustRoutes(), s.accessRoutes(), s.profileRoutes(), s.doctorRoutes(), s.sessionRoutes(), s.userRoutes(), s.nodeRoutes())
 }
 
 func (s *Server) clusterRoutes() []route {
@@ -55,7 +55,8 @@ func (s *Server) clusterRoutes() []route {
 			summary: "The cluster's condition as this node sees it; responds immediately"},
 		{pattern: "GET /v1/space", id: "getSpace", need: access.Reader, answer: s.getSpace, out: manage.Space{}, strict: true,
 			summary: "How much more can be written to VDIs, by pool, and what limits it",
-			query:   []param{{"copies", "only for VDIs with so many copies, even if there are none yet"}, {"class", "likewise for a drive class"}}},
+			query: []param{{"copies", "only for VDIs with so many copies, even if there are none yet"}, {"class", "likewise for a drive class"},
+				{"code", "likewise for an erasure code such as 4:2"}, {"compress", "likewise with or without compression"}}},
 		{pattern: "GET /v1/nodes", id: "listNodes", need: access.Reader, answer: report(local{s}.Nodes), out: []Node{},
 			summary: "All nodes with their drives"},
 		{pattern: "GET /v1/recovery", id: "getRecovery", need: access.Reader, answer: s.getRecovery, out: []Recovery{},

@@ -14,7 +14,7 @@ func (s *Server) maintenanceRoutes() []route {
 	type m = manage.Manager
 	return []route{
 		operation(s, "PUT /v1/settings/{key}", "configure", access.Operator, "Change a setting of the cluster", (*m).Configure, asks),
-		operation(s, "PUT /v1/default-copies", "setDefaultCopies", access.Operator, "Set the number of copies or the class of new VDIs", (*m).SetDefaultCopies, asks),
+		operation(s, "PUT /v1/default-copies", "setDefaultCopies", access.Operator, "Set the number of copies, the code or the class of new VDIs", (*m).SetDefaultCopies, asks),
 		operation(s, "PUT /v1/drives/{drive}/class", "setDriveClass", access.Operator, "Change the class of a drive, by its id", (*m).SetDriveClass),
 		operation(s, "POST /v1/verify", "verify", access.Operator, "Compare replicas, repair bad blocks, and return the verdict", (*m).Verify, long),
 		operation(s, "POST /v1/nodes/{id}/drain", "drainNode", access.Operator, "Start moving a node's data to other nodes", (*m).DrainNode),

@@ -22,7 +22,7 @@ func (s *Server) vdiRoutes() []route {
 		operation(s, "PUT /v1/vdis/{name}/shared", "shareVDI", operator, "Let several clients write a VDI at once", m.ShareVDI),
 		operation(s, "DELETE /v1/vdis/{name}/shared", "unshareVDI", operator, "Limit a VDI to one writer at a time", m.UnshareVDI),
 		operation(s, "POST /v1/vdis/{name}/key", "changeKey", operator, "Replace the wrapped data key of an encrypted VDI", m.ChangeKey, long),
-		operation(s, "POST /v1/vdis/{name}/copies", "changeCopies", operator, "Begin to change the number of copies or the class", m.ChangeCopies, asks),
+		operation(s, "POST /v1/vdis/{name}/copies", "changeCopies", operator, "Begin to change the number of copies, the code or the class", m.ChangeCopies, asks),
 		operation(s, "GET /v1/vdis/{name}/copies", "awaitCopies", client, "Wait until the number of copies has changed", m.AwaitCopies, long),
 
 		operation(s, "GET /v1/vdis/{name}/attributes/{key}", "getAttribute", client, "Show a custom attribute", m.GetAttribute),

@@ -217,7 +217,8 @@ func (s *Server) statusOf(m *state.Map, nodes []Node) Status {
 	st := Status{Cluster: state.BaseIdentity(m.Cluster), Created: m.Created, Index: m.Index, Epoch: m.Epoch, Epochs: epochsOf(m), Health: HealthOf(m), Settings: m.Settings,
 		Leader: s.node.Leader()}
 	for _, p := range m.LivePools() {
-		st.Pools = append(st.Pools, Pool{ID: p.ID, Copies: p.Copies, MinCopies: p.MinCopies, Groups: p.PGs, Default: p.ID == m.DefaultPool, Class: p.Class, OnlyTrash: onlyTrash(m, p)})
+		st.Pools = append(st.Pools, Pool{ID: p.ID, Copies: p.Copies, MinCopies: p.MinCopies, Groups: p.PGs, Default: p.ID == m.DefaultPool, Class: p.Class, OnlyTrash: onlyTrash(m, p),
+			Encoding: manage.EncodingOf(p.Code)})
 	}
 	st.Transfers, st.Mirrors = transfersOf(m), s.mirrors.describe(m)
 	st.Maintenance = manage.MaintenanceOf(manage.Named(m, nodes))
@@ -381,14 +382,20 @@ func (s *Server) postFormat(ctx context.Context, f FormatRequest) (any, error) {
 		return nil, err
 	}
 	f.Few = f.Few || s.securityStep() != state.SecurityOff // the others join afterwards
-	nodes := 0
+	var zones []string
 	for _, p := range s.node.Met() {
 		if p.VNodes > 0 {
-			nodes++
+			zones = append(zones, p.Zone)
 		}
 	}
+	l, _ := f.Layout()
+	nodes := len(zones)
+	f.Copies = l.Copies
 	if faults := s.joinFaults(); !f.Few && len(faults) > 0 && f.Copies > nodes && nodes == 1 {
 		return nil, manage.Refuse(fs.ErrInvalid, manage.JoinFails, "this node is alone, because it cannot join the others (%s)", joinWords(faults))
+	}
+	if err := l.CheckNodes(zones); err != nil && !f.Few {
+		return nil, manage.Refuse(fs.ErrInvalid, manage.TooFewNodes, "%v", err)
 	}
 	if f.Copies > nodes && !f.Few {
 		return nil, manage.Refuse(fs.ErrInvalid, manage.TooFewNodes, "number of copies (%d) is larger than number of nodes (%d)", f.Copies, nodes)

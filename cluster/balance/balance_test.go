@@ -95,7 +95,7 @@ func (c *model) reports() (list []*Report) {
 	for _, g := range c.m.Groups {
 		for _, b := range g.InSync {
 			d := &list[b.Node].Drives[c.homes[replica{g.ID, b.Node}]]
-			d.Copies = append(d.Copies, Copy{g.ID, c.sizes[g.ID]})
+			d.Copies = append(d.Copies, Copy{Group: g.ID, Bytes: c.sizes[g.ID]})
 		}
 	}
 	return list
@@ -113,7 +113,7 @@ func (c *model) copy() {
 			if inSync(c.m, g, id) {
 				continue
 			}
-			drives := drivesOf(&Report{Drives: c.drives(id)})
+			drives := drivesOf(c.m, &Report{Drives: c.drives(id)})
 			for i, d := range drives {
 				d.used = c.used[id][i]
 			}
@@ -252,7 +252,7 @@ func TestDoubtfulReports(t *testing.T) {
 }
 
 func FuzzReport(f *testing.F) {
-	seed, _ := json.Marshal(Report{state.Member{Inc: 1}, []Drive{{"ssd", 100, 10, []Copy{{1, 80}}}}, []Shortage{{2, 1, 5}}})
+	seed, _ := json.Marshal(Report{state.Member{Inc: 1}, []Drive{{"ssd", 100, 10, []Copy{{1, 80, true}}}}, []Shortage{{2, 1, 5}}})
 	f.Add(seed)
 	f.Add([]byte(`{"member":{"node":9},"shortages":[{"group":99999,"node":7}]}`))
 	f.Fuzz(func(t *testing.T, b []byte) {

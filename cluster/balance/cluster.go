@@ -18,6 +18,10 @@ type cluster struct {
 	rules   map[uint16]*place.Rules[state.NodeID]
 	targets map[state.GroupID][]state.NodeID // of the groups that have moved in this round
 	moves   []state.Move
+
+	// rules and targets for the holders of shards
+	holderRules map[uint16]*place.Rules[state.NodeID]
+	planned     map[state.GroupID][]state.NodeID
 }
 
 type replica struct {
@@ -27,14 +31,15 @@ type replica struct {
 
 func newCluster(m *state.Map, reports []*Report) *cluster {
 	c := &cluster{m: m, nodes: make([][]*drive, len(m.Nodes)), sizes: map[state.GroupID]int64{}, held: map[replica]int64{},
-		waiting: map[replica]int64{}, rules: map[uint16]*place.Rules[state.NodeID]{}, targets: map[state.GroupID][]state.NodeID{}}
+		waiting: map[replica]int64{}, rules: map[uint16]*place.Rules[state.NodeID]{}, targets: map[state.GroupID][]state.NodeID{},
+		holderRules: map[uint16]*place.Rules[state.NodeID]{}, planned: map[state.GroupID][]state.NodeID{}}
 	for _, r := range reports {
 		if !m.InService(r.Member) {
 			continue
 		}
-		c.nodes[r.Member.Node] = drivesOf(r)
-		for _, d := range r.Drives {
-			for _, cp := range d.Copies {
+		c.nodes[r.Member.Node] = drivesOf(m, r)
+		for _, d := range c.nodes[r.Member.Node] {
+			for _, cp := range d.copies {
 				c.held[replica{cp.Group, r.Member.Node}] = cp.Bytes
 				if g := m.Group(cp.Group); g != nil && inSync(m, g, r.Member.Node) {
 					c.sizes[cp.Group] = max(c.sizes[cp.Group], cp.Bytes)
@@ -42,7 +47,7 @@ func newCluster(m *state.Map, reports []*Report) *cluster {
 			}
 		}
 		for _, s := range r.Shortages {
-			if g := m.Group(s.Group); g != nil && slices.Contains(g.Target, s.Node) {
+			if g := m.Group(s.Group); g != nil && (slices.Contains(g.Target, s.Node) || isSuccessor(m, g, s.Node)) {
 				c.waiting[replica{s.Group, s.Node}] += s.Bytes
 			}
 		}
@@ -85,8 +90,12 @@ func Redirect(m *state.Map, reports []*Report) []state.Move {
 	}
 	c.expectCopies()
 	for _, g := range m.Groups {
+		if g.Primary.Node == state.NoNode {
+			continue
+		}
+		c.redirectShards(g)
 		for _, id := range g.Target {
-			if !c.waits(g.ID, id) || g.Primary.Node == state.NoNode || len(c.moves) == movesMax {
+			if !c.waits(g.ID, id) || isSuccessor(m, g, id) && inSync(m, g, id) || len(c.moves) >= movesMax {
 				continue
 			}
 			if to, ok := c.substitute(g, id); ok {
@@ -123,18 +132,23 @@ func (c *cluster) substitute(g *state.Group, full state.NodeID) (state.NodeID, b
 			}
 		}
 	}
-	var allowed []*drive
-	for id, drives := range c.nodes {
-		if c.m.Nodes[id].Maintenance == nil && c.allows(g, full, state.NodeID(id)) {
-			allowed = append(allowed, drives...)
-		}
-	}
+	allowed := c.drivesWhere(func(id state.NodeID) bool { return c.allows(g, full, id) })
 	d := emptiest(allowed, classOf(c.m, g.ID), bytes)
 	if d == nil {
 		return state.NoNode, false
 	}
 	d.add(bytes)
 	return d.node, true
+}
+
+// drivesWhere are the drives of the nodes outside maintenance for which allowed is true.
+func (c *cluster) drivesWhere(allowed func(state.NodeID) bool) (list []*drive) {
+	for id, drives := range c.nodes {
+		if c.m.Nodes[id].Maintenance == nil && allowed(state.NodeID(id)) {
+			list = append(list, drives...)
+		}
+	}
+	return list
 }
 
 // Even plans one round of moves from the fullest drives to other nodes. It plans none while other
@@ -157,13 +171,23 @@ func Even(m *state.Map, reports []*Report, stays func(state.GroupID) bool) []sta
 		}
 	}
 	for _, d := range drives {
-		d.copies = slices.DeleteFunc(d.copies, func(cp Copy) bool { return stays(cp.Group) || !complete(m, m.Group(cp.Group)) })
+		d.copies = slices.DeleteFunc(append(d.copies, d.shards...), func(cp Copy) bool { return stays(cp.Group) || !complete(m, m.Group(cp.Group)) })
 	}
 	even(drives, clusterTolerance,
 		func(cp Copy, from, to *drive) bool {
-			return to.takes(classOf(m, cp.Group)) && c.targets[cp.Group] == nil && c.allows(m.Group(cp.Group), from.node, to.node)
+			if !to.takes(classOf(m, cp.Group)) || c.targets[cp.Group] != nil || c.planned[cp.Group] != nil {
+				return false
+			}
+			g := m.Group(cp.Group)
+			return cp.Shards && c.allowsShards(g, from.node, to.node) || !cp.Shards && c.allows(g, from.node, to.node)
 		},
-		func(cp Copy, from, to *drive) { c.move(m.Group(cp.Group), from.node, to.node) })
+		func(cp Copy, from, to *drive) {
+			if cp.Shards {
+				c.moveShards(m.Group(cp.Group), from.node, to.node)
+			} else {
+				c.move(m.Group(cp.Group), from.node, to.node)
+			}
+		})
 	return c.moves
 }
 
@@ -174,12 +198,16 @@ func (c *cluster) atRest() bool {
 		return false
 	}
 	return !slices.ContainsFunc(c.m.Groups, func(g *state.Group) bool {
-		return !complete(c.m, g) && !slices.ContainsFunc(g.Target, func(id state.NodeID) bool { return c.waits(g.ID, id) })
+		return !complete(c.m, g) && !slices.ContainsFunc(slices.Concat(g.Target, g.NextHolders), func(id state.NodeID) bool { return c.waits(g.ID, id) })
 	})
 }
 
-// complete reports whether exactly the group's targets are in sync.
+// complete reports whether exactly the group's targets are in sync, and its holders are in service
+// and stay.
 func complete(m *state.Map, g *state.Group) bool {
+	if g.NextHolders != nil || slices.ContainsFunc(g.Holders, func(id state.NodeID) bool { return id != state.NoNode && !m.Nodes[id].Up }) {
+		return false
+	}
 	return len(g.InSync) == len(g.Target) && !slices.ContainsFunc(g.Target, func(id state.NodeID) bool { return !inSync(m, g, id) })
 }
 

@@ -31,18 +31,20 @@ type drive struct {
 	used      int64
 	room      int64
 	copies    []Copy // that may still move in this round
+	shards    []Copy // of erasure codes; only the leader moves them by themselves
 	moved     int64  // bytes given or taken in this round
 	mean      float64
 	tolerance float64
 }
 
-func drivesOf(r *Report) []*drive {
+func drivesOf(m *state.Map, r *Report) []*drive {
 	list := make([]*drive, len(r.Drives))
 	for i, d := range r.Drives {
 		list[i] = &drive{node: r.Member.Node, index: i, class: d.Class, usable: max(d.Usable, 1), room: d.Room, copies: slices.Clone(d.Copies)}
 		for _, c := range d.Copies {
 			list[i].used += c.Bytes
 		}
+		sortShards(m, list[i])
 	}
 	return list
 }

@@ -16,7 +16,17 @@ type DriveMove struct {
 // move first; misplaced are those for which no drive has room. The drives are evened out only if
 // the placement follows capacity.
 func WithinNode(m *state.Map, r *Report) (moves []DriveMove, misplaced []Shortage) {
-	return withinNode(m, drivesOf(r))
+	drives := drivesOf(m, r)
+	for _, d := range drives { // between drives, a group's shards move with its copy
+		for _, c := range d.shards {
+			if i := slices.IndexFunc(d.copies, func(o Copy) bool { return o.Group == c.Group }); i >= 0 {
+				d.copies[i].Bytes += c.Bytes
+			} else {
+				d.copies = append(d.copies, c)
+			}
+		}
+	}
+	return withinNode(m, drives)
 }
 
 func withinNode(m *state.Map, drives []*drive) (moves []DriveMove, misplaced []Shortage) {
@@ -24,6 +34,9 @@ func withinNode(m *state.Map, drives []*drive) (moves []DriveMove, misplaced []S
 		// Other copies are about to go, or are being written by a resync.
 		d.copies = slices.DeleteFunc(d.copies, func(c Copy) bool {
 			g := m.Group(c.Group)
+			if g != nil && c.Shards {
+				return !slices.Contains(g.Holders, d.node) || !slices.Contains(g.PlannedHolders(), d.node)
+			}
 			return g == nil || !slices.Contains(g.Target, d.node) || !inSync(m, g, d.node)
 		})
 		for i, c := range slices.Backward(d.copies) {

@@ -27,6 +27,8 @@ type Drive struct {
 type Copy struct {
 	Group state.GroupID `json:"g"`
 	Bytes int64         `json:"b"`
+	// Shards marks the group's shards. The drive may hold its copy too.
+	Shards bool `json:"s,omitempty"`
 }
 
 // Shortage is a copy of a group that waits for room on a node.

@@ -67,7 +67,7 @@ func (m *Manager) lackOfHealth(ctx context.Context, available bool) (st Status, 
 	switch {
 	case err != nil:
 		return st, "", err
-	case available && (st.State == "running" || st.State == "degraded" && st.Health.Stalled+st.Health.Waiting+st.Health.Lost == 0):
+	case available && (st.State == "running" || st.State == "degraded" && st.Health.Stalled+st.Health.Waiting+st.Health.Lost+st.Health.Undecodable == 0):
 		return st, "", nil
 	case st.State != "running":
 		return st, st.Text, nil

@@ -23,15 +23,18 @@ func OnDrives(class string) string {
 	return " on " + class + " drives"
 }
 
-// checkChange checks the arguments of a change of copies or class. One of them may be absent.
-func checkChange(copies int, class string) error {
+// checkChange checks the arguments of a change of layout, of which one must be present. It returns
+// the Code of the command.
+func checkChange(copies int, code string, compress *bool, class string) (*state.Coding, error) {
+	coding, err := CodingOf(copies, code, compress)
 	switch {
-	case copies < 0 || copies == 0 && class == "":
-		return Malformed("Invalid number of copies %d: use at least 1", copies)
+	case err != nil:
+	case copies < 0 || copies == 0 && class == "" && coding == nil:
+		err = Malformed("Invalid number of copies %d: use at least 1", copies)
 	case class != "":
-		return malformed(state.CheckClassName(class))
+		err = malformed(state.CheckClassName(class))
 	}
-	return nil
+	return coding, err
 }
 
 // DriveClassRequest gives a drive a class.

@@ -25,7 +25,10 @@ const (
 
 // Validate refuses a format that no cluster could have.
 func (r FormatRequest) Validate() error {
-	switch {
+	l, err := r.Layout()
+	switch r.Copies = l.Copies; {
+	case err != nil:
+		return err
 	case r.Copies < 1:
 		return Malformed("Invalid number of copies %d: use at least 1", r.Copies)
 	case r.MinCopies < 0 || r.MinCopies > r.Copies:
@@ -33,7 +36,19 @@ func (r FormatRequest) Validate() error {
 	case r.PGs < 0 || r.PGs&(r.PGs-1) != 0 || r.PGs > 1<<16:
 		return Malformed("Invalid number of placement groups %d: use a power of two up to 65536", r.PGs)
 	}
-	return nil
+	return malformed(l.Check())
+}
+
+// Layout is that of the pool that the format makes.
+func (r FormatRequest) Layout() (state.Layout, error) {
+	code, err := CodingOf(r.Copies, r.Code, r.Compress)
+	return state.Layout{}.With(r.Copies, code, ""), err
+}
+
+// Command is the command for a valid request.
+func (r FormatRequest) Command() state.Format {
+	l, _ := r.Layout()
+	return state.Format{Copies: l.Copies, Code: l.Request(), MinCopies: r.MinCopies, PGs: r.PGs, Force: r.Force}
 }
 
 // ConfigureRequest changes a setting of the cluster.
@@ -126,8 +141,11 @@ func Copies(n int) string { return units.Count(n, "copy", "copies") }
 
 // DefaultCopiesRequest sets the number of copies of new VDIs.
 type DefaultCopiesRequest struct {
-	Copies int    `json:"copies" description:"may be absent if there is a class"`
+	Copies int    `json:"copies" description:"may be absent if another field is present"`
 	Class  string `json:"class,omitempty" description:"the class of the drives that keep new VDIs, or any; absent: unchanged"`
+
+	Code     string `json:"code,omitempty" description:"an erasure code such as 4:2, in place of copies"`
+	Compress *bool  `json:"compress,omitempty" description:"compress data at rest; absent: true with code, false with copies, otherwise unchanged"`
 }
 
 // DefaultCopies is the number of copies of new VDIs, after and before a change.
@@ -135,14 +153,16 @@ type DefaultCopies struct {
 	Copies   int    `json:"copies"`
 	Previous int    `json:"previous"`
 	Class    string `json:"class,omitempty" description:"absent: all drives"`
+	Encoding
 }
 
 // SetDefaultCopies changes the number of copies that new VDIs get. Existing VDIs keep theirs.
 func (m *Manager) SetDefaultCopies(ctx context.Context, r DefaultCopiesRequest) (out DefaultCopies, err error) {
-	if err := checkChange(r.Copies, r.Class); err != nil {
+	code, err := checkChange(r.Copies, r.Code, r.Compress, r.Class)
+	if err != nil {
 		return out, err
 	}
-	cmd := state.Command{DefaultCopies: &state.DefaultCopies{Copies: r.Copies, Class: r.Class}}
+	cmd := state.Command{DefaultCopies: &state.DefaultCopies{Copies: r.Copies, Class: r.Class, Code: code}}
 	now, err := m.Cluster.Family(ctx, "")
 	if err == nil {
 		err = cmp.Or(Supported(now, &cmd), now.Admit(&cmd))
@@ -151,9 +171,11 @@ func (m *Manager) SetDefaultCopies(ctx context.Context, r DefaultCopiesRequest) 
 		return out, err
 	}
 	out.Previous = now.Pool(now.DefaultPool).Copies
-	l := now.Pool(now.DefaultPool).Layout().With(r.Copies, nil, r.Class)
-	out.Copies, out.Class = l.Copies, l.Class
-	if out.Copies < out.Previous {
+	l := now.Pool(now.DefaultPool).Layout().With(r.Copies, code, r.Class)
+	out.Copies, out.Class, out.Encoding = l.Copies, l.Class, EncodingOf(l.Code)
+	if out.Copies < out.Previous && l.Code.Erasure() != "" {
+		err = m.confirm("", "With %s, new VDIs survive the loss of %s instead of %d.", l.Redundancy(), units.Count(l.Code.Parity, "node", "nodes"), out.Previous-1)
+	} else if out.Copies < out.Previous {
 		err = m.confirm("", "This lowers the number of copies of new VDIs from %d to %d.", out.Previous, out.Copies)
 	}
 	if err == nil {

@@ -12,11 +12,14 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
-// CopiesRequest changes the copies or the class of a VDI, its snapshots and their clones.
+// CopiesRequest changes the copies, the code or the class of a VDI, its snapshots and their clones.
 type CopiesRequest struct {
 	Name   string `path:"name" json:"-"`
-	Copies int    `json:"copies" description:"may be absent if there is a class"`
+	Copies int    `json:"copies" description:"may be absent if another field is present"`
 	Class  string `json:"class,omitempty" description:"the class of the drives that keep it, or any; absent: unchanged"`
+
+	Code     string `json:"code,omitempty" description:"an erasure code such as 4:2, in place of copies"`
+	Compress *bool  `json:"compress,omitempty" description:"compress data at rest; absent: true with code, false with copies, otherwise unchanged"`
 }
 
 // CopiesChange is a change of the number of copies that has begun.
@@ -25,6 +28,7 @@ type CopiesChange struct {
 	Previous int      `json:"previous"`
 	Related  []string `json:"related,omitempty" description:"other VDIs that share its data, and change with it"`
 	Class    string   `json:"class,omitempty" description:"absent: all drives"`
+	Encoding
 }
 
 // Subject names the VDIs that change.
@@ -41,10 +45,11 @@ func (c CopiesChange) Subject(name string) string {
 
 // ChangeCopies begins the change, which the cluster continues by itself. AwaitCopies waits for it.
 func (m *Manager) ChangeCopies(ctx context.Context, r CopiesRequest) (c CopiesChange, err error) {
-	if err := checkChange(r.Copies, r.Class); err != nil {
+	code, err := checkChange(r.Copies, r.Code, r.Compress, r.Class)
+	if err != nil {
 		return c, err
 	}
-	cmd := state.Command{AlterCopy: &state.AlterCopy{Name: r.Name, Copies: r.Copies, Class: r.Class}}
+	cmd := state.Command{AlterCopy: &state.AlterCopy{Name: r.Name, Copies: r.Copies, Class: r.Class, Code: code}}
 	now, v, err := m.Find(ctx, r.Name, "")
 	if now != nil {
 		err = cmp.Or(Supported(now, &cmd), now.Admit(&cmd), err)
@@ -53,38 +58,59 @@ func (m *Manager) ChangeCopies(ctx context.Context, r CopiesRequest) (c CopiesCh
 		return c, err
 	}
 	c.Previous = now.CopiesOf(v)
-	l := now.Destination(v).Layout().With(r.Copies, nil, r.Class)
-	c.Copies, c.Class = l.Copies, l.Class
+	l := now.Destination(v).Layout().With(r.Copies, code, r.Class)
+	c.Copies, c.Class, c.Encoding = l.Copies, l.Class, EncodingOf(l.Code)
 	for _, w := range Living(now) {
 		if w.Root == v.Root && w.Name != v.Name && w == now.Newest(w.Name) {
 			c.Related = append(c.Related, w.Name)
 		}
 	}
-	if c.Copies < c.Previous {
+	from := now.Pool(v.Pool).Layout()
+	if c.Copies < c.Previous && (from.Code.Encodes() || l.Code.Encodes()) {
+		err = m.confirm("", "With %s, %s survives the loss of %s instead of %d.", l.Redundancy(), c.Subject(r.Name), units.Count(c.Copies-1, "node", "nodes"), c.Previous-1)
+	} else if c.Copies < c.Previous {
 		err = m.confirm("", "%s will have %s instead of %d.", c.Subject(r.Name), Copies(c.Copies), c.Previous)
-	} else if c.Copies > c.Previous && now.TransferOf(v.Root) == nil {
-		err = m.confirmSpace(ctx, now, v, c.Copies-c.Previous)
+	}
+	if grows := overhead(l) > overhead(from) || from.Code.Compress && !l.Code.Compress; err == nil && grows && now.TransferOf(v.Root) == nil {
+		err = m.confirmSpace(ctx, now, v, l)
 	}
 	if err == nil {
+		m.warnOfCiphertext(l, v.Encryption)
 		_, _, err = m.change(ctx, now, "", cmd)
 	}
 	return c, err
 }
 
-// confirmSpace asks before more copies fill the cluster, so that the change would wait for space.
-func (m *Manager) confirmSpace(ctx context.Context, now *state.Map, v *state.VDI, more int) error {
+// warnOfCiphertext warns that compressed copies gain nothing for an encrypted VDI.
+func (m *Manager) warnOfCiphertext(l state.Layout, e *state.Encryption) {
+	if l.Code.Data == 1 && e != nil {
+		m.warn("", "Warning: encrypted data does not compress, so the VDI takes as much space as with plain copies")
+	}
+}
+
+// confirmSpace asks before a new layout fills the cluster, so that the change would wait for space.
+func (m *Manager) confirmSpace(ctx context.Context, now *state.Map, v *state.VDI, to state.Layout) error {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
 	usage, err := m.Reports.Usage(ctx, true)
 	if err != nil {
 		return err
 	}
-	var need, free uint64
+	footprints, err := m.FootprintsOf(ctx, now, usage)
+	if err != nil {
+		return err
+	}
+	var used, stored, free uint64
 	for _, w := range now.VDIs {
 		if w.Root == v.Root {
-			need += usage[w.Vid] * uint64(more)
+			used, stored = used+usage[w.Vid], stored+footprints[w.Vid].Stored
 		}
 	}
+	after := float64(used) * overhead(to)
+	if from := now.Pool(v.Pool).Layout(); from.Code.Compress && to.Code.Compress { // it compresses as it does now
+		after = min(after, float64(stored)/overhead(from)*overhead(to))
+	}
+	need := max(uint64(after), stored) - stored
 	nodes, err := m.Reports.Nodes(ctx)
 	for _, n := range nodes {
 		if n.Self != nil && n.VNodes > 0 {
@@ -94,6 +120,9 @@ func (m *Manager) confirmSpace(ctx context.Context, now *state.Map, v *state.VDI
 	}
 	if err != nil || need <= free {
 		return err
+	}
+	if HasCodes(now) || to.Code.Encodes() {
+		return m.confirm("", "With %s the data needs %s more, and the nodes have %s free.", to.Redundancy(), units.Human(need), units.Human(free))
 	}
 	return m.confirm("", "The new copies need %s, and the nodes have %s free.", units.Human(need), units.Human(free))
 }
@@ -122,7 +151,7 @@ func (m *Manager) AwaitCopies(ctx context.Context, r VDIRequest) (VDI, error) {
 			since = time.Now()
 			m.warn(CopiesStalled, "Waiting: %s.", step.Text())
 		}
-		m.progress(Step{What: "Groups with " + Copies(now.Pool(t.To).Copies) + OnDrives(now.Pool(t.To).Class), Done: int64(step.Done), Total: int64(step.Groups)})
+		m.progress(Step{What: "Groups with " + now.Pool(t.To).Layout().Redundancy() + OnDrives(now.Pool(t.To).Class), Done: int64(step.Done), Total: int64(step.Groups)})
 		return false, wait.Sleep(ctx, watchEvery)
 	})
 	if err != nil {

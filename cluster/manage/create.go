@@ -21,6 +21,8 @@ type CreateRequest struct {
 	Prealloc    bool   `json:"prealloc,omitempty" description:"allocate all space by writing zeros"`
 	FullCopy    bool   `json:"fullCopy,omitempty" description:"with from: copy all data, and share none"`
 	Class       string `json:"class,omitempty" description:"the class of the drives that keep it, or any; absent: the cluster's default, or that of the snapshot"`
+	Code        string `json:"code,omitempty" description:"an erasure code such as 4:2, in place of copies"`
+	Compress    *bool  `json:"compress,omitempty" description:"compress data at rest; absent: true with code, false with copies, otherwise the cluster's default"`
 	// Encryption comes from crypt.Key.Wrap. It holds no secret.
 	Encryption *state.Encryption `json:"encryption,omitempty" description:"a data key that the caller has wrapped"`
 }
@@ -42,13 +44,24 @@ func (m *Manager) CreateVDI(ctx context.Context, r CreateRequest) (VDI, error) {
 		m.warnOfSectors(v)
 		return v, err
 	}
-	v, err := m.changeVDI(ctx, nil, r.Name, state.Command{CreateVDI: &state.CreateVDI{Name: r.Name, Size: r.Size, Copies: r.Copies, Class: r.Class, Shared: r.MultiWriter, Encryption: r.Encryption}})
+	create := &state.CreateVDI{Name: r.Name, Size: r.Size, Copies: r.Copies, Code: r.Coding(), Class: r.Class, Shared: r.MultiWriter, Encryption: r.Encryption}
+	v, err := m.changeVDI(ctx, nil, r.Name, state.Command{CreateVDI: create})
 	m.warnOfSectors(v)
+	if create.Code != nil {
+		m.warnOfCiphertext(v.layout(v.Copies), r.Encryption)
+	}
 	return v, err
 }
 
+// Coding is the Code of the command for a valid request.
+func (r *CreateRequest) Coding() *state.Coding {
+	code, _ := CodingOf(r.Copies, r.Code, r.Compress)
+	return code
+}
+
 func (r *CreateRequest) check(snap string) error {
-	switch err := cmp.Or(state.CheckNewName(r.Name), r.Encryption.Check()); {
+	_, invalid := CodingOf(r.Copies, r.Code, r.Compress)
+	switch err := cmp.Or(state.CheckNewName(r.Name), r.Encryption.Check(), invalid); {
 	case err != nil:
 		return malformed(err)
 	case r.Copies < 0:
@@ -68,6 +81,8 @@ func (r *CreateRequest) check(snap string) error {
 		return Malformed("%.255q is not a snapshot: use NAME:SNAPSHOT", r.From)
 	case r.Size != 0 || r.Copies != 0:
 		return Malformed("a clone takes its properties from its snapshot: leave out size and copies")
+	case r.Code != "" || r.Compress != nil:
+		return Malformed("a clone takes its properties from its snapshot: leave out code and compress")
 	case r.Encryption != nil && !r.FullCopy:
 		return Malformed("a clone shares the key of its snapshot: only a full copy has its own")
 	}

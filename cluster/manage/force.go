@@ -13,7 +13,8 @@ import (
 
 // ForcePlan says what a forced recovery does with the groups that wait for lost nodes or drives.
 type ForcePlan struct {
-	Groups []state.GroupTerm `json:"groups" description:"the groups that wait; none: there is nothing to recover"`
+	Groups []state.GroupTerm `json:"groups" description:"the groups that wait; none: there is nothing to recover, unless there are shards"`
+	Shards []state.GroupTerm `json:"shards,omitempty" description:"the groups that give up encoded blocks of which too few shards are left"`
 
 	Fewer     int `json:"fewer" description:"groups that continue with fewer copies, and lose nothing"`
 	Unflushed int `json:"unflushed" description:"groups that may lose unflushed writes"`
@@ -36,11 +37,14 @@ type Loss struct {
 	OlderFrom time.Time `json:"olderFrom,omitzero"`
 	OlderTo   time.Time `json:"olderTo,omitzero"`
 	Gone      uint64    `json:"gone" description:"reads as zeros"`
+
+	Undecodable uint64 `json:"undecodable,omitempty" description:"reads of its encoded blocks may fail"`
 }
 
 // ForceRequest asks for a forced recovery.
 type ForceRequest struct {
 	Groups []state.GroupTerm `json:"groups,omitempty" description:"those of a preview: refuse if they have changed since"`
+	Shards []state.GroupTerm `json:"shards,omitempty" description:"those of the same preview"`
 }
 
 // PreviewForce returns what ForceRecovery would do now. It changes nothing.
@@ -62,11 +66,11 @@ func (m *Manager) ForceRecovery(ctx context.Context, r ForceRequest) (ForcePlan,
 	p, err := planForce(now)
 	switch {
 	case err != nil:
-	case r.Groups != nil && !slices.Equal(r.Groups, p.Groups):
+	case r.Groups != nil && (!slices.Equal(r.Groups, p.Groups) || !slices.Equal(r.Shards, p.Shards)):
 		err = Refuse(state.ErrStale, "", "the groups that wait have changed since the preview")
-	case len(p.Groups) > 0:
+	case len(p.Groups)+len(p.Shards) > 0:
 		if err = m.confirm("", "%s", p.warning(now)); err == nil {
-			_, err = m.Do(ctx, state.Command{Force: &state.Force{Groups: p.Groups}})
+			_, err = m.Do(ctx, state.Command{Force: &state.Force{Groups: p.Groups, Shards: p.Shards}})
 		}
 	}
 	return p, err
@@ -76,17 +80,38 @@ func (m *Manager) ForceRecovery(ctx context.Context, r ForceRequest) (ForcePlan,
 type fate struct {
 	state.Fate
 	left time.Time // when an older copy left the in-sync set
+
+	undecodable bool
 }
 
-func planForce(m *state.Map) (ForcePlan, error) {
+// note adds a node to a sorted list.
+func note(list *[]state.NodeID, id state.NodeID) {
+	if i, found := slices.BinarySearch(*list, id); !found {
+		*list = slices.Insert(*list, i, id)
+	}
+}
+
+// planShards adds the groups with stripes that cannot be decoded.
+func (p *ForcePlan) planShards(m *state.Map, unreadable []uint32, fates map[state.GroupID]fate) {
+	for _, g := range m.Groups {
+		f, forced := fates[g.ID]
+		if forced && f.Fate == state.Untouched || !m.Undecodable(g) && !slices.Contains(unreadable, uint32(g.ID)) {
+			continue
+		}
+		f.undecodable = true
+		fates[g.ID], p.Shards = f, append(p.Shards, state.GroupTerm{Group: g.ID, Term: g.Term})
+		for _, id := range g.Holders {
+			if id != state.NoNode && !m.Node(id).Up {
+				note(&p.Missing, id)
+			}
+		}
+	}
+}
+
+func planForce(m *state.Map, unreadable ...uint32) (ForcePlan, error) {
 	p, fates := ForcePlan{Groups: []state.GroupTerm{}}, map[state.GroupID]fate{}
 	if !m.Formatted() {
 		return p, state.ErrUnformatted
-	}
-	note := func(list *[]state.NodeID, id state.NodeID) {
-		if i, found := slices.BinarySearch(*list, id); !found {
-			*list = slices.Insert(*list, i, id)
-		}
 	}
 	var leased []state.Member
 	for _, n := range m.Nodes {
@@ -109,7 +134,7 @@ func planForce(m *state.Map) (ForcePlan, error) {
 			continue
 		}
 		what, set, left := m.Fate(g, leased)
-		fates[g.ID], p.Groups = fate{what, left}, append(p.Groups, state.GroupTerm{Group: g.ID, Term: g.Term})
+		fates[g.ID], p.Groups = fate{Fate: what, left: left}, append(p.Groups, state.GroupTerm{Group: g.ID, Term: g.Term})
 		if *counts[what]++; what != state.Older && what != state.Empty {
 			continue
 		}
@@ -125,9 +150,10 @@ func planForce(m *state.Map) (ForcePlan, error) {
 			}
 		}
 	}
+	p.planShards(m, unreadable, fates)
 	for _, v := range m.VDIs {
-		if v.State != state.Deleted && p.Unflushed+p.Older+p.Empty > 0 {
-			if l := lossOf(m, v, fates); l.Unflushed+l.Older+l.Gone > 0 {
+		if v.State != state.Deleted && p.Unflushed+p.Older+p.Empty+len(p.Shards) > 0 {
+			if l := lossOf(m, v, fates); l.Unflushed+l.Older+l.Gone+l.Undecodable > 0 {
 				p.Losses = append(p.Losses, l)
 			}
 		}
@@ -139,7 +165,11 @@ func lossOf(m *state.Map, v *state.VDI, fates map[state.GroupID]fate) Loss {
 	const objectBytes, objectsMax = 4 << 20, 1 << 20 // only the first 4 TiB are counted
 	l := Loss{VDI: v.Address(), Size: v.Size}
 	for i := range min((v.Size+objectBytes-1)/objectBytes, objectsMax) {
-		switch f, bytes := fates[m.GroupFor(v, uint32(i))], min(objectBytes, v.Size-i*objectBytes); f.Fate {
+		f, bytes := fates[m.GroupFor(v, uint32(i))], min(objectBytes, v.Size-i*objectBytes)
+		if f.undecodable && f.Fate != state.Empty {
+			l.Undecodable += bytes
+		}
+		switch f.Fate {
 		case state.Unflushed:
 			l.Unflushed += bytes
 		case state.Empty:
@@ -174,13 +204,18 @@ func (p *ForcePlan) warning(m *state.Map) string {
 			text = append(text, fmt.Sprintf(format, n))
 		}
 	}
-	nodes(p.Missing, fmt.Sprint(len(p.Groups))+" groups wait for %s. If these nodes can still be started, start them instead.")
+	waiting := map[state.GroupTerm]bool{}
+	for _, g := range slices.Concat(p.Groups, p.Shards) {
+		waiting[g] = true
+	}
+	nodes(p.Missing, fmt.Sprint(len(waiting))+" groups wait for %s. If these nodes can still be started, start them instead.")
 	nodes(p.Failed, "The only copies of some groups were on failed drives of %s.")
 	nodes(p.Newer, "Start %s first: newer copies than those in service are there.")
 	groups(p.Fewer, "%d groups will continue with fewer copies; they lose nothing unless more nodes fail.")
 	groups(p.Unflushed, "%d groups will continue with the nodes that returned; unflushed writes may be lost.")
 	groups(p.Older, "%d groups will continue with older copies: later writes ARE LOST PERMANENTLY, and so is data that a VDI inherited there from a snapshot deleted since.")
 	groups(p.Empty, "No node in service is known to have a copy of %d groups. They will continue EMPTY, or with whatever is found: writes to them ARE LOST PERMANENTLY.")
+	groups(len(p.Shards), "%d groups have too few shards left: encoded blocks that cannot be decoded ARE LOST PERMANENTLY, and reads of them fail until they are overwritten.")
 	groups(p.Untouched, "%d groups will keep waiting: none of their nodes is in service. Drain these nodes to assign the groups to others.")
 	if len(p.Losses) > 0 {
 		text = append(text, "\n"+p.Affected()+"\n")
@@ -203,6 +238,7 @@ func (p *ForcePlan) Affected() string {
 		add(l.Unflushed, " without unflushed writes")
 		add(l.Older, " as of "+strings.Join(when, " to "))
 		add(l.Gone, " gone, which read as zeros")
+		add(l.Undecodable, " where encoded blocks may be unreadable")
 		text += fmt.Sprintf("\n  %s (%s): %s", l.VDI, units.Human(l.Size), strings.Join(parts, ", "))
 	}
 	if more := len(p.Losses) - linesMax; more > 0 {

@@ -19,6 +19,11 @@ type Health struct {
 	// the disks of all who answer have failed under them: reads and writes wait
 	Lost   int `json:"lost"`
 	Copies int `json:"copies"` // the largest number of copies asked for: for the words
+
+	// fewer than K holders are in service: reads of encoded blocks wait
+	Undecodable int `json:"undecodable,omitempty"`
+	// the part of Degraded that has all its copies, and lacks only a holder of shards
+	FewerShards int `json:"fewerShards,omitempty"`
 }
 
 // HealthOf counts the groups of m.
@@ -42,11 +47,15 @@ func HealthOf(m *state.Map) Health {
 			h.Lost++
 		case g.Primary.Node == state.NoNode:
 			h.Waiting++
+		case m.Undecodable(g):
+			h.Undecodable++
 		case p != nil && copies < p.MinCopies:
 			h.Stalled++
 		case p != nil && copies < p.Copies:
 			h.Degraded++
-		case !inPlace(g):
+		case m.HoldersUp(g) < len(g.Holders):
+			h.Degraded, h.FewerShards = h.Degraded+1, h.FewerShards+1
+		case !inPlace(g) || g.NextHolders != nil:
 			h.Moving++
 		default:
 			h.Full++

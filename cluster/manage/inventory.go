@@ -16,23 +16,44 @@ type Share struct {
 	Arrived uint64 `json:"arrived,omitempty" description:"bytes that it has of these"`
 	Leaving int    `json:"leaving,omitempty" description:"groups that are in sync, and move to other nodes"`
 	Primary uint64 `json:"primary,omitempty" description:"bytes in the groups that the node is primary of"`
+
+	Encoded uint64 `json:"encoded,omitempty" description:"bytes of these groups that are encoded, and not part of primary"`
+	Holds   int    `json:"holds,omitempty" description:"groups whose shards it should hold"`
+	Shards  uint64 `json:"shards,omitempty" description:"bytes of the shards that it has"`
 }
 
-// SharesOf sums up a node's groups. locate returns the id of a group's drive, and its bytes there.
-func SharesOf(m *state.Map, node state.NodeID, locate func(state.GroupID) (drive string, bytes uint64)) []Share {
+// Location is what a node has of a group.
+type Location struct {
+	Drive   string // id; "": the node has not chosen one yet
+	Bytes   uint64 // of its copy, without encoded blocks
+	Encoded uint64 // the encoded blocks of its copy, as guests see them
+	Shards  uint64
+}
+
+// SharesOf sums up a node's groups.
+func SharesOf(m *state.Map, node state.NodeID, locate func(state.GroupID) Location) []Share {
 	var list []Share
 	self := m.Current(node)
 	for _, g := range m.Groups {
 		target, inSync := slices.Contains(g.Target, node), slices.Contains(g.InSync, self)
-		if !target && !inSync {
+		holds := slices.Contains(g.PlannedHolders(), node)
+		if !target && !inSync && !holds && !slices.Contains(g.Holders, node) {
 			continue
 		}
-		drive, bytes := locate(g.ID)
+		at := locate(g.ID)
+		drive, bytes := at.Drive, at.Bytes
 		i := slices.IndexFunc(list, func(s Share) bool { return s.Drive == drive && s.Pool == g.ID.Pool() })
 		if i < 0 {
 			i, list = len(list), append(list, Share{Drive: drive, Pool: g.ID.Pool()})
 		}
+		if holds {
+			list[i].Holds++
+		}
+		if slices.Contains(g.Holders, node) {
+			list[i].Shards += at.Shards
+		}
 		switch s := &list[i]; {
+		case !target && !inSync:
 		case !target:
 			s.Leaving++
 		case !inSync:
@@ -41,7 +62,7 @@ func SharesOf(m *state.Map, node state.NodeID, locate func(state.GroupID) (drive
 			s.Groups++
 		}
 		if g.Primary == self {
-			list[i].Primary += bytes
+			list[i].Primary, list[i].Encoded = list[i].Primary+bytes, list[i].Encoded+at.Encoded
 		}
 	}
 	return list
@@ -49,10 +70,12 @@ func SharesOf(m *state.Map, node state.NodeID, locate func(state.GroupID) (drive
 
 // inventory is the cluster's drives as they will be when the moves under way are complete.
 type inventory struct {
-	m      *state.Map
-	drives []*drive
-	used   map[uint16]uint64 // by pool; one copy
-	silent []string
+	m       *state.Map
+	drives  []*drive
+	used    map[uint16]uint64 // by pool; one copy, without encoded blocks
+	encoded map[uint16]uint64 // by pool, as guests see them
+	shards  map[uint16]uint64 // by pool, on all drives
+	silent  []string
 }
 
 type drive struct {
@@ -63,7 +86,20 @@ type drive struct {
 }
 
 // share is a Share, or a fraction of one.
-type share struct{ groups, coming, arrived, leaving float64 }
+type share struct{ groups, coming, arrived, leaving, holds float64 }
+
+// striped reports whether a pool's data at rest is on the holders of an erasure code.
+func striped(p *state.Pool, m *state.Map) bool {
+	return p.Code.Data > 1 && len(m.PoolGroups(p.ID)[0].Holders) > 0
+}
+
+// load is the share's part of a pool's data at rest, in groups.
+func (s share) load(p *state.Pool, m *state.Map) float64 {
+	if striped(p, m) {
+		return s.holds / float64(p.Code.Data)
+	}
+	return s.groups
+}
 
 // fileSystem is the space of one drive, or of several that share it.
 type fileSystem struct {
@@ -89,8 +125,13 @@ func (inv *inventory) groupBytes(p *state.Pool) float64 {
 	return float64(inv.used[p.ID]) / float64(p.PGs)
 }
 
+// shardBytes is the mean size of what one holder has of a group.
+func (inv *inventory) shardBytes(p *state.Pool) float64 {
+	return float64(inv.shards[p.ID]) / float64(p.PGs*max(p.Code.Shards(), 1))
+}
+
 func takeInventory(m *state.Map, nodes []Node) *inventory {
-	inv := &inventory{m: m, used: map[uint16]uint64{}}
+	inv := &inventory{m: m, used: map[uint16]uint64{}, encoded: map[uint16]uint64{}, shards: map[uint16]uint64{}}
 	shared := map[string]*fileSystem{}
 	for i := range nodes {
 		switch n := &nodes[i]; {
@@ -130,6 +171,8 @@ func (inv *inventory) addNode(n *Node, shared map[string]*fileSystem) {
 	for _, s := range inv.sharesOf(n, data) {
 		if p := inv.m.Pool(s.Pool); p != nil {
 			inv.used[p.ID] += s.Primary
+			inv.encoded[p.ID] += s.Encoded
+			inv.shards[p.ID] += s.Shards
 			spread(s, p, drives)
 		}
 	}
@@ -149,7 +192,7 @@ func (inv *inventory) sharesOf(n *Node, data uint64) []Share {
 	if n.Self.Shares == nil {
 		mean = data / uint64(max(n.InSync, n.Target, 1))
 	}
-	guessed := SharesOf(inv.m, n.ID, func(state.GroupID) (string, uint64) { return "", mean })
+	guessed := SharesOf(inv.m, n.ID, func(state.GroupID) Location { return Location{Bytes: mean} })
 	return slices.Concat(n.Self.Shares, slices.DeleteFunc(guessed, func(s Share) bool { return reported(s.Pool) }))
 }
 
@@ -169,7 +212,7 @@ func spread(s Share, p *state.Pool, drives []*drive) {
 	for _, d := range to {
 		part, x := float64(d.Size)/sum, d.shares[p.ID]
 		d.shares[p.ID] = share{x.groups + part*float64(s.Groups), x.coming + part*float64(s.Coming),
-			x.arrived + part*float64(s.Arrived), x.leaving + part*float64(s.Leaving)}
+			x.arrived + part*float64(s.Arrived), x.leaving + part*float64(s.Leaving), x.holds + part*float64(s.Holds)}
 	}
 }
 
@@ -192,10 +235,15 @@ func (inv *inventory) finishMoves() {
 	}
 	for _, d := range inv.drives {
 		for id, s := range d.shares {
-			d.fs.groups[id] += s.groups - s.coming*(1-fits[d.fs])
-			if stuck {
-				d.fs.groups[id] += s.leaving
-			} else {
+			switch p := inv.m.Pool(id); {
+			case striped(p, inv.m):
+				d.fs.groups[id] += s.load(p, inv.m)
+			case stuck:
+				d.fs.groups[id] += s.groups - s.coming*(1-fits[d.fs]) + s.leaving
+			default:
+				d.fs.groups[id] += s.groups - s.coming*(1-fits[d.fs])
+			}
+			if !stuck {
 				freed := min(d.fs.data, s.leaving*inv.groupBytes(inv.m.Pool(id)))
 				d.fs.free, d.fs.data = d.fs.free+freed, d.fs.data-freed
 			}

@@ -31,6 +31,7 @@ type Reports interface {
 	Status(ctx context.Context) (Status, error)
 	Nodes(ctx context.Context) ([]Node, error)
 	Usage(ctx context.Context, all bool) (Usage, error)
+	Footprints(ctx context.Context, all bool) (Footprints, error)
 	Trash(ctx context.Context, name string) ([]TrashItem, error)
 	Node(ctx context.Context) (Node, error)
 	Access(ctx context.Context) (AccessTable, error)

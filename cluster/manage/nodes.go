@@ -103,6 +103,12 @@ func (d Drain) Cost() string {
 	for _, l := range d.Fewer {
 		parts = append(parts, fmt.Sprintf("%d groups will have %s", l.Groups, Copies(l.Copies)))
 	}
+	if n := max(d.Unprotected, d.Undecodable); n > 0 {
+		parts = append(parts, fmt.Sprintf("the encoded data of %d groups would have no redundancy", n))
+	}
+	if d.FewerShards > 0 {
+		parts = append(parts, fmt.Sprintf("%d groups will lack a shard and encode nothing more", d.FewerShards))
+	}
 	return strings.Join(parts, ", ")
 }
 

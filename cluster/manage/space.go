@@ -28,9 +28,11 @@ type PoolSpace struct {
 	Copies  int    `json:"copies"`
 	Class   string `json:"class,omitempty"`
 	Default bool   `json:"default,omitempty"`
+	Encoding
 
 	Available   uint64     `json:"available" description:"what can be written before the first drive is full"`
 	Used        uint64     `json:"used" description:"with snapshots and the trash"`
+	Stored      uint64     `json:"stored" description:"what used takes on all drives: with copies and parity, after compression"`
 	Provisioned uint64     `json:"provisioned"`
 	Limit       SpaceLimit `json:"limit"`
 	Forecast    *Forecast  `json:"forecast,omitempty" description:"absent: no growth, or less than a day of history"`
@@ -106,30 +108,35 @@ func (r Rebuild) Text() string {
 // the default pool. If there is no such pool yet, it is estimated from the most similar one. ok is
 // false if no pool uses that class; Client.SpaceFor has an answer then, too.
 func (s *Space) For(copies int, class string) (space PoolSpace, ok bool) {
+	var encoding Encoding
 	for _, p := range s.Pools {
 		if p.Default && copies == 0 {
-			copies = p.Copies
+			copies, encoding = p.Copies, p.Encoding
 		}
 		if p.Default && class == "" {
 			class = p.Class
 		}
 	}
 	for _, p := range s.Pools {
-		if p.Class == class && p.Copies == copies {
+		if p.Class == class && p.Copies == copies && p.Encoding == encoding {
 			return p, true
 		}
 		if p.Class == class && (!ok || p.Default) && copies > 0 {
-			available := p.Available / uint64(copies) * uint64(p.Copies)
-			space, ok = PoolSpace{Copies: copies, Class: class, Available: available, Limit: p.Limit}, true
+			available := uint64(float64(p.Available) * overhead(p.layout(p.Copies)) / overhead(encoding.layout(copies)))
+			space, ok = PoolSpace{Copies: copies, Class: class, Encoding: encoding, Available: available, Limit: p.Limit}, true
 		}
 	}
 	return space, ok
 }
 
-// SpaceRequest selects one pool, which need not exist yet. If both fields are zero, it selects all.
+// SpaceRequest selects one pool, which need not exist yet. If all fields are zero, it selects all.
 type SpaceRequest struct {
 	Copies int    `query:"copies"` // 0: as new VDIs
 	Class  string `query:"class"`  // "": as new VDIs; state.AnyClass: none
+
+	// Code and Compress are as in CreateRequest.
+	Code     string `query:"code"`
+	Compress *bool  `query:"compress"`
 }
 
 // Space returns how much more can be written to each pool. Released nodes answer with the code
@@ -144,6 +151,12 @@ func (c *Client) SpaceFor(ctx context.Context, r SpaceRequest) (Space, error) {
 	}
 	if r.Class != "" {
 		query.Set("class", r.Class)
+	}
+	if r.Code != "" {
+		query.Set("code", r.Code)
+	}
+	if r.Compress != nil {
+		query.Set("compress", strconv.FormatBool(*r.Compress))
 	}
 	target := url.URL{Path: "/v1/space", RawQuery: query.Encode()}
 	return fetch[Space](ctx, c, http.MethodGet, target.String(), nil)

@@ -36,7 +36,7 @@ func layout(t *testing.T, spec string, used uint64) (*state.Map, []Node) {
 	do(state.Command{InService: &state.InService{Members: all, Leased: all}})
 	for i := range nodes {
 		n := &nodes[i]
-		n.Self.Shares = SharesOf(m, n.ID, func(state.GroupID) (string, uint64) { return "d", used / 64 })
+		n.Self.Shares = SharesOf(m, n.ID, func(state.GroupID) Location { return Location{Drive: "d", Bytes: used / 64} })
 		n.Target, n.InSync = n.Self.Shares[0].Groups, n.Self.Shares[0].Groups
 		d := &n.Self.Disks[0]
 		d.Data = new(used / 64 * uint64(n.Target))

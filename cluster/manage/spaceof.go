@@ -14,6 +14,8 @@ import (
 // New data spreads evenly over a pool's groups, so a drive that holds a tenth of them takes a tenth
 // of every byte written. The pool is full when its first drive is. That one rule covers copies,
 // zones, classes and uneven drives, because the placement of the groups already reflects them.
+// With an erasure code, each holder of a group takes a Kth of its bytes. New data is assumed not to
+// compress.
 
 const (
 	// lowSpacePercent of a pool's size is left when the warning begins. That is well before the
@@ -40,7 +42,8 @@ func SpaceOf(m *state.Map, nodes []Node, now time.Time) Space {
 		}
 	}
 	for _, p := range m.LivePools() {
-		ps := PoolSpace{Pool: p.ID, Copies: p.Copies, Class: p.Class, Default: p.ID == m.DefaultPool, Used: inv.used[p.ID], Provisioned: provisioned[p.ID]}
+		ps := PoolSpace{Pool: p.ID, Copies: p.Copies, Class: p.Class, Default: p.ID == m.DefaultPool, Provisioned: provisioned[p.ID], Encoding: EncodingOf(p.Code)}
+		ps.Used, ps.Stored = inv.used[p.ID]+inv.encoded[p.ID], inv.used[p.ID]*uint64(p.Copies)+inv.shards[p.ID]
 		ps.Available, ps.Limit = inv.available(p)
 		if ps.Default {
 			s.Available, s.Pools = ps.Available, slices.Insert(s.Pools, 0, ps)
@@ -62,8 +65,11 @@ func SelectedSpace(m *state.Map, nodes []Node, now time.Time, r SpaceRequest) (S
 	if r == (SpaceRequest{}) {
 		return SpaceOf(m, nodes, now), nil
 	}
-	copies := cmp.Or(r.Copies, m.Pool(m.DefaultPool).Copies)
-	cmd := &state.Command{DefaultCopies: &state.DefaultCopies{Copies: copies, Class: r.Class}}
+	code, err := CodingOf(r.Copies, r.Code, r.Compress)
+	if err != nil {
+		return Space{}, err
+	}
+	cmd := &state.Command{DefaultCopies: &state.DefaultCopies{Copies: r.Copies, Class: r.Class, Code: code}}
 	planned, res := m.Apply(m.Index+1, cmd)
 	if err := res.Err(); err != nil {
 		return Space{}, err
@@ -75,17 +81,17 @@ func SelectedSpace(m *state.Map, nodes []Node, now time.Time, r SpaceRequest) (S
 	s.Pools = s.Pools[:1]
 	s.Pools[0].Default = planned.DefaultPool == m.DefaultPool
 	if m.Pool(planned.DefaultPool) == nil {
-		s.Pools[0].Used = 0 // sharesOf guesses otherwise for nodes of a released program
+		s.Pools[0].Used, s.Pools[0].Stored = 0, 0 // sharesOf guesses otherwise for nodes of a released program
 	}
 	s.Warnings = s.warnings()
 	return s, nil
 }
 
-// Stored returns the bytes of VDIs with all their copies, by the class of their pools.
+// Stored returns the bytes of VDIs with all their copies and shards, by the class of their pools.
 func (s *Space) Stored() map[string]uint64 {
 	stored := map[string]uint64{}
 	for _, p := range s.Pools {
-		stored[p.Class] += p.Used * uint64(p.Copies)
+		stored[p.Class] += p.Stored
 	}
 	return stored
 }
@@ -94,7 +100,7 @@ func (s *Space) Stored() map[string]uint64 {
 func (inv *inventory) available(p *state.Pool) (uint64, SpaceLimit) {
 	least, first := math.Inf(1), (*drive)(nil)
 	for _, d := range inv.drives {
-		if d.shares[p.ID].groups > 0 && d.fs.groups[p.ID] > 0 {
+		if d.shares[p.ID].load(p, inv.m) > 0 && d.fs.groups[p.ID] > 0 {
 			if bytes := d.fs.writable() * float64(p.PGs) / d.fs.groups[p.ID]; bytes < least {
 				least, first = bytes, d
 			}
@@ -116,7 +122,7 @@ func (inv *inventory) zoneLimits(p *state.Pool, zone string, available float64) 
 	var seen []*fileSystem
 	var room, groups float64
 	for _, d := range inv.drives {
-		if d.node.Zone == zone && d.shares[p.ID].groups > 0 && !slices.Contains(seen, d.fs) {
+		if d.node.Zone == zone && d.shares[p.ID].load(p, inv.m) > 0 && !slices.Contains(seen, d.fs) {
 			seen, room, groups = append(seen, d.fs), room+d.fs.writable(), groups+d.fs.groups[p.ID]
 		}
 	}
@@ -140,7 +146,7 @@ func forecast(p *PoolSpace, history []state.SpaceSample, now state.SpaceSample) 
 		return sum
 	}
 	days := now.Time.Sub(history[i].Time).Hours() / 24
-	perDay := (competing(now) - competing(history[i])) / float64(p.Copies) / days
+	perDay := (competing(now) - competing(history[i])) / overhead(p.layout(p.Copies)) / days
 	if perDay < 1 {
 		return nil
 	}
@@ -167,9 +173,9 @@ func (s *Space) warnings() (list []string) {
 // Name tells the pool from others: "3 copies", or "3 copies on ssd".
 func (p PoolSpace) Name() string {
 	if p.Class == "" {
-		return Copies(p.Copies)
+		return p.Redundancy(p.Copies)
 	}
-	return Copies(p.Copies) + " on " + p.Class
+	return p.Redundancy(p.Copies) + " on " + p.Class
 }
 
 // rebuildLargest gives each group of the largest node to the drive with the most room among those
@@ -184,24 +190,28 @@ func (inv *inventory) rebuildLargest() *Rebuild {
 	for _, d := range inv.drives {
 		room[d.fs] = max(0, d.fs.copyRoom(inv.m.Settings))
 	}
+	replace := func(set []state.NodeID, usable []*drive, need float64) {
+		if !slices.Contains(set, lost.ID) {
+			return
+		}
+		drives := inv.allowed(usable, set, lost.ID)
+		if len(drives) == 0 {
+			r.NoNode = true
+			return
+		}
+		best := slices.MaxFunc(drives, func(a, b *drive) int { return cmp.Compare(room[a.fs], room[b.fs]) })
+		if room[best.fs] >= need {
+			room[best.fs] -= need
+			return
+		}
+		r.Missing += uint64(need)
+		sameZone = sameZone && !slices.ContainsFunc(drives, func(d *drive) bool { return d.node.Zone != lost.Zone })
+	}
 	for _, p := range inv.m.LivePools() {
-		need, usable := inv.groupBytes(p), inv.receivers(p)
+		usable := inv.receivers(p)
 		for _, g := range inv.m.PoolGroups(p.ID) {
-			if !slices.Contains(g.Target, lost.ID) {
-				continue
-			}
-			drives := inv.allowed(usable, g, lost.ID)
-			if len(drives) == 0 {
-				r.NoNode = true
-				continue
-			}
-			best := slices.MaxFunc(drives, func(a, b *drive) int { return cmp.Compare(room[a.fs], room[b.fs]) })
-			if room[best.fs] >= need {
-				room[best.fs] -= need
-				continue
-			}
-			r.Missing += uint64(need)
-			sameZone = sameZone && !slices.ContainsFunc(drives, func(d *drive) bool { return d.node.Zone != lost.Zone })
+			replace(g.Target, usable, inv.groupBytes(p))
+			replace(g.PlannedHolders(), usable, inv.shardBytes(p))
 		}
 	}
 	if r.Missing > 0 && sameZone {
@@ -234,17 +244,17 @@ func (inv *inventory) receivers(p *state.Pool) []*drive {
 	})
 }
 
-// allowed are the drives that may replace a lost node in a group: on other nodes, and in the zones
-// that have the fewest of its copies.
-func (inv *inventory) allowed(drives []*drive, g *state.Group, lost state.NodeID) (list []*drive) {
+// allowed are the drives that may replace a lost node among a group's targets or holders: on other
+// nodes, and in the zones that have the fewest of them.
+func (inv *inventory) allowed(drives []*drive, set []state.NodeID, lost state.NodeID) (list []*drive) {
 	fewest := math.MaxInt
 	for _, d := range drives {
-		if slices.Contains(g.Target, d.node.ID) {
+		if slices.Contains(set, d.node.ID) {
 			continue
 		}
 		copies := 0
-		for _, id := range g.Target {
-			if id != lost && d.node.Zone != "" && inv.m.Node(id).Zone == d.node.Zone {
+		for _, id := range set {
+			if id != lost && id != state.NoNode && d.node.Zone != "" && inv.m.Node(id).Zone == d.node.Zone {
 				copies++
 			}
 		}

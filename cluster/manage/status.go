@@ -96,6 +96,7 @@ type Pool struct {
 	// Only VDIs in the trash keep the pool from being removed.
 	OnlyTrash bool   `json:"onlyTrash,omitempty"`
 	Class     string `json:"class,omitempty"` // of the drives that keep it; absent: all drives
+	Encoding
 }
 
 // Node is what one node says of itself, joined with what the map says of it.
@@ -279,6 +280,9 @@ type FormatRequest struct {
 	Few       bool `json:"few"`   // also when there are fewer nodes than copies
 	// Authority is taken over by a secure node; absent: it makes one.
 	Authority *trust.AuthorityPair `json:"authority,omitempty"`
+
+	Code     string `json:"code,omitempty" description:"an erasure code such as 4:2, in place of copies"`
+	Compress *bool  `json:"compress,omitempty" description:"compress data at rest; absent: true with code, false with copies, otherwise false"`
 }
 
 // CheckRequest says what to check.

@@ -94,6 +94,8 @@ func effectOf(i state.Impact) string {
 		return "there is no quorum"
 	case i.Unreadable > 0:
 		return "some data has no copy"
+	case i.Undecodable > 0:
+		return "some encoded data has too few shards"
 	}
 	return "some writes wait for min-copies"
 }
@@ -110,7 +112,7 @@ func nodeRemedy(m *state.Map, voters []string, i state.Impact) string {
 		if n.Removed {
 			continue
 		}
-		if nodes++; !n.Up && (n.VNodes > 0 && !n.Out || slices.Contains(voters, n.UUID) || i.Unreadable+i.Unwritable > 0) {
+		if nodes++; !n.Up && (n.VNodes > 0 && !n.Out || slices.Contains(voters, n.UUID) || i.Unreadable+i.Unwritable+i.Undecodable > 0) {
 			down = append(down, m.NodeName(n.ID))
 		}
 	}
@@ -126,6 +128,8 @@ func nodeRemedy(m *state.Map, voters []string, i state.Impact) string {
 	for _, p := range m.LivePools() {
 		step := ""
 		switch storing := len(m.Weights(p.Class)); {
+		case i.Undecodable > 0 && p.Code.Data > 1 && storing < p.Code.Shards() && len(down) == 0:
+			step = fmt.Sprintf("add nodes: code %s needs %d", p.Code.Erasure(), p.Code.Shards())
 		case i.Unreadable+i.Unwritable == 0:
 		case p.Copies == 1:
 			step = moreCopies
@@ -164,6 +168,8 @@ func zoneRemedy(m *state.Map, i state.Impact) string {
 		return "start the nodes that are down"
 	case copies && countZones(storing) < 3:
 		return "store data in three zones: add nodes with another `--zone`"
+	case !copies && i.Undecodable > 0 && HealthOf(m).Full == len(m.Groups):
+		return "a zone holds more shards than the code can spare: add nodes with another `--zone`"
 	case countZones(all) < 3:
 		return "add a node in a third zone; " + addWitness
 	case copies && HealthOf(m).Full == len(m.Groups):
@@ -207,6 +213,13 @@ func (r FormatRequest) Warnings(nodes []Node) (list []string) {
 		return nil
 	}
 	warn := func(format string, args ...any) { list = append(list, fmt.Sprintf(format, args...)) }
+	l, _ := r.Layout()
+	if err := l.CheckNodes(storing); err != nil {
+		warn("%v. Add nodes, or choose other copies with `sheep cluster alter-copy`.", err)
+	} else if r.Code != "" && l.Nodes() == len(storing) {
+		warn("code %s uses all %d nodes, so no node can take over the shards of one that fails. Add a node.", r.Code, len(storing))
+	}
+	r.Copies = l.Copies
 	least, copies := r.MinCopies, min(r.Copies, len(storing))
 	if least == 0 {
 		least = state.DefaultMinCopies(r.Copies)

@@ -18,11 +18,15 @@ type Transfer struct {
 
 	FromClass string `json:"fromClass,omitempty"` // absent: all drives
 	ToClass   string `json:"toClass,omitempty"`
+
+	FromEncoding Encoding `json:"fromEncoding,omitzero"`
+	ToEncoding   Encoding `json:"toEncoding,omitzero"`
 }
 
 // Text says it in a line.
 func (t Transfer) Text() string {
-	text := fmt.Sprintf("%s from %d%s to %d%s, %d of %d groups are done", cmp.Or(t.Name, "a deleted VDI"), t.From, OnDrives(t.FromClass), t.To, OnDrives(t.ToClass), t.Done, t.Groups)
+	text := fmt.Sprintf("%s from %s%s to %s%s, %d of %d groups are done", cmp.Or(t.Name, "a deleted VDI"),
+		t.FromEncoding.Short(t.From), OnDrives(t.FromClass), t.ToEncoding.Short(t.To), OnDrives(t.ToClass), t.Done, t.Groups)
 	if t.Waiting > 0 {
 		text += fmt.Sprintf(", %d wait for copies that are not in sync", t.Waiting)
 	}
@@ -33,6 +37,7 @@ func (t Transfer) Text() string {
 func DescribeTransfer(m *state.Map, t *state.Transfer) Transfer {
 	d := Transfer{From: m.Pool(t.From).Copies, To: m.Pool(t.To).Copies, Groups: m.Pool(t.To).PGs, Done: t.Freed.Count()}
 	d.FromClass, d.ToClass = m.Pool(t.From).Class, m.Pool(t.To).Class
+	d.FromEncoding, d.ToEncoding = EncodingOf(m.Pool(t.From).Code), EncodingOf(m.Pool(t.To).Code)
 	oldest := ^uint64(0)
 	for _, v := range m.VDIs {
 		if v.Root == t.Root && v.State != state.Deleted && v.Disk < oldest {
@@ -65,4 +70,14 @@ func (st *Status) DefaultClass() string {
 		}
 	}
 	return ""
+}
+
+// DefaultEncoding is the encoding that new VDIs get.
+func (st *Status) DefaultEncoding() Encoding {
+	for _, p := range st.Pools {
+		if p.Default {
+			return p.Encoding
+		}
+	}
+	return Encoding{}
 }

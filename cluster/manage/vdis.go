@@ -35,6 +35,11 @@ type VDI struct {
 	Class       string            `json:"class,omitempty" description:"the class of the drives that keep it; absent: all drives"`
 	NextClass   string            `json:"nextClass,omitempty" description:"only while the class changes; any: all drives"`
 	Standby     bool              `json:"standby,omitempty" description:"it is read-only, because this cluster is not the primary site of its mirror set"`
+
+	Encoding
+	NextEncoding *Encoding `json:"nextEncoding,omitempty" description:"only while the code or the compression changes"`
+	Stored       *uint64   `json:"stored,omitempty" description:"what used takes on all drives: with copies and parity, after compression"`
+	ToEncode     uint64    `json:"toEncode,omitempty" description:"the part of used that waits to be encoded"`
 }
 
 // Encryption describes an encrypted VDI.
@@ -72,6 +77,7 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 		d.Size, d.Shared, d.Settings, d.Deleted = v.Size, v.Shared, v.Settings, v.State == state.Frozen
 		d.Copies, d.NextCopies, d.Encryption, d.MultiWriter = m.CopiesOf(v), NextCopies(m, v), EncryptionOf(v), v.Shared
 		d.LastBackup, d.Class, d.NextClass = v.LastBackup, m.ClassOf(v), NextClass(m, v)
+		d.Encoding, d.NextEncoding = EncodingOf(m.Pool(v.Pool).Code), NextEncoding(m, v)
 		if usage != nil {
 			d.Used = cmp.Or(d.Used, new(uint64))
 			*d.Used += usage[v.Vid]
@@ -125,7 +131,8 @@ func (m *Manager) ListVDIs(ctx context.Context, _ struct{}) ([]VDI, error) {
 	if err != nil {
 		return nil, err
 	}
-	return VDIsOf(now, m.KnownUsage(ctx, now)), nil
+	usage := m.KnownUsage(ctx, now)
+	return m.KnownFootprints(ctx, now, usage).AddTo(now, VDIsOf(now, usage)), nil
 }
 
 // GetVDI returns one VDI, or the snapshots that a deleted VDI has left.
@@ -137,7 +144,8 @@ func (m *Manager) GetVDI(ctx context.Context, r VDIRequest) (VDI, error) {
 	if now.Newest(r.Name) == nil {
 		return VDI{}, Refuse(fs.ErrNotExist, "", "there is no VDI %.255q", r.Name)
 	}
-	return describe(now, r.Name, m.KnownUsage(ctx, now)), nil
+	usage := m.KnownUsage(ctx, now)
+	return m.KnownFootprints(ctx, now, usage).AddTo(now, []VDI{describe(now, r.Name, usage)})[0], nil
 }
 
 // usageTimeout is how long an operation waits for a usage that it can do without.

@@ -27,7 +27,7 @@ func (ds *disks) report() (*balance.Report, []*disk) {
 	copies := map[*objstore.Store][]balance.Copy{}
 	data := map[*objstore.Store]int64{}
 	for _, h := range ds.engine.Holdings() {
-		copies[h.Store] = append(copies[h.Store], balance.Copy{Group: h.Group, Bytes: h.Bytes})
+		copies[h.Store] = append(copies[h.Store], balance.Copy{Group: h.Group, Bytes: h.Bytes, Shards: h.Shards})
 		data[h.Store] += h.Bytes
 	}
 	r := &balance.Report{Member: ds.Self()}

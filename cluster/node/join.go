@@ -193,6 +193,9 @@ func (j *joiner) format(ctx context.Context, f state.Format, authority *trust.Au
 		return err
 	}
 	f.Cluster, f.Level, f.Force = j.Cluster(), j.firstLevel(), false
+	if f.Code != nil && f.Level < 3 { // older nodes could not read the command
+		return &state.Error{Code: state.Invalid, Text: "erasure codes and compression need this release on all nodes"}
+	}
 	res, err := j.Propose(ctx, &state.Command{Time: time.Now(), Format: &f})
 	if err == nil && f.Secure != nil {
 		err = j.trust.Save()

@@ -1,24 +1,41 @@
 package node
 
 import (
+	"cmp"
+
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
-// Locator returns a function that finds a group's drive, by its UUID, and the group's bytes there.
-// The UUID is empty if the group has no working drive yet. The function chooses none.
-func (n *Node) Locator() func(state.GroupID) (drive string, bytes uint64) {
+// Location is what a node has of a group.
+type Location struct {
+	Drive   string // UUID; "": the node has not chosen one yet
+	Bytes   uint64 // of its copy, without encoded blocks
+	Encoded uint64 // the encoded blocks of its copy, as guests see them
+	Shards  uint64
+}
+
+// Locator returns a function that finds a group on the node's working drives. It chooses none.
+func (n *Node) Locator() func(state.GroupID) Location {
 	disks := n.stores.disks()
-	return func(id state.GroupID) (string, uint64) {
+	return func(id state.GroupID) (at Location) {
 		home, _ := n.stores.homes.Load(id)
+		found := false // its copy
 		for _, d := range disks {
-			if d.store == nil || d.State == DiskFailed || home != nil && home != d.store {
+			if d.store == nil || d.State == DiskFailed {
+				continue
+			}
+			if shards := d.store.Shards().GroupBytes(uint32(id)); shards > 0 {
+				at.Drive, at.Shards = cmp.Or(at.Drive, d.UUID), at.Shards+uint64(shards)
+			}
+			if found || home != nil && home != d.store {
 				continue
 			}
 			if bytes, held := d.store.BytesIn(objstore.GroupID(id)); held || home != nil {
-				return d.UUID, uint64(bytes)
+				totals, _ := d.store.TotalsIn(objstore.GroupID(id))
+				at.Drive, at.Bytes, at.Encoded, found = d.UUID, uint64(bytes), uint64(totals.Encoded), true
 			}
 		}
-		return "", 0
+		return at
 	}
 }

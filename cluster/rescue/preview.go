@@ -43,6 +43,8 @@ type Groups struct {
 	Missing int `json:"missing" description:"no survivor has a copy"`
 	// ReadOnly are intact, but writes wait because fewer than min-copies nodes are left.
 	ReadOnly int `json:"readOnly" description:"intact, but fewer than min-copies nodes are left"`
+	// Undecodable are counted above too.
+	Undecodable int `json:"undecodable,omitempty" description:"fewer than K survivors hold their shards"`
 }
 
 // Fate is what the survivors have of a group, or the worst of that among a VDI's groups.
@@ -62,6 +64,8 @@ type VDI struct {
 	OlderBytes   uint64    `json:"olderBytes,omitempty"`
 	OlderSince   time.Time `json:"olderSince,omitzero" description:"writes after this time may be lost"`
 	MissingBytes uint64    `json:"missingBytes,omitempty"`
+	// UndecodableBytes make the fate Missing, too.
+	UndecodableBytes uint64 `json:"undecodableBytes,omitempty" description:"where encoded blocks have too few shards"`
 }
 
 const (
@@ -96,9 +100,12 @@ func (s *Survey) Preview() (Preview, error) {
 	return p, nil
 }
 
-// loss describes a group that no survivor has in sync. since is when the best older copy left the
-// in-sync set; zero if there is none.
-type loss struct{ since time.Time }
+// loss describes a group that the survivors cannot serve completely.
+type loss struct {
+	copy   bool      // no survivor is in sync
+	since  time.Time // when the best older copy left the in-sync set; zero if there is none
+	shards bool      // fewer than K survivors are holders
+}
 
 func (p *Preview) countGroups(m *state.Map, survivors []state.NodeID) map[state.GroupID]loss {
 	storing := 0
@@ -109,6 +116,11 @@ func (p *Preview) countGroups(m *state.Map, survivors []state.NodeID) map[state.
 	}
 	losses := map[state.GroupID]loss{}
 	for _, g := range m.Groups {
+		holders := slices.DeleteFunc(slices.Clone(g.Holders), func(id state.NodeID) bool { return !slices.Contains(survivors, id) })
+		if len(holders) < m.ShardsNeeded(g) {
+			p.Groups.Undecodable++
+			losses[g.ID] = loss{shards: true}
+		}
 		if !g.Lost() && slices.ContainsFunc(g.InSync, func(b state.Member) bool { return slices.Contains(survivors, b.Node) }) {
 			p.Groups.Intact++
 			if storing < m.Pool(g.ID.Pool()).MinCopies {
@@ -122,7 +134,7 @@ func (p *Preview) countGroups(m *state.Map, survivors []state.NodeID) map[state.
 				best = c
 			}
 		}
-		if losses[g.ID] = (loss{best.Left}); best.Left.IsZero() {
+		if losses[g.ID] = (loss{true, best.Left, losses[g.ID].shards}); best.Left.IsZero() {
 			p.Groups.Missing++
 		} else {
 			p.Groups.Older++
@@ -163,9 +175,12 @@ func fateOf(m *state.Map, v *state.VDI, losses map[state.GroupID]loss) VDI {
 	}
 	seen := min(v.Size, objectsMax*objectBytes)
 	for at := uint64(0); at < seen; at += objectBytes {
-		l, lost := losses[m.GroupFor(v, uint32(at/objectBytes))]
-		switch size := min(objectBytes, seen-at); {
-		case !lost:
+		l, size := losses[m.GroupFor(v, uint32(at/objectBytes))], min(objectBytes, seen-at)
+		if l.shards && (!l.copy || !l.since.IsZero()) {
+			f.UndecodableBytes += size
+		}
+		switch {
+		case !l.copy:
 		case l.since.IsZero():
 			f.MissingBytes += size
 		default:
@@ -177,8 +192,9 @@ func fateOf(m *state.Map, v *state.VDI, losses map[state.GroupID]loss) VDI {
 	}
 	scale := float64(v.Size) / float64(seen)
 	f.OlderBytes, f.MissingBytes = uint64(float64(f.OlderBytes)*scale), uint64(float64(f.MissingBytes)*scale)
+	f.UndecodableBytes = uint64(float64(f.UndecodableBytes) * scale)
 	switch {
-	case f.MissingBytes > 0:
+	case f.MissingBytes+f.UndecodableBytes > 0:
 		f.Fate = Missing
 	case f.OlderBytes > 0:
 		f.Fate = Older

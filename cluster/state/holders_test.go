@@ -1,6 +1,7 @@
 package state
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -242,12 +243,15 @@ func TestTooFewHolders(t *testing.T) {
 	}
 }
 
-// apply checks every step: the map is valid, and E6 holds.
 func TestHoldersUnderRandomChanges(t *testing.T) {
+	codes, starts := []Coding{{Data: 2, Parity: 1}, {Data: 2, Parity: 2}, compressed}, map[Coding]*Map{}
+	for _, code := range codes {
+		starts[code] = codedCluster(t, &code, make([]string, 4)...)
+	}
 	rapid.Check(t, func(t *rapid.T) {
-		code := rapid.SampledFrom([]Coding{{Data: 2, Parity: 1}, {Data: 2, Parity: 2}, compressed}).Draw(t, "code")
-		m := codedCluster(t, &code, make([]string, 4)...)
-		for range 8 {
+		code := rapid.SampledFrom(codes).Draw(t, "code")
+		m := starts[code]
+		for range 12 {
 			node := func() NodeID { return NodeID(rapid.IntRange(0, len(m.Nodes)-1).Draw(t, "node")) }
 			id, g := node(), rapid.SampledFrom(m.Groups).Draw(t, "group")
 			c := rapid.SampledFrom([]Command{
@@ -261,7 +265,11 @@ func TestHoldersUnderRandomChanges(t *testing.T) {
 				{Rebalance: &Rebalance{Moves: []Move{{Group: g.ID, Term: g.Term, From: id, To: node(), Shards: code.Data > 1}}}},
 				replacement(m, g),
 			}).Draw(t, "command")
-			m, _ = apply(t, m, &c)
+			next, _ := m.Apply(m.Index+1, &c)
+			if err := errors.Join(next.checkGroups(), checkE6(m, next, &c)); err != nil {
+				t.Fatal(err)
+			}
+			m = next
 		}
 		storing := len(m.Weights(""))
 		for _, g := range m.Groups {

@@ -12,6 +12,8 @@ var advice = map[manage.Reason]string{
 
 	// VDIs
 	manage.SnapshotAborted: "check `sheep cluster info`, then try again",
+	manage.PlainCopies:     "`sheep vdi alter-copy` with --compress or -c K:M changes that",
+	manage.CannotEncode:    "check `sheep cluster info`, then try again",
 	manage.NameReused:      "choose another with --as",
 	manage.NotInTrash:      "`sheep vdi list --trash` lists the items",
 	manage.AlsoInTrash:     "purge that item with --id, or delete the existing one without --purge first",

@@ -97,8 +97,8 @@ func (s *shell) backupRestoreAll(c *cli.Context, at time.Time) error {
 	report := &restoreReport{s: s, style: style(c), rows: []restoredRow{}}
 	err := s.withRestore(c, func(ctx context.Context, from archive.Source, to *backup.Target) error {
 		sel.Into = to.Client.Map()
-		create := &state.CreateVDI{Name: state.RestoringName("vdi"), Size: 1 << 20, Copies: to.Copies, Class: to.Class}
-		if err := sel.Into.Admit(&state.Command{CreateVDI: create}); (to.Copies > 0 || to.Class != "") && err != nil {
+		create := &state.CreateVDI{Name: state.RestoringName("vdi"), Size: 1 << 20, Copies: to.Copies, Code: to.Code, Class: to.Class}
+		if err := sel.Into.Admit(&state.Command{CreateVDI: create}); (to.Copies > 0 || to.Code != nil || to.Class != "") && err != nil {
 			return err
 		}
 		plan, err := archive.NewPlan(ctx, from, sel)

@@ -21,7 +21,7 @@ func (s *shell) backupRestoreCommand() *cli.Command {
 			"or those that match the names and patterns after the target. Repeat the command to continue after an interruption.",
 		Flags: withAsk(withArchive(
 			&cli.StringFlag{Name: "at", DefaultText: "the newest", Usage: "use the last backup up to `TIME`: '2026-12-20 18:00', 2026-12-20, or as `sheep backup list` shows it"},
-			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "the cluster's default", Usage: "keep `N` copies"}, classFlag,
+			copiesFlag, compressFlag, classFlag,
 			&cli.BoolFlag{Name: "all", Usage: "restore all VDIs under their own names; clones share their parent's blocks again"},
 			&cli.BoolFlag{Name: "settings", Usage: "with --all: also restore the cluster's settings, users and grants"},
 			&cli.StringFlag{Name: "cluster", Usage: "with --all: use the backups of the cluster whose ID begins with `ID`, if there are several"},
@@ -83,7 +83,7 @@ func restoredName(name, stored string) error {
 
 // withRestore opens the backups that the first argument names, and the cluster to restore them to.
 func (s *shell) withRestore(c *cli.Context, f func(context.Context, archive.Source, *backup.Target) error) error {
-	copies, err := copiesOption(c)
+	keep, err := copiesOption(c)
 	if err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func (s *shell) withRestore(c *cli.Context, f func(context.Context, archive.Sour
 		}
 	}
 	return s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
-		to := &backup.Target{Client: cl, Propose: propose, Copies: copies, Class: c.String("class"), Warn: s.backupWarning}
+		to := &backup.Target{Client: cl, Propose: propose, Copies: keep.copies, Code: keep.coding, Class: c.String("class"), Warn: s.backupWarning}
 		if from != nil {
 			return f(ctx, from, to)
 		}

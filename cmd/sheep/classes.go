@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"path/filepath"
 
@@ -23,20 +22,6 @@ func checkClassOption(c *cli.Context) error {
 		return usagef("%v", err)
 	}
 	return nil
-}
-
-// checkClass refuses a --class that the cluster lacks, before long work begins.
-func (s *shell) checkClass(c *cli.Context) error {
-	if !c.IsSet("class") {
-		return nil
-	}
-	return s.manage(c, "", func(ctx context.Context, m *manage.Client) error {
-		now, err := m.Cluster.Family(ctx, "")
-		if err != nil {
-			return err
-		}
-		return now.CheckClass(c.String("class"), c.Int("copies"))
-	})
 }
 
 func (s *shell) nodeDiskClass(c *cli.Context) error {

@@ -20,7 +20,7 @@ func (s *shell) clusterCommand() *cli.Command {
 	return &cli.Command{Name: "cluster", Usage: "manage the cluster as a whole", Subcommands: []*cli.Command{
 		{Name: "info", Usage: "show the cluster's status and history", Flags: withAsk(), Action: s.clusterInfo},
 		{Name: "format", Usage: "create a cluster from the nodes that have found each other", Action: s.clusterFormat, Flags: withAsk(
-			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, Value: 3, Usage: "keep `N` copies of all data"},
+			copiesFlagOr("3"), compressFlag,
 			&cli.IntFlag{Name: "min-copies", DefaultText: "1 for 1 or 2 copies, else 2", Usage: "writes wait while fewer than `N` copies are in sync"},
 			&cli.IntFlag{Name: "pgs", DefaultText: "2048", Usage: "number of placement groups, a power of two; it cannot be changed later"},
 			authorityFlag(), forceFlag)},
@@ -38,8 +38,8 @@ func (s *shell) clusterCommand() *cli.Command {
 		{Name: "check", Usage: "compare all replicas byte by byte, and repair bad blocks", Flags: withAsk(), Action: s.clusterCheck},
 		s.doctorCommand(),
 		s.clusterImportCommand(),
-		{Name: "alter-copy", Usage: "change the number of copies or the drive class that new VDIs get", Action: s.defaultCopies(false), Flags: withAsk(
-			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "none", Usage: "keep `N` copies"}, newClassFlag, forceFlag)},
+		{Name: "alter-copy", Usage: "change the number of copies, the code, the compression or the drive class that new VDIs get", Action: s.defaultCopies(false), Flags: withAsk(
+			copiesFlagOr("unchanged"), compressFlag, newClassFlag, forceFlag)},
 		s.recoverCommand(),
 		s.rescueCommand(),
 	}}
@@ -115,11 +115,14 @@ func (s *shell) describeDeleted(d *admin.Deleted) {
 
 func (s *shell) describePools(st *admin.Status) {
 	for i, p := range st.Pools {
-		which := ""
+		which, fresh := "", ""
+		if p.Code != "" {
+			fresh = fmt.Sprintf(" at rest; %d of new data", p.Copies)
+		}
 		if i > 0 {
 			which = fmt.Sprintf(" (pool %d)", p.ID)
 		}
-		s.printf("Copies%s: %d%s, at least %d to write; %d placement groups\n", which, p.Copies, manage.OnDrives(p.Class), p.MinCopies, p.Groups)
+		s.printf("Copies%s: %s%s%s, at least %d to write; %d placement groups\n", which, p.Short(p.Copies), manage.OnDrives(p.Class), fresh, p.MinCopies, p.Groups)
 		if p.OnlyTrash {
 			s.printf("  Only the trash uses this pool. It is removed when those VDIs expire or are purged: see `sheep vdi list --trash`.\n")
 		}
@@ -128,7 +131,7 @@ func (s *shell) describePools(st *admin.Status) {
 		s.printf("Warning: %s\n", warning)
 	}
 	if len(st.Pools) > 1 {
-		s.printf("Copies of new VDIs: %d%s\n", st.DefaultCopies(), manage.OnDrives(st.DefaultClass()))
+		s.printf("Copies of new VDIs: %s%s\n", st.DefaultEncoding().Short(st.DefaultCopies()), manage.OnDrives(st.DefaultClass()))
 	}
 	for _, t := range st.Transfers {
 		s.printf("Changing copies: %s\n", t.Text())
@@ -165,8 +168,12 @@ func (s *shell) epochs(c *cli.Context, st *admin.Status) {
 }
 
 func (s *shell) clusterFormat(c *cli.Context) error {
-	r := admin.FormatRequest{Copies: c.Int("copies"), MinCopies: c.Int("min-copies"), PGs: c.Int("pgs"), Few: c.Bool("force")}
-	if err := r.Validate(); err != nil {
+	keep, err := copiesOption(c)
+	if !c.IsSet("copies") {
+		keep.copies = 3
+	}
+	r := admin.FormatRequest{Copies: keep.copies, Code: keep.code, Compress: keep.compress, MinCopies: c.Int("min-copies"), PGs: c.Int("pgs"), Few: c.Bool("force")}
+	if err := cmp.Or(err, r.Validate()); err != nil {
 		return err
 	}
 	st, err := request(s, c, "", (*manage.Client).Status)
@@ -194,7 +201,8 @@ func (s *shell) clusterFormat(c *cli.Context) error {
 		fmt.Fprintf(s.err, "Warning: %s\n", warning)
 	}
 	if requiresTLS(st.Security) {
-		return s.createJoinToken(c, admin.JoinTokenRequest{Uses: max(2, r.Copies-1)})
+		l, _ := r.Layout()
+		return s.createJoinToken(c, admin.JoinTokenRequest{Uses: max(2, l.Nodes()-1)})
 	}
 	if securityWords(st.Security) != "" {
 		if now, err := request(s, c, "", (*manage.Client).Security); err == nil {

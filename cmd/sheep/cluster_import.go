@@ -26,7 +26,8 @@ func (s *shell) clusterImportCommand() *cli.Command {
 		Description: "The old cluster is only read. Every copy is verified. If it is interrupted, run it again to continue.",
 		Action:      s.clusterImport, Flags: withAsk(
 			&cli.BoolFlag{Name: "snapshots-only", Usage: "copy the snapshots while the machines still run; a later run completes the VDIs"},
-			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "as the cluster was formatted", Usage: "keep `N` copies"}, classFlag),
+			&cli.BoolFlag{Name: "keep-code", Usage: "give each VDI that has an erasure code the same code here"},
+			copiesFlagOr("as the cluster was formatted"), compressFlag, classFlag),
 	}
 }
 
@@ -51,6 +52,7 @@ func (s *shell) clusterImport(c *cli.Context) error {
 	}
 	err = s.withImporter(c, from, "", report, func(ctx context.Context, im *importer.Importer) error {
 		im.SnapshotsOnly = c.Bool("snapshots-only")
+		im.KeepCode = c.Bool("keep-code")
 		err := im.Cluster(ctx)
 		if style(c) == output.JSON {
 			err = errors.Join(err, output.Value(s.out, outcomes))
@@ -97,11 +99,14 @@ func (s *shell) vdiImportSheepdog(c *cli.Context) error {
 
 // withImporter connects to both clusters. A disk must not have the name yet, if one is given.
 func (s *shell) withImporter(c *cli.Context, from sheepdog.URL, name string, report func(importer.Outcome), f func(context.Context, *importer.Importer) error) error {
-	copies, err := copiesOption(c)
+	keep, err := copiesOption(c)
 	if err != nil {
 		return err
 	}
-	if err := s.ask(c, func(ctx context.Context, a *admin.Client) error { return a.CheckVacant(ctx, name, copies) }); err != nil {
+	if err := s.ask(c, func(ctx context.Context, a *admin.Client) error { return a.CheckVacant(ctx, name, keep.copies) }); err != nil {
+		return err
+	}
+	if err := s.checkLayout(c, keep); err != nil {
 		return err
 	}
 	dialer := net.Dialer{Timeout: connectTimeout}
@@ -110,7 +115,7 @@ func (s *shell) withImporter(c *cli.Context, from sheepdog.URL, name string, rep
 	bars := &stepBars{shell: s, last: time.Now()}
 	defer bars.end()
 	return s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
-		return f(ctx, &importer.Importer{From: source, Client: cl, Propose: propose, Copies: copies, Class: c.String("class"), Progress: bars.set, Report: func(o importer.Outcome) {
+		return f(ctx, &importer.Importer{From: source, Client: cl, Propose: propose, Copies: keep.copies, Code: keep.coding, Class: c.String("class"), Progress: bars.set, Report: func(o importer.Outcome) {
 			bars.end()
 			report(o)
 		}})

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -15,12 +14,17 @@ import (
 
 func (s *shell) clusterSpaceCommand() *cli.Command {
 	return &cli.Command{Name: "space", Usage: "show how much more can be written to VDIs, and what limits it", Action: s.clusterSpace, Flags: withAsk(
-		&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "all pools", Usage: "only for VDIs with `N` copies; an estimate if there are none yet"},
+		&cli.StringFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "all pools", Usage: "only for VDIs with `N` copies or the erasure code K:M; an estimate if there are none yet"},
+		&cli.BoolFlag{Name: "compress", DisableDefaultText: true, Usage: "only for VDIs with compression"},
 		&cli.StringFlag{Name: "class", DefaultText: "all pools", Usage: "only for VDIs on drives of this `CLASS`"})}
 }
 
 func (s *shell) clusterSpace(c *cli.Context) error {
-	r := manage.SpaceRequest{Copies: c.Int("copies"), Class: c.String("class")}
+	keep, err := copiesOption(c)
+	if err != nil {
+		return err
+	}
+	r := manage.SpaceRequest{Copies: keep.copies, Code: keep.code, Compress: keep.compress, Class: c.String("class")}
 	get := func(m *manage.Client, ctx context.Context) (manage.Space, error) { return m.SpaceFor(ctx, r) }
 	return show(s, c, "Failed to get the cluster's space", get, func(space manage.Space) error {
 		if style(c) == output.Raw {
@@ -32,7 +36,7 @@ func (s *shell) clusterSpace(c *cli.Context) error {
 		t := output.NewTable(output.Right("Copies", 6), output.Column{Title: "Class"}, output.Right("Available", 9), output.Right("Used", 7),
 			output.Right("Provisioned", 11), output.Column{Title: "Limited by"})
 		for _, p := range space.Pools {
-			t.Row(fmt.Sprint(p.Copies), cmp.Or(p.Class, "any"), units.Human(p.Available), units.Human(p.Used), units.Human(p.Provisioned), p.Limit.Text())
+			t.Row(p.Short(p.Copies), cmp.Or(p.Class, "any"), units.Human(p.Available), units.Human(p.Used), units.Human(p.Provisioned), p.Limit.Text())
 		}
 		err := t.Write(s.out)
 		s.describeOutlook(&space)
@@ -46,8 +50,12 @@ func (s *shell) describeSpace(space *manage.Space) {
 		return
 	}
 	for _, p := range space.Pools {
-		s.printf("Space (%s): %s available, limited by %s; %s used, %s provisioned\n", p.Name(), units.Human(p.Available), p.Limit.Text(),
-			units.Human(p.Used), units.Human(p.Provisioned))
+		stored := ""
+		if p.Encoding != (manage.Encoding{}) {
+			stored = " (" + units.Human(p.Stored) + " on the drives)"
+		}
+		s.printf("Space (%s): %s available, limited by %s; %s used%s, %s provisioned\n", p.Name(), units.Human(p.Available), p.Limit.Text(),
+			units.Human(p.Used), stored, units.Human(p.Provisioned))
 	}
 	s.describeOutlook(space)
 }

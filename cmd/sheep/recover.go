@@ -21,12 +21,17 @@ func (s *shell) recoverForce(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if len(p.Groups) == 0 {
+	if len(p.Groups)+len(p.Shards) == 0 {
 		s.printf("Nothing to recover: no group waits for a node that is out of service, or has lost its only copy\n")
 		return nil
 	}
-	s.printf("%d groups continue: %d with fewer copies, %d with the nodes that returned, %d with older copies, %d empty.\n",
-		len(p.Groups)-p.Untouched, p.Fewer, p.Unflushed, p.Older, p.Empty)
+	if len(p.Groups) > 0 {
+		s.printf("%d groups continue: %d with fewer copies, %d with the nodes that returned, %d with older copies, %d empty.\n",
+			len(p.Groups)-p.Untouched, p.Fewer, p.Unflushed, p.Older, p.Empty)
+	}
+	if len(p.Shards) > 0 {
+		s.printf("%d groups have given up the encoded blocks that cannot be decoded.\n", len(p.Shards))
+	}
 	if len(p.Losses) > 0 {
 		s.printf("%s\nCheck the file systems in their guests.\n", p.Affected())
 	}

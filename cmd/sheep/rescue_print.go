@@ -65,6 +65,9 @@ func fateWords(v rescue.VDI) string {
 	if v.OlderBytes > 0 {
 		parts = append(parts, units.Human(v.OlderBytes)+" only as of "+v.OlderSince.Local().Format(time.DateTime)+" or later")
 	}
+	if v.UndecodableBytes > 0 {
+		parts = append(parts, "encoded blocks missing in "+units.Human(v.UndecodableBytes))
+	}
 	if len(parts) == 0 {
 		return string(v.Fate)
 	}
@@ -75,6 +78,9 @@ func fateWords(v rescue.VDI) string {
 func rescueNotes(p *rescue.Preview) (notes []string) {
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
 	add("Placement groups: %d intact, %d with an older copy, %d without a copy.", p.Groups.Intact, p.Groups.Older, p.Groups.Missing)
+	if p.Groups.Undecodable > 0 {
+		add("In %d groups the survivors hold too few shards to decode the encoded blocks.", p.Groups.Undecodable)
+	}
 	if when := p.MapTime.Local().Format(time.DateTime); p.Complete {
 		add("The other node could change nothing alone: intact VDIs have every flushed write.")
 	} else {
@@ -135,7 +141,7 @@ func (s *shell) rescueNextSteps(p *rescue.Preview) {
 	if len(p.Lost) > 0 {
 		s.printf("- If a lost node returns, run `sheep cluster rescue --join` on it.\n")
 	}
-	if n := p.Groups.Older + p.Groups.Missing; n > 0 {
+	if n := max(p.Groups.Older+p.Groups.Missing, p.Groups.Undecodable); n > 0 {
 		s.printf("- %d groups wait for the lost nodes. `sheep cluster recover force` continues without their data.\n", n)
 	}
 	var lost []state.NodeID

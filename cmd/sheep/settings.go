@@ -46,14 +46,19 @@ func (s *shell) clusterSet(c *cli.Context) error {
 // defaultCopies is `cluster alter-copy`. original: it answers as dog did.
 func (s *shell) defaultCopies(original bool) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		if !c.IsSet("copies") && !c.IsSet("class") {
+		if !c.IsSet("copies") && !c.IsSet("class") && !c.IsSet("compress") {
 			return usagef("%s: specify the number of copies with --copies N", c.Command.HelpName)
 		}
-		r, err := call(s, c, "Failed to change the copies of new VDIs", (*manage.Client).SetDefaultCopies, manage.DefaultCopiesRequest{Copies: c.Int("copies"), Class: c.String("class")})
+		keep, err := copiesOption(c)
+		if err != nil {
+			return err
+		}
+		change := manage.DefaultCopiesRequest{Copies: keep.copies, Code: keep.code, Compress: keep.compress, Class: c.String("class")}
+		r, err := call(s, c, "Failed to change the copies of new VDIs", (*manage.Client).SetDefaultCopies, change)
 		if err == nil && original {
-			fmt.Fprintf(s.err, "The cluster's redundancy level is set to %d, the old one was %d.\n", r.Copies, r.Previous)
+			fmt.Fprintf(s.err, "The cluster's redundancy level is set to %s, the old one was %d.\n", r.Short(r.Copies), r.Previous)
 		} else if err == nil {
-			s.inform(c, "New VDIs get %s. `sheep vdi alter-copy` changes existing VDIs.\n", manage.Copies(r.Copies)+manage.OnDrives(r.Class))
+			s.inform(c, "New VDIs get %s. `sheep vdi alter-copy` changes existing VDIs.\n", r.Redundancy(r.Copies)+manage.OnDrives(r.Class))
 		}
 		return err
 	}

@@ -21,13 +21,13 @@ import (
 var (
 	snapshotFlag = &cli.StringFlag{Name: "snapshot", Aliases: []string{"s"}, Usage: "the snapshot with this `TAG` or number"}
 	verboseFlag  = &cli.BoolFlag{Name: "verbose", Aliases: []string{"v"}, Usage: "print the new VDI id"}
-	copiesFlag   = &cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "the cluster's default", Usage: "keep `N` copies"}
+	copiesFlag   = copiesFlagOr("the cluster's default")
 	itemFlag     = &cli.Uint64Flag{Name: "id", DefaultText: "none", Usage: "the item of the trash with this `ID`, as sheep vdi list --trash shows it"}
 )
 
 func (s *shell) vdiCommand() *cli.Command {
 	return &cli.Command{Name: "vdi", Usage: "manage virtual disks (VDIs) and their snapshots", Subcommands: slices.Concat([]*cli.Command{
-		{Name: "create", Usage: "create a VDI, which takes space only as it is written", ArgsUsage: "NAME SIZE", Action: s.vdiCreate, Flags: withKey(encryptFlag, copiesFlag, classFlag, sharedFlag,
+		{Name: "create", Usage: "create a VDI, which takes space only as it is written", ArgsUsage: "NAME SIZE", Action: s.vdiCreate, Flags: withKey(encryptFlag, copiesFlag, compressFlag, classFlag, sharedFlag,
 			&cli.BoolFlag{Name: "prealloc", Aliases: []string{"P"}, Usage: "allocate all its space by writing zeros"}, verboseFlag)},
 		{Name: "list", Usage: "list VDIs and snapshots", ArgsUsage: "[NAME]", Action: s.vdiList, Flags: withAsk(
 			&cli.BoolFlag{Name: "trash", Usage: "list the trash instead"})},
@@ -56,7 +56,7 @@ func (s *shell) vdiCommand() *cli.Command {
 
 // vdiExamples go into --help and the manual page.
 var vdiExamples = map[string][]string{
-	"vdi create":      {"sheep vdi create vm1 20G", "sheep vdi create scratch 1.5T --copies 2 --json", "sheep vdi create secret 20G --encrypt --key-file secret.key"},
+	"vdi create":      {"sheep vdi create vm1 20G", "sheep vdi create scratch 1.5T --copies 2 --json", "sheep vdi create archive 2T -c 4:2", "sheep vdi create secret 20G --encrypt --key-file secret.key"},
 	"vdi list":        {"sheep vdi list", "sheep vdi list vm1 --json", "sheep vdi list --trash"},
 	"vdi tree":        {"sheep vdi tree"},
 	"vdi graph":       {"sheep vdi graph | dot -Tsvg >disks.svg"},
@@ -71,7 +71,8 @@ var vdiExamples = map[string][]string{
 	"vdi unshare":     {"sheep vdi unshare quorum-disk"},
 	"vdi change-key":  {"sheep vdi change-key vm1 --key-file old.key --new-key-file new.key"},
 	"vdi resize":      {"sheep vdi resize vm1 40G"},
-	"vdi alter-copy":  {"sheep vdi alter-copy vm1 --copies 3", "sheep vdi alter-copy vm1 --class ssd"},
+	"vdi alter-copy":  {"sheep vdi alter-copy vm1 --copies 3", "sheep vdi alter-copy vm1 --compress", "sheep vdi alter-copy vm1 -c 4:2", "sheep vdi alter-copy vm1 --class ssd"},
+	"vdi compact":     {"sheep vdi compact debian"},
 	"vdi read":        {"sheep vdi read vm1 0 512 | od -c"},
 	"vdi write":       {"sheep vdi write vm1 <disk.img"},
 	"vdi import":      {"sheep vdi import debian.qcow2 debian"},
@@ -100,15 +101,6 @@ func sizeArgument(text string) (uint64, error) {
 	return size, nil
 }
 
-// copiesOption is what --copies says; 0: nothing. It also checks --class.
-func copiesOption(c *cli.Context) (int, error) {
-	copies := c.Int("copies")
-	if c.IsSet("copies") && copies < 1 {
-		return 0, usagef("Invalid number of copies %d: use at least 1", copies)
-	}
-	return copies, checkClassOption(c)
-}
-
 // newName checks the name of a VDI that is to be created.
 func newName(name string) error {
 	if err := state.CheckNewName(name); err != nil {
@@ -133,9 +125,11 @@ func (s *shell) vdiCreate(c *cli.Context) (err error) {
 	if r.Size, err = sizeArgument(c.Args().Get(1)); err != nil {
 		return err
 	}
-	if r.Copies, err = copiesOption(c); err != nil {
+	keep, err := copiesOption(c)
+	if err != nil {
 		return err
 	}
+	r.Copies, r.Code, r.Compress = keep.copies, keep.code, keep.compress
 	return s.manage(c, "Failed to create VDI "+r.Name, func(ctx context.Context, m *manage.Client) (err error) {
 		mover := s.moveLocally(c, m)
 		if r.Encryption, mover.NewKeys, err = newEncryption(c, r.Name); err != nil {

@@ -121,7 +121,7 @@ func (s *shell) vdiRestore(c *cli.Context) error {
 	if err := restoredName(name, name); err != nil { // restoreOne compares it with the stored name
 		return err
 	}
-	copies, err := copiesOption(c)
+	keep, err := copiesOption(c)
 	if err != nil {
 		return err
 	}
@@ -131,15 +131,18 @@ func (s *shell) vdiRestore(c *cli.Context) error {
 	if files[0] == "-" && terminal(s.in) {
 		return usagef("%s: name a backup file, or redirect the input", c.Command.HelpName)
 	}
-	if copies > 0 {
-		err := s.ask(c, func(ctx context.Context, a *admin.Client) error { return a.CheckVacant(ctx, "", copies) })
+	if keep.copies > 0 || keep.coding != nil {
+		err := s.ask(c, func(ctx context.Context, a *admin.Client) error { return a.CheckVacant(ctx, "", keep.copies) })
+		if err == nil {
+			err = s.checkLayout(c, keep)
+		}
 		if err != nil {
 			return fmt.Errorf("Failed to restore %s: %w", name, err)
 		}
 	}
 	return s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
 		for _, file := range files {
-			if err := s.restoreFile(ctx, &backup.Target{Client: cl, Propose: propose, Copies: copies, Class: c.String("class"), Warn: s.backupWarning}, name, file); err != nil {
+			if err := s.restoreFile(ctx, &backup.Target{Client: cl, Propose: propose, Copies: keep.copies, Code: keep.coding, Class: c.String("class"), Warn: s.backupWarning}, name, file); err != nil {
 				return fmt.Errorf("Failed to restore %s from %s: %w", name, file, accessOf(c).Direct(err))
 			}
 		}

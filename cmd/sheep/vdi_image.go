@@ -23,7 +23,7 @@ func (s *shell) vdiImport(c *cli.Context) error {
 		return s.vdiImportSheepdog(c)
 	}
 	from, name, format := c.Args().Get(0), c.Args().Get(1), c.String("format")
-	copies, err := copiesOption(c)
+	keep, err := copiesOption(c)
 	switch err := cmp.Or(arguments(c, "SOURCE", "NAME"), newName(name), err, formatOption(c)); {
 	case err != nil:
 		return err
@@ -32,12 +32,12 @@ func (s *shell) vdiImport(c *cli.Context) error {
 	case image.Remote(from) && format != "" && format != image.Raw:
 		return usagef("%s: an NBD export is raw, so it cannot have --format %s", c.Command.HelpName, format)
 	}
-	err = s.manage(c, "", func(ctx context.Context, m *manage.Client) error { return m.CheckVacant(ctx, name, copies) })
+	err = s.manage(c, "", func(ctx context.Context, m *manage.Client) error { return m.CheckVacant(ctx, name, keep.copies) })
 	if err == nil {
-		err = s.checkClass(c)
+		err = s.checkLayout(c, keep)
 	}
 	if err == nil {
-		err = s.importImage(c, from, name, copies)
+		err = s.importImage(c, from, name, keep)
 	}
 	if err != nil {
 		return fmt.Errorf("Failed to import %s as %s: %w", from, name, err)
@@ -45,7 +45,7 @@ func (s *shell) vdiImport(c *cli.Context) error {
 	return nil
 }
 
-func (s *shell) importImage(c *cli.Context, from, name string, copies int) error {
+func (s *shell) importImage(c *cli.Context, from, name string, keep redundancy) error {
 	encryption, keys, err := newEncryption(c, name)
 	if err != nil {
 		return err
@@ -68,7 +68,7 @@ func (s *shell) importImage(c *cli.Context, from, name string, copies int) error
 		return err
 	}
 	return s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
-		return job.Run(ctx, &staging.Disk{Client: cl, Propose: propose, Name: name, Class: c.String("class"), Encryption: encryption, Keys: keys}, copies, bars.report)
+		return job.Run(ctx, &staging.Disk{Client: cl, Propose: propose, Name: name, Class: c.String("class"), Code: keep.coding, Encryption: encryption, Keys: keys}, keep.copies, bars.report)
 	})
 }
 

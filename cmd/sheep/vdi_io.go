@@ -39,13 +39,13 @@ func (s *shell) dataCommands() []*cli.Command {
 		{Name: "write", Usage: "copy stdin to a VDI", ArgsUsage: "NAME [OFFSET [LENGTH]]", Flags: withKey(), Action: s.vdiWrite},
 		{Name: "import", Usage: "create a VDI from a disk image: a file, an NBD export, a VDI of the original Sheepdog, or - for stdin", ArgsUsage: "SOURCE NAME", Action: s.vdiImport, Flags: withKey(encryptFlag,
 			&cli.StringFlag{Name: "format", DefaultText: "detected from the content", Usage: formats},
-			&cli.BoolFlag{Name: "other-files", Usage: "also read the files that the image refers to, such as its backing file"}, copiesFlag, classFlag)},
+			&cli.BoolFlag{Name: "other-files", Usage: "also read the files that the image refers to, such as its backing file"}, copiesFlag, compressFlag, classFlag)},
 		{Name: "export", Usage: "write a VDI or a snapshot to a disk image: a new file, a block device, an NBD export, or - for stdout", ArgsUsage: "NAME[:SNAP] TARGET",
 			Action: s.vdiExport, Flags: withKey(forceFlag, &cli.StringFlag{Name: "format", DefaultText: "by the file's extension, else raw", Usage: formats})},
 		{Name: "backup", Usage: "write a snapshot, or its changes since an earlier one, to a file", ArgsUsage: "NAME [FILE]", Action: s.vdiBackup, Flags: withAsk(snapshotFlag,
 			&cli.StringFlag{Name: "from", Aliases: []string{"F"}, Usage: "only the changes since snapshot `FROM`"})},
 		{Name: "restore", Usage: "restore a VDI and its snapshots from backup files", ArgsUsage: "NAME [FILE]...", Action: s.vdiRestore, Flags: withAsk(
-			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "the cluster's default", Usage: "keep `N` copies of a new VDI"}, classFlag)},
+			&cli.StringFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "the cluster's default", Usage: "keep `N` copies of a new VDI, or use an erasure code K:M such as 4:2"}, compressFlag, classFlag)},
 	}
 }
 

@@ -35,6 +35,10 @@ type vdiRow struct {
 	Class     string `json:"class,omitempty"`     // of the drives that keep it
 	NextClass string `json:"nextClass,omitempty"` // while that changes
 
+	manage.Encoding
+	NextEncoding     *manage.Encoding `json:"nextEncoding,omitempty"` // while that changes
+	manage.Footprint                  // of Used
+
 	MultiWriter bool   `json:"multiWriter,omitempty"` // created with --shared
 	Standby     bool   `json:"standby,omitempty"`     // read-only: its mirror set has another primary site
 	SharedBytes uint64 `json:"sharedBytes"`           // what it sees of its ancestors, at most
@@ -71,7 +75,11 @@ func (s *shell) listVDIs(c *cli.Context, show func(output.Style, []vdiRow) error
 				return err
 			}
 		}
-		return show(style(c), vdiRows(m, usage, name))
+		footprints, err := a.FootprintsOf(ctx, m, usage)
+		if err != nil {
+			return err
+		}
+		return show(style(c), vdiRows(m, usage, footprints, name))
 	})
 }
 
@@ -85,11 +93,12 @@ func (s *shell) printNew(ctx context.Context, m *manage.Client, r manage.CreateR
 	if r.Prealloc {
 		usage[v.Vid] = r.Size
 	}
-	rows := vdiRows(now, usage, r.Name)
+	fresh := manage.Footprint{Stored: usage[v.Vid] * uint64(now.CopiesOf(v))}
+	rows := vdiRows(now, usage, manage.Footprints{v.Vid: fresh}, r.Name)
 	return output.Value(s.out, rows[len(rows)-1]) // snapshots of a deleted VDI come first
 }
 
-func vdiRows(m *state.Map, usage manage.Usage, only string) []vdiRow {
+func vdiRows(m *state.Map, usage manage.Usage, footprints manage.Footprints, only string) []vdiRow {
 	rows := []vdiRow{}
 	beneath := heldBeneath(m, usage)
 	for _, v := range manage.Living(m) {
@@ -99,6 +108,7 @@ func vdiRows(m *state.Map, usage manage.Usage, only string) []vdiRow {
 		row := vdiRow{Kind: kindOf(m, v), Name: v.Name, ID: v.SnapID, Size: v.Size, Used: usage[v.Vid], Created: bornAt(v),
 			Vid: fmt.Sprintf("%06x", v.Vid), Tag: v.Tag, Alone: m.Outlived(v), Settings: v.Settings, Handover: manage.HandoverOf(m, v), MultiWriter: v.Shared,
 			LastBackup: v.LastBackup, Standby: m.Standby(v)}
+		row.Encoding, row.NextEncoding, row.Footprint = manage.EncodingOf(m.Pool(v.Pool).Code), manage.NextEncoding(m, v), footprints[v.Vid]
 		row.Class, row.NextClass = m.ClassOf(v), manage.NextClass(m, v)
 		row.Copies, row.NextCopies, row.Encryption, row.Attributes = m.CopiesOf(v), manage.NextCopies(m, v), manage.EncryptionOf(v), manage.AttributesOf(v)
 		// blocks that it has overwritten are not told apart
@@ -155,6 +165,11 @@ func (s *shell) printVDIs(st output.Style, rows []vdiRow) error {
 	}
 	columns := []output.Column{{Width: 1}, {Title: "Name", Width: 8, Gap: 1}, right("Id", 5, 1), right("Size", 7, 1), right("Used", 7, 1),
 		right("Shared", 7, 1), right("Creation time", 16, 1), right("VDI id", 7, 2), right("Copies", 6, 2), {Title: "Tag"}}
+	encoded := slices.ContainsFunc(rows, func(r vdiRow) bool { return r.Encoding != manage.Encoding{} || r.NextEncoding != nil })
+	const afterShared = 6
+	if encoded {
+		columns = slices.Insert(columns, afterShared, right("Stored", 7, 1), right("To encode", 9, 1))
+	}
 	alone := slices.ContainsFunc(rows, func(r vdiRow) bool { return r.Alone })
 	if alone {
 		columns = append(columns, output.Column{Title: "Disk"})
@@ -176,7 +191,10 @@ func (s *shell) printVDIs(st output.Style, rows []vdiRow) error {
 		if kind == "=" {
 			kind = ""
 		}
-		cells := []string{kind, r.Name, fmt.Sprint(r.ID), units.Human(r.Size), units.Human(r.Used), units.Human(r.Shared), units.Minute(r.Created), r.Vid, strings.TrimSpace(fmt.Sprint(r.Copies, " ", r.Class)), r.Tag}
+		cells := []string{kind, r.Name, fmt.Sprint(r.ID), units.Human(r.Size), units.Human(r.Used), units.Human(r.Shared), units.Minute(r.Created), r.Vid, strings.TrimSpace(r.Short(r.Copies) + " " + r.Class), r.Tag}
+		if encoded {
+			cells = slices.Insert(cells, afterShared, units.Human(r.Stored), units.Human(r.ToEncode))
+		}
 		switch {
 		case r.Alone:
 			cells = append(cells, "deleted")

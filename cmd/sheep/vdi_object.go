@@ -26,6 +26,7 @@ type objectRow struct {
 	Primary string   `json:"primary"`
 	InSync  []string `json:"inSync"`
 	Target  []string `json:"target"`
+	Holders []string `json:"holders,omitempty"` // of its shards, by position
 }
 
 func (s *shell) vdiObject(c *cli.Context) error {
@@ -112,6 +113,9 @@ func locate(m *state.Map, v *state.VDI, index uint32, names []string) objectRow 
 	}
 	for _, n := range g.Target {
 		row.Target = append(row.Target, name(n))
+	}
+	for _, n := range g.Holders {
+		row.Holders = append(row.Holders, name(n))
 	}
 	return row
 }

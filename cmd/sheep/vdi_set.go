@@ -20,9 +20,10 @@ func (s *shell) propertyCommands() []*cli.Command {
 	return []*cli.Command{
 		{Name: "object", Usage: "show which nodes hold a VDI's objects", ArgsUsage: "NAME", Action: s.vdiObject, Flags: withAsk(snapshotFlag,
 			&cli.Int64Flag{Name: "index", Aliases: []string{"i"}, Value: -1, Usage: "only the object with this `INDEX`"})},
-		{Name: "alter-copy", Usage: "change the number of copies or the drive class of a VDI, its snapshots and their clones, also while they are in use",
-			ArgsUsage: "NAME", Action: s.alterCopy(false), Flags: withAsk(newCopiesFlag, newClassFlag, forceFlag,
+		{Name: "alter-copy", Usage: "change the number of copies, the code, the compression or the drive class of a VDI, its snapshots and their clones, also while they are in use",
+			ArgsUsage: "NAME", Action: s.alterCopy(false), Flags: withAsk(copiesFlagOr("unchanged"), compressFlag, newClassFlag, forceFlag,
 				&cli.BoolFlag{Name: "no-wait", Usage: "return at once; the cluster continues by itself"})},
+		{Name: "compact", Usage: "compress and encode the data of a VDI, its snapshots and their clones now, and wait for that", ArgsUsage: "NAME", Flags: withAsk(), Action: s.vdiCompact},
 		{Name: "handover", Usage: "let a second client take a VDI over with its first write, for a live migration", ArgsUsage: "NAME", Action: s.vdiHandover, Flags: withAsk(
 			&cli.StringFlag{Name: "to", DefaultText: "any", Usage: "only a client on `HOST`"},
 			&cli.DurationFlag{Name: "for", Value: manage.DefaultHandoverTime, Usage: "how long the client may take to open the VDI"},
@@ -121,11 +122,16 @@ func (s *shell) vdiGetattr(c *cli.Context) error {
 // alterCopy is `vdi alter-copy`. With original, it prints what dog did.
 func (s *shell) alterCopy(original bool) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		if !c.IsSet("copies") && !c.IsSet("class") {
+		if !c.IsSet("copies") && !c.IsSet("class") && !c.IsSet("compress") {
 			return usagef("%s: give the number of copies with --copies N", c.Command.HelpName)
 		}
+		keep, err := copiesOption(c)
+		if err != nil {
+			return err
+		}
 		name := c.Args().First()
-		change, err := call(s, c, "Failed to change the copies of VDI "+name, (*manage.Client).ChangeCopies, manage.CopiesRequest{Name: name, Copies: c.Int("copies"), Class: c.String("class")})
+		r := manage.CopiesRequest{Name: name, Copies: keep.copies, Code: keep.code, Compress: keep.compress, Class: c.String("class")}
+		change, err := call(s, c, "Failed to change the copies of VDI "+name, (*manage.Client).ChangeCopies, r)
 		if err != nil || c.Bool("no-wait") {
 			return err
 		}
@@ -136,17 +142,18 @@ func (s *shell) alterCopy(original bool) cli.ActionFunc {
 			return &coded{exitFailed, "Interrupted; " + continues}
 		case err != nil:
 			return fmt.Errorf("Stopped waiting; %s: %w", continues, err)
-		case v.Copies != change.Copies:
-			return fmt.Errorf("VDI %s has %s: another command changed the number meanwhile", name, manage.Copies(v.Copies))
+		case v.Copies != change.Copies || v.Encoding != change.Encoding:
+			return fmt.Errorf("VDI %s has %s: another command changed the number meanwhile", name, v.Redundancy(v.Copies))
 		case v.Class != change.Class:
 			return fmt.Errorf("VDI %s has another class: another command changed it meanwhile", name)
 		case original:
-			fmt.Fprintf(s.err, "%s's redundancy level is set to %d, the old one was %d.\n", name, change.Copies, change.Previous)
+			fmt.Fprintf(s.err, "%s's redundancy level is set to %s, the old one was %d.\n", name, change.Short(change.Copies), change.Previous)
 		case style(c) == output.Text:
-			s.printf("%s has %s%s.\n", change.Subject(name), manage.Copies(change.Copies), manage.OnDrives(change.Class))
+			s.printf("%s has %s%s.\n", change.Subject(name), change.Redundancy(change.Copies), manage.OnDrives(change.Class))
+			if change.Encoding != (manage.Encoding{}) {
+				s.printf("Its data is encoded in the background. `sheep vdi compact` does that now.\n")
+			}
 		}
 		return nil
 	}
 }
-
-var newCopiesFlag = &cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "none", Usage: "keep `N` copies"}

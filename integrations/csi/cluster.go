@@ -72,10 +72,11 @@ func (c *cluster) topology(ctx context.Context, allowed ...*csi.Topology) ([]*cs
 // availableBytes is how much more can be written to volumes with these parameters.
 func availableBytes(ctx context.Context, p parameters) (available uint64, err error) {
 	err = withCluster(ctx, func(c *manage.Client) error {
-		space, err := c.SpaceFor(ctx, manage.SpaceRequest{Copies: p.copies, Class: p.class})
+		r := manage.SpaceRequest{Copies: p.copies, Code: p.code, Compress: p.compress, Class: p.class}
+		space, err := c.SpaceFor(ctx, r)
 		if err == nil && len(space.Pools) > 0 {
 			available = space.Available
-			if p.copies > 0 || p.class != "" {
+			if r != (manage.SpaceRequest{}) {
 				available = space.Pools[0].Available
 			}
 		}

@@ -107,6 +107,7 @@ func (o order) makeVDI(ctx context.Context) error {
 		r.From = o.fromVolume + ":" + tag
 	default:
 		r.Size, r.Copies, r.Class = uint64(size), o.copies, o.class
+		r.Code, r.Compress = o.code, o.compress
 		if o.key != nil {
 			r.Encryption = o.key.Wrap(crypt.NewDataKey())
 		}
@@ -133,13 +134,18 @@ func (o order) finish(ctx context.Context, v vdi) (int64, error) {
 }
 
 // suits checks the properties that makeVDI gives. A clone shares its source's blocks, so it has the
-// same copies and drive class, whatever the order says.
+// same copies, code and drive class, whatever the order says.
 func (o order) suits(v vdi) error {
+	code, _ := manage.CodingOf(o.copies, o.code, o.compress)
+	has := state.Layout{Copies: v.Copies, Code: v.Code}
+	want := has.With(o.copies, code, "")
 	switch {
 	case o.encrypted != (v.Encryption != nil):
 		return invalid("volume %q needs encrypted=%t: a clone is encrypted as its source is", o.id, v.Encryption != nil)
 	case o.VolumeContentSource == nil && o.copies > 0 && o.copies != v.Copies:
 		return invalid("volume %q has %d copies instead of %d", o.id, v.Copies, o.copies)
+	case o.VolumeContentSource == nil && want != has:
+		return invalid("volume %q has %s instead of %s", o.id, has.Redundancy(), want.Redundancy())
 	case o.VolumeContentSource == nil && o.class != "" && o.class != cmp.Or(v.Class, state.AnyClass):
 		return invalid("volume %q does not have the class %s", o.id, o.class)
 	}

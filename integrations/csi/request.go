@@ -40,6 +40,8 @@ var limitKeys = []string{"iops", "bandwidth", "burst"}
 type parameters struct {
 	copies    int    // 0: the cluster's default
 	class     string // of drives; "": the cluster's default
+	code      string // K:M, in place of copies
+	compress  *bool
 	encrypted bool
 	limits    map[string]string
 }
@@ -49,9 +51,20 @@ func parseParameters(fixed, mutable map[string]string) (p parameters, err error)
 	for key, value := range fixed {
 		switch _, replaced := mutable[key]; {
 		case replaced, strings.HasPrefix(key, "csi.storage.k8s.io/"):
+		case key == "copies" && strings.Contains(value, ":"):
+			if _, err := state.ParseCoding(value); err != nil {
+				return p, invalid("%v", err)
+			}
+			p.code = value
+		case key == "compress":
+			compress, err := strconv.ParseBool(value)
+			if err != nil {
+				return p, invalid("compress is %q: use true or false", value)
+			}
+			p.compress = &compress
 		case key == "copies":
 			if p.copies, err = strconv.Atoi(value); err != nil || p.copies < 1 {
-				return p, invalid("copies is %q: use a number from 1 on", value)
+				return p, invalid("copies is %q: use a number from 1 on, or an erasure code such as 4:2", value)
 			}
 		case key == "class":
 			if err := state.CheckClassName(value); err != nil {
@@ -65,7 +78,7 @@ func parseParameters(fixed, mutable map[string]string) (p parameters, err error)
 		case slices.Contains(limitKeys, key):
 			p.limits[key] = value
 		default:
-			return p, invalid("there is no parameter %q: use copies, class, encrypted, %s", key, strings.Join(limitKeys, ", "))
+			return p, invalid("there is no parameter %q: use copies, compress, class, encrypted, %s", key, strings.Join(limitKeys, ", "))
 		}
 	}
 	for key, value := range mutable {

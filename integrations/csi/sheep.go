@@ -102,6 +102,7 @@ type vdi struct {
 	Tag         string
 	Size        int64
 	Copies      int
+	Code        state.Coding
 	Class       string
 	Created     time.Time // of a snapshot
 	MultiWriter bool
@@ -125,7 +126,7 @@ func listVDIs(ctx context.Context, keep func(vdi) bool, name ...string) (rows []
 		return nil, err
 	}
 	for _, v := range manage.Living(m) {
-		row := vdi{Snapshot: v.SnapID > 0, Name: v.Name, Tag: v.Tag, Size: int64(v.Size), Copies: m.CopiesOf(v), Class: m.ClassOf(v), Created: v.Frozen,
+		row := vdi{Snapshot: v.SnapID > 0, Name: v.Name, Tag: v.Tag, Size: int64(v.Size), Copies: m.CopiesOf(v), Code: m.Pool(v.Pool).Code, Class: m.ClassOf(v), Created: v.Frozen,
 			Cluster: state.BaseIdentity(m.Cluster), Identity: v.Identity(), Encryption: v.Encryption, MultiWriter: v.Shared, Attributes: manage.AttributesOf(v)}
 		if (len(name) == 0 || v.Name == name[0]) && keep(row) {
 			rows = append(rows, row)

@@ -11,7 +11,8 @@ import (
 
 // shares says how the pools are spread over this node's drives.
 func (l *localNode) shares() []manage.Share {
-	return manage.SharesOf(l.Map(), l.ID(), l.Locator())
+	locate := l.Locator()
+	return manage.SharesOf(l.Map(), l.ID(), func(id state.GroupID) manage.Location { return manage.Location(locate(id)) })
 }
 
 // driveMeters are the measurements of the drives that work.

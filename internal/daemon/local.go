@@ -29,7 +29,8 @@ func (l *localNode) Stop()            { l.n.tell() }
 func (l *localNode) features() admin.Features {
 	n := l.Node
 	return admin.Features{Latest: n.Latest, Member: n.Member, Replacing: n.Replacing, DiskDoubt: n.DiskDoubt, Trust: n.Trust(), Join: n.Join, Rescuer: n,
-		Formatting: n.Formatting, LastLevel: n.LastLevel, Resting: l.resting, JoinTargets: l.joinTargets, CheckFamily: l.checkFamily, Drives: l.driveMeters, Machine: &machine{n: l.n}}
+		Formatting: n.Formatting, LastLevel: n.LastLevel, Resting: l.resting, JoinTargets: l.joinTargets, CheckFamily: l.checkFamily, Drives: l.driveMeters, Machine: &machine{n: l.n},
+		Footprints: l.footprints}
 }
 
 func (l *localNode) Wait(ctx context.Context, index uint64) error {
@@ -37,7 +38,7 @@ func (l *localNode) Wait(ctx context.Context, index uint64) error {
 }
 
 func (l *localNode) Format(ctx context.Context, r admin.FormatRequest) error {
-	return l.n.FormatWith(ctx, state.Format{Copies: r.Copies, MinCopies: r.MinCopies, PGs: r.PGs, Force: r.Force}, r.Authority)
+	return l.n.FormatWith(ctx, r.Command(), r.Authority)
 }
 
 func (l *localNode) Met() []admin.Peer {
@@ -115,34 +116,6 @@ func levelsOf(n *Node) (own int, clients []admin.ClientLevel, heard []admin.Node
 }
 
 func (l *localNode) ResyncBytes() uint64 { return uint64(l.n.Engine().Stats.ResyncBytes.Load()) }
-
-// Usage sums what VDIs hold in the groups that this node is primary of.
-func (l *localNode) Usage() admin.Usage {
-	u := admin.Usage{}
-	m, self := l.Map(), l.ID()
-	for _, st := range l.n.Stores() {
-		for _, id := range st.Groups() {
-			g := m.Group(state.GroupID(id))
-			if g == nil || g.Primary.Node != self {
-				continue
-			}
-			st.Group(id).UsedAll(func(vid objstore.Vid, used objstore.Usage) bool {
-				if v := m.VDI(vid); v != nil && m.Home(v, g.ID.Index()) != g.ID {
-					return true // a transfer has it in two groups
-				}
-				u[vid] += uint64(used.Present) * objstore.BlockSize
-				return true
-			})
-		}
-	}
-	for _, b := range m.Bases() { // a base holds the blocks of its heir
-		if bytes, ok := u[b.VDI.Vid]; ok && b.Heir != nil {
-			u[b.Heir.Vid] += bytes
-			delete(u, b.VDI.Vid)
-		}
-	}
-	return u
-}
 
 func (l *localNode) Check(ctx context.Context, only []uint32, event func(admin.CheckEvent)) error {
 	return l.n.Engine().Repair(ctx, only, tellCheck(event))

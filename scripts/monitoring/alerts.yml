@@ -90,19 +90,19 @@ groups:
           description: "Mount it, or replace it. `sheep node disk list` shows the error."
 
       - alert: SpaceLow
-        expr: max by (job, copies, class) (sheepdog_pool_available_bytes / (sheepdog_pool_available_bytes + sheepdog_pool_used_bytes)) < 0.2
+        expr: max by (job, copies, code, class) (sheepdog_pool_available_bytes / (sheepdog_pool_available_bytes + sheepdog_pool_used_bytes)) < 0.2
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Less than 20 % of the space for VDIs with {{ $labels.copies }} copies is left"
+          summary: "Less than 20 % of the space for VDIs with {{ with $labels.code }}code {{ . }}{{ else }}{{ $labels.copies }} copies{{ end }} is left"
           description: "`sheep cluster space` names the drive or zone that limits it. Add space there."
 
       - alert: SpaceRunsOut
-        expr: min by (job, copies, class) (sheepdog_pool_full_in_seconds) < 30 * 86400
+        expr: min by (job, copies, code, class) (sheepdog_pool_full_in_seconds) < 30 * 86400
         for: 60m
         labels: {severity: warning}
         annotations:
-          summary: "The space for VDIs with {{ $labels.copies }} copies will be full within 30 days"
+          summary: "The space for VDIs with {{ with $labels.code }}code {{ . }}{{ else }}{{ $labels.copies }} copies{{ end }} will be full within 30 days"
           description: "`sheep cluster space` has the forecast. Order drives or nodes."
 
       - alert: NoSpaceToRebuild

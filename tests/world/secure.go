@@ -31,7 +31,7 @@ func (w *World) formatSecure(q admin.FormatRequest) error {
 	founder := w.Machine(0)
 	n := founder.Node()
 	// A blank node trusts the owner of a real socket, which a simulated network does not have.
-	if err := n.FormatWith(w.Ctx, state.Format{Copies: q.Copies, MinCopies: q.MinCopies, PGs: q.PGs}, nil); err != nil {
+	if err := n.FormatWith(w.Ctx, q.Command(), nil); err != nil {
 		return err
 	}
 	authority := n.Trust().Authority()

@@ -52,8 +52,9 @@ type Head struct {
 	Settings   map[string]string `json:"settings,omitempty"`
 	Attributes []state.Attribute `json:"attributes,omitempty"`
 
-	// Copies is the VDI's number of copies, unless that is its cluster's default.
-	Copies int `json:"copies,omitempty"`
+	// Copies and Code are those of the VDI's pool, unless both are its cluster's default.
+	Copies int          `json:"copies,omitempty"`
+	Code   state.Coding `json:"code,omitzero"`
 
 	Extra int      `json:"extra,omitempty"` // bytes beside each block
 	Needs []string `json:"needs,omitempty"` // what a reader has to know to make sense of the stream
@@ -85,6 +86,7 @@ func (h *Head) Name() string {
 func (h *Head) same(other *Head) bool {
 	blocks := func(h Head) string {
 		h.VDI, h.Sequence, h.Shared, h.Settings, h.Attributes, h.Copies = "", 0, false, nil, nil, 0
+		h.Code = state.Coding{}
 		b, _ := json.Marshal(h)
 		return string(b)
 	}

@@ -25,6 +25,8 @@ type Target struct {
 	Propose func(ctx context.Context, cmd *state.Command) (state.Result, error)
 	Copies  int    // of a new VDI; 0: as the cluster was formatted
 	Class   string // of a new VDI; "": the cluster's default
+	// Code is that of a new VDI, as in state.CreateVDI.
+	Code *state.Coding
 	// Report is told what is being done, and how much of the disk that has done.
 	Report func(what string, done, size uint64)
 	// Warn, if not nil, is told of settings that could not be restored.

@@ -12,8 +12,8 @@ import (
 // describe records what belongs to the VDI of a snapshot. Snapshots have no settings of their own.
 func (h *Head) describe(m *state.Map, snap *state.VDI) {
 	h.VDI = Identity(m, snap)
-	if m.Pool(snap.Pool).Copies != m.Pool(m.DefaultPool).Copies {
-		h.Copies = m.Pool(snap.Pool).Copies
+	if p, usual := m.Pool(snap.Pool), m.Pool(m.DefaultPool); p.Copies != usual.Copies || p.Code != usual.Code {
+		h.Copies, h.Code = p.Copies, p.Code
 	}
 	work := m.Working(snap.Name)
 	if work == nil {

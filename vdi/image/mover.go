@@ -43,7 +43,7 @@ func (mv *Mover) Fill(ctx context.Context, m *manage.Manager, r manage.CreateReq
 		}
 	}
 	return mv.Connect(ctx, func(cl *client.Client) error {
-		d := &staging.Disk{Client: cl, Propose: m.Cluster.Propose, Name: r.Name, Class: r.Class, Encryption: r.Encryption, Keys: mv.NewKeys}
+		d := &staging.Disk{Client: cl, Propose: m.Cluster.Propose, Name: r.Name, Class: r.Class, Code: r.Coding(), Encryption: r.Encryption, Keys: mv.NewKeys}
 		if !r.FullCopy {
 			return d.Make(ctx, r.Size, r.Copies, func(ctx context.Context, to *client.Disk) error { return provision(ctx, to, report) })
 		}
@@ -57,7 +57,9 @@ func (mv *Mover) Fill(ctx context.Context, m *manage.Manager, r manage.CreateReq
 			if d.Class == "" && m.AtLevel(3) {
 				d.Class = cmp.Or(m.Destination(v).Class, state.AnyClass)
 			}
-			return d.Make(ctx, from.Size(), m.Pool(v.Pool).Copies, func(ctx context.Context, to *client.Disk) error {
+			like := m.Destination(v).Layout()
+			d.Code = like.Request()
+			return d.Make(ctx, from.Size(), like.Copies, func(ctx context.Context, to *client.Disk) error {
 				return VDI(ctx, from).copyData(ctx, vdi.NewStream(ctx, to), report)
 			})
 		})

@@ -1,6 +1,9 @@
 package sheepdog
 
-import "time"
+import (
+	"fmt"
+	"time"
+)
 
 const (
 	// HeaderBytes is the size of an inode's header. The index follows it.
@@ -17,7 +20,7 @@ const (
 // Inode is the header of an inode.
 //
 //	  0 name      256 tag     512 created  520 frozen  528 VM clock  536 size  544 VM state
-//	553 hyper     554 copies  555 shift    556 number  560 vid       564 parent
+//	552 code      553 hyper   554 copies   555 shift   556 number    560 vid   564 parent
 type Inode struct {
 	Name, Tag string // a deleted VDI has no name
 	Created   Time
@@ -27,6 +30,7 @@ type Inode struct {
 	VMState   uint64 // bytes of saved memory
 	Hyper     bool   // the index is a tree, for more than IndexEntries objects
 	Copies    uint8
+	Erasure   uint8  // 0: copies; otherwise K/2 in the upper four bits, and M in the lower
 	Shift     uint8  // objects have 1<<Shift bytes
 	Number    uint32 // of a snapshot; a working VDI has that of its next snapshot
 	Vid       uint32
@@ -39,9 +43,17 @@ func ParseInode(b *[HeaderBytes]byte) Inode {
 		Name: text(b[:256]), Tag: text(b[256:512]),
 		Created: Time(le.Uint64(b[512:])), Frozen: Time(le.Uint64(b[520:])),
 		VMClock: le.Uint64(b[528:]), Size: le.Uint64(b[536:]), VMState: le.Uint64(b[544:]),
-		Hyper: b[553] != 0, Copies: b[554], Shift: b[555],
+		Erasure: b[552], Hyper: b[553] != 0, Copies: b[554], Shift: b[555],
 		Number: le.Uint32(b[556:]), Vid: le.Uint32(b[560:]), Parent: le.Uint32(b[564:]),
 	}
+}
+
+// Code is the VDI's erasure code as K:M, or "".
+func (n Inode) Code() string {
+	if n.Erasure == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%d:%d", n.Erasure>>4*2, n.Erasure&0xf)
 }
 
 // Bytes encodes the header.
@@ -56,7 +68,7 @@ func (n Inode) Bytes() *[HeaderBytes]byte {
 	if n.Hyper {
 		b[553] = 1
 	}
-	b[554], b[555] = n.Copies, n.Shift
+	b[552], b[554], b[555] = n.Erasure, n.Copies, n.Shift
 	le.PutUint32(b[556:], n.Number)
 	le.PutUint32(b[560:], n.Vid)
 	le.PutUint32(b[564:], n.Parent)

@@ -36,6 +36,8 @@ type Disk struct {
 
 	// Class is that of the drives on which Make keeps the disk; "": the cluster's default.
 	Class string
+	// Code is that of the disk that Make makes, as in state.CreateVDI.
+	Code *state.Coding
 
 	made uint64 // the identity of the VDI that Begin made; 0: none
 }

@@ -34,7 +34,7 @@ func (d *Disk) Make(ctx context.Context, size uint64, copies int, fill func(cont
 	if err := d.Clear(ctx); err != nil {
 		return err
 	}
-	made, err := d.Begin(ctx, state.Command{CreateVDI: &state.CreateVDI{Name: state.RestoringName(d.Name), Size: size, Copies: copies, Class: d.Class, Encryption: d.Encryption}})
+	made, err := d.Begin(ctx, state.Command{CreateVDI: &state.CreateVDI{Name: state.RestoringName(d.Name), Size: size, Copies: copies, Code: d.Code, Class: d.Class, Encryption: d.Encryption}})
 	if err != nil {
 		return err
 	}

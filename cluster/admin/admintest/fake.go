@@ -248,7 +248,9 @@ func (n *Node) Format(_ context.Context, r admin.FormatRequest) error {
 		}
 		n.c.apply(&state.Command{InService: &state.InService{Members: n.c.members(), Leased: n.c.members()}})
 	}
-	result := n.c.apply(&state.Command{Format: &state.Format{Cluster: "cluster-" + rand.Text(), Copies: r.Copies, MinCopies: r.MinCopies, PGs: r.PGs, Force: r.Force, Level: n.c.firstLevel()}})
+	format := r.Command()
+	format.Cluster, format.Level = "cluster-"+rand.Text(), n.c.firstLevel()
+	result := n.c.apply(&state.Command{Format: &format})
 	if result.Code != state.OK {
 		return result.Err()
 	}

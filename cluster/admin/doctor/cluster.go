@@ -71,7 +71,34 @@ func (e *examiner) redundancy() string {
 	for _, x := range survives.Exceptions {
 		e.found(warning, x.Next, "%s", x.Text)
 	}
+	e.codes()
 	return "the cluster survives the loss of " + survives.Text
+}
+
+// codes finds erasure codes that have too few nodes, or none to spare.
+func (e *examiner) codes() {
+	for _, p := range e.Map.LivePools() {
+		code, nodes := p.Code.Erasure(), len(e.Map.Weights(p.Class))
+		switch {
+		case code == "":
+		case nodes < p.Code.Shards():
+			e.found(warning, "add nodes, or choose a smaller code with `sheep cluster alter-copy` and `sheep vdi alter-copy`",
+				"code %s needs %d nodes%s and has %d, so new data stays as %s", code, p.Code.Shards(), withDrives(p.Class), nodes, manage.Copies(p.Copies))
+		case nodes == p.Code.Shards():
+			e.found(warning, "add a node, or choose a smaller code with `sheep cluster alter-copy` and `sheep vdi alter-copy`",
+				"code %s uses all %d nodes%s: after the loss of one, its shards cannot be rebuilt and nothing is encoded", code, nodes, withDrives(p.Class))
+		}
+		if p.Code.Data > 1 && p.Code.Parity == 1 {
+			e.found(note, "prefer `-c 3 --compress`, or a code with two parity shards", "code %s loses data if a second drive fails during a rebuild", code)
+		}
+	}
+}
+
+func withDrives(class string) string {
+	if class == "" {
+		return ""
+	}
+	return " with " + class + " drives"
 }
 
 func (e *examiner) versions() string {

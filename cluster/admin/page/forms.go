@@ -4,13 +4,14 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 // forms is what the dialogs in files/vdis.js need to know about the cluster.
 type forms struct {
-	Copies    int    // of a new VDI
+	Copies    string // of a new VDI
 	Classes   string // of drives, separated by spaces; "" if there is no choice
 	TrashTime string // "" if there is no trash
 	Settings  []setting
@@ -23,7 +24,8 @@ type setting struct {
 }
 
 func newForms(m *state.Map) *forms {
-	f := &forms{Copies: m.Pools[m.DefaultPool].Copies}
+	pool := m.Pools[m.DefaultPool]
+	f := &forms{Copies: manage.EncodingOf(pool.Code).Short(pool.Copies)}
 	if classes := m.Classes(); len(classes) > 1 {
 		f.Classes = strings.Join(classes, " ")
 	}

@@ -247,8 +247,11 @@ func (r *restoreAll) restore(ctx context.Context, name string, links []Link, par
 			to.Adopt = append(to.Adopt, state.VidGen{Vid: v.Vid, Gen: v.Gen})
 		}
 	}
-	if to.Copies == 0 && to.Parent == nil {
-		to.Copies = r.copies(m, h)
+	if to.Copies == 0 && (to.Code == nil || !to.Code.Encodes()) && to.Parent == nil {
+		if l := r.layout(m, h); l.Copies > 0 {
+			l = l.With(0, to.Code, "") // the caller may have chosen the compression
+			to.Copies, to.Code = l.Copies, l.Request()
+		}
 	}
 	var finish func()
 	to.Report, finish = r.meter(r.weight(links))
@@ -291,6 +294,20 @@ func reread(a Source, links []Link) (now []Link, err error) {
 		now = append(now, Link{all[i], all[i].Points[slices.IndexFunc(all[i].Points, same)]})
 	}
 	return now, nil
+}
+
+// layout has the copies and the code of the original, as far as the cluster can hold them. It has
+// no copies if the VDI is to get the default.
+func (r *restoreAll) layout(m *state.Map, h *backup.Head) state.Layout {
+	l := m.Pool(m.DefaultPool).Layout().With(0, nil, r.to.Class)
+	if l.Copies, l.Code = r.copies(m, h), h.Code; l.Copies == 0 {
+		return state.Layout{}
+	}
+	if err := m.CheckLayout(l); err != nil {
+		r.to.Warn(fmt.Sprintf("%s gets plain copies: %v", h.Disk, err))
+		l.Code = state.Coding{}
+	}
+	return l
 }
 
 // copies is the number of copies that the original had, if the cluster has enough nodes for it.

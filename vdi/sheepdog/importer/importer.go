@@ -20,6 +20,10 @@ type Importer struct {
 
 	Copies int    // of disks that are no clones; 0: as the cluster was formatted
 	Class  string // of the same disks; "": the cluster's default
+	// Code is that of the same disks, as in state.CreateVDI. With KeepCode, a disk that has an
+	// erasure code in the source gets that code instead of Copies.
+	Code     *state.Coding
+	KeepCode bool
 	// SnapshotsOnly leaves each disk unfinished, without its working state. Its machine may run.
 	SnapshotsOnly bool
 

@@ -132,9 +132,29 @@ func (j *job) place(ctx context.Context, name string, base *state.VDI, size uint
 		}
 	}
 	if base == nil {
-		return j.do(ctx, state.Command{CreateVDI: &state.CreateVDI{Name: name, Size: size, Copies: j.Copies, Class: j.Class}})
+		return j.create(ctx, name, size)
 	}
 	return j.do(ctx, state.Command{CloneVDI: &state.CloneVDI{Name: base.Name, Snap: number(base), New: name}})
+}
+
+// create makes an empty VDI with the redundancy that the disk is to have.
+func (j *job) create(ctx context.Context, name string, size uint64) error {
+	c := &state.CreateVDI{Name: name, Size: size, Copies: j.Copies, Code: j.Code, Class: j.Class}
+	source := j.working
+	if source == nil {
+		source = &j.snapshots[len(j.snapshots)-1]
+	}
+	if j.KeepCode && source.Code() != "" {
+		code, err := state.ParseCoding(source.Code())
+		if err != nil {
+			return fmt.Errorf("its code cannot be kept: %w", err)
+		}
+		if j.Code != nil {
+			code.Compress = j.Code.Compress
+		}
+		c.Copies, c.Code = 0, &code
+	}
+	return j.do(ctx, state.Command{CreateVDI: c})
 }
 
 // remove deletes an unfinished disk, if there is one.

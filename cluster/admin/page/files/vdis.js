@@ -60,15 +60,18 @@ export const vdiActions = {
     const { copies: usual, classes } = byId("vdis").dataset;
     const name = input({ required: true });
     const size = input({ required: true });
-    const copies = input({ type: "number", min: "1", placeholder: usual });
+    const copies = input({ pattern: "[1-9][0-9]*(:[0-9]+)?", placeholder: usual });
+    const compress = element("select", {}, new Option("default", ""), new Option("on", "true"), new Option("off", "false"));
     const drives = element("select", {}, new Option("the cluster's default", ""));
     for (const name of classes?.split(" ") ?? []) drives.append(new Option(name));
     ask({
       title: "Create a VDI",
-      fields: [field("Name", name, nameHint), field("Size", size, sizeHint), field("Copies", copies), ...(classes ? [field("Drive class", drives)] : [])],
+      fields: [field("Name", name, nameHint), field("Size", size, sizeHint), field("Copies", copies, "A number, or an erasure code such as 4:2."),
+        field("Compression", compress), ...(classes ? [field("Drive class", drives)] : [])],
       submit: "Create",
       async run() {
-        const body = { name: name.value.trim(), size: parseSize(size.value), copies: Number(copies.value) || undefined, class: drives.value || undefined };
+        const body = { name: name.value.trim(), size: parseSize(size.value), copies: Number(copies.value) || undefined, class: drives.value || undefined,
+          code: copies.value.includes(":") ? copies.value : undefined, compress: compress.value ? compress.value === "true" : undefined };
         await call("POST", "vdis", { body });
         return `Created ${body.name} with ${formatSize(body.size)}.`;
       },

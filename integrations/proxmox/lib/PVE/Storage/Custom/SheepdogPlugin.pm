@@ -62,9 +62,13 @@ sub properties(@) {
             pattern => '/\S+',
         },
         'sheepdog-copies' => {
-            description => 'Number of copies of new volumes.',
-            type => 'integer',
-            minimum => 1,
+            description => 'Number of copies of new volumes, or an erasure code such as 4:2.',
+            type => 'string',
+            pattern => '[1-9][0-9]*(?::[1-9][0-9]*)?',
+        },
+        'sheepdog-compress' => {
+            description => 'Compress new volumes at rest. An erasure code does so by default.',
+            type => 'boolean',
         },
         'sheepdog-class' => {
             description => 'Class of the drives for new volumes, such as "ssd".',
@@ -99,7 +103,7 @@ sub options(@) {
         'sheepdog-prefix' => { optional => 1, fixed => 1 },
         map { $_ => { optional => 1 } }
             qw(sheepdog-address sheepdog-token-file sheepdog-copies sheepdog-nbd-options),
-            qw(sheepdog-class sheepdog-key-file sheepdog-boot-wait),
+            qw(sheepdog-class sheepdog-compress sheepdog-key-file sheepdog-boot-wait),
             qw(nodes disable content format shared bwlimit),
     };
 }
@@ -333,7 +337,7 @@ my sub release($scfg, $storeid, $volname) {
 # Volumes
 
 my sub create($scfg, $volname, $bytes) {
-    my @options = flags($scfg, qw(copies class key-file));
+    my @options = flags($scfg, qw(copies compress class key-file));
     push @options, '--encrypt' if $scfg->{'sheepdog-key-file'};
     sheep($scfg, 'vdi create', @options, vdi($scfg, $volname), sprintf('%.0f', $bytes));
     return;

@@ -74,9 +74,9 @@ sub ask($scfg, $command, @words) { return decode_json(sheep($scfg, $command, '--
 
 # Returns the bytes that the storage's guests can still write, and those that they use.
 sub space($scfg, $info) {
-    my $space = eval { ask($scfg, 'cluster space', flags($scfg, qw(copies class))) };
+    my $space = eval { ask($scfg, 'cluster space', flags($scfg, qw(copies compress class))) };
     return $space->{pools}[0]->@{qw(available used)} if $space;
-    die $@ if $scfg->{'sheepdog-class'};
+    die $@ if $scfg->{'sheepdog-class'} || ($scfg->{'sheepdog-copies'} // '') =~ /:/;
 
     # Programs before level 3 have only the sums over all drives.
     my $copies = $scfg->{'sheepdog-copies'} // $info->{pools}[0]{copies};
