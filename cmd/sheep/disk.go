@@ -55,7 +55,8 @@ func (s *shell) diskCheck(c *cli.Context) error {
 	}
 	if c.Bool("json") {
 		output.Value(s.out, map[string]any{"ok": len(problems) == 0, "cluster": sum.Identity.Cluster, "disk": sum.Identity.Disk, "groups": sum.Groups,
-			"objects": sum.Objects, "versions": sum.Versions, "blocks": sum.Blocks, "journalRecords": sum.JournalRecords, "problems": problems})
+			"objects": sum.Objects, "versions": sum.Versions, "blocks": sum.Blocks, "encodedBlocks": sum.EncodedBlocks, "shards": sum.Shards,
+			"journalRecords": sum.JournalRecords, "problems": problems})
 	} else {
 		for _, p := range problems {
 			s.printf("%s\n", p)
@@ -68,8 +69,12 @@ func (s *shell) diskCheck(c *cli.Context) error {
 		return &coded{exitFailed, fmt.Sprintf("disk check: %d problems in %s", len(problems), dir)}
 	}
 	if !c.Bool("json") {
+		verified := units.Human(uint64(sum.Blocks) * objstore.BlockSize)
+		if sum.Shards > 0 {
+			verified += " and " + units.Count(sum.Shards, "shard")
+		}
 		s.printf("OK: %d objects with %d versions in %d groups, %s verified, %d journal records to replay\n", sum.Objects, sum.Versions, sum.Groups,
-			units.Human(uint64(sum.Blocks)*objstore.BlockSize), sum.JournalRecords)
+			verified, sum.JournalRecords)
 	}
 	return nil
 }

@@ -69,6 +69,8 @@ type offlineRow struct {
 	Groups        int `json:"groups"`
 	MissingGroups int `json:"missingGroups"`
 	StaleGroups   int `json:"staleGroups"`
+	// UndecodableGroups have encoded blocks, and too few of their shards.
+	UndecodableGroups int `json:"undecodableGroups,omitempty"`
 
 	Encryption *admin.Encryption `json:"encryption,omitempty"`
 }
@@ -112,7 +114,7 @@ func listOffline(view *offline.View) offlineList {
 		v, h := e.VDI, view.Health(e.VDI)
 		row := offlineRow{Kind: kindOf(m, v), Name: e.Name, ID: v.SnapID, Size: v.Size, Used: h.Used, Created: bornAt(v), Vid: fmt.Sprintf("%06x", v.Vid),
 			State: "complete", Tag: v.Tag, Groups: h.Groups, MissingGroups: len(h.Missing), StaleGroups: len(h.Stale), Encryption: admin.EncryptionOf(v)}
-		if len(h.Missing) > 0 {
+		if row.UndecodableGroups = len(h.Undecodable); len(h.Missing)+len(h.Undecodable) > 0 {
 			row.State = "incomplete"
 		} else if !h.Complete() {
 			row.State = "stale"
@@ -143,6 +145,8 @@ func (r offlineRow) describe() string {
 	switch {
 	case r.MissingGroups > 0:
 		text += fmt.Sprintf(" (%d of %d groups missing)", r.MissingGroups, r.Groups)
+	case r.UndecodableGroups > 0:
+		text += fmt.Sprintf(" (too few shards in %d of %d groups)", r.UndecodableGroups, r.Groups)
 	case r.StaleGroups > 0:
 		text += fmt.Sprintf(" (%d of %d groups)", r.StaleGroups, r.Groups)
 	case r.State == "stale":

@@ -193,10 +193,14 @@ type Health struct {
 	Stale   []state.GroupID // the ones whose best copy is stale or partial
 	Newer   []Layer         // layers of its family that are newer than the map, if it is no snapshot
 	Used    uint64          // bytes in the VDI's own layer, in the best copies
+	// Undecodable are the groups with encoded blocks whose shards are on fewer than K of the drives.
+	Undecodable []state.GroupID
 }
 
 // Complete reports that the directories hold all of the VDI.
-func (h Health) Complete() bool { return len(h.Missing)+len(h.Stale)+len(h.Newer) == 0 }
+func (h Health) Complete() bool {
+	return len(h.Missing)+len(h.Stale)+len(h.Newer)+len(h.Undecodable) == 0
+}
 
 // Health describes a VDI of the View's map.
 func (v *View) Health(x *state.VDI) Health {
@@ -219,9 +223,13 @@ func (v *View) Health(x *state.VDI) Health {
 		if data := list[0].data; data != nil && data.Used(x.Vid).Gen == x.Gen {
 			h.Used += uint64(data.Used(x.Vid).Present) * objstore.BlockSize
 		}
+		if data := list[0].data; data != nil && v.lacksShards(x, data) {
+			h.Undecodable = append(h.Undecodable, id)
+		}
 	}
 	h.Groups = len(seen)
 	slices.Sort(h.Missing)
 	slices.Sort(h.Stale)
+	slices.Sort(h.Undecodable)
 	return h
 }

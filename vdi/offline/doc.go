@@ -46,6 +46,12 @@
 // guessed, because the data of a snapshot and of a rollback look alike. Options.Layers adds them by
 // hand.
 //
+// # Encoded blocks
+//
+// A copy has only a pointer to an encoded block. Its bytes come from the shard files on any of the
+// drives (stripes.go): from the shard that has them, or else from K others. With fewer the block is
+// missing, and the error names each shard that could not be read.
+//
 // # Rescued clusters
 //
 // A rescue gives the cluster another identity, and both sides may have been written since. The side

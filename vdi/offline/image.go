@@ -56,6 +56,7 @@ type Options struct {
 // Image is a VDI or a snapshot that is open for reading. It is valid until its View is closed. Its
 // methods may be called concurrently.
 type Image struct {
+	view    *View
 	vdi     *state.VDI
 	m       *state.Map
 	size    int64
@@ -92,7 +93,7 @@ func (v *View) Open(ctx context.Context, name, snap string, o Options) (*Image, 
 	if h := v.Health(x); len(h.Stale) > 0 && o.Holes != nil && !o.Stale { // zeros would replace data that exists
 		return nil, fmt.Errorf("%w: %d of its %d placement groups have only out-of-date copies: use --stale together with --holes", ErrMissing, len(h.Stale), h.Groups)
 	}
-	im := &Image{vdi: x, m: v.m, size: int64(size), options: o, lineage: v.lineageOf(x, o.Layers)}
+	im := &Image{view: v, vdi: x, m: v.m, size: int64(size), options: o, lineage: v.lineageOf(x, o.Layers)}
 	if o.Keys != nil {
 		if im.cipher, err = o.Keys.Unlock(ctx, x); err != nil {
 			return nil, &client.KeyError{Cause: err}
@@ -133,17 +134,22 @@ func (im *Image) Size() int64 { return im.size }
 
 // object is one copy of an object, as an Image reads it.
 type object struct {
+	drive *drive
 	data  *objstore.Group
 	key   objstore.Key
 	chain []objstore.VidGen // empty: the object reads as zeros
 }
 
-func (o object) read(first int, dst []byte) error {
+func (im *Image) read(o object, first int, dst []byte) error {
 	if len(o.chain) == 0 {
 		clear(dst)
 		return nil
 	}
-	return o.data.Read(o.key, o.chain, first, len(dst)/blockSize, dst, nil, false)
+	err := o.data.Read(o.key, o.chain, first, len(dst)/blockSize, dst, nil, false)
+	if errors.Is(err, objstore.ErrEncoded) {
+		return im.view.readEncoded(o, first, dst)
+	}
+	return err
 }
 
 // sources yields the copies that an object may be read from, the best first, or the reasons why
@@ -188,7 +194,7 @@ func sameVersion(a, b replica, key objstore.Key) bool {
 }
 
 func (im *Image) objectIn(r replica, key objstore.Key) (object, error) {
-	o := object{data: r.data, key: key}
+	o := object{drive: r.drive, data: r.data, key: key}
 	if r.data == nil {
 		return o, nil
 	}
@@ -265,7 +271,7 @@ func (im *Image) readBlocks(p []byte, off int64) error {
 	readable := false
 	for o, err := range im.sources(uint32(off / objectSize)) {
 		if err == nil {
-			if err = o.read(int(off%objectSize/blockSize), p); err == nil {
+			if err = im.read(o, int(off%objectSize/blockSize), p); err == nil {
 				im.decrypt(p, off)
 				return nil
 			}

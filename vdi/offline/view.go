@@ -35,6 +35,7 @@ type View struct {
 	copies   map[state.GroupID][]replica // the best first
 	warnings []string
 	layers   func() []Layer
+	shards   shardIndex
 }
 
 // drive is one directory. Any of its parts may be absent or damaged.

@@ -45,6 +45,11 @@ func Unreadable(h offline.Health, o offline.Options) string {
 	var what, help []string
 	if len(h.Missing) > 0 && o.Holes == nil {
 		what = append(what, fmt.Sprintf("%d of its %d placement groups have no copy in these directories", len(h.Missing), h.Groups))
+	}
+	if len(h.Undecodable) > 0 && o.Holes == nil {
+		what = append(what, fmt.Sprintf("%d of its %d placement groups have too few shards of their encoded blocks in these directories", len(h.Undecodable), h.Groups))
+	}
+	if len(what) > 0 {
 		help = append(help, "--holes to get zeros for missing data")
 	}
 	if len(h.Stale) > 0 && !o.Stale {
@@ -72,6 +77,9 @@ func Doubts(h offline.Health, o offline.Options, im *offline.Image) (list []stri
 	}
 	if len(h.Missing) > 0 && o.Holes != nil {
 		list = append(list, fmt.Sprintf("%d of %d placement groups have no copy, and read as zeros", len(h.Missing), h.Groups))
+	}
+	if len(h.Undecodable) > 0 && o.Holes != nil {
+		list = append(list, fmt.Sprintf("%d of %d placement groups have too few shards, and some of their encoded blocks read as zeros", len(h.Undecodable), h.Groups))
 	}
 	for _, l := range h.Newer {
 		if !slices.Contains(o.Layers, l.Vid) {
