@@ -8,6 +8,8 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -191,6 +193,45 @@ func TestRule29StripeNumberIsUsedAgain(t *testing.T) {
 		t.Fatalf("old pointers get a new record: %v", err)
 	}
 	r.holds(0, fill(2, 4))
+}
+
+// Blocks go back and forth between slots and stripes, whose two numbers are used by turns.
+func TestRule29ReadsBesideEncoding(t *testing.T) {
+	r := simStripeRig(t)
+	data := fill(1, 40)
+	r.write(5, 0, data)
+	var firsts sync.Map // by a stripe's name, the block at its place 0
+	var done atomic.Bool
+	var readers sync.WaitGroup
+	defer readers.Wait()
+	defer done.Store(true)
+	for range 3 {
+		readers.Go(func() {
+			for got := make([]byte, len(data)); !done.Load(); clear(got) {
+				runs, err := r.g.ReadAround(stripeKey, stripeChain, 0, 40, got, nil, false)
+				for _, run := range runs {
+					first, _ := firsts.Load(run.Record.Name)
+					copy(got[run.First*BlockSize:][:len(run.CRCs)*BlockSize], data[(first.(int)+run.Place)*BlockSize:])
+				}
+				if !errors.Is(err, ErrStale) && (err != nil || !bytes.Equal(got, data)) {
+					t.Errorf("wrong bytes or %v", err)
+					return
+				}
+			}
+		})
+	}
+	for round := range 100 {
+		first := round % 7
+		record, blocks := r.entries(round%2, 5, first, data[first*BlockSize:])
+		firsts.Store(stripe.Name{Key: uint64(stripeKey), Term: 1, N: uint64(round)}, first)
+		stage(t, r.g, record)
+		stage(t, r.g, blocks)
+		r.write(5, 0, data[:(6+round%5*6)*BlockSize])
+		stage(t, r.g, freeRecord(1-round%2))
+		if round%4 == 0 {
+			r.must(r.s.Checkpoint())
+		}
+	}
 }
 
 func TestRule30RecordOutlivesItsPointers(t *testing.T) {
