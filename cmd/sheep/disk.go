@@ -71,7 +71,7 @@ func (s *shell) diskCheck(c *cli.Context) error {
 	if !c.Bool("json") {
 		verified := units.Human(uint64(sum.Blocks) * objstore.BlockSize)
 		if sum.Shards > 0 {
-			verified += " and " + units.Count(sum.Shards, "shard")
+			verified += " and " + units.Count(sum.Shards, "shard", "shards")
 		}
 		s.printf("OK: %d objects with %d versions in %d groups, %s verified, %d journal records to replay\n", sum.Objects, sum.Versions, sum.Groups,
 			verified, sum.JournalRecords)
