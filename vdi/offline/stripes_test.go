@@ -19,9 +19,9 @@ import (
 func (r *rig) encoded(name string, code state.Coding) {
 	r.CreateCoded(name, 2*objectSize, code)
 	r.want[name] = make([]byte, 2*objectSize)
-	r.fillBlocks(name, 0)
+	r.fillBlocks(name, 0, 120) // more than half of a stripe, so it lies in two shards
 	r.snapshot(name, "old")
-	r.fillBlocks(name, 60)
+	r.fillBlocks(name, 100, 70)
 	r.Propose(&state.Command{Set: &state.Set{Key: "encode-after", Value: "10ms"}})
 	r.Until(10*time.Minute, "all blocks are encoded", func() bool {
 		for _, m := range r.Machines() {
@@ -37,10 +37,10 @@ func (r *rig) encoded(name string, code state.Coding) {
 	r.Propose(&state.Command{Set: &state.Set{Key: "encode-after", Value: "1h"}})
 }
 
-func (r *rig) fillBlocks(name string, first int) {
+func (r *rig) fillBlocks(name string, first, count int) {
 	d := r.guest.Disk(name)
 	for off := first * blockSize; off < len(r.want[name]); off += objectSize {
-		part := r.want[name][off:][:80*blockSize]
+		part := r.want[name][off:][:count*blockSize]
 		for i := range part {
 			part[i] = byte(r.rng.Uint32()) * byte(i/(blockSize/2)%2)
 		}
@@ -50,16 +50,16 @@ func (r *rig) fillBlocks(name string, first int) {
 	r.must(d.Close())
 }
 
-// shardFiles lists a stopped machine's shards.
-func (r *rig) shardFiles(m *world.Machine) (list []string) {
+// corruptShards flips a bit in every page of a stopped machine's shards.
+func (r *rig) corruptShards(m *world.Machine) {
 	for _, g := range r.Map().Groups {
 		dir := filepath.Dir(shard.Path(m.Dirs()[0], shard.ID{Group: uint32(g.ID)}))
 		names, _ := m.FS().ReadDir(dir)
 		for _, n := range names {
-			list = append(list, filepath.Join(dir, n))
+			for bit := int64(0); m.FS().Flip(filepath.Join(dir, n), bit) == nil; bit += 8 * blockSize {
+			}
 		}
 	}
-	return list
 }
 
 func TestEncodedBlocksNeedKShards(t *testing.T) {
@@ -100,9 +100,7 @@ func TestEncodedBlocksNeedKShards(t *testing.T) {
 		}
 
 		for n, m := range all[:3] {
-			for _, name := range r.shardFiles(m) {
-				r.must(m.FS().Flip(name, 80))
-			}
+			r.corruptShards(m)
 			if view := r.open(all[0].OfflineDirs(), all[1].OfflineDirs(), all[2].OfflineDirs(), all[3].OfflineDirs()); n < 2 {
 				r.holdsAll(view)
 			} else {
