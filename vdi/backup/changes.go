@@ -24,10 +24,15 @@ type changes struct {
 	// clean is whose blocks are as they were. Empty: there is no such snapshot, and what holds
 	// bytes counts as changed.
 	clean []state.VidGen
+	// undone, if not nil, are the changes of a base that a rollback has left behind (fork.go).
+	undone *changes
 }
 
 // each calls f for every object from this one on that has changes, in their order, until f says no.
 func (c *changes) each(ctx context.Context, from uint64, f func(index uint32, runs []run) (more bool)) error {
+	if c.undone != nil {
+		return c.acrossFork(ctx, from, f)
+	}
 	return c.in(ctx, from*client.ObjectSize, c.d.Size(), f)
 }
 

@@ -30,6 +30,11 @@
 //	extra     Head.Extra bytes for each block with data: format 1 has none.
 //	blocks    4 KiB for each block with data; ciphertext if the head has Encryption
 //
+// A transfer stream, from one cluster straight to another, has two more kinds of records:
+//
+//	keepalive   empty; the sender is still at work
+//	failure     the sender's error, as text; index 1: the snapshot has an unreadable block
+//
 // Two versions guard the format. A reader refuses a format that it does not know, and a head whose
 // Needs names something that it does not know. Fields that are added to the head are ignored by
 // older readers.
@@ -45,8 +50,10 @@
 //	merge.go               several streams made one
 //	changes.go             which blocks changed, as the cluster knows it
 //	save.go                from a snapshot to a stream
+//	fork.go                the same for a base that a rollback has left behind
+//	send.go, receive.go    transfers between clusters
 //	restore.go, staged.go  from a stream to a snapshot
-//	resume.go              restores that continue after an interruption
+//	resume.go              restores and transfers that continue after an interruption
 //	buffers.go, raw.go     pooled memory; objects that are not worth compressing
 //	unchanged.go           whether a restore may replace a working VDI
 //	settings.go            the VDI's settings and attributes

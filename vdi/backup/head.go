@@ -56,6 +56,9 @@ type Head struct {
 	Copies int          `json:"copies,omitempty"`
 	Code   state.Coding `json:"code,omitzero"`
 
+	// From is the first object of a transfer stream (send.go).
+	From uint64 `json:"from,omitempty"`
+
 	Extra int      `json:"extra,omitempty"` // bytes beside each block
 	Needs []string `json:"needs,omitempty"` // what a reader has to know to make sense of the stream
 }
@@ -72,6 +75,8 @@ func (h *Head) First() bool { return h.Base == h.Parent }
 // Continues reports whether h holds the changes since the backup base. The origin alone does not
 // tell: after a parent is lost, a snapshot may be stored a second time without it.
 func (h *Head) Continues(base *Head) bool { return h.Base == base.Origin && h.Parent == base.Parent }
+
+func (h *Head) transfer() bool { return slices.Contains(h.Needs, needsTransfer) }
 
 // storedSize is how many bytes of the disk's blocks count.
 func (h *Head) storedSize() uint64 { return client.StoredSize(h.Size, h.Encryption) }
@@ -106,13 +111,14 @@ func ClusterOf(id string) string {
 	return state.BaseIdentity(cluster)
 }
 
-func parseHead(b []byte) (*Head, error) {
+// parseHead accepts the needs in known, and those in also.
+func parseHead(b []byte, also ...string) (*Head, error) {
 	h := new(Head)
 	if err := json.Unmarshal(b, h); err != nil {
 		return nil, fmt.Errorf("%w: invalid header: %w", ErrDamaged, err)
 	}
 	for _, need := range h.Needs {
-		if !slices.Contains(known, need) {
+		if !slices.Contains(known, need) && !slices.Contains(also, need) {
 			return nil, fmt.Errorf("%w: it needs %q", ErrNewer, need)
 		}
 	}
@@ -125,6 +131,8 @@ func parseHead(b []byte) (*Head, error) {
 		return nil, fmt.Errorf("%w: invalid header: %w", ErrDamaged, err)
 	case slices.Contains(h.Needs, needsEncryption) != (h.Encryption != nil):
 		return nil, fmt.Errorf("%w: its header is inconsistent about encryption", ErrDamaged)
+	case h.From != 0 && !h.transfer():
+		return nil, fmt.Errorf("%w: it begins at object %d", ErrDamaged, h.From)
 	case size != h.Size || h.Origin == "" || h.Extra < 0 || h.Extra > extraMax:
 		return nil, fmt.Errorf("%w: its header has size %d, origin %q, %d extra bytes", ErrDamaged, h.Size, h.Origin, h.Extra)
 	}

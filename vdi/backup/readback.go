@@ -33,16 +33,21 @@ func (s *staged) readBack(ctx context.Context, snap *state.VDI) error {
 		return err
 	}
 	defer staging.Close(ctx, d)
+	return s.verify(ctx, d, s.t.Report)
+}
+
+// verify compares a VDI with what was written to it.
+func (s *staged) verify(ctx context.Context, d *client.Disk, report func(what string, done, size uint64)) error {
 	checks, running := errgroup.WithContext(ctx)
 	checks.SetLimit(inFlight)
 	for _, w := range s.wrote {
 		if running.Err() != nil {
 			break
 		}
-		s.t.Report("verifying", uint64(w.index)*client.ObjectSize, s.head.Size)
+		report("verifying", uint64(w.index)*client.ObjectSize, s.head.Size)
 		checks.Go(func() error { return w.check(running, d) })
 	}
-	err = checks.Wait()
+	err := checks.Wait()
 	return cmp.Or(context.Cause(ctx), err)
 }
 

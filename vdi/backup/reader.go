@@ -21,7 +21,9 @@ type Reader struct {
 var errRead = errors.New("read the backup")
 
 // NewReader reads the beginning of a stream. Others may follow it in the same reader.
-func NewReader(in *bufio.Reader) (*Reader, error) {
+func NewReader(in *bufio.Reader) (*Reader, error) { return newReader(in) }
+
+func newReader(in *bufio.Reader, also ...string) (*Reader, error) {
 	preface := make([]byte, prefaceBytes)
 	if n, err := io.ReadFull(in, preface); err != nil {
 		if n == 0 && errors.Is(err, io.EOF) {
@@ -50,7 +52,7 @@ func NewReader(in *bufio.Reader) (*Reader, error) {
 		return nil, fmt.Errorf("%w: it has no header", ErrDamaged)
 	}
 	r.add(head.header(), head.body)
-	r.Head, err = parseHead(head.body)
+	r.Head, err = parseHead(head.body, also...)
 	return r, err
 }
 
@@ -60,10 +62,16 @@ func (r *Reader) next() (*record, error) {
 		return r.joined.record()
 	}
 	rec, err := readRecord(r.in)
+	for err == nil && rec.kind == kindKeepalive && r.Head.transfer() {
+		r.add(rec.header())
+		rec, err = readRecord(r.in)
+	}
 	if err != nil {
 		return nil, err
 	}
 	switch {
+	case rec.kind == kindFailure && r.Head.transfer():
+		return nil, senderFailed(rec)
 	case rec.kind == kindObject && uint64(rec.index) >= r.tally.next && blocksIn(r.Head.Size, rec.index) > 0:
 		r.add(rec.header(), rec.body)
 		r.object(rec.index)

@@ -24,6 +24,10 @@ const (
 	kindHead   = 1
 	kindObject = 2
 	kindEnd    = 3
+
+	// only in a transfer stream
+	kindKeepalive = 4
+	kindFailure   = 5
 )
 
 const (
@@ -61,6 +65,10 @@ func bodyMax(kind uint32) int {
 		return packedMax
 	case kindEnd:
 		return endBytes
+	case kindKeepalive:
+		return 0
+	case kindFailure:
+		return failureBytesMax
 	}
 	return -1
 }

@@ -101,20 +101,30 @@ func (s *staged) run(ctx context.Context, r *Reader) (*Head, error) {
 	if err != nil {
 		return r.Head, err
 	}
+	return r.Head, s.complete(ctx, r)
+}
+
+// complete does all steps after fits. r is nil in a transfer.
+func (s *staged) complete(ctx context.Context, r *Reader) error {
 	defer s.dropScaffold(ctx)
 	if err := s.begin(ctx); err != nil {
-		return r.Head, err
+		return err
 	}
-	if err := s.restore(ctx, r); err != nil {
-		if s.resumable() && (ctx.Err() != nil || errors.Is(err, errRead) && !errors.Is(err, ErrDamaged)) {
-			return r.Head, err
-		}
-		return r.Head, errors.Join(err, s.Abandon(ctx))
+	snap, err := s.fill(ctx, r)
+	if err == nil {
+		err = s.commit(ctx, snap)
 	}
-	if s.kept != nil {
-		return r.Head, s.snapshotOnly()
+	switch {
+	case err != nil && s.resumable() && (ctx.Err() != nil || errors.Is(err, errRead) && !errors.Is(err, ErrDamaged)):
+		return err
+	case err != nil && s.transfer != nil && errors.Is(err, ErrCut):
+		return err
+	case err != nil:
+		return errors.Join(err, s.Abandon(ctx))
+	case s.kept != nil:
+		return s.snapshotOnly()
 	}
-	return r.Head, s.configure(ctx)
+	return s.configure(ctx)
 }
 
 // rest reads a stream to its end, and says whether it is good.
@@ -192,6 +202,12 @@ func (s *staged) write(ctx context.Context, r *Reader, d *client.Disk) error {
 		if err == nil && s.resumable() && uint64(rec.index) > s.next && time.Since(saved) >= progressEvery {
 			running.Wait()
 			err, saved = s.checkpoint(ctx, d, uint64(rec.index)), time.Now()
+		}
+		if s.transfer != nil && Broken(err) && r.objects > 0 { // keep what has arrived
+			running.Wait()
+			if failed := s.checkpoint(ctx, d, r.tally.next); failed != nil {
+				err = failed
+			}
 		}
 		if err != nil {
 			if !errors.Is(err, io.EOF) {

@@ -18,7 +18,8 @@ import (
 const (
 	// progressAttribute records how far a resumable restore has come: "ORIGIN BASE OBJECT". All
 	// objects of that stream before OBJECT are flushed. The attribute is removed when the restored
-	// VDI has its name and its settings.
+	// VDI has its name and its settings. A transfer has two more numbers before OBJECT, and has
+	// also read those objects back.
 	progressAttribute = "sheep-restore-progress"
 	progressEvery     = 10 * time.Second
 	allObjects        = math.MaxUint64
@@ -34,9 +35,22 @@ func Unfinished(v *state.VDI) bool {
 	return found
 }
 
-func (s *staged) resumable() bool { return s.t.Resumable && s.over == nil }
+func (s *staged) resumable() bool { return s.transfer != nil || s.t.Resumable && s.over == nil }
 
-func (s *staged) progressPrefix() string { return s.head.Origin + " " + s.head.Base + " " }
+// progressPrefix begins the progress of the staging VDI v. A transfer does not verify old objects
+// again. So its progress names v, in case a late command puts it on another staging VDI, and the
+// family that v was made for.
+func (s *staged) progressPrefix(v *state.VDI) string {
+	prefix := s.head.Origin + " " + s.head.Base + " "
+	if s.transfer == nil {
+		return prefix
+	}
+	family := uint64(0)
+	if s.over != nil {
+		family = s.over.RootGen
+	}
+	return fmt.Sprintf("%s%d %d ", prefix, v.Identity(), family)
+}
 
 // resume takes over the staging VDI of an interrupted restore of the same stream, if there is one.
 func (s *staged) resume(ctx context.Context) (bool, error) {
@@ -49,7 +63,7 @@ func (s *staged) resume(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	progress, _ := v.Attribute([]byte(progressAttribute))
-	digits, same := strings.CutPrefix(string(progress), s.progressPrefix())
+	digits, same := strings.CutPrefix(string(progress), s.progressPrefix(v))
 	next, err := strconv.ParseUint(digits, 10, 64)
 	if !same || err != nil {
 		return false, nil
@@ -59,6 +73,9 @@ func (s *staged) resume(ctx context.Context) (bool, error) {
 	}
 	if inUse(v) || slices.ContainsFunc(m.Snapshots(v.Name), inUse) {
 		return false, refuse(state.Busy, "another restore of %s is running, or was killed a moment ago", s.Name)
+	}
+	if snaps := len(m.Snapshots(v.Name)); s.transfer != nil && (snaps > 1 || snaps == 1 && next != allObjects) {
+		return false, nil // a competing transfer took one
 	}
 	s.Resume(v)
 	s.next = next
@@ -73,11 +90,20 @@ func (s *staged) checkpoint(ctx context.Context, d *client.Disk, next uint64) er
 	if err := do(ctx, d, &client.Op{Kind: wire.KindFlush}); err != nil {
 		return err
 	}
+	if s.transfer != nil {
+		if err := s.verify(ctx, d, func(string, uint64, uint64) {}); err != nil {
+			return err
+		}
+		s.wrote = nil
+	}
 	v, err := s.Own(ctx)
 	if err != nil {
 		return err
 	}
-	progress := state.Attribute{Key: []byte(progressAttribute), Value: fmt.Append(nil, s.progressPrefix(), next)}
+	if s.transfer != nil && len(s.Client.Map().Snapshots(v.Name)) > 0 { // it would lack these writes
+		return fmt.Errorf("%s: %w", v.Name, staging.ErrReplaced)
+	}
+	progress := state.Attribute{Key: []byte(progressAttribute), Value: fmt.Append(nil, s.progressPrefix(v), next)}
 	_, err = s.Do(ctx, state.Command{SetVDI: &state.SetVDI{Name: v.Name, Attributes: []state.Attribute{progress}}})
 	return err
 }

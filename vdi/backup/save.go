@@ -27,6 +27,7 @@ type Source struct {
 	client  *client.Client
 	changes changes
 	base    *client.Disk // nil: all of the snapshot
+	forks   bool         // base need not be an ancestor
 }
 
 // Open finds a snapshot, and the one since which changes are wanted; "": everything is.
@@ -41,7 +42,11 @@ func Open(ctx context.Context, c *client.Client, name, snap, from string) (*Sour
 // OpenSince is Open for snapshots of the cluster map. base may be nil, or any snapshot that snap
 // descends from, also one of the VDI that it was cloned from.
 func OpenSince(ctx context.Context, c *client.Client, snap, base *state.VDI) (*Source, error) {
-	s := new(Source)
+	return openSince(ctx, &Source{client: c}, snap, base)
+}
+
+func openSince(ctx context.Context, s *Source, snap, base *state.VDI) (*Source, error) {
+	c := s.client
 	err := s.open(ctx, c, snap.Name, number(snap), "")
 	if err == nil && base != nil {
 		err = s.openBase(ctx, c, base.Name, number(base))
@@ -64,15 +69,28 @@ func (s *Source) open(ctx context.Context, c *client.Client, name, snap, from st
 	if v == nil || v.State != state.Frozen {
 		return fmt.Errorf("%s is not a snapshot", s.changes.d.Name())
 	}
-	s.Head = &Head{Disk: v.Name, Tag: v.Tag, Number: v.SnapID, Size: v.Size, Taken: v.Frozen, Origin: m.OriginOf(v)}
-	s.Head.describe(m, v)
-	if v.Encryption != nil {
-		s.Head.Encryption, s.Head.Needs = v.Encryption, []string{needsEncryption}
-	}
+	s.Head = HeadOf(m, v, nil)
 	if from == "" {
 		return nil
 	}
 	return s.openBase(ctx, c, name, from)
+}
+
+// HeadOf describes the stream of a snapshot's changes since base, which may be nil.
+func HeadOf(m *state.Map, v, base *state.VDI) *Head {
+	h := &Head{Disk: v.Name, Tag: v.Tag, Number: v.SnapID, Size: v.Size, Taken: v.Frozen, Origin: m.OriginOf(v)}
+	h.describe(m, v)
+	if v.Encryption != nil {
+		h.Encryption, h.Needs = v.Encryption, []string{needsEncryption}
+	}
+	if base != nil {
+		h.setBase(m, base)
+	}
+	return h
+}
+
+func (h *Head) setBase(m *state.Map, b *state.VDI) {
+	h.Base, h.BaseName, h.BaseSize = m.OriginOf(b), b.Address(), b.Size
 }
 
 func (s *Source) openBase(ctx context.Context, c *client.Client, name, snap string) (err error) {
@@ -86,15 +104,17 @@ func (s *Source) openBase(ctx context.Context, c *client.Client, name, snap stri
 func (s *Source) since(m *state.Map) error {
 	chain := m.Chain(s.changes.d.Vid())
 	at := slices.IndexFunc(chain, func(a state.VidGen) bool { return a.Vid == s.base.Vid() && a.Gen == s.base.Identity() })
+	if at < 0 && s.forks {
+		at = s.fork(m, chain)
+	}
 	switch {
 	case at == 0:
 		return fmt.Errorf("%s and %s are the same snapshot", s.changes.d.Name(), s.base.Name())
 	case at < 0:
 		return fmt.Errorf("%s does not descend from %s: %w", s.changes.d.Name(), s.base.Name(), ErrUnrelated)
 	}
-	b := m.VDI(s.base.Vid())
 	s.changes.clean = chain[at:]
-	s.Head.Base, s.Head.BaseName, s.Head.BaseSize = m.OriginOf(b), b.Address(), b.Size
+	s.Head.setBase(m, m.VDI(s.base.Vid()))
 	return nil
 }
 
@@ -134,8 +154,19 @@ func (s *Source) Save(ctx context.Context, w *Writer, report func(done, size uin
 			<-p.done
 		}
 	}()
-	for p := range coming {
-		<-p.done
+	for {
+		p, err := await(w, coming)
+		if err != nil {
+			return err
+		}
+		if p == nil {
+			return w.End()
+		}
+		if _, err := await(w, p.done); err != nil {
+			cancel()
+			<-p.done
+			return err
+		}
 		if p.err != nil {
 			return p.err
 		}
@@ -145,7 +176,6 @@ func (s *Source) Save(ctx context.Context, w *Writer, report func(done, size uin
 		recycle(p.body)
 		report(uint64(p.index)*client.ObjectSize, s.Head.Size)
 	}
-	return w.End()
 }
 
 // pack reads and compresses what changed from an object on, some objects at a time.

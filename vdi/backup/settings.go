@@ -20,6 +20,7 @@ func (h *Head) describe(m *state.Map, snap *state.VDI) {
 		return
 	}
 	h.Shared, h.Settings = work.Shared, maps.Clone(work.Settings)
+	delete(h.Settings, state.MirrorSetting) // a restored VDI is another one, and joins no set
 	for _, a := range work.Attributes {
 		if key := string(a.Key); key != CopyAttribute && key != progressAttribute {
 			h.Attributes = append(h.Attributes, a)

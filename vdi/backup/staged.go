@@ -36,6 +36,8 @@ type staged struct {
 	update bool // see Target.Update
 	level3 bool
 
+	transfer *Transfer // nil: the stream is read from its beginning
+
 	base     *state.VDI // the snapshot that the stream continues; nil: none
 	over     *state.VDI // the working VDI that it takes the place of, as last examined; nil: none
 	nextSess uint64     // of the map in which over was examined
@@ -123,42 +125,47 @@ func (s *staged) resize(ctx context.Context, v *state.VDI) error {
 	return errors.Join(err, staging.Close(ctx, d))
 }
 
-// restore fills the disk from the stream, and gives it its name.
-func (s *staged) restore(ctx context.Context, r *Reader) error {
+// fill writes the stream to the staging VDI, and returns its verified snapshot.
+func (s *staged) fill(ctx context.Context, r *Reader) (*state.VDI, error) {
 	v, err := s.Own(ctx)
-	if err != nil {
-		return err
+	if err == nil && (s.transfer == nil || s.next != allObjects) {
+		err = s.writeAll(ctx, r, v)
 	}
+	if err == nil {
+		_, err = s.Own(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	snap, err := s.freeze(ctx, v)
+	switch {
+	case err != nil:
+		return nil, err
+	case snap.Disk != v.Disk:
+		return nil, fmt.Errorf("%s: %w", v.Name, staging.ErrReplaced)
+	case s.transfer != nil: // verified at each checkpoint
+		return snap, nil
+	}
+	return snap, s.readBack(ctx, snap)
+}
+
+func (s *staged) writeAll(ctx context.Context, r *Reader, v *state.VDI) error {
 	d, err := s.Client.Open(ctx, v.Name, "", client.OpenOptions{Ciphertext: true, Identity: v.Identity()})
 	if err != nil {
 		return err
 	}
-	if s.over != nil && s.base == nil {
+	if s.over != nil && s.base == nil && s.next == 0 {
 		err = s.erase(ctx, d)
 	}
-	if err == nil {
+	if err == nil && s.transfer != nil {
+		err = s.pull(ctx, d)
+	} else if err == nil {
 		err = s.write(ctx, r, d)
 	}
 	if closed := staging.Close(ctx, d); err == nil {
 		err = closed
 	}
-	if err != nil {
-		return err
-	}
-	if _, err := s.Own(ctx); err != nil {
-		return err
-	}
-	snap, err := s.freeze(ctx, v)
-	if err != nil {
-		return err
-	}
-	if snap.Disk != v.Disk {
-		return fmt.Errorf("%s: %w", v.Name, staging.ErrReplaced)
-	}
-	if err := s.readBack(ctx, snap); err != nil {
-		return err
-	}
-	return s.commit(ctx, snap)
+	return err
 }
 
 // freeze takes the staging VDI's snapshot, unless an interrupted restore has done that.

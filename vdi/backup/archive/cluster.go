@@ -1,12 +1,10 @@
 package archive
 
 import (
-	"bufio"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"slices"
 
@@ -65,38 +63,22 @@ func pointOf(m *state.Map, v *state.VDI) *Point {
 	return &Point{Head: h}
 }
 
-// Put sends a backup and has it restored.
+// Put transfers a snapshot, or continues the transfer that an earlier run began.
 func (c *Cluster) Put(ctx context.Context, disk string, src *backup.Source, report Report) (*Point, error) {
 	to := c.To
 	to.Report, to.Parent = report, c.parent(src.Head.Parent)
-	receive := to.Update
 	if isParentKey(disk) {
-		receive = to.Restore
 		src.Head.Attributes = []state.Attribute{{Key: []byte(parentAttribute), Value: []byte(src.Head.VDI + " " + src.Head.Disk)}}
 	}
-	r, w := io.Pipe()
-	defer r.Close()
-	sent := make(chan int64, 1)
-	go func() {
-		bytes := int64(0)
-		out, err := backup.NewWriter(w, src.Head)
-		if err == nil {
-			err = src.Save(ctx, out, func(uint64, uint64) {})
-			bytes = out.Bytes()
-		}
-		w.CloseWithError(err)
-		sent <- bytes
-	}()
-	h, err := receive(ctx, disk, bufio.NewReaderSize(r, readBytes))
-	r.Close()
-	bytes := <-sent
+	x := &backup.Transfer{Head: src.Head, Open: src.Stream}
+	err := to.Receive(ctx, disk, x, !isParentKey(disk))
 	if errors.Is(err, backup.ErrThere) {
 		err = nil
 	}
 	if err != nil && !errors.Is(err, backup.ErrSnapshotOnly) {
 		return nil, c.Access.Direct(err)
 	}
-	return &Point{Head: h, Bytes: bytes}, c.Access.Direct(err)
+	return &Point{Head: src.Head, Bytes: x.Bytes}, c.Access.Direct(err)
 }
 
 // Thin deletes snapshots that runs for this cluster sent. The cluster merges what others need.

@@ -1,0 +1,54 @@
+package archive_test
+
+import (
+	"context"
+	"crypto/rand"
+	"testing"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
+)
+
+// An interrupted run to a second cluster is continued, whether it sends a first backup or changes.
+func TestRunToClusterContinues(t *testing.T) {
+	atLevels(t, func(t *testing.T, level int) {
+		sites(t, level, func(a, b *site) {
+			const objects, each = 8, 64 << 10
+			a.w.Create("vm", objects*client.ObjectSize)
+			for range 2 {
+				word := rand.Text()[:16]
+				d, data := a.w.Machine(0).Disk("vm"), make([]byte, each)
+				for i := range int64(objects) {
+					rand.Read(data)
+					copy(data, word)
+					if _, err := d.WriteAt(data, i*client.ObjectSize); err != nil {
+						t.Fatal(err)
+					}
+				}
+				d.Close()
+				ctx, cancel := context.WithCancel(a.w.Ctx)
+				run := a.newRun(b.asTarget(a))
+				run.Report = func(_ string, done, _ uint64) {
+					if time.Sleep(11 * time.Second); done == 6*client.ObjectSize {
+						cancel()
+					}
+				}
+				var err error
+				run.Disks(ctx, []string{"vm"}, func(_ string, save func() (*archive.Done, error)) { _, err = save() })
+				if cancel(); err == nil {
+					t.Fatal("the interrupted run succeeded")
+				}
+				done, err := a.tryTo(b.asTarget(a), "vm")
+				if err != nil || done.Bytes > 3*each {
+					t.Fatalf("the next run: %+v, %v", done, err)
+				}
+				for i := range int64(objects) {
+					if got := b.read("vm", i*client.ObjectSize); got != word {
+						t.Errorf("object %d holds %q, not %q", i, got, word)
+					}
+				}
+			}
+		})
+	})
+}
