@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
 
@@ -39,6 +40,11 @@ type Features struct {
 	// once the cluster has admitted the node.
 	Trust *trust.Member
 	Join  func(context.Context, trust.Token) error
+
+	// Pull serves the standby of a mirror set. Written is replica.Engine.Written; nil: no set is
+	// ever found idle.
+	Pull    manage.PullSource
+	Written func(vids []uint32) (written []uint32, groups []state.GroupID)
 
 	Rescuer Rescuer
 	Machine Machine

@@ -45,6 +45,7 @@ var completions = cmdline.Sources{
 	"cluster token ID":        {},
 	"cluster set KEY":         {Words: clusterSettingKeys},
 	"cluster set VALUE":       cmdline.OneOf("default"),
+	"mirror run SITE":         {},
 	"backup TARGET":           cmdline.Dirs,
 	"vdi KEY":                 cmdline.Attributes,
 	"vdi set KEY":             {Words: diskSettingKeys},

@@ -82,6 +82,9 @@ var argumentWords = map[string]string{
 	"access token import DIR": "the directory with client-cert.pem and ca-cert.pem",
 	"access WHO":              "everybody or readers",
 
+	"mirror run SITE": "sheep://HOST, the other site; a list of its nodes has commas",
+	"mirror run SET":  "a mirror set's name, or a pattern such as 'shop*' (default: all)",
+
 	"backup TARGET":        "a directory, or s3://BUCKET/PATH",
 	"backup run TARGET":    "an existing directory, s3://BUCKET/PATH, or sheep://HOST for another cluster",
 	"backup delete TARGET": "s3://BUCKET/PATH",
@@ -143,6 +146,7 @@ var examples = map[string][]string{
 	"backup delete":  {"sheep backup delete s3://backups/sheep db-old"},
 	"backup check":   {"sheep backup check /mnt/backup"},
 
+	"mirror run":     {"sheep mirror run sheep://10.1.0.1 --peer-token-file site-a.token", "sheep mirror run sheep://10.1.0.1,10.1.0.2 'shop*' --every 30s --bandwidth 10M"},
 	"mirror status":  {"sheep mirror status", "sheep mirror status --json"},
 	"mirror demote":  {"sheep mirror demote shop"},
 	"mirror promote": {"sheep mirror promote shop --wait 10m", "sheep mirror promote shop --force"},

@@ -14,6 +14,7 @@ import (
 
 func (s *shell) mirrorCommand() *cli.Command {
 	return &cli.Command{Name: "mirror", Usage: "keep VDIs at a second site, and move them between the sites", Subcommands: []*cli.Command{
+		s.mirrorRunCommand(),
 		{Name: "status", Usage: "show the mirror sets with their roles and their lag", Flags: withAsk(), Action: s.mirrorStatus},
 		{Name: "demote", Usage: "make a set read-only here, and offer its last writes to the other site", ArgsUsage: "SET", Action: s.mirrorDemote,
 			Flags: withAsk(&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do not ask if guests still use the VDIs"})},

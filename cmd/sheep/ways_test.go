@@ -361,7 +361,7 @@ var routeOf = map[string]string{
 	"node rm":      "removeNode", "node disk list": "getNode", "node disk class": "setDriveClass", "node disk add": "addDisk", "node disk remove": "removeDisk awaitDriveRemoval",
 
 	"mirror status": "listMirrors getMirror", "mirror demote": "demoteMirror", "mirror promote": "promoteMirror", "mirror yield": "yieldMirror",
-	"mirror unpair": "unpairMirror", "mirror end": "endMirror",
+	"mirror unpair": "unpairMirror", "mirror end": "endMirror", "mirror run": "offerRound streamRound confirmRound reportMirror",
 
 	"vdi create": "createVDI", "vdi clone": "createVDI", "vdi list": "listVDIs listTrash", "vdi tree": "getMap", "vdi graph": "getMap",
 	"vdi object": "getMap", "vdi check": "verify", "vdi delete": "deleteVDI deleteSnapshot purgeTrash", "vdi undelete": "undelete",

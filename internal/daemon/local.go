@@ -14,6 +14,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/version"
 	"github.com/sheepdog-go/sheepdog/objstore"
+	"github.com/sheepdog-go/sheepdog/vdi/mirror"
 )
 
 // localNode is a running node as the admin API wants to see it (admin.LocalNode).
@@ -30,7 +31,11 @@ func (l *localNode) features() admin.Features {
 	n := l.Node
 	return admin.Features{Latest: n.Latest, Member: n.Member, Replacing: n.Replacing, DiskDoubt: n.DiskDoubt, Trust: n.Trust(), Join: n.Join, Rescuer: n,
 		Formatting: n.Formatting, LastLevel: n.LastLevel, Resting: l.resting, JoinTargets: l.joinTargets, CheckFamily: l.checkFamily, Drives: l.driveMeters, Machine: &machine{n: l.n},
-		Footprints: l.footprints}
+		Footprints: l.footprints, Pull: mirror.Source{Client: l.n.Client}, Written: l.written}
+}
+
+func (l *localNode) written(vids []uint32) ([]uint32, []state.GroupID) {
+	return l.n.Engine().Written(vids)
 }
 
 func (l *localNode) Wait(ctx context.Context, index uint64) error {

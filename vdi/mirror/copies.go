@@ -1,0 +1,89 @@
+package mirror
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
+)
+
+// standbyKeeps is how many rounds a standby keeps. The second one gives a person time to clone a
+// snapshot that they have just listed.
+const standbyKeeps = 2
+
+// snapshotsOf returns the mirror snapshots of a working VDI, newest first.
+func snapshotsOf(m *state.Map, set *state.MirrorSet, v *state.VDI) (list []*state.VDI) {
+	for _, s := range slices.Backward(m.Snapshots(v.Name)) {
+		if s.Mirror == set.Name {
+			list = append(list, s)
+		}
+	}
+	return list
+}
+
+// snapshotWith returns a working VDI's mirror snapshot with this origin, or nil.
+func snapshotWith(m *state.Map, set *state.MirrorSet, v *state.VDI, origin string) *state.VDI {
+	for _, s := range snapshotsOf(m, set, v) {
+		if m.OriginOf(s) == origin {
+			return s
+		}
+	}
+	return nil
+}
+
+// digest summarizes what a round carries of a working VDI besides its blocks.
+func digest(m *state.Map, v *state.VDI) string {
+	h := backup.HeadOf(m, v, nil)
+	sum := sha256.New()
+	out := json.NewEncoder(sum)
+	out.Encode(backup.Head{Disk: h.Disk, Size: h.Size, Shared: h.Shared, Encryption: h.Encryption, Settings: h.Settings, Attributes: h.Attributes})
+	return fmt.Sprintf("%x", sum.Sum(nil)[:16])
+}
+
+// heldCopies describes a standby's VDIs to the other site.
+func heldCopies(m *state.Map, set *state.MirrorSet) (list []manage.HeldCopy) {
+	for _, v := range m.Members(set.Name) {
+		c := manage.HeldCopy{ID: v.MirrorID, Holds: m.Holds(v), Digest: digest(m, v)}
+		for _, s := range snapshotsOf(m, set, v) {
+			c.Origins = append(c.Origins, m.OriginOf(s))
+		}
+		list = append(list, c)
+	}
+	return list
+}
+
+// surplus lists the mirror snapshots that a standby no longer needs.
+func surplus(m *state.Map, set *state.MirrorSet) (list []state.VidGen) {
+	for _, v := range m.Members(set.Name) {
+		for i, s := range snapshotsOf(m, set, v) {
+			if i >= standbyKeeps && !m.MirrorKeeps(s) {
+				list = append(list, state.VidGen{Vid: s.Vid, Gen: s.Gen})
+			}
+		}
+	}
+	return list
+}
+
+// rescuedSince reports whether a snapshot's cluster was rescued after it took the one that the
+// standby holds. A rescue adds to the cluster's name in all origins.
+func rescuedSince(held, origin string) bool {
+	before, _, _ := strings.Cut(held, "/")
+	now, _, _ := strings.Cut(origin, "/")
+	return before != now && backup.ClusterOf(before) == backup.ClusterOf(now)
+}
+
+// layoutFor returns the layout for the copy of a VDI: that of the original, on drives of a class.
+// If this cluster cannot hold that, it returns the cluster's default, and the error says why.
+func layoutFor(m *state.Map, o manage.OfferedVDI, class string) (state.Layout, error) {
+	l := state.Layout{Copies: max(1, o.Copies), Code: o.Code, Class: class}
+	if err := cmp.Or(m.CheckLayout(l), m.CheckCopies(l.Copies), m.CheckClass(class, l.Copies)); err != nil {
+		return m.Pool(m.DefaultPool).Layout(), err
+	}
+	return l, nil
+}

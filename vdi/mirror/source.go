@@ -1,0 +1,274 @@
+package mirror
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"io/fs"
+	"slices"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
+)
+
+const (
+	// abandonAfter is how long a round with an unreadable block is offered again. The next round
+	// helps only if the block was overwritten, and it begins its transfers from the start. So the
+	// time doubles with each snapshot that the VDIs have already.
+	abandonAfter = 10 * time.Minute
+	closeTimeout = 15 * time.Second
+)
+
+// Source is the manage.PullSource of a node.
+type Source struct {
+	// Client returns the node's client, or nil while the node has none.
+	Client func() *client.Client
+}
+
+// Offer describes the round that a standby should pull next. It offers an unconfirmed round again
+// instead of taking another. So a broken transfer can continue, and a standby that fails does not
+// make snapshots pile up.
+func (Source) Offer(ctx context.Context, site manage.PullSite, r manage.OfferRequest) (manage.Offer, error) {
+	m, set, err := setOf(ctx, site, r.Set, r.Peer)
+	if err != nil {
+		return manage.Offer{}, err
+	}
+	if state.NextMirrorStep(&r.Standby, set) != state.MirrorPull {
+		return describe(m, set, manage.OfferNone), nil
+	}
+	if err := thinSource(ctx, site, m, r.Set, r.Peer); err != nil { // Confirm may have broken off
+		return manage.Offer{}, err
+	}
+	switch {
+	case idle(ctx, site, m, set, r):
+		return describe(m, set, manage.OfferIdle), nil
+	case set.Role == state.MirrorDemoted, pending(m, set, r):
+		return offerRound(ctx, site, m, set, r)
+	}
+	if _, err := (&manage.Manager{Cluster: site.Cluster}).MirrorSnapshot(ctx, r.Set, r.Peer); err != nil {
+		return manage.Offer{}, err
+	}
+	if m, set, err = setOf(ctx, site, r.Set, r.Peer); err != nil {
+		return manage.Offer{}, err
+	}
+	return offerRound(ctx, site, m, set, r)
+}
+
+// setOf returns the newest map and a set that peer may pull.
+func setOf(ctx context.Context, site manage.PullSite, name, peer string) (*state.Map, *state.MirrorSet, error) {
+	m, err := site.Cluster.Map(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	set := m.MirrorSet(name)
+	switch {
+	case peer == "" || peer == m.Site():
+		return nil, nil, manage.Malformed("the peer must be another cluster")
+	case set == nil:
+		return nil, nil, manage.Refuse(fs.ErrNotExist, "", "there is no mirror set %.100q", name)
+	case set.Peer != "" && set.Peer != peer:
+		return nil, nil, manage.Refuse(fs.ErrInvalid, "", "the mirror set %s is paired with another cluster", name)
+	}
+	return m, set, nil
+}
+
+// pending reports whether the set's newest round was taken here, and has yet to reach the standby.
+func pending(m *state.Map, set *state.MirrorSet, r manage.OfferRequest) bool {
+	snaps := m.RoundOf(set.Name)
+	if snaps == nil || slices.Contains([]string{"", r.Standby.Round, set.Confirmed, set.From}, set.Round) {
+		return false
+	}
+	earlier := len(snapshotsOf(m, set, snaps[0])) - 1
+	return set.Round != r.Abandon || time.Since(set.Taken).Abs() < abandonAfter<<min(earlier, 8)
+}
+
+// idle reports whether the standby's copies equal the set's working VDIs. It proposes nothing.
+func idle(ctx context.Context, site manage.PullSite, m *state.Map, set *state.MirrorSet, r manage.OfferRequest) bool {
+	members := m.Members(set.Name)
+	if r.Standby.Role != state.MirrorStandby || set.Round == "" || r.Standby.Round != set.Round || r.Standby.Heir != set.Heir {
+		return false
+	}
+	if set.Role == state.MirrorDemoted { // nothing can be written after its last round
+		return true
+	}
+	held := 0
+	for _, c := range r.Copies {
+		if c.Holds != "" {
+			held++
+		}
+	}
+	var pairs []pair
+	for _, v := range members {
+		c := copyOf(r, v)
+		base := snapshotWith(m, set, v, c.Holds)
+		if base == nil || c.Digest != digest(m, v) {
+			return false
+		}
+		pairs = append(pairs, pair{v, base})
+	}
+	return held == len(members) && !slices.Contains(unchanged(ctx, site, m, pairs), false)
+}
+
+func copyOf(r manage.OfferRequest, v *state.VDI) manage.HeldCopy {
+	for _, c := range r.Copies {
+		if c.ID == v.MirrorID {
+			return c
+		}
+	}
+	return manage.HeldCopy{}
+}
+
+// pair is a VDI or a snapshot, and a snapshot that the standby has. base may be nil.
+type pair struct{ v, base *state.VDI }
+
+// unchanged reports for each pair whether the VDI surely equals its base.
+func unchanged(ctx context.Context, site manage.PullSite, m *state.Map, pairs []pair) []bool {
+	layers := make([][]*state.VDI, len(pairs))
+	for i, p := range pairs {
+		if p.base == nil || p.base.Size != p.v.Size {
+			continue
+		}
+		chain := m.Chain(p.v.Vid)
+		for _, a := range chain[:max(0, slices.Index(chain, state.VidGen{Vid: p.base.Vid, Gen: p.base.Gen}))] {
+			layers[i] = append(layers[i], m.VDI(a.Vid))
+		}
+	}
+	same, all := make([]bool, len(pairs)), slices.Concat(layers...)
+	if len(all) == 0 {
+		return same
+	}
+	clean := site.Unwritten(ctx, m, all)
+	after, err := site.Cluster.Map(ctx)
+	// The collector moves blocks out of these layers only after one of the two was deleted.
+	stays := func(v *state.VDI) bool {
+		now := after.VDI(v.Vid)
+		return now != nil && now.Gen == v.Gen && now.State == v.State && now.Pool == v.Pool && after.TransferOf(v.Root) == nil
+	}
+	for i, p := range pairs {
+		same[i] = err == nil && len(layers[i]) > 0 && stays(p.v) && stays(p.base) &&
+			!slices.ContainsFunc(layers[i], func(v *state.VDI) bool { return !clean[v.Vid] })
+	}
+	return same
+}
+
+// describe is an offer without a round.
+func describe(m *state.Map, set *state.MirrorSet, is manage.OfferState) manage.Offer {
+	o := manage.Offer{Now: time.Now(), Set: *set, State: is}
+	for _, n := range m.Nodes {
+		if n.Up {
+			o.Nodes = append(o.Nodes, n.Addr)
+		}
+	}
+	if is == manage.OfferIdle {
+		for _, v := range m.Members(set.Name) {
+			o.VDIs = append(o.VDIs, offered(m, v))
+		}
+	}
+	return o
+}
+
+func offered(m *state.Map, v *state.VDI) manage.OfferedVDI {
+	pool := m.Destination(v)
+	return manage.OfferedVDI{ID: v.MirrorID, Copies: pool.Copies, Code: pool.Code}
+}
+
+// offerRound describes the set's newest round, each VDI against the newest snapshot that both sites
+// have.
+func offerRound(ctx context.Context, site manage.PullSite, m *state.Map, set *state.MirrorSet, r manage.OfferRequest) (manage.Offer, error) {
+	snaps := m.RoundOf(set.Name)
+	if snaps == nil || !set.Sends() {
+		return manage.Offer{}, manage.Refuse(state.ErrStale, "", "a VDI of the mirror set %s lacks the snapshot %s", set.Name, set.Round)
+	}
+	o := describe(m, set, manage.OfferRound)
+	var pairs []pair
+	for _, snap := range snaps {
+		work := m.Working(snap.Name)
+		p := pair{v: snap}
+		for _, origin := range copyOf(r, work).Origins {
+			if base := snapshotWith(m, set, work, origin); base != nil && base != snap && backup.Related(m, snap, base) {
+				p.base = base
+				break
+			}
+		}
+		v := offered(m, work)
+		var err error
+		if v.Head, err = json.Marshal(backup.HeadOf(m, snap, p.base)); err != nil {
+			return manage.Offer{}, err
+		}
+		pairs, o.VDIs = append(pairs, p), append(o.VDIs, v)
+	}
+	for i, same := range unchanged(ctx, site, m, pairs) {
+		o.VDIs[i].Unchanged = same
+	}
+	return o, nil
+}
+
+// Confirm records a conflict, or that the standby has a round. The snapshots before that round are
+// then deleted (M3).
+func (Source) Confirm(ctx context.Context, site manage.PullSite, r manage.ConfirmRequest) error {
+	if _, _, err := setOf(ctx, site, r.Set, r.Peer); err != nil {
+		return err
+	}
+	cmd := state.Command{MirrorConfirm: &state.MirrorConfirm{Set: r.Set, Peer: r.Peer, Round: r.Round}}
+	if r.Diverged != 0 {
+		cmd = state.Command{MirrorDiverged: &state.MirrorDiverged{Set: r.Set, Since: r.Diverged}}
+	}
+	if _, err := (&manage.Manager{Cluster: site.Cluster}).Do(ctx, cmd); err != nil || r.Diverged != 0 {
+		return err
+	}
+	m, err := site.Cluster.Map(ctx)
+	if err != nil {
+		return err
+	}
+	return thinSource(ctx, site, m, r.Set, r.Peer)
+}
+
+// thinSource deletes the mirror snapshots of a set that no round can need.
+func thinSource(ctx context.Context, site manage.PullSite, m *state.Map, set, peer string) error {
+	thin := &state.MirrorThin{Set: set, Peer: peer}
+	for _, v := range m.VDIs {
+		if v.State == state.Frozen && v.Mirror == set && !m.MirrorKeeps(v) {
+			thin.Snapshots = append(thin.Snapshots, state.VidGen{Vid: v.Vid, Gen: v.Gen})
+		}
+	}
+	if len(thin.Snapshots) == 0 {
+		return nil
+	}
+	_, err := (&manage.Manager{Cluster: site.Cluster}).Do(ctx, state.Command{MirrorThin: thin})
+	return err
+}
+
+// Stream sends the changes between two mirror snapshots of a VDI that is in the set.
+func (s Source) Stream(ctx context.Context, m *state.Map, r manage.StreamRequest, w io.Writer) error {
+	var snap, base *state.VDI
+	if set := m.MirrorSet(r.Set); set != nil {
+		for _, v := range m.Members(set.Name) {
+			if found := snapshotWith(m, set, v, r.Origin); found != nil {
+				snap, base = found, snapshotWith(m, set, v, r.Base)
+			}
+		}
+	}
+	if snap == nil || base == nil && r.Base != "" {
+		return manage.Refuse(fs.ErrNotExist, "", "the mirror set %.100q no longer has the requested snapshot", r.Set)
+	}
+	c := s.Client()
+	if c == nil {
+		return manage.ErrStarting
+	}
+	src, err := backup.OpenAgainst(ctx, c, snap, base)
+	if err != nil {
+		return err
+	}
+	if src.Head.Origin == r.Origin && src.Head.Base == r.Base {
+		err = src.Send(ctx, w, r.From)
+	} else {
+		err = manage.Refuse(state.ErrStale, "", "%s was replaced meanwhile", snap.Address())
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
+	defer cancel()
+	return errors.Join(err, src.Close(ctx))
+}
