@@ -280,16 +280,20 @@ func (ds *disks) refuseLoss(d *disk) error {
 		"or abandon them with `sheep cluster recover force`: %w", left, syscall.EBUSY)
 }
 
-// bytesOn is what the groups on a disk hold: all of them, and those of pools with a class.
+// bytesOn is what the groups and shards on a disk take: all, and those of pools with a class.
 func bytesOn(m *state.Map, s *objstore.Store, class string) (all, ofClass int64) {
-	for _, id := range s.Groups() {
-		p := m.Pool(state.GroupID(id).Pool())
-		for _, u := range s.Group(id).UsedAll {
-			all += u.Present * objstore.BlockSize
-			if p != nil && p.Class == class {
-				ofClass += u.Present * objstore.BlockSize
-			}
+	add := func(id state.GroupID, bytes int64) {
+		all += bytes
+		if p := m.Pool(id.Pool()); p != nil && p.Class == class {
+			ofClass += bytes
 		}
+	}
+	for _, id := range s.Groups() {
+		bytes, _ := s.BytesIn(id)
+		add(state.GroupID(id), bytes)
+	}
+	for id, bytes := range s.Shards().Usage() {
+		add(state.GroupID(id), bytes)
 	}
 	return all, ofClass
 }

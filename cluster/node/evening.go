@@ -102,11 +102,11 @@ func (ds *disks) carryOut(moves []balance.DriveMove, disks []*disk) {
 			}
 		}
 	})
-	to := map[state.GroupID][]*disk{}
+	to := map[state.GroupID]*disk{}
 	var groups []state.GroupID
 	for _, mv := range moves {
-		groups, to[mv.Group] = append(groups, mv.Group), []*disk{disks[mv.To]}
+		groups, to[mv.Group] = append(groups, mv.Group), disks[mv.To]
 	}
-	err := ds.moveAll(ctx, groups, func() bool { return true }, func(id state.GroupID) []*disk { return to[id] })
+	err := moveEach(ctx, groups, func() bool { return true }, func(id state.GroupID) error { return ds.gather(ctx, id, to[id]) })
 	ds.log.Debug("moved placement groups between drives", "groups", len(groups), "err", err)
 }

@@ -225,12 +225,13 @@ func (ds *disks) unchanged(d *disk) func() bool {
 // moveAll moves groups, movesMax at a time, for as long as they are wanted. The error is the last
 // one met; a lack of room counts only if there is no other.
 func (ds *disks) moveAll(ctx context.Context, list []state.GroupID, wanted func() bool, to func(state.GroupID) []*disk) error {
-	return inParallel(ctx, list, movesMax, wanted, func(id state.GroupID) error { return ds.move(ctx, id, to(id)) })
+	return moveEach(ctx, list, wanted, func(id state.GroupID) error { return ds.move(ctx, id, to(id)) })
 }
 
-func inParallel(ctx context.Context, list []state.GroupID, limit int, wanted func() bool, move func(state.GroupID) error) error {
+// moveEach is moveAll for any kind of move.
+func moveEach(ctx context.Context, list []state.GroupID, wanted func() bool, move func(state.GroupID) error) error {
 	var g errgroup.Group
-	g.SetLimit(limit)
+	g.SetLimit(movesMax)
 	var mu sync.Mutex
 	var failed error
 	for _, id := range list {

@@ -25,7 +25,7 @@ func shardGroups(s *objstore.Store) (list []state.GroupID) {
 // moveShards moves the shards of groups off a drive for as long as that is wanted, each group's to
 // the first of its drives that has room. The error is as that of moveAll.
 func (ds *disks) moveShards(ctx context.Context, from *disk, list []state.GroupID, wanted func() bool, to func(state.GroupID) []*disk) error {
-	return inParallel(ctx, list, shardMovesMax, wanted, func(id state.GroupID) error {
+	return moveEach(ctx, list, wanted, func(id state.GroupID) error {
 		err := ErrLastDisk
 		for _, d := range to(id) {
 			if err = ds.engine.MoveShards(ctx, id, from.store, d.store); !errors.Is(err, syscall.ENOSPC) {
@@ -36,9 +36,6 @@ func (ds *disks) moveShards(ctx context.Context, from *disk, list []state.GroupI
 		return err
 	})
 }
-
-// shardMovesMax is how many groups' shards move at once. Each move holds a shard in memory twice.
-const shardMovesMax = 4
 
 // fillShards moves a new drive's share of the shards to it, as far as it has room.
 func (ds *disks) fillShards(d *disk) error {
@@ -53,4 +50,21 @@ func (ds *disks) fillShards(d *disk) error {
 		}
 	}
 	return nil
+}
+
+// gather moves all that the node has of a group to one drive: its copy, and its shards.
+func (ds *disks) gather(ctx context.Context, id state.GroupID, to *disk) error {
+	disks := slices.DeleteFunc(slices.Clone(ds.stores.disks()), func(d *disk) bool { return !d.usable() })
+	hasShards := func(d *disk) bool { return d.store.Shards().GroupBytes(uint32(id)) > 0 }
+	hasCopy := func(d *disk) bool { return d.store.Holds(objstore.GroupID(id)) }
+	var err error
+	if slices.ContainsFunc(disks, hasCopy) || !slices.ContainsFunc(disks, hasShards) {
+		err = ds.move(ctx, id, []*disk{to})
+	}
+	for _, from := range disks {
+		if err == nil && hasShards(from) {
+			err = ds.engine.MoveShards(ctx, id, from.store, to.store)
+		}
+	}
+	return err
 }

@@ -34,7 +34,7 @@ type shardWork struct {
 	putRoom *semaphore.Weighted // bytes of shards that arrived and are not written yet
 	notices notices
 
-	rebuildRoom *semaphore.Weighted // bytes of the stripes that are being rebuilt
+	rebuildRoom *semaphore.Weighted // bytes of the shards that are being rebuilt or moved
 	rebuilders  atomic.Int32
 }
 
@@ -357,15 +357,23 @@ func (e *Engine) MoveShards(ctx context.Context, id state.GroupID, from, to *obj
 	list, err := from.Shards().List(uint32(id))
 	for i := 0; i < len(list) && err == nil; i++ {
 		if err = errors.Join(room.use(int(list[i].Size)), e.payCopy(ctx, int(list[i].Size))); err == nil {
-			unlock := e.lockShards(id)
-			err = from.Shards().MoveTo(to.Shards(), list[i].ID)
-			unlock()
+			err = e.moveShard(ctx, list[i].ID, from, to)
 		}
 	}
 	if err != nil {
 		return fmt.Errorf("move the shards of group %d: %w", id, err)
 	}
 	return nil
+}
+
+func (e *Engine) moveShard(ctx context.Context, id shard.ID, from, to *objstore.Store) error {
+	cost := min(2*int64(id.Size), e.cfg.BacklogBytesMax)
+	if err := e.shards.rebuildRoom.Acquire(ctx, cost); err != nil {
+		return err
+	}
+	defer e.shards.rebuildRoom.Release(cost)
+	defer e.lockShards(state.GroupID(id.Group))()
+	return from.Shards().MoveTo(to.Shards(), id)
 }
 
 // deleteShardsOf deletes all shards of the groups for which gone is true.

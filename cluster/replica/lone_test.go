@@ -65,7 +65,7 @@ func newLone(t *testing.T, nodes int, primary bool) *lone {
 		self = all[1-self.Node]
 	}
 	l.Engine = New(Config{Self: func() state.Member { return self }, Net: memnet.New().Host("self"), Store: func(state.GroupID) *objstore.Store { return l.first }, Leased: func() bool { return true },
-		Logger: slog.New(slog.DiscardHandler)})
+		Stores: func() []*objstore.Store { return []*objstore.Store{l.first, l.second} }, Logger: slog.New(slog.DiscardHandler)})
 	t.Cleanup(func() {
 		l.Close()
 		l.first.Close()

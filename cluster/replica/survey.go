@@ -247,8 +247,8 @@ type ShardHealth struct {
 	// loss of a drive. The figures may then be too good.
 	Pending bool
 	Stripes int
-	// Missing counts the shards that holders in service lack, or that are corrupt. Lacking are those
-	// holders.
+	// Missing counts the shards that holders in service lack, or that are corrupt. Lacking are
+	// those holders.
 	Missing int
 	Lacking []state.NodeID
 	// Spare is how many more shards the worst stripe can lose. It is negative if reads wait.

@@ -18,7 +18,7 @@ import (
 //	surplus   it is on another node than its holder or successor, and its holder has it too
 
 const (
-	// deletesMax is how many shards one order deletes. The holder lists none of the group meanwhile.
+	// deletesMax is how many shards one order deletes. The holder's lists of the group wait.
 	deletesMax = 256
 	// surplusMax is how many surplus shards one sweep deletes, since each costs a read.
 	surplusMax = 64
