@@ -107,6 +107,8 @@ func (f *facts) worst() diagnosis {
 	case h.Undecodable > 0:
 		return diagnosis{DataAway, fmt.Sprintf("degraded: reads of encoded data wait in %s, too few of their shards are in service%s", of(h.Undecodable), f.downNodes()),
 			cmp.Or(f.startDown(), "wait until the nodes that were just started are in service")}
+	case f.shards().Unreadable > 0:
+		return f.undecodable()
 	case h.Stalled > 0 && f.secure && len(m.Nodes) == 1:
 		return diagnosis{TooFewCopies, "degraded: writes wait until more nodes have joined", "`sheep cluster token create` prints the command that adds them"}
 	case h.Stalled > 0:
@@ -129,6 +131,8 @@ func (f *facts) worst() diagnosis {
 			"repair the network to " + some(f.slow) + ", or check that machine's load; it rejoins automatically"}
 	case h.Degraded > 0:
 		return diagnosis{Degraded, "degraded: " + degradation(h) + f.downNodes(), f.startDown()}
+	case f.shards().Missing > 0:
+		return diagnosis{Degraded, "degraded: " + f.shards().Text(), ""}
 	case len(f.slowDrives) > 0:
 		return f.slowDrive()
 	case len(f.detours) > 0:

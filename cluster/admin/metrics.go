@@ -49,7 +49,7 @@ var (
 )
 
 func (c collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descClass, descShortage, descNode, descLease, descLeader, descIndex, descEpoch, descGroups, descRoles, descSpace, descFailed, descFull, descNear, descInodes, descOnDisk, descScrubbed, descScrubBad, descRounds, descRot,
+	for _, d := range []*prometheus.Desc{descClass, descShortage, descShardsMissing, descStripesBad, descNode, descLease, descLeader, descIndex, descEpoch, descGroups, descRoles, descSpace, descFailed, descFull, descNear, descInodes, descOnDisk, descScrubbed, descScrubBad, descRounds, descRot,
 		descRecovery, descRecNodes, descCopied, descWaiting, descLongest, descNoRoom, descFreeing, descCounter, descSize, descAvail, descScrubEnd, descVoter, descVoters,
 		descMetadata, descMetadataFaults} {
 		ch <- d
@@ -83,6 +83,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 	placementMetrics(&self, gauge)
+	shardMetrics(&self, gauge)
 	for _, d := range self.Disks {
 		gauge(descSpace, float64(d.Size), d.Path, "size")
 		gauge(descSpace, float64(d.Used), d.Path, "used")

@@ -249,6 +249,7 @@ func (s *Server) statusOf(m *state.Map, nodes []Node) Status {
 		}
 		f.disks = st.Disks
 		s.addOutlook(&st, f)
+		addShards(&st, f.shards())
 	}
 	if st.Metadata = metadataOf(nodes); !m.Formatted() {
 		st.Metadata = s.ownMetadata()
@@ -424,6 +425,9 @@ func (s *Server) postDiskDoubt(_ context.Context, d DiskRequest) (any, error) {
 
 func (s *Server) postDiskRemove(ctx context.Context, d DiskRequest) (any, error) {
 	note(ctx, d.Disk)
+	if err := s.refuseLostShards(ctx, d.Disk); err != nil {
+		return nil, err
+	}
 	return Done{OK: true}, s.node.RemoveDisk(d.Disk)
 }
 

@@ -71,6 +71,8 @@ func (m *Manager) lackOfHealth(ctx context.Context, available bool) (st Status, 
 		return st, "", nil
 	case st.State != "running":
 		return st, st.Text, nil
+	case st.Shards != nil && st.Shards.Pending > 0:
+		return st, "the shards of some groups have not been listed yet", nil
 	case len(st.Maintenance) > 0:
 		return st, "in maintenance: " + st.Maintenance[0].Text(), nil
 	}

@@ -53,7 +53,7 @@ func (m *Manager) PreviewForce(ctx context.Context, _ struct{}) (ForcePlan, erro
 	if err != nil {
 		return ForcePlan{}, err
 	}
-	return planForce(now)
+	return m.planForce(ctx, now)
 }
 
 // ForceRecovery has groups continue without the nodes and drives that they wait for, after
@@ -63,7 +63,7 @@ func (m *Manager) ForceRecovery(ctx context.Context, r ForceRequest) (ForcePlan,
 	if err != nil {
 		return ForcePlan{}, err
 	}
-	p, err := planForce(now)
+	p, err := m.planForce(ctx, now)
 	switch {
 	case err != nil:
 	case r.Groups != nil && (!slices.Equal(r.Groups, p.Groups) || !slices.Equal(r.Shards, p.Shards)):
@@ -89,6 +89,18 @@ func note(list *[]state.NodeID, id state.NodeID) {
 	if i, found := slices.BinarySearch(*list, id); !found {
 		*list = slices.Insert(*list, i, id)
 	}
+}
+
+// planForce also asks the primaries: only they know of shards that holders in service have lost.
+func (m *Manager) planForce(ctx context.Context, now *state.Map) (ForcePlan, error) {
+	if !HasCodes(now) || m.Reports == nil {
+		return planForce(now)
+	}
+	nodes, err := m.Reports.Nodes(ctx)
+	if err != nil {
+		return ForcePlan{}, err
+	}
+	return planForce(now, unreadableGroups(nodes)...)
 }
 
 // planShards adds the groups with stripes that cannot be decoded.

@@ -46,7 +46,8 @@ type Status struct {
 	Space    *Space    `json:"space,omitempty"`
 	Survives *Survival `json:"survives,omitempty"`
 
-	SlowDrives []SlowDrive `json:"slowDrives,omitempty"`
+	SlowDrives []SlowDrive  `json:"slowDrives,omitempty"`
+	Shards     *ShardStatus `json:"shards,omitempty"` // absent: none is known to be missing
 
 	Transfers []Transfer    `json:"transfers,omitempty"`
 	Shortages []Shortage    `json:"shortages,omitempty"` // copies that wait for space
@@ -161,6 +162,8 @@ type Self struct {
 	Deleted uint64 `json:"deleted,omitempty"`
 	// copies that it knows to wait for space
 	Shortages []Shortage `json:"shortages,omitempty"`
+	// groups that it is primary of, and whose shards are not known to be complete
+	Shards []ShardGroup `json:"shards,omitempty"`
 	// bytes that the trash holds in these groups
 	Trash uint64 `json:"trash,omitempty"`
 	// addresses of nodes that it does without where it can, since they can't keep up

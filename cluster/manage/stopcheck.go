@@ -105,7 +105,9 @@ func StopObstacles(m *state.Map, nodes []Node, ids ...state.NodeID) state.Obstac
 	for len(voters) < count {
 		voters = append(voters, state.NoNode)
 	}
-	return m.StopObstacles(ids, voters, leased)
+	o := m.StopObstacles(ids, voters, leased)
+	addShardObstacles(&o, m, nodes, ids)
+	return o
 }
 
 func (s survey) check(ids ...state.NodeID) StopCheck {

@@ -18,8 +18,8 @@ type Verdict struct {
 	OK       bool     `json:"ok" description:"there are no findings and no errors"`
 	Groups   int      `json:"groups"`
 	Objects  uint64   `json:"objects"`
-	Repaired uint64   `json:"repaired" description:"bad blocks and block tables that were repaired"`
-	Left     uint64   `json:"left" description:"bad blocks and block tables that were not"`
+	Repaired uint64   `json:"repaired" description:"bad blocks, block tables and shards that were repaired"`
+	Left     uint64   `json:"left" description:"bad blocks, block tables and shards that were not"`
 	Findings []string `json:"findings" description:"damage that could not be repaired"`
 	Errors   []string `json:"errors" description:"why some groups could not be compared"`
 }

@@ -30,7 +30,7 @@ func (w *World) learn(p *process) {
 }
 
 // WholeNow says that every node that runs may serve, and every group has all its replicas in sync
-// where they shall be, and a primary in service.
+// where they shall be, a primary in service, and no shard that a running holder is known to lack.
 func (w *World) WholeNow() bool {
 	m := w.Map()
 	if !m.Formatted() {
@@ -47,12 +47,14 @@ func (w *World) WholeNow() bool {
 		}
 	}
 	for _, x := range w.Machines() {
-		if n := x.Node(); n != nil && !n.Leased() {
+		if n := x.Node(); n != nil && (!n.Leased() || slices.ContainsFunc(n.Engine().ShardHealth(), rebuilding)) {
 			return false
 		}
 	}
 	return true
 }
+
+func rebuilding(h replica.ShardHealth) bool { return h.Pending || h.Missing > 0 }
 
 // Serves says as whom the machine's node has a lease, if it runs and has one.
 func (m *Machine) Serves() (self state.Member, yes bool) {

@@ -1,0 +1,71 @@
+package admin
+
+import (
+	"context"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/units"
+)
+
+var (
+	descShardsMissing = prometheus.NewDesc("sheepdog_shards_missing",
+		"Shards that holders in service lack or that are corrupt, in the groups that this node is primary of.", nil, nil)
+	descStripesBad = prometheus.NewDesc("sheepdog_stripes_undecodable",
+		"Stripes with too few shards, in the groups that this node is primary of: waiting for holders, or lost by a forced recovery.", []string{"state"}, nil)
+)
+
+func shardMetrics(self *Self, gauge func(*prometheus.Desc, float64, ...string)) {
+	sum := manage.SumShards(self.Shards)
+	gauge(descShardsMissing, float64(sum.Missing))
+	gauge(descStripesBad, float64(sum.Unreadable), "waiting")
+	gauge(descStripesBad, float64(sum.Lost), "lost")
+}
+
+// shards sums up what the primaries report.
+func (f *facts) shards() manage.ShardStatus { return manage.SumShards(manage.ShardGroupsOf(f.nodes)) }
+
+// undecodable is the diagnosis for stripes of which holders in service have lost too many shards.
+func (f *facts) undecodable() diagnosis {
+	d := diagnosis{DataAway, "degraded: reads of " + units.Count(f.shards().Unreadable, "stripe", "stripes") + " wait, too few of their shards are left" + f.downNodes(), f.startDown()}
+	switch away := f.missingDisks(); {
+	case d.next != "":
+	case len(away) > 0:
+		d.next = "mount " + some(away)
+	default:
+		d.next = "bring back the drives that failed"
+	}
+	d.next += "; otherwise `sheep cluster recover force` accepts the loss of that data"
+	return d
+}
+
+// addShards adds the primaries' reports to a status. The map alone would promise too much.
+func addShards(st *Status, sum manage.ShardStatus) {
+	if sum == (manage.ShardStatus{}) {
+		return
+	}
+	st.Shards = &sum
+	if st.Survives != nil && st.Survives.Node && sum.NoSpare > 0 {
+		st.Survives = &manage.Survival{Text: "not every drive or node, until the missing shards are rebuilt"}
+	}
+}
+
+// refuseLostShards refuses to give up a missing drive while stripes wait for shards that this node
+// lacks. They may be on that drive, and a removed drive cannot come back.
+func (s *Server) refuseLostShards(ctx context.Context, drive string) error {
+	missing := func(d Disk) bool { return (d.Path == filepath.Clean(drive) || d.ID == drive) && d.State == "missing" }
+	if !manage.HasCodes(s.node.Map()) || !slices.ContainsFunc(s.node.Self().Disks, missing) {
+		return nil
+	}
+	for _, g := range manage.ShardGroupsOf(s.allNodes(ctx)) {
+		if g.Unreadable > 0 && slices.Contains(g.Lacking, s.node.ID()) {
+			return manage.Refuse(syscall.EBUSY, "", "some encoded data cannot be read without the shards on %s: mount it, "+
+				"or abandon that data with `sheep cluster recover force`", drive)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,129 @@
+package manage
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/units"
+)
+
+// The cluster map shows which holders are down. Only a group's primary knows of shards that a
+// holder in service lacks, after the loss of a drive or corruption.
+
+// ShardGroup is a primary's report of a group whose shards are not known to be complete.
+type ShardGroup struct {
+	Group      state.GroupID  `json:"group"`
+	Pending    bool           `json:"pending,omitempty" description:"its shards have not been listed since a node or a drive came or went"`
+	Missing    int            `json:"missing,omitempty" description:"shards that holders in service lack, or that are corrupt"`
+	Lacking    []state.NodeID `json:"lacking,omitempty" description:"those holders"`
+	Spare      int            `json:"spare" description:"how many more shards its worst stripe can lose"`
+	Unreadable int            `json:"unreadable,omitempty" description:"stripes with too few shards: reads of them wait"`
+	Lost       int            `json:"lost,omitempty" description:"stripes that a forced recovery gave up: reads of them fail"`
+	Problem    string         `json:"problem,omitempty" description:"why its rebuild does not proceed"`
+}
+
+// ShardStatus sums up the reports of all primaries.
+type ShardStatus struct {
+	Missing    int    `json:"missing" description:"shards that holders in service lack, or that are corrupt"`
+	Groups     int    `json:"groups" description:"groups with such shards"`
+	NoSpare    int    `json:"noSpare,omitempty" description:"those of them that cannot lose another shard"`
+	Pending    int    `json:"pending,omitempty" description:"groups whose shards are about to be listed"`
+	Unreadable int    `json:"unreadable,omitempty" description:"stripes with too few shards: reads of them wait"`
+	Lost       int    `json:"lost,omitempty" description:"stripes that a forced recovery gave up: reads of them fail"`
+	Problem    string `json:"problem,omitempty" description:"one reason for which a rebuild does not proceed"`
+}
+
+// ShardGroupsOf lists the groups that nodes with a lease report.
+func ShardGroupsOf(nodes []Node) (list []ShardGroup) {
+	for _, n := range nodes {
+		if n.Self != nil && n.Self.Lease {
+			list = append(list, n.Self.Shards...)
+		}
+	}
+	return list
+}
+
+// SumShards sums up reports.
+func SumShards(groups []ShardGroup) (sum ShardStatus) {
+	for _, g := range groups {
+		sum.Missing, sum.Unreadable, sum.Lost = sum.Missing+g.Missing, sum.Unreadable+g.Unreadable, sum.Lost+g.Lost
+		if g.Missing > 0 {
+			sum.Groups++
+		}
+		if g.Missing > 0 && g.Spare <= 0 {
+			sum.NoSpare++
+		}
+		if g.Pending {
+			sum.Pending++
+		}
+		if sum.Problem == "" {
+			sum.Problem = g.Problem
+		}
+	}
+	return sum
+}
+
+// Text describes the missing shards.
+func (s ShardStatus) Text() string {
+	text := fmt.Sprintf("%s missing or corrupt in %s", units.Count(s.Missing, "shard", "shards"), units.Count(s.Groups, "group", "groups"))
+	if s.Problem != "" {
+		return text + "; the rebuild fails: " + s.Problem
+	}
+	return text + "; rebuilding"
+}
+
+// unreadableGroups lists the groups that have stripes with too few shards.
+func unreadableGroups(nodes []Node) (list []uint32) {
+	for _, g := range ShardGroupsOf(nodes) {
+		if g.Unreadable > 0 {
+			list = append(list, uint32(g.Group))
+		}
+	}
+	return list
+}
+
+// addShardObstacles adds the groups that could not be decoded without the nodes ids, because other
+// holders lack shards or may lack some.
+func addShardObstacles(o *state.Obstacles, m *state.Map, nodes []Node, ids []state.NodeID) {
+	short, pending := 0, 0
+	for _, r := range ShardGroupsOf(nodes) {
+		g := m.Group(r.Group)
+		if g == nil || !r.Pending && r.Missing == 0 {
+			continue
+		}
+		var others, lacking []state.NodeID
+		stops := false
+		for _, id := range g.Holders {
+			switch {
+			case !m.InService(m.Current(id)):
+			case slices.Contains(ids, id):
+				stops = true
+			case m.InMaintenance(id):
+			case slices.Contains(r.Lacking, id):
+				lacking = append(lacking, id)
+			default:
+				others = append(others, id)
+			}
+		}
+		switch need := m.ShardsNeeded(g); {
+		case !stops || len(others)+len(lacking) < need: // the map shows the latter
+			continue
+		case len(others) < need:
+			short++
+		case r.Pending:
+			pending, lacking = pending+1, append(lacking, g.Primary.Node)
+		default:
+			continue
+		}
+		o.Lacking, o.Temporary = append(o.Lacking, lacking...), o.Temporary || r.Problem == ""
+	}
+	slices.Sort(o.Lacking)
+	o.Lacking = slices.Compact(o.Lacking)
+	if short > 0 {
+		o.Reasons = append(o.Reasons, fmt.Sprintf("too few shards would remain: %s could not be decoded until missing shards are rebuilt", units.Count(short, "group", "groups")))
+	}
+	if pending > 0 {
+		o.Reasons = append(o.Reasons, fmt.Sprintf("the shards of %s have not been listed since a node or a drive came or went", units.Count(pending, "group", "groups")))
+	}
+}
