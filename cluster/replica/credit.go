@@ -48,8 +48,9 @@ func (d *disks) number(s *objstore.Store) uint32 {
 type peerDrive struct {
 	bytes atomic.Uint64 // that it can still take
 
-	filled atomic.Uint32             // its flags of transferroom.go and encoderoom.go
-	polled atomic.Pointer[time.Time] // when the encoder last asked for them
+	filled atomic.Uint32 // its flags of transferroom.go and encoderoom.go
+	polled moment        // when the encoder last asked for them
+	watch  roomWatch
 
 	// See pressure.go.
 	roomComes atomic.Bool
@@ -71,6 +72,7 @@ func (p *peer) takeCredit(c wire.Credit) *peerDrive {
 	}
 	p.creditsMu.Unlock()
 	room.bytes.Store(c.Bytes)
+	room.watch.see(c.Bytes)
 	return room
 }
 

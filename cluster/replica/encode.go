@@ -263,7 +263,7 @@ func (a *attempt) commit(rec *stripe.Record, index int, blocks []candidate, b *w
 			return encoded, fmt.Errorf("encode blocks in stripe %v: %w", rec.Name, err)
 		}
 		encoded += n
-		l.e.noteEncoded(run)
+		l.noteEncoded(run)
 	}
 	return encoded, nil
 }
@@ -282,12 +282,13 @@ func (a *attempt) entry(kind objstore.EntryKind, layer objstore.VidGen, first, c
 	return en
 }
 
-func (e *Engine) noteEncoded(run []candidate) {
-	e.Stats.EncodedBytes.Add(int64(len(run)) * objstore.BlockSize)
+func (l *leading) noteEncoded(run []candidate) {
+	l.e.Stats.EncodedBytes.Add(int64(len(run)) * objstore.BlockSize)
 	if run[0].repacked() {
-		e.Stats.Repacked.Add(int64(len(run)))
+		l.e.Stats.Repacked.Add(int64(len(run)))
 	}
-	e.encoder.room.gain()
+	l.e.encoder.gained.set()
+	l.encoding.gained.set()
 }
 
 // freeStripes takes step 5, and returns the survey from before. Only the encoder makes cells name a
@@ -312,7 +313,6 @@ func (a *attempt) freeRecord(ctx context.Context, index int) error {
 			return err
 		}
 		l.e.Stats.StripesFreed.Add(1)
-		l.e.encoder.room.gain()
 		l.sweepSoon()
 		return nil
 	})

@@ -39,7 +39,8 @@ const (
 type encoder struct {
 	slots   chan struct{} // one for each object that is being encoded
 	stripes atomic.Uint64 // names so far. A term belongs to one process, so none is repeated (E1).
-	room    roomWatch
+	active  atomic.Bool   // the cluster has a pool with a code
+	gained  moment        // when a group last encoded blocks
 }
 
 func (x *encoder) init(cfg *Config) {
@@ -57,6 +58,8 @@ type encoding struct {
 	listed  bool                           // pending includes the objects from before the grant
 	soon    bool                           // some of them need not rest
 	running bool                           // a goroutine works on those that are due
+	failed  bool                           // it ended early the last time
+	gained  moment                         // when blocks were last encoded
 	scanned time.Time
 	retry   time.Time // no scan before
 	attempt *attempt
@@ -245,7 +248,7 @@ func (l *leading) encodeAll(encode, free []objstore.Key) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := l.encoding
-	if c.running = false; err != nil {
+	if c.running, c.failed = false, err != nil; c.failed {
 		c.soon, c.retry = true, time.Now().Add(min(encodeRetry, busyFactor*l.e.agreed().Settings.EncodeDelay()))
 	}
 }

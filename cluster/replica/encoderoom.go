@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,7 +15,7 @@ import (
 //	a drive of the group     what happens
 //	is crowded (80 % full)   blocks are encoded after a second of rest
 //	is at the fill limit     large writes wait while the encoder works on their group
-//	is full                  all writes wait for as long as the encoder gains room
+//	is full                  all writes wait for as long as the drive gains room
 
 const (
 	// flagCrowded is a flag of KindAcks, beside those of transferroom.go: less than twice the
@@ -25,61 +24,70 @@ const (
 	// crowdedFresh is how often a primary with pending objects asks a drive for its flags. It gets
 	// no acknowledgements while its own groups are idle.
 	crowdedFresh = 2 * time.Second
-	// gainWait is how long a write without room waits for the encoder's next stripe.
+	// gainWait is how long a write without room waits for the drive to gain gainMin bytes.
 	gainWait = 10 * time.Second
-	// gainLag is how long the room of a freed block or stripe may take to show on the drive.
+	gainMin  = 256 << 10
+	// gainLag is how long the room of a freed block or stripe may take to show on a drive.
 	gainLag = 3 * time.Second
 	// recordMargin replaces RoomMargin for the encoder, which frees more than it takes.
 	recordMargin = RoomMargin / 8
 )
 
-// roomWatch tells whether the encoder may still make room for a write.
+// moment is a time that goroutines share. The zero value is long ago.
+type moment struct{ at atomic.Pointer[time.Time] }
+
+func (m *moment) set() { m.at.Store(new(time.Now())) }
+
+func (m *moment) within(d time.Duration) bool {
+	at := m.at.Load()
+	return at != nil && time.Since(*at) < d
+}
+
+// roomWatch tells whether a full drive still gains room. It watches the free space, because the
+// encoders of many primaries may have data on the drive.
 type roomWatch struct {
-	coded atomic.Bool // the cluster has a pool with a code
-
-	mu          sync.Mutex
-	gained      time.Time // when this node last encoded blocks or freed a stripe
-	first, last time.Time // of the present run of writes without room
+	free    atomic.Uint64
+	gained  moment // or a write found no room for the first time
+	refused moment
 }
 
-func (w *roomWatch) gain() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.gained = time.Now()
+func (w *roomWatch) see(free uint64) {
+	if was := w.free.Swap(free); free >= was+gainMin && was < 2*RoomMargin {
+		w.gained.set()
+	}
 }
 
-func (w *roomWatch) gainedWithin(d time.Duration) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return time.Since(w.gained) < d
-}
-
-// worthRetrying is called for each write that found no room. The first one waits even if this node
-// has nothing to encode, because other primaries may have data on the full drive.
+// worthRetrying is called for each write that found no room on the drive.
 func (w *roomWatch) worthRetrying() bool {
-	if !w.coded.Load() {
-		return false
+	if !w.refused.within(gainWait) {
+		w.gained.set()
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	now := time.Now()
-	if now.Sub(w.last) > gainWait {
-		w.first = now
-	}
-	w.last = now
-	return now.Sub(w.first) < gainWait || now.Sub(w.gained) < gainWait
+	w.refused.set()
+	return w.gained.within(gainWait)
 }
 
-// roomMayCome says that a write without room should be tried again. Both watches see every call, so
-// that their waits run side by side.
-func (e *Engine) roomMayCome() bool {
-	trash, encoder := e.trash.worthRetrying(e.agreed()), e.encoder.room.worthRetrying()
-	return trash || encoder
+// roomMayCome says that a write without room should be tried again, because the trash or an encoder
+// may free some. All watches see every call, so their waits run side by side. mu is held.
+func (l *leading) roomMayCome() bool {
+	may := l.e.trash.worthRetrying(l.e.agreed())
+	if !l.e.encoder.active.Load() {
+		return may
+	}
+	watches := []*roomWatch{&l.e.disks.room(l.local.store).watch}
+	for _, m := range l.members {
+		if m.inSync() && m.room != nil {
+			watches = append(watches, &m.room.watch)
+		}
+	}
+	for _, w := range watches {
+		may = w.free.Load() < RoomMargin+objstore.ObjectSize && w.worthRetrying() || may
+	}
+	return may
 }
 
 // watchDrives updates the flags that acknowledgements carry. That keeps their cost out of writes.
 func (e *Engine) watchDrives(m *state.Map, coded bool) {
-	if e.encoder.room.coded.Store(coded); !coded {
+	if e.encoder.active.Store(coded); !coded {
 		return
 	}
 	for _, x := range e.disks.rooms.Range {
@@ -87,12 +95,14 @@ func (e *Engine) watchDrives(m *state.Map, coded bool) {
 		if r.store.Err() != nil {
 			continue
 		}
-		left, s := r.left(m.Settings, false), r.recent()
-		if left < m.Settings.GuestReserve(r.store.Space().Total, s.data, s.free) {
+		left, s, space := r.left(m.Settings, false), r.recent(), r.store.Space()
+		r.watch.see(uint64(space.Free))
+		if left < m.Settings.GuestReserve(space.Total, s.data, s.free) {
 			flags |= flagCrowded
 		}
 		if left < 0 {
 			flags |= flagFilled
+			r.store.MakeRoom(space.Free - left) // the slots of encoded blocks wait for a checkpoint
 		}
 		r.crowding.Store(flags)
 	}
@@ -100,7 +110,7 @@ func (e *Engine) watchDrives(m *state.Map, coded bool) {
 
 // crowding returns a drive's flags for the encoder.
 func (e *Engine) crowding(s *objstore.Store) uint8 {
-	if !e.encoder.room.coded.Load() {
+	if !e.encoder.active.Load() {
 		return 0
 	}
 	return uint8(e.disks.room(s).crowding.Load())
@@ -119,13 +129,9 @@ func (l *leading) anyDrive(flag uint8) bool {
 
 // crowded says that the group's blocks should not wait for their rest. mu is held.
 func (l *leading) crowded() bool {
-	now := time.Now()
 	for _, m := range l.members {
-		if !m.inSync() || m.room == nil {
-			continue
-		}
-		if last := m.room.polled.Load(); last == nil || now.Sub(*last) >= crowdedFresh {
-			m.room.polled.Store(&now)
+		if m.inSync() && m.room != nil && !m.room.polled.within(crowdedFresh) {
+			m.room.polled.set()
 			l.askRoom(m)
 		}
 	}
@@ -136,9 +142,21 @@ func (l *leading) crowded() bool {
 // leaves the rest of the drive to other guests. mu is held.
 func (l *leading) yieldToEncoder(r *wire.Request, b *wire.Batch) bool {
 	if l.encoding == nil || !l.encoding.running || !l.local.store.Large(len(r.Data)) || !l.anyDrive(flagFilled) ||
-		!l.e.encoder.room.gainedWithin(gainLag) {
+		!l.e.encoder.gained.within(gainLag) {
 		return false
 	}
 	l.park(r, b)
 	return true
+}
+
+// gainsRoom says that the group's encoder is about to free space, or just has. That ends by itself
+// while nothing is written. mu is held.
+func (c *encoding) gainsRoom() bool {
+	return c != nil && (!c.failed && (c.soon || c.running) || c.gained.within(gainLag))
+}
+
+// awaitsEncoder says that a drive's shortage is too recent to purge the trash for it. With codes,
+// space comes back later than the collector reports, and the encoder may bring enough.
+func (c *collector) awaitsEncoder(s *objstore.Store) bool {
+	return c.e.encoder.active.Load() && c.e.disks.room(s).enough.within(gainLag)
 }

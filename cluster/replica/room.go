@@ -41,7 +41,10 @@ type driveRoom struct {
 	claimed atomic.Int64 // bytes that copies under way have yet to bring
 	sample  atomic.Pointer[roomSample]
 
-	crowding atomic.Uint32 // its flags for the encoder (encoderoom.go)
+	// See encoderoom.go.
+	crowding atomic.Uint32 // its flags
+	watch    roomWatch
+	enough   moment // when it last needed no trash purged
 }
 
 type roomSample struct {

@@ -72,7 +72,7 @@ func (l *leading) roomForTransfer(root uint32) (err error) {
 	if err != nil || full == nil {
 		return err
 	}
-	if l.encoding != nil && l.e.encoder.room.worthRetrying() {
+	if l.encoding.gainsRoom() {
 		return errLater
 	}
 	if s := l.arrivalSizes[root]; s != nil {

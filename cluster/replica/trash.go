@@ -36,9 +36,6 @@ func (c *collector) yieldTrash(m *state.Map) {
 	if has, _ := c.e.trash.follow(m); !has {
 		return
 	}
-	if c.e.encoder.room.gainedWithin(gainLag) { // the encoder may bring enough room
-		return
-	}
 	drives := map[*objstore.Store][]*group{}
 	c.e.eachGroup(func(g *group) {
 		g.mu.Lock()
@@ -49,12 +46,17 @@ func (c *collector) yieldTrash(m *state.Map) {
 	})
 	for store, groups := range drives {
 		if store.Err() != nil || shortage(store.Space()) == 0 {
+			c.e.disks.room(store).enough.set()
 			continue
 		}
 		// In this order no freed block is missed: it is still used, or the checkpoint returns its
 		// space. A missed block would cost more trash than necessary.
 		m, used := c.e.agreed(), usedIn(groups)
-		if len(toPurge(m, used, shortage(store.Space()))) == 0 || store.Checkpoint() != nil {
+		if len(toPurge(m, used, shortage(store.Space()))) == 0 {
+			c.e.disks.room(store).enough.set()
+			continue
+		}
+		if c.awaitsEncoder(store) || store.Checkpoint() != nil {
 			continue
 		}
 		if items := toPurge(m, used, shortage(store.Space())); len(items) > 0 {

@@ -349,7 +349,7 @@ func (l *leading) fail(r *wire.Request, err error, b *wire.Batch) {
 		l.refuse(r, wire.StatusBusy, b)
 		return
 	}
-	if s == wire.StatusNoSpace && l.e.roomMayCome() {
+	if s == wire.StatusNoSpace && l.roomMayCome() {
 		l.refuse(r, wire.StatusBusy, b)
 		return
 	}
