@@ -59,8 +59,10 @@ func (w *sim) conclude() {
 	}
 	w.compareExport(exported, w.finalReads())
 	w.equal()
+	w.stripesMatch()
 	w.agree()
 	w.collected()
+	w.stripesMatch()
 }
 
 // finalReads looks at every volume and snapshot once more.

@@ -15,6 +15,10 @@ func (w *sim) alterCopies(r *rand.Rand) {
 		return
 	}
 	v, copies := m.VDIs[r.IntN(len(m.VDIs))], w.copies
+	if w.code.Encodes() {
+		w.alterCode(r, v.Name)
+		return
+	}
 	if v.Pool == 0 && r.IntN(4) > 0 {
 		copies++
 	}

@@ -21,7 +21,7 @@ const raftFiles = "raft"
 // fatal are the files whose damage may cost their drive. A node must repair all others by itself.
 var fatal = []string{"identity", "catalog", "journal", "incarnations"}
 
-// damage flips a bit in any file of a node but its objects, which rot has. The node is running or
+// damage flips a bit in any file of a node but those that rot has. The node is running or
 // stopped, and is restarted afterwards. If it cannot repair the damage, the operator follows the
 // manual. Nothing else is damaged before every group is whole again.
 func (d *driver) damage() {
@@ -135,7 +135,7 @@ func (m *machine) damageFile(r *rand.Rand) string {
 	sizes, byKind := fs.Files(), map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(sizes)) {
 		unused := strings.Contains(name, "replaced-") || strings.Contains(name, ".damaged-")
-		if !unused && !strings.Contains(name, "/obj/") && len(written(fs, name)) > 0 {
+		if !unused && !holdsBlocks(name) && len(written(fs, name)) > 0 {
 			byKind[kindOf(name)] = append(byKind[kindOf(name)], name)
 		}
 	}

@@ -49,7 +49,7 @@ func (f *diskFaults) call(op, name string) error {
 		f.any.Store(true)
 		return how.err
 	}
-	if !strings.Contains(name, "/obj") && !strings.Contains(name, "/journal") {
+	if !strings.Contains(name, "/obj") && !strings.Contains(name, "/journal") && !strings.Contains(name, "/shards") {
 		return nil
 	}
 	switch op {

@@ -479,7 +479,7 @@ func (d *driver) remove(m *machine) {
 	}
 	empty := func() bool {
 		return !slices.ContainsFunc(w.Map().Groups, func(g *state.Group) bool {
-			return slices.ContainsFunc(g.InSync, func(b state.Member) bool { return b.Node == id })
+			return g.HoldsShards(id) || slices.ContainsFunc(g.InSync, func(b state.Member) bool { return b.Node == id })
 		})
 	}
 	for range 200 {

@@ -14,6 +14,7 @@ type beginning struct {
 	level    int
 	secure   bool
 	twoDisks bool // of each machine
+	code     state.Coding
 }
 
 // beginningOf lets two of five clusters begin at an older level. A third is secure, of those whose
@@ -25,6 +26,9 @@ func beginningOf(seed uint64) beginning {
 		b.level = 1 + r.IntN(state.NewestLevel-1)
 	}
 	b.secure = r.IntN(3) == 0
+	if *simCode != "" && *simCode != "none" {
+		b.level = state.NewestLevel
+	}
 	if *simLevel != 0 {
 		b.level = *simLevel
 	}
@@ -32,6 +36,7 @@ func beginningOf(seed uint64) beginning {
 		b.secure, b.level = true, max(b.level, 2)
 	}
 	b.secure = b.secure && b.level >= 2
+	b.code = codeOf(seed, b.level)
 	return b
 }
 

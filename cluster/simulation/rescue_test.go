@@ -20,7 +20,7 @@ const rescuesMax = 2
 // aftermath_test.go has what must have survived.
 func (d *driver) rescue() {
 	w := d.w
-	if w.copies < 2 || len(w.Map().Rescues) >= rescuesMax {
+	if w.copies < 2 || w.code.Encodes() || len(w.Map().Rescues) >= rescuesMax {
 		return
 	}
 	if d.r.IntN(3) > 0 {

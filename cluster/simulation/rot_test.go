@@ -121,12 +121,17 @@ func (d *driver) rot() {
 	}
 }
 
-// flips changes n bits of what is written in a machine's object files: blocks, tables, headers.
+// holdsBlocks says that a file is an object or a shard.
+func holdsBlocks(name string) bool {
+	return strings.Contains(name, "/obj/") || strings.Contains(name, "/shards/")
+}
+
+// flips changes n bits of what is written in a machine's objects and shards.
 func (m *machine) flips(r *rand.Rand, n int) (flipped int) {
 	fs := m.FS()
 	var names []string
 	for name := range fs.Files() {
-		if strings.Contains(name, "/obj/") {
+		if holdsBlocks(name) {
 			names = append(names, name)
 		}
 	}

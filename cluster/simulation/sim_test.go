@@ -92,6 +92,7 @@ func newSim(t *testing.T, seed uint64, b beginning) *sim {
 		disks = 2
 	}
 	w.World = world.New(t, world.Options{Seed: seed, Disks: disks, Level: b.level, Secure: b.secure, Setup: func(_ *world.Machine, o *daemon.Options) {
+		o.Node.StripeBlocksMin = 1
 		s := &o.Node.Store
 		s.JournalBytesMax, s.ReserveBytes = 2<<20, 256<<10
 		s.TableCacheBytes, s.OpenFilesMax, s.CheckpointInterval = w.tables, w.files, w.checkpoints

@@ -39,7 +39,7 @@
 // made, written and deleted; VDIs are created and deleted, and rolled back; a VDI is taken from who
 // has it. With half of the seeds, VDIs get another number of copies. What was deleted
 // or rolled back is brought back from the trash. Some clusters are secure, and some begin at an
-// older level and are raised.
+// older level and are raised. Some have VDIs with a code (codes_test.go).
 //
 // Each kind of fault has a line in the table in fault_test.go; -sim.kinds=disk,pause has only
 // those.
@@ -63,6 +63,7 @@
 // each copy in sync has what is committed (invariant 1), is no mixture (R11), and holds the same
 // versions of objects as its primary's where nothing is under way. aftermath_test.go says what must
 // survive a rescue. At the end the offline export equals what clients read (offline_test.go).
+// Every stripe has its K+M shards then, and every shard has a record.
 //
 // A seed fixes what is done and when; goroutines still run in any order. A failing seed is printed:
 // replay it with -sim.seed=N, several times with -sim.repeat=N.
@@ -184,13 +185,16 @@ func (w *sim) build() bool {
 	if *simCopies > 0 {
 		copies = *simCopies
 	}
+	if w.code.Encodes() {
+		copies, n = w.code.Parity+1, max(n, w.code.Shards()+r.IntN(2))
+	}
 	zones := r.IntN(3) == 0 && n >= 5
 	for i := range n {
 		zone, vnodes := "", 64
 		if zones {
 			zone = fmt.Sprint("z", i%3)
 		}
-		if i >= 3 && r.IntN(5) == 0 {
+		if i >= max(3, w.code.Shards()) && r.IntN(5) == 0 {
 			vnodes = []int{0, 32, 128}[r.IntN(3)]
 		}
 		w.addMachine(zone, vnodes)
@@ -204,6 +208,7 @@ func (w *sim) build() bool {
 		}
 	}
 	w.event("level %d, secure %v, %d nodes, %d copies, zones %v, two disks %v, %d bytes of tables and %d files kept", w.level, w.secure, n, copies, zones, w.twoDisks, w.tables, w.files)
+	w.beginCoding()
 	for i := range 2 {
 		if v := w.create(fmt.Sprint("v", i), i == 1 && *simShared); v != nil {
 			w.useVolume(v)
@@ -237,7 +242,7 @@ func (w *sim) format(copies int) bool {
 
 // create makes a VDI; nil when that did not work.
 func (w *sim) create(name string, shared bool) *volume {
-	res, err := w.try(&state.Command{CreateVDI: &state.CreateVDI{Name: name, Size: volumeBytes, Shared: shared}})
+	res, err := w.try(&state.Command{CreateVDI: &state.CreateVDI{Name: name, Size: volumeBytes, Shared: shared, Code: w.codeFor()}})
 	if err != nil {
 		w.event("create %s: %v", name, err)
 		return nil
@@ -302,6 +307,7 @@ func (w *sim) live(n int) {
 	d := newDriver(w, w.rng)
 	for w.done.faults.Load() < int64(n) && !w.abandoned {
 		d.fault()
+		w.noteCoding()
 	}
 	close(stopAdmin)
 	d.heal()
