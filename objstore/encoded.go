@@ -26,8 +26,8 @@ const RecordVid Vid = vidMax + 1
 //
 //	kind 3 bits | size 9 bits | stripe 10 bits | place 10 bits
 //
-// The size is the block's share of the data shards, in units of 8 bytes, less one. With it a layer's
-// space is counted without reading a record (rule 18).
+// The size is the block's share of the data shards, in units of 8 bytes, less one. With it a
+// layer's space is counted without reading a record (rule 18).
 type Pointer uint32
 
 const (

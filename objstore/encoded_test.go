@@ -424,7 +424,7 @@ func TestEncodingReturnsSpace(t *testing.T) {
 	r.must(r.s.Checkpoint())
 	var st syscall.Stat_t
 	r.must(syscall.Stat(r.s.objectName(r.g.objectFrom(stripeKey)), &st))
-	// the header, two places of the layer's table, the table of records, the record, the file system's own
+	// the header, three table places, the record, and the file system's own blocks
 	if used := st.Blocks * 512; used > 16*BlockSize {
 		t.Errorf("the file takes %d bytes", used)
 	}

@@ -174,8 +174,8 @@ func (g *Group) Vids(key Key) []Vid {
 //
 // Where blocks is unitSame, none follow: the version is as was told before.
 //
-// A unit has format 2 if, and only if, it has encoded blocks or RecordVid (level 3). An encoded block
-// has 1 in place of the zero, and its pointer, a u32, behind the crc.
+// A unit has format 2 if, and only if, it has encoded blocks or RecordVid (level 3). An encoded
+// block has 1 in place of the zero, and its pointer, a u32, behind the crc.
 const (
 	unitFormat      = 1
 	unitFormat2     = 2

@@ -181,7 +181,7 @@ func TestE5WrongBlockIsRefused(t *testing.T) {
 	}
 }
 
-// TestE2VerifyDecodesThroughParity: an encoder's bug makes a wrong shard, and the record has its hash.
+// TestE2VerifyDecodesThroughParity: a bug makes a wrong shard, and the record has its hash.
 func TestE2VerifyDecodesThroughParity(t *testing.T) {
 	blocks := sampleBlocks(20)
 	for _, c := range []Code{{1, 0}, {1, 2}, {2, 3}, {4, 2}} {

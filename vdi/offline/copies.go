@@ -193,7 +193,7 @@ type Health struct {
 	Stale   []state.GroupID // the ones whose best copy is stale or partial
 	Newer   []Layer         // layers of its family that are newer than the map, if it is no snapshot
 	Used    uint64          // bytes in the VDI's own layer, in the best copies
-	// Undecodable are the groups with encoded blocks whose shards are on fewer than K of the drives.
+	// Undecodable are the groups with encoded blocks whose shards are on fewer than K drives.
 	Undecodable []state.GroupID
 }
 

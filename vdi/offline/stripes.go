@@ -59,8 +59,8 @@ func (v *View) readShard(o object, r *stripe.Record, at stripe.Range) ([]byte, e
 	return nil, errors.New("not found")
 }
 
-// readShardFrom reads from one drive. With compare, the whole shard has to match the record: the two
-// sides of a rescue may have given one name to different stripes.
+// readShardFrom reads from one drive. With compare, the whole shard has to match the record: the
+// two sides of a rescue may have given one name to different stripes.
 func readShardFrom(d *drive, id shard.ID, r *stripe.Record, at stripe.Range, compare bool) ([]byte, error) {
 	if !compare {
 		b := make([]byte, at.Len)

@@ -119,3 +119,19 @@ func TestCompressedCopiesNeedOneNode(t *testing.T) {
 		}
 	})
 }
+
+// The survivor has one shard of each stripe. The second comes from a node that took no part.
+func TestShardsFromBeforeARescue(t *testing.T) {
+	run(t, world.Options{}, func(t *testing.T, r *rig) {
+		r.encoded("vm", state.Coding{Data: 2, Parity: 1})
+		r.guest.Close()
+		r.stop()
+		survivor := r.Machine(0)
+		survivor.Start()
+		r.Until(2*time.Minute, "the rescue", func() bool { _, err := survivor.Rescue(); return err == nil })
+		r.stop()
+		view := r.open(survivor.OfflineDirs(), r.Machine(1).OfflineDirs())
+		warns(t, view, "did not take part in the rescue")
+		holds(t, view, "vm:old", offline.Options{}, r.want["vm:old"])
+	})
+}
