@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
@@ -61,10 +62,24 @@ func (s *Server) refuseLostShards(ctx context.Context, drive string) error {
 	if !manage.HasCodes(s.node.Map()) || !slices.ContainsFunc(s.node.Self().Disks, missing) {
 		return nil
 	}
-	for _, g := range manage.ShardGroupsOf(s.allNodes(ctx)) {
-		if g.Unreadable > 0 && slices.Contains(g.Lacking, s.node.ID()) {
+	m, reports := s.node.Map(), map[state.GroupID]manage.ShardGroup{}
+	nodes := s.allNodes(ctx)
+	for _, r := range manage.ShardGroupsOf(nodes) {
+		reports[r.Group] = r
+	}
+	serves := map[state.Member]bool{}
+	for _, n := range nodes {
+		serves[state.Member{Node: n.ID, Inc: n.Incarnation}] = n.Self != nil && n.Self.Lease
+	}
+	for _, g := range m.Groups {
+		switch r := reports[g.ID]; {
+		case !slices.Contains(g.Holders, s.node.ID()):
+		case r.Unreadable > 0 && slices.Contains(r.Lacking, s.node.ID()):
 			return manage.Refuse(syscall.EBUSY, "", "some encoded data cannot be read without the shards on %s: mount it, "+
 				"or abandon that data with `sheep cluster recover force`", drive)
+		case r.Pending || !serves[g.Primary]:
+			return manage.Refuse(syscall.EBUSY, "", "it is not known yet whether encoded data needs the shards on %s: "+
+				"try again when `sheep cluster info` shows no waiting groups", drive)
 		}
 	}
 	return nil

@@ -277,10 +277,14 @@ func (e *Engine) verifyShard(id shard.ID, hash uint64) error {
 	e.Stats.ShardsVerified.Add(1)
 	return e.onShard(id, func(d *shard.Dir) error {
 		data, err := d.ReadWhole(id)
-		if err == nil && stripe.Hash(data) != hash {
+		switch {
+		case err != nil:
+			return err
+		case stripe.Hash(data) != hash:
 			return fmt.Errorf("shard %v does not have the hash in its record: %w", id, shard.ErrCorrupt)
 		}
-		return err
+		d.MarkGood(id) // an earlier read error may have been transient
+		return nil
 	})
 }
 

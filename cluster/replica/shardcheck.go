@@ -125,10 +125,10 @@ func (c *check) shards(ctx context.Context) error {
 	for _, r := range s.stripes {
 		c.noteStripe(s, r, why)
 	}
-	if before.Missing > 0 {
-		l.mu.Lock()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if before.Missing+l.shards.health.Missing > 0 {
 		l.shards.doubt()
-		l.mu.Unlock()
 	}
 	return nil
 }

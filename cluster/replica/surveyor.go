@@ -184,10 +184,15 @@ func (e *Engine) surveyShards() {
 		surveys.SetLimit(surveysMax)
 		for _, l := range due {
 			surveys.Go(func() error {
-				if change := l.tendShards(); change != nil {
-					mu.Lock()
-					defer mu.Unlock()
+				change := l.tendShards()
+				mu.Lock()
+				defer mu.Unlock()
+				if change != nil {
 					changes = append(changes, *change)
+				}
+				if time.Since(now) > beat.Rest { // rebuilds do not wait for a long round
+					now = time.Now()
+					e.startRebuilders()
 				}
 				return nil
 			})
@@ -210,10 +215,8 @@ func (l *leading) tendShards() *state.HolderChange {
 		return nil
 	}
 	defer l.releaseShards()
-	ctx, cancel := context.WithTimeout(l.e.ctx, callLimit)
-	defer cancel()
-	began := time.Now()
-	s, err := l.recordedSurvey(l.e.ctx)
+	ctx, began := l.e.ctx, time.Now() // reading the records of a large group takes its time
+	s, err := l.recordedSurvey(ctx)
 	if err != nil {
 		return nil
 	}

@@ -76,7 +76,7 @@ func (s *survey) sweep(ctx context.Context) error {
 func (l *leading) proveUnnamed(ctx context.Context, names map[stripe.Name]bool) error {
 	// 1. A stripe that is not being written now either has its record, or never gets one.
 	l.mu.Lock()
-	data, whole := l.local.data, l.e.agreed().HasAllCopies(l.agree)
+	data, serves, whole := l.local.data, l.serves(), l.hasAllCopies()
 	keys := map[objstore.Key]bool{}
 	for name := range names {
 		if l.inFlight(name) || name.Term > l.term {
@@ -89,7 +89,7 @@ func (l *leading) proveUnnamed(ctx context.Context, names map[stripe.Name]bool) 
 	switch {
 	case len(names) == 0:
 		return nil
-	case data == nil:
+	case !serves:
 		return errNotPrimary
 	case !whole: // a forced recovery may continue with an older copy (R21)
 		return errSweepWaits
@@ -108,15 +108,23 @@ func (l *leading) proveUnnamed(ctx context.Context, names map[stripe.Name]bool) 
 		return err
 	}
 	// 3. No power cut may bring a freed record back, and no member may have missed its end.
+	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	defer cancel()
 	if err := l.makeDurable(ctx); err != nil {
 		return err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.e.agreed().HasAllCopies(l.agree) {
+	if !l.hasAllCopies() {
 		return errSweepWaits
 	}
 	return nil
+}
+
+// hasAllCopies is false while the group and the engine go by different maps. mu is held.
+func (l *leading) hasAllCopies() bool {
+	m := l.e.agreed()
+	return l.agree == m.Group(l.id) && m.HasAllCopies(l.agree)
 }
 
 // surplus reports whether a node's shard belongs to another node, which has it. r is the stripe's
@@ -156,6 +164,8 @@ func (s *survey) replacement(ctx context.Context) (*state.HolderChange, error) {
 		return nil, nil
 	}
 	// A power cut could bring back a record that was freed before the survey.
+	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	defer cancel()
 	if err := s.l.makeDurable(ctx); err != nil {
 		return nil, err
 	}

@@ -203,8 +203,8 @@ func (d *Dir) recount(id uint32, g *group, names []string) []Entry {
 	return list
 }
 
-// MarkCorrupt has List report a shard as corrupt until it is replaced. It returns false if the
-// shard was marked already.
+// MarkCorrupt has List report a shard as corrupt until it is replaced or marked as good. It returns
+// false if the shard was marked already.
 func (d *Dir) MarkCorrupt(id ID) bool {
 	g := d.group(id.Group)
 	d.mu.Lock()
@@ -212,6 +212,14 @@ func (d *Dir) MarkCorrupt(id ID) bool {
 	was := g.corrupt[id]
 	g.corrupt[id] = true
 	return !was
+}
+
+// MarkGood undoes MarkCorrupt.
+func (d *Dir) MarkGood(id ID) {
+	g := d.group(id.Group)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	delete(g.corrupt, id)
 }
 
 // Put stores a new shard durably. If it exists with the same bytes, nothing changes. A name is

@@ -302,6 +302,30 @@ func TestReadsWaitForTooManyLostShards(t *testing.T) {
 	})
 }
 
+func TestShardsCountAgainAfterTransientReadErrors(t *testing.T) {
+	Run(t, Options{Groups: 1}, func(t *testing.T, w *World) {
+		v := w.sharded("vm", shardCode21, 1)
+		for _, m := range w.Machines() {
+			m.Disturb(func(op, name string) error {
+				if op == "open" && strings.Contains(name, "/shards/") {
+					return syscall.EIO
+				}
+				return nil
+			})
+		}
+		if findings, _ := v.repair(); len(findings) != 1 {
+			t.Fatalf("while no shard can be read, the check finds %q", findings)
+		}
+		for _, m := range w.Machines() {
+			m.Disturb(nil)
+		}
+		if findings, _ := v.repair(); len(findings) != 0 {
+			t.Errorf("afterwards it finds %q", findings)
+		}
+		w.Until(time.Minute, "the cluster runs", func() bool { return w.shardStatus().Is == manage.Running })
+	})
+}
+
 // Holders die, are drained and come back. In the end, each shard is on its holder only.
 func TestShardsFollowTheirHolders(t *testing.T) {
 	Run(t, Options{Nodes: 6, Groups: 4, Secure: true}, func(t *testing.T, w *World) {
