@@ -9,7 +9,7 @@ import (
 // storedRecord reads a record from an object's file, for the tools that look at a stopped store.
 func storedRecord(f *objFile, c cell, buf []byte) (*stripe.Record, error) {
 	if c.kind() != cellSlot {
-		return nil, errNoRecord
+		return nil, ErrNoRecord
 	}
 	if _, err := f.f.ReadAt(buf, int64(c.value())*BlockSize); err != nil {
 		return nil, err

@@ -101,7 +101,7 @@ func (g *Group) addRecords(key Key, runs []EncodedRun, nowait bool) (err error) 
 		}
 		if r.Place+len(r.CRCs) > r.Record.Blocks() {
 			return &BlockError{Group: g.id, Key: key, Block: r.First, Vid: r.Vid,
-				Err: fmt.Errorf("stripe %v has no place %d", r.Record.Name, r.Place+len(r.CRCs)-1)}
+				Err: fmt.Errorf("stripe %v has no place %d: %w", r.Record.Name, r.Place+len(r.CRCs)-1, ErrNoRecord)}
 		}
 	}
 	return nil
@@ -110,9 +110,11 @@ func (g *Group) addRecords(key Key, runs []EncodedRun, nowait bool) (err error) 
 var (
 	recordChain   = []VidGen{{Vid: RecordVid}}
 	recordBuffers = sync.Pool{New: func() any { return new([BlockSize]byte) }}
-
-	errNoRecord = errors.New("the stripe's record is missing")
 )
+
+// ErrNoRecord is in a *BlockError if an encoded block has no record that describes it. The object's
+// tables contradict each other, so no repair of a block helps.
+var ErrNoRecord = errors.New("no record describes the encoded block")
 
 // readRecord reads the record that had the cell was. The stripe may have been freed since, and its
 // number given to another: then the error is errMoved.
@@ -124,7 +126,7 @@ func (g *Group) readRecord(key Key, index int, was cell, nowait bool) (*stripe.R
 	case was.kind() == cellBad:
 		return nil, bad(ErrMarkedBad)
 	case !was.plain():
-		return nil, bad(errNoRecord)
+		return nil, bad(ErrNoRecord)
 	}
 	buf := recordBuffers.Get().(*[BlockSize]byte)
 	defer recordBuffers.Put(buf)

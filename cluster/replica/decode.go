@@ -34,6 +34,12 @@ var (
 // readBlocks is objstore.Group.Read for blocks that may be encoded. It waits for drives and for the
 // network, so no lock is held. crcs may be nil.
 func (g *group) readBlocks(ctx context.Context, data *objstore.Group, key objstore.Key, chain []objstore.VidGen, first int, dst []byte, crcs []uint32) error {
+	_, err := g.readRuns(ctx, data, key, chain, first, dst, crcs)
+	return err
+}
+
+// readRuns is readBlocks, and also returns where the encoded blocks were.
+func (g *group) readRuns(ctx context.Context, data *objstore.Group, key objstore.Key, chain []objstore.VidGen, first int, dst []byte, crcs []uint32) ([]objstore.EncodedRun, error) {
 	locate := func() ([]objstore.EncodedRun, error) {
 		g.e.readers <- struct{}{}
 		defer func() { <-g.e.readers }()
@@ -43,19 +49,20 @@ func (g *group) readBlocks(ctx context.Context, data *objstore.Group, key objsto
 	for err == nil {
 		failed := g.decodeRuns(ctx, runs, first, dst)
 		if failed == nil {
-			return nil
+			return runs, nil
 		}
 		// A stripe may have been freed since its cells were read (store rule 12).
 		before := runs
 		if runs, err = locate(); err == nil && slices.EqualFunc(runs, before, sameRun) {
-			return failed
+			return nil, failed
 		}
 	}
-	return err
+	return nil, err
 }
 
+// sameRun says that two runs begin with the same bytes, since stripes never change (E1).
 func sameRun(a, b objstore.EncodedRun) bool {
-	return a.First == b.First && a.Record.Name == b.Record.Name
+	return a.First == b.First && a.Place == b.Place && a.Record.Name == b.Record.Name
 }
 
 // decodeRuns fills the encoded parts of dst, which begins with block first.

@@ -290,7 +290,10 @@ func (d *departure) addUnreadable(en objstore.Entry, err error) error {
 		err = d.l.heal(bad)
 	}
 	switch {
-	case errors.Is(err, errNoCopy), errors.Is(err, errStripeLost):
+	case errors.Is(err, errStripeLost):
+		// Its shards may be on drives that return, and the transfer would delete them.
+		return fmt.Errorf("block %d of object %v cannot be read; overwrite it, or delete its snapshot: %w", en.First, en.Key, err)
+	case errors.Is(err, errNoCopy):
 		// KindBad alone makes no layer.
 		for _, en.Kind = range []objstore.EntryKind{objstore.KindZero, objstore.KindBad} {
 			d.heads = en.AppendHead(d.heads)

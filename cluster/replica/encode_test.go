@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -355,8 +356,63 @@ func TestDegradedReadsWaitOrFail(t *testing.T) {
 		if err := <-done; !errors.Is(err, syscall.EIO) {
 			t.Fatalf("after a force: %v", err)
 		}
+		r.Propose(&state.Command{AlterCopy: &state.AlterCopy{Name: "d", Copies: 2}})
+		if r.Pass(5 * time.Second); len(r.Map().Transfers) == 0 {
+			t.Fatal("a transfer has given up blocks whose shards may return")
+		}
 		r.fill(0, 200)
+		r.Until(time.Minute, "the transfer ends", func() bool { return len(r.Map().Transfers) == 0 })
 		r.disk.Holds(r.want, 0, "written again")
+	})
+}
+
+// The group numbers more entries during the fetch than its store remembers.
+func TestPartialWriteOfAnEncodedBlockInABusyGroup(t *testing.T) {
+	encRun(t, 3, state.Coding{Data: 2, Parity: 1}, func(t *testing.T, r *encRig) {
+		r.fill(0, 100)
+		r.compact()
+		r.intercept(func(m *world.Message) world.Fate {
+			if m.Kind == wire.KindShardRead && !m.Answer {
+				return world.Fate(2 * time.Second)
+			}
+			return world.Arrives
+		})
+		var wg sync.WaitGroup
+		for _, block := range []int{10, 90} { // one in each data shard
+			wg.Go(func() { r.write(block*encBlock+5, []byte("partial")) })
+		}
+		for range 1100 {
+			if _, err := r.disk.WriteAt(r.want[:encBlock], objstore.ObjectSize); err != nil {
+				t.Fatal(err)
+			}
+		}
+		wg.Wait()
+		if n := r.stats().EncodedReads.Load(); n != 2 {
+			t.Errorf("two blocks were fetched %d times", n)
+		}
+		r.disk.Holds(r.want, 0, "afterwards")
+	})
+}
+
+// However long a VDI is overwritten, less than a quarter of its stripes is dead when it rests.
+func TestOverwritesLeaveBoundedGarbage(t *testing.T) {
+	encRun(t, 3, state.Coding{Data: 2, Parity: 1}, func(t *testing.T, r *encRig) {
+		r.fill(0, 256)
+		for round := range 24 {
+			for range 4 {
+				r.fill(int(r.rng.Uint64()%246), 10)
+			}
+			r.compact()
+			stripes, err := r.primary().Node().Stores()[0].Group(objstore.GroupID(r.group().ID)).Records(objstore.MakeKey(r.Map().Working("d").Root, 0))
+			var places int64
+			for _, s := range stripes {
+				places += int64(s.Record.Blocks())
+			}
+			if got := r.totals(); err != nil || got.Plain >= 64 || 3*places >= 4*got.Encoded {
+				t.Fatalf("round %d: %+v in stripes of %d blocks (%v)", round, got, places, err)
+			}
+		}
+		r.intact("at the end")
 	})
 }
 
@@ -583,7 +639,7 @@ func encFlip(t *testing.T, m *world.Machine, content []byte) {
 		if err != nil {
 			continue
 		}
-		for off := int64(0); off < size && bytes.Contains([]byte(name), []byte("/obj/")); off += encBlock {
+		for off := int64(0); off < size && strings.Contains(name, "/obj/"); off += encBlock {
 			if f.ReadAt(block, off); bytes.Equal(block, content) {
 				if err := m.FS().Flip(name, 8*off+99); err != nil {
 					t.Fatal(err)
@@ -620,27 +676,27 @@ func TestR25TransfersBetweenCopiesAndCodes(t *testing.T) {
 	})
 }
 
-// The drives have room for 24 MiB in three copies. Twice as much fits when it is compressed.
+// The drives have room for 12 MiB in three copies. Twice as much fits when it is compressed.
 func TestImportWaitsForTheEncoder(t *testing.T) {
 	encRun(t, 3, encOneTwo, func(t *testing.T, r *encRig) {
 		for _, m := range r.Machines() {
 			m.FS().SetCapacity(1<<30, 0)
 			r.Pass(time.Second)
-			m.FS().SetCapacity(1<<30-m.Node().Stores()[0].Space().Free+replica.RoomMargin+24<<20, 0)
+			m.FS().SetCapacity(1<<30-m.Node().Stores()[0].Space().Free+replica.RoomMargin+12<<20, 0)
 		}
 		data := make([]byte, 1<<20)
 		for block := range slices.Chunk(data, encBlock) {
 			r.rng.Read(block[:encBlock/8])
 		}
 		var off int64
-		for ; off < 48<<20; off += 1 << 20 {
+		for ; off < 24<<20; off += 1 << 20 {
 			if _, err := r.disk.WriteAt(data, off); err != nil {
 				t.Fatalf("after %d MiB: %v", off>>20, err)
 			}
 		}
 		r.disk.Holds(data, 0, "imported")
 		r.rng.Read(data)
-		for ; off < 96<<20; off += 1 << 20 {
+		for ; off < 48<<20; off += 1 << 20 {
 			if _, err := r.disk.WriteAt(data, off); errors.Is(err, syscall.ENOSPC) {
 				return
 			}

@@ -43,12 +43,21 @@ func (g *group) fetchDecoding(data *objstore.Group, r *wire.Request, v *view) er
 	return nil
 }
 
-// awaitShards passes an error on, after a pause if the request is going to try again.
-func (l *leading) awaitShards(err error) error {
+// stillEncoded says that a block is in the place from which it was decoded. A busy group cannot
+// tell that from its recent changes, because holders may take longer than it remembers them.
+func (e *edge) stillEncoded(data *objstore.Group, key objstore.Key, chain []objstore.VidGen, scratch []byte) bool {
+	if len(e.runs) == 0 {
+		return false
+	}
+	now, err := data.ReadAround(key, chain, e.block, 1, scratch, nil, true)
+	return err == nil && slices.EqualFunc(now, e.runs, sameRun)
+}
+
+// awaitShards pauses after an error for which a request is going to try again.
+func (l *leading) awaitShards(err error) {
 	if errors.Is(err, errShardsAway) && l.e.rest(shardsRetry) {
 		l.e.log.sparsely("requests are waiting for shards", l.node(), l.id, err)
 	}
-	return err
 }
 
 // retryDecoding handles a request again that found too few shards. mu is held.

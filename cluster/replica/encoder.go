@@ -165,17 +165,17 @@ func (e *Engine) encode() {
 				continue
 			}
 			if l := e.group(sg.ID).served(); l != nil && l.encoding != nil {
-				l.startEncoding(m)
+				l.startEncoding()
 			}
 		}
 	}
 }
 
 // startEncoding has a goroutine work on the objects that are due, unless one does.
-func (l *leading) startEncoding(m *state.Map) {
+func (l *leading) startEncoding() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	c, now := l.encoding, time.Now()
+	c, m, now := l.encoding, l.e.agreed(), time.Now()
 	if !l.serves() || l.local.data == nil || l.low() || c.running || now.Before(c.retry) || !l.listObjects() || len(c.pending) == 0 {
 		return
 	}

@@ -23,6 +23,7 @@ type edge struct {
 	block int
 	bytes []byte
 	err   error
+	runs  []objstore.EncodedRun // where it was, if it was decoded
 }
 
 // tablesFor is what a request other than a read needs in memory. mu is held.
@@ -86,7 +87,8 @@ func (l *leading) loadLater(r *wire.Request, v *view, b *wire.Batch) {
 			e.err = x.data.Read(t.key, chain, e.block, 1, e.bytes, nil, false)
 			<-ld.slots
 			if errors.Is(e.err, objstore.ErrEncoded) {
-				e.err = l.awaitShards(l.readBlocks(l.e.ctx, x.data, t.key, chain, e.block, e.bytes, nil))
+				e.runs, e.err = l.readRuns(l.e.ctx, x.data, t.key, chain, e.block, e.bytes, nil)
+				l.awaitShards(e.err)
 			}
 		}
 		l.loadDone(x)
@@ -117,6 +119,10 @@ func (l *leading) readEdge(r *wire.Request, v *view, block int, dst []byte) erro
 		if i >= 0 && changed != nil && !changed[block] {
 			copy(dst, x.edges[i].bytes)
 			return x.edges[i].err
+		}
+		if i >= 0 && x.edges[i].stillEncoded(x.data, key, v.chain(r.IO.Vid), dst) {
+			copy(dst, x.edges[i].bytes)
+			return nil
 		}
 	}
 	return l.local.data.Read(key, v.chain(r.IO.Vid), block, 1, dst, nil, true)

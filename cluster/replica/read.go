@@ -78,7 +78,9 @@ func (l *leading) readLater(r *wire.Request, v *view, st *objstore.Group, since 
 	}
 	l.awaitRead(cold, done, func() error {
 		if l.encoding != nil {
-			return l.awaitShards(l.fetchDecoding(st, r, v))
+			err := l.fetchDecoding(st, r, v)
+			l.awaitShards(err)
+			return err
 		}
 		l.e.readers <- struct{}{}
 		defer func() { <-l.e.readers }()

@@ -110,6 +110,9 @@ func (l *leading) beginRepair(bad *objstore.BlockError) (end func()) {
 // heal gets a good copy of a bad block and numbers it as an entry. nil says that the block is worth
 // another look.
 func (l *leading) heal(bad *objstore.BlockError) error {
+	if errors.Is(bad, objstore.ErrNoRecord) {
+		return errNoCopy
+	}
 	defer l.beginRepair(bad)()
 	data, was, err := l.goodCopy(bad)
 	switch {
