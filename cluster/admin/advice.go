@@ -27,6 +27,7 @@ var advice = map[manage.Reason]string{
 
 	// The cluster and its nodes
 	manage.UnknownNode:        "GET /v1/nodes lists the nodes",
+	manage.ShardsNeeded:       "keep it running until /v1/status shows no missing shards; if it is lost, see /v1/recovery/force",
 	manage.TooFewNodes:        "wait for more nodes, or set the field few if they will join later",
 	manage.JoinFails:          "correct the daemon's --join, or set the field few to create a new cluster here",
 	manage.NotSecure:          "POST /v1/security secures it",

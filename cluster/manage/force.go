@@ -107,6 +107,10 @@ func (m *Manager) planForce(ctx context.Context, now *state.Map) (ForcePlan, err
 func (p *ForcePlan) planShards(m *state.Map, unreadable []uint32, fates map[state.GroupID]fate) {
 	for _, g := range m.Groups {
 		f, forced := fates[g.ID]
+		if f.Fate == state.Older && len(g.Holders) > 0 { // its stripes may have been deleted since
+			f.undecodable = true
+			fates[g.ID] = f
+		}
 		if forced && f.Fate == state.Untouched || !m.Undecodable(g) && !slices.Contains(unreadable, uint32(g.ID)) {
 			continue
 		}
@@ -226,6 +230,9 @@ func (p *ForcePlan) warning(m *state.Map) string {
 	groups(p.Fewer, "%d groups will continue with fewer copies; they lose nothing unless more nodes fail.")
 	groups(p.Unflushed, "%d groups will continue with the nodes that returned; unflushed writes may be lost.")
 	groups(p.Older, "%d groups will continue with older copies: later writes ARE LOST PERMANENTLY, and so is data that a VDI inherited there from a snapshot deleted since.")
+	if p.Older > 0 && HasCodes(m) {
+		text = append(text, "With compression or an erasure code, an older copy may also lose blocks that were not written since.")
+	}
 	groups(p.Empty, "No node in service is known to have a copy of %d groups. They will continue EMPTY, or with whatever is found: writes to them ARE LOST PERMANENTLY.")
 	groups(len(p.Shards), "%d groups have too few shards left: encoded blocks that cannot be decoded ARE LOST PERMANENTLY, and reads of them fail until they are overwritten.")
 	groups(p.Untouched, "%d groups will keep waiting: none of their nodes is in service. Drain these nodes to assign the groups to others.")

@@ -131,6 +131,9 @@ func (m *Manager) RemoveNode(ctx context.Context, r NodeRequest) (Done, error) {
 	if err := m.confirm(reason, "%s", text); err != nil {
 		return Done{}, err
 	}
+	if err := m.checkShardsOf(ctx, now, n.ID); err != nil {
+		return Done{}, err
+	}
 	done, err := m.done(ctx, state.Command{NodeOut: &state.NodeOut{Node: n.ID, Remove: true}})
 	if err == nil && now.Security() >= state.PreferTLS {
 		m.warn(KnowsAuthority, "The removed node still has the key of the certificate authority.")

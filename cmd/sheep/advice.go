@@ -27,6 +27,7 @@ var advice = map[manage.Reason]string{
 
 	// The cluster and its nodes
 	manage.UnknownNode:          "`sheep node list` shows the nodes",
+	manage.ShardsNeeded:         "keep it running until `sheep cluster info` shows no missing shards; if it is lost, see `sheep cluster recover force`",
 	manage.CannotSpare:          "use --wait TIME to wait for the turn, or -f to accept the pause",
 	manage.TooFewNodes:          "wait for more nodes, or use -f if they will join later",
 	manage.JoinFails:            "correct --join, or use -f to create a new cluster here",
