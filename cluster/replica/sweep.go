@@ -152,7 +152,7 @@ func (s *survey) delete(ctx context.Context, list *shardList, ids []shard.ID) er
 
 // replacement returns the change that makes holders of the successors that have every shard of
 // their positions (E6), or nil. The survey has all records, since the group encodes nothing while
-// it has successors.
+// it has successors. The change also reports when the stripes that a forced recovery lost are gone.
 func (s *survey) replacement(ctx context.Context) (*state.HolderChange, error) {
 	var ready []state.Member
 	for at := range s.sg.Holders {
@@ -160,7 +160,12 @@ func (s *survey) replacement(ctx context.Context) (*state.HolderChange, error) {
 			ready = append(ready, list.Member)
 		}
 	}
-	if len(ready) == 0 || s.unreadRecords() != nil {
+	decodable := false
+	if s.sg.GaveUp != 0 && s.incomplete() == nil {
+		h, _ := s.health()
+		decodable = h.Lost+h.Unreadable == 0
+	}
+	if len(ready) == 0 && !decodable || s.unreadRecords() != nil {
 		return nil, nil
 	}
 	// A power cut could bring back a record that was freed before the survey.
@@ -169,7 +174,7 @@ func (s *survey) replacement(ctx context.Context) (*state.HolderChange, error) {
 	if err := s.l.makeDurable(ctx); err != nil {
 		return nil, err
 	}
-	return &state.HolderChange{Group: s.l.id, Term: s.sg.Term, HoldersAt: s.sg.HoldersAt, To: ready}, nil
+	return &state.HolderChange{Group: s.l.id, Term: s.sg.Term, HoldersAt: s.sg.HoldersAt, To: ready, Decodable: decodable}, nil
 }
 
 // complete reports whether a node has all shards of a position that can still exist.

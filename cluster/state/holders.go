@@ -32,6 +32,9 @@ type HolderChange struct {
 	Term      uint64
 	HoldersAt uint64   // of the group when the primary listed its stripes
 	To        []Member // the successors, in the incarnations that got the shards
+	// Decodable reports that the group has no lost stripe any more, which ends Group.GaveUp. After
+	// a later failure, reads then wait again.
+	Decodable bool `json:",omitempty"`
 }
 
 // HoldsShards reports whether a node is a holder of the group, or a successor.
@@ -60,7 +63,7 @@ func (m *Map) HoldersUp(g *Group) int { return m.holdersWithout(g, nil) }
 
 func (m *Map) holdersWithout(g *Group, lost []NodeID) (up int) {
 	for _, id := range g.Holders {
-		if id != NoNode && m.Nodes[id].Up && !slices.Contains(lost, id) {
+		if n := m.Node(id); n != nil && n.Up && !slices.Contains(lost, id) {
 			up++
 		}
 	}
@@ -213,7 +216,7 @@ func (e *edit) replaceHolders(c *ReplaceHolders) *Error {
 func (e *edit) replaceHolder(i int, by Member, c HolderChange) bool {
 	g := e.m.Groups[i]
 	// After another plan in between, the group may have stripes that the successors lack (E6).
-	if g.Primary != by || g.Term != c.Term || g.HoldersAt != c.HoldersAt || len(c.To) == 0 {
+	if g.Primary != by || g.Term != c.Term || g.HoldersAt != c.HoldersAt || len(c.To) == 0 && !c.Decodable {
 		return false
 	}
 	holders := slices.Clone(g.Holders)
@@ -225,6 +228,9 @@ func (e *edit) replaceHolder(i int, by Member, c HolderChange) bool {
 		holders[at] = b.Node
 	}
 	e.setHolders(i, holders, g.NextHolders)
+	if c.Decodable {
+		e.group(i).GaveUp = 0
+	}
 	return true
 }
 

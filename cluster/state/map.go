@@ -212,7 +212,8 @@ type Group struct {
 	// HoldersAt is the map index of the last change of Holders or NextHolders.
 	HoldersAt uint64 `json:"holdersAt,omitempty" level:"3"`
 	// GaveUp is the term that Force gave last to a group with holders. A stripe of an earlier term
-	// is lost if all holders have answered and fewer than K have its shards.
+	// is lost if all holders have answered and fewer than K have its shards. It is 0 again when no
+	// lost stripe is left.
 	GaveUp uint64 `json:"gaveUp,omitempty" level:"3"`
 }
 

@@ -45,7 +45,7 @@ type AlterCopy struct {
 	Code *Coding `json:",omitempty" level:"3"`
 }
 
-// DefaultCopies sets the number of copies, the code and the class that new disks get, as in AlterCopy.
+// DefaultCopies sets the copies, the code and the class that new disks get, as in AlterCopy.
 type DefaultCopies struct {
 	Copies int
 	Class  string  `json:",omitempty" level:"3"`
