@@ -31,9 +31,8 @@ func (n *Node) Locator() func(state.GroupID) Location {
 			if found || home != nil && home != d.store {
 				continue
 			}
-			if bytes, held := d.store.BytesIn(objstore.GroupID(id)); held || home != nil {
-				totals, _ := d.store.TotalsIn(objstore.GroupID(id))
-				at.Drive, at.Bytes, at.Encoded, found = d.UUID, uint64(bytes), uint64(totals.Encoded), true
+			if totals, held := d.store.TotalsIn(objstore.GroupID(id)); held || home != nil {
+				at.Drive, at.Bytes, at.Encoded, found = d.UUID, uint64(totals.Plain), uint64(totals.Encoded), true
 			}
 		}
 		return at

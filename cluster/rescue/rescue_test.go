@@ -155,3 +155,14 @@ func TestRescueAbortsSnapshotsBeingTaken(t *testing.T) {
 		t.Errorf("%+v, %v", m.Working("vm"), err)
 	}
 }
+
+func TestSurvivorsLackShards(t *testing.T) {
+	c := newCluster(t, 5, 5)
+	c.do(state.Command{CreateVDI: &state.CreateVDI{Name: "coded", Size: objectBytes, Code: &state.Coding{Data: 2, Parity: 3}}})
+	for survivors, want := range map[int]int{1: 16, 2: 0} {
+		p, err := c.survey(survivors).Preview()
+		if err != nil || p.Groups.Undecodable != want || (p.VDIs[0].Fate == Missing) != (want > 0) {
+			t.Errorf("%d survivors: %+v, %+v, %v", survivors, p.Groups, p.VDIs, err)
+		}
+	}
+}

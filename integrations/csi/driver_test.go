@@ -55,7 +55,7 @@ func TestInterruptedClone(t *testing.T) {
 func TestRefusalsLeaveNothing(t *testing.T) {
 	r := newRig(t)
 	req := request("bad", mib, capability("block", oneWriter))
-	for _, req.Parameters = range []map[string]string{{"iops": "many"}, {"copies": "0"}, {"colour": "red"}, {"class": "Fast!"}, {"encrypted": "maybe"}} {
+	for _, req.Parameters = range []map[string]string{{"iops": "many"}, {"copies": "0"}, {"copies": "4:0"}, {"compress": "maybe"}, {"colour": "red"}, {"class": "Fast!"}, {"encrypted": "maybe"}} {
 		r.want(codes.InvalidArgument, errorOf(r.CreateVolume(r.ctx, req)))
 	}
 	r.want(codes.InvalidArgument, errorOf(r.CreateVolume(r.ctx, request("bad", mib, capability("ext4", manyWriters)))))
@@ -128,7 +128,7 @@ func FuzzText(f *testing.F) {
 		if name := safeName(text); strings.ContainsAny(name, "/:\n\x00") || len(namePrefix+name+":"+groupPrefix+name) > 128 {
 			t.Errorf("the name is %q", name)
 		}
-		if p, err := parseParameters(map[string]string{"copies": text}, nil); err == nil && p.copies < 1 {
+		if p, err := parseParameters(map[string]string{"copies": text}, nil); err == nil && p.copies < 1 && p.code == "" {
 			t.Errorf("%d copies", p.copies)
 		}
 		if network, address, _ := parseEndpoint(text); network == "tcp" && strings.HasPrefix(address, "0.") {

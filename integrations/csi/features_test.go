@@ -69,6 +69,20 @@ func TestCloneHasItsOwnAccessMode(t *testing.T) {
 	r.want(codes.InvalidArgument, r.assign(single, r.nodeID, many))
 }
 
+func TestCodeAndCompression(t *testing.T) {
+	r := newRig(t)
+	for want, parameters := range map[string]map[string]string{
+		"2:1 uncompressed": {"copies": "2:1", "compress": "false"},
+		"3 compressed":     {"copies": "3", "compress": "true"},
+	} {
+		req := request("compress-"+parameters["compress"], mib, capability("block", oneWriter))
+		req.Parameters = parameters
+		if list := r.sheep("", "vdi", "list", r.create(req)); !strings.Contains(list, want) {
+			t.Errorf("%v gives %s", parameters, list)
+		}
+	}
+}
+
 func TestReadOnlyTargetOnWritableDevice(t *testing.T) {
 	r := newRig(t)
 	use := capability("block", oneWriter)

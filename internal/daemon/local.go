@@ -31,7 +31,7 @@ func (l *localNode) features() admin.Features {
 	n := l.Node
 	return admin.Features{Latest: n.Latest, Member: n.Member, Replacing: n.Replacing, DiskDoubt: n.DiskDoubt, Trust: n.Trust(), Join: n.Join, Rescuer: n,
 		Formatting: n.Formatting, LastLevel: n.LastLevel, Resting: l.resting, JoinTargets: l.joinTargets, CheckFamily: l.checkFamily, Drives: l.driveMeters, Machine: &machine{n: l.n},
-		Footprints: l.footprints, Pull: mirror.Source{Client: l.n.Client}, Written: l.written}
+		Footprints: l.footprints, Compact: l.compact, Pull: mirror.Source{Client: l.n.Client}, Written: l.written}
 }
 
 func (l *localNode) written(vids []uint32) ([]uint32, []state.GroupID) {
@@ -128,6 +128,10 @@ func (l *localNode) Check(ctx context.Context, only []uint32, event func(admin.C
 
 func (l *localNode) checkFamily(ctx context.Context, root uint32, only []uint32, event func(admin.CheckEvent)) error {
 	return l.n.Engine().RepairFamily(ctx, objstore.Vid(root), only, tellCheck(event))
+}
+
+func (l *localNode) compact(ctx context.Context, root uint32, groups []uint32, event func(admin.CheckEvent)) error {
+	return l.n.Engine().Compact(ctx, objstore.Vid(root), groups, tellCheck(event))
 }
 
 func tellCheck(event func(admin.CheckEvent)) func(replica.CheckProgress) {

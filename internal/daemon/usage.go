@@ -21,12 +21,16 @@ func (l *localNode) Usage() admin.Usage {
 // footprints sums what these blocks take on the drives of all nodes.
 func (l *localNode) footprints() manage.Footprints {
 	all, m := manage.Footprints{}, l.Map()
-	l.eachLayer(m, func(id state.GroupID, _, owner objstore.Vid, used objstore.Usage) {
+	stays := map[state.GroupID]map[objstore.Vid]int64{}
+	l.eachLayer(m, func(id state.GroupID, vid, owner objstore.Vid, used objstore.Usage) {
 		p, plain := m.Pool(id.Pool()), (used.Present-used.Encoded)*objstore.BlockSize
 		f := manage.Footprint{Stored: uint64(plain) * uint64(p.Copies)}
 		if p.Code.Encodes() {
 			f.Stored += uint64(used.Packed) * uint64(p.Code.Shards()) / uint64(p.Code.Data)
-			f.ToEncode = uint64(plain)
+			if _, known := stays[id]; !known {
+				stays[id] = l.n.Engine().Unencodable(id)
+			}
+			f.ToEncode = uint64(max(0, plain-stays[id][vid]))
 		}
 		all[owner] = all[owner].Plus(f)
 	})

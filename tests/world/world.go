@@ -39,7 +39,7 @@ type Options struct {
 	Seed  uint64 // decides what disks lose when the power is cut
 	Disks int    // of each machine; 1
 
-	// LoseUnsynced has power cuts discard all unsynced data, for tests that need a write to be lost.
+	// LoseUnsynced has power cuts discard all unsynced data, for tests that need a write lost.
 	LoseUnsynced bool
 
 	// Setup, if set, changes what a daemon is told, at each of its starts. Machine.Setup does so

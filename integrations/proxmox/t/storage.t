@@ -86,6 +86,17 @@ subtest 'encryption' => sub {
     refused(sub { activate('base-4-disk-0') }, qr/encrypted/, 'not without the key');
 };
 
+subtest 'compression' => sub {
+    local @$scfg{qw(sheepdog-copies sheepdog-compress)} = (1, 1);
+    $plugin->alloc_image('s', $scfg, 6, 'raw', 'vm-6-disk-0', 1024);
+    ok(vdi('vm-6-disk-0')->{compress}, 'new volumes are compressed');
+    ok(($plugin->status('s', $scfg))[1] > 0, 'their pool has space');
+    $plugin->free_image('s', $scfg, 'vm-6-disk-0');
+    $scfg->{'sheepdog-copies'} = '16:8';
+    refused(sub { $plugin->alloc_image('s', $scfg, 6, 'raw', 'vm-6-disk-0', 1024) },
+        qr/needs 24 nodes/, 'a code must fit the cluster');
+};
+
 subtest 'a cluster that does not come' => sub {
     my $absent = { 'sheepdog-address' => $ENV{TEST_NO_CLUSTER}, 'sheepdog-boot-wait' => 0 };
     local $PVE::Storage::Custom::Sheepdog::Cluster::MIN_WAIT = 0;

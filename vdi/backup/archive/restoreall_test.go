@@ -551,3 +551,28 @@ func TestRestoreAllFromABucket(t *testing.T) {
 		}
 	})
 }
+
+func TestRestoreAllKeepsCodesThatFit(t *testing.T) {
+	dir := t.TempDir()
+	world.Run(t, world.Options{Groups: 2}, func(t *testing.T, w *world.World) {
+		a := newSite(t, w, dir)
+		w.CreateCoded("coded", 1<<20, state.Coding{Data: 2, Parity: 1})
+		w.CreateCoded("compressed", 1<<20, state.Coding{Data: 1, Parity: 1, Compress: true})
+		a.write("coded", 0, "word")
+		a.run(a.all()...)
+		small := world.New(t, world.Options{Nodes: 2, Groups: 2})
+		defer small.End()
+		small.Found()
+		b := newSite(t, small, dir)
+		a.remove("coded")
+		for s, want := range map[*site]string{a: "code 2:1 without compression", b: "2 copies"} {
+			s.restoreAll(s.source(), archive.Selection{})
+			for name, want := range map[string]string{"coded": want, "compressed": "2 compressed copies"} {
+				if m := s.m(); m.Destination(m.Working(name)).Layout().Redundancy() != want {
+					t.Errorf("%s has %+v, want %s", name, m.Destination(m.Working(name)), want)
+				}
+			}
+		}
+		b.warned("coded gets plain copies")
+	})
+}

@@ -188,3 +188,19 @@ func TestDamagedDisksDoNotStopOthers(t *testing.T) {
 		}
 	})
 }
+
+func TestKeepCode(t *testing.T) {
+	run(t, func(t *testing.T, w *world.World, o *original, im *importer.Importer) {
+		want := map[string]uint32{"coded": o.add("coded", mib, 22, 0, 1), "plain": o.add("plain", mib, 22, 0, 1)}
+		o.inode(want["coded"])[552] = 0x11 // 2:1
+		o.write(want["coded"], 0, 1)
+		im.KeepCode, im.Copies = true, 1
+		must(t, im.Cluster(w.Ctx))
+		equal(t, w, o, want)
+		for name, redundancy := range map[string]string{"coded": "code 2:1", "plain": "1 copy"} {
+			if m := w.Map(); m.Destination(m.Working(name)).Layout().Redundancy() != redundancy {
+				t.Errorf("%s has %+v", name, m.Destination(m.Working(name)))
+			}
+		}
+	})
+}
