@@ -137,6 +137,22 @@ groups:
           summary: "Some data has too few copies"
           description: "Run `sheep cluster info`. Start the nodes that it names, or add a node."
 
+      - alert: ShardsMissing
+        expr: sum by (job) (sheepdog_shards_missing) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Nodes in service lack shards of encoded data"
+          description: "`sheep cluster info` says why the rebuild does not proceed."
+
+      - alert: EncodedDataUnreadable
+        expr: sum by (job, state) (sheepdog_stripes_undecodable) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Some encoded data has too few shards to be read"
+          description: "Start the nodes that `sheep cluster info` names. Restore what was given up."
+
       - alert: ResyncStuck
         expr: max by (job) (sheepdog_recovery_nodes) > 0 and sum by (job) (rate(sheepdog_recovery_bytes_total[5m])) == 0
         for: 15m

@@ -352,3 +352,25 @@ tests:
             exp_annotations:
               summary: "The two sites of mirror set shop have diverged"
               description: "Nothing is copied. Choose a site, and run `sheep mirror yield` at the other."
+
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_shards_missing{job="sheepdog",instance="a:7000"}', values: 0x9 5x30}
+      - {series: 'sheepdog_stripes_undecodable{job="sheepdog",instance="a:7000",state="lost"}', values: 0x19 1x20}
+    alert_rule_test:
+      - {alertname: ShardsMissing, eval_time: 24m, exp_alerts: []}
+      - alertname: ShardsMissing
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sheepdog}
+            exp_annotations:
+              summary: "Nodes in service lack shards of encoded data"
+              description: "`sheep cluster info` says why the rebuild does not proceed."
+      - {alertname: EncodedDataUnreadable, eval_time: 20m, exp_alerts: []}
+      - alertname: EncodedDataUnreadable
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: sheepdog, state: lost}
+            exp_annotations:
+              summary: "Some encoded data has too few shards to be read"
+              description: "Start the nodes that `sheep cluster info` names. Restore what was given up."
