@@ -240,8 +240,9 @@ func TestMirrorSitesInAnyOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		a, b := mirrorPair(t)
 		sites, writes, forced := []*mirrorSite{a, b}, 1, false
+		a.hasty, b.hasty = true, true
 		pending := map[*mirrorSite][]Command{}
-		for range 25 {
+		for range 40 {
 			i := rapid.IntRange(0, 1).Draw(t, "site")
 			s, other := sites[i], sites[1-i]
 			switch action := rapid.SampledFrom([]string{"write", "stage", "update", "pull", "pull", "demote", "promote", "force", "yield"}).Draw(t, "action"); action {
@@ -278,6 +279,11 @@ func TestMirrorSitesInAnyOrder(t *testing.T) {
 				t.Fatal("both sites are primary")
 			}
 			if err := mirrorKeepsAll(sites, writes); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, s := range sites {
+			if _, err := DecodeMap(written(t, s.m)); err != nil {
 				t.Fatal(err)
 			}
 		}

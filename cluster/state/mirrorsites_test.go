@@ -15,6 +15,7 @@ type mirrorSite struct {
 	t      rapid.TB
 	m      *Map
 	layers map[VidGen][]int
+	hasty  bool // it does not check the map after each command
 }
 
 func newMirrorSite(t rapid.TB, name string) *mirrorSite {
@@ -38,8 +39,12 @@ func mirrorPair(t rapid.TB) (a, b *mirrorSite) {
 func (s *mirrorSite) do(c Command) Result {
 	s.t.Helper()
 	c.Time = time.Unix(1_800_000_000+int64(s.m.Index), 0)
-	old, before := s.m, written(s.t, s.m)
 	var r Result
+	if s.hasty {
+		s.m, r = s.m.Apply(s.m.Index+1, &c)
+		return r
+	}
+	old, before := s.m, written(s.t, s.m)
 	s.m, r = old.Apply(old.Index+1, &c)
 	if !bytes.Equal(before, written(s.t, old)) {
 		s.t.Fatalf("%+v changed a map that was handed out", c)
