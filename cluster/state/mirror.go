@@ -212,6 +212,20 @@ func (m *Map) Holds(v *VDI) string {
 	return ""
 }
 
+// NewestEqual returns the newest snapshot that is known to equal snap, which may be snap itself. On
+// a standby these are the snapshots that were taken since its last round. The next round builds on
+// the newest, so that they stay ancestors of the VDI, and its backups can be incremental.
+func (m *Map) NewestEqual(snap *VDI) *VDI {
+	if v := m.Working(snap.Name); v != nil && m.Holds(v) == m.OriginOf(snap) {
+		for _, a := range m.Chain(v.Vid) {
+			if w := m.VDI(a.Vid); w.State == Frozen {
+				return w
+			}
+		}
+	}
+	return snap
+}
+
 // MirrorKeeps says that a snapshot is, or may be, the newest one that both sites have (M3).
 func (m *Map) MirrorKeeps(snap *VDI) bool {
 	superseded := func(v *VDI) bool { return v.Common && v.SnapID > snap.SnapID }

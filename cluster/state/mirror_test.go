@@ -37,10 +37,17 @@ func TestADrillDoesNotStopTheMirror(t *testing.T) {
 	a, b := mirrorPair(t)
 	b.must(Command{CloneVDI: &CloneVDI{Name: "db", Snap: b.set().Round, New: "drill"}})
 	b.freeze(b.must(Command{CloseVDI: &CloseVDI{Name: "db", Tag: "mine"}}))
+	if got := b.m.NewestEqual(b.m.RoundOf("shop")[0]); got.Tag != "mine" {
+		t.Errorf("the next round would build on %s", got.Address())
+	}
+	a.write("db", 2)
+	a.freeze(a.must(Command{CloseVDI: &CloseVDI{Name: "db", Tag: "newer"}}))
+	if got := a.m.NewestEqual(a.m.RoundOf("shop")[0]); got.Mirror == "" {
+		t.Errorf("at the primary site, %s counts as equal to the round", got.Address())
+	}
 	reader := b.must(Command{OpenRead: &OpenRead{Name: "db", Client: "c", Holder: Member{Node: NoNode}}})
 	b.write("drill", 7)
 	b.must(mirrorOpen("drill"))
-	a.write("db", 2)
 	b.mustPull(a)
 	b.has("db:mine[1] db[1 2] drill[1 7] log[]")
 	if v := b.m.VDI(reader.Vid); b.m.Session(reader.Sess.ID) == nil || v.Dead() || !slices.Equal(b.read(v), []int{1}) {

@@ -91,7 +91,7 @@ func (s *staged) begin(ctx context.Context) error {
 // which examine found equal to the base. For a full stream any snapshot will do.
 func (s *staged) parent(ctx context.Context) (*state.VDI, error) {
 	if s.base != nil && (s.level3 || s.over == nil) {
-		return s.base, nil
+		return s.Client.Map().NewestEqual(s.base), nil
 	}
 	if v := s.Client.Map().VDI(s.over.Parent); v != nil && v.State == state.Frozen && v.Name == s.Name {
 		return v, nil
