@@ -34,11 +34,12 @@ type HeldCopy struct {
 
 // Offer is a round that a standby may pull.
 type Offer struct {
-	Now   time.Time       `json:"now" description:"by this site's clock"`
-	Set   state.MirrorSet `json:"set"`
-	State OfferState      `json:"state" description:"round, idle or none"`
-	VDIs  []OfferedVDI    `json:"vdis,omitempty"`
-	Nodes []string        `json:"nodes,omitempty" description:"other addresses for the next requests"`
+	Cluster string          `json:"cluster" description:"the identity of this site"`
+	Now     time.Time       `json:"now" description:"by this site's clock"`
+	Set     state.MirrorSet `json:"set"`
+	State   OfferState      `json:"state" description:"round, idle or none"`
+	VDIs    []OfferedVDI    `json:"vdis,omitempty"`
+	Nodes   []string        `json:"nodes,omitempty" description:"other addresses for the next requests"`
 }
 
 // OfferState says what an Offer holds.

@@ -88,10 +88,13 @@ func (s *shell) mirrorRun(c *cli.Context) error {
 			return nil
 		}
 		results, err := mirror.New(cfg).Once(ctx)
-		if err != nil {
-			return err
+		if err == nil {
+			err = log.summarize(results, cfg.Sets)
 		}
-		return log.summarize(results, cfg.Sets)
+		if _, ok := errors.AsType[*manage.ConnError](err); ok {
+			return systemf("%v", err) // without the advice to use -a, which is for this site
+		}
+		return err
 	})
 	if err != nil {
 		return fmt.Errorf("Failed to mirror from %s: %w", c.Args().First(), err)
@@ -170,7 +173,7 @@ func (l *mirrorLog) print(r mirror.Result) {
 		output.Fields(l.s.out, row.Set, row.Outcome, row.Received, cmp.Or(row.Round, "-"))
 	case l.style != output.Text:
 	case r.Outcome == mirror.Updated:
-		l.s.printf("%s: received %s (%s)\n", r.Set, r.Round, units.Human(uint64(r.Bytes)))
+		l.s.printf("%s: received %s (%s)\n", r.Set, r.Round, units.HumanFine(uint64(r.Bytes)))
 	case r.Outcome == mirror.Idle:
 		l.s.printf("%s: up to date\n", r.Set)
 	case r.Outcome == mirror.Waiting:

@@ -31,7 +31,7 @@ func (l *localNode) features() admin.Features {
 	n := l.Node
 	return admin.Features{Latest: n.Latest, Member: n.Member, Replacing: n.Replacing, DiskDoubt: n.DiskDoubt, Trust: n.Trust(), Join: n.Join, Rescuer: n,
 		Formatting: n.Formatting, LastLevel: n.LastLevel, Resting: l.resting, JoinTargets: l.joinTargets, CheckFamily: l.checkFamily, Drives: l.driveMeters, Machine: &machine{n: l.n},
-		Footprints: l.footprints, Compact: l.compact, Pull: mirror.Source{Client: l.n.Client}, Written: l.written}
+		Footprints: l.footprints, Compact: l.compact, Pull: mirror.NewSource(l.n.Client), Written: l.written}
 }
 
 func (l *localNode) written(vids []uint32) ([]uint32, []state.GroupID) {

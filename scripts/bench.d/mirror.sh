@@ -19,7 +19,7 @@ scenario_mirror_round() {
   must "make a set" on 1 vdi set db mirror=shop
   CLI_LIMIT=1800 must "first copy" mirror_once
   sync -f "$W"
-  sleep 15 # the nodes' checkpoints
+  sleep "$(pick 20 60)" # the nodes' checkpoints of the fill
   for ((turn = 0; turn < turns + 4; turn++)); do
     must "write" qemu-io -f raw -c "write -P $((turn + 1)) $((turn * 400))M 4k" "$(uri 1 db)"
     commands=$(raft_commands)

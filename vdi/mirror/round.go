@@ -60,7 +60,9 @@ func (r *round) pull(ctx context.Context, abandon string) (updated bool, err err
 	}
 	q := manage.OfferRequest{Set: r.name, Peer: r.m.Site(), Standby: *r.set, Copies: heldCopies(r.m, r.set), Abandon: abandon}
 	err = r.There.call(ctx, offerTimeout, func(ctx context.Context, c *manage.Client) (err error) {
-		r.offer, err = c.PullOffer(ctx, q)
+		if r.offer, err = c.PullOffer(ctx, q); err == nil && r.offer.Cluster != r.there.Cluster {
+			return fmt.Errorf("%s %w", c.Addr(), errOtherCluster)
+		}
 		return err
 	})
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"sync"
 	"time"
@@ -121,7 +122,11 @@ func (s *Site) try(ctx context.Context, f func(*manage.Client) error) (first err
 		if ctx.Err() != nil {
 			return err
 		}
-		if s.drop(c); !nodeFailed(err) && (first == nil || slices.Contains(s.given, addr)) {
+		if nodeFailed(err) || errors.Is(err, fs.ErrPermission) {
+			s.drop(c)
+		}
+		// A learned address may lead to a stranger, whose refusal says nothing about the site.
+		if !nodeFailed(err) && (first == nil || slices.Contains(s.given, addr)) {
 			return err
 		}
 		if first == nil {

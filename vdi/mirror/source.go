@@ -21,12 +21,19 @@ const (
 	// time doubles with each snapshot that the VDIs have already.
 	abandonAfter = 10 * time.Minute
 	closeTimeout = 15 * time.Second
+	// streamsMax bounds a node's memory for streams. It is what two services can request at once.
+	streamsMax = 2 * (fullSlots + changeSlots)
 )
 
 // Source is the manage.PullSource of a node.
 type Source struct {
-	// Client returns the node's client, or nil while the node has none.
-	Client func() *client.Client
+	client  func() *client.Client
+	streams chan struct{} // slots
+}
+
+// NewSource returns the source of a node. client returns nil while the node has no client.
+func NewSource(client func() *client.Client) Source {
+	return Source{client, make(chan struct{}, streamsMax)}
 }
 
 // Offer describes the round that a standby should pull next. It offers an unconfirmed round again
@@ -157,7 +164,7 @@ func unchanged(ctx context.Context, site manage.PullSite, m *state.Map, pairs []
 
 // describe is an offer without a round.
 func describe(m *state.Map, set *state.MirrorSet, is manage.OfferState) manage.Offer {
-	o := manage.Offer{Now: time.Now(), Set: *set, State: is}
+	o := manage.Offer{Cluster: m.Site(), Now: time.Now(), Set: *set, State: is}
 	for _, n := range m.Nodes {
 		if n.Up {
 			o.Nodes = append(o.Nodes, n.Addr)
@@ -255,9 +262,15 @@ func (s Source) Stream(ctx context.Context, m *state.Map, r manage.StreamRequest
 	if snap == nil || base == nil && r.Base != "" {
 		return manage.Refuse(fs.ErrNotExist, "", "the mirror set %.100q no longer has the requested snapshot", r.Set)
 	}
-	c := s.Client()
+	c := s.client()
 	if c == nil {
 		return manage.ErrStarting
+	}
+	select {
+	case s.streams <- struct{}{}:
+		defer func() { <-s.streams }()
+	default: // the standby tries another node
+		return manage.Refuse(manage.ErrNoAnswer, "", "this node sends %d streams already", streamsMax)
 	}
 	src, err := backup.OpenAgainst(ctx, c, snap, base)
 	if err != nil {
