@@ -34,7 +34,7 @@ type HeldCopy struct {
 
 // Offer is a round that a standby may pull.
 type Offer struct {
-	Cluster string          `json:"cluster" description:"the identity of this site"`
+	Cluster string          `json:"cluster" description:"the cluster's identity, with the part that a rescue adds"`
 	Now     time.Time       `json:"now" description:"by this site's clock"`
 	Set     state.MirrorSet `json:"set"`
 	State   OfferState      `json:"state" description:"round, idle or none"`

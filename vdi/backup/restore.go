@@ -115,9 +115,7 @@ func (s *staged) complete(ctx context.Context, r *Reader) error {
 		err = s.commit(ctx, snap)
 	}
 	switch {
-	case err != nil && s.resumable() && (ctx.Err() != nil || errors.Is(err, errRead) && !errors.Is(err, ErrDamaged)):
-		return err
-	case err != nil && s.transfer != nil && errors.Is(err, ErrCut):
+	case err != nil && s.continuable(ctx, err):
 		return err
 	case err != nil:
 		return errors.Join(err, s.Abandon(ctx))
@@ -125,6 +123,14 @@ func (s *staged) complete(ctx context.Context, r *Reader) error {
 		return s.snapshotOnly()
 	}
 	return s.configure(ctx)
+}
+
+// continuable reports whether the staging VDI is worth keeping after an error.
+func (s *staged) continuable(ctx context.Context, err error) bool {
+	if s.transfer == nil {
+		return s.resumable() && (ctx.Err() != nil || errors.Is(err, errRead) && !errors.Is(err, ErrDamaged))
+	}
+	return (ctx.Err() != nil || Broken(err)) && (s.next > 0 || s.checkpointed)
 }
 
 // rest reads a stream to its end, and says whether it is good.

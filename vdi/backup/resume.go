@@ -35,6 +35,15 @@ func Unfinished(v *state.VDI) bool {
 	return found
 }
 
+// Transferring returns the origin of the snapshot whose transfer a staging VDI holds, or "".
+func Transferring(v *state.VDI) string {
+	progress, _ := v.Attribute([]byte(progressAttribute))
+	if words := strings.Split(string(progress), " "); len(words) == 5 {
+		return words[0]
+	}
+	return ""
+}
+
 func (s *staged) resumable() bool { return s.transfer != nil || s.t.Resumable && s.over == nil }
 
 // progressPrefix begins the progress of the staging VDI v. A transfer does not verify old objects
@@ -105,5 +114,6 @@ func (s *staged) checkpoint(ctx context.Context, d *client.Disk, next uint64) er
 	}
 	progress := state.Attribute{Key: []byte(progressAttribute), Value: fmt.Append(nil, s.progressPrefix(v), next)}
 	_, err = s.Do(ctx, state.Command{SetVDI: &state.SetVDI{Name: v.Name, Attributes: []state.Attribute{progress}}})
+	s.checkpointed = s.checkpointed || err == nil
 	return err
 }

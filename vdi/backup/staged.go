@@ -45,6 +45,8 @@ type staged struct {
 
 	wrote []*written
 	next  uint64 // an earlier restore has written the objects before this one (resume.go)
+
+	checkpointed bool // this restore has recorded progress
 }
 
 func number(v *state.VDI) string { return strconv.FormatUint(uint64(v.SnapID), 10) }

@@ -70,12 +70,11 @@ func surplus(m *state.Map, set *state.MirrorSet) (list []state.VidGen) {
 	return list
 }
 
-// rescuedSince reports whether a snapshot's cluster was rescued after it took the one that the
-// standby holds. A rescue adds to the cluster's name in all origins.
-func rescuedSince(held, origin string) bool {
-	before, _, _ := strings.Cut(held, "/")
-	now, _, _ := strings.Cut(origin, "/")
-	return before != now && backup.ClusterOf(before) == backup.ClusterOf(now)
+// lostInRescue reports whether a copy holds a snapshot that the other cluster has lost in a rescue.
+// cluster is that cluster's present identity, and h heads the copy's next stream.
+func lostInRescue(held, cluster string, h *backup.Head) bool {
+	then, _, _ := strings.Cut(held, "/")
+	return then != cluster && backup.ClusterOf(then) == backup.ClusterOf(cluster) && held != h.Base && held != h.Origin
 }
 
 // layoutFor returns the layout for the copy of a VDI: that of the original, on drives of a class.

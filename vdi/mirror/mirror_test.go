@@ -2,6 +2,7 @@ package mirror_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"math/rand/v2"
 	"strings"
@@ -72,7 +73,7 @@ func TestIdleSetCostsNoCommand(t *testing.T) {
 
 // A set is not idle just because the node with its changes is silent.
 func TestSilentNodeHidesNoWrite(t *testing.T) {
-	twoSites(t, world.Options{}, world.Options{Nodes: 1}, func(a, b *site) {
+	twoSites(t, world.Options{Groups: 16}, world.Options{Nodes: 1}, func(a, b *site) {
 		a.create("db", 32*object)
 		b.pull(mirror.Updated)
 		m, leader := a.m(), a.w.Leader()
@@ -286,7 +287,8 @@ func TestFirstCopyContinuesOverABreakingLine(t *testing.T) {
 	})
 }
 
-// The killed run's round is older than the next run, so that has to take a second one.
+// The killed run's round is older than the next run, so that has to take a second one. A VDI that
+// joins meanwhile costs the others no progress.
 func TestKilledRunIsContinued(t *testing.T) {
 	small(t, func(a, b *site) {
 		a.fill("db", 8)
@@ -302,10 +304,11 @@ func TestKilledRunIsContinued(t *testing.T) {
 			a.Error("an incomplete copy has its name")
 		}
 		a.write("db", 0, noise(9, 4096))
+		a.create("late", object)
 		if sent := b.pull(mirror.Updated); sent > 4<<20 {
 			a.Errorf("the rest took %d bytes", sent)
 		}
-		if b.equal("db"); len(b.m().MirrorStaging(set)) > 0 {
+		if b.equal("db", "late"); len(b.m().MirrorStaging(set)) > 0 {
 			a.Error("a staging VDI is left")
 		}
 	})
@@ -438,26 +441,60 @@ func TestWrongClock(t *testing.T) {
 	})
 }
 
+// The survivor of a rescue has an unconfirmed round, and has missed two later ones (M5).
 func TestRescuedSiteDiscardsNothing(t *testing.T) {
 	twoSites(t, world.Options{MinCopies: 1}, world.Options{Nodes: 1}, func(a, b *site) {
-		a.create("db", object)
-		a.write("db", 0, noise(1, 4096))
-		b.pull(mirror.Updated)
-		before := a.contents("db")
-		a.user.Close()
-		a.w.Kill(world.Kill, a.w.Machine(1), a.w.Machine(2))
-		time.Sleep(time.Minute)
-		_, err := a.w.Machine(0).Rescue()
-		a.ok(err)
-		a.w.Until(time.Minute, "the rescued cluster serves", func() bool { return a.w.AllServe(a.w.Machine(0)) })
-		a.user = a.w.Program("later")
-		for i := range byte(3) {
-			a.write("db", 0, noise(2+i, 4096))
-			b.pull(mirror.Updated)
+		rounds := func(first byte) {
+			for i := range byte(3) {
+				a.write("db", 0, noise(first+i, 4096))
+				b.pull(mirror.Updated)
+			}
 		}
+		a.create("db", object)
+		b.pull(mirror.Updated)
+		a.write("db", 0, noise(1, 4096))
+		a.do(state.Command{MirrorSnapshot: &state.MirrorSnapshot{Set: set, Peer: b.m().Site()}})
+		time.Sleep(5 * time.Second)
+		survivor := a.w.Machine(2)
+		survivor.Kill()
+		time.Sleep(10 * time.Second)
+		rounds(2)
+		lost := a.contents("db")
+		a.user.Close()
+		a.w.Kill(world.Kill, a.w.Others(survivor)...)
+		survivor.Start()
+		await(a, "the site is rescued", func() bool { _, err := survivor.Rescue(); return err == nil })
+		a.user, b.line.first = a.w.Program("later"), survivor.Host
+		rounds(5)
 		b.equal("db")
-		if kept := b.tagged("db", "before-rescue-"); len(kept) != 1 || !bytes.Equal(b.contents(kept[0].Address()), before) {
-			a.Errorf("the standby keeps %d snapshots from before the rescue", len(kept))
+		if kept := b.tagged("db", "before-rescue-"); len(kept) != 1 || !bytes.Equal(b.contents(kept[0].Address()), lost) {
+			a.Errorf("the standby keeps %d snapshots from before the rescue, and not the lost writes alone", len(kept))
+		}
+	})
+}
+
+// aborting is a cluster that aborts every snapshot.
+type aborting struct {
+	manage.Cluster
+	tries *int
+}
+
+func (c aborting) Propose(context.Context, *state.Command) (state.Result, error) {
+	*c.tries++
+	return state.Result{}, manage.Refuse(syscall.EBUSY, manage.SnapshotAborted, "aborted")
+}
+
+func TestAbortedRoundIsNotRepeatedAtOnce(t *testing.T) {
+	small(t, func(a, b *site) {
+		a.create("db", object)
+		source, tries := mirror.NewSource(nil), 0
+		r := manage.OfferRequest{Set: set, Peer: b.m().Site(), Standby: state.MirrorSet{Role: state.MirrorStandby}}
+		for range 15 {
+			source.Offer(a.w.Ctx, manage.PullSite{Cluster: aborting{a.admin(), &tries}}, r)
+			time.Sleep(5 * time.Second)
+		}
+		if tries != 2 {
+			a.Errorf("%d snapshots were begun in 75 s", tries)
 		}
 	})
 }

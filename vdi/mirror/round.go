@@ -60,7 +60,7 @@ func (r *round) pull(ctx context.Context, abandon string) (updated bool, err err
 	}
 	q := manage.OfferRequest{Set: r.name, Peer: r.m.Site(), Standby: *r.set, Copies: heldCopies(r.m, r.set), Abandon: abandon}
 	err = r.There.call(ctx, offerTimeout, func(ctx context.Context, c *manage.Client) (err error) {
-		if r.offer, err = c.PullOffer(ctx, q); err == nil && r.offer.Cluster != r.there.Cluster {
+		if r.offer, err = c.PullOffer(ctx, q); err == nil && state.BaseIdentity(r.offer.Cluster) != r.there.Cluster {
 			return fmt.Errorf("%s %w", c.Addr(), errOtherCluster)
 		}
 		return err
@@ -149,7 +149,7 @@ func (r *round) receive(ctx context.Context, fresh bool) error {
 	if err := transfers.Wait(); err != nil {
 		return err
 	}
-	if err := r.keepRescued(ctx, update); err != nil {
+	if err := r.keepRescued(ctx, heads); err != nil {
 		return err
 	}
 	if err := r.do(ctx, state.Command{MirrorUpdate: update}); err != nil {
@@ -237,13 +237,13 @@ func (r *round) transfer(ctx context.Context, o manage.OfferedVDI, h *backup.Hea
 	}
 }
 
-// keepRescued takes ordinary snapshots of the copies before the first round from a rescued cluster.
-// That cluster may have lost writes which only the copies have (M5).
-func (r *round) keepRescued(ctx context.Context, update *state.MirrorUpdate) error {
+// keepRescued takes an ordinary snapshot of each copy that has writes which the other cluster may
+// have lost in a rescue (M5).
+func (r *round) keepRescued(ctx context.Context, heads []*backup.Head) error {
 	tag := rescuedTag + strings.TrimPrefix(r.set.Round, state.MirrorTagPrefix)
-	for _, x := range update.VDIs {
-		v := r.m.Member(r.name, x.ID)
-		if v == nil || !rescuedSince(r.m.Holds(v), x.Origin) {
+	for i, o := range r.offer.VDIs {
+		v := r.m.Member(r.name, o.ID)
+		if v == nil || !lostInRescue(r.m.Holds(v), r.offer.Cluster, heads[i]) {
 			continue
 		}
 		if _, err := r.cluster().Snapshot(ctx, v.Name, tag); err != nil && !errors.Is(err, fs.ErrExist) {

@@ -224,7 +224,8 @@ func (r *round) step(ctx context.Context, res *Result) (pulled bool, err error) 
 	case step == state.MirrorConflict:
 		return false, r.conflict(ctx, here, there)
 	case step == state.MirrorWait && here != nil && here.Role == state.MirrorStandby && !there.Sends():
-		return false, r.unmoved(ctx, here, errors.New("the other site is not the primary site of this set, or its user has no grant for it"))
+		return false, r.unmoved(ctx, here, fmt.Errorf("the other site is not the primary site of this set, or its user has no grant for it; "+
+			"if the set is gone there, %s makes ordinary VDIs of the copies", backup.Suggest("mirror end", []string{r.name})))
 	case step == state.MirrorWait:
 		return false, nil
 	}

@@ -2,6 +2,7 @@ package mirror_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -41,7 +42,7 @@ type site struct {
 
 func twoSites(t *testing.T, first, second world.Options, f func(a, b *site)) {
 	t.Parallel()
-	first.Groups, second.Groups = 4, 4
+	first.Groups, second.Groups = cmp.Or(first.Groups, 4), 4
 	world.Run(t, first, func(t *testing.T, w *world.World) {
 		far := world.New(t, second)
 		defer far.End()
@@ -64,6 +65,7 @@ func small(t *testing.T, f func(a, b *site)) {
 // line is the connection to the other site.
 type line struct {
 	to       *world.World
+	first    string // the node that new services are given; "": n0
 	received atomic.Int64
 	down     atomic.Bool
 	before   atomic.Pointer[func() error] // is called before each read and write
@@ -143,10 +145,9 @@ func (s *site) service() *service {
 	host := fmt.Sprint("mirror", s.services.Add(1))
 	p := s.w.ProgramWith(host, func(c *client.Config) { cfg.Propose = c.Propose })
 	here, there := s.w.Net.Host(host), lineEnd{s.line, new(atomic.Bool)}
-	first := []string{"n0" + world.Port}
 	cfg.Client = p.Client
-	cfg.Here = mirror.NewSite(first, func(addr string) (*manage.Client, error) { return manage.NewClientOn(here, addr), nil })
-	cfg.There = mirror.NewSite(first, func(addr string) (*manage.Client, error) { return manage.NewClientOn(there, addr), nil })
+	cfg.Here = mirror.NewSite([]string{"n0" + world.Port}, func(addr string) (*manage.Client, error) { return manage.NewClientOn(here, addr), nil })
+	cfg.There = mirror.NewSite([]string{cmp.Or(s.line.first, "n0") + world.Port}, func(addr string) (*manage.Client, error) { return manage.NewClientOn(there, addr), nil })
 	ctx, cancel := context.WithCancel(s.w.Ctx)
 	return &service{mirror.New(cfg), ctx, sync.OnceFunc(func() {
 		there.dead.Store(true)

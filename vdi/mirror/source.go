@@ -7,6 +7,8 @@ import (
 	"io"
 	"io/fs"
 	"slices"
+	"sync"
+	"syscall"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
@@ -20,6 +22,9 @@ const (
 	// helps only if the block was overwritten, and it begins its transfers from the start. So the
 	// time doubles with each snapshot that the VDIs have already.
 	abandonAfter = 10 * time.Minute
+	// abortedPause follows a round that was aborted. Guests have waited for it in vain, and would
+	// for the next.
+	abortedPause = time.Minute
 	closeTimeout = 15 * time.Second
 	// streamsMax bounds a node's memory for streams. It is what two services can request at once.
 	streamsMax = 2 * (fullSlots + changeSlots)
@@ -29,17 +34,18 @@ const (
 type Source struct {
 	client  func() *client.Client
 	streams chan struct{} // slots
+	aborted *sync.Map     // by set, when its last round was aborted
 }
 
 // NewSource returns the source of a node. client returns nil while the node has no client.
 func NewSource(client func() *client.Client) Source {
-	return Source{client, make(chan struct{}, streamsMax)}
+	return Source{client, make(chan struct{}, streamsMax), new(sync.Map)}
 }
 
 // Offer describes the round that a standby should pull next. It offers an unconfirmed round again
 // instead of taking another. So a broken transfer can continue, and a standby that fails does not
 // make snapshots pile up.
-func (Source) Offer(ctx context.Context, site manage.PullSite, r manage.OfferRequest) (manage.Offer, error) {
+func (s Source) Offer(ctx context.Context, site manage.PullSite, r manage.OfferRequest) (manage.Offer, error) {
 	m, set, err := setOf(ctx, site, r.Set, r.Peer)
 	if err != nil {
 		return manage.Offer{}, err
@@ -56,13 +62,39 @@ func (Source) Offer(ctx context.Context, site manage.PullSite, r manage.OfferReq
 	case set.Role == state.MirrorDemoted, pending(m, set, r):
 		return offerRound(ctx, site, m, set, r)
 	}
-	if _, err := (&manage.Manager{Cluster: site.Cluster}).MirrorSnapshot(ctx, r.Set, r.Peer); err != nil {
+	if err := s.takeRound(ctx, site, r); err != nil {
 		return manage.Offer{}, err
 	}
 	if m, set, err = setOf(ctx, site, r.Set, r.Peer); err != nil {
 		return manage.Offer{}, err
 	}
 	return offerRound(ctx, site, m, set, r)
+}
+
+func (s Source) takeRound(ctx context.Context, site manage.PullSite, r manage.OfferRequest) error {
+	if at, ok := s.aborted.Load(r.Set); ok && time.Since(at.(time.Time)) < abortedPause {
+		return manage.Refuse(syscall.EBUSY, manage.SnapshotAborted, "the last snapshot was aborted; the next one waits for a minute, so that guests can write")
+	}
+	_, err := (&manage.Manager{Cluster: site.Cluster}).MirrorSnapshot(ctx, r.Set, r.Peer)
+	if manage.ReasonOf(err) == manage.SnapshotAborted {
+		s.aborted.Store(r.Set, time.Now())
+	}
+	return err
+}
+
+// roundOf returns the snapshots of a set's newest round, or nil if one is missing. VDIs that have
+// joined since wait for the next round, so that the transfers of the others can continue.
+func roundOf(m *state.Map, set *state.MirrorSet, r manage.OfferRequest) (list []*state.VDI) {
+	for _, v := range m.Members(set.Name) {
+		snaps := snapshotsOf(m, set, v)
+		switch {
+		case len(snaps) > 0 && snaps[0].Tag == set.Round:
+			list = append(list, snaps[0])
+		case len(snaps) > 0 || copyOf(r, v).ID != "":
+			return nil
+		}
+	}
+	return list
 }
 
 // setOf returns the newest map and a set that peer may pull.
@@ -85,7 +117,10 @@ func setOf(ctx context.Context, site manage.PullSite, name, peer string) (*state
 
 // pending reports whether the set's newest round was taken here, and has yet to reach the standby.
 func pending(m *state.Map, set *state.MirrorSet, r manage.OfferRequest) bool {
-	snaps := m.RoundOf(set.Name)
+	if n := len(m.Rescues); n > 0 && set.Version <= m.Rescues[n-1].End.Index && r.Standby.Round != "" {
+		return false // the standby may have later rounds, which the rescue has lost
+	}
+	snaps := roundOf(m, set, r)
 	if snaps == nil || slices.Contains([]string{"", r.Standby.Round, set.Confirmed, set.From}, set.Round) {
 		return false
 	}
@@ -164,7 +199,7 @@ func unchanged(ctx context.Context, site manage.PullSite, m *state.Map, pairs []
 
 // describe is an offer without a round.
 func describe(m *state.Map, set *state.MirrorSet, is manage.OfferState) manage.Offer {
-	o := manage.Offer{Cluster: m.Site(), Now: time.Now(), Set: *set, State: is}
+	o := manage.Offer{Cluster: m.Cluster, Now: time.Now(), Set: *set, State: is}
 	for _, n := range m.Nodes {
 		if n.Up {
 			o.Nodes = append(o.Nodes, n.Addr)
@@ -186,7 +221,7 @@ func offered(m *state.Map, v *state.VDI) manage.OfferedVDI {
 // offerRound describes the set's newest round, each VDI against the newest snapshot that both sites
 // have.
 func offerRound(ctx context.Context, site manage.PullSite, m *state.Map, set *state.MirrorSet, r manage.OfferRequest) (manage.Offer, error) {
-	snaps := m.RoundOf(set.Name)
+	snaps := roundOf(m, set, r)
 	if snaps == nil || !set.Sends() {
 		return manage.Offer{}, manage.Refuse(state.ErrStale, "", "a VDI of the mirror set %s lacks the snapshot %s", set.Name, set.Round)
 	}

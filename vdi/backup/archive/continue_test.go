@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 )
 
@@ -27,18 +28,7 @@ func TestRunToClusterContinues(t *testing.T) {
 					}
 				}
 				d.Close()
-				ctx, cancel := context.WithCancel(a.w.Ctx)
-				run := a.newRun(b.asTarget(a))
-				run.Report = func(_ string, done, _ uint64) {
-					if time.Sleep(11 * time.Second); done == 6*client.ObjectSize {
-						cancel()
-					}
-				}
-				var err error
-				run.Disks(ctx, []string{"vm"}, func(_ string, save func() (*archive.Done, error)) { _, err = save() })
-				if cancel(); err == nil {
-					t.Fatal("the interrupted run succeeded")
-				}
+				a.interruptedTo(b, "vm", 6)
 				done, err := a.tryTo(b.asTarget(a), "vm")
 				if err != nil || done.Bytes > 3*each {
 					t.Fatalf("the next run: %+v, %v", done, err)
@@ -50,5 +40,40 @@ func TestRunToClusterContinues(t *testing.T) {
 				}
 			}
 		})
+	})
+}
+
+// interruptedTo makes a slow run that is interrupted at an object.
+func (s *site) interruptedTo(to *site, name string, object uint64) {
+	ctx, cancel := context.WithCancel(s.w.Ctx)
+	defer cancel()
+	run := s.newRun(to.asTarget(s))
+	run.Report = func(_ string, done, _ uint64) {
+		if time.Sleep(11 * time.Second); done == object*client.ObjectSize {
+			cancel()
+		}
+	}
+	var err error
+	run.Disks(ctx, []string{name}, func(_ string, save func() (*archive.Done, error)) { _, err = save() })
+	if err == nil {
+		s.Fatal("the interrupted run succeeded")
+	}
+}
+
+func TestTransferOfADeletedVDIIsSwept(t *testing.T) {
+	sites(t, 3, func(a, b *site) {
+		a.create("vm", "A")
+		a.write("vm", client.ObjectSize, "B")
+		a.create("other", "C")
+		a.interruptedTo(b, "vm", 1)
+		for _, want := range []bool{true, false} {
+			a.runTo(b.asTarget(a), "other")
+			if kept := b.m().Working(state.RestoringName("vm")) != nil; kept != want {
+				t.Fatalf("the broken transfer is kept: %t", kept)
+			}
+			if want {
+				a.remove("vm")
+			}
+		}
 	})
 }

@@ -26,7 +26,28 @@ func (c *Cluster) Locate(ctx context.Context, vdis []*Subject, warn func(string)
 	for _, v := range vdis {
 		v.Err = c.Access.Direct(c.locate(ctx, v, c.copyOf(m, marked, v), warn))
 	}
+	if len(vdis) > 0 {
+		c.sweep(ctx, m, vdis[0].m)
+	}
 	return nil
+}
+
+// sweep deletes the broken transfers that no run can continue, because their snapshot is gone from
+// the cluster from, or has another name now.
+func (c *Cluster) sweep(ctx context.Context, m, from *state.Map) {
+	for _, w := range m.VDIs {
+		name, staged := strings.CutPrefix(w.Name, state.RestoringName(""))
+		if !staged || w.State != state.Working || isParentKey(name) || strings.HasPrefix(name, "mirror@") {
+			continue
+		}
+		origin := backup.Transferring(w)
+		wanted := func(v *state.VDI) bool {
+			return v.State == state.Frozen && from.OriginOf(v) == origin && (v.Name == name || m.Working(name) != nil)
+		}
+		if backup.ClusterOf(origin) == backup.ClusterOf(from.Cluster) && !slices.ContainsFunc(from.VDIs, wanted) {
+			(&staging.Disk{Client: c.To.Client, Propose: c.To.Propose, Name: name}).Clear(ctx) // or in the next run
+		}
+	}
 }
 
 // copyOf returns the working VDI of a VDI's copy, or nil. marked are all by backup.Original.

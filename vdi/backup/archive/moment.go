@@ -141,10 +141,17 @@ func (r *Run) take(ctx context.Context, jobs []*job) error {
 func (r *Run) assign(jobs []*job, tag string) {
 	m := r.Client.Map()
 	for _, j := range jobs {
-		if j.snap, _ = m.Lookup(j.Name, tag); j.snap == nil || j.snap.Disk != j.work.Disk {
+		if j.snap, _ = m.Lookup(j.Name, tag); j.snap == nil || j.snap.Disk != j.work.Disk && !sameCopy(m, j.work) {
 			j.Err = errReplaced
 		}
 	}
+}
+
+// sameCopy reports whether the VDI of this name is still the same standby. Each round of its mirror
+// gives it another identity.
+func sameCopy(m *state.Map, was *state.VDI) bool {
+	v := m.Working(was.Name)
+	return m.Standby(v) && v.MirrorID == was.MirrorID
 }
 
 var errReplaced = errors.New("it was renamed, rolled back or deleted during the run")
