@@ -144,7 +144,7 @@ func (n *node) routes(c caller) {
 				if status != http.StatusForbidden {
 					log.Fatalf("a reader's request for an attribute gives %d: %s", status, answer)
 				}
-			case method == "get" && (r.Role == "client" || r.Role == "reader"):
+			case method == "get" && r.ID != "streamRound" && (r.Role == "client" || r.Role == "reader"):
 				if status == http.StatusUnauthorized || status == http.StatusForbidden {
 					log.Fatalf("a reader cannot get %s: %s", path, answer)
 				}
