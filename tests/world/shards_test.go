@@ -42,7 +42,12 @@ type shardedVDI struct {
 // writeSharded makes the VDI, and leaves its blocks plain.
 func (w *World) writeSharded(name string, code state.Coding, objects int) *shardedVDI {
 	w.T.Helper()
-	v := &shardedVDI{w: w, name: name, code: code, root: w.CreateCoded(name, uint64(objects)*objstore.ObjectSize, code).Vid}
+	return w.fillSharded(name, w.CreateCoded(name, uint64(objects)*objstore.ObjectSize, code).Vid, code, objects)
+}
+
+func (w *World) fillSharded(name string, root uint32, code state.Coding, objects int) *shardedVDI {
+	w.T.Helper()
+	v := &shardedVDI{w: w, name: name, code: code, root: root}
 	w.Until(time.Minute, "the pool is ready", w.WholeNow)
 	d := w.Machine(0).Disk(name)
 	random := rand.NewChaCha8([32]byte{name[0]})
@@ -331,10 +336,8 @@ func TestShardsFollowTheirHolders(t *testing.T) {
 	Run(t, Options{Nodes: 6, Groups: 4, Secure: true}, func(t *testing.T, w *World) {
 		v := w.sharded("vm", shardCode22, 8)
 		w.Propose(&state.Command{Set: &state.Set{Key: "rebuild-after", Value: "10s"}})
-		dead, drained := w.Machine(5), w.Machine(4)
-		if len(v.filesOn(dead)) == 0 || len(v.filesOn(drained)) == 0 {
-			t.Fatal("the test needs nodes with shards")
-		}
+		holders := slices.DeleteFunc(w.Others(w.Machine(0)), func(m *Machine) bool { return len(v.filesOn(m)) == 0 })
+		dead, drained := holders[0], holders[1]
 		id := dead.Node().Self().Node
 		dead.CutPower()
 		w.Until(time.Minute, "the node is out", func() bool { return w.Map().Node(id).Out })
@@ -506,6 +509,61 @@ func TestShardsOnSeveralDrives(t *testing.T) {
 			t.Errorf("%d shards were lost, and %d rebuilt", lost, got)
 		}
 		w.Whole()
+	})
+}
+
+func TestShardsStayOnDrivesOfTheirClass(t *testing.T) {
+	Run(t, Options{Groups: 2, Disks: 2}, func(t *testing.T, w *World) {
+		setClass := func(m *Machine, drive int, class string) {
+			w.Propose(&state.Command{SetClass: &state.SetClass{Disk: m.Node().Disks()[drive].UUID, Class: class}})
+		}
+		for _, m := range w.Machines() {
+			setClass(m, 1, "fast")
+		}
+		root := w.Propose(&state.Command{CreateVDI: &state.CreateVDI{Name: "vm", Size: 4 * objstore.ObjectSize, Code: &shardCode21, Class: "fast"}}).Vid
+		v := w.fillSharded("vm", root, shardCode21, 4)
+		v.compact()
+		v.awaitComplete("after encoding")
+		allOn := func(dir string) bool {
+			return !slices.ContainsFunc(v.files(), func(f shardFile) bool { return f.dir != dir })
+		}
+		if !allOn(w.Machine(0).Dirs()[1]) {
+			t.Fatal("shards went to a drive of another class")
+		}
+		for _, m := range w.Machines() {
+			setClass(m, 0, "fast")
+			setClass(m, 1, "slow")
+		}
+		w.Until(2*time.Minute, "the shards follow the class", func() bool { return allOn(w.Machine(0).Dirs()[0]) })
+		v.awaitComplete("after the move")
+		v.holds("after the move")
+	})
+}
+
+// A node that a forced recovery gave up returns with the shards that a stripe lacks.
+func TestAFormerHolderCompletesAStripe(t *testing.T) {
+	Run(t, Options{Nodes: 5, Groups: 1}, func(t *testing.T, w *World) {
+		v := w.sharded("vm", shardCode21, 1)
+		g := w.Map().Group(state.GroupID(v.files()[0].Group))
+		files := slices.DeleteFunc(v.files(), func(f shardFile) bool { return f.m.Node().Self() == g.Primary })
+		away := slices.IndexFunc(files, func(f shardFile) bool { return f.m != w.Machine(0) })
+		id := files[away].m.Node().Self().Node
+		files[away].m.Kill()
+		files[(away+1)%len(files)].lose()
+		v.repair()
+		w.Until(time.Minute, "the stripe is reported", func() bool {
+			st := w.shardStatus()
+			return !w.Map().Node(id).Up && st.Shards != nil && st.Shards.Unreadable == 1
+		})
+		if _, err := w.Machine(0).Admin().ForceRecovery(w.Ctx, manage.ForceRequest{}); err != nil {
+			t.Fatal(err)
+		}
+		w.Propose(&state.Command{NodeOut: &state.NodeOut{Node: id, Drain: true}})
+		w.Until(time.Minute, "the node is replaced", func() bool { return w.HoldersSettled() && !w.Map().Group(g.ID).HoldsShards(id) })
+		files[away].m.Start()
+		w.Until(time.Minute, "the node is back", func() bool { return w.AllServe() })
+		v.awaitComplete("after the former holder returned")
+		v.holds("in the end")
 	})
 }
 
