@@ -66,8 +66,9 @@ func (r *encRig) settle() {
 		if !r.WholeNow() || !r.HoldersSettled() || !r.Agree() {
 			return false
 		}
-		c, _ := r.primary().Node().Engine().Copy(r.group().ID, false)
-		return c.Serves
+		g := r.group()
+		c, _ := r.primary().Node().Engine().Copy(g.ID, false)
+		return c.Serves && g.Primary.Node == r.Map().PreferredPrimary(g) // no handover is to come
 	})
 }
 
@@ -315,6 +316,7 @@ func (r *encRig) read() <-chan error {
 
 func TestDegradedReadsWaitOrFail(t *testing.T) {
 	encRun(t, 5, encTwoOne, func(t *testing.T, r *encRig) {
+		r.Until(time.Minute, "five nodes vote", func() bool { return r.Leader() != nil && len(r.Leader().Node().Voters()) == 5 })
 		r.fill(0, 200)
 		r.compact()
 		for _, silent := range r.holders() {
@@ -361,6 +363,9 @@ func TestDegradedReadsWaitOrFail(t *testing.T) {
 			t.Fatal("a transfer has given up blocks whose shards may return")
 		}
 		r.fill(0, 200)
+		for _, m := range lost { // the new group may need them
+			m.Start()
+		}
 		r.Until(time.Minute, "the transfer ends", func() bool { return len(r.Map().Transfers) == 0 })
 		r.disk.Holds(r.want, 0, "written again")
 	})
