@@ -262,6 +262,25 @@ func TestCopiesFollow(t *testing.T) {
 	})
 }
 
+// A standby with too few nodes for an erasure code keeps copies. Compression follows.
+func TestCodesFollow(t *testing.T) {
+	twoSites(t, world.Options{Copies: 1}, world.Options{Nodes: 1}, func(a, b *site) {
+		compressed := state.Coding{Data: 1, Compress: true}
+		for name, code := range map[string]state.Coding{"db": compressed, "log": {Data: 2, Parity: 1, Compress: true}} {
+			a.w.CreateCoded(name, object, code)
+			a.configure(name, state.MirrorSetting, set)
+			a.write(name, 0, noise(1, 64<<10))
+		}
+		if r := b.try(); r.Err != nil || len(r.Warnings) != 1 || !strings.Contains(r.Warnings[0], "log cannot") {
+			a.Fatalf("%v, %q", r.Err, r.Warnings)
+		}
+		b.equal("db", "log")
+		if m := b.m(); m.Pool(m.Working("db").Pool).Code != compressed || m.Pool(m.Working("log").Pool).Code.Encodes() {
+			a.Errorf("the copies are in the pools %+v and %+v", m.Pool(m.Working("db").Pool), m.Pool(m.Working("log").Pool))
+		}
+	})
+}
+
 // fill gives a VDI 1 MiB in each of its objects.
 func (s *site) fill(name string, objects int) {
 	s.create(name, uint64(objects)*object)
