@@ -83,7 +83,16 @@ func (w *World) eachEngine(f func(*replica.Engine)) {
 	}
 }
 
+// compact begins when no group is about to get another primary, which would leave it out.
 func (v *shardedVDI) compact() {
+	v.w.Until(time.Minute, "the preferred primaries serve", func() bool {
+		m := v.w.Map()
+		return !slices.ContainsFunc(m.Groups, func(g *state.Group) bool { return g.Primary.Node != m.PreferredPrimary(g) })
+	})
+	v.compactNow()
+}
+
+func (v *shardedVDI) compactNow() {
 	v.w.eachEngine(func(e *replica.Engine) { e.Compact(v.w.Ctx, v.root, nil, func(replica.CheckProgress) {}) })
 }
 
@@ -439,7 +448,7 @@ func TestPowerCutsOfAHolder(t *testing.T) {
 		}
 		for sync := 1; sync <= 3; sync++ {
 			v := w.writeSharded(fmt.Sprint(sync, "vm"), shardCode21, 1)
-			cutDuring(sync, func() { w.wg.Go(v.compact); w.Pass(100 * time.Millisecond) })
+			cutDuring(sync, func() { w.wg.Go(v.compactNow); w.Pass(100 * time.Millisecond) })
 			v.compact()
 			v.awaitComplete("after a power cut during the encoding")
 			v.filesOn(holder)[0].lose()
