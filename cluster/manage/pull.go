@@ -26,10 +26,12 @@ type OfferRequest struct {
 
 // HeldCopy is what a standby has of one VDI.
 type HeldCopy struct {
-	ID      string   `json:"id"`
-	Origins []string `json:"origins,omitempty" description:"of its mirror snapshots, newest first"`
-	Holds   string   `json:"holds,omitempty" description:"the origin that the copy equals"`
-	Digest  string   `json:"digest,omitempty" description:"of its name, size, key, settings and attributes"`
+	ID      string       `json:"id"`
+	Origins []string     `json:"origins,omitempty" description:"of its mirror snapshots, newest first"`
+	Holds   string       `json:"holds,omitempty" description:"the origin that the copy equals"`
+	Digest  string       `json:"digest,omitempty" description:"of its name, size, key, settings and attributes"`
+	Copies  int          `json:"copies,omitempty"`
+	Code    state.Coding `json:"code,omitzero"`
 }
 
 // Offer is a round that a standby may pull.

@@ -49,7 +49,8 @@ func digest(m *state.Map, v *state.VDI) string {
 // heldCopies describes a standby's VDIs to the other site.
 func heldCopies(m *state.Map, set *state.MirrorSet) (list []manage.HeldCopy) {
 	for _, v := range m.Members(set.Name) {
-		c := manage.HeldCopy{ID: v.MirrorID, Holds: m.Holds(v), Digest: digest(m, v)}
+		pool := m.Destination(v)
+		c := manage.HeldCopy{ID: v.MirrorID, Holds: m.Holds(v), Digest: digest(m, v), Copies: pool.Copies, Code: pool.Code}
 		for _, s := range snapshotsOf(m, set, v) {
 			c.Origins = append(c.Origins, m.OriginOf(s))
 		}

@@ -248,7 +248,7 @@ func TestCopiesFollow(t *testing.T) {
 			a.do(state.Command{AlterCopy: &state.AlterCopy{Name: "db", Copies: step.original}})
 			for range 2 {
 				a.write("db", 0, noise(byte(step.original), 4096))
-				if r := v.once(); r.Err != nil || len(r.Warnings) != step.warnings {
+				if r := v.once(); r.Err != nil || strings.Count(strings.Join(r.Warnings, ""), "cannot") != step.warnings {
 					a.Fatalf("%d copies: %v, %q", step.original, r.Err, r.Warnings)
 				}
 			}
@@ -258,6 +258,16 @@ func TestCopiesFollow(t *testing.T) {
 				return here.Pool(here.Working("db").Pool).Copies == step.original && there.Pool(there.Working("db").Pool).Copies == step.copy
 			})
 			b.equal("db")
+		}
+
+		// The smaller site takes the set over, and the original keeps its three copies.
+		insist(a, "demote", (*manage.Manager).DemoteMirror, request)
+		a.ok(v.once().Err)
+		insist(b, "promote", (*manage.Manager).PromoteMirror, manage.PromoteRequest{Set: set})
+		a.pull(mirror.Updated)
+		a.pull(mirror.Idle)
+		if m := a.m(); m.Destination(m.Working("db")).Copies != 3 {
+			a.Errorf("after a move the original has %d copies", m.Destination(m.Working("db")).Copies)
 		}
 	})
 }

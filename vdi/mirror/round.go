@@ -287,5 +287,6 @@ func (r *round) adjustLayout(ctx context.Context, v *state.VDI, o manage.Offered
 	if err := r.m.Admit(&cmd); err != nil {
 		return err
 	}
+	r.warn(fmt.Sprintf("%s goes from %s to %s, like its original", v.Name, now.Redundancy(), layout.Redundancy()))
 	return r.do(ctx, cmd)
 }

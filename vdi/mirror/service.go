@@ -14,6 +14,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
@@ -158,6 +159,9 @@ func (s *Service) compare(ctx context.Context, every time.Duration) (both sites,
 		return both, errors.New("the other site is this cluster: name a node of the second cluster")
 	}
 	if err != nil {
+		if errors.Is(err, trust.ErrForeign) {
+			err = fmt.Errorf("%w; the peer token must be one that was created at the other site", err)
+		}
 		err = fmt.Errorf("the other site is unavailable: %w", err)
 		for _, name := range s.selected(both) {
 			s.report(ctx, s.Here, both.here, Result{Set: name, Err: err}, false, every)

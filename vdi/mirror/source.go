@@ -51,14 +51,14 @@ func (s Source) Offer(ctx context.Context, site manage.PullSite, r manage.OfferR
 		return manage.Offer{}, err
 	}
 	if state.NextMirrorStep(&r.Standby, set) != state.MirrorPull {
-		return describe(m, set, manage.OfferNone), nil
+		return describe(m, set, r, manage.OfferNone), nil
 	}
 	if err := thinSource(ctx, site, m, r.Set, r.Peer); err != nil { // Confirm may have broken off
 		return manage.Offer{}, err
 	}
 	switch {
 	case idle(ctx, site, m, set, r):
-		return describe(m, set, manage.OfferIdle), nil
+		return describe(m, set, r, manage.OfferIdle), nil
 	case set.Role == state.MirrorDemoted, pending(m, set, r):
 		return offerRound(ctx, site, m, set, r)
 	}
@@ -198,7 +198,7 @@ func unchanged(ctx context.Context, site manage.PullSite, m *state.Map, pairs []
 }
 
 // describe is an offer without a round.
-func describe(m *state.Map, set *state.MirrorSet, is manage.OfferState) manage.Offer {
+func describe(m *state.Map, set *state.MirrorSet, r manage.OfferRequest, is manage.OfferState) manage.Offer {
 	o := manage.Offer{Cluster: m.Cluster, Now: time.Now(), Set: *set, State: is}
 	for _, n := range m.Nodes {
 		if n.Up {
@@ -207,13 +207,19 @@ func describe(m *state.Map, set *state.MirrorSet, is manage.OfferState) manage.O
 	}
 	if is == manage.OfferIdle {
 		for _, v := range m.Members(set.Name) {
-			o.VDIs = append(o.VDIs, offered(m, v))
+			o.VDIs = append(o.VDIs, offered(m, v, copyOf(r, v)))
 		}
 	}
 	return o
 }
 
-func offered(m *state.Map, v *state.VDI) manage.OfferedVDI {
+// offered asks for the VDI's redundancy, unless the copy has one that this cluster cannot hold. The
+// copy may then be the VDI's former original, and would lose its redundancy by a move.
+func offered(m *state.Map, v *state.VDI, c manage.HeldCopy) manage.OfferedVDI {
+	theirs := manage.OfferedVDI{ID: v.MirrorID, Copies: c.Copies, Code: c.Code}
+	if _, err := layoutFor(m, theirs, ""); err != nil && c.Copies > 0 {
+		return theirs
+	}
 	pool := m.Destination(v)
 	return manage.OfferedVDI{ID: v.MirrorID, Copies: pool.Copies, Code: pool.Code}
 }
@@ -225,7 +231,7 @@ func offerRound(ctx context.Context, site manage.PullSite, m *state.Map, set *st
 	if snaps == nil || !set.Sends() {
 		return manage.Offer{}, manage.Refuse(state.ErrStale, "", "a VDI of the mirror set %s lacks the snapshot %s", set.Name, set.Round)
 	}
-	o := describe(m, set, manage.OfferRound)
+	o := describe(m, set, r, manage.OfferRound)
 	var pairs []pair
 	for _, snap := range snaps {
 		work := m.Working(snap.Name)
@@ -236,7 +242,7 @@ func offerRound(ctx context.Context, site manage.PullSite, m *state.Map, set *st
 				break
 			}
 		}
-		v := offered(m, work)
+		v := offered(m, work, copyOf(r, work))
 		var err error
 		if v.Head, err = json.Marshal(backup.HeadOf(m, snap, p.base)); err != nil {
 			return manage.Offer{}, err
