@@ -6,6 +6,7 @@ import (
 	"math"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -102,10 +103,17 @@ func MirrorStatusOf(m *state.Map, set *state.MirrorSet, news MirrorNews, now tim
 		st.Condition = MirrorNoCopy
 	case st.Lag == nil || *st.Lag > st.LagLimit:
 		st.Condition = MirrorLagging
+	case set.Role == state.MirrorPrimary && slices.ContainsFunc(st.VDIs, func(name string) bool { return !copied(m, name) }):
+		st.Condition = MirrorNoCopy
 	default:
 		st.Condition = MirrorOK
 	}
 	return st
+}
+
+// copied says that the standby has confirmed a snapshot of a VDI.
+func copied(m *state.Map, name string) bool {
+	return slices.ContainsFunc(m.Snapshots(name), func(v *state.VDI) bool { return v.Common })
 }
 
 // ClockSlack is how far the clocks of one cluster's nodes may differ without hiding a mirror's lag.

@@ -225,6 +225,12 @@ func TestAMirrorEnds(t *testing.T) {
 	}
 }
 
+func TestNoRoundBeginsWhileGroupsAreUnavailable(t *testing.T) {
+	a, _ := mirrorPair(t)
+	a.must(Command{Ended: &Ended{Members: []Member{{0, 1}}}})
+	a.refuses(Command{MirrorSnapshot: &MirrorSnapshot{Set: "shop", Peer: "b"}}, "unavailable")
+}
+
 func TestCommandsThatMeetARoundSaySo(t *testing.T) {
 	a, _ := mirrorPair(t)
 	resize := Command{ResizeVDI: &ResizeVDI{Name: "log", Size: 1 << 30}}

@@ -32,6 +32,9 @@ func (e *edit) mirrorSnapshot(c *MirrorSnapshot) *Error {
 		return refuse(Stale, "mirror set %s is %s here, and takes no more snapshots", s.Name, s.Role)
 	}
 	for _, v := range e.m.Members(s.Name) {
+		if e.m.lostGroup(v) { // the snapshot would park all writes of the set until it is aborted
+			return refuse(Invalid, "some placement groups of %s are unavailable", v.Name)
+		}
 		if len(e.m.mirrorSnapshots(v.Name)) >= roundsMax {
 			return refuse(Invalid, "%s has %d snapshots of mirror set %s: delete some of them", v.Name, roundsMax, s.Name)
 		}
