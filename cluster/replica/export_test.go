@@ -171,3 +171,8 @@ func (e *Engine) SweepSoon(id state.GroupID) {
 	defer l.mu.Unlock()
 	l.sweepSoon()
 }
+
+// HasNoCopy has the primary repair a block, and reports whether it gave up.
+func (e *Engine) HasNoCopy(bad *objstore.BlockError) bool {
+	return errors.Is(e.group(state.GroupID(bad.Group)).served().heal(bad), errNoCopy)
+}
