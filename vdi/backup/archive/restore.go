@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
@@ -30,8 +31,22 @@ func Restore(ctx context.Context, a Source, to *backup.Target, disk string, at t
 			for _, broken := range f.Broken() {
 				to.Warn(broken.Error())
 			}
+			warnOfRedundancy(to, h, name)
 		}
 		return h, err
+	}
+}
+
+// warnOfRedundancy warns if a VDI got the cluster's default, and its original had something else.
+func warnOfRedundancy(to *backup.Target, h *backup.Head, name string) {
+	m := to.Client.Map()
+	v := m.Working(name)
+	if v == nil || h.Copies == 0 || to.Copies > 0 || to.Code != nil {
+		return
+	}
+	has, had := m.Destination(v).Layout().Redundancy(), state.Layout{Copies: h.Copies, Code: h.Code}.Redundancy()
+	if has != had {
+		to.Warn(fmt.Sprintf("%s has the cluster's default of %s, but its original had %s; `sheep vdi alter-copy` changes that", name, has, had))
 	}
 }
 

@@ -576,3 +576,21 @@ func TestRestoreAllKeepsCodesThatFit(t *testing.T) {
 		b.warned("coded gets plain copies")
 	})
 }
+
+func TestRestoreByNameWarnsOfAnotherRedundancy(t *testing.T) {
+	dir := t.TempDir()
+	world.Run(t, world.Options{Groups: 2}, func(t *testing.T, w *world.World) {
+		a := newSite(t, w, dir)
+		w.Create("plain", 1<<20)
+		w.CreateCoded("coded", 1<<20, state.Coding{Data: 2, Parity: 1, Compress: true})
+		a.run(a.all()...)
+		a.restore("plain", newest, "same")
+		to := a.target()
+		to.Copies = 3
+		if _, err := archive.Restore(w.Ctx, a.source(), to, "coded", newest, "chosen"); err != nil || len(a.warnings) > 0 {
+			t.Errorf("%v; warnings: %q", err, a.warnings)
+		}
+		a.restore("coded", newest, "other")
+		a.warned("other has the cluster's default of 3 copies, but its original had code 2:1;")
+	})
+}
