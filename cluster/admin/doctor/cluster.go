@@ -78,12 +78,17 @@ func (e *examiner) redundancy() string {
 // codes finds erasure codes that have too few nodes, or none to spare.
 func (e *examiner) codes() {
 	for _, p := range e.Map.LivePools() {
-		code, nodes := p.Code.Erasure(), len(e.Map.Weights(p.Class))
+		code, nodes, serving := p.Code.Erasure(), 0, 0
+		for _, n := range e.Map.Weights(p.Class) { // includes nodes that are down, until they are out
+			if nodes++; e.Map.InService(e.Map.Current(n.ID)) {
+				serving++
+			}
+		}
 		switch {
 		case code == "":
-		case nodes < p.Code.Shards():
-			e.found(warning, "add nodes, or choose a smaller code with `sheep cluster alter-copy` and `sheep vdi alter-copy`",
-				"code %s needs %d nodes%s and has %d, so new data stays as %s", code, p.Code.Shards(), withDrives(p.Class), nodes, manage.Copies(p.Copies))
+		case serving < p.Code.Shards():
+			e.found(warning, "start or add nodes, or choose a smaller code with `sheep cluster alter-copy` and `sheep vdi alter-copy`",
+				"code %s needs %d nodes%s and has %d in service, so new data stays as %s", code, p.Code.Shards(), withDrives(p.Class), serving, manage.Copies(p.Copies))
 		case nodes == p.Code.Shards():
 			e.found(warning, "add a node, or choose a smaller code with `sheep cluster alter-copy` and `sheep vdi alter-copy`",
 				"code %s uses all %d nodes%s: after the loss of one, its shards cannot be rebuilt and nothing is encoded", code, nodes, withDrives(p.Class))
