@@ -309,6 +309,9 @@ type CheckEvent struct {
 	// repaired, and those that are not.
 	Repaired uint64 `json:"repaired,omitempty"`
 	Left     uint64 `json:"left,omitempty"`
+	// Bad or missing shards, which are counted above too.
+	ShardsRepaired uint64 `json:"shardsRepaired,omitempty"`
+	ShardsLeft     uint64 `json:"shardsLeft,omitempty"`
 
 	Error string `json:"error,omitempty"` // the check itself could not go on there
 	End   bool   `json:"end,omitempty"`   // the last line, or this node's last in the whole

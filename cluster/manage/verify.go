@@ -22,6 +22,9 @@ type Verdict struct {
 	Left     uint64   `json:"left" description:"bad blocks, block tables and shards that were not"`
 	Findings []string `json:"findings" description:"damage that could not be repaired"`
 	Errors   []string `json:"errors" description:"why some groups could not be compared"`
+
+	ShardsRepaired uint64 `json:"shardsRepaired,omitempty" description:"the shards among repaired"`
+	ShardsLeft     uint64 `json:"shardsLeft,omitempty" description:"the shards among left"`
 }
 
 // Verify compares all replicas byte by byte, and repairs bad blocks. Damage is no error: it is in
@@ -60,6 +63,7 @@ func (m *Manager) Verify(ctx context.Context, r VerifyRequest) (Verdict, error) 
 		} else if e.Groups > 0 || e.Objects > 0 || e.Total > 0 {
 			total, counted[e.Node] = total+e.Total-last.Total, e
 			v.Objects, v.Repaired, v.Left = v.Objects+e.Objects-last.Objects, v.Repaired+e.Repaired-last.Repaired, v.Left+e.Left-last.Left
+			v.ShardsRepaired, v.ShardsLeft = v.ShardsRepaired+e.ShardsRepaired-last.ShardsRepaired, v.ShardsLeft+e.ShardsLeft-last.ShardsLeft
 		}
 		m.progress(Step{What: what, Done: int64(len(checked)), Total: int64(max(total, len(checked)))})
 	})

@@ -22,6 +22,8 @@ type CheckProgress struct {
 	// bad blocks, and objects whose tables were lost, of all replicas: those that Repair could
 	// repair, and those that are bad still
 	Repaired, Left int64
+	// bad or missing shards, which are counted above too
+	ShardsRepaired, ShardsLeft int64
 }
 
 // checkTries is how often a group is begun anew that changes its set, or its disk, while it is
@@ -106,7 +108,7 @@ func (g *group) check(ctx context.Context, p *CheckProgress, how *check) error {
 			}
 			return err
 		}
-		p.Repaired = q.Repaired // of these the next try finds nothing
+		p.Repaired, p.ShardsRepaired = q.Repaired, q.ShardsRepaired // of these the next try finds nothing
 		if err := wait.Sleep(ctx, checkPause); err != nil {
 			return err
 		}

@@ -121,7 +121,9 @@ func (c *check) shards(ctx context.Context) error {
 		why = (&rebuilder{survey: s, failed: map[state.NodeID]error{}}).run(ctx, time.Time{})
 	}
 	after, _ := s.health()
-	c.p.Left, c.p.Repaired = c.p.Left+int64(after.Missing), c.p.Repaired+int64(max(0, before.Missing-after.Missing))
+	left, repaired := int64(after.Missing), int64(max(0, before.Missing-after.Missing))
+	c.p.Left, c.p.Repaired = c.p.Left+left, c.p.Repaired+repaired
+	c.p.ShardsLeft, c.p.ShardsRepaired = c.p.ShardsLeft+left, c.p.ShardsRepaired+repaired
 	for _, r := range s.stripes {
 		c.noteStripe(s, r, why)
 	}

@@ -231,8 +231,12 @@ func (s *shell) checkVerdict(c *cli.Context, v manage.Verdict, what string) erro
 	if style(c) == output.JSON {
 		output.Value(s.out, v)
 	} else {
-		if v.Repaired+v.Left > 0 {
-			s.printf("%d bad blocks or block tables found, %d repaired\n", v.Repaired+v.Left, v.Repaired)
+		shards := v.ShardsRepaired + v.ShardsLeft
+		if blocks := v.Repaired + v.Left - shards; blocks > 0 {
+			s.printf("%d bad blocks or block tables found, %d repaired\n", blocks, v.Repaired-v.ShardsRepaired)
+		}
+		if shards > 0 {
+			s.printf("%d bad or missing shards found, %d rebuilt\n", shards, v.ShardsRepaired)
 		}
 		for _, line := range append(v.Findings, v.Errors...) {
 			s.printf("%s\n", line)

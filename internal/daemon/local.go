@@ -136,7 +136,8 @@ func (l *localNode) compact(ctx context.Context, root uint32, groups []uint32, e
 
 func tellCheck(event func(admin.CheckEvent)) func(replica.CheckProgress) {
 	return func(p replica.CheckProgress) {
-		e := admin.CheckEvent{Groups: p.GroupsDone, Total: p.Groups, Objects: uint64(p.Objects), Repaired: uint64(p.Repaired), Left: uint64(p.Left)}
+		e := admin.CheckEvent{Groups: p.GroupsDone, Total: p.Groups, Objects: uint64(p.Objects), Repaired: uint64(p.Repaired), Left: uint64(p.Left),
+			ShardsRepaired: uint64(p.ShardsRepaired), ShardsLeft: uint64(p.ShardsLeft)}
 		for _, f := range p.Findings {
 			e.Finding = f
 			event(e)

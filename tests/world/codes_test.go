@@ -173,3 +173,13 @@ func TestForceGivesUpUndecodableBlocks(t *testing.T) {
 		w.Until(time.Minute, "the consent to the loss ends with the last lost stripe", func() bool { return w.Map().Group(g.ID).GaveUp == 0 })
 	})
 }
+
+func TestCheckCountsShardsSeparately(t *testing.T) {
+	Run(t, Options{Groups: 1}, func(t *testing.T, w *World) {
+		w.sharded("vm", shardCode21, 1).files()[0].corrupt()
+		v, err := w.Machine(1).Admin().Verify(w.Ctx, manage.VerifyRequest{})
+		if err != nil || !v.OK || v.Repaired != 1 || v.ShardsRepaired != 1 || v.ShardsLeft != 0 {
+			t.Errorf("%+v, %v", v, err)
+		}
+	})
+}
