@@ -17,6 +17,8 @@ import (
 var compressFlag = &cli.BoolFlag{Name: "compress", DisableDefaultText: true,
 	Usage: "compress data at rest; an erasure code does so unless you give --compress=false"}
 
+const redundancyOptions = "the number of copies with --copies N, an erasure code with --copies K:M, --compress or --class"
+
 // copiesFlagOr is --copies, with the words for its default.
 func copiesFlagOr(otherwise string) cli.Flag {
 	return &cli.StringFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: otherwise, Usage: "keep `N` copies, or use an erasure code K:M such as 4:2"}
@@ -51,6 +53,16 @@ func copiesOption(c *cli.Context) (r redundancy, err error) {
 		return r, usagef("%v", err)
 	}
 	return r, checkClassOption(c)
+}
+
+// compressHint explains the argument too many that `--compress false` leaves.
+func compressHint(c *cli.Context) string {
+	for _, word := range c.Args().Slice() {
+		if c.Bool("compress") && (word == "false" || word == "true") {
+			return " (write --compress=" + word + ")"
+		}
+	}
+	return ""
 }
 
 // checkLayout refuses a class or a code that the cluster cannot hold, before long work begins.

@@ -47,7 +47,7 @@ func (s *shell) clusterSet(c *cli.Context) error {
 func (s *shell) defaultCopies(original bool) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		if !c.IsSet("copies") && !c.IsSet("class") && !c.IsSet("compress") {
-			return usagef("%s: specify the number of copies with --copies N", c.Command.HelpName)
+			return usagef("%s: specify %s", c.Command.HelpName, redundancyOptions)
 		}
 		keep, err := copiesOption(c)
 		if err != nil {

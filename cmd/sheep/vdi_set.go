@@ -123,7 +123,7 @@ func (s *shell) vdiGetattr(c *cli.Context) error {
 func (s *shell) alterCopy(original bool) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		if !c.IsSet("copies") && !c.IsSet("class") && !c.IsSet("compress") {
-			return usagef("%s: give the number of copies with --copies N", c.Command.HelpName)
+			return usagef("%s: give %s", c.Command.HelpName, redundancyOptions)
 		}
 		keep, err := copiesOption(c)
 		if err != nil {

@@ -17,6 +17,7 @@ type Line struct {
 	Dashed  bool              // a "--" has ended the flags
 
 	flags []string
+	help  bool
 }
 
 // Reorder sorts line (program name first) for app.
@@ -64,6 +65,7 @@ func (l *Line) addFlag(known []cli.Flag, word string) {
 	name, value, assigned := strings.Cut(strings.TrimLeft(word, "-"), "=")
 	switch f := lookup(known, name); {
 	case !takesValue(f):
+		l.help = l.help || (f == nil || f == cli.HelpFlag) && !assigned && slices.Contains(cli.HelpFlag.Names(), name)
 	case assigned:
 		l.Values[f.Names()[0]] = value
 	default:
@@ -74,6 +76,9 @@ func (l *Line) addFlag(known []cli.Flag, word string) {
 // Words is the line in the order that urfave/cli wants.
 func (l *Line) Words() []string {
 	words := append(strings.Fields(l.Path), l.flags...)
+	if l.help { // it would take an argument for a help topic
+		return words
+	}
 	if slices.ContainsFunc(l.Args, func(s string) bool { return strings.HasPrefix(s, "-") }) {
 		words = append(words, "--")
 	}

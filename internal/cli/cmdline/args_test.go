@@ -37,6 +37,10 @@ func TestReorder(t *testing.T) {
 		"sheep vdi list -r -- -r":              "sheep vdi list -r -- -r",
 		"sheep vdi create - 1G -x":             "sheep vdi create -x -- - 1G",
 		"sheep vdi create d 1G -c":             "sheep vdi create -c d 1G",
+		"sheep vdi create d --help":            "sheep vdi create --help",
+		"sheep vdi create d 1G -h":             "sheep vdi create -h",
+		"sheep vdi snapshot d -s -h":           "sheep vdi snapshot -s -h d",
+		"sheep vdi list -- --help":             "sheep vdi list -- --help",
 		"sheep vdi bogus -z q":                 "sheep vdi -z bogus q",
 	} {
 		got := strings.Join(Reorder(testApp(), strings.Fields(in)), " ")
@@ -46,7 +50,7 @@ func TestReorder(t *testing.T) {
 	}
 }
 
-// FuzzReorder: every word stays, but for the dashes that are moved or taken apart; nothing panics.
+// FuzzReorder: nothing panics, and without --help only dashes are added or removed.
 func FuzzReorder(f *testing.F) {
 	f.Add("vdi snapshot disk -s t1")
 	f.Add("-a h vdi create -- -rvc2 --copies= x")
@@ -54,7 +58,7 @@ func FuzzReorder(f *testing.F) {
 		words := append([]string{"sheep"}, strings.Fields(line)...)
 		got := Reorder(testApp(), words)
 		letters := func(ws []string) int { return len(strings.ReplaceAll(strings.Join(ws, ""), "-", "")) }
-		if letters(got) != letters(words) {
+		if letters(got) != letters(words) && !Parse(testApp(), words[1:]).help {
 			t.Fatalf("%q became %q", words, got)
 		}
 	})
