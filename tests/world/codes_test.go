@@ -126,6 +126,7 @@ func (c codesNoSpace) Nodes(ctx context.Context) ([]manage.Node, error) {
 
 func TestForceGivesUpUndecodableBlocks(t *testing.T) {
 	Run(t, Options{Nodes: 5, Groups: 1}, func(t *testing.T, w *World) {
+		w.Until(time.Minute, "five nodes vote", func() bool { return len(w.Leader().Node().Voters()) == 5 })
 		data := codesData(1 << 20)
 		codesFill(w, manage.CreateRequest{Name: "vm", Code: "4:1"}, data).Close()
 		codesCompact(w, "vm")
