@@ -71,7 +71,7 @@
 //	mapcheck.go    a replica stores only what its own map accounts for
 //	encoder.go  compact.go  encoderoom.go              when blocks are encoded
 //	encode.go  candidates.go                           how a stripe is made and freed
-//	encodedread.go  decode.go                          requests that meet encoded blocks
+//	encodedread.go  smallread.go  decode.go            requests that meet encoded blocks
 //
 // # Goroutines
 //

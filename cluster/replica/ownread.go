@@ -28,7 +28,7 @@ func (e *Engine) ReadOwn(r *wire.Request, b *wire.Batch) {
 	}
 	cold, err := tryFetch(data, r, v)
 	if mustFetch(err) {
-		g.readOwnLater(r, v, data, cold, errors.Is(err, objstore.ErrEncoded))
+		g.readOwnLater(r, v, data, cold, errors.Is(err, objstore.ErrEncoded), b)
 		return
 	}
 	g.readOwnDone(r, data, err, b)
@@ -63,7 +63,7 @@ func unchanged(data *objstore.Group, r *wire.Request) bool {
 }
 
 // readOwnLater waits for the drive in its read queue, or else in a goroutine.
-func (g *group) readOwnLater(r *wire.Request, v *view, data *objstore.Group, cold *objstore.ColdRead, encoded bool) {
+func (g *group) readOwnLater(r *wire.Request, v *view, data *objstore.Group, cold *objstore.ColdRead, encoded bool, b *wire.Batch) {
 	var weight int32
 	if cold == nil && !encoded { // the primary would have to ask the same holders
 		weight = 1
@@ -79,12 +79,19 @@ func (g *group) readOwnLater(r *wire.Request, v *view, data *objstore.Group, col
 		g.mu.Unlock()
 		g.readOwnDone(r, data, err, b)
 	}
-	g.awaitRead(cold, done, func() error {
+	blocking := func() error {
 		if v.m.CodeOf(g.id).Encodes() {
 			return g.fetchDecoding(data, r, v)
 		}
 		return fetch(data, r, v, false)
-	})
+	}
+	if encoded {
+		if small := g.findSmallRead(data, r, v); small != nil {
+			g.awaitShard(small, b, done, blocking)
+			return
+		}
+	}
+	g.awaitRead(cold, done, blocking)
 }
 
 // readOwnDone answers a read whose bytes were fetched without a lock, unless the copy or the object

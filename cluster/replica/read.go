@@ -40,9 +40,21 @@ func (l *leading) read(r *wire.Request, v *view, b *wire.Batch) {
 	since, st := l.log.last, l.local.data
 	l.mu.Unlock()
 	cold, err := tryFetch(st, r, v)
+	var small *smallRead
+	if errors.Is(err, objstore.ErrEncoded) {
+		small = l.findSmallRead(st, r, v)
+	}
 	l.mu.Lock()
-	if mustFetch(err) {
-		l.readLater(r, v, st, since, cold)
+	switch {
+	case small != nil:
+		done, fetch := l.readLater(r, v, st, since)
+		l.mu.Unlock()
+		l.awaitShard(small, b, done, fetch)
+		l.mu.Lock()
+		return
+	case mustFetch(err):
+		done, fetch := l.readLater(r, v, st, since)
+		l.awaitRead(cold, done, fetch)
 		return
 	}
 	l.readDone(r, v, st, err, since, b)
@@ -64,8 +76,9 @@ func fetch(st *objstore.Group, r *wire.Request, v *view, nowait bool) error {
 	return nil
 }
 
-// readLater waits for the drive in its read queue, or else in a goroutine. mu is held.
-func (l *leading) readLater(r *wire.Request, v *view, st *objstore.Group, since uint64, cold *objstore.ColdRead) {
+// readLater registers a read that has to wait, and returns the parts of its pendingRead. mu is
+// held.
+func (l *leading) readLater(r *wire.Request, v *view, st *objstore.Group, since uint64) (func(error, *wire.Batch), func() error) {
 	l.fetch(r)
 	done := func(err error, b *wire.Batch) {
 		defer l.mu.Unlock()
@@ -76,7 +89,7 @@ func (l *leading) readLater(r *wire.Request, v *view, st *objstore.Group, since 
 			l.refuse(r, wire.StatusBehind, b)
 		}
 	}
-	l.awaitRead(cold, done, func() error {
+	return done, func() error {
 		if l.encoding != nil {
 			err := l.fetchDecoding(st, r, v)
 			l.awaitShards(err)
@@ -85,7 +98,7 @@ func (l *leading) readLater(r *wire.Request, v *view, st *objstore.Group, since 
 		l.e.readers <- struct{}{}
 		defer func() { <-l.e.readers }()
 		return fetch(st, r, v, false)
-	})
+	}
 }
 
 // readDone answers a read whose bytes are there. mu is held.
