@@ -28,6 +28,9 @@ const (
 	busyFactor = 24
 	// encodeRetry is the pause of a group after a failure.
 	encodeRetry = time.Second
+	// Beside clients' writes, a node rests so many times as long as it has encoded. The pace alone
+	// allows too much, because a byte costs more to encode than to copy (bench coded-write).
+	restFactor = 9
 	// attemptBytes is about how much memory one attempt takes. attemptsMax bounds them on a node.
 	attemptBytes = 24 << 20
 	attemptsMax  = 4
@@ -38,6 +41,7 @@ const (
 // encoder is the node's part of the encoder.
 type encoder struct {
 	slots   chan struct{} // one for each object that is being encoded
+	gently  chan struct{} // held while an object is encoded beside clients, and for the rest after it
 	stripes atomic.Uint64 // names so far. A term belongs to one process, so none is repeated (E1).
 	active  atomic.Bool   // the cluster has a pool with a code
 	gained  moment        // when a group last encoded blocks
@@ -46,6 +50,7 @@ type encoder struct {
 func (x *encoder) init(cfg *Config) {
 	cfg.StripeBlocksMin = cmp.Or(cfg.StripeBlocksMin, defaultStripeBlocksMin)
 	x.slots = make(chan struct{}, min(max(1, cfg.BacklogBytesMax/attemptBytes), attemptsMax))
+	x.gently = make(chan struct{}, 1)
 }
 
 // encoding is the encoder's state for one grant of a group. It is nil in pools without a code.
@@ -235,7 +240,7 @@ func (l *leading) encodeAll(encode, free []objstore.Key) {
 		if i < len(free) {
 			err = l.freeObject(l.e.ctx, key)
 		} else {
-			_, err = l.encodeObject(l.e.ctx, key)
+			err = l.encodeInBackground(key)
 		}
 		if err != nil && !expected(err) && l.e.ctx.Err() == nil {
 			l.e.log.sparsely("cannot encode data; retrying", l.node(), l.id, err)
@@ -251,6 +256,31 @@ func (l *leading) encodeAll(encode, free []objstore.Key) {
 	if c.running, c.failed = false, err != nil; c.failed {
 		c.soon, c.retry = true, time.Now().Add(min(encodeRetry, busyFactor*l.e.agreed().Settings.EncodeDelay()))
 	}
+}
+
+// encodeInBackground is encodeObject for work that nobody waits for. While clients write and space
+// is not short, a node encodes one object at a time, and rests after it.
+func (l *leading) encodeInBackground(key objstore.Key) error {
+	e := l.e
+	mayRest := func() bool {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		return e.pace.get() < 1 && !l.anyDrive(flagCrowded)
+	}
+	if !mayRest() {
+		_, err := l.encodeObject(e.ctx, key)
+		return err
+	}
+	if err := acquire(e.ctx, e.encoder.gently); err != nil {
+		return err
+	}
+	defer func() { <-e.encoder.gently }()
+	began := time.Now()
+	_, err := l.encodeObject(e.ctx, key)
+	end := time.Now().Add(min(restFactor*time.Since(began), e.agreed().Settings.EncodeDelay()))
+	for time.Now().Before(end) && mayRest() && e.rest(min(time.Until(end), encodeSoon)) {
+	}
+	return err
 }
 
 // expected says that an attempt has ended for a change that is normal in a cluster.
