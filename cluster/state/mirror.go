@@ -58,6 +58,9 @@ type MirrorSet struct {
 	From string `json:"from,omitempty"`
 	// Heir is the site that may be promoted from Round without force (M4).
 	Heir string `json:"heir,omitempty"`
+	// Offered says that the other site may have a round that names it as the heir. It stays set
+	// after a cancelled move, until that site confirms a later round.
+	Offered bool `json:"offered,omitempty"`
 	// Equal is a time, by this site's clock, up to which the standby has all writes. An idle set
 	// does not advance it, because that would cost a command.
 	Equal time.Time `json:"equal,omitzero"`

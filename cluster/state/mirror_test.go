@@ -141,6 +141,27 @@ func TestM4APlannedMoveLosesNothing(t *testing.T) {
 	a.has("db[1 2] log[3]")
 }
 
+func TestM4ACancelledMoveIsTakenBackBeforeTheNext(t *testing.T) {
+	a, b := mirrorPair(t)
+	a.freeze(a.must(mirrorDemote))
+	b.mustPull(a)
+	a.must(mirrorForce)
+	a.write("db", 2)
+	a.refuses(mirrorDemote, "was cancelled")
+	update := b.stage(a)
+	a.must(a.confirmation(b.set().Round, b)) // of the cancelled move
+	a.refuses(mirrorDemote, "was cancelled")
+	b.must(update)
+	a.must(a.confirmation(b.set().Round, b))
+
+	a.write("db", 3)
+	a.freeze(a.must(mirrorDemote))
+	b.refuses(mirrorPromote, "has not handed")
+	b.mustPull(a)
+	b.must(mirrorPromote)
+	b.has("db[1 2 3] log[]")
+}
+
 func TestM5DivergedWritesStay(t *testing.T) {
 	for _, demoted := range []bool{false, true} {
 		a, b := mirrorPair(t)

@@ -19,6 +19,9 @@ func (e *edit) mirrorDemote(c *MirrorDemote) *Error {
 		return refuse(Invalid, "no other site has pulled mirror set %s yet, so none could take it over", s.Name)
 	case s.Diverged:
 		return refuse(Invalid, "mirror set %s has diverged: one site must yield first", s.Name)
+	case s.Offered: // it could be promoted from that move, without the writes made since (M4)
+		return refuse(Invalid, "the other site has not learned yet that the last move of mirror set %s was cancelled: "+
+			"do not promote it, and try again after its next round", s.Name)
 	}
 	if err := e.fenceSet(s); err != nil {
 		return err

@@ -83,7 +83,7 @@ func (e *edit) setFrozen(closed []*VDI) {
 	s.Closing = 0
 	defer e.putMirror(s)
 	if s.Role == MirrorYielding { // these snapshots are the user's, so no round deletes them (M5)
-		*s = MirrorSet{Name: s.Name, Peer: s.Peer}
+		*s = MirrorSet{Name: s.Name, Peer: s.Peer, Offered: s.Offered}
 		e.become(s, MirrorStandby)
 		return
 	}
@@ -94,7 +94,7 @@ func (e *edit) setFrozen(closed []*VDI) {
 	}
 	s.Round, s.Taken, s.Version = closed[0].CloseTag, e.now, e.index
 	if s.Role == MirrorDemoting {
-		s.Heir = s.Peer
+		s.Heir, s.Offered = s.Peer, true
 		e.become(s, MirrorDemoted)
 	}
 }
@@ -128,6 +128,9 @@ func (e *edit) mirrorConfirm(c *MirrorConfirm) *Error {
 	}
 	if !found {
 		return refuse(Missing, "mirror set %s has no round %.80q", s.Name, c.Round)
+	}
+	if s.Role == MirrorPrimary && c.Round == s.Round {
+		s.Offered = false
 	}
 	s.Diverged = false
 	e.putMirror(s)

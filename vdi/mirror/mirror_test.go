@@ -502,6 +502,26 @@ func TestRescuedSiteDiscardsNothing(t *testing.T) {
 	})
 }
 
+// One round takes a cancelled move back, even if nothing was written.
+func TestMoveAfterACancelledOne(t *testing.T) {
+	small(t, func(a, b *site) {
+		a.create("db", object)
+		b.pull(mirror.Updated)
+		insist(a, "demote", (*manage.Manager).DemoteMirror, request)
+		b.pull(mirror.Updated)
+		insist(a, "cancel", (*manage.Manager).PromoteMirror, manage.PromoteRequest{Set: set, Force: true})
+		if _, err := a.admin().DemoteMirror(a.w.Ctx, request); err == nil {
+			a.Fatalf("the set was demoted again, and the standby is %s", b.status().Condition)
+		}
+		b.pull(mirror.Updated)
+		a.write("db", 0, noise(1, 4096))
+		insist(a, "demote again", (*manage.Manager).DemoteMirror, request)
+		b.pull(mirror.Updated)
+		insist(b, "promote", (*manage.Manager).PromoteMirror, manage.PromoteRequest{Set: set})
+		b.equal("db")
+	})
+}
+
 // aborting is a cluster that aborts every snapshot.
 type aborting struct {
 	manage.Cluster
