@@ -227,6 +227,18 @@ func TestAStandbyFollowsItsVDIs(t *testing.T) {
 	}
 }
 
+func TestOnlyCopiesOfTheSameSiteGiveUpTheirNames(t *testing.T) {
+	_, b := mirrorPair(t)
+	b.must(Command{MirrorFollow: &MirrorFollow{Set: "same", Peer: "a"}})
+	b.must(Command{MirrorFollow: &MirrorFollow{Set: "third", Peer: "c"}})
+	if same, third := b.m.CheckMirrorName("same", "db"), b.m.CheckMirrorName("third", "db"); same != nil || third == nil {
+		t.Errorf("a set of the same site gets %v, and one of a third site %v", same, third)
+	}
+	if b.must(mirrorForce); b.m.CheckMirrorName("same", "db") == nil {
+		t.Error("a promoted VDI would be renamed")
+	}
+}
+
 func TestAMirrorEnds(t *testing.T) {
 	a, b := mirrorPair(t)
 	a.m = after(t, a.m, "delete db")

@@ -139,9 +139,13 @@ func (c *MirrorUpdate) check() error {
 }
 
 // CheckMirrorName refuses a name for a copy if a VDI outside the set has it. A copy that has left
-// another set is no obstacle.
+// another set is no obstacle. Nor is another copy from the same site: names are unique there, so
+// its original has left its set or has another name by now.
 func (m *Map) CheckMirrorName(set, name string) error {
-	if v := m.Working(name); v != nil && v.Settings[MirrorSetting] != set && !m.hasLeft(name) {
+	v := m.Working(name)
+	s, other := m.MirrorSet(set), m.MirrorOf(v)
+	outdated := s != nil && other != nil && other.Role == MirrorStandby && other.Peer == s.Peer
+	if v != nil && v.Settings[MirrorSetting] != set && !m.hasLeft(name) && !outdated {
 		return refuse(Exists, "mirror set %s has a VDI %s, but the standby has another VDI of that name: rename one of them", set, name)
 	}
 	return nil
@@ -170,7 +174,8 @@ func (e *edit) renameCopies(c *MirrorUpdate, copies map[string]*VDI) *Error {
 	return nil
 }
 
-// freeName renames a copy that has left its set, because a newer VDI has its name.
+// freeName renames a copy, because another VDI has its name now. If its original is still in its
+// set, that set's next round gives it the right name.
 func (e *edit) freeName(set, name string) *Error {
 	v := e.m.Working(name)
 	if err := e.m.CheckMirrorName(set, name); err != nil || v == nil {

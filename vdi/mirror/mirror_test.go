@@ -155,6 +155,38 @@ func TestDeletedOriginalKeepsItsCopy(t *testing.T) {
 	})
 }
 
+// Two VDIs swap their sets between two rounds. Then the last VDI of one set moves to the other.
+func TestVDIsChangeTheirSets(t *testing.T) {
+	small(t, func(a, b *site) {
+		names := []string{"db", "log", "web"}
+		for _, name := range names {
+			a.create(name, object)
+		}
+		v := b.service()
+		defer v.kill()
+		move := func(seed byte, sets ...string) []mirror.Result {
+			for i, name := range names {
+				a.configure(name, state.MirrorSetting, sets[i])
+				a.write(name, 0, noise(seed+byte(i), 4096))
+			}
+			results, err := v.Once(v.ctx)
+			a.ok(err)
+			a.ok(results[0].Err)
+			b.equal(names...)
+			return results
+		}
+		a.ok(move(10, set, set, "web")[1].Err)
+		a.ok(move(20, "web", set, set)[1].Err)
+		old := b.contents("db")
+		if err := move(30, set, set, set)[1].Err; err == nil || !strings.Contains(err.Error(), "sheep mirror end web") {
+			a.Errorf("the emptied set reports %v", err)
+		}
+		if kept := b.m().Members("web"); len(kept) != 2 || !bytes.Equal(b.contents(kept[0].Name), old) {
+			a.Errorf("the emptied set has %d copies, or has lost the old one of db", len(kept))
+		}
+	})
+}
+
 // Rollbacks, resizes and writes in random order, plain and encrypted. Large data that never changes
 // is never sent again.
 func TestRollbacksSendOnlyDifferences(t *testing.T) {
