@@ -77,6 +77,16 @@ func TestAMirrorsLagIsNeverBetterThanKnown(t *testing.T) {
 	})
 }
 
+// The leader's clock was an hour ahead at the last round, and that hour has passed.
+func TestAFastClockDoesNotHideAMirrorsLag(t *testing.T) {
+	now := time.Now()
+	set := &state.MirrorSet{Name: "shop", Role: state.MirrorPrimary, Equal: now}
+	st := manage.MirrorStatusOf(state.New(), set, manage.MirrorNews{Equal: now.Add(-time.Hour)}, now)
+	if st.Condition != manage.MirrorLagging || st.LagText() != "1h0m0s" {
+		t.Error(st.Text())
+	}
+}
+
 func TestMirrorRolesByHTTP(t *testing.T) {
 	world.Run(t, world.Options{Groups: 4}, func(t *testing.T, w *world.World) {
 		r := mirrored(t, w)

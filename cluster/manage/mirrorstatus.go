@@ -1,6 +1,7 @@
 package manage
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -82,11 +83,10 @@ func MirrorStatusOf(m *state.Map, set *state.MirrorSet, news MirrorNews, now tim
 			st.VDIs = append(st.VDIs, v.Name)
 		}
 	}
-	for _, equal := range []time.Time{set.Equal, news.Equal} {
-		// A time in the future comes from a wrong clock, and proves nothing.
-		if lag := now.Sub(equal); !equal.IsZero() && lag > -ClockSlack && (st.Lag == nil || lag.Seconds() < *st.Lag) {
-			st.Lag = new(max(0, lag).Seconds())
-		}
+	// A time in the future comes from a wrong clock, and proves nothing. Reports were checked for
+	// that when they arrived. The map's time was not, so it counts only until there is a report.
+	if equal := cmp.Or(news.Equal, set.Equal); !equal.IsZero() && now.Sub(equal) > -ClockSlack {
+		st.Lag = new(max(0, now.Sub(equal)).Seconds())
 	}
 	switch {
 	case set.Role == state.MirrorDemoting || set.Role == state.MirrorYielding:

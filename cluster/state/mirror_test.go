@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"pgregory.net/rapid"
 )
@@ -255,6 +256,18 @@ func TestAMirrorEnds(t *testing.T) {
 	b.write("db", 3)
 	if b.has("db[1 3] log[]"); b.m.Mirrors != nil || len(b.m.Snapshots("db")) > 0 {
 		t.Error("the set or its snapshots remain")
+	}
+}
+
+func TestARoundFromTheFutureDoesNotShortenTheLag(t *testing.T) {
+	a, b := mirrorPair(t)
+	before := a.set().Equal
+	b.must(b.stage(a))
+	confirm := a.confirmation(b.set().Round, b)
+	confirm.Time = a.set().Taken.Add(-time.Hour)
+	a.m, _ = a.m.Apply(a.m.Index+1, &confirm)
+	if s := a.set(); s.Confirmed != s.Round || !s.Equal.Equal(before) {
+		t.Errorf("the set was equal at %v, and is now %+v", before, s)
 	}
 }
 

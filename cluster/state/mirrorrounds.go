@@ -116,7 +116,8 @@ func (e *edit) mirrorConfirm(c *MirrorConfirm) *Error {
 			continue
 		}
 		found = true
-		if snap.Origin == "" && e.m.MirrorKeeps(snap) { // a received one has the other site's time
+		// A received snapshot has the other site's time. One from the future has that of a wrong clock.
+		if snap.Origin == "" && e.m.MirrorKeeps(snap) && !snap.Frozen.After(e.now) {
 			s.Equal = snap.Frozen
 		}
 		if e.m.MirrorKeeps(snap) {

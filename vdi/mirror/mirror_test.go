@@ -155,6 +155,19 @@ func TestDeletedOriginalKeepsItsCopy(t *testing.T) {
 	})
 }
 
+func TestJoinedVDIHasNoCopyYet(t *testing.T) {
+	small(t, func(a, b *site) {
+		for _, name := range []string{"db", "late"} {
+			a.create(name, object)
+			before := a.status().Condition
+			b.pull(mirror.Updated)
+			if after := a.status().Condition; before != manage.MirrorNoCopy || after != manage.MirrorOK {
+				a.Errorf("the set is %s when %s has joined, and %s after a round", before, name, after)
+			}
+		}
+	})
+}
+
 // Two VDIs swap their sets between two rounds. Then the last VDI of one set moves to the other.
 func TestVDIsChangeTheirSets(t *testing.T) {
 	small(t, func(a, b *site) {
