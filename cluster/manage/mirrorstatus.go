@@ -50,6 +50,8 @@ type MirrorStatus struct {
 	Error    string   `json:"error,omitempty" description:"why the last round failed"`
 	VDIs     []string `json:"vdis"`
 	Kept     []string `json:"kept,omitempty" description:"copies whose originals were deleted or left the set"`
+	// Yielded has the present names, since a round may rename a VDI after MirrorYield.
+	Yielded []string `json:"yielded,omitempty" description:"the snapshots diverged-TIME, which have writes that the other site may lack"`
 }
 
 // MirrorReport is what a site's service tells both sites after it has looked at a set. The nodes
@@ -81,6 +83,11 @@ func MirrorStatusOf(m *state.Map, set *state.MirrorSet, news MirrorNews, now tim
 			st.Kept = append(st.Kept, v.Name)
 		} else {
 			st.VDIs = append(st.VDIs, v.Name)
+		}
+		for _, snap := range m.Snapshots(v.Name) {
+			if strings.HasPrefix(snap.Tag, state.DivergedTagPrefix) {
+				st.Yielded = append(st.Yielded, snap.Address())
+			}
 		}
 	}
 	// A time in the future comes from a wrong clock, and proves nothing. Reports were checked for
@@ -167,8 +174,23 @@ func (st *MirrorStatus) KeptAdvice() (text, next string) {
 	if len(st.Kept) == 0 {
 		return "", ""
 	}
-	return "no longer mirrored, because the original was deleted or left the set: " + strings.Join(st.Kept, ", "),
-		"delete such a copy, or keep it with `sheep vdi set NAME mirror=`"
+	next = "delete such a copy, or keep it with `sheep vdi set NAME mirror=`"
+	inKept := slices.DeleteFunc(slices.Clone(st.Yielded), func(snap string) bool {
+		return !slices.ContainsFunc(st.Kept, func(name string) bool { return strings.HasPrefix(snap, name+":"+state.DivergedTagPrefix) })
+	})
+	if len(inKept) > 0 {
+		next = "first recover this site's own writes from " + strings.Join(inKept, ", ") + "; then " + next
+	}
+	return "no longer mirrored, because the original was deleted or left the set: " + strings.Join(st.Kept, ", "), next
+}
+
+// YieldedAdvice is Advice for the snapshots that were taken when this site yielded.
+func (st *MirrorStatus) YieldedAdvice() (text, next string) {
+	if len(st.Yielded) == 0 {
+		return "", ""
+	}
+	return "this site's writes from before it yielded are in " + strings.Join(st.Yielded, ", "),
+		"clone such a snapshot to recover its data, and delete it when you no longer need it"
 }
 
 // Text is one line about the set.

@@ -72,7 +72,7 @@ func (s *shell) mirrorStatus(c *cli.Context) error {
 		return err
 	}
 	for _, st := range all.Sets {
-		for _, advise := range []func() (string, string){st.Advice, st.KeptAdvice} {
+		for _, advise := range []func() (string, string){st.Advice, st.YieldedAdvice, st.KeptAdvice} {
 			if text, next := advise(); text != "" {
 				s.printf("\n%s: %s\nNext step: %s\n", st.Name, text, next)
 			}

@@ -567,6 +567,28 @@ func TestMoveAfterACancelledOne(t *testing.T) {
 	})
 }
 
+// The round after a yield renames one VDI, and moves another one aside.
+func TestStatusFindsDivergedSnapshots(t *testing.T) {
+	small(t, func(a, b *site) {
+		a.create("db", object)
+		a.create("www", object)
+		b.pull(mirror.Updated)
+		insist(b, "promote", (*manage.Manager).PromoteMirror, manage.PromoteRequest{Set: set, Force: true})
+		b.rename("www", "web")
+		b.configure("db", state.MirrorSetting, "")
+		b.configure("db", state.MirrorSetting, set)
+		a.ok(a.admin().Call(a.w.Ctx, "POST", "/v1/mirrors/shop/yield?force=1", nil, nil))
+		a.pull(mirror.Updated)
+		st := a.status()
+		if len(st.Yielded) != 2 || !strings.HasPrefix(st.Yielded[0], "db-left-") || !strings.HasPrefix(st.Yielded[1], "web:diverged-") {
+			a.Fatalf("the status lists %q", st.Yielded)
+		}
+		if _, next := st.KeptAdvice(); !strings.Contains(next, st.Yielded[0]) || strings.Contains(next, st.Yielded[1]) {
+			a.Errorf("the advice for the old copy is %q", next)
+		}
+	})
+}
+
 // aborting is a cluster that aborts every snapshot.
 type aborting struct {
 	manage.Cluster
