@@ -116,7 +116,7 @@ func (e *edit) mirrorConfirm(c *MirrorConfirm) *Error {
 			continue
 		}
 		found = true
-		// A received snapshot has the other site's time. One from the future has that of a wrong clock.
+		// A received snapshot has the other site's time. A future time is from a wrong clock.
 		if snap.Origin == "" && e.m.MirrorKeeps(snap) && !snap.Frozen.After(e.now) {
 			s.Equal = snap.Frozen
 		}
