@@ -108,9 +108,9 @@ func (e *Engine) watchDrives(m *state.Map, coded bool) {
 	}
 }
 
-// crowding returns a drive's flags for the encoder.
+// crowding returns a drive's flags for the encoder. s is nil if the group has lost its local copy.
 func (e *Engine) crowding(s *objstore.Store) uint8 {
-	if !e.encoder.active.Load() {
+	if s == nil || !e.encoder.active.Load() {
 		return 0
 	}
 	return uint8(e.disks.room(s).crowding.Load())
