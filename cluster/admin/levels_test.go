@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -19,9 +20,10 @@ func TestLevelsOfNodesThatAreDown(t *testing.T) {
 		{"another incarnation was heard of", []NodeLevel{{Node: 2, Incarnation: 6, Level: 2}}, 1, "waits for node c:1"},
 		{"it ran the first release", []NodeLevel{{Node: 2, Incarnation: 7, Level: 1}}, 1, "waits for node c:1"},
 		{"it ran the second release", []NodeLevel{{Node: 2, Incarnation: 7, Level: 2}}, 2, "all nodes and clients support level 2"},
-		{"it ran this release", []NodeLevel{{Node: 2, Incarnation: 7, Level: 3}}, 3, "all nodes and clients support level 3"},
+		{"it ran the third release", []NodeLevel{{Node: 2, Incarnation: 7, Level: 3}}, 3, "all nodes and clients support level 3"},
+		{"it ran this release", []NodeLevel{{Node: 2, Incarnation: 7, Level: state.NewestLevel}}, state.NewestLevel, fmt.Sprint("all nodes and clients support level ", state.NewestLevel)},
 	} {
-		l := levelsOf(state.New(), []Node{{ID: 0, Host: "a", Port: 1, Self: answers(3)}, {ID: 1, Host: "b", Port: 1, Self: answers(3, c.heard...)},
+		l := levelsOf(state.New(), []Node{{ID: 0, Host: "a", Port: 1, Self: answers(state.NewestLevel)}, {ID: 1, Host: "b", Port: 1, Self: answers(state.NewestLevel, c.heard...)},
 			{ID: 2, Host: "c", Port: 1, Incarnation: 7}})
 		if l.Now != 1 || l.Can != c.can || !strings.Contains(l.Words(), c.words) {
 			t.Errorf("%s: %+v: %s", c.name, l, l.Words())

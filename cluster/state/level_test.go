@@ -91,7 +91,7 @@ func TestCommandsOfAnotherLevelAreRefused(t *testing.T) {
 	}{
 		{"by a node that does not know the level", up, one, "written for level 1, the cluster is at 2", nil},
 		{"after a raise that m lacks", m, two, "written for level 2, the map is at 1", ErrMissed},
-		{"at a level to come", up, append([]byte{4}, two[1:]...), "of level 4, but this program supports up to 3", ErrNewer},
+		{"at a level to come", up, append([]byte{NewestLevel + 1}, two[1:]...), fmt.Sprintf("of level %d, but this program supports up to %d", NewestLevel+1, NewestLevel), ErrNewer},
 		{"by another program of this level", up, []byte("\x02{\"set\":{\"Key\":\"k\",\"Unit\":1}}"), "Unit", ErrNewer},
 		{"by nobody", m, []byte("\x01{\"set\":{\"Key\":\"k\",\"Unit\":1}}"), "Unit", nil},
 		{"by nobody", up, nil, "empty", nil},
@@ -108,12 +108,12 @@ func TestCommandsOfAnotherLevelAreRefused(t *testing.T) {
 func TestLevelBeyondThisProgram(t *testing.T) {
 	m, all := cluster(t, 3, 3, 4)
 	for _, at := range []string{"level 1", "level 2"} {
-		c := Command{Raise: &Raise{Level: 4, Members: all}}
+		c := Command{Raise: &Raise{Level: NewestLevel + 1, Members: all}}
 		b, err := m.EncodeCommand(&c)
 		if err != nil || b[0] != 2 {
 			t.Fatalf("at %s: %.20q, %v", at, b, err)
 		}
-		if next, _, err := m.Next(m.Index+1, b); next != m || !errors.Is(err, ErrNewer) || !strings.Contains(err.Error(), "raised to level 4, but this program supports up to 3") {
+		if next, _, err := m.Next(m.Index+1, b); next != m || !errors.Is(err, ErrNewer) || !strings.Contains(err.Error(), fmt.Sprintf("raised to level %d, but this program supports up to %d", NewestLevel+1, NewestLevel)) {
 			t.Errorf("at %s: %v", at, err)
 		}
 		c.Raise.Members = all[1:]
@@ -200,8 +200,9 @@ func fields(t *testing.T, level int, in reflect.Type, path string, list *[]strin
 	}
 }
 
-func TestLevelOneIsWhatTheFirstReleaseDoes(t *testing.T)  { replayHistory(t, 1) }
-func TestLevelTwoIsWhatTheSecondReleaseDoes(t *testing.T) { replayHistory(t, 2) }
+func TestLevelOneIsWhatTheFirstReleaseDoes(t *testing.T)   { replayHistory(t, 1) }
+func TestLevelTwoIsWhatTheSecondReleaseDoes(t *testing.T)  { replayHistory(t, 2) }
+func TestLevelThreeIsWhatTheThirdReleaseDoes(t *testing.T) { replayHistory(t, 3) }
 
 // testdata/levelN-history.txt holds histories that the release of level N has applied: on each line
 // the number of the line before (0: a new map), a hash of the map and the result that it came to,
