@@ -1,9 +1,13 @@
 # The programs of earlier releases, built from the history. `old COMMAND` runs COMMAND with those of
 # commit $released. Each can share a cluster with every later program until the level is raised.
-first_release=db5511a  # level 1
-second_release=847ce16 # level 2
+first_release=$("$repo/scripts/releases" 0.1)
+second_release=$("$repo/scripts/releases" 0.2)
+third_release=$("$repo/scripts/releases" 0.3)
+newest_level=$(sed -n 's/^const NewestLevel = //p' "$repo/cluster/state/level.go") # of this tree
 released=$first_release
 
+# commit_of NAME prints the commit of a release such as 0.3, or of a revision of git.
+commit_of() { "$repo/scripts/releases" "$1" 2>/dev/null || git -C "$repo" rev-parse --verify --short=7 "$1^{commit}"; }
 known() { git -C "$repo" cat-file -e "$released^{commit}" || { echo "commit $released is not in this clone: this story needs the whole history (git fetch --unshallow)"; return 1; }; }
 old_programs() { echo "$RIG/released/$released"; }
 # build_old builds them once, and keeps them between runs.
