@@ -1,6 +1,7 @@
 package image
 
 import (
+	"bufio"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -155,7 +156,7 @@ func (f *bounded) vdi() {
 // vhd ends with a footer, of which a dynamic image has a copy at its beginning.
 func (f *bounded) vhd() {
 	const fixed, differencing = 2, 4
-	footer := f.read(f.size-min(f.size, sector), sector)
+	footer := f.vhdFooter()
 	switch found := string(footer[:8]) == vhdCookie; {
 	case !found && string(f.read(0, 8)) == vhdCookie:
 		f.need(f.size, 1)
@@ -168,9 +169,38 @@ func (f *bounded) vhd() {
 	}
 }
 
+func (f *bounded) vhdFooter() []byte { return f.read(f.size-min(f.size, sector), sector) }
+
 // fixedVHD reports whether a file is a disk's bytes followed by their vhd footer.
 func fixedVHD(r io.ReaderAt, size int64) bool {
 	f := &bounded{r: r, size: uint64(size)}
-	footer := f.read(f.size-sector, sector)
-	return string(footer[:8]) == vhdCookie && be.Uint64(footer[48:]) == f.size-sector
+	return footerOf(f.vhdFooter(), f.size-sector)
+}
+
+// footerOf reports whether a sector is the vhd footer of a disk of this size.
+func footerOf(footer []byte, size uint64) bool {
+	return string(footer[:8]) == vhdCookie && be.Uint64(footer[48:]) == size
+}
+
+// footerless reads a raw disk from a stream. A fixed vhd differs from one only by the footer at its
+// end, which is left out.
+type footerless struct {
+	in   *bufio.Reader
+	done uint64
+}
+
+func (f *footerless) Read(b []byte) (int, error) {
+	ahead, err := f.in.Peek(min(len(b)+sector, f.in.Size()))
+	switch disk := len(ahead) - sector; {
+	case err != nil && err != io.EOF:
+		return 0, err
+	case err == nil || disk >= 0 && footerOf(ahead[disk:], f.done+uint64(disk)):
+		ahead = ahead[:disk]
+	}
+	if len(ahead) == 0 {
+		return 0, err
+	}
+	n, err := f.in.Discard(copy(b, ahead))
+	f.done += uint64(n)
+	return n, err
 }

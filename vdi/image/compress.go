@@ -17,7 +17,7 @@ import (
 
 // decoders unpack a stream. They release what they hold when ctx ends.
 var decoders = map[string]func(ctx context.Context, in io.Reader) (io.Reader, error){
-	"gzip":  func(_ context.Context, in io.Reader) (io.Reader, error) { return gzip.NewReader(in) },
+	"gzip":  func(_ context.Context, in io.Reader) (io.Reader, error) { return newGzipReader(in) },
 	"bzip2": func(_ context.Context, in io.Reader) (io.Reader, error) { return bzip2.NewReader(in), nil },
 	"zstd": func(_ context.Context, in io.Reader) (io.Reader, error) {
 		// Without goroutines it needs no Close. The window is the largest of `zstd --long`.

@@ -32,7 +32,7 @@ func (s *Source) ToFile(ctx context.Context, file, format, compression string, r
 		err = os.Mkdir(dir, 0o700)
 	}
 	if errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("%s.part is in the way: another export is running, or one was killed and you can delete it", file)
+		return fmt.Errorf("%s.part is in the way: name another file, or delete it if no other export is running, which loses only that unfinished export", file)
 	} else if err != nil {
 		return &SystemError{err}
 	}

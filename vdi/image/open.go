@@ -1,7 +1,6 @@
 package image
 
 import (
-	"archive/tar"
 	"bufio"
 	"bytes"
 	"cmp"
@@ -13,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 )
 
 const (
@@ -87,7 +85,8 @@ func (im *Image) Close() {
 
 // CopyTo has qemu-img write the disk to an NBD export that reads as zeros.
 func (im *Image) CopyTo(ctx context.Context, uri string, report func(percent float64)) error {
-	return convert(ctx, report, im.passed, "-n", "--target-is-zero", "-W", "-m", "16", "-f", driver(im.format), "-O", Raw, im.path, uri)
+	options := []string{"-n", "--target-is-zero", "-W", "-m", "16", "-O", Raw}
+	return convert(ctx, report, im.passed, slices.Concat(options, input(im.format, im.path), []string{uri})...)
 }
 
 // detect is Detect unless the format is given. A wrapping is removed in any case, but from raw.
@@ -150,8 +149,10 @@ func (im *Image) examine(ctx context.Context, f *os.File) error {
 	if names && !im.o.OtherFiles {
 		return errors.New("the image names other files, whose bytes would be read too: --other-files allows it, if you trust the image's source")
 	}
-	im.Size, err = Size(ctx, im.format, im.path, im.passed...)
-	return err
+	if im.Size, err = Size(ctx, im.format, im.path, im.passed...); err != nil {
+		return err
+	}
+	return checkSize(f, size, im.format, im.Size)
 }
 
 // unpack removes the wrappings of a stream. A raw disk stays a stream. Other images go to a
@@ -166,6 +167,9 @@ func (im *Image) unpack(ctx context.Context, in io.Reader, name string, layers i
 		return err
 	}
 	switch {
+	case im.format == Raw && im.o.Format == "":
+		im.Stream = &footerless{in: r}
+		return nil
 	case im.format == Raw:
 		im.Stream = r
 		return nil
@@ -181,47 +185,6 @@ func (im *Image) unpack(ctx context.Context, in io.Reader, name string, layers i
 		return layer.explain(err)
 	}
 	return im.unpack(ctx, layer, unwrapped(name), layers+1)
-}
-
-// untar takes the only disk image out of a tar archive, such as an OVA.
-func (im *Image) untar(ctx context.Context, in io.Reader, layers int) error {
-	archive := tar.NewReader(in)
-	layer, disk := strict{archive, "tar"}, ""
-	for {
-		h, err := archive.Next()
-		if err == io.EOF {
-			break
-		}
-		if err != nil {
-			return layer.explain(err)
-		}
-		if !h.FileInfo().Mode().IsRegular() || !diskName(h.Name) {
-			continue
-		}
-		if disk != "" {
-			return fmt.Errorf("it holds several disks, %q and %q: unpack it with tar, and import each", disk, h.Name)
-		}
-		disk = h.Name
-		if err = im.unpack(ctx, layer, disk, layers); err == nil && im.Stream != nil {
-			err = im.spool(ctx, im.Stream) // the rest of the archive is still to be checked
-		}
-		if err != nil {
-			return fmt.Errorf("%q in it: %w", disk, err)
-		}
-	}
-	if disk == "" {
-		return errors.New("it is a tar archive, and no file in it is named like a disk image: unpack it, and import the disk " + rawHint)
-	}
-	_, err := io.Copy(io.Discard, in) // a compression has its checksum at the end
-	return err
-}
-
-// diskName reports whether a file in an archive is named like a disk image.
-func diskName(name string) bool {
-	name = strings.ToLower(unwrapped(name))
-	k := byName(name)
-	return !strings.HasPrefix(filepath.Base(name), "._") && // macOS puts a file's metadata there
-		(k != nil && k.isFormat() || strings.HasSuffix(name, ".raw") || strings.HasSuffix(name, ".img"))
 }
 
 // spool copies an image to a sparse temporary file. That has no name, so a killed import leaves

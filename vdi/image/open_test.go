@@ -145,15 +145,20 @@ func FuzzCheckComplete(f *testing.F) {
 	qcow2[23], qcow2[28], qcow2[39], qcow2[46], qcow2[518] = 9, 1, 1, 2, 4
 	copy(vmdk, "KDMV")
 	vmdk[13], vmdk[20], vmdk[45], vmdk[56], vmdk[512] = 1, 8, 1, 1, 2
-	for _, seed := range [][]byte{nil, qcow2, vmdk, []byte(vhdCookie)} {
+	for _, seed := range [][]byte{nil, qcow2, vmdk, []byte(vhdCookie), []byte("RW 8 FLAT a\n"), []byte(manifest("a.vmdk"))} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		Detect(b, "")
+		manifestDisks(b)
+		damagedMember(b)
 		fixedVHD(bytes.NewReader(b), int64(len(b)))
 		for _, format := range Formats {
 			if err := checkComplete(bytes.NewReader(b), int64(len(b)), format); errors.Is(err, io.EOF) {
 				t.Errorf("%s: %v", format, err)
+			}
+			if _, err := statedSize(bytes.NewReader(b), int64(len(b)), format); errors.Is(err, io.EOF) {
+				t.Errorf("the size of %s: %v", format, err)
 			}
 		}
 	})

@@ -21,6 +21,15 @@ var ErrNoQEMU = errors.New("this takes qemu-img, which is not installed: it is i
 // killAfter is how long qemu-img has to end when it is told to.
 const killAfter = 5 * time.Second
 
+// input is how qemu-img is told to read an image.
+func input(format, from string) []string {
+	if format == "vhd" { // or the size may be taken from the geometry, which is rounded down
+		file := strings.ReplaceAll(from, ",", ",,")
+		return []string{"--image-opts", "driver=vpc,force_size_calc=current_size,file.filename=" + file}
+	}
+	return []string{"-f", driver(format), from}
+}
+
 // Size asks qemu-img how large the disk in an image is. open are files that qemu-img inherits, from
 // /dev/fd/3 on.
 func Size(ctx context.Context, format, from string, open ...*os.File) (uint64, error) {
@@ -28,7 +37,7 @@ func Size(ctx context.Context, format, from string, open ...*os.File) (uint64, e
 		Size uint64 `json:"virtual-size"`
 	}
 	var out bytes.Buffer
-	err := run(ctx, &out, open, "info", "--output=json", "-f", driver(format), from)
+	err := run(ctx, &out, open, append([]string{"info", "--output=json"}, input(format, from)...)...)
 	if err == nil {
 		err = json.Unmarshal(out.Bytes(), &info)
 	}
