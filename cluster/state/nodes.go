@@ -37,7 +37,7 @@ func (e *edit) register(c *Register) *Error {
 	e.res.Node = n.ID
 	switch {
 	case n.Removed:
-		return refuse(Wrong, "node %d was removed from this cluster: empty its directory to join anew", n.ID)
+		return refuse(Wrong, "node %d was removed from this cluster: %s", n.ID, e.m.removedAdvice("empty its directory to join anew"))
 	case n.Inc == c.Inc && n.Ended:
 		return refuse(Stale, "incarnation %x of node %d has ended: take a new one", c.Inc, n.ID)
 	case n.Inc == c.Inc:

@@ -16,6 +16,9 @@ type Removal struct {
 	Down []NodeID `json:"down,omitempty"`
 	// Only are those of which no other node has a copy in sync.
 	Only int `json:"only,omitempty"`
+	// Waiting are those that no node serves, and of which the node has a current copy. The other
+	// nodes with such a copy are out of service too, and may never return.
+	Waiting int `json:"waiting,omitempty"`
 	// Old are those that are lost, and of which the node has the newest older copy.
 	Old int `json:"old,omitempty"`
 	// Stalled are those whose writes would wait: no other node can take the copy, and fewer than
@@ -59,6 +62,9 @@ func (m *Map) Removal(id NodeID) Removal {
 		r.InSync++
 		if len(g.InSync) == 1 {
 			r.Only++
+		}
+		if !m.hasPrimary(g) {
+			r.Waiting++
 		}
 		if moving || g.Primary.Node == id || m.awaits(g, id) {
 			r.Busy++
@@ -138,6 +144,41 @@ func (m *Map) awaits(g *Group, id NodeID) bool {
 		b := m.Current(t)
 		return t != id && !(m.Intact(b) && slices.Contains(g.InSync, b))
 	})
+}
+
+// AfterRemoval is the advice for a node that learns that it was removed.
+const AfterRemoval = "its drives still hold its data. If the cluster lacks any of that, save it with `sheep disk export`. " +
+	"To use the machine as a new node, empty its directories, which destroys the data"
+
+// removedAdvice is AfterRemoval, or below level 4 the text of the released programs.
+func (m *Map) removedAdvice(released string) string {
+	if m.AtLevel(4) {
+		return AfterRemoval
+	}
+	return released
+}
+
+// admitRemoval refuses to remove a node that may be the only way to some data, since a removed node
+// cannot return. It comes before Removal.refuse, whose rules and texts are frozen.
+func (m *Map) admitRemoval(id NodeID) error {
+	n := m.Node(id)
+	if n == nil || n.Removed {
+		return nil
+	}
+	const ways = "bring it back, which loses nothing. If that is impossible, `sheep cluster recover force` lists what is lost without it"
+	switch r, name := m.Removal(id), m.NodeName(id); {
+	case n.Ended && r.Only > 0:
+		return refuse(Busy, "node %s holds the only current copy of %d groups: %s", name, r.Only, ways)
+	case n.Ended && r.Waiting > 0:
+		return refuse(Busy, "node %s holds a current copy of %d groups that no node in service has: %s", name, r.Waiting, ways)
+	case r.Old > 0:
+		return refuse(Busy, "node %s has the newest copy that is left of %d groups: bring back the nodes or drives with their current copies, "+
+			"which loses nothing. If that is impossible, start this node: `sheep cluster recover force` then continues with its copy, "+
+			"and loses the later writes", name, r.Old)
+	case n.Ended && r.Undecodable > 0:
+		return refuse(Busy, "node %s holds shards without which %d groups cannot be decoded: %s", name, r.Undecodable, ways)
+	}
+	return nil
 }
 
 // refuse says why a node may not be removed; nil: it may.

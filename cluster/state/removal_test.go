@@ -3,6 +3,7 @@ package state
 import (
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -127,4 +128,24 @@ func TestNewestOlderCopyIsNotRemoved(t *testing.T) {
 	m = forced(t, m, m.Current(set[2].Node))
 	m = ended(t, m, []Member{m.Current(set[2].Node)}, others...)
 	refused(t, m, remove, Busy, "only current copy")
+}
+
+// Of several dead nodes that a group waits for, any may be the one that can be repaired.
+func TestNodeThatGroupsWaitForIsNotRemoved(t *testing.T) {
+	m, set, others := five(t)
+	remove := &Command{NodeOut: &NodeOut{Node: set[0].Node, Remove: true}}
+	if err := ended(t, m, set[:1], append(others, set[1:]...)...).Admit(remove); err != nil {
+		t.Errorf("while other nodes serve its group: %v", err)
+	}
+	m = ended(t, m, set, others...)
+	err := m.Admit(remove)
+	if err == nil {
+		t.Fatal("a node with a current copy of a waiting group may be removed")
+	}
+	if back, force := strings.Index(err.Error(), "bring it back"), strings.Index(err.Error(), "recover force"); back < 0 || force < back {
+		t.Errorf("the way without loss does not come first: %v", err)
+	}
+	if err := m.Admit(&Command{NodeOut: &NodeOut{Node: 99, Remove: true}}); err != nil {
+		t.Errorf("an unknown node is for Apply to refuse: %v", err)
+	}
 }

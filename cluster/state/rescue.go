@@ -14,6 +14,10 @@ import (
 // rescueStep is added to every counter that the lost nodes may have advanced too (N3).
 const rescueStep = 1 << 32
 
+// RescueFloor is the lowest term and map index that a cluster uses after this many rescues. All
+// that it used before are lower (N3).
+func RescueFloor(rescues int) uint64 { return uint64(rescues) * rescueStep }
+
 // RescueLevel is the level that a rescue raises the cluster to. Older programs can follow neither
 // Map.Rescues nor the new identity.
 const RescueLevel = 3

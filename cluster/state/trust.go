@@ -237,7 +237,7 @@ func (e *edit) admit(c *Admission) *Error {
 	n, k := e.m.NodeByUUID(c.Node.UUID), e.m.Trust.Key(c.Node.UUID)
 	switch {
 	case n != nil && n.Removed || k != nil && k.Removed:
-		return refuse(Wrong, "this node was removed from the cluster: empty its directory to join anew")
+		return refuse(Wrong, "this node was removed from the cluster: %s", e.m.removedAdvice("empty its directory to join anew"))
 	case k != nil && bytes.Equal(k.Key, c.Node.Key):
 		return nil // it did not get the first answer
 	case k != nil && e.m.AtLevel(3):
