@@ -179,6 +179,7 @@ func TestPlacementTable(t *testing.T) {
 		var nodes []Node[uint32]
 		sets := make([][]uint32, groups)
 		worst, most := 0.0, 0.0
+		placed := 0 // nodes that sets was computed for
 		for n := 1; n <= 300; n++ {
 			node := s.node(n-1, r)
 			node.ID = uint32(n - 1)
@@ -189,8 +190,8 @@ func TestPlacementTable(t *testing.T) {
 			next := Assign(sets, nodes, copies)
 			check(t, next, nodes, copies)
 			move := float64(moved(sets, next))
-			grew := sets[0] != nil && zonesOf(nodes[:n-1]) >= copies
-			sets = next
+			grew := placed == n-1 && zonesOf(nodes[:n-1]) >= copies
+			sets, placed = next, n
 			cell := "too few zones"
 			if zonesOf(nodes) >= copies { // else the shares that fair computes cannot be had
 				full, _ := fullest(sets, nodes, copies)
