@@ -1,0 +1,111 @@
+# shellcheck shell=bash
+# The end-to-end tests of scripts/test: which stage has which, and which may run side by side.
+: "${out:?}" "${results:?}"
+
+# The tests of the stage core, and what each needs beyond core_needs.
+core_needs=(jq pgrep ss qemu-img qemu-io)
+declare -A core=(
+  [s01-dev]="nbdinfo nbdcopy"
+  [s04-kills]=""
+  [s06-join]=""
+  [s07-same-list]=""
+  [s22-rot]="python3"
+  [s24-old-name]="nbdinfo"
+  [s27-backup]=""
+  [s28-images]="qemu-nbd"
+  [s60-secure]="root ip nft nsenter python3 curl"
+  [s66-encrypted]="nbdinfo fio"
+  [s67-trash]="nbdinfo curl"
+  [s78-serve]="nbdinfo nbdcopy"
+)
+
+# These run alone, since they measure time. So does s14, whose nodes may fail a drive that is slow
+# for 6 s.
+alone='^(s21-upgrade.*|s01-dev|s03-guest-kill-primary|s04-kills|s05-snapshot|s06-join|s14-disks|s17-partitions)$'
+# These have a guest, which keeps a processor busy. They run one after the other.
+busy='^(s10-strangers|s11-attach|s13-root-on-nbd|s00-rig|s02-image)$'
+# These need little processor time.
+small='^(s08-bad-input|s07-same-list|s12-services|s20-two-nodes|s15-space|s25-filled|s26-mounts|s09-powercut)$'
+
+# A test is an executable file in a directory of tests/e2e other than lib.
+test_files() { find tests/e2e -mindepth 2 -maxdepth 2 -type f -perm -u+x ! -path '*/lib/*' | sort; }
+file_of() { echo tests/e2e/*/"$1"; }
+is_long() { grep -qs '^# long: ' "$(file_of "$1")"; }
+
+build_programs() {
+  [ -z "${WITNESS_BUILT:-}" ] || return 0
+  step "the programs build" go build -o "$out/bin/" ./cmd/... &&
+    step "the witness builds" bash -c '. scripts/rig/lib.sh && build_witness' &&
+    export WITNESS_BUILT=1
+}
+
+# end_to_end_test NAME: each check of the test is one result.
+end_to_end_test() {
+  local name=$1 limit=${STORY_LIMIT:-1200} log=$out/$1.results status why
+  : >"$log"
+  SHEEP_BIN=$out/bin STORY_LOG=$log limited "$limit" "$(file_of "$name")" 2>&1 | tee "$out/$name.output"
+  status=$?
+  if [ $status != 0 ] && past_deadline; then
+    sed -i '\,/ran_to_its_end$,d' "$log"
+    out_of_time "$name"
+  elif [ $status = 124 ] || [ $status = 137 ]; then
+    failed "$name: not done after $limit s"
+  elif [ $status != 0 ]; then
+    grep -q '^FAIL' "$log" || failed "$name: exit status $status"
+  fi
+  flock "$results" tee -a "$results" <"$log" >/dev/null
+  sed -n 's/^    skipped: //p' "$out/$name.output" | while read -r why; do left_out "$name" "$why"; done
+}
+
+# lane SUBNET NAME... runs those tests that no other lane has taken. It prints each one's output
+# when it has ended.
+lane() {
+  local name
+  trap 'exit 130' INT TERM
+  export SUBNET=$1
+  shift
+  for name; do
+    mkdir "$out/$name.taken" 2>/dev/null || continue
+    echo "=== RUN   stories/$name"
+    end_to_end_test "$name" >"$out/$name.taken/output"
+    flock "$out" sed '1{/^=== RUN/d}' "$out/$name.taken/output"
+  done
+}
+
+# side_by_side NAME...: two lanes work through the tests from both ends, with the busy ones at the
+# first end. A third lane takes the small ones.
+side_by_side() {
+  local name forward=() backward=() third=()
+  build_programs || return
+  for name; do
+    if [[ $name =~ $alone ]]; then
+      end_to_end_test "$name"
+    elif [[ $name =~ $busy ]]; then
+      forward=("$name" "${forward[@]}") backward+=("$name")
+    else
+      forward+=("$name") backward=("$name" "${backward[@]}")
+      [[ ! $name =~ $small ]] || third+=("$name")
+    fi
+  done
+  lane 7 "${forward[@]}" &
+  lane 57 "${backward[@]}" &
+  lane 87 "${third[@]}" &
+  wait
+}
+
+core_tests() {
+  local name needs tests=()
+  for name in $(printf '%s\n' "${!core[@]}" | sort); do
+    read -ra needs <<<"${core[$name]}"
+    can_run "$name" "${core_needs[@]}" "${needs[@]}" && tests+=("$name")
+  done
+  [ ${#tests[@]} = 0 ] || side_by_side "${tests[@]}"
+}
+
+other_tests() {
+  local name tests=()
+  for name in $(test_files | sed 's,.*/,,' | sort); do
+    [[ -v core[$name] ]] || is_long "$name" || tests+=("$name")
+  done
+  side_by_side "${tests[@]}"
+}

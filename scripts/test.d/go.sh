@@ -1,0 +1,66 @@
+# shellcheck shell=bash
+# The Go tests of scripts/test.
+: "${out:?}" "${results:?}"
+
+# These packages have many goroutines, and are still quick with the race detector.
+# shellcheck disable=SC2034 # for scripts/test
+raced=(./nbd/... ./cluster/{wire,lease,gossip,guard,admin,client}/...)
+
+# go_tests LABEL SECONDS ARGUMENTS... runs go test. Each test is one result. Go's own limit is the
+# shorter one, since it shows the goroutines of a test that hangs.
+go_tests() {
+  local label=$1 limit=$2 status
+  shift 2
+  : >"$out/go"
+  [ -x "$out/report" ] || go build -o "$out/report" ./tests/tools/report || { failed "tests/tools/report builds"; return; }
+  limited "$limit" go test -json -vet=off -count=1 -timeout $((limit - 60))s "$@" | "$out/report" -label "$label" "$out/go"
+  status=$?
+  cat "$out/go" >>"$results"
+  if [ $status != 0 ] && past_deadline; then
+    out_of_time "${label}go test"
+  elif [ $status != 0 ]; then
+    grep -q '^FAIL' "$out/go" || failed "${label}go test ended with status $status"
+  elif [ ! -s "$out/go" ]; then
+    failed "${label}go test ran no test"
+  fi
+}
+
+short_go_tests() {
+  go_tests "" 900 -short ./...
+  cp "$out/go" "$out/short"
+}
+
+# incomplete_tests prints "PACKAGE TEST" for each test that the stage short did not run in full:
+# it skipped the test or a subtest, or the test asks testing.Short. If a helper asks, and does not
+# skip at once, that counts for all tests of its package.
+incomplete_tests() {
+  # shellcheck disable=SC2016 # a program for awk
+  git grep --untracked -lz 'testing\.Short()' -- '*.go' | xargs -0 awk '
+    FNR == 1 { package = FILENAME; sub("/[^/]*$", "", package) }
+    /^func / { name = $2; sub(/\(.*/, "", name) }
+    helper && !/\.Skip/ { print package, "*" }
+    { helper = 0 }
+    /testing\.Short\(\)/ { if (name ~ /^(Test|Fuzz)/ && name != "TestMain") print package, name; else helper = 1 }' >"$out/asking"
+  awk 'FILENAME ~ /asking$/ { asks[$0]; next }
+    { sub("/.*", "", $3) }
+    $3 ~ /^(Test|Fuzz|Example)/ && ($1 == "SKIP" || ($2 " " $3) in asks || ($2 " *") in asks) { print $2, $3 }' \
+    "$out/asking" "$out/short" | sort -u
+}
+
+other_go_tests() {
+  local packages names
+  [ -s "$out/short" ] || { go_tests "" 1800 ./...; return; }
+  incomplete_tests >"$out/incomplete"
+  mapfile -t packages < <(awk '{ print "./" $1 }' "$out/incomplete" | sort -u)
+  names=$(cut -d ' ' -f 2 "$out/incomplete" | sort -u | paste -sd '|')
+  # These tests get their result now.
+  grep -vxFf <(grep '^SKIP' "$out/short") "$results" >"$out/kept"
+  cp "$out/kept" "$results"
+  go_tests "" 1800 -run "^($names)\$" "${packages[@]}"
+}
+
+# The seeds are new in every run. A seed that fails says how to run it again.
+simulation() {
+  go_tests "" 900 -run '^TestSimulation$' ./cluster/simulation -sim.seeds 50
+  go_tests one-copy: 300 -run '^TestSimulation$' ./cluster/simulation -sim.seeds 10 -sim.copies 1
+}

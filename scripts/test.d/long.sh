@@ -1,0 +1,89 @@
+# shellcheck shell=bash
+# The long tests of scripts/test, and the slice of them that runs in CI.
+: "${out:?}" "${results:?}"
+
+raced_long=(./cluster/{replica,node} ./objstore/... ./vdi)
+
+# The slice ends after this many seconds. A test that is cut short is left out, and does not fail.
+slice_seconds=${SLICE_SECONDS:-300}
+
+# The name of a long test is a path, and each of its prefixes names a part.
+all_long_tests() {
+  printf '%s\n' tests/mutations/*/*.patch | sed 's,^tests/,,; s,\.patch$,,'
+  go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' "${raced_long[@]}" | sed "s,^$(go list -m)/,race/,"
+  echo backups
+  test_files | xargs grep -l '^# long: ' | sed 's,^tests/e2e/,end-to-end/,'
+}
+
+# long_tests [PART...] prints the names of the long tests in these parts, or of all.
+long_tests() {
+  local part
+  [ -s "$out/long" ] || all_long_tests >"$out/long"
+  [ $# -gt 0 ] || cat "$out/long"
+  for part; do
+    awk -v part="${part%/}/" 'index($0 "/", part) == 1 { print; found = 1 } END { exit !found }' "$out/long" ||
+      { echo "scripts/test: '$part' is no part of the long tests: see scripts/test long --list" >&2; return 1; }
+  done
+}
+
+# install_for_long NAME...: the race tests of vdi use QEMU's tools.
+install_for_long() {
+  case " $*" in
+    *" end-to-end/"*) try_install long ;;
+    *" race/"*) try_install ci ;;
+  esac
+}
+
+# mutations NAME... expects the tests to catch these deliberate bugs. Each is one result.
+mutations() {
+  local status
+  TMPDIR=$out limited 7200 go run ./tests/mutations "$@" 2>&1 | tee "$out/mutations"
+  status=$?
+  sed -nE 's/^--- (PASS|FAIL): ([^ ]+) \([0-9.]+s\) .*/\1 mutation \2/p
+    s/^--- SKIP: ([^ ]+) \([0-9.]+s\) (.*)/SKIP mutation \1\t\2/p' "$out/mutations" >>"$results"
+  if [ $status != 0 ] && past_deadline; then
+    out_of_time mutations
+  elif [ $status != 0 ]; then
+    grep -q '^--- FAIL: [^ ]* ([0-9.]*s) ' "$out/mutations" || failed "the mutations could not run"
+  fi
+}
+
+# run_long NAME...: the mutations run together, since they share their test binaries.
+run_long() {
+  local name patches=()
+  for name; do
+    case $name in
+      mutations/*) patches+=("${name##*/}") ;;
+      race/*) go_tests race: 3600 -race -short "./${name#race/}" ;;
+      backups) go_tests year: 3600 -run YearOfBackups ./vdi/backup/archive -model.seeds 2 -model.runs 120 ;;
+      end-to-end/*) build_programs && end_to_end_test "${name##*/}" ;;
+    esac
+  done
+  [ ${#patches[@]} = 0 ] || mutations "${patches[@]}"
+}
+
+# slice_of COMMIT prints the long tests for a commit. Each line of .ci/slice contributes so many
+# consecutive tests of a part, from a position that the commit's hash determines.
+slice_of() {
+  local part count tests i
+  while read -r part count; do
+    mapfile -t tests < <(long_tests "$part")
+    [ ${#tests[@]} -gt 0 ] || return 1
+    [[ $count =~ ^[1-9][0-9]*$ ]] || { echo ".ci/slice: write a number of tests after '$part'" >&2; return 1; }
+    for ((i = 0; i < count && i < ${#tests[@]}; i++)); do
+      echo "${tests[(16#${1:0:8} + i) % ${#tests[@]}]}"
+    done
+  done < <(grep -vE '^(#|$)' .ci/slice)
+}
+
+slice() {
+  local tests
+  slice_of "$(git rev-parse HEAD)" >"$out/slice" || { failed ".ci/slice is valid"; return; }
+  mapfile -t tests <"$out/slice"
+  echo "scripts/test long ${tests[*]}"
+  install_for_long "${tests[@]}"
+  deadline=$((SECONDS + slice_seconds))
+  run_long "${tests[@]}"
+  # shellcheck disable=SC2034 # for results.sh
+  deadline=
+}
