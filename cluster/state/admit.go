@@ -31,6 +31,10 @@ func (m *Map) Admit(c *Command) error {
 		return refuse(Invalid, "this cluster is not secure, so it has no users")
 	case c.NodeOut != nil && c.NodeOut.Remove:
 		return m.admitRemoval(c.NodeOut.Node)
+	case c.MirrorPromote != nil || c.MirrorEnd != nil:
+		return m.admitFreeing(c)
+	case c.RestoreVDI != nil:
+		return m.admitRestore(c.RestoreVDI)
 	case c.AddPool != nil:
 		return m.CheckCopies(c.AddPool.Copies)
 	}

@@ -75,6 +75,9 @@ func (e *edit) seal() {
 	if e.m.AtLevel(3) && !e.old.AtLevel(3) {
 		e.m.Settings.TrashTime = DefaultTrashTime
 	}
+	if e.m.AtLevel(4) && !e.old.AtLevel(4) && len(e.m.Mirrors) > 0 {
+		e.dropInheritedExemptions()
+	}
 	if e.ownGroups && len(e.old.Groups) <= len(e.m.Groups) && e.old.Cluster == e.m.Cluster {
 		for i, was := range e.old.Groups {
 			g := e.m.Groups[i]

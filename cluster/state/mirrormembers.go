@@ -2,7 +2,6 @@ package state
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 )
@@ -25,7 +24,7 @@ func (m *Map) CheckWritable(v *VDI) error {
 
 // CheckMirrors refuses a command that would change a standby VDI (M1), or delete a snapshot that a
 // mirror needs (M3). Snapshots and clones of a standby VDI are allowed, and so is moving it to
-// another pool.
+// another pool or changing its setting backup.
 func (m *Map) CheckMirrors(c *Command) error {
 	if len(m.Mirrors) == 0 {
 		return nil
@@ -46,7 +45,7 @@ func (m *Map) CheckMirrors(c *Command) error {
 		name = c.SetShared.Name
 	case c.ChangeKey != nil:
 		name = c.ChangeKey.Name
-	case c.SetVDI != nil:
+	case c.SetVDI != nil && !m.setsOwnSetting(c.SetVDI):
 		if set, ok := c.SetVDI.Settings[MirrorSetting]; !ok || set != "" || !m.hasLeft(c.SetVDI.Name) {
 			name = c.SetVDI.Name
 		}
@@ -150,16 +149,14 @@ func (e *edit) afterLeaving(was *VDI) {
 			s.Left = nil
 		}
 		e.putMirror(s)
+		e.forgetSet(was.Vid)
 	}
 }
 
 // withoutSet returns a copy of a working VDI that is in no set, for putVDI.
 func (e *edit) withoutSet(vid uint32) *VDI {
 	v := e.vdi(vid)
-	v.MirrorID, v.Settings = "", maps.Clone(v.Settings)
-	if delete(v.Settings, MirrorSetting); len(v.Settings) == 0 {
-		v.Settings = nil
-	}
+	v.MirrorID, v.Settings = "", withSetting(v.Settings, MirrorSetting, "")
 	return v
 }
 

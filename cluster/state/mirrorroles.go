@@ -46,7 +46,8 @@ func (e *edit) fenceSet(s *MirrorSet) *Error {
 }
 
 // MirrorPromote makes this cluster the primary site of a set, and deletes an unfinished round.
-// Without Force it needs the last round of a demoted site (M4).
+// Without Force it needs the last round of a demoted site (M4). Copies that have left become
+// ordinary VDIs, from level 4 on under other names (M6).
 type MirrorPromote struct {
 	Set   string
 	Force bool `json:",omitempty"`
@@ -76,6 +77,7 @@ func (e *edit) mirrorPromote(c *MirrorPromote) *Error {
 			e.giveUp(v.Vid)
 		}
 	}
+	e.renameStale(s)
 	for _, id := range s.Left {
 		if v := e.m.Member(s.Name, id); v != nil {
 			e.leave(v)
@@ -132,7 +134,8 @@ func (e *edit) mirrorYield(c *MirrorYield) *Error {
 	return e.closeSet(s, DivergedTagPrefix+e.now.Format(tagTime))
 }
 
-// MirrorEnd dissolves a set at this site. Its VDIs stay, and can be written.
+// MirrorEnd dissolves a set at this site. Its VDIs stay, and can be written. Copies that have left
+// are renamed as by MirrorPromote.
 type MirrorEnd struct {
 	Set string
 	// Unpair keeps the set at its primary site, and only forgets the standby. The next cluster that
@@ -148,6 +151,7 @@ func (e *edit) mirrorEnd(c *MirrorEnd) *Error {
 	if c.Unpair && s.Role != MirrorPrimary {
 		return refuse(Invalid, "this cluster is not the primary site of mirror set %s", s.Name)
 	}
+	e.renameStale(s)
 	for _, v := range e.m.Members(s.Name) {
 		if v.State == Closing && v.Closing == s.Closing {
 			e.giveUp(v.Vid)

@@ -1,10 +1,8 @@
 package state
 
 import (
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -181,7 +179,7 @@ func (e *edit) freeName(set, name string) *Error {
 	if err := e.m.CheckMirrorName(set, name); err != nil || v == nil {
 		return asError(err)
 	}
-	aside := fmt.Sprintf("%s-left-%d", strings.ToValidUTF8(name[:min(len(name), nameBytesMax-32)], ""), e.index)
+	aside := leftName(name, e.index)
 	if v.State == Closing || e.m.Working(aside) != nil {
 		return refuse(Busy, "%s cannot be renamed to %s now", name, aside)
 	}
@@ -221,6 +219,7 @@ func (e *edit) updateCopy(c *MirrorUpdate, x *MirrorVDI) *Error {
 	if err := x.configure(work, c.Set); err != nil {
 		return err
 	}
+	e.keepOwnSetting(work, old)
 	e.putVDI(snap, work)
 	e.rewrap(x.Name, x.Encryption)
 	return nil
@@ -265,7 +264,7 @@ func (e *edit) stagedFor(c *MirrorUpdate, x *MirrorVDI) (snap, work *VDI, _ *Err
 	return e.vdi(snaps[0].Vid), work, nil
 }
 
-// configure gives a copy exactly the settings and attributes of its original.
+// configure gives a copy exactly the settings and attributes that the round lists.
 func (x *MirrorVDI) configure(v *VDI, set string) (refused *Error) {
 	v.Settings = map[string]string{}
 	for _, key := range slices.Sorted(maps.Keys(x.Settings)) {
