@@ -159,6 +159,7 @@ func (m *Manager) DemoteMirror(ctx context.Context, r MirrorRequest) (MirrorStat
 }
 
 // PromoteMirror makes the VDIs of a set writable. A forced promotion warns of the data's age.
+// Copies that have left the set are renamed, with a warning.
 func (m *Manager) PromoteMirror(ctx context.Context, r PromoteRequest) (MirrorStatus, error) {
 	if r.Wait < 0 || r.Wait > int(state.MaintenanceMax/time.Second) || r.Wait > 0 && r.Force {
 		return MirrorStatus{}, Malformed("a promotion can wait for up to a week, unless it is forced")
@@ -171,7 +172,7 @@ func (m *Manager) PromoteMirror(ctx context.Context, r PromoteRequest) (MirrorSt
 		return MirrorStatus{}, err
 	}
 	before := m.describeMirror(ctx, now, set)
-	_, _, err = m.change(ctx, now, "", state.Command{MirrorPromote: &state.MirrorPromote{Set: r.Set, Force: r.Force}})
+	err = m.freeCopies(ctx, now, set, state.Command{MirrorPromote: &state.MirrorPromote{Set: r.Set, Force: r.Force}})
 	if errors.Is(err, state.ErrStale) {
 		err = Refuse(err, NotHandedOver, "%v", err)
 	}
@@ -182,12 +183,14 @@ func (m *Manager) PromoteMirror(ctx context.Context, r PromoteRequest) (MirrorSt
 	case set.Role == state.MirrorPrimary || now.Inherits(set):
 	case set.Role == state.MirrorStandby && set.Round != "":
 		m.warn("", "Warning: the data is from %s, by the other site's clock. Its lag was %s: later writes may be missing.",
-			set.Taken.Local().Format(time.DateTime), before.LagText())
+			secondOf(set.Taken), before.LagText())
 	default:
 		m.warn("", "Warning: the data is this site's own. If the other site is primary too, the two have diverged.")
 	}
 	return m.GetMirror(ctx, MirrorRequest{r.Set})
 }
+
+func secondOf(t time.Time) string { return t.Local().Format(time.DateTime) }
 
 // awaitHandover returns when a promotion needs no force, or when its time is over.
 func (m *Manager) awaitHandover(ctx context.Context, now *state.Map, r PromoteRequest) (*state.Map, *state.MirrorSet, error) {
@@ -239,24 +242,28 @@ func (m *Manager) YieldMirror(ctx context.Context, r MirrorRequest) (MirrorStatu
 
 // EndMirror dissolves a set at this site, after confirmation. Its VDIs stay, and can be written.
 func (m *Manager) EndMirror(ctx context.Context, r MirrorRequest) (Done, error) {
-	return m.endMirror(ctx, &state.MirrorEnd{Set: r.Set},
-		"This ends mirror set %s at this site. Its VDIs stay as ordinary ones. Mirroring them again needs a full copy.")
+	now, set, err := m.findMirror(ctx, r.Set)
+	if err == nil {
+		err = m.confirm("", "%s", endingText(now, set))
+	}
+	if err == nil { // rounds may have arrived during the question
+		now, set, err = m.findMirror(ctx, r.Set)
+	}
+	if err == nil {
+		err = m.freeCopies(ctx, now, set, state.Command{MirrorEnd: &state.MirrorEnd{Set: r.Set}})
+	}
+	return Done{OK: err == nil}, err
 }
 
 // UnpairMirror has the primary site of a set forget its standby, after confirmation. The next
 // cluster that pulls the set takes its place.
 func (m *Manager) UnpairMirror(ctx context.Context, r MirrorRequest) (Done, error) {
-	return m.endMirror(ctx, &state.MirrorEnd{Set: r.Set, Unpair: true},
-		"This forgets the standby of mirror set %s. The next cluster that pulls the set gets a full copy.")
-}
-
-func (m *Manager) endMirror(ctx context.Context, cmd *state.MirrorEnd, question string) (Done, error) {
-	now, _, err := m.findMirror(ctx, cmd.Set)
+	now, _, err := m.findMirror(ctx, r.Set)
 	if err == nil {
-		err = m.confirm("", question, cmd.Set)
+		err = m.confirm("", "This forgets the standby of mirror set %s, which keeps its copies. The next cluster that pulls the set gets a full copy.", r.Set)
 	}
 	if err == nil {
-		_, _, err = m.change(ctx, now, "", state.Command{MirrorEnd: cmd})
+		_, _, err = m.change(ctx, now, "", state.Command{MirrorEnd: &state.MirrorEnd{Set: r.Set, Unpair: true}})
 	}
 	return Done{OK: err == nil}, err
 }

@@ -146,7 +146,8 @@ func (st *MirrorStatus) Advice() (text, next string) {
 		return "its VDIs are read-only, and their snapshots are not complete", fmt.Sprintf("if this lasts, repeat `sheep mirror %s %s`", verb, st.Name)
 	case MirrorDiverged:
 		return "both sites may have writes of their own, and nothing is copied",
-			fmt.Sprintf("run `sheep mirror yield %s` at the site that is to become the standby", st.Name)
+			fmt.Sprintf("run `sheep mirror yield %s` at the site that is to become the standby: "+
+				"its writes stay in snapshots, but its VDIs get the other site's data", st.Name)
 	case MirrorReady:
 		return "the other site is demoted, and this one has all its writes", fmt.Sprintf("run `sheep mirror promote %s`", st.Name)
 	case MirrorFailing:
@@ -174,7 +175,8 @@ func (st *MirrorStatus) KeptAdvice() (text, next string) {
 	if len(st.Kept) == 0 {
 		return "", ""
 	}
-	next = "delete such a copy, or keep it with `sheep vdi set NAME mirror=`"
+	next = "keep such a copy with `sheep vdi set NAME mirror=` and rename it, because its data is old; " +
+		"deleting it instead loses what may be the last copy of that data"
 	inKept := slices.DeleteFunc(slices.Clone(st.Yielded), func(snap string) bool {
 		return !slices.ContainsFunc(st.Kept, func(name string) bool { return strings.HasPrefix(snap, name+":"+state.DivergedTagPrefix) })
 	})
@@ -190,7 +192,7 @@ func (st *MirrorStatus) YieldedAdvice() (text, next string) {
 		return "", ""
 	}
 	return "this site's writes from before it yielded are in " + strings.Join(st.Yielded, ", "),
-		"clone such a snapshot to recover its data, and delete it when you no longer need it"
+		"clone such a snapshot to recover its data; deleting it loses the writes that the other site never got"
 }
 
 // Text is one line about the set.

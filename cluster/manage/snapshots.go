@@ -115,7 +115,8 @@ func (m *Manager) RollBack(ctx context.Context, r RollbackRequest) (VDI, error) 
 	if now.Trashes(r.Name) && !r.Purge {
 		fate = "go to the trash for " + units.Duration(now.Settings.TrashTime)
 	}
-	if err := m.confirm("", "This rolls back VDI %s to snapshot %s. The changes since its last snapshot %s.", r.Name, r.Snapshot, fate); err != nil {
+	if err := m.confirm("", "This rolls back VDI %s to snapshot %s. The changes since its last snapshot %s.%s",
+		r.Name, r.Snapshot, fate, rollbackNote(now, now.Working(r.Name))); err != nil {
 		return VDI{}, err
 	}
 	return m.changeVDI(ctx, now, r.Name, state.Command{Rollback: &state.Rollback{Name: r.Name, Snap: r.Snapshot, Purge: r.Purge && now.AtLevel(3)}})

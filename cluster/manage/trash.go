@@ -99,6 +99,9 @@ func (m *Manager) Undelete(ctx context.Context, r UndeleteRequest) (VDI, error) 
 	if err == nil && snapshots && name != r.Name {
 		m.warn("", "It belongs to an earlier VDI of that name, so it is listed under %s.", name)
 	}
+	if err == nil && !snapshots {
+		m.warnOfSet(it, v)
+	}
 	return v, err
 }
 

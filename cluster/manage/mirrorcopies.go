@@ -1,0 +1,111 @@
+package manage
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// freeCopies proposes a command that makes the copies of a set writable, and reports those that had
+// left the set. They are older than the others, and do not keep their originals' names (M6).
+func (m *Manager) freeCopies(ctx context.Context, before *state.Map, set *state.MirrorSet, cmd state.Command) error {
+	now, err := m.renameStale(ctx, before, &cmd)
+	if err == nil {
+		_, _, err = m.change(ctx, now, "", cmd)
+	}
+	after, unread := m.Cluster.Map(ctx)
+	if unread != nil {
+		if err == nil && len(set.Left) > 0 {
+			m.warn("", "Warning: copies that had left the set are called NAME-left-NUMBER now.")
+		}
+		return err
+	}
+	for _, was := range before.Members(set.Name) {
+		switch v := after.Disk(was.Name, was.Identity()); {
+		case v == nil || v.MirrorID != "":
+		case v.Name != was.Name:
+			m.warn("", "Warning: %s had left the set, and its copy has %s. The copy is called %s now, and is not mirrored.", was.Name, ageOf(before, was), v.Name)
+		case set.HasLeft(was):
+			m.warn("", "Warning: %s had left the set, and has %s. It is not mirrored.", v.Name, ageOf(before, was))
+		}
+	}
+	return err
+}
+
+// renameStale does below level 4 what the command itself does from then on. It returns the map
+// afterwards.
+func (m *Manager) renameStale(ctx context.Context, now *state.Map, cmd *state.Command) (*state.Map, error) {
+	stale := now.FreedCopies(cmd)
+	if now.AtLevel(4) || len(stale) == 0 {
+		return now, nil
+	}
+	busy := func(r state.Result) bool { return r.Code == state.Busy }
+	var last state.Result
+	for _, v := range stale {
+		leave := &state.SetVDI{Name: v.Name, Settings: map[string]string{state.MirrorSetting: ""}}
+		_, err := m.doWhile(ctx, state.Command{SetVDI: leave}, busy)
+		if err == nil {
+			last, err = m.doWhile(ctx, state.Command{RenameVDI: &state.RenameVDI{Name: v.Name, New: now.StaleName(v)}}, busy)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s had left the set, and must get another name before you repeat the command: %w", v.Name, err)
+		}
+	}
+	if _, err := m.Await(ctx, "", last.Index, func(*state.Map) (bool, error) { return true, nil }); err != nil {
+		return nil, err
+	}
+	return m.Cluster.Map(ctx)
+}
+
+// ageOf describes the data of a copy that has left its set.
+func ageOf(now *state.Map, v *state.VDI) string {
+	for _, a := range now.Chain(v.Vid) {
+		if snap := now.VDI(a.Vid); snap.Mirror != "" {
+			return "older data, from " + secondOf(snap.Frozen)
+		}
+	}
+	return "older data"
+}
+
+// endingText says what the end of a set at this site means for its data.
+func endingText(now *state.Map, set *state.MirrorSet) string {
+	text := fmt.Sprintf("This ends mirror set %s at this site. Its VDIs stay as ordinary ones. Mirroring them again needs a full copy.", set.Name)
+	switch {
+	case set.Sends():
+		return text + " The other site gets no further writes."
+	case set.Round == "" || now.Inherits(set):
+		return text
+	}
+	return fmt.Sprintf("To use the VDIs here with all their writes, demote the other site and promote this one instead. "+
+		"%s Their data is from %s, and lacks what the other site has written since.", text, secondOf(set.Taken))
+}
+
+// deletionNote says what the deletion of a VDI means for its mirror. Like readersOf, it begins with
+// a space. v may be nil.
+func deletionNote(now *state.Map, v *state.VDI) string {
+	switch s := now.MirrorOf(v); {
+	case s == nil || s.Peer == "":
+		return ""
+	case s.HasLeft(v):
+		return " Its original was deleted or left the mirror set, so this may be the last copy of its data."
+	default:
+		return fmt.Sprintf(" It leaves mirror set %s, and the standby keeps the copy that it has.", s.Name)
+	}
+}
+
+// rollbackNote is deletionNote for a rollback.
+func rollbackNote(now *state.Map, v *state.VDI) string {
+	if s := now.MirrorOf(v); s != nil && s.Peer != "" {
+		return fmt.Sprintf(" The standby of mirror set %s follows, and does not keep them.", s.Name)
+	}
+	return ""
+}
+
+// warnOfSet reports an undeleted VDI that could not return to its mirror set.
+func (m *Manager) warnOfSet(it state.TrashItem, v VDI) {
+	if set := it.Last().Trash.Settings[state.MirrorSetting]; set != "" && v.Settings[state.MirrorSetting] == "" {
+		m.warn("", "Warning: %s is not mirrored, and has the data from before its deletion. It could not return to mirror set %s, "+
+			"because this cluster is not the set's primary site, or the set has a later state of it.", v.Name, set)
+	}
+}
