@@ -57,6 +57,7 @@
 //	buffers.go, raw.go     pooled memory; objects that are not worth compressing
 //	unchanged.go           whether a restore may replace a working VDI
 //	settings.go            the VDI's settings and attributes
+//	rejoin.go              a restored VDI and its mirror set
 //	advice.go              commands that messages suggest
 //	readback.go            what was restored is read again, and compared
 //

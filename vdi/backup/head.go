@@ -52,6 +52,10 @@ type Head struct {
 	Settings   map[string]string `json:"settings,omitempty"`
 	Attributes []state.Attribute `json:"attributes,omitempty"`
 
+	// Mirror is the VDI's mirror set. It is not among the Settings, because older programs would
+	// put every restored VDI into the set.
+	Mirror string `json:"mirror,omitempty"`
+
 	// Copies and Code are those of the VDI's pool, unless both are its cluster's default.
 	Copies int          `json:"copies,omitempty"`
 	Code   state.Coding `json:"code,omitzero"`
@@ -91,7 +95,7 @@ func (h *Head) Name() string {
 func (h *Head) same(other *Head) bool {
 	blocks := func(h Head) string {
 		h.VDI, h.Sequence, h.Shared, h.Settings, h.Attributes, h.Copies = "", 0, false, nil, nil, 0
-		h.Code = state.Coding{}
+		h.Code, h.Mirror = state.Coding{}, ""
 		b, _ := json.Marshal(h)
 		return string(b)
 	}

@@ -19,8 +19,8 @@ func (h *Head) describe(m *state.Map, snap *state.VDI) {
 	if work == nil {
 		return
 	}
-	h.Shared, h.Settings = work.Shared, maps.Clone(work.Settings)
-	delete(h.Settings, state.MirrorSetting) // a restored VDI is another one, and joins no set
+	h.Shared, h.Settings, h.Mirror = work.Shared, maps.Clone(work.Settings), work.Settings[state.MirrorSetting]
+	delete(h.Settings, state.MirrorSetting)
 	for _, a := range work.Attributes {
 		if key := string(a.Key); key != CopyAttribute && key != progressAttribute {
 			h.Attributes = append(h.Attributes, a)
@@ -46,6 +46,10 @@ func (s *staged) configure(ctx context.Context) error {
 	work := m.Working(s.Name)
 	if work == nil {
 		return nil
+	}
+	s.level3 = m.AtLevel(3) // a repeated restore may have nothing but this step left
+	if s.over == nil && !s.update && !work.BackupHelper() {
+		s.rejoin(ctx, m, work) // while an interrupted restore would still be continued
 	}
 	if s.head.Shared && !work.Shared && s.over == nil {
 		s.warn("%s is not shared, unlike its original: that needs level 3", s.Name)
@@ -82,7 +86,8 @@ func (s *staged) settings(work *state.VDI) map[string]string {
 	for _, key := range slices.Sorted(maps.Keys(s.head.Settings)) {
 		value := s.head.Settings[key]
 		switch _, err := state.ParseDiskSetting(key, value); {
-		case work.Settings[key] == value:
+		case work.Settings[key] == value, key == state.MirrorSetting:
+		case key == state.BackupSetting && s.update: // the copy's cluster decides on its own backups
 		case err != nil:
 			s.warn("%s is restored without the setting %q: %v", s.Name, key, err)
 		case key == state.SnapshotsSetting && !s.takesAll():

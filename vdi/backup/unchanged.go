@@ -76,6 +76,9 @@ func (s *staged) replaceable(ctx context.Context) error {
 	if work == nil || s.over != nil && (work.Root != s.over.Root || work.RootGen != s.over.RootGen) {
 		return fmt.Errorf("%s was renamed or deleted meanwhile", s.Name)
 	}
+	if err := m.CheckWritable(work); err != nil {
+		return err
+	}
 	s.over, s.nextSess = work, m.NextSess
 	if err := s.inUse(m); err != nil {
 		return err
@@ -143,16 +146,20 @@ func (s *staged) equals(ctx context.Context, snap *state.VDI) (same bool, err er
 	return same, err
 }
 
-// withRollback adds the way out to an error that wraps ErrChanged.
+// withRollback adds the ways out to an error that wraps ErrChanged, first the one without loss.
 func (s *staged) withRollback(err error, to *state.VDI) error {
+	keep := "restore the backups under another name to keep its data"
+	if s.update {
+		keep = "rename it to keep its data, and the next run makes a new copy"
+	}
 	if to == nil {
-		return fmt.Errorf("%w: rename or delete it", err)
+		return fmt.Errorf("%w: %s", err, keep)
 	}
 	advice := Suggest("vdi rollback", []string{s.Name}, "-s", number(to))
 	if s.over.CheckUnprotected() != nil {
 		advice = Suggest("vdi set", []string{s.Name, state.ProtectedSetting + "=false"}) + ", then " + advice
 	}
-	return fmt.Errorf("%w: %s discards these changes", err, advice)
+	return fmt.Errorf("%w: %s; %s discards these changes", err, keep, advice)
 }
 
 // snapshotOnly explains why Update did not replace the working VDI.

@@ -17,19 +17,48 @@ import (
 // name is renamed and stays.
 func (c *Cluster) Locate(ctx context.Context, vdis []*Subject, warn func(string)) error {
 	m := staging.Newest(ctx, c.To.Client)
-	marked := map[string][]*state.VDI{}
+	if len(vdis) == 0 {
+		return nil
+	}
+	from, marked := vdis[0].m, map[string][]*state.VDI{}
 	for _, w := range m.VDIs {
-		if m.Working(w.Name) == w {
+		if m.Working(w.Name) == w && mayBeCopy(m, w, from) {
 			marked[backup.Original(w)] = append(marked[backup.Original(w)], w)
 		}
 	}
 	for _, v := range vdis {
-		v.Err = c.Access.Direct(c.locate(ctx, v, c.copyOf(m, marked, v), warn))
+		own := c.copyOf(m, marked, v)
+		switch set := sharedSet(m, v); {
+		case set == "":
+			v.Err = c.Access.Direct(c.locate(ctx, v, own, warn))
+		case own != nil: // its name stays, because the mirror needs that of the VDI
+			v.Key = own.Name
+		default:
+			v.Err = fmt.Errorf("the other cluster is the other site of mirror set %s, and no backup replaces a VDI of the set: "+
+				"back it up to another target, and name the VDIs for this one: %w", set, fs.ErrExist)
+		}
 	}
-	if len(vdis) > 0 {
-		c.sweep(ctx, m, vdis[0].m)
-	}
+	c.sweep(ctx, m, from)
 	return nil
+}
+
+// sharedSet returns the mirror set that has a VDI's name both in its cluster and in the other
+// cluster m, or "". One site may have ended the set already.
+func sharedSet(m *state.Map, v *Subject) string {
+	if v.m.MirroredWith(v.work, m.Cluster) {
+		return v.m.MirrorOf(v.work).Name
+	}
+	if w := m.Working(v.Name); m.MirroredWith(w, v.m.Cluster) {
+		return m.MirrorOf(w).Name
+	}
+	return ""
+}
+
+// mayBeCopy reports whether a run of the cluster from may write to w, as far as mirrors go (M7). A
+// mirrored VDI shares snapshots with its other site, and a promoted one has received them. So it
+// needs the mark of a copy. An older run may have put that mark on an original.
+func mayBeCopy(m *state.Map, w *state.VDI, from *state.Map) bool {
+	return m.MirrorOf(w) == nil || backup.Original(w) != "" && !m.Standby(w) && !m.MirroredWith(w, from.Cluster)
 }
 
 // sweep deletes the broken transfers that no run can continue, because their snapshot is gone from
@@ -62,20 +91,22 @@ func (c *Cluster) copyOf(m *state.Map, marked map[string][]*state.VDI, v *Subjec
 		}
 	}
 	// Copies from older releases have no mark, and a restored VDI has a new identity. Either shares
-	// a snapshot with its copy.
-	shares := func(w *state.VDI, also func(mine *state.VDI) bool) bool {
+	// a snapshot with its copy. A VDI that took the snapshot itself is the original.
+	shares := func(w *state.VDI, also func(mine, theirs *state.VDI) bool) bool {
 		return slices.ContainsFunc(m.Snapshots(w.Name), func(s *state.VDI) bool {
 			mine := v.snapshotOf(pointOf(m, s).Head)
-			return mine != nil && also(mine)
+			return mine != nil && s.Origin != "" && also(mine, s)
 		})
 	}
-	if w := m.Working(v.Name); w != nil && w != found && shares(w, func(mine *state.VDI) bool {
-		return mine.Origin == "" || !lives(v.m, &backup.Head{VDI: backup.Original(w)})
+	if w := m.Working(v.Name); w != nil && w != found && mayBeCopy(m, w, v.m) && shares(w, func(mine, theirs *state.VDI) bool {
+		// If both were restored, the one that no run has written to may be at work.
+		written := backup.Original(w) != "" || c.sent(theirs)
+		return mine.Origin == "" || written && !lives(v.m, &backup.Head{VDI: backup.Original(w)})
 	}) {
 		return w
 	}
 	for _, w := range marked[""] {
-		if found == nil && shares(w, func(mine *state.VDI) bool { return mine.Origin == "" && c.sent(mine) }) {
+		if found == nil && shares(w, func(mine, _ *state.VDI) bool { return mine.Origin == "" && c.sent(mine) }) {
 			found = w
 		}
 	}
@@ -122,6 +153,13 @@ func (c *Cluster) vacate(ctx context.Context, v *Subject, warn func(string)) err
 	w := m.Working(v.Name)
 	if w == nil {
 		return nil
+	}
+	if s := m.MirrorOf(w); s != nil {
+		return fmt.Errorf("the other cluster has a VDI of this name in its mirror set %s: rename one of them, or back up to another target: %w", s.Name, fs.ErrExist)
+	}
+	if slices.Contains(newSubject(m, v.Name).identities(), backup.Original(v.work)) {
+		return fmt.Errorf("it is a copy, and no backup replaces its original in the other cluster: name the VDIs to back up, "+
+			"or give this one the setting backup=false: %w", fs.ErrExist)
 	}
 	aside := v.Name
 	for n := 2; m.Newest(aside) != nil || v.m.Working(aside) != nil; n++ {

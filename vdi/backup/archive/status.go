@@ -51,9 +51,9 @@ func (r *recorder) flush(ctx context.Context) {
 	}
 }
 
-// NeverBackedUp returns the VDIs that have existed for longer than age, expect a backup, and have
-// none in any archive. It returns none unless the folders are an archive of this cluster, and the
-// cluster is at level 3.
+// NeverBackedUp returns the VDIs that are mirrored or have existed for longer than age, expect a
+// backup, and have none in any archive. It returns none unless the folders are an archive of this
+// cluster, and the cluster is at level 3.
 func NeverBackedUp(m *state.Map, folders []*Folder, age time.Duration) (names []string) {
 	here, known := backup.ClusterOf(m.Cluster), map[string]bool{}
 	if !m.AtLevel(3) || !slices.ContainsFunc(folders, func(f *Folder) bool { return f.cluster() == here }) {
@@ -70,7 +70,9 @@ func NeverBackedUp(m *state.Map, folders []*Folder, age time.Duration) (names []
 		v := newSubject(m, name)
 		old := func(s *state.VDI) bool { return time.Since(s.Created) > age }
 		inArchive := known[name] || slices.ContainsFunc(v.identities(), func(id string) bool { return known[id] })
-		if v.work.ExpectsBackup() && v.work.LastBackup.IsZero() && !inArchive && (old(v.work) || slices.ContainsFunc(v.snaps, old)) {
+		// Rounds keep replacing a mirrored VDI and its snapshots, so their times do not give its age.
+		due := old(v.work) || slices.ContainsFunc(v.snaps, old) || m.MirrorOf(v.work) != nil
+		if v.work.ExpectsBackup() && v.work.LastBackup.IsZero() && !inArchive && due {
 			names = append(names, name)
 		}
 	}
