@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -37,12 +38,20 @@ func snapshotWith(m *state.Map, set *state.MirrorSet, v *state.VDI, origin strin
 	return nil
 }
 
+// carried returns the settings that a round takes from one site to the other. Each site decides on
+// its own backups (M8).
+func carried(settings map[string]string) map[string]string {
+	settings = maps.Clone(settings)
+	delete(settings, state.BackupSetting)
+	return settings
+}
+
 // digest summarizes what a round carries of a working VDI besides its blocks.
 func digest(m *state.Map, v *state.VDI) string {
 	h := backup.HeadOf(m, v, nil)
 	sum := sha256.New()
 	out := json.NewEncoder(sum)
-	out.Encode(backup.Head{Disk: h.Disk, Size: h.Size, Shared: h.Shared, Encryption: h.Encryption, Settings: h.Settings, Attributes: h.Attributes})
+	out.Encode(backup.Head{Disk: h.Disk, Size: h.Size, Shared: h.Shared, Encryption: h.Encryption, Settings: carried(h.Settings), Attributes: h.Attributes})
 	return fmt.Sprintf("%x", sum.Sum(nil)[:16])
 }
 
@@ -51,6 +60,9 @@ func heldCopies(m *state.Map, set *state.MirrorSet) (list []manage.HeldCopy) {
 	for _, v := range m.Members(set.Name) {
 		pool := m.Destination(v)
 		c := manage.HeldCopy{ID: v.MirrorID, Holds: m.Holds(v), Digest: digest(m, v), Copies: pool.Copies, Code: pool.Code}
+		if !m.AtLevel(4) && v.Settings[state.BackupSetting] != "" {
+			c.Digest = "" // it has its original's setting, and only a round can remove that
+		}
 		for _, s := range snapshotsOf(m, set, v) {
 			c.Origins = append(c.Origins, m.OriginOf(s))
 		}

@@ -174,7 +174,7 @@ func (r *round) equal(fresh bool) time.Time {
 
 // stage brings the data of one VDI to this site, unless it is here already.
 func (r *round) stage(ctx context.Context, o manage.OfferedVDI, h *backup.Head) (state.MirrorVDI, error) {
-	x := state.MirrorVDI{ID: o.ID, Name: h.Disk, Origin: h.Origin, Shared: h.Shared, Encryption: h.Encryption, Settings: h.Settings, Attributes: h.Attributes}
+	x := state.MirrorVDI{ID: o.ID, Name: h.Disk, Origin: h.Origin, Shared: h.Shared, Encryption: h.Encryption, Settings: carried(h.Settings), Attributes: h.Attributes}
 	var base *state.VDI
 	if v := r.m.Member(r.name, o.ID); v != nil {
 		if snapshotWith(r.m, r.set, v, h.Origin) != nil {

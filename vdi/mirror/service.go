@@ -228,8 +228,7 @@ func (r *round) step(ctx context.Context, res *Result) (pulled bool, err error) 
 	case step == state.MirrorConflict:
 		return false, r.conflict(ctx, here, there)
 	case step == state.MirrorWait && here != nil && here.Role == state.MirrorStandby && !there.Sends():
-		return false, r.unmoved(ctx, here, fmt.Errorf("the other site is not the primary site of this set, or its user has no grant for it; "+
-			"if the set is gone there, %s makes ordinary VDIs of the copies", backup.Suggest("mirror end", []string{r.name})))
+		return false, r.unmoved(ctx, here, noPrimary(r.name, there))
 	case step == state.MirrorWait:
 		return false, nil
 	}
@@ -248,6 +247,16 @@ func (r *round) step(ctx context.Context, res *Result) (pulled bool, err error) 
 		res.Round = r.set.Round
 	}
 	return true, err
+}
+
+// noPrimary explains why a standby has no site to pull a set from. there may be nil.
+func noPrimary(name string, there *state.MirrorSet) error {
+	if there != nil {
+		return fmt.Errorf("neither site is the primary site of this set: run %s at the site that yielded last; "+
+			"the other site lacks its latest writes", backup.Suggest("mirror promote", []string{name}, "--force"))
+	}
+	return fmt.Errorf("the other site does not have this set, or its user has no grant for it; the mirror continues when the set's VDIs are back there; "+
+		"otherwise %s makes ordinary VDIs of the copies, without the writes since the last round", backup.Suggest("mirror end", []string{name}))
 }
 
 // unmoved returns err if this site has kept its role while the other one was read. Otherwise the
@@ -275,7 +284,7 @@ func (r *round) conflict(ctx context.Context, here, there *state.MirrorSet) erro
 	if err != nil {
 		return err
 	}
-	return fmt.Errorf("%w: nothing is copied until one of them gives way with %s", ErrDiverged, backup.Suggest("mirror yield", []string{r.name}))
+	return fmt.Errorf("%w: nothing is copied until one of them gives way with %s, which keeps its writes as snapshots", ErrDiverged, backup.Suggest("mirror yield", []string{r.name}))
 }
 
 // tell reports a result to this site, and to the other one if it is the sender.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io/fs"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -33,7 +34,7 @@ var counted = [2]string{"db", "log"}
 func slotAt(n uint64) int64 { return int64(n%slots%3)*object + int64(n%slots)*client.BlockSize }
 
 // TestSimulation moves a set between two sites, by plan and by force. Nodes, sites, services and
-// the line fail at random steps of the rounds.
+// the line fail at random steps of the rounds. TestSimulationOfPairs adds the other features.
 func TestSimulation(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -47,6 +48,7 @@ func TestSimulation(t *testing.T) {
 						s.awaitStep()
 						s.fault()
 					}
+					s.backUp()
 					if (seed+i)%2 == 0 {
 						s.move()
 					} else {
@@ -157,6 +159,16 @@ func (s *simulation) fault() {
 	}
 	time.Sleep(pause)
 	repair()
+}
+
+// backUp has each site try to back the set up to the other one, while the guest writes (M7).
+func (s *simulation) backUp() {
+	await(s.primary, "there is a first copy", func() bool { return s.standby.m().Working("db") != nil })
+	for _, at := range []*site{s.standby, s.primary} {
+		if _, err := at.newRun(at.otherCluster()).Disk(at.w.Ctx, "db"); !errors.Is(err, fs.ErrExist) {
+			s.Fatalf("a backup to the other site: %v", err)
+		}
+	}
 }
 
 func restart(at *site, machines []*world.Machine) {

@@ -35,6 +35,7 @@ type site struct {
 	line  *line          // from its services to the other site
 	user  *world.Program // reads and writes for the test
 	keys  client.Keys
+	said  []string // the warnings of the test's commands
 
 	services atomic.Int32
 	ended    sync.WaitGroup // of killed services

@@ -243,8 +243,10 @@ func offerRound(ctx context.Context, site manage.PullSite, m *state.Map, set *st
 			}
 		}
 		v := offered(m, work, copyOf(r, work))
+		h := backup.HeadOf(m, snap, p.base)
+		h.Settings = carried(h.Settings) // an older standby would take them all
 		var err error
-		if v.Head, err = json.Marshal(backup.HeadOf(m, snap, p.base)); err != nil {
+		if v.Head, err = json.Marshal(h); err != nil {
 			return manage.Offer{}, err
 		}
 		pairs, o.VDIs = append(pairs, p), append(o.VDIs, v)
