@@ -31,8 +31,8 @@ func (c *Cluster) Locate(ctx context.Context, vdis []*Subject, warn func(string)
 		switch set := sharedSet(m, v); {
 		case set == "":
 			v.Err = c.Access.Direct(c.locate(ctx, v, own, warn))
-		case own != nil: // its name stays, because the mirror needs that of the VDI
-			v.Key = own.Name
+		case own != nil && !errors.Is(c.To.Unchanged(ctx, own.Name), backup.ErrChanged):
+			v.Key = own.Name // it is not renamed, because the mirror needs the VDI's name
 		default:
 			v.Err = fmt.Errorf("the other cluster is the other site of mirror set %s, and no backup replaces a VDI of the set: "+
 				"back it up to another target, and name the VDIs for this one: %w", set, fs.ErrExist)
