@@ -28,6 +28,9 @@ type group struct {
 	fetching  []*wire.Request // a goroutine has them, and waits for disks
 	stirred   bool            // something may wait: it is in Engine.due
 
+	watcher func(*objstore.Entry) // see Tenure.Watch; nil: none
+	seal    seal                  // see Tenure.Seal
+
 	departure *departure              // of a family to another group (R25); nil: none
 	arrivals  map[uint32]wire.Attempt // the newest of each family that comes here, by root
 

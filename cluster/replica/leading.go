@@ -12,8 +12,9 @@ import (
 // leading is what a primary keeps for one grant of a group. It ends with the grant.
 type leading struct {
 	*group
-	granted uint64 // the term of the grant
-	term    uint64 // the one we number and send under: it rises when the set changes
+	granted uint64  // the term of the grant
+	term    uint64  // the one we number and send under: it rises when the set changes
+	tenure  *Tenure // what background jobs see of it
 
 	members   []*member
 	change    *change      // proposed and undecided (R9)
@@ -42,7 +43,7 @@ type leading struct {
 func (g *group) lead(b *wire.Batch) {
 	g.local.unpause()
 	l := &leading{group: g, granted: g.agree.Granted, term: g.agree.Term, handTo: state.NoNode, noHand: time.Now().Add(handPause)}
-	l.takeover = newTakeover()
+	l.takeover, l.tenure = newTakeover(), &Tenure{l}
 	l.encoding = newEncoding(g.e.agreed().CodeOf(g.id))
 	g.leading, g.following = l, nil
 	l.setMembers()

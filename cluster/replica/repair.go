@@ -3,7 +3,6 @@ package replica
 import (
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -212,44 +211,26 @@ func (l *leading) rewrite(bad *objstore.BlockError, was objstore.UnitBlock, data
 	} else if bad.Vid != objstore.RecordVid {
 		return fmt.Errorf("vid %06x is not in the directory", bad.Vid)
 	}
-	buf := wire.GetBuf(objstore.BlockSize)
-	copy(buf.B, data)
-	en := getEntry()
-	en.Kind, en.Key, en.Vid, en.Gen, en.First, en.Count = objstore.KindWrite, bad.Key, bad.Vid, gen, uint16(bad.Block), 1
-	en.Data, en.owner = buf.B, buf
+	en := objstore.Entry{Kind: objstore.KindWrite, Key: bad.Key, Vid: bad.Vid, Gen: gen, First: uint16(bad.Block), Count: 1, Data: data}
 	en.SumData()
-	en.renews = true
-	var b wire.Batch
-	defer b.End()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	// a copy of it is being made: it must not miss this
-	for i := 0; l.isPaused(bad.Key) && i < 5000; i++ {
-		l.mu.Unlock()
-		time.Sleep(time.Millisecond)
-		l.mu.Lock()
-	}
-	if !l.serves() || l.isPaused(bad.Key) {
-		en.free()
+	err := l.tenure.Append(l.e.ctx, Change{Job: repair, Key: bad.Key, Number: func(tx Tx) error {
+		is, err := tx.Data.Block(bad.Key, bad.Vid, bad.Block)
+		if err != nil || l.uncommitted(bad.Key, bad.Block, 1, 0) != 0 ||
+			l.repairs[bad] || is != was || is.State != objstore.Bad && is.CRC != en.CRCs[0] {
+			return err // it changed meanwhile: the read looks again
+		}
+		if _, err := tx.Number(en); isNoSpace(err) {
+			return errNoRoom
+		} else if err != nil {
+			return err
+		}
+		l.e.Stats.Repaired.Add(1)
+		return nil
+	}})
+	if err == errLater || err == errNotPrimary {
 		return fmt.Errorf("the group changed meanwhile: %w", errLater)
 	}
-	if len(l.log.tail) >= tailMax { // a replica does not answer, and may not leave the set
-		en.free()
-		return errNoRoom
-	}
-	is, err := l.local.data.Block(bad.Key, bad.Vid, bad.Block)
-	if err != nil || !l.serves() || l.uncommitted(bad.Key, bad.Block, 1, 0) != 0 ||
-		l.repairs[bad] || is != was || is.State != objstore.Bad && is.CRC != en.CRCs[0] {
-		en.free()
-		return err // it changed meanwhile: the read looks again
-	}
-	if err := l.tryNumber(en, nil, &b); isNoSpace(err) {
-		return errNoRoom
-	} else if err != nil {
-		return err
-	}
-	l.e.Stats.Repaired.Add(1)
-	return nil
+	return err
 }
 
 // healObject copies an object whose tables are lost here from an in-sync replica, at a moment when

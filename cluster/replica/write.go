@@ -278,6 +278,9 @@ func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
 	l.log.add(en)
 	l.done.note(en.change, en.part, l.log.last)
 	l.departure.note(&en.Entry)
+	if l.watcher != nil {
+		l.watcher(&en.Entry)
+	}
 	l.repairs.note(en)
 	l.encoding.note(&en.Entry)
 	ahead := r != nil && r.Flags&wire.FlagFUA != 0 && l.flushes.mayGoAhead(l)
