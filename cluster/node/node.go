@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"sync"
 
+	"github.com/sheepdog-go/sheepdog/cluster/collect"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
 	"github.com/sheepdog-go/sheepdog/cluster/guard"
 	"github.com/sheepdog-go/sheepdog/cluster/lead"
@@ -167,6 +168,8 @@ func (n *Node) join() error {
 		Leased: n.service.holder.Valid, Propose: n.Propose, ReportClosed: n.control.reportClosed,
 		GiveWay: func() { n.cons.GiveWay() }, ScrubPeriod: n.cfg.Store.ScrubPeriod, BacklogBytesMax: n.cfg.BacklogBytesMax,
 		StripeBlocksMin: n.cfg.StripeBlocksMin, Logger: n.log})
+	rt := n.engine.Runtime()
+	collect.Start(rt)
 	n.service.engine = n.engine
 	n.disks = newDisks(n)
 	return nil

@@ -112,10 +112,10 @@ func (l *leading) takeEntries(ctx context.Context, m *wire.Transfer, data []byte
 
 // dropFamily deletes all that the group holds of a family, for as long as valid allows it.
 func (l *leading) dropFamily(ctx context.Context, root uint32, valid func() bool) error {
-	checked := checkedDrops{}
+	checked := CheckedDrops{}
 	return l.eachLayer(ctx, root, func(o *objectHere, v objstore.UnitVersion) error {
 		drop := objstore.Entry{Kind: objstore.KindDelete, Key: o.key, Vid: v.Vid, Gen: v.Gen}
-		if err := checked.check(ctx, l, drop); err != nil {
+		if err := checked.Check(ctx, l.tenure, drop); err != nil {
 			return err
 		}
 		return l.numberOwn(ctx, drop, valid)
@@ -167,7 +167,7 @@ func (l *leading) numberOwn(ctx context.Context, what objstore.Entry, valid func
 		if err := l.tryOwn(what, valid); !errors.Is(err, errLater) && !errors.Is(err, errAsked) {
 			return err
 		}
-		if err := wait.Sleep(ctx, collectSoon); err != nil {
+		if err := wait.Sleep(ctx, jobPoll); err != nil {
 			return err
 		}
 	}
@@ -206,5 +206,7 @@ func (l *leading) tryOwn(what objstore.Entry, valid func() bool) error {
 
 // postpones says that an entry which no client asked for has to wait. mu is held.
 func (l *leading) postpones(key objstore.Key) bool {
-	return l.resigned() || l.stalled() || l.handTo != state.NoNode || l.isPaused(key) || len(l.log.tail) >= collectTail
+	return l.resigned() || l.stalled() || l.handTo != state.NoNode || l.isPaused(key) || len(l.log.tail) >= jobTailMax
 }
+
+const collectSoon = jobPoll

@@ -27,8 +27,8 @@ const (
 	// gainWait is how long a write without room waits for the drive to gain gainMin bytes.
 	gainWait = 10 * time.Second
 	gainMin  = 256 << 10
-	// gainLag is how long the room of a freed block or stripe may take to show on a drive.
-	gainLag = 3 * time.Second
+	// GainLag is how long the room of a freed block or stripe may take to show on a drive.
+	GainLag = 3 * time.Second
 	// recordMargin replaces RoomMargin for the encoder, which frees more than it takes.
 	recordMargin = RoomMargin / 8
 )
@@ -142,7 +142,7 @@ func (l *leading) crowded() bool {
 // leaves the rest of the drive to other guests. mu is held.
 func (l *leading) yieldToEncoder(r *wire.Request, b *wire.Batch) bool {
 	if l.encoding == nil || !l.encoding.running || !l.local.store.Large(len(r.Data)) || !l.anyDrive(flagFilled) ||
-		!l.e.encoder.gained.within(gainLag) {
+		!l.e.encoder.gained.within(GainLag) {
 		return false
 	}
 	l.park(r, b)
@@ -152,11 +152,8 @@ func (l *leading) yieldToEncoder(r *wire.Request, b *wire.Batch) bool {
 // gainsRoom says that the group's encoder is about to free space, or just has. That ends by itself
 // while nothing is written. mu is held.
 func (c *encoding) gainsRoom() bool {
-	return c != nil && (!c.failed && (c.soon || c.running) || c.gained.within(gainLag))
+	return c != nil && (!c.failed && (c.soon || c.running) || c.gained.within(GainLag))
 }
 
-// awaitsEncoder says that a drive's shortage is too recent to purge the trash for it. With codes,
-// space comes back later than the collector reports, and the encoder may bring enough.
-func (c *collector) awaitsEncoder(s *objstore.Store) bool {
-	return c.e.encoder.active.Load() && c.e.disks.room(s).enough.within(gainLag)
-}
+// HasCodes reports whether the cluster had a pool with a code when the encoder last looked.
+func (rt *Runtime) HasCodes() bool { return rt.e.encoder.active.Load() }

@@ -171,7 +171,6 @@ func New(cfg Config) *Engine {
 	e.wg.Go(e.tick)
 	e.wg.Go(e.proposer.run)
 	e.wg.Go(e.resyncer.run)
-	e.wg.Go(e.collect)
 	e.wg.Go(e.transfer)
 	e.wg.Go(e.encode)
 	e.wg.Go(e.repairRot)

@@ -151,15 +151,16 @@ func (l *leading) checkFrees(ctx context.Context, frees ...objstore.Entry) error
 	return nil
 }
 
-// checkedDrops has the drop of each layer checked once, however many objects have that layer.
-type checkedDrops map[state.VidGen]bool
+// CheckedDrops has the drop of each layer checked once, however many objects have that layer.
+type CheckedDrops map[state.VidGen]bool
 
-func (done checkedDrops) check(ctx context.Context, l *leading, drop objstore.Entry) error {
+// Check is Tenure.CheckFrees, unless that has allowed the layer's drop before.
+func (done CheckedDrops) Check(ctx context.Context, t *Tenure, drop objstore.Entry) error {
 	layer := state.VidGen{Vid: drop.Vid, Gen: drop.Gen}
 	if done[layer] {
 		return nil
 	}
-	err := l.checkFrees(ctx, drop)
+	err := t.CheckFrees(ctx, drop)
 	done[layer] = err == nil
 	return err
 }

@@ -44,7 +44,6 @@ type driveRoom struct {
 	// See encoderoom.go.
 	crowding atomic.Uint32 // its flags
 	watch    roomWatch
-	enough   moment // when it last needed no trash purged
 }
 
 type roomSample struct {

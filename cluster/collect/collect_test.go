@@ -1,6 +1,7 @@
-package replica_test
+package collect_test
 
 import (
+	"bytes"
 	"fmt"
 	"testing"
 	"time"
@@ -139,3 +140,6 @@ func TestDeletionsDoNotStarveTheCollector(t *testing.T) {
 		}
 	})
 }
+
+// fill is a block's content.
+func fill(x byte) []byte { return bytes.Repeat([]byte{x}, objstore.BlockSize) }

@@ -1,4 +1,5 @@
-package replica_test
+package collect_test
+
 
 import (
 	"bytes"
@@ -9,9 +10,12 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/daemon"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 	"github.com/sheepdog-go/sheepdog/vdi/offline"
@@ -31,12 +35,25 @@ type backedUp struct {
 }
 
 func withBackups(t *testing.T, o world.Options, f func(*testing.T, *backedUp)) {
-	o.Groups, o.Setup = 16, largeCache
+	o.Groups = 16
+	o.Setup = func(_ *world.Machine, o *daemon.Options) { // all tables stay loaded, and no scrub loads any
+		o.Node.Store.TableCacheBytes, o.Node.Store.ScrubPeriod = 64<<20, 10000*time.Hour
+	}
 	world.Run(t, o, func(t *testing.T, w *world.World) {
 		w.Create("d", 2*backedUpObjects*objstore.ObjectSize)
 		b := &backedUp{World: w, guest: w.Program("guest"), now: map[int64]byte{}}
 		b.disk = b.guest.Disk("d")
-		eachObject(t, backedUpObjects, writer(b.disk, 0, fill(1)))
+		var writers errgroup.Group
+		writers.SetLimit(32)
+		for i := range int64(backedUpObjects) {
+			writers.Go(func() error {
+				_, err := b.disk.WriteAt(fill(1), i*objstore.ObjectSize)
+				return err
+			})
+		}
+		if err := writers.Wait(); err != nil {
+			t.Fatal(err)
+		}
 		for i := range int64(backedUpObjects) {
 			b.now[i] = 1
 		}

@@ -1,0 +1,102 @@
+package replica
+
+import (
+	"context"
+	"crypto/rand"
+	"log/slog"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/objstore"
+)
+
+// Runtime is what background jobs get from the engine, beside their tenures: the cluster map, a
+// lifetime, and the node's connections. Jobs need no Close, since the engine's ends them.
+type Runtime struct {
+	Ctx   context.Context // ends when the engine is closed
+	Log   *slog.Logger
+	Stats *Stats
+	e     *Engine
+}
+
+// Runtime returns the engine's.
+func (e *Engine) Runtime() *Runtime {
+	return &Runtime{Ctx: e.ctx, Log: e.log.Logger, Stats: &e.Stats, e: e}
+}
+
+// Tenure returns this node's tenure of a group, or nil unless it serves the group as its primary.
+func (rt *Runtime) Tenure(id state.GroupID) *Tenure {
+	if l := rt.e.group(id).served(); l != nil {
+		return l.tenure
+	}
+	return nil
+}
+
+// Self is this node's present incarnation.
+func (rt *Runtime) Self() state.Member { return rt.e.self() }
+
+// Map is the cluster map in use.
+func (rt *Runtime) Map() *state.Map { return rt.e.agreed() }
+
+// WaitApplied waits until all groups go by a map of at least this index.
+func (rt *Runtime) WaitApplied(ctx context.Context, index uint64) error {
+	return rt.e.waitApplied(ctx, index)
+}
+
+// Propose has raft decide a command, and waits until all groups go by the outcome. applied is false
+// if the time was too short for that. A command gets its ID at the first call, so proposing it
+// again does not apply it twice.
+func (rt *Runtime) Propose(cmd *state.Command, timeout time.Duration) (res state.Result, applied bool, err error) {
+	if cmd.ID == "" {
+		cmd.ID, cmd.Time = rand.Text(), time.Now()
+	}
+	ctx, cancel := context.WithTimeout(rt.Ctx, timeout)
+	defer cancel()
+	if res, err = rt.e.cfg.Propose(ctx, cmd); err != nil {
+		return res, false, err
+	}
+	return res, rt.WaitApplied(ctx, res.Index) == nil, nil
+}
+
+// Go starts a goroutine for which the engine's Close waits.
+func (rt *Runtime) Go(f func()) { rt.e.wg.Go(f) }
+
+// Sleep returns false, and at once, when the engine is closed.
+func (rt *Runtime) Sleep(d time.Duration) bool { return rt.e.rest(d) }
+
+// Drive is one of this node's drives, with the groups that it holds in any role.
+type Drive struct {
+	Store  *objstore.Store
+	groups []*group
+}
+
+// Drives lists those that hold a group.
+func (rt *Runtime) Drives() (list []Drive) {
+	groups := map[*objstore.Store][]*group{}
+	rt.e.eachGroup(func(g *group) {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if g.local.data != nil {
+			groups[g.local.store] = append(groups[g.local.store], g)
+		}
+	})
+	for store := range groups {
+		list = append(list, Drive{store, groups[store]})
+	}
+	return list
+}
+
+// Used is how many bytes each vid holds in the drive's groups.
+func (d Drive) Used() map[objstore.Vid]int64 {
+	used := map[objstore.Vid]int64{}
+	for _, g := range d.groups {
+		g.mu.Lock()
+		if g.local.data != nil {
+			for vid, u := range g.local.data.UsedAll {
+				used[vid] += u.Present * objstore.BlockSize
+			}
+		}
+		g.mu.Unlock()
+	}
+	return used
+}
