@@ -11,6 +11,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/guard"
 	"github.com/sheepdog-go/sheepdog/cluster/lead"
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
+	"github.com/sheepdog-go/sheepdog/cluster/transfer"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -38,6 +40,8 @@ type Node struct {
 	control *control
 	rescuer *rescuer
 	guard   *guard.Guard // nil: none
+
+	transfers *transfer.Service
 
 	findings findings // about its metadata
 
@@ -166,10 +170,12 @@ func (n *Node) join() error {
 	n.engine = replica.New(replica.Config{Self: n.Self, Net: n.port.net, Store: n.stores.home, Drives: n.stores.drivesFor, SetStore: n.stores.setHome,
 		Stores: n.stores.all, LostDisk: n.rescuer.lostCopies,
 		Leased: n.service.holder.Valid, Propose: n.Propose, ReportClosed: n.control.reportClosed,
-		GiveWay: func() { n.cons.GiveWay() }, ScrubPeriod: n.cfg.Store.ScrubPeriod, BacklogBytesMax: n.cfg.BacklogBytesMax,
+		TransferFrame: func(c *wire.Conn, f *wire.Frame) { n.transfers.Frame(c, f) },
+		GiveWay:       func() { n.cons.GiveWay() }, ScrubPeriod: n.cfg.Store.ScrubPeriod, BacklogBytesMax: n.cfg.BacklogBytesMax,
 		StripeBlocksMin: n.cfg.StripeBlocksMin, Logger: n.log})
 	rt := n.engine.Runtime()
 	collect.Start(rt)
+	n.transfers = transfer.Start(rt)
 	n.service.engine = n.engine
 	n.disks = newDisks(n)
 	return nil

@@ -32,7 +32,7 @@ func (g *group) syncStart(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		return
 	}
 	if f.Flags == 0 {
-		if size, ok := parseSize(f.Data); ok {
+		if size, ok := ParseSize(f.Data); ok {
 			if s := g.findRoom(size); s != wire.StatusOK {
 				g.deny(c, f, s, []byte("its drives have no room below the fill limit"), b)
 				return

@@ -157,3 +157,10 @@ func (c *encoding) gainsRoom() bool {
 
 // HasCodes reports whether the cluster had a pool with a code when the encoder last looked.
 func (rt *Runtime) HasCodes() bool { return rt.e.encoder.active.Load() }
+
+// postpones says that an entry which no client asked for has to wait. mu is held.
+func (l *leading) postpones(key objstore.Key) bool {
+	return l.resigned() || l.stalled() || l.handTo != state.NoNode || l.isPaused(key) || len(l.log.tail) >= jobTailMax
+}
+
+const collectSoon = jobPoll

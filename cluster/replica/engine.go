@@ -41,6 +41,8 @@ type Config struct {
 	// ReportClosed tells the leader that groups hold no unfinished write to a vid that is being
 	// frozen (R22).
 	ReportClosed func(r ClosedReport)
+	// TransferFrame takes the messages of KindTransfer. It must not wait.
+	TransferFrame func(*wire.Conn, *wire.Frame)
 	// GiveWay has another node lead the cluster, if this one does: it is too slow. nil: nobody
 	// leads.
 	GiveWay func()
@@ -171,7 +173,6 @@ func New(cfg Config) *Engine {
 	e.wg.Go(e.tick)
 	e.wg.Go(e.proposer.run)
 	e.wg.Go(e.resyncer.run)
-	e.wg.Go(e.transfer)
 	e.wg.Go(e.encode)
 	e.wg.Go(e.repairRot)
 	e.wg.Go(e.checkTables)
@@ -246,7 +247,7 @@ func (e *Engine) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	case wire.KindRelay:
 		e.relay(c, f, b)
 	case wire.KindTransfer:
-		e.transferFrame(c, f)
+		e.cfg.TransferFrame(c, f)
 	case wire.KindPreload:
 		e.announced(f)
 	case wire.KindRotten:

@@ -30,11 +30,6 @@ type group struct {
 
 	watcher func(*objstore.Entry) // see Tenure.Watch; nil: none
 	seal    seal                  // see Tenure.Seal
-
-	departure *departure              // of a family to another group (R25); nil: none
-	arrivals  map[uint32]wire.Attempt // the newest of each family that comes here, by root
-
-	arrivalSizes map[uint32]*arrivalSize // by root
 }
 
 func newGroup(e *Engine, id state.GroupID) *group {

@@ -116,7 +116,7 @@ func (l *leading) judge(r *wire.Request, v *view) (verdict, wire.Status) {
 		return refuse, wire.StatusInvalid
 	case !l.isHome(v.m, d):
 		return elsewhere, 0
-	case l.departure.seals(d.Root):
+	case l.seal.covers(d.Root):
 		return parkSealed, 0
 	case !writes:
 		return proceed, 0
@@ -177,7 +177,7 @@ func (l *leading) judgeFlush(r *wire.Request, v *view) (verdict, wire.Status) {
 	switch known := d != nil && d.Gen == r.IO.Gen; {
 	case known && !l.isHome(v.m, d):
 		return elsewhere, 0
-	case known && l.departure.seals(d.Root), !known && l.departure != nil && l.departure.sealed:
+	case known && l.seal.covers(d.Root), !known && l.seal.active:
 		return parkSealed, 0
 	case l.low():
 		return parkLow, 0

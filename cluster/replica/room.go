@@ -154,11 +154,12 @@ func bytesOf(data *objstore.Group) (bytes int64) {
 	return bytes
 }
 
-// appendSize writes the size of what is to be copied. It is the data of a KindSyncStart that asks
+// AppendSize writes the size of what is to be copied. It is the data of a KindSyncStart that asks
 // for the position, and of TransferBegin. Older programs send none and ignore it.
-func appendSize(bytes int64) []byte { return binary.LittleEndian.AppendUint64(nil, uint64(bytes)) }
+func AppendSize(bytes int64) []byte { return binary.LittleEndian.AppendUint64(nil, uint64(bytes)) }
 
-func parseSize(data []byte) (bytes int64, ok bool) {
+// ParseSize reads what AppendSize wrote.
+func ParseSize(data []byte) (bytes int64, ok bool) {
 	if len(data) != 8 {
 		return 0, false
 	}
@@ -173,7 +174,7 @@ func (l *leading) announcedSize() []byte {
 	if data == nil {
 		return nil
 	}
-	return appendSize(bytesOf(data))
+	return AppendSize(bytesOf(data))
 }
 
 // findRoom claims the room for a resync of a group of this size, if necessary on another drive.
@@ -298,10 +299,9 @@ func (e *Engine) Holdings() (list []Holding) {
 	return append(list, e.shardHoldings()...)
 }
 
-// Shortages lists the resyncs that this node has refused, and the transfers and shards of groups
-// that it leads for which a node has no room.
+// Shortages lists the resyncs that this node has refused, and the shards of groups that it
+// leads for which a node has no room.
 func (e *Engine) Shortages() (list []Shortage) {
-	m := e.agreed()
 	e.eachGroup(func(g *group) {
 		g.mu.Lock()
 		defer g.mu.Unlock()
@@ -309,7 +309,6 @@ func (e *Engine) Shortages() (list []Shortage) {
 			list = append(list, Shortage{g.id, g.node(), g.local.lacks})
 		}
 		if g.leading != nil {
-			list = append(list, g.leading.transferShortages(m)...)
 			list = append(list, g.leading.shards.shortages...)
 		}
 	})

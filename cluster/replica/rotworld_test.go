@@ -2,10 +2,12 @@ package replica_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -350,5 +352,24 @@ func TestGoodCopyComesBack(t *testing.T) {
 			t.Errorf("not repaired from it: %q", findings)
 		}
 		w.Equal()
+	})
+}
+
+// A block that is bad on the old primary arrives whole. One that is bad everywhere stays bad.
+func TestR25BadBlocks(t *testing.T) {
+	world.Run(t, world.Options{Groups: 1}, func(t *testing.T, w *world.World) {
+		scrubbing(w, "1")
+		data := filled(w)
+		for i, m := range w.Machines() {
+			flip(w, m, objects(m)[0], dataAt)
+			flip(w, m, objects(m)[0], dataAt+int64(1+i)*objstore.BlockSize)
+		}
+		w.Propose(&state.Command{AlterCopy: &state.AlterCopy{Name: "alpha", Copies: 1}})
+		w.Until(time.Minute, "the transfer ends", func() bool { return len(w.Map().Transfers) == 0 })
+		d := w.Program("reader").Disk("alpha")
+		d.Holds(data[objstore.BlockSize:], objstore.BlockSize, "after the transfer")
+		if _, err := d.ReadAt(make([]byte, 1), 0); !errors.Is(err, syscall.EIO) {
+			t.Errorf("read of the lost block: %v, want EIO", err)
+		}
 	})
 }

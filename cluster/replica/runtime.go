@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -63,6 +64,40 @@ func (rt *Runtime) Go(f func()) { rt.e.wg.Go(f) }
 
 // Sleep returns false, and at once, when the engine is closed.
 func (rt *Runtime) Sleep(d time.Duration) bool { return rt.e.rest(d) }
+
+// Pay waits until the node may copy n more bytes. Jobs share the speed limit of resyncs.
+func (rt *Runtime) Pay(ctx context.Context, n int) error { return rt.e.payCopy(ctx, n) }
+
+// Warn logs what has happened to a group. More of the same within a few seconds is only counted.
+func (rt *Runtime) Warn(what string, group state.GroupID, err error) {
+	rt.e.log.sparsely(what, rt.Self().Node, group, err)
+}
+
+// CallTimeout is how long Call waits for an answer.
+const CallTimeout = callLimit
+
+// Call sends a request about a group to another node, and waits for the answer. A status other than
+// OK is an error too. bulk chooses the connection for large messages.
+func (rt *Runtime) Call(ctx context.Context, node state.NodeID, bulk bool, h wire.Header, meta, data []byte) (wire.Frame, error) {
+	rt.e.due.ticker.Rouse() // the ticks end calls that take too long
+	p := rt.e.peer(node).lane(state.GroupID(h.Group), bulk)
+	if err := p.connect(ctx); err != nil {
+		return wire.Frame{}, err
+	}
+	var b wire.Batch
+	q := p.ask(h, meta, data, nil, &b)
+	b.End()
+	return q.answer(ctx)
+}
+
+// Answer answers another node's Call with the status and the text of an error, which may be nil.
+func (rt *Runtime) Answer(c *wire.Conn, f *wire.Frame, err error, b *wire.Batch) {
+	if err != nil {
+		rt.e.refuse(c, f, statusOf(err), err, b)
+		return
+	}
+	rt.e.answer(c, f, wire.StatusOK, nil, b)
+}
 
 // Drive is one of this node's drives, with the groups that it holds in any role.
 type Drive struct {

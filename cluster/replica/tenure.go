@@ -188,11 +188,34 @@ func (t *Tenure) Layers(ctx context.Context, match func(objstore.ObjectInfo) boo
 	listErr := here.data.Objects(0, func(info objstore.ObjectInfo) bool {
 		if match(info) {
 			o := &objectHere{key: info.Key, store: here.store, data: here.data}
-			err = t.l.eachLayerOf(o, func(o *objectHere, v objstore.UnitVersion) error { return f(Layer{v, o.key, o.data}) })
+			err = t.l.eachLayerOf(o, f)
 		}
 		return err == nil
 	})
 	return errors.Join(listErr, err)
+}
+
+func (l *leading) eachLayerOf(o *objectHere, f func(Layer) error) error {
+	for r := l.e.layers(copyPart); ; {
+		u, more, err := o.part(r)
+		if errors.Is(err, objstore.ErrDamaged) {
+			return errors.Join(err, l.healObject(o.key)) // for the next attempt
+		}
+		if err != nil || u == nil {
+			return err
+		}
+		for _, v := range u.Versions {
+			if r.After = v.Vid; v.Vid == objstore.RecordVid {
+				continue
+			}
+			if err := f(Layer{v, o.key, o.data}); err != nil {
+				return err
+			}
+		}
+		if !more {
+			return nil
+		}
+	}
 }
 
 // Read reads neighbouring blocks of one layer from the primary's copy, and their checksums. It
@@ -242,4 +265,6 @@ type seal struct {
 	root   objstore.Vid
 }
 
-func (s seal) covers(root objstore.Vid) bool { return s.active && s.root == root }
+func (s seal) covers(root objstore.Vid) bool {
+	return s.active && s.root == root
+}

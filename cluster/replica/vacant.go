@@ -58,7 +58,7 @@ func (e *Engine) markVacant(r *wire.Request, v *view) {
 func (g *group) vacant(r *wire.Request, key objstore.Key, layers []objstore.VidGen) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.departure.seals(key.Root()) || g.collectible(r) { // its home may be another by now (R25)
+	if g.seal.covers(key.Root()) || g.collectible(r) { // its home may be another by now (R25)
 		return false
 	}
 	l := g.leading

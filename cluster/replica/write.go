@@ -277,7 +277,6 @@ func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
 	}
 	l.log.add(en)
 	l.done.note(en.change, en.part, l.log.last)
-	l.departure.note(&en.Entry)
 	if l.watcher != nil {
 		l.watcher(&en.Entry)
 	}

@@ -44,6 +44,7 @@ var floors = []struct {
 	{"cluster/replica", []string{"cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	// Background jobs use replication, and not each other.
 	{"cluster/collect", []string{"cluster/replica", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
+	{"cluster/transfer", []string{"cluster/replica", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/client", []string{"cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/metafile", []string{"objstore/vfs"}},
 	{"cluster/consensus", []string{"cluster/metafile", "objstore/vfs", "cluster/beat", "cluster/wire", "cluster/state"}},
@@ -57,7 +58,7 @@ var floors = []struct {
 	{"cluster/manage", []string{"cluster/rescue", "cluster/access", "cluster/audit", "cluster/trust", "cluster/state", "internal/units"}},
 	{"cluster/admin", []string{"cluster/manage", "cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/admin", "cluster/state"}},
 	{"cluster/node", []string{"cluster/balance", "cluster/metafile", "cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/replica", "cluster/client", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/guard", "cluster/lead",
-		"cluster/collect", "cluster/wire", "cluster/state", "objstore"}},
+		"cluster/collect", "cluster/transfer", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster", []string{"cluster", "objstore"}},
 
 	{"vdi", []string{"vdi", "nbd", "cluster", "objstore"}},

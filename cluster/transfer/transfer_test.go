@@ -1,13 +1,11 @@
-package replica_test
+package transfer_test
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -237,25 +235,6 @@ func TestR25SharedChangeIsDoneOnce(t *testing.T) {
 		deaf.Store(false)
 		wg.Wait()
 		first.Holds([]byte("later"), 0, "after the transfer")
-	})
-}
-
-// A block that is bad on the old primary arrives whole. One that is bad everywhere stays bad.
-func TestR25BadBlocks(t *testing.T) {
-	world.Run(t, world.Options{Groups: 1}, func(t *testing.T, w *world.World) {
-		scrubbing(w, "1")
-		data := filled(w)
-		for i, m := range w.Machines() {
-			flip(w, m, objects(m)[0], dataAt)
-			flip(w, m, objects(m)[0], dataAt+int64(1+i)*objstore.BlockSize)
-		}
-		alterCopy(w, 1)
-		w.Until(time.Minute, "the transfer ends", func() bool { return len(w.Map().Transfers) == 0 })
-		d := w.Program("reader").Disk("alpha")
-		d.Holds(data[objstore.BlockSize:], objstore.BlockSize, "after the transfer")
-		if _, err := d.ReadAt(make([]byte, 1), 0); !errors.Is(err, syscall.EIO) {
-			t.Errorf("read of the lost block: %v, want EIO", err)
-		}
 	})
 }
 
