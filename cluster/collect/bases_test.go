@@ -1,6 +1,5 @@
 package collect_test
 
-
 import (
 	"bytes"
 	"flag"

@@ -9,10 +9,10 @@ import (
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
-// An orphan is a layer of a VDI that has left the directory. Only a forced recovery brings one back,
-// with a copy from the time before the VDI was collected. No client can read it, and it would block
-// the next VDI that gets its vid (R24). A forced copy can also hold layers of a VDI that is in
-// another pool now (R25). No round would look for those here, so they are orphans too.
+// An orphan is a layer of a VDI that has left the directory. Only a forced recovery brings one
+// back, with a copy from the time before the VDI was collected. No client can read it, and it would
+// block the next VDI that gets its vid (R24). A forced copy can also hold layers of a VDI that is
+// in another pool now (R25). No round would look for those here, so they are orphans too.
 
 // isOrphan says that by this map a layer does not belong in a group, and never will.
 func isOrphan(m *state.Map, id state.GroupID, vid objstore.Vid, gen uint64) bool {

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// workersMax bounds the groups that a node works on at once. Most of them wait for a sync or for
-	// raft; copiersMax of them copy.
+	// workersMax bounds the groups that a node works on at once. Most of them wait for a sync or
+	// for raft; copiersMax of them copy.
 	workersMax = 32
 	copiersMax = 2
 
