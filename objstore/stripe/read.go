@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"slices"
 	"strings"
 
 	"github.com/klauspost/compress/zstd"
@@ -71,15 +72,15 @@ func (r *Record) Unpack(place int, packed, dst []byte, crcs []uint32) error {
 // Read decodes one block for each of crcs, from place on, into dst. It calls fetch for one range at
 // a time, and keeps what that returns until it ends.
 //
-// If fetch fails, the range is reconstructed from K other shards. If a block fails its checksum
-// although fetch succeeded, Read fetches complete shards and leaves out those that do not match the
-// record. With fewer than K good shards the error is ErrTooFew, and says what is wrong with each of
-// the others.
+// If fetch fails, the range is reconstructed from K other shards. If it fails with ErrCorrupt, parts
+// of the range are tried too (E7). If a block fails its checksum although fetch succeeded, Read
+// fetches complete shards and leaves out those that do not match the record. With fewer than K good
+// shards the error is ErrTooFew, and says what is wrong with each of the others.
 func (r *Record) Read(place int, dst []byte, crcs []uint32, fetch func(Range) ([]byte, error)) error {
 	ranges := r.Ranges(place, len(crcs))
 	var packed []byte
 	for _, at := range ranges {
-		b, err := r.readRange(at, fetch)
+		b, err := r.readHalves(at, fetch)
 		if err != nil {
 			return err
 		}
@@ -105,6 +106,26 @@ func (r *Record) Read(place int, dst []byte, crcs []uint32, fetch func(Range) ([
 		packed = append(packed, shard[at.Off:at.Off+at.Len]...)
 	}
 	return r.Unpack(place, packed, dst, crcs)
+}
+
+// readHalves is readRange for shards that may be corrupt in different places.
+func (r *Record) readHalves(want Range, fetch func(Range) ([]byte, error)) ([]byte, error) {
+	corrupt := false
+	b, err := r.readRange(want, func(at Range) ([]byte, error) {
+		b, err := fetch(at)
+		corrupt = corrupt || errors.Is(err, ErrCorrupt)
+		return b, err
+	})
+	if err == nil || !corrupt || want.Len == 1 {
+		return b, err
+	}
+	half := want.Len / 2
+	first, err := r.readHalves(Range{want.Shard, want.Off, half}, fetch)
+	if err != nil {
+		return nil, err
+	}
+	second, err := r.readHalves(Range{want.Shard, want.Off + half, want.Len - half}, fetch)
+	return slices.Concat(first, second), err
 }
 
 // readRange fetches a range from its own shard, or else from K others.

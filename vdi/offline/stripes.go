@@ -64,7 +64,11 @@ func (v *View) readShard(o object, r *stripe.Record, at stripe.Range) ([]byte, e
 func readShardFrom(d *drive, id shard.ID, r *stripe.Record, at stripe.Range, compare bool) ([]byte, error) {
 	if !compare {
 		b := make([]byte, at.Len)
-		return b, shard.ReadAt(d.FS, d.Path, id, b, int64(at.Off))
+		err := shard.ReadAt(d.FS, d.Path, id, b, int64(at.Off))
+		if errors.Is(err, shard.ErrCorrupt) {
+			err = badPageError{err}
+		}
+		return b, err
 	}
 	b := make([]byte, id.Size)
 	if err := shard.ReadAt(d.FS, d.Path, id, b, 0); err != nil {
@@ -72,6 +76,11 @@ func readShardFrom(d *drive, id shard.ID, r *stripe.Record, at stripe.Range, com
 	}
 	return b[at.Off:][:at.Len], r.CheckShard(at.Shard, b)
 }
+
+// badPageError tells the stripe that other parts of the range may be good.
+type badPageError struct{ error }
+
+func (e badPageError) Unwrap() []error { return []error{e.error, stripe.ErrCorrupt} }
 
 // drivesWith returns the drives that have a file for a shard. Shards need no catalog, so a drive
 // whose store is damaged counts too.

@@ -50,13 +50,13 @@ func (r *rig) fillBlocks(name string, first, count int) {
 	r.must(d.Close())
 }
 
-// corruptShards flips a bit in every page of a stopped machine's shards.
-func (r *rig) corruptShards(m *world.Machine) {
+// corruptShards flips a bit in every step-th page of a stopped machine's shards, from the first on.
+func (r *rig) corruptShards(m *world.Machine, first, step int64) {
 	for _, g := range r.Map().Groups {
 		dir := filepath.Dir(shard.Path(m.Dirs()[0], shard.ID{Group: uint32(g.ID)}))
 		names, _ := m.FS().ReadDir(dir)
 		for _, n := range names {
-			for bit := int64(0); m.FS().Flip(filepath.Join(dir, n), bit) == nil; bit += 8 * blockSize {
+			for bit := first * 8 * blockSize; m.FS().Flip(filepath.Join(dir, n), bit) == nil; bit += step * 8 * blockSize {
 			}
 		}
 	}
@@ -100,13 +100,25 @@ func TestEncodedBlocksNeedKShards(t *testing.T) {
 		}
 
 		for n, m := range all[:3] {
-			r.corruptShards(m)
+			r.corruptShards(m, 0, 1)
 			if view := r.open(all[0].OfflineDirs(), all[1].OfflineDirs(), all[2].OfflineDirs(), all[3].OfflineDirs()); n < 2 {
 				r.holdsAll(view)
 			} else {
 				fails(t, view, "vm:old", offline.Options{}, "corrupt")
 			}
 		}
+	})
+}
+
+func TestBadSectorsInAllShards(t *testing.T) {
+	run(t, world.Options{}, func(t *testing.T, r *rig) {
+		r.encoded("vm", state.Coding{Data: 2, Parity: 1, Compress: true})
+		r.stop()
+		all := r.Machines()
+		for i, m := range all {
+			r.corruptShards(m, int64(i), 3)
+		}
+		r.holdsAll(r.open(all[0].OfflineDirs(), all[1].OfflineDirs(), all[2].OfflineDirs()))
 	})
 }
 
