@@ -4,6 +4,7 @@ import (
 	"context"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -17,7 +18,7 @@ var (
 	descShardsMissing = prometheus.NewDesc("sheepdog_shards_missing",
 		"Shards that holders in service lack or that are corrupt, in the groups that this node is primary of.", nil, nil)
 	descStripesBad = prometheus.NewDesc("sheepdog_stripes_undecodable",
-		"Stripes with too few shards, in the groups that this node is primary of: waiting for holders, or lost by a forced recovery.", []string{"state"}, nil)
+		"Stripes with too few shards, in the groups that this node is primary of: waiting for holders, or lost by a forced recovery or to corruption.", []string{"state"}, nil)
 )
 
 func shardMetrics(self *Self, gauge func(*prometheus.Desc, float64, ...string)) {
@@ -50,9 +51,20 @@ func addShards(st *Status, sum manage.ShardStatus) {
 		return
 	}
 	st.Shards = &sum
-	if st.Survives != nil && st.Survives.Node && sum.NoSpare > 0 {
-		st.Survives = &manage.Survival{Text: "not every drive or node, until the missing shards are rebuilt"}
+	if st.Survives == nil || !st.Survives.Node {
+		return
 	}
+	const until = ", until the missing shards are rebuilt"
+	survives := *st.Survives
+	if text, zoned := strings.CutSuffix(survives.Text, ", any zone"); zoned && sum.Missing > 0 {
+		survives.Zone, survives.Text = false, text+"; not every zone"+until
+	}
+	if sum.NoSpare+sum.Unreadable > 0 {
+		survives = manage.Survival{Text: "not every drive or node" + until}
+	} else if sum.Lost > 0 {
+		survives.Text += "; this excludes the blocks that are lost already"
+	}
+	st.Survives = &survives
 }
 
 // refuseLostShards refuses to give up a missing drive while stripes wait for shards that this node

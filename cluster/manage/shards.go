@@ -19,7 +19,8 @@ type ShardGroup struct {
 	Lacking    []state.NodeID `json:"lacking,omitempty" description:"those holders"`
 	Spare      int            `json:"spare" description:"how many more shards its worst stripe can lose"`
 	Unreadable int            `json:"unreadable,omitempty" description:"stripes with too few shards: reads of them wait"`
-	Lost       int            `json:"lost,omitempty" description:"stripes that a forced recovery gave up: reads of them fail"`
+	Lost       int            `json:"lost,omitempty" description:"stripes with blocks whose reads fail, after a forced recovery or too much corruption"`
+	Unmovable  int            `json:"unmovable,omitempty" description:"those of them that keep a holder from being replaced"`
 	Problem    string         `json:"problem,omitempty" description:"why its rebuild does not proceed"`
 }
 
@@ -30,7 +31,8 @@ type ShardStatus struct {
 	NoSpare    int    `json:"noSpare,omitempty" description:"those of them that cannot lose another shard"`
 	Pending    int    `json:"pending,omitempty" description:"groups whose shards are about to be listed"`
 	Unreadable int    `json:"unreadable,omitempty" description:"stripes with too few shards: reads of them wait"`
-	Lost       int    `json:"lost,omitempty" description:"stripes that a forced recovery gave up: reads of them fail"`
+	Lost       int    `json:"lost,omitempty" description:"stripes with blocks whose reads fail, after a forced recovery or too much corruption"`
+	Unmovable  int    `json:"unmovable,omitempty" description:"those of them that keep a holder from being replaced"`
 	Problem    string `json:"problem,omitempty" description:"one reason for which a rebuild does not proceed"`
 }
 
@@ -48,6 +50,7 @@ func ShardGroupsOf(nodes []Node) (list []ShardGroup) {
 func SumShards(groups []ShardGroup) (sum ShardStatus) {
 	for _, g := range groups {
 		sum.Missing, sum.Unreadable, sum.Lost = sum.Missing+g.Missing, sum.Unreadable+g.Unreadable, sum.Lost+g.Lost
+		sum.Unmovable += g.Unmovable
 		if g.Missing > 0 {
 			sum.Groups++
 		}
@@ -73,10 +76,10 @@ func (s ShardStatus) Text() string {
 	return text + "; rebuilding"
 }
 
-// unreadableGroups lists the groups that have stripes with too few shards.
+// unreadableGroups lists the groups with stripes that wait for shards, or else for a force.
 func unreadableGroups(nodes []Node) (list []uint32) {
 	for _, g := range ShardGroupsOf(nodes) {
-		if g.Unreadable > 0 {
+		if g.Unreadable+g.Unmovable > 0 {
 			list = append(list, uint32(g.Group))
 		}
 	}

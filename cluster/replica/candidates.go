@@ -130,7 +130,8 @@ func (a *attempt) plainBlocks(survey *objstore.Survey) (list []layerBlocks, err 
 }
 
 // read reads blocks into dst at the node's pace, and returns those that it could read. A block that
-// is bad here is left out, and is repaired as if the scrub had found it.
+// is bad here is left out, and is repaired as if the scrub had found it. So are runs in a broken
+// stripe, which are left to the salvage.
 func (a *attempt) read(ctx context.Context, blocks []candidate, dst []byte) (good []candidate, err error) {
 	var crcs [encodeRun]uint32
 	for limit := encodeRun; len(blocks) > 0; {
@@ -155,7 +156,7 @@ func (a *attempt) read(ctx context.Context, blocks []candidate, dst []byte) (goo
 				continue
 			}
 			a.l.e.Rotten(bad)
-		case !errors.Is(err, errStripeLost):
+		case !errors.Is(err, errStripeLost) && !metCorruptShard(err):
 			return nil, err
 		}
 		blocks = blocks[n:]

@@ -27,9 +27,17 @@ const (
 var (
 	// errShardsAway says that a stripe cannot be decoded now. The reader waits and tries again.
 	errShardsAway = errors.New("too few shards are available")
-	// errStripeLost says that a forced recovery has given up the shards that a stripe lacks.
+	// errStripeLost says that waiting does not help: more than M shards are corrupt in one place, or
+	// a forced recovery has given up the shards that a stripe lacks.
 	errStripeLost = errors.New("too many shards are lost")
 )
+
+// corruptShardError is one of those errors if a holder has found a bad page in the range.
+type corruptShardError struct{ error }
+
+func (e corruptShardError) Unwrap() error { return e.error }
+
+func metCorruptShard(err error) bool { return errors.As(err, new(corruptShardError)) }
 
 // readBlocks is objstore.Group.Read for blocks that may be encoded. It waits for drives and for the
 // network, so no lock is held. crcs may be nil.
@@ -105,7 +113,7 @@ func (d *decoder) read(place int, dst []byte, crcs []uint32) error {
 	ranges := d.rec.Ranges(place, len(crcs))
 	parts := make([][]byte, len(ranges))
 	err := inParallel(len(ranges), func(i int) (err error) {
-		parts[i], err = d.fetch(ranges[i], nil)
+		parts[i], err = d.fetchPages(ranges[i])
 		return err
 	})
 	if err != nil {
@@ -138,11 +146,29 @@ func (d *decoder) readVerified(place int, ranges []stripe.Range, dst []byte, crc
 	return nil
 }
 
+// fetchPages is fetch for a range that may have bad pages in more than M shards. It fails only if
+// some page is in fewer than K shards (E7).
+func (d *decoder) fetchPages(r stripe.Range) ([]byte, error) {
+	data, err := d.fetch(r, nil)
+	if err == nil || !metCorruptShard(err) || shard.Pieces(r.Off, r.Len) == nil {
+		return data, err
+	}
+	for _, p := range shard.Pieces(r.Off, r.Len) {
+		piece, err := d.fetchPages(stripe.Range{Shard: r.Shard, Off: p.Off, Len: p.Len})
+		if err != nil {
+			return nil, err
+		}
+		data = append(data, piece...)
+	}
+	return data, nil
+}
+
 // shardPart is a holder's answer.
 type shardPart struct {
 	shard int
 	data  []byte
 	err   error
+	final bool // no successor may have the bytes instead
 }
 
 // fetch returns a range of a shard. If its holder fails or is silent, the same range of K other
@@ -160,14 +186,14 @@ func (d *decoder) fetch(r stripe.Range, check func(shard int, data []byte) error
 			d.ask(order[asked], r, answers)
 		}
 		if got+len(failures) == len(order) {
-			return nil, d.undecodable(failures)
+			return nil, d.undecodable(r, failures)
 		}
 		select {
 		case <-d.ctx.Done():
 			return nil, fmt.Errorf("stripe %v: %w: %w", d.rec.Name, context.Cause(d.ctx), errShardsAway)
 		case <-timer.C:
 			if silences++; silences > 2 {
-				return nil, d.undecodable(failures)
+				return nil, d.undecodable(r, failures)
 			}
 			if want = max(want, 1+code.K); silences == 1 {
 				timer.Reset(hedgeAfter)
@@ -218,16 +244,28 @@ func (d *decoder) holder(shard int) state.NodeID {
 	return d.sg.Holders[d.rec.Name.Position(shard, len(d.sg.Holders))]
 }
 
-// ask requests the range from the holder of another shard. answers has room for the answer.
+// ask requests the range from the holder of another shard. If that finds it corrupt, its successor
+// is asked, which may have got the shard in time. answers has room for the answer.
 func (d *decoder) ask(index int, r stripe.Range, answers chan<- shardPart) {
-	node := d.holder(index)
+	node, next := d.holder(index), d.sg.Successor(d.rec.Name.Position(index, len(d.sg.Holders)))
 	if node == state.NoNode {
-		answers <- shardPart{shard: index, err: errNoHolder}
+		answers <- shardPart{shard: index, err: errNoHolder, final: true}
 		return
 	}
+	e, id := d.g.e, shardID(d.g.id, d.rec, index)
 	var b wire.Batch
-	d.g.e.readShard(node, shardID(d.g.id, d.rec, index), r.Off, r.Len, &b, func(data []byte, err error, _ *wire.Batch) {
-		answers <- shardPart{index, bytes.Clone(data), err}
+	e.readShard(node, id, r.Off, r.Len, &b, func(data []byte, err error, b *wire.Batch) {
+		if next == state.NoNode || !errors.Is(err, shard.ErrCorrupt) {
+			answers <- shardPart{index, bytes.Clone(data), err, next == state.NoNode}
+			return
+		}
+		e.readShard(next, id, r.Off, r.Len, b, func(data []byte, again error, _ *wire.Batch) {
+			if again == nil {
+				answers <- shardPart{shard: index, data: bytes.Clone(data)}
+			} else {
+				answers <- shardPart{index, nil, err, errors.Is(again, shard.ErrMissing) || errors.Is(again, shard.ErrCorrupt)}
+			}
+		})
 	})
 	b.End()
 }
@@ -241,21 +279,30 @@ func (d *decoder) report(p shardPart) {
 	}
 }
 
-// undecodable explains a fetch that failed. A stripe is lost only if a force came after it, and
-// more than M shards are surely gone. A holder that is being replaced proves nothing, because its
-// successor may have the shard.
-func (d *decoder) undecodable(failures []shardPart) error {
-	gone, last := 0, errors.New("holders do not answer")
+// undecodable explains a fetch that failed. The range is lost if more than M shards are corrupt
+// there. Shards that are missing or away may return, so they count only if a force came after the
+// stripe.
+func (d *decoder) undecodable(r stripe.Range, failures []shardPart) error {
+	corrupt, absent, badPage, last := 0, 0, false, errors.New("holders do not answer")
 	for _, p := range failures {
 		last = fmt.Errorf("shard %d: %w", p.shard, p.err)
-		absent := errors.Is(p.err, shard.ErrMissing) || errors.Is(p.err, shard.ErrCorrupt) || errors.Is(p.err, stripe.ErrCorrupt)
-		if p.err == errNoHolder || absent && d.sg.Successor(d.rec.Name.Position(p.shard, len(d.sg.Holders))) == state.NoNode {
-			gone++
+		bad := errors.Is(p.err, shard.ErrCorrupt)
+		badPage = badPage || bad
+		switch {
+		case !p.final:
+		case errors.Is(p.err, stripe.ErrCorrupt), bad && shard.Pieces(r.Off, r.Len) == nil:
+			corrupt++
+		case bad, errors.Is(p.err, shard.ErrMissing), p.err == errNoHolder:
+			absent++
 		}
 	}
 	verdict := errShardsAway
-	if d.rec.Name.Term < d.sg.GaveUp && gone > d.rec.Code.M {
+	if m := d.rec.Code.M; corrupt > m || corrupt+absent > m && d.rec.Name.Term < d.sg.GaveUp {
 		verdict = errStripeLost
 	}
-	return fmt.Errorf("stripe %v (group %d): %w (%v)", d.rec.Name, d.g.id, verdict, last)
+	err := fmt.Errorf("stripe %v (group %d): %w (%v)", d.rec.Name, d.g.id, verdict, last)
+	if badPage {
+		return corruptShardError{err}
+	}
+	return err
 }

@@ -85,7 +85,8 @@ func (l *leading) readLayer(ctx context.Context, o *objectHere, layer objstore.V
 // fetchingFor is what the requests wait for that goroutines are fetching blocks for. mu is held.
 func (g *group) fetchingFor() wire.Wait {
 	m := g.e.agreed()
-	if g.agree == nil || !m.Undecodable(g.agree) {
+	unreadable := g.leading != nil && g.leading.shards.health.Unreadable > 0
+	if g.agree == nil || !unreadable && !m.Undecodable(g.agree) {
 		return wire.Wait{For: wire.ForDisk}
 	}
 	down := slices.DeleteFunc(slices.Clone(g.agree.Holders), func(id state.NodeID) bool {

@@ -18,7 +18,8 @@ import (
 
 // A primary rebuilds the shards that holders and successors lack. It copies a shard that another
 // node has, and computes the others from K shards. Every shard is compared with the hash in its
-// record before it is used or stored. Rebuilds share the speed of resyncs (pace.go).
+// record before it is used or stored. A stripe with fewer than K good shards is salvaged
+// (salvage.go). Rebuilds share the speed of resyncs (pace.go).
 
 const (
 	rebuildersMax = 4
@@ -94,8 +95,9 @@ func (l *leading) rebuildShards() {
 // rebuilder fills the gaps of a survey, and keeps its lists current.
 type rebuilder struct {
 	*survey
-	failed map[state.NodeID]error // nodes that took no shard; they get no more
-	stored int
+	failed  map[state.NodeID]error // not nil for nodes that took no shard; they get no more
+	stalled error                  // why the replicas took no evacuated blocks
+	stored  int
 }
 
 // run rebuilds the worst stripes first, and begins none after the deadline, unless that is zero.
@@ -103,7 +105,7 @@ func (r *rebuilder) run(ctx context.Context, deadline time.Time) (err error) {
 	held := map[*stripe.Record]int{}
 	var todo []*stripe.Record
 	for _, rec := range r.stripes {
-		if len(r.fillable(rec)) > 0 {
+		if r.hasWork(rec) {
 			held[rec], _ = r.count(rec)
 			todo = append(todo, rec)
 		}
@@ -126,12 +128,15 @@ func (r *rebuilder) run(ctx context.Context, deadline time.Time) (err error) {
 // stripe fills the gaps of one stripe.
 func (r *rebuilder) stripe(ctx context.Context, rec *stripe.Record) (err error) {
 	gaps := slices.DeleteFunc(r.fillable(rec), func(g gap) bool { return r.failed[g.node] != nil })
-	if len(gaps) == 0 {
+	if len(gaps) == 0 && !r.needsSalvage(rec) {
 		return nil
 	}
-	// K shards, and for each gap the shard and its copy on the way.
-	e := r.l.e
-	cost := min(int64((rec.Code.K+2*len(gaps))*rec.ShardSize()), e.cfg.BacklogBytesMax)
+	// K shards, and for each gap the shard and its copy on the way. A salvage has each shard twice.
+	e, buffers := r.l.e, rec.Code.K+2*len(gaps)
+	if r.needsSalvage(rec) {
+		buffers = 2 * rec.Code.Shards()
+	}
+	cost := min(int64(buffers*rec.ShardSize()), e.cfg.BacklogBytesMax)
 	if err := e.shards.rebuildRoom.Acquire(ctx, cost); err != nil {
 		return err
 	}
@@ -142,6 +147,11 @@ func (r *rebuilder) stripe(ctx context.Context, rec *stripe.Record) (err error) 
 			err = failed
 		} else if failed := r.store(ctx, rec, g, shards[g.index]); failed != nil {
 			err, r.failed[g.node] = failed, failed
+		}
+	}
+	if r.needsSalvage(rec) { // perhaps only since those reads
+		if failed := r.salvage(ctx, rec); failed != nil || errors.Is(err, stripe.ErrTooFew) {
+			err = failed
 		}
 	}
 	return err
@@ -183,32 +193,57 @@ func (r *rebuilder) obtain(ctx context.Context, rec *stripe.Record, shards [][]b
 // fetch reads whole shards at once, as far as nodes have them. It leaves out those that fail.
 func (r *rebuilder) fetch(ctx context.Context, rec *stripe.Record, shards [][]byte, want []int) error {
 	errs := make([]error, len(want))
+	answers := make([]map[state.NodeID]error, len(want))
 	var wg sync.WaitGroup
 	for n, i := range want {
-		id := shardID(r.l.id, rec, i)
-		sources := r.sources(id)
+		sources := r.sources(shardID(r.l.id, rec, i))
 		if shards[i] != nil || len(sources) == 0 {
 			continue
 		}
 		if errs[n] = r.l.e.payCopy(ctx, rec.ShardSize()); errs[n] != nil {
 			break
 		}
+		answers[n] = map[state.NodeID]error{}
 		wg.Go(func() {
 			data := make([]byte, rec.ShardSize())
 			for _, node := range sources {
-				if errs[n] = r.l.e.fetchShard(ctx, node, id, 0, data); errs[n] != nil {
-					continue
-				}
-				if errs[n] = rec.CheckShard(i, data); errs[n] == nil {
+				if errs[n] = r.fetchWhole(ctx, node, rec, i, data); errs[n] == nil {
 					shards[i] = data
 					return
 				}
-				r.verifyOn(ctx, node, rec, i) // so that its next list has it as corrupt
+				answers[n][node] = errs[n]
 			}
 		})
 	}
 	wg.Wait()
+	for n, i := range want {
+		for node, err := range answers[n] {
+			r.correctList(node, shardID(r.l.id, rec, i), err)
+		}
+	}
 	return errors.Join(errs...)
+}
+
+// fetchWhole reads a node's shard into dst, and compares it with the record.
+func (r *rebuilder) fetchWhole(ctx context.Context, node state.NodeID, rec *stripe.Record, index int, dst []byte) error {
+	if err := r.l.e.fetchShard(ctx, node, shardID(r.l.id, rec, index), 0, dst); err != nil {
+		return err
+	}
+	err := rec.CheckShard(index, dst)
+	if err != nil {
+		r.verifyOn(ctx, node, rec, index) // so that its next list has it as corrupt
+	}
+	return err
+}
+
+// correctList enters the error of fetchWhole into a node's list.
+func (r *rebuilder) correctList(node state.NodeID, id shard.ID, err error) {
+	switch {
+	case errors.Is(err, shard.ErrCorrupt), errors.Is(err, stripe.ErrCorrupt):
+		r.lists[node].good[id] = false
+	case errors.Is(err, shard.ErrMissing):
+		delete(r.lists[node].good, id)
+	}
 }
 
 // store puts a shard on the node that lacks it.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -115,13 +116,16 @@ func (c *check) shards(ctx context.Context) error {
 		}
 	}
 	s.stripes = c.chosen(s.stripes)
-	before, _ := s.health()
+	before := s.shardsLacking()
 	var why error
-	if c.repairs && before.Missing > 0 {
+	if c.repairs {
+		for _, r := range s.stripes { // blocks may have been overwritten, and read errors may pass
+			delete(s.salvaged, r.Name)
+		}
 		why = (&rebuilder{survey: s, failed: map[state.NodeID]error{}}).run(ctx, time.Time{})
 	}
-	after, _ := s.health()
-	left, repaired := int64(after.Missing), int64(max(0, before.Missing-after.Missing))
+	left := s.shardsLacking()
+	repaired := max(0, before-left)
 	c.p.Left, c.p.Repaired = c.p.Left+left, c.p.Repaired+repaired
 	c.p.ShardsLeft, c.p.ShardsRepaired = c.p.ShardsLeft+left, c.p.ShardsRepaired+repaired
 	for _, r := range s.stripes {
@@ -129,10 +133,18 @@ func (c *check) shards(ctx context.Context) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if before.Missing+l.shards.health.Missing > 0 {
+	if h := l.shards.health; before > 0 || h.Missing+h.Unreadable+h.Lost > 0 {
 		l.shards.doubt()
 	}
 	return nil
+}
+
+// shardsLacking counts the good shards that holders in service lack, also those of lost stripes.
+func (s *survey) shardsLacking() (n int64) {
+	for _, r := range s.stripes {
+		n += int64(len(s.lacking(r)))
+	}
+	return n
 }
 
 // chosen leaves the stripes of the family that is checked.
@@ -145,16 +157,22 @@ func (c *check) noteStripe(s *survey, r *stripe.Record, why error) {
 	note := func(format string, args ...any) {
 		c.p.Findings = append(c.p.Findings, fmt.Sprintf("object %v (group %d): ", objstore.Key(r.Name.Key), c.l.id)+fmt.Sprintf(format, args...))
 	}
-	if held, _ := s.count(r); held < r.Code.K {
+	result := s.salvaged[r.Name]
+	switch held, _ := s.count(r); {
+	case s.broken(r) && result != nil && len(result.lost) > 0:
+		others := "its other blocks are protected again"
+		if !result.evacuated {
+			others = fmt.Sprintf("its other blocks have no redundancy (%v)", result.problem)
+		}
+		note("%d blocks of stripe %v cannot be read: %s; %s", len(result.lost), r.Name, c.nameBlocks(objstore.Key(r.Name.Key), result.lost), others)
+		return
+	case s.broken(r) || held < r.Code.K && !s.short(r):
 		note("stripe %v cannot be read: it has %d good shards on nodes in service, and needs %d", r.Name, held, r.Code.K)
 		return
 	}
-	for _, g := range s.gaps(r) {
-		if g.node != s.holder(r, g.index) {
-			continue
-		}
+	for _, g := range s.lacking(r) {
 		what := "missing"
-		if _, there := s.lists[g.node].good[shardID(c.l.id, r, g.index)]; there {
+		if s.keeps(g.node, shardID(c.l.id, r, g.index)) {
 			what = "corrupt"
 		}
 		if why != nil {
@@ -162,4 +180,23 @@ func (c *check) noteStripe(s *survey, r *stripe.Record, why error) {
 		}
 		note("shard %d of stripe %v on node %d is %s", g.index, r.Name, g.node, what)
 	}
+}
+
+// nameBlocks lists an object's blocks as ranges of bytes in their VDIs.
+func (c *check) nameBlocks(key objstore.Key, blocks []candidate) string {
+	var ranges []string
+	for len(blocks) > 0 {
+		n := 1
+		for n < len(blocks) && blocks[n].blockPlace == blocks[n-1].next() {
+			n++
+		}
+		where := "a deleted VDI or snapshot"
+		if d := c.l.e.agreed().VDI(blocks[0].vid); d != nil && d.State != state.Deleted {
+			where = d.Address()
+		}
+		offset := int64(key.Index())*objstore.ObjectSize + int64(blocks[0].block)*objstore.BlockSize
+		ranges = append(ranges, fmt.Sprintf("%d bytes at offset %d of %s", n*objstore.BlockSize, offset, where))
+		blocks = blocks[n:]
+	}
+	return strings.Join(ranges, ", ")
 }

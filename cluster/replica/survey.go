@@ -26,7 +26,8 @@ type survey struct {
 	stripes []*stripe.Record
 	unread  map[objstore.Key]error // objects whose records cannot be read
 
-	verified int // surplus shards, by the sweep
+	salvaged map[stripe.Name]*salvaged // shared with groupShards
+	verified int                       // surplus shards, by the sweep
 
 	mu     sync.Mutex // guards the maps until the survey is complete
 	lists  map[state.NodeID]*shardList
@@ -69,6 +70,7 @@ func (l *leading) survey(ctx context.Context) (*survey, error) {
 		}
 	}
 	wg.Wait()
+	s.recallSalvages()
 	return s, context.Cause(ctx)
 }
 
@@ -201,15 +203,6 @@ func (s *survey) count(r *stripe.Record) (held, anywhere int) {
 	return held, anywhere
 }
 
-// lost reports whether a forced recovery has given a stripe up, and too few shards are left.
-func (s *survey) lost(r *stripe.Record) bool {
-	if r.Name.Term >= s.sg.GaveUp || slices.ContainsFunc(s.sg.Holders, func(n state.NodeID) bool { return n != state.NoNode && s.lists[n] == nil }) {
-		return false
-	}
-	_, anywhere := s.count(r)
-	return anywhere < r.Code.K
-}
-
 // gap is a shard that a holder or a successor lacks.
 type gap struct {
 	index int
@@ -228,23 +221,31 @@ func (s *survey) gaps(r *stripe.Record) (list []gap) {
 	return list
 }
 
-// fillable lists the gaps of a stripe that can be filled now.
+// fillable lists the gaps of a stripe that can be filled from good shards.
 func (s *survey) fillable(r *stripe.Record) []gap {
 	gaps := s.gaps(r)
 	if len(gaps) == 0 {
 		return nil
 	}
-	if _, anywhere := s.count(r); anywhere >= r.Code.K {
+	if !s.short(r) {
 		return gaps
 	}
 	return slices.DeleteFunc(gaps, func(g gap) bool { return len(s.sources(shardID(s.l.id, r, g.index))) == 0 })
+}
+
+// hasWork reports whether a rebuild can do anything for a stripe.
+func (s *survey) hasWork(r *stripe.Record) bool { return len(s.fillable(r)) > 0 || s.needsSalvage(r) }
+
+// lacking lists the holders in service that lack a good shard of a stripe.
+func (s *survey) lacking(r *stripe.Record) []gap {
+	return slices.DeleteFunc(s.gaps(r), func(g gap) bool { return g.node != s.holder(r, g.index) })
 }
 
 // ShardHealth is what a primary knows about the shards of a group.
 type ShardHealth struct {
 	Group state.GroupID
 	// Pending says that the shards have not been listed since a takeover, a holder's restart or the
-	// loss of a drive. The figures may then be too good.
+	// loss of a drive, or that corrupt ones have not been read yet. The figures may then be too good.
 	Pending bool
 	Stripes int
 	// Missing counts the shards that holders in service lack, or that are corrupt. Lacking are
@@ -254,7 +255,11 @@ type ShardHealth struct {
 	// Spare is how many more shards the worst stripe can lose. It is negative if reads wait.
 	Spare      int
 	Unreadable int // stripes with too few shards, and objects whose records no replica has
-	Lost       int // of those, the ones that a forced recovery gave up; they are in no other figure
+	// Lost counts the stripes with blocks whose reads fail: a forced recovery gave them up, or too
+	// many shards are corrupt. Once their other blocks have left them, they are in no other figure.
+	Lost int
+	// Unmovable counts those of them for which the replacement of a holder awaits a forced recovery.
+	Unmovable int
 	// Problem says why a rebuild or a replacement does not proceed.
 	Problem string
 }
@@ -263,23 +268,8 @@ type ShardHealth struct {
 func (s *survey) health() (h ShardHealth, work bool) {
 	h = ShardHealth{Group: s.l.id, Stripes: len(s.stripes), Spare: s.l.e.agreed().CodeOf(s.l.id).Parity}
 	for _, r := range s.stripes {
-		work = work || len(s.fillable(r)) > 0
-		if s.lost(r) {
-			h.Lost++
-			continue
-		}
-		held, _ := s.count(r)
-		if h.Spare = min(h.Spare, held-r.Code.K); held < r.Code.K {
-			h.Unreadable++
-		}
-		for _, g := range s.gaps(r) {
-			if g.node != s.holder(r, g.index) {
-				continue
-			}
-			if h.Missing++; !slices.Contains(h.Lacking, g.node) {
-				h.Lacking = append(h.Lacking, g.node)
-			}
-		}
+		work = work || s.hasWork(r)
+		s.addStripe(&h, r)
 	}
 	slices.Sort(h.Lacking)
 	for _, err := range s.unread {
@@ -291,6 +281,33 @@ func (s *survey) health() (h ShardHealth, work bool) {
 		}
 	}
 	return h, work
+}
+
+func (s *survey) addStripe(h *ShardHealth, r *stripe.Record) {
+	held, _ := s.count(r)
+	lacking := s.lacking(r)
+	switch abandoned := s.abandoned(r); {
+	case abandoned || s.ruined(r):
+		h.Lost++
+		stuck := func(g gap) bool { return g.node == s.successor(r, g.index) && !slices.Contains(s.fillable(r), g) }
+		if !abandoned && slices.ContainsFunc(s.gaps(r), stuck) {
+			h.Unmovable++
+		}
+		if !s.exposed(r) {
+			return
+		}
+		h.Missing += r.Code.Shards() - held - len(lacking) // positions without a holder
+	case s.undecided(r):
+		h.Pending = true
+	case s.broken(r) || held < r.Code.K && !s.short(r):
+		h.Unreadable++
+	}
+	h.Spare = min(h.Spare, held-r.Code.K)
+	for _, g := range lacking {
+		if h.Missing++; !slices.Contains(h.Lacking, g.node) {
+			h.Lacking = append(h.Lacking, g.node)
+		}
+	}
 }
 
 // givenUp reports whether an error of unread is permanent, and a forced recovery has accepted it.

@@ -14,6 +14,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore/shard"
+	"github.com/sheepdog-go/sheepdog/objstore/stripe"
 )
 
 // The surveyor decides when a primary looks after a group's shards.
@@ -40,7 +41,8 @@ const (
 
 // groupShards is what a primary knows about a group's shards. The group's mu guards it.
 type groupShards struct {
-	turn chan struct{} // full while a survey is made or acted on
+	turn     chan struct{}             // full while a survey is made or acted on
+	salvaged map[stripe.Name]*salvaged // the turn guards it
 
 	// Reasons for a survey. Only the first is urgent.
 	surveyed   uint64 // holdersDigest when the last survey began; 0: it is in doubt
@@ -297,7 +299,7 @@ func (e *Engine) ShardHealth() (list []ShardHealth) {
 		h := ShardHealth{Pending: true}
 		if l != nil {
 			h = l.shards.health
-			h.Pending = l.shards.surveying || l.shards.surveyed != l.holdersDigest()
+			h.Pending = h.Pending || l.shards.surveying || l.shards.surveyed != l.holdersDigest()
 		}
 		if h.Group = id; h.Stripes == 0 {
 			h.Spare = e.agreed().CodeOf(id).Parity

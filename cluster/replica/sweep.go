@@ -162,8 +162,8 @@ func (s *survey) replacement(ctx context.Context) (*state.HolderChange, error) {
 	}
 	decodable := false
 	if s.sg.GaveUp != 0 && s.incomplete() == nil {
-		h, _ := s.health()
-		decodable = h.Lost+h.Unreadable == 0
+		h, work := s.health() // a rebuild may yet meet a bad sector
+		decodable = h.Lost+h.Unreadable == 0 && !work
 	}
 	if len(ready) == 0 && !decodable || s.unreadRecords() != nil {
 		return nil, nil
@@ -177,10 +177,12 @@ func (s *survey) replacement(ctx context.Context) (*state.HolderChange, error) {
 	return &state.HolderChange{Group: s.l.id, Term: s.sg.Term, HoldersAt: s.sg.HoldersAt, To: ready, Decodable: decodable}, nil
 }
 
-// complete reports whether a node has all shards of a position that can still exist.
+// complete reports whether a node has all shards of a position that can still exist. A corrupt
+// shard stays with its holder while blocks are read from it (E7).
 func (s *survey) complete(node state.NodeID, position int) bool {
 	return !slices.ContainsFunc(s.stripes, func(r *stripe.Record) bool {
-		id := shardID(s.l.id, r, r.Name.ShardAt(position, r.Code.Shards()))
-		return !s.has(node, id) && (!s.lost(r) || len(s.sources(id)) > 0)
+		index := r.Name.ShardAt(position, r.Code.Shards())
+		id := shardID(s.l.id, r, index)
+		return !s.has(node, id) && (!s.abandoned(r) || len(s.sources(id)) > 0 || s.exposed(r) && len(s.copies(r, index)) > 0)
 	})
 }

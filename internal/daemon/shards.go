@@ -10,7 +10,7 @@ func shardsOf(n *node.Node) (list []manage.ShardGroup) {
 	for _, h := range n.Engine().ShardHealth() {
 		if h.Pending || h.Missing+h.Unreadable+h.Lost > 0 || h.Problem != "" {
 			list = append(list, manage.ShardGroup{Group: h.Group, Pending: h.Pending, Missing: h.Missing, Lacking: h.Lacking,
-				Spare: h.Spare, Unreadable: h.Unreadable, Lost: h.Lost, Problem: h.Problem})
+				Spare: h.Spare, Unreadable: h.Unreadable, Lost: h.Lost, Unmovable: h.Unmovable, Problem: h.Problem})
 		}
 	}
 	return list

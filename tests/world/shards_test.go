@@ -321,7 +321,7 @@ func TestShardsCountAgainAfterTransientReadErrors(t *testing.T) {
 		v := w.sharded("vm", shardCode21, 1)
 		for _, m := range w.Machines() {
 			m.Disturb(func(op, name string) error {
-				if op == "open" && strings.Contains(name, "/shards/") {
+				if (op == "open" || op == "read") && strings.Contains(name, "/shards/") {
 					return syscall.EIO
 				}
 				return nil
