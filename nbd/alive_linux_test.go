@@ -17,6 +17,9 @@ import (
 // within the time that Check is given, whether something was sent to it or not; that of a machine
 // that answers stays.
 func TestCheckEndsDeadMachines(t *testing.T) {
+	if _, err := exec.LookPath("ip"); err != nil {
+		t.Skip("ip is not installed")
+	}
 	runtime.LockOSThread() // for good: the thread ends with the test, and its network with it
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		t.Skip("a network of our own: ", err)

@@ -32,6 +32,9 @@ func (g *greeter) Open(ctx context.Context, name string) (Device, ExportInfo, er
 // TestClientIsAProcess: all connections of one process are one client, by whatever socket of this
 // machine, and another process is another.
 func TestClientIsAProcess(t *testing.T) {
+	if _, err := exec.LookPath("nbdcopy"); err != nil {
+		t.Skip("nbdcopy is not installed")
+	}
 	disk := NewMemBackend()
 	disk.Add(ExportInfo{Name: "d", Size: 1 << 20, MultiConn: true})
 	g := &greeter{MemBackend: disk}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 func wantSound(t testing.TB, cfg Config) Summary {
@@ -167,6 +168,7 @@ func rotHeads(kind string, size int64) []int64 {
 // file, and cuts files short: nothing wrong is ever read, nothing panics or
 // hangs, and what cannot be read any more is refused or reported.
 func TestBitRot(t *testing.T) {
+	tier.Slow(t)
 	w, image := rotWorld(t)
 	files := image.Files()
 	rng := rand.New(rand.NewPCG(8, 8))

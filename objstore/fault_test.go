@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // faultOps are the calls to a disk, as simfs names them.
@@ -28,6 +29,7 @@ var faultOps = []string{"write", "read", "sync", "syncdir", "syncfs", "create", 
 // acknowledged is lost, nothing panics, and a disk that failed a write or a
 // sync is not used again. Afterwards the power goes, too.
 func TestFaults(t *testing.T) {
+	tier.Slow(t)
 	causes := map[string]func(call, k int64) error{
 		"EIO once":     func(call, k int64) error { return only(call == k, syscall.EIO) },
 		"EIO for ever": func(call, k int64) error { return only(call >= k, syscall.EIO) },

@@ -31,8 +31,12 @@ func TestModel(t *testing.T) {
 			runs = 2
 		}
 	}
+	steps := 25
+	if testing.Short() {
+		steps = 10
+	}
 	for i := range uint64(max(runs, 1)) {
-		t.Run(fmt.Sprint("seed=", first+i), func(t *testing.T) { runModel(t, first+i) })
+		t.Run(fmt.Sprint("seed=", first+i), func(t *testing.T) { runModel(t, first+i, steps) })
 	}
 }
 
@@ -50,7 +54,7 @@ type model struct {
 
 const modelSize = 3*object + 512
 
-func runModel(t *testing.T, seed uint64) {
+func runModel(t *testing.T, seed uint64, steps int) {
 	o, fate := faulty()
 	o.Seed = seed
 	runWithRandomLoss(t, o, func(t *testing.T, w *world.World) {
@@ -63,10 +67,6 @@ func runModel(t *testing.T, seed uint64) {
 			fate(m.faults(seed))
 		}
 		m.d = open(t, m.c, "model")
-		steps := 25
-		if testing.Short() {
-			steps = 10
-		}
 		for range steps {
 			m.step()
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // The test's addresses: 127.0.0.1, .2, … with these ports.
@@ -40,6 +41,7 @@ func config(t testing.TB, dir string, i int, join ...string) Config {
 
 func startNode(t testing.TB, cfg Config) *Node {
 	t.Helper()
+	tier.Slow(t) // it waits for elections and leases in real time
 	n, err := Start(cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // TestTwoOfThreeReturn: all nodes end together, and one never comes back. The others have every
@@ -174,6 +175,7 @@ func TestLateWordOfAFormerLeader(t *testing.T) {
 // TestInterruptedFormat: a node is killed while it forms a cluster, at any moment. Whoever is asked
 // to do so afterwards can.
 func TestInterruptedFormat(t *testing.T) {
+	tier.Slow(t)
 	for by := range 2 {
 		for step := range 40 {
 			synctest.Test(t, func(t *testing.T) {
