@@ -1,7 +1,8 @@
 // Package admin is a node's administration: HTTP and JSON on the node's own port, beside frames and
 // raft.
 //
-// The table in routes.go has all requests. A running node lists them at /v1.
+// Each area has a table of routes, and Server.routes joins them. A running node lists all routes at
+// /v1.
 //
 // An error is a JSON object {"code", "error"} with a fitting HTTP status; Client turns it back into
 // an error that wraps fs.ErrExist, fs.ErrNotExist and so on. Programs need only map and propose
@@ -10,7 +11,7 @@
 // Requests that a browser sends for a foreign page are refused. In a secure cluster each route
 // needs a role, which guard.go checks. In any other, whoever reaches the port may do everything.
 //
-// Goroutines: one that accepts, until the node's port is closed. Three that sample recovery,
-// condition and traffic, until Shutdown. One for each request, of net/http, and one for each
-// other node that a request asks, at most fanOutMax at once.
+// Goroutines: one that accepts, until the node's port is closed. The samplers that Server.Serve
+// starts, until Shutdown. One for each request, of net/http, and one for each other node that a
+// request asks, at most fanOutMax at once.
 package admin

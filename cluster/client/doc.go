@@ -27,6 +27,7 @@
 //	            transfer.go  objects change their groups (R25)
 //	            answer.go    what an answer means
 //	            park.go      calls that wait
+//	            waits.go     logging what they wait for
 //	            peer.go      the connection to a node's primaries
 //	            lanes.go     which of several connections a call takes (R30)
 //	            relay.go     the way through another node (R18)
@@ -36,14 +37,18 @@
 //	            heir.go      a VDI is taken over from another client
 //	            close.go     how sessions end
 //	            reconnect.go disks that are to be opened anew
+//	            groups.go    what a session knows of each group that it writes to
 //	            books.go     the sessions that this client holds and asks for
 //	durability  flush.go     flushes, by group; lockstep.go: those that can be foreseen
 //	            retain.go    what is acknowledged and not flushed (R17)
 //	            budget.go    how much of that each VDI may have
 //	            resend.go    what a group lost is sent again (R17)
 //	            losses.go    what can't be sent again
+//	            removed.go   writes to a pool that was removed (R31)
 //	            snapshot.go  a snapshot waits for what is sent again (R22)
 //	the map     watch.go     the map for programs; propose.go: proposing for them
+//	            lookup.go    finding a VDI by its name
+//	            rescue.go    whether a client may continue after a rescue
 //
 // client.go has the Client and its tender, session.go what all requests to a VDI share.
 //

@@ -55,6 +55,8 @@
 //
 // # Goroutines
 //
+// Node.start has the complete list. The main ones are:
+//
 //	accept     frame connections             live      admission, registration, incarnations
 //	mux        the port                      renew     asks for the lease
 //	follow     hands the map to the engine   guardian  keeps the guardian informed (if there is one)
@@ -63,6 +65,8 @@
 //	moveGroups moves groups between the node's disks; sees which fail or come back (moves.go)
 //	rescuer.run takes the node through a rescue, and notices one that left it out (rescue.go)
 //	saveMaps   saves the map on every disk when it has changed (savedmap.go)
+//	scrubMetadata, compareMaps  check the node's files, and its map against the others'
+//	balance    on the leader, carries out the plans of package balance
 //	followTrust, keepTrust  end the connections of removed nodes; keep the keys current
 //
 // All end with Stop.

@@ -8,6 +8,8 @@
 //	identity.go   the verdict on a certificate
 //	local.go      which user of this machine owns a socket
 //	member.go     what a node keeps: its key, the authority's key, the cluster's secrets
+//	saved.go      checking saved keys that have no checksum
+//	stopped.go    root's use of a stopped node's keys
 //	gate.go       a node's connections, in and out
 //	conns.go      open connections, which end when their identity does
 //	exchange.go   the protocol by which nodes get secrets, and root gets a certificate

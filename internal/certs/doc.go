@@ -3,6 +3,9 @@
 //	authority.go  keeps an authority of package pki in a directory, and issues certificates
 //	show.go       what lies in a directory of them
 //	load.go       the TLS configuration of a server, renewed when its files are
+//	latest.go     files that are read again when they change
+//	api.go        the operator's certificate for the HTTP API
+//	cluster.go    storing a certificate that a cluster has signed
 //	access.go     the list of who may open which export
 //	security.go   all of it as flags, for sheep daemon and sheep-nbd; which addresses need it
 //

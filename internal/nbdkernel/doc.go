@@ -7,6 +7,7 @@
 // handshake as a client does, and then hands it to the kernel by netlink. The kernel speaks the
 // transmission phase, with simple replies.
 //
+//	config.go     what is attached, and how
 //	genl.go       the kernel's netlink messages: drawn, encoded, decoded
 //	kernel.go     sending them
 //	handshake.go  the client's side of the handshake

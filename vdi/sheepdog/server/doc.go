@@ -4,6 +4,8 @@
 //	server.go, conn.go  connections, and the bounds on their memory
 //	handle.go           what each request means, and the result of each error
 //	vdis.go             look up, create, clone, snapshot, roll back, delete
+//	announce.go         actions that take a client two requests
+//	owner.go            which connections belong to one client
 //	inode.go, list.go   inodes and the list of vids, both made from the agreed map
 //	data.go             read, write, discard, flush
 //	lock.go, locks.go   which client writes which disk; lockfile.go keeps that across a restart
