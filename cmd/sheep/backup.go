@@ -115,7 +115,7 @@ func (s *shell) backupRun(c *cli.Context) error {
 		})
 	})
 	if errors.Is(err, archive.ErrFull) {
-		err = fmt.Errorf("%w; free some space, or keep fewer backups with --keep", err)
+		err = fmt.Errorf("%w; free some space, or keep fewer backups with --keep, which deletes the others permanently", err)
 	}
 	if e, ok := errors.AsType[*state.Error](err); ok && e.Code == state.Denied && strings.HasPrefix(to, clusterScheme) {
 		err = fmt.Errorf("%w; the other cluster takes its token from SHEEP_TARGET_TOKEN", err)

@@ -183,6 +183,13 @@ func (s *shell) backupCheck(c *cli.Context) error {
 		}
 		broken = append(broken, bad...)
 	}
+	if c.Args().Get(1) == "" {
+		bad, err := archive.CheckCatalogs(c.Context, d, all)
+		if err != nil {
+			return err
+		}
+		broken = append(broken, bad...)
+	}
 	if len(broken) > 0 {
 		return inOneLine(broken)
 	}

@@ -15,13 +15,15 @@ import (
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 )
 
+var tryDamagedFlag = &cli.BoolFlag{Name: "try-damaged", Usage: "read a backup that is recorded as damaged; damaged data still gives an error"}
+
 func (s *shell) backupRestoreCommand() *cli.Command {
 	return &cli.Command{Name: "restore", Usage: "restore one VDI, or all, from backups", ArgsUsage: "TARGET [NAME] [NEW]", Action: s.backupRestore,
 		Description: "Restores the VDI NAME under the name NEW, or under its own. With --all, restores every VDI that existed at the time, " +
 			"or those that match the names and patterns after the target. Repeat the command to continue after an interruption.",
 		Flags: withAsk(withArchive(
 			&cli.StringFlag{Name: "at", DefaultText: "the newest", Usage: "use the last backup up to `TIME`: '2026-12-20 18:00', 2026-12-20, or as `sheep backup list` shows it"},
-			copiesFlag, compressFlag, classFlag,
+			copiesFlag, compressFlag, classFlag, tryDamagedFlag,
 			&cli.BoolFlag{Name: "all", Usage: "restore all VDIs under their own names; clones share their parent's blocks again"},
 			&cli.BoolFlag{Name: "settings", Usage: "with --all: also restore the cluster's settings, users and grants"},
 			&cli.StringFlag{Name: "cluster", Usage: "with --all: use the backups of the cluster whose ID begins with `ID`, if there are several"},
@@ -103,10 +105,13 @@ func (s *shell) withRestore(c *cli.Context, f func(context.Context, archive.Sour
 	})
 }
 
-// withOlder adds the way out to an error about a backup that cannot be restored.
+// withOlder adds the ways out to an error about a backup that cannot be restored.
 func withOlder(err error) error {
+	if errors.Is(err, backup.ErrDamaged) {
+		err = fmt.Errorf("%w; with --try-damaged, restore tries it again and serve reads its intact parts", err)
+	}
 	if e, ok := errors.AsType[*archive.LostError](err); ok {
-		return fmt.Errorf("%w; `--at %s` restores an older one", err, e.Older.UTC().Format(archive.Stamp))
+		return fmt.Errorf("%w; `--at %s` selects an older one, which lacks the later writes", err, e.Older.UTC().Format(archive.Stamp))
 	}
 	return err
 }

@@ -40,7 +40,12 @@ func archiveKeyFile(c *cli.Context) string {
 func isBucket(target string) bool { return strings.HasPrefix(target, s3.Scheme) }
 
 // readArchive opens a directory or a bucket for reading.
-func (s *shell) readArchive(c *cli.Context, target string) (archive.Archive, error) {
+func (s *shell) readArchive(c *cli.Context, target string) (a archive.Archive, err error) {
+	defer func() {
+		if err == nil && c.Bool(tryDamagedFlag.Name) {
+			a.TryDamaged()
+		}
+	}()
 	if !isBucket(target) {
 		if strings.Contains(target, "://") {
 			if _, err := os.Stat(target); err != nil {
@@ -134,8 +139,10 @@ func checkBucketOptions(c *cli.Context, target string) error {
 
 func (s *shell) backupDeleteCommand() *cli.Command {
 	return &cli.Command{Name: "delete", Usage: "delete a VDI's backups from an S3 archive", ArgsUsage: "TARGET NAME", Action: s.backupDelete,
-		Description: "Use it for the backups of a deleted VDI, and for damaged backups. In a directory, delete the files instead.",
-		Flags:       withArchive(&cli.StringFlag{Name: "at", DefaultText: "all", Usage: "delete only the backup of exactly this `TIME`"}, forceFlag)}
+		Description: "Deleted backups are lost permanently. Runs do not need damaged backups to be deleted, and their intact parts can still be served. " +
+			"In a directory, delete the files instead.",
+		Flags: withArchive(&cli.StringFlag{Name: "at", DefaultText: "all", Usage: "delete only the backup of exactly this `TIME`"},
+			&cli.BoolFlag{Name: "damaged", Usage: "delete only backups that are known to be damaged"}, forceFlag)}
 }
 
 func (s *shell) backupDelete(c *cli.Context) error {
@@ -148,7 +155,7 @@ func (s *shell) backupDelete(c *cli.Context) error {
 	case err != nil:
 		return usagef("%s: %v", c.Command.HelpName, err)
 	case !isBucket(target):
-		return usagef("%s: TARGET must be s3://BUCKET/PATH; in a directory, delete the VDI's folder", c.Command.HelpName)
+		return usagef("%s: TARGET must be s3://BUCKET/PATH; in a directory, move the VDI's folder elsewhere, or delete it, which loses all its backups", c.Command.HelpName)
 	case name == "" || c.IsSet("at") && c.String("at") == "":
 		return usagef("%s: NAME and TIME must not be empty", c.Command.HelpName)
 	}
@@ -160,11 +167,18 @@ func (s *shell) backupDelete(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("Failed to delete from %s: %w", target, err)
 	}
-	what, selected := "all backups", func(time.Time) bool { return true }
-	if c.IsSet("at") {
-		what, selected = "the backup of "+at.UTC().Format(archive.Stamp), at.Equal
+	noun, oneTime, onlyDamaged := "backup", c.IsSet("at"), c.Bool("damaged")
+	if onlyDamaged {
+		noun = "damaged backup"
 	}
-	if err := s.confirm(c, fmt.Sprintf("This deletes %s in the folder %s/ of %s.", what, key, target)); err != nil {
+	what, none := "all "+noun+"s", "no "+noun
+	if oneTime {
+		what, none = "the "+noun+" of "+at.UTC().Format(archive.Stamp), none+" of exactly that time"
+	}
+	selected := func(taken time.Time, damaged bool) bool {
+		return (!oneTime || at.Equal(taken)) && (!onlyDamaged || damaged)
+	}
+	if err := s.confirm(c, fmt.Sprintf("This permanently deletes %s in the folder %s/ of %s.", what, key, target)); err != nil {
 		return err
 	}
 	err = s.writeBucket(c, target, func(b *archive.Bucket) error {
@@ -175,7 +189,7 @@ func (s *shell) backupDelete(c *cli.Context) error {
 		case locked > 0:
 			return fmt.Errorf("deleted %s; object lock still protects %d", backups(deleted), locked)
 		case deleted == 0:
-			return fmt.Errorf("%s has no backup of exactly that time: %w", name, fs.ErrNotExist)
+			return fmt.Errorf("%s has %s: %w", name, none, fs.ErrNotExist)
 		}
 		s.printf("Deleted %s\n", backups(deleted))
 		return nil

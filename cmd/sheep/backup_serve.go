@@ -19,7 +19,7 @@ import (
 func (s *shell) backupServeCommand() *cli.Command {
 	flags := withArchive(
 		&cli.StringFlag{Name: "socket", Aliases: []string{"k"}, Usage: "listen on the unix socket `PATH` (required)"},
-		&cli.StringFlag{Name: "at", DefaultText: "the newest", Usage: "serve the last backup up to `TIME`"})
+		&cli.StringFlag{Name: "at", DefaultText: "the newest", Usage: "serve the last backup up to `TIME`"}, tryDamagedFlag)
 	return &cli.Command{Name: "serve", Usage: "export a backup read-only over NBD", ArgsUsage: "TARGET NAME", Action: s.backupServe,
 		Description: "The command needs no cluster, and runs until it is interrupted. The export's name is NAME or empty.",
 		Flags:       append(append(flags, cliflags.Socket("")...), cliflags.Key()...)}
@@ -42,7 +42,7 @@ func (s *shell) backupServe(c *cli.Context) error {
 		return usagef("%s: %v", c.Command.HelpName, err)
 	}
 	if err := s.serveBackup(c, target, name, at, socket); err != nil {
-		return fmt.Errorf("Failed to serve %s from %s: %w", name, target, err)
+		return fmt.Errorf("Failed to serve %s from %s: %w", name, target, withOlder(err))
 	}
 	return nil
 }
@@ -93,6 +93,6 @@ func (s *shell) serveBackup(c *cli.Context, target, name string, at time.Time, s
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), 5*time.Second)
 		defer cancel()
 		server.Shutdown(ctx) // clients that do not finish in time are cut off
-		return nil
+		return backend.Damage()
 	}
 }

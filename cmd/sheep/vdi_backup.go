@@ -88,7 +88,7 @@ func (s *shell) saveFile(ctx context.Context, src *backup.Source, file string) e
 	}
 	w, err := backup.Continue(f, src.Head)
 	if errors.Is(err, backup.ErrOther) || errors.Is(err, backup.ErrNoBackup) || errors.Is(err, backup.ErrDamaged) {
-		return fmt.Errorf("%s is in the way: %w; delete it, or name another file", part, err)
+		return fmt.Errorf("%s is in the way: %w; name another file, or delete it, which loses the unfinished backup in it", part, err)
 	}
 	if err != nil {
 		return err

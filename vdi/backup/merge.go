@@ -118,7 +118,7 @@ func (m *merging) next() (index uint32, more bool, err error) {
 	for _, r := range m.chain {
 		at, holds, err := r.peek()
 		if err != nil {
-			return 0, false, fmt.Errorf("%s: %w", r.Head.Name(), err)
+			return 0, false, r.fail(err)
 		}
 		if holds && (!more || at < index) {
 			index, more = at, true
@@ -133,7 +133,7 @@ func (m *merging) object(index uint32) ([]byte, error) {
 	for i := len(m.chain) - 1; i >= 0; i-- {
 		at, holds, err := m.chain[i].peek()
 		if err != nil {
-			return nil, err
+			return nil, m.chain[i].fail(err)
 		}
 		if holds && at == index {
 			holding = append(holding, i)
@@ -143,10 +143,10 @@ func (m *merging) object(index uint32) ([]byte, error) {
 		r := m.chain[i]
 		rec, err := r.next()
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", r.Head.Name(), err)
+			return nil, r.fail(err)
 		}
 		if rec.index != index {
-			return nil, fmt.Errorf("%w: found object %d in place of %d", ErrDamaged, rec.index, index)
+			return nil, r.fail(fmt.Errorf("%w: found object %d in place of %d", ErrDamaged, rec.index, index))
 		}
 		whole := m.limits[i] == r.Head.storedSize() || uint64(index+1)*client.ObjectSize <= m.limits[i]
 		if len(holding) == 1 && whole && r.Head.Extra == 0 {
@@ -154,7 +154,7 @@ func (m *merging) object(index uint32) ([]byte, error) {
 		}
 		c, err := unpack(m.dec, index, rec.body, r.Head)
 		if err != nil {
-			return nil, err
+			return nil, r.fail(err)
 		}
 		m.layers.beneath(c, m.limits[i])
 		recycle(rec.body)

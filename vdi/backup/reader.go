@@ -14,6 +14,7 @@ type Reader struct {
 	in     *bufio.Reader
 	joined *merging // if not nil, it supplies the records in place of in
 	ended  bool     // well
+	failed error    // what a Reader of Join ran into in this one
 	tally
 }
 
@@ -54,6 +55,15 @@ func newReader(in *bufio.Reader, also ...string) (*Reader, error) {
 	r.add(head.header(), head.body)
 	r.Head, err = parseHead(head.body, also...)
 	return r, err
+}
+
+// Err returns the error that Merge, or a Reader of Join, got from this stream. It tells which
+// stream of a chain is damaged.
+func (r *Reader) Err() error { return r.failed }
+
+func (r *Reader) fail(err error) error {
+	r.failed = err
+	return fmt.Errorf("%s: %w", r.Head.Name(), err)
 }
 
 // next returns the next object, or io.EOF when the stream ended as it should.

@@ -256,7 +256,8 @@ func (s *staged) confirm(ctx context.Context, r state.Result, snap *state.VDI) e
 		return fmt.Errorf("%s is restored, but this node does not list it yet: %w", s.Name, err)
 	}
 	if v := m.VDI(r.Vid); v != nil && (v.Vid != snap.Vid || v.Gen != snap.Gen) {
-		return fmt.Errorf("another restore of %s ran at the same time, and %s holds its data: delete that snapshot, and restore again", s.Name, v.Address())
+		return fmt.Errorf("another restore of %s ran at the same time, and %s holds its data: "+
+			"restore again under another name, or first delete that snapshot, which loses what the other restore wrote", s.Name, v.Address())
 	}
 	return nil
 }

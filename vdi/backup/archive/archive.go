@@ -28,6 +28,9 @@ type Archive interface {
 	// Layers gives random access to what Stream would write, oldest layer first. The caller must
 	// call release when it has finished reading.
 	Layers(ctx context.Context, f *Folder, p *Point) (layers []backup.Layer, release func(), err error)
+	// TryDamaged makes an archive that is open for reading offer the backups that are recorded as
+	// damaged. Reading one still fails where it meets the damage.
+	TryDamaged()
 }
 
 // Notes are small files beside the backups that never change. A name consists of letters, digits

@@ -23,13 +23,16 @@ type Bucket struct {
 	// Options are what a suggested command needs to open the archive.
 	Options []string
 
-	b *bucket.Bucket
+	b          *bucket.Bucket
+	tryDamaged bool
 }
 
 // NewBucket returns the archive in an open bucket. It is a Target if that is open for writing.
 func NewBucket(b *bucket.Bucket) *Bucket { return &Bucket{Notes: b, b: b} }
 
 func (a *Bucket) ID() string { return a.b.ID() }
+
+func (a *Bucket) TryDamaged() { a.tryDamaged = true }
 
 // Place is the same for all buckets: none can be mistaken for an unmounted file system.
 func (a *Bucket) Place() string { return nowhere }
@@ -65,7 +68,7 @@ func (a *Bucket) build(key string, stored func(key string) []*bucket.Point) *Fol
 }
 
 func (a *Bucket) buildOwn(key string, points []*bucket.Point) *Folder {
-	f := &Folder{Key: key, Name: key}
+	f := &Folder{Key: key, Name: key, keyIs: func(other string) bool { return other == key || a.b.FolderID(other) == key }}
 	for _, p := range points {
 		switch url := a.b.URL(p.Key); {
 		case p.Unfinished:
@@ -75,6 +78,9 @@ func (a *Bucket) buildOwn(key string, points []*bucket.Point) *Folder {
 		default:
 			f.heads = append(f.heads, &Point{Head: p.Head, Bytes: p.Written, File: url, verified: true, damage: p.Err})
 		}
+	}
+	if a.tryDamaged {
+		f.forgetDamage()
 	}
 	slices.SortStableFunc(f.heads, func(a, b *Point) int { return order(a.Head, b.Head) })
 	if h := f.latest(); h != nil {
@@ -92,7 +98,20 @@ func (a *Bucket) Points(_ context.Context, key string) ([]*Point, error) {
 	return a.folder(key).Points, nil
 }
 
+// Broken says what is wrong with the backups of a folder that cannot be restored.
+func (a *Bucket) Broken(key string) ([]error, error) { return a.folder(key).Broken(), nil }
+
+// Bases are the backups that can be restored. It first examines those that are in doubt.
 func (a *Bucket) Bases(ctx context.Context, v *Subject, _ Report) ([]*Point, error) {
+	keys := []string{v.Key}
+	for _, p := range a.folder(v.Key).parents {
+		keys = append(keys, ParentKey(p.Head.Origin))
+	}
+	for _, key := range keys {
+		if err := a.b.Examine(ctx, key); err != nil {
+			return nil, err
+		}
+	}
 	return a.Points(ctx, v.Key)
 }
 
@@ -210,16 +229,17 @@ func (a *Bucket) mark(ctx context.Context, v *Subject, p *Point) (string, error)
 }
 
 // Delete removes backups of a folder, whether or not they can be restored, and frees their space.
-// It calls selected with the time of each. It returns how many it deleted, and how many are locked.
+// It calls selected for each. It returns how many it deleted, and how many are locked.
 // Of a parent that readable backups build on, it deletes only damaged copies beside a good one.
-func (a *Bucket) Delete(ctx context.Context, key string, selected func(taken time.Time) bool) (deleted, locked int, err error) {
+func (a *Bucket) Delete(ctx context.Context, key string, selected func(taken time.Time, damaged bool) bool) (deleted, locked int, err error) {
 	points := a.b.Folder(key)
 	good := func(p *bucket.Point) bool { return p.Err == nil && !p.Unfinished }
 	hasGood := slices.ContainsFunc(points, good)
-	points = slices.DeleteFunc(points, func(p *bucket.Point) bool { return !selected(p.Taken()) })
+	points = slices.DeleteFunc(points, func(p *bucket.Point) bool { return !selected(p.Taken(), errors.Is(p.Err, backup.ErrDamaged)) })
 	if users := a.usersOf(key); len(users) > 0 {
 		if points = slices.DeleteFunc(points, good); !hasGood || len(points) == 0 {
-			return 0, 0, fmt.Errorf("backups in %s/ build on this parent snapshot, and cannot be restored without it: delete them first",
+			return 0, 0, fmt.Errorf("backups in %s/ build on this parent snapshot, and cannot be restored without it: "+
+				"keep it, and a run deletes it once nothing needs it; or delete them first, which loses these VDIs' backups",
 				strings.Join(users, "/, "))
 		}
 	}

@@ -97,6 +97,23 @@ func readCatalog(ctx context.Context, a Notes, cluster string) (c *catalog, name
 	return c, names, err
 }
 
+// CheckCatalogs reads the catalogs of the clusters that back up to folders, and returns the damage.
+func CheckCatalogs(ctx context.Context, a Notes, folders []*Folder) (broken []error, err error) {
+	seen := map[string]bool{"": true}
+	for _, f := range folders {
+		if seen[f.cluster()] {
+			continue
+		}
+		seen[f.cluster()] = true
+		if _, _, err := readCatalog(ctx, a, f.cluster()); errors.Is(err, backup.ErrDamaged) {
+			broken = append(broken, fmt.Errorf("the list of VDIs and settings, which the cluster's next run replaces: %w", err))
+		} else if err != nil {
+			return broken, err
+		}
+	}
+	return broken, nil
+}
+
 // updateCatalog records the cluster as m has it.
 func (r *Run) updateCatalog(ctx context.Context, a Notes, m *state.Map, jobs []*job) error {
 	if m.Access.Viewer != "" { // m lacks other users' VDIs, which would count as deleted

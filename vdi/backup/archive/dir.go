@@ -33,6 +33,8 @@ type Dir struct {
 	path string
 	id   identity
 	lock *os.File // nil: it is only read
+
+	tryDamaged bool
 }
 
 // identity is what idFile holds.
@@ -64,7 +66,8 @@ func (id *identity) parse(path string, b []byte) error {
 	err := json.Unmarshal(b, id)
 	switch {
 	case err != nil || id.ID == "" || id.Format < 1:
-		return fmt.Errorf("%s is damaged: delete it, the next run makes a new one", filepath.Join(path, idFile))
+		return fmt.Errorf("%s is damaged: restore it from a copy, or delete it; that loses no backup, but runs then "+
+			"take new snapshots and no longer delete the earlier backup-… snapshots", filepath.Join(path, idFile))
 	case id.Format > dirFormat:
 		return fmt.Errorf("%s: %w", path, backup.ErrNewer)
 	}
@@ -126,6 +129,8 @@ func (d *Dir) Close() error {
 }
 
 func (d *Dir) ID() string { return d.id.ID }
+
+func (d *Dir) TryDamaged() { d.tryDamaged = true }
 
 // folder is the path of the folder with this key. A key may be ".." or begin with a dot.
 func (d *Dir) folder(disk string) string {

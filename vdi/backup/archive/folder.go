@@ -28,6 +28,35 @@ type Folder struct {
 	parents []*Point // in a Dir: the files of other folders that these build on
 	waiting bool     // Name is that of waitingFile
 	partial bool     // the list of folders that it came in may lack some (Dir.scan)
+
+	keyIs func(key string) bool // reports whether a run knows it by this key; nil in a Cluster
+}
+
+// namesakesMax bounds the numbers of folders that mayHold tries.
+const namesakesMax = 1000
+
+// mayHold reports whether a folder in which no backup can be read may be that of a VDI. Its key is
+// the only clue. Without it, the backups of an earlier namesake would pass for the newest.
+func (f *Folder) mayHold(name string) bool {
+	if len(f.heads) > 0 || len(f.lost) == 0 || f.waiting {
+		return false
+	}
+	for n := 1; n <= namesakesMax; n++ {
+		if f.keyIs(numbered(name, n)) {
+			return true
+		}
+	}
+	return false
+}
+
+// forgetDamage has damaged backups count as good, except where the snapshot was backed up again.
+func (f *Folder) forgetDamage() {
+	good := slices.DeleteFunc(slices.Clone(f.heads), func(p *Point) bool { return p.damage != nil })
+	for _, p := range f.heads {
+		if !has(good, p.Head.Origin) {
+			p.damage = nil
+		}
+	}
 }
 
 // loss is a backup that cannot be restored.
@@ -105,7 +134,7 @@ func (d *Dir) Find(name string) ([]*Folder, error) { return Find(d, name) }
 
 func called(all []*Folder, name string) []*Folder {
 	return slices.DeleteFunc(slices.Clone(all), func(f *Folder) bool {
-		return f.IsParent() || name != "" && f.Name != name && f.Key+"/" != name
+		return f.IsParent() || name != "" && f.Name != name && f.Key+"/" != name && !f.mayHold(name)
 	})
 }
 
@@ -143,24 +172,41 @@ func (d *Dir) read(key string) (*Folder, error) {
 	return f, err
 }
 
-func (d *Dir) readOwn(key string) (*Folder, error) {
-	f := &Folder{Key: key, Name: key}
-	entries, err := os.ReadDir(d.folder(key))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+// readFiles reads the heads of a folder's files. If one is gone, a run may have merged it into a
+// file that the listing lacks, so it lists them again. A file that is then still listed is lost.
+func (d *Dir) readFiles(key string) (heads []*Point, lost []loss, err error) {
+	gone := map[string]bool{}
+	for again := true; again; {
+		heads, lost, again = nil, nil, false
+		entries, err := os.ReadDir(d.folder(key))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, nil, err
+		}
+		for _, e := range entries {
+			if !strings.HasSuffix(e.Name(), fileSuffix) {
+				continue
+			}
+			switch p, err := readPoint(filepath.Join(d.folder(key), e.Name())); {
+			case errors.Is(err, fs.ErrNotExist) && !gone[e.Name()]:
+				gone[e.Name()], again = true, true
+			case err != nil:
+				taken, _ := time.Parse(Stamp, e.Name()[:min(len(e.Name()), len(Stamp))])
+				lost = append(lost, loss{taken: taken, err: err})
+			default:
+				heads = append(heads, p)
+			}
+		}
+	}
+	return heads, lost, nil
+}
+
+func (d *Dir) readOwn(key string) (f *Folder, err error) {
+	f = &Folder{Key: key, Name: key, keyIs: func(other string) bool { return other == key }}
+	if f.heads, f.lost, err = d.readFiles(key); err != nil {
 		return f, err
 	}
-	for _, e := range entries {
-		if !strings.HasSuffix(e.Name(), fileSuffix) {
-			continue
-		}
-		switch p, err := readPoint(filepath.Join(d.folder(key), e.Name())); {
-		case errors.Is(err, fs.ErrNotExist) && e.Type()&fs.ModeSymlink == 0: // a run has merged it a moment ago
-		case err != nil:
-			taken, _ := time.Parse(Stamp, e.Name()[:min(len(e.Name()), len(Stamp))])
-			f.lost = append(f.lost, loss{taken: taken, err: err})
-		default:
-			f.heads = append(f.heads, p)
-		}
+	if d.tryDamaged {
+		f.forgetDamage()
 	}
 	slices.SortStableFunc(f.heads, func(a, b *Point) int { return order(a.Head, b.Head) })
 	if h := f.latest(); h != nil {
@@ -192,7 +238,8 @@ func (f *Folder) sortOut() {
 		case p.damage != nil:
 			f.lost = append(f.lost, loss{p, p.Head.Taken, fmt.Errorf("%s: %w", p.File, p.damage)})
 		default:
-			f.lost = append(f.lost, loss{p, p.Head.Taken, fmt.Errorf("%s cannot be restored: a backup that it builds on is gone or damaged", p.File)})
+			err := fmt.Errorf("%s cannot be restored: a backup that it builds on is gone or damaged", p.File)
+			f.lost = append(f.lost, loss{p, p.Head.Taken, &kindError{err, backup.ErrDamaged}})
 		}
 	}
 }

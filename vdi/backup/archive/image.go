@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
@@ -80,6 +81,7 @@ func (d *Dir) Layers(ctx context.Context, f *Folder, p *Point) ([]backup.Layer, 
 		if err == nil {
 			files = append(files, file)
 			l, err = backup.IndexStream(ctx, file)
+			l.Records, err = &watched{Records: l.Records, file: file}, noteDamage(file, err)
 		}
 		if errors.Is(err, fs.ErrNotExist) || err == nil && (l.Head.Origin != q.Head.Origin || l.Head.Base != q.Head.Base) {
 			err = errChanged
@@ -91,4 +93,29 @@ func (d *Dir) Layers(ctx context.Context, f *Folder, p *Point) ([]backup.Layer, 
 		layers = append(layers, l)
 	}
 	return layers, release, nil
+}
+
+// watched are the records of a file. It records the damage that reads run into.
+type watched struct {
+	backup.Records
+	file *os.File
+	once sync.Once
+}
+
+func (w *watched) Holds(ctx context.Context, index uint32) (bool, error) {
+	holds, err := w.Records.Holds(ctx, index)
+	return holds, w.note(err)
+}
+
+func (w *watched) Load(ctx context.Context, index uint32) ([][]byte, error) {
+	bodies, err := w.Records.Load(ctx, index)
+	return bodies, w.note(err)
+}
+
+func (w *watched) note(err error) error {
+	if !damage(err) {
+		return err
+	}
+	w.once.Do(func() { err = noteDamage(w.file, err) })
+	return fmt.Errorf("%s: %w", w.file.Name(), err)
 }

@@ -15,6 +15,18 @@ import (
 type inputs struct {
 	readers []*backup.Reader
 	closers []func()
+	files   map[*backup.Reader]*os.File // of those that come from a Dir
+}
+
+// blame takes the result of reading the streams. If one of the files is damaged, it records that
+// and names the file.
+func (in *inputs) blame(err error) error {
+	for r, f := range in.files {
+		if damage(r.Err()) && errors.Is(err, r.Err()) {
+			return fmt.Errorf("%s: %w", f.Name(), noteDamage(f, err))
+		}
+	}
+	return err
 }
 
 func (in *inputs) close() {
@@ -56,12 +68,15 @@ func (in *inputs) addFiles(ctx context.Context, list []*Point) error {
 		in.closers = append(in.closers, func() { f.Close() })
 		r, err := backup.NewReader(bufio.NewReaderSize(heed{ctx, f}, readBytes))
 		if err != nil {
-			return fmt.Errorf("%s: %w", p.File, err)
+			return fmt.Errorf("%s: %w", p.File, noteDamage(f, err))
 		}
 		if r.Head.Origin != p.Head.Origin || r.Head.Base != p.Head.Base {
 			return fmt.Errorf("%s: %w", p.File, errChanged)
 		}
-		in.readers = append(in.readers, r)
+		if in.files == nil {
+			in.files = map[*backup.Reader]*os.File{}
+		}
+		in.readers, in.files[r] = append(in.readers, r), f
 	}
 	return nil
 }

@@ -95,7 +95,7 @@ func TestNeededParentCannotBeDeleted(t *testing.T) {
 		b, to := a.newBucket()
 		defer b.Close(a.w.Ctx)
 		a.runTo(to, "web")
-		parent, all := a.parentKey("tmpl", "base"), func(time.Time) bool { return true }
+		parent, all := a.parentKey("tmpl", "base"), func(time.Time, bool) bool { return true }
 		if n, _, err := to.Delete(a.w.Ctx, parent, all); n != 0 || err == nil || !strings.Contains(err.Error(), "web/") {
 			t.Errorf("deleted %d: %v", n, err)
 		}

@@ -19,13 +19,20 @@ func Restore(ctx context.Context, a Source, to *backup.Target, disk string, at t
 	final := *to
 	final.Final = true
 	for {
-		f, p, err := Choose(a, disk, at, backup.ClusterOf(to.Client.Map().Cluster))
+		here := backup.ClusterOf(to.Client.Map().Cluster)
+		f, p, err := Choose(a, disk, at, here)
 		if err != nil {
 			return nil, err
 		}
 		h, err := restore(ctx, a, &final, f, p, name)
 		if errors.Is(err, errChanged) {
 			continue
+		}
+		if damage(err) { // it is recorded now, so the choice names an older backup
+			_, _, again := Choose(a, disk, at, here)
+			if lost, ok := errors.AsType[*LostError](again); ok {
+				return h, &LostError{err, lost.Older}
+			}
 		}
 		if err == nil && to.Warn != nil {
 			for _, broken := range f.Broken() {
@@ -173,5 +180,6 @@ func restoreLinks(ctx context.Context, a Source, to *backup.Target, links []Link
 	if err != nil {
 		return nil, err
 	}
-	return to.RestoreFrom(ctx, name, r)
+	h, err := to.RestoreFrom(ctx, name, r)
+	return h, in.blame(err)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/retain"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
+	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket"
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
 )
 
@@ -215,13 +216,36 @@ func (r *Run) backUp(ctx context.Context, j *job) (*Done, error) {
 	if err := r.forget(ctx, j.snap); err != nil {
 		return nil, err
 	}
-	switch _, err := r.thin(ctx, j); {
+	_, err := r.thin(ctx, j)
+	if damage(err) {
+		if err = r.saveAgain(ctx, j, err); !j.saved {
+			return nil, err
+		}
+	}
+	switch {
 	case errors.Is(err, errUnmerged):
 		r.warn(fmt.Sprintf("%s: %v", j.Name, err))
 	case err != nil:
 		return &j.done, fmt.Errorf("it is backed up, but older backups could not be thinned out: %w", err)
 	}
 	return &j.done, saved
+}
+
+// saveAgain deals with damage that thinning has found. If the new backup builds on the damaged
+// file, it backs the snapshot up again. It returns what remains to be reported.
+func (r *Run) saveAgain(ctx context.Context, j *job, found error) error {
+	points, err := r.To.Points(ctx, j.Key)
+	if err == nil && has(points, j.m.OriginOf(j.snap)) {
+		return found
+	}
+	if err == nil {
+		err = r.save(ctx, j, j.snap)
+	}
+	if j.saved = err == nil; !j.saved {
+		return fmt.Errorf("the new backup builds on damage (%v), and could not be repeated: %w", found, err)
+	}
+	_, err = r.thin(ctx, j)
+	return err
 }
 
 // thin applies the rule, and reports whether it removed any backup. Where space is short, each
@@ -252,9 +276,19 @@ func (r *Run) thinOnce(ctx context.Context, j *job) (fewer bool, err error) {
 	return j.done.Points < len(points), err
 }
 
-// save backs a snapshot up. If the target is full, it applies the rule first and tries again.
+// startsMax is how many things a backup may build on: an unfinished one, its base, and a parent.
+const startsMax = 3
+
+// save backs a snapshot up. It tries again if it finds damage in what it builds on. If the target
+// is full, it applies the rule first and tries again.
 func (r *Run) save(ctx context.Context, j *job, snap *state.VDI) error {
 	err := r.put(ctx, j, snap)
+	for try := 0; try < startsMax && errors.Is(err, bucket.ErrBaseDamaged); try++ {
+		if j.parents != nil {
+			clear(j.parents.checked)
+		}
+		err = r.put(ctx, j, snap)
+	}
 	if noRoom(err) {
 		if fewer, _ := r.thin(ctx, j); fewer || j.rebased {
 			err = r.put(ctx, j, snap)
@@ -289,8 +323,22 @@ func (r *Run) put(ctx context.Context, j *job, snap *state.VDI) error {
 	if p != nil {
 		j.done.Bytes += p.Bytes
 		j.done.Full = j.done.Full || src.Head.First()
+		if src.Head.First() {
+			r.warnOfDamage(j)
+		}
 	}
 	return err
+}
+
+// warnOfDamage explains a full backup beside backups that cannot be restored.
+func (r *Run) warnOfDamage(j *job) {
+	to, ok := r.To.(interface{ Broken(string) ([]error, error) })
+	if !ok {
+		return
+	}
+	if broken, _ := to.Broken(j.Key); len(broken) > 0 {
+		r.warn(fmt.Sprintf("%s: the new backup builds on no earlier one, and %d of those cannot be restored: %v", j.Name, len(broken), broken[0]))
+	}
 }
 
 // baseOf returns the newest snapshot beneath snap that the archive has, and its backup.

@@ -112,7 +112,7 @@ func (d *Dir) mergeInto(ctx context.Context, list []*Point) error {
 		}
 		return merge(ctx, f, list)
 	})
-	if damage(err) { // so that the next run does not build on it
+	if errors.Is(err, syscall.EIO) { // find out whether one of the files stays unreadable
 		for _, q := range list {
 			q.verify(ctx)
 		}
@@ -143,7 +143,7 @@ func merge(ctx context.Context, to io.Writer, list []*Point) error {
 	}
 	out := bufio.NewWriterSize(to, readBytes)
 	if _, err := backup.Merge(out, in.readers); err != nil {
-		return err
+		return in.blame(err)
 	}
 	return out.Flush()
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
@@ -19,8 +20,8 @@ import (
 //
 //	1 SIZE MTIME good|damaged        format, bytes, Unix nanoseconds
 //
-// It counts only while the backup has that size and time. A lost verdict costs one more read, so
-// verdicts are not synced, and errors in writing them are ignored.
+// It counts only while the backup has that size and time. Every reader that finds damage writes
+// one. A lost verdict costs one more read, so only the removal of a good one has to be durable.
 const verdictSuffix = ".checked"
 
 func verdictFile(file string) string {
@@ -43,9 +44,40 @@ func readVerdict(file string, info fs.FileInfo) (verified bool, damage error) {
 	return string(text) == verdict(info, true), nil
 }
 
-func writeVerdict(file string, info fs.FileInfo, damage error) {
-	os.Remove(verdictFile(file)) // it may be another user's
-	os.WriteFile(verdictFile(file), []byte(verdict(info, damage == nil)), 0o644)
+func writeVerdict(file string, info fs.FileInfo, damage error) error {
+	removed := removeIfThere(verdictFile(file)) // it may be another user's
+	written := os.WriteFile(verdictFile(file), []byte(verdict(info, damage == nil)), 0o644)
+	switch {
+	case damage == nil:
+		return nil
+	case removed != nil && written != nil:
+		return removed
+	}
+	return durable.SyncDir(filepath.Dir(file)) // with no verdict, too, the next run reads the file
+}
+
+// noteDamage takes the result of reading an open backup, records damage, and returns the error to
+// report. An I/O error may pass, so it only has the next run read the file again.
+func noteDamage(f *os.File, err error) error {
+	if !damage(err) {
+		return err
+	}
+	info, failed := f.Stat()
+	if errors.Is(err, syscall.EIO) {
+		failed = removeIfThere(verdictFile(f.Name()))
+	} else if failed == nil {
+		failed = writeVerdict(f.Name(), info, err)
+	}
+	return unrecorded(err, failed)
+}
+
+// unrecorded adds to an error about damage why it could not be recorded, if failed is not nil.
+func unrecorded(err, failed error) error {
+	if failed == nil {
+		return err
+	}
+	return fmt.Errorf("%w; this could not be recorded (%v), so new backups may build on it "+
+		"until you run `sheep backup check` with write access", err, failed)
 }
 
 // dropVerdicts deletes the verdicts of backups that are gone.
@@ -76,8 +108,8 @@ func (p *Point) verify(ctx context.Context) error {
 		return err
 	}
 	if _, err = backup.Check(heed{ctx, f}); err == nil || damage(err) {
+		err = unrecorded(err, writeVerdict(p.File, info, err))
 		p.verified, p.damage = true, err
-		writeVerdict(p.File, info, err)
 	}
 	return err
 }

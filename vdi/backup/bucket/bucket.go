@@ -66,13 +66,14 @@ type Bucket struct {
 	lock    *runLock    // nil: read-only
 	buffers chan []byte // free buffers for packs
 
-	mu         sync.Mutex
+	examining       sync.Mutex // lets one goroutine at a time look for damage; taken before mu
+	examinedPacks   map[packID]bool
+	examinedFolders map[string]bool
+
+	mu sync.Mutex
+	listing
 	configFile *file
-	points     map[string]*Point // by key
-	packs      map[packID]*file
-	uses       map[packID]int  // how many points need each pack
 	writing    map[uint64]bool // the writes whose packs are not in a point yet
-	notes      map[string]*file
 	obsolete   map[string]bool // keys of notes that could not be deleted
 	warned     bool            // of points that prevent sweeping
 }
@@ -82,7 +83,8 @@ func newBucket(store Store, o Options) *Bucket {
 	if o.Warn == nil {
 		o.Warn = func(string) {}
 	}
-	return &Bucket{store: store, options: o, writing: map[uint64]bool{}, obsolete: map[string]bool{}}
+	return &Bucket{store: store, options: o, writing: map[uint64]bool{}, obsolete: map[string]bool{},
+		examinedPacks: map[packID]bool{}, examinedFolders: map[string]bool{}}
 }
 
 // Read opens an archive for reading. It takes no lock, and works while a run writes.
@@ -96,6 +98,9 @@ func Read(ctx context.Context, store Store, o Options) (*Bucket, error) {
 	}
 	if len(b.points) == 0 {
 		return nil, ErrNoArchive
+	}
+	if b.configFile == nil && o.Key != (crypt.Source{}) && !slices.ContainsFunc(b.Points(), (*Point).usable) {
+		return nil, b.keyMissing()
 	}
 	return b, nil
 }
@@ -121,7 +126,7 @@ func Write(ctx context.Context, store Store, o Options) (*Bucket, error) {
 		err = b.create(ctx)
 	}
 	if err == nil && o.Lock > 0 { // first, so that a bucket without object lock fails before any upload
-		err = store.Lock(ctx, configKey, b.configFile.Version, b.packLockEnd())
+		err = b.lockFile(ctx, b.configFile, b.packLockEnd())
 	}
 	if err != nil {
 		b.lock.release(ctx)
@@ -141,7 +146,7 @@ func (b *Bucket) Close(ctx context.Context) (err error) {
 		b.mu.Unlock()
 		until := b.packLockEnd()
 		err = forEach(ctx, append(files, b.configFile), func(ctx context.Context, f *file) error {
-			return b.store.Lock(ctx, f.Key, f.Version, until)
+			return b.lockFile(ctx, f, until)
 		})
 	}
 	if err := b.lock.release(ctx); err != nil { // the next run takes it over
@@ -200,7 +205,7 @@ func (b *Bucket) create(ctx context.Context) error {
 	b.config = config{Format: format, ID: randomHex(3)}
 	if b.options.Key != (crypt.Source{}) {
 		if len(b.points) > 0 {
-			return fmt.Errorf("%s, which holds the key of the existing backups, is missing: restore it, or use another path", b.URL(configKey))
+			return b.keyMissing()
 		}
 		key, err := b.options.Key.Key(ctx, "")
 		if err != nil {
@@ -214,7 +219,28 @@ func (b *Bucket) create(ctx context.Context) error {
 		err = b.lock.check(ctx)
 	}
 	if err == nil {
-		b.configFile, err = putFile(ctx, b.store, configKey, append(text, '\n'), time.Time{})
+		b.configFile, err = putFile(ctx, b.store, configKey, append(text, '\n'), b.packLockEnd())
+	}
+	return err
+}
+
+func (b *Bucket) keyMissing() error {
+	return fmt.Errorf("%s, which holds the key of the existing backups, is missing: restore it, or use another path", b.URL(configKey))
+}
+
+// lockFile locks an object irrevocably. The bucket's default retention may hold it for longer in
+// governance mode. A small object then gets the longer period. A pack does not, because the owner
+// could no longer get rid of much data that was never meant to be locked for so long.
+func (b *Bucket) lockFile(ctx context.Context, f *file, until time.Time) error {
+	err := b.store.Lock(ctx, f.Key, f.Version, until)
+	governed, _ := errors.AsType[*GovernanceError](err)
+	switch id, isPack := parsePackKey(f.Key); {
+	case governed != nil && !isPack:
+		return b.store.Lock(ctx, f.Key, f.Version, governed.Until)
+	case governed != nil:
+		return fmt.Errorf("%w; choose a lock period that reaches that date, or back up to a new path", err)
+	case isPack && errors.Is(err, fs.ErrNotExist):
+		return &packError{id: id, err: errMissing}
 	}
 	return err
 }

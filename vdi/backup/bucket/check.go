@@ -3,10 +3,8 @@ package bucket
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
@@ -20,36 +18,92 @@ type checker struct {
 	damage  map[ref]error
 }
 
-// Check reads and verifies everything that the points need, and sets or clears their Err. It marks
-// damaged points in the store, so that no later backup continues them. It returns an error only if
-// the store fails.
+func newChecker(b *Bucket) *checker {
+	return &checker{b: b, roots: map[*Point]root{}, pages: map[ref][]ref{}, records: map[packID]map[ref]bool{}, damage: map[ref]error{}}
+}
+
+// Check reads and verifies everything that the points of a folder need. It records the damage, so
+// that no later backup builds on it, and withdraws the marks of what is intact. It returns an error
+// only if the store fails.
 func (b *Bucket) Check(ctx context.Context, points []*Point, report func(done, total uint64)) error {
-	c := &checker{b: b, roots: map[*Point]root{}, pages: map[ref][]ref{}, records: map[packID]map[ref]bool{}, damage: map[ref]error{}}
-	points = slices.DeleteFunc(slices.Clone(points), func(p *Point) bool { return p.unreadable || p.Unfinished })
+	c := newChecker(b)
+	points = slices.DeleteFunc(slices.Clone(points), func(p *Point) bool { return p.Head == nil })
+	if err := c.read(ctx, points, func(packID) bool { return true }, report); err != nil {
+		return err
+	}
+	intact := slices.DeleteFunc(slices.Clone(points), func(p *Point) bool { return c.verdict(p) != nil })
+	c.record(ctx, points)
+	damagedPacks := c.damagedPacks()
+	for _, p := range intact { // a marked one was repaired, or the server once answered wrongly
+		for id := range p.packIDs() {
+			if mark := b.packMark(id); mark != nil && !slices.Contains(damagedPacks, id) {
+				if err := mark.hide(ctx, b.store); err != nil {
+					return err
+				}
+				b.setPackMark(id, nil)
+			}
+		}
+		if p.damaged != nil {
+			if err := p.damaged.hide(ctx, b.store); err != nil {
+				return err
+			}
+		}
+		b.update(p, func(p *Point) { p.damaged, p.Err = nil, nil })
+	}
+	return nil
+}
+
+// read verifies the points' indexes, and their records in the packs that are selected or too short.
+func (c *checker) read(ctx context.Context, points []*Point, selected func(packID) bool, report func(done, total uint64)) error {
 	for _, p := range points {
 		if err := c.readIndex(ctx, p); err != nil {
 			return err
 		}
 	}
-	for i, id := range slices.SortedFunc(maps.Keys(c.records), packID.compare) {
-		report(uint64(i)*uint64(b.options.PackBytes), uint64(len(c.records))*uint64(b.options.PackBytes))
+	packs := slices.SortedFunc(maps.Keys(c.records), packID.compare)
+	packs = slices.DeleteFunc(packs, func(id packID) bool { return !selected(id) && !c.tooShort(id) })
+	for i, id := range packs {
+		report(uint64(i)*uint64(c.b.options.PackBytes), uint64(len(packs))*uint64(c.b.options.PackBytes))
 		if err := c.readPack(ctx, id); err != nil {
 			return err
 		}
 	}
-	for _, p := range points {
-		switch err := b.explain(ctx, p, c.verdict(p)); {
-		case errors.Is(err, ErrRemoved):
-		case err != nil:
-			b.markDamaged(ctx, p, err)
-		case p.damaged != nil: // the pack was repaired, or the server once answered wrongly
-			if err := p.damaged.hide(ctx, b.store); err != nil {
-				return err
-			}
-			p.damaged, p.Err = nil, nil
+	return nil
+}
+
+// tooShort reports whether a pack, as it is listed, ends before one of its records.
+func (c *checker) tooShort(id packID) bool {
+	size := c.b.packBytes([]packID{id})
+	for r := range c.records[id] {
+		if int64(r.Offset)+int64(r.Length) > size {
+			return true
 		}
 	}
-	return nil
+	return false
+}
+
+// record marks the points in which read found damage, and returns them.
+func (c *checker) record(ctx context.Context, points []*Point) map[*Point]error {
+	damaged := map[*Point]error{}
+	for _, p := range points {
+		if err := c.verdict(p); err != nil && !c.b.removed(ctx, p, err) {
+			damaged[p] = err
+		}
+	}
+	if len(damaged) == 0 { // a run has deleted these packs
+		maps.DeleteFunc(c.damage, func(_ ref, err error) bool { return errors.Is(err, errMissing) })
+	}
+	// Packs are marked even if their points are gone: a run may have added others that share them.
+	c.b.mark(ctx, damaged, c.damagedPacks())
+	return damaged
+}
+
+func (c *checker) damagedPacks() (ids []packID) {
+	for r := range c.damage {
+		ids = append(ids, r.Pack)
+	}
+	slices.SortFunc(ids, packID.compare)
+	return slices.Compact(ids)
 }
 
 // note records damage, and returns any other error.
@@ -114,14 +168,4 @@ func (c *checker) verdict(p *Point) error {
 		}
 	}
 	return nil
-}
-
-func (b *Bucket) markDamaged(ctx context.Context, p *Point, damage error) {
-	if p.Err = damage; p.damaged != nil {
-		return
-	}
-	var err error
-	if p.damaged, err = putFile(ctx, b.store, p.markKey(damagedPrefix), nil, time.Time{}); err != nil {
-		b.options.Warn(fmt.Sprintf("could not mark %s as damaged, so the next backup may share its damage: %v", b.URL(p.Key), err))
-	}
 }

@@ -5,6 +5,7 @@
 //	points/FOLDER/TIME-RANDOM     one backup: its head, its index's root, the packs that it needs
 //	packs/WRITE-NUMBER            records of objects, or pages and roots of indexes, end to end
 //	kept/..., damaged/...         empty marks for the point of that name
+//	damaged/packs/WRITE-NUMBER    an empty mark for a pack
 //	notes/NAME                    small files of the caller
 //	locks/RUN, locks/RUN.N        the run that writes, and its heartbeat
 //
@@ -14,7 +15,7 @@
 //
 //	point ─▶ root ─▶ page (1,024 objects) ─▶ records (at most 8 for each object)
 //
-// docs/design/backups.md has the formats and the rules B1 to B6 that the code cites.
+// docs/design/backups.md has the formats and the rules B1 to B7 that the code cites.
 //
 // # Goroutines
 //

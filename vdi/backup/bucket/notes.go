@@ -35,13 +35,30 @@ func (b *Bucket) ReadNote(ctx context.Context, name string) ([]byte, error) {
 		return nil, fmt.Errorf("%s: %w", b.URL(notesPrefix+name), fs.ErrNotExist)
 	}
 	text, err := b.store.Get(ctx, f.Key, f.Version, 0, 0)
-	if err != nil {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, b.noteMissing(ctx, f.Key, err)
+	} else if err != nil {
 		return nil, err
 	}
 	if text, err = b.sealer.decodeFile(f.Key, text); err != nil {
 		return nil, fmt.Errorf("%s: %w", b.URL(f.Key), err)
 	}
 	return text, nil
+}
+
+// noteMissing lists the notes again, to tell a note that a run has replaced from a lost one.
+func (b *Bucket) noteMissing(ctx context.Context, key string, missing error) error {
+	notes, err := listFiles(ctx, b.store, notesPrefix)
+	if err != nil {
+		return err
+	}
+	if notes[key] != nil {
+		return fmt.Errorf("%s: %w", b.URL(key), errListedOnly)
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.notes = notes
+	return missing
 }
 
 // WriteNote stores a note under a new name.

@@ -58,6 +58,18 @@ func (b *Bucket) pack(id packID) *file {
 	return b.packs[id]
 }
 
+// packBytes is the size of some packs together, as they were listed or uploaded.
+func (b *Bucket) packBytes(ids []packID) (n int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, id := range ids {
+		if f := b.packs[id]; f != nil {
+			n += f.Size
+		}
+	}
+	return n
+}
+
 // errMissing is the damage of a point whose pack is gone.
 var errMissing = fmt.Errorf("%w: the pack is missing", backup.ErrDamaged)
 
@@ -65,11 +77,11 @@ var errMissing = fmt.Errorf("%w: the pack is missing", backup.ErrDamaged)
 func (b *Bucket) getPack(ctx context.Context, id packID, offset, length uint32) ([]byte, error) {
 	f := b.pack(id)
 	if f == nil {
-		return nil, fmt.Errorf("%s: %w", id.key(), errMissing)
+		return nil, &packError{id: id, err: errMissing}
 	}
 	stored, err := b.store.Get(ctx, f.Key, f.Version, int64(offset), int64(length))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%s: %w", f.Key, errMissing)
+		return nil, &packError{id: id, err: errMissing}
 	}
 	return stored, err
 }
@@ -90,7 +102,7 @@ func (b *Bucket) verify(r ref, stored []byte) (plain []byte, err error) {
 		plain, err = b.sealer.open(r.Pack.key(), r.Offset, stored)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s at byte %d: %w", r.Pack.key(), r.Offset, err)
+		return nil, &packError{r.Pack, fmt.Sprintf(" at byte %d", r.Offset), err}
 	}
 	return plain, nil
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"iter"
 	"maps"
 	"path"
@@ -55,7 +54,8 @@ type manifest struct {
 	Continues  string `json:"continues,omitempty"`
 
 	Root        ref                 `json:"root,omitzero"`
-	Packs       map[uint64][]uint32 `json:"packs,omitempty"` // all that it needs: numbers by write
+	Packs       map[uint64][]uint32 `json:"packs,omitempty"`  // all that it needs: numbers by write
+	Stored      int64               `json:"stored,omitempty"` // bytes of these packs; 0: not recorded
 	LockedUntil time.Time           `json:"lockedUntil,omitzero"`
 	// ParentsLockedUntil applies to the points of the head's Parent and its ancestors.
 	ParentsLockedUntil time.Time `json:"parentsLockedUntil,omitzero"`
@@ -72,6 +72,11 @@ func (m *manifest) packIDs() iter.Seq[packID] {
 		}
 	}
 }
+
+func (m *manifest) needs(id packID) bool { return slices.Contains(m.Packs[id.Write], id.Number) }
+
+// usable reports whether the point has an index, and no known damage.
+func (p *Point) usable() bool { return p.Err == nil && p.Head != nil }
 
 // Taken is the time in the point's key, which is known even if the point is unreadable.
 func (p *Point) Taken() time.Time {
@@ -125,100 +130,18 @@ func (b *Bucket) Folder(folder string) (list []*Point) {
 	return list
 }
 
-// Reload reads the archive's state. Only a reader needs to call it again.
-func (b *Bucket) Reload(ctx context.Context) error {
-	// Points are listed before packs, and written after them. So no new pack is missed.
-	points, err := b.readPoints(ctx)
-	if err != nil {
-		return err
-	}
-	lists := map[string]map[string]*file{}
-	for _, prefix := range []string{packsPrefix, keptPrefix, damagedPrefix, notesPrefix} {
-		if lists[prefix], err = listFiles(ctx, b.store, prefix); err != nil {
-			return err
-		}
-	}
-	packs, uses := map[packID]*file{}, map[packID]int{}
-	for key, f := range lists[packsPrefix] {
-		if id, ok := parsePackKey(key); ok {
-			packs[id] = f
-		}
-	}
-	visible(lists[damagedPrefix])
-	incomplete := false
-	for _, p := range points {
-		p.kept, p.damaged = lists[keptPrefix][p.markKey(keptPrefix)], lists[damagedPrefix][p.markKey(damagedPrefix)]
-		if p.damaged != nil && p.Err == nil {
-			p.Err = backup.ErrDamaged
-		}
-		for id := range p.packIDs() {
-			if uses[id]++; packs[id] == nil {
-				p.Err, incomplete = fmt.Errorf("%w: %s is missing", backup.ErrDamaged, id.key()), true
-			}
-		}
-	}
-	if incomplete && b.lock == nil { // a run may have deleted the point and its packs meanwhile
-		still, err := listFiles(ctx, b.store, pointsPrefix)
-		if err != nil {
-			return err
-		}
-		maps.DeleteFunc(points, func(key string, _ *Point) bool { return still[key] == nil })
-	}
+// FolderID is the Folder of a folder's points while none of them can be read.
+func (b *Bucket) FolderID(folder string) string { return b.sealer.folderName(folder) }
+
+// update replaces a point by a changed copy, because other goroutines may be reading it.
+func (b *Bucket) update(p *Point, change func(*Point)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.points, b.packs, b.uses, b.notes = points, packs, uses, lists[notesPrefix]
-	return nil
-}
-
-func (b *Bucket) readPoints(ctx context.Context) (map[string]*Point, error) {
-	files, err := listFiles(ctx, b.store, pointsPrefix)
-	if err != nil {
-		return nil, err
+	if now := b.points[p.Key]; now != nil {
+		changed := *now
+		change(&changed)
+		b.points[p.Key] = &changed
 	}
-	var list []*Point
-	for key, f := range files {
-		if pointKey.MatchString(key) {
-			list = append(list, &Point{Key: key, file: f})
-		}
-	}
-	if err := forEach(ctx, list, b.readPoint); err != nil {
-		return nil, err
-	}
-	points, folders := map[string]*Point{}, map[string]string{}
-	for _, p := range list {
-		if !errors.Is(p.Err, fs.ErrNotExist) || b.lock != nil {
-			points[p.Key] = p
-		}
-		if !p.unreadable {
-			folders[path.Dir(p.Key)] = p.Folder
-		}
-	}
-	for _, p := range points {
-		if dir := path.Dir(p.Key); p.unreadable {
-			if p.Folder = folders[dir]; p.Folder == "" {
-				p.Folder = path.Base(dir)
-			}
-		}
-	}
-	return points, nil
-}
-
-// readPoint fails if the store does. Damage is recorded in the point.
-func (b *Bucket) readPoint(ctx context.Context, p *Point) error {
-	text, err := b.store.Get(ctx, p.Key, p.file.Version, 0, 0)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if err == nil {
-		text, err = b.sealer.decodeFile(p.Key, text)
-	}
-	if err == nil {
-		err = p.parse(text)
-	}
-	if err != nil {
-		p.Err, p.unreadable, p.Head, p.manifest = err, true, nil, manifest{}
-	}
-	return nil
 }
 
 // addPoint stores a point whose packs are stored (B1).
@@ -271,7 +194,8 @@ func (b *Bucket) Announce(ctx context.Context, folder, name string) error {
 }
 
 // Keep marks a point durably. The mark has no effect in this package.
-func (b *Bucket) Keep(ctx context.Context, p *Point) (err error) {
-	p.kept, err = putFile(ctx, b.store, p.markKey(keptPrefix), nil, time.Time{})
+func (b *Bucket) Keep(ctx context.Context, p *Point) error {
+	f, err := putFile(ctx, b.store, p.markKey(keptPrefix), nil, time.Time{})
+	b.update(p, func(p *Point) { p.kept = f })
 	return err
 }

@@ -20,23 +20,29 @@ func (b *Bucket) Stream(ctx context.Context, w io.Writer, p *Point) error {
 	if err == nil {
 		err = backup.Assemble(ctx, w, p.Head, x.objects(ctx), x)
 	}
-	return b.explain(ctx, p, err)
+	return b.noteDamage(ctx, p, err)
 }
 
 // Layer gives random access to a point.
 func (b *Bucket) Layer(ctx context.Context, p *Point) (backup.Layer, error) {
 	x, err := b.openIndex(ctx, p)
-	return backup.Layer{Head: p.Head, Records: x}, b.explain(ctx, p, err)
+	return backup.Layer{Head: p.Head, Records: watched{x, p}}, b.noteDamage(ctx, p, err)
 }
 
-// explain replaces the error for a missing pack by ErrRemoved if the point is gone too.
-func (b *Bucket) explain(ctx context.Context, p *Point, err error) error {
-	if errors.Is(err, errMissing) {
-		if files, failed := listFiles(ctx, b.store, p.Key); failed == nil && files[p.Key] == nil {
-			return ErrRemoved
-		}
-	}
-	return err
+// watched is the index of a point. It records the damage that reads run into.
+type watched struct {
+	x *index
+	p *Point
+}
+
+func (w watched) Holds(ctx context.Context, object uint32) (bool, error) {
+	holds, err := w.x.Holds(ctx, object)
+	return holds, w.x.b.noteDamage(ctx, w.p, err)
+}
+
+func (w watched) Load(ctx context.Context, object uint32) ([][]byte, error) {
+	bodies, err := w.x.Load(ctx, object)
+	return bodies, w.x.b.noteDamage(ctx, w.p, err)
 }
 
 // objects yields the objects that have records, in order.

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"io/fs"
 	"slices"
 	"time"
@@ -30,7 +31,8 @@ type Store interface {
 	// Delete deletes a version, or returns ErrLocked. With version "" a store that has versions
 	// adds a delete marker instead. A missing object is no error.
 	Delete(ctx context.Context, key, version string) error
-	// Lock makes sure that a version cannot be deleted before a time.
+	// Lock makes sure that no credentials can delete a version before a time. It never shortens a
+	// lock, and returns a *GovernanceError if only that would achieve it.
 	Lock(ctx context.Context, key, version string, until time.Time) error
 }
 
@@ -44,6 +46,13 @@ type Object struct {
 
 // ErrLocked means that an object lock prevents a deletion.
 var ErrLocked = errors.New("the object is locked")
+
+// GovernanceError means that an object has a longer lock, which privileged credentials can lift.
+type GovernanceError struct{ Until time.Time }
+
+func (e *GovernanceError) Error() string {
+	return fmt.Sprintf("it is locked in governance mode, which its owner can lift, until %s", e.Until.UTC().Format(time.RFC3339))
+}
 
 // parallelRequests bounds the small requests that one operation has in flight.
 const parallelRequests = 16

@@ -65,5 +65,11 @@ func (b *Bucket) takeGarbage() (garbage []*file, warning string) {
 			delete(b.packs, id)
 		}
 	}
+	for id, mark := range b.packMarks {
+		if b.uses[id] == 0 {
+			garbage = append(garbage, mark)
+			delete(b.packMarks, id)
+		}
+	}
 	return garbage, ""
 }

@@ -53,16 +53,16 @@ func (b *Bucket) Put(ctx context.Context, folder string, src *backup.Source, rep
 		from, w.before = start.Next, start.Written
 	}
 	if w.editor, err = b.edit(ctx, start); err != nil {
-		return nil, b.noteDamage(ctx, start, err)
+		return nil, b.blame(ctx, start, err)
 	}
 	defer w.packer.close()
 	p, err := w.write(ctx, from, report)
-	return p, b.noteDamage(ctx, start, err)
+	return p, b.blame(ctx, start, err)
 }
 
 // findStart returns the point whose index the new one begins with, or nil.
 func (w *writer) findStart(points []*Point) (start *Point, err error) {
-	points = slices.DeleteFunc(points, func(p *Point) bool { return p.Err != nil || p.Head == nil })
+	points = slices.DeleteFunc(points, func(p *Point) bool { return !p.usable() })
 	if h := w.src.Head; !h.First() {
 		i := slices.IndexFunc(points, func(p *Point) bool { return !p.Unfinished && h.Continues(p.Head) })
 		if i < 0 {
@@ -80,14 +80,12 @@ func (w *writer) findStart(points []*Point) (start *Point, err error) {
 	return start, nil
 }
 
-// noteDamage marks a point whose index turned out to be damaged, so that no later backup tries to
-// continue it.
-func (b *Bucket) noteDamage(ctx context.Context, p *Point, err error) error {
-	if p != nil && errors.Is(err, backup.ErrDamaged) {
-		b.markDamaged(ctx, p, err)
-		return fmt.Errorf("%s: %w", b.URL(p.Key), err)
+// blame records damage that a backup found in its start, which may be nil, or in its parents.
+func (b *Bucket) blame(ctx context.Context, start *Point, err error) error {
+	if !errors.Is(err, backup.ErrDamaged) {
+		return err
 	}
-	return err
+	return fmt.Errorf("%w: %w", ErrBaseDamaged, b.noteDamage(ctx, start, err))
 }
 
 func (w *writer) write(ctx context.Context, from uint64, report func(done, size uint64)) (*Point, error) {
@@ -158,7 +156,9 @@ func (w *writer) commit(ctx context.Context, m manifest) (*Point, error) {
 	m.Folder, m.Name, m.Written, m.Packs = w.folder, w.head.Disk, w.before+w.saved, map[uint64][]uint32{}
 	ids := append(slices.Collect(maps.Keys(w.packs)), m.Root.Pack)
 	slices.SortFunc(ids, packID.compare)
-	for _, id := range slices.Compact(ids) {
+	ids = slices.Compact(ids)
+	m.Stored = w.b.packBytes(ids)
+	for _, id := range ids {
 		m.Packs[id.Write] = append(m.Packs[id.Write], id.Number)
 	}
 	head := w.head
@@ -167,7 +167,7 @@ func (w *writer) commit(ctx context.Context, m manifest) (*Point, error) {
 		return nil, err
 	}
 	for _, q := range w.b.Folder(w.folder) {
-		if q.Unfinished && q != p {
+		if q.Unfinished && q.Key != p.Key {
 			w.b.Remove(ctx, q) // otherwise the next backup tries again
 		}
 	}
@@ -189,7 +189,7 @@ func (w *writer) extendLocks(ctx context.Context, until time.Time) error {
 		if f == nil {
 			return errMissing
 		}
-		return w.b.store.Lock(ctx, f.Key, f.Version, end)
+		return w.b.lockFile(ctx, f, end)
 	})
 }
 

@@ -2,7 +2,9 @@ package export
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -29,6 +31,7 @@ type cache struct {
 
 	mu      sync.Mutex
 	entries []*entry // least recently used first
+	damage  error    // the first that a load ran into
 }
 
 type entry struct {
@@ -101,6 +104,11 @@ func (c *cache) load(index uint32) ([]byte, error) {
 	holds, err := c.image.Holds(c.ctx, index)
 	if holds {
 		data, err = c.image.Object(c.ctx, index)
+	}
+	if errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrCut) {
+		c.mu.Lock()
+		c.damage = cmp.Or(c.damage, err)
+		c.mu.Unlock()
 	}
 	if err != nil {
 		// Not wrapped: whatever the cause, the client gets an I/O error.

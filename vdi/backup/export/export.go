@@ -41,6 +41,13 @@ func New(image *backup.Image, name string, cipher client.Cipher) (*Backend, erro
 // Close stops reading ahead.
 func (b *Backend) Close() { b.cache.close() }
 
+// Damage returns the first damage that a read has run into, or nil.
+func (b *Backend) Damage() error {
+	b.cache.mu.Lock()
+	defer b.cache.mu.Unlock()
+	return b.cache.damage
+}
+
 func (b *Backend) List(context.Context) ([]nbd.ExportInfo, error) {
 	return []nbd.ExportInfo{b.info}, nil
 }

@@ -43,6 +43,7 @@ type Store struct {
 	bucket      string
 	prefix      string
 	unversioned atomic.Bool // the server cannot list versions
+	locks       atomic.Bool // the server was seen to keep a lock
 }
 
 // New returns the store at s3://BUCKET/PATH. It sends no request.
@@ -84,6 +85,9 @@ func (s *Store) Put(ctx context.Context, key string, body []byte, lockUntil time
 	}
 	sum := md5.Sum(body)
 	info, err := s.core.PutObject(ctx, s.bucket, s.prefix+key, bytes.NewReader(body), int64(len(body)), base64.StdEncoding.EncodeToString(sum[:]), "", o)
+	if !lockUntil.IsZero() {
+		err = needsLocking(err)
+	}
 	return info.VersionID, s.wrap("upload", key, err)
 }
 
@@ -146,8 +150,10 @@ func (s *Store) Delete(ctx context.Context, key, version string) error {
 	defer cancel()
 	err := s.core.RemoveObject(ctx, s.bucket, s.prefix+key, minio.RemoveObjectOptions{VersionID: version})
 	// Servers differ in how they refuse, so the object's retention tells whether it is locked.
-	if code(err) != "" && version != "" && s.lockedUntil(ctx, key, version).After(time.Now().Add(-clockSkewMax)) {
-		return fmt.Errorf("delete %s: %w", key, bucket.ErrLocked)
+	if code(err) != "" && version != "" {
+		if has, _ := s.retention(ctx, key, version); has.until.After(time.Now().Add(-clockSkewMax)) {
+			return fmt.Errorf("delete %s: %w", key, bucket.ErrLocked)
+		}
 	}
 	if err = s.wrap("delete", key, err); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -163,22 +169,63 @@ func (s *Store) Lock(ctx context.Context, key, version string, until time.Time) 
 	ctx, cancel := withTimeout(ctx, 0)
 	defer cancel()
 	mode, until := minio.Compliance, until.UTC()
-	err := s.core.PutObjectRetention(ctx, s.bucket, s.prefix+key, minio.PutObjectRetentionOptions{Mode: &mode, RetainUntilDate: &until, VersionID: version})
-	if code(err) != "" && !s.lockedUntil(ctx, key, version).Before(until) {
-		return nil // it is locked for longer already
+	o := minio.PutObjectRetentionOptions{Mode: &mode, RetainUntilDate: &until, VersionID: version}
+	err := s.core.PutObjectRetention(ctx, s.bucket, s.prefix+key, o)
+	if code(err) != "" {
+		switch has, _ := s.retention(ctx, key, version); {
+		case has.protects(until):
+			return nil
+		case has.mode == minio.Governance && has.until.After(until):
+			err = &bucket.GovernanceError{Until: has.until}
+		case has.mode == minio.Governance: // some servers want this for any change of the mode
+			o.GovernanceBypass = true
+			if err = s.core.PutObjectRetention(ctx, s.bucket, s.prefix+key, o); err != nil {
+				err = fmt.Errorf("change its lock from governance to compliance mode: %w", err)
+			}
+		}
 	}
-	if c := code(err); c == "InvalidRequest" || c == minio.NotImplemented {
-		err = fmt.Errorf("%w (object lock must be enabled for the bucket)", err)
+	if err == nil && !s.locks.Load() {
+		err = s.confirmLock(ctx, key, version, until)
 	}
-	return s.wrap("lock", key, err)
+	return s.wrap("lock", key, needsLocking(err))
 }
 
-// lockedUntil returns the zero time if the version has no lock or the server does not say.
-func (s *Store) lockedUntil(ctx context.Context, key, version string) time.Time {
-	if _, until, err := s.core.GetObjectRetention(ctx, s.bucket, s.prefix+key, version); err == nil && until != nil {
-		return *until
+// confirmLock makes sure that the server does not accept locks and ignore them.
+func (s *Store) confirmLock(ctx context.Context, key, version string, until time.Time) error {
+	switch has, err := s.retention(ctx, key, version); {
+	case has.protects(until), code(err) == minio.AccessDenied: // the credentials may only set locks
+		s.locks.Store(true)
+		return nil
+	case err != nil:
+		return fmt.Errorf("read its lock back: %w", err)
 	}
-	return time.Time{}
+	return errors.New("the server has accepted the lock, but does not report it in compliance mode")
+}
+
+func needsLocking(err error) error {
+	if c := code(err); c == "InvalidRequest" || c == minio.NotImplemented {
+		return fmt.Errorf("%w (object lock must be enabled for the bucket)", err)
+	}
+	return err
+}
+
+// retention is the lock of a version. It is zero if there is none, or the server does not say.
+type retention struct {
+	mode  minio.RetentionMode
+	until time.Time
+}
+
+// protects allows for servers that keep whole seconds.
+func (r retention) protects(until time.Time) bool {
+	return r.mode == minio.Compliance && !r.until.Before(until.Truncate(time.Second))
+}
+
+func (s *Store) retention(ctx context.Context, key, version string) (retention, error) {
+	mode, until, err := s.core.GetObjectRetention(ctx, s.bucket, s.prefix+key, version)
+	if err != nil || mode == nil || until == nil {
+		return retention{}, err
+	}
+	return retention{*mode, *until}, nil
 }
 
 // code is the S3 error code of a response, or "" if the server did not answer with an error.

@@ -3,6 +3,7 @@ package s3
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
@@ -141,6 +142,42 @@ func TestErrorKinds(t *testing.T) {
 		s := mocked(t, func(*http.Request) (int, io.Reader) { return refusal(http.StatusForbidden, code) })
 		if _, err := s.Put(t.Context(), "key", []byte("x"), time.Time{}); !errors.Is(err, want) {
 			t.Errorf("%s: %v", code, err)
+		}
+	}
+}
+
+// TestLockIsInComplianceMode: no other lock passes for it, and none is shortened.
+func TestLockIsInComplianceMode(t *testing.T) {
+	until := time.Now().Add(time.Hour).Truncate(time.Second)
+	for _, c := range []struct {
+		mode    string
+		longer  bool
+		ignores bool // the server accepts every request, and changes nothing
+		want    string
+	}{
+		{"COMPLIANCE", true, false, "<nil>"},
+		{"GOVERNANCE", false, false, "<nil>"},
+		{"GOVERNANCE", true, false, "governance mode, which its owner can lift"},
+		{"GOVERNANCE", true, true, "does not report it"},
+	} {
+		mode, end := c.mode, until.Add(-time.Minute)
+		if c.longer {
+			end = until.Add(time.Minute)
+		}
+		s := mocked(t, func(r *http.Request) (int, io.Reader) {
+			switch {
+			case r.Method == http.MethodGet, c.ignores:
+			case r.Header.Get("X-Amz-Bypass-Governance-Retention") == "":
+				return refusal(http.StatusForbidden, "AccessDenied")
+			default:
+				mode, end = "COMPLIANCE", until
+			}
+			return http.StatusOK, strings.NewReader("<Retention><Mode>" + mode + "</Mode><RetainUntilDate>" +
+				end.UTC().Format(time.RFC3339) + "</RetainUntilDate></Retention>")
+		})
+		err := s.Lock(t.Context(), "key", "1", until)
+		if !strings.Contains(fmt.Sprint(err), c.want) || err == nil && mode != "COMPLIANCE" || c.longer && !end.After(until) {
+			t.Errorf("%+v: %v, and the lock is %s until %s", c, err, mode, end)
 		}
 	}
 }

@@ -20,10 +20,11 @@ import (
 
 // Store is a bucket.Store in memory. Set its fields only while no call is in progress.
 type Store struct {
-	Versioned bool          // it keeps versions, and has object lock
-	Retention time.Duration // the default object lock of new versions
-	Capacity  int64         // bytes; 0: unlimited
-	Skew      time.Duration // how far its clock is ahead
+	Versioned  bool          // it keeps versions, and has object lock
+	Retention  time.Duration // the default object lock of new versions
+	Governance bool          // that default is in governance mode
+	Capacity   int64         // bytes; 0: unlimited
+	Skew       time.Duration // how far its clock is ahead
 
 	mu      sync.Mutex
 	objects map[string][]*version
@@ -34,6 +35,7 @@ type version struct {
 	bucket.Object
 	body        []byte
 	lockedUntil time.Time
+	governed    bool
 }
 
 var errNoLock = errors.New("the bucket has no object lock")
@@ -68,6 +70,7 @@ func (s *Store) find(key, id string) (*version, error) {
 func (s *Store) Put(ctx context.Context, key string, body []byte, lockUntil time.Time) (string, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	governed := s.Governance && lockUntil.IsZero()
 	switch {
 	case ctx.Err() != nil:
 		return "", ctx.Err()
@@ -78,7 +81,7 @@ func (s *Store) Put(ctx context.Context, key string, body []byte, lockUntil time
 	case lockUntil.IsZero():
 		lockUntil = s.now().Add(s.Retention)
 	}
-	v := &version{Object: bucket.Object{Key: key, Size: int64(len(body))}, body: bytes.Clone(body), lockedUntil: lockUntil}
+	v := &version{Object: bucket.Object{Key: key, Size: int64(len(body))}, body: bytes.Clone(body), lockedUntil: lockUntil, governed: governed}
 	s.add(v)
 	return v.Version, nil
 }
@@ -137,10 +140,25 @@ func (s *Store) Lock(ctx context.Context, key, id string, until time.Time) error
 		return errNoLock
 	}
 	v, err := s.find(key, id)
-	if err == nil && until.After(v.lockedUntil) {
-		v.lockedUntil = until
+	if err == nil && !until.Before(v.lockedUntil) {
+		v.lockedUntil, v.governed = until, false
+	} else if err == nil && v.governed {
+		err = &bucket.GovernanceError{Until: v.lockedUntil}
 	}
 	return errors.Join(err, ctx.Err())
+}
+
+// LiftGovernance ends all locks in governance mode, as the bucket's owner can.
+func (s *Store) LiftGovernance() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for list := range maps.Values(s.objects) {
+		for _, v := range list {
+			if v.governed {
+				v.lockedUntil = time.Time{}
+			}
+		}
+	}
 }
 
 // Bytes is the size of all versions together.
