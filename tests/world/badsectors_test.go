@@ -46,6 +46,7 @@ func (w *World) sectorVDI(code state.Coding) *sectorVDI {
 	v.write(0, v.data)
 	v.compact()
 	v.awaitComplete("after encoding")
+	w.Whole() // all replicas have the stripe, so it outlives its primary
 	v.shards = v.files()
 	slices.SortFunc(v.shards, func(a, b shardFile) int { return int(a.Index) - int(b.Index) })
 	v.record = v.runs()[0].Record
