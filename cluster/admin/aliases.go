@@ -72,6 +72,7 @@ type (
 const (
 	Unformatted  = manage.Unformatted
 	Superseded   = manage.Superseded
+	Split        = manage.Split
 	Rescuing     = manage.Rescuing
 	Joining      = manage.Joining
 	ShuttingDown = manage.ShuttingDown

@@ -37,6 +37,7 @@ type facts struct {
 	nodes   []Node   // with their own words, of those that answered; nil: nobody was asked
 	health  Health
 	rescue  rescue.Pending
+	split   *rescue.Split
 	waits   []Wait
 	disks   []DiskTrouble
 	join    []JoinTarget // that are not reached
@@ -57,7 +58,7 @@ type facts struct {
 
 // diagnose finds the condition, and words it.
 func diagnose(f *facts) diagnosis {
-	d := f.withCauses(f.afterMove(f.worst()))
+	d := f.withSplit(f.withCauses(f.afterMove(f.worst())))
 	return diagnosis{d.Condition, f.labels.Apply(d.text), f.labels.Apply(d.next)}
 }
 
@@ -84,10 +85,9 @@ func (f *facts) worst() diagnosis {
 		return f.withoutLease()
 	case h.Lost > 0:
 		d := diagnosis{DisksLost, fmt.Sprintf("degraded: %s wait, the drives with their only copies have failed%s", of(h.Lost), f.downNodes()),
-			"start the nodes that are down and have a copy; otherwise `sheep cluster recover force` accepts the loss of that data"}
+			cmp.Or(f.bringBack(), "bring back the drives that failed") + orForce}
 		if away := f.missingDisks(); len(away) > 0 {
 			d.text = fmt.Sprintf("degraded: %s wait, the drives with their only copies are lost; missing: %s%s", of(h.Lost), some(away), f.downNodes())
-			d.next = "mount " + some(away) + "; otherwise `sheep cluster recover force` accepts the loss of that data"
 		}
 		return d
 	case h.Waiting > 0 && f.returning() == h.Waiting:
@@ -100,13 +100,13 @@ func (f *facts) worst() diagnosis {
 		if len(away) == 0 {
 			d.next = "wait until the nodes that were just started are in service"
 		}
-		if next := f.afterRescue(); next != "" {
-			d.next = next
+		if f.afterRescue(true) != "" {
+			d.next = f.bringBack() + orForce
 		}
 		return d
 	case h.Undecodable > 0:
 		return diagnosis{DataAway, fmt.Sprintf("degraded: reads of encoded data wait in %s, too few of their shards are in service%s", of(h.Undecodable), f.downNodes()),
-			cmp.Or(f.startDown(), "wait until the nodes that were just started are in service")}
+			cmp.Or(f.bringBack(), "wait until the nodes that were just started are in service")}
 	case f.shards().Unreadable > 0:
 		return f.undecodable()
 	case h.Stalled > 0 && f.secure && len(m.Nodes) == 1:
@@ -121,7 +121,7 @@ func (f *facts) worst() diagnosis {
 		return d
 	case len(f.missingDisks()) > 0 && f.startDown() == "":
 		away := f.missingDisks()
-		d := diagnosis{DiskMissing, "degraded: missing: " + some(away), "mount it; if it is permanently lost, remove it with `sheep node disk remove`"}
+		d := diagnosis{DiskMissing, "degraded: missing: " + some(away), "mount it; if it is permanently lost, `sheep node disk remove` gives up the copies on it"}
 		if h.Degraded > 0 {
 			d.text += "; " + degradation(h)
 		}
@@ -267,11 +267,22 @@ func some(addrs []string) string {
 	return strings.Join(addrs, ", ")
 }
 
-// startDown is the next step when copies are missing since nodes are.
-func (f *facts) startDown() string {
-	if next := f.afterRescue(); next != "" {
-		return next
+// orForce follows the steps without loss when data cannot be read.
+const orForce = "; if that is impossible, `sheep cluster recover force` lists what is lost, and continues without it"
+
+// bringBack names every step that may make data readable again without loss; "": none is known.
+func (f *facts) bringBack() string {
+	mount := ""
+	if away := f.missingDisks(); len(away) > 0 {
+		mount = "mount " + some(away)
 	}
+	return steps(mount, cmp.Or(f.afterRescue(true), f.startSilent()))
+}
+
+// startDown is the next step when copies are missing since nodes are.
+func (f *facts) startDown() string { return cmp.Or(f.afterRescue(false), f.startSilent()) }
+
+func (f *facts) startSilent() string {
 	var down []string
 	for _, n := range f.missing() {
 		if f.answers(n) == nil {

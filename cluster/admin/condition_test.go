@@ -62,7 +62,24 @@ func TestConditions(t *testing.T) {
 		{Joining, func(f *facts) { f.m, f.fetching, f.nodes = state.New(), true, f.nodes[:1] }, "majority", "`sheep cluster rescue` on a node that has its log", ""},
 		{Superseded, func(f *facts) { f.m, f.rescue.Successor = state.New(), &rescue.Successor{Addr: "10.0.0.3:7000"} }, "10.0.0.3:7000 is a rescued node", "rescue --join", ""},
 		{Rescuing, func(f *facts) { f.rescue.Plan = &rescue.Plan{Survivors: []rescue.Peer{{Addr: "10.0.0.2:7000"}}} }, "begun with 10.0.0.2:7000", "rescue --cancel", ""},
-		{TooFewCopies, func(f *facts) { f.rescuedWithout(1, 2) }, "writes to 1 of 1", "add new nodes in place of 10.0.0.2:7000, 10.0.0.3:7000, or write", "start"},
+		{TooFewCopies, func(f *facts) { f.rescuedWithout(1, 2) }, "writes to 1 of 1", "bring back 10.0.0.2:7000, 10.0.0.3:7000, or repair the network to them; otherwise add new nodes", "node rm"},
+		{Superseded, func(f *facts) { f.rescue.Successor = &rescue.Successor{Diverged: true} }, "keeps its data", "To keep them, stop the rescued nodes and run `sheep cluster rescue --cancel`", "loses nothing"},
+		{Split, func(f *facts) {
+			f.down(2)
+			f.split = &rescue.Split{Others: []string{"10.0.0.3:7000"}, Successor: new(rescue.Successor)}
+		}, "the rescued side (10.0.0.3:7000)", "--undo --dry-run` on 10.0.0.3:7000", "--join"},
+		{TooFewCopies, func(f *facts) {
+			f.rescuedWithout(1, 2)
+			f.split = &rescue.Split{Others: []string{"10.0.0.2:7000"}}
+		}, "the old side (10.0.0.2:7000) has continued", "--undo --dry-run", "min-copies"},
+		{DataAway, func(f *facts) {
+			f.m.Groups[0].Primary, f.m.Groups[0].InSync = state.Member{Node: state.NoNode}, f.m.Groups[0].InSync[1:]
+			f.rescuedWithout(1, 2)
+		}, "no node in service has all", "bring back 10.0.0.2:7000, 10.0.0.3:7000, or repair the network to them; if that is impossible", "node rm"},
+		{Degraded, func(f *facts) {
+			f.rescuedWithout(2)
+			f.nodes[2].Self = &Self{Rescue: &RescueStatus{Pending: rescue.Pending{Successor: &rescue.Successor{Diverged: true}}}}
+		}, "fewer than 3 copies", "10.0.0.3:7000, which may have writes that this cluster lacks", "loses nothing"},
 		{Degraded, func(f *facts) {
 			f.rescuedWithout(2)
 			f.nodes[2].Self = &Self{Rescue: &RescueStatus{Pending: rescue.Pending{Successor: new(rescue.Successor)}}}

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
@@ -47,6 +48,11 @@ type Features struct {
 	Written func(vids []uint32) (written []uint32, groups []state.GroupID)
 
 	Rescuer Rescuer
+	// RescueSplit returns nil unless both sides of a rescue run.
+	RescueSplit func() *rescue.Split
+	// RescueUndo returns nil once the node's next start is in the cluster from before the rescue.
+	RescueUndo func(ctx context.Context, dryRun bool) (rescue.Undo, error)
+
 	Machine Machine
 }
 
@@ -62,6 +68,9 @@ func (f Features) withDefaults(node LocalNode) Features {
 		if *is == nil {
 			*is = func() bool { return false }
 		}
+	}
+	if f.RescueSplit == nil {
+		f.RescueSplit = func() *rescue.Split { return nil }
 	}
 	if f.Footprints == nil {
 		f.Footprints = func() manage.Footprints { return manage.Footprints{} }

@@ -25,7 +25,7 @@ func metadataOf(nodes []Node) (list []Metadata) {
 func fetchesLog(s *Self) bool { return s != nil && s.Metadata != nil && s.Metadata.Fetching != "" }
 
 // rescueWithLog is the way out when a majority of the voters has lost raft's log.
-const rescueWithLog = "run `sheep cluster rescue` on a node that has its log"
+const rescueWithLog = "run `sheep cluster rescue` on a node that has its log, which gives up what only the other nodes know"
 
 // ownMetadata is metadataOf for a node without a map, where only gossip has its address.
 func (s *Server) ownMetadata() []Metadata {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
@@ -33,9 +34,13 @@ func (s *Server) rescueRoutes() []route {
 		{pattern: "POST /v1/rescue", id: "rescue", need: access.Administrator, strict: true, answer: rescuing(s, postRescue), in: RescueRequest{}, out: Done{},
 			summary: "Continue a cluster without a quorum from its survivors, which restart"},
 		{pattern: "POST /v1/rescue/join", id: "joinRescue", need: access.Administrator, strict: true, answer: rescuing(s, postRescueJoin), out: Done{},
-			summary: "Move this superseded node to the rescued cluster; it restarts"},
+			summary: "Move this node of the old cluster to the rescued one; it restarts, and may lose writes"},
 		{pattern: "POST /v1/rescue/cancel", id: "cancelRescue", need: access.Administrator, strict: true, answer: rescuing(s, postRescueCancel), out: RescueCancelled{},
 			summary: "Return waiting and superseded nodes to the old cluster"},
+		{pattern: "GET /v1/rescue/undo", id: "previewUndoRescue", need: access.Administrator, strict: true, answer: s.undoRescue(true), out: rescue.Undo{},
+			summary: "What returning this rescued node to the old cluster would discard"},
+		{pattern: "POST /v1/rescue/undo", id: "undoRescue", need: access.Administrator, strict: true, answer: s.undoRescue(false), out: rescue.Undo{},
+			summary: "Return this node, which was rescued by mistake, to the old cluster; it restarts"},
 	}
 }
 
@@ -68,6 +73,15 @@ func postRescueCancel(ctx context.Context, n Rescuer, _ struct{}) (any, error) {
 	return RescueCancelled{Nodes: append([]string{}, addrs...)}, err
 }
 
+func (s *Server) undoRescue(dryRun bool) func(http.ResponseWriter, *http.Request) (any, error) {
+	return withBody(proposeWait, func(ctx context.Context, _ struct{}) (any, error) {
+		if s.can.RescueUndo == nil {
+			return nil, refuse(fs.ErrInvalid, "this node cannot undo a rescue")
+		}
+		return s.can.RescueUndo(ctx, dryRun)
+	})
+}
+
 func (s *Server) rescuePending() rescue.Pending {
 	if s.can.Rescuer != nil {
 		return s.can.Rescuer.RescuePending()
@@ -77,50 +91,82 @@ func (s *Server) rescuePending() rescue.Pending {
 
 // rescueStatus is nil for a cluster that has never had to do with a rescue.
 func (s *Server) rescueStatus(m *state.Map) *RescueStatus {
-	st := &RescueStatus{History: s.node.Cluster(), Count: len(m.Rescues), Pending: s.rescuePending()}
+	st := &RescueStatus{History: s.node.Cluster(), Count: len(m.Rescues), Pending: s.rescuePending(), Split: s.can.RescueSplit()}
 	if st.Count > 0 {
 		st.Last = m.Rescues[st.Count-1].Time
-	} else if st.Pending == (rescue.Pending{}) {
+	} else if st.Pending == (rescue.Pending{}) && st.Split == nil {
 		return nil
 	}
 	return st
 }
 
 // ifLost ends the advice for a cluster without a quorum.
-const ifLost = "; if they are permanently lost, `sheep cluster rescue` continues without them"
+const ifLost = "; if they are permanently lost, `sheep cluster rescue` continues without them, and without the writes that only they have"
 
 // duringRescue is the condition of a node whose part in a rescue is pending.
 func (f *facts) duringRescue() diagnosis {
 	if by := f.rescue.Successor; by != nil {
 		return diagnosis{Superseded, fmt.Sprintf("superseded: this node keeps its data but is not serving, since the cluster was rescued without it at %s; %s is a rescued node",
-			by.Time.Local().Format(time.DateTime), by.Addr), "`sheep cluster rescue --join` on this node"}
+			by.Time.Local().Format(time.DateTime), by.Addr), by.Advice()}
 	}
 	return diagnosis{Rescuing, "waiting: a rescue has begun with " + f.rescue.Plan.Addrs(),
-		"if this lasts, start these nodes and run `sheep cluster rescue` again; `sheep cluster rescue --cancel` cancels it"}
+		"if the lost nodes are back, `sheep cluster rescue --cancel` returns to them without loss; if this lasts otherwise, start these nodes and run `sheep cluster rescue` again"}
+}
+
+// withSplit replaces the advice while both sides of a rescue run. The other side's nodes look lost,
+// and the usual steps for lost nodes would give up their data.
+func (f *facts) withSplit(d diagnosis) diagnosis {
+	if f.split == nil || f.rescue != (rescue.Pending{}) || d.Condition == ShuttingDown {
+		return d
+	}
+	when, others := f.split.Time.Local().Format(time.DateTime), some(f.split.Others)
+	text, where := fmt.Sprintf("a rescue at %s has split the cluster: the rescued side (%s) runs apart from this one", when, others), others
+	if f.split.Successor == nil {
+		text, where = fmt.Sprintf("a rescue at %s has split the cluster: the old side (%s) has continued, and may have newer writes", when, others), "each rescued node"
+	}
+	next := "stop the guests of the rescued side, and run `sheep cluster rescue --undo --dry-run` on " + where +
+		": it lists the VDIs that were written there, which `sheep vdi export` can save. Without --dry-run it returns the node " +
+		"to the old cluster and discards those writes. To keep the rescued side instead, see \"If the rescue was a mistake\" in the manual"
+	switch {
+	case !f.lease: // this side needs its own step first
+		return diagnosis{d.Condition, d.text + "; " + text, steps(strings.TrimSuffix(d.next, ifLost), next)}
+	case d.Waits():
+		first, _, _ := strings.Cut(d.text, "; ")
+		return diagnosis{d.Condition, first + "; " + text, next}
+	}
+	return diagnosis{Split, "degraded: " + text, next}
 }
 
 // afterRescue is the next step while all nodes that are down were given up by a rescue; else "".
-func (f *facts) afterRescue() string {
-	var lost, superseded []string
+// If data waits for them, it says only how they return.
+func (f *facts) afterRescue(dataWaits bool) string {
+	var lost, fitting, diverged []string
 	for _, n := range f.missing() {
 		switch x := f.answers(n); {
 		case !f.m.MissedRescue(n.ID):
 			return ""
 		case x == nil || x.Self == nil:
 			lost = append(lost, n.Addr)
-		case x.Self.Rescue != nil && x.Self.Rescue.Successor != nil:
-			superseded = append(superseded, n.Addr)
+		case x.Self.Rescue == nil || x.Self.Rescue.Successor == nil:
+		case x.Self.Rescue.Successor.Diverged:
+			diverged = append(diverged, n.Addr)
+		default:
+			fitting = append(fitting, n.Addr)
 		}
 	}
+	bringBack := "bring back " + some(lost) + ", or repair the network to them"
 	switch {
-	case len(superseded) > 0:
-		return "run `sheep cluster rescue --join` on " + some(superseded)
+	case len(fitting) > 0:
+		return "run `sheep cluster rescue --join` on " + some(fitting) + ", which loses nothing"
+	case len(diverged) > 0:
+		return "run `sheep cluster info` on " + some(diverged) + ", which may have writes that this cluster lacks: it names the ways to keep them. " +
+			"`sheep cluster rescue --join` there discards them"
 	case len(lost) == 0:
 		return ""
-	case f.health.Waiting > 0:
-		return "bring back " + some(lost) + "; `sheep cluster recover force` accepts the loss of the data that only they have"
+	case dataWaits:
+		return bringBack
 	case f.health.Stalled > 0:
-		return "add new nodes in place of " + some(lost) + ", or write with fewer copies: `sheep cluster set min-copies 1`"
+		return bringBack + "; otherwise add new nodes in their place. Until then `sheep cluster set min-copies 1` allows writes, which one failed drive can lose"
 	}
-	return "add new nodes in place of " + some(lost) + ", and remove these with `sheep node rm`"
+	return bringBack + "; otherwise add new nodes in their place, and remove these with `sheep node rm`, after which they cannot return with their data"
 }

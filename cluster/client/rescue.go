@@ -11,6 +11,12 @@ import (
 // After a rescue a client may continue only if the rescued history includes every map that it has
 // used (state.Map.Continues). Otherwise its guests have seen data or snapshots that no longer
 // exist, and to continue would hide that from them.
+//
+// The rescue may have been a mistake, though. So the client gives up only when no node of its own
+// history is left that serves or waits for a quorum (N6).
+
+// leftBehind is the reason why a Watcher cannot follow a rescued cluster.
+type leftBehind struct{ error }
 
 // crossTo decides whether the Watcher may move from its map to one with another identity.
 func (w *Watcher) crossTo(old, m *state.Map) error {
@@ -22,14 +28,18 @@ func (w *Watcher) crossTo(old, m *state.Map) error {
 		w.log.Warn("the cluster was rescued: continuing with the surviving nodes", "cluster", m.Cluster, "next", "see `sheep cluster info`")
 		return nil
 	}
-	err := fmt.Errorf("the cluster was rescued at %s from a state that is older than what this program has seen (map %d, here %d): "+
-		"restart this program and its guests: %w", r.Time.Local().Format(time.DateTime), r.Sure, old.Index, syscall.EIO)
+	return leftBehind{fmt.Errorf("the cluster was rescued at %s from a state that is older than what this program has seen (map %d, here %d)",
+		r.Time.Local().Format(time.DateTime), r.Sure, old.Index)}
+}
+
+// abandon ends the Watcher, whose history no longer exists.
+func (w *Watcher) abandon(why error) {
+	err := fmt.Errorf("%w: restart this program and its guests: %w", why, syscall.EIO)
 	if w.abandoned.CompareAndSwap(nil, &err) {
 		w.log.Error("all requests fail from now on", "why", err, "next", "restart this program, and check its guests' file systems")
 		w.closed.Do(func() { close(w.ended) })
 		w.notify()
 	}
-	return err
 }
 
 // Abandoned is an error once the Watcher has stopped because a rescue gave up the history that it

@@ -190,9 +190,12 @@ func (w *Watcher) worked(addr string, ok bool) {
 // follow keeps one connection to some node.
 func (w *Watcher) follow() {
 	var complained time.Time
+	alone := false // the last round found a rescued cluster, and nothing of our history
 	for {
 		var why error
 		var denials []error
+		var rescued error // a node has continued without our history
+		waits := false    // a node of our history has no lease at the moment
 		for _, addr := range w.nodes() {
 			if w.done() {
 				return
@@ -206,10 +209,19 @@ func (w *Watcher) follow() {
 				denials = append(denials, e)
 			}
 			if s.useful.Load() {
-				why = nil
+				why, rescued = nil, nil
 				break // begin again with the one that is best now
 			}
+			if e, ok := errors.AsType[leftBehind](why); ok {
+				rescued = e
+			}
+			waits = waits || s.status == wire.StatusBusy
 		}
+		// One round is no proof: a node that is just losing its lease hangs up without an answer.
+		if rescued != nil && !waits && alone {
+			w.abandon(rescued)
+		}
+		alone = rescued != nil && !waits
 		pause, next := watchPause, "start the nodes, or check the network to them"
 		if why != nil && len(denials) > 0 {
 			pause, next = deniedPause, "give this program a valid token, or start this machine's node"
@@ -265,6 +277,7 @@ type watchStream struct {
 	view   *state.Map // what the next KindView changes
 	ended  chan struct{}
 	err    error
+	status wire.Status // with which the node refused
 }
 
 // run follows the map by way of addr until that fails.
@@ -352,7 +365,7 @@ func (s *watchStream) Frame(conn *wire.Conn, f *wire.Frame, _ *wire.Batch) {
 	case wire.KindCommand:
 		s.view, err = nil, s.command(f.Meta)
 	case wire.KindWatch | wire.KindAnswer: // it does not tell its map
-		err = fmt.Errorf("%s: %s", f.Status, f.Meta)
+		s.status, err = f.Status, fmt.Errorf("%s: %s", f.Status, f.Meta)
 		if f.Status == wire.StatusDenied {
 			err = &state.Error{Code: state.Denied, Text: string(f.Meta)}
 		}

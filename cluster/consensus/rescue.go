@@ -45,6 +45,10 @@ type Replacement struct {
 	Map        []byte
 	End        state.LogEnd
 	UUID, Addr string
+
+	// Fetch leaves the node without a log. It returns to a raft in which it has voted before, so
+	// it may not vote until it has fetched the log.
+	Fetch bool
 }
 
 // Replace sets the old raft aside and creates the new one. After a crash it must be called again
@@ -60,6 +64,9 @@ func Replace(r Replacement) error {
 	}
 	if err != nil {
 		return fmt.Errorf("set the old raft log aside: %w", err)
+	}
+	if r.Fetch {
+		return nil
 	}
 	if err := r.create(m); err != nil {
 		return fmt.Errorf("create the new raft log: %w", typed(err))

@@ -22,6 +22,7 @@ const (
 	Returning    Condition = "returning" // nodes are back, and wait a little for the others
 	TooFewCopies Condition = "too-few-copies"
 	Slow         Condition = "requests-wait"
+	Split        Condition = "split"        // both sides of a rescue run
 	DiskMissing  Condition = "disk-missing" // a disk was not there when its node started
 	SlowNode     Condition = "slow-node"    // a node can't keep up, and the others do without it
 	Degraded     Condition = "degraded"
@@ -32,7 +33,7 @@ const (
 )
 
 // Conditions are all of them, the worst first.
-var Conditions = []Condition{Unformatted, Superseded, Rescuing, Joining, ShuttingDown, NoRoomToVote, NoMajority, CutOff, Electing, DisksLost, DataAway, Returning, TooFewCopies, Slow, DiskMissing, SlowNode, Degraded, DriveSlow, Detour, Moving, Running}
+var Conditions = []Condition{Unformatted, Superseded, Rescuing, Joining, ShuttingDown, NoRoomToVote, NoMajority, CutOff, Electing, DisksLost, DataAway, Returning, TooFewCopies, Slow, Split, DiskMissing, SlowNode, Degraded, DriveSlow, Detour, Moving, Running}
 
 // State is the word for it that Status.State had in the first release.
 func (c Condition) State() string {
@@ -41,7 +42,7 @@ func (c Condition) State() string {
 		return string(c)
 	case ShuttingDown:
 		return "shutting down"
-	case DiskMissing, SlowNode:
+	case Split, DiskMissing, SlowNode:
 		return "degraded"
 	case DriveSlow, Detour, Moving:
 		return "running"

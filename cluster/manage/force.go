@@ -25,6 +25,7 @@ type ForcePlan struct {
 	Missing []state.NodeID `json:"missing,omitempty" description:"the nodes that groups wait for"`
 	Failed  []state.NodeID `json:"failed,omitempty" description:"the nodes whose failed drives had the only copies"`
 	Newer   []state.NodeID `json:"newer,omitempty" description:"nodes that are down and have newer copies than those in service"`
+	Drives  []string       `json:"missingDrives,omitempty" description:"drives that are not mounted, and may have the data"`
 	Losses  []Loss         `json:"losses,omitempty"`
 }
 
@@ -91,16 +92,28 @@ func note(list *[]state.NodeID, id state.NodeID) {
 	}
 }
 
-// planForce also asks the primaries: only they know of shards that holders in service have lost.
+// planForce also asks the nodes: only they know of missing drives, and of shards that holders in
+// service have lost.
 func (m *Manager) planForce(ctx context.Context, now *state.Map) (ForcePlan, error) {
-	if !HasCodes(now) || m.Reports == nil {
+	if m.Reports == nil {
 		return planForce(now)
 	}
 	nodes, err := m.Reports.Nodes(ctx)
 	if err != nil {
 		return ForcePlan{}, err
 	}
-	return planForce(now, unreadableGroups(nodes)...)
+	p, err := planForce(now, unreadableGroups(nodes)...)
+	for _, n := range nodes {
+		if n.Self == nil {
+			continue
+		}
+		for _, d := range n.Self.Disks {
+			if d.State == "missing" {
+				p.Drives = append(p.Drives, fmt.Sprintf("drive %s of %s", d.Path, n.Addr()))
+			}
+		}
+	}
+	return p, err
 }
 
 // planShards adds the groups with stripes that cannot be decoded.
@@ -223,6 +236,9 @@ func (p *ForcePlan) warning(m *state.Map) string {
 	waiting := map[state.GroupTerm]bool{}
 	for _, g := range slices.Concat(p.Groups, p.Shards) {
 		waiting[g] = true
+	}
+	if len(p.Drives) > 0 {
+		text = append(text, "First try to mount "+strings.Join(p.Drives, ", ")+": that may bring the data back without loss.")
 	}
 	nodes(p.Missing, fmt.Sprint(len(waiting))+" groups wait for %s. If these nodes can still be started, start them instead.")
 	nodes(p.Failed, "The only copies of some groups were on failed drives of %s.")

@@ -119,9 +119,15 @@ func (m *Manager) RemoveNode(ctx context.Context, r NodeRequest) (Done, error) {
 	if err != nil {
 		return Done{}, err
 	}
+	remove := state.Command{NodeOut: &state.NodeOut{Node: n.ID, Remove: true}}
+	if err := now.Admit(&remove); err != nil {
+		return Done{}, err
+	}
 	reason, text := Reason(""), fmt.Sprintf("Node %s will be removed permanently.", now.NodeName(n.ID))
-	if !n.Draining {
-		text += " Data that only this node has is lost; drain it first to lose nothing."
+	if now.MissedRescue(n.ID) {
+		text += " If it can still be started or reached, do that instead: it may have writes that the rescued cluster lacks, and cannot return with them afterwards."
+	} else if !n.Draining {
+		text += " To lose nothing, drain it first; it must run for that. Otherwise data that only this node has is lost."
 	} else if cost := (Drain{Removal: now.Removal(n.ID)}).Cost(); cost != "" {
 		text += " Without it " + cost + "."
 	}
@@ -134,7 +140,7 @@ func (m *Manager) RemoveNode(ctx context.Context, r NodeRequest) (Done, error) {
 	if err := m.checkShardsOf(ctx, now, n.ID); err != nil {
 		return Done{}, err
 	}
-	done, err := m.done(ctx, state.Command{NodeOut: &state.NodeOut{Node: n.ID, Remove: true}})
+	done, err := m.done(ctx, remove)
 	if err == nil && now.Security() >= state.PreferTLS {
 		m.warn(KnowsAuthority, "The removed node still has the key of the certificate authority.")
 	}

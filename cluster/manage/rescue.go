@@ -30,6 +30,7 @@ type RescueStatus struct {
 	Count   int       `json:"count"`
 	Last    time.Time `json:"last,omitzero"`
 	rescue.Pending
+	Split *rescue.Split `json:"split,omitempty"`
 }
 
 // RescuePreview asks what a rescue would do. The node refuses while the cluster has a quorum.
@@ -54,6 +55,26 @@ func (c *Client) RescueJoin(ctx context.Context) error {
 // RescueCancel returns waiting and superseded nodes to the old cluster.
 func (c *Client) RescueCancel(ctx context.Context) (RescueCancelled, error) {
 	return fetch[RescueCancelled](ctx, c, http.MethodPost, "/v1/rescue/cancel", struct{}{})
+}
+
+// RescueUndoPreview asks what RescueUndo would discard.
+func (c *Client) RescueUndoPreview(ctx context.Context) (rescue.Undo, error) {
+	return fetch[rescue.Undo](ctx, c, http.MethodGet, "/v1/rescue/undo", nil)
+}
+
+// RescueUndo returns a node that was rescued by mistake to the old cluster, and waits until it is
+// in service there. What has changed on the node since the rescue is lost.
+func (c *Client) RescueUndo(ctx context.Context) (rescue.Undo, error) {
+	u, err := fetch[rescue.Undo](ctx, c, http.MethodPost, "/v1/rescue/undo", struct{}{})
+	for err == nil {
+		if n, err := c.Node(ctx); err == nil && n.Self != nil && n.Self.Lease && (n.Self.Rescue == nil || n.Self.Rescue.History == u.Cluster) {
+			break
+		}
+		if err = wait.Sleep(ctx, awaitPause); err != nil {
+			err = fmt.Errorf("wait for node %s: %w", c.addr, err)
+		}
+	}
+	return u, err
 }
 
 // awaitPause is the time between two questions of AwaitRescue.

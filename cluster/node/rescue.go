@@ -25,12 +25,13 @@ import (
 //	          a plan arrives           all survivors have it *
 //	member ─────────────────▶ planned ─────────────────────────▶ waiting
 //	  │                                                             │ all are waiting: one founds the
-//	  │ it meets a rescued node *                                   │ cluster, the others follow it *
+//	  │ it meets a rescued node, and has not served since *         │ cluster, the others follow it *
 //	  ▼                      `sheep cluster rescue --join` *        ▼
 //	superseded ────────────────────────────────────────────────▶ member of the rescued cluster
 //
 // A node that starts with a plan, or superseded, is parked: it takes no part in raft or gossip, and
-// does not register.
+// does not register. rescuewatch.go decides whether a node is superseded, and rescueundo.go returns
+// a rescued node to the old cluster.
 
 const (
 	// rescuePoll is how often a survivor asks the others how far they are.
@@ -51,6 +52,9 @@ type rescuer struct {
 	mu      sync.Mutex // held while one of the two files is written
 	file    atomic.Pointer[rescueFile]
 	applied atomic.Uint64 // as saved
+
+	served atomic.Pointer[time.Time]    // when this process was last seen in service; nil: never
+	split  atomic.Pointer[rescue.Split] // as of the last search for the other side
 }
 
 // openRescuer runs before anything reads the directory's identity, which it may change.
@@ -98,8 +102,10 @@ func (r *rescuer) run() {
 		switch f := r.file.Load(); {
 		case f.Plan != nil:
 			pause, err = rescuePoll, r.advance(ctx, f.Plan)
-		case f.Successor == nil && r.n.Cluster() != "":
-			err = errors.Join(r.watch(ctx), r.endDivergence())
+		case f.Successor != nil:
+			err = r.followOwnSide(ctx, f.Successor)
+		case r.n.Cluster() != "":
+			err = errors.Join(r.rewindKeys(), r.watch(ctx), r.endDivergence())
 		}
 		if err != nil && ctx.Err() == nil && err.Error() != said {
 			said = err.Error()
@@ -185,7 +191,7 @@ func (r *rescuer) found(ctx context.Context, plan *rescue.Plan) error {
 	return r.switchTo(&raftSwitch{Cluster: m.Cluster, Map: encoded, End: end}, false, plan)
 }
 
-// switchTo decides that this node moves to the rescued cluster. It does nothing if the node's plan
+// switchTo decides that this node moves to another cluster. It does nothing if the node's plan
 // is no longer the given one, which is nil for a node without a plan.
 func (r *rescuer) switchTo(next *raftSwitch, diverged bool, plan *rescue.Plan) error {
 	err := r.change(func(f *rescueFile) error {
@@ -193,6 +199,12 @@ func (r *rescuer) switchTo(next *raftSwitch, diverged bool, plan *rescue.Plan) e
 			return rescue.Refuse(state.Stale, "the rescue has changed meanwhile: see `sheep cluster info`")
 		}
 		f.Pending, f.Switch = rescue.Pending{}, next
+		if next.Back != nil {
+			f.Rewind = next.Back
+			f.outlive(next.Outlived)
+		} else if f.Outlived = nil; f.Rewind != nil { // for a drive that is still missing
+			f.Rewind = &rewind{Floor: f.Rewind.Floor}
+		}
 		if diverged {
 			f.Diverged, f.Unmarked = true, nil
 			for _, k := range r.dir.get().Disks {
@@ -202,56 +214,9 @@ func (r *rescuer) switchTo(next *raftSwitch, diverged bool, plan *rescue.Plan) e
 		return nil
 	})
 	if err == nil {
-		r.restart("joining the rescued cluster")
+		r.restart("moving to cluster " + next.Cluster)
 	}
 	return err
-}
-
-// watch asks the nodes that are out of service whether they have continued without this one.
-func (r *rescuer) watch(ctx context.Context) error {
-	rep, record := r.findSuccessor(ctx)
-	switch {
-	case record == nil:
-		return nil
-	case !r.dir.get().Formatted && r.n.cons.End().Index == 0: // a new node that met an old one first
-		return r.switchTo(&raftSwitch{Cluster: rep.Cluster}, false, nil)
-	}
-	return r.supersede(rep, record)
-}
-
-// successor finds a node whose cluster has replaced this node's. It ignores a node that is in
-// service on this side too: that is a copy, as in a drill.
-func (r *rescuer) successor(reports []rescue.Report) (*rescue.Report, *state.Rescue) {
-	for i, rep := range reports {
-		if n := r.n.Map().NodeByUUID(rep.UUID); n != nil && n.Up && r.n.Leased() {
-			continue
-		}
-		if record := state.RescueFrom(rep.Rescues, r.n.Cluster()); record != nil && state.Related(rep.Cluster, r.n.Cluster()) {
-			return &reports[i], record
-		}
-	}
-	return nil, nil
-}
-
-// supersede stops this node's service until an administrator decides.
-func (r *rescuer) supersede(by *rescue.Report, record *state.Rescue) error {
-	s := &rescue.Successor{Cluster: by.Cluster, Addr: by.Addr, Time: record.Time, Diverged: !record.Covers(r.n.cons.End())}
-	err := r.change(func(f *rescueFile) error {
-		if f.Switch == nil {
-			f.Pending = rescue.Pending{Successor: s}
-		}
-		return nil
-	})
-	if err != nil { // it must not serve, even if it cannot remember why
-		r.n.service.fail(fmt.Errorf("the cluster was rescued without this node: %w", err))
-		return nil
-	}
-	r.log.Warn("the cluster was rescued without this node: it stops serving and keeps its data", "rescued node", by.Addr, "rescued at", record.Time,
-		"next", "run `sheep cluster rescue --join` on this node")
-	if !r.parked {
-		r.restart("superseded by a rescue")
-	}
-	return nil
 }
 
 // savePlan takes a plan for the cluster with this identity.
@@ -286,6 +251,9 @@ func (r *rescuer) cancel() error {
 	err := r.change(func(f *rescueFile) error {
 		if f.Switch != nil {
 			return rescue.Refuse(state.Stale, "node %s has joined the rescued cluster already", r.n.addr)
+		}
+		if f.Successor != nil {
+			f.outlive(f.Successor.Time)
 		}
 		f.Pending = rescue.Pending{}
 		return nil

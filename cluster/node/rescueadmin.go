@@ -98,7 +98,7 @@ func (r *rescuer) survey(ctx context.Context) (stored *consensus.Stored, reports
 	}
 	if rep, _ := r.successor(reports); rep != nil {
 		return nil, nil, rescue.Refuse(state.Wrong, "the cluster was rescued already, and node %s is part of it: "+
-			"`sheep cluster rescue --join` adds this node", rep.Addr)
+			"`sheep cluster rescue --join --dry-run` shows whether this node can join it without loss", rep.Addr)
 	}
 	return stored, slices.DeleteFunc(reports, func(rep rescue.Report) bool { return rep.Cluster != r.n.Cluster() }), nil
 }
@@ -112,19 +112,26 @@ func (r *rescuer) refuseInService() error {
 	return rescue.Refuse(state.Busy, "the cluster has a quorum: node %s is in service%s", r.n.addr, rescued)
 }
 
-// RescueJoin moves a superseded node to the rescued cluster. The node restarts (ErrRestart).
+// RescueJoin moves a node that is superseded, or on the old side of a split, to the rescued cluster.
+// The node restarts (ErrRestart).
 func (n *Node) RescueJoin(ctx context.Context) error {
 	r := n.rescuer
-	if n.RescuePending().Successor == nil {
+	if split := n.RescueSplit(); n.RescuePending().Successor == nil && (split == nil || split.Successor == nil) {
 		return rescue.Refuse(state.Wrong, "node %s has not met a rescued node, so there is nothing to join: see `sheep cluster info`", n.addr)
 	}
-	rep, record := r.findSuccessor(ctx)
+	var rep *rescue.Report
+	var record *state.Rescue
+	for rep = range r.otherSides(ctx) {
+		if record = r.replacedBy(rep); record != nil {
+			break
+		}
+	}
 	switch {
 	case record == nil:
 		return rescue.Refuse(state.Busy, "no node of the rescued cluster answers: start one, or name one in this daemon's --join")
 	case !rep.Member:
 		return rescue.Refuse(state.Wrong, "node %s is not a member of the rescued cluster: it was removed there, or joined only the old one. "+
-			"Empty its directories and start it as a new node", n.addr)
+			"Stop it; %s", n.addr, state.AfterRemoval)
 	}
 	return r.switchTo(&raftSwitch{Cluster: rep.Cluster}, !record.Covers(n.cons.End()), nil)
 }
@@ -135,8 +142,8 @@ func (n *Node) RescueCancel(ctx context.Context) (addrs []string, err error) {
 	r := n.rescuer
 	reports, _ := r.collect(ctx, r.peers(n.Map()), 0) // a node that gives no report has no part
 	if rep, _ := r.successor(reports); rep != nil {
-		return nil, rescue.Refuse(state.Wrong, "the rescue is complete, and node %s is part of it. Run `sheep cluster rescue --join`, "+
-			"or stop all rescued nodes permanently to continue with the old cluster", rep.Addr)
+		return nil, rescue.Refuse(state.Wrong, "the rescue is complete, and node %s is part of it. To continue with the old cluster, "+
+			"stop all rescued nodes and repeat this command. They keep their data, and can return with `sheep cluster rescue --undo`", rep.Addr)
 	}
 	for _, rep := range slices.Backward(reports) { // this node is the last one to restart
 		if rep.Cluster != n.Cluster() || rep.Plan == nil && !rep.Superseded {

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
 	"github.com/sheepdog-go/sheepdog/cluster/metafile"
@@ -20,6 +21,8 @@ const (
 	appliedName = "applied.json"
 	// rescueFormat is the version of both files.
 	rescueFormat = 1
+	// rewindFormat is that of a rescue.json with Rewind, which an older program must not skip.
+	rewindFormat = 2
 )
 
 // rescueFile is epoch/rescue.json. It exists only while one of its fields is set.
@@ -33,6 +36,16 @@ type rescueFile struct {
 	// mixtures.
 	Diverged bool     `json:"diverged,omitempty"`
 	Unmarked []string `json:"unmarked,omitempty"`
+	// Rewind is set if that history is a rescued cluster which the node has left again.
+	Rewind *rewind `json:"rewind,omitempty"`
+	// Outlived are the times of the rescues that do not supersede this node (N6).
+	Outlived []time.Time `json:"outlived,omitempty"`
+}
+
+func (f *rescueFile) outlive(rescuedAt time.Time) {
+	if !slices.ContainsFunc(f.Outlived, rescuedAt.Equal) {
+		f.Outlived = append(slices.Clip(f.Outlived), rescuedAt)
+	}
 }
 
 // raftSwitch names the cluster that a node moves to. The founder also has its first snapshot.
@@ -40,6 +53,9 @@ type raftSwitch struct {
 	Cluster string       `json:"cluster"`
 	Map     []byte       `json:"map,omitempty"`
 	End     state.LogEnd `json:"end,omitzero"`
+	// Back is set for a return to the cluster from before the rescue at the time Outlived.
+	Back     *rewind   `json:"back,omitempty"`
+	Outlived time.Time `json:"outlived,omitzero"`
 }
 
 func (f *rescueFile) pending() bool { return f.Plan != nil || f.Successor != nil }
@@ -52,8 +68,8 @@ func (r *rescuer) load() error {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return identityLost(fmt.Errorf("%w: restore the file", err))
-	case f.Format != rescueFormat:
-		return fmt.Errorf("%s has format %d, but this program supports up to %d: %w", name, f.Format, rescueFormat, state.ErrNewer)
+	case f.Format != rescueFormat && f.Format != rewindFormat:
+		return fmt.Errorf("%s has format %d, but this program supports up to %d: %w", name, f.Format, rewindFormat, state.ErrNewer)
 	}
 	r.file.Store(f)
 	return nil
@@ -67,7 +83,10 @@ func (r *rescuer) change(edit func(*rescueFile) error) (err error) {
 	if err := edit(&f); err != nil {
 		return err
 	}
-	if f.Format = rescueFormat; f.pending() || f.Switch != nil || f.Diverged || len(f.Unmarked) > 0 {
+	if f.Format = rewindFormat; f.Rewind == nil || !f.Rewind.Keys && len(f.Unmarked) == 0 && f.Switch == nil {
+		f.Format, f.Rewind = rescueFormat, nil
+	}
+	if f.pending() || f.Switch != nil || f.Diverged || f.Rewind != nil || len(f.Unmarked)+len(f.Outlived) > 0 {
 		err = metafile.Write(r.dir.fs, name, &f)
 	} else {
 		err = metafile.Remove(r.dir.fs, name)
@@ -86,9 +105,13 @@ func (r *rescuer) completeSwitch() error {
 		return nil
 	}
 	_, suffix, _ := strings.Cut(f.Switch.Cluster, "+")
-	next := consensus.Replacement{Memory: r.cfg.Raft, Map: f.Switch.Map, End: f.Switch.End, UUID: r.dir.get().UUID, Addr: r.cfg.addr()}
+	next := consensus.Replacement{Memory: r.cfg.Raft, Map: f.Switch.Map, End: f.Switch.End, UUID: r.dir.get().UUID, Addr: r.cfg.addr(),
+		Fetch: f.Switch.Back != nil}
 	if r.cfg.Raft == nil {
 		next.Dir, next.Keep = r.dir.raft(), r.dir.raft()+".before-"+suffix
+		if next.Fetch {
+			next.Keep = fmt.Sprintf("%s.undone-%d", r.dir.raft(), f.Switch.Outlived.UnixMilli())
+		}
 	}
 	if err := consensus.Replace(next); err != nil {
 		return err
@@ -98,11 +121,14 @@ func (r *rescuer) completeSwitch() error {
 		if f.Diverged {
 			id.Since = 0 // no set may resume at once on its word (whole.go)
 		}
+		if next.Fetch { // the log is missing on purpose, which counts as no damage
+			id.Alone, id.Repairs.Refetch = false, true
+		}
 	})
 	if err != nil {
 		return err
 	}
-	r.log.Info("this node now belongs to the rescued cluster", "cluster", f.Switch.Cluster, "old log", next.Keep)
+	r.log.Info("this node has moved to the other side of a rescue", "cluster", f.Switch.Cluster, "old log", next.Keep)
 	return r.change(func(f *rescueFile) error {
 		f.Switch = nil
 		return nil
@@ -121,13 +147,15 @@ func (r *rescuer) distrustDrives(drives []string) error {
 // It runs before the drive is used, which for a missing drive is long after the node has joined.
 func (r *rescuer) markDiverged(st *objstore.Store) error {
 	drive := st.Identity().Disk
-	if !slices.Contains(r.file.Load().Unmarked, drive) {
+	mark, f := markMixtures, r.file.Load()
+	if !slices.Contains(f.Unmarked, drive) {
 		return nil
 	}
-	for _, id := range st.Groups() {
-		if err := st.Group(id).SetSyncing(); err != nil {
-			return err
-		}
+	if f.Rewind != nil {
+		mark = f.Rewind.drive
+	}
+	if err := mark(st); err != nil {
+		return err
 	}
 	if err := st.SyncWait(); err != nil {
 		return err
@@ -137,6 +165,15 @@ func (r *rescuer) markDiverged(st *objstore.Store) error {
 		f.Unmarked = slices.DeleteFunc(slices.Clone(f.Unmarked), func(d string) bool { return d == drive })
 		return nil
 	})
+}
+
+func markMixtures(st *objstore.Store) error {
+	for _, id := range st.Groups() {
+		if err := st.Group(id).SetSyncing(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // lostCopies reports whether mixtures on this node count as lost copies, which are never served

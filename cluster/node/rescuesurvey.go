@@ -114,7 +114,13 @@ func (r *rescuer) report(q *rescueRequest) (rescue.Report, error) {
 	asker := m.NodeByUUID(q.From)
 	rep := rescue.Report{UUID: n.UUID(), Addr: n.addr, Cluster: n.Cluster(), Lease: n.Leased(), End: n.cons.End(),
 		Applied: max(m.Index, r.applied.Load()), Plan: f.Plan, Left: r.parked, Superseded: f.Successor != nil,
-		Rescues: m.Rescues, Member: asker != nil && !asker.Removed}
+		Rescues: m.Rescues, Member: asker != nil && !asker.Removed, Now: time.Now(), Level: m.Level(), Outlived: f.Outlived}
+	if served := r.served.Load(); served != nil {
+		rep.Served = *served
+	}
+	if rep.Member && q.Cluster != rep.Cluster {
+		rep.Needed = rescue.Needed(m, asker.ID)
+	}
 	if f.Switch != nil {
 		return rep, rescue.Refuse(state.Busy, "node %s is joining a rescued cluster", n.addr)
 	}
@@ -224,40 +230,6 @@ func (r *rescuer) peers(m *state.Map) []rescue.Peer {
 		add(addr)
 	}
 	return list
-}
-
-// findSuccessor looks for a rescued node. A healthy cluster sends nothing for this.
-func (r *rescuer) findSuccessor(ctx context.Context) (*rescue.Report, *state.Rescue) {
-	m, leased := r.n.Map(), r.n.Leased()
-	if leased && !slices.ContainsFunc(m.Nodes, func(n *state.Node) bool { return !n.Up && !n.Removed }) {
-		return nil, nil
-	}
-	peers := r.peers(m)
-	if leased {
-		serving := map[string]bool{}
-		for _, n := range m.Nodes {
-			serving[n.Addr] = serving[n.Addr] || n.Up
-		}
-		peers = slices.DeleteFunc(peers, func(p rescue.Peer) bool { return serving[p.Addr] })
-	}
-	// Each peer on its own: one that is silent must not delay the news from another.
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer cancel()
-	answers := make(chan []rescue.Report, len(peers))
-	for _, p := range peers {
-		wg.Go(func() {
-			reports, _ := r.collectIf(ctx, []rescue.Peer{p}, 0, func(cluster string) bool { return state.Related(cluster, r.n.Cluster()) })
-			answers <- reports
-		})
-	}
-	for range peers {
-		if rep, record := r.successor(<-answers); record != nil {
-			return rep, record
-		}
-	}
-	return nil, nil
 }
 
 // surveyOf keeps the reports of those nodes that a replayed log lists.

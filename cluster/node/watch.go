@@ -23,13 +23,20 @@ func (k *control) startWatch(c *wire.Conn, f *wire.Frame, b *wire.Batch, watch f
 		theirs, ours := string(f.Meta[8:]), k.n.Map().Cluster
 		if state.RescueFrom(k.n.Map().Rescues, theirs) != nil {
 			from = 0 // the client decides by the whole map whether it may continue
+		} else if state.Related(theirs, ours) {
+			reply(c, f.Header, wire.StatusInvalid, fmt.Appendf(nil, "node %s is on the other side of a rescue; if that was undone, restart this program", k.n.addr), b)
+			return
 		} else if theirs != "" && theirs != ours {
 			reply(c, f.Header, wire.StatusInvalid, fmt.Appendf(nil, "node %s belongs to cluster %q, not to %q", k.n.addr, ours, theirs), b)
 			return
 		}
 	}
 	if err := k.n.service.outdated(); err != nil {
-		reply(c, f.Header, wire.StatusBusy, []byte(err.Error()), b)
+		status := wire.StatusBusy
+		if k.n.RescuePending().Successor != nil { // its clients need not wait for it
+			status = wire.StatusGone
+		}
+		reply(c, f.Header, status, []byte(err.Error()), b)
 		return
 	}
 	level := f.Level()

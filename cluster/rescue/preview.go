@@ -14,6 +14,7 @@ type Preview struct {
 	Survivors []Node    `json:"survivors"`
 	Lost      []Node    `json:"lost" description:"the nodes that are given up"`
 	MapTime   time.Time `json:"mapTime" description:"of the last change that the survivors know"`
+	AsOf      time.Time `json:"asOf,omitzero" description:"set if the lost nodes had a quorum of their own: writes after this time may be only on them"`
 	Complete  bool      `json:"complete" description:"the lost nodes could change nothing without the survivors"`
 	Begun     bool      `json:"begun" description:"this rescue was interrupted, and would be continued"`
 	Level     int       `json:"level" description:"of the cluster; a rescue raises it to at least 3"`
@@ -54,13 +55,16 @@ const (
 	Intact  Fate = "intact"  // every flushed write
 	Older   Fate = "older"   // an older copy, which is served after `sheep cluster recover force`
 	Missing Fate = "missing" // nothing: requests wait for a lost node, or for force
+	// Unconfirmed is in sync by the survivors' cluster map, which does not prove that it is intact:
+	// the lost nodes may have continued without the survivors, or a survivor has lost a drive.
+	Unconfirmed Fate = "unconfirmed"
 )
 
 // VDI is the fate of a VDI or a snapshot. The sizes count its address space, written or not.
 type VDI struct {
 	Name         string    `json:"name"`
 	Size         uint64    `json:"size"`
-	Fate         Fate      `json:"fate" enum:"intact,older,missing"`
+	Fate         Fate      `json:"fate" enum:"intact,unconfirmed,older,missing"`
 	OlderBytes   uint64    `json:"olderBytes,omitempty"`
 	OlderSince   time.Time `json:"olderSince,omitzero" description:"writes after this time may be lost"`
 	MissingBytes uint64    `json:"missingBytes,omitempty"`
@@ -96,8 +100,33 @@ func (s *Survey) Preview() (Preview, error) {
 	for _, u := range m.Access.Users {
 		p.Users = append(p.Users, u.Name)
 	}
+	if len(p.Lost) > 0 && s.othersHadQuorum() {
+		p.AsOf = s.lastServed(p.MapTime)
+	}
 	p.listVDIs(m, p.countGroups(m, record.Survivors))
 	return p, nil
+}
+
+// othersHadQuorum reports whether a majority could commit changes that no survivor's log has. It
+// may then have taken the survivors out of the in-sync sets, and accepted writes without them.
+func (s *Survey) othersHadQuorum() bool {
+	others := len(s.Voters)
+	for _, r := range s.Reports {
+		if slices.Contains(s.Voters, r.UUID) && r.End.Index != 0 {
+			others--
+		}
+	}
+	return others > len(s.Voters)/2
+}
+
+// lastServed is a time at which all survivors were still in service. A survivor that has restarted
+// does not know one, and the cluster map's last change has to do.
+func (s *Survey) lastServed(mapTime time.Time) time.Time {
+	first := slices.MinFunc(s.Reports, func(a, b Report) int { return a.Served.Compare(b.Served) })
+	if first.Served.After(mapTime) {
+		return first.Served.UTC()
+	}
+	return mapTime
 }
 
 // loss describes a group that the survivors cannot serve completely.
@@ -105,10 +134,14 @@ type loss struct {
 	copy   bool      // no survivor is in sync
 	since  time.Time // when the best older copy left the in-sync set; zero if there is none
 	shards bool      // fewer than K survivors are holders
+	drive  bool      // every survivor that is in sync has lost a drive
 }
 
 func (p *Preview) countGroups(m *state.Map, survivors []state.NodeID) map[state.GroupID]loss {
-	storing := 0
+	storing, complete := 0, map[state.NodeID]bool{}
+	for _, n := range p.Survivors {
+		complete[n.ID] = !n.LostDrive
+	}
 	for _, id := range survivors {
 		if m.Node(id).VNodes > 0 {
 			storing++
@@ -123,6 +156,9 @@ func (p *Preview) countGroups(m *state.Map, survivors []state.NodeID) map[state.
 		}
 		if !g.Lost() && slices.ContainsFunc(g.InSync, func(b state.Member) bool { return slices.Contains(survivors, b.Node) }) {
 			p.Groups.Intact++
+			if !slices.ContainsFunc(g.InSync, func(b state.Member) bool { return complete[b.Node] }) {
+				losses[g.ID] = loss{shards: losses[g.ID].shards, drive: true}
+			}
 			if storing < m.Pool(g.ID.Pool()).MinCopies {
 				p.Groups.ReadOnly++
 			}
@@ -134,7 +170,7 @@ func (p *Preview) countGroups(m *state.Map, survivors []state.NodeID) map[state.
 				best = c
 			}
 		}
-		if losses[g.ID] = (loss{true, best.Left, losses[g.ID].shards}); best.Left.IsZero() {
+		if losses[g.ID] = (loss{copy: true, since: best.Left, shards: losses[g.ID].shards}); best.Left.IsZero() {
 			p.Groups.Missing++
 		} else {
 			p.Groups.Older++
@@ -157,9 +193,12 @@ func (p *Preview) listVDIs(m *state.Map, losses map[state.GroupID]loss) {
 			known[key] = fate
 		}
 		fate.Name = v.Address()
+		if fate.Fate == Intact && v.State != state.Frozen && !p.AsOf.IsZero() { // a snapshot cannot have changed
+			fate.Fate = Unconfirmed
+		}
 		p.VDIs = append(p.VDIs, fate)
 	}
-	order := []Fate{Missing, Older, Intact}
+	order := []Fate{Missing, Older, Unconfirmed, Intact}
 	slices.SortFunc(p.VDIs, func(a, b VDI) int {
 		return cmp.Or(slices.Index(order, a.Fate)-slices.Index(order, b.Fate), cmp.Compare(a.Name, b.Name))
 	})
@@ -180,6 +219,8 @@ func fateOf(m *state.Map, v *state.VDI, losses map[state.GroupID]loss) VDI {
 			f.UndecodableBytes += size
 		}
 		switch {
+		case l.drive:
+			f.Fate = Unconfirmed
 		case !l.copy:
 		case l.since.IsZero():
 			f.MissingBytes += size

@@ -65,6 +65,14 @@ type Report struct {
 	// Rescues are those of its cluster map. Member means that this map lists the node that asked.
 	Rescues []state.Rescue `json:"rescues,omitempty"`
 	Member  bool           `json:"member,omitempty"`
+	// Needed are the groups that wait for the node that asked, if that is on another side.
+	Needed []state.GroupID `json:"needed,omitempty"`
+
+	// Older releases send none of these.
+	Level    int         `json:"level,omitempty"`    // of its cluster map
+	Now      time.Time   `json:"now,omitzero"`       // by its clock
+	Served   time.Time   `json:"served,omitzero"`    // when its process was last seen in service
+	Outlived []time.Time `json:"outlived,omitempty"` // the rescues that do not supersede it
 }
 
 // Founder returns the report with the newest log (N1). Among equals the choice is the same on every
@@ -143,8 +151,9 @@ func (s *Survey) check() error {
 	for _, r := range s.Reports {
 		switch {
 		case r.Superseded:
-			return Refuse(state.Wrong, "the cluster was rescued already, without node %s. Start the rescued nodes and run "+
-				"`sheep cluster rescue --join`, or run `sheep cluster rescue --cancel` if they are lost", r.Addr)
+			return Refuse(state.Wrong, "the cluster was rescued already, without node %s. Start the rescued nodes: "+
+				"`sheep cluster rescue --join --dry-run` then shows what joining them loses. If they are lost, "+
+				"`sheep cluster rescue --cancel` continues without what was written there", r.Addr)
 		case r.Lease:
 			return Refuse(state.Busy, "the cluster has a quorum: node %s is in service%s", r.Addr, cancel)
 		}
@@ -191,4 +200,14 @@ type Successor struct {
 	// Diverged means that this node's log has entries which the rescued cluster lacks. If the node
 	// joins, its copies are overwritten, or served only after `sheep cluster recover force`.
 	Diverged bool `json:"diverged"`
+}
+
+// Advice is the next step for the superseded node.
+func (s *Successor) Advice() string {
+	if !s.Diverged {
+		return "run `sheep cluster rescue --join` on this node, which loses nothing"
+	}
+	return "this node may have writes that the rescued cluster lacks. To keep them, stop the rescued nodes and run " +
+		"`sheep cluster rescue --cancel` here, which deletes nothing on either side; or stop this node and save them with " +
+		"`sheep disk export`. `sheep cluster rescue --join` on this node discards them"
 }

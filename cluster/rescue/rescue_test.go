@@ -147,6 +147,30 @@ func TestWhatFollowsFromSure(t *testing.T) {
 	}
 }
 
+// TestUnconfirmed: a VDI is intact only if nothing can have been written without the survivors.
+func TestUnconfirmed(t *testing.T) {
+	later := noon.Add(time.Hour)
+	for name, c := range map[string]struct {
+		nodes, answering int
+		change           func(*Report)
+		want             Fate
+		asOf             time.Time
+	}{
+		"one of three, restarted":  {3, 1, func(*Report) {}, Unconfirmed, noon},
+		"one of three":             {3, 1, func(r *Report) { r.Served = later }, Unconfirmed, later},
+		"two of five, one of them": {5, 2, func(r *Report) { r.Served = later }, Unconfirmed, noon},
+		"two of four":              {4, 2, func(*Report) {}, Intact, time.Time{}},
+		"one of two":               {2, 1, func(*Report) {}, Intact, time.Time{}},
+		"one of two, lost a drive": {2, 1, func(r *Report) { r.LostDrive = true }, Unconfirmed, time.Time{}},
+	} {
+		s := newCluster(t, c.nodes, c.nodes).survey(c.answering)
+		c.change(&s.Reports[0])
+		if p, err := s.Preview(); err != nil || p.VDIs[0].Fate != c.want || !p.AsOf.Equal(c.asOf) {
+			t.Errorf("%s: %+v as of %v, %v", name, p.VDIs, p.AsOf, err)
+		}
+	}
+}
+
 func TestRescueAbortsSnapshotsBeingTaken(t *testing.T) {
 	c := newCluster(t, 3, 3)
 	c.do(state.Command{CloseVDI: &state.CloseVDI{Name: "vm", Tag: "monday"}})

@@ -36,6 +36,9 @@ type Cluster interface {
 	Propose(context.Context, *state.Command) (state.Result, error)
 	// Leader is the uuid of the node that leads; "": none is known.
 	Leader() string
+	// HasServed reports whether this node's side of a rescue has been in service since its nodes
+	// were started, or has decided to continue.
+	HasServed(context.Context) bool
 	// Save returns nil once the next start would get b as Config.Saved.
 	Save(b []byte) error
 	// UseGossipKey has gossip use this key alone, and look for nodes at these addresses too.
@@ -244,6 +247,19 @@ func (m *Member) Renewed() <-chan struct{} { return m.renewed }
 
 // Save makes the newest list durable. A founder has its certificate after that.
 func (m *Member) Save() error { return m.change(func(*record) {}) }
+
+// Outdate has any other list replace this node's, if that has at least the given index. It is for a
+// node that returns from a rescued cluster, whose indexes are above all of the old cluster's.
+func (m *Member) Outdate(from uint64) error {
+	if t := m.Trust(); t == nil || t.Index < from {
+		return nil
+	}
+	return m.change(func(r *record) {
+		t := *r.Trust
+		t.Index = 0
+		r.Trust = &t
+	})
+}
 
 // Trust is the newest list that this node has seen; nil: the cluster has none.
 func (m *Member) Trust() *state.Trust { return newer(m.held.Load().Trust, m.cfg.Node.Agreed()) }

@@ -182,8 +182,10 @@ func (n *testNode) raft() (t *state.Trust, leader string) {
 	return t, leader
 }
 
-func (n *testNode) Agreed() *state.Trust { t, _ := n.raft(); return t }
-func (n *testNode) Leader() string       { _, leader := n.raft(); return leader }
+func (n *testNode) Agreed() *state.Trust           { t, _ := n.raft(); return t }
+func (n *testNode) HasServed(context.Context) bool { return false }
+
+func (n *testNode) Leader() string { _, leader := n.raft(); return leader }
 
 func (n *testNode) Propose(_ context.Context, c *state.Command) (state.Result, error) {
 	return n.r.apply(c), nil

@@ -27,6 +27,11 @@ const (
 	fetchesMax = 4
 )
 
+var (
+	errOtherSide       = errors.New("it is on the other side of a rescue")
+	errRemovedByRescue = fmt.Errorf("%w after a rescue", ErrRemoved)
+)
+
 // Run keeps the node's certificate, list and secrets current until ctx ends. It returns an error if
 // it learns that the node was removed.
 func (m *Member) Run(ctx context.Context) error {
@@ -36,8 +41,11 @@ func (m *Member) Run(ctx context.Context) error {
 			err := m.upkeep(ctx)
 			m.tellGossip()
 			switch {
+			case errors.Is(err, errRemovedByRescue):
+				return errors.New("this node was removed from the cluster after a rescue. If the rescue was a mistake, " +
+					"stop the rescued nodes and start this one again, which loses nothing. Otherwise " + state.AfterRemoval)
 			case errors.Is(err, ErrRemoved):
-				return errors.New("this node was removed from the cluster: empty its directory to join again")
+				return errors.New("this node was removed from the cluster: " + state.AfterRemoval)
 			case err == nil:
 				later, retry = beat.After(upkeepPeriod), retryPause
 			default:
@@ -179,13 +187,19 @@ func (m *Member) fetch(ctx context.Context, addr string) error {
 	t := m.Trust()
 	unlisted := checkListed(t, x.peer)
 	switch {
+	// A cluster that was rescued by mistake must not stop the old one by removing its nodes.
+	case a.Final && unlisted == nil && a.Index/state.RescueFloor(1) > t.Index/state.RescueFloor(1):
+		if m.cfg.Node.HasServed(ctx) {
+			return errOtherSide
+		}
+		return errRemovedByRescue
 	// An older list is that of the nodes which a rescue has given up. Older programs send no index.
 	case a.Final && unlisted == nil && (a.Index == 0 || a.Index >= t.Index):
 		return ErrRemoved
 	case err != nil:
 		return err
 	case state.Related(a.Cluster, m.cfg.Node.Cluster()):
-		return errors.New("it is on the other side of a rescue")
+		return errOtherSide
 	case unlisted != nil && !hmac.Equal(a.Proof, x.proof(m.secret(t), answerer)):
 		return fmt.Errorf("its response is invalid: %v", unlisted)
 	case newer(t, a.Trust) == t && !m.gains(&a):

@@ -123,7 +123,7 @@ var examples = map[string][]string{
 	"cluster import":        {"sheep cluster import sheepdog://10.0.1.1 --snapshots-only", "sheep cluster import sheepdog://10.0.1.1"},
 	"cluster space":         {"sheep cluster space", "sheep cluster space --copies 2 --json"},
 	"cluster check":         {"sheep cluster check"},
-	"cluster rescue":        {"sheep cluster rescue --dry-run", "sheep cluster rescue", "sheep cluster rescue --join"},
+	"cluster rescue":        {"sheep cluster rescue --dry-run", "sheep cluster rescue", "sheep cluster rescue --join", "sheep cluster rescue --undo --dry-run"},
 	"cluster recover force": {"sheep cluster recover force"},
 
 	"node list":        {"sheep node list"},

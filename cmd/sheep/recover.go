@@ -36,7 +36,8 @@ func (s *shell) recoverForce(c *cli.Context) error {
 		s.printf("%s\nCheck the file systems in their guests.\n", p.Affected())
 	}
 	if len(p.Missing) > 0 {
-		s.printf("Remove nodes that will not return, so that their copies are rebuilt at once: %s.\n", removals(p.Missing))
+		s.printf("Keep the drives of the lost nodes: `sheep disk export` may still read what was given up.\n"+
+			"Remove nodes that will never return, so that their copies are rebuilt at once: %s.\n", removals(p.Missing))
 	}
 	return nil
 }

@@ -17,7 +17,8 @@ import (
 // rescueTimeout bounds each step of a rescue. In the longest, the survivors restart twice.
 const rescueTimeout = 5 * time.Minute
 
-const rescueHelp = "Run it on a surviving node when a majority of the voters is permanently lost. All nodes that answer " +
+const rescueHelp = "Run it on a surviving node when a majority of the voters is permanently lost. If they can be started or reached again, " +
+	"do that instead: the rescued cluster lacks the writes that only they have. All nodes that answer " +
 	"continue as a cluster of their own; their daemons restart by themselves. The command first shows the survivors, the lost nodes " +
 	"and what is left of each VDI. It deletes no data. If it is interrupted, run it again."
 
@@ -25,8 +26,9 @@ func (s *shell) rescueCommand() *cli.Command {
 	return &cli.Command{Name: "rescue", Usage: "continue from the surviving nodes after the quorum is lost", Description: rescueHelp, Action: s.clusterRescue,
 		Flags: withAsk(forceFlag,
 			&cli.BoolFlag{Name: "dry-run", Usage: "show what would happen, and change nothing"},
-			&cli.BoolFlag{Name: "join", Usage: "add this node, which the rescue had given up, to the rescued cluster"},
-			&cli.BoolFlag{Name: "cancel", Usage: "cancel an unfinished rescue, or one whose nodes are all lost"})}
+			&cli.BoolFlag{Name: "join", Usage: "add this node, which the rescue had given up, to the rescued cluster; discards writes that only it has"},
+			&cli.BoolFlag{Name: "cancel", Usage: "cancel an unfinished rescue, or one whose nodes are all stopped"},
+			&cli.BoolFlag{Name: "undo", Usage: "return this node, which was rescued by mistake, to the old cluster; discards its writes since"})}
 }
 
 func (s *shell) clusterRescue(c *cli.Context) error {
@@ -34,6 +36,13 @@ func (s *shell) clusterRescue(c *cli.Context) error {
 	switch {
 	case c.Bool("cancel") && (c.Bool("join") || c.Bool("dry-run")):
 		return usagef("sheep cluster rescue: --cancel cannot be combined with --join or --dry-run")
+	case c.Bool("undo") && (c.Bool("join") || c.Bool("cancel")):
+		return usagef("sheep cluster rescue: --undo cannot be combined with --join or --cancel")
+	case c.Bool("undo"):
+		if err := oneNode(c); err != nil {
+			return err
+		}
+		step = s.rescueUndo
 	case c.Bool("cancel"):
 		step = s.rescueCancel
 	case c.Bool("join"):
@@ -122,20 +131,29 @@ func (s *shell) rescueJoin(c *cli.Context, a *admin.Client) error {
 	if err != nil {
 		return err
 	}
-	if n.Self == nil || n.Self.Rescue == nil || n.Self.Rescue.Successor == nil {
+	var by *rescue.Successor
+	if n.Self != nil && n.Self.Rescue != nil {
+		if by = n.Self.Rescue.Successor; n.Self.Rescue.Split != nil {
+			by = n.Self.Rescue.Split.Successor
+		}
+	}
+	if by == nil {
 		if n.Self != nil && n.Self.Rescue != nil && n.Self.Rescue.Count > 0 && n.Self.Lease {
 			return &coded{exitExists, fmt.Sprintf("Node %s is in service in a rescued cluster already", a.Addr())}
 		}
 		return &coded{exitFailed, fmt.Sprintf("Failed to join: node %s has not met a rescued node of its cluster. Check the network, "+
 			"or name a rescued node in its daemon's --join", a.Addr())}
 	}
-	by := n.Self.Rescue.Successor
 	what := fmt.Sprintf("The cluster was rescued without node %s at %s. The node's data fits the rescued cluster, and will be resynced.",
 		a.Addr(), by.Time.Local().Format(time.DateTime))
 	if by.Diverged {
 		what = fmt.Sprintf("The cluster was rescued without node %s at %s, and the node has seen changes that the rescued cluster lacks. "+
-			"Its copies will be overwritten: what was written only there IS LOST. To save that first, stop the node and use `sheep disk export`.",
+			"To keep them, continue with the old cluster (see `sheep cluster info`), or stop the node and save them with `sheep disk export`. "+
+			"If it joins, its copies will be overwritten: what was written only there IS LOST.",
 			a.Addr(), by.Time.Local().Format(time.DateTime))
+	}
+	if n.Self.Lease {
+		what += " The node is serving in the old cluster, which stops when a majority has left it."
 	}
 	if style(c) == output.Text && (c.Bool("dry-run") || c.Bool("force")) {
 		s.printf("%s\n", what)
@@ -160,7 +178,8 @@ func (s *shell) rescueJoin(c *cli.Context, a *admin.Client) error {
 
 func (s *shell) rescueCancel(c *cli.Context, a *admin.Client) error {
 	err := s.confirm(c, "The nodes that wait for a rescue, or are superseded by one, will return to the old cluster. "+
-		"If a rescued node starts later, they stop serving again, and one of the two sides has to be given up.")
+		"Nothing is deleted, but the old cluster lacks what was written on rescued nodes. "+
+		"Such a node runs apart if it is started, until `sheep cluster rescue --undo` returns it.")
 	if err != nil {
 		return err
 	}
@@ -178,6 +197,41 @@ func (s *shell) rescueCancel(c *cli.Context, a *admin.Client) error {
 		s.printf("Nothing to cancel: no node that answers waits for a rescue\n")
 	default:
 		s.printf("Back in the old cluster: %s\n", strings.Join(r.Nodes, ", "))
+	}
+	return nil
+}
+
+func (s *shell) rescueUndo(c *cli.Context, a *admin.Client) error {
+	u, err := within(c, a.RescueUndoPreview)
+	if err != nil {
+		return fmt.Errorf("Failed to undo the rescue: %w", err)
+	}
+	what := undoWarning(a.Addr(), &u)
+	if style(c) == output.Text && (c.Bool("dry-run") || c.Bool("force")) {
+		s.printf("%s\n", what)
+	}
+	if !c.Bool("dry-run") {
+		if err := s.confirm(c, what); err != nil {
+			return err
+		}
+		s.inform(c, "\nWaiting for %s to restart in the old cluster...\n", a.Addr())
+		s.out.Flush()
+		if u, err = within(c, a.RescueUndo); err != nil {
+			return fmt.Errorf("Failed to undo the rescue: %w", err)
+		}
+		s.inform(c, "The node is in service again. `sheep node recovery` shows the progress of its resync.\n"+
+			"Restart every sheep-nbd that has used the rescued cluster.\n")
+	}
+	switch style(c) {
+	case output.JSON:
+		return output.Value(s.out, struct {
+			rescue.Undo
+			Undone bool `json:"undone"`
+		}{u, !c.Bool("dry-run")})
+	case output.Raw:
+		for _, name := range u.VDIs {
+			output.Fields(s.out, "vdi", name)
+		}
 	}
 	return nil
 }

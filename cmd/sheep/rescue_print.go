@@ -30,7 +30,7 @@ func (s *shell) rescuePreview(p *rescue.Preview) {
 		s.printf("\n")
 		t = output.NewTable(output.Column{Title: "VDI"}, output.Column{Title: "Size", Right: true}, output.Column{Title: "Fate"})
 		for _, v := range p.VDIs[:min(len(p.VDIs), rescueRowsMax)] {
-			t.Row(v.Name, units.Human(v.Size), fateWords(v))
+			t.Row(v.Name, units.Human(v.Size), fateWords(v, p.AsOf))
 		}
 		t.Write(s.out)
 	}
@@ -57,7 +57,7 @@ func survivorWords(n rescue.Node) string {
 	return words
 }
 
-func fateWords(v rescue.VDI) string {
+func fateWords(v rescue.VDI, asOf time.Time) string {
 	var parts []string
 	if v.MissingBytes > 0 {
 		parts = append(parts, units.Human(v.MissingBytes)+" missing")
@@ -68,6 +68,9 @@ func fateWords(v rescue.VDI) string {
 	if v.UndecodableBytes > 0 {
 		parts = append(parts, "encoded blocks missing in "+units.Human(v.UndecodableBytes))
 	}
+	if v.Fate == rescue.Unconfirmed && !asOf.IsZero() {
+		return "unconfirmed: may lack writes after " + asOf.Local().Format(time.DateTime)
+	}
 	if len(parts) == 0 {
 		return string(v.Fate)
 	}
@@ -77,15 +80,18 @@ func fateWords(v rescue.VDI) string {
 // rescueNotes says how far the tables can be trusted, and what else changes.
 func rescueNotes(p *rescue.Preview) (notes []string) {
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
-	add("Placement groups: %d intact, %d with an older copy, %d without a copy.", p.Groups.Intact, p.Groups.Older, p.Groups.Missing)
+	add("Placement groups, by the survivors' cluster map: %d in sync, %d with an older copy, %d without a copy.", p.Groups.Intact, p.Groups.Older, p.Groups.Missing)
 	if p.Groups.Undecodable > 0 {
 		add("In %d groups the survivors hold too few shards to decode the encoded blocks.", p.Groups.Undecodable)
 	}
-	if when := p.MapTime.Local().Format(time.DateTime); p.Complete {
+	switch {
+	case p.Complete:
 		add("The other node could change nothing alone: intact VDIs have every flushed write.")
-	} else {
-		add("The survivors' cluster map last changed at %s. Intact VDIs have every flushed write,\n"+
-			"unless the lost nodes kept running without the survivors after that time.", when)
+	case !p.AsOf.IsZero():
+		add("The survivors are known to be current until %s. If the lost nodes kept running after that,\n"+
+			"later writes, snapshots and VDIs are only on them. The survivors cannot tell whether they did.", p.AsOf.Local().Format(time.DateTime))
+	default:
+		add("The survivors' cluster map last changed at %s.", p.MapTime.Local().Format(time.DateTime))
 	}
 	for _, l := range p.Layers {
 		add("Unknown layer %06x (%s): written to a VDI or after a snapshot that this map does not know.", l.Vid, units.Human(l.Bytes))
@@ -110,8 +116,26 @@ func rescueWarning(p *rescue.Preview) string {
 	if len(addrs) == 0 {
 		return "The cluster will continue from the newest log that is left."
 	}
-	return fmt.Sprintf("The cluster will continue without %s. If these can still be started, start them instead. "+
-		"If they may be running, switch them off first: what guests write there will be lost.", strings.Join(addrs, ", "))
+	return fmt.Sprintf("The cluster will continue without %s. If these can still be started or reached, do that instead: it loses nothing. "+
+		"The rescued cluster lacks all writes that only they have. If they may be running, switch them off first.", strings.Join(addrs, ", "))
+}
+
+// undoWarning says what a rescued node loses when it returns to the old cluster.
+func undoWarning(addr string, u *rescue.Undo) string {
+	text := fmt.Sprintf("Node %s will leave the cluster that was rescued at %s, and return to the old one, in which %s serves. ",
+		addr, u.Time.Local().Format(time.DateTime), u.Addr)
+	switch more := len(u.VDIs) - rescueRowsMax; {
+	case u.Changed+len(u.VDIs) == 0:
+		return text + "No data has changed on it since the rescue, so no write is lost."
+	case len(u.VDIs) == 0:
+		text += "No existing VDI has changed on it."
+	case more > 0:
+		text += fmt.Sprintf("First save what you need with `sheep vdi export`: %s and %d more (--raw lists them) have changed on it.",
+			strings.Join(u.VDIs[:rescueRowsMax], ", "), more)
+	default:
+		text += "First save what you need with `sheep vdi export`. These VDIs have changed on it: " + strings.Join(u.VDIs, ", ") + "."
+	}
+	return text + " Everything that was written since the rescue IS LOST on this node."
 }
 
 func (s *shell) rescueRaw(p *rescue.Preview) {
@@ -135,20 +159,23 @@ func (s *shell) rescueNextSteps(p *rescue.Preview) {
 		return
 	}
 	s.printf("The cluster is rescued. Next steps:\n")
-	if p.Groups.ReadOnly > 0 {
-		s.printf("- Writes wait until more nodes have joined. To write with fewer copies: `sheep cluster set min-copies 1`.\n")
-	}
 	if len(p.Lost) > 0 {
-		s.printf("- If a lost node returns, run `sheep cluster rescue --join` on it.\n")
+		s.printf("- Bring back the lost nodes if you can, and keep their drives. `sheep cluster info` on such a node names its next step.\n")
+	}
+	if p.Groups.ReadOnly > 0 {
+		s.printf("- Writes wait until more nodes have joined. `sheep cluster set min-copies 1` allows them now, and one failed drive can lose them.\n")
 	}
 	if n := max(p.Groups.Older+p.Groups.Missing, p.Groups.Undecodable); n > 0 {
-		s.printf("- %d groups wait for the lost nodes. `sheep cluster recover force` continues without their data.\n", n)
+		s.printf("- %d groups wait for the lost nodes, which have their only current data. If none can return,\n"+
+			"  `sheep cluster recover force` lists what is lost, and continues without it.\n", n)
+		return // a removal would be refused
 	}
 	var lost []state.NodeID
 	for _, n := range p.Lost {
 		lost = append(lost, n.ID)
 	}
 	if len(lost) > 0 {
-		s.printf("- Add new nodes, and remove those that never return: %s.\n", removals(lost))
+		s.printf("- Add new nodes in place of those that never return, then remove these: %s.\n"+
+			"  A removed node cannot return with its data.\n", removals(lost))
 	}
 }

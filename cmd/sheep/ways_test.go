@@ -346,7 +346,7 @@ var routeOf = map[string]string{
 	"cluster join": "join", "cluster secure": "getSecurity setSecurity", "cluster recover force": "previewForce forceRecovery",
 	"cluster token create": "createJoinToken", "cluster token list": "listJoinTokens", "cluster token delete": "deleteJoinToken",
 	"cluster doctor": "doctor bundle",
-	"cluster rescue": "previewRescue rescue joinRescue cancelRescue", "cluster import": "NBD",
+	"cluster rescue": "previewRescue rescue joinRescue cancelRescue previewUndoRescue undoRescue", "cluster import": "NBD",
 
 	"cluster rotate-ca": "rotateAuthority", "access token refresh": "getAccess",
 

@@ -21,7 +21,7 @@ func TestRescueWithKHolders(t *testing.T) {
 		survivors := w.Others(lost...)
 		w.lose(lost...)
 		p := mustRescue(t, survivors[0])
-		if len(p.Survivors) != 2 || p.Groups.Undecodable != 0 || len(p.VDIs) != 1 || p.VDIs[0].Fate != rescue.Intact {
+		if len(p.Survivors) != 2 || p.Groups.Undecodable != 0 || len(p.VDIs) != 1 || p.VDIs[0].Fate != rescue.Unconfirmed {
 			t.Errorf("preview %+v", p)
 		}
 		v.holds("on the survivors")

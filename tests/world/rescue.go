@@ -45,3 +45,23 @@ func (m *Machine) Rejoin() error {
 	}
 	return m.Admin().AwaitRescue(ctx, n.Cluster())
 }
+
+// UndoRescue is `sheep cluster rescue --undo -f` on the machine. It returns when the node serves in
+// the old cluster. From then on World.Map is that cluster's, so call it for all rescued machines.
+func (m *Machine) UndoRescue() (rescue.Undo, error) {
+	ctx, cancel := context.WithTimeout(m.w.Ctx, rescueTimeout)
+	defer cancel()
+	u, err := m.Admin().RescueUndo(ctx)
+	if err == nil {
+		m.leadWorld()
+	}
+	return u, err
+}
+
+// leadWorld has World.Map go by this machine's map, although a higher index was seen before.
+func (m *Machine) leadWorld() {
+	now := m.Node().Map()
+	m.w.mu.Lock()
+	defer m.w.mu.Unlock()
+	m.w.newest = now
+}

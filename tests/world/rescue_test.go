@@ -1,7 +1,6 @@
 package world
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -134,7 +133,7 @@ func TestRescueFromOneOfThree(t *testing.T) {
 				survivor.CutPower() // it forgets how much of its log is committed, and some unflushed writes
 				survivor.Start()
 				p := mustRescue(t, survivor)
-				want := []rescue.VDI{{Name: "vm", Size: stripeCount << 22, Fate: rescue.Intact}, {Name: "vm:monday", Size: stripeCount << 22, Fate: rescue.Intact}}
+				want := []rescue.VDI{{Name: "vm", Size: stripeCount << 22, Fate: rescue.Unconfirmed}, {Name: "vm:monday", Size: stripeCount << 22, Fate: rescue.Intact}}
 				if len(p.Survivors) != 1 || len(p.Lost) != 2 || p.Groups.ReadOnly != 16 || !slices.Equal(p.VDIs, want) {
 					t.Errorf("preview %+v", p)
 				}
@@ -184,8 +183,9 @@ func TestN1NewestLogWins(t *testing.T) {
 	})
 }
 
-// TestN2N3OldMajorityKeepsRunning: a minority is rescued while the majority writes on. When the
-// network is back the majority stops, nothing of its history crosses, and its nodes can join.
+// TestN2N3OldMajorityKeepsRunning: a minority is rescued while the majority writes on. The
+// majority is switched off, and stays out of service when the network is back. Nothing of its
+// history crosses, and its nodes can join.
 func TestN2N3OldMajorityKeepsRunning(t *testing.T) {
 	for _, secure := range []bool{false, true} {
 		t.Run(fmt.Sprint("secure ", secure), func(t *testing.T) {
@@ -214,7 +214,11 @@ func TestN2N3OldMajorityKeepsRunning(t *testing.T) {
 					t.Errorf("two different snapshots have the origin %s", m.OriginOf(m.VDI(vid)))
 				}
 
+				w.Kill(Power, old...)
 				w.Net.HealAll()
+				for _, m := range old {
+					m.Start()
+				}
 				time.Sleep(10 * time.Second)
 				if _, err := guest.WriteAt(make([]byte, 4096), 0); !errors.Is(err, syscall.EIO) || !strings.Contains(err.Error(), "was rescued") {
 					t.Errorf("a client of the lost history writes: %v", err)
@@ -621,32 +625,5 @@ func TestRescueGivesUpANodeAheadOfAllLogs(t *testing.T) {
 		mustRejoin(t, ahead)
 		w.Pass(time.Minute)
 		monday.areOn(ahead, "vm:monday", "after the rescue")
-	})
-}
-
-// TestMistakenRescueIsCancelled: the rescued minority is given up, and the old majority continues.
-func TestMistakenRescueIsCancelled(t *testing.T) {
-	Run(t, Options{Secure: true}, func(t *testing.T, w *World) {
-		alone, old := w.Machine(0), w.Others(w.Machine(0))
-		w.createStriped("vm")
-		alone.Isolate()
-		w.untilNoLease(alone)
-		data := storeStripes(t, old[0], "vm", 1)
-		mustRescue(t, alone)
-		w.Net.HealAll()
-		time.Sleep(10 * time.Second)
-		alone.Scrap()
-		if r, err := old[0].Admin().RescueCancel(w.Ctx); err != nil || len(r.Nodes) != 2 {
-			t.Fatalf("cancel: %+v, %v", r, err)
-		}
-		time.Sleep(10 * time.Second) // World.Check goes by the rescued map, which is the newest
-		n := old[1].Node()
-		if !n.Leased() || n.Trust().Trust().Index != n.Map().Trust.Index {
-			t.Fatalf("lease %v; list of nodes at %d, in the map at %d", n.Leased(), n.Trust().Trust().Index, n.Map().Trust.Index)
-		}
-		got, d := make([]byte, 4096), w.Open(n.Client(), "vm")
-		if _, err := d.ReadAt(got, 0); err != nil || !bytes.Equal(got, data[0]) {
-			t.Errorf("the old majority's write is gone (%v)", err)
-		}
 	})
 }

@@ -39,6 +39,7 @@ var sentences = map[admin.Condition]finding{
 	admin.NoMajority:   {Tone: bad, Sentence: "Guests are paused: the cluster has no quorum."},
 	admin.Rescuing:     {Tone: bad, Sentence: "Guests are paused: the cluster is being rescued."},
 	admin.Superseded:   {Tone: bad, Sentence: "This node is not serving: the cluster was rescued without it."},
+	admin.Split:        {Tone: bad, Sentence: "A rescue has split the cluster, and both sides run."},
 	admin.CutOff:       {Tone: bad, Sentence: "This node is cut off from its cluster."},
 	admin.Electing:     {Tone: warn, Sentence: "The nodes are electing a leader."},
 	admin.DisksLost:    {Tone: bad, Sentence: "The drives with the only copies of some data are lost."},
@@ -145,7 +146,7 @@ func condition(st *admin.Status) finding {
 }
 
 func diskFindings(st *admin.Status) (list []finding) {
-	const makeRoom = "delete VDIs or snapshots with `sheep vdi delete`, or add a drive with `sheep node disk add`"
+	const makeRoom = "add a drive with `sheep node disk add`, or give up VDIs or snapshots with `sheep vdi delete`"
 	for _, d := range st.Disks {
 		detail := fmt.Sprintf("drive %s on %s: %s", d.Path, d.Node, cmp.Or(d.Fault, units.HumanFine(d.Avail)+" of "+units.HumanFine(d.Size)+" left"))
 		switch {
@@ -184,7 +185,7 @@ func nodeFindings(o *admin.Overview) (list []finding) {
 	for _, n := range o.Nodes {
 		switch {
 		case n.Self == nil && o.Status.State == "running":
-			list = append(list, finding{warn, "A node does not respond.", "no response from " + n.Label(), "start it, or remove it from the cluster"})
+			list = append(list, finding{warn, "A node does not respond.", "no response from " + n.Label(), "start it; if it is permanently lost, `sheep node rm` gives up its copies"})
 		case n.Self != nil && n.Self.Rot.Unrepairable+n.Self.Rot.Differ > 0:
 			list = append(list, finding{warn, "The scrub found damage that it could not repair.", "found by " + n.Label() + " since its start", "run `sheep cluster check`"})
 		}
