@@ -236,10 +236,9 @@ func (p *peer) Closed(c *wire.Conn, err error) {
 	}
 	calls := p.calls
 	p.calls = new(wire.Calls)
-	p.tried = time.Time{}
 	p.mu.Unlock()
 	calls.GiveUp(time.Time{}, true)
-	p.ensure()
+	p.ensure() // not at once if the peer hangs up on every new connection
 }
 
 // expire ends the connection to a peer that lets a call wait too long.
