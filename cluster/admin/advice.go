@@ -18,7 +18,7 @@ var advice = map[manage.Reason]string{
 	manage.CannotEncode:    "check /v1/status, then try again",
 	manage.NameReused:      "choose another with the field as",
 	manage.NotInTrash:      "GET /v1/trash lists the items",
-	manage.AlsoInTrash:     "DELETE /v1/trash/{id} purges that item; to purge the living one, delete it without purge first",
+	manage.AlsoInTrash:     "delete the living one without purge, which can be undone; DELETE /v1/trash/{id} destroys an item permanently",
 
 	// Mirrors
 	manage.UnknownMirror: "GET /v1/mirrors lists the sets",
@@ -27,7 +27,7 @@ var advice = map[manage.Reason]string{
 
 	// The cluster and its nodes
 	manage.UnknownNode:        "GET /v1/nodes lists the nodes",
-	manage.ShardsNeeded:       "keep it running until /v1/status shows no missing shards; if it is lost, see /v1/recovery/force",
+	manage.ShardsNeeded:       "keep it running until /v1/status shows no missing shards; if it is lost, GET /v1/recovery/force lists the data that is lost with it",
 	manage.TooFewNodes:        "wait for more nodes, or set the field few if they will join later",
 	manage.JoinFails:          "correct the daemon's --join, or set the field few to create a new cluster here",
 	manage.NotSecure:          "POST /v1/security secures it",

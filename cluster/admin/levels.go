@@ -33,7 +33,7 @@ func levelsOf(m *state.Map, nodes []Node) Levels {
 	for _, n := range nodes {
 		b := Behind{Node: &n.ID, Addr: n.Addr()}
 		if n.Self == nil {
-			b.Level, b.Program = heard[state.Member{Node: n.ID, Inc: n.Incarnation}], "it does not respond: start it, or remove it"
+			b.Level, b.Program = heard[state.Member{Node: n.ID, Inc: n.Incarnation}], "it does not respond: start it; if it is permanently lost, remove it, which gives up its copies"
 			count(b)
 			continue
 		}

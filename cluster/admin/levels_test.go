@@ -16,7 +16,7 @@ func TestLevelsOfNodesThatAreDown(t *testing.T) {
 		can   int
 		words string
 	}{
-		{"nobody heard of it", nil, 1, "waits for node c:1 (it does not respond: start it, or remove it)"},
+		{"nobody heard of it", nil, 1, "waits for node c:1 (it does not respond: start it; if it is permanently lost, remove it, which gives up its copies)"},
 		{"another incarnation was heard of", []NodeLevel{{Node: 2, Incarnation: 6, Level: 2}}, 1, "waits for node c:1"},
 		{"it ran the first release", []NodeLevel{{Node: 2, Incarnation: 7, Level: 1}}, 1, "waits for node c:1"},
 		{"it ran the second release", []NodeLevel{{Node: 2, Incarnation: 7, Level: 2}}, 2, "all nodes and clients support level 2"},

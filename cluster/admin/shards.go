@@ -33,15 +33,11 @@ func (f *facts) shards() manage.ShardStatus { return manage.SumShards(manage.Sha
 
 // undecodable is the diagnosis for stripes of which holders in service have lost too many shards.
 func (f *facts) undecodable() diagnosis {
-	d := diagnosis{DataAway, "degraded: reads of " + units.Count(f.shards().Unreadable, "stripe", "stripes") + " wait, too few of their shards are left" + f.downNodes(), f.startDown()}
-	switch away := f.missingDisks(); {
-	case d.next != "":
-	case len(away) > 0:
-		d.next = "mount " + some(away)
-	default:
+	d := diagnosis{DataAway, "degraded: reads of " + units.Count(f.shards().Unreadable, "stripe", "stripes") + " wait, too few of their shards are left" + f.downNodes(), f.bringBack()}
+	if d.next == "" {
 		d.next = "bring back the drives that failed"
 	}
-	d.next += "; otherwise `sheep cluster recover force` accepts the loss of that data"
+	d.next += orForce
 	return d
 }
 
@@ -71,7 +67,9 @@ func addShards(st *Status, sum manage.ShardStatus) {
 // lacks. They may be on that drive, and a removed drive cannot come back.
 func (s *Server) refuseLostShards(ctx context.Context, drive string) error {
 	missing := func(d Disk) bool { return (d.Path == filepath.Clean(drive) || d.ID == drive) && d.State == "missing" }
-	if !manage.HasCodes(s.node.Map()) || !slices.ContainsFunc(s.node.Self().Disks, missing) {
+	disks := s.node.Self().Disks
+	at := slices.IndexFunc(disks, missing)
+	if !manage.HasCodes(s.node.Map()) || at < 0 {
 		return nil
 	}
 	m, reports := s.node.Map(), map[state.GroupID]manage.ShardGroup{}
@@ -87,11 +85,10 @@ func (s *Server) refuseLostShards(ctx context.Context, drive string) error {
 		switch r := reports[g.ID]; {
 		case !slices.Contains(g.Holders, s.node.ID()):
 		case r.Unreadable > 0 && slices.Contains(r.Lacking, s.node.ID()):
-			return manage.Refuse(syscall.EBUSY, "", "some encoded data cannot be read without the shards on %s: mount it, "+
-				"or abandon that data with `sheep cluster recover force`", drive)
+			return manage.Refuse(syscall.EBUSY, "", "remove drive %s: some encoded data cannot be read without its shards: mount it"+orForce, disks[at].Path)
 		case r.Pending || !serves[g.Primary]:
-			return manage.Refuse(syscall.EBUSY, "", "it is not known yet whether encoded data needs the shards on %s: "+
-				"try again when `sheep cluster info` shows no waiting groups", drive)
+			return manage.Refuse(syscall.EBUSY, "", "remove drive %s: it is not known yet whether encoded data needs its shards: "+
+				"try again when `sheep cluster info` shows no waiting groups", disks[at].Path)
 		}
 	}
 	return nil

@@ -147,7 +147,7 @@ func (c *Consensus) fetchLog() {
 			remind = time.Now().Add(fetchRemind)
 			c.log.Error("cannot fetch raft's log: the other nodes have no quorum without this one", "reachable", len(others),
 				"next", "start the other nodes (of two nodes, the other needs this release); "+
-					"if they or their logs are lost, run `sheep cluster rescue` on a node that has its log")
+					"if they or their logs are lost, run `sheep cluster rescue` on a node that has its log, which gives up what only they know")
 		}
 	}
 	if err := c.finishFetching(); err != nil {

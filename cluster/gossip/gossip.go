@@ -251,7 +251,7 @@ func (d delegate) NotifyConflict(a, b *memberlist.Node) {
 	d.g.mu.Unlock()
 	if late {
 		d.g.log.Warn("two nodes have the same identity: one runs on a copy of the other's directory", "uuid", a.Name, "at", a.Address(), "and", b.Address(),
-			"next", "stop the node on the copy, and give it an empty directory")
+			"next", "stop the node on the copy, and start it on another, empty directory; keep the copy until the cluster is healthy")
 	}
 }
 

@@ -224,7 +224,7 @@ func (l *Leader) giveUpNodes(ctx context.Context, m *state.Map) {
 				ok := l.propose(ctx, "node out", &state.Command{NodeOut: &state.NodeOut{Node: n.ID, Out: true, IfDown: true}})
 				if ok {
 					l.log.Warn("node has been down for too long; rebuilding its data on other nodes", "node", n.ID, "addr", n.Addr,
-						"next", "start it, or remove it from the cluster")
+						"next", "start it; if it is permanently lost, `sheep node rm` gives up its copies")
 				}
 				return ok
 			})

@@ -239,7 +239,7 @@ func (l *Leader) Admit(ctx context.Context, c *consensus.Consensus, w *wire.Who)
 	}
 	if n := c.Map().NodeByUUID(w.UUID); n != nil {
 		if n.Removed {
-			return fmt.Errorf("%w: node %d was removed from this cluster: empty its directory to join again", ErrRefused, n.ID)
+			return fmt.Errorf("%w: node %d was removed from this cluster: %s", ErrRefused, n.ID, state.AfterRemoval)
 		}
 		if ago, _, ok := l.keeper.Heard(w.UUID); ok && ago < silentMax && n.Addr != w.Addr {
 			return fmt.Errorf("%w: node %d is running at %s: the directory at %s is a copy of its directory", ErrRefused, n.ID, n.Addr, w.Addr)

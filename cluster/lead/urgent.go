@@ -38,7 +38,7 @@ func (l *Leader) rebuildUrgently(ctx context.Context, m *state.Map) {
 		ok := l.propose(ctx, "node out", &state.Command{NodeOut: &state.NodeOut{Node: n.ID, Out: true, IfDown: true}})
 		if ok {
 			l.log.Warn("writes wait for a node that is down; rebuilding its data on other nodes now", "node", n.ID, "addr", n.Addr,
-				"next", "start it, or remove it from the cluster")
+				"next", "start it; if it is permanently lost, `sheep node rm` gives up its copies")
 		}
 		return ok
 	})

@@ -133,9 +133,11 @@ func (ds *disks) takeDir(ctx context.Context, dir string) (string, error) {
 	case ds.isMissing(id.Disk):
 		return id.Disk, ds.takeBack(ctx, id.Disk, dir)
 	case slices.Contains(self.Gone, id.Disk):
-		return "", fmt.Errorf("it holds drive %s, which was removed from this node: empty the directory first: %w", id.Disk, fs.ErrExist)
+		return "", fmt.Errorf("it holds drive %s, which was removed from this node: `sheep disk export` can read what is left on it; "+
+			"to use it again, empty the directory first, which destroys that: %w", id.Disk, fs.ErrExist)
 	case slices.ContainsFunc(self.Disks, func(k knownDisk) bool { return k.UUID == id.Disk }):
-		return "", fmt.Errorf("it is a copy of drive %s of this node: empty the directory first: %w", id.Disk, fs.ErrExist)
+		return "", fmt.Errorf("it is a copy of drive %s of this node: keep it while the cluster lacks any data; "+
+			"to use it as a new drive, empty the directory first, which destroys the copy: %w", id.Disk, fs.ErrExist)
 	case id.Cluster == state.BaseIdentity(ds.Cluster()) && id.Node == self.UUID:
 		f.disk = id.Disk // an earlier attempt
 	case id.Cluster == state.BaseIdentity(ds.Cluster()):
@@ -276,8 +278,8 @@ func (ds *disks) refuseLoss(d *disk) error {
 	if left == 0 {
 		return nil
 	}
-	return fmt.Errorf("%d groups have their only copy on it, or on another lost drive of this node: wait until other replicas have them, "+
-		"or abandon them with `sheep cluster recover force`: %w", left, syscall.EBUSY)
+	return fmt.Errorf("%d groups have their only copy on it, or on another lost drive of this node: mount or repair the drive, "+
+		"or start the nodes with their other copies; if that is impossible, `sheep cluster recover force` lists what is lost: %w", left, syscall.EBUSY)
 }
 
 // bytesOn is what the groups and shards on a disk take: all, and those of pools with a class.

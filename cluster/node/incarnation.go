@@ -229,7 +229,8 @@ func (s *stores) setAside(disks []found) (good []found, err error) {
 		why[f.disk] = f.stale
 		s.log.Error("a drive is not used; its data is rebuilt on other drives",
 			"dir", f.dir, "disk", f.disk, "why", f.stale,
-			"next", "`sheep node disk remove` it, empty its directory, then add it again")
+			"next", "keep it until `sheep cluster info` shows no missing data; then `sheep node disk remove` it, empty its directory, "+
+				"which destroys its copies, and add it again")
 	}
 	if len(why) == 0 {
 		return good, nil

@@ -76,7 +76,7 @@ func (s *stores) noteMissing(missing []knownDisk) error {
 	for _, k := range missing {
 		if k.Why != whyBack && !k.Lost {
 			s.log.Error("a drive of this node is missing; continuing with the other drives",
-				"dir", k.Dir, "disk", k.UUID, "why", k.Why, "next", "mount it; if it is permanently lost, run `sheep node disk remove`")
+				"dir", k.Dir, "disk", k.UUID, "why", k.Why, "next", "mount it; if it is permanently lost, `sheep node disk remove` gives up its copies")
 		}
 		changed = changed || !slices.Contains(s.self.get().Disks, k)
 	}
@@ -94,7 +94,7 @@ func (s *stores) noteMissing(missing []knownDisk) error {
 func (s *stores) refuseInstead(dir string) error {
 	for _, d := range s.disks() {
 		if d.State == DiskMissing && d.Dir == dir {
-			return fmt.Errorf("drive %s of this node is missing here: mount it, and it is used again; if it is permanently lost, `sheep node disk remove %s` first: %w",
+			return fmt.Errorf("drive %s of this node is missing here: mount it, and it is used again; if it is permanently lost, first give up its copies with `sheep node disk remove %s`: %w",
 				d.UUID, d.UUID, fs.ErrExist)
 		}
 	}

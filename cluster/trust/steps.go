@@ -76,7 +76,7 @@ func (m *Member) awaitReady(ctx context.Context, to state.Security) error {
 		for _, r := range m.Reports(ctx) {
 			plain = append(plain, r.Plain...)
 			if r.Fault != "" {
-				err = refuse(state.Busy, "node %s is not ready (%s): start it, or remove it", r.Addr, r.Fault)
+				err = refuse(state.Busy, "node %s is not ready (%s): start it; if it is permanently lost, remove it, which gives up its copies", r.Addr, r.Fault)
 			}
 		}
 		if slices.Sort(plain); err == nil && to == state.RequireTLS && len(plain) > 0 {

@@ -16,7 +16,7 @@ var advice = map[manage.Reason]string{
 	manage.CannotEncode:    "check `sheep cluster info`, then try again",
 	manage.NameReused:      "choose another with --as",
 	manage.NotInTrash:      "`sheep vdi list --trash` lists the items",
-	manage.AlsoInTrash:     "purge that item with --id, or delete the existing one without --purge first",
+	manage.AlsoInTrash:     "delete the existing one without --purge, which can be undone, or destroy that item permanently with --id",
 	manage.SnapshotsRemain: "Run the command with --with-snapshots to delete the snapshots too.",
 	manage.CopiesStalled:   "`sheep cluster info` shows nodes that are down and drives that are full.",
 
@@ -27,7 +27,7 @@ var advice = map[manage.Reason]string{
 
 	// The cluster and its nodes
 	manage.UnknownNode:          "`sheep node list` shows the nodes",
-	manage.ShardsNeeded:         "keep it running until `sheep cluster info` shows no missing shards; if it is lost, see `sheep cluster recover force`",
+	manage.ShardsNeeded:         "keep it running until `sheep cluster info` shows no missing shards; if it is lost, `sheep cluster recover force` lists the data that is lost with it",
 	manage.CannotSpare:          "use --wait TIME to wait for the turn, or -f to accept the pause",
 	manage.TooFewNodes:          "wait for more nodes, or use -f if they will join later",
 	manage.JoinFails:            "correct --join, or use -f to create a new cluster here",

@@ -51,7 +51,7 @@ func (e *examiner) space() string {
 		return notMeasured
 	}
 	for _, text := range space.Warnings {
-		e.found(warning, "see `sheep cluster space`; add drives, or delete VDIs and snapshots", "%s", text)
+		e.found(warning, "see `sheep cluster space`; add drives, or delete VDIs and snapshots that you can do without", "%s", text)
 	}
 	for _, s := range e.Status.Shortages {
 		e.found(warning, "free space there, or add a drive with `sheep node disk add`", "copies wait for space; missing: %s", s.Text())

@@ -232,7 +232,7 @@ func (j *job) compare(ctx context.Context) error {
 	for _, n := range j.snapshots {
 		v := copyOf(have, n)
 		if v == nil {
-			return fmt.Errorf("%w, and it lacks snapshot %d: rename or delete it to import the VDI again", staging.ErrExists, n.Number)
+			return fmt.Errorf("%w, and it lacks snapshot %d: rename it to import the VDI again; deleting it gives up what was written since", staging.ErrExists, n.Number)
 		}
 		j.report(n, v, Present)
 	}
@@ -241,7 +241,7 @@ func (j *job) compare(ctx context.Context) error {
 	}
 	err := j.equal(ctx, *j.working)
 	if errors.Is(err, errDiffers) {
-		return fmt.Errorf("%w, and it differs from the source: rename or delete it to import the VDI again", staging.ErrExists)
+		return fmt.Errorf("%w, and it differs from the source: rename it to import the VDI again; deleting it gives up what was written since", staging.ErrExists)
 	}
 	if err == nil {
 		j.report(*j.working, nil, Present)
