@@ -166,6 +166,30 @@ func TestBackupCopyBesideTheMirror(t *testing.T) {
 	})
 }
 
+// Each round gives the copy another identity, and this one also another name.
+func TestStandbyBacksUpToAThirdCluster(t *testing.T) {
+	small(t, func(a, b *site) {
+		far := world.New(a.T, world.Options{Nodes: 1, Groups: 4})
+		defer far.End()
+		far.Found()
+		c := &site{T: a.T, w: far, user: far.Program("user"), other: a}
+		to, err := archive.NewCluster(*c.target(), b.m())
+		a.ok(err)
+		a.create("db0", object)
+		for i := range byte(3) {
+			name := fmt.Sprint("db", i+1)
+			a.rename(fmt.Sprint("db", i), name)
+			a.write(name, 0, noise(i, 4096))
+			b.pull(mirror.Updated)
+			time.Sleep(time.Second)
+			if done, err := b.newRun(to).Disk(b.w.Ctx, name); err != nil || done.Full != (i == 0) {
+				a.Fatalf("backup %d: %+v, %v", i, done, err)
+			}
+			c.equal(name)
+		}
+	})
+}
+
 func TestRestoredVDIReturnsToItsSet(t *testing.T) {
 	small(t, func(a, b *site) {
 		here, there := a.directory(), b.directory()

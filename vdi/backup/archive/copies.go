@@ -34,12 +34,17 @@ func (c *Cluster) Locate(ctx context.Context, vdis []*Subject, warn func(string)
 		case own != nil && !errors.Is(c.To.Unchanged(ctx, own.Name), backup.ErrChanged):
 			v.Key = own.Name // it is not renamed, because the mirror needs the VDI's name
 		default:
-			v.Err = fmt.Errorf("the other cluster is the other site of mirror set %s, and no backup replaces a VDI of the set: "+
-				"back it up to another target, and name the VDIs for this one: %w", set, fs.ErrExist)
+			v.Err = takenf("the target is the other site of mirror set %s, and no backup replaces a VDI of the set: "+
+				"back it up to another target, and name the VDIs for this one", set)
 		}
 	}
 	c.sweep(ctx, m, from)
 	return nil
+}
+
+// takenf says that a VDI's name in the other cluster is not free for a copy.
+func takenf(format string, args ...any) error {
+	return &kindError{fmt.Errorf(format, args...), fs.ErrExist}
 }
 
 // sharedSet returns the mirror set that has a VDI's name both in its cluster and in the other
@@ -155,11 +160,11 @@ func (c *Cluster) vacate(ctx context.Context, v *Subject, warn func(string)) err
 		return nil
 	}
 	if s := m.MirrorOf(w); s != nil {
-		return fmt.Errorf("the other cluster has a VDI of this name in its mirror set %s: rename one of them, or back up to another target: %w", s.Name, fs.ErrExist)
+		return takenf("the other cluster has a VDI of this name in its mirror set %s: back up to another target, or rename one of them", s.Name)
 	}
 	if slices.Contains(newSubject(m, v.Name).identities(), backup.Original(v.work)) {
-		return fmt.Errorf("it is a copy, and no backup replaces its original in the other cluster: name the VDIs to back up, "+
-			"or give this one the setting backup=false: %w", fs.ErrExist)
+		return takenf("it is a copy, and no backup replaces its original in the other cluster: name the VDIs to back up, " +
+			"or give this one the setting backup=false")
 	}
 	aside := v.Name
 	for n := 2; m.Newest(aside) != nil || v.m.Working(aside) != nil; n++ {
