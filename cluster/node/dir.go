@@ -54,6 +54,8 @@ type identity struct {
 	Disks []knownDisk `json:"disks,omitempty"`
 	// Gone are disks that were removed from this node. If one turns up again it is not used.
 	Gone []string `json:"gone,omitempty"`
+	// Vacated are the directories that held a drive of this node, and no longer do (vacated.go).
+	Vacated []string `json:"vacated,omitempty"`
 	// Alone says that the cluster has no other node from which raft's log could be fetched.
 	Alone bool `json:"alone,omitempty"`
 	// Repairs records the damage that the node has found in its metadata (metadata.go).
@@ -262,6 +264,7 @@ func (d *dir) change(f func(*identity)) error {
 	id := d.id
 	id.Incarnations, id.Disks, id.Gone = slices.Clone(id.Incarnations), slices.Clone(id.Disks), slices.Clone(id.Gone)
 	f(&id)
+	id.Vacated = vacated(id.Vacated, d.id.Disks, id.Disks)
 	if err := d.write(id); err != nil {
 		return err
 	}

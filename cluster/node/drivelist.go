@@ -30,6 +30,7 @@ type driveList struct {
 	First   string      `json:"first"`   // the node's first directory
 	Drives  []knownDisk `json:"drives"`
 	Gone    []string    `json:"gone,omitempty"`
+	Vacated []string    `json:"vacated,omitempty"`
 	// Diverged and Unmarked are those of epoch/rescue.json.
 	Diverged bool     `json:"diverged,omitempty"`
 	Unmarked []string `json:"unmarked,omitempty"`
@@ -62,7 +63,7 @@ func (s *stores) writeDriveList(st *objstore.Store) error {
 	}
 	rescued := s.rescuer.file.Load()
 	list, err := json.Marshal(driveList{Version: 1, Node: self.UUID, Cluster: self.Cluster, First: s.named[0], Drives: self.Disks, Gone: self.Gone,
-		Diverged: rescued.Diverged, Unmarked: rescued.Unmarked})
+		Vacated: self.Vacated, Diverged: rescued.Diverged, Unmarked: rescued.Unmarked})
 	if err == nil {
 		err = updateMeta(st, driveListMeta, list)
 	}

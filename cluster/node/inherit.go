@@ -58,7 +58,7 @@ func (s *stores) inherit(m *state.Map, old *state.Node, drives []drive) error {
 	}
 	err = s.self.change(func(id *identity) {
 		id.Replacing, id.Former, id.Format = false, append(former, old.UUID), m.Level()
-		id.Incarnations, id.Disks, id.Gone = h.history, known, gone
+		id.Incarnations, id.Disks, id.Gone, id.Vacated = h.history, known, gone, h.list.Vacated
 	})
 	if err != nil {
 		return err

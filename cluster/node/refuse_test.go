@@ -182,9 +182,10 @@ func TestR5MissingDiskIsNotReplaced(t *testing.T) {
 		t.Errorf("something was written where no disk is mounted: %v", names)
 	}
 
-	// Found in another place, beside a new disk: that is all of it.
+	// Found in another place, beside a new disk: that is all of it. Its old place stays empty.
 	stop(t, n)
-	cfg.Dirs = append(cfg.Dirs, elsewhere)
+	fresh := filepath.Join(dir, "fresh")
+	cfg.Dirs = []string{cfg.Dirs[0], fresh, second, elsewhere}
 	n = startNode(t, cfg)
 	eventually(t, 10*time.Second, "it serves", allServe(n))
 	eventually(t, 10*time.Second, "the disk is taken back", func() bool { return len(n.Stores()) == 3 && len(lostGroups(n)) == 0 })
@@ -208,7 +209,7 @@ func TestR5MissingDiskIsNotReplaced(t *testing.T) {
 		t.Errorf("%d stores are open", got)
 	}
 	stop(t, n)
-	if err := os.CopyFS(filepath.Join(dir, "copy"), os.DirFS(second)); err != nil {
+	if err := os.CopyFS(filepath.Join(dir, "copy"), os.DirFS(fresh)); err != nil {
 		t.Fatal(err)
 	}
 	cfg.Dirs = append(cfg.Dirs, elsewhere, filepath.Join(dir, "copy"))
