@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Every call to the disk is watched, except reads of what is in memory. A call that has not come
-// back after Config.HangTimeout is late. It ends the disk if Config.MayEnd allows it.
+// Every call to the disk is watched. A call that has not come back after Config.HangTimeout is
+// late. It ends the disk if Config.MayEnd allows it.
 //
 // The watcher counts time in ticks of its own. They stand still while this process does not run, so
 // a process that was stopped, or gets no processor, does not take its disk for hung. On a disk that
@@ -45,6 +45,7 @@ const (
 	callStatfs
 	callLock
 	callRead
+	callReadCached
 	callWrite
 	callSync
 	callWriteBehind
@@ -60,12 +61,13 @@ const (
 )
 
 var callNames = [...]string{"open", "create", "link", "make directory", "remove", "rename", "read directory", "sync directory", "sync file system", "query free space of",
-	"lock", "read", "write", "sync", "begin write-back of", "wait for write-back of", "begin to read", "drop from memory part of", "punch", "allocate", "query the size of", "set attribute of", "get attribute of", "close"}
+	"lock", "read", "read ahead in", "write", "sync", "begin write-back of", "wait for write-back of", "begin to read", "drop from memory part of", "punch", "allocate", "query the size of", "set attribute of", "get attribute of", "close"}
 
 type watchSlot struct {
 	since atomic.Int64 // tick it began at; 0: free
 	call  atomic.Uint32
 	name  atomic.Pointer[string]
+	busy  *atomic.Int32 // watch.busy, if this call counts there
 }
 
 // watch is the watcher of one store.
@@ -77,6 +79,8 @@ type watch struct {
 	tick     atomic.Int64
 	next     atomic.Uint32
 	late     atomic.Int64 // ticks that the oldest late call is there; 0: none is late
+	busy     atomic.Int32 // calls in progress, except for reads from the page cache
+	hits     atomic.Int32 // reads from the page cache since the last miss, up to hitsTrusted
 	slots    [watchSlots]watchSlot
 	stop     chan struct{}
 	stopped  sync.Once
@@ -160,6 +164,10 @@ func (w *watch) enter(c diskCall, name *string) *watchSlot {
 		if s.since.Load() == 0 && s.since.CompareAndSwap(0, now) {
 			s.call.Store(uint32(c))
 			s.name.Store(name)
+			if s.busy = nil; c != callReadCached {
+				s.busy = &w.busy
+				w.busy.Add(1)
+			}
 			return s
 		}
 	}
@@ -167,9 +175,13 @@ func (w *watch) enter(c diskCall, name *string) *watchSlot {
 }
 
 func (s *watchSlot) leave() {
-	if s != nil {
-		s.since.Store(0)
+	if s == nil {
+		return
 	}
+	if s.busy != nil {
+		s.busy.Add(-1)
+	}
+	s.since.Store(0)
 }
 
 // do makes a call, in place or detached.

@@ -134,6 +134,30 @@ func (h *watchedFile) ReadAt(p []byte, off int64) (int, error) {
 	return h.read(p, off, vfs.File.ReadAt)
 }
 
+// hitsTrusted is how many reads in a row must have found their pages before the next is expected to.
+const hitsTrusted = 4096
+
+// ReadNowait runs in goroutines that serve all drives, such as a connection's reader. A miss starts
+// readahead, which may wait for the drive (vfs/nowait.go), so the page cache is probed first. That
+// adds a third to a cached read. It is left out while the drive is idle and all reads are hits.
+func (h *watchedFile) ReadNowait(p []byte, off int64) (int, error) {
+	w := h.w
+	trusted := w.hits.Load() >= hitsTrusted
+	if (!trusted || w.busy.Load() > 0) && vfs.Misses(h.File, off, int64(len(p))) {
+		w.hits.Store(0)
+		return 0, vfs.ErrWouldBlock
+	}
+	s := w.enter(callReadCached, &h.name)
+	n, err := h.File.ReadNowait(p, off)
+	s.leave()
+	if err != nil {
+		w.hits.Store(0)
+	} else if !trusted {
+		w.hits.Add(1)
+	}
+	return n, err
+}
+
 func (h *watchedFile) ReadDirect(p []byte, off int64) (int, error) {
 	return h.read(p, off, vfs.File.ReadDirect)
 }

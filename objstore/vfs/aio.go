@@ -95,17 +95,13 @@ func supportsReadQueue(dir string) error {
 	return os.NewSyscallError("cachestat", unix.Cachestat(uint(f.fd), &unix.CachestatRange{}, new(unix.Cachestat_t), 0))
 }
 
-// Uncached needs cachestat, which Linux has since 6.5. A failed ReadNowait would tell the same, but
-// it also starts a read into the page cache.
 func (q *aioQueue) Uncached(file File, off, n int64) bool {
 	f, ok := file.(*osFile)
 	if !ok {
 		return false
 	}
-	var st unix.Cachestat_t
-	span := unix.CachestatRange{Off: uint64(off), Len: uint64(n)}
-	_, _, errno := unix.RawSyscall6(unix.SYS_CACHESTAT, uintptr(f.fd), uintptr(unsafe.Pointer(&span)), uintptr(unsafe.Pointer(&st)), 0, 0, 0)
-	return errno == 0 && st.Cache == 0
+	pages, known := f.cachedPages(off, n)
+	return known && pages == 0
 }
 
 func (q *aioQueue) Prepare(slot int, file File, p []byte, off int64) bool {

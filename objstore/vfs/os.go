@@ -7,12 +7,9 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strconv"
 	"sync"
 	"sync/atomic"
-	"syscall"
-	"unsafe"
 
 	"github.com/pkg/xattr"
 	"golang.org/x/sys/unix"
@@ -187,32 +184,6 @@ func (f *osFile) readFull(fd int, p []byte, off int64) (int, error) {
 		}
 	}
 	return done, nil
-}
-
-// ReadNowait is a raw call: it cannot block, so the scheduler need not know
-// of it.
-func (f *osFile) ReadNowait(p []byte, off int64) (int, error) {
-	if len(p) == 0 {
-		return 0, nil
-	}
-	iov := unix.Iovec{Base: unsafe.SliceData(p)}
-	iov.SetLen(len(p))
-	n, _, errno := syscall.RawSyscall6(unix.SYS_PREADV2, uintptr(f.fd), uintptr(unsafe.Pointer(&iov)), 1,
-		uintptr(off), 0, unix.RWF_NOWAIT)
-	runtime.KeepAlive(p)
-	switch {
-	case errno == unix.EAGAIN || errno == unix.EINTR:
-		return 0, ErrWouldBlock
-	case errno == unix.EOPNOTSUPP || errno == unix.ENOSYS:
-		return 0, ErrWouldBlock // not on this file system: let a worker read
-	case errno != 0:
-		return 0, pathError("read", f.name, errno)
-	case n == 0:
-		return 0, io.EOF
-	case int(n) < len(p):
-		return int(n), ErrWouldBlock
-	}
-	return int(n), nil
 }
 
 // directFD opens the second descriptor at its first use.
