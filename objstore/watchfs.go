@@ -139,7 +139,7 @@ const hitsTrusted = 4096
 
 // ReadNowait runs in goroutines that serve all drives, such as a connection's reader. A miss starts
 // readahead, which may wait for the drive (vfs/nowait.go), so the page cache is probed first. That
-// adds a third to a cached read. It is left out while the drive is idle and all reads are hits.
+// is a second system call, so it is left out while the drive is idle and all reads are hits.
 func (h *watchedFile) ReadNowait(p []byte, off int64) (int, error) {
 	w := h.w
 	trusted := w.hits.Load() >= hitsTrusted

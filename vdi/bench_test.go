@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"syscall"
 	"testing"
 	"time"
 
@@ -79,6 +80,7 @@ func benchmark(b *testing.B, kind wire.Kind, nodes int) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	b.ReportAllocs()
 	b.SetBytes(4096)
+	began := cpuTime()
 	for b.Loop() {
 		var op *client.Op
 		select {
@@ -94,6 +96,14 @@ func benchmark(b *testing.B, kind wire.Kind, nodes int) {
 	for range depth {
 		<-ops
 	}
+	b.ReportMetric(float64(cpuTime()-began)/float64(b.N), "cpu-ns/op")
+}
+
+// cpuTime is what this process has used, in nanoseconds.
+func cpuTime() int64 {
+	var r syscall.Rusage
+	syscall.Getrusage(syscall.RUSAGE_SELF, &r)
+	return r.Utime.Nano() + r.Stime.Nano()
 }
 
 func BenchmarkRandomRead4K(b *testing.B)     { benchmark(b, wire.KindRead, 3) }
