@@ -2,42 +2,18 @@ package offline
 
 import (
 	"context"
-	"fmt"
-	"io/fs"
 
 	"github.com/sheepdog-go/sheepdog/nbd"
+	"github.com/sheepdog-go/sheepdog/vdi/readonly"
 )
 
 // Backend serves an image over NBD, read-only, under a name and as the default export. Missing data
 // gives EIO, unless the image was opened with Options.Holes. failed, if not nil, is told why each
 // read fails; it may be called concurrently.
 func Backend(im *Image, name, description string, failed func(error)) nbd.Backend {
-	return &backend{im, failed, nbd.ExportInfo{Name: name, Description: description, Size: uint64(im.Size()), ReadOnly: true, MultiConn: true, BlockStatus: true}}
-}
-
-type backend struct {
-	im     *Image
-	failed func(error)
-	info   nbd.ExportInfo
-}
-
-func (b *backend) List(context.Context) ([]nbd.ExportInfo, error) {
-	return []nbd.ExportInfo{b.info}, nil
-}
-
-func (b *backend) Info(_ context.Context, name string) (nbd.ExportInfo, error) {
-	if name != "" && name != b.info.Name {
-		return nbd.ExportInfo{}, fmt.Errorf("export %q: this server has only %q: %w", name, b.info.Name, fs.ErrNotExist)
-	}
-	return b.info, nil
-}
-
-func (b *backend) Open(ctx context.Context, name string) (nbd.Device, nbd.ExportInfo, error) {
-	info, err := b.Info(ctx, name)
-	if err != nil {
-		return nil, info, err
-	}
-	return &device{b, make(chan struct{}, requestsMax)}, info, nil
+	return readonly.New(name, description, uint64(im.Size()), func(context.Context) readonly.Handler {
+		return (&connection{im, failed, make(chan struct{}, requestsMax)}).submit
+	})
 }
 
 const (
@@ -47,38 +23,38 @@ const (
 	statusBytesMax = 1 << 30
 )
 
-type device struct {
-	*backend
-	turns chan struct{}
+type connection struct {
+	im     *Image
+	failed func(error)
+	turns  chan struct{}
 }
 
-// Submit does not wait. The server bounds the requests that are under way.
-func (d *device) Submit(r *nbd.Request) {
+// submit does not wait. The server bounds the requests that are under way.
+func (c *connection) submit(r *nbd.Request) {
 	go func() {
-		d.turns <- struct{}{}
-		err := d.do(r)
-		<-d.turns
-		if err != nil && d.failed != nil {
-			d.failed(err)
+		c.turns <- struct{}{}
+		err := c.do(r)
+		<-c.turns
+		if err != nil && c.failed != nil {
+			c.failed(err)
 		}
 		r.Done(err)
 	}()
 }
 
-func (d *device) do(r *nbd.Request) (err error) {
-	switch r.Op {
-	case nbd.OpRead:
-		_, err = d.im.ReadAt(r.Data, int64(r.Offset))
-	case nbd.OpBlockStatus:
-		d.status(r)
+func (c *connection) do(r *nbd.Request) error {
+	if r.Op == nbd.OpBlockStatus {
+		c.status(r)
+		return nil
 	}
-	return err // there is nothing to flush, and the server refuses writes
+	_, err := c.im.ReadAt(r.Data, int64(r.Offset))
+	return err
 }
 
 // status answers for base:allocation, the export's only context. Missing data counts as data, so
 // that a client which skips holes reads it and gets the error.
-func (d *device) status(r *nbd.Request) {
-	for e := range d.im.Extents(int64(r.Offset), int64(min(r.Length, statusBytesMax))) {
+func (c *connection) status(r *nbd.Request) {
+	for e := range c.im.Extents(int64(r.Offset), int64(min(r.Length, statusBytesMax))) {
 		var flags uint64
 		if e.Zero {
 			flags = nbd.StateHole | nbd.StateZero
@@ -88,6 +64,3 @@ func (d *device) status(r *nbd.Request) {
 		}
 	}
 }
-
-func (d *device) Push()        {}
-func (d *device) Close() error { return nil }

@@ -10,11 +10,11 @@ package export
 import (
 	"context"
 	"fmt"
-	"io/fs"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
+	"github.com/sheepdog-go/sheepdog/vdi/readonly"
 )
 
 // statusObjectsMax bounds the work for one block status request. The client asks for the rest.
@@ -22,8 +22,8 @@ const statusObjectsMax = 1024
 
 // Backend is an nbd.Backend with one export, which is also the default export.
 type Backend struct {
+	nbd.Backend
 	image *backup.Image
-	info  nbd.ExportInfo
 	cache *cache
 }
 
@@ -34,8 +34,11 @@ func New(image *backup.Image, name string, cipher client.Cipher) (*Backend, erro
 	if (h.Encryption != nil) != (cipher != nil) {
 		return nil, fmt.Errorf("export %s: an encrypted VDI needs its key, and no other VDI takes one", h.Disk)
 	}
-	info := nbd.ExportInfo{Name: name, Description: "backup of " + h.Name(), Size: h.Size, ReadOnly: true, MultiConn: true, BlockStatus: true}
-	return &Backend{image: image, info: info, cache: newCache(image, cipher)}, nil
+	b := &Backend{image: image, cache: newCache(image, cipher)}
+	b.Backend = readonly.New(name, "backup of "+h.Name(), h.Size, func(ctx context.Context) readonly.Handler {
+		return (&connection{Backend: b, ctx: ctx}).submit
+	})
+	return b, nil
 }
 
 // Close stops reading ahead.
@@ -48,57 +51,31 @@ func (b *Backend) Damage() error {
 	return b.cache.damage
 }
 
-func (b *Backend) List(context.Context) ([]nbd.ExportInfo, error) {
-	return []nbd.ExportInfo{b.info}, nil
-}
-
-func (b *Backend) Info(_ context.Context, name string) (nbd.ExportInfo, error) {
-	if name != "" && name != b.info.Name {
-		return nbd.ExportInfo{}, fmt.Errorf("the only export is %s: %w", b.info.Name, fs.ErrNotExist)
-	}
-	return b.info, nil
-}
-
-func (b *Backend) Open(ctx context.Context, name string) (nbd.Device, nbd.ExportInfo, error) {
-	info, err := b.Info(ctx, name)
-	if err != nil {
-		return nil, info, err
-	}
-	return &device{Backend: b, ctx: ctx}, info, nil
-}
-
-// device is one connection.
-type device struct {
+type connection struct {
 	*Backend
 	ctx  context.Context
 	next uint64 // where the last read ended
 }
 
-func (d *device) Push()        {}
-func (d *device) Close() error { return nil }
-
-func (d *device) Submit(r *nbd.Request) {
-	switch r.Op {
-	case nbd.OpRead:
-		sequential := r.Offset == d.next && r.Offset > 0
-		d.next = r.Offset + r.Length
-		if last := uint32((d.next - 1) / client.ObjectSize); sequential {
-			d.cache.prefetch(last)
-		}
-		go func() { r.Done(d.read(r)) }()
-	case nbd.OpBlockStatus:
-		go func() { r.Done(d.status(r)) }()
-	default: // a flush: the server refuses all changes
-		r.Done(nil)
+func (c *connection) submit(r *nbd.Request) {
+	if r.Op == nbd.OpBlockStatus {
+		go func() { r.Done(c.status(r)) }()
+		return
 	}
+	sequential := r.Offset == c.next && r.Offset > 0
+	c.next = r.Offset + r.Length
+	if last := uint32((c.next - 1) / client.ObjectSize); sequential {
+		c.cache.prefetch(last)
+	}
+	go func() { r.Done(c.read(r)) }()
 }
 
-func (d *device) read(r *nbd.Request) error {
+func (c *connection) read(r *nbd.Request) error {
 	for done := 0; done < len(r.Data); {
 		at := r.Offset + uint64(done)
 		within := int(at % client.ObjectSize)
 		n := min(len(r.Data)-done, client.ObjectSize-within)
-		data, err := d.cache.get(d.ctx, uint32(at/client.ObjectSize))
+		data, err := c.cache.get(c.ctx, uint32(at/client.ObjectSize))
 		if err != nil {
 			return err
 		}
@@ -113,10 +90,10 @@ func (d *device) read(r *nbd.Request) error {
 }
 
 // status reports whole objects as holes or data.
-func (d *device) status(r *nbd.Request) error {
+func (c *connection) status(r *nbd.Request) error {
 	at, end := r.Offset, r.Offset+r.Length
 	for range statusObjectsMax {
-		holds, err := d.image.Holds(d.ctx, uint32(at/client.ObjectSize))
+		holds, err := c.image.Holds(c.ctx, uint32(at/client.ObjectSize))
 		if err != nil {
 			return err
 		}
