@@ -68,7 +68,7 @@ func (s *shell) importImage(c *cli.Context, from, name string, keep redundancy) 
 		return err
 	}
 	return s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
-		return job.Run(ctx, &staging.Disk{Client: cl, Propose: propose, Name: name, Class: c.String("class"), Code: keep.coding, Encryption: encryption, Keys: keys}, keep.copies, bars.report)
+		return job.Run(ctx, &staging.Disk{Cluster: staging.On(cl, propose), Name: name, Class: c.String("class"), Code: keep.coding, Encryption: encryption, Keys: keys}, keep.copies, bars.report)
 	})
 }
 

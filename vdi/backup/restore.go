@@ -84,7 +84,7 @@ func (t *Target) Update(ctx context.Context, name string, in *bufio.Reader) (*He
 }
 
 func (t *Target) stage(name string) *staged {
-	return &staged{Disk: staging.Disk{Client: t.Client, Propose: t.Propose, Name: name}, t: t}
+	return &staged{Disk: staging.Disk{Cluster: staging.On(t.Client, t.Propose), Name: name}, t: t}
 }
 
 func (s *staged) run(ctx context.Context, r *Reader) (*Head, error) {

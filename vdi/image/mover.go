@@ -43,7 +43,7 @@ func (mv *Mover) Fill(ctx context.Context, m *manage.Manager, r manage.CreateReq
 		}
 	}
 	return mv.Connect(ctx, func(cl *client.Client) error {
-		d := &staging.Disk{Client: cl, Propose: m.Cluster.Propose, Name: r.Name, Class: r.Class, Code: r.Coding(), Encryption: r.Encryption, Keys: mv.NewKeys}
+		d := &staging.Disk{Cluster: staging.On(cl, m.Cluster.Propose), Name: r.Name, Class: r.Class, Code: r.Coding(), Encryption: r.Encryption, Keys: mv.NewKeys}
 		if !r.FullCopy {
 			return d.Make(ctx, r.Size, r.Copies, func(ctx context.Context, to *client.Disk) error { return provision(ctx, to, report) })
 		}

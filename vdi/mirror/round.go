@@ -82,7 +82,7 @@ func (r *round) pull(ctx context.Context, abandon string) (updated bool, err err
 	return false, fmt.Errorf("the other site offers no round: %w", state.ErrStale)
 }
 
-func (r *round) cluster() *staging.Disk { return &staging.Disk{Client: r.Client, Propose: r.Propose} }
+func (r *round) cluster() staging.Cluster { return staging.On(r.Client, r.Propose) }
 
 // do has a command done at this site, and reads the map that shows it.
 func (r *round) do(ctx context.Context, cmd state.Command) error {

@@ -6,29 +6,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"syscall"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
-	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
-const (
-	// endTimeout bounds how long it takes to give up what was made.
-	endTimeout = 15 * time.Second
-	// againPause is before a snapshot is tried again that not every group could take part in.
-	againPause = time.Second
-)
+// endTimeout bounds how long it takes to give up what was made.
+const endTimeout = 15 * time.Second
 
 // Disk is the disk restoring/Name.
 type Disk struct {
-	Client *client.Client
-	// Propose has a command agreed on. A refusal is no error: the Result's Code says so.
-	Propose func(ctx context.Context, cmd *state.Command) (state.Result, error)
-	Name    string // that the disk gets when it is whole
+	Cluster
+	Name string // that the disk gets when it is whole
 
 	// Encryption, if not nil, has Make make an encrypted disk, which Keys unlock.
 	Encryption *state.Encryption
@@ -45,36 +36,11 @@ type Disk struct {
 // ErrReplaced says that the staging VDI is no longer the one that Begin made.
 var ErrReplaced = errors.New("it was deleted meanwhile, or another restore or import has replaced it")
 
-// Do has a command done. A refusal is an error.
-func (d *Disk) Do(ctx context.Context, cmd state.Command) (state.Result, error) {
-	return d.manager().Do(ctx, cmd)
-}
-
-func (d *Disk) manager() *manage.Manager { return &manage.Manager{Cluster: wired{d}} }
-
-// wired is the cluster as the Disk's client sees it.
-type wired struct{ d *Disk }
-
-func (w wired) Map(ctx context.Context) (*state.Map, error)              { return w.d.current(ctx), nil }
-func (w wired) Family(ctx context.Context, _ string) (*state.Map, error) { return w.Map(ctx) }
-
-func (w wired) FamilyAfter(ctx context.Context, _ string, index uint64) (*state.Map, error) {
-	return w.d.Client.WaitMap(ctx, index+1)
-}
-
-func (w wired) Propose(ctx context.Context, cmd *state.Command) (state.Result, error) {
-	return w.d.Propose(ctx, cmd)
-}
-
-// Latest is the newest map, if the cluster can have such disks.
+// Latest is Cluster.Latest, and also checks the disk's name.
 func (d *Disk) Latest(ctx context.Context) (*state.Map, error) {
-	// A name that is not known is looked for in the newest map.
-	_, m, err := d.Client.Lookup(ctx, state.RestoringName(d.Name), "")
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	m, err := d.latest(ctx, d.Name)
+	if err != nil {
 		return nil, err
-	}
-	if !m.AtLevel(2) {
-		return nil, errors.New("restoring and importing need level 2, and the cluster is at level 1: `sheep cluster upgrade` raises it")
 	}
 	return m, state.CheckName(d.Name)
 }
@@ -117,50 +83,10 @@ func (d *Disk) Own(ctx context.Context) (*state.VDI, error) {
 	return nil, fmt.Errorf("%s: %w", name, ErrReplaced)
 }
 
-func (d *Disk) current(ctx context.Context) *state.Map { return Newest(ctx, d.Client) }
-
-// Newest returns the cluster's newest map, or the client's own if the leader does not answer.
-func Newest(ctx context.Context, c *client.Client) *state.Map {
-	_, m, _ := c.Lookup(ctx, state.RestoringName(""), "") // no VDI has this name, so the leader is asked
-	return m
-}
-
 // Freeze takes a snapshot of what was written.
 func (d *Disk) Freeze(ctx context.Context) error {
 	_, err := d.Snapshot(ctx, state.RestoringName(d.Name), "")
 	return err
-}
-
-// Snapshot takes a snapshot of any disk, and tries again while not every group can take part.
-func (d *Disk) Snapshot(ctx context.Context, name, tag string) (*state.VDI, error) {
-	return d.Snapshots(ctx, []string{name}, tag)
-}
-
-// Snapshots takes snapshots of several VDIs at one moment, and returns that of the first.
-func (d *Disk) Snapshots(ctx context.Context, names []string, tag string) (*state.VDI, error) {
-	for {
-		v, err := d.manager().Freeze(ctx, manage.GroupSnapshotRequest{VDIs: names, Tag: tag})
-		if manage.ReasonOf(err) != manage.SnapshotAborted {
-			return v, err
-		}
-		if err := wait.Sleep(ctx, againPause); err != nil {
-			return nil, err
-		}
-	}
-}
-
-// Discard purges a tagged snapshot that the program took for its own use. It may be gone already.
-func (d *Disk) Discard(ctx context.Context, snap *state.VDI) error {
-	m := d.Client.Map()
-	v := m.VDI(snap.Vid) // it may have been renamed
-	if v == nil || v.Gen != snap.Gen || v.State != state.Frozen {
-		return nil
-	}
-	_, err := d.Do(ctx, state.Command{DeleteVDI: &state.DeleteVDI{Name: v.Name, Snap: v.Tag, Purge: m.AtLevel(3)}})
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("delete the snapshot %s: %w", v.Address(), err)
-	}
-	return nil
 }
 
 // Abandon deletes what there is of the disk. It leaves alone one that replaced the VDI of Begin.

@@ -16,13 +16,13 @@ import (
 )
 
 func staged(w *world.World, name string) *staging.Disk {
-	return &staging.Disk{Client: w.Machine(0).Gateway(), Name: name, Propose: func(_ context.Context, cmd *state.Command) (state.Result, error) {
+	return &staging.Disk{Name: name, Cluster: staging.On(w.Machine(0).Gateway(), func(_ context.Context, cmd *state.Command) (state.Result, error) {
 		r, err := w.Try(time.Minute, cmd)
 		if r.Code != state.OK {
 			return r, nil
 		}
 		return r, err
-	}}
+	})}
 }
 
 // names are all that has a name, with its snapshots.

@@ -34,8 +34,8 @@ func NewCluster(to backup.Target, from *state.Map) (*Cluster, error) {
 
 func (c *Cluster) ID() string { return c.id }
 
-func (c *Cluster) admin() *staging.Disk {
-	return &staging.Disk{Client: c.To.Client, Propose: c.To.Propose}
+func (c *Cluster) admin() staging.Cluster {
+	return staging.On(c.To.Client, c.To.Propose)
 }
 
 // Points are the restored snapshots of a copy. Those that were taken of it there are no backups.

@@ -137,8 +137,7 @@ func (c *Cluster) WriteNote(ctx context.Context, name string, body []byte) error
 	if !c.To.Client.Map().AtLevel(3) {
 		return errors.ErrUnsupported
 	}
-	note := c.admin()
-	note.Name = state.BackupNotePrefix + name
+	note := &staging.Disk{Cluster: c.admin(), Name: state.BackupNotePrefix + name}
 	return note.Make(ctx, uint64(len(body)), 0, func(ctx context.Context, d *client.Disk) error {
 		_, err := vdi.NewStream(ctx, d).WriteAt(body, 0)
 		return err

@@ -61,7 +61,7 @@ func (c *Config) Restore(ctx context.Context, to *backup.Target) (created []stri
 	m := staging.Newest(ctx, to.Client)
 	var failed []error
 	do := func(what string, cmd state.Command) bool {
-		_, err := (&staging.Disk{Client: to.Client, Propose: to.Propose}).Do(ctx, cmd)
+		_, err := staging.On(to.Client, to.Propose).Do(ctx, cmd)
 		if err != nil {
 			failed = append(failed, fmt.Errorf("%s: %w", what, err))
 		}

@@ -79,7 +79,7 @@ func (c *Cluster) sweep(ctx context.Context, m, from *state.Map) {
 			return v.State == state.Frozen && from.OriginOf(v) == origin && (v.Name == name || m.Working(name) != nil)
 		}
 		if backup.ClusterOf(origin) == backup.ClusterOf(from.Cluster) && !slices.ContainsFunc(from.VDIs, wanted) {
-			(&staging.Disk{Client: c.To.Client, Propose: c.To.Propose, Name: name}).Clear(ctx) // or in the next run
+			(&staging.Disk{Cluster: staging.On(c.To.Client, c.To.Propose), Name: name}).Clear(ctx) // or in the next run
 		}
 	}
 }

@@ -67,7 +67,7 @@ type restoredParent struct {
 // were interrupted, so it can be repeated. It never changes another VDI. One item's failure does
 // not affect the others: it is passed to Finished, and counts in failed.
 func (p *Plan) Restore(ctx context.Context, to *backup.Target, o RestoreOptions) (failed int, err error) {
-	m, err := (&staging.Disk{Client: to.Client, Name: "vdi"}).Latest(ctx)
+	m, err := staging.On(to.Client, to.Propose).Latest(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -114,7 +114,7 @@ func (p *Plan) Restore(ctx context.Context, to *backup.Target, o RestoreOptions)
 // record reports the backups of the restored VDIs to the cluster.
 func (r *restoreAll) record(ctx context.Context) {
 	m := r.to.Client.Map()
-	good := &recorder{cluster: &staging.Disk{Client: r.to.Client, Propose: r.to.Propose}, warn: r.to.Warn, last: time.Now()}
+	good := &recorder{cluster: staging.On(r.to.Client, r.to.Propose), warn: r.to.Warn, last: time.Now()}
 	defer good.flush(ctx)
 	for _, it := range r.Items {
 		if v := newSubject(m, it.Name); it.Err == nil && v.Err == nil && v.work.LastBackup.IsZero() && v.snapshotOf(it.head) != nil {
@@ -369,7 +369,7 @@ func (r *restoreAll) cleanUp(ctx context.Context) error {
 // purge deletes a VDI that backups made for their own use, with its snapshots.
 func purge(ctx context.Context, in *backup.Target, m *state.Map, name string) error {
 	cmd := state.Command{DeleteVDI: &state.DeleteVDI{Name: name, Snapshots: m.Index, Purge: m.AtLevel(3)}}
-	if _, err := (&staging.Disk{Client: in.Client, Propose: in.Propose}).Do(ctx, cmd); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if _, err := staging.On(in.Client, in.Propose).Do(ctx, cmd); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("delete %s: %w", name, err)
 	}
 	return nil

@@ -124,7 +124,7 @@ func (r *Run) Disks(ctx context.Context, names []string, each func(name string, 
 	return nil
 }
 
-func (r *Run) admin() *staging.Disk { return &staging.Disk{Client: r.Client, Propose: r.Propose} }
+func (r *Run) admin() staging.Cluster { return staging.On(r.Client, r.Propose) }
 
 func (r *Run) warn(text string) {
 	if r.Warn != nil {

@@ -22,7 +22,7 @@ const (
 
 // recorder reports good backups to their cluster (state.VDI.LastBackup).
 type recorder struct {
-	cluster *staging.Disk
+	cluster staging.Cluster
 	warn    func(string)
 	waiting []state.VidGen
 	last    time.Time

@@ -90,5 +90,5 @@ func (im *Importer) Cluster(ctx context.Context) error {
 }
 
 func (im *Importer) job(c catalog, d *disk) *job {
-	return &job{im, d, c, &staging.Disk{Client: im.Client, Propose: im.Propose, Name: d.unfinished()}}
+	return &job{im, d, c, &staging.Disk{Cluster: staging.On(im.Client, im.Propose), Name: d.unfinished()}}
 }

@@ -56,7 +56,7 @@ type Server struct {
 
 	ready   chan struct{} // closed when the next four are set
 	c       *client.Client
-	admin   *staging.Disk // proposes commands and takes snapshots
+	admin   staging.Cluster // proposes commands and takes snapshots
 	locks   *locks
 	handles *handles
 
@@ -74,7 +74,7 @@ func New(cfg Config) *Server {
 
 // Start begins to answer. b serves the NBD clients of c; they take turns with ours.
 func (s *Server) Start(c *client.Client, b *vdi.Backend) {
-	s.c, s.admin = c, &staging.Disk{Client: c, Propose: s.cfg.Propose}
+	s.c, s.admin = c, staging.On(c, s.cfg.Propose)
 	s.locks, s.handles = loadLocks(s, b), &handles{s: s, open: map[handleKey]*handle{}}
 	close(s.ready)
 	s.running.Go(func() {
