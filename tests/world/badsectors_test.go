@@ -1,6 +1,7 @@
 package world
 
 import (
+	"bytes"
 	"errors"
 	"flag"
 	"fmt"
@@ -29,7 +30,7 @@ type sectorVDI struct {
 	record *stripe.Record
 	shards []shardFile // by index
 	bad    map[[2]int]bool
-	asked  *Machine // has no shard if that is possible, and stays up
+	asked  *Machine // has no shard, if that is possible
 }
 
 // sectorBlocks makes shards of 2:1 longer than one cut of shard.Pieces can resolve.
@@ -120,6 +121,23 @@ func (v *sectorVDI) unreadable(away int) (blocks []int) {
 	return blocks
 }
 
+// read reads blocks, and fails the test if that waits.
+func (v *sectorVDI) read(d *Disk, from, to int) ([]byte, error) {
+	v.w.T.Helper()
+	got, done := make([]byte, (to-from)*objstore.BlockSize), make(chan error, 1)
+	go func() {
+		_, err := d.ReadAt(got, int64(from)*objstore.BlockSize)
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return got, err
+	case <-time.After(5 * time.Second):
+		v.w.T.Fatalf("the read of blocks %d to %d waits", from, to-1)
+		return nil, nil
+	}
+}
+
 // reads checks all blocks but some, in reads that are as long as possible.
 func (v *sectorVDI) reads(but []int, when string) {
 	v.w.T.Helper()
@@ -128,33 +146,23 @@ func (v *sectorVDI) reads(but []int, when string) {
 	from := 0
 	for _, to := range append(slices.Clone(but), sectorBlocks) {
 		if from < to {
-			// A read that waits instead would never end.
-			timer := time.AfterFunc(time.Minute, func() { panic(fmt.Sprintf("%s: blocks %d to %d are not read", when, from, to)) })
-			d.Holds(v.data[from*objstore.BlockSize:to*objstore.BlockSize], int64(from)*objstore.BlockSize, when)
-			timer.Stop()
+			got, err := v.read(d, from, to)
+			if err != nil || !bytes.Equal(got, v.data[from*objstore.BlockSize:to*objstore.BlockSize]) {
+				v.w.T.Fatalf("%s: blocks %d to %d have other bytes, or: %v", when, from, to-1, err)
+			}
 		}
 		from = to + 1
 	}
 }
 
-// fails checks that each of some blocks gives a read error, without waiting.
+// fails checks that each of some blocks gives a read error.
 func (v *sectorVDI) fails(blocks []int) {
 	v.w.T.Helper()
 	d := v.asked.Disk(v.name)
 	defer d.Close()
 	for _, block := range blocks {
-		done := make(chan error, 1)
-		go func() {
-			_, err := d.ReadAt(make([]byte, objstore.BlockSize), int64(block)*objstore.BlockSize)
-			done <- err
-		}()
-		select {
-		case err := <-done:
-			if !errors.Is(err, syscall.EIO) {
-				v.w.T.Fatalf("the read of the lost block %d gives %v", block, err)
-			}
-		case <-time.After(5 * time.Second):
-			v.w.T.Fatalf("the read of the lost block %d waits", block)
+		if _, err := v.read(d, block, block+1); !errors.Is(err, syscall.EIO) {
+			v.w.T.Fatalf("the read of the lost block %d gives %v", block, err)
 		}
 	}
 }
@@ -211,7 +219,7 @@ func (v *sectorVDI) awaitStatus(what string, ok func(manage.Status) bool) (st ma
 	return st
 }
 
-// stop kills the holder of a shard, and waits until the others serve without it.
+// stop kills a node, and waits until the others serve without it.
 func (v *sectorVDI) stop(m *Machine) state.NodeID {
 	id := m.Node().Self().Node
 	m.Kill()
@@ -327,7 +335,9 @@ func (w *World) slowRebuilds() {
 func TestE7ReadableBlocksLeaveABrokenStripe(t *testing.T) {
 	for _, fault := range []string{"bad sector", "lost shard"} {
 		t.Run(fault, func(t *testing.T) {
-			Run(t, Options{Nodes: 4, Groups: 1}, func(t *testing.T, w *World) {
+			Run(t, Options{Nodes: 5, Groups: 1}, func(t *testing.T, w *World) {
+				// With fewer voters, the status would promise nothing anyway.
+				w.Until(time.Minute, "five nodes vote", func() bool { return len(w.Leader().Node().Voters()) == 5 })
 				v := w.sectorVDI(shardCode21)
 				w.slowRebuilds()
 				id := v.stop(v.shards[0].m)
@@ -343,7 +353,7 @@ func TestE7ReadableBlocksLeaveABrokenStripe(t *testing.T) {
 				if !v.replace(id, lost) {
 					t.Error("the holder was replaced without a force")
 				}
-				v.awaitStatus("the cluster runs", func(st manage.Status) bool { return st.Is == manage.Running })
+				v.awaitStatus("the cluster survives a node", func(st manage.Status) bool { return st.Survives.Node })
 				v.protected(lost) // without a check
 				v.recovers(lost)
 			})
