@@ -137,6 +137,8 @@ func (f *facts) worst() diagnosis {
 		return f.slowDrive()
 	case len(f.detours) > 0:
 		return diagnosis{Detour, fmt.Sprintf("running, but some nodes reach %s only through other nodes", some(f.detours)), "repair the network between " + some(f.detours)}
+	case f.shards().Lost > 0:
+		return f.lostStripes()
 	case h.Moving > 0:
 		return diagnosis{Moving, fmt.Sprintf("running, %s are being moved", of(h.Moving)), ""}
 	}

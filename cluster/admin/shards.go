@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -38,6 +39,22 @@ func (f *facts) undecodable() diagnosis {
 		d.next = "bring back the drives that failed"
 	}
 	d.next += orForce
+	return d
+}
+
+// lostStripes is the diagnosis of a cluster that runs, but cannot read some encoded blocks.
+func (f *facts) lostStripes() diagnosis {
+	sum := f.shards()
+	d := diagnosis{Running, "running, but " + units.Count(sum.Lost, "stripe has", "stripes have") + " lost blocks, whose reads fail",
+		"`sheep cluster check` names them; restore or overwrite them, and run it again"}
+	if f.health.Moving > 0 {
+		d.Condition = Moving
+		d.text += fmt.Sprintf("; %d of %d groups are being moved", f.health.Moving, f.health.Groups)
+	}
+	if sum.Unmovable > 0 {
+		d.text += "; the move of shards waits for those blocks"
+		d.next += orForce
+	}
 	return d
 }
 

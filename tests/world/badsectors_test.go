@@ -262,7 +262,7 @@ func (v *sectorVDI) recovers(lost []int) {
 	v.reads(lost, "after the check")
 	v.fails(lost)
 	st := v.awaitStatus("the cluster runs", func(st manage.Status) bool { return st.Is == manage.Running })
-	if told := len(lost) > 0; st.Survives.Node && told != strings.Contains(st.Survives.Text, "lost already") {
+	if told := strings.Contains(st.Text, "lost blocks"); told != (len(lost) > 0) || st.Survives.Node && told != strings.Contains(st.Survives.Text, "lost already") {
 		t.Errorf("%d blocks are lost; the status is %q, and survives %q", len(lost), st.Text, st.Survives.Text)
 	}
 	// A new primary lets the blocks rest again.
