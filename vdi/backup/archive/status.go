@@ -70,7 +70,7 @@ func NeverBackedUp(m *state.Map, folders []*Folder, age time.Duration) (names []
 		v := newSubject(m, name)
 		old := func(s *state.VDI) bool { return time.Since(s.Created) > age }
 		inArchive := known[name] || slices.ContainsFunc(v.identities(), func(id string) bool { return known[id] })
-		// Rounds keep replacing a mirrored VDI and its snapshots, so their times do not give its age.
+		// Rounds keep replacing a mirrored VDI and its snapshots, so its age is unknown.
 		due := old(v.work) || slices.ContainsFunc(v.snaps, old) || m.MirrorOf(v.work) != nil
 		if v.work.ExpectsBackup() && v.work.LastBackup.IsZero() && !inArchive && due {
 			names = append(names, name)
