@@ -174,7 +174,11 @@ func (g *Group) advance(e *Entry) {
 	if len(g.terms) == 0 || n.Term != g.last.Term {
 		g.terms = append(g.terms, n)
 		if len(g.terms) > termsKept {
-			g.terms = append(g.terms[:0], g.terms[1:]...)
+			oldest := 0
+			if g.terms[0] == (Number{}) { // the mark of Disown stays
+				oldest = 1
+			}
+			g.terms = append(g.terms[:oldest], g.terms[oldest+1:]...)
 		}
 	}
 	g.last, g.anyNext = n, false

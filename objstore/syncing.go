@@ -14,6 +14,21 @@ func (g *Group) SetSyncing() error {
 	return g.s.journal.commit()
 }
 
+// Disown is SetSyncing for content from another history, whose numbers may have been given to other
+// bytes since. Until EndSyncing, the zero Number is the oldest start of a term, which no entry has.
+func (g *Group) Disown() error {
+	if err := g.SetSyncing(); err != nil {
+		return err
+	}
+	return g.SetTermStarts([]Number{{}})
+}
+
+// Disowned reports whether the versions of the group's objects say nothing about their bytes.
+func (g *Group) Disowned() bool {
+	terms := g.TermStarts()
+	return len(terms) > 0 && terms[0] == Number{}
+}
+
 // EndSyncing makes everything the group holds durable and then says, durably
 // as well, that it is whole and last is its last number (R11); entries staged
 // since SetSyncing that go beyond last count.
@@ -36,6 +51,9 @@ func (g *Group) synced(last Number) {
 		last = g.last
 	}
 	g.syncing, g.anyNext, g.last = false, false, last
+	if len(g.terms) > 0 && g.terms[0] == (Number{}) {
+		g.terms = g.terms[1:]
+	}
 	g.recent.forget()
 }
 

@@ -73,6 +73,7 @@ const (
 	Unformatted  = manage.Unformatted
 	Superseded   = manage.Superseded
 	Split        = manage.Split
+	Forked       = manage.Forked
 	Rescuing     = manage.Rescuing
 	Joining      = manage.Joining
 	ShuttingDown = manage.ShuttingDown

@@ -153,7 +153,7 @@ func (f *facts) unusable() (text, next string) {
 // withCauses adds the unusable nodes to a diagnosis that is about missing nodes.
 func (f *facts) withCauses(d diagnosis) diagnosis {
 	text, next := f.unusable()
-	if text == "" || d.Condition == Rescuing || d.Condition == Superseded || d.Condition == ShuttingDown || d.Condition == Unformatted {
+	if text == "" || d.Condition == Rescuing || d.Condition == Superseded || d.Condition == Forked || d.Condition == ShuttingDown || d.Condition == Unformatted {
 		return d
 	}
 	if strings.HasPrefix(d.next, "none: ") || strings.HasPrefix(d.next, "wait until") {

@@ -23,7 +23,7 @@ func (d *diagnosis) told() Told { return Told{Is: d.Condition, Text: d.text, Nex
 
 // hopeless says that nothing can be agreed on until a person has done something.
 func (d *diagnosis) hopeless() bool {
-	return d.Condition == NoMajority || d.Condition == NoRoomToVote || d.Condition == Superseded || d.Condition == Rescuing
+	return d.Condition == NoMajority || d.Condition == NoRoomToVote || d.Condition == Superseded || d.Condition == Forked || d.Condition == Rescuing
 }
 
 // facts are what a node knows when it is asked how the cluster is.
@@ -38,6 +38,7 @@ type facts struct {
 	health  Health
 	rescue  rescue.Pending
 	split   *rescue.Split
+	fork    *rescue.Fork // of this node
 	waits   []Wait
 	disks   []DiskTrouble
 	join    []JoinTarget // that are not reached
@@ -58,7 +59,7 @@ type facts struct {
 
 // diagnose finds the condition, and words it.
 func diagnose(f *facts) diagnosis {
-	d := f.withSplit(f.withCauses(f.afterMove(f.worst())))
+	d := f.withForked(f.withSplit(f.withCauses(f.afterMove(f.worst()))))
 	return diagnosis{d.Condition, f.labels.Apply(d.text), f.labels.Apply(d.next)}
 }
 
@@ -69,6 +70,8 @@ func (f *facts) worst() diagnosis {
 	switch {
 	case f.rescue != rescue.Pending{}:
 		return f.duringRescue()
+	case f.fork != nil:
+		return f.forked()
 	case f.replaces:
 		return f.replacing()
 	case !m.Formatted() && f.cluster != "":

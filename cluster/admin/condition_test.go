@@ -64,6 +64,13 @@ func TestConditions(t *testing.T) {
 		{Rescuing, func(f *facts) { f.rescue.Plan = &rescue.Plan{Survivors: []rescue.Peer{{Addr: "10.0.0.2:7000"}}} }, "begun with 10.0.0.2:7000", "rescue --cancel", ""},
 		{TooFewCopies, func(f *facts) { f.rescuedWithout(1, 2) }, "writes to 1 of 1", "bring back 10.0.0.2:7000, 10.0.0.3:7000, or repair the network to them; otherwise add new nodes", "node rm"},
 		{Superseded, func(f *facts) { f.rescue.Successor = &rescue.Successor{Diverged: true} }, "keeps its data", "To keep them, stop the rescued nodes and run `sheep cluster rescue --cancel`", "loses nothing"},
+		{Forked, func(f *facts) {
+			f.m, f.fork = state.New(), &rescue.Fork{Addr: "10.0.0.1:7000", Other: "10.0.0.2:7000"}
+		}, "changes that 10.0.0.2:7000 lacks", "`sheep cluster rescue` on 10.0.0.1:7000", ""},
+		{Degraded, func(f *facts) {
+			f.down(2)
+			f.nodes[2].Self = &Self{Fork: &rescue.Fork{Addr: "10.0.0.3:7000", Other: "10.0.0.1:7000"}}
+		}, "10.0.0.3:7000 is forked", "`sheep node rm 10.0.0.3:7000` on 10.0.0.1:7000", ""},
 		{Split, func(f *facts) {
 			f.down(2)
 			f.split = &rescue.Split{Others: []string{"10.0.0.3:7000"}, Successor: new(rescue.Successor)}

@@ -50,6 +50,8 @@ type Features struct {
 	Rescuer Rescuer
 	// RescueSplit returns nil unless both sides of a rescue run.
 	RescueSplit func() *rescue.Split
+	// Fork returns nil unless the node refuses to follow another history.
+	Fork func() *rescue.Fork
 	// RescueUndo returns nil once the node's next start is in the cluster from before the rescue.
 	RescueUndo func(ctx context.Context, dryRun bool) (rescue.Undo, error)
 
@@ -68,6 +70,9 @@ func (f Features) withDefaults(node LocalNode) Features {
 		if *is == nil {
 			*is = func() bool { return false }
 		}
+	}
+	if f.Fork == nil {
+		f.Fork = func() *rescue.Fork { return nil }
 	}
 	if f.RescueSplit == nil {
 		f.RescueSplit = func() *rescue.Split { return nil }

@@ -287,7 +287,7 @@ func (s *Server) self() Self {
 	self.CopyPerSec = s.samples.perSec()
 	self.Formatted, self.Formatting = s.can.Member(), s.can.Formatting()
 	s.drives.describe(&self)
-	self.Rescue = s.rescueStatus(s.node.Map())
+	self.Rescue, self.Fork = s.rescueStatus(s.node.Map()), s.can.Fork()
 	return self
 }
 

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"errors"
 	"fmt"
 	"syscall"
 	"time"
@@ -18,8 +19,19 @@ import (
 // leftBehind is the reason why a Watcher cannot follow a rescued cluster.
 type leftBehind struct{ error }
 
-// crossTo decides whether the Watcher may move from its map to one with another identity.
+var errRestored = errors.New("the cluster lacks changes that this program has seen, as after a restore of its nodes from old images")
+
+// crossTo decides whether the Watcher may move from its map to one that a node has sent.
 func (w *Watcher) crossTo(old, m *state.Map) error {
+	if m.Cluster == old.Cluster {
+		if !m.History().Conflicts(old.History()) {
+			return nil
+		}
+		// It cannot wait for its own history to return: restored primaries use the same terms, and
+		// would answer its requests with old data.
+		w.abandon(errRestored)
+		return errRestored
+	}
 	r := state.RescueFrom(m.Rescues, old.Cluster)
 	if r == nil {
 		return fmt.Errorf("it belongs to cluster %q, not to %s", m.Cluster, old.Cluster)
@@ -28,7 +40,7 @@ func (w *Watcher) crossTo(old, m *state.Map) error {
 		w.log.Warn("the cluster was rescued: continuing with the surviving nodes", "cluster", m.Cluster, "next", "see `sheep cluster info`")
 		return nil
 	}
-	return leftBehind{fmt.Errorf("the cluster was rescued at %s from a state that is older than what this program has seen (map %d, here %d)",
+	return leftBehind{fmt.Errorf("the cluster was rescued at %s from a state that lacks what this program has seen (map %d, here %d)",
 		r.Time.Local().Format(time.DateTime), r.Sure, old.Index)}
 }
 
@@ -42,8 +54,8 @@ func (w *Watcher) abandon(why error) {
 	}
 }
 
-// Abandoned is an error once the Watcher has stopped because a rescue gave up the history that it
-// followed. A Client on this Watcher then fails all requests with that error.
+// Abandoned is an error once the Watcher has stopped because the cluster gave up the history that
+// it followed. A Client on this Watcher then fails all requests with that error.
 func (w *Watcher) Abandoned() error {
 	if err := w.abandoned.Load(); err != nil {
 		return *err

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -289,13 +288,12 @@ func (s *watchStream) run(addr string) error {
 		return err
 	}
 	conn.Start()
-	watch := make([]byte, 8) // from, and of which cluster
+	var watch wire.Watch
 	if m := s.w.Map(); m != nil {
-		binary.LittleEndian.PutUint64(watch, m.Index)
-		watch = append(watch, m.Cluster...)
+		watch = wire.Watch{Cluster: m.Cluster, History: m.History().Recent()}
 	}
 	h := wire.Header{Kind: wire.KindWatch, ID: 1}.WithLevel(state.NewestLevel)
-	conn.Send(&h, watch, nil, nil)
+	conn.Send(&h, watch.Append(nil), nil, nil)
 	conn.Flush()
 	every := time.NewTicker(watchSilenceMax / 3)
 	defer every.Stop()
@@ -350,7 +348,7 @@ func (s *watchStream) Frame(conn *wire.Conn, f *wire.Frame, _ *wire.Batch) {
 			if m == nil {
 				return // more follows
 			}
-			if old := s.w.Map(); old != nil && old.Formatted() && m.Cluster != old.Cluster {
+			if old := s.w.Map(); old != nil && old.Formatted() {
 				if err = s.w.crossTo(old, m); err != nil {
 					break
 				}

@@ -54,6 +54,8 @@ type Config struct {
 	// Level is the highest level that this node has seen its cluster at, in earlier lives too:
 	// after a start the map is older than that.
 	Level func() int
+	// Saved is the longest history that this node has seen committed, in earlier lives too.
+	Saved func() state.History
 
 	// Prepare fills in what only the leader knows, just before the command goes into the log. An
 	// error refuses it for now: the proposer tries again. A *state.Error refuses it for good. It
@@ -84,10 +86,12 @@ type Consensus struct {
 	logs   *store // beneath store
 	fetch  fetching
 	digest digests
+	fork   atomic.Pointer[Fork] // the latest evidence, since this node last had a leader
 
 	suspect chan struct{} // has Scrub run soon
 
 	proposing mutex         // log order is the order of Prepare
+	number    uint64        // of this leadership's commands (lineage.go); proposing guards it
 	changing  mutex         // one change of raft's members at a time
 	ready     atomic.Uint64 // the term in which this node leads and takes proposals; 0: none
 	giving    givingWay

@@ -37,6 +37,9 @@
 // and by [Consensus.Scrub]. A node that cannot use its log fetches it from the others, and does not
 // vote meanwhile (fetch.go). [Consensus.Compare] checks the map against the other nodes' maps.
 //
+// Forks: a node follows and elects only nodes whose log contains what it knows to be committed
+// (lineage.go). So a majority that was restored from old images cannot overwrite it.
+//
 // Raft connections (stream.go) begin with the cluster's identity and the identity of the node
 // meant. A node refuses connections that are meant for another. Raft itself would believe whoever
 // answers at an address, and could count one voter twice.

@@ -79,12 +79,17 @@ func encodeEntry(m *state.Map, term uint64, cmd *state.Command) ([]byte, error) 
 	return append(binary.BigEndian.AppendUint64(make([]byte, 0, entryHead+len(b)), term), b...), nil
 }
 
+// inTerm reports whether a command was written in the term of its entry.
+func inTerm(l *raft.Log) bool {
+	return len(l.Data) >= entryHead && binary.BigEndian.Uint64(l.Data) == l.Term
+}
+
 // Apply applies one committed command. It returns a state.Result or an error.
 func (f *fsm) Apply(l *raft.Log) any {
 	if l.Type != raft.LogCommand {
 		return nil
 	}
-	if len(l.Data) < entryHead || binary.BigEndian.Uint64(l.Data) != l.Term {
+	if !inTerm(l) {
 		return errTermMoved
 	}
 	if f.stuck != nil {

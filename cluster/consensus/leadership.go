@@ -59,6 +59,9 @@ func (c *Consensus) observe() {
 	for {
 		_, id := c.raft.LeaderWithID()
 		c.leader.set(string(id))
+		if id != "" {
+			c.fork.Store(nil)
+		}
 		select {
 		case <-ch:
 		case <-c.closing:
@@ -115,6 +118,7 @@ func (c *Consensus) lead(term uint64) (end func()) {
 		if c.proposing.lock(ctx) != nil {
 			return
 		}
+		c.number = newLineageNumber()
 		c.cfg.Begin(c, term)
 		c.ready.Store(term)
 		c.proposing.unlock()

@@ -3,8 +3,6 @@
 package consensus
 
 import (
-	"bytes"
-
 	"github.com/hashicorp/raft"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -12,20 +10,8 @@ import (
 
 // A node whose program does not know the cluster's level skips what was agreed since the level was
 // raised. It may hold raft's log and vote, but as a leader it would decide by an old map. So a
-// candidate says its level, in a field that raft itself left behind (RequestVoteRequest.Candidate,
-// whose place Addr has taken), and a voter does not vote for one that is below the cluster's.
-
-// candidacy is the field of a candidate that can do a level. The first release has its address
-// there.
-func candidacy(level int) []byte { return []byte{'L', byte(level)} }
-
-// candidateLevel reads it.
-func candidateLevel(b []byte) int {
-	if len(b) == 2 && bytes.HasPrefix(b, []byte("L")) {
-		return int(b[1])
-	}
-	return 1
-}
+// candidate says its level (credentials.go), and a voter does not vote for one that is below the
+// cluster's.
 
 // Consumer is where raft takes its peers' requests from.
 func (t *transport) Consumer() <-chan raft.RPC { return t.rpcs }
@@ -33,7 +19,7 @@ func (t *transport) Consumer() <-chan raft.RPC { return t.rpcs }
 // RequestVote asks for a vote.
 func (t *transport) RequestVote(id raft.ServerID, a raft.ServerAddress, r *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	own := *r
-	own.Candidate = candidacy(state.NewestLevel)
+	own.Candidate = t.c.credentials(state.LineageMax)
 	return t.NetworkTransport.RequestVote(id, a, &own, resp)
 }
 
@@ -46,10 +32,10 @@ func (t *transport) judge() {
 	for {
 		select {
 		case rpc := <-t.NetworkTransport.Consumer():
-			if t.c.refusesDamaged(rpc) || t.c.answersWhileFetching(rpc) {
+			if t.c.refusesForeign(rpc) || t.c.refusesDamaged(rpc) || t.c.answersWhileFetching(rpc) {
 				continue
 			}
-			if r, ok := rpc.Command.(*raft.RequestVoteRequest); ok && t.level() > candidateLevel(r.Candidate) {
+			if r, ok := rpc.Command.(*raft.RequestVoteRequest); ok && t.level() > parseCredentials(r.Candidate).level {
 				t.c.log.Warn("refusing a vote to a node whose program is too old for the cluster's level", "node", string(r.ID), "level", t.level(),
 					"next", "upgrade that node")
 				rpc.Respond(&raft.RequestVoteResponse{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: r.Term}, nil)

@@ -73,7 +73,7 @@ func (t *transport) send(id raft.ServerID, a raft.ServerAddress, r *raft.AppendE
 		// would wake the node, only for the heartbeat to wait here.
 		t.c.raft.VerifyLeader()
 	}
-	err := t.NetworkTransport.AppendEntries(id, a, r, resp)
+	err := t.c.appendEntries(id, a, r, resp)
 	if news || err != nil || !resp.Success {
 		lull.end()
 	}

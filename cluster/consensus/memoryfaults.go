@@ -15,6 +15,27 @@ func (m *Memory) Lose() {
 	m.lose()
 }
 
+// Clone copies the log and the snapshots, as an image of the drive does.
+func (m *Memory) Clone() *Memory {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	clone := NewMemory()
+	clone.snaps, clone.tx, clone.absent = slices.Clone(m.snaps), m.tx, m.absent
+	first, _ := m.Store.FirstIndex()
+	last, _ := m.Store.LastIndex()
+	for i := first; i <= last && i > 0; i++ {
+		if e := new(raft.Log); m.Store.GetLog(i, e) == nil {
+			clone.Store.StoreLog(e)
+		}
+	}
+	for _, k := range append([]string{sealKey}, voteKeys...) {
+		if v, err := m.Store.Get([]byte(k)); err == nil {
+			clone.set(k, v)
+		}
+	}
+	return clone
+}
+
 // Flip flips a random bit of an entry, of the term or the vote, or of a snapshot, and says of
 // which. It returns "" if nothing is stored.
 func (m *Memory) Flip(rng *rand.Rand) string {

@@ -61,7 +61,7 @@ func (n *nudger) send(id raft.ServerID, addr raft.ServerAddress, lead uint64) {
 			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.c.cfg.UUID), Addr: self},
 			Term:      lead, PrevLogEntry: index, PrevLogTerm: term, LeaderCommitIndex: index}
 		var resp raft.AppendEntriesResponse
-		err := n.c.trans.AppendEntries(id, addr, &req, &resp)
+		err := n.c.appendEntries(id, addr, &req, &resp)
 		n.mu.Lock()
 		if err != nil || n.index == index || n.c.ready.Load() != lead {
 			n.peers[id] = 0

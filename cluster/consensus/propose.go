@@ -163,7 +163,7 @@ func (c *Consensus) enqueue(ctx context.Context, cmd *state.Command) (raft.Apply
 		return nil, err
 	}
 	m := c.Map()
-	b, err := encodeEntry(m, term, cmd)
+	b, err := encodeEntry(m, term, m.Sign(cmd, c.number))
 	if err != nil {
 		return nil, err
 	}

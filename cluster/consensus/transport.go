@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
 // reachPeriod is how often a peer that does not answer is tried.
@@ -20,7 +22,8 @@ const reachPeriod = 100 * time.Millisecond
 // again, or when the leadership or the peer's membership has ended. Heartbeats fail at once,
 // because raft judges by them who is there.
 //
-// It also keeps a program that does not know the cluster's level from leading (levels.go).
+// It also keeps a program that does not know the cluster's level from leading (levels.go), and
+// a node that lacks this one's history (lineage.go).
 type transport struct {
 	*raft.NetworkTransport
 	c    *Consensus
@@ -44,7 +47,9 @@ func (t *transport) InstallSnapshot(id raft.ServerID, a raft.ServerAddress, r *r
 	if !t.reach(id, a, r.Term) {
 		return fmt.Errorf("send snapshot to %s: unreachable while this node was the leader", a)
 	}
-	return t.NetworkTransport.InstallSnapshot(id, a, r, resp, data)
+	own := *r
+	own.Leader = t.c.credentials(state.LineageMax)
+	return t.NetworkTransport.InstallSnapshot(id, a, &own, resp, data)
 }
 
 // reach waits until the peer answers a connection's hello; false: no longer of use.

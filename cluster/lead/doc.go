@@ -9,6 +9,7 @@
 //	all groups have reported for a snapshot (R22)           FreezeVDI; AbortClose if some are late
 //	a snapshot is due, or too old, by a disk's rule         CloseVDI, DeleteVDI
 //	time has passed while the trash holds something         AgeTrash
+//	nodes report higher write counts                        CountWrites
 //	a client program is silent                              CloseSess
 //	nobody came to take a VDI over                          EndHandover
 //	a node asks to join; a voter is missing or removed      a change of raft's members

@@ -47,7 +47,8 @@ type Leader struct {
 	trashed    bool // the trash is not empty
 	trashTimer trashTimer
 
-	timers maintenanceTimers
+	timers  maintenanceTimers
+	counted time.Time // when the nodes' write counts were last compared with the map
 
 	blocking []state.NodeID // down, and writes wait for them
 	pools    idlePools
@@ -85,7 +86,7 @@ func (l *Leader) Begin(c *consensus.Consensus, term uint64) {
 	l.raftNext, l.ruleNext = time.Time{}, time.Time{}
 	l.ruleLast = map[uint64]time.Time{}
 	l.seen, l.trashTimer = nil, trashTimer{}
-	l.timers = maintenanceTimers{}
+	l.timers, l.counted = maintenanceTimers{}, time.Now()
 	l.pools = idlePools{}
 	l.mu.Unlock()
 	l.keeper.Begin(c, term, c.Map())
@@ -136,6 +137,7 @@ func (l *Leader) step(ctx context.Context, m *state.Map) {
 		}
 		l.byRules(ctx, m)
 		l.ageTrash(ctx, m)
+		l.countWrites(ctx, m)
 		l.maintenance(ctx, m)
 		l.giveUpNodes(ctx, m)
 		l.rebuildUrgently(ctx, m)

@@ -74,6 +74,7 @@ type echo struct {
 	stamp   time.Duration // it saw this stamp of ours while its term was still ours
 	heard   time.Duration
 	applied uint64
+	writes  uint64       // its write count
 	wants   state.Member // registered, not in service: it asks for its first lease
 }
 
@@ -238,7 +239,7 @@ func (k *Keeper) renew(r *wire.Renew) (g wire.Grant, s wire.Status, news bool) {
 func (k *Keeper) hear(uuid string, r *wire.Renew, now time.Duration) (news bool) {
 	e := k.echoes[uuid]
 	news = e.applied < r.Applied && e.applied < k.m.Index || e.heard == 0
-	e.heard, e.applied = now, max(e.applied, r.Applied)
+	e.heard, e.applied, e.writes = now, max(e.applied, r.Applied), r.WriteCount
 	if r.Inc == 0 { // it is a new process: what the former one wanted is nothing any more
 		e.wants = state.Member{}
 	}

@@ -176,3 +176,10 @@ func (k *Keeper) Heard(uuid string) (ago time.Duration, applied uint64, ok bool)
 	}
 	return k.clock() - e.heard, e.applied, true
 }
+
+// WriteCount is the one that a node reported last to this leader.
+func (k *Keeper) WriteCount(uuid string) uint64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.echoes[uuid].writes
+}

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
@@ -183,6 +184,8 @@ type Self struct {
 	Heard []NodeLevel `json:"heard,omitempty"`
 	// absent unless the cluster was rescued, or a rescue is pending here
 	Rescue *RescueStatus `json:"rescue,omitempty"`
+	// absent unless the node is forked
+	Fork *rescue.Fork `json:"fork,omitempty"`
 }
 
 // ClientLevel is a program that uses the cluster and is no node, and the highest level that it can

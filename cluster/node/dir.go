@@ -49,6 +49,8 @@ type identity struct {
 	Since   uint64 `json:"since,omitempty"`
 	Boot    string `json:"boot,omitempty"`
 	Stopped bool   `json:"stopped,omitempty"`
+	// WriteCount rises when the node has stored writes, from level 4 on (history.go).
+	WriteCount uint64 `json:"writeCount,omitempty"`
 	// Disks are the stores that were made for this node. If one of them is missing, so is what it
 	// held (missing.go).
 	Disks []knownDisk `json:"disks,omitempty"`

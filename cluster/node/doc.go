@@ -28,7 +28,8 @@
 //	epoch/node.json    identity: uuid, cluster, incarnations, disks (dir.go)
 //	epoch/keys.json    in a secure cluster: its key, and the secrets that nodes share (trust.go)
 //	epoch/raft/        raft's log and snapshots
-//	epoch/rescue.json  its part in an unfinished rescue; beside it, applied.json (rescuefile.go)
+//	epoch/rescue.json  its part in an unfinished rescue (rescuefile.go)
+//	epoch/applied.json the history that it knows to be committed (history.go)
 //
 // These files have checksums. The node scrubs and repairs them (metadata.go), and compares its
 // cluster map with the other nodes' (compare.go).

@@ -59,6 +59,7 @@ func (s *stores) inherit(m *state.Map, old *state.Node, drives []drive) error {
 	err = s.self.change(func(id *identity) {
 		id.Replacing, id.Former, id.Format = false, append(former, old.UUID), m.Level()
 		id.Incarnations, id.Disks, id.Gone, id.Vacated = h.history, known, gone, h.list.Vacated
+		id.WriteCount = m.WriteCounts[old.ID]
 	})
 	if err != nil {
 		return err

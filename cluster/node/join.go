@@ -36,6 +36,7 @@ type joiner struct {
 	peers   *wire.Callers
 	stores  *stores
 	service *service
+	rescuer *rescuer
 	levels  *levels
 	gossip  Finder // set by Start
 
@@ -51,7 +52,7 @@ type joiner struct {
 
 func newJoiner(n *Node) *joiner {
 	return &joiner{membership: n.membership, cfg: &n.cfg, life: n.life, log: n.log, peers: n.port.peers, stores: n.stores, service: n.service,
-		levels: &n.levels, wake: make(chan struct{}, 1)}
+		rescuer: n.rescuer, levels: &n.levels, wake: make(chan struct{}, 1)}
 }
 
 // poke has live look at what has changed.
@@ -104,7 +105,7 @@ func (j *joiner) adopt(cluster string) error {
 // admission asks members to let this node in, until raft's leader is heard of. A refusal that lasts
 // is final.
 func (j *joiner) admission(refusedSince *time.Time) error {
-	if uuid, _ := j.cons.Leader(); uuid != "" {
+	if uuid, _ := j.cons.Leader(); uuid != "" || j.cons.Fork() != nil {
 		*refusedSince = time.Time{}
 		return nil
 	}

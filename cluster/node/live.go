@@ -150,6 +150,11 @@ func (j *joiner) register() error {
 		return fmt.Errorf("the cluster refuses this node: %w", errors.New(res.Error))
 	}
 	j.registering = nil
+	if err := j.checkWriteCount(res.Node); err != nil {
+		return err
+	}
+	// Before the first write of this incarnation: no image from before it contains this point.
+	j.rescuer.applied.save(j.Map())
 	j.registered(state.Member{Node: res.Node, Inc: r.cmd.Inc})
 	return nil
 }
@@ -174,6 +179,7 @@ func (j *joiner) newRegistration() (*registration, error) {
 	if id := j.dir.get(); id.Format >= 2 {
 		r.Kept = id.kept()
 	}
+	r.Diverged = (known.Format >= 4 || j.Map().AtLevel(4)) && j.rescuer.file.Load().Diverged
 	return &registration{id: consensus.NewID(), cmd: r}, nil
 }
 

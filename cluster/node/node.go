@@ -111,6 +111,7 @@ func (n *Node) start() error {
 	run(n.balance)
 	run(n.rescuer.run)
 	run(n.saveMaps)
+	run(n.keepHistory)
 	if len(n.cfg.Guardian) > 0 {
 		g, err := guard.Start(n.cfg.Guardian, n.log)
 		if err != nil {
@@ -191,6 +192,7 @@ func (n *Node) startRaft() (err error) {
 		UUID: n.UUID(), Addr: n.addr, Cluster: n.rescuer.raftCluster, Dir: dir, Memory: n.cfg.Raft,
 		Listen: n.port.raft, Net: n.port.net, Peers: n.port.peers, Lookup: n.joiner.lookup,
 		Level:   func() int { return n.dir.get().Format },
+		Saved:   n.rescuer.applied.get,
 		Prepare: n.leader.Prepare, Begin: n.leader.Begin, Lead: n.leader.Run,
 		Member: id.Formatted, Alone: id.Alone, Others: n.raftPeers,
 		Fatal: n.raftFailed, Logger: n.log})

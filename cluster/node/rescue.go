@@ -49,9 +49,9 @@ type rescuer struct {
 	parked bool // fixed at the start
 	wake   chan struct{}
 
-	mu      sync.Mutex // held while one of the two files is written
+	mu      sync.Mutex // held while the file is written
 	file    atomic.Pointer[rescueFile]
-	applied atomic.Uint64 // as saved
+	applied *applied
 
 	served atomic.Pointer[time.Time]    // when this process was last seen in service; nil: never
 	split  atomic.Pointer[rescue.Split] // as of the last search for the other side
@@ -66,7 +66,7 @@ func openRescuer(n *Node, d *dir) (*rescuer, error) {
 	if err := r.completeSwitch(); err != nil {
 		return nil, fmt.Errorf("complete the rescue: %w", err)
 	}
-	r.loadApplied()
+	r.applied = openApplied(d, r.log)
 	if r.parked = r.file.Load().pending(); r.parked {
 		r.log.Info("this node stays out of raft and gossip because of a rescue: see `sheep cluster info`")
 	}
@@ -98,7 +98,6 @@ func (r *rescuer) run() {
 	for r.n.Err() == nil {
 		var err error
 		pause := successorPoll
-		r.saveApplied()
 		switch f := r.file.Load(); {
 		case f.Plan != nil:
 			pause, err = rescuePoll, r.advance(ctx, f.Plan)
@@ -147,7 +146,7 @@ func (r *rescuer) advance(ctx context.Context, plan *rescue.Plan) error {
 	switch {
 	case !r.allHave(plan, reports, false):
 	case !r.parked:
-		r.saveApplied()
+		r.applied.save(r.n.Map())
 		r.restart("leaving raft for a rescue")
 	case r.allHave(plan, reports, true) && rescue.Founder(reports).UUID == r.n.UUID():
 		return r.found(ctx, plan)
@@ -221,7 +220,7 @@ func (r *rescuer) switchTo(next *raftSwitch, diverged bool, plan *rescue.Plan) e
 
 // savePlan takes a plan for the cluster with this identity.
 func (r *rescuer) savePlan(cluster string, plan *rescue.Plan) error {
-	r.saveApplied()
+	r.applied.save(r.n.Map())
 	err := r.change(func(f *rescueFile) error {
 		switch {
 		case plan == nil || !plan.Has(r.n.UUID()):

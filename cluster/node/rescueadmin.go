@@ -100,7 +100,13 @@ func (r *rescuer) survey(ctx context.Context) (stored *consensus.Stored, reports
 		return nil, nil, rescue.Refuse(state.Wrong, "the cluster was rescued already, and node %s is part of it: "+
 			"`sheep cluster rescue --join --dry-run` shows whether this node can join it without loss", rep.Addr)
 	}
-	return stored, slices.DeleteFunc(reports, func(rep rescue.Report) bool { return rep.Cluster != r.n.Cluster() }), nil
+	reports = slices.DeleteFunc(reports, func(rep rescue.Report) bool { return rep.Cluster != r.n.Cluster() })
+	own := r.n.cons.Committed()
+	forked := func(rep rescue.Report) bool { return own.Conflicts(rep.History()) }
+	if i := slices.IndexFunc(reports, func(rep rescue.Report) bool { return rep.Lease && forked(rep) }); i >= 0 {
+		return nil, nil, rescue.Refuse(state.Wrong, "node %s is in service with another history: `sheep cluster info` on node %s names the steps", reports[i].Addr, r.n.addr)
+	}
+	return stored, slices.DeleteFunc(reports, forked), nil
 }
 
 // refuseInService refuses a rescue on a node that has its lease.
@@ -133,7 +139,7 @@ func (n *Node) RescueJoin(ctx context.Context) error {
 		return rescue.Refuse(state.Wrong, "node %s is not a member of the rescued cluster: it was removed there, or joined only the old one. "+
 			"Stop it; %s", n.addr, state.AfterRemoval)
 	}
-	return r.switchTo(&raftSwitch{Cluster: rep.Cluster}, !record.Covers(n.cons.End()), nil)
+	return r.switchTo(&raftSwitch{Cluster: rep.Cluster}, r.successorOf(rep, record).Diverged, nil)
 }
 
 // RescueCancel returns all nodes that wait for a rescue, or are superseded by one, to the cluster

@@ -17,9 +17,8 @@ import (
 )
 
 const (
-	rescueName  = "rescue.json"
-	appliedName = "applied.json"
-	// rescueFormat is the version of both files.
+	rescueName = "rescue.json"
+	// rescueFormat is the version of rescue.json and applied.json.
 	rescueFormat = 1
 	// rewindFormat is that of a rescue.json with Rewind, which an older program must not skip.
 	rewindFormat = 2
@@ -169,7 +168,7 @@ func (r *rescuer) markDiverged(st *objstore.Store) error {
 
 func markMixtures(st *objstore.Store) error {
 	for _, id := range st.Groups() {
-		if err := st.Group(id).SetSyncing(); err != nil {
+		if err := st.Group(id).Disown(); err != nil {
 			return err
 		}
 	}
@@ -189,35 +188,4 @@ func (r *rescuer) endDivergence() error {
 		f.Diverged = false
 		return nil
 	})
-}
-
-// appliedFile is epoch/applied.json. Raft does not store how much of its log is committed, and a
-// node that restarts without a quorum never learns it. The file is a lower bound for state.Rescue's
-// Sure. If it is old, damaged or missing, a rescue is only more cautious.
-type appliedFile struct {
-	Format  int    `json:"format"`
-	Cluster string `json:"cluster"`
-	Index   uint64 `json:"index"`
-}
-
-func (r *rescuer) loadApplied() {
-	var f appliedFile
-	err := metafile.Read(r.dir.fs, r.dir.epochFile(appliedName), &f)
-	if err == nil && f.Format == rescueFormat && f.Cluster == r.dir.get().Cluster {
-		r.applied.Store(f.Index)
-	}
-}
-
-func (r *rescuer) saveApplied() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	m := r.n.Map()
-	if !m.Formatted() || m.Index <= r.applied.Load() {
-		return
-	}
-	if err := metafile.Write(r.dir.fs, r.dir.epochFile(appliedName), &appliedFile{rescueFormat, m.Cluster, m.Index}); err != nil {
-		r.log.Debug("save the applied index", "err", err)
-		return
-	}
-	r.applied.Store(m.Index)
 }

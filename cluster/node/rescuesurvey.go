@@ -111,9 +111,9 @@ func (r *rescuer) ask(ctx context.Context, p rescue.Peer, q rescueRequest) (a re
 
 func (r *rescuer) report(q *rescueRequest) (rescue.Report, error) {
 	n, f, m := r.n, r.file.Load(), r.n.Map()
-	asker := m.NodeByUUID(q.From)
+	asker, committed := m.NodeByUUID(q.From), n.cons.Committed()
 	rep := rescue.Report{UUID: n.UUID(), Addr: n.addr, Cluster: n.Cluster(), Lease: n.Leased(), End: n.cons.End(),
-		Applied: max(m.Index, r.applied.Load()), Plan: f.Plan, Left: r.parked, Superseded: f.Successor != nil,
+		Applied: committed.Index, Marks: committed.Marks, Plan: f.Plan, Left: r.parked, Superseded: f.Successor != nil,
 		Rescues: m.Rescues, Member: asker != nil && !asker.Removed, Now: time.Now(), Level: m.Level(), Outlived: f.Outlived}
 	if served := r.served.Load(); served != nil {
 		rep.Served = *served
@@ -236,7 +236,8 @@ func (r *rescuer) peers(m *state.Map) []rescue.Peer {
 //
 // It leaves out a node that has lost its own log after applying more than this one holds. That
 // node's data is ahead of the map (R27), and would overwrite the copies that fit the map. The
-// rescue gives it up, so it can return only as a diverged node.
+// rescue gives it up, so it can return only as a diverged node. The same holds for a node whose
+// history the log contradicts (L1).
 func surveyOf(stored *consensus.Stored, reports []rescue.Report) *rescue.Survey {
 	s := &rescue.Survey{Map: stored.Map}
 	for _, server := range stored.Servers {
@@ -247,6 +248,9 @@ func surveyOf(stored *consensus.Stored, reports []rescue.Report) *rescue.Survey 
 	for _, n := range stored.Map.Nodes {
 		i := slices.IndexFunc(reports, func(rep rescue.Report) bool { return rep.UUID == n.UUID })
 		if i < 0 || n.Removed || reports[i].End.Index == 0 && reports[i].Applied > stored.Index {
+			continue
+		}
+		if reports[i].End.Index != stored.Index && !stored.Map.History().Contains(reports[i].History()) {
 			continue
 		}
 		s.Reports = append(s.Reports, reports[i])

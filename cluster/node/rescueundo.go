@@ -99,7 +99,7 @@ func (r *rescuer) findOldCluster(ctx context.Context) (*rescue.Report, *state.Re
 	case !old.Member:
 		return nil, nil, rescue.Refuse(state.Wrong, "node %s is not a member of the old cluster: it was removed there, or joined only the rescued one. "+
 			"Stop it; %s", r.n.addr, state.AfterRemoval)
-	case old.Level < undoLevel:
+	case old.Level < undoLevel, old.Level < 4 && r.dir.get().Format >= 4: // it would send fields of level 4
 		return nil, nil, rescue.Refuse(state.Wrong, "the old cluster is at level %d, to which node %s cannot return. "+
 			"Stop it, and remove it there with `sheep node rm`; %s", old.Level, r.n.addr, state.AfterRemoval)
 	default:

@@ -120,7 +120,8 @@ func (r *rescuer) successor(reports []rescue.Report) (*rescue.Report, *state.Res
 }
 
 func (r *rescuer) successorOf(by *rescue.Report, record *state.Rescue) *rescue.Successor {
-	return &rescue.Successor{Cluster: by.Cluster, Addr: by.Addr, Time: record.Time, Diverged: !record.Covers(r.n.cons.End())}
+	covered := record.Covers(r.n.cons.End()) && by.History().Contains(r.n.cons.Committed())
+	return &rescue.Successor{Cluster: by.Cluster, Addr: by.Addr, Time: record.Time, Diverged: !covered}
 }
 
 // servedSince reports whether this node has been in service after a rescue. It compares ages, so

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"encoding/binary"
 	"fmt"
 	"sync"
 	"time"
@@ -13,25 +12,31 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
-// startWatch begins to send the map, and then the commands that change it. The meta is the index of
-// the map that the client has already (8 bytes), and its cluster. It is 0 or nothing if the client
-// has none.
+// startWatch begins to send the map, and then the commands that change it. The meta is a
+// wire.Watch.
 func (k *control) startWatch(c *wire.Conn, f *wire.Frame, b *wire.Batch, watch func(c *wire.Conn, at uint64, level int) error) {
-	var from uint64
-	if len(f.Meta) >= 8 {
-		from = binary.LittleEndian.Uint64(f.Meta)
-		theirs, ours := string(f.Meta[8:]), k.n.Map().Cluster
-		if state.RescueFrom(k.n.Map().Rescues, theirs) != nil {
-			from = 0 // the client decides by the whole map whether it may continue
-		} else if state.Related(theirs, ours) {
-			reply(c, f.Header, wire.StatusInvalid, fmt.Appendf(nil, "node %s is on the other side of a rescue; if that was undone, restart this program", k.n.addr), b)
-			return
-		} else if theirs != "" && theirs != ours {
-			reply(c, f.Header, wire.StatusInvalid, fmt.Appendf(nil, "node %s belongs to cluster %q, not to %q", k.n.addr, ours, theirs), b)
-			return
-		}
+	var theirs wire.Watch
+	if err := theirs.Parse(f.Meta); err != nil {
+		reply(c, f.Header, wire.StatusInvalid, []byte(err.Error()), b)
+		return
 	}
-	if err := k.n.service.outdated(); err != nil {
+	from, m := theirs.History.Index, k.n.Map()
+	switch {
+	case state.RescueFrom(m.Rescues, theirs.Cluster) != nil, theirs.Cluster == m.Cluster && m.History().Conflicts(theirs.History):
+		from = 0 // the client decides by the whole map whether it may continue
+	case state.Related(theirs.Cluster, m.Cluster):
+		reply(c, f.Header, wire.StatusInvalid, fmt.Appendf(nil, "node %s is on the other side of a rescue; if that was undone, restart this program", k.n.addr), b)
+		return
+	case theirs.Cluster != "" && theirs.Cluster != m.Cluster:
+		reply(c, f.Header, wire.StatusInvalid, fmt.Appendf(nil, "node %s belongs to cluster %q, not to %q", k.n.addr, m.Cluster, theirs.Cluster), b)
+		return
+	}
+	err := k.n.service.outdated()
+	if err == nil && theirs.Cluster == m.Cluster && !k.n.Leased() && !m.History().Contains(theirs.History) {
+		// It may be forked. Only a node in service may make a client give up its history.
+		err = fmt.Errorf("node %s has no lease, and lacks this client's cluster map", k.n.addr)
+	}
+	if err != nil {
 		status := wire.StatusBusy
 		if k.n.RescuePending().Successor != nil { // its clients need not wait for it
 			status = wire.StatusGone

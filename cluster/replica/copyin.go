@@ -101,7 +101,7 @@ func (g *group) unitList(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		return
 	}
 	var meta []byte
-	n, more := 0, false
+	n, more, disowned := 0, false, st.Disowned()
 	err := st.Objects(from.Since, func(o objstore.ObjectInfo) bool {
 		if uint64(o.Key) <= from.After {
 			return true
@@ -112,7 +112,7 @@ func (g *group) unitList(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		}
 		n++
 		u := wire.UnitVersion{Key: uint64(o.Key), Version: wire.Number(o.Version)}
-		if o.Damaged {
+		if o.Damaged || disowned {
 			u.Version = wire.Number{} // equal to nobody's: it is copied
 		}
 		meta = u.Append(meta)

@@ -216,9 +216,11 @@ func (l *leading) wanted() *change {
 		}
 	}
 	agreed := l.e.agreed()
-	// ended, or its disk has failed, and kept only because the set would be too small
+	// Members that ended, or whose disks have failed, are kept only while the set would be too
+	// small, or while we have no copy: theirs may be the only one.
+	hasCopy := l.local.state != lost || !l.takesOver()
 	for _, m := range l.agree.InSync {
-		if l.member(m) == nil && m != l.e.self() && size > max(l.minCopies(), 1) {
+		if hasCopy && l.member(m) == nil && m != l.e.self() && size > max(l.minCopies(), 1) {
 			ch.Remove = append(ch.Remove, m)
 			size--
 		}

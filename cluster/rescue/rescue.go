@@ -53,6 +53,8 @@ type Report struct {
 	Lease   bool         `json:"lease,omitempty"`
 	End     state.LogEnd `json:"end"`     // of its raft log; zero if it has none
 	Applied uint64       `json:"applied"` // the highest index that it knows to be committed
+	// Marks are those of the history up to Applied, from level 4 on.
+	Marks []state.Mark `json:"marks,omitempty"`
 	// LostDrive means that a drive has failed or is missing, so the node lacks some of its copies.
 	LostDrive bool `json:"lostDrive,omitempty"`
 
@@ -74,6 +76,9 @@ type Report struct {
 	Served   time.Time   `json:"served,omitzero"`    // when its process was last seen in service
 	Outlived []time.Time `json:"outlived,omitempty"` // the rescues that do not supersede it
 }
+
+// History is what the node knows to be committed.
+func (r *Report) History() state.History { return state.History{Index: r.Applied, Marks: r.Marks} }
 
 // Founder returns the report with the newest log (N1). Among equals the choice is the same on every
 // node. reports must not be empty.

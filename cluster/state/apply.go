@@ -20,7 +20,7 @@ func (m *Map) Apply(index uint64, cmd *Command) (*Map, Result) {
 	}
 	if done, ok := m.Recent.find(cmd.ID); ok {
 		next := *m
-		next.Index = index
+		next.Index, next.Lineage = index, m.lineageWith(index, cmd)
 		return &next, done
 	}
 	e := &edit{old: m, index: index, now: normal(cmd.Time), res: Result{Index: index}}
@@ -36,7 +36,7 @@ func (m *Map) Apply(index uint64, cmd *Command) (*Map, Result) {
 	} else {
 		e.seal()
 	}
-	e.m.Index = index
+	e.m.Index, e.m.Lineage = index, m.lineageWith(index, cmd)
 	e.remember(cmd.ID)
 	return e.m, e.res
 }

@@ -75,6 +75,8 @@ type Register struct {
 	Kept []uint64 `json:",omitempty" level:"2"`
 	// Replaces is the UUID of the node whose number and drives a new UUID takes over (replace.go).
 	Replaces string `json:",omitempty" level:"3"`
+	// Diverged says that its copies are from an old image, or from a history that was given up.
+	Diverged bool `json:",omitempty" level:"4"`
 }
 
 // Ended says that members are gone for sure: their leases ran out, or their guardians saw them exit

@@ -12,6 +12,9 @@ import (
 // A field that the first release does not know has a `level` tag: the cluster's level from which on
 // it may be set.
 type Command struct {
+	// Lineage is the number of the leadership that wrote it (Map.Sign). It must be the first field.
+	Lineage uint64 `json:"lineage,omitempty" level:"4"`
+
 	ID   string    `json:"id"`   // unique: a repeated command gets its first outcome
 	Time time.Time `json:"time"` // the proposer's wall clock, for people and for join tokens
 
@@ -92,6 +95,8 @@ type Command struct {
 
 	ReplaceHolders *ReplaceHolders `json:"replaceHolders,omitempty" level:"3"`
 
+	CountWrites *CountWrites `json:"countWrites,omitempty" level:"4"`
+
 	Trust *TrustChange `json:"trust,omitempty" level:"2"`
 
 	Raise *Raise `json:"raise,omitempty" level:"2"`
@@ -110,6 +115,7 @@ var commandTable = []commandRow{
 	row((*edit).set, CommandKind{Role: Operator, HTTP: true, beforeFormat: true}),
 	row((*edit).raise, CommandKind{}),
 	row((*edit).nameNode, CommandKind{}),
+	row((*edit).countWrites, CommandKind{}),
 	row((*edit).startMaintenance, CommandKind{Role: Operator, HTTP: true}),
 	row((*edit).endMaintenance, CommandKind{Role: Operator, HTTP: true}),
 

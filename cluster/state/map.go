@@ -71,6 +71,11 @@ type Map struct {
 	// Mirrors are the mirror sets, ordered by name (mirror.go).
 	Mirrors []*MirrorSet `json:"mirrors,omitempty" level:"3"`
 
+	// Lineage tells this history from others with the same indexes (lineage.go).
+	Lineage []Mark `json:"lineage,omitempty" level:"4"`
+	// WriteCounts tell a node's directory from older images of it (writecounts.go).
+	WriteCounts map[NodeID]uint64 `json:"writeCounts,omitempty" level:"4"`
+
 	// Derived from the rest.
 	starts []int  // where each pool's groups begin in Groups, and where the last pool's end
 	dir    *index // the VDIs by vid, by name and by parent
@@ -159,6 +164,8 @@ type Node struct {
 	Name string `json:"name,omitempty" level:"3"`
 	// Maintenance is set while the node may stop at any moment.
 	Maintenance *Maintenance `json:"maintenance,omitempty" level:"3"`
+	// Diverged says that it registered with copies that are served only by force.
+	Diverged bool `json:"diverged,omitempty" level:"4"`
 }
 
 // Disk is a disk of a node, by the identity that is stored on it. A disk belongs to one node.

@@ -43,6 +43,8 @@ func (e *edit) register(c *Register) *Error {
 	case n.Inc == c.Inc:
 		e.update(n.ID, c)
 		return nil
+	case c.Diverged && n.Ended && e.m.MissedRescue(n.ID):
+		// It returns from another history, so it may not know this one's incarnation.
 	case n.Inc != c.PrevInc && !slices.Contains(c.History, n.Inc):
 		return refuse(Wrong, "the directory is not node %d's latest: it does not know incarnation %x (an older copy, or a second daemon with a copy of it)", n.ID, n.Inc)
 	case !n.Ended && n.Boot != c.Boot && slices.Contains(c.Leased, Member{n.ID, n.Inc}):
@@ -89,7 +91,7 @@ func (e *edit) update(id NodeID, c *Register) {
 	n := e.node(id)
 	moved := n.Zone != c.Zone || n.VNodes != c.VNodes
 	n.Addr, n.Gossip, n.NBD, n.Zone, n.VNodes, n.Disk, n.Inc, n.Boot = c.Addr, c.Gossip, c.NBD, c.Zone, c.VNodes, c.Disk, c.Inc, c.Boot
-	n.Disks = withClasses(c.Disks, n.Disks)
+	n.Disks, n.Diverged = withClasses(c.Disks, n.Disks), c.Diverged
 	if moved {
 		e.retarget()
 	} else {

@@ -81,7 +81,7 @@ func RescueFrom(list []Rescue, cluster string) *Rescue {
 // to m only then.
 func (m *Map) Continues(old *Map) bool {
 	r := RescueFrom(m.Rescues, old.Cluster)
-	return m.Cluster == old.Cluster || r != nil && old.Index <= r.Sure
+	return m.Cluster == old.Cluster || r != nil && old.Index <= r.Sure && m.History().Contains(old.History())
 }
 
 // MissedRescue reports whether a rescue has given up a node that has not registered since. Its
@@ -90,15 +90,15 @@ func (m *Map) MissedRescue(id NodeID) bool {
 	return slices.ContainsFunc(m.Rescues, func(r Rescue) bool { return slices.Contains(r.Lost, m.Current(id)) })
 }
 
-// diverged are the members of a group that have returned after a rescue, if they report no usable
-// copy. They may hold a copy of the lost history. Force tries them alone first, because the empty
-// copy of another node would win against theirs.
+// diverged are the members of a group that have returned after a rescue or from an old image, if
+// they report no usable copy. They may hold a copy of the lost history. Force tries them alone
+// first, because the empty copy of another node would win against theirs.
 func (m *Map) diverged(g *Group, leased []Member) []Member {
 	if !g.Lost() || g.RecoveredAt == g.Resumes || g.Forced == g.Granted {
 		return nil
 	}
 	return slices.DeleteFunc(m.serving(g.InSync, leased), func(b Member) bool {
-		return !slices.ContainsFunc(m.Rescues, func(r Rescue) bool {
+		return !m.Nodes[b.Node].Diverged && !slices.ContainsFunc(m.Rescues, func(r Rescue) bool {
 			return slices.ContainsFunc(r.Lost, func(l Member) bool { return l.Node == b.Node })
 		})
 	})

@@ -137,9 +137,11 @@ func (e *edit) resume(c *Resume) *Error {
 }
 
 // absent are the members that a set goes on naming when it resumes with too few (R10). They are
-// named by their nodes' last incarnations, so that they can join again.
+// named by their nodes' last incarnations, so that they can join again. A diverged node does not
+// count, since its copy is of no use.
 func (e *edit) absent(g *Group, back []Member) (list []Member) {
-	if !e.m.AtLevel(2) || len(back) >= e.m.Pools[g.ID.Pool()].MinCopies {
+	current := slices.DeleteFunc(slices.Clone(back), func(b Member) bool { return e.m.Nodes[b.Node].Diverged })
+	if !e.m.AtLevel(2) || len(current) >= e.m.Pools[g.ID.Pool()].MinCopies {
 		return nil
 	}
 	for _, b := range g.InSync {

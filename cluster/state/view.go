@@ -78,6 +78,7 @@ func (m *Map) outline(u *User) *Map {
 		Pools: m.Pools, Nodes: m.Nodes, Groups: m.Groups, ShutDown: m.ShutDown, NextNode: m.NextNode, NextSess: m.NextSess,
 		FirstTerm: m.FirstTerm, DefaultPool: m.DefaultPool, Transfers: m.Transfers, TrashClock: m.TrashClock,
 		Access: Access{Users: []*User{u}, Viewer: u.Name}, Trust: m.Trust.Public(), Rescues: m.Rescues,
+		Lineage: m.History().Recent().Marks,
 	}
 }
 

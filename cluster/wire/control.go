@@ -27,10 +27,10 @@ func (h *Header) Level() int { return int(min(max(h.Term, 1), 255)) }
 // Renew asks the raft leader for a lease (R12). The same message carries the voter's word on its
 // raft term: an echo of the newest stamp that the leader's answers showed it.
 //
-//	0      4         12               20            28      36     44        52
-//	┌──────┬─────────┬────────────────┬─────────────┬───────┬──────┬─────────┐
-//	│ node │ inc     │ asked / former │ stamp term  │ stamp │ term │ applied │
-//	└──────┴─────────┴────────────────┴─────────────┴───────┴──────┴─────────┘
+//	0      4         12               20            28      36     44        52            60
+//	┌──────┬─────────┬────────────────┬─────────────┬───────┬──────┬─────────┬─────────────┐
+//	│ node │ inc     │ asked / former │ stamp term  │ stamp │ term │ applied │ write count │
+//	└──────┴─────────┴────────────────┴─────────────┴───────┴──────┴─────────┴─────────────┘
 type Renew struct {
 	Node uint32
 	// Inc is 0 while the node is not registered. Then it asks for no lease, and is heard as a voter
@@ -43,6 +43,8 @@ type Renew struct {
 	Stamp     int64  // newest stamp seen of that leader; 0: none yet
 	Term      uint64 // the asker's raft term, read after Stamp was
 	Applied   uint64 // raft index it has applied
+	// WriteCount is the node's (state.CountWrites). It is left out while it is 0, as below level 4.
+	WriteCount uint64
 }
 
 const renewBytes = 52
@@ -58,15 +60,22 @@ func (m *Renew) Append(b []byte) []byte {
 	b = le.AppendUint64(b, m.StampTerm)
 	b = le.AppendUint64(b, uint64(m.Stamp))
 	b = le.AppendUint64(b, m.Term)
-	return le.AppendUint64(b, m.Applied)
+	if b = le.AppendUint64(b, m.Applied); m.WriteCount != 0 {
+		b = le.AppendUint64(b, m.WriteCount)
+	}
+	return b
 }
 
 func (m *Renew) Parse(b []byte) error {
-	if len(b) != renewBytes {
+	var count uint64
+	if len(b) == renewBytes+8 {
+		count = le.Uint64(b[renewBytes:])
+	}
+	if len(b) != renewBytes && count == 0 {
 		return errShort
 	}
 	*m = Renew{Node: le.Uint32(b), Inc: le.Uint64(b[4:]), StampTerm: le.Uint64(b[20:]), Stamp: int64(le.Uint64(b[28:])),
-		Term: le.Uint64(b[36:]), Applied: le.Uint64(b[44:])}
+		Term: le.Uint64(b[36:]), Applied: le.Uint64(b[44:]), WriteCount: count}
 	if m.Inc == 0 {
 		m.Former = le.Uint64(b[12:])
 	} else {

@@ -11,6 +11,14 @@ groups:
           summary: "Some guests are paused"
           description: "Run `sheep cluster info`. It names the cause and the next step."
 
+      - alert: HistoriesDiffer
+        expr: max by (job, instance) (sheepdog_condition{condition=~"forked|split"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has changes that other nodes lack"
+          description: "Guests may see old data. Run `sheep cluster info` there before you remove or empty anything."
+
       - alert: NoNodeAnswers
         expr: max by (job) (up{job="sheepdog"}) == 0
         for: 1m

@@ -19,6 +19,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'sheepdog_condition{job="sheepdog",instance="a:7000",condition="forked"}', values: 0x9 1x30}
+    alert_rule_test:
+      - {alertname: HistoriesDiffer, eval_time: 10m, exp_alerts: []}
+      - alertname: HistoriesDiffer
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: sheepdog, instance: "a:7000"}
+            exp_annotations:
+              summary: "a:7000 has changes that other nodes lack"
+              description: "Guests may see old data. Run `sheep cluster info` there before you remove or empty anything."
+
+  - interval: 1m
+    input_series:
       - {series: 'up{job="sheepdog",instance="a:7000"}', values: 0x40}
       - {series: 'up{job="sheepdog",instance="b:7000"}', values: 1x9 0x30}
     alert_rule_test:

@@ -23,8 +23,14 @@ func (w *World) Map() *state.Map {
 }
 
 // learn keeps a process's map if it is the newest: a node that has just started knows an older one.
+// Of two histories that contradict each other, the one that serves counts.
 func (w *World) learn(p *process) {
-	if x := p.Map(); x.Index > w.newest.Index {
+	x := p.Map()
+	newer := x.Index > w.newest.Index
+	if x.Cluster == w.newest.Cluster && x.History().Conflicts(w.newest.History()) {
+		newer = p.Leased()
+	}
+	if newer {
 		w.newest = x
 	}
 }

@@ -40,6 +40,7 @@ var sentences = map[admin.Condition]finding{
 	admin.Rescuing:     {Tone: bad, Sentence: "Guests are paused: the cluster is being rescued."},
 	admin.Superseded:   {Tone: bad, Sentence: "This node is not serving: the cluster was rescued without it."},
 	admin.Split:        {Tone: bad, Sentence: "A rescue has split the cluster, and both sides run."},
+	admin.Forked:       {Tone: bad, Sentence: "This node is not serving: it has data that the other nodes lack."},
 	admin.CutOff:       {Tone: bad, Sentence: "This node is cut off from its cluster."},
 	admin.Electing:     {Tone: warn, Sentence: "The nodes are electing a leader."},
 	admin.DisksLost:    {Tone: bad, Sentence: "The drives with the only copies of some data are lost."},

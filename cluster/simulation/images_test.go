@@ -1,0 +1,431 @@
+package simulation
+
+import (
+	"bytes"
+	"context"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/tests/world"
+	"github.com/sheepdog-go/sheepdog/vdi"
+	"github.com/sheepdog-go/sheepdog/vdi/offline"
+)
+
+var imageSeeds = flag.Int("sim.images", 6, "how many seeds of TestOldImages")
+
+// TestOldImages puts any minority or majority of the nodes back to older images, and then acts as
+// an operator who follows the status. No node with newer flushed data may be overwritten unasked
+// (L1, L2), and both remedies for a fork must work (L3).
+//
+// It has a driver of its own, because the histories that TestSimulation checks cannot go back in
+// time. -sim.seed, -sim.repeat and -sim.first choose its seeds too.
+func TestOldImages(t *testing.T) {
+	first := *simFirst
+	if first == 0 {
+		first = 1_000_000 + rand.Uint64N(1e9)
+	}
+	seeds := slices.Repeat([]uint64{*simSeed}, *simRepeat)
+	if *simSeed == 0 {
+		seeds = nil
+		for i := range *imageSeeds {
+			seeds = append(seeds, first+uint64(i))
+		}
+	}
+	var runs tally
+	t.Cleanup(func() { fmt.Printf("of %d runs with old images:\n%s", len(seeds), &runs) })
+	for _, seed := range seeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			s := &imageRun{r: rand.New(rand.NewPCG(seed, 57))}
+			defer runs.addRun(&s.seen)
+			o := world.Options{Seed: seed, Nodes: 3 + s.r.IntN(4), Copies: 2 + s.r.IntN(2), Groups: 8, Disks: 1 + s.r.IntN(2), Secure: s.r.IntN(4) == 0}
+			t.Logf("replay with: go test ./cluster/simulation -run TestOldImages -sim.seed=%d", seed)
+			world.Run(t, o, func(t *testing.T, w *world.World) {
+				s.t, s.w = t, w
+				s.note("%d nodes, %d copies, %d drives each, secure: %v", o.Nodes, o.Copies, o.Disks, o.Secure)
+				s.run()
+			})
+		})
+	}
+}
+
+// The first block of each object is filled with one of these.
+const (
+	beforeImage  = 'y'
+	afterImage   = 't'
+	afterRestore = 'r'
+
+	imageObjects = 12
+	imageVDI     = "vm"
+)
+
+type imageRun struct {
+	t    *testing.T
+	w    *world.World
+	r    *rand.Rand
+	seen tally
+
+	restored, newer []*world.Machine
+	holders         [imageObjects][]*world.Machine // the newer machines that have each object
+	wroteAgain      bool                           // the restored nodes have taken writes
+	programs        int
+}
+
+func (s *imageRun) note(format string, args ...any) {
+	s.t.Helper()
+	s.t.Logf("%8v  %s", s.w.Now().Round(time.Millisecond), fmt.Sprintf(format, args...))
+}
+
+func (s *imageRun) run() {
+	w := s.w
+	w.Create(imageVDI, imageObjects*client.ObjectSize)
+	s.mustWrite(beforeImage)
+	images := s.takeImages()
+	s.goOn()
+	s.restore(images)
+	w.Pass(time.Minute)
+
+	forked := s.where(func(m *world.Machine) bool { return m.Fork() != nil })
+	switch {
+	case len(forked) > 0:
+		s.checkForked(forked)
+		if s.r.IntN(2) == 0 {
+			s.keepForked(forked)
+		} else {
+			s.keepOthers(forked)
+		}
+	case s.wroteAgain:
+		s.t.Fatal("the restored nodes took writes on old data, and no node is forked")
+	default:
+		s.seen.add("no fork")
+	}
+	s.repair()
+	w.Whole()
+	w.Until(time.Minute, "all nodes have the same map", w.Agree)
+	for i, got := range s.read() {
+		if len(s.holders[i]) > 0 && got != afterImage {
+			s.t.Errorf("object %d reads %q, although %s had %q", i, got, hostsOf(s.holders[i]), afterImage)
+		}
+	}
+}
+
+func (s *imageRun) where(f func(*world.Machine) bool) []*world.Machine {
+	return slices.DeleteFunc(s.w.Others(), func(m *world.Machine) bool { return !f(m) })
+}
+
+// some returns at least one machine, and not all.
+func (s *imageRun) some() []*world.Machine {
+	list := s.w.Others()
+	s.r.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
+	return list[:1+s.r.IntN(len(list)-1)]
+}
+
+// start starts the machines that are down, in a random order, with pauses of up to most.
+func (s *imageRun) start(list []*world.Machine, most time.Duration) {
+	for _, i := range s.r.Perm(len(list)) {
+		if list[i].Node() == nil {
+			s.note("%s starts", list[i].Host)
+			list[i].Start()
+			s.w.Pass(time.Duration(s.r.Int64N(int64(most))))
+		}
+	}
+}
+
+func (s *imageRun) takeImages() map[*world.Machine]world.Image {
+	w, images := s.w, map[*world.Machine]world.Image{}
+	w.Pass(time.Duration(s.r.IntN(40)) * time.Second)
+	off := s.r.IntN(3) == 0
+	if off {
+		w.Kill(world.Power)
+	}
+	for _, m := range w.Machines() {
+		images[m] = m.Image()
+	}
+	s.note("images are taken at index %d, with the machines off: %v", w.Map().Index, off)
+	if off {
+		s.start(w.Machines(), time.Second)
+		w.Whole()
+		s.seen.add("all restarted since the image")
+	}
+	return images
+}
+
+// goOn makes the history that the images lack.
+func (s *imageRun) goOn() {
+	w := s.w
+	if s.r.IntN(3) == 0 {
+		list := s.some()
+		w.Kill(world.Way(s.r.IntN(3)), list...)
+		s.start(list, time.Second)
+		w.Whole()
+		s.seen.add("some restarted since the image")
+	}
+	s.mustWrite(afterImage)
+	if s.r.IntN(3) == 0 {
+		w.Snapshot(imageVDI, "today")
+	}
+	w.Pass(70 * time.Second) // the limit in docs/design/lineage.md
+}
+
+func (s *imageRun) restore(images map[*world.Machine]world.Image) {
+	w, m := s.w, s.w.Map()
+	s.restored = s.some()
+	s.newer = w.Others(s.restored...)
+	for i := range s.holders {
+		g := m.Group(m.GroupFor(m.Working(imageVDI), uint32(i)))
+		s.holders[i] = slices.DeleteFunc(slices.Clone(s.newer), func(x *world.Machine) bool { return !slices.Contains(g.InSync, x.Node().Self()) })
+	}
+	down := slices.Clone(s.restored)
+	for _, x := range s.newer {
+		if s.r.IntN(3) > 0 {
+			down = append(down, x)
+		}
+	}
+	s.note("%s are restored at index %d, %s lose power", hostsOf(s.restored), m.Index, hostsOf(down))
+	s.seen.add(map[bool]string{true: "most nodes restored", false: "at most half of the nodes restored"}[len(s.restored) > len(s.newer)])
+	w.Kill(world.Power, down...)
+	for _, x := range s.restored {
+		x.Restore(images[x])
+	}
+	if s.r.IntN(3) > 0 {
+		s.start(s.restored, time.Second)
+		w.Pass(45 * time.Second)
+		// The same writes as in the newer history, so that they get the same numbers if they can.
+		if !slices.ContainsFunc(s.newer, serves) && slices.ContainsFunc(s.restored, serves) && s.r.IntN(3) > 0 {
+			s.wroteAgain = s.write(afterRestore) == nil
+			s.note("the restored nodes take writes: %v", s.wroteAgain)
+		}
+	}
+	s.start(slices.DeleteFunc(down, func(x *world.Machine) bool { return x.Err() != nil }), 300*time.Millisecond)
+}
+
+func serves(m *world.Machine) bool {
+	_, yes := m.Serves()
+	return yes
+}
+
+// open gives f the VDI, for half a minute at most.
+func (s *imageRun) open(f func(*vdi.Stream) error) error {
+	s.programs++
+	p, err := s.w.TryProgram(fmt.Sprint("guest", s.programs), 10*time.Second)
+	if err != nil {
+		return err
+	}
+	defer p.Kill()
+	d, err := s.w.TryOpen(p.Client, imageVDI)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(s.w.Ctx, 30*time.Second)
+	defer cancel()
+	if err := f(vdi.NewStream(ctx, d.Disk)); err != nil {
+		return err
+	}
+	return d.Close()
+}
+
+func (s *imageRun) write(fill byte) error {
+	return s.open(func(d *vdi.Stream) error {
+		for i := range int64(imageObjects) {
+			if _, err := d.WriteAt(bytes.Repeat([]byte{fill}, 4096), i*client.ObjectSize); err != nil {
+				return err
+			}
+		}
+		return d.Flush()
+	})
+}
+
+func (s *imageRun) mustWrite(fill byte) {
+	if err := s.write(fill); err != nil {
+		s.t.Fatalf("write %q: %v", fill, err)
+	}
+}
+
+func (s *imageRun) read() (fills [imageObjects]byte) {
+	err := s.open(func(d *vdi.Stream) error {
+		for i := range fills {
+			if _, err := d.ReadAt(fills[i:i+1], int64(i)*client.ObjectSize); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		s.t.Fatalf("read: %v", err)
+	}
+	return fills
+}
+
+// checkForked expects exactly the newer nodes to be forked, and to have their data.
+func (s *imageRun) checkForked(forked []*world.Machine) {
+	s.note("%s are forked", hostsOf(forked))
+	if !slices.Equal(forked, s.newer) {
+		s.t.Fatalf("%s are forked, and %s are newer", hostsOf(forked), hostsOf(s.newer))
+	}
+	for _, m := range s.newer {
+		s.checkOffline(m)
+	}
+}
+
+func (s *imageRun) checkOffline(m *world.Machine) {
+	view, err := s.w.OfflineImage(m)
+	if err != nil {
+		s.t.Fatalf("open the drives of %s: %v", m.Host, err)
+	}
+	defer view.Close()
+	image, err := view.Open(s.w.Ctx, imageVDI, "", offline.Options{})
+	if err != nil {
+		s.t.Fatalf("open %s on %s: %v", imageVDI, m.Host, err)
+	}
+	for i, list := range s.holders {
+		got := make([]byte, 4096)
+		if _, err := image.ReadAt(got, int64(i)*client.ObjectSize); slices.Contains(list, m) && (err != nil || got[0] != afterImage) {
+			s.t.Errorf("object %d on the forked %s reads %q (%v)", i, m.Host, got[0], err)
+		}
+	}
+}
+
+var quoted = regexp.MustCompile("`([^`]*)`")
+
+// remedy returns the commands of the first or second remedy, as the status of a machine prints it.
+func (s *imageRun) remedy(m *world.Machine, which int) (text string, commands []string) {
+	st, err := m.Admin().Status(s.w.Ctx)
+	parts := strings.Split(st.Next, "To keep the data of ")
+	if err != nil || len(parts) != 3 || m.Fork() != nil != (st.Is == manage.Forked) {
+		s.t.Fatalf("the status of %s is %q, next %q (%v)", m.Host, st.Is, st.Next, err)
+	}
+	for _, match := range quoted.FindAllStringSubmatch(parts[which], -1) {
+		commands = append(commands, match[1])
+	}
+	return parts[which], commands
+}
+
+// keepForked follows the first remedy.
+func (s *imageRun) keepForked(forked []*world.Machine) {
+	s.seen.add("fork: the newer side is kept")
+	w, here := s.w, forked[s.r.IntN(len(forked))]
+	if _, commands := s.remedy(here, 1); !slices.Equal(commands, []string{"sheep cluster rescue", "sheep cluster rescue --join"}) {
+		s.t.Fatalf("the first remedy is %q", commands)
+	}
+	if _, err := here.Admin().RescuePreview(w.Ctx); err == nil && slices.ContainsFunc(s.restored, serves) {
+		s.t.Error("a rescue may begin while the other side serves")
+	}
+	for _, m := range s.restored {
+		m.Stop()
+	}
+	s.rescue(here)
+	for _, m := range s.restored {
+		s.note("%s starts, and joins", m.Host)
+		m.Start()
+		w.Until(time.Minute, m.Host+" is superseded", m.Superseded)
+		if !m.Node().RescuePending().Successor.Diverged {
+			s.t.Errorf("%s is told that joining loses nothing", m.Host)
+		}
+		if err := m.Rejoin(); err != nil && !s.refused(m) {
+			s.t.Fatalf("%s joins: %v", m.Host, err)
+		}
+	}
+}
+
+// keepOthers follows the second remedy.
+func (s *imageRun) keepOthers(forked []*world.Machine) {
+	s.seen.add("fork: the restored side is kept")
+	other := s.where(serves)[0]
+	s.remedy(other, 2)
+	for _, m := range forked {
+		_, commands := s.remedy(m, 2)
+		if !slices.Equal(commands, []string{"sheep node rm " + m.Host + world.Port}) {
+			s.t.Fatalf("the second remedy is %q", commands)
+		}
+		m.Stop()
+	}
+	s.holders = [imageObjects][]*world.Machine{}
+	s.replace(forked)
+}
+
+func (s *imageRun) rescue(here *world.Machine) {
+	s.note("rescue on %s", here.Host)
+	if _, err := here.Rescue(); err != nil {
+		s.t.Fatalf("rescue on %s: %v", here.Host, err)
+	}
+}
+
+// refused reports whether a node has ended because its incarnation is not the newest (R5).
+func (s *imageRun) refused(m *world.Machine) bool {
+	return m.Err() != nil && strings.Contains(m.Err().Error(), "latest")
+}
+
+// repair does what the manual says about nodes that are refused, and about data that no node has.
+func (s *imageRun) repair() {
+	w := s.w
+	refused := s.where(func(m *world.Machine) bool { return m.Err() != nil })
+	for _, m := range refused {
+		if s.seen.add("a restored node is refused"); !s.refused(m) || slices.Contains(s.newer, m) {
+			s.t.Fatalf("%s has ended: %v", m.Host, m.Err())
+		}
+	}
+	w.Pass(10 * time.Second)
+	if len(s.where(serves)) == 0 {
+		s.seen.add("the refused nodes take the quorum with them")
+		s.rescue(s.newer[0])
+	}
+	s.replace(refused)
+	s.force()
+}
+
+// replace gives machines empty drives, and removes their old nodes.
+func (s *imageRun) replace(list []*world.Machine) {
+	w := s.w
+	for _, m := range list {
+		s.note("%s is removed, and returns empty", m.Host)
+		w.Until(5*time.Minute, m.Host+" is removed", func() bool {
+			s.force()
+			_, err := s.where(serves)[0].Admin().RemoveNode(w.Ctx, manage.NodeRequest{Node: m.Host + world.Port})
+			if err != nil {
+				s.note("%v", err)
+				w.Pass(30 * time.Second)
+			}
+			return err == nil
+		})
+		w.Pass(time.Second)
+		m.Replace()
+		m.Start()
+		w.Until(time.Minute, m.Host+" serves", func() bool { return serves(m) })
+	}
+}
+
+// force gives up the newest data of the groups that have no current copy on a running node.
+func (s *imageRun) force() {
+	s.w.Pass(35 * time.Second) // resume-wait
+	for range 3 {
+		var groups []state.GroupTerm
+		for _, g := range s.w.Map().Groups {
+			if g.Primary.Node == state.NoNode || g.Lost() {
+				groups = append(groups, state.GroupTerm{Group: g.ID, Term: g.Term})
+			}
+		}
+		if len(groups) == 0 {
+			return
+		}
+		_, err := s.w.Try(10*time.Second, &state.Command{Force: &state.Force{Groups: groups}})
+		s.note("force %v: %v", groups, err)
+		s.seen.add("groups are forced")
+		s.w.Pass(5 * time.Second)
+	}
+}
+
+func hostsOf(list []*world.Machine) (names []string) {
+	for _, m := range list {
+		names = append(names, m.Host)
+	}
+	return names
+}
