@@ -28,7 +28,7 @@ func (ds *disks) moveShards(ctx context.Context, from *disk, list []state.GroupI
 	return moveEach(ctx, list, wanted, func(id state.GroupID) error {
 		err := ErrLastDisk
 		for _, d := range to(id) {
-			if err = ds.engine.MoveShards(ctx, id, from.store, d.store); !errors.Is(err, syscall.ENOSPC) {
+			if err = ds.engine.Holder().Move(ctx, id, from.store, d.store); !errors.Is(err, syscall.ENOSPC) {
 				return err
 			}
 			err = errNoRoom
@@ -63,7 +63,7 @@ func (ds *disks) gather(ctx context.Context, id state.GroupID, to *disk) error {
 	}
 	for _, from := range disks {
 		if err == nil && hasShards(from) {
-			err = ds.engine.MoveShards(ctx, id, from.store, to.store)
+			err = ds.engine.Holder().Move(ctx, id, from.store, to.store)
 		}
 	}
 	return err

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/sheepdog-go/sheepdog/cluster/holder"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -252,7 +253,7 @@ func (d *decoder) ask(index int, r stripe.Range, answers chan<- shardPart) {
 		answers <- shardPart{shard: index, err: errNoHolder, final: true}
 		return
 	}
-	e, id := d.g.e, shardID(d.g.id, d.rec, index)
+	e, id := d.g.e, holder.ShardID(d.g.id, d.rec, index)
 	var b wire.Batch
 	e.readShard(node, id, r.Off, r.Len, &b, func(data []byte, err error, b *wire.Batch) {
 		if next == state.NoNode || !errors.Is(err, shard.ErrCorrupt) {
@@ -275,7 +276,7 @@ var errNoHolder = errors.New("its holder has left the cluster")
 // report has a shard checked and rebuilt that its holder lacks, or has with wrong bytes.
 func (d *decoder) report(p shardPart) {
 	if errors.Is(p.err, shard.ErrMissing) || errors.Is(p.err, stripe.ErrCorrupt) {
-		d.g.suspectShard(shardID(d.g.id, d.rec, p.shard))
+		d.g.e.holder.Suspect(holder.ShardID(d.g.id, d.rec, p.shard))
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/holder"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
@@ -177,8 +178,8 @@ func (a *attempt) mayEncode() error {
 // blocks were decoded from what the holders sent back (E2).
 func (l *leading) distribute(ctx context.Context, holders []state.NodeID, rec *stripe.Record, shards [][]byte, blocks []byte) error {
 	n := len(shards)
-	holder := func(i int) state.NodeID { return holders[rec.Name.Position(i, n)] }
-	err := inParallel(n, func(i int) error { return l.putShard(ctx, holder(i), shardID(l.id, rec, i), shards[i]) })
+	nodeOf := func(i int) state.NodeID { return holders[rec.Name.Position(i, n)] }
+	err := inParallel(n, func(i int) error { return l.putShard(ctx, nodeOf(i), holder.ShardID(l.id, rec, i), shards[i]) })
 	if err != nil {
 		return err
 	}
@@ -186,7 +187,7 @@ func (l *leading) distribute(ctx context.Context, holders []state.NodeID, rec *s
 	err = inParallel(n-skipped, func(i int) error {
 		i += skipped
 		back[i] = make([]byte, rec.ShardSize())
-		return l.e.fetchShard(ctx, holder(i), shardID(l.id, rec, i), 0, back[i])
+		return l.e.Runtime().ReadShard(ctx, nodeOf(i), holder.ShardID(l.id, rec, i), 0, back[i])
 	})
 	if err != nil {
 		return err

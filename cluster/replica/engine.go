@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
+	"github.com/sheepdog-go/sheepdog/cluster/holder"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
@@ -97,18 +98,19 @@ type Engine struct {
 
 	backlogRoom *semaphore.Weighted // bytes
 
-	due      due
-	proposer proposer
-	resyncer resyncer
-	closings closings
-	rot      rotFindings
-	readers  chan struct{} // those that wait for cold blocks
-	ownCold  atomic.Int32  // reads from secondaries that wait for cold blocks
-	pace     pace
-	slow     slowness
-	trash    trashWatch
-	shards   shardWork
-	encoder  encoder
+	due        due
+	proposer   proposer
+	resyncer   resyncer
+	closings   closings
+	rot        rotFindings
+	readers    chan struct{} // those that wait for cold blocks
+	ownCold    atomic.Int32  // reads from secondaries that wait for cold blocks
+	pace       pace
+	slow       slowness
+	trash      trashWatch
+	holder     *holder.Holder
+	rebuilders atomic.Int32
+	encoder    encoder
 
 	Stats Stats
 }
@@ -170,13 +172,15 @@ func New(cfg Config) *Engine {
 	e.due.looked.Store(int64(time.Since(start)))
 	e.due.ticker = beat.NewTicker(tickInterval)
 	e.due.next.Store(int64(time.Since(start) + tickInterval))
+	e.startHolder()
 	e.wg.Go(e.tick)
 	e.wg.Go(e.proposer.run)
 	e.wg.Go(e.resyncer.run)
 	e.wg.Go(e.encode)
 	e.wg.Go(e.repairRot)
 	e.wg.Go(e.checkTables)
-	e.startShards()
+	e.wg.Go(e.surveyShards)
+	e.wg.Go(e.scrubShards)
 	return e
 }
 

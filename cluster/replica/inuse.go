@@ -100,7 +100,7 @@ func (e *Engine) formatted() {
 		g.mu.Unlock()
 	})
 	b.End()
-	e.deleteShardsOf(func(state.GroupID) bool { return true }) // their names will be used again (E1)
+	e.holder.DeleteGroups(func(state.GroupID) bool { return true }) // their names will be used again (E1)
 }
 
 func sameVDIs(a, b []*state.VDI) bool {

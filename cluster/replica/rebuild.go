@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/holder"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore/shard"
@@ -29,14 +30,14 @@ const (
 
 // startRebuilders starts goroutines that rebuild until no group has work for them.
 func (e *Engine) startRebuilders() {
-	for e.shards.rebuilders.Load() < rebuildersMax {
+	for e.rebuilders.Load() < rebuildersMax {
 		l := e.takeWorst()
 		if l == nil {
 			return
 		}
-		e.shards.rebuilders.Add(1)
+		e.rebuilders.Add(1)
 		e.wg.Go(func() {
-			defer e.shards.rebuilders.Add(-1)
+			defer e.rebuilders.Add(-1)
 			for ; l != nil; l = e.takeWorst() {
 				l.rebuildShards()
 				l.releaseShards()
@@ -136,11 +137,11 @@ func (r *rebuilder) stripe(ctx context.Context, rec *stripe.Record) (err error) 
 	if r.needsSalvage(rec) {
 		buffers = 2 * rec.Code.Shards()
 	}
-	cost := min(int64(buffers*rec.ShardSize()), e.cfg.BacklogBytesMax)
-	if err := e.shards.rebuildRoom.Acquire(ctx, cost); err != nil {
+	release, err := e.holder.Reserve(ctx, int64(buffers*rec.ShardSize()))
+	if err != nil {
 		return err
 	}
-	defer e.shards.rebuildRoom.Release(cost)
+	defer release()
 	shards := make([][]byte, rec.Code.Shards())
 	for _, g := range gaps {
 		if failed := r.obtain(ctx, rec, shards, g.index); failed != nil {
@@ -182,7 +183,7 @@ func (r *rebuilder) obtain(ctx context.Context, rec *stripe.Record, shards [][]b
 		}
 		want = nil
 		for i := 0; i < len(shards) && len(want) < lacking; i++ {
-			if shards[i] == nil && !tried[i] && len(r.sources(shardID(r.l.id, rec, i))) > 0 {
+			if shards[i] == nil && !tried[i] && len(r.sources(holder.ShardID(r.l.id, rec, i))) > 0 {
 				want = append(want, i)
 			}
 		}
@@ -196,7 +197,7 @@ func (r *rebuilder) fetch(ctx context.Context, rec *stripe.Record, shards [][]by
 	answers := make([]map[state.NodeID]error, len(want))
 	var wg sync.WaitGroup
 	for n, i := range want {
-		sources := r.sources(shardID(r.l.id, rec, i))
+		sources := r.sources(holder.ShardID(r.l.id, rec, i))
 		if shards[i] != nil || len(sources) == 0 {
 			continue
 		}
@@ -218,7 +219,7 @@ func (r *rebuilder) fetch(ctx context.Context, rec *stripe.Record, shards [][]by
 	wg.Wait()
 	for n, i := range want {
 		for node, err := range answers[n] {
-			r.correctList(node, shardID(r.l.id, rec, i), err)
+			r.correctList(node, holder.ShardID(r.l.id, rec, i), err)
 		}
 	}
 	return errors.Join(errs...)
@@ -226,7 +227,7 @@ func (r *rebuilder) fetch(ctx context.Context, rec *stripe.Record, shards [][]by
 
 // fetchWhole reads a node's shard into dst, and compares it with the record.
 func (r *rebuilder) fetchWhole(ctx context.Context, node state.NodeID, rec *stripe.Record, index int, dst []byte) error {
-	if err := r.l.e.fetchShard(ctx, node, shardID(r.l.id, rec, index), 0, dst); err != nil {
+	if err := r.l.e.Runtime().ReadShard(ctx, node, holder.ShardID(r.l.id, rec, index), 0, dst); err != nil {
 		return err
 	}
 	err := rec.CheckShard(index, dst)
@@ -248,7 +249,7 @@ func (r *rebuilder) correctList(node state.NodeID, id shard.ID, err error) {
 
 // store puts a shard on the node that lacks it.
 func (r *rebuilder) store(ctx context.Context, rec *stripe.Record, g gap, data []byte) error {
-	id, list := shardID(r.l.id, rec, g.index), r.lists[g.node]
+	id, list := holder.ShardID(r.l.id, rec, g.index), r.lists[g.node]
 	o := order{to: list.Member, kind: wire.KindShardPut, flags: wire.FlagRebuilt, hash: rec.Hashes[g.index], ids: []shard.ID{id}, data: data}
 	_, corrupt := list.good[id]
 	if held, _ := r.count(rec); corrupt || held <= rec.Code.K && held < rec.Code.Shards() {

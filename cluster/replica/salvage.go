@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/sheepdog-go/sheepdog/cluster/holder"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore/shard"
 	"github.com/sheepdog-go/sheepdog/objstore/stripe"
@@ -39,7 +40,7 @@ func (s *survey) digest(r *stripe.Record) uint64 {
 		for _, node := range s.copies(r, i) {
 			maphash.WriteComparable(&h, s.lists[node].Member)
 			maphash.WriteComparable(&h, i)
-			maphash.WriteComparable(&h, s.has(node, shardID(s.l.id, r, i)))
+			maphash.WriteComparable(&h, s.has(node, holder.ShardID(s.l.id, r, i)))
 		}
 	}
 	return h.Sum64()
@@ -58,7 +59,7 @@ func (s *survey) recallSalvages() {
 
 // copies lists the nodes that have a shard: first those with a good one, then its holder.
 func (s *survey) copies(r *stripe.Record, index int) []state.NodeID {
-	id := shardID(s.l.id, r, index)
+	id := holder.ShardID(s.l.id, r, index)
 	nodes := s.sources(id)
 	for _, node := range slices.Concat([]state.NodeID{s.holder(r, index)}, slices.Sorted(maps.Keys(s.lists))) {
 		if s.keeps(node, id) && !slices.Contains(nodes, node) {
@@ -123,7 +124,7 @@ func (s *survey) ruined(r *stripe.Record) bool {
 		return false
 	}
 	for i := range r.Code.Shards() {
-		if !s.keeps(s.holder(r, i), shardID(s.l.id, r, i)) {
+		if !s.keeps(s.holder(r, i), holder.ShardID(s.l.id, r, i)) {
 			return false
 		}
 	}
@@ -196,7 +197,7 @@ func (r *rebuilder) gatherShard(ctx context.Context, rec *stripe.Record, index i
 	if err := r.l.e.payCopy(ctx, rec.ShardSize()); err != nil {
 		return err
 	}
-	data, id := make([]byte, rec.ShardSize()), shardID(r.l.id, rec, index)
+	data, id := make([]byte, rec.ShardSize()), holder.ShardID(r.l.id, rec, index)
 	err := r.fetchWhole(ctx, node, rec, index, data)
 	r.correctList(node, id, err)
 	switch {
@@ -214,7 +215,7 @@ func (r *rebuilder) gatherShard(ctx context.Context, rec *stripe.Record, index i
 func (r *rebuilder) gatherPieces(ctx context.Context, node state.NodeID, id shard.ID, off int, dst []byte, remains *stripe.Remains) error {
 	for _, p := range shard.Pieces(off, len(dst)) {
 		piece := dst[p.Off-off:][:p.Len]
-		err := r.l.e.fetchShard(ctx, node, id, p.Off, piece)
+		err := r.l.e.Runtime().ReadShard(ctx, node, id, p.Off, piece)
 		if err == nil {
 			remains.Add(int(id.Index), p.Off, piece)
 		} else if errors.Is(err, shard.ErrCorrupt) {

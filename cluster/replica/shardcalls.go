@@ -5,11 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"sync/atomic"
-	"syscall"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/holder"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
@@ -24,51 +23,7 @@ const busyPause = 10 * time.Millisecond
 
 var errHolderDown = errors.New("the holder is down or does not answer")
 
-// shardID names a shard of a stripe.
-func shardID(group state.GroupID, r *stripe.Record, index int) shard.ID {
-	return shard.ID{Group: uint32(group), Key: r.Name.Key, Term: r.Name.Term, N: r.Name.N, Index: uint8(index), Size: uint32(r.ShardSize())}
-}
-
 func stripeOfShard(id shard.ID) stripe.Name { return stripe.Name{Key: id.Key, Term: id.Term, N: id.N} }
-
-func wireShard(id shard.ID) wire.Shard {
-	return wire.Shard{Key: id.Key, Term: id.Term, N: id.N, Size: id.Size, Index: id.Index}
-}
-
-func idOnWire(group uint32, s wire.Shard) shard.ID {
-	return shard.ID{Group: group, Key: s.Key, Term: s.Term, N: s.N, Index: s.Index, Size: s.Size}
-}
-
-// shardStatus is a holder's answer for an error, and shardError the way back.
-func shardStatus(err error) wire.Status {
-	switch {
-	case err == nil:
-		return wire.StatusOK
-	case errors.Is(err, shard.ErrMissing):
-		return wire.StatusGone
-	case errors.Is(err, shard.ErrCorrupt):
-		return wire.StatusBad
-	case isNoSpace(err):
-		return wire.StatusNoSpace
-	case errors.Is(err, fs.ErrInvalid), errors.Is(err, shard.ErrDiffers):
-		return wire.StatusInvalid
-	}
-	return wire.StatusFailed
-}
-
-func shardError(node state.NodeID, status wire.Status, text []byte) error {
-	switch status {
-	case wire.StatusOK:
-		return nil
-	case wire.StatusGone:
-		return fmt.Errorf("node %d: %w", node, shard.ErrMissing)
-	case wire.StatusBad:
-		return fmt.Errorf("node %d: %w", node, shard.ErrCorrupt)
-	case wire.StatusNoSpace:
-		return fmt.Errorf("node %d: %w", node, syscall.ENOSPC)
-	}
-	return fmt.Errorf("node %d answered %v %s", node, status, text)
-}
 
 func holderDown(node state.NodeID) error { return fmt.Errorf("node %d: %w", node, errHolderDown) }
 
@@ -77,7 +32,7 @@ func holderDown(node state.NodeID) error { return fmt.Errorf("node %d: %w", node
 // The errors shard.ErrMissing and shard.ErrCorrupt are the holder's answers. mu is not held.
 func (e *Engine) readShard(node state.NodeID, id shard.ID, off, n int, b *wire.Batch, done func(data []byte, err error, b *wire.Batch)) {
 	if node == e.self().Node {
-		e.readLocalShard(id, off, n, b, func(buf *wire.Buf, err error, b *wire.Batch) {
+		e.holder.Read(id, off, n, b, func(buf *wire.Buf, err error, b *wire.Batch) {
 			if err != nil {
 				done(nil, err, b)
 				return
@@ -95,7 +50,7 @@ func (e *Engine) readShard(node state.NodeID, id shard.ID, off, n int, b *wire.B
 		case a == nil:
 			done(nil, holderDown(node), b)
 		case a.Status != wire.StatusOK:
-			done(nil, shardError(node, a.Status, a.Meta), b)
+			done(nil, holder.ErrorOf(node, a.Status, a.Meta), b)
 		case len(a.Data) != n:
 			done(nil, fmt.Errorf("node %d sent %d bytes of shard %v instead of %d", node, len(a.Data), id, n), b)
 		default:
@@ -103,7 +58,7 @@ func (e *Engine) readShard(node state.NodeID, id shard.ID, off, n int, b *wire.B
 		}
 	}
 	p := e.peer(node).lane(state.GroupID(id.Group), n >= wire.BulkBytes)
-	m := wire.ShardRead{Shard: wireShard(id), Off: uint32(off), Len: uint32(n)}
+	m := wire.ShardRead{Shard: holder.ToWire(id), Off: uint32(off), Len: uint32(n)}
 	send := func(b *wire.Batch) bool {
 		return p.call(&wire.Header{Kind: wire.KindShardRead, Group: id.Group}, m.Append(make([]byte, 0, 40)), nil, nil, syncSilenceMax, answered, b)
 	}
@@ -132,12 +87,13 @@ func (p *peer) awaitDial(ctx context.Context) bool {
 	}
 }
 
-// fetchShard is readShard for a caller that waits. It does not write to dst after it has returned.
-func (e *Engine) fetchShard(ctx context.Context, node state.NodeID, id shard.ID, off int, dst []byte) error {
+// ReadShard reads a range of a shard from any node. The errors shard.ErrMissing and
+// shard.ErrCorrupt are the holder's answers. It does not write to dst after it has returned.
+func (rt *Runtime) ReadShard(ctx context.Context, node state.NodeID, id shard.ID, off int, dst []byte) error {
 	var claimed atomic.Bool // dst, by the answer or by the caller that leaves
 	done := make(chan error, 1)
 	var b wire.Batch
-	e.readShard(node, id, off, len(dst), &b, func(data []byte, err error, _ *wire.Batch) {
+	rt.e.readShard(node, id, off, len(dst), &b, func(data []byte, err error, _ *wire.Batch) {
 		if claimed.CompareAndSwap(false, true) {
 			copy(dst, data)
 			done <- err
@@ -180,11 +136,11 @@ func (l *leading) order(ctx context.Context, sg *state.Group, o order) ([]byte, 
 	}
 	m := wire.ShardOrder{Index: agreed.Index, HoldersAt: sg.HoldersAt, Hash: o.hash}
 	for _, id := range o.ids {
-		m.Shards = append(m.Shards, wireShard(id))
+		m.Shards = append(m.Shards, holder.ToWire(id))
 	}
 	if o.to.Node == l.node() {
-		status, meta := l.e.obey(&h, &m, o.data)
-		return meta, shardError(o.to.Node, status, meta)
+		status, meta := l.e.holder.Obey(&h, &m, o.data)
+		return meta, holder.ErrorOf(o.to.Node, status, meta)
 	}
 	l.e.due.ticker.Rouse()
 	p := l.e.peer(o.to.Node).lane(l.id, len(o.data) > 0)
@@ -200,7 +156,7 @@ func (l *leading) order(ctx context.Context, sg *state.Group, o order) ([]byte, 
 		case err != nil && a.Status == wire.StatusOK: // no answer
 			return nil, cmp.Or(context.Cause(ctx), holderDown(o.to.Node))
 		case a.Status != wire.StatusBusy || time.Now().After(limit):
-			return a.Meta, shardError(o.to.Node, a.Status, a.Meta)
+			return a.Meta, holder.ErrorOf(o.to.Node, a.Status, a.Meta)
 		}
 		if err := wait.Sleep(ctx, busyPause); err != nil {
 			return nil, err

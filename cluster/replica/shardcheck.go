@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
+	"github.com/sheepdog-go/sheepdog/cluster/holder"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/shard"
@@ -172,7 +173,7 @@ func (c *check) noteStripe(s *survey, r *stripe.Record, why error) {
 	}
 	for _, g := range s.lacking(r) {
 		what := "missing"
-		if s.keeps(g.node, shardID(c.l.id, r, g.index)) {
+		if s.keeps(g.node, holder.ShardID(c.l.id, r, g.index)) {
 			what = "corrupt"
 		}
 		if why != nil {

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/holder"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -61,7 +62,7 @@ func (g *group) awaitShard(s *smallRead, b *wire.Batch, done func(error, *wire.B
 			e.blockingRead(p)
 		}
 	})
-	e.readShard(s.node, shardID(g.id, rec, s.part.Shard), s.part.Off, s.part.Len, b, func(packed []byte, err error, b *wire.Batch) {
+	e.readShard(s.node, holder.ShardID(g.id, rec, s.part.Shard), s.part.Off, s.part.Len, b, func(packed []byte, err error, b *wire.Batch) {
 		if !claimed.CompareAndSwap(false, true) {
 			return
 		}

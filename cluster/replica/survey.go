@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/sheepdog-go/sheepdog/cluster/holder"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -55,7 +56,7 @@ func (l *leading) survey(ctx context.Context) (*survey, error) {
 	l.mu.Unlock()
 	for _, r := range s.stripes {
 		for i := range r.Code.Shards() {
-			if slices.Contains(suspects, shardID(l.id, r, i)) {
+			if slices.Contains(suspects, holder.ShardID(l.id, r, i)) {
 				s.verify(ctx, r, i) // the holder's list shows the result
 			}
 		}
@@ -140,7 +141,7 @@ func (s *survey) list(ctx context.Context, who state.Member) {
 	}
 	list := &shardList{who, make(map[shard.ID]bool, len(shards))}
 	for _, x := range shards {
-		list.good[idOnWire(uint32(s.l.id), x)] = !x.Corrupt
+		list.good[holder.FromWire(uint32(s.l.id), x)] = !x.Corrupt
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -157,7 +158,7 @@ func (s *survey) verify(ctx context.Context, r *stripe.Record, index int) error 
 }
 
 func (s *survey) verifyOn(ctx context.Context, node state.NodeID, r *stripe.Record, index int) error {
-	_, err := s.l.order(ctx, s.sg, order{to: s.l.e.agreed().Current(node), kind: wire.KindShardVerify, hash: r.Hashes[index], ids: []shard.ID{shardID(s.l.id, r, index)}})
+	_, err := s.l.order(ctx, s.sg, order{to: s.l.e.agreed().Current(node), kind: wire.KindShardVerify, hash: r.Hashes[index], ids: []shard.ID{holder.ShardID(s.l.id, r, index)}})
 	return err
 }
 
@@ -194,7 +195,7 @@ func (s *survey) sources(id shard.ID) (nodes []state.NodeID) {
 // count returns how many shards of a stripe their holders have, and how many any node has.
 func (s *survey) count(r *stripe.Record) (held, anywhere int) {
 	for i := range r.Code.Shards() {
-		if id := shardID(s.l.id, r, i); s.has(s.holder(r, i), id) {
+		if id := holder.ShardID(s.l.id, r, i); s.has(s.holder(r, i), id) {
 			held, anywhere = held+1, anywhere+1
 		} else if len(s.sources(id)) > 0 {
 			anywhere++
@@ -213,7 +214,7 @@ type gap struct {
 func (s *survey) gaps(r *stripe.Record) (list []gap) {
 	for i := range r.Code.Shards() {
 		for _, node := range [2]state.NodeID{s.holder(r, i), s.successor(r, i)} {
-			if s.lists[node] != nil && !s.has(node, shardID(s.l.id, r, i)) {
+			if s.lists[node] != nil && !s.has(node, holder.ShardID(s.l.id, r, i)) {
 				list = append(list, gap{i, node})
 			}
 		}
@@ -230,7 +231,7 @@ func (s *survey) fillable(r *stripe.Record) []gap {
 	if !s.short(r) {
 		return gaps
 	}
-	return slices.DeleteFunc(gaps, func(g gap) bool { return len(s.sources(shardID(s.l.id, r, g.index))) == 0 })
+	return slices.DeleteFunc(gaps, func(g gap) bool { return len(s.sources(holder.ShardID(s.l.id, r, g.index))) == 0 })
 }
 
 // hasWork reports whether a rebuild can do anything for a stripe.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/sheepdog-go/sheepdog/cluster/holder"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -182,7 +183,7 @@ func (s *survey) replacement(ctx context.Context) (*state.HolderChange, error) {
 func (s *survey) complete(node state.NodeID, position int) bool {
 	return !slices.ContainsFunc(s.stripes, func(r *stripe.Record) bool {
 		index := r.Name.ShardAt(position, r.Code.Shards())
-		id := shardID(s.l.id, r, index)
+		id := holder.ShardID(s.l.id, r, index)
 		return !s.has(node, id) && (!s.abandoned(r) || len(s.sources(id)) > 0 || s.exposed(r) && len(s.copies(r, index)) > 0)
 	})
 }

@@ -41,7 +41,8 @@ var floors = []struct {
 	{"cluster/textfile", nil},
 	{"cluster/beat", nil},
 	{"cluster/wire", []string{"cluster/batch", "cluster/state"}},
-	{"cluster/replica", []string{"cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
+	{"cluster/holder", []string{"cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
+	{"cluster/replica", []string{"cluster/holder", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	// Background jobs use replication, and not each other.
 	{"cluster/collect", []string{"cluster/replica", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/transfer", []string{"cluster/replica", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},

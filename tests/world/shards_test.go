@@ -618,7 +618,7 @@ func TestShardsOnMissingDrives(t *testing.T) {
 		files := slices.DeleteFunc(v.files(), func(f shardFile) bool { return slices.Contains(g.Target, f.m.Node().Self().Node) })
 		m, drive := files[0].m, files[0].m.Dirs()[1]
 		if from, to := files[0].store, m.Node().Disks()[1].Store; from != to {
-			if err := m.Node().Engine().MoveShards(w.Ctx, g.ID, from, to); err != nil {
+			if err := m.Node().Engine().Holder().Move(w.Ctx, g.ID, from, to); err != nil {
 				t.Fatal(err)
 			}
 		}
