@@ -60,3 +60,9 @@ func ErrorOf(node state.NodeID, status wire.Status, text []byte) error {
 	}
 	return fmt.Errorf("node %d answered %v %s", node, status, text)
 }
+
+// ErrDown says that a holder could not be asked.
+var ErrDown = errors.New("the holder is down or does not answer")
+
+// Down is ErrDown for one node.
+func Down(node state.NodeID) error { return fmt.Errorf("node %d: %w", node, ErrDown) }

@@ -7,6 +7,7 @@ import (
 	"net"
 
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
+	"github.com/sheepdog-go/sheepdog/cluster/erasure"
 	"github.com/sheepdog-go/sheepdog/cluster/gossip"
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -27,6 +28,9 @@ func (n *Node) WaitApplied(ctx context.Context, index uint64) error {
 
 // Engine is the replication engine: the wire.Submitter for clients in this process.
 func (n *Node) Engine() *replica.Engine { return n.engine }
+
+// Erasure encodes data, and keeps its shards intact, in the groups that this node leads.
+func (n *Node) Erasure() *erasure.Service { return n.erasure }
 
 // Net is how this node reaches others.
 func (n *Node) Net() wire.Network { return n.port.net }

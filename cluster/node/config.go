@@ -49,7 +49,7 @@ type Config struct {
 	OpenProtocol   bool                    // likewise
 
 	BacklogBytesMax int64 // see replica.Config
-	StripeBlocksMin int   // see replica.Config
+	StripeBlocksMin int   // see erasure.Config
 
 	// A simulation's stand-ins; nil is the real thing.
 	Raft   *consensus.Memory                                      // instead of the directory's log

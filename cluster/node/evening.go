@@ -46,7 +46,7 @@ func (ds *disks) report() (*balance.Report, []*disk) {
 // Shortages lists the copies that this node knows to wait for room.
 func (n *Node) Shortages() []balance.Shortage {
 	var list []balance.Shortage
-	for _, s := range append(n.engine.Shortages(), n.transfers.Shortages()...) {
+	for _, s := range slices.Concat(n.engine.Shortages(), n.transfers.Shortages(), n.erasure.Shortages()) {
 		list = append(list, balance.Shortage(s))
 	}
 	if misplaced := n.disks.misplaced.Load(); misplaced != nil {

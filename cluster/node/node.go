@@ -8,9 +8,11 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/collect"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
+	"github.com/sheepdog-go/sheepdog/cluster/erasure"
 	"github.com/sheepdog-go/sheepdog/cluster/guard"
 	"github.com/sheepdog-go/sheepdog/cluster/lead"
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/transfer"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -42,6 +44,7 @@ type Node struct {
 	guard   *guard.Guard // nil: none
 
 	transfers *transfer.Service
+	erasure   *erasure.Service
 
 	findings findings // about its metadata
 
@@ -168,15 +171,18 @@ func (n *Node) join() error {
 		return err
 	}
 	n.stores.agreed, n.stores.member = n.Map, n.Self
+	// The engine calls its jobs only for a map or a frame, and gets none before they are started.
 	n.engine = replica.New(replica.Config{Self: n.Self, Net: n.port.net, Store: n.stores.home, Drives: n.stores.drivesFor, SetStore: n.stores.setHome,
 		Stores: n.stores.all, LostDisk: n.rescuer.lostCopies,
 		Leased: n.service.holder.Valid, Propose: n.Propose, ReportClosed: n.control.reportClosed,
 		TransferFrame: func(c *wire.Conn, f *wire.Frame) { n.transfers.Frame(c, f) },
+		NewCoder:      func(t *replica.Tenure, code state.Coding) replica.Coder { return n.erasure.NewCoder(t, code) },
 		GiveWay:       func() { n.cons.GiveWay() }, ScrubPeriod: n.cfg.Store.ScrubPeriod, BacklogBytesMax: n.cfg.BacklogBytesMax,
-		StripeBlocksMin: n.cfg.StripeBlocksMin, Logger: n.log})
+		Logger: n.log})
 	rt := n.engine.Runtime()
 	collect.Start(rt)
 	n.transfers = transfer.Start(rt)
+	n.erasure = erasure.Start(rt, erasure.Config{StripeBlocksMin: n.cfg.StripeBlocksMin})
 	n.service.engine = n.engine
 	n.disks = newDisks(n)
 	return nil

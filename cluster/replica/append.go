@@ -193,8 +193,8 @@ type Tx struct {
 // replica has no room for gets none (R4).
 func (tx Tx) Number(what objstore.Entry) (lsn uint64, err error) {
 	l := tx.l
-	if tx.job == Transfer && what.Kind == objstore.KindWrite {
-		l.encoding.noteArrival(what.Key)
+	if tx.job == Transfer && what.Kind == objstore.KindWrite && l.coder != nil {
+		l.coder.Rested(what.Key)
 	}
 	en := getEntry()
 	what.CRCs = append(en.CRCs, what.CRCs...)
@@ -206,6 +206,10 @@ func (tx Tx) Number(what objstore.Entry) (lsn uint64, err error) {
 	}
 	if err := l.tryNumber(en, nil, tx.b); err != nil {
 		return 0, err
+	}
+	if what.Kind == objstore.KindEncoded {
+		l.encoded.set()
+		l.e.codes.encoded.set()
 	}
 	return l.log.last, nil
 }

@@ -11,8 +11,6 @@ import (
 // cluster/state/bases.go). The collector decides when. This file hides from clients that blocks
 // have moved into an older layer.
 
-func layerOf(v *state.VDI) state.VidGen { return state.VidGen{Vid: v.Vid, Gen: v.Gen} }
-
 // owner is the layer that a reader is told for a block that lies in a layer of its chain. A base
 // holds blocks of newer snapshots, which would pass for unchanged since the base. So they count as
 // those of the next VDI above that is not deleted, as they would after a merge up.

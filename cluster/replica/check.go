@@ -154,7 +154,10 @@ func (c *check) run(ctx context.Context) error {
 		}
 		c.p.Objects++
 	}
-	return c.shards(ctx)
+	if l.coder == nil {
+		return nil
+	}
+	return l.coder.Check(ctx, c.root, c.repairs, c.p)
 }
 
 // checkPart is how many blocks of an object are read while writes to it wait. Tests have shorter

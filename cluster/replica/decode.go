@@ -38,7 +38,8 @@ type corruptShardError struct{ error }
 
 func (e corruptShardError) Unwrap() error { return e.error }
 
-func metCorruptShard(err error) bool { return errors.As(err, new(corruptShardError)) }
+// MetCorruptShard reports whether a read failed, and a holder has found a bad page in its range.
+func MetCorruptShard(err error) bool { return errors.As(err, new(corruptShardError)) }
 
 // readBlocks is objstore.Group.Read for blocks that may be encoded. It waits for drives and for the
 // network, so no lock is held. crcs may be nil.
@@ -151,7 +152,7 @@ func (d *decoder) readVerified(place int, ranges []stripe.Range, dst []byte, crc
 // some page is in fewer than K shards (E7).
 func (d *decoder) fetchPages(r stripe.Range) ([]byte, error) {
 	data, err := d.fetch(r, nil)
-	if err == nil || !metCorruptShard(err) || shard.Pieces(r.Off, r.Len) == nil {
+	if err == nil || !MetCorruptShard(err) || shard.Pieces(r.Off, r.Len) == nil {
 		return data, err
 	}
 	for _, p := range shard.Pieces(r.Off, r.Len) {

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"time"
@@ -73,19 +72,10 @@ func (l *leading) retryDecoding(r *wire.Request, b *wire.Batch) {
 	}
 }
 
-// readLayer is objectHere.read for blocks that may be encoded.
-func (l *leading) readLayer(ctx context.Context, o *objectHere, layer objstore.VidGen, first int, dst []byte, crcs []uint32) error {
-	err := o.read(layer.Vid, first, dst, crcs)
-	if errors.Is(err, objstore.ErrEncoded) {
-		err = l.readBlocks(ctx, o.data, o.key, []objstore.VidGen{layer}, first, dst, crcs)
-	}
-	return err
-}
-
 // fetchingFor is what the requests wait for that goroutines are fetching blocks for. mu is held.
 func (g *group) fetchingFor() wire.Wait {
 	m := g.e.agreed()
-	unreadable := g.leading != nil && g.leading.shards.health.Unreadable > 0
+	unreadable := g.leading != nil && g.leading.coder != nil && g.leading.coder.Status().Unreadable
 	if g.agree == nil || !unreadable && !m.Undecodable(g.agree) {
 		return wire.Wait{For: wire.ForDisk}
 	}

@@ -33,6 +33,12 @@ const (
 	recordMargin = RoomMargin / 8
 )
 
+// codes is what the engine knows of the node's encoder.
+type codes struct {
+	active  atomic.Bool // the cluster has a pool with a code
+	encoded moment      // when a group last encoded blocks
+}
+
 // moment is a time that goroutines share. The zero value is long ago.
 type moment struct{ at atomic.Pointer[time.Time] }
 
@@ -70,7 +76,7 @@ func (w *roomWatch) worthRetrying() bool {
 // may free some. All watches see every call, so their waits run side by side. mu is held.
 func (l *leading) roomMayCome() bool {
 	may := l.e.trash.worthRetrying(l.e.agreed())
-	if !l.e.encoder.active.Load() {
+	if !l.e.codes.active.Load() {
 		return may
 	}
 	watches := []*roomWatch{&l.e.disks.room(l.local.store).watch}
@@ -85,9 +91,11 @@ func (l *leading) roomMayCome() bool {
 	return may
 }
 
-// watchDrives updates the flags that acknowledgements carry. That keeps their cost out of writes.
-func (e *Engine) watchDrives(m *state.Map, coded bool) {
-	if e.encoder.active.Store(coded); !coded {
+// WatchDrives updates the flags that acknowledgements carry, which keeps their cost out of writes.
+// The encoder calls it before each scan; coded says that some pool has a code.
+func (rt *Runtime) WatchDrives(m *state.Map, coded bool) {
+	e := rt.e
+	if e.codes.active.Store(coded); !coded {
 		return
 	}
 	for _, x := range e.disks.rooms.Range {
@@ -110,7 +118,7 @@ func (e *Engine) watchDrives(m *state.Map, coded bool) {
 
 // crowding returns a drive's flags for the encoder. s is nil if the group has lost its local copy.
 func (e *Engine) crowding(s *objstore.Store) uint8 {
-	if s == nil || !e.encoder.active.Load() {
+	if s == nil || !e.codes.active.Load() {
 		return 0
 	}
 	return uint8(e.disks.room(s).crowding.Load())
@@ -127,22 +135,22 @@ func (l *leading) anyDrive(flag uint8) bool {
 	return flags&flag != 0
 }
 
-// crowded says that the group's blocks should not wait for their rest. mu is held.
-func (l *leading) crowded() bool {
-	for _, m := range l.members {
+// PollSpace asks the replicas for the flags of their drives, if those are old. A later State shows
+// the answers.
+func (v View) PollSpace() {
+	for _, m := range v.l.members {
 		if m.inSync() && m.room != nil && !m.room.polled.within(crowdedFresh) {
 			m.room.polled.set()
-			l.askRoom(m)
+			v.l.askRoom(m)
 		}
 	}
-	return l.anyDrive(flagCrowded)
 }
 
 // yieldToEncoder parks a large write at the fill limit, while the encoder works on the group. That
 // leaves the rest of the drive to other guests. mu is held.
 func (l *leading) yieldToEncoder(r *wire.Request, b *wire.Batch) bool {
-	if l.encoding == nil || !l.encoding.running || !l.local.store.Large(len(r.Data)) || !l.anyDrive(flagFilled) ||
-		!l.e.encoder.gained.within(GainLag) {
+	if l.coder == nil || !l.local.store.Large(len(r.Data)) || !l.anyDrive(flagFilled) ||
+		!l.e.codes.encoded.within(GainLag) || !l.coder.Status().Encoding {
 		return false
 	}
 	l.park(r, b)
@@ -151,16 +159,9 @@ func (l *leading) yieldToEncoder(r *wire.Request, b *wire.Batch) bool {
 
 // gainsRoom says that the group's encoder is about to free space, or just has. That ends by itself
 // while nothing is written. mu is held.
-func (c *encoding) gainsRoom() bool {
-	return c != nil && (!c.failed && (c.soon || c.running) || c.gained.within(GainLag))
+func (l *leading) gainsRoom() bool {
+	return l.coder != nil && (l.coder.Status().FreesSoon || l.encoded.within(GainLag))
 }
 
 // HasCodes reports whether the cluster had a pool with a code when the encoder last looked.
-func (rt *Runtime) HasCodes() bool { return rt.e.encoder.active.Load() }
-
-// postpones says that an entry which no client asked for has to wait. mu is held.
-func (l *leading) postpones(key objstore.Key) bool {
-	return l.resigned() || l.stalled() || l.handTo != state.NoNode || l.isPaused(key) || len(l.log.tail) >= jobTailMax
-}
-
-const collectSoon = jobPoll
+func (rt *Runtime) HasCodes() bool { return rt.e.codes.active.Load() }

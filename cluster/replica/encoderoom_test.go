@@ -3,10 +3,10 @@ package replica
 import "testing"
 
 // The encoder may ask for a group whose local copy was dropped since its work began. That must not
-// add a drive to those that watchDrives polls.
+// add a drive to those that WatchDrives polls.
 func TestCrowdingOfAGroupWithoutADrive(t *testing.T) {
 	e := &Engine{}
-	e.encoder.active.Store(true)
+	e.codes.active.Store(true)
 	if flags := e.crowding(nil); flags != 0 {
 		t.Errorf("the flags are %#x", flags)
 	}

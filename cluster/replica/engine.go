@@ -44,6 +44,8 @@ type Config struct {
 	ReportClosed func(r ClosedReport)
 	// TransferFrame takes the messages of KindTransfer. It must not wait.
 	TransferFrame func(*wire.Conn, *wire.Frame)
+	// NewCoder is called when a tenure begins in a pool with a code. The group's lock is held.
+	NewCoder func(*Tenure, state.Coding) Coder
 	// GiveWay has another node lead the cluster, if this one does: it is too slow. nil: nobody
 	// leads.
 	GiveWay func()
@@ -53,8 +55,6 @@ type Config struct {
 	// Beyond it, connections are not read. Default 64 MiB.
 	// The encoder takes about as much memory again.
 	BacklogBytesMax int64
-	// StripeBlocksMin is how many plain blocks an object needs before they are encoded. Default 64.
-	StripeBlocksMin int
 	Logger          *slog.Logger
 }
 
@@ -98,19 +98,18 @@ type Engine struct {
 
 	backlogRoom *semaphore.Weighted // bytes
 
-	due        due
-	proposer   proposer
-	resyncer   resyncer
-	closings   closings
-	rot        rotFindings
-	readers    chan struct{} // those that wait for cold blocks
-	ownCold    atomic.Int32  // reads from secondaries that wait for cold blocks
-	pace       pace
-	slow       slowness
-	trash      trashWatch
-	holder     *holder.Holder
-	rebuilders atomic.Int32
-	encoder    encoder
+	due      due
+	proposer proposer
+	resyncer resyncer
+	closings closings
+	rot      rotFindings
+	readers  chan struct{} // those that wait for cold blocks
+	ownCold  atomic.Int32  // reads from secondaries that wait for cold blocks
+	pace     pace
+	slow     slowness
+	trash    trashWatch
+	holder   *holder.Holder
+	codes    codes
 
 	Stats Stats
 }
@@ -136,7 +135,7 @@ type Stats struct {
 	ResyncAllowed    atomic.Int64 // bytes a second that may be copied now
 	// data of deleted VDIs that waits to be collected, in groups that we are primary of
 	CollectBytes atomic.Int64
-	Orphans      atomic.Int64 // layers that were freed as such (orphans.go)
+	Orphans      atomic.Int64 // layers that were freed as such (cluster/collect)
 
 	// as a primary: shards that were stored again or on a successor, and those that were deleted
 	ShardsRebuilt, ShardBytesRebuilt, ShardsSwept atomic.Int64
@@ -164,7 +163,6 @@ func New(cfg Config) *Engine {
 	e.lanes = wire.MachineLanes()
 	e.groups.init()
 	e.inUse.init()
-	e.encoder.init(&e.cfg)
 	e.rot.found, e.rot.waiting = make(chan rotFinding, rotQueueMax), map[rotFinding]bool{}
 	e.proposer.init(e)
 	e.resyncer.init(e)
@@ -176,11 +174,8 @@ func New(cfg Config) *Engine {
 	e.wg.Go(e.tick)
 	e.wg.Go(e.proposer.run)
 	e.wg.Go(e.resyncer.run)
-	e.wg.Go(e.encode)
 	e.wg.Go(e.repairRot)
 	e.wg.Go(e.checkTables)
-	e.wg.Go(e.surveyShards)
-	e.wg.Go(e.scrubShards)
 	return e
 }
 

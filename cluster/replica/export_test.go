@@ -163,16 +163,3 @@ func (e *Engine) LanesUsed() (n int) {
 	}
 	return n
 }
-
-// SweepSoon has the primary of a group look for shards without a record.
-func (e *Engine) SweepSoon(id state.GroupID) {
-	l := e.group(id).served()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.sweepSoon()
-}
-
-// HasNoCopy has the primary repair a block, and reports whether it gave up.
-func (e *Engine) HasNoCopy(bad *objstore.BlockError) bool {
-	return errors.Is(e.group(state.GroupID(bad.Group)).served().heal(bad), errNoCopy)
-}

@@ -29,8 +29,8 @@ type leading struct {
 	hold     hold                 // of writes, for drives that do not keep up (pressure.go)
 	pauses   map[objstore.Key]int // of writes to objects (pause.go)
 	repairs  repairs
-	shards   groupShards
-	encoding *encoding // nil: the pool has no code
+	coder    Coder  // nil: the pool has no code
+	encoded  moment // when blocks were last encoded
 	flushes  flushState
 	durable  uint64 // on every in-sync replica, surviving a power cut
 	told     uint64 // the commit point the replicas were last told
@@ -44,7 +44,9 @@ func (g *group) lead(b *wire.Batch) {
 	g.local.unpause()
 	l := &leading{group: g, granted: g.agree.Granted, term: g.agree.Term, handTo: state.NoNode, noHand: time.Now().Add(handPause)}
 	l.takeover, l.tenure = newTakeover(), &Tenure{l}
-	l.encoding = newEncoding(g.e.agreed().CodeOf(g.id))
+	if code := g.e.agreed().CodeOf(g.id); code.Encodes() {
+		l.coder = g.e.cfg.NewCoder(l.tenure, code)
+	}
 	g.leading, g.following = l, nil
 	l.setMembers()
 	l.takeover.ask(l, b)

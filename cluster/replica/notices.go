@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"slices"
 
 	"github.com/sheepdog-go/sheepdog/cluster/holder"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -66,13 +65,8 @@ func (g *group) takeNotice(from state.NodeID, holdersAt uint64, suspects []shard
 	if !l.serves() || l.agree.HoldersAt < holdersAt {
 		return false
 	}
-	s := &l.shards
-	s.suspects, s.again = holder.AddSuspects(s.suspects, suspects), true
-	switch holds := l.agree.HoldsShards(from); {
-	case holds && len(suspects) == 0: // it has a corrupt shard
-		s.doubt()
-	case !holds && !slices.Contains(s.strays, from):
-		s.strays = append(slices.Clone(s.strays), from)
+	if l.coder != nil {
+		l.coder.Notice(l.agree, from, suspects)
 	}
 	return true
 }

@@ -22,7 +22,9 @@ func (l *leading) pause(ctx context.Context, key objstore.Key) (resume func(), e
 		l.pauses = map[objstore.Key]int{}
 	}
 	l.pauses[key]++
-	l.encoding.interrupt(key)
+	if l.coder != nil {
+		l.coder.Interrupt(key)
+	}
 	lsn := l.uncommitted(key, 0, objstore.BlocksPerObject, 0)
 	l.mu.Unlock()
 	resume = func() { l.resume(key) }

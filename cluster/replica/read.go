@@ -90,7 +90,7 @@ func (l *leading) readLater(r *wire.Request, v *view, st *objstore.Group, since 
 		}
 	}
 	return done, func() error {
-		if l.encoding != nil {
+		if l.coder != nil {
 			err := l.fetchDecoding(st, r, v)
 			l.awaitShards(err)
 			return err

@@ -299,17 +299,13 @@ func (e *Engine) Holdings() (list []Holding) {
 	return append(list, e.shardHoldings()...)
 }
 
-// Shortages lists the resyncs that this node has refused, and the shards of groups that it
-// leads for which a node has no room.
+// Shortages lists the resyncs that this node has refused for lack of room.
 func (e *Engine) Shortages() (list []Shortage) {
 	e.eachGroup(func(g *group) {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		if g.local.lacks > 0 {
 			list = append(list, Shortage{g.id, g.node(), g.local.lacks})
-		}
-		if g.leading != nil {
-			list = append(list, g.leading.shards.shortages...)
 		}
 	})
 	return list

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/holder"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -17,12 +18,17 @@ type Runtime struct {
 	Ctx   context.Context // ends when the engine is closed
 	Log   *slog.Logger
 	Stats *Stats
-	e     *Engine
+	// Holder has this node's shards.
+	Holder *holder.Holder
+	// MemoryBytes is about how much a job may use for data under way.
+	MemoryBytes int64
+
+	e *Engine
 }
 
 // Runtime returns the engine's.
 func (e *Engine) Runtime() *Runtime {
-	return &Runtime{Ctx: e.ctx, Log: e.log.Logger, Stats: &e.Stats, e: e}
+	return &Runtime{Ctx: e.ctx, Log: e.log.Logger, Stats: &e.Stats, Holder: e.holder, MemoryBytes: e.cfg.BacklogBytesMax, e: e}
 }
 
 // Tenure returns this node's tenure of a group, or nil unless it serves the group as its primary.
@@ -35,6 +41,9 @@ func (rt *Runtime) Tenure(id state.GroupID) *Tenure {
 
 // Self is this node's present incarnation.
 func (rt *Runtime) Self() state.Member { return rt.e.self() }
+
+// Leased reports whether this node may serve now (R12).
+func (rt *Runtime) Leased() bool { return rt.e.cfg.Leased() }
 
 // Map is the cluster map in use.
 func (rt *Runtime) Map() *state.Map { return rt.e.agreed() }
@@ -67,6 +76,25 @@ func (rt *Runtime) Sleep(d time.Duration) bool { return rt.e.rest(d) }
 
 // Pay waits until the node may copy n more bytes. Jobs share the speed limit of resyncs.
 func (rt *Runtime) Pay(ctx context.Context, n int) error { return rt.e.payCopy(ctx, n) }
+
+// Contended reports whether clients are busy enough to lower that limit.
+func (rt *Runtime) Contended() bool { return rt.e.pace.get() < 1 }
+
+// ScrubDue reports whether a group's turn in the scrub came between two times.
+func (rt *Runtime) ScrubDue(id state.GroupID, since, now time.Time) bool {
+	return hadTurn(int(id), len(rt.Map().Groups), rt.e.ScrubPeriod(), since, now)
+}
+
+// ScrubSpeed is how many bytes a second the scrub may read now, on all drives of this node.
+func (rt *Runtime) ScrubSpeed() int64 {
+	return rt.e.ScrubSpeed() * int64(max(1, len(rt.e.workingStores())))
+}
+
+// QueueRepair has a bad block repaired in the background, as if the scrub had found it.
+func (rt *Runtime) QueueRepair(bad *objstore.BlockError) { rt.e.Rotten(bad) }
+
+// Summarize logs one line for what has happened to many groups at about the same time.
+func (rt *Runtime) Summarize(level slog.Level, what string) { rt.e.log.summed(level, what) }
 
 // Warn logs what has happened to a group. More of the same within a few seconds is only counted.
 func (rt *Runtime) Warn(what string, group state.GroupID, err error) {

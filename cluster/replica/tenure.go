@@ -27,7 +27,9 @@ var (
 	ErrLater = errLater
 	// ErrNoCopy says that a block is bad on all in-sync replicas.
 	ErrNoCopy = errNoCopy
-	// ErrStripeLost says that a forced recovery has given up the shards that a stripe lacks.
+	// ErrShardsAway says that a stripe cannot be decoded now.
+	ErrShardsAway = errShardsAway
+	// ErrStripeLost says that waiting for its shards does not help.
 	ErrStripeLost = errStripeLost
 	// ErrFillLimit says that a drive takes no more of the cluster's own copying (R33).
 	ErrFillLimit = errFillLimit
@@ -51,6 +53,10 @@ type State struct {
 	Data    *objstore.Group
 	Syncing bool // it is incomplete
 
+	// Of the in-sync replicas' drives, while some pool has a code (encoderoom.go).
+	Crowded     bool // one has less than twice the guests' reserve free
+	AtFillLimit bool // one takes no more of the cluster's own copying (R33)
+
 	view *view
 }
 
@@ -70,9 +76,13 @@ func (l *leading) locked() View {
 	return View{l: l, State: State{
 		Serves: l.serves(), Map: v.m, Group: l.agree, Term: l.term, Low: l.low(),
 		Last: l.log.last, Durable: l.durable,
-		Store: l.local.store, Data: l.local.data, Syncing: l.local.syncing(), view: v,
+		Store: l.local.store, Data: l.local.data, Syncing: l.local.syncing(),
+		Crowded: l.anyDrive(flagCrowded), AtFillLimit: l.anyDrive(flagFilled), view: v,
 	}}
 }
+
+// Paused reports whether an object is being copied, or may be replaced, without an entry.
+func (v View) Paused(key objstore.Key) bool { return v.l.isPaused(key) }
 
 // ID names the group.
 func (t *Tenure) ID() state.GroupID { return t.l.id }
@@ -92,13 +102,8 @@ func (t *Tenure) Inspect(f func(View)) {
 }
 
 // Commit waits until all entries that have numbers now are on every in-sync replica.
-func (t *Tenure) Commit(ctx context.Context) error { return t.l.commitAll(ctx) }
-
-// Flush is Commit, and then waits until those entries survive a power cut.
-func (t *Tenure) Flush(ctx context.Context) error { return t.l.makeDurable(ctx) }
-
-// commitAll waits until all entries are committed that have numbers now.
-func (l *leading) commitAll(ctx context.Context) error {
+func (t *Tenure) Commit(ctx context.Context) error {
+	l := t.l
 	l.mu.Lock()
 	last := l.log.last
 	l.mu.Unlock()
@@ -107,14 +112,14 @@ func (l *leading) commitAll(ctx context.Context) error {
 	return l.outcome(ctx, done)
 }
 
-// makeDurable is commitAll, and then a flush.
-func (l *leading) makeDurable(ctx context.Context) error {
-	if err := l.commitAll(ctx); err != nil {
+// Flush is Commit, and then waits until those entries survive a power cut.
+func (t *Tenure) Flush(ctx context.Context) error {
+	if err := t.Commit(ctx); err != nil {
 		return err
 	}
 	done := make(chan bool, 1)
-	l.flushNow(func(ok bool) { done <- ok })
-	return l.outcome(ctx, done)
+	t.l.flushNow(func(ok bool) { done <- ok })
+	return t.l.outcome(ctx, done)
 }
 
 // outcome waits for a commit or a flush. It counts only if a client could be told of it (R10).

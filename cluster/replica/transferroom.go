@@ -61,7 +61,7 @@ func (tx Tx) Filled(urgent bool) (full []state.NodeID, err error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case full != nil && l.encoding.gainsRoom():
+	case full != nil && l.gainsRoom():
 		return nil, errLater
 	}
 	return full, nil

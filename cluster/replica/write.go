@@ -281,7 +281,9 @@ func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
 		l.watcher(&en.Entry)
 	}
 	l.repairs.note(en)
-	l.encoding.note(&en.Entry)
+	if l.coder != nil {
+		l.coder.Note(&en.Entry)
+	}
 	ahead := r != nil && r.Flags&wire.FlagFUA != 0 && l.flushes.mayGoAhead(l)
 	for _, m := range l.members {
 		l.pump(m, b)

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/replica"
+	"github.com/sheepdog-go/sheepdog/cluster/erasure"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -75,7 +75,7 @@ func (w *sim) WholeNow() bool {
 		return false
 	}
 	for _, m := range w.Machines() {
-		if n := m.Node(); n != nil && slices.ContainsFunc(n.Engine().ShardHealth(), func(h replica.ShardHealth) bool {
+		if n := m.Node(); n != nil && slices.ContainsFunc(n.Erasure().Health(), func(h erasure.Health) bool {
 			return h.Pending || h.Missing+h.Unreadable+h.Lost > 0
 		}) {
 			return false

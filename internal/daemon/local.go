@@ -132,7 +132,7 @@ func (l *localNode) checkFamily(ctx context.Context, root uint32, only []uint32,
 }
 
 func (l *localNode) compact(ctx context.Context, root uint32, groups []uint32, event func(admin.CheckEvent)) error {
-	return l.n.Engine().Compact(ctx, objstore.Vid(root), groups, tellCheck(event))
+	return l.n.Erasure().Compact(ctx, objstore.Vid(root), groups, tellCheck(event))
 }
 
 func tellCheck(event func(admin.CheckEvent)) func(replica.CheckProgress) {

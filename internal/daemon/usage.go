@@ -28,7 +28,7 @@ func (l *localNode) footprints() manage.Footprints {
 		if p.Code.Encodes() {
 			f.Stored += uint64(used.Packed) * uint64(p.Code.Shards()) / uint64(p.Code.Data)
 			if _, known := stays[id]; !known {
-				stays[id] = l.n.Engine().Unencodable(id)
+				stays[id] = l.n.Erasure().Unencodable(id)
 			}
 			f.ToEncode = uint64(max(0, plain-stays[id][vid]))
 		}

@@ -46,6 +46,7 @@ var floors = []struct {
 	// Background jobs use replication, and not each other.
 	{"cluster/collect", []string{"cluster/replica", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/transfer", []string{"cluster/replica", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
+	{"cluster/erasure", []string{"cluster/replica", "cluster/holder", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/client", []string{"cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/metafile", []string{"objstore/vfs"}},
 	{"cluster/consensus", []string{"cluster/metafile", "objstore/vfs", "cluster/beat", "cluster/wire", "cluster/state"}},
@@ -59,7 +60,7 @@ var floors = []struct {
 	{"cluster/manage", []string{"cluster/rescue", "cluster/access", "cluster/audit", "cluster/trust", "cluster/state", "internal/units"}},
 	{"cluster/admin", []string{"cluster/manage", "cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/admin", "cluster/state"}},
 	{"cluster/node", []string{"cluster/balance", "cluster/metafile", "cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/replica", "cluster/client", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/guard", "cluster/lead",
-		"cluster/collect", "cluster/transfer", "cluster/wire", "cluster/state", "objstore"}},
+		"cluster/collect", "cluster/transfer", "cluster/erasure", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster", []string{"cluster", "objstore"}},
 
 	{"vdi", []string{"vdi", "nbd", "cluster", "objstore"}},
@@ -182,7 +183,8 @@ func within(pkg, root string) bool { return pkg == root || strings.HasPrefix(pkg
 // TestFloorsHaveTeeth: the table refuses what it is there to refuse.
 func TestFloorsHaveTeeth(t *testing.T) {
 	for _, bad := range [][2]string{{"nbd", "vdi"}, {"objstore", "cluster/state"}, {"cluster/replica", "vdi"}, {"cluster/state", "cluster/wire"},
-		{"vdi", "cmd/sheep"}, {"cluster/client", "nbd"}, {"stranger", "nbd"}} {
+		{"vdi", "cmd/sheep"}, {"cluster/client", "nbd"}, {"cluster/replica", "cluster/erasure"}, {"cluster/holder", "cluster/replica"},
+		{"cluster/collect", "cluster/transfer"}, {"stranger", "nbd"}} {
 		if allowed(bad[0], bad[1]) {
 			t.Errorf("%s may import %s", bad[0], bad[1])
 		}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/erasure"
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -53,14 +54,14 @@ func (w *World) WholeNow() bool {
 		}
 	}
 	for _, x := range w.Machines() {
-		if n := x.Node(); n != nil && (!n.Leased() || slices.ContainsFunc(n.Engine().ShardHealth(), rebuilding)) {
+		if n := x.Node(); n != nil && (!n.Leased() || slices.ContainsFunc(n.Erasure().Health(), rebuilding)) {
 			return false
 		}
 	}
 	return true
 }
 
-func rebuilding(h replica.ShardHealth) bool { return h.Pending || h.Missing > 0 }
+func rebuilding(h erasure.Health) bool { return h.Pending || h.Missing > 0 }
 
 // Serves says as whom the machine's node has a lease, if it runs and has one.
 func (m *Machine) Serves() (self state.Member, yes bool) {

@@ -93,7 +93,11 @@ func (v *shardedVDI) compact() {
 }
 
 func (v *shardedVDI) compactNow() {
-	v.w.eachEngine(func(e *replica.Engine) { e.Compact(v.w.Ctx, v.root, nil, func(replica.CheckProgress) {}) })
+	for _, m := range v.w.Machines() {
+		if n := m.Node(); n != nil {
+			n.Erasure().Compact(v.w.Ctx, v.root, nil, func(replica.CheckProgress) {})
+		}
+	}
 }
 
 // repair is `sheep vdi check`. It returns the findings, and how much it has repaired.

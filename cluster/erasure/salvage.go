@@ -1,4 +1,4 @@
-package replica
+package erasure
 
 import (
 	"cmp"
@@ -9,9 +9,11 @@ import (
 	"slices"
 
 	"github.com/sheepdog-go/sheepdog/cluster/holder"
+	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore/shard"
 	"github.com/sheepdog-go/sheepdog/objstore/stripe"
+	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
 // A stripe with fewer than K good shards is salvaged (E7). The primary reads the good pages of all
@@ -40,7 +42,7 @@ func (s *survey) digest(r *stripe.Record) uint64 {
 		for _, node := range s.copies(r, i) {
 			maphash.WriteComparable(&h, s.lists[node].Member)
 			maphash.WriteComparable(&h, i)
-			maphash.WriteComparable(&h, s.has(node, holder.ShardID(s.l.id, r, i)))
+			maphash.WriteComparable(&h, s.has(node, holder.ShardID(s.pg.id, r, i)))
 		}
 	}
 	return h.Sum64()
@@ -50,16 +52,16 @@ func (s *survey) digest(r *stripe.Record) uint64 {
 func (s *survey) recallSalvages() {
 	s.salvaged = map[stripe.Name]*salvaged{}
 	for _, r := range s.stripes {
-		if was := s.l.shards.salvaged[r.Name]; was != nil && was.digest == s.digest(r) {
+		if was := s.pg.shards.salvaged[r.Name]; was != nil && was.digest == s.digest(r) {
 			s.salvaged[r.Name] = was
 		}
 	}
-	s.l.shards.salvaged = s.salvaged
+	s.pg.shards.salvaged = s.salvaged
 }
 
 // copies lists the nodes that have a shard: first those with a good one, then its holder.
 func (s *survey) copies(r *stripe.Record, index int) []state.NodeID {
-	id := holder.ShardID(s.l.id, r, index)
+	id := holder.ShardID(s.pg.id, r, index)
 	nodes := s.sources(id)
 	for _, node := range slices.Concat([]state.NodeID{s.holder(r, index)}, slices.Sorted(maps.Keys(s.lists))) {
 		if s.keeps(node, id) && !slices.Contains(nodes, node) {
@@ -124,7 +126,7 @@ func (s *survey) ruined(r *stripe.Record) bool {
 		return false
 	}
 	for i := range r.Code.Shards() {
-		if !s.keeps(s.holder(r, i), holder.ShardID(s.l.id, r, i)) {
+		if !s.keeps(s.holder(r, i), holder.ShardID(s.pg.id, r, i)) {
 			return false
 		}
 	}
@@ -164,7 +166,7 @@ func (r *rebuilder) salvage(ctx context.Context, rec *stripe.Record) (err error)
 		return err
 	}
 	var freed bool
-	if result.lost, freed, err = r.l.evacuate(ctx, rec, remains); isNoSpace(err) || errors.Is(err, errLow) {
+	if result.lost, freed, err = r.pg.evacuate(ctx, rec, remains); vfs.NoRoom(err) || errors.Is(err, replica.ErrLow) {
 		r.stalled = err
 	}
 	if freed {
@@ -194,10 +196,10 @@ func (r *rebuilder) gather(ctx context.Context, rec *stripe.Record) (remains *st
 }
 
 func (r *rebuilder) gatherShard(ctx context.Context, rec *stripe.Record, index int, node state.NodeID, remains *stripe.Remains) error {
-	if err := r.l.e.payCopy(ctx, rec.ShardSize()); err != nil {
+	if err := r.pg.rt.Pay(ctx, rec.ShardSize()); err != nil {
 		return err
 	}
-	data, id := make([]byte, rec.ShardSize()), holder.ShardID(r.l.id, rec, index)
+	data, id := make([]byte, rec.ShardSize()), holder.ShardID(r.pg.id, rec, index)
 	err := r.fetchWhole(ctx, node, rec, index, data)
 	r.correctList(node, id, err)
 	switch {
@@ -215,7 +217,7 @@ func (r *rebuilder) gatherShard(ctx context.Context, rec *stripe.Record, index i
 func (r *rebuilder) gatherPieces(ctx context.Context, node state.NodeID, id shard.ID, off int, dst []byte, remains *stripe.Remains) error {
 	for _, p := range shard.Pieces(off, len(dst)) {
 		piece := dst[p.Off-off:][:p.Len]
-		err := r.l.e.Runtime().ReadShard(ctx, node, id, p.Off, piece)
+		err := r.pg.rt.ReadShard(ctx, node, id, p.Off, piece)
 		if err == nil {
 			remains.Add(int(id.Index), p.Off, piece)
 		} else if errors.Is(err, shard.ErrCorrupt) {

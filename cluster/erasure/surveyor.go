@@ -1,8 +1,8 @@
-package replica
+package erasure
 
 import (
+	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"hash/maphash"
 	"slices"
@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
+	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore/shard"
 	"github.com/sheepdog-go/sheepdog/objstore/stripe"
@@ -39,7 +40,7 @@ const (
 	surveyRest = 10
 )
 
-// groupShards is what a primary knows about a group's shards. The group's mu guards it.
+// groupShards is what a primary knows about a group's shards. group.mu guards it.
 type groupShards struct {
 	turn     chan struct{}             // full while a survey is made or acted on
 	salvaged map[stripe.Name]*salvaged // the turn guards it
@@ -53,9 +54,9 @@ type groupShards struct {
 	strays     []state.NodeID // other nodes that may have shards; replaced, never changed
 
 	surveying bool // for an urgent reason
-	health    ShardHealth
+	health    Health
 	rebuild   bool // has work to do
-	shortages []Shortage
+	shortages []replica.Shortage
 	notBefore time.Time
 	retry     time.Duration
 
@@ -76,14 +77,14 @@ var digestSeed = maphash.MakeSeed()
 
 // holdersDigest changes with everything in the map that may cost the group a shard, or bring one
 // back. It is never 0. mu is held.
-func (l *leading) holdersDigest() uint64 {
-	m, s := l.e.agreed(), &l.shards
+func (pg *group) holdersDigest() uint64 {
+	m, s := pg.rt.Map(), &pg.shards
 	if s.digestOf == m {
 		return s.digest
 	}
 	var h maphash.Hash
 	h.SetSeed(digestSeed)
-	if sg := m.Group(l.id); sg != nil {
+	if sg := m.Group(pg.id); sg != nil {
 		maphash.WriteComparable(&h, [2]uint64{sg.HoldersAt, sg.GaveUp})
 		for _, id := range slices.Concat(sg.Holders, sg.NextHolders) {
 			if n := m.Node(id); n != nil && m.InService(m.Current(id)) {
@@ -98,18 +99,10 @@ func (l *leading) holdersDigest() uint64 {
 	return s.digest
 }
 
-// turnOfShards returns the token that orders the work on a group's shards. mu is held.
-func (l *leading) turnOfShards() chan struct{} {
-	if l.shards.turn == nil {
-		l.shards.turn = make(chan struct{}, 1)
-	}
-	return l.shards.turn
-}
-
-// tryShards takes the group's turn if it is free. mu is held.
-func (l *leading) tryShards() bool {
+// tryShards takes the group's turn if it is free.
+func (pg *group) tryShards() bool {
 	select {
-	case l.turnOfShards() <- struct{}{}:
+	case pg.shards.turn <- struct{}{}:
 		return true
 	default:
 		return false
@@ -118,24 +111,14 @@ func (l *leading) tryShards() bool {
 
 // takeShards waits for the group's turn. Without turns, a survey could take the shards that a
 // sweep has just deleted for missing ones.
-func (l *leading) takeShards(ctx context.Context) error {
-	l.mu.Lock()
-	turn := l.turnOfShards()
-	l.mu.Unlock()
-	select {
-	case turn <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
+func (pg *group) takeShards(ctx context.Context) error { return acquire(ctx, pg.shards.turn) }
 
-func (l *leading) releaseShards() { <-l.shards.turn }
+func (pg *group) releaseShards() { <-pg.shards.turn }
 
 // eachCoded calls f, with mu held, for the groups with holders of which this node is the primary.
-// l is nil until it serves.
-func (e *Engine) eachCoded(f func(id state.GroupID, l *leading)) {
-	m, self := e.agreed(), e.self()
+// pg is nil until it serves.
+func (svc *Service) eachCoded(f func(id state.GroupID, pg *group, st replica.State)) {
+	m, self := svc.rt.Map(), svc.rt.Self()
 	for _, p := range m.Pools {
 		if p.Removed != nil || !p.Code.Encodes() {
 			continue
@@ -144,49 +127,46 @@ func (e *Engine) eachCoded(f func(id state.GroupID, l *leading)) {
 			if sg.Primary != self || len(sg.Holders) == 0 {
 				continue
 			}
-			g := e.group(sg.ID)
-			g.mu.Lock()
-			if g.leading.serves() {
-				f(g.id, g.leading)
+			if pg := svc.served(sg.ID); pg != nil {
+				pg.inspect(func(v replica.View) { f(sg.ID, pg, v.State) })
 			} else {
-				f(g.id, nil)
+				f(sg.ID, nil, replica.State{})
 			}
-			g.mu.Unlock()
 		}
 	}
 }
 
 // surveyDue reports whether the group needs a survey now. mu is held.
-func (l *leading) surveyDue(now time.Time) bool {
-	s, m := &l.shards, l.e.agreed()
-	if l.agree != m.Group(l.id) { // the group is about to get the map
+func (pg *group) surveyDue(st replica.State, now time.Time) bool {
+	s, m := &pg.shards, st.Map
+	if !st.Serves || st.Group != m.Group(pg.id) { // the group is about to get the map
 		return false
 	}
-	return s.surveyed != l.holdersDigest() ||
-		!now.Before(s.notBefore) && (s.again || s.sweep && !s.sweepWaits || s.sweepWaits && m.HasAllCopies(l.agree))
+	return s.surveyed != pg.holdersDigest() ||
+		!now.Before(s.notBefore) && (s.again || s.sweep && !s.sweepWaits || s.sweepWaits && m.HasAllCopies(st.Group))
 }
 
 // surveyShards is the surveyor's goroutine.
-func (e *Engine) surveyShards() {
-	for e.rest(beat.Until(beat.Rest)) {
-		var due []*leading
+func (svc *Service) surveyShards() {
+	for svc.rt.Sleep(beat.Until(beat.Rest)) {
+		var due []*group
 		work, now := false, time.Now()
-		e.eachCoded(func(_ state.GroupID, l *leading) {
-			if l != nil && l.surveyDue(now) {
-				due = append(due, l)
+		svc.eachCoded(func(_ state.GroupID, pg *group, st replica.State) {
+			if pg != nil && pg.surveyDue(st, now) {
+				due = append(due, pg)
 			}
-			work = work || l != nil && l.shards.rebuild
+			work = work || pg != nil && pg.shards.rebuild
 		})
-		if len(due) == 0 && !work || !e.cfg.Leased() {
+		if len(due) == 0 && !work || !svc.rt.Leased() {
 			continue
 		}
 		var mu sync.Mutex
 		var changes []state.HolderChange
 		var surveys errgroup.Group
 		surveys.SetLimit(surveysMax)
-		for _, l := range due {
+		for _, pg := range due {
 			surveys.Go(func() error {
-				change := l.tendShards()
+				change := pg.tendShards()
 				mu.Lock()
 				defer mu.Unlock()
 				if change != nil {
@@ -194,39 +174,36 @@ func (e *Engine) surveyShards() {
 				}
 				if time.Since(now) > beat.Rest { // rebuilds do not wait for a long round
 					now = time.Now()
-					e.startRebuilders()
+					svc.startRebuilders()
 				}
 				return nil
 			})
 		}
 		surveys.Wait()
-		e.startRebuilders()
+		svc.startRebuilders()
 		for changes := range slices.Chunk(changes, replacementsMax) {
-			e.replaceHolders(changes)
+			svc.replaceHolders(changes)
 		}
 	}
 }
 
 // tendShards surveys and sweeps a group, unless it is being rebuilt or checked. It returns the
 // replacement of holders that is due.
-func (l *leading) tendShards() *state.HolderChange {
-	l.mu.Lock()
-	free := l.tryShards()
-	l.mu.Unlock()
-	if !free {
+func (pg *group) tendShards() *state.HolderChange {
+	if !pg.tryShards() {
 		return nil
 	}
-	defer l.releaseShards()
-	ctx, began := l.e.ctx, time.Now() // reading the records of a large group takes its time
-	s, err := l.recordedSurvey(ctx)
+	defer pg.releaseShards()
+	ctx, began := pg.rt.Ctx, time.Now() // reading the records of a large group takes its time
+	s, err := pg.recordedSurvey(ctx)
 	if err != nil {
 		return nil
 	}
 	change, err := s.replacement(ctx)
 	swept := s.sweep(ctx)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	g := &l.shards
+	pg.mu.Lock()
+	defer pg.mu.Unlock()
+	g := &pg.shards
 	if g.sweepWaits = errors.Is(swept, errSweepWaits); g.sweepWaits {
 		swept = nil
 	}
@@ -245,23 +222,23 @@ func (l *leading) tendShards() *state.HolderChange {
 
 // recordedSurvey makes a survey, and keeps its result as the group's health. The caller has the
 // group's turn.
-func (l *leading) recordedSurvey(ctx context.Context) (*survey, error) {
-	g := &l.shards
-	l.mu.Lock()
-	digest := l.holdersDigest()
+func (pg *group) recordedSurvey(ctx context.Context) (*survey, error) {
+	g := &pg.shards
+	pg.mu.Lock()
+	digest := pg.holdersDigest()
 	if g.surveyed != digest {
 		g.surveying, g.retry, g.shortages, g.notBefore = true, 0, nil, time.Time{}
 	}
 	g.surveyed, g.again, g.sweep = digest, false, false
-	l.mu.Unlock()
-	s, err := l.survey(ctx)
-	var health ShardHealth
+	pg.mu.Unlock()
+	s, err := pg.survey(ctx)
+	var health Health
 	var work bool
 	if err == nil {
 		health, work = s.health()
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	pg.mu.Lock()
+	defer pg.mu.Unlock()
 	if err != nil {
 		g.rebuild = false
 		g.failed(err)
@@ -281,30 +258,35 @@ func (l *leading) recordedSurvey(ctx context.Context) (*survey, error) {
 }
 
 // replaceHolders proposes replacements. Those that fail are proposed again after another survey.
-func (e *Engine) replaceHolders(changes []state.HolderChange) {
-	ctx, cancel := context.WithTimeout(e.ctx, 10*time.Second)
-	defer cancel()
-	res, err := e.cfg.Propose(ctx, &state.Command{ID: rand.Text(), Time: time.Now(), ReplaceHolders: &state.ReplaceHolders{By: e.self(), Changes: changes}})
-	if err == nil {
-		err = errors.Join(res.Err(), e.waitApplied(ctx, res.Index))
-	}
-	if err != nil {
-		e.log.Debug("replace holders of shards", "groups", len(changes), "error", err)
+func (svc *Service) replaceHolders(changes []state.HolderChange) {
+	res, _, err := svc.rt.Propose(&state.Command{ReplaceHolders: &state.ReplaceHolders{By: svc.rt.Self(), Changes: changes}}, 10*time.Second)
+	if err = cmp.Or(err, res.Err()); err != nil {
+		svc.rt.Log.Debug("replace holders of shards", "groups", len(changes), "error", err)
 	}
 }
 
-// ShardHealth describes the groups with holders of which this node is the primary.
-func (e *Engine) ShardHealth() (list []ShardHealth) {
-	e.eachCoded(func(id state.GroupID, l *leading) {
-		h := ShardHealth{Pending: true}
-		if l != nil {
-			h = l.shards.health
-			h.Pending = h.Pending || l.shards.surveying || l.shards.surveyed != l.holdersDigest()
+// Health describes the groups with holders of which this node is the primary.
+func (svc *Service) Health() (list []Health) {
+	svc.eachCoded(func(id state.GroupID, pg *group, _ replica.State) {
+		h := Health{Pending: true}
+		if pg != nil {
+			h = pg.shards.health
+			h.Pending = h.Pending || pg.shards.surveying || pg.shards.surveyed != pg.holdersDigest()
 		}
 		if h.Group = id; h.Stripes == 0 {
-			h.Spare = e.agreed().CodeOf(id).Parity
+			h.Spare = svc.rt.Map().CodeOf(id).Parity
 		}
 		list = append(list, h)
+	})
+	return list
+}
+
+// Shortages lists the nodes that have no room for shards of the groups that this node leads.
+func (svc *Service) Shortages() (list []replica.Shortage) {
+	svc.eachCoded(func(_ state.GroupID, pg *group, _ replica.State) {
+		if pg != nil {
+			list = append(list, pg.shards.shortages...)
+		}
 	})
 	return list
 }

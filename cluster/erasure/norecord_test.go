@@ -1,8 +1,10 @@
-package replica_test
+package erasure_test
 
 import (
+	"errors"
 	"testing"
 
+	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -15,7 +17,7 @@ func TestAPointerWithoutARecordIsNotRetried(t *testing.T) {
 		v := r.Map().Working("d")
 		for _, vid := range []objstore.Vid{v.Vid, objstore.RecordVid} {
 			bad := &objstore.BlockError{Group: objstore.GroupID(r.group().ID), Key: objstore.MakeKey(v.Root, 0), Vid: vid, Block: 5, Err: objstore.ErrNoRecord}
-			if !r.primary().Node().Engine().HasNoCopy(bad) {
+			if err := r.primary().Node().Engine().Runtime().Tenure(r.group().ID).Repair(bad); !errors.Is(err, replica.ErrNoCopy) {
 				t.Errorf("%v is worth another try", bad)
 			}
 		}

@@ -1,11 +1,11 @@
-package replica
+package erasure
 
 import (
 	"context"
 	"errors"
 	"slices"
 
-	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/stripe"
@@ -20,15 +20,15 @@ const evacuateRun = 64
 
 // evacuate writes the blocks that the remains of a stripe can give back into their layers. It
 // returns the blocks that stay in the stripe, and whether the stripe is gone.
-func (l *leading) evacuate(ctx context.Context, rec *stripe.Record, remains *stripe.Remains) (lost []candidate, freed bool, err error) {
-	if err := acquire(ctx, l.encoding.turn); err != nil {
+func (pg *group) evacuate(ctx context.Context, rec *stripe.Record, remains *stripe.Remains) (lost []candidate, freed bool, err error) {
+	if err := acquire(ctx, pg.encoding.turn); err != nil {
 		return nil, false, err
 	}
-	defer func() { <-l.encoding.turn }()
+	defer func() { <-pg.encoding.turn }()
 	// Only a pass that finds nothing to do proves that no block has evaded it, by a merge.
-	for range checkTries {
+	for range triesMax {
 		var readable []candidate
-		err = l.withAttempt(objstore.Key(rec.Name.Key), func(a *attempt) (err error) {
+		err = pg.withAttempt(objstore.Key(rec.Name.Key), func(a *attempt) (err error) {
 			var blocks []candidate
 			if blocks, freed, err = a.blocksIn(ctx, rec.Name); err != nil {
 				return err
@@ -44,8 +44,8 @@ func (l *leading) evacuate(ctx context.Context, rec *stripe.Record, remains *str
 			}
 			return a.makePlain(ctx, readable, remains)
 		})
-		if errors.Is(err, errLater) {
-			err = wait.Sleep(ctx, checkPause)
+		if errors.Is(err, replica.ErrLater) {
+			err = wait.Sleep(ctx, tryPause)
 		} else if err == nil && len(readable) == 0 {
 			return lost, freed, nil
 		}
@@ -64,7 +64,7 @@ func (a *attempt) blocksIn(ctx context.Context, name stripe.Name) (blocks []cand
 	}
 	i := slices.IndexFunc(survey.Stripes, func(s objstore.Stripe) bool { return s.Record.Name == name })
 	if i < 0 || survey.Stripes[i].Live == 0 {
-		err = a.l.stillHas(a.data)
+		err = a.pg.stillHas(a.data)
 		return nil, err == nil, err
 	}
 	err = a.eachLayer(0, func(v *objstore.UnitVersion) bool {
@@ -78,13 +78,13 @@ func (a *attempt) blocksIn(ctx context.Context, name stripe.Name) (blocks []cand
 		}
 		return true
 	})
-	a.l.mu.Lock()
+	a.pg.mu.Lock()
 	void := a.void
-	a.l.mu.Unlock()
+	a.pg.mu.Unlock()
 	if err == nil && void {
 		err = errInterrupted
 	}
-	return blocks, false, errors.Join(err, a.l.stillHas(a.data))
+	return blocks, false, errors.Join(err, a.pg.stillHas(a.data))
 }
 
 // makePlain writes blocks durably, with the bytes that they have.
@@ -102,38 +102,36 @@ func (a *attempt) makePlain(ctx context.Context, blocks []candidate, remains *st
 		}
 		blocks = blocks[n:]
 	}
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	ctx, cancel := context.WithTimeout(ctx, replica.CallTimeout)
 	defer cancel()
-	return a.l.makeDurable(ctx)
+	return a.pg.tenure.Flush(ctx)
 }
 
 // writeRun numbers one entry, unless one of its blocks has changed since it was listed (E3).
 func (a *attempt) writeRun(ctx context.Context, run []candidate, remains *stripe.Remains) error {
-	l, data := a.l, make([]byte, len(run)*objstore.BlockSize)
+	pg, data := a.pg, make([]byte, len(run)*objstore.BlockSize)
 	for i, c := range run {
 		if err := remains.Block(c.was.Place(), data[i*objstore.BlockSize:], c.crc); err != nil {
 			return err
 		}
 	}
-	if err := l.e.payCopy(ctx, len(data)); err != nil {
+	if err := pg.rt.Pay(ctx, len(data)); err != nil {
 		return err
 	}
-	l.load(&objstore.Entry{Kind: objstore.KindWrite, Key: a.key, Vid: run[0].vid, Count: uint16(len(run)), Data: data})
-	return a.whenNumbering(ctx, func(b *wire.Batch) error {
+	en := a.entry(objstore.KindWrite, run[0].layer(), run[0].block, len(run))
+	en.Data = data
+	en.SumData()
+	return a.append(ctx, &en, func(tx replica.Tx) error {
 		if slices.ContainsFunc(run, func(c candidate) bool { return !a.unchanged(c) }) {
 			return nil // the next pass takes the others
 		}
-		if l.anyDrive(flagFilled) { // R33
-			return errFillLimit
+		if tx.AtFillLimit { // R33
+			return replica.ErrFillLimit
 		}
-		en, buf := a.entry(objstore.KindWrite, run[0].layer(), run[0].block, len(run)), wire.GetBuf(len(data))
-		copy(buf.B, data)
-		en.Data, en.owner = buf.B, buf
-		en.SumData()
-		if err := l.tryNumber(en, nil, b); err != nil {
+		if _, err := tx.Number(en); err != nil {
 			return err
 		}
-		l.encoding.noteArrival(a.key) // these blocks have rested already
+		pg.Rested(a.key)
 		return nil
 	})
 }

@@ -1,4 +1,4 @@
-package replica_test
+package erasure_test
 
 import (
 	"bytes"
@@ -139,7 +139,7 @@ func (r *encRig) trim(first, count int) {
 }
 
 func (r *encRig) tryCompact() (findings []string) {
-	err := r.primary().Node().Engine().Compact(r.Ctx, r.Map().Working("d").Root, nil, func(p replica.CheckProgress) {
+	err := r.primary().Node().Erasure().Compact(r.Ctx, r.Map().Working("d").Root, nil, func(p replica.CheckProgress) {
 		findings = append(findings, p.Findings...)
 	})
 	if err != nil {
@@ -206,7 +206,7 @@ func TestEncodedBlocksAreReadAndOverwritten(t *testing.T) {
 				r.disk.Holds(r.want[9*encBlock+5:][:3*encBlock], 9*encBlock+5, "an unaligned read")
 				r.compact()
 				r.has(4, 190, 1, "a few blocks changed")
-				if left := r.primary().Node().Engine().Unencodable(r.group().ID); left[r.Map().Working("d").Vid] != 4*encBlock {
+				if left := r.primary().Node().Erasure().Unencodable(r.group().ID); left[r.Map().Working("d").Vid] != 4*encBlock {
 					t.Errorf("4 blocks stay plain, and the encoder reports %v", left)
 				}
 
@@ -253,7 +253,7 @@ func TestCompressedCopiesLeaveRandomDataAlone(t *testing.T) {
 		r.write(0, data)
 		r.compact()
 		r.has(100, 0, 0, "random data")
-		if left := r.primary().Node().Engine().Unencodable(r.group().ID); left[r.Map().Working("d").Vid] != int64(len(data)) {
+		if left := r.primary().Node().Erasure().Unencodable(r.group().ID); left[r.Map().Working("d").Vid] != int64(len(data)) {
 			t.Errorf("the encoder reports %v as unencodable", left)
 		}
 	})
@@ -496,8 +496,8 @@ func TestE3MergeEndsAnAttempt(t *testing.T) {
 func TestE4SweepSparesAStripeThatIsBeingWritten(t *testing.T) {
 	encRun(t, 3, encTwoOne, func(t *testing.T, r *encRig) {
 		r.fill(0, 100)
-		engine, id := r.primary().Node().Engine(), r.group().ID
-		r.during(3*time.Second, func() { engine.SweepSoon(id) })
+		svc, id := r.primary().Node().Erasure(), r.group().ID
+		r.during(3*time.Second, func() { svc.SweepSoon(id) })
 		if n := r.stats().ShardsSwept.Load(); n > 0 {
 			t.Errorf("%d shards were deleted", n)
 		}

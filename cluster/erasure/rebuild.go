@@ -1,4 +1,4 @@
-package replica
+package erasure
 
 import (
 	"cmp"
@@ -11,16 +11,18 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/holder"
+	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore/shard"
 	"github.com/sheepdog-go/sheepdog/objstore/stripe"
+	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
 // A primary rebuilds the shards that holders and successors lack. It copies a shard that another
 // node has, and computes the others from K shards. Every shard is compared with the hash in its
 // record before it is used or stored. A stripe with fewer than K good shards is salvaged
-// (salvage.go). Rebuilds share the speed of resyncs (pace.go).
+// (salvage.go). Rebuilds share the speed of resyncs.
 
 const (
 	rebuildersMax = 4
@@ -29,40 +31,37 @@ const (
 )
 
 // startRebuilders starts goroutines that rebuild until no group has work for them.
-func (e *Engine) startRebuilders() {
-	for e.rebuilders.Load() < rebuildersMax {
-		l := e.takeWorst()
-		if l == nil {
+func (svc *Service) startRebuilders() {
+	for svc.rebuilders.Load() < rebuildersMax {
+		pg := svc.takeWorst()
+		if pg == nil {
 			return
 		}
-		e.rebuilders.Add(1)
-		e.wg.Go(func() {
-			defer e.rebuilders.Add(-1)
-			for ; l != nil; l = e.takeWorst() {
-				l.rebuildShards()
-				l.releaseShards()
+		svc.rebuilders.Add(1)
+		svc.rt.Go(func() {
+			defer svc.rebuilders.Add(-1)
+			for ; pg != nil; pg = svc.takeWorst() {
+				pg.rebuildShards()
+				pg.releaseShards()
 			}
 		})
 	}
 }
 
 // takeWorst takes the turn of the group with the fewest spare shards that has work; nil: none.
-func (e *Engine) takeWorst() *leading {
-	for e.ctx.Err() == nil {
-		var worst *leading
+func (svc *Service) takeWorst() *group {
+	for svc.rt.Ctx.Err() == nil {
+		var worst *group
 		spare := 0
-		e.eachCoded(func(_ state.GroupID, l *leading) {
-			if l != nil && l.shards.rebuild && len(l.shards.turn) == 0 && (worst == nil || l.shards.health.Spare < spare) {
-				worst, spare = l, l.shards.health.Spare
+		svc.eachCoded(func(_ state.GroupID, pg *group, _ replica.State) {
+			if pg != nil && pg.shards.rebuild && len(pg.shards.turn) == 0 && (worst == nil || pg.shards.health.Spare < spare) {
+				worst, spare = pg, pg.shards.health.Spare
 			}
 		})
 		if worst == nil {
 			return nil
 		}
-		worst.mu.Lock()
-		free := worst.tryShards()
-		worst.mu.Unlock()
-		if free {
+		if worst.tryShards() {
 			return worst
 		}
 	}
@@ -70,26 +69,26 @@ func (e *Engine) takeWorst() *leading {
 }
 
 // rebuildShards works on a group for one turn. A survey follows, which shows the result.
-func (l *leading) rebuildShards() {
-	s, err := l.recordedSurvey(l.e.ctx)
+func (pg *group) rebuildShards() {
+	s, err := pg.recordedSurvey(pg.rt.Ctx)
 	if err != nil {
 		return
 	}
 	r := &rebuilder{survey: s, failed: map[state.NodeID]error{}}
-	err = r.run(l.e.ctx, time.Now().Add(rebuildTurn))
+	err = r.run(pg.rt.Ctx, time.Now().Add(rebuildTurn))
 	health, _ := s.health()
-	shortages := r.shortages()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	g := &l.shards
+	shortages, serves := r.shortages(), pg.tenure.State().Serves
+	pg.mu.Lock()
+	defer pg.mu.Unlock()
+	g := &pg.shards
 	g.health, g.shortages, g.rebuild, g.again, g.notBefore = health, shortages, false, true, time.Time{}
 	if r.stored > 0 {
 		g.retry = 0
-		l.e.log.summed(slog.LevelInfo, "rebuilt shards")
+		pg.rt.Summarize(slog.LevelInfo, "rebuilt shards")
 	}
-	if err != nil && l.serves() && l.e.ctx.Err() == nil {
+	if err != nil && serves && pg.rt.Ctx.Err() == nil {
 		g.failed(err)
-		l.e.log.sparsely("cannot rebuild shards; retrying", l.node(), l.id, err)
+		pg.rt.Warn("cannot rebuild shards; retrying", pg.id, err)
 	}
 }
 
@@ -119,7 +118,7 @@ func (r *rebuilder) run(ctx context.Context, deadline time.Time) (err error) {
 		if failed := r.stripe(ctx, rec); failed != nil {
 			err = fmt.Errorf("stripe %v: %w", rec.Name, failed)
 		}
-		if ctx.Err() != nil || errors.Is(err, errNotPrimary) || errors.Is(err, errHolderDown) {
+		if ctx.Err() != nil || errors.Is(err, replica.ErrNotPrimary) || errors.Is(err, holder.ErrDown) {
 			break
 		}
 	}
@@ -133,11 +132,11 @@ func (r *rebuilder) stripe(ctx context.Context, rec *stripe.Record) (err error) 
 		return nil
 	}
 	// K shards, and for each gap the shard and its copy on the way. A salvage has each shard twice.
-	e, buffers := r.l.e, rec.Code.K+2*len(gaps)
+	svc, buffers := r.pg.svc, rec.Code.K+2*len(gaps)
 	if r.needsSalvage(rec) {
 		buffers = 2 * rec.Code.Shards()
 	}
-	release, err := e.holder.Reserve(ctx, int64(buffers*rec.ShardSize()))
+	release, err := svc.rt.Holder.Reserve(ctx, int64(buffers*rec.ShardSize()))
 	if err != nil {
 		return err
 	}
@@ -183,7 +182,7 @@ func (r *rebuilder) obtain(ctx context.Context, rec *stripe.Record, shards [][]b
 		}
 		want = nil
 		for i := 0; i < len(shards) && len(want) < lacking; i++ {
-			if shards[i] == nil && !tried[i] && len(r.sources(holder.ShardID(r.l.id, rec, i))) > 0 {
+			if shards[i] == nil && !tried[i] && len(r.sources(holder.ShardID(r.pg.id, rec, i))) > 0 {
 				want = append(want, i)
 			}
 		}
@@ -197,11 +196,11 @@ func (r *rebuilder) fetch(ctx context.Context, rec *stripe.Record, shards [][]by
 	answers := make([]map[state.NodeID]error, len(want))
 	var wg sync.WaitGroup
 	for n, i := range want {
-		sources := r.sources(holder.ShardID(r.l.id, rec, i))
+		sources := r.sources(holder.ShardID(r.pg.id, rec, i))
 		if shards[i] != nil || len(sources) == 0 {
 			continue
 		}
-		if errs[n] = r.l.e.payCopy(ctx, rec.ShardSize()); errs[n] != nil {
+		if errs[n] = r.pg.rt.Pay(ctx, rec.ShardSize()); errs[n] != nil {
 			break
 		}
 		answers[n] = map[state.NodeID]error{}
@@ -219,7 +218,7 @@ func (r *rebuilder) fetch(ctx context.Context, rec *stripe.Record, shards [][]by
 	wg.Wait()
 	for n, i := range want {
 		for node, err := range answers[n] {
-			r.correctList(node, holder.ShardID(r.l.id, rec, i), err)
+			r.correctList(node, holder.ShardID(r.pg.id, rec, i), err)
 		}
 	}
 	return errors.Join(errs...)
@@ -227,7 +226,7 @@ func (r *rebuilder) fetch(ctx context.Context, rec *stripe.Record, shards [][]by
 
 // fetchWhole reads a node's shard into dst, and compares it with the record.
 func (r *rebuilder) fetchWhole(ctx context.Context, node state.NodeID, rec *stripe.Record, index int, dst []byte) error {
-	if err := r.l.e.Runtime().ReadShard(ctx, node, holder.ShardID(r.l.id, rec, index), 0, dst); err != nil {
+	if err := r.pg.rt.ReadShard(ctx, node, holder.ShardID(r.pg.id, rec, index), 0, dst); err != nil {
 		return err
 	}
 	err := rec.CheckShard(index, dst)
@@ -249,29 +248,29 @@ func (r *rebuilder) correctList(node state.NodeID, id shard.ID, err error) {
 
 // store puts a shard on the node that lacks it.
 func (r *rebuilder) store(ctx context.Context, rec *stripe.Record, g gap, data []byte) error {
-	id, list := holder.ShardID(r.l.id, rec, g.index), r.lists[g.node]
+	id, list := holder.ShardID(r.pg.id, rec, g.index), r.lists[g.node]
 	o := order{to: list.Member, kind: wire.KindShardPut, flags: wire.FlagRebuilt, hash: rec.Hashes[g.index], ids: []shard.ID{id}, data: data}
 	_, corrupt := list.good[id]
 	if held, _ := r.count(rec); corrupt || held <= rec.Code.K && held < rec.Code.Shards() {
 		o.flags |= wire.FlagUrgent
 	}
-	if _, err := r.l.order(ctx, r.sg, o); err != nil {
+	if _, err := r.pg.order(ctx, r.sg, o); err != nil {
 		return err
 	}
 	list.good[id] = true
 	r.stored++
-	r.l.e.Stats.ShardsRebuilt.Add(1)
-	r.l.e.Stats.ShardBytesRebuilt.Add(int64(len(data)))
+	r.pg.rt.Stats.ShardsRebuilt.Add(1)
+	r.pg.rt.Stats.ShardBytesRebuilt.Add(int64(len(data)))
 	return nil
 }
 
 // shortages lists what the nodes without room still lack.
-func (r *rebuilder) shortages() (list []Shortage) {
+func (r *rebuilder) shortages() (list []replica.Shortage) {
 	for node, err := range r.failed {
-		if !isNoSpace(err) {
+		if !vfs.NoRoom(err) {
 			continue
 		}
-		short := Shortage{Group: r.l.id, Node: node}
+		short := replica.Shortage{Group: r.pg.id, Node: node}
 		for _, rec := range r.stripes {
 			if slices.ContainsFunc(r.gaps(rec), func(g gap) bool { return g.node == node }) {
 				short.Bytes += int64(rec.ShardSize())

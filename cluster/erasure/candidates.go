@@ -1,10 +1,11 @@
-package replica
+package erasure
 
 import (
 	"context"
 	"errors"
 	"slices"
 
+	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/stripe"
 )
@@ -41,7 +42,7 @@ func (c candidate) follows(before candidate) bool {
 
 // worthwhile says that blocks are enough for a stripe. Any number is, if it frees an older stripe.
 func (a *attempt) worthwhile(blocks []candidate) bool {
-	return len(blocks) >= a.l.e.cfg.StripeBlocksMin || slices.ContainsFunc(blocks, candidate.repacked)
+	return len(blocks) >= a.pg.svc.cfg.StripeBlocksMin || slices.ContainsFunc(blocks, candidate.repacked)
 }
 
 // choose lists the next blocks from a place on: those that are plain, and those in stripes of which
@@ -53,7 +54,7 @@ func (a *attempt) choose(survey *objstore.Survey, from blockPlace) (blocks []can
 			repack[s.Index] = true
 		}
 	}
-	if len(repack) == 0 && survey.Plain < a.l.e.cfg.StripeBlocksMin {
+	if len(repack) == 0 && survey.Plain < a.pg.svc.cfg.StripeBlocksMin {
 		return nil, nil
 	}
 	err = a.eachLayer(from.vid, func(v *objstore.UnitVersion) bool {
@@ -74,17 +75,18 @@ func (a *attempt) choose(survey *objstore.Survey, from blockPlace) (blocks []can
 // encodes says whether a layer gains from encoding. It does not if the collector is about to free
 // it, or if it is encrypted and the code only compresses.
 func (a *attempt) encodes(layer *objstore.UnitVersion) bool {
-	v := a.l.e.inUse.view()
-	d := v.m.VDI(layer.Vid)
-	if d == nil || d.Gen != layer.Gen || d.Encryption != nil && a.l.encoding.code.Data == 1 {
+	now := a.pg.tenure.State()
+	d := now.Map.VDI(layer.Vid)
+	if d == nil || d.Gen != layer.Gen || d.Encryption != nil && a.pg.encoding.code.Data == 1 {
 		return false
 	}
-	return !d.Dead() || !v.frees().MayDrop(layerOf(d), v.m.Home(d, a.l.id.Index()))
+	drop := objstore.Entry{Kind: objstore.KindDelete, Vid: d.Vid, Gen: d.Gen}
+	return !d.Dead() || !now.MayFree(now.Map.Home(d, a.pg.id.Index()), &drop)
 }
 
 // codec is how blocks are compressed. Ciphertext does not compress.
 func (a *attempt) codec(blocks []candidate) stripe.Codec {
-	if d := a.l.e.agreed().VDI(blocks[0].vid); !a.l.encoding.code.Compress || d != nil && d.Encryption != nil {
+	if d := a.pg.rt.Map().VDI(blocks[0].vid); !a.pg.encoding.code.Compress || d != nil && d.Encryption != nil {
 		return stripe.Raw
 	}
 	return stripe.Zstd
@@ -102,8 +104,9 @@ func (a *attempt) eachLayer(from objstore.Vid, f func(*objstore.UnitVersion) boo
 			if !f(&u.Versions[i]) {
 				return nil
 			}
+			r.After = u.Versions[i].Vid
 		}
-		if r = behind(r, u); !more {
+		if !more {
 			return nil
 		}
 	}
@@ -139,11 +142,12 @@ func (a *attempt) read(ctx context.Context, blocks []candidate, dst []byte) (goo
 		for n < min(len(blocks), limit) && blocks[n].follows(blocks[n-1]) {
 			n++
 		}
-		if err := a.l.e.payCopy(ctx, n*objstore.BlockSize); err != nil {
+		if err := a.pg.rt.Pay(ctx, n*objstore.BlockSize); err != nil {
 			return nil, err
 		}
 		run := dst[len(good)*objstore.BlockSize:][:n*objstore.BlockSize]
-		err := a.l.readBlocks(ctx, a.data, a.key, []objstore.VidGen{blocks[0].layer()}, blocks[0].block, run, crcs[:n])
+		layer := replica.Layer{UnitVersion: objstore.UnitVersion{Vid: blocks[0].vid, Gen: blocks[0].gen}, Key: a.key, Data: a.data}
+		err := a.pg.tenure.Read(ctx, layer, blocks[0].block, run, crcs[:n])
 		switch bad, isBad := errors.AsType[*objstore.BlockError](err); {
 		case err == nil:
 			for i, c := range blocks[:n] {
@@ -155,8 +159,8 @@ func (a *attempt) read(ctx context.Context, blocks []candidate, dst []byte) (goo
 				limit = 1
 				continue
 			}
-			a.l.e.Rotten(bad)
-		case !errors.Is(err, errStripeLost) && !metCorruptShard(err):
+			a.pg.rt.QueueRepair(bad)
+		case !errors.Is(err, replica.ErrStripeLost) && !replica.MetCorruptShard(err):
 			return nil, err
 		}
 		blocks = blocks[n:]

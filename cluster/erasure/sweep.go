@@ -1,4 +1,4 @@
-package replica
+package erasure
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/sheepdog-go/sheepdog/cluster/holder"
+	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -29,7 +30,7 @@ const (
 var errSweepWaits = errors.New("the group lacks copies")
 
 // sweepSoon asks for a sweep, after a record was freed or an encoding was given up. mu is held.
-func (l *leading) sweepSoon() { l.shards.sweep = true }
+func (pg *group) sweepSoon() { pg.shards.sweep = true }
 
 // sweep deletes what the survey shows to be unnamed or surplus.
 func (s *survey) sweep(ctx context.Context) error {
@@ -45,7 +46,7 @@ func (s *survey) sweep(ctx context.Context) error {
 			}
 		}
 	}
-	err := s.l.proveUnnamed(ctx, unnamed)
+	err := s.pg.proveUnnamed(ctx, unnamed)
 	if err != nil {
 		clear(unnamed)
 	}
@@ -74,30 +75,31 @@ func (s *survey) sweep(ctx context.Context) error {
 
 // proveUnnamed leaves in names only the stripes that no record can ever name again (E4). Their
 // shards were listed before the call. The order of the steps matters.
-func (l *leading) proveUnnamed(ctx context.Context, names map[stripe.Name]bool) error {
+func (pg *group) proveUnnamed(ctx context.Context, names map[stripe.Name]bool) error {
 	// 1. A stripe that is not being written now either has its record, or never gets one.
-	l.mu.Lock()
-	data, serves, whole := l.local.data, l.serves(), l.hasAllCopies()
+	var now replica.State
 	keys := map[objstore.Key]bool{}
-	for name := range names {
-		if l.inFlight(name) || name.Term > l.term {
-			delete(names, name)
-		} else {
-			keys[objstore.Key(name.Key)] = true
+	pg.inspect(func(v replica.View) {
+		now = v.State
+		for name := range names {
+			if pg.inFlight(name) || name.Term > now.Term {
+				delete(names, name)
+			} else {
+				keys[objstore.Key(name.Key)] = true
+			}
 		}
-	}
-	l.mu.Unlock()
+	})
 	switch {
 	case len(names) == 0:
 		return nil
-	case !serves:
-		return errNotPrimary
-	case !whole: // a forced recovery may continue with an older copy (R21)
+	case !now.Serves:
+		return replica.ErrNotPrimary
+	case !hasAllCopies(now): // a forced recovery may continue with an older copy (R21)
 		return errSweepWaits
 	}
 	// 2. Records may have come since the survey.
 	for key := range keys {
-		records, err := l.recordsOf(data, key)
+		records, err := pg.recordsOf(now.Data, key)
 		if err != nil {
 			return err
 		}
@@ -105,27 +107,24 @@ func (l *leading) proveUnnamed(ctx context.Context, names map[stripe.Name]bool) 
 			delete(names, r.Name)
 		}
 	}
-	if err := l.stillHas(data); err != nil || len(names) == 0 {
+	if err := pg.stillHas(now.Data); err != nil || len(names) == 0 {
 		return err
 	}
 	// 3. No power cut may bring a freed record back, and no member may have missed its end.
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	ctx, cancel := context.WithTimeout(ctx, replica.CallTimeout)
 	defer cancel()
-	if err := l.makeDurable(ctx); err != nil {
+	if err := pg.tenure.Flush(ctx); err != nil {
 		return err
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !l.hasAllCopies() {
+	if !hasAllCopies(pg.tenure.State()) {
 		return errSweepWaits
 	}
 	return nil
 }
 
-// hasAllCopies is false while the group and the engine go by different maps. mu is held.
-func (l *leading) hasAllCopies() bool {
-	m := l.e.agreed()
-	return l.agree == m.Group(l.id) && m.HasAllCopies(l.agree)
+// hasAllCopies is false while the group and the engine go by different maps.
+func hasAllCopies(now replica.State) bool {
+	return now.Group == now.Map.Group(now.Group.ID) && now.Map.HasAllCopies(now.Group)
 }
 
 // surplus reports whether a node's shard belongs to another node, which has it. r is the stripe's
@@ -140,13 +139,13 @@ func (s *survey) surplus(node state.NodeID, id shard.ID, r *stripe.Record) bool 
 
 func (s *survey) delete(ctx context.Context, list *shardList, ids []shard.ID) error {
 	for ids := range slices.Chunk(ids, deletesMax) {
-		if _, err := s.l.order(ctx, s.sg, order{to: list.Member, kind: wire.KindShardDelete, ids: ids}); err != nil {
+		if _, err := s.pg.order(ctx, s.sg, order{to: list.Member, kind: wire.KindShardDelete, ids: ids}); err != nil {
 			return err
 		}
 		for _, id := range ids {
 			delete(list.good, id)
 		}
-		s.l.e.Stats.ShardsSwept.Add(int64(len(ids)))
+		s.pg.rt.Stats.ShardsSwept.Add(int64(len(ids)))
 	}
 	return nil
 }
@@ -170,12 +169,12 @@ func (s *survey) replacement(ctx context.Context) (*state.HolderChange, error) {
 		return nil, nil
 	}
 	// A power cut could bring back a record that was freed before the survey.
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	ctx, cancel := context.WithTimeout(ctx, replica.CallTimeout)
 	defer cancel()
-	if err := s.l.makeDurable(ctx); err != nil {
+	if err := s.pg.tenure.Flush(ctx); err != nil {
 		return nil, err
 	}
-	return &state.HolderChange{Group: s.l.id, Term: s.sg.Term, HoldersAt: s.sg.HoldersAt, To: ready, Decodable: decodable}, nil
+	return &state.HolderChange{Group: s.pg.id, Term: s.sg.Term, HoldersAt: s.sg.HoldersAt, To: ready, Decodable: decodable}, nil
 }
 
 // complete reports whether a node has all shards of a position that can still exist. A corrupt
@@ -183,7 +182,9 @@ func (s *survey) replacement(ctx context.Context) (*state.HolderChange, error) {
 func (s *survey) complete(node state.NodeID, position int) bool {
 	return !slices.ContainsFunc(s.stripes, func(r *stripe.Record) bool {
 		index := r.Name.ShardAt(position, r.Code.Shards())
-		id := holder.ShardID(s.l.id, r, index)
+		id := holder.ShardID(s.pg.id, r, index)
 		return !s.has(node, id) && (!s.abandoned(r) || len(s.sources(id)) > 0 || s.exposed(r) && len(s.copies(r, index)) > 0)
 	})
 }
+
+func stripeOfShard(id shard.ID) stripe.Name { return stripe.Name{Key: id.Key, Term: id.Term, N: id.N} }

@@ -1,4 +1,4 @@
-package replica
+package erasure
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/holder"
+	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/shard"
@@ -20,22 +21,25 @@ import (
 // The scrub and `sheep cluster check` both have each holder read its shards from the drive, and
 // compare them with the hashes in the records. No shard crosses the network for that.
 
+// scrubPause is the time between two scans for groups whose turn has come.
+const scrubPause = 30 * time.Second
+
 // scrubShards is the goroutine that verifies the shards of the groups that this node leads, each
-// group in its turn (hadTurn). A survey ends the turn, so lost files and leftovers are found too.
-func (e *Engine) scrubShards() {
-	for since := time.Now(); e.rest(beat.Until(tablesRest)); {
-		now, period, groups := time.Now(), e.ScrubPeriod(), len(e.agreed().Groups)
-		var due []*leading
-		e.eachCoded(func(id state.GroupID, l *leading) {
-			if l != nil && hadTurn(int(id), groups, period, since, now) {
-				due = append(due, l)
+// group in its turn. A survey ends the turn, so lost files and leftovers are found too.
+func (svc *Service) scrubShards() {
+	for since := time.Now(); svc.rt.Sleep(beat.Until(scrubPause)); {
+		now := time.Now()
+		var due []*group
+		svc.eachCoded(func(id state.GroupID, pg *group, _ replica.State) {
+			if pg != nil && svc.rt.ScrubDue(id, since, now) {
+				due = append(due, pg)
 			}
 		})
-		for _, l := range due {
-			l.scrubShards()
-			l.mu.Lock()
-			l.shards.again = true
-			l.mu.Unlock()
+		for _, pg := range due {
+			pg.scrubShards()
+			pg.mu.Lock()
+			pg.shards.again = true
+			pg.mu.Unlock()
 		}
 		since = now
 	}
@@ -43,23 +47,19 @@ func (e *Engine) scrubShards() {
 
 // scrubShards reads at the scrub's speed for each drive of this node. All primaries do, so every
 // drive is read at about that speed.
-func (l *leading) scrubShards() {
-	e := l.e
-	s, err := l.readStripes(e.ctx)
+func (pg *group) scrubShards() {
+	svc := pg.svc
+	s, err := pg.readStripes(svc.rt.Ctx)
 	if err != nil {
 		return
 	}
 	for _, r := range s.stripes {
-		rate := e.ScrubSpeed() * int64(max(1, len(e.workingStores())))
-		l.mu.Lock()
-		serves := l.serves()
-		s.sg = l.agree
-		l.mu.Unlock()
-		if !serves || e.agreed().Settings.ScrubSpeed <= 0 {
+		rate, now := svc.rt.ScrubSpeed(), pg.tenure.State()
+		if s.sg = now.Group; !now.Serves || now.Map.Settings.ScrubSpeed <= 0 {
 			return
 		}
-		s.verifyStripe(e.ctx, r)
-		if !e.rest(time.Duration(float64(r.StoredSize()) / float64(rate) * float64(time.Second))) {
+		s.verifyStripe(svc.rt.Ctx, r)
+		if !svc.rt.Sleep(time.Duration(float64(r.StoredSize()) / float64(rate) * float64(time.Second))) {
 			return
 		}
 	}
@@ -70,7 +70,7 @@ func (l *leading) scrubShards() {
 func (s *survey) verifyStripe(ctx context.Context, r *stripe.Record) (bytes int64, err error) {
 	errs := make([]error, r.Code.Shards())
 	var wg sync.WaitGroup
-	m := s.l.e.agreed()
+	m := s.pg.rt.Map()
 	for i := range errs {
 		if !m.InService(m.Current(s.holder(r, i))) {
 			continue
@@ -86,14 +86,19 @@ func (s *survey) verifyStripe(ctx context.Context, r *stripe.Record) (bytes int6
 	return bytes, errors.Join(errs...)
 }
 
-// shards is the part of a group's check that concerns its shards. Holders that are down are no
+// check is one call of Check.
+type check struct {
+	pg      *group
+	root    objstore.Vid // only stripes of this family; 0: all
+	repairs bool
+	p       *replica.CheckProgress
+}
+
+// Check is the part of a group's check that concerns its shards. Holders that are down are no
 // finding, unless a stripe cannot be read without them.
-func (c *check) shards(ctx context.Context) error {
-	l := c.l
-	if !l.e.agreed().CodeOf(l.id).Encodes() {
-		return nil
-	}
-	s, err := l.readStripes(ctx)
+func (pg *group) Check(ctx context.Context, root objstore.Vid, repair bool, p *replica.CheckProgress) error {
+	c := &check{pg, root, repair, p}
+	s, err := pg.readStripes(ctx)
 	if err != nil {
 		return err
 	}
@@ -104,11 +109,11 @@ func (c *check) shards(ctx context.Context) error {
 		}
 		c.p.Bytes += bytes
 	}
-	if err := l.takeShards(ctx); err != nil {
+	if err := pg.takeShards(ctx); err != nil {
 		return err
 	}
-	defer l.releaseShards()
-	if s, err = l.survey(ctx); err != nil {
+	defer pg.releaseShards()
+	if s, err = pg.survey(ctx); err != nil {
 		return err
 	}
 	for _, node := range s.sg.Holders {
@@ -132,10 +137,10 @@ func (c *check) shards(ctx context.Context) error {
 	for _, r := range s.stripes {
 		c.noteStripe(s, r, why)
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if h := l.shards.health; before > 0 || h.Missing+h.Unreadable+h.Lost > 0 {
-		l.shards.doubt()
+	pg.mu.Lock()
+	defer pg.mu.Unlock()
+	if h := pg.shards.health; before > 0 || h.Missing+h.Unreadable+h.Lost > 0 {
+		pg.shards.doubt()
 	}
 	return nil
 }
@@ -156,7 +161,7 @@ func (c *check) chosen(stripes []*stripe.Record) []*stripe.Record {
 // noteStripe adds the findings of a stripe; why is what kept it from being repaired.
 func (c *check) noteStripe(s *survey, r *stripe.Record, why error) {
 	note := func(format string, args ...any) {
-		c.p.Findings = append(c.p.Findings, fmt.Sprintf("object %v (group %d): ", objstore.Key(r.Name.Key), c.l.id)+fmt.Sprintf(format, args...))
+		c.p.Findings = append(c.p.Findings, fmt.Sprintf("object %v (group %d): ", objstore.Key(r.Name.Key), c.pg.id)+fmt.Sprintf(format, args...))
 	}
 	result := s.salvaged[r.Name]
 	switch held, _ := s.count(r); {
@@ -173,7 +178,7 @@ func (c *check) noteStripe(s *survey, r *stripe.Record, why error) {
 	}
 	for _, g := range s.lacking(r) {
 		what := "missing"
-		if s.keeps(g.node, holder.ShardID(c.l.id, r, g.index)) {
+		if s.keeps(g.node, holder.ShardID(c.pg.id, r, g.index)) {
 			what = "corrupt"
 		}
 		if why != nil {
@@ -192,7 +197,7 @@ func (c *check) nameBlocks(key objstore.Key, blocks []candidate) string {
 			n++
 		}
 		where := "a deleted VDI or snapshot"
-		if d := c.l.e.agreed().VDI(blocks[0].vid); d != nil && d.State != state.Deleted {
+		if d := c.pg.rt.Map().VDI(blocks[0].vid); d != nil && d.State != state.Deleted {
 			where = d.Address()
 		}
 		offset := int64(key.Index())*objstore.ObjectSize + int64(blocks[0].block)*objstore.BlockSize

@@ -1,4 +1,4 @@
-package replica
+package erasure
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/sheepdog-go/sheepdog/cluster/holder"
+	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -22,7 +23,7 @@ import (
 // The records are read first. Their shards were durable before them (E2), so a shard that no list
 // has is really missing. The reverse does not hold: a listed shard may belong to a newer record.
 type survey struct {
-	l       *leading
+	pg      *group
 	sg      *state.Group // when it began
 	stripes []*stripe.Record
 	unread  map[objstore.Key]error // objects whose records cannot be read
@@ -45,18 +46,18 @@ type shardList struct {
 const healTries = 4
 
 // survey makes one. The caller has the group's turn (takeShards).
-func (l *leading) survey(ctx context.Context) (*survey, error) {
-	s, err := l.readStripes(ctx)
+func (pg *group) survey(ctx context.Context) (*survey, error) {
+	s, err := pg.readStripes(ctx)
 	if err != nil {
 		return nil, err
 	}
-	l.mu.Lock()
-	suspects, strays := l.shards.suspects, l.shards.strays
-	l.shards.suspects = nil
-	l.mu.Unlock()
+	pg.mu.Lock()
+	suspects, strays := pg.shards.suspects, pg.shards.strays
+	pg.shards.suspects = nil
+	pg.mu.Unlock()
 	for _, r := range s.stripes {
 		for i := range r.Code.Shards() {
-			if slices.Contains(suspects, holder.ShardID(l.id, r, i)) {
+			if slices.Contains(suspects, holder.ShardID(pg.id, r, i)) {
 				s.verify(ctx, r, i) // the holder's list shows the result
 			}
 		}
@@ -64,7 +65,7 @@ func (l *leading) survey(ctx context.Context) (*survey, error) {
 	nodes := slices.Concat(s.sg.Holders, s.sg.NextHolders, strays)
 	slices.Sort(nodes)
 	var wg sync.WaitGroup
-	m := l.e.agreed()
+	m := pg.rt.Map()
 	for _, node := range slices.Compact(nodes) {
 		if who := m.Current(node); m.InService(who) {
 			wg.Go(func() { s.list(ctx, who) })
@@ -76,36 +77,35 @@ func (l *leading) survey(ctx context.Context) (*survey, error) {
 }
 
 // readStripes begins a survey with the records.
-func (l *leading) readStripes(ctx context.Context) (*survey, error) {
-	l.mu.Lock()
-	serves, data := l.serves(), l.local.data
-	s := &survey{l: l, sg: l.agree, unread: map[objstore.Key]error{}, lists: map[state.NodeID]*shardList{}, silent: map[state.NodeID]error{}}
-	l.mu.Unlock()
-	if !serves {
-		return nil, errNotPrimary
+func (pg *group) readStripes(ctx context.Context) (*survey, error) {
+	now := pg.tenure.State()
+	data := now.Data
+	s := &survey{pg: pg, sg: now.Group, unread: map[objstore.Key]error{}, lists: map[state.NodeID]*shardList{}, silent: map[state.NodeID]error{}}
+	if !now.Serves {
+		return nil, replica.ErrNotPrimary
 	}
 	some := data.Totals().Records > 0
 	err := data.Objects(0, func(o objstore.ObjectInfo) bool {
 		if !some && !o.Damaged { // its tables need not be loaded
 			return true
 		}
-		records, err := l.recordsOf(data, o.Key)
+		records, err := pg.recordsOf(data, o.Key)
 		if err != nil {
 			s.unread[o.Key] = err
 		}
 		s.stripes = append(s.stripes, records...)
 		return ctx.Err() == nil
 	})
-	return s, errors.Join(err, context.Cause(ctx), l.stillHas(data))
+	return s, errors.Join(err, context.Cause(ctx), pg.stillHas(data))
 }
 
 // recordsOf reads all records of an object, and repairs bad ones from other replicas.
-func (l *leading) recordsOf(data *objstore.Group, key objstore.Key) (records []*stripe.Record, err error) {
+func (pg *group) recordsOf(data *objstore.Group, key objstore.Key) (records []*stripe.Record, err error) {
 	for try := 0; ; try++ {
 		stripes, err := data.Records(key)
 		var bad *objstore.BlockError
 		if errors.As(err, &bad) && try < healTries {
-			if err = l.heal(bad); err == nil {
+			if err = pg.tenure.Repair(bad); err == nil {
 				continue
 			}
 		}
@@ -121,27 +121,26 @@ func (l *leading) recordsOf(data *objstore.Group, key objstore.Key) (records []*
 
 // stillHas returns nil if data is still the primary's copy. One that has moved to another drive
 // looks empty, so what was read from it proves nothing.
-func (l *leading) stillHas(data *objstore.Group) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (pg *group) stillHas(data *objstore.Group) error {
+	now := pg.tenure.State()
 	switch {
-	case !l.serves():
-		return errNotPrimary
-	case l.local.data != data || l.local.syncing():
-		return errLater
+	case !now.Serves:
+		return replica.ErrNotPrimary
+	case now.Data != data || now.Syncing:
+		return replica.ErrLater
 	}
-	return l.local.store.Err()
+	return now.Store.Err()
 }
 
 func (s *survey) list(ctx context.Context, who state.Member) {
-	meta, err := s.l.order(ctx, s.sg, order{to: who, kind: wire.KindShardList})
+	meta, err := s.pg.order(ctx, s.sg, order{to: who, kind: wire.KindShardList})
 	var shards []wire.Shard
 	if err == nil {
 		shards, err = wire.ParseShards(meta)
 	}
 	list := &shardList{who, make(map[shard.ID]bool, len(shards))}
 	for _, x := range shards {
-		list.good[holder.FromWire(uint32(s.l.id), x)] = !x.Corrupt
+		list.good[holder.FromWire(uint32(s.pg.id), x)] = !x.Corrupt
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -158,7 +157,7 @@ func (s *survey) verify(ctx context.Context, r *stripe.Record, index int) error 
 }
 
 func (s *survey) verifyOn(ctx context.Context, node state.NodeID, r *stripe.Record, index int) error {
-	_, err := s.l.order(ctx, s.sg, order{to: s.l.e.agreed().Current(node), kind: wire.KindShardVerify, hash: r.Hashes[index], ids: []shard.ID{holder.ShardID(s.l.id, r, index)}})
+	_, err := s.pg.order(ctx, s.sg, order{to: s.pg.rt.Map().Current(node), kind: wire.KindShardVerify, hash: r.Hashes[index], ids: []shard.ID{holder.ShardID(s.pg.id, r, index)}})
 	return err
 }
 
@@ -186,7 +185,7 @@ func (s *survey) sources(id shard.ID) (nodes []state.NodeID) {
 			nodes = append(nodes, node)
 		}
 	}
-	if i := slices.Index(nodes, s.l.node()); i > 0 {
+	if i := slices.Index(nodes, s.pg.rt.Self().Node); i > 0 {
 		nodes[0], nodes[i] = nodes[i], nodes[0]
 	}
 	return nodes
@@ -195,7 +194,7 @@ func (s *survey) sources(id shard.ID) (nodes []state.NodeID) {
 // count returns how many shards of a stripe their holders have, and how many any node has.
 func (s *survey) count(r *stripe.Record) (held, anywhere int) {
 	for i := range r.Code.Shards() {
-		if id := holder.ShardID(s.l.id, r, i); s.has(s.holder(r, i), id) {
+		if id := holder.ShardID(s.pg.id, r, i); s.has(s.holder(r, i), id) {
 			held, anywhere = held+1, anywhere+1
 		} else if len(s.sources(id)) > 0 {
 			anywhere++
@@ -214,7 +213,7 @@ type gap struct {
 func (s *survey) gaps(r *stripe.Record) (list []gap) {
 	for i := range r.Code.Shards() {
 		for _, node := range [2]state.NodeID{s.holder(r, i), s.successor(r, i)} {
-			if s.lists[node] != nil && !s.has(node, holder.ShardID(s.l.id, r, i)) {
+			if s.lists[node] != nil && !s.has(node, holder.ShardID(s.pg.id, r, i)) {
 				list = append(list, gap{i, node})
 			}
 		}
@@ -231,7 +230,7 @@ func (s *survey) fillable(r *stripe.Record) []gap {
 	if !s.short(r) {
 		return gaps
 	}
-	return slices.DeleteFunc(gaps, func(g gap) bool { return len(s.sources(holder.ShardID(s.l.id, r, g.index))) == 0 })
+	return slices.DeleteFunc(gaps, func(g gap) bool { return len(s.sources(holder.ShardID(s.pg.id, r, g.index))) == 0 })
 }
 
 // hasWork reports whether a rebuild can do anything for a stripe.
@@ -242,11 +241,12 @@ func (s *survey) lacking(r *stripe.Record) []gap {
 	return slices.DeleteFunc(s.gaps(r), func(g gap) bool { return g.node != s.holder(r, g.index) })
 }
 
-// ShardHealth is what a primary knows about the shards of a group.
-type ShardHealth struct {
+// Health is what a primary knows about the shards of a group.
+type Health struct {
 	Group state.GroupID
 	// Pending says that the shards have not been listed since a takeover, a holder's restart or the
-	// loss of a drive, or that corrupt ones have not been read yet. The figures may then be too good.
+	// loss of a drive, or that corrupt ones have not been read yet. The figures may then be too
+	// good.
 	Pending bool
 	Stripes int
 	// Missing counts the shards that holders in service lack, or that are corrupt. Lacking are
@@ -259,15 +259,16 @@ type ShardHealth struct {
 	// Lost counts the stripes with blocks whose reads fail: a forced recovery gave them up, or too
 	// many shards are corrupt. Once their other blocks have left them, they are in no other figure.
 	Lost int
-	// Unmovable counts those of them for which the replacement of a holder awaits a forced recovery.
+	// Unmovable counts those of them for which the replacement of a holder awaits a forced
+	// recovery.
 	Unmovable int
 	// Problem says why a rebuild or a replacement does not proceed.
 	Problem string
 }
 
 // health sums a survey up, and reports whether a rebuild can do anything.
-func (s *survey) health() (h ShardHealth, work bool) {
-	h = ShardHealth{Group: s.l.id, Stripes: len(s.stripes), Spare: s.l.e.agreed().CodeOf(s.l.id).Parity}
+func (s *survey) health() (h Health, work bool) {
+	h = Health{Group: s.pg.id, Stripes: len(s.stripes), Spare: s.pg.rt.Map().CodeOf(s.pg.id).Parity}
 	for _, r := range s.stripes {
 		work = work || s.hasWork(r)
 		s.addStripe(&h, r)
@@ -277,14 +278,14 @@ func (s *survey) health() (h ShardHealth, work bool) {
 		switch {
 		case s.givenUp(err):
 			h.Lost++
-		case errors.Is(err, errNoCopy):
+		case errors.Is(err, replica.ErrNoCopy):
 			h.Unreadable++
 		}
 	}
 	return h, work
 }
 
-func (s *survey) addStripe(h *ShardHealth, r *stripe.Record) {
+func (s *survey) addStripe(h *Health, r *stripe.Record) {
 	held, _ := s.count(r)
 	lacking := s.lacking(r)
 	switch abandoned := s.abandoned(r); {
@@ -312,7 +313,9 @@ func (s *survey) addStripe(h *ShardHealth, r *stripe.Record) {
 }
 
 // givenUp reports whether an error of unread is permanent, and a forced recovery has accepted it.
-func (s *survey) givenUp(err error) bool { return s.sg.GaveUp != 0 && errors.Is(err, errNoCopy) }
+func (s *survey) givenUp(err error) bool {
+	return s.sg.GaveUp != 0 && errors.Is(err, replica.ErrNoCopy)
+}
 
 // incomplete returns one reason for which the survey may have missed something, or nil.
 func (s *survey) incomplete() error {

@@ -1,16 +1,17 @@
-package replica
+package erasure
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/sheepdog-go/sheepdog/cluster/holder"
+	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
-	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/stripe"
 )
@@ -18,7 +19,7 @@ import (
 var (
 	errNoEncoding  = errors.New("a holder is down or is being replaced")
 	errDeparts     = errors.New("the VDI is moving to another pool")
-	errInterrupted = fmt.Errorf("the object or its group changed meanwhile: %w", errLater)
+	errInterrupted = fmt.Errorf("the object or its group changed meanwhile: %w", replica.ErrLater)
 )
 
 // attempt makes one stripe. The steps and the invariants are those of docs/design/erasure.md:
@@ -27,15 +28,16 @@ var (
 //
 // Step 5 frees the records that no cell names. The sweep then deletes their shards (sweep.go).
 type attempt struct {
-	l     *leading
+	pg    *group
 	key   objstore.Key
 	data  *objstore.Group
 	group *state.Group // as it was at the beginning
 
-	// The group's mu guards these.
+	// These two change under mu and the group's lock in replication, so either allows a read.
 	changed map[objstore.Vid]*objstore.Blocks // by entries since the beginning
 	void    bool                              // layers changed as a whole
-	name    stripe.Name                       // of the stripe that is in flight; zero: none
+
+	name stripe.Name // of the stripe that is in flight; zero: none. mu guards it.
 }
 
 // note remembers what an entry changes (E3). a may be nil. mu is held.
@@ -58,30 +60,32 @@ func (a *attempt) note(en *objstore.Entry) {
 }
 
 // withAttempt calls f while the changes of an object are noted. The caller has the group's turn.
-func (l *leading) withAttempt(key objstore.Key, f func(*attempt) error) error {
-	l.mu.Lock()
-	if !l.serves() || l.local.data == nil {
-		l.mu.Unlock()
-		return errNotPrimary
+func (pg *group) withAttempt(key objstore.Key, f func(*attempt) error) error {
+	var a *attempt
+	pg.inspect(func(v replica.View) {
+		if v.Serves && v.Data != nil {
+			a = &attempt{pg: pg, key: key, data: v.Data, group: v.Group,
+				changed: map[objstore.Vid]*objstore.Blocks{}, void: v.Paused(key)}
+			pg.encoding.attempt = a
+		}
+	})
+	if a == nil {
+		return replica.ErrNotPrimary
 	}
-	a := &attempt{l: l, key: key, data: l.local.data, group: l.agree,
-		changed: map[objstore.Vid]*objstore.Blocks{}, void: l.isPaused(key)}
-	l.encoding.attempt = a
-	l.mu.Unlock()
 
 	err := f(a)
 
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.encoding.attempt = nil
+	pg.mu.Lock()
+	defer pg.mu.Unlock()
+	pg.encoding.attempt = nil
 	return err
 }
 
 // examine makes stripes of an object until it has passed all blocks once. It returns the bytes that
 // it has encoded, and the blocks that stay plain.
-func (l *leading) examine(ctx context.Context, key objstore.Key) (bytes int64, left []layerBlocks, err error) {
+func (pg *group) examine(ctx context.Context, key objstore.Key) (bytes int64, left []layerBlocks, err error) {
 	for at, done := (blockPlace{}), false; !done && err == nil; {
-		err = l.withAttempt(key, func(a *attempt) error {
+		err = pg.withAttempt(key, func(a *attempt) error {
 			survey, err := a.freeStripes(ctx)
 			if err != nil {
 				return err
@@ -93,7 +97,7 @@ func (l *leading) examine(ctx context.Context, key objstore.Key) (bytes int64, l
 			index, ok := survey.FreeIndex()
 			if done = !ok || !a.worthwhile(blocks); done {
 				left, err = a.plainBlocks(&survey)
-				return errors.Join(err, l.e.payCopy(ctx, objstore.BlockSize))
+				return errors.Join(err, pg.rt.Pay(ctx, objstore.BlockSize))
 			}
 			at = blocks[len(blocks)-1].next()
 			n, err := a.encode(ctx, blocks, index)
@@ -107,10 +111,8 @@ func (l *leading) examine(ctx context.Context, key objstore.Key) (bytes int64, l
 // encode takes steps 1 to 4, with the record in block index. It returns how many blocks are encoded
 // in the new stripe.
 func (a *attempt) encode(ctx context.Context, blocks []candidate, index int) (int, error) {
-	l, code := a.l, a.l.encoding.code
-	l.mu.Lock()
-	err := a.mayEncode()
-	l.mu.Unlock()
+	pg, code := a.pg, a.pg.encoding.code
+	err := a.mayEncode(pg.tenure.State())
 	if err != nil {
 		return 0, err
 	}
@@ -120,7 +122,7 @@ func (a *attempt) encode(ctx context.Context, blocks []candidate, index int) (in
 		return 0, err
 	}
 	data := buf.B[:len(blocks)*objstore.BlockSize]
-	name := stripe.Name{Key: uint64(a.key), Term: a.group.Term, N: l.e.encoder.stripes.Add(1)}
+	name := stripe.Name{Key: uint64(a.key), Term: a.group.Term, N: pg.svc.stripes.Add(1)}
 	rec, shards, err := stripe.Encode(name, stripe.Code{K: code.Data, M: code.Parity}, a.codec(blocks), data)
 	if err != nil {
 		return 0, err
@@ -134,41 +136,41 @@ func (a *attempt) encode(ctx context.Context, blocks []candidate, index int) (in
 
 // publish takes steps 2 to 4. The sweep leaves the stripe's shards alone meanwhile (E4).
 func (a *attempt) publish(ctx context.Context, rec *stripe.Record, shards [][]byte, data []byte, blocks []candidate, index int) (n int, err error) {
-	l := a.l
-	l.mu.Lock()
+	pg := a.pg
+	pg.mu.Lock()
 	a.name = rec.Name
-	holders := l.holdersDigest()
-	l.mu.Unlock()
-	if err = l.distribute(ctx, a.group.Holders, rec, shards, data); err == nil {
-		a.loadTables()
-		err = a.whenNumbering(ctx, func(b *wire.Batch) (err error) {
-			n, err = a.commit(rec, index, blocks, b)
+	holders := pg.holdersDigest()
+	pg.mu.Unlock()
+	if err = pg.distribute(ctx, a.group.Holders, rec, shards, data); err == nil {
+		allTables := &objstore.Entry{Key: a.key, Vid: objstore.RecordVid} // as an entry for a record needs
+		err = a.append(ctx, allTables, func(tx replica.Tx) (err error) {
+			n, err = a.commit(tx, rec, index, blocks)
 			return err
 		})
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	pg.mu.Lock()
+	defer pg.mu.Unlock()
 	if a.name = (stripe.Name{}); n == 0 { // there may be shards without a record
-		l.sweepSoon()
+		pg.sweepSoon()
 	}
-	if l.holdersDigest() != holders { // the survey for that change may have missed this stripe
-		l.shards.doubt()
+	if pg.holdersDigest() != holders { // the survey for that change may have missed this stripe
+		pg.shards.doubt()
 	}
 	return n, err
 }
 
 // inFlight says that a stripe is between steps 2 and 4 (E4). mu is held.
-func (l *leading) inFlight(name stripe.Name) bool {
-	return l.encoding != nil && l.encoding.attempt != nil && l.encoding.attempt.name == name
+func (pg *group) inFlight(name stripe.Name) bool {
+	return pg.encoding.attempt != nil && pg.encoding.attempt.name == name
 }
 
-// mayEncode says whether the map still allows the stripe (E6, R25). mu is held.
-func (a *attempt) mayEncode() error {
-	l, m := a.l, a.l.e.agreed()
-	if t := m.TransferOf(a.key.Root()); t != nil && t.From == l.id.Pool() {
+// mayEncode says whether the map still allows the stripe (E6, R25).
+func (a *attempt) mayEncode(now replica.State) error {
+	pg, m := a.pg, now.Map
+	if t := m.TransferOf(a.key.Root()); t != nil && t.From == pg.id.Pool() {
 		return errDeparts
 	}
-	if !m.MayEncode(l.agree) || l.agree.HoldersAt != a.group.HoldersAt {
+	if !m.MayEncode(now.Group) || now.Group.HoldersAt != a.group.HoldersAt {
 		return errNoEncoding
 	}
 	return nil
@@ -176,18 +178,18 @@ func (a *attempt) mayEncode() error {
 
 // distribute takes steps 2 and 3. When it returns nil, every holder has its shard durably, and the
 // blocks were decoded from what the holders sent back (E2).
-func (l *leading) distribute(ctx context.Context, holders []state.NodeID, rec *stripe.Record, shards [][]byte, blocks []byte) error {
+func (pg *group) distribute(ctx context.Context, holders []state.NodeID, rec *stripe.Record, shards [][]byte, blocks []byte) error {
 	n := len(shards)
 	nodeOf := func(i int) state.NodeID { return holders[rec.Name.Position(i, n)] }
-	err := inParallel(n, func(i int) error { return l.putShard(ctx, nodeOf(i), holder.ShardID(l.id, rec, i), shards[i]) })
+	err := forEachShard(n, func(i int) error { return pg.putShard(ctx, nodeOf(i), holder.ShardID(pg.id, rec, i), shards[i]) })
 	if err != nil {
 		return err
 	}
 	back, skipped := make([][]byte, n), min(rec.Code.K, rec.Code.M) // all parity, and K in all
-	err = inParallel(n-skipped, func(i int) error {
+	err = forEachShard(n-skipped, func(i int) error {
 		i += skipped
 		back[i] = make([]byte, rec.ShardSize())
-		return l.e.Runtime().ReadShard(ctx, nodeOf(i), holder.ShardID(l.id, rec, i), 0, back[i])
+		return pg.rt.ReadShard(ctx, nodeOf(i), holder.ShardID(pg.id, rec, i), 0, back[i])
 	})
 	if err != nil {
 		return err
@@ -195,58 +197,41 @@ func (l *leading) distribute(ctx context.Context, holders []state.NodeID, rec *s
 	return rec.Verify(back, blocks)
 }
 
-// loadTables brings all tables of the object into memory, as an entry for a record needs (R29).
-func (a *attempt) loadTables() { a.l.load(&objstore.Entry{Key: a.key, Vid: objstore.RecordVid}) }
-
-// whenNumbering calls f with mu held, as soon as entries for the object can get numbers. f is
-// called again if it has to wait for a replica's report of its free space.
-func (a *attempt) whenNumbering(ctx context.Context, f func(*wire.Batch) error) error {
-	l := a.l
-	try := func() error {
-		var b wire.Batch
-		defer b.End()
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		switch {
-		case !l.serves():
-			return errNotPrimary
-		case a.void || l.local.data != a.data || l.term != a.group.Term:
-			return errInterrupted
-		case l.low():
-			return errLow
-		case l.postpones(a.key) || l.pressure(false, false).Wait:
-			return errLater
-		}
-		return f(&b)
+// forEachShard calls f for 0 to n-1 at once, and returns the first error when all calls have ended.
+func forEachShard(n int, f func(i int) error) error {
+	var all errgroup.Group
+	all.SetLimit(16)
+	for i := range n {
+		all.Go(func() error { return f(i) })
 	}
-	for end := time.Now().Add(syncSilenceMax); ; {
-		if err := try(); err != errLater && err != errAsked {
-			return err
-		}
-		if time.Now().After(end) {
-			return errLater
-		}
-		if err := wait.Sleep(ctx, collectSoon); err != nil {
-			return err
-		}
-	}
+	return all.Wait()
 }
 
-// commit takes step 4. Any prefix of its entries is correct. mu is held.
-func (a *attempt) commit(rec *stripe.Record, index int, blocks []candidate, b *wire.Batch) (encoded int, err error) {
-	l := a.l
-	if err := a.mayEncode(); err != nil || !slices.ContainsFunc(blocks, a.unchanged) {
+// append calls number as soon as entries for the object can get numbers, unless the attempt has
+// been interrupted (E3). load is as in replica.Change.
+func (a *attempt) append(ctx context.Context, load *objstore.Entry, number func(replica.Tx) error) error {
+	valid := func(v replica.View) error {
+		if a.void || v.Data != a.data || v.Term != a.group.Term {
+			return errInterrupted
+		}
+		return nil
+	}
+	return a.pg.tenure.Append(ctx, replica.Change{Job: replica.Encode, Key: a.key, Load: load, Valid: valid, Number: number})
+}
+
+// commit takes step 4. Any prefix of its entries is correct.
+func (a *attempt) commit(tx replica.Tx, rec *stripe.Record, index int, blocks []candidate) (encoded int, err error) {
+	pg := a.pg
+	if err := a.mayEncode(tx.State); err != nil || !slices.ContainsFunc(blocks, a.unchanged) {
 		return 0, err
 	}
 	en := a.entry(objstore.KindWrite, objstore.VidGen{Vid: objstore.RecordVid}, index, 1)
-	buf := wire.GetBuf(stripe.RecordSize)
-	copy(buf.B, rec.Marshal())
-	en.Data, en.owner = buf.B, buf
+	en.Data = rec.Marshal()
 	en.SumData()
-	if err := l.tryNumber(en, nil, b); err != nil {
+	if _, err := tx.Number(en); err != nil {
 		return 0, err
 	}
-	l.e.Stats.Stripes.Add(1)
+	pg.rt.Stats.Stripes.Add(1)
 	for place, n := 0, 0; place < len(blocks); place += n {
 		if n = 1; !a.unchanged(blocks[place]) {
 			continue
@@ -260,36 +245,32 @@ func (a *attempt) commit(rec *stripe.Record, index int, blocks []candidate, b *w
 		for _, c := range run {
 			en.CRCs = append(en.CRCs, c.crc)
 		}
-		if err := l.tryNumber(en, nil, b); err != nil {
+		if _, err := tx.Number(en); err != nil {
 			return encoded, fmt.Errorf("encode blocks in stripe %v: %w", rec.Name, err)
 		}
 		encoded += n
-		l.noteEncoded(run)
+		pg.noteEncoded(run)
 	}
 	return encoded, nil
 }
 
-// unchanged says that no entry has changed a block since before it was read (E3). mu is held.
+// unchanged says that no entry has changed a block since before it was read (E3). It is called
+// while entries are numbered.
 func (a *attempt) unchanged(c candidate) bool {
 	set := a.changed[c.vid]
 	return set == nil || !set[c.block]
 }
 
 // entry begins one of the encoder's entries. They change no byte that a client reads.
-func (a *attempt) entry(kind objstore.EntryKind, layer objstore.VidGen, first, count int) *entry {
-	en := getEntry()
-	en.Kind, en.Key, en.Vid, en.Gen = kind, a.key, layer.Vid, layer.Gen
-	en.First, en.Count, en.renews = uint16(first), uint16(count), true
-	return en
+func (a *attempt) entry(kind objstore.EntryKind, layer objstore.VidGen, first, count int) objstore.Entry {
+	return objstore.Entry{Kind: kind, Key: a.key, Vid: layer.Vid, Gen: layer.Gen, First: uint16(first), Count: uint16(count)}
 }
 
-func (l *leading) noteEncoded(run []candidate) {
-	l.e.Stats.EncodedBytes.Add(int64(len(run)) * objstore.BlockSize)
+func (pg *group) noteEncoded(run []candidate) {
+	pg.rt.Stats.EncodedBytes.Add(int64(len(run)) * objstore.BlockSize)
 	if run[0].repacked() {
-		l.e.Stats.Repacked.Add(int64(len(run)))
+		pg.rt.Stats.Repacked.Add(int64(len(run)))
 	}
-	l.e.encoder.gained.set()
-	l.encoding.gained.set()
 }
 
 // freeStripes takes step 5, and returns the survey from before. Only the encoder makes cells name a
@@ -308,13 +289,15 @@ func (a *attempt) freeStripes(ctx context.Context) (objstore.Survey, error) {
 }
 
 func (a *attempt) freeRecord(ctx context.Context, index int) error {
-	l := a.l
-	return a.whenNumbering(ctx, func(b *wire.Batch) error {
-		if err := l.tryNumber(a.entry(objstore.KindFree, objstore.VidGen{Vid: objstore.RecordVid}, index, 1), nil, b); err != nil {
+	pg := a.pg
+	return a.append(ctx, nil, func(tx replica.Tx) error {
+		if _, err := tx.Number(a.entry(objstore.KindFree, objstore.VidGen{Vid: objstore.RecordVid}, index, 1)); err != nil {
 			return err
 		}
-		l.e.Stats.StripesFreed.Add(1)
-		l.sweepSoon()
+		pg.rt.Stats.StripesFreed.Add(1)
+		pg.mu.Lock()
+		defer pg.mu.Unlock()
+		pg.sweepSoon()
 		return nil
 	})
 }
@@ -322,8 +305,8 @@ func (a *attempt) freeRecord(ctx context.Context, index int) error {
 // repairRecords repairs what a survey could not read, and returns why the attempt ends. A record
 // that is bad on all replicas is freed, unless the store refuses that because cells name it.
 func (a *attempt) repairRecords(ctx context.Context, bad *objstore.BlockError) error {
-	err := a.l.heal(bad)
-	if errors.Is(err, errNoCopy) && bad.Vid == objstore.RecordVid && !errors.Is(bad, objstore.ErrDamaged) {
+	err := a.pg.tenure.Repair(bad)
+	if errors.Is(err, replica.ErrNoCopy) && bad.Vid == objstore.RecordVid && !errors.Is(bad, objstore.ErrDamaged) {
 		err = a.freeRecord(ctx, bad.Block)
 	}
 	if err != nil {

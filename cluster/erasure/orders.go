@@ -1,0 +1,73 @@
+package erasure
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/holder"
+	"github.com/sheepdog-go/sheepdog/cluster/replica"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
+	"github.com/sheepdog-go/sheepdog/objstore/shard"
+	"github.com/sheepdog-go/sheepdog/objstore/stripe"
+)
+
+// This file sends a primary's orders to holders. An order to this node does not use the network.
+
+// busyPause is the pause before a shard is sent again to a holder that has too many waiting.
+const busyPause = 10 * time.Millisecond
+
+// order is a primary's message to a holder.
+type order struct {
+	to    state.Member
+	kind  wire.Kind
+	flags uint8
+	hash  uint64
+	ids   []shard.ID
+	data  []byte
+}
+
+// order sends an order that is valid for the holders of sg, and returns the answer's meta.
+func (pg *group) order(ctx context.Context, sg *state.Group, o order) ([]byte, error) {
+	now, self := pg.tenure.State(), pg.rt.Self()
+	switch {
+	case !now.Serves:
+		return nil, replica.ErrNotPrimary
+	case !now.Map.InService(o.to):
+		return nil, holder.Down(o.to.Node)
+	}
+	h := wire.Header{Kind: o.kind, Flags: o.flags, Group: uint32(pg.id), Term: now.Term, From: self.Inc, To: o.to.Inc}
+	m := wire.ShardOrder{Index: now.Map.Index, HoldersAt: sg.HoldersAt, Hash: o.hash}
+	for _, id := range o.ids {
+		m.Shards = append(m.Shards, holder.ToWire(id))
+	}
+	if o.to.Node == self.Node {
+		status, meta := pg.rt.Holder.Obey(&h, &m, o.data)
+		return meta, holder.ErrorOf(o.to.Node, status, meta)
+	}
+	for limit := time.Now().Add(replica.CallTimeout); ; {
+		a, err := pg.rt.Call(ctx, o.to.Node, len(o.data) > 0, h, m.Append(nil), o.data)
+		switch {
+		case err != nil && a.Status == wire.StatusOK: // no answer
+			return nil, cmp.Or(context.Cause(ctx), holder.Down(o.to.Node))
+		case a.Status != wire.StatusBusy || time.Now().After(limit):
+			return a.Meta, holder.ErrorOf(o.to.Node, a.Status, a.Meta)
+		}
+		if err := wait.Sleep(ctx, busyPause); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// putShard stores a shard of a new stripe on a holder. It is durable if the error is nil.
+func (pg *group) putShard(ctx context.Context, node state.NodeID, id shard.ID, data []byte) error {
+	now := pg.tenure.State()
+	o := order{to: now.Map.Current(node), kind: wire.KindShardPut, hash: stripe.Hash(data), ids: []shard.ID{id}, data: data}
+	if _, err := pg.order(ctx, now.Group, o); err != nil {
+		return fmt.Errorf("store shard %v: %w", id, err)
+	}
+	return nil
+}
