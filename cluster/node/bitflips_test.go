@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/daemon"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
@@ -114,7 +115,7 @@ func flipBit(t *testing.T, rng *rand.Rand, dir string, round int) (name, where s
 		return err
 	})
 	if name = names[round/2%len(names)]; round%2 == 0 {
-		name = filepath.Join(node.RaftDir(dir), "log.db")
+		name = filepath.Join(nodedir.RaftDir(dir), "log.db")
 	}
 	b, err := os.ReadFile(name)
 	if err != nil {

@@ -15,73 +15,22 @@ import (
 	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/cluster/metafile"
-	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
 const (
-	lockName     = "node.lock"
-	epochDir     = "epoch"
-	identityName = "node.json"
-	// incarnationsMax is how many incarnations are remembered. What counts is the newest that was
-	// registered. It is among these, unless the node was restarted this often without reaching the
-	// cluster once.
-	incarnationsMax = 256
+	epochDir     = nodedir.Epoch
+	identityName = nodedir.IdentityName
 )
 
-// identity is what a directory knows of its node, in epoch/node.json.
-type identity struct {
-	// Format is the level that the node has seen its cluster at. A program that cannot do that
-	// level does not start here: it would skip what was agreed since.
-	Format int    `json:"format"`
-	UUID   string `json:"uuid"`
-	// Cluster is the identity of the cluster whose raft it takes part in; "" before that.
-	Cluster string `json:"cluster,omitempty"`
-	// Formatted says that the node has seen the cluster formatted: its map is not empty.
-	Formatted bool `json:"formatted,omitempty"`
-	// Keys says that the node has saved keys. It does not start without them.
-	Keys bool `json:"keys,omitempty"`
-	// Incarnations are all that were made durable here, the newest last (R5).
-	Incarnations []uint64 `json:"incarnations"`
-	// Since is the oldest incarnation from which on the disks have every write that was
-	// acknowledged (whole.go). Boot is the machine's boot in which the newest began. Stopped says
-	// that the newest ended in order.
-	Since   uint64 `json:"since,omitempty"`
-	Boot    string `json:"boot,omitempty"`
-	Stopped bool   `json:"stopped,omitempty"`
-	// WriteCount rises when the node has stored writes, from level 4 on (history.go).
-	WriteCount uint64 `json:"writeCount,omitempty"`
-	// Disks are the stores that were made for this node. If one of them is missing, so is what it
-	// held (missing.go).
-	Disks []knownDisk `json:"disks,omitempty"`
-	// Gone are disks that were removed from this node. If one turns up again it is not used.
-	Gone []string `json:"gone,omitempty"`
-	// Vacated are the directories that held a drive of this node, and no longer do (vacated.go).
-	Vacated []string `json:"vacated,omitempty"`
-	// Alone says that the cluster has no other node from which raft's log could be fetched.
-	Alone bool `json:"alone,omitempty"`
-	// Repairs records the damage that the node has found in its metadata (metadata.go).
-	Repairs Repairs `json:"repairs,omitzero"`
-	// Replacing says that the node has yet to take over the drives of another (replace.go). After
-	// that, Former are the UUIDs that its drives may name. The last is the one that it replaced.
-	Replacing bool     `json:"replacing,omitempty"`
-	Former    []string `json:"former,omitempty"`
-}
-
-// knownDisk is a store of this node: who it is, and where it was last.
-type knownDisk struct {
-	UUID  string    `json:"uuid"`
-	Dir   string    `json:"dir"`
-	State DiskState `json:"state,omitempty"`
-	Why   string    `json:"why,omitempty"` // DiskFailed, DiskMissing: what the disk said
-	// Was is the state that a missing disk had before.
-	Was DiskState `json:"was,omitempty"`
-	// Inc is the last incarnation that the disk was told: a disk that does not know it is an older
-	// copy. 0: it was told none yet.
-	Inc uint64 `json:"incarnation,omitempty"`
-	// Lost says that it went with the first directory of a replaced node, and is not expected back.
-	Lost bool `json:"lost,omitempty"`
-}
+// Package nodedir defines what the node stores about itself, and reads it.
+type (
+	identity  nodedir.Identity
+	knownDisk = nodedir.Disk
+	// Repairs records the damage that a node has found in its metadata.
+	Repairs = nodedir.Repairs
+)
 
 // dir is a node's first directory, locked.
 type dir struct {
@@ -137,7 +86,7 @@ func lockDir(fsys vfs.FS, path string) (io.Closer, error) {
 	if err := mkdirAll(fsys, path); err != nil {
 		return nil, fmt.Errorf("open node directory: %w", err)
 	}
-	l, err := fsys.Lock(filepath.Join(path, lockName))
+	l, err := fsys.Lock(filepath.Join(path, nodedir.LockName))
 	if errors.Is(err, syscall.EWOULDBLOCK) {
 		return nil, fmt.Errorf("directory %s is in use by another daemon", path)
 	}
@@ -151,7 +100,7 @@ func (d *dir) close() { d.lock.Close() }
 
 // read reads the identity; a directory without one gets one.
 func (d *dir) read() error {
-	id, _, err := readIdentity(d.fs, d.path)
+	id, err := readIdentity(d.fs, d.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, err := d.fs.ReadDir(d.raft()); err == nil {
 			return identityLost(fmt.Errorf("directory %s is incomplete: it has a raft log but no %s", d.path, filepath.Join(epochDir, identityName)))
@@ -166,35 +115,14 @@ func (d *dir) read() error {
 	return err
 }
 
-// checksumLevel is the first level at which every program writes checksums.
-const checksumLevel = 3
-
-func identityFile(fsys vfs.FS, path string) metafile.Mirror {
-	if fsys == nil {
-		fsys = vfs.OS{}
-	}
-	return metafile.Mirror{FS: fsys, Name: filepath.Join(path, epochDir, identityName)}
-}
-
-// readIdentity reads node.json, or its spare if it is damaged, and changes nothing.
-func readIdentity(fsys vfs.FS, path string) (id identity, sealed bool, err error) {
-	file := identityFile(fsys, path)
-	c, err := file.Read(func(spare []byte) bool {
-		var id identity
-		return json.Unmarshal(spare, &id) == nil && id.Format >= checksumLevel
-	})
-	if err == nil {
-		id, err = parseIdentity(c.JSON, c.Sealed)
-	}
-	if err != nil {
-		return id, false, fmt.Errorf("read %s: %w", file.Name, err)
-	}
-	return id, c.Sealed, nil
+func readIdentity(fsys vfs.FS, path string) (identity, error) {
+	id, err := nodedir.ReadIdentity(path, fsys)
+	return identity(id), err
 }
 
 // isBlank reports whether a first directory holds no node, or one that has never had a cluster.
 func isBlank(dir string, fsys vfs.FS) bool {
-	id, _, err := readIdentity(fsys, dir)
+	id, err := readIdentity(fsys, dir)
 	return errors.Is(err, fs.ErrNotExist) || err == nil && id.Cluster == "" && !id.Replacing
 }
 
@@ -202,34 +130,11 @@ func isBlank(dir string, fsys vfs.FS) bool {
 // "" if the directory cannot be read: Start says why. A nil fsys is the operating system's file
 // system.
 func ClusterOf(dir string, fsys vfs.FS) string {
-	id, _, err := readIdentity(fsys, dir)
+	id, err := readIdentity(fsys, dir)
 	if err != nil {
 		return ""
 	}
 	return id.Cluster
-}
-
-// parseIdentity decodes node.json. sealed says that its checksum was verified. If it has none, an
-// older program wrote it, so its format and its members are among those that they know.
-func parseIdentity(b []byte, sealed bool) (id identity, err error) {
-	decode := metafile.DecodeStrictly
-	if sealed {
-		decode = json.Unmarshal
-	}
-	if err := decode(b, &id); err != nil {
-		return id, err
-	}
-	switch {
-	case !sealed && id.Format >= checksumLevel:
-		return id, fmt.Errorf("format %d: %w", id.Format, metafile.ErrNoChecksum)
-	case id.Format < 1:
-		return id, fmt.Errorf("%w: there is no format %d", metafile.ErrDamaged, id.Format)
-	case id.Format > state.NewestLevel:
-		return id, fmt.Errorf("format %d, but this program supports up to %d: the cluster is at that level, %w", id.Format, state.NewestLevel, state.ErrNewer)
-	case id.UUID == "" || len(id.UUID) > 64 || len(id.Cluster) > 64:
-		return id, fmt.Errorf("%w: it names no node", metafile.ErrDamaged)
-	}
-	return id, nil
 }
 
 func (id identity) encode() []byte {
@@ -242,14 +147,14 @@ func (id identity) encode() []byte {
 
 // write replaces the identity durably. After a crash the old or the new one is there.
 func (d *dir) write(id identity) error {
-	if err := identityFile(d.fs, d.path).Write(id.encode()); err != nil {
+	if err := nodedir.IdentityFile(d.fs, d.path).Write(id.encode()); err != nil {
 		return fmt.Errorf("write node identity: %w", err)
 	}
 	return nil
 }
 
 // raft is where raft's log lies.
-func (d *dir) raft() string { return RaftDir(d.path) }
+func (d *dir) raft() string { return nodedir.RaftDir(d.path) }
 
 func (d *dir) get() identity {
 	d.mu.Lock()

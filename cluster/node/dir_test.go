@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 )
 
 func TestR5IncarnationsAreDurableAndBounded(t *testing.T) {
@@ -18,7 +20,7 @@ func TestR5IncarnationsAreDurableAndBounded(t *testing.T) {
 		t.Fatalf("opened twice: %v", err)
 	}
 	var last uint64
-	for range incarnationsMax + 3 {
+	for range nodedir.IncarnationsMax + 3 {
 		if last, err = (&stores{self: d}).newIncarnation(); err != nil {
 			t.Fatal(err)
 		}
@@ -31,11 +33,11 @@ func TestR5IncarnationsAreDurableAndBounded(t *testing.T) {
 	}
 	defer d.close()
 	again := d.get()
-	if again.UUID != id.UUID || len(again.Incarnations) != incarnationsMax || again.Incarnations[incarnationsMax-1] != last {
+	if again.UUID != id.UUID || len(again.Incarnations) != nodedir.IncarnationsMax || again.Incarnations[nodedir.IncarnationsMax-1] != last {
 		t.Errorf("%d incarnations, last %x, want %x", len(again.Incarnations), again.Incarnations[len(again.Incarnations)-1], last)
 	}
 	slices.Sort(again.Incarnations)
-	if len(slices.Compact(again.Incarnations)) != incarnationsMax {
+	if len(slices.Compact(again.Incarnations)) != nodedir.IncarnationsMax {
 		t.Error("an incarnation twice")
 	}
 }
@@ -60,12 +62,4 @@ func TestDamagedIdentityIsRefused(t *testing.T) {
 	if _, err := openDir(path, nil); err == nil { // a new identity on an old log would vote twice
 		t.Error("a raft log without its node is accepted")
 	}
-}
-
-func FuzzIdentity(f *testing.F) {
-	f.Add([]byte(`{"format":1,"uuid":"x","incarnations":[1,2]}`))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		parseIdentity(b, false)
-		parseIdentity(b, true)
-	})
 }

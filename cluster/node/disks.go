@@ -14,22 +14,21 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/balance"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
 // DiskState is the state of a disk. doc.go draws what may follow what.
-type DiskState string
+type DiskState = nodedir.DiskState
 
 const (
-	DiskInUse    DiskState = ""
-	DiskFilling  DiskState = "filling"  // new: its share of the groups is being moved to it
-	DiskRemoving DiskState = "removing" // its groups are being moved off it
-	DiskMissing  DiskState = "missing"  // not found at the start; taken back when it is there
-	// DiskFailed: it refused a write or a sync, or it is an older copy of itself. Nothing is
-	// written to it any more. It stays in the list until a person removes it.
-	DiskFailed DiskState = "failed"
+	DiskInUse    = nodedir.DiskInUse
+	DiskFilling  = nodedir.DiskFilling
+	DiskRemoving = nodedir.DiskRemoving
+	DiskMissing  = nodedir.DiskMissing
+	DiskFailed   = nodedir.DiskFailed
 )
 
 // DiskInfo describes one disk of a node.

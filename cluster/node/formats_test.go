@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -38,7 +39,7 @@ func TestFailure50NewerDirectoryIsRefused(t *testing.T) {
 	id := first.dir.get()
 	write := func(format int) {
 		id.Format = format
-		if err := identityFile(nil, cfg.Dirs[0]).Write(id.encode()); err != nil {
+		if err := nodedir.IdentityFile(nil, cfg.Dirs[0]).Write(id.encode()); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"bytes"
 	"crypto/rand"
 	"encoding/binary"
 	"errors"
@@ -14,6 +13,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/metafile"
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
@@ -27,28 +27,6 @@ import (
 // and after a crash perhaps a newer one. A disk that does not know it is an older copy. Whether
 // node.json is itself an older copy, raft knows (R5).
 
-// incarnationsMeta names the store's value that holds them: one in each line, in hexadecimal, the
-// newest last.
-const incarnationsMeta = "incarnations"
-
-func encodeIncarnations(list []uint64) (b []byte) {
-	for _, inc := range list {
-		b = append(strconv.AppendUint(b, inc, 16), '\n')
-	}
-	return b
-}
-
-func parseIncarnations(b []byte) (list []uint64, err error) {
-	for line := range bytes.Lines(b) {
-		inc, err := strconv.ParseUint(string(bytes.TrimSuffix(line, []byte("\n"))), 16, 64)
-		if err != nil || len(list) == incarnationsMax {
-			return nil, fmt.Errorf("line %d of a drive's incarnations is %.40q: %w", len(list)+1, line, objstore.ErrFormat)
-		}
-		list = append(list, inc)
-	}
-	return list, nil
-}
-
 // newIncarnation makes a random incarnation durable on every disk that works, then in node.json.
 // Only then may it be registered. A disk that fails at this, or does not answer, has failed. A disk
 // without room keeps what it knows.
@@ -61,7 +39,7 @@ func (s *stores) newIncarnation() (inc uint64, err error) {
 		inc = binary.BigEndian.Uint64(b[:])
 	}
 	history := append(s.self.get().Incarnations, inc)
-	history = history[max(0, len(history)-incarnationsMax):]
+	history = history[max(0, len(history)-nodedir.IncarnationsMax):]
 	told := s.tell(history)
 	return inc, s.self.change(func(id *identity) {
 		id.Incarnations = history
@@ -128,15 +106,15 @@ func (s *stores) tellDrive(st *objstore.Store, history []uint64) error {
 	if err := s.writeDriveList(st); err != nil {
 		return err
 	}
-	b, _ := st.Meta(incarnationsMeta)
-	had, _ := parseIncarnations(b)
+	b, _ := st.Meta(nodedir.IncarnationsName)
+	had, _ := nodedir.ParseIncarnations(b)
 	known := len(had)
 	for known > 0 && !slices.Contains(history, had[known-1]) {
 		known--
 	}
 	strange := had[max(known, len(had)-strangeMax):]
-	history = history[max(0, len(history)+len(strange)-incarnationsMax):]
-	return st.SetMeta(incarnationsMeta, encodeIncarnations(slices.Concat(history, strange)))
+	history = history[max(0, len(history)+len(strange)-nodedir.IncarnationsMax):]
+	return st.SetMeta(nodedir.IncarnationsName, nodedir.EncodeIncarnations(slices.Concat(history, strange)))
 }
 
 // hangPeriod is how often a disk that does not answer is asked whether it has failed.
@@ -144,7 +122,7 @@ const hangPeriod = 100 * time.Millisecond
 
 // setIncarnations tells a disk the incarnations.
 func setIncarnations(st *objstore.Store, history []uint64) error {
-	return setMeta(st, incarnationsMeta, encodeIncarnations(history))
+	return setMeta(st, nodedir.IncarnationsName, nodedir.EncodeIncarnations(history))
 }
 
 // setMeta sets a named value, unless the disk hangs.
@@ -177,7 +155,7 @@ func (s *stores) stale(dir string, k knownDisk) (why string, err error) {
 	if k.Inc == 0 {
 		return "", nil
 	}
-	b, err := objstore.ReadMeta(s.config(dir), incarnationsMeta)
+	b, err := objstore.ReadMeta(s.config(dir), nodedir.IncarnationsName)
 	switch {
 	case (errors.Is(err, objstore.ErrChecksum) || errors.Is(err, objstore.ErrFormat)) && s.stillNames(dir, k.Inc):
 		s.log.Warn("a drive's list of incarnations is damaged; rewriting it", "dir", dir, "err", err,
@@ -189,7 +167,7 @@ func (s *stores) stale(dir string, k knownDisk) (why string, err error) {
 	case err != nil:
 		return "", err
 	}
-	list, err := parseIncarnations(b)
+	list, err := nodedir.ParseIncarnations(b)
 	if err != nil {
 		return "", fmt.Errorf("directory %s: %w", dir, err)
 	}
@@ -202,7 +180,7 @@ func (s *stores) stale(dir string, k knownDisk) (why string, err error) {
 // stillNames reports whether a drive's damaged list contains an incarnation, but for one character
 // at most. Incarnations are 64 random bits, so an older copy of the drive cannot.
 func (s *stores) stillNames(dir string, inc uint64) bool {
-	b, _ := metafile.ReadDirect(s.self.fs, filepath.Join(dir, epochDir, incarnationsMeta))
+	b, _ := metafile.ReadDirect(s.self.fs, filepath.Join(dir, epochDir, nodedir.IncarnationsName))
 	want := strconv.FormatUint(inc, 16)
 	for ; len(b) >= len(want); b = b[1:] {
 		wrong := 0

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
@@ -20,11 +21,11 @@ import (
 // diskOf reads what a disk keeps of its node's incarnations.
 func diskOf(t *testing.T, dir string) []uint64 {
 	t.Helper()
-	b, err := objstore.ReadMeta(objstore.Config{Dir: dir}, incarnationsMeta)
+	b, err := objstore.ReadMeta(objstore.Config{Dir: dir}, nodedir.IncarnationsName)
 	if err != nil {
 		t.Fatal(err)
 	}
-	list, err := parseIncarnations(b)
+	list, err := nodedir.ParseIncarnations(b)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -243,7 +244,7 @@ func TestRule21DiskThatHangsIsNotWaitedFor(t *testing.T) {
 		}
 		release := make(chan struct{})
 		sim.Before(func(op, name string) error {
-			if op == "sync" && strings.Contains(name, incarnationsMeta) {
+			if op == "sync" && strings.Contains(name, nodedir.IncarnationsName) {
 				<-release
 			}
 			return nil
@@ -302,7 +303,7 @@ func TestRule21DirectoryWithoutIncarnations(t *testing.T) {
 	stop(t, n)
 	forget := func() {
 		for _, d := range cfg.Dirs {
-			if err := os.Remove(filepath.Join(d, epochDir, incarnationsMeta)); err != nil {
+			if err := os.Remove(filepath.Join(d, epochDir, nodedir.IncarnationsName)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -320,7 +321,7 @@ func TestRule21DirectoryWithoutIncarnations(t *testing.T) {
 	}
 	knowsAll(t, n, cfg.Dirs...)
 	stop(t, n)
-	if err := os.Remove(filepath.Join(second, epochDir, incarnationsMeta)); err != nil {
+	if err := os.Remove(filepath.Join(second, epochDir, nodedir.IncarnationsName)); err != nil {
 		t.Fatal(err)
 	}
 	n = startNode(t, cfg)
@@ -359,27 +360,6 @@ func TestRule21DiskThatDoesNotTakeAnIncarnationHasFailed(t *testing.T) {
 	if d := info(n, second); d.State != DiskFailed || d.Store != nil {
 		t.Errorf("after a restart: %+v", d)
 	}
-}
-
-func TestRule21DamagedIncarnations(t *testing.T) {
-	for _, bad := range []string{"x\n", "1\n\n", "10000000000000000\n", strings.Repeat("1\n", incarnationsMax+1)} {
-		if list, err := parseIncarnations([]byte(bad)); !errors.Is(err, objstore.ErrFormat) {
-			t.Errorf("%.20q: %v, %v", bad, list, err)
-		}
-	}
-}
-
-func FuzzIncarnations(f *testing.F) {
-	f.Add([]byte("1\nffffffffffffffff\n"))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		list, err := parseIncarnations(b)
-		if err != nil {
-			return
-		}
-		if again, err := parseIncarnations(encodeIncarnations(list)); err != nil || !slices.Equal(again, list) {
-			t.Errorf("%x is read back as %x, %v", list, again, err)
-		}
-	})
 }
 
 func openStore(t *testing.T, dir string) *objstore.Store {

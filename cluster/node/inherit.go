@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
@@ -72,8 +73,8 @@ func (s *stores) readInheritance(old *state.Node, drives []drive) *inheritance {
 	h := &inheritance{at: map[string]string{}}
 	for _, d := range drives {
 		h.at[d.Disk] = d.dir
-		b, _ := objstore.ReadMeta(s.config(d.dir), incarnationsMeta)
-		history, _ := parseIncarnations(b)
+		b, _ := objstore.ReadMeta(s.config(d.dir), nodedir.IncarnationsName)
+		history, _ := nodedir.ParseIncarnations(b)
 		last := slices.Index(history, old.Inc)
 		if last < 0 || !usedBy(old, d.Disk) {
 			continue

@@ -123,7 +123,7 @@ func (v *inventory) missing() (list []knownDisk) {
 				continue // its removal was all but complete
 			}
 		}
-		list = append(list, k.missing(dir, v.fails[k.Dir]))
+		list = append(list, asMissing(k, dir, v.fails[k.Dir]))
 	}
 	return list
 }

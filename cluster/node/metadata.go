@@ -10,6 +10,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
@@ -22,16 +23,6 @@ const (
 	metadataScrubPeriod = time.Hour
 	metadataRetry       = 10 * time.Second // after a repair that failed, and at least between scrubs
 )
-
-// Repairs records the damage that a node has found in its metadata. Times are Unix seconds.
-type Repairs struct {
-	Files   int    `json:"files,omitempty"`   // how often a file was damaged
-	Maps    int    `json:"maps,omitempty"`    // how often its cluster map differed from the majority's
-	LastAt  int64  `json:"lastAt,omitempty"`  // of either
-	Last    string `json:"last,omitempty"`    // what was wrong then
-	MapAt   int64  `json:"mapAt,omitempty"`   // when the map last differed
-	Refetch bool   `json:"refetch,omitempty"` // the loss of raft's log is counted already
-}
 
 // Metadata is the health of a node's metadata.
 type Metadata struct {
@@ -93,7 +84,7 @@ func (n *Node) noteFetching(start bool) error {
 func (d *dir) restoreFiles() (found []error, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	names, err := identityFile(d.fs, d.path).Restore(d.id.encode())
+	names, err := nodedir.IdentityFile(d.fs, d.path).Restore(d.id.encode())
 	if d.keys != nil {
 		more, keysErr := keysFile(d.fs, d.path).Restore(d.keys)
 		names, err = append(names, more...), errors.Join(err, keysErr)

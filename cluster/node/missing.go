@@ -31,8 +31,8 @@ import (
 // whyBack is said of a disk that was missing, and is there when the node starts.
 const whyBack = "it is back, and will be used when the node is in service"
 
-// missing describes a known disk that is missing. dir is where it was found; "": nowhere.
-func (k knownDisk) missing(dir, why string) knownDisk {
+// asMissing describes a known disk that is missing. dir is where it was found; "": nowhere.
+func asMissing(k knownDisk, dir, why string) knownDisk {
 	if k.State != DiskMissing {
 		k.Was, k.State = k.State, DiskMissing
 	}

@@ -5,13 +5,11 @@ import (
 	"compress/gzip"
 	"errors"
 	"fmt"
-	"io"
-	"path/filepath"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -21,18 +19,12 @@ import (
 // From level 3 on, a node saves a copy of the cluster map on each of its drives. Objects know
 // neither the names, the sizes nor the parents of their VDIs, and the raft log is on the first
 // drive only. With the copy, package vdi/offline can read any drive that survives. The node itself
-// never reads the copy, because it may be a moment behind the data.
-//
-// The copy is the store's named value "map" (epoch/map), so the store checksums, replaces and
-// scrubs it. The value is a gzip stream (RFC 1952) of what state.WriteMap writes, whose first byte
-// is the format's version. The modification time in the gzip header is the time of saving.
-const savedMapName = "map"
+// never reads the copy, because it may be a moment behind the data. Package nodedir has its
+// format.
 
 const (
 	// savedMapMax keeps the value below the 16 MiB that a store reads back.
 	savedMapMax = 16<<20 - 4096
-	// savedMapInflatedMax bounds the memory that a damaged value can take. It holds a million VDIs.
-	savedMapInflatedMax = 1 << 30
 
 	// saveMapPause is the least time between two saves. A large map gets a longer pause, so that
 	// encoding it takes at most one part in saveMapShare of a processor.
@@ -124,7 +116,7 @@ func (s *mapSaver) write() error {
 	var wg sync.WaitGroup
 	for i, st := range stores {
 		if s.saved[st] != s.m && st.Err() == nil {
-			wg.Go(func() { errs[i] = setMeta(st, savedMapName, s.value) })
+			wg.Go(func() { errs[i] = setMeta(st, nodedir.SavedMapName, s.value) })
 		}
 	}
 	wg.Wait()
@@ -137,52 +129,4 @@ func (s *mapSaver) write() error {
 		}
 	}
 	return errors.Join(errs...)
-}
-
-// ReadSavedMap returns the copy of the cluster map on a stopped node's drive, and the time at which
-// it was saved. The map has no users, keys or sessions. The error is fs.ErrNotExist if the drive
-// has no copy, as in clusters below level 3. A nil fsys is the operating system's file system.
-func ReadSavedMap(dir string, fsys vfs.FS) (*state.Map, time.Time, error) {
-	b, err := objstore.ReadMeta(objstore.Config{Dir: dir, FS: readOnly(fsys)}, savedMapName)
-	if err != nil {
-		return nil, time.Time{}, err
-	}
-	return parseSavedMap(b)
-}
-
-func parseSavedMap(b []byte) (*state.Map, time.Time, error) {
-	z, err := gzip.NewReader(bytes.NewReader(b))
-	if err != nil {
-		return nil, time.Time{}, fmt.Errorf("decode the saved cluster map: %w", err)
-	}
-	at := z.ModTime
-	m, err := state.ReadMap(io.LimitReader(z, savedMapInflatedMax))
-	return m, at, err
-}
-
-// ReadIncarnations returns the incarnations of its node in which a drive was in use, the newest
-// last (store rule 21). A nil fsys is the operating system's file system.
-func ReadIncarnations(dir string, fsys vfs.FS) ([]uint64, error) {
-	b, err := objstore.ReadMeta(objstore.Config{Dir: dir, FS: readOnly(fsys)}, incarnationsMeta)
-	if err != nil {
-		return nil, err
-	}
-	return parseIncarnations(b)
-}
-
-// LockStopped keeps a daemon from starting on a directory until the lock is closed. It writes
-// nothing. The error is objstore.ErrLocked if a daemon runs there.
-func LockStopped(dir string, fsys vfs.FS) (io.Closer, error) {
-	lock, err := readOnly(fsys).Lock(filepath.Join(dir, lockName))
-	if errors.Is(err, syscall.EWOULDBLOCK) {
-		return nil, objstore.ErrLocked
-	}
-	return lock, err
-}
-
-func readOnly(fsys vfs.FS) vfs.FS {
-	if fsys == nil {
-		fsys = vfs.OS{}
-	}
-	return vfs.ReadOnly(fsys)
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -29,7 +30,7 @@ func FuzzParseSavedMap(f *testing.F) {
 			w.Close()
 			b = z.Bytes()
 		}
-		m, _, err := parseSavedMap(b)
+		m, _, err := nodedir.ParseSavedMap(b)
 		if err != nil {
 			return
 		}
@@ -37,7 +38,7 @@ func FuzzParseSavedMap(f *testing.F) {
 		if err != nil {
 			t.Fatalf("a map that was read cannot be saved: %v", err)
 		}
-		if m2, at, err := parseSavedMap(again); err != nil || m2.Index != m.Index || len(m2.VDIs) != len(m.VDIs) || at.Unix() != 1e9 {
+		if m2, at, err := nodedir.ParseSavedMap(again); err != nil || m2.Index != m.Index || len(m2.VDIs) != len(m.VDIs) || at.Unix() != 1e9 {
 			t.Fatalf("saved again, it reads differently, at %v: %v", at, err)
 		}
 	})

@@ -9,41 +9,9 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
 	"github.com/sheepdog-go/sheepdog/cluster/metafile"
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
-
-// Identity is what a node's first directory says about the node.
-type Identity struct {
-	Level     int    // that the node has seen its cluster at
-	UUID      string // of the node
-	Cluster   string // "": it has not joined one
-	Formatted bool   // it has seen its cluster formatted
-	Drives    []Drive
-}
-
-// Drive is a store of a node, and where it was last.
-type Drive struct {
-	UUID, Dir string
-	State     DiskState
-}
-
-// ReadIdentity reads and verifies epoch/node.json in a node's first directory. It never writes. Its
-// error wraps fs.ErrNotExist if dir is no first directory. A nil fsys is the operating system's
-// file system.
-func ReadIdentity(dir string, fsys vfs.FS) (Identity, error) {
-	id, _, err := readIdentity(fsys, dir)
-	if err != nil {
-		return Identity{}, err
-	}
-	out := Identity{Level: id.Format, UUID: id.UUID, Cluster: id.Cluster, Formatted: id.Formatted}
-	for _, k := range id.Disks {
-		out.Drives = append(out.Drives, Drive{k.UUID, k.Dir, k.State})
-	}
-	return out, nil
-}
-
-// RaftDir is where raft's log lies in a node's first directory. consensus.Read reads it.
-func RaftDir(dir string) string { return filepath.Join(dir, epochDir, "raft") }
 
 // IsMetadata reports whether a path in a first directory is the node's and not its store's. That
 // includes files that were set aside.
@@ -77,14 +45,14 @@ func CheckMetadata(dir string) (list []Finding, err error) {
 			add(name, errors.New("it does not match its checksum"), true)
 		}
 	}
-	id, _, err := readIdentity(fsys, dir)
-	if _, noRaft := fsys.ReadDir(RaftDir(dir)); errors.Is(err, fs.ErrNotExist) && noRaft != nil {
+	id, err := readIdentity(fsys, dir)
+	if _, noRaft := fsys.ReadDir(nodedir.RaftDir(dir)); errors.Is(err, fs.ErrNotExist) && noRaft != nil {
 		return nil, err
 	}
 	if errors.Is(err, fs.ErrPermission) {
 		return nil, err
 	}
-	mirror(identityFile(fsys, dir), err)
+	mirror(nodedir.IdentityFile(fsys, dir), err)
 	if _, _, err := readKeys(fsys, dir, id); id.Keys || !errors.Is(err, fs.ErrNotExist) {
 		mirror(keysFile(fsys, dir), err)
 	}
@@ -96,18 +64,18 @@ func CheckMetadata(dir string) (list []Finding, err error) {
 			}
 		}
 	}
-	stored, err := consensus.Read(RaftDir(dir))
+	stored, err := consensus.Read(nodedir.RaftDir(dir))
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && !id.Formatted:
 	case errors.Is(err, fs.ErrNotExist):
-		add(RaftDir(dir), fmt.Errorf("%s is missing", consensus.LogName), !id.Alone)
+		add(nodedir.RaftDir(dir), fmt.Errorf("%s is missing", consensus.LogName), !id.Alone)
 	case errors.Is(err, consensus.ErrDamaged):
-		add(RaftDir(dir), err, !id.Alone)
+		add(nodedir.RaftDir(dir), err, !id.Alone)
 	case err != nil:
 		return list, err
 	default:
 		for _, err := range stored.Unneeded {
-			add(RaftDir(dir), err, true)
+			add(nodedir.RaftDir(dir), err, true)
 		}
 	}
 	return list, nil

@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/cluster/metafile"
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
@@ -51,7 +52,7 @@ func (n *Node) openTrust() error {
 
 // readKeys reads keys.json, or its spare if it is damaged, and changes nothing.
 func readKeys(fsys vfs.FS, path string, id identity) (saved []byte, sealed bool, err error) {
-	c, err := keysFile(fsys, path).Read(func([]byte) bool { return id.Format >= checksumLevel })
+	c, err := keysFile(fsys, path).Read(func([]byte) bool { return id.Format >= nodedir.ChecksumLevel })
 	if err == nil && !c.Sealed {
 		err = trust.CheckSaved(c.JSON, metafile.DecodeStrictly)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
-	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 )
 
@@ -60,7 +60,7 @@ func otherNodes(c *cli.Context, own string) []string {
 		return nil
 	}
 	addrs := config.Others()
-	if m, _, err := node.ReadSavedMap(config.Dir, nil); err == nil { // an open cluster has no keys
+	if m, _, err := nodedir.ReadSavedMap(config.Dir, nil); err == nil { // an open cluster has no keys
 		for _, n := range m.Nodes {
 			if !n.Removed {
 				addrs = append(addrs, n.Addr)

@@ -18,3 +18,17 @@ func TestGoClientIsLight(t *testing.T) {
 		}
 	}
 }
+
+// sheep-nbd runs on every hypervisor, and must not link the storage node or its HTTP server.
+func TestSheepNBDDoesNotLinkTheNode(t *testing.T) {
+	out, err := exec.Command("go", "list", "-deps", module+"cmd/sheep-nbd").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, heavy := range []string{module + "cluster/node\n", module + "cluster/replica\n", module + "cluster/admin\n",
+		"prometheus", "protobuf", "swaggest", "memberlist"} {
+		if bytes.Contains(out, []byte(heavy)) {
+			t.Errorf("sheep-nbd links %s", heavy)
+		}
+	}
+}

@@ -49,6 +49,7 @@ var floors = []struct {
 	{"cluster/erasure", []string{"cluster/replica", "cluster/holder", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/client", []string{"cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/metafile", []string{"objstore/vfs"}},
+	{"cluster/nodedir", []string{"cluster/metafile", "cluster/state", "objstore"}},
 	{"cluster/consensus", []string{"cluster/metafile", "objstore/vfs", "cluster/beat", "cluster/wire", "cluster/state"}},
 	{"cluster/lease", []string{"cluster/wire", "cluster/state"}},
 	{"cluster/gossip", []string{"cluster/beat", "cluster/wire", "cluster/state"}},
@@ -59,7 +60,7 @@ var floors = []struct {
 	{"cluster/access", []string{"objstore", "cluster/audit", "cluster/trust", "cluster/wire", "cluster/state"}},
 	{"cluster/manage", []string{"cluster/rescue", "cluster/access", "cluster/audit", "cluster/trust", "cluster/state", "internal/units"}},
 	{"cluster/admin", []string{"cluster/manage", "cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/admin", "cluster/state"}},
-	{"cluster/node", []string{"cluster/balance", "cluster/metafile", "cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/replica", "cluster/client", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/guard", "cluster/lead",
+	{"cluster/node", []string{"cluster/nodedir", "cluster/balance", "cluster/metafile", "cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/replica", "cluster/client", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/guard", "cluster/lead",
 		"cluster/collect", "cluster/transfer", "cluster/erasure", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster", []string{"cluster", "objstore"}},
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -22,7 +22,7 @@ func TestEveryDriveKeepsTheMapWithoutSecrets(t *testing.T) {
 		w.Kill(world.Power)
 		for _, m := range w.Machines() {
 			for _, dir := range m.Dirs() {
-				saved, at, err := node.ReadSavedMap(dir, m.FS())
+				saved, at, err := nodedir.ReadSavedMap(dir, m.FS())
 				if err != nil {
 					t.Fatalf("%s%s: %v", m.Host, dir, err)
 				}
@@ -42,12 +42,12 @@ func TestNoMapIsSavedBelowLevelThree(t *testing.T) {
 	world.Run(t, world.Options{Level: 2}, func(t *testing.T, w *world.World) {
 		m := w.Machine(0)
 		w.Pass(15 * time.Second)
-		if _, _, err := node.ReadSavedMap(m.Dirs()[0], m.FS()); !errors.Is(err, fs.ErrNotExist) {
+		if _, _, err := nodedir.ReadSavedMap(m.Dirs()[0], m.FS()); !errors.Is(err, fs.ErrNotExist) {
 			t.Fatalf("at level 2: %v", err)
 		}
 		w.Raise(3)
 		w.Until(3*time.Second, "the map is saved", func() bool {
-			_, _, err := node.ReadSavedMap(m.Dirs()[0], m.FS())
+			_, _, err := nodedir.ReadSavedMap(m.Dirs()[0], m.FS())
 			return err == nil
 		})
 	})

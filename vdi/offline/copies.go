@@ -148,7 +148,7 @@ func (v *View) allDrivesOf(d *drive) (all []*drive) {
 		ids = append(ids, k.UUID)
 	}
 	if d.owner != nil { // it also lists the drives that failed
-		for _, k := range d.owner.Drives {
+		for _, k := range d.owner.Disks {
 			ids = append(ids, k.UUID)
 		}
 	}

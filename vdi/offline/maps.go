@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
-	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
@@ -45,12 +45,12 @@ func (v *View) readMaps(d *drive) error {
 	if d.Log != nil {
 		stored, logErr = d.Log.Read()
 	} else if _, ok := d.FS.(vfs.OS); ok {
-		stored, logErr = consensus.Read(node.RaftDir(d.Path))
+		stored, logErr = consensus.Read(nodedir.RaftDir(d.Path))
 	}
 	if logErr == nil {
 		v.addMap(&source{m: stored.Map, drive: d, log: stored})
 	}
-	m, at, savedErr := node.ReadSavedMap(d.Path, d.FS)
+	m, at, savedErr := nodedir.ReadSavedMap(d.Path, d.FS)
 	if savedErr == nil {
 		v.addMap(&source{m: m, drive: d, saved: at})
 	}

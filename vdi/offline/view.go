@@ -11,7 +11,7 @@ import (
 	"sync"
 
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
-	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
@@ -44,9 +44,9 @@ type drive struct {
 	lock         io.Closer
 	store        *objstore.Reader // nil: a gateway's directory, or the store is damaged
 	id           objstore.Identity
-	incarnations []uint64       // of its node, in which it was in use
-	owner        *node.Identity // its node's record, if that node's first directory was given
-	cluster      string         // the full identity of its cluster; "": unknown
+	incarnations []uint64          // of its node, in which it was in use
+	owner        *nodedir.Identity // its node's record, if that node's first directory was given
+	cluster      string            // the full identity of its cluster; "": unknown
 }
 
 // tableCacheBytes and openFilesMax are for each drive. They are far below a daemon's, because one
@@ -97,7 +97,7 @@ func (v *View) openDrive(d *drive, log *slog.Logger) (err error) {
 	if _, err := d.FS.ReadDir(d.Path); err != nil {
 		return unwrapPath(err)
 	}
-	if d.lock, err = node.LockStopped(d.Path, d.FS); err == nil {
+	if d.lock, err = nodedir.LockStopped(d.Path, d.FS); err == nil {
 		d.store, err = objstore.OpenReadOnly(objstore.Config{Dir: d.Path, FS: d.FS, Logger: log, TableCacheBytes: tableCacheBytes, OpenFilesMax: openFilesMax})
 	}
 	switch {
@@ -114,7 +114,7 @@ func (v *View) openDrive(d *drive, log *slog.Logger) (err error) {
 	switch {
 	case errors.Is(err, objstore.ErrNotStore) && !known && !v.hasMapOf(d):
 		return errors.New("it is not a node's data directory: it has neither `identity` nor `epoch/node.json`")
-	case errors.Is(err, objstore.ErrNotStore) && d.owner != nil && len(d.owner.Drives) == 0: // a gateway
+	case errors.Is(err, objstore.ErrNotStore) && d.owner != nil && len(d.owner.Disks) == 0: // a gateway
 	case err != nil:
 		v.warnf("the data in %s cannot be read: %v", d.Path, err)
 	default:
@@ -133,7 +133,7 @@ func unwrapPath(err error) error {
 
 // readRecord reads node.json, and reports whether the directory has one.
 func (v *View) readRecord(d *drive) bool {
-	id, err := node.ReadIdentity(d.Path, vfs.ReadOnly(d.FS))
+	id, err := nodedir.ReadIdentity(d.Path, vfs.ReadOnly(d.FS))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return false
@@ -147,7 +147,7 @@ func (v *View) readRecord(d *drive) bool {
 
 func (v *View) checkStore(d *drive) {
 	var err error
-	if d.incarnations, err = node.ReadIncarnations(d.Path, d.FS); err != nil && len(d.store.Groups()) > 0 {
+	if d.incarnations, err = nodedir.ReadIncarnations(d.Path, d.FS); err != nil && len(d.store.Groups()) > 0 {
 		v.warnf("the copies in %s count as stale, because its age is unknown: %v", d.Path, err)
 	}
 	if d.store.JournalDamaged() {
@@ -161,7 +161,7 @@ func (v *View) findOwners() {
 		if first.owner == nil {
 			continue
 		}
-		for _, k := range first.owner.Drives {
+		for _, k := range first.owner.Disks {
 			for _, d := range v.drives {
 				if d.owner == nil && d.id.Disk == k.UUID {
 					d.owner = first.owner
@@ -176,9 +176,9 @@ func (d *drive) failed() bool {
 	if d.owner == nil {
 		return false
 	}
-	for _, k := range d.owner.Drives {
+	for _, k := range d.owner.Disks {
 		if k.UUID == d.id.Disk {
-			return k.State == node.DiskFailed || k.State == node.DiskMissing
+			return k.State == nodedir.DiskFailed || k.State == nodedir.DiskMissing
 		}
 	}
 	return false

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/units"
@@ -27,7 +27,7 @@ var (
 
 // query is a completion that needs the cluster.
 type query struct {
-	node  *admin.Client
+	node  *manage.Client
 	first string // the command's first argument, if it is typed
 	begun string
 }
