@@ -166,9 +166,9 @@ func (c *check) noteStripe(s *survey, r *stripe.Record, why error) {
 	result := s.salvaged[r.Name]
 	switch held, _ := s.count(r); {
 	case s.broken(r) && result != nil && len(result.lost) > 0:
-		others := "its other blocks are protected again"
+		others := "its other blocks were moved out of it"
 		if !result.evacuated {
-			others = fmt.Sprintf("its other blocks have no redundancy (%v)", result.problem)
+			others = fmt.Sprintf("its other blocks are still in it, without redundancy (%v)", result.problem)
 		}
 		note("%d blocks of stripe %v cannot be read: %s; %s", len(result.lost), r.Name, c.nameBlocks(objstore.Key(r.Name.Key), result.lost), others)
 		return

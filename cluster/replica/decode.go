@@ -28,8 +28,8 @@ const (
 var (
 	// errShardsAway says that a stripe cannot be decoded now. The reader waits and tries again.
 	errShardsAway = errors.New("too few shards are available")
-	// errStripeLost says that waiting does not help: more than M shards are corrupt in one place, or
-	// a forced recovery has given up the shards that a stripe lacks.
+	// errStripeLost says that waiting does not help: more than M shards are corrupt in one place,
+	// or a forced recovery has given up the shards that a stripe lacks.
 	errStripeLost = errors.New("too many shards are lost")
 )
 

@@ -72,10 +72,10 @@ func (r *Record) Unpack(place int, packed, dst []byte, crcs []uint32) error {
 // Read decodes one block for each of crcs, from place on, into dst. It calls fetch for one range at
 // a time, and keeps what that returns until it ends.
 //
-// If fetch fails, the range is reconstructed from K other shards. If it fails with ErrCorrupt, parts
-// of the range are tried too (E7). If a block fails its checksum although fetch succeeded, Read
-// fetches complete shards and leaves out those that do not match the record. With fewer than K good
-// shards the error is ErrTooFew, and says what is wrong with each of the others.
+// If fetch fails, the range is reconstructed from K other shards. If it fails with ErrCorrupt,
+// parts of the range are tried too (E7). If a block fails its checksum although fetch succeeded,
+// Read fetches complete shards and leaves out those that do not match the record. With fewer than K
+// good shards the error is ErrTooFew, and says what is wrong with each of the others.
 func (r *Record) Read(place int, dst []byte, crcs []uint32, fetch func(Range) ([]byte, error)) error {
 	ranges := r.Ranges(place, len(crcs))
 	var packed []byte
