@@ -48,10 +48,10 @@ func (s *Server) getAudit(_ http.ResponseWriter, r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	own, err := s.gate.Audit.Read(f)
-	all := AuditLog{Entries: append([]audit.Entry{}, own...)}
-	if err != nil || r.URL.Query().Get("self") != "" {
-		return all, err
+	own, damage := s.gate.Audit.Read(f)
+	all := AuditLog{Entries: append([]audit.Entry{}, own...), Missing: damage}
+	if r.URL.Query().Get("self") != "" {
+		return all, nil
 	}
 	var mu sync.Mutex
 	each(nodesOf(s.node.Map()), func(_ int, n *Node) {
@@ -63,6 +63,7 @@ func (s *Server) getAudit(_ http.ResponseWriter, r *http.Request) (any, error) {
 		part, err := s.peer(n.Addr()).OwnAudit(ctx, f)
 		mu.Lock()
 		defer mu.Unlock()
+		all.Missing = append(all.Missing, part.Missing...)
 		if all.Entries = f.Newest(append(all.Entries, part.Entries...)); err != nil {
 			all.Missing = append(all.Missing, fmt.Sprintf("%s: %v", n.Addr(), err))
 		}

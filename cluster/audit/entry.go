@@ -7,6 +7,8 @@
 //	uses.jsonl       opened disks, and changes by other users
 //	refusals.jsonl   refusals
 //
+// Each line has a checksum (line.go).
+//
 // Goroutines: one that writes, from Open to Close.
 package audit
 

@@ -2,9 +2,10 @@ package audit
 
 import (
 	"bytes"
-	"encoding/json"
+	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -49,9 +50,11 @@ func (l *Log) write(file string, list []Entry) error {
 		lines.WriteByte('\n') // a crash has cut the last line short
 	}
 	for _, e := range list {
-		json.NewEncoder(&lines).Encode(e) // strings and a time always encode
+		lines.Write(encodeLine(&e))
 	}
+	l.files.Lock() // a reader would report half a line as damage
 	_, err = f.Write(lines.Bytes())
+	l.files.Unlock()
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil || size > 0 {
 		return err
 	}
@@ -72,27 +75,84 @@ func (l *Log) makeRoom(path string) (int64, error) {
 	return 0, os.Rename(path, path+older)
 }
 
-// Read returns the entries that a filter picks, oldest first. It skips damaged lines.
-func (l *Log) Read(f Filter) (list []Entry, err error) {
+// Read returns the entries that a filter picks, oldest first. damage has "NODE: WHY" for each file
+// that has lost entries.
+func (l *Log) Read(f Filter) (list []Entry, damage []string) {
 	if l.cfg.Dir == "" {
 		return nil, nil
 	}
 	l.sync()
-	l.files.RLock()
-	defer l.files.RUnlock()
 	for _, file := range []string{changesFile, usesFile, refusalsFile} {
-		for _, name := range []string{file + older, file} {
-			text, err := os.ReadFile(filepath.Join(l.cfg.Dir, name))
-			if err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return nil, fmt.Errorf("read the audit log: %w", err)
+		for _, c := range l.readPair(filepath.Join(l.cfg.Dir, file)) {
+			if c.err != nil {
+				damage = append(damage, c.err.Error())
 			}
-			for line := range bytes.Lines(text) {
-				if e := new(Entry); json.Unmarshal(line, e) == nil && f.picks(e) {
+			damaged := parseLines(c.text, func(e *Entry) {
+				if f.picks(e) {
 					list = append(list, *e)
 				}
+			})
+			switch len(damaged) {
+			case 0:
+			case 1:
+				damage = append(damage, fmt.Sprintf("line %d of %s is damaged", damaged[0], c.path))
+			default:
+				damage = append(damage, fmt.Sprintf("%d lines of %s are damaged, from line %d on", len(damaged), c.path, damaged[0]))
 			}
 			list = f.Newest(list)
 		}
 	}
-	return list, nil
+	for i, why := range damage {
+		damage[i] = l.cfg.Node + ": " + why
+		l.cfg.Logger.Warn("the audit log has lost entries", "why", why, "next", "check the drive of "+l.cfg.Dir+": `dmesg`")
+	}
+	return list, damage
+}
+
+// content is what could be read of a file.
+type content struct {
+	path string
+	text []byte
+	err  error
+}
+
+// readPair reads a pair of files as they are at one moment, the older one first.
+func (l *Log) readPair(path string) []content {
+	l.files.RLock()
+	defer l.files.RUnlock()
+	return []content{readFile(path + older), readFile(path)}
+}
+
+func readFile(path string) content {
+	c := content{path: path}
+	f, err := os.Open(path)
+	if err != nil {
+		if !errors.Is(err, fs.ErrNotExist) {
+			c.err = err
+		}
+		return c
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if c.err = err; err == nil {
+		c.text, c.err = salvage(f, info.Size())
+	}
+	return c
+}
+
+// pageBytes is the unit in which the kernel fails to read a file.
+const pageBytes = 4096
+
+// salvage reads size bytes, and leaves zeros for unreadable pages. It returns the first error.
+func salvage(r io.ReaderAt, size int64) (text []byte, first error) {
+	text = make([]byte, size)
+	for at := 0; at < len(text); {
+		n, err := r.ReadAt(text[at:], int64(at))
+		if err == nil || err == io.EOF {
+			return text[:at+n], first
+		}
+		first = cmp.Or(first, err)
+		at = ((at+n)/pageBytes + 1) * pageBytes
+	}
+	return text, first
 }

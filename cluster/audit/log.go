@@ -26,7 +26,7 @@ type Config struct {
 type Log struct {
 	cfg   Config
 	wake  chan struct{}
-	files sync.RWMutex // write-held while a file replaces the older one
+	files sync.RWMutex // write-held while a file grows, or replaces the older one
 
 	mu       sync.Mutex         // guards what follows
 	queue    map[string][]Entry // by file

@@ -16,21 +16,24 @@ import (
 // In virtual time no wait for the disk runs out, however busy the machine is.
 
 func open(t *testing.T, dir string) *Log {
-	l := Open(Config{Dir: dir, FileBytes: 4096, Logger: slog.New(slog.DiscardHandler)})
+	l := Open(Config{Dir: dir, Node: "10.0.0.1:7000", FileBytes: 4096, Logger: slog.New(slog.DiscardHandler)})
 	t.Cleanup(l.Close)
 	return l
 }
 
 func expect(t *testing.T, l *Log, f Filter, want string) {
 	t.Helper()
-	list, err := l.Read(f)
-	var got []string
+	if list, damage := l.Read(f); damage != nil || actions(list) != want {
+		t.Errorf("%+v picks %s (%v), want %s", f, actions(list), damage, want)
+	}
+}
+
+func actions(list []Entry) string {
+	var names []string
 	for _, e := range list {
-		got = append(got, e.Action)
+		names = append(names, e.Action)
 	}
-	if err != nil || strings.Join(got, " ") != want {
-		t.Errorf("%+v picks %v (%v), want %s", f, got, err, want)
-	}
+	return strings.Join(names, " ")
 }
 
 func TestFilters(t *testing.T) {
@@ -100,7 +103,9 @@ func FuzzAfterACrash(f *testing.F) {
 				t.Fatal(err)
 			}
 			open(t, dir).Record(Entry{Kind: Opened, User: dir, Action: "two\nlines"})
-			expect(t, open(t, dir), Filter{User: dir}, "two\nlines")
+			if list, _ := open(t, dir).Read(Filter{User: dir}); actions(list) != "two\nlines" {
+				t.Errorf("the log has %+v", list)
+			}
 		})
 	})
 }
