@@ -56,7 +56,7 @@ var floors = []struct {
 	{"cluster/trust", []string{"cluster/beat", "cluster/wire", "cluster/state"}},
 	{"cluster/guard", []string{"cluster/trust", "cluster/wire", "cluster/state"}},
 	{"cluster/lead", []string{"cluster/beat", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/retain", "cluster/wire", "cluster/state"}},
-	{"cluster/audit", []string{"cluster/state"}},
+	{"cluster/audit", []string{"cluster/metafile", "cluster/state"}},
 	{"cluster/access", []string{"objstore", "cluster/audit", "cluster/trust", "cluster/wire", "cluster/state"}},
 	{"cluster/manage", []string{"cluster/rescue", "cluster/access", "cluster/audit", "cluster/trust", "cluster/state", "internal/units"}},
 	{"cluster/admin", []string{"cluster/manage", "cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/admin", "cluster/state"}},
