@@ -134,7 +134,7 @@ func (h *watchedFile) ReadAt(p []byte, off int64) (int, error) {
 	return h.read(p, off, vfs.File.ReadAt)
 }
 
-// hitsTrusted is how many reads in a row must have found their pages before the next is expected to.
+// hitsTrusted is the number of hits in a row after which the next read is expected to hit.
 const hitsTrusted = 4096
 
 // ReadNowait runs in goroutines that serve all drives, such as a connection's reader. A miss starts
