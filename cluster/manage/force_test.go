@@ -1,12 +1,21 @@
 package manage
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
+
+// nodeReports are Reports that know only the nodes.
+type nodeReports struct {
+	Reports
+	nodes []Node
+}
+
+func (r nodeReports) Nodes(context.Context) ([]Node, error) { return r.nodes, nil }
 
 // What `cluster recover force` says before it does anything: how many groups, of which nodes, and
 // which disks are hit.
@@ -46,6 +55,11 @@ func TestRecoverWarns(t *testing.T) {
 	}
 	if strings.Contains(text, "small") || len(k.Groups) != 1 {
 		t.Errorf("%d groups: %s", len(k.Groups), text)
+	}
+	disks := []Disk{{Path: "/srv/a"}, {Path: "/srv/b", State: "missing"}}
+	manager := Manager{Reports: nodeReports{nodes: []Node{{Host: "10.0.0.1", Port: 7000, Self: &Self{Disks: disks}}, {}}}}
+	if k, _ = manager.planForce(t.Context(), m); !strings.HasPrefix(k.warning(m), "First try to mount drive /srv/b of 10.0.0.1:7000:") {
+		t.Errorf("with a missing drive: %s", k.warning(m))
 	}
 }
 

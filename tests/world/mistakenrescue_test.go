@@ -132,12 +132,21 @@ func TestN7UndoLeavesNothingOfTheRescue(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 		storeStripes(t, k.alone, "vm", 7)
+		stray := w.Program("stray").Disk("idle") // the rescued node is the first that it asks
 		k.heal(t, w)
 		u, err := k.alone.Admin().RescueUndoPreview(w.Ctx)
 		if err != nil || u.Changed == 0 || !slices.Equal(u.VDIs, []string{"new", "vm"}) {
 			t.Errorf("preview %+v, %v", u, err)
 		}
 		mustUndo(t, k.alone)
+		var written atomic.Bool
+		go func() {
+			_, err := stray.WriteAt([]byte("stray"), 0)
+			written.Store(err == nil)
+		}()
+		if w.Pass(10 * time.Second); written.Load() {
+			t.Error("a client of the rescued cluster has written to the old one")
+		}
 		w.Snapshot("vm", "theirs") // gets a vid that the rescued side has used
 		k.write(t, 3)
 		w.Whole()
@@ -153,9 +162,41 @@ func TestN7UndoLeavesNothingOfTheRescue(t *testing.T) {
 	})
 }
 
+// TestUndoOfTwoSurvivors: the second node returns although the rescued cluster has lost its quorum.
+func TestUndoOfTwoSurvivors(t *testing.T) {
+	Run(t, Options{Nodes: 5, Copies: 2}, func(t *testing.T, w *World) {
+		cut, old := w.Machines()[:2], w.Machines()[2:]
+		w.Until(time.Minute, "all vote", func() bool { return len(cut[0].Node().Voters()) == 5 })
+		w.createStriped("vm")
+		data := storeStripes(t, old[0], "vm", 1)
+		w.Pass(5 * time.Second)
+		for _, a := range cut {
+			for _, b := range old {
+				w.Net.Cut(a.Host, b.Host)
+				w.Net.Cut(b.Host, a.Host)
+			}
+		}
+		w.untilNoLease(cut...)
+		w.Pass(5 * time.Second)
+		mustRescue(t, cut[0])
+		time.Sleep(10 * time.Second)
+		w.Net.HealAll()
+		for _, m := range cut {
+			time.Sleep(10 * time.Second)
+			mustUndo(t, m)
+		}
+		data.areOn(old[0], "vm", "after the undo")
+		w.Whole()
+	})
+}
+
 // TestN7PowerCutDuringUndo cuts the node's power at several times after the command.
 func TestN7PowerCutDuringUndo(t *testing.T) {
-	for cutAt, reached := int64(1), true; reached; cutAt += 3 {
+	step := int64(3)
+	if testing.Short() {
+		step = 29
+	}
+	for cutAt, reached := int64(1), true; reached; cutAt += step {
 		Run(t, Options{Groups: 2}, func(t *testing.T, w *World) {
 			k := w.rescueByMistake(t)
 			k.heal(t, w)
