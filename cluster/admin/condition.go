@@ -124,7 +124,7 @@ func (f *facts) worst() diagnosis {
 		return d
 	case len(f.missingDisks()) > 0 && f.startDown() == "":
 		away := f.missingDisks()
-		d := diagnosis{DiskMissing, "degraded: missing: " + some(away), "mount it; if it is permanently lost, `sheep node disk remove` gives up the copies on it"}
+		d := diagnosis{DiskMissing, "degraded: missing: " + some(away), "mount it; if it is permanently lost, `sheep node disk remove` gives up the data on it"}
 		if h.Degraded > 0 {
 			d.text += "; " + degradation(h)
 		}
