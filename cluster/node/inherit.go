@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -27,6 +28,10 @@ func (s *stores) inherit(m *state.Map, old *state.Node, drives []drive) error {
 	h := s.readInheritance(old, drives)
 	if h.history == nil {
 		return fmt.Errorf("no drive knows its last incarnation %x: they are outdated copies, or had failed. Name its other drives too", old.Inc)
+	}
+	if state.Related(h.list.Cluster, m.Cluster) && state.RescueFrom(m.Rescues, h.list.Cluster) == nil { // N7
+		return errors.New("they belong to a rescued cluster that runs apart from this one. With its first directory, the node returns by " +
+			"`sheep cluster rescue --undo`. Otherwise save what you need with `sheep disk export`, and start a new node in other, empty directories")
 	}
 	for _, d := range drives {
 		if err := s.claim(d.dir); err != nil {

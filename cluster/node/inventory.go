@@ -81,7 +81,7 @@ func (v *inventory) look(dir string, named bool) error {
 		return fmt.Errorf("directories %s and %s hold the same drive %s: one is a copy", v.at[id.Disk], dir, id.Disk)
 	case slices.Contains(v.self.Gone, id.Disk):
 		v.s.log.Warn("this drive was removed from the node and is not used",
-			"dir", dir, "disk", id.Disk, "next", "to use it again, empty it and run `sheep node disk add`")
+			"dir", dir, "disk", id.Disk, "next", "keep it while the cluster lacks any data; to use it again, empty it, which destroys its copies, and run `sheep node disk add`")
 		return nil
 	}
 	if err := v.s.refuseTakenOver(dir, &v.self); err != nil {
@@ -91,7 +91,7 @@ func (v *inventory) look(dir string, named bool) error {
 	switch k.State {
 	case DiskFailed:
 		v.s.log.Warn("this drive has failed and is not used", "dir", dir, "disk", id.Disk, "why", k.Why,
-			"next", "run `sheep node disk remove`")
+			"next", "keep it until `sheep cluster info` shows no missing data; then `sheep node disk remove` gives up its copies")
 		return nil
 	case DiskMissing: // it is taken back when the node is in service
 		return nil

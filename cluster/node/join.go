@@ -165,7 +165,8 @@ func (j *joiner) format(ctx context.Context, f state.Format, authority *trust.Au
 	defer j.formatMu.Unlock()
 	if j.Map().Formatted() {
 		if f.Force {
-			return fmt.Errorf("formatting again is not supported: stop all nodes and empty their directories")
+			return errors.New("formatting again is not supported: to start over, export the VDIs that you need, " +
+				"then stop all nodes and empty their directories, which destroys all data")
 		}
 		return &state.Error{Code: state.Formatted, Text: "the cluster is formatted already"}
 	}

@@ -118,8 +118,8 @@ func (r *rescuer) refuseInService() error {
 	return rescue.Refuse(state.Busy, "the cluster has a quorum: node %s is in service%s", r.n.addr, rescued)
 }
 
-// RescueJoin moves a node that is superseded, or on the old side of a split, to the rescued cluster.
-// The node restarts (ErrRestart).
+// RescueJoin moves a node that is superseded, or on the old side of a split, to the rescued
+// cluster. The node restarts (ErrRestart).
 func (n *Node) RescueJoin(ctx context.Context) error {
 	r := n.rescuer
 	if split := n.RescueSplit(); n.RescuePending().Successor == nil && (split == nil || split.Successor == nil) {

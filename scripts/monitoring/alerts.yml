@@ -33,7 +33,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Drive {{ $labels.disk }} of {{ $labels.instance }} is full"
-          description: "Writes fail. Delete VDIs or snapshots, or run `sheep node disk add`."
+          description: "Writes fail. Run `sheep node disk add`, or delete VDIs or snapshots that you can do without."
 
       - alert: DiskNearFull
         expr: sheepdog_disk_near_full == 1 unless sheepdog_disk_full == 1
@@ -41,7 +41,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Drive {{ $labels.disk }} of {{ $labels.instance }} is nearly full"
-          description: "Writes will fail soon. Delete VDIs or snapshots, or run `sheep node disk add`."
+          description: "Writes will fail soon. Run `sheep node disk add`, or delete VDIs or snapshots that you can do without."
 
       - alert: NoRoomForLog
         expr: max by (job, instance) (sheepdog_no_room) == 1

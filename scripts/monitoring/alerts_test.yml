@@ -121,7 +121,7 @@ tests:
           - exp_labels: {severity: critical, job: sheepdog, instance: "a:7000", disk: "/d"}
             exp_annotations:
               summary: "Drive /d of a:7000 is full"
-              description: "Writes fail. Delete VDIs or snapshots, or run `sheep node disk add`."
+              description: "Writes fail. Run `sheep node disk add`, or delete VDIs or snapshots that you can do without."
 
   - interval: 1m
     input_series:
@@ -135,7 +135,7 @@ tests:
           - exp_labels: {severity: critical, job: sheepdog, instance: "a:7000", disk: "/d"}
             exp_annotations:
               summary: "Drive /d of a:7000 is nearly full"
-              description: "Writes will fail soon. Delete VDIs or snapshots, or run `sheep node disk add`."
+              description: "Writes will fail soon. Run `sheep node disk add`, or delete VDIs or snapshots that you can do without."
 
   - interval: 1m
     input_series:

@@ -190,6 +190,20 @@ func TestUndoOfTwoSurvivors(t *testing.T) {
 	})
 }
 
+// TestN7RescuedDrivesAreNotInherited: --replace is no way back, since it rewinds nothing.
+func TestN7RescuedDrivesAreNotInherited(t *testing.T) {
+	Run(t, Options{Disks: 2}, func(t *testing.T, w *World) {
+		k := w.rescueByMistake(t)
+		k.alone.LoseFirstDir()
+		w.Net.HealAll()
+		err := k.alone.StartReplacing()
+		if time.Sleep(30 * time.Second); err == nil {
+			err = k.alone.Err()
+		}
+		wantRefusal(t, err, "belong to a rescued cluster")
+	})
+}
+
 // TestN7PowerCutDuringUndo cuts the node's power at several times after the command.
 func TestN7PowerCutDuringUndo(t *testing.T) {
 	step := int64(3)
@@ -333,6 +347,10 @@ func TestN6NodeFollowsItsOwnSide(t *testing.T) {
 		w.Net.HealAll()
 		time.Sleep(10 * time.Second)
 		k.old[0].Start()
+		time.Sleep(20 * time.Second)
+		if _, serves := k.old[0].Serves(); !serves {
+			t.Fatalf("%+v", conditionOf(k.old[0]))
+		}
 		k.write(t, 3)
 	})
 }
