@@ -11,7 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/cluster/metafile"
@@ -38,10 +38,20 @@ type dir struct {
 	fs   vfs.FS
 	lock io.Closer
 
-	mu   sync.Mutex // guards what follows, and the two files
-	id   identity
-	keys []byte // what keys.json holds; nil: there is none
+	// id is replaced once a change is durable. Readers take no lock: a slow drive must not keep the
+	// node from renewing its lease.
+	id atomic.Pointer[identity]
+
+	mu   fileMutex // guards changes of id and keys, and the two files
+	keys []byte    // what keys.json holds; nil: there is none
 }
+
+// fileMutex is held across writes to a file. It is a channel, since the time of a simulation stands
+// still while a goroutine waits for a sync.Mutex.
+type fileMutex chan struct{}
+
+func (m fileMutex) Lock()   { m <- struct{}{} }
+func (m fileMutex) Unlock() { <-m }
 
 // openDir locks a directory and reads the node's identity, or makes one. A nil fsys is the
 // operating system's file system.
@@ -49,7 +59,7 @@ func openDir(path string, fsys vfs.FS) (*dir, error) {
 	if fsys == nil {
 		fsys = vfs.OS{}
 	}
-	d := &dir{path: path, fs: fsys}
+	d := &dir{path: path, fs: fsys, mu: make(fileMutex, 1)}
 	err := mkdirAll(fsys, filepath.Join(path, epochDir))
 	if err != nil {
 		return nil, fmt.Errorf("open node directory: %w", err)
@@ -105,13 +115,13 @@ func (d *dir) read() error {
 		if _, err := d.fs.ReadDir(d.raft()); err == nil {
 			return identityLost(fmt.Errorf("directory %s is incomplete: it has a raft log but no %s", d.path, filepath.Join(epochDir, identityName)))
 		}
-		d.id = identity{Format: 1, UUID: newUUID()}
-		return d.write(d.id)
+		d.id.Store(&identity{Format: 1, UUID: newUUID()})
+		return d.write(d.get())
 	}
 	if errors.Is(err, metafile.ErrDamaged) || metafile.Unreadable(err) {
 		return identityLost(err)
 	}
-	d.id = id
+	d.id.Store(&id)
 	return err
 }
 
@@ -157,9 +167,7 @@ func (d *dir) write(id identity) error {
 func (d *dir) raft() string { return nodedir.RaftDir(d.path) }
 
 func (d *dir) get() identity {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	id := d.id
+	id := *d.id.Load()
 	id.Incarnations, id.Disks, id.Gone = slices.Clone(id.Incarnations), slices.Clone(id.Disks), slices.Clone(id.Gone)
 	return id
 }
@@ -168,14 +176,13 @@ func (d *dir) get() identity {
 func (d *dir) change(f func(*identity)) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	id := d.id
-	id.Incarnations, id.Disks, id.Gone = slices.Clone(id.Incarnations), slices.Clone(id.Disks), slices.Clone(id.Gone)
+	id := d.get()
 	f(&id)
-	id.Vacated = vacated(id.Vacated, d.id.Disks, id.Disks)
+	id.Vacated = vacated(id.Vacated, d.id.Load().Disks, id.Disks)
 	if err := d.write(id); err != nil {
 		return err
 	}
-	d.id = id
+	d.id.Store(&id)
 	return nil
 }
 

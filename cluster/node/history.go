@@ -3,7 +3,6 @@ package node
 import (
 	"fmt"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -41,12 +40,12 @@ type applied struct {
 	dir *dir
 	log *slog.Logger
 
-	mu   sync.Mutex // held while the file is written
+	mu   fileMutex
 	file atomic.Pointer[appliedFile]
 }
 
 func openApplied(d *dir, log *slog.Logger) *applied {
-	a, f := &applied{dir: d, log: log}, new(appliedFile)
+	a, f := &applied{dir: d, log: log, mu: make(fileMutex, 1)}, new(appliedFile)
 	err := metafile.Read(d.fs, d.epochFile(appliedName), f)
 	if err != nil || f.Format != rescueFormat || f.Cluster != d.get().Cluster || f.Check() != nil {
 		f = new(appliedFile)
@@ -93,7 +92,7 @@ func (n *Node) keepHistory() {
 // writes that it does not cover. It takes and returns the number of writes that the count covers.
 func (n *Node) countWrites(counted int64) int64 {
 	m, id := n.Map(), n.dir.get()
-	if n.writeCount.Store(id.WriteCount); id.Format < 4 || !n.Leased() || id.WriteCount > m.WriteCounts[n.Self().Node] {
+	if id.Format < 4 || !n.Leased() || id.WriteCount > m.WriteCounts[n.Self().Node] {
 		return counted
 	}
 	var writes int64
@@ -108,7 +107,6 @@ func (n *Node) countWrites(counted int64) int64 {
 		n.log.Debug("save the write count", "err", err)
 		return counted
 	}
-	n.writeCount.Store(id.WriteCount + 1)
 	return writes
 }
 

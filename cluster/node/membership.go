@@ -24,14 +24,11 @@ type membership struct {
 	cluster atomic.Pointer[string]       // that it belongs to, and whose raft traffic is let in
 	self    atomic.Pointer[state.Member] // registered; nil before
 	leaving atomic.Bool                  // it registers no more
-
-	writeCount atomic.Uint64 // as in node.json, whose lock is held across writes
 }
 
 func newMembership(d *dir, addr string) *membership {
 	m := &membership{dir: d, addr: addr}
 	m.setCluster(d.get().Cluster)
-	m.writeCount.Store(d.get().WriteCount)
 	return m
 }
 

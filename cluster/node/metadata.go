@@ -84,7 +84,7 @@ func (n *Node) noteFetching(start bool) error {
 func (d *dir) restoreFiles() (found []error, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	names, err := nodedir.IdentityFile(d.fs, d.path).Restore(d.id.encode())
+	names, err := nodedir.IdentityFile(d.fs, d.path).Restore(d.get().encode())
 	if d.keys != nil {
 		more, keysErr := keysFile(d.fs, d.path).Restore(d.keys)
 		names, err = append(names, more...), errors.Join(err, keysErr)

@@ -149,6 +149,7 @@ func TestScrubRepairsMetadataFromMemory(t *testing.T) {
 	o := world.Options{Nodes: 1, Secure: true, Setup: func(_ *world.Machine, o *daemon.Options) { o.Node.Store.ScrubPeriod = time.Minute }}
 	world.Run(t, o, func(t *testing.T, w *world.World) {
 		m, check := w.Machine(0), written(w, "vm")
+		w.Pass(40 * time.Second) // until the write count rests: saving it would repair node.json
 		m.Log().Flip(rand.New(rand.NewPCG(1, 2)))
 		for _, name := range []string{"node.json", "keys.json", "keys.json.new"} {
 			f, err := m.FS().Open("/disk0/epoch/" + name)

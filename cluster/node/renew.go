@@ -107,7 +107,7 @@ func (s *service) askOnce(leader string, changed <-chan struct{}) (echo bool) {
 		return false
 	}
 	// Ask has read the stamp. The term must be read after it (R12 b).
-	r.Term, r.Applied, r.WriteCount = s.cons.Term(), s.cons.AppliedIndex(), s.writeCount.Load()
+	r.Term, r.Applied, r.WriteCount = s.cons.Term(), s.cons.AppliedIndex(), s.dir.get().WriteCount
 	var g wire.Grant
 	var status wire.Status
 	if leader == s.UUID() {

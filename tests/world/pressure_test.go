@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -65,8 +66,9 @@ func TestBusyDrives(t *testing.T) {
 				if n := writes.Load(); n < 3000 {
 					t.Errorf("only %d writes in the time of 6,000 requests of a drive", n)
 				}
-				if m := w.Map(); slow == 3 && m.Index != first.Index {
-					t.Errorf("the cluster map changed %d times", m.Index-first.Index)
+				// The map records write counts meanwhile, and must have no other news.
+				if m := w.Map(); slow == 3 && !reflect.DeepEqual([]any{m.Nodes, m.Groups, m.Sessions}, []any{first.Nodes, first.Groups, first.Sessions}) {
+					t.Errorf("nodes, groups or sessions changed between the maps %d and %d", first.Index, m.Index)
 				} else if i := slices.IndexFunc(m.Nodes, func(n *state.Node) bool { return !n.Up || n.Inc != first.Nodes[n.ID].Inc }); i >= 0 {
 					t.Errorf("node %d has left service", i) // a single slow drive only loses its primaries
 				}
