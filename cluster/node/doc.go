@@ -25,7 +25,7 @@
 // The first directory holds, besides a store, what makes the node itself:
 //
 //	node.lock          held while a daemon runs on it: a second one is refused
-//	epoch/node.json    identity: uuid, cluster, incarnations, disks (dir.go)
+//	epoch/node.json    identity: uuid, cluster, incarnations, disks (package nodedir)
 //	epoch/keys.json    in a secure cluster: its key, and the secrets that nodes share (trust.go)
 //	epoch/raft/        raft's log and snapshots
 //	epoch/rescue.json  its part in an unfinished rescue (rescuefile.go)

@@ -55,8 +55,8 @@ type inventory struct {
 	fails map[string]string // directory → why it cannot be read
 }
 
-// look sees what a directory holds. named says that the node was started with it: then it may become
-// a disk even if it is empty.
+// look sees what a directory holds. named says that the node was started with it: then it may
+// become a disk even if it is empty.
 func (v *inventory) look(dir string, named bool) error {
 	id, err := v.s.identity(dir)
 	if v.s.unreadable(dir, err) {

@@ -90,7 +90,7 @@ func (j *joiner) liveOnce(refusedSince *time.Time) error {
 	switch {
 	case me == nil || m.Index == 0:
 	case me.Removed:
-		return fmt.Errorf("this node (%d) was removed from the cluster: empty its directory to join again", me.ID)
+		return fmt.Errorf("this node (%d) was removed from the cluster: %s", me.ID, state.AfterRemoval)
 	case me.Inc != self.Inc && !j.knows(me.Inc):
 		return fmt.Errorf("node %d was started on a copy of this directory, so this node stops", me.ID)
 	case me.Inc == self.Inc && me.Ended:
@@ -201,8 +201,8 @@ func (j *joiner) warnOfFormer(self state.NodeID) {
 	}
 	for _, o := range j.Map().Nodes {
 		if o.ID != self && !o.Removed && !o.Up && o.Addr == j.addr {
-			j.log.Warn("this node is new, and another one had its address. If that ran on this machine, its first directory is not mounted: stop this node, "+
-				"`sheep node rm` it, mount the directory and start again. If it is lost, start with --replace and the drives that are left", "this", self, "other", o.ID, "directory", j.dir.path,
+			j.log.Warn("this node is new, and another one had its address. If that ran on this machine, its first directory is not mounted: drain this new node "+
+				"and `sheep node rm` it, stop it, mount the directory and start again. If it is lost, start with --replace and the drives that are left", "this", self, "other", o.ID, "directory", j.dir.path,
 				"next", "see `sheep node list`")
 		}
 	}
