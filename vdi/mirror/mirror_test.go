@@ -57,7 +57,7 @@ func TestIdleSetCostsNoCommand(t *testing.T) {
 		defer b.serve(b.service(), func(mirror.Result) {}).kill()
 		time.Sleep(7 * time.Second)
 		a.w.Snapshot("db", "mine")
-		time.Sleep(20 * time.Second)
+		time.Sleep(75 * time.Second) // until the nodes' write counts cover the first round
 		here, there := a.m().Index, b.m().Index
 		time.Sleep(time.Minute)
 		if a.m().Index != here || b.m().Index != there {
