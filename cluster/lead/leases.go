@@ -21,6 +21,9 @@ func (l *Leader) Prepare(_ uint64, cmd *state.Command) error {
 		if err := l.cons.Map().CheckProgram("node "+cmd.Register.Addr, cmd.Proposer); err != nil {
 			return err
 		}
+		if err := l.refuseOldImage(cmd); err != nil {
+			return err
+		}
 		return l.prepareRegister(cmd.Register)
 	case cmd.Raise != nil:
 		return l.prepareRaise(cmd.Raise)
@@ -56,6 +59,20 @@ func (l *Leader) Prepare(_ uint64, cmd *state.Command) error {
 }
 
 var errUnsure = fmt.Errorf("%w: the leader does not know yet which other nodes are alive", consensus.ErrNotNow)
+
+// refuseOldImage refuses at once what Apply would refuse by R5. Such a node's word counts for no
+// lease. If most voters are old images, the leader would never learn who is alive, and their
+// registrations would wait for that forever.
+func (l *Leader) refuseOldImage(cmd *state.Command) error {
+	m, r := l.cons.Map(), cmd.Register
+	if n := m.NodeByUUID(r.UUID); n == nil || n.Inc == r.Inc || n.Inc == r.PrevInc || slices.Contains(r.History, n.Inc) {
+		return nil
+	}
+	if _, res := m.Apply(m.Index+1, cmd); res.Code == state.Wrong {
+		return res.Err()
+	}
+	return nil
+}
 
 // prepareRegister: a new incarnation leaves every set of which another member has a lease, so it
 // matters that this is known and not assumed. A new leader knows within a renewal, or when the
