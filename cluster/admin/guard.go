@@ -114,6 +114,11 @@ func (s *Server) admit(ctx context.Context, rt route, v *visit) (err error) {
 // the request is from the status page, which has its own form for that.
 func turnAway(w http.ResponseWriter, r *http.Request, c *access.Caller, err error) {
 	e, status := encodeError(err)
+	if c.Kind == trust.Refused {
+		// A connection keeps its identity. The caller may be a node that has just joined, and that
+		// this one will know by its next connection.
+		w.Header().Set("Connection", "close")
+	}
 	if status == http.StatusUnauthorized {
 		if c.TLS && !strings.HasPrefix(r.Header.Get("Authorization"), "Bearer ") {
 			w.Header().Add("WWW-Authenticate", `Basic realm="Sheepdog: the password is your token"`)
