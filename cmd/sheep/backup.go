@@ -223,11 +223,14 @@ func (s *shell) backupDisks(ctx context.Context, st output.Style, run *archive.R
 		}
 		s.out.Flush() // a run may take hours
 	})
-	if err = cmp.Or(err, context.Cause(ctx)); err != nil {
-		return rows, err
+	if ctx.Err() != nil || err != nil && !errors.Is(err, archive.ErrCatalog) {
+		return rows, cmp.Or(err, context.Cause(ctx))
 	}
 	if st == output.Text {
 		s.printf("%d of %d VDIs backed up in %s, %s written\n", len(disks)-len(failed), len(disks), time.Since(begin).Round(time.Second), units.Human(uint64(written)))
+	}
+	if err != nil {
+		failed = append(failed, err)
 	}
 	return rows, inOneLine(failed)
 }

@@ -95,7 +95,8 @@ func (s *shell) backupRestoreAll(c *cli.Context, at time.Time) error {
 		}
 	}
 	report := &restoreReport{s: s, style: style(c), rows: []restoredRow{}}
-	err := s.withRestore(c, func(ctx context.Context, from archive.Source, to *backup.Target) error {
+	omitted := &omissions{s: s}
+	err := s.withRestore(c, omitted, func(ctx context.Context, from archive.Source, to *backup.Target) error {
 		sel.Into = to.Client.Map()
 		create := &state.CreateVDI{Name: state.RestoringName("vdi"), Size: 1 << 20, Copies: to.Copies, Code: to.Code, Class: to.Class}
 		if err := sel.Into.Admit(&state.Command{CreateVDI: create}); (to.Copies > 0 || to.Code != nil || to.Class != "") && err != nil {
@@ -118,7 +119,7 @@ func (s *shell) backupRestoreAll(c *cli.Context, at time.Time) error {
 	if err != nil {
 		return fmt.Errorf("Failed to restore from %s: %w", c.Args().First(), accessOf(c).Direct(err))
 	}
-	return nil
+	return omitted.err()
 }
 
 func planAdvice(plan *archive.Plan, err error) error {

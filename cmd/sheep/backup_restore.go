@@ -58,7 +58,8 @@ func (s *shell) backupRestore(c *cli.Context) error {
 		return err
 	}
 	var h *backup.Head
-	err = s.withRestore(c, func(ctx context.Context, from archive.Source, to *backup.Target) (err error) {
+	omitted := &omissions{s: s}
+	err = s.withRestore(c, omitted, func(ctx context.Context, from archive.Source, to *backup.Target) (err error) {
 		bars := bars{s: s}
 		defer bars.end()
 		to.Report = bars.report
@@ -72,7 +73,7 @@ func (s *shell) backupRestore(c *cli.Context) error {
 		return fmt.Errorf("Failed to restore %s from %s: %w", name, dir, accessOf(c).Direct(withOlder(err)))
 	}
 	s.printf("Restored %s from the backup of %s taken at %s\n", fresh, name, h.Taken.Local().Format(time.DateTime))
-	return nil
+	return omitted.err()
 }
 
 // restoredName is newName, but lets a VDI keep the name that it has in its backup.
@@ -84,7 +85,7 @@ func restoredName(name, stored string) error {
 }
 
 // withRestore opens the backups that the first argument names, and the cluster to restore them to.
-func (s *shell) withRestore(c *cli.Context, f func(context.Context, archive.Source, *backup.Target) error) error {
+func (s *shell) withRestore(c *cli.Context, omitted *omissions, f func(context.Context, archive.Source, *backup.Target) error) error {
 	keep, err := copiesOption(c)
 	if err != nil {
 		return err
@@ -97,7 +98,7 @@ func (s *shell) withRestore(c *cli.Context, f func(context.Context, archive.Sour
 		}
 	}
 	return s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
-		to := &backup.Target{Client: cl, Propose: propose, Copies: keep.copies, Code: keep.coding, Class: c.String("class"), Warn: s.backupWarning}
+		to := &backup.Target{Client: cl, Propose: propose, Copies: keep.copies, Code: keep.coding, Class: c.String("class"), Warn: s.backupWarning, Omitted: omitted.add}
 		if from != nil {
 			return f(ctx, from, to)
 		}

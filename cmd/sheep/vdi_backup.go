@@ -141,12 +141,14 @@ func (s *shell) vdiRestore(c *cli.Context) error {
 		}
 	}
 	return s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
+		omitted := &omissions{s: s}
+		to := &backup.Target{Client: cl, Propose: propose, Copies: keep.copies, Code: keep.coding, Class: c.String("class"), Warn: s.backupWarning, Omitted: omitted.add}
 		for _, file := range files {
-			if err := s.restoreFile(ctx, &backup.Target{Client: cl, Propose: propose, Copies: keep.copies, Code: keep.coding, Class: c.String("class"), Warn: s.backupWarning}, name, file); err != nil {
+			if err := s.restoreFile(ctx, to, name, file); err != nil {
 				return fmt.Errorf("Failed to restore %s from %s: %w", name, file, accessOf(c).Direct(err))
 			}
 		}
-		return nil
+		return omitted.err()
 	})
 }
 

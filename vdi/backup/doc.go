@@ -42,25 +42,6 @@
 // The compression is zstd by github.com/klauspost/compress: the standard library has none that is
 // as quick, and `zstd` reads what it writes.
 //
-// # Files
-//
-//	head.go, record.go     the format
-//	object.go              one object's changes, and their bytes
-//	writer.go, reader.go   streams; tally.go: how far they are
-//	merge.go               several streams made one
-//	changes.go             which blocks changed, as the cluster knows it
-//	save.go                from a snapshot to a stream
-//	fork.go                the same for a base that a rollback has left behind
-//	send.go, receive.go    transfers between clusters
-//	restore.go, staged.go  from a stream to a snapshot
-//	resume.go              restores and transfers that continue after an interruption
-//	buffers.go, raw.go     pooled memory; objects that are not worth compressing
-//	unchanged.go           whether a restore may replace a working VDI
-//	settings.go            the VDI's settings and attributes
-//	rejoin.go              a restored VDI and its mirror set
-//	advice.go              commands that messages suggest
-//	readback.go            what was restored is read again, and compared
-//
 // # What it promises
 //
 //   - A stream that ends well holds every block that differs between the two snapshots.

@@ -21,7 +21,7 @@ func (s *staged) rejoin(ctx context.Context, m *state.Map, work *state.VDI) {
 	default:
 		join := &state.SetVDI{Name: s.Name, Settings: map[string]string{state.MirrorSetting: name}}
 		if _, err := s.Do(ctx, state.Command{SetVDI: join}); err != nil {
-			s.warn("%s is not mirrored, because it could not return to mirror set %s: %v", s.Name, name, err)
+			s.omit("%s is not mirrored, because it could not return to mirror set %s: %v", s.Name, name, err)
 		} else {
 			s.warn("%s is in mirror set %s again: the standby gets a full copy, and keeps its old one under another name", s.Name, name)
 		}

@@ -29,8 +29,10 @@ type Target struct {
 	Code *state.Coding
 	// Report is told what is being done, and how much of the disk that has done.
 	Report func(what string, done, size uint64)
-	// Warn, if not nil, is told of settings that could not be restored.
+	// Warn, if not nil, is told what the operator should know about a restore.
 	Warn func(text string)
+	// Omitted is told of each setting that could not be restored. If it is nil, Warn is.
+	Omitted func(text string)
 	// Final says that no later backup will continue the VDI. Below level 3, only such a VDI can be
 	// shared or have a snapshot rule.
 	Final bool

@@ -38,6 +38,15 @@ func (s *staged) warn(format string, args ...any) {
 	}
 }
 
+// omit reports a setting of the backup that the restored VDI lacks.
+func (s *staged) omit(format string, args ...any) {
+	if s.t.Omitted == nil {
+		s.warn(format, args...)
+		return
+	}
+	s.t.Omitted(fmt.Sprintf(format, args...))
+}
+
 // configure gives the restored VDI the settings and attributes of its backup. Others that it has
 // stay. This comes last, because a limit would slow the restore down, and a rule would take
 // snapshots of an incomplete VDI.
@@ -52,7 +61,7 @@ func (s *staged) configure(ctx context.Context) error {
 		s.rejoin(ctx, m, work) // while an interrupted restore would still be continued
 	}
 	if s.head.Shared && !work.Shared && s.over == nil {
-		s.warn("%s is not shared, unlike its original: that needs level 3", s.Name)
+		s.omit("%s is not shared, unlike its original: that needs level 3", s.Name)
 	}
 	if s.update && len(m.SessionsOf(work.Vid)) == 0 { // on its own, in case the other attributes leave no room
 		mark := state.Attribute{Key: []byte(CopyAttribute), Value: []byte(copyMark(s.head.VDI, work))}
@@ -69,7 +78,7 @@ func (s *staged) configure(ctx context.Context) error {
 	}
 	r, err := s.Do(ctx, state.Command{SetVDI: set})
 	if r.Code == state.Invalid {
-		s.warn("%s is restored without its settings and attributes: %v", s.Name, err)
+		s.omit("%s is restored without its settings and attributes: %v", s.Name, err)
 		if err = nil; set.Remove != nil {
 			_, err = s.Do(ctx, state.Command{SetVDI: &state.SetVDI{Name: s.Name, Remove: set.Remove}})
 		}
@@ -89,13 +98,13 @@ func (s *staged) settings(work *state.VDI) map[string]string {
 		case work.Settings[key] == value, key == state.MirrorSetting:
 		case key == state.BackupSetting && s.update: // the copy's cluster decides on its own backups
 		case err != nil:
-			s.warn("%s is restored without the setting %q: %v", s.Name, key, err)
+			s.omit("%s is restored without the setting %q: %v", s.Name, key, err)
 		case key == state.SnapshotsSetting && !s.takesAll():
 			if s.over == nil {
-				s.warn("%s is restored without its snapshot rule (%s): that needs level 3", s.Name, value)
+				s.omit("%s is restored without its snapshot rule (%s): that needs level 3", s.Name, value)
 			}
 		case key == state.ProtectedSetting && !s.level3:
-			s.warn("%s is not protected, unlike its original: that needs level 3", s.Name)
+			s.omit("%s is not protected, unlike its original: that needs level 3", s.Name)
 		case key == state.BackupSetting && !s.level3:
 		default:
 			set[key] = value

@@ -69,6 +69,10 @@ func parseCatalog(b []byte) (*catalog, error) {
 	return c, nil
 }
 
+// ErrCatalog says that a run could not record which VDIs exist. A restore of all VDIs would then
+// bring back deleted ones, and older settings.
+var ErrCatalog = errors.New("the list of VDIs and the cluster's settings were not saved")
+
 const catalogPrefix = "catalog-"
 
 func catalogsOf(cluster string) string { return catalogPrefix + digest(cluster) + "-" }
@@ -146,11 +150,12 @@ func (r *Run) updateCatalog(ctx context.Context, a Notes, m *state.Map, jobs []*
 			return err
 		}
 	}
-	var failed []error
 	for _, name := range names {
-		failed = append(failed, a.DeleteNote(ctx, name))
+		if err := a.DeleteNote(ctx, name); err != nil && ctx.Err() == nil {
+			r.warn(fmt.Sprintf("could not delete an outdated list of VDIs: %v", err))
+		}
 	}
-	return errors.Join(failed...)
+	return nil
 }
 
 func writeCatalog(ctx context.Context, a Notes, prefix string, older []string, c *catalog) error {

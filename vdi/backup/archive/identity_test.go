@@ -301,6 +301,13 @@ func TestProtectedBelowLevelThree(t *testing.T) {
 		if got := b.m().Working("vm").Settings; !maps.Equal(got, map[string]string{"iops": "500"}) {
 			b.Error(got)
 		}
+		// The command line fails by what Omitted is told.
+		var omitted []string
+		to := b.target()
+		to.Omitted = func(text string) { omitted = append(omitted, text) }
+		if _, err := archive.Restore(b.w.Ctx, a.source(), to, "vm", newest, "again"); err != nil || len(omitted) != 1 {
+			b.Errorf("%v; omitted: %q", err, omitted)
+		}
 	})
 }
 

@@ -49,7 +49,7 @@ type restoreAll struct {
 	shared  map[string]*restoredParent // by origin
 	running sync.WaitGroup
 
-	mu          sync.Mutex // also held while the options' functions and to.Warn run
+	mu          sync.Mutex // also held while the options' functions and to's run
 	done, total int64
 }
 
@@ -77,12 +77,9 @@ func (p *Plan) Restore(ctx context.Context, to *backup.Target, o RestoreOptions)
 	}
 	r.turns = make(chan struct{}, r.Jobs)
 	r.to.Final, r.to.Resumable = true, true
-	r.to.Warn = func(text string) {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		if to.Warn != nil {
-			to.Warn(text)
-		}
+	r.to.Warn = r.inTurn(to.Warn)
+	if to.Omitted != nil {
+		r.to.Omitted = r.inTurn(to.Omitted)
 	}
 	if !m.AtLevel(3) && slices.ContainsFunc(p.Items, func(it *Item) bool { return it.Err == nil && it.head.Parent != "" }) {
 		r.to.Warn("clones are restored as full copies: sharing their blocks needs level 3")
@@ -373,4 +370,15 @@ func purge(ctx context.Context, in *backup.Target, m *state.Map, name string) er
 		return fmt.Errorf("delete %s: %w", name, err)
 	}
 	return nil
+}
+
+// inTurn returns a function that all jobs may call at once. tell may be nil.
+func (r *restoreAll) inTurn(tell func(string)) func(string) {
+	return func(text string) {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if tell != nil {
+			tell(text)
+		}
+	}
 }

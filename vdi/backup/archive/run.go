@@ -85,7 +85,8 @@ func (r *Run) Disk(ctx context.Context, disk string) (done *Done, err error) {
 
 // Disks takes snapshots of VDIs at one moment. Then it calls each for one VDI after the other, with
 // the function that backs it up. One VDI's failure does not affect the others. Disks also deletes
-// the archive's snapshots of VDIs that no longer exist.
+// the archive's snapshots of VDIs that no longer exist. If it returns ErrCatalog, it has called
+// each for every VDI all the same.
 func (r *Run) Disks(ctx context.Context, names []string, each func(name string, save func() (*Done, error))) error {
 	m := staging.Newest(ctx, r.Client)
 	r.sweep(ctx, m)
@@ -104,10 +105,11 @@ func (r *Run) Disks(ctx context.Context, names []string, each func(name string, 
 		j.Err = r.prepare(ctx, j)
 	}
 	r.snapshot(ctx, healthy(jobs))
+	var uncatalogued error
 	if a, ok := r.To.(Source); ok && ctx.Err() == nil {
 		r.planParents(ctx, a, healthy(jobs))
 		if err := r.updateCatalog(ctx, a, m, jobs); err != nil && ctx.Err() == nil {
-			r.warn(fmt.Sprintf("the list of VDIs and the cluster's settings were not saved: %v", err))
+			uncatalogued = fmt.Errorf("%w: %w", ErrCatalog, err)
 		}
 	}
 	good := &recorder{cluster: r.admin(), warn: r.warn, last: time.Now()}
@@ -121,7 +123,7 @@ func (r *Run) Disks(ctx context.Context, names []string, each func(name string, 
 			good.add(ctx, j.snap)
 		}
 	}
-	return nil
+	return uncatalogued
 }
 
 func (r *Run) admin() staging.Cluster { return staging.On(r.Client, r.Propose) }

@@ -1,6 +1,7 @@
 package archive_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -36,6 +37,24 @@ func TestSnapshotThatNeverReads(t *testing.T) {
 		s.runTo(to, "vm")
 		s.warned("abandoning")
 		s.restores("vm", "overwritten")
+	})
+}
+
+// noNotes is a directory that takes backups, but no catalog.
+type noNotes struct{ *archive.Dir }
+
+func (noNotes) WriteNote(context.Context, string, []byte) error { return syscall.EIO }
+
+func TestRunWithoutCatalogBacksUpAndFails(t *testing.T) {
+	sites(t, 0, func(s, _ *site) {
+		s.create("vm", "data")
+		d := s.open()
+		defer d.Close()
+		done, err := s.newRun(noNotes{d}).Disk(s.w.Ctx, "vm")
+		if done == nil || !errors.Is(err, archive.ErrCatalog) || !errors.Is(err, syscall.EIO) {
+			s.Errorf("%+v, %v", done, err)
+		}
+		s.restores("vm", "data")
 	})
 }
 
