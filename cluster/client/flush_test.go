@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -165,8 +166,13 @@ func loseBlock(t *testing.T, w *world.World, fate func(func(*world.Message) worl
 	write(t, d, 1, 2)
 	var refused atomic.Bool
 	fate(refusing(wire.StatusFailed, func(m *world.Message) bool {
+		// The client may reach another node sooner than the restarted primary, and relay (R18).
+		request := wire.Relay{Kind: m.Kind, Meta: m.Meta}
+		if m.Kind == wire.KindRelay && request.Parse(m.Meta) != nil {
+			return false
+		}
 		var io wire.IO
-		mine := m.Kind == wire.KindWrite && m.Flags&wire.FlagAgain != 0 && io.Parse(m.Meta) == nil && io.Off == 0
+		mine := request.Kind == wire.KindWrite && m.Flags&wire.FlagAgain != 0 && io.Parse(request.Meta) == nil && io.Off == 0
 		if mine {
 			refused.Store(true)
 		}
@@ -175,6 +181,22 @@ func loseBlock(t *testing.T, w *world.World, fate func(func(*world.Message) worl
 	w.Blackout()
 	w.Until(time.Minute, "the write is sent again", refused.Load)
 	fate(nil)
+}
+
+func TestR17RelayedResendCanFail(t *testing.T) {
+	o, fate := faulty()
+	run(t, o, func(t *testing.T, w *world.World) {
+		c := w.Program("guest").Client
+		d := open(t, c, "alpha")
+		m := w.Map()
+		primary := m.Node(m.Group(m.GroupFor(m.Working("alpha"), 0)).Primary.Node)
+		w.Net.Cut("guest", strings.TrimSuffix(primary.Addr, world.Port))
+		loseBlock(t, w, fate, d)
+		if c.Stats.Relays.Load() == 0 {
+			t.Error("nothing was relayed")
+		}
+		lost(t, "close over lost bytes", d.Close(w.Ctx))
+	})
 }
 
 func TestFUANeedsNoRetention(t *testing.T) {
