@@ -248,7 +248,7 @@ func TestInvariant13NeverFewerCopies(t *testing.T) {
 		alterCopy(w, 2)
 		w.Pass(5 * time.Second)
 		m := w.Map()
-		for i := range m.Pools[0].PGs {
+		for i := range m.Destination(m.Working("alpha")).PGs {
 			if g := m.Group(m.Home(m.Working("alpha"), i)); len(g.InSync) < 2 {
 				t.Errorf("group %x is the home with %d copies", g.ID, len(g.InSync))
 			}
