@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"hash/fnv"
 	"io"
+
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 )
 
 // This file reads a bbolt database without bbolt. Only bbolt's two meta pages have checksums. On a
@@ -55,7 +57,7 @@ func openBoltFile(r io.ReaderAt, size int64) (*boltFile, error) {
 	for id := range uint64(2) {
 		b := make([]byte, pageHead+metaSize)
 		if _, err := r.ReadAt(b, int64(offset)); err != nil {
-			return nil, damaged("meta page %d cannot be read: %v", id, err)
+			return nil, medium.Damaged("meta page %d cannot be read: %v", id, err)
 		}
 		m, sum := b[pageHead:], fnv.New64a()
 		sum.Write(m[:metaSize-8])
@@ -64,7 +66,7 @@ func openBoltFile(r io.ReaderAt, size int64) (*boltFile, error) {
 		if native.Uint64(b) != id || native.Uint16(b[8:]) != metaPage ||
 			native.Uint32(m) != boltMagic || native.Uint32(m[4:]) != boltVersion ||
 			native.Uint64(m[56:]) != sum.Sum64() || f.pageSize < 512 {
-			return nil, damaged("meta page %d is not valid", id)
+			return nil, medium.Damaged("meta page %d is not valid", id)
 		}
 		if newest == nil || f.tx > newest.tx {
 			newest = f
@@ -72,7 +74,7 @@ func openBoltFile(r io.ReaderAt, size int64) (*boltFile, error) {
 		offset = f.pageSize
 	}
 	if newest.pages > uint64(size)/newest.pageSize {
-		return nil, damaged("it has %d bytes, too few for its %d pages", size, newest.pages)
+		return nil, medium.Damaged("it has %d bytes, too few for its %d pages", size, newest.pages)
 	}
 	return newest, nil
 }
@@ -85,11 +87,11 @@ func (f *boltFile) each(visit func(bucket string, key, value []byte) error) erro
 	return f.walk(f.root, nil, 0, ascending(func(flags uint32, name, b []byte) error {
 		f.buckets = append(f.buckets, string(name))
 		if flags != bucketLeaf || len(b) < bucketHead {
-			return damaged("%.20q is not a bucket", name)
+			return medium.Damaged("%.20q is not a bucket", name)
 		}
 		inner := ascending(func(flags uint32, key, value []byte) error {
 			if flags != 0 {
-				return damaged("key %.20q has flags %#x", key, flags)
+				return medium.Damaged("key %.20q has flags %#x", key, flags)
 			}
 			return visit(string(name), key, value)
 		})
@@ -97,7 +99,7 @@ func (f *boltFile) each(visit func(bucket string, key, value []byte) error) erro
 			return f.walk(root, nil, 0, inner)
 		}
 		if b = b[bucketHead:]; len(b) < pageHead || native.Uint16(b[8:]) != leafPage {
-			return damaged("bucket %.20q has no page", name)
+			return medium.Damaged("bucket %.20q has no page", name)
 		}
 		return f.elements(b, nil, 0, inner)
 	}))
@@ -108,7 +110,7 @@ func ascending(visit visitor) visitor {
 	var last []byte
 	return func(flags uint32, key, value []byte) error {
 		if bytes.Compare(last, key) >= 0 {
-			return damaged("key %.20q follows key %.20q", key, last)
+			return medium.Damaged("key %.20q follows key %.20q", key, last)
 		}
 		last = key
 		return visit(flags, key, value)
@@ -118,26 +120,26 @@ func ascending(visit visitor) visitor {
 // walk visits the tree at a page. first is the key by which its parent knows it; nil: it is a root.
 func (f *boltFile) walk(id uint64, first []byte, depth int, visit visitor) error {
 	if id < 2 || id >= f.pages || depth > boltDepthMax {
-		return damaged("it refers to page %d of %d", id, f.pages)
+		return medium.Damaged("it refers to page %d of %d", id, f.pages)
 	}
 	page := make([]byte, f.pageSize)
 	if _, err := f.r.ReadAt(page, int64(id*f.pageSize)); err != nil {
-		return damaged("page %d cannot be read: %v", id, err)
+		return medium.Damaged("page %d cannot be read: %v", id, err)
 	}
 	further := uint64(native.Uint32(page[12:]))
 	if native.Uint64(page) != id || id+further >= f.pages {
-		return damaged("page %d has a wrong header", id)
+		return medium.Damaged("page %d has a wrong header", id)
 	}
 	for p := id; p <= id+further; p++ {
 		if f.seen[p] {
-			return damaged("page %d is used twice", p)
+			return medium.Damaged("page %d is used twice", p)
 		}
 		f.seen[p] = true
 	}
 	if further > 0 {
 		page = append(page, make([]byte, further*f.pageSize)...)
 		if _, err := f.r.ReadAt(page[f.pageSize:], int64((id+1)*f.pageSize)); err != nil {
-			return damaged("page %d cannot be read: %v", id, err)
+			return medium.Damaged("page %d cannot be read: %v", id, err)
 		}
 	}
 	return f.elements(page, first, depth, visit)
@@ -150,7 +152,7 @@ func (f *boltFile) elements(page, first []byte, depth int, visit visitor) error 
 	next := pageHead + count*elementSize
 	if kind != leafPage && kind != branchPage || next > uint64(len(page)) ||
 		count == 0 && (first != nil || kind == branchPage || id == 0 && len(page) > pageHead) {
-		return damaged("page %d has a wrong header", id)
+		return medium.Damaged("page %d has a wrong header", id)
 	}
 	for i := range count {
 		at := pageHead + i*elementSize
@@ -162,14 +164,14 @@ func (f *boltFile) elements(page, first []byte, depth int, visit visitor) error 
 		}
 		end := next + keySize + valueSize
 		if at+offset != next || end > uint64(len(page)) {
-			return damaged("element %d of page %d is out of place", i, id)
+			return medium.Damaged("element %d of page %d is out of place", i, id)
 		}
 		key, value := page[next:next+keySize], page[next+keySize:end]
 		next = end
 		var err error
 		switch {
 		case i == 0 && first != nil && !bytes.Equal(key, first):
-			err = damaged("page %d begins with another key than its parent has for it", id)
+			err = medium.Damaged("page %d begins with another key than its parent has for it", id)
 		case kind == leafPage:
 			err = visit(uint32(word(0)), key, value)
 		default:

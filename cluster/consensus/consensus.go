@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
@@ -37,7 +38,7 @@ type Config struct {
 	Addr    string        // host:port that peers dial
 	Cluster func() string // that this node belongs to; "" refuses all raft traffic
 	Dir     string        // where raft's log and snapshots lie; "" keeps them in Memory
-	Memory  *Memory       // a simulation's store, which outlives the Consensus
+	Memory  medium.Medium // a simulation's store, which outlives the Consensus
 
 	Listen net.Listener // the mux's, for wire.PrefaceRaft
 	Net    wire.Network
@@ -106,10 +107,7 @@ type Consensus struct {
 // Open starts this node's raft. A store without anything in it waits: for Bootstrap, or for a
 // leader that adds this node.
 func Open(cfg Config) (*Consensus, error) {
-	var shared *SharedMaps
-	if cfg.Memory != nil {
-		shared = cfg.Memory.Maps
-	}
+	shared, _ := cfg.Memory.(sharedMaps)
 	c := &Consensus{cfg: cfg, log: cfg.Logger, fsm: newFSMOf(shared), proposing: newMutex(), changing: newMutex(), closing: make(chan struct{})}
 	c.suspect = make(chan struct{}, 1)
 	c.leader.changed = make(chan struct{})
@@ -223,7 +221,7 @@ func (c *Consensus) Blank() bool {
 }
 
 // currentTerm is raft's name for the term in its store.
-var currentTerm = []byte(termKey)
+var currentTerm = []byte(medium.TermKey)
 
 // Bootstrap makes this node the only voter of a new cluster.
 func (c *Consensus) Bootstrap() error {

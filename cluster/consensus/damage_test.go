@@ -19,6 +19,8 @@ import (
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/memlog"
 	"github.com/sheepdog-go/sheepdog/cluster/memnet"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -39,28 +41,28 @@ func entries(from, to uint64) (list []*raft.Log) {
 }
 
 // sampleLog returns a log file with a branch page and three leaves, and what it holds.
-func sampleLog(t testing.TB) ([]byte, content) {
+func sampleLog(t testing.TB) ([]byte, medium.Content) {
 	d := &directory{path: t.TempDir()}
-	ok(t, d.open(false))
-	s := newStore(d, content{values: map[string][]byte{}})
-	ok(t, s.SetUint64(currentTerm, 2), s.StoreLogs(entries(1, 60)), s.SetUint64([]byte(voteTermKey), 2),
-		s.Set([]byte(candidateKey), []byte("u@n:7000")))
+	ok(t, d.Open(false))
+	s := newStore(d, medium.Content{Values: map[string][]byte{}})
+	ok(t, s.SetUint64(currentTerm, 2), s.StoreLogs(entries(1, 60)), s.SetUint64([]byte(medium.VoteTermKey), 2),
+		s.Set([]byte(medium.CandidateKey), []byte("u@n:7000")))
 	s.close()
 	return must(os.ReadFile(d.file(LogName))), *s.now.Load()
 }
 
-func verified(b []byte) (c content, sealed bool, err error) {
+func verified(b []byte) (c medium.Content, sealed bool, err error) {
 	c, tx, err := parseLog(bytes.NewReader(b), int64(len(b)))
 	if err == nil {
-		sealed, err = c.verify(tx)
+		sealed, err = c.Verify(tx)
 	}
 	return c, sealed, err
 }
 
-func sameContent(a, b content) bool {
-	return slices.EqualFunc(a.entries, b.entries, func(x, y *raft.Log) bool {
+func sameContent(a, b medium.Content) bool {
+	return slices.EqualFunc(a.Entries, b.Entries, func(x, y *raft.Log) bool {
 		return x.Index == y.Index && x.Term == y.Term && x.Type == y.Type && bytes.Equal(x.Data, y.Data)
-	}) && !slices.ContainsFunc(voteKeys, func(k string) bool { return !bytes.Equal(a.values[k], b.values[k]) })
+	}) && !slices.ContainsFunc(medium.VoteKeys, func(k string) bool { return !bytes.Equal(a.Values[k], b.Values[k]) })
 }
 
 // Every flip is either detected or changes nothing that raft reads. All bits of the pages' headers
@@ -85,7 +87,7 @@ func TestNoBitFlipInTheLogGoesUnnoticed(t *testing.T) {
 				case err == nil && sameContent(got, want):
 					harmless++
 				default:
-					t.Errorf("bit %d of byte %d of page %d: %d entries, values %q, %v", bit, i, page, len(got.entries), got.values, err)
+					t.Errorf("bit %d of byte %d of page %d: %d entries, values %q, %v", bit, i, page, len(got.Entries), got.Values, err)
 				}
 				used[i] ^= 1 << bit
 			}
@@ -116,10 +118,10 @@ func TestOlderProgramsShareTheLog(t *testing.T) {
 	newer := func(entries int, term uint64, sealed bool) *store {
 		t.Helper()
 		c, is, err := loadVerified(d)
-		if err != nil || is != sealed || len(c.entries) != entries || c.number(termKey) != term {
-			t.Fatalf("%d entries, term %d, sealed %v: %v", len(c.entries), c.number(termKey), is, err)
+		if err != nil || is != sealed || len(c.Entries) != entries || c.Number(medium.TermKey) != term {
+			t.Fatalf("%d entries, term %d, sealed %v: %v", len(c.Entries), c.Number(medium.TermKey), is, err)
 		}
-		ok(t, d.open(false))
+		ok(t, d.Open(false))
 		return newStore(d, c)
 	}
 	older(func(b *raftboltdb.BoltStore) { ok(t, b.SetUint64(currentTerm, 2), b.StoreLogs(entries(1, 300))) })
@@ -130,8 +132,8 @@ func TestOlderProgramsShareTheLog(t *testing.T) {
 	older(func(b *raftboltdb.BoltStore) {
 		var got raft.Log
 		ok(t, b.GetLog(350, &got))
-		want := withChecksum(entries(350, 350)[0])
-		if !got.AppendedAt.Equal(want.AppendedAt) || !bytes.Equal(got.Data, want.Data) || checkEntry(&got) != nil ||
+		want := medium.WithChecksum(entries(350, 350)[0])
+		if !got.AppendedAt.Equal(want.AppendedAt) || !bytes.Equal(got.Data, want.Data) || medium.CheckEntry(&got) != nil ||
 			must(b.GetUint64(currentTerm)) != 3 || must(b.FirstIndex()) != 101 {
 			t.Errorf("the older program reads %+v", got)
 		}
@@ -167,7 +169,7 @@ func TestIntactLogsAreAccepted(t *testing.T) {
 			ok(t, b.DeleteRange(last-n+1, last))
 			last -= n
 		case 2:
-			ok(t, b.Set([]byte(reserveKey), make([]byte, rng.IntN(2)<<16)))
+			ok(t, b.Set([]byte(medium.ReserveKey), make([]byte, rng.IntN(2)<<16)))
 		default:
 			list := entries(last+1, last+1+rng.Uint64N(64))
 			for _, e := range list {
@@ -176,8 +178,8 @@ func TestIntactLogsAreAccepted(t *testing.T) {
 			ok(t, b.StoreLogs(list))
 			last += uint64(len(list))
 		}
-		if c, _, err := loadVerified(d); err != nil || uint64(len(c.entries)) != last+1-first {
-			t.Fatalf("step %d: %d entries for %d to %d: %v", step, len(c.entries), first, last, err)
+		if c, _, err := loadVerified(d); err != nil || uint64(len(c.Entries)) != last+1-first {
+			t.Fatalf("step %d: %d entries for %d to %d: %v", step, len(c.Entries), first, last, err)
 		}
 	}
 }
@@ -324,7 +326,7 @@ func TestFollowerRefusesADamagedEntry(t *testing.T) {
 		defer x.close()
 		must(x.cons[1].Propose(t.Context(), setting(1)))
 		last := x.cons[1].raft.LastIndex()
-		e := withChecksum(&raft.Log{Index: last + 1, Term: x.cons[0].Term(), Data: []byte("vm2")})
+		e := medium.WithChecksum(&raft.Log{Index: last + 1, Term: x.cons[0].Term(), Data: []byte("vm2")})
 		e.Data[2] = '3'
 		err := x.cons[0].trans.AppendEntries("u1", serverAddress("u1", "n1:7000"), &raft.AppendEntriesRequest{RPCHeader: rpcHeader,
 			Term: e.Term, PrevLogEntry: last, PrevLogTerm: e.Term, Entries: []*raft.Log{e}}, new(raft.AppendEntriesResponse))
@@ -340,7 +342,7 @@ func TestPartialLogElectsNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := newTrio(t)
 		defer x.close()
-		first, m, host := new(raft.Log), NewMemory(), x.net.Host("again")
+		first, m, host := new(raft.Log), memlog.New(), x.net.Host("again")
 		ok(t, x.cons[0].logs.GetLog(1, first))
 		m.Lose()
 		mux := wire.NewMux(must(host.Listen("again:7000")))
@@ -383,7 +385,7 @@ func FuzzLogFile(f *testing.F) {
 }
 
 func FuzzSnapshotMeta(f *testing.F) {
-	f.Add(must(encodeSnapshotMeta(snapshotMeta{SnapshotMeta: raft.SnapshotMeta{Version: 1, ID: "2-5-1", Term: 2, Index: 5}})))
+	f.Add(must(medium.EncodeSnapshotMeta(medium.SnapshotMeta{SnapshotMeta: raft.SnapshotMeta{Version: 1, ID: "2-5-1", Term: 2, Index: 5}})))
 	f.Add([]byte(`{"Version":1,"ID":"2-5-1","Term":2,"Index":5}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if m, err := parseSnapshotMeta("2-5-1", b); err == nil && (m.Term != 2 || m.Index != 5) {

@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/bbolt"
 	"golang.org/x/sys/unix"
 
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 	"github.com/sheepdog-go/sheepdog/cluster/metafile"
 	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
@@ -26,7 +27,7 @@ import (
 // The log is a bbolt database in the layout of hashicorp/raft-boltdb, which older programs use:
 //
 //	bucket "logs"   index, big-endian ─▶ raft.Log in MessagePack
-//	bucket "conf"   voteKeys, sealKey and reserveKey ─▶ their values
+//	bucket "conf"   VoteKeys, SealKey and ReserveKey ─▶ their values
 const (
 	// LogName is the file of raft's log in Config.Dir.
 	LogName = "log.db"
@@ -74,22 +75,22 @@ func (d *directory) lockShared() (unlock func() error, err error) {
 	return f.Close, nil
 }
 
-func (d *directory) load() (content, uint64, error) {
+func (d *directory) Load() (medium.Content, uint64, error) {
 	if d.direct {
 		b, err := metafile.ReadDirect(vfs.OS{}, d.file(LogName))
 		if err != nil {
-			return content{}, 0, unreadable(err)
+			return medium.Content{}, 0, unreadable(err)
 		}
 		return parseLog(bytes.NewReader(b), int64(len(b)))
 	}
 	f, err := os.Open(d.file(LogName))
 	if err != nil {
-		return content{}, 0, unreadable(err)
+		return medium.Content{}, 0, unreadable(err)
 	}
 	defer f.Close()
 	st, err := f.Stat()
 	if err != nil {
-		return content{}, 0, err
+		return medium.Content{}, 0, err
 	}
 	return parseLog(f, st.Size())
 }
@@ -97,32 +98,32 @@ func (d *directory) load() (content, uint64, error) {
 // unreadable turns a bad sector into damage. Other errors, such as missing permissions, stay.
 func unreadable(err error) error {
 	if metafile.Unreadable(err) {
-		return damaged("%v", err)
+		return medium.Damaged("%v", err)
 	}
 	return err
 }
 
-func parseLog(r io.ReaderAt, size int64) (c content, tx uint64, err error) {
+func parseLog(r io.ReaderAt, size int64) (c medium.Content, tx uint64, err error) {
 	f, err := openBoltFile(r, size)
 	if err != nil {
 		return c, 0, err
 	}
-	c.values = map[string][]byte{}
+	c.Values = map[string][]byte{}
 	err = f.each(func(bucket string, key, value []byte) error {
 		if bucket != entriesBucket {
-			c.values[string(key)] = bytes.Clone(value)
+			c.Values[string(key)] = bytes.Clone(value)
 			return nil
 		}
 		e := new(raft.Log)
 		if err := decodeMsgpack(value, e); err != nil || len(key) != 8 || e.Index != be.Uint64(key) {
-			return damaged("the entry with key %.8x cannot be decoded", key)
+			return medium.Damaged("the entry with key %.8x cannot be decoded", key)
 		}
-		c.entries = append(c.entries, e)
+		c.Entries = append(c.Entries, e)
 		return nil
 	})
 	// bbolt itself makes transactions 0 and 1. The next one creates both buckets.
 	if err == nil && f.tx > 1 && !slices.Equal(f.buckets, []string{valuesBucket, entriesBucket}) {
-		err = damaged("it has the buckets %.20q", f.buckets)
+		err = medium.Damaged("it has the buckets %.20q", f.buckets)
 	}
 	return c, f.tx, err
 }
@@ -135,7 +136,7 @@ func boltOptions() *bbolt.Options {
 		Timeout: 5 * time.Second, OpenFile: openInPlace}
 }
 
-func (d *directory) open(partial bool) (err error) {
+func (d *directory) Open(partial bool) (err error) {
 	if err := os.MkdirAll(d.file(snapshotsDir), 0o700); err != nil {
 		return err
 	}
@@ -154,21 +155,23 @@ func (d *directory) open(partial bool) (err error) {
 	return errors.Join(durable.SyncDir(d.path), durable.SyncDir(filepath.Dir(d.path)))
 }
 
-func (d *directory) complete() error {
+func (d *directory) Complete() error {
 	if err := os.Rename(d.file(partialName), d.file(LogName)); err != nil {
 		return err
 	}
 	return durable.SyncDir(d.path)
 }
 
-func (d *directory) commit(ch change, result content) error { return commitTo(d.db, ch, result) }
+func (d *directory) Commit(ch medium.Change, result medium.Content) error {
+	return commitTo(d.db, ch, result)
+}
 
 // commitTo returns ErrDamaged if bbolt trips over a page that went bad after it was verified.
-func commitTo(db *bbolt.DB, ch change, result content) (err error) {
+func commitTo(db *bbolt.DB, ch medium.Change, result medium.Content) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("%s is %w", LogName, damaged("%v", p))
+			err = fmt.Errorf("%s is %w", LogName, medium.Damaged("%v", p))
 		}
 	}()
 	return db.Update(func(tx *bbolt.Tx) error {
@@ -180,22 +183,22 @@ func commitTo(db *bbolt.DB, ch change, result content) (err error) {
 		if err != nil {
 			return err
 		}
-		for _, e := range ch.drop {
+		for _, e := range ch.Drop {
 			err = errors.Join(err, entries.Delete(be.AppendUint64(nil, e.Index)))
 		}
-		for _, e := range ch.put {
+		for _, e := range ch.Put {
 			var b []byte
 			err = errors.Join(err, codec.NewEncoderBytes(&b, msgpackHandle).Encode(e))
 			err = errors.Join(err, entries.Put(be.AppendUint64(nil, e.Index), b))
 		}
-		if ch.key != "" {
-			err = errors.Join(err, values.Put([]byte(ch.key), ch.value))
+		if ch.Key != "" {
+			err = errors.Join(err, values.Put([]byte(ch.Key), ch.Value))
 		}
-		return errors.Join(err, values.Put([]byte(sealKey), result.seal(uint64(tx.ID()))))
+		return errors.Join(err, values.Put([]byte(medium.SealKey), result.Seal(uint64(tx.ID()))))
 	})
 }
 
-func (d *directory) rewrite(c content) (err error) {
+func (d *directory) Rewrite(c medium.Content) (err error) {
 	if err := os.MkdirAll(d.path, 0o700); err != nil {
 		return err
 	}
@@ -204,10 +207,10 @@ func (d *directory) rewrite(c content) (err error) {
 	if err != nil {
 		return err
 	}
-	err = commitTo(db, change{put: c.entries}, c)
-	for _, k := range voteKeys {
-		if v, ok := c.values[k]; ok && err == nil {
-			err = commitTo(db, change{key: k, value: v}, c)
+	err = commitTo(db, medium.Change{Put: c.Entries}, c)
+	for _, k := range medium.VoteKeys {
+		if v, ok := c.Values[k]; ok && err == nil {
+			err = commitTo(db, medium.Change{Key: k, Value: v}, c)
 		}
 	}
 	if err == nil {
@@ -225,15 +228,15 @@ func (d *directory) rewrite(c content) (err error) {
 	return durable.SyncDir(d.path)
 }
 
-func (d *directory) discard() error {
+func (d *directory) Discard() error {
 	if err := os.Rename(d.file(LogName), d.file(LogName+".discarded")); err != nil {
 		return err
 	}
 	return durable.SyncDir(d.path)
 }
 
-// setAside removes an unfinished copy of the other nodes' log instead of keeping it.
-func (d *directory) setAside() (where string, err error) {
+// SetAside removes an unfinished copy of the other nodes' log instead of keeping it.
+func (d *directory) SetAside() (where string, err error) {
 	names, err := vfs.OS{}.ReadDir(d.path)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && len(names) == 0 {
 		return "", nil
@@ -249,7 +252,7 @@ func (d *directory) setAside() (where string, err error) {
 	return where, durable.SyncDir(filepath.Dir(d.path))
 }
 
-func (d *directory) close() {
+func (d *directory) Close() {
 	if d.db != nil {
 		d.db.Close()
 	}

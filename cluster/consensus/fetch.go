@@ -84,7 +84,7 @@ func (c *Consensus) FetchReason() error {
 func (c *Consensus) DiscardLog() error {
 	defer c.logs.lock()()
 	c.logs.discarded = true
-	return c.logs.medium.discard()
+	return c.logs.medium.Discard()
 }
 
 // answersWhileFetching answers the requests that raft must not see yet.
@@ -185,7 +185,7 @@ func (c *Consensus) askPartner(ctx context.Context, p Peer) {
 
 func (c *Consensus) finishFetching() error {
 	unlock := c.logs.lock()
-	err := c.logs.medium.complete()
+	err := c.logs.medium.Complete()
 	unlock()
 	if err != nil {
 		return err

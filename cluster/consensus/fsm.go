@@ -37,7 +37,7 @@ type Command struct {
 type fsm struct {
 	cur     atomic.Pointer[state.Map]
 	applied func(index, term uint64) // told of every command; must not block
-	shared  *SharedMaps              // nil: this node makes all maps itself
+	shared  sharedMaps               // nil: this node makes all maps itself
 	newer   func(error)              // told once that this program is too old for the cluster
 	stuck   error                    // that error; after it nothing is applied
 
@@ -58,13 +58,20 @@ type Subscription struct {
 	f *fsm
 }
 
+// sharedMaps is a medium that lets hundreds of nodes in one process make each map only once.
+type sharedMaps interface {
+	FirstMap() *state.Map
+	NextMap(m *state.Map, index uint64, command []byte) (*state.Map, state.Result, error)
+	SameMap(m *state.Map) *state.Map
+}
+
 func newFSM() *fsm { return newFSMOf(nil) }
 
-func newFSMOf(shared *SharedMaps) *fsm {
+func newFSMOf(shared sharedMaps) *fsm {
 	f := &fsm{subs: map[*Subscription]struct{}{}, applied: func(uint64, uint64) {}, newer: func(error) {}, shared: shared}
 	first := state.New()
 	if shared != nil {
-		first = shared.first
+		first = shared.FirstMap()
 	}
 	f.cur.Store(first)
 	return f
@@ -97,7 +104,7 @@ func (f *fsm) Apply(l *raft.Log) any {
 	}
 	m, step := f.cur.Load(), (*state.Map).Next
 	if f.shared != nil {
-		step = f.shared.step
+		step = f.shared.NextMap
 	}
 	next, res, err := step(m, l.Index, l.Data[entryHead:])
 	if err != nil {
@@ -198,7 +205,7 @@ func (f *fsm) Restore(rc io.ReadCloser) error {
 		return f.judge(fmt.Errorf("read raft snapshot: %w", err))
 	}
 	if f.shared != nil {
-		m = f.shared.same(m)
+		m = f.shared.SameMap(m)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()

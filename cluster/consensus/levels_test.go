@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/memlog"
 	"github.com/sheepdog-go/sheepdog/cluster/memnet"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -106,9 +107,9 @@ func TestStopsWhereTheClusterIsBeyondThisProgram(t *testing.T) {
 // A node that is taken back to an older program after the level was raised says so, and not only
 // that no snapshot could be read.
 func TestStartFromASnapshotBeyondThisProgram(t *testing.T) {
-	m := NewMemory()
+	m := memlog.New()
 	_, trans := raft.NewInmemTransport("")
-	sink, err := m.Snaps.Create(1, 5, 1, raft.Configuration{Servers: []raft.Server{{ID: "u", Address: "u@n:7000"}}}, 1, trans)
+	sink, err := snapshots{m, func() {}}.Create(1, 5, 1, raft.Configuration{Servers: []raft.Server{{ID: "u", Address: "u@n:7000"}}}, 1, trans)
 	if err != nil {
 		t.Fatal(err)
 	}

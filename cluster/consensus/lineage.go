@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -70,8 +71,8 @@ func (c *Consensus) loggedUpTo(index uint64) (all, numbered state.History) {
 	log := c.logs.now.Load()
 	all = c.Map().History()
 	numbered = all
-	at, _ := log.find(all.Index + 1)
-	for _, e := range log.entries[at:] {
+	at, _ := log.Find(all.Index + 1)
+	for _, e := range log.Entries[at:] {
 		if e.Index > index {
 			break
 		}
@@ -107,7 +108,7 @@ func (c *Consensus) appendEntries(id raft.ServerID, a raft.ServerAddress, r *raf
 		own := *r
 		own.Leader = c.credentials(marks)
 		// In a later term, the log may no longer be the one that the request came from.
-		if c.logs.now.Load().number(termKey) != r.Term {
+		if c.logs.now.Load().Number(medium.TermKey) != r.Term {
 			return errNotLeading
 		}
 		return c.trans.AppendEntries(id, a, &own, resp)
@@ -157,8 +158,8 @@ func (c *Consensus) refusesForeign(rpc raft.RPC) bool {
 func (c *Consensus) matched(r *raft.AppendEntriesRequest) (index uint64) {
 	log := c.logs.now.Load()
 	has := func(index, term uint64) bool {
-		at, found := log.find(index)
-		return found && log.entries[at].Term == term
+		at, found := log.Find(index)
+		return found && log.Entries[at].Term == term
 	}
 	if has(r.PrevLogEntry, r.PrevLogTerm) {
 		index = r.PrevLogEntry

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -26,13 +27,13 @@ func historyOf(numbers ...uint64) (h state.History) {
 func follower(t *testing.T, committed int, numbers ...uint64) *Consensus {
 	m := state.New()
 	m.Raised = 4
-	var log content
+	var log medium.Content
 	for i, number := range numbers {
 		data, err := encodeEntry(m, 2, m.Sign(&state.Command{}, number))
 		if err != nil {
 			t.Fatal(err)
 		}
-		log.entries = append(log.entries, &raft.Log{Index: uint64(i + 1), Term: 2, Data: data})
+		log.Entries = append(log.Entries, &raft.Log{Index: uint64(i + 1), Term: 2, Data: data})
 	}
 	return &Consensus{fsm: newFSM(), logs: newStore(nil, log), log: slog.New(slog.DiscardHandler),
 		cfg: Config{Saved: func() state.History { return historyOf(numbers[:committed]...) }}}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 	"github.com/sheepdog-go/sheepdog/cluster/metafile"
 )
 
@@ -16,21 +17,21 @@ var ErrOnlyCopy = errors.New("no other node has a copy of it")
 // openStore verifies and opens raft's log and snapshots. If they are damaged or missing, it opens
 // empty ones, and a member begins to fetch the log.
 func (c *Consensus) openStore() (raft.LogStore, raft.StableStore, raft.SnapshotStore, error) {
-	var m medium = &directory{path: c.cfg.Dir}
+	var m medium.Medium = &directory{path: c.cfg.Dir}
 	if c.cfg.Dir == "" {
 		m = c.cfg.Memory
 	}
 	in, err := inspect(m)
 	if errors.Is(err, ErrDamaged) || errors.Is(err, fs.ErrNotExist) {
-		in, err = inspection{content: content{values: map[string][]byte{}}}, c.beginAgain(m, err)
+		in, err = inspection{Content: medium.Content{Values: map[string][]byte{}}}, c.beginAgain(m, err)
 	}
 	if err == nil {
-		err = m.open(c.Fetching())
+		err = m.Open(c.Fetching())
 	}
 	if err != nil {
 		return nil, nil, nil, typed(err)
 	}
-	c.logs = newStore(m, in.content)
+	c.logs = newStore(m, in.Content)
 	if err := c.tidy(in); err != nil && !noRoom(err) { // without room, the next write seals the log
 		c.closeStore()
 		return nil, nil, nil, fmt.Errorf("open raft's log in %s: %w", c.cfg.Dir, err)
@@ -42,7 +43,7 @@ func (c *Consensus) openStore() (raft.LogStore, raft.StableStore, raft.SnapshotS
 }
 
 // beginAgain sets aside what is left of a log that cannot be used.
-func (c *Consensus) beginAgain(m medium, why error) error {
+func (c *Consensus) beginAgain(m medium.Medium, why error) error {
 	lost := errors.Is(why, fs.ErrNotExist)
 	if lost {
 		why = errors.New(LogName + " is missing")
@@ -50,7 +51,7 @@ func (c *Consensus) beginAgain(m medium, why error) error {
 	if c.cfg.Member && c.cfg.Alone {
 		return fmt.Errorf("raft's log in %s cannot be used: %w; %w", c.cfg.Dir, why, ErrOnlyCopy)
 	}
-	where, err := m.setAside()
+	where, err := m.SetAside()
 	if err != nil {
 		return fmt.Errorf("set raft's log aside (%v): %w", why, err)
 	}
@@ -72,12 +73,12 @@ func (c *Consensus) tidy(in inspection) error {
 	for _, bad := range in.snaps.bad {
 		c.log.Warn("an outdated raft snapshot is damaged and is set aside", "why", bad.err,
 			"next", "check the drive of the node's first directory")
-		if err := c.logs.medium.setSnapshotAside(bad.id); err != nil {
+		if err := c.logs.medium.SetSnapshotAside(bad.id); err != nil {
 			return err
 		}
 	}
 	for _, s := range in.snaps.good {
-		if err := c.logs.medium.sealSnapshot(s.ID); err != nil && !errors.Is(err, metafile.ErrDamaged) {
+		if err := c.logs.medium.SealSnapshot(s.ID); err != nil && !errors.Is(err, metafile.ErrDamaged) {
 			return err
 		}
 	}
@@ -97,7 +98,7 @@ func (c *Consensus) refusesDamaged(rpc raft.RPC) bool {
 		return false
 	}
 	for _, e := range r.Entries {
-		if err := checkEntry(e); err != nil {
+		if err := medium.CheckEntry(e); err != nil {
 			c.log.Error("refusing a damaged raft entry from the leader", "leader", c.Addr(string(r.ID)), "why", err,
 				"next", "stop the leader, and run `sheep disk check` on its first directory")
 			rpc.Respond(&raft.AppendEntriesResponse{RPCHeader: rpcHeader}, err)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -40,11 +41,8 @@ func Read(dir string) (*Stored, error) {
 		return nil, err
 	}
 	defer unlock()
-	return read(d)
+	return ReadMedium(d)
 }
-
-// Read is the function Read for a simulation's store.
-func (m *Memory) Read() (*Stored, error) { return read(m) }
 
 // Read is the function Read for a running node. It fails while the node fetches its log.
 func (c *Consensus) Read() (*Stored, error) {
@@ -52,14 +50,15 @@ func (c *Consensus) Read() (*Stored, error) {
 		return nil, errFetching
 	}
 	// The log first: a snapshot that is taken meanwhile can only cover more.
-	in := inspection{content: *c.logs.now.Load()}
+	in := inspection{Content: *c.logs.now.Load()}
 	if err := in.addSnapshots(c.logs.medium); err != nil {
 		return nil, err
 	}
 	return in.replay(c.logs.medium)
 }
 
-func read(m medium) (*Stored, error) {
+// ReadMedium is Read for any medium.
+func ReadMedium(m medium.Medium) (*Stored, error) {
 	in, err := inspect(m)
 	if err != nil {
 		return nil, err
@@ -69,33 +68,33 @@ func read(m medium) (*Stored, error) {
 
 // inspection is a medium's verified content.
 type inspection struct {
-	content
+	medium.Content
 	sealed bool
 	snaps  survey
 }
 
 // inspect reads and verifies everything on a medium.
-func inspect(m medium) (in inspection, err error) {
-	if in.content, in.sealed, err = loadVerified(m); err != nil {
+func inspect(m medium.Medium) (in inspection, err error) {
+	if in.Content, in.sealed, err = loadVerified(m); err != nil {
 		return in, err
 	}
 	return in, in.addSnapshots(m)
 }
 
-func loadVerified(m medium) (c content, sealed bool, err error) {
-	c, tx, err := m.load()
+func loadVerified(m medium.Medium) (c medium.Content, sealed bool, err error) {
+	c, tx, err := m.Load()
 	if err == nil {
-		sealed, err = c.verify(tx)
+		sealed, err = c.Verify(tx)
 	}
 	if errors.Is(err, ErrDamaged) {
 		err = fmt.Errorf("%s is %w", LogName, err)
 	}
-	delete(c.values, reserveKey)
+	delete(c.Values, medium.ReserveKey)
 	return c, sealed, err
 }
 
 // addSnapshots verifies the snapshots, and that the log continues the newest intact one.
-func (in *inspection) addSnapshots(s shelf) (err error) {
+func (in *inspection) addSnapshots(s medium.Shelf) (err error) {
 	if in.snaps, err = surveySnapshots(s); err != nil {
 		return err
 	}
@@ -105,7 +104,7 @@ func (in *inspection) addSnapshots(s shelf) (err error) {
 			if len(in.snaps.bad) > 0 {
 				return in.snaps.bad[0].err
 			}
-			return fmt.Errorf("%s is %w", LogName, damaged("entry %d is missing, and no snapshot covers it", end))
+			return fmt.Errorf("%s is %w", LogName, medium.Damaged("entry %d is missing, and no snapshot covers it", end))
 		}
 	}
 	for _, bad := range in.snaps.bad {
@@ -126,14 +125,14 @@ func (in *inspection) base() raft.SnapshotMeta {
 
 // tail returns the entries that follow base.
 func (in *inspection) tail() []*raft.Log {
-	at, _ := in.find(in.base().Index + 1)
-	return in.entries[at:]
+	at, _ := in.Find(in.base().Index + 1)
+	return in.Entries[at:]
 }
 
-func (in *inspection) replay(s shelf) (*Stored, error) {
+func (in *inspection) replay(s medium.Shelf) (*Stored, error) {
 	base, f := in.base(), newFSM()
 	if base.ID != "" {
-		r, err := s.snapshotData(base.ID)
+		r, err := s.SnapshotData(base.ID)
 		if err == nil {
 			err = f.Restore(r)
 		}
@@ -141,8 +140,8 @@ func (in *inspection) replay(s shelf) (*Stored, error) {
 			return nil, err
 		}
 	}
-	st := &Stored{Term: base.Term, Index: base.Index, CurrentTerm: in.number(termKey),
-		Servers: serversOf(base.Configuration), Entries: len(in.entries), Snapshots: len(in.snaps.good)}
+	st := &Stored{Term: base.Term, Index: base.Index, CurrentTerm: in.Number(medium.TermKey),
+		Servers: serversOf(base.Configuration), Entries: len(in.Entries), Snapshots: len(in.snaps.good)}
 	for _, e := range in.tail() {
 		if f.Apply(e); f.stuck != nil {
 			return nil, f.stuck
@@ -151,7 +150,7 @@ func (in *inspection) replay(s shelf) (*Stored, error) {
 		if e.Type == raft.LogConfiguration {
 			var conf raft.Configuration
 			if err := decodeMsgpack(e.Data, &conf); err != nil {
-				return nil, fmt.Errorf("%s is %w", LogName, damaged("entry %d: %v", e.Index, err))
+				return nil, fmt.Errorf("%s is %w", LogName, medium.Damaged("entry %d: %v", e.Index, err))
 			}
 			st.Servers = serversOf(conf)
 		}

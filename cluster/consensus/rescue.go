@@ -4,13 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math"
 	"os"
 	"path/filepath"
 	"strconv"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/durable"
 )
@@ -36,9 +36,9 @@ func (c *Consensus) End() state.LogEnd {
 
 // Replacement describes the raft that takes the place of a stopped node's own after a rescue.
 type Replacement struct {
-	Dir    string  // as in Config
-	Memory *Memory // as in Config
-	Keep   string  // the old directory is renamed to this
+	Dir    string        // as in Config
+	Memory medium.Medium // as in Config
+	Keep   string        // the old directory is renamed to this
 
 	// The founder begins with a snapshot of the encoded Map at End, and is the only voter. Other
 	// nodes have no Map. They begin with an empty log, and wait for the leader.
@@ -54,11 +54,11 @@ type Replacement struct {
 // Replace sets the old raft aside and creates the new one. After a crash it must be called again
 // before Open.
 func Replace(r Replacement) error {
-	var m medium = &directory{path: r.Dir}
+	var m medium.Medium = &directory{path: r.Dir}
 	var err error
 	if r.Dir == "" {
 		m = r.Memory
-		_, err = m.setAside()
+		_, err = m.SetAside()
 	} else {
 		err = keepDirectory(r.Dir, r.Keep)
 	}
@@ -85,11 +85,11 @@ func keepDirectory(dir, keep string) error {
 	return durable.SyncDir(filepath.Dir(dir))
 }
 
-func (r *Replacement) create(m medium) error {
-	if err := m.open(false); err != nil {
+func (r *Replacement) create(m medium.Medium) error {
+	if err := m.Open(false); err != nil {
 		return err
 	}
-	s := newStore(m, content{values: map[string][]byte{}})
+	s := newStore(m, medium.Content{Values: map[string][]byte{}})
 	defer s.close()
 	if r.Map == nil {
 		return s.reseal()
@@ -99,7 +99,7 @@ func (r *Replacement) create(m medium) error {
 	}
 	self := raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(r.UUID), Address: serverAddress(r.UUID, r.Addr)}
 	_, peers := raft.NewInmemTransport(self.Address) // only encodes the list of servers
-	sink, err := m.createSnapshot(raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Index: r.End.Index, Term: r.End.Term,
+	sink, err := m.CreateSnapshot(raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Index: r.End.Index, Term: r.End.Term,
 		Configuration: raft.Configuration{Servers: []raft.Server{self}}, ConfigurationIndex: r.End.Index}, peers)
 	if err != nil {
 		return err
@@ -109,13 +109,4 @@ func (r *Replacement) create(m medium) error {
 		return err
 	}
 	return sink.Close()
-}
-
-// CutAfter drops the entries after index, as if they had never arrived. No process may be using m.
-func (m *Memory) CutAfter(index uint64) error {
-	c, _, err := m.load()
-	if err != nil {
-		return err
-	}
-	return newStore(m, c).DeleteRange(index+1, math.MaxUint64)
 }

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 )
 
 // Raft does not survive a store that refuses a write: it panics, or goes on with a wrong idea of
@@ -28,7 +29,6 @@ const (
 	reserveBytes = 8 << 20
 	// The reserve is filled up when less than half of it is left.
 	reservePeriod = 5 * time.Second
-	reserveKey    = "reserve" // of a value in the store that takes the pages, and gives them back
 	// roomPeriod is how often a write that waits is tried again.
 	roomPeriod = 250 * time.Millisecond
 )
@@ -166,10 +166,10 @@ func fillReserve(s *store, d *directory) error {
 	if err := unix.Statfs(d.path, &fs); err == nil && int64(fs.Bavail)*fs.Bsize < 2*reserveBytes {
 		return fmt.Errorf("restore the reserve of the raft log in %s: %w", d.path, syscall.ENOSPC)
 	}
-	if err := d.commit(change{key: reserveKey, value: make([]byte, reserveBytes)}, *s.now.Load()); err != nil {
+	if err := d.Commit(medium.Change{Key: medium.ReserveKey, Value: make([]byte, reserveBytes)}, *s.now.Load()); err != nil {
 		return err
 	}
-	return d.commit(change{key: reserveKey}, *s.now.Load())
+	return d.Commit(medium.Change{Key: medium.ReserveKey}, *s.now.Load())
 }
 
 // keepReserve fills the reserve up when there is room.

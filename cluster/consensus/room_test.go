@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 )
 
 // Something fills the leader's file system: another node leads. When there is room again the node
@@ -109,10 +111,10 @@ func TestCloseWithProposalsInTheQueue(t *testing.T) {
 // The log's file has its room before it needs it.
 func TestReserve(t *testing.T) {
 	d := &directory{path: t.TempDir()}
-	if err := d.open(false); err != nil {
+	if err := d.Open(false); err != nil {
 		t.Fatal(err)
 	}
-	path, b := d.file(LogName), newStore(d, content{})
+	path, b := d.file(LogName), newStore(d, medium.Content{})
 	defer b.close()
 	size := func() int64 {
 		var st syscall.Stat_t
@@ -171,8 +173,8 @@ func TestFullFileSystem(t *testing.T) {
 	defer syscall.Unmount(dir, syscall.MNT_DETACH)
 	open := func() *store {
 		d := &directory{path: dir}
-		c, _, _ := d.load()
-		if err := d.open(false); err != nil {
+		c, _, _ := d.Load()
+		if err := d.Open(false); err != nil {
 			t.Fatal(err)
 		}
 		return newStore(d, c)
@@ -220,13 +222,13 @@ func TestSnapshotWithoutRoomLeavesNothing(t *testing.T) {
 		}
 	}
 	leave()
-	if err := d.open(false); err != nil {
+	if err := d.Open(false); err != nil {
 		t.Fatal(err)
 	}
-	defer d.close()
+	defer d.Close()
 	empty("after a start")
 	leave()
-	if _, err := d.createSnapshot(raft.SnapshotMeta{Version: 0}, nil); err == nil {
+	if _, err := d.CreateSnapshot(raft.SnapshotMeta{Version: 0}, nil); err == nil {
 		t.Error("a snapshot of version 0 was begun")
 	}
 	empty("after a failure")

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 )
 
 // Scrub reads raft's log and snapshots from the drive, and replaces what is damaged by what this
@@ -43,7 +45,7 @@ func (s *store) scrub() (damage, err error) {
 	if !errors.Is(damage, ErrDamaged) {
 		return nil, damage
 	}
-	if err := s.medium.rewrite(*s.now.Load()); err != nil {
+	if err := s.medium.Rewrite(*s.now.Load()); err != nil {
 		return damage, fmt.Errorf("write %s again: %w", LogName, err)
 	}
 	return damage, nil
@@ -54,16 +56,16 @@ func (s *store) compare() error {
 	stored, _, err := loadVerified(s.medium)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("%s is %w", LogName, damaged("it has disappeared"))
-	case err == nil && string(stored.seal(0)) != string(s.now.Load().seal(0)):
-		return fmt.Errorf("%s is %w", LogName, damaged("its last write is missing"))
+		return fmt.Errorf("%s is %w", LogName, medium.Damaged("it has disappeared"))
+	case err == nil && string(stored.Seal(0)) != string(s.now.Load().Seal(0)):
+		return fmt.Errorf("%s is %w", LogName, medium.Damaged("its last write is missing"))
 	}
 	return err
 }
 
 func (c *Consensus) scrubSnapshots() (found []error, err error) {
 	m := c.logs.medium
-	in := inspection{content: *c.logs.now.Load()}
+	in := inspection{Content: *c.logs.now.Load()}
 	needed := in.addSnapshots(m)
 	if needed != nil && !errors.Is(needed, ErrDamaged) {
 		return nil, needed
@@ -80,12 +82,12 @@ func (c *Consensus) scrubSnapshots() (found []error, err error) {
 		}
 	}
 	for _, bad := range in.snaps.bad { // raft may have removed it
-		if err := m.setSnapshotAside(bad.id); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := m.SetSnapshotAside(bad.id); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return found, err
 		}
 	}
 	for _, s := range in.snaps.good {
-		m.sealSnapshot(s.ID) // on failure, the next scrub tries again
+		m.SealSnapshot(s.ID) // on failure, the next scrub tries again
 	}
 	return found, nil
 }

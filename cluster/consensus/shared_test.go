@@ -8,11 +8,13 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/memlog"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
 func TestSharedMapsAreWhatANodeMakesItself(t *testing.T) {
-	shared := NewSharedMaps()
+	shared := memlog.NewSharedMaps()
 	alone, a, b, late := newFSM(), newFSMOf(shared), newFSMOf(shared), newFSMOf(shared)
 	for i := range 20 {
 		e := entry(t, uint64(2*i+1), 1, 1, setting(i))
@@ -56,11 +58,11 @@ func TestSharedMapsAreWhatANodeMakesItself(t *testing.T) {
 }
 
 func TestSharedLogsKeepWhatTheyWereGiven(t *testing.T) {
-	shared := NewSharedMaps()
+	shared := memlog.NewSharedMaps()
 	sharing := func() *store {
-		m := NewMemory()
-		m.Maps = shared
-		return newStore(m, content{})
+		m := memlog.New()
+		m.SharedMaps = shared
+		return newStore(m, medium.Content{})
 	}
 	a, b := sharing(), sharing()
 	for i, e := range []struct{ a, b string }{{"x", "x"}, {"y", "z"}, {"", "w"}, {"v", "v"}} {

@@ -28,7 +28,7 @@ func (d *directory) snapshotPath(id, name string) string {
 	return filepath.Join(d.path, snapshotsDir, id, name)
 }
 
-func (d *directory) snapshotIDs() (ids []string, err error) {
+func (d *directory) SnapshotIDs() (ids []string, err error) {
 	list, err := os.ReadDir(d.file(snapshotsDir))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -41,7 +41,7 @@ func (d *directory) snapshotIDs() (ids []string, err error) {
 	return ids, err
 }
 
-func (d *directory) snapshotMeta(id string) ([]byte, error) {
+func (d *directory) SnapshotMeta(id string) ([]byte, error) {
 	f, err := openUncached(d.snapshotPath(id, metaName))
 	if err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ func (d *directory) snapshotMeta(id string) ([]byte, error) {
 	return io.ReadAll(f)
 }
 
-func (d *directory) snapshotData(id string) (io.ReadCloser, error) {
+func (d *directory) SnapshotData(id string) (io.ReadCloser, error) {
 	return openUncached(d.snapshotPath(id, dataName))
 }
 
@@ -64,8 +64,8 @@ func openUncached(name string) (io.ReadCloser, error) {
 	return f, nil
 }
 
-func (d *directory) sealSnapshot(id string) error {
-	b, err := d.snapshotMeta(id)
+func (d *directory) SealSnapshot(id string) error {
+	b, err := d.SnapshotMeta(id)
 	if err != nil {
 		return err
 	}
@@ -85,11 +85,11 @@ func (d *directory) sealSnapshot(id string) error {
 }
 
 // setSnapshotAside moves it next to the log, where raft does not look.
-func (d *directory) setSnapshotAside(id string) error {
+func (d *directory) SetSnapshotAside(id string) error {
 	return os.Rename(d.snapshotPath(id, ""), metafile.AsideName(d.file("snapshot-"+id)))
 }
 
-func (d *directory) createSnapshot(m raft.SnapshotMeta, t raft.Transport) (raft.SnapshotSink, error) {
+func (d *directory) CreateSnapshot(m raft.SnapshotMeta, t raft.Transport) (raft.SnapshotSink, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	files, err := raft.NewFileSnapshotStoreWithLogger(d.path, snapshotsKept, hclog.NewNullLogger())
@@ -127,7 +127,7 @@ type fileSink struct {
 func (k *fileSink) Close() error {
 	err := k.SnapshotSink.Close()
 	if err == nil {
-		k.d.sealSnapshot(k.ID()) // if this fails, the scrub tries again
+		k.d.SealSnapshot(k.ID()) // if this fails, the scrub tries again
 	}
 	return k.ended(err)
 }

@@ -3,7 +3,6 @@ package consensus
 import (
 	"bytes"
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/crc64"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 	"github.com/sheepdog-go/sheepdog/cluster/metafile"
 )
 
@@ -20,80 +20,60 @@ import (
 // JSON with the map's CRC-64. Raft leaves the description itself unprotected, although it holds the
 // index and the voters. So it gets a checksum of package metafile.
 
-// shelf is where a medium keeps snapshots.
-type shelf interface {
-	// snapshotIDs lists the complete snapshots.
-	snapshotIDs() ([]string, error)
-	snapshotMeta(id string) ([]byte, error)
-	snapshotData(id string) (io.ReadCloser, error)
-	createSnapshot(meta raft.SnapshotMeta, t raft.Transport) (raft.SnapshotSink, error)
-	// sealSnapshot adds the checksum to a description that has none.
-	sealSnapshot(id string) error
-	setSnapshotAside(id string) error
-}
-
-// snapshotMeta is a snapshot's description.
-type snapshotMeta struct {
-	raft.SnapshotMeta
-	CRC []byte
-}
-
-var ecma = crc64.MakeTable(crc64.ECMA)
-
 // indexOf is the index in a snapshot's ID, TERM-INDEX-TIME.
 func indexOf(id string) (term, index uint64) {
 	fmt.Sscanf(id, "%d-%d-", &term, &index)
 	return term, index
 }
 
-func parseSnapshotMeta(id string, b []byte) (m snapshotMeta, err error) {
+func parseSnapshotMeta(id string, b []byte) (m medium.SnapshotMeta, err error) {
 	if plain, err := metafile.Unseal(b); err == nil {
 		b = plain
 	} else if !errors.Is(err, metafile.ErrNoChecksum) {
-		return m, damaged("its description does not match its checksum")
+		return m, medium.Damaged("its description does not match its checksum")
 	}
 	if err := metafile.DecodeStrictly(b, &m); err != nil {
-		return m, damaged("its description cannot be decoded: %v", err)
+		return m, medium.Damaged("its description cannot be decoded: %v", err)
 	}
 	if term, index := indexOf(id); m.ID != id || m.Term != term || m.Index != index || m.Version != 1 {
-		return m, damaged("its description is that of another snapshot")
+		return m, medium.Damaged("its description is that of another snapshot")
 	}
 	return m, nil
 }
 
 // verifySnapshot reads all of a snapshot, and returns its description.
-func verifySnapshot(s shelf, id string) (m snapshotMeta, err error) {
+func verifySnapshot(s medium.Shelf, id string) (m medium.SnapshotMeta, err error) {
 	defer func() {
 		if errors.Is(err, fs.ErrNotExist) {
-			err = damaged("%v", err)
+			err = medium.Damaged("%v", err)
 		}
 		if err = unreadable(err); errors.Is(err, ErrDamaged) {
 			err = fmt.Errorf("snapshot %s is %w", id, err)
 		}
 	}()
-	b, err := s.snapshotMeta(id)
+	b, err := s.SnapshotMeta(id)
 	if err != nil {
 		return m, err
 	}
 	if m, err = parseSnapshotMeta(id, b); err != nil {
 		return m, err
 	}
-	r, err := s.snapshotData(id)
+	r, err := s.SnapshotData(id)
 	if err != nil {
 		return m, err
 	}
 	defer r.Close()
-	sum := crc64.New(ecma)
+	sum := crc64.New(medium.ECMA)
 	size, err := io.Copy(sum, r)
 	if err == nil && (size != m.Size || !bytes.Equal(sum.Sum(nil), m.CRC)) {
-		err = damaged("its map does not match its checksum")
+		err = medium.Damaged("its map does not match its checksum")
 	}
 	return m, err
 }
 
 // survey is the result of verifying all snapshots.
 type survey struct {
-	good []snapshotMeta // newest first
+	good []medium.SnapshotMeta // newest first
 	bad  []badSnapshot
 }
 
@@ -103,8 +83,8 @@ type badSnapshot struct {
 	err   error
 }
 
-func surveySnapshots(s shelf) (v survey, err error) {
-	ids, err := s.snapshotIDs()
+func surveySnapshots(s medium.Shelf) (v survey, err error) {
+	ids, err := s.SnapshotIDs()
 	if err != nil {
 		return v, err
 	}
@@ -116,13 +96,13 @@ func surveySnapshots(s shelf) (v survey, err error) {
 			return v, err
 		default:
 			// Raft may have removed it meanwhile, after taking a newer one.
-			if now, _ := s.snapshotIDs(); slices.Contains(now, id) {
+			if now, _ := s.SnapshotIDs(); slices.Contains(now, id) {
 				_, index := indexOf(id)
 				v.bad = append(v.bad, badSnapshot{id, index, err})
 			}
 		}
 	}
-	slices.SortFunc(v.good, func(a, b snapshotMeta) int {
+	slices.SortFunc(v.good, func(a, b medium.SnapshotMeta) int {
 		return cmp.Or(cmp.Compare(b.Term, a.Term), cmp.Compare(b.Index, a.Index), cmp.Compare(b.ID, a.ID))
 	})
 	return v, nil
@@ -130,13 +110,13 @@ func surveySnapshots(s shelf) (v survey, err error) {
 
 // snapshots is raft's store of snapshots. It hands out only those that it has just verified.
 type snapshots struct {
-	shelf shelf
+	shelf medium.Shelf
 	found func() // is called when one is damaged; must not block
 }
 
 func (s snapshots) Create(v raft.SnapshotVersion, index, term uint64, conf raft.Configuration,
 	confIndex uint64, t raft.Transport) (raft.SnapshotSink, error) {
-	return s.shelf.createSnapshot(raft.SnapshotMeta{Version: v, Index: index, Term: term,
+	return s.shelf.CreateSnapshot(raft.SnapshotMeta{Version: v, Index: index, Term: term,
 		Configuration: conf, ConfigurationIndex: confIndex}, t)
 }
 
@@ -156,14 +136,6 @@ func (s snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	r, err := s.shelf.snapshotData(id)
+	r, err := s.shelf.SnapshotData(id)
 	return &m.SnapshotMeta, r, err
-}
-
-func encodeSnapshotMeta(m snapshotMeta) ([]byte, error) {
-	b, err := json.Marshal(&m)
-	if err != nil {
-		return nil, err
-	}
-	return metafile.Seal(b), nil
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/memlog"
 	"github.com/sheepdog-go/sheepdog/cluster/memnet"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -19,7 +20,7 @@ type trio struct {
 	t    *testing.T
 	net  *memnet.Net
 	cons []*Consensus
-	mem  []*Memory
+	mem  []*memlog.Memory
 }
 
 func newTrio(t *testing.T) *trio {
@@ -33,7 +34,7 @@ func newTrio(t *testing.T) *trio {
 		}
 		mux := wire.NewMux(l)
 		frames, rl := mux.Listen(wire.PrefaceFrames), mux.Listen(wire.PrefaceRaft)
-		mem := NewMemory()
+		mem := memlog.New()
 		peers := wire.NewCallers(host)
 		c, err := Open(Config{UUID: fmt.Sprint("u", i), Addr: addr, Cluster: func() string { return "c" }, Memory: mem, Listen: rl, Net: host, Peers: peers,
 			Level:   func() int { return 1 },

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/consensus"
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 	"github.com/sheepdog-go/sheepdog/cluster/gossip"
 	"github.com/sheepdog-go/sheepdog/cluster/lease"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -52,7 +52,7 @@ type Config struct {
 	StripeBlocksMin int   // see erasure.Config
 
 	// A simulation's stand-ins; nil is the real thing.
-	Raft   *consensus.Memory                                      // instead of the directory's log
+	Raft   medium.Medium                                          // instead of the directory's log
 	Finder func(self gossip.Meta, changed func()) (Finder, error) // instead of memberlist
 
 	Store  objstore.Config // settings for its stores; the node sets Dir, Logger, OnBad and MayEnd

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
-	"github.com/sheepdog-go/sheepdog/cluster/consensus"
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/memlog"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/daemon"
 	"github.com/sheepdog-go/sheepdog/tests/world"
@@ -31,7 +31,7 @@ func TestFleet(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		all := *fleetNodes
-		maps := consensus.NewSharedMaps()
+		maps := memlog.NewSharedMaps()
 		w := world.New(t, world.Options{})
 		defer w.End()
 		start := func(n int) {
@@ -45,7 +45,7 @@ func TestFleet(t *testing.T) {
 				}
 				// the first make every map themselves, so that agreement means something
 				if i >= 4 {
-					m.Log().Maps = maps
+					m.Log().SharedMaps = maps
 				}
 				m.Start()
 			}

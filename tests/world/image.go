@@ -1,7 +1,7 @@
 package world
 
 import (
-	"github.com/sheepdog-go/sheepdog/cluster/consensus"
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/memlog"
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
 	"github.com/sheepdog-go/sheepdog/vdi/offline"
@@ -10,7 +10,7 @@ import (
 // Image is a copy of everything that a machine stores, as a hypervisor's snapshot of it is.
 type Image struct {
 	disk *simfs.FS
-	raft *consensus.Memory
+	raft *memlog.Memory
 }
 
 // Image copies the machine's drives and raft log. Its daemon may be running.
@@ -37,7 +37,11 @@ func (m *Machine) Fork() *rescue.Fork {
 }
 
 // OfflineImage is TryOffline for an image of a machine, which may be running.
-func (w *World) OfflineImage(m *Machine) (*offline.View, error) {
-	image := m.Image()
-	return w.TryOffline(&Machine{w: w, disk: image.disk, raft: image.raft})
+func (w *World) OfflineImage(machines ...*Machine) (*offline.View, error) {
+	var copies []*Machine
+	for _, m := range machines {
+		image := m.Image()
+		copies = append(copies, &Machine{w: w, disk: image.disk, raft: image.raft})
+	}
+	return w.TryOffline(copies...)
 }

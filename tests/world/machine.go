@@ -9,7 +9,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
-	"github.com/sheepdog-go/sheepdog/cluster/consensus"
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/memlog"
 	"github.com/sheepdog-go/sheepdog/cluster/guard"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -42,7 +42,7 @@ type Machine struct {
 	Setup func(o *daemon.Options) // if set, changes what its daemon is told, at each start
 
 	w     *World
-	raft  *consensus.Memory
+	raft  *memlog.Memory
 	boots int
 	boot  time.Time // the last one
 	admin *admin.Client
@@ -81,7 +81,7 @@ func (w *World) Add() *Machine {
 
 // furnish gives the machine empty disks.
 func (m *Machine) furnish(seed uint64) {
-	m.raft = consensus.NewMemory()
+	m.raft = memlog.New()
 	m.use(simfs.New(seed))
 	for _, dir := range m.Dirs()[1:] { // the daemon makes the first
 		if err := errors.Join(m.disk.Mkdir(dir), m.disk.SyncDir("/")); err != nil {
@@ -272,7 +272,7 @@ func (m *Machine) FS() *simfs.FS {
 }
 
 // Log is raft's log on the machine. Its SetFull leaves it no room.
-func (m *Machine) Log() *consensus.Memory {
+func (m *Machine) Log() *memlog.Memory {
 	m.w.mu.Lock()
 	defer m.w.mu.Unlock()
 	return m.raft

@@ -5,7 +5,7 @@ import (
 	"io/fs"
 	"path"
 
-	"github.com/sheepdog-go/sheepdog/cluster/consensus"
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/memlog"
 	"github.com/sheepdog-go/sheepdog/internal/daemon"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
@@ -50,7 +50,7 @@ func (m *Machine) loseIdentity(damage func(vfs.FS) error) {
 	}
 	m.w.mu.Lock()
 	defer m.w.mu.Unlock()
-	m.raft = consensus.NewMemory()
+	m.raft = memlog.New()
 	m.use(fsys.Clone())
 }
 

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/consensus"
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -332,7 +333,7 @@ func TestN5UnknownLayersAreKept(t *testing.T) {
 		w.createStriped("vm")
 		storeStripes(t, survivor, "vm", 1)
 		w.Pass(time.Second)
-		stored, err := survivor.Log().Read()
+		stored, err := consensus.ReadMedium(survivor.Log())
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -43,7 +43,7 @@ func (v *View) readMaps(d *drive) error {
 	var stored *consensus.Stored
 	logErr := fs.ErrNotExist
 	if d.Log != nil {
-		stored, logErr = d.Log.Read()
+		stored, logErr = consensus.ReadMedium(d.Log)
 	} else if _, ok := d.FS.(vfs.OS); ok {
 		stored, logErr = consensus.Read(nodedir.RaftDir(d.Path))
 	}

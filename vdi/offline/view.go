@@ -10,7 +10,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/sheepdog-go/sheepdog/cluster/consensus"
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -24,7 +24,7 @@ type Dir struct {
 	FS vfs.FS
 	// Log is the raft log of a simulated node, whose FS does not hold it. Set it in one of the
 	// node's Dirs.
-	Log *consensus.Memory
+	Log medium.Medium
 }
 
 // View is what a set of directories holds of one cluster. Its methods may be called concurrently.

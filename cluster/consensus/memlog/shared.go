@@ -1,4 +1,4 @@
-package consensus
+package memlog
 
 import (
 	"bytes"
@@ -17,8 +17,7 @@ const sharedMax = 1 << 14
 // process would do little but make copies of the same map. Maps are never changed, so they can be
 // shared.
 //
-// It is for simulations (Memory.Maps) that do not ask whether nodes agree. Let some nodes make
-// their own maps.
+// It is for simulations that do not ask whether nodes agree. A nil SharedMaps shares nothing.
 type SharedMaps struct {
 	mu    sync.Mutex
 	first *state.Map
@@ -40,8 +39,19 @@ func NewSharedMaps() *SharedMaps {
 	return &SharedMaps{first: state.New(), made: map[uint64]made{}, data: map[uint64][]byte{}}
 }
 
-// step is Map.Next, done once.
-func (s *SharedMaps) step(m *state.Map, index uint64, encoded []byte) (*state.Map, state.Result, error) {
+// FirstMap returns the map before any command.
+func (s *SharedMaps) FirstMap() *state.Map {
+	if s == nil {
+		return state.New()
+	}
+	return s.first
+}
+
+// NextMap is Map.Next, done once.
+func (s *SharedMaps) NextMap(m *state.Map, index uint64, encoded []byte) (*state.Map, state.Result, error) {
+	if s == nil {
+		return m.Next(index, encoded)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if x, ok := s.made[index]; ok && x.from == m && bytes.Equal(x.command, encoded) {
@@ -53,9 +63,11 @@ func (s *SharedMaps) step(m *state.Map, index uint64, encoded []byte) (*state.Ma
 	return next, res, err
 }
 
-// same is a map that was made already and equals one that was read from a snapshot; m when there is
-// none.
-func (s *SharedMaps) same(m *state.Map) *state.Map {
+// SameMap returns a map that was made already and equals m, or else m.
+func (s *SharedMaps) SameMap(m *state.Map) *state.Map {
+	if s == nil {
+		return m
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	x, ok := s.made[m.Index]

@@ -1,4 +1,4 @@
-package consensus
+package memlog
 
 import (
 	"bytes"
@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 )
 
 // memorySnapshot has the bytes of a snapshot's two files.
@@ -18,7 +20,7 @@ type memorySnapshot struct {
 	meta, data []byte
 }
 
-func (m *Memory) snapshotIDs() (ids []string, err error) {
+func (m *Memory) SnapshotIDs() (ids []string, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, s := range m.snaps {
@@ -38,26 +40,26 @@ func (m *Memory) snapshot(id string) (memorySnapshot, error) {
 	return memorySnapshot{}, &fs.PathError{Op: "open", Path: id, Err: fs.ErrNotExist}
 }
 
-func (m *Memory) snapshotMeta(id string) ([]byte, error) {
+func (m *Memory) SnapshotMeta(id string) ([]byte, error) {
 	s, err := m.snapshot(id)
 	return s.meta, err
 }
 
-func (m *Memory) snapshotData(id string) (io.ReadCloser, error) {
+func (m *Memory) SnapshotData(id string) (io.ReadCloser, error) {
 	s, err := m.snapshot(id)
 	return io.NopCloser(bytes.NewReader(s.data)), err
 }
 
-func (m *Memory) sealSnapshot(string) error { return nil }
+func (m *Memory) SealSnapshot(string) error { return nil }
 
-func (m *Memory) setSnapshotAside(id string) error {
+func (m *Memory) SetSnapshotAside(id string) error {
 	m.rename(func() {
 		m.snaps = slices.DeleteFunc(m.snaps, func(s memorySnapshot) bool { return s.id == id })
 	})
 	return nil
 }
 
-func (m *Memory) createSnapshot(meta raft.SnapshotMeta, _ raft.Transport) (raft.SnapshotSink, error) {
+func (m *Memory) CreateSnapshot(meta raft.SnapshotMeta, _ raft.Transport) (raft.SnapshotSink, error) {
 	meta.ID = fmt.Sprintf("%d-%d-%d", meta.Term, meta.Index, time.Now().UnixMilli())
 	return &memorySink{m: m, meta: meta}, m.write(func() {})
 }
@@ -82,7 +84,7 @@ func (k *memorySink) Close() error {
 		return nil
 	}
 	k.ended, k.meta.Size = true, int64(k.Len())
-	meta, err := encodeSnapshotMeta(snapshotMeta{k.meta, be.AppendUint64(nil, crc64.Checksum(k.Bytes(), ecma))})
+	meta, err := medium.EncodeSnapshotMeta(medium.SnapshotMeta{k.meta, be.AppendUint64(nil, crc64.Checksum(k.Bytes(), medium.ECMA))})
 	if err != nil {
 		return err
 	}

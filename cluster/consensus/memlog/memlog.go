@@ -1,6 +1,9 @@
-package consensus
+// Package memlog keeps raft's log and snapshots in memory, on a drive that a test can fill, hang,
+// damage and copy. Only tests import it.
+package memlog
 
 import (
+	"encoding/binary"
 	"io/fs"
 	"slices"
 	"sync"
@@ -8,13 +11,16 @@ import (
 	"syscall"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 )
 
-// Memory is a raft store in memory, on a disk that a simulation can fill, or have hang.
+var be = binary.BigEndian
+
+// Memory is a medium.Medium in memory.
 type Memory struct {
-	Store *raft.InmemStore
-	Snaps raft.SnapshotStore
-	Maps  *SharedMaps // nil: this node makes all maps itself
+	Store       *raft.InmemStore
+	*SharedMaps // nil: this node makes all maps itself
 
 	mu     sync.Mutex // guards what follows, and changes of Store
 	snaps  []memorySnapshot
@@ -26,11 +32,9 @@ type Memory struct {
 	hung atomic.Pointer[chan struct{}] // closed when the log answers again; nil: it does
 }
 
-// NewMemory makes an empty one.
-func NewMemory() *Memory {
-	m := &Memory{Store: raft.NewInmemStore()}
-	m.Snaps = snapshots{m, func() {}}
-	return m
+// New makes an empty one.
+func New() *Memory {
+	return &Memory{Store: raft.NewInmemStore()}
 }
 
 // Memory is about how many bytes the log takes.
@@ -57,8 +61,8 @@ func (m *Memory) Kill() *Memory {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.dead.Store(true)
-	next := NewMemory()
-	next.Store, next.Maps, next.snaps, next.tx, next.absent = m.Store, m.Maps, slices.Clone(m.snaps), m.tx, m.absent
+	next := New()
+	next.Store, next.SharedMaps, next.snaps, next.tx, next.absent = m.Store, m.SharedMaps, slices.Clone(m.snaps), m.tx, m.absent
 	next.SetFull(m.full.Load())
 	return next
 }
@@ -85,28 +89,28 @@ func (m *Memory) takes() (bool, error) {
 	return true, nil
 }
 
-func (m *Memory) load() (c content, tx uint64, err error) {
+func (m *Memory) Load() (c medium.Content, tx uint64, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.absent {
-		return c, 0, &fs.PathError{Op: "open", Path: LogName, Err: fs.ErrNotExist}
+		return c, 0, &fs.PathError{Op: "open", Path: "memory", Err: fs.ErrNotExist}
 	}
 	first, _ := m.Store.FirstIndex()
 	last, _ := m.Store.LastIndex()
 	for i := first; i <= last && i > 0; i++ {
 		if e := new(raft.Log); m.Store.GetLog(i, e) == nil {
 			if e.Index != i {
-				return c, 0, damaged("entry %d is stored as entry %d", e.Index, i)
+				return c, 0, medium.Damaged("entry %d is stored as entry %d", e.Index, i)
 			}
-			c.entries = append(c.entries, e)
+			c.Entries = append(c.Entries, e)
 		}
 	}
-	c.values = map[string][]byte{}
-	for _, k := range append([]string{sealKey}, voteKeys...) {
+	c.Values = map[string][]byte{}
+	for _, k := range append([]string{medium.SealKey}, medium.VoteKeys...) {
 		if n, _ := m.Store.GetUint64([]byte(k)); n != 0 {
-			c.values[k] = be.AppendUint64(nil, n)
+			c.Values[k] = be.AppendUint64(nil, n)
 		} else if v, err := m.Store.Get([]byte(k)); err == nil {
-			c.values[k] = v
+			c.Values[k] = v
 		}
 	}
 	return c, m.tx, nil
@@ -132,56 +136,56 @@ func (m *Memory) rename(f func()) {
 	}
 }
 
-func (m *Memory) open(partial bool) error {
+func (m *Memory) Open(partial bool) error {
 	m.rename(func() { m.absent = partial })
 	return nil
 }
 
-func (m *Memory) complete() error { return m.open(false) }
+func (m *Memory) Complete() error { return m.Open(false) }
 
-func (m *Memory) discard() error { return m.open(true) }
+func (m *Memory) Discard() error { return m.Open(true) }
 
-func (m *Memory) commit(ch change, result content) error {
-	if gate := m.hung.Load(); gate != nil && len(ch.put) > 0 {
+func (m *Memory) Commit(ch medium.Change, result medium.Content) error {
+	if gate := m.hung.Load(); gate != nil && len(ch.Put) > 0 {
 		<-*gate
 	}
-	if m.Maps != nil {
-		m.Maps.share(ch.put)
+	if m.SharedMaps != nil {
+		m.SharedMaps.share(ch.Put)
 	}
 	return m.write(func() { m.apply(ch, result) })
 }
 
-func (m *Memory) apply(ch change, result content) {
-	if n := len(ch.drop); n > 0 {
-		m.Store.DeleteRange(ch.drop[0].Index, ch.drop[n-1].Index)
+func (m *Memory) apply(ch medium.Change, result medium.Content) {
+	if n := len(ch.Drop); n > 0 {
+		m.Store.DeleteRange(ch.Drop[0].Index, ch.Drop[n-1].Index)
 	}
-	m.Store.StoreLogs(ch.put)
-	if ch.key != "" {
-		m.set(ch.key, ch.value)
+	m.Store.StoreLogs(ch.Put)
+	if ch.Key != "" {
+		m.set(ch.Key, ch.Value)
 	}
 	m.tx++
-	m.set(sealKey, result.seal(m.tx))
+	m.set(medium.SealKey, result.Seal(m.tx))
 }
 
 // set stores raft's numbers as numbers too, for code that hands m.Store to raft itself.
 func (m *Memory) set(key string, value []byte) {
 	m.Store.Set([]byte(key), value)
-	if key == termKey || key == voteTermKey {
+	if key == medium.TermKey || key == medium.VoteTermKey {
 		m.Store.SetUint64([]byte(key), be.Uint64(value))
 	}
 }
 
-func (m *Memory) rewrite(c content) error {
+func (m *Memory) Rewrite(c medium.Content) error {
 	return m.write(func() {
 		m.Store = raft.NewInmemStore()
-		for k, v := range c.values {
+		for k, v := range c.Values {
 			m.set(k, v)
 		}
-		m.apply(change{put: c.entries}, c)
+		m.apply(medium.Change{Put: c.Entries}, c)
 	})
 }
 
-func (m *Memory) setAside() (where string, err error) {
+func (m *Memory) SetAside() (where string, err error) {
 	m.rename(m.lose)
 	return "", nil
 }
@@ -190,4 +194,4 @@ func (m *Memory) lose() {
 	m.Store, m.snaps, m.tx, m.absent = raft.NewInmemStore(), nil, 0, true
 }
 
-func (m *Memory) close() {}
+func (m *Memory) Close() {}

@@ -1,4 +1,4 @@
-package consensus
+package memlog
 
 import (
 	"fmt"
@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 )
 
 // Lose removes the log and all snapshots. No process may be using m.
@@ -19,7 +21,7 @@ func (m *Memory) Lose() {
 func (m *Memory) Clone() *Memory {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	clone := NewMemory()
+	clone := New()
 	clone.snaps, clone.tx, clone.absent = slices.Clone(m.snaps), m.tx, m.absent
 	first, _ := m.Store.FirstIndex()
 	last, _ := m.Store.LastIndex()
@@ -28,12 +30,22 @@ func (m *Memory) Clone() *Memory {
 			clone.Store.StoreLog(e)
 		}
 	}
-	for _, k := range append([]string{sealKey}, voteKeys...) {
+	for _, k := range append([]string{medium.SealKey}, medium.VoteKeys...) {
 		if v, err := m.Store.Get([]byte(k)); err == nil {
 			clone.set(k, v)
 		}
 	}
 	return clone
+}
+
+// CutAfter drops the entries after index, as if they had never arrived. No process may be using m.
+func (m *Memory) CutAfter(index uint64) error {
+	c, _, err := m.Load()
+	if err != nil {
+		return err
+	}
+	at, _ := c.Find(index + 1)
+	return m.Commit(medium.Change{Drop: c.Entries[at:]}, medium.Content{Entries: c.Entries[:at], Values: c.Values})
 }
 
 // Flip flips a random bit of an entry, of the term or the vote, or of a snapshot, and says of
@@ -74,7 +86,7 @@ func (m *Memory) flipEntry(rng *rand.Rand) string {
 }
 
 func (m *Memory) flipVote(rng *rand.Rand) string {
-	key := voteKeys[rng.IntN(len(voteKeys))]
+	key := medium.VoteKeys[rng.IntN(len(medium.VoteKeys))]
 	v, _ := m.Store.Get([]byte(key))
 	if len(v) == 0 {
 		return ""
