@@ -455,6 +455,31 @@ func TestR20WritesToWhatIsStillToBeCopied(t *testing.T) {
 	})
 }
 
+// A write arrives before a returning node has listed its objects. If the node applied it, its stale
+// object would have the newest version, and would not be copied.
+func TestR20WriteBeforeTheObjectsAreListed(t *testing.T) {
+	withOne(t, world.Options{}, func(t *testing.T, r *one) {
+		d := r.others[0]
+		d.Kill()
+		r.write(10, 2)
+		var asked atomic.Bool
+		group := uint32(r.Map().GroupFor(r.Map().Working("d"), uint32(r.index)))
+		r.when(func(m *world.Message) world.Fate {
+			if m.Kind != wire.KindUnitList || m.Answer || m.To != d.Host || m.Group != group {
+				return world.Arrives
+			}
+			asked.Store(true)
+			return world.Fate(time.Second)
+		})
+		d.Start()
+		r.Until(time.Minute, "the primary asks for the list", asked.Load)
+		r.write(0, 3)
+		r.Until(time.Minute, "it is back", r.WholeNow)
+		r.when(nil)
+		r.Whole()
+	})
+}
+
 // All restart: until one of them serves again, nobody gives a copy up, though no set names what
 // they are now.
 func TestR21NoCopyIsGivenUpEarly(t *testing.T) {
