@@ -2,10 +2,12 @@ package simulation
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -14,13 +16,17 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vdi/offline"
 )
 
-var imageSeeds = flag.Int("sim.images", 6, "how many seeds of TestOldImages")
+var (
+	imageSeeds      = flag.Int("sim.images", 6, "how many seeds of TestOldImages")
+	codedImageSeeds = flag.Int("sim.coded-images", 0, "how many seeds of TestCodedOldImages")
+)
 
 // TestOldImages puts any minority or majority of the nodes back to older images, and then acts as
 // an operator who follows the status. No node with newer flushed data may be overwritten unasked
@@ -29,14 +35,22 @@ var imageSeeds = flag.Int("sim.images", 6, "how many seeds of TestOldImages")
 // It has a driver of its own, because the histories that TestSimulation checks cannot go back in
 // time. -sim.seed, -sim.repeat and -sim.first choose its seeds too.
 func TestOldImages(t *testing.T) {
-	first := *simFirst
-	if first == 0 {
-		first = 1_000_000 + rand.Uint64N(1e9)
+	runOldImages(t, cmp.Or(*simFirst, 1_000_000+rand.Uint64N(1e9)), *imageSeeds, false)
+}
+
+// TestCodedOldImages encodes each write. It is one of the long tests.
+func TestCodedOldImages(t *testing.T) {
+	if *codedImageSeeds == 0 && *simSeed == 0 {
+		t.Skip("no -sim.coded-images")
 	}
+	runOldImages(t, cmp.Or(*simFirst, 300), *codedImageSeeds, true)
+}
+
+func runOldImages(t *testing.T, first uint64, count int, coded bool) {
 	seeds := slices.Repeat([]uint64{*simSeed}, *simRepeat)
 	if *simSeed == 0 {
 		seeds = nil
-		for i := range *imageSeeds {
+		for i := range count {
 			seeds = append(seeds, first+uint64(i))
 		}
 	}
@@ -48,10 +62,13 @@ func TestOldImages(t *testing.T) {
 			s := &imageRun{r: rand.New(rand.NewPCG(seed, 57))}
 			defer runs.addRun(&s.seen)
 			o := world.Options{Seed: seed, Nodes: 3 + s.r.IntN(4), Copies: 2 + s.r.IntN(2), Groups: 8, Disks: 1 + s.r.IntN(2), Secure: s.r.IntN(4) == 0}
-			t.Logf("replay with: go test ./cluster/simulation -run TestOldImages -sim.seed=%d", seed)
+			if coded {
+				s.code = &state.Coding{Data: 2, Parity: min(o.Nodes-2, o.Copies-1)}
+			}
+			t.Logf("replay with: go test ./cluster/simulation -run %s -sim.seed=%d", path.Dir(t.Name()), seed)
 			world.Run(t, o, func(t *testing.T, w *world.World) {
 				s.t, s.w = t, w
-				s.note("%d nodes, %d copies, %d drives each, secure: %v", o.Nodes, o.Copies, o.Disks, o.Secure)
+				s.note("%d nodes, %d copies, %d drives each, secure: %v, code: %v", o.Nodes, o.Copies, o.Disks, o.Secure, s.code)
 				s.run()
 			})
 		})
@@ -73,6 +90,7 @@ type imageRun struct {
 	w    *world.World
 	r    *rand.Rand
 	seen tally
+	code *state.Coding // nil: the VDI has plain copies
 
 	restored, newer []*world.Machine
 	holders         [imageObjects][]*world.Machine // the newer machines that have each object
@@ -87,7 +105,8 @@ func (s *imageRun) note(format string, args ...any) {
 
 func (s *imageRun) run() {
 	w := s.w
-	w.Create(imageVDI, imageObjects*client.ObjectSize)
+	w.Propose(&state.Command{CreateVDI: &state.CreateVDI{Name: imageVDI, Size: imageObjects * client.ObjectSize, Code: s.code}})
+	w.Whole()
 	s.mustWrite(beforeImage)
 	images := s.takeImages()
 	s.goOn()
@@ -109,13 +128,17 @@ func (s *imageRun) run() {
 		s.seen.add("no fork")
 	}
 	s.repair()
-	w.Whole()
+	w.Until(5*time.Minute, "every group is whole", w.WholeNow)
 	w.Until(time.Minute, "all nodes have the same map", w.Agree)
 	for i, got := range s.read() {
 		if len(s.holders[i]) > 0 && got != afterImage {
 			s.t.Errorf("object %d reads %q, although %s had %q", i, got, hostsOf(s.holders[i]), afterImage)
 		}
 	}
+	if s.code != nil { // the comparison reports lost blocks until they are overwritten
+		s.mustWrite(afterImage)
+	}
+	w.Whole()
 }
 
 func (s *imageRun) where(f func(*world.Machine) bool) []*world.Machine {
@@ -170,7 +193,7 @@ func (s *imageRun) goOn() {
 		s.seen.add("some restarted since the image")
 	}
 	s.mustWrite(afterImage)
-	if s.r.IntN(3) == 0 {
+	if s.r.IntN(3) == 0 && s.code == nil { // a snapshot would keep the blocks that are given up
 		w.Snapshot(imageVDI, "today")
 	}
 	w.Pass(70 * time.Second) // the limit in docs/design/lineage.md
@@ -183,6 +206,10 @@ func (s *imageRun) restore(images map[*world.Machine]world.Image) {
 	for i := range s.holders {
 		g := m.Group(m.GroupFor(m.Working(imageVDI), uint32(i)))
 		s.holders[i] = slices.DeleteFunc(slices.Clone(s.newer), func(x *world.Machine) bool { return !slices.Contains(g.InSync, x.Node().Self()) })
+		shards := s.where(func(x *world.Machine) bool { return slices.Contains(s.newer, x) && g.HoldsShards(x.Node().Self().Node) })
+		if s.code != nil && len(shards) < s.code.Data {
+			s.holders[i] = nil
+		}
 	}
 	down := slices.Clone(s.restored)
 	for _, x := range s.newer {
@@ -234,25 +261,43 @@ func (s *imageRun) open(f func(*vdi.Stream) error) error {
 }
 
 func (s *imageRun) write(fill byte) error {
-	return s.open(func(d *vdi.Stream) error {
+	size := 4096
+	if s.code != nil {
+		size *= 64 // the encoder leaves less alone
+	}
+	err := s.open(func(d *vdi.Stream) error {
 		for i := range int64(imageObjects) {
-			if _, err := d.WriteAt(bytes.Repeat([]byte{fill}, 4096), i*client.ObjectSize); err != nil {
+			if _, err := d.WriteAt(bytes.Repeat([]byte{fill}, size), i*client.ObjectSize); err != nil {
 				return err
 			}
 		}
 		return d.Flush()
 	})
+	if err == nil && s.code != nil {
+		for _, m := range s.where(serves) {
+			n := m.Node()
+			n.Erasure().Compact(s.w.Ctx, n.Map().Working(imageVDI).Root, nil, func(replica.CheckProgress) {})
+		}
+	}
+	return err
 }
 
 func (s *imageRun) mustWrite(fill byte) {
 	if err := s.write(fill); err != nil {
 		s.t.Fatalf("write %q: %v", fill, err)
 	}
+	if s.code != nil {
+		s.w.Whole()
+		s.seen.add("a write is encoded")
+	}
 }
 
 func (s *imageRun) read() (fills [imageObjects]byte) {
 	err := s.open(func(d *vdi.Stream) error {
 		for i := range fills {
+			if s.code != nil && len(s.holders[i]) == 0 {
+				continue // too few shards may be left of either history
+			}
 			if _, err := d.ReadAt(fills[i:i+1], int64(i)*client.ObjectSize); err != nil {
 				return err
 			}
@@ -271,13 +316,18 @@ func (s *imageRun) checkForked(forked []*world.Machine) {
 	if !slices.Equal(forked, s.newer) {
 		s.t.Fatalf("%s are forked, and %s are newer", hostsOf(forked), hostsOf(s.newer))
 	}
+	if s.code != nil { // one machine has too few shards
+		s.checkOffline(s.newer...)
+		return
+	}
 	for _, m := range s.newer {
 		s.checkOffline(m)
 	}
 }
 
-func (s *imageRun) checkOffline(m *world.Machine) {
-	view, err := s.w.OfflineImage(m)
+func (s *imageRun) checkOffline(machines ...*world.Machine) {
+	m := machines[0]
+	view, err := s.w.OfflineImage(machines...)
 	if err != nil {
 		s.t.Fatalf("open the drives of %s: %v", m.Host, err)
 	}
@@ -380,6 +430,27 @@ func (s *imageRun) repair() {
 	}
 	s.replace(refused)
 	s.force()
+	if s.code != nil {
+		s.giveUpStripes()
+	}
+}
+
+// giveUpStripes follows the status where the restored holders took too many shards with them.
+func (s *imageRun) giveUpStripes() {
+	for i := 0; i < 10 && (i == 0 || !s.w.WholeNow()); i++ {
+		s.w.Pass(10 * time.Second)
+		if st, err := s.where(serves)[0].Admin().Status(s.w.Ctx); err == nil {
+			s.forceIfAdvised(st.Next)
+		}
+	}
+}
+
+func (s *imageRun) forceIfAdvised(advice string) {
+	if strings.Contains(advice, "recover force") {
+		_, err := s.where(serves)[0].Admin().ForceRecovery(s.w.Ctx, manage.ForceRequest{})
+		s.note("force, as advised: %v", err)
+		s.seen.add("stripes are given up")
+	}
 }
 
 // replace gives machines empty drives, and removes their old nodes.
@@ -387,11 +458,18 @@ func (s *imageRun) replace(list []*world.Machine) {
 	w := s.w
 	for _, m := range list {
 		s.note("%s is removed, and returns empty", m.Host)
+		began := time.Now()
 		w.Until(5*time.Minute, m.Host+" is removed", func() bool {
+			if time.Since(began) > 15*time.Minute {
+				s.t.Fatalf("%s cannot be removed", m.Host)
+			}
 			s.force()
 			_, err := s.where(serves)[0].Admin().RemoveNode(w.Ctx, manage.NodeRequest{Node: m.Host + world.Port})
 			if err != nil {
 				s.note("%v", err)
+				if s.code != nil {
+					s.forceIfAdvised(err.Error())
+				}
 				w.Pass(30 * time.Second)
 			}
 			return err == nil
