@@ -34,8 +34,8 @@
 // sending heartbeats. A store that has failed once is not used again, and Config.Fatal is called.
 //
 // Damage: the log and the snapshots have checksums (package medium), and are verified at each
-// start and by [Consensus.Scrub]. A node that cannot use its log fetches it from the others, and does not
-// vote meanwhile (fetch.go). [Consensus.Compare] checks the map against the other nodes' maps.
+// start and by [Consensus.Scrub]. A node that cannot use its log fetches it from the others, and
+// does not vote meanwhile (fetch.go). [Consensus.Compare] checks the map against other nodes' maps.
 //
 // Forks: a node follows and elects only nodes whose log contains what it knows to be committed
 // (lineage.go). So a majority that was restored from old images cannot overwrite it.

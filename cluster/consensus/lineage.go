@@ -188,10 +188,17 @@ func (c *Consensus) checkSender(from raft.RPCHeader, encoded []byte, leads bool,
 	case shown.Contains(own) && shown.Contains(kept):
 		return nil
 	// A deposed leader or a lagging candidate also lacks commands, but contradicts none.
-	case agreed.Conflicts(own), shown.Contains(own), leads && len(shown.Marks) == 0:
+	case agreed.Conflicts(own) && (leads || branchedLater(agreed, own)), shown.Contains(own), leads && len(shown.Marks) == 0:
 		c.noteFork(from, shown.MarkAt(min(shown.Index, kept.Index)))
 	}
 	return errLacking
+}
+
+// branchedLater reports whether a is the one of two conflicting histories that was restored. A
+// forked node campaigns too, and must not make a restored node without a leader look forked.
+func branchedLater(a, b state.History) bool {
+	end := min(a.Index, b.Index)
+	return a.MarkAt(end).At >= b.MarkAt(end).At
 }
 
 func (c *Consensus) noteFork(from raft.RPCHeader, theirs state.Mark) {

@@ -17,7 +17,7 @@ import (
 
 func historyOf(numbers ...uint64) (h state.History) {
 	for i, number := range numbers {
-		h = h.Then(uint64(i+1), number, time.Unix(1e9, 0))
+		h = h.Then(uint64(i+1), number, time.Unix(1e9+int64(number), 0)) // higher numbers lead later
 	}
 	return h
 }
@@ -75,6 +75,7 @@ func TestL1Senders(t *testing.T) {
 	}{
 		"a current candidate":  {shows(0, 9, 7, 7, 8), false, false},
 		"a lagging candidate":  {shows(2, 9, 7, 7), true, false},
+		"a forked candidate":   {shows(4, 9, 7, 7, 7, 7), true, false},
 		"a restored candidate": {shows(5, 9, 7, 9, 9, 9, 9), true, true},
 	} {
 		n := follower(t, 3, 7, 7, 8, 8)

@@ -84,7 +84,7 @@ func (k *memorySink) Close() error {
 		return nil
 	}
 	k.ended, k.meta.Size = true, int64(k.Len())
-	meta, err := medium.EncodeSnapshotMeta(medium.SnapshotMeta{k.meta, be.AppendUint64(nil, crc64.Checksum(k.Bytes(), medium.ECMA))})
+	meta, err := medium.EncodeSnapshotMeta(medium.SnapshotMeta{SnapshotMeta: k.meta, CRC: be.AppendUint64(nil, crc64.Checksum(k.Bytes(), medium.ECMA))})
 	if err != nil {
 		return err
 	}
