@@ -25,3 +25,14 @@ func TestEveryWayWithoutLossComesBeforeForce(t *testing.T) {
 		}
 	}
 }
+
+func TestUpgradeComesBeforeForce(t *testing.T) {
+	for level, want := range map[int]bool{3: true, 4: false} {
+		next := diagnose(situation(func(f *facts) {
+			f.nodes[0].Self.Level, f.nodes[0].Self.Shards = level, []manage.ShardGroup{{Unreadable: 1}}
+		})).next
+		if strings.HasPrefix(next, "upgrade 10.0.0.1:7000") != want {
+			t.Errorf("level %d: %s", level, next)
+		}
+	}
+}

@@ -38,8 +38,17 @@ func (f *facts) undecodable() diagnosis {
 	if d.next == "" {
 		d.next = "bring back the drives that failed"
 	}
+	if i := slices.IndexFunc(f.nodes, needsWholeShards); i >= 0 {
+		d.next = fmt.Sprintf("upgrade %s, whose release cannot read around bad sectors in several shards; if reads still wait, %s", f.nodes[i].Addr(), d.next)
+	}
 	d.next += orForce
 	return d
+}
+
+// needsWholeShards reports whether n has given up on stripes that a primary of level 4 may read
+// block by block (E7).
+func needsWholeShards(n Node) bool {
+	return n.Self != nil && n.Self.Level < 4 && manage.SumShards(n.Self.Shards).Unreadable > 0
 }
 
 // lostStripes is the diagnosis of a cluster that runs, but cannot read some encoded blocks.
