@@ -23,6 +23,7 @@ func (n *Node) RescuePending() rescue.Pending {
 // RescuePreview asks all nodes, and says what a rescue would do. It changes nothing.
 func (n *Node) RescuePreview(ctx context.Context) (rescue.Preview, error) {
 	p, _, err := n.rescuer.preview(ctx, true)
+	p.Forked = err == nil && n.Fork() != nil
 	return p, err
 }
 

@@ -17,6 +17,7 @@ type Preview struct {
 	AsOf      time.Time `json:"asOf,omitzero" description:"set if the lost nodes had a quorum of their own: writes after this time may be only on them"`
 	Complete  bool      `json:"complete" description:"the lost nodes could change nothing without the survivors"`
 	Begun     bool      `json:"begun" description:"this rescue was interrupted, and would be continued"`
+	Forked    bool      `json:"forked,omitempty" description:"the lost nodes have another history, as after a restore from old images"`
 	Level     int       `json:"level" description:"of the cluster; a rescue raises it to at least 3"`
 
 	Groups   Groups        `json:"groups"`

@@ -372,6 +372,9 @@ func (s *imageRun) keepForked(forked []*world.Machine) {
 	for _, m := range s.restored {
 		m.Stop()
 	}
+	if p, err := here.Admin().RescuePreview(w.Ctx); err == nil && !p.Forked {
+		s.t.Error("the preview advises starting the restored nodes instead")
+	}
 	s.rescue(here)
 	for _, m := range s.restored {
 		s.note("%s starts, and joins", m.Host)

@@ -116,6 +116,10 @@ func rescueWarning(p *rescue.Preview) string {
 	if len(addrs) == 0 {
 		return "The cluster will continue from the newest log that is left."
 	}
+	if p.Forked {
+		return fmt.Sprintf("The cluster will continue from the forked side, without %s. It lacks all that these have written "+
+			"since they were restored. Keep them stopped until the rescue is complete.", strings.Join(addrs, ", "))
+	}
 	return fmt.Sprintf("The cluster will continue without %s. If these can still be started or reached, do that instead: it loses nothing. "+
 		"The rescued cluster lacks all writes that only they have. If they may be running, switch them off first.", strings.Join(addrs, ", "))
 }
