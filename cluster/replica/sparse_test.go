@@ -21,6 +21,7 @@ func TestOneLineForManyGroups(t *testing.T) {
 			}
 			s.say(log, slog.LevelWarn, "gone")
 			time.Sleep(2 * sumFor)
+			synctest.Wait() // sleeping does not order the timer's write before what follows
 		}
 		if text := out.String(); strings.Count(text, "\n") != 4 || strings.Count(text, "groups=2048") != 2 || strings.Count(text, "groups=1\n") != 2 {
 			t.Errorf("%s", text)
