@@ -26,12 +26,17 @@ long_tests() {
   done
 }
 
-# install_for_long NAME...: the race tests of vdi use QEMU's tools.
+# install_for_long NAME...: the race tests of vdi use QEMU's tools. The end-to-end tests in CI's
+# slice need no more than CI has.
 install_for_long() {
-  case " $*" in
-    *" end-to-end/"*) try_install long ;;
-    *" race/"*) try_install ci ;;
-  esac
+  local name set=none
+  for name; do
+    case $name in
+      race/* | end-to-end/nodes/* | end-to-end/security/*) [ $set = long ] || set=ci ;;
+      end-to-end/*) set=long ;;
+    esac
+  done
+  try_install $set
 }
 
 # mutations NAME... expects the tests to catch these deliberate bugs. Each is one result.
