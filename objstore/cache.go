@@ -14,15 +14,18 @@ type tableCache struct {
 	clock []*object
 	hand  int
 
-	count atomic.Int64 // tables in memory
-	bare  atomic.Int64 // and those whose cells are not
-	aged  time.Time    // when cacheAge last went round; the checkpointer's
+	count   atomic.Int64 // tables in memory
+	bare    atomic.Int64 // and those whose cells are not
+	records atomic.Int64 // kept records
+	aged    time.Time    // when cacheAge last went round; the checkpointer's
 }
 
 // tableCost is what a version's table takes in memory.
 const tableCost = BlocksPerObject*8 + 128
 
-func (c *tableCache) bytes() int64 { return c.count.Load()*tableCost + c.bare.Load()*bareCost }
+func (c *tableCache) bytes() int64 {
+	return c.count.Load()*tableCost + c.bare.Load()*bareCost + c.records.Load()*recordCost
+}
 
 func (s *Store) cacheGrew(tables int) { s.tables.count.Add(int64(tables)) }
 
@@ -47,6 +50,7 @@ func (s *Store) cacheRemove(o *object) {
 	c.mu.Unlock()
 	s.cacheGrew(o.t.bare - len(o.t.list))
 	c.bare.Add(-int64(o.t.bare))
+	c.records.Add(-o.t.records.drop())
 }
 
 // passesPerLoad bounds the work of one request. While the cache is full of tables that wait for a

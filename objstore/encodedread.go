@@ -79,6 +79,9 @@ func (g *Group) findEncoded(key Key, chain []VidGen, first, count int, nowait bo
 		p := v.cells[b].pointer()
 		if n := len(runs); n == 0 || !runs[n-1].endsBefore(b, v.vid, p) {
 			runs = append(runs, EncodedRun{First: b, Vid: v.vid, Stripe: p.Stripe(), Place: p.Place(), record: o.t.recordCell(p.Stripe())})
+			if nowait {
+				runs[n].Record = o.t.records.find(&runs[n])
+			}
 		}
 		last := &runs[len(runs)-1]
 		last.CRCs = append(last.CRCs, v.cells[b].sum)
@@ -96,8 +99,12 @@ func (g *Group) addRecords(key Key, runs []EncodedRun, nowait bool) (err error) 
 		r := &runs[i]
 		if k := slices.IndexFunc(runs[:i], func(x EncodedRun) bool { return x.Stripe == r.Stripe }); k >= 0 {
 			r.Record = runs[k].Record
-		} else if r.Record, err = g.readRecord(key, r.Stripe, r.record, nowait); err != nil {
-			return err
+		}
+		if r.Record == nil {
+			if r.Record, err = g.readRecord(key, r.Stripe, r.record, nowait); err != nil {
+				return err
+			}
+			g.keepRecord(key, r)
 		}
 		if r.Place+len(r.CRCs) > r.Record.Blocks() {
 			return &BlockError{Group: g.id, Key: key, Block: r.First, Vid: r.Vid,

@@ -62,6 +62,7 @@ type tables struct {
 	slots  slots
 
 	resolved *resolved // what readers found, for the chain that was asked last
+	records  keptRecords
 
 	durable  Number // version in the catalog
 	namedAt  pos    // the last record that gave a block a slot

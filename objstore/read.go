@@ -377,6 +377,9 @@ func (p *piece) retry(i int, dst []byte) error {
 }
 
 func (p *piece) encodedError(i int) error {
+	if p.nowait { // every read of an encoded block begins here, and nobody sees this error
+		return ErrEncoded
+	}
 	return fmt.Errorf("read object %v block %d: %w", p.key, p.first+i, ErrEncoded)
 }
 
