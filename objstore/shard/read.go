@@ -3,6 +3,7 @@ package shard
 import (
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
@@ -40,7 +41,41 @@ func (d *Dir) Read(id ID, p []byte, off int64) error {
 		f = d.files.keep(id, file, changes, d.drive.OpenFilesMax())
 	}
 	defer f.release()
-	return d.blame(readPages(f.File, id, f.seed, p, off, cached))
+	mode := cached
+	if len(p) >= directBytes && !f.heat.hot(len(p), int(id.Size)) {
+		if readPages(f.File, id, f.seed, p, off, nowait) == nil {
+			return nil
+		}
+		mode = direct
+	}
+	return d.blame(readPages(f.File, id, f.seed, p, off, mode))
+}
+
+const (
+	// A read of this size that misses the page cache bypasses it. That spares the kernel a page
+	// and a copy for each 4 KiB, and makes sequential reads 12 % faster (bench coded-read).
+	// Smaller reads gain more from the kernel's readahead.
+	directBytes = 256 << 10
+
+	heatPeriod = 4 * time.Second
+	heatReads  = 2 // of the whole shard within a period; further ones go through the page cache
+)
+
+// heat counts a file's recent large reads, so that a shard in frequent use still gets cached.
+// Concurrent readers may confuse it, which costs only time.
+type heat struct {
+	since atomic.Int64 // UnixNano
+	bytes atomic.Int64
+}
+
+// hot notes a read of n bytes of a shard of that size.
+func (h *heat) hot(n, size int) bool {
+	now := time.Now().UnixNano()
+	if age := time.Duration(now - h.since.Load()); age < 0 || age > heatPeriod {
+		h.since.Store(now)
+		h.bytes.Store(0)
+	}
+	return h.bytes.Add(int64(n)) > heatReads*int64(size)
 }
 
 // ReadWhole reads a shard from the drive, past the page cache (store rule 14), and verifies its
@@ -82,6 +117,7 @@ type openFile struct {
 	seed uint32
 	refs atomic.Int32
 	next atomic.Int64 // the end of the last Span
+	heat heat
 }
 
 func (f *openFile) release() {
