@@ -235,7 +235,7 @@ func (s *Server) statusOf(m *state.Map, nodes []Node, findings func(*health.View
 	if st.Health.Full < st.Health.Groups {
 		st.Moving = sum(s.samples.progress(time.Now(), m))
 	}
-	f := s.factsOf(m)
+	f := s.factsOf(m, s.thisNode())
 	st.Names = manage.LabelsOf(nodes)
 	f.nodes, f.asked, f.labels, f.mirrors, f.security = nodes, true, st.Names, st.Mirrors, st.Security
 	if m.Formatted() {

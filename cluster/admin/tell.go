@@ -78,13 +78,14 @@ func (s *Server) sayJoined(first state.NodeID) state.NodeID {
 // look finds the condition from what this node knows. It asks only the nodes that may explain why
 // something is missing.
 func (s *Server) look(ctx context.Context) diagnosis {
-	f := s.factsOf(s.node.Map())
+	self := s.thisNode()
+	f := s.factsOf(s.node.Map(), self)
 	switch {
 	case !f.m.Formatted() && f.cluster != "":
 		f.nodes = s.strangers(ctx)
 	case !f.m.Formatted() || f.m.ShutDown:
 	case f.lease:
-		f.nodes = append(s.lookAtMissing(ctx, f), s.thisNode())
+		f.nodes = append(s.lookAtMissing(ctx, f), self)
 	default:
 		f.nodes = slices.DeleteFunc(nodesOf(f.m), func(n Node) bool { return !slices.Contains(f.voters, n.UUID) })
 		s.askEach(ctx, f.nodes)
@@ -92,9 +93,8 @@ func (s *Server) look(ctx context.Context) diagnosis {
 	return diagnose(f)
 }
 
-// factsOf is what this node knows without asking others.
-func (s *Server) factsOf(m *state.Map) *facts {
-	n := s.thisNode()
+// factsOf is what this node, n, knows without asking others.
+func (s *Server) factsOf(m *state.Map, n Node) *facts {
 	join := s.joinFaults()
 	return &facts{now: time.Now(), m: m, cluster: s.node.Cluster(), lease: n.Self.Lease, voters: s.node.Voters(), waits: n.Self.Waits, since: s.since(),
 		join: join, rescue: s.rescuePending(), split: s.can.RescueSplit(), secure: s.securityStep() >= state.PreferTLS, slow: n.Self.SlowNodes, slowDrives: slowDrivesOf(n), detours: n.Self.Detours,
