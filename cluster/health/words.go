@@ -3,7 +3,6 @@ package health
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -195,12 +194,5 @@ func Some(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-var plainWord = regexp.MustCompile(`^[\w./:@%+=,-]+$`)
-
 // Quote makes one word of a shell's command from a text.
-func Quote(word string) string {
-	if plainWord.MatchString(word) {
-		return word
-	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-}
+func Quote(word string) string { return state.Quote(word) }

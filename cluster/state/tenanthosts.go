@@ -53,14 +53,16 @@ func (m *Map) tenantOfHost(nqn string) *Tenant {
 // CheckHost refuses a host that does not belong to the user's tenant. It does not tell whose it is.
 func (m *Map) CheckHost(u *User, nqn string) error {
 	if m.Tenant(u.Tenant).Host(nqn) == nil {
-		return refuse(Denied, "host %.240q does not belong to tenant %s: an operator can add it with `sheep tenant host add`", nqn, u.Tenant)
+		return refuse(Denied, "host %.240q does not belong to tenant %s: an operator can add it with `sheep tenant host add %s %s`",
+			nqn, u.Tenant, u.Tenant, Quote(nqn))
 	}
 	return nil
 }
 
 func (m *Map) checkTenantGrant(u *User, c *GrantHost) error {
 	if h := m.Tenant(u.Tenant).Host(c.Host); h != nil && c.NoAuth && !h.NoAuth {
-		return refuse(Denied, "host %s must authenticate: an operator can exempt it with `sheep tenant host add --no-auth`", c.Host)
+		return refuse(Denied, "host %s must authenticate: an operator can exempt it with `sheep tenant host add %s %s --no-auth`",
+			c.Host, u.Tenant, Quote(c.Host))
 	}
 	return m.CheckHost(u, c.Host)
 }
