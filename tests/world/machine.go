@@ -347,12 +347,12 @@ func (w *World) Kill(how Way, machines ...*Machine) {
 		machines = w.Machines()
 	}
 	w.mu.Lock()
-	ended := map[*Machine]*process{}
+	ended, drivesEnded := map[*Machine]*process{}, make(chan struct{})
 	// first: a primary that finds the others gone would have them agreed out of its sets
 	for _, m := range machines {
 		if m.process != nil {
 			m.process.dead.Store(true)
-			m.raft = m.raft.Kill()
+			m.raft = m.raft.Kill(drivesEnded)
 		}
 	}
 	for _, m := range machines {
@@ -375,6 +375,7 @@ func (w *World) Kill(how Way, machines ...*Machine) {
 		}
 		m.thaw()
 	}
+	close(drivesEnded)
 	w.mu.Unlock()
 	for m, p := range ended {
 		if self := p.Self(); how == Kill && self.Node != state.NoNode {

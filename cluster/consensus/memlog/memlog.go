@@ -24,8 +24,9 @@ type Memory struct {
 
 	mu     sync.Mutex // guards what follows, and changes of Store
 	snaps  []memorySnapshot
-	tx     uint64 // counts transactions, as bbolt does
-	absent bool   // there is no log, or only a partial one
+	tx     uint64          // counts transactions, as bbolt does
+	absent bool            // there is no log, or only a partial one
+	ended  <-chan struct{} // as given to Kill
 
 	full atomic.Bool
 	dead atomic.Bool                   // the process that uses it was killed
@@ -57,9 +58,13 @@ func (m *Memory) SetFull(full bool) { m.full.Store(full) }
 
 // Kill ends the process that uses it: what that still writes goes nowhere. The next process gets
 // what is returned, with all that was written before.
-func (m *Memory) Kill() *Memory {
+//
+// Such a write returns only when ended is closed. Until then the process may still reach its other
+// drives, and must not act on an entry that no log has.
+func (m *Memory) Kill(ended <-chan struct{}) *Memory {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.ended = ended
 	m.dead.Store(true)
 	next := New()
 	next.Store, next.SharedMaps, next.snaps, next.tx, next.absent = m.Store, m.SharedMaps, slices.Clone(m.snaps), m.tx, m.absent
@@ -119,10 +124,14 @@ func (m *Memory) Load() (c medium.Content, tx uint64, err error) {
 // write runs f unless the process is dead or the drive is full.
 func (m *Memory) write(f func()) error {
 	m.mu.Lock()
-	defer m.mu.Unlock()
 	ok, err := m.takes()
 	if ok {
 		f()
+	}
+	ended := m.ended
+	m.mu.Unlock()
+	if ended != nil {
+		<-ended
 	}
 	return err
 }
