@@ -51,7 +51,7 @@ type Config struct {
 
 	// Observe, if not nil, is called for each request that a Device has answered. It must be quick.
 	Observe func(subsystem string, op block.Op, length uint64, took time.Duration, failed bool)
-	// Refused, if not nil, is called when a host is refused for good: by Lookup, or because its
+	// Refused, if not nil, is called when a host is refused permanently: by Lookup, or because its
 	// authentication failed. The names are valid by CheckNQN, but not proven.
 	Refused func(remote net.Addr, subsystem, host string, err error)
 }

@@ -91,7 +91,7 @@ func (c *controller) join(q *queue) bool {
 	return true
 }
 
-// final reports whether an error of the Backend refuses a host for good.
+// final reports whether an error of the Backend refuses a host permanently.
 func final(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission)
 }

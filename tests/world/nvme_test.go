@@ -100,9 +100,9 @@ func TestExportsFailOver(t *testing.T) {
 			return manage.MaintenanceRequest{Node: m.Host + Port}
 		}
 		for i, step := range []struct {
-			name        string
-			within      time.Duration
-			cause, mend func(m *Machine)
+			name          string
+			within        time.Duration
+			cause, repair func(m *Machine)
 		}{
 			{"a move", time.Second, func(m *Machine) {
 				if _, err := m.Admin().MoveExport(w.Ctx, manage.MoveExportRequest{Name: "db", Node: w.Others(m)[0].Host + Port}); err != nil {
@@ -126,7 +126,7 @@ func TestExportsFailOver(t *testing.T) {
 			step.cause(old)
 			d.works(step.within, byte(2+i), "after "+step.name)
 			next := w.Holder("db")
-			step.mend(old)
+			step.repair(old)
 			w.Whole()
 			if d.awaitPaths(3); next == old || w.Holder("db") != next {
 				t.Fatalf("after %s the export has not moved once", step.name)
