@@ -3,7 +3,7 @@ package objstore
 import "github.com/sheepdog-go/sheepdog/objstore/stripe"
 
 // An object keeps the records that its readers used last, for as long as it keeps its tables. That
-// makes small reads of encoded blocks a fifth faster (bench coded-read).
+// makes small reads of encoded blocks 10 to 25 % faster (bench coded-read).
 //
 // Only calls that must not wait use them. A call that may wait reads the record again, so it still
 // finds a rotten one.
