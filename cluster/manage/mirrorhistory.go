@@ -102,7 +102,7 @@ func (m *Manager) promoteTo(ctx context.Context, before *state.Map, cmd state.Co
 		return err
 	}
 	o := momentOf(moment)
-	m.warn("", "The data is from %s. The later data stays in the snapshots %sTIME until you delete them.", secondOf(o.Time), state.PromotionTagPrefix)
+	m.warn("", "The data is from %s. The later data stays in snapshots whose tags begin with %q, until you delete them.", secondOf(o.Time), state.PromotionTagPrefix)
 	if o.Deleted > 0 {
 		m.warn("", "Warning: the set lacks %s of that moment, whose snapshots were deleted or released at this site.", units.Count(o.Deleted, "VDI", "VDIs"))
 	}
