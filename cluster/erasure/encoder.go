@@ -123,11 +123,11 @@ func (svc *Service) Unencodable(id state.GroupID) map[objstore.Vid]int64 {
 func (svc *Service) encode() {
 	for pause := beat.Rest; svc.rt.Sleep(beat.Until(pause)); {
 		m, self := svc.rt.Map(), svc.rt.Self()
-		coded := slices.ContainsFunc(m.Pools, func(p *state.Pool) bool { return p.Removed == nil && p.Code.Encodes() })
-		if svc.rt.WatchDrives(m, coded); !coded {
+		if !svc.rt.HasCodes() {
 			pause = beat.Rest
 			continue
 		}
+		svc.rt.WatchDrives(m)
 		pause = min(encodePause, max(m.Settings.EncodeDelay(), encodePauseMin))
 		for _, sg := range m.Groups {
 			if sg.Primary != self || !m.CodeOf(sg.ID).Encodes() {

@@ -48,6 +48,11 @@ type codes struct {
 	encoded moment      // when a group last encoded blocks
 }
 
+// follow is called before a map is used, so that no write is refused for lack of this knowledge.
+func (c *codes) follow(m *state.Map) {
+	c.active.Store(slices.ContainsFunc(m.Pools, func(p *state.Pool) bool { return p.Removed == nil && p.Code.Encodes() }))
+}
+
 // moment is a time that goroutines share. The zero value is long ago.
 type moment struct{ at atomic.Pointer[time.Time] }
 
@@ -148,12 +153,9 @@ func (l *leading) keepsReserve(en *entry) error {
 }
 
 // WatchDrives updates the flags that acknowledgements carry, which keeps their cost out of writes.
-// The encoder calls it before each scan; coded says that some pool has a code.
-func (rt *Runtime) WatchDrives(m *state.Map, coded bool) {
+// The encoder calls it before each scan.
+func (rt *Runtime) WatchDrives(m *state.Map) {
 	e := rt.e
-	if e.codes.active.Store(coded); !coded {
-		return
-	}
 	for _, x := range e.disks.rooms.Range {
 		r, flags := x.(*driveRoom), uint32(0)
 		if r.store.Err() != nil {
@@ -229,5 +231,5 @@ func (l *leading) gainsRoom() bool {
 	return l.coder != nil && (l.coder.Status().FreesSoon || l.encoded.within(GainLag))
 }
 
-// HasCodes reports whether the cluster had a pool with a code when the encoder last looked.
+// HasCodes reports whether the cluster has a pool with a code.
 func (rt *Runtime) HasCodes() bool { return rt.e.codes.active.Load() }

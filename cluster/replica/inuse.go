@@ -63,6 +63,7 @@ func (e *Engine) MapChanged(m *state.Map) {
 		e.formatted()
 	}
 	dirChanged := !sameVDIs(m.VDIs, old.m.VDIs)
+	e.codes.follow(m)
 	e.inUse.cur.Store(newView(m, old))
 	if !sameNodes(m.Nodes, old.m.Nodes) {
 		e.nodesChanged(m)

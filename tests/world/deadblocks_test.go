@@ -253,3 +253,30 @@ func TestPreallocWarnsWhereItReservesNothing(t *testing.T) {
 		create(manage.CreateRequest{Name: "copies", Copies: 3}, "")
 	})
 }
+
+// A node may lead a group before its encoder has looked at the cluster map.
+func TestAWriteWaitsForRoomOnAPrimaryThatHasJustStarted(t *testing.T) {
+	Run(t, Options{Nodes: 5, Groups: 1}, func(t *testing.T, w *World) {
+		v := w.tight("2:1", 4, 1)
+		g := w.Map().PoolGroups(1)[0]
+		replicas := []*Machine{w.machineOfNode(g.Target[0]), w.machineOfNode(g.Target[1])}
+		if err := v.disk.Close(); err != nil {
+			t.Fatal(err)
+		}
+		other := slices.IndexFunc(w.Machines(), func(m *Machine) bool { return !slices.Contains(replicas, m) })
+		v.disk = w.Machine(other).Disk("vm")
+		for _, m := range replicas {
+			w.leaveWritable(m, -8<<20)
+		}
+		w.Kill(Kill, replicas...)
+		w.Pass(5 * time.Second)
+		for _, m := range replicas {
+			m.Start()
+		}
+		began := time.Now()
+		if !v.overwrite(0, 1<<20) && time.Since(began) < 10*time.Second {
+			t.Errorf("the write was refused after %v", time.Since(began))
+		}
+		v.disk.Holds(v.want, 0, "after the write")
+	})
+}
