@@ -88,6 +88,24 @@ func (c *census) tallyNames(known []objstore.ObjectInfo) {
 		}
 		c.excess += len(stripes)
 	}
+	c.doubtGaps()
+}
+
+// doubtGaps has the records decide if stripes without one could explain all missing shards. An
+// encoding that was broken off leaves such a stripe, and that is no damage. Many gaps are reported
+// at once, since their surveys would have to wait.
+func (c *census) doubtGaps() {
+	var gapped []*object
+	for i := range c.objects {
+		if o := &c.objects[i]; o.missing > 0 {
+			if gapped = append(gapped, o); len(gapped) > min(c.excess, surveysFree) {
+				return
+			}
+		}
+	}
+	for _, o := range gapped {
+		o.unclear = true
+	}
 }
 
 // forgetTroubles drops what the primary remembers of objects that are gone or well again.
