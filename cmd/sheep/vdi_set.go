@@ -151,7 +151,7 @@ func (s *shell) alterCopy(original bool) cli.ActionFunc {
 		case style(c) == output.Text:
 			s.printf("%s has %s%s.\n", change.Subject(name), change.Redundancy(change.Copies), manage.OnDrives(change.Class))
 			if change.Encoding != (manage.Encoding{}) {
-				s.printf("Its data is encoded in the background. `sheep vdi compact` does that now.\n")
+				s.printf("Its data is encoded in the background. `sheep vdi compact %s` does that now.\n", state.Quote(name))
 			}
 		}
 		return nil
