@@ -1,7 +1,7 @@
 package replica
 
 import (
-	"fmt"
+	"errors"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -24,7 +24,7 @@ func (l *leading) suspect(m *member) {
 		return
 	}
 	if m.joiner != nil {
-		m.joiner.fail(fmt.Errorf("node %d does not answer", m.Node))
+		m.joiner.fail(errors.New("the node does not answer"))
 	}
 	if m.membership == inSync {
 		m.membership = suspected
