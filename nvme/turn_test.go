@@ -43,6 +43,7 @@ func TestNV1DataAfterTheTurnIsRefused(t *testing.T) {
 			admin.expectStatus(proto.OK)
 			admin.send(event, nil, 0)
 		}
+		settle() // the next turn has its proof before the data arrives
 		io.sendData(r2t, fill(1, 16384))
 		io.expectStatus(proto.Inaccessible)
 		r.expect(0, 16384, 2)
