@@ -238,7 +238,8 @@ func (v *sectorVDI) force() {
 func (v *sectorVDI) replace(id state.NodeID, lost []int) (forced bool) {
 	v.w.Propose(&state.Command{NodeOut: &state.NodeOut{Node: id, Drain: true}})
 	v.awaitStatus("the holder is replaced", func(st manage.Status) bool {
-		if st.Survives != nil && st.Survives.Node && forced {
+		onlyLost := st.Shards != nil && st.Shards.Lost > 0 && st.Shards.Missing+st.Shards.Pending+st.Shards.Unreadable == 0
+		if forced && (onlyLost || st.Survives != nil && st.Survives.Node) {
 			v.protected(lost)
 		}
 		if !forced && strings.Contains(st.Next, "recover force") {
