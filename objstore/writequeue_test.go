@@ -64,9 +64,13 @@ func TestRule31ReadsSeeWritesInFlight(t *testing.T) {
 func TestRule31SyncsCoverWritesInFlight(t *testing.T) {
 	for _, files := range []uint32{1, syncfsFrom} {
 		withWriteQueue(t, nil, func(t *testing.T, sim *simfs.FS, cfg Config, s *Store) {
-			for i := range files {
-				queuedWriteOf(t, s, i, fill(1, 4))
-			}
+			func() {
+				s.sync.round.Lock() // a sync in the background would take some of the files first
+				defer s.sync.round.Unlock()
+				for i := range files {
+					queuedWriteOf(t, s, i, fill(1, 4))
+				}
+			}()
 			if err := s.SyncWait(); err != nil {
 				t.Fatal(err)
 			}
