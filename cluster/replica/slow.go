@@ -25,7 +25,8 @@ import (
 // The pause grows each time: a link may carry signs of life and no data.
 //
 // A node can't tell whether it is slow or all others are. So it is told. One that was told, and
-// gets late signs from most others, gives its groups away.
+// gets late signs from most others, gives its groups away. Its clients wait until then, so it is
+// told at once and on every lane: a sign can be seconds behind the data on its lane.
 
 const (
 	slowTicks     = 5           // of tickInterval between two looks
@@ -76,6 +77,7 @@ type signs struct {
 	late  int           // since then
 	good  int           // in time, in a row, while the node is slow
 	until time.Time     // it stays out until then
+	told  time.Time     // when it was last told that it is slow
 	pause time.Duration // how long it stayed out last
 }
 
@@ -135,7 +137,7 @@ func (p *peer) judge(peers []*peer, now time.Time) (slow, back bool) {
 		if s.pause > 0 && now.Sub(s.until) < 10*s.pause { // it returned just now
 			pause = min(2*s.pause, pauseMost)
 		}
-		s.good, s.since, s.next, s.pause, s.until = 0, time.Time{}, now, pause, now.Add(pause)
+		s.good, s.since, s.pause, s.until = 0, time.Time{}, pause, now.Add(pause)
 		p.slow.Store(true)
 	}
 	return slow, back
@@ -144,7 +146,7 @@ func (p *peer) judge(peers []*peer, now time.Time) (slow, back bool) {
 // lookForSlow is the ticker's.
 func (e *Engine) lookForSlow(all []*peer, now time.Time, b *wire.Batch) {
 	busy := e.slow.busy.Swap(false)
-	var peers, ask, slow []*peer
+	var peers, ask, tell, slow []*peer
 	e.slow.mu.Lock()
 	late := 0
 	m := e.agreed()
@@ -170,7 +172,12 @@ func (e *Engine) lookForSlow(all []*peer, now time.Time, b *wire.Batch) {
 			e.log.Info("a slow node has recovered", "node", p.node)
 			e.resyncer.poke()
 		}
-		if s.asked.IsZero() && now.After(s.next) && (busy && len(ask) < signsMax || told || p.slow.Load() || !s.since.IsZero()) {
+		if p.slow.Load() && now.Sub(s.told) >= signPause {
+			s.told, tell = now, append(tell, p)
+		}
+		// until its pause ends, a slow node's link is left alone
+		due := s.asked.IsZero() && now.After(s.next) && !now.Before(s.until)
+		if due && (busy && len(ask) < signsMax || told || p.slow.Load() || !s.since.IsZero()) {
 			ask = append(ask, p)
 		}
 	}
@@ -193,8 +200,21 @@ func (e *Engine) lookForSlow(all []*peer, now time.Time, b *wire.Batch) {
 			"next", "check that node's network and load")
 		e.dropJoiners(p)
 	}
+	for _, p := range tell {
+		p.tellSlow(b)
+	}
 	for _, p := range ask {
 		p.askForSign(now, b)
+	}
+}
+
+// tellSlow tells a node that it is slow.
+func (n *peerNode) tellSlow(b *wire.Batch) {
+	for _, p := range n.lanes {
+		if p.current() != nil {
+			h := wire.Header{Kind: wire.KindPing, Flags: flagYouAreSlow}
+			p.call(&h, nil, nil, nil, callLimit, func(*wire.Frame, *wire.Batch) {}, b)
+		}
 	}
 }
 
@@ -207,21 +227,14 @@ func (p *peer) askForSign(now time.Time, b *wire.Batch) {
 		return
 	}
 	s.asked = now
-	until := s.until
 	p.e.slow.mu.Unlock()
-	h, data := wire.Header{Kind: wire.KindPing}, sign
-	if p.slow.Load() {
-		h.Flags = flagYouAreSlow
-		if now.Before(until) { // it is told, and its link is left alone
-			data = nil
-		}
-	}
-	if !p.busiest().call(&h, nil, data, nil, callLimit, func(a *wire.Frame, _ *wire.Batch) { p.gaveSign(now, a != nil && data != nil) }, b) {
+	done := func(a *wire.Frame, _ *wire.Batch) { p.gaveSign(now, a != nil) }
+	if !p.busiest().call(&wire.Header{Kind: wire.KindPing}, nil, sign, nil, callLimit, done, b) {
 		p.gaveSign(now, false)
 	}
 }
 
-// gaveSign takes a sign of life; !ok: it proves nothing, or the connection ended instead.
+// gaveSign takes a sign of life; !ok: the connection ended instead.
 func (p *peer) gaveSign(asked time.Time, ok bool) {
 	p.e.slow.mu.Lock()
 	defer p.e.slow.mu.Unlock()

@@ -53,7 +53,12 @@ func TestOneNodeBehindASlowLink(t *testing.T) {
 		leads bool
 		bytes int
 		most  time.Duration // that a request may take
-	}{{false, 4 << 10, 5 * time.Second}, {true, 4 << 10, 5 * time.Second}, {false, 128 << 10, 15 * time.Second}} {
+	}{
+		{false, 4 << 10, 5 * time.Second},
+		{true, 4 << 10, 5 * time.Second},
+		{false, 128 << 10, 6 * time.Second},
+		{true, 128 << 10, 10 * time.Second},
+	} {
 		t.Run(fmt.Sprintf("%d bytes, the leader %v", x.bytes, x.leads), func(t *testing.T) {
 			Run(t, Options{}, func(t *testing.T, w *World) {
 				slow := w.Leader()
