@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -122,7 +123,9 @@ func (c *conn) Write(b []byte) (int, error) {
 	case c.peer.err != nil: // by a process that is paused: not closed yet
 		return len(b), nil
 	}
-	c.peer.in = append(c.peer.in, packet{append([]byte(nil), b...), n.arrives(c, len(b))})
+	for part := range slices.Chunk(slices.Clone(b), max(1, n.packetBytes(c, len(b)))) {
+		c.peer.in = append(c.peer.in, packet{part, n.arrives(c, len(part))})
+	}
 	c.peer.inBytes += len(b)
 	c.peer.wake.Broadcast()
 	return len(b), nil
@@ -173,6 +176,17 @@ func (c *conn) SetWriteDeadline(t time.Time) error {
 	c.wd = t
 	c.wake.Broadcast()
 	return nil
+}
+
+// packetBytes is the size of the packets into which a write is cut. On a slow link, a large write
+// arrives little by little. mu is held.
+func (n *Net) packetBytes(c *conn, size int) int {
+	for _, host := range []string{c.host, c.peerHost} {
+		if speed := n.speed[host]; speed > 0 && c.host != c.peerHost {
+			size = min(size, speed/25)
+		}
+	}
+	return size
 }
 
 // arrives is when a packet arrives that c sends now. mu is held.

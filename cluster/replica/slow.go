@@ -172,7 +172,7 @@ func (e *Engine) lookForSlow(all []*peer, now time.Time, b *wire.Batch) {
 			e.log.Info("a slow node has recovered", "node", p.node)
 			e.resyncer.poke()
 		}
-		if p.slow.Load() && now.Sub(s.told) >= signPause {
+		if p.slow.Load() && now.Sub(s.told) >= signPauseMost {
 			s.told, tell = now, append(tell, p)
 		}
 		// until its pause ends, a slow node's link is left alone

@@ -287,6 +287,7 @@ func (c *Conn) readLoop() {
 	var b Batch
 	var f Frame // one for all frames: handlers keep nothing of it
 	var err error
+	var slow arrival
 	batched := 0
 	for err == nil {
 		if err = r.fill(); err != nil {
@@ -297,6 +298,7 @@ func (c *Conn) readLoop() {
 			if f, ok, err = r.next(); err != nil || !ok {
 				break
 			}
+			slow = arrival{}
 			batched += len(f.Data)
 			c.h.Frame(c, &f, &b)
 			if f.buf != nil {
@@ -306,6 +308,7 @@ func (c *Conn) readLoop() {
 				b.End()
 			}
 		}
+		slow.progressed(c, &r, &b)
 		if r.bulk && batched < batchBytes && c.raw != nil && hasArrived(c.raw) {
 			continue
 		}

@@ -1,5 +1,7 @@
 package wire
 
+import "time"
+
 // A small question may be answered where no data gets through: if one machine has another MTU, the
 // largest packets vanish on their way. So a sign of life is as large as data, and so is the answer
 // to it. Both are the data of their frames, which nobody reads. The first release answers in few
@@ -15,3 +17,35 @@ func Life() []byte { return life }
 
 // LifeFor is the data of the answer to f; nil if f has no such data.
 func LifeFor(f *Frame) []byte { return life[:min(len(f.Data), lifeBytes)] }
+
+// arrivingInterval is how often a large frame that is still arriving counts as a sign of life.
+const arrivingInterval = 500 * time.Millisecond
+
+// arrival keeps a slow link from looking like a silent node (R8). A frame can take longer to cross
+// it than its sender waits for a word, and would then be sent again without end.
+type arrival struct {
+	told time.Time // when the frame began, or was last reported; zero: none is arriving
+}
+
+// progressed is called after each read. While a frame of the data path arrives, the end that waits
+// gets answers to a ping that it never sent. Every release ignores them, but hears them.
+func (a *arrival) progressed(c *Conn, r *reader, b *Batch) {
+	if len(r.missing) == 0 || r.large.Kind&^KindAnswer >= KindPropose {
+		return
+	}
+	now := time.Now()
+	if a.told.IsZero() {
+		a.told = now
+	}
+	if now.Sub(a.told) < arrivingInterval {
+		return
+	}
+	a.told = now
+	sign := Frame{Header: Header{Kind: KindPing | KindAnswer}}
+	if r.large.Kind&KindAnswer != 0 {
+		c.h.Frame(c, &sign, b)
+		return
+	}
+	c.Send(&sign.Header, nil, nil, nil)
+	b.Flush(c)
+}

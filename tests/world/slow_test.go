@@ -1,6 +1,7 @@
 package world
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 	"testing"
@@ -57,7 +58,7 @@ func TestOneNodeBehindASlowLink(t *testing.T) {
 		{false, 4 << 10, 5 * time.Second},
 		{true, 4 << 10, 5 * time.Second},
 		{false, 128 << 10, 6 * time.Second},
-		{true, 128 << 10, 10 * time.Second},
+		{true, 128 << 10, 6 * time.Second},
 	} {
 		t.Run(fmt.Sprintf("%d bytes, the leader %v", x.bytes, x.leads), func(t *testing.T) {
 			Run(t, Options{}, func(t *testing.T, w *World) {
@@ -127,6 +128,30 @@ func TestAllNodesBehindSlowLinks(t *testing.T) {
 			}
 			if slow := m.Node().Engine().Slow(); len(slow) > 0 {
 				t.Errorf("%s calls %v slow", m.Host, slow)
+			}
+		}
+	})
+}
+
+// A request that needs longer to cross a link than anybody waits for a word still gets through, and
+// nobody is taken for silent meanwhile.
+func TestLargeRequestsCrossSlowLinks(t *testing.T) {
+	Run(t, Options{}, func(t *testing.T, w *World) {
+		w.Create("alpha", 64<<20)
+		d := w.Program("guest").Disk("alpha")
+		for _, m := range w.Machines() {
+			w.Net.Slow(m.Host, 2*megabit)
+		}
+		want, got := bytes.Repeat([]byte("slow"), 1<<18), make([]byte, 1<<20)
+		if _, err := d.WriteAt(want, 0); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := d.ReadAt(got, 0); err != nil || !bytes.Equal(got, want) {
+			t.Fatalf("the read returned other data, or failed: %v", err)
+		}
+		for _, m := range w.Machines() {
+			if n, _ := holds(w, m); n != 16 {
+				t.Errorf("%s is in %d of 16 sets", m.Host, n)
 			}
 		}
 	})
