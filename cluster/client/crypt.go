@@ -37,6 +37,11 @@ type cryptOp struct {
 	buf      *wire.Buf // the blocks that this part touches, or nil
 }
 
+// A read of this size is decrypted in a goroutine of its own. Local reads all arrive on one
+// connection, whose reader would decrypt them in turn. Reads of 1 MiB gain 22 % (bench --secure
+// seqread-1m), and those of 128 KiB nothing.
+const decryptAsideBytes = 256 << 10
+
 var cryptOps = sync.Pool{New: func() any { return new(cryptOp) }}
 
 var zeroBlock [blockSize]byte
@@ -171,15 +176,28 @@ func (c *cryptOp) do(kind wire.Kind, off, n uint64, data []byte, then func(*cryp
 
 func innerDone(in *Op, b *wire.Batch) {
 	c := in.User.(*cryptOp)
-	if in.Err != nil {
+	switch {
+	case in.Err != nil:
 		c.fail(b)
-		return
+	case in.Kind != wire.KindRead:
+		c.then(c, b)
+	case in.Len < decryptAsideBytes:
+		c.decrypt(b)
+	default:
+		go func() {
+			var b wire.Batch
+			c.decrypt(&b)
+			b.End()
+		}()
 	}
-	if in.Kind == wire.KindRead {
-		for at := uint64(0); at < in.Len; at += blockSize {
-			if block := in.Data[at : at+blockSize]; !bytes.Equal(block, zeroBlock[:]) {
-				c.outer.cipher.Decrypt(block, (in.Off+at)/blockSize)
-			}
+}
+
+// decrypt decrypts what the inner Op has read, and goes on.
+func (c *cryptOp) decrypt(b *wire.Batch) {
+	in := &c.inner
+	for at := uint64(0); at < in.Len; at += blockSize {
+		if block := in.Data[at : at+blockSize]; !bytes.Equal(block, zeroBlock[:]) {
+			c.outer.cipher.Decrypt(block, (in.Off+at)/blockSize)
 		}
 	}
 	c.then(c, b)
