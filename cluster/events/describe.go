@@ -60,6 +60,8 @@ func (d *description) command(c *state.Command, kind state.CommandKind) {
 		d.vdi(c.Rollback.Name, "was rolled back to %s:%s", c.Rollback.Name, c.Rollback.Snap)
 	case c.ResizeVDI != nil:
 		d.vdi(c.ResizeVDI.Name, "was resized to %s", units.Human(c.ResizeVDI.Size))
+	case c.RenameVDI != nil && c.RenameVDI.Filled != 0: // it had a temporary name until it was complete
+		d.vdi(c.RenameVDI.New, "was created")
 	case c.RenameVDI != nil:
 		d.add(Change, c.RenameVDI.New, "VDI %s was renamed to %s", c.RenameVDI.Name, c.RenameVDI.New)
 	case c.RestoreVDI != nil:

@@ -140,3 +140,17 @@ func TestEventsOfDrivesCleanupsAndRescues(t *testing.T) {
 		}
 	})
 }
+
+func TestPreallocationIsOneEvent(t *testing.T) {
+	Run(t, Options{Groups: 4}, func(t *testing.T, w *World) {
+		m := w.Machine(0)
+		r := manage.CreateRequest{Name: "thick", Size: 4 << 20, Prealloc: true}
+		if err := m.Admin().Call(w.Ctx, "POST", "/v1/vdis", r, nil); err != nil {
+			t.Fatal(err)
+		}
+		w.Pass(time.Second)
+		if got := m.eventsWith("thick"); !slices.Equal(got, []string{"VDI thick was created"}) {
+			t.Errorf("the events are %q", got)
+		}
+	})
+}
