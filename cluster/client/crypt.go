@@ -38,7 +38,7 @@ type cryptOp struct {
 }
 
 // A read of this size is decrypted in a goroutine of its own. Local reads all arrive on one
-// connection, whose reader would decrypt them in turn. Reads of 1 MiB gain 22 % (bench --secure
+// connection, whose reader would decrypt them in turn. Reads of 1 MiB gain 20 % (bench --secure
 // seqread-1m), and those of 128 KiB nothing.
 const decryptAsideBytes = 256 << 10
 

@@ -14,14 +14,17 @@
 scenario_many_shards() {
   local n used shards=${SHARDS:-1000000} mib=${DATA_MIB:-$(pick 1024 4096)} FORMAT_FLAGS="--pgs 16"
   [ "$who" = ours ] || return 0
-  for n in 1 2 3; do node_flags[n]="--memory ${MEMORY:-256M}"; done
+  for n in 1 2 3; do node_flags[$n]="--memory ${MEMORY:-256M}"; done
   serve 3 $((2 * mib + shards / 256 + 4096))M
+  note budget-mib "$(curl -s "http://$(addr 1):7000/metrics" |
+    awk '/"memory_budget_bytes"/ { print $2 / 1048576 }')"
   slow_scrub
   volume guest 64M
   must "create coded" on 1 vdi create coded "${mib}M" -c 2:1
   must "fill guest" load guest --rw=write --bs=1m --iodepth=8 --end_fsync=1
   must "fill coded" load coded --rw=write --bs=1m --iodepth=8 --end_fsync=1 --refill_buffers
   coded_compact coded
+  note peak-mib-encoding "$(node_mib VmHWM)"
   used=$(($(shards_data) + shards * 4096 * 99 / 100))
   stop_nodes
   must "add shards" shard_names "$(node_dir 1)/shards" "$shards"
