@@ -71,8 +71,12 @@ func (r *robot) fillStandby() bool {
 	}
 	r.standby.Machine(0).FS().SetCapacity(overhead/2, 0)
 	r.notef("FAULT: the standby is full")
+	want := health.MirrorBehind
+	if slices.Contains(codesOf(r.look(r.contact()).Findings), health.MirrorDiverged) {
+		want = health.MirrorDiverged // no round begins, so none fails for space
+	}
 	if !r.pull() && r.w.WholeNow() {
-		r.expectFinding(health.MirrorBehind)
+		r.expectFinding(want)
 	}
 	return true
 }
