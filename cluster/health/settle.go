@@ -148,11 +148,19 @@ func (t *trial) stores(id state.NodeID) bool {
 	return t.Map.Node(id).Up && (r == nil || len(r.Drives) == 0 || slices.ContainsFunc(r.Drives, func(d Drive) bool { return !d.Absent() }))
 }
 
-// assignVotes spreads the votes over the zones as the leader does, and prefers nodes in service.
+// assignVotes spreads the votes over the zones as the leader does. It prefers nodes in service, and
+// then those that vote already.
 func (t *trial) assignVotes() {
-	var nodes []*state.Node
-	rank, inZone := map[state.NodeID]int{}, map[string]int{}
+	var nodes, voting, others []*state.Node
 	for _, n := range t.Map.Nodes {
+		if slices.Contains(t.Voters, n.ID) {
+			voting = append(voting, n)
+		} else {
+			others = append(others, n)
+		}
+	}
+	rank, inZone := map[state.NodeID]int{}, map[string]int{}
+	for _, n := range append(voting, others...) {
 		switch {
 		case n.Removed:
 			continue
