@@ -14,6 +14,7 @@
 scenario_many_shards() {
   local n used shards=${SHARDS:-1000000} mib=${DATA_MIB:-$(pick 1024 4096)} FORMAT_FLAGS="--pgs 16"
   [ "$who" = ours ] || return 0
+  # shellcheck disable=SC2004 # the array is associative: without $, the key would be "n"
   for n in 1 2 3; do node_flags[$n]="--memory ${MEMORY:-256M}"; done
   serve 3 $((2 * mib + shards / 256 + 4096))M
   note budget-mib "$(curl -s "http://$(addr 1):7000/metrics" |
