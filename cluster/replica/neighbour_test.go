@@ -76,7 +76,7 @@ func TestSmallWriterBesideBulk(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			seconds, part := time.Duration(1), 3
 			if name == "cache" {
-				seconds, part = 4, 5 // few turns fit into the test, and the first one comes late
+				seconds, part = 12, 4 // with few turns, chance decides; and the first one comes late
 			}
 			// The default size: a small journal would slow down all writers (store rule 22).
 			journal := func(_ *world.Machine, o *daemon.Options) { o.Node.Store.JournalBytesMax = 1 << 30 }
