@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"os/user"
 	"path/filepath"
 	"strings"
 	"time"
@@ -115,7 +116,7 @@ func (s *shell) storeAt(c *cli.Context, target string) (bucket.Store, error) {
 	if !isBucket(target) {
 		return dirstore.New(target), nil
 	}
-	config, err := s3.FromEnvironment(os.Getenv)
+	config, err := s3.FromEnvironment(variableOrHome)
 	if err != nil {
 		return nil, err
 	}
@@ -125,6 +126,16 @@ func (s *shell) storeAt(c *cli.Context, target string) (bucket.Store, error) {
 	}
 	store.Warn = s.backupWarning
 	return store, nil
+}
+
+// variableOrHome also knows the home directory of a service, for which systemd sets no HOME.
+func variableOrHome(name string) string {
+	if name == "HOME" && os.Getenv(name) == "" {
+		if u, err := user.Current(); err == nil {
+			return u.HomeDir
+		}
+	}
+	return os.Getenv(name)
 }
 
 // lockPeriod parses 30d or 12h. "" means no lock.

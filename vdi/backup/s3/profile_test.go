@@ -73,6 +73,7 @@ func TestProfiles(t *testing.T) {
 		"AWS_PROFILE,two words,AWS_ENDPOINT_URL,http://127.0.0.1":  "with a host name",
 
 		keys + "AWS_PROFILE,none":           "no section [none]",
+		"AWS_S3_ENDPOINT,own.test":          "AWS_S3_ENDPOINT names an S3 endpoint",
 		"AWS_PROFILE,typo":                  "no section [services none]",
 		"AWS_PROFILE,style":                 "use auto, path or virtual",
 		"AWS_REGION,other.test/":            "invalid S3 region",
@@ -118,5 +119,60 @@ func TestPrivateAuthority(t *testing.T) {
 		if !strings.Contains(fmt.Sprint(err), want) || errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("with %q: %v", file, err)
 		}
+	}
+}
+
+// typedConfigs are config files for the profile p, each with the endpoint that it means or with the
+// place that its refusal names.
+var typedConfigs = map[string]string{
+	"[profile p]\nendpoint-url = http://own.test":                            "http://own.test",
+	"[profile p]\ns3api =\n  endpoint_url = http://own.test":                 "http://own.test",
+	"[profile p]\ns3 = # ours\n  # old\n  Endpoint-URL: 'http://own.test' ;": "http://own.test",
+	"[p] # ours\nendpoint_url = http://own.test\t# ours":                     "http://own.test",
+	"[p]\nendpoint_url = no\n[profile p]\nendpoint_url = http://own.test":    "http://own.test",
+	"[p]\nca_bundle = C:\\\nendpoint_url = http://own.test":                  "http://own.test",
+
+	"[profile p]\nendpoint = own.test":                                "endpoint in [profile p]",
+	"[profile p]\nhost_base = own.test":                               "host_base in [profile p]",
+	"[profile p]\nAWS_ENDPOINT_URL = http://own.test":                 "aws_endpoint_url in [profile p]",
+	"[profile p]\nendpoint_url = # to do":                             "endpoint_url in [profile p]",
+	"[profile p]\nendpoint_url =\n  http://own.test":                  "endpoint_url in [profile p]",
+	"[profile p]\ns3 = endpoint_url = http://own.test":                "s3 in [profile p]",
+	"[profile p]\nregion =\n  endpoint_url = http://own.test":         "region.endpoint_url in [profile p]",
+	"[p]\n[Profile P]\nendpoint_url = http://own.test":                "endpoint_url in [Profile P]",
+	"endpoint_url = http://own.test\n[p]":                             "endpoint_url outside the profiles",
+	"[p]\n[services s]\ns3 =\n  endpoint_url = http://own.test":       "s3.endpoint_url in [services s]",
+	"[p]\nservices = s\n[services s]\nendpoint_url = http://own.test": "endpoint_url in [services s]",
+
+	"[p]\n[default]\nendpoint_url = http://other.test":                    "",
+	"[p]\nuse_fips_endpoint = false\nsts_regional_endpoints = legacy":     "",
+	"[p]\n[plugins]\nendpoint = awscli_plugin_endpoint":                   "",
+	"[p]\nservices = s\n[services s]\nsqs =\n  endpoint_url = x.test":     "",
+	"[p]\n[q]\nservices = s\n[services s]\ns3 =\n  endpoint_url = x.test": "",
+}
+
+// FuzzConfigAsTyped resolves the endpoint, and makes no request.
+func FuzzConfigAsTyped(f *testing.F) {
+	for text := range typedConfigs {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		home := t.TempDir()
+		if err := os.WriteFile(filepath.Join(home, "config"), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		c, err := FromEnvironment(environment("HOME", home, "AWS_CONFIG_FILE", "~/config", "AWS_DEFAULT_PROFILE", "p",
+			"AWS_ACCESS_KEY_ID", "id", "AWS_SECRET_ACCESS_KEY", "secret"))
+		want, known := typedConfigs[text]
+		if known && (err == nil && c.Endpoint != want || err != nil && (want == "" || !strings.HasPrefix(err.Error(), want))) {
+			t.Errorf("%q: the endpoint is %q, %v", text, c.Endpoint, err)
+		}
+	})
+}
+
+func TestPasswordMayLookLikeAComment(t *testing.T) {
+	sections, err := parseSections([]byte("[p]\naws_secret_access_key = #a;b#\\ # mine\nregion = #none\n"))
+	if p := sections["p"]; err != nil || p["aws_secret_access_key"] != `#a;b#\` || p["region"] != "" {
+		t.Errorf("%q, %v", p, err)
 	}
 }
