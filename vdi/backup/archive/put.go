@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 
 	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
+	"github.com/sheepdog-go/sheepdog/vdi/backup/flow"
 )
 
 // Put writes a file that has its name when it is whole, durable and was read again. What an earlier
@@ -32,7 +34,7 @@ func (d *Dir) Put(ctx context.Context, disk string, src *backup.Source, report R
 	if err := dropParts(folder, part); err != nil {
 		return nil, err
 	}
-	err = whole(ctx, part, file, func(f *followed) error {
+	err = whole(ctx, part, file, func(f *flow.Followed) error {
 		w, err := backup.Continue(f, src.Head)
 		if errors.Is(err, backup.ErrOther) || errors.Is(err, backup.ErrNoBackup) || errors.Is(err, backup.ErrDamaged) {
 			if err = f.Truncate(0); err == nil {
@@ -82,18 +84,21 @@ func dropParts(folder, but string) error {
 
 // whole has a file written under another name, and gives it its name when it is durable and a good
 // backup. Where the disk is full, nothing of it is left, so that others have room.
-func whole(ctx context.Context, part, file string, write func(f *followed) error) error {
+func whole(ctx context.Context, part, file string, write func(f *flow.Followed) error) error {
 	f, err := os.OpenFile(part, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
 	var damage error
-	w := follow(ctx, f)
+	w := flow.Follow(ctx, f, func(r io.Reader) error {
+		_, err := backup.CheckRecords(r)
+		return err
+	})
 	if err = write(w); err == nil {
-		err, damage = w.finish()
+		err, damage = w.Finish()
 	} else {
-		w.abort()
+		w.Abort()
 	}
 	if noRoom(err) {
 		return errors.Join(err, os.Remove(part))

@@ -14,6 +14,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
+	"github.com/sheepdog-go/sheepdog/vdi/backup/flow"
 )
 
 // Thin merges what goes into what continues it.
@@ -116,7 +117,7 @@ func (d *Dir) mergeInto(ctx context.Context, list []*Point) error {
 	}
 	p := list[len(list)-1]
 	part := p.File + partSuffix
-	err := whole(ctx, part, p.File, func(f *followed) error {
+	err := whole(ctx, part, p.File, func(f *flow.Followed) error {
 		if err := f.Truncate(0); err != nil {
 			return err
 		}

@@ -86,25 +86,33 @@ func (s *Store) put(ctx context.Context, key string, body []byte) error {
 }
 
 func write(ctx context.Context, f *os.File, body []byte) error {
-	if _, err := flow.Writer(ctx, f).Write(body); err != nil {
+	w := flow.Follow(ctx, f, func(stored io.Reader) error { return compare(stored, body) })
+	if _, err := w.Write(body); err != nil {
+		w.Abort()
 		return err
 	}
-	if err := f.Sync(); err != nil {
-		return err
+	syncErr, damage := w.Finish()
+	if syncErr == nil && damage != nil {
+		return fmt.Errorf("%s failed verification after it was written; its drive may be failing: %w", f.Name(), damage)
 	}
-	unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // so that it is read from the drive
-	in, stored := flow.Reader(ctx, io.NewSectionReader(f, 0, int64(len(body)))), make([]byte, min(len(body), chunkBytes))
-	for len(body) > 0 {
-		n, err := io.ReadFull(in, stored[:min(len(body), len(stored))])
-		if err != nil {
-			return fmt.Errorf("read %s back: %w", f.Name(), err)
+	return syncErr
+}
+
+// compare reads stored to its end.
+func compare(stored io.Reader, body []byte) error {
+	chunk := make([]byte, min(len(body)+1, chunkBytes))
+	for {
+		n, err := stored.Read(chunk)
+		rest, same := bytes.CutPrefix(body, chunk[:n])
+		switch body = rest; {
+		case err != nil && err != io.EOF:
+			return err
+		case !same || err == io.EOF && len(body) > 0:
+			return errors.New("it reads back differently")
+		case err == io.EOF:
+			return nil
 		}
-		if !bytes.Equal(stored[:n], body[:n]) {
-			return fmt.Errorf("%s failed verification after it was written; its drive may be failing", f.Name())
-		}
-		body = body[n:]
 	}
-	return nil
 }
 
 // dropAbandoned deletes the files that killed runs were writing.

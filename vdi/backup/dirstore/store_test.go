@@ -5,13 +5,38 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket/buckettest"
+	"github.com/sheepdog-go/sheepdog/vdi/backup/flow"
 )
 
 func TestConformance(t *testing.T) { buckettest.Conform(t, New(t.TempDir()), false) }
+
+func TestReadingBackTakesNoBandwidth(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ctx, begin := New(t.TempDir()), flow.Limit(t.Context(), 1<<20), time.Now()
+		for _, key := range []string{"a", "b"} {
+			if _, err := s.Put(ctx, key, make([]byte, 1<<20), time.Time{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if took := time.Since(begin); took.Round(time.Second/2) != 2*time.Second {
+			t.Errorf("2 MiB at 1 MiB/s took %v", took)
+		}
+	})
+}
+
+func TestCompare(t *testing.T) {
+	for _, stored := range []string{"", "ab", "abc", "abd", "abcd"} {
+		if err := compare(strings.NewReader(stored), []byte("abc")); (err == nil) != (stored == "abc") {
+			t.Errorf("%q: %v", stored, err)
+		}
+	}
+}
 
 func TestMissingDirectoryIsNotCreated(t *testing.T) {
 	s := New(filepath.Join(t.TempDir(), "unmounted"))
