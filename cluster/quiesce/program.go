@@ -2,6 +2,7 @@ package quiesce
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -14,6 +15,7 @@ import (
 	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/textfile"
 )
 
 // exitThawedEarly is the exit status of a program whose guest runs, but did not stay frozen.
@@ -43,7 +45,7 @@ func Program(path string, env []string) Hook {
 			err = cmd.Start()
 		}
 		if err != nil {
-			return fmt.Errorf("start the freeze hook: %w", err)
+			return fmt.Errorf("start the freeze hook: %w", cmp.Or(textfile.CheckScript(path), err))
 		}
 		defer context.AfterFunc(hold, func() { input.Close() })()
 
@@ -53,6 +55,11 @@ func Program(path string, env []string) Hook {
 			fmt.Fprintf(sink, "\n%s\n", endMark)
 		}()
 		froze, said := readOutput(output, frozen)
+		if !froze { // env starts, but finds no interpreter whose name ends with a carriage return
+			if err := textfile.CheckScript(path); err != nil {
+				said = err.Error()
+			}
+		}
 		return outcome(<-exited, froze, said)
 	}
 }

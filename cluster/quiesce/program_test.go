@@ -29,6 +29,18 @@ func runHook(path string, env ...string) (froze bool, err error) {
 	return froze, err
 }
 
+func TestMalformedScriptsAreNamed(t *testing.T) {
+	for text, want := range map[string]string{"#!/bin/sh\r\n": "CRLF", "#!/usr/bin/env sh\r\n": "CRLF", "": "#!/bin/sh"} {
+		path := filepath.Join(t.TempDir(), "hook")
+		if err := os.WriteFile(path, []byte(text+"echo frozen; cat\n"), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := runHook(path); err == nil || !strings.Contains(err.Error(), want) || errors.Is(err, ErrMayBeFrozen) {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+}
+
 func TestProgram(t *testing.T) {
 	for _, c := range []struct {
 		name, script string

@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/quiesce"
+	"github.com/sheepdog-go/sheepdog/cluster/textfile"
 	"github.com/sheepdog-go/sheepdog/internal/nbdkernel"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
@@ -71,6 +72,9 @@ func hookEnvironment(o *options) []string {
 func (d *disks) freezeGuests(ctx context.Context, o *options, log *slog.Logger) (stop func()) {
 	if o.freezeHook == "" {
 		return func() {}
+	}
+	if err := textfile.CheckScript(o.freezeHook); err != nil {
+		log.Warn("the freeze hook will fail", "err", err)
 	}
 	agent := &quiesce.Agent{Maps: d.watcher, Propose: d.watcher.Propose, Client: d.client.ID(),
 		Hook: quiesce.Program(o.freezeHook, hookEnvironment(o)), Log: log}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os/user"
 	"strings"
 	"testing"
 
@@ -43,5 +44,31 @@ func TestBackupRunSaysWhyItWaits(t *testing.T) {
 	close(user.first)
 	if got := <-user.first; got != "Waiting: too few copies. Next step: start a node\n" {
 		t.Errorf("the first message is %q", got)
+	}
+}
+
+func TestServicesFindTheirAWSFiles(t *testing.T) {
+	t.Setenv("HOME", "")
+	if u, err := user.Current(); err == nil && variableOrHome("HOME") != u.HomeDir {
+		t.Errorf("the home directory is %q", variableOrHome("HOME"))
+	}
+}
+
+func TestCommentNamesNoNewArchive(t *testing.T) {
+	empty := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet {
+			t.Errorf("%s %s", r.Method, r.URL)
+		}
+		io.WriteString(w, "<ListVersionsResult><IsTruncated>false</IsTruncated></ListVersionsResult>")
+	}))
+	defer empty.Close()
+	for name, value := range map[string]string{"HOME": t.TempDir(), "AWS_ENDPOINT_URL_S3": empty.URL, "AWS_REGION": "here",
+		"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret"} {
+		t.Setenv(name, value)
+	}
+	var said strings.Builder
+	line := []string{"sheep", "backup", "run", "-a", empty.Listener.Addr().String(), "s3://backups/sheep # offsite"}
+	if code := run(t.Context(), line, nil, io.Discard, &said); code != exitUsage || !strings.Contains(said.String(), commentAdvice) {
+		t.Errorf("exit code %d: %s", code, &said)
 	}
 }

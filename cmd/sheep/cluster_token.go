@@ -23,7 +23,7 @@ import (
 const joinTokenBytesMax = 1 << 10
 
 func (s *shell) joinTokenCommand() *cli.Command {
-	return &cli.Command{Name: "token", Usage: "manage the tokens with which nodes join a secure cluster", Subcommands: []*cli.Command{
+	return &cli.Command{Name: "token", Usage: "manage the tokens with which nodes join (those of users: access token)", Subcommands: []*cli.Command{
 		{Name: "create", Usage: "create a join token, and print the command that uses it", Action: s.joinTokenCreate, Flags: withAsk(
 			&cli.DurationFlag{Name: "for", Value: time.Hour, DefaultText: "1h", Usage: "the token's lifetime, a `TIME`"},
 			&cli.IntFlag{Name: "uses", Value: 1, Usage: "`N` nodes may join with it"})},
@@ -113,7 +113,7 @@ func readJoinToken(r io.Reader) (*trust.Token, error) {
 	if err != nil {
 		return nil, fmt.Errorf("Failed to read the join token: %w", err)
 	}
-	token, err := trust.ParseToken(textfile.Value(textfile.Decode(text)))
+	token, err := trust.ParseToken(textfile.Value(textfile.WithoutComments(textfile.Decode(text))))
 	if err != nil {
 		return nil, usageError(err)
 	}

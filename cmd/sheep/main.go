@@ -13,11 +13,13 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/waiting"
 	"github.com/sheepdog-go/sheepdog/internal/version"
 )
 
 func main() {
+	nodes.DropComments()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	code := run(ctx, os.Args, os.Stdin, os.Stdout, os.Stderr)
 	stop()
@@ -105,6 +107,11 @@ func (s *shell) app() *cli.App {
 	app.Action = group(app.Commands)
 	app.OnUsageError = onUsageError
 	checkArguments("", app.Commands)
+	for path, c := range cmdline.Commands(app) {
+		if path == "daemon" || path == "backup run" || path == "mirror run" {
+			c.Action = s.refuseComments(c.Action)
+		}
+	}
 	prepare(app.Commands)
 	return app
 }

@@ -8,11 +8,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sys/unix"
 
+	"github.com/sheepdog-go/sheepdog/cluster/textfile"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/watch"
@@ -36,6 +38,8 @@ func (s *shell) clusterWatch(c *cli.Context) error {
 	args := append([]string{c.String(cmdline.ExecFlag)}, c.Args().Slice()...)
 	cfg := watch.Config{State: c.String("state"), Settle: c.Duration("settle"), Repeat: c.Duration("repeat"), Log: slog.New(slog.NewTextHandler(s.err, nil))}
 	switch {
+	case slices.Contains(args, "#"):
+		return commentInArguments(c, "#")
 	case args[0] == "":
 		return usagef("%[1]s: --exec is missing; Usage: %[1]s [OPTION...] --exec PROGRAM [ARG]...", c.Command.HelpName)
 	case cfg.Settle < 0 || cfg.Settle > 24*time.Hour:
@@ -45,6 +49,9 @@ func (s *shell) clusterWatch(c *cli.Context) error {
 	}
 	if _, err := exec.LookPath(args[0]); err != nil {
 		return usagef("Cannot run '%s': %v; --exec takes a program and its arguments as separate words, and uses no shell", args[0], errors.Unwrap(err))
+	}
+	if err := textfile.CheckScript(args[0]); err != nil {
+		return usagef("Cannot run '%s': %v", args[0], err)
 	}
 	addrs, err := candidates(c)
 	if err != nil {

@@ -52,7 +52,7 @@ var floors = []struct {
 	{"cluster/transfer", []string{"cluster/stall", "cluster/health", "cluster/replica", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/erasure", []string{"cluster/stall", "cluster/health", "cluster/replica", "cluster/holder", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/client", []string{"cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
-	{"cluster/quiesce", []string{"cluster/client", "cluster/state"}},
+	{"cluster/quiesce", []string{"cluster/client", "cluster/state", "cluster/textfile"}},
 	{"cluster/metafile", []string{"objstore/vfs"}},
 	{"cluster/nodedir", []string{"cluster/metafile", "cluster/state", "objstore"}},
 	{"cluster/consensus/medium", []string{"cluster/metafile"}},

@@ -7,7 +7,10 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"strings"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/textfile"
 )
 
 // commandTimeout bounds a key command. It may ask a person.
@@ -25,6 +28,11 @@ func run(ctx context.Context, command, disk, fingerprint string) (*Key, error) {
 	cmd.Stdout, cmd.Stderr = &out, os.Stderr
 	cmd.WaitDelay = 5 * time.Second // for children that keep its output open
 	if err := cmd.Run(); err != nil {
+		// The shell's codes for a program that it cannot start.
+		if code := cmd.ProcessState.ExitCode(); code == 126 || code == 127 {
+			program, _, _ := strings.Cut(command, " ")
+			err = cmp.Or(textfile.CheckScript(program), err)
+		}
 		return nil, fmt.Errorf("the key command failed: %w", cmp.Or(context.Cause(ctx), err))
 	}
 	k, err := ParseKey(out)

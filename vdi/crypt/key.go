@@ -57,8 +57,9 @@ func ParseKey(secret []byte) (*Key, error) {
 func savedOtherwise(secret []byte) (list [][]byte) {
 	text := textfile.Decode(secret)
 	value := textfile.Value(text)
+	bare := textfile.Value(textfile.WithoutComments(text))
 	wide := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder()
-	for _, lf := range []string{text, strings.TrimSpace(text), value, value + "\n", value + " \n"} {
+	for _, lf := range []string{text, strings.TrimSpace(text), value, value + "\n", value + " \n", bare} {
 		for _, saved := range []string{lf, strings.ReplaceAll(lf, "\n", "\r\n")} {
 			utf16, _ := wide.Bytes([]byte(saved))
 			list = append(list, []byte(saved), []byte("\ufeff"+saved), utf16)

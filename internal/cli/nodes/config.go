@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"regexp"
 	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/textfile"
@@ -80,7 +81,7 @@ func addresses(vars map[string]string) Config {
 }
 
 // variables reads lines of NAME=VALUE or export NAME=VALUE. A value goes on in the next line after
-// a backslash, and within quotes.
+// a backslash, and within quotes. A comment after it is dropped.
 func variables(text string) map[string]string {
 	vars := map[string]string{}
 	for rest := strings.ReplaceAll(text, "\\\n", ""); rest != ""; {
@@ -92,6 +93,8 @@ func variables(text string) map[string]string {
 		}
 		if value = strings.TrimSpace(value); strings.IndexAny(value, `"'`) == 0 {
 			value, rest, _ = strings.Cut(value[1:]+"\n"+rest, value[:1])
+		} else {
+			value = textfile.WithoutComments(value)
 		}
 		if words := strings.Fields(name); len(words) == 2 && words[0] == "export" {
 			name = words[1]
@@ -99,6 +102,20 @@ func variables(text string) map[string]string {
 		vars[strings.TrimSpace(name)] = value
 	}
 	return vars
+}
+
+// plainVariable matches the variables that hold an address, a path, a name or a token.
+var plainVariable = regexp.MustCompile(`^(SHEEP_(ADDRESS|ZONE|FREEZE_HOOK|\w*TOKEN|\w+_FILE)|AWS_(\w*(REGION|PROFILE|_FILE)|ENDPOINT_URL\w*|CA_BUNDLE|ACCESS_KEY_ID))$`)
+
+// DropComments removes the comments from this process's variables. systemd takes a comment after a
+// value in an environment file for part of the value.
+func DropComments() {
+	for _, variable := range os.Environ() {
+		name, value, _ := strings.Cut(variable, "=")
+		if bare := textfile.WithoutComments(value); bare != value && plainVariable.MatchString(name) {
+			os.Setenv(name, bare)
+		}
+	}
 }
 
 // option is the last value that a command line gives a flag.

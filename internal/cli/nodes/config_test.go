@@ -38,6 +38,7 @@ func TestFilesAsEditorsSaveThem(t *testing.T) {
 	token := "sheepuser1." + strings.Repeat("a", 64) + "." + strings.Repeat("1", 64) + ".ann"
 	for name, save := range map[string]func(line string) string{
 		"byte-order mark": func(line string) string { return "\ufeff" + line + "\r\n" },
+		"comments":        func(line string) string { return "# for host1\n" + line + " # until May\n" },
 		"export":          func(line string) string { return "export " + line + " \n" },
 		"UTF-16": func(line string) string {
 			return "\xff\xfe" + strings.Join(strings.Split(line+"\r\n", ""), "\x00") + "\x00"
@@ -57,5 +58,19 @@ func TestFilesAsEditorsSaveThem(t *testing.T) {
 func TestListenSubnetNamesThisMachine(t *testing.T) {
 	if c := parseConfig("SHEEP_OPTIONS=--listen 127.0.0.0/8:7001 --peer-listen 10.1.0.0/24\n"); c.Own != "127.0.0.1:7001" {
 		t.Errorf("the node is at %q", c.Own)
+	}
+}
+
+func TestCommentsAreNoPartOfValues(t *testing.T) {
+	c := parseConfig("SHEEP_ADDRESS=a,b # c, later\nSHEEP_ZONE=rack #1\t#left\nSHEEP_TOKEN_FILE='/a #b' # mine\n")
+	if want := (Config{Own: "a,b", Zone: "rack #1", TokenFile: "/a #b"}); c != want {
+		t.Errorf("got %+v", c)
+	}
+	for name, want := range map[string]string{"SHEEP_ADDRESS": "a", "SHEEP_ARCHIVE_KEY_FILE": "a", "AWS_ENDPOINT_URL": "a",
+		"SHEEP_KEY_COMMAND": "a # b", "AWS_SECRET_ACCESS_KEY": "a # b"} {
+		t.Setenv(name, "a # b")
+		if DropComments(); os.Getenv(name) != want {
+			t.Errorf("%s is %q", name, os.Getenv(name))
+		}
 	}
 }

@@ -74,7 +74,7 @@ func ReadToken(file string) (*access.Token, error) {
 const tokenBytesMax = 4096
 
 func parseToken(where, text string) (*access.Token, error) {
-	t, err := access.ParseToken(textfile.Value(textfile.Decode([]byte(text))))
+	t, err := access.ParseToken(textfile.Value(textfile.WithoutComments(textfile.Decode([]byte(text)))))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %v", where, err)
 	}
