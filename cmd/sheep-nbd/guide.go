@@ -6,7 +6,7 @@ import (
 
 // guide goes into --help and the manual page.
 var guide = &cmdline.Guide{
-	Arguments: map[string]string{"NAME": "the VDI to serve; NAME:SNAP is one of its snapshots"},
+	Arguments: map[string]string{"NAME": "the VDI to serve; NAME:SNAP is one of its snapshots; QEMU's sheepdog:[HOST:PORT:]NAME[:SNAP] works too"},
 	Examples: map[string][]string{"": {
 		"sheep-nbd -t -k /run/sheep-nbd/vm1.sock vm1",
 		"sheep-nbd -a 10.0.0.1,10.0.0.2 --token-file token -k vm1.sock vm1",

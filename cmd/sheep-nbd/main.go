@@ -27,7 +27,6 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/cli/waiting"
 	"github.com/sheepdog-go/sheepdog/internal/version"
 	"github.com/sheepdog-go/sheepdog/nbd"
-	"github.com/sheepdog-go/sheepdog/vdi"
 )
 
 const (
@@ -69,9 +68,11 @@ type options struct {
 	waits    *waiting.Monitor // until clients can connect
 
 	freezeHook string // "": none
+	ambiguous  bool   // see resolveTarget
 }
 
 func main() {
+	nodes.DropComments()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	code := run(ctx, os.Args, os.Stdout, os.Stderr)
 	stop()
@@ -184,9 +185,9 @@ func parse(c *cli.Context) (*options, error) {
 	if c.NArg() != 1 {
 		return usage("name the VDI to serve: sheep-nbd [flags] NAME[:SNAP]; see sheep-nbd --help")
 	}
-	o.target = c.Args().First()
-	if name, snap := vdi.SplitName(o.target); name == "" || strings.Contains(o.target, ":") && snap == "" {
-		return usage("'%s' is not of the form NAME or NAME:SNAP", o.target)
+	node, err := parseTarget(o, c.Args().First(), c.IsSet("offline"))
+	if err != nil {
+		return nil, err
 	}
 	if c.Bool("verbose") {
 		if c.IsSet("log-level") {
@@ -194,7 +195,6 @@ func parse(c *cli.Context) (*options, error) {
 		}
 		o.level = "debug"
 	}
-	var err error
 	if o.socket, err = cliflags.SocketOptions(c, "", c.String("socket")); err != nil {
 		return nil, usageError{err}
 	}
@@ -241,7 +241,7 @@ func parse(c *cli.Context) (*options, error) {
 	if o.offline, err = parseOffline(c); err != nil || len(o.offline.dirs) > 0 {
 		return o, err
 	}
-	address := c.String("address")
+	address := cmp.Or(node, c.String("address"))
 	if o.reads.zone == "" && (address == "" || !o.device.wanted) {
 		o.reads.zone = nodes.Zone()
 	}

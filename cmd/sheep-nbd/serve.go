@@ -138,6 +138,10 @@ func connect(ctx context.Context, o *options, log *slog.Logger) (*disks, error) 
 		w.Close()
 		return nil, err
 	}
+	o.resolveTarget(func(name, snap string) bool {
+		_, _, err := c.Lookup(ctx, name, snap)
+		return err == nil
+	})
 	name, snap := vdi.SplitName(o.target)
 	v, m, err := c.Lookup(ctx, name, snap)
 	d := &disks{watcher: w, client: c, vdi: v, network: network, gate: newGate(c.Map, log)}

@@ -69,11 +69,9 @@ func (s *shell) original(app *cli.App, name string) {
 		&cli.Command{Name: "enable", Usage: "rebuild the data of nodes that stay down", Flags: withAsk(), Action: s.originalRecover("default")},
 		&cli.Command{Name: "disable", Usage: "wait indefinitely for nodes that are down", Flags: withAsk(), Action: s.originalRecover(never.String())})
 	index := &cli.Int64Flag{Name: "index", Aliases: []string{"i"}, Value: -1, Usage: "only the object with this `INDEX`"}
-	object := find("vdi", "object")
-	object.Action, object.Flags = nil, nil
-	object.Subcommands = []*cli.Command{
-		{Name: "location", Usage: "who holds an object", ArgsUsage: "NAME", Flags: withAsk(snapshotFlag, index), Action: s.vdiObject},
-	}
+	find("vdi", "object").ArgsUsage = "[location] NAME"
+	instead(s.originalObject, "vdi", "object")
+	instead(s.originalFormat, "cluster", "format")
 	add("vdi", &cli.Command{Name: "track", Usage: "who holds an object", ArgsUsage: "NAME", Flags: withAsk(snapshotFlag, index), Action: s.vdiObject})
 	add("node", &cli.Command{Name: "md", Usage: "manage the drives of a node", Subcommands: []*cli.Command{
 		{Name: "info", Usage: "list the drives of the node", Action: s.originalDisks, Flags: withAsk(
@@ -148,6 +146,25 @@ func (s *shell) originalDelete(c *cli.Context) error {
 		return nil
 	}
 	return err
+}
+
+// originalObject takes the words of collie and those of dog.
+func (s *shell) originalObject(c *cli.Context) error {
+	if c.NArg() == 2 && c.Args().First() != "location" {
+		return usagef("%s %s does not exist here; Usage: %[1]s %[3]s", c.Command.HelpName, c.Args().First(), c.Command.ArgsUsage)
+	}
+	return s.vdiObject(c)
+}
+
+// originalFormat takes more copies than there are nodes, with a warning.
+func (s *shell) originalFormat(c *cli.Context) error {
+	err := s.clusterFormat(c)
+	refusal, ok := errors.AsType[*manage.Error](err)
+	if !ok || refusal.Reason != manage.TooFewNodes {
+		return err
+	}
+	fmt.Fprintf(s.err, "Warning: %s; continuing anyway\n", refusal.Text)
+	return unasked(s.clusterFormat)(c)
 }
 
 // never is after what time a node is given up while recovery is disabled.

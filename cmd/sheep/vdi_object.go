@@ -32,7 +32,7 @@ type objectRow struct {
 func (s *shell) vdiObject(c *cli.Context) error {
 	only := c.Int64("index")
 	return s.ask(c, func(ctx context.Context, a *admin.Client) error {
-		m, v, err := a.Find(ctx, c.Args().First(), c.String("snapshot"))
+		m, v, err := a.Find(ctx, c.Args().Get(c.NArg()-1), c.String("snapshot"))
 		if err != nil {
 			return err
 		}

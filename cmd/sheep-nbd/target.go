@@ -1,0 +1,69 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/sheepdog-go/sheepdog/vdi"
+	"github.com/sheepdog-go/sheepdog/vdi/sheepdog"
+)
+
+// qemuPrefix begins the names that qemu-nbd took for the original Sheepdog's disks.
+const qemuPrefix = "sheepdog:"
+
+// withNode matches HOST:PORT:NAME[:SNAP].
+var withNode = regexp.MustCompile(`^(?:\[([^]]+)]|([^:]*)):([^:]*):(.*)$`)
+
+// fromQEMU translates one of QEMU's names into NAME[:SNAP], and the node that it names, if any:
+//
+//	sheepdog:[HOST:PORT:]NAME[:SNAP]
+//	sheepdog[+tcp]://[HOST[:PORT]]/NAME[#SNAP]
+//
+// It returns any other text as it is.
+func fromQEMU(text string) (target, node string, err error) {
+	if strings.HasPrefix(text, "sheepdog+unix:/") {
+		return "", "", fmt.Errorf("'%s' names a socket, but sheep-nbd reaches nodes by TCP: use sheepdog:NAME", text)
+	}
+	if sheepdog.IsURL(text) {
+		u, err := sheepdog.ParseURL(strings.Replace(text, ":///", "://localhost/", 1))
+		if strings.Contains(text, ":///") {
+			u.Address = ""
+		}
+		return strings.TrimSuffix(u.Name+":"+u.Snapshot, ":"), u.Address, err
+	}
+	rest, ok := strings.CutPrefix(text, qemuPrefix)
+	m := withNode.FindStringSubmatch(rest)
+	if !ok || m == nil {
+		return rest, "", nil
+	}
+	if port, err := strconv.ParseUint(m[3], 10, 16); err != nil || port == 0 {
+		return "", "", fmt.Errorf("'%s' has an invalid port: use sheepdog:HOST:PORT:NAME[:SNAP], or sheepdog:NAME[:SNAP]", text)
+	}
+	return m[4], net.JoinHostPort(cmp.Or(m[1], m[2], "localhost"), m[3]), nil
+}
+
+// parseTarget reads the argument, and returns the node that it names, if any.
+func parseTarget(o *options, text string, offline bool) (node string, err error) {
+	if o.target = text; !offline {
+		if o.target, node, err = fromQEMU(text); err != nil {
+			return "", usageError{err}
+		}
+	}
+	if name, snap := vdi.SplitName(o.target); name == "" || strings.Contains(o.target, ":") && snap == "" {
+		return "", usageError{fmt.Errorf("'%s' is not of the form NAME or NAME:SNAP", text)}
+	}
+	o.ambiguous = text == qemuPrefix+o.target
+	return node, nil
+}
+
+// resolveTarget keeps the first meaning of sheepdog:NAME where it has one: a snapshot of the VDI
+// called sheepdog.
+func (o *options) resolveTarget(exists func(name, snap string) bool) {
+	if o.ambiguous && exists(vdi.SplitName(qemuPrefix+o.target)) {
+		o.target, o.freezeHook = qemuPrefix+o.target, ""
+	}
+}
