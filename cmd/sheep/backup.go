@@ -33,7 +33,7 @@ const clusterScheme = "sheep://"
 const targetToken = "SHEEP_TARGET_TOKEN"
 
 func (s *shell) backupCommand() *cli.Command {
-	return &cli.Command{Name: "backup", Usage: "back up VDIs to a directory, to S3 or to another cluster", Subcommands: []*cli.Command{
+	return &cli.Command{Name: "backup", Usage: "keep regular backups in a directory, S3 or another cluster (one file: vdi backup)", Subcommands: []*cli.Command{
 		{Name: "run", Usage: "back up the changes since the last run, and delete old backups", ArgsUsage: "TARGET [NAME|PATTERN]...", Action: s.backupRun,
 			Description: "Without a NAME, all VDIs are backed up, except those with the setting backup=false. Their snapshots are taken at one moment. " +
 				"S3 takes its credentials from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, its server from AWS_ENDPOINT_URL, or both from the AWS profile.",

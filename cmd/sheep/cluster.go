@@ -39,7 +39,7 @@ func (s *shell) clusterCommand() *cli.Command {
 		}},
 		{Name: "upgrade", Usage: "enable the features of a new release, once all nodes and clients run it", Flags: withAsk(), Action: s.clusterUpgrade},
 		{Name: "set", Usage: "change a setting of the running cluster", Description: settingsHelp(), ArgsUsage: "KEY VALUE", Flags: withAsk(forceFlag), Action: s.clusterSet},
-		{Name: "check", Usage: "compare all replicas byte by byte, and repair bad blocks", Flags: withAsk(), Action: s.clusterCheck},
+		{Name: "check", Usage: "check the data: compare all copies byte by byte, and repair bad blocks", Flags: withAsk(), Action: s.clusterCheck},
 		s.doctorCommand(),
 		s.clusterImportCommand(),
 		{Name: "alter-copy", Usage: "change the number of copies, the code, the compression or the drive class that new VDIs get", Action: s.defaultCopies(false), Flags: withAsk(

@@ -18,7 +18,7 @@ import (
 )
 
 func (s *shell) diskCommand() *cli.Command {
-	return &cli.Command{Name: "disk", Usage: "inspect the drives of a stopped node", Subcommands: []*cli.Command{
+	return &cli.Command{Name: "disk", Usage: "inspect the drives of a stopped node (of a running one: node disk)", Subcommands: []*cli.Command{
 		{Name: "check", Usage: "verify a drive's metadata and every block; changes nothing", ArgsUsage: "DIR", Action: s.diskCheck,
 			Flags: []cli.Flag{&cli.BoolFlag{Name: "json", Usage: "print JSON"}}},
 		{Name: "dump", Usage: "describe a drive's contents, or one object (its file name, 16 hex digits)", ArgsUsage: "DIR [OBJECT]", Action: s.diskDump},

@@ -18,7 +18,7 @@ import (
 const bundleCPUSeconds = 3
 
 func (s *shell) doctorCommand() *cli.Command {
-	return &cli.Command{Name: "doctor", Usage: "look for mistakes in the cluster's setup, and say what to do", Action: s.clusterDoctor,
+	return &cli.Command{Name: "doctor", Usage: "check the setup: look for mistakes in it, and say what to do", Action: s.clusterDoctor,
 		Description: "The checks are " + strings.Join(doctor.Names(), ", ") + ". They change nothing and can run while guests do. " +
 			"The exit status is 1 if there is a warning or a problem; with --bundle, only if the bundle was not written.",
 		Flags: withAsk(

@@ -16,7 +16,7 @@ func (s *shell) manCommand() *cli.Command {
 }
 
 // guide goes into --help and the manual page.
-var guide = &cmdline.Guide{Arguments: argumentWords, Examples: merged(examples, vdiExamples), Sections: []cmdline.Section{
+var guide = &cmdline.Guide{Arguments: argumentWords, Examples: merged(examples, vdiExamples), FirstSteps: firstSteps, Topics: topics, Sections: []cmdline.Section{
 	{Title: "EXIT STATUS", Terms: [][2]string{
 		{"0", "done"}, {"1", "refused or failed"}, {"2", "no connection, or the system failed"}, {"3", "exists already"},
 		{"4", "no space"}, {"5", "not found"}, {"64", "usage error"},

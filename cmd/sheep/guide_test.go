@@ -36,3 +36,27 @@ func FuzzCompletion(f *testing.F) {
 		}
 	})
 }
+
+func TestHelpHasTopicsAndFirstSteps(t *testing.T) {
+	app := (&shell{out: bufio.NewWriter(io.Discard)}).app()
+	for path, list := range topics {
+		var help strings.Builder
+		run(t.Context(), strings.Fields("sheep "+path+" --help"), nil, &help, &help)
+		parent := cmdline.Parse(app, strings.Fields(path)).Command
+		for _, c := range parent.VisibleCommands() {
+			if n := strings.Count(help.String(), "\n     "+strings.Join(c.Names(), ", ")+" "); n != 1 {
+				t.Errorf("sheep %s --help lists %s %d times", path, c.Name, n)
+			}
+		}
+		for _, topic := range list {
+			for name := range strings.FieldsSeq(topic.Commands) {
+				if parent.Command(name) == nil {
+					t.Errorf("the topic %s has %s, which is no command", topic.Title, name)
+				}
+			}
+		}
+		if strings.Contains(help.String(), "FIRST STEPS:\n   sheep dev") != (path == "") {
+			t.Errorf("sheep %s --help:\n%s", path, &help)
+		}
+	}
+}

@@ -20,7 +20,7 @@ func (s *shell) nodeCommand() *cli.Command {
 	return &cli.Command{Name: "node", Usage: "manage nodes and their drives", Subcommands: []*cli.Command{
 		{Name: "list", Usage: "list the nodes of the cluster", Flags: withAsk(), Action: s.nodeList},
 		{Name: "info", Usage: "show the nodes' space and scrub results; with --json, all that they report", Flags: withAsk(), Action: s.nodeInfo},
-		{Name: "recovery", Usage: "show the nodes that lack copies or shards, and their progress", Action: s.nodeRecovery, Flags: withAsk(
+		{Name: "recovery", Usage: "show the progress of automatic rebuilds (after a permanent loss: cluster recover)", Action: s.nodeRecovery, Flags: withAsk(
 			&cli.BoolFlag{Name: "wait", Usage: "first wait until all groups have all their copies and shards in place"})},
 		{Name: "drain", Usage: "move a node's data to other nodes; it keeps serving meanwhile", ArgsUsage: "NODE", Action: s.nodeDrain, Flags: withAsk(
 			&cli.BoolFlag{Name: "undo", Usage: "cancel the drain"},

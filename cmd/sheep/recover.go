@@ -8,7 +8,7 @@ import (
 )
 
 func (s *shell) recoverCommand() *cli.Command {
-	return &cli.Command{Name: "recover", Usage: "recover from the permanent loss of nodes", Subcommands: []*cli.Command{
+	return &cli.Command{Name: "recover", Usage: "give up copies that are permanently lost; needs a quorum (without one: rescue)", Subcommands: []*cli.Command{
 		{Name: "force", Usage: "continue without the nodes and drives that groups wait for; may lose data", Flags: withAsk(forceFlag), Action: s.recoverForce},
 	}}
 }

@@ -21,7 +21,7 @@ func (s *shell) tlsCommand() *cli.Command {
 	days := &cli.IntFlag{Name: "days", Value: defaultDays, Usage: "validity period in days"}
 	hosts := &cli.StringFlag{Name: "host", Usage: "the server's host names and addresses, as `NAME,ADDRESS,...` (default: this machine's name, localhost, 127.0.0.1, ::1)"}
 	dir := &cli.StringFlag{Name: "dir", Value: certs.DefaultDir, Usage: "`DIR` that contains the certificate authority"}
-	return &cli.Command{Name: "tls", Usage: "manage certificates for NBD over TLS", Subcommands: []*cli.Command{
+	return &cli.Command{Name: "tls", Usage: "manage your own certificates for NBD over TLS (the cluster's: access certificate)", Subcommands: []*cli.Command{
 		{Name: "init", Usage: "create a certificate authority, a server certificate and a client certificate", ArgsUsage: "[DIR]", Action: s.tlsInit, Flags: []cli.Flag{hosts, days,
 			&cli.StringFlag{Name: "client", Value: "client", Usage: "`NAME` in the client certificate, as used by --nbd-tls-access"}}},
 		{Name: "server", Usage: "issue a server certificate", ArgsUsage: "OUT-DIR", Action: s.tlsServer, Flags: []cli.Flag{dir, hosts, days}},

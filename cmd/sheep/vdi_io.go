@@ -42,9 +42,9 @@ func (s *shell) dataCommands() []*cli.Command {
 			&cli.BoolFlag{Name: "other-files", Usage: "also read the files that the image refers to, such as its backing file"}, copiesFlag, compressFlag, classFlag)},
 		{Name: "export", Usage: "write a VDI or a snapshot to a disk image: a new file, a block device, an NBD export, or - for stdout", ArgsUsage: "NAME[:SNAP] TARGET",
 			Action: s.vdiExport, Flags: withKey(forceFlag, &cli.StringFlag{Name: "format", DefaultText: "by the file's extension, else raw", Usage: formats})},
-		{Name: "backup", Usage: "write a snapshot, or its changes since an earlier one, to a file", ArgsUsage: "NAME [FILE]", Action: s.vdiBackup, Flags: withAsk(snapshotFlag,
+		{Name: "backup", Usage: "write one snapshot, or its changes, to a file (regular backups: sheep backup)", ArgsUsage: "NAME [FILE]", Action: s.vdiBackup, Flags: withAsk(snapshotFlag,
 			&cli.StringFlag{Name: "from", Aliases: []string{"F"}, Usage: "only the changes since snapshot `FROM`"})},
-		{Name: "restore", Usage: "restore a VDI and its snapshots from backup files", ArgsUsage: "NAME [FILE]...", Action: s.vdiRestore, Flags: withAsk(
+		{Name: "restore", Usage: "restore a VDI and its snapshots from the files of vdi backup", ArgsUsage: "NAME [FILE]...", Action: s.vdiRestore, Flags: withAsk(
 			&cli.StringFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "the cluster's default", Usage: "keep `N` copies of a new VDI, or use an erasure code K:M such as 4:2"}, compressFlag, restoredClassFlag)},
 	}
 }

@@ -14,6 +14,9 @@ type Guide struct {
 	Arguments map[string]string   // what each argument is: a table for Nearest
 	Examples  map[string][]string // command lines, by the command's path
 	Sections  []Section           // they end the manual page
+
+	FirstSteps [][2]string        // command lines with their purposes, for the program's own help
+	Topics     map[string][]Topic // they divide a long list of commands, by the path of its parent
 }
 
 // Section is a list of terms, each with its explanation.
@@ -24,6 +27,7 @@ type Section struct {
 
 // AddToHelp makes --help of every command show its arguments and examples.
 func (g *Guide) AddToHelp(app *cli.App) {
+	g.addTopics(app)
 	for path, c := range Commands(app) {
 		var b strings.Builder
 		for i, name := range Names(c) {
