@@ -169,7 +169,7 @@ func TestConditions(t *testing.T) {
 		}
 		seen[c.is] = true
 	}
-	page, err := os.ReadFile("../../docs/operate/troubleshooting.md")
+	page, err := os.ReadFile("../../docs/reference/alerts.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -178,7 +178,7 @@ func TestConditions(t *testing.T) {
 			t.Errorf("%s was not tried", is)
 		}
 		if !strings.Contains(string(page), "| `"+string(is)+"` |") {
-			t.Errorf("troubleshooting.md has no row for %s", is)
+			t.Errorf("alerts.md has no row for %s", is)
 		}
 	}
 }

@@ -48,6 +48,19 @@ func TestDocsLinks(t *testing.T) {
 	}
 }
 
+// TestTimersSkipNoNight: a local time of day may not exist when summer time begins.
+func TestTimersSkipNoNight(t *testing.T) {
+	for _, ending := range []string{".md", ".timer"} {
+		for name, text := range files(t, ending) {
+			for _, line := range regexp.MustCompile(`OnCalendar=.*\d:\d.*`).FindAllString(text, -1) {
+				if !strings.Contains(line, " UTC") {
+					t.Errorf("%s: %s needs UTC", name, line)
+				}
+			}
+		}
+	}
+}
+
 // files are those of the module that have an ending, with their text.
 func files(t *testing.T, ending string) map[string]string {
 	found := map[string]string{}
