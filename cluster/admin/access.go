@@ -12,6 +12,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
@@ -165,7 +166,7 @@ func (s *Server) spread(ctx context.Context, index uint64) {
 	ctx, cancel := context.WithTimeout(ctx, fanOutWait)
 	defer cancel()
 	s.node.Wait(ctx, index)
-	each(nodesOf(s.node.Map()), func(_ int, n *Node) {
+	monitor.Each(monitor.NodesOf(s.node.Map()), func(_ int, n *Node) {
 		for n.ID != s.node.ID() && n.State != "down" {
 			if answer, err := s.peer(n.Addr()).Node(ctx); err != nil || answer.Self == nil || answer.Self.Index >= index {
 				return

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -66,6 +67,14 @@ type (
 	Usage                    = manage.Usage
 	VDI                      = manage.VDI
 	Wait                     = manage.Wait
+)
+
+// These have moved to package monitor.
+type (
+	Assessment = monitor.Assessment
+	DriveMeter = monitor.DriveMeter
+	DriveTimes = monitor.DriveTimes
+	Peer       = monitor.Peer
 )
 
 // The conditions of a cluster.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 )
 
 const (
@@ -57,7 +58,7 @@ func (s *Server) getAudit(_ http.ResponseWriter, r *http.Request) (any, error) {
 		all.Missing = append(all.Missing, fmt.Sprintf("the other nodes: %v", err))
 	}
 	var mu sync.Mutex
-	each(nodesOf(s.node.Map()), func(_ int, n *Node) {
+	monitor.Each(monitor.NodesOf(s.node.Map()), func(_ int, n *Node) {
 		if n.UUID == s.node.UUID() {
 			return
 		}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -63,16 +64,16 @@ func (s *Server) postBundle(w http.ResponseWriter, r *http.Request) (any, error)
 	w.Header().Set("Content-Type", "application/gzip")
 	zip, _ := gzip.NewWriterLevel(w, gzip.BestSpeed)
 	b, ctx := &bundle{tar: tar.NewWriter(zip)}, r.Context()
-	if last := s.checkups.last.Load(); last != nil && time.Since(last.Time) < reportAgeMax {
+	if last := s.doctor.Last(); last != nil && time.Since(last.Time) < reportAgeMax {
 		b.addJSON("doctor.json", last)
-	} else if report, err := s.runDoctor(ctx, manage.DoctorRequest{}, nil); err == nil {
+	} else if report, err := s.doctor.Run(ctx, manage.DoctorRequest{}, nil); err == nil {
 		b.addJSON("doctor.json", report)
 	} else {
 		b.add("doctor.json", nil, err)
 	}
 	o := s.gather(ctx)
 	b.addCluster(o)
-	each(o.Nodes, func(_ int, n *Node) { s.bundleNode(ctx, b, n, seconds) })
+	monitor.Each(o.Nodes, func(_ int, n *Node) { b.addNode(ctx, s.peer(n.Addr()), n, seconds) })
 	b.add("missing.txt", b.missing.Bytes(), nil)
 	if cmp.Or(b.tar.Close(), zip.Close()) != nil {
 		panic(http.ErrAbortHandler) // so that what was sent does not look complete
@@ -104,8 +105,8 @@ func withoutKey(e *Encryption) *Encryption {
 	return &Encryption{Cipher: e.Cipher}
 }
 
-// bundleNode adds the files of one node, which it requests like those of any other.
-func (s *Server) bundleNode(ctx context.Context, b *bundle, n *Node, cpuSeconds int) {
+// addNode adds the files of one node, which it requests like those of any other.
+func (b *bundle) addNode(ctx context.Context, c *Client, n *Node, cpuSeconds int) {
 	dir := "nodes/" + strings.NewReplacer(":", "_", "/", "_", "[", "", "]", "").Replace(n.Addr()) + "/"
 	if n.Self == nil {
 		b.add(dir, nil, fmt.Errorf("%s; attach the output of `journalctl -u sheep` from that machine", n.Fault))
@@ -115,7 +116,7 @@ func (s *Server) bundleNode(ctx context.Context, b *bundle, n *Node, cpuSeconds 
 		ctx, cancel := context.WithTimeout(ctx, wait)
 		defer cancel()
 		var content bytes.Buffer
-		err := s.peer(n.Addr()).Download(ctx, &content, http.MethodGet, path)
+		err := c.Download(ctx, &content, http.MethodGet, path)
 		b.add(dir+name, content.Bytes(), err)
 	}
 	fetch("log.txt", "/v1/log", bundleFileWait)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
@@ -95,7 +96,7 @@ func (c *compaction) pass(ctx context.Context) {
 		}
 	}
 	done := int64(c.total - len(c.left))
-	each(slices.DeleteFunc(nodesOf(m), func(n Node) bool { return led[n.ID] == nil }), func(_ int, n *Node) {
+	monitor.Each(slices.DeleteFunc(monitor.NodesOf(m), func(n Node) bool { return led[n.ID] == nil }), func(_ int, n *Node) {
 		own := int64(0)
 		part, err := c.ask(ctx, n, led[n.ID], func(step manage.Step) {
 			c.mu.Lock()
@@ -167,7 +168,7 @@ func (l local) Footprints(ctx context.Context, all bool) (manage.Footprints, err
 	m, sum := l.s.node.Map(), l.s.can.Footprints()
 	var mu sync.Mutex
 	var failed error
-	each(nodesOf(m), func(_ int, n *Node) {
+	monitor.Each(monitor.NodesOf(m), func(_ int, n *Node) {
 		if !all || n.Primaries == 0 || n.ID == l.s.node.ID() {
 			return
 		}

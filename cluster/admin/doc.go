@@ -11,7 +11,7 @@
 // Requests that a browser sends for a foreign page are refused. In a secure cluster each route
 // needs a role, which guard.go checks. In any other, whoever reaches the port may do everything.
 //
-// Goroutines: one that accepts, until the node's port is closed. The samplers that Server.Serve
-// starts, until Shutdown. One for each request, of net/http, and one for each other node that a
-// request asks, at most fanOutMax at once.
+// Goroutines: one that accepts, until the node's port is closed. Those of package monitor and the
+// sampler of traffic, from Server.Serve until Shutdown. One for each request, of net/http, and one
+// for each other node that a request asks.
 package admin

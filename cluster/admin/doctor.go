@@ -3,9 +3,7 @@ package admin
 import (
 	"context"
 	"net/http"
-	"slices"
-	"sync/atomic"
-	"syscall"
+	"strconv"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -30,18 +28,19 @@ type Machine interface {
 	Log(ctx context.Context) []byte
 }
 
-// examineWait bounds the examination of one node.
-const examineWait = time.Minute
-
 func (s *Server) doctorRoutes() []route {
 	run := func(m *manage.Manager, ctx context.Context, r manage.DoctorRequest) (manage.DoctorReport, error) {
-		return s.runDoctor(ctx, r, m.Observer.Progress)
+		return s.doctor.Run(ctx, r, m.Observer.Progress)
 	}
+	examine := func(ctx context.Context, r manage.DoctorRequest) (any, error) {
+		return s.doctor.ExamineSelf(ctx, r), nil
+	}
+	ping := func(http.ResponseWriter, *http.Request) (any, error) { return s.doctor.Now(), nil }
 	return []route{
 		operation(s, "POST /v1/doctor", "doctor", access.Operator, "Examine the cluster for mistakes in its setup", run, long),
-		{pattern: "POST /v1/doctor/node", id: "examineNode", need: access.Operator, strict: true, answer: withBody(examineWait, s.postExamine),
+		{pattern: "POST /v1/doctor/node", id: "examineNode", need: access.Operator, strict: true, answer: withBody(doctor.ExamineWait, examine),
 			in: manage.DoctorRequest{}, out: manage.Examination{}, summary: "This node's measurements for /v1/doctor"},
-		{pattern: "GET /v1/doctor/ping", id: "ping", need: access.Operator, strict: true, answer: s.getPing, out: time.Time{},
+		{pattern: "GET /v1/doctor/ping", id: "ping", need: access.Operator, strict: true, answer: ping, out: time.Time{},
 			summary: "This node's clock, for /v1/doctor"},
 		{pattern: "GET /v1/doctor/zeros", id: "getZeros", need: access.Operator, strict: true, answer: getZeros, media: "application/octet-stream",
 			summary: "Zeros, with which /v1/doctor measures the network", query: []param{{"bytes", "how many, at most 4 MiB"}}},
@@ -55,83 +54,33 @@ func (s *Server) doctorRoutes() []route {
 	}
 }
 
-// checkups is the state of the doctor on this node.
-type checkups struct {
-	running atomic.Bool // a second run would distort the measurements of the first
-	last    atomic.Pointer[manage.DoctorReport]
+// newDoctor connects a doctor to a server's node.
+func newDoctor(s *Server) *doctor.Doctor {
+	return &doctor.Doctor{Node: s.node, Client: s.peer, Machine: s.can.Machine, Trust: s.can.Trust,
+		Paths: func(addr string) (list []doctor.Path) {
+			for _, p := range s.can.Paths(addr) {
+				list = append(list, doctor.Path(p))
+			}
+			return list
+		},
+		Gather: func(ctx context.Context) *doctor.Facts {
+			o := s.gather(ctx)
+			return &doctor.Facts{Time: o.Time, Map: o.Map, Status: o.Status, Nodes: o.Nodes, Needed: o.Needed}
+		}}
 }
 
-// runDoctor examines one node after the other, so at most one link carries test traffic at a time.
-// It needs no quorum. progress may be nil.
-func (s *Server) runDoctor(ctx context.Context, r manage.DoctorRequest, progress func(manage.Step)) (manage.DoctorReport, error) {
-	if err := doctor.CheckNames(r.Skip); err != nil {
-		return manage.DoctorReport{}, err
+func getZeros(w http.ResponseWriter, r *http.Request) (any, error) {
+	text := r.URL.Query().Get("bytes")
+	left, err := strconv.Atoi(text)
+	if err != nil || left < 0 || left > doctor.BurstBytesMax {
+		return nil, manage.Malformed("invalid number of bytes %.20q: use 0 to %d", text, doctor.BurstBytesMax)
 	}
-	if !s.checkups.running.CompareAndSwap(false, true) {
-		return manage.DoctorReport{}, refuse(syscall.EBUSY, "this node is already examining the cluster: try again when it has finished")
+	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set("Content-Length", strconv.Itoa(left))
+	for zeros := make([]byte, 64<<10); left > 0 && err == nil; left -= len(zeros) {
+		_, err = w.Write(zeros[:min(left, len(zeros))])
 	}
-	defer s.checkups.running.Store(false)
-	o := s.gather(ctx)
-	f := &doctor.Facts{Time: o.Time, Map: o.Map, Status: o.Status, Nodes: o.Nodes, Needed: o.Needed, Exams: []manage.Examination{}}
-	for i := range f.Nodes {
-		if progress != nil {
-			progress(manage.Step{What: "Examining nodes", Done: int64(i), Total: int64(len(f.Nodes))})
-		}
-		x, err := s.examine(ctx, &f.Nodes[i], r)
-		if ctx.Err() != nil {
-			return manage.DoctorReport{}, context.Cause(ctx)
-		}
-		if x.Addr = f.Nodes[i].Addr(); err != nil {
-			x.Fault = err.Error()
-		}
-		f.Exams = append(f.Exams, x)
-	}
-	report := doctor.Judge(f, r.Skip)
-	s.checkups.last.Store(&report)
-	return report, nil
-}
-
-// examine collects the measurements of one node, and compares its clock with this node's.
-func (s *Server) examine(ctx context.Context, n *Node, r manage.DoctorRequest) (x manage.Examination, err error) {
-	ctx, cancel := context.WithTimeout(ctx, examineWait)
-	defer cancel()
-	switch {
-	case n.UUID == s.node.UUID():
-		return s.examineSelf(ctx, r), nil
-	case n.Self == nil:
-		return manage.Examination{Fault: n.Fault}, nil
-	}
-	roundTrip, offset, err := s.ping(ctx, s.peer(n.Addr()))
-	if err == nil {
-		err = s.peer(n.Addr()).Call(ctx, http.MethodPost, "/v1/doctor/node", r, &x)
-	}
-	x.ClockOffset, x.ClockError = offset.Seconds(), roundTrip.Seconds()/2
-	return x, err
-}
-
-func (s *Server) postExamine(ctx context.Context, r manage.DoctorRequest) (any, error) {
-	return s.examineSelf(ctx, r), nil
-}
-
-func (s *Server) examineSelf(ctx context.Context, r manage.DoctorRequest) (x manage.Examination) {
-	for _, addr := range s.neighbours() {
-		x.Links = append(x.Links, s.probePaths(ctx, addr, !slices.Contains(r.Skip, doctor.Throughput))...)
-	}
-	if t := s.can.Trust; t != nil {
-		if until := t.NotAfter(); !until.IsZero() {
-			x.Certificates = append(x.Certificates, manage.Expiry{Of: "node", Until: until})
-		}
-		if until := t.APINotAfter(); !until.IsZero() {
-			x.Certificates = append(x.Certificates, manage.Expiry{Of: "api", Until: until})
-		}
-		if authority := t.Authority(); authority != nil {
-			x.Certificates = append(x.Certificates, manage.Expiry{Of: "authority", Until: authority.NotAfter})
-		}
-	}
-	if s.can.Machine != nil {
-		s.can.Machine.Examine(ctx, &x, !slices.Contains(r.Skip, doctor.DriveSync))
-	}
-	return x
+	return streamed{}, nil
 }
 
 var (
@@ -139,15 +88,18 @@ var (
 	descExamined = prometheus.NewDesc("sheepdog_doctor_last_run_timestamp_seconds", "When this node last ran `sheep cluster doctor`.", nil, nil)
 )
 
+// checkups collects the metrics of the doctor.
+type checkups struct{ *doctor.Doctor }
+
 // Describe implements prometheus.Collector.
-func (*checkups) Describe(ch chan<- *prometheus.Desc) {
+func (checkups) Describe(ch chan<- *prometheus.Desc) {
 	ch <- descFindings
 	ch <- descExamined
 }
 
 // Collect implements prometheus.Collector.
-func (c *checkups) Collect(ch chan<- prometheus.Metric) {
-	report := c.last.Load()
+func (c checkups) Collect(ch chan<- prometheus.Metric) {
+	report := c.Last()
 	if report == nil {
 		return
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/events"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -64,7 +65,7 @@ func (s *Server) eventLog(ctx context.Context, m *state.Map, f events.Filter) ma
 	ctx, cancel := context.WithTimeout(ctx, fanOutWait)
 	defer cancel()
 	var mu sync.Mutex
-	each(nodesOf(m), func(_ int, n *Node) {
+	monitor.Each(monitor.NodesOf(m), func(_ int, n *Node) {
 		if !m.AtLevel(4) || n.UUID == s.node.UUID() {
 			return
 		}

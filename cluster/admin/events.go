@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/events"
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -50,7 +51,7 @@ func rescueEvents(m *state.Map) (list []events.Entry) {
 			lost = append(lost, m.NodeLabel(n.Node))
 		}
 		list = append(list, events.Entry{Time: r.Time, Kind: events.Deletion, Operation: "rescue", Warning: true,
-			Text: "The cluster was rescued, and continued without " + cmp.Or(some(lost), "its quorum")})
+			Text: "The cluster was rescued, and continued without " + cmp.Or(health.Some(lost), "its quorum")})
 	}
 	return list
 }

@@ -13,17 +13,12 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
-	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
-const (
-	fanOutMax  = 32              // nodes asked at the same time
-	fanOutWait = 3 * time.Second // for one node's answer to a short question
-)
+const fanOutWait = monitor.AskWait
 
 // peer returns the client of another node, made once.
 func (s *Server) peer(addr string) *Client {
@@ -37,99 +32,18 @@ func (s *Server) peer(addr string) *Client {
 	return c
 }
 
-// each calls f for all of nodes, some at a time, and returns when all are done.
-func each(nodes []Node, f func(i int, n *Node)) {
-	var g errgroup.Group
-	g.SetLimit(fanOutMax)
-	for i := range nodes {
-		g.Go(func() error { f(i, &nodes[i]); return nil })
-	}
-	g.Wait()
-}
-
-// allNodes asks every node of the map for itself.
-func (s *Server) allNodes(ctx context.Context) []Node {
-	m := s.node.Map()
-	if !m.Formatted() {
-		return s.strangers(ctx)
-	}
-	nodes := nodesOf(m)
-	s.askEach(ctx, nodes)
-	manage.NameNodes(nodes)
-	if !s.node.Self().Lease { // the map is old: who does not answer is no node that is up
-		for i := range nodes {
-			if n := &nodes[i]; n.Self == nil && n.State == "up" {
-				n.State = "down"
-			}
-		}
-	}
-	return nodes
-}
-
-// askEach adds to nodes what they say of themselves.
-func (s *Server) askEach(ctx context.Context, nodes []Node) {
-	self := s.node.UUID()
-	each(nodes, func(_ int, n *Node) {
-		if n.UUID == self { // it has no number before it is registered
-			own := s.self()
-			n.Self = &own
-			return
-		}
-		ctx, cancel := context.WithTimeout(ctx, fanOutWait)
-		defer cancel()
-		answer, err := s.peer(n.Addr()).Node(ctx)
-		if err == nil && answer.UUID != n.UUID {
-			err, n.Taken = fmt.Errorf("node %d answers at the address of node %d", answer.ID, n.ID), &answer.ID
-		}
-		if err != nil {
-			n.Fault = err.Error()
-		} else {
-			n.Self = answer.Self
-		}
-		s.explain(n, err)
-	})
-}
-
-// strangers are the nodes that gossip knows, for a node without a map: those that a format would
-// make a cluster of, or members that wait for their quorum.
-func (s *Server) strangers(ctx context.Context) []Node {
-	nodes := metNodes(s.node.Met())
-	each(nodes, func(_ int, n *Node) {
-		if n.UUID == s.node.UUID() { // with a wrong clock it would refuse its own certificate
-			n.Self = new(s.self())
-			if s.thisNode().State == stateWaiting {
-				n.State = stateWaiting
-			}
-			return
-		}
-		ctx, cancel := context.WithTimeout(ctx, fanOutWait)
-		defer cancel()
-		answer, err := s.peer(n.Addr()).Node(ctx)
-		if err != nil {
-			n.Fault = err.Error()
-			s.explain(n, err)
-			return
-		}
-		if n.Self = answer.Self; answer.State == stateWaiting {
-			n.State = stateWaiting
-		}
-	})
-	manage.NameNodes(nodes)
-	return nodes
-}
-
 // allUsage sums what VDIs hold over all nodes that are primary of something. A node that does not
 // answer makes it fail: a sum that lacks a part looks like a true one.
-func (s *Server) allUsage(ctx context.Context) (Usage, error) {
-	nodes := nodesOf(s.node.Map())
+func (l local) allUsage(ctx context.Context) (Usage, error) {
+	nodes := monitor.NodesOf(l.s.node.Map())
 	sum := Usage{}
 	var mu sync.Mutex
 	var failed error
-	each(nodes, func(_ int, n *Node) {
+	monitor.Each(nodes, func(_ int, n *Node) {
 		if n.Primaries == 0 {
 			return
 		}
-		u, err := s.usageOf(ctx, n)
+		u, err := l.usageOf(ctx, n)
 		mu.Lock()
 		defer mu.Unlock()
 		if err != nil {
@@ -142,13 +56,13 @@ func (s *Server) allUsage(ctx context.Context) (Usage, error) {
 	return sum, failed
 }
 
-func (s *Server) usageOf(ctx context.Context, n *Node) (Usage, error) {
-	if n.ID == s.node.ID() {
-		return s.node.Usage(), nil
+func (l local) usageOf(ctx context.Context, n *Node) (Usage, error) {
+	if n.ID == l.s.node.ID() {
+		return l.s.node.Usage(), nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, fanOutWait)
 	defer cancel()
-	return s.peer(n.Addr()).Usage(ctx, false)
+	return l.s.peer(n.Addr()).Usage(ctx, false)
 }
 
 // postCheck streams the check of this node's primaries, or of everybody's.
@@ -177,9 +91,9 @@ func (l local) CheckScope(ctx context.Context, self bool, q *CheckRequest, event
 		event(e)
 	}
 	if self {
-		l.s.checkSelf(ctx, q, serial)
+		l.checkSelf(ctx, q, serial)
 	} else {
-		l.s.checkAll(ctx, q.Root, serial)
+		l.checkAll(ctx, q.Root, serial)
 	}
 	return context.Cause(ctx)
 }
@@ -193,11 +107,11 @@ const (
 
 // checkAll has every node check its primaries. Groups that nobody checked, because no primary
 // serves them now, are an error.
-func (s *Server) checkAll(ctx context.Context, root uint32, event func(CheckEvent)) {
-	self := s.node.ID()
+func (l local) checkAll(ctx context.Context, root uint32, event func(CheckEvent)) {
+	self := l.s.node.ID()
 	var missing []uint32 // none: all, in the first pass
 	for range checkPasses {
-		m := s.node.Map()
+		m := l.s.node.Map()
 		left := make(map[uint32]bool, len(m.Groups))
 		for _, g := range m.Groups {
 			left[uint32(g.ID)] = len(missing) == 0 || slices.Contains(missing, uint32(g.ID))
@@ -211,13 +125,13 @@ func (s *Server) checkAll(ctx context.Context, root uint32, event func(CheckEven
 			mu.Unlock()
 			event(e)
 		}
-		each(nodesOf(m), func(i int, n *Node) {
+		monitor.Each(monitor.NodesOf(m), func(i int, n *Node) {
 			switch {
 			case n.ID == self:
-				s.checkSelf(ctx, &CheckRequest{Groups: missing, Root: root}, counted)
+				l.checkSelf(ctx, &CheckRequest{Groups: missing, Root: root}, counted)
 			case n.Primaries == 0:
 			default:
-				if err := s.peer(n.Addr()).CheckScope(ctx, true, &CheckRequest{Groups: missing, Root: root}, counted); err != nil {
+				if err := l.s.peer(n.Addr()).CheckScope(ctx, true, &CheckRequest{Groups: missing, Root: root}, counted); err != nil {
 					event(CheckEvent{Node: n.ID, Error: fmt.Sprintf("check the groups of %s: %v", n.Addr(), err), End: true})
 				}
 			}
@@ -238,14 +152,14 @@ func (s *Server) checkAll(ctx context.Context, root uint32, event func(CheckEven
 	event(CheckEvent{Node: self, Error: fmt.Sprintf("%d groups were not checked: they have no primary now", len(missing)), End: true})
 }
 
-func (s *Server) checkSelf(ctx context.Context, r *CheckRequest, event func(CheckEvent)) {
-	id := s.node.ID()
+func (l local) checkSelf(ctx context.Context, r *CheckRequest, event func(CheckEvent)) {
+	id := l.s.node.ID()
 	mine := func(e CheckEvent) { e.Node = id; event(e) }
 	var err error
-	if s.can.CheckFamily != nil && r.Root != 0 {
-		err = s.can.CheckFamily(ctx, r.Root, r.Groups, mine)
+	if l.s.can.CheckFamily != nil && r.Root != 0 {
+		err = l.s.can.CheckFamily(ctx, r.Root, r.Groups, mine)
 	} else {
-		err = s.node.Check(ctx, r.Groups, mine)
+		err = l.s.node.Check(ctx, r.Groups, mine)
 	}
 	if err != nil {
 		event(CheckEvent{Node: id, Error: err.Error(), End: true})
@@ -265,10 +179,10 @@ func (s *Server) postShutdown(_ http.ResponseWriter, r *http.Request) (any, erro
 	if _, err := s.node.Propose(ctx, cmd); err != nil {
 		return nil, fmt.Errorf("commit the shutdown: %w", err)
 	}
-	nodes := nodesOf(s.node.Map())
+	nodes := monitor.NodesOf(s.node.Map())
 	faults := make([]error, len(nodes))
 	self := s.node.ID()
-	each(nodes, func(i int, n *Node) {
+	monitor.Each(nodes, func(i int, n *Node) {
 		if n.ID == self {
 			return
 		}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/events"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
@@ -110,4 +111,14 @@ func (f Features) withDefaults(node LocalNode) Features {
 		f.CheckFamily = released.CheckFamily
 	}
 	return f
+}
+
+// forMonitor adds the features to the configuration of a monitor.
+func (f Features) forMonitor(c monitor.Config) monitor.Config {
+	c.Resting, c.Member, c.Replacing, c.Formatting, c.Clones = f.Resting, f.Member, f.Replacing, f.Formatting, f.Clones
+	c.RescueSplit, c.Fork, c.Events, c.LastLevel, c.JoinTargets, c.Drives, c.Trust = f.RescueSplit, f.Fork, f.Events, f.LastLevel, f.JoinTargets, f.Drives, f.Trust
+	if c.RescuePending = func() rescue.Pending { return rescue.Pending{} }; f.Rescuer != nil {
+		c.RescuePending = f.Rescuer.RescuePending
+	}
+	return c
 }

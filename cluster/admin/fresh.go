@@ -32,10 +32,10 @@ func (s *Server) newest(ctx context.Context) (*state.Map, error) {
 		if err == nil && s.node.Wait(ctx, index) == nil {
 			return s.node.Map(), nil
 		}
-		d := s.known.Load()
+		d := s.monitor.Condition()
 		switch {
-		case d != nil && (d.hopeless() || ctx.Err() != nil && d.Waits()):
-			return nil, fmt.Errorf("%w: %s. Next step: %s", manage.ErrStarting, d.text, d.next)
+		case d != nil && (hopeless(d.Is) || ctx.Err() != nil && d.Is.Waits()):
+			return nil, fmt.Errorf("%w: %s. Next step: %s", manage.ErrStarting, d.Text, d.Next)
 		case ctx.Err() != nil:
 			return nil, fmt.Errorf("%w: %w", manage.ErrStarting, err)
 		}

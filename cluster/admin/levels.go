@@ -8,43 +8,9 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
-
-// levelsOf finds out what all programs can do. nodes are the answers of all nodes of m, each with
-// the clients that follow the map by way of it.
-func levelsOf(m *state.Map, nodes []Node) Levels {
-	l := Levels{Now: m.Level(), Can: state.NewestLevel, Newest: state.NewestLevel}
-	count := func(b Behind) {
-		l.Can = min(l.Can, max(b.Level, 1))
-		if b.Level < l.Newest {
-			l.Behind = append(l.Behind, b)
-		}
-	}
-	heard := map[state.Member]int{}
-	for _, n := range nodes {
-		if n.Self != nil {
-			for _, h := range n.Self.Heard {
-				b := state.Member{Node: h.Node, Inc: h.Incarnation}
-				heard[b] = max(heard[b], h.Level)
-			}
-		}
-	}
-	for _, n := range nodes {
-		b := Behind{Node: &n.ID, Addr: n.Addr()}
-		if n.Self == nil {
-			b.Level, b.Program = heard[state.Member{Node: n.ID, Inc: n.Incarnation}], "it does not respond: start it; if it is permanently lost, remove it, which gives up its copies"
-			count(b)
-			continue
-		}
-		b.Level, b.Program = max(n.Self.Level, 1), "sheep "+n.Self.Version
-		count(b)
-		for _, c := range n.Self.Clients {
-			count(Behind{Addr: c.Addr, Program: "sheep-nbd, or another program that uses the cluster", Level: c.Level})
-		}
-	}
-	return l
-}
 
 // postUpgrade raises the cluster's level to the newest that all programs can do.
 func (s *Server) postUpgrade(_ http.ResponseWriter, r *http.Request) (any, error) {
@@ -54,7 +20,7 @@ func (s *Server) postUpgrade(_ http.ResponseWriter, r *http.Request) (any, error
 	ctx, cancel := context.WithTimeoutCause(r.Context(), proposeWait, ErrNoAnswer)
 	defer cancel()
 	m := s.node.Map()
-	l := levelsOf(m, s.allNodes(ctx))
+	l := monitor.LevelsOf(m, s.monitor.Nodes(ctx))
 	switch {
 	case l.Now == l.Newest:
 		return l, nil

@@ -9,6 +9,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 )
 
 // collector reads the node at scrape time: nothing is counted twice, and nothing on the data path
@@ -77,7 +79,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	}{{"full", h.Full}, {"moving", h.Moving}, {"degraded", h.Degraded}, {"stalled", h.Stalled}, {"waiting", h.Waiting}, {"lost", h.Lost}, {"undecodable", h.Undecodable}} {
 		gauge(descGroups, float64(s.count), s.name)
 	}
-	for _, n := range nodesOf(m) {
+	for _, n := range monitor.NodesOf(m) {
 		if n.ID == c.node.ID() {
 			gauge(descRoles, float64(n.Primaries), "primary")
 			gauge(descRoles, float64(n.InSync), "insync")
@@ -109,7 +111,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	for what, v := range map[string]uint64{"repaired": self.Rot.Repaired, "unrepairable": self.Rot.Unrepairable, "compared": self.Rot.Compared, "differ": self.Rot.Differ} {
 		ch <- prometheus.MustNewConstMetric(descRot, prometheus.CounterValue, float64(v), what)
 	}
-	p := sum(lacking(m))
+	p := monitor.Sum(monitor.Lacking(m))
 	gauge(descRecNodes, float64(p.Nodes))
 	gauge(descRecovery, float64(p.Total-p.Left), "done")
 	gauge(descRecovery, float64(p.Left), "left")
@@ -150,8 +152,8 @@ func number(b bool) float64 {
 // metricsHandler serves the node's metrics and Go's own.
 func metricsHandler(s *Server, also []Metrics, log *slog.Logger) http.Handler {
 	r := prometheus.NewRegistry()
-	r.MustRegister(collector{s.node}, clusterCollector{s.node, &s.samples, &s.known}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	r.MustRegister(vdiCollector{s.node, s.traffic}, trashCollector{s.node}, memberCollector{s.node}, &s.checkups, outlookCollector{s}, footprintCollector{s})
+	r.MustRegister(collector{s.node}, clusterCollector{s.node, s.monitor}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	r.MustRegister(vdiCollector{s.node, s.traffic}, trashCollector{s.node}, memberCollector{s.node}, checkups{s.doctor}, outlookCollector{s}, footprintCollector{s})
 	r.MustRegister(also...)
 	r.MustRegister(securityCollector{s}, tenantCollector{s.node}, mirrorCollector{s})
 	return promhttp.HandlerFor(r, promhttp.HandlerOpts{ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn), EnableOpenMetrics: true})

@@ -1,10 +1,9 @@
 package admin
 
 import (
-	"sync/atomic"
-	"time"
-
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 )
 
 var (
@@ -20,8 +19,7 @@ var (
 // reads the node at scrape time.
 type clusterCollector struct {
 	node    LocalNode
-	samples *sampler
-	known   *atomic.Pointer[diagnosis]
+	monitor *monitor.Monitor
 }
 
 func (c clusterCollector) Describe(ch chan<- *prometheus.Desc) {
@@ -41,7 +39,7 @@ func (c clusterCollector) Collect(ch chan<- prometheus.Metric) {
 	count := map[string]int{"up": 0, "down": 0, "out": 0, "draining": 0}
 	for _, n := range m.Nodes {
 		if !n.Removed {
-			count[nodeState(n)]++
+			count[monitor.NodeState(n)]++
 		}
 	}
 	for state, n := range count {
@@ -49,14 +47,14 @@ func (c clusterCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	gauge(descRescues, float64(len(m.Rescues)))
 	gauge(descLed, number(c.node.Leader() != ""))
-	if d := c.known.Load(); d != nil {
+	if d := c.monitor.Condition(); d != nil {
 		for _, is := range Conditions {
-			gauge(descIs, number(is == d.Condition), string(is))
+			gauge(descIs, number(is == d.Is), string(is))
 		}
 	}
 	gauge(descDeleted, float64(m.Freeing()), "freeing")
-	gauge(descDeleted, float64(len(readStill(m))), "read")
-	p := sum(c.samples.progress(time.Now(), m))
+	gauge(descDeleted, float64(len(monitor.ReadStill(m))), "read")
+	p := monitor.Sum(c.monitor.Progress(m))
 	if p.Nodes == 0 {
 		p.Seconds = 0
 	}

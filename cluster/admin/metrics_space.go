@@ -45,16 +45,16 @@ func (ch gauges) set(d *prometheus.Desc, v float64, labels ...string) {
 }
 
 func (c outlookCollector) Collect(ch chan<- prometheus.Metric) {
-	m, self, g := c.s.node.Map(), c.s.self(), gauges(ch)
+	m, self, g := c.s.node.Map(), c.s.monitor.Self(), gauges(ch)
 	g.drives(&self)
-	if a := c.s.latest.get(); a != nil {
+	if a := c.s.monitor.Latest(); a != nil {
 		g.assessment(a)
 	}
 	if !m.Formatted() || !self.Lease {
 		return
 	}
 	if self.Voter { // it asks all nodes, so not every node of a large cluster may do it
-		g.space(c.s.space(c.s.sampling, m))
+		g.space(c.s.monitor.Space(c.s.sampling, m))
 	}
 }
 

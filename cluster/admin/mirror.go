@@ -5,19 +5,15 @@ import (
 	"context"
 	"fmt"
 	"io/fs"
-	"maps"
 	"math"
-	"strings"
-	"sync"
 	"time"
-	"unicode"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
-	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 )
 
 func (s *Server) mirrorRoutes() []route {
@@ -66,7 +62,7 @@ func (l local) Mirrors(ctx context.Context) (manage.Mirrors, error) {
 		return manage.Mirrors{}, err
 	}
 	all := manage.Mirrors{Cluster: m.Site(), Now: now, Level: m.Level(), Sets: []manage.MirrorStatus{}}
-	for _, st := range l.s.mirrors.describe(m) {
+	for _, st := range l.s.monitor.Mirrors(m) {
 		if v := below(ctx, access.Reader); v == nil || v.rights.User.Mirrors(st.Name) {
 			all.Sets = append(all.Sets, st)
 		}
@@ -74,14 +70,8 @@ func (l local) Mirrors(ctx context.Context) (manage.Mirrors, error) {
 	return all, nil
 }
 
-const (
-	// mirrorPassWait bounds the wait for a node that a report is passed on to.
-	mirrorPassWait = time.Second
-	// mirrorErrorMax bounds the characters of a reported error.
-	mirrorErrorMax = 400
-	// mirrorEveryMax bounds the seconds of a reported interval, which raises the limit of the lag.
-	mirrorEveryMax = 24 * 3600
-)
+// mirrorPassWait bounds the wait for a node that a report is passed on to.
+const mirrorPassWait = time.Second
 
 // noteMirror records a report, and passes it on. A node that misses it shows a larger lag.
 func (s *Server) noteMirror(ctx context.Context, r manage.MirrorReport) error {
@@ -97,12 +87,12 @@ func (s *Server) noteMirror(ctx context.Context, r manage.MirrorReport) error {
 	if v := below(ctx, access.Operator); v != nil && (r.Site == "" || r.Site == m.Site()) {
 		r.Site = "user " + v.rights.User.Name // it must not speak for this site's own service
 	}
-	s.mirrors.note(m, r)
+	s.monitor.NoteMirror(m, r)
 	if r.Self {
 		return nil
 	}
 	r.Self = true
-	each(nodesOf(m), func(_ int, n *Node) {
+	monitor.Each(monitor.NodesOf(m), func(_ int, n *Node) {
 		if n.UUID != s.node.UUID() && m.Node(n.ID).Up {
 			ctx, cancel := context.WithTimeout(ctx, mirrorPassWait)
 			defer cancel()
@@ -110,104 +100,6 @@ func (s *Server) noteMirror(ctx context.Context, r manage.MirrorReport) error {
 		}
 	})
 	return nil
-}
-
-// mirrorBoard has the newest reports of the mirror's services.
-type mirrorBoard struct {
-	mu   sync.Mutex
-	sets map[mirrorKey]mirrorNotes
-}
-
-// mirrorKey names a set in one of its roles. Reports from before a change of role do not count.
-type mirrorKey struct {
-	cluster, set string
-	since        uint64
-}
-
-func keyOf(m *state.Map, set *state.MirrorSet) mirrorKey {
-	return mirrorKey{m.Cluster, set.Name, set.Since}
-}
-
-// mirrorNotes has monotonic times, so a clock that is set later does not change the lag.
-type mirrorNotes struct {
-	equal      time.Time
-	own, other serviceNote // by the site whose service reported
-}
-
-type serviceNote struct {
-	at    time.Time
-	every time.Duration
-	fault string
-	peers string // MirrorReport.OtherSite
-}
-
-// current is the error of a service that still reports.
-func (n serviceNote) current(now time.Time) string {
-	if now.Sub(n.at) > manage.MirrorLagLimit+2*n.every {
-		return ""
-	}
-	return n.fault
-}
-
-func (b *mirrorBoard) note(m *state.Map, r manage.MirrorReport) {
-	set, now := m.MirrorSet(r.Set), time.Now()
-	if set.Since != r.Since {
-		return
-	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.sets == nil {
-		b.sets = map[mirrorKey]mirrorNotes{}
-	}
-	maps.DeleteFunc(b.sets, func(k mirrorKey, _ mirrorNotes) bool {
-		set := m.MirrorSet(k.set)
-		return k.since <= m.Index && (set == nil || keyOf(m, set) != k)
-	})
-	notes := b.sets[keyOf(m, set)]
-	if age := now.Sub(r.Equal); !r.Equal.IsZero() && age > -manage.ClockSlack {
-		if equal := now.Add(-max(0, age)); equal.After(notes.equal) {
-			notes.equal = equal
-		}
-	}
-	n := serviceNote{at: now, every: time.Duration(min(max(0, r.Every), mirrorEveryMax)) * time.Second, fault: oneLine(r.Error)}
-	if r.Site == "" || r.Site == m.Site() {
-		n.peers = oneLine(r.OtherSite)
-		notes.own = n
-	} else {
-		notes.other = n
-	}
-	b.sets[keyOf(m, set)] = notes
-}
-
-// oneLine makes the other site's words safe for a terminal.
-func oneLine(text string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return ' '
-	}, fmt.Sprintf("%.*s", mirrorErrorMax, text))
-}
-
-// describe returns the status of all sets of m.
-func (b *mirrorBoard) describe(m *state.Map) (list []manage.MirrorStatus) {
-	now := time.Now()
-	for _, set := range m.Mirrors {
-		b.mu.Lock()
-		notes := b.sets[keyOf(m, set)]
-		b.mu.Unlock()
-		puller, idler := notes.own, notes.other
-		if set.Role == state.MirrorPrimary {
-			puller, idler = idler, puller
-		}
-		news := manage.MirrorNews{Equal: notes.equal, Every: puller.every, Error: puller.current(now)}
-		if set.Role != state.MirrorStandby {
-			news.Error = cmp.Or(news.Error, idler.current(now))
-		}
-		list = append(list, manage.MirrorStatusOf(m, set, news, now))
-		list[len(list)-1].OtherSite = notes.own.peers
-	}
-	return list
 }
 
 var (
@@ -231,7 +123,7 @@ func (c mirrorCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
-	for _, st := range c.s.mirrors.describe(c.s.node.Map()) {
+	for _, st := range c.s.monitor.Mirrors(c.s.node.Map()) {
 		gauge(descMirror, 1, st.Name, string(st.Role), string(st.Condition))
 		gauge(descMirrorLag, *cmp.Or(st.Lag, new(math.Inf(1))), st.Name)
 		gauge(descMirrorLimit, st.LagLimit, st.Name)

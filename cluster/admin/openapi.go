@@ -69,7 +69,7 @@ func (rt *route) parameters(path string) (list []openapi3.ParameterOrRef) {
 
 // schemaName names the API's own types without a prefix.
 func schemaName(t reflect.Type, name string) string {
-	if pkg := path.Base(t.PkgPath()); pkg == "admin" || pkg == "manage" {
+	if pkg := path.Base(t.PkgPath()); pkg == "admin" || pkg == "manage" || pkg == "monitor" {
 		return t.Name()
 	}
 	return name

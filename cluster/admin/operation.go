@@ -225,7 +225,7 @@ func (l local) Propose(ctx context.Context, cmd *state.Command) (state.Result, e
 }
 
 func (l local) Status(ctx context.Context) (Status, error) {
-	st := l.s.status(ctx)
+	st := l.s.monitor.Status(ctx)
 	if ofTenant(ctx) {
 		st = st.ForTenant(visible(ctx, l.s.node.Map()))
 	}
@@ -233,15 +233,15 @@ func (l local) Status(ctx context.Context) (Status, error) {
 }
 
 func (l local) Nodes(ctx context.Context) ([]Node, error) {
-	return withBlocked(l.s.node.Map(), l.s.allNodes(ctx)), nil
+	return withBlocked(l.s.node.Map(), l.s.monitor.Nodes(ctx)), nil
 }
 
-func (l local) Node(context.Context) (Node, error) { return l.s.thisNode(), nil }
+func (l local) Node(context.Context) (Node, error) { return l.s.monitor.ThisNode(), nil }
 
 func (l local) Usage(ctx context.Context, all bool) (Usage, error) {
 	if !all {
 		return l.s.visibleUsage(ctx, l.s.node.Usage()), nil
 	}
-	usage, err := l.s.allUsage(ctx)
+	usage, err := l.allUsage(ctx)
 	return l.s.visibleUsage(ctx, usage), err
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/events"
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -90,7 +91,7 @@ func (s *Server) gather(ctx context.Context) *Overview {
 	m := s.node.Map()
 	o := &Overview{Time: time.Now(), Self: s.node.UUID(), Map: m}
 	var wg sync.WaitGroup
-	wg.Go(func() { o.Nodes = s.allNodes(ctx) })
+	wg.Go(func() { o.Nodes = s.monitor.Nodes(ctx) })
 	wg.Go(func() { o.Log = s.latestEvents(ctx, m) })
 	wg.Go(func() { o.Traffic = s.allTraffic(ctx) })
 	var footprints manage.Footprints
@@ -100,11 +101,11 @@ func (s *Server) gather(ctx context.Context) *Overview {
 	})
 	wg.Wait()
 	o.Events = released(o.Log)
-	o.Status = s.statusOf(m, o.Nodes, (*health.View).Explained)
+	o.Status = s.monitor.StatusOf(m, o.Nodes)
 	o.vdis = sync.OnceValue(func() []VDI {
 		return healthOfVDIs(m, o.Nodes, manage.Living(m)).AddTo(m, footprints.AddTo(m, VDIsOf(m, o.Usage)))
 	})
-	o.Resync = s.samples.progress(o.Time, m, manage.ShardGroupsOf(o.Nodes)...)
+	o.Resync = s.monitor.Progress(m, manage.ShardGroupsOf(o.Nodes)...)
 	o.Needed = needed(m, o.Nodes)
 	return o
 }
@@ -136,9 +137,9 @@ func (s *Server) allTraffic(ctx context.Context) map[string]traffic.Load {
 	ctx, cancel := context.WithTimeout(ctx, fanOutWait)
 	defer cancel()
 	m := s.node.Map()
-	nodes := nodesOf(m)
+	nodes := monitor.NodesOf(m)
 	parts := make([]map[string]traffic.Load, len(nodes))
-	each(nodes, func(i int, n *Node) {
+	monitor.Each(nodes, func(i int, n *Node) {
 		if n.UUID != s.node.UUID() && m.Node(n.ID).Up {
 			s.peer(n.Addr()).Call(ctx, http.MethodGet, "/v1/traffic?self=1", nil, &parts[i])
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
@@ -25,45 +26,48 @@ const (
 	pullLeaseEvery = 10 * time.Second
 )
 
-// pullRoutes serve the standby of a mirror set. They are not audited, since they repeat every few
+// pulls serves the standby of a mirror set.
+type pulls struct{ s *Server }
+
+// routes serve the standby of a mirror set. They are not audited, since they repeat every few
 // seconds and change nothing but the mirror's own snapshots. Refusals are.
-func (s *Server) pullRoutes() []route {
+func (p pulls) routes() []route {
 	return []route{
-		{pattern: "POST /v1/pull/{set}/offer", id: "offerRound", need: access.Client, harmless: true, strict: true, answer: s.postOffer, in: manage.OfferRequest{}, out: manage.Offer{},
+		{pattern: "POST /v1/pull/{set}/offer", id: "offerRound", need: access.Client, harmless: true, strict: true, answer: p.postOffer, in: manage.OfferRequest{}, out: manage.Offer{},
 			summary: "For the other site: take the next round of a mirror set, unless nothing has changed"},
-		{pattern: "GET /v1/pull/{set}/stream", id: "streamRound", need: access.Client, strict: true, answer: s.getRoundStream, media: "application/octet-stream",
+		{pattern: "GET /v1/pull/{set}/stream", id: "streamRound", need: access.Client, strict: true, answer: p.getRoundStream, media: "application/octet-stream",
 			summary: "For the other site: the changes of one VDI in a round",
 			query:   []param{{"origin", "of the round's snapshot"}, {"base", "the origin of a snapshot that the caller has"}, {"from", "the first object"}}},
-		{pattern: "POST /v1/pull/{set}/confirm", id: "confirmRound", need: access.Client, harmless: true, strict: true, answer: s.postConfirm, in: manage.ConfirmRequest{}, out: Done{},
+		{pattern: "POST /v1/pull/{set}/confirm", id: "confirmRound", need: access.Client, harmless: true, strict: true, answer: p.postConfirm, in: manage.ConfirmRequest{}, out: Done{},
 			summary: "For the other site: it has received a round, or has found a conflict"},
-		{pattern: "POST /v1/pull/{set}/digests", id: "digestRound", need: access.Client, harmless: true, strict: true, answer: s.postDigests, in: manage.DigestRequest{}, out: manage.Digests{},
+		{pattern: "POST /v1/pull/{set}/digests", id: "digestRound", need: access.Client, harmless: true, strict: true, answer: p.postDigests, in: manage.DigestRequest{}, out: manage.Digests{},
 			summary: "For the other site: the digests of a range of one VDI in a round"},
-		{pattern: "POST /v1/pull/{set}/blocks", id: "readRound", need: access.Client, harmless: true, strict: true, answer: s.postBlocks, in: manage.BlocksRequest{}, out: manage.Blocks{},
+		{pattern: "POST /v1/pull/{set}/blocks", id: "readRound", need: access.Client, harmless: true, strict: true, answer: p.postBlocks, in: manage.BlocksRequest{}, out: manage.Blocks{},
 			summary: "For the other site: some blocks of one VDI in a round, for a repair"},
 		{pattern: "POST /v1/written", id: "findWritten", need: access.Operator, harmless: true, strict: true, in: manage.WrittenRequest{}, out: manage.Written{},
-			answer:  withBody(fanOutWait, func(_ context.Context, r manage.WrittenRequest) (any, error) { return s.written(r), nil }),
+			answer:  withBody(fanOutWait, func(_ context.Context, r manage.WrittenRequest) (any, error) { return p.written(r), nil }),
 			summary: "For other nodes: which VDIs have blocks in the groups that this node is primary of"},
 	}
 }
 
-// admitPull returns the newest map if the caller may pull the request's set.
-func (s *Server) admitPull(r *http.Request) (*state.Map, error) {
-	m, err := s.newest(r.Context())
+// admit returns the newest map if the caller may pull the request's set.
+func (p pulls) admit(r *http.Request) (*state.Map, error) {
+	m, err := p.s.newest(r.Context())
 	if err != nil {
 		return nil, err
 	}
-	if err := s.mayMirror(r.Context(), r.PathValue("set")); err != nil {
+	if err := p.s.mayMirror(r.Context(), r.PathValue("set")); err != nil {
 		return nil, err
 	}
-	if s.can.Pull == nil {
+	if p.s.can.Pull == nil {
 		return nil, errors.New("this node has no access to the data of VDIs")
 	}
 	return m, nil
 }
 
-func (s *Server) postOffer(w http.ResponseWriter, r *http.Request) (any, error) {
+func (p pulls) postOffer(w http.ResponseWriter, r *http.Request) (any, error) {
 	in := manage.OfferRequest{Set: r.PathValue("set")}
-	if _, err := s.admitPull(r); err != nil {
+	if _, err := p.admit(r); err != nil {
 		return nil, err
 	}
 	if err := body(w, r, &in); err != nil {
@@ -71,39 +75,39 @@ func (s *Server) postOffer(w http.ResponseWriter, r *http.Request) (any, error) 
 	}
 	ctx, cancel := context.WithTimeoutCause(r.Context(), offerWait, ErrNoAnswer)
 	defer cancel()
-	return s.can.Pull.Offer(ctx, s.pullSite(), in)
+	return p.s.can.Pull.Offer(ctx, p.site(), in)
 }
 
-func (s *Server) postConfirm(w http.ResponseWriter, r *http.Request) (any, error) {
+func (p pulls) postConfirm(w http.ResponseWriter, r *http.Request) (any, error) {
 	in := manage.ConfirmRequest{Set: r.PathValue("set")}
-	if _, err := s.admitPull(r); err != nil {
+	if _, err := p.admit(r); err != nil {
 		return nil, err
 	}
 	if err := body(w, r, &in); err != nil {
 		return nil, err
 	}
-	return Done{OK: true}, s.can.Pull.Confirm(r.Context(), s.pullSite(), in)
+	return Done{OK: true}, p.s.can.Pull.Confirm(r.Context(), p.site(), in)
 }
 
-func (s *Server) postDigests(w http.ResponseWriter, r *http.Request) (any, error) {
-	return compared(s, w, r, manage.DigestRequest{Set: r.PathValue("set")}, manage.PullComparer.Digests)
+func (p pulls) postDigests(w http.ResponseWriter, r *http.Request) (any, error) {
+	return compared(p, w, r, manage.DigestRequest{Set: r.PathValue("set")}, manage.PullComparer.Digests)
 }
 
-func (s *Server) postBlocks(w http.ResponseWriter, r *http.Request) (any, error) {
-	return compared(s, w, r, manage.BlocksRequest{Set: r.PathValue("set")}, manage.PullComparer.Blocks)
+func (p pulls) postBlocks(w http.ResponseWriter, r *http.Request) (any, error) {
+	return compared(p, w, r, manage.BlocksRequest{Set: r.PathValue("set")}, manage.PullComparer.Blocks)
 }
 
 // compared answers a request of the other site's comparison.
-func compared[In, Out any](s *Server, w http.ResponseWriter, r *http.Request, in In,
+func compared[In, Out any](p pulls, w http.ResponseWriter, r *http.Request, in In,
 	answer func(manage.PullComparer, context.Context, *state.Map, In) (Out, error)) (any, error) {
-	m, err := s.admitPull(r)
+	m, err := p.admit(r)
 	if err == nil {
 		err = body(w, r, &in)
 	}
 	if err != nil {
 		return nil, err
 	}
-	source, ok := s.can.Pull.(manage.PullComparer)
+	source, ok := p.s.can.Pull.(manage.PullComparer)
 	if !ok {
 		return nil, errors.New("this node cannot compare VDIs")
 	}
@@ -112,9 +116,9 @@ func compared[In, Out any](s *Server, w http.ResponseWriter, r *http.Request, in
 	return answer(source, ctx, m, in)
 }
 
-func (s *Server) getRoundStream(w http.ResponseWriter, r *http.Request) (any, error) {
+func (p pulls) getRoundStream(w http.ResponseWriter, r *http.Request) (any, error) {
 	var in manage.StreamRequest
-	m, err := s.admitPull(r)
+	m, err := p.admit(r)
 	if err == nil {
 		err = bind(r, &in)
 	}
@@ -125,14 +129,14 @@ func (s *Server) getRoundStream(w http.ResponseWriter, r *http.Request) (any, er
 	defer cancel(nil)
 	go func() { // so that the standby continues with another node
 		for wait.Sleep(ctx, pullLeaseEvery) == nil {
-			if !s.node.Self().Lease {
+			if !p.s.node.Self().Lease {
 				cancel(manage.ErrStarting)
 			}
 		}
 	}()
 	out := &pullWriter{w: w}
 	defer http.NewResponseController(w).SetWriteDeadline(time.Time{})
-	if err := s.can.Pull.Stream(ctx, m, in, out); err != nil && !out.begun {
+	if err := p.s.can.Pull.Stream(ctx, m, in, out); err != nil && !out.begun {
 		return nil, err
 	}
 	return streamed{}, nil
@@ -160,8 +164,8 @@ func (p *pullWriter) Write(b []byte) (n int, err error) {
 	return n, control.Flush()
 }
 
-func (s *Server) pullSite() manage.PullSite {
-	return manage.PullSite{Cluster: ownRights{s}, Unwritten: s.unwritten}
+func (p pulls) site() manage.PullSite {
+	return manage.PullSite{Cluster: ownRights{p.s}, Unwritten: p.unwritten}
 }
 
 // ownRights is the cluster as the node itself may see and change it.
@@ -181,16 +185,16 @@ func (o ownRights) Propose(ctx context.Context, cmd *state.Command) (state.Resul
 	return o.s.agree(ctx, cmd)
 }
 
-func (s *Server) written(r manage.WrittenRequest) (w manage.Written) {
-	if s.can.Written != nil {
-		w.Vids, w.Groups = s.can.Written(r.Vids)
+func (p pulls) written(r manage.WrittenRequest) (w manage.Written) {
+	if p.s.can.Written != nil {
+		w.Vids, w.Groups = p.s.can.Written(r.Vids)
 	}
 	return w
 }
 
 // unwritten asks the primaries about the layers of VDIs. A VDI counts as written unless every group
 // of its pool has answered.
-func (s *Server) unwritten(ctx context.Context, m *state.Map, vdis []*state.VDI) map[uint32]bool {
+func (p pulls) unwritten(ctx context.Context, m *state.Map, vdis []*state.VDI) map[uint32]bool {
 	var q manage.WrittenRequest
 	for _, v := range vdis {
 		q.Vids = append(q.Vids, v.Vid)
@@ -199,12 +203,12 @@ func (s *Server) unwritten(ctx context.Context, m *state.Map, vdis []*state.VDI)
 	defer cancel()
 	var mu sync.Mutex
 	written, examined := map[uint32]bool{}, map[state.GroupID]bool{}
-	each(nodesOf(m), func(_ int, n *Node) {
+	monitor.Each(monitor.NodesOf(m), func(_ int, n *Node) {
 		var w manage.Written
-		if n.ID == s.node.ID() {
-			w = s.written(q)
+		if n.ID == p.s.node.ID() {
+			w = p.written(q)
 		} else if n.Primaries > 0 {
-			w, _ = s.peer(n.Addr()).Written(ctx, q) // its groups stay unexamined
+			w, _ = p.s.peer(n.Addr()).Written(ctx, q) // its groups stay unexamined
 		}
 		mu.Lock()
 		defer mu.Unlock()

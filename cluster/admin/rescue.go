@@ -5,11 +5,8 @@ import (
 	"fmt"
 	"io/fs"
 	"net/http"
-	"strings"
-	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
-	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -81,57 +78,4 @@ func (s *Server) undoRescue(dryRun bool) func(http.ResponseWriter, *http.Request
 		}
 		return s.can.RescueUndo(ctx, dryRun)
 	})
-}
-
-func (s *Server) rescuePending() rescue.Pending {
-	if s.can.Rescuer != nil {
-		return s.can.Rescuer.RescuePending()
-	}
-	return rescue.Pending{}
-}
-
-// rescueStatus is nil for a cluster that has never had to do with a rescue.
-func (s *Server) rescueStatus(m *state.Map) *RescueStatus {
-	st := &RescueStatus{History: s.node.Cluster(), Count: len(m.Rescues), Pending: s.rescuePending(), Split: s.can.RescueSplit()}
-	if st.Count > 0 {
-		st.Last = m.Rescues[st.Count-1].Time
-	} else if st.Pending == (rescue.Pending{}) && st.Split == nil {
-		return nil
-	}
-	return st
-}
-
-// duringRescue is the condition of a node whose part in a rescue is pending.
-func (f *facts) duringRescue() diagnosis {
-	if by := f.rescue.Successor; by != nil {
-		return diagnosis{Superseded, fmt.Sprintf("superseded: this node keeps its data but is not serving, since the cluster was rescued without it at %s; %s is a rescued node",
-			by.Time.Local().Format(time.DateTime), by.Addr), by.Advice()}
-	}
-	return diagnosis{Rescuing, "waiting: a rescue has begun with " + f.rescue.Plan.Addrs(), health.FinishRescue}
-}
-
-// withSplit replaces the advice while both sides of a rescue run. The other side's nodes look lost,
-// and the usual steps for lost nodes would give up their data.
-func (f *facts) withSplit(d diagnosis) diagnosis {
-	if f.split == nil || f.rescue != (rescue.Pending{}) || d.Condition == ShuttingDown {
-		return d
-	}
-	text, next := f.splitWords()
-	switch {
-	case !f.lease: // this side needs its own step first
-		return diagnosis{d.Condition, d.text + "; " + text, steps(strings.TrimSuffix(d.next, health.IfQuorumLost), next)}
-	case d.Waits():
-		first, _, _ := strings.Cut(d.text, "; ")
-		return diagnosis{d.Condition, first + "; " + text, next}
-	}
-	return diagnosis{Split, "degraded: " + text, next}
-}
-
-func (f *facts) splitWords() (text, next string) {
-	when, others := f.split.Time.Local().Format(time.DateTime), some(f.split.Others)
-	if f.split.Successor == nil {
-		return fmt.Sprintf("a rescue at %s has split the cluster: the old side (%s) has continued, and may have newer writes", when, others),
-			health.EndSplit("each rescued node")
-	}
-	return fmt.Sprintf("a rescue at %s has split the cluster: the rescued side (%s) runs apart from this one", when, others), health.EndSplit(others)
 }

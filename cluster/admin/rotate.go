@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
@@ -85,7 +86,7 @@ func (s *Server) previewRotation(ctx context.Context, q manage.RotateRequest) er
 		"renew those first, or import them with `sheep access token import`. " +
 		"QEMU, curl and browsers cannot connect again until they have the new authority's certificate."
 	if holders = union(holders, nil); len(holders) > 0 {
-		return manage.Refuse(manage.ErrUnconfirmed, manage.OutdatesCertificates, text+" That affects %s.", some(holders))
+		return manage.Refuse(manage.ErrUnconfirmed, manage.OutdatesCertificates, text+" That affects %s.", health.Some(holders))
 	}
 	return manage.Refuse(manage.ErrUnconfirmed, "", text)
 }
@@ -123,4 +124,11 @@ func renewals(m *state.Map, reports []trust.Report, bundle []string) (list []man
 		return cmp.Or(cmp.Compare(a.Hosts, b.Hosts), cmp.Compare(a.User, b.User), cmp.Compare(a.Token, b.Token))
 	})
 	return list
+}
+
+// union adds to a what only b has.
+func union(a, b []string) []string {
+	all := slices.Concat(a, b)
+	slices.Sort(all)
+	return slices.Compact(all)
 }

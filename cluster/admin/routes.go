@@ -44,7 +44,7 @@ type Healthy struct {
 
 // routes is the whole API.
 func (s *Server) routes() []route {
-	return slices.Concat(s.clusterRoutes(), s.maintenanceRoutes(), s.rescueRoutes(), s.vdiRoutes(), s.encodingRoutes(), s.nvmeRoutes(), s.mirrorRoutes(), s.pullRoutes(), s.trustRoutes(), s.accessRoutes(), s.profileRoutes(), s.doctorRoutes(), s.sessionRoutes(), s.userRoutes(), s.tenantRoutes(), s.nodeRoutes())
+	return slices.Concat(s.clusterRoutes(), s.maintenanceRoutes(), s.rescueRoutes(), s.vdiRoutes(), s.encodingRoutes(), s.nvmeRoutes(), s.mirrorRoutes(), pulls{s}.routes(), s.trustRoutes(), s.accessRoutes(), s.profileRoutes(), s.doctorRoutes(), s.sessionRoutes(), s.userRoutes(), s.tenantRoutes(), s.nodeRoutes())
 }
 
 func (s *Server) clusterRoutes() []route {

@@ -11,14 +11,17 @@ import (
 	"net"
 	"net/http"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
+	"github.com/sheepdog-go/sheepdog/cluster/admin/doctor"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -64,14 +67,6 @@ type LocalNode interface {
 	Stop()
 }
 
-// Peer is a node as gossip describes it.
-type Peer struct {
-	UUID, Addr, Zone string
-	VNodes           int
-	Cluster          string // that it belongs to; "": none
-	Gone             bool   // it is remembered, and known not to run
-}
-
 const (
 	mapWait       = 25 * time.Second // how long /v1/map?after waits at most
 	proposeWait   = 30 * time.Second
@@ -94,16 +89,12 @@ type Server struct {
 	data      manage.DataMover
 	page      Page
 	overviews overviews
-	checkups  checkups
+	doctor    *doctor.Doctor
 	sessions  sessions
 	traffic   *traffic.Table
 	metrics   http.Handler
-	samples   sampler
-	drives    driveWatch
-	mirrors   mirrorBoard
-	latest    latest
-	known     atomic.Pointer[diagnosis] // the newest look's; nil before the first
-	hadNewest atomic.Bool               // see caughtUp
+	monitor   *monitor.Monitor
+	hadNewest atomic.Bool // see caughtUp
 	sampling  context.Context
 	cancel    context.CancelFunc
 
@@ -141,7 +132,8 @@ func New(node LocalNode, cfg Config) *Server {
 	if cfg.Network != nil {
 		s.dial = func(addr string) *Client { return NewClientOn(cfg.Network, addr) }
 	}
-	s.latest.again = make(chan struct{}, 1)
+	s.monitor = monitor.New(node, s.can.forMonitor(monitor.Config{Log: log, Client: s.peer, Propose: s.agree}))
+	s.doctor = newDoctor(s)
 	s.sampling, s.cancel = context.WithCancel(context.Background())
 	s.metrics = metricsHandler(s, cfg.Metrics, log)
 	s.http = &http.Server{
@@ -158,12 +150,8 @@ func New(node LocalNode, cfg Config) *Server {
 // Serve answers on l until Shutdown, or until l is closed. It returns nil after that. Closing l is
 // its owner's affair.
 func (s *Server) Serve(l net.Listener) error {
-	go s.samples.run(s.sampling, s.node)
+	s.monitor.Start(s.sampling)
 	go s.traffic.Run(s.sampling, s.node.Map)
-	go s.tell(s.sampling)
-	go s.assessRegularly(s.sampling)
-	go s.watchDrives(s.sampling)
-	go s.recordSpace(s.sampling)
 	if err := s.http.Serve(newOwnListener(l)); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
 		return fmt.Errorf("serve the admin API on %s: %w", l.Addr(), err)
 	}
@@ -207,148 +195,27 @@ func (s *Server) getMap(_ http.ResponseWriter, r *http.Request) (any, error) {
 	return visible(r.Context(), m), nil
 }
 
-// status is the cluster as this node sees it; where something is missing it asks all nodes.
-func (s *Server) status(ctx context.Context) Status {
-	return s.statusWith(ctx, (*health.View).Explained)
-}
-
-func (s *Server) statusWith(ctx context.Context, findings func(*health.View) []health.Finding) Status {
-	m := s.node.Map()
-	if !m.Formatted() && s.node.Cluster() == "" {
-		return s.statusOf(m, nil, findings)
-	}
-	return s.statusOf(m, s.allNodes(ctx), findings)
-}
-
-// statusOf sums up the map and the nodes' answers. findings decides how much is said of each.
-func (s *Server) statusOf(m *state.Map, nodes []Node, findings func(*health.View) []health.Finding) Status {
-	st := Status{Cluster: state.BaseIdentity(m.Cluster), Created: m.Created, Index: m.Index, Epoch: m.Epoch, Epochs: epochsOf(m), Health: HealthOf(m), Settings: m.Settings,
-		Leader: s.node.Leader()}
-	for _, p := range m.LivePools() {
-		st.Pools = append(st.Pools, Pool{ID: p.ID, Copies: p.Copies, MinCopies: p.MinCopies, Groups: p.PGs, Default: p.ID == m.DefaultPool, Class: p.Class, OnlyTrash: onlyTrash(m, p),
-			Encoding: manage.EncodingOf(p.Code)})
-	}
-	st.Transfers, st.Mirrors = transfersOf(m), s.mirrors.describe(m)
-	st.Maintenance = manage.MaintenanceOf(manage.Named(m, nodes))
-	st.Security = s.Security()
-	st.Rescue = s.rescueStatus(m)
-	if st.Health.Full < st.Health.Groups {
-		st.Moving = sum(s.samples.progress(time.Now(), m))
-	}
-	f := s.factsOf(m, s.thisNode())
-	st.Names = manage.LabelsOf(nodes)
-	f.nodes, f.asked, f.labels, f.mirrors, f.security = nodes, true, st.Names, st.Mirrors, st.Security
-	if m.Formatted() {
-		l := levelsOf(m, nodes)
-		st.Levels = &l
-		st.Waits = waitsOf(nodes)
-		f.waits = st.Waits
-		st.NoRoom = noRoomOf(nodes)
-		st.Deleted, st.Trash = deletedOf(m, nodes), trashOf(m, nodes)
-		for _, n := range nodes {
-			if n.Self == nil {
-				continue
-			}
-			f.slow, f.detours = union(f.slow, n.Self.SlowNodes), union(f.detours, n.Self.Detours)
-			if st.Health.Full < st.Health.Groups {
-				st.Moving.PerSec += n.Self.CopyPerSec
-			}
-			st.Disks = append(st.Disks, troubles(&n)...)
-		}
-		st.SlowDrives = slowDrivesOf(nodes...)
-		f.slowDrives = st.SlowDrives
-		if sum := f.shards(); sum != (manage.ShardStatus{}) {
-			st.Shards = &sum
-		}
-	}
-	if st.Metadata = metadataOf(nodes); !m.Formatted() {
-		st.Metadata = s.ownMetadata()
-	}
-	st.Join = f.join
-	d, view := f.assess()
-	if st.Findings = withNames(findings(view), st.Names); !view.Stale {
-		st.Health, st.Survives = Health(view.Groups), new(manage.SurvivalIn(view))
-		st.Space = new(manage.SpaceIn(m, view.Space))
-	}
-	if len(view.Shortages) > 0 { // the speed so far says nothing of the rest
-		st.Moving.Seconds = -1
-	}
-	st.State, st.Text, st.Is, st.Next = d.State(), d.text+st.Moving.Words(), d.Condition, d.next
-	st.Placement = manage.PlacementOf(m)
-	explainShortages(&st, view)
-	return st
-}
-
 func (s *Server) getNode(_ http.ResponseWriter, r *http.Request) (any, error) {
 	if below(r.Context(), access.Reader) != nil { // enough to choose a node
 		return Node{ID: s.node.ID(), Self: &Self{Lease: s.node.Self().Lease}}, nil
 	}
-	return s.thisNode(), nil
-}
-
-// thisNode joins the map's words about this node with its own.
-func (s *Server) thisNode() Node {
-	self := s.self()
-	n := Node{ID: s.node.ID(), UUID: s.node.UUID(), State: s.stateWithoutMap()}
-	for _, known := range nodesOf(s.node.Map()) {
-		if known.ID == n.ID {
-			n = known
-		}
-	}
-	n.Self = &self
-	return n
-}
-
-func (s *Server) self() Self {
-	self := s.node.Self()
-	self.CopyPerSec = s.samples.perSec()
-	self.Formatted, self.Formatting = s.can.Member(), s.can.Formatting()
-	self.Clones = s.can.Clones()
-	s.drives.describe(&self)
-	self.Rescue, self.Fork = s.rescueStatus(s.node.Map()), s.can.Fork()
-	return self
+	return s.monitor.ThisNode(), nil
 }
 
 func (s *Server) getRecovery(_ http.ResponseWriter, r *http.Request) (any, error) {
 	var reports []manage.ShardGroup
 	if manage.HasCodes(s.node.Map()) {
-		reports = manage.ShardGroupsOf(s.allNodes(r.Context()))
+		reports = manage.ShardGroupsOf(s.monitor.Nodes(r.Context()))
 	}
 	m := s.node.Map()
-	progress := s.samples.progress(time.Now(), m, reports...)
+	progress := s.monitor.Progress(m, reports...)
 	rows := []Recovery{}
-	for _, n := range nodesOf(m) {
+	for _, n := range monitor.NodesOf(m) {
 		if p, ok := progress[n.ID]; ok {
 			rows = append(rows, Recovery{Node: n, Progress: p})
 		}
 	}
 	return rows, nil
-}
-
-func (s *Server) getHealth(_ http.ResponseWriter, r *http.Request) (any, error) {
-	d := s.known.Load()
-	why := "it was just started"
-	if below(r.Context(), access.Reader) != nil {
-		d, why = nil, "`sheep cluster info` shows the reason"
-	}
-	if !s.node.Self().Lease {
-		if d != nil && d.State() != "running" {
-			why = d.text
-		}
-		return nil, fmt.Errorf("this node has no lease and is not serving (%s)", why)
-	}
-	if d == nil {
-		return Done{OK: true}, nil
-	}
-	return Healthy{true, d.told()}, nil
-}
-
-// getCondition answers at once, however the cluster is.
-func (s *Server) getCondition(http.ResponseWriter, *http.Request) (any, error) {
-	if d := s.known.Load(); d != nil {
-		return d.told(), nil
-	}
-	return Told{Is: Joining, Text: "this node was just started"}, nil
 }
 
 func (s *Server) getUsage(_ http.ResponseWriter, r *http.Request) (any, error) {
@@ -380,8 +247,8 @@ func (s *Server) agree(request context.Context, cmd *state.Command) (state.Resul
 	if !s.node.Map().Formatted() && s.node.Cluster() == "" {
 		return state.Result{}, s.errNoMap() // there is nobody to agree with
 	}
-	if d := s.known.Load(); d != nil && d.hopeless() {
-		return state.Result{}, fmt.Errorf("nothing was changed: %s. Next step: %s", d.text, d.next)
+	if d := s.monitor.Condition(); d != nil && hopeless(d.Is) {
+		return state.Result{}, fmt.Errorf("nothing was changed: %s. Next step: %s", d.Text, d.Next)
 	}
 	sign(request, cmd)
 	if err := s.caughtUp(request); err != nil { // Admit needs the real map
@@ -409,9 +276,9 @@ func (s *Server) postFormat(ctx context.Context, f FormatRequest) (any, error) {
 		return nil, err
 	}
 	if clones := s.can.Clones(); len(clones) > 0 && !f.Few {
-		return nil, refuse(fs.ErrInvalid, "%s; %s", clonedWords("this node", clones), health.ForClonedNode)
+		return nil, refuse(fs.ErrInvalid, "%s; %s", health.Cloned("this node", clones), health.ForClonedNode)
 	}
-	f.Few = f.Few || s.securityStep() != state.SecurityOff // the others join afterwards
+	f.Few = f.Few || s.monitor.SecurityStep() != state.SecurityOff // the others join afterwards
 	var zones []string
 	for _, p := range s.node.Met() {
 		if p.VNodes > 0 {
@@ -421,7 +288,7 @@ func (s *Server) postFormat(ctx context.Context, f FormatRequest) (any, error) {
 	l, _ := f.Layout()
 	nodes := len(zones)
 	f.Copies = l.Copies
-	if faults := s.joinFaults(); !f.Few && len(faults) > 0 && f.Copies > nodes && nodes == 1 {
+	if faults := s.monitor.JoinFaults(); !f.Few && len(faults) > 0 && f.Copies > nodes && nodes == 1 {
 		return nil, manage.Refuse(fs.ErrInvalid, manage.JoinFails, "this node is alone, because it cannot join the others (%s)", joinWords(faults))
 	}
 	if err := l.CheckNodes(zones); err != nil && !f.Few {
@@ -430,7 +297,7 @@ func (s *Server) postFormat(ctx context.Context, f FormatRequest) (any, error) {
 	if f.Copies > nodes && !f.Few {
 		return nil, manage.Refuse(fs.ErrInvalid, manage.TooFewNodes, "number of copies (%d) is larger than number of nodes (%d)", f.Copies, nodes)
 	}
-	warnings := f.Warnings(metNodes(s.node.Met()))
+	warnings := f.Warnings(monitor.MetNodes(s.node.Met()))
 	return manage.Formatted{OK: true, Warnings: warnings}, s.node.Format(ctx, f)
 }
 
@@ -466,23 +333,10 @@ func (s *Server) postDiskRemove(ctx context.Context, d DiskRequest) (any, error)
 	return Done{OK: true}, s.ordered(ctx, "removeDisk", "remove the drive "+name, s.node.RemoveDisk(d.Disk))
 }
 
-// troubles are the disks of a node that a person should look after.
-func troubles(n *Node) (list []DiskTrouble) {
-	for _, d := range n.Self.Disks {
-		var state string
-		switch {
-		case d.State == "missing":
-			state = d.State
-		case d.Fault != "":
-			state = "failed"
-		case d.Full:
-			state = "full"
-		case d.Near:
-			state = "near full"
-		default:
-			continue
-		}
-		list = append(list, DiskTrouble{Node: n.Addr(), Path: d.Path, State: state, Avail: d.Avail, Size: d.Size, Fault: d.Fault})
+func joinWords(faults []JoinTarget) string {
+	var words []string
+	for _, t := range faults {
+		words = append(words, t.Addr+": "+t.Fault)
 	}
-	return list
+	return strings.Join(words, "; ")
 }

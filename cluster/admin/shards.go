@@ -28,18 +28,15 @@ func shardMetrics(self *Self, gauge func(*prometheus.Desc, float64, ...string)) 
 	gauge(descStripesBad, float64(sum.Lost), "lost")
 }
 
-// shards sums up what the primaries report.
-func (f *facts) shards() manage.ShardStatus { return manage.SumShards(manage.ShardGroupsOf(f.nodes)) }
-
 // refuseLostDrive refuses to give up a drive that cannot be read while data waits that may be on
 // it. The node itself checks the rest.
 func (s *Server) refuseLostDrive(ctx context.Context, name string) error {
-	self, m := s.thisNode(), s.node.Map()
+	self, m := s.monitor.ThisNode(), s.node.Map()
 	d := cmp.Or(self.Drive(filepath.Clean(name)), self.Drive(name))
 	if d == nil || d.Fault == "" && d.State != "missing" || !manage.HasCodes(m) {
 		return nil
 	}
-	verdict := health.Try(manage.FactsOf(m, s.allNodes(ctx), time.Now()), health.Op{Kind: health.RemoveDrive, Subject: health.OfDrive(self.ID, d.Path)})
+	verdict := health.Try(manage.FactsOf(m, s.monitor.Nodes(ctx), time.Now()), health.Op{Kind: health.RemoveDrive, Subject: health.OfDrive(self.ID, d.Path)})
 	if no, ok := errors.AsType[*health.Refusal](verdict.Refusal); ok && (!no.Unknown || d.State == "missing") {
 		return manage.Refuse(syscall.EBUSY, "", "remove drive %s: %s", d.Path, no.Text)
 	}

@@ -51,20 +51,6 @@ func trashItemOf(m *state.Map, it state.TrashItem, usage Usage) TrashItem {
 	return item
 }
 
-// trashOf adds up what the nodes report; nil: the trash is empty.
-func trashOf(m *state.Map, nodes []Node) *Trash {
-	t := Trash{Items: len(m.Trash())}
-	if t.Items == 0 {
-		return nil
-	}
-	for i := range nodes {
-		if self := nodes[i].Self; self != nil {
-			t.Bytes += self.Trash
-		}
-	}
-	return &t
-}
-
 // TrashBytes is the part of a node's usage that belongs to the trash. usage is called only if the
 // trash holds something.
 func TrashBytes(m *state.Map, usage func() Usage) (bytes uint64) {

@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"context"
 	"encoding/pem"
-	"fmt"
 	"io/fs"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
@@ -50,35 +48,8 @@ func (s *Server) mayChangeTrust(ctx context.Context) error {
 	return err
 }
 
-func (s *Server) securityStep() state.Security {
-	if s.can.Trust != nil {
-		return s.can.Trust.Mode()
-	}
-	return state.SecurityOff
-}
-
 // Security is the cluster's step as this node knows it.
-func (s *Server) Security() *Security {
-	step, m := s.securityStep(), s.node.Map()
-	sec := &Security{Step: step.String()}
-	if s.can.Trust != nil && s.can.Trust.Trust() != nil {
-		describeTrust(sec, s.can.Trust.Trust(), m)
-		noteOpenProtocol(sec, s.can.Trust.OwnReport())
-	}
-	exposed := slices.ContainsFunc(s.node.Met(), func(p Peer) bool { return !trust.Loopback(p.Addr) })
-	if s.can.Trust == nil || step == state.RequireTLS || step == state.SecurityOff && !exposed {
-		return sec
-	}
-	sec.Warning = "anyone who can reach this cluster has full access"
-	sec.Next = fmt.Sprintf("`sheep cluster secure %s` is step %d of 3 to change that", step+1, step+1)
-	switch {
-	case s.node.Cluster() == "":
-		sec.Next = "start the nodes with --secure to change that"
-	case m.Formatted() && !m.AtLevel(2):
-		sec.Next = "after `sheep cluster upgrade`, " + sec.Next
-	}
-	return sec
-}
+func (s *Server) Security() *Security { return s.monitor.Security() }
 
 func (s *Server) getSecurity(_ http.ResponseWriter, r *http.Request) (any, error) {
 	return s.fullSecurity(r.Context()), nil
@@ -86,17 +57,16 @@ func (s *Server) getSecurity(_ http.ResponseWriter, r *http.Request) (any, error
 
 // fullSecurity is Security with the authority's certificate and the answers of all nodes.
 func (s *Server) fullSecurity(ctx context.Context) *Security {
-	sec := s.Security()
 	if s.can.Trust == nil || s.can.Trust.Trust() == nil {
-		return sec
+		return s.Security()
 	}
 	t, reports := s.can.Trust.Trust(), s.can.Trust.Reports(ctx)
+	sec := s.monitor.Security(reports...)
 	sec.Authority = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: t.Authority}))
 	if t.Next != nil {
 		sec.Authority += string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: t.Next.To}))
 	}
 	for _, r := range reports {
-		noteOpenProtocol(sec, r)
 		sec.Nodes = append(sec.Nodes, NodeSecurity{Addr: r.Addr, Key: r.Key, Until: r.Until, Plain: r.Plain, Fault: r.Fault,
 			Authority: r.Authority, APIUntil: r.APIUntil})
 	}

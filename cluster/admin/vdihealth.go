@@ -8,6 +8,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -22,8 +23,8 @@ func (l local) VDIHealth(ctx context.Context, name string) (manage.VDIHealth, er
 	if len(vdis) == 0 {
 		return manage.VDIHealth{}, nil
 	}
-	nodes := slices.DeleteFunc(nodesOf(m), func(n Node) bool { return !m.Node(n.ID).Up })
-	l.s.askEach(ctx, nodes)
+	nodes := slices.DeleteFunc(monitor.NodesOf(m), func(n Node) bool { return !m.Node(n.ID).Up })
+	l.s.monitor.Ask(ctx, nodes)
 	return healthOfVDIs(m, nodes, vdis), nil
 }
 
@@ -33,4 +34,16 @@ func healthOfVDIs(m *state.Map, nodes []Node, vdis []*state.VDI) manage.VDIHealt
 		all[v.Vid] = view.VDI(m.VDI(v.Vid)).String()
 	}
 	return all
+}
+
+// withBlocked says of each drained node why it cannot be removed.
+func withBlocked(m *state.Map, nodes []Node) []Node {
+	for i := range nodes {
+		if n := &nodes[i]; n.Removal != nil && n.Removal.Busy == 0 {
+			if no := health.Try(manage.FactsOf(m, nodes, time.Now()), health.Op{Kind: health.RemoveNode, Subject: health.OfNode(n.ID)}).Refusal; no != nil {
+				n.Blocked = health.Obstacle(no)
+			}
+		}
+	}
+	return nodes
 }

@@ -27,6 +27,7 @@ const (
 		"if that is impossible, `sheep cluster recover force` lists what is lost"
 	// ReplaceDrive is for a drive that still works. Its data moves, so nothing is lost.
 	ReplaceDrive = "with `sheep node disk add` and `sheep node disk remove`"
+	ForSlowDrive = "check the drive (`dmesg`, `smartctl`) and what else uses it; replace it " + ReplaceDrive
 )
 
 // ForMissingDrive is the advice for the directory of a drive that is missing.

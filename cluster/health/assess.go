@@ -17,6 +17,9 @@ type View struct {
 	Space     Space
 	Shortages []Shortage
 
+	outage   Code // why the node does not serve
+	logsFull bool // the quorum is lost for lack of space
+
 	groups []group
 	pools  map[uint16][]VDIHealth // of each group, by its index
 	worst  map[uint16]VDIHealth   // of each pool
@@ -24,16 +27,26 @@ type View struct {
 
 // Assess judges the facts.
 func Assess(f Facts) *View {
-	if !f.Stale {
-		f.Notes = slices.Concat(f.Notes, StallNotes(f))
-	}
 	v := &View{Facts: f}
-	for _, n := range f.Notes {
-		if v.Find(n.Key) == nil {
-			v.add(n.Key, n.Text)
-		}
+	if f.Own == nil {
+		v.Own = new(Own)
+	} else {
+		v.findOutage()
 	}
+	v.findHistories()
+	v.findPeers()
+	v.findWaits()
+	v.findMirrors()
+	v.findSecurity()
+	v.observe(slices.Concat(v.pathFindings(), backupFindings(f.Map, f.Now), guestFindings(f.Map), exportFindings(f.Map), tenantFindings(f.Map))...)
+	return v.counted()
+}
+
+// counted adds the findings that operations can change, which are all that a trial needs.
+func (v *View) counted() *View {
+	f := &v.Facts
 	if f.Map.Formatted() && !f.Stale {
+		v.observe(stallFindings(f)...)
 		v.groups = f.count()
 		v.Groups = tally(f.Map, v.groups)
 		v.findData()
@@ -69,6 +82,16 @@ func (v *View) add(k Key, text string, groups ...state.GroupID) *Finding {
 	return f
 }
 
+// observe adds findings that come with their VDIs and remedies, since no trial could judge these.
+func (v *View) observe(list ...Finding) {
+	for _, seen := range list {
+		if v.Find(seen.Key) == nil {
+			f := v.add(seen.Key, seen.Text)
+			f.VDIs, f.Remedies, f.observed = seen.VDIs, seen.Remedies, true
+		}
+	}
+}
+
 // Find returns the finding with this key, or nil.
 func (v *View) Find(k Key) *Finding {
 	if i := slices.IndexFunc(v.Findings, func(f Finding) bool { return f.Key == k }); i >= 0 {
@@ -101,8 +124,9 @@ func (v *View) completed(withRemedies bool) []Finding {
 	list, seen := slices.Clone(v.Findings), map[Code]int{}
 	for i := range list {
 		f := &list[i]
+		f.VDIs, f.Remedies = nil, nil
 		if seen[f.Code]++; seen[f.Code] <= explainedMax {
-			if f.VDIs, f.VDICount = v.vdisOf(f); withRemedies {
+			if f.VDIs, f.VDICount = v.vdisOf(&v.Findings[i]); withRemedies {
 				f.Remedies = v.Remedies(f.Key)
 			}
 		}

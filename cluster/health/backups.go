@@ -20,11 +20,11 @@ func IsBackupLate(v *state.VDI, now time.Time) bool {
 	return v.ExpectsBackup() && !v.LastBackup.IsZero() && now.Sub(v.LastBackup).Abs() > BackupAgeMax
 }
 
-// BackupNotes returns the findings about backup runs that failed, or did not take place.
-func BackupNotes(m *state.Map, now time.Time) (list []Note) {
+// backupFindings returns the findings about backup runs that failed, or did not take place.
+func backupFindings(m *state.Map, now time.Time) (list []Finding) {
 	for _, t := range m.BackupTargets {
 		if f := t.Failure; f != nil && now.Sub(f.Time) <= BackupAgeMax {
-			list = append(list, Note{Key: Key{BackupFailed, Subject{Kind: KindTarget, Name: t.Name}}, VDIs: f.VDIs,
+			list = append(list, Finding{Key: Key{BackupFailed, Subject{Kind: KindTarget, Name: t.Name}}, VDIs: f.VDIs,
 				Text:     fmt.Sprintf("the last backup run to %s failed: %s", t.Name, f.Why),
 				Remedies: Advice(cmp.Or(f.Next, "remove that cause") + "; then repeat the run, or wait for the next one")})
 		}
@@ -36,7 +36,7 @@ func BackupNotes(m *state.Map, now time.Time) (list []Note) {
 		}
 	}
 	if slices.Sort(late); len(late) > 0 {
-		list = append(list, Note{Key: Key{Code: BackupLate}, VDIs: late,
+		list = append(list, Finding{Key: Key{Code: BackupLate}, VDIs: late,
 			Text:     fmt.Sprintf("%s no backup from the last %.0f hours", units.Count(len(late), "VDI has", "VDIs have"), BackupAgeMax.Hours()),
 			Remedies: Advice("check the log of the job that runs `sheep backup run`, or exempt a VDI with `sheep vdi set NAME backup=false`")})
 	}

@@ -16,7 +16,7 @@ func TestBackupNotes(t *testing.T) {
 			{Name: "exempt", LastBackup: then, Settings: map[string]string{state.BackupSetting: "false"}}},
 	}
 	for age, want := range map[time.Duration]Key{time.Hour: {BackupFailed, Subject{Kind: KindTarget, Name: "/bad"}}, 27 * time.Hour: {Code: BackupLate}} {
-		got := BackupNotes(m, then.Add(age))
+		got := backupFindings(m, then.Add(age))
 		if len(got) != 1 || got[0].Key != want || !slices.Equal(got[0].VDIs, []string{"vm"}) || len(got[0].Remedies) == 0 {
 			t.Errorf("after %v: %+v", age, got)
 		}

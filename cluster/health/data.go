@@ -120,9 +120,3 @@ func (v *View) findMissing(fewCopies, fewHolders []state.GroupID) {
 	}
 	v.add(Key{Code: CopiesMissing}, text, slices.Concat(fewCopies, fewHolders, fewShards)...)
 }
-
-// LacksShards reports whether reads wait for shards that holders in service have lost.
-func (v *View) LacksShards() bool {
-	_, stripes := v.ledBy(func(l Led) int { return l.Unreadable })
-	return stripes > 0
-}

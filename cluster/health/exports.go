@@ -7,24 +7,24 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// exportNotes collects one finding for each key, with all VDIs that it affects.
-type exportNotes []Note
+// exportList collects one finding for each key, with all VDIs that it affects.
+type exportList []Finding
 
-func (l *exportNotes) add(k Key, v *state.VDI, describe func() (text, next string)) {
-	i := slices.IndexFunc(*l, func(n Note) bool { return n.Key == k })
+func (l *exportList) add(k Key, v *state.VDI, describe func() (text, next string)) {
+	i := slices.IndexFunc(*l, func(n Finding) bool { return n.Key == k })
 	if i < 0 {
 		text, next := describe()
-		i, *l = len(*l), append(*l, Note{Key: k, Text: text, Remedies: Advice(next)})
+		i, *l = len(*l), append(*l, Finding{Key: k, Text: text, Remedies: Advice(next)})
 	}
 	(*l)[i].VDIs = append((*l)[i].VDIs, v.Address())
 }
 
-// ExportNotes returns the findings about NVMe exports. Each text names the first host or VDI.
-func ExportNotes(m *state.Map) []Note {
+// exportFindings returns the findings about NVMe exports. Each text names the first host or VDI.
+func exportFindings(m *state.Map) []Finding {
 	if len(m.Exports) == 0 {
 		return nil
 	}
-	var list exportNotes
+	var list exportList
 	holders := m.Holders()
 	for _, x := range m.Exports {
 		v := m.VDI(x.Vid)
@@ -48,7 +48,7 @@ func ExportNotes(m *state.Map) []Note {
 }
 
 // addPortal adds the findings about one portal of an export. Its node is up.
-func (l *exportNotes) addPortal(m *state.Map, x *state.Export, slot int, holds bool) {
+func (l *exportList) addPortal(m *state.Map, x *state.Export, slot int, holds bool) {
 	n, v := m.Node(x.Portals[slot]), m.VDI(x.Vid)
 	if fault := x.Faults[slot]; fault != "" {
 		l.add(Key{NVMePortal, OfNode(n.ID)}, v, func() (string, string) {

@@ -17,16 +17,50 @@ type Facts struct {
 	Reports map[state.NodeID]*Report
 	// Asked says that every node was asked. Otherwise the map is trusted where a report is missing.
 	Asked bool
-	// Stale says that the node which assesses does not serve. Its map is old, so only Notes count.
+	// Stale says that the node which assesses does not serve, so its map is old. Assess sets it.
 	Stale bool
-	// Notes are troubles that need no counting, such as a wrong clock or a mirror that lags.
-	Notes []Note
+	// Own is nil if no node assesses, but a command that has asked one.
+	Own *Own
+	// Peers are the nodes that were asked. Without a map they are those that gossip lists.
+	Peers    []Peer
+	Waits    []Waiting // the longest first
+	Mirrors  []Mirror
+	Security Security
 	// Since says when findings of earlier assessments began.
 	Since map[Key]time.Time
 
 	// Only a trial sets these.
 	sizes    map[uint16]poolSize // as the reports had them before it
 	foreseen []Shortage          // copies for which it has found no room
+}
+
+// Own is what the node that assesses knows of its part in the cluster.
+type Own struct {
+	UUID    string
+	Cluster string   // that it belongs to; "": none
+	Voters  []string // UUIDs
+	Lease   bool
+	Secure  bool // nodes join with a token
+
+	Formatted bool // it has seen its cluster formatted
+	Fetching  bool // it has lost raft's log
+	Replacing bool // it has yet to take over the drives of another node
+
+	Rescue    rescue.Pending
+	Split     *rescue.Split
+	Fork      *rescue.Fork
+	Clones    []string // addresses of other nodes with its identity
+	Join      []string // addresses of --join that it does not reach
+	MovedFrom string   // the address at which the others of a secure cluster still look for it
+}
+
+// Peer is the outcome of asking a node.
+type Peer struct {
+	ID         state.NodeID // without a map, a position in the list
+	UUID, Addr string
+	Report     *Report       // nil: it did not answer
+	Taken      *state.NodeID // another node that answers at its address
+	Cause      *Cause
 }
 
 // Report is what only a node itself knows.
@@ -46,6 +80,20 @@ type Report struct {
 	Stalls []Stall
 	// Detours are the nodes that it reaches only through others. Data does not take that way.
 	Detours []state.NodeID
+
+	// The rest counts for Peers.
+	Leader                bool
+	Formatted, Formatting bool // it has seen its cluster formatted, or formats one now
+	Damaged               bool // its scrub has found blocks that no copy can repair
+	Fork                  *rescue.Fork
+	NoRoom                *NoRoom
+	Metadata              Metadata
+	SlowDrives            []SlowDrive
+	DeadPaths             []DeadPath
+	MissingAddrs          []MissingAddr
+	// These are addresses: of nodes with its identity, of those that cannot keep up, and of
+	// Detours, whether in service or not.
+	Clones, SlowNodes, DetourAddrs []string
 }
 
 // Led is a primary's report of one group.
@@ -62,14 +110,6 @@ type Led struct {
 	// from being replaced.
 	Lost, Unmovable int
 	Problem         string // why the rebuild does not proceed
-}
-
-// Note is a finding that a node or a service makes by itself. The model adds its severity and time.
-type Note struct {
-	Key
-	Text     string
-	VDIs     []string
-	Remedies []Remedy
 }
 
 // report returns the report of a node that is in service and says so; otherwise nil (H2).

@@ -72,7 +72,8 @@ type Finding struct {
 	VDICount int      `json:"vdiCount,omitempty" description:"how many VDIs are affected"`
 	Remedies []Remedy `json:"remedies,omitempty" description:"alternatives; those without a loss come first"`
 
-	groups []state.GroupID // whose VDIs are affected
+	groups   []state.GroupID // whose VDIs are affected
+	observed bool            // see View.observe
 }
 
 // Remedy is one way to end a finding.

@@ -9,8 +9,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// GuestNotes returns the findings about guests that were to be frozen for a snapshot.
-func GuestNotes(m *state.Map) (list []Note) {
+// guestFindings returns the findings about guests that were to be frozen for a snapshot.
+func guestFindings(m *state.Map) (list []Finding) {
 	byGuest := map[string][]*state.VDI{}
 	for _, v := range m.VDIs {
 		if guest := v.Settings[state.GuestSetting]; v.Unquiesced != nil && guest != "" {
@@ -19,7 +19,7 @@ func GuestNotes(m *state.Map) (list []Note) {
 	}
 	for _, guest := range slices.Sorted(maps.Keys(byGuest)) {
 		all := byGuest[guest]
-		n := Note{Key: Key{NotQuiesced, Subject{Kind: KindGuest, Name: guest}}}
+		n := Finding{Key: Key{NotQuiesced, Subject{Kind: KindGuest, Name: guest}}}
 		if slices.ContainsFunc(all, m.MayBeFrozen) {
 			n.Code, all = GuestFrozen, slices.DeleteFunc(all, func(v *state.VDI) bool { return !m.MayBeFrozen(v) })
 		}

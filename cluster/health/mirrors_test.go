@@ -14,7 +14,7 @@ func TestDamageAdviceNamesTheMirror(t *testing.T) {
 		"`sheep mirror verify shop`": {unpaired, shop},
 		"`sheep mirror verify SET`":  {shop, web},
 	} {
-		text := new(Facts{Map: &state.Map{Mirrors: sets}}).DamageAdvice()[0].Text
+		text := new(Facts{Map: &state.Map{Mirrors: sets}}).damageAdvice()[0].Text
 		if !strings.HasPrefix(text[strings.Index(text, "`"):], want) || !strings.Contains(text, "`sheep cluster check`") {
 			t.Errorf("the first command is not %s: %s", want, text)
 		}

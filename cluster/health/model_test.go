@@ -192,7 +192,8 @@ func TestH4RemediesAreTried(t *testing.T) {
 func TestH4NodeWithAFullLogIsNotWaitedFor(t *testing.T) {
 	c := newModel(t, 3, 8)
 	c.kill(2)
-	c.Reports[2], c.Notes = &Report{Level: 4}, []Note{{Key: Key{LogFull, OfNode(2)}, Remedies: Advice("free space in /a")}}
+	c.Reports[2] = &Report{Level: 4, NoRoom: &NoRoom{Path: "/a"}}
+	c.Peers = []Peer{{ID: 2, Report: c.Reports[2]}}
 	if r, _ := Assess(c.Facts).BestRemedy(Key{Code: CopiesMissing}); r.Text != "free space in /a of n2:7000" {
 		t.Errorf("the remedy is %q", r.Text)
 	}

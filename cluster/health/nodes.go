@@ -19,8 +19,8 @@ func (v *View) findNodes() {
 		switch r := v.Reports[n.ID]; {
 		case n.Maintenance != nil:
 			v.add(key(Maintenance), fmt.Sprintf("%s is in maintenance until %s at the latest", n.Addr, n.Maintenance.Until.Local().Format(time.DateTime))).Since = n.Maintenance.Since
-		case v.note(key(NodeUnusable)) != nil || v.note(key(Forked)) != nil:
-		case !n.Up && v.note(key(LogFull)) != nil:
+		case v.Find(key(NodeUnusable)) != nil || v.Find(key(Forked)) != nil:
+		case !n.Up && v.Find(key(LogFull)) != nil:
 			v.add(key(NodeDown), n.Addr+" runs, but is out of service").Since = n.Since
 		case !n.Up && r != nil:
 			v.add(key(NodeDown), n.Addr+" was started, but is not in service yet").Since = n.Since
@@ -84,12 +84,4 @@ func (f *Facts) down(keep func(*state.Node) bool) (list []Subject) {
 		}
 	}
 	return list
-}
-
-// note returns the note with this key, or nil.
-func (f *Facts) note(k Key) *Note {
-	if i := slices.IndexFunc(f.Notes, func(n Note) bool { return n.Key == k }); i >= 0 {
-		return &f.Notes[i]
-	}
-	return nil
 }

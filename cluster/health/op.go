@@ -1,5 +1,7 @@
 package health
 
+import "slices"
+
 // Op is something that an operator can do.
 type Op struct {
 	Kind    OpKind  `json:"kind"`
@@ -34,3 +36,18 @@ const (
 	SetMinCopies OpKind = "min-copies"   // Arg: a number, or "default"
 	Check        OpKind = "check"        // compare all copies, and repair them
 )
+
+// Decisions that only a person can make. The remedy's text says how.
+const (
+	KeepSide    OpKind = "keep-side"    // one of two histories; the other one's writes are lost
+	UndoRescue  OpKind = "undo-rescue"  // the rescued nodes return to the old cluster
+	YieldMirror OpKind = "yield-mirror" // one site of a mirror set; its writes stay as snapshots
+	DeleteVDIs  OpKind = "delete-vdis"  // or snapshots
+	EmptyTrash  OpKind = "empty-trash"  // or a part of it
+)
+
+// Loses reports whether the operation gives up data. A removal does not: Try permits it only if
+// the cluster has other copies.
+func (k OpKind) Loses() bool {
+	return slices.Contains([]OpKind{Force, Rescue, KeepSide, UndoRescue, DeleteVDIs, EmptyTrash}, k)
+}

@@ -31,15 +31,23 @@ type MissingAddr struct {
 // endsListed is how many other ends the finding of a node names.
 const endsListed = 4
 
-// PathNotes returns the findings about networks. One broken cable ends the paths from its node to
-// all others, so the endpoint that most dead paths share gets one finding for all of them.
-func PathNotes(m *state.Map, dead []DeadPath, missing []MissingAddr) (list []Note) {
+// pathFindings are about the networks of nodes in service. One broken cable ends the paths from its
+// node to all others, so the endpoint that most dead paths share gets one finding for all of them.
+func (f *Facts) pathFindings() (list []Finding) {
+	var dead []DeadPath
+	var missing []MissingAddr
+	m := f.Map
+	for _, p := range f.Peers {
+		if n := m.Node(p.ID); n != nil && n.Up && p.Report != nil {
+			dead, missing = append(dead, p.Report.DeadPaths...), append(missing, p.Report.MissingAddrs...)
+		}
+	}
 	texts, steps := map[state.NodeID][]string{}, map[state.NodeID][]string{}
 	for _, a := range missing {
 		texts[a.Node] = append(texts[a.Node], fmt.Sprintf("cannot listen on %s (%s)", a.Given, a.Why))
 		steps[a.Node] = append(steps[a.Node], "bring up its interface for "+a.Given+", or correct its --peer-listen")
 	}
-	for dead = slices.Clone(dead); len(dead) > 0; {
+	for len(dead) > 0 {
 		end, why := mostShared(dead), ""
 		var others []string
 		dead = slices.DeleteFunc(dead, func(p DeadPath) bool {
@@ -57,7 +65,7 @@ func PathNotes(m *state.Map, dead []DeadPath, missing []MissingAddr) (list []Not
 		steps[end.Node] = append(steps[end.Node], "check the interface with "+end.Host+", its cable, the switch, firewalls and the MTU")
 	}
 	for _, id := range slices.Sorted(maps.Keys(texts)) {
-		list = append(list, Note{Key: Key{PathDown, OfNode(id)}, Remedies: Advice(strings.Join(steps[id], "; ")),
+		list = append(list, Finding{Key: Key{PathDown, OfNode(id)}, Remedies: Advice(strings.Join(steps[id], "; ")),
 			Text: m.Node(id).Addr + " " + strings.Join(texts[id], ", and ") + "; the nodes use another network"})
 	}
 	return list

@@ -7,7 +7,7 @@ import (
 )
 
 // candidates has, for each code, the function that offers its remedies, the best first. A finding
-// that comes from a Note has the note's remedies.
+// that is observed has its own.
 var candidates map[Code]func(*planner)
 
 func init() { // the functions refer to the table
@@ -55,12 +55,11 @@ func (v *View) BestRemedy(k Key) (r Remedy, found bool) {
 }
 
 func (v *View) remedies(k Key, onlyBest bool) []Remedy {
-	if n := v.note(k); n != nil {
-		return n.Remedies
+	if f := v.Find(k); f != nil && f.observed {
+		return f.Remedies
 	}
-	// The nodes of another history look lost, and the usual steps would give up their data.
-	if i := slices.IndexFunc(v.Notes, func(n Note) bool { return n.Code == Forked || n.Code == Split }); i >= 0 && k.Code.Kind().Severity != Info {
-		return v.Notes[i].Remedies
+	if other := v.history(); other != nil && k.Code.Kind().Severity != Info {
+		return other.Remedies
 	}
 	p := &planner{View: v, key: k, onlyBest: onlyBest}
 	if offer := candidates[k.Code]; offer != nil {
@@ -150,14 +149,14 @@ func (p *planner) nodesLacking() (added []Op, class string) {
 func (p *planner) bringBack(subjects []Subject) (steps []Op) {
 	for _, s := range subjects {
 		op := Op{Kind: Start, Subject: s}
-		switch r, n := p.Reports[s.Node], p.note(Key{NodeUnusable, s}); {
+		switch r, n := p.Reports[s.Node], p.Find(Key{NodeUnusable, s}); {
 		case s.Kind == KindDrive:
 			op.Kind = Mount
 		case n != nil:
 			op.Kind, op.Arg = Manual, n.Remedies[0].Text
 		case r == nil:
-		case p.note(Key{LogFull, s}) != nil:
-			op.Kind, op.Arg = Manual, p.note(Key{LogFull, s}).Remedies[0].Text+" of "+p.name(s)
+		case p.Find(Key{LogFull, s}) != nil:
+			op.Kind, op.Arg = Manual, p.Find(Key{LogFull, s}).Remedies[0].Text+" of "+p.name(s)
 		case r.Successor == nil:
 			op.Kind = Wait
 		case r.Successor.Diverged:
@@ -204,7 +203,7 @@ func (p *planner) regainData() {
 		p.manual("bring back the drives that failed")
 	}
 	if p.key.Code == TrashAway {
-		p.manual("if that is impossible, `sheep vdi list --trash` lists the deleted VDIs, and `sheep vdi delete --purge` destroys one permanently")
+		p.advise(Op{Kind: EmptyTrash})
 	}
 	force := append(p.reassign(), Op{Kind: Force})
 	_ = p.offer(absent, force...) || p.offer(absent, append(force, Op{Kind: Force})...) || p.offerWithNodes(absent, force...)

@@ -183,6 +183,6 @@ func (p *planner) makeRoom() {
 		}
 	}
 	if !slices.ContainsFunc(p.Shortages, func(s Shortage) bool { return len(s.Drives) == 0 }) || len(p.list) == 0 {
-		p.manual("give up VDIs or snapshots with `sheep vdi delete`")
+		p.advise(Op{Kind: DeleteVDIs})
 	}
 }

@@ -47,7 +47,6 @@ func (t *trial) settle() {
 			*l = Led{Group: l.Group, Lost: l.Lost}
 		}
 	})
-	t.Notes = slices.DeleteFunc(slices.Clone(t.Notes), func(n Note) bool { return n.Code == RequestsWait })
 	t.assignVotes()
 }
 

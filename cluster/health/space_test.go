@@ -85,7 +85,7 @@ func TestPoolsThatShareDrivesWarnTogether(t *testing.T) {
 		t.Error("a warning with 22 % left")
 	}
 	c.fill([]uint64{100, 100, 100}, "/a", 41, 41)
-	if got := c.remedies(Key{Code: SpaceLow}); got != "add-drive add-drive add-drive | manual" {
+	if got := c.remedies(Key{Code: SpaceLow}); got != "add-drive add-drive add-drive | delete-vdis" {
 		t.Errorf("with 18 %% left, the remedies are %q", got)
 	}
 }

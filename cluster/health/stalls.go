@@ -96,10 +96,10 @@ var jobNames = map[Job]string{
 	DriveMove: "a move between drives",
 }
 
-// StallNotes turns the nodes' stalls into findings, one for each node or drive that has to change.
-// It leaves out what other findings say: waits for a node that is down, for copies, or for the room
-// to make them.
-func StallNotes(f Facts) (notes []Note) {
+// stallFindings makes one finding for each node or drive that has to change for the jobs' sake. It
+// leaves out what other findings say: waits for a node that is down, for copies, or for the room to
+// make them.
+func stallFindings(f *Facts) (found []Finding) {
 	type kind struct {
 		Key
 		job    Job
@@ -122,10 +122,10 @@ func StallNotes(f Facts) (notes []Note) {
 			}
 			told[k] = true
 			text, remedy := s.explain(f.Map.Node(s.On.Node).Addr)
-			if i := slices.IndexFunc(notes, func(n Note) bool { return n.Key == k.Key }); i < 0 {
-				notes = append(notes, Note{Key: k.Key, Text: text, Remedies: []Remedy{remedy}})
+			if i := slices.IndexFunc(found, func(n Finding) bool { return n.Key == k.Key }); i < 0 {
+				found = append(found, Finding{Key: k.Key, Text: text, Remedies: []Remedy{remedy}})
 			} else {
-				n := &notes[i]
+				n := &found[i]
 				n.Text += "; " + text
 				if !slices.ContainsFunc(n.Remedies, func(r Remedy) bool { return r.Text == remedy.Text }) {
 					n.Remedies = append(n.Remedies, remedy)
@@ -133,17 +133,17 @@ func StallNotes(f Facts) (notes []Note) {
 			}
 		}
 	}
-	return notes
+	return found
 }
 
 // explain words a stall and its remedy. node is the address of the node that it waits for.
 func (s Stall) explain(node string) (string, Remedy) {
 	job, on := cmp.Or(jobNames[s.Job], string(s.Job)), OfNode(s.On.Node)
-	manual := func(text string) Remedy { return Remedy{Steps: []Op{{Manual, on, text}}, Text: text} }
+	manual := func(text string) Remedy { return newRemedy(text, nil, Op{Manual, on, text}) }
 	switch s.For {
 	case ForSpace:
 		return fmt.Sprintf("%s waits for space on %s", job, node),
-			Remedy{Steps: []Op{{Kind: AddDrive, Subject: on}}, Text: fmt.Sprintf("add a drive to %s, or delete data", node)}
+			newRemedy(fmt.Sprintf("add a drive to %s, or delete data", node), nil, Op{Kind: AddDrive, Subject: on})
 	case ForNode:
 		return fmt.Sprintf("%s waits for %s: %s", job, node, s.Detail), manual(fmt.Sprintf("check the network and the load of %s", node))
 	case Unexplained:

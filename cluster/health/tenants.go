@@ -8,8 +8,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// TenantNotes returns a finding for each tenant that is near a limit of its quota.
-func TenantNotes(m *state.Map) (list []Note) {
+// tenantFindings returns a finding for each tenant that is near a limit of its quota.
+func tenantFindings(m *state.Map) (list []Finding) {
 	for _, t := range m.TenantUses() {
 		var near []string
 		flags := ""
@@ -20,7 +20,7 @@ func TenantNotes(m *state.Map) (list []Note) {
 			}
 		}
 		if near != nil {
-			list = append(list, Note{Key: Key{QuotaNear, Subject{Kind: KindTenant, Name: t.Name}},
+			list = append(list, Finding{Key: Key{QuotaNear, Subject{Kind: KindTenant, Name: t.Name}},
 				Text:     fmt.Sprintf("tenant %s uses %s", t.Name, strings.Join(near, ", and ")),
 				Remedies: Advice("have it delete what it does not need, or raise its quota: `sheep tenant set " + t.Name + flags + "`")})
 		}

@@ -20,7 +20,7 @@ type Verdict struct {
 }
 
 // Settled is the view when the operations are done and all data has moved. The answer must be Yes.
-func (v Verdict) Settled() *View { return Assess(v.settled) }
+func (v Verdict) Settled() *View { return (&View{Facts: v.settled}).counted() }
 
 // Try applies operations to a copy of the facts (H3). After each, the cluster moves what it can.
 // Commands go through state.Map.Apply. A node or a drive that returns is assumed to have its data.
@@ -29,6 +29,7 @@ func Try(f Facts, ops ...Op) Verdict { return tryWithout(f, nil, ops) }
 // tryWithout is Try after the leader has given up those of the lost nodes that are down.
 func tryWithout(f Facts, lost []Subject, ops []Op) Verdict {
 	t := &trial{Facts: f}
+	t.Own, t.Peers = nil, nil // a trial cannot foresee what nodes observe
 	t.Reports = maps.Clone(f.Reports)
 	if t.Reports == nil {
 		t.Reports = map[state.NodeID]*Report{}
@@ -83,7 +84,6 @@ func (t *trial) do(op Op) error {
 			return err
 		}
 		delete(t.Reports, id)
-		t.forget(op.Subject)
 		return t.command(removal(id))
 	case RemoveDrive:
 		return t.removeDrive(op.Subject)
@@ -146,20 +146,13 @@ func (t *trial) endStalls() {
 			t.editReport(id).Stalls = nil
 		}
 	}
-	t.Notes = slices.DeleteFunc(slices.Clone(t.Notes), func(n Note) bool { return n.Code == JobStalled || n.Code == StalledUnexplained })
 	t.editLed(func(l *Led) { l.Problem = "" })
-}
-
-// forget drops the notes about a subject.
-func (t *trial) forget(s Subject) {
-	t.Notes = slices.DeleteFunc(slices.Clone(t.Notes), func(n Note) bool { return n.Subject == s })
 }
 
 func (t *trial) start(id state.NodeID) {
 	n := t.editNode(id)
 	n.Up, n.Ended = true, false
 	t.editReport(id).Lease = true
-	t.forget(OfNode(id))
 	t.regain(id)
 }
 
@@ -188,7 +181,7 @@ func (t *trial) regain(id state.NodeID) {
 }
 
 func (t *trial) stop(id state.NodeID) error {
-	if o := Assess(t.Facts).StopObstacles(id); len(o.Reasons) > 0 {
+	if o := (&View{Facts: t.Facts}).counted().StopObstacles(id); len(o.Reasons) > 0 {
 		return &Refusal{Text: strings.Join(o.Reasons, "; ")}
 	}
 	delete(t.Reports, id)
@@ -274,7 +267,6 @@ func (t *trial) removeDrive(s Subject) error {
 	if !slices.ContainsFunc(r.Drives, func(d Drive) bool { return d.State == Working }) {
 		return fmt.Errorf("%s is the node's last drive", t.name(s))
 	}
-	t.forget(s)
 	return nil
 }
 

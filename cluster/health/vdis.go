@@ -94,8 +94,8 @@ const vdisMax = 20
 
 // vdisOf returns the first VDIs that a finding affects, and how many it affects in all.
 func (v *View) vdisOf(f *Finding) (names []string, count int) {
-	if n := v.note(f.Key); n != nil {
-		return n.VDIs[:min(len(n.VDIs), vdisMax)], len(n.VDIs)
+	if f.observed {
+		return f.VDIs[:min(len(f.VDIs), vdisMax)], len(f.VDIs)
 	}
 	if len(f.groups) == 0 {
 		return nil, 0

@@ -15,11 +15,22 @@ const (
 	forceWords = "`sheep cluster recover force` lists what is lost, and continues without it"
 	// ifImpossible follows the steps without a loss when data cannot be read.
 	ifImpossible = "if that is impossible, " + forceWords
+	rescueWords  = "`sheep cluster rescue` continues without them, and without the writes that only they have"
 )
 
 // Advice returns a remedy that only a person can carry out.
-func Advice(text string) []Remedy {
-	return []Remedy{{Steps: []Op{{Kind: Manual, Arg: text}}, Text: text}}
+func Advice(text string) []Remedy { return []Remedy{newRemedy(text, nil, Op{Kind: Manual, Arg: text})} }
+
+// newRemedy makes every remedy, so that none can lack Loses.
+func newRemedy(text string, lost []Subject, steps ...Op) Remedy {
+	return Remedy{Steps: steps, IfLost: lost, Text: text, Loses: slices.ContainsFunc(steps, func(op Op) bool { return op.Kind.Loses() })}
+}
+
+// conditional reports whether the remedy's words begin with a condition, or follow from the
+// remedies before it.
+func (r Remedy) conditional() bool {
+	first := r.Steps[0]
+	return len(r.IfLost) > 0 || r.Loses && first.Kind != DeleteVDIs || first.Kind == SetClass || first.Subject.Kind == KindMirror
 }
 
 // Removable tells an operator that a drain is complete.
@@ -29,7 +40,7 @@ func Removable(node string) string {
 
 // remedy words the steps that end a finding about a subject.
 func (f *Facts) remedy(about Subject, lost []Subject, steps []Op) Remedy {
-	r := Remedy{Steps: steps, IfLost: lost, Loses: slices.ContainsFunc(steps, func(op Op) bool { return op.Kind == Force })}
+	r := newRemedy("", lost, steps...)
 	var parts []string
 	for rest := steps; len(rest) > 0; {
 		n := 1
@@ -39,7 +50,7 @@ func (f *Facts) remedy(about Subject, lost []Subject, steps []Op) Remedy {
 		parts, rest = append(parts, f.words(about, len(lost) > 0, rest[:n])), rest[n:]
 	}
 	switch r.Text = strings.Join(parts, "; "); {
-	case r.Loses:
+	case r.Loses && r.conditional():
 		r.Text = "if that is impossible, " + r.Text
 	case len(lost) == 1 && lost[0] == about:
 		r.Text = "if it is permanently lost, " + r.Text
@@ -123,7 +134,11 @@ func (f *Facts) words(about Subject, afterLoss bool, ops []Op) string {
 		}
 		return forceWords
 	case Rescue:
-		return "`sheep cluster rescue` continues without them, and without the writes that only they have"
+		return rescueWords
+	case DeleteVDIs:
+		return "give up VDIs or snapshots with `sheep vdi delete`"
+	case EmptyTrash:
+		return "`sheep vdi list --trash` lists the deleted VDIs, and `sheep vdi delete --purge` destroys one permanently"
 	case JoinRescue:
 		return "run `sheep cluster rescue --join` on " + names + ", which loses nothing"
 	case SetMinCopies:

@@ -1,8 +1,8 @@
 package manage
 
 // Condition is one of the states that an operator can meet. `cluster info`, the health check, the
-// metric sheepdog_condition and the log all tell the one that diagnose finds. Each has a row in
-// docs/reference/alerts.md.
+// metric sheepdog_condition and the log all tell the one that health.View.Summary finds. Each has a
+// row in docs/reference/alerts.md.
 type Condition string
 
 const (

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"math"
+	"net"
 	"slices"
 	"time"
 
@@ -17,15 +18,15 @@ func FactsOf(m *state.Map, nodes []Node, now time.Time) health.Facts {
 	f := health.Facts{Now: now, Map: Named(m, nodes), Reports: map[state.NodeID]*health.Report{}, Asked: true}
 	voters := 0 // including silent ones
 	for _, n := range nodes {
-		known := m.Node(n.ID)
-		if n.Self == nil || known == nil {
+		peer, known := peerOf(m, &n), m.Node(n.ID)
+		if f.Peers = append(f.Peers, peer); n.Self == nil || known == nil {
 			continue
 		}
-		r := reportOf(n.Self)
+		r := peer.Report
 		r.Lease = r.Lease && n.Incarnation == known.Inc
 		for _, addr := range n.Self.Detours {
-			if i := slices.IndexFunc(m.Nodes, func(o *state.Node) bool { return o.Addr == addr && o.Up }); i >= 0 {
-				r.Detours = append(r.Detours, m.Nodes[i].ID)
+			if other := upAt(m, addr); other != nil {
+				r.Detours = append(r.Detours, other.ID)
 			}
 		}
 		f.Reports[n.ID] = r
@@ -45,8 +46,51 @@ func FactsOf(m *state.Map, nodes []Node, now time.Time) health.Facts {
 	return f
 }
 
+func peerOf(m *state.Map, n *Node) health.Peer {
+	p, s := health.Peer{ID: n.ID, UUID: n.UUID, Addr: n.Addr(), Taken: n.Taken, Cause: (*health.Cause)(n.Cause)}, n.Self
+	if s == nil {
+		return p
+	}
+	r := reportOf(s)
+	if p.Report = r; s.NoRoom != nil {
+		r.NoRoom = new(health.NoRoom(*s.NoRoom))
+		r.NoRoom.Node = p.Addr
+	}
+	if s.Metadata != nil {
+		r.Metadata = health.Metadata(*s.Metadata)
+		r.Metadata.Node = p.Addr
+	}
+	for _, d := range s.SlowDrives {
+		d.Node = p.Addr
+		r.SlowDrives = append(r.SlowDrives, health.SlowDrive(d))
+	}
+	networks := cmp.Or(s.Networks, new(Networks))
+	for _, l := range networks.Listen {
+		if l.Fault != "" {
+			r.MissingAddrs = append(r.MissingAddrs, health.MissingAddr{Node: n.ID, Given: l.Given, Why: l.Fault})
+		}
+	}
+	for _, path := range networks.Paths {
+		if other := upAt(m, path.Node); path.State == PathDown && other != nil {
+			host, _, _ := net.SplitHostPort(path.To)
+			ends := [2]health.Endpoint{{Node: n.ID, Host: cmp.Or(path.From, n.Host)}, {Node: other.ID, Host: host}}
+			r.DeadPaths = append(r.DeadPaths, health.DeadPath{Ends: ends, Why: path.Fault})
+		}
+	}
+	return p
+}
+
+// upAt returns the node in service that has an address, or nil.
+func upAt(m *state.Map, addr string) *state.Node {
+	if i := slices.IndexFunc(m.Nodes, func(n *state.Node) bool { return n.Up && n.Addr == addr }); i >= 0 {
+		return m.Nodes[i]
+	}
+	return nil
+}
+
 func reportOf(s *Self) *health.Report {
-	r := &health.Report{Lease: s.Lease, Level: max(s.Level, 1), Lacks: s.Lacks, Stalls: s.Stalls}
+	r := &health.Report{Lease: s.Lease, Level: max(s.Level, 1), Lacks: s.Lacks, Stalls: s.Stalls, Leader: s.Leader, Formatted: s.Formatted,
+		Formatting: s.Formatting, Damaged: s.Rot.Damaged > 0, Fork: s.Fork, Clones: s.Clones, SlowNodes: s.SlowNodes, DetourAddrs: s.Detours}
 	if s.Rescue != nil {
 		r.Successor = s.Rescue.Successor
 	}

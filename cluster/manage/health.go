@@ -109,16 +109,7 @@ func (st *Status) MinCopiesWarning() string {
 }
 
 // Text says it in a line, with what to do.
-func (r *NoRoom) Text() string {
-	what := "raft's log"
-	if r.For == "record" {
-		what = "the node's identity file"
-	}
-	if r.Seconds == 0 {
-		return fmt.Sprintf("%s: no space in %s for %s, which is using its reserve: free space there", r.Node, r.Path, what)
-	}
-	return fmt.Sprintf("%s: no space in %s for %s, for %v: the node cannot take part in the cluster; free space there", r.Node, r.Path, what, time.Duration(r.Seconds)*time.Second)
-}
+func (r *NoRoom) Text() string { return health.NoRoom(*r).Text() }
 
 // JoinTarget is an address from a node's --join.
 type JoinTarget struct {

@@ -1,9 +1,9 @@
 package manage
 
 import (
-	"fmt"
-	"strings"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 )
 
 // Metadata is the health of a node's metadata: raft's log, its identity and keys, and its copy of
@@ -27,27 +27,7 @@ type Metadata struct {
 }
 
 // Text describes the most serious problem, and what to do about it.
-func (m *Metadata) Text() (problem, next string) {
-	const manual = `see "Damaged metadata" in the manual`
-	others := strings.Join(m.Different, ", ")
-	switch {
-	case m.Outvoted:
-		return fmt.Sprintf("%s does not serve: its cluster map differs from that of %s", m.Node, others),
-			"test that machine's memory, then " + manual
-	case m.Fetching != "":
-		return fmt.Sprintf("%s is fetching raft's log from the other nodes (%s)", m.Node, m.Fetching),
-			"keep the other nodes running; it needs a quorum of them"
-	case len(m.Different) > 0:
-		return fmt.Sprintf("the cluster map of %s differs from that of %s, and neither has a majority", m.Node, others), manual
-	case m.Damage != "":
-		return fmt.Sprintf("%s cannot repair its metadata (%s)", m.Node, m.Damage),
-			"check the drive of its first directory, and its free space"
-	}
-	return fmt.Sprintf("%s repaired its metadata at %s (%s)", m.Node, m.LastFaultAt.UTC().Format("2006-01-02 15:04 UTC"), m.LastFault),
-		"check that machine's first drive and its memory"
-}
+func (m *Metadata) Text() (problem, next string) { return health.Metadata(*m).Text() }
 
 // Repaired reports that nothing is wrong at present.
-func (m *Metadata) Repaired() bool {
-	return m.Fetching == "" && m.Damage == "" && len(m.Different) == 0
-}
+func (m *Metadata) Repaired() bool { return health.Metadata(*m).Repaired() }

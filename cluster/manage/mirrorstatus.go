@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
@@ -151,61 +152,20 @@ func (st *MirrorStatus) LagText() string {
 	return (time.Duration(math.Ceil(*st.Lag)) * time.Second).String()
 }
 
-// Advice explains a set's condition, and gives the next step. Both are empty if all is well.
-func (st *MirrorStatus) Advice() (text, next string) {
-	service, holds := "check `sheep mirror run` at the standby", ""
-	if st.Sends() && st.Round != "" {
-		holds = "; its snapshots here keep all overwritten data until the standby catches up"
-	}
-	if st.Role == state.MirrorPrimary && st.Peer != "" {
-		service += fmt.Sprintf("; if a new cluster has replaced it, run `sheep mirror unpair %s` here", st.Name)
-	}
-	switch st.Condition {
-	case MirrorUnfinished:
-		verb := map[state.MirrorRole]string{state.MirrorDemoting: "demote", state.MirrorYielding: "yield"}[st.Role]
-		return "its VDIs are read-only, and their snapshots are not complete", fmt.Sprintf("if this lasts, repeat `sheep mirror %s %s`", verb, st.Name)
-	case MirrorDiverged:
-		return "both sites may have writes of their own, and nothing is copied",
-			fmt.Sprintf("run `sheep mirror yield %s` at the site that is to become the standby: "+
-				"its writes stay in snapshots, but its VDIs get the other site's data", st.Name)
-	case MirrorReady:
-		return "the other site is demoted, and this one has all its writes", fmt.Sprintf("run `sheep mirror promote %s`", st.Name)
-	case MirrorFailing:
-		return "the last round failed: " + st.Error + holds, "see the log of `sheep mirror run` at both sites"
-	case MirrorMoving:
-		if st.Confirmed != st.Round {
-			return "the other site does not have the last writes yet", "wait for its next round"
-		}
-		return "the other site has all writes", fmt.Sprintf("run `sheep mirror promote %s` there", st.Name)
-	case MirrorDiffers:
-		return st.DiffersAdvice()
-	case MirrorNoCopy:
-		if len(st.Uncopied) > 0 {
-			return "the standby has no complete copy of " + strings.Join(st.Uncopied, ", ") + " yet", "wait for the first copy, or " + service
-		}
-		return "the standby has no complete copy of the primary's data yet" + holds, "wait for the first round, or " + service
-	case MirrorLagging:
-		return "the standby is not keeping up" + holds, service
-	}
-	return "", ""
+// Facts returns the set as the health model takes it.
+func (st *MirrorStatus) Facts() health.Mirror {
+	return health.Mirror{MirrorSet: &st.MirrorSet, Is: string(st.Condition), Error: st.Error, VDIs: st.VDIs, Uncopied: st.Uncopied, Differing: st.Differing}
 }
 
+// Advice explains a set's condition, and gives the next step. Both are empty if all is well.
+func (st *MirrorStatus) Advice() (text, next string) { return st.Facts().Advice() }
+
 // Troubled says that the set would lose more than expected in a disaster, or needs a decision.
-func (st *MirrorStatus) Troubled() bool {
-	return st.Condition != MirrorOK && st.Condition != MirrorMoving && st.Condition != MirrorReady
-}
+func (st *MirrorStatus) Troubled() bool { return st.Facts().Troubled() }
 
 // DiffersAdvice is Advice for the VDIs in which a comparison found differences. It holds in any
 // condition.
-func (st *MirrorStatus) DiffersAdvice() (text, next string) {
-	if len(st.Differing) == 0 {
-		return "", ""
-	}
-	return "the two sites have different data in " + strings.Join(st.Differing, ", "),
-		fmt.Sprintf("find out which site has lost data, and run `sheep mirror verify %s NAME --repair-from SITE` there, "+
-			"with the other site as SITE: primary or standby; the overwritten data stays as a snapshot; "+
-			"`sheep mirror verify %[1]s` here then ends this finding", st.Name)
-}
+func (st *MirrorStatus) DiffersAdvice() (text, next string) { return st.Facts().DiffersAdvice() }
 
 // KeptAdvice is Advice for the copies that have left the set.
 func (st *MirrorStatus) KeptAdvice() (text, next string) {

@@ -1,9 +1,9 @@
 package manage
 
 import (
-	"cmp"
-	"fmt"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 )
 
 // Latency is how long a drive has recently taken for one call; 0: not measured.
@@ -25,10 +25,4 @@ type SlowDrive struct {
 }
 
 // Text says it in a line.
-func (d SlowDrive) Text() string {
-	if d.Call == "" {
-		return fmt.Sprintf("drive %s of %s is failing: %d read errors within an hour", d.Path, cmp.Or(d.Label, d.Node), d.Errors)
-	}
-	return fmt.Sprintf("drive %s of %s is slow: a %s takes %v, against %v on other drives", d.Path, cmp.Or(d.Label, d.Node), d.Call,
-		d.Latency.Round(time.Millisecond), d.Peers.Round(10*time.Microsecond))
-}
+func (d SlowDrive) Text() string { return health.SlowDrive(d).Text() }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -54,11 +53,8 @@ func (s *shell) clusterInfo(c *cli.Context) error {
 		if style(c) == output.Raw {
 			s.printf("%s\n", st.Text)
 		} else {
-			var said strings.Builder
-			lines := shell{out: bufio.NewWriter(&said)}
-			lines.describeStatus(&st)
-			lines.out.Flush()
-			s.printf("%s%s", &said, findingsText(st.Findings, said.String()))
+			s.describeStatus(&st)
+			s.printf("%s", findingsText(st.Findings))
 		}
 		s.lastEpochs(c, st)
 		return nil

@@ -12,23 +12,14 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 )
 
-func TestFindingsRepeatNothing(t *testing.T) {
+func TestEachFindingHasItsTextAndRemedies(t *testing.T) {
 	start := health.Advice("start a")
 	text := findingsText([]health.Finding{
-		{Key: health.Key{Code: health.NodeDown, Subject: health.OfNode(2)}, Text: "a is down", Remedies: start},
+		{Key: health.Key{Code: health.NodeDown, Subject: health.OfNode(2)}, Text: "a is down", Remedies: append(start, health.Advice("otherwise remove a")...)},
 		{Key: health.Key{Code: health.CopiesMissing}, Text: "copies lack", Remedies: start, VDIs: []string{"vm"}, VDICount: 3},
-	}, "Cluster status: degraded: a is down\n")
-	for part, want := range map[string]int{"node-down, node 2": 1, "a is down": 0, "copies lack": 1, "start a": 1, "vm and 2 more": 1} {
-		if strings.Count(text, part) != want {
-			t.Errorf("%q should occur %d times in:%s", part, want, text)
-		}
-	}
-}
-
-func TestARemedyWithALossNeverStandsAlone(t *testing.T) {
-	remedies := append(health.Advice("start a"), health.Advice("otherwise remove a")...)
-	text := findingsText([]health.Finding{{Remedies: remedies}}, "Next step: start a\n")
-	if !regexp.MustCompile(`Remedy: start a\s+Remedy: otherwise remove a`).MatchString(text) {
+	})
+	if !regexp.MustCompile(`node-down, node 2.*\s+a is down\s+Remedy: start a\s+Remedy: otherwise remove a\s+` +
+		`copies-missing.*\s+copies lack\s+VDIs: vm and 2 more\s+Remedy: start a\n$`).MatchString(text) {
 		t.Error(text)
 	}
 }

@@ -22,7 +22,7 @@ var elsewhere = map[health.Code]string{
 	health.Forked: "tests/world TestL1RestoredPairSparesTheNewestNode",
 	health.Split:  "tests/world TestN6MistakenRescueStopsNobody",
 	// Its machines have identities of their own.
-	health.NodeCloned: "cluster/admin TestClonedMachinesAreAFinding",
+	health.NodeCloned: rare,
 	// It needs a loss of data in one of the few seeds that have a standby.
 	health.MirrorDiffers: "vdi/mirror TestVerifySendsLittleAndFindsOneBlock",
 	// These last for a moment only.
@@ -50,7 +50,7 @@ var elsewhere = map[health.Code]string{
 	health.StalledUnexplained: rare,
 }
 
-const rare = "cluster/admin TestRareFindings"
+const rare = "cluster/health TestEveryCodeHasAScene"
 
 func expectAllCodes(t *testing.T) {
 	for _, k := range health.Kinds {

@@ -79,7 +79,7 @@ func (r *robot) actOn(m *machine, findings []health.Finding) (acted bool) {
 			r.fatalf("%s has no remedy: %s", f.Code, f.Text)
 		}
 		for _, remedy := range f.Remedies {
-			if remedy.Loses && len(remedy.IfLost) == 0 && f.Code != health.Joining && f.Code != health.DataDamaged {
+			if remedy.Loses && len(remedy.IfLost) == 0 && !isDecision(f, remedy) {
 				r.fatalf("%s: a remedy gives up data without a condition: %s", f.Code, remedy.Text)
 			}
 			if !r.applies(f, remedy) {
@@ -99,9 +99,18 @@ func (r *robot) actOn(m *machine, findings []health.Finding) (acted bool) {
 	return false
 }
 
+// isDecision is true for the losses that no lost node or drive is the condition of.
+func isDecision(f health.Finding, remedy health.Remedy) bool {
+	return f.Code == health.Joining || f.Code == health.Rescuing || f.Code == health.DataDamaged ||
+		remedy.Steps[0].Kind.Loses() && remedy.Steps[0].Kind != health.Force && remedy.Steps[0].Kind != health.Rescue
+}
+
 // applies reports whether all is lost that a remedy gives up. A node without a map cannot name the
 // others, so its remedy is about all that do not run.
 func (r *robot) applies(f health.Finding, remedy health.Remedy) bool {
+	if f.Code == health.Rescuing { // it ends by itself
+		return false
+	}
 	if f.Code == health.Joining && remedy.Loses {
 		return len(r.those(func(m *machine) bool { return !m.lost && (!m.runs() || m.cutOff) })) == 0
 	}

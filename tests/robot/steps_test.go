@@ -36,7 +36,7 @@ func (r *robot) step(at *machine, f health.Finding, remedy health.Remedy, op hea
 		r.addDrive(r.node(op.Subject.Node), op.Arg)
 	case health.SetClass:
 		r.setClass(r.node(op.Subject.Node), r.driveOf(op.Subject), op.Arg)
-	case health.Manual:
+	case health.Manual, health.YieldMirror, health.DeleteVDIs, health.EmptyTrash, health.KeepSide, health.UndoRescue:
 		if f.Code == health.DataDamaged && op.Subject.Kind == health.KindMirror {
 			changed = r.repairFromStandby()
 			break
@@ -154,7 +154,7 @@ func (r *robot) repairNode(m *machine, words string) (changed bool) {
 		return m.emptyLog()
 	case strings.Contains(words, "firewalls"):
 		return r.repairNetwork()
-	case strings.Contains(words, "rescue --join"): // the rescue has announced the loss
+	case strings.Contains(words, "may have writes"): // the rescue has announced the loss
 		r.must(m.Rejoin(), "join the rescued cluster")
 		return true
 	}

@@ -38,7 +38,7 @@ func (w *World) waitsForSpaceOn(job health.Job, m *Machine) {
 	if len(list) == 0 || slices.ContainsFunc(list, func(s health.Stall) bool { return s.For != health.ForSpace || s.On != on }) {
 		w.T.Fatalf("the %s should wait for space on %+v: %+v", job, on, list)
 	}
-	notes := health.StallNotes(health.Facts{Map: w.Map(), Reports: map[state.NodeID]*health.Report{on.Node: {Lease: true, Stalls: list}}})
+	notes := health.Assess(health.Facts{Map: w.Map(), Reports: map[state.NodeID]*health.Report{on.Node: {Lease: true, Stalls: list}}}).All(health.JobStalled)
 	if len(notes) != 1 || notes[0].Key != (health.Key{Code: health.JobStalled, Subject: on}) || notes[0].Remedies[0].Steps[0].Kind != health.AddDrive {
 		w.T.Errorf("the findings are %+v", notes)
 	}

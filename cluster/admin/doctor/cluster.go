@@ -56,8 +56,8 @@ func (e *examiner) space() string {
 		return notMeasured
 	}
 	if p := e.Status.Placement; p != nil && p.Gain != nil {
-		text, _, _ := strings.Cut(p.Gain.Text(), ": `")
-		e.found(note, "run `sheep cluster set placement capacity`", "%s", text)
+		e.found(note, "run `sheep cluster set placement capacity`", "by vnodes, VDIs can hold %s; by the sizes of the drives they could hold %s, after moving %d%% of the data",
+			units.Human(p.Gain.Now), units.Human(p.Gain.ByCapacity), p.Gain.MovePercent)
 	}
 	return units.HumanFine(e.Status.Space.Available) + " can still be written"
 }

@@ -1,8 +1,8 @@
 // Package doctor finds common mistakes in the setup of a cluster, for `sheep cluster doctor`.
 //
-// It only judges: package admin collects the measurements, and [Judge] compares them with the
-// limits. To add a check, write a method of examiner, and add it to the table checks and to
-// docs/operate/doctor.md.
+// A [Doctor] probes the machines and the network, and [Judge] compares the measurements with the
+// limits. What needs no probe is a finding of package health, which the checks only relay. To add a
+// check, write a method of examiner, and add it to the table checks and to docs/operate/doctor.md.
 package doctor
 
 import (

@@ -1,0 +1,152 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// This file has the findings that single nodes report of themselves. They need no current map.
+
+// findPeers makes these findings.
+func (v *View) findPeers() {
+	var slow, cut []string
+	for _, p := range v.Peers {
+		find := func(code Code, text, next string) {
+			v.observe(Finding{Key: Key{code, OfNode(p.ID)}, Text: text, Remedies: Advice(next)})
+		}
+		if name := v.Map.NodeName(p.ID); p.Cause != nil {
+			find(NodeUnusable, p.Addr+" cannot be used: "+p.Cause.Text, p.Cause.Next)
+		} else if p.Taken != nil {
+			find(NodeUnusable, fmt.Sprintf("node %s is out of service, and node %s uses its address %s", name, v.Map.NodeName(*p.Taken), p.Addr),
+				"give each its own address, or mount the first directory of node "+name+" if both are one machine")
+		}
+		r := p.Report
+		if r == nil {
+			continue
+		}
+		if v.Map.Formatted() && len(r.Clones) > 0 {
+			find(NodeCloned, Cloned(p.Addr, r.Clones), ForClonedNode)
+		}
+		if r.Metadata.Matters(v.Now) {
+			text, next := r.Metadata.Text()
+			find(map[bool]Code{true: MetadataRepaired, false: MetadataDamaged}[r.Metadata.Repaired()], text, next)
+		}
+		if r.Damaged {
+			v.observe(Finding{Key: Key{DataDamaged, OfNode(p.ID)}, Text: p.Addr + " has found damage that no copy can repair", Remedies: v.damageAdvice()})
+		}
+		if r.NoRoom != nil {
+			find(LogFull, r.NoRoom.Text(), "free space in "+r.NoRoom.Path)
+		}
+		for _, d := range r.SlowDrives {
+			v.observe(Finding{Key: Key{DriveSlow, OfDrive(p.ID, d.Path)}, Text: d.Text(), Remedies: Advice(ForSlowDrive)})
+		}
+		slow, cut = append(slow, r.SlowNodes...), append(cut, r.DetourAddrs...)
+	}
+	if !v.Map.Formatted() && len(v.Own.Clones) > 0 { // nodes have no numbers yet
+		v.observe(Finding{Key: Key{Code: NodeCloned}, Text: Cloned("this node", v.Own.Clones), Remedies: Advice(ForClonedNode)})
+	}
+	if slow := Some(sortedSet(slow)); slow != "" {
+		v.observe(Finding{Key: Key{Code: NodeSlow}, Text: slow + " cannot keep up; writes wait for it only where too few copies would remain",
+			Remedies: Advice("repair the network to " + slow + ", or check that machine's load; it rejoins automatically")})
+	}
+	if cut := Some(sortedSet(cut)); cut != "" {
+		v.observe(Finding{Key: Key{Code: Detour}, Text: "some nodes reach " + cut + " only through other nodes", Remedies: Advice("repair the network between " + cut)})
+	}
+}
+
+// peer returns nil for a node that was not asked.
+func (f *Facts) peer(id state.NodeID) *Peer {
+	if i := slices.IndexFunc(f.Peers, func(p Peer) bool { return p.ID == id }); i >= 0 {
+		return &f.Peers[i]
+	}
+	return nil
+}
+
+func sortedSet(list []string) []string {
+	slices.Sort(list)
+	return slices.Compact(list)
+}
+
+// Cloned says that other nodes run with a node's identity.
+func Cloned(node string, clones []string) string {
+	return node + " has the same identity as " + Some(clones) + ", because a node's directory was copied, as in a cloned machine"
+}
+
+// NoRoom is what a node cannot write to its first directory. Package manage describes the fields of
+// this type and of the following ones.
+type NoRoom struct {
+	Node, Path, For string
+	Seconds         int
+}
+
+// Text says it in a line, with what to do.
+func (r NoRoom) Text() string {
+	what := "raft's log"
+	if r.For == "record" {
+		what = "the node's identity file"
+	}
+	if r.Seconds == 0 {
+		return fmt.Sprintf("%s: no space in %s for %s, which is using its reserve: free space there", r.Node, r.Path, what)
+	}
+	return fmt.Sprintf("%s: no space in %s for %s, for %v: the node cannot take part in the cluster; free space there", r.Node, r.Path, what, time.Duration(r.Seconds)*time.Second)
+}
+
+// SlowDrive is a drive that reads and primaries avoid.
+type SlowDrive struct {
+	Node, Label, Path, Call string
+	Latency, Peers          time.Duration
+	Errors                  int
+}
+
+// Text says it in a line.
+func (d SlowDrive) Text() string {
+	if d.Call == "" {
+		return fmt.Sprintf("drive %s of %s is failing: %d read errors within an hour", d.Path, cmp.Or(d.Label, d.Node), d.Errors)
+	}
+	return fmt.Sprintf("drive %s of %s is slow: a %s takes %v, against %v on other drives", d.Path, cmp.Or(d.Label, d.Node), d.Call,
+		d.Latency.Round(time.Millisecond), d.Peers.Round(10*time.Microsecond))
+}
+
+// Metadata is the state of a node's raft log, its identity and its copy of the cluster map.
+type Metadata struct {
+	Node, Fetching, Damage string
+	Different              []string
+	Outvoted               bool
+	FileFaults, MapFaults  int
+	LastFault              string
+	LastFaultAt            time.Time
+}
+
+// Repaired reports that nothing is wrong at present.
+func (m Metadata) Repaired() bool { return m.Fetching == "" && m.Damage == "" && len(m.Different) == 0 }
+
+// Matters reports whether something is wrong, or was within the last day.
+func (m Metadata) Matters(now time.Time) bool {
+	return !m.Repaired() || !m.LastFaultAt.IsZero() && now.Sub(m.LastFaultAt) < 24*time.Hour
+}
+
+// Text describes the most serious problem, and what to do about it.
+func (m Metadata) Text() (problem, next string) {
+	const manual = `see "Damaged metadata" in the manual`
+	others := strings.Join(m.Different, ", ")
+	switch {
+	case m.Outvoted:
+		return fmt.Sprintf("%s does not serve: its cluster map differs from that of %s", m.Node, others),
+			"test that machine's memory, then " + manual
+	case m.Fetching != "":
+		return fmt.Sprintf("%s is fetching raft's log from the other nodes (%s)", m.Node, m.Fetching),
+			"keep the other nodes running; it needs a quorum of them"
+	case len(m.Different) > 0:
+		return fmt.Sprintf("the cluster map of %s differs from that of %s, and neither has a majority", m.Node, others), manual
+	case m.Damage != "":
+		return fmt.Sprintf("%s cannot repair its metadata (%s)", m.Node, m.Damage),
+			"check the drive of its first directory, and its free space"
+	}
+	return fmt.Sprintf("%s repaired its metadata at %s (%s)", m.Node, m.LastFaultAt.UTC().Format("2006-01-02 15:04 UTC"), m.LastFault),
+		"check that machine's first drive and its memory"
+}

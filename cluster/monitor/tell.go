@@ -1,0 +1,100 @@
+package monitor
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
+	"github.com/sheepdog-go/sheepdog/cluster/health"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// tellAfter is how many looks in a row must see another condition before the log says so: what is
+// over within a second is not worth it.
+const tellAfter = 2
+
+// tell looks at the cluster once a second, for the health check and the metrics. It writes to the
+// log whenever the condition changes, in the words of `cluster info`: whoever wonders in the
+// morning why a guest paused finds it there.
+func (s *Monitor) tell(ctx context.Context) {
+	said, seen, times := manage.Condition(""), manage.Condition(""), 0
+	nodes := state.NoNode
+	for {
+		m := s.node.Map()
+		nodes = s.sayJoined(nodes)
+		now := s.look(ctx)
+		s.told.Store(new(s.latest.worse(now, m)))
+		if now.Is != seen {
+			seen, times = now.Is, 0
+		}
+		if times++; times >= tellAfter && seen != said {
+			first := said == ""
+			said = seen
+			if !first || said != manage.Running { // otherwise nothing was ever wrong
+				s.say(s.Status(ctx))
+			}
+		}
+		for range restLooks {
+			select {
+			case <-beat.After(sampleEvery):
+			case <-ctx.Done():
+				return
+			}
+			if seen != manage.Running || said != manage.Running || m != s.node.Map() || !s.cfg.Resting() {
+				break
+			}
+		}
+	}
+}
+
+// A look goes through all groups. A healthy node at rest makes one in so many.
+const restLooks = 10
+
+func (s *Monitor) say(st manage.Status) {
+	s.latest.renew()
+	if st.State == "running" {
+		s.cfg.Log.Info("cluster", "status", st.Text)
+		return
+	}
+	s.cfg.Log.Warn("cluster", "status", st.Text, "next", cmp.Or(st.Next, "watch `sheep cluster info`"))
+}
+
+// sayJoined logs one line for each node from the number first on, and returns the next number.
+func (s *Monitor) sayJoined(first state.NodeID) state.NodeID {
+	m := s.node.Map()
+	if !m.Formatted() || s.node.ID() == state.NoNode {
+		return first // the map may be an old one from raft's log
+	}
+	for _, n := range m.Nodes {
+		if n.ID >= first {
+			s.cfg.Log.Info("a new node has joined", "node", n.ID, "address", n.Addr)
+		}
+	}
+	return m.NextNode
+}
+
+// look finds the condition from what this node knows. It asks only the nodes that may explain why
+// something is missing.
+func (s *Monitor) look(ctx context.Context) manage.Told {
+	self, m := s.ThisNode(), s.node.Map()
+	var nodes []manage.Node
+	switch voters := s.node.Voters(); {
+	case !m.Formatted() && s.node.Cluster() != "":
+		nodes = s.strangers(ctx)
+	case !m.Formatted() || m.ShutDown:
+	case self.Self.Lease:
+		nodes = append(s.lookAtMissing(ctx, m), self)
+	default:
+		nodes = slices.DeleteFunc(NodesOf(m), func(n manage.Node) bool { return !slices.Contains(voters, n.UUID) })
+		s.Ask(ctx, nodes)
+	}
+	f := s.factsOf(m, self.Self, nodes)
+	f.Asked = false
+	return toldOf(health.Assess(f).Summary(), manage.LabelsOf(NodesOf(m)))
+}
+
+func toldOf(sum health.Summary, names manage.Labels) manage.Told {
+	return manage.Told{Is: manage.Condition(sum.Is), Text: names.Apply(sum.Text), Next: names.Apply(sum.Next)}
+}
