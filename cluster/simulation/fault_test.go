@@ -3,19 +3,21 @@ package simulation
 import (
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
+	"github.com/sheepdog-go/sheepdog/tests/seeded"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
 // driver breaks things, one after the other, and mends them, soon or later.
 type driver struct {
 	w     *sim
-	r     *rand.Rand
-	kinds []kind // one of them is as likely as it is often in here
+	r     *rand.Rand // of the current fault
+	kinds seeded.Urn[kind]
 	undo  []func()
 
 	filled int // faults in which file systems are full
@@ -29,6 +31,7 @@ type kind struct {
 }
 
 // kinds are all of them. A new one gets a line here, and a file of its own if it has much to say.
+// It draws only from the driver's r, so it changes no other kind's faults.
 var kinds = []kind{
 	{"kill", 2, (*driver).kill},
 	{"power", 2, (*driver).power},
@@ -54,42 +57,57 @@ var kinds = []kind{
 	{"rescue", 2, (*driver).rescue},
 }
 
-// only are the kinds with these names, as often as their weight says; without a name, all.
-func only(names ...string) (list []kind) {
+// driverOf has the kinds for which factor is not 0, so many times as often as their weight says.
+func driverOf(w *sim, seed uint64, factor func(name string) int) *driver {
+	d := &driver{w: w, r: w.rng, kinds: seeded.Urn[kind]{Seed: seed}}
 	for _, k := range kinds {
-		if len(names) == 0 || slices.Contains(names, k.name) {
-			list = append(list, slices.Repeat([]kind{k}, k.weight)...)
-		}
-	}
-	return list
-}
-
-// newDriver draws which kinds of faults there are, and how often each: some seeds know everything,
-// others little, and that again and again.
-func newDriver(w *sim, r *rand.Rand) *driver {
-	if *simKinds != "" {
-		return &driver{w: w, r: r, kinds: only(strings.Split(*simKinds, ",")...)}
-	}
-	if w.twins() {
-		return &driver{w: w, r: r, kinds: only(untorn...)}
-	}
-	d := &driver{w: w, r: r, kinds: only()}
-	if r.IntN(2) == 0 {
-		return d
-	}
-	d.kinds = nil
-	for len(d.kinds) == 0 {
-		for _, k := range only() {
-			d.kinds = append(d.kinds, slices.Repeat([]kind{k}, max(0, r.IntN(6)-2))...)
-		}
+		d.kinds.Add(k.name, k.weight*factor(k.name), k)
 	}
 	return d
 }
 
+// only is a factor for the kinds with these names.
+func only(names ...string) func(string) int {
+	return func(name string) int {
+		if slices.Contains(names, name) {
+			return 1
+		}
+		return 0
+	}
+}
+
+// newDriver draws which kinds of faults there are, and how often each: some seeds know everything,
+// others little, and that again and again.
+func newDriver(w *sim) *driver {
+	switch {
+	case *simKinds != "":
+		names := strings.Split(*simKinds, ",")
+		for _, name := range names {
+			if !slices.ContainsFunc(kinds, func(k kind) bool { return k.name == name }) {
+				panic("-sim.kinds: fault_test.go lists no kind " + strconv.Quote(name))
+			}
+		}
+		return driverOf(w, w.seed, only(names...))
+	case w.twins():
+		return driverOf(w, w.seed, only(untorn...))
+	case seeded.Stream(w.seed, "all kinds").IntN(2) == 0:
+		d := driverOf(w, w.seed, func(name string) int { return max(0, seeded.Stream(w.seed, "factor of "+name).IntN(6)-2) })
+		if !d.kinds.Empty() {
+			return d
+		}
+	}
+	return driverOf(w, w.seed, func(string) int { return 1 })
+}
+
+// use has the driver draw from a stream.
+func (d *driver) use(r *rand.Rand) { d.r, d.w.rng = r, r }
+
 // fault does one thing, lets time pass, and mostly undoes it.
 func (d *driver) fault() {
 	d.w.done.faults.Add(1)
-	d.kinds[d.r.IntN(len(d.kinds))].do(d)
+	k, r := d.kinds.Draw()
+	d.use(r)
+	k.do(d)
 	d.w.pass(2 * time.Second)
 	for len(d.undo) > 0 && (len(d.undo) > 2 || d.r.IntN(3) > 0) {
 		i := d.r.IntN(len(d.undo))

@@ -2,12 +2,10 @@ package simulation
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -18,6 +16,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/tests/seeded"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vdi/offline"
@@ -35,44 +34,34 @@ var (
 // It has a driver of its own, because the histories that TestSimulation checks cannot go back in
 // time. -sim.seed, -sim.repeat and -sim.first choose its seeds too.
 func TestOldImages(t *testing.T) {
-	runOldImages(t, cmp.Or(*simFirst, 1_000_000+rand.Uint64N(1e9)), *imageSeeds, false)
+	runOldImages(t, seeds(*imageSeeds), false)
 }
 
 // TestCodedOldImages encodes each write. It is one of the long tests.
 func TestCodedOldImages(t *testing.T) {
-	if *codedImageSeeds == 0 && *simSeed == 0 {
-		t.Skip("no -sim.coded-images")
+	list := seeds(*codedImageSeeds)
+	if *simFirst == 0 && *simSeed == 0 {
+		list = seeded.Range(300, *codedImageSeeds)
 	}
-	runOldImages(t, cmp.Or(*simFirst, 300), *codedImageSeeds, true)
+	runOldImages(t, list, true)
 }
 
-func runOldImages(t *testing.T, first uint64, count int, coded bool) {
-	seeds := slices.Repeat([]uint64{*simSeed}, *simRepeat)
-	if *simSeed == 0 {
-		seeds = nil
-		for i := range count {
-			seeds = append(seeds, first+uint64(i))
+func runOldImages(t *testing.T, seeds []uint64, coded bool) {
+	covered := seeded.Cover(t)
+	seeded.Each(t, seeds, func(t *testing.T, seed uint64) {
+		t.Parallel()
+		s := &imageRun{r: rand.New(rand.NewPCG(seed, 57))}
+		defer func() { covered.Add(seeded.Outcome{Seen: s.seen.names()}) }()
+		o := world.Options{Seed: seed, Nodes: 3 + s.r.IntN(4), Copies: 2 + s.r.IntN(2), Groups: 8, Disks: 1 + s.r.IntN(2), Secure: s.r.IntN(4) == 0}
+		if coded {
+			s.code = &state.Coding{Data: 2, Parity: min(o.Nodes-2, o.Copies-1)}
 		}
-	}
-	var runs tally
-	t.Cleanup(func() { fmt.Printf("of %d runs with old images:\n%s", len(seeds), &runs) })
-	for _, seed := range seeds {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			t.Parallel()
-			s := &imageRun{r: rand.New(rand.NewPCG(seed, 57))}
-			defer runs.addRun(&s.seen)
-			o := world.Options{Seed: seed, Nodes: 3 + s.r.IntN(4), Copies: 2 + s.r.IntN(2), Groups: 8, Disks: 1 + s.r.IntN(2), Secure: s.r.IntN(4) == 0}
-			if coded {
-				s.code = &state.Coding{Data: 2, Parity: min(o.Nodes-2, o.Copies-1)}
-			}
-			t.Logf("replay with: go test ./cluster/simulation -run %s -sim.seed=%d", path.Dir(t.Name()), seed)
-			world.Run(t, o, func(t *testing.T, w *world.World) {
-				s.t, s.w = t, w
-				s.note("%d nodes, %d copies, %d drives each, secure: %v, code: %v", o.Nodes, o.Copies, o.Disks, o.Secure, s.code)
-				s.run()
-			})
+		world.Run(t, o, func(t *testing.T, w *world.World) {
+			s.t, s.w = t, w
+			s.note("%d nodes, %d copies, %d drives each, secure: %v, code: %v", o.Nodes, o.Copies, o.Disks, o.Secure, s.code)
+			s.run()
 		})
-	}
+	})
 }
 
 // The first block of each object is filled with one of these.

@@ -2,9 +2,7 @@ package simulation
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"runtime"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -56,7 +54,7 @@ func TestLong(t *testing.T) {
 				break
 			}
 			w.resting.Store(false)
-			w.faults(rand.New(rand.NewPCG(seed, uint64(done))), longRound)
+			w.faults(seed+uint64(done), longRound)
 		}
 		if n := len(took); n >= 3*longFirst {
 			before, after := least(took[longFirst:2*longFirst]), least(took[n-longFirst:])
@@ -85,10 +83,9 @@ func least(list []use) use {
 }
 
 // faults happens to the cluster, everything but joining and leaving.
-func (w *sim) faults(r *rand.Rand, n int) {
-	d := &driver{w: w, r: r, kinds: slices.DeleteFunc(only(), func(k kind) bool {
-		return slices.Contains([]string{"people", "dies", "rescue", "damage", "replace"}, k.name)
-	})}
+func (w *sim) faults(seed uint64, n int) {
+	excluded := only("people", "dies", "rescue", "damage", "replace")
+	d := driverOf(w, seed, func(name string) int { return 1 - excluded(name) })
 	for range n {
 		d.fault()
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -14,6 +13,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/daemon"
+	"github.com/sheepdog-go/sheepdog/tests/seeded"
 	"github.com/sheepdog-go/sheepdog/tests/tier"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
@@ -25,20 +25,12 @@ var nearSeeds = flag.Int("sim.near", 1, "how many seeds of TestSecondaryReads")
 // -sim.seed, -sim.repeat and -sim.first choose its seeds too.
 func TestSecondaryReads(t *testing.T) {
 	tier.Slow(t)
-	first, n := cmp.Or(*simFirst, 1_000_000+rand.Uint64N(1e9)), *nearSeeds
-	if *simSeed != 0 {
-		n = *simRepeat
-	}
-	for i := range n {
-		seed := cmp.Or(*simSeed, first+uint64(i))
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			t.Logf("replay with: go test ./cluster/simulation -run TestSecondaryReads -sim.seed=%d", seed)
-			seen := simulate(t, seed, beginning{level: state.NewestLevel, near: &nearby{}})
-			if seen.counts[readFromSecondary] == 0 {
-				t.Error("no secondary answered a read")
-			}
-		})
-	}
+	seeded.Each(t, seeds(*nearSeeds), func(t *testing.T, seed uint64) {
+		seen := simulate(t, seed, beginning{level: state.NewestLevel, near: &nearby{}})
+		if !slices.Contains(seen.names(), readFromSecondary) {
+			t.Error("no secondary answered a read")
+		}
+	})
 }
 
 const readFromSecondary = "a program read from a secondary"
@@ -98,7 +90,7 @@ func (w *sim) liveNear() {
 	quiet, watched := make(chan struct{}), make(chan struct{})
 	go func() { defer close(watched); w.watch(quiet) }()
 	defer func() { close(quiet); <-watched }()
-	d := &driver{w: w, r: w.rng, kinds: only("kill", "pause", "resets", "partition", "slow")}
+	d := driverOf(w, w.seed, only("kill", "pause", "resets", "partition", "slow"))
 	defer d.heal()
 	brief := []func(*target){(*target).lateWrite, (*target).oldMap}
 	faults := append(slices.Repeat(brief, 4), (*target).lostWrite, (*target).noLease, (*target).failover)

@@ -20,6 +20,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/nvme/initiator"
+	"github.com/sheepdog-go/sheepdog/tests/seeded"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -31,22 +32,18 @@ var nvmeSeeds = flag.Int("sim.nvme", 2, "how many seeds of TestNVMeHosts")
 // its answer, and each answer counts as flushed.
 // -sim.seed, -sim.repeat and -sim.first choose its seeds too.
 func TestNVMeHosts(t *testing.T) {
-	first, n := cmp.Or(*simFirst, 1_000_000+rand.Uint64N(1e9)), *nvmeSeeds
-	if *simSeed != 0 {
-		n = *simRepeat
-	}
-	for i := range n {
-		seed := cmp.Or(*simSeed, first+uint64(i))
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			r := rand.New(rand.NewPCG(seed, 64))
-			o := world.Options{NVMe: true, Seed: seed, Nodes: 3 + r.IntN(3), Groups: 8, LoseUnsynced: r.IntN(2) == 0}
-			world.Run(t, o, func(t *testing.T, w *world.World) {
-				f := &fabric{World: w, t: t, r: r, seed: seed}
-				defer f.explain()
-				f.live()
-			})
+	seeded.Each(t, seeds(*nvmeSeeds), func(t *testing.T, seed uint64) {
+		r := rand.New(rand.NewPCG(seed, 64))
+		o := world.Options{NVMe: true, Seed: seed, Nodes: 3 + r.IntN(3), Groups: 8, LoseUnsynced: r.IntN(2) == 0}
+		world.Run(t, o, func(t *testing.T, w *world.World) {
+			f := &fabric{World: w, t: t, r: r, faults: seeded.Urn[nvmeFault]{Seed: seed}}
+			for _, k := range nvmeFaults {
+				f.faults.Add(k.name, k.weight, k)
+			}
+			defer f.explain()
+			f.live()
 		})
-	}
+	})
 }
 
 const (
@@ -63,9 +60,9 @@ func blockOffset(i int) uint64 { return uint64(i/2)*client.ObjectSize + uint64(i
 // fabric is one run of TestNVMeHosts.
 type fabric struct {
 	*world.World
-	t    *testing.T
-	r    *rand.Rand // only the driver uses it
-	seed uint64
+	t      *testing.T
+	r      *rand.Rand // only the driver uses it
+	faults seeded.Urn[nvmeFault]
 
 	export manage.Export
 	hosts  []*nvmeHost
@@ -120,7 +117,7 @@ func (f *fabric) event(format string, args ...any) {
 
 func (f *fabric) explain() {
 	if f.t.Failed() {
-		f.t.Logf("%s\nreplay with: go test ./cluster/simulation -run TestNVMeHosts -sim.seed=%d -sim.repeat=10", strings.Join(f.events, "\n"), f.seed)
+		f.t.Log(strings.Join(f.events, "\n"))
 	}
 }
 

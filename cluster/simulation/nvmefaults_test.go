@@ -13,30 +13,34 @@ import (
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
-// nvmeFaults are aimed at a host and at a portal, which is mostly the holder. Each repairs what it
-// broke. One comes twice, because it needs luck to break NV4.
-var nvmeFaults = []struct {
-	name  string
-	cause func(f *fabric, h *nvmeHost, m *world.Machine)
-}{
-	{"a link is silent", (*fabric).silence},
-	{"a queue stalls", (*fabric).stallQueue},
-	{"old bytes arrive late", (*fabric).holdPath},
-	{"bytes are held during a move and back", (*fabric).holdAcrossMoves},
-	{"bytes are held during a move and back", (*fabric).holdAcrossMoves},
-	{"the hosts reach different portals", (*fabric).split},
-	{"connections are reset", func(f *fabric, h *nvmeHost, m *world.Machine) { f.Net.Reset(h.Name, m.Host) }},
-	{"a node ends", (*fabric).endNode},
-	{"a node is paused", func(f *fabric, _ *nvmeHost, m *world.Machine) { m.Pause(); f.linger(); m.Resume() }},
-	{"a node is cut off", func(f *fabric, _ *nvmeHost, m *world.Machine) { m.Isolate(); f.linger(); f.Net.HealAll() }},
-	{"a node cannot reach another", (*fabric).cutPeer},
-	{"all nodes lose power", func(f *fabric, _ *nvmeHost, _ *world.Machine) { f.Blackout() }},
-	{"an operator acts", (*fabric).operate},
-	{"a host is fenced", (*fabric).fence},
+// nvmeFault is aimed at a host and at a portal, which is mostly the holder. It repairs what it broke.
+type nvmeFault struct {
+	name   string
+	weight int
+	cause  func(f *fabric, h *nvmeHost, m *world.Machine)
+}
+
+// One of nvmeFaults comes twice as often, because it needs luck to break NV4.
+var nvmeFaults = []nvmeFault{
+	{"a link is silent", 1, (*fabric).silence},
+	{"a queue stalls", 1, (*fabric).stallQueue},
+	{"old bytes arrive late", 1, (*fabric).holdPath},
+	{"bytes are held during a move and back", 2, (*fabric).holdAcrossMoves},
+	{"the hosts reach different portals", 1, (*fabric).split},
+	{"connections are reset", 1, func(f *fabric, h *nvmeHost, m *world.Machine) { f.Net.Reset(h.Name, m.Host) }},
+	{"a node ends", 1, (*fabric).endNode},
+	{"a node is paused", 1, func(f *fabric, _ *nvmeHost, m *world.Machine) { m.Pause(); f.linger(); m.Resume() }},
+	{"a node is cut off", 1, func(f *fabric, _ *nvmeHost, m *world.Machine) { m.Isolate(); f.linger(); f.Net.HealAll() }},
+	{"a node cannot reach another", 1, (*fabric).cutPeer},
+	{"all nodes lose power", 1, func(f *fabric, _ *nvmeHost, _ *world.Machine) { f.Blackout() }},
+	{"an operator acts", 1, (*fabric).operate},
+	{"a host is fenced", 1, (*fabric).fence},
 }
 
 func (f *fabric) fault() {
-	fault, h := nvmeFaults[f.r.IntN(len(nvmeFaults))], f.hosts[f.r.IntN(len(f.hosts))]
+	fault, r := f.faults.Draw()
+	f.r = r
+	h := f.hosts[f.r.IntN(len(f.hosts))]
 	m, other := f.Holder(exportName), f.anyPortal()
 	if f.r.IntN(5) == 0 || m == nil {
 		m = other

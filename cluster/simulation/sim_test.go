@@ -12,6 +12,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/daemon"
+	"github.com/sheepdog-go/sheepdog/tests/seeded"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -108,7 +109,7 @@ func newSim(t *testing.T, seed uint64, b beginning) *sim {
 func (w *sim) event(format string, args ...any) {
 	line := fmt.Sprintf("%9.3fs #%d ", w.Now().Seconds(), w.seq.Load()) + fmt.Sprintf(format, args...)
 	if os.Getenv("TEST_LOG") != "" {
-		fmt.Fprintln(os.Stderr, line)
+		seeded.Aside(func() { fmt.Fprintln(os.Stderr, line) })
 	}
 	if !w.terse {
 		w.t.Log(line)

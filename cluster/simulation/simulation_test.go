@@ -66,8 +66,8 @@
 // survive a rescue. At the end the offline export equals what clients read (offline_test.go).
 // Every stripe has its K+M shards then, and every shard has a record.
 //
-// A seed fixes what is done and when; goroutines still run in any order. A failing seed is printed:
-// replay it with -sim.seed=N, several times with -sim.repeat=N.
+// Under go test a seed fixes what is done and when, and goroutines still run in any order. Under
+// tests/replay it fixes every step. A seed that fails prints the command.
 package simulation
 
 import (
@@ -76,7 +76,6 @@ import (
 	"math/rand/v2"
 	"runtime/debug"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -84,6 +83,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/tests/seeded"
 )
 
 var (
@@ -104,40 +104,19 @@ var (
 func TestSimulation(t *testing.T) {
 	gc := debug.SetGCPercent(400) // a run holds little, and makes much garbage
 	t.Cleanup(func() { debug.SetGCPercent(gc) })
-	first, n := *simFirst, *simSeeds
-	as := "" // the flags that change what a seed does
-	flag.Visit(func(f *flag.Flag) {
-		if name, ok := strings.CutPrefix(f.Name, "sim."); ok && !slices.Contains([]string{"seed", "repeat", "seeds", "first"}, name) {
-			as += fmt.Sprintf(" -%s=%s", f.Name, f.Value)
-		}
+	covered := seeded.Cover(t)
+	seeded.Each(t, seeds(*simSeeds), func(t *testing.T, seed uint64) {
+		t.Parallel()
+		covered.Add(seeded.Outcome{Seen: simulate(t, seed, beginningOf(seed)).names()})
 	})
-	var runs tally
-	t.Cleanup(func() { fmt.Printf("of %d runs:\n%s", n, &runs) })
-	if first == 0 {
-		first = 1_000_000 + rand.Uint64N(1e9)
-	}
+}
+
+// seeds are those that the flags name, or n new ones.
+func seeds(n int) []uint64 {
 	if *simSeed != 0 {
-		first, n = *simSeed, *simRepeat
-	} else { // at once, not with the test's log: a run that comes to no end shall have said it
-		fmt.Printf("seeds %d to %d: go test ./cluster/simulation -run 'TestSimulation$' -sim.first %d -sim.seeds %d%s\n", first, first+uint64(n)-1, first, n, as)
+		return slices.Repeat([]uint64{*simSeed}, *simRepeat)
 	}
-	for i := range n {
-		seed := first
-		if *simSeed == 0 {
-			seed += uint64(i)
-		}
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			t.Parallel()
-			ended := false
-			defer func() {
-				if t.Failed() || !ended {
-					t.Logf("replay with -sim.seed=%d, and -sim.repeat=20 if it passes then: go test ./cluster/simulation -run 'TestSimulation$' -sim.seed=%d%s", seed, seed, as)
-				}
-			}()
-			runs.addRun(simulate(t, seed, beginningOf(seed)))
-			ended = true
-		})
-	}
+	return seeded.Range(*simFirst, n)
 }
 
 // simulate runs one seed, and returns what happened in it.
@@ -316,12 +295,13 @@ func (w *sim) live(n int) {
 		admins.Go(func() { w.repeat(rand.New(rand.NewPCG(adminSeed, 6)), stopAdmin, 4*time.Second, w.alterCopies) })
 	}
 	w.pass(time.Second)
-	d := newDriver(w, w.rng)
+	d := newDriver(w)
 	for w.done.faults.Load() < int64(n) && !w.abandoned {
 		d.fault()
 		w.noteCoding()
 	}
 	close(stopAdmin)
+	d.use(seeded.Stream(w.seed, "the end"))
 	d.heal()
 	admins.Wait()
 	close(quiet)

@@ -11,6 +11,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/tests/seeded"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -21,29 +22,14 @@ var starveSeeds = flag.Int("sim.starve", 2, "how many seeds of TestStarved; the 
 // refused once. When all is well again nothing is left behind: no request, no connection, no
 // session, and every group has all its copies.
 func TestStarved(t *testing.T) {
-	first := *simFirst
-	if first == 0 {
-		first = 1_000_000 + rand.Uint64N(1e9)
-	}
-	if *simSeed != 0 {
-		first, *starveSeeds = *simSeed, 1
-	}
-	for i := range *starveSeeds {
-		seed := first + uint64(i)
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			defer func() {
-				if t.Failed() {
-					t.Logf("replay: go test ./cluster/simulation -run 'TestStarved$' -sim.seed=%d", seed)
-				}
-			}()
-			r := rand.New(rand.NewPCG(seed, 17))
-			o := world.Options{Nodes: 3, Copies: 2 + r.IntN(2), Groups: 8 << r.IntN(3), Seed: seed}
-			if r.IntN(2) == 0 {
-				o.MinCopies = 2
-			}
-			world.Run(t, o, func(t *testing.T, w *world.World) { starve(t, w, r) })
-		})
-	}
+	seeded.Each(t, seeds(*starveSeeds), func(t *testing.T, seed uint64) {
+		r := rand.New(rand.NewPCG(seed, 17))
+		o := world.Options{Nodes: 3, Copies: 2 + r.IntN(2), Groups: 8 << r.IntN(3), Seed: seed}
+		if r.IntN(2) == 0 {
+			o.MinCopies = 2
+		}
+		world.Run(t, o, func(t *testing.T, w *world.World) { starve(t, w, r) })
+	})
 }
 
 // starve gives some machines no processor time for a while, each a while of its own.

@@ -1,40 +1,28 @@
 package simulation
 
 import (
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 )
 
-// tally counts by name what happened, so that a summary shows what the runs have covered.
+// tally notes by name what happened in a run, so that a summary shows what the runs have covered.
 type tally struct {
-	mu     sync.Mutex
-	counts map[string]int
+	mu   sync.Mutex
+	seen map[string]bool
 }
 
 func (t *tally) add(what string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.counts == nil {
-		t.counts = map[string]int{}
+	if t.seen == nil {
+		t.seen = map[string]bool{}
 	}
-	t.counts[what]++
+	t.seen[what] = true
 }
 
-// addRun counts once each thing that happened in a run.
-func (t *tally) addRun(run *tally) {
-	for what := range run.counts {
-		t.add(what)
-	}
-}
-
-// String has a line for each name.
-func (t *tally) String() string {
-	var b strings.Builder
-	for _, what := range slices.Sorted(maps.Keys(t.counts)) {
-		fmt.Fprintf(&b, "%6d  %s\n", t.counts[what], what)
-	}
-	return b.String()
+func (t *tally) names() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Sorted(maps.Keys(t.seen))
 }

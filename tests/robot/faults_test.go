@@ -10,6 +10,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/objstore/shard"
+	"github.com/sheepdog-go/sheepdog/tests/seeded"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -48,16 +49,25 @@ var faults = []fault{
 	{"diverge", 8, (*robot).promoteStandby},
 }
 
-// strike causes one fault.
-func (r *robot) strike() {
-	var urn []fault
+// urnOf has the faults of a seed. Each kind has random numbers of its own.
+func urnOf(seed uint64) seeded.Urn[fault] {
+	urn := seeded.Urn[fault]{Seed: seed}
 	for _, f := range faults {
 		if *onlyFaults == "" || slices.Contains(strings.Split(*onlyFaults, ","), f.name) {
-			urn = append(urn, slices.Repeat([]fault{f}, f.weight)...)
+			urn.Add(f.name, f.weight, f)
 		}
 	}
+	return urn
+}
+
+// strike causes one fault.
+func (r *robot) strike() {
+	if r.faults.Empty() {
+		r.fatalf("-robot.faults: faults_test.go lists none of %q", *onlyFaults)
+	}
 	for range 10 {
-		if len(r.those((*machine).stores)) == 0 || pick(r, urn).cause(r) {
+		var f fault
+		if f, r.rand = r.faults.Draw(); len(r.those((*machine).stores)) == 0 || f.cause(r) {
 			return
 		}
 	}

@@ -15,11 +15,12 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/tests/seeded"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
 var (
-	firstSeed   = flag.Uint64("robot.first", 1, "the first seed")
+	firstSeed   = flag.Uint64("robot.first", 1, "the first seed; 0: new ones")
 	seeds       = flag.Uint64("robot.seeds", 6, "how many seeds to run; -short runs one")
 	onlyFaults  = flag.String("robot.faults", "", "only these faults, separated by commas")
 	allMirrored = flag.Bool("robot.mirror", false, "each cluster that guests cannot fill has a standby")
@@ -31,9 +32,7 @@ func TestRobot(t *testing.T) {
 	if testing.Short() {
 		count = 1
 	}
-	for seed := *firstSeed; seed < *firstSeed+count; seed++ {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { run(t, seed, (*robot).play) })
-	}
+	seeded.Each(t, seeded.Range(*firstSeed, int(count)), func(t *testing.T, seed uint64) { run(t, seed, (*robot).play) })
 	t.Logf("codes: %v", slices.Sorted(maps.Keys(seen)))
 	if count >= seedsForAllCodes && *onlyFaults == "" {
 		expectAllCodes(t)
@@ -67,10 +66,11 @@ func (r *robot) play() {
 // robot causes faults, and is the operator who has to deal with them. As the operator it knows only
 // what manage.Client says, and which machines and drives are beyond repair.
 type robot struct {
-	t    *testing.T
-	w    *world.World
-	rand *rand.Rand
-	plan plan
+	t      *testing.T
+	w      *world.World
+	rand   *rand.Rand // of the plan, and then of the latest fault
+	plan   plan
+	faults seeded.Urn[fault]
 
 	machines []*machine
 	program  *world.Program
@@ -88,13 +88,14 @@ func run(t *testing.T, seed uint64, f func(*robot)) {
 	cryptotest.SetGlobalRandom(t, seed) // identities decide the placement
 	synctest.Test(t, func(t *testing.T) {
 		r := &robot{t: t, w: world.New(t, world.Options{Seed: seed}), rand: rand.New(rand.NewPCG(seed, 0))}
+		r.faults = urnOf(seed)
 		defer r.w.End()
 		defer func() {
 			if r.standby != nil {
 				defer r.standby.end()
 			}
 			if t.Failed() || testing.Verbose() {
-				r.printSteps(seed)
+				r.printSteps()
 			}
 		}()
 		f(r)
@@ -105,7 +106,7 @@ func (r *robot) notef(format string, args ...any) {
 	r.steps = append(r.steps, fmt.Sprintf("%6.1fs ", r.w.Now().Seconds())+fmt.Sprintf(format, args...))
 }
 
-func (r *robot) printSteps(seed uint64) {
+func (r *robot) printSteps() {
 	out := r.t.Output()
 	for _, line := range r.steps {
 		fmt.Fprintln(out, line)
@@ -123,7 +124,6 @@ func (r *robot) printSteps(seed uint64) {
 		}
 	}
 	r.printMap()
-	fmt.Fprintf(out, "again: go test ./tests/robot -run TestRobot -robot.first %d -robot.seeds 1\n", seed)
 }
 
 // printMap lists the groups that are not complete.

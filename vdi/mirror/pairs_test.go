@@ -13,6 +13,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/tests/seeded"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 )
@@ -71,21 +72,22 @@ type pairs struct {
 }
 
 // TestSimulationOfPairs uses every ordered pair of features on a mirrored VDI, each at either site.
-// The seed decides the level, where rounds come between, and how the set moves afterwards.
+// The seed decides the first of the two, the level, where rounds come between, and how the set
+// moves afterwards.
 func TestSimulationOfPairs(t *testing.T) {
-	for seed := *firstSeed; seed < *firstSeed+(*seeds+1)/2; seed++ {
-		for i, first := range allUses() {
-			t.Run(fmt.Sprint(seed, "/", first.name), func(t *testing.T) {
-				r := rand.New(rand.NewPCG(seed, uint64(i)))
-				o := world.Options{Seed: seed, Nodes: 1, Trash: true, Level: 3 + r.IntN(2)}
-				twoSites(t, o, o, func(a, b *site) {
-					p := &pairs{T: a.T, r: r, a: a, b: b, v: b.service()}
-					defer p.v.kill()
-					p.run(first)
-				})
-			})
-		}
-	}
+	uses := allUses()
+	n := uint64(len(uses))
+	seeded.Each(t, seeded.Range(*firstSeed*n, int((*seeds+1)/2*n)), func(t *testing.T, seed uint64) {
+		first := uses[seed%n]
+		t.Log("the first use is", first.name)
+		r := rand.New(rand.NewPCG(seed/n, seed%n))
+		o := world.Options{Seed: seed / n, Nodes: 1, Trash: true, Level: 3 + r.IntN(2)}
+		twoSites(t, o, o, func(a, b *site) {
+			p := &pairs{T: a.T, r: r, a: a, b: b, v: b.service()}
+			defer p.v.kill()
+			p.run(first)
+		})
+	})
 }
 
 // run has one VDI for each second use.

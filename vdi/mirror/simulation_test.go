@@ -17,6 +17,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/tests/seeded"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 	"github.com/sheepdog-go/sheepdog/vdi/mirror"
 )
@@ -37,38 +38,36 @@ func slotAt(n uint64) int64 { return int64(n%slots%3)*object + int64(n%slots)*cl
 // the line fail at random steps of the rounds. Meanwhile VDIs join the set, the standby keeps a
 // history, and a difference is repaired. TestSimulationOfPairs adds the other features.
 func TestSimulation(t *testing.T) {
-	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			o := world.Options{Seed: seed}
-			twoSites(t, o, o, func(a, b *site) {
-				s := &simulation{T: a.T, r: rand.New(rand.NewPCG(seed, 0)), primary: a, standby: b, services: map[*site]*service{}, due: make(chan struct{}, 1)}
-				defer s.end()
-				s.begin()
-				for i := range uint64(2) {
-					if s.r.IntN(2) == 0 {
-						s.remember()
-					}
-					s.join(fmt.Sprint("late", i))
-					for range 2 {
-						s.awaitStep()
-						s.fault()
-						s.checkGap()
-					}
-					s.backUp()
-					if seed/2%2 == i {
-						s.repair()
-					}
-					if (seed+i)%2 == 0 {
-						s.move()
-					} else {
-						s.disaster()
-					}
-					s.kept = kept{}
+	seeded.Each(t, seeded.Range(*firstSeed, int(*seeds)), func(t *testing.T, seed uint64) {
+		o := world.Options{Seed: seed}
+		twoSites(t, o, o, func(a, b *site) {
+			s := &simulation{T: a.T, r: rand.New(rand.NewPCG(seed, 0)), primary: a, standby: b, services: map[*site]*service{}, due: make(chan struct{}, 1)}
+			defer s.end()
+			s.begin()
+			for i := range uint64(2) {
+				if s.r.IntN(2) == 0 {
+					s.remember()
 				}
-				s.converge(s.guest.stop())
-			})
+				s.join(fmt.Sprint("late", i))
+				for range 2 {
+					s.awaitStep()
+					s.fault()
+					s.checkGap()
+				}
+				s.backUp()
+				if seed/2%2 == i {
+					s.repair()
+				}
+				if (seed+i)%2 == 0 {
+					s.move()
+				} else {
+					s.disaster()
+				}
+				s.kept = kept{}
+			}
+			s.converge(s.guest.stop())
 		})
-	}
+	})
 }
 
 type simulation struct {
