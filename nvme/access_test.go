@@ -17,7 +17,7 @@ import (
 )
 
 func (r *rig) requireSecrets() {
-	r.change(func(s *nvmetest.State) { s.HostSecret, s.TargetSecret = hostSecret, targetSecret })
+	r.change(func(s *nvmetest.State) { s.Secrets = []nvme.Secrets{{Host: hostSecret, Target: targetSecret}} })
 }
 
 func TestOnlyListedHostsWithTheirSecretConnect(t *testing.T) {

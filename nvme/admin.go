@@ -4,7 +4,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/nvme/internal/proto"
 )
 
-// adminCommand handles a command of the admin queue. None waits for memory or for a Device.
+// adminCommand handles a command of the admin queue. None waits for memory or for a Device, and
+// only the first ANA log for the Backend.
 func (c *controller) adminCommand(cmd *proto.Command) answer {
 	if c.ctx.Err() != nil {
 		return answer{status: proto.PathError} // and the keep-alive timer runs out

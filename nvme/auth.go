@@ -27,6 +27,7 @@ type authentication struct {
 	complete  bool   // when it has fetched that, the host is admitted
 	challenge []byte
 	sequence  uint32
+	version   uint64 // of the secrets that the host has proven
 }
 
 // authError is a failed authentication, with its reason for the host.
@@ -107,7 +108,7 @@ func (a *authentication) take(m []byte, info *Subsystem) error {
 		a.Transaction, a.complete = transaction, false
 	}
 	switch {
-	case info.HostSecret == nil:
+	case len(info.Secrets) == 0:
 		return &authError{proto.AuthNoProtocol, "the host has no secret here"}
 	case kind == proto.AuthNegotiate:
 		return a.negotiate(m)
@@ -162,17 +163,21 @@ func (a *authentication) verify(m []byte, info *Subsystem) error {
 	}
 	response, challenge := m[proto.AuthHeaderLen:][:n], m[proto.AuthHeaderLen+n:][:n]
 	mutual := m[8] != 0
+	proven := slices.IndexFunc(info.Secrets, func(s Secrets) bool {
+		return hmac.Equal(response, a.HostResponse(s.Host, a.challenge, a.sequence))
+	})
 	switch {
-	case !hmac.Equal(response, a.HostResponse(info.HostSecret, a.challenge, a.sequence)):
+	case proven < 0:
 		return &authError{proto.AuthFailed, "wrong secret"}
-	case mutual && (info.TargetSecret == nil || bytes.Equal(challenge, a.challenge)):
+	case mutual && (info.Secrets[proven].Target == nil || bytes.Equal(challenge, a.challenge)):
 		return &authError{proto.AuthFailed, "the host's challenge cannot be answered"}
 	}
+	a.version = info.Secrets[proven].Version
 	a.out = proto.AuthMessage(proto.AuthSuccess1, a.Transaction, n)
 	a.out[6], a.expects, a.complete = byte(n), proto.AuthSuccess2, !mutual
 	if mutual {
 		a.out[8] = 1
-		copy(a.out[proto.AuthHeaderLen:], a.ControllerResponse(info.TargetSecret, challenge, proto.LE.Uint32(m[12:])))
+		copy(a.out[proto.AuthHeaderLen:], a.ControllerResponse(info.Secrets[proven].Target, challenge, proto.LE.Uint32(m[12:])))
 	}
 	return nil
 }

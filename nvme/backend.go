@@ -22,8 +22,9 @@ type Backend interface {
 	// needs no authentication.
 	Discover(host string) ([]Path, error)
 
-	// Attach announces a controller that an authenticated host has enabled.
-	Attach(c Controller) Attachment
+	// Attach announces a controller that an authenticated host is enabling. Any error refuses it
+	// permanently, before it can displace the host's other controllers.
+	Attach(c Controller) (Attachment, error)
 }
 
 // Subsystem describes a subsystem and its one namespace, as one host sees them.
@@ -36,10 +37,16 @@ type Subsystem struct {
 	// controller IDs are Slot*4096 plus a counter that starts at random.
 	Slot int
 
-	// HostSecret is what the host must prove by DH-HMAC-CHAP; nil: it needs no authentication.
-	HostSecret Secret
-	// TargetSecret is what the server proves if the host asks; nil: such a host is refused.
-	TargetSecret Secret
+	// Secrets are those of which the host must prove one by DH-HMAC-CHAP. Without any, it needs no
+	// authentication.
+	Secrets []Secrets
+}
+
+// Secrets are a pair for mutual authentication.
+type Secrets struct {
+	Host    Secret
+	Target  Secret // what the server proves if the host asks; nil: such a host is refused
+	Version uint64 // tells the Backend which pair a host has used
 }
 
 // Path is an entry of the discovery log.
@@ -54,14 +61,23 @@ type Path struct {
 // Controller describes one path from a host to a subsystem.
 type Controller struct {
 	Subsystem, Host string   // NQNs
+	HostID          [16]byte // tells machines with the same NQN apart
 	ID              uint16   // unique within the subsystem
 	Remote          net.Addr // of the admin queue
 	Authenticated   bool
-	Serving         bool // it has a turn, and its proof of life has arrived
+	SecretsVersion  uint64 // of the Secrets that the host has proven last
+	Serving         bool   // it has a turn, and its proof of life has arrived
 }
 
-// Attachment is the Backend's side of one controller. Its calls come from one goroutine.
+// Attachment is the Backend's side of one controller. Acquire and Detach come from one goroutine.
 type Attachment interface {
+	// Standby is closed once it is clear that the first Acquire will not return soon. Until then,
+	// or until the first turn, the host's attempt to connect waits for a few seconds.
+	Standby() <-chan struct{}
+
+	// Reauthenticated says that the host has proven secrets again, perhaps other ones.
+	Reauthenticated(version uint64)
+
 	// Acquire waits until this server may do the host's I/O, and no request that another server or
 	// an earlier session accepted can still take effect (NV2). It may wait for ever, and returns an
 	// error soon after ctx ends. Any other error ends the controller. It is called again after each
@@ -69,8 +85,9 @@ type Attachment interface {
 	Acquire(ctx context.Context) (Volume, error)
 
 	// Detach is called once, when the controller has ended and its last Volume is closed. No
-	// request of the controller is under way then (NV9).
-	Detach()
+	// request of the controller is under way then (NV9). shutDown says that the host has deleted
+	// the controller, so that it will not reconnect (NV10).
+	Detach(shutDown bool)
 }
 
 // Volume is the right to do one controller's I/O, for one turn. Done and Err are like those of a

@@ -37,6 +37,10 @@ const (
 	// firstTurnWait is how long a new controller holds I/O for its first turn instead of refusing
 	// it. Hosts without multipath read the partition table at once.
 	firstTurnWait = 2 * time.Second
+	// connectWait is how long a new controller's first ANA log waits for its first turn.
+	connectWait = 5 * time.Second
+	// shutdownWait is how long a controller that has ended waits for a shutdown command.
+	shutdownWait = 2 * time.Second
 )
 
 // Config configures a Server. The zero value of a field selects its default.

@@ -27,6 +27,12 @@ type controller struct {
 
 	ctx    context.Context // ends with the controller
 	cancel context.CancelCauseFunc
+	// left ends when the admin queue has had its last word: with errShutDown, or otherwise.
+	left  context.Context
+	leave context.CancelCauseFunc
+
+	attachment     Attachment // from its enabling on; nil for discovery
+	secretsVersion atomic.Uint64
 
 	// leads delivers a context that lasts while this is its host's newest controller. depose ends
 	// that context. Server.mu guards depose, and sending.
@@ -40,6 +46,7 @@ type controller struct {
 	// The admin queue's reader owns these.
 	config, eventMask uint32
 	heardKeepAlive    bool
+	readANA           bool
 
 	mu      sync.Mutex
 	queues  [ioQueuesMax]*queue
@@ -51,8 +58,8 @@ type controller struct {
 func (c *controller) describe() Controller {
 	t := c.serving.Load()
 	return Controller{
-		Subsystem: c.subsystem, Host: c.host, ID: c.id, Remote: c.admin.conn.RemoteAddr(),
-		Authenticated: c.authenticates, Serving: t != nil && !t.gone.Load(),
+		Subsystem: c.subsystem, Host: c.host, HostID: c.hostID, ID: c.id, Remote: c.admin.conn.RemoteAddr(),
+		Authenticated: c.authenticates, SecretsVersion: c.secretsVersion.Load(), Serving: t != nil && !t.gone.Load(),
 	}
 }
 
@@ -71,6 +78,12 @@ func (c *controller) end(why error) {
 func (c *controller) close(why error) {
 	c.end(why)
 	c.admin.close(why)
+}
+
+// awaitShutdown reports whether the host deletes a controller that has ended.
+func (c *controller) awaitShutdown() bool {
+	pause(c.left, shutdownWait)
+	return context.Cause(c.left) == errShutDown
 }
 
 func (c *controller) ioQueues() []*queue {

@@ -15,7 +15,10 @@ const version = 1<<16 | 4<<8
 // capabilities are the queue size, contiguous queues, 7.5 s to become ready, and the NVM commands.
 const capabilities = (queueEntries - 1) | 1<<16 | 15<<24 | 1<<37
 
-var errShutDown = errors.New("the host has shut the controller down")
+var (
+	errShutDown = errors.New("the host has shut the controller down")
+	errReset    = errors.New("the host has reset the controller")
+)
 
 // fabrics handles a fabrics command.
 func (q *queue) fabrics(cmd *proto.Command, data []byte) answer {
@@ -31,8 +34,7 @@ func (q *queue) fabrics(cmd *proto.Command, data []byte) answer {
 	case q.id == 0 && kind == proto.PropertyGet:
 		return q.c.property(cmd.Dword(11))
 	case q.id == 0 && kind == proto.PropertySet && cmd.Dword(11) == proto.PropConfig:
-		q.c.configure(cmd.Dword(12))
-		return answer{}
+		return answer{status: q.c.configure(cmd.Dword(12))}
 	}
 	return answer{status: proto.InvalidField}
 }
@@ -77,10 +79,11 @@ func (q *queue) connect(cmd *proto.Command, data []byte) answer {
 	if id == 0 {
 		c = &controller{
 			srv: q.srv, admin: q, subsystem: subsystem, host: host, hostID: hostID, discovery: discovery,
-			authenticates: info.HostSecret != nil, keepAlive: keepAlive, born: time.Now(),
+			authenticates: len(info.Secrets) > 0, keepAlive: keepAlive, born: time.Now(),
 			leads: make(chan context.Context, 1), changed: make(chan struct{}),
 		}
 		c.ctx, c.cancel = context.WithCancelCause(context.Background())
+		c.left, c.leave = context.WithCancelCause(context.Background())
 		c.info.Store(&info)
 		if !q.srv.register(c, info.Slot) {
 			return answer{status: proto.ConnectBusy}
@@ -89,7 +92,7 @@ func (q *queue) connect(cmd *proto.Command, data []byte) answer {
 		return answer{status: proto.ConnectBusy} // its controller may just have ended (NV6)
 	}
 	q.c, q.id, q.entries, q.joined = c, id, entries, id == 0
-	if info.HostSecret != nil {
+	if len(info.Secrets) > 0 {
 		return answer{result: uint64(c.id) | proto.AuthRequired}
 	}
 	q.welcome()
@@ -125,6 +128,12 @@ func (q *queue) refused(subsystem, host string, err error) {
 // welcome admits a queue whose host has proven what it must. Only now can an I/O queue affect its
 // controller.
 func (q *queue) welcome() {
+	if q.id == 0 {
+		q.c.secretsVersion.Store(q.auth.version)
+	}
+	if q.id == 0 && q.c.attachment != nil {
+		q.c.attachment.Reauthenticated(q.auth.version)
+	}
 	if q.admitted {
 		return
 	}
@@ -179,14 +188,37 @@ func (c *controller) property(offset uint32) answer {
 }
 
 // configure enables a controller, once, or ends it.
-func (c *controller) configure(config uint32) {
+func (c *controller) configure(config uint32) proto.Status {
 	was, is := c.config&proto.ConfigEnable != 0, config&proto.ConfigEnable != 0
 	c.config = config
 	switch {
-	case config&proto.ConfigShutdown != 0 || was && !is:
+	case config&proto.ConfigShutdown != 0:
+		c.leave(errShutDown)
 		c.end(errShutDown)
-	case is && !was:
+	case was && !is: // the host keeps its device, and connects again (NV10)
+		c.leave(errReset)
+		c.end(errReset)
+	case is && !was && c.ctx.Err() == nil:
+		if err := c.attach(); err != nil {
+			c.admin.refused(c.subsystem, c.host, err)
+			c.end(err)
+			return proto.ConnectRefused
+		}
 		c.srv.enable(c)
 		c.refresh() // a Refresh since Connect has not seen this controller
 	}
+	return proto.OK
+}
+
+// attach announces the controller to the Backend, and starts its goroutine.
+func (c *controller) attach() error {
+	if c.discovery {
+		return nil
+	}
+	a, err := c.srv.backend.Attach(c.describe())
+	if err == nil {
+		c.attachment = a
+		c.srv.running.Go(c.takeTurns)
+	}
+	return err
 }

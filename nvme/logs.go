@@ -32,6 +32,7 @@ func (c *controller) logPage(cmd *proto.Command) answer {
 	case proto.LogChanged:
 		c.changedLog(p, cmd.Dword(10)&(1<<15) != 0)
 	case proto.LogANA:
+		c.awaitFirstState()
 		c.anaLog(p, cmd.Dword(10)&(1<<8) != 0)
 	default:
 		return answer{status: proto.InvalidLog}

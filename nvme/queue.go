@@ -92,6 +92,9 @@ func (q *queue) serve() {
 	if q.joined {
 		q.c.end(err)
 	}
+	if q.joined && q.id == 0 {
+		q.c.leave(err)
+	}
 	q.release()
 	q.srv.mu.Lock()
 	defer q.srv.mu.Unlock()

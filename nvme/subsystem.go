@@ -50,7 +50,7 @@ func (s *Server) find(subsystem string, id uint16) *controller {
 	return nil
 }
 
-// enable makes c its host's newest controller, and starts its turns.
+// enable makes c its host's newest controller, and so starts its turns.
 func (s *Server) enable(c *controller) {
 	s.mu.Lock()
 	if c.ctx.Err() != nil {
@@ -61,7 +61,6 @@ func (s *Server) enable(c *controller) {
 	var own []*controller
 	if !c.discovery {
 		own = c.sub.electLocked(c.host)
-		s.running.Go(c.takeTurns)
 	}
 	s.mu.Unlock()
 	if len(own) > hostControllersMax {

@@ -38,7 +38,7 @@ type turn struct {
 
 // takeTurns is a controller's goroutine.
 func (c *controller) takeTurns() {
-	a := c.srv.backend.Attach(c.describe())
+	a := c.attachment
 	log := c.srv.cfg.Logger.With("subsystem", c.subsystem, "host", c.host, "controller", c.id)
 	log.Debug("NVMe controller attached", "from", c.admin.conn.RemoteAddr())
 	for c.ctx.Err() == nil {
@@ -56,7 +56,7 @@ func (c *controller) takeTurns() {
 			}
 		}
 	}
-	a.Detach()
+	a.Detach(c.awaitShutdown())
 	log.Info("NVMe controller ended", "reason", context.Cause(c.ctx))
 }
 
@@ -144,6 +144,27 @@ func (t *turn) leave() {
 	if t.users.Add(-1) == 0 {
 		close(t.drained)
 	}
+}
+
+// awaitFirstState delays a connecting host until the controller has its first turn, or is known to
+// be a standby. Linux creates no device for a path that is Inaccessible at first, and programs
+// expect the device when the connect has returned.
+func (c *controller) awaitFirstState() {
+	c.mu.Lock()
+	changed, fresh := c.changed, c.anaChanges == 0
+	c.mu.Unlock()
+	connecting := !c.readANA && !c.heardKeepAlive // so the keep-alive timer is long enough
+	if c.readANA = true; !connecting || !fresh {
+		return
+	}
+	c.admin.push()
+	select {
+	case <-changed:
+	case <-c.attachment.Standby():
+	case <-time.After(min(connectWait, c.keepAlive)):
+	case <-c.ctx.Done():
+	}
+	c.heard()
 }
 
 // awaitTurn returns the turn in which a command may run, or nil if the controller is Inaccessible.

@@ -225,6 +225,10 @@ func TestTheAdminQueueOutlivesAnIOQueue(t *testing.T) {
 		admin, io := r.serving(proto.Terms{})
 		io.conn.Close()
 		settle()
+		if _, volumes := r.disk.Open(); volumes != 0 {
+			r.Error("the turn has not ended")
+		}
+		time.Sleep(2 * time.Second) // for a shutdown command
 		if attachments, _ := r.disk.Open(); attachments != 0 {
 			r.Error("the controller has not ended")
 		}
@@ -250,4 +254,20 @@ func TestANewControllerHoldsIOForItsFirstTurn(t *testing.T) {
 			r.Errorf("a read on a standby: %v", err)
 		}
 	})
+}
+
+func TestNV10OnlyAShutdownIsACleanEnd(t *testing.T) {
+	for config, want := range map[uint32]int{1<<14 | proto.ConfigEnable: 1, 0: 0, proto.ConfigEnable: 0} {
+		run(t, nvme.Config{}, func(r *rig) {
+			admin, io := r.serving(proto.Terms{})
+			io.conn.Close() // Linux does this first
+			settle()
+			admin.do(proto.NewCommand(proto.OpFabrics, proto.PropertySet, 0, proto.PropConfig, config), nil, 0, proto.OK)
+			admin.conn.Close()
+			settle()
+			if attached, _ := r.disk.Open(); attached != 0 || r.disk.Shutdowns() != want {
+				r.Errorf("after configuration %#x: %d attached, %d shut down", config, attached, r.disk.Shutdowns())
+			}
+		})
+	}
 }

@@ -40,7 +40,8 @@ func (g *Gate) Command(m *state.Map, c *Caller, cmd *state.Command) error {
 	case cmd.OpenSess != nil && cmd.OpenSess.Holder.Node != state.NoNode,
 		cmd.OpenRead != nil && cmd.OpenRead.Holder.Node != state.NoNode:
 		need = Node
-	case cmd.NodeOut != nil && cmd.NodeOut.Remove, cmd.RenewHostSecret != nil && cmd.RenewHostSecret.Host == "":
+	case cmd.NodeOut != nil && cmd.NodeOut.Remove, cmd.RenewHostSecret != nil && cmd.RenewHostSecret.Host == "",
+		cmd.EndOldSecrets != nil && cmd.EndOldSecrets.Host == "":
 		need = Administrator
 	case cmd.SetVDI != nil && len(cmd.SetVDI.Settings) > 0, // limits are among them
 		cmd.CloseVDI != nil && cmd.CloseVDI.ByRule != 0, // it would push the rule's snapshots out

@@ -23,6 +23,8 @@ func (s *Server) nvmeRoutes() []route {
 		getSecret,
 		secret(operation(s, "POST /v1/nvme/hosts/{host}/secret", "renewHostSecret", operator, "Replace the secrets of a host, and return the new ones", s.hostSecrets(true))),
 		operation(s, "POST /v1/nvme/secrets", "renewHostSecrets", access.Administrator, "Replace the secrets of all hosts", m.RenewHostSecrets, asks),
+		operation(s, "DELETE /v1/nvme/hosts/{host}/old-secrets", "endOldSecretsOf", operator, "Refuse the replaced secrets of a host", m.EndOldSecretsOf, asks),
+		operation(s, "DELETE /v1/nvme/old-secrets", "endOldSecrets", access.Administrator, "Refuse the replaced secrets of all hosts", m.EndOldSecrets, asks),
 	}
 }
 

@@ -30,7 +30,7 @@ var openToTenants = []string{
 	"getStatus", "getSpace",
 	"createVDI", "deleteVDI", "renameVDI", "resizeVDI", "configureVDI", "shareVDI", "unshareVDI", "changeKey",
 	"deleteSnapshot", "rollBack", "undoRollback", "listTrash", "purgeTrash", "undelete",
-	"grantHost", "revokeHost", "getHostSecret", "renewHostSecret",
+	"grantHost", "revokeHost", "getHostSecret", "renewHostSecret", "endOldSecretsOf",
 }
 
 // needFor is the least that a caller must be for a route.

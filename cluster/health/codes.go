@@ -80,6 +80,9 @@ const (
 	NVMeUnserved   Code = "nvme-unserved"
 	NVMePathLost   Code = "nvme-path-lost"
 	NVMePortal     Code = "nvme-portal"
+	NVMeHostLost   Code = "nvme-host-lost"
+	NVMeTwin       Code = "nvme-twin"
+	NVMeOldSecrets Code = "nvme-old-secrets"
 )
 
 // Kind describes a code.
@@ -131,6 +134,9 @@ var Kinds = []Kind{
 	{NVMeUnserved, Warning, "An NVMe host waits: it cannot reach the node that serves its VDI."},
 	{NVMePortal, Warning, "An NVMe export lacks a working portal."},
 	{NVMePathLost, Warning, "Guests run, but an NVMe host has lost a path."},
+	{NVMeHostLost, Warning, "An NVMe host has lost all its paths."},
+	{NVMeTwin, Warning, "Two machines use the same NVMe host name."},
+	{NVMeOldSecrets, Warning, "An NVMe host has yet to use its new secrets."},
 	{JobStalled, Warning, "Guests run, but background work cannot proceed."},
 	{StalledUnexplained, Warning, "Guests run, but background work has stopped for no known reason."},
 	{DrainBlocked, Warning, "A drained node cannot be removed."},

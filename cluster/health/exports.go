@@ -3,6 +3,7 @@ package health
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -40,6 +41,7 @@ func exportFindings(m *state.Map) []Finding {
 			}
 		}
 	}
+	list.addHosts(m)
 	for i := range list {
 		slices.Sort(list[i].VDIs)
 		list[i].VDIs = slices.Compact(list[i].VDIs)
@@ -73,4 +75,59 @@ func (l *exportList) addPortal(m *state.Map, x *state.Export, slot int, holds bo
 			})
 		}
 	}
+}
+
+// hostsNamed is how many hosts the text of a finding names.
+const hostsNamed = 5
+
+// addHosts adds the findings about hosts. Each text describes the first host, and names others.
+func (l *exportList) addHosts(m *state.Map) {
+	affected := map[Code][]string{}
+	for _, x := range m.Exports {
+		v := m.VDI(x.Vid)
+		for _, h := range x.Hosts {
+			twin := slices.IndexFunc(h.Seen[:], func(p state.HostPath) bool { return p.Twin != "" })
+			add := func(code Code, holds bool) {
+				if !holds || h.Revoked {
+					return
+				}
+				l.add(Key{Code: code}, v, func() (string, string) { return describeHost(code, v, &h, twin) })
+				if !slices.Contains(affected[code], h.NQN) {
+					affected[code] = append(affected[code], h.NQN)
+				}
+			}
+			add(NVMeHostLost, h.Lost())
+			add(NVMeTwin, twin >= 0)
+			add(NVMeOldSecrets, h.OldSecretsWork() || h.UsesOldSecrets())
+		}
+	}
+	for i := range *l {
+		n := &(*l)[i]
+		hosts := affected[n.Code]
+		if len(hosts) > 1 {
+			n.Text += "; the same holds for " + strings.Join(hosts[1:min(len(hosts), hostsNamed)], ", ")
+		}
+		if len(hosts) > hostsNamed {
+			n.Text += fmt.Sprintf(" and %d more", len(hosts)-hostsNamed)
+		}
+	}
+}
+
+func describeHost(code Code, v *state.VDI, h *state.ExportHost, twin int) (text, next string) {
+	host := Quote(h.NQN)
+	grant := Quote(v.Address()) + " " + host
+	switch {
+	case code == NVMeHostLost:
+		return fmt.Sprintf("all paths of host %s to %s have ended without a shutdown", h.NQN, v.Address()),
+			fmt.Sprintf("start the host, or repair its network; if it is not to return, run `sheep nvme revoke %s`", grant)
+	case code == NVMeTwin:
+		return fmt.Sprintf("the machine at %s was refused %s: it has the name of host %s, but another host ID", h.Seen[twin].Twin, v.Address(), h.NQN),
+			fmt.Sprintf("give that machine its own /etc/nvme/hostnqn; if it is the host itself after a new installation, "+
+				"run `sheep nvme revoke %s` and grant it again", grant)
+	case h.OldSecretsWork():
+		return fmt.Sprintf("the old secrets of host %s still work, because it has not used the new ones on all its paths", h.NQN),
+			fmt.Sprintf("give it the secrets that `sheep nvme secret %s` shows; after a theft, run `sheep nvme secret --end-old %s`", host, host)
+	}
+	return fmt.Sprintf("host %s has used secrets that no longer work, so it loses each path that has to reconnect", h.NQN),
+		fmt.Sprintf("give it the secrets that `sheep nvme secret %s` shows", host)
 }

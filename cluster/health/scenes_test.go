@@ -324,6 +324,25 @@ var scenes = map[string]func(s *scene){
 	"guest frozen":     func(s *scene) { s.guest(1) },
 	"NVMe path lost":   func(s *scene) { s.export() },
 	"NVMe portal":      func(s *scene) { s.export().Faults[1] = "it has no key" },
+	"NVMe host lost": func(s *scene) {
+		h := &s.export().Hosts[0]
+		h.Paths, h.Seen[0].Open = [state.PortalsMax]bool{}, true
+	},
+	"NVMe twin": func(s *scene) {
+		h := &s.export().Hosts[0]
+		h.Used, h.Seen[0].Twin = h.Paths, "10.0.0.9"
+	},
+	"NVMe old secrets": func(s *scene) {
+		x := s.export()
+		x.Hosts = nil
+		for i := range 7 {
+			x.Hosts = append(x.Hosts, state.ExportHost{NQN: fmt.Sprint("nqn.2026-12.test:", i), Former: [4]state.HostSecret{{Key: "k"}}})
+		}
+	},
+	"NVMe secrets ended": func(s *scene) {
+		h := &s.export().Hosts[0]
+		h.Used, h.NoAuth, h.Renewed, h.Seen[0] = h.Paths, false, 2, state.HostPath{Open: true, Secret: 1}
+	},
 	"NVMe host waits": func(s *scene) {
 		x := s.export()
 		s.m.Sessions = []*state.Session{{ID: 1, Vid: x.Vid, Holder: state.Member{Node: 1, Inc: 1}}}

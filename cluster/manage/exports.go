@@ -5,9 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"net/http"
 	"net/netip"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -27,17 +25,19 @@ const (
 	faultWait = time.Second
 )
 
-// Export is a VDI or a snapshot that hosts may use over NVMe/TCP.
+// Export is a VDI or a snapshot that hosts may use over NVMe/TCP. If its hosts know it by
+// different UUIDs, there is one Export for each.
 type Export struct {
-	VDI      string       `json:"vdi"`
-	Snapshot string       `json:"snapshot,omitempty" description:"its tag, or its number"`
-	NQN      string       `json:"nqn" description:"of the subsystem"`
-	UUID     string       `json:"uuid" description:"of the namespace"`
-	Size     uint64       `json:"size"`
-	ReadOnly bool         `json:"readOnly"`
-	Holder   string       `json:"holder,omitempty" description:"the node that serves the I/O; every portal serves a snapshot"`
-	Portals  []Portal     `json:"portals"`
-	Hosts    []ExportHost `json:"hosts"`
+	VDI         string       `json:"vdi"`
+	Snapshot    string       `json:"snapshot,omitempty" description:"its tag, or its number"`
+	NQN         string       `json:"nqn" description:"of the subsystem"`
+	UUID        string       `json:"uuid" description:"of the namespace"`
+	Size        uint64       `json:"size"`
+	ReadOnly    bool         `json:"readOnly"`
+	Holder      string       `json:"holder,omitempty" description:"the node that serves the I/O; every portal serves a snapshot"`
+	Portals     []Portal     `json:"portals"`
+	Hosts       []ExportHost `json:"hosts"`
+	NewIdentity bool         `json:"newIdentity,omitempty" description:"in the answer to a grant: the host may still have the device of an earlier grant, so the NQN and the UUID are new"`
 }
 
 // Address is NAME or NAME:SNAPSHOT.
@@ -64,10 +64,12 @@ type Portal struct {
 
 // ExportHost is a host that may use an export.
 type ExportHost struct {
-	NQN     string   `json:"nqn"`
-	Auth    bool     `json:"auth" description:"it must authenticate"`
-	Paths   []string `json:"paths" description:"the nodes that it is connected to"`
-	Revoked bool     `json:"revoked,omitempty" description:"its last requests are still running"`
+	NQN        string   `json:"nqn"`
+	Auth       bool     `json:"auth" description:"it must authenticate"`
+	Paths      []string `json:"paths" description:"the nodes that it is connected to"`
+	Revoked    bool     `json:"revoked,omitempty" description:"its last requests are still running"`
+	Lost       bool     `json:"lost,omitempty" description:"all its paths have ended without a shutdown"`
+	OldSecrets bool     `json:"oldSecrets,omitempty" description:"it has yet to use its new secrets"`
 }
 
 // ExportsOf lists the exports of a map, by name.
@@ -76,7 +78,7 @@ func ExportsOf(m *state.Map) []Export {
 	for _, x := range m.Exports {
 		v := m.VDI(x.Vid)
 		_, snap, _ := strings.Cut(v.Address(), ":")
-		out := Export{VDI: v.Name, Snapshot: snap, NQN: x.NQN(), UUID: x.UUID, Size: v.Size, ReadOnly: v.State == state.Frozen, Portals: []Portal{}}
+		out, first := Export{VDI: v.Name, Snapshot: snap, Size: v.Size, ReadOnly: v.State == state.Frozen, Portals: []Portal{}}, len(list)
 		if id, ok := holders[x.Vid]; ok {
 			out.Holder = m.NodeName(id)
 		}
@@ -87,26 +89,33 @@ func ExportsOf(m *state.Map) []Export {
 			}
 		}
 		for _, h := range x.Hosts {
-			host := ExportHost{NQN: h.NQN, Auth: !h.NoAuth, Paths: []string{}, Revoked: h.Revoked}
+			host := ExportHost{NQN: h.NQN, Auth: !h.NoAuth, Paths: []string{}, Revoked: h.Revoked, Lost: h.Lost(), OldSecrets: h.OldSecretsWork() || h.UsesOldSecrets()}
 			for slot, id := range x.Portals {
 				if h.Paths[slot] {
 					host.Paths = append(host.Paths, m.NodeName(id))
 				}
 			}
-			out.Hosts = append(out.Hosts, host)
+			out.NQN, out.UUID = x.NQNFor(&h), x.UUIDFor(&h)
+			i := slices.IndexFunc(list[first:], func(o Export) bool { return o.UUID == out.UUID })
+			if i < 0 {
+				i, list = len(list)-first, append(list, out)
+			}
+			list[first+i].Hosts = append(list[first+i].Hosts, host)
 		}
-		list = append(list, out)
 	}
-	slices.SortFunc(list, func(a, b Export) int { return cmp.Or(cmp.Compare(a.VDI, b.VDI), cmp.Compare(a.Snapshot, b.Snapshot)) })
+	slices.SortStableFunc(list, func(a, b Export) int { return cmp.Or(cmp.Compare(a.VDI, b.VDI), cmp.Compare(a.Snapshot, b.Snapshot)) })
 	return list
 }
 
-// exportOf describes the export of a VDI or a snapshot that an operation has just changed.
-func exportOf(m *state.Map, name, snap string) (Export, error) {
+// exportOf describes the export of a VDI or a snapshot that an operation has just changed, as a
+// host sees it. An empty host stands for the first.
+func exportOf(m *state.Map, name, snap, host string) (Export, error) {
 	v, _ := m.Lookup(name, snap)
 	if x := m.ExportOf(v); x != nil {
-		list := ExportsOf(m)
-		return list[slices.IndexFunc(list, func(o Export) bool { return o.UUID == x.UUID })], nil
+		if h := x.Host(cmp.Or(host, x.Hosts[0].NQN)); h != nil {
+			list, uuid := ExportsOf(m), x.UUIDFor(h)
+			return list[slices.IndexFunc(list, func(o Export) bool { return o.UUID == uuid && o.VDI == v.Name })], nil
+		}
 	}
 	return Export{}, Refuse(state.ErrStale, "", "it was renamed or revoked meanwhile")
 }
@@ -170,7 +179,12 @@ func (m *Manager) GrantHost(ctx context.Context, r GrantHostRequest) (Export, er
 	if v.Encryption != nil {
 		now = m.awaitFaults(ctx, now, r)
 	}
-	x, err := exportOf(now, r.Name, r.Snapshot)
+	x, err := exportOf(now, r.Name, r.Snapshot, r.Host)
+	if _, h := now.GrantOf(x.NQN, r.Host); h != nil && h.Inc == result.Index {
+		x.NewIdentity = true
+		m.warn("", "Warning: the NQN and the device's name are new, because the host may still have the device of its last grant. "+
+			"That device stays cut off: unmount it, and connect again.")
+	}
 	for _, fault := range x.Faults() {
 		m.warn("", "Warning: %s.", fault)
 	}
@@ -272,11 +286,11 @@ func (m *Manager) MoveExport(ctx context.Context, r MoveExportRequest) (Export, 
 	if err != nil {
 		return Export{}, err
 	}
-	out, err := exportOf(now, r.Name, "")
+	out, err := exportOf(now, r.Name, "", "")
 	if err != nil {
 		return Export{}, err
 	}
-	err = m.awaitExport(ctx, r.Name, out.UUID, result.Index, "the move continues when the holder's requests are done",
+	err = m.awaitExport(ctx, r.Name, now.Working(r.Name).ExportUUID, result.Index, "the move continues when the holder's requests are done",
 		func(next *state.Map, x *state.Export) bool {
 			now = next
 			return x == nil || x.MoveTo != n.ID
@@ -284,7 +298,7 @@ func (m *Manager) MoveExport(ctx context.Context, r MoveExportRequest) (Export, 
 	if err != nil {
 		return Export{}, err
 	}
-	if out, err = exportOf(now, r.Name, ""); err == nil && out.Holder != now.NodeName(n.ID) {
+	if out, err = exportOf(now, r.Name, "", ""); err == nil && out.Holder != now.NodeName(n.ID) {
 		return Export{}, Refuse(state.ErrStale, "", "the paths of its hosts have changed meanwhile")
 	}
 	return out, err
@@ -313,73 +327,4 @@ func portalNote(m *state.Map, id state.NodeID) string {
 	}
 	return fmt.Sprintf(" It is a portal of %s, whose hosts must run `nvme connect-all` again to find its successor.",
 		units.Count(n, "NVMe export", "NVMe exports"))
-}
-
-// HostSecrets are what a host needs for mutual DH-HMAC-CHAP, in the form that nvme-cli takes.
-type HostSecrets struct {
-	Host             string `json:"host"`
-	HostSecret       string `json:"hostSecret" description:"for --dhchap-secret"`
-	ControllerSecret string `json:"controllerSecret" description:"for --dhchap-ctrl-secret"`
-}
-
-// HostRequest names an NVMe host.
-type HostRequest struct {
-	Host string `path:"host" json:"-"`
-}
-
-// HostSecrets returns the secrets of a host of a secure cluster. The node derives them.
-func (c *Client) HostSecrets(ctx context.Context, r HostRequest) (HostSecrets, error) {
-	return c.hostSecrets(ctx, http.MethodGet, r)
-}
-
-// RenewHostSecret replaces the secrets of a host, and returns the new ones. The host's connections
-// stay, but it needs the new secrets to reconnect.
-func (c *Client) RenewHostSecret(ctx context.Context, r HostRequest) (HostSecrets, error) {
-	secrets, err := c.hostSecrets(ctx, http.MethodPost, r)
-	if err != nil {
-		return secrets, err
-	}
-	now, unknown := c.Map(ctx)
-	if unknown != nil { // the secrets are replaced, and must reach the caller
-		return secrets, nil
-	}
-	granted, connected := false, false
-	for _, x := range now.Exports {
-		if h := x.Host(r.Host); h != nil {
-			granted, connected = true, connected || h.Connected() && !h.NoAuth
-		}
-	}
-	if connected {
-		c.warn("", "Warning: the host is connected. Give it the new secrets now, or it cannot reconnect after a path has failed.")
-	} else if !granted {
-		c.warn("", "Warning: host %s has no grant. If its name is mistyped, the old secrets of the right host still work.", r.Host)
-	}
-	return secrets, nil
-}
-
-func (c *Client) hostSecrets(ctx context.Context, method string, r HostRequest) (HostSecrets, error) {
-	if err := state.CheckHostNQN(r.Host); err != nil {
-		return HostSecrets{}, malformed(err)
-	}
-	return fetch[HostSecrets](ctx, c, method, "/v1/nvme/hosts/"+url.PathEscape(r.Host)+"/secret", nil)
-}
-
-// RenewHostSecrets replaces the secrets of all hosts, and the key that they derive from, after
-// confirmation. That is advisable after a node was removed, since it knows the key.
-func (m *Manager) RenewHostSecrets(ctx context.Context, _ struct{}) (Done, error) {
-	now, err := m.Cluster.Family(ctx, "")
-	if err != nil {
-		return Done{}, err
-	}
-	cmd := state.Command{RenewHostSecret: &state.RenewHostSecret{}}
-	if err := Supported(now, &cmd); err != nil {
-		return Done{}, err
-	}
-	if now.Trust != nil { // otherwise the cluster refuses
-		if err := m.confirm("", "Every NVMe host that authenticates will need new secrets to connect or reconnect."); err != nil {
-			return Done{}, err
-		}
-	}
-	_, _, err = m.change(ctx, now, "", cmd)
-	return Done{OK: err == nil}, err
 }

@@ -86,6 +86,7 @@ type nvmeHost struct {
 	// revoked is closed, and revokedAt set, when the revocation has returned.
 	revoked   chan struct{}
 	revokedAt int64
+	regranted atomic.Bool // it has a later grant, and still the device of this one
 }
 
 // blockOp is a request to one block. An attempt, and a write whose host was revoked, may have
@@ -159,7 +160,7 @@ func (f *fabric) live() {
 func (f *fabric) settle() {
 	f.Until(nvmePatience, "the cluster is whole and all hosts have all paths", func() bool {
 		return f.WholeNow() && !slices.ContainsFunc(f.hosts, func(h *nvmeHost) bool {
-			return slices.Contains(h.disk.Controllers(), nil) || slices.Contains(f.Map().Export(f.export.UUID).Host(h.NQN).Paths[:], false)
+			return slices.Contains(h.disk.Controllers(), nil) || slices.Contains(f.Map().ExportOf(f.Map().Working(exportName)).Host(h.NQN).Paths[:], false)
 		})
 	})
 	for _, h := range f.hosts {
@@ -218,6 +219,7 @@ func (f *fabric) request(h *nvmeHost, first, last int, op blockOp) (ok bool) {
 	filled := func() []byte { return bytes.Repeat(binary.BigEndian.AppendUint64(nil, op.value), client.BlockSize/8) }
 	data, off, call := filled(), blockOffset(first), f.clock.Add(1)
 	var err error
+	late := h.regranted.Load()
 	switch {
 	case !op.write:
 		err = h.disk.Read(ctx, data, off)
@@ -233,6 +235,9 @@ func (f *fabric) request(h *nvmeHost, first, last int, op blockOp) (ok bool) {
 	switch {
 	case err != nil && !h.fenced.Load():
 		f.t.Errorf("NV6: at %v a request of %s fails: %v", f.Now(), h.Name, err)
+		return false
+	case err == nil && late:
+		f.t.Errorf("NV10: at %v a request of %s is served on the device of a grant that has ended", f.Now(), h.Name)
 		return false
 	case err != nil:
 		<-h.revoked

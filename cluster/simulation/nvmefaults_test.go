@@ -172,9 +172,14 @@ func (f *fabric) operate(_ *nvmeHost, m *world.Machine) {
 	f.try(state.Command{EndMaintenance: &state.EndMaintenance{Node: id}})
 }
 
-// fence revokes a host while its writes are slow, and then grants it again (NV9).
+// fence revokes a host while its writes are slow, and then grants it again (NV9). The host
+// may be cut off from one portal meanwhile, and so keep its device and its requests (NV10).
 func (f *fabric) fence(h *nvmeHost, m *world.Machine) {
 	f.settle()
+	keepsDevice := f.r.IntN(2) == 0
+	if keepsDevice {
+		f.Net.Cut(h.Name, m.Host)
+	}
 	f.Net.Slow(m.Host, 200<<10)
 	f.Pass(300 * time.Millisecond)
 	h.fenced.Store(true)
@@ -188,9 +193,17 @@ func (f *fabric) fence(h *nvmeHost, m *world.Machine) {
 		}
 	}()
 	f.linger()
-	f.Net.HealAll()
-	h.end()
+	if f.Net.HealAll(); keepsDevice {
+		f.Net.Cut(h.Name, m.Host)
+	}
 	f.Until(nvmePatience, "the cluster is whole", func() bool { return f.WholeNow() && f.AllServe() })
+	if keepsDevice {
+		h.regranted.Store(true)
+		h.Grant(exportName, "")
+		f.Net.HealAll()
+		f.Pass(20 * time.Second)
+	}
+	h.end()
 	i := slices.Index(f.hosts, h)
 	f.hosts[i] = f.startHost(i + 1)
 }

@@ -94,6 +94,9 @@ func (e *edit) seal() {
 	if e.m.AtLevel(4) && !e.old.AtLevel(4) && len(e.m.Mirrors) > 0 {
 		e.dropInheritedExemptions()
 	}
+	if e.m.AtLevel(5) && !e.old.AtLevel(5) {
+		e.adoptGrants()
+	}
 	if e.ownNodes {
 		e.followNodes()
 	}

@@ -123,6 +123,7 @@ type Command struct {
 	RevokeHost      *RevokeHost      `json:"revokeHost,omitempty" level:"4"`
 	MoveExport      *MoveExport      `json:"moveExport,omitempty" level:"4"`
 	RenewHostSecret *RenewHostSecret `json:"renewHostSecret,omitempty" level:"4"`
+	EndOldSecrets   *EndOldSecrets   `json:"endOldSecrets,omitempty" level:"5"`
 	SetPortal       *SetPortal       `json:"setPortal,omitempty" level:"4"`
 	ReportPaths     *ReportPaths     `json:"reportPaths,omitempty" level:"4"`
 
@@ -223,6 +224,7 @@ var commandTable = []commandRow{
 	row((*edit).revokeHost, CommandKind{Role: Operator, HTTP: true, Tenants: true}),
 	row((*edit).moveExport, CommandKind{Role: Operator, HTTP: true}),
 	row((*edit).renewHostSecret, CommandKind{Role: Operator, HTTP: true, Tenants: true, ChangesRights: true}),
+	row((*edit).endOldSecrets, CommandKind{Role: Operator, HTTP: true, Tenants: true, ChangesRights: true}),
 	row((*edit).setPortal, CommandKind{}),
 	row((*edit).reportPaths, CommandKind{}),
 

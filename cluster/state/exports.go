@@ -8,7 +8,7 @@ import (
 )
 
 // An export offers a VDI or a snapshot to hosts over NVMe/TCP. It exists while it has hosts.
-// docs/design/nvme.md has the rules NV1 to NV9.
+// docs/design/nvme.md has the rules NV1 to NV11.
 //
 //	        GrantHost            RevokeHost            ReportPaths: no path is left
 //	(none) ──────────▶ granted ─────────────▶ revoked ─────────────────────────────▶ (none)
@@ -49,12 +49,24 @@ type ExportHost struct {
 	// last had none, and so where it should have one.
 	Paths [PortalsMax]bool `json:"paths,omitzero"`
 	Used  [PortalsMax]bool `json:"used,omitzero"`
+
+	// Inc is the grant's incarnation, which is part of the UUID that the host sees (grants.go).
+	Inc uint64 `json:"inc,omitempty" level:"5"`
+	// ID is the host ID of the first machine that connected. No other may (NV11).
+	ID   string               `json:"id,omitempty" level:"5"`
+	Seen [PortalsMax]HostPath `json:"seen,omitzero" level:"5"` // by slot
+	// Stray says that the host may have a path that Seen does not show.
+	Stray bool `json:"stray,omitempty" level:"5"`
+	// Former are replaced secrets that still work, oldest first (hostsecrets.go). Secrets with a
+	// version below Renewed are old.
+	Former  [PortalsMax + 1]HostSecret `json:"former,omitzero" level:"5"`
+	Renewed uint64                     `json:"renewed,omitempty" level:"5"`
 }
 
 // Connected reports whether the host has a path.
 func (h *ExportHost) Connected() bool { return slices.Contains(h.Paths[:], true) }
 
-// NQN is the name of the export's subsystem.
+// NQN is the name of the export's first subsystem. NQNFor is the one that a host sees.
 func (x *Export) NQN() string { return nqnOfUUID + x.UUID }
 
 // Host finds a host, also a revoked one; nil if there is none.
@@ -91,7 +103,9 @@ func (m *Map) Export(uuid string) *Export {
 	return nil
 }
 
-// ExportByNQN finds an export by the name of its subsystem; nil if there is none.
+// ExportByNQN finds an export by the name of its first subsystem; nil if there is none.
+//
+// Deprecated: GrantOf also knows the names of later incarnations.
 func (m *Map) ExportByNQN(nqn string) *Export {
 	if uuid, ok := strings.CutPrefix(nqn, nqnOfUUID); ok {
 		return m.Export(uuid)
@@ -171,7 +185,7 @@ func (e *edit) grantHost(c *GrantHost) *Error {
 	case len(x.Hosts) >= ExportHostsMax:
 		return refuse(Invalid, "%s has %d hosts, which is the limit", v.Address(), ExportHostsMax)
 	default:
-		x.Hosts = append(x.Hosts, ExportHost{NQN: c.Host})
+		x.Hosts = append(x.Hosts, ExportHost{NQN: c.Host, Inc: e.beginGrant(x, c.Host)})
 	}
 	x.Host(c.Host).NoAuth = c.NoAuth || e.m.Trust == nil
 	e.putExports(x)
@@ -255,6 +269,7 @@ func (e *edit) putExports(list ...*Export) {
 	e.m.Exports = slices.Clone(e.m.Exports)
 	byVid := make(map[uint32]*Export, len(list))
 	for _, x := range list {
+		e.endGrants(x)
 		x.Hosts = slices.DeleteFunc(x.Hosts, func(h ExportHost) bool { return h.Revoked && !h.Connected() })
 		for i := range x.Hosts {
 			h := &x.Hosts[i]

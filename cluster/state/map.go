@@ -313,6 +313,9 @@ type VDI struct {
 	Moment *InMoment `json:"moment,omitempty" level:"4"`
 	// ExportUUID names it to NVMe hosts. It outlasts the export, a rename and a rollback.
 	ExportUUID string `json:"exportUUID,omitempty" level:"4"`
+	// Grants goes with ExportUUID. It has the incarnation of each host's next grant, by a hash of
+	// its NQN, and under "" that of all other hosts (grants.go).
+	Grants map[string]uint64 `json:"grants,omitempty" level:"5"`
 	// Encryption says how its blocks are encrypted; nil: they are not.
 	Encryption *Encryption `json:"encryption,omitempty" level:"2"`
 	// Settings of the disk by their keys, and its attributes by theirs, in order (disksettings.go).

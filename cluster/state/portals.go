@@ -77,7 +77,10 @@ func (e *edit) followNodes() {
 			}
 			x.Faults[slot] = ""
 			for i := range x.Hosts {
-				x.Hosts[i].Paths[slot] = false
+				x.Hosts[i].Paths[slot], x.Hosts[i].Seen[slot].Twin = false, ""
+				if !n.servesNVMe() {
+					x.Hosts[i].abandon(slot)
+				}
 			}
 			if !n.servesNVMe() {
 				x.Portals[slot] = NoNode
@@ -102,6 +105,8 @@ type PathReport struct {
 	UUID  string
 	Hosts []string `json:",omitempty"`
 	Fault string   `json:",omitempty"` // see Export.Faults
+	// News has the hosts of which more than their presence has changed.
+	News []HostReport `json:",omitempty" level:"5"`
 }
 
 // FaultBytesMax bounds PathReport.Fault.
@@ -117,6 +122,9 @@ func (e *edit) reportPaths(c *ReportPaths) *Error {
 		if seen[r.UUID] || len(r.Fault) > FaultBytesMax {
 			return refuse(Invalid, "export %.40q is reported twice, or its fault is too long", r.UUID)
 		}
+		if slices.ContainsFunc(r.News, func(n HostReport) bool { return !hostIDText.MatchString(n.ID) || len(n.Twin) > wordBytesMax }) {
+			return refuse(Invalid, "the report of export %.40q has an invalid host ID or address", r.UUID)
+		}
 		seen[r.UUID] = true
 		x := e.m.Export(r.UUID)
 		if x == nil || x.Slot(c.By.Node) < 0 {
@@ -128,10 +136,17 @@ func (e *edit) reportPaths(c *ReportPaths) *Error {
 		for i := range x.Hosts {
 			h := &x.Hosts[i]
 			h.Paths[slot] = slices.Contains(r.Hosts, h.NQN) && (h.Paths[slot] || !h.Revoked)
+			h.Seen[slot].Open = h.Seen[slot].Open || h.Paths[slot] && e.m.AtLevel(5)
+		}
+		for _, news := range r.News {
+			if h := x.Host(news.NQN); h != nil {
+				*h = h.After(slot, news)
+			}
 		}
 		changed = append(changed, x)
 	}
 	e.putExports(changed...)
+	e.retireSecrets(changed)
 	return nil
 }
 

@@ -102,7 +102,7 @@ func (e *edit) restoreVDI(c *RestoreVDI) *Error {
 		now = e.vdi(old.Vid)
 	default:
 		now.LastSnap, now.Settings, now.Attributes, now.Shared = old.LastSnap, old.Settings, old.Attributes, old.Shared
-		now.LastBackup, now.MirrorID, now.ExportUUID = old.LastBackup, old.MirrorID, old.ExportUUID
+		now.LastBackup, now.MirrorID, now.ExportUUID, now.Grants = old.LastBackup, old.MirrorID, old.ExportUUID, old.Grants
 		e.releaseSessions(func(s *Session) bool { return s.Vid == old.Vid })
 		e.putVDI(e.deleted(old.Vid))
 	}

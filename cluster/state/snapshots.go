@@ -171,7 +171,7 @@ func (e *edit) freeze(v *VDI, vid uint32) {
 	snap.Settings, snap.Attributes, snap.Handover, snap.MirrorID = nil, nil, nil, ""
 	snap.LastBackup, snap.UniqueOrigin = time.Time{}, e.m.AtLevel(3)
 	snap.Quiesce, snap.Unquiesced, next.Quiesce = nil, nil, v.Quiesce.past(v.Closing, snap)
-	snap.ExportUUID = ""
+	snap.ExportUUID, snap.Grants = "", nil
 	e.putVDI(snap)
 	next.Vid, next.Gen, next.Parent, next.Created = vid, e.index, v.Vid, e.now
 	next.State, next.Closing, next.CloseTag, next.CloseWith, next.LastSnap, next.ByRule = Working, 0, "", nil, v.LastSnap+1, false

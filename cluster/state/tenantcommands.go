@@ -52,10 +52,12 @@ func (m *Map) CheckTenant(u *User, c *Command) error {
 		return cmp.Or(u.CheckOwn(c.GrantHost.Name), m.checkTenantGrant(u, c.GrantHost))
 	case c.RevokeHost != nil:
 		return cmp.Or(u.CheckOwn(c.RevokeHost.Name), m.CheckHost(u, c.RevokeHost.Host))
-	case c.RenewHostSecret != nil && c.RenewHostSecret.Host == "":
+	case c.RenewHostSecret != nil && c.RenewHostSecret.Host == "", c.EndOldSecrets != nil && c.EndOldSecrets.Host == "":
 		return refuse(Denied, "a tenant cannot replace the secrets of all hosts: name one of its own")
 	case c.RenewHostSecret != nil:
 		return m.CheckHost(u, c.RenewHostSecret.Host)
+	case c.EndOldSecrets != nil:
+		return m.CheckHost(u, c.EndOldSecrets.Host)
 	}
 	return refuse(Denied, "a tenant may not do this")
 }

@@ -119,15 +119,9 @@ func (e *edit) releaseHost(nqn string) *Error {
 
 // endExemptions has a host authenticate for all its exports.
 func (e *edit) endExemptions(nqn string) {
-	var changed []*Export
-	for _, x := range e.m.Exports {
-		if h := x.Host(nqn); h != nil && h.NoAuth && e.m.Trust != nil {
-			x = x.clone()
-			x.Host(nqn).NoAuth = false
-			changed = append(changed, x)
-		}
-	}
-	e.putExports(changed...)
+	e.changeHosts(func(h *ExportHost) {
+		h.NoAuth = h.NoAuth && (h.NQN != nqn || e.m.Trust == nil)
+	})
 }
 
 // keepHostsApart refuses a command after which a tenant's host has a grant for a VDI that is not

@@ -164,7 +164,7 @@ func (e *edit) undoRollback(c *Rollback) *Error {
 	e.putVDI(e.toTrash(v.Vid, true))
 	e.revive(back.Vid, c.Name, func(now *VDI) {
 		now.Shared, now.LastSnap, now.Settings, now.Attributes = v.Shared, v.LastSnap, v.Settings, v.Attributes
-		now.LastBackup, now.MirrorID, now.ExportUUID = v.LastBackup, v.MirrorID, v.ExportUUID
+		now.LastBackup, now.MirrorID, now.ExportUUID, now.Grants = v.LastBackup, v.MirrorID, v.ExportUUID, v.Grants
 	})
 	e.res.Vid = back.Vid
 	return nil

@@ -181,7 +181,7 @@ func (e *edit) rollback(c *Rollback) *Error {
 	e.putVDI(&VDI{
 		Vid: vid, Gen: e.index, Name: c.Name, Size: to.Size, Parent: to.Vid, Root: to.Root, RootGen: to.RootGen, Disk: e.index, Pool: to.Pool,
 		Created: e.now, Shared: v.Shared, LastSnap: v.LastSnap, Settings: v.Settings, Attributes: v.Attributes, Encryption: to.Encryption,
-		LastBackup: v.LastBackup, MirrorID: v.MirrorID, ExportUUID: v.ExportUUID,
+		LastBackup: v.LastBackup, MirrorID: v.MirrorID, ExportUUID: v.ExportUUID, Grants: v.Grants,
 	})
 	e.res.Vid = vid
 	return nil
@@ -336,7 +336,7 @@ func (e *edit) release(v *VDI, c *DeleteVDI) *Error {
 // deleted returns the VDI as it is when it was deleted, for putVDI.
 func (e *edit) deleted(vid uint32) *VDI {
 	v := e.vdi(vid)
-	v.State, v.Closing, v.CloseTag, v.ExportUUID = Deleted, 0, "", ""
+	v.State, v.Closing, v.CloseTag, v.ExportUUID, v.Grants = Deleted, 0, "", "", nil
 	v.Settings, v.Attributes, v.Handover, v.Quiesce, v.Unquiesced = nil, nil, nil, nil, nil
 	v.Held = len(e.m.ReadersOf(vid)) > 0
 	return v

@@ -177,7 +177,7 @@ var examples = map[string][]string{
 	"nvme revoke": {"sheep nvme revoke db nqn.2026-12.com.example:host1"},
 	"nvme list":   {"sheep nvme list", "sheep nvme list db --json"},
 	"nvme move":   {"sheep nvme move db node2"},
-	"nvme secret": {"sheep nvme secret nqn.2026-12.com.example:host1", "sheep nvme secret --new --all"},
+	"nvme secret": {"sheep nvme secret nqn.2026-12.com.example:host1", "sheep nvme secret --new --all", "sheep nvme secret --new --end-old nqn.2026-12.com.example:host1"},
 
 	"access list":         {"sheep access list"},
 	"access create":       {"sheep access create host1 >host1.token", "sheep access create alice --role operator --for 90d", "sheep access create acme-csi --tenant acme"},

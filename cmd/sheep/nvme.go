@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net"
 	"slices"
@@ -30,8 +31,9 @@ func (s *shell) nvmeCommand() *cli.Command {
 		{Name: "list", Usage: "list the exports with their hosts and paths", ArgsUsage: "[NAME]", Flags: withAsk(), Action: s.nvmeList},
 		{Name: "move", Usage: "have another portal serve a VDI's I/O", ArgsUsage: "NAME NODE", Flags: withAsk(), Action: s.nvmeMove},
 		{Name: "secret", Usage: "show or replace the secrets with which a host authenticates", ArgsUsage: "[HOSTNQN]", Action: s.nvmeSecret, Flags: withAsk(
-			&cli.BoolFlag{Name: "new", Usage: "replace them; the host needs the new ones to reconnect"},
-			&cli.BoolFlag{Name: "all", Usage: "with --new and without HOSTNQN: replace those of all hosts, and the key that they derive from"}, forceFlag)},
+			&cli.BoolFlag{Name: "new", Usage: "replace them; the old ones work until the host has used the new ones"},
+			&cli.BoolFlag{Name: "end-old", Usage: "refuse replaced secrets from now on, as after a theft"},
+			&cli.BoolFlag{Name: "all", Usage: "instead of HOSTNQN: all hosts; --new also replaces the key that their secrets derive from"}, forceFlag)},
 	}}
 }
 
@@ -159,19 +161,38 @@ func (s *shell) nvmeMove(c *cli.Context) error {
 	return perform(s, c, "Failed to move the export of VDI "+printable(r.Name), (*manage.Client).MoveExport, r)
 }
 
-func (s *shell) nvmeSecret(c *cli.Context) error {
-	op, what := (*manage.Client).HostSecrets, "Failed to get the secrets"
+func (s *shell) nvmeSecret(c *cli.Context) (err error) {
+	all, renew, end := c.Bool("all"), c.Bool("new"), c.Bool("end-old")
+	host := manage.HostRequest{Host: c.Args().First()}
 	switch {
-	case c.Bool("all") && (!c.Bool("new") || c.NArg() > 0):
-		return usagef("sheep nvme secret: --all needs --new, and takes no HOSTNQN")
-	case c.Bool("all"):
-		return perform(s, c, "Failed to replace the secrets", (*manage.Client).RenewHostSecrets, struct{}{})
-	case c.NArg() == 0:
+	case all && (!renew && !end || c.NArg() > 0):
+		return usagef("sheep nvme secret: --all needs --new or --end-old, and takes no HOSTNQN")
+	case !all && c.NArg() == 0:
 		return usagef("sheep nvme secret: HOSTNQN is missing%s", seeHelp("sheep nvme secret"))
-	case c.Bool("new"):
-		op, what = (*manage.Client).RenewHostSecret, "Failed to replace the secrets"
+	case all && renew && end: // one result is printed
+		_, err = call(s, c, "Failed to replace the secrets", (*manage.Client).RenewHostSecrets, struct{}{})
+	case all && renew:
+		err = perform(s, c, "Failed to replace the secrets", (*manage.Client).RenewHostSecrets, struct{}{})
+	case renew:
+		err = s.printSecrets(c, "Failed to replace the secrets", (*manage.Client).RenewHostSecret, host)
+	case !end:
+		err = s.printSecrets(c, "Failed to get the secrets", (*manage.Client).HostSecrets, host)
 	}
-	secrets, err := call(s, c, what, op, manage.HostRequest{Host: c.Args().First()})
+	const what = "Failed to end the old secrets"
+	switch {
+	case err != nil || !end:
+	case all:
+		err = perform(s, c, what, (*manage.Client).EndOldSecrets, struct{}{})
+	case renew:
+		_, err = call(s, c, what, (*manage.Client).EndOldSecretsOf, host)
+	default:
+		err = perform(s, c, what, (*manage.Client).EndOldSecretsOf, host)
+	}
+	return err
+}
+
+func (s *shell) printSecrets(c *cli.Context, what string, op func(*manage.Client, context.Context, manage.HostRequest) (manage.HostSecrets, error), host manage.HostRequest) error {
+	secrets, err := call(s, c, what, op, host)
 	switch {
 	case err != nil:
 		return err

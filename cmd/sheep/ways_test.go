@@ -143,6 +143,7 @@ var sameWays = []struct {
 	{"invalid", "nvme revoke vm a", `DELETE /v1/vdis/vm/nvme/hosts/a`, `"revokeHost":{"Name":"vm","Host":"a"}`},
 	{"missing", "nvme move vm 1", `POST /v1/vdis/vm/nvme/move {"node":"1"}`, `"moveExport":{"Name":"vm","Node":1}`},
 	{"invalid", "nvme secret --new --all -f", `POST /v1/nvme/secrets?force=1`, `"renewHostSecret":{}`},
+	{"invalid", "nvme secret --end-old a", `DELETE /v1/nvme/hosts/a/old-secrets`, `"endOldSecrets":{"Host":"a"}`},
 
 	// This cluster is open. TestUsersByHTTP has a secure one.
 	{"invalid", "access create eve --role administrator", `POST /v1/users {"user":"eve","role":"administrator"}`, `"setUser":{"Name":"eve","Create":true,"Role":"administrator"}`},
@@ -379,7 +380,7 @@ var routeOf = map[string]string{
 	"node rm":      "removeNode", "node disk list": "getNode", "node disk class": "setDriveClass", "node disk add": "addDisk", "node disk remove": "removeDisk awaitDriveRemoval",
 
 	"nvme grant": "grantHost", "nvme revoke": "revokeHost", "nvme list": "listExports", "nvme move": "moveExport",
-	"nvme secret": "getHostSecret renewHostSecret renewHostSecrets",
+	"nvme secret": "getHostSecret renewHostSecret renewHostSecrets endOldSecretsOf endOldSecrets",
 
 	"mirror status": "listMirrors getMirror", "mirror demote": "demoteMirror", "mirror promote": "promoteMirror", "mirror yield": "yieldMirror",
 	"mirror keep": "keepMirror", "mirror history": "getMirrorHistory", "mirror verify": "digestRound readRound",

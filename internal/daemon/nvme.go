@@ -100,7 +100,7 @@ func (g *gateway) portalMetrics() []admin.Metrics {
 // hostSecrets is admin.Features.HostSecrets.
 func hostSecrets(n *node.Node) func(*state.Map, string) (manage.HostSecrets, error) {
 	return func(m *state.Map, nqn string) (manage.HostSecrets, error) {
-		host, controller, err := n.Trust().HostKeys(m, nqn)
+		host, controller, err := n.Trust().HostKeys(m.SecretOf(nqn), nqn)
 		if err != nil {
 			return manage.HostSecrets{}, err
 		}

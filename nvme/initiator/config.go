@@ -26,6 +26,7 @@ import (
 // Config describes a host and the subsystem that it wants. Zero values select Linux's defaults.
 type Config struct {
 	Host, Subsystem string // NQNs
+	Machine         string // with Host, it makes the host ID
 
 	HostSecret   nvme.Secret // proven if the target asks
 	TargetSecret nvme.Secret // if not nil, a target that asks must prove it too

@@ -41,7 +41,7 @@ func (c *Controller) open(id uint16, entries int) (*queue, error) {
 		conn.Close()
 		return nil, err
 	}
-	data, hostID := make([]byte, proto.ConnectLen), sha256.Sum256([]byte(c.cfg.Host))
+	data, hostID := make([]byte, proto.ConnectLen), sha256.Sum256([]byte(c.cfg.Host+c.cfg.Machine))
 	copy(data, hostID[:16])
 	proto.LE.PutUint16(data[16:], c.id)
 	copy(data[256:512], c.cfg.Subsystem)
@@ -95,7 +95,7 @@ func (c *Controller) setUp() error {
 	if err := c.readSize(); err != nil {
 		return err
 	}
-	return c.readANA()
+	return c.readANA(max(c.cfg.IOTimeout, 2*c.cfg.KeepAlive)) // it may wait for the first turn
 }
 
 func (c *Controller) readSize() error {
@@ -175,17 +175,17 @@ func Discover(ctx context.Context, cfg Config, addr string) ([]nvme.Path, error)
 // readPaths reads the discovery log, and reports whether it stayed the same meanwhile.
 func (c *Controller) readPaths() (paths []nvme.Path, stable bool, err error) {
 	before, after, entry := make([]byte, 16), make([]byte, 16), make([]byte, proto.DiscoveryEntryLen)
-	if err := c.readLog(proto.LogDiscovery, before, 0); err != nil {
+	if err := c.readLog(proto.LogDiscovery, before, 0, c.cfg.IOTimeout); err != nil {
 		return nil, false, err
 	}
 	for i := range int(min(proto.LE.Uint64(before[8:]), 1<<20)) {
-		if err := c.readLog(proto.LogDiscovery, entry, (i+1)*len(entry)); err != nil {
+		if err := c.readLog(proto.LogDiscovery, entry, (i+1)*len(entry), c.cfg.IOTimeout); err != nil {
 			return nil, false, err
 		}
 		if addr, err := netip.ParseAddrPort(net.JoinHostPort(proto.Text(entry[512:768]), proto.Text(entry[32:64]))); err == nil {
 			paths = append(paths, nvme.Path{Subsystem: proto.Text(entry[256:512]), Addr: addr, Port: proto.LE.Uint16(entry[4:])})
 		}
 	}
-	err = c.readLog(proto.LogDiscovery, after, 0)
+	err = c.readLog(proto.LogDiscovery, after, 0, c.cfg.IOTimeout)
 	return paths, string(before) == string(after), err
 }

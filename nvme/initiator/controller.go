@@ -104,6 +104,13 @@ func (c *Controller) Close() error {
 	return nil
 }
 
+// Disconnect shuts the controller down, as `nvme disconnect` does, and closes it. Unlike Linux, it
+// sends the command first, so the target may close the connections before it has answered.
+func (c *Controller) Disconnect() {
+	_, _ = c.admin.fabrics(proto.PropertySet, nil, nil, 0, proto.PropConfig, 1<<14|proto.ConfigEnable)
+	c.Close()
+}
+
 // Done is closed when the controller has been given up.
 func (c *Controller) Done() <-chan struct{} { return c.done }
 
@@ -174,25 +181,25 @@ func (c *Controller) followANA() {
 			return
 		case <-c.recheck:
 		}
-		if err := c.readANA(); err != nil {
+		if err := c.readANA(c.cfg.IOTimeout); err != nil {
 			c.giveUp(err)
 		}
 		c.onChange()
 	}
 }
 
-func (c *Controller) readANA() error {
+func (c *Controller) readANA(timeout time.Duration) error {
 	log := make([]byte, 52)
-	if err := c.readLog(proto.LogANA, log, 0); err != nil {
+	if err := c.readLog(proto.LogANA, log, 0, timeout); err != nil {
 		return err
 	}
 	c.optimized.Store(log[32] == proto.ANAOptimized)
 	return nil
 }
 
-func (c *Controller) readLog(id uint32, p []byte, offset int) error {
+func (c *Controller) readLog(id uint32, p []byte, offset int, timeout time.Duration) error {
 	cmd := proto.NewCommand(proto.OpGetLog, 0, uint32(len(p)/4-1)<<16|id, 0, uint32(offset))
-	_, err := c.admin.do(cmd, nil, p, c.cfg.IOTimeout)
+	_, err := c.admin.do(cmd, nil, p, timeout)
 	return err
 }
 

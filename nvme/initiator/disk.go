@@ -83,6 +83,16 @@ func (d *Disk) Close() error {
 	return nil
 }
 
+// Disconnect shuts the connected paths down, and closes the disk.
+func (d *Disk) Disconnect() {
+	for _, c := range d.Controllers() {
+		if c != nil {
+			c.Disconnect()
+		}
+	}
+	d.Close()
+}
+
 // Controllers returns the controller of each address, or nil for a path that is down.
 func (d *Disk) Controllers() []*Controller {
 	d.mu.Lock()

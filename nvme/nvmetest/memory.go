@@ -16,24 +16,25 @@ import (
 type Disk struct {
 	NQN string
 
-	mu       sync.Mutex
-	state    State
-	data     []byte
-	changed  chan struct{}
-	volumes  map[*volume]bool
-	attached int
+	mu        sync.Mutex
+	state     State
+	data      []byte
+	changed   chan struct{}
+	volumes   map[*volume]bool
+	attached  int
+	shutdowns int
 }
 
 // State is what a test may change.
 type State struct {
-	Size                     uint64
-	ReadOnly                 bool
-	Hosts                    []string
-	HostSecret, TargetSecret nvme.Secret
-	Paths                    []nvme.Path
-	Holder                   int   // the slot that may do I/O
-	Err                      error // of Lookup and Discover
-	Lost                     error // of Volume.Err
+	Size     uint64
+	ReadOnly bool
+	Hosts    []string
+	Secrets  []nvme.Secrets
+	Paths    []nvme.Path
+	Holder   int   // the slot that may do I/O
+	Err      error // of Lookup and Discover
+	Lost     error // of Volume.Err
 
 	// Intercept, if not nil, gets each request instead of the disk. It may call Disk.Serve.
 	Intercept func(r *block.Request)
@@ -79,6 +80,13 @@ func (d *Disk) Open() (attachments, volumes int) {
 	return d.attached, len(d.volumes)
 }
 
+// Shutdowns returns how many controllers their hosts have shut down.
+func (d *Disk) Shutdowns() int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.shutdowns
+}
+
 // Serve carries out a request and answers it.
 func (d *Disk) Serve(r *block.Request) block.Flusher {
 	d.mu.Lock()
@@ -114,7 +122,7 @@ func (p portal) Lookup(subsystem, host string) (nvme.Subsystem, error) {
 	case !slices.Contains(s.Hosts, host):
 		return nvme.Subsystem{}, fs.ErrPermission
 	}
-	return nvme.Subsystem{UUID: uuid, Size: s.Size, ReadOnly: s.ReadOnly, Slot: p.slot, HostSecret: s.HostSecret, TargetSecret: s.TargetSecret}, nil
+	return nvme.Subsystem{UUID: uuid, Size: s.Size, ReadOnly: s.ReadOnly, Slot: p.slot, Secrets: s.Secrets}, nil
 }
 
 func (p portal) Discover(host string) ([]nvme.Path, error) {
@@ -126,17 +134,31 @@ func (p portal) Discover(host string) ([]nvme.Path, error) {
 	return p.d.state.Paths, p.d.state.Err
 }
 
-func (p portal) Attach(nvme.Controller) nvme.Attachment {
+func (p portal) Attach(nvme.Controller) (nvme.Attachment, error) {
 	p.d.mu.Lock()
 	defer p.d.mu.Unlock()
 	p.d.attached++
-	return p
+	return p, nil
 }
 
-func (p portal) Detach() {
+func (p portal) Standby() <-chan struct{} {
 	p.d.mu.Lock()
 	defer p.d.mu.Unlock()
-	p.d.attached--
+	standby := make(chan struct{})
+	if p.d.state.Holder != p.slot || p.d.state.Lost != nil {
+		close(standby)
+	}
+	return standby
+}
+
+func (p portal) Reauthenticated(uint64) {}
+
+func (p portal) Detach(shutDown bool) {
+	p.d.mu.Lock()
+	defer p.d.mu.Unlock()
+	if p.d.attached--; shutDown {
+		p.d.shutdowns++
+	}
 }
 
 // Acquire waits until this portal is the holder, and the others have closed their volumes.

@@ -40,9 +40,12 @@ var elsewhere = map[health.Code]string{
 	// Its cluster is open, so it has no tenants.
 	health.QuotaNear: "tests/world TestATenantNearItsQuotaIsAFinding",
 	// It has no NVMe hosts.
-	health.NVMeUnserved: "tests/world TestNV8HostsWithoutACommonPortal",
-	health.NVMePathLost: "tests/world TestNV8HostsWithoutACommonPortal",
-	health.NVMePortal:   "tests/world TestEncryptedExport",
+	health.NVMeUnserved:   "tests/world TestNV8HostsWithoutACommonPortal",
+	health.NVMePathLost:   "tests/world TestNV8HostsWithoutACommonPortal",
+	health.NVMePortal:     "tests/world TestEncryptedExport",
+	health.NVMeHostLost:   "tests/world TestNV10AFencedHostKeepsNoPathToItsOldDevice",
+	health.NVMeTwin:       "tests/world TestNV11ATwinIsRefusedAndReported",
+	health.NVMeOldSecrets: "tests/world TestNewSecretsCutNoHostOff",
 	// It runs no backups.
 	health.BackupFailed: "cluster/health TestBackupNotes",
 	health.BackupLate:   "cluster/health TestBackupNotes",

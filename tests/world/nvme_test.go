@@ -43,7 +43,12 @@ func connect(w *World, n int, through ...*Machine) *namespace {
 	for _, m := range through {
 		addrs = append(addrs, m.Portal())
 	}
-	d := &namespace{initiator.Open(h.Config(x), addrs...), w, h, x}
+	return h.open(x, h.Config(x), addrs...)
+}
+
+func (h *NVMeHost) open(x manage.Export, cfg initiator.Config, addrs ...string) *namespace {
+	w := h.w
+	d := &namespace{initiator.Open(cfg, addrs...), w, h, x}
 	w.wg.Go(func() {
 		<-w.Ctx.Done()
 		d.Close()
@@ -54,8 +59,8 @@ func connect(w *World, n int, through ...*Machine) *namespace {
 func (d *namespace) awaitPaths(n int) {
 	d.w.T.Helper()
 	d.w.Until(time.Minute, fmt.Sprintf("%s has %d paths", d.host.Name, n), func() bool {
-		x := d.w.Map().Export(d.x.UUID)
-		return x != nil && len(slices.DeleteFunc(slices.Clone(x.Host(d.host.NQN).Paths[:]), func(has bool) bool { return !has })) == n
+		_, h := d.w.Map().GrantOf(d.x.NQN, d.host.NQN)
+		return h != nil && len(slices.DeleteFunc(slices.Clone(h.Paths[:]), func(has bool) bool { return !has })) == n
 	})
 }
 
@@ -434,7 +439,11 @@ func TestHostsOfASecureClusterAuthenticate(t *testing.T) {
 		connects(secrets(admin.HostSecrets, h.NQN+"x"), false, "with another host's")
 		connects(first, true, "with its own")
 		second := secrets(admin.RenewHostSecret, h.NQN)
-		connects(first, false, "with replaced secrets")
+		if _, err := admin.EndOldSecretsOf(w.Ctx, manage.HostRequest{Host: h.NQN}); err != nil {
+			t.Fatal(err)
+		}
+		w.Pass(time.Second)
+		connects(first, false, "with secrets that were ended")
 
 		gone, secret := w.Machine(3), w.Map().Trust.Secret.ID
 		id := gone.Node().Self().Node
@@ -452,7 +461,13 @@ func TestHostsOfASecureClusterAuthenticate(t *testing.T) {
 		if _, err := admin.RenewHostSecrets(w.Ctx, struct{}{}); err != nil {
 			t.Fatal(err)
 		}
-		connects(second, false, "after all secrets were replaced")
+		w.Pass(time.Second)
+		connects(second, true, "after all secrets were replaced")
+		if _, err := admin.EndOldSecrets(w.Ctx, struct{}{}); err != nil {
+			t.Fatal(err)
+		}
+		w.Pass(time.Second)
+		connects(second, false, "after all old secrets were ended")
 		connects(secrets(admin.HostSecrets, h.NQN), true, "with the newest")
 		w.Until(time.Minute, "that finding ends", func() bool { return !exposed() })
 	})

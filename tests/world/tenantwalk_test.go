@@ -54,6 +54,7 @@ var tenantCommands = map[string][]string{
 		`"Name":"debian","Snap":"s","Host":"OURS"`},
 	"revokeHost":      {`"Name":"THEIRS","Snap":"s","Host":"HOST"`, `"Name":"acme.own","Host":"HOST"`},
 	"renewHostSecret": {`"Host":"HOST"`, `"Host":""`},
+	"endOldSecrets":   {`"Host":"HOST"`, `"Host":""`},
 }
 
 // closedCommands are refused for the tenant's role, whatever they hold.
@@ -94,7 +95,7 @@ var tenantRoutes = map[string][]string{
 	"listExports":   {"200", "403?vdi=THEIRS"},
 	"grantHost":     {`403 {"host":"OURS","snapshot":"s"}`, `acme.own 403 {"host":"HOST"}`, `acme.own 403 {"host":"OURS","noAuth":true}`},
 	"revokeHost":    {"403?snapshot=s&force=1"},
-	"getHostSecret": {"403"}, "renewHostSecret": {"403"},
+	"getHostSecret": {"403"}, "renewHostSecret": {"403"}, "endOldSecretsOf": {"403?force=1"},
 
 	"reportMirror": {"403 {}"}, "offerRound": {"403 {}"}, "streamRound": {"403"}, "confirmRound": {"403 {}"}, "digestRound": {"403 {}"}, "readRound": {"403 {}"},
 }
@@ -110,7 +111,7 @@ var closedRoutes = strings.Fields(`
 	previewForce previewRescue previewUndoRescue promoteMirror removeDisk removeNode rescue revoke rotateAuthority
 	setDefaultCopies setDriveClass setPublicMetrics setQuota setRole setSecurity shrinkVDI shutdown signIn
 	signServer startMaintenance stopNode undoRescue unpairMirror upgrade verify yieldMirror
-	addTenantHost removeTenantHost moveExport renewHostSecrets`)
+	addTenantHost removeTenantHost moveExport renewHostSecrets endOldSecrets`)
 
 // The messages that a tenant may send. Those with data are aimed at THEIRS, and those that name a
 // client at its writer. The others have no subject, or are walked elsewhere: the tenant's program

@@ -1,6 +1,7 @@
 package portal
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -41,51 +42,61 @@ func (b backend) Lookup(subsystem, host string) (s nvme.Subsystem, err error) {
 	if err != nil {
 		return s, err
 	}
-	x := m.ExportByNQN(subsystem)
-	if x == nil || !granted(x, host) || x.Slot(b.cfg.Node.Self().Node) < 0 {
+	x, h := m.GrantOf(subsystem, host)
+	if h == nil || h.Revoked || x.Slot(b.cfg.Node.Self().Node) < 0 {
 		return s, errNotGranted
 	}
 	v := m.VDI(x.Vid)
 	s = nvme.Subsystem{Size: v.Size, ReadOnly: v.State == state.Frozen, Slot: x.Slot(b.cfg.Node.Self().Node)}
-	hex.Decode(s.UUID[:], []byte(strings.ReplaceAll(x.UUID, "-", ""))) // the map has checked it
+	hex.Decode(s.UUID[:], []byte(strings.ReplaceAll(x.UUIDFor(h), "-", ""))) // the map has checked it
 	b.mu.Lock()
 	if e := b.exports[x.UUID]; e != nil && e.size != 0 {
 		s.Size = min(s.Size, e.size)
 	}
 	b.mu.Unlock()
-	if !x.Host(host).NoAuth {
-		s.HostSecret, s.TargetSecret, err = b.secretsOf(m, host)
+	if !h.NoAuth {
+		s.Secrets, err = b.secretsOf(m, h)
 	}
 	return s, err
 }
 
-func granted(x *state.Export, host string) bool {
-	h := x.Host(host)
-	return h != nil && !h.Revoked
+// secretName identifies a pair of secrets. Each is derived once, because Lookup is called for every
+// controller and map.
+type secretName struct {
+	host string
+	from state.HostSecret
 }
 
-// hostSecrets are derived once, because Lookup is called for every controller and map.
-type hostSecrets struct {
-	key, serial  uint64
-	host, target nvme.Secret
-}
-
-func (b backend) secretsOf(m *state.Map, host string) (nvme.Secret, nvme.Secret, error) {
+// secretsOf returns the newest secrets of a host, and the old ones that still work.
+func (b backend) secretsOf(m *state.Map, h *state.ExportHost) ([]nvme.Secrets, error) {
 	if m.Trust == nil {
-		return nil, nil, errors.New("the host must authenticate, but the cluster is not secure")
+		return nil, errors.New("the host must authenticate, but the cluster is not secure")
 	}
-	now := hostSecrets{key: m.Trust.HostKey.Index, serial: m.HostSerials[host]}
-	if known, ok := b.secrets.Load(host); ok {
-		if s := known.(hostSecrets); s.key == now.key && s.serial == now.serial {
-			return s.host, s.target, nil
+	newest, err := b.derive(secretName{h.NQN, m.SecretOf(h.NQN)})
+	if err != nil {
+		return nil, err
+	}
+	list := []nvme.Secrets{newest}
+	for _, from := range h.Former {
+		if from.Key == "" {
+			break
+		}
+		if s, err := b.derive(secretName{h.NQN, from}); err == nil { // nodes forget very old keys
+			list = append(list, s)
 		}
 	}
-	var err error
-	if now.host, now.target, err = b.cfg.HostKeys(m, host); err != nil {
-		return nil, nil, err
+	return list, nil
+}
+
+func (b backend) derive(name secretName) (s nvme.Secrets, err error) {
+	if known, ok := b.secrets.Load(name); ok {
+		return known.(nvme.Secrets), nil
 	}
-	b.secrets.Store(host, now)
-	return now.host, now.target, nil
+	s.Version = name.from.Version()
+	if s.Host, s.Target, err = b.cfg.HostKeys(name.from, name.host); err == nil {
+		b.secrets.Store(name, s)
+	}
+	return s, err
 }
 
 func (b backend) Discover(host string) (paths []nvme.Path, err error) {
@@ -94,35 +105,45 @@ func (b backend) Discover(host string) (paths []nvme.Path, err error) {
 		return nil, err
 	}
 	for _, x := range m.Exports {
+		h := x.Host(host)
 		for _, id := range x.Portals {
-			if n := m.Node(id); n != nil && granted(x, host) {
+			if n := m.Node(id); n != nil && h != nil && !h.Revoked {
 				addr, _ := netip.ParseAddrPort(n.Portal) // the map has checked it
-				paths = append(paths, nvme.Path{Subsystem: x.NQN(), Addr: addr, Port: uint16(id)})
+				paths = append(paths, nvme.Path{Subsystem: x.NQNFor(h), Addr: addr, Port: uint16(id)})
 			}
 		}
 	}
 	return paths, nil
 }
 
-func (b backend) Attach(c nvme.Controller) nvme.Attachment {
-	m := b.cfg.Node.Map()
-	a := &attachment{host: c.Host, ready: make(chan *volume, 1)}
+func (b backend) Attach(c nvme.Controller) (nvme.Attachment, error) {
+	defer b.poke()
 	b.mu.Lock()
-	a.e = b.export(c.Subsystem[strings.LastIndexByte(c.Subsystem, ':')+1:])
-	a.e.nqn, a.e.attached = c.Subsystem, append(a.e.attached, a)
-	b.mu.Unlock()
-	b.poke()
-	if x := m.ExportByNQN(c.Subsystem); x != nil {
-		if v := m.Working(m.VDI(x.Vid).Name); v != nil { // snapshots count with their VDI
-			b.counters.Store(c.Subsystem, b.cfg.Traffic.Counter(v))
-		}
+	defer b.mu.Unlock()
+	m := b.cfg.Node.Map()
+	x, h := m.GrantOf(c.Subsystem, c.Host)
+	if h == nil {
+		return nil, errNotGranted
+	}
+	e, standby := b.export(x.UUID), make(chan struct{})
+	a := &attachment{e: e, subsystem: c.Subsystem, host: c.Host, inc: h.Inc, id: hex.EncodeToString(c.HostID[:]), secret: c.SecretsVersion,
+		ready: make(chan *volume, 1), standby: standby, standBy: sync.OnceFunc(func() { close(standby) })}
+	a.address, _, _ = net.SplitHostPort(c.Remote.String())
+	if id := e.machineOf(h); m.AtLevel(5) && id != "" && id != a.id { // NV11
+		e.noteTwin(a, time.Now())
+		return nil, errTwin
+	}
+	e.attached = append(e.attached, a)
+	delete(e.ends, c.Host)
+	if v := m.Working(m.VDI(x.Vid).Name); v != nil { // snapshots count with their VDI
+		b.counters.Store(c.Subsystem, b.cfg.Traffic.Counter(v))
 	}
 	entry := audit.Entry{Kind: audit.Opened}
 	if c.Authenticated {
 		entry.User = c.Host
 	}
 	a.audit = sync.OnceFunc(func() { b.record(entry, c.Remote, c.Subsystem, c.Host) })
-	return a
+	return a, nil
 }
 
 func (p *Portal) refused(remote net.Addr, subsystem, host string, err error) {
@@ -136,7 +157,8 @@ func (p *Portal) record(e audit.Entry, remote net.Addr, subsystem, host string) 
 		e.User = "nobody"
 	}
 	m := p.cfg.Node.Map()
-	if x := m.ExportByNQN(subsystem); x != nil {
+	x, _ := m.GrantOf(subsystem, host)
+	if x = cmp.Or(x, m.Export(subsystem[strings.LastIndexByte(subsystem, ':')+1:])); x != nil {
 		e.VDIs = []string{m.VDI(x.Vid).Address()}
 	}
 	p.cfg.Record(e)
@@ -153,14 +175,30 @@ func (p *Portal) observe(subsystem string, op block.Op, length uint64, took time
 	}
 }
 
-// attachment is one controller. Portal.mu guards waiting and volume.
+// attachment is one controller. Portal.mu guards secret, waiting and volume.
 type attachment struct {
-	e       *export
-	host    string
+	e               *export
+	subsystem, host string
+	inc             uint64 // of the grant
+	id, address     string // of the machine
+	secret          uint64 // the version that it has proven
+
+	standby chan struct{}
+	standBy func()       // closes standby
 	audit   func()       // records the connection, which waits for the drive
 	waiting bool         // for a volume
 	volume  *volume      // nil: it has none
 	ready   chan *volume // from give to Acquire
+}
+
+func (a *attachment) Standby() <-chan struct{} { return a.standby }
+
+func (a *attachment) Reauthenticated(version uint64) {
+	p := a.e.p
+	p.mu.Lock()
+	a.secret = version
+	p.mu.Unlock()
+	p.poke()
 }
 
 func (a *attachment) give(s *session) {
@@ -193,10 +231,16 @@ func (a *attachment) Acquire(ctx context.Context) (nvme.Volume, error) {
 	return nil, context.Cause(ctx)
 }
 
-func (a *attachment) Detach() {
+func (a *attachment) Detach(shutDown bool) {
 	p := a.e.p
 	p.mu.Lock()
 	a.e.attached = slices.DeleteFunc(a.e.attached, func(o *attachment) bool { return o == a })
+	if _, h := p.cfg.Node.Map().GrantOf(a.subsystem, a.host); a.isOf(h) {
+		a.e.noteEnd(a, shutDown)
+	}
+	if !slices.ContainsFunc(a.e.attached, func(o *attachment) bool { return o.subsystem == a.subsystem }) {
+		p.counters.Delete(a.subsystem)
+	}
 	p.mu.Unlock()
 	p.poke()
 }

@@ -5,6 +5,7 @@
 //	portal.go    the Portal, and the loop that follows the map
 //	backend.go   what hosts may see, and their controllers
 //	export.go    the decisions about one export: open, yield, give or end a turn
+//	hosts.go     what this node knows of a host beyond its presence: its ID, secrets and last end
 //	session.go   a session from its opening and barrier to its end; volumes
 //	report.go    the node's address and paths, for the cluster map
 //

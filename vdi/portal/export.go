@@ -24,7 +24,9 @@ const (
 type export struct {
 	p    *Portal
 	uuid string
-	nqn  string // "": no controller has come yet
+
+	ends  map[string]end  // by host, until the map has them
+	twins map[string]twin // by host
 
 	attached []*attachment
 	session  *session  // nil: none is open, being opened or being closed
@@ -40,7 +42,7 @@ type export struct {
 
 func (p *Portal) export(uuid string) *export {
 	if p.exports[uuid] == nil {
-		p.exports[uuid] = &export{p: p, uuid: uuid}
+		p.exports[uuid] = &export{p: p, uuid: uuid, ends: map[string]end{}, twins: map[string]twin{}}
 	}
 	return p.exports[uuid]
 }
@@ -49,7 +51,6 @@ func (e *export) forget() {
 	if e.stopUnlock != nil {
 		e.stopUnlock()
 	}
-	e.p.counters.Delete(e.nqn)
 	delete(e.p.exports, e.uuid)
 }
 
@@ -64,7 +65,12 @@ func (e *export) steer(now *moment, x *state.Export) {
 		s.end()
 	}
 	for _, a := range e.attached {
-		may := s != nil && s.ready && s.ctx.Err() == nil && now.serves && e.isReported(x, now.self.Node, a.host)
+		granted := x != nil && a.isOf(x.Host(a.host))
+		reported := granted && e.isReported(x, now.self.Node, a.host)
+		if !granted || !now.serves || e.fault != "" || reported && servedElsewhere(now, x) {
+			a.standBy()
+		}
+		may := s != nil && s.ready && s.ctx.Err() == nil && now.serves && reported
 		switch {
 		case !may && a.volume != nil:
 			a.volume.end()
@@ -72,6 +78,15 @@ func (e *export) steer(now *moment, x *state.Export) {
 			a.give(s)
 		}
 	}
+}
+
+// servedElsewhere reports whether another portal has the session, or is about to open it.
+func servedElsewhere(now *moment, x *state.Export) bool {
+	holder, held := now.holders[x.Vid]
+	if !held {
+		holder = now.m.ChooseHolder(x, state.NoNode)
+	}
+	return holder != now.self.Node && now.m.VDI(x.Vid).State != state.Frozen
 }
 
 // shouldOpen reports whether the map has chosen this node. It never takes a session from another.
@@ -120,18 +135,21 @@ func (e *export) followSize() bool {
 
 // report says what the map should have of this node, and whether it has something else. A portal
 // that lacks the key reports no host, so that it is not chosen.
-func (e *export) report(x *state.Export, self state.NodeID) (r state.PathReport, due bool) {
+func (e *export) report(now *moment, x *state.Export) (r state.PathReport, due bool) {
 	if x == nil {
 		return r, false
 	}
-	r, was := state.PathReport{UUID: e.uuid, Fault: e.fault}, reported(x, self)
+	r, was := state.PathReport{UUID: e.uuid, Fault: e.fault}, reported(x, now.self.Node)
 	for _, h := range x.Hosts {
-		has := slices.ContainsFunc(e.attached, func(a *attachment) bool { return a.host == h.NQN })
+		has := slices.ContainsFunc(e.attached, func(a *attachment) bool { return a.isOf(&h) || a.host == h.NQN && a.volume != nil })
 		if has && (e.stopUnlock == nil || e.cipher != nil) && (!h.Revoked || slices.Contains(was.Hosts, h.NQN)) {
 			r.Hosts = append(r.Hosts, h.NQN)
 		}
+		if news := e.newsOf(&h); now.m.AtLevel(5) && h.After(x.Slot(now.self.Node), news) != h {
+			r.News = append(r.News, news)
+		}
 	}
-	return r, r.Fault != was.Fault || !slices.Equal(r.Hosts, was.Hosts)
+	return r, r.Fault != was.Fault || !slices.Equal(r.Hosts, was.Hosts) || len(r.News) > 0
 }
 
 // unlock starts to look for the key of an encrypted VDI, unless that was done.

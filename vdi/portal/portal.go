@@ -39,7 +39,7 @@ type Config struct {
 	Node Node
 	Keys client.Keys // of encrypted VDIs
 	// HostKeys derives the keys of a host that must authenticate.
-	HostKeys func(m *state.Map, nqn string) (host, controller []byte, err error)
+	HostKeys func(from state.HostSecret, nqn string) (host, controller []byte, err error)
 	Traffic  *traffic.Table    // counts the requests of each VDI
 	Record   func(audit.Entry) // is told of connections and refusals
 	Target   nvme.Config       // its Logger is the portal's too; New sets Observe and Refused
@@ -58,7 +58,7 @@ type Portal struct {
 	wake chan struct{}
 
 	counters sync.Map // NQN of a subsystem → *traffic.Counter
-	secrets  sync.Map // NQN of a host → hostSecrets
+	secrets  sync.Map // secretName → nvme.Secrets
 
 	mu      sync.Mutex         // guards what follows, and all exports, sessions and attachments
 	exports map[string]*export // by UUID: those with controllers, a session, a report or a key
@@ -163,7 +163,7 @@ func (p *Portal) run() {
 // those of sessions and paths, need no look at every controller. a may be nil.
 func sameForHosts(a, b *state.Map) bool {
 	sameHost := func(g, h state.ExportHost) bool {
-		return g.NQN == h.NQN && g.NoAuth == h.NoAuth && g.Revoked == h.Revoked
+		return g.NQN == h.NQN && g.NoAuth == h.NoAuth && g.Revoked == h.Revoked && g.Inc == h.Inc
 	}
 	sameExport := func(x, y *state.Export) bool {
 		return a.VDI(x.Vid).Size == b.VDI(y.Vid).Size && (x == y || x.UUID == y.UUID && x.Portals == y.Portals && slices.EqualFunc(x.Hosts, y.Hosts, sameHost))
@@ -204,13 +204,14 @@ func (p *Portal) reconcile() (now moment, busy, resized bool) {
 			x = nil
 		}
 		e.steer(&now, x)
+		e.dropOldNews(&now, x)
 		resized = e.followSize() || resized
-		r, due := e.report(x, now.self.Node)
+		r, due := e.report(&now, x)
 		if due {
 			reports = append(reports, r)
 		}
 		_, underWay := p.reporting[uuid]
-		inUse := due || underWay || len(e.attached) > 0 || e.session != nil
+		inUse := due || underWay || len(e.attached) > 0 || e.session != nil || len(e.ends)+len(e.twins) > 0
 		if busy = busy || inUse; !inUse && (x == nil || m.VDI(x.Vid).Encryption == nil) {
 			e.forget()
 		}

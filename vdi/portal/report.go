@@ -41,7 +41,7 @@ func (p *Portal) report(by state.Member, due []state.PathReport) {
 	p.reporting = map[string]state.PathReport{}
 	cmd := &state.Command{ID: rand.Text(), Time: time.Now(), ReportPaths: &state.ReportPaths{By: by}}
 	for i, hosts := 0, 0; i < min(len(due), reportExportsMax) && hosts < reportHostsMax; i++ {
-		hosts += len(due[i].Hosts)
+		hosts += len(due[i].Hosts) + len(due[i].News)
 		p.reporting[due[i].UUID], cmd.ReportPaths.Exports = due[i], due[:i+1]
 	}
 	p.wg.Go(func() {

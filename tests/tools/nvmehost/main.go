@@ -10,6 +10,7 @@
 //	churn      starts writing and verifying other blocks of every export
 //	pause      the number is the longest that a request of churn has taken since the last pause, in ms
 //	rest       ends churn, and reports its errors
+//	disconnect shuts all paths down
 package main
 
 import (
@@ -132,6 +133,10 @@ func (h *host) do(word string, value byte) (n int64, err error) {
 			for worker := range uint64(churnWorkers) {
 				h.churning.Go(func() error { return h.churn(until, d, (1+worker)*objectBytes) })
 			}
+		}
+	case word == "disconnect":
+		for _, d := range h.disks {
+			d.Disconnect()
 		}
 	case word == "pause":
 		h.mu.Lock()
