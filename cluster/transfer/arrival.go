@@ -120,6 +120,10 @@ func (s *Service) takeEntries(ctx context.Context, t *replica.Tenure, m *wire.Tr
 		if err := en.VerifyData(); err != nil {
 			return err
 		}
+		// R27: the layer may have begun after the transfer, with a snapshot or a clone.
+		if err := s.rt.WaitApplied(ctx, en.Gen); err != nil {
+			return err
+		}
 		number := func(tx replica.Tx) error {
 			if en.Kind == objstore.KindWrite {
 				if err := s.checkRoom(tx, arrivalID{t.ID(), m.Root}); err != nil {

@@ -293,3 +293,72 @@ func TestR25WithoutRoom(t *testing.T) {
 		})
 	}
 }
+
+// A snapshot is taken during a transfer, and the maps of some new primaries learn of it late.
+func TestR27TransferWaitsForTheNewPrimarysMap(t *testing.T) {
+	var begun atomic.Bool
+	slow := func(m *world.Message) world.Fate {
+		if m.Kind != wire.KindTransfer || m.Answer {
+			return world.Arrives
+		}
+		begun.Store(true)
+		return world.Fate(300 * time.Millisecond)
+	}
+	world.Run(t, world.Options{Nodes: 5, Copies: 2, Groups: 32, Intercept: slow}, func(t *testing.T, w *world.World) {
+		const objects = 64
+		w.Until(time.Minute, "five nodes vote", func() bool { return len(w.Leader().Node().Voters()) == 5 })
+		w.Create("alpha", objects*objstore.ObjectSize)
+		d := w.Program("guest").Disk("alpha")
+		var writes, hangs sync.WaitGroup
+		writeAll := func(text string) {
+			for i := range int64(objects) {
+				writes.Go(func() {
+					if _, err := d.WriteAt([]byte(text), i*objstore.ObjectSize); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+		}
+		writeAll("old")
+		writes.Wait()
+		alterCopy(w, 3)
+		w.Until(time.Minute, "the transfer begins", begun.Load)
+
+		closing := func(v *state.VDI) bool { return v.State == state.Closing }
+		for _, m := range w.Others(w.Leader())[:2] {
+			maps := m.Node().Subscribe()
+			hangs.Go(func() {
+				defer maps.Cancel()
+				for !slices.ContainsFunc(m.Node().Map().VDIs, closing) {
+					<-maps.C
+				}
+				defer m.Log().Hang()()
+				time.Sleep(1500 * time.Millisecond) // too short to end its lease
+				if newest, index := newestLayer(m), m.Node().Map().Index; newest > index {
+					t.Errorf("%s has a layer of map %d, and only map %d", m.Host, newest, index)
+				}
+			})
+		}
+		w.Snapshot("alpha", "s")
+		writeAll("new")
+		hangs.Wait()
+		writes.Wait()
+		transferred(w, 3)
+		for i := range int64(objects) {
+			d.Holds([]byte("new"), i*objstore.ObjectSize, fmt.Sprint("object ", i))
+		}
+	})
+}
+
+// newestLayer is the map index at which the newest layer on a machine began.
+func newestLayer(m *world.Machine) (gen uint64) {
+	for _, store := range m.Node().Stores() {
+		for _, id := range store.Groups() {
+			store.Group(id).UsedAll(func(_ objstore.Vid, u objstore.Usage) bool {
+				gen = max(gen, u.Gen)
+				return true
+			})
+		}
+	}
+	return gen
+}
