@@ -95,6 +95,9 @@ func (s *shell) backupRun(c *cli.Context) error {
 	if err := cmp.Or(checkBucketOptions(c, to), limitBandwidth(c)); err != nil {
 		return err
 	}
+	var stop func()
+	c.Context, stop = flow.Watch(c.Context) // a stuck run would keep the timer from starting another
+	defer stop()
 	err = s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
 		var rows []backupRow
 		disks, missing := archive.Select(cl.Map(), names)

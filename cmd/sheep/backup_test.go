@@ -8,9 +8,15 @@ import (
 	"net/http/httptest"
 	"os/user"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/tests/world"
+	"github.com/sheepdog-go/sheepdog/vdi/backup/flow"
 )
 
 // interrupter is a user who presses Ctrl-C after the first message.
@@ -71,4 +77,42 @@ func TestCommentNamesNoNewArchive(t *testing.T) {
 	if code := run(t.Context(), line, nil, io.Discard, &said); code != exitUsage || !strings.Contains(said.String(), commentAdvice) {
 		t.Errorf("exit code %d: %s", code, &said)
 	}
+}
+
+// TestStuckBackupRunEnds: the reads of one run get no answer. It must not keep the archive from the
+// next run.
+func TestStuckBackupRunEnds(t *testing.T) {
+	var stuck atomic.Bool
+	loseReads := func(m *world.Message) world.Fate {
+		if m.Kind == wire.KindRead && stuck.Load() {
+			return world.Lost
+		}
+		return world.Arrives
+	}
+	archive, real := t.TempDir(), commandNetwork
+	defer func() { commandNetwork = real }()
+	world.Run(t, world.Options{Nodes: 1, Groups: 1, Intercept: loseReads}, func(t *testing.T, w *world.World) {
+		commandNetwork = func(*access.Token) wire.Network { return w.Network("operator") }
+		w.Create("db", 4<<20)
+		d := w.Machine(0).Disk("db")
+		if _, err := d.WriteAt([]byte("precious"), 0); err != nil || d.Close() != nil {
+			t.Fatal("cannot write db:", err)
+		}
+		backUp := func() (code int, said string) {
+			ctx, cancel := context.WithTimeout(w.Ctx, flow.StuckAfter+2*time.Minute)
+			defer cancel()
+			var out, errs strings.Builder
+			code = run(ctx, []string{"sheep", "backup", "run", "--new", "-a", w.Machine(0).Host, archive}, nil, &out, &errs)
+			return code, out.String() + errs.String()
+		}
+
+		stuck.Store(true)
+		if code, said := backUp(); code == 0 || !strings.Contains(said, "no progress for 30 minutes") {
+			t.Fatalf("the stuck run exits with %d: %s", code, said)
+		}
+		stuck.Store(false)
+		if code, said := backUp(); code != 0 || !strings.Contains(said, "1 of 1 VDIs backed up") {
+			t.Fatalf("the next run exits with %d: %s", code, said)
+		}
+	})
 }

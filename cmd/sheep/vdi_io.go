@@ -82,11 +82,14 @@ func (s *shell) withClient(c *cli.Context, f func(ctx context.Context, cl *clien
 	if err != nil {
 		return err
 	}
-	node := nodes.Admin(addr)
+	node := manage.NewClientOn(commandNetwork(token), addr)
 	defer node.Close()
 	defer s.waits.Await(nodeWaits(node, false))()
 	return clientAt(c.Context, addr, token, f)
 }
+
+// commandNetwork carries the commands that read or write VDIs. Tests put a simulated one here.
+var commandNetwork = nodes.CommandNetwork
 
 // clientAt is a client of the cluster that a node belongs to. token may be nil.
 func clientAt(ctx context.Context, addr string, token *access.Token, f func(ctx context.Context, cl *client.Client, propose proposer) error) error {
@@ -95,7 +98,7 @@ func clientAt(ctx context.Context, addr string, token *access.Token, f func(ctx 
 	log := slog.New(slog.DiscardHandler)
 	wait, cancel := context.WithTimeoutCause(ctx, connectTimeout, fmt.Errorf("gave up after %s", connectTimeout))
 	defer cancel()
-	network := nodes.CommandNetwork(token)
+	network := commandNetwork(token)
 	w, err := client.Watch(wait, client.WatchConfig{Nodes: []string{addr}, Net: network, ID: id, Logger: log})
 	if errors.Is(err, os.ErrPermission) {
 		return err

@@ -80,6 +80,9 @@ func (w *World) program(host string, within time.Duration, change func(*client.C
 	return p, nil
 }
 
+// Network is the network of a host beside the nodes, for a command that makes its own client.
+func (w *World) Network(host string) wire.Network { return w.network(host) }
+
 // Agent returns what freezes guests for the program, as in sheep-nbd. The caller runs it.
 func (p *Program) Agent(hook quiesce.Hook) *quiesce.Agent {
 	return &quiesce.Agent{Maps: p.watcher, Propose: p.watcher.Propose, Client: p.ID(), Hook: hook, Log: p.w.log(p.Host)}
