@@ -26,8 +26,6 @@ type rebuilder struct {
 	failed  map[state.NodeID]error // not nil for nodes that took no shard; they get no more
 	stalled error                  // why the replicas took no evacuated blocks
 	stored  int
-	// badPages has the shards that are corrupt at each offset, in the stripe of the last salvage.
-	badPages map[int]map[int]bool
 }
 
 // run fills the gaps of a survey.

@@ -28,11 +28,31 @@ import (
 type salvaged struct {
 	digest    uint64 // of those lists
 	decodable bool   // every page is in K shards
-	certain   bool   // every node has answered for every page
-	hopeless  bool   // some page is corrupt in more than M shards, so absent holders cannot help
 	evacuated bool   // the stripe has only unreadable blocks left
 	problem   error  // why a broken stripe is not evacuated
 	lost      []candidate
+	// obstacles are the different sets of shards whose lack of a page stops the read of a block.
+	// An empty set stands for a block that decodes, but to wrong bytes.
+	obstacles [][]int
+	silent    []int // shards of which a node did not answer for every page
+}
+
+// noteObstacles finds out what stops the reads of the lost blocks, or of all if those are not
+// known.
+func (result *salvaged) noteObstacles(rec *stripe.Record, remains *stripe.Remains) {
+	note := func(lacking []int) {
+		if !slices.ContainsFunc(result.obstacles, func(o []int) bool { return slices.Equal(o, lacking) }) {
+			result.obstacles = append(result.obstacles, lacking)
+		}
+	}
+	for _, c := range result.lost {
+		note(remains.Lacking(c.was.Place()))
+	}
+	for place := 0; len(result.lost) == 0 && place < len(rec.Lengths); place++ {
+		if lacking := remains.Lacking(place); lacking != nil {
+			note(lacking)
+		}
+	}
 }
 
 // digest changes with whatever the lists say about a stripe.
@@ -96,7 +116,14 @@ func (s *survey) short(r *stripe.Record) bool {
 
 // undecided reports whether only a salvage can tell if a stripe is broken.
 func (s *survey) undecided(r *stripe.Record) bool {
-	return s.short(r) && s.salvaged[r.Name] == nil && s.present(r) >= r.Code.K
+	return s.short(r) && s.salvaged[r.Name] == nil && s.worthReading(r)
+}
+
+// worthReading reports whether the pages of a stripe can tell more than the lists: that it can be
+// decoded, or that some of its reads fail.
+func (s *survey) worthReading(r *stripe.Record) bool {
+	_, good := s.count(r)
+	return s.present(r) >= r.Code.K || r.Code.Lost(s.present(r)-good, 0, false)
 }
 
 // broken reports whether some page of a stripe is known to be in fewer than K shards.
@@ -109,7 +136,7 @@ func (s *survey) broken(r *stripe.Record) bool {
 // that merely wait for nodes or drives are left alone: there may be very many of them.
 func (s *survey) exposed(r *stripe.Record) bool {
 	result := s.salvaged[r.Name]
-	return s.broken(r) && (result == nil || !result.evacuated) && (s.abandoned(r) || s.present(r) >= r.Code.K)
+	return s.broken(r) && (result == nil || !result.evacuated) && (s.abandoned(r) || s.worthReading(r))
 }
 
 // abandoned reports whether a stripe is broken, and a forced recovery has given it up.
@@ -118,18 +145,29 @@ func (s *survey) abandoned(r *stripe.Record) bool {
 	return r.Name.Term < s.sg.GaveUp && !slices.ContainsFunc(s.sg.Holders, silent) && s.broken(r)
 }
 
-// ruined reports whether a stripe is broken although all holders have their shards. There is
-// nothing to wait for then.
-func (s *survey) ruined(r *stripe.Record) bool {
-	if result := s.salvaged[r.Name]; result == nil || !result.certain || !s.broken(r) {
-		return false
+// reads reports whether some reads of a broken stripe fail, and whether some wait for a shard.
+func (s *survey) reads(r *stripe.Record) (fail, wait bool) {
+	result := s.salvaged[r.Name]
+	if s.abandoned(r) {
+		return true, false
+	} else if result == nil || len(result.obstacles) == 0 {
+		return false, true
 	}
-	for i := range r.Code.Shards() {
-		if !s.keeps(s.holder(r, i), holder.ShardID(s.pg.id, r, i)) {
-			return false
+	for _, lacking := range result.obstacles {
+		corrupt, absent := 0, 0
+		for _, i := range lacking {
+			switch node := s.holder(r, i); {
+			case slices.Contains(result.silent, i), node != state.NoNode && s.lists[node] == nil:
+			case s.keeps(node, holder.ShardID(s.pg.id, r, i)):
+				corrupt++
+			default:
+				absent++
+			}
 		}
+		lost := len(lacking) == 0 || r.Code.Lost(corrupt, absent, r.Name.Term < s.sg.GaveUp)
+		fail, wait = fail || lost, wait || !lost
 	}
-	return true
+	return fail, wait
 }
 
 // needsSalvage reports whether a salvage can do anything for a stripe.
@@ -139,17 +177,14 @@ func (s *survey) needsSalvage(r *stripe.Record) bool {
 
 // salvage rebuilds a stripe's shards page by page, or else evacuates it.
 func (r *rebuilder) salvage(ctx context.Context, rec *stripe.Record) (err error) {
-	if r.stalled != nil && r.present(rec) < rec.Code.K {
+	if r.stalled != nil && !r.worthReading(rec) {
 		return r.stalled
 	}
-	remains, unanswered := r.gather(ctx, rec)
+	remains, silent, unanswered := r.gather(ctx, rec)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	result := &salvaged{certain: unanswered == nil}
-	for _, shards := range r.badPages {
-		result.hopeless = result.hopeless || len(shards) > rec.Code.M
-	}
+	result := &salvaged{silent: silent}
 	defer func() { result.digest, r.salvaged[rec.Name] = r.digest(rec), result }()
 
 	shards := make([][]byte, rec.Code.Shards())
@@ -175,26 +210,27 @@ func (r *rebuilder) salvage(ctx context.Context, rec *stripe.Record) (err error)
 		r.stripes = slices.DeleteFunc(r.stripes, func(x *stripe.Record) bool { return x == rec })
 		return nil
 	}
+	result.noteObstacles(rec, remains)
 	result.problem = cmp.Or(err, unanswered)
 	result.evacuated = result.problem == nil
 	return result.problem
 }
 
-// gather reads all pages of a stripe that any node can read. The error says that one did not
-// answer.
-func (r *rebuilder) gather(ctx context.Context, rec *stripe.Record) (remains *stripe.Remains, err error) {
-	remains, r.badPages = rec.NewRemains(shard.PageData), map[int]map[int]bool{}
+// gather reads all pages of a stripe that any node can read. The error says that the nodes with
+// the silent shards did not answer.
+func (r *rebuilder) gather(ctx context.Context, rec *stripe.Record) (remains *stripe.Remains, silent []int, err error) {
+	remains = rec.NewRemains(shard.PageData)
 	for i := range rec.Code.Shards() {
 		for _, node := range r.copies(rec, i) {
 			if remains.Has(i) {
 				break
 			}
 			if failed := r.gatherShard(ctx, rec, i, node, remains); failed != nil {
-				err = failed
+				silent, err = append(silent, i), failed
 			}
 		}
 	}
-	return remains, err
+	return remains, silent, err
 }
 
 func (r *rebuilder) gatherShard(ctx context.Context, rec *stripe.Record, index int, node state.NodeID, remains *stripe.Remains) error {
@@ -217,14 +253,7 @@ func (r *rebuilder) gatherShard(ctx context.Context, rec *stripe.Record, index i
 
 // gatherPieces reads the good pages of a range that has a bad one. dst is the range's buffer.
 func (r *rebuilder) gatherPieces(ctx context.Context, node state.NodeID, id shard.ID, off int, dst []byte, remains *stripe.Remains) error {
-	pieces := shard.Pieces(off, len(dst))
-	if pieces == nil { // it is one page
-		if r.badPages[off] == nil {
-			r.badPages[off] = map[int]bool{}
-		}
-		r.badPages[off][int(id.Index)] = true
-	}
-	for _, p := range pieces {
+	for _, p := range shard.Pieces(off, len(dst)) { // none if it is one page
 		piece := dst[p.Off-off:][:p.Len]
 		err := r.pg.rt.ReadShard(ctx, node, id, p.Off, piece)
 		if err == nil {

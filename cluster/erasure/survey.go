@@ -262,11 +262,15 @@ type Health struct {
 func (s *survey) addStripe(h *Health, r *stripe.Record) {
 	held, _ := s.count(r)
 	lacking := s.lacking(r)
-	switch abandoned := s.abandoned(r); {
-	case abandoned || s.ruined(r):
+	fail, wait := false, held < r.Code.K && !s.short(r)
+	if s.broken(r) {
+		fail, wait = s.reads(r)
+	}
+	switch {
+	case fail && !wait:
 		h.Lost++
 		stuck := func(g gap) bool { return g.node == s.successor(r, g.index) && !slices.Contains(s.fillable(r), g) }
-		if !abandoned && slices.ContainsFunc(s.gaps(r), stuck) {
+		if !s.abandoned(r) && slices.ContainsFunc(s.gaps(r), stuck) {
 			h.Unmovable++
 		}
 		if !s.exposed(r) {
@@ -275,10 +279,9 @@ func (s *survey) addStripe(h *Health, r *stripe.Record) {
 		h.Missing += r.Code.Shards() - held - len(lacking) // positions without a holder
 	case s.undecided(r):
 		h.Pending = true
-	case s.broken(r) || held < r.Code.K && !s.short(r):
-		h.Unreadable++
-		if result := s.salvaged[r.Name]; result != nil && result.hopeless && s.broken(r) {
-			h.Lost++ // some reads wait, and others fail
+	case wait:
+		if h.Unreadable++; fail {
+			h.Lost++
 		}
 	}
 	h.Spare = min(h.Spare, held-r.Code.K)

@@ -319,9 +319,7 @@ func (d *decoder) report(p shardPart) {
 	}
 }
 
-// undecodable explains a fetch that failed. The range is lost if more than M shards are corrupt
-// there. Shards that are missing or away may return, so they count only if a force came after the
-// stripe.
+// undecodable explains a fetch that failed.
 func (d *decoder) undecodable(r stripe.Range, failures []shardPart) error {
 	corrupt, absent, badPage, last := 0, 0, false, errors.New("holders do not answer")
 	for _, p := range failures {
@@ -337,7 +335,7 @@ func (d *decoder) undecodable(r stripe.Range, failures []shardPart) error {
 		}
 	}
 	verdict := errShardsAway
-	if m := d.rec.Code.M; corrupt > m || corrupt+absent > m && d.rec.Name.Term < d.sg.GaveUp {
+	if d.rec.Code.Lost(corrupt, absent, d.rec.Name.Term < d.sg.GaveUp) {
 		verdict = errStripeLost
 	}
 	err := fmt.Errorf("stripe %v (group %d): %w (%v)", d.rec.Name, d.g.id, verdict, last)

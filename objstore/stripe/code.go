@@ -33,6 +33,13 @@ type Code struct{ K, M int }
 // Shards is the number of shards in a stripe.
 func (c Code) Shards() int { return c.K + c.M }
 
+// Lost reports whether a page is beyond hope, so that its reads fail rather than wait (E7). It is
+// corrupt in some shards, and others are absent. Those may return, unless a forced recovery has
+// given them up. Reads and the status both decide by this function.
+func (c Code) Lost(corrupt, absent int, givenUp bool) bool {
+	return corrupt > c.M || givenUp && corrupt+absent > c.M
+}
+
 func (c Code) String() string { return fmt.Sprintf("%d:%d", c.K, c.M) }
 
 // Validate refuses a code that the format cannot hold. 1:0 is a single compressed copy.

@@ -75,3 +75,22 @@ func (m *Remains) Block(place int, dst []byte, crc uint32) (err error) {
 	}
 	return m.rec.Unpack(place, packed, dst, []uint32{crc})
 }
+
+// Lacking lists the shards that lack the first page at which a read of a block fails. It is empty
+// if all pages of the block can be decoded.
+func (m *Remains) Lacking(place int) []int {
+	for _, r := range m.rec.Ranges(place, 1) {
+		for _, parts := range m.pages[r.Off/m.page : (r.Off+r.Len-1)/m.page+1] {
+			var lacking []int
+			for shard, part := range parts {
+				if part == nil {
+					lacking = append(lacking, shard)
+				}
+			}
+			if parts[r.Shard] == nil && len(lacking) > m.rec.Code.M {
+				return lacking
+			}
+		}
+	}
+	return nil
+}

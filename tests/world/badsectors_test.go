@@ -387,6 +387,45 @@ func TestE7ReadableBlocksLeaveABrokenStripe(t *testing.T) {
 	}
 }
 
+// A page is corrupt in all shards, and then holders lose theirs. The status must say what the reads
+// of its blocks do: they fail for as long as more than M corrupt shards are left.
+func TestE7StatusAgreesWithReads(t *testing.T) {
+	for _, c := range []struct {
+		code       state.Coding
+		gone       int
+		fail, wait bool
+	}{
+		{shardCode21, 1, true, false},
+		{shardCode22, 1, true, false},
+		{shardCode22, 2, false, true},
+		{state.Coding{Data: 4, Parity: 1}, 2, true, true}, // some blocks also need a page beside the bad one
+	} {
+		t.Run(fmt.Sprintf("%d:%d without %d", c.code.Data, c.code.Parity, c.gone), func(t *testing.T) {
+			Run(t, Options{Nodes: c.code.Shards() + 1, Groups: 1}, func(t *testing.T, w *World) {
+				v := w.sectorVDI(c.code)
+				for i := range v.shards {
+					v.spoil(i, 3)
+				}
+				lost := v.unreadable(-1)
+				v.check() // the other blocks leave the stripe
+				for _, f := range v.shards[:c.gone] {
+					f.lose()
+				}
+				v.check()
+				st := v.awaitStatus("the stripe shows", func(st manage.Status) bool { return st.Shards != nil })
+				if st.Shards.Lost > 0 != c.fail || st.Shards.Unreadable > 0 != c.wait {
+					t.Errorf("the status is %q, with %+v", st.Text, st.Shards)
+				}
+				if c.wait {
+					v.force()
+				}
+				v.fails(lost)
+				v.reads(lost, "beside the bad page")
+			})
+		})
+	}
+}
+
 // The bad sector costs only its blocks, also when its node is drained.
 func TestE7BadSectorWithOneCopy(t *testing.T) {
 	Run(t, Options{Groups: 1}, func(t *testing.T, w *World) {
