@@ -238,6 +238,9 @@ func (p *planner) restoreCopies() {
 	if p.offer(nil, Op{Kind: Wait}) {
 		return
 	}
+	if p.offerToEndStall() {
+		return
+	}
 	if !started && len(drives) > 0 {
 		started = p.offer(nil, p.bringBack(absent)...)
 	}

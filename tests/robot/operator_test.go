@@ -10,6 +10,8 @@ import (
 
 const (
 	stepsMax = 20
+	// purchasesMax is how often one code's remedy may add nodes before it counts as useless.
+	purchasesMax = 4
 	// waitMax is how long the advice to wait may stay without any change in the findings.
 	waitMax = 100 * time.Second
 
@@ -22,6 +24,7 @@ const (
 func (r *robot) operate() {
 	var last string
 	since, calm := time.Now(), 0
+	r.purchases = map[health.Code]int{}
 	for ; calm < 2; time.Sleep(2 * time.Second) {
 		if r.contact() == nil { // no status says what to do
 			r.start(r.those(func(m *machine) bool { return !m.lost })[0])
@@ -142,6 +145,11 @@ func (r *robot) apply(m *machine, f health.Finding, remedy health.Remedy) (chang
 			}
 		}
 		return changed
+	}
+	if slices.ContainsFunc(remedy.Steps, func(op health.Op) bool { return op.Kind == health.AddNode }) {
+		if r.purchases[f.Code]++; r.purchases[f.Code] > purchasesMax {
+			r.fatalf("new nodes did not end %s, and its remedy is still: %s", f.Code, remedy.Text)
+		}
 	}
 	before := r.visit(time.Second)
 	refused := r.refused

@@ -82,6 +82,8 @@ type robot struct {
 	remedies int  // that have changed something
 	refused  bool // a step of one
 	steps    []string
+
+	purchases map[health.Code]int // remedies that have added nodes
 }
 
 func run(t *testing.T, seed uint64, f func(*robot)) {
