@@ -13,6 +13,9 @@ import (
 // gossipLag is how long gossip may still list a node that has died.
 const gossipLag = 30 * time.Second
 
+// leasesLostMax is how many recent leases a node may have lost, and still count as on its way back.
+const leasesLostMax = 2
+
 // Failure is the way in which a request to another node has failed.
 type Failure int
 
@@ -38,6 +41,8 @@ type Evidence struct {
 	Agreed bool
 	// Level is what its program supported when it was last met, or 0. Required is the cluster's.
 	Level, Required int
+	// LeasesLost is how often its lease has expired lately, unless a full drive explains that.
+	LeasesLost int
 }
 
 // Cause says why a node cannot be used. Package manage describes the fields.
@@ -68,6 +73,9 @@ func (e Evidence) Cause() *Cause {
 	case e.Level != 0 && e.Level < e.Required:
 		return &Cause{"level", fmt.Sprintf("the program there supports only level %d, and the cluster is at level %d", e.Level, e.Required),
 			"install the release that the other nodes run on " + e.Addr}
+	case e.Agreed && e.LeasesLost > leasesLostMax:
+		return &Cause{"lease", "its lease expires again and again",
+			"check the speed of the network to " + e.Addr + ", and that machine's load; it rejoins automatically"}
 	case e.Failure == NoFailure || e.Failure == Refused || e.Gossip == "" || e.Silent <= gossipLag:
 		return nil
 	case e.Gossip != e.Addr:

@@ -181,6 +181,8 @@ type Self struct {
 	Trash uint64 `json:"trash,omitempty"`
 	// addresses of nodes that it does without where it can, since they can't keep up
 	SlowNodes []string `json:"slowNodes,omitempty"`
+	// how often its lease has expired in the last five minutes, while it ran
+	LeasesLost int `json:"leasesLost,omitempty"`
 	// its drives that reads and primaries avoid
 	SlowDrives []SlowDrive `json:"slowDrives,omitempty"`
 	// how the pools are spread over its drives

@@ -42,6 +42,9 @@ func (s *Monitor) explain(n *manage.Node, err error) {
 	} else if !known.Up {
 		e.Silent = min(e.Now.Sub(known.Since), e.Now.Sub(self.Started))
 	}
+	if n.Self != nil && n.Self.NoRoom == nil {
+		e.LeasesLost = n.Self.LeasesLost
+	}
 	n.Cause = (*manage.Cause)(e.Cause())
 }
 

@@ -49,6 +49,7 @@ type joiner struct {
 	mapCurrent  time.Time              // since when a replacement has a current map; live's own
 	refused     atomic.Pointer[string] // says which node of another cluster was met
 	record      record                 // room for what the node keeps of itself
+	expiries    expiries
 }
 
 func newJoiner(n *Node) *joiner {

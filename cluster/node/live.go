@@ -97,6 +97,7 @@ func (j *joiner) liveOnce(refusedSince *time.Time) error {
 	case me.Inc == self.Inc && me.Ended:
 		j.log.Warn("this node's lease expired; rejoining with a new incarnation", "node", me.ID, "incarnation", fmt.Sprintf("%x", self.Inc),
 			"next", "check this node's network and load")
+		j.expiries.note(self.Inc)
 		j.service.holder.Drop()
 		return j.register()
 	}

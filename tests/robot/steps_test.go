@@ -152,7 +152,7 @@ func (r *robot) repairNode(m *machine, words string) (changed bool) {
 	switch {
 	case strings.HasPrefix(words, "free space"):
 		return m.emptyLog()
-	case strings.Contains(words, "firewalls"):
+	case strings.Contains(words, "firewalls"), strings.Contains(words, "the network"):
 		return r.repairNetwork()
 	case strings.Contains(words, "may have writes"): // the rescue has announced the loss
 		r.must(m.Rejoin(), "join the rescued cluster")
