@@ -5,10 +5,13 @@ use v5.36;
 use lib qw(lib t/stubs);
 use File::Temp qw(tempdir);
 use JSON::PP qw(encode_json);
+use List::Util qw(uniq);
+use POSIX ();
 use Test::More;
 
 use Fixture qw(refused $MiB $plugin);
 use Guest;
+use PVE::QemuServer;
 use PVE::QemuServer::Monitor;
 use PVE::Storage::Custom::Sheepdog::Cluster qw(ask run wait_until);
 
@@ -111,6 +114,45 @@ subtest 'start, snapshot, roll back' => sub {
     is_deeply([keys $plugin->volume_snapshot_info($scfg, 's', $disk)->%*], ['one'], 'listed');
     $plugin->volume_snapshot_delete($scfg, 's', $disk, 'one');
     refused(sub { activate($disk, 'one') }, qr/no snapshot/, 'deleted');
+};
+
+subtest 'a guest before machine version 10' => sub {
+    my ($old, $plugged, $efi) =
+        map { $plugin->alloc_image('s', $scfg, 110, 'raw', undef, 1024) } 1 .. 3;
+    like(activate($_), qr/\Anbd\+unix:/, 'other callers get a URI') for $plugged, $efi, $old;
+    my $server = $servers[-1];
+    my $guest = $guests->{110} = Guest->new('-S',
+        '-drive', PVE::QemuServer::print_drive_commandline_full($scfg, 's', $old),
+        '-drive', 'if=pflash,unit=0,format=raw,readonly=on,file.driver=null-co,file.size=131072',
+        '-drive', PVE::QemuServer::efi_drive($scfg, 's', $efi));
+    like(PVE::QemuServer::qemu_driveadd($guest, $scfg, 's', $plugged, 'more'), qr/OK/, 'hot plug');
+    my @nodes = grep { $_->{drv} eq 'nbd' } $guest->qmp('query-named-block-nodes')->@*;
+    is(scalar(grep { $_->{'node-name'} =~ /\Asheepdog-/ } @nodes), 3, 'all have our options');
+
+    kill('KILL', $server->pid);
+    eventually(sub { !$server->pid }) if !$ENV{TEST_SYSTEMD};
+    my $restarter = fork // die "fork: $!\n";
+    if (!$restarter) {
+        sleep(1);    # the write below finds no server
+        POSIX::_exit(eval { activate($old) if !$ENV{TEST_SYSTEMD}; 1 } ? 0 : 1);
+    }
+    ok($guest->io(write => 1), 'a write waits for a killed sheep-nbd');
+    waitpid($restarter, 0);
+
+    $plugin->volume_resize($scfg, 's', $old, 2 * $MiB, 1);
+    $guest->qmp('block_resize', device => 'disk', size => 2 * $MiB);
+    ok($guest->io(write => 2, '1M'), 'its disk grows while it runs');
+    undef $guest;
+    delete $guests->{110};
+    $plugin->free_image('s', $scfg, $_) for $old, $plugged, $efi;
+};
+
+subtest 'scratch volumes bypass the trash' => sub {
+    my @names = map { "vm-120-$_" } qw(disk-0 state-monday fleece-0 state-suspend-2027-01-04);
+    $plugin->free_image('s', $scfg, $plugin->alloc_image('s', $scfg, 120, 'raw', $_, 1024))
+        for @names;
+    my @trash = map { $_->{name} =~ /(vm-120-.*)/ } ask($scfg, 'vdi list', '--trash')->@*;
+    is_deeply([sort(uniq(@trash))], [@names[0, 1]], 'the others can be undeleted');
 };
 
 subtest 'template, linked clone' => sub {

@@ -18,7 +18,7 @@ use Time::Local qw(timegm_modern);
 use PVE::Storage::Custom::Sheepdog::Cluster
     qw(ask await_cluster flags is_serving sheep space token_digest wait_until);
 use PVE::Storage::Custom::Sheepdog::Device;
-use PVE::Storage::Custom::Sheepdog::Qemu qw(needs_file_name resize_online);
+use PVE::Storage::Custom::Sheepdog::Qemu qw(drive_name needs_file_name resize_online writes_drive);
 use PVE::Storage::Custom::Sheepdog::Server;
 use PVE::Storage::Custom::Sheepdog::Stream qw(check_stream receive_data receive_size send_stream);
 
@@ -33,6 +33,9 @@ use constant {
 our $LOCK_WAIT = 30;
 
 my $VOLNAME = qr/(vm|base)-(\d+)-[\w.-]+/a;
+
+# Volumes that Proxmox VE makes for one backup or one hibernation, and frees by itself.
+my $SCRATCH = qr/\Avm-\d+-(?:fleece-\d+|state-suspend-\d{4}-\d\d-\d\d)\z/a;
 
 push @PVE::Storage::Plugin::SHARED_STORAGE, 'sheepdog';
 
@@ -205,10 +208,20 @@ sub list_images($class, $storeid, $scfg, $vmid = undef, $vollist = undef, @) {
 # The paths of devices that path() returned before they were attached. activate_volume follows.
 my %promised;
 
+my sub nbd_options($storeid, $volname, $snap) {
+    return {
+        driver => 'nbd',
+        server => { type => 'unix', path => server($storeid, $volname, $snap)->path },
+        export => $volname,
+        'reconnect-delay' => RECONNECT_SECONDS,
+    };
+}
+
 sub path($class, $scfg, $volname, $storeid, $snap = undef, @) {
     my ($vmid, $device) = (owner($volname), device($storeid, $volname, $snap));
     $promised{ $device->path } = 1 if needs_file_name();
     my $path = $device->node || $promised{ $device->path } ? $device->path
+        : writes_drive() ? drive_name(nbd_options($storeid, $volname, $snap))
         : "nbd+unix:///$volname?socket=" . server($storeid, $volname, $snap)->path;
     return wantarray ? ($path, $vmid, 'images') : $path;
 }
@@ -217,12 +230,7 @@ sub qemu_blockdev_options($class, $scfg, $storeid, $volname, $machine = undef, $
     my @names = ($storeid, $volname, $options->{'snapshot-name'});
     my $device = device(@names);
     return { driver => 'host_device', filename => $device->path } if $device->node;
-    return {
-        driver => 'nbd',
-        server => { type => 'unix', path => server(@names)->path },
-        export => $volname,
-        'reconnect-delay' => RECONNECT_SECONDS,
-    };
+    return nbd_options(@names);
 }
 
 # Several hosts can copy a template at once, because it is served read-only.
@@ -356,9 +364,15 @@ sub alloc_image($class, $storeid, $scfg, $vmid, $format, $name, $kib, @) {
     return $name;
 }
 
-sub free_image($class, $storeid, $scfg, $volname, @) {
-    sheep($scfg, 'vdi delete', '-f', '--with-snapshots', vdi($scfg, $volname))
+my sub remove($scfg, $storeid, $volname, @options) {
+    sheep($scfg, 'vdi delete', '-f', '--with-snapshots', @options, vdi($scfg, $volname))
         if release($scfg, $storeid, $volname);
+    return;
+}
+
+# Scratch volumes bypass the trash, where they would push out disks that a person has deleted.
+sub free_image($class, $storeid, $scfg, $volname, @) {
+    remove($scfg, $storeid, $volname, $volname =~ $SCRATCH ? '--purge' : ());
     return undef;
 }
 

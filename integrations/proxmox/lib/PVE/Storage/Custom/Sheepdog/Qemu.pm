@@ -4,25 +4,48 @@ package PVE::Storage::Custom::Sheepdog::Qemu;
 
 use v5.36;
 
+use Digest::SHA qw(sha256_hex);
 use Exporter qw(import);
+use JSON::PP;
 use List::Util qw(any uniq);
 
 use PVE::Storage::Custom::Sheepdog::Cluster qw(wait_until);
 
-our @EXPORT_OK = qw(needs_file_name resize_online);
+our @EXPORT_OK = qw(drive_name needs_file_name resize_online writes_drive);
 
 our $DIR = '/run/qemu-server';    # has VMID.qmp for each running guest
 
-# Reports whether qemu-server is writing a -drive option for a live restore or a live import. There
-# it passes the path as file.file.filename, where QEMU accepts no URI. The storage API has no hint
-# for that, so the callers are inspected. Guests from machine version 10 on use -blockdev instead.
-sub needs_file_name() {
-    my %callers;
-    for (my $depth = 1; my $name = (caller($depth))[3]; $depth++) {
-        $callers{$1} = 1 if $name =~ /\APVE::QemuServer::(\w+)\z/;
+# Reports whether one of these functions of qemu-server is among the callers. The storage API has no
+# hint for what a path is needed. A lexical function has no package in its name.
+my sub called_by(@names) {
+    for (my $depth = 1; my $caller = (caller($depth))[3]; $depth++) {
+        return 1 if any { $caller =~ /\A(?:PVE::QemuServer::(?:\w+::)?)?$_\z/ } @names;
     }
-    return $callers{print_drive_commandline_full}
-        && ($callers{pbs_live_restore} || $callers{live_import_from_files});
+    return 0;
+}
+
+# Reports whether qemu-server is writing a -drive option. Guests from machine version 10 on use
+# -blockdev instead.
+sub writes_drive() {
+    return called_by(qw(print_drive_commandline_full print_ovmf_drive_commandlines));
+}
+
+# Reports whether that option is for a live restore or a live import. There qemu-server passes the
+# path as file.file.filename, where QEMU accepts no URI.
+sub needs_file_name() {
+    return called_by('print_drive_commandline_full')
+        && called_by(qw(pbs_live_restore live_import_from_files));
+}
+
+# Returns a value for file= of -drive that stands for these block options: a URI cannot carry a
+# reconnect delay. Commas are doubled, as -drive demands. The quotes are single ones, since
+# qemu-server puts the whole option between double ones for a hot plug.
+sub drive_name($options) {
+    state $count = 0;
+    my $unique = sha256_hex(join(' ', $options->{server}{path}, $$, time, $count++));
+    my $file = { %$options, 'node-name' => sprintf('sheepdog-%.20s', $unique) };
+    my $json = JSON::PP->new->canonical->encode({ driver => 'raw', file => $file });
+    return 'json:' . ($json =~ tr/"/'/r =~ s/,/,,/gr);
 }
 
 my sub monitor($vmid, @command) {
@@ -50,7 +73,8 @@ sub resize_online($server, $volname, $owner, $resize) {
     my ($vmid, @nodes) = find_guest($server->path, $owner)
         or die "volume '$volname' is in use, but no guest on this host reports it\n";
 
-    # QEMU names the nodes of -drive itself. They have no reconnect delay, and would fail requests.
+    # QEMU names a node itself if it got a URI, as from an older plugin. Such a node has no
+    # reconnect delay, and would fail requests.
     die "the guest cannot reconnect to '$volname': shut it down, then resize the disk\n"
         if any { /\A#/ } @nodes;
 
