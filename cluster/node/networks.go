@@ -1,6 +1,7 @@
 package node
 
 import (
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -16,6 +17,9 @@ import (
 // networksRetry is how often a missing peer address is looked for, and a failed proposal repeated.
 const networksRetry = time.Second
 
+// routesRetry is how often the kernel is asked again for a route that it lacked.
+const routesRetry = 10 * time.Second
+
 // networks keeps the node's peer addresses, in its port and in the cluster map, and tells
 // wire.Paths those of the other nodes.
 type networks struct {
@@ -27,10 +31,14 @@ type networks struct {
 	// saved is the drive's copy of the map. It stands in until the node is registered, because the
 	// node may need the peer addresses to reach raft.
 	saved *state.Map
+
+	// routed has the kernel's answers for pairs of an own and another peer address. A route that
+	// disappears is a fault of its path, so only the pairs without one are asked for again.
+	routed map[[2]netip.Addr]bool
 }
 
 func newNetworks(n *Node) *networks {
-	w := &networks{n: n}
+	w := &networks{n: n, routed: map[[2]netip.Addr]bool{}}
 	own := make([]PeerListen, len(n.cfg.PeerListen))
 	w.own.Store(&own)
 	if len(own) > 0 {
@@ -76,13 +84,25 @@ func (w *networks) listen() (complete bool) {
 }
 
 // bound returns the peer addresses on which the node listens.
-func (w *networks) bound() (ips []netip.Addr, addrs []string) {
-	for _, p := range *w.own.Load() {
-		if p.Fault == nil {
-			ips, addrs = append(ips, p.Addr.Addr()), append(addrs, p.Addr.String())
+func (w *networks) bound() (own []wire.OwnAddr, addrs []string) {
+	for i, p := range *w.own.Load() {
+		if ip := p.Addr.Addr(); p.Fault == nil {
+			reaches := func(to netip.Addr) bool { return w.n.cfg.PeerListen[i].Contains(to) || w.hasRoute(ip, to) }
+			own, addrs = append(own, wire.OwnAddr{Addr: ip, Reaches: reaches}), append(addrs, p.Addr.String())
 		}
 	}
-	return ips, addrs
+	return own, addrs
+}
+
+func (w *networks) hasRoute(own, to netip.Addr) bool {
+	if _, real := w.n.cfg.Net.(wire.TCP); !real {
+		return true // a simulated network has no routes
+	}
+	pair := [2]netip.Addr{own, to}
+	if _, known := w.routed[pair]; !known {
+		w.routed[pair] = wire.Routed(own, to)
+	}
+	return w.routed[pair]
 }
 
 // update passes the addresses in a map on to the paths. m is nil before raft has started.
@@ -104,8 +124,8 @@ func (w *networks) update(m *state.Map) {
 			nodes = append(nodes, wire.PathNode{UUID: o.UUID, Addr: o.Addr, PeerAddrs: o.PeerAddrs})
 		}
 	}
-	ips, _ := w.bound()
-	w.paths.Update(ips, nodes)
+	own, _ := w.bound()
+	w.paths.Update(own, nodes)
 }
 
 // run follows the map.
@@ -113,6 +133,7 @@ func (w *networks) run() {
 	n := w.n
 	sub := n.cons.Subscribe()
 	defer sub.Cancel()
+	var reroute <-chan time.Time
 	for warned := false; ; {
 		settled := w.listen()
 		m, self := n.Map(), n.Self()
@@ -130,9 +151,15 @@ func (w *networks) run() {
 		if !settled {
 			retry = beat.After(networksRetry)
 		}
+		if reroute == nil && slices.Contains(slices.Collect(maps.Values(w.routed)), false) {
+			reroute = beat.After(routesRetry)
+		}
 		select {
 		case <-sub.C:
 		case <-retry:
+		case <-reroute:
+			reroute = nil
+			maps.DeleteFunc(w.routed, func(_ [2]netip.Addr, routed bool) bool { return !routed })
 		case <-n.life.ctx.Done():
 			return
 		}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
@@ -65,13 +66,21 @@ type PeerListen struct {
 
 var errNoAddress = errors.New("this machine has no such address")
 
+// RegisteredAddrs lists the addresses that the node had in its cluster when it last ran.
+func (c *Config) RegisteredAddrs() []string {
+	if len(c.Dirs) == 0 {
+		return nil
+	}
+	return nodedir.RegisteredAddrs(c.Dirs[0], c.Store.FS)
+}
+
 // listenAsPeer listens on this machine's address in a subnet. The listener is nil if the node's
 // main one covers that address.
 func listenAsPeer(cfg *Config, subnet netip.Prefix) (addr netip.AddrPort, l net.Listener, err error) {
 	ip := subnet.Addr()
 	if !subnet.IsSingleIP() {
 		var found bool
-		if ip, found = wire.OwnAddress(subnet); !found || !state.UsablePeerAddr(ip) {
+		if ip, found = wire.OwnAddress(subnet, cfg.RegisteredAddrs); !found || !state.UsablePeerAddr(ip) {
 			return addr, nil, errNoAddress
 		}
 	}

@@ -42,3 +42,18 @@ func ParseSavedMap(b []byte) (*state.Map, time.Time, error) {
 	m, err := state.ReadMap(io.LimitReader(z, savedMapInflatedMax))
 	return m, at, err
 }
+
+// RegisteredAddrs lists the main and peer addresses (host:port) that the node of a first directory
+// last had in its cluster. It is empty if the directory does not tell.
+func RegisteredAddrs(dir string, fsys vfs.FS) []string {
+	id, err := ReadIdentity(dir, fsys)
+	if err != nil {
+		return nil
+	}
+	if m, _, err := ReadSavedMap(dir, fsys); err == nil {
+		if n := m.NodeByUUID(id.UUID); n != nil {
+			return append([]string{n.Addr}, n.PeerAddrs...)
+		}
+	}
+	return nil
+}

@@ -56,6 +56,13 @@ type PathNode struct {
 	PeerAddrs  []string // IP:port
 }
 
+// OwnAddr is one of this node's peer addresses.
+type OwnAddr struct {
+	netip.Addr
+	// Reaches reports whether the address is meant to reach another node's, of the same family.
+	Reaches func(netip.Addr) bool
+}
+
 // PathInfo describes one path to a node.
 type PathInfo struct {
 	Node     string // its main address
@@ -77,7 +84,7 @@ func NewPaths(cfg PathsConfig) *Paths {
 }
 
 // Update sets this node's peer addresses, and the other nodes. Paths that remain keep their states.
-func (ps *Paths) Update(own []netip.Addr, nodes []PathNode) {
+func (ps *Paths) Update(own []OwnAddr, nodes []PathNode) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	old := ps.routes
@@ -119,19 +126,25 @@ func (ps *Paths) abandon(r *route, next []*path) {
 	}
 }
 
-// pathsTo pairs each of this node's peer addresses with the most similar one of another node. The
-// main address comes last, unless it is a peer address too.
-func pathsTo(n PathNode, own []netip.Addr) (paths []*path) {
+// pathsTo pairs each of this node's peer addresses with the most similar one of another node that
+// it is meant to reach. The main address comes last, unless it is a peer address too.
+func pathsTo(n PathNode, own []OwnAddr) (paths []*path) {
 	var theirs []netip.Addr
 	for _, text := range n.PeerAddrs {
 		addr, _ := netip.ParseAddrPort(text)
 		theirs = append(theirs, addr.Addr())
 	}
+	suitors := map[netip.Addr][]netip.Addr{} // by the address of the other node that they chose
+	for _, o := range own {
+		reached := slices.DeleteFunc(slices.Clone(theirs), func(ip netip.Addr) bool { return sharedBits(o.Addr, ip) < 0 || !o.Reaches(ip) })
+		for _, ip := range reached {
+			if sharedBits(o.Addr, ip) == sharedBits(o.Addr, mostSimilar(reached, o.Addr)) {
+				suitors[ip] = append(suitors[ip], o.Addr)
+			}
+		}
+	}
 	for i, ip := range theirs {
-		mine := slices.DeleteFunc(slices.Clone(own), func(o netip.Addr) bool {
-			return sharedBits(o, ip) < 0 || sharedBits(o, ip) < sharedBits(o, mostSimilar(theirs, o))
-		})
-		if len(mine) > 0 {
+		if mine := suitors[ip]; len(mine) > 0 {
 			paths = append(paths, &path{from: mostSimilar(mine, ip).String(), to: n.PeerAddrs[i], state: PathUp})
 		}
 	}

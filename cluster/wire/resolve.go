@@ -48,15 +48,3 @@ func Unanswered(err error) bool {
 	var dns *net.DNSError
 	return errors.As(err, &dns) && !dns.IsNotFound
 }
-
-// OwnAddress returns this machine's first address in a subnet. The kernel lists an interface's
-// primary address before those that were added later, such as a floating one.
-func OwnAddress(subnet netip.Prefix) (_ netip.Addr, found bool) {
-	addrs, _ := net.InterfaceAddrs()
-	for _, a := range addrs {
-		if own, err := netip.ParsePrefix(a.String()); err == nil && subnet.Contains(own.Addr()) {
-			return own.Addr(), true
-		}
-	}
-	return netip.Addr{}, false
-}

@@ -117,10 +117,17 @@ func TestPathsPairAddresses(t *testing.T) {
 		{"fd00::1", "10.1.0.2:7", ">main"},
 		{"10.1.0.1 fd00::1", "[fd00::2]:7 10.1.0.2:7", "fd00::1>[fd00::2]:7 10.1.0.1>10.1.0.2:7 >main"},
 		{"10.0.0.1 10.1.0.1", "10.0.0.2:7 10.1.0.2:7", "10.0.0.1>main 10.1.0.1>10.1.0.2:7"},
+		// With a prefix length, an address reaches only its subnet: a cable for each pair of nodes.
+		{"10.8.12.2/30 10.8.23.1/30", "10.8.12.1:7 10.8.13.1:7", "10.8.12.2>10.8.12.1:7 >main"},
+		{"10.8.12.2/30", "10.8.13.1:7", ">main"},
 	} {
-		var own []netip.Addr
-		for _, ip := range strings.Fields(c.own) {
-			own = append(own, netip.MustParseAddr(ip))
+		var own []OwnAddr
+		for _, text := range strings.Fields(c.own) {
+			if !strings.Contains(text, "/") {
+				text += "/0"
+			}
+			subnet := netip.MustParsePrefix(text)
+			own = append(own, OwnAddr{subnet.Addr(), subnet.Contains})
 		}
 		var got []string
 		for _, p := range pathsTo(PathNode{Addr: "10.0.0.2:7", PeerAddrs: strings.Fields(c.theirs)}, own) {
@@ -153,7 +160,7 @@ func TestStrangerIsNotTakenForANode(t *testing.T) {
 			defer m.Close()
 		}
 		ps := NewPaths(PathsConfig{Net: n.Host("self")})
-		ps.Update([]netip.Addr{netip.MustParseAddr("10.1.0.1")}, []PathNode{{"node", "node:7", []string{"10.1.0.2:7"}}})
+		ps.Update([]OwnAddr{{netip.MustParseAddr("10.1.0.1"), netip.Addr.Is4}}, []PathNode{{"node", "node:7", []string{"10.1.0.2:7"}}})
 		nc, err := ps.Dial("node:7", time.Second)
 		if err != nil {
 			t.Fatal(err)

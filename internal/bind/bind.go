@@ -72,11 +72,12 @@ func Await(ctx context.Context, host string, log *slog.Logger) ([]netip.Addr, er
 }
 
 // InSubnet returns this machine's address in a subnet, and waits a while for one to appear.
-func InSubnet(ctx context.Context, subnet netip.Prefix, log *slog.Logger) (netip.Addr, error) {
+// wire.OwnAddress explains registered.
+func InSubnet(ctx context.Context, subnet netip.Prefix, registered func() []string, log *slog.Logger) (netip.Addr, error) {
 	ctx, cancel := context.WithTimeout(ctx, tryFor)
 	defer cancel()
 	for told := false; ; told = true {
-		if ip, found := wire.OwnAddress(subnet); found {
+		if ip, found := wire.OwnAddress(subnet, registered); found {
 			return ip, nil
 		}
 		if !told {

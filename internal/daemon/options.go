@@ -76,7 +76,7 @@ func (o *Options) resolve(ctx context.Context) (err error) {
 		return nil // the node refuses it, or has its own default
 	}
 	if subnet, err := netip.ParsePrefix(host); err == nil {
-		ip, err := bind.InSubnet(ctx, subnet, o.Node.Logger)
+		ip, err := bind.InSubnet(ctx, subnet, o.Node.RegisteredAddrs, o.Node.Logger)
 		if err != nil {
 			return fmt.Errorf("listen: %w", err)
 		}

@@ -29,6 +29,7 @@ func (e *examiner) networks() string {
 	case len(without) > 0:
 		e.found(warning, "restart each with --peer-listen", "replication with %s uses the clients' network, for lack of a peer address", list(without))
 	}
+	e.unpairedNodes()
 	for n, x := range e.examined {
 		addrs := map[string][]string{}
 		for _, addr := range slices.Sorted(maps.Keys(x.Interfaces)) {
@@ -42,6 +43,27 @@ func (e *examiner) networks() string {
 		}
 	}
 	return "all nodes have a peer address"
+}
+
+// unpairedNodes notes the nodes whose peer addresses are not meant to reach those of another.
+func (e *examiner) unpairedNodes() {
+	for i := range e.Nodes {
+		n := &e.Nodes[i]
+		if n.Self == nil || n.Self.Networks == nil || len(n.PeerAddresses()) == 0 {
+			continue
+		}
+		var apart []string
+		for k := range e.Nodes {
+			o := &e.Nodes[k]
+			if k != i && len(o.PeerAddresses()) > 0 && !slices.ContainsFunc(n.Self.Networks.Paths, func(p manage.Path) bool { return p.Node == o.Addr() }) {
+				apart = append(apart, o.Label())
+			}
+		}
+		if len(apart) > 0 {
+			e.found(note, "if that is not intended, add a route, or correct --peer-listen",
+				"%s replicates with %s over the clients' network: no subnet or route connects their peer addresses", n.Label(), list(apart))
+		}
+	}
 }
 
 // networkOf names the network that a probe has crossed, as the start of a phrase. It is empty for

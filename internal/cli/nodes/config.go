@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/textfile"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
@@ -60,9 +61,10 @@ func addresses(vars map[string]string) Config {
 	if listen == "" {
 		return Config{Own: Loopback}
 	}
+	dir, _, _ := strings.Cut(cmp.Or(vars["SHEEP_DIRS"], defaultDir), ",")
 	host, port := hostPort(listen)
 	if subnet, err := netip.ParsePrefix(host); err == nil {
-		if ip, found := wire.OwnAddress(subnet); found {
+		if ip, found := wire.OwnAddress(subnet, func() []string { return nodedir.RegisteredAddrs(dir, nil) }); found {
 			host = ip.String()
 		} else {
 			host = ""
@@ -76,7 +78,6 @@ func addresses(vars map[string]string) Config {
 		peer, _ := hostPort(gossip)
 		peers = append(peers, net.JoinHostPort(peer, port))
 	}
-	dir, _, _ := strings.Cut(cmp.Or(vars["SHEEP_DIRS"], defaultDir), ",")
 	return Config{Own: net.JoinHostPort(host, port), Peers: strings.Join(peers, ","), Dir: dir}
 }
 
