@@ -60,6 +60,7 @@ func (v *View) counted() *View {
 	} else {
 		v.findFullDrives()
 	}
+	v.keepQuotas()
 	slices.SortStableFunc(v.Findings, func(a, b Finding) int {
 		return cmp.Or(cmp.Compare(b.Severity.Rank(), a.Severity.Rank()), cmp.Compare(order[a.Code], order[b.Code]),
 			cmp.Compare(a.Subject.Node, b.Subject.Node), cmp.Compare(a.Subject.Name, b.Subject.Name))

@@ -3,6 +3,7 @@ package health
 import (
 	"fmt"
 	"math/bits"
+	"slices"
 	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -26,6 +27,20 @@ func tenantFindings(m *state.Map) (list []Finding) {
 		}
 	}
 	return list
+}
+
+// keepQuotas withdraws the advice to raise a quota while the cluster is short of space: the tenant
+// would take what the others' guests need.
+func (v *View) keepQuotas() {
+	short := slices.ContainsFunc(v.Findings, func(f Finding) bool {
+		return f.Code == DriveFull || f.Code == DriveNearFull || f.Code == NoSpaceToCopy || f.Code == SpaceLow
+	})
+	for i := range v.Findings {
+		if f := &v.Findings[i]; short && f.Code == QuotaNear {
+			f.Remedies = Advice("have it delete what it does not need, and do not raise its quota while space is short; " +
+				"`sheep vdi list` shows what its VDIs and snapshots hold")
+		}
+	}
 }
 
 // largerLimit suggests a round limit of which less than four fifths would be in use.
