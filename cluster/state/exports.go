@@ -103,12 +103,13 @@ func (m *Map) Export(uuid string) *Export {
 	return nil
 }
 
-// ExportByNQN finds an export by the name of its first subsystem; nil if there is none.
-//
-// Deprecated: GrantOf also knows the names of later incarnations.
+// ExportByNQN finds an export by the name of its first subsystem, or of one that a host has now;
+// nil if there is none.
 func (m *Map) ExportByNQN(nqn string) *Export {
-	if uuid, ok := strings.CutPrefix(nqn, nqnOfUUID); ok {
-		return m.Export(uuid)
+	for _, x := range m.exportsLike(nqn) {
+		if x.NQN() == nqn || slices.ContainsFunc(x.Hosts, func(h ExportHost) bool { return x.NQNFor(&h) == nqn }) {
+			return x
+		}
 	}
 	return nil
 }

@@ -101,17 +101,23 @@ func (x *Export) NQNFor(h *ExportHost) string { return nqnOfUUID + x.UUIDFor(h) 
 // GrantOf finds the grant, also a revoked one, under which a host knows a subsystem by this name.
 // Both results are nil if there is none.
 func (m *Map) GrantOf(subsystem, host string) (*Export, *ExportHost) {
-	uuid, ok := strings.CutPrefix(subsystem, nqnOfUUID)
-	if !ok || len(uuid) < uuidStem {
-		return nil, nil
-	}
-	stem := uuid[:uuidStem]
-	for i, _ := m.exportAt(stem); i < len(m.Exports) && strings.HasPrefix(m.Exports[i].UUID, stem); i++ {
-		if h := m.Exports[i].Host(host); h != nil && m.Exports[i].UUIDFor(h) == uuid {
-			return m.Exports[i], h
+	for _, x := range m.exportsLike(subsystem) {
+		if h := x.Host(host); h != nil && x.NQNFor(h) == subsystem {
+			return x, h
 		}
 	}
 	return nil, nil
+}
+
+// exportsLike are the exports of which a subsystem may be an incarnation.
+func (m *Map) exportsLike(subsystem string) []*Export {
+	uuid, ok := strings.CutPrefix(subsystem, nqnOfUUID)
+	if !ok || len(uuid) < uuidStem {
+		return nil
+	}
+	first, _ := m.exportAt(uuid[:uuidStem])
+	end, _ := m.exportAt(uuid[:uuidStem] + "g") // after all hexadecimal digits
+	return m.Exports[first:end]
 }
 
 // grantKey stands for a host in VDI.Grants, which users see who may not know its name.

@@ -32,7 +32,7 @@ func (c *portalCluster) granted(host string) string {
 	c.t.Helper()
 	c.do(c.grant("db", host))
 	name := c.export().NQNFor(c.export().Host(host))
-	if x, _ := c.m.GrantOf(name, host); x != c.export() {
+	if x, _ := c.m.GrantOf(name, host); x != c.export() || c.m.ExportByNQN(name) != x {
 		c.t.Fatalf("%s is not found", name)
 	}
 	return name

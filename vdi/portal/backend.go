@@ -1,7 +1,6 @@
 package portal
 
 import (
-	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -157,8 +156,7 @@ func (p *Portal) record(e audit.Entry, remote net.Addr, subsystem, host string) 
 		e.User = "nobody"
 	}
 	m := p.cfg.Node.Map()
-	x, _ := m.GrantOf(subsystem, host)
-	if x = cmp.Or(x, m.Export(subsystem[strings.LastIndexByte(subsystem, ':')+1:])); x != nil {
+	if x := m.ExportByNQN(subsystem); x != nil {
 		e.VDIs = []string{m.VDI(x.Vid).Address()}
 	}
 	p.cfg.Record(e)
