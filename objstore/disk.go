@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"sync/atomic"
 	"time"
 )
@@ -13,7 +14,7 @@ import (
 //	replaying ──▶ settling ──▶ open ──▶ closing ──▶ closed
 //	    └────────────┴──────────┴──────────┴──────▶ failed
 //
-// Closed and failed are for good. A disk that is open may also be
+// Closed and failed are final for a Store; its directory may be opened again (release.go). A disk that is open may also be
 //
 //	late       a call to it has not come back for long (watch.go)
 //	waiting    writes find no room in files that have their space (room.go)
@@ -24,11 +25,12 @@ type disk struct {
 	log   *slog.Logger
 	watch *watch
 
-	phase    atomic.Uint32         // a diskPhase
-	ending   atomic.Pointer[error] // why it takes no more calls; nil: it does
-	ended    chan struct{}         // closed with that
-	onFail   func(error)           // wakes those who wait for the disk
-	waiting  atomic.Int64          // since when writes wait for room, UnixNano; 0: none does
+	phase    atomic.Uint32             // a diskPhase
+	ending   atomic.Pointer[error]     // why it takes no more calls; nil: it does
+	ended    chan struct{}             // closed with that
+	onFail   func(error)               // wakes those who wait for the disk
+	waiting  atomic.Int64              // since when writes wait for room, UnixNano; 0: none does
+	shortage atomic.Pointer[time.Time] // when one was logged last
 	stuck    atomic.Bool
 	nearFull atomic.Bool
 	full     atomic.Bool
@@ -59,7 +61,13 @@ func (d *disk) err() error {
 	return nil
 }
 
-var errHang = errors.New("no answer in time")
+// errHang is a vfs.Timeout.
+var errHang error = hangError{}
+
+type hangError struct{}
+
+func (hangError) Error() string { return "no answer in time" }
+func (hangError) Unwrap() error { return os.ErrDeadlineExceeded }
 
 // fail ends the disk: a write or a sync that failed is never tried again as
 // if it might succeed. It returns the error that every call fails with from then on.
@@ -69,7 +77,7 @@ func (d *disk) fail(what string, cause error) error {
 		err = cause
 	}
 	if d.end(err) {
-		d.log.Error("drive failed", "dir", d.dir, "doing", what, "error", cause, "next", "replace the drive")
+		d.log.Error("drive failed", "dir", d.dir, "doing", what, "error", cause, "next", "check this drive: `sheep node disk list`, `dmesg`")
 		go d.onFail(err)
 	}
 	return d.err()
@@ -82,6 +90,7 @@ func (d *disk) close() { d.end(ErrClosed) }
 func (d *disk) end(err error) bool {
 	first := d.ending.CompareAndSwap(nil, &err)
 	if first {
+		d.watch.failed.Store(!errors.Is(err, ErrClosed))
 		close(d.ended)
 	}
 	return first

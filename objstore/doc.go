@@ -53,7 +53,8 @@
 //   - After a crash a group is at a prefix of its entries, which holds all
 //     that was synced.
 //   - Every block is checked when it is read, wherever it lies.
-//   - A sync or a write that failed (but for want of space) ends the disk.
+//   - A sync or a write that failed (but for want of space or memory) ends the disk. It may be
+//     opened again when no call to it is open any more (trouble.go, release.go).
 //
 // # Locks
 //

@@ -360,8 +360,8 @@ func TestFullDisk(t *testing.T) {
 }
 
 // TestHangs lets a call of each kind never come back. The disk is ended in bounded time, whoever
-// uses it gets an error by then, and what comes back after all, before or after the next process
-// has opened the disk, changes nothing of what counts.
+// uses it gets an error by then. The disk cannot be opened again before the call has come back
+// (rule 33), and that changes nothing of what counts.
 func TestHangs(t *testing.T) {
 	for _, op := range faultOps {
 		t.Run(op, func(t *testing.T) {
@@ -434,17 +434,15 @@ func hangAt(t *testing.T, op string, k int) bool {
 	if running() {
 		abandonStore(w.s)
 	}
-	before := k%2 == 0
-	if before { // it comes back, and then the next process opens the disk
-		close(release)
-		synctest.Wait()
+	if hung.Load() && !slices.Contains([]string{"statfs", "open", "size", "read", "lock"}, op) { // these also come before the lock
+		if _, err := Open(w.cfg); !errors.Is(err, ErrLocked) {
+			t.Fatalf("call %d: open while it hangs: %v", k, err)
+		}
 	}
+	close(release)
+	synctest.Wait()
 	if err := w.reopen(); err != nil {
 		t.Fatalf("call %d: reopen: %v", k, err)
-	}
-	if !before {
-		close(release)
-		synctest.Wait()
 	}
 	if err := w.compare(); err != nil {
 		t.Errorf("call %d: %v", k, err)

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
-	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
@@ -160,25 +159,25 @@ func (s *Store) lookUp(what string, do func() error) (err error) {
 		if err = do(); err == nil {
 			return nil
 		}
-		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOMEM) {
+		if errors.Is(err, fs.ErrNotExist) {
 			break
 		}
-		if isShortage(err) {
-			s.closeSome() // that may do for this one
-			continue
+		if !vfs.Shortage(err) {
+			s.counters.readErrors.Add(1)
 		}
-		s.counters.readErrors.Add(1)
 	}
-	if errors.Is(err, fs.ErrNotExist) || isShortage(err) || s.disk.phase.Load() == diskReplaying {
+	if errors.Is(err, fs.ErrNotExist) || vfs.Shortage(err) || s.disk.phase.Load() == diskReplaying {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	return s.disk.fail(what, err)
 }
 
-// isShortage says that an error is of this process or machine, which has too little of something,
-// not of the disk.
-func isShortage(err error) bool {
-	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM)
+// forgetIfReplaying drops a file that may have unsynced writes from the page cache. A process whose
+// sync failed may have died before it could do that (rule 33).
+func (s *Store) forgetIfReplaying(f vfs.File) {
+	if s.disk.phase.Load() == diskReplaying && s.disk.watch.store != nil {
+		_ = f.Forget(0, 0)
+	}
 }
 
 // openFile opens the object's file and checks its header, unless that was done before. The check
@@ -189,6 +188,7 @@ func (s *Store) openFile(o *object, birth uint64, checked bool) (*objFile, error
 	if err := s.lookUp("open object "+o.key.String(), func() (err error) { f, err = s.fs.Open(s.objectName(o)); return }); err != nil {
 		return nil, err
 	}
+	s.forgetIfReplaying(f)
 	if checked {
 		return newObjFile(f, o), nil
 	}
@@ -208,6 +208,10 @@ func (s *Store) openFile(o *object, birth uint64, checked bool) (*objFile, error
 		if err == nil || err == io.EOF {
 			break
 		}
+	}
+	if err != nil && s.Err() != nil {
+		f.Close()
+		return nil, s.Err()
 	}
 	if err != nil {
 		s.counters.readErrors.Add(1)
@@ -313,11 +317,10 @@ func (s *Store) missingDirs() int64 {
 // or memory.
 func (s *Store) writeError(what string, err error) error {
 	switch {
-	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
+	case vfs.NoRoom(err):
 		s.noteFull()
 		return fmt.Errorf("%s: %w", what, err)
-	case isShortage(err):
-		s.closeSome() // for who tries again
+	case vfs.Shortage(err):
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	return s.disk.fail(what, err)
@@ -379,6 +382,9 @@ func (s *Store) dropOpen(f *objFile) {
 	c := s.files
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if f.at >= len(c.clock) || c.clock[f.at] != f { // the store was closed
+		return
+	}
 	last := c.clock[len(c.clock)-1]
 	c.clock[f.at], last.at = last, f.at
 	c.clock = c.clock[:len(c.clock)-1]

@@ -771,7 +771,7 @@ func TestEndedDiskIsLetGo(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if n := f.(*watchedFile).users; n != 0 {
+	if n := s.disk.watch.busy.Load(); n != 0 {
 		t.Errorf("%d calls under way", n)
 	}
 }

@@ -146,6 +146,9 @@ func (s *Store) readCells(o *object, birth uint64, at tablePlace, key tableKey) 
 	defer placeBuffers.Put(buf)
 	b := buf[:tableUsed]
 	if err := readRetrying(f.f.ReadAt, b, tableSlot(at.chunk, at.side)); err != nil {
+		if failed := s.Err(); failed != nil {
+			return nil, failed
+		}
 		s.tableUnreadable(o, err)
 		return nil, nil
 	}

@@ -37,7 +37,9 @@ func (s *Store) loadLayers(o *object) (err error) {
 	if !indexed {
 		var keys []tableKey
 		t, keys, err = s.readTables(o, want, birth, false)
-		damaged = t == nil || sumOf(keys) != sum
+		if damaged = t == nil || sumOf(keys) != sum; damaged && err == nil {
+			err = s.Err() // a drive that reads nothing has lost no table
+		}
 	}
 	o.g.mu.Lock()
 	if err != nil || o.g.objects[o.key] != o || o.t != nil || o.checkpoint != want {

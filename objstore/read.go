@@ -384,6 +384,9 @@ func (p *piece) encodedError(i int) error {
 }
 
 func (p *piece) blockError(i int, err error) error {
+	if failed := p.g.s.Err(); failed != nil { // that says nothing of the block
+		return failed
+	}
 	if !errors.Is(err, ErrMarkedBad) {
 		p.g.s.counters.badBlocks.Add(1)
 	}

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io/fs"
 	"path/filepath"
+
+	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
 // scrubStore reads what the store and its user begin with, and writes it anew where it has rotted:
@@ -27,7 +29,7 @@ func (s *Store) scrubStore() {
 func (s *Store) scrubNamed(name string, value []byte) {
 	path := filepath.Join(s.cfg.Dir, name)
 	b, err := readNamed(s.fs, path)
-	if err == nil && bytes.Equal(b, value) || s.Err() != nil || isShortage(err) {
+	if err == nil && bytes.Equal(b, value) || s.Err() != nil || vfs.Shortage(err) {
 		return
 	}
 	s.mended(name)
@@ -56,5 +58,5 @@ func (s *Store) catalogRotten() bool {
 	}
 	defer f.Close()
 	_, end, err := readCatalog(f)
-	return err != nil && !isShortage(err) || end != s.checkpoints.catalog.end
+	return err != nil && !vfs.Shortage(err) || end != s.checkpoints.catalog.end
 }

@@ -45,9 +45,4 @@ func (d shardDrive) ListFailed(err error) {
 	}
 }
 
-func (d shardDrive) SyncFailed(what string, err error) error {
-	if isShortage(err) { // the folder could not be opened, so no sync was tried
-		return d.s.writeError(what, err)
-	}
-	return d.s.disk.fail(what, err)
-}
+func (d shardDrive) SyncFailed(what string, err error) error { return d.s.disk.fail(what, err) }

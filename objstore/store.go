@@ -1,6 +1,7 @@
 package objstore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/objstore/shard"
@@ -40,6 +42,7 @@ type Store struct {
 	scrub       scrubber
 	shards      *shard.Dir
 
+	opened     atomic.Bool  // Open has succeeded
 	annexes    atomic.Bool  // the directory may have the formats of annexLevel
 	patchBytes atomic.Int64 // memory of all patches
 
@@ -74,7 +77,8 @@ func (s *Store) create() error {
 	if err != nil {
 		return err
 	}
-	defer lock.Close()
+	s.lock = lock
+	defer s.closeFiles()
 	name := filepath.Join(s.cfg.Dir, "identity")
 	if f, err := s.fs.Open(name); err == nil {
 		f.Close()
@@ -112,10 +116,10 @@ const journalSegsMin = 2
 
 func (s *Store) takeLock() (io.Closer, error) {
 	lock, err := s.fs.Lock(filepath.Join(s.cfg.Dir, "lock"))
-	if err != nil {
+	if errors.Is(err, syscall.EWOULDBLOCK) {
 		return nil, fmt.Errorf("%w: %v", ErrLocked, err)
 	}
-	return lock, nil
+	return lock, err
 }
 
 // probeXattr refuses file systems on which objects could not say what they
@@ -139,15 +143,16 @@ func Open(cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.lock, err = s.takeLock(); err != nil {
-		s.disk.watch.close()
-		return nil, fmt.Errorf("open store %s: %w", cfg.Dir, err)
+	if s.lock, err = s.takeLock(); err == nil {
+		s.disk.watch.store = s
+		err = s.open()
 	}
-	if err := s.open(); err != nil {
+	if err = cmp.Or(s.Err(), err); err != nil {
 		s.disk.watch.close()
 		s.closeFiles()
 		return nil, fmt.Errorf("open store %s: %w", cfg.Dir, err)
 	}
+	s.opened.Store(true)
 	s.shareFiles(1)
 	s.cfg.Memory.join(1)
 	s.wg.Add(5)
@@ -177,6 +182,7 @@ func begin(cfg Config) (*Store, error) {
 	}
 	if err != nil {
 		s.disk.watch.close()
+		s.closeFiles()
 		return nil, err
 	}
 	return s, nil
@@ -265,8 +271,8 @@ func (s *Store) wakeAll(err error) {
 	s.answer(err)
 }
 
-// Close syncs, checkpoints and stops. No other call may be under way. The
-// error is the disk's; what it says was flushed before stays so.
+// Close syncs, checkpoints and stops. No other call may be under way, unless the disk has failed.
+// The error is the disk's; what it says was flushed before stays so.
 func (s *Store) Close() error {
 	if s.disk.phase.Swap(diskClosing) == diskClosing {
 		return nil
@@ -287,27 +293,4 @@ func (s *Store) Close() error {
 	s.shareFiles(-1)
 	s.cfg.Memory.join(-1)
 	return err
-}
-
-// closeFiles closes all files, and then unlocks the directory. It stays locked while a write is in
-// flight: a store that opened it would take that write for durable, or be overwritten by it.
-func (s *Store) closeFiles() {
-	defer s.writes.close(func() { s.lock.Close() })
-	s.shards.Close()
-	s.files.mu.Lock() // somebody may ask for metrics
-	for _, f := range s.files.clock {
-		f.f.Close()
-	}
-	s.files.clock = nil
-	s.files.mu.Unlock()
-	if s.checkpoints.catalog.f != nil {
-		s.checkpoints.catalog.f.Close()
-	}
-	if s.journal != nil {
-		for i := range s.journal.segs {
-			if seg := s.journal.segs[i].Load(); seg != nil {
-				seg.f.Close()
-			}
-		}
-	}
 }

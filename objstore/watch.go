@@ -18,9 +18,9 @@ import (
 //
 // A call that hangs holds its caller, unless calls are detached (Store.Detach). Then each is made
 // by a goroutine of its own, and its caller goes on with an error when the disk ends. If the call
-// comes back after all, it changes nothing that is served: the disk has ended for this process, and
-// the next one looks at it as after a crash. The call keeps its buffer. So a late read fills memory
-// that nobody looks at, and a late write goes to a place that no entry names.
+// comes back after all, it changes nothing that is served: the Store has ended, and the next one
+// opens only after the call has returned (release.go). The call keeps its buffer. So a late read
+// fills memory that nobody looks at, and a late write goes to a place that no entry names.
 
 const (
 	watchTicks = 20 // of which HangTimeout has
@@ -67,7 +67,7 @@ type watchSlot struct {
 	since atomic.Int64 // tick it began at; 0: free
 	call  atomic.Uint32
 	name  atomic.Pointer[string]
-	busy  *atomic.Int32 // watch.busy, if this call counts there
+	busy  *watch // if this call counts in its busy
 }
 
 // watch is the watcher of one store.
@@ -75,20 +75,26 @@ type watch struct {
 	d        *disk
 	limit    time.Duration // Config.HangTimeout
 	mayEnd   func() bool
+	store    *Store // nil: it is only inspected or created, and errors are not judged
 	detached atomic.Bool
+	failed   atomic.Bool // the disk has: no call is made any more
 	tick     atomic.Int64
 	next     atomic.Uint32
 	late     atomic.Int64 // ticks that the oldest late call is there; 0: none is late
 	busy     atomic.Int32 // calls in progress, except for reads from the page cache
 	hits     atomic.Int32 // reads from the page cache since the last miss, up to hitsTrusted
 	slots    [watchSlots]watchSlot
+	overflow watchSlot     // of the calls that find no slot
+	idle     chan struct{} // signalled when the last call to a failed disk returns
+	open     openFiles
 	stop     chan struct{}
 	stopped  sync.Once
 	timers   driveTimers
 }
 
 func newWatch(d *disk, cfg *Config) *watch {
-	w := &watch{d: d, limit: cfg.HangTimeout, mayEnd: cfg.MayEnd, stop: make(chan struct{})}
+	w := &watch{d: d, limit: cfg.HangTimeout, mayEnd: cfg.MayEnd, stop: make(chan struct{}), idle: make(chan struct{}, 1)}
+	w.overflow.busy = w
 	w.detached.Store(cfg.Detached)
 	w.tick.Store(1)
 	return w
@@ -165,21 +171,36 @@ func (w *watch) enter(c diskCall, name *string) *watchSlot {
 			s.call.Store(uint32(c))
 			s.name.Store(name)
 			if s.busy = nil; c != callReadCached {
-				s.busy = &w.busy
+				s.busy = w
 				w.busy.Add(1)
 			}
 			return s
 		}
 	}
-	return nil
+	w.busy.Add(1)
+	return &w.overflow
+}
+
+// inPlace is enter for a call that its caller makes itself. It returns nil if the call has to go
+// through doOnce. The call is counted first, so awaitCalls cannot miss it.
+func (w *watch) inPlace(c diskCall, name *string) *watchSlot {
+	if w.detached.Load() {
+		return nil
+	}
+	s := w.enter(c, name)
+	if w.failed.Load() {
+		s.leave()
+		return nil
+	}
+	return s
 }
 
 func (s *watchSlot) leave() {
 	if s == nil {
 		return
 	}
-	if s.busy != nil {
-		s.busy.Add(-1)
+	if w := s.busy; w != nil && w.busy.Add(-1) == 0 && w.failed.Load() {
+		poke(w.idle)
 	}
 	s.since.Store(0)
 }
@@ -190,30 +211,40 @@ func (w *watch) do(c diskCall, name string, f func() error) error {
 	return err
 }
 
-// notCalled is the error of a call that was not made, since the disk has ended.
-type notCalled struct{ error }
-
-func (e notCalled) Unwrap() error { return e.error }
-
 // doFor makes a call that returns something; undo takes back what comes when nobody waits for it
 // any more.
 func doFor[T any](w *watch, c diskCall, name *string, f func() (T, error), undo func(T)) (T, error) {
-	if !w.detached.Load() {
-		defer w.enter(c, name).leave()
+	for try := 0; ; try++ {
+		v, err := doOnce(w, c, name, f, undo)
+		again := false
+		if err != nil {
+			again, err = w.judge(c, *name, err, try)
+		}
+		if !again {
+			return v, err
+		}
+	}
+}
+
+// doOnce is one attempt of doFor.
+func doOnce[T any](w *watch, c diskCall, name *string, f func() (T, error), undo func(T)) (T, error) {
+	if s := w.inPlace(c, name); s != nil {
+		defer s.leave()
 		return f()
 	}
 	type answer struct {
 		v   T
 		err error
 	}
-	if err := w.d.err(); err != nil && c != callClose && !errors.Is(err, ErrClosed) {
+	slot := w.enter(c, name)
+	if w.failed.Load() {
+		slot.leave()
 		var none T
-		return none, notCalled{err}
+		return none, w.d.err()
 	}
 	done := make(chan answer, 1)
 	var gone atomic.Bool
 	go func() {
-		slot := w.enter(c, name)
 		v, err := f()
 		slot.leave()
 		done <- answer{v, err}

@@ -1,10 +1,8 @@
 package objstore
 
 import (
-	"errors"
 	"io"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
@@ -33,7 +31,19 @@ func (f watchedFS) file(c diskCall, name string, open func() (vfs.File, error)) 
 	if err != nil {
 		return nil, err
 	}
-	return &watchedFile{File: h, w: f.w, name: name}, nil
+	file := &watchedFile{File: h, w: f.w, name: name}
+	f.w.open.add(descriptor{file})
+	return file, nil
+}
+
+// descriptor closes a file at once.
+type descriptor struct{ h *watchedFile }
+
+func (d descriptor) Close() error {
+	if d.h.w.failed.Load() {
+		d.h.File.Forget(0, 0)
+	}
+	return d.h.File.Close()
 }
 
 func (f watchedFS) Link(file vfs.File, name string) error {
@@ -64,14 +74,15 @@ func (f watchedFS) ReadDir(name string) (names []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+	f.w.open.add(dir)
 	for err == nil {
 		var piece []string
 		piece, err = doFor(f.w, callReadDir, &name, dir.Next, nil)
 		names = append(names, piece...)
 	}
 	// A detached call may outlive the drive, and needs its descriptor until it returns.
-	if ended := f.w.d.err(); ended == nil || !f.w.detached.Load() || errors.Is(ended, ErrClosed) {
-		dir.Close()
+	if !f.w.failed.Load() {
+		f.w.open.close(dir)
 	}
 	if err != io.EOF {
 		return nil, err
@@ -86,12 +97,23 @@ func (f watchedFS) Stamp(dir string) (uint64, error) {
 }
 
 func (f watchedFS) SyncDir(name string) error {
-	return f.w.do(callSyncDir, name, func() error { return f.FS.SyncDir(name) })
+	return f.w.do(callSyncDir, name, func() error { return f.orByLock(f.FS.SyncDir(name)) })
 }
 
 func (f watchedFS) SyncFS(name string) error {
 	defer f.w.timers.syncs.done(time.Now(), nil)
-	return f.w.do(callSyncFS, name, func() error { return f.FS.SyncFS(name) })
+	return f.w.do(callSyncFS, name, func() error { return f.orByLock(f.FS.SyncFS(name)) })
+}
+
+// orByLock syncs the whole file system through the store's lock if a directory could not be opened.
+// Waiting might not help: written files stay open until they are synced.
+func (f watchedFS) orByLock(err error) error {
+	if s := f.w.store; s != nil && vfs.Shortage(err) {
+		if lock, ok := s.lock.(vfs.FSSyncer); ok {
+			return lock.SyncFS()
+		}
+	}
+	return err
 }
 
 func (f watchedFS) Statfs(name string) (vfs.Stat, error) {
@@ -107,11 +129,6 @@ type watchedFile struct {
 	vfs.File
 	w    *watch
 	name string
-
-	mu sync.Mutex // guards what follows
-	// detached calls under way: the descriptor stays theirs until the last has come back
-	users  int
-	closed bool
 }
 
 // do makes a call on the file.
@@ -121,42 +138,16 @@ func (h *watchedFile) do(c diskCall, f func() error) error {
 }
 
 func (h *watchedFile) count(c diskCall, f func() (int64, error)) (int64, error) {
-	if !h.w.detached.Load() {
-		defer h.w.enter(c, &h.name).leave()
-		return f()
-	}
-	h.mu.Lock()
-	h.users++
-	h.mu.Unlock()
-	n, err := doFor(h.w, c, &h.name, func() (int64, error) {
-		defer h.release()
-		return f()
-	}, nil)
-	if errors.As(err, new(notCalled)) {
-		h.release()
-	}
-	return n, err
+	return doFor(h.w, c, &h.name, f, nil)
 }
 
-func (h *watchedFile) release() {
-	h.mu.Lock()
-	h.users--
-	last := h.users == 0 && h.closed
-	h.mu.Unlock()
-	if last {
-		h.File.Close()
-	}
-}
-
+// Close leaves the files of a failed drive to closeFiles: a call that was given up may still use
+// the descriptor.
 func (h *watchedFile) Close() error {
-	h.mu.Lock()
-	busy := h.users > 0
-	h.closed = true
-	h.mu.Unlock()
-	if busy {
+	if h.w.failed.Load() {
 		return nil
 	}
-	return h.w.do(callClose, h.name, h.File.Close)
+	return h.w.do(callClose, h.name, func() error { return h.w.open.close(descriptor{h}) })
 }
 
 func (h *watchedFile) ReadAt(p []byte, off int64) (int, error) {
@@ -171,6 +162,9 @@ const hitsTrusted = 4096
 // is a second system call, so it is left out while the drive is idle and all reads are hits.
 func (h *watchedFile) ReadNowait(p []byte, off int64) (int, error) {
 	w := h.w
+	if w.failed.Load() {
+		return 0, vfs.ErrWouldBlock
+	}
 	trusted := w.hits.Load() >= hitsTrusted
 	if (!trusted || w.busy.Load() > 0) && vfs.Misses(h.File, off, int64(len(p))) {
 		w.hits.Store(0)
@@ -193,12 +187,16 @@ func (h *watchedFile) ReadDirect(p []byte, off int64) (int, error) {
 
 func (h *watchedFile) read(p []byte, off int64, read func(vfs.File, []byte, int64) (int, error)) (n int, err error) {
 	began := time.Now()
-	if h.w.detached.Load() {
-		n, err = h.readDetached(p, off, read)
-	} else {
-		s := h.w.enter(callRead, &h.name)
+	again := true
+	if s := h.w.inPlace(callRead, &h.name); s != nil {
 		n, err = read(h.File, p, off)
 		s.leave()
+		if again = false; err != nil {
+			again, err = h.w.judge(callRead, h.name, err, 0)
+		}
+	}
+	if again {
+		n, err = h.readDetached(p, off, read)
 	}
 	h.w.timers.reads.done(began, err)
 	return n, err
@@ -216,11 +214,12 @@ func (h *watchedFile) readDetached(p []byte, off int64, read func(vfs.File, []by
 }
 
 func (h *watchedFile) WriteAt(p []byte, off int64) (int, error) {
-	if !h.w.detached.Load() {
-		s := h.w.enter(callWrite, &h.name)
+	if s := h.w.inPlace(callWrite, &h.name); s != nil {
 		n, err := h.File.WriteAt(p, off)
 		s.leave()
-		return n, err
+		if !vfs.Shortage(err) {
+			return n, err
+		}
 	}
 	n, err := h.count(callWrite, func() (int64, error) {
 		n, err := h.File.WriteAt(p, off)

@@ -171,7 +171,7 @@ func (q *writeQueue) repeat(w queuedWrite, c vfs.Completion) error {
 	if c.Bytes < 0 {
 		cause = syscall.Errno(-c.Bytes)
 	}
-	if !vfs.NoRoom(cause) && cause != syscall.EINVAL && cause != syscall.ENOMEM && cause != syscall.EAGAIN {
+	if !vfs.NoRoom(cause) && cause != syscall.EINVAL && !vfs.Shortage(cause) {
 		return cause
 	}
 	s := q.s
@@ -195,24 +195,12 @@ func (q *writeQueue) repeat(w queuedWrite, c vfs.Completion) error {
 	return err
 }
 
-// drainMax is how long close waits for the writes in flight of a drive that may hang.
-const drainMax = time.Second
+// inFlight reports whether the drive may still be writing.
+func (q *writeQueue) inFlight() bool { return q.has(func(w queuedWrite) bool { return w.file != nil }) }
 
-// close ends the queue when the disk has ended, and calls drained once no write is in flight. If
-// that takes longer than drainMax, close returns first.
-func (q *writeQueue) close(drained func()) {
-	if q.starting.Do(func() {}); q.kernel == nil {
-		drained()
-		return
-	}
-	done := make(chan struct{})
-	go func() {
+// close ends the queue when the disk has ended, and returns once no write is in flight.
+func (q *writeQueue) close() {
+	if q.starting.Do(func() {}); q.kernel != nil {
 		q.kernel.Close()
-		drained()
-		close(done)
-	}()
-	select {
-	case <-done:
-	case <-time.After(drainMax):
 	}
 }

@@ -37,6 +37,8 @@ func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
 			l.refuse(r, wire.StatusBehind, &b)
 		case errors.Is(err, errRead):
 			l.answerRead(r, &b)
+		case l.local.store.Err() != nil:
+			l.fail(r, l.local.store.Err(), &b)
 		case errors.Is(err, errNoRoom):
 			r.Message = bad.Error()
 			l.refuse(r, wire.StatusNoSpace, &b)
@@ -45,8 +47,6 @@ func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
 				"next", "run `sheep cluster check`")
 			r.Message = bad.Error()
 			l.refuse(r, wire.StatusBad, &b)
-		case l.local.store.Err() != nil:
-			l.fail(r, l.local.store.Err(), &b)
 		default:
 			l.e.log.sparsely("bad blocks are waiting for repair", l.node(), l.id, err)
 			l.refuse(r, wire.StatusBehind, &b)

@@ -4,11 +4,11 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
+	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
 // write numbers a client's write: whole blocks as they are, others after merging them onto what is
@@ -337,12 +337,7 @@ func (l *leading) fail(r *wire.Request, err error, b *wire.Batch) {
 
 // passes says that an error says nothing of the disk or the data: the request is to be tried again.
 func passes(err error) bool {
-	for _, e := range []error{errPaused, objstore.ErrStale, objstore.ErrDropped, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM} {
-		if errors.Is(err, e) {
-			return true
-		}
-	}
-	return false
+	return errors.Is(err, errPaused) || errors.Is(err, objstore.ErrStale) || errors.Is(err, objstore.ErrDropped) || vfs.Shortage(err)
 }
 
 // statusOf says what an error of the store means to who asked.
@@ -351,6 +346,8 @@ func statusOf(err error) wire.Status {
 	switch {
 	case err == nil:
 		return wire.StatusOK
+	case errors.Is(err, objstore.ErrDiskFailed):
+		return wire.StatusFailed
 	case errors.As(err, &bad), errors.Is(err, errStripeLost):
 		return wire.StatusBad
 	case isNoSpace(err):

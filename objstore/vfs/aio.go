@@ -141,7 +141,7 @@ func (q *aioQueue) Prepare(slot int, file File, p []byte, off int64) bool {
 	}
 	q.buffers[slot] = p
 	q.requests[slot] = aioRequest{
-		data: uint64(slot), fd: uint32(f.direct), offset: off,
+		data: uint64(slot), fd: uint32(f.directFD()), offset: off,
 		buf: uint64(uintptr(unsafe.Pointer(unsafe.SliceData(p)))), bytes: uint64(len(p)),
 		flags: aioFlagResFD, resFD: q.eventFD,
 		rwFlags: unix.RWF_NOWAIT, // a file that is locked for a write must not delay the other reads

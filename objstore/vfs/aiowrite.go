@@ -56,7 +56,7 @@ func (q *aioWrites) Submit(slots []int, file File, p []byte, off int64) int {
 	for i, slot := range slots {
 		buf := q.Buffer(slot)
 		n := copy(buf, p[i*WriteSlotBytes:])
-		q.requests[slot] = aioRequest{data: uint64(slot), opcode: aioOpWrite, fd: uint32(f.direct),
+		q.requests[slot] = aioRequest{data: uint64(slot), opcode: aioOpWrite, fd: uint32(f.directFD()),
 			buf: uint64(uintptr(unsafe.Pointer(&buf[0]))), bytes: uint64(n), offset: off + int64(i)*WriteSlotBytes}
 		batch[i] = &q.requests[slot]
 	}

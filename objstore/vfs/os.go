@@ -113,7 +113,14 @@ func (OS) Lock(name string) (io.Closer, error) {
 		f.Close()
 		return nil, pathError("flock", name, err)
 	}
-	return f, nil
+	return osLock{f}, nil
+}
+
+type osLock struct{ *os.File }
+
+// SyncFS implements FSSyncer.
+func (l osLock) SyncFS() error {
+	return pathError("syncfs", l.Name(), retry(func() error { return unix.Syncfs(int(l.Fd())) }))
 }
 
 // osFile is a bare descriptor: package os would add a lock, a poller check
@@ -123,8 +130,8 @@ type osFile struct {
 	name   string
 	hidden string // the name a temporary file has on file systems without O_TMPFILE
 
-	direct   int // a second descriptor with O_DIRECT, -1 if it cannot be
-	directMu sync.Once
+	directMu sync.Mutex   // held while direct is opened
+	direct   atomic.Int64 // a second descriptor with O_DIRECT, plus 1; 0: none yet; -1: there can be none
 }
 
 func openOS(name string, flag int, mode uint32) (*osFile, error) {
@@ -139,7 +146,7 @@ func openOS(name string, flag int, mode uint32) (*osFile, error) {
 	if err != nil {
 		return nil, pathError("open", name, err)
 	}
-	return &osFile{fd: fd, name: name, direct: -1}, nil
+	return &osFile{fd: fd, name: name}, nil
 }
 
 // asFile keeps a nil *osFile from becoming a File that is not nil.
@@ -186,27 +193,36 @@ func (f *osFile) readFull(fd int, p []byte, off int64) (int, error) {
 	return done, nil
 }
 
-// directFD opens the second descriptor at its first use.
+// directFD opens the second descriptor at its first use. It is negative if there is none.
 func (f *osFile) directFD() int {
-	f.directMu.Do(func() {
+	if d := f.direct.Load(); d != 0 {
+		return int(d - 1)
+	}
+	f.directMu.Lock()
+	defer f.directMu.Unlock()
+	if f.direct.Load() == 0 {
 		access, err := unix.FcntlInt(uintptr(f.fd), unix.F_GETFL, 0)
-		if err != nil {
-			return
+		var d *osFile
+		if err == nil {
+			d, err = openOS(f.procName(), access&unix.O_ACCMODE|unix.O_DIRECT, 0)
 		}
-		if d, err := openOS(f.procName(), access&unix.O_ACCMODE|unix.O_DIRECT, 0); err == nil {
-			f.direct = d.fd
+		if err == nil {
+			f.direct.Store(int64(d.fd) + 1)
+		} else if !Shortage(err) {
+			f.direct.Store(-1)
 		}
-	})
-	return f.direct
+	}
+	return int(f.direct.Load() - 1)
 }
 
 func (f *osFile) ReadDirect(p []byte, off int64) (int, error) {
-	if f.directFD() >= 0 {
-		n, err := f.readFull(f.direct, p, off)
+	if fd := f.directFD(); fd >= 0 {
+		n, err := f.readFull(fd, p, off)
 		if !errors.Is(err, unix.EINVAL) {
 			return n, err
 		}
 	}
+	f.Forget(off, int64(len(p)))
 	return f.ReadAt(p, off)
 }
 
@@ -301,8 +317,8 @@ func (f *osFile) Close() error {
 	if f.hidden != "" {
 		unix.Unlink(f.hidden)
 	}
-	if f.direct >= 0 {
-		unix.Close(f.direct)
+	if d := f.direct.Swap(-1); d > 0 {
+		unix.Close(int(d - 1))
 	}
 	return pathError("close", f.name, unix.Close(f.fd))
 }

@@ -9,7 +9,6 @@ package vfs
 import (
 	"errors"
 	"io"
-	"syscall"
 )
 
 // ErrWouldBlock is ReadNowait's answer where the bytes are not in memory.
@@ -43,6 +42,11 @@ type FS interface {
 	// Lock takes the exclusive lock that a file stands for, for as long as
 	// this process lives or until Close; an error if somebody holds it.
 	Lock(name string) (io.Closer, error)
+}
+
+// FSSyncer is a lock that can do FS.SyncFS for its file system, without another descriptor.
+type FSSyncer interface {
+	SyncFS() error
 }
 
 // Exchanger is an FS that can have two files trade names in one step.
@@ -84,12 +88,6 @@ type AheadAllocator interface {
 	AllocateAhead(upto int64) error
 }
 
-// NoRoom says that an error is for want of space, of the file system or of a
-// quota.
-func NoRoom(err error) bool {
-	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
-}
-
 // File is an open file. All calls may be made concurrently.
 type File interface {
 	// ReadAt and WriteAt are as package io defines them.
@@ -116,7 +114,7 @@ type File interface {
 	// waits for write-back that is under way, and starts none.
 	WriteBackError() error
 	// Forget has the system drop what it keeps in memory of a range, but for
-	// what is not on the disk yet. It promises nothing.
+	// what is not on the disk yet. It promises nothing. n is 0 for the rest of the file.
 	Forget(off, n int64) error
 	// Punch gives the space of a range back; it reads as zeros then.
 	Punch(off, n int64) error

@@ -256,13 +256,27 @@ func (h *file) WillRead(off, n int64) error {
 	return err
 }
 
-// Forget changes nothing: what is read is the same from memory and from the disk.
+// Forget drops the sectors that a failed sync has left in memory only.
 func (h *file) Forget(off, n int64) error {
-	err := h.fs.before("forget", h.name)
-	if err == nil {
-		h.fs.mu.Unlock()
+	if err := h.fs.before("forget", h.name); err != nil {
+		return err
 	}
-	return err
+	defer h.fs.mu.Unlock()
+	if h.i.failures == 0 {
+		return nil
+	}
+	for k, p := range h.i.pages {
+		if at := k * pageSize; p.lost == 0 || p.dirty != 0 || at < off || n > 0 && at+pageSize > off+n {
+			continue
+		}
+		for s := range pageSize / sectorSize {
+			if p.lost&(1<<s) != 0 {
+				copy(p.data[s*sectorSize:(s+1)*sectorSize], p.old[s*sectorSize:])
+			}
+		}
+		p.lost, p.old = 0, nil
+	}
+	return nil
 }
 
 func (h *file) Punch(off, n int64) error {
