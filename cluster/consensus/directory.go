@@ -88,6 +88,10 @@ func (d *directory) Load() (medium.Content, uint64, error) {
 		return medium.Content{}, 0, unreadable(err)
 	}
 	defer f.Close()
+	// After a failed sync the page cache may show a transaction that the drive never got, to this
+	// read and to bbolt. The sync's own error is that of the process before.
+	_ = f.Sync()
+	_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
 	st, err := f.Stat()
 	if err != nil {
 		return medium.Content{}, 0, err

@@ -9,6 +9,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 	"github.com/sheepdog-go/sheepdog/cluster/metafile"
+	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
 // ErrOnlyCopy reports a damaged or missing log on a node that is its cluster's only one.
@@ -22,6 +23,13 @@ func (c *Consensus) openStore() (raft.LogStore, raft.StableStore, raft.SnapshotS
 		m = c.cfg.Memory
 	}
 	in, err := inspect(m)
+	if d, ok := m.(*directory); ok && errors.Is(err, ErrDamaged) {
+		// A drive that is away for a moment must not cost the log, least of all on every node.
+		if err := vfs.Probe(vfs.OS{}, d.path); vfs.DriveError(err) || vfs.Timeout(err) || vfs.Shortage(err) {
+			return nil, nil, nil, fmt.Errorf("raft's log cannot be read, and its drive does not work: %w", err)
+		}
+		in, err = inspect(m)
+	}
 	if errors.Is(err, ErrDamaged) || errors.Is(err, fs.ErrNotExist) {
 		in, err = inspection{Content: medium.Content{Values: map[string][]byte{}}}, c.beginAgain(m, err)
 	}
