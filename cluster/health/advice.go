@@ -18,17 +18,29 @@ const SeeStatus = "`sheep cluster info` shows the remedies"
 
 // Advice about drives.
 const (
-	ForRemovedDrive = "keep it while the cluster lacks any data, which `sheep disk export` can read from it; " +
-		"to use it again, empty the directory, which destroys its copies, and run `sheep node disk add`"
-	ForCopiedDrive = "keep it while the cluster lacks any data; to use it as a new drive, empty the directory first, which destroys the copy"
-	ForStaleDrive  = "keep it until `sheep cluster info` shows no missing data; then `sheep node disk remove` it, empty its directory, " +
-		"which destroys its copies, and add it again"
 	ForOnlyCopies = "mount or repair the drive, or start the nodes with their other copies; " +
-		"if that is impossible, `sheep cluster recover force` lists what is lost"
+		"if that is impossible, " + SeeStatus
 	// ReplaceDrive is for a drive that still works. Its data moves, so nothing is lost.
 	ReplaceDrive = "with `sheep node disk add` and `sheep node disk remove`"
 	ForSlowDrive = "check the drive (`dmesg`, `smartctl`) and what else uses it; replace it " + ReplaceDrive
 )
+
+// ForRemovedDrive is the advice for a directory with a drive that was removed from its node.
+func ForRemovedDrive(dir string) string {
+	return "keep it while the cluster lacks any data, which `sheep disk export` can read from it; " +
+		"to use it again, destroy its copies with " + eraseStore(dir) + ", and run `sheep node disk add " + Quote(dir) + "`"
+}
+
+// ForCopiedDrive is the advice for a directory with a copy of one of its node's drives.
+func ForCopiedDrive(dir string) string {
+	return "keep it while the cluster lacks any data; to use it as a new drive, first destroy the copy with " + eraseStore(dir)
+}
+
+// eraseStore is the command that deletes a drive's store. It spares the folder epoch, which in a
+// first directory has the node's identity, its keys and raft's log.
+func eraseStore(dir string) string {
+	return "`(cd " + Quote(dir) + " && rm -rf identity catalog journal obj shards reserve)`"
+}
 
 // ForMissingDrive is the advice for the directory of a drive that is missing.
 func ForMissingDrive(id string) string {

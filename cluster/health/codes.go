@@ -47,6 +47,7 @@ const (
 	Drained          Code = "drained"
 	DriveMissing     Code = "drive-missing"
 	DriveFailed      Code = "drive-failed"
+	DriveReturned    Code = "drive-returned"
 	DriveSlow        Code = "drive-slow"
 	LogFull          Code = "log-full"
 	MetadataDamaged  Code = "metadata-damaged"
@@ -158,6 +159,7 @@ var Kinds = []Kind{
 	{SecurityWeak, Warning, "Security needs attention."},
 
 	{Moving, Info, "Data is moving between nodes."},
+	{DriveReturned, Info, "A drive had failed, and is in use again."},
 	{Maintenance, Info, "Maintenance is under way."},
 	{Drained, Info, "A drained node can be removed."},
 	{CodeOneParity, Info, "An erasure code has only one parity shard."},

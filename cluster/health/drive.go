@@ -2,6 +2,7 @@ package health
 
 import (
 	"slices"
+	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -12,6 +13,10 @@ type Drive struct {
 	Class    string
 	State    DriveState
 	Fault    string // why it failed, or is missing
+
+	Quarantine Quarantine    // of a failed drive
+	Returned   time.Duration // how long ago it came back from quarantine; 0: never
+	LastFault  string        // why it had failed then
 
 	// FileSystem is equal for drives that share their space; "": it has its own.
 	FileSystem string

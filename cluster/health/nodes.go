@@ -52,6 +52,7 @@ func (v *View) findDrives() {
 	for _, s := range v.drives(Failed) {
 		v.add(Key{DriveFailed, s}, v.name(s)+" has failed: "+v.drive(s).Fault)
 	}
+	v.findReturned()
 }
 
 // drives lists the drives that are in one of these states.

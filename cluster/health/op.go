@@ -17,7 +17,8 @@ const (
 	Wait     OpKind = "wait"      // the cluster does it by itself; Arg may say what
 	Start    OpKind = "start"     // a node
 	Stop     OpKind = "stop"      // a node
-	Mount    OpKind = "mount"     // a missing drive; or repair a failed one, and restart its node
+	Mount    OpKind = "mount"     // a missing drive; or repair a failed one
+	Unmount  OpKind = "unmount"   // a failed drive, which tells its node that it is lost
 	AddNode  OpKind = "add-node"  // Arg: the class of drive that it needs, if any
 	AddDrive OpKind = "add-drive" // to a node; Arg: as for AddNode
 	Manual   OpKind = "manual"    // something that the model cannot try; Arg says what
@@ -29,6 +30,7 @@ const (
 	Undrain      OpKind = "undrain"      // a node
 	RemoveNode   OpKind = "remove-node"  // a node
 	RemoveDrive  OpKind = "remove-drive" // a drive
+	ReturnDrive  OpKind = "return-drive" // a failed drive that waits for the operator
 	SetClass     OpKind = "set-class"    // of a drive; Arg: the class
 	Force        OpKind = "force"        // a forced recovery
 	Rescue       OpKind = "rescue"       // the nodes that answer continue without a quorum

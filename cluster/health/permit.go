@@ -97,7 +97,10 @@ func groupCount(n int) string { return units.Count(n, "group", "groups") }
 // mayGiveUp refuses to remove a drive that cannot be read while data waits that may be on it. A
 // removed drive cannot come back.
 func (f *Facts) mayGiveUp(drive Subject, groups []group) error {
-	const orForce = ": mount or repair the drive; " + ifImpossible
+	orForce := ": mount or repair the drive; " + ifImpossible
+	if f.drive(drive).mayReturn() {
+		orForce = ": repair the drive, or unmount it if it is beyond repair; " + SeeStatus
+	}
 	only, unknown := 0, false
 	for i := range groups {
 		g := &groups[i]

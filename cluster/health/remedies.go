@@ -27,14 +27,15 @@ func init() { // the functions refer to the table
 		CodeOneParity: func(p *planner) {
 			p.manual("prefer `-c 3 --compress`, or a code with two parity shards, " + changeCode)
 		},
-		MinCopiesLow: func(p *planner) { p.offer(nil, Op{Kind: SetMinCopies, Arg: "default"}) },
-		NodeDown:     (*planner).returnNode,
-		NodeUnknown:  func(p *planner) { p.manual("check that machine, and the network to it") },
-		NodeOld:      func(p *planner) { p.manual("install the release that the other nodes run") },
-		Drained:      func(p *planner) { p.offer(nil, Op{Kind: RemoveNode, Subject: p.key.Subject}) },
-		DrainBlocked: (*planner).finishDrain,
-		DriveMissing: (*planner).returnDrive,
-		DriveFailed:  (*planner).returnDrive,
+		MinCopiesLow:  func(p *planner) { p.offer(nil, Op{Kind: SetMinCopies, Arg: "default"}) },
+		NodeDown:      (*planner).returnNode,
+		NodeUnknown:   func(p *planner) { p.manual("check that machine, and the network to it") },
+		NodeOld:       func(p *planner) { p.manual("install the release that the other nodes run") },
+		Drained:       func(p *planner) { p.offer(nil, Op{Kind: RemoveNode, Subject: p.key.Subject}) },
+		DrainBlocked:  (*planner).finishDrain,
+		DriveMissing:  (*planner).returnDrive,
+		DriveFailed:   (*planner).returnDrive,
+		DriveReturned: (*planner).watchDrive,
 
 		DriveFull:     (*planner).makeRoom,
 		DriveNearFull: (*planner).makeRoom,
@@ -165,6 +166,9 @@ func (p *planner) bringBack(subjects []Subject) (steps []Op) {
 			op.Kind = JoinRescue
 		}
 		steps = append(steps, op)
+		if d := p.drive(s); op.Kind == Mount && d != nil && d.Quarantine == QuarantineHeld {
+			steps = append(steps, Op{Kind: ReturnDrive, Subject: s})
+		}
 	}
 	return steps
 }
@@ -204,6 +208,9 @@ func (p *planner) regainData() {
 	}
 	if p.key.Code == TrashAway {
 		p.advise(Op{Kind: EmptyTrash})
+	}
+	if p.giveUpQuarantined(absent) {
+		return
 	}
 	force := append(p.reassign(), Op{Kind: Force})
 	_ = p.offer(absent, force...) || p.offer(absent, append(force, Op{Kind: Force})...) || p.offerWithNodes(absent, force...)
@@ -278,7 +285,9 @@ func (p *planner) returnNode() {
 
 func (p *planner) returnDrive() {
 	drive := []Subject{p.key.Subject}
-	p.offer(nil, p.bringBack(drive)...)
+	if p.drive(drive[0]).Quarantine != QuarantineUnusable {
+		p.offer(nil, p.bringBack(drive)...)
+	}
 	steps := []Op{{Kind: RemoveDrive, Subject: drive[0]}}
 	if !slices.ContainsFunc(p.Reports[drive[0].Node].Drives, func(d Drive) bool { return d.State == Working }) {
 		steps = slices.Insert(steps, 0, Op{AddDrive, OfNode(drive[0].Node), p.drive(drive[0]).Class})

@@ -290,6 +290,13 @@ var scenes = map[string]func(s *scene){
 	"drive failed": func(s *scene) {
 		s.nodes[1].Self.Disks = append(s.nodes[1].Self.Disks, manage.Disk{Path: "/srv/b", State: "failed", Fault: "input/output error"})
 	},
+	"drive in quarantine":   func(s *scene) { s.quarantine("waiting") },
+	"drive keeps failing":   func(s *scene) { s.quarantine("held") },
+	"drive is an old image": func(s *scene) { s.quarantine("unusable") },
+	"drive returned": func(s *scene) {
+		d := &s.nodes[1].Self.Disks[0]
+		d.ReturnedSeconds, d.LastFault = 60, "no answer in time"
+	},
 	"drive slow": func(s *scene) {
 		s.nodes[2].Self.SlowDrives = []manage.SlowDrive{{Path: "/srv/b", Call: "sync", Latency: time.Second, Peers: time.Millisecond}}
 	},
@@ -347,4 +354,9 @@ var scenes = map[string]func(s *scene){
 		x := s.export()
 		s.m.Sessions = []*state.Session{{ID: 1, Vid: x.Vid, Holder: state.Member{Node: 1, Inc: 1}}}
 	},
+}
+
+// quarantine gives a node another drive, which has failed.
+func (s *scene) quarantine(standing string) {
+	s.nodes[1].Self.Disks = append(s.nodes[1].Self.Disks, manage.Disk{Path: "/srv/b", State: "failed", Fault: "input/output error", Quarantine: standing})
 }

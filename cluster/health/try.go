@@ -69,7 +69,7 @@ func (t *trial) do(op Op) error {
 		}
 	case Stop:
 		return t.stop(id)
-	case Mount:
+	case Mount, ReturnDrive:
 		return t.mount(op.Subject)
 	case AddNode:
 		return t.addNode(op.Arg)

@@ -85,10 +85,15 @@ func (f *Facts) words(about Subject, afterLoss bool, ops []Op) string {
 		if len(ops) == 1 && op.Subject == about {
 			names = "it"
 		}
-		if slices.ContainsFunc(subjects, func(s Subject) bool { d := f.drive(s); return d != nil && d.State == Failed }) {
-			return "mount or repair " + names + ", and restart the node"
+		return f.mountWords(names, subjects)
+	case Unmount:
+		return "unmount " + names + ", if beyond repair; the status then shows how to give the data up"
+	case ReturnDrive:
+		var commands []string
+		for _, s := range subjects {
+			commands = append(commands, fmt.Sprintf("`sheep node disk add %s -a %s`", Quote(s.Name), f.address(s)))
 		}
-		return "mount " + names
+		return "then run " + strings.Join(commands, ", ")
 	case AddNode:
 		if len(ops) > 1 {
 			return fmt.Sprintf("add new nodes%s (it takes %d)", withClass(op.Arg), len(ops))

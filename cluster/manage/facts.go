@@ -115,7 +115,8 @@ func reportOf(s *Self) *health.Report {
 
 func driveOf(d Disk) health.Drive {
 	drive := health.Drive{ID: d.ID, Path: d.Path, Class: d.Class, Fault: d.Fault, FileSystem: d.FileSystem,
-		Size: d.Size, Free: d.Avail, Data: *cmp.Or(d.Data, &d.Used), Full: d.Full, Near: d.Near}
+		Size: d.Size, Free: d.Avail, Data: *cmp.Or(d.Data, &d.Used), Full: d.Full, Near: d.Near,
+		Quarantine: health.Quarantine(d.Quarantine), Returned: time.Duration(d.ReturnedSeconds) * time.Second, LastFault: d.LastFault}
 	if parts := uint64(max(d.Sharing, 1)); d.FileSystem == "" { // an older release does not say with which drives it shares
 		drive.Size, drive.Free = d.Size/parts, d.Avail/parts
 	}

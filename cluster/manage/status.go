@@ -256,6 +256,13 @@ type Disk struct {
 	// RefusedSeconds is how long ago a write last failed because of this drive, rounded up; absent:
 	// none has since the node started.
 	RefusedSeconds int `json:"refusedSeconds,omitempty"`
+	// Quarantine says what a failed drive waits for: waiting (until it works again), held (for the
+	// operator), unmounted or unusable; absent: its node never takes it back.
+	Quarantine string `json:"quarantine,omitempty"`
+	// ReturnedSeconds is how long ago the drive came back from quarantine, rounded up, and LastFault
+	// is why it had failed; absent: it has never failed.
+	ReturnedSeconds int    `json:"returnedSeconds,omitempty"`
+	LastFault       string `json:"lastFault,omitempty"`
 }
 
 // Scrub says how far the slow check of everything on a disk is.

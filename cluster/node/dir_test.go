@@ -21,7 +21,7 @@ func TestR5IncarnationsAreDurableAndBounded(t *testing.T) {
 	}
 	var last uint64
 	for range nodedir.IncarnationsMax + 3 {
-		if last, err = (&stores{self: d}).newIncarnation(); err != nil {
+		if last, err = (&stores{self: d, incMu: make(opMutex, 1)}).newIncarnation(); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,15 +35,19 @@ const (
 
 // DiskInfo describes one disk of a node.
 type DiskInfo struct {
-	UUID, Dir string
-	State     DiskState
-	Why       string          // it failed or is missing, or its groups do not move
-	Store     *objstore.Store // nil: it is missing, or failed before the node was started
-	Groups    int             // on it; DiskFailed: that have no other disk yet
-	Sharing   int             // disks of this node on its file system, itself included
-	Device    uint64          // the number of its file system; 0: unknown
-	Class     string          // "": it has no store
-	Total     int             // DiskRemoving: groups on it when that began, or at the node's start
+	UUID, Dir  string
+	State      DiskState
+	Why        string            // it failed or is missing, or its groups do not move
+	Store      *objstore.Store   // nil: it is missing, or failed before the node was started
+	Groups     int               // on it; DiskFailed: that have no other disk yet
+	Sharing    int               // disks of this node on its file system, itself included
+	Device     uint64            // the number of its file system; 0: unknown
+	Class      string            // "": it has no store
+	Note       string            // DiskFailed: why it is not taken back
+	Quarantine health.Quarantine // DiskFailed: what it waits for
+	Returned   time.Time         // when it last came back from quarantine; zero: never
+	LastFault  string            // why it had failed then
+	Total      int               // DiskRemoving: groups on it when that began, or at the node's start
 }
 
 // disks changes which disks the node has while it runs, and moves groups to where they should be.
@@ -54,9 +59,11 @@ type disks struct {
 	engine *replica.Engine
 	leased func() bool
 
-	wake    chan struct{} // has moveGroups look at the disks now
-	looking atomic.Bool   // for a missing disk
-	none    bool          // no disk works, and the node's groups went to others; moveGroups' own
+	wake chan struct{} // has moveGroups look at the disks now
+	none bool          // no disk works, and the node's groups went to others; watchDrives' own
+
+	failedIn uint64                                                     // the last incarnation in which a drive has failed; opMu guards it
+	renew    func(context.Context, state.Member, []state.GroupID) error // Node.reincarnate
 
 	fixedVNodes bool
 	evening     evening
@@ -66,6 +73,7 @@ type disks struct {
 func newDisks(n *Node) *disks {
 	n.stores.rescuer = n.rescuer
 	return &disks{membership: n.membership, life: n.life, log: n.log, stores: n.stores, engine: n.engine, leased: n.Leased, wake: make(chan struct{}, 1),
+		renew:       n.reincarnate,
 		fixedVNodes: n.cfg.FixedVNodes && n.cfg.VNodes == state.DefaultVNodes}
 }
 
@@ -86,8 +94,14 @@ func (ds *disks) infos() []DiskInfo {
 				i.Groups = len(ds.engine.GroupsOn(d.store))
 			}
 		}
-		if i.State == DiskRemoving || i.State == DiskFilling {
+		switch i.State {
+		case DiskRemoving, DiskFilling:
 			i.Why = d.stuck
+		case DiskFailed:
+			i.Note, i.Quarantine = d.stuck, cmp.Or(d.quarantine, health.QuarantineWaiting)
+		}
+		if d.Returned != 0 {
+			i.Returned, i.LastFault = time.Unix(d.Returned, 0), d.LastFault
 		}
 		list = append(list, i)
 	}
@@ -96,14 +110,35 @@ func (ds *disks) infos() []DiskInfo {
 
 // add takes a directory in as another disk: see Node.AddDisk.
 func (ds *disks) add(ctx context.Context, dir string) (uuid string, err error) {
-	s := ds.stores
-	s.opMu.Lock()
-	defer s.opMu.Unlock()
 	if uuid, err = ds.takeDir(ctx, dir); err != nil {
 		return "", fmt.Errorf("add drive %s: %w", dir, err)
 	}
 	ds.poke()
 	return uuid, nil
+}
+
+// answerWait is how long `sheep node disk add` waits for a directory that does not answer.
+const answerWait = 20 * time.Second
+
+// returnedAt returns the drive that is away and is now in dir, if it passes its examination. "" and
+// no error: dir holds no such drive.
+func (ds *disks) returnedAt(ctx context.Context, dir string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, answerWait)
+	defer cancel()
+	for _, d := range ds.stores.disks() {
+		if !d.away() {
+			continue
+		}
+		select {
+		case err := <-ds.stores.startExamination(d.UUID, dir):
+			if !errors.Is(err, errNotThere) || d.Dir == dir && errors.As(err, new(unreadableError)) {
+				return d.UUID, err
+			}
+		case <-ctx.Done():
+			return "", fmt.Errorf("it does not answer: %w", ctx.Err())
+		}
+	}
+	return "", nil
 }
 
 func (ds *disks) takeDir(ctx context.Context, dir string) (string, error) {
@@ -117,6 +152,15 @@ func (ds *disks) takeDir(ctx context.Context, dir string) (string, error) {
 		return "", fmt.Errorf("use an absolute path: %w", fs.ErrInvalid)
 	}
 	dir = filepath.Clean(dir)
+	back, err := ds.returnedAt(ctx, dir)
+	if err != nil {
+		return "", err
+	}
+	s.opMu.Lock()
+	defer s.opMu.Unlock()
+	if back != "" {
+		return back, ds.takeBack(ctx, back, dir)
+	}
 	if err := s.refuseDir(dir); err != nil {
 		return "", err
 	}
@@ -130,12 +174,10 @@ func (ds *disks) takeDir(ctx context.Context, dir string) (string, error) {
 		if err := s.refuseInstead(dir); err != nil {
 			return "", err
 		}
-	case ds.isMissing(id.Disk):
-		return id.Disk, ds.takeBack(ctx, id.Disk, dir)
 	case slices.Contains(self.Gone, id.Disk):
-		return "", fmt.Errorf("it holds drive %s, which was removed from this node: %s: %w", id.Disk, health.ForRemovedDrive, fs.ErrExist)
+		return "", fmt.Errorf("it holds drive %s, which was removed from this node: %s: %w", id.Disk, health.ForRemovedDrive(dir), fs.ErrExist)
 	case slices.ContainsFunc(self.Disks, func(k knownDisk) bool { return k.UUID == id.Disk }):
-		return "", fmt.Errorf("it is a copy of drive %s of this node: %s: %w", id.Disk, health.ForCopiedDrive, fs.ErrExist)
+		return "", fmt.Errorf("it is a copy of drive %s of this node: %s: %w", id.Disk, health.ForCopiedDrive(dir), fs.ErrExist)
 	case id.Cluster == state.BaseIdentity(ds.Cluster()) && id.Node == self.UUID:
 		f.disk = id.Disk // an earlier attempt
 	case id.Cluster == state.BaseIdentity(ds.Cluster()):
@@ -269,14 +311,20 @@ func (ds *disks) refuseLoss(d *disk) error {
 	if me := ds.Map().Node(self.Node); me == nil || me.Inc != self.Inc { // an old map
 		return fmt.Errorf("this node is not in service yet, so it cannot tell whether the drive holds the only copy of any data: %w", syscall.EAGAIN)
 	}
-	left := ds.engine.LostGroups()
-	if d.store != nil {
-		left += ds.engine.NamedOn(d.store)
-	}
+	left := ds.onlyCopies(d)
 	if left == 0 {
 		return nil
 	}
 	return fmt.Errorf("%d groups have their only copy on it, or on another lost drive of this node: %s: %w", left, health.ForOnlyCopies, syscall.EBUSY)
+}
+
+// onlyCopies counts the groups whose in-sync set cannot do without a lost drive of this node.
+func (ds *disks) onlyCopies(d *disk) int {
+	n := ds.engine.LostGroups()
+	if d.store != nil {
+		n += ds.engine.NamedOn(d.store)
+	}
+	return n
 }
 
 // bytesOn is what the groups and shards on a disk take: all, and those of pools with a class.

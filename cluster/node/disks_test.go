@@ -225,7 +225,7 @@ func TestRule21HomesFollowSize(t *testing.T) {
 	}
 }
 
-// failDisk writes into a stopped node's record that its second disk failed.
+// failDisk writes into a stopped node's record that its second disk failed, and breaks the disk.
 func failDisk(t *testing.T, cfg Config) {
 	t.Helper()
 	self, err := openDir(cfg.Dirs[0], nil)
@@ -234,6 +234,10 @@ func failDisk(t *testing.T, cfg Config) {
 	}
 	defer self.close()
 	if err := self.change(func(id *identity) { id.Disks[1].State, id.Disks[1].Why = DiskFailed, "input/output error" }); err != nil {
+		t.Fatal(err)
+	}
+	dir := self.get().Disks[1].Dir
+	if err := os.Rename(filepath.Join(dir, "obj"), filepath.Join(dir, "gone")); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -260,7 +264,7 @@ func force(t *testing.T, n *Node, groups []state.GroupTerm) {
 	}
 }
 
-// A disk that failed stays so over restarts, until it is removed; the node goes on with its others.
+// A disk that does not work stays failed over restarts; the node goes on with its others.
 // What only it had is neither served empty nor forgotten with it: its groups wait, and it cannot be
 // removed, until an administrator gives them up.
 func TestFailureDiskStaysFailed(t *testing.T) {
@@ -299,7 +303,7 @@ func TestFailureDiskStaysFailed(t *testing.T) {
 	if err := n.RemoveDisk(second); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.AddDisk(context.Background(), second); err == nil || !strings.Contains(err.Error(), "empty the directory") {
+	if _, err := n.AddDisk(context.Background(), second); err == nil || !strings.Contains(err.Error(), "destroy its copies") {
 		t.Errorf("a failed disk came back with what it held: %v", err)
 	}
 	stop(t, n)

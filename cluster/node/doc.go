@@ -45,9 +45,11 @@
 //	                                            ▼
 //	                                   (none), remembered as gone
 //
-//	any ──▶ failed    it refused a write or a sync, or it is an older copy; until it is removed
-//	any ──▶ missing   it was not there at the start; when it is back it is filling, or removing
-//	                  if it was that before (missing.go)
+//	any ──▶ failed    it refused a call or gave no answer, or it is an older copy (quarantine.go)
+//	any ──▶ missing   it was not there at the start (missing.go)
+//
+// When a failed or missing disk works again, it is filling, or removing if it was that before
+// (takeback.go).
 //
 // A node that has lost its first directory is replaced, and keeps its other drives (replace.go).
 //
@@ -63,7 +65,8 @@
 //	follow     hands the map to the engine   guardian  keeps the guardian informed (if there is one)
 //	watch      one for each follower of the map (at most watchersMax)
 //	control    one for each request that has to wait (at most controlsMax)
-//	moveGroups moves groups between the node's disks; sees which fail or come back (moves.go)
+//	moveGroups moves groups between the node's disks (moves.go)
+//	watchDrives sees disks fail and return; one examination for each that is away (quarantine.go)
 //	rescuer.run takes the node through a rescue, and notices one that left it out (rescue.go)
 //	saveMaps   saves the map on every disk when it has changed (savedmap.go)
 //	scrubMetadata, compareMaps  check the node's files, and its map against the others'

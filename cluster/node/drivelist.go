@@ -57,7 +57,7 @@ func (s *stores) readDriveList(dir string) *driveList {
 func (s *stores) writeDriveList(st *objstore.Store) error {
 	self := s.self.get()
 	for i := range self.Disks {
-		if k := &self.Disks[i]; k.State != DiskMissing {
+		if k := &self.Disks[i]; k.State != DiskMissing && k.State != DiskFailed {
 			k.Inc = 0 // the map has it, and the list need not change at every start
 		}
 	}

@@ -56,7 +56,9 @@ func recordDrives(log *events.Log, before, after *identity) {
 		if i := find(before.Disks, k); i < 0 {
 			log.Note(events.Entry{Kind: events.Change, Operation: "driveAdded", Text: "added the drive " + k.Dir})
 		} else if k.State == DiskFailed && before.Disks[i].State != DiskFailed {
-			log.Note(events.Entry{Kind: events.Deletion, Operation: "driveFailed", Warning: true, Text: fmt.Sprintf("gave up the failed drive %s: %s", k.Dir, k.Why)})
+			log.Note(events.Entry{Kind: events.Change, Operation: "driveFailed", Warning: true, Text: fmt.Sprintf("put the failed drive %s in quarantine: %s", k.Dir, k.Why)})
+		} else if was := before.Disks[i].State; (was == DiskFailed || was == DiskMissing) && k.State != DiskFailed && k.State != DiskMissing {
+			log.Note(events.Entry{Kind: events.Change, Operation: "driveReturned", Text: fmt.Sprintf("took the %s drive %s back", was, k.Dir)})
 		}
 	}
 	for _, k := range before.Disks {

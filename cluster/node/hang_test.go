@@ -68,11 +68,12 @@ func TestFailure27OneHungDiskOfTwoEndsAlone(t *testing.T) {
 		t.Logf("ended %s after it was noticed", d)
 		d = w.Until(20*time.Second, "the node has everything on its other disk", inSync(w, m))
 		t.Logf("whole %s after that", d)
-		release() // what hung comes back, too late
-		w.Pass(5 * time.Second)
-		if i := diskInfo(m, bad); i.State != node.DiskFailed || !w.AllServe(m) {
-			t.Errorf("after the disk answered: %+v, %v", i, m.Err())
+		if i := diskInfo(m, bad); i.State != node.DiskFailed {
+			t.Errorf("while the disk hangs: %+v", i)
 		}
+		release()
+		w.Until(time.Minute, "the disk is taken back", func() bool { return diskInfo(m, bad).State != node.DiskFailed && w.AllServe(m) })
+		w.Until(20*time.Second, "the node has everything", inSync(w, m))
 	})
 }
 

@@ -44,7 +44,7 @@ func (s *stores) newIncarnation() (inc uint64, err error) {
 	told := s.tell(history)
 	return inc, s.self.change(func(id *identity) {
 		id.Incarnations = history
-		all := true
+		all, failed := true, map[string]string{}
 		for i := range id.Disks {
 			k := &id.Disks[i]
 			d, asked := told[k.UUID]
@@ -54,9 +54,10 @@ func (s *stores) newIncarnation() (inc uint64, err error) {
 			case d.err == nil:
 				k.Inc = inc
 			case d.failed:
-				k.State, k.Why = DiskFailed, d.err.Error()
+				failed[k.UUID] = d.err.Error()
 			}
 		}
+		id.fail(failed)
 		id.begin(inc, s.boot, all)
 	})
 }
@@ -208,16 +209,10 @@ func (s *stores) setAside(disks []found) (good []found, err error) {
 		why[f.disk] = f.stale
 		s.log.Error("a drive is not used; its data is rebuilt on other drives",
 			"dir", f.dir, "disk", f.disk, "why", f.stale,
-			"next", health.ForStaleDrive)
+			"next", "keep it; "+health.SeeStatus)
 	}
 	if len(why) == 0 {
 		return good, nil
 	}
-	return good, s.self.change(func(id *identity) {
-		for i := range id.Disks {
-			if k := &id.Disks[i]; why[k.UUID] != "" {
-				k.State, k.Why = DiskFailed, why[k.UUID]
-			}
-		}
-	})
+	return good, s.self.change(func(id *identity) { id.fail(why) })
 }

@@ -127,7 +127,11 @@ func TestRule21OlderCopyOfASecondDiskIsNotServed(t *testing.T) {
 	nodes[0] = startNode(t, cfgs[0])
 	check()
 	stop(t, nodes[0])
-	copyDir(t, latest, second) // too late: the cluster went on without it
+	copyDir(t, latest, second)
+	nodes[0] = startNode(t, cfgs[0])
+	eventually(t, 20*time.Second, "the drive itself is taken back", func() bool { return len(nodes[0].Stores()) == 2 && !nodes[0].stores.lostDisk() })
+	stop(t, nodes[0])
+	copyDir(t, old, second)
 	nodes[0] = startNode(t, cfgs[0])
 	check()
 	knowsAll(t, nodes[0], cfgs[0].Dirs[0])
@@ -341,7 +345,7 @@ func TestRule21DiskThatDoesNotTakeAnIncarnationHasFailed(t *testing.T) {
 	n := startNode(t, cfg)
 	format(t, n, 1)
 	eventually(t, 5*time.Second, "it serves", allServe(n))
-	if err := os.RemoveAll(filepath.Join(second, epochDir)); err != nil {
+	if err := os.Rename(filepath.Join(second, epochDir), filepath.Join(dir, "gone")); err != nil {
 		t.Fatal(err)
 	}
 	inc, err := n.stores.newIncarnation()

@@ -9,6 +9,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
+	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
 // found is what a directory holds.
@@ -21,8 +22,8 @@ type found struct {
 
 // check finds the node's disks, and says which are missing (missing.go). It looks into the
 // directories named at the start and those where disks were last. Before the node takes part in
-// anything it refuses disks of another cluster or node. Disks that failed or were removed are left
-// alone.
+// anything it refuses disks of another cluster or node. Disks that were removed are left alone,
+// and those that failed are examined later (quarantine.go).
 func (s *stores) check(cluster string) (list []found, missing []knownDisk, err error) {
 	v := inventory{s: s, cluster: cluster, self: s.self.get(), at: map[string]string{}, fails: map[string]string{}}
 	if v.self.Replacing {
@@ -67,7 +68,7 @@ func (v *inventory) look(dir string, named bool) error {
 	if err != nil {
 		return err
 	}
-	k := v.known(id.Disk)
+	k := v.s.known(id.Disk)
 	switch {
 	case id.Disk == "" && (!named || v.s.gateway || v.s.retired(dir, v.self)):
 		return nil
@@ -82,7 +83,7 @@ func (v *inventory) look(dir string, named bool) error {
 		return fmt.Errorf("directories %s and %s hold the same drive %s: one is a copy", v.at[id.Disk], dir, id.Disk)
 	case slices.Contains(v.self.Gone, id.Disk):
 		v.s.log.Warn("this drive was removed from the node and is not used",
-			"dir", dir, "disk", id.Disk, "next", health.ForRemovedDrive)
+			"dir", dir, "disk", id.Disk, "next", health.ForRemovedDrive(dir))
 		return nil
 	}
 	if err := v.s.refuseTakenOver(dir, &v.self); err != nil {
@@ -91,31 +92,28 @@ func (v *inventory) look(dir string, named bool) error {
 	v.at[id.Disk] = dir
 	switch k.State {
 	case DiskFailed:
-		v.s.log.Warn("this drive has failed and is not used", "dir", dir, "disk", id.Disk, "why", k.Why,
+		v.s.log.Warn("this drive has failed, and is taken back if it works again", "dir", dir, "disk", id.Disk, "why", k.Why,
 			"next", "keep it; "+health.SeeStatus)
 		return nil
 	case DiskMissing: // it is taken back when the node is in service
 		return nil
 	}
 	why, err := v.s.stale(dir, k)
+	if vfs.DriveError(err) {
+		why, err = err.Error(), nil
+	}
 	v.list = append(v.list, found{dir, id.Disk, why})
 	return err
 }
 
-// known is what the node remembers of a disk.
-func (v *inventory) known(uuid string) knownDisk {
-	for _, k := range v.self.Disks {
-		if k.UUID == uuid {
-			return k
-		}
-	}
-	return knownDisk{}
-}
-
-// missing lists the disks that the node remembers and does not have.
+// missing lists the disks that the node remembers and does not have, and failed ones that have moved.
 func (v *inventory) missing() (list []knownDisk) {
 	for _, k := range v.self.Disks {
 		dir := v.at[k.UUID]
+		if k.State == DiskFailed && dir != "" && dir != k.Dir {
+			k.Dir = dir
+			list = append(list, k)
+		}
 		if k.State == DiskFailed || dir != "" && k.State != DiskMissing {
 			continue
 		}

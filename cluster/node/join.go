@@ -45,16 +45,18 @@ type joiner struct {
 	joinMu      sync.Mutex    // held while the node's cluster is decided
 	formatMu    sync.Mutex
 	formatting  atomic.Bool
-	registering *registration          // without an outcome yet; live's own
-	mapCurrent  time.Time              // since when a replacement has a current map; live's own
-	refused     atomic.Pointer[string] // says which node of another cluster was met
-	record      record                 // room for what the node keeps of itself
+	registering *registration            // without an outcome yet; live's own
+	mapCurrent  time.Time                // since when a replacement has a current map; live's own
+	refused     atomic.Pointer[string]   // says which node of another cluster was met
+	farewell    atomic.Pointer[farewell] // the incarnation that is to end (reincarnate.go)
+	sayFarewell func(*farewell)
+	record      record // room for what the node keeps of itself
 	expiries    expiries
 }
 
 func newJoiner(n *Node) *joiner {
 	return &joiner{membership: n.membership, cfg: &n.cfg, life: n.life, log: n.log, peers: n.port.peers, stores: n.stores, service: n.service,
-		rescuer: n.rescuer, levels: &n.levels, wake: make(chan struct{}, 1)}
+		sayFarewell: n.sayFarewell, rescuer: n.rescuer, levels: &n.levels, wake: make(chan struct{}, 1)}
 }
 
 // poke has live look at what has changed.

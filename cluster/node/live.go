@@ -11,6 +11,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
+	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
 const (
@@ -30,7 +31,7 @@ func (j *joiner) live() {
 	t := beat.NewTicker(livePeriod)
 	for {
 		err := j.liveOnce(&refusedSince)
-		if j.record.lacks(err, j.dir.path, j.log) {
+		if j.record.lacks(err, j.dir.path, j.log) || vfs.Shortage(err) {
 			wait.Sleep(j.life.ctx, recordPause)
 			continue
 		}
@@ -87,13 +88,18 @@ func (j *joiner) liveOnce(refusedSince *time.Time) error {
 		return j.register()
 	}
 	self, m := j.Self(), j.Map()
-	me := m.Node(self.Node)
+	me, farewell := m.Node(self.Node), j.farewell.Load()
 	switch {
 	case me == nil || m.Index == 0:
 	case me.Removed:
 		return fmt.Errorf("this node (%d) was removed from the cluster: %s", me.ID, state.AfterRemoval)
 	case me.Inc != self.Inc && !j.knows(me.Inc):
 		return fmt.Errorf("node %d was started on a copy of this directory, so this node stops", me.ID)
+	case me.Inc == self.Inc && farewell != nil && farewell.of == self:
+		if j.sayFarewell(farewell); j.Map().Intact(self) {
+			return nil
+		}
+		return j.register()
 	case me.Inc == self.Inc && me.Ended:
 		j.log.Warn("this node's lease expired; rejoining with a new incarnation", "node", me.ID, "incarnation", fmt.Sprintf("%x", self.Inc),
 			"next", "check this node's network and load")

@@ -24,8 +24,7 @@ import (
 // movesPeriod is how often disks are looked at: whether one failed, whether groups are to be moved.
 const movesPeriod = 500 * time.Millisecond
 
-// moveGroups moves groups to the disks where they should be. It notices disks that fail or come
-// back.
+// moveGroups moves groups to the disks where they should be.
 func (ds *disks) moveGroups() {
 	for {
 		select {
@@ -39,17 +38,10 @@ func (ds *disks) moveGroups() {
 		}
 		for _, d := range ds.stores.disks() {
 			switch {
-			case d.Lost && d.store == nil && d.Why != whyBack:
-				ds.forgetLost(d)
-			case d.State == DiskFailed:
-				ds.reportFailed(d)
-			case d.State == DiskMissing:
-				ds.lookFor(d)
+			case d.away() || d.hasFailed() || d.returning:
+				continue
 			case d.closed(): // it is empty, and to be let go
 				ds.attempt(d, ds.empty)
-			case d.store.Err() != nil:
-				ds.engine.Rouse()
-				ds.diskFailed(d)
 			case d.State == DiskRemoving:
 				ds.attempt(d, ds.empty)
 			case d.State == DiskFilling:
@@ -58,12 +50,10 @@ func (ds *disks) moveGroups() {
 			if d.usable() {
 				ds.engine.DeleteRemoved(d.store)
 			}
-			if d.store != nil && d.State != DiskFailed && d.store.Err() == nil && d.store.Space().NearFull {
+			if d.store.Err() == nil && d.store.Space().NearFull {
 				ds.engine.DeleteOld(ds.life.ctx, d.store)
 			}
 		}
-		ds.leaveIfNoDisk()
-		ds.resignIfNoStore()
 		ds.even()
 	}
 }
@@ -74,29 +64,6 @@ func (ds *disks) attempt(d *disk, move func(*disk) error) {
 	if board := ds.engine.Board(); board.Ready(task) {
 		board.Done(task, stall.OnDrive(move(d), d.Dir))
 	}
-}
-
-// diskFailed makes it durable that a disk has failed. It is not used after a restart either.
-func (ds *disks) diskFailed(d *disk) {
-	if ds.life.ctx.Err() != nil {
-		return
-	}
-	s := ds.stores
-	s.opMu.Lock()
-	defer s.opMu.Unlock()
-	if !slices.Contains(s.disks(), d) {
-		return
-	}
-	now := *d
-	now.State, now.Why = DiskFailed, d.store.Err().Error()
-	if err := s.note(&now); err != nil {
-		ds.log.Error("cannot record that a drive failed", "dir", d.Dir, "err", err,
-			"next", "check the drive of the node's first directory")
-		return
-	}
-	s.replace(d, &now)
-	ds.log.Error("a drive has failed; rebuilding its data while the node's other drives continue",
-		"dir", d.Dir, "disk", d.UUID, "why", now.Why, "next", "`sheep node disk add` another drive, then remove this one")
 }
 
 // leaveIfNoDisk gives the node's groups to other nodes when none of its disks works. The node stays
@@ -270,6 +237,9 @@ func moveEach(ctx context.Context, list []state.GroupID, wanted func() bool, mov
 func (ds *disks) move(ctx context.Context, id state.GroupID, disks []*disk) error {
 	err := ErrLastDisk
 	for _, to := range disks {
+		if to.returning { // a move would drop the copy that it has brought back
+			return replica.ErrBusy
+		}
 		err = ds.engine.Move(ctx, id, to.store, func() { ds.stores.setHome(id, to.store) })
 		if errors.Is(err, replica.ErrBusy) {
 			ds.log.Debug("a group cannot be moved now", "group", id, "err", err)

@@ -120,6 +120,7 @@ func (n *Node) start() error {
 	run(n.scrubMetadata)
 	run(n.compareMaps)
 	run(n.disks.moveGroups)
+	run(n.disks.watchDrives)
 	run(n.disks.reportClasses)
 	run(n.balance)
 	run(n.rescuer.run)

@@ -39,7 +39,7 @@ func (s *stores) open(cluster string) error {
 	opened := make([]*objstore.Store, len(disks))
 	err = forAll(disks, func(i int) (err error) {
 		opened[i], err = s.openStore(disks[i].dir, len(disks) > 1)
-		if diskFails(err) {
+		if unusable(err) {
 			disks[i].stale = err.Error()
 		}
 		return err

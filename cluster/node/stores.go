@@ -16,6 +16,7 @@ import (
 
 	"github.com/pkg/xattr"
 
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
@@ -42,7 +43,7 @@ type stores struct {
 
 	opMu  opMutex              // one change of the list at a time; guards locks
 	locks map[string]io.Closer // of the directories but the node's own
-	incMu sync.Mutex           // one at a time tells disks the incarnations; taken after opMu
+	incMu opMutex              // one at a time tells disks the incarnations; taken after opMu
 	list  atomic.Pointer[[]*disk]
 	homes sync.Map // state.GroupID → *objstore.Store
 	// opened is when the disks were; it is set before list.
@@ -59,9 +60,12 @@ func (m opMutex) Unlock() { <-m }
 // disk is one of the node's disks. It is never changed: another value takes its place in the list.
 type disk struct {
 	knownDisk
-	store *objstore.Store // nil: it is missing, or failed in an earlier life
+	store *objstore.Store // nil: it is missing, or failed in an earlier process; closed if it has failed
 	total int             // groups on it when its removal began, or at the node's start
-	stuck string          // why not all groups move that should move to or from it; "": they do
+	stuck string          // why not all groups move that should move to or from it, or why it stays in quarantine
+
+	quarantine health.Quarantine // of a failed drive, once it was examined
+	returning  bool              // it is being taken back, and its copies are not sorted out yet
 
 	device uint64 // its file system; 0: it is not known
 }
@@ -74,7 +78,7 @@ func (d *disk) usable() bool {
 // newStores refuses disks that cannot be this node's, locks their directories, and makes sure that
 // a store can live in each.
 func newStores(cfg Config, self *dir) (*stores, error) {
-	s := &stores{cfg: cfg.Store, self: self, gateway: cfg.VNodes == 0, boot: cfg.BootID, log: cfg.Logger, locks: map[string]io.Closer{}, opMu: make(opMutex, 1),
+	s := &stores{cfg: cfg.Store, self: self, gateway: cfg.VNodes == 0, boot: cfg.BootID, log: cfg.Logger, locks: map[string]io.Closer{}, opMu: make(opMutex, 1), incMu: make(opMutex, 1),
 		replaceFlag: cfg.Replace, class: cfg.Class}
 	for _, d := range cfg.Dirs {
 		if s.cfg.FS == nil {
@@ -99,7 +103,8 @@ func (s *stores) claimAll() error {
 		return err
 	}
 	for _, f := range disks {
-		if err := s.claim(f.dir); err != nil {
+		// A drive that does not work, a read-only one for example, fails when it is opened.
+		if err := s.claim(f.dir); err != nil && (f.disk == "" || f.dir == s.named[0] || !vfs.DriveError(err)) {
 			return err
 		}
 	}
@@ -274,7 +279,16 @@ func (s *stores) release(dir string) {
 	}
 }
 
-// find returns the disk with that directory or identity. opMu is held.
+// known is what node.json says about a drive.
+func (s *stores) known(uuid string) knownDisk {
+	list := s.self.id.Load().Disks
+	if i := slices.IndexFunc(list, func(k knownDisk) bool { return k.UUID == uuid }); i >= 0 {
+		return list[i]
+	}
+	return knownDisk{}
+}
+
+// find returns the disk with that directory or identity.
 func (s *stores) find(name string) *disk {
 	for _, d := range s.disks() {
 		if d.UUID == name || d.Dir == filepath.Clean(name) {

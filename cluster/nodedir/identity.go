@@ -55,8 +55,14 @@ type Disk struct {
 	Dir   string    `json:"dir"`
 	State DiskState `json:"state,omitempty"`
 	Why   string    `json:"why,omitempty"` // DiskFailed, DiskMissing: what the disk said
-	// Was is the state that a missing disk had before.
+	// Was is the state that a missing or failed disk had before.
 	Was DiskState `json:"was,omitempty"`
+	// Failure orders the failed disks: a higher one failed later. 0: the order is unknown.
+	Failure int `json:"failure,omitempty"`
+	// Returned is when the disk last came back after a failure, in Unix seconds. LastFault is what
+	// it had said.
+	Returned  int64  `json:"returned,omitempty"`
+	LastFault string `json:"lastFault,omitempty"`
 	// Inc is the last incarnation that the disk was told: a disk that does not know it is an older
 	// copy. 0: it was told none yet.
 	Inc uint64 `json:"incarnation,omitempty"`
@@ -72,8 +78,8 @@ const (
 	DiskFilling  DiskState = "filling"  // new: its share of the groups is being moved to it
 	DiskRemoving DiskState = "removing" // its groups are being moved off it
 	DiskMissing  DiskState = "missing"  // not found at the start; taken back when it is there
-	// DiskFailed: it refused a write or a sync, or it is an older copy of itself. Nothing is
-	// written to it any more. It stays in the list until a person removes it.
+	// DiskFailed: it refused a call or gave no answer, or it is an older copy of itself. It is in
+	// quarantine until it works again, or a person removes it.
 	DiskFailed DiskState = "failed"
 )
 

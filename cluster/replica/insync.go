@@ -231,7 +231,9 @@ func (l *leading) wanted() *change {
 	switch {
 	case l.local.store != nil && l.local.store.Err() != nil:
 		// our disk takes nothing any more: any other member does better
-		ch.To = l.otherMember(agreed)
+		if !l.takeover.listens() {
+			ch.To = l.otherMember(agreed)
+		}
 		ch.Add, ch.Remove = nil, nil
 	case l.serves() && l.e.slow.self.Load() && l.giveAway(ch, agreed):
 	case l.handTo != state.NoNode && l.takesOver():

@@ -274,7 +274,7 @@ func (l *leading) tick(now time.Time, seldom bool, b *wire.Batch) {
 func (l *leading) otherMember(m *state.Map) state.NodeID {
 	best, rank := state.NoNode, 1<<30
 	for _, x := range l.members {
-		if !x.inSync() || !m.InService(x.Member) {
+		if !x.inSync() || !m.InService(x.Member) || l.takesOver() && l.takeover.failed[x.Member] {
 			continue
 		}
 		r := len(l.agree.Target)

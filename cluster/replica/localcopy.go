@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -126,7 +127,8 @@ func (c *localCopy) copyOf(key objstore.Key) *objectHere {
 
 // Copy is what a node holds of a group, at one moment. Tests of whole clusters compare them.
 type Copy struct {
-	Serves   bool // this node is the group's primary, and serves it
+	Serves   bool           // this node is the group's primary, and serves it
+	Skipped  []state.Member // members that it has taken over without, so that writes wait (skipped.go)
 	Commit   uint64
 	Last     objstore.Number
 	Syncing  bool                             // it is a mixture, or takes itself for one
@@ -143,6 +145,9 @@ func (e *Engine) Copy(id state.GroupID, objects bool) (c Copy, ok bool) {
 		return c, false
 	}
 	c = Copy{Serves: g.leading.serves(), Commit: g.log.commit, Last: g.local.data.Last(), Syncing: g.local.syncing() || g.local.data.Syncing()}
+	if c.Serves && g.leading.namesGone {
+		c.Skipped = slices.DeleteFunc(slices.Clone(g.agree.InSync), func(m state.Member) bool { return !g.leading.isSkipped(m) })
+	}
 	if objects {
 		var err error
 		if c.Versions, err = versions(g.local.data, true); err != nil {

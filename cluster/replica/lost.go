@@ -2,6 +2,7 @@ package replica
 
 import (
 	"log/slog"
+	"maps"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -34,6 +35,18 @@ func (e *Engine) NamedOn(s *objstore.Store) int {
 		}
 	}
 	return n
+}
+
+// GroupsOfDrive lists the groups that use a store of the drive with this UUID, even a closed one.
+func (e *Engine) GroupsOfDrive(uuid string) (list []state.GroupID) {
+	e.eachGroup(func(g *group) {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if g.local.store != nil && g.local.store.Identity().Disk == uuid {
+			list = append(list, g.id)
+		}
+	})
+	return list
 }
 
 // LostGroups counts the groups whose in-sync set names this node although its copy went with a
@@ -131,6 +144,11 @@ func (e *Engine) TakeBack(id state.GroupID, back *objstore.Store, flip func()) (
 	// we got the group while we had no disk at all
 	granted := g.leading == nil && g.agree != nil && g.agree.Primary == e.self() && g.agree.Term == g.fence
 	switch {
+	case g.agree != nil && g.leading == nil && g.following == nil && !g.needed(g.node()):
+		if open && (g.local.store == back || g.local.store.Err() != nil) {
+			g.forget()
+		}
+		return false, nil
 	case open && g.local.store == back:
 		if granted {
 			g.lead(&b)
@@ -139,7 +157,9 @@ func (e *Engine) TakeBack(id state.GroupID, back *objstore.Store, flip func()) (
 		return true, nil
 	case g.agree == nil || g.local.state == ending || g.local.move != nil:
 		return false, ErrBusy
-	case g.leading == nil && g.following == nil && !granted, open && g.local.store.Err() == nil && g.log.last > 0 && g.local.state == whole:
+	case open && g.local.store.Err() == nil && g.log.last > 0 && g.local.state == whole:
+		return false, nil
+	case open && g.local.store.Err() == nil && g.outlasts(back):
 		return false, nil
 	}
 	// the resync under way begins anew, with this copy: what it sent so far is on the other
@@ -165,6 +185,15 @@ func (e *Engine) TakeBack(id state.GroupID, back *objstore.Store, flip func()) (
 	return true, nil
 }
 
+// outlasts reports whether our copy is newer than the one on a returned drive, although it counts
+// as a mixture. It came back earlier, and it was not known which of the two drives had failed last
+// (D2). While the set names this node, its copy gets no entries of a resync. mu is held.
+func (g *group) outlasts(back *objstore.Store) bool {
+	id := objstore.GroupID(g.id)
+	return namesNode(g.agree.InSync, g.node()) && !g.local.data.Disowned() && back.Holds(id) &&
+		newer(wire.Number(g.local.data.Last()), wire.Number(back.Group(id).Last()))
+}
+
 // rehomeIfForced takes another disk when an administrator's word has the group go on, once for each
 // such word. mu is held.
 func (g *group) rehomeIfForced() {
@@ -187,7 +216,7 @@ func (l *leading) noCopy() bool {
 	agreed := l.e.agreed()
 	for _, m := range l.members {
 		// our disk has failed: it is given the group, whether it answered us or not
-		if !m.inSync() || m.suspected() && !(failed && agreed.InService(m.Member)) {
+		if !m.inSync() || m.suspected() && !(failed && agreed.InService(m.Member)) || l.takesOver() && l.takeover.failed[m.Member] {
 			continue
 		}
 		if l.takeover == nil || l.takeover.positions[m] == nil || !l.takeover.positions[m].Lost {
@@ -201,7 +230,7 @@ func (l *leading) noCopy() bool {
 // again.
 const lostPause = time.Second
 
-// askLost asks members again that had lost their copies: a disk may have come back. mu is held.
+// askLost asks members again that had no copy or no working disk: one may have come back. mu is held.
 func (t *takeover) askLost(l *leading, now time.Time) {
 	if !l.agree.Lost() || now.Sub(t.askedLost) < lostPause {
 		return
@@ -213,6 +242,8 @@ func (t *takeover) askLost(l *leading, now time.Time) {
 			delete(t.asked, m)
 		}
 	}
+	l.setMembers() // with those that were skipped
+	maps.DeleteFunc(t.asked, func(m *member, _ *wire.Conn) bool { return t.failed[m.Member] })
 }
 
 // giveLost reports that nobody has a copy, unless an administrator has said to go on with nothing.

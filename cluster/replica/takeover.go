@@ -24,7 +24,7 @@ type takeover struct {
 	began     time.Time
 	positions map[*member]*wire.Position
 	asked     map[*member]*wire.Conn // on which connection
-	failed    map[*member]bool       // its disk has failed: it said so
+	failed    map[state.Member]bool  // its disk has failed: it said so
 	repairing bool                   // a member is being made equal, object by object
 	equal     bool                   // all are; our own entry is on its way
 	recovered uint64                 // last number that survived a resume (R17)
@@ -41,7 +41,7 @@ const slowTakeover = 3 * time.Second
 const handPause = 2 * time.Second
 
 func newTakeover() *takeover {
-	return &takeover{began: time.Now(), positions: map[*member]*wire.Position{}, asked: map[*member]*wire.Conn{}, failed: map[*member]bool{}}
+	return &takeover{began: time.Now(), positions: map[*member]*wire.Position{}, asked: map[*member]*wire.Conn{}, failed: map[state.Member]bool{}}
 }
 
 // tick asks members again that could not be asked, and says when it takes long.
@@ -116,7 +116,7 @@ func (t *takeover) answered(l *leading, m *member, a *wire.Frame, b *wire.Batch)
 		l.e.log.sparsely("replicas did not report their positions", m.Node, l.id, errors.New(a.Status.String()))
 		l.suspect(m)
 		// it may say more the next time
-		if t.failed[m] = a.Status == wire.StatusFailed; !t.failed[m] {
+		if t.failed[m.Member] = a.Status == wire.StatusFailed; !t.failed[m.Member] {
 			delete(t.asked, m)
 		}
 		t.step(l, b)
@@ -124,7 +124,7 @@ func (t *takeover) answered(l *leading, m *member, a *wire.Frame, b *wire.Batch)
 		m.room = m.peer().takeCredit(pos.Credit)
 		m.trust()
 		t.positions[m] = &pos
-		delete(t.failed, m)
+		delete(t.failed, m.Member)
 		t.step(l, b)
 	}
 }
@@ -137,12 +137,21 @@ func (t *takeover) skipFailedDisks(l *leading) {
 		return
 	}
 	l.members = slices.DeleteFunc(slices.Clone(l.members), func(m *member) bool {
-		if t.failed[m] {
+		if t.failed[m.Member] {
 			m.drop()
 			l.namesGone = true
 		}
-		return t.failed[m]
+		return t.failed[m.Member]
 	})
+}
+
+// listenTime is how long a primary whose drive has failed waits for a member with a working one.
+const listenTime = 500 * time.Millisecond
+
+// listens reports whether the takeover has just begun, and no member has told its position yet. If
+// all drives have failed, the members would otherwise pass the group around without end.
+func (t *takeover) listens() bool {
+	return t != nil && len(t.positions) == 0 && time.Since(t.began) < listenTime
 }
 
 // step goes as far as can be gone now. mu is held.
@@ -155,6 +164,9 @@ func (t *takeover) step(l *leading, b *wire.Batch) {
 	}
 	l.dropEnded()
 	t.skipFailedDisks(l)
+	if l.local.store.Err() != nil { // it remembers entries that its drive may have lost (D3)
+		return
+	}
 	for _, m := range l.members {
 		if t.positions[m] == nil {
 			return

@@ -1,14 +1,11 @@
 package simulation
 
 import (
-	"bytes"
-	"encoding/json"
 	"strings"
 	"sync/atomic"
 	"syscall"
 
-	"github.com/sheepdog-go/sheepdog/cluster/metafile"
-	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
+	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
 // diskFaults are what a machine's disk does wrong. Each field is how many more calls fail so, but
@@ -20,6 +17,9 @@ type diskFaults struct {
 	dead                 atomic.Pointer[deadDisk] // nil: it lives
 	// one has failed since the last start: the store may be at its end
 	any atomic.Bool
+
+	passing atomic.Pointer[world.Trouble]
+	mayEnd  atomic.Bool // that trouble hits the first directory
 }
 
 // deadDisk is how a whole disk fails, from some call on and until its machine's power is cut.
@@ -45,6 +45,11 @@ var deadDisks = []*deadDisk{
 
 // call says how a call to the disk fails; nil: it does not.
 func (f *diskFaults) call(op, name string) error {
+	if t := f.passing.Load(); t != nil {
+		if err := t.Call(op, name); err != nil {
+			return err
+		}
+	}
 	if how := f.dead.Load(); how != nil && strings.HasPrefix(name, f.dir) && (f.left.Load() <= 0 || f.left.Add(-1) < 0) && !how.spares(op) {
 		f.any.Store(true)
 		return how.err
@@ -69,43 +74,6 @@ func (f *diskFaults) fail(left *atomic.Int64) error {
 	}
 	f.any.Store(true)
 	return syscall.EIO
-}
-
-// mend is a person's word that disks which failed work again: their node would leave them alone for
-// ever. One that was all but removed when it failed stays so.
-func mend(d *simfs.FS, dir string) error {
-	name := dir + "/epoch/node.json"
-	f, err := d.Open(name)
-	if err != nil {
-		return nil // a new node's
-	}
-	size, _ := f.Size()
-	b := make([]byte, size)
-	f.ReadAt(b, 0)
-	f.Close()
-	if !bytes.Contains(b, []byte(`"failed"`)) {
-		return nil
-	}
-	d.SetRoom(simfs.RoomFree) // a person sees to that first
-	var all map[string]any
-	in := json.NewDecoder(bytes.NewReader(b))
-	in.UseNumber()
-	if err := in.Decode(&all); err != nil {
-		return err
-	}
-	for _, x := range all["disks"].([]any) {
-		k := x.(map[string]any)
-		if f, err := d.Open(k["dir"].(string) + "/identity"); err == nil && k["state"] == "failed" {
-			f.Close()
-			delete(k, "state")
-			delete(k, "why")
-		}
-	}
-	delete(all, "crc32c")
-	if b, err = json.Marshal(all); err != nil {
-		return err
-	}
-	return metafile.Mirror{FS: d, Name: name}.Write(b)
 }
 
 func (f *diskFaults) clear() {

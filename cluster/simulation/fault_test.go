@@ -46,6 +46,7 @@ var kinds = []kind{
 	{"starve", 1, (*driver).starve},
 	{"refuse", 1, (*driver).refuse},
 	{"disk", 1, (*driver).disk},
+	{"passing", 2, (*driver).passing},
 	{"dies", 2, (*driver).dies},
 	{"rot", 2, (*driver).rot},
 	{"room", 1, (*driver).room},
@@ -315,6 +316,7 @@ func (d *driver) disk() {
 	m := d.machine()
 	f := &m.faults
 	n := int64(1 + d.r.IntN(3))
+	d.w.drivesMayFail()
 	switch k := d.r.IntN(3); {
 	case k == 0 && d.w.copies > 2 && d.wellAgain():
 		d.reads(m, n)

@@ -129,10 +129,6 @@ func (w *sim) addMachine(zone string, vnodes int) *machine {
 
 // run starts the machine's daemon.
 func (m *machine) run() {
-	disk := m.FS()
-	if err := mend(disk, m.Dirs()[0]); err != nil {
-		m.w.t.Errorf("mend %s: %v", m.Host, err)
-	}
 	if err := m.started(m.TryStart()); err != nil {
 		m.w.t.Errorf("start %s: %v", m.Host, err)
 	}
@@ -247,7 +243,7 @@ func (w *sim) watch(stop chan struct{}) {
 		mark, m := w.seq.Add(1), w.Map()
 		w.mu.Lock()
 		for _, x := range w.machines {
-			if err := x.Err(); err != nil && !x.gone && !x.faults.any.Load() {
+			if err := x.Err(); err != nil && !x.gone && !x.faults.any.Load() && !x.faults.mayEnd.Load() {
 				w.t.Errorf("%s gave up: %v", x.Host, err)
 				x.gone = true
 			}

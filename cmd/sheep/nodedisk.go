@@ -33,7 +33,7 @@ func diskState(d *admin.Disk) string {
 	case d.State == "missing":
 		return "missing: " + d.Fault
 	case d.Fault != "":
-		return "failed: " + d.Fault
+		text = "failed: " + d.Fault
 	case d.State == "removing":
 		text = fmt.Sprintf("removing, %d of %d groups left", d.Groups, d.Total)
 	case d.State == "near full" && d.Inodes >= 0 && d.Inodes < 1024:

@@ -191,9 +191,13 @@ func (l *localNode) diskOf(i node.DiskInfo) admin.Disk {
 		d.Scrub = admin.Scrub{PerSec: scrub.Rate, Started: scrub.Started, Rounds: scrub.Rounds, LastRound: int(scrub.LastRound.Seconds()), LastEnd: scrub.LastEnd,
 			Blocks: scrub.Blocks, Bad: scrub.Bad}
 	}
+	if age := time.Since(i.Returned); !i.Returned.IsZero() && age >= 0 {
+		d.ReturnedSeconds, d.LastFault = 1+int(age.Seconds()), i.LastFault
+	}
 	switch {
 	case i.State == node.DiskFailed:
 		d.State, d.Fault, d.Full, d.Near = "failed", i.Why, false, false
+		d.Note, d.Quarantine = i.Note, string(i.Quarantine)
 	case i.State == node.DiskMissing:
 		d.State, d.Fault = "missing", i.Why
 	case i.State == node.DiskRemoving:

@@ -10,6 +10,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
+	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
 // drive is a file system of its own, which is mounted at path.
@@ -20,6 +21,7 @@ type drive struct {
 	fs      atomic.Pointer[simfs.FS]
 	mounted atomic.Bool
 	failed  atomic.Bool
+	trouble atomic.Pointer[world.Trouble] // the last one, which may have passed
 	slow    atomic.Bool
 	foreign atomic.Int64 // bytes that other programs have taken
 	writes  atomic.Int64
@@ -51,6 +53,11 @@ func (d *drive) setForeign(n int64) {
 
 // before is the drive's part in each call. root is the file system of the process that makes it.
 func (d *drive) before(root *simfs.FS, op, name string) error {
+	if t := d.trouble.Load(); t != nil {
+		if err := t.Call(op, name); err != nil {
+			return err
+		}
+	}
 	switch {
 	case root.Off():
 		return simfs.ErrPower

@@ -29,6 +29,8 @@ var faults = []fault{
 	{"rescue", 3, (*robot).rescueHastily},
 	{"blackout", 3, (*robot).blackout},
 	{"drive", 5, (*robot).loseDrive},
+	{"breakdown", 3, (*robot).breakDrive},
+	{"passing", 4, (*robot).passingTrouble},
 	{"unmount", 4, (*robot).unmountDrive},
 	{"sectors", 2, (*robot).spoilSectors},
 	{"foreign", 2, (*robot).fillDrive},
@@ -162,11 +164,13 @@ func (r *robot) workingDrive() (*machine, *drive) {
 	return m, pick(r, slices.DeleteFunc(slices.Clone(m.drives), func(d *drive) bool { return !d.works() }))
 }
 
-func (r *robot) loseDrive() bool {
+func (r *robot) loseDrive() bool { return r.failDrive(true) }
+
+func (r *robot) failDrive(permanently bool) bool {
 	m, d := r.workingDrive()
-	d.lost = true
+	d.lost = permanently
 	d.failed.Store(true)
-	r.notef("FAULT: drive %s of %v fails", d.path, m)
+	r.notef("FAULT: drive %s of %v fails; permanently: %v", d.path, m, d.lost)
 	r.await(10*time.Second, func() bool { // a drive fails at its next write
 		r.visit(0)
 		state := r.report(m, d).State

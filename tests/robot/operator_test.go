@@ -66,7 +66,7 @@ func (r *robot) openFindings() (m *machine, open []health.Finding) {
 // isChosen reports whether a finding follows from a decision, which the operator keeps.
 func (r *robot) isChosen(f health.Finding) bool {
 	switch f.Code {
-	case health.ClusterOpen, health.CodeOneParity:
+	case health.ClusterOpen, health.CodeOneParity, health.DriveReturned:
 		return true
 	case health.LossNotSurvived: // a VDI with too few copies
 		return len(f.Remedies) > 0 && f.Remedies[0].Steps[0].Kind == health.Manual

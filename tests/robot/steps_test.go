@@ -29,7 +29,11 @@ func (r *robot) step(at *machine, f health.Finding, remedy health.Remedy, op hea
 	case health.Stop:
 		r.node(op.Subject.Node).Stop()
 	case health.Mount:
-		changed = !r.driveOf(op.Subject).mounted.Swap(true)
+		changed = r.mount(op.Subject)
+	case health.Unmount:
+		changed = r.driveOf(op.Subject).mounted.Swap(false)
+	case health.ReturnDrive:
+		_, err = r.node(op.Subject.Node).Node().AddDisk(r.ctx(), op.Subject.Name)
 	case health.AddNode:
 		r.addNode(op)
 	case health.AddDrive:

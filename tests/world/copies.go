@@ -3,6 +3,7 @@ package world
 import (
 	"fmt"
 	"maps"
+	"slices"
 
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -50,7 +51,7 @@ func compare(m *state.Map, g *state.Group, at map[state.Member]*Machine, objects
 	}
 	for _, b := range g.InSync {
 		c, ok := copyOf(b)
-		if !ok || b == g.Primary {
+		if !ok || b == g.Primary || slices.Contains(p.Skipped, b) {
 			continue
 		}
 		var err error
