@@ -336,8 +336,8 @@ func TestReplaceAfterAnOlderFirstDirectory(t *testing.T) {
 	})
 }
 
-// A drive that failed under the old node has outdated copies, even if it works again.
-func TestReplaceLeavesAFailedDriveAlone(t *testing.T) {
+// A drive that failed under the old node has outdated copies. It is taken back, and they are resynced.
+func TestReplaceResyncsAFailedDrive(t *testing.T) {
 	Run(t, Options{Disks: 3}, func(t *testing.T, w *World) {
 		m, old := withData(w)
 		var failed atomic.Bool
@@ -351,14 +351,13 @@ func TestReplaceLeavesAFailedDriveAlone(t *testing.T) {
 		d := w.Machine(0).Disk("alpha")
 		d.fill("flushed")
 		w.Until(time.Minute, "the map knows of the failure", func() bool { return failed.Load() && len(w.Map().Node(old.ID).Disks) == 2 })
+		d.fill("missed")
 		m.LoseFirstDir()
 		m.Disturb(nil)
 		m.mustReplace()
-		w.Until(time.Minute, "all serve", func() bool { return w.AllServe() })
+		w.Until(time.Minute, "the drive is taken back", func() bool { return w.AllServe() && m.diskAt("/disk2").State == "ok" })
 		w.Whole()
-		if d := m.diskAt("/disk2"); d.State != "failed" {
-			t.Errorf("the drive is %q", d.State)
-		}
+		d.filled("missed", "after the drive's return")
 	})
 }
 
