@@ -14,7 +14,8 @@ import (
 //	replaying ──▶ settling ──▶ open ──▶ closing ──▶ closed
 //	    └────────────┴──────────┴──────────┴──────▶ failed
 //
-// Closed and failed are final for a Store; its directory may be opened again (release.go). A disk that is open may also be
+// Closed and failed are final for a Store; its directory may be opened again (release.go). A disk
+// that is open may also be
 //
 //	late       a call to it has not come back for long (watch.go)
 //	waiting    writes find no room in files that have their space (room.go)

@@ -37,7 +37,8 @@ func (s *Store) loadLayers(o *object) (err error) {
 	if !indexed {
 		var keys []tableKey
 		t, keys, err = s.readTables(o, want, birth, false)
-		if damaged = t == nil || sumOf(keys) != sum; damaged && err == nil {
+		damaged = t == nil || sumOf(keys) != sum
+		if damaged && err == nil {
 			err = s.Err() // a drive that reads nothing has lost no table
 		}
 	}

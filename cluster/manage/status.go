@@ -259,8 +259,8 @@ type Disk struct {
 	// Quarantine says what a failed drive waits for: waiting (until it works again), held (for the
 	// operator), unmounted or unusable; absent: its node never takes it back.
 	Quarantine string `json:"quarantine,omitempty"`
-	// ReturnedSeconds is how long ago the drive came back from quarantine, rounded up, and LastFault
-	// is why it had failed; absent: it has never failed.
+	// ReturnedSeconds is how long ago the drive came back from quarantine, rounded up, and
+	// LastFault is why it had failed; absent: it has never failed.
 	ReturnedSeconds int    `json:"returnedSeconds,omitempty"`
 	LastFault       string `json:"lastFault,omitempty"`
 }

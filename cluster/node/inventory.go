@@ -106,7 +106,8 @@ func (v *inventory) look(dir string, named bool) error {
 	return err
 }
 
-// missing lists the disks that the node remembers and does not have, and failed ones that have moved.
+// missing lists the disks that the node remembers and does not have, and failed ones that have
+// moved.
 func (v *inventory) missing() (list []knownDisk) {
 	for _, k := range v.self.Disks {
 		dir := v.at[k.UUID]

@@ -62,7 +62,8 @@ func (s *stores) withoutNew(list []found, missing []knownDisk) []found {
 	})
 }
 
-// noteMissing makes it durable which disks are missing, and where failed ones are now. opMu is held.
+// noteMissing makes it durable which disks are missing, and where failed ones are now. opMu is
+// held.
 func (s *stores) noteMissing(missing []knownDisk) error {
 	changed := false
 	for _, k := range missing {

@@ -15,7 +15,8 @@ import (
 // process and its clients' connections continue.
 
 const (
-	// reincarnateTimeout is how long a drive waits for the next incarnation before it is closed again.
+	// reincarnateTimeout is how long a drive waits for the next incarnation before it is closed
+	// again.
 	reincarnateTimeout = 30 * time.Second
 	// farewellMax bounds each step of an incarnation's end. They only shorten the guests' pause, or
 	// keep more copies in sync.

@@ -230,7 +230,8 @@ func (l *leading) noCopy() bool {
 // again.
 const lostPause = time.Second
 
-// askLost asks members again that had no copy or no working disk: one may have come back. mu is held.
+// askLost asks members again that had no copy or no working disk: one may have come back. mu is
+// held.
 func (t *takeover) askLost(l *leading, now time.Time) {
 	if !l.agree.Lost() || now.Sub(t.askedLost) < lostPause {
 		return

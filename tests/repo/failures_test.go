@@ -37,7 +37,7 @@ func TestFailuresAreShown(t *testing.T) {
 		}
 		for _, s := range shown {
 			file := s[1]
-			if strings.HasPrefix(file, "s") && !strings.Contains(file, "/") {
+			if !strings.Contains(file, "/") {
 				found, _ := filepath.Glob("tests/e2e/*/" + file)
 				file = strings.Join(found, " ")
 			}

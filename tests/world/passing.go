@@ -11,8 +11,8 @@ import (
 type TroubleKind string
 
 const (
-	// Paused drives answer no sync. Other calls go on, as they do from the page cache. They may also
-	// be made under a mutex, and virtual time would then stand still.
+	// Paused drives answer no sync. Other calls go on, as they do from the page cache. They may
+	// also be made under a mutex, and virtual time would then stand still.
 	Paused TroubleKind = "paused"
 	// ReadOnly drives refuse every change.
 	ReadOnly TroubleKind = "read-only"

@@ -336,7 +336,8 @@ func TestReplaceAfterAnOlderFirstDirectory(t *testing.T) {
 	})
 }
 
-// A drive that failed under the old node has outdated copies. It is taken back, and they are resynced.
+// A drive that failed under the old node has outdated copies. It is taken back, and they are
+// resynced.
 func TestReplaceResyncsAFailedDrive(t *testing.T) {
 	Run(t, Options{Disks: 3}, func(t *testing.T, w *World) {
 		m, old := withData(w)
