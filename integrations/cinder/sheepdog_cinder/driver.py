@@ -118,9 +118,10 @@ class SheepdogDriver(driver.VolumeDriver):
     def delete_volume(self, volume: Volume) -> None:
         # Cinder has deleted its own snapshots. Those of rules and interrupted clones are left.
         name = self._name(volume)
+        query = {"withSnapshots": 1, "purge": int(_is_temporary_clone(volume))}
         try:
             self._revoke_leftovers(name)
-            self._cluster.call("DELETE", "vdis", name, query={"withSnapshots": 1})
+            self._cluster.call("DELETE", "vdis", name, query=query)
         except api.Error as error:
             if error.code == "busy":
                 LOG.error("Cannot delete %s: %s", name, error)
@@ -128,13 +129,21 @@ class SheepdogDriver(driver.VolumeDriver):
             if error.code != "missing":
                 raise exception.VolumeBackendAPIException(data=str(error)) from error
 
+    def retype(
+        self, context: object, volume: Volume, new_type: object, diff: object, host: object
+    ) -> bool:
+        """Cinder asks only if the back end and the encryption stay, and so does the VDI."""
+        return True
+
     def create_snapshot(self, snapshot: Snapshot) -> None:
         name, body = self._name(snapshot.volume), {"tag": snapshot.name}
         self._call("POST", "vdis", name, "snapshots", body=body, accept={"exists"})
 
     def delete_snapshot(self, snapshot: Snapshot) -> None:
         name = self._name(snapshot.volume)
-        self._call("DELETE", "vdis", name, "snapshots", snapshot.name, accept={"missing"})
+        temporary = snapshot.get("use_quota") is False  # of a backup
+        path, query = ("vdis", name, "snapshots", snapshot.name), {"purge": int(temporary)}
+        self._call("DELETE", *path, query=query, accept={"missing"})
 
     def snapshot_revert_use_temp_snapshot(self) -> bool:
         return False  # a rollback is atomic
@@ -233,6 +242,11 @@ class SheepdogDriver(driver.VolumeDriver):
             return self._cluster.call(method, *path, **kwargs)
         except api.Error as error:
             raise exception.VolumeBackendAPIException(data=str(error)) from error
+
+
+def _is_temporary_clone(volume: Volume) -> bool:
+    """Cinder makes one for a backup. A migration's temporary volume ends as the old original."""
+    return volume.get("use_quota") is False and not volume.migration_status
 
 
 def _attached_hosts(volume: Volume) -> list[str]:

@@ -17,7 +17,7 @@ objects.register_all()
 from cinder import context, coordination, rpc  # noqa: E402
 from cinder.common import config  # noqa: E402
 from cinder.db import migration  # noqa: E402
-from cinder.volume import manager, volume_types  # noqa: E402
+from cinder.volume import manager, qos_specs, volume_types  # noqa: E402
 
 PREFIX = os.environ.get("TEST_PREFIX", "")
 HOST = "controller@sheepdog#sheepdog"
@@ -104,6 +104,15 @@ class Cloud:
         with mock.patch("cinder.compute.API"):  # Nova, which is told of an attached volume
             self.manager.extend_volume(self.context, self.fresh(volume), size, [])
         return self.fresh(volume)
+
+    def retype_to_limits(self, volume):
+        """Give the volume a new type whose limits Nova applies, without a migration."""
+        new = volume_types.create(self.context, f"limited-{volume.id}")
+        limits = {"consumer": "front-end", "total_iops_sec": "5000"}
+        qos = qos_specs.create(self.context, new["name"], limits)
+        qos_specs.associate_qos_with_type(self.context, qos.id, new["id"])
+        self.manager.retype(self.context, self.fresh(volume), new["id"], {"host": HOST}, "never")
+        return new["id"]
 
     def snapshot(self, volume):
         snapshot = objects.Snapshot(

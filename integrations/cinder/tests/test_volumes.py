@@ -34,6 +34,10 @@ def rows(volume):
     return [(line[0], int(line[3])) for line in lines if line[1] == name(volume)]
 
 
+def trash():
+    return sheep("vdi", "list", "--trash", "--json").decode()
+
+
 class Case(unittest.TestCase):
     def setUp(self):
         self.cloud = cloud()
@@ -100,6 +104,28 @@ class Volumes(Case):
         sheep("vdi", "snapshot", "-s", "nightly", name(self.volume))
         self.cloud.delete(self.volume)
         self.assertEqual(rows(self.volume), [])
+
+    def test_retype_keeps_the_vdi_and_its_snapshot(self):
+        write(self.volume, b"kept")
+        self.cloud.snapshot(self.volume)
+        new_type = self.cloud.retype_to_limits(self.volume)
+        self.assertEqual(self.cloud.fresh(self.volume).volume_type_id, new_type)
+        self.assertEqual(read(self.volume, 4), b"kept")
+        self.assertEqual(len(rows(self.volume)), 2)
+
+    def test_only_temporary_clones_bypass_the_trash(self):
+        driver, context = self.cloud.driver, self.cloud.context
+        clone = driver._create_temp_cloned_volume(context, self.volume)
+        snapshot = driver._create_temp_snapshot(context, self.volume)
+        migrated = self.create(use_quota=False, migration_status="deleting")
+        self.cloud.delete(clone)
+        self.cloud.delete_snapshot(snapshot)
+        self.assertEqual(rows(clone), [])
+        self.assertNotIn(name(clone), trash())
+        self.assertNotIn(snapshot.name, trash())
+        for volume in migrated, self.volume:
+            driver.delete_volume(volume)
+            self.assertIn(name(volume), trash())
 
     def test_statistics_are_the_clusters(self):
         before = self.cloud.driver.get_volume_stats(refresh=True)
