@@ -325,6 +325,7 @@ func portalNote(m *state.Map, id state.NodeID) string {
 	if n == 0 {
 		return ""
 	}
-	return fmt.Sprintf(" It is a portal of %s, whose hosts must run `nvme connect-all` again to find its successor.",
+	return fmt.Sprintf(" It is a portal of %s, whose hosts must run `nvme connect-all` again to find its successor. "+
+		"OpenStack remembers the portals of each attachment: refresh those before the last of their portals is removed.",
 		units.Count(n, "NVMe export", "NVMe exports"))
 }
