@@ -141,6 +141,7 @@ func (n oddNode) Self() admin.Self {
 	self := n.LocalNode.Self()
 	if n.odd {
 		self.Version = "other"
+		self.Certificates = []manage.Expiry{{Of: "nbd", Until: time.Now().Add(72 * time.Hour)}, {Of: "node", Until: time.Now().Add(-72 * time.Hour)}}
 	}
 	return self
 }
@@ -162,7 +163,6 @@ func (n oddNode) MTU(context.Context, string) int {
 func (n oddNode) Examine(_ context.Context, x *manage.Examination, _ bool) {
 	if n.odd {
 		x.OpenFiles = 1024
-		x.Certificates = []manage.Expiry{{Of: "nbd", Until: time.Now().Add(72 * time.Hour)}, {Of: "node", Until: time.Now().Add(-72 * time.Hour)}}
 		x.Drives = []manage.DriveProbe{{Path: "/a", FileSystem: "tmpfs"}, {Path: "/b", FileSystem: "ext4", Options: []string{"nobarrier"}}}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
@@ -100,6 +101,36 @@ func (d *description) command(c *state.Command, kind state.CommandKind) {
 		d.add(Change, "", "The rule for the history of mirror set %s was set to %s", c.MirrorKeep.Set, cmp.Or(c.MirrorKeep.Rule, "none"))
 	case c.MirrorPromote != nil && c.MirrorPromote.To != "":
 		d.add(Change, "", "Mirror set %s was promoted to the moment %s", c.MirrorPromote.Set, c.MirrorPromote.To)
+	case c.MirrorPromote != nil:
+		d.add(Change, "", "This site became the primary site of mirror set %s", c.MirrorPromote.Set)
+	case c.MirrorDemote != nil:
+		d.add(Change, "", "Mirror set %s was made read-only, for a move to the other site", c.MirrorDemote.Set)
+	case c.MirrorYield != nil:
+		d.add(Change, "", "This site began to yield mirror set %s to the other site", c.MirrorYield.Set)
+	case c.MirrorEnd != nil && c.MirrorEnd.Unpair:
+		d.add(Change, "", "Mirror set %s forgot its standby", c.MirrorEnd.Set)
+	case c.MirrorEnd != nil:
+		d.add(Change, "", "Mirror set %s was ended at this site", c.MirrorEnd.Set)
+	case c.GrantHost != nil:
+		d.vdi(strings.TrimSuffix(c.GrantHost.Name+":"+c.GrantHost.Snap, ":"), "was granted to the NVMe host %s", c.GrantHost.Host)
+	case c.RevokeHost != nil:
+		d.vdi(strings.TrimSuffix(c.RevokeHost.Name+":"+c.RevokeHost.Snap, ":"), "was taken from the NVMe host %s", c.RevokeHost.Host)
+	case c.MoveExport != nil:
+		d.vdi(c.MoveExport.Name, "began to move its NVMe export to another node")
+	case c.RenewHostSecret != nil && c.RenewHostSecret.Host == "":
+		d.add(Change, "", "All NVMe hosts got new secrets")
+	case c.RenewHostSecret != nil:
+		d.add(Change, "", "The NVMe host %s got new secrets", c.RenewHostSecret.Host)
+	case c.EndOldSecrets != nil:
+		d.add(Change, "", "The old NVMe secrets of %s were ended", cmp.Or(c.EndOldSecrets.Host, "all hosts"))
+	case c.AddPool != nil:
+		d.add(Change, "", "A pool with %s was added", units.Count(c.AddPool.Copies, "copy", "copies"))
+	case c.DefaultCopies != nil:
+		d.add(Change, "", "The layout of new VDIs was set to %s", health.PoolName(d.after.Pool(d.after.DefaultPool).Layout()))
+	case c.SetPublic != nil && c.SetPublic.Metrics:
+		d.add(Change, "", "The metrics were opened to everybody")
+	case c.SetPublic != nil:
+		d.add(Change, "", "The metrics were restricted to users")
 	case c.MirrorRepair != nil:
 		d.vdi(d.after.Member(c.MirrorRepair.Set, c.MirrorRepair.ID).Name, "was repaired from the primary site")
 	case c.Force != nil:

@@ -73,7 +73,7 @@ func (f Filter) Select(list []Entry) []Entry {
 			}
 			seen[same] = true
 		}
-		return e.Time.Before(f.Since) || e.Kind == Routine && !f.Routine || f.Local && e.Node == ""
+		return e.Operation == runBegan || e.Operation == runEnded || e.Time.Before(f.Since) || e.Kind == Routine && !f.Routine || f.Local && e.Node == ""
 	})
 	if f.Limit == 0 || len(list) <= f.Limit {
 		return list

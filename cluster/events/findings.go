@@ -88,8 +88,9 @@ func title(e Entry) string {
 	return strings.TrimSuffix(fmt.Sprintf("Finding %s (%s)", e.Finding.Code, about), " ()")
 }
 
-// track keeps l.open current. mu is held.
+// track keeps l.open and the count of crashes current. mu is held.
 func (l *Log) track(e Entry) {
+	l.trackRun(e)
 	if e.Operation == began {
 		l.open[e.Finding.Key] = e
 	} else if e.Kind == Finding {

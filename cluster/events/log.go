@@ -50,6 +50,8 @@ type Log struct {
 	open            map[health.Key]Entry // the beginnings of the findings that have not ended
 	sums            map[sum]int
 	summing         *time.Timer
+	running         bool        // the last run has not ended
+	crashes         []time.Time // the starts that followed such a run
 }
 
 // InMemory returns a log without files, for the node at this address. It needs no closing.
@@ -80,7 +82,7 @@ func Open(fsys vfs.FS, dir, node string, log *slog.Logger) *Log {
 	return l
 }
 
-func last(list []Entry, n int) []Entry { return list[max(0, len(list)-n):] }
+func last[T any](list []T, n int) []T { return list[max(0, len(list)-n):] }
 
 // Persist lets the log use its files, which are of level 4.
 func (l *Log) Persist() {

@@ -3,6 +3,8 @@ package health
 import (
 	"cmp"
 	"slices"
+	"sync"
+	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -17,8 +19,11 @@ type View struct {
 	Space     Space
 	Shortages []Shortage
 
-	outage   Code // why the node does not serve
-	logsFull bool // the quorum is lost for lack of space
+	outage   Code      // why the node does not serve
+	assessed time.Time // by the node's own clock, whereas Now goes by most nodes
+	logsFull bool      // the quorum is lost for lack of space
+
+	trials sync.Map // see View.settled
 
 	groups []group
 	pools  map[uint16][]VDIHealth // of each group, by its index
@@ -27,18 +32,21 @@ type View struct {
 
 // Assess judges the facts.
 func Assess(f Facts) *View {
-	v := &View{Facts: f}
+	v := &View{Facts: f, assessed: f.Now}
 	if f.Own == nil {
 		v.Own = new(Own)
 	} else {
 		v.findOutage()
 	}
+	v.findClocks()
 	v.findHistories()
 	v.findPeers()
 	v.findWaits()
 	v.findMirrors()
 	v.findSecurity()
-	v.observe(slices.Concat(v.pathFindings(), backupFindings(f.Map, f.Now), guestFindings(f.Map), exportFindings(f.Map), tenantFindings(f.Map))...)
+	v.findExpiries()
+	v.findLevel()
+	v.observe(slices.Concat(v.pathFindings(), backupFindings(f.Map, v.Now), guestFindings(f.Map), exportFindings(f.Map), tenantFindings(f.Map))...)
 	return v.counted()
 }
 
@@ -73,7 +81,7 @@ func (v *View) counted() *View {
 func (v *View) add(k Key, text string, groups ...state.GroupID) *Finding {
 	since, known := v.Since[k]
 	if !known {
-		since = v.Now
+		since = cmp.Or(v.assessed, v.Now)
 	}
 	v.Findings = append(v.Findings, Finding{Key: k, Severity: k.Code.Kind().Severity, Since: since, Text: text, groups: groups})
 	f := &v.Findings[len(v.Findings)-1]

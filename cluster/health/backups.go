@@ -40,5 +40,24 @@ func backupFindings(m *state.Map, now time.Time) (list []Finding) {
 			Text:     fmt.Sprintf("%s no backup from the last %.0f hours", units.Count(len(late), "VDI has", "VDIs have"), BackupAgeMax.Hours()),
 			Remedies: Advice("check the log of the job that runs `sheep backup run`, or exempt a VDI with `sheep vdi set NAME backup=false`")})
 	}
+	// New VDIs get a day, and a cluster without any backups is left to the doctor.
+	if slices.ContainsFunc(m.VDIs, func(v *state.VDI) bool { return !v.LastBackup.IsZero() }) {
+		list = append(list, MissingBackups(m, now.Add(-BackupAgeMax))...)
+	}
 	return list
+}
+
+// MissingBackups returns the finding about VDIs from before a time that have no backup, if any.
+func MissingBackups(m *state.Map, before time.Time) []Finding {
+	var never []string
+	for _, v := range m.VDIs {
+		if v.ExpectsBackup() && v.LastBackup.IsZero() && v.Created.Before(before) {
+			never = append(never, v.Name)
+		}
+	}
+	if slices.Sort(never); len(never) == 0 {
+		return nil
+	}
+	return []Finding{{Key: Key{Code: BackupMissing}, VDIs: never, Text: units.Count(len(never), "VDI has", "VDIs have") + " no backup",
+		Remedies: Advice("schedule `sheep backup run TARGET`, or exempt a VDI with `sheep vdi set NAME backup=false`")}}
 }

@@ -12,7 +12,7 @@ func TestBackupNotes(t *testing.T) {
 	then := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 	m := &state.Map{
 		BackupTargets: []state.BackupTarget{{Name: "/good"}, {Name: "/bad", Failure: &state.BackupFailure{Time: then, Why: "full", VDIs: []string{"vm"}}}},
-		VDIs: []*state.VDI{{Name: "vm", LastBackup: then}, {Name: "never"},
+		VDIs: []*state.VDI{{Name: "vm", LastBackup: then}, {Name: "new", Created: then.Add(2 * time.Hour)},
 			{Name: "exempt", LastBackup: then, Settings: map[string]string{state.BackupSetting: "false"}}},
 	}
 	for age, want := range map[time.Duration]Key{time.Hour: {BackupFailed, Subject{Kind: KindTarget, Name: "/bad"}}, 27 * time.Hour: {Code: BackupLate}} {

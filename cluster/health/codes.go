@@ -40,6 +40,8 @@ const (
 	NodeUnknown      Code = "node-unknown"
 	NodeOld          Code = "node-old"
 	NodeSlow         Code = "node-slow"
+	NodeCrashing     Code = "node-crashing"
+	ClockWrong       Code = "clock-wrong"
 	Detour           Code = "detour"
 	PathDown         Code = "path-down"
 	Maintenance      Code = "maintenance"
@@ -84,6 +86,13 @@ const (
 	NVMeHostLost   Code = "nvme-host-lost"
 	NVMeTwin       Code = "nvme-twin"
 	NVMeOldSecrets Code = "nvme-old-secrets"
+)
+
+// Precautions.
+const (
+	CredentialsExpire Code = "credentials-expire"
+	BackupMissing     Code = "backup-missing"
+	LevelBehind       Code = "level-behind"
 )
 
 // Kind describes a code.
@@ -147,6 +156,9 @@ var Kinds = []Kind{
 	{BackupFailed, Warning, "A backup run has failed."},
 	{BackupLate, Warning, "Some VDIs have no recent backup."},
 	{NotQuiesced, Warning, "A guest was not frozen for its snapshot."},
+	{NodeCrashing, Warning, "A node keeps crashing."},
+	{ClockWrong, Warning, "A node's clock is wrong."},
+	{CredentialsExpire, Warning, "A token or a certificate is at its end."},
 	{MetadataRepaired, Warning, "A node's metadata was damaged, and is repaired."},
 	{SpaceLow, Warning, "Space needs attention."},
 	{QuotaNear, Warning, "A tenant is near its quota."},
@@ -164,6 +176,8 @@ var Kinds = []Kind{
 	{Drained, Info, "A drained node can be removed."},
 	{CodeOneParity, Info, "An erasure code has only one parity shard."},
 	{NodeOld, Info, "A node runs an older release, which reports less."},
+	{LevelBehind, Info, "The cluster's level can be raised."},
+	{BackupMissing, Info, "Some VDIs have never been backed up."},
 }
 
 // order is each code's place in Kinds.

@@ -25,7 +25,8 @@ type Drive struct {
 	// Writable is the figure by which primaries refuse writes. It is negative if the drive is
 	// overdrawn.
 	Writable   int64
-	Full, Near bool // writes are refused; or they soon will be
+	Full, Near bool  // writes are refused; or they soon will be
+	Inodes     int64 // that are left; negative: they are not counted
 }
 
 // DriveState says whether a drive can be used.
@@ -40,6 +41,11 @@ const (
 
 // Absent reports whether the drive's data cannot be read.
 func (d *Drive) Absent() bool { return d.State == Missing || d.State == Failed }
+
+// lacksInodes reports whether the drive is full although it has free bytes.
+func (d *Drive) lacksInodes() bool {
+	return d.Full && d.Inodes == 0 && !state.Full(state.Writable(int64(d.Free)))
+}
 
 // takes reports whether the drive gets new groups that need a class.
 func (d *Drive) takes(class string) bool {

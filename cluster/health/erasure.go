@@ -61,5 +61,10 @@ func (p *planner) widenCode() {
 	} else if start := p.bringBack(p.down(func(n *state.Node) bool { return storesData(n) && !n.Draining })); !p.offer(nil, start...) {
 		p.offerWithNodes(nil, start...)
 	}
-	p.manual("choose a smaller code " + changeCode)
+	// No code is smaller than 2:1.
+	if slices.ContainsFunc(p.Map.LivePools(), func(pool *state.Pool) bool { return pool.Code.Erasure() != "" && pool.Code.Shards() <= 3 }) {
+		p.manual("keep full copies instead, such as `-c 2`, " + changeCode)
+	} else {
+		p.manual("choose a smaller code " + changeCode)
+	}
 }

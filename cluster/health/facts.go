@@ -26,6 +26,8 @@ type Facts struct {
 	Waits    []Waiting // the longest first
 	Mirrors  []Mirror
 	Security Security
+	// CanLevel is the highest level that all nodes and clients support; 0: not known.
+	CanLevel int
 	// Since says when findings of earlier assessments began.
 	Since map[Key]time.Time
 
@@ -71,6 +73,7 @@ type Report struct {
 	Shares []Share // nil: an older release does not report them
 	// Shortages are copies that wait for room, on this node or on another.
 	Shortages []Shortage
+	Trash     uint64 // bytes that the trash holds in the groups that it is primary of
 	// Successor is set if the cluster was rescued without this node.
 	Successor *rescue.Successor
 	// Lacks are groups for which it counts as in sync, but whose drive failed or is missing.
@@ -88,6 +91,9 @@ type Report struct {
 	Fork                  *rescue.Fork
 	NoRoom                *NoRoom
 	Metadata              Metadata
+	Expiries              []Expiry
+	Crashes               int            // within CrashWindow
+	ClockAhead            *time.Duration // of the clock of the node that asked; nil: it does not tell
 	SlowDrives            []SlowDrive
 	DeadPaths             []DeadPath
 	MissingAddrs          []MissingAddr

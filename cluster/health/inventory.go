@@ -46,6 +46,7 @@ func (s share) load() float64 { return s.copies + s.shards }
 type fileSystem struct {
 	total, data float64
 	writable    float64            // negative if it is overdrawn
+	trash       float64            // the part of data that a purge of the trash would free
 	load        map[uint16]float64 // by pool: the groups whose new data it takes
 }
 

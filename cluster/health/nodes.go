@@ -86,3 +86,10 @@ func (f *Facts) down(keep func(*state.Node) bool) (list []Subject) {
 	}
 	return list
 }
+
+func (v *View) findLevel() {
+	if now := v.Map.Level(); v.CanLevel > now && !v.Stale {
+		v.observe(Finding{Key: Key{Code: LevelBehind}, Text: fmt.Sprintf("the cluster is at level %d, and all programs support level %d", now, v.CanLevel),
+			Remedies: Advice("run `sheep cluster upgrade` when you no longer need to go back")})
+	}
+}

@@ -12,6 +12,12 @@ import (
 
 // This file has the findings that single nodes report of themselves. They need no current map.
 
+// A node that crashes so often within CrashWindow is a finding, although it is up at each look.
+const (
+	crashesMin  = 3
+	CrashWindow = time.Hour
+)
+
 // findPeers makes these findings.
 func (v *View) findPeers() {
 	var slow, cut []string
@@ -38,6 +44,10 @@ func (v *View) findPeers() {
 		}
 		if r.Damaged {
 			v.observe(Finding{Key: Key{DataDamaged, OfNode(p.ID)}, Text: p.Addr + " has found damage that no copy can repair", Remedies: v.damageAdvice()})
+		}
+		if r.Crashes >= crashesMin {
+			find(NodeCrashing, fmt.Sprintf("%s has ended %d times within an hour without a clean stop", p.Addr, r.Crashes),
+				"`journalctl -u sheep` and `dmesg` on that machine say why, such as a lack of memory; the finding ends an hour after the crashes")
 		}
 		if r.NoRoom != nil {
 			find(LogFull, r.NoRoom.Text(), "free space in "+r.NoRoom.Path)

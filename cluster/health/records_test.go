@@ -20,7 +20,7 @@ var update = flag.Bool("update", false, "rewrite testdata/records")
 // judge assesses a scene as its node a would.
 func (s *scene) judge() (health.Summary, []health.Finding) {
 	f := monitor.FactsOf(s.m, &s.own, s.nodes, then)
-	f.Security = s.security
+	f.Security, f.CanLevel = s.security, s.canLevel
 	for _, set := range s.mirrors {
 		f.Mirrors = append(f.Mirrors, set.Facts())
 	}

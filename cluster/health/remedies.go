@@ -1,6 +1,7 @@
 package health
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -83,12 +84,26 @@ func (p *planner) offer(lost []Subject, steps ...Op) bool {
 	if len(steps) == 0 || p.onlyBest && len(p.list) > 0 {
 		return false
 	}
-	verdict := tryWithout(p.Facts, lost, steps)
-	if verdict.Answer != Yes || !p.endsIn(verdict.Settled()) {
+	if settled := p.settled(lost, steps); settled == nil || !p.endsIn(settled) {
 		return false
 	}
 	p.list = append(p.list, p.remedy(p.key.Subject, lost, steps))
 	return true
+}
+
+// settled returns the view after some steps, or nil if Try does not permit them. Several findings
+// have the same remedies, and a trial visits all groups, so each is made once.
+func (v *View) settled(lost []Subject, steps []Op) *View {
+	key := fmt.Sprintf("%#v %#v", lost, steps)
+	after, known := v.trials.Load(key)
+	if !known {
+		after = (*View)(nil)
+		if verdict := tryWithout(v.Facts, lost, steps); verdict.Answer == Yes {
+			after = verdict.Settled()
+		}
+		v.trials.Store(key, after)
+	}
+	return after.(*View)
 }
 
 // endsIn reports whether the finding is gone from a view, and nothing worse has taken its place.

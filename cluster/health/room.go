@@ -33,6 +33,8 @@ func (v *View) findFullDrives() {
 		text := fmt.Sprintf("%s has %s of %s left", v.name(s), units.HumanFine(d.Free), units.HumanFine(d.Size))
 		if d.Full && d.Free > 0 && state.Full(state.Writable(int64(d.Free))) {
 			text += ", and writes stop at " + units.HumanFine(state.WriteMargin)
+		} else if d.lacksInodes() {
+			text += ", but no inodes"
 		}
 		v.add(Key{code, s}, text, groups...)
 	}
@@ -54,12 +56,20 @@ func (v *View) writtenTo(id state.NodeID, d *Drive) (list []state.GroupID) {
 
 func (v *View) findSpace() {
 	if v.Shortages = ShortagesOf(v.Facts); len(v.Shortages) > 0 {
-		v.add(Key{Code: NoSpaceToCopy}, SpaceMissing(v.Shortages))
+		v.add(Key{Code: NoSpaceToCopy}, SpaceMissing(v.Shortages)+v.fillLimit())
 	}
 	v.Space = SpaceOf(v.Facts)
 	if list := v.Space.Warnings(); len(list) > 0 {
 		v.add(Key{Code: SpaceLow}, strings.Join(list, "; "))
 	}
+}
+
+// fillLimit explains why space can be missing on drives that are not full.
+func (v *View) fillLimit() string {
+	if len(v.Shortages[0].Drives) == 0 {
+		return ""
+	}
+	return "; copies stop at the fill limit, which keeps room for guests"
 }
 
 // wants lists where more room would help against a finding.
@@ -109,11 +119,10 @@ const roomRounds = 4
 func (p *planner) offerWithRoom(lost []Subject, steps ...Op) bool {
 	var added []Op
 	for range roomRounds {
-		verdict := tryWithout(p.Facts, lost, slices.Concat(added, steps, []Op{{Kind: Wait}}))
-		if verdict.Answer != Yes {
+		settled := p.settled(lost, slices.Concat(added, steps, []Op{{Kind: Wait}}))
+		if settled == nil {
 			return false
 		}
-		settled := verdict.Settled()
 		if len(added) > 0 && p.endsIn(settled) {
 			return p.offer(lost, slices.Concat(added, steps)...)
 		}

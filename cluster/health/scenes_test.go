@@ -25,6 +25,7 @@ type scene struct {
 	own      health.Own
 	mirrors  []manage.MirrorStatus
 	security health.Security
+	canLevel int
 }
 
 func newScene(changes ...func(*scene)) *scene {
@@ -140,6 +141,24 @@ func (s *scene) fill(free uint64) {
 		n.Self.Shares = []manage.Share{{Drive: id, Groups: 1}}
 	}
 	s.nodes[0].Self.Shares[0].Primary = 100*gib - free
+}
+
+// clocks has the nodes' clocks be so many hours ahead of that of node a.
+func (s *scene) clocks(hours ...float64) {
+	for i, h := range hours {
+		s.nodes[i].Self.Clock, s.nodes[i].ClockAhead = then, h*3600
+	}
+}
+
+// tokens gives the user host tokens that end after these times; 0: never.
+func (s *scene) tokens(lives ...time.Duration) {
+	u := &state.User{Name: "host"}
+	for i, life := range lives {
+		if u.Tokens = append(u.Tokens, state.UserToken{Key: fmt.Sprint("key", i)}); life != 0 {
+			u.Tokens[i].Until = then.Add(life)
+		}
+	}
+	s.m.Access.Users = []*state.User{u}
 }
 
 func fullLog(seconds int) *manage.NoRoom {
@@ -306,6 +325,43 @@ var scenes = map[string]func(s *scene){
 	"no space to copy": func(s *scene) {
 		s.fill(2 * gib)
 		s.m.Groups[0].InSync, s.nodes[0].Self.Shortages = s.m.Groups[0].InSync[:2], []manage.Shortage{{Node: 2, Groups: 1, Bytes: 9 * gib}}
+	},
+
+	"space in the trash": func(s *scene) {
+		s.vdi(state.CreateVDI{Name: "old"})
+		s.do(state.Command{DeleteVDI: &state.DeleteVDI{Name: "old"}})
+		s.fill(10 * gib)
+		s.nodes[0].Self.Trash = 30 * gib
+	},
+	"no inodes": func(s *scene) { s.fill(50 * gib); s.nodes[1].Self.Disks[0].Full = true },
+
+	"node crashing": func(s *scene) { s.nodes[1].Self.Crashes, s.nodes[2].Self.Crashes = 3, 2 },
+	"clock behind":  func(s *scene) { s.clocks(0, 0.001, -2) },
+	"clock ahead here": func(s *scene) {
+		s.clocks(0, -2000, -2000)
+		s.vdi(state.CreateVDI{Name: "vm"}).LastBackup = then.Add(-2001 * time.Hour)
+		s.tokens(-time.Hour)
+	},
+	"token ends":      func(s *scene) { s.tokens(time.Minute, time.Hour) },
+	"token ended":     func(s *scene) { s.tokens(-time.Hour) },
+	"token long gone": func(s *scene) { s.tokens(-48 * time.Hour) },
+	"token replaced":  func(s *scene) { s.tokens(time.Hour, 0) },
+	"certificates end": func(s *scene) {
+		for _, n := range s.nodes {
+			n.Self.Certificates = []manage.Expiry{{Of: "authority", Until: then.AddDate(0, 0, 20)}, {Of: "node", Until: then.AddDate(0, 6, 0)}}
+		}
+		s.nodes[1].Self.Certificates[1] = manage.Expiry{Of: "nbd", Until: then.Add(-time.Hour)}
+	},
+	"level behind": func(s *scene) { s.canLevel = 5 },
+	"backup missing": func(s *scene) {
+		s.vdi(state.CreateVDI{Name: "saved"}).LastBackup = then
+		s.vdi(state.CreateVDI{Name: "new"})
+		s.vdi(state.CreateVDI{Name: "vm"}).Created = then.AddDate(0, 0, -2)
+	},
+	"secure with one node": func(s *scene) {
+		s.m.Trust, s.own.Secure = &state.Trust{Mode: state.RequireTLS}, true
+		s.m.Nodes, s.nodes, s.own.Voters, s.m.NextNode = s.m.Nodes[:1], s.nodes[:1], s.own.Voters[:1], 1
+		s.m.Groups[0].InSync, s.m.Groups[0].Target = s.m.Groups[0].InSync[:1], []state.NodeID{0}
 	},
 
 	"min-copies low":   func(s *scene) { s.m.Pools[0].MinCopies = 1 },

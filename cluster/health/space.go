@@ -43,6 +43,7 @@ type Space struct {
 type PoolSpace struct {
 	*state.Pool
 	Available, Used, Stored uint64
+	FromTrash               uint64
 	Limit                   Limit
 	Forecast                *Forecast
 
@@ -65,6 +66,7 @@ type Forecast struct {
 func SpaceOf(f Facts) Space {
 	inv := f.inventory()
 	inv.finishMoves()
+	inv.spreadTrash(f.Reports)
 	s := Space{Silent: inv.silent}
 	now := state.SpaceSample{Time: f.Now, Bytes: map[string]uint64{}}
 	for _, p := range f.Map.LivePools() {
@@ -83,7 +85,7 @@ func SpaceOf(f Facts) Space {
 func (inv *inventory) available(p *state.Pool) PoolSpace {
 	size := inv.sizes[p.ID]
 	ps := PoolSpace{Pool: p, Used: size.plain + size.encoded, Stored: size.plain*uint64(p.Copies) + size.shards}
-	least := math.Inf(1)
+	least, purged := math.Inf(1), math.Inf(1)
 	for _, d := range inv.drives {
 		if d.shares[p.ID].load() == 0 || d.fs.load[p.ID] == 0 {
 			continue
@@ -91,12 +93,14 @@ func (inv *inventory) available(p *state.Pool) PoolSpace {
 		if bytes := max(0, d.fs.writable) * float64(p.PGs) / d.fs.load[p.ID]; bytes < least {
 			least, ps.first = bytes, d
 		}
+		purged = min(purged, max(0, d.fs.writable+d.fs.trash)*float64(p.PGs)/d.fs.load[p.ID])
 		if d.fs.isLow() {
 			ps.low = append(ps.low, d)
 		}
 	}
 	if d := ps.first; d != nil {
 		ps.Available, ps.Limit = uint64(least), Limit{Node: d.node.Addr, Label: inv.m.NodeLabel(d.node.ID), Drive: d.Path}
+		ps.FromTrash = uint64(purged - least)
 		if inv.zoneLimits(p, d.node.Zone, least) {
 			ps.Limit.Zone = d.node.Zone
 		}
@@ -104,9 +108,37 @@ func (inv *inventory) available(p *state.Pool) PoolSpace {
 	return ps
 }
 
-// isLow goes by the data of all pools on the file system.
+// spreadTrash estimates what the trash takes on each file system. Reports have only its sum, which
+// is divided among the pools by the sizes of their deleted VDIs.
+func (inv *inventory) spreadTrash(reports map[state.NodeID]*Report) {
+	var bytes, all float64
+	for _, r := range reports {
+		bytes += float64(r.Trash)
+	}
+	if bytes == 0 {
+		return
+	}
+	sizes, seen := map[uint16]float64{}, map[*fileSystem]bool{}
+	for _, v := range inv.m.VDIs {
+		if v.Trash != nil {
+			sizes[v.Pool], all = sizes[v.Pool]+float64(v.Size), all+float64(v.Size)
+		}
+	}
+	for _, d := range inv.drives {
+		if seen[d.fs] || all == 0 {
+			continue
+		}
+		for _, p := range inv.m.LivePools() {
+			d.fs.trash += bytes * sizes[p.ID] / all * d.fs.load[p.ID] / float64(p.PGs)
+		}
+		seen[d.fs], d.fs.trash = true, min(d.fs.trash, d.fs.data)
+	}
+}
+
+// isLow goes by the data of all pools on the file system. The trash counts as free, since the
+// cluster purges it before writes fail.
 func (fs *fileSystem) isLow() bool {
-	return fs.writable <= 0 || fs.writable < (fs.data+fs.writable)/100*lowSpacePercent
+	return fs.writable <= 0 || fs.writable+fs.trash < (fs.data+fs.writable)/100*lowSpacePercent
 }
 
 // zoneLimits reports whether a zone must hold a copy of every group, and moving groups between its
@@ -151,7 +183,7 @@ func forecast(p *PoolSpace, history []state.SpaceSample, now state.SpaceSample) 
 	if perDay < 1 {
 		return nil
 	}
-	return &Forecast{PerDay: uint64(perDay), Observed: days, DaysLeft: float64(p.Available) / perDay}
+	return &Forecast{PerDay: uint64(perDay), Observed: days, DaysLeft: float64(p.Available+p.FromTrash) / perDay}
 }
 
 // Warnings are the clauses of the finding SpaceLow.
@@ -159,7 +191,7 @@ func (s Space) Warnings() (list []string) {
 	for _, p := range s.Pools {
 		switch name := PoolName(p.Layout()); {
 		case len(p.low) > 0:
-			list = append(list, fmt.Sprintf("only %s can still be written to VDIs with %s; the limit is %s", units.Human(p.Available), name, p.Limit.Text()))
+			list = append(list, fmt.Sprintf("only %s can still be written to VDIs with %s; the limit is %s", units.Human(p.Available+p.FromTrash), name, p.Limit.Text()))
 		case p.endsSoon():
 			list = append(list, fmt.Sprintf("the space of VDIs with %s will be %s; the limit is %s", name, p.Forecast.Text(), p.Limit.Text()))
 		}

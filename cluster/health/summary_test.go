@@ -1,12 +1,14 @@
 package health_test
 
 import (
+	"fmt"
 	"os"
 	"strings"
 	"testing"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
 // TestConditions has each condition once or more, with what must and must not be said. Unlike the
@@ -114,5 +116,51 @@ func TestUpgradeComesBeforeForce(t *testing.T) {
 		if strings.HasPrefix(s.Next, "upgrade "+addrA) != want {
 			t.Errorf("level %d: %s", level, s.Next)
 		}
+	}
+}
+
+// TestFindingsOfScenes has what the model once overlooked, or saw where it was not.
+func TestFindingsOfScenes(t *testing.T) {
+	for name, want := range map[string]string{
+		"clock ahead here":   "clock-wrong node 0", // no late backup, and no token at its end
+		"clock behind":       "clock-wrong node 2",
+		"node crashing":      "node-crashing node 1",
+		"token ends":         "credentials-expire token key1",
+		"token ended":        "credentials-expire token key0",
+		"token long gone":    "",
+		"token replaced":     "",
+		"certificates end":   "credentials-expire certificate nbd of node 1, credentials-expire certificate authority",
+		"space in the trash": "",
+	} {
+		var got []string
+		_, findings := newScene(scenes[name]).judge()
+		for _, f := range findings {
+			if got = append(got, fmt.Sprint(f.Code, " ", f.Subject.Label())); strings.Contains(fmt.Sprint(f), "host") {
+				t.Errorf("%s: readers learn a user's name: %+v", name, f)
+			}
+		}
+		if strings.Join(got, ", ") != want {
+			t.Errorf("%s: the findings are %q, want %q", name, got, want)
+		}
+	}
+}
+
+func TestNewNodesComeBeforeUnsafeWritesInASecureCluster(t *testing.T) {
+	_, findings := newScene(scenes["secure with one node"]).judge()
+	if f := findings[0]; f.Code != health.TooFewCopies || f.Remedies[0].Steps[0].Kind != health.AddNode {
+		t.Errorf("%+v", f)
+	}
+}
+
+func TestAffectedVDIsComeBeforeAutomaticSnapshots(t *testing.T) {
+	_, findings := newScene(func(s *scene) {
+		for i, name := range []string{"auto", "web", "kept", "db"} {
+			if v := s.vdi(state.CreateVDI{Name: name}); i%2 == 0 {
+				v.State, v.SnapID, v.ByRule = state.Frozen, 1, i == 0
+			}
+		}
+	}, scenes["two nodes down"]).judge()
+	if got := findings[0].Affected(); got != "db, web, kept:1, auto:1" {
+		t.Error(got)
 	}
 }

@@ -20,6 +20,9 @@ const (
 	OnVersions   Topic = "versions"
 	OnMirrors    Topic = "mirrors"
 	OnBackups    Topic = "backups"
+	OnExpiries   Topic = "certificates"
+	OnClocks     Topic = "clocks"
+	OnRestarts   Topic = "restarts"
 )
 
 // Topic returns the topic of a code.
@@ -31,11 +34,17 @@ func (c Code) Topic() Topic {
 		return OnRedundancy
 	case SpaceLow, QuotaNear:
 		return OnSpace
-	case NodeOld:
+	case CredentialsExpire:
+		return OnExpiries
+	case ClockWrong:
+		return OnClocks
+	case NodeCrashing:
+		return OnRestarts
+	case NodeOld, LevelBehind:
 		return OnVersions
 	case MirrorBehind, MirrorDiverged, MirrorDiffers:
 		return OnMirrors
-	case BackupFailed, BackupLate, NotQuiesced:
+	case BackupFailed, BackupLate, BackupMissing, NotQuiesced:
 		return OnBackups
 	}
 	return OnStatus
@@ -63,6 +72,10 @@ func (s Subject) Label() string {
 		return fmt.Sprint("node ", s.Node)
 	case KindDrive:
 		return fmt.Sprint("drive ", s.Name, " of node ", s.Node)
+	case KindCertificate:
+		if s.Name != "authority" {
+			return fmt.Sprint("certificate ", s.Name, " of node ", s.Node)
+		}
 	}
 	return string(s.Kind) + " " + s.Name
 }

@@ -204,8 +204,10 @@ func (t *trial) mount(s Subject) error {
 func (t *trial) addNode(class string) error {
 	id, drive := t.Map.NextNode, t.newDrive(class)
 	name := fmt.Sprint("new-", id)
+	trust := t.Map.Trust // a real node would join with a token
+	t.editMap().Trust = nil
 	err := t.command(state.Command{Register: &state.Register{UUID: name, Addr: name, VNodes: state.DefaultVNodes, Inc: 1, Disk: drive.Bytes, Disks: []state.Disk{drive}}})
-	if err == nil {
+	if t.editMap().Trust = trust; err == nil {
 		t.editNode(id).Up = true
 		r := t.editReport(id)
 		r.Lease, r.Drives = true, []Drive{emptyDrive(drive)}

@@ -1,7 +1,9 @@
 package health
 
 import (
+	"cmp"
 	"maps"
+	"slices"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -109,13 +111,29 @@ func (v *View) vdisOf(f *Finding) (names []string, count int) {
 			affected[id.Pool()][id.Index()] = true
 		}
 	}
+	var all []*state.VDI
 	for _, vdi := range v.Map.VDIs {
 		shown := vdi.State != state.Deleted || f.Code == TrashAway && vdi.Trash != nil
 		if shown && v.anyGroup(vdi, func(id state.GroupID) bool { return affected[id.Pool()][id.Index()] }) {
-			if count++; count <= vdisMax {
-				names = append(names, vdi.Address())
-			}
+			all = append(all, vdi)
 		}
 	}
-	return names, count
+	slices.SortFunc(all, func(a, b *state.VDI) int {
+		return cmp.Or(cmp.Compare(interest(b), interest(a)), cmp.Compare(a.Name, b.Name), cmp.Compare(a.SnapID, b.SnapID))
+	})
+	for _, vdi := range all[:min(len(all), vdisMax)] {
+		names = append(names, vdi.Address())
+	}
+	return names, len(all)
+}
+
+// interest is highest for VDIs, and lowest for the snapshots that no person has taken.
+func interest(v *state.VDI) int {
+	switch {
+	case v.SnapID == 0:
+		return 2
+	case v.ByRule || v.Mirror != "":
+		return 0
+	}
+	return 1
 }

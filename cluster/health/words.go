@@ -195,7 +195,7 @@ func (f *Facts) name(s Subject) string {
 	case "":
 		return "the cluster"
 	}
-	return string(s.Kind) + " " + s.Name
+	return s.Label()
 }
 
 func (f *Facts) names(subjects []Subject) string {

@@ -60,6 +60,12 @@ func peerOf(m *state.Map, n *Node) health.Peer {
 		r.Metadata = health.Metadata(*s.Metadata)
 		r.Metadata.Node = p.Addr
 	}
+	if !s.Clock.IsZero() {
+		r.ClockAhead = new(time.Duration(n.ClockAhead * float64(time.Second)))
+	}
+	for _, x := range s.Certificates {
+		r.Expiries = append(r.Expiries, health.Expiry(x))
+	}
 	for _, d := range s.SlowDrives {
 		d.Node = p.Addr
 		r.SlowDrives = append(r.SlowDrives, health.SlowDrive(d))
@@ -90,7 +96,8 @@ func upAt(m *state.Map, addr string) *state.Node {
 
 func reportOf(s *Self) *health.Report {
 	r := &health.Report{Lease: s.Lease, Level: max(s.Level, 1), Lacks: s.Lacks, Stalls: s.Stalls, Leader: s.Leader, Formatted: s.Formatted,
-		Formatting: s.Formatting, Damaged: s.Rot.Damaged > 0, Fork: s.Fork, Clones: s.Clones, SlowNodes: s.SlowNodes, DetourAddrs: s.Detours}
+		Formatting: s.Formatting, Damaged: s.Rot.Damaged > 0, Fork: s.Fork, Clones: s.Clones, SlowNodes: s.SlowNodes, DetourAddrs: s.Detours,
+		Crashes: s.Crashes, Trash: s.Trash}
 	if s.Rescue != nil {
 		r.Successor = s.Rescue.Successor
 	}
@@ -115,7 +122,7 @@ func reportOf(s *Self) *health.Report {
 
 func driveOf(d Disk) health.Drive {
 	drive := health.Drive{ID: d.ID, Path: d.Path, Class: d.Class, Fault: d.Fault, FileSystem: d.FileSystem,
-		Size: d.Size, Free: d.Avail, Data: *cmp.Or(d.Data, &d.Used), Full: d.Full, Near: d.Near,
+		Size: d.Size, Free: d.Avail, Data: *cmp.Or(d.Data, &d.Used), Full: d.Full, Near: d.Near, Inodes: d.Inodes,
 		Quarantine: health.Quarantine(d.Quarantine), Returned: time.Duration(d.ReturnedSeconds) * time.Second, LastFault: d.LastFault}
 	if parts := uint64(max(d.Sharing, 1)); d.FileSystem == "" { // an older release does not say with which drives it shares
 		drive.Size, drive.Free = d.Size/parts, d.Avail/parts

@@ -30,6 +30,7 @@ type PoolSpace struct {
 	Encoding
 
 	Available   uint64     `json:"available" description:"what can be written before the first drive is full"`
+	FromTrash   uint64     `json:"fromTrash,omitempty" description:"about how much more becomes available when the trash is purged, which the cluster does before writes fail"`
 	Used        uint64     `json:"used" description:"with snapshots and the trash"`
 	Stored      uint64     `json:"stored" description:"what used takes on all drives: with copies and parity, after compression"`
 	Provisioned uint64     `json:"provisioned"`

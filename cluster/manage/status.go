@@ -139,6 +139,8 @@ type Node struct {
 	Cause       *Cause             `json:"cause,omitempty" description:"why it cannot be used although it runs"`
 	DownSince   time.Time          `json:"downSince,omitzero" description:"when it went out of service; absent while the cluster map has it in service"`
 
+	ClockAhead float64 `json:"clockAhead,omitempty" description:"seconds by which its clock is at least ahead of that of the node that asked it; negative: behind"`
+
 	// PeerAddrs is a pointer so that Node stays comparable: see PeerAddresses.
 	PeerAddrs *[]string `json:"peerAddrs,omitempty" description:"the addresses that other nodes prefer to host and port"`
 }
@@ -204,6 +206,10 @@ type Self struct {
 	Fork *rescue.Fork `json:"fork,omitempty"`
 	// absent unless it was started with --peer-listen
 	Networks *Networks `json:"networks,omitempty"`
+
+	Clock        time.Time `json:"clock,omitzero" description:"its time when it answered"`
+	Crashes      int       `json:"crashes,omitempty" description:"how often it has ended without a clean stop within the last hour"`
+	Certificates []Expiry  `json:"certificates,omitempty"`
 }
 
 // ClientLevel is a program that uses the cluster and is no node, and the highest level that it can

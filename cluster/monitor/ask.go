@@ -68,10 +68,16 @@ func (s *Monitor) Ask(ctx context.Context, nodes []manage.Node) {
 	})
 }
 
+// ask also compares the node's clock with this one's.
 func (s *Monitor) ask(ctx context.Context, n *manage.Node) (manage.Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, AskWait)
 	defer cancel()
-	return s.cfg.Client(n.Addr()).Node(ctx)
+	sent := time.Now()
+	answer, err := s.cfg.Client(n.Addr()).Node(ctx)
+	if err == nil && answer.Self != nil && !answer.Self.Clock.IsZero() { // it read its clock between then and now
+		n.ClockAhead = (max(time.Until(answer.Self.Clock), 0) + min(answer.Self.Clock.Sub(sent), 0)).Seconds()
+	}
+	return answer, err
 }
 
 // strangers are the nodes that gossip knows, for a node without a map: those that a format would

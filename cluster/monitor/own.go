@@ -1,6 +1,7 @@
 package monitor
 
 import (
+	"slices"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
@@ -39,6 +40,8 @@ func (s *Monitor) Self() manage.Self {
 	self.CopyPerSec = s.samples.perSec()
 	self.Formatted, self.Formatting = s.cfg.Member(), s.cfg.Formatting()
 	self.Clones = s.cfg.Clones()
+	self.Clock, self.Crashes = time.Now(), s.cfg.Events.Crashes(health.CrashWindow)
+	self.Certificates = slices.Concat(self.Certificates, Certificates(s.cfg.Trust))
 	s.drives.describe(&self)
 	self.Rescue, self.Fork = s.rescueStatus(s.node.Map()), s.cfg.Fork()
 	return self

@@ -82,3 +82,15 @@ func LoopbackExposed(t *state.Trust, m *state.Map) bool {
 	}
 	return t.Mode == state.RequireTLS && (t.Loopback == state.LoopbackOpen || t.Loopback == "" && slices.ContainsFunc(m.Nodes, hasPort))
 }
+
+// Certificates lists the ends of a node's certificates, and of its authority's. t may be nil.
+func Certificates(t *trust.Member) []manage.Expiry {
+	if t == nil {
+		return nil
+	}
+	list := []manage.Expiry{{Of: "node", Until: t.NotAfter()}, {Of: "api", Until: t.APINotAfter()}}
+	if authority := t.Authority(); authority != nil {
+		list = append(list, manage.Expiry{Of: "authority", Until: authority.NotAfter})
+	}
+	return slices.DeleteFunc(list, func(x manage.Expiry) bool { return x.Until.IsZero() })
+}

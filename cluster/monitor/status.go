@@ -43,7 +43,9 @@ func (s *Monitor) statusOf(m *state.Map, nodes []manage.Node, findings func(*hea
 		st.Metadata = s.ownMetadata(self)
 	}
 	f := s.factsOf(m, &self, nodes)
-	f.Security = s.securityFacts(m)
+	if f.Security = s.securityFacts(m); st.Levels != nil {
+		f.CanLevel = st.Levels.Can
+	}
 	for _, set := range st.Mirrors {
 		f.Mirrors = append(f.Mirrors, set.Facts())
 	}

@@ -23,6 +23,7 @@ func (n *Node) openEvents(d *dir) {
 		fsys = vfs.OS{}
 	}
 	n.events = events.Open(fsys, filepath.Join(n.cfg.Dirs[0], "events"), n.cfg.addr(), n.log)
+	n.events.BeginRun()
 	if d.events = n.events; d.get().Format >= 4 {
 		n.events.Persist()
 	}

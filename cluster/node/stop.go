@@ -94,6 +94,9 @@ func (n *Node) teardown(inOrder bool) error {
 	}
 	n.life.wg.Wait()
 	if n.events != nil {
+		if inOrder {
+			n.events.EndRun()
+		}
 		n.events.Close()
 	}
 	if n.control != nil {

@@ -69,6 +69,11 @@ func (s *shell) describeSpace(space *manage.Space) {
 }
 
 func (s *shell) describeOutlook(space *manage.Space) {
+	for _, p := range space.Pools {
+		if p.FromTrash >= max(p.Available/100, 1<<20) { // less would not change the figure
+			s.printf("From the trash (%s): about %s more, which is purged before writes fail\n", p.Name(), units.Human(p.FromTrash))
+		}
+	}
 	if len(space.Silent) > 0 {
 		s.printf("Not counted: the drives of %s\n", strings.Join(space.Silent, ", "))
 	}

@@ -9,10 +9,12 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/certs"
 	"github.com/sheepdog-go/sheepdog/internal/version"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/vdi/mirror"
@@ -100,6 +102,9 @@ func (l *localNode) Self() admin.Self {
 	}
 	s.Detours, s.Networks = node.Detours(), networksOf(node.Node)
 	s.Shares = l.shares()
+	if tls := l.n.nbd.tls; tls != nil {
+		s.Certificates = []manage.Expiry{{Of: "nbd", Until: certs.NotAfter(tls)}}
+	}
 	waits := node.Engine().Waits()
 	for _, c := range l.n.gateway.clients() {
 		countersOf(s.Counters, "client", &c.Stats)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -19,7 +20,8 @@ const NoNodeAnswers health.Code = "no-node-answers"
 
 const (
 	// statusTimeout bounds the wait for a status. The node itself waits for nodes that are silent.
-	statusTimeout = 15 * time.Second
+	statusTimeout     = 15 * time.Second
+	assessmentTimeout = 5 * time.Second
 	// askedMax is how many nodes are asked at once when the usual one fails.
 	askedMax = 8
 )
@@ -45,8 +47,9 @@ type Poller struct {
 	Addrs []string // that the user has named
 	Dial  func(addr string) *manage.Client
 
-	usual  *manage.Client
-	silent time.Time // since when no node has answered
+	timeout time.Duration // 0: statusTimeout
+	usual   *manage.Client
+	silent  time.Time // since when no node has answered
 }
 
 // answer is one node's status.
@@ -57,13 +60,30 @@ type answer struct {
 }
 
 func (p *Poller) ask(ctx context.Context, c *manage.Client, known Members) answer {
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	limited, cancel := context.WithTimeout(ctx, cmp.Or(p.timeout, statusTimeout))
 	defer cancel()
-	st, err := c.Status(ctx)
+	st, err := c.Status(limited)
+	// Only a node that is known to be of this cluster may answer without naming it.
+	if err != nil && limited.Err() != nil && ctx.Err() == nil && (c == p.usual || slices.Contains(p.Addrs, c.Addr())) {
+		if last, ok := lastAssessment(ctx, c); ok {
+			st, err = last, nil
+			st.Cluster = known.Cluster
+		}
+	}
 	if err == nil && st.Cluster != known.Cluster && !slices.Contains(p.Addrs, c.Addr()) {
 		err = fmt.Errorf("%s no longer belongs to this cluster", c.Addr())
 	}
 	return answer{c, st, err}
+}
+
+// lastAssessment is for a node that is too busy for a status. It answers at once with the findings
+// of its metrics, which lack remedies.
+func lastAssessment(ctx context.Context, c *manage.Client) (st manage.Status, ok bool) {
+	ctx, cancel := context.WithTimeout(ctx, assessmentTimeout)
+	defer cancel()
+	err := c.Call(ctx, http.MethodGet, "/v1/findings", nil, &st) // the fields have the names of a status
+	st.State = st.Is.State()
+	return st, err == nil
 }
 
 // rank is 2 for a node that serves, 1 for another node that answers, and else 0.

@@ -8,9 +8,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 )
 
 func TestPollerAsksAnyNodeThatServes(t *testing.T) {
@@ -69,5 +71,22 @@ func TestPollerAsksAnyNodeThatServes(t *testing.T) {
 		if !strings.HasPrefix(got, step.want) || (got == "") != (step.want == "") {
 			t.Errorf("%s: got %q, want %q", step.what, got, step.want)
 		}
+	}
+}
+
+func TestABusyNodeIsNotTakenForSilent(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/v1/findings" {
+			<-r.Context().Done()
+			return
+		}
+		json.NewEncoder(w).Encode(monitor.Assessment{Told: manage.Told{Is: manage.Degraded}, Survives: new(manage.Survival),
+			Findings: []health.Finding{{Key: health.Key{Code: health.NodeDown}}}})
+	}))
+	defer node.Close()
+	p := &Poller{Addrs: []string{node.Listener.Addr().String()}, Dial: manage.NewClient, timeout: 20 * time.Millisecond}
+	defer p.Close()
+	if o := p.Poll(t.Context(), Members{Cluster: "c"}); !o.Serves || o.Members.Cluster != "c" || len(o.Findings) != 1 || o.Findings[0].Code != health.NodeDown {
+		t.Errorf("%+v", o)
 	}
 }

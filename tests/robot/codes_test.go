@@ -47,8 +47,12 @@ var elsewhere = map[health.Code]string{
 	health.NVMeTwin:       "tests/world TestNV11ATwinIsRefusedAndReported",
 	health.NVMeOldSecrets: "tests/world TestNewSecretsCutNoHostOff",
 	// It runs no backups.
-	health.BackupFailed: "cluster/health TestBackupNotes",
-	health.BackupLate:   "cluster/health TestBackupNotes",
+	health.BackupFailed:  "cluster/health TestBackupNotes",
+	health.BackupLate:    "cluster/health TestBackupNotes",
+	health.BackupMissing: rare,
+	// Its machines share one clock, and its cluster begins at the newest level.
+	health.ClockWrong:  rare,
+	health.LevelBehind: rare,
 	// Only a bug causes it.
 	health.StalledUnexplained: rare,
 }

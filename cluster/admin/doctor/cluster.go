@@ -14,27 +14,35 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
-const (
-	expiryWarning = 30 * 24 * time.Hour
-)
-
 var severities = map[health.Severity]manage.Severity{health.Info: note, health.Warning: warning, health.Critical: problem}
 
 // relay reports the cluster's findings on a topic, with their remedies.
-func (e *examiner) relay(topic health.Topic, except ...health.Code) {
+func (e *examiner) relay(topic health.Topic) {
 	for _, f := range e.Status.Findings {
-		if f.Code.Topic() != topic || slices.Contains(except, f.Code) {
-			continue
+		if f.Code.Topic() == topic && f.Code != health.BackupMissing { // see backups
+			e.report(f)
 		}
-		var steps []string
-		for _, r := range f.Remedies {
-			steps = append(steps, r.Text)
-		}
-		if topic == health.OnMirrors { // these texts begin with "set NAME"
-			f.Text = "mirror " + f.Text
-		}
-		e.found(severities[f.Severity], cmp.Or(strings.Join(steps, "; or "), "watch `sheep cluster info`"), "%s", f.Text)
 	}
+}
+
+func (e *examiner) report(f health.Finding) {
+	var steps []string
+	for _, r := range f.Remedies {
+		steps = append(steps, r.Text)
+	}
+	switch {
+	case f.Subject.Kind == health.KindMirror: // these texts begin with "set NAME"
+		f.Text = "mirror " + f.Text
+	case f.Code == health.BackupLate || f.Code == health.BackupMissing:
+		f.Text += ": " + f.Affected()
+	case f.Subject.Kind == health.KindToken: // only operators run the doctor, so it may name the user
+		for _, u := range e.Map.Access.Users {
+			if t, _ := health.LastToken(u); t.ID() == f.Subject.Name {
+				f.Text += ": " + u.Name
+			}
+		}
+	}
+	e.found(severities[f.Severity], cmp.Or(strings.Join(steps, "; or "), "watch `sheep cluster info`"), "%s", f.Text)
 }
 
 func (e *examiner) status() string {
@@ -84,11 +92,7 @@ func (e *examiner) versions() string {
 	if len(runs) > 1 {
 		e.found(warning, "finish the upgrade, one node at a time", "the nodes run different versions: %s", strings.Join(groups, "; "))
 	}
-	switch l := e.Status.Levels; {
-	case l == nil:
-	case l.Can > l.Now:
-		e.found(note, "run `sheep cluster upgrade` when you no longer need to go back", "the cluster is at level %d, and all programs support level %d", l.Now, l.Can)
-	case l.Now < l.Newest && len(runs) == 1:
+	if l := e.Status.Levels; l != nil && l.Can <= l.Now && l.Now < l.Newest && len(runs) == 1 {
 		e.found(warning, "upgrade and restart them", "level %d waits for %s", l.Newest, manage.BehindNames(l.Behind))
 	}
 	return list(slices.Collect(maps.Keys(runs))) + " on all nodes"
@@ -105,40 +109,17 @@ func (e *examiner) security() string {
 	return "the cluster requires credentials"
 }
 
-// renewals say what each kind of certificate is, and how to renew it.
-var renewals = map[string]struct{ what, next string }{
-	"node":      {"the certificate of", "nodes renew theirs by themselves: check its clock and its log"},
-	"authority": {"the certificate authority of", "replace it with `sheep cluster rotate-ca`"},
-	"nbd":       {"the NBD certificate of", "replace the files in its --nbd-tls-dir"},
-	"api":       {"the certificate for the page and the API of", "replace the file of its --api-cert"},
-}
-
 func (e *examiner) certificates() string {
+	e.relay(health.OnExpiries)
 	var ends []time.Time
-	judge := func(what, next string, until time.Time) {
-		switch left := until.Sub(e.Time); {
-		case left <= 0:
-			e.found(problem, next, "%s expired %s ago", what, span(-left.Seconds()))
-		case left < expiryWarning:
-			e.found(warning, next, "%s expires in %s", what, span(left.Seconds()))
-		}
-		ends = append(ends, until)
-	}
-	authority := false // all nodes report the same one
-	for n, x := range e.examined {
+	for _, x := range e.examined {
 		for _, c := range x.Certificates {
-			switch r := renewals[c.Of]; {
-			case c.Of != "authority":
-				judge(r.what+" "+n.Label(), r.next, c.Until)
-			case !authority:
-				authority = true
-				judge(r.what+" the cluster", r.next, c.Until)
-			}
+			ends = append(ends, c.Until)
 		}
 	}
 	for _, u := range e.Map.Access.Users {
-		if until := lastToken(u); until.After(e.Time) { // an expired one may be intended
-			judge("the last token of "+u.Name, "if the user still needs access, run `sheep access token create "+u.Name+"`", until)
+		if t, _ := health.LastToken(u); t.Until.After(e.Time) {
+			ends = append(ends, t.Until)
 		}
 	}
 	if len(ends) == 0 {
@@ -147,22 +128,10 @@ func (e *examiner) certificates() string {
 	return "the first expires in " + span(slices.MinFunc(ends, time.Time.Compare).Sub(e.Time).Seconds())
 }
 
-// lastToken is when a user loses access; zero: never, or it has no token.
-func lastToken(u *state.User) (until time.Time) {
-	for _, t := range u.Tokens {
-		if t.Until.IsZero() {
-			return t.Until
-		}
-		if t.Until.After(until) {
-			until = t.Until
-		}
-	}
-	return until
-}
-
 // restarts finds the guests that would not survive the restart of a node: those that lose their
 // data or the quorum with it, and those that it serves itself and that may not reconnect.
 func (e *examiner) restarts() string {
+	e.relay(health.OnRestarts)
 	if !e.Map.Formatted() || e.Status.Survives == nil && e.Status.State == "waiting" { // this node does not serve
 		return notMeasured
 	}
@@ -190,32 +159,20 @@ func (e *examiner) restarts() string {
 }
 
 func (e *examiner) backups() string {
-	e.relay(health.OnBackups, health.BackupLate) // that one follows below, with its VDIs
+	e.relay(health.OnBackups)
 	if !e.Map.AtLevel(3) {
 		return "the cluster records backups from level 3 on"
 	}
-	var never, late []string
+	// The status spares new VDIs and clusters without backups. An examination does not.
+	for _, f := range health.MissingBackups(e.Map, e.Time.Add(time.Hour)) {
+		f.Severity, f.VDIs, f.VDICount = health.Warning, f.VDIs[:min(len(f.VDIs), namesMax)], len(f.VDIs)
+		e.report(f)
+	}
 	current := 0
 	for _, v := range e.Map.VDIs {
-		switch {
-		case !v.ExpectsBackup():
-		case v.LastBackup.IsZero():
-			never = append(never, v.Name)
-		case health.IsBackupLate(v, e.Time):
-			late = append(late, v.Name)
-		default:
+		if v.ExpectsBackup() {
 			current++
 		}
-	}
-	slices.Sort(never)
-	slices.Sort(late)
-	if len(never) > 0 {
-		e.found(warning, "schedule `sheep backup run TARGET`, or exempt a VDI with `sheep vdi set NAME backup=false`",
-			"%s no backup: %s", units.Count(len(never), "VDI has", "VDIs have"), list(never))
-	}
-	if len(late) > 0 {
-		e.found(warning, "check the log of the job that runs `sheep backup run`",
-			"%s no backup from the last %s: %s", units.Count(len(late), "VDI has", "VDIs have"), span(health.BackupAgeMax.Seconds()), list(late))
 	}
 	if current == 0 {
 		return "no VDI needs one"

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -144,18 +145,4 @@ func list(names []string) string {
 }
 
 // span writes a number of seconds with a suitable unit.
-func span(seconds float64) string {
-	switch {
-	case seconds < 0.01:
-		return fmt.Sprintf("%.2f ms", seconds*1000)
-	case seconds < 1:
-		return fmt.Sprintf("%.0f ms", seconds*1000)
-	case seconds < 120:
-		return fmt.Sprintf("%.1f s", seconds)
-	case seconds < 2*3600:
-		return fmt.Sprintf("%.0f minutes", seconds/60)
-	case seconds < 48*3600:
-		return fmt.Sprintf("%.0f hours", seconds/3600)
-	}
-	return fmt.Sprintf("%.0f days", seconds/(24*3600))
-}
+func span(seconds float64) string { return health.Span(time.Duration(seconds * float64(time.Second))) }

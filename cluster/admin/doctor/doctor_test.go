@@ -33,7 +33,7 @@ func TestBackupsThatAreLateOrExempt(t *testing.T) {
 		{Name: "exempt", Settings: map[string]string{state.BackupSetting: "false"}},
 		{Name: "snapshot", State: state.Frozen},
 	}
-	e := &examiner{Facts: &Facts{Time: now, Map: m}}
+	e := &examiner{Facts: &Facts{Time: now, Map: m, Status: manage.Status{Findings: health.Assess(health.Facts{Now: now, Map: m}).Explained()}}}
 	if e.backups(); len(e.result.Findings) != 1 || !strings.HasSuffix(e.result.Findings[0].Text, "26 hours: late") {
 		t.Errorf("%+v", e.result)
 	}

@@ -98,17 +98,7 @@ func (d *Doctor) ExamineSelf(ctx context.Context, r manage.DoctorRequest) (x man
 	for _, addr := range d.neighbours() {
 		x.Links = append(x.Links, d.probePaths(ctx, addr, !slices.Contains(r.Skip, Throughput))...)
 	}
-	if t := d.Trust; t != nil {
-		if until := t.NotAfter(); !until.IsZero() {
-			x.Certificates = append(x.Certificates, manage.Expiry{Of: "node", Until: until})
-		}
-		if until := t.APINotAfter(); !until.IsZero() {
-			x.Certificates = append(x.Certificates, manage.Expiry{Of: "api", Until: until})
-		}
-		if authority := t.Authority(); authority != nil {
-			x.Certificates = append(x.Certificates, manage.Expiry{Of: "authority", Until: authority.NotAfter})
-		}
-	}
+	x.Certificates = monitor.Certificates(d.Trust)
 	if d.Machine != nil {
 		d.Machine.Examine(ctx, &x, !slices.Contains(r.Skip, DriveSync))
 	}

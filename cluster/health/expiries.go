@@ -1,0 +1,94 @@
+package health
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+const (
+	// expiryWarning leaves time to hand out new credentials.
+	expiryWarning = 30 * 24 * time.Hour
+	// expiredShown is how long a token stays a finding after its end, which may be intended.
+	expiredShown = 24 * time.Hour
+)
+
+// Expiry is the end of one of a node's certificates. manage.Expiry describes the fields.
+type Expiry struct {
+	Of    string
+	Until time.Time
+}
+
+// renewals say what each kind of certificate is, and how to renew it.
+var renewals = map[string]struct{ what, next string }{
+	"node":      {"the certificate of ", "nodes renew theirs by themselves: check its clock and its log"},
+	"authority": {"the certificate authority of ", "replace it with `sheep cluster rotate-ca`"},
+	"nbd":       {"the NBD certificate of ", "replace the files in its --nbd-tls-dir"},
+	"api":       {"the certificate for the page and the API of ", "replace the file of its --api-cert"},
+}
+
+// findExpiries makes one finding for each certificate, and for each user's last token, that ends
+// soon. It names a token and not its user, because readers may not know the names of other users.
+func (v *View) findExpiries() {
+	find := func(about Subject, what, next string, until time.Time) {
+		left := until.Sub(v.Now)
+		text := what + " expires in " + Span(left)
+		if left <= 0 {
+			text = what + " expired " + Span(-left) + " ago"
+		}
+		if left < expiryWarning {
+			v.observe(Finding{Key: Key{CredentialsExpire, about}, Text: text, Remedies: Advice(next)})
+		}
+		if left <= 0 && about.Kind != KindToken { // clients are refused
+			v.Find(Key{CredentialsExpire, about}).Severity = Critical
+		}
+	}
+	for _, p := range v.peers(func(r *Report) bool { return len(r.Expiries) > 0 }) {
+		for _, x := range p.Report.Expiries {
+			about, whose := Subject{KindCertificate, p.ID, x.Of}, p.Addr
+			if x.Of == "authority" { // all nodes report the same one
+				about.Node, whose = 0, "the cluster"
+			}
+			if r, known := renewals[x.Of]; known {
+				find(about, r.what+whose, r.next, x.Until)
+			}
+		}
+	}
+	for _, u := range v.Map.Access.Users {
+		if t, ends := LastToken(u); ends && !v.Stale && v.Now.Sub(t.Until) < expiredShown {
+			find(Subject{Kind: KindToken, Name: t.ID()}, "the last token of a user", "`sheep access token list` names the user of token "+t.ID()+
+				"; if it still needs access, give it a new one from `sheep access token create USER`", t.Until)
+		}
+	}
+}
+
+// LastToken returns the token with which a user loses its access, if that ever happens.
+func LastToken(u *state.User) (last state.UserToken, ends bool) {
+	for _, t := range u.Tokens {
+		if t.Until.IsZero() {
+			return t, false
+		}
+		if t.Until.After(last.Until) {
+			last = t
+		}
+	}
+	return last, len(u.Tokens) > 0
+}
+
+// Span writes a duration with a suitable unit.
+func Span(d time.Duration) string {
+	switch {
+	case d < 10*time.Millisecond:
+		return fmt.Sprintf("%.2f ms", d.Seconds()*1000)
+	case d < time.Second:
+		return fmt.Sprintf("%.0f ms", d.Seconds()*1000)
+	case d < 2*time.Minute:
+		return fmt.Sprintf("%.1f s", d.Seconds())
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%.0f minutes", d.Minutes())
+	case d < 48*time.Hour:
+		return fmt.Sprintf("%.0f hours", d.Hours())
+	}
+	return fmt.Sprintf("%.0f days", d.Hours()/24)
+}
