@@ -18,9 +18,6 @@ var seen = map[health.Code]bool{}
 
 // elsewhere has the codes that the robot does not cause, each with a package and a test that does.
 var elsewhere = map[health.Code]string{
-	// The robot restores no images, and never rescues a node while a quorum runs elsewhere.
-	health.Forked: "tests/world TestL1RestoredPairSparesTheNewestNode",
-	health.Split:  "tests/world TestN6MistakenRescueStopsNobody",
 	// Its machines have identities of their own.
 	health.NodeCloned: rare,
 	// It needs a loss of data in one of the few seeds that have a standby.
@@ -29,11 +26,9 @@ var elsewhere = map[health.Code]string{
 	health.Electing:     rare,
 	health.Rescuing:     rare,
 	health.ShuttingDown: rare,
-	// All its nodes run this release in an open cluster, with raft's log in memory.
-	health.NodeOld:          rare,
-	health.SecurityWeak:     rare,
-	health.MetadataDamaged:  rare,
-	health.MetadataRepaired: rare,
+	// All its nodes run this release in an open cluster.
+	health.NodeOld:      rare,
+	health.SecurityWeak: rare,
 	// It has no guests with agents.
 	health.GuestFrozen: "tests/world TestHooksThatFail",
 	health.NotQuiesced: "tests/world TestHooksThatFail",
@@ -46,8 +41,7 @@ var elsewhere = map[health.Code]string{
 	health.NVMeHostLost:   "tests/world TestNV10AFencedHostKeepsNoPathToItsOldDevice",
 	health.NVMeTwin:       "tests/world TestNV11ATwinIsRefusedAndReported",
 	health.NVMeOldSecrets: "tests/world TestNewSecretsCutNoHostOff",
-	// It runs no backups.
-	health.BackupFailed:  "cluster/health TestBackupNotes",
+	// It runs for less than a day.
 	health.BackupLate:    "cluster/health TestBackupNotes",
 	health.BackupMissing: rare,
 	// Its machines share one clock, and its cluster begins at the newest level.
@@ -60,6 +54,7 @@ var elsewhere = map[health.Code]string{
 const rare = "cluster/health TestEveryCodeHasAScene"
 
 func expectAllCodes(t *testing.T) {
+	strikePlainClusters(t)
 	for _, k := range health.Kinds {
 		if !seen[k.Code] && elsewhere[k.Code] == "" {
 			t.Errorf("no seed had the finding %s", k.Code)

@@ -49,6 +49,12 @@ var faults = []fault{
 	{"min-copies", 2, (*robot).changeMinCopies},
 	{"standby", 12, (*robot).fillStandby},
 	{"diverge", 8, (*robot).promoteStandby},
+	{"split", 4, (*robot).split},
+	{"fork", 4, (*robot).fork},
+	{"metadata", 1, (*robot).damageMetadata},
+	{"certificate", 1, (*robot).ageCertificate},
+	{"backup", 1, (*robot).failBackup},
+	{"crashes", 1, (*robot).crashOften},
 }
 
 // urnOf has the faults of a seed. Each kind has random numbers of its own.

@@ -40,7 +40,7 @@ func (r *robot) step(at *machine, f health.Finding, remedy health.Remedy, op hea
 		r.addDrive(r.node(op.Subject.Node), op.Arg)
 	case health.SetClass:
 		r.setClass(r.node(op.Subject.Node), r.driveOf(op.Subject), op.Arg)
-	case health.Manual, health.YieldMirror, health.DeleteVDIs, health.EmptyTrash, health.KeepSide, health.UndoRescue:
+	case health.Manual, health.YieldMirror, health.DeleteVDIs, health.EmptyTrash:
 		if f.Code == health.DataDamaged && op.Subject.Kind == health.KindMirror {
 			changed = r.repairFromStandby()
 			break
@@ -71,6 +71,10 @@ func (r *robot) step(at *machine, f health.Finding, remedy health.Remedy, op hea
 			r.fatalf("%v is to join a rescue, and reports %v", m, codes)
 		}
 		err = m.Rejoin()
+	case health.KeepSide:
+		err = r.keepForkedSide()
+	case health.UndoRescue:
+		_, err = at.UndoRescue()
 	case health.SetMinCopies:
 		_, err = at.Admin().Configure(r.ctx(), manage.ConfigureRequest{Key: "min-copies", Value: op.Arg})
 	case health.Check:
