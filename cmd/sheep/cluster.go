@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,7 +20,8 @@ import (
 
 func (s *shell) clusterCommand() *cli.Command {
 	return &cli.Command{Name: "cluster", Usage: "manage the cluster as a whole", Subcommands: []*cli.Command{
-		{Name: "info", Usage: "show the cluster's status, findings and history", Flags: withAsk(), Action: s.clusterInfo},
+		{Name: "info", Usage: "show the cluster's status, findings and history", Action: s.clusterInfo, Flags: withAsk(
+			&cli.BoolFlag{Name: "all", Usage: "show all findings, remedies and details, also while the cluster is in trouble"})},
 		{Name: "format", Usage: "create a cluster from the nodes that have found each other", Action: s.clusterFormat, Flags: withAsk(
 			copiesFlagOr("3"), compressFlag,
 			&cli.IntFlag{Name: "min-copies", DefaultText: "1 for 1 or 2 copies, else 2", Usage: "writes wait while fewer than `N` copies are in sync"},
@@ -50,9 +52,15 @@ func (s *shell) clusterCommand() *cli.Command {
 
 func (s *shell) clusterInfo(c *cli.Context) error {
 	return show(s, c, "", (*manage.Client).Status, func(st admin.Status) error {
-		if style(c) == output.Raw {
+		switch {
+		case style(c) == output.Raw:
 			s.printf("%s\n", st.Text)
-		} else {
+		case !c.Bool("all") && slices.ContainsFunc(st.Findings, isTrouble):
+			s.describeCondition(&st)
+			s.describeLevel(&st)
+			s.printf("%s", troublesText(&st))
+			return nil
+		default:
 			s.describeStatus(&st)
 			s.printf("%s", findingsText(st.Findings))
 		}
@@ -61,14 +69,24 @@ func (s *shell) clusterInfo(c *cli.Context) error {
 	})
 }
 
-func (s *shell) describeStatus(st *admin.Status) {
-	s.printf("Cluster status: %s\n", st.Text)
+func (s *shell) describeCondition(st *admin.Status) {
+	s.printf("Cluster status: %s\n", headline(st))
 	for _, t := range st.Join {
 		s.printf("Cannot join %s: %s\n", t.Addr, t.Fault)
 	}
 	if st.Next != "" {
 		s.printf("Next step: %s\n", st.Next)
 	}
+}
+
+func (s *shell) describeLevel(st *admin.Status) {
+	if st.Levels != nil && st.Levels.Words() != "" {
+		s.printf("Cluster level: %s\n", st.Names.Apply(st.Levels.Words()))
+	}
+}
+
+func (s *shell) describeStatus(st *admin.Status) {
+	s.describeCondition(st)
 	for _, n := range st.Maintenance {
 		s.printf("Maintenance: %s\n", n.Text())
 	}
@@ -89,9 +107,7 @@ func (s *shell) describeStatus(st *admin.Status) {
 	s.describeMirrors(st.Mirrors)
 	s.describeDeleted(st.Deleted)
 	s.describeTrash(st.Trash)
-	if st.Levels != nil && st.Levels.Words() != "" {
-		s.printf("Cluster level: %s\n", st.Names.Apply(st.Levels.Words()))
-	}
+	s.describeLevel(st)
 	if words := securityWords(st.Security); words != "" {
 		s.printf("Security: %s\n", words)
 	}

@@ -2,9 +2,11 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
@@ -30,3 +32,71 @@ func findingsText(findings []health.Finding) string {
 	}
 	return "\nFindings:\n" + b.String()
 }
+
+// isTrouble is true for a finding that guests feel, or soon will. The others are precautions.
+func isTrouble(f health.Finding) bool {
+	return f.Severity == health.Critical || f.Severity == health.Warning && f.Code.Topic() == health.OnStatus
+}
+
+// headline is the status line. Scripts compare its first word, so a cluster whose writes fail for
+// lack of space still runs.
+func headline(st *manage.Status) string {
+	if st.Is != manage.Running || len(st.Findings) == 0 {
+		return st.Text
+	}
+	worst := st.Findings[0]
+	if title := worst.Code.Kind().Title; worst.Severity == health.Critical && title != "" && worst.Key != (health.Key{Code: health.DataDamaged}) {
+		return "running, but " + strings.ToLower(title[:1]) + title[1:len(title)-1]
+	}
+	return st.Text
+}
+
+// troublesText is the short form of the findings: each code once, with its best remedy. It leaves
+// out what the status line and the next step have said.
+func troublesText(st *manage.Status) string {
+	var b strings.Builder
+	var others []string
+	var advised [][]health.Op
+	count, deciding := map[health.Code]int{}, health.CodeOf(string(st.Is))
+	if st.Is == manage.Running {
+		deciding = health.DriveFull // only the next step is about it
+	}
+	for _, f := range st.Findings {
+		if count[f.Code]++; f.Code == deciding && count[f.Code] == 1 && st.Next != "" && len(f.Remedies) > 0 {
+			advised = append(advised, f.Remedies[0].Steps)
+		}
+	}
+	for _, f := range st.Findings {
+		n := count[f.Code]
+		if delete(count, f.Code); n == 0 {
+			continue
+		}
+		if !isTrouble(f) {
+			others = append(others, string(f.Code))
+			continue
+		}
+		fmt.Fprintf(&b, "  %-8s  %s, since %s", f.Severity, f.Code, units.Minute(f.Since))
+		if f.Code != deciding || st.Is == manage.Running {
+			fmt.Fprintf(&b, ": %s", f.Text)
+		}
+		if n > 1 {
+			fmt.Fprintf(&b, " (and %d more)", n-1)
+		}
+		if b.WriteString("\n"); f.VDICount > 0 {
+			f.VDIs = f.VDIs[:min(len(f.VDIs), vdisShown)]
+			fmt.Fprintf(&b, "            VDIs: %s\n", f.Affected())
+		}
+		if len(f.Remedies) > 0 && !slices.ContainsFunc(advised, func(steps []health.Op) bool { return slices.Equal(steps, f.Remedies[0].Steps) }) {
+			advised = append(advised, f.Remedies[0].Steps)
+			fmt.Fprintf(&b, "            Remedy: %s\n", f.Remedies[0].Text)
+		}
+	}
+	also := ""
+	if len(others) > 0 {
+		also = "Other findings: " + strings.Join(others, ", ") + ". "
+	}
+	return "\nFindings:\n" + b.String() + also + "`sheep cluster info --all` shows everything.\n"
+}
+
+// vdisShown is how many VDIs the short form names.
+const vdisShown = 5

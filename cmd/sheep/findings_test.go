@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 )
@@ -51,6 +52,29 @@ func TestTheCommandsOfRemediesParse(t *testing.T) {
 			if err := execute(t.Context(), app, line); err != nil || !ran {
 				t.Errorf("%s is not accepted: %v", command[0], err)
 			}
+		}
+	}
+}
+
+func TestTheShortStatusSaysEachThingOnce(t *testing.T) {
+	st := &manage.Status{Is: manage.Running, Text: "running", Next: "add a drive"}
+	room := append(health.Advice("add a drive"), health.Advice("delete VDIs")...)
+	for id := range state.NodeID(5) {
+		st.Findings = append(st.Findings, health.Finding{Key: health.Key{Code: health.DriveFull, Subject: health.OfDrive(id, "/d")}, Severity: health.Critical,
+			Text: "a drive has nothing left", VDIs: strings.Fields("a b c d e f"), VDICount: 9, Remedies: room})
+	}
+	st.Findings = append(st.Findings,
+		health.Finding{Key: health.Key{Code: health.JobStalled}, Severity: health.Warning, Text: "a job waits", Remedies: room},
+		health.Finding{Key: health.Key{Code: health.NodeDown}, Severity: health.Warning, Text: "x is down", Remedies: append(health.Advice("start x"), room...)},
+		health.Finding{Key: health.Key{Code: health.SpaceLow}, Severity: health.Warning, Text: "little is left", Remedies: room})
+	if got := headline(st); got != "running, but a drive is full, so writes fail" {
+		t.Error(got)
+	}
+	text := troublesText(st)
+	for part, want := range map[string]int{"nothing left (and 4 more)": 1, "drive-full": 1, "a, b, c, d, e and 4 more": 1, "a job waits": 1, "Remedy: start x": 1,
+		"add a drive": 0, "delete VDIs": 0, "Other findings: space-low.": 1, "little is left": 0} {
+		if strings.Count(text, part) != want {
+			t.Errorf("%q should occur %d times in:%s", part, want, text)
 		}
 	}
 }
