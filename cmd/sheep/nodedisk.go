@@ -19,7 +19,7 @@ import (
 func (s *shell) nodeDiskCommand() *cli.Command {
 	return &cli.Command{Name: "disk", Usage: "manage the drives of a running node (of a stopped one: sheep disk)", Subcommands: []*cli.Command{
 		{Name: "list", Usage: "list the drives of all nodes, with their latency and state", Flags: withAsk(), Action: s.nodeDiskList},
-		{Name: "add", Usage: "add a directory on the node's machine as a drive of that node", ArgsUsage: "DIR", Action: s.nodeDiskAdd, Flags: withAsk(forceFlag,
+		{Name: "add", Usage: "add a directory on the node's machine as a drive, or take a failed drive back", ArgsUsage: "DIR", Action: s.nodeDiskAdd, Flags: withAsk(forceFlag,
 			&cli.StringFlag{Name: "class", DefaultText: "detected", Usage: "give the drive this `CLASS`"})},
 		{Name: "class", Usage: "change the class of a drive; VDIs with another class move off it", ArgsUsage: "DIR CLASS", Flags: withAsk(), Action: s.nodeDiskClass},
 		{Name: "remove", Usage: "move a drive's data to the node's other drives, then remove the drive", ArgsUsage: "DIR", Flags: withAsk(), Action: s.nodeDiskRemove},
