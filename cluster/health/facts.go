@@ -88,6 +88,7 @@ type Report struct {
 	Leader                bool
 	Formatted, Formatting bool // it has seen its cluster formatted, or formats one now
 	Damaged               bool // its scrub has found blocks that no copy can repair
+	DriveHangs            bool // it asks for no lease until the drive answers
 	Fork                  *rescue.Fork
 	NoRoom                *NoRoom
 	Metadata              Metadata

@@ -75,7 +75,7 @@ func (f *Facts) mountWords(names string, drives []Subject) string {
 	case failed(QuarantineHeld):
 		return "repair " + names
 	case failed(QuarantineWaiting):
-		return "repair " + names + " if the trouble does not pass; a drive that works again is taken back by itself"
+		return "if the trouble does not pass by itself, unmount, repair and mount " + names
 	}
 	return "mount " + names
 }

@@ -76,6 +76,9 @@ func (w Waiting) reason() string {
 	case "replicas":
 		return "not all replicas have them yet; no response from " + who
 	case "takeover":
+		if len(w.Nodes) == 0 {
+			return "their new primary is not ready, or has no copy"
+		}
 		return "their new primary is not ready; it has not heard from " + who
 	case "handover":
 		return "their groups are moving to another primary"

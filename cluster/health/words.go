@@ -87,7 +87,7 @@ func (f *Facts) words(about Subject, afterLoss bool, ops []Op) string {
 		}
 		return f.mountWords(names, subjects)
 	case Unmount:
-		return "unmount " + names + ", if beyond repair; the status then shows how to give the data up"
+		return "leave unmounted what is beyond repair, and the status then shows how to give its data up"
 	case ReturnDrive:
 		var commands []string
 		for _, s := range subjects {

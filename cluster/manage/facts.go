@@ -52,6 +52,7 @@ func peerOf(m *state.Map, n *Node) health.Peer {
 		return p
 	}
 	r := reportOf(s)
+	r.DriveHangs = s.DriveHangs
 	if p.Report = r; s.NoRoom != nil {
 		r.NoRoom = new(health.NoRoom(*s.NoRoom))
 		r.NoRoom.Node = p.Addr

@@ -185,6 +185,8 @@ type Self struct {
 	SlowNodes []string `json:"slowNodes,omitempty"`
 	// how often its lease has expired in the last five minutes, while it ran
 	LeasesLost int `json:"leasesLost,omitempty"`
+	// it asks for no lease, because one of its drives does not answer
+	DriveHangs bool `json:"driveHangs,omitempty"`
 	// its drives that reads and primaries avoid
 	SlowDrives []SlowDrive `json:"slowDrives,omitempty"`
 	// how the pools are spread over its drives

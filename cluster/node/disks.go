@@ -88,7 +88,7 @@ func (ds *disks) infos() []DiskInfo {
 			i.Groups = len(d.store.Groups())
 			// A store that is being let go has another error.
 			if err := d.store.Err(); errors.Is(err, objstore.ErrDiskFailed) && i.State != DiskFailed {
-				i.State, i.Why = DiskFailed, err.Error()
+				i.State, i.Why = DiskFailed, faultOf(err)
 			}
 			if i.State == DiskFailed {
 				i.Groups = len(ds.engine.GroupsOn(d.store))

@@ -54,7 +54,7 @@ func (s *stores) newIncarnation() (inc uint64, err error) {
 			case d.err == nil:
 				k.Inc = inc
 			case d.failed:
-				failed[k.UUID] = d.err.Error()
+				failed[k.UUID] = faultOf(d.err)
 			}
 		}
 		id.fail(failed)

@@ -3,6 +3,7 @@ package node
 import (
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
@@ -123,7 +124,7 @@ func (w *watcher) noteFailures() {
 		return
 	}
 	for _, d := range failed {
-		why[d.UUID] = d.store.Err().Error()
+		why[d.UUID] = faultOf(d.store.Err())
 		go d.store.Close() // its drive may never answer
 		s.release(d.Dir)
 	}
@@ -142,6 +143,11 @@ func (w *watcher) noteFailures() {
 		w.log.Error("a drive has failed, and is in quarantine until it works again; rebuilding its data meanwhile",
 			"dir", d.Dir, "disk", d.UUID, "why", why[d.UUID], "next", health.SeeStatus)
 	}
+}
+
+// faultOf is why a store has ended, without saying again that its drive has failed.
+func faultOf(err error) string {
+	return strings.Replace(err.Error(), objstore.ErrDiskFailed.Error()+": ", "", 1)
 }
 
 // fail marks drives as failed, with the reason for each UUID.

@@ -50,6 +50,7 @@ func (s *service) renew() {
 			}
 		}
 		again = false
+		s.hangs.Store(d > 0 && s.cons.Room().Waiting == 0)
 		if d > 0 != stuck {
 			switch stuck = d > 0; {
 			case stuck && s.cons.Room().Waiting > 0:

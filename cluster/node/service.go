@@ -33,6 +33,7 @@ type service struct {
 	// callers are connections for renewals alone: no other message holds them up.
 	callers *wire.Callers
 	proved  time.Time    // when the last proof was answered; zero: the next renewal is one
+	hangs   atomic.Bool  // no lease is asked for, because a drive does not answer
 	leased  atomic.Int64 // when this node last had a lease, by the clock, or neverLeased
 }
 
@@ -44,6 +45,9 @@ func newService(n *Node) *service {
 	s.leased.Store(neverLeased)
 	return s
 }
+
+// DriveHangs reports whether the node asks for no lease, because a drive does not answer.
+func (n *Node) DriveHangs() bool { return n.service.hangs.Load() }
 
 // fail ends the node's service for good. The caller of Start sees it by Node.Done.
 func (s *service) fail(err error) {

@@ -64,7 +64,7 @@ func (l *localNode) Self() admin.Self {
 		Disks: []admin.Disk{}, Counters: map[string]uint64{}, Goroutines: runtime.NumGoroutine()}
 	s.Name, s.Voters = node.Name(), len(node.Voters())
 	s.Hostname, _ = os.Hostname()
-	s.LeasesLost = node.LeasesLost()
+	s.LeasesLost, s.DriveHangs = node.LeasesLost(), node.DriveHangs()
 	for _, i := range node.Disks() {
 		s.Disks = append(s.Disks, l.diskOf(i))
 		if i.Store != nil {

@@ -124,6 +124,24 @@ func TestTroubleOnAllNodesPasses(t *testing.T) {
 	}
 }
 
+// A node's only drive does not fail when it hangs. The status must not blame the network then.
+func TestOnlyDrivesOfAllNodesPause(t *testing.T) {
+	Run(t, Options{}, func(t *testing.T, w *World) {
+		w.Create("alpha", 16<<20)
+		disk := w.Program("guest").Disk("alpha")
+		passing := beginTrouble(Paused, w.Machines())
+		written := disk.fillBeside("sheep")
+		w.Pass(40 * time.Second)
+		if said := fmt.Sprint(w.findings()[0]); !strings.Contains(said, "a drive does not answer") || strings.Contains(said, "network") {
+			t.Errorf("findings: %s", said)
+		}
+		passing.End()
+		written()
+		w.Whole()
+		disk.filled("sheep", "after the pause")
+	})
+}
+
 // Release 0.4 has recorded only that a drive failed, and why.
 func TestDriveThatFailedUnderRelease04ComesBack(t *testing.T) {
 	Run(t, Options{Disks: 3, Copies: 1, Level: 4}, func(t *testing.T, w *World) {
