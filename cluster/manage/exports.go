@@ -183,7 +183,7 @@ func (m *Manager) GrantHost(ctx context.Context, r GrantHostRequest) (Export, er
 	if _, h := now.GrantOf(x.NQN, r.Host); h != nil && h.Inc == result.Index {
 		x.NewIdentity = true
 		m.warn("", "Warning: the NQN and the device's name are new, because the host may still have the device of its last grant. "+
-			"That device stays cut off: unmount it, and connect again.")
+			"That device stays cut off: disconnect and unmount it, and connect again.")
 	}
 	for _, fault := range x.Faults() {
 		m.warn("", "Warning: %s.", fault)
