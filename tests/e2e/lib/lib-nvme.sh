@@ -16,10 +16,10 @@ host_boot() {
   must "a guest with Linux $1 is built" "$rig_src/make-nvme-guest" "$1"
   rm -f "$W"/commands.{in,out}
   mkfifo "$W"/commands.{in,out}
-  NVME=$1 APPEND="${*:2}" TOOLS=1 MEM=512 LIMIT=1100 FILES=$W/witness PIDFILE=$W/host.pid spawn $(inside "$CLIENT") \
+  NVME=$1 APPEND="no_timer_check ${*:2}" TOOLS=1 MEM=512 LIMIT=1800 FILES=$W/witness PIDFILE=$W/host.pid spawn $(inside "$CLIENT") \
     "$rig_src/run-guest" "$rig_src/jobs/nvme-host.sh" -nic user,model=virtio-net-pci -serial "pipe:$W/commands" >"$W/guest-host.log"
   host_pid=$spawned
-  must "Linux $1 boots" wait_until 180 says '^HOST-READY' "$W/guest-host.log"
+  must "Linux $1 boots" wait_until 600 says '^HOST-READY' "$W/guest-host.log"
 }
 
 host_off() { stop "$(cat "$W/host.pid")"; wait "$host_pid"; true; }
