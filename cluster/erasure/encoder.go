@@ -35,13 +35,11 @@ const (
 	attemptsMax  = 4
 )
 
-// start is the origin of the times in pendingObject.
-var start = time.Now()
-
 // encoding is the encoder's state for one tenure of a group.
 type encoding struct {
-	code state.Coding
-	turn chan struct{} // held while an object is examined, so there is one attempt at a time
+	code  state.Coding
+	start time.Time     // the origin of the times in pendingObject
+	turn  chan struct{} // held while an object is examined, so there is one attempt at a time
 
 	// group.mu guards the rest.
 	pending map[objstore.Key]pendingObject // changed since they were examined
@@ -60,7 +58,7 @@ type encoding struct {
 	waste     waste
 }
 
-// pendingObject is an object that has changed. Its times count from start.
+// pendingObject is an object that has changed. Its times count from encoding.start.
 type pendingObject struct {
 	first, last time.Duration // of the changes
 	arrived     bool          // by a transfer, so its data has rested already
@@ -75,13 +73,13 @@ type layerBlocks struct {
 }
 
 func newEncoding(code state.Coding) *encoding {
-	return &encoding{code: code, turn: make(chan struct{}, 1), pending: map[objstore.Key]pendingObject{},
+	return &encoding{code: code, start: time.Now(), turn: make(chan struct{}, 1), pending: map[objstore.Key]pendingObject{},
 		left: map[objstore.Key][]layerBlocks{}, leftBytes: map[objstore.Vid]int64{}}
 }
 
 // mark records that an object has changed now. mu is held.
 func (c *encoding) mark(key objstore.Key, how pendingObject) {
-	now := time.Since(start)
+	now := time.Since(c.start)
 	p, ok := c.pending[key]
 	if !ok {
 		p.first = now
@@ -198,7 +196,7 @@ func (pg *group) listObjects(data *objstore.Group) bool {
 // due lists the objects that are at rest, and others in which only dead stripes are looked for. mu
 // is held.
 func (c *encoding) due(rest time.Duration, mayEncode, mayFree bool) (encode, free []objstore.Key) {
-	now := time.Since(start)
+	now := time.Since(c.start)
 	c.soon, c.shrank = false, c.shrank && !mayFree
 	for key, p := range c.pending {
 		rest := rest

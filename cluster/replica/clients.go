@@ -41,13 +41,13 @@ func (e *Engine) client(name string) *clientState {
 		e.clients.names[name] = c
 		if (known+1)%256 == 0 {
 			for n, x := range e.clients.names {
-				if x != c && time.Since(start)-time.Duration(x.seen.Load()) > clientIdleMax {
+				if x != c && e.now()-time.Duration(x.seen.Load()) > clientIdleMax {
 					delete(e.clients.names, n)
 				}
 			}
 		}
 	}
-	c.seen.Store(int64(time.Since(start)))
+	c.seen.Store(int64(e.now()))
 	return c
 }
 
@@ -194,7 +194,7 @@ func (e *Engine) serve(c *wire.Conn, f *wire.Frame, kind wire.Kind, meta []byte,
 			r.Dst = r.buf.B
 		}
 	}
-	cs.seen.Store(int64(time.Since(start)))
+	cs.seen.Store(int64(e.now()))
 	if kind == wire.KindRead && r.Flags&wire.FlagOwn != 0 {
 		e.readOwnFrame(&r.Request, b)
 		return

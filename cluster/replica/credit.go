@@ -98,7 +98,7 @@ func (l *leading) askRoom(m *member) {
 			m.asking = time.Time{}
 			if a != nil && a.Status == wire.StatusOK && pos.Parse(a.Meta) == nil {
 				m.room, m.asked = m.peer().takeCredit(pos.Credit), time.Now()
-				m.room.takePressure(&a.Header)
+				m.room.takePressure(&a.Header, l.e.now())
 				l.rerun(b)
 			}
 		}

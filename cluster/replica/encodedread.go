@@ -61,7 +61,7 @@ func (l *leading) awaitShards(err error) {
 
 // retryDecoding handles a request again that found too few shards. mu is held.
 func (l *leading) retryDecoding(r *wire.Request, b *wire.Batch) {
-	if l.e.ctx.Err() != nil || r.Crossed && time.Since(start)-time.Duration(r.Came) > shardsPatience {
+	if l.e.ctx.Err() != nil || r.Crossed && l.e.now()-time.Duration(r.Came) > shardsPatience {
 		l.refuse(r, wire.StatusBehind, b)
 		return
 	}

@@ -97,6 +97,7 @@ type Engine struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
+	start  time.Time // see now
 
 	inUse   inUse
 	groups  table
@@ -173,6 +174,7 @@ func New(cfg Config) *Engine {
 		cfg.BacklogBytesMax = defaultBacklogBytes
 	}
 	e := &Engine{cfg: cfg, log: logger{Logger: cfg.Logger}, readers: make(chan struct{}, readersMax)}
+	e.start = time.Now().Add(-time.Minute)
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 	e.backlogRoom = semaphore.NewWeighted(cfg.BacklogBytesMax)
 	e.lanes = wire.MachineLanes()
@@ -184,9 +186,9 @@ func New(cfg Config) *Engine {
 	e.proposer.init(e)
 	e.resyncer.init(e)
 	e.closings.init(e)
-	e.due.looked.Store(int64(time.Since(start)))
+	e.due.looked.Store(int64(e.now()))
 	e.due.ticker = beat.NewTicker(tickInterval)
-	e.due.next.Store(int64(time.Since(start) + tickInterval))
+	e.due.next.Store(int64(e.now() + tickInterval))
 	e.startHolder()
 	e.wg.Go(e.tick)
 	e.wg.Go(e.proposer.run)
@@ -213,6 +215,10 @@ func (e *Engine) Close() {
 	e.wg.Wait()
 }
 
+// now is the time since start, which fits an atomic. It is at least a minute, so a zero that was
+// never set means long ago.
+func (e *Engine) now() time.Duration { return time.Since(e.start) }
+
 func (e *Engine) self() state.Member { return e.cfg.Self() }
 
 // agreed is the map in use.
@@ -235,7 +241,7 @@ func (e *Engine) Board() *stall.Board { return e.board }
 // Stuck says for how long the engine has not got round to its groups: a disk that hangs under one
 // of them holds it. A node that is stuck should not renew its lease, so that others take over.
 func (e *Engine) Stuck() time.Duration {
-	if d := time.Since(start) - time.Duration(e.due.next.Load()); d > tickInterval {
+	if d := e.now() - time.Duration(e.due.next.Load()); d > tickInterval {
 		return d
 	}
 	return 0
@@ -318,12 +324,12 @@ func (e *Engine) tick() {
 			return
 		case <-t.C:
 		}
-		e.due.looked.Store(int64(time.Since(start)))
+		e.due.looked.Store(int64(e.now()))
 		sweep := seldomTicks
 		if t.Resting() { // this tick stands for all up to the next seldom one
 			n, sweep = (n+seldomTicks-1)/seldomTicks*seldomTicks, idleTicks
 		}
-		e.due.next.Store(int64(time.Since(start) + t.Next()))
+		e.due.next.Store(int64(e.now() + t.Next()))
 		var b wire.Batch
 		for _, l := range e.due.takeCommitted() {
 			l.tellCommit(&b)

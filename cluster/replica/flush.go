@@ -83,7 +83,7 @@ func (f *flushState) begin(l *leading, upTo uint64, b *wire.Batch) {
 		}
 	}
 	rd.gauge = l.e.pace.flushes.of(len(rd.members))
-	rd.began = rd.gauge.begin()
+	rd.began = rd.gauge.begin(l.e.now())
 	for _, m := range rd.members {
 		rd.ask(l, m, b)
 	}
@@ -248,7 +248,7 @@ func (f *flushState) finish(l *leading, rd *flushRound, b *wire.Batch) {
 		return
 	}
 	f.round = nil
-	rd.gauge.record(rd.began)
+	rd.gauge.record(rd.began, l.e.now())
 	if !l.low() {
 		l.durable = max(l.durable, min(rd.upTo, l.log.commit))
 	}

@@ -43,7 +43,7 @@ type proposer struct {
 // wait while a group is handed over. So a hand-over that has time does not begin while raft may
 // need long to decide.
 func (p *proposer) healthy() bool {
-	if time.Since(start)-time.Duration(p.answered.Load()) < time.Second {
+	if p.e.now()-time.Duration(p.answered.Load()) < time.Second {
 		return true
 	}
 	if p.probing.CompareAndSwap(false, true) {
@@ -53,7 +53,7 @@ func (p *proposer) healthy() bool {
 			defer cancel()
 			cmd := &state.Command{ID: rand.Text(), Time: time.Now(), Sync: &state.SyncChange{By: p.e.self()}}
 			if _, err := p.e.cfg.Propose(ctx, cmd); err == nil {
-				p.answered.Store(int64(time.Since(start)))
+				p.answered.Store(int64(p.e.now()))
 			}
 		})
 	}
@@ -169,7 +169,7 @@ func (p *proposer) propose(cmd *state.Command) {
 		}
 		cancel()
 		if err == nil {
-			p.answered.Store(int64(time.Since(start)))
+			p.answered.Store(int64(p.e.now()))
 			return
 		}
 		p.e.log.Warn("a change of in-sync sets is still pending", "error", err,

@@ -70,10 +70,10 @@ func (gs *gauges) active() bool {
 }
 
 // look returns the longest delay that any gauge shows, as a part of slack.
-func (gs *gauges) look(atFloor bool, weight, slack float64) (slower float64) {
+func (gs *gauges) look(now time.Duration, atFloor bool, weight, slack float64) (slower float64) {
 	fewer := 0.0 // what is normal with fewer replicas, where it is not known for as many
 	for i := range gs {
-		slower = max(slower, gs[i].look(atFloor, weight, fewer)/slack)
+		slower = max(slower, gs[i].look(now, atFloor, weight, fewer)/slack)
 		fewer = max(fewer, gs[i].normal)
 	}
 	return slower
@@ -89,17 +89,16 @@ type gauge struct {
 }
 
 // begin returns when, for end or drop.
-func (ga *gauge) begin() time.Duration {
-	now := time.Since(start)
+func (ga *gauge) begin(now time.Duration) time.Duration {
 	ga.open.Add(1)
 	ga.begun.Add(int64(now))
 	return now
 }
 
-func (ga *gauge) record(began time.Duration) {
+func (ga *gauge) record(began, now time.Duration) {
 	ga.drop(began)
 	ga.n.Add(1)
-	ga.sum.Add(int64(time.Since(start) - began))
+	ga.sum.Add(int64(now - began))
 }
 
 // drop is for what ends without having been done.
@@ -110,10 +109,10 @@ func (ga *gauge) drop(began time.Duration) {
 
 // look returns how many times the normal it took since the last look; 0: not known. What it sees
 // while atFloor is true is normal. Until then other stands for normal, if it is not 0.
-func (ga *gauge) look(atFloor bool, weight, other float64) float64 {
+func (ga *gauge) look(now time.Duration, atFloor bool, weight, other float64) float64 {
 	open := float64(ga.open.Load())
 	// so far, of all that is under way
-	waited := max(0, open*float64(time.Since(start))-float64(ga.begun.Load()))
+	waited := max(0, open*float64(now)-float64(ga.begun.Load()))
 	normal := ga.normal
 	if normal == 0 {
 		normal = other
@@ -140,7 +139,7 @@ func (ga *gauge) look(atFloor bool, weight, other float64) float64 {
 }
 
 // look is called every paceTicks ticks. floor is what is always allowed, in bytes a second.
-func (p *pace) look(floor float64) {
+func (p *pace) look(now time.Duration, floor float64) {
 	seconds := (paceTicks * tickInterval).Seconds()
 	taken := float64(p.taken.Swap(0))
 	some := p.writes.active() || p.flushes.active() || p.reads.active()
@@ -157,8 +156,8 @@ func (p *pace) look(floor float64) {
 		p.copying = paceGap
 	}
 	p.breath.Store(some && taken > 0 && p.looks%paceBreath == 0)
-	slower := max(p.writes.look(atFloor, weight, paceWrites), p.flushes.look(atFloor, weight, paceSlack),
-		p.reads.look(atFloor, weight, paceSlack))
+	slower := max(p.writes.look(now, atFloor, weight, paceWrites), p.flushes.look(now, atFloor, weight, paceSlack),
+		p.reads.look(now, atFloor, weight, paceSlack))
 	share := p.get()
 	if some {
 		p.quiet = 0
@@ -245,7 +244,7 @@ func orDefault(v, d int64) int64 {
 
 // lookAtPace is the ticker's.
 func (e *Engine) lookAtPace() {
-	e.pace.look(float64(orDefault(e.agreed().Settings.RecoveryFloor, state.DefaultSettings().RecoveryFloor)))
+	e.pace.look(e.now(), float64(orDefault(e.agreed().Settings.RecoveryFloor, state.DefaultSettings().RecoveryFloor)))
 	e.Stats.ResyncAllowed.Store(e.resyncSpeed())
 }
 

@@ -24,7 +24,7 @@ func takesWhatClientsLeave(t *testing.T) {
 				}
 			}
 			p.taken.Add(taken)
-			p.look(floor)
+			p.look(paceNow, floor)
 		}
 	}
 	look(2*paceQuiet, false, 0, 0)
@@ -48,15 +48,15 @@ func takesWhatClientsLeave(t *testing.T) {
 	before := p.get()
 	p.taken.Add(much)
 	took(p.writes.of(2), time.Second)
-	p.look(floor)
+	p.look(paceNow, floor)
 	if v := p.get(); v != before {
 		t.Fatalf("one write moved the share from %v to %v", before, v)
 	}
 	// Where everything waits, nothing ends: what waits is evidence.
-	waits := p.writes.of(2).begin() - time.Second
+	waits := p.writes.of(2).begin(paceNow) - time.Second
 	p.writes.of(2).begun.Add(-int64(time.Second))
 	p.taken.Add(much)
-	p.look(floor)
+	p.look(paceNow, floor)
 	if v := p.get(); v >= before {
 		t.Fatalf("a write waits for a second, and the share goes from %v to %v", before, v)
 	}
@@ -66,11 +66,14 @@ func takesWhatClientsLeave(t *testing.T) {
 	}
 }
 
+// paceNow is the time of these tests, which stands still.
+const paceNow = time.Hour
+
 // took has something taken so long.
 func took(ga *gauge, d time.Duration) {
-	began := ga.begin() - d
+	began := ga.begin(paceNow) - d
 	ga.begun.Add(-int64(d))
-	ga.record(began)
+	ga.record(began, paceNow)
 }
 
 // A floor above the ceiling, or a ceiling below the floor's default, is the ceiling. A write's way
@@ -96,7 +99,7 @@ func slackOfWritesAndFlushes(t *testing.T) {
 					took(of.of(2), now)
 				}
 				p.taken.Add(copied)
-				p.look(floor)
+				p.look(paceNow, floor)
 			}
 		}
 		look(50, time.Millisecond, 0)
@@ -120,7 +123,7 @@ func TestPaceYieldsToReads(t *testing.T) {
 					took(p.reads.of(0), latency)
 				}
 				p.taken.Add(taken)
-				p.look(floor)
+				p.look(paceNow, floor)
 			}
 		}
 		look(50, 10*time.Millisecond, 0)
@@ -138,7 +141,7 @@ func TestPaceYieldsToReads(t *testing.T) {
 func TestPaceFloorAboveCeiling(t *testing.T) {
 	var p pace
 	for range 2 * paceQuiet {
-		p.look(10 << 20)
+		p.look(paceNow, 10<<20)
 	}
 	if v := p.between(10<<20, 1<<20); v != 1<<20 {
 		t.Fatalf("%d, want the ceiling", v)
@@ -159,7 +162,7 @@ func knowsWhatACopyCosts(t *testing.T) {
 					took(p.writes.of(replicas), latency)
 				}
 				p.taken.Add(taken)
-				p.look(floor)
+				p.look(paceNow, floor)
 			}
 		}
 		if known {
@@ -198,7 +201,7 @@ func followsWhatIsNormal(t *testing.T) {
 				if !breath {
 					p.taken.Add(taken)
 				}
-				p.look(floor)
+				p.look(paceNow, floor)
 			}
 		}
 		look(50, time.Millisecond, time.Millisecond, 0)
@@ -223,11 +226,11 @@ func TestPaceIsFullAfterTheLastWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var p pace
 		took(p.writes.of(2), time.Millisecond)
-		if p.look(1 << 20); p.get() == 1 {
+		if p.look(paceNow, 1<<20); p.get() == 1 {
 			t.Error("the share is everything beside a client")
 		}
 		for range paceQuiet {
-			p.look(1 << 20)
+			p.look(paceNow, 1<<20)
 		}
 		if p.get() != 1 {
 			t.Errorf("without clients the share is %v", p.get())

@@ -50,8 +50,6 @@ func (ps *peers) all() []*peer {
 	return slices.Collect(maps.Values(ps.nodes))
 }
 
-var start = time.Now()
-
 // peer returns the first lane to a node, made at first use.
 func (e *Engine) peer(id state.NodeID) *peer {
 	e.peers.mu.Lock()
@@ -212,7 +210,7 @@ func (p *peer) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		credit, list, err := wire.ParseAcks(f.Meta)
 		if err == nil {
 			room := p.takeCredit(credit)
-			room.takePressure(&f.Header)
+			room.takePressure(&f.Header, p.e.now())
 			err = wire.EachGroupPos(list, func(pos wire.GroupPos) {
 				p.e.group(state.GroupID(pos.Group)).acked(p, f.From, pos, room, b)
 			})
@@ -282,17 +280,17 @@ func (p *peer) ping() {
 }
 
 func (p *peer) hear() {
-	now := int64(time.Since(start))
+	now := int64(p.e.now())
 	p.heard.Store(now)
 	p.heardHere.Store(now)
 }
 
-func (p *peer) lastHeard() time.Time { return start.Add(time.Duration(p.heard.Load())) }
+func (p *peer) lastHeard() time.Time { return p.e.start.Add(time.Duration(p.heard.Load())) }
 
 // renewIfSilent replaces a connection that owes an answer and is silent while other lanes talk. A
 // firewall may have forgotten it.
 func (p *peer) renewIfSilent(now time.Time) {
-	silence := now.Sub(start) - time.Duration(p.heardHere.Load())
+	silence := now.Sub(p.e.start) - time.Duration(p.heardHere.Load())
 	if conn := p.current(); conn != nil && silence > replicaSilenceMax {
 		conn.Close(fmt.Errorf("a connection to node %d is silent for %v", p.node, silence.Round(time.Millisecond)))
 	}

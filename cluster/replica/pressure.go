@@ -58,7 +58,7 @@ func (g *group) tellPosition(c *wire.Conn, f *wire.Frame, pos *wire.Position, b 
 }
 
 // takePressure is the other end of reportPressure.
-func (d *peerDrive) takePressure(h *wire.Header) {
+func (d *peerDrive) takePressure(h *wire.Header, now time.Duration) {
 	d.wait.Store(h.Flags&flagWait != 0)
 	d.filled.Store(uint32(h.Flags & (flagFilled | flagFilledUrgent | flagCrowded)))
 	d.large.Store(h.Flags&flagLarge != 0)
@@ -71,17 +71,17 @@ func (d *peerDrive) takePressure(h *wire.Header) {
 		d.until.Store(0)
 	default:
 		delay := time.Duration(min(h.ID, uint64(objstore.DelayMax.Microseconds()))) * time.Microsecond
-		d.until.Store(int64(time.Since(start) + delay))
+		d.until.Store(int64(now + delay))
 	}
 }
 
 // delay is how long a write for the drive should be held back now.
-func (d *peerDrive) delay() time.Duration {
+func (d *peerDrive) delay(now time.Duration) time.Duration {
 	until := time.Duration(d.until.Load())
 	if until == 0 {
 		return 0
 	}
-	return max(0, until-time.Since(start))
+	return max(0, until-now)
 }
 
 // hold is a primary's state of back pressure. The first write that meets pressure fixes the end of
@@ -117,7 +117,7 @@ func (l *leading) pressure(large, bulk bool) objstore.Pressure {
 	}
 	for _, m := range l.members {
 		if m.inSync() && m.room != nil && (large || !m.room.large.Load()) && (bulk || !m.room.bulk.Load()) {
-			p.Delay, p.Wait = max(p.Delay, m.room.delay()), p.Wait || m.room.wait.Load()
+			p.Delay, p.Wait = max(p.Delay, m.room.delay(l.e.now())), p.Wait || m.room.wait.Load()
 		}
 	}
 	return p

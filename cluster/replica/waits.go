@@ -24,7 +24,7 @@ func (e *Engine) Waits() []*wire.Wait {
 	if d := e.Stuck(); d >= wire.LongWait {
 		w.Add(&wire.Request{}, d, wire.Wait{For: wire.ForDisk, Detail: "the node is too busy to serve its placement groups"})
 	}
-	now := time.Since(start)
+	now := e.now()
 	e.eachWaiting(func(g *group, r *wire.Request, why wire.Wait) {
 		if r.IO.Vid != 0 { // those of the node itself name no disk, and are nobody's
 			w.Add(r, now-time.Duration(r.Came), why)
@@ -46,7 +46,7 @@ func (e *Engine) sayWaits(said, now time.Time) time.Time {
 	if now.Sub(said) < sayAgain {
 		return said
 	}
-	longest, line, at := wire.LongWait, "", time.Since(start)
+	longest, line, at := wire.LongWait, "", e.now()
 	e.eachWaiting(func(g *group, r *wire.Request, why wire.Wait) {
 		if d := at - time.Duration(r.Came); r.IO.Vid != 0 && d >= longest {
 			longest, line = d, g.waitLine(r, why)

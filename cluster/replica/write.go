@@ -271,7 +271,7 @@ func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
 	}
 	if r != nil && en.Number.LSN%paceSample == 0 {
 		en.gauge = l.e.pace.writes.of(l.receivers())
-		en.began = en.gauge.begin()
+		en.began = en.gauge.begin(l.e.now())
 	}
 	l.stir()
 	for _, m := range l.members {
@@ -437,7 +437,7 @@ func (l *leading) committed(en *entry, b *wire.Batch) {
 	}
 	en.req = nil
 	if en.gauge != nil {
-		en.gauge.record(en.began)
+		en.gauge.record(en.began, l.e.now())
 		en.gauge = nil
 	}
 	l.answer(r, en.Number, b)
