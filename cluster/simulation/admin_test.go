@@ -23,8 +23,8 @@ type snapshot struct {
 
 func (s *snapshot) export() string { return s.v.name + ":" + s.tag }
 
-// administrators is how many goroutines give commands beside the faults.
-const administrators = 2
+// administrators is how many goroutines give commands at a time, beside the faults.
+const administrators = 3
 
 // repeat calls do until stopped, after random pauses of up to most. They are shorter while a raft
 // log is held back.
@@ -77,13 +77,13 @@ func (w *sim) administrate(r *rand.Rand) {
 		if err := w.upgrade(r); err != nil {
 			w.event("upgrade: %v", err)
 		} else {
-			w.seen.add("level: raised among the faults")
+			w.seen.add(upgrades)
 		}
 		return
 	}
 	open := w.open()
 	if len(open) == 0 {
-		if v := w.create(fmt.Sprint("v", w.seq.Add(1)), false); v != nil {
+		if v := w.create(w.name("v", w.seq.Add(1)), false); v != nil {
 			w.useVolume(v)
 		}
 		return
@@ -105,7 +105,7 @@ func (w *sim) administrate(r *rand.Rand) {
 	case k == 14:
 		w.changeSetting(r)
 	default:
-		w.shortLived(fmt.Sprint("s", r.IntN(2)), r)
+		w.shortLived(w.name("s", r.IntN(2)), r)
 	}
 	switch r.IntN(4) {
 	case 0:
@@ -150,6 +150,7 @@ func (w *sim) takeSnapshot(v *volume) {
 	}
 	e.ret = w.seq.Add(1)
 	w.done.snapshots.Add(1)
+	w.seen.add(snapshots)
 	w.event("snapshot %s of %s between #%d and #%d", tag, v.name, e.call, e.ret)
 	w.mu.Lock()
 	w.snapshots = append(w.snapshots, &snapshot{v: v, tag: tag, since: w.Map().Index, e: e, void: map[int]bool{}})
@@ -183,7 +184,7 @@ func (w *sim) read(v *volume, name, tag string, within time.Duration) ([]uint64,
 	}
 	done := make(chan answer, 1)
 	go func() {
-		got, err := v.all(w, d.Do)
+		got, err := v.all(w, d.Size(), d.Do)
 		done <- answer{got, err}
 	}()
 	select {
@@ -259,7 +260,7 @@ func (w *sim) keepBases(*rand.Rand) {
 	}
 	_, err := w.try(&state.Command{Collected: &state.Collected{Bases: &state.BaseChanges{Keep: keep}}})
 	if w.event("keep the bases %x: %v", keep, err); err == nil {
-		w.seen.add("a deleted snapshot was kept as a base")
+		w.seen.add(bases)
 	}
 }
 
@@ -272,7 +273,7 @@ func (w *sim) clone(r *rand.Rand) {
 	if !w.hold(s, 5*time.Second) {
 		return
 	}
-	name := fmt.Sprint("c", w.seq.Add(1))
+	name := w.name("c", w.seq.Add(1))
 	res, err := w.try(&state.Command{CloneVDI: &state.CloneVDI{Name: s.v.name, Snap: s.tag, New: name}})
 	w.event("clone %s of %s:%s: %v", name, s.v.name, s.tag, err)
 	if err != nil {
@@ -280,6 +281,7 @@ func (w *sim) clone(r *rand.Rand) {
 	}
 	v := w.volume(name, false, res.Vid)
 	v.from = s.got
+	w.seen.add(clones)
 	w.useVolume(v)
 }
 
@@ -299,6 +301,7 @@ func (w *sim) rollback(r *rand.Rand) {
 		v := w.volume(s.v.name, s.v.shared, res.Vid)
 		v.from = s.got
 		w.done.rollbacks.Add(1)
+		w.seen.add(rollbacks)
 		w.useVolume(v)
 	}
 }
@@ -311,9 +314,13 @@ func (w *sim) rollBack(v *volume, cmd state.Rollback) (state.Result, error) {
 		if !w.idle(v, time.Second) { // one may be just opening it
 			continue
 		}
+		if !w.withoutHosts(v.name, time.Second) {
+			continue
+		}
 		if res, err := w.try(&state.Command{Rollback: &cmd}); res.Code != state.Busy {
 			return res, err
 		}
+		time.Sleep(20 * time.Millisecond)
 	}
 	return state.Result{}, world.ErrUnknown
 }
@@ -342,6 +349,7 @@ func (w *sim) shortLived(name string, r *rand.Rand) {
 		time.Sleep(2 * time.Second)
 	}
 	v.close()
+	w.withoutHosts(name, 10*time.Second)
 	_, err := w.try(&state.Command{DeleteVDI: &state.DeleteVDI{Name: name, Force: true, Purge: w.purges(r)}})
 	w.event("delete %s: %v", name, err)
 }

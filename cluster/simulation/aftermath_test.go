@@ -104,6 +104,15 @@ func (w *sim) reconcile(c *disaster) {
 	}
 }
 
+// fellBack says that a rescue has lost flushed writes.
+func (w *sim) fellBack() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.ContainsFunc(w.losses, loss.ofFlushed)
+}
+
+func (l loss) ofFlushed() bool { return l.anything || l.left != 0 }
+
 // reopenAll resumes the use of volumes whose deletion or rollback the rescue has undone.
 func (w *sim) reopenAll() {
 	for _, v := range w.volumes {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
@@ -38,7 +39,7 @@ func (w *sim) conclude() {
 		return
 	}
 	var exported contents
-	if w.rng.IntN(3) == 0 && !w.twins() { // once more, when nobody is there to send anything again
+	if w.rng.IntN(3) == 0 && !w.has[twins] { // once more, when nobody is there to send anything again
 		w.event("the last power cut")
 		w.end(world.Power, w.machines...)
 		exported = w.export()
@@ -57,7 +58,12 @@ func (w *sim) conclude() {
 	if !w.until(healTime, "the level can be raised", func() bool { return w.upgrade(w.rng) == nil && w.Map().AtLevel(state.NewestLevel) }) {
 		return
 	}
-	w.compareExport(exported, w.finalReads())
+	for _, v := range w.volumes {
+		w.until(healTime, "no host has "+v.name, func() bool { return w.revokeHosts(v.name) })
+	}
+	read := w.finalReads()
+	w.compareExport(exported, read)
+	w.compareSites(read)
 	w.equal()
 	w.stripesMatch()
 	w.agree()
@@ -144,6 +150,15 @@ func (w *sim) scrub() {
 	w.t.Error("the disks were not scrubbed")
 }
 
+// noteScrubs notes a periodic scrub that has come round.
+func (w *sim) noteScrubs() {
+	for _, m := range w.Machines() {
+		if n := m.Node(); n != nil && slices.ContainsFunc(n.Stores(), func(st *objstore.Store) bool { return st.Scrub().Rounds > 0 }) {
+			w.uses(scrubbing)
+		}
+	}
+}
+
 // held are the objects that a store holds.
 func held(st *objstore.Store) (list []objstore.Key) {
 	for _, id := range st.Groups() {
@@ -198,7 +213,8 @@ func (w *sim) collected() {
 		if d.State == state.Frozen {
 			snap = fmt.Sprint(d.SnapID)
 		}
-		if _, err := w.Try(20*time.Second, &state.Command{DeleteVDI: &state.DeleteVDI{Name: d.Name, Snap: snap, Force: true}}); err != nil {
+		res, err := w.Try(20*time.Second, &state.Command{DeleteVDI: &state.DeleteVDI{Name: d.Name, Snap: snap, Force: true}})
+		if err != nil && (res.Code != state.Missing || d.Mirror == "") { // a mirror deletes its own snapshots too
 			w.t.Errorf("delete %s:%s: %v", d.Name, snap, err)
 		}
 	}
@@ -243,6 +259,9 @@ func (w *sim) endAll() {
 		s.mu.Unlock()
 	}
 	w.End()
+	if w.standby != nil {
+		w.standby.End()
+	}
 	w.wg.Wait()
 }
 

@@ -18,13 +18,17 @@ import (
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
-// process is a client's: a program with a cluster client of its own, or a guest of a machine's NBD
-// server.
+// process is a client's: a program with a cluster client of its own, a guest of a machine's NBD
+// server, or an NVMe host.
 type process struct {
 	w    *sim
 	host string
-	at   *machine // whose NBD server it uses; nil: a program's
+
+	// One of these three is set.
 	p    *world.Program
+	at   *machine // whose NBD server it uses
+	nvme *world.NVMeHost
+
 	dead atomic.Bool // what it is told from now on nobody hears
 
 	mu    sync.Mutex // guards what follows
@@ -72,7 +76,11 @@ type disk interface {
 
 // open tries once to open a volume. by says whose session it uses: guests of one daemon share it.
 func (p *process) open(name string) (d disk, by any, err error) {
-	if p.at == nil {
+	if p.nvme != nil {
+		d, err := p.connect(name)
+		return d, p, err
+	}
+	if p.p != nil {
 		d, err := p.w.TryOpen(p.p.Client, name)
 		return d, p, err
 	}
@@ -88,11 +96,12 @@ func (p *process) open(name string) (d disk, by any, err error) {
 		return nil, nil, errors.New("killed")
 	}
 	p.guest = g
+	p.w.seen.add(nbdGuests)
 	return g, n, nil
 }
 
 // superseded says that a program has seen a history which a rescue has given up.
-func (p *process) superseded() bool { return p.at == nil && !p.w.Map().Continues(p.p.Map()) }
+func (p *process) superseded() bool { return p.p != nil && !p.w.Map().Continues(p.p.Map()) }
 
 // kill ends the process: nothing it did not hear before counts as heard.
 func (p *process) kill() {
@@ -101,8 +110,10 @@ func (p *process) kill() {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.at == nil {
+	if p.p != nil {
 		p.w.wg.Go(p.p.Kill)
+	} else if p.nvme != nil {
+		p.w.Net.Kill(p.host)
 	} else if p.guest != nil {
 		p.w.wg.Go(p.guest.Kill)
 	}
@@ -110,14 +121,16 @@ func (p *process) kill() {
 
 // session is one opening of a volume by one process.
 type session struct {
-	id   int
-	v    *volume
-	p    *process
-	d    disk
-	by   any // whose VDI session it is: two sessions by the same do not fence each other
-	born int64
-	over atomic.Bool // its disk fails everything
-	told atomic.Bool // it was told that something is lost, and could not be sent again
+	id    int
+	slot  *slot
+	v     *volume
+	p     *process
+	d     disk
+	by    any // whose VDI session it is: two sessions by the same do not fence each other
+	born  int64
+	over  atomic.Bool // its disk fails everything
+	wrote atomic.Bool // it is no heir any more
+	told  atomic.Bool // it was told that something is lost, and could not be sent again
 }
 
 // slot has a volume used by one client after another.
@@ -125,15 +138,22 @@ type slot struct {
 	w *sim
 	v *volume
 
+	heir    bool        // its clients may have to take the volume over
+	retired atomic.Bool // the volume is being handed over to another slot; set under the volume's mu
+	shrinks atomic.Bool // its next client only cuts the volume's tail off
+
 	mu sync.Mutex // guards what follows
 	p  *process
 }
+
+// stopped says that the slot starts no more clients.
+func (s *slot) stopped() bool { return s.w.stopped(s.v) || s.retired.Load() }
 
 // use runs until the world's clients are stopped.
 func (s *slot) use(seed uint64) {
 	rng := rand.New(rand.NewPCG(seed, 3))
 	w := s.w
-	for !w.stopped(s.v) {
+	for !s.stopped() {
 		if w.resting.Load() || w.stranded.Load() {
 			time.Sleep(50 * time.Millisecond)
 			continue
@@ -146,10 +166,10 @@ func (s *slot) use(seed uint64) {
 		w.using.Add(1)
 		s.session(p, rng)
 		if p.p != nil && p.p.Stats.OwnReads.Load() > 0 {
-			w.seen.add(readFromSecondary)
+			w.seen.add(localReads)
 		}
 		if p.p != nil && p.p.Stats.OwnFallbacks.Load() > 0 {
-			w.seen.add("a program fell back from a secondary to the primary")
+			w.seen.add("local-reads: one fell back to the primary")
 		}
 		if rng.IntN(3) == 0 && !p.dead.Load() && p.p != nil {
 			p.p.Close()
@@ -160,12 +180,18 @@ func (s *slot) use(seed uint64) {
 }
 
 func (s *slot) start(rng *rand.Rand) (p *process, err error) {
-	if !s.v.shared && s.w.near == nil && rng.IntN(2) == 0 {
+	anyKind := !s.v.shared && s.w.near == nil && !s.shrinks.Load()
+	if anyKind && s.w.has[nvmeHosts] && s.v.users.Load() == 1 && rng.IntN(2) == 0 {
+		p = s.w.host()
+	}
+	switch {
+	case p != nil:
+	case anyKind && rng.IntN(2) == 0:
 		s.w.mu.Lock()
 		m := s.w.machines[rng.IntN(len(s.w.machines))]
 		s.w.mu.Unlock()
 		p, err = m.guest()
-	} else {
+	default:
 		p, err = s.w.program()
 	}
 	if err == nil {
@@ -182,12 +208,15 @@ func (s *slot) session(p *process, rng *rand.Rand) {
 	var d disk
 	var by any
 	for d == nil {
-		if w.stopped(v) || w.resting.Load() || w.stranded.Load() || p.dead.Load() || p.at != nil && p.at.Node() == nil || p.superseded() {
+		if s.stopped() || w.resting.Load() || w.stranded.Load() || p.dead.Load() || p.at != nil && p.at.Node() == nil || p.superseded() {
 			return
 		}
 		var err error
 		if d, by, err = p.open(v.name); err != nil {
 			d = nil
+			if v.users.Load() == 1 && !v.isClosed() { // or the grant is a living host's
+				w.revokeHosts(v.name)
+			}
 			time.Sleep(100 * time.Millisecond)
 		}
 	}
@@ -195,15 +224,27 @@ func (s *slot) session(p *process, rng *rand.Rand) {
 		return
 	}
 	v.mu.Lock()
-	x := &session{id: len(v.sessions) + 1, v: v, p: p, d: d, by: by, born: w.seq.Add(1)}
+	if s.retired.Load() { // sessions are born in the order in which they write
+		v.mu.Unlock()
+		return
+	}
+	x := &session{id: len(v.sessions) + 1, slot: s, v: v, p: p, d: d, by: by, born: w.seq.Add(1)}
 	v.sessions = append(v.sessions, x)
 	v.mu.Unlock()
 	w.event("session %d of %s by %s", x.id, v.name, p.host)
+	if s.heir {
+		x.takeOver(rng)
+	}
+	if p.p != nil && s.shrinks.Swap(false) && x.lives() {
+		x.shrink()
+		d.Close()
+		return
+	}
 	var wg sync.WaitGroup
 	for range 2 {
 		r := rand.New(rand.NewPCG(rng.Uint64(), 4))
 		wg.Go(func() {
-			for !w.stopped(v) && !w.resting.Load() && !x.over.Load() && !p.dead.Load() {
+			for x.lives() && !s.shrinks.Load() {
 				x.step(r)
 				time.Sleep(time.Duration(r.Int64N(int64(80 * time.Millisecond))))
 			}
@@ -216,6 +257,11 @@ func (s *slot) session(p *process, rng *rand.Rand) {
 		}
 		d.Close()
 	}
+}
+
+// lives says that the session shall make more requests.
+func (s *session) lives() bool {
+	return !s.p.w.stopped(s.v) && !s.p.w.resting.Load() && !s.over.Load() && !s.p.dead.Load()
 }
 
 func (w *sim) stopped(v *volume) bool {
@@ -237,25 +283,35 @@ const (
 	largeBytes  = 64 << 10
 )
 
-func newVolume(name string, shared bool, groupOf func(index uint32) state.GroupID) *volume {
-	v := &volume{name: name, shared: shared}
-	for _, r := range []register{
-		{off: 0, len: blockBytes}, {off: blockBytes, len: blockBytes}, {off: 2 * blockBytes, len: blockBytes}, {off: 3 * blockBytes, len: blockBytes},
+func (w *sim) newVolume(name string, shared bool, groupOf func(index uint32) state.GroupID) *volume {
+	fourth, sectors, sector := uint64(3), [2]uint64{5 * blockBytes, 5*blockBytes + 7*sectorBytes}, uint64(sectorBytes)
+	if w.uses(largeWrites) { // writes that reach it take several slots of a store's queue
+		fourth = 32 << (w.seed % 2)
+	}
+	if w.wholeBlocks {
+		sectors[1], sector = 6*blockBytes, blockBytes
+	}
+	v := &volume{name: name, shared: shared, regs: []register{
+		{off: 0, len: blockBytes}, {off: blockBytes, len: blockBytes}, {off: 2 * blockBytes, len: blockBytes}, {off: fourth * blockBytes, len: blockBytes},
 		{off: objectBytes - blockBytes, len: blockBytes}, {off: objectBytes, len: blockBytes},
 		{off: objectBytes + 600*blockBytes, len: blockBytes},
-		{off: 2*objectBytes + 5*blockBytes, len: sectorBytes}, {off: 2*objectBytes + 5*blockBytes + 7*sectorBytes, len: sectorBytes},
+		{off: 2*objectBytes + sectors[0], len: sector}, {off: 2*objectBytes + sectors[1], len: sector},
 		{off: 3 * objectBytes, len: blockBytes}, {off: 4 * objectBytes, len: blockBytes}, {off: 5 * objectBytes, len: blockBytes}, {off: 7*objectBytes - blockBytes, len: blockBytes},
 		{off: 14 * objectBytes, len: blockBytes},
-	} {
-		r.group = groupOf(uint32(r.off / objectBytes))
-		v.regs = append(v.regs, r)
+	}}
+	if v.fixed = len(v.regs); w.has[resizing] {
+		v.regs = append(v.regs, register{off: volumeBytes, len: blockBytes})
+	}
+	for i, r := range v.regs {
+		v.regs[i].group = groupOf(uint32(r.off / objectBytes))
 	}
 	return v
 }
 
 // step does one operation, of a kind and at a place that chance picks.
 func (s *session) step(r *rand.Rand) {
-	first := r.IntN(len(s.v.regs))
+	all := s.registers()
+	first := r.IntN(all)
 	last := first + 1
 	if r.IntN(4) == 0 && (first == 0 || first == 2 || first == 4) {
 		last++
@@ -266,7 +322,7 @@ func (s *session) step(r *rand.Rand) {
 	}
 	fua := r.IntN(10) == 0
 	// so much that it is asked first which objects there are
-	if all := len(s.v.regs); r.IntN(30) == 0 {
+	if r.IntN(30) == 0 {
 		s.do([]wire.Kind{wire.KindZero, wire.KindTrim}[r.IntN(2)], 0, all, false, fua)
 		return
 	}
@@ -284,18 +340,24 @@ func (s *session) step(r *rand.Rand) {
 	}
 }
 
-func (s *session) flush() { s.do(wire.KindFlush, 0, 0, false, false) }
+// flush does nothing for an NVMe host. Its Flush is empty, and so covers no earlier client's writes.
+func (s *session) flush() {
+	if s.p.nvme == nil {
+		s.do(wire.KindFlush, 0, 0, false, false)
+	}
+}
 
 // do is one operation on registers next to each other, and what became of it.
-func (s *session) do(kind wire.Kind, first, last int, large, fua bool) {
+func (s *session) do(kind wire.Kind, first, last int, large, fua bool) (answered bool) {
 	w, v := s.p.w, s.v
+	fua = fua || s.p.nvme != nil // NV5
 	e := &event{kind: kind, sess: s, first: first, last: last, fua: fua, began: w.Now()}
 	op := &client.Op{Kind: kind, FUA: fua && kind != wire.KindRead}
 	if first < last {
 		op.Off = v.regs[first].off
 		op.Len = v.regs[last-1].off + v.regs[last-1].len - op.Off
 		if large {
-			op.Len = largeBytes
+			op.Len = max(op.Len, largeBytes)
 		}
 	}
 	e.call = w.seq.Add(1)
@@ -312,9 +374,12 @@ func (s *session) do(kind wire.Kind, first, last int, large, fua bool) {
 	v.begin(e)
 	repeats := s.repeats()
 	err := s.d.Do(op)
+	if s.p.nvme != nil && w.Now()-e.began > 5*time.Millisecond {
+		e.attempts = 1
+	}
 	if s.p.dead.Load() {
 		w.done.unknown.Add(1)
-		return
+		return false
 	}
 	at := w.seq.Add(1)
 	if err != nil {
@@ -323,7 +388,7 @@ func (s *session) do(kind wire.Kind, first, last int, large, fua bool) {
 		if w.noRoom(e, err) && s.repeats() == repeats {
 			e.refused = at
 		}
-		return
+		return false
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -332,14 +397,18 @@ func (s *session) do(kind wire.Kind, first, last int, large, fua bool) {
 		e.got = v.contents(w, op.Off, op.Data, first, last)
 	}
 	e.ret = at
+	return true
 }
 
 // repeats rises with every request that the session's cluster client may have sent again.
 func (s *session) repeats() int64 {
 	var c *client.Client
-	if s.p.at != nil {
+	switch {
+	case s.p.nvme != nil: // any of its requests may be
+		return s.p.w.seq.Add(1)
+	case s.p.at != nil:
 		c = s.by.(*daemon.Node).Client()
-	} else {
+	default:
 		c = s.p.p.Client
 	}
 	return c.Stats.Retries.Load() + c.Stats.Reconnects.Load()
@@ -350,7 +419,7 @@ func (s *session) repeats() int64 {
 func (s *session) refused(e *event, err error) {
 	w, v := s.p.w, s.v
 	v.mu.Lock()
-	stolen, deleted := v.stolen, v.closed
+	stolen, deleted := v.stolen || s.slot.retired.Load(), v.closed
 	v.mu.Unlock()
 	var code syscall.Errno
 	switch {
@@ -360,6 +429,8 @@ func (s *session) refused(e *event, err error) {
 		w.done.broken.Add(1)
 		s.over.Store(true)
 	case stolen && s.p.at != nil && errors.As(err, &code): // NBD has no word for why
+		s.over.Store(true)
+	case s.slot.heir && errors.Is(err, syscall.EROFS) && !s.wrote.Load(): // the handover has ended
 		s.over.Store(true)
 	case errors.Is(err, client.ErrClosed):
 		s.over.Store(true)
@@ -395,10 +466,14 @@ func (v *volume) contents(w *sim, off uint64, data []byte, first, last int) (got
 	return got
 }
 
-// all reads every register of a disk.
-func (v *volume) all(w *sim, do func(*client.Op) error) ([]uint64, error) {
+// all reads every register of a disk. One behind its end counts as zero.
+func (v *volume) all(w *sim, size int64, do func(*client.Op) error) ([]uint64, error) {
 	var got []uint64
 	for n, r := range v.regs {
+		if int64(r.off) >= size && n >= v.fixed {
+			got = append(got, 0)
+			continue
+		}
 		op := &client.Op{Kind: wire.KindRead, Off: r.off, Len: r.len, Data: make([]byte, r.len)}
 		if err := do(op); err != nil {
 			return nil, err

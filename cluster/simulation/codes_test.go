@@ -9,28 +9,24 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/erasure"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/tests/seeded"
 )
 
-// Half of the clusters that begin at the newest level have VDIs with a code. Their blocks are
-// encoded after milliseconds of rest, in stripes of any size, so that all five steps meet writes
-// and faults all the time. The cluster keeps M+1 copies, so the faults that count on a number of
-// copies fit the code too. No majority is destroyed, since that would take more than M shards.
+// With codes, blocks are encoded after milliseconds of rest, in stripes of any size, so that all
+// five steps meet writes and faults all the time. The cluster keeps M+1 copies, so the faults that
+// count on a number of copies fit the code too. A rescue follows the loss of at most M nodes.
 
-var simCode = flag.String("sim.code", "", "all clusters use this code, such as 1:2 or 4:2, or none; otherwise by the seed")
+var simCode = flag.String("sim.code", "", "all clusters use this code, such as 1:2 or 4:2; otherwise by the seed")
 
 var codes = []state.Coding{{Data: 1, Parity: 2}, {Data: 2, Parity: 1}, {Data: 2, Parity: 2}, {Data: 4, Parity: 2}}
 
-// codeOf is the code of a seed; zero: it has none. The blocks that clients write compress to a few
+// codeOf is the code of a seed that has one. The blocks that clients write compress to a few
 // bytes, so only stripes without compression have data in all their shards.
-func codeOf(seed uint64, level int) state.Coding {
-	r := rand.New(rand.NewPCG(seed, 13))
-	code, none := codes[r.IntN(len(codes))], r.IntN(2) == 0
-	if *simCode != "" {
-		_, err := fmt.Sscanf(*simCode, "%d:%d", &code.Data, &code.Parity)
-		none = err != nil
-	}
-	if none || level < 3 || *simCopies > 0 {
-		return state.Coding{}
+func codeOf(seed uint64) state.Coding {
+	r := seeded.Stream(seed, "code")
+	code := codes[r.IntN(len(codes))]
+	if _, err := fmt.Sscanf(*simCode, "%d:%d", &code.Data, &code.Parity); err != nil && *simCode != "" {
+		panic("-sim.code: write it as K:M, such as 4:2")
 	}
 	code.Compress = code.Data == 1 || r.IntN(3) == 0
 	return code
@@ -44,7 +40,7 @@ func (w *sim) beginCoding() {
 	rest := []string{"10ms", "50ms", "400ms"}[w.rng.IntN(3)]
 	w.must(&state.Command{Set: &state.Set{Key: "encode-after", Value: rest}})
 	w.event("code %+v after %s", w.code, rest)
-	w.seen.add(fmt.Sprintf("code %d:%d", w.code.Data, w.code.Parity))
+	w.seen.add(fmt.Sprintf("codes: %d:%d", w.code.Data, w.code.Parity))
 }
 
 // codeFor is the code of a new VDI: the seed's, if the nodes can hold it now.
@@ -66,7 +62,9 @@ func (w *sim) alterCode(r *rand.Rand, name string) {
 		cmd.Code = &w.code
 	}
 	_, err := w.try(&state.Command{AlterCopy: cmd})
-	w.event("code %v for %s: %v", cmd.Code, name, err)
+	if w.event("code %v for %s: %v", cmd.Code, name, err); err == nil {
+		w.seen.add(alterCopy)
+	}
 }
 
 // WholeNow is the world's, and requires that every stripe has all its shards.
@@ -93,14 +91,27 @@ func (w *sim) noteCoding() {
 		}
 		s := &n.Engine().Stats
 		for what, count := range map[string]int64{
-			"blocks were encoded": s.Stripes.Load(), "stripes were repacked": s.Repacked.Load(),
-			"reads were degraded": s.DegradedReads.Load(), "shards were rebuilt": s.ShardsRebuilt.Load(),
+			coded: s.Stripes.Load(), "codes: stripes were repacked": s.Repacked.Load(),
+			"codes: reads were degraded": s.DegradedReads.Load(), "codes: shards were rebuilt": s.ShardsRebuilt.Load(),
 		} {
 			if count > 0 {
-				w.seen.add("code: " + what)
+				w.seen.add(what)
 			}
 		}
 	}
+}
+
+// decodable says that the loss of these machines leaves every group with a code K shards of each
+// stripe, and a copy that is in sync.
+func (w *sim) decodable(lost []*machine) bool {
+	m := w.Map()
+	gone := func(id state.NodeID) bool {
+		return id == state.NoNode || slices.ContainsFunc(lost, func(x *machine) bool { return x.uuid == m.Node(id).UUID })
+	}
+	return len(lost) <= w.code.Parity && !slices.ContainsFunc(m.Groups, func(g *state.Group) bool {
+		left := slices.ContainsFunc(g.InSync, func(b state.Member) bool { return !gone(b.Node) })
+		return len(g.Holders) > 0 && (!left || !m.MayEncode(g))
+	})
 }
 
 // stripesMatch waits until the shards are exactly those of the records.

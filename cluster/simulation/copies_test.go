@@ -23,7 +23,9 @@ func (w *sim) alterCopies(r *rand.Rand) {
 		copies++
 	}
 	_, err := w.try(&state.Command{AlterCopy: &state.AlterCopy{Name: v.Name, Copies: copies}})
-	w.event("%d copies of %s: %v", copies, v.Name, err)
+	if w.event("%d copies of %s: %v", copies, v.Name, err); err == nil {
+		w.seen.add(alterCopy)
+	}
 }
 
 // place names a group by its index alone, which an object keeps in every pool.

@@ -28,6 +28,7 @@ func (d *driver) damage() {
 	w := d.w
 	m := d.dispensable()
 	if m == nil {
+		d.skip()
 		return
 	}
 	w.done.faults.Add(1)     // it takes as long as two others
@@ -217,6 +218,7 @@ func (m *machine) hasSecond() bool {
 func (d *driver) replace() {
 	m := d.dispensable()
 	if m == nil || !d.w.Map().AtLevel(3) || len(m.Node().Stores()) == 0 {
+		d.skip()
 		return
 	}
 	lose, what := func() { m.DestroyEpochFile("node.json") }, "node.json"

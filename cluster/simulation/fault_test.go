@@ -20,7 +20,8 @@ type driver struct {
 	kinds seeded.Urn[kind]
 	undo  []func()
 
-	filled int // faults in which file systems are full
+	skipped bool // the current fault was not possible
+	filled  int  // faults in which file systems are full
 }
 
 // kind is a kind of fault. do makes one, and leaves in the driver's undo what mends it.
@@ -30,6 +31,9 @@ type kind struct {
 	do     func(d *driver)
 }
 
+// part is the kind's name in the report of pairs.
+func (k kind) part() string { return "fault:" + k.name }
+
 // kinds are all of them. A new one gets a line here, and a file of its own if it has much to say.
 // It draws only from the driver's r, so it changes no other kind's faults.
 var kinds = []kind{
@@ -38,6 +42,7 @@ var kinds = []kind{
 	{"all", 1, (*driver).all},
 	{"several", 1, (*driver).several},
 	{"partition", 2, (*driver).partition},
+	{"split", 1, (*driver).split},
 	{"isolate", 1, (*driver).isolate},
 	{"link", 1, (*driver).link},
 	{"pause", 1, (*driver).pause},
@@ -62,7 +67,9 @@ var kinds = []kind{
 func driverOf(w *sim, seed uint64, factor func(name string) int) *driver {
 	d := &driver{w: w, r: w.rng, kinds: seeded.Urn[kind]{Seed: seed}}
 	for _, k := range kinds {
-		d.kinds.Add(k.name, k.weight*factor(k.name), k)
+		if admitted(k.name) || *simKinds != "" {
+			d.kinds.Add(k.name, k.weight*factor(k.name), k)
+		}
 	}
 	return d
 }
@@ -89,7 +96,7 @@ func newDriver(w *sim) *driver {
 			}
 		}
 		return driverOf(w, w.seed, only(names...))
-	case w.twins():
+	case w.has[twins]:
 		return driverOf(w, w.seed, only(untorn...))
 	case seeded.Stream(w.seed, "all kinds").IntN(2) == 0:
 		d := driverOf(w, w.seed, func(name string) int { return max(0, seeded.Stream(w.seed, "factor of "+name).IntN(6)-2) })
@@ -108,7 +115,10 @@ func (d *driver) fault() {
 	d.w.done.faults.Add(1)
 	k, r := d.kinds.Draw()
 	d.use(r)
-	k.do(d)
+	d.skipped = false
+	if k.do(d); !d.skipped {
+		d.w.seen.add(k.part())
+	}
 	d.w.pass(2 * time.Second)
 	for len(d.undo) > 0 && (len(d.undo) > 2 || d.r.IntN(3) > 0) {
 		i := d.r.IntN(len(d.undo))
@@ -118,6 +128,9 @@ func (d *driver) fault() {
 		d.w.pass(time.Second)
 	}
 }
+
+// skip says that the current fault has not happened, and so has met nothing.
+func (d *driver) skip() { d.skipped = true }
 
 // machine picks one that is there.
 func (d *driver) machine() *machine {
@@ -230,6 +243,7 @@ func (d *driver) partition() {
 		b = d.client()
 	}
 	if a == b || b == "" {
+		d.skip()
 		return
 	}
 	both := d.r.IntN(2) == 0
@@ -359,11 +373,13 @@ func (d *driver) wellAgain() bool {
 // it had alone would be lost if the others went.
 func (d *driver) dies() {
 	if d.w.copies < 3 || !d.wellAgain() {
+		d.skip()
 		return
 	}
 	m := d.machine()
 	n := m.Node()
 	if n == nil {
+		d.skip()
 		return
 	}
 	how, calls := deadDisks[d.r.IntN(len(deadDisks))], d.r.IntN(40)
@@ -372,9 +388,10 @@ func (d *driver) dies() {
 	}
 	disk := 0
 	m.faults.dir = "/"
-	if d.w.twoDisks {
+	if d.w.has[twoDrives] {
 		disk, m.faults.dir = 1, secondDisk
 		if len(n.Stores()) < 2 {
+			d.skip()
 			return
 		}
 		if d.r.IntN(4) == 0 {
@@ -468,7 +485,7 @@ func (d *driver) people() {
 	w := d.w
 	m := d.machine()
 	switch k := d.r.IntN(3); {
-	case w.twoDisks && d.r.IntN(3) == 0:
+	case w.has[twoDrives] && d.r.IntN(3) == 0:
 		d.removeDisk(m)
 	case k == 0 && len(d.present()) < 9:
 		x := w.addMachine("", 64)

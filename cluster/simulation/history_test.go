@@ -30,6 +30,7 @@ type volume struct {
 	name   string
 	shared bool
 	regs   []register
+	fixed  int // how many of them a VDI of any size has (resize_test.go)
 	// contents of the registers at the beginning: 0, or the snapshot's that it was cloned from
 	from []uint64
 
@@ -86,6 +87,7 @@ type event struct {
 	fua       bool
 	call, ret int64 // ret 0: no outcome known
 	refused   int64 // then, for want of room; 0: not, or an earlier copy of it may have been done
+	attempts  int   // that may have taken effect besides
 	began     time.Duration
 	what      string
 }
@@ -327,6 +329,10 @@ func (v *volume) history(n int, losses []loss) ([]porcupine.Operation, *values) 
 				add(e.call, l.after, input{kind: "maybe", id: e.value}, nil)
 			}
 		}
+		// Each attempt of an NVMe host may take effect. That shows only if others come in between.
+		for range e.attempts {
+			add(e.call, ret, input{kind: map[bool]string{true: "maybe", false: "maybe fua"}[len(mine) > 0], id: e.value}, nil)
+		}
 		add(e.call, ret, input{kind: kind, id: e.value}, nil)
 	}
 	for _, l := range mine {
@@ -352,6 +358,9 @@ const checkTime = 20 * time.Second
 // linearizable says what is wrong with the volume's history, register by register.
 func (v *volume) linearizable(losses []loss) (bad []string, unknown int) {
 	for n := range v.regs {
+		if n >= v.fixed && slices.ContainsFunc(losses, loss.ofFlushed) { // an old tail may hide behind the end
+			continue
+		}
 		ops, vs := v.history(n, losses)
 		switch porcupine.CheckOperationsTimeout(vs.model(), ops, checkTime) {
 		case porcupine.Illegal:

@@ -1,45 +1,41 @@
 package simulation
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/tests/seeded"
 )
 
-// beginning is how a seed's cluster is formatted.
+// beginning is what a seed's cluster is like.
 type beginning struct {
-	level       int
-	secure      bool
-	twoDisks    bool // of each machine
-	twoNetworks bool // every node has a peer address
-	code        state.Coding
-	near        *nearby // of TestSecondaryReads; else nil
+	has   featureSet
+	level int
+	code  state.Coding
+	near  *nearby // of TestSecondaryReads; else nil
 }
 
-// beginningOf lets two of five clusters begin at an older level. A third is secure, of those whose
-// level allows it. A third has two networks.
+// beginningOf lets a cluster with an old level begin at any that its other features allow. Under
+// -sim.level, features that need a higher one are left out.
 func beginningOf(seed uint64) beginning {
-	r := rand.New(rand.NewPCG(seed, 12))
-	b := beginning{level: state.NewestLevel, twoDisks: r.IntN(3) == 0}
-	if r.IntN(5) < 2 {
-		b.level = 1 + r.IntN(state.NewestLevel-1)
+	b := beginning{has: featuresOf(seed), level: cmp.Or(*simLevel, state.NewestLevel)}
+	least := 1
+	for _, f := range features {
+		if b.has[f.name] = b.has[f.name] && f.level <= b.level; b.has[f.name] {
+			least = max(least, f.level)
+		}
 	}
-	b.secure = r.IntN(3) == 0
-	b.twoNetworks = r.IntN(3) == 0 || *simNetworks
-	if *simCode != "" && *simCode != "none" {
-		b.level = state.NewestLevel
+	if b.has[oldLevel] && *simLevel == 0 && least < state.NewestLevel {
+		b.level = least + seeded.Stream(seed, "level").IntN(state.NewestLevel-least)
 	}
-	if *simLevel != 0 {
-		b.level = *simLevel
+	b.has[oldLevel] = b.level < state.NewestLevel
+	if b.has[coded] {
+		b.code = codeOf(seed)
 	}
-	if *simSecure {
-		b.secure, b.level = true, max(b.level, 2)
-	}
-	b.secure = b.secure && b.level >= 2
-	b.code = codeOf(seed, b.level)
 	return b
 }
 

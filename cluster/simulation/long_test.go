@@ -30,7 +30,9 @@ func TestLong(t *testing.T) {
 		seed = uint64(time.Now().UnixMilli())
 	}
 	synctest.Test(t, func(t *testing.T) {
-		w := newSim(t, seed, beginningOf(seed))
+		b := beginningOf(seed)
+		b.has[nvmeHosts] = false // each host leaves an address behind
+		w := newSim(t, seed, b)
 		w.terse = true
 		for range 3 {
 			w.addMachine("", 64)
@@ -39,7 +41,7 @@ func TestLong(t *testing.T) {
 			t.FailNow()
 		}
 		for i := range 2 {
-			if v := w.create(fmt.Sprint("v", i), i == 1); v != nil {
+			if v := w.create(w.name("v", i), i == 1); v != nil {
 				w.useVolume(v)
 			}
 		}

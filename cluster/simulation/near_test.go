@@ -26,14 +26,12 @@ var nearSeeds = flag.Int("sim.near", 1, "how many seeds of TestSecondaryReads")
 func TestSecondaryReads(t *testing.T) {
 	tier.Slow(t)
 	seeded.Each(t, seeds(*nearSeeds), func(t *testing.T, seed uint64) {
-		seen := simulate(t, seed, beginning{level: state.NewestLevel, near: &nearby{}})
-		if !slices.Contains(seen.names(), readFromSecondary) {
+		seen := simulate(t, seed, beginning{has: featureSet{shared: true, smallCaches: seed%3 > 0, queuedWrites: seed%2 == 1}, level: state.NewestLevel, near: &nearby{}})
+		if !slices.Contains(seen.names(), localReads) {
 			t.Error("no secondary answered a read")
 		}
 	})
 }
-
-const readFromSecondary = "a program read from a secondary"
 
 // nearby is the state of a run of TestSecondaryReads.
 type nearby struct {

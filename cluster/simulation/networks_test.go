@@ -7,11 +7,11 @@ import "time"
 func (d *driver) link() {
 	m, other, net := d.machine(), d.machine(), d.w.Net
 	iface := m.Host
-	if d.w.twoNetworks && d.r.IntN(3) > 0 {
+	if d.w.has[twoNetworks] && d.r.IntN(3) > 0 {
 		iface = m.PeerHost()
 	}
 	switch how := d.r.IntN(4); {
-	case how == 0 && d.w.twoNetworks && m != other:
+	case how == 0 && d.w.has[twoNetworks] && m != other:
 		d.w.event("cut %s to %s on the peer network", m.Host, other.Host)
 		net.Cut(m.PeerHost(), other.PeerHost())
 		d.undo = append(d.undo, func() { net.Heal(m.PeerHost(), other.PeerHost()) })

@@ -78,11 +78,11 @@ func (w *sim) exports() map[string]*volume {
 
 func (w *sim) readOffline(view *offline.View, v *volume, export string) ([]uint64, error) {
 	name, snap := vdi.SplitName(export)
-	image, err := view.Open(w.Ctx, name, snap, offline.Options{})
+	image, err := view.Open(w.Ctx, name, snap, offline.Options{Keys: w.keys()})
 	if err != nil {
 		return nil, err
 	}
-	return v.all(w, func(op *client.Op) error {
+	return v.all(w, int64(image.Size()), func(op *client.Op) error {
 		_, err := image.ReadAt(op.Data, int64(op.Off))
 		return err
 	})

@@ -16,7 +16,7 @@ func (d *driver) passing() {
 	d.r.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
 	list = list[:[]int{1, 1 + d.r.IntN(len(list)), len(list)}[d.r.IntN(3)]]
 	kind, dirs := world.TroubleKinds[d.r.IntN(len(world.TroubleKinds))], []string(nil)
-	if w.twoDisks && d.r.IntN(3) > 0 {
+	if w.has[twoDrives] && d.r.IntN(3) > 0 {
 		dirs = []string{secondDisk}
 	}
 	lasts := time.Duration(1+d.r.IntN(5000)) * time.Millisecond

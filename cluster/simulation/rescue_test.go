@@ -20,7 +20,8 @@ const rescuesMax = 2
 // aftermath_test.go has what must have survived.
 func (d *driver) rescue() {
 	w := d.w
-	if w.copies < 2 || w.code.Encodes() || len(w.Map().Rescues) >= rescuesMax {
+	d.skip() // unless it comes to the destruction
+	if w.copies < 2 || w.code.Encodes() && (w.code.Parity < 2 || !admitted(codedRescue)) || len(w.Map().Rescues) >= rescuesMax {
 		return
 	}
 	if d.r.IntN(3) > 0 {
@@ -28,7 +29,7 @@ func (d *driver) rescue() {
 	}
 	// Below level 3 there is no R27, and only a survivor with the newest map is safe.
 	older := !w.Map().AtLevel(3)
-	if (older || d.r.IntN(3) > 0) && !d.wellAgain() {
+	if (older || w.code.Encodes() || d.r.IntN(3) > 0) && !d.wellAgain() {
 		return
 	}
 	first := d.machine()
@@ -39,13 +40,17 @@ func (d *driver) rescue() {
 		return
 	}
 	release := func() {}
-	if !older && first.Node().Map().AtLevel(3) && d.r.IntN(5) > 0 {
+	// A survivor that has left a set would name stripes whose shards are deleted.
+	if !older && !w.code.Encodes() && first.Node().Map().AtLevel(3) && d.r.IntN(5) > 0 {
 		release = d.holdBack(first)
 	}
 	survivors, lost := d.divide(first)
-	if len(lost) == 0 || older && first.Node().Map().Index != w.Map().Index {
+	if len(lost) == 0 || older && first.Node().Map().Index != w.Map().Index || w.code.Encodes() && !w.decodable(lost) {
 		release()
 		return
+	}
+	if d.skipped = false; w.code.Encodes() {
+		w.seen.add(codedRescue)
 	}
 	w.done.faults.Add(3) // it takes as long as four others
 	c := d.destroy(survivors, lost)
@@ -142,7 +147,7 @@ func (d *driver) divide(first *machine) (survivors, lost []*machine) {
 			continue
 		}
 		known := first.Node().Map().NodeByUUID(m.uuid) != nil
-		if known && d.r.IntN(3) == 0 && !majority(append(slices.Clip(survivors), m)) {
+		if known && (d.w.code.Encodes() || d.r.IntN(3) == 0) && !majority(append(slices.Clip(survivors), m)) {
 			survivors = append(survivors, m)
 		} else {
 			lost = append(lost, m)
@@ -232,10 +237,6 @@ func (w *sim) rescueOn(m *machine, c *disaster) bool {
 	}
 	c.rescued, c.ended = m.Node().Map(), w.seq.Add(1)
 	w.event("rescued on %s, from a log that ends at %d and is sure up to %d", m.Host, c.record().End.Index, c.record().Sure)
-	w.seen.add("rescue")
-	if w.secure {
-		w.seen.add("rescue: secure")
-	}
 	return w.checkRescued(c)
 }
 
@@ -303,7 +304,7 @@ func (d *driver) rejoin(list []*machine) {
 	}
 }
 
-// replaceLost removes the nodes that did not return, and adds new ones until three store data.
+// replaceLost removes the nodes that did not return, and adds new ones until enough store data.
 func (d *driver) replaceLost() {
 	w := d.w
 	storing := 0
@@ -323,7 +324,7 @@ func (d *driver) replaceLost() {
 			storing++
 		}
 	}
-	for ; storing < 3; storing++ {
+	for ; storing < max(3, w.code.Shards()); storing++ {
 		m := w.addMachine("", 64)
 		w.event("%s joins", m.Host)
 		m.run()

@@ -100,6 +100,7 @@ var beside = []func(d *driver){(*driver).kill, (*driver).power, (*driver).restar
 func (d *driver) rot() {
 	w := d.w
 	if w.copies < 2 || !d.wellAgain() {
+		d.skip()
 		return
 	}
 	m := d.machine()

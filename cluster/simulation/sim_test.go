@@ -12,8 +12,10 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/daemon"
+	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/tests/seeded"
 	"github.com/sheepdog-go/sheepdog/tests/world"
+	"github.com/sheepdog-go/sheepdog/vdi/crypt"
 )
 
 // sim is a cluster in virtual time, what uses it, and what is known of that.
@@ -28,6 +30,10 @@ type sim struct {
 	tables      int64 // how much of its tables a store keeps in memory, in bytes
 	files       int   // how many files it keeps open; 0: the default
 	checkpoints time.Duration
+
+	dataKey     *crypt.DataKey // nil: no encryption
+	wholeBlocks bool           // no register is smaller than a block
+	standby     *standby       // nil: no mirror
 
 	seq atomic.Int64 // orders everything that clients call and are told
 
@@ -47,6 +53,7 @@ type sim struct {
 	stop           chan struct{} // closed when clients shall come to an end
 	wg             sync.WaitGroup
 	clients        atomic.Int64  // names given
+	hosts          atomic.Int64  // NVMe hosts so far
 	resting        atomic.Bool   // nobody uses anything for a while
 	using          atomic.Int64  // processes that do
 	full           atomic.Int64  // until then, by Now, clients may be told that there is no room
@@ -88,21 +95,41 @@ type loss struct {
 func newSim(t *testing.T, seed uint64, b beginning) *sim {
 	w := &sim{t: t, seed: seed, beginning: b, rng: rand.New(rand.NewPCG(seed, 11)), tables: 1 << 20, checkpoints: 5 * time.Second,
 		resumes: map[state.GroupID]uint64{}, stop: make(chan struct{}), desks: make(chan struct{}, administrators)}
-	disks := 1
-	if b.twoDisks {
-		disks = 2
+	o := world.Options{Seed: seed, Disks: 1, Level: b.level, Secure: w.uses(secure), PeerNetwork: w.uses(twoNetworks), QueueWrites: w.uses(queuedWrites), NVMe: b.has[nvmeHosts]}
+	if w.uses(twoDrives) {
+		o.Disks = 2
 	}
-	var intercept func(*world.Message) world.Fate
+	if w.uses(tenants) {
+		o.Tenant = tenant
+	}
 	if b.near != nil {
-		intercept = w.checkSecondary
+		o.Intercept = w.checkSecondary
 	}
-	w.World = world.New(t, world.Options{Seed: seed, Disks: disks, Level: b.level, Secure: b.secure, PeerNetwork: b.twoNetworks, QueueWrites: seed%2 == 1, Intercept: intercept, Setup: func(_ *world.Machine, o *daemon.Options) {
+	if b.has[encryption] {
+		w.dataKey, w.wholeBlocks = crypt.NewDataKey(), seeded.Stream(seed, "whole blocks").IntN(2) == 0
+	}
+	o.Setup = func(_ *world.Machine, o *daemon.Options) {
+		if o.Keys = w.keys(); b.has[scrubbing] {
+			o.Node.Store.ScrubPeriod = time.Duration(2+seed%10) * time.Second
+		}
 		o.Node.StripeBlocksMin = 1
 		s := &o.Node.Store
 		s.JournalBytesMax, s.ReserveBytes = 2<<20, 256<<10
 		s.TableCacheBytes, s.OpenFilesMax, s.CheckpointInterval = w.tables, w.files, w.checkpoints
-	}})
+	}
+	w.World = world.New(t, o)
 	return w
+}
+
+// tenant owns all VDIs of a seed with tenants, and the clients are its users.
+const tenant = "acme"
+
+// name is that of a new VDI.
+func (w *sim) name(kind string, number any) string {
+	if w.has[tenants] {
+		kind = tenant + "." + kind
+	}
+	return fmt.Sprint(kind, number)
 }
 
 // event is one line of the story that a failing seed tells.
@@ -169,7 +196,7 @@ func (w *sim) resumed() bool {
 
 const (
 	watchPeriod  = 10 * time.Millisecond
-	looksObjects = 5 // one look in so many compares objects
+	looksObjects = 5 // one look in so many compares objects and layers
 )
 
 // served follows the reads of a node without a lease.
@@ -219,6 +246,28 @@ func (w *sim) checkOrphans() error {
 	return nil
 }
 
+// checkLayers says which node stores a layer that its map does not know (R27). A node without a
+// lease may still be reading its raft log.
+func (w *sim) checkLayers() (err error) {
+	for _, m := range w.Machines() {
+		n := m.Node()
+		if n == nil || !n.Leased() || w.level < 3 {
+			continue
+		}
+		for _, st := range n.Stores() {
+			for _, id := range st.Groups() {
+				st.Group(id).UsedAll(func(vid objstore.Vid, u objstore.Usage) bool {
+					if index := n.Map().Index; u.Gen > index {
+						err = fmt.Errorf("R27: %s has map %d, and stores the layer %06x of generation %d in group %d", m.Host, index, vid, u.Gen, id)
+					}
+					return err == nil
+				})
+			}
+		}
+	}
+	return err
+}
+
 // watch asserts what must hold at any instant, and notes when groups go on after all their members
 // had ended.
 func (w *sim) watch(stop chan struct{}) {
@@ -234,7 +283,11 @@ func (w *sim) watch(stop chan struct{}) {
 			return
 		case <-time.After(watchPeriod):
 		}
-		for _, err := range []error{w.Check(), w.CheckCopies(look%looksObjects == 0), w.checkServed(served), w.checkOrphans()} {
+		found := []error{w.Check(), w.CheckCopies(look%looksObjects == 0), w.checkServed(served), w.checkOrphans()}
+		if look%looksObjects == 0 && admitted(layersChecked) {
+			found = append(found, w.checkLayers())
+		}
+		for _, err := range found {
 			if err != nil && !told {
 				told = true
 				w.t.Errorf("%9.3fs %v", w.Now().Seconds(), err)

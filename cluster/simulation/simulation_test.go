@@ -13,8 +13,8 @@
 // to torn sectors, in any order; names in directories likewise. Raft's log is taken to be synced,
 // as it is.
 //
-// Network: bytes arrive in order or not at all (TCP). Any direction between any two hosts is cut
-// for a while, and what was sent then arrives after it; connections are reset and lose what was
+// Network: bytes arrive in order or not at all (TCP). Any direction between any two hosts, or between
+// two groups, is cut for a while, and what was sent then arrives after it; connections are reset and lose what was
 // under way, and the first new one may be refused; links are slow, each differently. Clients' hosts
 // too. So messages are lost, late, repeated (by who sends them again) and overtaken by those of
 // other connections. Gossip always works: it decides nothing. Some clusters have a peer network,
@@ -43,7 +43,8 @@
 // older level and are raised. Some have VDIs with a code (codes_test.go).
 //
 // Each kind of fault has a line in the table in fault_test.go; -sim.kinds=disk,pause has only
-// those.
+// those. Each seed also draws some of the features in features_test.go, such as encryption, live
+// migration, NVMe hosts or a mirror; -sim.with and -sim.without overrule that.
 //
 // Not modelled: disks that lie about syncs, clocks that run at different speeds, messages that are
 // forged, memory that flips.
@@ -61,6 +62,7 @@
 // group is whole, replicas are equal byte by byte, all nodes agree on the same map; what is deleted
 // is collected; no goroutine is left. At every instant: no lease without being in service
 // and no read answered without a lease (invariant 4), no set resumed while a member serves (R6);
+// no layer that its node's map does not know (R27);
 // each copy in sync has what is committed (invariant 1), is no mixture (R11), and holds the same
 // versions of objects as its primary's where nothing is under way. aftermath_test.go says what must
 // survive a rescue. At the end the offline export equals what clients read (offline_test.go).
@@ -87,18 +89,15 @@ import (
 )
 
 var (
-	simSeed     = flag.Uint64("sim.seed", 0, "run this seed only")
-	simRepeat   = flag.Int("sim.repeat", 1, "so many times")
-	simSeeds    = flag.Int("sim.seeds", 4, "how many seeds")
-	simFirst    = flag.Uint64("sim.first", 0, "first seed; 0: by chance, so that every run has new ones")
-	simFaults   = flag.Int("sim.faults", 10, "faults in one run")
-	simLong     = flag.Int("sim.long", 0, "faults in the life of one cluster, after which its memory is as before; 0: not")
-	simCopies   = flag.Int("sim.copies", 0, "copies of each object; 0: two or three, by the seed")
-	simKinds    = flag.String("sim.kinds", "", "only these kinds of faults, by commas; they are in fault_test.go")
-	simLevel    = flag.Int("sim.level", 0, "level at which clusters begin; 0: by the seed")
-	simSecure   = flag.Bool("sim.secure", false, "all clusters are secure; otherwise by the seed")
-	simNetworks = flag.Bool("sim.networks", false, "all clusters have two networks; otherwise by the seed")
-	simShared   = flag.Bool("sim.shared", true, "one of the volumes is shared by two clients")
+	simSeed   = flag.Uint64("sim.seed", 0, "run this seed only")
+	simRepeat = flag.Int("sim.repeat", 1, "so many times")
+	simSeeds  = flag.Int("sim.seeds", 4, "how many seeds")
+	simFirst  = flag.Uint64("sim.first", 0, "first seed; 0: by chance, so that every run has new ones")
+	simFaults = flag.Int("sim.faults", 10, "faults in one run")
+	simLong   = flag.Int("sim.long", 0, "faults in the life of one cluster, after which its memory is as before; 0: not")
+	simCopies = flag.Int("sim.copies", 0, "copies of each object; 0: two or three, by the seed")
+	simKinds  = flag.String("sim.kinds", "", "only these kinds of faults, by commas; they are in fault_test.go")
+	simLevel  = flag.Int("sim.level", 0, "level at which clusters begin; 0: by the seed")
 )
 
 func TestSimulation(t *testing.T) {
@@ -107,7 +106,7 @@ func TestSimulation(t *testing.T) {
 	covered := seeded.Cover(t)
 	seeded.Each(t, seeds(*simSeeds), func(t *testing.T, seed uint64) {
 		t.Parallel()
-		covered.Add(seeded.Outcome{Seen: simulate(t, seed, beginningOf(seed)).names()})
+		covered.Add(outcomeOf(simulate(t, seed, beginningOf(seed))))
 	})
 }
 
@@ -156,7 +155,7 @@ func simulate(t *testing.T, seed uint64, b beginning) *tally {
 // build makes a cluster and the volumes, and begins to use them.
 func (w *sim) build() bool {
 	r := w.rng
-	if r.IntN(3) > 0 { // hardly anything is kept in memory
+	if r := seeded.Stream(w.seed, smallCaches); w.uses(smallCaches) { // hardly anything is kept in memory
 		w.tables, w.files, w.checkpoints = 1+r.Int64N(30<<10), 1+r.IntN(3), time.Duration(200+r.IntN(1000))*time.Millisecond
 	}
 	n := 3 + min(r.IntN(3), r.IntN(3))
@@ -176,10 +175,12 @@ func (w *sim) build() bool {
 	if w.code.Encodes() {
 		copies, n = w.code.Parity+1, max(n, w.code.Shards()+r.IntN(2))
 	}
-	zones := r.IntN(3) == 0 && n >= 5
+	if w.uses(zones) {
+		n = max(n, 5)
+	}
 	for i := range n {
 		zone, vnodes := "", 64
-		if zones {
+		if w.has[zones] {
 			zone = fmt.Sprint("z", i%3)
 		}
 		if i >= max(3, w.code.Shards()) && r.IntN(5) == 0 {
@@ -195,32 +196,40 @@ func (w *sim) build() bool {
 			w.t.Error(err)
 		}
 	}
-	w.event("level %d, secure %v, two networks %v, %d nodes, %d copies, zones %v, two disks %v, %d bytes of tables and %d files kept", w.level, w.secure, w.twoNetworks, n, copies, zones, w.twoDisks, w.tables, w.files)
+	w.event("level %d, %d nodes, %d copies, %d bytes of tables and %d files kept, with %v", w.level, n, copies, w.tables, w.files, w.has)
+	w.uses(oldLevel)
+	w.uses(twins)
+	if w.has[mirroring] {
+		w.addStandby()
+	}
 	w.beginCoding()
 	if w.near != nil {
 		w.near.machine.Store(w.machines[r.IntN(n)])
 	}
 	for i := range 2 {
-		if v := w.create(fmt.Sprint("v", i), i == 1 && *simShared); v != nil {
+		if v := w.create(w.name("v", i), i == 1 && w.uses(shared)); v != nil {
 			w.useVolume(v)
 		}
 	}
 	return true
 }
 
-// format starts all machines and makes a cluster of them, with four groups. The founder of a secure
-// cluster begins alone.
+// format starts all machines and makes a cluster of them. The founder of a secure cluster begins
+// alone.
 func (w *sim) format(copies int) bool {
 	w.copies = copies
 	first := len(w.machines)
-	if w.secure {
+	if w.has[secure] {
 		first = 1
-		w.seen.add("secure")
+	}
+	groups := 4
+	if w.uses(manyGroups) {
+		groups = 16
 	}
 	for _, m := range w.machines[:first] {
 		m.run()
 	}
-	if err := w.TryFormat(admin.FormatRequest{Copies: copies, PGs: 4}); err != nil {
+	if err := w.TryFormat(admin.FormatRequest{Copies: copies, PGs: groups}); err != nil {
 		w.t.Errorf("format: %v", err)
 		return false
 	}
@@ -233,7 +242,7 @@ func (w *sim) format(copies int) bool {
 
 // create makes a VDI; nil when that did not work.
 func (w *sim) create(name string, shared bool) *volume {
-	res, err := w.try(&state.Command{CreateVDI: &state.CreateVDI{Name: name, Size: volumeBytes, Shared: shared, Code: w.codeFor()}})
+	res, err := w.try(&state.Command{CreateVDI: &state.CreateVDI{Name: name, Size: volumeBytes, Shared: shared, Code: w.codeFor(), Encryption: w.encryptionFor(shared)}})
 	if err != nil {
 		w.event("create %s: %v", name, err)
 		return nil
@@ -251,7 +260,7 @@ func (w *sim) volume(name string, shared bool, vid uint32) *volume {
 			time.Sleep(20 * time.Millisecond)
 		}
 	}
-	v := newVolume(name, shared, func(index uint32) state.GroupID { return place(m.GroupFor(d, index)) })
+	v := w.newVolume(name, shared, func(index uint32) state.GroupID { return place(m.GroupFor(d, index)) })
 	v.family, v.since, v.gens = d.RootGen, m.Index, map[uint64]bool{d.Gen: true}
 	w.mu.Lock()
 	w.volumes = append(w.volumes, v)
@@ -266,17 +275,20 @@ func (w *sim) useVolume(v *volume) {
 		n = 2
 	}
 	for range n {
-		s := &slot{w: w, v: v}
-		w.mu.Lock()
-		w.slots = append(w.slots, s)
-		seed := w.seq.Add(1) ^ int64(w.seed)
-		w.mu.Unlock()
-		v.users.Add(1)
-		w.wg.Go(func() {
-			defer v.users.Add(-1)
-			s.use(uint64(seed))
-		})
+		w.startSlot(&slot{w: w, v: v})
 	}
+}
+
+func (w *sim) startSlot(s *slot) {
+	s.v.users.Add(1)
+	seed := w.seq.Add(1) ^ int64(w.seed)
+	w.wg.Go(func() {
+		defer s.v.users.Add(-1)
+		s.use(uint64(seed))
+	})
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.slots = append(w.slots, s)
 }
 
 // live lets the cluster be used while n faults happen.
@@ -284,21 +296,26 @@ func (w *sim) live(n int) {
 	quiet := make(chan struct{})
 	done := make(chan struct{})
 	go func() { defer close(done); w.watch(quiet) }()
-	adminSeed := w.rng.Uint64()
 	stopAdmin := make(chan struct{})
 	var admins sync.WaitGroup
-	admins.Go(func() {
-		w.repeat(rand.New(rand.NewPCG(adminSeed, 5)), stopAdmin, 2500*time.Millisecond, w.administrate)
-	})
-	admins.Go(func() { w.repeat(rand.New(rand.NewPCG(adminSeed, 7)), stopAdmin, 100*time.Millisecond, w.keepBases) })
-	if adminSeed%2 == 0 {
-		admins.Go(func() { w.repeat(rand.New(rand.NewPCG(adminSeed, 6)), stopAdmin, 4*time.Second, w.alterCopies) })
+	employ := func(name string, pause time.Duration, act func(*sim, *rand.Rand)) {
+		admins.Go(func() {
+			w.repeat(seeded.Stream(w.seed, "administrator for "+name), stopAdmin, pause, func(r *rand.Rand) { act(w, r) })
+		})
+	}
+	employ("VDIs", 2500*time.Millisecond, (*sim).administrate)
+	employ(bases, 100*time.Millisecond, (*sim).keepBases)
+	for _, f := range features {
+		if w.has[f.name] && f.act != nil {
+			employ(f.name, f.pause, f.act)
+		}
 	}
 	w.pass(time.Second)
 	d := newDriver(w)
 	for w.done.faults.Load() < int64(n) && !w.abandoned {
 		d.fault()
 		w.noteCoding()
+		w.noteScrubs()
 	}
 	close(stopAdmin)
 	d.use(seeded.Stream(w.seed, "the end"))

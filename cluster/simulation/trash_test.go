@@ -51,7 +51,8 @@ func (w *sim) undeleteSnapshot(r *rand.Rand) {
 	if s := w.old[i]; w.undelete(&state.Undelete{Name: s.v.name, Snap: s.tag}) {
 		s.since = w.Map().Index
 		w.old, w.snapshots = slices.Delete(w.old, i, i+1), append(w.snapshots, s)
-		w.seen.add("trash: snapshot undeleted")
+		w.seen.add(undeletion)
+		w.seen.add("undelete: a snapshot")
 	}
 }
 
@@ -62,11 +63,13 @@ func (w *sim) deleteByMistake(v *volume, r *rand.Rand) {
 		return
 	}
 	v.close()
+	w.withoutHosts(v.name, 10*time.Second)
 	_, err := w.try(&state.Command{DeleteVDI: &state.DeleteVDI{Name: v.name, Force: true}})
 	w.event("delete %s by mistake: %v", v.name, err)
 	time.Sleep(time.Duration(r.IntN(1500)) * time.Millisecond)
 	if err == nil && w.undelete(&state.Undelete{Name: v.name}) && w.reopen(v.name) {
-		w.seen.add("trash: VDI undeleted")
+		w.seen.add(undeletion)
+		w.seen.add("undelete: a VDI")
 	}
 }
 
@@ -78,7 +81,7 @@ func (w *sim) undoRollback(v *volume) {
 	res, err := w.rollBack(v, state.Rollback{Name: v.name, Undo: true})
 	w.event("undo the rollback of %s: %v", v.name, err)
 	if err == nil && w.reopen(v.name) {
-		w.seen.add("trash: rollback undone")
+		w.seen.add("rollbacks: one was undone")
 	} else if res.Code == state.Missing { // it has just expired
 		w.reopen(v.name)
 	}

@@ -6,18 +6,16 @@ import (
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
-// In one seed of eight, all blocks that clients fill have the same checksum, and a resync must tell
+// With twins, all blocks that clients fill have the same checksum, and a resync must tell
 // them apart by other means (R20). Those seeds tear no write, since a replay would take an older
 // block for the one that is missing (docs/reference/limits.md).
 
-func (w *sim) twins() bool { return w.seed%8 == 7 && *simKinds == "" }
-
 // untorn are the kinds of faults in which no disk loses a part of a write.
-var untorn = []string{"kill", "partition", "isolate", "link", "pause", "resets", "slow", "starve", "refuse", "clients", "people", "restart"}
+var untorn = []string{"kill", "partition", "split", "isolate", "link", "pause", "resets", "slow", "starve", "refuse", "clients", "people", "restart"}
 
 // word is what a write of a value repeats. For twins it is the value and then its checksum.
 func (w *sim) word(value uint64) uint64 {
-	if !w.twins() {
+	if !w.has[twins] {
 		return value
 	}
 	return value | uint64(objstore.Checksum(binary.LittleEndian.AppendUint32(nil, uint32(value))))<<32

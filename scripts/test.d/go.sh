@@ -60,18 +60,19 @@ other_go_tests() {
   go_tests "" 1800 -run "^($names)\$" "${packages[@]}"
 }
 
-# repeats DRIVER SEEDS runs each seed twice with the runtime of tests/replay, and compares the traces.
+# repeats DRIVER SEEDS [FLAGS] runs each seed twice under tests/replay, and compares the traces.
 repeats() {
-  step "$1 repeats exactly" limited 900 go run ./tests/replay -twice "$@" &&
+  step "$* repeats exactly" limited 900 go run ./tests/replay -twice "$@" &&
     grep -E '^The |^pairs of| passed, ' "$out/step"
 }
 
-# The seeds of TestSimulation are new in every run. A seed that fails says how to run it again.
+# Most seeds are new in every run. A seed that fails says how to run it again.
 simulation() {
   local first=$((1000000 + RANDOM * 30000))
   go_tests "" 900 -run '^TestSimulation$' ./cluster/simulation -sim.seeds 20
   go_tests one-copy: 300 -run '^TestSimulation$' ./cluster/simulation -sim.seeds 6 -sim.copies 1
-  repeats simulation "$first-$((first + 7))"
+  repeats simulation "$first-$((first + 3))"
+  repeats simulation 1-3 8 -sim.all
   repeats nvme-hosts 1
   repeats old-images 1
   repeats robot 1

@@ -148,7 +148,7 @@ func (b *batch) start(ctx context.Context, run seeded.Run, level string, keepLog
 	}
 	cmd.Env = append(cmd.Env, seeded.RunVariable+"="+run.String(), "TZ=UTC")
 	if b.exact {
-		cmd.Env = append(cmd.Env, "GOMAXPROCS=1")
+		cmd.Env = append(cmd.Env, "GOMAXPROCS=1", "GODEBUG=asyncpreemptoff=1") // only one goroutine may run anyway
 	}
 	if level != "" {
 		cmd.Env = append(cmd.Env, "TEST_LOG="+level)

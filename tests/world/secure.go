@@ -19,7 +19,7 @@ import (
 )
 
 // User is the user that programs and guests of a secure cluster act as. It has the role client, and
-// may write every VDI.
+// may write every VDI, unless Options.Tenant is set.
 const User = "guests"
 
 // joinPause is the time between two attempts to join a blank node to a secure cluster.
@@ -39,10 +39,12 @@ func (w *World) formatSecure(q admin.FormatRequest) error {
 	if err != nil {
 		return err
 	}
-	for _, cmd := range []*state.Command{
-		{SetUser: &state.SetUser{Name: User, Create: true, AddToken: &state.UserToken{Key: token.Fingerprint()}}},
-		{SetGrants: &state.SetGrants{User: User, Grant: []state.Grant{{Pattern: "*", Write: true}}}},
-	} {
+	create := &state.Command{SetUser: &state.SetUser{Name: User, Create: true, Tenant: w.options.Tenant, AddToken: &state.UserToken{Key: token.Fingerprint()}}}
+	commands := []*state.Command{create, {SetGrants: &state.SetGrants{User: User, Grant: []state.Grant{{Pattern: "*", Write: true}}}}}
+	if w.options.Tenant != "" {
+		commands = []*state.Command{{SetTenant: &state.SetTenant{Tenant: w.options.Tenant, Create: true}}, create}
+	}
+	for _, cmd := range commands {
 		if _, err := w.Try(time.Minute, cmd); err != nil {
 			return fmt.Errorf("create the user %s: %w", User, err)
 		}

@@ -33,6 +33,10 @@ type Options struct {
 	// start. Machine.Admin acts as root on that machine, programs and guests as User.
 	Secure bool
 
+	// Tenant, if set, is a tenant of the secure cluster. User belongs to it, and so has only the
+	// VDIs whose names begin with its name and a dot.
+	Tenant string
+
 	// PeerNetwork gives every node a peer address on a second network: see Machine.PeerHost.
 	PeerNetwork bool
 
