@@ -340,7 +340,7 @@ func (s *session) step(r *rand.Rand) {
 	}
 }
 
-// flush does nothing for an NVMe host. Its Flush is empty, and so covers no earlier client's writes.
+// flush does nothing for an NVMe host. Its Flush is empty, and covers no earlier client's writes.
 func (s *session) flush() {
 	if s.p.nvme == nil {
 		s.do(wire.KindFlush, 0, 0, false, false)

@@ -15,9 +15,9 @@ import (
 	"github.com/sheepdog-go/sheepdog/vdi/mirror"
 )
 
-// With a mirror, a second site of one node pulls all volumes among the faults. At the end its copies
-// must equal the originals, so no round may have missed a change. vdi/mirror has the simulation in
-// which the standby fails too, and the sites change their roles.
+// With a mirror, a second site of one node pulls all volumes among the faults. At the end its
+// copies must equal the originals, so no round may have missed a change. vdi/mirror has the
+// simulation in which the standby fails too, and the sites change their roles.
 
 const mirrorSet = "all"
 

@@ -13,7 +13,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
-// nvmeFault is aimed at a host and at a portal, which is mostly the holder. It repairs what it broke.
+// nvmeFault is aimed at a host and at a portal, mostly the holder. It repairs what it broke.
 type nvmeFault struct {
 	name   string
 	weight int

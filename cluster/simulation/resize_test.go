@@ -12,8 +12,8 @@ import (
 )
 
 // With resizing, each volume has one more register, the tail, which lies behind the VDI's first
-// end. Programs use it once they know that the VDI has grown. While the VDI is small the tail counts
-// as zero. So a shrink is a write of zeros, and the old data must not return with the next growth.
+// end. Programs use it once they know that the VDI has grown. While the VDI is small the tail
+// counts as zero. So a shrink is a write of zeros, and old data must not return when it grows.
 
 // resize lets a volume grow, and sometimes asks its client to make way for a shrink.
 func (w *sim) resize(r *rand.Rand) {

@@ -13,12 +13,12 @@
 // to torn sectors, in any order; names in directories likewise. Raft's log is taken to be synced,
 // as it is.
 //
-// Network: bytes arrive in order or not at all (TCP). Any direction between any two hosts, or between
-// two groups, is cut for a while, and what was sent then arrives after it; connections are reset and lose what was
-// under way, and the first new one may be refused; links are slow, each differently. Clients' hosts
-// too. So messages are lost, late, repeated (by who sends them again) and overtaken by those of
-// other connections. Gossip always works: it decides nothing. Some clusters have a peer network,
-// and a link to either network fails or flaps.
+// Network: bytes arrive in order or not at all (TCP). Any direction between any two hosts, or two
+// groups of them, is cut for a while, and what was sent then arrives after it; connections are
+// reset and lose what was under way, and the first new one may be refused; links are slow, each
+// differently. Clients' hosts too. So messages are lost, late, repeated (by who sends them again)
+// and overtaken by those of other connections. Gossip always works: it decides nothing. Some
+// clusters have a peer network, and a link to either network fails or flaps.
 //
 // Disks: writes and syncs fail with EIO, a few calls long, and reads while all copies are there,
 // since what the only good copy cannot read is lost; or all calls from some moment on: a disk that

@@ -137,7 +137,7 @@ func (b *batch) reportFailure(run seeded.Run, r result) error {
 	return nil
 }
 
-// start runs a process to its end. The test's flags are always the same, since -test.v changes a run.
+// start runs a process to its end. It always has -test.v, since that flag changes a run.
 func (b *batch) start(ctx context.Context, run seeded.Run, level string, keepLogs bool) (r result) {
 	args := []string{"-test.run", "^" + b.driver.Test + "$", "-test.v", "-test.timeout", timeout.String()}
 	cmd := exec.CommandContext(ctx, b.binary, append(args, b.flags...)...)

@@ -34,7 +34,7 @@ func (d Driver) Command(options, runs string, flags []string) string {
 	return strings.Join(append(words, flags...), " ")
 }
 
-// Run is one course of a test. The seed decides the faults, and the schedule the order of goroutines.
+// Run is one course of a test. Its seed decides the faults, its schedule the order of goroutines.
 type Run struct{ Seed, Schedule uint64 }
 
 // String is SEED, or SEED.SCHEDULE for another schedule than 0.
