@@ -84,11 +84,6 @@ func (s *slots) freeFrom(slot uint32, most int) (runs []slotRun) {
 	return runs
 }
 
-func (s *slots) isUsed(slot uint32) bool {
-	k, n, ok := slotPlace(slot)
-	return ok && k < len(s.used) && s.used[k][n/64]&(1<<(n%64)) != 0
-}
-
 func (s *slots) free(slot uint32) {
 	if k, n, ok := slotPlace(slot); ok && k < len(s.used) {
 		s.used[k][n/64] &^= 1 << (n % 64)

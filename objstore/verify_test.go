@@ -130,3 +130,8 @@ func (o *object) verify() (unplaced int, err error) {
 	}
 	return unplaced, nil
 }
+
+func (s *slots) isUsed(slot uint32) bool {
+	k, n, ok := slotPlace(slot)
+	return ok && k < len(s.used) && s.used[k][n/64]&(1<<(n%64)) != 0
+}

@@ -12,15 +12,6 @@ type Name struct {
 // String is KEY.TERM.N, with the key in hexadecimal.
 func (n Name) String() string { return fmt.Sprintf("%016x.%d.%d", n.Key, n.Term, n.N) }
 
-// ParseName is the inverse of String. It accepts no other spelling.
-func ParseName(s string) (Name, error) {
-	var n Name
-	if _, err := fmt.Sscanf(s, "%16x.%d.%d", &n.Key, &n.Term, &n.N); err != nil || n.String() != s {
-		return Name{}, fmt.Errorf("stripe name %.80q: %w", s, ErrFormat)
-	}
-	return n, nil
-}
-
 // Position says which of the group's holders has a shard. N rotates the order, so that each holder
 // has parity as often as the others.
 func (n Name) Position(shard, shards int) int { return (shard + n.rotation(shards)) % shards }

@@ -332,19 +332,6 @@ func FuzzParseRecord(f *testing.F) {
 	})
 }
 
-func FuzzParseName(f *testing.F) {
-	f.Add(testName.String())
-	f.Add("7c2b25.+3.09")
-	if n, err := ParseName(testName.String()); err != nil || n != testName {
-		f.Fatal(n, err)
-	}
-	f.Fuzz(func(t *testing.T, s string) {
-		if n, err := ParseName(s); err == nil && n.String() != s {
-			t.Fatalf("%q is taken for %v", s, n)
-		}
-	})
-}
-
 // FuzzUnpack: whatever a shard holds, a block is decoded within its own 4 KiB.
 func FuzzUnpack(f *testing.F) {
 	r, shards := encode(f, Code{1, 0}, Zstd, sampleBlocks(2)[BlockSize:])
