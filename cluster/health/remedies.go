@@ -270,13 +270,24 @@ func (p *planner) restoreCopies() {
 		p.offerClass()
 		_ = p.offerWithRoom(nil, p.bringBack(down)...) || len(down) > 0 && p.offerWithNodes(nil, p.bringBack(down)...)
 	}
-	_ = len(down) > 0 && (p.offer(absent, Op{Kind: Wait}) || p.offerWithRoom(absent)) || p.offerWithNodes(absent)
+	_ = len(down) > 0 && (p.offer(absent, Op{Kind: Wait}) || p.offerWithRoom(absent)) || !p.awaitsOwnTarget() && p.offerWithNodes(absent)
 	if p.key.Code == TooFewCopies {
 		p.offer(absent, Op{Kind: SetMinCopies, Arg: "1"})
 	}
 	if len(p.list) == 0 && len(down) > 0 {
 		p.advise(p.bringBack(down)...)
 	}
+}
+
+// awaitsOwnTarget reports whether a group of the finding is held up by a target that has lost its
+// copy, and may not leave the set to get a new one (R10). A new node helps only if placement
+// happens to choose it, which a trial cannot foresee.
+func (p *planner) awaitsOwnTarget() bool {
+	groups, t := setOf(p.Find(p.key).groups), trial{p.Facts}
+	return slices.ContainsFunc(p.groups, func(g group) bool {
+		return groups[g.ID] && len(g.copies) < g.pool.MinCopies &&
+			slices.ContainsFunc(g.lacking, func(id state.NodeID) bool { return slices.Contains(g.Target, id) && t.stores(id) })
+	})
 }
 
 // repairDamage also offers force where lost blocks keep a holder from being replaced. The damage
@@ -311,7 +322,7 @@ func (p *planner) returnDrive() {
 }
 
 func (p *planner) finishDrain() {
-	_ = p.offer(nil, Op{Kind: Wait}) || p.offer(nil, p.bringBack(p.down(storesData))...) || p.offerWithRoom(nil) || p.offerWithNodes(nil)
+	_ = p.offer(nil, Op{Kind: Wait}) || p.offer(nil, p.bringBack(p.down(storesData))...) || p.offerToEndStall() || p.offerWithRoom(nil) || p.offerWithNodes(nil)
 	p.offer(nil, Op{Kind: Undrain, Subject: p.key.Subject})
 }
 
@@ -320,7 +331,7 @@ func (p *planner) survive() {
 		p.offer(nil, Op{Kind: Wait, Arg: "the leader gives the vote of a node that stays down to another"})
 		return
 	}
-	if p.offer(nil, Op{Kind: Wait}) || p.offer(nil, p.bringBack(p.down(func(*state.Node) bool { return true }))...) {
+	if p.offer(nil, Op{Kind: Wait}) || p.offer(nil, p.bringBack(p.down(func(*state.Node) bool { return true }))...) || p.offerToEndStall() {
 		return
 	}
 	if !p.offer(nil, Op{Kind: SetMinCopies, Arg: "default"}) && (p.key.Subject.Kind == KindZone || !p.offerWithNodes(nil)) {

@@ -137,13 +137,13 @@ func stallFindings(f *Facts) (found []Finding) {
 }
 
 // offerToEndStall offers the remedy of a stalled job, if nothing else is in the finding's way. A
-// trial assumes that any operation ends the stalls, so it would recommend a new node for a slow
-// link, and another one when that has not helped.
+// trial assumes that any operation ends the stalls, so it would recommend a new node or a
+// setting for a slow link, and the same again when that has not helped.
 func (p *planner) offerToEndStall() bool {
 	groups := setOf(p.Find(p.key).groups)
 	for _, id := range slices.Sorted(maps.Keys(p.Reports)) {
 		for _, s := range p.Reports[id].Stalls {
-			if groups[s.Group] && s.For != ForSpace && s.For != ForCopies && p.Map.InService(p.Map.Current(s.On.Node)) {
+			if (len(groups) == 0 || groups[s.Group]) && s.For != ForSpace && s.For != ForCopies && p.Map.InService(p.Map.Current(s.On.Node)) {
 				_, remedy := s.explain(p.Map.Node(s.On.Node).Addr)
 				return p.offer(nil, remedy.Steps...)
 			}

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -21,5 +22,36 @@ func TestH4NewNodeIsNoRemedyForAStall(t *testing.T) {
 	}
 	if text := Assess(c.Facts).Remedies(k)[0].Text; !strings.Contains(text, "the network and the load of n1") {
 		t.Errorf("the remedy is %q", text)
+	}
+}
+
+// A node has returned, and its resyncs stall. No setting brings the third copies back.
+func TestH4SettingIsNoRemedyForAStall(t *testing.T) {
+	c := newModel(t, 5, 8)
+	for _, g := range c.Map.Groups {
+		i := slices.IndexFunc(g.InSync, func(b state.Member) bool { return b != g.Primary })
+		r := c.Reports[g.Primary.Node]
+		r.Stalls = append(r.Stalls, Stall{Job: Resync, Group: g.ID, For: ForNode, On: OfNode(g.InSync[i].Node)})
+		g.InSync = slices.Delete(slices.Clone(g.InSync), i, i+1)
+	}
+	for _, k := range []Key{{Code: CopiesMissing}, Assess(c.Facts).All(LossNotSurvived)[0].Key} {
+		if got := c.remedies(k); got != "manual" {
+			t.Errorf("the remedies of %s are %q", k.Code, got)
+		}
+	}
+}
+
+// With min-copies 3, a target whose drive has failed cannot leave its set. Whether a new node would
+// replace it depends on that node's identity.
+func TestH4NewNodeIsNoRemedyByChance(t *testing.T) {
+	for i := range 8 {
+		c := newModel(t, 3, 8)
+		c.do(state.Command{Set: &state.Set{Key: "min-copies", Value: "3"}})
+		g := c.Map.Groups[i]
+		r := c.Reports[g.InSync[slices.IndexFunc(g.InSync, func(b state.Member) bool { return b != g.Primary })].Node]
+		r.Drives[0].State, r.Lacks = Failed, []state.GroupID{g.ID}
+		if got := c.remedies(Key{Code: TooFewCopies}); got != "mount | min-copies" {
+			t.Errorf("group %d: the remedies are %q", g.ID, got)
+		}
 	}
 }
