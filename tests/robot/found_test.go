@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -34,6 +35,30 @@ func TestNodeWithoutDrivesLeadsNoGroup(t *testing.T) {
 			}
 		}
 		r.operate()
+		r.expectHealth()
+	})
+}
+
+// TestSlowLinkAndFailedDrive: a node keeps losing its lease, and jobs stall on it. Neither waiting
+// nor new nodes help, so the remedies must lead to the link.
+func TestSlowLinkAndFailedDrive(t *testing.T) {
+	tier.Long(t)
+	run(t, 28, func(r *robot) {
+		r.build(plan{nodes: 6, groups: 8, twoNetworks: true})
+		slow := r.machines[1]
+		r.w.Net.Slow(slow.Host, 64<<10)
+		slow.slowLink = true
+		r.keepBusy(20 * time.Second)
+		failed := r.machines[3].drives[0]
+		failed.lost = true
+		failed.failed.Store(true)
+		r.keepBusy(10 * time.Second)
+		r.testTruth()
+		r.set("min-copies", "3")
+		r.operate()
+		if !r.idle() {
+			r.operate()
+		}
 		r.expectHealth()
 	})
 }
