@@ -134,7 +134,9 @@ func Open(cfg Config) (*Consensus, error) {
 		ServerAddressProvider: c, Logger: hlog, Stream: c.stream, MaxPool: 3, MaxRPCsInFlight: 1, Timeout: rpcTimeout})
 	c.stream.mute(c.fetch.silent())
 	t := &transport{c.trans, c, make(chan raft.RPC)}
-	c.raft, err = raft.NewRaft(c.raftConfig(hlog), c.fsm, c.store, c.store, snaps, t)
+	terms := &termStore{timedStore: c.store}
+	c.raft, err = raft.NewRaft(c.raftConfig(hlog), c.fsm, c.store, terms, snaps, t)
+	terms.running.Store(true)
 	if err != nil {
 		c.trans.Close()
 		c.closeStore()

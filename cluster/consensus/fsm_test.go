@@ -147,6 +147,19 @@ func TestStoreThatFailedStaysFailed(t *testing.T) {
 	}
 }
 
+// Raft panics on an error of SetUint64, so that call must not return one.
+func TestRaftIsNotToldThatItsTermWasNotSaved(t *testing.T) {
+	closing, ended := make(chan struct{}), make(chan struct{})
+	close(closing)
+	terms := &termStore{timedStore: &timedStore{stable: raft.NewInmemStore(), room: &room{closing: closing}, err: errors.New("input/output error")}}
+	terms.running.Store(true)
+	go func() {
+		defer close(ended)
+		t.Errorf("it returned %v", terms.SetUint64([]byte("CurrentTerm"), 1))
+	}()
+	<-ended
+}
+
 type failing struct {
 	*raft.InmemStore
 	bad *bool

@@ -58,6 +58,7 @@ type disks struct {
 	stores *stores
 	engine *replica.Engine
 	leased func() bool
+	end    func(error) // ends the node
 
 	wake chan struct{} // has moveGroups look at the disks now
 	none bool          // no disk works, and the node's groups went to others; watchDrives' own
@@ -73,7 +74,7 @@ type disks struct {
 func newDisks(n *Node) *disks {
 	n.stores.rescuer = n.rescuer
 	return &disks{membership: n.membership, life: n.life, log: n.log, stores: n.stores, engine: n.engine, leased: n.Leased, wake: make(chan struct{}, 1),
-		renew:       n.reincarnate,
+		renew: n.reincarnate, end: n.service.fail,
 		fixedVNodes: n.cfg.FixedVNodes && n.cfg.VNodes == state.DefaultVNodes}
 }
 
