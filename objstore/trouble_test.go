@@ -158,6 +158,7 @@ func TestRule33DirectoryStaysLockedWhileACallIsOpen(t *testing.T) {
 		}
 		sim.Before(nil)
 		s.Close()
+		synctest.Wait()
 		if early, err := Open(cfg); !errors.Is(err, ErrLocked) {
 			t.Errorf("opened while a write may still land: %v", err)
 			early.Close()

@@ -243,14 +243,20 @@ func TestD2OlderCopyOnAFailedDriveIsNotTheLatest(t *testing.T) {
 				beginTrouble(Outage, []*Machine{m}, "/disk1", "/disk2")
 				m.Node().Stores()[1].SetMeta("probe", []byte("fails"))
 				w.Until(time.Minute, "the second drive fails", func() bool { return len(m.failedDrives()) == 2 })
+				w.Pass(time.Second) // for the node to record it
 				if !c.ordered {
 					m.Kill()
-					m.editDrives(func(k *nodedir.Disk) { k.Failure = 0 })
+					self, _ := nodedir.ReadIdentity("/disk0", m.FS())
+					m.editDrives(func(k *nodedir.Disk) {
+						if k.State == nodedir.DiskFailed { // also if a lease expired in between
+							k.Failure, k.Inc = 0, self.Disks[2].Inc
+						}
+					})
 					m.Start()
 				}
 				beginTrouble(Outage, []*Machine{m}, c.last)
 				w.Until(time.Minute, "one drive is back", func() bool { return w.AllServe(m) && len(m.failedDrives()) == 1 })
-				if w.Pass(5 * time.Second); c.ordered && (w.lost() > 0) != (c.last == "/disk1") {
+				if w.Pass(5 * time.Second); (w.lost() > 0) != (c.last == "/disk1" || !c.ordered) {
 					t.Errorf("%d groups wait for the other drive", w.lost())
 				}
 				m.Disturb(nil)
