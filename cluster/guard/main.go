@@ -18,6 +18,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/logsink"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
@@ -39,7 +40,9 @@ const (
 // Main is the guardian's program. It returns its exit code.
 func Main() int {
 	if err := run(os.Stdin, wire.TCP{}); err != nil {
-		fmt.Fprintln(os.Stderr, "sheep guardian:", err)
+		errs := logsink.New(os.Stderr)
+		fmt.Fprintln(errs, "sheep guardian:", err)
+		errs.Flush()
 		return 1
 	}
 	return 0

@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/logsink"
 	"github.com/sheepdog-go/sheepdog/internal/nbdkernel"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/nbd"
@@ -187,10 +188,11 @@ func attachAndServe(ctx context.Context, k nbdkernel.Kernel, o *options, log *sl
 	}
 	defer removePid()
 	if o.device.Device == nbdkernel.AnyDevice {
-		fmt.Fprintln(os.Stdout, nbdkernel.DeviceName(a.Index()))
+		out := logsink.New(os.Stdout)
+		fmt.Fprintln(out, nbdkernel.DeviceName(a.Index()))
+		out.Flush()
 	}
-	o.waits.Stop()
-	if err := ready(); err != nil {
+	if err := o.ready(); err != nil {
 		return errors.Join(err, a.Leave())
 	}
 	return a.Run(ctx, b.sizes(a.Size()))

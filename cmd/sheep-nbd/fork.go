@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/sheepdog-go/sheepdog/internal/logsink"
 	"github.com/sheepdog-go/sheepdog/internal/sdnotify"
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
@@ -91,10 +92,14 @@ func systemdListeners() ([]net.Listener, error) {
 
 // ready tells the service manager and the parent that clients can connect, and lets go of the
 // parent's terminal.
-func ready() error {
+func (o *options) ready() error {
+	o.waits.Stop()
 	sdnotify.Send("READY=1")
 	if !forked() {
 		return nil
+	}
+	if errs, ok := o.waits.Unwrap().(*logsink.Writer); ok {
+		errs.Flush()
 	}
 	fd, err := strconv.Atoi(os.Getenv(forkedVariable))
 	if err != nil {

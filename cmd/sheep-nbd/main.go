@@ -25,6 +25,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/waiting"
+	"github.com/sheepdog-go/sheepdog/internal/logsink"
 	"github.com/sheepdog-go/sheepdog/internal/version"
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
@@ -74,7 +75,9 @@ type options struct {
 func main() {
 	nodes.DropComments()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
-	code := run(ctx, os.Args, os.Stdout, os.Stderr)
+	errs := logsink.New(os.Stderr)
+	code := run(ctx, os.Args, os.Stdout, errs)
+	errs.Flush()
 	stop()
 	os.Exit(code)
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/waiting"
+	"github.com/sheepdog-go/sheepdog/internal/logsink"
 	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
@@ -34,7 +35,9 @@ func serve(ctx context.Context, o *options) error {
 	if err := level.UnmarshalText([]byte(o.level)); err != nil {
 		return usageError{fmt.Errorf("invalid log level '%s': use debug, info, warn or error", o.level)}
 	}
-	o.waits = waiting.Start(os.Stderr, waiting.For("VDI "+o.target+" to open"))
+	errs := logsink.New(os.Stderr)
+	defer errs.Flush()
+	o.waits = waiting.Start(errs, waiting.For("VDI "+o.target+" to open"))
 	defer o.waits.Stop()
 	log := slog.New(versioned{slog.NewTextHandler(o.waits, &slog.HandlerOptions{Level: level})})
 	if len(o.offline.dirs) > 0 {
@@ -70,8 +73,7 @@ func serveSockets(ctx context.Context, o *options, b nbd.Backend, observe nbd.Ob
 	}
 	defer removePid()
 	served := p.serve()
-	o.waits.Stop()
-	if err := ready(); err != nil {
+	if err := o.ready(); err != nil {
 		return err
 	}
 	err = until(ctx, o, backend, served)

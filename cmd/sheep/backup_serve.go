@@ -71,6 +71,7 @@ func (s *shell) serveBackup(c *cli.Context, target, name string, at time.Time, s
 		return err
 	}
 	defer backend.Close()
+	s.becomeService()
 	log := slog.New(slog.NewTextHandler(s.err, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	server, err := nbd.NewServer(nbd.Config{Logger: log, QuietDrain: true}, backend)
 	if err != nil {

@@ -263,12 +263,13 @@ func listenAddress(text, port string) (string, error) {
 
 // daemon runs a node until it is told to stop.
 func (s *shell) daemon(c *cli.Context) error {
+	s.becomeService()
 	o, err := daemonOptions(c)
 	if err != nil {
 		return err
 	}
 	s.waits.Stop()
-	log, err := logger(c, s.err)
+	log, err := s.serviceLogger(c)
 	if err != nil {
 		return err
 	}
@@ -296,7 +297,7 @@ func (s *shell) daemon(c *cli.Context) error {
 		why = n.Wait(c.Context)
 	}
 	sdnotify.Send("STOPPING=1")
-	go exitOnSecondSignal(func() {})
+	go s.exitOnSecondSignal(func() {})
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), stopTimeout)
 	defer cancel()
 	stopped := n.Stop(ctx)

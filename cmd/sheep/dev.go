@@ -74,12 +74,13 @@ func parseDev(c *cli.Context) (*devOptions, error) {
 
 // dev runs a cluster until it is told to stop.
 func (s *shell) dev(c *cli.Context) error {
+	s.becomeService()
 	o, err := parseDev(c)
 	if err != nil {
 		return err
 	}
 	s.waits.Stop()
-	log, err := logger(c, s.err)
+	log, err := s.serviceLogger(c)
 	if err != nil {
 		return err
 	}
@@ -99,7 +100,7 @@ func (s *shell) dev(c *cli.Context) error {
 	if err == nil {
 		s.welcome(o, keep)
 		err = cluster.wait(c.Context)
-		go exitOnSecondSignal(cleanup)
+		go s.exitOnSecondSignal(cleanup)
 		if c.Context.Err() != nil {
 			s.printf("\nStopping...\n")
 			s.out.Flush()

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/internal/logsink"
 )
 
 func logFlags(level string) []cli.Flag {
@@ -14,6 +16,31 @@ func logFlags(level string) []cli.Flag {
 		&cli.StringFlag{Name: "log-level", Value: level, Usage: "debug, info, warn or error"},
 		&cli.StringFlag{Name: "log-format", Value: "text", Usage: "text or json"},
 	}
+}
+
+// becomeService is the first step of a command that runs until it is stopped. Its standard output
+// and standard error are logs from now on: no reader can end the command or make it wait.
+func (s *shell) becomeService() {
+	out, errs := logsink.New(s.stdout), logsink.New(s.waits.Unwrap())
+	s.stdout, s.logs = out, []*logsink.Writer{out, errs}
+	s.out.Reset(s.waits.Output(out))
+	s.waits.Redirect(errs)
+}
+
+// flushLogs gives the readers of a service's logs a moment to take the last lines.
+func (s *shell) flushLogs() {
+	for _, w := range s.logs {
+		w.Flush()
+	}
+}
+
+// serviceLogger returns the log that the flags ask for, on standard error.
+func (s *shell) serviceLogger(c *cli.Context) (*slog.Logger, error) {
+	log, err := logger(c, s.err)
+	for _, w := range s.logs {
+		w.ReportTo(log)
+	}
+	return log, err
 }
 
 // logger makes the log that the flags ask for, on w.

@@ -35,6 +35,7 @@ func run(ctx context.Context, line []string, in io.Reader, out, errs io.Writer) 
 	waits := waiting.Start(errs, waiting.For("this command's files, drives or servers"))
 	buffered := bufio.NewWriterSize(waits.Output(out), outBytes)
 	s := &shell{in: in, out: buffered, err: waits, stdout: out, waits: waits}
+	defer s.flushLogs()
 	app := s.app()
 	if name := originalName(line); name != "" {
 		s.original(app, name)
@@ -49,7 +50,7 @@ func run(ctx context.Context, line []string, in io.Reader, out, errs io.Writer) 
 	}
 	if err != nil {
 		if text := errorLine(err); text != "" {
-			fmt.Fprintln(errs, text)
+			fmt.Fprintln(s.err, text)
 		}
 	}
 	return exitCode(err)

@@ -61,6 +61,9 @@ func (s *shell) mirrorRun(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if c.IsSet("every") {
+		s.becomeService()
+	}
 	log := &mirrorLog{s: s, verb: "receiving", style: style(c), every: c.Duration("every"), said: map[string]map[string]time.Time{}, shown: map[string]time.Time{}}
 	cfg.Progress = log.progress
 	err = s.withMirror(c, cfg, addrs, func(ctx context.Context, service *mirror.Service) error {

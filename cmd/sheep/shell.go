@@ -17,6 +17,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/cli/waiting"
+	"github.com/sheepdog-go/sheepdog/internal/logsink"
 )
 
 const defaultPort = 7000
@@ -37,6 +38,7 @@ type shell struct {
 	err    io.Writer
 	stdout io.Writer // beneath out
 	waits  *waiting.Monitor
+	logs   []*logsink.Writer // beneath both streams of a service
 }
 
 // withAsk adds the flags of every command that asks a node.
@@ -137,6 +139,9 @@ func arguments(c *cli.Context, names ...string) error {
 func terminal(stream any) bool {
 	if m, ok := stream.(*waiting.Monitor); ok {
 		stream = m.Unwrap()
+	}
+	if w, ok := stream.(*logsink.Writer); ok {
+		stream = w.Unwrap()
 	}
 	f, ok := stream.(*os.File)
 	if !ok {

@@ -14,7 +14,7 @@ const sameSignal = time.Second
 
 // exitOnSecondSignal lets somebody who says it twice have it at once. It is called when the first
 // signal has come.
-func exitOnSecondSignal(cleanup func()) {
+func (s *shell) exitOnSecondSignal(cleanup func()) {
 	ch := make(chan os.Signal, 1)
 	signal.Notify(ch, syscall.SIGINT, syscall.SIGTERM)
 	for first := time.Now(); ; {
@@ -24,6 +24,7 @@ func exitOnSecondSignal(cleanup func()) {
 		}
 	}
 	cleanup()
-	fmt.Fprintln(os.Stderr, "stopped without waiting")
+	fmt.Fprintln(s.err, "stopped without waiting")
+	s.flushLogs()
 	os.Exit(exitFailed)
 }

@@ -35,6 +35,7 @@ func (s *shell) watchCommand() *cli.Command {
 }
 
 func (s *shell) clusterWatch(c *cli.Context) error {
+	s.becomeService()
 	args := append([]string{c.String(cmdline.ExecFlag)}, c.Args().Slice()...)
 	cfg := watch.Config{State: c.String("state"), Settle: c.Duration("settle"), Repeat: c.Duration("repeat"), Log: slog.New(slog.NewTextHandler(s.err, nil))}
 	switch {

@@ -16,12 +16,17 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"io"
+	"log"
 	"log/slog"
 	"os"
 	"os/signal"
 	"strings"
 	"syscall"
 
+	"google.golang.org/grpc/grpclog"
+
+	"github.com/sheepdog-go/sheepdog/internal/logsink"
 	"github.com/sheepdog-go/sheepdog/internal/version"
 )
 
@@ -37,9 +42,20 @@ type config struct {
 }
 
 func main() {
+	errs := logsink.New(os.Stderr) // package log, and so the default logger, now write to it
+	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, errs))
+	var code int
 	if len(os.Args) > 1 && os.Args[1] == "storage" {
-		os.Exit(storageMain(os.Args[2:]))
+		code = storageMain(os.Args[2:])
+	} else {
+		code = driverMain()
 	}
+	errs.Flush()
+	os.Exit(code)
+}
+
+// driverMain runs the driver, and returns its exit code.
+func driverMain() int {
 	var c config
 	host, _ := os.Hostname()
 	flag.StringVar(&c.endpoint, "endpoint", os.Getenv("CSI_ENDPOINT"), "listen at unix:///PATH or tcp://127.0.0.1:PORT; also $CSI_ENDPOINT")
@@ -54,24 +70,25 @@ func main() {
 	flag.Parse()
 	if *printVersion {
 		fmt.Println("sheep-csi version", version.String())
-		return
+		return 0
 	}
 	if c.clusterName != "" && !labelValue.MatchString(c.clusterName) {
 		fmt.Fprintf(os.Stderr, "sheep-csi: invalid cluster name %q: use up to 63 letters and digits, with . _ - between them\n", c.clusterName)
-		os.Exit(64)
+		return 64
 	}
 	if err := c.prefix.check(); err != nil {
 		fmt.Fprintln(os.Stderr, "sheep-csi:", err)
-		os.Exit(64)
+		return 64
 	}
 	if flag.NArg() > 0 || c.nodeName == "" || c.maxVolumes < 0 {
 		fmt.Fprintln(os.Stderr, "sheep-csi: give options only, a node name, and no negative number; see --help")
-		os.Exit(64)
+		return 64
 	}
 	if err := serve(c); err != nil {
-		fmt.Fprintln(os.Stderr, "sheep-csi:", err)
-		os.Exit(1)
+		fmt.Fprintln(log.Writer(), "sheep-csi:", err)
+		return 1
 	}
+	return 0
 }
 
 // serve runs until a signal ends it. Devices and mounts stay for the next process.

@@ -3,8 +3,8 @@ package main
 import (
 	"bufio"
 	"io"
+	"log"
 	"log/slog"
-	"os"
 	"os/exec"
 	"strings"
 	"syscall"
@@ -39,7 +39,7 @@ func startProcess(volume string, args []string) (*process, error) {
 				p.device <- p.lastLine
 			}
 		}
-		io.Copy(os.Stderr, out) // the rest, after a line that was too long
+		io.Copy(log.Writer(), out) // the rest, after a line that was too long
 		if err := p.cmd.Wait(); err != nil {
 			slog.Warn("sheep-nbd ended", "volume", volume, "err", err)
 		}

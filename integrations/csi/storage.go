@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"io/fs"
+	"log"
 	"log/slog"
 	"os"
 	"os/signal"
@@ -73,7 +74,7 @@ func storageMain(args []string) int {
 		return 64
 	}
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "sheep-csi storage:", err)
+		fmt.Fprintln(log.Writer(), "sheep-csi storage:", err)
 		return 1
 	}
 	return 0

@@ -103,6 +103,9 @@ func (m *Monitor) Write(b []byte) (int, error) {
 // Unwrap returns the stream that Write writes to.
 func (m *Monitor) Unwrap() io.Writer { return m.out }
 
+// Redirect makes Write and the reports use another stream.
+func (m *Monitor) Redirect(out io.Writer) { m.change(func() { m.out = out }) }
+
 func (m *Monitor) change(f func()) {
 	if m != nil {
 		m.mu.Lock()
