@@ -26,6 +26,26 @@ type ForcePlan struct {
 	Newer   []state.NodeID
 	Drives  []string
 	Losses  []Loss
+
+	// Lacks are for the command. Below level 5 it cannot name them, so a group may get one of these
+	// copies, and has to be forced again.
+	Lacks []state.Lack
+}
+
+// lacks are the copies that nodes in service report to have lost.
+func (f *Facts) lacks() (list []state.Lack) {
+	for _, n := range f.Map.Nodes {
+		r := f.report(n.ID)
+		if r == nil {
+			continue
+		}
+		l := state.Lack{Node: n.ID, Groups: slices.Concat(r.Lacks, r.LacksOld),
+			NoDrive: len(r.Drives) > 0 && !slices.ContainsFunc(r.Drives, func(d Drive) bool { return !d.Absent() })}
+		if len(l.Groups) > 0 || l.NoDrive {
+			list = append(list, l)
+		}
+	}
+	return list
 }
 
 // Loss is what a forced recovery takes from a VDI or a snapshot: bytes of its size, written or not.
@@ -94,15 +114,17 @@ func PlanForce(f Facts) ForcePlan {
 // planGroups is PlanForce without the losses of each VDI, which take a visit to every object.
 func planGroups(f Facts) (ForcePlan, map[state.GroupID]fate) {
 	p, fates := ForcePlan{Groups: []state.GroupTerm{}}, map[state.GroupID]fate{}
-	m, leased, unreadable := f.Map, inService(f.Map), map[state.GroupID]bool{}
+	m, lacks, unreadable := f.Map, f.lacks(), map[state.GroupID]bool{}
+	fateOf := m.Fates(inService(m), lacks)
+	if m.AtLevel(5) {
+		p.Lacks = lacks
+	}
 	for _, s := range f.drives(Missing) {
 		p.Drives = append(p.Drives, f.name(s))
 	}
+	counts := [...]*int{state.Untouched: &p.Untouched, state.Fewer: &p.Fewer, state.Unflushed: &p.Unflushed, state.Older: &p.Older, state.Empty: &p.Empty}
 	for _, g := range f.count() {
 		unreadable[g.ID] = g.led.Unreadable+g.led.Unmovable > 0
-	}
-	counts := [...]*int{state.Untouched: &p.Untouched, state.Fewer: &p.Fewer, state.Unflushed: &p.Unflushed, state.Older: &p.Older, state.Empty: &p.Empty}
-	for _, g := range m.Groups {
 		complete := true
 		for _, b := range g.InSync {
 			if !m.InService(b) {
@@ -112,10 +134,12 @@ func planGroups(f Facts) (ForcePlan, map[state.GroupID]fate) {
 		}
 		if g.Lost() {
 			noteNode(&p.Failed, g.Primary.Node)
+		} else if g.standing() == lost && m.AtLevel(5) { // its primary has not said so, or cannot
+			noteNode(&p.Failed, g.lacking[0])
 		} else if complete {
 			continue
 		}
-		what, set, left := m.Fate(g, leased)
+		what, set, left := fateOf(g.Group)
 		fates[g.ID], p.Groups = fate{Fate: what, left: left}, append(p.Groups, state.GroupTerm{Group: g.ID, Term: g.Term})
 		if *counts[what]++; what != state.Older && what != state.Empty {
 			continue
@@ -198,7 +222,7 @@ func (p *ForcePlan) Warning(m *state.Map) string {
 	}
 	groups(p.Empty, "No node in service is known to have a copy of %d groups. They will continue EMPTY, or with whatever is found: writes to them ARE LOST PERMANENTLY.")
 	groups(len(p.Shards), "%d groups have too few shards left: encoded blocks that cannot be decoded ARE LOST PERMANENTLY, and reads of them fail until they are overwritten.")
-	groups(p.Untouched, "%d groups will keep waiting: none of their nodes is in service. Drain these nodes to assign the groups to others.")
+	groups(p.Untouched, "%d groups will keep waiting: none of their nodes is in service with a drive that works. Drain these nodes to assign the groups to others.")
 	if len(p.Losses) > 0 {
 		text = append(text, "\n"+p.Affected()+"\n")
 	}

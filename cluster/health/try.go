@@ -274,7 +274,7 @@ func (t *trial) removeDrive(s Subject) error {
 
 func (t *trial) force() error {
 	p, _ := planGroups(t.Facts)
-	if err := t.command(state.Command{Force: &state.Force{Groups: p.Groups, Shards: p.Shards, Leased: inService(t.Map)}}); err != nil {
+	if err := t.command(state.Command{Force: &state.Force{Groups: p.Groups, Shards: p.Shards, Lacks: p.Lacks, Leased: inService(t.Map)}}); err != nil {
 		return err
 	}
 	forced := map[state.GroupID]bool{}

@@ -89,7 +89,7 @@ func (m *Manager) ForceRecovery(ctx context.Context, r ForceRequest) (ForcePlan,
 		err = Refuse(state.ErrStale, "", "the groups that wait have changed since the preview")
 	case len(p.Groups)+len(p.Shards) > 0:
 		if err = m.confirm("", "%s", p.Warning(now)); err == nil {
-			_, err = m.Do(ctx, state.Command{Force: &state.Force{Groups: p.Groups, Shards: p.Shards}})
+			_, err = m.Do(ctx, state.Command{Force: &state.Force{Groups: p.Groups, Shards: p.Shards, Lacks: p.Lacks}})
 		}
 		if err == nil {
 			m.adviseComparison(now, p.Losses)

@@ -177,6 +177,8 @@ type Self struct {
 	Shards []ShardGroup `json:"shards,omitempty"`
 	// groups for which it counts as in sync, but whose drive failed or is missing
 	Lacks []state.GroupID `json:"lacks,omitempty"`
+	// groups of which it should keep an older copy, but has none
+	LacksOld []state.GroupID `json:"lacksOld,omitempty"`
 	// its background jobs that cannot proceed
 	Stalls []health.Stall `json:"stalls,omitempty"`
 	// bytes that the trash holds in these groups

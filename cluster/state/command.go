@@ -384,4 +384,6 @@ type Force struct {
 	Leased []Member
 	// Shards are groups that give up the encoded blocks which cannot be decoded (Group.GaveUp).
 	Shards []GroupTerm `json:",omitempty" level:"3"`
+	// Lacks are copies with which no group is to continue, because their nodes do not have them.
+	Lacks []Lack `json:",omitempty" level:"5"`
 }

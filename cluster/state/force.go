@@ -16,21 +16,65 @@ const (
 	Empty                 // with what its targets have, which may be nothing
 )
 
+// Lack is a node's report of the copies that the map counts on, and that the node does not have:
+// their drive has failed, is missing or was removed.
+type Lack struct {
+	Node    NodeID
+	Groups  []GroupID `json:",omitempty"`
+	NoDrive bool      `json:",omitempty"` // no drive of it works, so it cannot take a copy either
+}
+
 // Fate says what force would make of a group now, and with which nodes the group would go on. If
 // that is an older copy, left is when it left the set. leased is who has a lease.
 func (m *Map) Fate(g *Group, leased []Member) (fate Fate, set []Member, left time.Time) {
+	return m.Fates(leased, nil)(g)
+}
+
+// Fates returns Fate for a cluster whose nodes lack some of their copies.
+func (m *Map) Fates(leased []Member, lacks []Lack) func(*Group) (fate Fate, set []Member, left time.Time) {
+	lacking, usable := lackingCopies(lacks), slices.Clone(leased)
+	for _, l := range lacks {
+		usable = slices.DeleteFunc(usable, func(b Member) bool { return l.NoDrive && b.Node == l.Node })
+	}
+	return func(g *Group) (Fate, []Member, time.Time) {
+		return m.fate(g, usable, func(b Member) bool { return !lacking[nodeGroup{b.Node, g.ID}] })
+	}
+}
+
+type nodeGroup struct {
+	node  NodeID
+	group GroupID
+}
+
+func lackingCopies(lacks []Lack) map[nodeGroup]bool {
+	set := map[nodeGroup]bool{}
+	for _, l := range lacks {
+		for _, id := range l.Groups {
+			set[nodeGroup{l.Node, id}] = true
+		}
+	}
+	return set
+}
+
+// fate is Fate where has says whether a node has the copy that the map names.
+func (m *Map) fate(g *Group, leased []Member, has func(Member) bool) (fate Fate, set []Member, left time.Time) {
 	if !g.Lost() {
-		if set = m.serving(g.InSync, leased); len(set) > 0 {
+		if set = m.serving(g.InSync, leased); slices.ContainsFunc(set, has) {
 			return Fewer, set, left
 		}
-		if set = m.returned(g, leased); len(set) > 0 {
+		if set = m.returned(g, leased); slices.ContainsFunc(set, has) {
 			return Unflushed, set, left
 		}
 	}
-	if set, left = m.newestOld(g, leased); len(set) > 0 {
+	if set, left = m.newestOld(g, slices.DeleteFunc(slices.Clone(leased), func(b Member) bool { return !has(b) })); len(set) > 0 {
 		return Older, set, left
 	}
 	if set = m.diverged(g, leased); len(set) > 0 {
+		return Empty, set, left
+	}
+	// A diverged copy is reported as lacking, but it is better than none: see diverged.
+	set, _ = m.newestOld(g, slices.DeleteFunc(slices.Clone(leased), func(b Member) bool { return !m.mayHaveDiverged(b.Node) }))
+	if len(set) > 0 {
 		return Empty, set, left
 	}
 	for _, id := range g.Target {
@@ -49,13 +93,18 @@ func (m *Map) Fate(g *Group, leased []Member) (fate Fate, set []Member, left tim
 
 // force has groups go on with whoever is in service.
 func (e *edit) force(c *Force) *Error {
-	done := 0
+	done, fateOf, lacking := 0, e.m.Fates(c.Leased, c.Lacks), lackingCopies(c.Lacks)
 	for _, t := range c.Groups {
 		i := e.m.groupAt(t.Group)
 		if i < 0 || e.m.Groups[i].Term != t.Term || e.m.Groups[i] != e.old.Groups[i] {
 			continue
 		}
-		if e.forceGroup(i, c.Leased) {
+		g := e.m.Groups[i]
+		fate, set, _ := fateOf(g)
+		// A primary that may still serve has to end first.
+		mayServe := !g.Lost() && e.m.Intact(g.Primary) && !lacking[nodeGroup{g.Primary.Node, g.ID}]
+		if fate != Untouched && (!mayServe || slices.Contains(set, g.Primary)) {
+			e.forceGroup(i, fate, set)
 			done++
 		}
 	}
@@ -73,12 +122,8 @@ func (e *edit) force(c *Force) *Error {
 	return nil
 }
 
-func (e *edit) forceGroup(i int, leased []Member) bool {
+func (e *edit) forceGroup(i int, fate Fate, set []Member) {
 	g := e.m.Groups[i]
-	fate, set, _ := e.m.Fate(g, leased)
-	if fate == Untouched || !g.Lost() && e.m.Intact(g.Primary) && !slices.Contains(set, g.Primary) {
-		return false // the primary may still serve: it has to end first
-	}
 	if fate == Fewer {
 		primary := g.Primary
 		g = e.group(i)
@@ -87,7 +132,7 @@ func (e *edit) forceGroup(i int, leased []Member) bool {
 			primary = e.choose(g, set)
 		}
 		e.setPrimary(g, primary)
-		return true
+		return
 	}
 	e.goOn(i, set, nil)
 	if fate != Unflushed { // an older copy may name stripes whose shards were deleted since
@@ -104,5 +149,4 @@ func (e *edit) forceGroup(i int, leased []Member) bool {
 		g.Forced, g.Granted = g.Term+1, g.Term+1 // a new term, also if nothing else changes
 		e.raised = append(e.raised, i)
 	}
-	return true
 }

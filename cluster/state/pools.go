@@ -26,8 +26,9 @@ func (m *Map) LivePools() []*Pool {
 }
 
 // UnusedPools are the pools that may be removed: no VDI is in them, not even one in the trash or
-// one that is being freed, no transfer involves them, and new VDIs go elsewhere. It needs the
-// complete map, not a view or a family.
+// one that is being freed, no transfer involves them, and new VDIs go elsewhere. From level 5 on, a
+// purged VDI does not count if a group of its pool cannot free it. It needs the complete map, not a
+// view or a family.
 func (m *Map) UnusedPools() []*Pool {
 	live := m.LivePools()
 	if len(live) < 2 {
@@ -35,7 +36,14 @@ func (m *Map) UnusedPools() []*Pool {
 	}
 	used := make([]bool, len(m.Pools))
 	used[m.DefaultPool] = true
+	stuck := make([]bool, len(m.Pools))
+	for _, p := range live {
+		stuck[p.ID] = m.AtLevel(5) && slices.ContainsFunc(m.PoolGroups(p.ID), func(g *Group) bool { return !m.Spares(g) || m.Undecodable(g) })
+	}
 	for _, v := range m.VDIs {
+		if stuck[v.Pool] && v.Dead() {
+			continue
+		}
 		used[v.Pool] = true
 	}
 	for _, t := range m.Transfers {
@@ -69,6 +77,11 @@ func (e *edit) removePool(c *RemovePool) *Error {
 	}
 	if !slices.Contains(m.UnusedPools(), p) {
 		return refuse(Busy, "pool %d is in use", c.Pool)
+	}
+	for _, v := range m.deadNewestFirst() { // nodes delete their data with the pool's groups
+		if v.Pool == p.ID {
+			e.forget(m.VDI(v.Vid))
+		}
 	}
 	removed := new(RemovedPool)
 	if groups := m.PoolGroups(p.ID); slices.ContainsFunc(groups, func(g *Group) bool { return g.Resumes > 0 }) {

@@ -97,10 +97,14 @@ func (m *Map) diverged(g *Group, leased []Member) []Member {
 	if !g.Lost() || g.RecoveredAt == g.Resumes || g.Forced == g.Granted {
 		return nil
 	}
-	return slices.DeleteFunc(m.serving(g.InSync, leased), func(b Member) bool {
-		return !m.Nodes[b.Node].Diverged && !slices.ContainsFunc(m.Rescues, func(r Rescue) bool {
-			return slices.ContainsFunc(r.Lost, func(l Member) bool { return l.Node == b.Node })
-		})
+	return slices.DeleteFunc(m.serving(g.InSync, leased), func(b Member) bool { return !m.mayHaveDiverged(b.Node) })
+}
+
+// mayHaveDiverged reports that a node has returned from an old image, or was lost in a rescue.
+func (m *Map) mayHaveDiverged(id NodeID) bool {
+	n := m.Node(id)
+	return n != nil && n.Diverged || slices.ContainsFunc(m.Rescues, func(r Rescue) bool {
+		return slices.ContainsFunc(r.Lost, func(l Member) bool { return l.Node == id })
 	})
 }
 
