@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"time"
 )
 
@@ -31,6 +32,10 @@ type Config struct {
 	// the export from lists, and answers requests for it (with fs.ErrPermission in the chain: "not
 	// allowed").
 	Authorize func(peer Peer, export string) error
+
+	// Admit, if set, is asked before a client opens an export. conn is the connection as it was
+	// accepted. An error refuses the client with "not allowed" and the error's text.
+	Admit func(conn net.Conn, peer Peer) error
 
 	// HandshakeTimeout is for all that a client has to send before transmission, TLS included.
 	// Default: 10 s.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"strings"
+	"syscall"
 	"time"
 	"unicode/utf8"
 
@@ -271,6 +272,11 @@ func (h *handshake) exportName(data []byte) (*Conn, error) {
 func (h *handshake) open(name string) (Device, ExportInfo, context.CancelFunc, error) {
 	if err := h.srv.deadBytes.refuse(name, h.srv.cfg.MaxBytes); err != nil {
 		return nil, ExportInfo{}, nil, err
+	}
+	if admit := h.srv.cfg.Admit; admit != nil {
+		if err := admit(h.raw, h.peer); err != nil {
+			return nil, ExportInfo{}, nil, &refusal{syscall.EBUSY, err.Error()}
+		}
 	}
 	if err := h.srv.reserve(h); err != nil {
 		return nil, ExportInfo{}, nil, err

@@ -53,6 +53,9 @@ type Config struct {
 	// cannot wait, and may exceed it by about 1 MiB for each I/O queue that has a turn.
 	MaxBytes int64
 
+	// Admit, if not nil, is asked when a host has proven its right to a subsystem. An error closes
+	// the connection, and the host tries again. It is not asked about the discovery service.
+	Admit func(conn net.Conn, subsystem, host string) error
 	// Observe, if not nil, is called for each request that a Device has answered. It must be quick.
 	Observe func(subsystem string, op block.Op, length uint64, took time.Duration, failed bool)
 	// Refused, if not nil, is called when a host is refused permanently: by Lookup, or because its

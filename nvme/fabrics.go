@@ -137,6 +137,12 @@ func (q *queue) welcome() {
 	if q.admitted {
 		return
 	}
+	if admit := q.srv.cfg.Admit; admit != nil && !q.c.discovery {
+		if err := admit(q.conn, q.c.subsystem, q.c.host); err != nil {
+			q.close(err)
+			return
+		}
+	}
 	if q.id != 0 && !q.c.join(q) {
 		q.close(errors.New("the controller has ended, or has this queue already"))
 		return

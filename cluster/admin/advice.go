@@ -2,8 +2,10 @@ package admin
 
 import (
 	"errors"
+	"net/http"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/connlimit"
 )
 
 // advice says what an HTTP caller can do about an error.
@@ -40,6 +42,9 @@ var advice = map[manage.Reason]string{
 
 // encodeError returns err as it is sent, and its HTTP status.
 func encodeError(err error) (*Error, int) {
+	if _, ok := errors.AsType[*connlimit.Refusal](err); ok {
+		return &Error{Code: "limit", Text: err.Error()}, http.StatusTooManyRequests
+	}
 	e, status := manage.Encode(err)
 	if e.Advice = advice[e.Reason]; errors.Is(err, manage.ErrUnconfirmed) {
 		e.Advice = "nothing was changed; repeat the request with ?force=1 to continue"

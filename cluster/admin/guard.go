@@ -57,6 +57,7 @@ func note(ctx context.Context, detail string) {
 // withIdentity lets a connection's requests find out who is at its other end.
 func (s *Server) withIdentity(ctx context.Context, nc net.Conn) context.Context {
 	ctx = context.WithValue(ctx, remoteKey{}, nc.RemoteAddr())
+	ctx = context.WithValue(ctx, callerKey{}, &caller{entry: s.connections.Find(nc)})
 	return context.WithValue(ctx, identityKey{}, sync.OnceValue(func() trust.Identity { return s.gate.Member.Identify(nc) }))
 }
 

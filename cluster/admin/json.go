@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/connlimit"
 )
 
 // answer runs a handler and writes what it returns.
@@ -64,6 +65,9 @@ func body(w http.ResponseWriter, r *http.Request, v any) error {
 			return nil
 		}
 		err = errors.New("it has text after the JSON object")
+	}
+	if _, ok := errors.AsType[*connlimit.Refusal](err); ok {
+		return err
 	}
 	why := strings.TrimPrefix(err.Error(), "json: ")
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" {

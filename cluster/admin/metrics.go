@@ -155,6 +155,9 @@ func metricsHandler(s *Server, also []Metrics, log *slog.Logger) http.Handler {
 	r.MustRegister(collector{s.node}, clusterCollector{s.node, s.monitor}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	r.MustRegister(vdiCollector{s.node, s.traffic}, trashCollector{s.node}, memberCollector{s.node}, checkups{s.doctor}, outlookCollector{s}, footprintCollector{s})
 	r.MustRegister(also...)
+	if s.connections != nil {
+		r.MustRegister(connectionCollector{s.connections})
+	}
 	r.MustRegister(securityCollector{s}, tenantCollector{s.node}, mirrorCollector{s})
 	return promhttp.HandlerFor(r, promhttp.HandlerOpts{ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn), EnableOpenMetrics: true})
 }

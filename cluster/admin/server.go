@@ -23,6 +23,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/connlimit"
 )
 
 // LocalNode is what the API needs of the node it speaks for.
@@ -86,6 +87,8 @@ type Server struct {
 	gate *access.Gate
 	dial func(addr string) *Client // to other nodes
 
+	connections *connlimit.Table
+
 	data      manage.DataMover
 	page      Page
 	overviews overviews
@@ -112,6 +115,8 @@ type Config struct {
 	Gate     *access.Gate     // checks rights; none, and everybody may do everything
 	Data     manage.DataMover // preallocates, copies and shrinks VDIs; none, and these fail
 	Features Features         // of the node; none
+
+	Connections *connlimit.Table // has the connections that Serve accepts; none, and no limits apply
 }
 
 // NewServer returns the API of node; Serve it. What also collects is part of /metrics: Latencies,
@@ -132,12 +137,13 @@ func New(node LocalNode, cfg Config) *Server {
 	if cfg.Network != nil {
 		s.dial = func(addr string) *Client { return NewClientOn(cfg.Network, addr) }
 	}
+	s.connections = cfg.Connections
 	s.monitor = monitor.New(node, s.can.forMonitor(monitor.Config{Log: log, Client: s.peer, Propose: s.agree}))
 	s.doctor = newDoctor(s)
 	s.sampling, s.cancel = context.WithCancel(context.Background())
 	s.metrics = metricsHandler(s, cfg.Metrics, log)
 	s.http = &http.Server{
-		Handler:           crashing(http.NewCrossOriginProtection().Handler(s.leadToHTTPS(s.mux()))),
+		Handler:           crashing(s.withinLimits(http.NewCrossOriginProtection().Handler(s.leadToHTTPS(s.mux())))),
 		ConnContext:       s.withIdentity,
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       2 * time.Minute,

@@ -18,6 +18,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/connlimit"
 )
 
 const (
@@ -53,6 +54,8 @@ type Config struct {
 	// a node of another cluster answered where we were to join. May be nil
 	Refused func(addr, cluster string)
 	Logger  *slog.Logger
+	// Connections limits the TCP connections to Port, which must then not be 0. May be nil
+	Connections *connlimit.Table
 }
 
 // Gossip is this node's part.
@@ -113,6 +116,11 @@ func Start(cfg Config) (*Gossip, error) {
 	mc.Delegate, mc.Events, mc.Alive, mc.Merge, mc.Conflict = delegate{g}, delegate{g}, delegate{g}, delegate{g}, delegate{g}
 	mc.Logger = log.New(logWriter{cfg.Logger}, "", 0)
 	mc.GossipInterval = 2 * beat.Base
+	if cfg.Connections != nil {
+		if mc.Transport, err = newLimitedTransport(mc, cfg.Connections); err != nil {
+			return nil, fmt.Errorf("gossip on %s port %d: %w", cfg.Host, cfg.Port, err)
+		}
+	}
 	<-beat.After(beat.Base) // memberlist's tickers keep the phase in which they start
 	ml, err := memberlist.Create(mc)
 	if err != nil {

@@ -42,6 +42,7 @@ const (
 	NodeSlow         Code = "node-slow"
 	NodeCrashing     Code = "node-crashing"
 	ClockWrong       Code = "clock-wrong"
+	ConnectionLimit  Code = "connection-limit"
 	Detour           Code = "detour"
 	PathDown         Code = "path-down"
 	Maintenance      Code = "maintenance"
@@ -161,6 +162,7 @@ var Kinds = []Kind{
 	{CredentialsExpire, Warning, "A token or a certificate is at its end."},
 	{MetadataRepaired, Warning, "A node's metadata was damaged, and is repaired."},
 	{SpaceLow, Warning, "Space needs attention."},
+	{ConnectionLimit, Warning, "A client has reached the limit on connections."},
 	{QuotaNear, Warning, "A tenant is near its quota."},
 	{QuorumAtRisk, Warning, "One more failure of a voter would pause all guests."},
 	{LossNotSurvived, Warning, "One failure could stop guests."},

@@ -97,6 +97,7 @@ type Report struct {
 	Expiries              []Expiry
 	Crashes               int            // within CrashWindow
 	ClockAhead            *time.Duration // of the clock of the node that asked; nil: it does not tell
+	Refusing              string         // why it has lately refused a client's connection
 	SlowDrives            []SlowDrive
 	DeadPaths             []DeadPath
 	MissingAddrs          []MissingAddr

@@ -52,6 +52,10 @@ func (v *View) findPeers() {
 		if r.NoRoom != nil {
 			find(LogFull, r.NoRoom.Text(), "free space in "+r.NoRoom.Path)
 		}
+		if r.Refusing != "" {
+			find(ConnectionLimit, p.Addr+" refuses a client: "+r.Refusing,
+				"stop that client if it leaks connections; otherwise raise that setting, and restart the node")
+		}
 		for _, d := range r.SlowDrives {
 			v.observe(Finding{Key: Key{DriveSlow, OfDrive(p.ID, d.Path)}, Text: d.Text(), Remedies: Advice(ForSlowDrive)})
 		}

@@ -271,6 +271,7 @@ var scenes = map[string]func(s *scene){
 	"node cloned":        func(s *scene) { s.nodes[1].Self.Clones = []string{"10.0.0.9:7000"} },
 	"node old":           func(s *scene) { s.nodes[1].Self.Level = 3 },
 	"node slow":          func(s *scene) { s.nodes[0].Self.SlowNodes = []string{addrC} },
+	"connection limit":   func(s *scene) { s.nodes[1].Self.Refusing = "too many connections: tenant acme has 318" },
 	"maintenance": func(s *scene) {
 		s.down(2)
 		s.m.Nodes[2].Maintenance = &state.Maintenance{Since: then, Until: then.Add(time.Hour)}

@@ -28,7 +28,7 @@ const (
 // Topic returns the topic of a code.
 func (c Code) Topic() Topic {
 	switch c {
-	case ClusterOpen, SecurityWeak:
+	case ClusterOpen, SecurityWeak, ConnectionLimit: // no client must be able to make the cluster unhealthy
 		return OnSecurity
 	case QuorumAtRisk, LossNotSurvived, MinCopiesLow, CodeLacksNodes, CodeNoSpare, CodeOneParity:
 		return OnRedundancy

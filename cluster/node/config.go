@@ -15,6 +15,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/lease"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/connlimit"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -53,6 +54,9 @@ type Config struct {
 
 	APICertificate func() *tls.Certificate // see trust.Config
 	OpenProtocol   bool                    // likewise
+
+	// Connections limits those to the node's port and to gossip; nil: there is no limit.
+	Connections *connlimit.Table
 
 	BacklogBytesMax int64 // see replica.Config
 	StripeBlocksMin int   // see erasure.Config

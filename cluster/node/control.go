@@ -27,18 +27,19 @@ const (
 type control struct {
 	n        *Node
 	gate     *access.Gate
-	requests chan struct{} // a token for each request that a goroutine answers
-	watchers chan struct{} // a token for each program that follows the map
-	encoded  encodedMap    // for watchers
+	requests *tokens    // one for each request that a goroutine answers
+	watchers *tokens    // one for each program that follows the map
+	encoded  encodedMap // for watchers
 }
 
+// Each user of a secure cluster has these limits for itself.
 const (
 	controlsMax = 256 // requests that goroutines answer
 	watchersMax = 1024
 )
 
 func newControl(n *Node) *control {
-	return &control{n: n, gate: newGate(n), requests: make(chan struct{}, controlsMax), watchers: make(chan struct{}, watchersMax)}
+	return &control{n: n, gate: newGate(n), requests: newTokens(controlsMax), watchers: newTokens(watchersMax)}
 }
 
 // Closed forgets a connection.
@@ -116,22 +117,26 @@ func reply(c *wire.Conn, h wire.Header, s wire.Status, meta []byte, b *wire.Batc
 
 // later answers from a goroutine. While controlsMax are at work, others are told to try again.
 func (k *control) later(c *wire.Conn, f *wire.Frame, b *wire.Batch, answer func(context.Context, wire.Header, []byte) (wire.Status, []byte)) {
-	select {
-	case k.requests <- struct{}{}:
-	default:
+	account, size := c.Account(), len(f.Meta)
+	if !account.Fits(size) || !k.requests.take(account) {
 		reply(c, f.Header, wire.StatusBusy, nil, b)
 		return
 	}
+	account.Add(size)
+	done := func() {
+		account.Add(-size)
+		k.requests.give(account)
+	}
 	h, meta := f.Header, append([]byte(nil), f.Meta...)
 	started := k.n.life.spawn(func() {
-		defer func() { <-k.requests }()
+		defer done()
 		ctx, cancel := context.WithTimeout(k.n.life.ctx, controlTimeout)
 		defer cancel()
 		s, m := answer(ctx, h, meta)
 		reply(c, h, s, m, nil)
 	})
 	if !started {
-		<-k.requests
+		done()
 	}
 }
 
@@ -277,17 +282,15 @@ func (k *control) reportClosed(r replica.ClosedReport) {
 	if addr == "" || uuid == k.n.UUID() {
 		return
 	}
-	select {
-	case k.requests <- struct{}{}:
-	default:
+	if !k.requests.take(nil) {
 		return
 	}
 	if !k.n.life.spawn(func() {
-		defer func() { <-k.requests }()
+		defer k.requests.give(nil)
 		ctx, cancel := context.WithTimeout(k.n.life.ctx, joinTimeout)
 		defer cancel()
 		k.n.port.peers.Do(ctx, addr, wire.Header{Kind: wire.KindClosed}, w.Append(nil))
 	}) {
-		<-k.requests
+		k.requests.give(nil)
 	}
 }

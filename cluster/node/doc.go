@@ -63,8 +63,8 @@
 //	accept     frame connections             live      admission, registration, incarnations
 //	mux        the port                      renew     asks for the lease
 //	follow     hands the map to the engine   guardian  keeps the guardian informed (if there is one)
-//	watch      one for each follower of the map (at most watchersMax)
-//	control    one for each request that has to wait (at most controlsMax)
+//	watch      one for each follower of the map (at most watchersMax for each user)
+//	control    one for each request that has to wait (at most controlsMax for each user)
 //	moveGroups moves groups between the node's disks (moves.go)
 //	watchDrives sees disks fail and return; one examination for each that is away (quarantine.go)
 //	rescuer.run takes the node through a rescue, and notices one that left it out (rescue.go)

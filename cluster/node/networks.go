@@ -70,7 +70,7 @@ func (w *networks) listen() (complete bool) {
 		}
 		addr, l, err := listenAsPeer(&w.n.cfg, subnet)
 		if l != nil {
-			w.n.port.mux.Add(l)
+			w.n.port.mux.Add(w.n.cfg.Connections.Listen(l))
 		}
 		if err == nil {
 			w.n.log.Info("listening for other nodes", "address", addr)

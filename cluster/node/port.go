@@ -31,10 +31,10 @@ func openPort(cfg *Config, member *trust.Member, others func(addr string) []stri
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", cfg.Listen, err)
 	}
-	p := &port{mux: wire.NewMux(l), net: wire.NewDetour(member, others), conns: map[*wire.Conn]struct{}{}}
+	p := &port{mux: wire.NewMux(cfg.Connections.Listen(l)), net: wire.NewDetour(member, others), conns: map[*wire.Conn]struct{}{}}
 	p.mux.Gate = member
-	p.frames, p.raft = p.mux.Listen(wire.PrefaceFrames), p.mux.Listen(wire.PrefaceRaft)
-	p.through, p.http = p.mux.Listen(wire.PrefaceThrough), p.mux.Listen("")
+	p.frames, p.raft = p.mux.Listen(wire.PrefaceFrames), nodesListener{p.mux.Listen(wire.PrefaceRaft), cfg.Connections}
+	p.through, p.http = nodesListener{p.mux.Listen(wire.PrefaceThrough), cfg.Connections}, p.mux.Listen("")
 	p.sheepdog = p.mux.Listen(wire.Sheepdog)
 	p.peers = wire.NewCallers(p.net)
 	return p, nil

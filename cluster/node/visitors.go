@@ -14,6 +14,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/connlimit"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
@@ -37,19 +38,32 @@ func newGate(n *Node) *access.Gate {
 // connect gives an accepted connection its handler. In a secure cluster the gate stands in front of
 // it, unless a node calls. Package trust closes plain connections once TLS is required.
 func (k *control) connect(nc net.Conn) *wire.Conn {
-	mode := k.gate.Security()
+	mode, entry := k.gate.Security(), k.n.cfg.Connections.Find(nc)
 	if mode == state.SecurityOff {
-		return wire.NewConn(nc, k)
+		return k.connectUnverified(nc, entry)
 	}
 	who := k.n.Trust().Identify(nc)
-	if who.Kind == trust.Node || !who.TLS && mode < state.RequireTLS {
+	switch {
+	case who.Kind == trust.Node:
+		entry.Exempt()
 		return wire.NewConn(nc, k)
+	case !who.TLS && mode < state.RequireTLS:
+		return k.connectUnverified(nc, entry)
 	}
-	if who.Cert == nil || who.Kind == trust.Refused {
+	v := &visitor{control: k, caller: &access.Caller{Identity: who, From: nc.RemoteAddr().String(), Via: "wire"}, entry: entry}
+	stranger := who.Cert == nil || who.Kind == trust.Refused
+	if !stranger {
+		user, _ := k.gate.CountAs(v.caller)
+		v.refusal = entry.Admit(connlimit.Frames, user)
+		entry.IdleAfter(framesIdle)
+	}
+	if stranger || v.refusal != nil {
 		nc.SetReadDeadline(time.Now().Add(strangerTimeMax))
 		nc = limitedConn{nc, io.LimitReader(nc, strangerBytesMax)}
 	}
-	return wire.NewConn(nc, &visitor{k, &access.Caller{Identity: who, From: nc.RemoteAddr().String(), Via: "wire"}})
+	c := wire.NewConn(nc, v)
+	c.ChargeTo(entry.Account())
+	return c
 }
 
 type limitedConn struct {
@@ -62,11 +76,18 @@ func (c limitedConn) Read(b []byte) (int, error) { return c.in.Read(b) }
 // visitor handles the frames of a program that is no node.
 type visitor struct {
 	*control
-	caller *access.Caller
+	caller  *access.Caller
+	entry   *connlimit.Entry
+	refusal error // its user has too many connections
 }
 
 // Frame passes on what the gate allows.
 func (v *visitor) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
+	if v.refusal != nil {
+		reply(c, f.Header, wire.StatusBusy, []byte(v.refusal.Error()), b)
+		return
+	}
+	v.entry.IdleAfter(framesIdle)
 	leased := v.n.Leased()
 	// A node that has just returned may not have heard of the authority that signed a client's
 	// certificate. A refusal would reach the guest.

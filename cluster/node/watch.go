@@ -49,21 +49,19 @@ func (k *control) startWatch(c *wire.Conn, f *wire.Frame, b *wire.Batch, watch f
 		reply(c, f.Header, wire.StatusInvalid, []byte(err.Error()), b)
 		return
 	}
-	select {
-	case k.watchers <- struct{}{}:
-	default:
-		reply(c, f.Header, wire.StatusBusy, fmt.Appendf(nil, "%d clients already watch the cluster map through this node", watchersMax), b)
+	if !k.watchers.take(c.Account()) {
+		reply(c, f.Header, wire.StatusBusy, fmt.Appendf(nil, "%d clients already watch the cluster map through this node, which is the limit for one user", watchersMax), b)
 		return
 	}
 	h := f.Header
 	if !k.n.life.spawn(func() {
-		defer func() { <-k.watchers }()
+		defer k.watchers.give(c.Account())
 		defer k.n.levels.watching(c, level)()
 		if err := watch(c, from, level); err != nil {
 			reply(c, h, wire.StatusInvalid, []byte(err.Error()), nil)
 		}
 	}) {
-		<-k.watchers
+		k.watchers.give(c.Account())
 	}
 }
 

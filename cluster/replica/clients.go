@@ -96,7 +96,11 @@ type connRequest struct {
 	buf    *wire.Buf // Data's or Dst's
 	crcs   []byte    // IO.CRCs of ours
 	meta   []byte
+	cost   int // bytes that are charged to the connection's account
 }
+
+// requestBytes is what a request takes besides its data.
+const requestBytes = 1 << 10
 
 var connRequests = sync.Pool{New: func() any { return new(connRequest) }}
 
@@ -143,7 +147,11 @@ func (e *Engine) forward(c *wire.Conn, f *wire.Frame, sg *state.Group, b *wire.B
 		return
 	}
 	h := wire.Header{Kind: wire.KindRelay, Flags: f.Flags | relayedOnce, Group: f.Group, Term: f.Term}
-	id := f.ID
+	id, cost := f.ID, requestBytes+len(f.Data)
+	if c.Account().Take(cost) != nil {
+		e.answer(c, f, wire.StatusBusy, (&wire.Moved{}).Append(nil), b)
+		return
+	}
 	buf := f.Keep()
 	ok := e.peer(sg.Primary.Node).call(&h, f.Meta, buf.B, buf, replicaSilenceMax, func(a *wire.Frame, b *wire.Batch) {
 		back := wire.Header{Kind: wire.KindRelay | wire.KindAnswer, ID: id, Group: h.Group, Status: wire.StatusBehind}
@@ -151,11 +159,13 @@ func (e *Engine) forward(c *wire.Conn, f *wire.Frame, sg *state.Group, b *wire.B
 		if a != nil {
 			back.Status, back.Term, meta, data = a.Status, a.Term, a.Meta, a.Data
 		}
+		c.Account().Add(-cost)
 		c.Send(&back, meta, data, nil)
 		b.Flush(c)
 	}, b)
 	buf.Release()
 	if !ok {
+		c.Account().Add(-cost)
 		e.answer(c, f, wire.StatusBehind, (&wire.Moved{}).Append(nil), b)
 	}
 }
@@ -179,6 +189,16 @@ func (e *Engine) serve(c *wire.Conn, f *wire.Frame, kind wire.Kind, meta []byte,
 	}
 	r.crcs = append(crcs, r.IO.CRCs...)
 	r.IO.CRCs = r.crcs
+	cost := requestBytes + len(f.Data)
+	if kind == wire.KindRead {
+		cost += int(min(r.IO.Len, objstore.ObjectSize))
+	}
+	if c.Account().Take(cost) != nil {
+		r.Status = wire.StatusBusy
+		b.Complete(&r.Request)
+		return
+	}
+	r.cost = cost
 	switch kind {
 	case wire.KindWrite:
 		r.buf = f.Keep()
@@ -240,6 +260,7 @@ func (cr *connRequest) Answered(r *wire.Request, b *wire.Batch) {
 	if cr.buf != nil {
 		owner = cr.buf
 	}
+	cr.conn.Account().Add(-cr.cost)
 	cr.conn.Send(&h, meta, data, owner)
 	b.Flush(cr.conn)
 	if cr.buf != nil {

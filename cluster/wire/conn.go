@@ -8,6 +8,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/internal/connlimit"
 )
 
 const (
@@ -42,9 +44,13 @@ type Conn struct {
 	h    Handler
 	User any // the handler's own; set before Start
 
+	account *connlimit.Account // see account.go
+
 	mu      sync.Mutex // guards what follows
 	segs    []segment  // queued, oldest first
 	queued  int        // bytes in segs
+	inWrite int        // bytes that the active writer began with
+	charged int        // to the account, for both
 	writing bool       // a goroutine writes; it also takes what is queued meanwhile
 	idle    sync.Cond  // told when nobody writes any more
 	closed  bool
@@ -101,6 +107,7 @@ func (c *Conn) Close(err error) {
 		if !c.writing {
 			c.dropQueued()
 		}
+		c.chargeOutput()
 	}
 	c.mu.Unlock()
 }
@@ -160,6 +167,7 @@ func (c *Conn) Send(h *Header, meta, data []byte, owner Holder) {
 		c.segs = append(c.segs, segment{b: data, owner: owner})
 		c.queued += len(data)
 	}
+	c.chargeOutput()
 }
 
 // tail returns a segment of our own with room for n bytes.
@@ -187,7 +195,7 @@ func (c *Conn) Flush() {
 	for !c.writing && !c.closed && len(c.segs) > 0 {
 		c.writing = true
 		c.out.swap(&c.segs)
-		c.queued = 0
+		c.inWrite, c.queued = c.queued, 0
 		t, secure := c.nc.(*TLSConn)
 		if c.raw == nil && !secure {
 			c.wake <- struct{}{}
@@ -210,6 +218,7 @@ func (c *Conn) Flush() {
 		default:
 			c.writing = false
 			c.idle.Broadcast()
+			c.chargeOutput()
 		}
 	}
 }
@@ -268,11 +277,13 @@ func (c *Conn) writeLoop() {
 				if c.closed {
 					c.dropQueued()
 				}
+				c.chargeOutput()
 				c.mu.Unlock()
 				break
 			}
 			c.out.swap(&c.segs)
-			c.queued = 0
+			c.inWrite, c.queued = c.queued, 0
+			c.chargeOutput()
 			c.mu.Unlock()
 		}
 	}
@@ -288,8 +299,22 @@ func (c *Conn) readLoop() {
 	var f Frame // one for all frames: handlers keep nothing of it
 	var err error
 	var slow arrival
-	batched := 0
+	batched, arriving := 0, 0 // the second is charged to the account
+	defer func() { c.account.Add(-arriving) }()
+	if c.account != nil {
+		r.reserve = func(n int) error {
+			err := c.awaitRoom(n, &b)
+			if err == nil {
+				arriving = n
+			}
+			return err
+		}
+	}
 	for err == nil {
+		if !c.account.Fits(0) {
+			b.End()
+			c.Written() // a client that takes no answers gets no more
+		}
 		if err = r.fill(); err != nil {
 			break
 		}
@@ -298,7 +323,8 @@ func (c *Conn) readLoop() {
 			if f, ok, err = r.next(); err != nil || !ok {
 				break
 			}
-			slow = arrival{}
+			c.account.Add(-arriving)
+			slow, arriving = arrival{}, 0
 			batched += len(f.Data)
 			c.h.Frame(c, &f, &b)
 			if f.buf != nil {

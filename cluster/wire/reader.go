@@ -20,6 +20,8 @@ type reader struct {
 	hi  int
 	max int // the buffer grows to this
 
+	reserve func(n int) error // is asked before a large frame gets its memory; may be nil
+
 	full bool // the last read left no room
 
 	large   Frame  // whose data is being read in place; its buf is nil if there is none
@@ -104,6 +106,11 @@ func (r *reader) next() (f Frame, ok bool, err error) {
 
 // beginLarge moves the beginning of a frame into memory of its own.
 func (r *reader) beginLarge(meta, data int) (err error) {
+	if r.reserve != nil {
+		if err := r.reserve(meta + data); err != nil {
+			return err
+		}
+	}
 	f, head := &r.large, r.buf[r.lo:][:headBytes]
 	r.lo += headBytes
 	if f.Meta, err = r.gather(meta); err != nil {

@@ -111,14 +111,14 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 	}
 	local := &localNode{n.Node, n}
 	n.admin = admin.New(local, admin.Config{Features: local.features(), Network: n.AdminNet(), Logger: log, Traffic: &n.gateway.traffic, Page: page.Serve, Gate: n.Gate(),
-		Data:    &image.Mover{Connect: n.gateway.connect},
+		Data: &image.Mover{Connect: n.gateway.connect}, Connections: o.Node.Connections,
 		Metrics: append(append(n.nbd.metrics(), n.gateway.portalMetrics()...), requests.all(), admin.Limits(n.Map, n.gateway.limited))})
 	n.serve(func() error { return n.admin.Serve(n.HTTP()) })
 	for _, l := range listeners {
-		n.serve(func() error { return n.nbd.behind(l).Serve(l) })
+		n.serve(func() error { return n.nbd.behind(l).Serve(o.Node.Connections.Listen(l)) })
 	}
 	if n.gateway.portal != nil {
-		n.serve(func() error { return n.gateway.portal.Serve(port.listener) })
+		n.serve(func() error { return n.gateway.portal.Serve(o.Node.Connections.Listen(port.listener)) })
 	}
 	n.sheepdog = n.serveSheepdog()
 	settle, cancel := context.WithCancel(context.Background())

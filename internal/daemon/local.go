@@ -85,6 +85,7 @@ func (l *localNode) Self() admin.Self {
 	if slices.ContainsFunc(s.Disks, func(d admin.Disk) bool { return d.Fault != "" }) {
 		s.Lacks = node.Engine().Lacks()
 	}
+	s.Refusing = l.n.options.Node.Connections.Refusing()
 	s.LacksOld = node.Engine().LacksOld()
 	s.Deleted = uint64(stats.CollectBytes.Load())
 	s.Trash = admin.TrashBytes(node.Map(), l.Usage)

@@ -21,6 +21,6 @@ func (o *Options) divideMemory() {
 	o.Node.Store.Memory = objstore.NewMemory(budget / 4)
 	o.Node.BacklogBytesMax = cmp.Or(o.Node.BacklogBytesMax, budget/32)
 	o.NBDBytesMax = cmp.Or(o.NBDBytesMax, max(budget/4, nbdBytesMin))
-	o.nvmeBytesMax = budget / 8
+	o.nvmeBytesMax, o.sheepdogBytesMax = budget/8, budget/16
 	o.RetainBytesMax = cmp.Or(o.RetainBytesMax, min(budget/32, retainBytesMax)) // up to thrice is held
 }

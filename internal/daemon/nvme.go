@@ -71,7 +71,8 @@ func (p nvmePort) close() {
 func (g *gateway) newPortal() *portal.Portal {
 	gate := g.node.Gate()
 	return portal.New(portal.Config{Node: nodeMaps{g.node}, Keys: g.options.Keys, HostKeys: g.node.Trust().HostKeys, Traffic: &g.traffic,
-		Target: nvme.Config{Logger: g.log, Firmware: fmt.Sprintf("%.8s", version.String()), MaxBytes: g.options.nvmeBytesMax},
+		Target: nvme.Config{Logger: g.log, Firmware: fmt.Sprintf("%.8s", version.String()), MaxBytes: g.options.nvmeBytesMax,
+			Admit: g.admitNVMe, MaxConns: 2 * g.options.Node.Connections.Max()},
 		Record: func(e audit.Entry) {
 			if gate.Security() != state.SecurityOff {
 				gate.Audit.Record(e)

@@ -48,6 +48,8 @@ type Options struct {
 
 	nbd          string // Node.NBD with an address in place of a name
 	nvmeBytesMax int64  // what NVMe requests under way may hold; 0: the default
+
+	sheepdogBytesMax int64 // likewise, for the original protocol
 }
 
 func (o Options) complete(log *slog.Logger) *Options {
@@ -56,6 +58,7 @@ func (o Options) complete(log *slog.Logger) *Options {
 		o.Security = new(certs.Security)
 	}
 	o.divideMemory()
+	o.limitConnections()
 	return &o
 }
 
@@ -104,5 +107,8 @@ func (o *Options) network() wire.Network {
 
 // nbdConfig is what package nbd is told.
 func (o *Options) nbdConfig(log *slog.Logger, requests requestCounters, g *gateway) nbd.Config {
-	return nbd.Config{Logger: log, Observe: requests.observe, ObserveExport: g.observe, QuietDrain: true, MaxBytes: o.NBDBytesMax}
+	// The server's own limits know no users, so they must stay above the table's.
+	most := o.Node.Connections.Max()
+	return nbd.Config{Logger: log, Observe: requests.observe, ObserveExport: g.observe, QuietDrain: true, MaxBytes: o.NBDBytesMax,
+		Admit: g.admitNBD, MaxSessions: 2 * most, MaxHalfOpen: 2 * most}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/connlimit"
 	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 	"github.com/sheepdog-go/sheepdog/vdi/sheepdog/server"
@@ -40,7 +41,7 @@ func (n *Node) serveSheepdog() *server.Server {
 	}
 	s := server.New(server.Config{
 		Propose: n.Propose, Latest: n.Latest, Formatted: func() bool { return n.Cluster() != "" }, Admit: n.admitSheepdog,
-		FS: fsys, LockFile: filepath.Join(o.Node.Dirs[0], sheepdogLocks), Logger: n.log,
+		FS: fsys, LockFile: filepath.Join(o.Node.Dirs[0], sheepdogLocks), Logger: n.log, BytesMax: o.sheepdogBytesMax,
 	})
 	s.Serve(n.Sheepdog())
 	if o.Sheepdog == ReachNone || o.Node.Store.FS != nil { // a simulated disk holds no socket
@@ -51,7 +52,7 @@ func (n *Node) serveSheepdog() *server.Server {
 		n.log.Info("the Sheepdog protocol has no unix socket", "err", err)
 		return s
 	}
-	s.Serve(l)
+	s.Serve(o.Node.Connections.Listen(l))
 	return s
 }
 
@@ -65,6 +66,11 @@ func (n *Node) admitSheepdog(nc net.Conn) error {
 	allowed := nc.LocalAddr().Network() == "unix" || caller.Admitted != "" && n.options.Sheepdog == ReachAll
 	if gate.Security() == state.RequireTLS && !allowed {
 		err = &access.Denial{Why: "this cluster is secure, and the original protocol has no authentication: use the node's unix socket"}
+	}
+	if err == nil {
+		if err := n.options.Node.Connections.Find(nc).Admit(connlimit.Sheepdog, connlimit.User{}); err != nil {
+			return err
+		}
 	}
 	gate.Record(caller, audit.Entry{Kind: audit.Opened, Action: "connect"}, err)
 	return err

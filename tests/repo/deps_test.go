@@ -14,7 +14,7 @@ import (
 const module = "github.com/sheepdog-go/sheepdog/"
 
 // helpers may be imported by every package but those of the cluster map, which are pure.
-var helpers = []string{"internal/durable", "internal/logsink", "internal/pki", "internal/units", "internal/wait"}
+var helpers = []string{"internal/connlimit", "internal/durable", "internal/logsink", "internal/pki", "internal/units", "internal/wait"}
 
 // floors says which packages of ours a package may import; a name stands for what is below it too.
 // Imports point down only: nbd knows nothing of clusters, cluster nothing of VDIs, objstore of
@@ -75,6 +75,7 @@ var floors = []struct {
 
 	{"vdi", []string{"vdi", "block", "nbd", "nvme", "cluster", "objstore"}},
 	{"internal/durable", []string{"objstore/vfs"}},
+	{"internal/connlimit", nil},
 	{"internal/logsink", nil},
 	{"internal/pki", nil},
 	{"internal/units", nil},

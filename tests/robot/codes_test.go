@@ -34,6 +34,8 @@ var elsewhere = map[health.Code]string{
 	health.NotQuiesced: "tests/world TestHooksThatFail",
 	// Its cluster is open, so it has no tenants.
 	health.QuotaNear: "tests/world TestATenantNearItsQuotaIsAFinding",
+	// Simulated connections are not limited.
+	health.ConnectionLimit: rare,
 	// It has no NVMe hosts.
 	health.NVMeUnserved:   "tests/world TestNV8HostsWithoutACommonPortal",
 	health.NVMePathLost:   "tests/world TestNV8HostsWithoutACommonPortal",

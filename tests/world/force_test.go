@@ -25,7 +25,8 @@ const (
 	driveFails   loss = iota // every call fails from now on
 	driveMissing             // the node restarts without it
 	driveRemoved             // it fails, and the operator removes it if the node allows that
-	nodeAway                 // the node misses some writes, and returns when the others have lost their drives
+	allDrivesFail
+	nodeAway // the node misses some writes, and returns when the others have lost their drives
 	nodeDies
 	losses
 )
@@ -40,7 +41,7 @@ func TestForceKeepsItsPromise(t *testing.T) {
 	}
 	scenarios := map[string]scenario{
 		"drives fail at once":          {3, true, []loss{driveFails, driveFails, driveFails}},
-		"drives are missing in turn":   {3, false, []loss{driveMissing, driveMissing, driveMissing}},
+		"drives are missing":           {3, true, []loss{driveMissing, driveMissing, driveMissing}},
 		"an older copy is left":        {4, true, []loss{nodeAway, driveFails, driveFails, driveMissing}},
 		"an older copy's drive is out": {3, true, []loss{driveRemoved, driveFails, nodeDies}},
 	}
@@ -49,8 +50,8 @@ func TestForceKeepsItsPromise(t *testing.T) {
 		s := scenario{nodes: 3 + r.IntN(3), atOnce: r.IntN(2) == 0}
 		for range s.nodes {
 			l := loss(r.IntN(int(losses)))
-			for l >= nodeAway && slices.ContainsFunc(s.losses, func(l loss) bool { return l >= nodeAway }) { // the quorum stays
-				l = loss(r.IntN(int(nodeAway)))
+			for l >= allDrivesFail && slices.ContainsFunc(s.losses, func(l loss) bool { return l >= allDrivesFail }) { // the quorum stays
+				l = loss(r.IntN(int(allDrivesFail)))
 			}
 			s.losses = append(s.losses, l)
 		}
@@ -71,7 +72,7 @@ func TestForceKeepsItsPromise(t *testing.T) {
 					t.Fatal(err)
 				}
 				w.loseDrives(s.losses, s.atOnce)
-				asked := w.Machine(slices.IndexFunc(s.losses, func(l loss) bool { return l != nodeDies }))
+				asked := w.Machine(slices.IndexFunc(s.losses, func(l loss) bool { return l < allDrivesFail }))
 				w.forceAndCompare(asked)
 			})
 		})
@@ -92,9 +93,9 @@ func (w *World) loseDrives(list []loss, atOnce bool) {
 	}
 	for i, l := range list {
 		switch m := w.Machine(i); l {
-		case driveFails, driveRemoved:
+		case driveFails, driveRemoved, allDrivesFail:
 			m.Disturb(func(_, name string) error {
-				if strings.HasPrefix(name, m.Dirs()[1]) {
+				if l == allDrivesFail || strings.HasPrefix(name, m.Dirs()[1]) {
 					return syscall.EIO
 				}
 				return nil
@@ -110,7 +111,9 @@ func (w *World) loseDrives(list []loss, atOnce bool) {
 			w.Pass(3 * time.Second)
 		}
 	}
-	w.Pass(20 * time.Second)
+	w.Pass(5 * time.Second)
+	writer.Kill()
+	w.Pass(5 * time.Second)
 	for i, l := range list {
 		switch m := w.Machine(i); l {
 		case driveRemoved:
@@ -119,8 +122,7 @@ func (w *World) loseDrives(list []loss, atOnce bool) {
 			m.Start()
 		}
 	}
-	w.Pass(2 * time.Minute)
-	writer.Kill()
+	w.Pass(15 * time.Second)
 	w.Propose(&state.Command{Set: &state.Set{Key: "recovery-speed", Value: "default"}})
 }
 
@@ -146,9 +148,21 @@ func (w *World) forceAndCompare(asked *Machine) {
 	if i := slices.IndexFunc(plan.Losses, func(l manage.Loss) bool { return l.VDI == "vm" }); i >= 0 {
 		promised = plan.Losses[i]
 	}
-	w.Pass(time.Minute)
+	w.Pass(10 * time.Second)
+	for _, forced := range plan.Groups {
+		g, copies, serves := w.Map().Group(forced.Group), 0, false
+		for _, m := range w.Machines() {
+			if n := m.Node(); n != nil && slices.Contains(g.InSync, n.Self()) {
+				if c, ok := n.Engine().Copy(g.ID, false); ok {
+					copies, serves = copies+1, serves || c.Serves
+				}
+			}
+		}
+		if !serves || copies < w.Map().Pool(g.ID.Pool()).MinCopies {
+			t.Errorf("after the force, a group serves: %v, with %d copies: %+v", serves, copies, g)
+		}
+	}
 	if again, err := c.PreviewForce(w.Ctx, struct{}{}); err != nil || len(again.Groups) > 0 || !w.Served() {
-		w.Dump()
 		t.Fatalf("after the force, all groups serve: %v; a second one is offered for %d (%v)", w.Served(), len(again.Groups), err)
 	}
 	vm := w.Program("reader").Disk("vm")
@@ -170,6 +184,8 @@ func (w *World) forceAndCompare(asked *Machine) {
 	if gone > promised.Gone || older+gone > promised.Older+promised.Gone {
 		t.Error("more is lost than the preview said")
 	}
+	// Groups that needed no force may have too few copies, and no node for another.
+	w.Propose(&state.Command{Set: &state.Set{Key: "min-copies", Value: "1"}})
 	vm.fill("third")
 	vm.filled("third", "after the force")
 }

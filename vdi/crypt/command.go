@@ -27,7 +27,7 @@ func run(ctx context.Context, command, disk, fingerprint string) (*Key, error) {
 	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", command)
 	cmd.Env = append(os.Environ(), "SHEEP_VDI="+disk, "SHEEP_KEY_FINGERPRINT="+fingerprint)
 	cmd.Stdout, cmd.Stderr = &out, log.Writer() // standard error, or the log of a service
-	cmd.WaitDelay = 5 * time.Second // for children that keep its output open
+	cmd.WaitDelay = 5 * time.Second             // for children that keep its output open
 	if err := cmd.Run(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
 		// The shell's codes for a program that it cannot start.
 		if code := cmd.ProcessState.ExitCode(); code == 126 || code == 127 {

@@ -14,12 +14,13 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/internal/connlimit"
 	"github.com/sheepdog-go/sheepdog/vdi/sheepdog"
 )
 
 const (
 	// Bounds on the requests under way. Beyond them a connection is not read.
-	bytesMax     = 256 << 20 // of all connections
+	bytesMax     = 256 << 20 // of all connections, unless Config.BytesMax is less
 	connBytesMax = 16 << 20
 	requestsMax  = 64 // of one connection
 	// Each connection may have one request of spareBytes that does not count for bytesMax.
@@ -67,10 +68,8 @@ func (s *Server) serve(nc net.Conn) {
 	}
 	c.ctx, c.hangUp = context.WithCancel(s.ctx)
 	context.AfterFunc(c.ctx, func() { nc.Close() })
-	defer s.conns.Add(-1)
-	if s.conns.Add(1) > connsMax {
-		c.complain(fmt.Errorf("more than %d connections", connsMax))
-		c.hangUp()
+	if _, ok := errors.AsType[*connlimit.Refusal](c.denied); ok {
+		c.hangUp() // a client connects again, but it would pass a refusal on to its guest
 	}
 	if c.denied != nil {
 		defer time.AfterFunc(stallMin, c.hangUp).Stop() // time enough to hear the refusal

@@ -27,7 +27,7 @@
 // # Goroutines
 //
 //	tend     1 from Start to Close: it puts idle locks to sleep and closes idle handles
-//	serve    1 for each connection, at most connsMax
+//	serve    1 for each connection; Config.Admit limits them
 //	answer   1 for each request, at most requestsMax for each connection
 //	closing  1 for each lock or handle whose disk is being closed
 package server

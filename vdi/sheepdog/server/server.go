@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -21,13 +22,12 @@ import (
 )
 
 const (
-	connsMax     = 4096 // tgt has 17 for each disk
 	tendInterval = 250 * time.Millisecond
 	retryPause   = 100 * time.Millisecond
 	askTimeout   = 5 * time.Second // of one question to the leader
 )
 
-// Config is what a Server stands on. All fields are needed.
+// Config is what a Server stands on. All fields but BytesMax are needed.
 type Config struct {
 	// Propose and Latest are as in client.Config.
 	Propose func(context.Context, *state.Command) (state.Result, error)
@@ -36,6 +36,8 @@ type Config struct {
 	Formatted func() bool
 	// Admit returns the reason why a connection is not served, or nil.
 	Admit func(net.Conn) error
+	// BytesMax bounds the requests under way; 0: 256 MiB. Those of one connection always fit.
+	BytesMax int64
 
 	FS       vfs.FS
 	LockFile string // its path in FS
@@ -49,7 +51,6 @@ type Server struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
-	conns   atomic.Int32
 	memory  *semaphore.Weighted
 	starved atomic.Int32 // requests that wait for memory
 	logged  atomic.Int64 // Unix second of the last complaint
@@ -67,7 +68,8 @@ type Server struct {
 // New makes a server. Clients may connect before their node has joined its cluster, so the cluster
 // client comes later, with Start.
 func New(cfg Config) *Server {
-	s := &Server{cfg: cfg, memory: semaphore.NewWeighted(bytesMax), ready: make(chan struct{})}
+	memory := min(max(cmp.Or(cfg.BytesMax, bytesMax), connBytesMax), bytesMax)
+	s := &Server{cfg: cfg, memory: semaphore.NewWeighted(memory), ready: make(chan struct{})}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }

@@ -1,0 +1,48 @@
+package wire
+
+import (
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/internal/connlimit"
+)
+
+// A client's connection is charged to an account for a large frame while that arrives, and for its
+// answers until they are written. Its handler charges the time in between. Without room, the
+// connection is not read.
+
+// roomPause is how often a connection that waits for room tries again.
+const roomPause = 2 * time.Millisecond
+
+// ChargeTo bounds the connection's memory by an account. Call it before Start.
+func (c *Conn) ChargeTo(a *connlimit.Account) { c.account = a }
+
+// Account is nil if the connection's memory is not bounded by one.
+func (c *Conn) Account() *connlimit.Account { return c.account }
+
+// chargeOutput brings the charge for unwritten answers up to date. mu is held.
+func (c *Conn) chargeOutput() {
+	if c.account == nil {
+		return
+	}
+	unwritten := 0
+	if !c.closed {
+		if unwritten = c.queued; c.writing {
+			unwritten += c.inWrite
+		}
+	}
+	c.account.Add(unwritten - c.charged)
+	c.charged = unwritten
+}
+
+// awaitRoom charges n bytes. It gives up after writeStallMax: the frame may never fit.
+func (c *Conn) awaitRoom(n int, b *Batch) error {
+	for end := time.Now().Add(writeStallMax); !c.account.Fits(n) && time.Now().Before(end); {
+		b.End() // its requests hold room
+		select {
+		case <-c.ended:
+			return c.err
+		case <-time.After(roomPause):
+		}
+	}
+	return c.account.Take(n)
+}
