@@ -136,8 +136,8 @@ func (w *watcher) noteFailures() {
 				"next", "check the drive of the node's first directory")
 		}
 		w.noteErr = err.Error()
-		// With a lease, raft's next write would end the node. Without one there may be no such write,
-		// and the node would keep a file system busy that has to be mounted again.
+		// With a lease, raft's next write would end the node. Without one there may be no such
+		// write, and the node would keep a file system busy that has to be mounted again.
 		if vfs.DriveError(err) && !w.leased() {
 			w.end(fmt.Errorf("the drive of the first directory has failed: %w", err))
 		}
