@@ -165,7 +165,7 @@ func (p *pullWriter) Write(b []byte) (n int, err error) {
 }
 
 func (p pulls) site() manage.PullSite {
-	return manage.PullSite{Cluster: ownRights{p.s}, Unwritten: p.unwritten}
+	return manage.PullSite{Cluster: ownRights(p), Unwritten: p.unwritten}
 }
 
 // ownRights is the cluster as the node itself may see and change it.

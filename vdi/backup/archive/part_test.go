@@ -107,7 +107,7 @@ func TestBandwidthOfADirectory(t *testing.T) {
 				s.Errorf("%s took %s: %v", what, time.Since(begin), err)
 			}
 		}
-		takes("writing and reading back", 126*time.Second, func() error { _, err := s.newRun(d).Disk(ctx, "vm"); return err })
+		takes("writing, with reading back beside it", 63*time.Second, func() error { _, err := s.newRun(d).Disk(ctx, "vm"); return err })
 		f := s.folders("vm")[0]
 		takes("a stream", 63*time.Second, func() error { return d.Stream(ctx, io.Discard, f, f.Points[0]) })
 		takes("a check", 63*time.Second, func() error { _, err := d.Check(ctx, "vm", func(*archive.Point) {}); return err })
