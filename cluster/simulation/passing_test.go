@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/tests/seeded"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -18,6 +19,9 @@ func (d *driver) passing() {
 	kind, dirs := world.TroubleKinds[d.r.IntN(len(world.TroubleKinds))], []string(nil)
 	if w.has[twoDrives] && d.r.IntN(3) > 0 {
 		dirs = []string{secondDisk}
+	}
+	for !w.roomyJournal() && (kind == world.Paused || kind == world.Shortage) {
+		kind = world.TroubleKinds[d.r.IntN(len(world.TroubleKinds))]
 	}
 	lasts := time.Duration(1+d.r.IntN(5000)) * time.Millisecond
 	if kind == world.Paused && d.r.IntN(2) == 0 {
@@ -47,6 +51,10 @@ func (d *driver) passing() {
 		w.until(quarantineMax, "all drives are back", func() bool { return !slices.ContainsFunc(list, (*machine).awaitsDrive) })
 	}
 }
+
+// roomyJournal reports whether the seed's journals outlast a trouble that stops checkpoints. A
+// replica waits for a full journal under its mutex, and virtual time then stands still.
+func (w *sim) roomyJournal() bool { return seeded.Stream(w.seed, "roomy journal").IntN(3) == 0 }
 
 // quarantineMax is longer than any pause before a drive is taken back.
 const quarantineMax = 10 * time.Minute

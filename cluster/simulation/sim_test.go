@@ -115,6 +115,9 @@ func newSim(t *testing.T, seed uint64, b beginning) *sim {
 		o.Node.StripeBlocksMin = 1
 		s := &o.Node.Store
 		s.JournalBytesMax, s.ReserveBytes = 2<<20, 256<<10
+		if w.roomyJournal() {
+			s.JournalBytesMax, s.CheckpointBytes = 64<<20, 1<<20
+		}
 		s.TableCacheBytes, s.OpenFilesMax, s.CheckpointInterval = w.tables, w.files, w.checkpoints
 	}
 	w.World = world.New(t, o)

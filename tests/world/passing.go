@@ -3,6 +3,7 @@ package world
 import (
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 )
@@ -35,6 +36,7 @@ type Trouble struct {
 	dirs  []string
 	over  chan struct{}
 	calls atomic.Int64
+	fresh sync.Map // names of the journal's segments that were created during the trouble
 }
 
 // NewTrouble makes one for these directories, or for all.
@@ -58,6 +60,7 @@ func (t *Trouble) Call(op, name string) error {
 	is := func(ops ...string) bool { return slices.Contains(ops, op) }
 	syncs := is("sync", "syncdir", "syncfs")
 	switch {
+	case (t.Kind == Paused || t.Kind == Shortage) && t.growsJournal(op, name):
 	case t.Kind == Paused && syncs:
 		<-t.over
 	case t.Kind == ReadOnly && is("open", "create", "lock", "write", "link", "mkdir", "remove", "rename", "punch", "allocate", "truncate", "setxattr"):
@@ -70,4 +73,17 @@ func (t *Trouble) Call(op, name string) error {
 		return syscall.ENOMEM
 	}
 	return nil
+}
+
+// growsJournal reports whether a call creates a segment of a journal. That has to work: a replica
+// waits for the segment under its mutex, and virtual time would stand still.
+func (t *Trouble) growsJournal(op, name string) bool {
+	if !strings.Contains(name, "/journal") {
+		return false
+	}
+	if op == "create" {
+		t.fresh.Store(name, true)
+	}
+	_, fresh := t.fresh.Load(name)
+	return fresh || op == "syncdir"
 }
