@@ -445,6 +445,10 @@ func (s *session) refused(e *event, err error) {
 		// The one copy's node lost power while the client's was cut off for so long that its
 		// session lapsed, and a snapshot or a switch did not wait for it.
 		s.told.Store(true)
+	case w.quarantines.Load() && s.p.at != nil && errors.Is(err, syscall.EIO) && w.resumed():
+		// The same when the guest's node took a new incarnation for a failed drive, and its session
+		// lapsed with the old one: see the limits in docs/design/quarantine.md.
+		s.told.Store(true)
 	default:
 		w.t.Errorf("session %d of %s: %s at #%d: %v", s.id, v.name, e.kind, e.call, err)
 	}

@@ -89,7 +89,7 @@ func init() { // the functions refer to the table
 
 // onTrial names features, faults and checks that seeds have only with -sim.all. CI runs new seeds
 // without that flag, and must not fail by chance. Take a name out when it has passed 1,000 seeds.
-var onTrial = []string{tenants, manyGroups, largeWrites, scrubbing, encryption, nvmeHosts, classes, migration, resizing, mirroring,
+var onTrial = []string{"passing", tenants, manyGroups, largeWrites, scrubbing, encryption, nvmeHosts, classes, migration, resizing, mirroring,
 	"split", codedRescue, layersChecked}
 
 const (

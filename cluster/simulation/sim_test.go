@@ -37,13 +37,15 @@ type sim struct {
 
 	seq atomic.Int64 // orders everything that clients call and are told
 
-	mu        sync.Mutex // guards what follows
-	machines  []*machine
-	cuts      int64 // power cuts of any machine, counted
-	resumes   map[state.GroupID]uint64
-	losses    []loss
-	marks     [4]int64   // of the last looks at the map
-	sightings []sighting // of every map that watch has seen, in order
+	mu       sync.Mutex // guards what follows
+	machines []*machine
+	cuts     int64 // power cuts of any machine, counted
+
+	quarantines atomic.Bool // drives may have failed
+	resumes     map[state.GroupID]uint64
+	losses      []loss
+	marks       [4]int64   // of the last looks at the map
+	sightings   []sighting // of every map that watch has seen, in order
 
 	volumes []*volume
 	slots   []*slot
