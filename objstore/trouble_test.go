@@ -59,6 +59,8 @@ func TestRule32ShortageFailsNoDrive(t *testing.T) {
 					patiently(s.SyncWait)
 					patiently(s.Checkpoint)
 				}
+				synctest.Wait()
+				s.trimFiles(nil) // so that the reads must open files
 				got := make([]byte, 16*BlockSize)
 				for i := range uint32(syncfsFrom + 1) {
 					patiently(func() error { return g.Read(MakeKey(1, i), firstChain, 0, 16, got, nil, false) })
