@@ -148,6 +148,22 @@ func TestABurstLetsItsFirstCallersFinish(t *testing.T) {
 	})
 }
 
+func TestRefusedCallersMakeRoomAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table := newTable()
+		table.fill(Tenant("acme"))
+		for range table.limits.Handshakes {
+			_, e := table.arrive(1)
+			if e.spoke = true; e.Admit(Frames, Tenant("acme")) == nil {
+				t.Fatal("a user at its limit was admitted")
+			}
+		}
+		if operator, _ := table.arrive(1); operator.closed {
+			t.Error("refused connections keep another user of their address out")
+		}
+	})
+}
+
 func TestRealSockets(t *testing.T) {
 	table := newTable()
 	inner, err := net.Listen("tcp", "127.0.0.1:0")

@@ -43,6 +43,7 @@ type Entry struct {
 	inHandshakes *list.Element // nil: it is admitted, or has left
 	protocol     Protocol
 	spoke        bool
+	refused      bool // it only waits to be told so
 }
 
 // Admit ends a client's handshake. At a limit, an idle connection is closed to make room. If there
@@ -62,6 +63,7 @@ func (e *Entry) Admit(protocol Protocol, user User) error {
 		return nil
 	}
 	victim, refusal := t.makeRoom(user)
+	e.refused = refusal != nil
 	if refusal == nil && e.inHandshakes != nil { // makeRoom may have found it closed
 		t.remove(e)
 		t.enter(e, t.users, user.Name)

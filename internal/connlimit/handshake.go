@@ -8,7 +8,8 @@ import (
 
 const (
 	// handshakeGrace is how long a caller that has sent something is safe from later callers of its
-	// own address. Without it, a burst could keep all its members from finishing.
+	// own address, unless it was refused. Without it, a burst could keep all its members from
+	// finishing.
 	handshakeGrace = time.Second
 	// handshakeStale is the age from which a connection goes first, whatever its address is.
 	handshakeStale = 10 * time.Second
@@ -77,7 +78,7 @@ func (t *Table) surplusHandshake() *Entry {
 	e := t.handshakes.Front().Value.(*Entry)
 	if time.Since(e.arrived) < handshakeStale {
 		for at := largest(t.sources).entries.Front(); at != nil; at = at.Next() {
-			if e = at.Value.(*Entry); time.Since(e.arrived) > handshakeGrace || e.silent() {
+			if e = at.Value.(*Entry); e.refused || time.Since(e.arrived) > handshakeGrace || e.silent() {
 				break
 			}
 		}
