@@ -95,7 +95,7 @@ func (s *Store) countBare(t *tables, n int) {
 
 // loadBare reads the cells of the needed tables that are bare. If one is lost, the object is
 // damaged, and the table empty. The error is the disk's. Holds the group's mutex, but releases it
-// for each read.
+// for each read. The caller has the object pinned.
 func (s *Store) loadBare(o *object, n need) error {
 	g, t := o.g, o.t
 	var bare []*table
@@ -104,8 +104,6 @@ func (s *Store) loadBare(o *object, n need) error {
 			bare = append(bare, v)
 		}
 	})
-	t.pins++
-	defer func() { t.pins-- }()
 	for _, v := range bare {
 		if v.cells != nil {
 			continue

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -170,5 +171,31 @@ func bareRotOnce(misdirected bool) error {
 func TestRule2CorruptBareTable(t *testing.T) {
 	if err := errors.Join(bareRotOnce(false), bareRotOnce(true)); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// However hard others press on the cache, a caller gets to use the tables that were read for it.
+// Else callers that drop each other's tables never end.
+func TestLoadedTablesStayUntilTheirFirstUse(t *testing.T) {
+	const objects, layers, rounds = 2, 2, 2000
+	_, s := storeWithClones(t, objects, layers)
+	var over atomic.Bool
+	var others sync.WaitGroup
+	defer others.Wait()
+	defer over.Store(true)
+	others.Go(func() {
+		for !over.Load() {
+			s.cacheShrink(nil)
+			runtime.Gosched()
+		}
+	})
+	for i := range rounds {
+		before := s.counters.loads.Load()
+		if err := s.Group(1).Load(MakeKey(1, uint32(i%objects)), []VidGen{{2, 1}, {1, 1}}, false); err != nil {
+			t.Fatal(err)
+		}
+		if n := s.counters.loads.Load() - before; n > layers {
+			t.Fatalf("%d loads for %d layers", n, layers)
+		}
 	}
 }

@@ -8,11 +8,9 @@ import (
 )
 
 // load brings the needed tables of an object into memory; all of them, if it has none there and no
-// index. A damaged object loads, too: it says so to every read. The error is the disk's.
+// index. A damaged object loads, too: it says so to every read. The error is the disk's. Holds
+// the group's mutex, but releases it meanwhile.
 func (s *Store) load(o *object, n need) error {
-	defer s.cacheShrink(o)
-	o.g.mu.Lock()
-	defer o.g.mu.Unlock()
 	for o.t == nil {
 		if o.g.objects[o.key] != o { // dropped meanwhile
 			return nil
@@ -21,7 +19,15 @@ func (s *Store) load(o *object, n need) error {
 			return err
 		}
 	}
-	return s.loadBare(o, n)
+	// Without the pin, callers could drop each other's tables before their first use, for ever.
+	t := o.t
+	t.pins++
+	err := s.loadBare(o, n)
+	o.g.mu.Unlock()
+	s.cacheShrink(o)
+	o.g.mu.Lock()
+	t.pins--
+	return err
 }
 
 // loadLayers finds out which layers an object has, and which slots are free. Holds the group's

@@ -172,8 +172,6 @@ func (p *piece) loadChain() error {
 	if p.nowait {
 		return ErrWouldBlock
 	}
-	p.g.mu.Unlock()
-	defer p.g.mu.Lock()
 	return p.g.s.load(p.o, need{chain: p.chain})
 }
 
@@ -407,11 +405,10 @@ func (g *Group) ReadSlotsOf(key Key, vid Vid, first, count int, dst []byte, crcs
 	g.mu.Lock()
 	o, n := g.objects[key], need{chain: []VidGen{{Vid: vid}}}
 	for o != nil && !o.has(n) {
-		g.mu.Unlock()
 		if err := g.s.load(o, n); err != nil {
+			g.mu.Unlock()
 			return err
 		}
-		g.mu.Lock()
 		o = g.objects[key]
 	}
 	var v *table

@@ -88,6 +88,8 @@ func (r *replay) object(g *Group, key Key, make bool, n need) (*object, error) {
 		return g.newObject(key), nil
 	}
 	if !o.has(n) {
+		g.mu.Lock()
+		defer g.mu.Unlock()
 		if err := r.s.load(o, n); err != nil {
 			return nil, err
 		}

@@ -124,10 +124,7 @@ func (g *Group) prepare(e *Entry) (*object, error) {
 		case o == nil:
 			o = g.newObject(e.Key)
 		case !o.has(n):
-			g.mu.Unlock()
-			err := g.s.load(o, n)
-			g.mu.Lock()
-			if err != nil {
+			if err := g.s.load(o, n); err != nil {
 				return nil, err
 			}
 			continue

@@ -112,14 +112,14 @@ func (g *Group) lockOrFail(key Key, n need, nowait bool) (*object, func(), error
 			o.t.recent = true
 			return o, g.mu.Unlock, nil
 		}
-		g.mu.Unlock()
-		if nowait {
-			return nil, nil, ErrWouldBlock
+		err := ErrWouldBlock
+		if !nowait {
+			err = g.s.load(o, n)
 		}
-		if err := g.s.load(o, n); err != nil {
+		if err != nil {
+			g.mu.Unlock()
 			return nil, nil, err
 		}
-		g.mu.Lock()
 	}
 }
 

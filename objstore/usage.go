@@ -23,10 +23,7 @@ func (g *Group) recount() error {
 			pinned[o] = true
 			continue
 		}
-		g.mu.Unlock()
-		err := g.s.load(o, needAll)
-		g.mu.Lock()
-		if err != nil {
+		if err := g.s.load(o, needAll); err != nil {
 			return err
 		}
 	}
