@@ -201,6 +201,8 @@ func (s *session) takeNow() (*session, error) {
 			next.settle(s.ctx, before)
 			c.log.Info("took over a VDI", "vdi", s.name)
 			return next, nil
+		case s.disk(c.Map()) == nil:
+			return nil, fmt.Errorf("%s was deleted: %w", s.name, syscall.EIO)
 		case errors.Is(err, syscall.EBUSY) && !s.mayTake(c.Map()):
 			c.log.Error("not allowed to take over a VDI", "vdi", s.name, "error", err, "next", "`sheep vdi lock list` shows its writer")
 			return nil, &takenError{"change " + s.name, err}

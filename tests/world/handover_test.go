@@ -2,9 +2,11 @@ package world
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -40,6 +42,21 @@ func TestHandovers(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The target of a migration can still read a VDI that was deleted, but never take it over.
+func TestWriteOfAMigrationTargetFailsAfterADeletion(t *testing.T) {
+	Run(t, Options{}, func(t *testing.T, w *World) {
+		w.Create("alpha", 4<<20)
+		w.Program("source").Disk("alpha")
+		w.Propose(&state.Command{HandoverVDI: &state.HandoverVDI{Name: "alpha", For: time.Minute}})
+		target := w.Program("target").Disk("alpha")
+		w.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "alpha", Force: true}})
+		began := w.Now()
+		if _, err := target.WriteAt(make([]byte, 4096), 0); !errors.Is(err, syscall.EIO) || w.Now()-began > 5*time.Second {
+			t.Errorf("after %v: %v", w.Now()-began, err)
+		}
+	})
 }
 
 const (
