@@ -137,7 +137,7 @@ func (w *sim) takeSnapshot(v *volume) {
 			w.t.Errorf("snapshot %s of %s: the vid is gone", tag, v.name)
 			return
 		}
-		if d.State == state.Frozen {
+		if d.State == state.Frozen && d.Tag == tag { // else it was given up, and a mirror took the next
 			break
 		}
 		if d.State != state.Closing || d.Closing != res.Index {

@@ -35,7 +35,7 @@ func (w *sim) conclude() {
 	case <-done:
 	case <-time.After(healTime):
 		w.Dump()
-		w.t.Error("a request is not answered though nothing is wrong any more")
+		w.t.Errorf("a request is not answered though nothing is wrong any more: %v", w.unanswered())
 		return
 	}
 	var exported contents
@@ -69,6 +69,17 @@ func (w *sim) conclude() {
 	w.agree()
 	w.collected()
 	w.stripesMatch()
+}
+
+// unanswered names the clients that still run.
+func (w *sim) unanswered() (clients []string) {
+	for _, s := range w.slots {
+		if s.mu.Lock(); s.p != nil && !s.p.dead.Load() {
+			clients = append(clients, s.p.host+" of "+s.v.name)
+		}
+		s.mu.Unlock()
+	}
+	return clients
 }
 
 // finalReads looks at every volume and snapshot once more.
@@ -138,6 +149,7 @@ func (w *sim) scrub() {
 				// the first one may have been under way
 				if rounds < was[st]+2 && st.Err() == nil && len(held(st)) > 0 {
 					st.SetScrubRate(1 << 40) // until the daemon looks again
+					st.SetScrubPeriod(0)
 					again = true
 				}
 			}

@@ -138,9 +138,9 @@ type slot struct {
 	w *sim
 	v *volume
 
-	heir    bool        // its clients may have to take the volume over
-	retired atomic.Bool // the volume is being handed over to another slot; set under the volume's mu
-	shrinks atomic.Bool // its next client only cuts the volume's tail off
+	handover uint64      // the index of the one by which its clients may have to take the volume over
+	retired  atomic.Bool // the volume is being handed over to another slot; set under the volume's mu
+	shrinks  atomic.Bool // its next client only cuts the volume's tail off
 
 	mu sync.Mutex // guards what follows
 	p  *process
@@ -232,7 +232,7 @@ func (s *slot) session(p *process, rng *rand.Rand) {
 	v.sessions = append(v.sessions, x)
 	v.mu.Unlock()
 	w.event("session %d of %s by %s", x.id, v.name, p.host)
-	if s.heir {
+	if s.handover != 0 {
 		x.takeOver(rng)
 	}
 	if p.p != nil && s.shrinks.Swap(false) && x.lives() {
@@ -430,7 +430,7 @@ func (s *session) refused(e *event, err error) {
 		s.over.Store(true)
 	case stolen && s.p.at != nil && errors.As(err, &code): // NBD has no word for why
 		s.over.Store(true)
-	case s.slot.heir && errors.Is(err, syscall.EROFS) && !s.wrote.Load(): // the handover has ended
+	case s.tooLate(err):
 		s.over.Store(true)
 	case errors.Is(err, client.ErrClosed):
 		s.over.Store(true)
@@ -444,6 +444,9 @@ func (s *session) refused(e *event, err error) {
 	case w.copies == 1 && errors.Is(err, syscall.EIO) && w.resumed() && (s.p.at != nil || strings.Contains(err.Error(), "while the session was expired") || strings.Contains(err.Error(), "acknowledged writes to this range were lost")):
 		// The one copy's node lost power while the client's was cut off for so long that its
 		// session lapsed, and a snapshot or a switch did not wait for it.
+		s.told.Store(true)
+	case s.slot.handover != 0 && errors.Is(err, syscall.EIO) && (e.kind == wire.KindFlush || e.fua) && w.resumed():
+		// A group lost power during the handover, and the fenced client could not send again.
 		s.told.Store(true)
 	case w.quarantines.Load() && s.p.at != nil && errors.Is(err, syscall.EIO) && w.resumed():
 		// The same when the guest's node took a new incarnation for a failed drive, and its session

@@ -1,8 +1,10 @@
 package simulation
 
 import (
+	"errors"
 	"math/rand/v2"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -16,7 +18,7 @@ func (w *sim) migrate(r *rand.Rand) {
 	if s == nil || s.v.shared || s.v.users.Load() != 1 || !w.Map().AtLevel(2) {
 		return
 	}
-	_, err := w.try(&state.Command{HandoverVDI: &state.HandoverVDI{Name: s.v.name, For: time.Duration(1+r.IntN(20)) * time.Second}})
+	res, err := w.try(&state.Command{HandoverVDI: &state.HandoverVDI{Name: s.v.name, For: time.Duration(1+r.IntN(20)) * time.Second}})
 	w.event("hand %s over: %v", s.v.name, err)
 	if err != nil {
 		return
@@ -30,7 +32,7 @@ func (w *sim) migrate(r *rand.Rand) {
 	}
 	s.v.mu.Unlock()
 	if goesOn {
-		w.startSlot(&slot{w: w, v: s.v, heir: true})
+		w.startSlot(&slot{w: w, v: s.v, handover: res.Index})
 	}
 }
 
@@ -51,6 +53,7 @@ func (s *session) takeOver(r *rand.Rand) {
 	w, d := s.p.w, s.p.w.Map().Working(s.v.name)
 	heir := d != nil && w.Map().HeirOf(d.Vid) != nil
 	time.Sleep(time.Duration(r.Int64N(int64(time.Second))))
+	s.endSourceHere()
 	for s.lives() {
 		if first := r.IntN(s.v.fixed); s.do(wire.KindWrite, first, first+1, false, false) {
 			if s.wrote.Store(true); heir {
@@ -60,4 +63,28 @@ func (s *session) takeOver(r *rand.Rand) {
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
+}
+
+// endSourceHere ends the earlier guests of the same node, as the source's QEMU exits after a
+// migration. A node does not fence one of its own guests for another, but waits for it to leave.
+func (s *session) endSourceHere() {
+	s.v.mu.Lock()
+	earlier := slices.Clone(s.v.sessions[:s.id-1])
+	s.v.mu.Unlock()
+	for _, o := range earlier {
+		if s.p.at != nil && o.p.at == s.p.at {
+			o.p.kill()
+		}
+	}
+}
+
+// tooLate reports that an heir's first write was refused because its handover has expired, or has
+// been replaced by the next one.
+func (s *session) tooLate(err error) bool {
+	if s.slot.handover == 0 || s.wrote.Load() {
+		return false
+	}
+	d := s.p.w.Map().Working(s.v.name)
+	ended := d == nil || d.Handover == nil || d.Handover.Began != s.slot.handover
+	return errors.Is(err, syscall.EROFS) || ended && errors.Is(err, syscall.ENOSPC)
 }

@@ -90,7 +90,7 @@ func (w *sim) undoRollback(v *volume) {
 // reopen resumes the use of the closed volume that has become the working VDI of a name again.
 func (w *sim) reopen(name string) bool {
 	d := w.Map().Working(name)
-	i := slices.IndexFunc(w.volumes, func(v *volume) bool { return d != nil && v.was(d) })
+	i := slices.IndexFunc(w.volumes, func(v *volume) bool { return d != nil && v.name == name && v.was(d) })
 	if i < 0 || !w.idle(w.volumes[i], 20*time.Second) {
 		return false
 	}
