@@ -55,3 +55,16 @@ func TestH4NewNodeIsNoRemedyByChance(t *testing.T) {
 		}
 	}
 }
+
+// Jobs wait for a node that is down. They continue when the leader gives it up.
+func TestH4WaitingEndsTheStallsOfANodeThatIsDown(t *testing.T) {
+	c := newModel(t, 5, 8)
+	c.kill(2)
+	for _, g := range c.Map.Groups {
+		r := c.Reports[g.Primary.Node]
+		r.Stalls = append(r.Stalls, Stall{Job: Resync, Group: g.ID, For: ForNode, On: OfNode(2)})
+	}
+	if got := c.remedies(Key{Code: CopiesMissing}); got != "start | wait" {
+		t.Errorf("the remedies are %q", got)
+	}
+}

@@ -40,6 +40,7 @@ func tryWithout(f Facts, lost []Subject, ops []Op) Verdict {
 	for _, s := range lost {
 		if n := t.Map.Node(s.Node); s.Kind == KindNode && !n.Out && n.VNodes > 0 {
 			t.command(state.Command{NodeOut: &state.NodeOut{Node: n.ID, Out: true, IfDown: true}}) // the last node stays
+			t.endStalls()                                                                          // jobs may wait for that node
 		}
 	}
 	for _, op := range ops {
