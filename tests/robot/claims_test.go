@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 )
 
@@ -12,6 +13,8 @@ const (
 	// failover is the longest wait that is no harm: leases end, and others take over. It is shorter
 	// than rebuildAfter, so that a rebuild does not make a wrong promise come true.
 	failover = 15 * time.Second
+	// roomWait is how much longer a write to a full drive may wait, while the encoder frees room.
+	roomWait = 20 * time.Second
 	// lag is how long the status may contradict the guests.
 	lag = 40 * time.Second
 )
@@ -74,7 +77,14 @@ func (r *robot) unharmed(before experience, step string) {
 	if r.isSlow() {
 		patience *= 4
 	}
-	for c, now := range r.visit(patience) {
+	after := r.visit(patience)
+	if r.filled && len(after.who(waits)) > 0 {
+		full := r.look(r.contact()).Findings
+		if slices.ContainsFunc(full, func(f health.Finding) bool { return f.Code == health.DriveFull }) {
+			after = r.visit(roomWait)
+		}
+	}
+	for c, now := range after {
 		if before[c] == works && now != works && now != noSpace {
 			r.fatalf("after %s, %v %s (group %d)", step, c, now, c.group(r.w.Map()))
 		}
