@@ -28,7 +28,8 @@ func (w *World) Map() *state.Map {
 func (w *World) learn(p *process) {
 	x := p.Map()
 	newer := x.Index > w.newest.Index
-	if x.Cluster == w.newest.Cluster && x.History().Conflicts(w.newest.History()) {
+	rescuedApart := len(x.Rescues) > 0 && !x.Continues(w.newest) && !w.newest.Continues(x)
+	if rescuedApart || x.Cluster == w.newest.Cluster && x.History().Conflicts(w.newest.History()) {
 		newer = p.Leased()
 	}
 	if newer {
