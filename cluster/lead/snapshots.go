@@ -34,8 +34,9 @@ type closing struct {
 func (l *Leader) Closed(r *wire.ClosedReport) {
 	l.mu.Lock()
 	if c := l.closings[closingID{r.Vid, r.Closing}]; c != nil {
-		for _, g := range r.Groups {
-			c.reports[state.GroupID(g.Group)] = g.Term
+		for _, g := range r.Groups { // a former primary repeats its report too
+			id := state.GroupID(g.Group)
+			c.reports[id] = max(c.reports[id], g.Term)
 		}
 	}
 	l.mu.Unlock()

@@ -115,6 +115,9 @@ func (w *sim) administrate(r *rand.Rand) {
 	}
 }
 
+// snapshotMax allows for the session of a killed client to end.
+const snapshotMax = 12 * time.Second
+
 // takeSnapshot takes one of a volume, unless that was deleted: if nobody knows whether it was, the
 // VDI of that name may be another's.
 func (w *sim) takeSnapshot(v *volume) {
@@ -128,8 +131,14 @@ func (w *sim) takeSnapshot(v *volume) {
 		w.event("snapshot of %s: %v", v.name, err)
 		return
 	}
-	for {
+	for troubled := time.Now(); ; {
 		if w.stranded.Load() {
+			return
+		}
+		if !w.healed.Load() || !w.WholeNow() {
+			troubled = time.Now()
+		} else if time.Since(troubled) > snapshotMax {
+			w.t.Errorf("snapshot %s of %s has held writes back for %v in a healthy cluster", tag, v.name, snapshotMax)
 			return
 		}
 		d := w.Map().VDI(res.Vid)

@@ -62,6 +62,7 @@ type sim struct {
 	desks          chan struct{} // an administrator has one while it acts
 	busy           atomic.Bool   // administrators act more often
 	stranded       atomic.Bool   // from the loss of the majority until the model knows what the rescue kept
+	healed         atomic.Bool   // the faults are over
 	forced         atomic.Bool   // a group was forced
 	abandoned      bool          // the cluster could not be rescued
 	terse          bool          // no line for each event

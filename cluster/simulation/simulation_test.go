@@ -320,7 +320,9 @@ func (w *sim) live(n int) {
 	close(stopAdmin)
 	d.use(seeded.Stream(w.seed, "the end"))
 	d.heal()
+	w.healed.Store(true)
 	admins.Wait()
+	w.healed.Store(false) // a long life has further faults
 	close(quiet)
 	<-done
 }
