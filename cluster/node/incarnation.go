@@ -30,7 +30,7 @@ import (
 
 // newIncarnation makes a random incarnation durable on every disk that works, then in node.json.
 // Only then may it be registered. A disk that fails at this, or does not answer, has failed. A disk
-// without room keeps what it knows.
+// without room keeps what it knows, until tellLate.
 func (s *stores) newIncarnation() (inc uint64, err error) {
 	s.incMu.Lock()
 	defer s.incMu.Unlock()
@@ -59,6 +59,31 @@ func (s *stores) newIncarnation() (inc uint64, err error) {
 		}
 		id.fail(failed)
 		id.begin(inc, s.boot, all)
+	})
+}
+
+// tellLate gives the incarnations to a drive that had no room when the last one began. Until then
+// an offline export takes its copies for stale, and an older image of it would pass for the drive.
+func (s *stores) tellLate(d *disk) error {
+	lags := func() bool {
+		id := s.self.id.Load()
+		return slices.ContainsFunc(id.Disks, func(k knownDisk) bool {
+			return k.UUID == d.UUID && k.Inc != id.Incarnations[len(id.Incarnations)-1]
+		})
+	}
+	if !lags() || d.store.Space().Full {
+		return nil
+	}
+	s.incMu.Lock()
+	defer s.incMu.Unlock()
+	history := s.self.get().Incarnations
+	if err := unlessFailed(d.store, func() error { return s.tellDrive(d.store, history) }); err != nil {
+		return err
+	}
+	return s.self.change(func(id *identity) {
+		if i := slices.IndexFunc(id.Disks, func(k knownDisk) bool { return k.UUID == d.UUID }); i >= 0 {
+			id.Disks[i].Inc = history[len(history)-1]
+		}
 	})
 }
 

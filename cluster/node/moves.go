@@ -49,6 +49,9 @@ func (ds *disks) moveGroups() {
 			}
 			if d.usable() {
 				ds.engine.DeleteRemoved(d.store)
+				if err := ds.stores.tellLate(d); err != nil {
+					ds.log.Debug("record this node's incarnation on a drive", "dir", d.Dir, "err", err)
+				}
 			}
 			if d.store.Err() == nil && d.store.Space().NearFull {
 				ds.engine.DeleteOld(ds.life.ctx, d.store)

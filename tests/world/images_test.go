@@ -10,6 +10,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/offline"
 )
@@ -93,6 +94,33 @@ func TestL1RestoredPairSparesTheNewestNode(t *testing.T) {
 		}
 		if err != nil || got[0] != 't' {
 			t.Errorf("the newest node has %q (%v)", got[0], err)
+		}
+	})
+}
+
+// Nodes start while their drives are full. Later, the drives must still prove that they are current.
+func TestRule21ADriveWithoutRoomLearnsTheIncarnationLater(t *testing.T) {
+	Run(t, Options{}, func(t *testing.T, w *World) {
+		w.Create("vm", 4<<20)
+		w.Program("guest").Disk("vm").fill("kept")
+		for _, m := range w.Machines() {
+			m.Disturb(func(op, name string) error {
+				if op == "write" && strings.Contains(name, nodedir.IncarnationsName) {
+					return syscall.ENOSPC
+				}
+				return nil
+			})
+			m.Stop()
+			m.Start()
+			w.Whole()
+			m.Disturb(nil)
+		}
+		w.Pass(2 * time.Second)
+		w.Kill(Kill, w.Machines()...)
+		view := w.Offline()
+		defer view.Close()
+		if h := view.Health(w.Map().Working("vm")); !h.Complete() {
+			t.Errorf("%+v", h)
 		}
 	})
 }
