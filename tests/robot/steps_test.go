@@ -232,8 +232,25 @@ func (r *robot) rescue(at *machine, remedy health.Remedy) error {
 			r.giveUp(v.Name, remedy, newerWrites, func(uint32) bool { return true })
 		}
 	}
-	_, err = at.Rescue()
+	if _, err = at.Rescue(); err == nil && !r.w.Map().Continues(r.program.Map()) {
+		r.restartGuests(remedy)
+	}
 	return err
+}
+
+// restartGuests does what the manual asks for guests that have seen a history which a rescue has
+// given up, such as that of an earlier rescue on another node.
+func (r *robot) restartGuests(remedy health.Remedy) {
+	r.notef("the guests are restarted")
+	r.program.Close()
+	r.expect(time.Second, "their requests end", func() bool {
+		return !slices.ContainsFunc(r.cells(), func(c *cell) bool { return c.outcome() == waits })
+	})
+	r.program = r.w.Program(r.program.Host)
+	for _, g := range r.guests {
+		r.giveUp(g.name, remedy, newerWrites, func(uint32) bool { return true })
+		g.disk = r.program.Disk(g.name)
+	}
 }
 
 // giveUp permits the loss of some objects of a VDI.
