@@ -25,6 +25,7 @@ func (w *sim) conclude() {
 	if !w.until(healTime, "every group is whole", w.WholeNow) {
 		return
 	}
+	w.addNodesForTransfers()
 	if !w.until(healTime, "every disk has its copies", func() bool { return len(w.Map().Transfers) == 0 }) {
 		return
 	}

@@ -43,3 +43,21 @@ func servedBy(g state.GroupID, maps ...*state.Map) map[uint64]bool {
 	}
 	return families
 }
+
+// addNodesForTransfers follows the status where a transfer waits for more nodes than are left.
+func (w *sim) addNodesForTransfers() {
+	m, lacking := w.Map(), 0
+	for _, t := range m.Transfers {
+		lacking = max(lacking, min(m.Pool(t.From).Copies, m.Pool(t.To).Copies))
+	}
+	for _, n := range m.Nodes {
+		if n.VNodes > 0 && !n.Removed && !n.Draining {
+			lacking--
+		}
+	}
+	for range lacking {
+		x := w.addMachine("", 64)
+		w.event("%s joins for a transfer", x.Host)
+		x.run()
+	}
+}
