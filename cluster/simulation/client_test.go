@@ -445,8 +445,7 @@ func (s *session) refused(e *event, err error) {
 		// The one copy's node lost power while the client's was cut off for so long that its
 		// session lapsed, and a snapshot or a switch did not wait for it.
 		s.told.Store(true)
-	case s.slot.handover != 0 && errors.Is(err, syscall.EIO) && (e.kind == wire.KindFlush || e.fua) && w.resumed():
-		// A group lost power during the handover, and the fenced client could not send again.
+	case s.lostInHandover(e, err):
 		s.told.Store(true)
 	case w.quarantines.Load() && s.p.at != nil && errors.Is(err, syscall.EIO) && w.resumed():
 		// The same when the guest's node took a new incarnation for a failed drive, and its session

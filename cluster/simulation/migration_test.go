@@ -4,6 +4,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -87,4 +88,13 @@ func (s *session) tooLate(err error) bool {
 	d := s.p.w.Map().Working(s.v.name)
 	ended := d == nil || d.Handover == nil || d.Handover.Began != s.slot.handover
 	return errors.Is(err, syscall.EROFS) || ended && errors.Is(err, syscall.ENOSPC)
+}
+
+// lostInHandover reports that an heir's flush has failed because a group lost power during the
+// handover. The fenced client could not send its unflushed writes again. NBD does not say why.
+func (s *session) lostInHandover(e *event, err error) bool {
+	if s.slot.handover == 0 || !errors.Is(err, syscall.EIO) || !s.p.w.resumed() {
+		return false
+	}
+	return s.p.at != nil && (e.kind == wire.KindFlush || e.fua) || strings.Contains(err.Error(), "during the handover")
 }

@@ -41,6 +41,7 @@ func (d *driver) passing() {
 	trouble.End()
 	w.event("the trouble has passed")
 	time.Sleep(time.Second)
+	w.until(time.Minute, "the daemons that give up have ended", func() bool { return !slices.ContainsFunc(list, (*machine).givesUp) })
 	for _, m := range list {
 		if m.faults.passing.Store(nil); m.Err() != nil && m.faults.mayEnd.Load() && !m.faults.any.Load() {
 			d.start(m)
@@ -71,4 +72,11 @@ func (w *sim) drivesMayFail() {
 func (m *machine) awaitsDrive() bool {
 	n := m.Node()
 	return n != nil && slices.ContainsFunc(n.Disks(), func(d node.DiskInfo) bool { return d.Quarantine == "waiting" })
+}
+
+// givesUp reports whether the daemon is about to end for a trouble. Without a quorum that takes
+// seconds.
+func (m *machine) givesUp() bool {
+	n := m.Node()
+	return n != nil && n.Err() != nil && m.faults.mayEnd.Load() && m.Paused() == nil
 }
