@@ -15,6 +15,10 @@ import (
 
 // open opens the stores of all disks at once, and makes those that are not there yet.
 func (s *stores) open(cluster string) error {
+	// A rescue asks without a quorum, while others may hold the mutex and wait for one.
+	if s.list.Load() != nil {
+		return nil
+	}
 	s.opMu.Lock()
 	defer s.opMu.Unlock()
 	if s.list.Load() != nil {
