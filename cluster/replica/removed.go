@@ -2,6 +2,7 @@ package replica
 
 import (
 	"math"
+	"slices"
 
 	"github.com/sheepdog-go/sheepdog/cluster/events"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -34,16 +35,16 @@ func (g *group) retire(b *wire.Batch) {
 }
 
 // DeleteRemoved deletes what a drive still has of removed pools. It was missing, or the node was
-// down, when they were removed.
+// down, when they were removed. Pools that a rescue has given up count as removed.
 func (e *Engine) DeleteRemoved(s *objstore.Store) {
 	e.inUse.change.Lock() // retireRemoved is complete
 	m := e.agreed()
 	e.inUse.change.Unlock()
-	if len(m.LivePools()) == len(m.Pools) {
+	if len(m.LivePools()) == len(m.Pools) && len(m.Rescues) == 0 {
 		return
 	}
 	for _, id := range s.Groups() {
-		if !m.GroupRemoved(state.GroupID(id)) {
+		if !m.GroupRemoved(state.GroupID(id)) && !ofLostPool(m, s.Group(id)) {
 			continue
 		}
 		if err := s.DropGroup(id); err != nil {
@@ -52,4 +53,16 @@ func (e *Engine) DeleteRemoved(s *objstore.Store) {
 			e.cfg.Events.Count(events.Cleanup, "deleted its copies of placement groups "+ofRemovedPool, 1)
 		}
 	}
+}
+
+// ofLostPool reports that a copy belongs to a pool which only the lost side of a rescue has made.
+// The next new pool gets that number, and must begin empty. A pool that m does not know yet has
+// higher terms (N3). The copy stays for an offline export while any group waits for a force.
+func ofLostPool(m *state.Map, data *objstore.Group) bool {
+	if len(m.Rescues) == 0 || int(state.GroupID(data.ID()).Pool()) < len(m.Pools) {
+		return false
+	}
+	last := data.Last()
+	return last.LSN > 0 && last.Term < m.FirstTerm &&
+		!slices.ContainsFunc(m.Groups, func(g *state.Group) bool { return g.Lost() || g.Primary.Node == state.NoNode })
 }

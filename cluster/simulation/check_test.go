@@ -241,8 +241,11 @@ func (w *sim) collected() {
 				continue
 			}
 			for _, st := range n.Stores() {
-				for _, key := range held(st) {
-					list = append(list, fmt.Sprintf("object %v on %s", key, m.Host))
+				for _, id := range st.Groups() {
+					st.Group(id).Objects(0, func(o objstore.ObjectInfo) bool {
+						list = append(list, fmt.Sprintf("object %v in group %d on %s", o.Key, id, m.Host))
+						return true
+					})
 				}
 			}
 		}
