@@ -128,14 +128,16 @@ func (g *group) handleParked(r *wire.Request, b *wire.Batch) {
 		g.handle(r, b)
 		return
 	}
-	if !cr.client.mu.TryRLock() { // a newer connection is just being let in
+	// Another goroutine may answer the request, and reuse cr, before handle returns.
+	client := cr.client
+	if !client.mu.TryRLock() { // a newer connection is just being let in
 		g.refuse(r, wire.StatusOldConn, b)
 		return
 	}
-	if cr.client.epoch != r.Epoch {
+	if client.epoch != r.Epoch {
 		g.refuse(r, wire.StatusOldConn, b)
 	} else {
 		g.handle(r, b)
 	}
-	cr.client.mu.RUnlock()
+	client.mu.RUnlock()
 }
