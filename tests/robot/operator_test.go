@@ -142,7 +142,7 @@ func (r *robot) driveOf(s health.Subject) *drive {
 func (r *robot) apply(m *machine, f health.Finding, remedy health.Remedy) (changed bool) {
 	if slices.ContainsFunc(remedy.Steps, r.isImpossible) { // it does the part that it can
 		for _, op := range remedy.Steps {
-			if (op.Kind == health.Start || op.Kind == health.Mount) && !r.isImpossible(op) {
+			if (op.Kind == health.Start || op.Kind == health.Mount || op.Kind == health.JoinRescue) && !r.isImpossible(op) {
 				changed = r.step(m, f, remedy, op) || changed
 			}
 		}
