@@ -82,11 +82,11 @@ func (d *driver) dispensable() *machine {
 	return nil
 }
 
-// replaceable says that the node's drives know its incarnation. They do not if they were full when
-// it started, and --replace then rightly refuses them (docs/operate/nodes-and-drives.md).
+// replaceable says that the node's drives know its incarnation. They do not while they are full
+// or in quarantine since its start, and --replace then rightly refuses them.
 func (m *machine) replaceable() bool {
 	inc := strconv.FormatUint(m.Node().Self().Inc, 16)
-	return !slices.ContainsFunc(m.Node().Stores(), func(st *objstore.Store) bool {
+	return m.failedDrive() == "" && !slices.ContainsFunc(m.Node().Stores(), func(st *objstore.Store) bool {
 		known, _ := st.Meta("incarnations")
 		return !slices.Contains(strings.Fields(string(known)), inc)
 	})
