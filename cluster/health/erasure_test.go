@@ -1,6 +1,7 @@
 package health
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -29,5 +30,16 @@ func TestOneParityShardIsNoted(t *testing.T) {
 	c.codedVDI()
 	if v := Assess(c.Facts); len(v.Findings) != 1 || v.Findings[0].Code != CodeOneParity || v.Findings[0].Severity != Info {
 		t.Errorf("%+v", v.Findings)
+	}
+}
+
+func TestH4ForceIsNoRemedyForASilentHolder(t *testing.T) {
+	c := newModel(t, 4, 8)
+	g := c.codedVDI()
+	silent := g.Holders[slices.IndexFunc(g.Holders, func(id state.NodeID) bool { return id != g.Primary.Node })]
+	c.Reports[g.Primary.Node].Led = []Led{{Group: g.ID, Missing: 1, Unreadable: 1, Spare: -1}}
+	delete(c.Reports, silent)
+	if got := c.remedies(Key{Code: DataAway}); got != "manual" {
+		t.Errorf("the remedies are %q", got)
 	}
 }

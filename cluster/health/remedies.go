@@ -216,7 +216,7 @@ func (p *planner) regainData() {
 		if steps := p.bringBack(absent); !p.offer(nil, steps...) {
 			p.advise(steps...)
 		}
-	case p.offer(nil, Op{Kind: Wait}):
+	case p.offer(nil, Op{Kind: Wait}), p.adviseOnLaggards(awaited):
 		return
 	default:
 		p.manual("bring back the drives that failed")
@@ -229,6 +229,22 @@ func (p *planner) regainData() {
 	}
 	force := append(p.reassign(), Op{Kind: Force})
 	_ = p.offer(absent, force...) || p.offer(absent, append(force, Op{Kind: Force})...) || p.offerWithNodes(absent, force...)
+}
+
+// adviseOnLaggards is for data that may be on nodes in service which are silent or slow. Nothing of
+// it is lost, so force is no remedy. It reports whether there are such nodes.
+func (p *planner) adviseOnLaggards(awaited map[state.NodeID]bool) bool {
+	for _, f := range p.All(NodeUnknown) {
+		if awaited[f.Subject.Node] {
+			p.manual("check " + p.name(f.Subject) + ", and the network to it")
+			return true
+		}
+	}
+	slow := p.Find(Key{Code: NodeSlow})
+	if slow != nil {
+		p.list = append(p.list, slow.Remedies...)
+	}
+	return slow != nil
 }
 
 // reassign drains the nodes that are down and still the only targets of some groups. Force cannot
