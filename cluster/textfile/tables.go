@@ -22,6 +22,9 @@ func Lines(r io.Reader) *bufio.Scanner {
 		if bytes.IndexByte(line, 0) >= 0 {
 			return 0, nil, errors.New("it is no plain text: save it as UTF-8")
 		}
+		if bytes.IndexByte(bytes.TrimRight(line, "\r"), '\r') >= 0 { // or all lines would pass for one
+			return 0, nil, errors.New("its lines end with CR alone: save it with LF or CRLF")
+		}
 		return n, line, err
 	})
 	return lines

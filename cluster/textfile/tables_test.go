@@ -36,6 +36,10 @@ func TestLines(t *testing.T) {
 	if lines.Scan() || lines.Err() == nil || !strings.Contains(lines.Err().Error(), "UTF-8") {
 		t.Errorf("UTF-16 without a mark: %q, %v", lines.Text(), lines.Err())
 	}
+	lines = Lines(strings.NewReader("host1 vm1\rhost2 vm2\r"))
+	if lines.Scan() || lines.Err() == nil || !strings.Contains(lines.Err().Error(), "CR alone") {
+		t.Errorf("lines that end with CR: %q, %v", lines.Text(), lines.Err())
+	}
 }
 
 func FuzzLines(f *testing.F) {
