@@ -252,3 +252,28 @@ func BenchmarkAssess(b *testing.B) {
 		}
 	})
 }
+
+// The last node has lost its drives. Force has no place for the groups until it gets a new one.
+func TestH4ForceBeginsWithADriveForTheLastNode(t *testing.T) {
+	c := newModel(t, 3, 8)
+	c.do(state.Command{Raise: &state.Raise{Level: 5, Members: inService(c.Map)}})
+	c.do(state.Command{CreateVDI: &state.CreateVDI{Name: "single", Size: 1 << 30, Copies: 1}})
+	for _, g := range c.Map.PoolGroups(0) {
+		g.InSync = slices.DeleteFunc(slices.Clone(g.InSync), func(b state.Member) bool { return b.Node == 0 })
+		g.Primary = g.InSync[0]
+	}
+	for id := range state.NodeID(2) {
+		c.kill(id + 1)
+		c.do(state.Command{NodeOut: &state.NodeOut{Node: id + 1, Out: true}})
+	}
+	r := c.Reports[0]
+	r.Drives = []Drive{{Path: "/a", State: Missing}}
+	for _, g := range c.Map.Groups {
+		if r.Lacks = append(r.Lacks, g.ID); g.Primary.Node == 0 {
+			g.NoCopy = g.Term
+		}
+	}
+	if got := c.remedies(Key{Code: DataLost}); !strings.HasSuffix(got, "| add-drive force") {
+		t.Errorf("the remedies are %q", got)
+	}
+}

@@ -228,7 +228,20 @@ func (p *planner) regainData() {
 		return
 	}
 	force := append(p.reassign(), Op{Kind: Force})
-	_ = p.offer(absent, force...) || p.offer(absent, append(force, Op{Kind: Force})...) || p.offerWithNodes(absent, force...)
+	twice := append(slices.Clip(force), Op{Kind: Force})
+	_ = p.offer(absent, force...) || p.offer(absent, twice...) || p.offerWithNodes(absent, force...) ||
+		p.offer(absent, slices.Concat(p.firstDrives(drives), force)...) || p.offer(absent, slices.Concat(p.firstDrives(drives), twice)...)
+}
+
+// firstDrives gives a new drive to the nodes that have none left beside these absent ones.
+func (p *planner) firstDrives(absent []Subject) (steps []Op) {
+	for _, s := range absent {
+		add := Op{AddDrive, OfNode(s.Node), p.drive(s).Class}
+		if !slices.Contains(steps, add) && !slices.ContainsFunc(p.Reports[s.Node].Drives, func(d Drive) bool { return d.State == Working }) {
+			steps = append(steps, add)
+		}
+	}
+	return steps
 }
 
 // adviseOnLaggards is for data that may be on nodes in service which are silent or slow. Nothing of
@@ -330,11 +343,7 @@ func (p *planner) returnDrive() {
 	if p.drive(drive[0]).Quarantine != QuarantineUnusable {
 		p.offer(nil, p.bringBack(drive)...)
 	}
-	steps := []Op{{Kind: RemoveDrive, Subject: drive[0]}}
-	if !slices.ContainsFunc(p.Reports[drive[0].Node].Drives, func(d Drive) bool { return d.State == Working }) {
-		steps = slices.Insert(steps, 0, Op{AddDrive, OfNode(drive[0].Node), p.drive(drive[0]).Class})
-	}
-	p.offer(drive, steps...)
+	p.offer(drive, append(p.firstDrives(drive), Op{Kind: RemoveDrive, Subject: drive[0]})...)
 }
 
 func (p *planner) finishDrain() {
