@@ -38,8 +38,13 @@ func TestH4ForceIsNoRemedyForASilentHolder(t *testing.T) {
 	g := c.codedVDI()
 	silent := g.Holders[slices.IndexFunc(g.Holders, func(id state.NodeID) bool { return id != g.Primary.Node })]
 	c.Reports[g.Primary.Node].Led = []Led{{Group: g.ID, Missing: 1, Unreadable: 1, Spare: -1}}
+	c.Reports[g.Primary.Node].Stalls = []Stall{{Job: Resync, Group: g.ID, For: ForNode, On: OfNode(silent)}}
+	if got := c.remedies(Key{Code: DataAway}); got != "manual" {
+		t.Errorf("while a job waits for it, the remedies are %q", got)
+	}
+	c.Reports[g.Primary.Node].Stalls = nil
 	delete(c.Reports, silent)
 	if got := c.remedies(Key{Code: DataAway}); got != "manual" {
-		t.Errorf("the remedies are %q", got)
+		t.Errorf("without its report, the remedies are %q", got)
 	}
 }

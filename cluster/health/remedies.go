@@ -247,9 +247,15 @@ func (p *planner) firstDrives(absent []Subject) (steps []Op) {
 // adviseOnLaggards is for data that may be on nodes in service which are silent or slow. Nothing of
 // it is lost, so force is no remedy. It reports whether there are such nodes.
 func (p *planner) adviseOnLaggards(awaited map[state.NodeID]bool) bool {
-	for _, f := range p.All(NodeUnknown) {
-		if awaited[f.Subject.Node] {
-			p.manual("check " + p.name(f.Subject) + ", and the network to it")
+	lagging := map[state.NodeID]bool{}
+	for _, r := range p.Reports {
+		for _, s := range r.Stalls {
+			lagging[s.On.Node] = lagging[s.On.Node] || s.For == ForNode
+		}
+	}
+	for _, n := range p.Map.Nodes {
+		if awaited[n.ID] && n.Up && (lagging[n.ID] || p.Find(Key{NodeUnknown, OfNode(n.ID)}) != nil) {
+			p.advise(Op{Manual, OfNode(n.ID), "check the network and the load of " + p.name(OfNode(n.ID))})
 			return true
 		}
 	}
@@ -303,8 +309,15 @@ func (p *planner) restoreCopies() {
 	if p.key.Code == TooFewCopies {
 		p.offer(absent, Op{Kind: SetMinCopies, Arg: "1"})
 	}
-	if len(p.list) == 0 && len(down) > 0 {
+	// Several obstacles can make every trial fail. It still helps to remove one of them.
+	switch stalled := p.All(JobStalled); {
+	case len(p.list) > 0:
+	case len(down) > 0:
 		p.advise(p.bringBack(down)...)
+	case len(stalled) > 0:
+		p.list = p.Remedies(stalled[0].Key)
+	default:
+		p.adviseOnLaggards(nil)
 	}
 }
 

@@ -68,3 +68,20 @@ func TestH4WaitingEndsTheStallsOfANodeThatIsDown(t *testing.T) {
 		t.Errorf("the remedies are %q", got)
 	}
 }
+
+// Resyncs wait for a node that is slow, and full too. No single step ends both.
+func TestH4SeveralObstaclesLeaveARemedy(t *testing.T) {
+	c := newModel(t, 3, 8)
+	g := c.codedVDI()
+	for _, r := range c.Reports {
+		for i := range r.Drives {
+			r.Drives[i].Size, r.Drives[i].Full, r.Drives[i].Writable = 1<<30, true, -1
+		}
+	}
+	r := c.Reports[g.Primary.Node]
+	r.Led = []Led{{Group: g.ID, Missing: 1, Unreadable: 1, Spare: -1, Problem: "the holder does not answer"}}
+	r.Stalls = []Stall{{Job: Resync, Group: g.ID, For: ForNode, On: OfNode(1)}}
+	if got := c.remedies(Key{Code: CopiesMissing}); got != "manual" {
+		t.Errorf("the remedies are %q", got)
+	}
+}
