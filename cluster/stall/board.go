@@ -203,7 +203,7 @@ func (b *Board) stalled(m *state.Map, self state.Member) (list []*entry) {
 	for t, e := range b.entries {
 		g, ready := m.Group(t.Group), b.release(e, m)
 		switch {
-		case t.Group != health.NoGroup && (g == nil || g.Primary != self), ready && time.Since(e.ready) > pauseMax:
+		case t.Group != health.NoGroup && (g == nil || g.Primary != self || e.obsoleteIn(g)), ready && time.Since(e.ready) > pauseMax:
 			delete(b.entries, t)
 		case !ready || !e.hidden && time.Since(e.ready) < lapseAfter:
 			list = append(list, e)
@@ -241,4 +241,11 @@ func (b *Board) Stalls() (list []health.Stall) {
 		detailed[kind] = true
 	}
 	return list
+}
+
+// obsoleteIn reports that a resync waits for a node that is no longer to get a copy of the group.
+func (e *entry) obsoleteIn(g *state.Group) bool {
+	return e.Job == health.Resync && !slices.ContainsFunc(e.nodes, func(id state.NodeID) bool {
+		return id == g.Primary.Node || slices.Contains(g.Target, id)
+	})
 }

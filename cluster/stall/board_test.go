@@ -88,6 +88,15 @@ func (r *rig) change(f func(*state.Map)) {
 	})
 }
 
+// target makes a node the group's only target beside the primary.
+func (r *rig) target(id state.NodeID) {
+	r.change(func(m *state.Map) {
+		g := *m.Groups[0]
+		g.Target = []state.NodeID{g.Primary.Node, id}
+		m.Groups = []*state.Group{&g}
+	})
+}
+
 // fail lets a task fail whenever it is ready for a while, and counts the attempts.
 func (r *rig) fail(task Task, err error, d time.Duration) (attempts int) {
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(pauseMin) {
@@ -125,6 +134,7 @@ func TestH5PausesDouble(t *testing.T) {
 	} {
 		run(t, func(r *rig) {
 			task := Task{Job: c.job}
+			r.target(2)
 			for want, i := pauseMin, 0; i < 14; want, i = min(2*want, c.longest), i+1 {
 				r.Done(task, c.err)
 				r.Done(task, c.err) // a second error of one attempt
@@ -260,6 +270,20 @@ func FuzzParseQuery(f *testing.F) {
 			if sum += w.Bytes; w.Bytes <= 0 || sum < 0 {
 				t.Fatalf("accepted %+v", q)
 			}
+		}
+	})
+}
+
+// Nothing tries that resync again, so its stall would ask for a new drive for half a minute.
+func TestH5AFormerTargetStallsNothing(t *testing.T) {
+	run(t, func(r *rig) {
+		r.target(2)
+		r.fail(Task{Job: health.Resync}, full, 2*publishAfter)
+		if len(r.Stalls()) != 1 {
+			t.Fatalf("the stalls are %v", r.Stalls())
+		}
+		if r.target(1 - r.agreed().Groups[0].Primary.Node); len(r.Stalls()) != 0 {
+			t.Errorf("with another target, the stalls are %v", r.Stalls())
 		}
 	})
 }
