@@ -81,7 +81,23 @@ func (n *Net) HealAll() {
 	clear(n.blocked)
 	clear(n.speed)
 	clear(n.unplugged)
+	for c := range n.conns {
+		c.hurry(time.Now())
+	}
 	n.changed()
+}
+
+// hurry delivers what a slow link has yet to carry to c, since the link is fast again.
+func (c *conn) hurry(now time.Time) {
+	if !c.peer.busy.After(now) {
+		return
+	}
+	c.peer.busy = now
+	for i := range c.in {
+		if c.in[i].at.After(now) {
+			c.in[i].at = now
+		}
+	}
 }
 
 // Pause stops the process of a host, as SIGSTOP does: it gets and sends nothing until Resume.
