@@ -41,10 +41,12 @@ func asMissing(k knownDisk, dir, why string) knownDisk {
 	return k
 }
 
-// unreadable says whether err means that the operating system cannot read a disk of this node.
+// unreadable says whether err means that the operating system cannot read a disk of this node,
+// or one that was removed from it.
 func (s *stores) unreadable(dir string, err error) bool {
 	var no syscall.Errno
-	return errors.As(err, &no) && !vfs.Shortage(err) && slices.ContainsFunc(s.self.get().Disks, func(k knownDisk) bool { return k.Dir == dir })
+	self := s.self.get()
+	return errors.As(err, &no) && !vfs.Shortage(err) && (hasDir(self.Disks, dir) || slices.Contains(self.Vacated, dir))
 }
 
 // withoutNew leaves out the empty directories while a disk is nowhere to be found. One of them may

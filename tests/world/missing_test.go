@@ -216,3 +216,19 @@ func TestOnlyDiskIsMissing(t *testing.T) {
 		w.Whole()
 	})
 }
+
+// A dying drive is removed, and is still among the node's directories when it has died.
+func TestARemovedDriveThatDiesStopsNoStart(t *testing.T) {
+	Run(t, Options{Disks: 2}, func(t *testing.T, w *World) {
+		m := w.Machine(1)
+		second := m.Dirs()[1]
+		if err := m.Admin().RemoveDisk(w.Ctx, second); err != nil {
+			t.Fatal(err)
+		}
+		w.Until(time.Minute, "the drive is removed", func() bool { return len(m.Node().Disks()) == 1 })
+		m.Stop()
+		m.Disturb(NewTrouble(Outage, second).Call)
+		m.Start()
+		w.Whole()
+	})
+}
