@@ -132,7 +132,14 @@ func (r *robot) addDrive(m *machine, class string) {
 // repairByHand undoes the fault that a finding is about, where only a person can.
 func (r *robot) repairByHand(f health.Finding) (changed bool) {
 	switch f.Code {
-	case health.CutOff, health.Detour, health.PathDown, health.NodeSlow, health.NodeUnknown, health.NodeUnusable, health.NoQuorum:
+	case health.NoQuorum:
+		if !strings.HasPrefix(f.Remedies[0].Text, "free space") {
+			return r.repairNetwork()
+		}
+		for _, m := range r.those(func(m *machine) bool { return strings.HasPrefix(f.Text, m.Host+" ") }) {
+			changed = m.emptyLog()
+		}
+	case health.CutOff, health.Detour, health.PathDown, health.NodeSlow, health.NodeUnknown, health.NodeUnusable:
 		return r.repairNetwork()
 	case health.LogFull:
 		return r.node(f.Subject.Node).emptyLog()
