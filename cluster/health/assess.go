@@ -95,7 +95,7 @@ func (v *View) add(k Key, text string, groups ...state.GroupID) *Finding {
 func (v *View) observe(list ...Finding) {
 	for _, seen := range list {
 		if v.Find(seen.Key) == nil {
-			f := v.add(seen.Key, seen.Text)
+			f := v.add(seen.Key, seen.Text, seen.groups...)
 			f.VDIs, f.Remedies, f.observed = seen.VDIs, seen.Remedies, true
 		}
 	}

@@ -277,3 +277,16 @@ func TestH4ForceBeginsWithADriveForTheLastNode(t *testing.T) {
 		t.Errorf("the remedies are %q", got)
 	}
 }
+
+// A node keeps losing its lease, and has one at this moment.
+func TestAnUnusableNodeNamesTheVDIsThatWaitForIt(t *testing.T) {
+	c := newModel(t, 3, 8)
+	c.do(state.Command{CreateVDI: &state.CreateVDI{Name: "safe", Size: 1 << 30}})
+	c.do(state.Command{CreateVDI: &state.CreateVDI{Name: "single", Size: 1 << 30, Copies: 1}})
+	c.Peers = []Peer{{ID: 1, Addr: "n1:7000", Cause: Evidence{Agreed: true, LeasesLost: leasesLostMax + 1}.Cause()}}
+	found := Assess(c.Facts).Explained()
+	i := slices.IndexFunc(found, func(f Finding) bool { return f.Code == NodeUnusable })
+	if i < 0 || !slices.Equal(found[i].VDIs, []string{"single"}) || !strings.Contains(found[i].Text, "requests wait") {
+		t.Errorf("%+v", found)
+	}
+}

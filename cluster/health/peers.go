@@ -26,7 +26,11 @@ func (v *View) findPeers() {
 			v.observe(Finding{Key: Key{code, OfNode(p.ID)}, Text: text, Remedies: Advice(next)})
 		}
 		if name := v.Map.NodeName(p.ID); p.Cause != nil {
-			find(NodeUnusable, p.Addr+" cannot be used: "+p.Cause.Text, p.Cause.Next)
+			f := Finding{Key: Key{NodeUnusable, OfNode(p.ID)}, Text: p.Addr + " cannot be used: " + p.Cause.Text, Remedies: Advice(p.Cause.Next)}
+			if f.groups = v.servedOnlyBy(p.ID); len(f.groups) > 0 {
+				f.Text += "; requests wait for the data of which it has the only copy in sync"
+			}
+			v.observe(f)
 		} else if p.Taken != nil {
 			find(NodeUnusable, fmt.Sprintf("node %s is out of service, and node %s uses its address %s", name, v.Map.NodeName(*p.Taken), p.Addr),
 				"give each its own address, or mount the first directory of node "+name+" if both are one machine")
@@ -163,4 +167,15 @@ func (m Metadata) Text() (problem, next string) {
 	}
 	return fmt.Sprintf("%s repaired its metadata at %s (%s)", m.Node, m.LastFaultAt.UTC().Format("2006-01-02 15:04 UTC"), m.LastFault),
 		"check that machine's first drive and its memory"
+}
+
+// servedOnlyBy lists the groups whose in-sync set is one node in service. If that node is unusable,
+// their guests wait although the map shows nothing.
+func (v *View) servedOnlyBy(id state.NodeID) (groups []state.GroupID) {
+	for _, g := range v.Map.Groups {
+		if len(g.InSync) == 1 && g.InSync[0].Node == id && v.Map.InService(g.InSync[0]) {
+			groups = append(groups, g.ID)
+		}
+	}
+	return groups
 }

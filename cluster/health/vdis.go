@@ -96,7 +96,7 @@ const vdisMax = 20
 
 // vdisOf returns the first VDIs that a finding affects, and how many it affects in all.
 func (v *View) vdisOf(f *Finding) (names []string, count int) {
-	if f.observed {
+	if f.observed && len(f.groups) == 0 {
 		return f.VDIs[:min(len(f.VDIs), vdisMax)], len(f.VDIs)
 	}
 	if len(f.groups) == 0 {

@@ -50,7 +50,12 @@ func (r *robot) expectFinding(code health.Code) {
 func (r *robot) contradiction(e experience, findings []health.Finding) string {
 	for _, o := range e.troubles() {
 		for _, name := range e.who(o) {
-			explained := slices.ContainsFunc(findings, func(f health.Finding) bool { return slices.Contains(explains[o], f.Code) && affects(f, name) })
+			explained := slices.ContainsFunc(findings, func(f health.Finding) bool {
+				if f.Code == health.NodeUnusable { // it names VDIs only if they wait for that node
+					return o == waits && slices.Contains(f.VDIs, name)
+				}
+				return slices.Contains(explains[o], f.Code) && affects(f, name)
+			})
 			if !explained {
 				return fmt.Sprintf("%s %s, and no finding says so", name, o)
 			}
