@@ -77,10 +77,12 @@ type placed struct {
 }
 
 // placements returns what each node has of a pool, by node.
-func placements(m *state.Map, p *state.Pool) []placed {
+func (f *Facts) placements(p *state.Pool) []placed {
+	m, t := f.Map, trial{*f}
+	driveless := func(id state.NodeID) bool { return !t.stores(id) }
 	list := make([]placed, len(m.Nodes))
 	for _, g := range m.PoolGroups(p.ID) {
-		stripes := p.Code.Data > 1 && m.MayEncode(g)
+		stripes := p.Code.Data > 1 && m.MayEncode(g) && !slices.ContainsFunc(g.Holders, driveless)
 		for _, id := range g.Target {
 			x := &list[id]
 			if x.Groups, x.Coming = x.Groups+1, x.Coming+1; !stripes {

@@ -81,7 +81,7 @@ func (f *Facts) inventory() *inventory {
 	inv := &inventory{m: m, byNode: map[state.NodeID][]*drive{}, sizes: map[uint16]poolSize{}}
 	pools := map[uint16][]placed{}
 	for _, p := range m.LivePools() {
-		pools[p.ID] = placements(m, p)
+		pools[p.ID] = f.placements(p)
 	}
 	shared := map[string]*fileSystem{}
 	for _, n := range m.Nodes {

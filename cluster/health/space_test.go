@@ -54,7 +54,7 @@ func (c *model) fill(usable []uint64, last string, data ...uint64) {
 	}
 	for pool, gibs := range data {
 		p := c.Map.Pools[pool]
-		for id, all := range placements(c.Map, p) {
+		for id, all := range c.placements(p) {
 			r, group := c.Reports[state.NodeID(id)], gibs*gib/uint64(p.PGs)
 			d := &r.Drives[min(pool, len(r.Drives)-1)]
 			all.Drive, all.Pool, all.Primary = d.ID, p.ID, group*uint64(all.led)
@@ -97,11 +97,15 @@ func TestNewDataTakesCopiesWhileNothingIsEncoded(t *testing.T) {
 	if got := SpaceOf(c.Facts).Pools[1].Available / gib; got != 200 {
 		t.Errorf("%d GiB are available with 2:1 on three drives of 100", got)
 	}
-	c.kill(2)
-	c.do(state.Command{NodeOut: &state.NodeOut{Node: 2, Out: true, IfDown: true}})
+	c.do(state.Command{NodeOut: &state.NodeOut{Node: 2, Out: true}})
 	for _, r := range c.Reports {
 		r.Shares = []Share{}
 	}
+	c.Reports[2].Drives[0].State = Failed
+	if got := SpaceOf(c.Facts).Pools[1].Available / gib; got != 100 {
+		t.Errorf("%d GiB are available while the third node runs without a drive", got)
+	}
+	c.kill(2)
 	if got := SpaceOf(c.Facts).Pools[1].Available / gib; got != 100 {
 		t.Errorf("%d GiB are available with two copies on two drives of 100", got)
 	}
