@@ -214,9 +214,15 @@ func (r *robot) spoilSectors() bool {
 			}
 		}
 	}
-	c.spoiled = true
-	for _, p := range r.pieces { // they share shards with the cell
-		p.givenUp = p.givenUp || spoiled > 1 && p.guest == c.guest
+	m := r.w.Map()
+	for _, o := range r.cells() { // all shards of the group are hit, also those of other VDIs
+		if o != c && (o.group(m) != c.group(m) || len(m.Group(c.group(m)).Holders) == 0) {
+			continue
+		}
+		o.spoiled = true
+		for _, p := range r.pieces { // they share shards with the cell
+			p.givenUp = p.givenUp || spoiled > 1 && p.guest == o.guest
+		}
 	}
 	r.notef("FAULT: a bad sector in %d copies or shards of %v", spoiled, c)
 	_, err := r.client().Verify(r.ctx(), manage.VerifyRequest{VDI: c.guest.name})
