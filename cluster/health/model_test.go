@@ -130,6 +130,18 @@ func TestH2SilentNodeIsNotWell(t *testing.T) {
 	}
 }
 
+func TestH2SilentNodeMayStillBeNeeded(t *testing.T) {
+	c := newModel(t, 3, 8)
+	delete(c.Reports, 0)
+	if o := Assess(c.Facts).StopObstacles(0); len(o.Reasons) > 0 {
+		t.Errorf("beside two nodes that serve: %v", o.Reasons)
+	}
+	c.kill(2)
+	if o := Assess(c.Facts).StopObstacles(0); len(o.Reasons) == 0 {
+		t.Error("it may stop although the quorum needs its vote")
+	}
+}
+
 func TestH2CutLinkLeavesOnlyItsEndsToStop(t *testing.T) {
 	c := newModel(t, 3, 8)
 	c.Reports[0].Detours = []state.NodeID{1}

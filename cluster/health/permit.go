@@ -127,7 +127,8 @@ func (f *Facts) mayGiveUp(drive Subject, groups []group) error {
 // StopObstacles says why guests would have to wait if these nodes stopped now, together.
 func (v *View) StopObstacles(ids ...state.NodeID) state.Obstacles {
 	m := v.Map
-	leased := slices.DeleteFunc(inService(m), func(b state.Member) bool { return v.unknown(b.Node) })
+	// A silent node may still vote and serve. So it is no help if it stays, and a loss if it stops.
+	leased := slices.DeleteFunc(inService(m), func(b state.Member) bool { return v.unknown(b.Node) && !slices.Contains(ids, b.Node) })
 	o := m.StopObstacles(ids, v.Voters, leased)
 	stops := func(id state.NodeID) bool { return slices.Contains(ids, id) && !v.unknown(id) }
 	gone := func(id state.NodeID) bool { return slices.Contains(ids, id) || m.InMaintenance(id) || v.unknown(id) }

@@ -98,7 +98,7 @@ func TestL1RestoredPairSparesTheNewestNode(t *testing.T) {
 	})
 }
 
-// Nodes start while their drives are full. Later, the drives must still prove that they are current.
+// Nodes start while their drives are full. Later the drives must prove that they are current.
 func TestRule21ADriveWithoutRoomLearnsTheIncarnationLater(t *testing.T) {
 	Run(t, Options{}, func(t *testing.T, w *World) {
 		w.Create("vm", 4<<20)
