@@ -230,10 +230,11 @@ func (l *leading) noCopy() bool {
 // again.
 const lostPause = time.Second
 
-// askLost asks members again that had no copy or no working disk: one may have come back. mu is
-// held.
+// askLost asks members again that had no copy or no working disk: one may have come back. Once the
+// others are equal, none may be added: the takeover ends, and the primary asks for a new term. mu
+// is held.
 func (t *takeover) askLost(l *leading, now time.Time) {
-	if !l.agree.Lost() || now.Sub(t.askedLost) < lostPause {
+	if !l.agree.Lost() || t.equal || now.Sub(t.askedLost) < lostPause {
 		return
 	}
 	t.askedLost = now

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io/fs"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,9 +13,9 @@ import (
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
-// withSkippedMember has a set of two resume while the only disk of others[0] is missing. That disk
-// has lost writes with its power, and is mounted again after the takeover.
-func withSkippedMember(t *testing.T, f func(t *testing.T, r *one)) {
+// withLostSet has a set of two wait for its members, which are stopped. The only disk of others[0]
+// has lost writes with its power, and is missing.
+func withLostSet(t *testing.T, f func(t *testing.T, r *one)) {
 	withOne(t, world.Options{Nodes: 5, Copies: 2, MinCopies: 2, Disks: 2}, func(t *testing.T, r *one) {
 		late := r.others[0]
 		dirs := late.Dirs()
@@ -32,6 +33,14 @@ func withSkippedMember(t *testing.T, f func(t *testing.T, r *one)) {
 		late.CutPower()
 		r.Until(time.Minute, "the set is lost", func() bool { return r.group().Primary.Node == state.NoNode })
 		late.Disturb(unmounted(dirs[1]))
+		f(t, r)
+	})
+}
+
+// withSkippedMember has that set resume. The disk is mounted again after the takeover.
+func withSkippedMember(t *testing.T, f func(t *testing.T, r *one)) {
+	withLostSet(t, func(t *testing.T, r *one) {
+		late := r.others[0]
 		r.start(r.primary, late)
 		r.Until(time.Minute, "the group goes on", func() bool { return r.group().RecoveredAt > 0 })
 		r.Pass(time.Second)
@@ -63,6 +72,36 @@ func TestR17SkippedMemberTakesOver(t *testing.T) {
 func TestR10WritesGoOnWhenASkippedMemberHasItsDiskAgain(t *testing.T) {
 	withSkippedMember(t, func(t *testing.T, r *one) {
 		r.when(nil)
+		if !answered(r.writing(20, 3), time.Minute) {
+			t.Fatalf("a write waits though all is back: %+v", r.group())
+		}
+		r.Whole()
+	})
+}
+
+// A primary reports that no member has a copy, and its drive returns before the report is agreed.
+// The takeover with that drive has skipped the other member by then, and must still end.
+func TestR10LateReportOfNoCopyMeetsASkippedMember(t *testing.T) {
+	withLostSet(t, func(t *testing.T, r *one) {
+		var equal atomic.Bool
+		r.when(func(m *world.Message) world.Fate {
+			if cmd := proposed(m); cmd != nil && cmd.Recovered != nil && m.From == r.primary.Host {
+				equal.Store(true)
+				return world.Fate(2 * time.Second)
+			}
+			return world.Arrives
+		})
+		r.start(r.primary, r.others[0])
+		r.Until(time.Minute, "the takeover has skipped the member", func() bool { return equal.Load() && r.group().Resumes > 0 })
+		r.Pass(500 * time.Millisecond)
+		g := r.group()
+		if g.Primary.Node != r.primary.Node().Self().Node || g.RecoveredAt == g.Resumes {
+			t.Fatalf("the takeover is not under way: %+v", g)
+		}
+		r.Propose(&state.Command{Sync: &state.SyncChange{By: g.Primary,
+			Changes: []state.SetChange{{Group: g.ID, Term: g.Term, To: state.NoNode, NoCopy: true}}}})
+		r.Pass(5 * time.Second)
+		r.others[0].Disturb(nil)
 		if !answered(r.writing(20, 3), time.Minute) {
 			t.Fatalf("a write waits though all is back: %+v", r.group())
 		}
