@@ -371,17 +371,19 @@ func (e *Engine) diskFailed(err error) {
 }
 
 // Resign hands every group this node is primary of to another in-sync member, as far as there is
-// one, and returns when that is agreed.
+// one, and returns when that is agreed. It keeps a group that comes back: nodes that resign at the
+// same time would pass it around without end.
 func (e *Engine) Resign(ctx context.Context) error {
+	given := map[state.GroupID]uint64{} // the grant that is given up
 	for {
 		left := 0
 		m := e.agreed()
 		self := e.self()
 		e.eachGroup(func(g *group) {
 			g.mu.Lock()
-			if l := g.leading; l.serves() && len(l.members) > 0 {
+			if l := g.leading; l.serves() && (given[g.id] == 0 || given[g.id] == l.granted) {
 				if to := l.otherMember(m); to != state.NoNode {
-					l.handTo = to
+					l.handTo, given[g.id] = to, l.granted
 					l.wantSet()
 					left++
 				}

@@ -2,10 +2,12 @@ package world
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -280,4 +282,25 @@ func (m *Machine) editDrives(edit func(*nodedir.Disk)) {
 	if err := nodedir.IdentityFile(m.FS(), "/disk0").Write(b); err != nil {
 		m.w.T.Fatal(err)
 	}
+}
+
+// Nodes whose drives return together hand their groups over at the same time.
+func TestNodesThatResignTogetherDoNotPassGroupsAround(t *testing.T) {
+	Run(t, Options{}, func(t *testing.T, w *World) {
+		before := w.Map().Index
+		ctx, cancel := context.WithTimeout(w.Ctx, time.Second)
+		defer cancel()
+		var wg sync.WaitGroup
+		for _, m := range w.Machines() {
+			wg.Go(func() {
+				if err := m.Node().Engine().Resign(ctx); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+		if n := w.Map().Index - before; n > 3*16 {
+			t.Errorf("%d raft commands for 16 groups on three nodes", n)
+		}
+	})
 }
