@@ -142,6 +142,23 @@ func TestH2SilentNodeMayStillBeNeeded(t *testing.T) {
 	}
 }
 
+func TestH2NodeOutOfServiceMayStillVote(t *testing.T) {
+	c := newModel(t, 3, 8)
+	runs := c.Reports[0]
+	c.kill(0)
+	c.Reports[0], runs.Lease = runs, false
+	if o := Assess(c.Facts).StopObstacles(0); len(o.Reasons) > 0 {
+		t.Errorf("beside two nodes that serve: %v", o.Reasons)
+	}
+	c.kill(2)
+	if o := Assess(c.Facts).StopObstacles(0); len(o.Reasons) == 0 {
+		t.Error("it may stop although the quorum needs its vote")
+	}
+	if o := Assess(c.Facts).StopObstacles(2); len(o.Reasons) > 0 {
+		t.Errorf("a node that has stopped: %v", o.Reasons)
+	}
+}
+
 func TestH2CutLinkLeavesOnlyItsEndsToStop(t *testing.T) {
 	c := newModel(t, 3, 8)
 	c.Reports[0].Detours = []state.NodeID{1}

@@ -155,6 +155,9 @@ func (v *View) StopObstacles(ids ...state.NodeID) state.Obstacles {
 		o.Lacking = append(o.Lacking, slices.DeleteFunc(slices.Clone(g.led.Lacking), gone)...)
 		o.Temporary = o.Temporary || g.led.Problem == ""
 	}
+	if id, ok := v.neededVote(ids, leased); ok && len(o.Reasons) == 0 {
+		o.Reasons = append(o.Reasons, fmt.Sprintf("the cluster would lose its quorum: node %s does not serve, but still votes", m.NodeName(id)))
+	}
 	if apart := v.cutApart(gone); len(apart) > 0 && slices.ContainsFunc(ids, stops) {
 		o.Reasons = append(o.Reasons, "some of the other nodes cannot reach each other")
 		o.Lacking, o.Temporary = append(o.Lacking, apart...), true
@@ -170,4 +173,20 @@ func (v *View) StopObstacles(ids ...state.NodeID) state.Obstacles {
 	reason(shards, "too few shards would remain: %s could not be decoded until missing shards are rebuilt")
 	reason(unlisted, "the shards of %s have not been listed since a node or a drive came or went")
 	return o
+}
+
+// neededVote finds a node among ids that runs without being in service, if the voters that are in
+// service have no quorum without it. The map cannot tell such a node from one that has stopped.
+func (v *View) neededVote(ids []state.NodeID, leased []state.Member) (state.NodeID, bool) {
+	left, needed := 0, state.NoNode
+	for _, id := range v.Voters {
+		serves := slices.ContainsFunc(leased, func(b state.Member) bool { return b.Node == id })
+		switch stops := slices.Contains(ids, id); {
+		case stops && !serves && v.Reports[id] != nil:
+			needed = id
+		case !stops && serves && !v.Map.InMaintenance(id):
+			left++
+		}
+	}
+	return needed, needed != state.NoNode && left <= len(v.Voters)/2
 }
