@@ -27,6 +27,9 @@ import (
 // A node can't tell whether it is slow or all others are. So it is told. One that was told, and
 // gets late signs from most others, gives its groups away. Its clients wait until then, so it is
 // told at once and on every lane: a sign can be seconds behind the data on its lane.
+//
+// Two nodes that store all copies have no third to compare with. Each takes the other for slow if
+// signs take seconds, so that the status shows it. Neither is told, since either may be the cause.
 
 const (
 	slowTicks     = 5           // of tickInterval between two looks
@@ -39,6 +42,7 @@ const (
 	slowMin       = 250 * time.Millisecond // a sign that takes less is in time
 	// a slow node's signs take so much longer than those of most others
 	slowTimes  = 5
+	slowAlone  = 2 * time.Second  // or so long, if there are no others
 	slowAfter  = time.Second      // for so long
 	goodSigns  = 3                // in time, in a row, and a slow node returns
 	pauseFirst = 10 * time.Second // how long it stays out at least
@@ -95,6 +99,9 @@ func (s *signs) delay(now time.Time) (d time.Duration) {
 // farBehind says that a node's signs take much longer than those of most others, which are in time.
 func (s *signs) farBehind(peers []*peer, now time.Time) bool {
 	d, faster, others := s.delay(now), 0, 0
+	if len(peers) == 1 {
+		return d >= slowAlone
+	}
 	for _, o := range peers {
 		x := o.signs.delay(now)
 		if &o.signs == s || x == 0 {
@@ -172,7 +179,7 @@ func (e *Engine) lookForSlow(all []*peer, now time.Time, b *wire.Batch) {
 			e.log.Info("a slow node has recovered", "node", p.node)
 			e.resyncer.poke()
 		}
-		if p.slow.Load() && now.Sub(s.told) >= signPauseMost {
+		if p.slow.Load() && len(peers) > 1 && now.Sub(s.told) >= signPauseMost {
 			s.told, tell = now, append(tell, p)
 		}
 		// until its pause ends, a slow node's link is left alone

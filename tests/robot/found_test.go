@@ -1,9 +1,11 @@
 package robot
 
 import (
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/tests/tier"
 	"github.com/sheepdog-go/sheepdog/tests/world"
@@ -59,6 +61,25 @@ func TestSlowLinkAndFailedDrive(t *testing.T) {
 		if !r.idle() {
 			r.operate()
 		}
+		r.expectHealth()
+	})
+}
+
+// TestSlowLinkBetweenTwoDataNodes: neither has a third node to compare the other with.
+func TestSlowLinkBetweenTwoDataNodes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it takes a second")
+	}
+	run(t, 185188121, func(r *robot) {
+		r.build(plan{nodes: 3, groups: 8, witness: true})
+		slow := r.machines[1]
+		r.w.Net.Slow(slow.Host, 64<<10)
+		slow.slowLink = true
+		r.keepBusy(30 * time.Second)
+		if found := codesOf(r.look(r.machines[0]).Findings); !slices.Contains(found, health.NodeSlow) {
+			r.fatalf("guests wait for seconds, and the findings are %v", found)
+		}
+		r.operate()
 		r.expectHealth()
 	})
 }
