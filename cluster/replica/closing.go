@@ -122,24 +122,27 @@ func (j *closeJob) begin() {
 // settle has the group commit and flush what is numbered up to last.
 func (j *closeJob) settle(g *group, term, last uint64) {
 	g.whenCommitted(last, func() {
-		g.flushNow(func(ok bool) {
-			j.mu.Lock()
-			j.pending--
-			if ok {
-				j.done[g] = term
-			} else {
-				delete(j.begun, g)
-			}
-			all := j.pending == 0
-			j.mu.Unlock()
-			if all {
-				select {
-				case j.wake <- struct{}{}:
-				default:
-				}
-			}
-		})
+		g.flushNow(func(ok bool) { j.settled(g, term, ok) })
 	})
+}
+
+// settled takes the result of a flush. That of an older term may come after that of a newer one.
+func (j *closeJob) settled(g *group, term uint64, ok bool) {
+	j.mu.Lock()
+	j.pending--
+	if ok {
+		j.done[g] = max(j.done[g], term)
+	} else {
+		delete(j.begun, g)
+	}
+	all := j.pending == 0
+	j.mu.Unlock()
+	if all {
+		select {
+		case j.wake <- struct{}{}:
+		default:
+		}
+	}
 }
 
 // report tells the leader what is done: at once when all is, and again from time to time.
