@@ -153,6 +153,9 @@ func (r *robot) addGuests(storing []*machine) {
 		if m := r.w.Map(); m.Pool(m.Working(g.name).Pool).Code.Encodes() {
 			_, err := r.client().CompactVDI(r.ctx(), manage.VDIRequest{Name: g.name})
 			r.must(err, "compact "+g.name)
+			for _, c := range g.cells { // otherwise a power cut may leave the guest no encoded block
+				r.must(c.writeHot(), "write "+c.String())
+			}
 		}
 	}
 }
