@@ -22,33 +22,21 @@ var elsewhere = map[health.Code]string{
 	health.NodeCloned: rare,
 	// It needs a loss of data in one of the few seeds that have a standby.
 	health.MirrorDiffers: "vdi/mirror TestVerifySendsLittleAndFindsOneBlock",
-	// These last for a moment only.
-	health.Electing:     rare,
-	health.Rescuing:     rare,
-	health.ShuttingDown: rare,
-	// All its nodes run this release in an open cluster.
-	health.NodeOld:      rare,
-	health.SecurityWeak: rare,
+	// It lasts for a moment only.
+	health.Rescuing: rare,
+	// All its nodes run this release.
+	health.NodeOld: rare,
+	// Its cluster is open, so it has no tenants, keys or secrets.
+	health.SecurityWeak:   rare,
+	health.QuotaNear:      "tests/world TestATenantNearItsQuotaIsAFinding",
+	health.NVMePortal:     "tests/world TestEncryptedExport",
+	health.NVMeOldSecrets: "tests/world TestNewSecretsCutNoHostOff",
 	// It has no guests with agents.
 	health.GuestFrozen: "tests/world TestHooksThatFail",
-	health.NotQuiesced: "tests/world TestHooksThatFail",
-	// Its cluster is open, so it has no tenants.
-	health.QuotaNear: "tests/world TestATenantNearItsQuotaIsAFinding",
 	// Simulated connections are not limited.
 	health.ConnectionLimit: rare,
-	// It has no NVMe hosts.
-	health.NVMeUnserved:   "tests/world TestNV8HostsWithoutACommonPortal",
-	health.NVMePathLost:   "tests/world TestNV8HostsWithoutACommonPortal",
-	health.NVMePortal:     "tests/world TestEncryptedExport",
-	health.NVMeHostLost:   "tests/world TestNV10AFencedHostKeepsNoPathToItsOldDevice",
-	health.NVMeTwin:       "tests/world TestNV11ATwinIsRefusedAndReported",
-	health.NVMeOldSecrets: "tests/world TestNewSecretsCutNoHostOff",
-	// It runs for less than a day.
-	health.BackupLate:    "cluster/health TestBackupNotes",
-	health.BackupMissing: rare,
-	// Its machines share one clock, and its cluster begins at the newest level.
-	health.ClockWrong:  rare,
-	health.LevelBehind: rare,
+	// Its machines share one clock.
+	health.ClockWrong: rare,
 	// Only a bug causes it.
 	health.StalledUnexplained: rare,
 }

@@ -115,20 +115,29 @@ func TestFaultsOfAPlainCluster(t *testing.T) {
 }
 
 func strikePlainClusters(t *testing.T) {
-	for name, causes := range map[string][]func(*robot) bool{
-		"split": {(*robot).split},
-		"fork":  {(*robot).fork},
-		"decay": {(*robot).damageMetadata, (*robot).ageCertificate, (*robot).failBackup, (*robot).crashOften},
+	type causes = []func(*robot) bool
+	for _, c := range []struct {
+		name    string
+		options world.Options
+		causes  causes
+	}{
+		{name: "split", causes: causes{(*robot).split}},
+		{name: "fork", causes: causes{(*robot).fork}},
+		{name: "decay", causes: causes{(*robot).damageMetadata, (*robot).ageCertificate, (*robot).failBackup, (*robot).crashOften}},
+		{name: "services", causes: causes{(*robot).pauseNetwork, (*robot).lackFreezeHook, (*robot).skipBackups}},
+		{"old level", world.Options{Level: 4}, causes{(*robot).stayAtOldLevel}},
+		{"NVMe", world.Options{NVMe: true}, causes{(*robot).troubleHosts}},
 	} {
-		t.Run(name, func(t *testing.T) {
-			run(t, 1, func(r *robot) {
+		t.Run(c.name, func(t *testing.T) {
+			c.options.Seed = 1
+			runWith(t, c.options, func(r *robot) {
 				r.buildPlain()
-				for _, cause := range causes {
-					if r.operate(); !cause(r) {
+				for _, cause := range c.causes {
+					if !cause(r) {
 						r.fatalf("the fault was not possible")
 					}
+					r.operate()
 				}
-				r.operate()
 				r.expectHealth()
 			})
 		})
@@ -154,4 +163,5 @@ func (r *robot) buildPlain() {
 	for _, c := range r.addGuest(manage.CreateRequest{Name: "main"}).cells {
 		r.must(c.restore(), "write "+c.String())
 	}
+	r.expect(time.Minute, "all data is in place", r.w.WholeNow)
 }

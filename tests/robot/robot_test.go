@@ -86,10 +86,13 @@ type robot struct {
 	purchases map[health.Code]int // remedies that have added nodes
 }
 
-func run(t *testing.T, seed uint64, f func(*robot)) {
+func run(t *testing.T, seed uint64, f func(*robot)) { runWith(t, world.Options{Seed: seed}, f) }
+
+func runWith(t *testing.T, o world.Options, f func(*robot)) {
+	seed := o.Seed
 	cryptotest.SetGlobalRandom(t, seed) // identities decide the placement
 	synctest.Test(t, func(t *testing.T) {
-		r := &robot{t: t, w: world.New(t, world.Options{Seed: seed}), rand: rand.New(rand.NewPCG(seed, 0))}
+		r := &robot{t: t, w: world.New(t, o), rand: rand.New(rand.NewPCG(seed, 0))}
 		r.faults = urnOf(seed)
 		defer r.w.End()
 		defer func() {
