@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
@@ -27,6 +28,10 @@ var formats = template.FuncMap{
 	"count":   units.Count,
 	"curve":   curve,
 	"pieces":  pieces,
+	"affected": func(f health.Finding) string {
+		f.VDIs = f.VDIs[:min(len(f.VDIs), textsShown)]
+		return f.Affected()
+	},
 	"vdiTone": func(health string) tone { return vdiTones[health] },
 	"until":   func(t time.Time) string { return span(time.Until(t)) },
 	"clip":    func(text string) string { return clip(text, attributeRunesMax) },

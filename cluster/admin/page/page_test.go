@@ -168,3 +168,14 @@ func TestTheExactNameIsFoundAmongMany(t *testing.T) {
 		t.Errorf("%s with %d snapshots", last.Name, len(last.Newest()))
 	}
 }
+
+func TestLargeClusterShowsOnlyNodesInTrouble(t *testing.T) {
+	cards := make([]card, 50)
+	if shown, folded := fold(cards); len(shown) != 0 || len(folded) != 50 {
+		t.Errorf("of 50 healthy nodes, %d are shown", len(shown))
+	}
+	cards[7].Drives, cards[40].Tone, cards[45].Drives = []drive{{Slow: true}}, bad, []drive{{}}
+	if shown, folded := fold(cards); len(shown) != 2 || shown[0].Tone != bad || len(folded) != 48 {
+		t.Errorf("%+v are shown", shown)
+	}
+}

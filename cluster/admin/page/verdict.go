@@ -36,6 +36,9 @@ type statement struct {
 	More     int // findings that are left out
 }
 
+// Others counts the findings after the first.
+func (s statement) Others() int { return len(s.Findings) - 1 + s.More }
+
 // statements arranges the findings, which come with the most urgent first. The first statement is
 // the headline. It calls the cluster healthy if all findings are information or precautions.
 func statements(findings []health.Finding, serving bool) (list []statement) {

@@ -13,6 +13,9 @@ import (
 // eventsShown is how many events the page lists before it folds the rest away.
 const eventsShown = 6
 
+// cardsShown is how many nodes a cluster may have before only those in trouble are shown unfolded.
+const cardsShown = 9
+
 // view is what page.html shows.
 type view struct {
 	*admin.Overview // nil for a stranger
@@ -24,8 +27,8 @@ type view struct {
 	Tenants         []tenant
 	Verdict         statement
 	Also            []statement
-	Here            string // this node's name and address
-	Cards           []card
+	Here            string // this node
+	Cards, Folded   []card
 	Answering       int    // nodes
 	Size, Free      uint64 // of their disks
 	Load            traffic.Load
@@ -35,9 +38,8 @@ type view struct {
 
 // card is a node.
 type card struct {
-	admin.Node
+	*admin.Node
 	Addr      string
-	Title     string // its name, or else its address
 	Drives    []drive
 	Acts      bool   // the viewer may drain it
 	Maintains bool   // the cluster has maintenance
@@ -76,7 +78,7 @@ func newView(o *admin.Overview, query string, viewer admin.Viewer) *view {
 		c.Acts, c.Maintains = v.Forms != nil, o.Map.AtLevel(3)
 		v.Cards = append(v.Cards, c)
 		if n.UUID == o.Self {
-			v.Here = n.Label()
+			v.Here = n.Title()
 		}
 		if n.Self != nil {
 			size, _, free := n.Self.Space()
@@ -84,11 +86,36 @@ func newView(o *admin.Overview, query string, viewer admin.Viewer) *view {
 		}
 	}
 	// Shorter titles first: node9 stands before node10.
-	slices.SortStableFunc(v.Cards, func(a, b card) int { return cmp.Or(len(a.Title)-len(b.Title), cmp.Compare(a.Title, b.Title)) })
+	slices.SortStableFunc(v.Cards, func(a, b card) int { return cmp.Or(len(a.Title())-len(b.Title()), cmp.Compare(a.Title(), b.Title())) })
+	v.Cards, v.Folded = fold(v.Cards)
 	for _, load := range o.Traffic {
 		v.Load = v.Load.Plus(load)
 	}
 	return v
+}
+
+// fold divides the cards of a large cluster: the worst of the nodes in trouble, and the rest.
+func fold(cards []card) (shown, folded []card) {
+	if len(cards) <= cardsShown {
+		return cards, nil
+	}
+	slices.SortStableFunc(cards, func(a, b card) int { return cmp.Compare(b.trouble(), a.trouble()) })
+	n := 0
+	for n < cardsShown && cards[n].trouble() != good {
+		n++
+	}
+	return cards[:n], cards[n:]
+}
+
+// trouble is the most urgent tone of a node and its drives.
+func (c card) trouble() tone {
+	worst := c.Tone
+	for _, d := range c.Drives {
+		if d.Tone() >= warn {
+			worst = max(worst, d.Tone())
+		}
+	}
+	return worst
 }
 
 // Current says that this node is in touch with the cluster, so that its map tells the truth.
@@ -102,10 +129,7 @@ func (v *view) Current() bool {
 }
 
 func newCard(o *admin.Overview, n admin.Node) card {
-	c := card{Node: n, Addr: n.Addr(), Title: n.Addr(), Word: n.State, Tone: busy, Resync: o.Resync[n.ID], Needed: o.Needed[n.ID]}
-	if n.Name != "" && !n.Ambiguous {
-		c.Title = n.Name
-	}
+	c := card{Node: &n, Addr: n.Addr(), Word: n.State, Tone: busy, Resync: o.Resync[n.ID], Needed: o.Needed[n.ID]}
 	if n.Self != nil {
 		for _, d := range n.Self.Disks {
 			c.Drives = append(c.Drives, drive{d, slices.ContainsFunc(n.Self.SlowDrives, func(s manage.SlowDrive) bool { return s.Path == d.Path })})
