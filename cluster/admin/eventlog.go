@@ -53,7 +53,7 @@ func (s *Server) getEventLog(_ http.ResponseWriter, r *http.Request) (any, error
 func (s *Server) ownEvents(f events.Filter) (log manage.EventLog) {
 	var err error
 	if log.Entries, err = s.can.Events.Read(f); err != nil {
-		log.Missing = []string{fmt.Sprintf("%s: %v", s.node.Map().NodeLabel(s.node.ID()), err)}
+		log.Missing = []string{fmt.Sprintf("%s: %v", s.node.Map().NodeTitle(s.node.ID()), err)}
 	}
 	return log
 }

@@ -48,7 +48,7 @@ func rescueEvents(m *state.Map) (list []events.Entry) {
 	for _, r := range m.Rescues {
 		var lost []string
 		for _, n := range r.Lost {
-			lost = append(lost, m.NodeLabel(n.Node))
+			lost = append(lost, m.NodeTitle(n.Node))
 		}
 		list = append(list, events.Entry{Time: r.Time, Kind: events.Deletion, Operation: "rescue", Warning: true,
 			Text: "The cluster was rescued, and continued without " + cmp.Or(health.Some(lost), "its quorum")})
@@ -71,9 +71,9 @@ func nodeEvents(m *state.Map) (list []Event) {
 		for _, n := range m.Nodes {
 			switch was, is := slices.Contains(before.Nodes, n.ID), slices.Contains(e.Nodes, n.ID); {
 			case was && !is:
-				list = append(list, Event{e.Time, true, fmt.Sprintf("Node %s went out of service", m.NodeLabel(n.ID))})
+				list = append(list, Event{e.Time, true, fmt.Sprintf("Node %s went out of service", m.NodeTitle(n.ID))})
 			case is && !was:
-				list = append(list, Event{e.Time, false, fmt.Sprintf("Node %s came into service", m.NodeLabel(n.ID))})
+				list = append(list, Event{e.Time, false, fmt.Sprintf("Node %s came into service", m.NodeTitle(n.ID))})
 			}
 		}
 	}

@@ -224,7 +224,7 @@ func (d *description) nodes() {
 			continue
 		}
 		say := func(k Kind, what string) *Entry {
-			return d.add(k, is.Addr, "Node %s %s", d.after.NodeLabel(is.ID), what)
+			return d.add(k, is.Addr, "Node %s %s", d.after.NodeTitle(is.ID), what)
 		}
 		flip := func(before, after bool, on, off string) {
 			if after && !before {

@@ -29,7 +29,7 @@ type Shortage struct {
 
 // Text says how much space is missing, and where.
 func (s Shortage) Text() string {
-	where := s.Label
+	where := titleIn(s.Label)
 	if s.Zone != "" {
 		where += " in zone " + s.Zone
 	}

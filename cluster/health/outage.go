@@ -102,7 +102,7 @@ func (v *View) whyApart() outage {
 	case own.Replacing:
 		return outage{code: Joining, text: "waiting to take over the drives of the node that this one replaces", next: own.toReplace()}
 	case v.Map.Formatted() && v.Map.ShutDown:
-		return outage{code: ShuttingDown, text: "shutting down"}
+		return outage{code: ShuttingDown, text: "shutting down", next: "if this lasts, repeat `sheep cluster shutdown`"}
 	case v.Map.Formatted() && own.Lease:
 		return outage{}
 	case v.Map.Formatted():

@@ -124,9 +124,9 @@ type SlowDrive struct {
 // Text says it in a line.
 func (d SlowDrive) Text() string {
 	if d.Call == "" {
-		return fmt.Sprintf("drive %s of %s is failing: %d read errors within an hour", d.Path, cmp.Or(d.Label, d.Node), d.Errors)
+		return fmt.Sprintf("drive %s of %s is failing: %d read errors within an hour", d.Path, cmp.Or(titleIn(d.Label), d.Node), d.Errors)
 	}
-	return fmt.Sprintf("drive %s of %s is slow: a %s takes %v, against %v on other drives", d.Path, cmp.Or(d.Label, d.Node), d.Call,
+	return fmt.Sprintf("drive %s of %s is slow: a %s takes %v, against %v on other drives", d.Path, cmp.Or(titleIn(d.Label), d.Node), d.Call,
 		d.Latency.Round(time.Millisecond), d.Peers.Round(10*time.Microsecond))
 }
 

@@ -222,7 +222,7 @@ func (l Limit) Text() string {
 	case l.Node == "":
 		return "the lack of drives"
 	}
-	return fmt.Sprintf("drive %s of %s", l.Drive, cmp.Or(l.Label, l.Node))
+	return fmt.Sprintf("drive %s of %s", l.Drive, cmp.Or(titleIn(l.Label), l.Node))
 }
 
 // Text says when the pool will be full.

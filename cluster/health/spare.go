@@ -21,7 +21,7 @@ type Spare struct {
 
 // Text says it in a sentence without a final period.
 func (r Spare) Text() string {
-	subject := fmt.Sprintf("the largest node, %s with %s,", cmp.Or(r.Label, r.Node), units.Human(r.Bytes))
+	subject := fmt.Sprintf("the largest node, %s with %s,", cmp.Or(titleIn(r.Label), r.Node), units.Human(r.Bytes))
 	switch {
 	case r.Possible:
 		return subject + " could be rebuilt on the others"

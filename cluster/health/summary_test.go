@@ -43,7 +43,7 @@ func TestConditions(t *testing.T) {
 		{"no quorum, split", manage.NoMajority, "has split the cluster", "repair the network to them; stop the guests", "continues without them"},
 		{"another diverged", manage.Degraded, "fewer than 3 copies", addrC + ", which may have writes that this cluster lacks", "loses nothing"},
 		{"another superseded", manage.Degraded, "fewer than 3 copies", "rescue --join` on " + addrC, "add new"},
-		{"shutting down", manage.ShuttingDown, "shutting down", "", ""},
+		{"shutting down", manage.ShuttingDown, "shutting down", "repeat `sheep cluster shutdown`", ""},
 		{"no quorum, full log", manage.NoRoomToVote, addrC + ": no space in /srv for raft's log, for 7s", "free space", "10.0.0.2"},
 		{"no quorum", manage.NoMajority, "only 1 of the 3", "start " + addrB + ", " + addrC + ", or repair the network", "--vnodes 0"},
 		{"no quorum of two", manage.NoMajority, "only 1 of the 2", "--vnodes 0", "10.0.0.3"},

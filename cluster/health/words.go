@@ -181,7 +181,7 @@ func (f *Facts) address(s Subject) string {
 	return "ADDRESS"
 }
 
-// name is a subject in a sentence. Nodes go by their addresses, to which manage.Labels adds names.
+// name is a subject in a sentence. Nodes go by their addresses, which manage.Labels turns into names.
 func (f *Facts) name(s Subject) string {
 	node := fmt.Sprint("node ", s.Node)
 	if n := f.Map.Node(s.Node); n != nil && s.Node != state.NoNode {
@@ -204,6 +204,12 @@ func (f *Facts) names(subjects []Subject) string {
 		list = append(list, f.name(s))
 	}
 	return Some(list)
+}
+
+// titleIn returns the name in a label, which released fields have as "NAME (ADDRESS)".
+func titleIn(label string) string {
+	name, _, _ := strings.Cut(label, " (")
+	return name
 }
 
 // Some lists the first of many names.

@@ -78,7 +78,7 @@ func (m *Manager) lackOfHealth(ctx context.Context, available bool) (st Status, 
 	}
 	for _, n := range nodes {
 		if n.State != "out" && (n.Self == nil || !n.Self.Lease) && (n.State != "draining" || n.Target > 0) {
-			return st, fmt.Sprintf("%s is not in service", n.Label()), nil
+			return st, fmt.Sprintf("%s is not in service", n.Title()), nil
 		}
 	}
 	return st, "", nil

@@ -30,6 +30,14 @@ func (n *Node) Label() string {
 	return n.Name + " (" + n.Addr() + ")"
 }
 
+// Title is how sentences refer to the node, like state.Map.NodeTitle.
+func (n *Node) Title() string {
+	if n.Name == "" || n.Ambiguous {
+		return n.Addr()
+	}
+	return n.Name
+}
+
 // NameNodes gives nodes that have no name in the map the one that they report, and sets Ambiguous.
 func NameNodes(nodes []Node) {
 	count := map[string]int{}

@@ -51,4 +51,14 @@ func TestAddressesInTextGetNames(t *testing.T) {
 	if got := labels.Apply(labels.Apply(text)); got != want {
 		t.Errorf("got %q", got)
 	}
+	for given, want := range map[string]string{
+		text:                           "a: see b, 110.0.0.1:7000 and 10.0.0.1:70001; run `sheep -a 10.0.0.1:7000`",
+		want:                           "a: see b, 110.0.0.1:7000 and 10.0.0.1:70001; run `sheep -a 10.0.0.1:7000`",
+		"it waits (for 10.0.0.1:7000)": "it waits (for a)",
+		"ca (10.0.0.1:7000) is old":    "ca (10.0.0.1:7000) is old",
+	} {
+		if got := labels.Spell(given); got != want {
+			t.Errorf("%q is spelled %q", given, got)
+		}
+	}
 }

@@ -179,10 +179,10 @@ func onlyTrash(m *state.Map, p *state.Pool) (only bool) {
 func withNames(list []health.Finding, labels manage.Labels) []health.Finding {
 	for i := range list {
 		f := &list[i]
-		f.About = labels.Apply(f.About)
-		f.Text, f.Remedies = labels.Apply(f.Text), slices.Clone(f.Remedies)
+		f.About = labels.Spell(f.About)
+		f.Text, f.Remedies = labels.Spell(f.Text), slices.Clone(f.Remedies)
 		for k := range f.Remedies {
-			f.Remedies[k].Text = labels.Apply(f.Remedies[k].Text)
+			f.Remedies[k].Text = labels.Spell(f.Remedies[k].Text)
 		}
 	}
 	return list

@@ -96,5 +96,5 @@ func (s *Monitor) look(ctx context.Context) manage.Told {
 }
 
 func toldOf(sum health.Summary, names manage.Labels) manage.Told {
-	return manage.Told{Is: manage.Condition(sum.Is), Text: names.Apply(sum.Text), Next: names.Apply(sum.Next)}
+	return manage.Told{Is: manage.Condition(sum.Is), Text: names.Spell(sum.Text), Next: names.Spell(sum.Next)}
 }

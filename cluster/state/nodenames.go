@@ -82,6 +82,15 @@ func (m *Map) NodeName(id NodeID) string {
 	return strconv.FormatUint(uint64(id), 10)
 }
 
+// NodeTitle is how sentences refer to a node: by its name if that identifies it, and otherwise by
+// its address.
+func (m *Map) NodeTitle(id NodeID) string {
+	if name := m.uniqueName(id); name != "" {
+		return name
+	}
+	return m.NodeLabel(id)
+}
+
 // NodeLabel is "NAME (ADDRESS)", or only the address if no name identifies the node.
 func (m *Map) NodeLabel(id NodeID) string {
 	n := m.Node(id)

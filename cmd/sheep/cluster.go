@@ -81,7 +81,7 @@ func (s *shell) describeCondition(st *admin.Status) {
 
 func (s *shell) describeLevel(st *admin.Status) {
 	if st.Levels != nil && st.Levels.Words() != "" {
-		s.printf("Cluster level: %s\n", st.Names.Apply(st.Levels.Words()))
+		s.printf("Cluster level: %s\n", st.Names.Spell(st.Levels.Words()))
 	}
 }
 
@@ -91,18 +91,18 @@ func (s *shell) describeStatus(st *admin.Status) {
 		s.printf("Maintenance: %s\n", n.Text())
 	}
 	for _, d := range st.Disks {
-		s.printf("Disk %s: %s of %s (%s)\n", d.State, d.Path, st.Names.Apply(d.Node), cmp.Or(d.Fault, units.Human(d.Avail)+" of "+units.Human(d.Size)+" left"))
+		s.printf("Disk %s: %s of %s (%s)\n", d.State, d.Path, st.Names.Spell(d.Node), cmp.Or(d.Fault, units.Human(d.Avail)+" of "+units.Human(d.Size)+" left"))
 	}
 	s.describePlacement(st)
 	for _, m := range st.Metadata {
 		problem, next := m.Text()
-		s.printf("Metadata: %s: %s\n", st.Names.Apply(problem), next)
+		s.printf("Metadata: %s: %s\n", st.Names.Spell(problem), next)
 	}
 	for _, r := range st.NoRoom {
-		s.printf("No room: %s\n", st.Names.Apply(r.Text()))
+		s.printf("No room: %s\n", st.Names.Spell(r.Text()))
 	}
 	for _, w := range st.Waits {
-		s.printf("Waiting: %s\n", st.Names.Apply(w.Text()))
+		s.printf("Waiting: %s\n", st.Names.Spell(w.Text()))
 	}
 	s.describeMirrors(st.Mirrors)
 	s.describeDeleted(st.Deleted)

@@ -81,7 +81,7 @@ func (s *shell) clusterSecure(c *cli.Context) error {
 		if len(n.Plain) > 0 {
 			note = "without TLS: " + strings.Join(n.Plain, ", ")
 		}
-		t.Row(names.Apply(n.Addr), fmt.Sprintf("%.16s", cmp.Or(n.Key, "-")), until, cmp.Or(n.Fault, note))
+		t.Row(names.Spell(n.Addr), fmt.Sprintf("%.16s", cmp.Or(n.Key, "-")), until, cmp.Or(n.Fault, note))
 	}
 	s.printf("\n")
 	if err := t.Write(s.out); err != nil {

@@ -52,7 +52,7 @@ func (s *shell) printObjects(st output.Style, m *state.Map, v *state.VDI, only, 
 	names := make([]string, len(m.Nodes))
 	for i, n := range m.Nodes {
 		if names[i] = n.Addr; st == output.Text {
-			names[i] = m.NodeLabel(n.ID)
+			names[i] = m.NodeTitle(n.ID)
 		}
 	}
 	err := writeObjects(s.out, st, func(yield func(objectRow) bool) {

@@ -51,9 +51,9 @@ func (e *examiner) status() string {
 		switch n := &e.Nodes[i]; {
 		case x.Fault == "":
 		case n.Self != nil && n.Self.Level < 3:
-			e.found(note, "upgrade it", "%s was not examined, because it runs an older release", n.Label())
+			e.found(note, "upgrade it", "%s was not examined, because it runs an older release", n.Title())
 		default:
-			e.found(warning, "start it, or check the network and its MTU", "%s was not examined: %s", n.Label(), x.Fault)
+			e.found(warning, "start it, or check the network and its MTU", "%s was not examined: %s", n.Title(), x.Fault)
 		}
 	}
 	return e.Status.Text
@@ -82,7 +82,7 @@ func (e *examiner) versions() string {
 	runs := map[string][]string{}
 	for i := range e.Nodes {
 		if n := &e.Nodes[i]; n.Self != nil {
-			runs[n.Self.Version] = append(runs[n.Self.Version], n.Label())
+			runs[n.Self.Version] = append(runs[n.Self.Version], n.Title())
 		}
 	}
 	var groups []string
@@ -144,12 +144,12 @@ func (e *examiner) restarts() string {
 	for i := range e.Nodes {
 		n := &e.Nodes[i]
 		if why := e.Needed[n.ID]; why != "" {
-			needed[why] = append(needed[why], n.Label())
+			needed[why] = append(needed[why], n.Title())
 		}
 		exposed := slices.DeleteFunc(served[n.ID], func(name string) bool { return slices.Contains(e.Exams[i].Reconnecting, name) })
 		if slices.Sort(exposed); len(exposed) > 0 {
 			e.found(warning, "serve them with `sheep-nbd`, or make sure that their clients reconnect (QEMU: reconnect-delay)",
-				"a restart of %s disconnects the clients of %s", n.Label(), list(slices.Compact(exposed)))
+				"a restart of %s disconnects the clients of %s", n.Title(), list(slices.Compact(exposed)))
 		}
 	}
 	for _, why := range slices.Sorted(maps.Keys(needed)) {

@@ -108,7 +108,7 @@ type examiner struct {
 }
 
 func (e *examiner) found(severity manage.Severity, next, format string, args ...any) {
-	text := e.Status.Names.Apply(fmt.Sprintf(format, args...))
+	text := e.Status.Names.Spell(fmt.Sprintf(format, args...))
 	e.result.Findings = append(e.result.Findings, manage.Finding{Severity: severity, Text: text, Next: next})
 	if severity.Exceeds(e.result.Severity) {
 		e.result.Severity = severity
@@ -128,7 +128,7 @@ func (f *Facts) examined(yield func(*manage.Node, *manage.Examination) bool) {
 func (f *Facts) label(addr string) string {
 	for i := range f.Nodes {
 		if f.Nodes[i].Addr() == addr {
-			return f.Nodes[i].Label()
+			return f.Nodes[i].Title()
 		}
 	}
 	return addr

@@ -24,12 +24,12 @@ func (e *examiner) driveSync() string {
 		for _, d := range x.Drives {
 			switch {
 			case d.Fault != "":
-				e.found(problem, "check the drive and `dmesg`", "drive %s of %s: %s", d.Path, n.Label(), d.Fault)
+				e.found(problem, "check the drive and `dmesg`", "drive %s of %s: %s", d.Path, n.Title(), d.Fault)
 			case d.Sync == nil:
 			case *d.Sync >= syncProblem:
-				e.found(problem, next, "drive %s of %s takes %s to sync a block", d.Path, n.Label(), span(*d.Sync))
+				e.found(problem, next, "drive %s of %s takes %s to sync a block", d.Path, n.Title(), span(*d.Sync))
 			case *d.Sync >= syncWarning:
-				e.found(warning, next, "drive %s of %s takes %s to sync a block", d.Path, n.Label(), span(*d.Sync))
+				e.found(warning, next, "drive %s of %s takes %s to sync a block", d.Path, n.Title(), span(*d.Sync))
 			default:
 				slowest = max(slowest, *d.Sync)
 			}
@@ -88,14 +88,14 @@ func (e *examiner) fileSystems() string {
 			types[d.FileSystem] = true
 			family, _, _ := strings.Cut(d.FileSystem, ".")
 			if f, ok := fileSystemFlaws[family]; ok {
-				e.found(f.severity, move, "drive %s of %s is on %s, which %s", d.Path, n.Label(), d.FileSystem, f.why)
+				e.found(f.severity, move, "drive %s of %s is on %s, which %s", d.Path, n.Title(), d.FileSystem, f.why)
 			} else if d.MountPoint == "/" {
-				e.found(note, move, "drive %s of %s is on the root file system, which guests can fill", d.Path, n.Label())
+				e.found(note, move, "drive %s of %s is on the root file system, which guests can fill", d.Path, n.Title())
 			}
 			for _, option := range d.Options {
 				if f, ok := optionFlaws[option]; ok {
 					e.found(f.severity, fmt.Sprintf("mount %s without %s, and correct /etc/fstab", d.MountPoint, option),
-						"drive %s of %s is mounted with %s, which %s", d.Path, n.Label(), option, f.why)
+						"drive %s of %s is mounted with %s, which %s", d.Path, n.Title(), option, f.why)
 				}
 			}
 		}
@@ -113,7 +113,7 @@ func (e *examiner) sharedFileSystems() {
 	for i := range e.Nodes {
 		if n := &e.Nodes[i]; n.Self != nil && n.VNodes > 0 {
 			for _, d := range n.Self.Disks {
-				drives[d.FileSystem] = append(drives[d.FileSystem], d.Path+" of "+n.Label())
+				drives[d.FileSystem] = append(drives[d.FileSystem], d.Path+" of "+n.Title())
 			}
 		}
 	}
@@ -134,7 +134,7 @@ func (e *examiner) openFiles() string {
 		}
 		if limits = append(limits, x.OpenFiles); x.OpenFiles < openFilesWarning {
 			e.found(warning, "set LimitNOFILE=1048576 in its systemd unit, or raise `ulimit -Hn`, and restart it",
-				"%s may open only %d files, so it keeps reopening objects and may refuse clients", n.Label(), x.OpenFiles)
+				"%s may open only %d files, so it keeps reopening objects and may refuse clients", n.Title(), x.OpenFiles)
 		}
 	}
 	if len(limits) == 0 {

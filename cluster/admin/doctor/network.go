@@ -74,15 +74,15 @@ func (e *examiner) mtu() string {
 	for n, l := range e.links {
 		network := e.networkOf(l)
 		if l.Stalls {
-			e.found(problem, next, "%ssmall packets from %s reach %s, but large ones do not", network, e.label(l.Peer), n.Label())
+			e.found(problem, next, "%ssmall packets from %s reach %s, but large ones do not", network, e.label(l.Peer), n.Title())
 		}
-		if l.MTU == 0 || slices.Contains(networks[network][l.MTU], n.Label()) {
+		if l.MTU == 0 || slices.Contains(networks[network][l.MTU], n.Title()) {
 			continue
 		}
 		if networks[network] == nil {
 			networks[network] = map[int][]string{}
 		}
-		networks[network][l.MTU] = append(networks[network][l.MTU], n.Label())
+		networks[network][l.MTU] = append(networks[network][l.MTU], n.Title())
 	}
 	for _, network := range slices.Sorted(maps.Keys(networks)) {
 		var groups []string
@@ -108,7 +108,7 @@ func (e *examiner) roundTrip() string {
 		network := e.networkOf(l)
 		switch {
 		case l.Fault != "" && responds[l.Peer]: // otherwise the check "status" reports the peer
-			e.found(problem, "check the routes and firewalls between them", "%s%s cannot reach %s: %s", network, n.Label(), e.label(l.Peer), l.Fault)
+			e.found(problem, "check the routes and firewalls between them", "%s%s cannot reach %s: %s", network, n.Title(), e.label(l.Peer), l.Fault)
 		case l.Fault != "":
 		case l.RoundTrip < roundTripWarning:
 			longest[network] = max(longest[network], l.RoundTrip)
@@ -119,7 +119,7 @@ func (e *examiner) roundTrip() string {
 				writes = "the writes of guests on the node without data"
 			}
 			e.found(severity, "keep the nodes in one local network, and look for congestion or an overloaded machine",
-				"%sa round trip between %s and %s takes %s, which adds to %s", network, n.Label(), e.label(l.Peer), span(l.RoundTrip), writes)
+				"%sa round trip between %s and %s takes %s, which adds to %s", network, n.Title(), e.label(l.Peer), span(l.RoundTrip), writes)
 		}
 	}
 	return perNetwork(longest, func(seconds float64) string { return "at most " + span(seconds) })
@@ -134,7 +134,7 @@ func (e *examiner) throughput() string {
 		network := e.networkOf(l)
 		if least[network] = min(cmp.Or(least[network], l.BytesPerSec), l.BytesPerSec); l.BytesPerSec < throughputWarning {
 			e.found(e.weightOf(n, l), "check the speed of both interfaces with `ethtool`, the cables, and other traffic on the link",
-				"%s%s receives only %s/s from %s", network, n.Label(), units.HumanFine(l.BytesPerSec), e.label(l.Peer))
+				"%s%s receives only %s/s from %s", network, n.Title(), units.HumanFine(l.BytesPerSec), e.label(l.Peer))
 		}
 	}
 	return perNetwork(least, func(speed uint64) string { return "at least " + units.HumanFine(speed) + "/s" })

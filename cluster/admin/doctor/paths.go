@@ -16,9 +16,9 @@ func (e *examiner) networks() string {
 		switch n := &e.Nodes[i]; {
 		case n.Self == nil:
 		case n.Self.Networks == nil:
-			without = append(without, n.Label())
+			without = append(without, n.Title())
 		default:
-			with = append(with, n.Label())
+			with = append(with, n.Title())
 		}
 	}
 	switch {
@@ -38,7 +38,7 @@ func (e *examiner) networks() string {
 		for _, name := range slices.Sorted(maps.Keys(addrs)) {
 			if len(addrs[name]) > 1 {
 				e.found(warning, "give each network an interface of its own", "%s has %s on the same interface %s, so these paths fail together",
-					n.Label(), strings.Join(addrs[name], " and "), name)
+					n.Title(), strings.Join(addrs[name], " and "), name)
 			}
 		}
 	}
@@ -56,12 +56,12 @@ func (e *examiner) unpairedNodes() {
 		for k := range e.Nodes {
 			o := &e.Nodes[k]
 			if k != i && len(o.PeerAddresses()) > 0 && !slices.ContainsFunc(n.Self.Networks.Paths, func(p manage.Path) bool { return p.Node == o.Addr() }) {
-				apart = append(apart, o.Label())
+				apart = append(apart, o.Title())
 			}
 		}
 		if len(apart) > 0 {
 			e.found(note, "if that is not intended, add a route, or correct --peer-listen",
-				"%s replicates with %s over the clients' network: no subnet or route connects their peer addresses", n.Label(), list(apart))
+				"%s replicates with %s over the clients' network: no subnet or route connects their peer addresses", n.Title(), list(apart))
 		}
 	}
 }
