@@ -21,6 +21,13 @@ func (s *Store) Group(id GroupID) *Group { return s.group(id, true) }
 // disk: nil where the removal takes that.
 func (s *Store) GroupIfRoom(id GroupID) *Group { return s.group(id, false) }
 
+// Dropping reports whether GroupIfRoom would wait for the removal of the group's earlier life.
+func (s *Store) Dropping(id GroupID) bool {
+	s.groups.mu.RLock()
+	defer s.groups.mu.RUnlock()
+	return s.groups.isDropping(id) && s.Err() == nil && !s.disk.stuck.Load()
+}
+
 func (s *Store) group(id GroupID, patient bool) *Group {
 	if g := s.groupIfAny(id); g != nil {
 		return g

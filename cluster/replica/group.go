@@ -50,6 +50,16 @@ func (g *group) open() bool {
 	return true
 }
 
+// awaitsRemoval reports that open would wait until the drive has deleted an earlier copy. A
+// connection's reader must not wait for that (R29). mu is held.
+func (g *group) awaitsRemoval() bool {
+	if g.local.data != nil {
+		return false
+	}
+	store := g.e.cfg.Store(g.id)
+	return store != nil && store.Dropping(objstore.GroupID(g.id))
+}
+
 // update takes a newer agreed state of the group and is the one place where the role follows from
 // it.
 func (g *group) update(sg *state.Group, b *wire.Batch) {
