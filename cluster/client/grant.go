@@ -108,7 +108,7 @@ func (c *Client) newSession(m *state.Map, v *state.VDI, ses *state.Session, name
 	s.target = target{name: name, snap: snap, root: v.Root, pool: pool, identity: v.Identity(), encryption: v.Encryption}
 	s.ctx, s.end = context.WithCancelCause(c.ctx)
 	s.groups.at = make([]atomic.Pointer[sgroup], pool.PGs)
-	s.groups.followed = m.Index
+	s.groups.followed, s.groups.coveredAt = m.Index, m.Index
 	id := &ident{vid: v.Vid, gen: v.Gen, size: v.Size, name: v.Name, index: m.Index}
 	if ses != nil {
 		id.sess, id.sessGen = ses.ID, ses.Gen

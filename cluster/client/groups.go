@@ -13,7 +13,9 @@ type groups struct {
 	at      []atomic.Pointer[sgroup]
 	all     []*sgroup
 	covered uint64 // objects, from the first, whose groups are all there
-	holds   int    // calls that they hold back (sgroup.held)
+	// coveredAt is the newest map for whose size that was so, if the session covers others.
+	coveredAt uint64
+	holds     int // calls that they hold back (sgroup.held)
 	// wholeAt is the newest map under which there was nothing to send again (R17). Read without mu.
 	wholeAt atomic.Uint64
 	// followed is the newest map whose switches all entries have followed (R25).
@@ -53,6 +55,11 @@ func (s *session) getGroup(g *state.Group) *sgroup {
 	}
 	sg := &sgroup{id: g.ID}
 	sg.resumes.Store(g.Resumes)
+	// The VDI has grown into the group, which may have lost writes of other clients since.
+	if s.coversOthers() && g.ResumedAt > s.groups.coveredAt {
+		sg.resumes.Store(g.Resumes - 1)
+		s.c.refollow()
+	}
 	s.groups.all = append(s.groups.all, sg)
 	s.groups.at[idx].Store(sg)
 	return sg

@@ -233,3 +233,23 @@ func TestR17HandoverWaitsForLostWrites(t *testing.T) {
 		closeAll(t, to, target)
 	})
 }
+
+// Nothing else changes the map here, so the writer has to report its resending by itself.
+func TestR17HeirThatOnlyReadsIsReleased(t *testing.T) {
+	run(t, world.Options{Level: 3}, func(t *testing.T, w *world.World) {
+		source := open(t, w.Program("source").Client, "alpha")
+		handOver(w)
+		target := open(t, w.Program("target").Client, "alpha")
+		fill(t, source, 0, 2)
+		w.Net.Pause("source")
+		w.Blackout()
+		read := reading(0)
+		done := start(target, read)
+		w.Pass(6 * time.Second)
+		w.Net.Resume("source")
+		w.Until(10*time.Second, "the target's read is answered", func() bool { return len(done) > 0 })
+		if err := <-done; err != nil || read.Data[0] != pattern(client.BlockSize, 2)[0] {
+			t.Errorf("the target reads %d: %v", read.Data[0], err)
+		}
+	})
+}

@@ -149,8 +149,8 @@ var errMayBeOverwritten = errors.New("the VDI is shared, and other clients may h
 func (s *session) resumed(sg *sgroup, count uint64) {
 	sg.resumes.Store(count)
 	m := s.c.Map()
-	if v := m.VDI(s.ident.Load().vid); v != nil && (v.State == state.Closing || m.TransferOf(v.Root) != nil) {
-		s.c.refollow() // a snapshot or a switch waits for it
+	if v := m.VDI(s.ident.Load().vid); v != nil && awaitsResending(m, v) {
+		s.c.refollow()
 	}
 	if !s.shared || s.losses.flush != nil {
 		return

@@ -200,6 +200,12 @@ func (s *session) follow(m *state.Map, b *wire.Batch) {
 		// Or it was granted another session just now, and the map is followed once more.
 		s.ident.CompareAndSwap(old, &now)
 	}
+	if s.coversOthers() {
+		s.mu.Lock()
+		s.cover()
+		s.groups.coveredAt = m.Index
+		s.mu.Unlock()
+	}
 	s.limit(m, v)
 	s.tellReconnect(v.Reconnect)
 }

@@ -1,7 +1,9 @@
 package client_test
 
 import (
+	"errors"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -144,5 +146,35 @@ func TestInvariant7SharedChangeOfUnknownOutcomeFails(t *testing.T) {
 			t.Error(err)
 		}
 		closeAll(t, c, d)
+	})
+}
+
+// A shared VDI grows into a group in which one client has nothing. That group alone loses the other
+// client's write.
+func TestR17SharedFlushFailsForALossInANewGroup(t *testing.T) {
+	run(t, world.Options{Copies: 1}, func(t *testing.T, w *world.World) {
+		w.Propose(&state.Command{CreateVDI: &state.CreateVDI{Name: "beta", Size: client.ObjectSize, Shared: true}})
+		a, b := openShared(t, w.Program("a").Client), openShared(t, w.Program("b").Client)
+		w.Propose(&state.Command{ResizeVDI: &state.ResizeVDI{Name: "beta", Size: 1 << 30}})
+		w.Pass(time.Second)
+		m, index := w.Map(), uint32(1)
+		nodeOf := func(index uint32) state.NodeID { return m.Group(m.GroupFor(m.Working("beta"), index)).Primary.Node }
+		for nodeOf(index) == nodeOf(0) {
+			index++
+		}
+		fill(t, b, int(index)*client.ObjectSize/client.BlockSize, 1)
+		for _, machine := range w.Machines() {
+			if machine.Node().Self().Node == nodeOf(index) {
+				machine.CutPower()
+				machine.Start()
+			}
+		}
+		w.Whole()
+		if err := flush(a); !errors.Is(err, syscall.EIO) {
+			t.Errorf("the flush over a lost write: %v", err)
+		}
+		if err := flush(a); err != nil {
+			t.Errorf("the next flush: %v", err)
+		}
 	})
 }

@@ -25,7 +25,7 @@ func (c *Client) tellResent(m *state.Map) {
 			continue
 		}
 		v := m.VDI(ses.Vid)
-		if v == nil || v.State != state.Closing && m.HeirOf(v.Vid) == nil && m.TransferOf(v.Root) == nil || !m.Owes(ses) {
+		if v == nil || !awaitsResending(m, v) || !m.Owes(ses) {
 			continue
 		}
 		// A session that is over here, or only about to begin, has nothing to send again; one that
@@ -34,6 +34,11 @@ func (c *Client) tellResent(m *state.Map) {
 			c.tell(s, ses.ID, m.Index)
 		}
 	}
+}
+
+// awaitsResending reports whether a snapshot, an heir or a transfer needs that word.
+func awaitsResending(m *state.Map, v *state.VDI) bool {
+	return v.State == state.Closing || m.HeirOf(v.Vid) != nil || m.TransferOf(v.Root) != nil
 }
 
 // whole says that all that groups lost up to this map is sent again. When it becomes so, resumed
