@@ -19,7 +19,9 @@ func (e *edit) settle(i int, leased []Member) {
 		return
 	}
 	stay, gone := e.leavers(g)
-	if !e.m.ShutDown && len(stay)-len(gone) >= e.m.Pools[g.ID.Pool()].MinCopies {
+	// While no member in service has a copy, one that has ended may return with the only one.
+	awaited := e.m.AtLevel(5) && g.Lost()
+	if !e.m.ShutDown && !awaited && len(stay)-len(gone) >= e.m.Pools[g.ID.Pool()].MinCopies {
 		stay = minus(stay, gone)
 	}
 	primary := g.Primary
