@@ -199,6 +199,9 @@ func (ds *disks) sortOut(d *disk) (kept int, failed error) {
 	}
 	slices.Sort(groups)
 	for _, id := range slices.Compact(groups) {
+		if ds.Map().Group(id) == nil { // its pool is gone, and Engine.DeleteRemoved deals with it
+			continue
+		}
 		flip := func() { ds.stores.setHome(id, d.store) }
 		use, err := ds.engine.TakeBack(id, d.store, flip)
 		for errors.Is(err, replica.ErrBusy) && wait.Sleep(ds.life.ctx, busyPause) == nil {

@@ -28,6 +28,7 @@ type group struct {
 	following *following      // nil: we are not a secondary
 	fetching  []*wire.Request // a goroutine has them, and waits for disks
 	stirred   bool            // something may wait: it is in Engine.due
+	placeless bool            // we are the primary, but had no drive with room for the group
 
 	watcher func(*objstore.Entry) // see Tenure.Watch; nil: none
 	seal    seal                  // see Tenure.Seal
@@ -68,7 +69,7 @@ func (g *group) update(sg *state.Group, b *wire.Batch) {
 	defer g.mu.Unlock()
 	g.stir()
 	g.reviewClaim(sg)
-	g.agree = sg
+	g.agree, g.placeless = sg, false
 	switch {
 	case sg.Term < g.fence: // somebody told us of a later term than our map holds yet
 		g.stepDown(b)
@@ -79,7 +80,7 @@ func (g *group) update(sg *state.Group, b *wire.Batch) {
 			g.stepDown(b)
 		}
 		g.rehomeIfForced()
-		if !g.open() {
+		if g.placeless = !g.open(); g.placeless {
 			return
 		}
 		switch l := g.leading; {
@@ -222,6 +223,11 @@ func (g *group) tick(now time.Time, seldom bool, b *wire.Batch) {
 		g.done.forgetEnded(g.e.agreed())
 	} else {
 		g.stirred = false
+	}
+	if g.placeless && g.agree.Term == g.fence && g.open() {
+		g.placeless = false
+		g.stepDown(b)
+		g.lead(b)
 	}
 	if g.following != nil && seldom {
 		g.tellFailed(b)

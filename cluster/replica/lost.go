@@ -141,8 +141,6 @@ func (e *Engine) TakeBack(id state.GroupID, back *objstore.Store, flip func()) (
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	open := g.open()
-	// we got the group while we had no disk at all
-	granted := g.leading == nil && g.agree != nil && g.agree.Primary == e.self() && g.agree.Term == g.fence
 	switch {
 	case g.agree != nil && g.leading == nil && g.following == nil && !g.needed(g.node()):
 		if open && (g.local.store == back || g.local.store.Err() != nil) {
@@ -150,10 +148,6 @@ func (e *Engine) TakeBack(id state.GroupID, back *objstore.Store, flip func()) (
 		}
 		return false, nil
 	case open && g.local.store == back:
-		if granted {
-			g.lead(&b)
-			g.stir()
-		}
 		return true, nil
 	case g.agree == nil || g.local.state == ending || g.local.move != nil:
 		return false, ErrBusy
@@ -169,7 +163,7 @@ func (e *Engine) TakeBack(id state.GroupID, back *objstore.Store, flip func()) (
 			return false, err
 		}
 	}
-	first := granted || g.leading.takesOver()
+	first := g.leading.takesOver()
 	g.stepDown(&b)
 	if open && g.local.store.Err() == nil {
 		g.drop("that a returned drive has too")
@@ -231,8 +225,7 @@ func (l *leading) noCopy() bool {
 const lostPause = time.Second
 
 // askLost asks members again that had no copy or no working disk: one may have come back. Once the
-// others are equal, none may be added: the takeover ends, and the primary asks for a new term. mu
-// is held.
+// others are equal, none may be added. mu is held.
 func (t *takeover) askLost(l *leading, now time.Time) {
 	if !l.agree.Lost() || t.equal || now.Sub(t.askedLost) < lostPause {
 		return

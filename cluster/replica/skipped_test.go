@@ -140,6 +140,26 @@ func TestPrimaryWithoutDisksTakesThemBack(t *testing.T) {
 	})
 }
 
+// A node starts without its only drive, and becomes the primary of groups that the power cut has
+// left no trace of. The drive's return must start their takeovers too.
+func TestPrimaryWithoutDisksLeadsGroupsThatAreOnNone(t *testing.T) {
+	world.Run(t, world.Options{Disks: 2, LoseUnsynced: true}, func(t *testing.T, w *world.World) {
+		m := w.Machine(1)
+		dirs := m.Dirs()
+		if err := m.Admin().RemoveDisk(w.Ctx, dirs[0]); err != nil {
+			t.Fatal(err)
+		}
+		w.Until(time.Minute, "one disk is left", func() bool { return len(m.Node().Stores()) == 1 })
+		w.Propose(&state.Command{CreateVDI: &state.CreateVDI{Name: "single", Size: 1 << 30, Copies: 1}})
+		m.CutPower()
+		m.Disturb(unmounted(dirs[1]))
+		m.Start()
+		w.Pass(10 * time.Second)
+		m.Disturb(nil)
+		w.Whole()
+	})
+}
+
 // unmounted is a machine on which nothing is found in some directories.
 func unmounted(dirs ...string) func(op, name string) error {
 	return func(_, name string) error {

@@ -49,6 +49,13 @@ func (t *takeover) tick(l *leading, now time.Time, b *wire.Batch) {
 	if t == nil {
 		return
 	}
+	// The report that no member has a copy has overtaken us. Only a takeover that is not past
+	// making members equal asks them again, or ends the report.
+	if t.equal && l.agree.Lost() && l.change == nil {
+		l.stepDown(b)
+		l.lead(b)
+		return
+	}
 	if t.equal { // until then step does it
 		l.dropEnded()
 	}
