@@ -66,7 +66,7 @@ func (e Evidence) Cause() *Cause {
 			"run `sheep cluster info` on " + e.Addr + ", and see the logs of both nodes"}
 	case e.Failure == Untrusted:
 		return &Cause{"certificate", "the certificate there belongs to no node of this cluster",
-			"check that " + e.Addr + " runs on its own first directory, and that no other node has its address"}
+			"check that " + e.Addr + " runs on its own first directory, and that no other node has its address (" + e.Addr + ")"}
 	case e.Failure == WithoutCluster, e.Failure == WithoutTLS && e.Silent > gossipLag:
 		return &Cause{"address", "the daemon at that address has no identity in this cluster",
 			"mount the first directory of " + e.Addr + " and restart the daemon; if the directory is lost, start it with --replace"}
@@ -80,10 +80,10 @@ func (e Evidence) Cause() *Cause {
 		return nil
 	case e.Gossip != e.Addr:
 		return &Cause{"address", "it has moved to the address " + e.Gossip + ", and has not registered from there",
-			"let the nodes reach each other at their new addresses, or restore the --listen of " + e.Addr}
+			"let the nodes reach each other at their new addresses, or restore that node's --listen (" + e.Addr + ")"}
 	}
 	return &Cause{"address", "gossip arrives from there, but the address cannot be reached",
-		"check --listen and --advertise of " + e.Addr + ", and the firewalls on the way"}
+		"check --listen and --advertise of " + e.Addr + ", and the firewalls on the way to its address (" + e.Addr + ")"}
 }
 
 // unusable returns the clauses that name the peers with a cause, and the steps that remove these.

@@ -32,7 +32,7 @@ func (v *View) findPeers() {
 			}
 			v.observe(f)
 		} else if p.Taken != nil {
-			find(NodeUnusable, fmt.Sprintf("node %s is out of service, and node %s uses its address %s", name, v.Map.NodeName(*p.Taken), p.Addr),
+			find(NodeUnusable, fmt.Sprintf("node %s is out of service, and node %s uses its address (%s)", name, v.Map.NodeName(*p.Taken), p.Addr),
 				"give each its own address, or mount the first directory of node "+name+" if both are one machine")
 		}
 		r := p.Report

@@ -67,7 +67,7 @@ func TestConditions(t *testing.T) {
 		{"node down", manage.Degraded, addrC + " is down", "start " + addrC, "10.0.0.2"},
 		{"node starting", manage.Degraded, "started, but not in service yet: " + addrC, "", "is down"},
 		{"node unusable", manage.Degraded, "its clock is wrong", "correct the clock", "is down"},
-		{"node address taken", manage.Degraded, "node 7 uses its address " + addrC, "give each its own", "is down"},
+		{"node address taken", manage.Degraded, "node 7 uses its address (" + addrC, "give each its own", "is down"},
 		{"moving", manage.Moving, "being moved", "", ""},
 		{"drives near full", manage.Running, "running", "", ""},
 		{"healthy", manage.Running, "running", "", ""},

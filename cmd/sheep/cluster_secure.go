@@ -72,7 +72,7 @@ func (s *shell) clusterSecure(c *cli.Context) error {
 	if !sec.AuthorityUntil.IsZero() {
 		s.printf("Certificate authority: expires %s\nNBD on loopback: %s\n", sec.AuthorityUntil.Local().Format(time.DateOnly), sec.Loopback)
 	}
-	t := output.NewTable(output.Column{Title: "Host:Port", Width: 21}, output.Column{Title: "Key"}, output.Column{Title: "Expires"}, output.Column{Title: "State"})
+	t := output.NewTable(output.Column{Title: "Node", Width: 21}, output.Column{Title: "Key"}, output.Column{Title: "Expires"}, output.Column{Title: "State"})
 	for _, n := range sec.Nodes {
 		until, note := "-", "ready"
 		if !n.Until.IsZero() {

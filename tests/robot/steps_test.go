@@ -136,7 +136,7 @@ func (r *robot) repairByHand(f health.Finding) (changed bool) {
 		if !strings.HasPrefix(f.Remedies[0].Text, "free space") {
 			return r.repairNetwork()
 		}
-		for _, m := range r.those(func(m *machine) bool { return strings.HasPrefix(f.Text, m.Host+" ") }) {
+		for _, m := range r.those(func(m *machine) bool { return strings.HasPrefix(f.Text, m.Host+": ") }) {
 			changed = m.emptyLog()
 		}
 	case health.CutOff, health.Detour, health.PathDown, health.NodeSlow, health.NodeUnknown, health.NodeUnusable:

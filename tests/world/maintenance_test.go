@@ -64,7 +64,7 @@ func TestMaintenanceMovesRolesAndPostponesTheRebuild(t *testing.T) {
 		}
 		disk.Close()
 		node.Stop()
-		awaitStatusText(w, other, fmt.Sprintf("%s (%s%s) is down for maintenance", name, node.Host, Port), "start "+name)
+		awaitStatusText(w, other, name+" is down for maintenance", "start "+name)
 		if w.Pass(15 * time.Second); w.Map().Node(id).Out {
 			t.Fatal("the node is rebuilt during its maintenance")
 		}
