@@ -23,7 +23,7 @@ const (
 	farewellMax = 2 * time.Second
 )
 
-// farewell asks live to end an incarnation. groups are those on the failed drive.
+// farewell asks live to end an incarnation. groups are those on the failed drives.
 type farewell struct {
 	of     state.Member
 	groups []state.GroupID

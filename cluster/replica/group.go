@@ -44,15 +44,22 @@ func (g *group) open() bool {
 		return true
 	}
 	store := g.e.cfg.Store(g.id)
-	if store == nil || !g.local.open(store, objstore.GroupID(g.id), g.e.cfg.LostDisk) {
+	if store == nil || store.Dropping(objstore.GroupID(g.id)) || !g.local.open(store, objstore.GroupID(g.id), g.mayBeLost) {
 		return false
 	}
 	g.log.restart(g.local.data.Last().LSN)
 	return true
 }
 
-// awaitsRemoval reports that open would wait until the drive has deleted an earlier copy. A
-// connection's reader must not wait for that (R29). mu is held.
+// mayBeLost reports whether a group that is opened with nothing, or with a mixture, may have had a
+// copy that this node has lost. One that began with this incarnation has not. mu is held.
+func (g *group) mayBeLost() bool {
+	isNew := g.agree != nil && g.agree.Resumes == 0 && isMember(g.agree.InSync, g.e.self()) && !g.local.data.Syncing()
+	return !isNew && g.e.cfg.LostDisk != nil && g.e.cfg.LostDisk()
+}
+
+// awaitsRemoval reports that open fails only until the drive has deleted an earlier copy. Nothing
+// may wait for that while it holds mu (R29). mu is held.
 func (g *group) awaitsRemoval() bool {
 	if g.local.data != nil {
 		return false

@@ -207,6 +207,9 @@ func (l *leading) wanted() *change {
 		}
 	}
 	for _, m := range l.members {
+		if !l.knowsCopy() { // theirs may be the only one (D4)
+			break
+		}
 		if m.suspected() && size > max(l.minCopies(), 1) { // R10
 			ch.Remove = append(ch.Remove, m.Member)
 			size--

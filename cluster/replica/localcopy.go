@@ -71,7 +71,7 @@ func (c *localCopy) open(store *objstore.Store, id objstore.GroupID, lostDisk fu
 	syncing := data.Syncing()
 	switch {
 	case c.state == lost:
-	case (syncing || data.Last().LSN == 0) && lostDisk != nil && lostDisk():
+	case (syncing || data.Last().LSN == 0) && lostDisk():
 		c.state = lost
 	case syncing:
 		c.state = mixture

@@ -220,6 +220,20 @@ func (l *leading) noCopy() bool {
 	return true
 }
 
+// knowsCopy reports that we or a member that has answered has a copy, or that an administrator has
+// said to continue with what there is. mu is held.
+func (l *leading) knowsCopy() bool {
+	if l.local.state != lost || !l.takesOver() || l.forced() {
+		return true
+	}
+	for _, pos := range l.takeover.positions {
+		if !pos.Lost {
+			return true
+		}
+	}
+	return false
+}
+
 // lostPause is how long members that have lost their copies are left alone before they are asked
 // again.
 const lostPause = time.Second

@@ -206,6 +206,9 @@ func (g *group) findRoom(size int64) wire.Status {
 	}
 	if g.mayChangeDrive(empty) {
 		for _, s := range g.e.emptiestFirst(drives, c.store, size) {
+			if s.Dropping(objstore.GroupID(g.id)) {
+				continue
+			}
 			if room := g.e.claimRoom(s, size, urgent); room != nil {
 				return g.takeDrive(s, room)
 			}

@@ -86,9 +86,10 @@ func (g *group) admit(f *wire.Frame, b *wire.Batch) wire.Status {
 		return wire.StatusOldTerm
 	}
 	if f.Kind == wire.KindSyncStart {
-		if g.leaveFailed(); g.awaitsRemoval() {
-			return wire.StatusBusy
-		}
+		g.leaveFailed()
+	}
+	if g.awaitsRemoval() {
+		return wire.StatusBusy
 	}
 	if !g.open() { // not StatusGone: that would say that the group has nothing
 		return wire.StatusFailed

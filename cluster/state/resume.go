@@ -136,12 +136,13 @@ func (e *edit) resume(c *Resume) *Error {
 	return nil
 }
 
-// absent are the members that a set goes on naming when it resumes with too few (R10). They are
-// named by their nodes' last incarnations, so that they can join again. A diverged node does not
-// count, since its copy is of no use.
+// absent are the members that a set goes on naming when it resumes. They are named by their nodes'
+// last incarnations, so that they can join again. A primary that has a copy removes them (D4).
+// Below level 5 they stay only if too few are back (R10). A diverged node does not count, since its
+// copy is of no use.
 func (e *edit) absent(g *Group, back []Member) (list []Member) {
 	current := slices.DeleteFunc(slices.Clone(back), func(b Member) bool { return e.m.Nodes[b.Node].Diverged })
-	if !e.m.AtLevel(2) || len(current) >= e.m.Pools[g.ID.Pool()].MinCopies {
+	if !e.m.AtLevel(2) || !e.m.AtLevel(5) && len(current) >= e.m.Pools[g.ID.Pool()].MinCopies {
 		return nil
 	}
 	for _, b := range g.InSync {

@@ -19,8 +19,7 @@ func (e *edit) settle(i int, leased []Member) {
 		return
 	}
 	stay, gone := e.leavers(g)
-	// While no member in service has a copy, one that has ended may return with the only one.
-	awaited := e.m.AtLevel(5) && g.Lost()
+	awaited := e.m.AtLevel(5) && e.m.seeksCopy(g)
 	if !e.m.ShutDown && !awaited && len(stay)-len(gone) >= e.m.Pools[g.ID.Pool()].MinCopies {
 		stay = minus(stay, gone)
 	}
@@ -60,12 +59,18 @@ func (e *edit) settleAlone(i int) {
 	e.setPrimary(g, primary)
 }
 
-// takeBack is for a group of which no member in service has a copy. Members that returned take the
-// places of their former incarnations. They may have the only copy, and would leave the set
-// otherwise (R6).
+// seeksCopy reports that no member in service is known to have a copy: its primary has said so, or
+// has not taken over since the set resumed. Nothing is written meanwhile, so a member that ends or
+// returns may have the only copy (D4).
+func (m *Map) seeksCopy(g *Group) bool {
+	return m.AtLevel(2) && g.Lost() || m.AtLevel(5) && g.RecoveredAt != g.Resumes
+}
+
+// takeBack is for a group that seeks a copy. Members that returned take the places of their former
+// incarnations. They would leave the set otherwise (R6).
 func (e *edit) takeBack(i int) bool {
 	g := e.m.Groups[i]
-	if !e.m.AtLevel(2) || !g.Lost() {
+	if !e.m.seeksCopy(g) {
 		return false
 	}
 	var here, absent []Member

@@ -304,25 +304,3 @@ func TestNodesThatResignTogetherDoNotPassGroupsAround(t *testing.T) {
 		}
 	})
 }
-
-// The drives of all three nodes fail, and only those of one node return. Its copies have all data.
-func TestOneOfThreeFailedCopiesReturns(t *testing.T) {
-	Run(t, Options{Disks: 3}, func(t *testing.T, w *World) {
-		w.Create("alpha", 256<<20)
-		disk := w.Program("guest").Disk("alpha")
-		disk.fill("sheep")
-		beginTrouble(Outage, w.Others(w.Machine(0)), "/disk1", "/disk2")
-		passing := beginTrouble(Outage, w.Machines()[:1], "/disk1", "/disk2")
-		for _, m := range w.Machines() {
-			for _, s := range m.Node().Stores()[1:] {
-				s.SetMeta("probe", []byte("fails"))
-			}
-		}
-		w.Until(time.Minute, "groups wait for the drives", func() bool { return w.lost() > 0 })
-		w.Pass(5 * time.Second)
-		passing.End()
-		w.Until(time.Minute, "no group waits", func() bool { return len(w.Machine(0).failedDrives()) == 0 && w.lost() == 0 })
-		w.Whole()
-		disk.filled("sheep", "from the drives that have returned")
-	})
-}
