@@ -28,7 +28,7 @@ func init() { // the functions refer to the table
 		CodeOneParity: func(p *planner) {
 			p.manual("prefer `-c 3 --compress`, or a code with two parity shards, " + changeCode)
 		},
-		MinCopiesLow:  func(p *planner) { p.offer(nil, Op{Kind: SetMinCopies, Arg: "default"}) },
+		MinCopiesLow:  (*planner).raiseMinCopies,
 		NodeDown:      (*planner).returnNode,
 		NodeUnknown:   func(p *planner) { p.manual("check that machine, and the network to it") },
 		NodeOld:       func(p *planner) { p.manual("install the release that the other nodes run") },
@@ -42,6 +42,13 @@ func init() { // the functions refer to the table
 		DriveNearFull: (*planner).makeRoom,
 		NoSpaceToCopy: (*planner).makeRoom,
 		SpaceLow:      (*planner).makeRoom,
+	}
+}
+
+// raiseMinCopies has the step wait while it would pause writes.
+func (p *planner) raiseMinCopies() {
+	if raise := (Op{Kind: SetMinCopies, Arg: "default"}); !p.offer(nil, raise) && len(p.list) == 0 {
+		p.advise(Op{Kind: Wait, Arg: "when all copies are in sync again, " + p.Words(raise)})
 	}
 }
 
