@@ -38,6 +38,7 @@ type census struct {
 	term, settled uint64
 	records       int
 	busy          bool // a stripe was in flight
+	notices       uint64
 
 	nodes  []state.Member // that may have shards, and are in service
 	mu     sync.Mutex     // guards the maps while nodes answer
@@ -76,7 +77,7 @@ func (pg *group) beginCensus() (c *census, err error) {
 			return
 		}
 		c = &census{pg: pg, sg: v.Group, code: pg.encoding.code, data: v.Data, term: v.Term, settled: pg.shards.settled,
-			records: int(v.Data.Totals().Records), busy: pg.writesStripe(),
+			records: int(v.Data.Totals().Records), busy: pg.writesStripe(), notices: pg.shards.notices,
 			lists: map[state.NodeID]*nodeList{}, silent: map[state.NodeID]error{}, unread: map[objstore.Key]error{}}
 		nodes := slices.Concat(v.Group.Holders, v.Group.NextHolders, pg.shards.strays)
 		slices.Sort(nodes)

@@ -42,8 +42,9 @@ func (pg *group) Notice(sg *state.Group, from state.NodeID, suspects []shard.ID)
 	defer pg.mu.Unlock()
 	s := &pg.shards
 	s.suspects, s.again = holder.AddSuspects(s.suspects, suspects), true
+	s.notices++
 	switch holds := sg.HoldsShards(from); {
-	case holds && len(suspects) == 0: // it has a corrupt shard
+	case holds && len(suspects) == 0: // it has a corrupt shard, or a drive again
 		s.doubt()
 	case !holds && !slices.Contains(s.strays, from):
 		s.strays = append(slices.Clone(s.strays), from)

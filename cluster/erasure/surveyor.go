@@ -78,6 +78,7 @@ type groupShards struct {
 	exact    bool // all records are to be read, as in each round of the scrub
 	suspects []shard.ID
 	strays   []state.NodeID // other nodes that may have shards; replaced, never changed
+	notices  uint64         // that have arrived
 
 	sweep      bool
 	sweepsDead bool // a stripe that no older copy needs is gone, so the sweep does not rest (E4)
@@ -342,7 +343,9 @@ func (pg *group) publish(c *census, v outlook) {
 	}
 	g.health, g.rebuild, g.sweep = v.Health, v.rebuild, g.sweep || len(g.dead) > 0
 	g.surveying = slices.ContainsFunc(c.sg.Holders, func(n state.NodeID) bool { return c.silent[n] != nil })
-	g.strays = slices.DeleteFunc(slices.Clone(g.strays), func(n state.NodeID) bool { return slices.Contains(c.empty, n) })
+	if c.notices == g.notices { // otherwise a node that was empty may have reported shards since
+		g.strays = slices.DeleteFunc(slices.Clone(g.strays), func(n state.NodeID) bool { return slices.Contains(c.empty, n) })
+	}
 }
 
 // replaceHolders proposes replacements. Those that fail are proposed again after another census.

@@ -10,6 +10,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
+	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/shard"
 )
 
@@ -61,6 +62,14 @@ func AddSuspects(list, more []shard.ID) []shard.ID {
 
 // Suspect has the group's primary verify a shard on any node, and rebuild it if necessary.
 func (h *Holder) Suspect(id shard.ID) { h.notices.add(state.GroupID(id.Group), id) }
+
+// Announce has the primaries list their shards again, if a drive that has returned holds any. The
+// map shows that drive before it can be read.
+func (h *Holder) Announce(s *objstore.Store) {
+	for id := range s.Shards().Usage() {
+		h.notices.add(state.GroupID(id))
+	}
+}
 
 // sendNotices is the goroutine that finds stray shards, and delivers notices.
 func (h *Holder) sendNotices() {

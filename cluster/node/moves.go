@@ -47,8 +47,10 @@ func (ds *disks) moveGroups() {
 			case d.State == DiskFilling:
 				ds.attempt(d, ds.fill)
 			}
-			if d.usable() {
+			if d.store.Err() == nil {
 				ds.engine.DeleteRemoved(d.store)
+			}
+			if d.usable() {
 				if err := ds.stores.tellLate(d); err != nil {
 					ds.log.Debug("record this node's incarnation on a drive", "dir", d.Dir, "err", err)
 				}

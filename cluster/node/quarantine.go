@@ -212,11 +212,18 @@ func (w *watcher) examineAll() {
 	}
 }
 
-var errKeepsFailing = errors.New("it has failed again each time that it was taken back")
+var (
+	errKeepsFailing = errors.New("it has failed again each time that it was taken back")
+	// The node would leave its sets for a new incarnation (D1), and could not catch up.
+	errSlowPartner = errors.New("it works, but taking it back now would leave some groups only on a node that cannot keep up")
+)
 
 // examined takes a drive back if it has passed, and otherwise shows why not.
 func (w *watcher) examined(d *disk, err error) {
 	s, p := w.stores, w.record(d)
+	if err == nil && d.State == DiskFailed && !p.forced && w.engine.HasOnlySlowPartner() {
+		err = errSlowPartner
+	}
 	if p.examining = nil; err == nil {
 		s.opMu.Lock()
 		err = w.takeBack(w.life.ctx, d.UUID, d.Dir)

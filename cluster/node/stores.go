@@ -194,10 +194,10 @@ func (s *stores) all() (list []*objstore.Store) {
 	return list
 }
 
-// lostDisk says whether the node has lost what was on one of its disks.
+// lostDisk says whether the node has lost what was on one of its disks, or has yet to take it back.
 func (s *stores) lostDisk() bool {
 	return slices.ContainsFunc(s.disks(), func(d *disk) bool {
-		return d.State == DiskFailed || d.State == DiskMissing || d.store != nil && errors.Is(d.store.Err(), objstore.ErrDiskFailed)
+		return d.State == DiskFailed || d.State == DiskMissing || d.returning || d.store != nil && errors.Is(d.store.Err(), objstore.ErrDiskFailed)
 	})
 }
 

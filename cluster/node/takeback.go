@@ -106,10 +106,11 @@ func (ds *disks) takeBack(ctx context.Context, uuid, dir string) error {
 	}
 	kept, err := ds.sortOut(d)
 	if d.store.Err() == nil && ds.life.ctx.Err() == nil {
-		ds.engine.DrivesBack()
 		now := *d
 		now.returning = false
 		s.replace(d, &now)
+		ds.engine.DrivesBack()
+		ds.engine.Holder().Announce(d.store)
 	}
 	if err != nil {
 		ds.log.Warn("cannot sort out all copies on a drive that is back", "dir", dir, "err", err,
@@ -140,7 +141,7 @@ func (ds *disks) leaveFailureBehind(ctx context.Context, uuid string) error {
 	if ds.failedIn != self.Inc && !slices.ContainsFunc(ds.stores.disks(), (*disk).hasFailed) {
 		return nil
 	}
-	return ds.renew(ctx, self, ds.engine.GroupsOfDrive(uuid))
+	return ds.renew(ctx, self, append(ds.engine.Lacks(), ds.engine.GroupsOfDrive(uuid)...))
 }
 
 // putToUse adds the disk to those in use. Before that it marks copies as mixtures if another lost

@@ -47,12 +47,28 @@ func (e *Engine) DeleteRemoved(s *objstore.Store) {
 		if !m.GroupRemoved(state.GroupID(id)) && !ofLostPool(m, s.Group(id)) {
 			continue
 		}
+		if e.group(state.GroupID(id)).dropIfOn(s) {
+			continue
+		}
 		if err := s.DropGroup(id); err != nil {
 			e.log.Debug("delete a group of a removed pool", "group", id, "error", err)
 		} else {
 			e.cfg.Events.Count(events.Cleanup, "deleted its copies of placement groups "+ofRemovedPool, 1)
 		}
 	}
+}
+
+// dropIfOn deletes a copy of a removed pool that a move between drives has opened. A later pool may
+// get the group's number.
+func (g *group) dropIfOn(s *objstore.Store) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.local.store != s {
+		return false
+	}
+	g.drop(ofRemovedPool)
+	g.local.state = whole
+	return true
 }
 
 // ofLostPool reports that a copy belongs to a pool which only the lost side of a rescue has made.
@@ -63,6 +79,6 @@ func ofLostPool(m *state.Map, data *objstore.Group) bool {
 		return false
 	}
 	last := data.Last()
-	return last.LSN > 0 && last.Term < m.FirstTerm &&
+	return (last.LSN > 0 || data.Disowned()) && last.Term < m.FirstTerm &&
 		!slices.ContainsFunc(m.Groups, func(g *state.Group) bool { return g.Lost() || g.Primary.Node == state.NoNode })
 }

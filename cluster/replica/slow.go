@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -317,6 +318,15 @@ func (l *leading) giveAway(ch *change, agreed *state.Map) bool {
 
 // enough says that the group has copies enough to do without those of slow nodes. mu is held.
 func (g *group) enough() bool { return len(g.agree.InSync) >= max(g.minCopies(), slowCopies) }
+
+// HasOnlySlowPartner reports whether some set would consist of slow nodes alone without this one.
+func (e *Engine) HasOnlySlowPartner() bool {
+	slow, self := e.Slow(), e.self()
+	return len(slow) > 0 && slices.ContainsFunc(e.agreed().Groups, func(g *state.Group) bool {
+		return len(g.InSync) > 1 && isMember(g.InSync, self) &&
+			!slices.ContainsFunc(g.InSync, func(m state.Member) bool { return m != self && !slices.Contains(slow, m.Node) })
+	})
+}
 
 // Slow are the nodes that this one keeps out of its sets since they are slow.
 func (e *Engine) Slow() (list []state.NodeID) {

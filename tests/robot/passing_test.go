@@ -66,7 +66,7 @@ func (r *robot) awaitDrive(m *machine, d *drive) {
 			return i.Dir == d.path && (i.State == node.DiskMissing || i.State == node.DiskFailed && i.Quarantine != health.QuarantineHeld)
 		})
 	}
-	if r.await(returnMax, func() bool { return !away() }); away() && m.serves() {
+	if r.await(returnMax, func() bool { return !away() }); away() && m.serves() && !m.Node().Engine().HasOnlySlowPartner() {
 		r.fatalf("%v does not take its drive %s back: %+v", m, d.path, m.Node().Disks())
 	}
 }
