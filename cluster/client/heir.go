@@ -32,6 +32,45 @@ type heir struct {
 	mu     sync.Mutex    // guards what follows
 	taking chan struct{} // closed when that is over; nil: it has not begun
 	held   []*Op         // changes that wait for it
+	from   predecessor
+}
+
+// predecessor is the client that wrote the VDI before its heir. The zero value: there is none, or
+// it has closed the VDI.
+type predecessor struct {
+	owner string
+	whole uint64 // the newest map in which it had nothing to send again (R17)
+}
+
+// seePredecessor follows the writer. It stays the predecessor if its session expires. The heir's mu
+// is held.
+func (s *session) seePredecessor(m *state.Map) {
+	v, from := s.disk(m), &s.heir.from
+	if v == nil {
+		return
+	}
+	switch w := m.WriterOf(v.Vid); {
+	case v.Handover != nil && v.Handover.Left:
+		*from = predecessor{}
+	case w == nil || w.Client == s.c.cfg.ID:
+	case m.Owes(w):
+		from.owner = w.Owner
+	default:
+		*from = predecessor{w.Owner, max(from.whole, m.Index)}
+	}
+}
+
+// predecessorAt is for a takeover that begins with this map. A writer that is still there sends all
+// again before raft lets its heir take over.
+func (s *session) predecessorAt(m *state.Map) predecessor {
+	s.heir.mu.Lock()
+	defer s.heir.mu.Unlock()
+	s.seePredecessor(m)
+	from := s.heir.from
+	if v := s.disk(m); v != nil && m.WriterOf(v.Vid) != nil {
+		from.whole = m.Index
+	}
+	return from
 }
 
 // takenError refuses a change. It is "no space", for which QEMU pauses a virtual machine. For any
@@ -91,13 +130,18 @@ func (s *session) isOwed(m *state.Map) bool {
 	if s.heir == nil {
 		return false
 	}
-	w := m.WriterOf(s.ident.Load().vid)
+	v := m.VDI(s.ident.Load().vid)
+	if v == nil || v.Handover == nil {
+		return false
+	}
+	w := m.WriterOf(v.Vid)
 	return w != nil && w.Client != s.c.cfg.ID && m.Owes(w)
 }
 
 // begins has an heir know all groups, and which of them to leave alone. The session's mu is held.
 func (s *session) begins(m *state.Map) {
 	s.cover()
+	s.seePredecessor(m) // nobody else has the session yet
 	if s.isOwed(m) {
 		for _, sg := range s.groups.all {
 			sg.resumes.Store(sg.resumes.Load() - 1)
@@ -110,6 +154,7 @@ func (s *session) followHandover(m *state.Map, ses *state.Session) {
 	h := s.heir
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	s.seePredecessor(m)
 	if v := s.disk(m); v != nil {
 		w := m.WriterOf(v.Vid)
 		left := v.Handover != nil && v.Handover.Left && ses != nil && ses.Heir
@@ -191,14 +236,14 @@ func failAll(list []*Op, err error) {
 func (s *session) takeNow() (*session, error) {
 	c := s.c
 	for s.ctx.Err() == nil {
-		before := c.Map()
+		from := s.predecessorAt(c.Map())
 		next, err := c.openWriter(s.ctx, s.ident.Load().name, true)
 		switch {
 		case err == nil && next.identity != s.identity:
 			next.leave(c.ctx)
 			return nil, fmt.Errorf("%s was deleted and recreated: %w", s.name, syscall.EIO)
 		case err == nil:
-			next.settle(s.ctx, before)
+			next.settle(s.ctx, from)
 			c.log.Info("took over a VDI", "vdi", s.name)
 			return next, nil
 		case s.disk(c.Map()) == nil:
@@ -225,9 +270,9 @@ func (s *session) mayTake(m *state.Map) bool {
 }
 
 // settle flushes a VDI that was just taken over, unless it is given up. Groups that have lost power
-// since the map of before may have lost what its last writer had not flushed: that one was fenced,
-// and could not send it again (R17). Then the next flush fails.
-func (s *session) settle(ctx context.Context, before *state.Map) {
+// may have lost what its last writer had not flushed: that one was fenced or cut off, and could not
+// send it again (R17). Then the next flush fails.
+func (s *session) settle(ctx context.Context, from predecessor) {
 	for {
 		err := s.flushQuietly(ctx)
 		if err == nil {
@@ -239,22 +284,26 @@ func (s *session) settle(ctx context.Context, before *state.Map) {
 		s.c.log.Warn("cannot flush a VDI after taking it over", "vdi", s.name, "error", err, "next", "see `sheep cluster info`")
 		wait.Sleep(ctx, renewInterval)
 	}
-	v := s.disk(before)
-	if v == nil {
-		return
-	}
-	w := before.WriterOf(v.Vid)
-	if w == nil || w.Client == s.c.cfg.ID {
-		return
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	m := s.c.Map()
-	for _, g := range m.GroupsOf(cmp.Or(s.disk(m), v)) {
-		if g.ResumedAt > before.Index {
-			s.losses.flush = fmt.Errorf("%s: the nodes of group %d lost power during the handover; unflushed writes of %s may be lost: %w", s.name, uint32(g.ID), w.Owner, syscall.EIO)
+	v := s.disk(m)
+	if v == nil || from.owner == "" {
+		return
+	}
+	for _, g := range m.GroupsOf(v) {
+		if g.ResumedAt > from.whole {
+			s.losses.flush = fmt.Errorf("%s: the nodes of group %d lost power during the handover; unflushed writes of %s may be lost: %w", s.name, uint32(g.ID), from.owner, syscall.EIO)
 		}
 	}
+}
+
+// current is the session that has the Disk's requests.
+func (d *Disk) current() *session {
+	if d.s.heir == nil {
+		return d.s
+	}
+	return cmp.Or(d.s.heir.next.Load(), d.s)
 }
 
 // taken is the session that writes the VDI, when a Disk of an heir is closed; nil if there is none.

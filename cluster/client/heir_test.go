@@ -253,3 +253,38 @@ func TestR17HeirThatOnlyReadsIsReleased(t *testing.T) {
 		}
 	})
 }
+
+func TestR17HeirOfACancelledHandoverIsNotHeld(t *testing.T) {
+	run(t, world.Options{Level: 3}, func(t *testing.T, w *world.World) {
+		source := open(t, w.Program("source").Client, "alpha")
+		handOver(w)
+		target := open(t, w.Program("target").Client, "alpha")
+		w.Propose(&state.Command{EndHandover: &state.EndHandover{Name: "alpha"}})
+		fill(t, source, 0, 2)
+		w.Blackout()
+		done := start(target, reading(0))
+		w.Until(10*time.Second, "the target's read is answered", func() bool { return len(done) > 0 })
+	})
+}
+
+// The writer's session has expired, so the cluster does not wait for its unflushed writes.
+func TestR17HeirIsToldWhatAWriterThatWasCutOffHasLost(t *testing.T) {
+	run(t, world.Options{}, func(t *testing.T, w *world.World) {
+		source := open(t, w.Program("source").Client, "alpha")
+		handOver(w)
+		target := open(t, w.Program("target").Client, "alpha")
+		fill(t, source, 0, 2)
+		w.Net.Pause("source")
+		w.Until(time.Minute, "its session has expired", func() bool { return w.Map().WriterOf(source.Vid()) == nil })
+		w.Blackout()
+		w.Whole()
+		write(t, target, 1, 3)
+		if err := flush(target); !errors.Is(err, syscall.EIO) {
+			t.Errorf("the flush over a lost write: %v", err)
+		}
+		if ses := w.Map().WriterOf(target.Vid()); ses == nil || ses.ID != target.Session() {
+			t.Errorf("the disk has session %d, and its writer is %+v", target.Session(), ses)
+		}
+		w.Net.Resume("source")
+	})
+}

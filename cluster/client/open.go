@@ -150,19 +150,19 @@ func (c *Client) lastSession(m *state.Map, name string) *state.Session {
 }
 
 // Size is the VDI's size in bytes as the newest map has it.
-func (d *Disk) Size() uint64 { return d.SizeFor(d.s.ident.Load().size) }
+func (d *Disk) Size() uint64 { return d.SizeFor(d.current().ident.Load().size) }
 
 // Err says why all requests fail from now on, as after a fence. It is nil while they may succeed.
-func (d *Disk) Err() error { return d.s.deadErr() }
+func (d *Disk) Err() error { return d.current().deadErr() }
 
 // ReadOnly says that changes are refused.
 func (d *Disk) ReadOnly() bool { return d.readOnly }
 
 // Vid is the working vid now, or the snapshot's.
-func (d *Disk) Vid() uint32 { return d.s.ident.Load().vid }
+func (d *Disk) Vid() uint32 { return d.current().ident.Load().vid }
 
 // Session is the number of the session that the disk is open in now (state.Session), 0: none.
-func (d *Disk) Session() uint64 { return d.s.ident.Load().sess }
+func (d *Disk) Session() uint64 { return d.current().ident.Load().sess }
 
 // Name is what was opened: NAME or NAME:SNAPSHOT.
 func (d *Disk) Name() string { return d.s.name }

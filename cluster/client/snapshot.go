@@ -38,7 +38,7 @@ func (c *Client) tellResent(m *state.Map) {
 
 // awaitsResending reports whether a snapshot, an heir or a transfer needs that word.
 func awaitsResending(m *state.Map, v *state.VDI) bool {
-	return v.State == state.Closing || m.HeirOf(v.Vid) != nil || m.TransferOf(v.Root) != nil
+	return v.State == state.Closing || v.Handover != nil || m.TransferOf(v.Root) != nil
 }
 
 // whole says that all that groups lost up to this map is sent again. When it becomes so, resumed
