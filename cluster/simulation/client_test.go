@@ -139,7 +139,7 @@ type slot struct {
 	v *volume
 
 	handover uint64      // the index of the one by which its clients may have to take the volume over
-	retired  atomic.Bool // the volume is being handed over to another slot; set under the volume's mu
+	retired  atomic.Bool // it has ended, or its volume is being handed over (set under the volume's mu)
 	shrinks  atomic.Bool // its next client only cuts the volume's tail off
 
 	mu sync.Mutex // guards what follows
@@ -153,6 +153,7 @@ func (s *slot) stopped() bool { return s.w.stopped(s.v) || s.retired.Load() }
 func (s *slot) use(seed uint64) {
 	rng := rand.New(rand.NewPCG(seed, 3))
 	w := s.w
+	defer s.retired.Store(true) // also if its volume is undeleted later
 	for !s.stopped() {
 		if w.resting.Load() || w.stranded.Load() {
 			time.Sleep(50 * time.Millisecond)
@@ -441,19 +442,23 @@ func (s *session) refused(e *event, err error) {
 		}
 	case w.noRoom(e, err):
 	case v.shared && errors.Is(err, syscall.EIO) && (w.resumed() || strings.Contains(err.Error(), "the session expired meanwhile")):
-	case w.copies == 1 && errors.Is(err, syscall.EIO) && w.resumed() && (s.p.at != nil || strings.Contains(err.Error(), "while the session was expired") || strings.Contains(err.Error(), "acknowledged writes to this range were lost")):
-		// The one copy's node lost power while the client's was cut off for so long that its
-		// session lapsed, and a snapshot or a switch did not wait for it.
-		s.told.Store(true)
-	case s.lostInHandover(e, err):
-		s.told.Store(true)
-	case w.quarantines.Load() && s.p.at != nil && errors.Is(err, syscall.EIO) && w.resumed():
-		// The same when the guest's node took a new incarnation for a failed drive, and its session
-		// lapsed with the old one: see the limits in docs/design/quarantine.md.
+	case s.lostWhileExpired(err), s.lostInHandover(e, err):
 		s.told.Store(true)
 	default:
 		w.t.Errorf("session %d of %s: %s at #%d: %v", s.id, v.name, e.kind, e.call, err)
 	}
+}
+
+// lostWhileExpired reports that all copies lost unflushed writes while the session had expired, and
+// a snapshot or a switch did not wait for it. NBD does not say why, but the node counts the loss.
+func (s *session) lostWhileExpired(err error) bool {
+	if !errors.Is(err, syscall.EIO) || !s.p.w.resumed() {
+		return false
+	}
+	if s.p.at != nil {
+		return s.by.(*daemon.Node).Client().Stats.Lost.Load() > 0
+	}
+	return strings.Contains(err.Error(), "while the session was expired") || strings.Contains(err.Error(), "acknowledged writes to this range were lost")
 }
 
 // contents are the values of registers in what was read.

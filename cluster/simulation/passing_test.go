@@ -65,7 +65,6 @@ func (w *sim) drivesMayFail() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.cuts++
-	w.quarantines.Store(true)
 }
 
 // awaitsDrive reports whether the node has a drive in quarantine that it will take back by itself.

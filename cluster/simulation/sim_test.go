@@ -41,11 +41,10 @@ type sim struct {
 	machines []*machine
 	cuts     int64 // power cuts of any machine, counted
 
-	quarantines atomic.Bool // drives may have failed
-	resumes     map[state.GroupID]uint64
-	losses      []loss
-	marks       [4]int64   // of the last looks at the map
-	sightings   []sighting // of every map that watch has seen, in order
+	resumes   map[state.GroupID]uint64
+	losses    []loss
+	marks     [4]int64   // of the last looks at the map
+	sightings []sighting // of every map that watch has seen, in order
 
 	volumes []*volume
 	slots   []*slot
