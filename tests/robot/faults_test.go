@@ -311,9 +311,12 @@ func (r *robot) cutLink() bool {
 	return true
 }
 
+// slowLinkSpeed is in bytes per second.
+const slowLinkSpeed = 64 << 10
+
 func (r *robot) slowLink() bool {
 	m := pick(r, r.those((*machine).stores))
-	r.w.Net.Slow(m.Host, 64<<10)
+	r.w.Net.Slow(m.Host, slowLinkSpeed)
 	m.slowLink = true
 	r.notef("FAULT: the link of %v is slow", m)
 	r.keepBusy(20 * time.Second)

@@ -26,7 +26,8 @@ var promises = map[health.Code]outcome{
 func (r *robot) testTruth() {
 	untruth, patience := "", 2*time.Second
 	if r.isSlow() {
-		patience = 2 * failover
+		// A guest may have no other way to its data than the slow link, which is no finding.
+		patience = 2*failover + time.Duration(len(r.cells())*cellBytes/slowLinkSpeed)*time.Second
 	}
 	for end := time.Now().Add(lag); time.Now().Before(end); time.Sleep(2 * time.Second) {
 		e, m := r.visit(patience), r.contact()

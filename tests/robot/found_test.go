@@ -48,7 +48,7 @@ func TestSlowLinkAndFailedDrive(t *testing.T) {
 	run(t, 28, func(r *robot) {
 		r.build(plan{nodes: 6, groups: 8, twoNetworks: true})
 		slow := r.machines[1]
-		r.w.Net.Slow(slow.Host, 64<<10)
+		r.w.Net.Slow(slow.Host, slowLinkSpeed)
 		slow.slowLink = true
 		r.keepBusy(20 * time.Second)
 		failed := r.machines[3].drives[0]
@@ -73,7 +73,7 @@ func TestSlowLinkBetweenTwoDataNodes(t *testing.T) {
 	run(t, 185188121, func(r *robot) {
 		r.build(plan{nodes: 3, groups: 8, witness: true})
 		slow := r.machines[1]
-		r.w.Net.Slow(slow.Host, 64<<10)
+		r.w.Net.Slow(slow.Host, slowLinkSpeed)
 		slow.slowLink = true
 		r.keepBusy(30 * time.Second)
 		if found := codesOf(r.look(r.machines[0]).Findings); !slices.Contains(found, health.NodeSlow) {
