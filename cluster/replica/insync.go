@@ -206,8 +206,17 @@ func (l *leading) wanted() *change {
 			size++
 		}
 	}
+	agreed, knowsCopy := l.e.agreed(), l.knowsCopy()
+	// Members that ended, or whose disks have failed, are kept only while the set would be too
+	// small, or while theirs may be the only copy (D4). They leave before any that still runs.
+	for _, m := range l.agree.InSync {
+		if knowsCopy && l.member(m) == nil && m != l.e.self() && size > max(l.minCopies(), 1) {
+			ch.Remove = append(ch.Remove, m)
+			size--
+		}
+	}
 	for _, m := range l.members {
-		if !l.knowsCopy() { // theirs may be the only one (D4)
+		if !knowsCopy { // theirs may be the only one (D4)
 			break
 		}
 		if m.suspected() && size > max(l.minCopies(), 1) { // R10
@@ -215,16 +224,6 @@ func (l *leading) wanted() *change {
 			size--
 		} else if m.inSync() && size > max(l.minCopies(), slowCopies) && m.peer().slow.Load() {
 			ch.Remove = append(ch.Remove, m.Member)
-			size--
-		}
-	}
-	agreed := l.e.agreed()
-	// Members that ended, or whose disks have failed, are kept only while the set would be too
-	// small, or while we have no copy: theirs may be the only one.
-	hasCopy := l.local.state != lost || !l.takesOver()
-	for _, m := range l.agree.InSync {
-		if hasCopy && l.member(m) == nil && m != l.e.self() && size > max(l.minCopies(), 1) {
-			ch.Remove = append(ch.Remove, m)
 			size--
 		}
 	}
@@ -241,6 +240,8 @@ func (l *leading) wanted() *change {
 	case l.serves() && l.e.slow.self.Load() && l.giveAway(ch, agreed):
 	case l.handTo != state.NoNode && l.takesOver():
 		ch.To = l.handTo
+	case !knowsCopy && !l.takeover.listens() && l.silentMember(agreed) != state.NoNode:
+		ch.To = l.silentMember(agreed)
 	case l.handTo != state.NoNode && len(l.log.tail) == 0 && len(ch.Add)+len(ch.Remove) == 0:
 		ch.To = l.handTo
 	case l.serves() && l.agree.Lost(): // our drive returned while the node reported that it had none

@@ -3,6 +3,7 @@ package replica
 import (
 	"log/slog"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -209,8 +210,8 @@ func (l *leading) noCopy() bool {
 	}
 	agreed := l.e.agreed()
 	for _, m := range l.members {
-		// our disk has failed: it is given the group, whether it answered us or not
-		if !m.inSync() || m.suspected() && !(failed && agreed.InService(m.Member)) || l.takesOver() && l.takeover.failed[m.Member] {
+		// One that is in service is given the group, whether it answered us or not.
+		if !m.inSync() || m.suspected() && !agreed.InService(m.Member) || l.takesOver() && l.takeover.failed[m.Member] {
 			continue
 		}
 		if l.takeover == nil || l.takeover.positions[m] == nil || !l.takeover.positions[m].Lost {
@@ -226,12 +227,22 @@ func (l *leading) knowsCopy() bool {
 	if l.local.state != lost || !l.takesOver() || l.forced() {
 		return true
 	}
-	for _, pos := range l.takeover.positions {
-		if !pos.Lost {
-			return true
+	return slices.ContainsFunc(l.members, func(m *member) bool {
+		pos := l.takeover.positions[m]
+		return pos != nil && !pos.Lost && !m.suspected()
+	})
+}
+
+// silentMember returns a member in service that does not answer our takeover. It may have a copy
+// where we have none, so it gets the group. mu is held.
+func (l *leading) silentMember(agreed *state.Map) state.NodeID {
+	for _, m := range l.members {
+		pos := l.takeover.positions[m]
+		if m.inSync() && m.suspected() && agreed.InService(m.Member) && !l.takeover.failed[m.Member] && (pos == nil || !pos.Lost) {
+			return m.Node
 		}
 	}
-	return false
+	return state.NoNode
 }
 
 // lostPause is how long members that have lost their copies are left alone before they are asked

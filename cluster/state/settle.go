@@ -61,9 +61,9 @@ func (e *edit) settleAlone(i int) {
 
 // seeksCopy reports that no member in service is known to have a copy: its primary has said so, or
 // has not taken over since the set resumed. Nothing is written meanwhile, so a member that ends or
-// returns may have the only copy (D4).
+// returns may have the only copy (D4). A force has decided which copy counts.
 func (m *Map) seeksCopy(g *Group) bool {
-	return m.AtLevel(2) && g.Lost() || m.AtLevel(5) && g.RecoveredAt != g.Resumes
+	return m.AtLevel(2) && g.Lost() || m.AtLevel(5) && g.RecoveredAt != g.Resumes && g.Forced != g.Granted
 }
 
 // takeBack is for a group that seeks a copy. Members that returned take the places of their former
@@ -84,8 +84,11 @@ func (e *edit) takeBack(i int) bool {
 	if !slices.ContainsFunc(here, func(b Member) bool { return !slices.Contains(g.InSync, b) }) {
 		return false
 	}
+	was := *g
 	e.goOn(i, here, absent)
-	g = e.group(i)
+	if g = e.group(i); !was.Lost() { // the last resume is not complete, and gets another member
+		g.Resumes, g.ResumedAt = was.Resumes, was.ResumedAt
+	}
 	g.Granted = g.Term + 1 // a term of its own, also if the primary stays
 	return true
 }

@@ -86,3 +86,25 @@ func TestNewPoolServesBesideFailedDrives(t *testing.T) {
 		w.Program("guest").Disk("single").fillBeside("sheep")()
 	})
 }
+
+// The primary has no copy, and cannot reach the member that has one. A force would take that group
+// for empty, so it must not count as lost.
+func TestD4PrimaryWithoutACopyHandsOverToASilentMember(t *testing.T) {
+	Run(t, Options{Disks: 3}, func(t *testing.T, w *World) {
+		w.Create("alpha", 256<<20)
+		disk := w.Program("guest").Disk("alpha")
+		disk.fill("sheep")
+		w.Kill(Power)
+		good := w.Machine(0)
+		beginTrouble(Outage, w.Others(good), dataDrives...)
+		w.Net.Cut(good.Host, w.Machine(1).Host)
+		w.Net.Cut(w.Machine(1).Host, good.Host)
+		for _, m := range w.Machines() {
+			m.Start()
+		}
+		if w.Pass(30 * time.Second); w.lost() > 0 {
+			t.Errorf("%d groups count as lost", w.lost())
+		}
+		disk.filled("sheep", "from the only copies")
+	})
+}
