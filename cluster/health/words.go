@@ -181,7 +181,7 @@ func (f *Facts) address(s Subject) string {
 	return "ADDRESS"
 }
 
-// name is a subject in a sentence. Nodes go by their addresses, which manage.Labels turns into names.
+// name is a subject in a sentence. Nodes go by their addresses, which manage.Labels replaces.
 func (f *Facts) name(s Subject) string {
 	node := fmt.Sprint("node ", s.Node)
 	if n := f.Map.Node(s.Node); n != nil && s.Node != state.NoNode {
