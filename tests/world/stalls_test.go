@@ -314,8 +314,8 @@ func TestE4ShardsOfADeletedFamilyDoNotWait(t *testing.T) {
 	})
 }
 
-// Groups that are created while a drive is missing might have been on it, as far as their node
-// knows. They are served once the drive is back.
+// Groups that are created while a drive is missing were never on it. They are served at once, and
+// keep their data when the drive is back.
 func TestGroupsCreatedWhileADriveWasMissing(t *testing.T) {
 	Run(t, Options{Disks: 2, Groups: 16}, func(t *testing.T, w *World) {
 		m := w.Machine(1)
@@ -327,11 +327,13 @@ func TestGroupsCreatedWhileADriveWasMissing(t *testing.T) {
 		w.Until(time.Minute, "the node serves", func() bool { return w.AllServe() })
 		w.Propose(&state.Command{CreateVDI: &state.CreateVDI{Name: "single", Size: 128 << 20, Copies: 1}})
 		w.Pass(10 * time.Second)
-		if n, err := m.Admin().Node(w.Ctx); err != nil || w.lost() == 0 || len(n.Self.Lacks) != w.lost() {
+		if n, err := m.Admin().Node(w.Ctx); err != nil || w.lost() > 0 || len(n.Self.Lacks) > 0 {
 			t.Errorf("%d groups are lost, and the node lacks %v: %v", w.lost(), n.Self.Lacks, err)
 		}
+		disk := w.Machine(0).Disk("single")
+		disk.fill("sheep")
 		m.mount()
-		w.Until(time.Minute, "all groups are served", func() bool { return w.lost() == 0 && w.Served() })
-		w.Machine(0).Disk("single").fill("sheep")
+		w.Until(time.Minute, "the drive is back", func() bool { return len(m.Node().Stores()) == 2 && w.Served() })
+		disk.filled("sheep", "after the drive's return")
 	})
 }
