@@ -15,7 +15,7 @@ all_long_tests() {
   git grep --untracked -lz 'tier\.Long(' -- '*_test.go' | xargs -0 awk '
     /^func / { name = $2; sub(/\(.*/, "", name) }
     /tier\.Long\(/ { package = FILENAME; sub("/[^/]*$", "", package); print "go/" package "/" name }'
-  printf '%s\n' backups mirror nvme-hosts old-images overwrites robot
+  printf '%s\n' backups mirror nvme-hosts old-images overwrites robot simulation
   test_files | xargs grep -l '^# long: ' | sed 's,^tests/e2e/,end-to-end/,'
 }
 
@@ -71,6 +71,7 @@ run_long() {
       old-images) go_tests images: 3600 -run OldImages ./cluster/simulation -sim.images 24 -sim.coded-images 8 ;;
       overwrites) go_tests overwrites: 3600 -run OverwritesInAFullCluster ./tests/world -churn.mib 32 ;;
       robot) go_tests robot: 3600 -run Robot ./tests/robot -robot.seeds 200 ;;
+      simulation) step "200 new seeds with all features" limited 7200 go run ./tests/replay -fresh 200 simulation -sim.all ;;
       end-to-end/*) build_programs && end_to_end_test "${name##*/}" ;;
     esac
   done
