@@ -41,7 +41,7 @@ func (l *Leader) byRules(ctx context.Context, m *state.Map) {
 	l.ruleNext = now.Add(rulesPeriod)
 	l.mu.Lock()
 	maps.DeleteFunc(l.ruleLast, func(_ uint64, at time.Time) bool { return now.Sub(at) > ruleRetry })
-	list := rulesDue(m, l.ruled, now, func(v *state.VDI) bool { return !l.ruleLast[v.Gen].IsZero() })
+	list := rulesDue(m, l.ruled, now, func(v *state.VDI) bool { return !l.ruleLast[v.Gen].IsZero() || m.RulePauses(v) })
 	for _, d := range list {
 		for _, gen := range closedBy(m, d.cmd) {
 			l.ruleLast[gen] = now

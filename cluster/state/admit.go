@@ -31,6 +31,8 @@ func (m *Map) Admit(c *Command) error {
 		return refuse(Invalid, "this cluster is not secure, so it has no users")
 	case c.SetTenant != nil && m.Formatted() && m.Trust == nil:
 		return refuse(Invalid, "this cluster is not secure, so it has no tenants")
+	case c.SetTenant != nil:
+		return m.admitTerms(c.SetTenant)
 	case c.NodeOut != nil && c.NodeOut.Remove:
 		return cmp.Or(m.admitRemoval(c.NodeOut.Node), m.admitPortalRemoval(c.NodeOut.Node))
 	case c.MirrorPromote != nil || c.MirrorEnd != nil:

@@ -67,6 +67,8 @@ type Command struct {
 	SetTenant     *SetTenant     `json:"setTenant,omitempty" level:"4"`
 	SetTenantHost *SetTenantHost `json:"setTenantHost,omitempty" level:"4"`
 
+	RecordHoldings *RecordHoldings `json:"recordHoldings,omitempty" level:"5"`
+
 	HandoverVDI *HandoverVDI `json:"handoverVDI,omitempty" level:"2"`
 	EndHandover *EndHandover `json:"endHandover,omitempty" level:"2"`
 
@@ -172,6 +174,7 @@ var commandTable = []commandRow{
 	row((*edit).setGrants, CommandKind{Role: Operator, HTTP: true, ChangesRights: true}),
 	row((*edit).setTenant, CommandKind{Role: Operator, HTTP: true, ChangesRights: true}),
 	row((*edit).setTenantHost, CommandKind{Role: Operator, HTTP: true, ChangesRights: true}),
+	row((*edit).recordHoldings, CommandKind{}),
 
 	// VDIs.
 	row((*edit).createVDI, CommandKind{Role: Operator, HTTP: true, Tenants: true}),

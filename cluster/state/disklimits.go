@@ -21,14 +21,18 @@ const (
 	burstMax     = 24 * time.Hour
 )
 
-// Limits are those of a working VDI. Snapshots have none.
+// Limits are those of a working VDI. Snapshots have none. Map.LimitsOf adds a tenant's ceiling.
 func (v *VDI) Limits() (l DiskLimits) {
-	l.IOPS, _ = strconv.ParseInt(v.Settings["iops"], 10, 64)
-	l.Bandwidth, _ = strconv.ParseInt(v.Settings["bandwidth"], 10, 64)
-	if l.IOPS == 0 && l.Bandwidth == 0 {
+	return limitsIn(func(key string) string { return v.Settings[key] })
+}
+
+func limitsIn(setting func(key string) string) (l DiskLimits) {
+	if setting("iops") == "" && setting("bandwidth") == "" { // nodes ask for each request
 		return DiskLimits{}
 	}
-	l.Burst, _ = time.ParseDuration(v.Settings["burst"])
+	l.IOPS, _ = strconv.ParseInt(setting("iops"), 10, 64)
+	l.Bandwidth, _ = strconv.ParseInt(setting("bandwidth"), 10, 64)
+	l.Burst, _ = time.ParseDuration(setting("burst"))
 	l.Burst = max(l.Burst, burstMin)
 	return l
 }

@@ -284,6 +284,12 @@ type VDI struct {
 	// ByRule says that the cluster took the snapshot by its disk's rule (SnapshotsSetting), and may
 	// delete it. A working VDI has it while such a snapshot is being taken.
 	ByRule bool `json:"byRule,omitempty" level:"2"`
+	// ByTenant says that a tenant, or its own rule, asked for the snapshot. A working VDI has it as
+	// it has ByRule. OwnRule says that the tenant has set the working VDI's rule.
+	ByTenant bool `json:"byTenant,omitempty" level:"5"`
+	OwnRule  bool `json:"ownRule,omitempty" level:"5"`
+	// Ceilings are the I/O limits that an operator has set on a tenant's VDI (ceilings.go).
+	Ceilings map[string]string `json:"ceilings,omitempty" level:"5"`
 	// Quiesce is the request for a quiesced snapshot that a working VDI takes part in, and
 	// Unquiesced what went wrong with the last one (quiesce.go).
 	Quiesce    *Quiesce    `json:"quiesce,omitempty" level:"4"`

@@ -52,6 +52,8 @@ type Quiesce struct {
 	Tag    string      `json:"tag,omitempty"`
 	ByRule bool        `json:"byRule,omitempty"`
 	Step   QuiesceStep `json:"step,omitempty"`
+	// ByTenant says that a tenant has asked.
+	ByTenant bool `json:"byTenant,omitempty" level:"5"`
 	// Sess is the session whose client runs the hook; 0: there is none, or it has ended.
 	Sess uint64 `json:"sess,omitempty"`
 	// Why says why the snapshots will not count as quiesced; "": they still may.
@@ -127,6 +129,9 @@ func (v *VDI) idle() *Error {
 // busy is the refusal of a command that has to wait for the request.
 func (q *Quiesce) busy() *Error { return refuse(Busy, "guest %s%s", q.Guest, textQuiescing) }
 
+// byTenant is the value of VDI.ByTenant for the request's snapshot of v.
+func (q *Quiesce) byTenant(v *VDI) bool { return q.ByTenant || q.ByRule && v.OwnRule }
+
 // reserves reports whether the request is still to take a snapshot with this tag. q may be nil.
 func (q *Quiesce) reserves(tag string) bool {
 	return q != nil && q.Step < QuiesceClosing && tag != "" && tag == q.Tag
@@ -135,7 +140,7 @@ func (q *Quiesce) reserves(tag string) bool {
 // requestQuiesce carries out CloseVDI.Quiesce. If no hook can freeze the guest, it begins the
 // snapshots at once (Q2).
 func (e *edit) requestQuiesce(c *CloseVDI) *Error {
-	q := Quiesce{ID: e.index, Tag: c.Tag, ByRule: c.ByRule != 0}
+	q := Quiesce{ID: e.index, Tag: c.Tag, ByRule: c.ByRule != 0, ByTenant: e.byTenant()}
 	var all []*VDI
 	for i, name := range append([]string{c.Name}, c.Also...) {
 		v := e.m.Working(name)
@@ -217,7 +222,7 @@ func (e *edit) closeFor(q Quiesce, all []*VDI) {
 			e.putVDI(v)
 			continue
 		}
-		v.ByRule, v.Quiesce = q.ByRule, &q
+		v.ByRule, v.ByTenant, v.Quiesce = q.ByRule, q.byTenant(v), &q
 		closed = append(closed, v)
 	}
 	e.closeTogether(closed)

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// No counter is stored: what a tenant uses is a function of the VDIs. So no rollback, restore or
+// No counter is stored: what a tenant provisions is a function of the VDIs. So no rollback, restore or
 // rescue can make it wrong.
 
 // Quota bounds what a tenant's own commands may provision. A limit that is nil bounds nothing.
@@ -17,6 +17,8 @@ type Quota struct {
 	Size      *uint64 `json:"size,omitempty" description:"bytes: the sum of the VDIs' sizes; absent: no limit"`
 	VDIs      *uint64 `json:"vdis,omitempty" description:"absent: no limit"`
 	Snapshots *uint64 `json:"snapshots,omitempty" description:"absent: no limit"`
+	// Stored bounds what was measured, not what was provisioned (stored.go).
+	Stored *uint64 `json:"stored,omitempty" level:"5" description:"bytes on all drives, with copies, snapshots and the trash; absent: no limit"`
 }
 
 // Use is what counts against a Quota.
@@ -40,7 +42,7 @@ type Figure struct {
 	Used  uint64
 }
 
-// Figures pairs the limits with a use, always in the same order.
+// Figures pairs the limits of what is provisioned with a use, always in the same order.
 func (q Quota) Figures(u Use) [3]Figure {
 	return [3]Figure{{SizeLimit, q.Size, u.Size}, {VDILimit, q.VDIs, u.VDIs}, {SnapshotsLimit, q.Snapshots, u.Snapshots}}
 }
@@ -56,7 +58,7 @@ func (f Figure) Near() bool { return f.Limit != nil && f.Used > 0 && f.Used >= *
 func (f Figure) Amount(n uint64) string {
 	noun := "snapshot"
 	switch f.Key {
-	case SizeLimit:
+	case SizeLimit, StoredLimit:
 		return sizeText(n)
 	case VDILimit:
 		noun = "VDI"
@@ -85,6 +87,9 @@ func (q Quota) String() string {
 			words = append(words, f.Amount(*f.Limit))
 		}
 	}
+	if q.Stored != nil {
+		words = append(words, sizeText(*q.Stored)+" stored")
+	}
 	if words == nil {
 		return "no limits"
 	}
@@ -97,17 +102,21 @@ func (q Quota) exceededBy(u Use) bool {
 }
 
 // change takes over the limits that are set in to, and removes those with these keys.
-func (q *Quota) change(to Quota, unlimited []string) *Error {
+func (q *Quota) change(to Quota, unlimited []string, level int) *Error {
 	own := map[string]**uint64{SizeLimit: &q.Size, VDILimit: &q.VDIs, SnapshotsLimit: &q.Snapshots}
+	keys := "size, vdis and snapshots"
+	if level >= 5 {
+		own[StoredLimit], keys = &q.Stored, "stored, "+keys
+	}
 	for _, key := range unlimited {
 		if own[key] == nil {
-			return refuse(Invalid, "a quota has no limit %.40q: there are size, vdis and snapshots", key)
+			return refuse(Invalid, "a quota has no limit %.40q: there are %s", key, keys)
 		}
 		*own[key] = nil
 	}
-	for _, f := range to.Figures(Use{}) {
+	for _, f := range (TenantUse{Tenant: &Tenant{Quota: to}}).Figures() {
 		switch {
-		case f.Limit == nil:
+		case f.Limit == nil, own[f.Key] == nil:
 		case slices.Contains(unlimited, f.Key):
 			return refuse(Invalid, "the limit %s cannot be set and removed at once", f.Key)
 		case *f.Limit > countMax:
@@ -137,7 +146,20 @@ func (n nameTally) size() uint64 { return plus(n.sum, max(n.snapshot, n.largest)
 // plus saturates: 1,024 VDIs of the largest size overflow.
 func plus(a, b uint64) uint64 { return a + min(b, math.MaxUint64-a) }
 
-func (t *tally) add(name string, v *VDI) {
+// forOperator reports whether a snapshot with this tag is one that an operator's rule, a backup or
+// a mirror takes.
+func forOperator(byTenant, byRule bool, tag string) bool {
+	return !byTenant && (byRule || strings.HasPrefix(tag, MirrorTagPrefix) || strings.HasPrefix(tag, HistoryTagPrefix) ||
+		strings.HasPrefix(tag, "backup-") && runTag.MatchString(tag))
+}
+
+// add counts v. From level 5 on, snapshots for the operator count only with their size.
+func (t *tally) add(name string, v *VDI, level int) {
+	snapshot := func(byTenant, byRule bool, tag string) {
+		if level < 5 || !forOperator(byTenant, byRule, tag) {
+			t.Snapshots++
+		}
+	}
 	if t.names == nil {
 		t.names = map[string]nameTally{}
 	}
@@ -145,7 +167,7 @@ func (t *tally) add(name string, v *VDI) {
 	n := was
 	if v.SnapID != 0 {
 		n.snapshot = max(n.snapshot, v.Size)
-		t.Snapshots++
+		snapshot(v.ByTenant, v.ByRule, v.Tag)
 	} else {
 		n.vdis, n.sum, n.largest = n.vdis+1, plus(n.sum, v.Size), max(n.largest, v.Size)
 	}
@@ -154,10 +176,10 @@ func (t *tally) add(name string, v *VDI) {
 	}
 	// A snapshot counts from its request on, because nothing may refuse its completion.
 	if v.State == Closing {
-		t.Snapshots++
+		snapshot(v.ByTenant, v.ByRule, v.CloseTag)
 	}
-	if v.Quiesce != nil && v.Quiesce.Step < QuiesceClosing {
-		t.Snapshots++
+	if q := v.Quiesce; q != nil && q.Step < QuiesceClosing {
+		snapshot(q.byTenant(v), q.ByRule, q.Tag)
 	}
 	t.Size, t.names[name] = plus(t.Size, n.size()-was.size()), n
 }
@@ -170,7 +192,7 @@ func (m *Map) UseOf(tenant string) Use {
 	var t tally
 	for _, v := range m.VDIs {
 		if ownedBy(tenant, v.Name) && v.counts() {
-			t.add(v.Name, v)
+			t.add(v.Name, v, m.Level())
 		}
 	}
 	return t.Use
@@ -182,6 +204,12 @@ type TenantUse struct {
 	Used, Trash Use
 }
 
+// Figures returns those of Quota.Figures, and then the stored bytes.
+func (t TenantUse) Figures() []Figure {
+	provisioned := t.Quota.Figures(t.Used)
+	return append(provisioned[:], t.StoredFigure())
+}
+
 // TenantUses returns the use of all tenants, ordered by name, in one pass over the VDIs.
 func (m *Map) TenantUses() []TenantUse {
 	if len(m.Tenants) == 0 {
@@ -190,7 +218,7 @@ func (m *Map) TenantUses() []TenantUse {
 	used, trash := make([]tally, len(m.Tenants)), make([]tally, len(m.Tenants))
 	add := func(to []tally, name string, v *VDI) {
 		if i, ok := m.tenantAt(TenantOf(name)); ok {
-			to[i].add(name, v)
+			to[i].add(name, v, m.Level())
 		}
 	}
 	for _, v := range m.VDIs {
@@ -235,7 +263,7 @@ func (e *edit) boundTrash(t *Tenant) {
 	var kept tally
 	for _, it := range slices.Backward(items) {
 		for _, v := range it.VDIs {
-			kept.add(v.Trash.Home, v)
+			kept.add(v.Trash.Home, v, e.m.Level())
 		}
 		if it.ID != e.index && t.Quota.exceededBy(kept.Use) {
 			e.purge(it.VDIs)

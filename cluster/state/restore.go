@@ -103,6 +103,7 @@ func (e *edit) restoreVDI(c *RestoreVDI) *Error {
 	default:
 		now.LastSnap, now.Settings, now.Attributes, now.Shared = old.LastSnap, old.Settings, old.Attributes, old.Shared
 		now.LastBackup, now.MirrorID, now.ExportUUID, now.Grants = old.LastBackup, old.MirrorID, old.ExportUUID, old.Grants
+		now.OwnRule, now.Ceilings = old.OwnRule, old.Ceilings
 		e.releaseSessions(func(s *Session) bool { return s.Vid == old.Vid })
 		e.putVDI(e.deleted(old.Vid))
 	}
@@ -118,6 +119,9 @@ func (e *edit) restoreVDI(c *RestoreVDI) *Error {
 		e.rewrap(c.Name, restoredKey(old.Encryption, c.Encryption))
 	} else if c.Clone != nil { // its key may differ from its parent's
 		e.rewrap(c.Name, c.Encryption)
+	}
+	if old == nil {
+		e.giveDefaults(c.Name) // a full mirror set must not cost a restore
 	}
 	e.res.Vid = done.Vid
 	return nil

@@ -61,6 +61,7 @@ func (e *edit) close(name string, c *CloseVDI) (*VDI, *Error) {
 	}
 	v = e.vdi(v.Vid)
 	v.State, v.Closing, v.CloseTag, v.ByRule = Closing, e.index, c.Tag, c.ByRule != 0
+	v.ByTenant = e.byTenant() || v.ByRule && v.OwnRule
 	return v, nil
 }
 
@@ -172,6 +173,7 @@ func (e *edit) freeze(v *VDI, vid uint32) {
 	snap.LastBackup, snap.UniqueOrigin = time.Time{}, e.m.AtLevel(3)
 	snap.Quiesce, snap.Unquiesced, next.Quiesce = nil, nil, v.Quiesce.past(v.Closing, snap)
 	snap.ExportUUID, snap.Grants = "", nil
+	snap.OwnRule, next.ByTenant = false, false
 	e.putVDI(snap)
 	next.Vid, next.Gen, next.Parent, next.Created = vid, e.index, v.Vid, e.now
 	next.State, next.Closing, next.CloseTag, next.CloseWith, next.LastSnap, next.ByRule = Working, 0, "", nil, v.LastSnap+1, false
@@ -213,7 +215,7 @@ func (e *edit) giveUp(vid uint32) {
 	all := e.m.Together(e.m.VDI(vid))
 	for i, v := range all {
 		all[i] = e.vdi(v.Vid)
-		all[i].Quiesce = v.Quiesce.past(v.Closing, nil)
+		all[i].Quiesce, all[i].ByTenant = v.Quiesce.past(v.Closing, nil), false
 		all[i].State, all[i].Closing, all[i].CloseTag, all[i].CloseWith, all[i].ByRule = Working, 0, "", nil, false
 	}
 	e.putVDI(all...)

@@ -1,14 +1,6 @@
 package state
 
-import (
-	"cmp"
-	"maps"
-	"slices"
-)
-
-// tenantSettings are the settings of its VDIs that a tenant may change. The others have the cluster
-// or an operator's programs work for the VDI, or protect it from the tenant.
-var tenantSettings = []string{"iops", "bandwidth", "burst"}
+import "cmp"
 
 // ErrTenantShrinks refuses a tenant a smaller size. Nodes cannot check that the end of a VDI was
 // emptied first, so the VDI could keep more data than its size says.
@@ -33,7 +25,7 @@ func (m *Map) CheckTenant(u *User, c *Command) error {
 	case c.ChangeKey != nil:
 		return u.CheckOwn(c.ChangeKey.Name)
 	case c.SetVDI != nil:
-		return cmp.Or(u.CheckOwn(c.SetVDI.Name), checkTenantSettings(c.SetVDI))
+		return cmp.Or(u.CheckOwn(c.SetVDI.Name), m.Tenant(u.Tenant).checkSettings(c.SetVDI))
 	case c.Rollback != nil:
 		return u.CheckOwn(c.Rollback.Name)
 	case c.DeleteVDI != nil && (c.DeleteVDI.ByRule != 0 || c.DeleteVDI.Force && c.DeleteVDI.Snap != ""):
@@ -85,19 +77,14 @@ func (m *Map) checkSource(u *User, c *CloneVDI) error {
 
 // checkPoolExists keeps tenants from using up the pools, of which there are few.
 func (m *Map) checkPoolExists(c *CreateVDI) error {
-	if !m.Formatted() || m.poolFor(m.Pools[m.DefaultPool].Layout().With(c.Copies, c.Code, c.Class), 0) != nil {
+	if !m.Formatted() {
+		return nil
+	}
+	usual := m.DefaultLayout(c.Name)
+	if l := usual.With(c.Copies, c.Code, c.Class); l == usual || m.poolFor(l, 0) != nil {
 		return nil
 	}
 	return refuse(Denied, "the cluster has no pool with these copies, code and class, and a tenant cannot add one: leave them out, or ask an operator to create the first such VDI")
-}
-
-func checkTenantSettings(c *SetVDI) error {
-	for _, key := range slices.Sorted(maps.Keys(c.Settings)) {
-		if !slices.Contains(tenantSettings, key) {
-			return refuse(Denied, "a tenant may set iops, bandwidth and burst, but not %.60q: ask an operator", key)
-		}
-	}
-	return nil
 }
 
 // admitTenant repeats the gate's check for the command of a tenant's user, since the gate's map may
@@ -124,7 +111,10 @@ func (e *edit) holdToQuota(r *commandRow, c *Command) *Error {
 	if c.DeleteVDI != nil || c.Rollback != nil {
 		e.boundTrash(e.tenant)
 	}
-	return e.checkQuota(e.tenant)
+	if err := e.checkQuota(e.tenant); err != nil || !e.keepsMore(c) {
+		return err
+	}
+	return e.tenant.checkStored()
 }
 
 // mayTouch reports whether the command's proposer may change the VDIs of a name.
@@ -140,3 +130,6 @@ func (e *edit) losesRight(u *User, c *RenameVDI) *Error {
 	}
 	return refuse(Busy, "%s is open, and user %s would lose its right to it: first grant it %s with `sheep access grant`", c.Name, u.Name, c.New)
 }
+
+// byTenant is the value of VDI.ByTenant for a snapshot that this command asks for.
+func (e *edit) byTenant() bool { return e.tenant != nil && e.m.AtLevel(5) }

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -11,12 +12,25 @@ import (
 const tenantsMax = 10000
 
 // Tenant is a platform or a team whose users manage their own VDIs. It owns the names that begin
-// with its prefix, also those that others created. docs/design/tenants.md has the rules T1 to T5.
+// with its prefix, also those that others created. docs/design/tenants.md has the rules T1 to T8.
 type Tenant struct {
 	Name  string `json:"name"`
 	Quota Quota  `json:"quota"`
 	// Hosts are the NVMe hosts to which it may grant its VDIs, ordered by NQN (tenanthosts.go).
 	Hosts []TenantHost `json:"hosts,omitempty"`
+
+	// Ceilings are the highest iops, bandwidth and burst of each of its VDIs (ceilings.go).
+	Ceilings map[string]string `json:"ceilings,omitempty" level:"5"`
+	// Defaults are the settings snapshots, backup and mirror of its new VDIs, and their copies, code
+	// and class. MaySet are the settings that it may change besides I/O limits (tenantterms.go).
+	Defaults map[string]string `json:"defaults,omitempty" level:"5"`
+	MaySet   []string          `json:"maySet,omitempty" level:"5"`
+
+	// Holds is the last measurement of its data; nil: there was none yet. Allowed adds up the space
+	// that it was given to write to, and Counted is Allowed as of that measurement (stored.go).
+	Holds   *Holdings `json:"holds,omitempty" level:"5"`
+	Allowed uint64    `json:"allowed,omitempty" level:"5"`
+	Counted uint64    `json:"counted,omitempty" level:"5"`
 }
 
 // Prefix is what the names of the tenant's VDIs begin with. A tenant's name has no dot, so no two
@@ -79,7 +93,7 @@ func CheckTenantName(name string) error {
 	return nil
 }
 
-// SetTenant creates a tenant, changes its quota, or deletes it. No VDI changes.
+// SetTenant creates a tenant, changes its quota or its terms, or deletes it. No VDI changes.
 type SetTenant struct {
 	Tenant string
 	Create bool `json:",omitempty"`
@@ -87,6 +101,11 @@ type SetTenant struct {
 	// Quota has the limits to set, and Unlimited the keys of those to remove. The others stay.
 	Quota     Quota    `json:",omitzero"`
 	Unlimited []string `json:",omitempty"`
+	// Ceilings and Defaults have the values to change; an empty one removes its key. MaySet, unless
+	// it is nil, replaces the list.
+	Ceilings map[string]string `json:",omitempty" level:"5"`
+	Defaults map[string]string `json:",omitempty" level:"5"`
+	MaySet   *[]string         `json:",omitempty" level:"5"`
 }
 
 func noTenant(name string) *Error {
@@ -114,7 +133,7 @@ func (e *edit) setTenant(c *SetTenant) *Error {
 	default:
 		t = *e.m.Tenants[i]
 	}
-	if err := t.Quota.change(c.Quota, c.Unlimited); err != nil {
+	if err := cmp.Or(t.Quota.change(c.Quota, c.Unlimited, e.m.Level()), t.changeTerms(c)); err != nil {
 		return err
 	}
 	if e.m.Tenants = slices.Clone(e.m.Tenants); exists {
@@ -174,6 +193,9 @@ func (m *Map) checkTenants() error {
 		}
 		if !slices.IsSortedFunc(t.Hosts, func(a, b TenantHost) int { return strings.Compare(a.NQN, b.NQN) }) {
 			return fmt.Errorf("the hosts of tenant %s are out of order", t.Name)
+		}
+		if err := new(Tenant).changeTerms(&SetTenant{Ceilings: t.Ceilings, Defaults: t.Defaults, MaySet: &t.MaySet}); err != nil {
+			return fmt.Errorf("tenant %s: %.300v", t.Name, err)
 		}
 	}
 	for _, u := range m.Access.Users {

@@ -132,7 +132,7 @@ func TestT2Quota(t *testing.T) {
 func TestSizesDoNotWrapAround(t *testing.T) {
 	var sum tally
 	for i := range 1025 {
-		sum.add(fmt.Sprint(i), &VDI{Size: SizeMax})
+		sum.add(fmt.Sprint(i), &VDI{Size: SizeMax}, NewestLevel)
 	}
 	if sum.Size != math.MaxUint64 {
 		t.Errorf("the sum is %d", sum.Size)

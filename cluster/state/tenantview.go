@@ -87,7 +87,7 @@ func (u *User) tenantSees(v *VDI) *VDI {
 	bare.Created, bare.Frozen, bare.Origin, bare.UniqueOrigin = v.Created, v.Frozen, v.Origin, v.UniqueOrigin
 	bare.Shared, bare.Next, bare.Closing, bare.LastSnap, bare.SessGen = v.Shared, v.Next, v.Closing, v.LastSnap, v.SessGen
 	bare.Reconnect, bare.Attributes, bare.Encryption = v.Reconnect, v.Attributes, v.Encryption
-	for _, key := range tenantSettings { // clients enforce them
+	for _, key := range limitSettings { // clients enforce them
 		if value := v.Settings[key]; value != "" {
 			bare.Settings = withSetting(bare.Settings, key, value)
 		}

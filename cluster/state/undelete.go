@@ -67,7 +67,7 @@ func (e *edit) undeleteVDI(it TrashItem, name string) *Error {
 	if it.Kind == TrashedRollback { // snapshots and backups stay with the disk that lived on
 		e.moveOutlived(name)
 		e.revive(v.Vid, name, func(v *VDI) { v.LastSnap, v.Disk, v.LastBackup, v.MirrorID = 0, e.index, time.Time{}, "" })
-		return nil
+		return e.giveDefaults(name)
 	}
 	if name != home {
 		if err := e.keepsRights(&RenameVDI{Name: home, New: name}); err != nil {
@@ -96,7 +96,9 @@ func (e *edit) undeleteSnapshot(s *VDI, as string) *Error {
 		return err
 	}
 	// It is the user's from now on: the rule that took it might purge it at once.
-	e.revive(s.Vid, s.Trash.Home, func(v *VDI) { v.Tag, v.ByRule, v.Mirror, v.Common = tag, false, "", false })
+	e.revive(s.Vid, s.Trash.Home, func(v *VDI) {
+		v.Tag, v.ByRule, v.ByTenant, v.Mirror, v.Common = tag, false, e.byTenant(), "", false
+	})
 	e.res.Vid = s.Vid
 	return nil
 }
@@ -125,6 +127,7 @@ func (e *edit) revive(vid uint32, name string, adjust func(*VDI)) {
 	v.State = Frozen
 	if v.SnapID == 0 {
 		v.State, v.Settings, v.Attributes, v.ByRule = Working, v.Trash.Settings, v.Trash.Attributes, false
+		v.ByTenant, v.OwnRule = false, v.OwnRule && v.Settings[SnapshotsSetting] != ""
 		// A writer of before the deletion must not resume (R14).
 		v.SessGen, v.SessFor = v.SessGen+1, ""
 	}
@@ -165,6 +168,7 @@ func (e *edit) undoRollback(c *Rollback) *Error {
 	e.revive(back.Vid, c.Name, func(now *VDI) {
 		now.Shared, now.LastSnap, now.Settings, now.Attributes = v.Shared, v.LastSnap, v.Settings, v.Attributes
 		now.LastBackup, now.MirrorID, now.ExportUUID, now.Grants = v.LastBackup, v.MirrorID, v.ExportUUID, v.Grants
+		now.OwnRule, now.Ceilings = v.OwnRule, v.Ceilings
 	})
 	e.res.Vid = back.Vid
 	return nil

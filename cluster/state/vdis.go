@@ -21,9 +21,11 @@ func (e *edit) putVDI(vs ...*VDI) {
 	for _, v := range vs {
 		i, found := vdiAt(e.m.VDIs, v.Vid)
 		if found {
+			e.allow(e.m.VDIs[i], v)
 			e.m.dir = e.m.dir.with(e.m.VDIs[i], v)
 			e.m.VDIs[i] = v
 		} else {
+			e.allow(nil, v)
 			e.m.dir = e.m.dir.with(nil, v)
 			e.m.VDIs = slices.Insert(e.m.VDIs, i, v)
 		}
@@ -85,13 +87,13 @@ func (e *edit) createVDI(c *CreateVDI) *Error {
 	e.moveOutlived(c.Name)
 	e.putVDI(v)
 	e.res.Vid = vid
-	return nil
+	return e.giveDefaults(c.Name)
 }
 
 // poolOfNew finds or makes the pool for a new VDI.
 func (e *edit) poolOfNew(c *CreateVDI) (*Pool, *Error) {
 	pool := e.m.Pools[e.m.DefaultPool]
-	l := pool.Layout().With(c.Copies, c.Code, c.Class)
+	l := e.m.DefaultLayout(c.Name).With(c.Copies, c.Code, c.Class)
 	if l != pool.Layout() {
 		pool = e.m.poolFor(l, 0)
 	}
@@ -141,7 +143,7 @@ func (e *edit) cloneVDI(c *CloneVDI) *Error {
 	}
 	e.putVDI(v)
 	e.res.Vid = vid
-	return nil
+	return e.giveDefaults(c.New)
 }
 
 // rollback is a deletion and a clone in one. The outcome is another disk: a client whose session of
@@ -181,7 +183,7 @@ func (e *edit) rollback(c *Rollback) *Error {
 	e.putVDI(&VDI{
 		Vid: vid, Gen: e.index, Name: c.Name, Size: to.Size, Parent: to.Vid, Root: to.Root, RootGen: to.RootGen, Disk: e.index, Pool: to.Pool,
 		Created: e.now, Shared: v.Shared, LastSnap: v.LastSnap, Settings: v.Settings, Attributes: v.Attributes, Encryption: to.Encryption,
-		LastBackup: v.LastBackup, MirrorID: v.MirrorID, ExportUUID: v.ExportUUID, Grants: v.Grants,
+		LastBackup: v.LastBackup, MirrorID: v.MirrorID, ExportUUID: v.ExportUUID, Grants: v.Grants, OwnRule: v.OwnRule, Ceilings: v.Ceilings,
 	})
 	e.res.Vid = vid
 	return nil
