@@ -181,7 +181,7 @@ func details(order reflect.Value, named bool) string {
 			word += "=" + strconv.Quote(x.String())
 		case *state.UserToken:
 			word += "=" + x.ID()
-		case []string, []uint64, []state.Grant, map[string]string:
+		case []string, *[]string, []uint64, []state.Grant, map[string]string:
 			b, _ := json.Marshal(x) // these always encode
 			word += "=" + string(b)
 		default:

@@ -60,6 +60,9 @@ func (g *Gate) Frame(c *Caller, f *wire.Frame, current bool) (wire.Status, []byt
 	case err == nil:
 		err = q.check(m, r.User)
 	}
+	if err == nil && r.OfTenant() && !g.withinCeiling(m, r.User, &q, f) {
+		return wire.StatusBusy, (&wire.Moved{}).Append(nil)
+	}
 	if err == nil {
 		return wire.StatusOK, nil
 	}

@@ -77,6 +77,8 @@ type Gate struct {
 	Member *trust.Member // nil: the program is no node
 	Map    func() *state.Map
 	Audit  *audit.Log
+
+	rates rates
 }
 
 // Security is the cluster's mode. A node knows it before it has the map.

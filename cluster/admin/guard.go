@@ -259,6 +259,9 @@ func (s *Server) propose(ctx context.Context, cmd *state.Command) (result state.
 	v.recorded = true
 	record := s.gate.Begin(v.caller, access.Describe(cmd))
 	if err = s.gate.Command(s.node.Map(), v.caller, cmd); err == nil {
+		err = s.gate.Pace(ctx, cmd)
+	}
+	if err == nil {
 		result, err = s.agree(ctx, cmd)
 	}
 	record(errors.Join(err, result.Err()))

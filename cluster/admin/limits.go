@@ -30,8 +30,9 @@ func (l limits) Describe(ch chan<- *prometheus.Desc) {
 }
 
 func (l limits) Collect(ch chan<- prometheus.Metric) {
-	for _, v := range l.m().VDIs {
-		is := v.Limits()
+	m := l.m()
+	for _, v := range m.VDIs {
+		is := m.LimitsOf(v)
 		if is.IOPS > 0 {
 			ch <- prometheus.MustNewConstMetric(descLimit, prometheus.GaugeValue, float64(is.IOPS), v.Name, "iops")
 		}

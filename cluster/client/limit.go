@@ -164,7 +164,7 @@ func (l *limiter) set(to state.DiskLimits, waited *atomic.Int64) {
 // limit takes the limits from a newer map. Writers of a shared VDI get equal parts. Each reader has
 // the limits for itself.
 func (s *session) limit(m *state.Map, v *state.VDI) {
-	to := v.Limits()
+	to := m.LimitsOf(v)
 	if to == (state.DiskLimits{}) {
 		s.limits.set(to, nil)
 		return

@@ -130,6 +130,9 @@ func (v *visitor) propose(ctx context.Context, h wire.Header, meta []byte) (wire
 		record(err)
 		return wire.StatusDenied, []byte(err.Error())
 	}
+	if err := v.gate.Pace(ctx, cmd); err != nil {
+		return wire.StatusBusy, []byte(err.Error()) // the client tries again
+	}
 	status, answer := v.decide(ctx, h, cmd)
 	if res := new(state.Result); status == wire.StatusOK && json.Unmarshal(answer, res) == nil {
 		record(res.Err())

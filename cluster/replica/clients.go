@@ -219,6 +219,9 @@ func (e *Engine) serve(c *wire.Conn, f *wire.Frame, kind wire.Kind, meta []byte,
 		e.readOwnFrame(&r.Request, b)
 		return
 	}
+	if !e.hasTurn(&r.Request) {
+		return
+	}
 	cs.mu.RLock()
 	if cs.epoch != epoch {
 		r.Status = wire.StatusOldConn

@@ -116,6 +116,7 @@ type Engine struct {
 	readers  chan struct{} // those that wait for cold blocks
 	ownLoad  ownLoad
 	pace     pace
+	fair     fairness
 	slow     slowness
 	trash    trashWatch
 	wants    wants
@@ -254,7 +255,9 @@ func (e *Engine) Submit(r *wire.Request, b *wire.Batch) {
 		e.vacant(r, b)
 		return
 	}
-	e.group(state.GroupID(r.Group)).submit(r, b)
+	if e.hasTurn(r) {
+		e.group(state.GroupID(r.Group)).submit(r, b)
+	}
 }
 
 // Frame takes what arrives on a connection that a client or a primary opened to this node.

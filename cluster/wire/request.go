@@ -42,6 +42,9 @@ type Request struct {
 
 	// Hold is for the primary's own use while the request is under way.
 	Hold any
+	// Turn, if the primary has set it, is completed when the request no longer needs its tenant's
+	// turn.
+	Turn interface{ Complete(*Batch) }
 	// Came is when the primary got the request, by its own clock. Whoever sends the request again
 	// sets it to 0.
 	Came int64
@@ -53,7 +56,18 @@ type Answerer interface {
 }
 
 // Complete passes the outcome on. So a Request is its own Completer.
-func (r *Request) Complete(b *Batch) { r.To.Answered(r, b) }
+func (r *Request) Complete(b *Batch) {
+	r.EndTurn(b)
+	r.To.Answered(r, b)
+}
+
+// EndTurn has b complete the request's Turn, if it has one.
+func (r *Request) EndTurn(b *Batch) {
+	if r.Turn != nil {
+		b.Complete(r.Turn)
+		r.Turn = nil
+	}
+}
 
 // Submitter is a primary in the same process. Submit does not block. What it needs done is in b,
 // which its caller ends.
