@@ -20,6 +20,7 @@ type Viewer struct {
 	Operates   bool   // it may change VDIs and nodes
 	Session    bool   // it has signed in, so it can sign out
 	Stranger   bool   // it must sign in before it sees anything
+	Tenant     bool   // it is the user of a tenant, whose Overview has only Time, Map and VDIs
 }
 
 type viewerKey struct{}
@@ -41,7 +42,8 @@ func (s *Server) viewer(r *http.Request) Viewer {
 	}
 	v := visitOf(r.Context())
 	_, session := sessionKey(r)
-	return Viewer{User: s.gate.Name(v.caller), Role: v.rights.Rank.String(), Operates: v.rights.Rank >= access.Operator, Session: session}
+	return Viewer{User: s.gate.Name(v.caller), Role: v.rights.Rank.String(), Operates: v.rights.Rank >= access.Operator, Session: session,
+		Tenant: v.rights.OfTenant()}
 }
 
 // withoutCredentials reports that a request was admitted only because the cluster is open, or is

@@ -64,7 +64,11 @@ func (s *Server) servePage(w http.ResponseWriter, r *http.Request) {
 		s.listRoutes(w, r)
 		return
 	}
-	s.page(w, withViewer(r, s.viewer(r)), s.overview)
+	overview := s.overview
+	if ofTenant(r.Context()) {
+		overview = func() *Overview { return s.tenantOverview(r.Context()) }
+	}
+	s.page(w, withViewer(r, s.viewer(r)), overview)
 }
 
 func (s *Server) overview() *Overview {

@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -17,7 +18,7 @@ func (s *Server) tenantRoutes() []route {
 	return []route{
 		operation(s, "GET /v1/tenants", "listTenants", access.Client, "List the tenants with their quotas and their use; a tenant sees itself", m.ListTenants),
 		operation(s, "POST /v1/tenants", "createTenant", access.Operator, "Create a tenant, which owns the VDIs whose names begin with NAME and a dot", m.CreateTenant, asks),
-		operation(s, "POST /v1/tenants/{tenant}/quota", "setQuota", access.Operator, "Change limits of a tenant", m.SetQuota),
+		operation(s, "POST /v1/tenants/{tenant}/quota", "setQuota", access.Operator, "Change the limits, ceilings or defaults of a tenant", m.SetQuota),
 		operation(s, "DELETE /v1/tenants/{tenant}", "deleteTenant", access.Operator, "Delete a tenant that has no users, and keep its VDIs", m.DeleteTenant),
 		operation(s, "PUT /v1/tenants/{tenant}/hosts/{host}", "addTenantHost", access.Operator, "Let a tenant grant its VDIs to an NVMe host", m.AddTenantHost),
 		operation(s, "DELETE /v1/tenants/{tenant}/hosts/{host}", "removeTenantHost", access.Operator, "Take an NVMe host from a tenant, and replace its secrets", m.RemoveTenantHost),
@@ -27,7 +28,7 @@ func (s *Server) tenantRoutes() []route {
 // openToTenants has the ids of the routes that a tenant's user may call beyond those of a client.
 // Their handlers must work on the caller's view of the map, or reduce their answers.
 var openToTenants = []string{
-	"getStatus", "getSpace",
+	"getStatus", "getSpace", "getPage", "signIn",
 	"createVDI", "deleteVDI", "renameVDI", "resizeVDI", "configureVDI", "shareVDI", "unshareVDI", "changeKey",
 	"deleteSnapshot", "rollBack", "undoRollback", "listTrash", "purgeTrash", "undelete",
 	"grantHost", "revokeHost", "getHostSecret", "renewHostSecret", "endOldSecretsOf",
@@ -96,9 +97,33 @@ func (d deniedMover) deny(name string) error {
 	return d.s.deny(d.v, audit.Entry{VDIs: []string{name}}, "a node preallocates and copies VDIs only for operators: use `sheep vdi`, which moves the data itself")
 }
 
-func tenantDesc(name, help string) *prometheus.Desc {
-	return prometheus.NewDesc("sheepdog_tenant_"+name, help, []string{"tenant"}, nil)
+// measure is monitor.Config.Measure.
+func (s *Server) measure(ctx context.Context, m *state.Map) (Usage, manage.Footprints, error) {
+	usage, err := local{s}.Usage(ctx, true)
+	if err != nil {
+		return nil, nil, err
+	}
+	footprints, err := s.manager().FootprintsOf(ctx, m, usage)
+	return usage, footprints, err
 }
+
+// tenantOverview is the Overview for the user of a tenant. It has only its view and its VDIs.
+func (s *Server) tenantOverview(ctx context.Context) *Overview {
+	view := visible(ctx, s.node.Map())
+	usage := s.manager().KnownUsage(ctx, view)
+	list := s.manager().KnownFootprints(ctx, view, usage).AddTo(view, VDIsOf(view, usage))
+	return &Overview{Time: time.Now(), Map: view, vdis: func() []VDI { return list }}
+}
+
+func tenantDesc(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc("sheepdog_tenant_"+name, help, append([]string{"tenant"}, labels...), nil)
+}
+
+var (
+	descTenantStored      = tenantDesc("stored_bytes", "What the tenant's vdis, snapshots or trash take on all drives: with copies and parity, after compression.", "part")
+	descTenantStoredLimit = tenantDesc("stored_limit_bytes", "The limit of the sum of sheepdog_tenant_stored_bytes; absent if there is none.")
+	descTenantData        = tenantDesc("data_bytes", "One copy of the data in the tenant's VDIs, snapshots and trash, before compression.")
+)
 
 // tenantDescs has the metrics of each figure of a quota.
 var tenantDescs = map[string]struct{ used, limit *prometheus.Desc }{
@@ -117,6 +142,9 @@ var tenantDescs = map[string]struct{ used, limit *prometheus.Desc }{
 type tenantCollector struct{ node LocalNode }
 
 func (tenantCollector) Describe(ch chan<- *prometheus.Desc) {
+	ch <- descTenantStored
+	ch <- descTenantStoredLimit
+	ch <- descTenantData
 	for _, d := range tenantDescs {
 		ch <- d.used
 		ch <- d.limit
@@ -125,6 +153,15 @@ func (tenantCollector) Describe(ch chan<- *prometheus.Desc) {
 
 func (c tenantCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, t := range c.node.Map().TenantUses() {
+		if h := t.Holds; h != nil {
+			gauges(ch).set(descTenantStored, float64(h.VDIs), t.Name, "vdis")
+			gauges(ch).set(descTenantStored, float64(h.Snapshots), t.Name, "snapshots")
+			gauges(ch).set(descTenantStored, float64(h.Trash), t.Name, "trash")
+			gauges(ch).set(descTenantData, float64(h.Data), t.Name)
+		}
+		if limit := t.Quota.Stored; limit != nil {
+			gauges(ch).set(descTenantStoredLimit, float64(*limit), t.Name)
+		}
 		for _, f := range t.Quota.Figures(t.Used) {
 			gauges(ch).set(tenantDescs[f.Key].used, float64(f.Used), t.Name)
 			if f.Limit != nil {

@@ -152,8 +152,8 @@ func (h *holdings) coming() (bytes int64) {
 	return bytes
 }
 
-// toPurge chooses the oldest items that free need bytes, and leaves out those that add nothing to
-// that. If the whole trash frees less, it chooses what does free something, unless all is set.
+// toPurge chooses the first items of purgeOrder that free need bytes, without those that add
+// nothing. If the whole trash frees less, it chooses what frees something, unless all is set.
 func (h *holdings) toPurge(need int64, all bool) (items []state.TrashItem) {
 	if need -= h.coming(); need <= 0 {
 		return nil
@@ -169,7 +169,7 @@ func (h *holdings) toPurge(need int64, all bool) (items []state.TrashItem) {
 			}
 		}
 	}
-	for _, it := range h.m.Trash() {
+	for _, it := range purgeOrder(h.m) {
 		if total < need {
 			items = append(items, it)
 			set(it, true)

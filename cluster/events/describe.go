@@ -151,6 +151,8 @@ func (d *description) command(c *state.Command, kind state.CommandKind) {
 		d.add(Change, "", "Tenant %s was deleted", c.SetTenant.Tenant)
 	case c.SetTenant != nil && c.SetTenant.Create:
 		d.add(Change, "", "Tenant %s was created with %s", c.SetTenant.Tenant, d.after.Tenant(c.SetTenant.Tenant).Quota)
+	case c.SetTenant != nil && c.SetTenant.Quota == (state.Quota{}) && len(c.SetTenant.Unlimited) == 0:
+		d.add(Change, "", "The ceilings, defaults or rights of tenant %s were changed", c.SetTenant.Tenant)
 	case c.SetTenant != nil:
 		d.add(Change, "", "The quota of tenant %s was set to %s", c.SetTenant.Tenant, d.after.Tenant(c.SetTenant.Tenant).Quota)
 	case c.SetTenantHost != nil && c.SetTenantHost.Remove:

@@ -122,7 +122,7 @@ func (m *Manager) warnOfPrealloc(ctx context.Context, r CreateRequest) error {
 	if err != nil {
 		return err
 	}
-	l := now.Pool(now.DefaultPool).Layout().With(r.Copies, r.Coding(), r.Class)
+	l := now.DefaultLayout(r.Name).With(r.Copies, r.Coding(), r.Class)
 	why := "the zeros are compressed at rest, which frees their space again"
 	switch compresses := l.Code.Compress && r.Encryption == nil; {
 	case l.Code.Data > 1 && !compresses:

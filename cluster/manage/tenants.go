@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
@@ -27,12 +28,17 @@ type Tenant struct {
 	Users  []string    `json:"users,omitempty" description:"below an operator a user sees only itself"`
 
 	Hosts []state.TenantHost `json:"hosts,omitempty" description:"the NVMe hosts to which it may grant its VDIs"`
+
+	Holds    *state.Holdings   `json:"holds,omitempty" description:"the last measurement of its data; absent below level 5, and until the first one"`
+	Ceilings map[string]string `json:"ceilings,omitempty" description:"the highest iops, bandwidth and burst of each VDI"`
+	Defaults map[string]string `json:"defaults,omitempty" description:"snapshots, backup, mirror, copies, code and class of new VDIs"`
+	MaySet   []string          `json:"maySet,omitempty" description:"the settings that it may change besides I/O limits"`
 }
 
 // FigureText is "3 of 100", or "3" if the figure has no limit.
 func FigureText(f state.Figure) string {
 	number := func(n uint64) string { return fmt.Sprint(n) }
-	if f.Key == state.SizeLimit {
+	if f.Key == state.SizeLimit || f.Key == state.StoredLimit {
 		number = units.Human
 	}
 	if f.Limit == nil {
@@ -48,7 +54,8 @@ func TenantsOf(m *state.Map) []Tenant {
 		users[u.Tenant] = append(users[u.Tenant], u.Name)
 	}
 	for _, t := range m.TenantUses() {
-		list = append(list, Tenant{Name: t.Name, Prefix: t.Prefix(), Quota: t.Quota, Used: t.Used, Trash: t.Trash, Users: users[t.Name], Hosts: t.Hosts})
+		list = append(list, Tenant{Name: t.Name, Prefix: t.Prefix(), Quota: t.Quota, Used: t.Used, Trash: t.Trash, Users: users[t.Name], Hosts: t.Hosts,
+			Holds: t.Holds, Ceilings: t.Ceilings, Defaults: t.Defaults, MaySet: t.MaySet})
 	}
 	return list
 }
@@ -66,6 +73,7 @@ func (m *Manager) ListTenants(ctx context.Context, _ struct{}) ([]Tenant, error)
 type CreateTenantRequest struct {
 	Name  string      `json:"name" required:"true" description:"up to 14 letters, digits, _ and -"`
 	Quota state.Quota `json:"quota,omitzero"`
+	Terms *Terms      `json:"terms,omitempty"`
 }
 
 // CreateTenant creates a tenant. If VDIs have its prefix already, it asks for confirmation.
@@ -83,26 +91,28 @@ func (m *Manager) CreateTenant(ctx context.Context, r CreateTenantRequest) (Tena
 			return Tenant{}, err
 		}
 	}
-	return m.changeTenant(ctx, now, &state.SetTenant{Tenant: r.Name, Create: true, Quota: r.Quota})
+	return m.changeTenant(ctx, now, r.Terms.addTo(&state.SetTenant{Tenant: r.Name, Create: true, Quota: r.Quota}))
 }
 
-// QuotaRequest changes some limits of a tenant.
+// QuotaRequest changes some limits or terms of a tenant.
 type QuotaRequest struct {
 	Name      string      `path:"tenant" json:"-"`
 	Quota     state.Quota `json:"quota,omitzero" description:"the limits to set; the others stay"`
-	Unlimited []string    `json:"unlimited,omitempty" description:"the limits to remove: size, vdis or snapshots"`
+	Unlimited []string    `json:"unlimited,omitempty" description:"the limits to remove: size, vdis, snapshots or stored"`
+	Terms     *Terms      `json:"terms,omitempty"`
 }
 
-// SetQuota changes limits of a tenant. One below the tenant's use deletes nothing.
+// SetQuota changes limits or terms of a tenant. A limit below the tenant's use deletes nothing,
+// except that its trash gives way to the limit of stored bytes.
 func (m *Manager) SetQuota(ctx context.Context, r QuotaRequest) (Tenant, error) {
-	if r.Quota == (state.Quota{}) && len(r.Unlimited) == 0 {
+	if r.Quota == (state.Quota{}) && len(r.Unlimited) == 0 && r.Terms.empty() {
 		return Tenant{}, Malformed("name at least one limit")
 	}
 	now, err := m.tenantMap(ctx)
 	if err != nil {
 		return Tenant{}, err
 	}
-	return m.changeTenant(ctx, now, &state.SetTenant{Tenant: r.Name, Quota: r.Quota, Unlimited: r.Unlimited})
+	return m.changeTenant(ctx, now, r.Terms.addTo(&state.SetTenant{Tenant: r.Name, Quota: r.Quota, Unlimited: r.Unlimited}))
 }
 
 // TenantRequest names a tenant.
@@ -191,6 +201,9 @@ func (m *Manager) changeTenant(ctx context.Context, now *state.Map, c *state.Set
 			m.warn("", "Warning: tenant %s uses %s, more than its limit of %s. Nothing is deleted, but it can add no more.", c.Tenant, f.Amount(f.Used), f.Amount(*f.Limit))
 		}
 	}
+	if f := list[i].StoredFigure(); f.Exceeded() {
+		m.warn("", "Warning: tenant %s stores %s, more than its limit of %s. It can keep no more, and its trash is purged early.", c.Tenant, f.Amount(f.Used), f.Amount(*f.Limit))
+	}
 	return list[i], nil
 }
 
@@ -213,6 +226,9 @@ func namesOfTenant(m *state.Map, tenant string) (names []string) {
 // confirmTrashing is confirm for a command that may add to the trash. It first warns of what a
 // tenant's trash has to purge for that, so that a caller who is not asked learns of it too.
 func (m *Manager) confirmTrashing(ctx context.Context, now *state.Map, cmd state.Command, reason Reason, text string) error {
+	if t := now.Tenant(state.TenantOf(trashedName(cmd))); t != nil && t.StoredFigure().Exceeded() {
+		m.warn("", "Warning: tenant %s stores more than its limit, so its trash may be purged within seconds.", t.Name)
+	}
 	if now.ViewerTenant() == "" {
 		return m.confirm(reason, "%s", text)
 	}
@@ -228,6 +244,17 @@ func (m *Manager) confirmTrashing(ctx context.Context, now *state.Map, cmd state
 		m.warn("", "Warning: the tenant's trash is full, so this destroys its oldest items: %s.", someOf(items))
 	}
 	return m.confirm(reason, "%s", text)
+}
+
+// trashedName is the VDI that a deletion or a rollback puts into the trash; "": it purges.
+func trashedName(cmd state.Command) string {
+	switch {
+	case cmd.DeleteVDI != nil && !cmd.DeleteVDI.Purge:
+		return cmd.DeleteVDI.Name
+	case cmd.Rollback != nil && !cmd.Rollback.Purge:
+		return cmd.Rollback.Name
+	}
+	return ""
 }
 
 func someOf(names []string) string {
@@ -249,6 +276,10 @@ func (s Space) ForTenant(view *state.Map) Space {
 			p.Available = 0
 		} else if limit := t.Quota.Size; limit != nil {
 			p.Available = min(p.Available, *limit-min(*limit, t.Used.Size))
+		}
+		if f := t.StoredFigure(); f.Limit != nil {
+			rest := float64(*f.Limit - min(*f.Limit, f.Used))
+			p.Available = min(p.Available, uint64(rest/health.Overhead(p.layout(p.Copies))))
 		}
 		reduced.Pools = append(reduced.Pools, PoolSpace{Pool: p.Pool, Copies: p.Copies, Class: p.Class, Default: p.Default, Encoding: p.Encoding,
 			Available: p.Available, Used: t.Used.Size, Provisioned: t.Used.Size})

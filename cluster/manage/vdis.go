@@ -37,6 +37,8 @@ type VDI struct {
 	NextClass   string            `json:"nextClass,omitempty" description:"only while the class changes; any: all drives"`
 	Standby     bool              `json:"standby,omitempty" description:"it is read-only, because this cluster is not the primary site of its mirror set"`
 
+	Ceilings map[string]string `json:"ceilings,omitempty" description:"the I/O limits that an operator has set on a tenant's VDI; they replace the tenant's ceilings"`
+
 	Encoding
 	NextEncoding *Encoding `json:"nextEncoding,omitempty" description:"only while the code or the compression changes"`
 	Stored       *uint64   `json:"stored,omitempty" description:"what used takes on all drives: with copies and parity, after compression"`
@@ -92,7 +94,7 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 			continue
 		}
 		d.Vid, d.Attributes, d.Handover = fmt.Sprintf("%06x", v.Vid), AttributesOf(v), HandoverOf(m, v)
-		d.Standby = m.Standby(v)
+		d.Standby, d.Ceilings = m.Standby(v), v.Ceilings
 		for _, s := range m.SessionsOf(v.Vid) {
 			d.Writers = append(d.Writers, s.Owner)
 		}

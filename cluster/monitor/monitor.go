@@ -39,6 +39,8 @@ type Config struct {
 	Log     *slog.Logger
 	Client  func(addr string) *manage.Client // of another node
 	Propose func(context.Context, *state.Command) (state.Result, error)
+	// Measure returns what VDIs hold in the whole cluster. It fails if a primary does not answer.
+	Measure func(context.Context, *state.Map) (manage.Usage, manage.Footprints, error)
 
 	Resting, Member, Replacing, Formatting func() bool
 	Clones                                 func() []string
@@ -77,6 +79,7 @@ func (s *Monitor) Start(ctx context.Context) {
 	go s.assessRegularly(ctx)
 	go s.watchDrives(ctx)
 	go s.recordSpace(ctx)
+	go s.measureTenants(ctx)
 }
 
 // Condition is the result of the newest look, which is about a second old; nil before the first.

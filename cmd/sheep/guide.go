@@ -195,7 +195,8 @@ var examples = map[string][]string{
 
 	"tenant list":   {"sheep tenant list"},
 	"tenant create": {"sheep tenant create acme --size 2T --vdis 100 --snapshots 500"},
-	"tenant set":    {"sheep tenant set acme --size 4T", "sheep tenant set acme --snapshots none"},
+	"tenant set": {"sheep tenant set acme --size 4T", "sheep tenant set acme --snapshots none", "sheep tenant set acme --stored 9T --iops 2000 --bandwidth 200M",
+		"sheep tenant set acme --default-snapshots '7 daily' --may-set snapshots,backup"},
 	"tenant delete": {"sheep tenant delete acme"},
 
 	"tenant host list":   {"sheep tenant host list"},

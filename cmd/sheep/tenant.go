@@ -24,13 +24,14 @@ func (s *shell) tenantCommand() *cli.Command {
 			&cli.StringFlag{Name: state.SizeLimit, DefaultText: absent, Usage: "limit the sum of its VDIs' sizes to `SIZE`, or none"},
 			&cli.StringFlag{Name: state.VDILimit, DefaultText: absent, Usage: "limit it to `N` VDIs, or none"},
 			&cli.StringFlag{Name: state.SnapshotsLimit, DefaultText: absent, Usage: "limit it to `N` snapshots, or none"},
-		}, more...)...)
+			&cli.StringFlag{Name: state.StoredLimit, DefaultText: absent, Usage: "let it keep no more data once it takes `SIZE` on the drives, with all copies, or none"},
+		}, append(tenantTermFlags(absent), more...)...)...)
 	}
 	return &cli.Command{Name: "tenant", Usage: "manage tenants, whose users manage their own VDIs within a quota", Subcommands: []*cli.Command{
 		{Name: "list", Usage: "list the tenants with their use and their limits", Flags: withAsk(), Action: s.tenantList},
 		{Name: "create", Usage: "create a tenant, which owns the VDIs whose names begin with its name and a dot", ArgsUsage: "TENANT",
 			Flags: limits(noLimit, forceFlag), Action: s.tenantCreate},
-		{Name: "set", Usage: "change the limits of a tenant", ArgsUsage: "TENANT", Flags: limits("unchanged"), Action: s.tenantSet},
+		{Name: "set", Usage: "change the limits, ceilings and defaults of a tenant", ArgsUsage: "TENANT", Flags: limits("unchanged"), Action: s.tenantSet},
 		{Name: "delete", Usage: "delete a tenant that has no users, and keep its VDIs", ArgsUsage: "TENANT", Flags: withAsk(), Action: s.tenantDelete},
 		{Name: "host", Usage: "manage the NVMe hosts to which tenants may grant their VDIs", Subcommands: []*cli.Command{
 			{Name: "list", Usage: "list the hosts of the tenants", Flags: withAsk(), Action: s.tenantHostList},
@@ -53,6 +54,7 @@ func quotaOptions(c *cli.Context) (q state.Quota, unlimited []string, err error)
 		{state.SizeLimit, "a size such as 2T", units.ParseSize, &q.Size},
 		{state.VDILimit, "a number", count, &q.VDIs},
 		{state.SnapshotsLimit, "a number", count, &q.Snapshots},
+		{state.StoredLimit, "a size such as 6T", units.ParseSize, &q.Stored},
 	} {
 		switch text := c.String(limit.key); {
 		case !c.IsSet(limit.key):
@@ -74,6 +76,9 @@ func (s *shell) tenantCreate(c *cli.Context) (err error) {
 	if r.Quota, _, err = quotaOptions(c); err != nil {
 		return err
 	}
+	if r.Terms, err = termOptions(c); err != nil {
+		return err
+	}
 	t, err := call(s, c, "Failed to create tenant "+r.Name, (*manage.Client).CreateTenant, r)
 	return s.printTenant(c, t, err)
 }
@@ -83,8 +88,11 @@ func (s *shell) tenantSet(c *cli.Context) (err error) {
 	if r.Quota, r.Unlimited, err = quotaOptions(c); err != nil {
 		return err
 	}
-	if r.Quota == (state.Quota{}) && r.Unlimited == nil {
-		return usagef("sheep tenant set: name a limit with --size, --vdis or --snapshots")
+	if r.Terms, err = termOptions(c); err != nil {
+		return err
+	}
+	if r.Quota == (state.Quota{}) && r.Unlimited == nil && r.Terms == nil {
+		return usagef("sheep tenant set: name what to change, such as a limit with --size, --vdis, --snapshots or --stored")
 	}
 	t, err := call(s, c, "Failed to change the quota of tenant "+r.Name, (*manage.Client).SetQuota, r)
 	return s.printTenant(c, t, err)
@@ -146,21 +154,34 @@ func (s *shell) tenantList(c *cli.Context) error {
 		return err
 	}
 	table := output.NewTable(output.Column{Title: "Tenant"}, output.Column{Title: "Size"}, output.Column{Title: "VDIs"},
-		output.Column{Title: "Snapshots"}, output.Column{Title: "In the trash"}, output.Column{Title: "Users"})
+		output.Column{Title: "Snapshots"}, output.Column{Title: "Stored"}, output.Column{Title: "In the trash"}, output.Column{Title: "Users"})
 	for _, t := range list {
 		row, record := []string{t.Name}, []any{t.Name}
 		for _, f := range t.Quota.Figures(t.Used) {
-			limit := "-"
-			if f.Limit != nil {
-				limit = fmt.Sprint(*f.Limit)
-			}
-			row, record = append(row, manage.FigureText(f)), append(record, f.Used, limit)
+			row, record = append(row, manage.FigureText(f)), append(record, f.Used, rawLimit(f.Limit))
 		}
 		users := cmp.Or(strings.Join(t.Users, ","), "-")
-		table.Row(append(row, units.Human(t.Trash.Size), users)...)
-		table.Record(append(record, t.Trash.Size, users)...)
+		stored, measured := "-", []any{"-", "-", "-", "-", "-"}
+		if h := t.Holds; h != nil {
+			stored, measured = manage.FigureText(t.StoredFigure()), []any{h.Stored(), h.VDIs, h.Snapshots, h.Trash, h.Data}
+		}
+		table.Row(append(row, stored, units.Human(t.Trash.Size), users)...)
+		table.Record(append(append(record, t.Trash.Size, users, rawLimit(t.Quota.Stored)), measured...)...)
 	}
-	return table.Print(s.out, style(c), list)
+	if err := table.Print(s.out, style(c), list); err != nil || style(c) == output.JSON || style(c) == output.Raw {
+		return err
+	}
+	for _, t := range list {
+		s.describeTerms(t)
+	}
+	return nil
+}
+
+func rawLimit(limit *uint64) string {
+	if limit == nil {
+		return "-"
+	}
+	return fmt.Sprint(*limit)
 }
 
 // describeQuota is what a tenant gets of `cluster info` and `cluster space`.
@@ -169,6 +190,10 @@ func (s *shell) describeQuota(space *manage.Space) {
 		s.printf("Space (%s): %s available\n", p.Name(), units.Human(p.Available))
 	}
 	f := space.Tenant.Quota.Figures(space.Tenant.Used)
-	s.printf("Tenant %s: size %s, VDIs %s, snapshots %s\n", space.Tenant.Name,
-		manage.FigureText(f[0]), manage.FigureText(f[1]), manage.FigureText(f[2]))
+	stored := ""
+	if space.Tenant.Holds != nil {
+		stored = ", stored " + manage.FigureText(space.Tenant.StoredFigure())
+	}
+	s.printf("Tenant %s: size %s, VDIs %s, snapshots %s%s\n", space.Tenant.Name,
+		manage.FigureText(f[0]), manage.FigureText(f[1]), manage.FigureText(f[2]), stored)
 }

@@ -27,17 +27,18 @@ import (
 
 // tenantCommands are those that a tenant may propose for its own VDIs. All must be refused.
 var tenantCommands = map[string][]string{
-	"createVDI":   {`"Name":"THEIRS","Size":512`, `"Name":"restoring/THEIRS","Size":512`},
-	"cloneVDI":    {`"Name":"THEIRS","Snap":"s","New":"acme.new"`, `"Name":"THEIRS","Snap":"1","New":"acme.new"`, `"Name":"acme.own","Snap":"s","New":"THEIRS"`},
-	"deleteVDI":   {`"Name":"THEIRS","Force":true`, `"Name":"THEIRS","Snap":"s"`},
-	"resizeVDI":   {`"Name":"THEIRS","Size":99999744`, `"Name":"THEIRS","Size":512,"Sess":SESSION`},
-	"renameVDI":   {`"Name":"THEIRS","New":"acme.new"`, `"Name":"acme.own","New":"THEIRS"`},
-	"rollback":    {`"Name":"THEIRS","Snap":"s"`, `"Name":"THEIRS","Undo":true`},
-	"undelete":    {`"Name":"GONE","As":"acme.new"`, `"Name":"acme.old","Item":ITEM`, `"Name":"acme.old","As":"THEIRS"`},
-	"purgeTrash":  {`"Items":[ITEM]`, `"Items":[ITEM],"Name":"acme.old"`, `"Items":[ITEM],"Name":"GONE"`},
-	"setShared":   {`"Name":"THEIRS","Shared":true`},
-	"changeKey":   {`"Name":"THEIRS"`},
-	"setVDI":      {`"Name":"THEIRS","Settings":{"iops":"10"}`, `"Name":"THEIRS","Attributes":[{"key":"aw=="}]`, `"Name":"acme.own","Settings":{"guest":"g"}`},
+	"createVDI":  {`"Name":"THEIRS","Size":512`, `"Name":"restoring/THEIRS","Size":512`},
+	"cloneVDI":   {`"Name":"THEIRS","Snap":"s","New":"acme.new"`, `"Name":"THEIRS","Snap":"1","New":"acme.new"`, `"Name":"acme.own","Snap":"s","New":"THEIRS"`},
+	"deleteVDI":  {`"Name":"THEIRS","Force":true`, `"Name":"THEIRS","Snap":"s"`},
+	"resizeVDI":  {`"Name":"THEIRS","Size":99999744`, `"Name":"THEIRS","Size":512,"Sess":SESSION`},
+	"renameVDI":  {`"Name":"THEIRS","New":"acme.new"`, `"Name":"acme.own","New":"THEIRS"`},
+	"rollback":   {`"Name":"THEIRS","Snap":"s"`, `"Name":"THEIRS","Undo":true`},
+	"undelete":   {`"Name":"GONE","As":"acme.new"`, `"Name":"acme.old","Item":ITEM`, `"Name":"acme.old","As":"THEIRS"`},
+	"purgeTrash": {`"Items":[ITEM]`, `"Items":[ITEM],"Name":"acme.old"`, `"Items":[ITEM],"Name":"GONE"`},
+	"setShared":  {`"Name":"THEIRS","Shared":true`},
+	"changeKey":  {`"Name":"THEIRS"`},
+	"setVDI": {`"Name":"THEIRS","Settings":{"iops":"10"}`, `"Name":"THEIRS","Attributes":[{"key":"aw=="}]`, `"Name":"acme.own","Settings":{"guest":"g"}`,
+		`"Name":"acme.own","Settings":{"guest":"THEIRS"}`, `"Name":"THEIRS","Settings":{"guest":"acme.g"}`},
 	"closeVDI":    {`"Name":"THEIRS"`, `"Name":"acme.own","Also":["THEIRS"]`},
 	"openSess":    {`"Name":"THEIRS","Client":"acme-user/1","Holder":{"node":4294967295}`},
 	"openRead":    {`"Name":"THEIRS","Snap":"s","Client":"acme-user/1","Holder":{"node":4294967295}`},
@@ -61,7 +62,7 @@ var tenantCommands = map[string][]string{
 var closedCommands = strings.Fields(`
 	format register ended inService resume sync recovered nodeOut disks set shutdown addPool freezeVDI abortClose
 	restoreVDI collected force setUser setGrants setPublic setTenant alterCopy defaultCopies transferred ageTrash
-	removePool recordSpace backedUp backupEnded nameNode startMaintenance endMaintenance setClass rebalance
+	removePool recordSpace recordHoldings backedUp backupEnded nameNode startMaintenance endMaintenance setClass rebalance
 	replaceHolders countWrites setPeerAddrs advanceQuiesce trust raise setTenantHost moveExport setPortal reportPaths
 	mirrorSnapshot mirrorConfirm mirrorThin mirrorDiverged mirrorFollow mirrorUpdate mirrorDemote mirrorPromote
 	mirrorYield mirrorEnd mirrorSeed mirrorKeep mirrorRemember mirrorVerified mirrorRepair`)
@@ -72,6 +73,7 @@ var closedCommands = strings.Fields(`
 var tenantRoutes = map[string][]string{
 	"getStatus": {"200"}, "getSpace": {"200", "200?copies=1"}, "getNode": {"200"}, "getAccess": {"200"}, "listTenants": {"200"},
 	"listRoutes": {"200"}, "getOpenAPI": {"200"}, "getPageFile": {"200"}, "login": {"400 {}"}, "signOut": {"400"},
+	"getPage": {"200", "200?q=hidden"}, "signIn": {"400"},
 	"listVDIs": {"200"}, "listLocks": {"200"}, "listMirrors": {"200"}, "listTrash": {"200", "200?vdi=GONE"},
 	"getUsage": {"200?all=1"}, "getFootprints": {"200?all=1"}, "getVDIHealth": {"200", "200?vdi=THEIRS"},
 	"getMap":  {"200", "200?after=1", "200?vdi=acme.own", "403?vdi=THEIRS", "403?vdi=THEIRS&after=1"},
@@ -106,10 +108,10 @@ var closedRoutes = strings.Fields(`
 	check compactGroups compactVDI configure createJoinToken createTenant createToken createUser deleteJoinToken
 	deleteTenant deleteToken deleteUser demoteMirror doctor doubtDisk drainNode endMaintenance endMirror
 	examineNode findWritten forceRecovery format getAudit getCondition getEventLog getFindings getHealth getLog
-	getMetrics getMirror getMirrorHistory getOptions getPage getProfile getRecovery getSecurity getTraffic
+	getMetrics getMirror getMirrorHistory getOptions getProfile getRecovery getSecurity getTraffic
 	getZeros grant importCertificate join joinRescue keepMirror listEvents listJoinTokens listNodes okToStop ping
 	previewForce previewRescue previewUndoRescue promoteMirror removeDisk removeNode rescue revoke rotateAuthority
-	setDefaultCopies setDriveClass setPublicMetrics setQuota setRole setSecurity shrinkVDI shutdown signIn
+	setDefaultCopies setDriveClass setPublicMetrics setQuota setRole setSecurity shrinkVDI shutdown
 	signServer startMaintenance stopNode undoRescue unpairMirror upgrade verify yieldMirror
 	addTenantHost removeTenantHost moveExport renewHostSecrets endOldSecrets`)
 
@@ -166,6 +168,8 @@ const ownHost, realHost, absentHost = "nqn.2026-12.test:acme", "nqn.2026-12.test
 func startWalk(t *testing.T, w *World) *walk {
 	k, root := &walk{T: t, w: w, acme: w.addTenant("acme", state.Quota{})}, w.Machine(0).Admin()
 	rival := w.addTenant("rival", state.Quota{VDIs: new(uint64(1))}) // it has a finding
+	must(root.SetQuota(w.Ctx, manage.QuotaRequest{Name: "acme", Terms: &manage.Terms{MaySet: &[]string{"guest", "mirror"}}}))
+	must(root.SetQuota(w.Ctx, manage.QuotaRequest{Name: "rival", Terms: &manage.Terms{Defaults: map[string]string{"backup": "false"}}}))
 	for _, name := range []string{"rival.real", "rival.hidden", "rival.lost", "rival.hidden2", "acme.old", "debian"} {
 		w.Create(name, 1<<20)
 		w.Snapshot(name, "s")
@@ -207,7 +211,12 @@ func (k *walk) contents() string {
 			vdis[i] = &state.VDI{Vid: v.Vid, Name: v.Trash.Home}
 		}
 	}
-	return string(must(json.Marshal([]any{vdis, m.Sessions, m.Access, m.Tenants, m.Exports, m.HostSerials, m.Mirrors, m.Pools, m.Settings})))
+	var tenants []state.Tenant
+	for _, t := range m.Tenants {
+		tenants = append(tenants, *t)
+		tenants[len(tenants)-1].Holds = nil
+	}
+	return string(must(json.Marshal([]any{vdis, m.Sessions, m.Access, tenants, m.Exports, m.HostSerials, m.Mirrors, m.Pools, m.Settings})))
 }
 
 // alike sends a row for a VDI that exists and for one that does not, and returns the first answer.

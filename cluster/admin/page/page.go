@@ -17,10 +17,10 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 )
 
-//go:embed page.html files
+//go:embed *.html files
 var content embed.FS
 
-var html = template.Must(template.New("page.html").Funcs(formats).ParseFS(content, "page.html"))
+var html = template.Must(template.New("page.html").Funcs(formats).ParseFS(content, "*.html"))
 
 // policy lets the browser load nothing but the node's own files, and run no inline script.
 const policy = "default-src 'self'; base-uri 'none'; form-action 'self'; object-src 'none'"
@@ -35,12 +35,18 @@ func Serve(w http.ResponseWriter, r *http.Request, overview func() *admin.Overvi
 		return
 	}
 	viewer := admin.ViewerOf(r)
-	v, status := &view{Viewer: viewer}, http.StatusUnauthorized
-	if !viewer.Stranger {
-		v, status = newView(overview(), strings.TrimSpace(r.URL.Query().Get("q")), viewer), http.StatusOK
+	var v any
+	name, status, query := "page.html", http.StatusOK, strings.TrimSpace(r.URL.Query().Get("q"))
+	switch {
+	case viewer.Stranger:
+		v, status = &view{Viewer: viewer}, http.StatusUnauthorized
+	case viewer.Tenant:
+		v, name = newTenantView(overview(), query, viewer), "tenant.html"
+	default:
+		v = newView(overview(), query, viewer)
 	}
 	var page bytes.Buffer
-	if err := html.Execute(&page, v); err != nil {
+	if err := html.ExecuteTemplate(&page, name, v); err != nil {
 		http.Error(w, "render the status page: "+err.Error(), http.StatusInternalServerError)
 		return
 	}

@@ -10,6 +10,7 @@ type tenant struct {
 	Name   string
 	Near   bool
 	Limits []limit
+	Holds  string // where its stored bytes are
 }
 
 // limit is one figure of a tenant's quota.
@@ -19,12 +20,15 @@ type limit struct {
 	Percent     int
 }
 
-var limitTitles = map[string]string{state.SizeLimit: "Size", state.VDILimit: "VDIs", state.SnapshotsLimit: "Snapshots"}
+var limitTitles = map[string]string{state.SizeLimit: "Size", state.VDILimit: "VDIs", state.SnapshotsLimit: "Snapshots", state.StoredLimit: "Stored"}
 
 func newTenants(m *state.Map) (list []tenant) {
 	for _, t := range m.TenantUses() {
-		card := tenant{Name: t.Name}
-		for _, f := range t.Quota.Figures(t.Used) {
+		card := tenant{Name: t.Name, Holds: manage.HoldingsText(t.Holds)}
+		for _, f := range t.Figures() {
+			if f.Key == state.StoredLimit && t.Holds == nil {
+				continue
+			}
 			l := limit{Figure: f, Title: limitTitles[f.Key], Text: manage.FigureText(f), Percent: 100}
 			if f.Limit != nil && f.Used < *f.Limit {
 				l.Percent = int(100 * float64(f.Used) / float64(*f.Limit))

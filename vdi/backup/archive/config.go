@@ -24,7 +24,10 @@ type Config struct {
 }
 
 func configOf(m *state.Map, now time.Time) *Config {
-	c := &Config{Time: now, PublicMetrics: m.Access.PublicMetrics, Tenants: m.Tenants}
+	c := &Config{Time: now, PublicMetrics: m.Access.PublicMetrics}
+	for _, t := range m.Tenants { // without what was measured
+		c.Tenants = append(c.Tenants, &state.Tenant{Name: t.Name, Quota: t.Quota, Hosts: t.Hosts, Ceilings: t.Ceilings, Defaults: t.Defaults, MaySet: t.MaySet})
+	}
 	s, d, pool := m.Settings, state.DefaultSettings(), m.Pool(m.DefaultPool)
 	values := map[string][2]any{
 		"rebuild-after":  {s.RebuildAfter, d.RebuildAfter},
@@ -80,10 +83,16 @@ func (c *Config) Restore(ctx context.Context, to *backup.Target) (created []stri
 	}
 	refused := map[string]bool{} // tenants
 	for _, t := range c.Tenants {
-		now := m.Tenant(t.Name)
-		if now == nil && !do("tenant "+t.Name, state.Command{SetTenant: &state.SetTenant{Tenant: t.Name, Create: true, Quota: t.Quota}}) {
+		now, create := m.Tenant(t.Name), &state.SetTenant{Tenant: t.Name, Create: true, Quota: t.Quota, Ceilings: t.Ceilings}
+		if len(t.MaySet) > 0 {
+			create.MaySet = &t.MaySet
+		}
+		if now == nil && !do("tenant "+t.Name, state.Command{SetTenant: create}) {
 			refused[t.Name] = true
 			continue
+		}
+		if now == nil && len(t.Defaults) > 0 { // apart, since this cluster may be too small for its pool
+			do("defaults of "+t.Name, state.Command{SetTenant: &state.SetTenant{Tenant: t.Name, Defaults: t.Defaults}})
 		}
 		for _, h := range t.Hosts {
 			if now.Host(h.NQN) == nil {
