@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
 var (
@@ -22,6 +23,7 @@ var (
 	descRebuildPossible = prometheus.NewDesc("sheepdog_rebuild_possible", "1 if other nodes could take over all copies of the largest one.", nil, nil)
 	descSurvives        = prometheus.NewDesc("sheepdog_survives", "1 if guests would continue after the loss of any one drive, node or zone.", []string{"loss"}, nil)
 	descFinding         = prometheus.NewDesc("sheepdog_finding", "1 for each finding of the cluster; docs/operate/troubleshooting.md lists the codes.", []string{"code", "severity", "subject"}, nil)
+	descAcknowledged    = prometheus.NewDesc("sheepdog_finding_acknowledged", "1 for each finding that is acknowledged. The label own is true if it is about this node or one of its drives.", []string{"code", "severity", "subject", "own"}, nil)
 	descDriveSlow       = prometheus.NewDesc("sheepdog_disk_slow", "1 while the drive is much slower than its peers, or keeps failing reads.", []string{"disk"}, nil)
 	descDriveLatency    = prometheus.NewDesc("sheepdog_disk_latency_seconds", "Recent duration of one sync or read of the drive.", []string{"disk", "call"}, nil)
 	descPeerLatency     = prometheus.NewDesc("sheepdog_disk_peer_latency_seconds", "Median latency of the peers of a slow drive.", []string{"disk", "call"}, nil)
@@ -32,7 +34,7 @@ type outlookCollector struct{ s *Server }
 
 func (outlookCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descPoolAvailable, descPoolUsed, descPoolStored, descPoolProvisioned, descPoolFull, descPoolLimit,
-		descRebuildMissing, descRebuildPossible, descSurvives, descFinding, descDriveSlow, descDriveLatency, descPeerLatency} {
+		descRebuildMissing, descRebuildPossible, descSurvives, descFinding, descAcknowledged, descDriveSlow, descDriveLatency, descPeerLatency} {
 		ch <- d
 	}
 }
@@ -48,7 +50,7 @@ func (c outlookCollector) Collect(ch chan<- prometheus.Metric) {
 	m, self, g := c.s.node.Map(), c.s.monitor.Self(), gauges(ch)
 	g.drives(&self)
 	if a := c.s.monitor.Latest(); a != nil {
-		g.assessment(a)
+		g.assessment(a, c.s.node.ID())
 	}
 	if !m.Formatted() || !self.Lease {
 		return
@@ -58,12 +60,15 @@ func (c outlookCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-func (g gauges) assessment(a *Assessment) {
+func (g gauges) assessment(a *Assessment, self state.NodeID) {
 	sent := map[[3]string]bool{} // a repeated series would fail the whole scrape
 	for _, f := range a.Findings {
 		if labels := [3]string{string(f.Code), string(f.Severity), f.Subject.Label()}; !sent[labels] {
 			sent[labels] = true
 			g.set(descFinding, 1, labels[:]...)
+			if f.Acknowledged != nil {
+				g.set(descAcknowledged, 1, append(labels[:], strconv.FormatBool(f.Subject.IsOn(self)))...)
+			}
 		}
 	}
 	if s := a.Survives; s != nil {

@@ -232,6 +232,13 @@ func (l local) Status(ctx context.Context) (Status, error) {
 	return st, nil
 }
 
+func (l local) getStatus(_ http.ResponseWriter, r *http.Request) (any, error) {
+	if r.URL.Query().Get("short") == "1" && !ofTenant(r.Context()) {
+		return l.s.monitor.ShortStatus(r.Context()), nil
+	}
+	return l.Status(r.Context())
+}
+
 func (l local) Nodes(ctx context.Context) ([]Node, error) {
 	return withBlocked(l.s.node.Map(), l.s.monitor.Nodes(ctx)), nil
 }

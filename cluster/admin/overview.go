@@ -15,7 +15,6 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/events"
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
-	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -97,7 +96,7 @@ func (s *Server) gather(ctx context.Context) *Overview {
 	var wg sync.WaitGroup
 	wg.Go(func() { o.Nodes = s.monitor.Nodes(ctx) })
 	wg.Go(func() { o.Log = s.latestEvents(ctx, m) })
-	wg.Go(func() { o.Traffic = s.allTraffic(ctx) })
+	wg.Go(func() { o.Traffic = s.monitor.Traffic(ctx) })
 	var footprints manage.Footprints
 	wg.Go(func() {
 		o.Usage = s.manager().KnownUsage(ctx, s.node.Map())
@@ -133,28 +132,7 @@ func (s *Server) getTraffic(_ http.ResponseWriter, r *http.Request) (any, error)
 	if r.URL.Query().Get("self") != "" {
 		return s.traffic.Loads(s.node.Map), nil
 	}
-	return s.allTraffic(r.Context()), nil
-}
-
-// allTraffic sums the traffic of all nodes that answer.
-func (s *Server) allTraffic(ctx context.Context) map[string]traffic.Load {
-	ctx, cancel := context.WithTimeout(ctx, fanOutWait)
-	defer cancel()
-	m := s.node.Map()
-	nodes := monitor.NodesOf(m)
-	parts := make([]map[string]traffic.Load, len(nodes))
-	monitor.Each(nodes, func(i int, n *Node) {
-		if n.UUID != s.node.UUID() && m.Node(n.ID).Up {
-			s.peer(n.Addr()).Call(ctx, http.MethodGet, "/v1/traffic?self=1", nil, &parts[i])
-		}
-	})
-	all := s.traffic.Loads(s.node.Map)
-	for _, part := range parts {
-		for name, load := range part {
-			all[name] = all[name].Plus(load)
-		}
-	}
-	return all
+	return s.monitor.Traffic(r.Context()), nil
 }
 
 func (s *Server) postTraffic(w http.ResponseWriter, r *http.Request) (any, error) {
@@ -175,6 +153,6 @@ func (s *Server) postTraffic(w http.ResponseWriter, r *http.Request) (any, error
 	if v == nil {
 		return nil, refuse(fs.ErrNotExist, "there is no VDI %.255q", report.VDI)
 	}
-	s.traffic.Counter(v).Add(&report.Counts)
+	s.traffic.Counter(v).Add(&report)
 	return Done{OK: true}, nil
 }

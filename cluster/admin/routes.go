@@ -49,7 +49,8 @@ func (s *Server) routes() []route {
 
 func (s *Server) clusterRoutes() []route {
 	return []route{
-		{pattern: "GET /v1/status", id: "getStatus", need: access.Reader, answer: report(local{s}.Status), out: Status{},
+		{pattern: "GET /v1/status", id: "getStatus", need: access.Reader, answer: local{s}.getStatus, out: Status{},
+			query:   []param{{"short", "1: during trouble, findings have at most their best remedy"}},
 			summary: "The cluster's status and the next step, gathered from all nodes"},
 		{pattern: "GET /v1/condition", id: "getCondition", need: access.Reader, answer: s.getCondition, out: Told{},
 			summary: "The cluster's condition as this node sees it; responds immediately"},

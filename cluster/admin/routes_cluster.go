@@ -23,6 +23,8 @@ func (s *Server) maintenanceRoutes() []route {
 		operation(s, "GET /v1/nodes/{id}/ok-to-stop", "okToStop", access.Reader, "Check whether nodes, separated by commas, can stop without making guests wait", (*m).OKToStop),
 		operation(s, "PUT /v1/nodes/{id}/maintenance", "startMaintenance", access.Operator, "Put a node into maintenance, if the cluster can spare it", (*m).StartMaintenance, long),
 		operation(s, "DELETE /v1/nodes/{id}/maintenance", "endMaintenance", access.Operator, "End a node's maintenance", (*m).EndMaintenance),
+		operation(s, "PUT /v1/findings/{code}/acknowledgement", "acknowledge", access.Operator, "Keep findings from sending mails and firing alerts for a time", (*m).Acknowledge),
+		operation(s, "DELETE /v1/findings/{code}/acknowledgement", "endAcknowledgement", access.Operator, "End the acknowledgement of findings", (*m).EndAcknowledgement),
 		operation(s, "GET /v1/status/wait", "awaitStatus", access.Reader, "Wait until the cluster is healthy", (*m).AwaitStatus, long),
 		operation(s, "DELETE /v1/nodes/{id}", "removeNode", access.Administrator, "Remove a node permanently", (*m).RemoveNode, asks),
 		operation(s, "GET /v1/disk/remove", "awaitDriveRemoval", access.Reader, "Wait until a drive of this node is removed", (*m).AwaitDriveRemoval, long),

@@ -1,6 +1,8 @@
 package admin
 
 import (
+	"context"
+
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
@@ -48,6 +50,10 @@ func (s *Server) vdiRoutes() []route {
 		{pattern: "GET /v1/traffic", id: "getTraffic", need: access.Reader, answer: s.getTraffic, out: map[string]traffic.Load{},
 			summary: "Show the throughput and latency of each busy VDI",
 			query:   []param{{"self", "1: only this node's part"}}},
+		operation(s, "GET /v1/top", "getTop", access.Reader, "List the busiest VDIs, and where their time goes",
+			func(_ m, ctx context.Context, r manage.TopRequest) ([]manage.BusyVDI, error) {
+				return s.monitor.Top(ctx, r)
+			}),
 		{pattern: "POST /v1/traffic", id: "reportTraffic", need: client, harmless: true, answer: s.postTraffic, in: traffic.Report{}, out: Done{},
 			summary: "For sheep-nbd: add its requests to this node's metrics"},
 	}

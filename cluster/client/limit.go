@@ -150,10 +150,10 @@ func (l *limiter) release() {
 func (l *limiter) set(to state.DiskLimits, waited *atomic.Int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.limits == to {
+	if l.waited = waited; l.limits == to {
 		return
 	}
-	l.limits, l.waited = to, waited
+	l.limits = to
 	l.requests, l.bytes = time.Time{}, time.Time{}
 	l.on.Store(l.waiting.first != nil || to != state.DiskLimits{})
 	if l.waiting.first != nil && l.timer.Stop() {
@@ -173,7 +173,7 @@ func (s *session) limit(m *state.Map, v *state.VDI) {
 		n := int64(max(len(m.SessionsOf(v.Vid)), 1))
 		to.IOPS, to.Bandwidth = (to.IOPS+n-1)/n, (to.Bandwidth+n-1)/n
 	}
-	waited, _ := s.c.limited.LoadOrStore(s.name, new(atomic.Int64))
+	waited, _ := s.c.limited.LoadOrStore(v.Name, new(atomic.Int64))
 	s.limits.set(to, waited.(*atomic.Int64))
 }
 

@@ -139,6 +139,14 @@ func (d *description) command(c *state.Command, kind state.CommandKind) {
 		d.add(Change, "", "The setting %s was set to %s", c.Set.Key, c.Set.Value)
 	case c.SetClass != nil:
 		d.add(Change, "", "The class of drive %s was set to %s", c.SetClass.Disk, cmp.Or(c.SetClass.Class, "the detected one"))
+	case c.Acknowledge != nil:
+		a := d.after.Acknowledged(c.Acknowledge.Code, c.Acknowledge.Subject)
+		d.add(Change, "", "%s was acknowledged for %s: %s", findingTitle(a.Code, cmp.Or(a.About, a.Subject)), units.Duration(c.Acknowledge.For), a.Reason)
+	case c.EndAcknowledgement != nil:
+		if a := d.before.Acknowledged(c.EndAcknowledgement.Code, c.EndAcknowledgement.Subject); a != nil {
+			d.add(Change, "", "%s is no longer acknowledged: %s", findingTitle(a.Code, cmp.Or(a.About, a.Subject)),
+				cmp.Or(state.OneLine(c.EndAcknowledgement.Why), "an operator has ended that"))
+		}
 	case c.Raise != nil:
 		d.add(Change, "", "The cluster was raised to level %d", c.Raise.Level)
 	case c.SetUser != nil && c.SetUser.Create:

@@ -84,8 +84,11 @@ func hidesNode(c health.Code) bool {
 }
 
 func title(e Entry) string {
-	about := cmp.Or(e.Finding.About, e.Finding.Subject.Label(), e.Node)
-	return strings.TrimSuffix(fmt.Sprintf("Finding %s (%s)", e.Finding.Code, about), " ()")
+	return findingTitle(string(e.Finding.Code), cmp.Or(e.Finding.About, e.Finding.Subject.Label(), e.Node))
+}
+
+func findingTitle(code, about string) string {
+	return strings.TrimSuffix(fmt.Sprintf("Finding %s (%s)", code, about), " ()")
 }
 
 // track keeps l.open and the count of crashes current. mu is held.

@@ -47,7 +47,7 @@ func Assess(f Facts) *View {
 	v.findExpiries()
 	v.findLevel()
 	v.observe(slices.Concat(v.pathFindings(), backupFindings(f.Map, v.Now), guestFindings(f.Map), exportFindings(f.Map), tenantFindings(f.Map))...)
-	return v.counted()
+	return v.counted().markAcknowledged()
 }
 
 // counted adds the findings that operations can change, which are all that a trial needs.
@@ -83,7 +83,7 @@ func (v *View) add(k Key, text string, groups ...state.GroupID) *Finding {
 	if !known {
 		since = cmp.Or(v.assessed, v.Now)
 	}
-	v.Findings = append(v.Findings, Finding{Key: k, Severity: k.Code.Kind().Severity, Since: since, Text: text, groups: groups})
+	v.Findings = append(v.Findings, Finding{Key: k, Severity: k.Code.Kind().Severity, Since: since, Text: text, Extent: len(groups), groups: groups})
 	f := &v.Findings[len(v.Findings)-1]
 	if k.Subject.Kind != "" {
 		f.About = v.name(k.Subject)
@@ -97,6 +97,7 @@ func (v *View) observe(list ...Finding) {
 		if v.Find(seen.Key) == nil {
 			f := v.add(seen.Key, seen.Text, seen.groups...)
 			f.VDIs, f.Remedies, f.observed = seen.VDIs, seen.Remedies, true
+			f.Extent += seen.Extent + len(seen.VDIs)
 		}
 	}
 }
@@ -124,20 +125,37 @@ func (v *View) All(code Code) (list []Finding) {
 const explainedMax = 8
 
 // Explained returns the findings with their VDIs and remedies.
-func (v *View) Explained() []Finding { return v.completed(true) }
+func (v *View) Explained() []Finding {
+	return v.completed(func(f *Finding) []Remedy { return v.Remedies(f.Key) })
+}
 
 // Listed returns the findings with their VDIs. It makes no trials, so it suits periodic use.
-func (v *View) Listed() []Finding { return v.completed(false) }
+func (v *View) Listed() []Finding { return v.completed(func(*Finding) []Remedy { return nil }) }
 
-func (v *View) completed(withRemedies bool) []Finding {
+// Short is Explained for the short status. While there is trouble, only the troubles get a remedy,
+// and only the best one. The others, such as the removal of a node, take most of the time.
+func (v *View) Short() []Finding {
+	if !slices.ContainsFunc(v.Findings, Finding.IsTrouble) {
+		return v.Explained()
+	}
+	return v.completed(func(f *Finding) []Remedy {
+		if f.IsTrouble() {
+			if best, found := v.BestRemedy(f.Key); found {
+				return []Remedy{best}
+			}
+		}
+		return nil
+	})
+}
+
+func (v *View) completed(remedies func(*Finding) []Remedy) []Finding {
 	list, seen := slices.Clone(v.Findings), map[Code]int{}
 	for i := range list {
 		f := &list[i]
 		f.VDIs, f.Remedies = nil, nil
 		if seen[f.Code]++; seen[f.Code] <= explainedMax {
-			if f.VDIs, f.VDICount = v.vdisOf(&v.Findings[i]); withRemedies {
-				f.Remedies = v.Remedies(f.Key)
-			}
+			f.VDIs, f.VDICount = v.vdisOf(&v.Findings[i])
+			f.Remedies = remedies(f)
 		}
 	}
 	return list

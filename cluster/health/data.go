@@ -42,6 +42,7 @@ func (v *View) findData() {
 	find(Moving, by[moving], "%s are being moved")
 	if groups, stripes := v.ledBy(func(l Led) int { return l.Lost }); stripes > 0 {
 		f := v.add(Key{Code: DataDamaged}, units.Count(stripes, "stripe has", "stripes have")+" lost blocks, whose reads fail", groups...)
+		f.Extent = stripes
 		if _, stuck := v.ledBy(func(l Led) int { return l.Unmovable }); stuck > 0 {
 			f.Text += "; the move of shards waits for those blocks"
 		}
@@ -118,5 +119,10 @@ func (v *View) findMissing(fewCopies, fewHolders []state.GroupID) {
 	default:
 		return
 	}
-	v.add(Key{Code: CopiesMissing}, text, slices.Concat(fewCopies, fewHolders, fewShards)...)
+	f := v.add(Key{Code: CopiesMissing}, text, slices.Concat(fewCopies, fewHolders, fewShards)...)
+	f.Extent = len(fewShards)
+	for i := range v.groups {
+		g := &v.groups[i]
+		f.Extent += max(0, g.pool.Copies-len(g.copies)) + len(g.Holders) - len(g.holders)
+	}
 }

@@ -2,6 +2,7 @@ package health
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -13,6 +14,9 @@ const (
 	// expiredShown is how long a token stays a finding after its end, which may be intended.
 	expiredShown = 24 * time.Hour
 )
+
+// reminders are the times before the end at which the finding counts as worse.
+var reminders = []time.Duration{7 * 24 * time.Hour, 24 * time.Hour, 0}
 
 // Expiry is the end of one of a node's certificates. manage.Expiry describes the fields.
 type Expiry struct {
@@ -38,7 +42,8 @@ func (v *View) findExpiries() {
 			text = what + " expired " + Span(-left) + " ago"
 		}
 		if left < expiryWarning {
-			v.observe(Finding{Key: Key{CredentialsExpire, about}, Text: text, Remedies: Advice(next)})
+			passed := slices.DeleteFunc(slices.Clone(reminders), func(d time.Duration) bool { return left > d })
+			v.observe(Finding{Key: Key{CredentialsExpire, about}, Text: text, Extent: len(passed), Remedies: Advice(next)})
 		}
 		if left <= 0 && about.Kind != KindToken { // clients are refused
 			v.Find(Key{CredentialsExpire, about}).Severity = Critical

@@ -55,6 +55,11 @@ func OfNode(id state.NodeID) Subject { return Subject{Kind: KindNode, Node: id} 
 // OfDrive returns the subject that is a node's drive.
 func OfDrive(id state.NodeID, path string) Subject { return Subject{KindDrive, id, path} }
 
+// IsOn reports whether the subject is a node, or one of its drives or certificates.
+func (s Subject) IsOn(id state.NodeID) bool {
+	return s.Node == id && (s.Kind == KindNode || s.Kind == KindDrive || s.Kind == KindCertificate && s.Name != "authority")
+}
+
 // Key identifies a finding for as long as it lasts.
 type Key struct {
 	Code    Code    `json:"code" description:"stable; the manual's troubleshooting page has an entry for each"`
@@ -69,6 +74,10 @@ type Finding struct {
 	Text     string    `json:"text" description:"a clause for people; its wording may change"`
 
 	About string `json:"about,omitempty" description:"the subject in words, for people"`
+
+	// Extent counts the groups and VDIs that are affected, unless the code has a measure of its own.
+	Extent       int              `json:"extent,omitempty" description:"grows when the finding gets worse; its unit depends on the code"`
+	Acknowledged *Acknowledgement `json:"acknowledged,omitempty" description:"absent unless an operator has acknowledged it"`
 
 	// View.Explained fills these in.
 	VDIs     []string `json:"vdis,omitempty" description:"the first of the VDIs that are affected"`

@@ -52,6 +52,7 @@ func (v *View) findPeers() {
 		if r.Crashes >= crashesMin {
 			find(NodeCrashing, fmt.Sprintf("%s has ended %d times within an hour without a clean stop", p.Addr, r.Crashes),
 				"`journalctl -u sheep` and `dmesg` on that machine say why, such as a lack of memory; the finding ends an hour after the crashes")
+			v.Find(Key{NodeCrashing, OfNode(p.ID)}).Extent = r.Crashes
 		}
 		if r.NoRoom != nil {
 			find(LogFull, r.NoRoom.Text(), "free space in "+r.NoRoom.Path)
@@ -61,19 +62,20 @@ func (v *View) findPeers() {
 				"stop that client if it leaks connections; otherwise raise that setting, and restart the node")
 		}
 		for _, d := range r.SlowDrives {
-			v.observe(Finding{Key: Key{DriveSlow, OfDrive(p.ID, d.Path)}, Text: d.Text(), Remedies: Advice(ForSlowDrive)})
+			v.observe(Finding{Key: Key{DriveSlow, OfDrive(p.ID, d.Path)}, Text: d.Text(), Extent: min(d.Errors, 1), Remedies: Advice(ForSlowDrive)})
 		}
 		slow, cut = append(slow, r.SlowNodes...), append(cut, r.DetourAddrs...)
 	}
 	if !v.Map.Formatted() && len(v.Own.Clones) > 0 { // nodes have no numbers yet
 		v.observe(Finding{Key: Key{Code: NodeCloned}, Text: Cloned("this node", v.Own.Clones), Remedies: Advice(ForClonedNode)})
 	}
-	if slow := Some(sortedSet(slow)); slow != "" {
-		v.observe(Finding{Key: Key{Code: NodeSlow}, Text: slow + " cannot keep up; writes wait for it only where too few copies would remain",
+	slow, cut = sortedSet(slow), sortedSet(cut)
+	if n, slow := len(slow), Some(slow); n > 0 {
+		v.observe(Finding{Key: Key{Code: NodeSlow}, Extent: n, Text: slow + " cannot keep up; writes wait for it only where too few copies would remain",
 			Remedies: Advice("repair the network to " + slow + ", or check that machine's load; it rejoins automatically")})
 	}
-	if cut := Some(sortedSet(cut)); cut != "" {
-		v.observe(Finding{Key: Key{Code: Detour}, Text: "some nodes reach " + cut + " only through other nodes", Remedies: Advice("repair the network between " + cut)})
+	if n, cut := len(cut), Some(cut); n > 0 {
+		v.observe(Finding{Key: Key{Code: Detour}, Extent: n, Text: "some nodes reach " + cut + " only through other nodes", Remedies: Advice("repair the network between " + cut)})
 	}
 }
 

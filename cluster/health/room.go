@@ -36,7 +36,9 @@ func (v *View) findFullDrives() {
 		} else if d.lacksInodes() {
 			text += ", but no inodes"
 		}
-		v.add(Key{code, s}, text, groups...)
+		if f := v.add(Key{code, s}, text, groups...); code == DriveNearFull {
+			f.Extent = percentOf(d.Size-min(d.Free, d.Size), d.Free)
+		}
 	}
 }
 
@@ -60,7 +62,10 @@ func (v *View) findSpace() {
 	}
 	v.Space = SpaceOf(v.Facts)
 	if list := v.Space.Warnings(); len(list) > 0 {
-		v.add(Key{Code: SpaceLow}, strings.Join(list, "; "))
+		f := v.add(Key{Code: SpaceLow}, strings.Join(list, "; "))
+		for _, p := range v.Space.Pools {
+			f.Extent = max(f.Extent, percentOf(p.Used, p.Available+p.FromTrash))
+		}
 	}
 }
 

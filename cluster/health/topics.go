@@ -50,6 +50,11 @@ func (c Code) Topic() Topic {
 	return OnStatus
 }
 
+// IsTrouble is true for a finding that guests feel, or soon will. The others are precautions.
+func (f Finding) IsTrouble() bool {
+	return f.Severity == Critical || f.Severity == Warning && f.Code.Topic() == OnStatus
+}
+
 // Affected names the VDIs of a finding, and counts those that it does not list.
 func (f *Finding) Affected() string {
 	text := strings.Join(f.VDIs, ", ")

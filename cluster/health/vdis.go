@@ -77,12 +77,12 @@ func (v *View) VDI(vdi *state.VDI) VDIHealth {
 
 // anyGroup reports whether found is true for a group that a VDI has objects in, written or not. A
 // VDI with more objects than its pool has groups counts as being in all of them.
-func (v *View) anyGroup(vdi *state.VDI, found func(state.GroupID) bool) bool {
-	objects, groups := (vdi.Size+objectBytes-1)/objectBytes, v.Map.Pools[vdi.Pool].PGs
+func (f *Facts) anyGroup(vdi *state.VDI, found func(state.GroupID) bool) bool {
+	objects, groups := (vdi.Size+objectBytes-1)/objectBytes, f.Map.Pools[vdi.Pool].PGs
 	for i := range int(min(objects, uint64(groups))) {
-		id := v.Map.Home(vdi, i)
+		id := f.Map.Home(vdi, i)
 		if objects <= uint64(groups) {
-			id = v.Map.GroupFor(vdi, uint32(i))
+			id = f.Map.GroupFor(vdi, uint32(i))
 		}
 		if found(id) {
 			return true

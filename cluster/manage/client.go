@@ -216,6 +216,11 @@ func (c *Client) Status(ctx context.Context) (Status, error) {
 	return fetch[Status](ctx, c, http.MethodGet, "/v1/status", nil)
 }
 
+// ShortStatus is Status at a lower cost: during trouble, findings have at most their best remedy.
+func (c *Client) ShortStatus(ctx context.Context) (Status, error) {
+	return fetch[Status](ctx, c, http.MethodGet, "/v1/status?short=1", nil)
+}
+
 // Node asks the node for itself.
 func (c *Client) Node(ctx context.Context) (Node, error) {
 	return fetch[Node](ctx, c, http.MethodGet, "/v1/node", nil)

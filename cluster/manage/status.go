@@ -187,6 +187,8 @@ type Self struct {
 	Trash uint64 `json:"trash,omitempty"`
 	// addresses of nodes that it does without where it can, since they can't keep up
 	SlowNodes []string `json:"slowNodes,omitempty"`
+	// nanoseconds that an answer of each node takes, behind the data that it sends there
+	RoundTrips map[state.NodeID]time.Duration `json:"roundTrips,omitempty"`
 	// how often its lease has expired in the last five minutes, while it ran
 	LeasesLost int `json:"leasesLost,omitempty"`
 	// it asks for no lease, because one of its drives does not answer

@@ -37,7 +37,7 @@ func (s *Monitor) Nodes(ctx context.Context) []manage.Node {
 	nodes := NodesOf(m)
 	s.Ask(ctx, nodes)
 	manage.NameNodes(nodes)
-	if !s.node.Self().Lease { // the map is old: who does not answer is no node that is up
+	if !s.leased() { // the map is old: who does not answer is no node that is up
 		for i := range nodes {
 			if n := &nodes[i]; n.Self == nil && n.State == "up" {
 				n.State = "down"

@@ -24,8 +24,8 @@ func (s *Monitor) explain(n *manage.Node, err error) {
 	if err == nil && n.Self != nil && n.Self.Lease {
 		return
 	}
-	m, self := s.node.Map(), s.node.Self()
-	e := health.Evidence{Now: time.Now(), Addr: n.Addr(), Agreed: self.Lease, Required: m.Level()}
+	m, started := s.node.Map(), s.started()
+	e := health.Evidence{Now: time.Now(), Addr: n.Addr(), Agreed: s.leased(), Required: m.Level()}
 	if e.Failure, e.Refusal = failureOf(err); n.Taken != nil && *n.Taken == state.NoNode {
 		e.Failure = health.WithoutCluster
 	}
@@ -38,9 +38,9 @@ func (s *Monitor) explain(n *manage.Node, err error) {
 		e.Level = s.cfg.LastLevel(n.UUID)
 	}
 	if known := m.NodeByUUID(n.UUID); known == nil {
-		e.Silent = e.Now.Sub(self.Started)
+		e.Silent = e.Now.Sub(started)
 	} else if !known.Up {
-		e.Silent = min(e.Now.Sub(known.Since), e.Now.Sub(self.Started))
+		e.Silent = min(e.Now.Sub(known.Since), e.Now.Sub(started))
 	}
 	if n.Self != nil && n.Self.NoRoom == nil {
 		e.LeasesLost = n.Self.LeasesLost

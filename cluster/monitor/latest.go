@@ -74,7 +74,7 @@ func (s *Monitor) assessRegularly(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		a := s.leadersAssessment(ctx)
+		before, a := s.node.Map(), s.leadersAssessment(ctx)
 		own := a == nil
 		if own {
 			a = s.assessment(ctx)
@@ -83,11 +83,15 @@ func (s *Monitor) assessRegularly(ctx context.Context) {
 			return
 		}
 		// From level 4 on the nodes' logs are merged, so only the leader's times may enter them.
-		if self := s.node.Self(); !own || a.Survives == nil || self.Leader && self.Lease || !s.node.Map().AtLevel(4) {
+		self := s.node.Self()
+		if !own || a.Survives == nil || self.Leader && self.Lease || !s.node.Map().AtLevel(4) {
 			recorder.record(a, own)
 		}
 		a.received = time.Now()
 		s.latest.newest.Store(a)
+		if own && a.Survives != nil && self.Leader && self.Lease {
+			s.endAcknowledgements(ctx, before, a)
+		}
 		if pause = assessEvery; a.Survives == nil { // the node may begin to serve at any moment
 			pause = assessEvery / 5
 		}

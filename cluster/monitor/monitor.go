@@ -3,8 +3,11 @@ package monitor
 import (
 	"context"
 	"log/slog"
+	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
 	"github.com/sheepdog-go/sheepdog/cluster/events"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
@@ -41,6 +44,7 @@ type Config struct {
 	Propose func(context.Context, *state.Command) (state.Result, error)
 	// Measure returns what VDIs hold in the whole cluster. It fails if a primary does not answer.
 	Measure func(context.Context, *state.Map) (manage.Usage, manage.Footprints, error)
+	Traffic *traffic.Table
 
 	Resting, Member, Replacing, Formatting func() bool
 	Clones                                 func() []string
@@ -60,6 +64,8 @@ type Monitor struct {
 	node Node
 	cfg  Config
 
+	started func() time.Time // of the node
+
 	samples sampler
 	drives  driveWatch
 	mirrors mirrorBoard
@@ -69,7 +75,8 @@ type Monitor struct {
 
 // New returns a monitor that answers questions. Start has it keep watch.
 func New(node Node, cfg Config) *Monitor {
-	return &Monitor{node: node, cfg: cfg, latest: latest{again: make(chan struct{}, 1)}}
+	started := sync.OnceValue(func() time.Time { return node.Self().Started })
+	return &Monitor{node: node, cfg: cfg, started: started, latest: latest{again: make(chan struct{}, 1)}}
 }
 
 // Start starts the loops, which run until ctx ends.

@@ -47,6 +47,24 @@ func (s *Monitor) Self() manage.Self {
 	return self
 }
 
+// selfIn returns this node's answer, which goes through all groups, and so is not made twice.
+func (s *Monitor) selfIn(nodes []manage.Node) manage.Self {
+	for _, n := range nodes {
+		if n.UUID == s.node.UUID() && n.Self != nil {
+			return *n.Self
+		}
+	}
+	return s.Self()
+}
+
+// leased is Self().Lease, at a lower cost if the node can tell.
+func (s *Monitor) leased() bool {
+	if n, ok := s.node.(interface{ Leased() bool }); ok {
+		return n.Leased()
+	}
+	return s.node.Self().Lease
+}
+
 // rescueStatus is nil for a cluster that has never had to do with a rescue.
 func (s *Monitor) rescueStatus(m *state.Map) *manage.RescueStatus {
 	st := &manage.RescueStatus{History: s.node.Cluster(), Count: len(m.Rescues), Pending: s.cfg.RescuePending(), Split: s.cfg.RescueSplit()}

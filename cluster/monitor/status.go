@@ -16,6 +16,11 @@ func (s *Monitor) Status(ctx context.Context) manage.Status {
 	return s.statusWith(ctx, (*health.View).Explained)
 }
 
+// ShortStatus is Status with fewer remedies: see health.View.Short.
+func (s *Monitor) ShortStatus(ctx context.Context) manage.Status {
+	return s.statusWith(ctx, (*health.View).Short)
+}
+
 // StatusOf is Status for nodes that have answered already.
 func (s *Monitor) StatusOf(m *state.Map, nodes []manage.Node) manage.Status {
 	return s.statusOf(m, nodes, (*health.View).Explained)
@@ -31,7 +36,7 @@ func (s *Monitor) statusWith(ctx context.Context, findings func(*health.View) []
 
 // statusOf sums up the map and the nodes' answers. findings decides how much is said of each.
 func (s *Monitor) statusOf(m *state.Map, nodes []manage.Node, findings func(*health.View) []health.Finding) manage.Status {
-	st, self := statusOfMap(m), s.Self()
+	st, self := statusOfMap(m), s.selfIn(nodes)
 	st.Leader, st.Mirrors, st.Rescue, st.Join = s.node.Leader(), s.Mirrors(m), self.Rescue, s.JoinFaults()
 	st.Maintenance, st.Names = manage.MaintenanceOf(manage.Named(m, nodes)), manage.LabelsOf(nodes)
 	if st.Health.Full < st.Health.Groups {

@@ -142,6 +142,8 @@ type Stats struct {
 	DoneBefore   atomic.Int64
 	ResyncBytes  atomic.Int64
 	ResyncBlocks atomic.Int64
+	// of all jobs that share the pace: resyncs, moves, rebuilds and encoding
+	BackgroundBytes atomic.Int64
 	// blocks and objects that were written anew by us as the primary, for reads and scrubs of any
 	// replica
 	Repaired atomic.Int64

@@ -276,6 +276,7 @@ func (e *Engine) payCopy(ctx context.Context, n int) error {
 		bu.mu.Unlock()
 		if ok {
 			e.pace.taken.Add(int64(n))
+			e.Stats.BackgroundBytes.Add(int64(n))
 			e.due.ticker.Rouse()
 			return nil
 		}

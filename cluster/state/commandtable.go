@@ -105,6 +105,9 @@ type Command struct {
 	StartMaintenance *StartMaintenance `json:"startMaintenance,omitempty" level:"3"`
 	EndMaintenance   *EndMaintenance   `json:"endMaintenance,omitempty" level:"3"`
 
+	Acknowledge        *Acknowledge        `json:"acknowledge,omitempty" level:"5"`
+	EndAcknowledgement *EndAcknowledgement `json:"endAcknowledgement,omitempty" level:"5"`
+
 	SetClass  *SetClass  `json:"setClass,omitempty" level:"3"`
 	Rebalance *Rebalance `json:"rebalance,omitempty" level:"3"`
 
@@ -151,6 +154,8 @@ var commandTable = []commandRow{
 	row((*edit).countWrites, CommandKind{}),
 	row((*edit).startMaintenance, CommandKind{Role: Operator, HTTP: true}),
 	row((*edit).endMaintenance, CommandKind{Role: Operator, HTTP: true}),
+	row((*edit).acknowledge, CommandKind{Role: Operator, HTTP: true}),
+	row((*edit).endAcknowledgement, CommandKind{Role: Operator, HTTP: true}),
 
 	// Placement groups and pools.
 	row((*edit).resume, CommandKind{}),

@@ -79,6 +79,9 @@ type Map struct {
 	// BackupTargets are the targets of backup runs, by their last change (backuptargets.go).
 	BackupTargets []BackupTarget `json:"backupTargets,omitempty" level:"4"`
 
+	// Acknowledgements are the findings that an operator knows of (acknowledge.go).
+	Acknowledgements []*Acknowledgement `json:"acknowledgements,omitempty" level:"5"`
+
 	// Tenants manage their own VDIs within a quota. They are ordered by name (tenants.go).
 	Tenants []*Tenant `json:"tenants,omitempty" level:"4"`
 

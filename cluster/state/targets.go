@@ -105,7 +105,7 @@ func (e *edit) format(c *Format) *Error {
 	m.Pools, m.Groups, m.VDIs, m.Sessions, m.ShutDown = nil, nil, nil, nil, false
 	m.starts, m.dir = []int{0}, newIndex()
 	m.Epochs, m.Transfers, m.DefaultPool, m.SpaceHistory = nil, nil, 0, nil
-	m.Mirrors, m.BackupTargets, m.Exports = nil, nil, nil
+	m.Mirrors, m.BackupTargets, m.Exports, m.Acknowledgements = nil, nil, nil, nil
 	e.nodesMoved = true
 	if c.Secure != nil {
 		if err := e.found(c.Secure, RequireTLS); err != nil {

@@ -15,6 +15,6 @@ func (d *disks) countTraffic() (observe nbd.Observer, stop func()) {
 	var counter traffic.Counter
 	var wg sync.WaitGroup
 	ctx, cancel := context.WithCancel(context.Background())
-	wg.Go(func() { traffic.Send(ctx, &counter, d.vdi, d.client.Map, d.network.Dial) })
+	wg.Go(func() { traffic.Send(ctx, &counter, d.client.Limited, d.vdi, d.client.Map, d.network.Dial) })
 	return vdi.CountIn(&counter), func() { cancel(); wg.Wait() }
 }

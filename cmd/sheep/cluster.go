@@ -31,6 +31,7 @@ func (s *shell) clusterCommand() *cli.Command {
 		s.clusterSpaceCommand(),
 		s.clusterWaitCommand(),
 		s.watchCommand(),
+		s.acknowledgeCommand(),
 		s.joinCommand(),
 		s.joinTokenCommand(),
 		s.secureCommand(),
@@ -51,11 +52,15 @@ func (s *shell) clusterCommand() *cli.Command {
 }
 
 func (s *shell) clusterInfo(c *cli.Context) error {
-	return show(s, c, "", (*manage.Client).Status, func(st admin.Status) error {
+	get := (*manage.Client).ShortStatus
+	if c.Bool("all") || style(c) == output.JSON {
+		get = (*manage.Client).Status
+	}
+	return show(s, c, "", get, func(st admin.Status) error {
 		switch {
 		case style(c) == output.Raw:
 			s.printf("%s\n", st.Text)
-		case !c.Bool("all") && slices.ContainsFunc(st.Findings, isTrouble):
+		case !c.Bool("all") && slices.ContainsFunc(st.Findings, health.Finding.IsTrouble):
 			s.describeCondition(&st)
 			s.describeLevel(&st)
 			s.printf("%s", troublesText(&st))

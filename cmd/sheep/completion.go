@@ -42,6 +42,8 @@ var completions = cmdline.Sources{
 	"cluster secure STEP":         cmdline.OneOf("accept", "prefer", "require"),
 	"node maintenance SWITCH":     cmdline.OneOf("on", "off"),
 	"node profile KIND":           cmdline.OneOf("cpu", "heap", "allocs", "goroutine"),
+	"cluster acknowledge CODE":    cmdline.OneOf(findingCodes()...),
+	"vdi top --sort":              cmdline.OneOf("requests", "bytes", "latency"),
 	"cluster token ID":            {},
 	"cluster watch ARG":           cmdline.Files,
 	"cluster watch --exec":        cmdline.Files,

@@ -20,6 +20,9 @@ func findingsText(findings []health.Finding) string {
 		}
 		fmt.Fprintf(&b, "  %-8s  %s%s, since %s\n", f.Severity, f.Code, about, units.Minute(f.Since))
 		fmt.Fprintf(&b, "            %s\n", f.Text)
+		if f.Acknowledged != nil {
+			fmt.Fprintf(&b, "            %s\n", f.Acknowledged.Text())
+		}
 		if f.VDICount > 0 {
 			fmt.Fprintf(&b, "            VDIs: %s\n", f.Affected())
 		}
@@ -31,11 +34,6 @@ func findingsText(findings []health.Finding) string {
 		return ""
 	}
 	return "\nFindings:\n" + b.String()
-}
-
-// isTrouble is true for a finding that guests feel, or soon will. The others are precautions.
-func isTrouble(f health.Finding) bool {
-	return f.Severity == health.Critical || f.Severity == health.Warning && f.Code.Topic() == health.OnStatus
 }
 
 // headline is the status line. Scripts compare its first word, so a cluster whose writes fail for
@@ -71,8 +69,14 @@ func troublesText(st *manage.Status) string {
 		if delete(count, f.Code); n == 0 {
 			continue
 		}
-		if !isTrouble(f) {
-			others = append(others, string(f.Code))
+		// A finding that is not acknowledged stands for its code.
+		if i := slices.IndexFunc(st.Findings, func(g health.Finding) bool { return g.Code == f.Code && g.Acknowledged == nil }); i >= 0 && f.Acknowledged != nil {
+			f = st.Findings[i]
+		}
+		if !f.IsTrouble() {
+			if others = append(others, string(f.Code)); f.Acknowledged != nil {
+				others[len(others)-1] += " (acknowledged)"
+			}
 			continue
 		}
 		fmt.Fprintf(&b, "  %-8s  %s, since %s", f.Severity, f.Code, units.Minute(f.Since))
@@ -82,7 +86,11 @@ func troublesText(st *manage.Status) string {
 		if n > 1 {
 			fmt.Fprintf(&b, " (and %d more)", n-1)
 		}
-		if b.WriteString("\n"); f.VDICount > 0 {
+		if b.WriteString("\n"); f.Acknowledged != nil {
+			fmt.Fprintf(&b, "            %s\n", f.Acknowledged.Text())
+			continue
+		}
+		if f.VDICount > 0 {
 			f.VDIs = f.VDIs[:min(len(f.VDIs), vdisShown)]
 			fmt.Fprintf(&b, "            VDIs: %s\n", f.Affected())
 		}

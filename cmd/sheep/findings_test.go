@@ -78,3 +78,18 @@ func TestTheShortStatusSaysEachThingOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestAnAcknowledgedFindingHidesNoOther(t *testing.T) {
+	down := func(id state.NodeID, text string) health.Finding {
+		return health.Finding{Key: health.Key{Code: health.NodeDown, Subject: health.OfNode(id)}, Severity: health.Warning, Text: text + " is down", Remedies: health.Advice("start " + text)}
+	}
+	st := &manage.Status{Is: manage.Running, Findings: []health.Finding{down(0, "a")}}
+	st.Findings[0].Acknowledged = &health.Acknowledgement{Reason: "it is known"}
+	if text := troublesText(st); !strings.Contains(text, "a is down") || !strings.Contains(text, "it is known") || strings.Contains(text, "start a") {
+		t.Error(text)
+	}
+	st.Findings = append(st.Findings, down(1, "b"))
+	if text := troublesText(st); !strings.Contains(text, "b is down (and 1 more)") || strings.Contains(text, "it is known") || !strings.Contains(text, "start b") {
+		t.Error(text)
+	}
+}

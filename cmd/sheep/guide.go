@@ -61,6 +61,8 @@ var argumentWords = map[string]string{
 	"node profile KIND":       "cpu, heap, allocs or goroutine",
 	"node profile FILE":       "a new file for the profile",
 
+	"cluster acknowledge CODE": "the code of a finding, as sheep cluster info shows it",
+
 	"cluster join TOKEN":  "the token printed by sheep cluster format or sheep cluster token create; - reads it from stdin",
 	"cluster token ID":    "a token's id, as sheep cluster token list shows it, or the whole token",
 	"cluster secure STEP": "accept, prefer or require",
@@ -119,6 +121,7 @@ var examples = map[string][]string{
 
 	"cluster events":        {"sheep cluster events --since 7d"},
 	"cluster info":          {"sheep cluster info", "sheep cluster info -a 10.0.0.1,10.0.0.2 --json"},
+	"cluster acknowledge":   {"sheep cluster acknowledge node-down copies-missing --for 2d --reason 'a new board is ordered'", "sheep cluster acknowledge drive-slow --about node2 --undo"},
 	"cluster wait":          {"sheep cluster wait --healthy", "sheep cluster wait --available --timeout 5m"},
 	"cluster watch":         {"sheep cluster watch --exec logger -t sheepdog", "sheep cluster watch --repeat 24h --exec mail -s Sheepdog root"},
 	"cluster doctor":        {"sheep cluster doctor", "sheep cluster doctor --skip backups,restarts --json", "sheep cluster doctor --bundle report.tar.gz"},

@@ -31,6 +31,7 @@ func (s *shell) vdiCommand() *cli.Command {
 			&cli.BoolFlag{Name: "prealloc", Aliases: []string{"P"}, Usage: "allocate all its space by writing zeros"}, verboseFlag)},
 		{Name: "list", Usage: "list VDIs and snapshots", ArgsUsage: "[NAME]", Action: s.vdiList, Flags: withAsk(
 			&cli.BoolFlag{Name: "trash", Usage: "list the trash instead"})},
+		s.vdiTopCommand(),
 		{Name: "tree", Usage: "show the ancestry of VDIs and snapshots", Flags: withAsk(), Action: s.vdiTree},
 		{Name: "graph", Usage: "print the ancestry for Graphviz: sheep vdi graph | dot -Tsvg", Flags: withAsk(), Action: s.vdiGraph},
 		{Name: "check", Usage: "compare all copies of a VDI's data, and repair bad blocks", ArgsUsage: "NAME...", Flags: withAsk(), Action: s.vdiCheck},
@@ -59,6 +60,7 @@ func (s *shell) vdiCommand() *cli.Command {
 var vdiExamples = map[string][]string{
 	"vdi create":      {"sheep vdi create vm1 20G", "sheep vdi create scratch 1.5T --copies 2 --json", "sheep vdi create archive 2T -c 4:2", "sheep vdi create secret 20G --encrypt --key-file secret.key"},
 	"vdi list":        {"sheep vdi list", "sheep vdi list vm1 --json", "sheep vdi list --trash"},
+	"vdi top":         {"sheep vdi top", "sheep vdi top --sort latency -n 5", "sheep vdi top vm1 --json"},
 	"vdi tree":        {"sheep vdi tree"},
 	"vdi graph":       {"sheep vdi graph | dot -Tsvg >disks.svg"},
 	"vdi check":       {"sheep vdi check vm1"},

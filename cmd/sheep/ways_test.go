@@ -125,6 +125,8 @@ var sameWays = []struct {
 	{"missing", "node drain 7 --undo", `DELETE /v1/nodes/7/drain`, `"nodeOut":{"Node":7}`},
 	{"invalid", "node maintenance 1 on --for 999h", `PUT /v1/nodes/1/maintenance {"seconds":3596400}`, `"startMaintenance":{"Node":1,"For":3596400000000000}`},
 	{"missing", "node maintenance none off", `DELETE /v1/nodes/none/maintenance`, `"endMaintenance":{"Node":7}`},
+	{"invalid", "cluster acknowledge node-down --for 999d --reason x", `PUT /v1/findings/node-down/acknowledgement {"seconds":86313600,"reason":"x"}`, `"acknowledge":{"Code":"node-down","Reason":"x","For":86313600000000000}`},
+	{"invalid", "cluster acknowledge node-down --for 1s --reason _", `PUT /v1/findings/node-down/acknowledgement {"seconds":1,"reason":" "}`, `"acknowledge":{"Code":"node-down","Reason":" ","For":1000000000}`},
 	{"busy", "node rm 1 -f", `DELETE /v1/nodes/1?force=1`, `"nodeOut":{"Node":1,"Remove":true}`},
 	{"missing", "node rm 7 -f", `DELETE /v1/nodes/7?force=1`, `"nodeOut":{"Node":7,"Remove":true}`},
 
@@ -376,6 +378,7 @@ var routeOf = map[string]string{
 
 	"node list": "listNodes", "node info": "listNodes", "node recovery": "getRecovery", "node drain": "drainNode awaitDrain cancelDrain",
 	"node ok-to-stop": "okToStop", "node maintenance": "startMaintenance endMaintenance", "cluster wait": "awaitStatus",
+	"cluster acknowledge": "acknowledge endAcknowledgement", "vdi top": "getTop",
 	"node profile": "getProfile",
 	"node rm":      "removeNode", "node disk list": "getNode", "node disk class": "setDriveClass", "node disk add": "addDisk", "node disk remove": "removeDisk awaitDriveRemoval",
 

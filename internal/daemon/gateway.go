@@ -50,6 +50,7 @@ type served struct {
 
 func newGateway(n *node.Node, o *Options, log *slog.Logger) *gateway {
 	g := &gateway{node: n, options: o, log: log, opened: make(chan struct{})}
+	g.traffic.Limited = g.limited
 	if o.NVMe != "" {
 		g.portal = g.newPortal()
 	}

@@ -28,7 +28,7 @@ const (
 type Report struct {
 	ID       string           `json:"id"`
 	Reason   Reason           `json:"reason"`
-	Severity string           `json:"severity"` // the highest of the findings, or "ok"
+	Severity string           `json:"severity"` // the highest of the findings that are not acknowledged, or "ok"
 	Summary  string           `json:"summary"`  // their codes
 	Time     time.Time        `json:"time"`
 	Cluster  string           `json:"cluster,omitempty"`
@@ -42,7 +42,7 @@ func newReport(reason Reason, o Observation, before []health.Finding) Report {
 	r := Report{ID: idOf(o.Findings), Reason: reason, Severity: "ok", Summary: summaryOf(o.Findings), Time: time.Now(), Cluster: o.Members.Cluster,
 		Node: o.Node, Status: o.Status, Findings: append([]health.Finding{}, o.Findings...), Ended: []health.Finding{}}
 	for _, s := range []health.Severity{health.Info, health.Warning, health.Critical} {
-		if slices.ContainsFunc(o.Findings, func(f health.Finding) bool { return f.Severity == s }) {
+		if slices.ContainsFunc(o.Findings, func(f health.Finding) bool { return f.Severity == s && f.Acknowledged == nil }) {
 			r.Severity = string(s)
 		}
 	}
@@ -57,15 +57,34 @@ func newReport(reason Reason, o Observation, before []health.Finding) Report {
 // briefsOf keeps what a later report says of findings that have ended.
 func briefsOf(list []health.Finding) (briefs []health.Finding) {
 	for _, f := range list {
-		briefs = append(briefs, health.Finding{Key: f.Key, Severity: f.Severity, Since: f.Since, Text: f.Text})
+		briefs = append(briefs, health.Finding{Key: f.Key, Severity: f.Severity, Since: f.Since, Text: f.Text, Acknowledged: f.Acknowledged})
 	}
 	return briefs
 }
 
-// idOf hashes the set of codes, subjects and severities.
+// hasNews reports whether findings differ from those of the last report in more than being
+// acknowledged.
+func hasNews(now, reported []health.Finding) bool {
+	for _, f := range now {
+		known := func(g health.Finding) bool {
+			return g.Key == f.Key && g.Severity == f.Severity && g.Acknowledged == nil
+		}
+		if f.Acknowledged == nil && !slices.ContainsFunc(reported, known) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(reported, func(g health.Finding) bool {
+		return !slices.ContainsFunc(now, func(f health.Finding) bool { return f.Key == g.Key })
+	})
+}
+
+// idOf hashes the set of codes, subjects and severities, and which of them are acknowledged.
 func idOf(list []health.Finding) string {
 	var lines []string
 	for _, f := range list {
+		if f.Acknowledged != nil {
+			f.Severity += " acknowledged"
+		}
 		lines = append(lines, fmt.Sprintf("%q %q %d %q %q\n", f.Code, f.Subject.Kind, f.Subject.Node, f.Subject.Name, f.Severity))
 	}
 	slices.Sort(lines)
@@ -77,12 +96,15 @@ func idOf(list []health.Finding) string {
 func summaryOf(list []health.Finding) string {
 	var codes []string
 	for _, f := range list {
-		if code := printable(string(f.Code)); !slices.Contains(codes, code) {
+		if code := printable(string(f.Code)); f.Acknowledged == nil && !slices.Contains(codes, code) {
 			codes = append(codes, code)
 		}
 	}
-	if len(codes) == 0 {
+	switch {
+	case len(list) == 0:
 		return "no findings"
+	case len(codes) == 0:
+		return "only acknowledged findings"
 	}
 	return strings.Join(codes, ", ")
 }
@@ -121,6 +143,9 @@ func (r Report) Print(w io.Writer, style output.Style) {
 	for _, f := range r.Findings {
 		line("  %-8s  %s, since %s", f.Severity, title(f), units.Minute(f.Since))
 		line("            %s", f.Text)
+		if f.Acknowledged != nil {
+			line("            %s", f.Acknowledged.Text())
+		}
 		if f.VDICount > 0 {
 			line("            VDIs: %s", f.Affected())
 		}

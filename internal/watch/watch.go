@@ -90,6 +90,15 @@ func (w *watcher) observe(o Observation) {
 	if w.lasted && id == idOf(w.settled.Findings) || now.Sub(w.seenSince) >= w.Settle || now.Sub(w.matched) >= unsettledMax*w.Settle {
 		w.settled, w.lasted, w.matched = o, true, now
 	}
+	// An acknowledgement is not reported, but its end is.
+	for i, reported := range w.saved.Findings {
+		for _, f := range w.settled.Findings {
+			if f.Key == reported.Key && f.Acknowledged != nil && reported.Acknowledged == nil {
+				w.saved.Findings[i].Acknowledged = f.Acknowledged
+				w.save()
+			}
+		}
+	}
 }
 
 // due returns the reason for a report now, or "".
@@ -97,7 +106,7 @@ func (w *watcher) due() Reason {
 	switch {
 	case !w.lasted || time.Now().Before(w.retry):
 		return ""
-	case w.saved.Unsure || idOf(w.settled.Findings) != idOf(w.saved.Findings):
+	case w.saved.Unsure || hasNews(w.settled.Findings, w.saved.Findings):
 		return Change
 	case w.Repeat > 0 && time.Since(w.saved.Time) >= w.Repeat:
 		return Repeat

@@ -18,7 +18,7 @@ import (
 
 // script is a cluster whose findings follow a timetable, and a program that fails at times.
 type script struct {
-	findings func(second int) string // codes; one that ends in ! is critical
+	findings func(second int) string // codes; one that ends in ! is critical, in ? acknowledged
 	fails    func(second int) bool
 	repeat   time.Duration
 	stops    []int // the seconds at which the watcher stops; it starts again after all but the last
@@ -49,6 +49,9 @@ func (s script) run(t *testing.T) (calls []string) {
 		o := Observation{Serves: true}
 		for word := range strings.FieldsSeq(s.findings(second())) {
 			f := health.Finding{Severity: health.Warning, Since: time.Now(), Text: fmt.Sprint("it is ", second())}
+			if rest, ok := strings.CutSuffix(word, "?"); ok {
+				word, f.Acknowledged = rest, new(health.Acknowledgement)
+			}
 			code, critical := strings.CutSuffix(word, "!")
 			if f.Code = health.Code(code); critical {
 				f.Severity = health.Critical
@@ -97,6 +100,11 @@ func TestReports(t *testing.T) {
 			"30 change warning: a|60 change warning: a|120 change warning: b|240 change warning: b"},
 		"a failed report may have arrived": {script{findings: from(0, "a", 40, ""), fails: before(50), stops: []int{40, 900}},
 			"30 change warning: a|70 change ok: no findings"},
+		"an acknowledgement is silent, and its end is not": {script{findings: from(0, "a", 100, "a?", 300, "a"), stops: []int{200, 900}},
+			"30 change warning: a|330 change warning: a"},
+		"a finding that is acknowledged in time is never reported": {script{findings: from(0, "a", 20, "a?", 300, ""), stops: []int{900}}, ""},
+		"an acknowledged finding hides no other": {script{findings: from(0, "a!", 100, "a!?", 200, "a!? b", 300, "a!?", 400, ""), stops: []int{900}},
+			"30 change critical: a|230 change warning: b|330 change ok: only acknowledged findings -b|430 change ok: no findings -a"},
 		"a restart repeats nothing": {script{findings: from(0, "a"), stops: []int{100, 900}}, "30 change warning: a"},
 		"a recovery during a restart": {script{findings: from(0, "a", 100, ""), stops: []int{100, 900}},
 			"30 change warning: a|130 change ok: no findings -a"},

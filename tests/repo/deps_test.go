@@ -67,7 +67,7 @@ var floors = []struct {
 	{"cluster/audit", []string{"cluster/metafile", "cluster/state"}},
 	{"cluster/access", []string{"objstore", "cluster/audit", "cluster/trust", "cluster/wire", "cluster/state"}},
 	{"cluster/manage", []string{"cluster/events", "cluster/health", "cluster/rescue", "cluster/access", "cluster/audit", "cluster/trust", "cluster/retain", "cluster/state", "internal/units"}},
-	{"cluster/monitor", []string{"cluster/events", "cluster/health", "cluster/manage", "cluster/rescue", "cluster/beat", "cluster/trust", "cluster/state"}},
+	{"cluster/monitor", []string{"cluster/admin/traffic", "cluster/events", "cluster/health", "cluster/manage", "cluster/rescue", "cluster/beat", "cluster/trust", "cluster/state"}},
 	{"cluster/admin", []string{"cluster/monitor", "cluster/events", "cluster/health", "cluster/manage", "cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/admin", "cluster/state"}},
 	{"cluster/node", []string{"cluster/stall", "cluster/events", "cluster/health", "cluster/nodedir", "cluster/balance", "cluster/metafile", "cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/replica", "cluster/client", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/guard", "cluster/lead",
 		"cluster/collect", "cluster/transfer", "cluster/erasure", "cluster/wire", "cluster/state", "objstore"}},

@@ -64,6 +64,7 @@ var closedCommands = strings.Fields(`
 	restoreVDI collected force setUser setGrants setPublic setTenant alterCopy defaultCopies transferred ageTrash
 	removePool recordSpace recordHoldings backedUp backupEnded nameNode startMaintenance endMaintenance setClass rebalance
 	replaceHolders countWrites setPeerAddrs advanceQuiesce trust raise setTenantHost moveExport setPortal reportPaths
+	acknowledge endAcknowledgement
 	mirrorSnapshot mirrorConfirm mirrorThin mirrorDiverged mirrorFollow mirrorUpdate mirrorDemote mirrorPromote
 	mirrorYield mirrorEnd mirrorSeed mirrorKeep mirrorRemember mirrorVerified mirrorRepair`)
 
@@ -104,6 +105,7 @@ var tenantRoutes = map[string][]string{
 
 // closedRoutes are refused for the tenant's role.
 var closedRoutes = strings.Fields(`
+	acknowledge endAcknowledgement getTop
 	addDisk awaitDrain awaitDriveRemoval awaitRecovery awaitStatus bundle cancelDrain cancelRescue changeCopies
 	check compactGroups compactVDI configure createJoinToken createTenant createToken createUser deleteJoinToken
 	deleteTenant deleteToken deleteUser demoteMirror doctor doubtDisk drainNode endMaintenance endMirror

@@ -23,6 +23,7 @@ const (
 type family struct {
 	Roots               []*branch
 	Query               string
+	Oldest              string // a key of orders; "": the VDIs are a tree
 	Total, Found, Shown int
 }
 
@@ -33,7 +34,17 @@ type branch struct {
 	Clones []*branch
 	Sought bool // its name is the query
 	Acts   bool // the viewer may change it
-	parent *branch
+	// Protection is the age of its backup or mirror, in a list that is ordered by it.
+	Protection string
+	parent     *branch
+}
+
+func newBranch(v *admin.VDI, load traffic.Load, query string, viewer admin.Viewer) *branch {
+	b := &branch{VDI: *v, Load: load, Sought: v.Name == query, Acts: viewer.Operates}
+	if !viewer.Operates {
+		b.Attributes = nil // the API hides them from readers
+	}
+	return b
 }
 
 // newFamily arranges the VDIs whose names contain query. Of too many it keeps the one with exactly
@@ -60,10 +71,7 @@ func newFamily(all []admin.VDI, loads map[string]traffic.Load, query string, vie
 	}
 	branches := map[string]*branch{}
 	for _, v := range vdis {
-		b := &branch{VDI: *v.VDI, Load: loads[v.Name], Sought: v.Name == query, Acts: viewer.Operates}
-		if branches[v.Name] = b; !viewer.Operates {
-			b.Attributes = nil // the API hides them from readers
-		}
+		branches[v.Name] = newBranch(v.VDI, loads[v.Name], query, viewer)
 	}
 	for _, v := range vdis {
 		source, _, _ := strings.Cut(v.From, ":")

@@ -43,7 +43,11 @@ func Serve(w http.ResponseWriter, r *http.Request, overview func() *admin.Overvi
 	case viewer.Tenant:
 		v, name = newTenantView(overview(), query, viewer), "tenant.html"
 	default:
-		v = newView(overview(), query, viewer)
+		cluster := newView(overview(), query, viewer)
+		if order := r.URL.Query().Get("oldest"); orders[order] != nil {
+			cluster.Family = oldestFirst(cluster.Overview, order, query, viewer)
+		}
+		v = cluster
 	}
 	var page bytes.Buffer
 	if err := html.ExecuteTemplate(&page, name, v); err != nil {

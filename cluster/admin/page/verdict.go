@@ -32,8 +32,15 @@ type statement struct {
 	Sentence string // holds no changing numbers: a screen reader reads it out at each change
 	Code     health.Code
 	Since    time.Time
-	Findings []health.Finding
-	More     int // findings that are left out
+	Findings []finding
+	More     int  // findings that are left out
+	Open     bool // some of them are not acknowledged
+}
+
+// finding is a finding with its buttons.
+type finding struct {
+	health.Finding
+	Acts bool // the viewer may acknowledge it
 }
 
 // Others counts the findings after the first.
@@ -43,13 +50,14 @@ func (s statement) Others() int { return len(s.Findings) - 1 + s.More }
 // the headline. It calls the cluster healthy if all findings are information or precautions.
 func statements(findings []health.Finding, serving bool) (list []statement) {
 	healthy, shown := serving, map[string]bool{}
-	for _, f := range findings {
-		healthy = healthy && (f.Severity == health.Info || f.Severity == health.Warning && f.Code.Topic() != health.OnStatus)
+	for _, f := range openFirst(findings) {
+		healthy = healthy && !f.IsTrouble()
 		i := slices.IndexFunc(list, func(s statement) bool { return s.Code == f.Code && s.Tone == tones[f.Severity] })
 		if i < 0 {
 			i, list = len(list), append(list, statement{Tone: tones[f.Severity], Sentence: title(f, findings[0]), Code: f.Code, Since: f.Since})
 		}
 		s := &list[i]
+		s.Open = s.Open || f.Acknowledged == nil
 		if f.Since.Before(s.Since) {
 			s.Since = f.Since
 		}
@@ -58,13 +66,29 @@ func statements(findings []health.Finding, serving bool) (list []statement) {
 			continue
 		}
 		f.Text, f.Remedies = strings.TrimSuffix(f.Text, "."), unlessShown(f.Remedies, shown)
-		s.Findings = append(s.Findings, f)
+		s.Findings = append(s.Findings, finding{Finding: f})
 	}
 	switch {
 	case healthy:
 		return slices.Insert(list, 0, statement{Tone: good, Sentence: "The cluster is healthy."})
 	case len(list) == 0:
 		return []statement{{Tone: warn, Sentence: "The state of the cluster is not known."}}
+	}
+	return list
+}
+
+// openFirst moves acknowledged findings behind the others of their code, which are adjacent.
+func openFirst(findings []health.Finding) (list []health.Finding) {
+	var later []health.Finding
+	for i, f := range findings {
+		if f.Acknowledged == nil {
+			list = append(list, f)
+		} else {
+			later = append(later, f)
+		}
+		if i+1 == len(findings) || findings[i+1].Code != f.Code {
+			list, later = append(list, later...), nil
+		}
 	}
 	return list
 }

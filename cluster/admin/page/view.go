@@ -67,6 +67,11 @@ func newView(o *admin.Overview, query string, viewer admin.Viewer) *view {
 		Viewer: viewer, Trash: newTrash(o.Map, query), Exports: newExports(o.Map, query), Tenants: newTenants(o.Map)}
 	if viewer.Operates && o.Map.Formatted() {
 		v.Forms = newForms(o.Map)
+		for _, s := range all {
+			for i := range s.Findings {
+				s.Findings[i].Acts = o.Map.AtLevel(5) && o.Status.Survives != nil && s.Tone != busy
+			}
+		}
 	}
 	if space := o.Status.Space; space != nil {
 		if pool, ok := space.For(0, ""); ok {

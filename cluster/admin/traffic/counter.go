@@ -56,6 +56,7 @@ type Counter struct {
 		buckets               [len(Bounds) + 1]atomic.Uint64
 		micros, bytes, errors atomic.Uint64
 	}
+	limited atomic.Uint64 // the sum of Report.LimitMicros
 }
 
 // Observe counts one request.
@@ -74,8 +75,9 @@ func (c *Counter) Observe(op Op, bytes uint64, took time.Duration, failed bool) 
 }
 
 // Add counts the requests that another program served.
-func (c *Counter) Add(counts *Counts) {
-	for op, n := range counts {
+func (c *Counter) Add(r *Report) {
+	c.limited.Add(r.LimitMicros)
+	for op, n := range r.Counts {
 		o := &c.ops[op]
 		for i, b := range n.Buckets {
 			o.buckets[i].Add(b)

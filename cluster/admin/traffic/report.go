@@ -23,17 +23,23 @@ type Report struct {
 	VDI    string `json:"vdi"`
 	Disk   uint64 `json:"disk"`   // state.VDI.Disk; it finds a VDI that was renamed
 	Counts Counts `json:"counts"` // read, write, flush, discard
+	// LimitMicros is how long they have waited for the VDI's limits. It is sent from level 5 on.
+	LimitMicros uint64 `json:"limitMicros,omitempty"`
 }
+
+// Waits returns how long requests have waited for the limits of their VDIs, by name.
+type Waits func() map[string]time.Duration
 
 // Send empties the counter of v into a node's table once a second, and once more when ctx ends. It
 // stays with one node until that node fails. It repeats no report, so no request counts twice.
-func Send(ctx context.Context, c *Counter, v *state.VDI, agreed func() *state.Map, dial func(string, time.Duration) (net.Conn, error)) {
+func Send(ctx context.Context, c *Counter, limited Waits, v *state.VDI, agreed func() *state.Map, dial func(string, time.Duration) (net.Conn, error)) {
 	client := &http.Client{Timeout: reportWait, Transport: &http.Transport{ // no proxy
 		DialContext: func(_ context.Context, _, addr string) (net.Conn, error) { return dial(addr, reportWait) },
 	}}
 	defer client.CloseIdleConnections()
 	tick := time.NewTicker(reportEvery)
 	defer tick.Stop()
+	var reported time.Duration
 	for turn, last := v.Disk, false; !last; {
 		select {
 		case <-tick.C:
@@ -44,8 +50,18 @@ func Send(ctx context.Context, c *Counter, v *state.VDI, agreed func() *state.Ma
 		if len(up) == 0 {
 			continue
 		}
-		r := Report{v.Name, v.Disk, c.take()}
-		if r.Counts != (Counts{}) && !r.post(client, up[turn%uint64(len(up))].Addr) {
+		r := Report{VDI: v.Name, Disk: v.Disk, Counts: c.take()}
+		if r.Counts == (Counts{}) {
+			continue
+		}
+		var waited time.Duration
+		for _, d := range limited() { // the VDI may have had several names
+			waited += d
+		}
+		if agreed().AtLevel(5) {
+			r.LimitMicros = uint64((waited - reported).Microseconds())
+		}
+		if reported = waited; !r.post(client, up[turn%uint64(len(up))].Addr) {
 			turn++
 		}
 	}

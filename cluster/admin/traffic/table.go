@@ -37,6 +37,8 @@ type Load struct {
 	Read  Rate `json:"read"`
 	Write Rate `json:"write"`
 	Flush Rate `json:"flush"`
+	// Limited is the time that its requests together wait for its limits in each second.
+	Limited float64 `json:"limitedSeconds,omitempty"`
 	// History has the bytes per second that were read and written in each Step, oldest first.
 	History [Steps]uint64 `json:"history"`
 }
@@ -44,6 +46,7 @@ type Load struct {
 // Plus is the load of both together.
 func (l Load) Plus(o Load) Load {
 	l.Read, l.Write, l.Flush = l.Read.Plus(o.Read), l.Write.Plus(o.Write), l.Flush.Plus(o.Flush)
+	l.Limited += o.Limited
 	for i, n := range o.History {
 		l.History[i] += n
 	}
@@ -52,6 +55,8 @@ func (l Load) Plus(o Load) Load {
 
 // Table has a node's counters, one for each VDI that it has served. The zero value is ready.
 type Table struct {
+	Limited Waits // of the node's own clients; may be nil
+
 	mu   sync.Mutex
 	rows map[uint64]*row // by state.VDI.Disk, which stays when a VDI gets a snapshot or a new name
 }
@@ -66,6 +71,8 @@ type row struct {
 type sample struct {
 	at     time.Time
 	counts Counts
+	// limited is in microseconds.
+	limited uint64
 }
 
 // Counter returns the counter of a working VDI.
@@ -83,13 +90,20 @@ func (t *Table) Counter(v *state.VDI) *Counter {
 
 // Run samples the counters until ctx ends.
 func (t *Table) Run(ctx context.Context, agreed func() *state.Map) {
+	var before, waits map[string]time.Duration
 	for {
 		select {
 		case <-beat.After(Step):
-			t.each(agreed, (*row).sample)
 		case <-ctx.Done():
 			return
 		}
+		if t.Limited != nil {
+			before, waits = waits, t.Limited()
+		}
+		t.each(agreed, func(r *row) {
+			r.counter.limited.Add(uint64(max(0, waits[r.name]-before[r.name]).Microseconds()))
+			r.sample()
+		})
 	}
 }
 
@@ -110,10 +124,11 @@ func (t *Table) each(agreed func() *state.Map, f func(*row)) {
 }
 
 func (r *row) sample() {
-	now := sample{time.Now(), r.counter.Counts()}
+	now := sample{time.Now(), r.counter.Counts(), r.counter.limited.Load()}
 	first, last := &r.samples[0], &r.samples[len(r.samples)-1]
 	l := &r.load
 	l.Read, l.Write, l.Flush = now.since(first, Read), now.since(first, Write), now.since(first, Flush)
+	l.Limited = float64(now.limited-first.limited) / 1e6 / max(now.at.Sub(first.at), Step).Seconds()
 	copy(l.History[:], l.History[1:])
 	l.History[Steps-1] = uint64(now.since(last, Read).Bytes + now.since(last, Write).Bytes)
 	if r.samples = append(r.samples, now); len(r.samples) > rateSteps {

@@ -2,6 +2,7 @@
 
 import { authorization, base, call, keepSession, session } from "./api.js";
 import { ask, byId, field, input, messageOf, notify, withCode } from "./dialog.js";
+import { findingActions } from "./findings.js";
 import { nodeActions } from "./nodes.js";
 import { patch } from "./patch.js";
 import { vdiActions } from "./vdis.js";
@@ -68,9 +69,16 @@ function schedule(delay) {
   if (!paused && !idle) timer = setTimeout(update, document.hidden ? 15 * period : delay);
 }
 
-/** @param {string} text the search; "" shows all */
-function search(text) {
-  history.replaceState(null, "", text ? "?" + new URLSearchParams({ q: text }) : location.pathname);
+/**
+ * Changes which virtual disks are listed.
+ * @param {string} name of the parameter
+ * @param {string} value "" removes it
+ */
+function search(name, value) {
+  const query = new URLSearchParams(location.search);
+  if (value) query.set(name, value);
+  else query.delete(name);
+  history.replaceState(null, "", String(query) ? "?" + query : location.pathname);
   clearTimeout(timer);
   timer = setTimeout(update, 150);
 }
@@ -90,6 +98,7 @@ async function signIn(token) {
 const actions = {
   ...vdiActions,
   ...nodeActions,
+  ...findingActions,
   signIn() {
     const token = input({ type: "password", required: true, autocomplete: "current-password" });
     ask({ title: "Sign in", fields: [field("Token", token)], submit: "Sign in", run: () => signIn(token.value) });
@@ -102,7 +111,7 @@ const actions = {
   },
   find({ name }) {
     /** @type {HTMLInputElement} */ (byId("q")).value = name;
-    search(name);
+    search("q", name);
   },
 };
 
@@ -135,7 +144,8 @@ document.addEventListener("submit", async (event) => {
 });
 
 document.addEventListener("input", ({ target }) => {
-  if (target instanceof HTMLInputElement && target.id === "q") search(target.value);
+  if (target instanceof HTMLInputElement && target.id === "q") search("q", target.value);
+  if (target instanceof HTMLSelectElement && target.id === "oldest") search("oldest", target.value);
 });
 
 byId("pause").addEventListener("click", () => {

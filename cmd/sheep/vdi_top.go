@@ -1,0 +1,66 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cluster/health"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/units"
+)
+
+func (s *shell) vdiTopCommand() *cli.Command {
+	return &cli.Command{Name: "top", Usage: "show the busiest VDIs, and where the time of their requests goes", ArgsUsage: "[NAME]", Action: s.vdiTop,
+		Description: "The figures are means over the last six seconds.",
+		Flags: withAsk(
+			&cli.StringFlag{Name: "sort", Value: "requests", Usage: "order them by this `KEY`: requests, bytes or latency"},
+			&cli.IntFlag{Name: "limit", Aliases: []string{"n"}, Value: 20, Usage: "show at most `N` VDIs; 0 shows all"})}
+}
+
+func (s *shell) vdiTop(c *cli.Context) error {
+	r := manage.TopRequest{VDI: c.Args().First(), Sort: c.String("sort"), Limit: c.Int("limit")}
+	list, err := request(s, c, "Failed to list the busiest VDIs", func(m *manage.Client, ctx context.Context) ([]manage.BusyVDI, error) { return m.Top(ctx, r) })
+	if err != nil {
+		return err
+	}
+	if len(list) == 0 && style(c) == output.Text {
+		s.printf("There were no requests in the last seconds.\n")
+		return nil
+	}
+	t := output.NewTable(output.Column{Title: "Name"}, output.Right("Requests/s", 10), output.Right("Read/s", 7), output.Right("Written/s", 9),
+		output.Right("Read", 7), output.Right("Write", 7), output.Right("Flush", 7), output.Column{Title: "Time goes to"})
+	var advice []string
+	for _, v := range list {
+		t.Row(v.Name, fmt.Sprint(math.Ceil(v.Total().Requests)), units.HumanFine(uint64(v.Read.Bytes)), units.HumanFine(uint64(v.Write.Bytes)),
+			latencyOf(v.Read), latencyOf(v.Write), latencyOf(v.Flush), v.Delay.Text)
+		record := []any{v.Name, v.Delay.Cause}
+		for _, f := range []health.Flow{v.Read, v.Write, v.Flush} {
+			record = append(record, int64(math.Ceil(f.Requests)), int64(f.Bytes), int64(f.Latency*1e6))
+		}
+		t.Record(record...)
+		if line := fmt.Sprintf("%s: %s\n", v.Delay.Cause, v.Delay.Next); v.Delay.Next != "" && !slices.Contains(advice, line) {
+			advice = append(advice, line)
+		}
+	}
+	err = t.Print(s.out, style(c), list)
+	for i, line := range advice {
+		if i == 0 {
+			s.inform(c, "\nNext steps:\n")
+		}
+		s.inform(c, "  %s", line)
+	}
+	return err
+}
+
+func latencyOf(f health.Flow) string {
+	if f.Requests == 0 {
+		return "-"
+	}
+	return health.Span(time.Duration(f.Latency * float64(time.Second)))
+}
