@@ -1,10 +1,11 @@
 # Alert rules for Prometheus. They expect the nodes in a job named "sheepdog".
 # Every node reports on the whole cluster; "max by (job)" makes one alert of that.
+# "unless" leaves out the findings that an operator has acknowledged.
 groups:
   - name: sheepdog
     rules:
       - alert: GuestsWait
-        expr: max by (job) (sheepdog_finding{code=~"no-quorum|rescuing|cut-off|joining|electing|data-lost|data-away|returning|too-few-copies|requests-wait"}) == 1
+        expr: max by (job) (sheepdog_finding{code=~"no-quorum|rescuing|cut-off|joining|electing|data-lost|data-away|returning|too-few-copies|requests-wait"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -12,7 +13,9 @@ groups:
           description: "Run `sheep cluster info`. It names the cause and the next step."
 
       - alert: HistoriesDiffer
-        expr: max by (job, instance) (sheepdog_condition{condition=~"forked|split"}) == 1
+        expr: >-
+          max by (job, instance) (sheepdog_condition{condition=~"forked|split"}) == 1
+          unless on (job, instance) sheepdog_finding_acknowledged{code=~"forked|split"}
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -20,7 +23,7 @@ groups:
           description: "Guests may see old data. Run `sheep cluster info` there before you remove or empty anything."
 
       - alert: CriticalFinding
-        expr: max by (job, code, subject) (sheepdog_finding{severity="critical",code!~"no-quorum|rescuing|cut-off|data-lost|data-away|too-few-copies|requests-wait|forked|split|drive-full|data-damaged|mirror-diverged"}) == 1
+        expr: max by (job, code, subject) (sheepdog_finding{severity="critical",code!~"no-quorum|rescuing|cut-off|data-lost|data-away|too-few-copies|requests-wait|forked|split|drive-full|data-damaged|mirror-diverged"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -36,7 +39,7 @@ groups:
           description: "All guests are paused, or Prometheus is cut off. Start the nodes."
 
       - alert: DiskFull
-        expr: max by (job, subject) (sheepdog_finding{code="drive-full"}) == 1
+        expr: max by (job, subject) (sheepdog_finding{code="drive-full"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -44,7 +47,7 @@ groups:
           description: "Writes fail. Run `sheep node disk add`, or delete VDIs or snapshots that you can do without."
 
       - alert: DiskNearFull
-        expr: max by (job, subject) (sheepdog_finding{code="drive-near-full"}) == 1
+        expr: max by (job, subject) (sheepdog_finding{code="drive-near-full"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -52,7 +55,9 @@ groups:
           description: "Writes will fail soon. Run `sheep node disk add`, or delete VDIs or snapshots that you can do without."
 
       - alert: NoRoomForLog
-        expr: max by (job, instance) (sheepdog_no_room) == 1
+        expr: >-
+          max by (job, instance) (sheepdog_no_room) == 1
+          unless on (job, instance) sheepdog_finding_acknowledged{code="log-full",own="true"}
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -60,14 +65,16 @@ groups:
           description: "Guests pause if this happens to most voting nodes. Free space there."
 
       - alert: DataDamaged
-        expr: max by (job) (sheepdog_finding{code="data-damaged"}) == 1
+        expr: max by (job) (sheepdog_finding{code="data-damaged"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
         labels: {severity: critical}
         annotations:
           summary: "Some blocks are damaged, and no copy can repair them"
           description: "Run `sheep cluster check`. Restore the VDIs that it cannot repair from a backup."
 
       - alert: MetadataDamaged
-        expr: max by (job, instance) (sheepdog_metadata_problem) == 1
+        expr: >-
+          max by (job, instance) (sheepdog_metadata_problem) == 1
+          unless on (job, instance) sheepdog_finding_acknowledged{code="metadata-damaged",own="true"}
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -75,14 +82,17 @@ groups:
           description: "Run `sheep cluster info`. It names the problem and the next step."
 
       - alert: MetadataRepaired
-        expr: max by (job, subject) (sheepdog_finding{code="metadata-repaired"}) == 1
+        expr: max by (job, subject) (sheepdog_finding{code="metadata-repaired"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
         labels: {severity: warning}
         annotations:
           summary: "The metadata of {{ $labels.subject }} had to be repaired"
           description: "Check that machine's first drive and its memory."
 
+      # A node that is down cannot say which target it is, so the two are only counted.
       - alert: NodeDown
-        expr: up{job="sheepdog"} == 0
+        expr: >-
+          up{job="sheepdog"} == 0
+          unless on (job) count by (job) (up{job="sheepdog"} == 0) <= count by (job) (max by (job, subject) (sheepdog_finding_acknowledged{code="node-down"}))
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -90,7 +100,7 @@ groups:
           description: "Start it. `journalctl -u sheep` on that machine says why it stopped."
 
       - alert: MajorityAtRisk
-        expr: max by (job) (sheepdog_finding{code="quorum-at-risk"}) == 1
+        expr: max by (job) (sheepdog_finding{code="quorum-at-risk"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -98,7 +108,9 @@ groups:
           description: "Start the nodes that are down. Stop no other node."
 
       - alert: DiskFailed
-        expr: sheepdog_disk_failed == 1
+        expr: >-
+          sheepdog_disk_failed == 1
+          unless on (job, instance, disk) label_replace(sheepdog_finding_acknowledged{code=~"drive-failed|drive-missing",own="true"}, "disk", "$1", "subject", "drive (.*) of node .*")
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -106,7 +118,7 @@ groups:
           description: "Mount it, or replace it. `sheep node disk list` shows the error."
 
       - alert: SpaceLow
-        expr: max by (job) (sheepdog_finding{code="space-low"}) == 1
+        expr: max by (job) (sheepdog_finding{code="space-low"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -115,7 +127,9 @@ groups:
 
       # This one has a limit of its own, so that it can match the time that an order takes.
       - alert: SpaceRunsOut
-        expr: min by (job, copies, code, class) (sheepdog_pool_full_in_seconds) < 30 * 86400
+        expr: >-
+          min by (job, copies, code, class) (sheepdog_pool_full_in_seconds) < 30 * 86400
+          unless on (job) sheepdog_finding_acknowledged{code="space-low"}
         for: 60m
         labels: {severity: warning}
         annotations:
@@ -123,7 +137,7 @@ groups:
           description: "`sheep cluster space` has the forecast. Order drives or nodes."
 
       - alert: NoSpaceToRebuild
-        expr: max by (job) (sheepdog_finding{code="space-low"}) == 1 and max by (job) (sheepdog_rebuild_missing_bytes) > 0
+        expr: max by (job) (sheepdog_finding{code="space-low"} unless ignoring (own) sheepdog_finding_acknowledged) == 1 and max by (job) (sheepdog_rebuild_missing_bytes) > 0
         for: 60m
         labels: {severity: warning}
         annotations:
@@ -131,7 +145,10 @@ groups:
           description: "`sheep cluster space` says how much is missing, and where."
 
       - alert: LossNotSurvived
-        expr: max by (job, loss) (sheepdog_survives{loss!="drive"}) == 0
+        expr: >-
+          max by (job, loss) (sheepdog_survives{loss!="drive"}) == 0
+          unless on (job) (sheepdog_finding_acknowledged{code=~"loss-not-survived|quorum-at-risk"}
+          unless on (job) (sheepdog_finding{code=~"loss-not-survived|quorum-at-risk"} unless ignoring (own) sheepdog_finding_acknowledged))
         for: 60m
         labels: {severity: warning}
         annotations:
@@ -139,7 +156,9 @@ groups:
           description: "`sheep cluster info` names the exception and the remedy."
 
       - alert: DiskSlow
-        expr: sheepdog_disk_slow == 1
+        expr: >-
+          sheepdog_disk_slow == 1
+          unless on (job, instance, disk) label_replace(sheepdog_finding_acknowledged{code="drive-slow",own="true"}, "disk", "$1", "subject", "drive (.*) of node .*")
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -147,7 +166,7 @@ groups:
           description: "Writes wait for it. Check the drive and what else uses it, or replace it."
 
       - alert: CopiesMissing
-        expr: max by (job) (sheepdog_finding{code="copies-missing"}) == 1
+        expr: max by (job) (sheepdog_finding{code="copies-missing"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -155,7 +174,9 @@ groups:
           description: "Run `sheep cluster info`. Start the nodes that it names, or add a node."
 
       - alert: ShardsMissing
-        expr: sum by (job) (sheepdog_shards_missing) > 0
+        expr: >-
+          sum by (job) (sheepdog_shards_missing) > 0
+          unless on (job) sheepdog_finding_acknowledged{code="copies-missing"}
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -163,7 +184,10 @@ groups:
           description: "`sheep cluster info` says why the rebuild does not proceed."
 
       - alert: EncodedDataUnreadable
-        expr: sum by (job, state) (sheepdog_stripes_undecodable) > 0
+        expr: >-
+          sum by (job, state) (sheepdog_stripes_undecodable) > 0
+          unless on (job) (sheepdog_finding_acknowledged{code=~"data-away|data-damaged"}
+          unless on (job) (sheepdog_finding{code=~"data-away|data-damaged"} unless ignoring (own) sheepdog_finding_acknowledged))
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -171,7 +195,7 @@ groups:
           description: "Start the nodes that `sheep cluster info` names. Restore what was given up."
 
       - alert: ResyncStuck
-        expr: max by (job, subject) (sheepdog_finding{code=~"job-stalled|stalled-unexplained|no-space-to-copy"}) == 1
+        expr: max by (job, subject) (sheepdog_finding{code=~"job-stalled|stalled-unexplained|no-space-to-copy"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -187,7 +211,9 @@ groups:
 
       # A backup from the future would keep the alert quiet until then.
       - alert: BackupLate
-        expr: abs(time() - (max by (job, vdi) (sheepdog_vdi_last_backup_timestamp_seconds) > 0)) > 26 * 3600
+        expr: >-
+          abs(time() - (max by (job, vdi) (sheepdog_vdi_last_backup_timestamp_seconds) > 0)) > 26 * 3600
+          unless on (job) sheepdog_finding_acknowledged{code="backup-late"}
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -199,6 +225,7 @@ groups:
         expr: >-
           max by (job, vdi) (last_over_time(sheepdog_vdi_last_backup_timestamp_seconds[10m])) == 0
           and on (job) max by (job) (last_over_time(sheepdog_vdi_last_backup_timestamp_seconds[10m])) > 0
+          unless on (job) sheepdog_finding_acknowledged{code="backup-missing"}
         for: 26h
         labels: {severity: warning}
         annotations:
@@ -206,7 +233,7 @@ groups:
           description: "Include it in `sheep backup run`, or exempt it with `sheep vdi set NAME backup=false`."
 
       - alert: MirrorLagging
-        expr: max by (job, set) (label_replace(sheepdog_finding{code="mirror-behind"}, "set", "$1", "subject", "mirror (.*)")) == 1
+        expr: max by (job, set) (label_replace(sheepdog_finding{code="mirror-behind"} unless ignoring (own) sheepdog_finding_acknowledged, "set", "$1", "subject", "mirror (.*)")) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -214,14 +241,18 @@ groups:
           description: "A disaster would lose more data than planned. `sheep mirror status` has the reason."
 
       - alert: MirrorDiverged
-        expr: max by (job, set) (sheepdog_mirror_diverged) > 0
+        expr: >-
+          max by (job, set) (sheepdog_mirror_diverged) > 0
+          unless on (job, set) label_replace(sheepdog_finding_acknowledged{code="mirror-diverged"}, "set", "$1", "subject", "mirror (.*)")
         labels: {severity: critical}
         annotations:
           summary: "The two sites of mirror set {{ $labels.set }} have diverged"
           description: "Nothing is copied. Choose a site, and run `sheep mirror yield` at the other."
 
       - alert: CertificateExpires
-        expr: sheepdog_nbd_tls_certificate_expiration_timestamp_seconds - time() < 14 * 86400
+        expr: >-
+          sheepdog_nbd_tls_certificate_expiration_timestamp_seconds - time() < 14 * 86400
+          unless on (job, instance) sheepdog_finding_acknowledged{code="credentials-expire",own="true",subject=~"certificate nbd .*"}
         labels: {severity: warning}
         annotations:
           summary: "The NBD certificate of {{ $labels.instance }} expires within two weeks"
@@ -229,7 +260,7 @@ groups:
 
       # The first four codes are settings that may be intended. The others have alerts of their own.
       - alert: WarningFinding
-        expr: max by (job, code, subject) (sheepdog_finding{severity="warning",code!~"cluster-open|security-weak|min-copies-low|code-no-spare|joining|electing|returning|log-full|metadata-damaged|metadata-repaired|drive-missing|drive-failed|drive-slow|node-down|copies-missing|quorum-at-risk|loss-not-survived|mirror-behind|backup-late|drive-near-full|space-low|no-space-to-copy|job-stalled|stalled-unexplained"}) == 1
+        expr: max by (job, code, subject) (sheepdog_finding{severity="warning",code!~"cluster-open|security-weak|min-copies-low|code-no-spare|joining|electing|returning|log-full|metadata-damaged|metadata-repaired|drive-missing|drive-failed|drive-slow|node-down|copies-missing|quorum-at-risk|loss-not-survived|mirror-behind|backup-late|drive-near-full|space-low|no-space-to-copy|job-stalled|stalled-unexplained"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -395,3 +395,34 @@ tests:
             exp_annotations:
               summary: "Finding drain-blocked for node 2"
               description: "`sheep cluster info` has the remedies."
+
+  # Acknowledged until minute 20.
+  - interval: 1m
+    input_series:
+      - {series: 'sheepdog_finding{job="sheepdog",instance="a:7000",code="copies-missing",severity="warning",subject=""}', values: 1x40}
+      - {series: 'sheepdog_finding_acknowledged{job="sheepdog",instance="a:7000",code="copies-missing",severity="warning",subject="",own="false"}', values: 1x20 stale}
+      - {series: 'sheepdog_finding{job="sheepdog",instance="a:7000",code="node-down",severity="warning",subject="node 1"}', values: 1x40}
+      - {series: 'sheepdog_finding_acknowledged{job="sheepdog",instance="a:7000",code="node-down",severity="warning",subject="node 1",own="false"}', values: 1x20 stale}
+      - {series: 'sheepdog_finding{job="sheepdog",instance="a:7000",code="drive-slow",severity="warning",subject="drive /d of node 0"}', values: 1x40}
+      - {series: 'sheepdog_finding_acknowledged{job="sheepdog",instance="a:7000",code="drive-slow",severity="warning",subject="drive /d of node 0",own="true"}', values: 1x20 stale}
+      - {series: 'sheepdog_finding{job="sheepdog",instance="a:7000",code="clock-wrong",severity="warning",subject="node 0"}', values: 1x40}
+      - {series: 'sheepdog_finding_acknowledged{job="sheepdog",instance="a:7000",code="clock-wrong",severity="warning",subject="node 0",own="true"}', values: 1x20 stale}
+      - {series: 'sheepdog_finding{job="sheepdog",instance="a:7000",code="quorum-at-risk",severity="warning",subject=""}', values: 1x40}
+      - {series: 'sheepdog_finding_acknowledged{job="sheepdog",instance="a:7000",code="quorum-at-risk",severity="warning",subject="",own="false"}', values: 1x20 stale}
+      - {series: 'up{job="sheepdog",instance="a:7000"}', values: 1x40}
+      - {series: 'up{job="sheepdog",instance="b:7000"}', values: 0x40}
+      - {series: 'sheepdog_disk_slow{job="sheepdog",instance="a:7000",disk="/d"}', values: 1x40}
+      - {series: 'sheepdog_disk_slow{job="sheepdog",instance="c:7000",disk="/d"}', values: 0x9 1x30}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS)
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="DiskSlow",instance="c:7000"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 38m
+        exp_samples:
+          - {labels: '{alertname="CopiesMissing"}', value: 1}
+          - {labels: '{alertname="DiskSlow"}', value: 2}
+          - {labels: '{alertname="MajorityAtRisk"}', value: 1}
+          - {labels: '{alertname="NodeDown"}', value: 1}
+          - {labels: '{alertname="WarningFinding"}', value: 1}
