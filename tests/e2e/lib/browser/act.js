@@ -135,6 +135,12 @@ async function manageVDIs(page) {
   assert.equal((await vdi("replaced")).code, "missing");
   assert.deepEqual((await request(page, "GET", "v1/trash")).body, []);
 
+  console.log("the list by the oldest backup");
+  await page.getByLabel("Order of the virtual disks").selectOption("backup");
+  await page.locator("#vdi-copy summary", { hasText: "no backup" }).waitFor();
+  await page.getByLabel("Order of the virtual disks").selectOption("");
+  await page.locator("#found", { hasText: "in total" }).waitFor();
+
   console.log("names and attributes stay text");
   sheep("vdi", "setattr", name, "<i>", "<script>alert(1)</script>");
   await page.locator("#vdis dd", { hasText: "<i> <script>alert(1)</script>" }).waitFor();
@@ -166,6 +172,21 @@ async function manageNodes(page) {
   await press(page, "store3", "Cancel drain");
   await page.locator("#notices", { hasText: "no longer" }).waitFor();
   assert.equal(node("store3").state, "up");
+
+  console.log("acknowledge a finding");
+  sheep("cluster", "set", "-f", "min-copies", "1");
+  const risk = page.locator("#findings li", { hasText: "min-copies-low" });
+  const findings = () => JSON.parse(sheep("cluster", "info", "--json")).findings.filter((f) => f.acknowledged);
+  await risk.locator("summary").first().click();
+  await risk.getByRole("button", { name: "Acknowledge" }).click();
+  await submit(page, { Reason: "<b>planned" }, "Acknowledge", "is acknowledged");
+  await risk.getByText("<b>planned").waitFor();
+  assert.deepEqual(findings().map((f) => f.acknowledged.reason), ["<b>planned"]);
+  await look(page, "acknowledged");
+  await risk.getByRole("button", { name: "End acknowledgement" }).click();
+  await page.locator("#notices", { hasText: "no longer acknowledged" }).waitFor();
+  assert.deepEqual(findings(), []);
+  sheep("cluster", "set", "min-copies", "default");
 
   console.log("the doctor");
   await page.getByRole("button", { name: "Check the setup" }).click();
