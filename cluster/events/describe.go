@@ -140,8 +140,8 @@ func (d *description) command(c *state.Command, kind state.CommandKind) {
 	case c.SetClass != nil:
 		d.add(Change, "", "The class of drive %s was set to %s", c.SetClass.Disk, cmp.Or(c.SetClass.Class, "the detected one"))
 	case c.Acknowledge != nil:
-		a := d.after.Acknowledged(c.Acknowledge.Code, c.Acknowledge.Subject)
-		d.add(Change, "", "%s was acknowledged for %s: %s", findingTitle(a.Code, cmp.Or(a.About, a.Subject)), units.Duration(c.Acknowledge.For), a.Reason)
+		a := c.Acknowledge
+		d.add(Change, "", "%s was acknowledged for %s: %s", findingTitle(a.Code, state.OneLine(cmp.Or(a.About, a.Subject))), units.Duration(a.For), state.OneLine(a.Reason))
 	case c.EndAcknowledgement != nil:
 		if a := d.before.Acknowledged(c.EndAcknowledgement.Code, c.EndAcknowledgement.Subject); a != nil {
 			d.add(Change, "", "%s is no longer acknowledged: %s", findingTitle(a.Code, cmp.Or(a.About, a.Subject)),

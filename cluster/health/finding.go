@@ -75,7 +75,7 @@ type Finding struct {
 
 	About string `json:"about,omitempty" description:"the subject in words, for people"`
 
-	// Extent counts the groups and VDIs that are affected, unless the code has a measure of its own.
+	// Extent counts the groups and VDIs that are affected, unless the code has its own measure.
 	Extent       int              `json:"extent,omitempty" description:"grows when the finding gets worse; its unit depends on the code"`
 	Acknowledged *Acknowledgement `json:"acknowledged,omitempty" description:"absent unless an operator has acknowledged it"`
 
