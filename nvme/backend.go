@@ -32,6 +32,9 @@ type Subsystem struct {
 	UUID     [16]byte // of the namespace; the serial number derives from it too
 	Size     uint64   // bytes; a last partial block of BlockSize is not offered
 	ReadOnly bool
+	// Physical4K promises that a write of one aligned 4 KiB block is atomic, also in a power
+	// failure. Linux then reports that as the physical block size.
+	Physical4K bool
 
 	// Slot, from 0 to SlotMax, must differ among the servers of a subsystem. This server's
 	// controller IDs are Slot*4096 plus a counter that starts at random.

@@ -104,6 +104,12 @@ func identifyNamespace(p page, info *Subsystem) {
 	p.put16(72, TransferMax/BlockSize-1) // NOWS
 	p[30] = 1                            // NMIC: shared
 	p.put32(92, anaGroup)                // ANAGRPID
+	if info.Physical4K {                 // Linux takes the smaller of NPWG and NAWUPF
+		p[24] |= 1 << 1                            // NSFEAT: the atomic sizes are valid
+		for _, at := range []int{34, 36, 40, 44} { // NAWUN, NAWUPF, NABSN, NABSPF
+			p.put16(at, pageSize/BlockSize-1)
+		}
+	}
 	if info.ReadOnly {
 		p[99] = 1 // NSATTR
 	}

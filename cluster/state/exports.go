@@ -232,6 +232,9 @@ func (e *edit) newExport(v *VDI, uuid string) (*Export, error) {
 		e.fence(v.Vid)
 	}
 	v = e.vdi(v.Vid)
+	if v.ExportUUID == "" {
+		v.Physical4K = e.m.AtLevel(5)
+	}
 	v.ExportUUID = uuid
 	e.putVDI(v)
 	return x, nil

@@ -171,3 +171,21 @@ func TestSecretsInUseOutlastManyRenewals(t *testing.T) {
 		t.Error("they work after their end")
 	}
 }
+
+func TestOnlyNewExportsHavePhysicalBlocksOf4KiB(t *testing.T) {
+	for _, fresh := range []bool{false, true} {
+		c := newPortalCluster(t, "", "", "")
+		const host = "nqn.2026-12.test:host"
+		if !fresh {
+			c.granted(host)
+		}
+		c.do(Command{Raise: &Raise{Level: 5, Members: c.members()}})
+		for range 2 {
+			c.granted(host)
+			if got := c.m.Working("db").Physical4K; got != fresh {
+				t.Errorf("first granted at level 5: %t, but Physical4K is %t", fresh, got)
+			}
+			c.do(revoke(host))
+		}
+	}
+}

@@ -325,6 +325,9 @@ type VDI struct {
 	// Grants goes with ExportUUID. It has the incarnation of each host's next grant, by a hash of
 	// its NQN, and under "" that of all other hosts (grants.go).
 	Grants map[string]uint64 `json:"grants,omitempty" level:"5"`
+	// Physical4K goes with ExportUUID too. It says that hosts see physical blocks of 4 KiB. A UUID
+	// from before level 5 keeps its 512 bytes.
+	Physical4K bool `json:"physical4K,omitempty" level:"5"`
 	// Encryption says how its blocks are encrypted; nil: they are not.
 	Encryption *Encryption `json:"encryption,omitempty" level:"2"`
 	// Settings of the disk by their keys, and its attributes by theirs, in order (disksettings.go).

@@ -172,7 +172,7 @@ func (e *edit) freeze(v *VDI, vid uint32) {
 	snap.Settings, snap.Attributes, snap.Handover, snap.MirrorID = nil, nil, nil, ""
 	snap.LastBackup, snap.UniqueOrigin = time.Time{}, e.m.AtLevel(3)
 	snap.Quiesce, snap.Unquiesced, next.Quiesce = nil, nil, v.Quiesce.past(v.Closing, snap)
-	snap.ExportUUID, snap.Grants = "", nil
+	snap.ExportUUID, snap.Grants, snap.Physical4K = "", nil, false
 	snap.OwnRule, next.ByTenant = false, false
 	e.putVDI(snap)
 	next.Vid, next.Gen, next.Parent, next.Created = vid, e.index, v.Vid, e.now

@@ -169,6 +169,7 @@ func (e *edit) undoRollback(c *Rollback) *Error {
 		now.Shared, now.LastSnap, now.Settings, now.Attributes = v.Shared, v.LastSnap, v.Settings, v.Attributes
 		now.LastBackup, now.MirrorID, now.ExportUUID, now.Grants = v.LastBackup, v.MirrorID, v.ExportUUID, v.Grants
 		now.OwnRule, now.Ceilings = v.OwnRule, v.Ceilings
+		now.Physical4K = v.Physical4K
 	})
 	e.res.Vid = back.Vid
 	return nil

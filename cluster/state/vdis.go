@@ -184,6 +184,7 @@ func (e *edit) rollback(c *Rollback) *Error {
 		Vid: vid, Gen: e.index, Name: c.Name, Size: to.Size, Parent: to.Vid, Root: to.Root, RootGen: to.RootGen, Disk: e.index, Pool: to.Pool,
 		Created: e.now, Shared: v.Shared, LastSnap: v.LastSnap, Settings: v.Settings, Attributes: v.Attributes, Encryption: to.Encryption,
 		LastBackup: v.LastBackup, MirrorID: v.MirrorID, ExportUUID: v.ExportUUID, Grants: v.Grants, OwnRule: v.OwnRule, Ceilings: v.Ceilings,
+		Physical4K: v.Physical4K,
 	})
 	e.res.Vid = vid
 	return nil
@@ -338,7 +339,7 @@ func (e *edit) release(v *VDI, c *DeleteVDI) *Error {
 // deleted returns the VDI as it is when it was deleted, for putVDI.
 func (e *edit) deleted(vid uint32) *VDI {
 	v := e.vdi(vid)
-	v.State, v.Closing, v.CloseTag, v.ExportUUID, v.Grants = Deleted, 0, "", "", nil
+	v.State, v.Closing, v.CloseTag, v.ExportUUID, v.Grants, v.Physical4K = Deleted, 0, "", "", nil, false
 	v.Settings, v.Attributes, v.Handover, v.Quiesce, v.Unquiesced = nil, nil, nil, nil, nil
 	v.Held = len(e.m.ReadersOf(vid)) > 0
 	return v

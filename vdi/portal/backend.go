@@ -46,7 +46,7 @@ func (b backend) Lookup(subsystem, host string) (s nvme.Subsystem, err error) {
 		return s, errNotGranted
 	}
 	v := m.VDI(x.Vid)
-	s = nvme.Subsystem{Size: v.Size, ReadOnly: v.State == state.Frozen, Slot: x.Slot(b.cfg.Node.Self().Node)}
+	s = nvme.Subsystem{Size: v.Size, ReadOnly: v.State == state.Frozen, Physical4K: v.Physical4K, Slot: x.Slot(b.cfg.Node.Self().Node)}
 	hex.Decode(s.UUID[:], []byte(strings.ReplaceAll(x.UUIDFor(h), "-", ""))) // the map has checked it
 	b.mu.Lock()
 	if e := b.exports[x.UUID]; e != nil && e.size != 0 {
