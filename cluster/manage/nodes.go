@@ -163,7 +163,8 @@ func (m *Manager) RemoveNode(ctx context.Context, r NodeRequest) (Done, error) {
 	} else if cost := (Drain{Removal: now.Removal(n.ID)}).Cost(); cost != "" {
 		text += " Without it " + cost + "."
 	}
-	text += portalNote(now, n.ID)
+	portals := portalNote(now, n.ID)
+	text += portals
 	if now.Trust != nil {
 		reason, text = EndsLocalClients, text+" A sheep-nbd that runs on its machine without a token loses its VDI."
 	}
@@ -174,6 +175,9 @@ func (m *Manager) RemoveNode(ctx context.Context, r NodeRequest) (Done, error) {
 		return Done{}, err
 	}
 	done, err := m.done(ctx, remove)
+	if err == nil && portals != "" { // a forced removal has shown no question
+		m.warn("", "Warning: NVMe hosts remember node %s.%s", now.NodeName(n.ID), portals)
+	}
 	if err == nil && now.Security() >= state.PreferTLS {
 		m.warn(KnowsAuthority, "The removed node still has the key of the certificate authority.")
 	}

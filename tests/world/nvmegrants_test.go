@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -160,6 +161,37 @@ func TestAConnectReturnsWithAWorkingPath(t *testing.T) {
 			if c.Optimized() != (i == 0) || i > 0 && w.Now()-began > time.Second {
 				t.Errorf("path %d is Optimized after %v: %v", i, w.Now()-began, c.Optimized())
 			}
+		}
+	})
+}
+
+func TestPhysicalBlocksOutlastSnapshotsAndRollbacks(t *testing.T) {
+	Run(t, Options{NVMe: true, Groups: 2}, func(t *testing.T, w *World) {
+		w.Create("db", 64<<20)
+		a, h := w.Machine(0).Admin(), w.NVMeHost(1)
+		h.Grant("db", "")
+		must(a.TakeSnapshot(w.Ctx, manage.SnapshotRequest{Name: "db", Tag: "s"}))
+		must(a.RevokeHost(w.Ctx, manage.RevokeHostRequest{Name: "db", Host: h.NQN}))
+		must(a.RollBack(w.Ctx, manage.RollbackRequest{Name: "db", Snapshot: "s"}))
+		h.Grant("db", "")
+		if !must(a.Map(w.Ctx)).Working("db").Physical4K {
+			t.Error("the device has the same UUID and another block size")
+		}
+	})
+}
+
+func TestForcedRemovalOfAPortalWarns(t *testing.T) {
+	Run(t, Options{NVMe: true, Nodes: 4, Groups: 2}, func(t *testing.T, w *World) {
+		w.Create("db", 64<<20)
+		x, warnings := w.NVMeHost(1).Grant("db", ""), ""
+		portal := w.Machines()[slices.IndexFunc(w.Machines(), func(m *Machine) bool { return m.Portal() == Portals(x)[0] })]
+		a := w.Others(portal)[0].Admin().Observed(manage.Observer{Warn: func(n manage.Notice) { warnings += n.Text }})
+		node := manage.NodeRequest{Node: portal.Host + Port}
+		must(a.DrainNode(w.Ctx, node))
+		must(a.AwaitDrain(w.Ctx, node))
+		must(a.RemoveNode(w.Ctx, node))
+		if !strings.Contains(warnings, "portal of 1 NVMe export") || !strings.Contains(warnings, "OpenStack") {
+			t.Errorf("the warnings are %q", warnings)
 		}
 	})
 }
