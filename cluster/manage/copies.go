@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
@@ -21,6 +22,8 @@ type CopiesRequest struct {
 
 	Code     string `json:"code,omitempty" description:"an erasure code such as 4:2, in place of copies"`
 	Compress *bool  `json:"compress,omitempty" description:"compress data at rest; absent: true with code, false with copies, otherwise unchanged"`
+
+	Alone bool `json:"alone,omitempty" description:"refuse if other VDIs share its data, and would change with it"`
 }
 
 // CopiesChange is a change of the number of copies that has begun.
@@ -65,6 +68,9 @@ func (m *Manager) ChangeCopies(ctx context.Context, r CopiesRequest) (c CopiesCh
 		if w.Root == v.Root && w.Name != v.Name && w == now.Newest(w.Name) {
 			c.Related = append(c.Related, w.Name)
 		}
+	}
+	if r.Alone && len(c.Related) > 0 {
+		return c, Refuse(syscall.EBUSY, "", "the change would affect %s: only a full copy has a layout of its own", c.Subject(r.Name))
 	}
 	from := now.Pool(v.Pool).Layout()
 	if c.Copies < c.Previous && (from.Code.Encodes() || l.Code.Encodes()) {

@@ -22,6 +22,7 @@ func (s *shell) propertyCommands() []*cli.Command {
 			&cli.Int64Flag{Name: "index", Aliases: []string{"i"}, Value: -1, Usage: "only the object with this `INDEX`"})},
 		{Name: "alter-copy", Usage: "change the number of copies, the code, the compression or the drive class of a VDI, its snapshots and their clones, also while they are in use",
 			ArgsUsage: "NAME", Action: s.alterCopy(false), Flags: withAsk(copiesFlagOr("unchanged"), compressFlag, newClassFlag, forceFlag,
+				&cli.BoolFlag{Name: "alone", Usage: "refuse if other VDIs share its data, and would change with it"},
 				&cli.BoolFlag{Name: "no-wait", Usage: "return at once; the cluster continues by itself"})},
 		{Name: "compact", Usage: "compress and encode the data of a VDI, its snapshots and their clones now, and wait for that", ArgsUsage: "NAME", Flags: withAsk(), Action: s.vdiCompact},
 		{Name: "handover", Usage: "let a second client take a VDI over with its first write, for a live migration", ArgsUsage: "NAME", Action: s.vdiHandover, Flags: withAsk(
@@ -130,7 +131,7 @@ func (s *shell) alterCopy(original bool) cli.ActionFunc {
 			return err
 		}
 		name := c.Args().First()
-		r := manage.CopiesRequest{Name: name, Copies: keep.copies, Code: keep.code, Compress: keep.compress, Class: c.String("class")}
+		r := manage.CopiesRequest{Name: name, Copies: keep.copies, Code: keep.code, Compress: keep.compress, Class: c.String("class"), Alone: c.Bool("alone")}
 		change, err := call(s, c, "Failed to change the copies of VDI "+name, (*manage.Client).ChangeCopies, r)
 		if err != nil || c.Bool("no-wait") {
 			return err

@@ -112,6 +112,23 @@ func TestLeavingACodeAsksIfItDoesNotFit(t *testing.T) {
 	})
 }
 
+func TestAloneSparesTheVDIsThatShareData(t *testing.T) {
+	Run(t, Options{Groups: 2}, func(t *testing.T, w *World) {
+		w.Create("base", 4<<20)
+		a, change := w.Machine(0).Admin(), manage.CopiesRequest{Name: "base", Copies: 2, Alone: true}
+		must(a.TakeSnapshot(w.Ctx, manage.SnapshotRequest{Name: "base", Tag: "s"}))
+		must(a.CreateVDI(w.Ctx, manage.CreateRequest{Name: "clone", From: "base:s"}))
+		if _, err := a.ChangeCopies(w.Ctx, change); err == nil || !strings.Contains(err.Error(), "with it clone") {
+			t.Errorf("with a clone: %v", err)
+		}
+		if v := must(a.GetVDI(w.Ctx, manage.VDIRequest{Name: "clone"})); v.Copies != 3 || v.NextCopies != 0 {
+			t.Errorf("the clone has changed: %+v", v)
+		}
+		must(a.DeleteVDI(w.Ctx, manage.DeleteRequest{Name: "clone"}))
+		must(a.ChangeCopies(w.Ctx, change))
+	})
+}
+
 // codesNoSpace reports that all drives are full.
 type codesNoSpace struct{ *manage.Client }
 
