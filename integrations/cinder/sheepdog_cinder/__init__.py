@@ -1,3 +1,3 @@
 """An OpenStack Cinder driver for Sheepdog. See docs/integrate/openstack.md."""
 
-VERSION = "1.0.0"
+VERSION = "1.1.0"

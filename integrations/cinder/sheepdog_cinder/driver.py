@@ -10,21 +10,25 @@ import logging
 from collections.abc import Mapping
 from typing import Any
 
-from cinder import exception
+from cinder import context as contexts
+from cinder import db, exception, objects
 from cinder.objects.snapshot import Snapshot
 from cinder.objects.volume import Volume
-from cinder.volume import driver
+from cinder.volume import driver, volume_types, volume_utils
 
-from sheepdog_cinder import VERSION, api, options
+from sheepdog_cinder import VERSION, adoption, api, limits, options
 
 LOG = logging.getLogger(__name__)
 GIB = 1 << 30
+IMAGE_TAG = "image"  # the snapshot of a volume in the image-volume cache
+LIMITS_MARK = "cinder-limits"  # the attribute of a VDI whose limits come from its volume type
 
 Connector = Mapping[str, Any]
 
 
 class SheepdogDriver(driver.VolumeDriver):
     VERSION = VERSION
+    SUPPORTS_ACTIVE_ACTIVE = True  # all state is in the cluster and in Cinder's database
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -61,9 +65,28 @@ class SheepdogDriver(driver.VolumeDriver):
             raise exception.VolumeBackendAPIException(
                 data="this release of Sheepdog has no NVMe/TCP: upgrade the cluster"
             )
+        self._home = [self._call("GET", "status")["cluster"], self._prefix]
+
+    @property
+    def capabilities(self) -> dict[str, Any]:
+        """Cinder reads these before each copy of a migration.
+
+        A new VDI reads as zeros, so the copy may skip them. That is false behind an encryption
+        layer, where a skipped block would read as noise.
+        """
+        temporary = objects.VolumeList.get_all(
+            contexts.get_admin_context(), filters={"use_quota": False}
+        )
+        encrypting = any(v.encryption_key_id and v.migration_status for v in temporary)
+        self._capabilities["sparse_copy_volume"] = not encrypting
+        return self._capabilities
+
+    @capabilities.setter
+    def capabilities(self, value: dict[str, Any]) -> None:
+        self._capabilities = value
 
     def _update_volume_stats(self) -> None:
-        stats = {
+        stats: dict[str, Any] = {
             "volume_backend_name": self.configuration.safe_get("volume_backend_name") or "sheepdog",
             "vendor_name": "Sheepdog",
             "driver_version": VERSION,
@@ -79,6 +102,7 @@ class SheepdogDriver(driver.VolumeDriver):
         try:
             pool = self._cluster.call("GET", "space", query=self._layout)["pools"][0]
             stats["backend_state"] = "up"
+            stats["sheepdog"] = {"home": self._home, "pool": pool}  # for migrate_volume
         except api.Error as error:
             LOG.error("Cannot read the cluster's free space: %s", error)
             pool = {"used": 0, "available": 0, "provisioned": 0}
@@ -93,19 +117,22 @@ class SheepdogDriver(driver.VolumeDriver):
     def create_volume(self, volume: Volume) -> None:
         body = {"name": self._name(volume), "size": volume.size * GIB, **self._layout}
         self._call("POST", "vdis", body=body, accept={"exists"})
+        self._limit(self._name(volume), volume.volume_type_id, volume.size)
 
     def create_volume_from_snapshot(self, volume: Volume, snapshot: Snapshot) -> None:
         self._clone(volume, self._name(snapshot.volume), snapshot.name)
 
     def create_cloned_volume(self, volume: Volume, src_vref: Volume) -> None:
-        source, tag = self._name(src_vref), f"clone-{volume.id}"
+        # A cached image never changes. Its clones share one snapshot, or each would add a layer.
+        cached = db.image_volume_cache_get_by_volume_id(contexts.get_admin_context(), src_vref.id)
+        source, tag = self._name(src_vref), IMAGE_TAG if cached else f"clone-{volume.id}"
         self._call("POST", "vdis", source, "snapshots", body={"tag": tag}, accept={"exists"})
         try:
             self._clone(volume, source, tag)
         finally:
-            self._call(
-                "DELETE", "vdis", source, "snapshots", tag, query={"purge": 1}, accept={"missing"}
-            )
+            if not cached:
+                path = ("vdis", source, "snapshots", tag)
+                self._call("DELETE", *path, query={"purge": 1}, accept={"missing"})
 
     def _clone(self, volume: Volume, source: str, tag: str) -> None:
         body = {"name": self._name(volume), "from": f"{source}:{tag}"}
@@ -114,6 +141,7 @@ class SheepdogDriver(driver.VolumeDriver):
 
     def extend_volume(self, volume: Volume, new_size: int) -> None:
         self._call("POST", "vdis", self._name(volume), "resize", body={"size": new_size * GIB})
+        self._limit(self._name(volume), volume.volume_type_id, new_size)
 
     def delete_volume(self, volume: Volume) -> None:
         # Cinder has deleted its own snapshots. Those of rules and interrupted clones are left.
@@ -128,12 +156,6 @@ class SheepdogDriver(driver.VolumeDriver):
                 raise exception.VolumeIsBusy(volume_name=name) from error
             if error.code != "missing":
                 raise exception.VolumeBackendAPIException(data=str(error)) from error
-
-    def retype(
-        self, context: object, volume: Volume, new_type: object, diff: object, host: object
-    ) -> bool:
-        """Cinder asks only if the back end and the encryption stay, and so does the VDI."""
-        return True
 
     def create_snapshot(self, snapshot: Snapshot) -> None:
         name, body = self._name(snapshot.volume), {"tag": snapshot.name}
@@ -160,6 +182,91 @@ class SheepdogDriver(driver.VolumeDriver):
             raise exception.InvalidVolume(reason="it is attached: upload a clone of it instead")
         super().copy_volume_to_image(context, volume, *args)
 
+    # Types and back ends
+
+    def retype(
+        self, context: object, volume: Volume, new_type: Any, diff: object, host: object
+    ) -> bool:
+        """Cinder asks only if the back end and the encryption stay, and so does the VDI."""
+        self._limit(self._name(volume), new_type["id"], volume.size)
+        return True
+
+    def _limit(self, name: str, type_id: str, size: int) -> None:
+        """Apply a type's back-end QoS. Without one, limits that an operator has set stay."""
+        qos = volume_types.get_volume_type_qos_specs(type_id)["qos_specs"]
+        try:
+            settings = limits.settings(qos, size)
+        except ValueError as error:
+            raise exception.InvalidQoSSpecs(reason=str(error)) from error
+        mark = ("vdis", name, "attributes", LIMITS_MARK)
+        if any(settings.values()):
+            self._call("PUT", *mark, body={"value": "true"})
+            self._set_limits(name, settings)
+        elif self._call("GET", *mark, accept={"missing"}) is not None:
+            self._set_limits(name, settings)
+            self._call("DELETE", *mark, accept={"missing"})
+
+    def _set_limits(self, name: str, settings: Mapping[str, str]) -> None:
+        """A tenant's ceiling takes the place of a higher limit, and must not fail an attach."""
+        path = ("vdis", name, "settings")
+        for key, value in settings.items():
+            if self._call("POST", *path, body={"settings": {key: value}}, accept={"refused"}):
+                continue
+            LOG.warning("The tenant's ceiling limits the %s of %s, not its QoS", key, name)
+            self._call("POST", *path, body={"settings": {key: ""}}, accept={"refused"})
+
+    def migrate_volume(
+        self, context: object, volume: Volume, host: Mapping[str, Any]
+    ) -> tuple[bool, None]:
+        """Give the VDI the layout of another back end of this cluster, or let Cinder copy it."""
+        name, target = self._name(volume), host.get("capabilities", {}).get("sheepdog")
+        if not target or target["home"] != self._home:
+            return False, None
+        vdi, layout = self._call("GET", "vdis", name), options.layout_of(target["pool"])
+        changing = any(key in vdi for key in ("nextCopies", "nextClass", "nextEncoding"))
+        if options.layout_of(vdi) == layout and not changing:
+            return True, None
+        # The user has asked for fewer copies. Other questions, such as about space, count as no.
+        query = {"force": int(target["pool"]["copies"] < vdi["copies"])}
+        body: dict[str, object] = {**layout, "alone": True}
+        try:
+            self._cluster.call("POST", "vdis", name, "copies", body=body, query=query)
+        except api.Error as error:
+            if error.code == "unreachable":
+                raise exception.VolumeBackendAPIException(data=str(error)) from error
+            LOG.info("Cinder copies %s, since it cannot change in place: %s", name, error)
+            return False, None
+        return True, None
+
+    # Adoption
+
+    def get_manageable_volumes(self, cinder_volumes: object, *paging: Any) -> Any:
+        return volume_utils.paginate_entries_list(self._candidates(), *paging)
+
+    def manage_existing_get_size(self, volume: Volume, existing_ref: Mapping[str, str]) -> int:
+        reference = {"source-name": existing_ref.get("source-name")}
+        reason = f"source-name must be a VDI whose name begins with {self._prefix!r}"
+        for entry in self._candidates():
+            if entry["reference"] == reference:
+                if entry["safe_to_manage"]:
+                    return int(entry["size"])
+                reason = entry["reason_not_safe"]
+        raise exception.ManageExistingInvalidReference(existing_ref=existing_ref, reason=reason)
+
+    def manage_existing(self, volume: Volume, existing_ref: Mapping[str, str]) -> None:
+        size = self.manage_existing_get_size(volume, existing_ref)
+        old, name = existing_ref["source-name"], self._name(volume)
+        self._limit(old, volume.volume_type_id, size)
+        self._call("POST", "vdis", old, "resize", body={"size": size * GIB})
+        # The rename comes last, so that a failure leaves the VDI under the name that people know.
+        if self._call("POST", "vdis", old, "rename", body={"to": name}, accept={"missing"}) is None:
+            self._call("GET", "vdis", name)  # the first answer may have been lost
+
+    def _candidates(self) -> list[dict[str, Any]]:
+        vdis = [vdi for vdi in self._call("GET", "vdis") if vdi["name"].startswith(self._prefix)]
+        pool = self._call("GET", "space", query=self._layout)["pools"][0]
+        return adoption.candidates(vdis, self._call("GET", "nvme", "exports"), pool)
+
     # Attachments
 
     def create_export(self, *args: object) -> None:
@@ -173,6 +280,7 @@ class SheepdogDriver(driver.VolumeDriver):
 
     def initialize_connection(self, volume: Volume, connector: Connector) -> dict[str, object]:
         name = self._name(volume)
+        self._limit(name, volume.volume_type_id, volume.size)  # the QoS may have changed
         # Only an attachment that Cinder knows admits a second host, as in a live migration. A host
         # that it has forgotten must not write beside the new one.
         migrating = bool(_attached_hosts(volume))

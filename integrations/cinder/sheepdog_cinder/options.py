@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
 from oslo_config import cfg
 
 OPTIONS = [
@@ -31,3 +34,13 @@ def layout(copies: str | None, drive_class: str | None) -> dict[str, object]:
     if drive_class:
         fields["class"] = drive_class
     return fields
+
+
+def layout_of(answer: Mapping[str, Any]) -> dict[str, object]:
+    """Return the complete layout of a VDI or a pool, as the fields that change a VDI to it."""
+    redundancy = "code" if answer.get("code") else "copies"
+    return {
+        redundancy: answer[redundancy],
+        "compress": answer.get("compress", False),
+        "class": answer.get("class", "any"),
+    }

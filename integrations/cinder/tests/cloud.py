@@ -86,8 +86,7 @@ class Cloud:
             availability_zone="nova",
             user_id="user",
             project_id="project",
-            volume_type_id=self.type["id"],
-            **source,
+            **{"volume_type_id": self.type["id"], **source},
         )
         volume.create()
         return volume
@@ -105,14 +104,20 @@ class Cloud:
             self.manager.extend_volume(self.context, self.fresh(volume), size, [])
         return self.fresh(volume)
 
-    def retype_to_limits(self, volume):
-        """Give the volume a new type whose limits Nova applies, without a migration."""
-        new = volume_types.create(self.context, f"limited-{volume.id}")
-        limits = {"consumer": "front-end", "total_iops_sec": "5000"}
-        qos = qos_specs.create(self.context, new["name"], limits)
+    def new_type(self, consumer, **limits):
+        new = volume_types.create(self.context, str(uuid.uuid4()))
+        qos = qos_specs.create(self.context, new["name"], {"consumer": consumer, **limits})
         qos_specs.associate_qos_with_type(self.context, qos.id, new["id"])
-        self.manager.retype(self.context, self.fresh(volume), new["id"], {"host": HOST}, "never")
         return new["id"]
+
+    def retype(self, volume, type_id):
+        """Give the volume a new type without a migration."""
+        self.manager.retype(self.context, self.fresh(volume), type_id, {"host": HOST}, "never")
+
+    def adopt(self, name):
+        volume = self.record(0)
+        self.manager.manage_existing(self.context, volume, {"source-name": name})
+        return self.fresh(volume)
 
     def snapshot(self, volume):
         snapshot = objects.Snapshot(

@@ -5,6 +5,7 @@ import os
 import subprocess
 import unittest
 
+from cinder import db
 from cloud import PREFIX, cloud
 
 GIB = 1 << 30
@@ -108,7 +109,8 @@ class Volumes(Case):
     def test_retype_keeps_the_vdi_and_its_snapshot(self):
         write(self.volume, b"kept")
         self.cloud.snapshot(self.volume)
-        new_type = self.cloud.retype_to_limits(self.volume)
+        new_type = self.cloud.new_type("front-end", total_iops_sec="5000")
+        self.cloud.retype(self.volume, new_type)
         self.assertEqual(self.cloud.fresh(self.volume).volume_type_id, new_type)
         self.assertEqual(read(self.volume, 4), b"kept")
         self.assertEqual(len(rows(self.volume)), 2)
@@ -126,6 +128,16 @@ class Volumes(Case):
         for volume in migrated, self.volume:
             driver.delete_volume(volume)
             self.assertIn(name(volume), trash())
+
+    def test_clones_of_a_cached_image_share_one_snapshot(self):
+        write(self.volume, b"image")
+        db.image_volume_cache_create(
+            self.cloud.context, self.volume.host, None, self.volume.id, None, self.volume.id, 1
+        )
+        clones = [self.create(size, source_volid=self.volume.id) for size in (1, 2)]
+        self.assertEqual(rows(self.volume), [("s", GIB), ("=", GIB)])
+        self.cloud.delete(self.volume)
+        self.assertEqual([read(clone, 5) for clone in clones], [b"image"] * 2)
 
     def test_statistics_are_the_clusters(self):
         before = self.cloud.driver.get_volume_stats(refresh=True)
