@@ -39,7 +39,7 @@ func (n *Node) Net() wire.Network { return n.port.net }
 // Detours are the addresses of nodes that this one reaches only by way of others.
 func (n *Node) Detours() []string {
 	// An idle connection to a machine that has vanished stays open.
-	return slices.DeleteFunc(n.port.net.InUse(), func(addr string) bool {
+	return slices.DeleteFunc(n.port.net.Detours(), func(addr string) bool {
 		return !slices.ContainsFunc(n.Map().Nodes, func(o *state.Node) bool { return o.Addr == addr && o.Up })
 	})
 }

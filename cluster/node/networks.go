@@ -24,7 +24,7 @@ const routesRetry = 10 * time.Second
 // wire.Paths those of the other nodes.
 type networks struct {
 	n     *Node
-	paths *wire.Paths // nil without Config.PeerListen: the node dials main addresses only
+	paths *wire.Paths
 	own   atomic.Pointer[[]PeerListen]
 	busy  atomic.Pointer[func() bool] // see WatchActivity
 
@@ -41,22 +41,14 @@ func newNetworks(n *Node) *networks {
 	w := &networks{n: n, routed: map[[2]netip.Addr]bool{}}
 	own := make([]PeerListen, len(n.cfg.PeerListen))
 	w.own.Store(&own)
+	w.paths = wire.NewPaths(wire.PathsConfig{Net: n.cfg.Net, Zone: n.cfg.Zone, Demand: w.demand, Logger: n.log,
+		Secure: func(path wire.Network) wire.Network { return n.trust.Over(path) }})
 	if len(own) > 0 {
-		w.paths = wire.NewPaths(wire.PathsConfig{Net: n.cfg.Net, Demand: w.demand, Logger: n.log,
-			Secure: func(path wire.Network) wire.Network { return n.trust.Over(path) }})
 		if m, _, err := nodedir.ReadSavedMap(n.cfg.Dirs[0], n.cfg.Store.FS); err == nil {
 			w.saved = m
 		}
 	}
 	return w
-}
-
-// network is what lies below TLS.
-func (w *networks) network() wire.Network {
-	if w.paths == nil {
-		return w.n.cfg.Net
-	}
-	return w.paths
 }
 
 // listen binds the peer addresses that are not bound yet, and reports whether all are now. A node
@@ -113,15 +105,16 @@ func (w *networks) update(m *state.Map) {
 	if w.saved != nil && (m == nil || m.Index < w.saved.Index) {
 		m = w.saved
 	}
-	if w.paths == nil || m == nil {
+	if m == nil {
 		return
 	}
 	var nodes []wire.PathNode
 	for _, o := range m.Nodes {
 		// A node that is down may have left its address to one that is up.
 		taken := !o.Up && slices.ContainsFunc(m.Nodes, func(x *state.Node) bool { return x.Up && x.Addr == o.Addr })
-		if !o.Removed && !taken && o.Addr != w.n.addr && len(o.PeerAddrs) > 0 {
-			nodes = append(nodes, wire.PathNode{UUID: o.UUID, Addr: o.Addr, PeerAddrs: o.PeerAddrs})
+		if !o.Removed && !taken && o.Addr != w.n.addr {
+			apart := o.Zone != w.n.cfg.Zone || len(o.PeerAddrs)+len(w.n.cfg.PeerListen) > 0
+			nodes = append(nodes, wire.PathNode{UUID: o.UUID, Addr: o.Addr, PeerAddrs: o.PeerAddrs, Zone: o.Zone, Up: o.Up, Apart: apart})
 		}
 	}
 	own, _ := w.bound()
@@ -181,8 +174,11 @@ func (w *networks) demand() wire.PathDemand {
 	return d
 }
 
-// onFallback reports whether replication shares a network with clients, because a path has failed.
-func (w *networks) onFallback() bool { return w.paths != nil && w.paths.OnFallback() }
+// nodeAt reports whether another node of this cluster has that address. A detour to this node
+// itself would pass for a connection of the daemon's user.
+func (m *membership) nodeAt(addr string) bool {
+	return addr != m.addr && slices.ContainsFunc(m.Map().Nodes, func(o *state.Node) bool { return !o.Removed && o.Addr == addr })
+}
 
 // WatchActivity names a function that reports whether the node's own client has work. The node
 // probes its paths more often then.
@@ -195,9 +191,6 @@ func (n *Node) PeerListen() []PeerListen { return *n.networks.own.Load() }
 // include the cluster's TLS.
 func (n *Node) Paths() (list []wire.PathInfo, switches uint64) {
 	paths := n.networks.paths
-	if paths == nil {
-		return nil, 0
-	}
 	list = paths.Info()
 	for i := range list {
 		list[i].Net = n.trust.Over(list[i].Net)
@@ -207,17 +200,14 @@ func (n *Node) Paths() (list []wire.PathInfo, switches uint64) {
 
 // AdminNet is Net for the admin API. Its requests may take hours and are not repeated, so its
 // connections stay on their path while that works.
-func (n *Node) AdminNet() wire.Network { return pinning{n.port.net, n.networks.paths} }
+func (n *Node) AdminNet() wire.Network { return pinning{n.networks.paths} }
 
-type pinning struct {
-	wire.Network
-	paths *wire.Paths
-}
+type pinning struct{ *wire.Paths }
 
 func (p pinning) Dial(addr string, timeout time.Duration) (net.Conn, error) {
-	nc, err := p.Network.Dial(addr, timeout)
-	if err == nil && p.paths != nil {
-		p.paths.Pin(addr, nc)
+	nc, err := p.Paths.Dial(addr, timeout)
+	if err == nil {
+		p.Pin(addr, nc)
 	}
 	return nc, err
 }

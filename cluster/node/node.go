@@ -108,9 +108,7 @@ func (n *Node) start() error {
 	run(func() { n.port.accept(n.control.connect) })
 	run(func() { n.port.net.Serve(n.life.ctx, n.port.through, n.nodeAt) })
 	run(n.networks.run)
-	if paths := n.networks.paths; paths != nil {
-		run(func() { paths.Run(n.life.ctx) })
-	}
+	run(func() { n.networks.paths.Run(n.life.ctx) })
 	run(n.followTrust)
 	run(n.keepTrust)
 	run(n.service.follow)
@@ -167,7 +165,7 @@ func (n *Node) open() error {
 	if err := n.repairAtStart(); err != nil {
 		return err
 	}
-	n.port, err = openPort(&n.cfg, n.trust, n.others)
+	n.port, err = openPort(&n.cfg, n.trust, n.networks.paths)
 	if err == nil {
 		n.port.mux.Tag = wire.TagOf(n.UUID(), n.addr)
 		n.networks.listen()
@@ -193,7 +191,7 @@ func (n *Node) join() error {
 		TransferFrame: func(c *wire.Conn, f *wire.Frame) { n.transfers.Frame(c, f) },
 		NewCoder:      func(t *replica.Tenure, code state.Coding) replica.Coder { return n.erasure.NewCoder(t, code) },
 		GiveWay:       func() { n.cons.GiveWay() }, ScrubPeriod: n.cfg.Store.ScrubPeriod, BacklogBytesMax: n.cfg.BacklogBytesMax,
-		SharesNetwork: n.networks.onFallback, Events: n.events, Logger: n.log})
+		SharesNetwork: n.networks.paths.OnFallback, Detours: n.networks.paths.Detours, Events: n.events, Logger: n.log})
 	rt := n.engine.Runtime()
 	collect.Start(rt)
 	n.transfers = transfer.Start(rt)

@@ -17,7 +17,7 @@ type port struct {
 	frames, raft, through, http net.Listener
 	sheepdog                    net.Listener
 
-	net   *wire.Detour  // the way to other nodes
+	net   *wire.Paths   // the way to other nodes
 	peers *wire.Callers // questions to other nodes
 
 	mu    sync.Mutex // guards what follows
@@ -25,13 +25,13 @@ type port struct {
 	ended bool
 }
 
-// openPort listens. others are the nodes to ask for the way to an address.
-func openPort(cfg *Config, member *trust.Member, others func(addr string) []string) (*port, error) {
+// openPort listens.
+func openPort(cfg *Config, member *trust.Member, paths *wire.Paths) (*port, error) {
 	l, err := cfg.Net.Listen(cfg.Listen)
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", cfg.Listen, err)
 	}
-	p := &port{mux: wire.NewMux(cfg.Connections.Listen(l)), net: wire.NewDetour(member, others), conns: map[*wire.Conn]struct{}{}}
+	p := &port{mux: wire.NewMux(cfg.Connections.Listen(l)), net: paths, conns: map[*wire.Conn]struct{}{}}
 	p.mux.Gate = member
 	p.frames, p.raft = p.mux.Listen(wire.PrefaceFrames), nodesListener{p.mux.Listen(wire.PrefaceRaft), cfg.Connections}
 	p.through, p.http = nodesListener{p.mux.Listen(wire.PrefaceThrough), cfg.Connections}, p.mux.Listen("")

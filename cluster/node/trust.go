@@ -41,7 +41,7 @@ func (n *Node) openTrust() error {
 	if err == nil || errors.Is(err, fs.ErrNotExist) && !n.dir.get().Keys {
 		n.trust, err = trust.NewMember(trust.Config{UUID: n.UUID(), Addr: n.addr, Gossip: n.cfg.gossipAddr(),
 			Hosts: n.cfg.hosts(), Seeds: n.cfg.seeds(), Locked: n.cfg.Secure && n.Cluster() == "",
-			Saved: saved, Node: trusting{n}, Net: n.networks.network(), Logger: n.log, APICertificate: n.cfg.APICertificate, OpenProtocol: n.cfg.OpenProtocol})
+			Saved: saved, Node: trusting{n}, Net: n.networks.paths.Direct(), Logger: n.log, APICertificate: n.cfg.APICertificate, OpenProtocol: n.cfg.OpenProtocol})
 	}
 	if err != nil {
 		return identityLost(fmt.Errorf("read the node's keys in %s: %w; restore the file", keysFile(n.dir.fs, n.dir.path).Name, err))

@@ -56,6 +56,8 @@ type Config struct {
 	// SharesNetwork reports that replication has fallen back to the clients' network. Resyncs keep
 	// to their floor then. It may be nil.
 	SharesNetwork func() bool
+	// Detours lists the addresses of the nodes that are reached through others. It may be nil.
+	Detours func() []string
 	// ScrubPeriod is how often tables are compared, as objstore.Config.ScrubPeriod.
 	ScrubPeriod time.Duration
 	// BacklogBytesMax bounds the messages that wait for tables on this node's secondaries (R29).

@@ -31,6 +31,9 @@ import (
 //
 // Two nodes that store all copies have no third to compare with. Each takes the other for slow if
 // signs take seconds, so that the status shows it. Neither is told, since either may be the cause.
+//
+// A detour is slower than a direct path by its nature. So nodes that are reached by detours are
+// compared only with each other, and their signs are in time unless they take seconds.
 
 const (
 	slowTicks     = 5           // of tickInterval between two looks
@@ -84,6 +87,16 @@ type signs struct {
 	until time.Time     // it stays out until then
 	told  time.Time     // when it was last told that it is slow
 	pause time.Duration // how long it stayed out last
+
+	detour bool // the node is reached through another one
+}
+
+// lateFrom is the time from which a sign is late.
+func (s *signs) lateFrom() time.Duration {
+	if s.detour {
+		return slowAlone
+	}
+	return slowMin
 }
 
 // delay is what a sign takes now; 0: not known.
@@ -105,15 +118,18 @@ func (s *signs) farBehind(peers []*peer, now time.Time) bool {
 	}
 	for _, o := range peers {
 		x := o.signs.delay(now)
-		if &o.signs == s || x == 0 {
+		if &o.signs == s || x == 0 || o.signs.detour != s.detour {
 			continue
 		}
 		others++
-		if x < slowMin && x*slowTimes <= d {
+		if x < s.lateFrom() && x*slowTimes <= d {
 			faster++
 		}
 	}
-	return d >= slowMin && 2*faster > others
+	if others == 0 && slices.ContainsFunc(peers, func(o *peer) bool { return o.signs.detour != s.detour }) {
+		return d >= slowAlone
+	}
+	return d >= s.lateFrom() && 2*faster > others
 }
 
 // slow says that a node which is far behind is slow, and was not just stopped for a moment. heard
@@ -134,7 +150,7 @@ func (p *peer) judge(peers []*peer, now time.Time) (slow, back bool) {
 		if back {
 			p.slow.Store(false)
 		}
-	case s.delay(now) < slowMin, !s.since.IsZero() && now.Sub(s.since) > signFresh:
+	case s.delay(now) < s.lateFrom(), !s.since.IsZero() && now.Sub(s.since) > signFresh:
 		s.since = time.Time{}
 	case !s.farBehind(peers, now):
 	case s.since.IsZero():
@@ -154,6 +170,7 @@ func (p *peer) judge(peers []*peer, now time.Time) (slow, back bool) {
 // lookForSlow is the ticker's.
 func (e *Engine) lookForSlow(all []*peer, now time.Time, b *wire.Batch) {
 	busy := e.slow.busy.Swap(false)
+	e.markDetours(all)
 	var peers, ask, tell, slow []*peer
 	e.slow.mu.Lock()
 	late := 0
@@ -169,7 +186,7 @@ func (e *Engine) lookForSlow(all []*peer, now time.Time, b *wire.Batch) {
 	told := now.Sub(e.slow.told) < signFresh
 	for _, p := range peers {
 		s := &p.signs
-		if s.delay(now) >= slowMin {
+		if s.delay(now) >= s.lateFrom() {
 			late++
 		}
 		out, back := p.judge(peers, now)
@@ -216,6 +233,20 @@ func (e *Engine) lookForSlow(all []*peer, now time.Time, b *wire.Batch) {
 	}
 }
 
+// markDetours notes which nodes are reached through others.
+func (e *Engine) markDetours(all []*peer) {
+	if e.cfg.Detours == nil {
+		return
+	}
+	detours, m := e.cfg.Detours(), e.agreed()
+	e.slow.mu.Lock()
+	defer e.slow.mu.Unlock()
+	for _, p := range all {
+		n := m.Node(p.node)
+		p.signs.detour = n != nil && slices.Contains(detours, n.Addr)
+	}
+}
+
 // tellSlow tells a node that it is slow.
 func (n *peerNode) tellSlow(b *wire.Batch) {
 	for _, p := range n.lanes {
@@ -255,7 +286,7 @@ func (p *peer) gaveSign(asked time.Time, ok bool) {
 		}
 		s.took, s.came = took, now
 	}
-	intime := ok && took < slowMin
+	intime := ok && took < s.lateFrom()
 	if s.good++; !intime {
 		s.good = 0
 	}
@@ -278,7 +309,7 @@ func (p *peer) keepsUp() bool {
 	s := &p.signs
 	age := now.Sub(s.came)
 	// a late one is compared first
-	ok := age < signFresh && (s.took < slowMin || age > slowAfter && s.since.IsZero())
+	ok := age < signFresh && (s.took < s.lateFrom() || age > slowAfter && s.since.IsZero())
 	p.e.slow.mu.Unlock()
 	if !ok {
 		p.e.slow.exchange()

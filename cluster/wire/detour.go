@@ -1,297 +1,125 @@
 package wire
 
 import (
-	"bufio"
 	"cmp"
-	"context"
-	"errors"
-	"fmt"
-	"io"
-	"maps"
-	"net"
-	"os"
 	"slices"
-	"strings"
-	"sync"
-	"syscall"
 	"time"
 )
 
-// PrefaceThrough begins a connection that leads through a node to another one. The other one's
-// address follows, and a newline. The node answers with one byte once it has reached the other one.
-// Then everything goes through, in both directions. A program of the first release takes all this
-// for a bad HTTP request and says so.
-const PrefaceThrough = "SDT1"
+// A detour is a path through a third node. A route has detours only while it needs them, since
+// their probes would load that node, which may be a witness behind a thin link:
+//
+//	all paths are silent ──▶ candidates are added ──▶ one answers ──▶ the silent paths are down
+//	a path answers again ──▶ the detours that are not in use are removed
 
 const (
-	throughOK = 'y'
-	// headStart is what a direct connection gets before others are asked.
-	headStart = 250 * time.Millisecond
-	// detoursMax is how many nodes are asked at once for the way to another.
+	// detoursMax is how many nodes are tried at once.
 	detoursMax = 3
-	// detourPause is how long nobody is asked for the way to a node that no other node reached
-	// either.
-	detourPause = time.Second
-	// refusedMax is how long a node may refuse connections before others are asked for the way to
-	// it.
-	refusedMax = 3 * time.Second
-	// directEvery is how often the direct way is tried while a detour is in use.
-	directEvery = 5 * time.Second
-	// throughMax is how many connections may lead through one node at a time.
-	throughMax = 1024
+	// searchPause is the time after which the probes try further nodes.
+	searchPause = 500 * time.Millisecond
 )
 
-// Detour is a Network that reaches a node by way of another one where the direct way is cut.
-type Detour struct {
-	Network
-	// Others are the addresses of nodes that may know a way to addr.
-	Others func(addr string) []string
-
-	mu      sync.Mutex           // guards what follows
-	vain    map[string]time.Time // when no other node reached an address
-	refused map[string]time.Time // since when an address refuses connections
-	used    map[string]int       // detours in use, by address
-	count   int                  // connections that lead through this node
-}
-
-// NewDetour makes a Detour on n.
-func NewDetour(n Network, others func(addr string) []string) *Detour {
-	return &Detour{Network: n, Others: others, vain: map[string]time.Time{}, refused: map[string]time.Time{}, used: map[string]int{}}
-}
-
-// attempt is the outcome of one way.
-type attempt struct {
-	nc     net.Conn
-	err    error
-	direct bool   // of a Detour
-	to     string // of Paths: the address that was dialed
-}
-
-// Dial takes the direct way if it works at once, else whichever way is the first to work. A refused
-// connection mostly means that the process has just ended, and callers wait to hear that. Only if
-// the address goes on refusing is it taken for a firewall, and others are asked.
-func (d *Detour) Dial(addr string, timeout time.Duration) (net.Conn, error) {
-	over := time.NewTimer(timeout)
-	defer over.Stop()
-	wait := time.NewTimer(headStart)
-	defer wait.Stop()
-	ways := make(chan attempt, 1+detoursMax)
-	go func() {
-		nc, err := d.Network.Dial(addr, timeout)
-		ways <- attempt{nc: nc, err: err, direct: true}
-	}()
-	left, why := 1, error(nil)
-	select {
-	case a := <-ways:
-		refused := d.refuses(addr, errors.Is(a.err, syscall.ECONNREFUSED))
-		if a.err == nil || refused {
-			return a.nc, a.err
+// silent reports whether the current path, and every direct one that is not down, owes an answer
+// for unusually long and carries no data.
+func (r *route) silent(now time.Time) bool {
+	current := r.current()
+	return !slices.ContainsFunc(r.paths, func(p *path) bool {
+		if p != current && (p.detour || p.state == PathDown) {
+			return false
 		}
-		left, why = 0, a.err
-	case <-wait.C:
-	}
-	vias := d.ask(addr)
-	for _, via := range vias {
-		left++
-		go func() {
-			nc, err := d.through(via, addr, timeout)
-			ways <- attempt{nc: nc, err: err}
-		}()
-	}
-	for ; left > 0; left-- {
-		select {
-		case a := <-ways:
-			if a.err == nil {
-				go closeLate(ways, left-1)
-				return a.nc, nil
+		return p.waited(now) < hurryAfter+p.usual+min(p.roundTrip(now), patienceMin) || now.Sub(p.carried) < patienceMin
+	})
+}
+
+// reviseDetours removes those that have failed or are not needed, and adds candidates. mu is held.
+func (ps *Paths) reviseDetours(r *route, now time.Time) {
+	silent, current := r.silent(now), r.current()
+	r.paths = slices.DeleteFunc(r.paths, func(p *path) bool {
+		switch {
+		case p.over:
+			ps.reset(r.Addr, func(d *dialed) bool { return d.to == p.to })
+			if r.via == p.to {
+				r.via = ""
 			}
-			if a.direct || why == nil {
-				why = a.err
+		case p.detour && p != current && !silent:
+			p.endProbe()
+		}
+		return p.over
+	})
+	// The one that answers first has the shortest way.
+	slices.SortStableFunc(r.paths, func(a, b *path) int { return cmp.Compare(a.precedence(), b.precedence()) })
+	r.ensureUp(now)
+	if p := r.current(); p.detour {
+		r.via = p.to
+	}
+	if !silent || !r.Up && r.via == "" || now.Sub(r.searched) < searchPause {
+		return
+	}
+	r.searched = now
+	for _, via := range ps.candidates(r, now) {
+		if !slices.ContainsFunc(r.paths, func(p *path) bool { return p.to == via }) {
+			r.paths = append(r.paths, &path{to: via, detour: true, state: PathDown})
+		}
+	}
+}
+
+func (p *path) precedence() int {
+	switch {
+	case !p.detour:
+		return 0
+	case !p.answered.IsZero():
+		return 1
+	}
+	return 2
+}
+
+// candidates returns the most promising node for a detour, and the next few of the others, which
+// take turns. mu is held.
+func (ps *Paths) candidates(r *route, now time.Time) []string {
+	var list []*route
+	proven := map[string]bool{}
+	for _, o := range ps.routes {
+		proven[o.via] = true
+		if o != r && o.Up && !o.current().detour && !o.silent(now) {
+			list = append(list, o)
+		}
+	}
+	rank := func(o *route) (n int) {
+		// If the line between two rooms is cut, only a third site reaches both.
+		elsewhere := o.Zone == "" || o.Zone != r.Zone && o.Zone != ps.cfg.Zone
+		for _, merit := range []bool{o.Addr == r.via, elsewhere, proven[o.Addr]} {
+			if n *= 2; !merit {
+				n++
 			}
-			continue
-		case <-over.C:
-			go closeLate(ways, left)
-			why = cmp.Or(why, fmt.Errorf("dial %s: %w", addr, os.ErrDeadlineExceeded))
 		}
-		break
+		return n
 	}
-	if len(vias) > 0 {
-		d.mu.Lock()
-		d.vain[addr] = time.Now()
-		d.mu.Unlock()
+	slices.SortFunc(list, func(a, b *route) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Addr, b.Addr)) })
+	var addrs []string
+	for i := range min(len(list), detoursMax) {
+		if i > 0 {
+			i = 1 + r.turn%(len(list)-1)
+			r.turn++
+		}
+		addrs = append(addrs, list[i].Addr)
 	}
-	return nil, why
+	return addrs
 }
 
-// refuses notes whether addr refuses connections now. It says whether that is news.
-func (d *Detour) refuses(addr string, now bool) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if !now {
-		delete(d.refused, addr)
-		return false
-	}
-	if d.refused[addr].IsZero() {
-		d.refused[addr] = time.Now()
-	}
-	return time.Since(d.refused[addr]) < refusedMax
+// detoured reports whether the route uses a detour, or some connection does. mu is held.
+func (ps *Paths) detoured(r *route) bool {
+	return r.current().detour || slices.ContainsFunc(ps.conns[r.Addr], func(d *dialed) bool { return d.detour && !d.closed() })
 }
 
-// closeLate closes connections that nobody needs any more.
-func closeLate(ways <-chan attempt, n int) {
-	for range n {
-		if a := <-ways; a.err == nil {
-			a.nc.Close()
+// Detours lists the nodes that are reached through others, by their main addresses.
+func (ps *Paths) Detours() (addrs []string) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for addr, r := range ps.routes {
+		if ps.detoured(r) {
+			addrs = append(addrs, addr)
 		}
 	}
-}
-
-// ask picks the nodes to ask for the way to addr.
-func (d *Detour) ask(addr string) []string {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if time.Since(d.vain[addr]) < detourPause {
-		return nil
-	}
-	delete(d.vain, addr)
-	list := d.Others(addr)
-	return list[:min(len(list), detoursMax)]
-}
-
-// through reaches addr by way of via.
-func (d *Detour) through(via, addr string, timeout time.Duration) (net.Conn, error) {
-	end := time.Now().Add(timeout)
-	nc, err := d.Network.Dial(via, timeout)
-	if err != nil {
-		return nil, err
-	}
-	nc.SetDeadline(end)
-	var ans [1]byte
-	if _, err = io.WriteString(nc, PrefaceThrough+addr+"\n"); err == nil {
-		_, err = io.ReadFull(nc, ans[:])
-	}
-	if err == nil && ans[0] != throughOK {
-		err = errors.New("refused")
-	}
-	if err != nil {
-		nc.Close()
-		return nil, fmt.Errorf("reach %s through %s: %w", addr, via, err)
-	}
-	nc.SetDeadline(time.Time{})
-	ctx, cancel := context.WithCancel(context.Background())
-	d.use(addr, 1)
-	go d.untilDirect(ctx, nc, addr)
-	return &detoured{nc, cancel}, nil
-}
-
-// detoured is a connection that leads through another node.
-type detoured struct {
-	net.Conn
-	closed context.CancelFunc
-}
-
-func (c *detoured) Close() error {
-	c.closed()
-	return c.Conn.Close()
-}
-
-// untilDirect ends a detour when the direct way works: whoever used it dials again.
-func (d *Detour) untilDirect(ctx context.Context, nc net.Conn, addr string) {
-	defer d.use(addr, -1)
-	t := time.NewTicker(directEvery)
-	defer t.Stop()
-	for {
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			return
-		}
-		if direct, err := d.Network.Dial(addr, headStart); err == nil {
-			direct.Close()
-			nc.Close()
-			return
-		}
-	}
-}
-
-// use counts detours to addr.
-func (d *Detour) use(addr string, n int) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.used[addr] += n; d.used[addr] == 0 {
-		delete(d.used, addr)
-	}
-}
-
-// InUse are the addresses that are reached only by way of others now.
-func (d *Detour) InUse() []string {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return slices.Sorted(maps.Keys(d.used))
-}
-
-// Serve takes connections that are to lead through this node, until l is closed. They end with ctx.
-// known says whether an address is a node's: nothing else is reached this way.
-func (d *Detour) Serve(ctx context.Context, l net.Listener, known func(addr string) bool) {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	for {
-		nc, err := l.Accept()
-		if err != nil {
-			return
-		}
-		wg.Go(func() {
-			defer nc.Close()
-			d.pass(ctx, nc, known)
-		})
-	}
-}
-
-// pass connects nc to where it wants to go.
-func (d *Detour) pass(ctx context.Context, nc net.Conn, known func(string) bool) {
-	if !d.enter(1) {
-		return
-	}
-	defer d.enter(-1)
-	nc.SetDeadline(time.Now().Add(helloDeadline))
-	r := bufio.NewReaderSize(nc, 256)
-	line, err := r.ReadSlice('\n')
-	addr := strings.TrimSuffix(string(line), "\n")
-	if err != nil || !known(addr) {
-		return
-	}
-	to, err := d.Network.Dial(addr, time.Second)
-	if err != nil {
-		return
-	}
-	defer to.Close()
-	if _, err := nc.Write([]byte{throughOK}); err != nil {
-		return
-	}
-	nc.SetDeadline(time.Time{})
-	stop := context.AfterFunc(ctx, func() { nc.Close(); to.Close() })
-	defer stop()
-	back := make(chan struct{})
-	go func() {
-		defer close(back)
-		io.Copy(nc, to)
-		nc.Close()
-		to.Close()
-	}()
-	io.Copy(to, nc)
-	nc.Close()
-	to.Close()
-	<-back
-}
-
-// enter counts a connection through this node, or one that has ended, and says whether there may be
-// so many.
-func (d *Detour) enter(n int) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if n > 0 && d.count >= throughMax {
-		return false
-	}
-	d.count += n
-	return true
+	slices.Sort(addrs)
+	return addrs
 }

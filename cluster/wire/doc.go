@@ -17,8 +17,8 @@
 // The head crc is a CRC-32C of the 56 bytes (with the field itself zero) and of the meta. A frame
 // whose magic, lengths or crc are wrong ends the connection: nothing after it can be trusted.
 //
-// A Network makes the connections. Paths chooses among a node's addresses, and Detour goes through
-// a third node if none works.
+// A Network makes the connections. Paths chooses among a node's addresses, and goes through a third
+// node if none works.
 //
 // Goroutines: one reader per connection, started by Start, ended by Close or by the peer; one
 // writer per connection, for what the socket did not take at once. The reader handles every frame

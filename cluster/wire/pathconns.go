@@ -16,7 +16,8 @@ const strayAfter = 5 * time.Second
 // dialed is a connection that Paths has made.
 type dialed struct {
 	nc     net.Conn // a bare socket, which the data path needs; otherwise a *closable
-	to     string
+	to     string   // as in path
+	detour bool
 	at     time.Time
 	pinned bool   // see Pin
 	acked  uint64 // bytes, when carries last looked
@@ -45,27 +46,47 @@ func (d *dialed) control(f func(fd uintptr)) (open bool) {
 
 func (d *dialed) closed() bool { return !d.control(func(uintptr) {}) }
 
-// track remembers a connection, and returns it as the caller has to use it.
-func (ps *Paths) track(addr, to string, nc net.Conn) net.Conn {
+// tracking is a path whose connections Paths remembers.
+type tracking struct {
+	onePath
+	ps *Paths
+}
+
+func (t tracking) Dial(addr string, timeout time.Duration) (net.Conn, error) {
+	nc, err := t.onePath.Dial(addr, timeout)
+	if err != nil {
+		return nil, err
+	}
 	if _, bare := nc.(*net.TCPConn); !bare {
 		nc = &closable{Conn: nc}
 	}
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	ps.conns[addr] = append(slices.DeleteFunc(ps.conns[addr], (*dialed).closed), &dialed{nc: nc, to: to, at: time.Now()})
+	t.ps.mu.Lock()
+	defer t.ps.mu.Unlock()
+	t.ps.add(addr, &dialed{nc: nc, to: t.to})
+	return nc, nil
+}
+
+// add remembers a new connection to a node. mu is held.
+func (ps *Paths) add(addr string, d *dialed) {
+	d.at = time.Now()
+	ps.conns[addr] = append(slices.DeleteFunc(ps.conns[addr], (*dialed).closed), d)
+}
+
+func beneathTLS(nc net.Conn) net.Conn {
+	if t, ok := nc.(*TLSConn); ok {
+		return t.NetConn()
+	}
 	return nc
 }
 
-// Pin leaves a connection to addr on its path until that fails, for requests that cannot be
+// Pin leaves a connection to addr on a direct path until that fails, for requests that cannot be
 // repeated. nc may wrap what Dial returned.
 func (ps *Paths) Pin(addr string, nc net.Conn) {
-	if t, ok := nc.(*TLSConn); ok {
-		nc = t.NetConn()
-	}
+	nc = beneathTLS(nc)
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	for _, d := range ps.conns[addr] {
-		d.pinned = d.pinned || d.nc == nc
+		d.pinned = d.pinned || d.nc == nc && !d.detour
 	}
 }
 
@@ -97,7 +118,7 @@ func (ps *Paths) gather(r *route, now time.Time, resyncing bool) {
 		// A dial that ended just after its path had failed.
 		failed := slices.ContainsFunc(r.paths, func(o *path) bool { return o.to == d.to && o.state == PathDown })
 		age := p.answered.Sub(d.at)
-		return failed || !d.pinned && age >= strayAfter && (!resyncing || age >= resyncWaitMax)
+		return failed || !d.pinned && age >= strayAfter && (!resyncing || d.detour || age >= resyncWaitMax)
 	})
 }
 

@@ -2,7 +2,6 @@ package wire
 
 import (
 	"cmp"
-	"errors"
 	"log/slog"
 	"maps"
 	"math/bits"
@@ -11,13 +10,12 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 )
 
-// Paths is a Network that reaches nodes at their peer addresses, and at their main addresses when
-// those fail. Callers always dial the main address. Paths lies below TLS, so a secure cluster works
-// the same on every path.
+// Paths is a Network that keeps one route to each node. It reaches a node at its peer addresses, at
+// its main address when those fail, and through a third node when that fails too. Callers always
+// dial the main address.
 //
 // A connection never moves to another path: Paths resets it, and its owner dials again.
 // docs/design/networks.md explains the rules.
@@ -27,16 +25,19 @@ type Paths struct {
 	switches atomic.Uint64
 	confined atomic.Bool
 	dials    sync.WaitGroup // of probes
+	wake     chan struct{}  // tells Run that a route is watched
 
 	mu     sync.Mutex           // guards what follows, and all routes
-	routes map[string]*route    // by main address, of the nodes that have a peer address in reach
+	routes map[string]*route    // by main address
 	conns  map[string][]*dialed // by the address that the caller dialed
+	alert  bool                 // some route was in doubt at the last look
 }
 
-// PathsConfig is what Paths needs of its node. Every field must be set.
+// PathsConfig is what Paths needs of its node. Every field but Zone must be set.
 type PathsConfig struct {
-	Net Network
-	// Secure puts the cluster's TLS on top of a network, for probes.
+	Net  Network
+	Zone string
+	// Secure puts the cluster's TLS on top of a network.
 	Secure func(Network) Network
 	// Demand is called several times a second.
 	Demand func() PathDemand
@@ -54,6 +55,11 @@ type PathDemand struct {
 type PathNode struct {
 	UUID, Addr string
 	PeerAddrs  []string // IP:port
+	Zone       string
+	Up         bool // in service
+	// Apart says that the way to it may fail while both nodes still reach others. Its route is then
+	// probed all the time, and otherwise only after a dial has needed a detour.
+	Apart bool
 }
 
 // OwnAddr is one of this node's peer addresses.
@@ -74,13 +80,9 @@ type PathInfo struct {
 	Net Network
 }
 
-// dialStagger is how long a dial waits for one path before it tries the next one too. A replica
-// leaves the in-sync sets after one failed dial, so a dial cannot wait for the probes.
-const dialStagger = 100 * time.Millisecond
-
 // NewPaths returns Paths that know no nodes yet. Call Run.
 func NewPaths(cfg PathsConfig) *Paths {
-	return &Paths{Network: cfg.Net, cfg: cfg, routes: map[string]*route{}, conns: map[string][]*dialed{}}
+	return &Paths{Network: cfg.Net, cfg: cfg, wake: make(chan struct{}, 1), routes: map[string]*route{}, conns: map[string][]*dialed{}}
 }
 
 // Update sets this node's peer addresses, and the other nodes. Paths that remain keep their states.
@@ -90,13 +92,14 @@ func (ps *Paths) Update(own []OwnAddr, nodes []PathNode) {
 	old := ps.routes
 	ps.routes = map[string]*route{}
 	for _, n := range nodes {
-		paths := pathsTo(n, own)
-		if paths[0].fallback {
-			continue
-		}
-		r := old[n.Addr]
+		paths, r := pathsTo(n, own), old[n.Addr]
 		if r == nil || r.UUID != n.UUID {
 			r = new(route)
+		}
+		for _, p := range r.paths {
+			if p.detour {
+				paths = append(paths, p)
+			}
 		}
 		for i, p := range paths {
 			if k := slices.IndexFunc(r.paths, func(o *path) bool { return o.from == p.from && o.to == p.to && o.fallback == p.fallback }); k >= 0 {
@@ -107,6 +110,9 @@ func (ps *Paths) Update(own []OwnAddr, nodes []PathNode) {
 		ps.abandon(r, paths)
 		r.PathNode, r.paths, ps.routes[n.Addr] = n, paths, r
 		r.ensureUp(time.Now())
+		if r.alwaysWatched() {
+			ps.watch(r)
+		}
 	}
 	for addr, r := range old {
 		if ps.routes[addr] != r {
@@ -184,7 +190,7 @@ func (o onePath) Dial(_ string, timeout time.Duration) (net.Conn, error) {
 	return dialNode(o.Network, o.to, *o.tag, timeout)
 }
 
-// over returns the network of one path.
+// over returns the network of one direct path.
 func (ps *Paths) over(r *route, p *path, greet bool) onePath {
 	o := onePath{Network: ps.Network, to: p.to}
 	if _, real := ps.Network.(TCP); real && p.from != "" {
@@ -196,85 +202,16 @@ func (ps *Paths) over(r *route, p *path, greet bool) onePath {
 	return o
 }
 
-// Dial connects over the current path to the node at addr. If that fails or takes long, it also
-// tries the other paths that are not down.
-func (ps *Paths) Dial(addr string, timeout time.Duration) (net.Conn, error) {
-	ways, stagger := ps.ways(addr)
-	nc, to, err := dialFirst(ways, addr, min(stagger, timeout/time.Duration(len(ways))), timeout)
-	if err != nil {
-		return nil, err
-	}
-	return ps.track(addr, to, nc), nil
-}
-
-// ways lists the paths for a dial, in order.
-func (ps *Paths) ways(addr string) (ways []onePath, stagger time.Duration) {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	r := ps.routes[addr]
-	if r == nil {
-		return []onePath{{Network: ps.Network, to: addr}}, 0
-	}
-	for _, state := range []PathState{PathUp, PathRecovering} {
-		for _, p := range r.paths {
-			if p.state == state {
-				ways = append(ways, ps.over(r, p, p.to != addr))
-			}
-		}
-	}
-	return ways, dialStagger + 2*r.current().roundTrip(time.Now()) // the handshake and the greeting
-}
-
-// dialFirst starts one dial after the other, and returns the first connection. Of the errors it
-// prefers that of the main address, where a refusal means that the node's process has ended.
-func dialFirst(ways []onePath, main string, stagger, timeout time.Duration) (_ net.Conn, to string, why error) {
-	if len(ways) == 1 {
-		nc, err := ways[0].Dial(main, timeout)
-		return nc, ways[0].to, err
-	}
-	end, next := time.Now().Add(timeout), time.NewTimer(0)
-	defer next.Stop()
-	results := make(chan attempt, len(ways))
-	open := 0
-	defer func() { go closeLate(results, open) }()
-	for len(ways) > 0 || open > 0 {
-		select {
-		case <-next.C:
-			if len(ways) == 0 {
-				return nil, "", why
-			}
-			way := ways[0]
-			go func() {
-				nc, err := way.Dial(main, max(time.Until(end), time.Millisecond))
-				results <- attempt{nc: nc, err: err, to: way.to}
-			}()
-			if ways, open = ways[1:], open+1; len(ways) > 0 {
-				next.Reset(stagger)
-			}
-		case a := <-results:
-			if open--; a.err == nil {
-				return a.nc, a.to, nil
-			}
-			if why == nil || a.to == main {
-				why = a.err
-			}
-			if len(ways) > 0 {
-				next.Reset(0)
-			} else if a.to == main && errors.Is(a.err, syscall.ECONNREFUSED) {
-				next.Reset(stagger)
-			}
-		}
-	}
-	return nil, "", why
-}
-
-// Info lists the paths to the nodes that have a peer address in reach.
+// Info lists the direct paths to the nodes that have a peer address in reach.
 func (ps *Paths) Info() (list []PathInfo) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	for _, addr := range slices.Sorted(maps.Keys(ps.routes)) {
 		r := ps.routes[addr]
 		for _, p := range r.paths {
+			if p.detour || !r.paired() {
+				continue
+			}
 			info := PathInfo{Node: addr, From: p.from, To: p.to, State: p.state, InUse: p == r.current(), Net: ps.over(r, p, true)}
 			if p.state == PathDown {
 				info.Fault = p.why()
@@ -289,6 +226,6 @@ func (ps *Paths) Info() (list []PathInfo) {
 // worked, for another.
 func (ps *Paths) Switches() uint64 { return ps.switches.Load() }
 
-// OnFallback reports whether some node is reached at its main address, because all paths to its
-// peer addresses have failed.
+// OnFallback reports whether some node is reached at its main address or by a detour, because all
+// paths to its peer addresses have failed.
 func (ps *Paths) OnFallback() bool { return ps.confined.Load() }

@@ -11,8 +11,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
 )
 
-// FlagPath marks a KindPing that tests a path. It is sent from level 4 on, and answered without
-// waking the replication engine.
+// FlagPath marks a KindPing that tests a path. It is answered without waking the replication
+// engine. Releases before 0.4 answer it as any other ping.
 const FlagPath = 2
 
 // The time between two pings on a path.
@@ -30,6 +30,9 @@ const (
 	// One ping in largeEvery has the size of data, and so finds a wrong MTU. So do all that are
 	// pingIdle apart.
 	largeEvery = 4
+	// largeSeldom is the time between two large pings on a route without peer addresses, and on a
+	// detour. Those may lead to a witness over a metered link.
+	largeSeldom = 30 * time.Second
 	// probeTimeout bounds a dial. A connection that is silent for longer than probeSilenceMax is
 	// replaced, because TCP's retransmissions become too rare.
 	probeTimeout    = 2 * time.Second
@@ -89,52 +92,64 @@ func (ps *Paths) Run(ctx context.Context) {
 	for {
 		select {
 		case <-t.C:
+		case <-ps.wake:
 		case <-ctx.Done():
 			return
 		}
-		if ps.look(ps.cfg.Demand()) {
+		if watching, hurry := ps.look(ps.cfg.Demand()); hurry {
 			t.Reset(pingHurry)
-		} else {
+		} else if watching {
 			t.Reset(beat.Until(beat.Base))
 		}
 	}
 }
 
-// look judges all paths, and sends the pings that are due. It reports whether to look again soon.
-func (ps *Paths) look(d PathDemand) (hurry bool) {
+// look judges the watched routes, and sends the pings that are due. It reports whether there are
+// any such routes, and whether to look again soon.
+func (ps *Paths) look(d PathDemand) (watching, hurry bool) {
 	var b Batch
 	var news []func()
 	confined := false
 	ps.mu.Lock()
 	now := time.Now()
 	for _, r := range ps.routes {
-		news = append(news, ps.settle(r, now, d.Resyncing)...)
+		if r.watched {
+			news = append(news, ps.settle(r, now, d.Resyncing)...)
+		}
+		if !r.watched {
+			continue
+		}
 		current, doubt := r.current(), r.inDoubt(now)
 		for _, p := range r.paths {
 			period := pingStandby
 			switch {
 			case p != current:
-			case slices.Contains(d.Vital, r.UUID):
+			case ps.alert || slices.Contains(d.Vital, r.UUID): // a broken line silences many nodes
 				period = pingVital
 			case d.Busy:
 				period = pingBusy
 			default:
 				period = pingIdle
 			}
+			largeAfter := min(largeEvery*period, pingIdle)
+			if p.detour || !r.paired() {
+				largeAfter = largeSeldom
+			}
 			if doubt || !now.Truncate(period).Equal(p.tried.Truncate(period)) {
-				ps.ping(r, p, now, min(largeEvery*period, pingIdle), &b)
+				ps.ping(r, p, now, largeAfter, &b)
 			}
 		}
-		hurry = hurry || doubt
-		confined = confined || current.fallback && current.proven
+		watching, hurry = true, hurry || doubt
+		confined = confined || r.paired() && (current.fallback || current.detour) && current.proven
 	}
+	ps.alert = hurry
 	ps.mu.Unlock()
 	b.End()
 	ps.confined.Store(confined)
 	for _, tell := range news {
 		tell()
 	}
-	return hurry
+	return watching, hurry
 }
 
 // inDoubt reports whether a path may be failing. A node that has been silent on all paths for a
@@ -142,7 +157,7 @@ func (ps *Paths) look(d PathDemand) (hurry bool) {
 func (r *route) inDoubt(now time.Time) bool {
 	return slices.ContainsFunc(r.paths, func(p *path) bool {
 		waited := p.waited(now)
-		return p.state != PathDown && waited >= hurryAfter && (waited < probeSilenceMax || now.Sub(r.heard) < patienceMin)
+		return p.state != PathDown && waited >= hurryAfter+p.usual && (waited < probeSilenceMax || now.Sub(r.heard) < patienceMin)
 	})
 }
 
@@ -158,37 +173,81 @@ func (ps *Paths) settle(r *route, now time.Time, resyncing bool) (news []func())
 		}
 	}
 	failed := r.judge(now, resyncing)
-	addr, current := r.Addr, r.current()
+	returned := r.current() != was && was.state == PathUp
 	for _, p := range failed {
 		p.dropProbe()
-		ps.reset(addr, func(d *dialed) bool { return d.to == p.to })
+		p.over = p.detour
+		ps.reset(r.Addr, func(d *dialed) bool { return d.to == p.to })
+	}
+	ps.reviseDetours(r, now)
+	addr, current := r.Addr, r.current()
+	for _, p := range failed {
 		why := p.why()
 		news = append(news, func() {
-			ps.cfg.Logger.Warn("a network path to a node is down", "address", addr, "path", p.to, "why", why, "using", current.to,
+			ps.cfg.Logger.Warn("a network path to a node is down", "address", addr, "path", p.name(), "why", why, "using", current.name(),
 				"next", "check the interfaces, cables, switches and MTU of that network")
 		})
 	}
 	if current != was && was.proven {
 		ps.switches.Add(1)
 	}
-	if current != was && was.state == PathUp {
+	if returned {
 		news = append(news, func() {
-			ps.cfg.Logger.Info("returning to the preferred network path", "address", addr, "path", current.to)
+			ps.cfg.Logger.Info("returning to the preferred network path", "address", addr, "path", current.name())
 		})
 	}
 	ps.gather(r, now, resyncing)
+	ps.relax(r, now)
 	return news
+}
+
+// name is for logs.
+func (p *path) name() string {
+	if p.detour {
+		return "through " + p.to
+	}
+	return p.to
+}
+
+// watch has a route probed. mu is held.
+func (ps *Paths) watch(r *route) {
+	if r.watched {
+		return
+	}
+	r.watched = true
+	select {
+	case ps.wake <- struct{}{}:
+	default:
+	}
+}
+
+// relax forgets a route's detours once its node answers directly or is gone. It ends the probes if
+// they ran only for a detour. mu is held.
+func (ps *Paths) relax(r *route, now time.Time) {
+	p := r.current()
+	works, gone := p.proven && p.asked.IsZero(), !r.Up && p.waited(now) > probeSilenceMax
+	if !works && !gone || ps.detoured(r) {
+		return
+	}
+	r.via, r.turn = "", 0
+	if !r.alwaysWatched() {
+		ps.abandon(r, nil)
+		r.paths, r.watched = pathsTo(r.PathNode, nil), false
+	}
 }
 
 // lose notes that a path has no probe connection. mu is held.
 func (r *route) lose(p *path, now time.Time, why error) {
+	if p.over {
+		return
+	}
 	if why == errProbeOver && p.answered.Before(p.tried) && p.state == PathDown {
 		why = errOnlySmall // the greeting was answered, and the first ping is large
 	}
 	p.dropProbe()
-	p.fault = why
+	p.fault, p.over = why, p.detour
 	p.ask(now)
-	if !slices.ContainsFunc(r.paths, func(o *path) bool { return o.conn != nil }) {
+	if !slices.ContainsFunc(r.paths, func(o *path) bool { return o.conn != nil && (!o.detour || o.proven) }) {
 		r.unreachable()
 	}
 }
@@ -202,8 +261,11 @@ func (ps *Paths) ping(r *route, p *path, now time.Time, largeAfter time.Duration
 	p.ask(now)
 	if p.conn == nil {
 		p.dialing = true
-		way := ps.over(r, p, true)
-		ps.dials.Go(func() { ps.connect(r, p, way) })
+		way, addr := ps.through(p.to).Network, r.Addr
+		if !p.detour { // a node without peer addresses may be too old to know the greeting
+			way = ps.cfg.Secure(ps.over(r, p, len(r.PeerAddrs) > 0))
+		}
+		ps.dials.Go(func() { ps.connect(r, p, way, addr) })
 		return
 	}
 	var data []byte
@@ -216,8 +278,8 @@ func (ps *Paths) ping(r *route, p *path, now time.Time, largeAfter time.Duration
 }
 
 // connect makes a probe's connection, and sends a large ping on it.
-func (ps *Paths) connect(r *route, p *path, way onePath) {
-	conn, err := DialFrames(ps.cfg.Secure(way), way.to, probeTimeout, prober{ps, r, p})
+func (ps *Paths) connect(r *route, p *path, way Network, addr string) {
+	conn, err := DialFrames(way, addr, probeTimeout, prober{ps, r, p})
 	var b Batch
 	defer b.End()
 	ps.mu.Lock()

@@ -44,6 +44,8 @@ const (
 	// path fails again within holdMax.
 	holdMin = 30 * time.Second
 	holdMax = 10 * time.Minute
+	// A detour is slow and burdens another node, so it is left after this part of the hold.
+	detourHoldShare = 8
 	// resyncWaitMax is how long connections stay on a working path for the sake of resyncs, which
 	// would have to start again.
 	resyncWaitMax = 10 * time.Minute
@@ -53,6 +55,7 @@ const (
 type path struct {
 	from, to string // this node's IP address ("": that of its main address), and host:port
 	fallback bool   // to is the node's main address, and not one of its peer addresses
+	detour   bool   // to is the main address of a third node, through which the path leads
 
 	state PathState
 	since time.Time     // when it got its state
@@ -65,6 +68,7 @@ type path struct {
 	answered time.Time // when the last answer came
 	carried  time.Time // when data was last seen to get through, while a ping was unanswered
 
+	usual     time.Duration // the round trip without queues
 	slowest   time.Duration // the longest recent round trip,
 	slowestAt time.Time     // and when it ended
 
@@ -76,9 +80,23 @@ type route struct {
 	PathNode
 	paths []*path
 
-	heard      time.Time // the last answer on any path
-	heardSince time.Time // the first of the answers that followed each other without a gap
+	watched bool // its paths are probed
+
+	heard      time.Time     // the last answer on any path
+	heardSince time.Time     // the first of the answers that followed each other without a gap
+	pace       time.Duration // how much later the next answer comes, if the last one took a detour
+
+	via      string    // the node through which a detour has worked lately; "": none
+	turn     int       // see candidates
+	searched time.Time // when the probes last looked for a detour
+	vain     time.Time // when a dial last found none
+	refused  time.Time // since when the main address refuses connections
 }
+
+// paired reports whether a peer address of the node is in reach.
+func (r *route) paired() bool { return !r.paths[0].fallback }
+
+func (r *route) alwaysWatched() bool { return r.paired() || r.Apart && r.Up }
 
 // current is the path that new connections take. One is always up.
 func (r *route) current() *path {
@@ -108,11 +126,19 @@ func (p *path) ask(now time.Time) {
 // answer notes that a ping which was sent at that time has been answered.
 func (r *route) answer(p *path, sent, now time.Time) {
 	// A delay that all paths shared was the process's, and says nothing about this path.
-	if took := now.Sub(sent); (took < patienceMin || r.witnessed(p, now) >= witnessMin) && took > p.roundTrip(now) {
+	took := now.Sub(sent)
+	if (took < patienceMin || r.witnessed(p, now) >= witnessMin) && took > p.roundTrip(now) {
 		p.slowest, p.slowestAt = took, now
 	}
-	if now.Sub(r.heard) > patienceMin {
+	if p.answered.IsZero() {
+		p.usual = patienceMax / 2
+	}
+	p.usual = min(took, p.usual+time.Millisecond)
+	if now.Sub(r.heard) > patienceMin+r.pace {
 		r.heardSince = now
+	}
+	if r.pace = 0; p.detour {
+		r.pace = p.usual
 	}
 	r.heard, p.answered, p.asked, p.proven = now, now, time.Time{}, true
 	if p.state == PathDown {
@@ -122,7 +148,7 @@ func (r *route) answer(p *path, sent, now time.Time) {
 
 // witnessed is how long the node has been answering on other paths while p owed an answer.
 func (r *route) witnessed(p *path, now time.Time) time.Duration {
-	if p.asked.IsZero() || now.Sub(r.heard) > witnessFresh {
+	if p.asked.IsZero() || now.Sub(r.heard) > witnessFresh+r.pace {
 		return 0
 	}
 	return min(r.heard.Sub(p.asked), r.heard.Sub(r.heardSince))
@@ -151,11 +177,14 @@ func (r *route) unreachable() {
 
 // judge changes the states of the paths, and returns those that have just failed.
 func (r *route) judge(now time.Time, resyncing bool) (failed []*path) {
+	detoured := r.current().detour
 	for _, p := range r.paths {
 		switch {
 		case p.state != PathDown && r.late(p, now):
 			p.fail(now)
 			failed = append(failed, p)
+		case p.state == PathRecovering && detoured && p.answered.Sub(p.since) >= p.hold/detourHoldShare:
+			p.state, p.since = PathUp, now
 		case p.state == PathRecovering && p.answered.Sub(p.since) >= p.hold:
 			preferred := slices.Index(r.paths, p) < slices.IndexFunc(r.paths, func(o *path) bool { return o.state == PathUp })
 			if !preferred || !resyncing || p.hold == 0 || now.Sub(p.since) >= p.hold+resyncWaitMax {

@@ -159,8 +159,8 @@ func TestStrangerIsNotTakenForANode(t *testing.T) {
 			}()
 			defer m.Close()
 		}
-		ps := NewPaths(PathsConfig{Net: n.Host("self")})
-		ps.Update([]OwnAddr{{netip.MustParseAddr("10.1.0.1"), netip.Addr.Is4}}, []PathNode{{"node", "node:7", []string{"10.1.0.2:7"}}})
+		ps := NewPaths(PathsConfig{Net: n.Host("self"), Secure: func(n Network) Network { return n }})
+		ps.Update([]OwnAddr{{netip.MustParseAddr("10.1.0.1"), netip.Addr.Is4}}, []PathNode{{UUID: "node", Addr: "node:7", PeerAddrs: []string{"10.1.0.2:7"}}})
 		nc, err := ps.Dial("node:7", time.Second)
 		if err != nil {
 			t.Fatal(err)

@@ -9,8 +9,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
-// Direct is an Options.Wire that lets no connection lead through a third node (wire.Detour), for
-// tests in which two nodes do not reach each other at all.
+// Direct is an Options.Wire that lets no connection lead through a third node, for tests in which
+// two nodes do not reach each other at all.
 func Direct(_ string, n wire.Network) wire.Network { return direct{n} }
 
 type direct struct{ wire.Network }

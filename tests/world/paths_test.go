@@ -46,7 +46,7 @@ func twoNetworks(t *testing.T, o Options, f func(t *testing.T, w *World)) {
 }
 
 // undisturbed returns a function that fails if a lease has ended or an in-sync set has changed.
-func undisturbed(t *testing.T, w *World) func() {
+func undisturbed(t testing.TB, w *World) func() {
 	before := w.Map()
 	return func() {
 		t.Helper()

@@ -2,6 +2,7 @@ package world
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 	"sync"
@@ -20,6 +21,14 @@ type rooms struct {
 	sites []string
 }
 
+// roomsPlan is the layout of a test.
+type roomsPlan struct {
+	perRoom int
+	leader  string
+	secure  bool
+	far     time.Duration // to the witness, in one direction; 30 ms
+}
+
 // siteOf is a, b or witness. The guests' hosts are named after their rooms.
 func (r rooms) siteOf(host string) string {
 	var i int
@@ -34,12 +43,12 @@ func (r rooms) at(site string) []*Machine {
 }
 
 // delay is for one direction, so round trips take twice as long.
-func (r rooms) delay(from, to string) time.Duration {
+func (r rooms) delay(from, to string, far time.Duration) time.Duration {
 	switch a, b := r.siteOf(from), r.siteOf(to); {
 	case a == b:
 		return 50 * time.Microsecond
 	case a == "witness" || b == "witness":
-		return 30 * time.Millisecond
+		return cmp.Or(far, 30*time.Millisecond)
 	}
 	return 2 * time.Millisecond
 }
@@ -131,16 +140,48 @@ func testLosses(t *testing.T, perRoom int, leader string) {
 	}{
 		{"a room", []string{"a"}, func(r rooms) { r.lose("b") }},
 		{"the witness", []string{"a", "b"}, func(r rooms) { r.lose("witness") }},
-		{"the line", []string{"a", "b"}, func(r rooms) { r.cut("a", "b") }},
 	}
 	for _, loss := range losses {
 		t.Run(fmt.Sprintf("%d+%d nodes, leader in %s, %s is lost", perRoom, perRoom, leader, loss.name), func(t *testing.T) {
-			testRooms(t, perRoom, leader, loss.guests, loss.lose)
+			testRooms(t, roomsPlan{perRoom: perRoom, leader: leader}, loss.guests, loss.lose)
 		})
 	}
+	testLine(t, roomsPlan{perRoom: perRoom, leader: leader})
 }
 
-func testRooms(t *testing.T, perRoom int, leader string, guests []string, lose func(rooms)) {
+func TestLineBetweenLargerRooms(t *testing.T) { testLine(t, roomsPlan{perRoom: 5, leader: "a"}) }
+
+func TestLineBetweenRoomsOfAnySize(t *testing.T) {
+	tier.Long(t)
+	testLine(t, roomsPlan{perRoom: 8, leader: "a"})
+	testLine(t, roomsPlan{perRoom: 8, leader: "witness"})
+	testLine(t, roomsPlan{perRoom: 5, leader: "b", secure: true})
+	testLine(t, roomsPlan{perRoom: 2, leader: "witness", far: 75 * time.Millisecond})
+}
+
+// testLine cuts the line between the rooms. No lease may end, and no in-sync set may change.
+func testLine(t *testing.T, p roomsPlan) {
+	t.Run(fmt.Sprintf("%d+%d nodes, leader in %s, the line is lost", p.perRoom, p.perRoom, p.leader), func(t *testing.T) {
+		testRooms(t, p, []string{"a", "b"}, func(r rooms) {
+			defer undisturbed(r.T, r.World)()
+			r.cut("a", "b")
+			time.Sleep(lossTime)
+			for _, m := range r.at("b") {
+				if n := m.Node(); len(n.Detours()) != p.perRoom || len(n.Engine().Slow()) > 0 {
+					r.T.Errorf("%s has detours to %v, and calls %v slow", m.Host, n.Detours(), n.Engine().Slow())
+				}
+			}
+			r.Net.HealAll()
+			r.Until(15*time.Second, "the nodes return to the line", func() bool { return len(detours(r.World)) == 0 })
+		})
+	})
+}
+
+// lossTime is how long the guests write after a loss.
+const lossTime = 22 * time.Second
+
+func testRooms(t *testing.T, p roomsPlan, guests []string, lose func(rooms)) {
+	perRoom, leader := p.perRoom, p.leader
 	r := rooms{sites: append(slices.Repeat([]string{"a", "b"}, perRoom), "witness")}
 	first := slices.Index(r.sites, leader)
 	r.sites[0], r.sites[first] = leader, r.sites[0]
@@ -149,9 +190,9 @@ func testRooms(t *testing.T, perRoom int, leader string, guests []string, lose f
 			o.Node.VNodes = 0
 		}
 	}
-	Run(t, Options{Nodes: 2*perRoom + 1, Copies: 4, MinCopies: 2, Setup: setup, LoseUnsynced: true}, func(t *testing.T, w *World) {
+	Run(t, Options{Nodes: 2*perRoom + 1, Copies: 4, MinCopies: 2, Secure: p.secure, Setup: setup, LoseUnsynced: true}, func(t *testing.T, w *World) {
 		r := rooms{w, r.sites}
-		w.Net.Latency(r.delay)
+		w.Net.Latency(func(from, to string) time.Duration { return r.delay(from, to, p.far) })
 		w.Until(time.Minute, "five nodes vote, and the witness is one", func() bool {
 			voters := w.Leader().Node().Voters()
 			return len(voters) == 5 && slices.Contains(voters, r.at("witness")[0].Node().UUID())
@@ -174,18 +215,17 @@ func testRooms(t *testing.T, perRoom int, leader string, guests []string, lose f
 		}
 		var wg sync.WaitGroup
 		for _, g := range writers {
-			wg.Go(func() { g.run(t, 25*time.Second) })
+			wg.Go(func() { g.run(t, 3*time.Second+lossTime) })
 		}
 		w.Pass(3 * time.Second)
 		if at := r.siteOf(w.Leader().Host); at != leader {
 			t.Errorf("the leader is in %s", at)
 		}
 		lose(r)
-		time.Sleep(22 * time.Second)
 		wg.Wait()
 		for name, g := range writers {
-			if t.Logf("%s: the longest pause: %v; all: %v", name, g.longest, g.paused); g.longest > 10*time.Second {
-				t.Errorf("%s: want at most 10s", name)
+			if t.Logf("%s: the longest pause: %v; all: %v", name, g.longest, g.paused); g.longest > 5*time.Second {
+				t.Errorf("%s: want at most 5s", name)
 			}
 			g.check(t)
 		}
