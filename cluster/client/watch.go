@@ -313,7 +313,7 @@ func (s *watchStream) run(addr string) error {
 	h := wire.Header{Kind: wire.KindWatch, ID: 1}.WithLevel(state.NewestLevel)
 	conn.Send(&h, watch.Append(nil), nil, nil)
 	conn.Flush()
-	every := time.NewTicker(watchSilenceMax / 3)
+	every := time.NewTicker(watchSilenceMax / silentLooks)
 	defer every.Stop()
 	var silent silence
 	for {
@@ -336,6 +336,9 @@ func (s *watchStream) run(addr string) error {
 	}
 }
 
+// silentLooks is how many looks make up watchSilenceMax.
+const silentLooks = 4
+
 // silence is for how many looks a node has said nothing.
 type silence struct {
 	frames int64
@@ -350,7 +353,7 @@ func (s *silence) after(frames int64, busy bool) bool {
 		return false
 	}
 	s.looks++
-	return s.looks > 3
+	return s.looks >= silentLooks
 }
 
 // Frame takes a map, or one command more.
