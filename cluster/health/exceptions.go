@@ -63,7 +63,7 @@ func effectOf(i state.Impact) string {
 const (
 	namesMax = 3
 	// AddWitness follows the advice to add a node for its vote.
-	AddWitness = "one with `--vnodes 0` is enough for the quorum"
+	AddWitness = "one with `--witness` is enough for the quorum"
 	moreCopies = "keep more copies, with `sheep cluster alter-copy` and `sheep vdi alter-copy`"
 )
 

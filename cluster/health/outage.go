@@ -186,7 +186,7 @@ func (v *View) withoutLease() outage {
 		o := outage{code: NoQuorum, next: "start " + silent + ", or repair the network to them", rescue: rescueWithout,
 			text: fmt.Sprintf("this node has no quorum, since only %d of the %d voters respond and %s", b.able, voters, count)}
 		if voters == 2 {
-			o.rescue += ". (Two nodes cannot tell a failed peer from a failed link; a third node with --vnodes 0 breaks the tie and stores no data)"
+			o.rescue += ". (Two nodes cannot tell a failed peer from a failed link; a third node with --witness breaks the tie and stores no data)"
 		}
 		return o
 	case b.able < need && len(b.unusable) > 0:

@@ -242,6 +242,8 @@ func (v *View) downNodes() string {
 		return fmt.Sprintf("; %d of %d nodes are out of service", len(down), up+len(down))
 	case len(down) > namesMax:
 		return fmt.Sprintf("; %d of %d nodes are down", len(down), up+len(down))
+	case len(down) == 0 && up < needed && pairOf(v.Map) != nil:
+		return "; only 2 nodes store data"
 	case len(down) == 0 && up < needed:
 		return fmt.Sprintf("; there are only %d nodes", up)
 	}
@@ -262,7 +264,7 @@ func (v *View) downNodes() string {
 	case len(silent) > 1:
 		text = "; " + strings.Join(silent, ", ") + " are down"
 	case len(silent) == 1 && len(down) == 1:
-		text = "; " + silent[0] + " is down" + v.givenUp(down[0], up >= needed)
+		text = "; " + silent[0] + " is down" + v.givenUp(down[0], up >= needed) + v.singleCopy(down[0])
 	case len(silent) == 1:
 		text = "; " + silent[0] + " is down"
 	}

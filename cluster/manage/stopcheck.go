@@ -23,6 +23,8 @@ type StopCheck struct {
 	OK      bool     `json:"ok" description:"the cluster keeps its quorum and min-copies without them"`
 	Reasons []string `json:"reasons,omitempty"`
 	Guests  []Guest  `json:"guests,omitempty" description:"clients that depend on these nodes or their machines; they do not affect ok"`
+	// Meanwhile is set if OK is, in a cluster of two nodes and a witness.
+	Meanwhile string `json:"meanwhile,omitempty" description:"with two nodes and a witness: what guests risk until the node is back"`
 }
 
 // Guest is an open VDI whose client depends on a node.
@@ -89,7 +91,9 @@ func StopObstacles(m *state.Map, nodes []Node, ids ...state.NodeID) state.Obstac
 
 func (s survey) check(ids ...state.NodeID) StopCheck {
 	c := StopCheck{Reasons: s.obstacles(ids...).Reasons}
-	c.OK = len(c.Reasons) == 0
+	if c.OK = len(c.Reasons) == 0; c.OK && len(ids) == 1 {
+		c.Meanwhile = health.WhileAway(s.now, ids[0])
+	}
 	for _, id := range ids {
 		c.Nodes = append(c.Nodes, s.now.NodeName(id))
 	}

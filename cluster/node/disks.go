@@ -148,7 +148,7 @@ func (ds *disks) takeDir(ctx context.Context, dir string) (string, error) {
 	case ds.Self().Node == state.NoNode || s.list.Load() == nil:
 		return "", fmt.Errorf("this node is not part of a cluster yet: %w", syscall.EAGAIN)
 	case s.gateway:
-		return "", fmt.Errorf("this node is a gateway and stores no data: start it with --vnodes: %w", fs.ErrInvalid)
+		return "", fmt.Errorf("this node is a witness and stores no data: start it without --witness or --vnodes 0: %w", fs.ErrInvalid)
 	case !filepath.IsAbs(dir):
 		return "", fmt.Errorf("use an absolute path: %w", fs.ErrInvalid)
 	}

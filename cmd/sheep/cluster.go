@@ -22,7 +22,7 @@ func (s *shell) clusterCommand() *cli.Command {
 	return &cli.Command{Name: "cluster", Usage: "manage the cluster as a whole", Subcommands: []*cli.Command{
 		{Name: "info", Usage: "show the cluster's status, findings and history", Action: s.clusterInfo, Flags: withAsk(
 			&cli.BoolFlag{Name: "all", Usage: "show all findings, remedies and details, also while the cluster is in trouble"})},
-		{Name: "format", Usage: "create a cluster from the nodes that have found each other", Action: s.clusterFormat, Flags: withAsk(
+		{Name: "format", Usage: "create a cluster from the nodes that have found each other", Action: s.formatOrPropose, Flags: withAsk(
 			copiesFlagOr("3"), compressFlag,
 			&cli.IntFlag{Name: "min-copies", DefaultText: "1 for 1 or 2 copies, else 2", Usage: "writes wait while fewer than `N` copies are in sync"},
 			&cli.IntFlag{Name: "pgs", DefaultText: "2048", Usage: "number of placement groups, a power of two; it cannot be changed later"},

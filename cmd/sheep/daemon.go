@@ -64,7 +64,8 @@ func (s *shell) daemonCommand() *cli.Command {
 		&cli.StringFlag{Name: "name", Usage: "the node's `NAME` in lists, messages and commands (default: the host name)"},
 		&cli.StringFlag{Name: "zone", Usage: "`NAME` of the failure domain, such as a rack: copies go to different zones (default: one zone per node)"},
 		&cli.DurationFlag{Name: "disk-timeout", Value: diskTimeout, Usage: "treat a drive as failed if it does not answer for this `TIME`, unless it is the node's last"},
-		&cli.IntFlag{Name: "vnodes", Value: state.DefaultVNodes, Usage: "fix the node's share of the data, where 64 is an average node's; without this flag it follows the drives; 0 makes a gateway, which votes and exports VDIs but stores no data"},
+		&cli.IntFlag{Name: "vnodes", Value: state.DefaultVNodes, Usage: "fix the node's share of the data, where 64 is an average node's; without this flag it follows the drives; 0 is the same as --witness"},
+		&cli.BoolFlag{Name: "witness", Usage: "store no data; the node still votes, so that two other nodes or rooms can fail over, and it can export VDIs"},
 		&cli.StringFlag{Name: "class", Usage: "the `CLASS` of the node's drives, such as ssd or hdd (default: detected for each drive)"},
 		&cli.StringFlag{Name: "memory", Usage: "memory budget: caches and buffers follow this `SIZE`, at least 256M (default: a quarter of the machine's memory or half of the cgroup's limit, at most 16G)"},
 	}, slices.Concat(cliflags.Socket("nbd-"), certs.Flags("nbd-"), cliflags.Key(), logFlags("info"))...)}
@@ -72,7 +73,7 @@ func (s *shell) daemonCommand() *cli.Command {
 
 // daemonOptions checks the flags.
 func daemonOptions(c *cli.Context) (*daemon.Options, error) {
-	o := &daemon.Options{Node: node.Config{Advertise: c.String("advertise"), GossipPort: c.Int("gossip-port"), Zone: c.String("zone"), VNodes: c.Int("vnodes")}}
+	o := &daemon.Options{Node: node.Config{Advertise: c.String("advertise"), GossipPort: c.Int("gossip-port"), Zone: c.String("zone")}}
 	o.Sheepdog = sheepdogReach(c)
 	o.Node.Replace, o.Node.FixedVNodes, o.Node.Class = c.Bool("replace"), c.IsSet("vnodes"), c.String("class")
 	if err := state.CheckDriveClass(o.Node.Class); err != nil && c.IsSet("class") {
@@ -110,8 +111,8 @@ func daemonOptions(c *cli.Context) (*daemon.Options, error) {
 	if o.Node.GossipPort < 1 || o.Node.GossipPort > 65535 {
 		return nil, usagef("Invalid --gossip-port %d: use 1 to 65535", o.Node.GossipPort)
 	}
-	if o.Node.VNodes < 0 || o.Node.VNodes > 1<<16 {
-		return nil, usagef("Invalid --vnodes %d: use 0 to 65536", o.Node.VNodes)
+	if o.Node.VNodes, err = nodeWeight(c); err != nil {
+		return nil, err
 	}
 	if o.Node.Store.HangTimeout < diskTimeoutMin || o.Node.Store.HangTimeout > time.Hour {
 		return nil, usagef("Invalid --disk-timeout %v: use 1s to 1h", o.Node.Store.HangTimeout)

@@ -92,6 +92,9 @@ func (s *shell) printStopCheck(c *cli.Context, check manage.StopCheck) error {
 	for _, reason := range check.Reasons {
 		s.printf("  - %s\n", reason)
 	}
+	if check.Meanwhile != "" {
+		s.printf("Until it is back, %s.\n", check.Meanwhile)
+	}
 	if len(check.Guests) == 0 {
 		return nil
 	}

@@ -28,6 +28,7 @@ func (e *examiner) driveSync() string {
 			case d.Sync == nil:
 			case *d.Sync >= syncProblem:
 				e.found(problem, next, "drive %s of %s takes %s to sync a block", d.Path, n.Title(), span(*d.Sync))
+			case n.VNodes == 0: // no guest waits for the memory card of a witness
 			case *d.Sync >= syncWarning:
 				e.found(warning, next, "drive %s of %s takes %s to sync a block", d.Path, n.Title(), span(*d.Sync))
 			default:
@@ -89,7 +90,7 @@ func (e *examiner) fileSystems() string {
 			family, _, _ := strings.Cut(d.FileSystem, ".")
 			if f, ok := fileSystemFlaws[family]; ok {
 				e.found(f.severity, move, "drive %s of %s is on %s, which %s", d.Path, n.Title(), d.FileSystem, f.why)
-			} else if d.MountPoint == "/" {
+			} else if d.MountPoint == "/" && n.VNodes > 0 {
 				e.found(note, move, "drive %s of %s is on the root file system, which guests can fill", d.Path, n.Title())
 			}
 			for _, option := range d.Options {

@@ -76,7 +76,8 @@ func (e *examiner) mtu() string {
 		if l.Stalls {
 			e.found(problem, next, "%ssmall packets from %s reach %s, but large ones do not", network, e.label(l.Peer), n.Title())
 		}
-		if l.MTU == 0 || slices.Contains(networks[network][l.MTU], n.Title()) {
+		// A witness may be behind a tunnel.
+		if l.MTU == 0 || e.weightOf(n, l) == note || slices.Contains(networks[network][l.MTU], n.Title()) {
 			continue
 		}
 		if networks[network] == nil {

@@ -14,7 +14,7 @@ func (e *examiner) networks() string {
 	var with, without []string
 	for i := range e.Nodes {
 		switch n := &e.Nodes[i]; {
-		case n.Self == nil:
+		case n.Self == nil, n.Self.Networks == nil && n.VNodes == 0: // a witness does not replicate
 		case n.Self.Networks == nil:
 			without = append(without, n.Title())
 		default:
@@ -41,6 +41,9 @@ func (e *examiner) networks() string {
 					n.Title(), strings.Join(addrs[name], " and "), name)
 			}
 		}
+	}
+	if slices.ContainsFunc(e.Nodes, func(n manage.Node) bool { return n.VNodes == 0 }) {
+		return "all nodes that store data have a peer address"
 	}
 	return "all nodes have a peer address"
 }
