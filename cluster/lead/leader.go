@@ -43,7 +43,7 @@ type Leader struct {
 	hands    bool       // VDIs being handed over
 	ruled    []*state.VDI
 	ruleNext time.Time
-	ruleLast map[uint64]time.Time // by generation, when a rule's snapshot was begun
+	ruleLast map[workingVDI]time.Time // when a rule's snapshot was begun
 
 	quiescing []*state.VDI              // those with a request for a quiesced snapshot
 	hooked    map[quiesceStep]time.Time // when each step was first seen
@@ -88,7 +88,7 @@ func (l *Leader) Begin(c *consensus.Consensus, term uint64) {
 	l.handed = map[uint64]time.Time{}
 	l.down = map[state.NodeID]time.Time{}
 	l.raftNext, l.ruleNext, l.demote = time.Time{}, time.Time{}, ""
-	l.ruleLast = map[uint64]time.Time{}
+	l.ruleLast = map[workingVDI]time.Time{}
 	l.hooked = map[quiesceStep]time.Time{}
 	l.seen, l.trashTimer = nil, trashTimer{}
 	l.timers, l.counted = maintenanceTimers{}, time.Now()

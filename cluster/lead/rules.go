@@ -40,11 +40,11 @@ func (l *Leader) byRules(ctx context.Context, m *state.Map) {
 	}
 	l.ruleNext = now.Add(rulesPeriod)
 	l.mu.Lock()
-	maps.DeleteFunc(l.ruleLast, func(_ uint64, at time.Time) bool { return now.Sub(at) > ruleRetry })
-	list := rulesDue(m, l.ruled, now, func(v *state.VDI) bool { return !l.ruleLast[v.Gen].IsZero() || m.RulePauses(v) })
+	maps.DeleteFunc(l.ruleLast, func(_ workingVDI, at time.Time) bool { return now.Sub(at) > ruleRetry })
+	list := rulesDue(m, l.ruled, now, func(v *state.VDI) bool { return !l.ruleLast[workingVDI{v.Vid, v.Gen}].IsZero() || m.RulePauses(v) })
 	for _, d := range list {
-		for _, gen := range closedBy(m, d.cmd) {
-			l.ruleLast[gen] = now
+		for _, v := range closedBy(m, d.cmd) {
+			l.ruleLast[v] = now
 		}
 	}
 	l.mu.Unlock()
@@ -53,8 +53,8 @@ func (l *Leader) byRules(ctx context.Context, m *state.Map) {
 			done := l.propose(ctx, d.name, d.cmd)
 			if !done { // no write waited for it
 				l.mu.Lock()
-				for _, gen := range closedBy(m, d.cmd) {
-					delete(l.ruleLast, gen)
+				for _, v := range closedBy(m, d.cmd) {
+					delete(l.ruleLast, v)
 				}
 				l.mu.Unlock()
 			}
@@ -63,14 +63,22 @@ func (l *Leader) byRules(ctx context.Context, m *state.Map) {
 	}
 }
 
-// closedBy returns the generations of the VDIs whose snapshots a command of rulesDue begins.
-func closedBy(m *state.Map, cmd *state.Command) (gens []uint64) {
+// workingVDI names a VDI until its next snapshot. The generation alone does not: VDIs share it
+// after a group snapshot.
+type workingVDI struct {
+	vid uint32
+	gen uint64
+}
+
+// closedBy returns the VDIs whose snapshots a command of rulesDue begins.
+func closedBy(m *state.Map, cmd *state.Command) (list []workingVDI) {
 	if c := cmd.CloseVDI; c != nil {
 		for _, name := range append([]string{c.Name}, c.Also...) {
-			gens = append(gens, m.Working(name).Gen)
+			v := m.Working(name)
+			list = append(list, workingVDI{v.Vid, v.Gen})
 		}
 	}
-	return gens
+	return list
 }
 
 // rulesDue is what the rules of disks ask for, but for snapshots of disks that wait. The due

@@ -29,3 +29,17 @@ func TestRuleWhenLeadersDie(t *testing.T) {
 		}
 	})
 }
+
+// TestRulesAfterAGroupSnapshot: one VDI's snapshot does not put off that of another.
+func TestRulesAfterAGroupSnapshot(t *testing.T) {
+	world.Run(t, world.Options{Groups: 4}, func(t *testing.T, w *world.World) {
+		w.Create("a", 8<<20)
+		w.Create("b", 8<<20)
+		w.Propose(&state.Command{CloseVDI: &state.CloseVDI{Name: "a", Also: []string{"b"}}})
+		w.Until(time.Minute, "the group snapshot", func() bool { return len(w.Map().Snapshots("b")) == 1 })
+		for _, name := range []string{"a", "b"} {
+			w.Propose(&state.Command{SetVDI: &state.SetVDI{Name: name, Settings: map[string]string{state.SnapshotsSetting: "24 hourly"}}})
+			w.Until(time.Minute, "the rule's snapshot of "+name, func() bool { return len(w.Map().Snapshots(name)) == 2 })
+		}
+	})
+}
