@@ -9,12 +9,23 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
+// noAgentAttribute on any VDI of a guest says that the guest is not expected to freeze. Its setting
+// guest then only makes its VDIs have their snapshots at one moment.
+const noAgentAttribute = "sheep-no-agent"
+
 // guestFindings returns the findings about guests that were to be frozen for a snapshot.
 func guestFindings(m *state.Map) (list []Finding) {
-	byGuest := map[string][]*state.VDI{}
+	byGuest, noAgent := map[string][]*state.VDI{}, map[string]bool{}
 	for _, v := range m.VDIs {
-		if guest := v.Settings[state.GuestSetting]; v.Unquiesced != nil && guest != "" {
+		guest := v.Settings[state.GuestSetting]
+		if guest == "" {
+			continue
+		}
+		if v.Unquiesced != nil {
 			byGuest[guest] = append(byGuest[guest], v)
+		}
+		if _, ok := v.Attribute([]byte(noAgentAttribute)); ok {
+			noAgent[guest] = true
 		}
 	}
 	for _, guest := range slices.Sorted(maps.Keys(byGuest)) {
@@ -22,6 +33,8 @@ func guestFindings(m *state.Map) (list []Finding) {
 		n := Finding{Key: Key{NotQuiesced, Subject{Kind: KindGuest, Name: guest}}}
 		if slices.ContainsFunc(all, m.MayBeFrozen) {
 			n.Code, all = GuestFrozen, slices.DeleteFunc(all, func(v *state.VDI) bool { return !m.MayBeFrozen(v) })
+		} else if noAgent[guest] {
+			continue
 		}
 		for _, v := range all {
 			n.VDIs = append(n.VDIs, v.Name)

@@ -47,6 +47,7 @@ type vdiRow struct {
 
 	MultiWriter bool   `json:"multiWriter,omitempty"` // created with --shared
 	Standby     bool   `json:"standby,omitempty"`     // read-only: its mirror set has another primary site
+	Superseded  bool   `json:"superseded,omitempty"`  // writable, but the other site has taken its set over
 	SharedBytes uint64 `json:"sharedBytes"`           // what it sees of its ancestors, at most
 
 	Encryption *manage.Encryption `json:"encryption,omitempty"`
@@ -133,10 +134,17 @@ func vdiRows(m *state.Map, usage manage.Usage, footprints manage.Footprints, hea
 		row.Copies, row.NextCopies, row.Encryption, row.Attributes = m.CopiesOf(v), manage.NextCopies(m, v), manage.EncryptionOf(v), manage.AttributesOf(v)
 		// blocks that it has overwritten are not told apart
 		row.Shared = min(beneath(v), v.Size-min(v.Size, row.Used))
-		row.SharedBytes = row.Shared
+		row.SharedBytes, row.Superseded = row.Shared, superseded(m.MirrorOf(v))
 		rows = append(rows, row)
 	}
 	return rows
+}
+
+// superseded reports whether the other site of a set was promoted while this one stayed primary.
+// Both count as diverged then, but only the promoted site still has the round that it began with:
+// nobody has pulled from it since. s may be nil.
+func superseded(s *state.MirrorSet) bool {
+	return s != nil && s.Diverged && s.Role == state.MirrorPrimary && s.Round != s.From
 }
 
 // heldBeneath says how much the ancestors of a VDI hold together. Each sum is made once, out of its
