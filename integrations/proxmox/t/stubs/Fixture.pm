@@ -17,6 +17,10 @@ our $MiB = 1 << 20;
 ($ENV{PATH}) = $ENV{PATH} =~ /(.*)/;
 delete @ENV{qw(IFS CDPATH ENV BASH_ENV)};
 
+# Tests see no guests of the machine that they run on.
+$PVE::Storage::Custom::Sheepdog::Definition::DIR = '/nonexistent';
+$PVE::Storage::Custom::Sheepdog::Server::FREEZE_HOOK = '';
+
 sub on_host($dir) { return $PVE::Storage::Custom::Sheepdog::Service::DIR = $dir }
 
 sub refused($code, $words, $name) {

@@ -5,6 +5,8 @@ package PVE::QemuServer;
 
 use v5.36;
 
+use PVE::JSONSchema;
+
 my $plugin = 'PVE::Storage::Custom::SheepdogPlugin';
 
 # copy-on-read stands for alloc-track, a driver that only Proxmox's QEMU has.
@@ -33,5 +35,16 @@ my sub print_ovmf_drive_commandlines($scfg, $storeid, $volname) {
 }
 
 sub efi_drive(@arguments) { return print_ovmf_drive_commandlines(@arguments) }
+
+# As in the original, the parser checks no list of allowed values.
+sub parse_vm_config($file, $text, $strict) {
+    die "got strange filename '$file'\n" if $file !~ m{/qemu-server/\d+\.conf\z};
+    die "unable to parse value\n" if $strict && $text =~ /^(?:cores: \D|future:|\w+: .*,future=)/m;
+    return {};
+}
+
+sub json_config_properties($properties) {
+    return { %$properties, keyboard => { enum => [qw(de en-us)] } };
+}
 
 1;

@@ -10,9 +10,10 @@ use Symbol qw(gensym);
 
 sub run_command($command, %options) {
     /\A(timeout|input|output|outfunc|errfunc)\z/ or die "unknown option $_\n" for keys %options;
-    my ($in, $out, $errors) = ($options{input} // gensym, $options{output} // gensym, gensym);
+    my $input = $options{input} // '';
+    my ($in, $out, $errors) = ($input =~ /\A<&/ ? $input : gensym, $options{output} // gensym, gensym);
     my $pid = open3($in, $out, $errors, @$command);
-    close($in) if ref($in);
+    print {$in} $input and close($in) if ref($in);
     local $SIG{ALRM} = sub { kill('KILL', $pid) };
     alarm($options{timeout});
     $options{outfunc}->(s/\n//r) for ref($out) ? <$out> : ();
@@ -21,6 +22,13 @@ sub run_command($command, %options) {
     alarm(0);
     die "@$command ended with status $?\n" if $?;
     return 0;
+}
+
+sub file_set_contents($path, $text, $mode = 0644) {
+    open(my $file, '>', "$path.tmp") or die "unable to open file '$path.tmp' - $!\n";
+    chmod($mode, $file) && print({$file} $text) && close($file) && rename("$path.tmp", $path)
+        or die "unable to write '$path' - $!\n";
+    return;
 }
 
 1;

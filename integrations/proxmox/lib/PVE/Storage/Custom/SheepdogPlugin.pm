@@ -13,29 +13,26 @@ use base qw(PVE::Storage::Plugin);
 
 use List::Util qw(any first max min);
 use Sys::Hostname qw(hostname);
-use Time::Local qw(timegm_modern);
 
 use PVE::Storage::Custom::Sheepdog::Cluster
-    qw(ask await_cluster flags is_serving sheep space token_digest wait_until);
+    qw(ask await_cluster flags is_serving sheep space token_digest uptime wait_until);
 use PVE::Storage::Custom::Sheepdog::Device;
 use PVE::Storage::Custom::Sheepdog::Qemu qw(drive_name needs_file_name resize_online writes_drive);
 use PVE::Storage::Custom::Sheepdog::Server;
 use PVE::Storage::Custom::Sheepdog::Stream qw(check_stream receive_data receive_size send_stream);
+use PVE::Storage::Custom::Sheepdog::Upkeep qw(configure_new keep_guests snapshot_rule);
+use PVE::Storage::Custom::Sheepdog::Volume qw($SCRATCH $VOLNAME created prefix volumes);
 
 use constant {
     NEWEST_API => 15,
     BASE_TAG => '__base__',    # the snapshot of a template that linked clones begin with
     RECONNECT_SECONDS => 300,
+    STATUS_SECONDS => 20,    # pvestatd waits for status()
     TPM_BYTES => 4 << 20,    # the size of every volume with TPM state
 };
 
 # Seconds. After a power cut, the old locks last for 10 s from the moment that the cluster is back.
 our $LOCK_WAIT = 30;
-
-my $VOLNAME = qr/(vm|base)-(\d+)-[\w.-]+/a;
-
-# Volumes that Proxmox VE makes for one backup or one hibernation, and frees by itself.
-my $SCRATCH = qr/\Avm-\d+-(?:fleece-\d+|state-suspend-\d{4}-\d\d-\d\d)\z/a;
 
 push @PVE::Storage::Plugin::SHARED_STORAGE, 'sheepdog';
 
@@ -83,6 +80,14 @@ sub properties(@) {
             type => 'string',
             pattern => '/\S+',
         },
+        'sheepdog-snapshots' => {
+            description => "Snapshot rule for guests, such as '24 hourly, 7 daily', or none.",
+            type => 'string',
+        },
+        'sheepdog-mirror' => {
+            description => 'Put each guest without the tag no-mirror into a mirror set.',
+            type => 'boolean',
+        },
         'sheepdog-boot-wait' => {
             description => "How long guests wait for the cluster after the host's start, in s.",
             type => 'integer',
@@ -108,6 +113,7 @@ sub options(@) {
         map { $_ => { optional => 1 } }
             qw(sheepdog-address sheepdog-token-file sheepdog-copies sheepdog-nbd-options),
             qw(sheepdog-class sheepdog-compress sheepdog-key-file sheepdog-boot-wait),
+            qw(sheepdog-snapshots sheepdog-mirror),
             qw(nodes disable content format shared bwlimit),
     };
 }
@@ -126,7 +132,7 @@ my sub owner($volname) { return (__PACKAGE__->parse_volname($volname))[2] }
 my sub is_base($volname) { return (__PACKAGE__->parse_volname($volname))[5] }
 
 my sub vdi($scfg, $volname) {
-    return ($scfg->{'sheepdog-prefix'} // '') . (__PACKAGE__->parse_volname($volname))[1];
+    return prefix($scfg) . (__PACKAGE__->parse_volname($volname))[1];
 }
 
 my sub server(@names) { return PVE::Storage::Custom::Sheepdog::Server->new(@names) }
@@ -147,12 +153,6 @@ my sub row($scfg, $volname, $snap = undef) {
         // die "there is no " . ($snap ? "snapshot '$snap' of " : '') . "volume '$volname'\n";
 }
 
-my sub created($row) {
-    my ($year, $month, @rest) = $row->{created} =~ /\A(\d+)-(\d+)-(\d+)T(\d+):(\d+):(\d+)/;
-    my $east = $row->{created} =~ /([+-])(\d\d):(\d\d)\z/ ? "${1}60" * ($2 * 60 + $3) : 0;
-    return timegm_modern(reverse(@rest), $month - 1, $year) - $east;
-}
-
 # The storage
 
 sub activate_storage(@) { return 1 }
@@ -166,6 +166,7 @@ my sub cluster_info($scfg) {
 }
 
 sub on_add_hook($class, $storeid, $scfg, @) {
+    snapshot_rule($scfg);
     return if $scfg->{disable};
     my $tenant = cluster_info($scfg)->{space}{tenant} or return;
     die "the token belongs to tenant $tenant->{name}: sheepdog-prefix must begin with "
@@ -174,26 +175,33 @@ sub on_add_hook($class, $storeid, $scfg, @) {
     return;
 }
 
+# $changes has only the options that are being set.
+sub on_update_hook($class, $storeid, $changes, @) {
+    snapshot_rule($changes);
+    return;
+}
+
 sub get_identity($class, $scfg, @) {
     return cluster_info($scfg)->{cluster} . '/' . ($scfg->{'sheepdog-prefix'} // '');
 }
 
 sub status($class, $storeid, $scfg, @) {
-    local $PVE::Storage::Custom::Sheepdog::Cluster::TIMEOUT = 20;    # pvestatd waits for this
+    local $PVE::Storage::Custom::Sheepdog::Cluster::TIMEOUT = STATUS_SECONDS;
+    my $deadline = uptime() + STATUS_SECONDS;
     my $info = cluster_info($scfg);
     my ($free, $used) = space($scfg, $info);
     my $active = is_serving($info);
-    eval { PVE::Storage::Custom::Sheepdog::Server->sweep($scfg, $storeid); 1 } or warn $@
-        if $active;
+    if ($active) {
+        eval { PVE::Storage::Custom::Sheepdog::Server->sweep($scfg, $storeid); 1 } or warn $@;
+        eval { keep_guests($storeid, $scfg, $info, $deadline); 1 } or warn $@;
+    }
     return ($free + $used, $free, $used, $active);
 }
 
 sub list_images($class, $storeid, $scfg, $vmid = undef, $vollist = undef, @) {
-    my $prefix = $scfg->{'sheepdog-prefix'} // '';
     my @images;
-    for my $row (grep { $_->{kind} ne 's' } ask($scfg, 'vdi list')->@*) {
-        my ($name, undef, $owner) = $row->{name} =~ /\A\Q$prefix\E($VOLNAME)\z/ or next;
-        my $volid = "$storeid:$name";
+    for my $row (volumes($scfg)) {
+        my ($volid, $owner) = ("$storeid:$row->{volname}", $row->{vmid});
         next if $vollist ? !any { $_ eq $volid } @$vollist : defined($vmid) && $owner ne $vmid;
         push @images, { volid => $volid, vmid => $owner, format => 'raw', ctime => created($row),
             $row->%{qw(size used)} };
@@ -295,11 +303,21 @@ my sub await_lock($scfg, $storeid, $volname) {
     return;
 }
 
+# Returns the row of a volume that is to be used. A site that returns after a disaster must not
+# start the guests that run at the other one by now.
+my sub usable_row($scfg, $volname, $snap) {
+    await_cluster($scfg);
+    my $row = row($scfg, $volname, $snap);
+    die "the other site has taken volume '$volname' over: to follow it, run "
+        . "`sheep mirror yield $row->{settings}{mirror}` on a node\n"
+        if $row->{superseded} && !is_read_only($volname, $snap);
+    return $row;
+}
+
 sub activate_volume($class, $storeid, $scfg, $volname, $snap = undef, @) {
     my $device = device($storeid, $volname, $snap);
     my $promised = delete $promised{ $device->path };
-    await_cluster($scfg);
-    my $row = row($scfg, $volname, $snap);
+    my $row = usable_row($scfg, $volname, $snap);
     return !!attach($scfg, $storeid, $volname, $snap, $row) if $promised || $device->node;
     $device->stop;    # left by a task that was killed while it mapped the volume
     serve($scfg, $storeid, $volname, $snap, $row);
@@ -308,8 +326,7 @@ sub activate_volume($class, $storeid, $scfg, $volname, $snap = undef, @) {
 }
 
 sub map_volume($class, $storeid, $scfg, $volname, $snap = undef, @) {
-    await_cluster($scfg);
-    return attach($scfg, $storeid, $volname, $snap, row($scfg, $volname, $snap));
+    return attach($scfg, $storeid, $volname, $snap, usable_row($scfg, $volname, $snap));
 }
 
 # Two clones may have the same template or snapshot mounted. The last one detaches it.
@@ -361,6 +378,7 @@ sub alloc_image($class, $storeid, $scfg, $vmid, $format, $name, $kib, @) {
     $name ||= $class->find_free_diskname($storeid, $scfg, $vmid, 'raw');
     die "invalid volume name '$name': use vm-$vmid-NAME\n" if $name !~ /\Avm-\Q$vmid\E-/;
     create($scfg, $name, $kib * 1024);
+    configure_new($storeid, $scfg, $name);
     return $name;
 }
 
@@ -389,8 +407,14 @@ sub create_base($class, $storeid, $scfg, $volname, @) {
 
 sub clone_image($class, $scfg, $storeid, $volname, $vmid, $snap = undef, @) {
     die "a linked clone needs a template or a snapshot\n" if !$snap && !is_base($volname);
+
+    # Backups and mirrors do not copy the snapshot. A template is never written, so a new one is
+    # equal. Proxmox VE holds the storage's lock.
+    $class->volume_snapshot($scfg, $storeid, $volname, BASE_TAG)
+        if !$snap && !any { $_->{tag} eq BASE_TAG } rows($scfg, $volname);
     my $name = $class->find_free_diskname($storeid, $scfg, $vmid, 'raw');
     sheep($scfg, 'vdi clone', '-s', $snap || BASE_TAG, vdi($scfg, $volname), vdi($scfg, $name));
+    configure_new($storeid, $scfg, $name);
     return $name;
 }
 
@@ -506,6 +530,7 @@ sub volume_import($class, $scfg, $storeid, $fh, $volname, $format, $snap = undef
     eval {
         receive_data($scfg, $fh, $size, key($scfg, row($scfg, $volname)), vdi($scfg, $volname));
         $class->volume_snapshot($scfg, $storeid, $volname, BASE_TAG) if is_base($volname);
+        configure_new($storeid, $scfg, $volname);
         1;
     } and return "$storeid:$volname";
     my $error = $@;

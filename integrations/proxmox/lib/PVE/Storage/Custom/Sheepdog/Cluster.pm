@@ -6,8 +6,8 @@ use v5.36;
 
 use Digest::SHA;
 use Exporter qw(import);
-use JSON::PP qw(decode_json);
-use List::Util qw(max);
+use JSON::PP ();
+use List::Util qw(max min);
 use PVE::Tools;
 use Time::HiRes qw(CLOCK_MONOTONIC clock_gettime sleep);
 
@@ -17,7 +17,10 @@ our @EXPORT_OK =
 our $TIMEOUT = 120;    # seconds for one command; 0 means no limit
 our $MIN_WAIT = 60;    # seconds that a guest's start waits for the cluster, at least
 
-use constant BOOT_WAIT => 600;    # the default of sheepdog-boot-wait
+use constant {
+    BOOT_WAIT => 600,    # the default of sheepdog-boot-wait
+    BUSY_WAIT => 30,    # seconds; the cluster gives a snapshot up after 20
+};
 
 sub untaint($text) { return ($text =~ /\A(.*)\z/s)[0] }
 
@@ -67,10 +70,22 @@ sub run(@command) {
 sub sheep($scfg, $command, @words) {
     my %token = map { (SHEEP_TOKEN => '', SHEEP_TOKEN_FILE => $_) } token_file($scfg);
     local @ENV{ keys %token } = values %token;
-    return run('sheep', split(' ', $command), flags($scfg, 'address'), @words);
+    my @command = ('sheep', split(' ', $command), flags($scfg, 'address'), @words);
+
+    # A rule takes its snapshots at any time, and the cluster refuses some changes meanwhile.
+    my ($output, $error);
+    wait_until(min($TIMEOUT || BUSY_WAIT, BUSY_WAIT), sub {
+        $output = eval { run(@command) };
+        $error = $@;
+        return defined($output) || $error !~ /\b(?:a|another) snapshot of \S+ is being taken/;
+    }, 0.25);
+    return $output // die $error;
 }
 
-sub ask($scfg, $command, @words) { return decode_json(sheep($scfg, $command, '--json', @words)) }
+# With snapshot rules a list has thousands of rows. Proxmox VE has the faster module.
+my $JSON = (eval { require JSON::XS; 'JSON::XS' } // 'JSON::PP')->new->utf8;
+
+sub ask($scfg, $command, @words) { return $JSON->decode(sheep($scfg, $command, '--json', @words)) }
 
 # Returns the bytes that the storage's guests can still write, and those that they use.
 sub space($scfg, $info) {

@@ -14,6 +14,10 @@ use constant {
     SWEEP_SECONDS => 600,    # pvestatd calls every 10 s, and a list of all VDIs asks every node
 };
 
+our $FREEZE_HOOK = '/usr/libexec/sheepdog/freeze-proxmox';
+
+sub freeze_hook($self) { return $FREEZE_HOOK }
+
 sub path($self) { return $self->file('sock') }
 
 # Returns the inode numbers of the connections to the server.

@@ -68,6 +68,9 @@ sub description($self, $target, $identity, @options) {
     return join(' ', sha256_hex("$identity @options"), $self->{storeid}, $target);
 }
 
+# The hook is passed as a variable, which older programs and read-only servers ignore.
+sub freeze_hook($self) { return '' }
+
 # In a unit of its own, sheep-nbd outlives pvedaemon, returns after a crash, and stops after the
 # guests when the host shuts down.
 my sub start_unit($self, @arguments) {
@@ -80,7 +83,8 @@ my sub start_unit($self, @arguments) {
         "StandardOutput=truncate:$output", 'StandardError=journal',
     );
     run('systemd-run', '--quiet', '--collect', "--unit=$self->{unit}",
-        (map { "--property=$_" } @properties), 'sheep-nbd', @arguments);
+        (map { "--property=$_" } @properties), '--setenv=SHEEP_FREEZE_HOOK=' . $self->freeze_hook,
+        'sheep-nbd', @arguments);
     open(my $file, '<', $output) or die "open $output: $!\n";
     return join('', <$file>);
 }
@@ -88,6 +92,7 @@ my sub start_unit($self, @arguments) {
 # Starts sheep-nbd, waits until it serves, and returns what it printed.
 sub launch($self, $target, @options) {
     my @arguments = (@options, '--pid-file', $self->file('pid'), '--', $target);
+    local $ENV{SHEEP_FREEZE_HOOK} = $self->freeze_hook;
     my $printed =
         eval { $SYSTEMD ? start_unit($self, @arguments) : run('sheep-nbd', '--fork', @arguments) };
     return $printed if defined $printed;
