@@ -86,6 +86,8 @@ func grantsAllow(m *state.Map, u *state.User, c *state.Command) error {
 		return ownsSession(m, u, c.CloseSess.ID)
 	case c.Replayed != nil:
 		return ownsSession(m, u, c.Replayed.Sess)
+	case c.AdvanceFill != nil:
+		return ownsSession(m, u, c.AdvanceFill.Sess)
 	case c.OfferHook != nil:
 		return ownsSession(m, u, c.OfferHook.Sess)
 	case c.Quiesced != nil:

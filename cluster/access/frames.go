@@ -16,7 +16,7 @@ import (
 var Kinds = map[wire.Kind]Need{
 	wire.KindHello: Client, wire.KindRead: Client, wire.KindWrite: Client, wire.KindZero: Client, wire.KindTrim: Client,
 	wire.KindFlush: Client, wire.KindExtents: Client, wire.KindRelay: Client, wire.KindVacant: Client, wire.KindPing: Client,
-	wire.KindPropose: Client, wire.KindWatch: Client, wire.KindKeep: Client, wire.KindWho: Client,
+	wire.KindPropose: Client, wire.KindWatch: Client, wire.KindKeep: Client, wire.KindWho: Client, wire.KindWanted: Client,
 
 	wire.KindAppend: Node, wire.KindAcks: Node, wire.KindCommits: Node, wire.KindSync: Node, wire.KindActivate: Node,
 	wire.KindSyncStart: Node, wire.KindUnitList: Node, wire.KindUnitGet: Node, wire.KindCopyData: Node, wire.KindCopyEnd: Node,
@@ -90,15 +90,16 @@ type request struct {
 	kind   wire.Kind // of what a relay wraps
 	group  state.GroupID
 	named  bool // it speaks for a client
+	fills  bool // it has FlagFill
 	client string
 	io     wire.IO
 }
 
 func parseRequest(f *wire.Frame) (q request, err error) {
-	q.kind, q.group = f.Kind, state.GroupID(f.Group)
+	q.kind, q.group, q.fills = f.Kind, state.GroupID(f.Group), f.Flags&wire.FlagFill != 0
 	switch f.Kind {
 	case wire.KindPing, wire.KindWho, wire.KindWatch, wire.KindPropose:
-	case wire.KindKeep:
+	case wire.KindKeep, wire.KindWanted:
 		q.named, q.client = true, string(f.Meta)
 	case wire.KindHello:
 		var hello wire.ClientHello
@@ -125,7 +126,7 @@ func (q *request) check(m *state.Map, u *state.User) error {
 		return foreignClient(u)
 	}
 	switch q.kind {
-	case wire.KindPing, wire.KindWho, wire.KindWatch, wire.KindPropose, wire.KindKeep, wire.KindHello:
+	case wire.KindPing, wire.KindWho, wire.KindWatch, wire.KindPropose, wire.KindKeep, wire.KindWanted, wire.KindHello:
 		return nil
 	case wire.KindRead, wire.KindExtents, wire.KindVacant, wire.KindFlush:
 		return q.checkDisk(m, u, state.MayRead)
@@ -142,6 +143,10 @@ func (q *request) checkDisk(m *state.Map, u *state.User, need state.Right) error
 		return ErrBehind
 	case q.kind == wire.KindFlush && (gone || v.State == state.Deleted):
 		return nil // it neither reads nor changes anything
+	case q.fills && q.kind != wire.KindVacant && q.kind != wire.KindFlush:
+		if s := m.Session(q.io.SessGen); gone || s == nil || !s.Fills || s.Vid != v.Vid || !own(s) {
+			return outdated(wire.StatusFenced)
+		}
 	case gone:
 		return outdated(wire.StatusGone)
 	case v.State == state.Deleted && !slices.ContainsFunc(m.ReadersOf(v.Vid), own):

@@ -17,6 +17,7 @@ var (
 	descVDISize      = prometheus.NewDesc("sheepdog_vdi_size_bytes", "Size of a VDI. Only the leader reports it.", []string{"vdi"}, nil)
 	descVDISnapshots = prometheus.NewDesc("sheepdog_vdi_snapshots", "Snapshots of a VDI. Only the leader reports them.", []string{"vdi"}, nil)
 	descVDIBackup    = prometheus.NewDesc("sheepdog_vdi_last_backup_timestamp_seconds", "Time of a VDI's last good backup, or 0 if it has none. Only the leader reports it.", []string{"vdi"}, nil)
+	descVDIPending   = prometheus.NewDesc("sheepdog_vdi_pending_bytes", "Data that a VDI still lacks from the source of its restore or import. Only the leader reports it.", []string{"vdi"}, nil)
 	descVDIQuiesced  = prometheus.NewDesc("sheepdog_vdi_quiesced_snapshots", "Snapshots of a VDI for which its guest was frozen. Only the leader reports them.", []string{"vdi", "guest"}, nil)
 )
 
@@ -27,7 +28,7 @@ type vdiCollector struct {
 }
 
 func (c vdiCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descVDILatency, descVDIBytes, descVDIErrors, descVDIUsed, descVDISize, descVDISnapshots, descVDIBackup, descVDIQuiesced} {
+	for _, d := range []*prometheus.Desc{descVDILatency, descVDIBytes, descVDIErrors, descVDIUsed, descVDISize, descVDISnapshots, descVDIBackup, descVDIPending, descVDIQuiesced} {
 		ch <- d
 	}
 }
@@ -54,6 +55,7 @@ func (c vdiCollector) Collect(ch chan<- prometheus.Metric) {
 		if v.State <= state.Closing {
 			ch <- prometheus.MustNewConstMetric(descVDISize, prometheus.GaugeValue, float64(v.Size), v.Name)
 			ch <- prometheus.MustNewConstMetric(descVDISnapshots, prometheus.GaugeValue, float64(len(m.Snapshots(v.Name))), v.Name)
+			collectPending(ch, m.FillsUnder(v), v.Name)
 		}
 		if guest := v.Settings[state.GuestSetting]; guest != "" {
 			quiesced := slices.DeleteFunc(m.Snapshots(v.Name), func(s *state.VDI) bool { return !s.Quiesced })
@@ -62,6 +64,16 @@ func (c vdiCollector) Collect(ch chan<- prometheus.Metric) {
 		if v.ExpectsBackup() && m.AtLevel(3) {
 			ch <- prometheus.MustNewConstMetric(descVDIBackup, prometheus.GaugeValue, float64(max(0, v.LastBackup.Unix())), v.Name)
 		}
+	}
+}
+
+func collectPending(ch chan<- prometheus.Metric, fills []*state.VDI, name string) {
+	objects := uint64(0)
+	for _, f := range fills {
+		objects += f.Fill.Pending.Count()
+	}
+	if objects > 0 {
+		ch <- prometheus.MustNewConstMetric(descVDIPending, prometheus.GaugeValue, float64(objects<<22), name)
 	}
 }
 

@@ -221,7 +221,7 @@ func (p pulls) unwritten(ctx context.Context, m *state.Map, vdis []*state.VDI) m
 	})
 	clean := map[uint32]bool{}
 	for _, v := range vdis {
-		clean[v.Vid] = !written[v.Vid] && m.TransferOf(v.Root) == nil &&
+		clean[v.Vid] = !written[v.Vid] && v.Fill == nil && m.TransferOf(v.Root) == nil &&
 			!slices.ContainsFunc(m.PoolGroups(v.Pool), func(g *state.Group) bool { return !examined[g.ID] })
 	}
 	return clean

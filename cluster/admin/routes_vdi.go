@@ -31,6 +31,9 @@ func (s *Server) vdiRoutes() []route {
 		operation(s, "PUT /v1/vdis/{name}/attributes/{key}", "setAttribute", client, "Set a custom attribute", m.SetAttribute),
 		operation(s, "DELETE /v1/vdis/{name}/attributes/{key}", "deleteAttribute", client, "Delete a custom attribute", m.DeleteAttribute),
 
+		operation(s, "GET /v1/fills", "listFills", client, "List the restores and imports whose VDIs can be used, but are incomplete", m.ListFills),
+		operation(s, "POST /v1/vdis/{name}/give-up-fill", "giveUpFill", operator, "Give up the data that a VDI still lacks", m.GiveUpFill, asks),
+
 		operation(s, "GET /v1/locks", "listLocks", client, "List the clients that have a VDI or a snapshot open", m.ListLocks),
 		operation(s, "DELETE /v1/vdis/{name}/lock", "unlockVDI", client, "End the sessions of a VDI's writers", m.UnlockVDI, asks),
 		operation(s, "POST /v1/vdis/{name}/handover", "handOver", client, "Let a second client take a VDI over", m.HandOver),

@@ -113,6 +113,9 @@ func (c *Client) newSession(m *state.Map, v *state.VDI, ses *state.Session, name
 	if ses != nil {
 		id.sess, id.sessGen = ses.ID, ses.Gen
 	}
+	if ses != nil && ses.Fills {
+		s.fills, id.sessGen = true, ses.ID
+	}
 	if ses != nil && !ses.Read {
 		s.writer = true
 		s.shared = v.Shared

@@ -106,6 +106,9 @@ func (d *Disk) SizeFor(size uint64) uint64 { return d.s.visible(size, d.cipher) 
 
 // visible is how many bytes a Disk with this cipher sees of a VDI of this size.
 func (s *session) visible(size uint64, cipher Cipher) uint64 {
+	if s.fills {
+		return (size + objectSize - 1) &^ (objectSize - 1)
+	}
 	if cipher != nil {
 		return size
 	}

@@ -21,7 +21,7 @@ const (
 
 // keepsMarks says that the session may read from secondaries.
 func (s *session) keepsMarks() bool {
-	return (s.c.cfg.Local != nil || s.c.cfg.Place != nil) && (s.snap || s.writer && !s.shared)
+	return (s.c.cfg.Local != nil || s.c.cfg.Place != nil) && (s.snap && !s.fills || s.writer && !s.shared)
 }
 
 // readOwn gives a read to a secondary that is nearer than the primary. If it returns false, the

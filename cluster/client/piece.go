@@ -50,6 +50,11 @@ func (p *piece) prepare(op *Op, index, off, n uint32) {
 	if op.FUA {
 		r.Flags = wire.FlagFUA
 	}
+	if s.fills {
+		if r.Flags = wire.FlagFill; p.changes() {
+			r.Flags |= wire.FlagFUA // F3
+		}
+	}
 	r.Group = uint32(state.GroupOf(s.pool, s.root, index))
 	if r.Kind == wire.KindExtents {
 		// the disk's last block may be partly beyond its end

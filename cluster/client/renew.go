@@ -39,6 +39,10 @@ func (s *session) fenced(p *call, index uint64, b *wire.Batch) {
 	m := c.cfg.Maps.Map()
 	id := s.ident.Load()
 	switch {
+	case s.fills:
+		s.endFilling(b)
+		p.job.settled(s.deadErr(), b)
+		return
 	case !s.writer:
 		p.job.settled(p.errorf(syscall.EIO, "refused: reading this VDI now requires a session"), b)
 		return

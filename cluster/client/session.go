@@ -24,6 +24,7 @@ type session struct {
 	target
 	writer bool  // may write; otherwise only reads
 	shared bool  // other clients may write the VDI too
+	fills  bool  // no writer, but it writes the blocks that a fill lacks (fill.go)
 	heir   *heir // of a reader that may take the VDI over, else nil
 
 	ident   atomic.Pointer[ident]
@@ -181,6 +182,9 @@ func (s *session) follow(m *state.Map, b *wire.Batch) {
 	ses := m.Session(old.sess)
 	var v *state.VDI
 	switch {
+	case s.fills && ses == nil:
+		s.endFilling(b)
+		return
 	case !s.writer:
 		v = s.readable(m, ses)
 	case ses == nil || ses.Gen != old.sessGen:

@@ -67,6 +67,10 @@ func (d *description) command(c *state.Command, kind state.CommandKind) {
 		d.add(Change, c.RenameVDI.New, "VDI %s was renamed to %s", c.RenameVDI.Name, c.RenameVDI.New)
 	case c.RestoreVDI != nil:
 		d.vdi(c.RestoreVDI.Name, "was restored")
+	case c.BeginFill != nil:
+		d.vdi(c.BeginFill.Name, "can be used while its data is copied from "+c.BeginFill.Fill.Source)
+	case c.GiveUpFill != nil:
+		d.vdi(c.GiveUpFill.Name, "was given up as incomplete")
 	case c.Undelete != nil:
 		d.vdi(strings.TrimSuffix(c.Undelete.Name+":"+c.Undelete.Snap, ":"), "was brought back from the trash")
 	case c.Unlock != nil:

@@ -41,7 +41,7 @@ func Assess(f Facts) *View {
 	v.findClocks()
 	v.findHistories()
 	v.findPeers()
-	v.findWaits()
+	v.findWaits(v.findFills())
 	v.findMirrors()
 	v.findSecurity()
 	v.findExpiries()

@@ -79,6 +79,8 @@ const (
 	MirrorDiffers  Code = "mirror-differs"
 	BackupFailed   Code = "backup-failed"
 	BackupLate     Code = "backup-late"
+	Filling        Code = "filling"
+	FillStalled    Code = "fill-stalled"
 	GuestFrozen    Code = "guest-frozen"
 	NotQuiesced    Code = "not-quiesced"
 	NVMeUnserved   Code = "nvme-unserved"
@@ -126,6 +128,7 @@ var Kinds = []Kind{
 	{DataDamaged, Critical, "Some blocks are damaged, and no copy can repair them."},
 	{GuestFrozen, Critical, "A guest may have been left frozen after a snapshot."},
 
+	{FillStalled, Warning, "A restore or an import of a VDI that can be used already has stopped."},
 	{LogFull, Warning, "A node's first directory is full."},
 	{MetadataDamaged, Warning, "A node's metadata is damaged."},
 	{DriveMissing, Warning, "A drive is missing."},
@@ -156,6 +159,7 @@ var Kinds = []Kind{
 	{MirrorBehind, Warning, "A mirror needs attention."},
 	{BackupFailed, Warning, "A backup run has failed."},
 	{BackupLate, Warning, "Some VDIs have no recent backup."},
+	{Filling, Warning, "Some VDIs still depend on the source of their restore or import."},
 	{NotQuiesced, Warning, "A guest was not frozen for its snapshot."},
 	{NodeCrashing, Warning, "A node keeps crashing."},
 	{ClockWrong, Warning, "A node's clock is wrong."},

@@ -26,17 +26,18 @@ const (
 
 // Operations that are commands.
 const (
-	Drain        OpKind = "drain"        // a node
-	Undrain      OpKind = "undrain"      // a node
-	RemoveNode   OpKind = "remove-node"  // a node
-	RemoveDrive  OpKind = "remove-drive" // a drive
-	ReturnDrive  OpKind = "return-drive" // a failed drive that waits for the operator
-	SetClass     OpKind = "set-class"    // of a drive; Arg: the class
-	Force        OpKind = "force"        // a forced recovery
-	Rescue       OpKind = "rescue"       // the nodes that answer continue without a quorum
-	JoinRescue   OpKind = "join-rescue"  // a node that the rescue has left out
-	SetMinCopies OpKind = "min-copies"   // Arg: a number, or "default"
-	Check        OpKind = "check"        // compare all copies, and repair them
+	Drain        OpKind = "drain"         // a node
+	Undrain      OpKind = "undrain"       // a node
+	RemoveNode   OpKind = "remove-node"   // a node
+	RemoveDrive  OpKind = "remove-drive"  // a drive
+	ReturnDrive  OpKind = "return-drive"  // a failed drive that waits for the operator
+	SetClass     OpKind = "set-class"     // of a drive; Arg: the class
+	Force        OpKind = "force"         // a forced recovery
+	Rescue       OpKind = "rescue"        // the nodes that answer continue without a quorum
+	JoinRescue   OpKind = "join-rescue"   // a node that the rescue has left out
+	SetMinCopies OpKind = "min-copies"    // Arg: a number, or "default"
+	Check        OpKind = "check"         // compare all copies, and repair them
+	ContinueFill OpKind = "continue-fill" // the restore or the import of a VDI; Arg: its source
 )
 
 // Decisions that only a person can make. The remedy's text says how.
@@ -46,10 +47,11 @@ const (
 	YieldMirror OpKind = "yield-mirror" // one site of a mirror set; its writes stay as snapshots
 	DeleteVDIs  OpKind = "delete-vdis"  // or snapshots
 	EmptyTrash  OpKind = "empty-trash"  // or a part of it
+	GiveUpFill  OpKind = "give-up-fill" // the data that a VDI lacks; Arg "zeros": permanently
 )
 
 // Loses reports whether the operation gives up data. A removal does not: Try permits it only if
 // the cluster has other copies.
 func (k OpKind) Loses() bool {
-	return slices.Contains([]OpKind{Force, Rescue, KeepSide, UndoRescue, DeleteVDIs, EmptyTrash}, k)
+	return slices.Contains([]OpKind{Force, Rescue, KeepSide, UndoRescue, DeleteVDIs, EmptyTrash, GiveUpFill}, k)
 }

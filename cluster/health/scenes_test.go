@@ -109,6 +109,13 @@ func (s *scene) vdi(c state.CreateVDI) *state.VDI {
 	return s.m.Working(c.Name)
 }
 
+// importNow begins the import of a VDI, and returns its fill.
+func (s *scene) importNow() *state.VDI {
+	v := s.vdi(state.CreateVDI{Name: state.RestoringName("vm")})
+	s.do(state.Command{BeginFill: &state.BeginFill{Name: "vm", Staged: v.Identity(), Fill: state.Fill{Source: "nbd://helper/disk", Identity: "x", Pending: state.Ranges{{0, 256}}}}})
+	return s.m.VDI(v.Vid)
+}
+
 // export gives a VDI portals on the nodes a and b, and a host that has lost its path to b.
 func (s *scene) export() *state.Export {
 	v := s.vdi(state.CreateVDI{Name: "vm"})
@@ -383,6 +390,18 @@ var scenes = map[string]func(s *scene){
 	"backup late":       func(s *scene) { s.vdi(state.CreateVDI{Name: "vm"}).LastBackup = then.Add(-48 * time.Hour) },
 	"backup failed": func(s *scene) {
 		s.m.BackupTargets = []state.BackupTarget{{Name: "/backups", Failure: &state.BackupFailure{Time: then, Why: "no space", VDIs: []string{"vm"}}}}
+	},
+	"filling": func(s *scene) {
+		v := s.importNow()
+		s.do(state.Command{OpenFill: &state.OpenFill{Name: "vm", Layer: state.VidGen{Vid: v.Vid, Gen: v.Gen}, Identity: "x", Client: "c", Source: v.Fill.Source}})
+		s.do(state.Command{AdvanceFill: &state.AdvanceFill{Sess: s.m.NextSess - 1, Done: state.Ranges{{0, 56}}, Rate: 1 << 20}})
+	},
+	"fill stalled": func(s *scene) {
+		s.importNow().Fill.Began = then.Add(-time.Hour)
+	},
+	"fill given up": func(s *scene) {
+		s.importNow()
+		s.do(state.Command{GiveUpFill: &state.GiveUpFill{Name: "vm"}})
 	},
 	"guest not frozen": func(s *scene) { s.guest(0) },
 	"guest frozen":     func(s *scene) { s.guest(1) },

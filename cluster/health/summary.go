@@ -36,6 +36,7 @@ var conditions = []struct {
 	{DataAway, "data-away", "degraded: "},
 	{TooFewCopies, "too-few-copies", "degraded: "},
 	{RequestsWait, "requests-wait", "degraded: "},
+	{FillStalled, "requests-wait", "degraded: "},
 	{Split, "split", "degraded: "},
 	{DriveMissing, "disk-missing", "degraded: "},
 	{NodeSlow, "slow-node", "degraded: "},
@@ -103,6 +104,7 @@ func (v *View) deciding(code Code) *Finding {
 	case len(all) == 0, v.Stale && code != v.outage:
 	case !v.Stale && code == Forked: // another node is
 	case code == DataDamaged && all[0].Subject.Kind != "": // a node's scrub found it
+	case code == FillStalled && all[0].Severity != Critical:
 	case code == DriveMissing && slices.ContainsFunc(v.missing(), func(n *state.Node) bool { return !v.answers(n) }):
 	default:
 		return &all[0]
@@ -121,7 +123,7 @@ func (v *View) sumUp(s *Summary, first *Finding) []Remedy {
 		return ""
 	}
 	switch first.Code {
-	case RequestsWait, Moving:
+	case RequestsWait, FillStalled, Moving:
 	case DriveMissing:
 		if s.Text = "degraded: missing: " + v.names(v.drives(Missing)); v.Groups.Degraded > 0 {
 			s.Text += also(CopiesMissing)

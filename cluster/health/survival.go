@@ -69,6 +69,13 @@ func (v *View) findExposure() {
 	if out.Node && v.Find(Key{Code: DataDamaged}) != nil {
 		out.Text += "; this excludes the blocks that are lost already"
 	}
+	if filling := v.All(Filling); out.Node && len(filling) > 0 {
+		var sources []string
+		for _, f := range filling {
+			sources = append(sources, f.Subject.Name)
+		}
+		out.Text += "; not the source " + Some(sources)
+	}
 	v.Survives = out
 	if slices.ContainsFunc(v.Map.LivePools(), func(p *state.Pool) bool { return p.MinCopies < state.DefaultMinCopies(p.Copies) }) {
 		v.add(Key{Code: MinCopiesLow}, "with min-copies 1, a write may be stored on one node only, and is lost if that node's drive fails")

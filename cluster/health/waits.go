@@ -20,15 +20,18 @@ type Waiting struct {
 }
 
 // findWaits makes one finding of all waits.
-func (v *View) findWaits() {
-	if len(v.Waits) == 0 {
+func (v *View) findWaits(waits []Waiting) {
+	if len(waits) == 0 {
 		return
 	}
-	f := Finding{Key: Key{Code: RequestsWait}, Text: v.Waits[0].Text(), Remedies: Advice("check the node that the requests wait for, its drives and its network")}
-	if len(v.Waits) > 1 {
-		f.Text += fmt.Sprintf("; %d more", len(v.Waits)-1)
+	f := Finding{Key: Key{Code: RequestsWait}, Text: waits[0].Text(), Remedies: Advice("check the node that the requests wait for, its drives and its network")}
+	if waits[0].For == "fill" {
+		f.Remedies = Advice("check the source that `sheep vdi fill` names, and the network between it, the command and the nodes")
 	}
-	for _, w := range v.Waits {
+	if len(waits) > 1 {
+		f.Text += fmt.Sprintf("; %d more", len(waits)-1)
+	}
+	for _, w := range waits {
 		if w.Disk != "" && !slices.Contains(f.VDIs, w.Disk) {
 			f.VDIs = append(f.VDIs, w.Disk)
 		}
@@ -103,6 +106,8 @@ func (w Waiting) reason() string {
 		return "the VDI's write session has expired and is not renewed yet"
 	case "memory":
 		return "the buffer of unflushed writes is full"
+	case "fill":
+		return "their data has not been restored or imported yet"
 	case "resent":
 		return "writes that were lost in a power failure are being resent first"
 	}

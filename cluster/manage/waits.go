@@ -8,7 +8,7 @@ type Wait struct {
 	Node string `json:"node"`           // address of the one who says so
 	Disk string `json:"disk,omitempty"` // the VDI's name
 	// copies, replicas, takeover, handover, snapshot, resync, disk, lease, primary, answer,
-	// service, session, memory, resent
+	// service, session, memory, resent, fill
 	For     string   `json:"for"`
 	Nodes   []string `json:"nodes,omitempty"`  // addresses of those who are waited for
 	Detail  string   `json:"detail,omitempty"` // what the node said that is waited for

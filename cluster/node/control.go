@@ -60,6 +60,7 @@ func (k *control) Closed(c *wire.Conn, err error) {
 //	join     a node                     yes                by a goroutine
 //	report   a node                     no                 by a goroutine
 //	drives   a node                     no                 by a goroutine
+//	wanted   a filler                   no                 by a goroutine, which waits for news
 //	rescue   a node                     no                 by a goroutine
 //	who      anybody                    no                 at once
 func (k *control) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
@@ -93,6 +94,8 @@ func (k *control) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		k.later(c, f, b, k.answerReport)
 	case wire.KindDrives:
 		k.later(c, f, b, k.answerDrives)
+	case wire.KindWanted:
+		k.later(c, f, b, k.answerWanted)
 	case wire.KindRescue:
 		k.later(c, f, b, k.n.rescuer.answer)
 	case wire.KindJoin:
@@ -102,6 +105,14 @@ func (k *control) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 			reply(c, f.Header, wire.StatusInvalid, fmt.Appendf(nil, "%s is not a request", f.Kind), b)
 		}
 	}
+}
+
+// answerWanted lists the objects of a client's fills that requests wait for.
+func (k *control) answerWanted(ctx context.Context, _ wire.Header, client []byte) (_ wire.Status, list []byte) {
+	for _, object := range k.n.engine.Wanted(ctx, string(client)) {
+		list = object.Append(list)
+	}
+	return wire.StatusOK, list
 }
 
 // reply queues an answer.

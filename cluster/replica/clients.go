@@ -174,7 +174,7 @@ func (e *Engine) forward(c *wire.Conn, f *wire.Frame, sg *state.Group, b *wire.B
 const relayedOnce = 0x80
 
 // requestFlags are those that a client may set.
-const requestFlags = wire.FlagFUA | wire.FlagAgain | wire.FlagMark | wire.FlagBulk | wire.FlagOwn | wire.FlagProbe
+const requestFlags = wire.FlagFUA | wire.FlagAgain | wire.FlagMark | wire.FlagBulk | wire.FlagOwn | wire.FlagProbe | wire.FlagFill
 
 func (e *Engine) serve(c *wire.Conn, f *wire.Frame, kind wire.Kind, meta []byte, name string, cs *clientState, epoch uint64, b *wire.Batch) {
 	r := connRequests.Get().(*connRequest)

@@ -52,6 +52,7 @@
 //	connections    clients.go  peer.go  lanes.go  ask.go
 //	requests       handle.go  write.go  flush.go  done.go  closing.go
 //	               read.go  coldread.go  ownread.go  vacant.go  written.go  bases.go
+//	fills          fill.go  wanted.go
 //	what waits     park.go  waits.go  pause.go  pressure.go  busy.go
 //	               loader.go  loading.go  backlog.go
 //	space          writable.go  credit.go  room.go  transferroom.go  encoderoom.go  trash.go

@@ -122,6 +122,7 @@ type Engine struct {
 	slow     slowness
 	trash    trashWatch
 	wants    wants
+	wanted   wanted
 	board    *stall.Board
 	damage   damage
 	holder   *holder.Holder

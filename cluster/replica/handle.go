@@ -57,6 +57,9 @@ func (l *leading) handle(r *wire.Request, v *view, b *wire.Batch) {
 	case elsewhere:
 		l.sendAway(r, b)
 	case proceed:
+		if v.fills != nil && l.awaitsFill(r, v, b) {
+			return
+		}
 		switch r.Kind {
 		case wire.KindRead:
 			l.read(r, v, b)
@@ -65,11 +68,11 @@ func (l *leading) handle(r *wire.Request, v *view, b *wire.Batch) {
 				l.extents(r, v, b)
 			}
 		case wire.KindWrite:
-			if !l.doneBefore(r, b) && !l.holdBack(r, b) && !l.yieldToEncoder(r, b) && l.hasTables(r, v, b) {
+			if !l.doneBefore(r, b) && !l.holdBack(r, b) && !l.yieldToEncoder(r, b) && l.hasTables(r, v, b) && !l.fills(r, v, b) {
 				l.write(r, v, b)
 			}
 		case wire.KindZero, wire.KindTrim:
-			if !l.doneBefore(r, b) && l.hasTables(r, v, b) {
+			if !l.doneBefore(r, b) && l.hasTables(r, v, b) && !l.fills(r, v, b) {
 				l.zero(r, v, b)
 			}
 		case wire.KindFlush:
@@ -105,7 +108,7 @@ func (l *leading) judge(r *wire.Request, v *view) (verdict, wire.Status) {
 		r.Message = "range is not within an object"
 		return refuse, wire.StatusInvalid
 	}
-	if status := v.admit(&r.IO); status != wire.StatusOK {
+	if status := v.admitRequest(r); status != wire.StatusOK {
 		return refuse, status
 	}
 	d := v.m.VDI(r.IO.Vid)
@@ -120,7 +123,7 @@ func (l *leading) judge(r *wire.Request, v *view) (verdict, wire.Status) {
 		return parkSealed, 0
 	case !writes:
 		return proceed, 0
-	case r.IO.SessGen == 0 || d.State == state.Frozen || d.State == state.Deleted:
+	case r.IO.SessGen == 0 || d.State >= state.Frozen && r.Flags&wire.FlagFill == 0:
 		return refuse, wire.StatusReadOnly
 	case d.State == state.Closing && !(r.Flags&wire.FlagAgain != 0 && v.m.Owing(d.Vid) != nil):
 		// R22: what was answered before it began belongs to it
@@ -141,6 +144,14 @@ func (l *leading) judge(r *wire.Request, v *view) (verdict, wire.Status) {
 		return parkHeld, 0
 	}
 	return proceed, 0
+}
+
+// admitRequest is admit, or admitFiller for a filler.
+func (v *view) admitRequest(r *wire.Request) wire.Status {
+	if r.Flags&wire.FlagFill != 0 {
+		return v.admitFiller(r)
+	}
+	return v.admit(&r.IO)
 }
 
 // admit says whether who asks may do anything with the VDI that he names.

@@ -32,6 +32,7 @@ func (u *inUse) view() *view { return u.cur.Load() }
 type view struct {
 	m      *state.Map
 	chains *sync.Map // vid → []objstore.VidGen, of this directory
+	fills  *sync.Map // vid → []*state.VDI, the fills under it; nil: the cluster has none
 
 	changed uint64    // a map index since which no VDI and no transfer has changed
 	bases   *sync.Map // vid → the same for one VDI (mapcheck.go)
@@ -41,6 +42,9 @@ type view struct {
 // newView derives what it cannot take over from the view before, if there is one.
 func newView(m *state.Map, old *view) *view {
 	v := &view{m: m, chains: new(sync.Map), changed: m.Index, bases: new(sync.Map), frees: sync.OnceValue(m.Frees)}
+	if m.HasFills() {
+		v.fills = new(sync.Map)
+	}
 	switch {
 	case old == nil:
 	case sameVDIs(m.VDIs, old.m.VDIs) && slices.Equal(m.Transfers, old.m.Transfers):

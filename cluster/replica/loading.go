@@ -26,10 +26,12 @@ type edge struct {
 	runs  []objstore.EncodedRun // where it was, if it was decoded
 }
 
-// tablesFor is what a request other than a read needs in memory. mu is held.
+// tablesFor is what a request needs in memory. Only reads of pending objects ask. mu is held.
 func (l *leading) tablesFor(r *wire.Request, v *view) tables {
 	t := tables{key: objstore.Key(r.IO.Key), chain: v.chain(r.IO.Vid), file: r.Kind == wire.KindExtents}
-	if r.Kind == wire.KindWrite {
+	if v.fills != nil && v.pendingIn(r.IO.Vid, t.key) != nil {
+		t.file = true // F1 looks at its extents
+	} else if r.Kind == wire.KindWrite {
 		_, count := blocksOf(&r.IO)
 		t.file = l.local.store.Large(count * objstore.BlockSize)
 		if (r.IO.Off|r.IO.Len)%objstore.BlockSize == 0 {
@@ -62,7 +64,7 @@ func (l *leading) hasTables(r *wire.Request, v *view, b *wire.Batch) bool {
 	if l.tablesFor(r, v).in(l.local.data) || l.justLoaded(r) {
 		return true
 	}
-	if r.Kind != wire.KindExtents {
+	if r.Kind != wire.KindExtents && r.Kind != wire.KindRead {
 		l.announce(&r.IO, b)
 	}
 	l.loadLater(r, v, b)

@@ -98,7 +98,8 @@ func (g *group) mayReadOwn(r *wire.Request, v *view) bool {
 	sg := v.m.Group(g.id)
 	return sg != nil && sg.Term == r.Mark.Term && isMember(sg.InSync, g.e.self()) &&
 		v.m.Index >= max(r.Mark.Index, r.IO.Index) && v.admit(&r.IO) == wire.StatusOK &&
-		v.m.GroupFor(v.m.VDI(r.IO.Vid), objstore.Key(r.IO.Key).Index()) == g.id && g.e.cfg.Leased()
+		v.m.GroupFor(v.m.VDI(r.IO.Vid), objstore.Key(r.IO.Key).Index()) == g.id && g.e.cfg.Leased() &&
+		v.pendingIn(r.IO.Vid, objstore.Key(r.IO.Key)) == nil // F1
 }
 
 // reaching returns our copy if it is whole and has every entry that the client has seen; else nil.

@@ -157,8 +157,11 @@ func (l *leading) extents(r *wire.Request, v *view, b *wire.Batch) {
 		return
 	}
 	r.Extents = r.Extents[:0]
-	chain := v.chain(r.IO.Vid)
+	chain, fill := v.chain(r.IO.Vid), v.pendingIn(r.IO.Vid, objstore.Key(r.IO.Key))
 	err := l.local.data.Extents(objstore.Key(r.IO.Key), chain, first, count, func(_, n int, s objstore.State, vid objstore.Vid) {
+		if fill != nil && v.passes(fill, s, vid) { // F1
+			s, vid = objstore.Present, fill.Vid
+		}
 		r.Extents = append(r.Extents, wire.Extent{Blocks: uint32(n), State: uint8(s), Vid: v.owner(chain, vid)})
 	})
 	if err != nil {

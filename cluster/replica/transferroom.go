@@ -20,10 +20,10 @@ const (
 // TransferBytes is about how much one message of a transfer carries.
 const TransferBytes = copyFrame
 
-// filledFlags describes a drive while a transfer is under way, or a pool has a code.
+// filledFlags describes a drive while a transfer or a fill is under way, or a pool has a code.
 func (e *Engine) filledFlags(s *objstore.Store) (flags uint8) {
 	m := e.agreed()
-	if flags = e.crowding(s); len(m.Transfers) == 0 {
+	if flags = e.crowding(s); len(m.Transfers) == 0 && !m.HasFills() {
 		return flags
 	}
 	flags &= flagCrowded
@@ -40,8 +40,11 @@ func (e *Engine) filledFlags(s *objstore.Store) (flags uint8) {
 // Filled lists the members whose drives take no more of a transfer; urgent transfers get more room.
 // After an error the job has to wait: a member is being asked, or the encoder is about to free
 // space. Change.Number returns that error as it is.
-func (tx Tx) Filled(urgent bool) (full []state.NodeID, err error) {
-	l, flag := tx.l, uint8(flagFilled)
+func (tx Tx) Filled(urgent bool) (full []state.NodeID, err error) { return tx.l.filled(urgent) }
+
+// filled is Tx.Filled. mu is held.
+func (l *leading) filled(urgent bool) (full []state.NodeID, err error) {
+	flag := uint8(flagFilled)
 	if urgent {
 		flag = flagFilledUrgent
 	}

@@ -46,6 +46,9 @@ func (e *Engine) markVacant(r *wire.Request, v *view) {
 	}
 	for i := range r.IO.Len {
 		key := objstore.MakeKey(first.Root(), first.Index()+i)
+		if fill := v.pendingIn(d.Vid, key); fill != nil && (newer == nil || fill.Gen > gen) {
+			continue // F1
+		}
 		id := v.m.GroupFor(d, key.Index())
 		if v.m.Group(id).Primary == self && e.group(id).vacant(r, key, newer) {
 			r.Dst[i/8] |= 1 << (i % 8)

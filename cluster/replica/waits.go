@@ -110,6 +110,8 @@ func (l *leading) eachWaiting(f func(*wire.Request, wire.Wait)) {
 			f(r, wire.Wait{For: why, Nodes: l.missing(why)})
 		} else if what == parkHeld {
 			f(r, l.heldFor())
+		} else if first := l.waitingForFill(r); first != nil {
+			f(first, wire.Wait{For: wire.ForFill})
 		}
 	}
 	for _, x := range l.loads {

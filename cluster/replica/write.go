@@ -201,7 +201,7 @@ func (l *leading) empty(r *wire.Request, v *view, off, end uint32) bool {
 	key := objstore.Key(r.IO.Key)
 	first, count := blocksOf(&wire.IO{Off: off, Len: end - off})
 	// the rest of what an earlier copy of the request began has to follow
-	if l.uncommitted(key, first, count, 0) != 0 || l.done.parts(r.IO.Once) > 0 {
+	if l.uncommitted(key, first, count, 0) != 0 || l.done.parts(r.IO.Once) > 0 || l.mayBeUnfilled(r, v, first, count) {
 		return false
 	}
 	empty, err := l.local.data.Empty(key, v.chain(r.IO.Vid), first, count)

@@ -65,6 +65,7 @@ func (w *sim) conclude() {
 	read := w.finalReads()
 	w.compareExport(exported, read)
 	w.compareSites(read)
+	w.judgeImports()
 	w.equal()
 	w.stripesMatch()
 	w.agree()

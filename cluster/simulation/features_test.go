@@ -56,6 +56,7 @@ const (
 	resizing     = "resize"
 	nvmeHosts    = "nvme"
 	mirroring    = "mirror"
+	filling      = "fill"
 )
 
 // features are all of them. A new one gets a line here, after the one that it needs.
@@ -84,12 +85,14 @@ func init() { // the functions refer to the table
 		{name: migration, percent: 35, act: (*sim).migrate, pause: 5 * time.Second},
 		{name: resizing, percent: 35, act: (*sim).resize, pause: 5 * time.Second},
 		{name: mirroring, percent: 20, act: (*sim).pullMirror, pause: 5 * time.Second},
+		{name: filling, percent: 30, act: (*sim).importNow, pause: 5 * time.Second},
 	}
 }
 
 // onTrial names features, faults and checks that seeds have only with -sim.all. CI runs new seeds
 // without that flag, and must not fail by chance. Take a name out when it has passed 1,000 seeds.
 var onTrial = []string{"passing", tenants, manyGroups, largeWrites, scrubbing, encryption, nvmeHosts, classes, migration, resizing, mirroring,
+	filling,
 	"split", codedRescue, layersChecked}
 
 const (

@@ -46,6 +46,8 @@ type sim struct {
 	marks     [4]int64   // of the last looks at the map
 	sightings []sighting // of every map that watch has seen, in order
 
+	misfilled error // wrong data that the guests of imports have read
+
 	volumes []*volume
 	slots   []*slot
 	ended   time.Duration

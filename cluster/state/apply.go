@@ -97,6 +97,9 @@ func (e *edit) seal() {
 	if e.m.AtLevel(5) && !e.old.AtLevel(5) {
 		e.adoptGrants()
 	}
+	if e.vdisOwned && e.m.HasFills() {
+		e.dropUnreadFills()
+	}
 	if e.ownNodes {
 		e.followNodes()
 	}

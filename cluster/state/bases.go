@@ -78,6 +78,8 @@ func (m *Map) workOn(base, heir *VDI) BaseWork {
 		return BaseRelease
 	case parent != nil && parent.kept(): // one is enough, so chains do not grow
 		return BaseRelease
+	case heir.Fill != nil: // F6
+		return BaseIdle
 	case heir.Parent != base.Vid: // the layers in between would hide the heir's blocks
 		return BaseIdle
 	case base.Base.Heir == heir.Gen && base.Base.Merged.Count() == m.Pools[base.Pool].PGs:

@@ -13,8 +13,8 @@ type CollectStep struct {
 }
 
 // CollectSteps are what a group has to do to get rid of all deleted VDIs, in this order. VDIs on
-// which several others stand have to stay, and have no step. Nor has a base (bases.go), or a family
-// during its transfer.
+// which several others stand have to stay, and have no step. Nor has a base (bases.go), a family
+// during its transfer, or a VDI beneath a fill, whose blocks would pass for filled ones (F6).
 //
 // A run of deleted VDIs is merged into the VDI above it that stays, from the top down:
 //
@@ -28,7 +28,7 @@ func (m *Map) CollectSteps() []CollectStep {
 	heirs := m.heirsOf(dead, true)
 	steps := make([]CollectStep, 0, len(dead))
 	for _, v := range dead {
-		if heir := heirs[v.Vid]; heir != v && m.TransferOf(v.Root) == nil {
+		if heir := heirs[v.Vid]; heir != v && m.TransferOf(v.Root) == nil && (heir == nil || heir.Fill == nil) {
 			steps = append(steps, CollectStep{v, heir})
 		}
 	}
@@ -116,6 +116,9 @@ func (m *Map) CollectPlan(vid uint32, group GroupID) Plan {
 		return Plan{Do: PlanDrop}
 	}
 	h := m.VDI(heir)
+	if h.Fill != nil {
+		return Plan{Do: PlanKeep}
+	}
 	if h.Dead() && !h.kept() {
 		if _, n := m.heirs(heir, group); n == 1 { // it will be merged away
 			return Plan{Do: PlanWait}

@@ -85,6 +85,11 @@ type Command struct {
 
 	BackedUp *BackedUp `json:"backedUp,omitempty" level:"3"`
 
+	BeginFill   *BeginFill   `json:"beginFill,omitempty" level:"5"`
+	OpenFill    *OpenFill    `json:"openFill,omitempty" level:"5"`
+	AdvanceFill *AdvanceFill `json:"advanceFill,omitempty" level:"5"`
+	GiveUpFill  *GiveUpFill  `json:"giveUpFill,omitempty" level:"5"`
+
 	MirrorSnapshot *MirrorSnapshot `json:"mirrorSnapshot,omitempty" level:"3"`
 	MirrorConfirm  *MirrorConfirm  `json:"mirrorConfirm,omitempty" level:"3"`
 	MirrorThin     *MirrorThin     `json:"mirrorThin,omitempty" level:"3"`
@@ -193,6 +198,12 @@ var commandTable = []commandRow{
 	row((*edit).backedUp, CommandKind{Role: Operator}),
 	row((*edit).backupEnded, CommandKind{Role: Operator}),
 	row((*edit).collected, CommandKind{}),
+
+	// Fills.
+	row((*edit).beginFill, CommandKind{Role: Operator, Tenants: true}),
+	row((*edit).openFill, CommandKind{Role: Operator, Tenants: true}),
+	row((*edit).advanceFill, CommandKind{Role: Client, Routine: true}),
+	row((*edit).giveUpFill, CommandKind{Role: Operator, HTTP: true, Tenants: true}),
 
 	// Snapshots and the trash.
 	row((*edit).closeVDI, CommandKind{Role: Client, HTTP: true, AuditAction: "snapshot"}),

@@ -31,7 +31,7 @@ func (f *Frees) MayMerge(layer, into VidGen) bool {
 	case to == nil:
 		return v.Dead()
 	default:
-		return f.heir(v) == f.heir(to) && v.Root == to.Root
+		return f.heir(v) == f.heir(to) && v.Root == to.Root && to.Fill == nil
 	}
 }
 

@@ -21,6 +21,7 @@ type index struct {
 	vids    *trie[node]     // by vid
 	names   *trie[[]naming] // by HashName: the names with that hash
 	ties    *trie[ties]     // by vid: who refers to it
+	fills   []uint32        // the vids with a Fill, ascending; nil: none
 	splices *splice         // changes its identity whenever an ancestor is taken out of chains
 }
 
@@ -101,6 +102,9 @@ func (x *index) fill(list []*VDI) error {
 	var all []*[]naming
 	for _, v := range list {
 		tied(x.ties, v.Root).family++
+		if v.Fill != nil {
+			x.fills = append(x.fills, v.Vid)
+		}
 		if v.Parent != 0 {
 			parent := tied(x.ties, v.Parent)
 			parent.children = append(parent.children, v.Vid)
@@ -163,6 +167,14 @@ func (x *index) sortSnapshots(n *naming) error {
 // with returns an index in which now stands in place of old; either may be nil.
 func (x *index) with(old, now *VDI) *index {
 	n := *x
+	switch was, is := old != nil && old.Fill != nil, now != nil && now.Fill != nil; {
+	case is && !was:
+		n.fills = insertedBy(n.fills, now.Vid, func(vid uint32) bool { return vid > now.Vid })
+	case was && !is && len(n.fills) == 1:
+		n.fills = nil
+	case was && !is:
+		n.fills = removed(n.fills, old.Vid)
+	}
 	if old != nil {
 		n.rename(old, false)
 		n.tie(old, -1)

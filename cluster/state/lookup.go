@@ -216,7 +216,7 @@ func (m *Map) SessionsOf(vid uint32) []*Session {
 func (m *Map) ReadersOf(vid uint32) []*Session {
 	var list []*Session
 	for _, s := range m.Sessions {
-		if s.Vid == vid && s.Read {
+		if s.Vid == vid && s.Read && !s.Fills {
 			list = append(list, s)
 		}
 	}

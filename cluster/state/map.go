@@ -341,6 +341,9 @@ type VDI struct {
 	Collected []byte `json:"collected,omitempty"`
 	// Base says that a dead VDI is, or was, kept as the base of the snapshot above it (bases.go).
 	Base *Base `json:"base,omitempty" level:"3"`
+
+	// Fill says that the layer is still being restored or imported (fill.go).
+	Fill *Fill `json:"fill,omitempty" level:"5"`
 }
 
 // Identity tells a VDI from others that have its name at another time. It stays the same when a
@@ -362,8 +365,9 @@ func (v *VDI) Address() string {
 	return v.Name + ":" + cmp.Or(v.Tag, strconv.FormatUint(uint64(v.SnapID), 10))
 }
 
-// Dead says that the VDI is deleted, not in the trash, and has no reader: it is the collector's.
-func (v *VDI) Dead() bool { return v.State == Deleted && !v.Held && v.Trash == nil }
+// Dead says that the VDI is deleted, not in the trash, no fill, and has no reader: it is the
+// collector's.
+func (v *VDI) Dead() bool { return v.State == Deleted && !v.Held && v.Trash == nil && v.Fill == nil }
 
 // Session is a client's right to write one VDI (R14), or to go on reading one that is deleted.
 type Session struct {
@@ -383,4 +387,6 @@ type Session struct {
 	Heir bool `json:"heir,omitempty" level:"2"`
 	// Hook says that the client can freeze guests (quiesce.go).
 	Hook bool `json:"hook,omitempty" level:"4"`
+	// Fills says that the client writes the blocks that a fill lacks (fill.go). Read is set too.
+	Fills bool `json:"fills,omitempty" level:"5"`
 }

@@ -40,6 +40,8 @@ func (m *Map) CheckTenant(u *User, c *Command) error {
 		return u.CheckOwn(c.PurgeTrash.Name)
 	case c.PurgeTrash != nil:
 		return nil // purgeTrash takes the items of others for missing
+	case c.BeginFill != nil, c.OpenFill != nil, c.GiveUpFill != nil:
+		return m.checkTenantFill(u, c)
 	case c.GrantHost != nil:
 		return cmp.Or(u.CheckOwn(c.GrantHost.Name), m.checkTenantGrant(u, c.GrantHost))
 	case c.RevokeHost != nil:

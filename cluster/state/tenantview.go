@@ -27,6 +27,9 @@ func (m *Map) tenantView(u *User) *Map {
 	view := m.outline(u)
 	for _, s := range m.Sessions {
 		v := m.VDI(s.Vid)
+		if s.Fills && !ownedBy(u.Tenant, v.diskName()) { // the view would not show that it is a fill
+			continue
+		}
 		if u.Owns(s.Client) || ownedBy(u.Tenant, v.diskName()) && !m.ofOtherTenant(u, s.Client) {
 			show(v)
 			view.Sessions = append(view.Sessions, s)
@@ -68,11 +71,15 @@ func (m *Map) ofOtherTenant(u *User, client string) bool {
 // stays hidden.
 func (u *User) tenantSees(v *VDI) *VDI {
 	if ownedBy(u.Tenant, v.diskName()) {
-		if ownedBy(u.Tenant, v.Name) && v.Moment == nil && v.CloseWith == nil {
+		if ownedBy(u.Tenant, v.Name) && v.Moment == nil && v.CloseWith == nil && v.Fill == nil {
 			return v
 		}
 		own := *v // an operator may have renamed it from another tenant's name
 		own.Name, own.Moment, own.CloseWith = v.diskName(), nil, nil
+		if v.Fill != nil && v.Fill.Backup != "" { // where operators keep backups is their business
+			own.Fill = new(*v.Fill)
+			own.Fill.Source, own.Fill.Options, own.Fill.Problem = "a backup", nil, ""
+		}
 		return &own
 	}
 	bare := &VDI{Vid: v.Vid, Gen: v.Gen, State: Deleted, Size: v.Size, Parent: v.Parent, Root: v.Root, RootGen: v.RootGen,

@@ -184,6 +184,9 @@ func (e *edit) alterCopy(c *AlterCopy) *Error {
 	case t != nil:
 		return refuse(Busy, "%s is going from %d to %d copies: wait for that, or go back to %[2]d first", c.Name, from.Copies, next.Copies)
 	}
+	if err := e.m.checkUnfilled(v); err != nil {
+		return err
+	}
 	to, err := e.poolWith(l, from.PGs)
 	if err != nil {
 		return err

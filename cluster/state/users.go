@@ -171,7 +171,7 @@ func (e *edit) putUser(u *User) {
 	}
 	e.releaseSessions(func(s *Session) bool {
 		need := MayWrite
-		if s.Read && !s.Heir {
+		if s.Read && !s.Heir && !s.Fills {
 			need = MayRead
 		}
 		return u.Owns(s.Client) && u.RightToVDI(e.old.VDI(s.Vid)) < need
@@ -184,7 +184,7 @@ func (e *edit) keepsRights(c *RenameVDI) *Error {
 	m := e.m
 	for _, s := range m.Sessions {
 		v := m.VDI(s.Vid)
-		if v.Name != c.Name || v.State == Deleted {
+		if v.Name != c.Name || v.State == Deleted && !s.Fills {
 			continue
 		}
 		renamed := *v

@@ -30,7 +30,9 @@ const (
 	// of the checksums in IO. FlagProbe: the answer is a Mark without data.
 	FlagOwn   = 16
 	FlagProbe = 32
-	FlagMore  = 1 // KindUnitList answers, KindMap: more follows
+	// From level 5 on: the request is a filler's, and IO.SessGen is the number of its session (F2).
+	FlagFill = 64
+	FlagMore = 1 // KindUnitList answers, KindMap: more follows
 )
 
 // IO is what a client asks of an object: KindRead, KindWrite, KindZero, KindTrim, KindFlush,

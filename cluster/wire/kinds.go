@@ -85,6 +85,9 @@ const (
 	// A node to a watcher that sees only a part of the map, in place of KindCommand.
 	KindView Kind = 80 // what state.EncodeChange writes
 
+	// A filler to a node, from level 5 on. The node holds it until it has something to report.
+	KindWanted Kind = 82 // client id → list of Wanted
+
 	// Between nodes whose programs can do level 3, at any level of the cluster.
 	KindReport Kind = 74 // JSON: map indexes → JSON: their digests, and the state of raft
 )
@@ -108,7 +111,7 @@ var kindNames = map[Kind]string{
 	KindPropose: "propose", KindRenew: "renew", KindWatch: "watch", KindMap: "map",
 	KindCommand: "command", KindExited: "exited", KindClosed: "closed", KindKeep: "keep",
 	KindJoin: "join", KindWho: "who", KindView: "view", KindRescue: "rescue", KindReport: "report",
-	KindDrives: "drives",
+	KindDrives: "drives", KindWanted: "wanted",
 }
 
 func (k Kind) String() string {

@@ -24,6 +24,7 @@ const (
 	ForResync   Reason = "resync"   // the copy of an object to another replica
 	ForDisk     Reason = "disk"     // a disk of the node itself
 	ForLease    Reason = "lease"    // the node's own lease
+	ForFill     Reason = "fill"     // data that is still being restored or imported
 
 	// What a client knows.
 	ForPrimary Reason = "primary" // somebody who may serve the group: Nodes have all of it

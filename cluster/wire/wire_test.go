@@ -139,6 +139,7 @@ func fuzzMessages(b []byte) {
 	new(Damage).Parse(b)
 	ParseAcks(b)
 	EachExtent(b, func(Extent) {})
+	EachWanted(b, func(Wanted) {})
 	EachGroupPos(b, func(GroupPos) {})
 	EachUnitVersion(b, func(UnitVersion) {})
 	EachCopyItem(b, func(CopyItem) error { return nil })

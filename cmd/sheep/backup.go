@@ -144,7 +144,7 @@ func limitBandwidth(c *cli.Context) error {
 		return usagef("%s: --bandwidth takes a size of at least %dK, such as 10M, not '%s'", c.Command.HelpName, bandwidthMin>>10, text)
 	case strings.HasPrefix(c.Args().First(), clusterScheme):
 		return usagef("%s: --bandwidth requires a directory or an s3:// target; between clusters, use a mirror", c.Command.HelpName)
-	default:
+	case !c.Bool(nowFlag.Name): // a filler limits only its background
 		c.Context = flow.Limit(c.Context, int64(rate))
 	}
 	return nil

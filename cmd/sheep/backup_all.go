@@ -41,6 +41,7 @@ type restoreReport struct {
 	rows    []restoredRow
 	failed  []error
 	plan    *archive.Plan
+	now     *archive.Now // nil: a VDI is reported when its data is complete
 	present int
 }
 
@@ -75,6 +76,8 @@ func (r *restoreReport) add(it *archive.Item, result string, err error) {
 		r.s.printf("%s: exists already, and is left as it is\n", row.Name)
 	case result == "planned":
 		r.s.printf("%s: would be restored as of %s\n", row.Name, when)
+	case r.now != nil:
+		r.s.printf("%s: can be used now, as of %s\n", row.Name, when)
 	default:
 		r.s.printf("%s: restored as of %s\n", row.Name, when)
 	}
@@ -107,13 +110,23 @@ func (s *shell) backupRestoreAll(c *cli.Context, at time.Time) error {
 			return planAdvice(plan, err)
 		}
 		report.plan = plan
-		err = s.restorePlan(ctx, c, plan, to, report)
+		if c.Bool("now") && !c.Bool("dry-run") {
+			var f *filling
+			report.now, f = s.restoreNow(ctx, c, from, to, "restoring")
+			err = s.restorePlan(ctx, c, plan, to, report)
+			f.announce("These VDIs", c.Args().First())
+			if err = f.wait(err); err == nil && report.style == output.Text {
+				s.printf("All data is restored\n")
+			}
+		} else {
+			err = s.restorePlan(ctx, c, plan, to, report)
+		}
 		if report.style == output.JSON {
 			output.Value(s.out, report.rows)
 		}
 		return err
 	})
-	if errors.Is(err, context.Canceled) {
+	if errors.Is(err, context.Canceled) && report.now == nil {
 		fmt.Fprintln(s.err, "The same command continues the restore.")
 	}
 	if err != nil {
@@ -159,7 +172,7 @@ func (s *shell) restorePlan(ctx context.Context, c *cli.Context, plan *archive.P
 		unset = s.restoreConfig(ctx, plan.Config, to, report.style)
 	}
 	begin, bar := time.Now(), s.newProgress("restoring", true)
-	failed, err := plan.Restore(ctx, to, archive.RestoreOptions{Jobs: c.Int("jobs"), Progress: func(done, total int64) { bar.set(done, total) },
+	failed, err := plan.Restore(ctx, to, archive.RestoreOptions{Jobs: c.Int("jobs"), Now: report.now, Progress: func(done, total int64) { bar.set(done, total) },
 		Finished: func(it *archive.Item, present bool, err error) {
 			if terminal(s.err) { // the line would tear the bar
 				bar.end()
@@ -174,7 +187,7 @@ func (s *shell) restorePlan(ctx context.Context, c *cli.Context, plan *archive.P
 	if bar.end(); err != nil {
 		return err
 	}
-	if report.style == output.Text {
+	if report.style == output.Text && report.now == nil {
 		s.printf("%d of %d VDIs restored in %s", len(plan.Items)-failed-report.present, len(plan.Items), time.Since(begin).Round(time.Second))
 		if report.present > 0 {
 			s.printf("; %d existed already", report.present)

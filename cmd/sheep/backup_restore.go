@@ -13,6 +13,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
+	"github.com/sheepdog-go/sheepdog/vdi/staging"
 )
 
 var tryDamagedFlag = &cli.BoolFlag{Name: "try-damaged", Usage: "read a backup that is recorded as damaged; damaged data still gives an error"}
@@ -25,7 +26,7 @@ func (s *shell) backupRestoreCommand() *cli.Command {
 			"or those that match the names and patterns after the target. Repeat the command to continue after an interruption.",
 		Flags: withAsk(withArchive(
 			&cli.StringFlag{Name: "at", DefaultText: "the newest", Usage: "use the last backup up to `TIME`: '2026-12-20 18:00', 2026-12-20, or as `sheep backup list` shows it"},
-			copiesFlag, compressFlag, restoredClassFlag, tryDamagedFlag, bandwidthFlag,
+			copiesFlag, compressFlag, restoredClassFlag, tryDamagedFlag, bandwidthFlag, nowFlag,
 			&cli.BoolFlag{Name: "all", Usage: "restore all VDIs under their own names; clones share their parent's blocks again"},
 			&cli.BoolFlag{Name: "settings", Usage: "with --all: also restore the cluster's settings, users and grants"},
 			&cli.StringFlag{Name: "cluster", Usage: "with --all: use the backups of the cluster whose ID begins with `ID`, if there are several"},
@@ -40,6 +41,9 @@ func (s *shell) backupRestore(c *cli.Context) error {
 	}
 	if err := limitBandwidth(c); err != nil {
 		return err
+	}
+	if c.Bool("now") && strings.HasPrefix(c.Args().First(), clusterScheme) {
+		return usagef("%s: --now requires a directory or an s3:// target; the copies in another cluster can be used there", c.Command.HelpName)
 	}
 	if c.Bool("all") {
 		return s.backupRestoreAll(c, at)
@@ -65,6 +69,13 @@ func (s *shell) backupRestore(c *cli.Context) error {
 	var h *backup.Head
 	omitted := &omissions{s: s}
 	err = s.withRestore(c, omitted, func(ctx context.Context, from archive.Source, to *backup.Target) (err error) {
+		if c.Bool("now") {
+			now, f := s.restoreNow(ctx, c, from, to, fresh)
+			if h, err = now.Restore(ctx, to, name, at, fresh); err == nil {
+				f.announce(fresh, dir)
+			}
+			return f.wait(err)
+		}
 		bars := bars{s: s}
 		defer bars.end()
 		to.Report = bars.report
@@ -79,6 +90,13 @@ func (s *shell) backupRestore(c *cli.Context) error {
 	}
 	s.printf("Restored %s from the backup of %s taken at %s\n", fresh, name, h.Taken.Local().Format(time.DateTime))
 	return omitted.err()
+}
+
+// restoreNow prepares a restore with --now. The caller must wait for the filling.
+func (s *shell) restoreNow(ctx context.Context, c *cli.Context, from archive.Source, to *backup.Target, label string) (*archive.Now, *filling) {
+	f := s.startFilling(ctx, c, staging.On(to.Client, to.Propose), label)
+	return &archive.Now{From: from.(archive.Archive), Source: absolute(c.Args().First()), Options: fileOption(archiveKeyOption, archiveKeyFile(c)),
+		Filler: f.Filler, Ended: f.ended}, f
 }
 
 // restoredName is newName, but lets a VDI keep the name that it has in its backup.

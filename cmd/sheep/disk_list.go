@@ -114,7 +114,7 @@ func listOffline(view *offline.View) offlineList {
 		v, h := e.VDI, view.Health(e.VDI)
 		row := offlineRow{Kind: kindOf(m, v), Name: e.Name, ID: v.SnapID, Size: v.Size, Used: h.Used, Created: bornAt(v), Vid: fmt.Sprintf("%06x", v.Vid),
 			State: "complete", Tag: v.Tag, Groups: h.Groups, MissingGroups: len(h.Missing), StaleGroups: len(h.Stale), Encryption: admin.EncryptionOf(v)}
-		if row.UndecodableGroups = len(h.Undecodable); len(h.Missing)+len(h.Undecodable) > 0 {
+		if row.UndecodableGroups = len(h.Undecodable); len(h.Missing)+len(h.Undecodable) > 0 || h.Pending > 0 {
 			row.State = "incomplete"
 		} else if !h.Complete() {
 			row.State = "stale"

@@ -26,7 +26,7 @@ var topics = map[string][]cmdline.Topic{
 	"vdi": {
 		{Title: "Basics", Commands: "create list resize rename set delete undelete"},
 		{Title: "Snapshots and clones", Commands: "snapshot clone rollback tree graph"},
-		{Title: "Data in and out", Commands: "import export read write backup restore"},
+		{Title: "Data in and out", Commands: "import export read write backup restore fill"},
 		{Title: "Writers", Commands: "lock handover share unshare"},
 		{Title: "Storage and encryption", Commands: "alter-copy compact check object change-key"},
 		{Title: "Custom attributes", Commands: "setattr getattr"},

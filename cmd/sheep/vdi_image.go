@@ -19,12 +19,18 @@ import (
 )
 
 func (s *shell) vdiImport(c *cli.Context) error {
+	if c.IsSet(importBandwidthFlag.Name) && !c.Bool("now") {
+		return usagef("%s: --bandwidth needs --now", c.Command.HelpName)
+	}
+	if sheepdog.IsURL(c.Args().First()) && c.Bool("now") {
+		return usagef("%s: --now cannot read the original Sheepdog: serve that VDI with qemu-nbd, and import its NBD export", c.Command.HelpName)
+	}
 	if sheepdog.IsURL(c.Args().First()) {
 		return s.vdiImportSheepdog(c)
 	}
 	from, name, format := c.Args().Get(0), c.Args().Get(1), c.String("format")
 	keep, err := copiesOption(c)
-	switch err := cmp.Or(arguments(c, "SOURCE", "NAME"), newName(name), err, formatOption(c)); {
+	switch err := cmp.Or(arguments(c, "SOURCE", "NAME"), newName(name), err, formatOption(c), limitBandwidth(c)); {
 	case err != nil:
 		return err
 	case from == "-" && terminal(s.in):
@@ -32,17 +38,24 @@ func (s *shell) vdiImport(c *cli.Context) error {
 	case image.Remote(from) && format != "" && format != image.Raw:
 		return usagef("%s: an NBD export is raw, so it cannot have --format %s", c.Command.HelpName, format)
 	}
-	err = s.manage(c, "", func(ctx context.Context, m *manage.Client) error { return m.CheckVacant(ctx, name, keep.copies) })
-	if err == nil {
-		err = s.checkLayout(c, keep)
-	}
-	if err == nil {
+	if c.Bool("now") {
+		err = s.importNow(c, from, name, keep)
+	} else if err = s.checkImport(c, name, keep); err == nil {
 		err = s.importImage(c, from, name, keep)
 	}
 	if err != nil {
 		return fmt.Errorf("Failed to import %s as %s: %w", from, name, err)
 	}
 	return nil
+}
+
+// checkImport refuses a new VDI before its image is opened.
+func (s *shell) checkImport(c *cli.Context, name string, keep redundancy) error {
+	err := s.manage(c, "", func(ctx context.Context, m *manage.Client) error { return m.CheckVacant(ctx, name, keep.copies) })
+	if err != nil {
+		return err
+	}
+	return s.checkLayout(c, keep)
 }
 
 func (s *shell) importImage(c *cli.Context, from, name string, keep redundancy) error {

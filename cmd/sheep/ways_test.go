@@ -66,6 +66,7 @@ var sameWays = []struct {
 	{"missing", "vdi resize none 512", `POST /v1/vdis/none/resize {"size":512}`, `"resizeVDI":{"Name":"none","Size":512}`},
 
 	{"ok", "vdi clone vm -s one new --shared", `POST /v1/vdis {"name":"new","from":"vm:one","multiWriter":true}`, `"cloneVDI":{"Name":"vm","Snap":"one","New":"new","Shared":true}`},
+	{"missing", "vdi fill vm --give-up -f", `POST /v1/vdis/vm/give-up-fill?force=1`, `"giveUpFill":{"Name":"vm"}`},
 	{"ok", "vdi share vm", `PUT /v1/vdis/vm/shared`, `"setShared":{"Name":"vm","Shared":true}`},
 	{"busy", "vdi share open", `PUT /v1/vdis/open/shared`, `"setShared":{"Name":"open","Shared":true}`},
 	{"missing", "vdi unshare none", `DELETE /v1/vdis/none/shared`, `"setShared":{"Name":"none"}`},
@@ -394,6 +395,7 @@ var routeOf = map[string]string{
 	"vdi snapshot": "takeSnapshot takeGroupSnapshot", "vdi rollback": "rollBack undoRollback", "vdi rename": "renameVDI",
 	"vdi resize": "resizeVDI shrinkVDI", "vdi alter-copy": "changeCopies awaitCopies", "vdi handover": "handOver cancelHandover",
 	"vdi compact":    "compactVDI",
+	"vdi fill":       "listFills giveUpFill",
 	"vdi change-key": "changeKey", "vdi lock list": "listLocks", "vdi lock unlock": "unlockVDI", "vdi set": "getVDI configureVDI",
 	"vdi setattr": "setAttribute deleteAttribute", "vdi getattr": "getAttribute", "vdi share": "shareVDI", "vdi unshare": "unshareVDI",
 	"vdi read": "NBD", "vdi write": "NBD", "vdi import": "NBD", "vdi export": "NBD", "vdi backup": "NBD", "vdi restore": "NBD",

@@ -84,7 +84,7 @@ var floors = []struct {
 	{"cmd", []string{"internal", "vdi", "block", "nbd", "nvme", "cluster", "objstore"}},
 	{"integrations/csi", []string{"vdi/backup", "vdi/crypt", "cluster/client", "cluster/manage", "cluster/state", "internal/cli/nodes", "internal/version"}},
 	// builds clusters of true daemons for tests, and looks across floors as they do
-	{"tests/world", []string{"tests/seeded", "internal/daemon", "internal/certs", "block", "nbd", "nvme", "vdi", "cluster", "objstore"}},
+	{"tests/world", []string{"tests/seeded", "internal/wait", "internal/daemon", "internal/certs", "block", "nbd", "nvme", "vdi", "cluster", "objstore"}},
 	// runs a real daemon for the examples
 	{"tests/example", []string{"internal/daemon", "cluster", "objstore"}},
 	// follows the agreed map, as clients do

@@ -51,6 +51,11 @@ var tenantCommands = map[string][]string{
 	"handoverVDI": {`"Name":"THEIRS","For":60000000000`},
 	"endHandover": {`"Name":"THEIRS"`},
 
+	"beginFill":   {`"Name":"THEIRS"`, `"Name":"acme.new","Restore":{"Name":"acme.new","Origin":"x"}`},
+	"openFill":    {`"Name":"THEIRS","Client":"acme-user/1"`, `"Name":"acme.own","Client":"acme-user/1"`},
+	"advanceFill": {`"Sess":SESSION`},
+	"giveUpFill":  {`"Name":"THEIRS"`},
+
 	"grantHost": {`"Name":"THEIRS","Snap":"s","Host":"OURS"`, `"Name":"acme.own","Host":"HOST"`, `"Name":"acme.own","Host":"OURS","NoAuth":true`,
 		`"Name":"debian","Snap":"s","Host":"OURS"`},
 	"revokeHost":      {`"Name":"THEIRS","Snap":"s","Host":"HOST"`, `"Name":"acme.own","Host":"HOST"`},
@@ -76,7 +81,8 @@ var tenantRoutes = map[string][]string{
 	"listRoutes": {"200"}, "getOpenAPI": {"200"}, "getPageFile": {"200"}, "login": {"400 {}"}, "signOut": {"400"},
 	"getPage": {"200", "200?q=hidden"}, "signIn": {"400"},
 	"listVDIs": {"200"}, "listLocks": {"200"}, "listMirrors": {"200"}, "listTrash": {"200", "200?vdi=GONE"},
-	"getUsage": {"200?all=1"}, "getFootprints": {"200?all=1"}, "getVDIHealth": {"200", "200?vdi=THEIRS"},
+	"listFills": {"200"},
+	"getUsage":  {"200?all=1"}, "getFootprints": {"200?all=1"}, "getVDIHealth": {"200", "200?vdi=THEIRS"},
 	"getMap":  {"200", "200?after=1", "200?vdi=acme.own", "403?vdi=THEIRS", "403?vdi=THEIRS&after=1"},
 	"propose": {`403 {"by":"root","tenant":"rival","deleteVDI":{"Name":"THEIRS","Force":true}}`},
 
@@ -111,7 +117,7 @@ var closedRoutes = strings.Fields(`
 	deleteTenant deleteToken deleteUser demoteMirror doctor doubtDisk drainNode endMaintenance endMirror
 	examineNode findWritten forceRecovery format getAudit getCondition getEventLog getFindings getHealth getLog
 	getMetrics getMirror getMirrorHistory getOptions getProfile getRecovery getSecurity getTraffic
-	getZeros grant importCertificate join joinRescue keepMirror listEvents listJoinTokens listNodes okToStop ping
+	getZeros giveUpFill grant importCertificate join joinRescue keepMirror listEvents listJoinTokens listNodes okToStop ping
 	previewForce previewRescue previewUndoRescue promoteMirror removeDisk removeNode rescue revoke rotateAuthority
 	setDefaultCopies setDriveClass setPublicMetrics setQuota setRole setSecurity shrinkVDI shutdown
 	signServer startMaintenance stopNode undoRescue unpairMirror upgrade verify yieldMirror
@@ -122,7 +128,7 @@ var closedRoutes = strings.Fields(`
 // watches the map, and the commands are proposed.
 var (
 	dataKinds   = []wire.Kind{wire.KindRead, wire.KindWrite, wire.KindZero, wire.KindTrim, wire.KindFlush, wire.KindExtents, wire.KindVacant}
-	clientKinds = []wire.Kind{wire.KindHello, wire.KindKeep, wire.KindRelay}
+	clientKinds = []wire.Kind{wire.KindHello, wire.KindKeep, wire.KindWanted, wire.KindRelay}
 	openKinds   = []wire.Kind{wire.KindPing, wire.KindWho}
 	walkedKinds = []wire.Kind{wire.KindWatch, wire.KindPropose}
 )
@@ -381,6 +387,7 @@ func (k *walk) messages() {
 	}
 	expect(wire.StatusDenied, wire.KindHello, own, (&wire.ClientHello{Client: writer}).Append(nil))
 	expect(wire.StatusDenied, wire.KindKeep, own, []byte(writer))
+	expect(wire.StatusDenied, wire.KindWanted, own, []byte(writer))
 	expect(wire.StatusDenied, wire.KindRelay, own, relay(wire.KindRead, writer, own))
 	k.noneLeft(left)
 

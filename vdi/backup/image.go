@@ -81,9 +81,18 @@ func (m *Image) Holds(ctx context.Context, index uint32) (bool, error) {
 // Object returns the client.ObjectSize bytes of an object, as the cluster stored them: those of an
 // encrypted VDI are ciphertext.
 func (m *Image) Object(ctx context.Context, index uint32) ([]byte, error) {
+	merged, err := m.overlay(ctx, index, 0)
+	if err != nil {
+		return nil, err
+	}
+	return merged.data[:], nil
+}
+
+// overlay merges an object's records of the layers from oldest on.
+func (m *Image) overlay(ctx context.Context, index uint32, oldest int) (*layers, error) {
 	merged := new(layers)
 	for i, l := range slices.Backward(m.chain) {
-		if !slices.Contains(merged.blocks[:blocksIn(m.limits[i], index)], unchanged) {
+		if i < oldest || !slices.Contains(merged.blocks[:blocksIn(m.limits[i], index)], unchanged) {
 			break
 		}
 		bodies, err := l.Records.Load(ctx, index)
@@ -94,7 +103,7 @@ func (m *Image) Object(ctx context.Context, index uint32) ([]byte, error) {
 			return nil, err
 		}
 	}
-	return merged.data[:], nil
+	return merged, nil
 }
 
 // streamRecords are the records of a stream in a file.

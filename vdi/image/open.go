@@ -24,6 +24,7 @@ const (
 type Options struct {
 	Format     string            // one of Formats; "": it is detected. Raw is not unpacked.
 	OtherFiles bool              // it may name other files, such as a backing file
+	InPlace    bool              // refuse what would be unpacked, with ErrSequential
 	Report     func(done uint64) // is told how many bytes were unpacked to a temporary file
 }
 
@@ -33,12 +34,13 @@ type Image struct {
 	File   *os.File  // a raw file, at its beginning
 	Stream io.Reader // raw bytes
 
-	o      Options
-	format string
-	path   string     // what qemu-img opens
-	passed []*os.File // what it inherits for that
-	files  []*os.File // to be closed
-	cancel context.CancelFunc
+	o       Options
+	format  string
+	path    string     // what qemu-img opens
+	passed  []*os.File // what it inherits for that
+	files   []*os.File // to be closed
+	closers []func()   // to be called, the last one first
+	cancel  context.CancelFunc
 }
 
 // Open opens an image: a file, a named pipe, a block device, or a disk of an NBD server.
@@ -78,6 +80,9 @@ func opened(ctx context.Context, o Options, open func(context.Context, *Image) e
 // Close releases the image, and its temporary file with it.
 func (im *Image) Close() {
 	im.cancel()
+	for _, f := range slices.Backward(im.closers) {
+		f()
+	}
 	for _, f := range im.files {
 		f.Close()
 	}
@@ -158,6 +163,9 @@ func (im *Image) examine(ctx context.Context, f *os.File) error {
 // unpack removes the wrappings of a stream. A raw disk stays a stream. Other images go to a
 // temporary file, because qemu-img reads no pipes.
 func (im *Image) unpack(ctx context.Context, in io.Reader, name string, layers int) error {
+	if im.o.InPlace {
+		return ErrSequential
+	}
 	r := bufio.NewReaderSize(in, chunkBytes)
 	head, err := r.Peek(HeadBytes)
 	if err != nil && err != io.EOF {

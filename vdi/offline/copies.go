@@ -182,7 +182,8 @@ func (v *View) copiesFor(x *state.VDI, id state.GroupID) []replica {
 // compared because the two sides of a rescue may each have frozen the same VDI.
 func hasSnapshot(m *state.Map, x *state.VDI, id state.GroupID) bool {
 	o := m.VDI(x.Vid)
-	return o != nil && o.Gen == x.Gen && o.SnapID != 0 && !o.Dead() && o.Frozen.Equal(x.Frozen) && m.Home(o, id.Index()) == id
+	return o != nil && o.Gen == x.Gen && o.SnapID != 0 && !o.Dead() && o.Frozen.Equal(x.Frozen) && m.Home(o, id.Index()) == id &&
+		len(m.FillsUnder(o)) == 0 // otherwise its data was still arriving (F6)
 }
 
 // Health says how much of a VDI the directories hold. Bad blocks and damaged objects are found only
@@ -195,11 +196,13 @@ type Health struct {
 	Used    uint64          // bytes in the VDI's own layer, in the best copies
 	// Undecodable are the groups with encoded blocks whose shards are on fewer than K drives.
 	Undecodable []state.GroupID
+	// Pending is how many bytes a restore or an import may not have brought yet.
+	Pending uint64
 }
 
 // Complete reports that the directories hold all of the VDI.
 func (h Health) Complete() bool {
-	return len(h.Missing)+len(h.Stale)+len(h.Newer)+len(h.Undecodable) == 0
+	return len(h.Missing)+len(h.Stale)+len(h.Newer)+len(h.Undecodable) == 0 && h.Pending == 0
 }
 
 // Health describes a VDI of the View's map.
@@ -228,6 +231,9 @@ func (v *View) Health(x *state.VDI) Health {
 		}
 	}
 	h.Groups = len(seen)
+	for _, f := range v.m.FillsUnder(x) {
+		h.Pending += f.Fill.Pending.Count() * objstore.ObjectSize
+	}
 	slices.Sort(h.Missing)
 	slices.Sort(h.Stale)
 	slices.Sort(h.Undecodable)

@@ -63,7 +63,8 @@ type Image struct {
 	options Options
 	cipher  client.Cipher // nil: the VDI is not encrypted
 	lineage *lineage
-	groups  []group // by their index in the pool
+	fills   []*state.VDI // under the VDI, the nearest first
+	groups  []group      // by their index in the pool
 }
 
 // group is where an Image finds the objects of one placement group.
@@ -93,7 +94,7 @@ func (v *View) Open(ctx context.Context, name, snap string, o Options) (*Image, 
 	if h := v.Health(x); len(h.Stale) > 0 && o.Holes != nil && !o.Stale { // zeros would replace data that exists
 		return nil, fmt.Errorf("%w: %d of its %d placement groups have only out-of-date copies: use --stale together with --holes", ErrMissing, len(h.Stale), h.Groups)
 	}
-	im := &Image{view: v, vdi: x, m: v.m, size: int64(size), options: o, lineage: v.lineageOf(x, o.Layers)}
+	im := &Image{view: v, vdi: x, m: v.m, size: int64(size), options: o, lineage: v.lineageOf(x, o.Layers), fills: v.m.FillsUnder(x)}
 	if o.Keys != nil {
 		if im.cipher, err = o.Keys.Unlock(ctx, x); err != nil {
 			return nil, &client.KeyError{Cause: err}
@@ -141,6 +142,9 @@ type object struct {
 }
 
 func (im *Image) read(o object, first int, dst []byte) error {
+	if err := im.checkFilled(o, first, len(dst)/blockSize); err != nil {
+		return err
+	}
 	if len(o.chain) == 0 {
 		clear(dst)
 		return nil
@@ -150,6 +154,28 @@ func (im *Image) read(o object, first int, dst []byte) error {
 		return im.view.readEncoded(o, first, dst)
 	}
 	return err
+}
+
+// checkFilled refuses blocks that a restore or an import had not brought yet (F6). With a count of
+// 0 it refuses an object of which nothing was brought or written.
+func (im *Image) checkFilled(o object, first, count int) error {
+	at := slices.IndexFunc(im.fills, func(f *state.VDI) bool { return f.Fill.Pending.Has(o.key.Index()) })
+	if at < 0 {
+		return nil
+	}
+	fill := im.fills[at]
+	upper := slices.DeleteFunc(slices.Clone(o.chain), func(l objstore.VidGen) bool { return l.Gen < fill.Gen })
+	lacks := len(upper) == 0
+	if !lacks && count > 0 {
+		err := o.data.Extents(o.key, upper, first, count, func(_, _ int, st objstore.State, _ objstore.Vid) { lacks = lacks || st == objstore.Absent })
+		if err != nil {
+			return err
+		}
+	}
+	if lacks {
+		return fmt.Errorf("it had not been copied from %s yet", fill.Fill.Source)
+	}
+	return nil
 }
 
 // sources yields the copies that an object may be read from, the best first, or the reasons why
@@ -196,7 +222,7 @@ func sameVersion(a, b replica, key objstore.Key) bool {
 func (im *Image) objectIn(r replica, key objstore.Key) (object, error) {
 	o := object{drive: r.drive, data: r.data, key: key}
 	if r.data == nil {
-		return o, nil
+		return o, im.checkFilled(o, 0, 0)
 	}
 	layers, err := r.data.Layers(key)
 	if err == nil && len(layers) == 0 && r.rating == partial {
@@ -208,7 +234,7 @@ func (im *Image) objectIn(r replica, key objstore.Key) (object, error) {
 	if err != nil {
 		return o, fmt.Errorf("%s: %w", r.drive.Path, err)
 	}
-	return o, nil
+	return o, im.checkFilled(o, 0, 0)
 }
 
 // movedObject finds an object that has changed its group after the map ends. The old group frees an
@@ -335,6 +361,9 @@ func (im *Image) Extents(off, n int64) iter.Seq[Extent] {
 func (im *Image) objectExtents(base int64) (list []Extent) {
 	var cause error
 	for o, err := range im.sources(uint32(base / objectSize)) {
+		if err == nil && im.checkFilled(o, 0, objstore.BlocksPerObject) != nil { // reads find the gaps
+			return []Extent{{Offset: base, Length: objectSize}}
+		}
 		if err == nil && len(o.chain) == 0 {
 			return []Extent{{Offset: base, Length: objectSize, Zero: true}}
 		}

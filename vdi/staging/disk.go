@@ -30,7 +30,8 @@ type Disk struct {
 	// Code is that of the disk that Make makes, as in state.CreateVDI.
 	Code *state.Coding
 
-	made uint64 // the identity of the VDI that Begin made; 0: none
+	made   uint64 // the identity of the VDI that Begin made; 0: none
+	parent uint32 // its parent at that time
 }
 
 // ErrReplaced says that the staging VDI is no longer the one that Begin made.
@@ -68,7 +69,11 @@ func (d *Disk) Begin(ctx context.Context, cmd state.Command) (*state.VDI, error)
 	if _, err := d.Client.WaitMap(ctx, r.Index); err != nil {
 		return nil, errors.Join(err, d.Abandon(ctx))
 	}
-	return d.Own(ctx)
+	v, err := d.Own(ctx)
+	if err == nil {
+		d.parent = v.Parent
+	}
+	return v, err
 }
 
 // Resume is Begin for a staging VDI that an earlier try left.

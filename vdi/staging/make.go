@@ -24,17 +24,7 @@ var ErrExists = manage.ErrNameTaken
 //	fill restoring/NAME ─▶ flush ─▶ rename
 //	          └───────────────┴─────────┴─▶ abandon
 func (d *Disk) Make(ctx context.Context, size uint64, copies int, fill func(context.Context, *client.Disk) error) error {
-	m, err := d.Latest(ctx)
-	if err != nil {
-		return err
-	}
-	if m.Working(d.Name) != nil {
-		return ErrExists
-	}
-	if err := d.Clear(ctx); err != nil {
-		return err
-	}
-	made, err := d.Begin(ctx, state.Command{CreateVDI: &state.CreateVDI{Name: state.RestoringName(d.Name), Size: size, Copies: copies, Code: d.Code, Class: d.Class, Encryption: d.Encryption}})
+	made, err := d.beginEmpty(ctx, size, copies)
 	if err != nil {
 		return err
 	}
@@ -42,6 +32,21 @@ func (d *Disk) Make(ctx context.Context, size uint64, copies int, fill func(cont
 		return errors.Join(err, d.Abandon(ctx))
 	}
 	return nil
+}
+
+// beginEmpty is Begin for a new disk, whose name must be free.
+func (d *Disk) beginEmpty(ctx context.Context, size uint64, copies int) (*state.VDI, error) {
+	m, err := d.Latest(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if m.Working(d.Name) != nil {
+		return nil, ErrExists
+	}
+	if err := d.Clear(ctx); err != nil {
+		return nil, err
+	}
+	return d.Begin(ctx, state.Command{CreateVDI: &state.CreateVDI{Name: state.RestoringName(d.Name), Size: size, Copies: copies, Code: d.Code, Class: d.Class, Encryption: d.Encryption}})
 }
 
 // whole fills the disk and gives it its name.

@@ -81,6 +81,9 @@ func Doubts(h offline.Health, o offline.Options, im *offline.Image) (list []stri
 	if len(h.Undecodable) > 0 && o.Holes != nil {
 		list = append(list, fmt.Sprintf("%d of %d placement groups have too few shards, and some of their encoded blocks read as zeros", len(h.Undecodable), h.Groups))
 	}
+	if h.Pending > 0 {
+		list = append(list, fmt.Sprintf("its restore or import was incomplete, so up to %d MiB are missing", h.Pending>>20))
+	}
 	for _, l := range h.Newer {
 		if !slices.Contains(o.Layers, l.Vid) {
 			list = append(list, fmt.Sprintf("layer %06x is newer than the cluster map and is left out", l.Vid))

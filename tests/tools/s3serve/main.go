@@ -7,6 +7,7 @@ import (
 	"bytes"
 	"crypto/md5"
 	"encoding/xml"
+	"flag"
 	"fmt"
 	"io"
 	"log"
@@ -33,9 +34,14 @@ type server struct {
 }
 
 func main() {
+	rate := flag.Int64("rate", 0, "bytes per second that all answers share; 0: no limit")
+	flag.Parse()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		log.Fatal(err)
+	}
+	if *rate > 0 {
+		l = &line{Listener: l, rate: *rate}
 	}
 	fmt.Printf("http://%s\n", l.Addr())
 	log.Fatal(http.Serve(l, &server{objects: map[string]object{}}))
@@ -75,6 +81,8 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusNotFound, "NoSuchKey")
 	default:
 		w.Header().Set("ETag", o.ETag)
+		s.mu.Unlock() // a slow reader must not hold up the others
+		defer s.mu.Lock()
 		http.ServeContent(w, r, "", o.LastModified, bytes.NewReader(o.body))
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
+	"github.com/sheepdog-go/sheepdog/vdi/backup/flow"
 )
 
 // Image is a backup that is open for random access.
@@ -25,21 +26,27 @@ func OpenImage(ctx context.Context, a Archive, name string, at time.Time) (*Imag
 		if err != nil {
 			return nil, err
 		}
-		m := new(Image)
-		if err = m.open(ctx, a, f, p); err == nil {
-			return m, nil
-		}
-		if m.Close(); !errors.Is(err, errChanged) {
+		all, err := a.Folders()
+		if err != nil {
 			return nil, err
+		}
+		if m, err := openLink(ctx, a, all, Link{f, p}); !errors.Is(err, errChanged) {
+			return m, err
 		}
 	}
 }
 
-func (m *Image) open(ctx context.Context, a Archive, f *Folder, p *Point) error {
-	all, err := a.Folders()
-	if err != nil {
-		return err
+// openLink opens a backup with its parents. all are the archive's folders.
+func openLink(ctx context.Context, a Archive, all []*Folder, l Link) (*Image, error) {
+	m := new(Image)
+	if err := m.open(ctx, a, all, l.Folder, l.Point); err != nil {
+		m.Close()
+		return nil, err
 	}
+	return m, nil
+}
+
+func (m *Image) open(ctx context.Context, a Archive, all []*Folder, f *Folder, p *Point) error {
 	links, err := Lineage(all, f, p)
 	if err != nil {
 		return err
@@ -109,6 +116,9 @@ func (w *watched) Holds(ctx context.Context, index uint32) (bool, error) {
 
 func (w *watched) Load(ctx context.Context, index uint32) ([][]byte, error) {
 	bodies, err := w.Records.Load(ctx, index)
+	if err == nil && len(bodies) > 0 {
+		return bodies, flow.Moved(ctx, flow.Download, len(bodies[0]))
+	}
 	return bodies, w.note(err)
 }
 

@@ -76,7 +76,12 @@ func (r *Run) planParents(ctx context.Context, a Source, jobs []*job) {
 		}
 		j.parents = ps
 	}
-	for _, f := range r.unusedParents(folders, ps.wanted) {
+	held, err := r.held(ctx, len(r.unusedParents(folders, ps.wanted, func(*Point) bool { return false })) > 0)
+	if err != nil {
+		r.warn(fmt.Sprintf("unused parents stay, because a restore may need them: %v", err))
+		return
+	}
+	for _, f := range r.unusedParents(folders, ps.wanted, held) {
 		if _, err := r.To.Thin(ctx, f.Key, f.Points, make([]bool, len(f.Points))); err != nil {
 			r.warn(fmt.Sprintf("delete %s, which no backup needs: %v", f.Key, err))
 		}
@@ -98,7 +103,7 @@ func (r *Run) want(ps *parents, m *state.Map, key string, v *state.VDI) {
 }
 
 // unusedParents returns the parents' folders that may be deleted.
-func (r *Run) unusedParents(folders []*Folder, wanted map[string]bool) (unused []*Folder) {
+func (r *Run) unusedParents(folders []*Folder, wanted map[string]bool, held func(*Point) bool) (unused []*Folder) {
 	keys := map[string]bool{}
 	for origin := range wanted {
 		keys[ParentKey(origin)] = true
@@ -108,7 +113,7 @@ func (r *Run) unusedParents(folders []*Folder, wanted map[string]bool) (unused [
 		if f.partial || slices.ContainsFunc(f.lost, func(l loss) bool { return l.point == nil }) {
 			return nil // a backup that cannot be read right now may need any of them
 		}
-		if !f.IsParent() || keys[f.Key] {
+		if !f.IsParent() || keys[f.Key] || slices.ContainsFunc(f.heads, held) {
 			users = append(users, f)
 		}
 	}

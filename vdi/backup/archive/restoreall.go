@@ -33,6 +33,8 @@ type RestoreOptions struct {
 	Progress func(done, total int64)
 	// Finished reports an item's outcome. present means that the cluster had the VDI already.
 	Finished func(it *Item, present bool, err error)
+	// Now, if not nil, has Restore only create the VDIs, or continue those that are incomplete.
+	Now *Now
 }
 
 // restoreAll is one call of Plan.Restore. Each item and each parent has a goroutine, which waits
@@ -75,6 +77,14 @@ func (p *Plan) Restore(ctx context.Context, to *backup.Target, o RestoreOptions)
 	if r.Jobs <= 0 {
 		r.Jobs = DefaultJobs
 	}
+	var resumed map[*Item]error
+	if o.Now != nil {
+		if _, err := staging.On(to.Client, to.Propose).Fillable(ctx); err != nil {
+			return 0, err
+		}
+		r.Jobs, resumed = beginsMax, o.Now.resumeAll(ctx, to, p.Items)
+		m = to.Client.Map()
+	}
 	r.turns = make(chan struct{}, r.Jobs)
 	r.to.Final, r.to.Resumable = true, true
 	r.to.Warn = r.inTurn(to.Warn)
@@ -86,7 +96,13 @@ func (p *Plan) Restore(ctx context.Context, to *backup.Target, o RestoreOptions)
 	}
 	r.mu.Lock() // until the total is known
 	for _, it := range p.Items {
-		work := r.prepare(ctx, m, it)
+		outcome, continued := resumed[it]
+		work := func() (bool, error) { return false, outcome }
+		if !continued {
+			work = r.prepare(ctx, m, it)
+		} else if it.Point != nil {
+			r.parentsOf(m, it) // cleanUp deletes their temporary VDIs
+		}
 		r.running.Go(func() {
 			present, err := work()
 			r.mu.Lock()
@@ -125,17 +141,7 @@ func (r *restoreAll) prepare(ctx context.Context, m *state.Map, it *Item) func()
 	if it.Err != nil {
 		return func() (bool, error) { return false, it.Err }
 	}
-	links, _ := lineage(r.parents, it.Link) // the plan has checked it
-	var parents []*restoredParent
-	if m.AtLevel(3) {
-		for _, l := range links[:len(links)-1] {
-			if r.shared[l.Point.Head.Origin] == nil {
-				r.shared[l.Point.Head.Origin] = &restoredParent{Link: l, ready: make(chan struct{})}
-			}
-			parents = append(parents, r.shared[l.Point.Head.Origin])
-		}
-		links = links[len(links)-1:]
-	}
+	parents, links := r.parentsOf(m, it)
 	if present, err := r.Present(m, it); present || err != nil {
 		return func() (bool, error) { return present, err }
 	}
@@ -156,6 +162,21 @@ func (r *restoreAll) prepare(ctx context.Context, m *state.Map, it *Item) func()
 		}
 		return false, err
 	}
+}
+
+// parentsOf returns the parents that an item shares, and the backups that it restores itself.
+func (r *restoreAll) parentsOf(m *state.Map, it *Item) (parents []*restoredParent, own []Link) {
+	links, err := lineage(r.parents, it.Link) // the plan has checked those that it restores
+	if err != nil || !m.AtLevel(3) {
+		return nil, links
+	}
+	for _, l := range links[:len(links)-1] {
+		if r.shared[l.Point.Head.Origin] == nil {
+			r.shared[l.Point.Head.Origin] = &restoredParent{Link: l, ready: make(chan struct{})}
+		}
+		parents = append(parents, r.shared[l.Point.Head.Origin])
+	}
+	return parents, links[len(links)-1:]
 }
 
 // Present reports whether a cluster has an item's VDI already. The error says why the item cannot
@@ -259,7 +280,12 @@ func (r *restoreAll) restore(ctx context.Context, name string, links []Link, par
 // retry waits for the sessions of a killed restore, and follows files that a run merges.
 func (r *restoreAll) retry(ctx context.Context, to *backup.Target, name string, links []Link) error {
 	for begin := time.Now(); ; {
-		_, err := restoreLinks(ctx, r.from, to, links, name)
+		var err error
+		if r.Now != nil {
+			err = r.Now.begin(ctx, to, links[len(links)-1], name)
+		} else {
+			_, err = restoreLinks(ctx, r.from, to, links, name)
+		}
 		if errors.Is(err, backup.ErrThere) { // another restore was quicker
 			return nil
 		}

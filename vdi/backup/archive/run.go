@@ -296,6 +296,13 @@ func (r *Run) thinOnce(ctx context.Context, j *job) (fewer bool, err error) {
 	keep[len(keep)-1] = true // the next backup continues it
 	r.locator().Pin(j.Subject, points, keep)
 	r.pinMarked(j.Subject, points, keep)
+	held, err := r.held(ctx, slices.Contains(keep, false))
+	if err != nil {
+		return false, err
+	}
+	for i, p := range points {
+		keep[i] = keep[i] || held(p)
+	}
 	j.done.Points, err = r.To.Thin(ctx, j.Key, points, keep)
 	return j.done.Points < len(points), err
 }

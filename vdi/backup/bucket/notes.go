@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"slices"
 	"strings"
 )
@@ -59,6 +60,19 @@ func (b *Bucket) noteMissing(ctx context.Context, key string, missing error) err
 	defer b.mu.Unlock()
 	b.notes = notes
 	return missing
+}
+
+// RelistNotes finds the notes with a prefix that other commands have added or deleted.
+func (b *Bucket) RelistNotes(ctx context.Context, prefix string) error {
+	notes, err := listFiles(ctx, b.store, notesPrefix+prefix)
+	if err != nil {
+		return err
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	maps.DeleteFunc(b.notes, func(key string, _ *file) bool { return strings.HasPrefix(key, notesPrefix+prefix) })
+	maps.Copy(b.notes, notes)
+	return nil
 }
 
 // WriteNote stores a note under a new name.

@@ -28,6 +28,7 @@ const (
 	// parallel requests for idle.
 	slicesPerSecond = 16
 	sliceBytesMax   = 256 << 10
+	gatedBytesMax   = 64 << 10
 )
 
 type limitKey struct{}
@@ -45,10 +46,21 @@ func Limit(ctx context.Context, rate int64) context.Context {
 	return context.WithValue(ctx, limitKey{}, &limit{rate: rate})
 }
 
+type gateKey struct{}
+
+// Gate returns a context under which each transfer calls pass after each small slice of its data.
+// So pass can pause the transfer, or end it with an error.
+func Gate(ctx context.Context, pass func(context.Context) error) context.Context {
+	return context.WithValue(ctx, gateKey{}, pass)
+}
+
 // Slice returns the beginning of b that may be transferred before the next call of Moved.
 func Slice(ctx context.Context, b []byte) []byte {
 	if l, ok := ctx.Value(limitKey{}).(*limit); ok {
 		return b[:min(int64(len(b)), l.rate/slicesPerSecond+1, sliceBytesMax)]
+	}
+	if ctx.Value(gateKey{}) != nil {
+		return b[:min(len(b), gatedBytesMax)]
 	}
 	return b
 }
@@ -57,6 +69,11 @@ func Slice(ctx context.Context, b []byte) []byte {
 func Moved(ctx context.Context, d Direction, n int) error {
 	if n > 0 {
 		Progress(ctx)
+	}
+	if pass, ok := ctx.Value(gateKey{}).(func(context.Context) error); ok {
+		if err := pass(ctx); err != nil {
+			return err
+		}
 	}
 	if l, ok := ctx.Value(limitKey{}).(*limit); ok {
 		if delay := l.charge(d, n); delay > 0 {

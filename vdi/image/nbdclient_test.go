@@ -1,0 +1,28 @@
+package image
+
+import (
+	"bytes"
+	"io"
+	"testing"
+)
+
+func FuzzNBDHandshake(f *testing.F) {
+	greeting := be.AppendUint16(be.AppendUint64(be.AppendUint64(nil, nbdMagic), nbdOptionMagic), nbdFixed)
+	answer := func(b []byte, kind uint32, body []byte) []byte {
+		b = be.AppendUint32(be.AppendUint32(be.AppendUint64(bytes.Clone(b), nbdAnswerMagic), nbdOptGo), kind)
+		return append(be.AppendUint32(b, uint32(len(body))), body...)
+	}
+	good := answer(answer(greeting, nbdRepInfo, append(be.AppendUint64([]byte{0, 0}, 4096), 0, 1)), nbdRepAck, nil)
+	f.Add(good)
+	f.Add(good[:30])
+	f.Add(answer(greeting, nbdRepError|6, []byte("no such export")))
+	f.Fuzz(func(t *testing.T, server []byte) {
+		size, err := nbdHandshake(struct {
+			io.Reader
+			io.Writer
+		}{bytes.NewReader(server), io.Discard}, "disk")
+		if bytes.Equal(server, good) && (err != nil || size != 4096) || err == nil && len(server) < len(greeting)+20 {
+			t.Errorf("size %d, %v", size, err)
+		}
+	})
+}
