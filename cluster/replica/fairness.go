@@ -11,7 +11,7 @@ import (
 
 // Tenants take turns at a node (T9). While it serves more than one party, each tenant has a window
 // of requests under way, and the rest wait in order. All windows have one size, so more VDIs or
-// deeper queues only make a tenant's own line longer. The VDIs of no tenant are one party, which
+// deeper queues give it no more requests under way. The VDIs of no tenant are one party, which
 // never waits.
 //
 // A request that waits here is like one that is still in the network: nothing is decided about it.
@@ -21,8 +21,9 @@ const (
 	// one place, and another for each placeBytes.
 	windowPerDrive = 8
 	placeBytes     = 256 << 10
-	// sharedFor is how long the node counts as shared after requests of two parties.
-	sharedFor = 200 * time.Millisecond
+	// sharedFor is how long the node counts as shared after requests of two parties. A guest that
+	// waits for each request comes to a node rarely, and the more rarely the busier it is.
+	sharedFor = time.Second
 	// turnPeriod bounds a turn: a request loses its places after one or two periods. So a slow
 	// drive or a silent replica cannot stop a tenant's requests to other groups.
 	turnPeriod = 100 * time.Millisecond
@@ -58,7 +59,7 @@ type tenantTurn struct {
 // hasTurn reports whether a request may go to its group now. Otherwise it does so later.
 func (e *Engine) hasTurn(r *wire.Request) bool {
 	m := e.agreed()
-	if len(m.Tenants) == 0 || r.Kind == wire.KindFlush || !m.AtLevel(5) { // flushes share their syncs
+	if len(m.Tenants) == 0 || !m.AtLevel(5) {
 		return true
 	}
 	l, now := e.lineOf(m, r.IO.Vid), e.now()
@@ -66,7 +67,7 @@ func (e *Engine) hasTurn(r *wire.Request) bool {
 		e.fair.last.Store(l)
 		e.fair.switched.Store(int64(now))
 	}
-	if l == nil || !e.shared(now) && !l.queued.Load() {
+	if l == nil || r.Kind == wire.KindFlush || !e.shared(now) && !l.queued.Load() { // flushes share their syncs
 		return true
 	}
 	l.mu.Lock()

@@ -81,6 +81,7 @@ func (l *leading) handle(r *wire.Request, v *view, b *wire.Batch) {
 			l.refuse(r, wire.StatusInvalid, b)
 		}
 	default:
+		r.EndTurn(b) // unlike back pressure, this wait says nothing about the node's load
 		l.park(r, b)
 	}
 }

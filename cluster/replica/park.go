@@ -59,7 +59,6 @@ func (l *leading) park(r *wire.Request, b *wire.Batch) {
 		l.refuse(r, wire.StatusBusy, b)
 		return
 	}
-	r.EndTurn(b) // it may wait for long, and costs the node nothing meanwhile
 	l.parked = append(l.parked, r)
 	l.stir()
 }
