@@ -98,7 +98,11 @@ func (g *Gate) withinCeiling(m *state.Map, u *state.User, q *request, f *wire.Fr
 		if f.Flags&(wire.FlagProbe|wire.FlagOwn) != wire.FlagProbe {
 			bytes = int(min(q.io.Len, objstore.ObjectSize))
 		}
-	case wire.KindWrite, wire.KindZero, wire.KindTrim:
+	case wire.KindZero, wire.KindTrim:
+		if q.io.Len >= objstore.ObjectSize { // one request of a guest can cover any number of objects
+			return true
+		}
+	case wire.KindWrite:
 	default:
 		return true
 	}

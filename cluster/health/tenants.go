@@ -15,8 +15,11 @@ import (
 func tenantFindings(m *state.Map) (list []Finding) {
 	for _, t := range m.TenantUses() {
 		var near []string
-		flags := ""
+		flags, exceeded := "", 0
 		for _, f := range t.Figures() {
+			if f.Exceeded() {
+				exceeded++
+			}
 			if f.Near() {
 				near = append(near, nearText(f))
 				flags += " --" + f.Key + " " + largerLimit(f)
@@ -24,6 +27,7 @@ func tenantFindings(m *state.Map) (list []Finding) {
 		}
 		if near != nil {
 			list = append(list, Finding{Key: Key{QuotaNear, Subject{Kind: KindTenant, Name: t.Name}},
+				Extent:   len(near) + exceeded,
 				Text:     fmt.Sprintf("tenant %s uses %s", t.Name, strings.Join(near, ", and ")),
 				Remedies: Advice("have it delete what it does not need, or raise its quota: `sheep tenant set " + t.Name + flags + "`")})
 		}
@@ -63,7 +67,7 @@ func (v *View) keepQuotas() {
 	for _, code := range []Code{DriveFull, DriveNearFull, NoSpaceToCopy, SpaceLow} {
 		i := slices.IndexFunc(v.Findings, func(f Finding) bool { return f.Code == code })
 		if short = i >= 0; short {
-			if text := holders(v.Map); text != "" && !strings.HasSuffix(v.Findings[i].Text, text) {
+			if text := holders(v.Map); text != "" {
 				v.Findings[i].Text += "; in the whole cluster, " + text
 			}
 			break

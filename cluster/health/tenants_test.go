@@ -19,3 +19,14 @@ func TestNoLargerQuotaOnFullDrives(t *testing.T) {
 		}
 	}
 }
+
+func TestAQuotaThatIsExceededIsWorse(t *testing.T) {
+	c := newModel(t, 3, 4)
+	c.Map.Tenants = []*state.Tenant{{Name: "acme", Quota: state.Quota{Stored: new(uint64(100))}}}
+	for stored, want := range map[uint64]int{95: 1, 100: 1, 101: 2} {
+		c.Map.Tenants[0].Holds = &state.Holdings{VDIs: stored}
+		if f := Assess(c.Facts).Find(Key{QuotaNear, Subject{Kind: KindTenant, Name: "acme"}}); f == nil || f.Extent != want {
+			t.Errorf("with %d bytes of 100: %+v", stored, f)
+		}
+	}
+}

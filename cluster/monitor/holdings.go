@@ -40,7 +40,11 @@ func (s *Monitor) measureTenants(ctx context.Context) {
 		if slices.ContainsFunc(m.Tenants, (*state.Tenant).AwaitsMeasuring) {
 			rest = took
 		}
-		if len(m.Tenants) == 0 || !m.AtLevel(5) || time.Since(ended) < rest || !s.node.Self().Leader {
+		if len(m.Tenants) == 0 || !m.AtLevel(5) || time.Since(ended) < rest {
+			continue
+		}
+		if !s.node.Self().Leader {
+			ended = time.Now() // Self is costly, so a follower rests too
 			continue
 		}
 		began := time.Now()

@@ -42,19 +42,21 @@ func (m *Map) LimitsOf(v *VDI) DiskLimits {
 
 // noteSetter records who has given v the settings that a command names. It refuses a tenant a
 // limit above the ceiling.
-func (e *edit) noteSetter(v *VDI, named map[string]string) *Error {
+func (e *edit) noteSetter(v *VDI, c *SetVDI) *Error {
 	if !e.m.AtLevel(5) {
 		return nil
 	}
 	t := e.m.Tenant(TenantOf(v.Name))
-	for _, key := range slices.Sorted(maps.Keys(named)) {
+	for _, key := range slices.Sorted(maps.Keys(c.Settings)) {
 		value := v.Settings[key]
 		switch {
 		case key == SnapshotsSetting:
-			v.OwnRule = e.tenant != nil && value != "" && value != e.tenant.Defaults[key]
+			own := e.tenant != nil || c.Restored && t != nil && slices.Contains(t.MaySet, key)
+			v.OwnRule = own && value != "" && value != t.Defaults[key]
 		case !slices.Contains(limitSettings, key):
 		case t == nil:
 			v.Ceilings = withSetting(v.Ceilings, key, "")
+		case e.tenant == nil && c.Restored:
 		case e.tenant == nil:
 			v.Ceilings = withSetting(v.Ceilings, key, value)
 		case t.exceedsCeiling(v, key):

@@ -300,6 +300,10 @@ type SetVDI struct {
 	Attributes []Attribute `json:",omitempty"`
 	Create     bool        `json:",omitempty"` // refused if the disk has one of Attributes already
 	Remove     [][]byte    `json:",omitempty"` // keys of attributes to delete
+
+	// Restored says that the settings come from a backup. What a tenant could have set counts as
+	// its own then, and sets no ceiling.
+	Restored bool `json:",omitempty" level:"5"`
 }
 
 // Collected says that groups hold nothing of a deleted vid any more (R24).

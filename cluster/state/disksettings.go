@@ -170,7 +170,7 @@ func (e *edit) setVDI(c *SetVDI) *Error {
 	if _, set := c.Settings[GuestSetting]; set { // also to the same value, which dismisses a finding
 		v.Unquiesced = nil
 	}
-	if err := e.noteSetter(v, c.Settings); err != nil {
+	if err := e.noteSetter(v, c); err != nil {
 		return err
 	}
 	if err := e.changeSet(was, v); err != nil {

@@ -220,6 +220,7 @@ func (e *edit) updateCopy(c *MirrorUpdate, x *MirrorVDI) *Error {
 	} else if old.Vid != snap.Vid {
 		// It has no writes that a snapshot lacks (M1, M5). Its readers keep the moment they have.
 		work.LastSnap, work.LastBackup = old.LastSnap, old.LastBackup
+		work.OwnRule, work.Ceilings = old.OwnRule, old.Ceilings
 		e.putVDI(e.deleted(old.Vid))
 	}
 	if x.Staged != 0 {

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// No counter is stored: what a tenant provisions is a function of the VDIs. So no rollback, restore or
-// rescue can make it wrong.
+// No counter is stored: what a tenant provisions is a function of the VDIs. So no rollback, restore
+// or rescue can make it wrong.
 
 // Quota bounds what a tenant's own commands may provision. A limit that is nil bounds nothing.
 type Quota struct {

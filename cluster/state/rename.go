@@ -29,7 +29,7 @@ func (e *edit) renameVDI(c *RenameVDI) *Error {
 	}
 	e.rename(c.Name, c.New)
 	e.res.Vid = v.Vid
-	if restoring || TenantOf(c.Name) != TenantOf(c.New) {
+	if incomplete(c.Name) || TenantOf(c.Name) != TenantOf(c.New) {
 		return e.giveDefaults(c.New)
 	}
 	return nil

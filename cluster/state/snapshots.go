@@ -173,7 +173,7 @@ func (e *edit) freeze(v *VDI, vid uint32) {
 	snap.LastBackup, snap.UniqueOrigin = time.Time{}, e.m.AtLevel(3)
 	snap.Quiesce, snap.Unquiesced, next.Quiesce = nil, nil, v.Quiesce.past(v.Closing, snap)
 	snap.ExportUUID, snap.Grants, snap.Physical4K = "", nil, false
-	snap.OwnRule, next.ByTenant = false, false
+	snap.Ceilings, snap.OwnRule, next.ByTenant = nil, false, false
 	e.putVDI(snap)
 	next.Vid, next.Gen, next.Parent, next.Created = vid, e.index, v.Vid, e.now
 	next.State, next.Closing, next.CloseTag, next.CloseWith, next.LastSnap, next.ByRule = Working, 0, "", nil, v.LastSnap+1, false

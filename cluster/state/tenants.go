@@ -21,7 +21,7 @@ type Tenant struct {
 
 	// Ceilings are the highest iops, bandwidth and burst of each of its VDIs (ceilings.go).
 	Ceilings map[string]string `json:"ceilings,omitempty" level:"5"`
-	// Defaults are the settings snapshots, backup and mirror of its new VDIs, and their copies, code
+	// Defaults has the settings snapshots, backup and mirror of new VDIs, and their copies, code
 	// and class. MaySet are the settings that it may change besides I/O limits (tenantterms.go).
 	Defaults map[string]string `json:"defaults,omitempty" level:"5"`
 	MaySet   []string          `json:"maySet,omitempty" level:"5"`

@@ -14,10 +14,10 @@ import (
 var (
 	// limitSettings are the settings that every tenant may change, up to its ceilings.
 	limitSettings = []string{"iops", "bandwidth", "burst"}
-	// grantableSettings are those that an operator can allow. They have the cluster or an operator's
-	// programs work for the VDI, or protect it from the tenant.
+	// grantableSettings are those that an operator can allow. They have the cluster or an
+	// operator's programs work for the VDI, or protect it from the tenant.
 	grantableSettings = []string{BackupSetting, GuestSetting, MirrorSetting, ProtectedSetting, SnapshotsSetting}
-	// defaultSettings are those that can have a default. The keys copies, code and class add the pool.
+	// defaultSettings can have a default, as can the pool's copies, code and class.
 	defaultSettings = []string{SnapshotsSetting, BackupSetting, MirrorSetting}
 )
 
@@ -115,11 +115,19 @@ func (m *Map) DefaultLayout(name string) Layout {
 	return l
 }
 
+// ImportSuffix ends the name of a VDI until its import from the original Sheepdog is complete.
+const ImportSuffix = ".import-unfinished"
+
+// incomplete reports whether a VDI has this name only while it is being filled.
+func incomplete(name string) bool {
+	return strings.HasPrefix(name, restoringPrefix) || strings.HasSuffix(name, ImportSuffix)
+}
+
 // giveDefaults gives a working VDI that is new to its tenant the default settings that it lacks. A
 // staging VDI gets them with its name. If only the mirror set has no room, the VDI gets the others.
 func (e *edit) giveDefaults(name string) (refused *Error) {
 	t, was := e.m.Tenant(TenantOf(name)), e.m.Working(name)
-	if t == nil || t.Defaults == nil || was.BackupHelper() {
+	if t == nil || t.Defaults == nil || incomplete(name) || was.BackupHelper() {
 		return nil
 	}
 	v := e.vdi(was.Vid)

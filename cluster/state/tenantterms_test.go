@@ -73,6 +73,15 @@ func TestT7Ceilings(t *testing.T) {
 	m, _ = must(t, m, byAnn(vdiSetting("acme.b", "iops", "10")))
 	must(t, m, byAnn(vdiSetting("acme.b", "iops", "5000")))
 
+	restored := vdiSetting("acme.c", "iops", "9000")
+	restored.SetVDI.Restored = true
+	refused(t, m, byAnn(restored), Denied, "to 200")
+	m, _ = must(t, m, restored)
+	expect("acme.c", DiskLimits{200, 0, burstMin})
+	if snap := m.Snapshots("acme.b")[0]; m.Tenant("acme").CeilingOf(snap).IOPS != 200 {
+		t.Errorf("a snapshot has kept %v", snap.Ceilings)
+	}
+
 	image, _ := m.Lookup("debian", "v1")
 	if m.LimitsOf(m.Snapshots("acme.b")[0]) != (DiskLimits{}) || m.View(m.Access.User("ann")).LimitsOf(image).IOPS != 200 {
 		t.Error("only the tenant's users read snapshots under its ceiling")
@@ -111,6 +120,11 @@ func TestEveryNewVDIGetsTheDefaults(t *testing.T) {
 	defaults["copies"] = "2"
 	m := asAnn(t, withTerms(t, SetTenant{Defaults: defaults}), "create acme.a, +create acme.b, clone debian v1 acme.c, +create x, +rename x acme.d, "+
 		"snapshot acme.a s, rollback acme.a s, create restoring/acme.e, +create restoring/acme.f, +snapshot restoring/acme.f s")
+	m = asAnn(t, m, "+create acme.h"+ImportSuffix)
+	if v := m.Working("acme.h" + ImportSuffix); v.Settings != nil {
+		t.Errorf("an incomplete import has %v", v.Settings)
+	}
+	m = asAnn(t, m, "+rename acme.h"+ImportSuffix+" acme.h")
 	staged := m.Working("restoring/acme.e")
 	if staged.Settings != nil {
 		t.Errorf("an incomplete VDI has %v", staged.Settings)
@@ -119,7 +133,7 @@ func TestEveryNewVDIGetsTheDefaults(t *testing.T) {
 	m, _ = must(t, m, Command{RestoreVDI: &RestoreVDI{Name: "acme.f", Tag: "s", Origin: "o", Taken: time.Unix(1, 0)}})
 	m, _ = m.Apply(m.Index+1, new(byAnn(Command{Undelete: &Undelete{Name: "acme.a", As: "acme.g", Item: m.Trash()[0].ID}})))
 	m = reread(t, m)
-	for name, copies := range map[string]int{"acme.a": 2, "acme.b": 2, "acme.c": 3, "acme.d": 3, "acme.e": 2, "acme.f": 2, "acme.g": 2} {
+	for name, copies := range map[string]int{"acme.a": 2, "acme.b": 2, "acme.c": 3, "acme.d": 3, "acme.e": 2, "acme.f": 2, "acme.g": 2, "acme.h": 2} {
 		if v := m.Working(name); !maps.Equal(v.Settings, want) || m.CopiesOf(v) != copies || v.MirrorID == "" {
 			t.Errorf("%s has %v and %d copies", name, v.Settings, m.CopiesOf(v))
 		}
@@ -156,5 +170,21 @@ func TestSnapshotsForTheOperatorDoNotCount(t *testing.T) {
 	}
 	if byRule("three", 2); !m.RulePauses(m.Working("acme.a")) {
 		t.Error("the tenant's own rule continues beyond the limit")
+	}
+}
+
+func TestACopyKeepsTheCeilingsOfItsSite(t *testing.T) {
+	a, b := mirrorPair(t)
+	raise := &Raise{Level: 5}
+	for _, n := range b.m.Nodes {
+		raise.Members = append(raise.Members, b.m.Current(n.ID))
+	}
+	b.must(Command{Raise: raise})
+	v := b.m.Working("db") // as a former primary site has it
+	v.Ceilings, v.OwnRule = map[string]string{"iops": "100"}, true
+	a.write("db", 2)
+	b.mustPull(a)
+	if v = b.m.Working("db"); v.Ceilings["iops"] != "100" || !v.OwnRule {
+		t.Errorf("after a round: %+v", v)
 	}
 }

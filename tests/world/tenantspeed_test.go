@@ -1,6 +1,7 @@
 package world
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"sync"
@@ -92,7 +93,7 @@ func TestTenantsTakeTurns(t *testing.T) {
 			}
 		}
 		writes := func(boltDepth int) (acme, bolt int64) {
-			w.Pass(time.Second)
+			w.Pass(2 * time.Second)
 			var wg sync.WaitGroup
 			var a, b atomic.Int64
 			writeAtDepth(t, &wg, disks["bolt"][0], boltDepth, run, &b)
@@ -149,6 +150,66 @@ func TestATenantsCommandsHaveARate(t *testing.T) {
 		}
 		if wg.Wait(); refused.Load() == 0 {
 			t.Error("all of a flood of commands was accepted")
+		}
+	})
+}
+
+// Requests wait for their turns while a snapshot parks others, and while a primary dies.
+func TestTurnsSurviveFailures(t *testing.T) {
+	Run(t, Options{Secure: true, Groups: 2}, func(t *testing.T, w *World) {
+		var wg sync.WaitGroup
+		var disks []*Disk
+		const depth, rounds = 32, 8
+		for _, name := range []string{"acme", "bolt"} {
+			w.Create(name+".vm", 1<<20)
+			disks = append(disks, w.addTenant(name, state.Quota{}).program().Disk(name+".vm"))
+		}
+		for round := range byte(rounds) {
+			for _, d := range disks {
+				for i := range uint64(depth) {
+					wg.Go(func() {
+						if err := d.Do(&client.Op{Kind: wire.KindWrite, Off: i * 4096, Len: 4096, Data: bytes.Repeat([]byte{round + 1}, 4096)}); err != nil {
+							t.Error(err)
+						}
+					})
+				}
+			}
+			switch round {
+			case 2:
+				w.Snapshot("acme.vm", "s")
+			case 5:
+				time.Sleep(150 * time.Microsecond)
+				m := w.Map()
+				primary := m.Node(m.Group(m.GroupFor(m.Working("acme.vm"), 0)).Primary.Node)
+				for _, machine := range w.Machines() {
+					if machine.Host+Port == primary.Addr {
+						machine.Kill()
+						defer machine.Start()
+					}
+				}
+			}
+			wg.Wait()
+			for _, d := range disks {
+				d.Holds(bytes.Repeat([]byte{round + 1}, depth*4096), 0, fmt.Sprint("after round ", round))
+			}
+		}
+	})
+}
+
+func TestALargeTrimIsOneRequest(t *testing.T) {
+	Run(t, Options{Secure: true, Nodes: 1, Groups: 4}, func(t *testing.T, w *World) {
+		acme := w.addTenant("acme", state.Quota{})
+		const objects = 64
+		w.Create("acme.vm", objects*client.ObjectSize)
+		p := acme.program()
+		d := p.Disk("acme.vm")
+		for i := range int64(objects) {
+			must(d.WriteAt([]byte{1}, i*client.ObjectSize))
+		}
+		must(w.Machine(0).Admin().SetQuota(w.Ctx, manage.QuotaRequest{Name: "acme", Terms: &manage.Terms{Ceilings: map[string]string{"iops": "10"}}}))
+		began := time.Now()
+		if err := d.Do(&client.Op{Kind: wire.KindTrim, Len: objects * client.ObjectSize}); err != nil || time.Since(began) > time.Second {
+			t.Errorf("the trim took %v: %v", time.Since(began), err)
 		}
 	})
 }

@@ -10,13 +10,17 @@ import (
 // at the set's primary site. Otherwise it warns that the VDI is not mirrored (M6).
 func (s *staged) rejoin(ctx context.Context, m *state.Map, work *state.VDI) {
 	name, here := s.formerSet(m)
-	if state.CheckMirrorSet(name) != nil || m.MirrorOf(work) != nil {
+	now := m.MirrorOf(work)
+	if state.CheckMirrorSet(name) != nil || now != nil && (now.Name == name || !isDefault(m, work, state.MirrorSetting)) {
 		return
 	}
-	switch set := m.MirrorSet(name); {
+	set, replaces := m.MirrorSet(name), here && s.Name == s.head.Disk
+	switch {
+	case now != nil && (!replaces || set != nil && set.Role != state.MirrorPrimary):
+		s.warn("%s is in its tenant's mirror set %s, and not in %s", s.Name, now.Name, name)
 	case set != nil && set.Role != state.MirrorPrimary:
 		s.warn("%s is not mirrored: this cluster is not the primary site of mirror set %s", s.Name, name)
-	case !here || s.Name != s.head.Disk:
+	case !replaces:
 		s.warn("%s is not mirrored: if it replaces a VDI of mirror set %s, give it the setting mirror=%[2]s", s.Name, name)
 	default:
 		join := &state.SetVDI{Name: s.Name, Settings: map[string]string{state.MirrorSetting: name}}

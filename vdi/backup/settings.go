@@ -93,6 +93,7 @@ func (s *staged) configure(ctx context.Context) error {
 		}
 	}
 	set := &state.SetVDI{Name: s.Name, Settings: s.settings(work), Attributes: s.head.Attributes}
+	set.Restored = m.AtLevel(5) && m.Tenant(state.TenantOf(s.Name)) != nil
 	if Unfinished(work) { // in the same step, since the other attributes may need its room
 		set.Remove = [][]byte{[]byte(progressAttribute)}
 	}
@@ -112,9 +113,18 @@ func (s *staged) configure(ctx context.Context) error {
 	return nil
 }
 
+// isDefault reports whether a VDI has the value of a setting that its tenant gives to new VDIs.
+func isDefault(m *state.Map, v *state.VDI, key string) bool {
+	t := m.Tenant(state.TenantOf(v.Name))
+	return t != nil && v.Settings[key] != "" && v.Settings[key] == t.Defaults[key]
+}
+
 // settings are those of the backup that the VDI lacks and can have.
 func (s *staged) settings(work *state.VDI) map[string]string {
 	set := map[string]string{}
+	if key := state.BackupSetting; s.over == nil && !s.update && s.head.Settings[key] == "" && isDefault(s.Client.Map(), work, key) {
+		set[key] = "" // its original was backed up
+	}
 	for _, key := range slices.Sorted(maps.Keys(s.head.Settings)) {
 		value := s.head.Settings[key]
 		switch _, err := state.ParseDiskSetting(key, value); {

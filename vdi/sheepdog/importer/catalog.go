@@ -23,7 +23,7 @@ type disk struct {
 }
 
 // unfinished is the disk's name until it is whole.
-func (d *disk) unfinished() string { return d.name + ".import-unfinished" }
+func (d *disk) unfinished() string { return d.name + state.ImportSuffix }
 
 // catalog has the source's inodes by vid. Those of deleted VDIs still name their parents.
 type catalog map[uint32]sheepdog.Inode
