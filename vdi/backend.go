@@ -261,7 +261,7 @@ func description(m *state.Map, v *state.VDI) string {
 func sorted(m *state.Map) []*state.VDI {
 	var list []*state.VDI
 	for _, v := range m.VDIs {
-		if v.State != state.Deleted && v.Name != "" {
+		if v.State != state.Deleted && v.Name != "" && !m.Transient(v) {
 			list = append(list, v)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 // It is offered by the name under which QEMU offers its own bitmaps, so that backup tools need not
 // know us: qemu:dirty-bitmap:monday; for snapshots of another VDI in the chain, of which this one
 // is a clone, qemu:dirty-bitmap:NAME:monday. A snapshot's export offers those of the snapshots
-// before it: what lies between the two.
+// before it: what lies between the two. Only a minutely snapshot offers those of minutely ones.
 const dirtyBitmap = "qemu:dirty-bitmap:"
 
 // pinsMax bounds how many snapshots of a chain are offered: the newest ones.
@@ -38,7 +38,7 @@ type pin struct {
 func pinned(m *state.Map, v *state.VDI) (list []pin) {
 	seen := map[string]bool{}
 	for s := m.VDI(v.Parent); s != nil && len(list) < pinsMax; s = m.VDI(s.Parent) {
-		if s.State != state.Frozen || s.Name == "" {
+		if s.State != state.Frozen || s.Name == "" || m.Transient(s) && !m.Transient(v) {
 			continue
 		}
 		tag := cmp.Or(s.Tag, strconv.FormatUint(uint64(s.SnapID), 10))

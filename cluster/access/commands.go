@@ -154,6 +154,12 @@ func Describe(cmd *state.Command) audit.Entry {
 		e.Kind, e.Detail = audit.Opened, text("Owner")
 	case kind.Routine:
 		e.Kind = ""
+	case cmd.GroupRollback != nil:
+		var words []string
+		for _, r := range cmd.GroupRollback.VDIs {
+			e.VDIs, words = append(e.VDIs, address(r.Name, r.Snap)), append(words, details(reflect.ValueOf(r), true))
+		}
+		e.Detail = strings.TrimSpace(strings.Join(slices.Compact(words), " "))
 	case cmd.CloseVDI != nil:
 		e.VDIs = append(e.VDIs, cmd.CloseVDI.Also...)
 	case cmd.Undelete != nil && cmd.Undelete.Snap == "" && cmd.Undelete.As != "":

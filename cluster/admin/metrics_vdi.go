@@ -16,6 +16,7 @@ var (
 	descVDIUsed      = prometheus.NewDesc("sheepdog_vdi_used_bytes", "Data of a VDI and its snapshots in the groups that this node is primary of. The sum over all nodes is one copy.", []string{"vdi"}, nil)
 	descVDISize      = prometheus.NewDesc("sheepdog_vdi_size_bytes", "Size of a VDI. Only the leader reports it.", []string{"vdi"}, nil)
 	descVDISnapshots = prometheus.NewDesc("sheepdog_vdi_snapshots", "Snapshots of a VDI. Only the leader reports them.", []string{"vdi"}, nil)
+	descVDISnapshot  = prometheus.NewDesc("sheepdog_vdi_last_snapshot_timestamp_seconds", "Time of a VDI's newest snapshot, if it has one. Only the leader reports it.", []string{"vdi"}, nil)
 	descVDIBackup    = prometheus.NewDesc("sheepdog_vdi_last_backup_timestamp_seconds", "Time of a VDI's last good backup, or 0 if it has none. Only the leader reports it.", []string{"vdi"}, nil)
 	descVDIPending   = prometheus.NewDesc("sheepdog_vdi_pending_bytes", "Data that a VDI still lacks from the source of its restore or import. Only the leader reports it.", []string{"vdi"}, nil)
 	descVDIQuiesced  = prometheus.NewDesc("sheepdog_vdi_quiesced_snapshots", "Snapshots of a VDI for which its guest was frozen. Only the leader reports them.", []string{"vdi", "guest"}, nil)
@@ -28,7 +29,7 @@ type vdiCollector struct {
 }
 
 func (c vdiCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descVDILatency, descVDIBytes, descVDIErrors, descVDIUsed, descVDISize, descVDISnapshots, descVDIBackup, descVDIPending, descVDIQuiesced} {
+	for _, d := range []*prometheus.Desc{descVDILatency, descVDIBytes, descVDIErrors, descVDIUsed, descVDISize, descVDISnapshots, descVDISnapshot, descVDIBackup, descVDIPending, descVDIQuiesced} {
 		ch <- d
 	}
 }
@@ -54,7 +55,11 @@ func (c vdiCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, v := range m.VDIs {
 		if v.State <= state.Closing {
 			ch <- prometheus.MustNewConstMetric(descVDISize, prometheus.GaugeValue, float64(v.Size), v.Name)
-			ch <- prometheus.MustNewConstMetric(descVDISnapshots, prometheus.GaugeValue, float64(len(m.Snapshots(v.Name))), v.Name)
+			snaps := m.Snapshots(v.Name)
+			ch <- prometheus.MustNewConstMetric(descVDISnapshots, prometheus.GaugeValue, float64(len(snaps)), v.Name)
+			if len(snaps) > 0 {
+				ch <- prometheus.MustNewConstMetric(descVDISnapshot, prometheus.GaugeValue, float64(snaps[len(snaps)-1].Frozen.Unix()), v.Name)
+			}
 			collectPending(ch, m.FillsUnder(v), v.Name)
 		}
 		if guest := v.Settings[state.GuestSetting]; guest != "" {

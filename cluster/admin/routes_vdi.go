@@ -44,6 +44,9 @@ func (s *Server) vdiRoutes() []route {
 		operation(s, "DELETE /v1/vdis/{name}/snapshots/{snapshot}", "deleteSnapshot", operator, "Delete a snapshot, by its tag or number", m.DeleteVDI, lenient, asksForTrash),
 		operation(s, "POST /v1/vdis/{name}/snapshots/{snapshot}/rollback", "rollBack", operator, "Roll a VDI back to a snapshot", m.RollBack, lenient),
 		operation(s, "POST /v1/vdis/{name}/undo-rollback", "undoRollback", operator, "Undo the last rollback", m.UndoRollback),
+		operation(s, "POST /v1/rollback", "rollBackGroup", operator, "Roll several VDIs back, all or none, to a time or a snapshot", m.RollBackGroup),
+		operation(s, "GET /v1/vdis/{name}/history", "getHistory", client, "List all snapshots of a VDI, with how much changed", m.GetHistory),
+		operation(s, "GET /v1/vdis/{name}/history/{time}", "getSnapshotAt", client, "Find the snapshot that shows a VDI at a time (RFC 3339)", m.SnapshotAt),
 
 		{pattern: "GET /v1/trash", id: "listTrash", need: access.Reader, strict: true, answer: s.getTrash, out: []TrashItem{},
 			summary: "List the trash, oldest first", query: []param{{"vdi", "only the items of this name"}}},

@@ -30,7 +30,7 @@ func (s *Server) tenantRoutes() []route {
 var openToTenants = []string{
 	"getStatus", "getSpace", "getPage", "signIn",
 	"createVDI", "deleteVDI", "renameVDI", "resizeVDI", "configureVDI", "shareVDI", "unshareVDI", "changeKey",
-	"deleteSnapshot", "rollBack", "undoRollback", "listTrash", "purgeTrash", "undelete",
+	"deleteSnapshot", "rollBack", "undoRollback", "rollBackGroup", "listTrash", "purgeTrash", "undelete",
 	"grantHost", "revokeHost", "getHostSecret", "renewHostSecret", "endOldSecretsOf",
 }
 

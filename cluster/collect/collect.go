@@ -37,6 +37,7 @@ type collector struct {
 	estimated time.Time                     // no gain of a purge is estimated before
 	nextFree  time.Time                     // when the next object may be freed
 	first     int                           // the group that begins the next round
+	short     shortSpell
 }
 
 // progress is what the collector knows of a group during one tenure.
@@ -105,6 +106,7 @@ func (c *collector) loop() {
 		m, bytes := c.rt.Map(), int64(0)
 		c.freeOrphans(m)
 		c.yieldTrash(m)
+		c.yieldHistory(m)
 		bases := m.Bases()
 		c.releaseBases(m, bases)
 		for pool, r := range roundsOf(m, bases) {

@@ -14,12 +14,13 @@
 // The collector stores nothing. After a crash or a takeover, the work that remains is whatever
 // still has a table.
 //
-// Between rounds it has three smaller tasks:
+// Between rounds it has four smaller tasks:
 //
 //	bases.go     keeps a large deleted snapshot as a hidden base, when that is cheaper (R32)
 //	orphans.go   frees layers that a forced recovery has brought back
 //	trash.go     purges the trash early when a drive of this node is short of space, if gain.go
 //	             shows that this helps
+//	history.go   then does the same with minutely snapshots (W4)
 //
 // It is one goroutine, which ends with the replication engine, and it has no lock of its own.
 package collect

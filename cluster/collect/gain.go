@@ -25,6 +25,7 @@ type holdings struct {
 	sample   map[objstore.Vid]objstore.Usage // in all of the node's copies
 	families map[objstore.Vid][]*state.VDI   // by root, children before their parents
 	packed   map[objstore.Vid]int64          // the sum of each family's sample
+	pools    map[uint16]bool                 // that have data on the drive
 }
 
 type shardBytes struct {
@@ -34,7 +35,7 @@ type shardBytes struct {
 
 func newHoldings(m *state.Map) *holdings {
 	h := &holdings{m: m, plain: map[objstore.Vid]int64{}, shards: map[objstore.Vid]shardBytes{}, sample: map[objstore.Vid]objstore.Usage{},
-		families: map[objstore.Vid][]*state.VDI{}, packed: map[objstore.Vid]int64{}}
+		families: map[objstore.Vid][]*state.VDI{}, packed: map[objstore.Vid]int64{}, pools: map[uint16]bool{}}
 	for _, v := range slices.SortedFunc(slices.Values(m.VDIs), func(a, b *state.VDI) int { return cmp.Compare(b.Gen, a.Gen) }) {
 		h.families[v.Root] = append(h.families[v.Root], v)
 	}
@@ -51,6 +52,7 @@ func (h *holdings) addLayer(id state.GroupID, vid objstore.Vid, u objstore.Usage
 	h.sample[vid] = objstore.Usage{Present: s.Present + u.Present, Zero: s.Zero + u.Zero, Packed: s.Packed + u.Packed}
 	h.packed[v.Root] += u.Packed
 	if here && h.m.TakesWrites(g) {
+		h.pools[id.Pool()] = true
 		h.plain[vid] += (u.Present - u.Encoded) * objstore.BlockSize
 	}
 }
@@ -61,7 +63,7 @@ func (h *holdings) addShard(g *state.Group, root objstore.Vid, bytes int64) {
 	if s.all += bytes; h.m.HasAllCopies(g) {
 		s.complete += bytes
 	}
-	h.shards[root] = s
+	h.shards[root], h.pools[g.ID.Pool()] = s, true
 }
 
 // bytes is what a VDI takes on the drive, while other VDIs of its family stay. A shard's name tells

@@ -51,20 +51,24 @@ func (a *attempt) choose(survey *objstore.Survey, repack []int, from blockPlace)
 	if len(repack) == 0 && survey.Plain < a.pg.svc.cfg.StripeBlocksMin {
 		return nil, nil
 	}
-	return a.gather(from, func(bl objstore.UnitBlock) bool {
-		return bl.Plain() || bl.Encoded != 0 && slices.Contains(repack, bl.Encoded.Stripe())
+	fleeting, err := a.fleeting()
+	if err != nil {
+		return nil, err
+	}
+	return a.gather(from, func(vid objstore.Vid, bl objstore.UnitBlock) bool {
+		return bl.Plain() && !fleeting[vid].has(bl.Block) || bl.Encoded != 0 && slices.Contains(repack, bl.Encoded.Stripe())
 	})
 }
 
 // gather lists the blocks from a place on that match, up to a stripe of them.
-func (a *attempt) gather(from blockPlace, match func(objstore.UnitBlock) bool) (blocks []candidate, err error) {
+func (a *attempt) gather(from blockPlace, match func(objstore.Vid, objstore.UnitBlock) bool) (blocks []candidate, err error) {
 	err = a.eachLayer(from.vid, func(v *objstore.UnitVersion) bool {
 		if !a.encodes(v) {
 			return true
 		}
 		for _, bl := range v.Blocks {
 			passed := v.Vid == from.vid && int(bl.Block) < from.block
-			if !passed && len(blocks) < stripe.BlocksMax && match(bl) {
+			if !passed && len(blocks) < stripe.BlocksMax && match(v.Vid, bl) {
 				blocks = append(blocks, candidate{blockPlace: blockPlace{v.Vid, int(bl.Block)}, gen: v.Gen, was: bl.Encoded})
 			}
 		}

@@ -175,7 +175,9 @@ func (pg *group) shrinkObject(ctx context.Context, key objstore.Key) (stripes in
 
 // shrink moves the live blocks of a stripe into a new one, with the record in block index.
 func (a *attempt) shrink(ctx context.Context, s objstore.Stripe, index int) (int, error) {
-	blocks, err := a.gather(blockPlace{}, func(bl objstore.UnitBlock) bool { return bl.Encoded != 0 && bl.Encoded.Stripe() == s.Index })
+	blocks, err := a.gather(blockPlace{}, func(_ objstore.Vid, bl objstore.UnitBlock) bool {
+		return bl.Encoded != 0 && bl.Encoded.Stripe() == s.Index
+	})
 	if err != nil || len(blocks) != s.Live {
 		return 0, err
 	}

@@ -55,10 +55,10 @@ func (d *description) command(c *state.Command, kind state.CommandKind) {
 		d.vdi(c.CreateVDI.Name, "was created")
 	case c.CloneVDI != nil:
 		d.vdi(c.CloneVDI.New, "was cloned from %s:%s", c.CloneVDI.Name, c.CloneVDI.Snap)
-	case c.Rollback != nil && c.Rollback.Undo:
-		d.vdi(c.Rollback.Name, "returned to its state before the rollback")
 	case c.Rollback != nil:
-		d.vdi(c.Rollback.Name, "was rolled back to %s:%s", c.Rollback.Name, c.Rollback.Snap)
+		d.rollbacks(*c.Rollback)
+	case c.GroupRollback != nil:
+		d.rollbacks(c.GroupRollback.VDIs...)
 	case c.ResizeVDI != nil:
 		d.vdi(c.ResizeVDI.Name, "was resized to %s", units.Human(c.ResizeVDI.Size))
 	case c.RenameVDI != nil && c.RenameVDI.Filled != 0: // it had a temporary name until it was complete
@@ -91,7 +91,7 @@ func (d *description) command(c *state.Command, kind state.CommandKind) {
 	case c.FreezeVDI != nil:
 		if v := d.before.VDI(c.FreezeVDI.Vid); v != nil {
 			for _, vid := range append([]uint32{v.Vid}, v.CloseWith...) {
-				if s := d.after.VDI(vid); s != nil && s.State == state.Frozen {
+				if s := d.after.VDI(vid); s != nil && s.State == state.Frozen && !s.Minutely {
 					d.routine = s.ByRule || s.Mirror != ""
 					d.add(Change, s.Name, "Snapshot %s was taken", s.Address())
 				}
@@ -180,6 +180,16 @@ func (d *description) command(c *state.Command, kind state.CommandKind) {
 	}
 }
 
+func (d *description) rollbacks(list ...state.Rollback) {
+	for _, r := range list {
+		if r.Undo {
+			d.vdi(r.Name, "returned to its state before the rollback")
+		} else {
+			d.vdi(r.Name, "was rolled back to %s:%s", r.Name, r.Snap)
+		}
+	}
+}
+
 // deletions compares the maps, so it also finds what a command deletes as a side effect.
 func (d *description) deletions(c *state.Command) {
 	type loss struct{ name, fate string }
@@ -195,6 +205,8 @@ func (d *description) deletions(c *state.Command) {
 			continue
 		case is != nil && is.Trash != nil:
 			fate = "was deleted, and is in the trash"
+		case c.YieldHistory != nil:
+			fate = "was deleted early, to free space"
 		case was.Trash == nil:
 			fate = "was deleted permanently"
 		case c.AgeTrash != nil:

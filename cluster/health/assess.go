@@ -47,6 +47,7 @@ func Assess(f Facts) *View {
 	v.findExpiries()
 	v.findLevel()
 	v.observe(slices.Concat(v.pathFindings(), backupFindings(f.Map, v.Now), guestFindings(f.Map), exportFindings(f.Map), tenantFindings(f.Map))...)
+	v.observe(historyFindings(f.Map, v.Now)...)
 	return v.counted().markAcknowledged()
 }
 

@@ -63,6 +63,7 @@ const (
 	DriveNearFull Code = "drive-near-full"
 	NoSpaceToCopy Code = "no-space-to-copy"
 	SpaceLow      Code = "space-low"
+	HistoryShort  Code = "history-short"
 	QuotaNear     Code = "quota-near"
 )
 
@@ -160,6 +161,7 @@ var Kinds = []Kind{
 	{BackupFailed, Warning, "A backup run has failed."},
 	{BackupLate, Warning, "Some VDIs have no recent backup."},
 	{Filling, Warning, "Some VDIs still depend on the source of their restore or import."},
+	{HistoryShort, Warning, "Some VDIs lack minutely snapshots."},
 	{NotQuiesced, Warning, "A guest was not frozen for its snapshot."},
 	{NodeCrashing, Warning, "A node keeps crashing."},
 	{ClockWrong, Warning, "A node's clock is wrong."},

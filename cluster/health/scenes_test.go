@@ -403,6 +403,15 @@ var scenes = map[string]func(s *scene){
 		s.importNow()
 		s.do(state.Command{GiveUpFill: &state.GiveUpFill{Name: "vm"}})
 	},
+	"history short": func(s *scene) {
+		v := s.vdi(state.CreateVDI{Name: "db"})
+		v.Settings, s.m.ShortNodes = map[string]string{state.SnapshotsSetting: "120 minutely"}, []state.ShortNode{{Node: 1, Pools: []uint16{v.Pool}}}
+	},
+	"history with a gap": func(s *scene) {
+		v := s.vdi(state.CreateVDI{Name: "db"})
+		v.Settings, v.Created = map[string]string{state.SnapshotsSetting: "120 minutely"}, time.Time{}
+		s.m.Sessions = []*state.Session{{ID: 1, Vid: v.Vid, Owner: "host"}}
+	},
 	"guest not frozen": func(s *scene) { s.guest(0) },
 	"guest frozen":     func(s *scene) { s.guest(1) },
 	"NVMe path lost":   func(s *scene) { s.export() },

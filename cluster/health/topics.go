@@ -32,7 +32,7 @@ func (c Code) Topic() Topic {
 		return OnSecurity
 	case QuorumAtRisk, LossNotSurvived, MinCopiesLow, CodeLacksNodes, CodeNoSpare, CodeOneParity:
 		return OnRedundancy
-	case SpaceLow, QuotaNear:
+	case SpaceLow, HistoryShort, QuotaNear:
 		return OnSpace
 	case CredentialsExpire:
 		return OnExpiries

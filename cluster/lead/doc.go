@@ -8,6 +8,7 @@
 //	a node is down for longer than rebuild-after            NodeOut
 //	all groups have reported for a snapshot (R22)           FreezeVDI; AbortClose if some are late
 //	a snapshot is due, or too old, by a disk's rule         CloseVDI, DeleteVDI
+//	a minute has begun, or five have passed                 CloseVDI, ExpireMinutely
 //	a guest is frozen, or its hook is gone or late          AdvanceQuiesce
 //	time has passed while the trash holds something         AgeTrash
 //	nodes report higher write counts                        CountWrites

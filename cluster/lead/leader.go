@@ -3,6 +3,7 @@ package lead
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -30,8 +31,8 @@ type Leader struct {
 	mu       sync.Mutex // guards what follows
 	cons     *consensus.Consensus
 	tasks    map[string]struct{}
-	closings map[closingID]*closing
-	kept     map[uint64]kept // sessions of client programs
+	closings map[uint64]*closing // by VDI.Closing
+	kept     map[uint64]kept     // sessions of client programs
 	lost     map[state.GroupID]time.Time
 	handed   map[uint64]time.Time // when each handover was first seen, by Handover.Began
 	down     map[state.NodeID]time.Time
@@ -44,6 +45,7 @@ type Leader struct {
 	ruled    []*state.VDI
 	ruleNext time.Time
 	ruleLast map[workingVDI]time.Time // when a rule's snapshot was begun
+	minutes  minutes
 
 	quiescing []*state.VDI              // those with a request for a quiesced snapshot
 	hooked    map[quiesceStep]time.Time // when each step was first seen
@@ -82,13 +84,13 @@ func (l *Leader) Begin(c *consensus.Consensus, term uint64) {
 	l.mu.Lock()
 	l.cons = c
 	l.tasks = map[string]struct{}{}
-	l.closings = map[closingID]*closing{}
+	l.closings = map[uint64]*closing{}
 	l.kept = map[uint64]kept{}
 	l.lost = map[state.GroupID]time.Time{}
 	l.handed = map[uint64]time.Time{}
 	l.down = map[state.NodeID]time.Time{}
 	l.raftNext, l.ruleNext, l.demote = time.Time{}, time.Time{}, ""
-	l.ruleLast = map[workingVDI]time.Time{}
+	l.ruleLast, l.minutes = map[workingVDI]time.Time{}, minutes{}
 	l.hooked = map[quiesceStep]time.Time{}
 	l.seen, l.trashTimer = nil, trashTimer{}
 	l.timers, l.counted = maintenanceTimers{}, time.Now()
@@ -197,7 +199,7 @@ func (l *Leader) look(m *state.Map) {
 		clear(l.lost)
 	}
 	if !l.closes {
-		clear(l.closings)
+		maps.DeleteFunc(l.closings, func(id uint64, _ *closing) bool { return id <= m.Index })
 	}
 	if !l.hands {
 		clear(l.handed)

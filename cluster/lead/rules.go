@@ -61,6 +61,7 @@ func (l *Leader) byRules(ctx context.Context, m *state.Map) {
 			return done
 		})
 	}
+	l.everyMinute(ctx, m, now, list)
 }
 
 // workingVDI names a VDI until its next snapshot. The generation alone does not: VDIs share it
@@ -92,8 +93,9 @@ func rulesDue(m *state.Map, ruled []*state.VDI, now time.Time, waits func(*state
 		}
 	}
 	for _, v := range ruled {
-		rule, err := retain.Parse(v.Settings[state.SnapshotsSetting])
-		if err != nil || v.State != state.Working {
+		schedule, err := retain.ParseSchedule(v.Settings[state.SnapshotsSetting])
+		rule := schedule.Rule
+		if err != nil || rule == (retain.Rule{}) || v.State != state.Working {
 			continue
 		}
 		own, times := ownSnapshots(m, v.Name)
@@ -116,8 +118,7 @@ func rulesDue(m *state.Map, ruled []*state.VDI, now time.Time, waits func(*state
 			continue
 		}
 		closes++
-		tag := "auto-" + now.UTC().Format("2006-01-02T150405Z")
-		cmd := &state.Command{CloseVDI: &state.CloseVDI{Name: v.Name, Tag: tag, ByRule: v.Gen, Quiesce: guest != ""}}
+		cmd := &state.Command{CloseVDI: &state.CloseVDI{Name: v.Name, Tag: ruleTag(now), ByRule: v.Gen, Quiesce: guest != ""}}
 		if guest != "" {
 			byGuest[guest] = cmd.CloseVDI
 		}
@@ -126,12 +127,16 @@ func rulesDue(m *state.Map, ruled []*state.VDI, now time.Time, waits func(*state
 	return list
 }
 
-// ownSnapshots are those that the cluster took by a disk's rule, oldest first.
+// ownSnapshots are those that the cluster took by a disk's rule, oldest first, but for the minutely
+// ones.
 func ownSnapshots(m *state.Map, disk string) (own []*state.VDI, times []time.Time) {
 	for _, s := range m.Snapshots(disk) {
-		if s.ByRule {
+		if s.ByRule && !s.Minutely {
 			own, times = append(own, s), append(times, s.Frozen)
 		}
 	}
 	return own, times
 }
+
+// ruleTag is the tag of the snapshots that rules begin at a time.
+func ruleTag(now time.Time) string { return "auto-" + now.UTC().Format("2006-01-02T150405Z") }

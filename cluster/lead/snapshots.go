@@ -3,6 +3,7 @@ package lead
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -17,23 +18,27 @@ const (
 	sessionTimeout = 10 * time.Second
 )
 
-// closingID names a snapshot being taken.
-type closingID struct {
-	vid     uint32
-	closing uint64
-}
-
-// closing is what the leader has heard of a snapshot being taken.
+// closing is what the leader has heard of the snapshots that one command began. A group that has
+// reported for one of them has made the writes of all durable.
 type closing struct {
 	since   time.Time
 	reports map[state.GroupID]uint64 // terms under which primaries said that all is durable
 }
 
-// Closed takes a primary's report (R22). Primaries repeat their reports until the snapshot is
-// complete, so one that comes too early may be dropped.
+// closing returns the entry of a closing id, or a new one. mu is held.
+func (l *Leader) closing(id uint64) *closing {
+	if l.closings[id] == nil {
+		l.closings[id] = &closing{since: time.Now(), reports: map[state.GroupID]uint64{}}
+	}
+	return l.closings[id]
+}
+
+// Closed takes a primary's report (R22). It may come before the leader has seen the snapshot begin.
+// Writes would wait for the repeated report if it were dropped then.
 func (l *Leader) Closed(r *wire.ClosedReport) {
 	l.mu.Lock()
-	if c := l.closings[closingID{r.Vid, r.Closing}]; c != nil {
+	if l.closings != nil {
+		c := l.closing(r.Closing)
 		for _, g := range r.Groups { // a former primary repeats its report too
 			id := state.GroupID(g.Group)
 			c.reports[id] = max(c.reports[id], g.Term)
@@ -59,27 +64,14 @@ type due struct {
 func (l *Leader) snapshotsDue(m *state.Map) (list []due) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	seen := 0
+	seen := map[uint64]bool{}
 	for _, v := range m.VDIs {
-		if v.State != state.Closing {
-			continue
-		}
-		seen++
-		if id := (closingID{v.Vid, v.Closing}); l.closings[id] == nil {
-			l.closings[id] = &closing{since: time.Now(), reports: map[state.GroupID]uint64{}}
-		}
-		// Those that are taken together are judged with the last of them.
-		if all := m.Together(v); all[len(all)-1] == v {
-			list = append(list, l.judge(m, all)...)
+		if v.State == state.Closing && !seen[v.Closing] {
+			seen[v.Closing] = true
+			list = append(list, l.judge(m, m.Together(v))...)
 		}
 	}
-	if seen < len(l.closings) {
-		for id := range l.closings {
-			if v := m.VDI(id.vid); v == nil || v.State != state.Closing || v.Closing != id.closing {
-				delete(l.closings, id)
-			}
-		}
-	}
+	maps.DeleteFunc(l.closings, func(id uint64, _ *closing) bool { return !seen[id] && id <= m.Index })
 	return list
 }
 
@@ -88,15 +80,18 @@ func (l *Leader) snapshotsDue(m *state.Map) (list []due) {
 func (l *Leader) judge(m *state.Map, all []*state.VDI) []due {
 	freeze, why := &state.FreezeVDI{Vid: all[0].Vid, Closing: all[0].Closing}, ""
 	known := map[uint16]bool{} // pools
+	c, timeout := l.closing(freeze.Closing), closeTimeout
+	if all[0].Minutely {
+		timeout = minutelyTimeout
+	}
 	for _, v := range all {
-		c := l.closings[closingID{v.Vid, v.Closing}]
 		complete, owing := c.complete(m.GroupsOf(v)), m.Owing(v.Vid)
 		switch {
 		case complete && owing == nil:
-		case time.Since(c.since) <= closeTimeout:
+		case time.Since(c.since) <= timeout:
 			return nil
 		default:
-			why = fmt.Sprintf("%d of %d groups have reported after %s", len(c.reports), len(m.GroupsOf(v)), closeTimeout)
+			why = fmt.Sprintf("%d of %d groups have reported after %s", len(c.reports), len(m.GroupsOf(v)), timeout)
 			if owing != nil {
 				why += fmt.Sprintf(", and %s has not yet resent the writes that were lost in a power failure", owing.Owner)
 			}

@@ -2,7 +2,6 @@ package lead
 
 import (
 	"testing"
-	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -13,9 +12,7 @@ func TestR22AFormerPrimaryTakesNoReportBack(t *testing.T) {
 	d := newDirectory(t)
 	d.must(state.Command{CloseVDI: &state.CloseVDI{Name: "a", Tag: "now"}})
 	v, g := d.m.Working("a"), d.m.Groups[0]
-	l := &Leader{closings: map[closingID]*closing{
-		{v.Vid, v.Closing}: {since: time.Now(), reports: map[state.GroupID]uint64{}},
-	}}
+	l := &Leader{closings: map[uint64]*closing{}} // the reports also come before its first step
 	for _, term := range []uint64{g.Term, g.Term - 1} {
 		l.Closed(&wire.ClosedReport{Vid: v.Vid, Closing: v.Closing, Groups: []wire.ClosedGroup{{Group: uint32(g.ID), Term: term}}})
 	}

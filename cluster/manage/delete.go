@@ -58,9 +58,14 @@ func (m *Manager) DeleteVDI(ctx context.Context, r DeleteRequest) (Deletion, err
 		what = fmt.Sprintf("%s of a deleted VDI (%s)", Snapshots(len(snaps)), addressesOf(snaps))
 	case all:
 		what += fmt.Sprintf(" with %s (%s)", Snapshots(len(snaps)), addressesOf(snaps))
-	case slices.ContainsFunc(snaps, func(s *state.VDI) bool { return s.Mirror == "" }):
-		snaps = slices.DeleteFunc(snaps, func(s *state.VDI) bool { return s.Mirror != "" }) // these go with the VDI
-		remains = Notice{SnapshotsRemain, m.remaining(ctx, now, v, snaps) + remains.Text}
+	default:
+		if cmd.Minutely = slices.ContainsFunc(snaps, now.Transient); cmd.Minutely {
+			what += " with its minutely snapshots"
+		}
+		goes := func(s *state.VDI) bool { return s.Mirror != "" || now.Transient(s) && now.ExportOf(s) == nil } // with the VDI
+		if snaps = slices.DeleteFunc(snaps, goes); len(snaps) > 0 {
+			remains = Notice{SnapshotsRemain, m.remaining(ctx, now, v, snaps) + remains.Text}
+		}
 	}
 	if all {
 		cmd.Snapshots, remains.Text = now.Index, clonesOf(now, snaps)+readersOf(now, snaps...)+remains.Text

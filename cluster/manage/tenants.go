@@ -253,6 +253,8 @@ func trashedName(cmd state.Command) string {
 		return cmd.DeleteVDI.Name
 	case cmd.Rollback != nil && !cmd.Rollback.Purge:
 		return cmd.Rollback.Name
+	case cmd.GroupRollback != nil && !cmd.GroupRollback.VDIs[0].Purge: // a guest has one tenant
+		return cmd.GroupRollback.VDIs[0].Name
 	}
 	return ""
 }

@@ -22,7 +22,8 @@ type VDI struct {
 	From      string            `json:"from,omitempty" description:"NAME:SNAPSHOT that it is a clone of"`
 	Writers   []string          `json:"writers" description:"the nodes and programs that have it open for writing"`
 	Settings  map[string]string `json:"settings,omitempty"`
-	Snapshots []Snapshot        `json:"snapshots" description:"oldest first"`
+	Snapshots []Snapshot        `json:"snapshots" description:"oldest first, without the minutely ones"`
+	Minutely  int               `json:"minutely,omitempty" description:"how many minutely snapshots it has; its history lists them"`
 
 	Encryption *Encryption `json:"encryption,omitempty"`
 	LastBackup time.Time   `json:"lastBackup,omitzero" description:"the time of the snapshot that its last good backup holds; absent if it has none"`
@@ -70,6 +71,7 @@ type Snapshot struct {
 	Taken  time.Time `json:"taken"`
 
 	Quiesced bool `json:"quiesced,omitempty" description:"its guest was frozen while it was taken"`
+	Minutely bool `json:"minutely,omitempty" description:"a rule took it as a minutely one"`
 }
 
 // VDIsOf lists the VDIs of m by name. usage may be nil.
@@ -89,6 +91,10 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 			d.Used = cmp.Or(d.Used, new(uint64))
 			*d.Used += usage[v.Vid]
 		}
+		if m.Transient(v) {
+			d.Minutely++
+			continue
+		}
 		if v.State == state.Frozen {
 			d.Snapshots = append(d.Snapshots, snapshotOf(v))
 			continue
@@ -103,7 +109,7 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 }
 
 func snapshotOf(v *state.VDI) Snapshot {
-	return Snapshot{ID: v.SnapID, Tag: v.Tag, Export: v.Address(), Size: v.Size, Taken: v.Frozen, Quiesced: v.Quiesced}
+	return Snapshot{ID: v.SnapID, Tag: v.Tag, Export: v.Address(), Size: v.Size, Taken: v.Frozen, Quiesced: v.Quiesced, Minutely: v.Minutely}
 }
 
 // sourceOf names the nearest living snapshot of another VDI beneath v; "": there is none.

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -29,7 +30,7 @@ func (c *closings) init(e *Engine) { c.e, c.jobs = e, map[closingKey]bool{} }
 // mapChanged starts a job for every snapshot that is being taken.
 func (c *closings) mapChanged(m *state.Map) {
 	for _, d := range m.VDIs {
-		if d.State != state.Closing {
+		if d.State != state.Closing || covered(m, d) {
 			continue
 		}
 		k := closingKey{d.Vid, d.Closing}
@@ -40,6 +41,14 @@ func (c *closings) mapChanged(m *state.Map) {
 		}
 		c.mu.Unlock()
 	}
+}
+
+// covered reports whether the job of another VDI flushes and reports the same groups for the same
+// command. One job for a batch of 32 shortens the guests' pause (bench minutely).
+func covered(m *state.Map, d *state.VDI) bool {
+	return m.AtLevel(5) && slices.ContainsFunc(m.Together(d), func(o *state.VDI) bool {
+		return o.Vid < d.Vid && slices.Equal(m.PoolsOf(o), m.PoolsOf(d))
+	})
 }
 
 // current says whether the snapshot is still being taken.

@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -15,6 +16,9 @@ type stream struct {
 	sent  uint64     // the last entry queued to conn
 	acked uint64
 	owing time.Time // since when it has not acknowledged what was sent; zero: owes nothing
+
+	resends   int  // early ones since it last acknowledged something (resendSoon)
+	resending bool // one is due
 }
 
 // sendBehind has entries behind lsn, which the member has, sent on a connection.
@@ -106,7 +110,7 @@ func (g *group) acked(p *peer, inc uint64, pos wire.GroupPos, room *peerDrive, b
 			continue
 		}
 		m.acked, m.room = pos.LSN, room
-		m.owing = time.Time{}
+		m.owing, m.resends = time.Time{}, 0
 		if l.change == nil {
 			m.trust()
 		}
@@ -137,6 +141,7 @@ func (g *group) refused(p *peer, c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		switch f.Status {
 		case wire.StatusOldTerm, wire.StatusGap, wire.StatusBusy:
 		case wire.StatusBehind:
+			l.resendSoon(m)
 			if !m.owing.IsZero() && time.Since(m.owing) > replicaSilenceMax {
 				g.e.log.sparsely("replicas refused entries", m.Node, g.id, errors.New("the node's cluster map is behind"))
 				l.suspect(m)
@@ -146,6 +151,29 @@ func (g *group) refused(p *peer, c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 			l.suspect(m)
 		}
 	}
+}
+
+// earlyResendsMax resends, with pauses that double from a millisecond, take about a tick.
+const earlyResendsMax = 6
+
+// resendSoon has entries sent again that a member refused because its map was behind (R27). That
+// meets the first write after most snapshots, which would otherwise wait for the tick although the
+// map is a moment away (bench minutely-write). mu is held.
+func (l *leading) resendSoon(m *member) {
+	if m.resending || m.resends >= earlyResendsMax {
+		return
+	}
+	pause := time.Millisecond << m.resends
+	m.resending, m.resends = true, m.resends+1
+	time.AfterFunc(pause, func() {
+		var b wire.Batch
+		defer b.End()
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if m.resending = false; l.group.leading == l && l.e.ctx.Err() == nil && slices.Contains(l.members, m) {
+			l.pump(m, &b)
+		}
+	})
 }
 
 // watch finds replicas that owe an acknowledgement too long. mu of the group is held.

@@ -8,7 +8,8 @@ import (
 )
 
 // The trash gives way to guests. The collector purges its oldest items when a drive runs short of
-// space. A write that finds no space meanwhile is retried instead of failed.
+// space. A write that finds no space meanwhile is retried instead of failed. Minutely snapshots
+// count as trash here, because they give way next (W4).
 
 // trashWait is how long writes wait for the next purge, and for its space, before they fail.
 const trashWait = 10 * time.Second
@@ -37,7 +38,7 @@ func (w *trashWatch) follow(m *state.Map) (has, shrinking bool) {
 	if w.seen == nil || m.Index > w.seen.Index && !sameVDIs(m.VDIs, w.seen.VDIs) {
 		count := 0
 		for _, v := range m.VDIs {
-			if v.Trash != nil {
+			if v.Trash != nil || m.Transient(v) {
 				count++
 			}
 		}

@@ -58,9 +58,12 @@ const mostOf = 10000
 type Rule struct{ counts [len(periods)]int }
 
 // Parse reads a rule such as "24 hourly, 7 daily, 4 weekly".
-func Parse(text string) (Rule, error) {
+func Parse(text string) (Rule, error) { return parse(text, strings.Split(text, ","), "") }
+
+// parse reads some parts of a text. also names the periods that its caller has read.
+func parse(text string, parts []string, also string) (Rule, error) {
 	var r Rule
-	for part := range strings.SplitSeq(text, ",") {
+	for _, part := range parts {
 		words := strings.Fields(part)
 		if len(words) != 2 {
 			return Rule{}, fmt.Errorf("invalid rule %q: write it like '24 hourly, 7 daily, 4 weekly'", text)
@@ -69,7 +72,7 @@ func Parse(text string) (Rule, error) {
 		n, err := strconv.Atoi(words[0])
 		switch {
 		case at < 0:
-			return Rule{}, fmt.Errorf("invalid rule %q: %q is not hourly, daily, weekly, monthly or yearly", text, words[1])
+			return Rule{}, fmt.Errorf("invalid rule %q: %q is not %shourly, daily, weekly, monthly or yearly", text, words[1], also)
 		case err != nil || n < 1 || n > mostOf:
 			return Rule{}, fmt.Errorf("invalid rule %q: %q is not a number from 1 to %d", text, words[0], mostOf)
 		case r.counts[at] != 0:

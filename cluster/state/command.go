@@ -198,6 +198,9 @@ type DeleteVDI struct {
 	ByRule uint64 `json:",omitempty" level:"2"`
 	// Purge bypasses the trash. Unless Snap is set, it also purges what the trash has of the disk.
 	Purge bool `json:",omitempty" level:"3"`
+	// Minutely also deletes the minutely snapshots of a working VDI, which no rule would thin any
+	// more. Clients of the original protocol need them: they delete a VDI in order to roll it back.
+	Minutely bool `json:",omitempty" level:"5"`
 }
 
 // CloseVDI begins a snapshot (R22). Result.Index is the closing id.
@@ -211,6 +214,8 @@ type CloseVDI struct {
 	Also []string `json:",omitempty" level:"2"`
 	// Quiesce has the VDIs' guest frozen first. Result.Index is then the request's id (quiesce.go).
 	Quiesce bool `json:",omitempty" level:"4"`
+	// Minutely makes it a batch of minutely snapshots. It needs ByRule.
+	Minutely bool `json:",omitempty" level:"5"`
 }
 
 // FreezeVDI completes a snapshot: every group of the pool has reported, at these terms, that all

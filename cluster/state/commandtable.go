@@ -80,6 +80,11 @@ type Command struct {
 	PurgeTrash *PurgeTrash `json:"purgeTrash,omitempty" level:"3"`
 	AgeTrash   *AgeTrash   `json:"ageTrash,omitempty" level:"3"`
 
+	PrepareRollback *PrepareRollback `json:"prepareRollback,omitempty" level:"5"`
+	GroupRollback   *GroupRollback   `json:"groupRollback,omitempty" level:"5"`
+	ExpireMinutely  *ExpireMinutely  `json:"expireMinutely,omitempty" level:"5"`
+	YieldHistory    *YieldHistory    `json:"yieldHistory,omitempty" level:"5"`
+
 	RemovePool  *RemovePool  `json:"removePool,omitempty" level:"3"`
 	RecordSpace *RecordSpace `json:"recordSpace,omitempty" level:"3"`
 
@@ -214,6 +219,10 @@ var commandTable = []commandRow{
 	row((*edit).undelete, CommandKind{Role: Operator, HTTP: true, Tenants: true}),
 	row((*edit).purgeTrash, CommandKind{Role: Operator, HTTP: true, Tenants: true}),
 	row((*edit).ageTrash, CommandKind{}),
+	row((*edit).prepareRollback, CommandKind{Role: Operator, HTTP: true, Tenants: true, Routine: true}),
+	row((*edit).groupRollback, CommandKind{Role: Operator, HTTP: true, Tenants: true, AuditAction: "rollback"}),
+	row((*edit).expireMinutely, CommandKind{Routine: true}),
+	row((*edit).yieldHistory, CommandKind{}),
 
 	// Quiesced snapshots.
 	row((*edit).offerHook, CommandKind{Role: Client, Routine: true}),

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/retain"
 )
@@ -29,8 +30,8 @@ var DiskSettings = []DiskSetting{
 	{"iops", "maximum requests per second for the VDI's clients, such as 500", parseIOPS},
 	{"bandwidth", "maximum bytes per second that they read and write, such as 100M", parseBandwidth},
 	{"burst", "how long unused iops and bandwidth accumulate for a burst, such as 10s (default 100ms)", parseBurst},
-	{SnapshotsSetting, "automatic snapshots and their retention, such as '24 hourly, 7 daily'", func(value string) (string, error) {
-		rule, err := retain.Parse(value)
+	{SnapshotsSetting, "automatic snapshots and their retention, such as '120 minutely, 24 hourly, 7 daily'", func(value string) (string, error) {
+		rule, err := retain.ParseSchedule(value)
 		return rule.String(), err
 	}},
 	{ProtectedSetting, "true: the VDI cannot be deleted or rolled back until this is set to false", parseProtected},
@@ -44,7 +45,16 @@ var laterSettings = map[string]int{ProtectedSetting: 3, BackupSetting: 3, Mirror
 
 // diskSettings returns the settings that the cluster's level has.
 func (m *Map) diskSettings() []DiskSetting {
-	return slices.DeleteFunc(slices.Clone(DiskSettings), func(s DiskSetting) bool { return laterSettings[s.Key] > m.Level() })
+	known := slices.DeleteFunc(slices.Clone(DiskSettings), func(s DiskSetting) bool { return laterSettings[s.Key] > m.Level() })
+	for i, s := range known {
+		if s.Key == SnapshotsSetting && !m.AtLevel(5) { // there are no minutely snapshots
+			known[i].Parse = func(value string) (string, error) {
+				rule, err := retain.Parse(value)
+				return rule.String(), err
+			}
+		}
+	}
+	return known
 }
 
 // level is the lowest cluster level that has all settings of the command. c may be nil.
@@ -53,6 +63,9 @@ func (c *SetVDI) level() int {
 	if c != nil {
 		for key := range c.Settings {
 			level = max(level, laterSettings[key])
+		}
+		if retain.Minutely(c.Settings[SnapshotsSetting]) > 0 {
+			level = max(level, 5)
 		}
 	}
 	return level
@@ -167,6 +180,9 @@ func (e *edit) setVDI(c *SetVDI) *Error {
 	}
 	was := e.m.VDI(v.Vid)
 	v.Settings, v.Attributes = settings, attributes
+	if _, set := c.Settings[SnapshotsSetting]; set { // also to the same rule, which dismisses a finding
+		v.Shortened, v.Unwritten = time.Time{}, false
+	}
 	if _, set := c.Settings[GuestSetting]; set { // also to the same value, which dismisses a finding
 		v.Unquiesced = nil
 	}

@@ -90,6 +90,9 @@ type Map struct {
 	// HostSerials count the renewals of hosts' secrets, by NQN (hostsecrets.go).
 	HostSerials map[string]uint64 `json:"hostSerials,omitempty" level:"4"`
 
+	// ShortNodes have a drive so full that minutely snapshots give way (minutely.go).
+	ShortNodes []ShortNode `json:"shortNodes,omitempty" level:"5"`
+
 	// Derived from the rest.
 	starts []int  // where each pool's groups begin in Groups, and where the last pool's end
 	dir    *index // the VDIs by vid, by name and by parent
@@ -301,6 +304,17 @@ type VDI struct {
 	// frozen all the while.
 	QuiesceID uint64 `json:"quiesceID,omitempty" level:"4"`
 	Quiesced  bool   `json:"quiesced,omitempty" level:"4"`
+	// Minutely says that a ByRule snapshot is one of the minutely series (minutely.go). A working
+	// VDI has it as it has ByRule.
+	Minutely bool `json:"minutely,omitempty" level:"5"`
+	// Unwritten says that a working VDI has had no writer since its last minutely snapshot (W3).
+	Unwritten bool `json:"unwritten,omitempty" level:"5"`
+	// Shortened is when a working VDI last lost minutely snapshots for lack of space (W4).
+	Shortened time.Time `json:"shortened,omitzero" level:"5"`
+	// Absences are the times for which rollbacks had left a snapshot's branch, oldest first.
+	Absences []Absence `json:"absences,omitempty" level:"5"`
+	// Prepared is the map index that a working VDI's next GroupRollback uses (rollbacks.go).
+	Prepared uint64 `json:"prepared,omitempty" level:"5"`
 	// Held says that clients still read a Deleted VDI. It stays whole until the last of them has
 	// gone.
 	Held bool `json:"held,omitempty" level:"2"`

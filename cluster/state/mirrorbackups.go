@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/sheepdog-go/sheepdog/cluster/retain"
 )
 
 // A mirror and the backups of its two sites work on the same VDIs. This file keeps them apart.
@@ -54,6 +56,12 @@ func (e *edit) keepOwnSetting(work, old *VDI) {
 			own = old.Settings[key]
 		}
 		work.Settings = withSetting(work.Settings, key, own)
+	}
+	// No round carries minutely snapshots. A former primary keeps its own for its return.
+	if old != nil && retain.Minutely(old.Settings[SnapshotsSetting]) > 0 {
+		rule, _ := retain.ParseSchedule(work.Settings[SnapshotsSetting])
+		rule.Minutely = retain.Minutely(old.Settings[SnapshotsSetting])
+		work.Settings = withSetting(work.Settings, SnapshotsSetting, rule.String())
 	}
 }
 

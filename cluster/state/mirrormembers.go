@@ -57,25 +57,35 @@ func (m *Map) CheckMirrors(c *Command) error {
 	return m.CheckWritable(m.Working(name))
 }
 
-// textRound ends the refusal of a command that has met the snapshot of a round.
-const textRound = " for its mirror"
+// These end the refusal of a command that has met the snapshot of a round, or a minutely one.
+const (
+	textRound    = " for its mirror"
+	textMinutely = " by its rule"
+)
 
-// blameRound marks a refusal whose only cause may be a round. Rounds are frequent and short, and
-// users do not start them. So proposers repeat such a command (MetRound).
+// blameRound marks a refusal whose only cause may be a round or a minutely snapshot. These are
+// frequent and short, and users do not start them. So proposers repeat such a command (MetRound).
 func (m *Map) blameRound(err *Error) *Error {
 	if err == nil || err.Code != Busy || !strings.HasSuffix(err.Text, " is being taken") {
 		return err
 	}
 	for _, v := range m.VDIs {
-		if s := m.MirrorOf(v); s != nil && v.State == Closing && v.Closing == s.Closing && strings.HasSuffix(err.Text, " of "+v.Name+" is being taken") {
+		switch s := m.MirrorOf(v); {
+		case v.State != Closing || !strings.HasSuffix(err.Text, " of "+v.Name+" is being taken"):
+		case v.Minutely:
+			return refuse(Busy, "%s%s", err.Text, textMinutely)
+		case s != nil && v.Closing == s.Closing:
 			return refuse(Busy, "%s%s", err.Text, textRound)
 		}
 	}
 	return err
 }
 
-// MetRound says that the command was refused because a mirror was taking its snapshots.
-func (r *Result) MetRound() bool { return r.Code == Busy && strings.HasSuffix(r.Error, textRound) }
+// MetRound says that the command was refused because a mirror was taking its snapshots, or a rule
+// its minutely ones.
+func (r *Result) MetRound() bool {
+	return r.Code == Busy && (strings.HasSuffix(r.Error, textRound) || strings.HasSuffix(r.Error, textMinutely))
+}
 
 func (m *Map) hasLeft(name string) bool {
 	v := m.Working(name)

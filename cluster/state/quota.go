@@ -257,7 +257,8 @@ func (e *edit) checkQuota(t *Tenant) *Error {
 // exceeds the quota (T3). The new item always stays: its user was told that it can be brought back.
 func (e *edit) boundTrash(t *Tenant) {
 	items := trashItems(e.m.trashed(func(in *Trash) bool { return ownedBy(t.Name, in.Home) }))
-	if len(items) == 0 || items[len(items)-1].ID != e.index {
+	isNew := func(it TrashItem) bool { return e.old.VDI(it.Last().Vid).Trash == nil }
+	if !slices.ContainsFunc(items, isNew) {
 		return
 	}
 	var kept tally
@@ -265,7 +266,7 @@ func (e *edit) boundTrash(t *Tenant) {
 		for _, v := range it.VDIs {
 			kept.add(v.Trash.Home, v, e.m.Level())
 		}
-		if it.ID != e.index && t.Quota.exceededBy(kept.Use) {
+		if !isNew(it) && t.Quota.exceededBy(kept.Use) {
 			e.purge(it.VDIs)
 		}
 	}
@@ -280,14 +281,13 @@ func (m *Map) CrowdedOut(c Command) []TrashItem {
 	for _, it := range next.Trash() {
 		kept[it.ID] = true
 	}
-	var undone uint64 // it leaves the trash, but is not purged
-	if c.Rollback != nil && c.Rollback.Undo {
-		if back := m.LastRollback(c.Rollback.Name); back != nil {
-			undone = back.Trash.ID
+	for _, r := range c.rollbacks() {
+		if back := m.LastRollback(r.Name); r.Undo && back != nil { // it leaves the trash, but is not purged
+			kept[back.Trash.ID] = true
 		}
 	}
-	if !kept[next.Index] { // only a new item needs room
+	if !kept[next.Index] && c.GroupRollback == nil { // only a new item needs room
 		return nil
 	}
-	return slices.DeleteFunc(m.Trash(), func(it TrashItem) bool { return kept[it.ID] || it.ID == undone })
+	return slices.DeleteFunc(m.Trash(), func(it TrashItem) bool { return kept[it.ID] })
 }

@@ -36,6 +36,7 @@ func (e *edit) openSess(c *OpenSess) *Error {
 			e.endHandover(v.Vid)
 		}
 	}
+	v = e.mayBeWritten(e.m.VDI(v.Vid))
 	if !v.Shared || v.SessGen == 0 {
 		v = e.vdi(v.Vid)
 		v.SessGen++

@@ -12,6 +12,9 @@ func (e *edit) closeVDI(c *CloseVDI) *Error {
 	if err := e.m.checkTag(c.Tag); err != nil {
 		return err
 	}
+	if c.Minutely {
+		return e.closeMinutely(c)
+	}
 	if c.Quiesce {
 		return e.requestQuiesce(c)
 	}
@@ -83,7 +86,7 @@ var familyMax = 100_000
 
 // roomInFamily refuses one more. Deleted ones count until they are collected.
 func (e *edit) roomInFamily(v *VDI) *Error {
-	if !e.m.AtLevel(2) {
+	if !e.m.AtLevel(2) || e.m.dir.ties.get(v.Root).family < familyMax {
 		return nil
 	}
 	n := 0
@@ -167,6 +170,8 @@ func (e *edit) reported(v *VDI, c *FreezeVDI, pool, first uint16) *Error {
 func (e *edit) freeze(v *VDI, vid uint32) {
 	snap := e.vdi(v.Vid)
 	next := e.vdi(v.Vid)
+	snap.Unwritten, snap.Shortened, snap.Prepared = false, time.Time{}, 0
+	next.Minutely, next.Unwritten = false, v.Unwritten || v.Minutely && len(e.m.SessionsOf(v.Vid)) == 0
 	snap.State, snap.Tag, snap.SnapID, snap.Frozen, snap.Next = Frozen, v.CloseTag, v.LastSnap+1, e.now, vid
 	snap.Closing, snap.CloseTag, snap.CloseWith, snap.LastSnap, snap.SessFor = 0, "", nil, 0, ""
 	snap.Settings, snap.Attributes, snap.Handover, snap.MirrorID = nil, nil, nil, ""
@@ -215,6 +220,7 @@ func (e *edit) giveUp(vid uint32) {
 	all := e.m.Together(e.m.VDI(vid))
 	for i, v := range all {
 		all[i] = e.vdi(v.Vid)
+		all[i].Minutely = false
 		all[i].Quiesce, all[i].ByTenant = v.Quiesce.past(v.Closing, nil), false
 		all[i].State, all[i].Closing, all[i].CloseTag, all[i].CloseWith, all[i].ByRule = Working, 0, "", nil, false
 	}

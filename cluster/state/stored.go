@@ -93,8 +93,8 @@ func (e *edit) allow(was, v *VDI) {
 // keepsMore reports whether a command that was just applied lets the cluster keep more data.
 func (e *edit) keepsMore(c *Command) bool {
 	switch {
-	case c.Rollback != nil:
-		return c.Rollback.Undo || !c.Rollback.Purge && e.m.Trashes(c.Rollback.Name)
+	case c.rollbacks() != nil:
+		return slices.ContainsFunc(c.rollbacks(), func(r Rollback) bool { return r.Undo || !r.Purge && e.m.Trashes(r.Name) })
 	case c.ResizeVDI != nil:
 		return e.m.Working(c.ResizeVDI.Name).Size > e.old.Working(c.ResizeVDI.Name).Size
 	}

@@ -106,6 +106,7 @@ func (e *edit) format(c *Format) *Error {
 	m.starts, m.dir = []int{0}, newIndex()
 	m.Epochs, m.Transfers, m.DefaultPool, m.SpaceHistory = nil, nil, 0, nil
 	m.Mirrors, m.BackupTargets, m.Exports, m.Acknowledgements = nil, nil, nil, nil
+	m.ShortNodes = nil
 	e.nodesMoved = true
 	if c.Secure != nil {
 		if err := e.found(c.Secure, RequireTLS); err != nil {

@@ -28,6 +28,14 @@ func (m *Map) CheckTenant(u *User, c *Command) error {
 		return cmp.Or(u.CheckOwn(c.SetVDI.Name), m.Tenant(u.Tenant).checkSettings(c.SetVDI))
 	case c.Rollback != nil:
 		return u.CheckOwn(c.Rollback.Name)
+	case c.PrepareRollback != nil:
+		return u.CheckOwn(c.PrepareRollback.Name)
+	case c.GroupRollback != nil:
+		var names []string
+		for _, r := range c.GroupRollback.VDIs {
+			names = append(names, r.Name)
+		}
+		return u.CheckOwn(names...)
 	case c.DeleteVDI != nil && (c.DeleteVDI.ByRule != 0 || c.DeleteVDI.Force && c.DeleteVDI.Snap != ""):
 		return refuse(Denied, "a tenant cannot delete a snapshot by force: ask an operator")
 	case c.DeleteVDI != nil:
@@ -110,7 +118,7 @@ func (e *edit) holdToQuota(r *commandRow, c *Command) *Error {
 	if e.tenant == nil || e.tenant.Quota == (Quota{}) || !r.Tenants && c.CloseVDI == nil {
 		return nil
 	}
-	if c.DeleteVDI != nil || c.Rollback != nil {
+	if c.DeleteVDI != nil || c.rollbacks() != nil {
 		e.boundTrash(e.tenant)
 	}
 	if err := e.checkQuota(e.tenant); err != nil || !e.keepsMore(c) {

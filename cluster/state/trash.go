@@ -145,9 +145,9 @@ func (v *VDI) diskName() string {
 }
 
 // toTrash returns the VDI as it is in the trash, for putVDI.
-func (e *edit) toTrash(vid uint32, rolledBack bool) *VDI {
+func (e *edit) toTrash(vid uint32, id uint64, rolledBack bool) *VDI {
 	was, v := e.m.VDI(vid), e.deleted(vid)
-	v.Trash = &Trash{ID: e.index, Time: e.now, Home: was.Name, RolledBack: rolledBack}
+	v.Trash = &Trash{ID: id, Time: e.now, Home: was.Name, RolledBack: rolledBack}
 	if !rolledBack { // otherwise the disk still has them
 		v.Trash.Settings, v.Trash.Attributes = was.Settings, was.Attributes
 	}

@@ -135,6 +135,7 @@ func (e *edit) revive(vid uint32, name string, adjust func(*VDI)) {
 	if adjust != nil {
 		adjust(v)
 	}
+	v.Minutely = v.Minutely && v.ByRule
 	e.putVDI(v)
 }
 
@@ -150,7 +151,7 @@ func (m *Map) LastRollback(name string) (last *VDI) {
 
 // undoRollback has a working VDI and what its last rollback replaced change places. So an undo
 // loses nothing, and can be undone in turn.
-func (e *edit) undoRollback(c *Rollback) *Error {
+func (e *edit) undoRollback(c *Rollback, id uint64) *Error {
 	v, back := e.m.Working(c.Name), e.m.LastRollback(c.Name)
 	switch {
 	case c.Snap != "" || c.Purge:
@@ -164,13 +165,14 @@ func (e *edit) undoRollback(c *Rollback) *Error {
 		return err
 	}
 	e.releaseSessions(func(s *Session) bool { return s.Vid == v.Vid }) // readers' data would change
-	e.putVDI(e.toTrash(v.Vid, true))
+	e.putVDI(e.toTrash(v.Vid, id, true))
 	e.revive(back.Vid, c.Name, func(now *VDI) {
 		now.Shared, now.LastSnap, now.Settings, now.Attributes = v.Shared, v.LastSnap, v.Settings, v.Attributes
 		now.LastBackup, now.MirrorID, now.ExportUUID, now.Grants = v.LastBackup, v.MirrorID, v.ExportUUID, v.Grants
 		now.OwnRule, now.Ceilings = v.OwnRule, v.Ceilings
 		now.Physical4K = v.Physical4K
 	})
+	e.noteAbsences(c.Name, v.Vid)
 	e.res.Vid = back.Vid
 	return nil
 }

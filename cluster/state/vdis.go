@@ -148,9 +148,12 @@ func (e *edit) cloneVDI(c *CloneVDI) *Error {
 
 // rollback is a deletion and a clone in one. The outcome is another disk: a client whose session of
 // the old one has lapsed does not get this one for it.
-func (e *edit) rollback(c *Rollback) *Error {
+func (e *edit) rollback(c *Rollback) *Error { return e.rollbackAs(c, e.index) }
+
+// rollbackAs is rollback with the map index that names the new disk and the item of the trash.
+func (e *edit) rollbackAs(c *Rollback, id uint64) *Error {
 	if c.Undo {
-		return e.undoRollback(c)
+		return e.undoRollback(c, id)
 	}
 	if c.Snap == "" {
 		return refuse(Invalid, "A VDI can only be rolled back to a snapshot")
@@ -176,16 +179,17 @@ func (e *edit) rollback(c *Rollback) *Error {
 	}
 	e.releaseSessions(func(s *Session) bool { return s.Vid == v.Vid }) // readers' data would change
 	if e.m.Trashes(c.Name) && !c.Purge {
-		e.putVDI(e.toTrash(v.Vid, true))
+		e.putVDI(e.toTrash(v.Vid, id, true))
 	} else {
 		e.putVDI(e.deleted(v.Vid))
 	}
 	e.putVDI(&VDI{
-		Vid: vid, Gen: e.index, Name: c.Name, Size: to.Size, Parent: to.Vid, Root: to.Root, RootGen: to.RootGen, Disk: e.index, Pool: to.Pool,
+		Vid: vid, Gen: e.index, Name: c.Name, Size: to.Size, Parent: to.Vid, Root: to.Root, RootGen: to.RootGen, Disk: id, Pool: to.Pool,
 		Created: e.now, Shared: v.Shared, LastSnap: v.LastSnap, Settings: v.Settings, Attributes: v.Attributes, Encryption: to.Encryption,
 		LastBackup: v.LastBackup, MirrorID: v.MirrorID, ExportUUID: v.ExportUUID, Grants: v.Grants, OwnRule: v.OwnRule, Ceilings: v.Ceilings,
 		Physical4K: v.Physical4K,
 	})
+	e.noteAbsences(c.Name, v.Vid)
 	e.res.Vid = vid
 	return nil
 }
@@ -224,7 +228,7 @@ func (e *edit) resizeVDI(c *ResizeVDI) *Error {
 		}
 	}
 	v = e.vdi(v.Vid)
-	v.Size = size
+	v.Size, v.Unwritten = size, false
 	if c.Reconnect {
 		v.Reconnect = e.index
 	}
@@ -270,6 +274,9 @@ func (e *edit) deleteVDI(c *DeleteVDI) *Error {
 	if v.MirrorID != "" { // nobody would thin the mirror's snapshots any more
 		e.discard(c, e.m.mirrorSnapshots(v.Name)...)
 	}
+	if c.Minutely && v.State != Frozen {
+		e.discard(c, slices.DeleteFunc(e.m.Snapshots(v.Name), func(s *VDI) bool { return !e.m.mayExpire(s) })...)
+	}
 	e.discard(c, v)
 	e.res.Vid = v.Vid
 	return nil
@@ -304,7 +311,7 @@ func (e *edit) deleteAll(c *DeleteVDI) *Error {
 func (e *edit) discard(c *DeleteVDI, list ...*VDI) {
 	for _, v := range list {
 		if e.m.Trashes(c.Name) && !c.Purge && c.ByRule == 0 {
-			e.putVDI(e.toTrash(v.Vid, false))
+			e.putVDI(e.toTrash(v.Vid, e.index, false))
 		} else {
 			e.putVDI(e.deleted(v.Vid))
 		}
@@ -341,6 +348,7 @@ func (e *edit) deleted(vid uint32) *VDI {
 	v := e.vdi(vid)
 	v.State, v.Closing, v.CloseTag, v.ExportUUID, v.Grants, v.Physical4K = Deleted, 0, "", "", nil, false
 	v.Settings, v.Attributes, v.Handover, v.Quiesce, v.Unquiesced = nil, nil, nil, nil, nil
+	v.Minutely, v.Unwritten, v.Prepared = v.Minutely && v.SnapID != 0, false, 0
 	v.Held = len(e.m.ReadersOf(vid)) > 0
 	return v
 }

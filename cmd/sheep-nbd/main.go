@@ -68,8 +68,9 @@ type options struct {
 	security *certs.Security  // by TCP
 	waits    *waiting.Monitor // until clients can connect
 
-	freezeHook string // "": none
-	ambiguous  bool   // see resolveTarget
+	freezeHook string     // "": none
+	ambiguous  bool       // see resolveTarget
+	at         *time.Time // see resolveTime
 }
 
 func main() {
@@ -136,6 +137,7 @@ func newApp(out, errs io.Writer) *cli.App {
 			&cli.IntFlag{Name: "port", Aliases: []string{"p"}, Value: defaultNBDPort, Usage: "listen on `PORT`"},
 			&cli.BoolFlag{Name: "persistent", Aliases: []string{"t"}, Usage: "keep running after the last client disconnects"},
 			&cli.BoolFlag{Name: "read-only", Aliases: []string{"r"}, Usage: "serve the VDI read-only; it may then be open elsewhere"},
+			&cli.StringFlag{Name: "at", Usage: "serve the last snapshot up to `TIME`: 14:02:30 (today), '2026-12-20 18:00', or 2026-12-20 (its end)"},
 			&cli.StringFlag{Name: "export-name", Aliases: []string{"x"}, Usage: "export the VDI as `NAME`"},
 			&cli.StringFlag{Name: "description", Aliases: []string{"D"}, Usage: "describe the export to clients as `TEXT`"},
 			&cli.IntFlag{Name: "shared", Aliases: []string{"e"}, Usage: "serve at most `NUM` connections at a time; 0 means no limit"},
@@ -189,6 +191,9 @@ func parse(c *cli.Context) (*options, error) {
 		return usage("name the VDI to serve: sheep-nbd [flags] NAME[:SNAP]; see sheep-nbd --help")
 	}
 	node, err := parseTarget(o, c.Args().First(), c.IsSet("offline"))
+	if err == nil && c.IsSet("at") {
+		err = parseTime(o, c.String("at"))
+	}
 	if err != nil {
 		return nil, err
 	}

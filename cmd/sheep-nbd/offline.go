@@ -86,6 +86,9 @@ func openOffline(ctx context.Context, view *offline.View, o *options, log *slog.
 				"next", "add the directories of more nodes")
 		}
 	}
+	if err := o.resolveTime(view.Map(), log); err != nil {
+		return nil, err
+	}
 	name, snap := vdi.SplitName(o.target)
 	im, err := view.Open(ctx, name, snap, read)
 	if err != nil {

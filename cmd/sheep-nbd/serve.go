@@ -146,6 +146,11 @@ func connect(ctx context.Context, o *options, log *slog.Logger) (*disks, error) 
 	})
 	name, snap := vdi.SplitName(o.target)
 	v, m, err := c.Lookup(ctx, name, snap)
+	if o.at != nil && (err == nil || len(m.Snapshots(name)) > 0) {
+		if err = o.resolveTime(m, log); err == nil {
+			v, err = m.Lookup(vdi.SplitName(o.target))
+		}
+	}
 	d := &disks{watcher: w, client: c, vdi: v, network: network, gate: newGate(c.Map, log)}
 	if denied := d.checkRights(m, o); denied != nil {
 		err = denied

@@ -2,12 +2,18 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/rewind"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vdi/sheepdog"
 )
@@ -66,4 +72,31 @@ func (o *options) resolveTarget(exists func(name, snap string) bool) {
 	if o.ambiguous && exists(vdi.SplitName(qemuPrefix+o.target)) {
 		o.target, o.freezeHook = qemuPrefix+o.target, ""
 	}
+}
+
+// parseTime reads --at. A snapshot is always served read-only.
+func parseTime(o *options, text string) error {
+	at, err := units.ParseTime(text, time.Now())
+	if err != nil {
+		return usageError{err}
+	}
+	if _, snap := vdi.SplitName(o.target); snap != "" {
+		return usageError{errors.New("name either a snapshot or a time with --at")}
+	}
+	o.at, o.readOnly, o.ambiguous = &at, true, false
+	return nil
+}
+
+// resolveTime makes the snapshot that --at chooses the target. Clients use the VDI's name for it.
+func (o *options) resolveTime(m *state.Map, log *slog.Logger) error {
+	if o.at == nil {
+		return nil
+	}
+	s, err := rewind.At(m, o.target, *o.at)
+	if err != nil {
+		return err
+	}
+	log.Warn("serving an earlier state", "snapshot", s.Address(), "taken", units.Second(s.Frozen), "next", "`sheep vdi history` lists the others")
+	o.export, o.target = cmp.Or(o.export, o.target), s.Address()
+	return nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
@@ -140,24 +141,10 @@ func withOlder(err error) error {
 	return err
 }
 
-// moment parses a time as people write it. A day alone means its end.
+// moment parses the time of a backup. Without one it is the latest.
 func moment(text string) (time.Time, error) {
 	if text == "" {
 		return archive.Latest, nil
 	}
-	for _, layout := range []string{archive.Stamp, time.RFC3339} {
-		if t, err := time.Parse(layout, text); err == nil {
-			return t, nil
-		}
-	}
-	for _, layout := range []string{time.DateTime, "2006-01-02 15:04", "2006-01-02T15:04:05", "2006-01-02T15:04"} {
-		if t, err := time.ParseInLocation(layout, text, time.Local); err == nil {
-			return t, nil
-		}
-	}
-	t, err := time.ParseInLocation(time.DateOnly, text, time.Local)
-	if err != nil {
-		return t, fmt.Errorf("invalid time '%s': write it like '2026-12-20 18:00'", text)
-	}
-	return t.AddDate(0, 0, 1).Add(-time.Second), nil
+	return units.ParseTime(text, time.Now())
 }

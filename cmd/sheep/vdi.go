@@ -30,10 +30,11 @@ func (s *shell) vdiCommand() *cli.Command {
 		{Name: "create", Usage: "create a VDI, which takes space only as it is written", ArgsUsage: "NAME SIZE", Action: s.vdiCreate, Flags: withKey(encryptFlag, copiesFlag, compressFlag, classFlag, sharedFlag,
 			&cli.BoolFlag{Name: "prealloc", Aliases: []string{"P"}, Usage: "allocate all its space by writing zeros"}, verboseFlag)},
 		{Name: "list", Usage: "list VDIs and snapshots", ArgsUsage: "[NAME]", Action: s.vdiList, Flags: withAsk(
-			&cli.BoolFlag{Name: "trash", Usage: "list the trash instead"})},
+			&cli.BoolFlag{Name: "trash", Usage: "list the trash instead"}, minutelyFlag)},
+		{Name: "history", Usage: "list all snapshots of a VDI, with how much changed between them", ArgsUsage: "NAME", Flags: withAsk(), Action: s.vdiHistory},
 		s.vdiTopCommand(),
-		{Name: "tree", Usage: "show the ancestry of VDIs and snapshots", Flags: withAsk(), Action: s.vdiTree},
-		{Name: "graph", Usage: "print the ancestry for Graphviz: sheep vdi graph | dot -Tsvg", Flags: withAsk(), Action: s.vdiGraph},
+		{Name: "tree", Usage: "show the ancestry of VDIs and snapshots", Flags: withAsk(minutelyFlag), Action: s.vdiTree},
+		{Name: "graph", Usage: "print the ancestry for Graphviz: sheep vdi graph | dot -Tsvg", Flags: withAsk(minutelyFlag), Action: s.vdiGraph},
 		{Name: "check", Usage: "compare all copies of a VDI's data, and repair bad blocks", ArgsUsage: "NAME...", Flags: withAsk(), Action: s.vdiCheck},
 		{Name: "delete", Usage: "delete VDIs, or one snapshot of each", ArgsUsage: "NAME...", Action: s.vdiDelete, Flags: withAsk(snapshotFlag, forceFlag,
 			&cli.BoolFlag{Name: "with-snapshots", Usage: "also delete all its snapshots, which otherwise stay"},
@@ -43,9 +44,9 @@ func (s *shell) vdiCommand() *cli.Command {
 		{Name: "snapshot", Usage: "take a snapshot of a VDI, or of several VDIs at the same moment", ArgsUsage: "NAME...", Action: s.vdiSnapshot, Flags: withAsk(
 			&cli.StringFlag{Name: "snapshot", Aliases: []string{"s"}, Usage: "the snapshot's `TAG`; without one it has only its number"}, verboseFlag,
 			&cli.BoolFlag{Name: "quiesce", Usage: "freeze the guest that the setting guest names; if that fails, warn and take the snapshot anyway"})},
-		{Name: "clone", Usage: "create a VDI from a snapshot", ArgsUsage: "NAME NEW", Action: s.vdiClone, Flags: withKey(encryptFlag, snapshotFlag, sharedFlag, verboseFlag,
+		{Name: "clone", Usage: "create a VDI from a snapshot", ArgsUsage: "NAME NEW", Action: s.vdiClone, Flags: withKey(encryptFlag, snapshotFlag, atFlag, sharedFlag, verboseFlag,
 			&cli.BoolFlag{Name: "copy", Usage: "copy all data, so that the new VDI shares none with the snapshot"})},
-		{Name: "rollback", Usage: "roll a VDI back to a snapshot", ArgsUsage: "NAME", Action: s.vdiRollback, Flags: withAsk(snapshotFlag, forceFlag,
+		{Name: "rollback", Usage: "roll VDIs back to a snapshot or a time, all or none", ArgsUsage: "NAME...", Action: s.vdiRollback, Flags: withAsk(snapshotFlag, atFlag, forceFlag,
 			&cli.BoolFlag{Name: "undo", Usage: "undo the last rollback"},
 			&cli.BoolFlag{Name: "purge", Usage: "do not keep the current contents in the trash"})},
 		{Name: "rename", Usage: "rename a VDI and its snapshots, also while it is in use", ArgsUsage: "NAME NEW", Flags: withAsk(), Action: s.vdiRename},
@@ -67,8 +68,9 @@ var vdiExamples = map[string][]string{
 	"vdi delete":      {"sheep vdi delete vm1 -s monday", "sheep vdi delete vm1 --with-snapshots", "sheep vdi delete scratch --purge"},
 	"vdi undelete":    {"sheep vdi undelete vm1", "sheep vdi undelete vm1 --as vm1-old", "sheep vdi undelete vm1 -s monday"},
 	"vdi snapshot":    {"sheep vdi snapshot vm1 -s monday", "sheep vdi snapshot db db-log -s before-upgrade"},
-	"vdi clone":       {"sheep vdi clone debian -s v1 vm2"},
-	"vdi rollback":    {"sheep vdi rollback vm1 -s monday", "sheep vdi rollback vm1 --undo"},
+	"vdi clone":       {"sheep vdi clone debian -s v1 vm2", "sheep vdi clone db --at 14:02:30 db-before"},
+	"vdi history":     {"sheep vdi history db"},
+	"vdi rollback":    {"sheep vdi rollback vm1 -s monday", "sheep vdi rollback db db-log --at 14:02:30", "sheep vdi rollback vm1 --undo"},
 	"vdi rename":      {"sheep vdi rename vm1 web1"},
 	"vdi share":       {"sheep vdi share quorum-disk"},
 	"vdi unshare":     {"sheep vdi unshare quorum-disk"},
@@ -160,7 +162,11 @@ func (s *shell) moveLocally(c *cli.Context, m *manage.Client) *image.Mover {
 }
 
 func (s *shell) vdiClone(c *cli.Context) error {
-	name, snap := c.Args().Get(0), c.String("snapshot")
+	name := c.Args().Get(0)
+	snap, err := s.chosenSnapshot(c, name, c.String("snapshot"))
+	if err != nil {
+		return err
+	}
 	r := manage.CreateRequest{Name: c.Args().Get(1), From: name + ":" + snap, FullCopy: c.Bool("copy"), MultiWriter: c.Bool("shared")}
 	switch {
 	case snap == "":

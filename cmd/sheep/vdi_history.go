@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -36,9 +37,17 @@ func (s *shell) vdiSnapshot(c *cli.Context) error {
 
 func (s *shell) vdiRollback(c *cli.Context) error {
 	r := manage.RollbackRequest{Name: c.Args().First(), Snapshot: c.String("snapshot"), Purge: c.Bool("purge")}
+	names, twice := severalNames(c)
+	at, err := atOption(c, r.Snapshot)
 	switch undo := c.Bool("undo"); {
+	case twice != nil || err != nil:
+		return cmp.Or(twice, err)
 	case undo && (c.IsSet("snapshot") || r.Purge):
 		return usagef("sheep vdi rollback: --undo takes neither -s nor --purge")
+	case undo && c.IsSet("at"):
+		return usagef("sheep vdi rollback: --undo takes no time")
+	case c.IsSet("at") || len(names) > 1 && (undo || r.Snapshot != ""):
+		return s.rollBackGroup(c, manage.GroupRollbackRequest{VDIs: names, At: at, Snapshot: r.Snapshot, Undo: undo, Purge: r.Purge})
 	case undo:
 		return perform(s, c, "Failed to undo the rollback of VDI "+r.Name, (*manage.Client).UndoRollback, manage.VDIRequest{Name: r.Name})
 	case r.Snapshot == "":

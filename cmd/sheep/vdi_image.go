@@ -114,6 +114,9 @@ func (s *shell) vdiExport(c *cli.Context) error {
 	case to == "-" && terminal(s.stdout):
 		return usagef("%s: stdout is a terminal: name a file, or redirect the output", c.Command.HelpName)
 	}
+	if snap, err = s.chosenSnapshot(c, name, snap); err != nil {
+		return err
+	}
 	what := fmt.Sprintf("Failed to export %s to %s", from, to)
 	if _, err = s.find(c, name, snap); err == nil && file && absent == nil {
 		err = fmt.Errorf("%s: %w", what, fs.ErrExist)

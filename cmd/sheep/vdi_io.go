@@ -35,7 +35,7 @@ const (
 func (s *shell) dataCommands() []*cli.Command {
 	const formats = "the image's `FORMAT`: raw, qcow2, vmdk, vhd, vhdx or vdi"
 	return []*cli.Command{
-		{Name: "read", Usage: "copy a VDI's bytes to stdout", ArgsUsage: "NAME [OFFSET [LENGTH]]", Flags: withKey(snapshotFlag), Action: s.vdiRead},
+		{Name: "read", Usage: "copy a VDI's bytes to stdout", ArgsUsage: "NAME [OFFSET [LENGTH]]", Flags: withKey(snapshotFlag, atFlag), Action: s.vdiRead},
 		{Name: "write", Usage: "copy stdin to a VDI", ArgsUsage: "NAME [OFFSET [LENGTH]]", Flags: withKey(), Action: s.vdiWrite},
 		{Name: "import", Usage: "create a VDI from a disk image: a file, an NBD export, a VDI of the original Sheepdog, or - for stdin", ArgsUsage: "SOURCE NAME", Action: s.vdiImport, Flags: withKey(encryptFlag,
 			&cli.StringFlag{Name: "format", DefaultText: "detected from the content", Usage: formats},
@@ -43,7 +43,7 @@ func (s *shell) dataCommands() []*cli.Command {
 			nowFlag, importBandwidthFlag)},
 		s.vdiFillCommand(),
 		{Name: "export", Usage: "write a VDI or a snapshot to a disk image: a new file, a block device, an NBD export, or - for stdout", ArgsUsage: "NAME[:SNAP] TARGET",
-			Action: s.vdiExport, Flags: withKey(forceFlag, &cli.StringFlag{Name: "format", DefaultText: "by the file's extension, else raw", Usage: formats})},
+			Action: s.vdiExport, Flags: withKey(atFlag, forceFlag, &cli.StringFlag{Name: "format", DefaultText: "by the file's extension, else raw", Usage: formats})},
 		{Name: "backup", Usage: "write one snapshot, or its changes, to a file (regular backups: sheep backup)", ArgsUsage: "NAME [FILE]", Action: s.vdiBackup, Flags: withAsk(snapshotFlag,
 			&cli.StringFlag{Name: "from", Aliases: []string{"F"}, Usage: "only the changes since snapshot `FROM`"})},
 		{Name: "restore", Usage: "restore a VDI and its snapshots from the files of vdi backup", ArgsUsage: "NAME [FILE]...", Action: s.vdiRestore, Flags: withAsk(
@@ -158,7 +158,11 @@ func (s *shell) vdiRead(c *cli.Context) error {
 		return err
 	}
 	name := c.Args().First()
-	return s.withDisk(c, "Failed to read VDI "+name, name, c.String("snapshot"), true, func(_ *client.Disk, from *image.Source) error {
+	snap, err := s.chosenSnapshot(c, name, c.String("snapshot"))
+	if err != nil {
+		return err
+	}
+	return s.withDisk(c, "Failed to read VDI "+name, name, snap, true, func(_ *client.Disk, from *image.Source) error {
 		if offset >= from.Size {
 			return fmt.Errorf("offset %d is past its end at %d", offset, from.Size)
 		}

@@ -31,6 +31,7 @@ type vdiRow struct {
 	Alone   bool      `json:"diskDeleted,omitempty"` // a snapshot whose disk was deleted
 
 	Quiesced bool `json:"quiesced,omitempty"` // a snapshot for which its guest was frozen
+	Minutely bool `json:"minutely,omitempty"` // a snapshot that only --minutely shows
 
 	Health string `json:"health,omitempty"` // absent: the node does not report it
 
@@ -100,7 +101,18 @@ func (s *shell) listVDIs(c *cli.Context, show func(output.Style, []vdiRow) error
 		if len(m.VDIs) > 0 && style(c) != output.Raw {
 			health = a.KnownHealth(ctx, name)
 		}
-		return show(style(c), vdiRows(m, usage, footprints, health, name))
+		rows, hidden, bytes := []vdiRow{}, 0, uint64(0)
+		for _, row := range vdiRows(m, usage, footprints, health, name) {
+			if row.Minutely && !c.Bool("minutely") {
+				hidden, bytes = hidden+1, bytes+row.Used
+			} else {
+				rows = append(rows, row)
+			}
+		}
+		if err = show(style(c), rows); err == nil && hidden > 0 && style(c) != output.Raw && style(c) != output.JSON {
+			fmt.Fprintf(s.err, "--minutely also lists %s with %s.\n", units.Count(hidden, "minutely snapshot", "minutely snapshots"), units.Human(bytes))
+		}
+		return err
 	})
 }
 
@@ -128,7 +140,7 @@ func vdiRows(m *state.Map, usage manage.Usage, footprints manage.Footprints, hea
 		}
 		row := vdiRow{Kind: kindOf(m, v), Name: v.Name, ID: v.SnapID, Size: v.Size, Used: usage[v.Vid], Created: bornAt(v),
 			Vid: fmt.Sprintf("%06x", v.Vid), Tag: v.Tag, Alone: m.Outlived(v), Settings: v.Settings, Handover: manage.HandoverOf(m, v), MultiWriter: v.Shared,
-			LastBackup: v.LastBackup, Standby: m.Standby(v), Health: health[v.Vid], Quiesced: v.Quiesced}
+			LastBackup: v.LastBackup, Standby: m.Standby(v), Health: health[v.Vid], Quiesced: v.Quiesced, Minutely: m.Transient(v)}
 		row.Encoding, row.NextEncoding, row.Footprint = manage.EncodingOf(m.Pool(v.Pool).Code), manage.NextEncoding(m, v), footprints[v.Vid]
 		row.Class, row.NextClass, row.FromCopies = m.ClassOf(v), manage.NextClass(m, v), manage.FromCopies(m, v)
 		row.Copies, row.NextCopies, row.Encryption, row.Attributes = m.CopiesOf(v), manage.NextCopies(m, v), manage.EncryptionOf(v), manage.AttributesOf(v)

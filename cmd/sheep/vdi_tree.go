@@ -36,9 +36,9 @@ func (n *vdiNode) title() string {
 }
 
 // forest hangs every living VDI below its nearest living ancestor; the deleted ones between are
-// left out.
-func forest(m *state.Map) []*vdiNode {
-	list := manage.Living(m)
+// left out, and so are minutely snapshots unless they are wanted.
+func forest(m *state.Map, minutely bool) []*vdiNode {
+	list := slices.DeleteFunc(manage.Living(m), func(v *state.VDI) bool { return !minutely && m.Transient(v) })
 	nodes := make(map[uint32]*vdiNode, len(list))
 	for _, v := range list {
 		nodes[v.Vid] = &vdiNode{vdi: v, Name: v.Name, ID: v.SnapID, Tag: v.Tag, Vid: fmt.Sprintf("%06x", v.Vid), Alone: m.Outlived(v)}
@@ -89,7 +89,7 @@ func (s *shell) vdiTree(c *cli.Context) error { return s.treeOf(c, nodeLabel) }
 
 func (s *shell) treeOf(c *cli.Context, label func(*state.VDI) string) error {
 	return s.withMap(c, func(m *state.Map) error {
-		roots := forest(m)
+		roots := forest(m, c.Bool("minutely"))
 		if style(c) == output.JSON {
 			return output.Value(s.out, roots)
 		}
@@ -165,13 +165,13 @@ func originalLabel(v *state.VDI) string {
 
 func (s *shell) vdiGraph(c *cli.Context) error {
 	return s.withMap(c, func(m *state.Map) error {
-		drawGraph(s.out, m)
+		drawGraph(s.out, forest(m, c.Bool("minutely")))
 		return nil
 	})
 }
 
 // drawGraph writes the families in Graphviz' language.
-func drawGraph(w io.Writer, m *state.Map) {
+func drawGraph(w io.Writer, roots []*vdiNode) {
 	fmt.Fprint(w, "digraph G {\n  node [shape = \"box\", fontname = \"Courier\"];\n\n  \"0\" [shape = \"ellipse\", label = \"root\"];\n\n")
 	var draw func(above string, n *vdiNode)
 	draw = func(above string, n *vdiNode) {
@@ -191,7 +191,7 @@ func drawGraph(w io.Writer, m *state.Map) {
 			draw(n.Vid, below)
 		}
 	}
-	for _, root := range forest(m) {
+	for _, root := range roots {
 		draw("0", root)
 	}
 	fmt.Fprint(w, "}\n")

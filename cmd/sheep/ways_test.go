@@ -59,6 +59,8 @@ var sameWays = []struct {
 
 	{"ok", "vdi rollback vm -s one -f", `POST /v1/vdis/vm/snapshots/one/rollback`, `"rollback":{"Name":"vm","Snap":"one"}`},
 	{"missing", "vdi rollback vm -s two -f", `POST /v1/vdis/vm/snapshots/two/rollback`, `"rollback":{"Name":"vm","Snap":"two"}`},
+	{"ok", "vdi rollback vm --at 2999-01-01 -f", `POST /v1/rollback {"vdis":["vm"],"at":"2999-01-01T00:00:00Z"}`, `"rollback":{"Name":"vm","Snap":"1"}`},
+	{"invalid", "vdi rollback vm vm -s one -f", `POST /v1/rollback {"vdis":["vm","vm"],"snapshot":"one"}`, `"groupRollback":{}`},
 	{"missing", "vdi rollback vm --undo -f", `POST /v1/vdis/vm/undo-rollback`, `"rollback":{"Name":"vm","Undo":true}`},
 
 	{"ok", "vdi resize open 2M --reconnect", `POST /v1/vdis/open/resize {"size":2097152,"reconnect":true}`, `"resizeVDI":{"Name":"open","Size":2097152,"Reconnect":true}`},
@@ -392,8 +394,9 @@ var routeOf = map[string]string{
 
 	"vdi create": "createVDI", "vdi clone": "createVDI", "vdi list": "listVDIs listTrash", "vdi tree": "getMap", "vdi graph": "getMap",
 	"vdi object": "getMap", "vdi check": "verify", "vdi delete": "deleteVDI deleteSnapshot purgeTrash", "vdi undelete": "undelete",
-	"vdi snapshot": "takeSnapshot takeGroupSnapshot", "vdi rollback": "rollBack undoRollback", "vdi rename": "renameVDI",
-	"vdi resize": "resizeVDI shrinkVDI", "vdi alter-copy": "changeCopies awaitCopies", "vdi handover": "handOver cancelHandover",
+	"vdi snapshot": "takeSnapshot takeGroupSnapshot", "vdi rollback": "rollBack undoRollback rollBackGroup", "vdi rename": "renameVDI",
+	"vdi history": "getHistory getSnapshotAt",
+	"vdi resize":  "resizeVDI shrinkVDI", "vdi alter-copy": "changeCopies awaitCopies", "vdi handover": "handOver cancelHandover",
 	"vdi compact":    "compactVDI",
 	"vdi fill":       "listFills giveUpFill",
 	"vdi change-key": "changeKey", "vdi lock list": "listLocks", "vdi lock unlock": "unlockVDI", "vdi set": "getVDI configureVDI",

@@ -37,7 +37,8 @@ var floors = []struct {
 	{"cluster/state", []string{"cluster/place", "cluster/retain"}},
 
 	{"cluster/rescue", []string{"cluster/state"}},
-	{"cluster/health", []string{"cluster/rescue", "cluster/state"}},
+	{"cluster/rewind", []string{"cluster/state"}},
+	{"cluster/health", []string{"cluster/rescue", "cluster/retain", "cluster/state"}},
 	{"cluster/balance", []string{"cluster/place", "cluster/state"}},
 
 	{"cluster/batch", nil},
@@ -48,7 +49,7 @@ var floors = []struct {
 	{"cluster/holder", []string{"cluster/events", "cluster/stall", "cluster/health", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/replica", []string{"cluster/events", "cluster/stall", "cluster/health", "cluster/holder", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	// Background jobs use replication, and not each other.
-	{"cluster/collect", []string{"cluster/stall", "cluster/health", "cluster/replica", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
+	{"cluster/collect", []string{"cluster/retain", "cluster/stall", "cluster/health", "cluster/replica", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/transfer", []string{"cluster/stall", "cluster/health", "cluster/replica", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/erasure", []string{"cluster/stall", "cluster/health", "cluster/replica", "cluster/holder", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/client", []string{"cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
@@ -66,7 +67,7 @@ var floors = []struct {
 	{"cluster/events", []string{"cluster/health", "cluster/metafile", "cluster/state", "objstore/vfs"}},
 	{"cluster/audit", []string{"cluster/metafile", "cluster/state"}},
 	{"cluster/access", []string{"objstore", "cluster/audit", "cluster/trust", "cluster/wire", "cluster/state"}},
-	{"cluster/manage", []string{"cluster/events", "cluster/health", "cluster/rescue", "cluster/access", "cluster/audit", "cluster/trust", "cluster/retain", "cluster/state", "internal/units"}},
+	{"cluster/manage", []string{"cluster/rewind", "cluster/events", "cluster/health", "cluster/rescue", "cluster/access", "cluster/audit", "cluster/trust", "cluster/retain", "cluster/state", "internal/units"}},
 	{"cluster/monitor", []string{"cluster/admin/traffic", "cluster/events", "cluster/health", "cluster/manage", "cluster/rescue", "cluster/beat", "cluster/trust", "cluster/state"}},
 	{"cluster/admin", []string{"cluster/monitor", "cluster/events", "cluster/health", "cluster/manage", "cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/admin", "cluster/state"}},
 	{"cluster/node", []string{"cluster/stall", "cluster/events", "cluster/health", "cluster/nodedir", "cluster/balance", "cluster/metafile", "cluster/rescue", "cluster/beat", "cluster/access", "cluster/audit", "cluster/trust", "cluster/replica", "cluster/client", "cluster/consensus", "cluster/lease", "cluster/gossip", "cluster/guard", "cluster/lead",

@@ -24,7 +24,7 @@ var destroying = regexp.MustCompile(`^(` + strings.Join([]string{
 	// entries that free blocks
 	`objstore\.Kind(Free|Delete|Merge|MergeDown)`,
 	// raft commands
-	`state\.(DeleteVDI|PurgeTrash|AgeTrash|Rollback|RestoreVDI|GiveUpFill|Force|RemovePool|MirrorThin|MirrorKeep|MirrorRemember|MirrorRepair|MirrorSeed|MirrorUpdate|MirrorYield)\{\}`,
+	`state\.(DeleteVDI|PurgeTrash|AgeTrash|Rollback|GroupRollback|ExpireMinutely|YieldHistory|RestoreVDI|GiveUpFill|Force|RemovePool|MirrorThin|MirrorKeep|MirrorRemember|MirrorRepair|MirrorSeed|MirrorUpdate|MirrorYield)\{\}`,
 }, "|") + `)$`)
 
 // destroyingBackups does the same within vdi/backup, where files and objects are the data.

@@ -126,6 +126,7 @@ func strikePlainClusters(t *testing.T) {
 		{name: "decay", causes: causes{(*robot).damageMetadata, (*robot).ageCertificate, (*robot).failBackup, (*robot).crashOften}},
 		{name: "services", causes: causes{(*robot).pauseNetwork, (*robot).lackFreezeHook, (*robot).skipBackups}},
 		{name: "import", causes: causes{(*robot).killImport}},
+		{name: "history", causes: causes{(*robot).shortenHistory}},
 		{"old level", world.Options{Level: 4}, causes{(*robot).stayAtOldLevel}},
 		{"NVMe", world.Options{NVMe: true}, causes{(*robot).troubleHosts}},
 	} {

@@ -79,6 +79,24 @@ func (r *robot) lackFreezeHook() bool {
 	return true
 }
 
+// shortenHistory has another program nearly fill a drive under a VDI with minutely snapshots.
+func (r *robot) shortenHistory() bool {
+	setRule := func(rule string) {
+		_, err := r.client().ConfigureVDI(r.ctx(), manage.SettingsRequest{Name: "main", Settings: map[string]string{state.SnapshotsSetting: rule}})
+		r.must(err, "set the rule")
+	}
+	setRule("5 minutely")
+	m, d := r.workingDrive()
+	r.notef("FAULT: another program nearly fills drive %s of %v", d.path, m)
+	d.leave(overhead + 4<<20)
+	r.mend(health.HistoryShort, func() {
+		d.setForeign(0)
+		setRule("5 minutely")
+	})
+	setRule("")
+	return true
+}
+
 // stayAtOldLevel has the finding of a cluster that was formatted by an older release.
 func (r *robot) stayAtOldLevel() bool {
 	r.mend(health.LevelBehind, func() {

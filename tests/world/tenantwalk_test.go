@@ -56,6 +56,9 @@ var tenantCommands = map[string][]string{
 	"advanceFill": {`"Sess":SESSION`},
 	"giveUpFill":  {`"Name":"THEIRS"`},
 
+	"prepareRollback": {`"Name":"THEIRS"`},
+	"groupRollback":   {`"VDIs":[{"Name":"acme.own","Snap":"s"},{"Name":"THEIRS","Snap":"s"}]`},
+
 	"grantHost": {`"Name":"THEIRS","Snap":"s","Host":"OURS"`, `"Name":"acme.own","Host":"HOST"`, `"Name":"acme.own","Host":"OURS","NoAuth":true`,
 		`"Name":"debian","Snap":"s","Host":"OURS"`},
 	"revokeHost":      {`"Name":"THEIRS","Snap":"s","Host":"HOST"`, `"Name":"acme.own","Host":"HOST"`},
@@ -67,6 +70,7 @@ var tenantCommands = map[string][]string{
 var closedCommands = strings.Fields(`
 	format register ended inService resume sync recovered nodeOut disks set shutdown addPool freezeVDI abortClose
 	restoreVDI collected force setUser setGrants setPublic setTenant alterCopy defaultCopies transferred ageTrash
+	expireMinutely yieldHistory
 	removePool recordSpace recordHoldings backedUp backupEnded nameNode startMaintenance endMaintenance setClass rebalance
 	replaceHolders countWrites setPeerAddrs advanceQuiesce trust raise setTenantHost moveExport setPortal reportPaths
 	acknowledge endAcknowledgement
@@ -97,6 +101,7 @@ var tenantRoutes = map[string][]string{
 	"unlockVDI": {"403?force=1"}, "handOver": {"403"}, "cancelHandover": {"403"},
 	"takeSnapshot": {"403"}, "takeGroupSnapshot": {`403 {"vdis":["acme.own","THEIRS"]}`},
 	"deleteSnapshot": {"403"}, "rollBack": {"403"}, "undoRollback": {"403"},
+	"getHistory": {"403", "acme.own 200"}, "getSnapshotAt": {"403"}, "rollBackGroup": {`403 {"vdis":["acme.own","THEIRS"],"snapshot":"s"}`},
 	"undelete":      {`GONE 403?force=1 {"as":"acme.new"}`, `acme.old 404?force=1 {"id":ITEM}`, `acme.old 403?force=1 {"as":"THEIRS"}`},
 	"purgeTrash":    {"404", "404?vdi=GONE"},
 	"reportTraffic": {`403 {"vdi":"THEIRS"}`},

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/sheepdog-go/sheepdog/cluster/retain"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -127,6 +128,11 @@ func (s *staged) settings(work *state.VDI) map[string]string {
 	}
 	for _, key := range slices.Sorted(maps.Keys(s.head.Settings)) {
 		value := s.head.Settings[key]
+		if key == state.SnapshotsSetting && retain.Minutely(value) > 0 && (s.update || !s.Client.Map().AtLevel(5)) {
+			if value = retain.WithoutMinutely(value); !s.update { // a copy in another cluster needs none
+				s.omit("%s is restored without minutely snapshots in its rule: they need level 5", s.Name)
+			}
+		}
 		switch _, err := state.ParseDiskSetting(key, value); {
 		case work.Settings[key] == value, key == state.MirrorSetting:
 		case key == state.BackupSetting && s.update: // the copy's cluster decides on its own backups

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/retain"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
@@ -40,10 +41,15 @@ func snapshotWith(m *state.Map, set *state.MirrorSet, v *state.VDI, origin strin
 }
 
 // carried returns the settings that a round takes from one site to the other. Each site decides on
-// its own backups and guests (M8).
+// its own backups and guests (M8), and a standby takes no minutely snapshots.
 func carried(settings map[string]string) map[string]string {
 	settings = maps.Clone(settings)
 	maps.DeleteFunc(settings, func(key, _ string) bool { return state.IsSiteSetting(key) })
+	if rule := retain.WithoutMinutely(settings[state.SnapshotsSetting]); rule != "" {
+		settings[state.SnapshotsSetting] = rule
+	} else {
+		delete(settings, state.SnapshotsSetting)
+	}
 	return settings
 }
 

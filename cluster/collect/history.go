@@ -1,0 +1,121 @@
+package collect
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/health"
+	"github.com/sheepdog-go/sheepdog/cluster/replica"
+	"github.com/sheepdog-go/sheepdog/cluster/retain"
+	"github.com/sheepdog-go/sheepdog/cluster/stall"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/objstore"
+)
+
+// Minutely snapshots give way to guests after the trash (W4). A node whose drive is short of space
+// has the pools on it take no more of them, and purges the oldest.
+
+const (
+	// roomSettles is how long all drives must have had room before minutely snapshots continue.
+	roomSettles = 15 * time.Second
+	// purgeMax bounds the snapshots in one command. The next round continues.
+	purgeMax = 4096
+)
+
+// shortSpell is a time in which some drive of the node was short of space.
+type shortSpell struct {
+	first, last time.Time
+	estimated   time.Time     // no gain is estimated before
+	counting    time.Duration // of the present estimate
+}
+
+// yieldHistory keeps the node's entry in Map.ShortNodes true, and purges minutely snapshots.
+func (c *collector) yieldHistory(m *state.Map) {
+	if !m.AtLevel(5) || time.Now().Before(c.short.estimated) {
+		return
+	}
+	drives, now := c.rt.Drives(), time.Now()
+	short := slices.DeleteFunc(slices.Clone(drives), func(d replica.Drive) bool { return shortage(d.Store.Space()) == 0 })
+	if settled := now.Sub(c.short.last) >= roomSettles; len(short) == 0 && !settled {
+		return
+	} else if settled {
+		c.short.first = now
+	}
+	report, pools := &state.YieldHistory{Node: c.rt.Self().Node}, map[uint16]bool{}
+	if len(short) > 0 && slices.ContainsFunc(m.VDIs, hasMinutely) {
+		for _, drive := range short {
+			report.Snapshots = append(report.Snapshots, c.chooseHistory(drive, drives, pools)...)
+		}
+		report.Snapshots = report.Snapshots[:min(len(report.Snapshots), purgeMax)]
+		c.short.last, c.short.estimated = time.Now(), time.Now().Add(estimateRest*c.short.counting)
+		report.Pools, c.short.counting = slices.Sorted(maps.Keys(pools)), 0
+	}
+	var reported []uint16
+	for _, s := range m.ShortNodes {
+		if s.Node == report.Node {
+			reported = s.Pools
+		}
+	}
+	if len(report.Snapshots) == 0 && slices.Equal(reported, report.Pools) || !c.rt.Board.Ready(purgeTask) {
+		return
+	}
+	_, _, err := c.rt.Propose(&state.Command{YieldHistory: report}, proposeTimeout)
+	if c.rt.Board.Done(purgeTask, stall.For(health.ForTurn, err)); err == nil && len(report.Snapshots) > 0 {
+		c.rt.Log.Warn("a drive is nearly full: purged the oldest minutely snapshots early", "snapshots", len(report.Snapshots),
+			"next", "add space: see `sheep node disk list`")
+	}
+}
+
+func hasMinutely(v *state.VDI) bool {
+	return v.Minutely || retain.Minutely(v.Settings[state.SnapshotsSetting]) > 0
+}
+
+// chooseHistory returns the snapshots that should go for a drive's sake, and adds its pools to a
+// set. Like choose, it has a checkpoint return all freed space before it gives anything up.
+func (c *collector) chooseHistory(drive replica.Drive, drives []replica.Drive, pools map[uint16]bool) []state.VidGen {
+	count := func() *holdings {
+		began := time.Now()
+		defer func() { c.short.counting += time.Since(began) }()
+		return holdingsOf(c.rt.Map(), drive, drives)
+	}
+	h := count()
+	maps.Copy(pools, h.pools)
+	early := c.rt.HasCodes() && time.Since(c.short.first) < replica.GainLag // as in tooEarly
+	if early || len(h.historyToPurge(shortage(drive.Store.Space()))) == 0 {
+		return nil
+	}
+	if h = count(); drive.Store.Checkpoint() != nil {
+		return nil
+	}
+	return h.historyToPurge(shortage(drive.Store.Space()))
+}
+
+// historyToPurge chooses the oldest minutely snapshots that free need bytes, or all that free
+// something. It chooses none while the trash can free anything.
+func (h *holdings) historyToPurge(need int64) (list []state.VidGen) {
+	if len(h.toPurge(need, false)) > 0 {
+		return nil
+	}
+	need -= h.coming()
+	all := slices.DeleteFunc(slices.Clone(h.m.VDIs), func(v *state.VDI) bool { return !h.m.Transient(v) || h.m.ExportOf(v) != nil })
+	slices.SortFunc(all, func(a, b *state.VDI) int { return cmp.Or(cmp.Compare(a.Gen, b.Gen), cmp.Compare(a.Vid, b.Vid)) })
+	purged, gains, useless := map[*state.VDI]bool{}, map[objstore.Vid]int64{}, map[objstore.Vid][]state.VidGen{}
+	gone := func(v *state.VDI) bool { return v.Dead() || purged[v] }
+	for i, v := range all {
+		if need <= 0 && (i == 0 || v.Gen != all[i-1].Gen) { // those of one moment stay or go together
+			break
+		}
+		if _, known := gains[v.Root]; !known {
+			gains[v.Root] = h.gain(v.Root, gone)
+		}
+		// A snapshot that frees nothing goes only with a newer one that does.
+		purged[v], useless[v.Root] = true, append(useless[v.Root], layerOf(v))
+		if gain := h.gain(v.Root, gone); gain > gains[v.Root] {
+			need -= gain - gains[v.Root]
+			list, gains[v.Root], useless[v.Root] = append(list, useless[v.Root]...), gain, nil
+		}
+	}
+	return list
+}

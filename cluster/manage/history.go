@@ -1,0 +1,202 @@
+package manage
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/rewind"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/units"
+)
+
+// History is the snapshots of a VDI, with how much changed between them.
+type History struct {
+	Name    string        `json:"name"`
+	Steps   []HistoryStep `json:"steps" description:"oldest first"`
+	Changed *uint64       `json:"changed,omitempty" description:"bytes written since the last snapshot or rollback; only while all primaries answer"`
+}
+
+// HistoryStep is one snapshot of a History.
+type HistoryStep struct {
+	Snapshot
+	Changed *uint64  `json:"changed,omitempty" description:"bytes of one copy that differ from the snapshot before; only while all primaries answer"`
+	VDIs    []string `json:"vdis" description:"this VDI, then the others of its guest or its command that have a snapshot of the same moment"`
+	Left    bool     `json:"left,omitempty" description:"a rollback has gone back beyond it"`
+}
+
+// GetHistory returns all snapshots of a VDI, also the minutely ones.
+func (m *Manager) GetHistory(ctx context.Context, r VDIRequest) (History, error) {
+	now, err := m.mapWith(ctx, r.Name)
+	if err != nil {
+		return History{}, err
+	}
+	usage, left, moments := m.KnownUsage(ctx, now), rewind.Left(now, r.Name), map[rewind.Moment][]string{}
+	changed := func(v *state.VDI) *uint64 {
+		if usage == nil || v == nil {
+			return nil
+		}
+		return new(ownBytes(now, v, usage))
+	}
+	guestOf := func(name string) string { return cmp.Or(now.Working(name), &state.VDI{}).Settings[state.GuestSetting] }
+	guest := guestOf(r.Name)
+	for _, s := range Living(now) {
+		// A rule's batch has unrelated VDIs, too.
+		if s.State == state.Frozen && s.Name != r.Name && (!s.ByRule || guest != "" && guestOf(s.Name) == guest) {
+			moments[rewind.MomentOf(s)] = append(moments[rewind.MomentOf(s)], s.Name)
+		}
+	}
+	h := History{Name: r.Name, Steps: []HistoryStep{}, Changed: changed(now.Working(r.Name))}
+	for _, s := range now.Snapshots(r.Name) {
+		h.Steps = append(h.Steps, HistoryStep{snapshotOf(s), changed(s), append([]string{r.Name}, moments[rewind.MomentOf(s)]...), left[s.Vid]})
+	}
+	return h, nil
+}
+
+// ownBytes is the data of a VDI or a snapshot, with that of the deleted snapshots right beneath it.
+func ownBytes(m *state.Map, v *state.VDI, usage Usage) uint64 {
+	bytes := usage[v.Vid]
+	for p := m.VDI(v.Parent); p != nil && p.State == state.Deleted && p.Disk == v.Disk; p = m.VDI(p.Parent) {
+		bytes += usage[p.Vid]
+	}
+	return min(bytes, v.Size)
+}
+
+// mapWith returns the whole map, if the caller may see the named VDIs and they exist.
+func (m *Manager) mapWith(ctx context.Context, names ...string) (*state.Map, error) {
+	for _, name := range names {
+		if now, _, err := m.Find(ctx, name, ""); err != nil && (now == nil || len(now.Snapshots(name)) == 0) {
+			return nil, err
+		}
+	}
+	return m.Cluster.Map(ctx)
+}
+
+// SnapshotAtRequest names a VDI and a time.
+type SnapshotAtRequest struct {
+	Name string `path:"name" json:"-"`
+	Time string `path:"time" json:"-"` // as in RFC 3339
+}
+
+// SnapshotAt returns the newest snapshot up to a time, of those from which the VDI descended then.
+func (m *Manager) SnapshotAt(ctx context.Context, r SnapshotAtRequest) (Snapshot, error) {
+	now, _, err := m.Find(ctx, r.Name, "")
+	if err != nil && (now == nil || len(now.Snapshots(r.Name)) == 0) {
+		return Snapshot{}, err
+	}
+	at, err := time.Parse(time.RFC3339, r.Time)
+	if err != nil {
+		return Snapshot{}, Malformed("invalid time %.40q: use the form 2026-12-24T18:00:00Z", r.Time)
+	}
+	s, err := rewind.At(now, r.Name, at)
+	if err != nil {
+		return Snapshot{}, err
+	}
+	return snapshotOf(s), nil
+}
+
+// GroupRollbackRequest rolls VDIs back. It has exactly one of At, Snapshot and Undo.
+type GroupRollbackRequest struct {
+	VDIs     []string  `json:"vdis" required:"true"`
+	At       time.Time `json:"at,omitzero" description:"to their newest snapshots up to this time, which must be of one moment"`
+	Snapshot string    `json:"snapshot,omitempty" description:"to the snapshot that each has with this tag or number"`
+	Undo     bool      `json:"undo,omitempty" description:"to their states before their last rollbacks"`
+	Purge    bool      `json:"purge,omitempty" description:"keep nothing in the trash"`
+}
+
+// RollBackGroup rolls back all the VDIs, or none. It returns the snapshots in the request's order,
+// or none for an undo.
+func (m *Manager) RollBackGroup(ctx context.Context, r GroupRollbackRequest) ([]Snapshot, error) {
+	switch byTime, byTag := !r.At.IsZero(), r.Snapshot != ""; {
+	case len(r.VDIs) == 0 || len(slices.Compact(slices.Sorted(slices.Values(r.VDIs)))) < len(r.VDIs):
+		return nil, Malformed("name at least one VDI, and none twice")
+	case byTime && byTag || r.Undo == (byTime || byTag) || r.Undo && r.Purge:
+		return nil, Malformed("a rollback needs either a time or a snapshot, and an undo takes neither and purges nothing")
+	}
+	now, err := m.mapWith(ctx, r.VDIs...)
+	if err != nil {
+		return nil, err
+	}
+	targets, err := r.targets(now)
+	if err != nil {
+		return nil, err
+	}
+	group, list := &state.GroupRollback{}, []Snapshot{}
+	for i, name := range r.VDIs {
+		one := state.Rollback{Name: name, Undo: r.Undo, Purge: r.Purge && now.AtLevel(3)}
+		if !r.Undo {
+			one.Snap, list = fmt.Sprint(targets[i].SnapID), append(list, snapshotOf(targets[i]))
+		}
+		group.VDIs = append(group.VDIs, one)
+	}
+	cmd, err := m.prepareRollbacks(ctx, now, group)
+	if err == nil {
+		err = m.confirmTrashing(ctx, now, cmd, "", r.consequences(now, targets))
+	}
+	if err == nil {
+		_, _, err = m.change(ctx, now, "", cmd)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return list, nil
+}
+
+// targets returns the states that the VDIs get: snapshots, or for an undo VDIs of the trash.
+func (r GroupRollbackRequest) targets(now *state.Map) (list []*state.VDI, _ error) {
+	if !r.At.IsZero() {
+		return rewind.Together(now, r.VDIs, r.At)
+	}
+	for _, name := range r.VDIs {
+		to, err := Lookup(now, name, r.Snapshot)
+		if err != nil {
+			return nil, err
+		}
+		if r.Undo {
+			if to = now.LastRollback(name); to == nil {
+				return nil, Refuse(fs.ErrNotExist, NotInTrash, "the trash has no rollback of %s", name)
+			}
+		}
+		list = append(list, to)
+	}
+	return list, nil
+}
+
+// prepareRollbacks returns the command that rolls the VDIs back. That of one VDI needs no level.
+func (m *Manager) prepareRollbacks(ctx context.Context, now *state.Map, group *state.GroupRollback) (state.Command, error) {
+	if len(group.VDIs) == 1 {
+		v := now.Working(group.VDIs[0].Name)
+		return state.Command{Rollback: &group.VDIs[0]}, cmp.Or(now.CheckWritable(v), v.CheckUnprotected())
+	}
+	cmd := state.Command{GroupRollback: group}
+	for _, one := range group.VDIs {
+		if _, _, err := m.change(ctx, now, "", state.Command{PrepareRollback: &state.PrepareRollback{Name: one.Name}}); err != nil {
+			return cmd, err
+		}
+	}
+	return cmd, nil
+}
+
+func (r GroupRollbackRequest) consequences(now *state.Map, targets []*state.VDI) string {
+	var words, notes []string
+	for i, to := range targets {
+		name, v := r.VDIs[i], now.Working(r.VDIs[i])
+		if r.Undo {
+			words = append(words, fmt.Sprintf("%s to its state before the rollback of %s", name, units.Second(to.Trash.Time)))
+		} else {
+			words = append(words, fmt.Sprintf("%s to its snapshot of %s", name, units.Second(to.Frozen)))
+		}
+		if notes = append(notes, rollbackNote(now, v)); v != nil && v.Size != to.Size {
+			notes = append(notes, fmt.Sprintf(" The size of %s returns from %s to %s.", name, units.Human(v.Size), units.Human(to.Size)))
+		}
+	}
+	fate := "are lost"
+	if now.Trashes(r.VDIs[0]) && !r.Purge {
+		fate = "go to the trash for " + units.Duration(now.Settings.TrashTime)
+	}
+	return fmt.Sprintf("This returns %s. The changes since the last snapshot %s.%s", strings.Join(words, ", and "), fate, strings.Join(slices.Compact(notes), ""))
+}
