@@ -3,6 +3,7 @@
 import { authorization, base, call, keepSession, session } from "./api.js";
 import { ask, byId, field, input, messageOf, notify, withCode } from "./dialog.js";
 import { findingActions } from "./findings.js";
+import { historyActions } from "./history.js";
 import { nodeActions } from "./nodes.js";
 import { patch } from "./patch.js";
 import { vdiActions } from "./vdis.js";
@@ -97,6 +98,7 @@ async function signIn(token) {
 /** @type {Record<string, import("./vdis.js").Action>} */
 const actions = {
   ...vdiActions,
+  ...historyActions,
   ...nodeActions,
   ...findingActions,
   signIn() {

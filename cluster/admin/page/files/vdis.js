@@ -17,7 +17,7 @@ function parseSize(text) {
 }
 
 /** @type {(bytes: number) => string} */
-function formatSize(bytes) {
+export function formatSize(bytes) {
   const power = Math.min(Math.floor(Math.log2(bytes) / 10), units.length);
   return `${Number((bytes / 1024 ** power).toFixed(2))} ${units[power - 1] ?? ""}B`;
 }
@@ -26,7 +26,7 @@ const sizeHint = "Such as 512M, 20G or 1.5T. Space is used only as it is written
 const nameHint = "Without spaces, / and :";
 
 /** @type {(what: string) => string} says what becomes of data that an action removes */
-function fateOf(what) {
+export function fateOf(what) {
   const time = byId("vdis").dataset.trashTime;
   return time ? `${what} will stay in the trash for ${time}, unless space runs short.` : `${what} will be lost: this cluster has no trash.`;
 }

@@ -1,0 +1,100 @@
+// The history of a VDI: a bar for each snapshot, as high as the data that changed. A click on a bar
+// chooses the snapshot for a clone or a rollback.
+
+import { call, route } from "./api.js";
+import { ask, element, field, input, show } from "./dialog.js";
+import { fateOf, formatSize, vdiActions } from "./vdis.js";
+
+/**
+ * @typedef {object} Step
+ * @property {number} id
+ * @property {string} tag
+ * @property {string} export
+ * @property {string} taken
+ * @property {number} [changed]
+ * @property {string[]} vdis this VDI first
+ * @property {boolean} [quiesced]
+ * @property {boolean} [left]
+ */
+
+/** @type {(step: Step) => string} in the browser's zone */
+const timeOf = (step) => new Date(step.taken).toLocaleString("sv"); // 2027-01-04 14:02:00
+
+/** @type {(bytes: number | undefined) => string} */
+const changeOf = (bytes) => (bytes === undefined ? "an unknown amount" : bytes ? formatSize(bytes) : "nothing") + " changed";
+
+/** @type {(step: Step) => string} */
+const describe = (step) =>
+  `${timeOf(step)}: ${changeOf(step.changed)}${step.quiesced ? ", quiesced" : ""}${step.left ? ", rolled back since" : ""}`;
+
+/** @type {(name: string, step: Step) => void} */
+function rollBack(name, step) {
+  const others = step.tag ? step.vdis.slice(1) : []; // their snapshots have other numbers
+  const together = input({ type: "checkbox", checked: others.length > 0 });
+  ask({
+    title: `Roll ${name} back`,
+    text: `It gets its contents of ${timeOf(step)}. ` + fateOf("What was written since its last snapshot"),
+    fields: others.length ? [field(`Also roll back ${others.join(", ")}`, together)] : [],
+    confirm: name,
+    submit: "Roll back",
+    async run() {
+      const vdis = together.checked ? step.vdis : [name];
+      await call("POST", "rollback", { body: { vdis, snapshot: together.checked ? step.tag : String(step.id) } });
+      return `Rolled ${vdis.join(", ")} back to ${timeOf(step)}.`;
+    },
+  });
+}
+
+/**
+ * The bars are radio buttons, so the arrow keys step through the snapshots.
+ * @param {Step[]} steps
+ * @param {(step: Step) => void} choose
+ * @returns {HTMLElement}
+ */
+function bars(steps, choose) {
+  // The first snapshot holds all older data, and would dwarf the others.
+  const top = Math.max(1, ...steps.slice(steps.length > 1 ? 1 : 0).map((step) => step.changed ?? 0));
+  const chart = element("div", { className: "history" });
+  chart.setAttribute("role", "radiogroup");
+  chart.setAttribute("aria-label", "Snapshots, oldest first");
+  for (const step of steps) {
+    const radio = input({ type: "radio", name: "step", checked: step === steps.at(-1), onchange: () => choose(step) });
+    radio.setAttribute("aria-label", describe(step));
+    const bar = element("span", { className: step.left ? "left" : "" });
+    bar.style.height = `${100 * Math.min(1, (step.changed ?? 0) / top)}%`;
+    chart.append(element("label", { title: describe(step) }, radio, bar));
+  }
+  return chart;
+}
+
+/** @type {Record<string, import("./vdis.js").Action>} */
+export const historyActions = {
+  async history({ name, acts, locked }) {
+    /** @type {{steps: Step[], changed?: number}} */
+    const { steps, changed } = await call("GET", route`vdis/${name}/history`);
+    if (steps.length === 0) throw new Error(`${name} has no snapshots any more.`);
+    let chosen = steps[steps.length - 1];
+    const detail = element("p");
+    detail.setAttribute("role", "status");
+    /** @param {Step} step */
+    const choose = (step) => {
+      chosen = step;
+      detail.replaceChildren(element("strong", {}, describe(step)), element("br"), element("span", { className: "note" }, step.export));
+    };
+    /** @type {(label: string, action?: () => void, disabled?: boolean) => HTMLButtonElement} */
+    const button = (label, action, disabled = false) => element("button", { disabled, onclick: () => (dialog.close(), action?.()) }, label);
+    const buttons = element("div", { className: "buttons" }, button("Close"));
+    if (acts) {
+      buttons.append(button("Clone", () => vdiActions.clone({ name, snapshot: String(chosen.id), label: `${name} of ${timeOf(chosen)}` })),
+        button("Roll back", () => rollBack(name, chosen), locked !== ""));
+    }
+    choose(chosen);
+    const chart = bars(steps, choose);
+    const dialog = show(`History of ${name}`,
+      element("p", { className: "note" }, `A bar shows how much changed up to its snapshot. Since the last one, ${changeOf(changed)}.`), chart,
+      element("p", { className: "spread note" }, element("span", {}, timeOf(steps[0])), element("span", {}, timeOf(chosen))), detail,
+      ...(acts && locked ? [element("p", { className: "note" }, `It cannot be rolled back while it is ${locked}.`)] : []), buttons);
+    dialog.classList.add("wide", "of-history");
+    chart.scrollLeft = chart.scrollWidth;
+  },
+};
