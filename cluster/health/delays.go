@@ -87,8 +87,8 @@ func (f *Facts) DelayOf(vdi *state.VDI, l Load, timings map[state.NodeID]Timing,
 		return Delay{"paused", fmt.Sprintf("requests have waited for %d s", f.Waits[i].Seconds), "`sheep cluster info` says what they wait for"}
 	}
 	total := l.Total()
-	if share := min(l.Limited/total.time(), 1); share >= 0.5 && vdi.Limits() != (state.DiskLimits{}) {
-		return limitDelay(vdi, total, share)
+	if share := min(l.Limited/total.time(), 1); share >= 0.5 && f.Map.LimitsOf(vdi) != (state.DiskLimits{}) {
+		return limitDelay(vdi, f.Map.LimitsOf(vdi), total, share)
 	}
 	nodes, background, most := f.nodesOf(vdi), 0.0, 0.0
 	worst := suspect{Delay: nodesDelay(total), time: leastShare * total.time()}
@@ -141,14 +141,16 @@ func explained(step time.Duration, flows ...Flow) (seconds float64) {
 	return seconds
 }
 
-func limitDelay(vdi *state.VDI, total Flow, share float64) Delay {
-	limits := vdi.Limits()
+func limitDelay(vdi *state.VDI, limits state.DiskLimits, total Flow, share float64) Delay {
 	key, value := "iops", fmt.Sprint(limits.IOPS)
 	if limits.IOPS == 0 || limits.Bandwidth > 0 && total.Bytes/float64(limits.Bandwidth) > total.Requests/float64(limits.IOPS) {
 		key, value = "bandwidth", units.HumanFine(uint64(limits.Bandwidth))+"/s"
 	}
-	return Delay{"limit", fmt.Sprintf("its own limit (%s %s): %.0f %% of the time", key, value, 100*share),
-		fmt.Sprintf("`sheep vdi set %s %s=` removes the limit", Quote(vdi.Name), key)}
+	whose, command := "its own", fmt.Sprintf("vdi set %s %s=", Quote(vdi.Name), key)
+	if own := vdi.Limits(); key == "iops" && own.IOPS != limits.IOPS || key == "bandwidth" && own.Bandwidth != limits.Bandwidth {
+		whose, command = "its tenant's", fmt.Sprintf("tenant set %s --%s none", Quote(state.TenantOf(vdi.Name)), key)
+	}
+	return Delay{"limit", fmt.Sprintf("%s limit (%s %s): %.0f %% of the time", whose, key, value, 100*share), "`sheep " + command + "` removes the limit"}
 }
 
 func nodesDelay(total Flow) Delay {

@@ -34,6 +34,12 @@ func TestWhereTheTimeGoes(t *testing.T) {
 			t.Errorf("%s: %+v", name, d)
 		}
 	}
+	cluster.do(state.Command{CreateVDI: &state.CreateVDI{Name: "acme.vm", Size: 512}})
+	cluster.Map.Tenants = []*state.Tenant{{Name: "acme", Ceilings: map[string]string{"iops": "100"}}}
+	held := Load{Write: Flow{100, 400 << 10, 0.04}, Limited: 3.9}
+	if d := cluster.DelayOf(cluster.Map.Working("acme.vm"), held, nil, 0); d.Next != "`sheep tenant set acme --iops none` removes the limit" {
+		t.Errorf("a tenant's ceiling: %+v", d)
+	}
 	if d := (&Facts{Map: m, Waits: []Waiting{{Disk: "vm", Seconds: 12}}}).DelayOf(m.Working("vm"), Load{}, nil, 0); d.Cause != "paused" {
 		t.Errorf("requests wait: %+v", d)
 	}
