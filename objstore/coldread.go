@@ -17,7 +17,7 @@ import (
 // Read, which decides whether a block is bad (rule 12).
 
 const (
-	coldDepth     = 128         // reads in flight for each drive
+	coldDepth     = 128         // reads in flight for each queue
 	coldBlocksMax = pieceBlocks // of one read
 	// So many places in the queue have a buffer for coldBlocksMax blocks, the others a small one.
 	coldLarge, coldBlocksSmall = 32, 8
@@ -35,7 +35,18 @@ type coldReads struct {
 	sampled  atomic.Int64 // when misses last was a multiple of coldMisses, UnixNano
 	credit   atomic.Int32 // reads that may still try the queue
 	starting sync.Once
-	queue    atomic.Pointer[readQueue] // nil until it is needed, or if there can be none
+	queues   atomic.Pointer[[]*readQueue] // nil until they are needed, or if there can be none
+
+	// blind says that the kernel cannot tell what is cached (Linux before 6.5). Then reads take the
+	// queue on credit alone, and only those that have tried the page cache can renew it.
+	blind atomic.Bool
+	hits  atomic.Uint32 // while blind, since sampled
+}
+
+// queueOf returns the queue of a group. There must be credit.
+func (c *coldReads) queueOf(group uint32) *readQueue {
+	queues := *c.queues.Load()
+	return queues[group%uint32(len(queues))]
 }
 
 // ColdRead is a read that has a place in its drive's queue. Its owner must call Start.
@@ -66,13 +77,15 @@ func (g *Group) TryRead(key Key, chain []VidGen, first, count int, dst []byte) (
 	if c := &g.s.cold; c.credit.Load() > 0 {
 		c.credit.Add(-1)
 		if r := g.planColdRead(key, chain, first, count, dst); r != nil {
-			g.s.noteMiss()
+			g.s.noteQueued()
 			return r, ErrWouldBlock
 		}
 	}
 	err := g.Read(key, chain, first, count, dst, nil, true)
 	if err == ErrWouldBlock {
 		g.s.noteMiss()
+	} else {
+		g.s.noteHit()
 	}
 	return nil, err
 }
@@ -86,9 +99,9 @@ func (s *Store) TryReadShard(id shard.ID, dst []byte, off int64) (*ColdRead, err
 	if c := &s.cold; c.credit.Load() > 0 && !span.Sequential() {
 		c.credit.Add(-1)
 		file, at, n := span.Pages()
-		if r := c.queue.Load().admit(file.(*watchedFile), Key(id.Key+id.N), at, n); r != nil {
+		if r := c.queueOf(uint32(id.Group)).admit(file.(*watchedFile), Key(id.Key+id.N), at, n); r != nil {
 			r.span = span
-			s.noteMiss()
+			s.noteQueued()
 			return r, ErrWouldBlock
 		}
 	}
@@ -97,7 +110,20 @@ func (s *Store) TryReadShard(id shard.ID, dst []byte, off int64) (*ColdRead, err
 		s.noteMiss()
 		return nil, ErrWouldBlock
 	}
+	s.noteHit()
 	return nil, nil
+}
+
+func (s *Store) noteQueued() {
+	if !s.cold.blind.Load() {
+		s.noteMiss()
+	}
+}
+
+func (s *Store) noteHit() {
+	if s.cold.blind.Load() {
+		s.cold.hits.Add(1)
+	}
 }
 
 func (s *Store) noteMiss() {
@@ -105,11 +131,12 @@ func (s *Store) noteMiss() {
 	if c.misses.Add(1)%coldMisses != 0 {
 		return
 	}
-	if now := time.Now().UnixNano(); time.Duration(now-c.sampled.Swap(now)) > coldWindow {
+	now, hits := time.Now().UnixNano(), c.hits.Swap(0)
+	if time.Duration(now-c.sampled.Swap(now)) > coldWindow || hits > coldMisses {
 		return
 	}
-	c.starting.Do(func() { go s.runReadQueue() })
-	if c.queue.Load() != nil {
+	c.starting.Do(func() { go s.runReadQueues() })
+	if c.queues.Load() != nil {
 		c.credit.Store(coldCredit)
 	}
 }
@@ -128,7 +155,7 @@ func (g *Group) planColdRead(key Key, chain []VidGen, first, count int, dst []by
 	// The kernel reads ahead of a sequence, and a read has to wait for a write in flight.
 	if slot, f := p.cells[0].value(), p.f; p.cells[0].kind() == cellSlot && p.run(0) == count &&
 		!f.reads.sequential(slot, count) && f.f.inFlight.Load() == 0 {
-		r = g.s.cold.queue.Load().admit(f.f.watchedFile, key, int64(slot)*BlockSize, count*BlockSize)
+		r = g.s.cold.queueOf(uint32(g.id)).admit(f.f.watchedFile, key, int64(slot)*BlockSize, count*BlockSize)
 	}
 	if r == nil {
 		p.f.release()
@@ -143,7 +170,7 @@ func (g *Group) planColdRead(key Key, chain []VidGen, first, count int, dst []by
 
 // admit gives a read of whole blocks of a file a place in the queue. key stands for the file.
 func (q *readQueue) admit(f *watchedFile, key Key, off int64, n int) *ColdRead {
-	if !q.kernel.Uncached(f.File, off, int64(n)) || q.heat.hot(key, uint32(off/BlockSize)) {
+	if !q.s.cold.blind.Load() && !q.kernel.Uncached(f.File, off, int64(n)) || q.heat.hot(key, uint32(off/BlockSize)) {
 		return nil
 	}
 	r := q.take(n)

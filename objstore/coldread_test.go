@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"os"
+	"runtime"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -98,6 +99,41 @@ func TestWhichReadsAreQueued(t *testing.T) {
 		}
 		if sim.SetUncached(false); c.queue(700, 1) {
 			t.Error("a cached block was queued")
+		}
+	})
+}
+
+// Without cachestat, misses alone select the queue, and hits end its use.
+func TestQueueWithoutCachestat(t *testing.T) {
+	withColdObject(t, nil, func(t *testing.T, sim *simfs.FS, c *coldObject) {
+		sim.HideCache()
+		c.startQueue()
+		queued := func(reads, missEvery int) (n int) {
+			for i := range reads {
+				if i%(BlocksPerObject/2) == 0 {
+					clear(c.s.cold.queueOf(1).heat[:])
+				}
+				if sim.SetUncached(i%missEvery == 0); c.queue(2*i%BlocksPerObject, 1) && <-c.done {
+					n++
+				}
+			}
+			return n
+		}
+		if n := queued(3*coldCredit, 1); n < 3*coldCredit*9/10 {
+			t.Errorf("%d of %d cold reads were queued", n, 3*coldCredit)
+		}
+		if n := queued(3*coldCredit, 4); n > coldCredit {
+			t.Errorf("%d reads were queued although most were cached", n)
+		}
+	})
+}
+
+func TestEachLaneHasAReadQueue(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(8))
+	withColdObject(t, nil, func(t *testing.T, _ *simfs.FS, c *coldObject) {
+		c.startQueue()
+		if cold := &c.s.cold; cold.queueOf(0) == cold.queueOf(1) || !c.queue(10, 1) || !<-c.done {
+			t.Error("two groups share a queue, or the second queue does not read")
 		}
 	})
 }

@@ -75,7 +75,7 @@
 //	segmentLoop     1: makes segments before they are needed
 //	scrubLoop       1: reads everything, slowly
 //	reclaimLoop     1: gives scattered free slots back to the file system, slowly
-//	read queue      3, from the first burst of cold reads until the disk ends (readqueue.go)
+//	read queues     1, and 2 for each queue, from the first burst of cold reads until the disk ends
 //	tidyLoop        1, likewise: puts blocks in order and returns the space of idle objects, slowly
 //	eachPlan        at most 3 beside the checkpointer, for the length of a wave
 //	parallel        at most 8 for the length of a sync round

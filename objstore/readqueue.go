@@ -1,6 +1,7 @@
 package objstore
 
 import (
+	"runtime"
 	"slices"
 	"sync"
 
@@ -15,8 +16,8 @@ type readQueue struct {
 	s       *Store
 	kernel  vfs.ReadQueue
 	reads   [coldDepth]ColdRead
-	started chan int // slots to submit; it has room for all
-	heat    readHeat
+	started chan int  // slots to submit; it has room for all
+	heat    *readHeat // of the store
 
 	submitting sync.WaitGroup // calls of ColdRead.Start
 
@@ -25,18 +26,36 @@ type readQueue struct {
 	closed bool
 }
 
-// runReadQueue makes the queue, and runs it until the disk ends.
-func (s *Store) runReadQueue() {
+// runReadQueues makes the queues, and runs them until the disk ends. One collector ends below the
+// speed of one NVMe drive, so there is a queue for every four processors, as there is a lane.
+func (s *Store) runReadQueues() {
 	queuer, ok := s.cfg.FS.(vfs.ReadQueuer)
 	if !ok {
 		return
 	}
-	kernel, err := queuer.NewReadQueue(s.cfg.Dir, coldDepth)
-	if err != nil {
-		s.log.Info("asynchronous reads are not available; using threads", "dir", s.cfg.Dir, "reason", err)
-		return
+	var queues []*readQueue
+	heat := new(readHeat)
+	for range min(max(runtime.GOMAXPROCS(0)/4, 1), readQueuesMax) {
+		kernel, err := queuer.NewReadQueue(s.cfg.Dir, coldDepth)
+		if err != nil {
+			s.log.Info("asynchronous reads are not available; using threads", "dir", s.cfg.Dir, "reason", err)
+			break
+		}
+		defer kernel.Interrupt()
+		s.cold.blind.Store(!kernel.SeesCache())
+		queues = append(queues, s.startReadQueue(kernel, heat))
 	}
-	q := &readQueue{s: s, kernel: kernel, started: make(chan int, coldDepth)}
+	if len(queues) > 0 {
+		s.cold.queues.Store(&queues)
+		<-s.disk.ended
+	}
+}
+
+// readQueuesMax bounds a drive's queues, which have 7 MiB of buffers each.
+const readQueuesMax = 4
+
+func (s *Store) startReadQueue(kernel vfs.ReadQueue, heat *readHeat) *readQueue {
+	q := &readQueue{s: s, kernel: kernel, started: make(chan int, coldDepth), heat: heat}
 	buffers := vfs.HugeBuffer((coldLarge*coldBlocksMax + (coldDepth-coldLarge)*coldBlocksSmall) * BlockSize)
 	for i := range q.reads {
 		n := coldBlocksSmall * BlockSize
@@ -48,9 +67,7 @@ func (s *Store) runReadQueue() {
 	}
 	go q.submitLoop()
 	go q.collectLoop()
-	s.cold.queue.Store(q)
-	<-s.disk.ended
-	kernel.Interrupt()
+	return q
 }
 
 // take returns an idle read with a buffer for so many bytes, or nil.

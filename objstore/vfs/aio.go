@@ -22,6 +22,8 @@ type aioQueue struct {
 	poller  syscall.RawConn // of event
 	eventFD uint32
 
+	seesCache bool
+
 	requests []aioRequest // by slot
 	buffers  [][]byte     // by slot: keeps them alive while the kernel writes to them
 	events   []aioEvent
@@ -55,14 +57,11 @@ func (OS) NewReadQueue(dir string, depth int) (ReadQueue, error) {
 	if err := supportsAIO(dir); err != nil {
 		return nil, err
 	}
-	if err := supportsCachestat(dir); err != nil {
-		return nil, err
-	}
 	fd, err := unix.Eventfd(0, unix.EFD_NONBLOCK|unix.EFD_CLOEXEC)
 	if err != nil {
 		return nil, os.NewSyscallError("eventfd", err)
 	}
-	q := &aioQueue{event: os.NewFile(uintptr(fd), "eventfd"), eventFD: uint32(fd),
+	q := &aioQueue{event: os.NewFile(uintptr(fd), "eventfd"), eventFD: uint32(fd), seesCache: supportsCachestat(dir) == nil,
 		requests: make([]aioRequest, depth), buffers: make([][]byte, depth), events: make([]aioEvent, depth)}
 	if q.poller, err = q.event.SyscallConn(); err == nil {
 		q.context, err = aioSetup(depth)
@@ -124,6 +123,8 @@ func appendCompletions(done []Completion, events []aioEvent) []Completion {
 	}
 	return done
 }
+
+func (q *aioQueue) SeesCache() bool { return q.seesCache }
 
 func (q *aioQueue) Uncached(file File, off, n int64) bool {
 	f, ok := file.(*osFile)

@@ -10,6 +10,8 @@ type ReadQueuer interface {
 // ReadQueue reads from the drive and bypasses the page cache. One goroutine calls Wait, and any
 // goroutine may call the other methods.
 type ReadQueue interface {
+	// SeesCache says whether Uncached works. If not, it always reports false.
+	SeesCache() bool
 	// Uncached reports that no byte of a range is in the page cache. It does not use the drive.
 	Uncached(f File, off, n int64) bool
 	// Prepare describes the next read of an idle slot, with p and off aligned as for ReadDirect. It

@@ -26,7 +26,14 @@ func (f *FS) NewReadQueue(dir string, depth int) (vfs.ReadQueue, error) {
 		done: make(chan vfs.Completion, depth), interrupted: make(chan struct{})}, nil
 }
 
-func (q *readQueue) Uncached(vfs.File, int64, int64) bool { return q.fs.uncached.Load() }
+func (q *readQueue) SeesCache() bool { return !q.fs.blind.Load() }
+
+func (q *readQueue) Uncached(vfs.File, int64, int64) bool {
+	return q.SeesCache() && q.fs.uncached.Load()
+}
+
+// HideCache makes read queues unable to tell what is cached, as on Linux before 6.5.
+func (f *FS) HideCache() { f.blind.Store(true) }
 
 func (q *readQueue) Prepare(slot int, f vfs.File, p []byte, off int64) bool {
 	q.reads[slot] = func() (int, error) { return f.ReadDirect(p, off) }

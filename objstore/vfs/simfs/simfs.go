@@ -39,6 +39,7 @@ var ErrPower = errors.New("power is off")
 type FS struct {
 	hook     atomic.Pointer[func(op, name string) error] // of Before
 	uncached atomic.Bool
+	blind    atomic.Bool // see HideCache
 	mu       sync.Mutex
 	rng      *rand.Rand
 	root     *dir
