@@ -28,6 +28,7 @@ var floors = []struct {
 	{"block", nil},
 	{"nbd", []string{"nbd", "block"}},
 	{"nvme", []string{"nvme", "block"}},
+	{"vhost", []string{"vhost", "block"}},
 	{"objstore/stripe", nil},
 	{"objstore", []string{"objstore"}},
 
@@ -82,7 +83,7 @@ var floors = []struct {
 	{"internal/units", nil},
 	{"internal/wait", nil},
 	{"internal", []string{"internal", "vdi", "block", "nbd", "nvme", "cluster", "objstore"}},
-	{"cmd", []string{"internal", "vdi", "block", "nbd", "nvme", "cluster", "objstore"}},
+	{"cmd", []string{"internal", "vdi", "block", "nbd", "nvme", "vhost", "cluster", "objstore"}},
 	{"integrations/csi", []string{"vdi/backup", "vdi/crypt", "cluster/client", "cluster/manage", "cluster/state", "internal/cli/nodes", "internal/version"}},
 	// builds clusters of true daemons for tests, and looks across floors as they do
 	{"tests/world", []string{"tests/seeded", "internal/wait", "internal/daemon", "internal/certs", "block", "nbd", "nvme", "vdi", "cluster", "objstore"}},
@@ -93,7 +94,7 @@ var floors = []struct {
 	// speaks to a node as callers without the right would
 	{"tests/tools/refused", []string{"cluster/trust", "cluster/admin", "cluster/wire", "cluster/state"}},
 	// what looks at us from outside
-	{"tests", []string{"tests", "block", "nbd", "nvme"}},
+	{"tests", []string{"tests", "block", "nbd", "nvme", "vhost"}},
 }
 
 // rooms says where else's modules live: only there may they be imported.
