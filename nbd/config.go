@@ -37,6 +37,10 @@ type Config struct {
 	// accepted. An error refuses the client with "not allowed" and the error's text.
 	Admit func(conn net.Conn, peer Peer) error
 
+	// Closed, if set, is called once for each connection, as it was accepted, after it and its
+	// Device were closed.
+	Closed func(conn net.Conn)
+
 	// HandshakeTimeout is for all that a client has to send before transmission, TLS included.
 	// Default: 10 s.
 	HandshakeTimeout time.Duration
@@ -99,6 +103,12 @@ func (c *Config) observer(export string) Observer {
 	return func(op Op, length uint64, took time.Duration, code uint32) {
 		c.Observe(op, length, took, code)
 		own(op, length, took, code)
+	}
+}
+
+func (c *Config) closed(conn net.Conn) {
+	if c.Closed != nil {
+		c.Closed(conn)
 	}
 }
 

@@ -127,6 +127,7 @@ func (s *Server) ServeConn(nc net.Conn) {
 	if s.state != running {
 		s.mu.Unlock()
 		nc.Close()
+		s.cfg.closed(nc)
 		return
 	}
 	var oldest *handshake
@@ -143,6 +144,7 @@ func (s *Server) ServeConn(nc net.Conn) {
 
 // run is a connection's goroutine: the handshake, then the reader of the transmission phase.
 func (s *Server) run(h *handshake) {
+	defer s.cfg.closed(h.raw)
 	c, err := s.negotiate(h)
 	if c == nil {
 		if err != nil {

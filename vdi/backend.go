@@ -185,6 +185,9 @@ func (b *Backend) resolve(export string) (string, error) {
 	return b.only(b.c.Map()), nil
 }
 
+// Current is the present name of what BackendOptions.Only names.
+func (b *Backend) Current() string { return b.only(b.c.Map()) }
+
 // only is where to find what Only names. What was served so goes on being served when it is
 // renamed or rolled back, and a snapshot also when its disk is deleted, though another disk may
 // take the name.

@@ -39,6 +39,8 @@ type Watcher struct {
 	subs map[chan struct{}]struct{}
 	why  error  // why no node answers; nil: one does
 	good string // address that worked last
+	last string // see Avoid
+	move bool   // the map is to be followed elsewhere than at last
 }
 
 // MapFollower is a WatchConfig.Net that needs each new map. A trust.Dialer learns the nodes' keys
@@ -157,6 +159,23 @@ func (w *Watcher) notify() {
 	}
 }
 
+// Avoid has the node at addr asked last from now on, and the map followed elsewhere within a second.
+// It is for a program that must act quickly when that node hangs.
+func (w *Watcher) Avoid(addr string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.last, w.move = addr, true
+}
+
+// leaves says, once, that the stream from addr is to end because of Avoid.
+func (w *Watcher) leaves(addr string) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	move := w.move
+	w.move = false
+	return move && addr == w.last
+}
+
 // nodes are all addresses known, the one that worked last first, then those in service.
 func (w *Watcher) nodes() []string {
 	w.mu.Lock()
@@ -164,6 +183,7 @@ func (w *Watcher) nodes() []string {
 	if w.good != "" {
 		list = append(list, w.good)
 	}
+	last := w.last
 	w.mu.Unlock()
 	var rest []string
 	if m := w.Map(); m != nil {
@@ -178,6 +198,9 @@ func (w *Watcher) nodes() []string {
 		}
 	}
 	list = append(append(list, w.cfg.Nodes...), rest...)
+	if last != "" {
+		list = append(slices.DeleteFunc(list, func(a string) bool { return a == last }), last)
+	}
 	seen := map[string]bool{}
 	return slices.DeleteFunc(list, func(a string) bool {
 		was := seen[a]
@@ -326,6 +349,10 @@ func (s *watchStream) run(addr string) error {
 			<-s.ended
 			return ErrClosed
 		case <-every.C:
+		}
+		if s.w.leaves(addr) {
+			conn.Close(fmt.Errorf("%s is avoided", addr))
+			continue
 		}
 		if silent.after(s.frames.Load(), s.busy.Load()) {
 			conn.Close(fmt.Errorf("%s does not respond", addr))

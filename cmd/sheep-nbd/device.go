@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/logsink"
 	"github.com/sheepdog-go/sheepdog/internal/nbdkernel"
 	"github.com/sheepdog-go/sheepdog/internal/units"
@@ -23,7 +24,8 @@ import (
 func deviceFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "connect", Aliases: []string{"c"}, Usage: "attach the VDI as the kernel's `DEVICE` (/dev/nbdN, or /dev/nbd for any free device)"},
-		&cli.IntFlag{Name: "connections", Aliases: []string{"C"}, Value: 1, Usage: "with -c: use `NUM` connections to the kernel"},
+		&cli.IntFlag{Name: "connections", Aliases: []string{"C"}, Value: int(wire.MachineLanes()), DefaultText: "one for every four processors, up to 8",
+			Usage: "with -c: use `NUM` connections to the kernel"},
 		&cli.StringFlag{Name: "block-size", Value: "512", Usage: "with -c: the sector size, 512 to 4096 `BYTES`"},
 		&cli.DurationFlag{Name: "io-timeout", DefaultText: "15s", Usage: "with -c: how long the kernel waits before it resends a request"},
 		&cli.DurationFlag{Name: "dead-timeout", DefaultText: "10m", Usage: "with -c: how long requests wait for sheep-nbd to restart before they fail"},
@@ -138,9 +140,11 @@ func serveDevice(ctx context.Context, o *options, log *slog.Logger) error {
 		defer stopCounting()
 		changed, cancel := disks.watcher.Subscribe()
 		defer cancel()
+		backend, routing := disks.route(vdi.NewBackend(disks.client,
+			vdi.BackendOptions{ReadOnly: o.readOnly, Only: o.target, Identity: disks.vdi.Identity(), Thin: true, Steady: true, Keys: disks.keys}), o, log)
 		return attachAndServe(ctx, k, o, log, deviceBackend{
-			Backend: vdi.NewBackend(disks.client, vdi.BackendOptions{ReadOnly: o.readOnly, Only: o.target, Identity: disks.vdi.Identity(), Thin: true, Steady: true, Keys: disks.keys}),
-			name:    backendName(state.BaseIdentity(disks.client.Map().Cluster), disks.vdi, o), observe: observe,
+			Backend: backend, routing: routing,
+			name: backendName(state.BaseIdentity(disks.client.Map().Cluster), disks.vdi, o), observe: observe,
 			sizes: func(last uint64) <-chan uint64 {
 				return sizes(ctx, disks.watcher.Map, changed, o.target, disks.vdi.Identity(), last)
 			},
@@ -161,13 +165,14 @@ func asDeviceServer(log *slog.Logger, f func(nbdkernel.Kernel) error) error {
 type deviceBackend struct {
 	nbd.Backend
 	name    string // see backendName
+	routing *routing
 	observe nbd.Observer
 	sizes   func(last uint64) <-chan uint64 // reports new sizes
 }
 
 func attachAndServe(ctx context.Context, k nbdkernel.Kernel, o *options, log *slog.Logger, b deviceBackend) (err error) {
 	exports := nbdkernel.Watch(b.Backend)
-	server, err := nbd.NewServer(nbd.Config{Logger: log, Observe: b.observe, OpenTimeout: o.connect}, exports)
+	server, err := nbd.NewServer(b.routing.configure(nbd.Config{Logger: log, Observe: b.observe, OpenTimeout: o.connect}), exports)
 	if err != nil {
 		return err
 	}
@@ -175,7 +180,11 @@ func attachAndServe(ctx context.Context, k nbdkernel.Kernel, o *options, log *sl
 		server.Close() // Shutdown would answer ESHUTDOWN, which the kernel passes on as EIO
 		err = errors.Join(err, exports.WaitClosed(stopTimeout))
 	}()
+	defer b.routing.start(server)()
 	cfg := o.device.Config
+	if b.routing != nil {
+		cfg.Passer = b.routing
+	}
 	cfg.Backend, cfg.OpenTimeout, cfg.Logger = b.name, o.connect, log
 	a, err := nbdkernel.Attach(ctx, k, server, exports, cfg)
 	if err != nil {

@@ -3,5 +3,6 @@
 // directly, and goes on when any of them dies.
 //
 // main.go has the flags and exit codes, and serve.go the server's life. Package nbdkernel attaches
-// kernel devices, and package offline reads the drives of stopped nodes.
+// kernel devices, and package offline reads the drives of stopped nodes. Package vhost serves a
+// guest's rings, and package direct passes connections to the local node.
 package main

@@ -68,6 +68,12 @@ func hookEnvironment(o *options) []string {
 	return append(env, "SHEEP_EXPORT="+cmp.Or(o.export, o.target))
 }
 
+// freezeAgent runs the hook for the sessions of a client.
+func (d *disks) freezeAgent(client string, o *options, log *slog.Logger) *quiesce.Agent {
+	return &quiesce.Agent{Maps: d.watcher, Propose: d.watcher.Propose, Client: client,
+		Hook: quiesce.Program(o.freezeHook, hookEnvironment(o)), Log: log}
+}
+
 // freezeGuests serves the cluster's requests to freeze the guest until ctx ends or stop is called.
 func (d *disks) freezeGuests(ctx context.Context, o *options, log *slog.Logger) (stop func()) {
 	if o.freezeHook == "" {
@@ -76,8 +82,7 @@ func (d *disks) freezeGuests(ctx context.Context, o *options, log *slog.Logger) 
 	if err := textfile.CheckScript(o.freezeHook); err != nil {
 		log.Warn("the freeze hook will fail", "err", err)
 	}
-	agent := &quiesce.Agent{Maps: d.watcher, Propose: d.watcher.Propose, Client: d.client.ID(),
-		Hook: quiesce.Program(o.freezeHook, hookEnvironment(o)), Log: log}
+	agent := d.freezeAgent(d.client.ID(), o, log)
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
 	go func() {

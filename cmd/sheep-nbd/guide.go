@@ -10,6 +10,7 @@ var guide = &cmdline.Guide{
 	Examples: map[string][]string{"": {
 		"sheep-nbd -t -k /run/sheep-nbd/vm1.sock vm1",
 		"sheep-nbd -a 10.0.0.1,10.0.0.2 --token-file token -k vm1.sock vm1",
+		"sheep-nbd --vhost-user /run/sheep-nbd/vm1.sock vm1",
 		"sheep-nbd -r -p 10810 vm1:monday",
 		"sheep-nbd -c /dev/nbd0 --fork data",
 		"sheep-nbd -d /dev/nbd0",
@@ -29,6 +30,7 @@ var guide = &cmdline.Guide{
 var completions = cmdline.Sources{
 	"NAME":          cmdline.Exports,
 	"--socket":      cmdline.Files,
+	"--vhost-user":  cmdline.Files,
 	"--key-file":    cmdline.Files,
 	"--token-file":  cmdline.Files,
 	"--pid-file":    cmdline.Files,

@@ -49,6 +49,8 @@ type options struct {
 	nodes    []string       // host:port of nodes to learn the map from
 	socket   nbd.UnixSocket // no path: TCP
 	bind     string         // host:port
+	vhost    bool           // the socket speaks vhost-user
+	direct   bool
 	stay     bool
 	readOnly bool
 	export   string        // name it is exported by; "": its own
@@ -123,7 +125,7 @@ func exitCode(err error) int {
 
 func newApp(out, errs io.Writer) *cli.App {
 	return &cli.App{
-		Name: "sheep-nbd", HelpName: "sheep-nbd", Usage: "serve one VDI of a Sheepdog cluster over NBD", ArgsUsage: "NAME[:SNAP]", HideVersion: true,
+		Name: "sheep-nbd", HelpName: "sheep-nbd", Usage: "serve one VDI of a Sheepdog cluster over NBD or vhost-user", ArgsUsage: "NAME[:SNAP]", HideVersion: true,
 		Writer: out, ErrWriter: errs, HideHelpCommand: true, ExitErrHandler: func(*cli.Context, error) {},
 		OnUsageError: func(c *cli.Context, err error, _ bool) error {
 			return usageError{fmt.Errorf("%w%s", err, cmp.Or(cmdline.SuggestFlag(c.Command, err), "; see sheep-nbd --help"))}
@@ -133,6 +135,8 @@ func newApp(out, errs io.Writer) *cli.App {
 				Usage: "nodes to contact first, as `HOST[:PORT],...`; one reachable node is enough"},
 			&cli.StringFlag{Name: "token-file", DefaultText: "$SHEEP_TOKEN, or $SHEEP_TOKEN_FILE", Usage: "`FILE` with a user's token for a secure cluster"},
 			&cli.StringFlag{Name: "socket", Aliases: []string{"k"}, Usage: "listen on the unix socket `PATH`; sockets passed by systemd replace this, -b and -p"},
+			&cli.StringFlag{Name: "vhost-user", Usage: "serve a vhost-user-blk device on the unix socket `PATH` instead of NBD; implies -t"},
+			&cli.BoolFlag{Name: "direct", Usage: "let this machine's node serve the connections while it is healthy; only for clients that reconnect"},
 			&cli.StringFlag{Name: "bind", Aliases: []string{"b"}, Value: "127.0.0.1", Usage: "listen on `HOST`"},
 			&cli.IntFlag{Name: "port", Aliases: []string{"p"}, Value: defaultNBDPort, Usage: "listen on `PORT`"},
 			&cli.BoolFlag{Name: "persistent", Aliases: []string{"t"}, Usage: "keep running after the last client disconnects"},
@@ -203,7 +207,7 @@ func parse(c *cli.Context) (*options, error) {
 		}
 		o.level = "debug"
 	}
-	if o.socket, err = cliflags.SocketOptions(c, "", c.String("socket")); err != nil {
+	if o.socket, err = cliflags.SocketOptions(c, "", cmp.Or(c.String("vhost-user"), c.String("socket"))); err != nil {
 		return nil, usageError{err}
 	}
 	o.key.given = cliflags.KeyGiven(c)
@@ -216,6 +220,40 @@ func parse(c *cli.Context) (*options, error) {
 	}
 	o.device = device
 	o.reads = readOptions{zone: c.String("zone"), primaryOnly: c.Bool("primary-reads")}
+	if err := cmp.Or(checkVhost(c, o), checkDirect(c, o)); err != nil {
+		return nil, err
+	}
+	if err := parseListening(c, o); err != nil {
+		return nil, err
+	}
+	if err := parseSecurity(c, o); err != nil {
+		return nil, err
+	}
+	if o.freezeHook, err = parseFreezeHook(c, o); err != nil {
+		return nil, err
+	}
+	if o.offline, err = parseOffline(c); err != nil || len(o.offline.dirs) > 0 {
+		return o, err
+	}
+	address := cmp.Or(node, c.String("address"))
+	if o.reads.zone == "" && (address == "" || !o.device.wanted) {
+		o.reads.zone = nodes.Zone()
+	}
+	if address == "" { // only then: /etc may lie on the device that waits for this process
+		config := nodes.Configured()
+		address = config.Own + "," + config.Peers
+	}
+	o.nodes = nodes.Split(address, 0)
+	if len(o.nodes) == 0 {
+		return usage("-a names no node")
+	}
+	o.token, err = parseToken(c)
+	return o, err
+}
+
+// parseListening checks the flags about NBD's sockets and clients.
+func parseListening(c *cli.Context, o *options) error {
+	usage := func(format string, v ...any) error { return usageError{fmt.Errorf(format, v...)} }
 	port := c.Int("port")
 	switch {
 	case port < 1 || port > 65535:
@@ -240,27 +278,5 @@ func parse(c *cli.Context) (*options, error) {
 		}
 	}
 	o.bind = net.JoinHostPort(c.String("bind"), strconv.Itoa(port))
-	if err := parseSecurity(c, o); err != nil {
-		return nil, err
-	}
-	if o.freezeHook, err = parseFreezeHook(c, o); err != nil {
-		return nil, err
-	}
-	if o.offline, err = parseOffline(c); err != nil || len(o.offline.dirs) > 0 {
-		return o, err
-	}
-	address := cmp.Or(node, c.String("address"))
-	if o.reads.zone == "" && (address == "" || !o.device.wanted) {
-		o.reads.zone = nodes.Zone()
-	}
-	if address == "" { // only then: /etc may lie on the device that waits for this process
-		config := nodes.Configured()
-		address = config.Own + "," + config.Peers
-	}
-	o.nodes = nodes.Split(address, 0)
-	if len(o.nodes) == 0 {
-		return usage("-a names no node")
-	}
-	o.token, err = parseToken(c)
-	return o, err
+	return nil
 }

@@ -39,12 +39,13 @@ func parseSecurity(c *cli.Context, o *options) (err error) {
 type ports struct {
 	list       []net.Listener
 	tcp, local *nbd.Server
+	routing    *routing
 }
 
 // openPorts opens the sockets that systemd passed, or else the one that the flags ask for.
-func openPorts(ctx context.Context, o *options, b nbd.Backend, observe nbd.Observer, log *slog.Logger) (*ports, error) {
+func openPorts(ctx context.Context, o *options, b nbd.Backend, r *routing, observe nbd.Observer, log *slog.Logger) (*ports, error) {
 	cfg := nbd.Config{Logger: log, Observe: observe, QuietDrain: true, HandshakeTimeout: o.shaking}
-	local, err := nbd.NewServer(cfg, b)
+	local, err := nbd.NewServer(r.configure(cfg), b)
 	if err != nil {
 		return nil, err
 	}
@@ -55,13 +56,17 @@ func openPorts(ctx context.Context, o *options, b nbd.Backend, observe nbd.Obser
 	if err != nil {
 		return nil, err
 	}
-	p := &ports{tcp: tcp, local: local}
+	p := &ports{tcp: tcp, local: local, routing: r}
 	if p.list, err = systemdListeners(); err != nil {
 		return nil, err
 	}
 	for _, l := range p.list {
 		if l.Addr().Network() == "unix" {
 			continue
+		}
+		if r != nil {
+			p.close()
+			return nil, usageError{errors.New("--direct works only with unix sockets, but systemd has passed another")}
 		}
 		if err := o.security.Check(ctx, l.Addr().String()); err != nil {
 			p.close()
@@ -114,6 +119,9 @@ func (p *ports) serve() <-chan error {
 		server := p.tcp
 		if l.Addr().Network() == "unix" {
 			server = p.local
+		}
+		if p.routing != nil {
+			l = p.routing.Listener(l)
 		}
 		go func() { served <- server.Serve(l) }()
 	}

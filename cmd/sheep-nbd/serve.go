@@ -56,13 +56,17 @@ func serve(ctx context.Context, o *options) error {
 		Gate: disks.gate, AccessFile: o.security.HasAccessFile()})
 	observe, stop := disks.countTraffic()
 	defer stop()
-	return serveSockets(ctx, o, backend, observe, log)
+	if o.vhost {
+		return serveVhost(ctx, o, vhostBackend{disks: disks, current: backend.Current, timeout: o.connect}, observe, log)
+	}
+	served, routing := disks.route(backend, o, log)
+	return serveSockets(ctx, o, served, routing, observe, log)
 }
 
 // serveSockets serves a backend on the sockets that the options ask for.
-func serveSockets(ctx context.Context, o *options, b nbd.Backend, observe nbd.Observer, log *slog.Logger) error {
+func serveSockets(ctx context.Context, o *options, b nbd.Backend, r *routing, observe nbd.Observer, log *slog.Logger) error {
 	backend := newCounted(b, o.clients)
-	p, err := openPorts(ctx, o, backend, observe, log)
+	p, err := openPorts(ctx, o, backend, r, observe, log)
 	if err != nil {
 		return err
 	}
@@ -72,6 +76,7 @@ func serveSockets(ctx context.Context, o *options, b nbd.Backend, observe nbd.Ob
 		return err
 	}
 	defer removePid()
+	defer r.start(p.local)()
 	served := p.serve()
 	if err := o.ready(); err != nil {
 		return err
@@ -100,6 +105,7 @@ func until(ctx context.Context, o *options, backend *counted, served <-chan erro
 
 // disks is the cluster as this program sees it.
 type disks struct {
+	owner   string // of this process's sessions
 	network wire.Network
 	gate    *access.Gate
 	watcher *client.Watcher
@@ -151,7 +157,7 @@ func connect(ctx context.Context, o *options, log *slog.Logger) (*disks, error) 
 			v, err = m.Lookup(vdi.SplitName(o.target))
 		}
 	}
-	d := &disks{watcher: w, client: c, vdi: v, network: network, gate: newGate(c.Map, log)}
+	d := &disks{owner: owner, watcher: w, client: c, vdi: v, network: network, gate: newGate(c.Map, log)}
 	if denied := d.checkRights(m, o); denied != nil {
 		err = denied
 	}

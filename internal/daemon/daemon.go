@@ -134,6 +134,7 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 	n.settling.Go(func() {
 		if n.registered(settle) {
 			n.gateway.open(n.sheepdog.Start)
+			n.gateway.serveDirect(requests)
 			n.warnOfWeaknesses()
 			portal.Announce(settle, nodeMaps{n.Node}, port.addr, log)
 		}
@@ -180,6 +181,7 @@ func (n *Node) Stop(ctx context.Context) error {
 		var closing sync.WaitGroup
 		closing.Go(func() { n.sheepdog.Close(drain) })
 		closing.Go(func() { n.gateway.stopPortal(drain) })
+		closing.Go(func() { n.gateway.stopDirect(drain) })
 		if err := n.nbd.Shutdown(drain); err != nil {
 			n.log.Warn("some NBD requests were still pending at shutdown", "err", err,
 				"next", "check the guests that used this node")
@@ -208,6 +210,7 @@ func (n *Node) Crash() {
 		n.admin.Shutdown(now)
 		n.settling.Wait()
 		n.gateway.stopPortal(now)
+		n.gateway.stopDirect(now)
 		n.sheepdog.Wait()
 		n.serving.Wait()
 	})

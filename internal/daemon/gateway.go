@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/direct"
 	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vdi/portal"
@@ -38,6 +40,8 @@ type gateway struct {
 	log     *slog.Logger
 	traffic traffic.Table
 	portal  *portal.Portal // nil: the node serves no NVMe
+	direct  *direct.Server // nil: it takes no connections from sheep-nbd
+	linked  sync.Map       // has the *client.Client of each sheep-nbd that passes them
 	ready   atomic.Pointer[served]
 	opened  chan struct{} // closed when ready is set
 }
@@ -57,10 +61,14 @@ func newGateway(n *node.Node, o *Options, log *slog.Logger) *gateway {
 	return g
 }
 
+func (g *gateway) clientConfig() client.Config {
+	return client.Config{Maps: nodeMaps{g.node}, Net: g.node.Net(), Propose: g.node.Propose, Latest: g.node.Latest, Local: g.node.Engine(), LocalNode: g.node.Self().Node,
+		Owner: g.node.Addr(), RetainBytesMax: g.options.RetainBytesMax, Logger: g.log}
+}
+
 // open makes the client, once the node has a number. first gets it before any NBD client does.
 func (g *gateway) open(first func(*client.Client, *vdi.Backend)) {
-	cfg := client.Config{Maps: nodeMaps{g.node}, Net: g.node.Net(), Propose: g.node.Propose, Latest: g.node.Latest, Local: g.node.Engine(), LocalNode: g.node.Self().Node,
-		Owner: g.node.Addr(), RetainBytesMax: g.options.RetainBytesMax, Logger: g.log}
+	cfg := g.clientConfig()
 	c, err := client.New(cfg)
 	if err == nil && g.portal != nil {
 		err = g.portal.Start(cfg)
@@ -93,16 +101,20 @@ func (g *gateway) limited() map[string]time.Duration {
 	return all
 }
 
-// clients are those of NBD and of NVMe, as far as they exist.
+// clients are those of NBD, of NVMe and of sheep-nbd --direct, as far as they exist.
 func (g *gateway) clients() []*client.Client {
-	switch s := g.ready.Load(); {
-	case s == nil:
+	s := g.ready.Load()
+	if s == nil {
 		return nil
-	case g.portal == nil:
-		return []*client.Client{s.client}
-	default:
-		return []*client.Client{s.client, g.portal.Client()}
 	}
+	list := []*client.Client{s.client}
+	if g.portal != nil {
+		list = append(list, g.portal.Client())
+	}
+	for c := range g.linked.Range {
+		list = append(list, c.(*client.Client))
+	}
+	return list
 }
 
 // resting reports that no client has had a request under way for a while.

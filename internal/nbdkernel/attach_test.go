@@ -303,6 +303,50 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	}
 }
 
+// otherProcess is a Passer with a server of its own.
+type otherProcess struct {
+	server *nbd.Server
+	failed atomic.Bool
+	conns  sync.Map // *net.UnixConn → func()
+}
+
+func (p *otherProcess) Pass(c *net.UnixConn, ended func()) bool {
+	if p.failed.Load() {
+		return false
+	}
+	p.conns.Store(c, ended)
+	p.server.ServeConn(c)
+	return true
+}
+
+func (p *otherProcess) CloseRead() {
+	for c := range p.conns.Range {
+		c.(*net.UnixConn).CloseRead()
+	}
+}
+
+func TestPassedConnectionsComeBack(t *testing.T) {
+	k, mem, other := newFakeKernel(t), nbd.NewMemBackend(), new(otherProcess)
+	mem.Add(nbd.ExportInfo{Size: 1 << 20, MultiConn: true})
+	other.server, _ = nbd.NewServer(nbd.Config{Closed: func(c net.Conn) {
+		ended, _ := other.conns.LoadAndDelete(c)
+		ended.(func())()
+	}}, mem)
+	cfg := k.config(AnyDevice)
+	cfg.Passer = other
+	s := serve(t, k, mem, cfg, nil)
+	if err := k.write(0, 0, make([]byte, 512)); err != nil || s.server.Stats().Sessions != 0 {
+		t.Fatalf("%v; %d connections were not passed", err, s.server.Stats().Sessions)
+	}
+	other.failed.Store(true)
+	other.server.Close()
+	eventually(t, "all connections are served here", func() bool { return s.server.Stats().Sessions == 3 })
+	if err := k.write(0, 0, make([]byte, 512)); err != nil {
+		t.Fatal(err)
+	}
+	s.end(t)
+}
+
 // TestRestart: the device lives through sockets that die, through a process that stops well, and
 // through one that is killed.
 func TestRestart(t *testing.T) {

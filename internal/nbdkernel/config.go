@@ -4,8 +4,17 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"time"
 )
+
+// Passer has another process serve connections.
+type Passer interface {
+	// Pass returns false if the caller is to serve c. Otherwise it calls ended after c's end.
+	Pass(c *net.UnixConn, ended func()) bool
+	// CloseRead ends the requests on the passed connections.
+	CloseRead()
+}
 
 // Config says what is attached, and how.
 type Config struct {
@@ -19,6 +28,7 @@ type Config struct {
 	OpenTimeout time.Duration // how long an attached device waits for its disk; default 30 s
 	Keep        bool          // Leave does not detach a device that seems unused
 	Logger      *slog.Logger  // default: silent
+	Passer      Passer        // nil: the server gets all connections
 
 	HoldDir string // default /run/sheep-nbd
 

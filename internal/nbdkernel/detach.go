@@ -13,6 +13,9 @@ func (a *Attachment) quiet() error {
 	for _, c := range a.conns {
 		_ = c.CloseRead()
 	}
+	if a.cfg.Passer != nil {
+		a.cfg.Passer.CloseRead()
+	}
 	late := time.After(leaveTimeout)
 	for a.exports.count() > 0 {
 		select {

@@ -32,7 +32,7 @@ func (a *Attachment) dial(n int) (socks []*os.File, err error) {
 		if err != nil {
 			return socks, err
 		}
-		a.server.ServeConn(server)
+		a.serve(server)
 		x, err := shakeHands(kernel, a.cfg.Export, a.cfg.OpenTimeout+handshakeTimeout)
 		if err != nil {
 			kernel.Close()
@@ -52,6 +52,18 @@ func (a *Attachment) dial(n int) (socks []*os.File, err error) {
 		a.conns = append(a.conns, server)
 	}
 	return socks, nil
+}
+
+// serve has a connection served. One that is passed counts as open until it has ended.
+func (a *Attachment) serve(c *net.UnixConn) {
+	if p := a.cfg.Passer; p != nil {
+		a.exports.add(1)
+		if p.Pass(c, func() { a.exports.closed(nil) }) {
+			return
+		}
+		a.exports.add(-1)
+	}
+	a.server.ServeConn(c)
 }
 
 func closeFiles(files []*os.File) {

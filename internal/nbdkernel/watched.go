@@ -32,10 +32,14 @@ func (w *watched) Open(ctx context.Context, name string) (nbd.Device, nbd.Export
 	if err != nil {
 		return nil, info, err
 	}
-	w.mu.Lock()
-	w.open++
-	w.mu.Unlock()
+	w.add(1)
 	return nbd.OnClose(d, w.closed), info, nil
+}
+
+func (w *watched) add(n int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.open += n
 }
 
 func (w *watched) count() int {

@@ -4,7 +4,7 @@
 
 # These packages have many goroutines, and are still quick with the race detector.
 # shellcheck disable=SC2034 # for scripts/test
-raced=(./{nbd,nvme}/... ./cluster/{wire,lease,gossip,guard,admin,client}/...)
+raced=(./{nbd,nvme,vhost}/... ./internal/direct ./cluster/{wire,lease,gossip,guard,admin,client}/...)
 
 # go_tests LABEL SECONDS ARGUMENTS... runs go test. Each test is one result. Go's own limit is the
 # shorter one, since it shows the goroutines of a test that hangs.

@@ -2,6 +2,7 @@
 
 declare -A node_pid=()
 declare -A node_flags=() # words that `sheep daemon` of node N is always started with
+declare -A more_dirs=()  # the further directories of node N, each after a comma
 
 # net_up N: N hosts of this run's own and one more for clients, $CLIENT. Needs root; without it the
 # story ends here. net: the rig's cuts.
@@ -40,7 +41,7 @@ node_start() {
   [[ " $* ${node_flags[$n]:-} " != *" --"@(secure|join-token)* ]] || insecure=
   mkdir -p "$(node_dir "$n")"
   echo "=== start $(date +%T.%N)" >>"$W/n$n.log"
-  $(inside "$n") sheep daemon "$(node_dir "$n")" --listen "$(addr "$n"):7000" --gossip-port 7946 --join "${JOIN:-$(addr 1),$(addr 2),$(addr 3)}" \
+  $(inside "$n") sheep daemon "$(node_dir "$n")${more_dirs[$n]:-}" --listen "$(addr "$n"):7000" --gossip-port 7946 --join "${JOIN:-$(addr 1),$(addr 2),$(addr 3)}" \
     --nbd "$(addr "$n"):10809" $insecure ${node_flags[$n]:-} "$@" >>"$W/n$n.log" 2>&1 &
   node_pid[$n]=$!; track $!
 }

@@ -1,0 +1,338 @@
+package direct
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/sheepdog-go/sheepdog/internal/wait"
+	"github.com/sheepdog-go/sheepdog/nbd"
+)
+
+// Node is one incarnation of a node.
+type Node struct {
+	UUID string
+	Inc  uint64
+}
+
+// Cluster is what a Router knows of the cluster. Its methods are called one at a time.
+type Cluster interface {
+	// Choose returns the node of this machine that may get connections now, or why there is none.
+	Choose() (Node, error)
+	// Serves returns nil while a node may keep its connections.
+	Serves(Node) error
+	// Offer describes a new link to a node. ended is called when that link has ended.
+	Offer(Node) (o Offer, ended func())
+	// Expect says that the clients in these processes were disconnected. An idle QEMU notices that
+	// only with its next request, and its VDI must stay locked until then (DC6). It must not block.
+	Expect(processes []int)
+}
+
+const (
+	// ReturnAfter is how long a node must be fit before it gets connections back (DC5).
+	ReturnAfter = time.Minute
+
+	lookInterval = 500 * time.Millisecond
+	idleMax      = 10 * time.Second // of a link without connections
+	moveMax      = 5 * time.Second  // for the connections here to end
+)
+
+// Router decides who serves each connection of a sheep-nbd. All are served on one side, since only
+// one process can have the VDI's session.
+//
+//	        the node is fit                      it ends, is silent, or is out of service
+//	idle ─────────────────────▶ at the node ───────────────────────────────────────────┐
+//	 │ it is not                     ▲ the connections here have ended                 │
+//	 └──▶ here ────────────────▶ returning                                             │
+//	       ▲    fit for a minute                                                       │
+//	       └───────────────────────────────────────────────────────────────────────────┘
+type Router struct {
+	cluster     Cluster
+	returnAfter time.Duration
+	log         *slog.Logger
+
+	mu        sync.Mutex       // guards what follows; it is held while a node is asked, for 2 s at most
+	link      *link            // nil: there is none
+	here      map[net.Conn]int // connections that this process serves, with their clients' processes
+	recalled  []int            // processes that were asked to connect again, and have not
+	chosen    Node
+	notBefore time.Time // of the next link
+	said      string    // the last reason that was logged
+	closed    bool
+}
+
+// link is a link at sheep-nbd.
+type link struct {
+	*wire
+	node  Node
+	ended func()
+	conns map[uint64]duplicate
+	count uint64
+	used  time.Time
+}
+
+// duplicate is a passed connection. It is never read or written, and stays out of Go's poller, which
+// each request would wake.
+type duplicate struct {
+	fd      int
+	process int
+	ended   func()
+}
+
+// NewRouter returns a Router. Run it.
+func NewRouter(c Cluster, returnAfter time.Duration, log *slog.Logger) *Router {
+	return &Router{cluster: c, returnAfter: returnAfter, log: log, here: map[net.Conn]int{}}
+}
+
+// Pass gives a new connection to the node, and later calls ended, which must not block. If it
+// returns false, the caller serves the connection, and calls Closed after its end.
+func (r *Router) Pass(c *net.UnixConn, ended func()) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.link == nil || len(r.link.conns) == 0 {
+		r.choose()
+	}
+	if r.link == nil && len(r.here) == 0 {
+		r.connect()
+	}
+	for end := time.Now().Add(moveMax); r.link != nil && len(r.here) > 0; {
+		if time.Now().After(end) {
+			r.cut(errors.New("earlier connections are still busy"))
+		}
+		r.mu.Unlock()
+		time.Sleep(time.Millisecond)
+		r.mu.Lock()
+	}
+	if r.recalled = nil; r.link != nil {
+		err := r.link.pass(c, ended)
+		if err == nil {
+			return true
+		}
+		r.cut(err)
+	}
+	r.here[c] = nbd.ProcessBehind(c)
+	return false
+}
+
+// Closed is nbd.Config.Closed of the server that gets the other connections.
+func (r *Router) Closed(c net.Conn) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.here, c)
+}
+
+// Run follows the node until ctx ends, and then closes the Router. server has the connections that
+// were not passed.
+func (r *Router) Run(ctx context.Context, server *nbd.Server) {
+	defer r.Close()
+	for last := uint64(0); wait.Sleep(ctx, lookInterval) == nil; {
+		conns, requests := server.Sessions(), uint64(0)
+		for _, c := range conns {
+			requests += c.Stats().Requests
+		}
+		if r.look(requests > last) {
+			for _, c := range conns {
+				c.Peer().Reconnect()
+			}
+		}
+		last = requests
+	}
+}
+
+// look reports whether connections are to return to the node. They do only while they are busy.
+func (r *Router) look(busy bool) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if l := r.link; l != nil && len(l.conns) > 0 {
+		if err := r.cluster.Serves(l.node); err != nil {
+			r.cut(err)
+		}
+		return false
+	}
+	r.choose()
+	switch {
+	case r.recalled != nil && len(r.here) == 0:
+		r.cluster.Expect(r.recalled)
+		r.recalled = nil
+		r.cut(errors.New("a client has not connected again"))
+	case r.link == nil && len(r.here) > 0 && busy:
+		r.connect()
+	case r.link != nil && time.Since(r.link.used) > idleMax:
+		r.cut(nil)
+	}
+	if r.link == nil || len(r.here) == 0 {
+		return false
+	}
+	r.recalled = slices.Collect(maps.Values(r.here))
+	return true
+}
+
+// choose notes which node is fit. No connection is at a node.
+func (r *Router) choose() {
+	node, err := r.cluster.Choose()
+	if err == nil && node != r.chosen && r.chosen != (Node{}) {
+		err = errors.New("the node has restarted")
+	}
+	if r.chosen = node; err != nil {
+		r.cut(err)
+	}
+}
+
+// connect makes a link to the chosen node, if it is time.
+func (r *Router) connect() {
+	if r.closed || r.chosen == (Node{}) || time.Now().Before(r.notBefore) {
+		return
+	}
+	offer, ended := r.cluster.Offer(r.chosen)
+	w, err := dial(r.chosen, offer)
+	if err != nil {
+		ended()
+		r.cut(fmt.Errorf("%w; the node must be of release 0.5 or later, and run as the same user", err))
+		return
+	}
+	r.link, r.said = &link{wire: w, node: r.chosen, ended: ended, conns: map[uint64]duplicate{}, used: time.Now()}, ""
+	r.log.Info("the local node serves the clients")
+	go r.follow(r.link)
+}
+
+func dial(node Node, offer Offer) (*wire, error) {
+	c, err := net.DialUnix("unixpacket", nil, address(node.UUID))
+	if err != nil {
+		return nil, err
+	}
+	w, err := newWire(c)
+	if err != nil {
+		return nil, err
+	}
+	offer.Version = version
+	var answer note
+	if err = w.send(note{Offer: &offer}, nil); err == nil {
+		answer, err = w.await()
+	}
+	if err == nil && answer.Refused != "" {
+		err = fmt.Errorf("the node refused: %s", answer.Refused)
+	}
+	if err != nil {
+		w.Close()
+		return nil, err
+	}
+	return w, nil
+}
+
+// pass leaves c untouched if it fails.
+func (l *link) pass(c *net.UnixConn, ended func()) error {
+	process := nbd.ProcessBehind(c)
+	err := control(c, func(fd int) error {
+		own, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
+		if err != nil {
+			return err
+		}
+		l.count++
+		if err := l.send(note{Conn: l.count}, unix.UnixRights(own)); err != nil {
+			unix.Close(own)
+			return err
+		}
+		l.conns[l.count] = duplicate{own, process, ended}
+		return nil
+	})
+	if err == nil {
+		c.Close()
+	}
+	return err
+}
+
+// drop ends a connection for the client and for the node, whether or not the node runs (DC1).
+func (l *link) drop(number uint64) {
+	if d, ok := l.conns[number]; ok {
+		delete(l.conns, number)
+		unix.Shutdown(d.fd, unix.SHUT_RDWR)
+		unix.Close(d.fd)
+		l.used = time.Now()
+		d.ended()
+	}
+}
+
+// follow reads a link's notes until it has ended.
+func (r *Router) follow(l *link) {
+	for err := error(nil); err == nil; {
+		var n note
+		n, err = l.await()
+		r.mu.Lock()
+		if l.drop(n.Conn); err != nil && r.link == l {
+			r.cut(fmt.Errorf("the link to the node has ended: %w", err))
+		}
+		r.mu.Unlock()
+	}
+}
+
+// cut ends the link, if there is one. With a reason, the next one has to wait (DC5).
+func (r *Router) cut(why error) {
+	if why != nil {
+		r.notBefore = time.Now().Add(r.returnAfter)
+		if why.Error() != r.said {
+			r.said = why.Error()
+			go r.log.Warn("sheep-nbd serves its clients itself", "reason", why, "next", "nothing to do: they are only slower")
+		}
+	}
+	l := r.link
+	if l == nil {
+		return
+	}
+	r.link = nil
+	l.Close() // first, so that the node does not take the clients for gone
+	var processes []int
+	for _, d := range l.conns {
+		processes = append(processes, d.process)
+	}
+	if why != nil && processes != nil {
+		r.cluster.Expect(processes)
+	}
+	for number := range l.conns {
+		l.drop(number)
+	}
+	l.ended()
+}
+
+// CloseRead has the node take no more requests on its connections, and close them.
+func (r *Router) CloseRead() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.link != nil {
+		for _, d := range r.link.conns {
+			unix.Shutdown(d.fd, unix.SHUT_RD)
+		}
+	}
+}
+
+// Close ends the node's connections, and passes no more. The node then flushes.
+func (r *Router) Close() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.closed = true
+	r.cut(nil)
+}
+
+// Listener returns those connections of a unix socket that are not passed.
+func (r *Router) Listener(l net.Listener) net.Listener { return listener{l, r} }
+
+type listener struct {
+	net.Listener
+	r *Router
+}
+
+func (l listener) Accept() (net.Conn, error) {
+	for {
+		c, err := l.Listener.Accept()
+		if err != nil || !l.r.Pass(c.(*net.UnixConn), func() {}) {
+			return c, err
+		}
+	}
+}
