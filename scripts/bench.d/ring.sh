@@ -1,0 +1,147 @@
+# The jobs of --ring. tests/tools/ring plays a guest's driver, so the figures include what stands
+# between a guest and NBD: qemu-storage-daemon, with QEMU's block layer and NBD client. All ways run
+# at once and take short turns, like the throughput jobs.
+# shellcheck shell=bash disable=SC2004,SC2034,SC2154 # it shares variables and associative arrays with scripts/bench
+
+ring_jobs=(cold-1 cold-32 cold-128k cached-1 cached-32 write-1 write-32 write-flush mixed-32)
+cached_mib=128
+declare -A results_of=()
+
+# ring_flags JOB prints the flags of the load generator.
+ring_flags() {
+  case $1 in
+    cold-128k) echo "-once -size 131072 -depth 8" ;;
+    cold-[1-9]*) echo "-once -depth ${1#*-}" ;;
+    cached-[1-9]*) echo "-depth ${1#*-} -span $((cached_mib << 20))" ;;
+    write-flush) echo "-reads 0 -flush" ;;
+    write-128k) echo "-reads 0 -size 131072 -depth 8" ;;
+    write-[1-9]*) echo "-reads 0 -depth ${1#*-}" ;;
+    mixed-[1-9]*) echo "-reads 70 -depth ${1#*-}" ;;
+    *) die "unknown job $1 for --ring" ;;
+  esac
+}
+
+wanted() { [[ ,${only:-before,qemu,vhost,direct}, == *,$1,* ]]; }
+
+# ring_cluster starts three nodes with $drives directories each.
+ring_cluster() {
+  local n i
+  for n in 1 2 3; do
+    node_flags[$n]="--zone $n" more_dirs[$n]=
+    for ((i = 2; i <= drives; i++)); do
+      mkdir -p "$(node_dir $n)-$i"
+      more_dirs[$n]+=",$(node_dir $n)-$i"
+    done
+  done
+  cluster_up 3
+}
+
+# without_cachestat COMMAND... runs a command with a cluster that seems to be on Linux before 6.5.
+without_cachestat() {
+  local SUBNET=$((SUBNET + 1)) NODE_DIRS=$NODE_DIRS-blind
+  mkdir -p "$W/blind"
+  printf '#!/bin/sh\nexec "%s" "%s" "$@"\n' "$tools/nocachestat" "$SHEEP_BIN/sheep" >"$W/blind/sheep"
+  chmod +x "$W/blind/sheep"
+  PATH=$W/blind:$PATH "$@"
+}
+
+# ring_offer WHO FLAG...: a VDI of the cluster that was started last, at the socket $W/WHO.ring.
+ring_offer() {
+  local who=$1 socket=$W/$1.sock results
+  wanted "$who" || return 0
+  [[ $* != *--vhost-user ]] || socket=$W/$who.ring
+  must "create" on 1 vdi create "$who" 4G
+  SHEEP_ZONE=1 spawn sheep-nbd -a "$(addr 1)" -t "${@:2}" "$socket" "$who" 2>"$W/$who.log"
+  pids_of[$who]="${node_pid[*]} $spawned" dirs_of[$who]=$NODE_DIRS
+  must "sheep-nbd listens" wait_until 30 listens_on "$socket" "$spawned"
+  if [ "$socket" != "$W/$who.ring" ]; then
+    spawn qemu-storage-daemon --blockdev "driver=nbd,node-name=d,server.type=unix,server.path=$socket,export=$who" \
+      --export "type=vhost-user-blk,id=e,node-name=d,writable=on,addr.type=unix,addr.path=$W/$who.ring" 2>"$W/$who-qemu.log"
+    must "QEMU listens" wait_until 30 listens_on "$W/$who.ring" "$spawned"
+  fi
+  # It stays connected: the opening of a VDI keeps the nodes busy for a moment.
+  mkfifo "$W/$who.in" "$W/$who.out"
+  "$tools/ring" -lines "$W/$who.ring" <>"$W/$who.in" >"$W/$who.out" &
+  track $!
+  exec {results}<"$W/$who.out"
+  results_of[$who]=$results
+  must "fill $who" ring_load "$who" -once -reads 0 -size $((4 << 20)) -depth 4 -time 5m
+  servers+=("$who")
+}
+
+# ring_load WHO FLAG...
+ring_load() {
+  local result
+  echo "-span $((data_mib << 20)) -time ${seconds}s ${*:2}" 1<>"$W/$1.in"
+  read -r -u "${results_of[$1]}" result && echo "$result"
+}
+
+# ring_turn JOB WHO
+ring_turn() {
+  case $1 in
+    cold-*|mixed-*) ring_evict "${dirs_of[$2]}" ;;
+    cached-*) ring_warm "$2" || return 1 ;;
+  esac
+  # shellcheck disable=SC2046 # words wanted
+  ring_load "$2" $(ring_flags "$1") >>"$W/$2.turns"
+}
+
+# ring_evict DIRECTORY removes the objects of a cluster from the page cache.
+ring_evict() { sync -f "$1" && "$tools/ring" -evict "$1"; }
+
+# ring_warm WHO: requests of 1 MiB always take the page cache.
+ring_warm() { ring_load "$1" -once -size $((1 << 20)) -depth 4 -span $((cached_mib << 20)) -time 1m >/dev/null; }
+
+# busiest JOB WHO prints, for each server process, the kind of goroutine that ran for longest.
+busiest() {
+  local rate pids=${pids_of[$2]// /,}
+  [[ $1 != cold-* && $1 != mixed-* ]] || ring_evict "${dirs_of[$2]}"
+  # shellcheck disable=SC2016 # for the inner shell
+  read -r rate _ < <(perf record -q -B -N --no-bpf-event -o "$W/perf.data" -g -e cpu-clock -F 2000 -p "$pids" -- \
+    sh -c 'echo "$1" 1<>"$0.in"; head -1 "$0.out"' "$W/$2" "-span $((data_mib << 20)) -time ${seconds}s $(ring_flags "$1") -once=false") || return 1
+  perf script -i "$W/perf.data" --no-inline -F comm,pid,ip,sym | awk -v RS= -F'\n' -v job="$1" -v who="$2" -v n="$rate" -v s="$seconds" '
+    $NF ~ /runtime\.goexit/ {
+      split($1, process, " ")
+      for (i = NF - 1; i > 2 && $i ~ /gowrap|WaitGroup/; i--);
+      split($i, word, " "); sub(/.*\//, "", word[2])
+      if (++count[process[2], word[2]] > most[process[2]]) { most[process[2]]++; name[process[2]] = process[1] " " word[2] }
+    }
+    END { for (pid in most) printf "busiest %s %s %.1f %s\n", job, who, most[pid] * 500 / (n * s), name[pid] }' | sort -k4,4rn | head -2
+}
+
+# ring JOB...
+ring() {
+  local NODE_DIRS=$W/nodes tools=${BENCH_TOOLS:-$W} servers=() job round i who
+  [ -n "${BENCH_TOOLS:-}" ] || must "build the tools" go build -C "$repo" -o "$W/" ./tests/tools/ring ./tests/tools/nocachestat
+  ring_cluster
+  ring_offer qemu -k
+  ring_offer vhost --vhost-user
+  ring_offer direct --direct -k
+  if [ -n "$before" ] && wanted before; then
+    as_before ring_cluster
+    as_before ring_offer before -k
+  fi
+  if wanted blind; then
+    without_cachestat ring_cluster
+    without_cachestat ring_offer blind --vhost-user
+  fi
+  for job; do
+    rm -f "$W"/*.turns
+    for ((round = 0; round < turns; round++)); do
+      for i in "${!servers[@]}"; do
+        ring_turn "$job" "${servers[round % 2 ? -1 - i : i]}" || { story_failed=1; continue 3; }
+      done
+    done
+    for who in "${servers[@]}"; do
+      case $who in
+        before) ;;
+        blind) compare blind "$job" blind vhost ;;
+        *) if [ -s "$W/before.turns" ]; then compare "$who" "$job" "$who" before
+           elif [ "$who" != qemu ]; then compare "$who" "$job" "$who" qemu; fi ;;
+      esac
+      echo "latency $job $who $(median "$who" 2 3 4 5)"
+      [ -z "$goroutines" ] || busiest "$job" "$who"
+    done
+  done
+  ! grep -hs 'serves its clients itself' "$W/direct.log" || story_failed=1
+}
