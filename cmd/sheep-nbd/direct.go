@@ -112,7 +112,7 @@ func (n *localNode) Choose() (direct.Node, error) {
 	case v.State == state.Frozen && m.ViewerTenant() != "": // the node would not apply its ceilings
 		return direct.Node{}, errors.New("a tenant reads a snapshot")
 	case n.holding.Load() != nil:
-		return direct.Node{}, errors.New("a client has not connected again")
+		return direct.Node{}, errors.New("it is taking them back from the node")
 	case v.Handover != nil:
 		return direct.Node{}, errors.New("the guest is migrating")
 	}
