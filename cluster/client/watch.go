@@ -159,8 +159,8 @@ func (w *Watcher) notify() {
 	}
 }
 
-// Avoid has the node at addr asked last from now on, and the map followed elsewhere within a second.
-// It is for a program that must act quickly when that node hangs.
+// Avoid has the node at addr asked last from now on, and the map followed elsewhere within a
+// second. It is for a program that must act quickly when that node hangs.
 func (w *Watcher) Avoid(addr string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

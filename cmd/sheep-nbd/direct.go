@@ -185,8 +185,8 @@ func (n *localNode) awaitLinks(ctx context.Context, limit time.Duration) error {
 // flushWait is the time that a node gets to flush and end its session, after it has lost its link.
 const flushWait = time.Second
 
-// Open implements nbd.Backend. It does not refuse a client because the node still has the VDI, since
-// QEMU would wait for a second or more before its next attempt.
+// Open implements nbd.Backend. It does not refuse a client because the node still has the VDI,
+// since QEMU would wait for a second or more before its next attempt.
 func (n *localNode) Open(ctx context.Context, name string) (nbd.Device, nbd.ExportInfo, error) {
 	if err := n.endLinks(ctx); err != nil {
 		return nil, nbd.ExportInfo{}, err

@@ -125,8 +125,8 @@ func (x *linkedExport) Observe(op nbd.Op, length uint64, took time.Duration, cod
 // Leave implements direct.Export.
 func (x *linkedExport) Leave() { x.leaving.Store(true) }
 
-// propose keeps a link that is ending out of sheep-nbd's way. It gets no new session, and the end of
-// its session does not tell the target of a migration that the guest has left.
+// propose keeps a link that is ending out of sheep-nbd's way. It gets no new session, and the end
+// of its session does not tell the target of a migration that the guest has left.
 func (x *linkedExport) propose(ctx context.Context, cmd *state.Command) (state.Result, error) {
 	if x.leaving.Load() {
 		if cmd.OpenSess != nil {

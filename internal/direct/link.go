@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A link is a unix socket of type SOCK_SEQPACKET. Each packet is a note in JSON. A change that older
-// programs must not ignore needs a new version.
+// A link is a unix socket of type SOCK_SEQPACKET. Each packet is a note in JSON. A change that
+// older programs must not ignore needs a new version.
 const version = 1
 
 // Offer says what sheep-nbd serves, and as whom.

@@ -79,8 +79,8 @@ type link struct {
 	used  time.Time
 }
 
-// duplicate is a passed connection. It is never read or written, and stays out of Go's poller, which
-// each request would wake.
+// duplicate is a passed connection. It is never read or written, and stays out of Go's poller,
+// which each request would wake.
 type duplicate struct {
 	fd      int
 	process int

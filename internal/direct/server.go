@@ -27,7 +27,8 @@ type Export interface {
 	Close(ctx context.Context)
 }
 
-// Server is a node's end of its links. Each link has two goroutines, besides those of its NBD server.
+// Server is a node's end of its links. Each link has two goroutines, besides those of its NBD
+// server.
 type Server struct {
 	listener *net.UnixListener
 	open     func(Offer) (Export, error)
@@ -53,8 +54,8 @@ func Listen(node string, open func(Offer) (Export, error), log *slog.Logger) (*S
 	return s, nil
 }
 
-// Shutdown answers the requests that have begun, flushes, and ends all links (DC3). When ctx ends it
-// stops waiting for that.
+// Shutdown answers the requests that have begun, flushes, and ends all links (DC3). When ctx ends
+// it stops waiting for that.
 func (s *Server) Shutdown(ctx context.Context) {
 	defer s.cutOff()
 	defer context.AfterFunc(ctx, s.cutOff)()

@@ -4,8 +4,8 @@
 //	ring -lines SOCKET     stays connected, and runs once for each line of flags on its input
 //	ring -evict DIRECTORY
 //
-// SOCKET is that of a vhost-user-blk server. Blocks come in a random order without repetition. A run
-// with writes ends with a flush, which counts for its time. Ring prints:
+// SOCKET is that of a vhost-user-blk server. Blocks come in a random order without repetition. A
+// run with writes ends with a flush, which counts for its time. Ring prints:
 //
 //	requests a second, p50, p99 and the longest in µs, the machine's CPU time for a request in µs
 package main
