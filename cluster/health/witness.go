@@ -29,7 +29,7 @@ func WhileAway(m *state.Map, id state.NodeID) string {
 	}
 	i := slices.IndexFunc(pair, func(n *state.Node) bool { return n.ID == id })
 	if i < 0 {
-		return "guests keep both copies, but wait if another node fails"
+		return "guests wait if another node fails"
 	}
 	return fmt.Sprintf("guests run on the single copy on node %s, and wait if it or the witness fails", m.NodeName(pair[1-i].ID))
 }

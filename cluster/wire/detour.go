@@ -33,24 +33,22 @@ func (r *route) silent(now time.Time) bool {
 
 // reviseDetours removes those that have failed or are not needed, and adds candidates. mu is held.
 func (ps *Paths) reviseDetours(r *route, now time.Time) {
-	silent, current := r.silent(now), r.current()
+	silent, current, used := r.silent(now), r.current(), ps.usesDetour(r)
 	r.paths = slices.DeleteFunc(r.paths, func(p *path) bool {
-		switch {
-		case p.over:
-			ps.reset(r.Addr, func(d *dialed) bool { return d.to == p.to })
-			if r.via == p.to {
-				r.via = ""
-			}
-		case p.detour && p != current && !silent:
+		// A lost probe alone ends no connections: the third node's link may only be full.
+		if p.detour && (p != current && !silent || p.fault != nil && !used) {
 			p.endProbe()
+		}
+		if p.over && r.via == p.to && !used {
+			r.via = ""
 		}
 		return p.over
 	})
 	// The one that answers first has the shortest way.
 	slices.SortStableFunc(r.paths, func(a, b *path) int { return cmp.Compare(a.precedence(), b.precedence()) })
 	r.ensureUp(now)
-	if p := r.current(); p.detour {
-		r.via = p.to
+	if i := slices.IndexFunc(r.paths, func(p *path) bool { return p.detour && p.state != PathDown }); i >= 0 {
+		r.via = r.paths[i].to
 	}
 	if !silent || !r.Up && r.via == "" || now.Sub(r.searched) < searchPause {
 		return
@@ -80,14 +78,14 @@ func (ps *Paths) candidates(r *route, now time.Time) []string {
 	proven := map[string]bool{}
 	for _, o := range ps.routes {
 		proven[o.via] = true
-		if o != r && o.Up && !o.current().detour && !o.silent(now) {
+		if o != r && o.Up && !o.current().detour {
 			list = append(list, o)
 		}
 	}
 	rank := func(o *route) (n int) {
 		// If the line between two rooms is cut, only a third site reaches both.
 		elsewhere := o.Zone == "" || o.Zone != r.Zone && o.Zone != ps.cfg.Zone
-		for _, merit := range []bool{o.Addr == r.via, elsewhere, proven[o.Addr]} {
+		for _, merit := range []bool{o.Addr == r.via, elsewhere, !o.silent(now), proven[o.Addr]} {
 			if n *= 2; !merit {
 				n++
 			}
@@ -107,8 +105,11 @@ func (ps *Paths) candidates(r *route, now time.Time) []string {
 }
 
 // detoured reports whether the route uses a detour, or some connection does. mu is held.
-func (ps *Paths) detoured(r *route) bool {
-	return r.current().detour || slices.ContainsFunc(ps.conns[r.Addr], func(d *dialed) bool { return d.detour && !d.closed() })
+func (ps *Paths) detoured(r *route) bool { return r.current().detour || ps.usesDetour(r) }
+
+// usesDetour reports whether an open connection to the node takes a detour. mu is held.
+func (ps *Paths) usesDetour(r *route) bool {
+	return slices.ContainsFunc(ps.conns[r.Addr], func(d *dialed) bool { return d.detour && !d.closed() })
 }
 
 // Detours lists the nodes that are reached through others, by their main addresses.

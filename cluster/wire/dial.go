@@ -89,7 +89,9 @@ func (ps *Paths) dial(addr string, timeout time.Duration, full bool) (net.Conn, 
 		return ways[0].Dial(addr, timeout)
 	}
 	x := &race{addr: addr, end: time.Now().Add(timeout), results: make(chan attempt, len(ways)+detoursMax)}
-	stagger = min(stagger, timeout/time.Duration(len(ways)+1))
+	// A detour has two hops, so it gets at least two thirds of the time.
+	stagger = min(stagger, timeout/3/time.Duration(len(ways)))
+	lastWait := min(stagger+detourStagger, timeout/3-stagger*time.Duration(len(ways)-1))
 	for i, w := range ways {
 		if i > 0 && ps.await(r, x, time.After(stagger)) {
 			break
@@ -97,7 +99,7 @@ func (ps *Paths) dial(addr string, timeout time.Duration, full bool) (net.Conn, 
 		x.start(w)
 	}
 	var detours []way
-	if full && !x.won() && !ps.await(r, x, time.After(stagger+detourStagger)) && !x.ended {
+	if full && !x.won() && !ps.await(r, x, time.After(lastWait)) && !x.ended {
 		detours = ps.detourWays(r, ways)
 	}
 	for _, w := range detours {
@@ -197,7 +199,7 @@ func (ps *Paths) detourWays(r *route, tried []way) (ways []way) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	now := time.Now()
-	if now.Sub(r.vain) < vainPause && !r.current().detour {
+	if now.Sub(r.vain) < vainPause && r.via == "" {
 		return nil
 	}
 	for _, via := range ps.candidates(r, now) {

@@ -245,7 +245,7 @@ func (r *route) lose(p *path, now time.Time, why error) {
 		why = errOnlySmall // the greeting was answered, and the first ping is large
 	}
 	p.dropProbe()
-	p.fault, p.over = why, p.detour
+	p.fault, p.over = why, p.detour && p != r.current()
 	p.ask(now)
 	if !slices.ContainsFunc(r.paths, func(o *path) bool { return o.conn != nil && (!o.detour || o.proven) }) {
 		r.unreachable()

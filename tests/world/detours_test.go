@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/daemon"
 )
 
@@ -78,6 +79,27 @@ func TestStalledProcessCausesNoDetour(t *testing.T) {
 		}
 		if n := switches(w); n != 0 {
 			t.Errorf("%d switches", n)
+		}
+	})
+}
+
+// The third node stalls for longer than a probe waits.
+func TestDetourOutlastsItsProbe(t *testing.T) {
+	Run(t, Options{Setup: ownZones}, func(t *testing.T, w *World) {
+		a, b, third := w.Machine(0), w.Machine(1), w.Machine(2)
+		cutApart(w, a, b)
+		w.Pass(3 * time.Second)
+		c, err := wire.DialCaller(a.Node().Net(), b.Host+Port, time.Second)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		third.Pause()
+		w.Pass(5 * time.Second)
+		third.Resume()
+		w.Pass(3 * time.Second)
+		if _, _, _, err := c.Do(w.Ctx, wire.Header{Kind: wire.KindPing}, nil, nil); err != nil {
+			t.Error(err)
 		}
 	})
 }

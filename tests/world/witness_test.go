@@ -99,7 +99,7 @@ func TestStatusOfTwoNodesAndAWitness(t *testing.T) {
 		}
 		expectDoctor(t, w, "all nodes that store data have a peer address")
 		okToStop(b, true, "single copy")
-		okToStop(witness, true, "both copies")
+		okToStop(witness, true, "wait if another node fails")
 
 		w.Propose(&state.Command{Set: &state.Set{Key: "rebuild-after", Value: "1m"}})
 		b.Kill()
