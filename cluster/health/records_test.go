@@ -101,7 +101,7 @@ func TestEveryCodeHasAScene(t *testing.T) {
 
 // discards matches the commands that give up data. A node that has not diverged joins a rescue
 // without a loss, and Try permits a removal only if other copies exist.
-var discards = regexp.MustCompile("`sheep (cluster recover force|cluster rescue( --undo[^`]*)?|vdi delete[^`]*)`|discards")
+var discards = regexp.MustCompile("`sheep (cluster recover force|cluster rescue( --undo[^`]*)?|vdi delete[^`]*|vdi fill --give-up[^`]*)`|discards")
 
 func TestARemedyThatDiscardsDataSaysSo(t *testing.T) {
 	for name, change := range scenes {
