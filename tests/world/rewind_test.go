@@ -3,6 +3,7 @@ package world
 import (
 	"encoding/binary"
 	"errors"
+	"flag"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -248,19 +249,25 @@ func TestFleetingDataIsNotEncoded(t *testing.T) {
 	})
 }
 
-// A day of 100 VDIs that are written every minute: nothing grows with the time that has passed.
-func TestADayOfMinutelySnapshots(t *testing.T) {
+var wholeDay = flag.Bool("rewind.day", false, "TestMinutelySnapshotsStopGrowing keeps 120 snapshots, and runs for a day")
+
+// 100 VDIs are written every minute, and nothing grows with the time that has passed.
+func TestMinutelySnapshotsStopGrowing(t *testing.T) {
 	tier.Long(t)
+	rule, first, every, last := "10 minutely", 20, 15, 65
+	if *wholeDay {
+		rule, first, every, last = "120 minutely, 3 hourly", 200, 60, 24*60+20
+	}
 	Run(t, Options{Groups: 4}, func(t *testing.T, w *World) {
 		p, streams := w.Program("guests"), []*vdi.Stream{}
 		for i := range 100 {
 			name := fmt.Sprint("vm", i)
 			w.Create(name, 4<<20)
-			w.setRule(name, "120 minutely, 3 hourly", "")
+			w.setRule(name, rule, "")
 			streams = append(streams, vdi.NewStream(w.Ctx, p.Disk(name).Disk))
 		}
 		var settled [4]int64
-		for minute, block := 1, make([]byte, 4096); minute <= dayMinutes; minute++ {
+		for minute, block := 1, make([]byte, 4096); minute <= last; minute++ {
 			index := w.Map().Index
 			for _, s := range streams {
 				if _, err := s.WriteAt(block[:512], int64(minute%8)*4096); err != nil {
@@ -269,25 +276,23 @@ func TestADayOfMinutelySnapshots(t *testing.T) {
 			}
 			block[0]++
 			time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(80 * time.Second)))
-			if minute%60 != 20 || minute < 200 {
+			if minute < first || (minute-first)%every != 0 {
 				continue
 			}
 			m, store := w.Map(), w.Machine(0).Node().Stores()[0]
 			store.Checkpoint()
 			now := [4]int64{int64(len(m.VDIs)), store.Space().Used, int64(m.Freeing()), int64(m.Index - index)}
-			if t.Logf("minute %d: layers, bytes on a drive, backlog, commands: %v", minute, now); minute == 200 {
+			if t.Logf("minute %d: layers, bytes on a drive, backlog, commands: %v", minute, now); minute == first {
 				settled = now
 			}
 			for i := range now {
 				if now[i] > settled[i]+settled[i]/10+1 {
-					t.Fatalf("minute %d has %v, and minute 200 had %v", minute, now, settled)
+					t.Fatalf("minute %d has %v, and minute %d had %v", minute, now, first, settled)
 				}
 			}
 		}
 	})
 }
-
-const dayMinutes = 24*60 + 20
 
 // No step of a snapshot waits for a timer: neither a report that comes before the leader has seen
 // the snapshot begin, nor a write that comes before a replica has seen it end.
