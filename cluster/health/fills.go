@@ -48,6 +48,7 @@ func About(d time.Duration) string {
 type sourceUse struct {
 	names         []string
 	objects, rate uint64
+	proceeds      bool // one of them is not stalled
 }
 
 // findFills makes the findings about VDIs that depend on a source (F7). It returns the waits that
@@ -68,7 +69,7 @@ func (v *View) findFills() (others []Waiting) {
 		use := cmp.Or(sources[f.Source], new(sourceUse))
 		sources[f.Source], use.names, use.objects = use, append(use.names, names...), use.objects+f.Pending.Count()-f.Lost.Count()
 		if FillStall(v.Map, f, v.Now) == "" {
-			use.rate = max(use.rate, f.Rate)
+			use.rate, use.proceeds = max(use.rate, f.Rate), true
 		}
 		waits := func(w Waiting) bool {
 			// A client's node knows only that the primary does not serve the request.
@@ -86,8 +87,12 @@ func (v *View) findFills() (others []Waiting) {
 		if left := FillTime(use.objects, use.rate); left > 0 {
 			text += ", which takes " + About(left)
 		}
+		advice := "wait: keep the source and the command that reads it; `sheep vdi fill` shows the progress"
+		if !use.proceeds {
+			advice = "keep the source; the copy has stopped, see the finding fill-stalled"
+		}
 		v.observe(Finding{Key: Key{Filling, Subject{Kind: KindSource, Name: source}}, VDIs: use.names, Text: text,
-			Remedies: []Remedy{newRemedy("wait: keep the source and the command that reads it; `sheep vdi fill` shows the progress", nil, Op{Kind: Wait})}})
+			Remedies: []Remedy{newRemedy(advice, nil, Op{Kind: Wait})}})
 	}
 	return others
 }

@@ -246,6 +246,8 @@ func (v *View) downNodes() string {
 		return fmt.Sprintf("; %d of %d nodes are down", len(down), up+len(down))
 	case len(down) == 0 && up < needed && pairOf(v.Map) != nil:
 		return "; only 2 nodes store data"
+	case len(down) == 0 && up < needed && up == 1:
+		return "; there is only 1 node"
 	case len(down) == 0 && up < needed:
 		return fmt.Sprintf("; there are only %d nodes", up)
 	}

@@ -254,7 +254,7 @@ func (e *edit) openFill(c *OpenFill) *Error {
 	case v == nil || v.Gen != c.Layer.Gen || v.Fill == nil:
 		return refuse(Missing, "%s is not being filled", c.Name)
 	case c.Identity != v.Fill.Identity:
-		return refuse(Wrong, "%s was begun from %s, and this source has other data", c.Name, v.Fill.Source)
+		return refuse(Wrong, "%s was begun from %s, and this source has other data or another modification time", c.Name, v.Fill.Source)
 	case c.Client == "" || len(c.Client) > wordBytesMax || len(c.Owner) > wordBytesMax:
 		return refuse(Invalid, "fill %s: a client needs a name", c.Name)
 	}

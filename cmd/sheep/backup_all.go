@@ -180,6 +180,9 @@ func (s *shell) restorePlan(ctx context.Context, c *cli.Context, plan *archive.P
 			}
 			if present {
 				report.add(it, "present", err)
+				if text := unfilled(to.Client.Map(), it.Name); text != "" && report.now == nil {
+					s.backupWarning(text)
+				}
 			} else {
 				report.add(it, "restored", err)
 			}

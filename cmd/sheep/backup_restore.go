@@ -81,6 +81,9 @@ func (s *shell) backupRestore(c *cli.Context) error {
 		defer bars.end()
 		to.Report = bars.report
 		h, err = archive.Restore(ctx, from, to, name, at, fresh)
+		if text := unfilled(to.Client.Map(), fresh); text != "" && errors.Is(err, backup.ErrThere) {
+			return &coded{exitExists, "the VDI " + text}
+		}
 		return err
 	})
 	if errors.Is(err, backup.ErrThere) {

@@ -77,6 +77,16 @@ func fillState(f manage.Fill) string {
 	return "filled by " + cmp.Or(f.Filler, "a command that is starting")
 }
 
+// unfilled says that the VDI of this name is incomplete, and what continues it; "": it is complete.
+func unfilled(m *state.Map, name string) string {
+	fills := m.FillsOf(name)
+	if len(fills) == 0 {
+		return ""
+	}
+	f := fills[0].Fill
+	return fmt.Sprintf("%s still lacks data from %s: `%s` continues the copy", name, f.Source, f.Command(name))
+}
+
 // filling is the part of a restore or an import that follows when its VDIs can be used.
 type filling struct {
 	*fill.Filler

@@ -51,7 +51,16 @@ func (s *shell) vdiImport(c *cli.Context) error {
 
 // checkImport refuses a new VDI before its image is opened.
 func (s *shell) checkImport(c *cli.Context, name string, keep redundancy) error {
-	err := s.manage(c, "", func(ctx context.Context, m *manage.Client) error { return m.CheckVacant(ctx, name, keep.copies) })
+	err := s.manage(c, "", func(ctx context.Context, m *manage.Client) error {
+		err := m.CheckVacant(ctx, name, keep.copies)
+		if err == nil {
+			return nil
+		}
+		if now, _, missing := m.Find(ctx, name, ""); missing == nil && unfilled(now, name) != "" {
+			return &coded{exitExists, "the VDI " + unfilled(now, name)}
+		}
+		return err
+	})
 	if err != nil {
 		return err
 	}
