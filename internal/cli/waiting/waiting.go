@@ -10,6 +10,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"regexp"
 	"sync"
 	"time"
 
@@ -26,6 +27,14 @@ const (
 	askTimeout = time.Second
 	pause      = 500 * time.Millisecond
 )
+
+// elapsed matches the time that a report gives for the wait so far.
+var elapsed = regexp.MustCompile(`waiting for (\d+[hms])+`)
+
+// sameReport reports whether two lines differ at most in that time.
+func sameReport(a, b string) bool {
+	return elapsed.ReplaceAllString(a, "") == elapsed.ReplaceAllString(b, "")
+}
 
 // Source describes a wait. A cause is certain to hold commands up. Otherwise text only names what
 // is awaited. It returns when ctx ends.
@@ -79,7 +88,7 @@ func (m *Monitor) poll(ctx context.Context) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
-	case ctx.Err() != nil, m.holds > 0, !m.active.Equal(since), line == m.explained:
+	case ctx.Err() != nil, m.holds > 0, !m.active.Equal(since), sameReport(line, m.explained):
 	case !cause && (time.Since(since) < silenceMax || m.explained != "" || m.input || m.display != nil):
 	case m.display != nil:
 		m.active, m.explained = time.Now(), line

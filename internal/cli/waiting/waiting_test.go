@@ -13,6 +13,11 @@ import (
 func TestReports(t *testing.T) {
 	cause := func(context.Context) (string, bool) { return "no quorum", true }
 	hung := func(ctx context.Context) (string, bool) { <-ctx.Done(); return "for a node", false }
+	seconds := 9
+	counting := func(context.Context) (string, bool) {
+		seconds++
+		return fmt.Sprintf("1 read: waiting for %v", time.Duration(seconds)*time.Second), true
+	}
 	for _, c := range []struct {
 		name string
 		do   func(*Monitor)
@@ -20,6 +25,7 @@ func TestReports(t *testing.T) {
 	}{
 		{"idle", func(*Monitor) {}, "Waiting: for work\n"},
 		{"cause", func(m *Monitor) { m.Await(cause) }, "Waiting: no quorum\n"},
+		{"only the time changes", func(m *Monitor) { m.Await(counting) }, "Waiting: 1 read: waiting for 10s\n"},
 		{"cause has ended", func(m *Monitor) { m.Await(cause)() }, "Waiting: for work\n"},
 		{"node hangs", func(m *Monitor) { m.Await(hung) }, "Waiting: for a node\n"},
 		{"question", func(m *Monitor) { m.Await(cause); m.Hold() }, ""},
