@@ -169,7 +169,7 @@ var Kinds = []Kind{
 	{MetadataRepaired, Warning, "A node's metadata was damaged, and is repaired."},
 	{SpaceLow, Warning, "Space needs attention."},
 	{ConnectionLimit, Warning, "A client has reached the limit on connections."},
-	{QuotaNear, Warning, "A tenant is near its quota."},
+	{QuotaNear, Warning, "A tenant is near or above its quota."},
 	{QuorumAtRisk, Warning, "One more failure of a voter would pause all guests."},
 	{LossNotSurvived, Warning, "One failure could stop guests."},
 	{CodeLacksNodes, Warning, "New data is not encoded: its code has too few nodes."},

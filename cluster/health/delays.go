@@ -142,15 +142,16 @@ func explained(step time.Duration, flows ...Flow) (seconds float64) {
 }
 
 func limitDelay(vdi *state.VDI, limits state.DiskLimits, total Flow, share float64) Delay {
-	key, value := "iops", fmt.Sprint(limits.IOPS)
+	key, value, twice := "iops", fmt.Sprint(limits.IOPS), fmt.Sprint(2*limits.IOPS)
 	if limits.IOPS == 0 || limits.Bandwidth > 0 && total.Bytes/float64(limits.Bandwidth) > total.Requests/float64(limits.IOPS) {
-		key, value = "bandwidth", units.HumanFine(uint64(limits.Bandwidth))+"/s"
+		key, value, twice = "bandwidth", units.HumanFine(uint64(limits.Bandwidth))+"/s", fmt.Sprint(2*limits.Bandwidth>>20, "M")
 	}
-	whose, command := "its own", fmt.Sprintf("vdi set %s %s=", Quote(vdi.Name), key)
+	whose, next := "its own", fmt.Sprintf("`sheep vdi set %s %s=` removes the limit", Quote(vdi.Name), key)
 	if own := vdi.Limits(); key == "iops" && own.IOPS != limits.IOPS || key == "bandwidth" && own.Bandwidth != limits.Bandwidth {
-		whose, command = "its tenant's", fmt.Sprintf("tenant set %s --%s none", Quote(state.TenantOf(vdi.Name)), key)
+		whose, next = "its tenant's", fmt.Sprintf("`sheep vdi set %s %s=%s` raises it for this VDI, and `sheep tenant set %s --%[2]s %[3]s` for all of the tenant's",
+			Quote(vdi.Name), key, twice, Quote(state.TenantOf(vdi.Name)))
 	}
-	return Delay{"limit", fmt.Sprintf("%s limit (%s %s): %.0f %% of the time", whose, key, value, 100*share), "`sheep " + command + "` removes the limit"}
+	return Delay{"limit", fmt.Sprintf("%s limit (%s %s): %.0f %% of the time", whose, key, value, 100*share), next}
 }
 
 func nodesDelay(total Flow) Delay {

@@ -37,7 +37,7 @@ func TestWhereTheTimeGoes(t *testing.T) {
 	cluster.do(state.Command{CreateVDI: &state.CreateVDI{Name: "acme.vm", Size: 512}})
 	cluster.Map.Tenants = []*state.Tenant{{Name: "acme", Ceilings: map[string]string{"iops": "100"}}}
 	held := Load{Write: Flow{100, 400 << 10, 0.04}, Limited: 3.9}
-	if d := cluster.DelayOf(cluster.Map.Working("acme.vm"), held, nil, 0); d.Next != "`sheep tenant set acme --iops none` removes the limit" {
+	if d := cluster.DelayOf(cluster.Map.Working("acme.vm"), held, nil, 0); d.Next != "`sheep vdi set acme.vm iops=200` raises it for this VDI, and `sheep tenant set acme --iops 200` for all of the tenant's" {
 		t.Errorf("a tenant's ceiling: %+v", d)
 	}
 	if d := (&Facts{Map: m, Waits: []Waiting{{Disk: "vm", Seconds: 12}}}).DelayOf(m.Working("vm"), Load{}, nil, 0); d.Cause != "paused" {
