@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
+	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
 func TestNamesStayText(t *testing.T) {
@@ -29,6 +30,15 @@ func TestNothingEndsWhileNoNodeServes(t *testing.T) {
 	before := []health.Finding{{Key: health.Key{Code: health.DriveFull}}}
 	if r := newReport(Change, Observation{}, before); len(r.Ended) > 0 {
 		t.Errorf("ended: %v", r.Ended)
+	}
+}
+
+func TestAnEndedFindingKeepsTheNameOfItsNode(t *testing.T) {
+	before := briefsOf([]health.Finding{{Key: health.Key{Code: health.NodeDown, Subject: health.OfNode(1)}, About: "store3"}})
+	var out strings.Builder
+	newReport(Change, Observation{Serves: true}, before).Print(&out, output.Text)
+	if !strings.Contains(out.String(), "node-down, store3") {
+		t.Errorf("the report is:\n%s", &out)
 	}
 }
 

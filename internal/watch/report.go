@@ -57,7 +57,7 @@ func newReport(reason Reason, o Observation, before []health.Finding) Report {
 // briefsOf keeps what a later report says of findings that have ended.
 func briefsOf(list []health.Finding) (briefs []health.Finding) {
 	for _, f := range list {
-		briefs = append(briefs, health.Finding{Key: f.Key, Severity: f.Severity, Since: f.Since, Text: f.Text, Acknowledged: f.Acknowledged})
+		briefs = append(briefs, health.Finding{Key: f.Key, About: f.About, Severity: f.Severity, Since: f.Since, Text: f.Text, Acknowledged: f.Acknowledged})
 	}
 	return briefs
 }
