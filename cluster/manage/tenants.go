@@ -227,7 +227,12 @@ func namesOfTenant(m *state.Map, tenant string) (names []string) {
 // tenant's trash has to purge for that, so that a caller who is not asked learns of it too.
 func (m *Manager) confirmTrashing(ctx context.Context, now *state.Map, cmd state.Command, reason Reason, text string) error {
 	if t := now.Tenant(state.TenantOf(trashedName(cmd))); t != nil && t.StoredFigure().Exceeded() {
-		m.warn("", "Warning: tenant %s stores more than its limit, so its trash may be purged within seconds.", t.Name)
+		result := "its trash may be purged within seconds"
+		rollsBack := cmd.Rollback != nil && !cmd.Rollback.Undo || cmd.GroupRollback != nil && !cmd.GroupRollback.VDIs[0].Undo
+		if rollsBack && now.ViewerTenant() != "" && now.Trashes(trashedName(cmd)) {
+			result = "it can roll back only with --purge, which cannot be undone"
+		}
+		m.warn("", "Warning: tenant %s stores more than its limit, so %s.", t.Name, result)
 	}
 	if now.ViewerTenant() == "" {
 		return m.confirm(reason, "%s", text)

@@ -44,6 +44,8 @@ func newTenantView(o *admin.Overview, query string, viewer admin.Viewer) *tenant
 	case t.StoredFigure().Exceeded():
 		v.Tone, v.Verdict = warn, "stores more than its limit"
 		v.Detail = "Guests keep running. Snapshots, clones and new VDIs are refused, rules pause, and the trash is purged early, until you delete snapshots or VDIs."
+	case v.Card.Above:
+		v.Tone, v.Verdict = warn, "is above its quota"
 	case v.Card.Near:
 		v.Tone, v.Verdict = warn, "is near its quota"
 	}

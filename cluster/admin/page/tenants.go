@@ -9,6 +9,7 @@ import (
 type tenant struct {
 	Name   string
 	Near   bool
+	Above  bool
 	Limits []limit
 	Holds  string // where its stored bytes are
 }
@@ -33,7 +34,7 @@ func newTenants(m *state.Map) (list []tenant) {
 			if f.Limit != nil && f.Used < *f.Limit {
 				l.Percent = int(100 * float64(f.Used) / float64(*f.Limit))
 			}
-			card.Near, card.Limits = card.Near || f.Near(), append(card.Limits, l)
+			card.Near, card.Above, card.Limits = card.Near || f.Near(), card.Above || f.Exceeded(), append(card.Limits, l)
 		}
 		list = append(list, card)
 	}
