@@ -102,7 +102,7 @@ func (s *shell) backupLate(c *cli.Context, d archive.Archive, folders []*archive
 	}
 	alarms = append(alarms, neverBackedUp(c, m, folders, late)...)
 	if len(rows) > 0 {
-		alarms = append(alarms, fmt.Errorf("the newest backup is older than %s for %d VDIs", late, len(rows)))
+		alarms = append(alarms, fmt.Errorf("the newest backup is older than %s for %s", late, units.Count(len(rows), "VDI", "VDIs")))
 	}
 	return cmp.Or(s.printPoints(style(c), rows), inOneLine(alarms))
 }

@@ -54,7 +54,27 @@ func (s *shell) clusterAcknowledge(c *cli.Context) error {
 	if style(c) == output.JSON {
 		return output.Value(s.out, append([]health.Finding{}, all...))
 	}
+	if !undo {
+		s.printUnacknowledged(c)
+	}
 	return nil
+}
+
+// printUnacknowledged names the findings that still send mails: one failure often causes several.
+func (s *shell) printUnacknowledged(c *cli.Context) {
+	st, err := request(s, c, "", (*manage.Client).Status)
+	if err != nil {
+		return // the acknowledgement has succeeded
+	}
+	var codes []string
+	for _, f := range st.Findings {
+		if f.Acknowledged == nil && f.Severity != health.Info && !slices.Contains(codes, string(f.Code)) {
+			codes = append(codes, string(f.Code))
+		}
+	}
+	if codes != nil {
+		s.inform(c, "Still not acknowledged: %s\n", strings.Join(codes, " "))
+	}
 }
 
 func (s *shell) printAcknowledged(c *cli.Context, f health.Finding) {

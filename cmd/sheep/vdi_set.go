@@ -63,6 +63,9 @@ func (s *shell) vdiSet(c *cli.Context) error {
 		if _, twice := r.Settings[key]; !ok || twice {
 			return usagef("sheep vdi set: '%s' is not KEY=VALUE, or repeats a key", word)
 		}
+		if value == noLimit && slices.Contains([]string{"iops", "bandwidth", "burst", state.SnapshotsSetting}, key) {
+			return usagef("sheep vdi set: an empty value removes the setting: write %s= instead of %s", key, word)
+		}
 		r.Settings[key] = value
 	}
 	return perform(s, c, "Failed to change the settings of VDI "+r.Name, (*manage.Client).ConfigureVDI, r)
