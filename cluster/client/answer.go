@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"encoding/binary"
 	"fmt"
 	"syscall"
@@ -45,6 +46,10 @@ func (p *call) Answered(r *wire.Request, b *wire.Batch) {
 		if p.epoch != 0 {
 			c.peer(p.node, p.lane()).renewRelay(p.epoch)
 		}
+		if p.unwanted() {
+			p.job.settled(fmt.Errorf("read %s: cancelled, because the caller has gone: %w", p.s.name, context.Canceled), b)
+			return
+		}
 		c.retry(p, 0)
 	case wire.StatusFenced:
 		p.s.fenced(p, r.Done.Index, b)
@@ -65,6 +70,13 @@ func (p *call) Answered(r *wire.Request, b *wire.Batch) {
 	default:
 		p.job.settled(p.errorf(syscall.EIO, orElse(r.Message, r.Status.String())), b)
 	}
+}
+
+// unwanted reports whether a call is a read whose caller has gone. It would keep the VDI open for
+// as long as the source of a fill is away. A change goes on: an earlier try may still arrive (R15).
+func (p *call) unwanted() bool {
+	piece, ok := p.job.(*piece)
+	return ok && p.req.Kind == wire.KindRead && piece.op.Gone != nil && piece.op.Gone.Load()
 }
 
 func orElse(s, other string) string {

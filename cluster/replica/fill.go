@@ -19,8 +19,8 @@ import (
 const (
 	// fillParkedMax leaves most of a group's parked requests to VDIs that do not wait for a source.
 	fillParkedMax = parkedMax / 8
-	// fillPatience is after how long a request goes back to its client, which sends it again if it
-	// still lives. The wait may last for days, and clients drop a connection that owes an answer.
+	// fillPatience is after how long a request goes back to its client, which sends it again if
+	// anyone still waits. That may last for days, and clients drop a connection that owes an answer.
 	fillPatience = 10 * time.Second
 	// fillerRoom is the memory that waiting requests leave in their user's account. The filler may
 	// have the same user.
@@ -162,11 +162,12 @@ func (l *leading) waitingForFill(r *wire.Request) *wire.Request {
 
 // parkForFill has a request wait here if there is room, and otherwise at its client. mu is held.
 func (l *leading) parkForFill(r *wire.Request, b *wire.Batch) {
-	stays := len(l.parked) < fillParkedMax
+	stays := len(l.parked) < fillParkedMax && l.e.now()-time.Duration(r.Came) < fillPatience
 	if cr, remote := r.To.(*connRequest); remote {
-		stays = stays && l.e.now()-time.Duration(r.Came) < fillPatience && cr.conn.Account().Fits(fillerRoom)
+		stays = stays && cr.conn.Account().Fits(fillerRoom)
 	}
 	if stays {
+		r.EndTurn(b) // the filler's write needs a turn of the same tenant
 		l.park(r, b)
 	} else {
 		l.refuse(r, wire.StatusBusy, b)
