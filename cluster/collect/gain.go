@@ -83,7 +83,7 @@ func part(bytes, n, of int64) int64 {
 // gain is the most that the drive gets back when the VDIs of a family go for which gone is true.
 func (h *holdings) gain(root objstore.Vid, gone func(*state.VDI) bool) (bytes int64) {
 	family, t := h.families[root], h.m.TransferOf(root)
-	if !slices.ContainsFunc(family, func(v *state.VDI) bool { return !gone(v) }) && h.mayEnd(t) {
+	if !slices.ContainsFunc(family, func(v *state.VDI) bool { return !gone(v) && !keptForHeirs(v) }) && h.mayEnd(t) {
 		for _, v := range family {
 			bytes += h.plain[v.Vid]
 		}
@@ -100,7 +100,7 @@ func (h *holdings) gain(root objstore.Vid, gone func(*state.VDI) bool) (bytes in
 	for _, v := range family {
 		on, u := above[v.Vid], h.sample[v.Vid]
 		switch {
-		case !gone(v) || on.count > 1:
+		case !gone(v) && (on.count > 0 || !keptForHeirs(v)) || on.count > 1:
 			on = heirs{1, u.Present + u.Zero}
 		case on.count == 0:
 			bytes += h.bytes(v)
@@ -112,6 +112,12 @@ func (h *holdings) gain(root objstore.Vid, gone func(*state.VDI) bool) (bytes in
 		above[v.Parent] = heirs{above[v.Parent].count + 1, on.blocks}
 	}
 	return bytes
+}
+
+// keptForHeirs reports whether v is a deleted fill, as that of an import is. It goes with the last
+// VDI above it.
+func keptForHeirs(v *state.VDI) bool {
+	return v.Fill != nil && v.State == state.Deleted && v.Trash == nil && !v.Held
 }
 
 // mayEnd reports whether a transfer, which may be nil, ends once it has nothing to copy.

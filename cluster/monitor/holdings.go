@@ -97,7 +97,7 @@ func holdingsOf(m *state.Map, usage manage.Usage, footprints manage.Footprints) 
 		switch {
 		case v.Trash != nil:
 			k = keeper{tenant: state.TenantOf(v.Trash.Home)}
-		case !v.Dead():
+		case v.State != state.Deleted || v.Held: // a deleted fill counts for what builds on it
 			k = keeper{state.TenantOf(v.Name), true}
 		case !needed: // the collector is about to free it
 			continue
