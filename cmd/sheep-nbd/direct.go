@@ -115,6 +115,9 @@ func (n *localNode) Choose() (direct.Node, error) {
 		return direct.Node{}, errors.New("it is taking them back from the node")
 	case v.Handover != nil:
 		return direct.Node{}, errors.New("the guest is migrating")
+	case slices.ContainsFunc(m.FillsUnder(v), func(f *state.VDI) bool { return f.Fill.Lost.Count() < f.Fill.Pending.Count() }):
+		// A move holds all requests until one that waits for the source is answered.
+		return direct.Node{}, errors.New("the VDI is still being restored or imported")
 	}
 	err = errors.New("this machine has no node")
 	for _, node := range n.place.Nodes(m) {
