@@ -29,7 +29,15 @@ func (l local) VDIHealth(ctx context.Context, name string) (manage.VDIHealth, er
 }
 
 func healthOfVDIs(m *state.Map, nodes []Node, vdis []*state.VDI) manage.VDIHealth {
-	view, all := health.Assess(manage.FactsOf(m, nodes, time.Now())), manage.VDIHealth{}
+	facts := manage.FactsOf(m, nodes, time.Now())
+	for _, n := range nodes {
+		if n.Self != nil {
+			for _, w := range n.Self.Waits {
+				facts.Waits = append(facts.Waits, health.Waiting(w))
+			}
+		}
+	}
+	view, all := health.Assess(facts), manage.VDIHealth{}
 	for _, v := range vdis {
 		all[v.Vid] = view.VDI(m.VDI(v.Vid)).String()
 	}

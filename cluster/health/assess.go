@@ -134,19 +134,28 @@ func (v *View) Explained() []Finding {
 func (v *View) Listed() []Finding { return v.completed(func(*Finding) []Remedy { return nil }) }
 
 // Short is Explained for the short status. While there is trouble, only the troubles get a remedy,
-// and only the best one. The others, such as the removal of a node, take most of the time.
+// and only those of Brief. The others, such as the removal of a node, take most of the time.
 func (v *View) Short() []Finding {
 	if !slices.ContainsFunc(v.Findings, Finding.IsTrouble) {
 		return v.Explained()
 	}
 	return v.completed(func(f *Finding) []Remedy {
 		if f.IsTrouble() {
-			if best, found := v.BestRemedy(f.Key); found {
-				return []Remedy{best}
-			}
+			return Brief(v.remedies(f.Key, true))
 		}
 		return nil
 	})
+}
+
+// Brief returns the remedies that the short status shows. That is the best one, and for the lost
+// data of a fill also the zeros, since the best one needs the source that was given up.
+func Brief(remedies []Remedy) (list []Remedy) {
+	for i, r := range remedies {
+		if i == 0 || slices.ContainsFunc(r.Steps, func(op Op) bool { return op.Kind == GiveUpFill && op.Arg == "zeros" }) {
+			list = append(list, r)
+		}
+	}
+	return list
 }
 
 func (v *View) completed(remedies func(*Finding) []Remedy) []Finding {

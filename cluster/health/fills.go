@@ -71,10 +71,7 @@ func (v *View) findFills() (others []Waiting) {
 		if FillStall(v.Map, f, v.Now) == "" {
 			use.rate, use.proceeds = max(use.rate, f.Rate), true
 		}
-		waits := func(w Waiting) bool {
-			// A client's node knows only that the primary does not serve the request.
-			return (w.For == "fill" || w.For == "answer" || w.For == "service") && slices.Contains(names, w.Disk)
-		}
+		waits := func(w Waiting) bool { return w.mayBeForFill() && slices.Contains(names, w.Disk) }
 		if v.findStalled(f, names, slices.ContainsFunc(v.Waits, waits)) {
 			others = slices.DeleteFunc(others, waits)
 		}
@@ -95,6 +92,27 @@ func (v *View) findFills() (others []Waiting) {
 			Remedies: []Remedy{newRemedy(advice, nil, Op{Kind: Wait})}})
 	}
 	return others
+}
+
+// mayBeForFill includes the waits at a client's node, which knows only that the primary does not
+// serve the request.
+func (w Waiting) mayBeForFill() bool {
+	return w.For == "fill" || w.For == "answer" || w.For == "service"
+}
+
+// ofFills is the health of a VDI as far as the fills beneath it decide.
+func (v *View) ofFills(vdi *state.VDI) VDIHealth {
+	h := VDIHealthy
+	waits := func(w Waiting) bool { return w.mayBeForFill() && w.Disk == vdi.Name }
+	for _, layer := range v.Map.FillsUnder(vdi) {
+		switch f := layer.Fill; {
+		case f.Lost.Count() < f.Pending.Count() && slices.ContainsFunc(v.Waits, waits):
+			return VDIPaused
+		case len(f.Lost) > 0:
+			h = VDIDamaged
+		}
+	}
+	return h
 }
 
 // findStalled makes the finding of a fill that makes no progress, and reports whether there is one.

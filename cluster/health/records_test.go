@@ -82,6 +82,33 @@ func TestRecords(t *testing.T) {
 	}
 }
 
+func TestHealthAboveAFill(t *testing.T) {
+	for _, c := range []struct {
+		scene, waiting string
+		want           health.VDIHealth
+	}{
+		{"filling", "", health.VDIHealthy},
+		{"fill stalled", "other", health.VDIHealthy},
+		{"fill stalled", "vm", health.VDIPaused},
+		{"fill given up", "vm", health.VDIDamaged},
+	} {
+		s := newScene(scenes[c.scene])
+		f := monitor.FactsOf(s.m, &s.own, s.nodes, then)
+		f.Waits = []health.Waiting{{Disk: c.waiting, For: "fill", Reads: 1}}
+		if got := health.Assess(f).VDI(s.m.Working("vm")); got != c.want {
+			t.Errorf("%+v: it is %v", c, got)
+		}
+	}
+}
+
+func TestShortStatusOffersTheZeros(t *testing.T) {
+	s := newScene(scenes["fill given up"])
+	f := health.Assess(monitor.FactsOf(s.m, &s.own, s.nodes, then)).Short()[0]
+	if len(f.Remedies) != 2 || !strings.Contains(f.Remedies[1].Text, "--zeros vm`") {
+		t.Errorf("the finding is %+v", f)
+	}
+}
+
 func TestEveryCodeHasAScene(t *testing.T) {
 	seen := map[health.Code]bool{}
 	for name, change := range scenes {

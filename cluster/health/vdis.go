@@ -8,7 +8,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// VDIHealth is the health of the worst group that a VDI has data in.
+// VDIHealth is the health of the worst group that a VDI has data in, or of a fill beneath it.
 type VDIHealth uint8
 
 // Each is worse than the one before.
@@ -57,7 +57,9 @@ func (v *View) rateGroups() {
 }
 
 // VDI returns the health of a VDI or a snapshot.
-func (v *View) VDI(vdi *state.VDI) VDIHealth {
+func (v *View) VDI(vdi *state.VDI) VDIHealth { return max(v.ofGroups(vdi), v.ofFills(vdi)) }
+
+func (v *View) ofGroups(vdi *state.VDI) VDIHealth {
 	if v.pools == nil {
 		return VDIUnknown
 	}

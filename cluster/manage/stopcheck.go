@@ -33,6 +33,7 @@ type Guest struct {
 	Node   string `json:"node"`
 	Client string `json:"client"`
 	Served bool   `json:"served" description:"true: the node itself serves it; false: a program on the node's machine does"`
+	Fills  bool   `json:"fills,omitempty" description:"the client is no guest, but the restore or import that still copies the VDI's data"`
 }
 
 // OKToStop checks whether the cluster can spare some nodes now. It reserves nothing:
@@ -104,6 +105,9 @@ func (s survey) check(ids ...state.NodeID) StopCheck {
 			continue
 		}
 		g := Guest{VDI: v.Address(), Node: c.Nodes[i], Client: ses.Owner, Served: ses.Holder.Node != state.NoNode}
+		if ses.Fills {
+			g.VDI, g.Fills = v.Name, true
+		}
 		if !slices.Contains(c.Guests, g) {
 			c.Guests = append(c.Guests, g)
 		}

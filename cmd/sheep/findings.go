@@ -96,7 +96,9 @@ func troublesText(st *manage.Status) string {
 		}
 		if len(f.Remedies) > 0 && !slices.ContainsFunc(advised, func(steps []health.Op) bool { return slices.Equal(steps, f.Remedies[0].Steps) }) {
 			advised = append(advised, f.Remedies[0].Steps)
-			fmt.Fprintf(&b, "            Remedy: %s\n", f.Remedies[0].Text)
+			for _, r := range health.Brief(f.Remedies) {
+				fmt.Fprintf(&b, "            Remedy: %s\n", r.Text)
+			}
 		}
 	}
 	also := ""

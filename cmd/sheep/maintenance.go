@@ -101,9 +101,12 @@ func (s *shell) printStopCheck(c *cli.Context, check manage.StopCheck) error {
 	s.printf("These guests depend on the node or its machine:\n")
 	t := output.NewTable(output.Column{Title: "VDI"}, output.Column{Title: "Node"}, output.Column{Title: "Served by"}, output.Column{Title: "Interrupted by"})
 	for _, g := range check.Guests {
-		if g.Served {
+		switch {
+		case g.Served:
 			t.Row(g.VDI, g.Node, "the node", "a restart of the node")
-		} else {
+		case g.Fills:
+			t.Row(g.VDI, g.Node, "its restore or import, "+g.Client, "a reboot of the machine; repeat that command then")
+		default:
 			t.Row(g.VDI, g.Node, g.Client, "a reboot of the machine")
 		}
 	}

@@ -42,7 +42,7 @@ func (s *shell) vdiFill(c *cli.Context) error {
 	case c.Bool("give-up") && name == "":
 		return usagef("%s: --give-up needs the name of a VDI", c.Command.HelpName)
 	case c.Bool("give-up"):
-		return perform(s, c, "Failed to give up the source of "+name, (*manage.Client).GiveUpFill, manage.GiveUpFillRequest{Name: name, Zeros: c.Bool("zeros")})
+		return s.giveUpFill(c, name)
 	}
 	fills, err := call(s, c, "", (*manage.Client).ListFills, struct{}{})
 	if err != nil {
@@ -53,6 +53,10 @@ func (s *shell) vdiFill(c *cli.Context) error {
 		if _, err := s.find(c, name, ""); err != nil {
 			return err
 		}
+		if style(c) == output.Text {
+			s.printf("%s is complete: it depends on no source.\n", name)
+			return nil
+		}
 	}
 	t := output.NewTable(output.Column{Title: "Name", Width: 8}, output.Column{Title: "Done", Width: 5, Right: true}, output.Column{Title: "Pending", Width: 8, Right: true},
 		output.Column{Title: "Source"}, output.Column{Title: "State"})
@@ -61,6 +65,20 @@ func (s *shell) vdiFill(c *cli.Context) error {
 		t.Record(f.Name, f.Total, f.Pending, f.Lost, f.Seconds, f.Source)
 	}
 	return t.Print(s.out, style(c), fills)
+}
+
+func (s *shell) giveUpFill(c *cli.Context, name string) error {
+	r := manage.GiveUpFillRequest{Name: name, Zeros: c.Bool("zeros")}
+	switch err := perform(s, c, "Failed to give up the source of "+name, (*manage.Client).GiveUpFill, r); {
+	case err != nil:
+		return err
+	case r.Zeros:
+		s.inform(c, "The missing data of %s is given up permanently, and reads of it no longer fail. Check its file systems.\n", name)
+	default:
+		s.inform(c, "Reads of the missing data of %s now fail. If the source returns, repeat the restore or the import.\n"+
+			"Otherwise `sheep vdi fill --give-up --zeros %s` replaces that data with zeros.\n", name, state.Quote(name))
+	}
+	return nil
 }
 
 func wholePercent(done, total uint64) uint64 { return 100 * done / max(total, 1) }

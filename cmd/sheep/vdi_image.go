@@ -43,10 +43,10 @@ func (s *shell) vdiImport(c *cli.Context) error {
 	} else if err = s.checkImport(c, name, keep); err == nil {
 		err = s.importImage(c, from, name, keep)
 	}
-	if err != nil {
-		return fmt.Errorf("Failed to import %s as %s: %w", from, name, err)
+	if usage, ok := err.(*coded); err == nil || ok && usage.code == exitUsage { // it names the command
+		return err
 	}
-	return nil
+	return fmt.Errorf("Failed to import %s as %s: %w", from, name, err)
 }
 
 // checkImport refuses a new VDI before its image is opened.

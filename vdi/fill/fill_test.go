@@ -108,6 +108,10 @@ func finding(w *world.World, code health.Code) *health.Finding {
 	return nil
 }
 
+func healthOf(w *world.World, name string) string {
+	return must(w.Machine(0).Admin().VDIHealth(w.Ctx, name))[w.Map().Working(name).Vid]
+}
+
 func countObjects(w *world.World) (n int) {
 	for _, st := range w.Machine(0).Node().Stores() {
 		for _, id := range st.Groups() {
@@ -186,6 +190,9 @@ func TestF1NoRequestSeesUnfilledBlocks(t *testing.T) {
 		}
 		if f := finding(w, health.RequestsWait); f != nil {
 			t.Errorf("a second finding blames the nodes: %s", f.Text)
+		}
+		if h := healthOf(w, "vm"); h != "paused" {
+			t.Errorf("the VDI is %s", h)
 		}
 		complete(t, w, p, layer, src)
 		for _, done := range waiting {
@@ -345,6 +352,9 @@ func TestGiveUp(t *testing.T) {
 		if err := <-waiting; !errors.Is(err, syscall.EIO) {
 			t.Fatalf("the read that waited: %v", err)
 		}
+		if h := healthOf(w, "vm"); h != "damaged" {
+			t.Errorf("the VDI is %s", h)
+		}
 		must(d.WriteAt(blockOf(5), 0))
 		d.Holds(blockOf(5), 0, "after it was overwritten")
 		must(admin.GiveUpFill(w.Ctx, manage.GiveUpFillRequest{Name: "vm", Zeros: true}))
@@ -352,6 +362,39 @@ func TestGiveUp(t *testing.T) {
 		if f := finding(w, health.DataDamaged); f != nil {
 			t.Errorf("the finding stays: %+v", f)
 		}
+	})
+}
+
+// TestDeadClientReleasesTheVDI: its reads wait at local and remote primaries, and no filler runs.
+func TestDeadClientReleasesTheVDI(t *testing.T) {
+	run(t, small, func(t *testing.T, w *world.World) {
+		begin(w, 8*object, image(8))
+		guest := must(w.Machine(0).Attach("guest", "vm"))
+		for i := range uint64(8) {
+			go guest.Do(&client.Op{Kind: wire.KindRead, Off: i * object, Len: block, Data: make([]byte, block)})
+		}
+		time.Sleep(time.Second)
+		guest.Kill()
+		w.Until(15*time.Second, "the session ends", func() bool { return len(w.Map().Sessions) == 0 })
+		w.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "vm"}})
+	})
+}
+
+// TestTrashedImportGivesWay: its data is in the fill, which is not in the trash itself.
+func TestTrashedImportGivesWay(t *testing.T) {
+	run(t, world.Options{Nodes: 1, Groups: 2, Trash: true, Secure: true, Tenant: "acme"}, func(t *testing.T, w *world.World) {
+		p := w.Program("importer")
+		layer := must(world.BeginImport(w.Ctx, &staging.Disk{Cluster: p.Cluster(), Name: "acme.vm"}, 2*object, image(2).Source(nil)))
+		d := must(p.OpenFill(w.Ctx, layer, state.OpenFill{Name: "acme.vm", Identity: "blocks", Source: "/a"}, client.OpenOptions{}))
+		must(vdi.NewStream(w.Ctx, d).WriteAt(bytes.Repeat([]byte{1}, object), 0))
+		w.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "acme.vm"}})
+		w.Until(20*time.Second, "it counts as the tenant's trash", func() bool {
+			h := w.Map().Tenant("acme").Holds
+			return h != nil && h.Trash >= object
+		})
+		space := w.Machine(0).Node().Stores()[0].Space()
+		w.Machine(0).FS().SetCapacity(space.Total-space.Free+1<<20, 0)
+		w.Until(time.Minute, "the full drive purges it", func() bool { return len(w.Map().Trash()) == 0 && !w.Map().HasFills() })
 	})
 }
 
