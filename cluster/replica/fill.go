@@ -20,7 +20,7 @@ const (
 	// fillParkedMax leaves most of a group's parked requests to VDIs that do not wait for a source.
 	fillParkedMax = parkedMax / 8
 	// fillPatience is after how long a request goes back to its client, which sends it again if
-	// anyone still waits. That may last for days, and clients drop a connection that owes an answer.
+	// anyone still waits. That may last days, and clients drop a connection that owes an answer.
 	fillPatience = 10 * time.Second
 	// fillerRoom is the memory that waiting requests leave in their user's account. The filler may
 	// have the same user.
