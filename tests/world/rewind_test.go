@@ -1,6 +1,7 @@
 package world
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"flag"
@@ -18,6 +19,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/rewind"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/daemon"
 	"github.com/sheepdog-go/sheepdog/tests/tier"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
@@ -249,16 +251,24 @@ func TestFleetingDataIsNotEncoded(t *testing.T) {
 	})
 }
 
-var wholeDay = flag.Bool("rewind.day", false, "TestMinutelySnapshotsStopGrowing keeps 120 snapshots, and runs for a day")
+var (
+	wholeDay      = flag.Bool("rewind.day", false, "TestMinutelySnapshotsStopGrowing keeps 120 snapshots, and runs for a day")
+	rewindMinutes = flag.Int("rewind.minutes", 0, "TestMinutelySnapshotsStopGrowing ends after so many minutes")
+)
 
-// 100 VDIs are written every minute, and nothing grows with the time that has passed.
+// 100 VDIs are written every minute, and nothing grows with the time that has passed. The
+// space settles later than the layers, so minute first lies well after the first deletions.
 func TestMinutelySnapshotsStopGrowing(t *testing.T) {
 	tier.Long(t)
-	rule, first, every, last := "10 minutely", 20, 15, 65
+	rule, first, every, last := "10 minutely", 50, 10, 90
 	if *wholeDay {
 		rule, first, every, last = "120 minutely, 3 hourly", 200, 60, 24*60+20
 	}
-	Run(t, Options{Groups: 4}, func(t *testing.T, w *World) {
+	last = cmp.Or(*rewindMinutes, last)
+	// The scrub rests between rounds, as it does outside tests. Otherwise it rereads all tables
+	// without a pause, which takes half of the CPU time.
+	rests := func(_ *Machine, o *daemon.Options) { o.Node.Store.ScrubPeriod = 0 }
+	Run(t, Options{Groups: 4, Setup: rests}, func(t *testing.T, w *World) {
 		p, streams := w.Program("guests"), []*vdi.Stream{}
 		for i := range 100 {
 			name := fmt.Sprint("vm", i)
@@ -287,7 +297,7 @@ func TestMinutelySnapshotsStopGrowing(t *testing.T) {
 			}
 			for i := range now {
 				if now[i] > settled[i]+settled[i]/10+1 {
-					t.Fatalf("minute %d has %v, and minute %d had %v", minute, now, first, settled)
+					t.Errorf("minute %d has %v, and minute %d had %v", minute, now, first, settled)
 				}
 			}
 		}
