@@ -23,36 +23,45 @@ scenario_minutely_pause() {
   done
 }
 
-# every_second COUNT takes so many snapshots of vm1, and keeps its newest five to nine.
-every_second() {
+# every PERIOD COUNT takes so many snapshots of vm1, and keeps its newest five to nine. It deletes at
+# the first of each five, so that the collector's work falls into the same turn.
+every() {
   local i
-  for ((i = 1; i <= $1; i++)); do
-    sleep 1 &
+  for ((i = 1; i <= $2; i++)); do
+    sleep "$1" &
     batch 1 1 || return
     taken=$((taken + 1))
-    if ((taken % 5 == 0 && taken > 5)); then
+    if ((i % 5 == 1)); then
       api DELETE "vdis/vm1/snapshots/[$((taken - 9))-$((taken - 5))]?purge=1" >/dev/null || return
     fi
     wait $!
   done
 }
 
-# The rate of a writer of 4 KiB that flushes each write, without snapshots and with them.
+# The rate of a writer of 4 KiB that flushes each write, with a snapshot in each of the PERIODS. A
+# turn is extended to whole runs of five periods, and compared with the turns alone around it.
 scenario_minutely_write() {
-  local turn alone taken=0 writer=(--rw=randwrite --bs=4k --fsync=1 --time_based --runtime="$seconds")
+  local turn period count alone rate taken writer=(--rw=randwrite --bs=4k --fsync=1 --time_based)
+  [[ ${PERIODS:=1} =~ ^[1-9][0-9]*(\ [1-9][0-9]*)*$ ]] || die "PERIODS must be whole seconds, such as '1 2 4'"
   serve 3
   volume vm1 64M
   must "fill" load vm1 --rw=write --bs=1M --end_fsync=1
+  for ((taken = 0; taken < 9; taken++)); do must "snapshot" batch 1 1; done
+  must "write alone" load vm1 "${writer[@]}" --runtime="$seconds"
   for ((turn = 0; turn < turns; turn++)); do
-    must "write alone" load vm1 "${writer[@]}"
-    alone=$(fio_rate vm1)
-    spawn load vm1 "${writer[@]}"
-    must "snapshots" every_second "$seconds"
-    must "writer" wait "$spawned"
-    note writes-per-second-alone "$alone"
-    note writes-per-second "$(fio_rate vm1)"
-    note with-to-without "$(ratio "$(fio_rate vm1)" "$alone")"
-    sleep 1 # the collector ends its work
+    for period in $PERIODS; do
+      alone=$(fio_rate vm1) count=5
+      while ((count * period < seconds)); do count=$((count + 5)); done
+      spawn load vm1 "${writer[@]}" --runtime=$((count * period))
+      must "snapshots" every "$period" $count
+      must "writer" wait "$spawned"
+      rate=$(fio_rate vm1)
+      sleep 1 # the collector ends its work
+      must "write alone" load vm1 "${writer[@]}" --runtime="$seconds"
+      alone=$(((alone + $(fio_rate vm1)) / 2))
+      note "every-${period}s-writes-per-second-alone" $alone
+      note "every-${period}s-with-to-without" "$(ratio "$rate" $alone)"
+    done
   done
 }
 
