@@ -79,7 +79,7 @@ func TestTwoNetworksOnOneInterface(t *testing.T) {
 }
 
 func TestEachNetworkHasItsOwnMTU(t *testing.T) {
-	f := &Facts{Nodes: []manage.Node{{Host: "a", Port: 7}, {Host: "b", Port: 7, PeerAddrs: &[]string{"10.1.0.2:7"}}},
+	f := &Facts{Nodes: []manage.Node{{Host: "a", Port: 7, VNodes: 1}, {Host: "b", Port: 7, VNodes: 1, PeerAddrs: &[]string{"10.1.0.2:7"}}},
 		Exams: []manage.Examination{{Links: []manage.LinkProbe{{Peer: "b:7", Path: "10.1.0.2:7", MTU: 9000}, {Peer: "b:7", MTU: 1500}}}}}
 	e := &examiner{Facts: f}
 	if summary := e.mtu(); len(e.result.Findings) > 0 || !strings.Contains(summary, "on peer network 1, 9000") {
