@@ -68,7 +68,7 @@ func (d *description) command(c *state.Command, kind state.CommandKind) {
 	case c.RestoreVDI != nil:
 		d.vdi(c.RestoreVDI.Name, "was restored")
 	case c.BeginFill != nil:
-		d.vdi(c.BeginFill.Name, "can be used while its data is copied from "+c.BeginFill.Fill.Source)
+		d.vdi(c.BeginFill.Name, "can be used while its data is copied from %s", c.BeginFill.Fill.Source)
 	case c.GiveUpFill != nil:
 		d.vdi(c.GiveUpFill.Name, "was given up as incomplete")
 	case c.Undelete != nil:
