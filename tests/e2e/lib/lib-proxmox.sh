@@ -3,11 +3,11 @@
 plugin=$repo/integrations/proxmox
 
 install_plugin() {
-  "$plugin/package" "$W" && dpkg-deb -x "$W"/sheepdog-pve_*_all.deb "$W/root" &&
+  "$plugin/package" "$W" && dpkg-deb -x "$W"/sheepdog-pve_*_all.deb "$W/package" &&
     ln -s root/usr/share/perl5 "$W/lib" && ln -s "$plugin/t" "$W/t"
 }
-export PERL5LIB=$W/lib:$plugin/t/stubs TEST_HOOK=$W/root/usr/libexec/sheepdog/freeze-proxmox
-PATH=$W/root/usr/sbin:$plugin/t/stubs/bin:$PATH
+export PERL5LIB=$W/lib:$plugin/t/stubs TEST_HOOK=$W/package/usr/libexec/sheepdog/freeze-proxmox
+PATH=$W/package/usr/sbin:$plugin/t/stubs/bin:$PATH
 
 # new_installation DIR: a directory that stands for /etc/pve.
 new_installation() {
