@@ -152,6 +152,10 @@ func leftBehind(w *world.World) (list []string) {
 	}
 	for _, m := range w.Machines() {
 		n := m.Node()
+		if n.Client() == nil { // it was started a moment ago
+			list = append(list, m.Host+" is not part of the cluster yet")
+			continue
+		}
 		for _, line := range n.Engine().Find(func(r *wire.Request) bool { return r.IO.Vid != 0 }) {
 			list = append(list, fmt.Sprintf("%s has a request: %s", m.Host, line))
 		}
