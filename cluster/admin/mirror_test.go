@@ -173,7 +173,7 @@ func TestTheOtherSiteCanChangeNothingByAnyRoute(t *testing.T) {
 		}
 		r.send("GET /v1/openapi.json", "", "", &api)
 		// These show the user only its own part, or need no right.
-		harmless := strings.Fields("listRoutes getOpenAPI getPageFile getNode getMap getUsage getFootprints getVDIHealth getAccess listVDIs listLocks listMirrors listTenants listExports login signOut")
+		harmless := strings.Fields("listRoutes getOpenAPI getPageFile getNode getMap getUsage getFootprints getVDIHealth getAccess listVDIs listFills listLocks listMirrors listTenants listExports login signOut")
 		valid := map[string]any{"propose": state.Command{MirrorEnd: &state.MirrorEnd{Set: "shop"}}, "takeGroupSnapshot": manage.GroupSnapshotRequest{VDIs: []string{"vm"}},
 			"setAttribute": map[string]string{"value": ""}, "reportTraffic": struct{}{}}
 		for path, methods := range api.Paths {
