@@ -218,7 +218,7 @@ func (n *node) commands(c caller) {
 			fields = `"ID":1`
 		}
 		denied, answer := n.send(c, wire.KindPropose, fmt.Appendf([]byte{state.NewestLevel}, "{%q:{%s}}", name, fields))
-		n.expect(c, "wire", strings.NewReplacer("openSess", "openWrite", "closeVDI", "snapshot").Replace(name), denied, answer)
+		n.expect(c, "wire", strings.NewReplacer("openSess", "openWrite", "closeVDI", "snapshot", "groupRollback", "rollback").Replace(name), denied, answer)
 	}
 }
 
