@@ -166,6 +166,7 @@ func (v *View) withoutLease() outage {
 	need, silent := voters/2+1, addrsOf(b.silent)
 	leaders := v.peers(func(r *Report) bool { return r.Leader })
 	hung := v.peers(func(r *Report) bool { return r.DriveHangs })
+	full := slices.IndexFunc(b.full, func(p Peer) bool { return p.UUID == v.Own.UUID })
 	count := fmt.Sprintf("%d are needed; flushed data is safe meanwhile", need)
 	switch {
 	case b.able < need && len(b.full) > 0:
@@ -198,6 +199,8 @@ func (v *View) withoutLease() outage {
 	case len(hung) > 0 && (b.able-len(hung) < need || slices.ContainsFunc(hung, func(p Peer) bool { return p.UUID == v.Own.UUID })):
 		return outage{code: CutOff, text: "this node is not serving, since a drive does not answer on " + addrsOf(hung),
 			next: "check the drives there with `dmesg`; the nodes continue by themselves when the drives answer"}
+	case full >= 0:
+		return outage{code: CutOff, text: "this node is not serving, since it has no space in " + b.full[full].Report.NoRoom.Path, next: "free space there"}
 	case len(leaders) > 0:
 		return outage{code: CutOff, text: "this node is not serving, since the leader " + leaders[len(leaders)-1].Addr + " grants it no lease",
 			next: "a node that was just started gets one within seconds; otherwise repair the network between the two"}

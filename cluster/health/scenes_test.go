@@ -215,6 +215,7 @@ var scenes = map[string]func(s *scene){
 	"no quorum":                  func(s *scene) { s.unleased(); s.down(1, 2) },
 	"no quorum of two":           func(s *scene) { s.unleased(); s.own.Voters = s.own.Voters[:2]; s.down(1) },
 	"no quorum, moved":           func(s *scene) { s.unleased(); s.down(1, 2); s.own.MovedFrom = "10.9.0.1:7000" },
+	"own log full":               func(s *scene) { s.unleased(); s.nodes[0].Self.NoRoom = fullLog(7) },
 	"no quorum, full log":        func(s *scene) { s.unleased(); s.down(1); s.nodes[2].Self.NoRoom = fullLog(7) },
 	"no quorum, lost log":        func(s *scene) { s.unleased(); s.down(1); s.nodes[2].Self.Metadata = &manage.Metadata{Fetching: "lost"} },
 	"no quorum, wrong clocks":    func(s *scene) { s.unleased(); s.unusable(manage.WrongClock, 1, 2) },
