@@ -237,9 +237,9 @@ browse(url, async (open) => {
   await page.getByLabel("Token").waitFor();
   assert.equal((await request(page, "GET", "v1/status", key)).status, 401);
 
-  console.log("a reader has no buttons and sees no attributes, and the API refuses it");
+  console.log("a reader has no button but that for the history, sees no attributes, and the API refuses it");
   await signIn(page, "rita");
-  assert.equal(await page.locator("main button").count(), 0);
+  assert.equal(await page.locator("main button:not([data-action=history])").count(), 0);
   assert.doesNotMatch(await page.content(), /&lt;script/);
   for (const [method, path] of [["POST", "vdis"], ["DELETE", "vdis/copy"], ["POST", "vdis/copy/resize"], ["POST", "vdis/copy/snapshots"],
     ["POST", "vdis/copy/settings"], ["POST", "vdis/copy/snapshots/1/rollback"], ["POST", "vdis/copy/undelete"], ["DELETE", "trash/1"],
