@@ -347,6 +347,32 @@ func TestPassedConnectionsComeBack(t *testing.T) {
 	s.end(t)
 }
 
+// dropper is a Passer whose process cannot take descriptors, as when SELinux denies it.
+type dropper struct{ tried atomic.Bool }
+
+func (p *dropper) Pass(c *net.UnixConn, ended func()) bool {
+	if p.tried.Swap(true) {
+		return false
+	}
+	c.Close()
+	ended()
+	return true
+}
+
+func (*dropper) CloseRead() {}
+
+func TestAttachOutlivesADroppedConnection(t *testing.T) {
+	k, mem := newFakeKernel(t), nbd.NewMemBackend()
+	mem.Add(nbd.ExportInfo{Size: 1 << 20, MultiConn: true})
+	cfg := k.config(AnyDevice)
+	cfg.Passer = new(dropper)
+	s := serve(t, k, mem, cfg, nil)
+	if err := k.write(0, 0, make([]byte, 512)); err != nil || k.live(0) != 3 {
+		t.Fatalf("%v; %d connections", err, k.live(0))
+	}
+	s.end(t)
+}
+
 // TestRestart: the device lives through sockets that die, through a process that stops well, and
 // through one that is killed.
 func TestRestart(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"slices"
@@ -27,15 +28,21 @@ func (a *Attachment) request(socks []*os.File, size uint64) *Request {
 // error it returns those that it has made.
 func (a *Attachment) dial(n int) (socks []*os.File, err error) {
 	a.prune()
-	for len(socks) < n {
+	for dropped := false; len(socks) < n; {
 		server, kernel, err := pair()
 		if err != nil {
 			return socks, err
 		}
-		a.serve(server)
+		passed := a.serve(server)
 		x, err := shakeHands(kernel, a.cfg.Export, a.cfg.OpenTimeout+handshakeTimeout)
 		if err != nil {
 			kernel.Close()
+			if passed && !dropped && hungUp(err) { // the Passer knows by now, and keeps the next one here
+				dropped = true
+				closeFiles(socks)
+				socks = socks[:0]
+				continue
+			}
 			return socks, err
 		}
 		f, err := forKernel(kernel)
@@ -54,16 +61,21 @@ func (a *Attachment) dial(n int) (socks []*os.File, err error) {
 	return socks, nil
 }
 
+func hungUp(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+}
+
 // serve has a connection served. One that is passed counts as open until it has ended.
-func (a *Attachment) serve(c *net.UnixConn) {
+func (a *Attachment) serve(c *net.UnixConn) (passed bool) {
 	if p := a.cfg.Passer; p != nil {
 		a.exports.add(1)
 		if p.Pass(c, func() { a.exports.closed(nil) }) {
-			return
+			return true
 		}
 		a.exports.add(-1)
 	}
 	a.server.ServeConn(c)
+	return false
 }
 
 func closeFiles(files []*os.File) {
