@@ -218,6 +218,14 @@ func (b *Backend) only(m *state.Map) string {
 	return b.o.Only
 }
 
+// Follow notes that v was opened under the name Current, but not by Open. From now on Current
+// follows v when it is renamed.
+func (b *Backend) Follow(m *state.Map, v *state.VDI) {
+	if last := b.served.Load(); last == nil || last.identity != v.Identity() {
+		b.remember(m, v)
+	}
+}
+
 func (b *Backend) remember(m *state.Map, v *state.VDI) {
 	if b.o.Only != "" {
 		b.served.Store(newServed(m, v))

@@ -26,7 +26,11 @@ import (
 
 // checkDirect refuses the flags that --direct cannot keep.
 func checkDirect(c *cli.Context, o *options) error {
-	if o.direct = c.Bool("direct"); !o.direct {
+	o.direct, o.plain = c.Bool("direct"), c.String("plain-socket")
+	if c.IsSet("plain-socket") && (!o.direct || o.socket.Path == "" || o.plain == "" || o.plain == o.socket.Path) {
+		return usageError{errors.New("--plain-socket requires --direct, -k PATH, and a path of its own")}
+	}
+	if !o.direct {
 		return nil
 	}
 	if err := exclude(c, "--direct", "shared", "offline", "primary-reads"); err != nil {
@@ -140,6 +144,7 @@ func (n *localNode) Choose() (direct.Node, error) {
 // its lease or its copies.
 func (n *localNode) Serves(chosen direct.Node) error {
 	m := n.d.client.Map()
+	n.follow(m)
 	node := m.NodeEverOf(chosen.UUID)
 	if node == nil || !m.InService(state.Member{Node: node.ID, Inc: chosen.Inc}) {
 		return errors.New("the local node is out of service")
@@ -149,6 +154,22 @@ func (n *localNode) Serves(chosen direct.Node) error {
 		return errors.New("the local node has no copy of the VDI")
 	}
 	return nil
+}
+
+// follow notes which working VDI the node has opened. It may have been recreated since this process
+// began. If it is renamed too, its clients must not come back to another VDI that has its old name.
+func (n *localNode) follow(m *state.Map) {
+	if _, snap := vdi.SplitName(n.o.target); snap != "" {
+		return
+	}
+	for _, s := range m.Sessions {
+		if !n.ofLink(s) {
+			continue
+		}
+		if v := m.VDI(s.Vid); v != nil && v == m.Working(v.Name) {
+			n.Follow(m, v)
+		}
+	}
 }
 
 // Offer implements direct.Cluster.
@@ -218,6 +239,7 @@ type holding struct {
 
 // Expect implements direct.Cluster.
 func (n *localNode) Expect(pids []int) {
+	n.follow(n.d.client.Map())
 	name, snap := vdi.SplitName(n.Current())
 	if n.o.readOnly || snap != "" {
 		return

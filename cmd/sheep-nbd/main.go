@@ -51,6 +51,7 @@ type options struct {
 	bind     string         // host:port
 	vhost    bool           // the socket speaks vhost-user
 	direct   bool
+	plain    string // with direct: a second socket, for clients that do not reconnect; "": none
 	stay     bool
 	readOnly bool
 	export   string        // name it is exported by; "": its own
@@ -137,6 +138,7 @@ func newApp(out, errs io.Writer) *cli.App {
 			&cli.StringFlag{Name: "socket", Aliases: []string{"k"}, Usage: "listen on the unix socket `PATH`; sockets passed by systemd replace this, -b and -p"},
 			&cli.StringFlag{Name: "vhost-user", Usage: "serve a vhost-user-blk device on the unix socket `PATH` instead of NBD; implies -t"},
 			&cli.BoolFlag{Name: "direct", Usage: "let this machine's node serve the connections while it is healthy; only for clients that reconnect"},
+			&cli.StringFlag{Name: "plain-socket", Usage: "with --direct and -k: also listen on `PATH`, for clients that do not reconnect"},
 			&cli.StringFlag{Name: "bind", Aliases: []string{"b"}, Value: "127.0.0.1", Usage: "listen on `HOST`"},
 			&cli.IntFlag{Name: "port", Aliases: []string{"p"}, Value: defaultNBDPort, Usage: "listen on `PORT`"},
 			&cli.BoolFlag{Name: "persistent", Aliases: []string{"t"}, Usage: "keep running after the last client disconnects"},

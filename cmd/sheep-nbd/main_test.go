@@ -72,6 +72,7 @@ func TestBadUsage(t *testing.T) {
 		"-c /dev/nbd0 --block-size 100 a", "-c /dev/nbd0 --io-timeout -1s a", "-f a",
 		"--vhost-user= a", "--vhost-user s -k s a", "--vhost-user s -c /dev/nbd0 a", "--vhost-user s --direct -t a", "--vhost-user s --tls require a",
 		"--direct a", "--direct -t a", "--direct -k s a", "--direct -t -k s -e 1 a",
+		"-t -k s --plain-socket p a", "--direct -t -k s --plain-socket s a", "--direct -t -k s --plain-socket= a", "--direct -c /dev/nbd0 --plain-socket p a",
 		"--socket-mode 0660 a", "-k s --socket-mode 9 a", "-k s --socket-owner : a", "--handshake-limit 0 a", "-v --log-level info a", "-c /dev/nbd0 -D x a",
 		"-D " + strings.Repeat("x", 4097) + " a", "-x " + strings.Repeat("x", 4097) + " a", "-x \xff a"} {
 		var errs bytes.Buffer

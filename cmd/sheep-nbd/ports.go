@@ -39,7 +39,6 @@ func parseSecurity(c *cli.Context, o *options) (err error) {
 type ports struct {
 	list       []net.Listener
 	tcp, local *nbd.Server
-	routing    *routing
 }
 
 // openPorts opens the sockets that systemd passed, or else the one that the flags ask for.
@@ -56,7 +55,7 @@ func openPorts(ctx context.Context, o *options, b nbd.Backend, r *routing, obser
 	if err != nil {
 		return nil, err
 	}
-	p := &ports{tcp: tcp, local: local, routing: r}
+	p := &ports{tcp: tcp, local: local}
 	if p.list, err = systemdListeners(); err != nil {
 		return nil, err
 	}
@@ -73,24 +72,51 @@ func openPorts(ctx context.Context, o *options, b nbd.Backend, r *routing, obser
 			return nil, fmt.Errorf("socket from systemd: %w", err)
 		}
 	}
-	if len(p.list) > 0 {
-		return p, nil
+	if len(p.list) == 0 {
+		l, err := listen(ctx, o, log)
+		if err != nil {
+			return nil, err
+		}
+		p.list = []net.Listener{l}
 	}
-	l, err := listen(ctx, o, log)
-	if err != nil {
+	if err := p.route(o, r); err != nil {
+		p.close()
 		return nil, err
 	}
-	p.list = []net.Listener{l}
 	return p, nil
+}
+
+// route puts the listeners behind --direct, and adds that of --plain-socket.
+func (p *ports) route(o *options, r *routing) error {
+	if r == nil {
+		return nil
+	}
+	for i, l := range p.list {
+		p.list[i] = r.Listener(l)
+	}
+	if o.plain == "" {
+		return nil
+	}
+	socket := o.socket
+	socket.Path = o.plain
+	l, err := listenUnix(socket)
+	if err == nil {
+		p.list = append(p.list, r.Plain(l))
+	}
+	return err
+}
+
+func listenUnix(socket nbd.UnixSocket) (net.Listener, error) {
+	if err := os.MkdirAll(filepath.Dir(socket.Path), 0o755); err != nil { // /run may be empty
+		return nil, fmt.Errorf("create a directory for the socket: %w", err)
+	}
+	return nbd.ListenUnix(socket)
 }
 
 // listen opens the socket that the flags ask for.
 func listen(ctx context.Context, o *options, log *slog.Logger) (net.Listener, error) {
 	if o.socket.Path != "" {
-		if err := os.MkdirAll(filepath.Dir(o.socket.Path), 0o755); err != nil { // /run may be empty
-			return nil, fmt.Errorf("create a directory for the socket: %w", err)
-		}
-		return nbd.ListenUnix(o.socket)
+		return listenUnix(o.socket)
 	}
 	at, err := bind.Address(ctx, o.bind, log)
 	if err == nil {
@@ -119,9 +145,6 @@ func (p *ports) serve() <-chan error {
 		server := p.tcp
 		if l.Addr().Network() == "unix" {
 			server = p.local
-		}
-		if p.routing != nil {
-			l = p.routing.Listener(l)
 		}
 		go func() { served <- server.Serve(l) }()
 	}

@@ -57,7 +57,7 @@ func serve(ctx context.Context, o *options) error {
 	observe, stop := disks.countTraffic()
 	defer stop()
 	if o.vhost {
-		return serveVhost(ctx, o, vhostBackend{disks: disks, current: backend.Current, timeout: o.connect}, observe, log)
+		return serveVhost(ctx, o, vhostBackend{disks: disks, names: backend, timeout: o.connect}, observe, log)
 	}
 	served, routing := disks.route(backend, o, log)
 	return serveSockets(ctx, o, served, routing, observe, log)

@@ -84,7 +84,7 @@ func serveVhost(ctx context.Context, o *options, b vhostBackend, observe nbd.Obs
 // vhostBackend opens the VDI for a guest.
 type vhostBackend struct {
 	*disks
-	current  func() string // the VDI's name
+	names    *vdi.Backend // follows the VDI when it is renamed
 	timeout  time.Duration
 	readOnly bool
 }
@@ -106,10 +106,14 @@ func (b vhostBackend) Open(ctx context.Context, predecessor string) (vhost.Disk,
 			return nil, err
 		}
 	}
-	name, snap := vdi.SplitName(b.current())
+	name, snap := vdi.SplitName(b.names.Current())
 	d, err := b.client.Open(ctx, name, snap, client.OpenOptions{ReadOnly: b.readOnly, Identity: identity, Keys: b.keys})
 	if err != nil {
 		return nil, err
+	}
+	m := b.client.Map()
+	if v := m.Disk(name, d.Identity()); v != nil && snap == "" {
+		b.names.Follow(m, v)
 	}
 	return vhostDisk{d, b.client.ID()}, nil
 }

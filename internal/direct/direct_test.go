@@ -204,6 +204,36 @@ func TestDC6RecalledClientIsExpected(t *testing.T) {
 	}
 }
 
+func TestDC7PlainClientIsNeverMoved(t *testing.T) {
+	m, _, r := start(t, 0)
+	guest := m.connect(t, r)
+	_, plain := pair(t, unix.SOCK_STREAM)
+	r.keep(plain)
+	if _, err := io.ReadAll(guest); err != nil || int(m.expected.Load()) != os.Getpid() {
+		t.Fatalf("the guest was not taken back, or is not expected: %v", err)
+	}
+	if m.connect(t, r) != nil || r.look(true) {
+		t.Fatal("connections go to the node beside a plain one")
+	}
+	if r.Closed(plain); !r.look(true) {
+		t.Error("the guest does not return after it")
+	}
+}
+
+// A guest often starts just after qemu-img has filled its disk.
+func TestDC7PlainClientAloneCausesNoDelay(t *testing.T) {
+	m, _, r := start(t, time.Hour)
+	m.connect(t, r).Close()
+	eventually(t, "the link is idle", func() bool { return m.ended.Load() == 1 })
+	_, plain := pair(t, unix.SOCK_STREAM)
+	if r.keep(plain); r.look(true) {
+		t.Fatal("a plain client is recalled")
+	}
+	if r.Closed(plain); m.connect(t, r) == nil {
+		t.Error("the next connection does not go to the node")
+	}
+}
+
 func TestDC4OnlyRootAndTheSameUserAreTrusted(t *testing.T) {
 	if checkUser(0, 1000) != nil || checkUser(1000, 1000) != nil || checkUser(1000, 0) == nil || checkUser(1000, 1001) == nil {
 		t.Error("wrong users are trusted")

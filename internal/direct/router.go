@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"maps"
 	"net"
@@ -26,6 +27,7 @@ type Node struct {
 // Cluster is what a Router knows of the cluster. Its methods are called one at a time.
 type Cluster interface {
 	// Choose returns the node of this machine that may get connections now, or why there is none.
+	// That is fs.ErrNotExist if the disk is missing.
 	Choose() (Node, error)
 	// Serves returns nil while a node may keep its connections.
 	Serves(Node) error
@@ -59,10 +61,11 @@ type Router struct {
 	returnAfter time.Duration
 	log         *slog.Logger
 
-	mu        sync.Mutex       // guards what follows; it is held while a node is asked, for 2 s at most
-	link      *link            // nil: there is none
-	here      map[net.Conn]int // connections that this process serves, with their clients' processes
-	recalled  []int            // processes that were asked to connect again, and have not
+	mu        sync.Mutex        // guards what follows; it is held while a node is asked, for 2 s at most
+	link      *link             // nil: there is none
+	here      map[net.Conn]int  // connections that this process serves, with their clients' processes
+	kept      map[net.Conn]bool // those of them whose clients do not reconnect
+	recalled  []int             // processes that were asked to connect again, and have not
 	chosen    Node
 	notBefore time.Time // of the next link
 	said      string    // the last reason that was logged
@@ -89,7 +92,7 @@ type duplicate struct {
 
 // NewRouter returns a Router. Run it.
 func NewRouter(c Cluster, returnAfter time.Duration, log *slog.Logger) *Router {
-	return &Router{cluster: c, returnAfter: returnAfter, log: log, here: map[net.Conn]int{}}
+	return &Router{cluster: c, returnAfter: returnAfter, log: log, here: map[net.Conn]int{}, kept: map[net.Conn]bool{}}
 }
 
 // Pass gives a new connection to the node, and later calls ended, which must not block. If it
@@ -122,11 +125,25 @@ func (r *Router) Pass(c *net.UnixConn, ended func()) bool {
 	return false
 }
 
+// keep notes a connection that the caller serves, and that must never be moved. The node's
+// connections come here, and stay until it has ended (DC7).
+func (r *Router) keep(c net.Conn) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.here[c], r.kept[c] = nbd.ProcessBehind(c), true
+	var why error
+	if r.link != nil && len(r.link.conns) > 0 {
+		why = errors.New("another client has come, which does not reconnect")
+	}
+	r.cut(why)
+}
+
 // Closed is nbd.Config.Closed of the server that gets the other connections.
 func (r *Router) Closed(c net.Conn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.here, c)
+	delete(r.kept, c)
 }
 
 // Run follows the node until ctx ends, and then closes the Router. server has the connections that
@@ -163,7 +180,7 @@ func (r *Router) look(busy bool) bool {
 		r.cluster.Expect(r.recalled)
 		r.recalled = nil
 		r.cut(errors.New("a client has not connected again"))
-	case r.link == nil && len(r.here) > 0 && busy:
+	case r.link == nil && len(r.here) > 0 && len(r.kept) == 0 && busy:
 		r.connect()
 	case r.link != nil && time.Since(r.link.used) > idleMax:
 		r.cut(nil)
@@ -181,7 +198,10 @@ func (r *Router) choose() {
 	if err == nil && node != r.chosen && r.chosen != (Node{}) {
 		err = errors.New("the node has restarted")
 	}
-	if r.chosen = node; err != nil {
+	switch r.chosen = node; {
+	case errors.Is(err, fs.ErrNotExist): // the disk may be recreated, and its guest need not wait
+		r.cut(nil)
+	case err != nil:
 		r.cut(err)
 	}
 }
@@ -335,4 +355,17 @@ func (l listener) Accept() (net.Conn, error) {
 			return c, err
 		}
 	}
+}
+
+// Plain returns all connections of a socket for clients that do not reconnect.
+func (r *Router) Plain(l net.Listener) net.Listener { return plainListener{l, r} }
+
+type plainListener listener
+
+func (l plainListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err == nil {
+		l.r.keep(c)
+	}
+	return c, err
 }

@@ -1,0 +1,87 @@
+package main
+
+import (
+	"bytes"
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/direct"
+	"github.com/sheepdog-go/sheepdog/tests/world"
+	"github.com/sheepdog-go/sheepdog/vdi"
+)
+
+// directOn returns a sheep-nbd --direct with the ID "host", on the machine of the first node.
+func directOn(t *testing.T, w *world.World, target string) *localNode {
+	d := new(disks)
+	d.client = w.ProgramWith("host", func(c *client.Config) { d.watcher = c.Maps.(*client.Watcher) }).Client
+	_, r := d.route(vdi.NewBackend(d.client, vdi.BackendOptions{Only: target}), &options{direct: true, target: target}, slog.New(slog.DiscardHandler))
+	r.node.place = &client.Place{Hosts: []string{w.Machine(0).Host}}
+	t.Cleanup(r.node.stop)
+	return r.node
+}
+
+// Nobody can send the unflushed writes of a killed node again. They must be flushed at once, also
+// when nothing is left to wait for.
+func TestFailoverFlushesWithoutAnAbsentClient(t *testing.T) {
+	world.Run(t, world.Options{Groups: 4, LoseUnsynced: true}, func(t *testing.T, w *world.World) {
+		w.Create("vm", 4<<20)
+		n, link := directOn(t, w, "vm"), w.Program("host+1")
+		data, got := bytes.Repeat([]byte{7}, 4096), make([]byte, 4096)
+		d := link.Disk("vm")
+		_, first := d.WriteAt(got, 0)
+		flushed := d.Flush()
+		_, second := d.WriteAt(data, 0)
+		if err := errors.Join(first, flushed, second); err != nil {
+			t.Fatal(err)
+		}
+		link.Kill()
+		n.Expect(nil)
+		n.tasks.Wait()
+		w.Blackout()
+		if _, err := w.Program("reader").Disk("vm").ReadAt(got, 0); err != nil || !bytes.Equal(got, data) {
+			t.Errorf("after a power cut the block begins with %d: %v", got[0], err)
+		}
+	})
+}
+
+func TestClientsComeBackToTheVDIThatTheNodeServed(t *testing.T) {
+	world.Run(t, world.Options{Nodes: 1, Groups: 4}, func(t *testing.T, w *world.World) {
+		w.Create("vm", 4<<20)
+		n := directOn(t, w, "vm")
+		if _, err := w.Machine(0).Admin().DeleteVDI(w.Ctx, manage.DeleteRequest{Name: "vm"}); err != nil {
+			t.Fatal(err)
+		}
+		w.Create("vm", 4<<20)
+		w.Program("host+1").Disk("vm")
+		if _, err := w.Machine(0).Admin().RenameVDI(w.Ctx, manage.RenameRequest{Name: "vm", To: "renamed"}); err != nil {
+			t.Fatal(err)
+		}
+		w.Create("vm", 4<<20)
+		w.Pass(time.Second)
+		if n.Serves(direct.Node{}); n.Current() != "renamed" {
+			t.Errorf("they would get %s", n.Current())
+		}
+	})
+}
+
+// The node would not apply a tenant's ceilings to a snapshot.
+func TestSnapshotOfATenantStaysHere(t *testing.T) {
+	world.Run(t, world.Options{Nodes: 1, Groups: 4, Secure: true, Tenant: "acme"}, func(t *testing.T, w *world.World) {
+		w.Create("acme.vm", 4<<20)
+		w.Snapshot("acme.vm", "one")
+		w.Whole()
+		n := directOn(t, w, "acme.vm")
+		if _, err := n.Choose(); err != nil {
+			t.Errorf("its working VDI: %v", err)
+		}
+		n.Backend = vdi.NewBackend(n.d.client, vdi.BackendOptions{Only: "acme.vm:one"})
+		if _, err := n.Choose(); err == nil || !strings.Contains(err.Error(), "tenant") {
+			t.Errorf("its snapshot: %v", err)
+		}
+	})
+}
