@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/sheepdog-go/sheepdog/block"
 	"github.com/sheepdog-go/sheepdog/vhost/internal/proto"
 	"github.com/sheepdog-go/sheepdog/vhost/vhosttest"
@@ -188,4 +190,64 @@ func TestShutdownAnswersWhatWasTaken(t *testing.T) {
 	r.listen(Config{})
 	r.start()
 	r.answered(1, proto.StatusOK)
+}
+
+// A batch ends after pushBytes, even if none of its requests goes to the device.
+func TestRequestsAnsweredAtOnceNeedNoSecondKick(t *testing.T) {
+	r := started(t)
+	r.do(proto.TypeGetID, 0, r.Alloc(512), proto.IDBytes)
+	r.call(proto.GetVringBase, proto.Words(0))
+
+	// A larger ring offers that request again and again.
+	const offered = pushBytes/block.RequestCost + 1
+	avail, used := r.Alloc(4096), r.Alloc(3*4096)
+	le.PutUint16(r.Memory[avail+2:], offered)
+	kick, err := unix.Eventfd(0, unix.EFD_CLOEXEC)
+	must(t, err)
+	defer unix.Close(kick)
+	r.call(proto.SetVringNum, proto.Words(ringSizeMax<<32))
+	r.call(proto.SetVringAddr, proto.Words(0, vhosttest.HostBase+r.q.Desc, vhosttest.HostBase+used, vhosttest.HostBase+avail, used))
+	r.call(proto.SetVringKick, proto.Words(0), kick)
+	r.q.Used = used
+	for end := time.Now().Add(patience); r.q.UsedIndex() != offered; time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("%d of %d requests are answered", r.q.UsedIndex(), offered)
+		}
+	}
+}
+
+// Another server may have left the flag VIRTQ_USED_F_NO_NOTIFY in the ring.
+func TestKicksAreTurnedOn(t *testing.T) {
+	r := newRig(t, Config{})
+	r.Memory[r.q.Used] = 1
+	r.start()
+	if r.do(proto.TypeFlush, 0, 0, 0); r.Memory[r.q.Used] != 0 {
+		t.Error("the guest is still told not to kick")
+	}
+}
+
+// QEMU stops the rings that it has just restarted if the guest resets the device.
+func TestStopWaitsForInheritedRequests(t *testing.T) {
+	t.Parallel()
+	r := started(t)
+	r.disk.manual.Store(true)
+	r.add(0, proto.TypeRead, 0, r.Alloc(512), 512)
+	old := r.submitted()
+	r.Disconnect()
+	for !old.Gone.Load() {
+		time.Sleep(time.Millisecond)
+	}
+	r.start()
+	stopped := make(chan error, 1)
+	go func() {
+		_, err := r.Stop(0)
+		stopped <- err
+	}()
+	if r.quiet(); len(stopped) > 0 {
+		t.Fatal("the queue has stopped with a request unanswered")
+	}
+	r.disk.manual.Store(false)
+	r.disk.do(old)
+	must(t, <-stopped)
+	r.answered(0, proto.StatusOK)
 }
