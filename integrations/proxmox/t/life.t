@@ -116,6 +116,42 @@ subtest 'start, snapshot, roll back' => sub {
     refused(sub { activate($disk, 'one') }, qr/no snapshot/, 'deleted');
 };
 
+subtest 'direct' => sub {
+    local $PVE::Storage::Custom::Sheepdog::Qemu::DIR = $dir;
+    run('touch', "$dir/130.qmp");
+    my $volume = $plugin->alloc_image('s', $scfg, 130, 'raw', undef, 1024);
+    my $at_node = sub { run(qw(ss -Hxp state established src), $servers[-1]->stem . '*') =~ /"sheep"/ };
+    my $guest = $guests->{130} = start($volume);
+    my $server = $servers[-1];
+    ok($guest->io(write => 1), 'the guest writes');
+    is(!!$at_node->(), !$ENV{TEST_TOKEN_FILE}, "the host's node serves it, if there is one");
+    ok(holds(1, $volume) && !$at_node->(), 'but not while a client may be there that cannot reconnect');
+
+    # The idle guest has not noticed that it was disconnected.
+    my $pid = $server->pid;
+    $plugin->deactivate_volume('s', $scfg, $volume);
+    is($server->pid, $pid, 'its server stays');
+    $plugin->volume_resize($scfg, 's', $volume, 2 * $MiB, 1);
+    $guest->qmp('block_resize', 'node-name' => 'disk', size => 2 * $MiB);
+    ok($guest->io(write => 2, '1M'), 'its disk grows');
+    undef $guest;
+    delete $guests->{130};
+
+    my $stays = sub($why) {
+        $server->stop;
+        my $guest = start($volume);
+        ok($guest->io(read => 1) && !-e $server->file('direct'), "sheep-nbd serves it $why");
+    };
+    { local $scfg->{'sheepdog-direct'} = 0; $stays->('with sheepdog-direct 0') }
+    { local $scfg->{'sheepdog-nbd-options'} = '--primary-reads'; $stays->('with --primary-reads') }
+    unlink($server->guest_path);
+    {
+        local $scfg->{'sheepdog-nbd-options'} = '--primary-reads';
+        ok(start($volume)->io(read => 1), "a guest can use an older plugin's server");
+    }
+    $plugin->free_image('s', $scfg, $volume);
+};
+
 subtest 'a guest before machine version 10' => sub {
     my ($old, $plugged, $efi) =
         map { $plugin->alloc_image('s', $scfg, 110, 'raw', undef, 1024) } 1 .. 3;

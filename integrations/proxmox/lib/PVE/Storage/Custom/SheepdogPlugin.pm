@@ -5,6 +5,9 @@ package PVE::Storage::Custom::SheepdogPlugin;
 #   QEMU             --unix socket--> sheep-nbd, one for each active volume --> all nodes
 #   container, swtpm --/dev/nbdN----> sheep-nbd, one for each mapped volume --> all nodes
 #
+# With --direct, sheep-nbd passes QEMU to the host's node while that is healthy. Devices do not get
+# it: the kernel repeats the requests of a lost connection only after 15 s.
+#
 # Proxmox VE appends parameters from version to version, so every method accepts further ones.
 
 use v5.36;
@@ -15,7 +18,7 @@ use List::Util qw(any first max min);
 use Sys::Hostname qw(hostname);
 
 use PVE::Storage::Custom::Sheepdog::Cluster
-    qw(ask await_cluster flags is_serving sheep space token_digest uptime wait_until);
+    qw(ask await_cluster flags is_serving run sheep space token_digest uptime wait_until);
 use PVE::Storage::Custom::Sheepdog::Device;
 use PVE::Storage::Custom::Sheepdog::Qemu qw(drive_name needs_file_name resize_online writes_drive);
 use PVE::Storage::Custom::Sheepdog::Server;
@@ -100,6 +103,11 @@ sub properties(@) {
             # No word may look like a volume, which a storage with a shorter prefix would list.
             pattern => '(?:(?!(?:vm|base)-[0-9]+-)[A-Za-z0-9_][A-Za-z0-9_-]*\.)+',
         },
+        'sheepdog-direct' => {
+            description => "Let the host's node serve its virtual machines while it is healthy.",
+            type => 'boolean',
+            default => 1,
+        },
         'sheepdog-nbd-options' => {
             description => 'Further options of sheep-nbd, separated by blanks.',
             type => 'string',
@@ -113,7 +121,7 @@ sub options(@) {
         map { $_ => { optional => 1 } }
             qw(sheepdog-address sheepdog-token-file sheepdog-copies sheepdog-nbd-options),
             qw(sheepdog-class sheepdog-compress sheepdog-key-file sheepdog-boot-wait),
-            qw(sheepdog-snapshots sheepdog-mirror),
+            qw(sheepdog-snapshots sheepdog-mirror sheepdog-direct),
             qw(nodes disable content format shared bwlimit),
     };
 }
@@ -216,10 +224,11 @@ sub list_images($class, $storeid, $scfg, $vmid = undef, $vollist = undef, @) {
 # The paths of devices that path() returned before they were attached. activate_volume follows.
 my %promised;
 
+# Only clients with these options get the guest's path. A URI cannot make a client reconnect.
 my sub nbd_options($storeid, $volname, $snap) {
     return {
         driver => 'nbd',
-        server => { type => 'unix', path => server($storeid, $volname, $snap)->path },
+        server => { type => 'unix', path => server($storeid, $volname, $snap)->guest_path },
         export => $volname,
         'reconnect-delay' => RECONNECT_SECONDS,
     };
@@ -256,9 +265,18 @@ my sub start_arguments($scfg, $volname, $snap, $row, $options) {
     );
 }
 
+# Returns --direct, unless the storage, the volume or these options of sheep-nbd rule it out.
+# Releases before 0.5 lack it.
+my sub direct($scfg, $row, $options) {
+    return if !($scfg->{'sheepdog-direct'} // 1) || $row->{encryption} || $row->{multiWriter};
+    return if $options =~ /(?<!\S)--?(?:direct|primary-reads|e|shared)(?![^\s=])/;
+    return run('sheep-nbd', '--help') =~ /--plain-socket\b/ ? '--direct' : ();
+}
+
 my sub serve($scfg, $storeid, $volname, $snap, $row, @more) {
-    my @arguments =
-        start_arguments($scfg, $volname, $snap, $row, $scfg->{'sheepdog-nbd-options'} // '');
+    my $options = $scfg->{'sheepdog-nbd-options'} // '';
+    my @arguments = start_arguments($scfg, $volname, $snap, $row, $options);
+    push @arguments, direct($scfg, $row, $options);
     server($storeid, $volname, $snap)->start(@arguments, '-x', $volname, @more);
     return;
 }
@@ -293,7 +311,7 @@ my sub attach($scfg, $storeid, $volname, $snap, $row) {
 # Prepares for a volume that another client has locked. If it stays, the guest's start fails.
 my sub await_lock($scfg, $storeid, $volname) {
     my $server = server($storeid, $volname);
-    return if $server->connections || !writer($scfg, $volname);
+    return if $server->in_use || !writer($scfg, $volname);
     if ($ENV{PVE_MIGRATED_FROM}) {    # qemu-server sets this on the target of a live migration
         $server->record(incoming => hostname());
         sheep($scfg, 'vdi handover', '--to', hostname(), vdi($scfg, $volname));
@@ -442,7 +460,7 @@ sub volume_resize($class, $scfg, $storeid, $volname, $size, $running = 0, $snap 
         $resize->();
         wait_until(60, sub { $device->size > $size - 512 })
             or die "the device of '$volname' did not grow: see sheep-nbd -l\n";
-    } elsif ($running && $server->connections) {
+    } elsif ($running && $server->in_use) {
         resize_online($server, $volname, owner($volname), sub { $resize->('--reconnect') });
     } else {
         $resize->();

@@ -11,7 +11,7 @@ use List::Util qw(any uniq);
 
 use PVE::Storage::Custom::Sheepdog::Cluster qw(wait_until);
 
-our @EXPORT_OK = qw(drive_name needs_file_name resize_online writes_drive);
+our @EXPORT_OK = qw(drive_name needs_file_name owner_uses resize_online writes_drive);
 
 our $DIR = '/run/qemu-server';    # has VMID.qmp for each running guest
 
@@ -53,15 +53,28 @@ my sub monitor($vmid, @command) {
     return PVE::QemuServer::Monitor::mon_cmd($vmid, @command);
 }
 
-# Returns the guest that is connected to a socket, and the names of its block nodes for it. That is
-# usually the volume's owner, but a guest's configuration may name any volume.
-my sub find_guest($socket, $owner) {
+# Returns the names of a guest's block nodes for a server, whether or not they are connected.
+my sub nodes($vmid, $server) {
+    my $all = eval { monitor($vmid, 'query-named-block-nodes') } or return;
+    return map { $_->{'node-name'} }
+        grep { $_->{drv} eq 'nbd' && index($_->{file}, $server->stem) >= 0 } @$all;
+}
+
+# Reports whether the guest in the name of a server's volume runs here with that volume.
+sub owner_uses($server) {
+    my ($owner) = $server->stem =~ m{/(?:vm|base)-(\d+)-[^/]*\z} or return 0;
+    my @nodes = -e "$DIR/$owner.qmp" ? nodes($owner, $server) : ();
+    return @nodes > 0;
+}
+
+# Returns the guest that uses a server, and the names of its block nodes for it. That is usually the
+# volume's owner, but a guest's configuration may name any volume.
+my sub find_guest($server, $owner) {
     my $dir;
     my @running = opendir($dir, $DIR) ? map { /\A(\d+)\.qmp\z/ } readdir($dir) : ();
     for my $vmid (uniq($owner, sort @running)) {
-        my $all = eval { monitor($vmid, 'query-named-block-nodes') } or next;
-        my @nodes = grep { $_->{drv} eq 'nbd' && index($_->{file}, $socket) >= 0 } @$all;
-        return ($vmid, map { $_->{'node-name'} } @nodes) if @nodes;
+        my @nodes = nodes($vmid, $server);
+        return ($vmid, @nodes) if @nodes;
     }
     return;
 }
@@ -70,7 +83,7 @@ my sub find_guest($socket, $owner) {
 # QEMU learns a size only when it connects, and it connects again only for a request. Proxmox VE
 # sends block_resize right after this, so an idle guest's QEMU is made to read.
 sub resize_online($server, $volname, $owner, $resize) {
-    my ($vmid, @nodes) = find_guest($server->path, $owner)
+    my ($vmid, @nodes) = find_guest($server, $owner)
         or die "volume '$volname' is in use, but no guest on this host reports it\n";
 
     # QEMU names a node itself if it got a URI, as from an older plugin. Such a node has no
@@ -78,12 +91,16 @@ sub resize_online($server, $volname, $owner, $resize) {
     die "the guest cannot reconnect to '$volname': shut it down, then resize the disk\n"
         if any { /\A#/ } @nodes;
 
+    my $read = sub {
+        monitor($vmid, 'human-monitor-command', 'command-line' => qq{qemu-io $_ "read -q 0 512"},
+            timeout => 60) for @nodes;
+    };
+    $read->() if !$server->connections;
     my %old = map { $_ => 1 } $server->connections;
     $resize->();
     wait_until(60, sub {
         my $closed = !any { $old{$_} } $server->connections;
-        monitor($vmid, 'human-monitor-command', 'command-line' => qq{qemu-io $_ "read -q 0 512"},
-            timeout => 60) for @nodes;
+        $read->();
         return $closed;
     }) or die "the guest did not reconnect to '$volname': it gets the new size at its next start\n";
     return;

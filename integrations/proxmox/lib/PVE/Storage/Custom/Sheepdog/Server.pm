@@ -1,13 +1,18 @@
 package PVE::Storage::Custom::Sheepdog::Server;
 
 # The sheep-nbd that serves one volume or snapshot to QEMU, on a unix socket. It locks the VDI only
-# while a client is connected, so an idle server hinders no other host.
+# while it has a client, so an idle server hinders no other host. It has up to three more files:
+#
+#   .sock    the socket for any client, such as qemu-img
+#   .direct  with --direct, the socket for clients that reconnect
+#   .guest   a link to the one of them that those clients use
 
 use v5.36;
 
 use parent qw(PVE::Storage::Custom::Sheepdog::Service);
 
 use PVE::Storage::Custom::Sheepdog::Cluster qw(ask uptime wait_until);
+use PVE::Storage::Custom::Sheepdog::Qemu qw(owner_uses);
 
 use constant {
     SUFFIX => '',
@@ -20,20 +25,36 @@ sub freeze_hook($self) { return $FREEZE_HOOK }
 
 sub path($self) { return $self->file('sock') }
 
+sub guest_path($self) { return $self->file('guest') }
+
+# Returns what all its paths begin with.
+sub stem($self) { return $self->file('') }
+
 # Returns the inode numbers of the connections to the server.
 sub connections($self) {
     open(my $table, '<', '/proc/net/unix') or die "open /proc/net/unix: $!\n";
-    my ($path, $connected) = ($self->path, '03');
-    return map { / $connected +(\d+) \Q$path\E$/ } <$table>;
+    my ($stem, $connected) = ($self->stem, '03');
+    return map { / $connected +(\d+) \Q$stem\E(?:sock|direct)$/ } <$table>;
 }
+
+# An idle guest that was disconnected, as by a restart of the node, reconnects only with its next
+# request.
+sub in_use($self) { return $self->connections || $self->pid && owner_uses($self) }
 
 # Starts the server unless it runs. An idle one is replaced if it serves something else.
 sub start($self, $target, $identity, @options) {
     my $lock = $self->exclusive;
     my $serves = $self->description($target, $identity, @options);
-    return if $self->pid && ($self->connections || $self->recorded('serves') eq $serves);
+    if ($self->pid && ($self->recorded('serves') eq $serves || $self->in_use)) {
+        $self->record(guest => $self->path) if !$self->recorded('guest');    # an older plugin's
+        return;
+    }
     $self->end;
-    $self->launch($target, @options, '-t', '-k', $self->path);
+    my $direct = grep { /\A--?direct\z/ } @options;
+    my $socket = $direct ? $self->file('direct') : $self->path;
+    $self->record(guest => $socket);
+    push @options, '--plain-socket', $self->path if $direct;
+    $self->launch($target, @options, '-t', '-k', $socket);
     $self->record(serves => $serves);
     return;
 }
@@ -41,9 +62,15 @@ sub start($self, $target, $identity, @options) {
 # Ends the server and returns true, unless a client stays. A guest and a backup may share it.
 sub stop($self) {
     my $lock = $self->exclusive;
-    wait_until(2, sub { !$self->connections }) or return 0;
+    return 0 if !wait_until(2, sub { !$self->connections }) || $self->in_use;
     $self->end;
     return 1;
+}
+
+sub end($self) {
+    $self->SUPER::end();
+    unlink($self->guest_path);
+    return;
 }
 
 # Ends the idle servers of a storage whose VDI no longer exists. Proxmox VE leaves a template active
