@@ -30,7 +30,7 @@ func startPod(t *testing.T, endpoint string) *pod {
 }
 
 func (p *pod) start() {
-	p.cmd = exec.Command(*testDriver, "--max-volumes", fmt.Sprint(testMaxVolumes))
+	p.cmd = exec.Command(*testDriver, "--max-volumes", fmt.Sprint(testMaxVolumes), "--nbd-options", *testOptions)
 	p.cmd.Env = append(os.Environ(), "CSI_ENDPOINT="+p.endpoint)
 	p.cmd.Stderr = os.Stderr
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNS}
@@ -108,6 +108,26 @@ func TestPodRestart(t *testing.T) {
 	r.beginsWith(dir+"/before", "before")
 	r.beginsWith(dir+"/killed", "meanwhile")
 	r.beginsWith(dir+"/terminated", "meanwhile")
+}
+
+// TestPodDirect: a mounted file system outlives the node that serves it.
+func TestPodDirect(t *testing.T) {
+	if *testKillNode == "" {
+		t.Skip("needs a node on this machine: run tests/e2e/integrations/csi-direct")
+	}
+	r := newPodRig(t)
+	ext4 := capability("ext4", oneWriter)
+	id := r.create(request("direct", 32*mib, ext4))
+	dir := r.use(id, ext4, false)
+	r.ok(write(dir+"/before", "before"))
+	if out, err := exec.Command(*testKillNode).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	r.ok(write(dir+"/after", "after"))
+	r.release(id)
+	r.use(id, capability("ext4", manyReaders), false)
+	r.beginsWith(dir+"/before", "before")
+	r.beginsWith(dir+"/after", "after")
 }
 
 // TestPodLostVolume: an old mount does not write a volume that was taken from its node.

@@ -21,6 +21,8 @@ var (
 	testCluster    = flag.String("cluster", "", "nodes of a cluster that the tests may change")
 	testDriver     = flag.String("driver", "", "a built sheep-csi: use it, with true devices and mounts")
 	testController = flag.String("controller", "", "with -driver: the address of a running controller")
+	testOptions    = flag.String("nbd-options", "", "with -driver: its options for sheep-nbd")
+	testKillNode   = flag.String("kill-node", "", "with -driver: a program that kills this machine's node, which then restarts")
 	testPrefix     = flag.String("prefix", "", "that of the token's tenant, which has a quota")
 )
 
