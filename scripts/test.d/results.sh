@@ -75,6 +75,8 @@ summary() {
       END { for (why in count) printf "  %s: %s%s\n", why, substr(names[why], 3), (count[why] > 3 ? " and " count[why] - 3 " more" : "") }' \
       "$results" | sort
   fi
+  # The output of a failed check is otherwise far above, before the ends of the test's logs.
+  grep -hs -A4 '^    --- FAIL: ' "$out"/*.output | cut -c1-400
   printf '\nMinutes:\n'
   cat "$out/durations"
   echo

@@ -77,8 +77,13 @@ expect_rc() {
 
 expect_failure() { ! "$@"; }
 below() { awk -v v="$1" -v l="$2" 'BEGIN{ if (v == "" || v + 0 >= l + 0) { print v " is not below " l; exit 1 } print v " < " l }'; }
-says() { grep -qE -- "$1" "$2"; }          # says REGEX FILE
 silent() { local re=$1; shift; ! grep -hE -- "$re" "$@"; } # no line of the FILES matches REGEX
+
+# says REGEX FILE. A service does not wait for a slow log, so a line can appear after the effect
+# that it reports. A check of a log therefore waits for it.
+says() {
+  if [[ $2 == *.log && ${FUNCNAME[1]:-} == check ]]; then wait_until 10 grep -qE -- "$1" "$2"; else grep -qE -- "$1" "$2"; fi
+}
 
 # freeze PID...: SIGSTOP, and a wait until every thread has stopped: the signal reaches one of them,
 # which has to run before it stops the others. (One that ended meanwhile is no reason not to wait

@@ -88,9 +88,13 @@ func (n *node) expect(c caller, via, action string, refused bool, answer []byte)
 	n.logged(c, fmt.Sprintf(`msg="access denied".* via=%s action=%s why=.*(%s).* next=`, via, action, c.reason))
 }
 
+// logged waits for the line, because a node does not delay its answer for a slow log.
 func (n *node) logged(c caller, line string) {
-	if !regexp.MustCompile(line).Match(must(os.ReadFile(n.log))) {
-		log.Fatalf("%s: the log has no line %s", c.name, line)
+	wanted := regexp.MustCompile(line)
+	for end := time.Now().Add(patience); !wanted.Match(must(os.ReadFile(n.log))); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(end) {
+			log.Fatalf("%s: the log has no line %s", c.name, line)
+		}
 	}
 	n.refused++
 }
