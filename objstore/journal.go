@@ -38,6 +38,8 @@ type journal struct {
 	staged   staged
 	unsynced []*segment // written since the last sync began
 	building bool       // a segment is being made, or the segmenter was asked for one
+	// successor replaces the goroutine that is writing in place, if the disk fails; nil: none is
+	successor func()
 }
 
 // errNoRoom asks the caller to let go of its locks, wait for a segment and
@@ -214,7 +216,13 @@ func (j *journal) appended(c *chunk, b []byte, at int, off int64, data uint32) p
 }
 
 // commit writes everything staged before the call, and whatever else waits.
-func (j *journal) commit() error {
+func (j *journal) commit() error { return j.commitOr(nil) }
+
+// errReplaced says that the caller's successor was started.
+var errReplaced = errors.New("the disk failed during a write to the journal")
+
+// commitOr is commit. With a successor, it writes in place even if calls are detached.
+func (j *journal) commitOr(successor func()) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	target := j.endPos()
@@ -226,7 +234,7 @@ func (j *journal) commit() error {
 			j.changed.Wait()
 			continue
 		}
-		if err := j.writePending(); err != nil {
+		if err := j.writePending(successor); err != nil {
 			return err
 		}
 	}
@@ -234,13 +242,14 @@ func (j *journal) commit() error {
 }
 
 // writePending holds mu except while it writes.
-func (j *journal) writePending() error {
+func (j *journal) writePending(successor func()) error {
 	upto := j.endPos()
 	chunks, n := j.staged.drain()
+	j.successor = successor
 	j.mu.Unlock()
 	var err error
 	for _, c := range chunks {
-		if err = j.s.writeChunk(c); err != nil {
+		if err = j.s.writeChunk(c, successor != nil); err != nil {
 			break
 		}
 	}
@@ -248,7 +257,10 @@ func (j *journal) writePending() error {
 	j.s.counters.journalBytes.Add(n)
 	j.s.addDirty(n)
 	j.mu.Lock()
-	j.staged.writing = nil
+	if successor != nil && j.successor == nil {
+		return errReplaced
+	}
+	j.staged.writing, j.successor = nil, nil
 	if err == nil {
 		j.written.Store(uint64(upto))
 		for _, c := range chunks {
@@ -264,8 +276,12 @@ func (j *journal) writePending() error {
 
 // writeChunk writes to a segment, which has its space. An error has ended the
 // store.
-func (s *Store) writeChunk(c *chunk) error {
+func (s *Store) writeChunk(c *chunk, inPlace bool) error {
 	write := func() error {
+		if f, watched := c.seg.f.(*watchedFile); watched && inPlace {
+			_, err := f.write(f.w.attached(callWrite, &f.name), c.padded(), c.off)
+			return err
+		}
 		_, err := c.seg.f.WriteAt(c.padded(), c.off)
 		return err
 	}

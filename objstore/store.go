@@ -262,11 +262,29 @@ func (s *Store) CommitHere() error {
 	return s.journal.commit()
 }
 
+// CommitOrReplace is Commit without the goroutine that Detach costs. If the disk ends during the
+// caller's write, successor is started in a new goroutine, and the result is false once that write
+// returns. Err reports a failure.
+func (s *Store) CommitOrReplace(successor func()) bool {
+	if !s.disk.watch.detached.Load() {
+		successor = nil
+	}
+	if s.Err() == nil && s.journal.commitOr(successor) == errReplaced {
+		return false
+	}
+	s.kickBehind()
+	return true
+}
+
 func (s *Store) wakeAll(err error) {
-	if s.journal != nil {
-		s.journal.mu.Lock()
-		s.journal.changed.Broadcast()
-		s.journal.mu.Unlock()
+	if j := s.journal; j != nil {
+		j.mu.Lock()
+		if j.successor != nil {
+			go j.successor()
+			j.successor = nil
+		}
+		j.changed.Broadcast()
+		j.mu.Unlock()
 	}
 	s.answer(err)
 }

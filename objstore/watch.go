@@ -21,6 +21,9 @@ import (
 // comes back after all, it changes nothing that is served: the Store has ended, and the next one
 // opens only after the call has returned (release.go). The call keeps its buffer. So a late read
 // fills memory that nobody looks at, and a late write goes to a place that no entry names.
+//
+// The most frequent call is not detached: the journal is written in place by a goroutine that is
+// replaced if the disk ends meanwhile (Store.CommitOrReplace).
 
 const (
 	watchTicks = 20 // of which HangTimeout has
@@ -187,6 +190,11 @@ func (w *watch) inPlace(c diskCall, name *string) *watchSlot {
 	if w.detached.Load() {
 		return nil
 	}
+	return w.attached(c, name)
+}
+
+// attached is inPlace for a caller that a hung call may keep.
+func (w *watch) attached(c diskCall, name *string) *watchSlot {
 	s := w.enter(c, name)
 	if w.failed.Load() {
 		s.leave()

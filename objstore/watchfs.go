@@ -214,7 +214,12 @@ func (h *watchedFile) readDetached(p []byte, off int64, read func(vfs.File, []by
 }
 
 func (h *watchedFile) WriteAt(p []byte, off int64) (int, error) {
-	if s := h.w.inPlace(callWrite, &h.name); s != nil {
+	return h.write(h.w.inPlace(callWrite, &h.name), p, off)
+}
+
+// write writes in place if it is given the call's slot.
+func (h *watchedFile) write(s *watchSlot, p []byte, off int64) (int, error) {
+	if s != nil {
 		n, err := h.File.WriteAt(p, off)
 		s.leave()
 		if !vfs.Shortage(err) {

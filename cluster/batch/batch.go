@@ -28,6 +28,13 @@ type Behind interface {
 	WriteBehind()
 }
 
+// Replaceable is a journal that is written faster by a goroutine that can be replaced.
+type Replaceable interface {
+	// CommitOrReplace is Commit. If the disk fails during the caller's write, it starts successor
+	// in a new goroutine, and returns false once that write returns.
+	CommitOrReplace(successor func()) bool
+}
+
 // Finisher waits for the journals' write: then it acknowledges entries, or advances the commit
 // point. upTo is the number that it was registered with.
 type Finisher interface{ Finish(b *Batch, upTo uint64) }
@@ -136,13 +143,20 @@ func (b *Batch) Flush(f Flusher) {
 }
 
 // End does all that was asked for, in the order that the package's drawing shows.
-func (b *Batch) End() {
+func (b *Batch) End() { b.EndOrReplace(nil) }
+
+// EndOrReplace is End for an owner that holds no lock, and that a hung disk may keep for ever. Then
+// successor, unless nil, is started in a new goroutine. It owns the batch, and has to end it. A
+// caller that gets false was replaced, and must touch nothing.
+func (b *Batch) EndOrReplace(successor func()) bool {
 	for len(b.journals)+len(b.finishers)+len(b.done) > 0 {
 		if len(b.journals) > 0 {
 			b.flush()
 			for i, c := range b.journals {
-				b.commit(c)
 				b.journals[i] = nil
+				if c != nil && !b.commit(c, successor) {
+					return false
+				}
 			}
 			b.journals = b.journals[:0]
 		}
@@ -169,6 +183,7 @@ func (b *Batch) End() {
 		b.behind[i] = nil
 	}
 	b.behind = b.behind[:0]
+	return true
 }
 
 // EndLeaving is End.
@@ -179,15 +194,20 @@ func (b *Batch) EndLeaving() (wait func()) {
 	return nil
 }
 
-// commit writes a journal. Its groups see an error when they finish.
-func (b *Batch) commit(c Committer) {
+// commit writes a journal. Its groups see an error when they finish. It returns false if the caller
+// was replaced.
+func (b *Batch) commit(c Committer, successor func()) bool {
 	for _, w := range b.behind {
 		if w == c {
 			w.CommitHere()
-			return
+			return true
 		}
 	}
+	if r, ok := c.(Replaceable); ok && successor != nil {
+		return r.CommitOrReplace(successor)
+	}
 	c.Commit()
+	return true
 }
 
 func (b *Batch) flush() {

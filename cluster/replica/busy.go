@@ -54,10 +54,13 @@ func (w *journalWriter) Flush() {
 	defer w.mu.Unlock()
 	if !w.running && len(w.queue) > 0 {
 		w.running = true
-		w.e.wg.Go(w.run)
+		w.e.wg.Add(1)
+		go w.run()
 	}
 }
 
+// run counts in the engine's wait group. If the drive hangs in a write, a successor takes its place
+// there. An error has ended the store, and the groups see it when they finish.
 func (w *journalWriter) run() {
 	for {
 		w.mu.Lock()
@@ -65,27 +68,33 @@ func (w *journalWriter) run() {
 		w.running = len(list) > 0
 		w.mu.Unlock()
 		if len(list) == 0 {
+			w.e.wg.Done()
 			return
 		}
-		w.write()
-		w.mu.Lock()
-		w.queue = slices.Clone(w.queue[len(list):])
-		w.mu.Unlock()
-		var b wire.Batch
-		for _, u := range list {
-			u.finish(&b)
+		done := make(chan struct{})
+		timer := time.AfterFunc(busyAckInterval, func() { w.ackUntil(done) })
+		written := func() {
+			timer.Stop()
+			close(done)
+			w.finish(list)
 		}
-		b.End()
+		if !w.store.CommitOrReplace(func() { written(); w.run() }) {
+			return
+		}
+		written()
 	}
 }
 
-// write writes the journal. An error has ended the store, and the groups see it when they finish.
-func (w *journalWriter) write() {
-	done := make(chan struct{})
-	defer close(done)
-	timer := time.AfterFunc(busyAckInterval, func() { w.ackUntil(done) })
-	defer timer.Stop()
-	w.store.Commit()
+// finish takes the beginning of the queue, whose write has returned.
+func (w *journalWriter) finish(list []unwritten) {
+	w.mu.Lock()
+	w.queue = slices.Clone(w.queue[len(list):])
+	w.mu.Unlock()
+	var b wire.Batch
+	for _, u := range list {
+		u.finish(&b)
+	}
+	b.End()
 }
 
 const busyAckInterval = replicaSilenceMax / 4

@@ -3,7 +3,6 @@ package wire
 import (
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"sync"
 	"syscall"
@@ -90,7 +89,7 @@ func NewConn(nc net.Conn, h Handler) *Conn {
 // Start begins to read and handle frames.
 func (c *Conn) Start() {
 	go c.writeLoop()
-	go c.readLoop()
+	go newReadLoop(c).run()
 }
 
 // RemoteAddr says who is at the other end.
@@ -287,67 +286,4 @@ func (c *Conn) writeLoop() {
 			c.mu.Unlock()
 		}
 	}
-}
-
-// readLoop handles frames until the connection ends.
-func (c *Conn) readLoop() {
-	r := reader{nc: c.nc, buf: make([]byte, readBufFirst), max: readBufBytes}
-	if c.raw != nil {
-		r.nc = SocketReader(c.raw)
-	}
-	var b Batch
-	var f Frame // one for all frames: handlers keep nothing of it
-	var err error
-	var slow arrival
-	batched, arriving := 0, 0 // the second is charged to the account
-	defer func() { c.account.Add(-arriving) }()
-	if c.account != nil {
-		r.reserve = func(n int) error {
-			err := c.awaitRoom(n, &b)
-			if err == nil {
-				arriving = n
-			}
-			return err
-		}
-	}
-	for err == nil {
-		if !c.account.Fits(0) {
-			b.End()
-			c.Written() // a client that takes no answers gets no more
-		}
-		if err = r.fill(); err != nil {
-			break
-		}
-		for {
-			var ok bool
-			if f, ok, err = r.next(); err != nil || !ok {
-				break
-			}
-			c.account.Add(-arriving)
-			slow, arriving = arrival{}, 0
-			batched += len(f.Data)
-			c.h.Frame(c, &f, &b)
-			if f.buf != nil {
-				f.buf.Release()
-			}
-			if b.Ripe() {
-				b.End()
-			}
-		}
-		slow.progressed(c, &r, &b)
-		if r.bulk && batched < batchBytes && c.raw != nil && hasArrived(c.raw) {
-			continue
-		}
-		b.End()
-		batched = 0
-	}
-	b.End()
-	if errors.Is(err, io.EOF) {
-		err = fmt.Errorf("%s closed the connection", c.RemoteAddr())
-	}
-	c.Close(err)
-	c.mu.Lock()
-	err = c.err
-	c.mu.Unlock()
-	c.h.Closed(c, err)
 }
