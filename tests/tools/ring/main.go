@@ -130,6 +130,7 @@ func measure(g *vhosttest.Guest, buffers uint64) (err error) {
 	if err := r.flush(); err != nil { // a session's first flush goes to all groups
 		return err
 	}
+	awaitCalm()
 	began, idle := time.Now(), idleTime()
 	if err = r.load(began.Add(*length)); err == nil && r.wrote {
 		err = r.flush()
@@ -191,6 +192,18 @@ func (r *run) flush() error {
 		err = fmt.Errorf("a flush failed with status %d", a.Status)
 	}
 	return err
+}
+
+// awaitCalm waits up to a second for an idle machine. Nodes prepare journals and write checkpoints
+// after a run with writes, which would slow the next run, of whichever cluster.
+func awaitCalm() {
+	const step = 50 * time.Millisecond
+	for range time.Second / step {
+		before := idleTime()
+		if time.Sleep(step); idleTime()-before >= 0.85*step.Seconds()*float64(runtime.NumCPU()) {
+			return
+		}
+	}
 }
 
 // idleTime is the seconds that all processors were idle or waited for a drive. Unlike the busy time
