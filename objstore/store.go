@@ -262,9 +262,9 @@ func (s *Store) CommitHere() error {
 	return s.journal.commit()
 }
 
-// CommitOrReplace is Commit without the goroutine that Detach costs. If the disk ends during the
-// caller's write, successor is started in a new goroutine, and the result is false once that write
-// returns. Err reports a failure.
+// CommitOrReplace is Commit without the goroutine that Detach costs (bench --ring --drives=4
+// write-1). If the disk ends during the caller's write, successor is started in a new goroutine,
+// and the result is false once that write returns. Err reports a failure.
 func (s *Store) CommitOrReplace(successor func()) bool {
 	if !s.disk.watch.detached.Load() {
 		successor = nil

@@ -104,3 +104,30 @@ func TestRipe(t *testing.T) {
 		}
 	}
 }
+
+// hung is a journal whose write does not return before its caller is replaced.
+type hung struct{ asked }
+
+func (hung) CommitOrReplace(successor func()) bool {
+	successor()
+	return false
+}
+
+func (a asked) Finish(*Batch, uint64) { *a.what = append(*a.what, "finish "+a.name) }
+
+// A successor writes the journals that the replaced owner had not reached, before anything finishes.
+func TestSuccessorWritesTheOtherJournals(t *testing.T) {
+	var what []string
+	before, after := asked{&what, "before", nil}, asked{&what, "after", nil}
+	var b Batch
+	b.Journal(before)
+	b.Journal(hung{asked{&what, "hung", nil}})
+	b.Journal(after)
+	b.Finish(after, 1)
+	if b.EndOrReplace(b.End) {
+		t.Error("the owner continues beside its successor")
+	}
+	if want := []string{"commit before", "commit after", "finish after"}; !slices.Equal(what, want) {
+		t.Errorf("did %q, want %q", what, want)
+	}
+}
