@@ -47,7 +47,7 @@ func (p *call) Answered(r *wire.Request, b *wire.Batch) {
 			c.peer(p.node, p.lane()).renewRelay(p.epoch)
 		}
 		if p.unwanted() {
-			p.job.settled(fmt.Errorf("read %s: cancelled, because the caller has gone: %w", p.s.name, context.Canceled), b)
+			p.cancel(b)
 			return
 		}
 		c.retry(p, 0)
@@ -72,11 +72,27 @@ func (p *call) Answered(r *wire.Request, b *wire.Batch) {
 	}
 }
 
-// unwanted reports whether a call is a read whose caller has gone. It would keep the VDI open for
-// as long as the source of a fill is away. A change goes on: an earlier try may still arrive (R15).
+// unwanted reports whether a refused call can end, because its caller has gone. A read, or a change
+// of part of a block, would keep the VDI open for as long as the source of a fill is away.
+//
+// A change ends only if its group has refused it, since no earlier try can arrive after that (R15).
+// Only a group names its map when it is busy: a relay or a gate does not.
 func (p *call) unwanted() bool {
+	r := &p.req
+	if p.changes() {
+		return p.gone() && !wholeBlocks(r.IO.Off, r.IO.Len) && r.Status == wire.StatusBusy && r.Done.Index != 0
+	}
+	return p.gone() && r.Kind == wire.KindRead
+}
+
+// gone reports whether a call is a piece whose caller no longer waits.
+func (p *call) gone() bool {
 	piece, ok := p.job.(*piece)
-	return ok && p.req.Kind == wire.KindRead && piece.op.Gone != nil && piece.op.Gone.Load()
+	return ok && piece.op.Gone != nil && piece.op.Gone.Load()
+}
+
+func (p *call) cancel(b *wire.Batch) {
+	p.job.settled(fmt.Errorf("%s %s: cancelled, because the caller has gone: %w", p.req.Kind, p.s.name, context.Canceled), b)
 }
 
 func orElse(s, other string) string {

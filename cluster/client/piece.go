@@ -185,12 +185,17 @@ func (p *piece) settled(err error, b *wire.Batch) {
 	p.finish(err, free, b)
 }
 
-// finish tells the Op, and lets go what waited behind p (R15).
+// finish tells the Op, and lets go what waited behind p (R15). After a failure, changes whose
+// callers have gone are not sent: each would wait as long as p did, one after the other.
 func (p *piece) finish(err error, free callList, b *wire.Batch) {
 	c := p.s.c
 	p.disown()
 	p.op.pieceDone(p, err, b)
 	for q := free.pop(); q != nil; q = free.pop() {
-		c.dispatch(q, b)
+		if err != nil && q.gone() {
+			q.cancel(b)
+		} else {
+			c.dispatch(q, b)
+		}
 	}
 }

@@ -97,6 +97,8 @@ type connRequest struct {
 	crcs   []byte    // IO.CRCs of ours
 	meta   []byte
 	cost   int // bytes that are charged to the connection's account
+
+	relayed bool // another node has passed it on (R18)
 }
 
 // requestBytes is what a request takes besides its data.
@@ -179,7 +181,7 @@ const requestFlags = wire.FlagFUA | wire.FlagAgain | wire.FlagMark | wire.FlagBu
 func (e *Engine) serve(c *wire.Conn, f *wire.Frame, kind wire.Kind, meta []byte, name string, cs *clientState, epoch uint64, b *wire.Batch) {
 	r := connRequests.Get().(*connRequest)
 	crcs, m := r.crcs[:0], r.meta[:0]
-	*r = connRequest{conn: c, id: f.ID, client: cs, meta: m}
+	*r = connRequest{conn: c, id: f.ID, client: cs, meta: m, relayed: f.Kind == wire.KindRelay}
 	r.Kind, r.Flags, r.Group, r.Term = kind, f.Flags&requestFlags, f.Group, f.Term
 	r.Client, r.Epoch, r.Crossed, r.To = name, epoch, true, r
 	if err := r.IO.Parse(meta); err != nil {

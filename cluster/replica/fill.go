@@ -164,7 +164,8 @@ func (l *leading) waitingForFill(r *wire.Request) *wire.Request {
 func (l *leading) parkForFill(r *wire.Request, b *wire.Batch) {
 	stays := len(l.parked) < fillParkedMax && l.e.now()-time.Duration(r.Came) < fillPatience
 	if cr, remote := r.To.(*connRequest); remote {
-		stays = stays && cr.conn.Account().Fits(fillerRoom)
+		// A relay would give up first, and the client would not learn that the request has ended.
+		stays = stays && !cr.relayed && cr.conn.Account().Fits(fillerRoom)
 	}
 	if stays {
 		r.EndTurn(b) // the filler's write needs a turn of the same tenant

@@ -365,18 +365,54 @@ func TestGiveUp(t *testing.T) {
 	})
 }
 
-// TestDeadClientReleasesTheVDI: its reads wait at local and remote primaries, and no filler runs.
+// TestDeadClientReleasesTheVDI: its reads and partial changes wait at local and remote primaries,
+// and behind each other. No filler runs.
 func TestDeadClientReleasesTheVDI(t *testing.T) {
 	run(t, small, func(t *testing.T, w *world.World) {
-		begin(w, 8*object, image(8))
+		p, layer := begin(w, 8*object, image(8))
 		guest := must(w.Machine(0).Attach("guest", "vm"))
 		for i := range uint64(8) {
 			go guest.Do(&client.Op{Kind: wire.KindRead, Off: i * object, Len: block, Data: make([]byte, block)})
+			go guest.Do(&client.Op{Kind: wire.KindZero, Off: i*object + 2048, Len: 512})
+			for sector := range uint64(3) {
+				go guest.Do(&client.Op{Kind: wire.KindWrite, Off: i*object + sector*512, Len: 512, Data: blockOf(99)[:512]})
+			}
 		}
 		time.Sleep(time.Second)
 		guest.Kill()
 		w.Until(15*time.Second, "the session ends", func() bool { return len(w.Map().Sessions) == 0 })
-		w.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "vm"}})
+		complete(t, w, p, layer, image(8))
+		holds(w.Open(p.Client, "vm"), image(8), "after the fill")
+	})
+}
+
+// TestRelayedWritesWaitForTheirCallers: the client reaches the primary only through another node.
+func TestRelayedWritesWaitForTheirCallers(t *testing.T) {
+	run(t, world.Options{Groups: 1}, func(t *testing.T, w *world.World) {
+		p, layer := begin(w, 2*object, image(2))
+		d := w.Program("guest").Disk("vm")
+		w.Net.Cut("guest", w.Machine(int(w.Map().Groups[0].Primary.Node)).Host)
+		write := func(off uint64, gone *atomic.Bool) <-chan error {
+			done := make(chan error, 1)
+			var b wire.Batch
+			d.Disk.Submit(&client.Op{Kind: wire.KindWrite, Off: off, Len: 512, Data: blockOf(99)[:512], Gone: gone,
+				Done: func(op *client.Op, _ *wire.Batch) { done <- op.Err }}, &b)
+			b.End()
+			return done
+		}
+		var gone atomic.Bool
+		dead, living := write(0, &gone), write(512, new(atomic.Bool))
+		time.Sleep(30 * time.Second)
+		gone.Store(true)
+		w.Until(15*time.Second, "the dead caller's write ends", func() bool { return len(dead) > 0 })
+		if err := <-dead; !errors.Is(err, context.Canceled) || len(living) > 0 {
+			t.Fatalf("it ended with %v, and %d others ended", err, len(living))
+		}
+		complete(t, w, p, layer, image(2))
+		if err := <-living; err != nil {
+			t.Fatal(err)
+		}
+		d.Holds(slices.Concat(blockOf(1)[:512], blockOf(99)[:512], blockOf(1)[1024:]), 0, "after the fill")
 	})
 }
 
