@@ -18,6 +18,9 @@ const (
 	batchMax = 32
 	// minutelyTimeout replaces closeTimeout: the next minute brings another snapshot.
 	minutelyTimeout = 2 * time.Second
+	// setbackMax is the longest pause of a pool whose batches keep failing. It is also how late
+	// the snapshots may continue after the trouble has passed.
+	setbackMax = 4 * time.Minute
 	// expiryPeriod lets the collector merge several snapshots of a VDI in one round.
 	expiryPeriod = 5 * time.Minute
 	// expiryMax bounds the command that deletes them.
@@ -29,6 +32,40 @@ type minutes struct {
 	minute  time.Time
 	tried   map[uint64]bool // the VDIs whose snapshots were begun in that minute, by identity
 	expired time.Time       // the last period whose expired snapshots were all deleted
+
+	setbacks map[uint16]setback // by pool; absent: its last batch was not too slow
+}
+
+// setback is the state of a pool whose last batches were given up. Each has paused its guests for
+// minutelyTimeout, and had the pool's drives sync, for nothing.
+type setback struct {
+	pause time.Duration // after the next failure
+	until time.Time
+}
+
+// ended notes whether a pool has done its part of a batch in time. A single failure, as when a node
+// dies, causes no pause. Pauses end at the beginning of a minute.
+func (n *minutes) ended(pool uint16, inTime bool, now time.Time) {
+	if inTime {
+		delete(n.setbacks, pool)
+		return
+	}
+	if n.setbacks == nil {
+		n.setbacks = map[uint16]setback{}
+	}
+	pause, elapsed := n.setbacks[pool].pause, now.Sub(now.Truncate(time.Minute))
+	n.setbacks[pool] = setback{min(max(2*pause, time.Minute), setbackMax), now.Add(pause - elapsed)}
+}
+
+// setbackOf reports whether a pool of the VDIs has failed in its last batch, or pauses.
+func (n *minutes) setbackOf(m *state.Map, vdis []*state.VDI, now time.Time) (failed, pauses bool) {
+	for _, v := range vdis {
+		for _, pool := range m.PoolsOf(v) {
+			s, ok := n.setbacks[pool]
+			failed, pauses = failed || ok, pauses || now.Before(s.until)
+		}
+	}
+	return failed, pauses
 }
 
 // everyMinute begins one batch of minutely snapshots, and deletes the expired ones. begun are the
@@ -48,7 +85,7 @@ func (l *Leader) everyMinute(ctx context.Context, m *state.Map, now time.Time, b
 		l.minutes.minute, l.minutes.tried = minute, map[uint64]bool{}
 	}
 	tried, expired := l.minutes.tried, l.minutes.expired.Equal(period)
-	batch := nextBatch(m, l.ruled, now, tried, others)
+	batch := l.minutes.nextBatch(m, l.ruled, now, others)
 	l.mu.Unlock()
 	if len(batch) > 0 {
 		l.task(ctx, "minutely snapshots", func(ctx context.Context) bool {
@@ -67,9 +104,10 @@ func (l *Leader) everyMinute(ctx context.Context, m *state.Map, now time.Time, b
 }
 
 // nextBatch returns whole guests that are due for a minutely snapshot, those that have waited
-// longest first. It returns none while another batch is being taken (W2). tried is that of
-// minutes, and others are the VDIs that get another snapshot just now.
-func nextBatch(m *state.Map, ruled []*state.VDI, now time.Time, tried map[uint64]bool, others []workingVDI) (batch []*state.VDI) {
+// longest first. It returns none while another batch is being taken (W2). A guest in a pool that
+// has failed is taken alone, so that it tries the pool for the rest and fails no other guest.
+// others are the VDIs that get another snapshot just now.
+func (n *minutes) nextBatch(m *state.Map, ruled []*state.VDI, now time.Time, others []workingVDI) (batch []*state.VDI) {
 	var guests [][]*state.VDI
 	places := map[string]int{}
 	for _, v := range ruled {
@@ -90,7 +128,7 @@ func nextBatch(m *state.Map, ruled []*state.VDI, now time.Time, tried map[uint64
 	})
 	stalls := stalledPools(m)
 	isDue := func(v *state.VDI) bool {
-		return !v.Unwritten && !tried[v.Identity()] && !takenIn(m, v, now.Truncate(time.Minute))
+		return !v.Unwritten && !n.tried[v.Identity()] && !takenIn(m, v, now.Truncate(time.Minute))
 	}
 	isBusy := func(v *state.VDI) bool {
 		return slices.Contains(others, workingVDI{v.Vid, v.Gen}) || v.State != state.Working || v.Quiesce != nil ||
@@ -98,6 +136,11 @@ func nextBatch(m *state.Map, ruled []*state.VDI, now time.Time, tried map[uint64
 	}
 	for _, vdis := range guests {
 		if !slices.ContainsFunc(vdis, isDue) || slices.ContainsFunc(vdis, isBusy) {
+			continue
+		}
+		if failed, pauses := n.setbackOf(m, vdis, now); failed && !pauses && len(batch) == 0 {
+			return vdis
+		} else if failed {
 			continue
 		}
 		if len(batch) > 0 && len(batch)+len(vdis) > batchMax {

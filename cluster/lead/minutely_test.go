@@ -2,10 +2,13 @@ package lead
 
 import (
 	"fmt"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
 // newGuests makes guests of three VDIs each, of which the first has a writer.
@@ -24,7 +27,7 @@ func newGuests(t *testing.T, count int) *directory {
 }
 
 func (d *directory) batch() []*state.VDI {
-	return nextBatch(d.m, ruled(d.m), d.now, nil, nil)
+	return new(minutes).nextBatch(d.m, ruled(d.m), d.now, nil)
 }
 
 // minute takes the batches of the next minute, and returns their sizes.
@@ -64,6 +67,59 @@ func TestW2BatchesHaveWholeGuests(t *testing.T) {
 	if sizes := d.minute(); sizes != "[]" {
 		t.Errorf("batches of %s begin while a group has no primary", sizes)
 	}
+}
+
+// batches takes those of one minute, in which only some groups report. It describes each by its
+// size, and with a ! if it was given up.
+func (d *directory) batches(l *Leader, reporting []*state.Group) (text string) {
+	time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute)))
+	l.minutes.tried = map[uint64]bool{}
+	for ; ; time.Sleep(rulesPeriod) {
+		d.now = time.Now()
+		batch := l.minutes.nextBatch(d.m, ruled(d.m), d.now, nil)
+		if len(batch) == 0 {
+			return strings.TrimSpace(text)
+		}
+		for _, v := range batch {
+			l.minutes.tried[v.Identity()] = true
+		}
+		closing := d.must(*closeBatch(batch, d.now)).Index
+		for _, g := range reporting {
+			l.Closed(&wire.ClosedReport{Closing: closing, Groups: []wire.ClosedGroup{{Group: uint32(g.ID), Term: g.Term}}})
+		}
+		for len(l.snapshotsDue(d.m)) == 0 {
+			time.Sleep(time.Second)
+		}
+		end := l.snapshotsDue(d.m)[0].cmd
+		if text += fmt.Sprint(" ", len(batch)); end.AbortClose != nil {
+			text += "!"
+		}
+		d.must(*end)
+	}
+}
+
+// Four guests of three VDIs are in a pool that is too slow for a while, and one VDI in another.
+func TestW2FailingBatchesBackOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, l := newGuests(t, 4), &Leader{closings: map[uint64]*closing{}}
+		d.must(state.Command{CreateVDI: &state.CreateVDI{Name: "fast", Size: 1 << 20, Copies: 2}})
+		d.must(state.Command{Set: &state.Set{Key: "min-copies", Value: "1"}})
+		d.must(state.Command{SetVDI: &state.SetVDI{Name: "fast", Settings: map[string]string{state.SnapshotsSetting: "3 minutely"}}})
+		d.must(state.Command{OpenSess: &state.OpenSess{Name: "fast", Client: "p", Holder: state.Member{Node: state.NoNode}}})
+		expect := func(reporting []*state.Group, want ...string) {
+			t.Helper()
+			for minute := range want {
+				if got := d.batches(l, reporting); got != want[minute] {
+					t.Errorf("minute %d has the batches %q, want %q", minute, got, want[minute])
+				}
+			}
+		}
+		fast := d.m.GroupsOf(d.m.Working("fast"))
+		expect(fast, "13!", "3! 1", "3! 1", "1", "3! 1", "1", "1", "1", "3! 1", "1", "1")
+		expect(d.m.Groups, "1", "3 10", "13")
+		expect(fast, "13!")
+		expect(d.m.Groups, "3 10", "13")
+	})
 }
 
 func TestW3NothingForNothing(t *testing.T) {

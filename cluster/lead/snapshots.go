@@ -23,6 +23,7 @@ const (
 type closing struct {
 	since   time.Time
 	reports map[state.GroupID]uint64 // terms under which primaries said that all is durable
+	noted   bool                     // minutes.ended knows its outcome
 }
 
 // closing returns the entry of a closing id, or a new one. mu is held.
@@ -104,6 +105,12 @@ func (l *Leader) judge(m *state.Map, all []*state.VDI) []due {
 			}
 			known[pool] = true
 		}
+	}
+	if all[0].Minutely && !c.noted {
+		for pool := range known {
+			l.minutes.ended(pool, c.complete(m.PoolGroups(pool)), time.Now())
+		}
+		c.noted = true
 	}
 	if why != "" {
 		cmd := &state.Command{AbortClose: &state.AbortClose{Vid: freeze.Vid, Closing: freeze.Closing, Why: why}}

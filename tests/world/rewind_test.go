@@ -173,6 +173,37 @@ func TestW1HourlySnapshotsAreTheQuiescedOnes(t *testing.T) {
 	})
 }
 
+// A drive needs 3 s for a sync. The guest writes without flushing, so only snapshots pause it.
+func TestW2ASlowDriveRarelyPausesItsGuest(t *testing.T) {
+	Run(t, Options{Nodes: 1, Groups: 1}, func(t *testing.T, w *World) {
+		w.Create("db", 4<<20)
+		d := w.Program("guest").Disk("db")
+		w.setRule("db", "120 minutely", "")
+		nextMinute()
+		w.Machine(0).Disturb(func(op, _ string) error {
+			if op == "sync" {
+				time.Sleep(3 * time.Second)
+			}
+			return nil
+		})
+		last, pauses := w.Map().Working("db").LastSnap, 0
+		for end := time.Now().Add(12 * time.Minute); time.Now().Before(end); time.Sleep(500 * time.Millisecond) {
+			began := time.Now()
+			if must(d.WriteAt(make([]byte, 4096), 0)); time.Since(began) > time.Second {
+				pauses++
+			}
+		}
+		if t.Logf("%d pauses", pauses); pauses == 0 || pauses > 5 || len(w.Map().Snapshots("db")) != int(last) {
+			t.Errorf("%d pauses, and %d snapshots after %d", pauses, len(w.Map().Snapshots("db")), last)
+		}
+		w.Machine(0).Disturb(nil)
+		w.Until(4*time.Minute, "the snapshots continue", func() bool { return len(w.Map().Snapshots("db")) > int(last) })
+		if nextMinute(); len(w.Map().Snapshots("db")) != int(last)+2 {
+			t.Error("the next minute has no snapshot")
+		}
+	})
+}
+
 // A guest overwrites its VDI again and again on a drive that has room for it about three times.
 func TestW4HistoryGivesWayToGuests(t *testing.T) {
 	Run(t, Options{Trash: true, Nodes: 2, Groups: 4}, func(t *testing.T, w *World) {
