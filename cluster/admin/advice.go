@@ -17,6 +17,7 @@ var advice = map[manage.Reason]string{
 	manage.NeedsKey:        "nodes accept no keys: use `sheep vdi` or the Go package vdi/image",
 	manage.SnapshotAborted: "check /v1/status, then try again",
 	manage.PlainCopies:     "POST /v1/vdis/{name}/copies with code or compress changes that",
+	manage.SharesData:      "omit the field alone to change them all, or copy a snapshot with POST /v1/vdis and fullCopy, and change the copy",
 	manage.CannotEncode:    "check /v1/status, then try again",
 	manage.NameReused:      "choose another with the field as",
 	manage.NotInTrash:      "GET /v1/trash lists the items",

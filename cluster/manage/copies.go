@@ -26,6 +26,9 @@ type CopiesRequest struct {
 	Alone bool `json:"alone,omitempty" description:"refuse if other VDIs share its data, and would change with it"`
 }
 
+// SharesData is a change with Alone that would affect other VDIs.
+const SharesData Reason = "shares-data"
+
 // CopiesChange is a change of the number of copies that has begun.
 type CopiesChange struct {
 	Copies   int      `json:"copies"`
@@ -70,7 +73,7 @@ func (m *Manager) ChangeCopies(ctx context.Context, r CopiesRequest) (c CopiesCh
 		}
 	}
 	if r.Alone && len(c.Related) > 0 {
-		return c, Refuse(syscall.EBUSY, "", "the change would affect %s: only a full copy has a layout of its own", c.Subject(r.Name))
+		return c, Refuse(syscall.EBUSY, SharesData, "the change would affect %s, because clones share their data", c.Subject(r.Name))
 	}
 	from := now.Pool(v.Pool).Layout()
 	if c.Copies < c.Previous && (from.Code.Encodes() || l.Code.Encodes()) {

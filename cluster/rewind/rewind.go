@@ -5,6 +5,7 @@ package rewind
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -82,7 +83,27 @@ func lastInCommon(m *state.Map, names []string, at time.Time) string {
 			return fmt.Sprintf("the last moment that all have is %s, as in %s", units.Second(s.Frozen), s.Address())
 		}
 	}
-	return "a rule takes them together if the VDIs have the same setting guest"
+	return "they have no moment in common up to that time, so roll them back one by one; " + fromNowOn(m, names)
+}
+
+// fromNowOn says what the VDIs lack for snapshots that are taken together.
+func fromNowOn(m *state.Map, names []string) string {
+	var lacks []string
+	for _, key := range []string{state.GuestSetting, state.SnapshotsSetting} {
+		values := map[string]bool{}
+		for _, name := range names {
+			if v := m.Working(name); v != nil {
+				values[v.Settings[key]] = true
+			}
+		}
+		if len(values) != 1 || values[""] {
+			lacks = append(lacks, key)
+		}
+	}
+	if lacks == nil {
+		return "their rule takes its next snapshots together"
+	}
+	return "to have later snapshots taken together, give them the same value of " + strings.Join(lacks, " and of ") + " with `sheep vdi set`"
 }
 
 // Moment is equal for snapshots that were taken together.

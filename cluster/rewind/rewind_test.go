@@ -128,3 +128,22 @@ func TestW5SeveralVDIsNeedOneMoment(t *testing.T) {
 		t.Errorf("snapshots of two moments: %v", err)
 	}
 }
+
+func TestAdviceNamesOnlyTheSettingsThatAreMissing(t *testing.T) {
+	d := newDirectory(t, 5)
+	d.snapshot("alone")
+	r := d.do(state.Command{CloseVDI: &state.CloseVDI{Name: "b"}})
+	d.do(state.Command{FreezeVDI: &state.FreezeVDI{Vid: r.Vid, Closing: r.Index, Terms: []uint64{1}}})
+	for _, step := range []struct{ name, key, value, want string }{
+		{"a", "guest", "web", "value of guest and of snapshots with"},
+		{"b", "guest", "web", "value of snapshots with"},
+		{"a", "snapshots", "2 hourly", "value of snapshots with"},
+		{"b", "snapshots", "2 hourly", "one by one; their rule takes its next snapshots together"},
+		{"b", "guest", "db", "value of guest with"},
+	} {
+		d.do(state.Command{SetVDI: &state.SetVDI{Name: step.name, Settings: map[string]string{step.key: step.value}}})
+		if _, err := Together(d.m, []string{"a", "b"}, d.now); err == nil || !strings.Contains(err.Error(), step.want) {
+			t.Errorf("after %v: %v", step, err)
+		}
+	}
+}

@@ -19,6 +19,7 @@ var advice = map[manage.Reason]string{
 	manage.NotInTrash:      "`sheep vdi list --trash` lists the items",
 	manage.AlsoInTrash:     "delete the existing one without --purge, which can be undone, or destroy that item permanently with --id",
 	manage.SnapshotsRemain: "Run the command with --with-snapshots to delete the snapshots too.",
+	manage.SharesData:      "omit --alone to change them all, or copy a snapshot with `sheep vdi clone NAME -s SNAPSHOT NEW --copy` and change the copy",
 	manage.CopiesStalled:   "`sheep cluster info` shows nodes that are down and drives that are full.",
 
 	// NVMe exports
