@@ -58,7 +58,7 @@ func (s *Server) vdiRoutes() []route {
 			query:   []param{{"self", "1: only this node's part"}}},
 		operation(s, "GET /v1/top", "getTop", access.Reader, "List the busiest VDIs, and where their time goes",
 			func(_ m, ctx context.Context, r manage.TopRequest) ([]manage.BusyVDI, error) {
-				return s.monitor.Top(ctx, r)
+				return s.monitor.Top(ctx, visible(ctx, s.node.Map()), r)
 			}),
 		{pattern: "POST /v1/traffic", id: "reportTraffic", need: client, harmless: true, answer: s.postTraffic, in: traffic.Report{}, out: Done{},
 			summary: "For sheep-nbd: add its requests to this node's metrics"},

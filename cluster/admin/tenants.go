@@ -28,7 +28,7 @@ func (s *Server) tenantRoutes() []route {
 // openToTenants has the ids of the routes that a tenant's user may call beyond those of a client.
 // Their handlers must work on the caller's view of the map, or reduce their answers.
 var openToTenants = []string{
-	"getStatus", "getSpace", "getPage", "signIn",
+	"getStatus", "getSpace", "getTop", "getPage", "signIn",
 	"createVDI", "deleteVDI", "renameVDI", "resizeVDI", "configureVDI", "shareVDI", "unshareVDI", "changeKey",
 	"deleteSnapshot", "rollBack", "undoRollback", "rollBackGroup", "listTrash", "purgeTrash", "undelete",
 	"grantHost", "revokeHost", "getHostSecret", "renewHostSecret", "endOldSecretsOf",

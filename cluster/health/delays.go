@@ -81,14 +81,23 @@ type suspect struct {
 }
 
 // DelayOf judges one VDI. guests is the traffic of all VDIs in bytes a second. It needs only the
-// map and the waits of the facts.
+// map and the waits of the facts. If the map is a tenant's view, the answer does not depend on
+// timings or guests, which reflect the work of others.
 func (f *Facts) DelayOf(vdi *state.VDI, l Load, timings map[state.NodeID]Timing, guests float64) Delay {
+	ofTenant := f.Map.ViewerTenant() != ""
 	if i := slices.IndexFunc(f.Waits, func(w Waiting) bool { return w.Disk == vdi.Name }); i >= 0 {
-		return Delay{"paused", fmt.Sprintf("requests have waited for %d s", f.Waits[i].Seconds), "`sheep cluster info` says what they wait for"}
+		d := Delay{"paused", fmt.Sprintf("requests have waited for %d s", f.Waits[i].Seconds), "`sheep cluster info` says what they wait for"}
+		if ofTenant {
+			d.Next = askOperator
+		}
+		return d
 	}
 	total := l.Total()
 	if share := min(l.Limited/total.time(), 1); share >= 0.5 && f.Map.LimitsOf(vdi) != (state.DiskLimits{}) {
-		return limitDelay(vdi, f.Map.LimitsOf(vdi), total, share)
+		return limitDelay(f.Map, vdi, total, share)
+	}
+	if ofTenant {
+		return tenantDelay(total)
 	}
 	nodes, background, most := f.nodesOf(vdi), 0.0, 0.0
 	worst := suspect{Delay: nodesDelay(total), time: leastShare * total.time()}
@@ -141,7 +150,8 @@ func explained(step time.Duration, flows ...Flow) (seconds float64) {
 	return seconds
 }
 
-func limitDelay(vdi *state.VDI, limits state.DiskLimits, total Flow, share float64) Delay {
+func limitDelay(m *state.Map, vdi *state.VDI, total Flow, share float64) Delay {
+	limits := m.LimitsOf(vdi)
 	key, value, twice := "iops", fmt.Sprint(limits.IOPS), fmt.Sprint(2*limits.IOPS)
 	if limits.IOPS == 0 || limits.Bandwidth > 0 && total.Bytes/float64(limits.Bandwidth) > total.Requests/float64(limits.IOPS) {
 		key, value, twice = "bandwidth", units.HumanFine(uint64(limits.Bandwidth))+"/s", fmt.Sprint(2*limits.Bandwidth>>20, "M")
@@ -150,6 +160,16 @@ func limitDelay(vdi *state.VDI, limits state.DiskLimits, total Flow, share float
 	if own := vdi.Limits(); key == "iops" && own.IOPS != limits.IOPS || key == "bandwidth" && own.Bandwidth != limits.Bandwidth {
 		whose, next = "its tenant's", fmt.Sprintf("`sheep vdi set %s %s=%s` raises it for this VDI, and `sheep tenant set %s --%[2]s %[3]s` for all of the tenant's",
 			Quote(vdi.Name), key, twice, Quote(state.TenantOf(vdi.Name)))
+	}
+	if t := m.Tenant(m.ViewerTenant()); t != nil {
+		switch top := t.CeilingOf(vdi); {
+		case key == "iops" && top.IOPS == limits.IOPS, key == "bandwidth" && top.Bandwidth == limits.Bandwidth:
+			whose, next = "an operator's", "ask an operator for a higher ceiling"
+		case key == "iops" && top.IOPS != 0:
+			next = fmt.Sprintf("`sheep vdi set %s iops=%d` raises it to the ceiling", Quote(vdi.Name), top.IOPS)
+		case key == "bandwidth" && top.Bandwidth != 0:
+			next = fmt.Sprintf("`sheep vdi set %s bandwidth=%d` raises it to the ceiling", Quote(vdi.Name), top.Bandwidth)
+		}
 	}
 	return Delay{"limit", fmt.Sprintf("%s limit (%s %s): %.0f %% of the time", whose, key, value, 100*share), next}
 }
@@ -160,6 +180,16 @@ func nodesDelay(total Flow) Delay {
 	}
 	return Delay{"nodes", fmt.Sprintf("processing and queues, with %.1f requests under way", total.time()),
 		"check the processors of the nodes and of the guest's host, and the network between them"}
+}
+
+const askOperator = "ask an operator, who can see the cause"
+
+// tenantDelay takes the place of the drives, the links and the background work.
+func tenantDelay(total Flow) Delay {
+	if total.Latency < noticeable.Seconds() {
+		return nodesDelay(total)
+	}
+	return Delay{"nodes", fmt.Sprintf("the cluster, with %.1f requests under way", total.time()), askOperator}
 }
 
 // nodesOf lists the nodes with copies or shards of a VDI.

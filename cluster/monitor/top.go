@@ -44,8 +44,12 @@ var topKeys = map[string]func(health.Flow) float64{
 }
 
 // Top implements manage.Client.Top. It asks the nodes twice, for the rate of their background work.
-func (s *Monitor) Top(ctx context.Context, r manage.TopRequest) ([]manage.BusyVDI, error) {
-	m, key := s.node.Map(), topKeys[cmp.Or(r.Sort, "requests")]
+// m is the caller's view of the map. A tenant gets only its own VDIs, not those that it may read.
+func (s *Monitor) Top(ctx context.Context, m *state.Map, r manage.TopRequest) ([]manage.BusyVDI, error) {
+	key, tenant := topKeys[cmp.Or(r.Sort, "requests")], m.ViewerTenant()
+	shown := func(name string) bool {
+		return m.Working(name) != nil && (tenant == "" || state.TenantOf(name) == tenant)
+	}
 	switch {
 	case key == nil:
 		return nil, manage.Malformed("cannot sort by %.60q: use requests, bytes or latency", r.Sort)
@@ -53,7 +57,7 @@ func (s *Monitor) Top(ctx context.Context, r manage.TopRequest) ([]manage.BusyVD
 		return nil, manage.Malformed("the limit cannot be negative")
 	case !m.Formatted():
 		return nil, state.ErrUnformatted
-	case r.VDI != "" && m.Working(r.VDI) == nil:
+	case r.VDI != "" && !shown(r.VDI):
 		return nil, manage.Refuse(fs.ErrNotExist, "", "there is no VDI %.255q", r.VDI)
 	}
 	before := s.AskServing(ctx, m)
@@ -69,7 +73,7 @@ func (s *Monitor) Top(ctx context.Context, r manage.TopRequest) ([]manage.BusyVD
 	list, guests := []manage.BusyVDI{}, 0.0
 	for name, l := range loads {
 		v := manage.BusyVDI{Name: name, Load: health.Load{Read: health.Flow(l.Read), Write: health.Flow(l.Write), Flush: health.Flow(l.Flush), Limited: l.Limited}}
-		if guests += v.Total().Bytes; v.Total().Requests+paused[name] > 0 && m.Working(name) != nil && (r.VDI == "" || r.VDI == name) {
+		if guests += v.Total().Bytes; v.Total().Requests+paused[name] > 0 && shown(name) && (r.VDI == "" || r.VDI == name) {
 			list = append(list, v)
 		}
 	}

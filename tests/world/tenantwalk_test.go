@@ -85,8 +85,8 @@ var tenantRoutes = map[string][]string{
 	"listRoutes": {"200"}, "getOpenAPI": {"200"}, "getPageFile": {"200"}, "login": {"400 {}"}, "signOut": {"400"},
 	"getPage": {"200", "200?q=hidden"}, "signIn": {"400"},
 	"listVDIs": {"200"}, "listLocks": {"200"}, "listMirrors": {"200"}, "listTrash": {"200", "200?vdi=GONE"},
-	"listFills": {"200"},
-	"getUsage":  {"200?all=1"}, "getFootprints": {"200?all=1"}, "getVDIHealth": {"200", "200?vdi=THEIRS"},
+	"listFills": {"200"}, "getTop": {"200", "404?vdi=THEIRS"},
+	"getUsage": {"200?all=1"}, "getFootprints": {"200?all=1"}, "getVDIHealth": {"200", "200?vdi=THEIRS"},
 	"getMap":  {"200", "200?after=1", "200?vdi=acme.own", "403?vdi=THEIRS", "403?vdi=THEIRS&after=1"},
 	"propose": {`403 {"by":"root","tenant":"rival","deleteVDI":{"Name":"THEIRS","Force":true}}`},
 
@@ -116,7 +116,7 @@ var tenantRoutes = map[string][]string{
 
 // closedRoutes are refused for the tenant's role.
 var closedRoutes = strings.Fields(`
-	acknowledge endAcknowledgement getTop
+	acknowledge endAcknowledgement
 	addDisk awaitDrain awaitDriveRemoval awaitRecovery awaitStatus bundle cancelDrain cancelRescue changeCopies
 	check compactGroups compactVDI configure createJoinToken createTenant createToken createUser deleteJoinToken
 	deleteTenant deleteToken deleteUser demoteMirror doctor doubtDisk drainNode endMaintenance endMirror

@@ -11,6 +11,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
@@ -73,6 +74,65 @@ func TestTopSaysWhereTheTimeGoes(t *testing.T) {
 		expect(10*time.Second, "db", "limit", "iops 10", "`sheep vdi set db iops=`")
 		if _, err := admin.Top(w.Ctx, manage.TopRequest{VDI: "vm"}); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("the old name: %v", err)
+		}
+	})
+}
+
+// All VDIs are busy, also the one that the tenant may read, and a drive is slow.
+func TestTopShowsATenantOnlyItsOwn(t *testing.T) {
+	Run(t, Options{Secure: true, Nodes: 1, Groups: 2}, func(t *testing.T, w *World) {
+		acme, root := w.addTenant("acme", state.Quota{}), w.Machine(0).Admin()
+		var stop atomic.Bool
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		defer stop.Store(true)
+		for _, name := range []string{"acme.vm", "rival.vm", "debian"} {
+			w.Create(name, 4<<20)
+			guest := must(w.Machine(0).Attach(name, name))
+			wg.Go(func() {
+				for ; !stop.Load(); time.Sleep(40 * time.Millisecond) {
+					if err := guest.Do(&client.Op{Kind: wire.KindWrite, Len: 4096, Data: make([]byte, 4096), FUA: true}); err != nil {
+						t.Error(err)
+						return
+					}
+				}
+			})
+		}
+		must(root.Grant(w.Ctx, manage.GrantRequest{User: acme.user, Right: "read", Patterns: []string{"debian"}}))
+		w.Machine(0).Disturb(func(op, _ string) error {
+			if op == "sync" && !stop.Load() {
+				time.Sleep(15 * time.Millisecond)
+			}
+			return nil
+		})
+		tenant := acme.admin(w.Machine(0))
+		expect := func(cause, next string) {
+			t.Helper()
+			w.Pass(10 * time.Second)
+			list := must(tenant.Top(w.Ctx, manage.TopRequest{}))
+			if len(list) != 1 || list[0].Name != "acme.vm" || list[0].Delay.Cause != cause || !strings.Contains(list[0].Delay.Next, next) {
+				t.Fatalf("want %s, and %s: %+v", cause, next, list)
+			}
+		}
+		w.Pass(10 * time.Second)
+		expect("nodes", "ask an operator")
+		if list := must(root.Top(w.Ctx, manage.TopRequest{})); len(list) != 3 || list[0].Delay.Cause != "drive" {
+			t.Errorf("the operator gets %+v", list)
+		}
+		if _, err := tenant.Top(w.Ctx, manage.TopRequest{VDI: "debian"}); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("a VDI that it may read: %v", err)
+		}
+		setIOPS := func(by *manage.Client, value string) {
+			must(by.ConfigureVDI(w.Ctx, manage.SettingsRequest{Name: "acme.vm", Settings: map[string]string{"iops": value}}))
+		}
+		setIOPS(root, "11")
+		expect("limit", "a higher ceiling")
+		setIOPS(tenant, "10")
+		expect("limit", "`sheep vdi set acme.vm iops=11`")
+		for _, word := range []string{"rival", "a sync takes"} {
+			if where := acme.heard(word); where != "" {
+				t.Errorf("the tenant has received %q", where)
+			}
 		}
 	})
 }
