@@ -54,9 +54,10 @@ func outcomeOf(ctx context.Context, args, selected []string, rows []backupRow, e
 	return end
 }
 
-// reportOutcome makes a failed run a finding of its cluster, and ends that after a good one.
+// reportOutcome makes a failed run a finding of its cluster, and ends that after a good one. The
+// findings are for operators, so a tenant's run reports nothing.
 func (s *shell) reportOutcome(ctx context.Context, m *state.Map, propose proposer, end *state.BackupEnded) {
-	if end == nil || !m.AtLevel(4) || !end.Changes(m) {
+	if end == nil || !m.AtLevel(4) || m.ViewerTenant() != "" || !end.Changes(m) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), outcomeTimeout)

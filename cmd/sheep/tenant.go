@@ -18,20 +18,22 @@ import (
 // noLimit is the value of a quota's flag that removes the limit.
 const noLimit = "none"
 
+// tenantFlags are the flags for a tenant's limits and terms.
+func tenantFlags(absent string) []cli.Flag {
+	return append([]cli.Flag{
+		&cli.StringFlag{Name: state.SizeLimit, DefaultText: absent, Usage: "limit the sum of its VDIs' sizes to `SIZE`, or none"},
+		&cli.StringFlag{Name: state.VDILimit, DefaultText: absent, Usage: "limit it to `N` VDIs, or none"},
+		&cli.StringFlag{Name: state.SnapshotsLimit, DefaultText: absent, Usage: "limit it to `N` snapshots, or none"},
+		&cli.StringFlag{Name: state.StoredLimit, DefaultText: absent, Usage: "let it keep no more data once it takes `SIZE` on the drives, with all copies, or none"},
+	}, tenantTermFlags(absent)...)
+}
+
 func (s *shell) tenantCommand() *cli.Command {
-	limits := func(absent string, more ...cli.Flag) []cli.Flag {
-		return withAsk(append([]cli.Flag{
-			&cli.StringFlag{Name: state.SizeLimit, DefaultText: absent, Usage: "limit the sum of its VDIs' sizes to `SIZE`, or none"},
-			&cli.StringFlag{Name: state.VDILimit, DefaultText: absent, Usage: "limit it to `N` VDIs, or none"},
-			&cli.StringFlag{Name: state.SnapshotsLimit, DefaultText: absent, Usage: "limit it to `N` snapshots, or none"},
-			&cli.StringFlag{Name: state.StoredLimit, DefaultText: absent, Usage: "let it keep no more data once it takes `SIZE` on the drives, with all copies, or none"},
-		}, append(tenantTermFlags(absent), more...)...)...)
-	}
 	return &cli.Command{Name: "tenant", Usage: "manage tenants, whose users manage their own VDIs within a quota", Subcommands: []*cli.Command{
 		{Name: "list", Usage: "list the tenants with their use and their limits", Flags: withAsk(), Action: s.tenantList},
 		{Name: "create", Usage: "create a tenant, which owns the VDIs whose names begin with its name and a dot", ArgsUsage: "TENANT",
-			Flags: limits(noLimit, forceFlag), Action: s.tenantCreate},
-		{Name: "set", Usage: "change the limits, ceilings and defaults of a tenant", ArgsUsage: "TENANT", Flags: limits("unchanged"), Action: s.tenantSet},
+			Flags: withAsk(append(tenantFlags(noLimit), forceFlag)...), Action: s.tenantCreate},
+		{Name: "set", Usage: "change the limits, ceilings and defaults of a tenant", ArgsUsage: "TENANT", Flags: withAsk(tenantFlags("unchanged")...), Action: s.tenantSet},
 		{Name: "delete", Usage: "delete a tenant that has no users, and keep its VDIs", ArgsUsage: "TENANT", Flags: withAsk(), Action: s.tenantDelete},
 		{Name: "host", Usage: "manage the NVMe hosts to which tenants may grant their VDIs", Subcommands: []*cli.Command{
 			{Name: "list", Usage: "list the hosts of the tenants", Flags: withAsk(), Action: s.tenantHostList},
@@ -68,7 +70,27 @@ func quotaOptions(c *cli.Context) (q state.Quota, unlimited []string, err error)
 			*limit.to = &n
 		}
 	}
-	return q, unlimited, nil
+	return q, unlimited, checkStoredUnit(c)
+}
+
+// storedBareMin is the least number of bytes that --stored takes without a unit, except for 0.
+const storedBareMin = 1 << 20
+
+// checkStoredUnit refuses a --stored whose unit was forgotten. It would purge the tenant's trash.
+func checkStoredUnit(c *cli.Context) error {
+	n, err := strconv.ParseUint(c.String(state.StoredLimit), 10, 64)
+	if err != nil || n == 0 || n >= storedBareMin {
+		return nil
+	}
+	line := []string{c.Command.HelpName, state.Quote(c.Args().First())}
+	for _, f := range tenantFlags("") {
+		if name := f.Names()[0]; name == state.StoredLimit {
+			line = append(line, fmt.Sprintf("--%s %dG", name, n))
+		} else if c.IsSet(name) {
+			line = append(line, "--"+name, state.Quote(c.String(name)))
+		}
+	}
+	return usagef("Invalid --stored %d: that is only %s; add a unit, as in `%s`", n, units.Count(int(n), "byte", "bytes"), printable(strings.Join(line, " ")))
 }
 
 func (s *shell) tenantCreate(c *cli.Context) (err error) {

@@ -71,10 +71,11 @@ func (s *shell) vdiSet(c *cli.Context) error {
 	return perform(s, c, "Failed to change the settings of VDI "+r.Name, (*manage.Client).ConfigureVDI, r)
 }
 
-// listSettings prints settings in the form in which they are given.
+// listSettings prints settings in the form in which they are given. The ceilings are no settings,
+// so they go to stderr.
 func (s *shell) listSettings(c *cli.Context, name string) error {
 	return s.manage(c, "", func(ctx context.Context, m *manage.Client) error {
-		_, v, err := m.Find(ctx, name, "")
+		now, v, err := m.Find(ctx, name, "")
 		if err != nil {
 			return err
 		}
@@ -92,8 +93,21 @@ func (s *shell) listSettings(c *cli.Context, name string) error {
 				s.printf("%s=%s\n", key, v.Settings[key])
 			}
 		}
+		if text := ceilingsText(now, v); text != "" && style(c) == output.Text {
+			fmt.Fprintf(s.err, "Ceilings, which only an operator can raise: %s\n", text)
+		}
 		return nil
 	})
+}
+
+// ceilingsText describes the most that its tenant gets of a VDI; "": there is no such limit.
+func ceilingsText(m *state.Map, v *state.VDI) string {
+	ceilings := map[string]string{}
+	if t := m.Tenant(state.TenantOf(v.Name)); t != nil {
+		maps.Copy(ceilings, t.Ceilings)
+		maps.Copy(ceilings, v.Ceilings)
+	}
+	return manage.TermsText(ceilings)
 }
 
 func (s *shell) vdiSetattr(c *cli.Context) (err error) {

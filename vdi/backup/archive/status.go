@@ -20,7 +20,8 @@ const (
 	recordTimeout = 15 * time.Second
 )
 
-// recorder reports good backups to their cluster (state.VDI.LastBackup).
+// recorder reports good backups to their cluster (state.VDI.LastBackup). A tenant's are not
+// reported: they would hide from the operators that their own backups are late.
 type recorder struct {
 	cluster staging.Cluster
 	warn    func(string)
@@ -40,7 +41,7 @@ func (r *recorder) add(ctx context.Context, snap *state.VDI) {
 func (r *recorder) flush(ctx context.Context) {
 	list := r.waiting
 	r.waiting, r.last = nil, time.Now()
-	if len(list) == 0 || !r.cluster.Client.Map().AtLevel(3) {
+	if m := r.cluster.Client.Map(); len(list) == 0 || !m.AtLevel(3) || m.ViewerTenant() != "" {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recordTimeout)
