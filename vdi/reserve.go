@@ -16,8 +16,8 @@ var ErrOvertaken = errors.New("another client has changed the VDI meanwhile")
 // Its methods are called one at a time.
 type Reservation struct{ seat *seat }
 
-// Reserve makes a Reservation that has not taken the disk yet. No other client of the disk may have
-// the same name. End it.
+// Reserve makes a Reservation that has not taken the disk yet. An NBD client with the same name, as
+// nbd.Peer.Client gives it, shares its place. No other Reservation may have that name. End it.
 func (b *Backend) Reserve(identity uint64, name string) *Reservation {
 	return &Reservation{b.writers.watch(identity, name)}
 }

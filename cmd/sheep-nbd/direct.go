@@ -252,6 +252,7 @@ func (n *localNode) Expect(pids []int) {
 			processes, h.clients = append(processes, p), append(h.clients, fmt.Sprint("process ", pid))
 		}
 	}
+	n.reserve(ctx, name, h.clients)
 	if last := n.holding.Swap(h); last != nil {
 		last.release()
 	}
@@ -268,6 +269,20 @@ func (n *localNode) Expect(pids []int) {
 		}
 		release()
 	})
+}
+
+// reserve refuses other writers until ctx ends, as if the disconnected client were still there. Of
+// several clients, only the node knew which one writes.
+func (n *localNode) reserve(ctx context.Context, name string, clients []string) {
+	v := n.d.client.Map().Working(name)
+	if v == nil || len(clients) == 0 || slices.Min(clients) != slices.Max(clients) {
+		return
+	}
+	if r := n.Reserve(v.Identity(), clients[0]); r.Take() == nil {
+		context.AfterFunc(ctx, r.End)
+	} else {
+		r.End()
+	}
 }
 
 // hold keeps the VDI open until it is released. First it makes durable what the node has left
