@@ -115,7 +115,7 @@ func (hung) CommitOrReplace(successor func()) bool {
 
 func (a asked) Finish(*Batch, uint64) { *a.what = append(*a.what, "finish "+a.name) }
 
-// A successor writes the journals that the replaced owner had not reached, before anything finishes.
+// A successor first writes the journals that the replaced owner had not reached.
 func TestSuccessorWritesTheOtherJournals(t *testing.T) {
 	var what []string
 	before, after := asked{&what, "before", nil}, asked{&what, "after", nil}

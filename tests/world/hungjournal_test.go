@@ -21,8 +21,8 @@ var _ batch.Replaceable = (*objstore.Store)(nil) // otherwise batches fall back 
 func TestWriteToAJournalHangs(t *testing.T) {
 	for name, syncTime := range map[string]time.Duration{"idle": 0, "busy": 300 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
-			// The drive is given up before a resync can begin. That would wait for the journal with a
-			// group's mutex held, and virtual time stands still while anybody waits for a mutex.
+			// The drive is given up before a resync can begin. That would wait for the journal with
+			// a group's mutex held, and virtual time stands still while anybody waits for a mutex.
 			limited := func(_ *Machine, o *daemon.Options) { o.Node.Store.HangTimeout = time.Second }
 			Run(t, Options{Groups: 16, Disks: 2, Setup: limited}, func(t *testing.T, w *World) {
 				m, bad := w.Machine(1), w.Machine(1).Dirs()[1]

@@ -131,6 +131,20 @@ subtest 'direct' => sub {
     my $pid = $server->pid;
     $plugin->deactivate_volume('s', $scfg, $volume);
     is($server->pid, $pid, 'its server stays');
+    ok(!eval { run(qw(qemu-io -f raw -c), 'write -P 9 0 4k', activate($volume)) } && holds(1, $volume),
+        'a second writer is refused') if !$ENV{TEST_TOKEN_FILE};
+    {
+        local $PVE::Storage::Custom::Sheepdog::Definition::DIR = $dir;
+        local $guests->@{ 130, 131 } = (undef, $guest);
+        run('touch', "$dir/131.qmp");
+        ok($server->connections || !$server->in_use, 'other guests are not asked');
+        mkdir("$dir/qemu-server");
+        open(my $config, '>', "$dir/qemu-server/131.conf") or die $!;
+        say $config "scsi0: s:$volume,size=1M";
+        close($config);
+        ok($server->in_use, 'unless they name the volume');
+        unlink("$dir/131.qmp");
+    }
     $plugin->volume_resize($scfg, 's', $volume, 2 * $MiB, 1);
     $guest->qmp('block_resize', 'node-name' => 'disk', size => 2 * $MiB);
     ok($guest->io(write => 2, '1M'), 'its disk grows');
@@ -140,14 +154,18 @@ subtest 'direct' => sub {
     my $stays = sub($why) {
         $server->stop;
         my $guest = start($volume);
-        ok($guest->io(read => 1) && !-e $server->file('direct'), "sheep-nbd serves it $why");
+        ok($guest->io(read => 1) && !-e $server->file('plain'), "sheep-nbd serves it $why");
     };
-    { local $scfg->{'sheepdog-direct'} = 0; $stays->('with sheepdog-direct 0') }
+    {
+        local $scfg->@{qw(sheepdog-direct sheepdog-nbd-options)} = (0, '--direct=true');
+        $stays->('with sheepdog-direct 0, whatever devices get');
+    }
     { local $scfg->{'sheepdog-nbd-options'} = '--primary-reads'; $stays->('with --primary-reads') }
-    unlink($server->guest_path);
+    unlink($server->file('uri'));
+    is($server->uri_path, $server->path, "a URI leads to an older plugin's server");
     {
         local $scfg->{'sheepdog-nbd-options'} = '--primary-reads';
-        ok(start($volume)->io(read => 1), "a guest can use an older plugin's server");
+        ok(start($volume)->io(read => 1) && holds(1, $volume), 'and a guest can use it');
     }
     $plugin->free_image('s', $scfg, $volume);
 };

@@ -18,7 +18,7 @@ my $volume = $plugin->alloc_image('s', $scfg, 100, 'raw', undef, 1024);
 my $server = PVE::Storage::Custom::Sheepdog::Server->new('s', $volume);
 END { local $?; $server->end if $server }
 $plugin->activate_volume('s', $scfg, $volume);
-is(!!-S $server->file('direct'), !!$ENV{TEST_DIRECT}, 'only a sheep-nbd that knows --direct gets it');
+is(!!-S $server->file('plain'), !!$ENV{TEST_DIRECT}, 'only a sheep-nbd that knows --direct gets it');
 my $guest = Guest->new('-S', '-drive', PVE::QemuServer::print_drive_commandline_full($scfg, 's', $volume));
 ok($guest->io(write => 1) && $guest->io(read => 1), 'the guest writes and reads');
 undef $guest;

@@ -224,11 +224,11 @@ sub list_images($class, $storeid, $scfg, $vmid = undef, $vollist = undef, @) {
 # The paths of devices that path() returned before they were attached. activate_volume follows.
 my %promised;
 
-# Only clients with these options get the guest's path. A URI cannot make a client reconnect.
+# Only clients with these options get the guests' socket. A URI cannot make a client reconnect.
 my sub nbd_options($storeid, $volname, $snap) {
     return {
         driver => 'nbd',
-        server => { type => 'unix', path => server($storeid, $volname, $snap)->guest_path },
+        server => { type => 'unix', path => server($storeid, $volname, $snap)->path },
         export => $volname,
         'reconnect-delay' => RECONNECT_SECONDS,
     };
@@ -239,7 +239,7 @@ sub path($class, $scfg, $volname, $storeid, $snap = undef, @) {
     $promised{ $device->path } = 1 if needs_file_name();
     my $path = $device->node || $promised{ $device->path } ? $device->path
         : writes_drive() ? drive_name(nbd_options($storeid, $volname, $snap))
-        : "nbd+unix:///$volname?socket=" . server($storeid, $volname, $snap)->path;
+        : "nbd+unix:///$volname?socket=" . server($storeid, $volname, $snap)->uri_path;
     return wantarray ? ($path, $vmid, 'images') : $path;
 }
 
@@ -269,12 +269,13 @@ my sub start_arguments($scfg, $volname, $snap, $row, $options) {
 # Releases before 0.5 lack it.
 my sub direct($scfg, $row, $options) {
     return if !($scfg->{'sheepdog-direct'} // 1) || $row->{encryption} || $row->{multiWriter};
-    return if $options =~ /(?<!\S)--?(?:direct|primary-reads|e|shared)(?![^\s=])/;
+    return if $options =~ /(?<!\S)--?(?:primary-reads|e|shared)(?![^\s=])/;
     return run('sheep-nbd', '--help') =~ /--plain-socket\b/ ? '--direct' : ();
 }
 
 my sub serve($scfg, $storeid, $volname, $snap, $row, @more) {
-    my $options = $scfg->{'sheepdog-nbd-options'} // '';
+    # In these options, --direct is for devices. sheepdog-direct decides for servers.
+    my $options = ($scfg->{'sheepdog-nbd-options'} // '') =~ s/(?<!\S)--?direct(?:=\S*)?(?!\S)//gr;
     my @arguments = start_arguments($scfg, $volname, $snap, $row, $options);
     push @arguments, direct($scfg, $row, $options);
     server($storeid, $volname, $snap)->start(@arguments, '-x', $volname, @more);

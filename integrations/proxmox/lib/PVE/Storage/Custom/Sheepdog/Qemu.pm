@@ -10,8 +10,9 @@ use JSON::PP;
 use List::Util qw(any uniq);
 
 use PVE::Storage::Custom::Sheepdog::Cluster qw(wait_until);
+use PVE::Storage::Custom::Sheepdog::Definition;
 
-our @EXPORT_OK = qw(drive_name needs_file_name owner_uses resize_online writes_drive);
+our @EXPORT_OK = qw(drive_name guest_uses needs_file_name resize_online writes_drive);
 
 our $DIR = '/run/qemu-server';    # has VMID.qmp for each running guest
 
@@ -53,26 +54,40 @@ my sub monitor($vmid, @command) {
     return PVE::QemuServer::Monitor::mon_cmd($vmid, @command);
 }
 
-# Returns the names of a guest's block nodes for a server, whether or not they are connected.
+# Returns the names of a guest's block nodes for a server, whether or not they are connected. $@
+# has the monitor's error.
 my sub nodes($vmid, $server) {
     my $all = eval { monitor($vmid, 'query-named-block-nodes') } or return;
     return map { $_->{'node-name'} }
         grep { $_->{drv} eq 'nbd' && index($_->{file}, $server->stem) >= 0 } @$all;
 }
 
-# Reports whether the guest in the name of a server's volume runs here with that volume.
-sub owner_uses($server) {
-    my ($owner) = $server->stem =~ m{/(?:vm|base)-(\d+)-[^/]*\z} or return 0;
-    my @nodes = -e "$DIR/$owner.qmp" ? nodes($owner, $server) : ();
-    return @nodes > 0;
+my sub running() {
+    opendir(my $dir, $DIR) or return;
+    return sort map { /\A(\d+)\.qmp\z/ } readdir($dir);
+}
+
+my sub mentions($vmid, $text) {
+    my $file = "$PVE::Storage::Custom::Sheepdog::Definition::DIR/qemu-server/$vmid.conf";
+    open(my $config, '<', $file) or return 0;
+    return any { index($_, $text) >= 0 } <$config>;
+}
+
+# Reports whether a guest runs here with a server's volume. Every stop of a guest asks this, so only
+# the owner and guests that name the volume are asked. One that does not answer in time may have it.
+sub guest_uses($server) {
+    my ($volname, $owner) = $server->stem =~ m{/((?:vm|base)-(\d+)-[^/]*)-\w+\.\z} or return 0;
+    for my $vmid (grep { $_ eq $owner || mentions($_, $volname) } running()) {
+        my @nodes = nodes($vmid, $server);
+        return 1 if @nodes || $@ =~ /timeout/;
+    }
+    return 0;
 }
 
 # Returns the guest that uses a server, and the names of its block nodes for it. That is usually the
 # volume's owner, but a guest's configuration may name any volume.
 my sub find_guest($server, $owner) {
-    my $dir;
-    my @running = opendir($dir, $DIR) ? map { /\A(\d+)\.qmp\z/ } readdir($dir) : ();
-    for my $vmid (uniq($owner, sort @running)) {
+    for my $vmid (uniq($owner, running())) {
         my @nodes = nodes($vmid, $server);
         return ($vmid, @nodes) if @nodes;
     }

@@ -3,16 +3,16 @@ package PVE::Storage::Custom::Sheepdog::Server;
 # The sheep-nbd that serves one volume or snapshot to QEMU, on a unix socket. It locks the VDI only
 # while it has a client, so an idle server hinders no other host. It has up to three more files:
 #
-#   .sock    the socket for any client, such as qemu-img
-#   .direct  with --direct, the socket for clients that reconnect
-#   .guest   a link to the one of them that those clients use
+#   .sock   the socket for guests; older plugins end a server that has no connection there
+#   .plain  with --direct, the socket for clients that do not reconnect, such as qemu-img
+#   .uri    a link to the one of them that those clients use
 
 use v5.36;
 
 use parent qw(PVE::Storage::Custom::Sheepdog::Service);
 
 use PVE::Storage::Custom::Sheepdog::Cluster qw(ask uptime wait_until);
-use PVE::Storage::Custom::Sheepdog::Qemu qw(owner_uses);
+use PVE::Storage::Custom::Sheepdog::Qemu qw(guest_uses);
 
 use constant {
     SUFFIX => '',
@@ -25,7 +25,10 @@ sub freeze_hook($self) { return $FREEZE_HOOK }
 
 sub path($self) { return $self->file('sock') }
 
-sub guest_path($self) { return $self->file('guest') }
+# A server that an older plugin has started lacks the link.
+sub uri_path($self) {
+    return $self->pid && !-S $self->file('uri') ? $self->path : $self->file('uri');
+}
 
 # Returns what all its paths begin with.
 sub stem($self) { return $self->file('') }
@@ -34,28 +37,24 @@ sub stem($self) { return $self->file('') }
 sub connections($self) {
     open(my $table, '<', '/proc/net/unix') or die "open /proc/net/unix: $!\n";
     my ($stem, $connected) = ($self->stem, '03');
-    return map { / $connected +(\d+) \Q$stem\E(?:sock|direct)$/ } <$table>;
+    return map { / $connected +(\d+) \Q$stem\E(?:sock|plain)$/ } <$table>;
 }
 
 # An idle guest that was disconnected, as by a restart of the node, reconnects only with its next
 # request.
-sub in_use($self) { return $self->connections || $self->pid && owner_uses($self) }
+sub in_use($self) { return $self->connections || $self->pid && guest_uses($self) }
 
 # Starts the server unless it runs. An idle one is replaced if it serves something else.
 sub start($self, $target, $identity, @options) {
     my $lock = $self->exclusive;
     my $serves = $self->description($target, $identity, @options);
-    if ($self->pid && ($self->recorded('serves') eq $serves || $self->in_use)) {
-        $self->record(guest => $self->path) if !$self->recorded('guest');    # an older plugin's
-        return;
+    if (!$self->pid || $self->recorded('serves') ne $serves && !$self->in_use) {
+        $self->end;
+        push @options, '--plain-socket', $self->file('plain') if grep { $_ eq '--direct' } @options;
+        $self->launch($target, @options, '-t', '-k', $self->path);
+        $self->record(serves => $serves);
     }
-    $self->end;
-    my $direct = grep { /\A--?direct\z/ } @options;
-    my $socket = $direct ? $self->file('direct') : $self->path;
-    $self->record(guest => $socket);
-    push @options, '--plain-socket', $self->path if $direct;
-    $self->launch($target, @options, '-t', '-k', $socket);
-    $self->record(serves => $serves);
+    $self->record(uri => -S $self->file('plain') ? $self->file('plain') : $self->path);
     return;
 }
 
@@ -69,7 +68,7 @@ sub stop($self) {
 
 sub end($self) {
     $self->SUPER::end();
-    unlink($self->guest_path);
+    unlink(map { $self->file($_) } qw(uri plain));
     return;
 }
 
@@ -93,7 +92,7 @@ sub sweep($class, $scfg, $storeid) {
     for (grep { !$exists{ $_->[2] } } @idle) {
         my ($server, $serves) = @$_;
         my $lock = $server->exclusive;
-        $server->end if $server->recorded('serves') eq $serves && !$server->connections;
+        $server->end if $server->recorded('serves') eq $serves && !$server->in_use;
     }
     return;
 }
