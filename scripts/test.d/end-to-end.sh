@@ -19,7 +19,7 @@ declare -A core=(
 
 # These run alone, since they measure time. So does s14, whose nodes may fail a drive that is slow
 # for 6 s, and drive-returns, whose mounts another test's mount namespace would keep alive.
-alone='^(drive-returns|s21-upgrade.*|s01-dev|s03-guest-kill-primary|s04-kills|s05-snapshot|s06-join|s14-.*|s17-partitions|peer-network.*|two-nodes-and-a-witness|line-between-rooms)$'
+alone='^(drive-returns|s21-upgrade.*|s01-dev|s03-guest-kill-primary|s04-kills|s05-snapshot|s06-join|s14-.*|s17-partitions|peer-network.*|two-nodes-and-a-witness|upgrade-with-a-witness|line-between-rooms)$'
 # These have a guest, which keeps a processor busy. They run one after the other.
 busy='^(s10-strangers|s11-attach|s00-rig|s02-image)$'
 # These need little processor time.
