@@ -86,3 +86,35 @@ func TestEachNetworkHasItsOwnMTU(t *testing.T) {
 		t.Errorf("%q, %+v", summary, e.result)
 	}
 }
+
+// Node b has a slow card, one file system, a tunnel, and no peer address.
+func TestWitnessIsExempt(t *testing.T) {
+	findings := func(check func(*examiner) string, vnodes int, sync float64) []manage.Finding {
+		m := state.New()
+		m.Raised = state.NewestLevel
+		e := &examiner{Facts: &Facts{Map: m,
+			Nodes: []manage.Node{
+				{Host: "a", Port: 7, VNodes: 1, Self: &manage.Self{Networks: new(manage.Networks)}},
+				{Host: "b", Port: 7, VNodes: vnodes, Self: new(manage.Self)}},
+			Exams: []manage.Examination{
+				{Addr: "a:7", Links: []manage.LinkProbe{{Peer: "b:7", MTU: 1500}}},
+				{Addr: "b:7", Links: []manage.LinkProbe{{Peer: "a:7", MTU: 1420}},
+					Drives: []manage.DriveProbe{{Path: "/sheep", MountPoint: "/", FileSystem: "ext4", Sync: &sync}}}}}}
+		check(e)
+		return e.result.Findings
+	}
+	for words, check := range map[string]func(*examiner) string{
+		"to sync a block": (*examiner).driveSync, "root file system": (*examiner).fileSystems,
+		"different MTUs": (*examiner).mtu, "for lack of a peer address": (*examiner).networks,
+	} {
+		if all := findings(check, 1, 0.1); len(all) != 1 || !strings.Contains(all[0].Text, words) {
+			t.Errorf("a node with data: %+v, want %q", all, words)
+		}
+		if all := findings(check, 0, 0.1); len(all) > 0 {
+			t.Errorf("a witness: %+v", all)
+		}
+	}
+	if all := findings((*examiner).driveSync, 0, syncProblem); len(all) != 1 {
+		t.Errorf("a witness whose drive is too slow for raft: %+v", all)
+	}
+}
