@@ -2,19 +2,40 @@ package admin_test
 
 import (
 	"fmt"
+	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
+
+// switched is a network that dials through another one once on is set.
+type switched struct {
+	wire.Network
+	other wire.Network
+	on    *atomic.Bool
+}
+
+func (s switched) Dial(addr string, timeout time.Duration) (net.Conn, error) {
+	if s.on.Load() {
+		return s.other.Dial(addr, timeout)
+	}
+	return s.Network.Dial(addr, timeout)
+}
 
 // TestConditionsOfTrueNodes walks conditions that true nodes come into, and what every way to ask
 // says.
 func TestConditionsOfTrueNodes(t *testing.T) {
-	world.Run(t, world.Options{Groups: 4}, func(t *testing.T, w *world.World) {
+	var noDetours atomic.Bool
+	o := world.Options{Groups: 4, Wire: func(host string, n wire.Network) wire.Network {
+		return switched{n, world.Direct(host, n), &noDetours}
+	}}
+	world.Run(t, o, func(t *testing.T, w *world.World) {
 		expect := func(m *world.Machine, is admin.Condition, next string) {
 			t.Helper()
 			var st admin.Status
@@ -55,6 +76,7 @@ func TestConditionsOfTrueNodes(t *testing.T) {
 		expect(lonely, admin.Detour, "repair the network between ")
 		w.Net.HealAll()
 		expect(lonely, admin.Running, "")
+		noDetours.Store(true)
 		w.Net.Narrow(leader.Host, lonely.Host, 1200)
 		w.Net.Narrow(lonely.Host, leader.Host, 1200)
 		expect(lonely, admin.CutOff, "repair the network ")

@@ -43,6 +43,9 @@ type Config struct {
 	Listen net.Listener // the mux's, for wire.PrefaceRaft
 	Net    wire.Network
 	Peers  *wire.Callers // for asking the leader
+	// Expect is called when raft begins to wait for a peer's answer: see wire.Paths.Expect. It may
+	// be nil.
+	Expect func(addr string) (answered func() bool)
 	// Lookup finds the present address of a node. If it is "", raft's own record counts.
 	Lookup func(uuid string) string
 
@@ -126,7 +129,7 @@ func Open(cfg Config) (*Consensus, error) {
 		c.log.Warn("the drive of the raft log is slow", "call", what, "took", d, "next", "check the drive of the node's first directory")
 	}}
 	hlog := raftLogger(c.log)
-	c.stream = newStream(cfg.Listen, cfg.Net, cfg.UUID, cfg.Addr, cfg.Cluster)
+	c.stream = newStream(cfg.Listen, cfg.Net, cfg.Expect, cfg.UUID, cfg.Addr, cfg.Cluster)
 	// One RPC in flight to each peer: raft's pipeline gains little and, when its reader ends over a
 	// newer term while the sender waits, never ends: nor does a shutdown then (raft 1.8, found by
 	// simulation).

@@ -50,7 +50,8 @@ func splitServer(a raft.ServerAddress) (uuid, addr string) {
 type stream struct {
 	l       net.Listener
 	n       wire.Network
-	self    string // uuid
+	expect  func(addr string) (answered func() bool) // may be nil
+	self    string                                   // uuid
 	addr    string
 	cluster func() string
 
@@ -63,8 +64,8 @@ type stream struct {
 	ended bool
 }
 
-func newStream(l net.Listener, n wire.Network, self, addr string, cluster func() string) *stream {
-	s := &stream{l: l, n: n, self: self, addr: addr, cluster: cluster, accepted: make(chan net.Conn), done: make(chan struct{}),
+func newStream(l net.Listener, n wire.Network, expect func(string) func() bool, self, addr string, cluster func() string) *stream {
+	s := &stream{l: l, n: n, expect: expect, self: self, addr: addr, cluster: cluster, accepted: make(chan net.Conn), done: make(chan struct{}),
 		conns: map[net.Conn]struct{}{}}
 	go s.acceptLoop()
 	return s
@@ -146,6 +147,20 @@ type tracked struct {
 func (t tracked) Close() error {
 	t.s.untrack(t.Conn)
 	return t.Conn.Close()
+}
+
+// asking is a connection that this node has dialed. Raft reads from it only after a request.
+type asking struct {
+	tracked
+	addr string
+}
+
+func (a asking) Read(b []byte) (int, error) {
+	if a.s.expect != nil {
+		answered := a.s.expect(a.addr)
+		defer answered()
+	}
+	return a.Conn.Read(b)
 }
 
 func (s *stream) acceptLoop() {
@@ -250,7 +265,7 @@ func (s *stream) Dial(a raft.ServerAddress, timeout time.Duration) (net.Conn, er
 		return nil, fmt.Errorf("raft hello to %s: %w", a, err)
 	}
 	c.SetDeadline(time.Time{})
-	return t, nil
+	return asking{t, addr}, nil
 }
 
 func (s *stream) isMuted() bool {

@@ -191,7 +191,8 @@ func (n *Node) join() error {
 		TransferFrame: func(c *wire.Conn, f *wire.Frame) { n.transfers.Frame(c, f) },
 		NewCoder:      func(t *replica.Tenure, code state.Coding) replica.Coder { return n.erasure.NewCoder(t, code) },
 		GiveWay:       func() { n.cons.GiveWay() }, ScrubPeriod: n.cfg.Store.ScrubPeriod, BacklogBytesMax: n.cfg.BacklogBytesMax,
-		SharesNetwork: n.networks.paths.OnFallback, Detours: n.networks.paths.Detours, Events: n.events, Logger: n.log})
+		SharesNetwork: n.networks.paths.OnFallback, Detours: n.networks.paths.Detours, Doubt: n.networks.paths.Doubt,
+		Events: n.events, Logger: n.log})
 	rt := n.engine.Runtime()
 	collect.Start(rt)
 	n.transfers = transfer.Start(rt)
@@ -209,7 +210,7 @@ func (n *Node) startRaft() (err error) {
 	id := n.dir.get()
 	n.cons, err = consensus.Open(consensus.Config{
 		UUID: n.UUID(), Addr: n.addr, Cluster: n.rescuer.raftCluster, Dir: dir, Memory: n.cfg.Raft,
-		Listen: n.port.raft, Net: n.port.net, Peers: n.port.peers, Lookup: n.joiner.lookup,
+		Listen: n.port.raft, Net: n.port.net, Expect: n.port.net.Expect, Peers: n.port.peers, Lookup: n.joiner.lookup,
 		Level:   func() int { return n.dir.get().Format },
 		Saved:   n.rescuer.applied.get,
 		Prepare: n.leader.Prepare, Begin: n.leader.Begin, Lead: n.leader.Run,

@@ -143,7 +143,9 @@ func (s *service) askLeader(leader string, r *wire.Renew, changed <-chan struct{
 	if now := time.Now(); now.Sub(s.proved) >= proveEvery {
 		proof = wire.Life()
 	}
+	answered := s.paths.Expect(addr)
 	h, meta, err := s.callers.DoWith(ctx, addr, wire.Header{Kind: wire.KindRenew}, r.Append(nil), proof)
+	answered()
 	if proof != nil {
 		s.proved = time.Now()
 	}

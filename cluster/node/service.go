@@ -32,6 +32,7 @@ type service struct {
 
 	// callers are connections for renewals alone: no other message holds them up.
 	callers *wire.Callers
+	paths   *wire.Paths
 	proved  time.Time    // when the last proof was answered; zero: the next renewal is one
 	hangs   atomic.Bool  // no lease is asked for, because a drive does not answer
 	leased  atomic.Int64 // when this node last had a lease, by the clock, or neverLeased
@@ -40,7 +41,7 @@ type service struct {
 // newService makes one whose lease waits for the map that the engine uses.
 func newService(n *Node) *service {
 	s := &service{membership: n.membership, life: n.life, log: n.log, clock: n.cfg.Clock, leader: n.leader, stores: n.stores,
-		callers: wire.NewCallers(n.port.net), wake: func() { n.joiner.poke() }}
+		callers: wire.NewCallers(n.port.net), paths: n.port.net, wake: func() { n.joiner.poke() }}
 	s.holder = lease.NewHolder(s.clock, s.inUse.Load)
 	s.leased.Store(neverLeased)
 	return s

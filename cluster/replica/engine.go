@@ -58,6 +58,8 @@ type Config struct {
 	SharesNetwork func() bool
 	// Detours lists the addresses of the nodes that are reached through others. It may be nil.
 	Detours func() []string
+	// Doubt is called for a silent node that owes an answer: see wire.Paths.Doubt. It may be nil.
+	Doubt func(addr string)
 	// ScrubPeriod is how often tables are compared, as objstore.Config.ScrubPeriod.
 	ScrubPeriod time.Duration
 	// BacklogBytesMax bounds the messages that wait for tables on this node's secondaries (R29).

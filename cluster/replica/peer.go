@@ -248,6 +248,9 @@ func (p *peer) expire(now time.Time) {
 	conn, calls := p.conn, p.calls
 	p.mu.Unlock()
 	p.pingIfSilent(now)
+	if now.Sub(p.lastHeard()) > wire.DoubtAfter && calls.Late(now.Add(replicaSilenceMax-wire.DoubtAfter)) {
+		p.doubt()
+	}
 	switch {
 	case !calls.Late(now):
 	case now.Sub(p.lastHeard()) <= replicaSilenceMax:
@@ -256,6 +259,23 @@ func (p *peer) expire(now time.Time) {
 		calls.GiveUp(now, false)
 	case conn != nil:
 		p.stalled()
+	}
+}
+
+// overdue reports whether a node that was asked at that time has been silent for too long (R8).
+// Well before that, it has the node's route probed.
+func (p *peer) overdue(asked, now time.Time) bool {
+	silence := min(now.Sub(asked), now.Sub(p.lastHeard()))
+	if silence > wire.DoubtAfter {
+		p.doubt()
+	}
+	return silence > replicaSilenceMax
+}
+
+// doubt has the node's route probed, so that a detour is found before the node is given up.
+func (p *peer) doubt() {
+	if n := p.e.agreed().Node(p.node); n != nil && p.e.cfg.Doubt != nil {
+		p.e.cfg.Doubt(n.Addr)
 	}
 }
 

@@ -147,7 +147,7 @@ func (l *leading) releaseHold(now time.Time, b *wire.Batch) {
 // watchQuestion ends the connection to a member that owes an answer to askRoom and is silent (R8).
 // It owes no acknowledgement while writes are held, so watch would not notice. mu is held.
 func (m *member) watchQuestion(now time.Time) {
-	if conn := m.peer().current(); conn != nil && min(now.Sub(m.asking), now.Sub(m.peer().lastHeard())) > replicaSilenceMax {
+	if conn := m.peer().current(); conn != nil && m.peer().overdue(m.asking, now) {
 		m.peer().stalled()
 		m.asking = now
 	}

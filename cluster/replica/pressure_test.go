@@ -11,7 +11,7 @@ import (
 // A secondary asks its primary to hold writes back, and then the link between them falls silent.
 func TestR8SilentMemberDoesNotHoldWritesBack(t *testing.T) {
 	const flagWait = 1
-	withOne(t, world.Options{}, func(t *testing.T, r *one) {
+	withOne(t, world.Options{Wire: world.Direct}, func(t *testing.T, r *one) {
 		busy, primary := r.others[0].Host, r.primary.Host
 		r.when(func(m *world.Message) world.Fate {
 			if m.From == busy && m.Kind == wire.KindAcks {

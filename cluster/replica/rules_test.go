@@ -275,7 +275,7 @@ func longestPrefix(t *testing.T, all bool) {
 // A joining that is agreed, though its primary has not heard: nothing is answered without the new
 // member.
 func TestR9UndecidedJoinCounts(t *testing.T) {
-	withOne(t, world.Options{}, func(t *testing.T, r *one) {
+	withOne(t, world.Options{Wire: world.Direct}, func(t *testing.T, r *one) {
 		d := r.others[0]
 		d.Kill()
 		r.write(0, 2)
@@ -418,7 +418,7 @@ func TestR19MemberIsAskedAgain(t *testing.T) {
 
 // A read does not show a write that may still be undone.
 func TestR16ReadWaitsForTheWrite(t *testing.T) {
-	withOne(t, world.Options{}, func(t *testing.T, r *one) {
+	withOne(t, world.Options{Wire: world.Direct}, func(t *testing.T, r *one) {
 		c := r.hello("reader", 1, r.primary)
 		defer c.Close()
 		r.Net.Cut(r.primary.Host, r.others[0].Host)

@@ -183,7 +183,7 @@ func (l *leading) watch(m *member, now time.Time) {
 		m.owing = time.Time{}
 	case m.owing.IsZero():
 		m.owing = now
-	case now.Sub(m.owing) > replicaSilenceMax && now.Sub(m.peer().lastHeard()) > replicaSilenceMax:
+	case m.peer().overdue(m.owing, now):
 		if conn := m.peer().current(); conn != nil {
 			m.peer().stalled()
 		}

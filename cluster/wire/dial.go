@@ -155,7 +155,7 @@ func (ps *Paths) learn(r *route, x *race, searched bool) {
 	case x.won() && x.last.detour:
 		ps.add(r.Addr, &dialed{nc: beneathTLS(x.last.nc), to: x.last.to, detour: true})
 		r.via = x.last.to
-		ps.watch(r)
+		ps.doubt(r)
 	case !x.won() && searched:
 		r.vain = time.Now()
 	}

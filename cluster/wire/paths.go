@@ -58,7 +58,7 @@ type PathNode struct {
 	Zone       string
 	Up         bool // in service
 	// Apart says that the way to it may fail while both nodes still reach others. Its route is then
-	// probed all the time, and otherwise only after a dial has needed a detour.
+	// probed all the time, and otherwise only while it is doubted or has a detour.
 	Apart bool
 }
 

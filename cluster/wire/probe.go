@@ -21,6 +21,7 @@ const (
 	pingBusy    = 2 * beat.Base // guests wait
 	pingIdle    = time.Second
 	pingStandby = 2 * time.Second // on a path that is not in use
+	pingSeldom  = largeSeldom     // on an idle route without peer addresses
 	// pingHurry applies to all paths of a node while one of them has owed an answer for hurryAfter.
 	pingHurry = 40 * time.Millisecond
 )
@@ -126,10 +127,12 @@ func (ps *Paths) look(d PathDemand) (watching, hurry bool) {
 			case p != current:
 			case ps.alert || slices.Contains(d.Vital, r.UUID): // a broken line silences many nodes
 				period = pingVital
-			case d.Busy:
+			case d.Busy || r.suspect(now):
 				period = pingBusy
-			default:
+			case p.detour || r.paired():
 				period = pingIdle
+			default:
+				period = pingSeldom
 			}
 			largeAfter := min(largeEvery*period, pingIdle)
 			if p.detour || !r.paired() {
@@ -222,7 +225,7 @@ func (ps *Paths) watch(r *route) {
 }
 
 // relax forgets a route's detours once its node answers directly or is gone. It ends the probes if
-// they ran only for a detour. mu is held.
+// they ran only for a doubt or a detour. mu is held.
 func (ps *Paths) relax(r *route, now time.Time) {
 	p := r.current()
 	works, gone := p.proven && p.asked.IsZero(), !r.Up && p.waited(now) > probeSilenceMax
@@ -230,7 +233,7 @@ func (ps *Paths) relax(r *route, now time.Time) {
 		return
 	}
 	r.via, r.turn = "", 0
-	if !r.alwaysWatched() {
+	if !r.alwaysWatched() && !r.suspect(now) {
 		ps.abandon(r, nil)
 		r.paths, r.watched = pathsTo(r.PathNode, nil), false
 	}

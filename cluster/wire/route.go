@@ -80,7 +80,8 @@ type route struct {
 	PathNode
 	paths []*path
 
-	watched bool // its paths are probed
+	watched bool      // its paths are probed
+	doubted time.Time // see Paths.Doubt
 
 	heard      time.Time     // the last answer on any path
 	heardSince time.Time     // the first of the answers that followed each other without a gap

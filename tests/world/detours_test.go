@@ -26,6 +26,61 @@ func cutApart(w *World, a, b *Machine) {
 	w.Net.Cut(b.Host, a.Host)
 }
 
+// Nodes of one zone without peer addresses do not probe their route until an answer is overdue.
+func TestCutInOneZoneTakesNoReplicaOut(t *testing.T) {
+	leaderAndFollower := func(w *World) (a, b *Machine) { return w.Leader(), w.Others(w.Leader())[0] }
+	followers := func(w *World) (a, b *Machine) { return w.Others(w.Leader())[0], w.Others(w.Leader())[1] }
+	servers := func(w *World) (a, b *Machine) {
+		w.Net.Latency(farFrom("n2"))
+		return w.Machine(0), w.Machine(1)
+	}
+	oneWay := func(w *World, a, b *Machine) { w.Net.Cut(a.Host, b.Host) }
+	for _, c := range []struct {
+		name string
+		Options
+		pair func(*World) (a, b *Machine)
+		cut  func(w *World, a, b *Machine)
+	}{
+		{"two followers", Options{}, followers, cutApart},
+		{"one direction", Options{}, followers, oneWay},
+		{"the leader and a follower", Options{Secure: true}, leaderAndFollower, cutApart},
+		{"two servers with a far witness", Options{Secure: true, Copies: 2, Setup: Witnesses("n2")}, servers, cutApart},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			Run(t, c.Options, func(t *testing.T, w *World) {
+				a, b := c.pair(w)
+				w.Pass(3 * time.Second)
+				defer undisturbed(t, w)()
+				d := pause(t, w, func() { c.cut(w, a, b) })
+				if t.Logf("the longest pause: %v", d); d > 2*time.Second || len(detours(w)) == 0 {
+					t.Errorf("want at most 2s, and detours: %v", detours(w))
+				}
+				w.Net.HealAll()
+				w.Until(15*time.Second, "the detours end", func() bool { return len(detours(w)) == 0 })
+			})
+		})
+	}
+}
+
+// The first request after the cut finds connections that are open and dead.
+func TestCutWhileIdleTakesNoReplicaOut(t *testing.T) {
+	for _, o := range []Options{{}, {Setup: ownZones}} {
+		Run(t, o, func(t *testing.T, w *World) {
+			w.Create("alpha", roomsDiskBytes)
+			g := &writer{disk: w.Program("guest").Disk("alpha")}
+			g.run(t, time.Second)
+			w.Pass(15 * time.Second)
+			defer undisturbed(t, w)()
+			pair := w.Others(w.Leader())
+			cutApart(w, pair[0], pair[1])
+			w.Pass(time.Second)
+			g.run(t, 4*time.Second)
+			g.check(t)
+			w.Net.HealAll()
+		})
+	}
+}
+
 // Two nodes can use a detour through any of the three others, and two of those end in turn.
 func TestDetourMovesToAnotherNode(t *testing.T) {
 	for first := range 2 {
@@ -53,18 +108,20 @@ func TestDetourMovesToAnotherNode(t *testing.T) {
 	}
 }
 
-// With two zones or more, a wrong MTU between two nodes is a reason for a detour.
+// A wrong MTU between two nodes is a reason for a detour.
 func TestDetourAroundAWrongMTU(t *testing.T) {
-	Run(t, Options{Setup: ownZones}, func(t *testing.T, w *World) {
-		leader := w.Leader()
-		other := w.Others(leader)[0]
-		w.Net.Narrow(leader.Host, other.Host, 1200)
-		w.Net.Narrow(other.Host, leader.Host, 1200)
-		w.Pass(time.Minute)
-		if len(detours(w)) != 2 || !w.AllServe() || !w.WholeNow() {
-			t.Errorf("detours to %v; all serve: %v", detours(w), w.AllServe())
-		}
-	})
+	for _, o := range []Options{{}, {Setup: ownZones}} {
+		Run(t, o, func(t *testing.T, w *World) {
+			leader := w.Leader()
+			other := w.Others(leader)[0]
+			w.Net.Narrow(leader.Host, other.Host, 1200)
+			w.Net.Narrow(other.Host, leader.Host, 1200)
+			w.Pass(time.Minute)
+			if len(detours(w)) != 2 || !w.AllServe() || !w.WholeNow() {
+				t.Errorf("detours to %v; all serve: %v", detours(w), w.AllServe())
+			}
+		})
+	}
 }
 
 func TestStalledProcessCausesNoDetour(t *testing.T) {

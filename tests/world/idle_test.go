@@ -1,9 +1,14 @@
 package world
 
 import (
+	"fmt"
 	"runtime/metrics"
+	"sync"
 	"testing"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/daemon"
 )
 
 // runs is about how often goroutines have been given a processor: the runtime notes one in eight.
@@ -32,6 +37,48 @@ func TestIdleNodesSleep(t *testing.T) {
 		t.Logf("an idle node wakes %d goroutines a second", n)
 		if n == 0 || n > most {
 			t.Errorf("want 1 to %d", most)
+		}
+	})
+}
+
+// There are many more pairs than nodes, so an idle pair must cost almost nothing.
+// Only the routes of the leader are probed often. A stall starts further probes, which have to end.
+func TestIdleZonesProbeSeldom(t *testing.T) {
+	var mu sync.Mutex
+	pings := map[[2]string]int{}
+	count := func(m *Message) Fate {
+		if m.Kind == wire.KindPing && !m.Answer && m.Flags&wire.FlagPath != 0 {
+			mu.Lock()
+			defer mu.Unlock()
+			pings[[2]string{m.From, m.To}]++
+		}
+		return Arrives
+	}
+	zone := func(m *Machine) string { return fmt.Sprint("zone", m.index%3) }
+	setup := func(m *Machine, o *daemon.Options) { o.Node.Zone = zone(m) }
+	Run(t, Options{Nodes: 6, Setup: setup, Intercept: count}, func(t *testing.T, w *World) {
+		w.Create("alpha", 64<<20)
+		leader := w.Leader()
+		stalled := w.Machine((leader.index + 3) % 6) // in the leader's zone
+		stalled.Pause()
+		time.Sleep(400 * time.Millisecond)
+		stalled.Resume()
+		time.Sleep(15 * time.Second)
+		mu.Lock()
+		if pings[[2]string{leader.Host, stalled.Host}] == 0 {
+			t.Error("the stall has started no probe")
+		}
+		clear(pings)
+		mu.Unlock()
+		time.Sleep(30 * time.Second)
+		mu.Lock()
+		defer mu.Unlock()
+		for _, a := range w.Machines() {
+			for _, b := range w.Others(a) {
+				if n := pings[[2]string{a.Host, b.Host}]; zone(a) == zone(b) && n > 0 || a != leader && b != leader && n > 2 {
+					t.Errorf("%s has pinged %s %d times in 30 s", a.Host, b.Host, n)
+				}
+			}
 		}
 	})
 }

@@ -37,9 +37,9 @@ func longest(t *testing.T, w *World, breaks func()) (most time.Duration) {
 }
 
 // Between the leader and another node small packets pass and large ones vanish, as with a wrong
-// MTU: signs of life must not tell that all is well.
+// MTU: signs of life must not tell that all is well. There is no detour around the fault.
 func TestLargePacketsVanish(t *testing.T) {
-	Run(t, Options{}, func(t *testing.T, w *World) {
+	Run(t, Options{Wire: Direct}, func(t *testing.T, w *World) {
 		leader := w.Leader()
 		other := w.Others(leader)[0]
 		d := longest(t, w, func() {

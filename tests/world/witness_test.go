@@ -12,6 +12,16 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/daemon"
 )
 
+// farFrom is the latency of a network in which one host is 30 ms away from the others.
+func farFrom(host string) func(from, to string) time.Duration {
+	return func(from, to string) time.Duration {
+		if from != to && (from == host || to == host) {
+			return 30 * time.Millisecond
+		}
+		return 50 * time.Microsecond
+	}
+}
+
 // withWitness runs f on two nodes with a cable between them, and a witness that is 30 ms away. The
 // first machine leads.
 func withWitness(t *testing.T, witness, copies int, f func(t *testing.T, w *World, a, b, witness *Machine)) {
@@ -24,12 +34,7 @@ func withWitness(t *testing.T, witness, copies int, f func(t *testing.T, w *Worl
 		}
 	}
 	Run(t, Options{Copies: copies, Setup: setup, LoseUnsynced: true}, func(t *testing.T, w *World) {
-		w.Net.Latency(func(from, to string) time.Duration {
-			if from != to && (from == host || to == host) {
-				return 30 * time.Millisecond
-			}
-			return 50 * time.Microsecond
-		})
+		w.Net.Latency(farFrom(host))
 		pair := w.Others(w.Machine(witness))
 		w.Until(time.Minute, "the nodes use the cable", func() bool { return onPeerNetwork(pair...) })
 		time.Sleep(7 * time.Second)
