@@ -96,6 +96,14 @@ func TestDoctorFindsLostLargePackets(t *testing.T) {
 		w.Net.Narrow("n1", "n0", 1500)
 		expectFindings(t, w.Ctx, w.Machine(0).Admin(), "problem mtu: small packets from n1:7000 reach n0:7000",
 			"warning security: anyone who can reach")
+
+		w.Net.Narrow("n0", "n1", 1500)
+		w.Create("vm", 16<<20)
+		if _, err := w.Machine(0).Disk("vm").WriteAt(make([]byte, 16<<20), 0); err != nil {
+			t.Fatal(err)
+		}
+		w.Until(time.Minute, "a detour avoids the fault", func() bool { return len(w.Machine(0).Node().Detours()) > 0 })
+		expectFindings(t, w.Ctx, w.Machine(0).Admin(), "problem mtu: small packets from n1:7000 reach n0:7000")
 	})
 }
 

@@ -198,6 +198,9 @@ func (n *Node) Paths() (list []wire.PathInfo, switches uint64) {
 	return list, paths.Switches()
 }
 
+// MainNet connects to main addresses with the cluster's TLS, and takes no other path.
+func (n *Node) MainNet() wire.Network { return n.trust.Over(n.cfg.Net) }
+
 // AdminNet is Net for the admin API. Its requests may take hours and are not repeated, so its
 // connections stay on their path while that works.
 func (n *Node) AdminNet() wire.Network { return pinning{n.networks.paths} }

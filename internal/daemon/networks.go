@@ -37,6 +37,9 @@ func (l *localNode) pathsTo(addr string) (list []admin.Path) {
 			list = append(list, admin.Path{To: p.To, Network: p.Net})
 		}
 	}
+	if list == nil && l.n.Map().Formatted() { // a detour would hide the fault that caused it
+		list = []admin.Path{{To: addr, Network: l.n.MainNet()}}
+	}
 	return list
 }
 
