@@ -39,6 +39,7 @@ type Watcher struct {
 	subs map[chan struct{}]struct{}
 	why  error  // why no node answers; nil: one does
 	good string // address that worked last
+	hung string // address that was silent last; the map may still show it in service
 	last string // see Avoid
 	move bool   // the map is to be followed elsewhere than at last
 }
@@ -183,7 +184,7 @@ func (w *Watcher) nodes() []string {
 	if w.good != "" {
 		list = append(list, w.good)
 	}
-	last := w.last
+	later := []string{w.hung, w.last}
 	w.mu.Unlock()
 	var rest []string
 	if m := w.Map(); m != nil {
@@ -198,8 +199,10 @@ func (w *Watcher) nodes() []string {
 		}
 	}
 	list = append(append(list, w.cfg.Nodes...), rest...)
-	if last != "" {
-		list = append(slices.DeleteFunc(list, func(a string) bool { return a == last }), last)
+	for _, addr := range later {
+		if slices.Contains(list, addr) {
+			list = append(slices.DeleteFunc(list, func(a string) bool { return a == addr }), addr)
+		}
 	}
 	seen := map[string]bool{}
 	return slices.DeleteFunc(list, func(a string) bool {
@@ -214,7 +217,9 @@ func (w *Watcher) worked(addr string, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if ok {
-		w.good = addr
+		if w.good = addr; w.hung == addr {
+			w.hung = ""
+		}
 	} else if w.good == addr {
 		w.good = ""
 	}
@@ -355,6 +360,9 @@ func (s *watchStream) run(addr string) error {
 			continue
 		}
 		if silent.after(s.frames.Load(), s.busy.Load()) {
+			s.w.mu.Lock()
+			s.w.hung = addr
+			s.w.mu.Unlock()
 			conn.Close(fmt.Errorf("%s does not respond", addr))
 			continue
 		}
