@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"sync"
 	"time"
 
@@ -63,8 +64,11 @@ func (c *conn) openDisk(predecessor string) {
 			return
 		}
 		if c.ctx.Err() == nil && c.mayLog() {
-			c.log.Warn("cannot open the disk: a new guest is refused, and a running one waits", "err", err,
-				"next", "see `sheep vdi lock list` and `sheep cluster info`")
+			next := "see `sheep vdi lock list` and `sheep cluster info`"
+			if errors.Is(err, fs.ErrNotExist) {
+				next = "see `sheep vdi list`; after a rollback, restart the guest's QEMU"
+			}
+			c.log.Warn("cannot open the disk: a new guest is refused, and a running one waits", "err", err, "next", next)
 		}
 		if tried(); wait.Sleep(c.ctx, openPause) != nil {
 			return

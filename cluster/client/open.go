@@ -77,7 +77,7 @@ func (o *OpenOptions) meant(identity uint64, name, snap string) error {
 	if o.Identity == 0 || o.Identity == identity {
 		return nil
 	}
-	return fmt.Errorf("open %s: the VDI was deleted, and another one now has its name: %w", exportName(name, snap), fs.ErrNotExist)
+	return fmt.Errorf("open %s: the VDI was rolled back, or another one now has its name: %w", exportName(name, snap), fs.ErrNotExist)
 }
 
 func exportName(name, snap string) string {

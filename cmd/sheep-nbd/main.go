@@ -193,6 +193,9 @@ func parse(c *cli.Context) (*options, error) {
 	o := &options{stay: c.Bool("persistent"), readOnly: c.Bool("read-only"), export: c.String("export-name"), describe: c.String("description"),
 		clients: c.Int("shared"), shaking: time.Duration(c.Int("handshake-limit")) * time.Second, fork: c.Bool("fork"), pidFile: c.String("pid-file"), connect: c.Duration("connect-timeout"), level: c.String("log-level")}
 	usage := func(format string, v ...any) (*options, error) { return nil, usageError{fmt.Errorf(format, v...)} }
+	if c.NArg() == 0 && c.IsSet("vhost-user") {
+		return usage("name a socket and the VDI: sheep-nbd --vhost-user PATH NAME[:SNAP]")
+	}
 	if c.NArg() != 1 {
 		return usage("name the VDI to serve: sheep-nbd [flags] NAME[:SNAP]; see sheep-nbd --help")
 	}

@@ -70,7 +70,7 @@ func TestBadUsage(t *testing.T) {
 		"--connect-timeout -1s a", "-b :: a", "-b 10.77.0.1 a", "-b 0.0.0.0 --tls allow a", "--tls maybe a", "--tls-verify a", "-k s --tls require a", "-k s --insecure a",
 		"-c /dev/sda a", "-c /dev/nbd0", "-c /dev/nbd0 -k s a", "-c /dev/nbd0 -t a", "-C 2 a", "-c /dev/nbd0 -C 0 a", "-c /dev/nbd0 -C 65 a", "-d /dev/nbd", "-d /dev/nbd0 a",
 		"-c /dev/nbd0 --block-size 100 a", "-c /dev/nbd0 --io-timeout -1s a", "-f a",
-		"--vhost-user= a", "--vhost-user s -k s a", "--vhost-user s -c /dev/nbd0 a", "--vhost-user s --direct -t a", "--vhost-user s --tls require a",
+		"--vhost-user= a", "--vhost-user a", "--vhost-user s -k s a", "--vhost-user s -c /dev/nbd0 a", "--vhost-user s --direct -t a", "--vhost-user s --tls require a",
 		"--direct a", "--direct -t a", "--direct -k s a", "--direct -t -k s -e 1 a",
 		"-t -k s --plain-socket p a", "--direct -t -k s --plain-socket s a", "--direct -t -k s --plain-socket= a", "--direct -c /dev/nbd0 --plain-socket p a",
 		"--socket-mode 0660 a", "-k s --socket-mode 9 a", "-k s --socket-owner : a", "--handshake-limit 0 a", "-v --log-level info a", "-c /dev/nbd0 -D x a",

@@ -196,7 +196,7 @@ func (r *Router) look(busy bool) bool {
 func (r *Router) choose() {
 	node, err := r.cluster.Choose()
 	if err == nil && node != r.chosen && r.chosen != (Node{}) {
-		err = errors.New("the node has restarted")
+		err = errors.New("the node has restarted, or was out of service")
 	}
 	switch r.chosen = node; {
 	case errors.Is(err, fs.ErrNotExist): // the disk may be recreated, and its guest need not wait
@@ -299,7 +299,7 @@ func (r *Router) cut(why error) {
 		r.notBefore = time.Now().Add(r.returnAfter)
 		if why.Error() != r.said {
 			r.said = why.Error()
-			go r.log.Warn("sheep-nbd serves its clients itself", "reason", why, "next", "nothing to do: they are only slower")
+			go r.log.Warn("sheep-nbd serves its clients itself", "reason", why, "next", "nothing to do for clients that reconnect: they are only slower")
 		}
 	}
 	l := r.link
