@@ -43,7 +43,7 @@ func (p *call) Answered(r *wire.Request, b *wire.Batch) {
 			c.retry(p, 0)
 		}
 	case wire.StatusBehind, wire.StatusBusy, wire.StatusOldConn, wire.StatusGap:
-		if p.epoch != 0 {
+		if p.epoch != 0 && !p.groupIsBusy() { // a new epoch ends the other relayed requests too
 			c.peer(p.node, p.lane()).renewRelay(p.epoch)
 		}
 		if p.unwanted() {
@@ -76,14 +76,17 @@ func (p *call) Answered(r *wire.Request, b *wire.Batch) {
 // of part of a block, would keep the VDI open for as long as the source of a fill is away.
 //
 // A change ends only if its group has refused it, since no earlier try can arrive after that (R15).
-// Only a group names its map when it is busy: a relay or a gate does not.
 func (p *call) unwanted() bool {
 	r := &p.req
 	if p.changes() {
-		return p.gone() && !wholeBlocks(r.IO.Off, r.IO.Len) && r.Status == wire.StatusBusy && r.Done.Index != 0
+		return p.gone() && !wholeBlocks(r.IO.Off, r.IO.Len) && p.groupIsBusy()
 	}
 	return p.gone() && r.Kind == wire.KindRead
 }
+
+// groupIsBusy reports whether the group itself has ended this try. Only a group names its map when
+// it is busy: a relay or a gate does not.
+func (p *call) groupIsBusy() bool { return p.req.Status == wire.StatusBusy && p.req.Done.Index != 0 }
 
 // gone reports whether a call is a piece whose caller no longer waits.
 func (p *call) gone() bool {

@@ -254,7 +254,7 @@ func TestCheckRepairs(t *testing.T) {
 func TestRotWhileASetIsStalled(t *testing.T) {
 	for _, bad := range []string{"primary", "secondary"} {
 		t.Run(bad, func(t *testing.T) {
-			world.Run(t, world.Options{Nodes: 5, Copies: 3, MinCopies: 3}, func(t *testing.T, w *world.World) {
+			world.Run(t, world.Options{Nodes: 5, Copies: 3, MinCopies: 3, Wire: world.Direct}, func(t *testing.T, w *world.World) {
 				scrubbing(w, "1")
 				data := filled(w)
 				machines := map[state.Member]*world.Machine{}

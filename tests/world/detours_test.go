@@ -125,19 +125,23 @@ func TestDetourAroundAWrongMTU(t *testing.T) {
 }
 
 func TestStalledProcessCausesNoDetour(t *testing.T) {
-	Run(t, Options{Setup: ownZones}, func(t *testing.T, w *World) {
-		for _, d := range []time.Duration{200, 300, 700, 1500, 3100} {
-			for _, m := range w.Machines() {
-				m.Pause()
-				w.Pass(d * time.Millisecond)
-				m.Resume()
-				w.Pass(3 * time.Second)
-			}
-		}
-		if n := switches(w); n != 0 {
-			t.Errorf("%d switches", n)
-		}
-	})
+	for name, o := range map[string]Options{"own zones": {Setup: ownZones}, "one zone": {}} {
+		t.Run(name, func(t *testing.T) {
+			Run(t, o, func(t *testing.T, w *World) {
+				for _, d := range []time.Duration{200, 300, 700, 1500, 3100} {
+					for _, m := range w.Machines() {
+						m.Pause()
+						w.Pass(d * time.Millisecond)
+						m.Resume()
+						w.Pass(3 * time.Second)
+					}
+				}
+				if n := switches(w); n != 0 {
+					t.Errorf("%d switches", n)
+				}
+			})
+		})
+	}
 }
 
 // The third node stalls for longer than a probe waits.
