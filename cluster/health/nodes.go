@@ -26,6 +26,8 @@ func (v *View) findNodes() {
 			v.add(key(NodeDown), n.Addr+" was started, but is not in service yet").Since = n.Since
 		case !n.Up && n.Out && !n.Draining:
 			v.add(key(NodeDown), n.Addr+" is down, and was given up").Since = n.Since
+		case !n.Up && isWitness(v.Map, n.ID):
+			v.add(key(NodeDown), n.Addr+" is down, and without the witness neither node can fail over").Since = n.Since
 		case !n.Up:
 			v.add(key(NodeDown), n.Addr+" is down").Since = n.Since
 		case v.unknown(n.ID):

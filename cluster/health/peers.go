@@ -75,7 +75,11 @@ func (v *View) findPeers() {
 			Remedies: Advice("repair the network to " + slow + ", or check that machine's load; it rejoins automatically")})
 	}
 	if n, cut := len(cut), Some(cut); n > 0 {
-		v.observe(Finding{Key: Key{Code: Detour}, Extent: n, Text: "some nodes reach " + cut + " only through other nodes", Remedies: Advice("repair the network between " + cut)})
+		ends := cut
+		if n == 1 {
+			ends += " and the other nodes"
+		}
+		v.observe(Finding{Key: Key{Code: Detour}, Extent: n, Text: "some nodes reach " + cut + " only through other nodes", Remedies: Advice("repair the network between " + ends)})
 	}
 }
 

@@ -20,6 +20,12 @@ func pairOf(m *state.Map) []*state.Node {
 	return nodes
 }
 
+// isWitness reports whether a node is the witness of a pair.
+func isWitness(m *state.Map, id state.NodeID) bool {
+	n := m.Node(id)
+	return n != nil && !n.Removed && !storesData(n) && pairOf(m) != nil
+}
+
 // WhileAway says what guests risk while one node of a cluster with a witness is away. It is empty
 // for other clusters. It presumes that guests continue.
 func WhileAway(m *state.Map, id state.NodeID) string {

@@ -127,6 +127,9 @@ func (f *Facts) words(about Subject, afterLoss bool, ops []Op) string {
 	case Undrain:
 		return fmt.Sprintf("`sheep node drain --undo %s` keeps the node", node)
 	case RemoveNode:
+		if afterLoss && isWitness(m, op.Subject.Node) {
+			return fmt.Sprintf("`sheep node rm %s` removes the witness; then join a new one", node)
+		}
 		if afterLoss {
 			return fmt.Sprintf("`sheep node rm %s` gives up its copies, after which it cannot return with its data", node)
 		}

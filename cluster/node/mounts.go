@@ -14,9 +14,9 @@ import (
 // so a person at a terminal is asked, and a script is warned.
 
 // NewDirDoubt says why directories are perhaps not the ones in which somebody wants to make a node;
-// "": nothing speaks against them, or they hold a node already. joins says that the node is to join
-// others.
-func NewDirDoubt(dirs []string, joins bool) string {
+// "": nothing speaks against them, or they hold a node already. needsDrive says that the node is to
+// store data for others that it joins.
+func NewDirDoubt(dirs []string, needsDrive bool) string {
 	if _, err := os.Stat(filepath.Join(dirs[0], epochDir, identityName)); err == nil {
 		return ""
 	}
@@ -25,7 +25,7 @@ func NewDirDoubt(dirs []string, joins bool) string {
 			return fmt.Sprintf("A new node would be created in %s, but nothing is mounted at %s, although /etc/fstab names it.", dir, at)
 		}
 	}
-	if joins && device(dirs[0]) == device("/") {
+	if needsDrive && device(dirs[0]) == device("/") {
 		return fmt.Sprintf("A new node would be created in %s, which is on the root file system: is its drive mounted?", dirs[0])
 	}
 	return ""

@@ -276,7 +276,8 @@ func (s *shell) daemon(c *cli.Context) error {
 	}
 	o.Log = new(logtail.Tail)
 	log = o.Log.Tee(log)
-	if err := s.doubt(c, node.NewDirDoubt(o.Node.Dirs, len(o.Node.Join) > 0 || o.JoinToken != nil)); err != nil {
+	needsDrive := (len(o.Node.Join) > 0 || o.JoinToken != nil) && !c.Bool("witness") && c.Int("vnodes") > 0
+	if err := s.doubt(c, node.NewDirDoubt(o.Node.Dirs, needsDrive)); err != nil {
 		return err
 	}
 	if err := relaxTimers(); err != nil {

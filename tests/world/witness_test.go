@@ -119,5 +119,12 @@ func TestStatusOfTwoNodesAndAWitness(t *testing.T) {
 		b.Start()
 		w.Until(time.Minute, "the cluster is healthy", func() bool { return w.AllServe() && w.WholeNow() })
 		okToStop(a, true, "single copy")
+
+		witness.Kill()
+		time.Sleep(5 * time.Second)
+		said := fmt.Sprintf("%+v", statusOf(t, w, a).Findings)
+		if !strings.Contains(said, "neither node can fail over") || !strings.Contains(said, "removes the witness") || strings.Contains(said, "its copies") {
+			t.Errorf("without the witness: %s", said)
+		}
 	})
 }
