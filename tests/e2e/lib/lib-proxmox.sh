@@ -4,7 +4,7 @@ plugin=$repo/integrations/proxmox
 
 install_plugin() {
   "$plugin/package" "$W" && dpkg-deb -x "$W"/sheepdog-pve_*_all.deb "$W/package" &&
-    ln -s root/usr/share/perl5 "$W/lib" && ln -s "$plugin/t" "$W/t"
+    ln -s package/usr/share/perl5 "$W/lib" && ln -s "$plugin/t" "$W/t"
 }
 export PERL5LIB=$W/lib:$plugin/t/stubs TEST_HOOK=$W/package/usr/libexec/sheepdog/freeze-proxmox
 PATH=$W/package/usr/sbin:$plugin/t/stubs/bin:$PATH
