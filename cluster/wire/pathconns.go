@@ -20,7 +20,7 @@ type dialed struct {
 	detour bool
 	at     time.Time
 	pinned bool   // see Pin
-	acked  uint64 // bytes, when carries last looked
+	acked  uint64 // bytes, when carries began to count
 	seenAt time.Time
 }
 
@@ -123,7 +123,8 @@ func (ps *Paths) gather(r *route, now time.Time, resyncing bool) {
 }
 
 // carries reports whether the other end of a path has acknowledged more than a large ping on some
-// connection since the last call, which must be recent. mu is held.
+// connection within patienceMin. Small packets prove nothing about the MTU. But they suffice for a
+// route that is only doubted: its probe must first dial, which a full queue delays. mu is held.
 func (ps *Paths) carries(r *route, p *path, now time.Time) (yes bool) {
 	for _, d := range ps.conns[r.Addr] {
 		if d.to != p.to {
@@ -131,8 +132,12 @@ func (ps *Paths) carries(r *route, p *path, now time.Time) (yes bool) {
 		}
 		d.control(func(fd uintptr) {
 			if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
-				yes = yes || now.Sub(d.seenAt) < patienceMin && info.Bytes_acked-d.acked >= lifeBytes
-				d.acked, d.seenAt = info.Bytes_acked, now
+				recent, enough := now.Sub(d.seenAt) < patienceMin, info.Bytes_acked-d.acked >= lifeBytes
+				if !recent || enough { // a slow link needs several looks
+					d.acked, d.seenAt = info.Bytes_acked, now
+				}
+				heard := time.Duration(info.Last_ack_recv)*time.Millisecond < hurryAfter
+				yes = yes || recent && enough || heard && !r.alwaysWatched()
 			}
 		})
 	}
