@@ -4,6 +4,7 @@ first_release=$("$repo/scripts/releases" 0.1)
 second_release=$("$repo/scripts/releases" 0.2)
 third_release=$("$repo/scripts/releases" 0.3)
 fourth_release=$("$repo/scripts/releases" 0.4)
+fifth_release=$("$repo/scripts/releases" 0.5)
 newest_level=$(sed -n 's/^const NewestLevel = //p' "$repo/cluster/state/level.go") # of this tree
 released=$first_release
 
