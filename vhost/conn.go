@@ -43,6 +43,7 @@ type conn struct {
 	told     uint64   // the size that the hypervisor knows
 
 	opening
+	rewind    rewind
 	atDevice  sync.WaitGroup // submitted requests, and the goroutines that submit
 	held      atomic.Int64   // bytes of the submitted requests
 	gone      atomic.Bool    // block.Request.Gone
@@ -56,6 +57,8 @@ type vring struct {
 	kick        *os.File // nil: the ring is stopped
 	enabled     bool
 	base        uint16 // the next request, while it does not run
+	ran         bool   // on this connection
+	left        uint16 // the used index at its last stop
 	call, fault notifier
 	running     *queue
 }
@@ -73,7 +76,7 @@ func (c *conn) serve() {
 	context.AfterFunc(c.ctx, func() { c.nc.SetDeadline(past) })
 	c.cancel(c.control(messages))
 	err := context.Cause(c.ctx)
-	if !errors.Is(err, io.EOF) && !errors.Is(err, context.Canceled) && !errors.Is(err, syscall.ECONNRESET) {
+	if !errors.Is(err, io.EOF) && !errors.Is(err, context.Canceled) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, errRefused) {
 		c.log.Warn("a vhost-user connection failed", "err", err, "next", "check the options of the guest's vhost-user-blk device")
 	}
 	c.end()
@@ -179,6 +182,7 @@ func (c *conn) startRings() error {
 		if err != nil {
 			return fmt.Errorf("start queue %d: %w", i, err)
 		}
+		c.checkRewind(q)
 		c.beginOpen()
 		r.running = q
 		c.atDevice.Go(q.run)
@@ -198,6 +202,7 @@ func (r *vring) stop() error {
 	}
 	q.abandon()
 	r.base, r.running = q.next, nil
+	r.ran, r.left = true, q.used
 	return nil
 }
 

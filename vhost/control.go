@@ -21,8 +21,8 @@ const (
 	deviceFeatures = proto.FeatureSegMax | proto.FeatureFlush | proto.FeatureMQ | proto.FeatureLogAll |
 		proto.FeatureIndirect | proto.FeatureEventIndex | proto.FeatureProtocol | proto.FeatureVersion1
 
-	regionsMax  = 256
-	regionBytes = 32 // in a message
+	regionsMax  = 512 // QEMU's limit; it demands 509 for virtio-mem with dynamic-memslots
+	regionBytes = 32  // in a message
 )
 
 // A handler carries out a message. It fills in the reply's body if the message has a reply.
@@ -36,11 +36,13 @@ var handlers = map[proto.Kind]struct {
 	proto.GetFeatures:         {0, 0, (*conn).getFeatures},
 	proto.SetFeatures:         {8, 0, (*conn).setFeatures},
 	proto.SetOwner:            {0, 0, ignore},
+	proto.ResetOwner:          {0, 0, (*conn).disableRings},
 	proto.GetProtocolFeatures: {0, 0, constant(protocolFeatures)},
 	proto.SetProtocolFeatures: {8, 0, ignore},
 	proto.GetQueueNum:         {0, 0, constant(queuesMax)},
 	proto.GetMaxMemSlots:      {0, 0, constant(regionsMax)},
 	proto.GetConfig:           {12, 0, (*conn).getConfig},
+	proto.SetConfig:           {12, 0, ignore}, // the guest has written a field that we do not offer
 	proto.SetBackendReqFD:     {0, 1, (*conn).setChannel},
 	proto.SetMemTable:         {8, 0, (*conn).setMemTable},
 	proto.AddMemReg:           {8 + regionBytes, 1, (*conn).addRegion},
@@ -109,6 +111,20 @@ func (c *conn) setFeatures(m, _ *proto.Message) error {
 	return nil
 }
 
+// disableRings is how older versions of Cloud Hypervisor reset the device.
+func (c *conn) disableRings(_, _ *proto.Message) error {
+	for _, r := range c.rings {
+		if r == nil {
+			continue
+		}
+		r.enabled = false
+		if err := r.stop(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func (c *conn) setChannel(m, _ *proto.Message) error { return c.channel.set(m.TakeFD()) }
 
 // setMemTable replaces all regions.
@@ -158,7 +174,7 @@ func (c *conn) setMemory(regions []*region) {
 	old.release()
 }
 
-// setLog replaces the dirty log.
+// setLog replaces the dirty log. QEMU takes any reply, but Cloud Hypervisor waits for these 16 bytes.
 //
 //	| size 8 | offset 8 |
 func (c *conn) setLog(m, reply *proto.Message) error {
@@ -167,7 +183,7 @@ func (c *conn) setLog(m, reply *proto.Message) error {
 		return err
 	}
 	old := c.dirty
-	c.dirty, reply.Body = log, proto.Words(0)
+	c.dirty, reply.Body = log, m.Body[:16]
 	c.updateQueues()
 	unmap(old)
 	return nil
@@ -181,6 +197,7 @@ func (c *conn) getInflight(m, reply *proto.Message) error {
 	if err != nil {
 		return os.NewSyscallError("memfd_create", err)
 	}
+	c.noteReset()
 	size := inflightBytes(min(int(le.Uint16(m.Body[16:])), queuesMax))
 	reply.FDs, reply.Body = []int{fd}, append(proto.Words(uint64(size), 0), m.Body[16:]...)
 	return os.NewSyscallError("ftruncate", unix.Ftruncate(fd, int64(size)))
@@ -196,10 +213,16 @@ func (c *conn) setInflight(m, _ *proto.Message) error {
 	}
 	unmap(c.inflight)
 	c.inflight = mem
-	if c.predecessor, err = c.inflight.adopt(); err == nil {
-		c.sign()
+	if c.predecessor, err = c.inflight.adopt(); err != nil {
+		return err
 	}
-	return err
+	if c.inflight.isStale() {
+		c.refuseStale()
+	} else {
+		c.rewind.stale.Store(false)
+	}
+	c.sign()
+	return nil
 }
 
 func (c *conn) runs() bool {

@@ -112,11 +112,18 @@ func (c *conn) mayLog() bool {
 	return (now >= last+logInterval || now < last) && c.lastLog.CompareAndSwap(last, now)
 }
 
-// getConfig replies with a part of the device's configuration, or refuses with an empty body.
+// errRefused ends the connection of a hypervisor that is starting. openDisk has logged the reason.
+var errRefused = errors.New("the disk cannot be opened")
+
+// getConfig replies with a part of the device's configuration. It refuses with an empty body, as the
+// specification says, and then disconnects: Cloud Hypervisor and Firecracker would wait for the rest.
 //
 //	| offset 4 | length 4 | flags 4 | bytes |
 func (c *conn) getConfig(m, reply *proto.Message) error {
 	offset, length := uint64(le.Uint32(m.Body)), uint64(le.Uint32(m.Body[4:]))
+	if offset >= configBytes { // Cloud Hypervisor before version 51 counts from there
+		offset -= configBytes
+	}
 	if offset+length > configBytes {
 		return fmt.Errorf("%d bytes at %d are beyond the configuration", length, offset)
 	}
@@ -125,10 +132,11 @@ func (c *conn) getConfig(m, reply *proto.Message) error {
 	case <-c.tried:
 	case <-c.ctx.Done():
 	}
-	if reply.Body = []byte{}; c.isOpen() {
-		c.told = c.disk.Size()
-		reply.Body = append(m.Body[:12:12], configuration(c.told)[offset:offset+length]...)
+	if !c.isOpen() {
+		return errors.Join(errRefused, reply.Write(c.nc))
 	}
+	c.told = c.disk.Size()
+	reply.Body = append(m.Body[:12:12], configuration(c.told)[offset:offset+length]...)
 	return nil
 }
 

@@ -1,5 +1,5 @@
 // Package vhost serves one disk as a vhost-user-blk device. The hypervisor shares the guest's
-// memory, and the server takes requests straight from the guest's virtio rings. The rules V1 to V6
+// memory, and the server takes requests straight from the guest's virtio rings. The rules V1 to V8
 // are in docs/design/vhost-user.md.
 //
 //	hypervisor ── messages ──▶ conn: memory, rings, marks, dirty log ── starts and stops ─┐
@@ -12,6 +12,8 @@
 //	disk.go     opening the disk, and reporting its size
 //	queue.go    one running ring; request.go: one request of it
 //	ledger.go   which requests were taken and answered, also across a kill
+//	backlog.go  the same in the guest's memory, for a migration
+//	rewind.go   noticing that the guest's memory is older than its disk
 //	ring.go     the split ring; memory.go: the guest's memory and its dirty log
 //
 // # Goroutines

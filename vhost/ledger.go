@@ -12,7 +12,9 @@ import (
 // inflight is memory that the hypervisor keeps while the server restarts. Only servers read it, so
 // the format is ours. A later release must be able to continue from it.
 //
-//	| "sheepvu" | version 1 | signature, ended by a zero | ... | 4096: marks of queue 0 | queue 1 ...
+//	| "sheepvu" | version 1 | signature, ended by a zero | 2048: stale | 4096: marks of queue 0 | 1 ...
+//
+// The byte "stale" is 1 if the guest's memory is older than its disk (V8).
 //
 // A queue has a mark of 8 bytes for each of 1,024 heads. It is 0 unless the request is taken:
 //
@@ -23,6 +25,7 @@ const (
 	inflightMagic  = "sheepvu\x01"
 	inflightHeader = 4096
 	signatureMax   = 1024
+	staleAt        = 2048
 	marksBytes     = 8 * ringSizeMax
 
 	orderShift = 17
@@ -61,6 +64,17 @@ func (f inflight) sign(signature string) {
 	})
 }
 
+func (f inflight) isStale() (stale bool) {
+	_ = guard(func() error { stale = f[staleAt] != 0; return nil }) // a queue reports the fault
+	return stale
+}
+
+func (f inflight) setStale() {
+	if len(f) >= inflightHeader {
+		_ = guard(func() error { f[staleAt] = 1; return nil })
+	}
+}
+
 // marksOf returns a queue's marks. Without inflight memory they end with the process.
 func (f inflight) marksOf(queue int) (marks, error) {
 	switch {
@@ -89,6 +103,7 @@ func (m sharedMarks) store(head uint16, mark uint64) { m[head].Store(mark) }
 type ledger struct {
 	ring  *ring
 	marks marks
+	list  backlog
 	next  uint16 // index in the available ring
 	used  uint16
 	order uint64 // of the newest mark
@@ -110,21 +125,25 @@ func (l *ledger) resume() (heads []uint16) {
 	}
 	slices.SortFunc(heads, func(a, b uint16) int { return cmp.Compare(l.marks.load(a), l.marks.load(b)) })
 	l.next = l.used + uint16(len(heads))
+	l.list.resume(l.ring, l.used, heads)
 	return heads
 }
 
-// take marks the next request of the available ring.
+// take marks the next request of the backlog.
 func (l *ledger) take(head uint16) {
 	l.order++
 	l.marks.store(head, l.order<<orderShift)
+	l.list.put(l.next, head)
 	l.next++
 }
 
-// answer gives a request back to the guest.
-func (l *ledger) answer(head uint16, written uint32, log dirtyLog) {
+// answer gives a request back to the guest. It reports whether the ring's flags were set meanwhile.
+func (l *ledger) answer(head uint16, written uint32, log dirtyLog) (flagged bool) {
+	flagged = l.list.vacate(l.ring, l.used, head, log)
 	l.ring.putUsed(l.used, head, written, log)
 	l.marks.store(head, l.marks.load(head)|answering|uint64(l.used+1))
 	l.ring.publish(l.used+1, log)
 	l.used++
 	l.marks.store(head, 0)
+	return flagged
 }

@@ -1,10 +1,13 @@
 package vhost
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
 	"runtime/debug"
+	"slices"
+	"sort"
 	"sync/atomic"
 	"unsafe"
 
@@ -18,7 +21,7 @@ type region struct {
 	guest   uint64 // its address in descriptors
 	host    uint64 // its address in the hypervisor, by which rings are named
 	bytes   []byte
-	mapping []byte       // from the beginning of its file
+	mapping []byte       // the whole pages around it
 	users   atomic.Int32 // memories that have it
 }
 
@@ -39,11 +42,12 @@ func mapRegion(b []byte, fd int) (*region, error) {
 		return nil, fmt.Errorf("a region of %d bytes at %#x, and at %d in its file", size, r.guest, offset)
 	}
 	page := uint64(max(st.Blksize, 1)) // huge pages can only be unmapped whole
+	skip := offset % page
 	var err error
-	if r.mapping, err = mapFile(fd, (offset+size+page-1)/page*page); err != nil {
+	if r.mapping, err = mapFile(fd, offset-skip, (skip+size+page-1)/page*page); err != nil {
 		return nil, err
 	}
-	r.bytes = r.mapping[offset : offset+size]
+	r.bytes = r.mapping[skip : skip+size]
 	return r, nil
 }
 
@@ -53,11 +57,13 @@ func mapWhole(m *proto.Message) ([]byte, error) {
 	if size > mappingMax || offset != 0 {
 		return nil, fmt.Errorf("shared memory of %d bytes at offset %d", size, offset)
 	}
-	return mapFile(m.FDs[0], size)
+	return mapFile(m.FDs[0], 0, size)
 }
 
-func mapFile(fd int, size uint64) ([]byte, error) {
-	b, err := unix.Mmap(fd, 0, int(size), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+// mapFile reserves no huge pages. That is the hypervisor's decision, and most of the memory of
+// virtio-mem may never be plugged in.
+func mapFile(fd int, offset, size uint64) ([]byte, error) {
+	b, err := unix.Mmap(fd, int64(offset), int(size), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_NORESERVE)
 	if err != nil {
 		return nil, fmt.Errorf("map %d bytes of shared memory: %w", size, err)
 	}
@@ -74,12 +80,13 @@ func unmap(b []byte) {
 // memory is the guest's memory at one time. It never changes, and its regions stay mapped while it
 // is held (V3).
 type memory struct {
-	regions []*region
+	regions []*region // in the order of the guest's addresses
 	holders atomic.Int32
 }
 
 // newMemory returns a memory that is held once.
 func newMemory(regions []*region) *memory {
+	slices.SortFunc(regions, func(a, b *region) int { return cmp.Compare(a.guest, b.guest) })
 	for _, r := range regions {
 		r.users.Add(1)
 	}
@@ -116,13 +123,7 @@ type spans []span
 // appendSpans adds a range of guest addresses, which may cross regions.
 func (m *memory) appendSpans(list spans, guest uint64, n uint32) (spans, error) {
 	for left := uint64(n); left > 0; {
-		var b []byte
-		for _, r := range m.regions {
-			if guest-r.guest < uint64(len(r.bytes)) {
-				b = r.bytes[guest-r.guest:]
-				break
-			}
-		}
+		b := m.from(guest)
 		if b == nil {
 			return list, fmt.Errorf("address %#x is %w", guest, errUnmapped)
 		}
@@ -131,6 +132,19 @@ func (m *memory) appendSpans(list spans, guest uint64, n uint32) (spans, error) 
 		guest, left = guest+uint64(len(b)), left-uint64(len(b))
 	}
 	return list, nil
+}
+
+// from returns the rest of the region that has a guest's address, or nil.
+func (m *memory) from(guest uint64) []byte {
+	after := sort.Search(len(m.regions), func(i int) bool { return m.regions[i].guest > guest })
+	if after == 0 {
+		return nil
+	}
+	r := m.regions[after-1]
+	if guest-r.guest >= uint64(len(r.bytes)) {
+		return nil
+	}
+	return r.bytes[guest-r.guest:]
 }
 
 // atHost finds a part of a ring by the hypervisor's address.

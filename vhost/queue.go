@@ -84,7 +84,6 @@ func newQueue(c *conn, index int, v *vring) (*queue, error) {
 	// The last server may have been killed before it logged or signalled an answer.
 	q.access(nil, func() {
 		q.inherited = q.resume()
-		q.ring.storeUsed(0, 0, nil) // another server may have turned kicks off
 		q.dirty.mark(q.ring.used.guest, len(q.ring.used.bytes))
 	})
 	q.signalled = q.used
@@ -226,7 +225,7 @@ func (q *queue) read() (*request, error) {
 		if offered == 0 {
 			return nil, nil
 		}
-		if head = q.ring.head(q.next); offered > q.ring.size || head >= q.ring.size {
+		if head = q.ring.waiting(q.next); offered > q.ring.size || head >= q.ring.size {
 			return nil, fmt.Errorf("%d requests are offered, the first at %d, in a ring of %d", offered, head, q.ring.size)
 		}
 	}

@@ -52,6 +52,9 @@ func (r *request) parse() uint8 {
 	out, in := r.out.length()-proto.HeaderBytes, r.in.length()-1
 	r.Request = block.Request{Gone: &q.c.gone, From: r}
 	r.start, r.total, r.done = 0, 0, 0
+	if q.c.rewind.stale.Load() { // V8
+		return proto.StatusIOError
+	}
 	switch kind := le.Uint32(h[:]); kind {
 	case proto.TypeRead:
 		r.Op, r.total = block.Read, in
@@ -175,7 +178,10 @@ func (r *request) answer(status uint8) {
 		written += uint32(r.done)
 	}
 	r.in.write([]byte{status}, r.in.length()-1, r.q.dirty)
-	r.q.answer(r.head, written, r.q.dirty)
+	// Without an event index, a driver may take any flag for a request not to kick.
+	if r.q.answer(r.head, written, r.q.dirty) && r.q.features&proto.FeatureEventIndex == 0 {
+		r.q.wake()
+	}
 	r.release()
 }
 

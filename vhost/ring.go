@@ -28,6 +28,7 @@ type ring struct {
 	layout
 	memory            *memory // held for the ring
 	desc, avail, used span
+	stored            func() // if set, follows each store; tests kill the server there
 }
 
 func mapRing(m *memory, l layout) (*ring, error) {
@@ -43,7 +44,7 @@ func mapRing(m *memory, l layout) (*ring, error) {
 			return nil, err
 		}
 	}
-	return &ring{l, m.hold(), desc, avail, used}, nil
+	return &ring{layout: l, memory: m.hold(), desc: desc, avail: avail, used: used}, nil
 }
 
 // word returns the aligned 32 bits around a 16-bit field, and the field's shift in them. Go has no
@@ -63,7 +64,15 @@ func load16(s span, offset int) uint16 {
 func (r *ring) storeUsed(offset int, v uint16, log dirtyLog) {
 	w, shift := word(r.used, offset)
 	atomic.AddUint32(w, (uint32(v)-uint32(load16(r.used, offset)))<<shift)
-	log.mark(r.used.guest+uint64(offset), 2)
+	r.wrote(offset, 2, log)
+}
+
+// wrote follows each store to the used ring.
+func (r *ring) wrote(offset, n int, log dirtyLog) {
+	log.mark(r.used.guest+uint64(offset), n)
+	if r.stored != nil {
+		r.stored()
+	}
 }
 
 func (r *ring) availIndex() uint16 { return load16(r.avail, 2) }
@@ -71,13 +80,31 @@ func (r *ring) usedIndex() uint16  { return load16(r.used, 2) }
 
 func (r *ring) head(index uint16) uint16 { return load16(r.avail, 4+2*int(index&(r.size-1))) }
 
-func (r *ring) putUsed(index, head uint16, written uint32, log dirtyLog) {
-	at := 4 + 8*int(index&(r.size-1))
-	le.PutUint64(r.used.bytes[at:], uint64(written)<<32|uint64(head))
-	log.mark(r.used.guest+uint64(at), 8)
+// entry is the offset of an entry in the used ring.
+func (r *ring) entry(index uint16) int { return 4 + 8*int(index&(r.size-1)) }
+
+func (r *ring) usedID(index uint16) uint32 {
+	w, _ := word(r.used, r.entry(index))
+	return atomic.LoadUint32(w)
 }
 
-func (r *ring) publish(index uint16, log dirtyLog) { r.storeUsed(2, index, log) }
+func (r *ring) putUsedID(index uint16, id uint32, log dirtyLog) {
+	w, _ := word(r.used, r.entry(index))
+	atomic.StoreUint32(w, id)
+	r.wrote(r.entry(index), 4, log)
+}
+
+func (r *ring) putUsed(index, head uint16, written uint32, log dirtyLog) {
+	le.PutUint64(r.used.bytes[r.entry(index):], uint64(written)<<32|uint64(head))
+	r.wrote(r.entry(index), 8, log)
+}
+
+// publish sets the used index and clears the flags, in one store.
+func (r *ring) publish(index uint16, log dirtyLog) {
+	w, _ := word(r.used, 0)
+	atomic.StoreUint32(w, uint32(index)<<16)
+	r.wrote(0, 4, log)
+}
 
 // wantKick asks the guest to kick when it offers the request with this index.
 func (r *ring) wantKick(index uint16, log dirtyLog) { r.storeUsed(4+8*int(r.size), index, log) }

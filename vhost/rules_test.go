@@ -230,54 +230,74 @@ func heapRing(t testing.TB, b []byte, size uint16) (*memory, *ring) {
 	return m, r
 }
 
-// At each step of a server, and of its successors, a successor would answer exactly the requests
-// that are unanswered.
-func TestV4KillAtEveryStep(t *testing.T) {
+// killAtEveryStep has servers take and answer requests in any order, and replace each other, with or
+// without the marks. At each of their stores, a successor must find exactly the unanswered requests.
+func killAtEveryStep(t *testing.T, migrates bool) {
 	const size, first = 8, 1<<16 - 20
 	guest, shared := make([]byte, 1024), make(sharedMarks, size)
 	_, ring := heapRing(t, guest, size)
 	ring.publish(first, nil)
-	var offered []uint16 // heads, from the index first on
+	offered, seen := uint16(first), uint16(first)
+	le.PutUint16(ring.avail.bytes[2:], offered)
+	var unanswered []uint16 // as the guest knows
 	kill := func() {
+		for ; seen != ring.usedIndex(); seen++ {
+			i := slices.Index(unanswered, uint16(ring.usedID(seen)))
+			if i < 0 {
+				t.Fatalf("answer %d is to request %#x, but the guest waits for %v", seen, ring.usedID(seen), unanswered)
+			}
+			unanswered = slices.Delete(unanswered, i, i+1)
+		}
 		l := ledger{marks: make(sharedMarks, size)}
 		for head := range uint16(size) {
-			l.marks.store(head, shared.load(head))
+			if !migrates {
+				l.marks.store(head, shared.load(head))
+			}
 		}
-		l.ring = ring
+		_, l.ring = heapRing(t, bytes.Clone(guest), size)
 		got := l.resume()
-		if int(l.next-first) > len(offered) {
-			t.Fatalf("it would skip to request %d of %d", l.next-first, len(offered))
+		for i := l.next; i != offered && len(got) <= size; i++ {
+			got = append(got, l.ring.waiting(i))
 		}
-		got = append(got, offered[l.next-first:]...)
-		if len(got) != len(offered)-int(ring.usedIndex()-first) || len(slices.Compact(slices.Sorted(slices.Values(got)))) != len(got) {
-			t.Fatalf("it would answer %v, with %d of %d answered", got, ring.usedIndex()-first, len(offered))
+		if !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(unanswered))) {
+			t.Fatalf("it would answer %v, but the guest waits for %v", got, unanswered)
 		}
 	}
+	ring.stored = kill
 	random := rand.New(rand.NewPCG(1, 2))
 	l := ledger{ring: ring, marks: spiedMarks{shared, kill}}
 	taken := l.resume()
 	for range 2000 {
-		waiting := offered[l.next-first:]
 		switch head := uint16(random.IntN(size)); {
 		case random.IntN(20) == 0:
+			if migrates && random.IntN(2) == 0 {
+				clear(shared)
+				taken = nil
+			}
 			l = ledger{ring: ring, marks: l.marks}
 			if got := l.resume(); !slices.Equal(got, taken) {
 				t.Fatalf("resumed %v, want %v", got, taken)
 			}
-		case len(waiting) > 0 && random.IntN(2) == 0:
-			l.take(waiting[0])
-			taken = append(taken, waiting[0])
+		case l.next != offered && random.IntN(2) == 0:
+			head = ring.waiting(l.next)
+			l.take(head)
+			taken = append(taken, head)
 		case slices.Contains(taken, head):
 			l.answer(head, 1, nil)
 			taken = slices.DeleteFunc(taken, func(h uint16) bool { return h == head })
-		case !slices.Contains(waiting, head):
-			offered = append(offered, head)
+		case !slices.Contains(unanswered, head):
+			le.PutUint16(ring.avail.bytes[4+2*(offered%size):], head)
+			offered, unanswered = offered+1, append(unanswered, head)
+			le.PutUint16(ring.avail.bytes[2:], offered)
 		}
 	}
-	if len(offered) < 100 {
-		t.Errorf("only %d requests", len(offered))
+	if offered-first < 100 {
+		t.Errorf("only %d requests", offered-first)
 	}
 }
+
+func TestV4KillAtEveryStep(t *testing.T) { killAtEveryStep(t, false) }
+func TestV7KillAtEveryStep(t *testing.T) { killAtEveryStep(t, true) }
 
 // Later releases must continue from this memory, and refuse a format that they do not know.
 func TestInflightFormat(t *testing.T) {
@@ -291,6 +311,9 @@ func TestInflightFormat(t *testing.T) {
 	l.marks, _ = f.marksOf(1)
 	if heads := l.resume(); err != nil || signature != "signed" || !slices.Equal(heads, []uint16{3, 2}) || l.next != 7 {
 		t.Errorf("signature %q, %v, heads %v, next %d", signature, err, heads, l.next)
+	}
+	if a, b := l.ring.waiting(5), l.ring.waiting(6); a != 3 || b != 2 {
+		t.Errorf("the backlog of a server that kept none is %d, %d", a, b)
 	}
 	f[7]++
 	if _, err := f.adopt(); err == nil {
@@ -380,4 +403,126 @@ func TestV6FullDiskMakesWritesWait(t *testing.T) {
 	if r.disk.data[511] != 7 {
 		t.Error("the write was not repeated")
 	}
+}
+
+// The available ring has long lost the write's head, and the target gets no inflight memory.
+func TestV7TargetFindsAnOvertakenRequest(t *testing.T) {
+	for _, without := range []uint64{0, proto.FeatureEventIndex} {
+		r := newRig(t, Config{})
+		r.Without = without
+		r.start()
+		r.disk.manual.Store(true)
+		at, _ := r.buffer(512, 7)
+		r.add(5, proto.TypeWrite, 512, at, 512)
+		old := r.submitted()
+		for range vhosttest.RingSize + 3 {
+			r.do(proto.TypeGetID, 0, r.q.Header(9), proto.IDBytes)
+		}
+		r.Disconnect()
+		for !old.Gone.Load() {
+			time.Sleep(time.Millisecond)
+		}
+		old.From.Queue(syscall.EIO)
+		r.add(1, proto.TypeFlush, 0, 0, 0)
+
+		r.DropInflight()
+		r.disk.manual.Store(false)
+		r.start()
+		r.answered(5, proto.StatusOK)
+		r.answered(1, proto.StatusOK)
+		if r.do(proto.TypeRead, 512, at+512, 512); r.Memory[at+512] != 7 {
+			t.Error("the write was not repeated")
+		}
+	}
+}
+
+// Later releases must continue from this ring. Request 4 was being answered, and has displaced 2.
+func TestBacklogFormat(t *testing.T) {
+	guest := make([]byte, 1024)
+	copy(guest[256:], proto.Words(3<<16|2<<32|3<<48, 4))
+	copy(guest[512:], proto.Words(0x8004, 0, 0x0002_b402<<32))
+	l := ledger{marks: make(sharedMarks, 8)}
+	_, l.ring = heapRing(t, guest, 8)
+	l.resume()
+	if got := []uint16{l.ring.waiting(0), l.ring.waiting(1), l.ring.waiting(2)}; !slices.Equal(got, []uint16{4, 3, 2}) || le.Uint16(guest[512:]) != 0 {
+		t.Errorf("backlog %v, flags %#x", got, le.Uint16(guest[512:]))
+	}
+}
+
+// machineState is what savevm keeps of a guest.
+type machineState struct {
+	rings  []byte
+	queues []vhosttest.Queue
+}
+
+func (r *rig) stopAll() {
+	for i := range r.Queues {
+		_, err := r.Stop(i)
+		must(r.t, err)
+	}
+}
+
+func (r *rig) save() (s machineState) {
+	s.rings = bytes.Clone(r.Memory[:r.Queues[1].Header(vhosttest.Slots)])
+	for _, q := range r.Queues {
+		s.queues = append(s.queues, *q)
+	}
+	return s
+}
+
+func (r *rig) load(s machineState) {
+	r.stopAll()
+	r.DropInflight()
+	copy(r.Memory, s.rings)
+	for i, q := range r.Queues {
+		*q = s.queues[i]
+	}
+	must(r.t, r.Start())
+}
+
+func TestV8OldMemoryNeverWritesANewerDisk(t *testing.T) {
+	for _, busy := range []int{0, 1} { // the queue that is used after savevm
+		r := newRig(t, Config{})
+		at, reset := r.Alloc(512), r.save()
+		write := func(queue int, status uint8) {
+			t.Helper()
+			r.q = r.Queues[queue]
+			r.add(0, proto.TypeWrite, 0, at, 512)
+			r.answered(0, status)
+		}
+		r.start()
+		write(0, proto.StatusOK)
+		r.stopAll()
+		saved := r.save()
+		must(t, r.Start())
+		r.load(saved) // nothing has happened since
+		write(busy, proto.StatusOK)
+
+		r.load(saved)
+		r.load(saved) // a second attempt changes nothing
+		write(0, proto.StatusIOError)
+		r.shutdown()
+		r.listen(Config{})
+		r.start()
+		write(1, proto.StatusIOError)
+
+		r.load(reset)
+		write(0, proto.StatusOK)
+		r.stopAll()
+		must(t, r.Start())
+		write(1, proto.StatusOK)
+	}
+}
+
+func TestV8ReadOnlyDiskIsNeverNewer(t *testing.T) {
+	r := newRig(t, Config{ReadOnly: true})
+	r.start()
+	at := r.Alloc(512)
+	r.do(proto.TypeRead, 0, at, 512)
+	r.stopAll()
+	saved := r.save()
+	must(t, r.Start())
+	r.do(proto.TypeRead, 0, at, 512)
+	r.load(saved)
+	r.do(proto.TypeRead, 0, at, 512)
 }

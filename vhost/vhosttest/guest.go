@@ -184,12 +184,18 @@ func (g *Guest) Disconnect() {
 	}
 }
 
+// DropInflight forgets the inflight memory, as QEMU does in a migration, a reset and loadvm.
+func (g *Guest) DropInflight() {
+	if g.inflight != nil {
+		g.inflight.CloseFDs()
+		g.inflight = nil
+	}
+}
+
 // Close ends the guest.
 func (g *Guest) Close() {
 	g.Disconnect()
-	if g.inflight != nil {
-		g.inflight.CloseFDs()
-	}
+	g.DropInflight()
 	for _, q := range g.Queues {
 		unix.Close(q.kick)
 		unix.Close(q.call)

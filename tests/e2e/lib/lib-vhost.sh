@@ -9,8 +9,10 @@ vhost_serve() {
 
 # vhost_options SOCKET prints the options of QEMU that the manual gives.
 vhost_options() {
+  local again=reconnect=1
+  [[ $(qemu-system-x86_64 -help) != *reconnect-ms* ]] || again=reconnect-ms=1000
   echo "-object memory-backend-memfd,id=mem,size=${MEM:-192}M,share=on -machine memory-backend=mem" \
-    "-chardev socket,id=disk0,path=$1,reconnect=1 -device vhost-user-blk-pci,chardev=disk0"
+    "-chardev socket,id=disk0,path=$1,$again -device vhost-user-blk-pci,chardev=disk0"
 }
 
 # goes_on GUEST: it writes some more files.

@@ -20,8 +20,8 @@ type Message struct {
 }
 
 const (
-	bodyMax = 1024 // the longest ones have about 270 bytes
-	fdsMax  = 8    // of SetMemTable
+	bodyMax = 2048 // the longest one, SetMemTable, has 1,032 bytes
+	fdsMax  = 32   // of SetMemTable: QEMU sends up to 8, and Cloud Hypervisor up to 32
 )
 
 var le = binary.LittleEndian

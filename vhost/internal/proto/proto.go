@@ -10,6 +10,7 @@ const (
 	GetFeatures         Kind = 1
 	SetFeatures         Kind = 2
 	SetOwner            Kind = 3
+	ResetOwner          Kind = 4
 	SetMemTable         Kind = 5
 	SetLogBase          Kind = 6
 	SetVringNum         Kind = 8
@@ -25,6 +26,7 @@ const (
 	SetVringEnable      Kind = 18
 	SetBackendReqFD     Kind = 21
 	GetConfig           Kind = 24
+	SetConfig           Kind = 25
 	GetInflightFD       Kind = 31
 	SetInflightFD       Kind = 32
 	GetMaxMemSlots      Kind = 36
