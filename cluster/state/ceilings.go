@@ -53,7 +53,7 @@ func (e *edit) noteSetter(v *VDI, c *SetVDI) *Error {
 		case key == SnapshotsSetting:
 			own := e.tenant != nil || c.Restored && t != nil && slices.Contains(t.MaySet, key)
 			v.OwnRule = own && value != "" && value != t.Defaults[key]
-		case !slices.Contains(limitSettings, key):
+		case !isLimit(key):
 		case t == nil:
 			v.Ceilings = withSetting(v.Ceilings, key, "")
 		case e.tenant == nil && c.Restored:

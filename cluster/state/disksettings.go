@@ -22,30 +22,66 @@ type DiskSetting struct {
 	// Parse returns a value as it is kept and shown, or an error that says what a good one looks
 	// like. Programs of one level must agree on that.
 	Parse func(value string) (string, error)
+
+	level  int         // that brought it, if that was after level 2
+	site   bool        // each site of a mirror set has its own value (M8)
+	tenant tenantRight // who may change it on a tenant's VDI (T8)
+	preset bool        // an operator can give a tenant a default for new VDIs
 }
+
+// tenantRight is what a tenant may do with a setting.
+type tenantRight uint8
+
+const (
+	// byGrant settings have the cluster or an operator's programs work for the VDI, or protect it
+	// from the tenant. The tenant may change one if an operator has allowed that.
+	byGrant tenantRight = iota + 1
+	// upToCeiling settings are limits, which every tenant may change up to its ceilings.
+	upToCeiling
+)
 
 // DiskSettings are the settings that there are, in the order they are shown. `sheep vdi set` and
 // its help follow this table.
 var DiskSettings = []DiskSetting{
-	{"iops", "maximum requests per second for the VDI's clients, such as 500", parseIOPS},
-	{"bandwidth", "maximum bytes per second that they read and write, such as 100M", parseBandwidth},
-	{"burst", "how long unused iops and bandwidth accumulate for a burst, such as 10s (default 100ms)", parseBurst},
-	{SnapshotsSetting, "automatic snapshots and their retention, such as '120 minutely, 24 hourly, 7 daily'", func(value string) (string, error) {
-		rule, err := retain.ParseSchedule(value)
-		return rule.String(), err
-	}},
-	{ProtectedSetting, "true: the VDI cannot be deleted or rolled back until this is set to false", parseProtected},
-	{BackupSetting, "false: `sheep backup run` skips the VDI unless it is named, and no alert asks for its backup", parseBackup},
-	{MirrorSetting, "the mirror set with which a second cluster copies the VDI, such as shop", parseMirror},
-	{GuestSetting, "the guest that uses the VDI, such as web1: rules and backups freeze it for their snapshots", parseGuest},
+	{Key: "iops", Parse: parseIOPS, tenant: upToCeiling,
+		Help: "maximum requests per second for the VDI's clients, such as 500"},
+	{Key: "bandwidth", Parse: parseBandwidth, tenant: upToCeiling,
+		Help: "maximum bytes per second that they read and write, such as 100M"},
+	{Key: "burst", Parse: parseBurst, tenant: upToCeiling,
+		Help: "how long unused iops and bandwidth accumulate for a burst, such as 10s (default 100ms)"},
+	{Key: SnapshotsSetting, Parse: parseSchedule, tenant: byGrant, preset: true,
+		Help: "automatic snapshots and their retention, such as '120 minutely, 24 hourly, 7 daily'"},
+	{Key: ProtectedSetting, Parse: parseProtected, level: 3, tenant: byGrant,
+		Help: "true: the VDI cannot be deleted or rolled back until this is set to false"},
+	{Key: BackupSetting, Parse: parseBackup, level: 3, site: true, tenant: byGrant, preset: true,
+		Help: "false: `sheep backup run` skips the VDI unless it is named, and no alert asks for its backup"},
+	{Key: MirrorSetting, Parse: parseMirror, level: 3, tenant: byGrant, preset: true,
+		Help: "the mirror set with which a second cluster copies the VDI, such as shop"},
+	{Key: GuestSetting, Parse: parseGuest, level: 4, site: true, tenant: byGrant,
+		Help: "the guest that uses the VDI, such as web1: rules and backups freeze it for their snapshots"},
 }
 
-// laterSettings has the level of each setting that came after those of level 2.
-var laterSettings = map[string]int{ProtectedSetting: 3, BackupSetting: 3, MirrorSetting: 3, GuestSetting: 4}
+func parseSchedule(value string) (string, error) {
+	rule, err := retain.ParseSchedule(value)
+	return rule.String(), err
+}
+
+// diskSetting is the row of a key; the zero value if there is none.
+func diskSetting(key string) DiskSetting {
+	for _, s := range DiskSettings {
+		if s.Key == key {
+			return s
+		}
+	}
+	return DiskSetting{}
+}
+
+// SettingLevel is the lowest cluster level at which a VDI can have a setting.
+func SettingLevel(key string) int { return max(diskSetting(key).level, 2) }
 
 // diskSettings returns the settings that the cluster's level has.
 func (m *Map) diskSettings() []DiskSetting {
-	known := slices.DeleteFunc(slices.Clone(DiskSettings), func(s DiskSetting) bool { return laterSettings[s.Key] > m.Level() })
+	known := slices.DeleteFunc(slices.Clone(DiskSettings), func(s DiskSetting) bool { return s.level > m.Level() })
 	for i, s := range known {
 		if s.Key == SnapshotsSetting && !m.AtLevel(5) { // there are no minutely snapshots
 			known[i].Parse = func(value string) (string, error) {
@@ -62,7 +98,7 @@ func (c *SetVDI) level() int {
 	level := 1
 	if c != nil {
 		for key := range c.Settings {
-			level = max(level, laterSettings[key])
+			level = max(level, diskSetting(key).level)
 		}
 		if retain.Minutely(c.Settings[SnapshotsSetting]) > 0 {
 			level = max(level, 5)

@@ -2,7 +2,6 @@ package state
 
 import (
 	"maps"
-	"slices"
 	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/retain"
@@ -29,9 +28,7 @@ func (m *Map) admitRestore(c *RestoreVDI) error {
 
 // IsSiteSetting reports whether each site of a mirror set has its own value of a VDI setting, from
 // level 4 on (M8).
-func IsSiteSetting(key string) bool { return slices.Contains(siteSettings, key) }
-
-var siteSettings = []string{BackupSetting, GuestSetting}
+func IsSiteSetting(key string) bool { return diskSetting(key).site }
 
 // setsOwnSetting reports whether a command changes only settings of this site, so that a standby
 // accepts it.
@@ -50,12 +47,14 @@ func (e *edit) keepOwnSetting(work, old *VDI) {
 	if !e.m.AtLevel(4) {
 		return
 	}
-	for _, key := range siteSettings {
-		own := ""
-		if old != nil {
-			own = old.Settings[key]
+	var own map[string]string
+	if old != nil {
+		own = old.Settings
+	}
+	for _, s := range DiskSettings {
+		if s.site {
+			work.Settings = withSetting(work.Settings, s.Key, own[s.Key])
 		}
-		work.Settings = withSetting(work.Settings, key, own)
 	}
 	// No round carries minutely snapshots. A former primary keeps its own for its return.
 	if old != nil && retain.Minutely(old.Settings[SnapshotsSetting]) > 0 {

@@ -219,8 +219,7 @@ func (e *edit) updateCopy(c *MirrorUpdate, x *MirrorVDI) *Error {
 		return refuse(Exists, "%s has another snapshot with the tag %s", x.Name, c.Round)
 	} else if old.Vid != snap.Vid {
 		// It has no writes that a snapshot lacks (M1, M5). Its readers keep the moment they have.
-		work.LastSnap, work.LastBackup = old.LastSnap, old.LastBackup
-		work.OwnRule, work.Ceilings = old.OwnRule, old.Ceilings
+		work.inherit(old, e.m.lasting()&^(partSharing|partSettings|partMirror))
 		e.putVDI(e.deleted(old.Vid))
 	}
 	if x.Staged != 0 {

@@ -101,10 +101,7 @@ func (e *edit) restoreVDI(c *RestoreVDI) *Error {
 		e.putVDI(e.deleted(work.Vid))
 		now = e.vdi(old.Vid)
 	default:
-		now.LastSnap, now.Settings, now.Attributes, now.Shared = old.LastSnap, old.Settings, old.Attributes, old.Shared
-		now.LastBackup, now.MirrorID, now.ExportUUID, now.Grants = old.LastBackup, old.MirrorID, old.ExportUUID, old.Grants
-		now.OwnRule, now.Ceilings = old.OwnRule, old.Ceilings
-		now.Physical4K = old.Physical4K
+		now.inherit(old, wholeDisk)
 		e.releaseSessions(func(s *Session) bool { return s.Vid == old.Vid })
 		e.putVDI(e.deleted(old.Vid))
 	}

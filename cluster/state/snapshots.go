@@ -173,12 +173,10 @@ func (e *edit) freeze(v *VDI, vid uint32) {
 	snap.Unwritten, snap.Shortened, snap.Prepared = false, time.Time{}, 0
 	next.Minutely, next.Unwritten = false, v.Unwritten || v.Minutely && len(e.m.SessionsOf(v.Vid)) == 0
 	snap.State, snap.Tag, snap.SnapID, snap.Frozen, snap.Next = Frozen, v.CloseTag, v.LastSnap+1, e.now, vid
-	snap.Closing, snap.CloseTag, snap.CloseWith, snap.LastSnap, snap.SessFor = 0, "", nil, 0, ""
-	snap.Settings, snap.Attributes, snap.Handover, snap.MirrorID = nil, nil, nil, ""
-	snap.LastBackup, snap.UniqueOrigin = time.Time{}, e.m.AtLevel(3)
+	snap.shed(wholeDisk &^ partSharing)
+	snap.Closing, snap.CloseTag, snap.CloseWith, snap.SessFor, snap.Handover = 0, "", nil, "", nil
+	snap.UniqueOrigin, next.ByTenant = e.m.AtLevel(3), false
 	snap.Quiesce, snap.Unquiesced, next.Quiesce = nil, nil, v.Quiesce.past(v.Closing, snap)
-	snap.ExportUUID, snap.Grants, snap.Physical4K = "", nil, false
-	snap.Ceilings, snap.OwnRule, next.ByTenant = nil, false, false
 	e.putVDI(snap)
 	next.Vid, next.Gen, next.Parent, next.Created = vid, e.index, v.Vid, e.now
 	next.State, next.Closing, next.CloseTag, next.CloseWith, next.LastSnap, next.ByRule = Working, 0, "", nil, v.LastSnap+1, false

@@ -11,18 +11,22 @@ import (
 
 // A tenant's terms are its ceilings, its defaults, and the settings that it may change.
 
-var (
-	// limitSettings are the settings that every tenant may change, up to its ceilings.
-	limitSettings = []string{"iops", "bandwidth", "burst"}
-	// grantableSettings are those that an operator can allow. They have the cluster or an
-	// operator's programs work for the VDI, or protect it from the tenant.
-	grantableSettings = []string{BackupSetting, GuestSetting, MirrorSetting, ProtectedSetting, SnapshotsSetting}
-	// defaultSettings can have a default, as can the pool's copies, code and class.
-	defaultSettings = []string{SnapshotsSetting, BackupSetting, MirrorSetting}
-)
+// isLimit reports whether every tenant may change a setting, up to its ceiling.
+func isLimit(key string) bool { return diskSetting(key).tenant == upToCeiling }
+
+// grantable are the settings that an operator can allow a tenant, in alphabetical order.
+func grantable() (keys []string) {
+	for _, s := range DiskSettings {
+		if s.tenant == byGrant {
+			keys = append(keys, s.Key)
+		}
+	}
+	slices.Sort(keys)
+	return keys
+}
 
 func parseCeiling(key, value string) (string, error) {
-	if !slices.Contains(limitSettings, key) {
+	if !isLimit(key) {
 		return "", fmt.Errorf("there is no ceiling %.60q: there are iops, bandwidth and burst", key)
 	}
 	return ParseDiskSetting(key, value)
@@ -30,7 +34,7 @@ func parseCeiling(key, value string) (string, error) {
 
 func parseDefault(key, value string) (string, error) {
 	switch {
-	case slices.Contains(defaultSettings, key):
+	case diskSetting(key).preset:
 		return ParseDiskSetting(key, value)
 	case key != "copies" && key != "code" && key != "class":
 		return "", fmt.Errorf("there is no default %.60q: there are snapshots, backup, mirror, copies, code and class", key)
@@ -76,8 +80,8 @@ func (t *Tenant) changeTerms(c *SetTenant) (err *Error) {
 		return nil
 	}
 	for _, key := range *c.MaySet {
-		if !slices.Contains(grantableSettings, key) {
-			return refuse(Invalid, "%.60q is not among %s; a tenant may always lower iops, bandwidth and burst", key, strings.Join(grantableSettings, ", "))
+		if diskSetting(key).tenant != byGrant {
+			return refuse(Invalid, "%.60q is not among %s; a tenant may always lower iops, bandwidth and burst", key, strings.Join(grantable(), ", "))
 		}
 	}
 	t.MaySet = slices.Compact(slices.Sorted(slices.Values(*c.MaySet)))
@@ -131,8 +135,10 @@ func (e *edit) giveDefaults(name string) (refused *Error) {
 		return nil
 	}
 	v := e.vdi(was.Vid)
-	for _, key := range defaultSettings {
-		v.Settings = withSetting(v.Settings, key, cmp.Or(v.Settings[key], t.Defaults[key]))
+	for _, s := range DiskSettings {
+		if s.preset {
+			v.Settings = withSetting(v.Settings, s.Key, cmp.Or(v.Settings[s.Key], t.Defaults[s.Key]))
+		}
 	}
 	if err := e.changeSet(was, v); err != nil {
 		// A standby site has the same defaults, for the day when it is promoted.
@@ -150,7 +156,7 @@ func (t *Tenant) checkSettings(c *SetVDI) error {
 	t = cmp.Or(t, &Tenant{})
 	for _, key := range slices.Sorted(maps.Keys(c.Settings)) {
 		switch value := c.Settings[key]; {
-		case slices.Contains(limitSettings, key):
+		case isLimit(key):
 		case !slices.Contains(t.MaySet, key):
 			return refuse(Denied, "a tenant may set %s, bandwidth and burst, but not %.60q: ask an operator", strings.Join(append(slices.Clone(t.MaySet), "iops"), ", "), key)
 		case (key == GuestSetting || key == MirrorSetting) && value != "" && !strings.HasPrefix(value, t.Prefix()):

@@ -95,8 +95,8 @@ func (u *User) tenantSees(v *VDI) *VDI {
 	bare.Shared, bare.Next, bare.Closing, bare.LastSnap, bare.SessGen = v.Shared, v.Next, v.Closing, v.LastSnap, v.SessGen
 	bare.Absences = v.Absences
 	bare.Reconnect, bare.Attributes, bare.Encryption = v.Reconnect, v.Attributes, v.Encryption
-	for _, key := range limitSettings { // clients enforce them
-		if value := v.Settings[key]; value != "" {
+	for key, value := range v.Settings {
+		if isLimit(key) { // clients enforce them
 			bare.Settings = withSetting(bare.Settings, key, value)
 		}
 	}

@@ -150,6 +150,7 @@ func (e *edit) toTrash(vid uint32, id uint64, rolledBack bool) *VDI {
 	v.Trash = &Trash{ID: id, Time: e.now, Home: was.Name, RolledBack: rolledBack}
 	if !rolledBack { // otherwise the disk still has them
 		v.Trash.Settings, v.Trash.Attributes = was.Settings, was.Attributes
+		v.inherit(was, e.m.lasting()&^partSettings)
 	}
 	return v
 }
@@ -186,6 +187,7 @@ func (e *edit) purge(list []*VDI) {
 	for _, v := range list {
 		v = e.vdi(v.Vid)
 		v.Trash = nil
+		v.shed(partExport)
 		e.putVDI(v)
 	}
 }

@@ -3,7 +3,6 @@ package state
 import (
 	"cmp"
 	"slices"
-	"time"
 )
 
 // Undelete brings the newest VDI of a name back from the trash, or one of its snapshots.
@@ -66,7 +65,10 @@ func (e *edit) undeleteVDI(it TrashItem, name string) *Error {
 	e.res.Vid = v.Vid
 	if it.Kind == TrashedRollback { // snapshots and backups stay with the disk that lived on
 		e.moveOutlived(name)
-		e.revive(v.Vid, name, func(v *VDI) { v.LastSnap, v.Disk, v.LastBackup, v.MirrorID = 0, e.index, time.Time{}, "" })
+		e.revive(v.Vid, name, func(v *VDI) {
+			v.Disk = e.index
+			v.shed(partHistory | partMirror | partExport)
+		})
 		return e.giveDefaults(name)
 	}
 	if name != home {
@@ -166,12 +168,7 @@ func (e *edit) undoRollback(c *Rollback, id uint64) *Error {
 	}
 	e.releaseSessions(func(s *Session) bool { return s.Vid == v.Vid }) // readers' data would change
 	e.putVDI(e.toTrash(v.Vid, id, true))
-	e.revive(back.Vid, c.Name, func(now *VDI) {
-		now.Shared, now.LastSnap, now.Settings, now.Attributes = v.Shared, v.LastSnap, v.Settings, v.Attributes
-		now.LastBackup, now.MirrorID, now.ExportUUID, now.Grants = v.LastBackup, v.MirrorID, v.ExportUUID, v.Grants
-		now.OwnRule, now.Ceilings = v.OwnRule, v.Ceilings
-		now.Physical4K = v.Physical4K
-	})
+	e.revive(back.Vid, c.Name, func(now *VDI) { now.inherit(v, wholeDisk) })
 	e.noteAbsences(c.Name, v.Vid)
 	e.res.Vid = back.Vid
 	return nil

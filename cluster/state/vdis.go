@@ -183,12 +183,12 @@ func (e *edit) rollbackAs(c *Rollback, id uint64) *Error {
 	} else {
 		e.putVDI(e.deleted(v.Vid))
 	}
-	e.putVDI(&VDI{
+	now := &VDI{
 		Vid: vid, Gen: e.index, Name: c.Name, Size: to.Size, Parent: to.Vid, Root: to.Root, RootGen: to.RootGen, Disk: id, Pool: to.Pool,
-		Created: e.now, Shared: v.Shared, LastSnap: v.LastSnap, Settings: v.Settings, Attributes: v.Attributes, Encryption: to.Encryption,
-		LastBackup: v.LastBackup, MirrorID: v.MirrorID, ExportUUID: v.ExportUUID, Grants: v.Grants, OwnRule: v.OwnRule, Ceilings: v.Ceilings,
-		Physical4K: v.Physical4K,
-	})
+		Created: e.now, Encryption: to.Encryption,
+	}
+	now.inherit(v, wholeDisk)
+	e.putVDI(now)
 	e.noteAbsences(c.Name, v.Vid)
 	e.res.Vid = vid
 	return nil
@@ -346,8 +346,8 @@ func (e *edit) release(v *VDI, c *DeleteVDI) *Error {
 // deleted returns the VDI as it is when it was deleted, for putVDI.
 func (e *edit) deleted(vid uint32) *VDI {
 	v := e.vdi(vid)
-	v.State, v.Closing, v.CloseTag, v.ExportUUID, v.Grants, v.Physical4K = Deleted, 0, "", "", nil, false
-	v.Settings, v.Attributes, v.Handover, v.Quiesce, v.Unquiesced = nil, nil, nil, nil, nil
+	v.shed(partSettings | partExport)
+	v.State, v.Closing, v.CloseTag, v.Handover, v.Quiesce, v.Unquiesced = Deleted, 0, "", nil, nil, nil
 	v.Minutely, v.Unwritten, v.Prepared = v.Minutely && v.SnapID != 0, false, 0
 	v.Held = len(e.m.ReadersOf(vid)) > 0
 	return v

@@ -135,19 +135,18 @@ func (s *staged) settings(work *state.VDI) map[string]string {
 		}
 		switch _, err := state.ParseDiskSetting(key, value); {
 		case work.Settings[key] == value, key == state.MirrorSetting:
-		case key == state.BackupSetting && s.update: // the copy's cluster decides on its own backups
-		case key == state.GuestSetting && (s.update || s.Name != s.head.Disk): // that guest uses the original
-		case key == state.GuestSetting && !s.Client.Map().AtLevel(4):
-			s.omit("%s is restored without its guest (%s): that needs level 4", s.Name, value)
+		case state.IsSiteSetting(key) && s.update: // the copy's cluster decides for itself
+		case key == state.GuestSetting && s.Name != s.head.Disk: // that guest uses the original
 		case err != nil:
 			s.omit("%s is restored without the setting %q: %v", s.Name, key, err)
 		case key == state.SnapshotsSetting && !s.takesAll():
 			if s.over == nil {
 				s.omit("%s is restored without its snapshot rule (%s): that needs level 3", s.Name, value)
 			}
-		case key == state.ProtectedSetting && !s.level3:
-			s.omit("%s is not protected, unlike its original: that needs level 3", s.Name)
-		case key == state.BackupSetting && !s.level3:
+		case !s.Client.Map().AtLevel(state.SettingLevel(key)):
+			if key != state.BackupSetting { // without it, the VDI only gets more backups
+				s.omit("%s is restored without the setting %s=%s: that needs level %d", s.Name, key, value, state.SettingLevel(key))
+			}
 		default:
 			set[key] = value
 		}

@@ -297,7 +297,7 @@ func TestProtectedBelowLevelThree(t *testing.T) {
 		a.do(state.Command{SetVDI: &state.SetVDI{Name: "vm", Settings: map[string]string{"iops": "500", "protected": "true"}}})
 		a.run("vm")
 		b.restore("vm", newest, "vm")
-		b.warned("not protected")
+		b.warned("without the setting protected=true: that needs level 3")
 		if got := b.m().Working("vm").Settings; !maps.Equal(got, map[string]string{"iops": "500"}) {
 			b.Error(got)
 		}
