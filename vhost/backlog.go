@@ -51,8 +51,8 @@ func (r *ring) waiting(index uint16) uint16 {
 	return r.head(index)
 }
 
-// settle repairs the list after a kill during an answer, and clears the flags. That also turns kicks
-// on, which another server may have turned off.
+// settle repairs the list after a kill during an answer, and clears the flags. That also turns
+// kicks on, which another server may have turned off.
 func (r *ring) settle() {
 	used := r.usedIndex()
 	if flags := load16(r.used, 0); flags&^headMask == leavingTag {
@@ -90,7 +90,8 @@ func (b *backlog) put(index, head uint16) {
 	b.heads[index%ringSizeMax], b.places[head] = head, index
 }
 
-// vacate frees the first place for the answer to a request. It reports whether it has set the flags.
+// vacate frees the first place for the answer to a request. It reports whether it has set the
+// flags.
 func (b *backlog) vacate(r *ring, used, head uint16, log dirtyLog) (flagged bool) {
 	place := b.places[head]
 	if _, noted := r.noted(used); place == used && !noted {

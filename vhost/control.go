@@ -174,7 +174,8 @@ func (c *conn) setMemory(regions []*region) {
 	old.release()
 }
 
-// setLog replaces the dirty log. QEMU takes any reply, but Cloud Hypervisor waits for these 16 bytes.
+// setLog replaces the dirty log. QEMU takes any reply, but Cloud Hypervisor waits for these 16
+// bytes.
 //
 //	| size 8 | offset 8 |
 func (c *conn) setLog(m, reply *proto.Message) error {

@@ -12,7 +12,7 @@ import (
 // inflight is memory that the hypervisor keeps while the server restarts. Only servers read it, so
 // the format is ours. A later release must be able to continue from it.
 //
-//	| "sheepvu" | version 1 | signature, ended by a zero | 2048: stale | 4096: marks of queue 0 | 1 ...
+//	| "sheepvu" | version 1 | signature, ended by a zero | 2048: stale | 4096: marks of each queue
 //
 // The byte "stale" is 1 if the guest's memory is older than its disk (V8).
 //

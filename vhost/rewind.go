@@ -3,8 +3,8 @@ package vhost
 import "sync/atomic"
 
 // rewind notices that the hypervisor has put the guest's memory back to an earlier time, as QEMU's
-// loadvm does. QEMU does not know the disk, and leaves it as it is. The guest's cached metadata would
-// corrupt it, so all requests fail until the device is reset (V8).
+// loadvm does. QEMU does not know the disk, and leaves it as it is. The guest's cached metadata
+// would corrupt it, so all requests fail until the device is reset (V8).
 //
 // After a reset and after loadvm alike, QEMU asks for new inflight memory and starts the rings. The
 // used indexes tell the cases apart:

@@ -230,8 +230,9 @@ func heapRing(t testing.TB, b []byte, size uint16) (*memory, *ring) {
 	return m, r
 }
 
-// killAtEveryStep has servers take and answer requests in any order, and replace each other, with or
-// without the marks. At each of their stores, a successor must find exactly the unanswered requests.
+// killAtEveryStep has servers take and answer requests in any order, and replace each other, with
+// or without the marks. At each of their stores, a successor must find exactly the unanswered
+// requests.
 func killAtEveryStep(t *testing.T, migrates bool) {
 	const size, first = 8, 1<<16 - 20
 	guest, shared := make([]byte, 1024), make(sharedMarks, size)
