@@ -31,6 +31,8 @@ type DialerConfig struct {
 	// Without an authority, the Dialer asks this machine's node for root's certificate. It looks
 	// for that node in Home (host:port), and among the addresses that it dials.
 	Home []string
+	// Spare are credentials from Member.RootCredentials, for the case that this node gives none.
+	Spare *Credentials
 
 	Net wire.Network // TCP
 }
@@ -49,6 +51,7 @@ type Dialer struct {
 	mapped bool             // a map was seen
 	local  *tls.Certificate // root's
 	home   string           // uuid of the node that vouches for local
+	spare  bool             // local and trust were saved earlier, and no map has confirmed them
 }
 
 // NewDialer sends nothing yet.
@@ -56,7 +59,9 @@ func NewDialer(cfg DialerConfig) *Dialer {
 	if cfg.Net == nil {
 		cfg.Net = wire.TCP{}
 	}
-	return &Dialer{cfg: cfg, asked: map[string]time.Time{}}
+	d := &Dialer{cfg: cfg, asked: map[string]time.Time{}}
+	d.spare = d.useSaved(cfg.Spare)
+	return d
 }
 
 // Listen implements wire.Network.
@@ -132,7 +137,7 @@ func (d *Dialer) TLSConfig() *tls.Config {
 func (d *Dialer) Follow(m *state.Map) {
 	d.mu.Lock()
 	was := d.trust
-	d.trust, d.mapped = newer(was, m.Trust), true
+	d.trust, d.mapped, d.spare = newer(was, m.Trust), true, false
 	changed := d.trust != was
 	d.mu.Unlock()
 	if !changed {
@@ -173,7 +178,7 @@ func (d *Dialer) judge(list ...conn) {
 func (d *Dialer) equipped() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.pinned() || d.local != nil && !isRemoved(d.trust, d.home) || d.mapped && !speaksTLS(d.trust)
+	return d.pinned() || d.local != nil && !d.spare && !isRemoved(d.trust, d.home) || d.mapped && !speaksTLS(d.trust)
 }
 
 // askHome gets root's certificate, if the client may need it and this machine has a node.
@@ -222,6 +227,9 @@ func (d *Dialer) askLocal(ctx context.Context, addr string, timeout time.Duratio
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.spare { // the running node knows better, even if it belongs to another cluster by now
+		d.trust, d.local, d.spare = nil, nil, false
+	}
 	// During AcceptTLS the authority may still be replaced. Follow brings the step after it.
 	t := newer(d.trust, a.Trust)
 	if a.Trust != nil && speaksTLS(t) && (d.trust == nil || related(d.trust, a.Trust)) {

@@ -20,6 +20,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/internal/certs"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
@@ -74,6 +75,8 @@ type options struct {
 	freezeHook string     // "": none
 	ambiguous  bool       // see resolveTarget
 	at         *time.Time // see resolveTime
+
+	spare *trust.Credentials // root's, for the time in which this machine's node is down; nil: none
 }
 
 func main() {
@@ -241,12 +244,15 @@ func parse(c *cli.Context) (*options, error) {
 		return o, err
 	}
 	address := cmp.Or(node, c.String("address"))
-	if o.reads.zone == "" && (address == "" || !o.device.wanted) {
-		o.reads.zone = nodes.Zone()
+	if address == "" || !o.device.wanted {
+		o.reads.zone, o.spare = cmp.Or(o.reads.zone, nodes.Zone()), nodes.Configured().Spare()
 	}
 	if address == "" { // only then: /etc may lie on the device that waits for this process
 		config := nodes.Configured()
 		address = config.Own + "," + config.Peers
+		if o.spare != nil {
+			address += "," + strings.Join(o.spare.Others(), ",")
+		}
 	}
 	o.nodes = nodes.Split(address, 0)
 	if len(o.nodes) == 0 {

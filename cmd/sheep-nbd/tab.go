@@ -70,7 +70,8 @@ func readTab(file, name string) ([]string, error) {
 const socketDir = "/run/sheep-nbd"
 
 // defaultLine serves the VDI of a name at a socket of that name. The group kvm may connect, since
-// libvirt's QEMU belongs to it.
+// libvirt's QEMU belongs to it. The socket speaks vhost-user if libvirt's hook has asked for that
+// with an empty file NAME.vhost-user beside it.
 func defaultLine(name string) ([]string, error) {
 	if plain, err := strconv.Unquote(`"` + name + `"`); err == nil {
 		name = plain // systemd writes unusual bytes of an instance's name as \xNN
@@ -79,6 +80,9 @@ func defaultLine(name string) ([]string, error) {
 		return nil, usageError{fmt.Errorf("%q is not a valid VDI name, and no line of %s begins with it", name, defaultTab)}
 	}
 	words := []string{"-t", "-k", socketDir + "/" + name + ".sock"}
+	if _, err := os.Stat(socketDir + "/" + name + ".vhost-user"); err == nil {
+		words = []string{"--vhost-user", socketDir + "/" + name + ".sock"}
+	}
 	if _, err := user.LookupGroup("kvm"); err == nil && os.Geteuid() == 0 {
 		words = append(words, "--socket-mode", "0660", "--socket-owner", ":kvm")
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/certs"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
 	"github.com/sheepdog-go/sheepdog/internal/daemon"
+	"github.com/sheepdog-go/sheepdog/internal/hostdir"
 	"github.com/sheepdog-go/sheepdog/internal/logtail"
 	"github.com/sheepdog-go/sheepdog/internal/membudget"
 	"github.com/sheepdog-go/sheepdog/internal/sdnotify"
@@ -262,6 +263,15 @@ func listenAddress(text, port string) (string, error) {
 	return net.JoinHostPort(host, p), nil
 }
 
+// hostDir returns where a node leaves its records on the system disk. Only the node of
+// sheep.service has such a directory.
+func hostDir() hostdir.Dir {
+	if slices.Contains(filepath.SplitList(os.Getenv("STATE_DIRECTORY")), string(hostdir.Default)) {
+		return hostdir.Default
+	}
+	return hostdir.None
+}
+
 // daemon runs a node until it is told to stop.
 func (s *shell) daemon(c *cli.Context) error {
 	s.becomeService()
@@ -280,6 +290,10 @@ func (s *shell) daemon(c *cli.Context) error {
 	if err := s.doubt(c, node.NewDirDoubt(o.Node.Dirs, needsDrive)); err != nil {
 		return err
 	}
+	host := hostDir()
+	if err := host.CheckDrive(o.Node.Dirs[0]); err != nil && !o.Node.Replace {
+		return &coded{exitFailed, fmt.Sprintf("Failed to start the node: %v", err)}
+	}
 	if err := relaxTimers(); err != nil {
 		log.Debug("cannot reduce the timer slack", "err", err)
 	}
@@ -289,14 +303,18 @@ func (s *shell) daemon(c *cli.Context) error {
 		return &coded{exitFailed, fmt.Sprintf("Failed to start the node: %v", err)}
 	}
 	sdnotify.Send("READY=1")
-	why := n.Wait(c.Context)
+	wait := func() error {
+		defer host.Keep(n, o.Node.Dirs[0], log)()
+		return n.Wait(c.Context)
+	}
+	why := wait()
 	for errors.Is(why, node.ErrRestart) {
 		if n, err = n.Restart(c.Context); c.Context.Err() != nil && err != nil {
 			return nil
 		} else if err != nil {
 			return &coded{exitFailed, fmt.Sprintf("Failed to restart the node: %v", err)}
 		}
-		why = n.Wait(c.Context)
+		why = wait()
 	}
 	sdnotify.Send("STOPPING=1")
 	go s.exitOnSecondSignal(func() {})

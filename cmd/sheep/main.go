@@ -103,6 +103,7 @@ func (s *shell) app() *cli.App {
 			s.completionCommand(),
 			s.manCommand(),
 			s.guardianCommand(),
+			s.lingerCommand(),
 		},
 	}
 	app.Action = group(app.Commands)

@@ -24,7 +24,7 @@ var topics = map[string][]cmdline.Topic{
 		{Title: "After a permanent loss", Commands: "rescue recover"},
 	},
 	"vdi": {
-		{Title: "Basics", Commands: "create list resize rename set delete undelete"},
+		{Title: "Basics", Commands: "create list resize rename set delete undelete xml"},
 		{Title: "Snapshots and clones", Commands: "snapshot clone rollback tree graph"},
 		{Title: "Data in and out", Commands: "import export read write backup restore fill"},
 		{Title: "Writers", Commands: "lock handover share unshare"},

@@ -11,6 +11,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/metafile"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/hostdir"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
@@ -21,7 +22,33 @@ func CommandNetwork(token *access.Token) wire.Network {
 	if token != nil {
 		return Network(token)
 	}
-	return trust.NewRootDialer(trust.DialerConfig{Home: Home()}, Configured().savedKeys)
+	return trust.NewRootDialer(trust.DialerConfig{Home: Home()}, Configured().rootCredentials)
+}
+
+// ServerNetwork is Network for a server. spare, which may be nil, lets root in while this machine's
+// node is down: see Config.Spare.
+func ServerNetwork(token *access.Token, spare *trust.Credentials, home ...string) wire.Network {
+	if token != nil {
+		return Network(token)
+	}
+	return trust.NewDialer(trust.DialerConfig{Home: home, Spare: spare})
+}
+
+// Spare returns the credentials that this machine's node has left for root on the system disk. It
+// returns nil if there are none, or if the user may not read them.
+func (c Config) Spare() *trust.Credentials {
+	if c.Dir == "" {
+		return nil
+	}
+	return hostdir.Default.Credentials()
+}
+
+// rootCredentials prefers the node's own keys, which are never older than the spare credentials.
+func (c Config) rootCredentials() *trust.Credentials {
+	if keys := c.savedKeys(); keys != nil {
+		return keys.RootCredentials()
+	}
+	return c.Spare()
 }
 
 // savedKeys reads the keys of this machine's node. It returns nil if there are none, or if the user
@@ -56,6 +83,8 @@ func (c Config) savedKeys() *trust.SavedKeys {
 func (c Config) Others() (addrs []string) {
 	if keys := c.savedKeys(); keys != nil {
 		addrs = keys.Others()
+	} else if spare := c.Spare(); spare != nil {
+		addrs = spare.Others()
 	}
 	return append(addrs, Split(c.Peers, 0)...)
 }

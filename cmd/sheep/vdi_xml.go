@@ -1,0 +1,83 @@
+package main
+
+import (
+	"context"
+	"encoding/xml"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+)
+
+// The disks of libvirt. Their arguments are the VDI, the socket and the target.
+const (
+	nbdDiskXML = `<disk type='network' device='disk'>
+  <driver name='qemu' type='raw' cache='none' discard='unmap'/>
+  <source protocol='nbd' name='%[1]s'>
+    <host transport='unix' socket='%[2]s'/>
+    <reconnect delay='300'/>
+  </source>
+  <target dev='%[3]s' bus='virtio'/>
+</disk>
+`
+	vhostDiskXML = `<disk type='vhostuser' device='disk'>
+  <driver name='qemu' type='raw'/>
+  <source type='unix' path='%[2]s'>
+    <reconnect enabled='yes' timeout='1'/>
+  </source>
+  <target dev='%[3]s' bus='virtio'/>
+</disk>
+`
+	socketPathMax = 107 // bytes, see unix(7)
+)
+
+var virtioTarget = regexp.MustCompile(`^vd[a-z]{1,3}$`)
+
+func (s *shell) vdiXMLCommand() *cli.Command {
+	return &cli.Command{Name: "xml", Usage: "print the disk element with which a libvirt guest uses a VDI", ArgsUsage: "NAME", Action: s.vdiXML, Flags: withAsk(
+		&cli.StringFlag{Name: "target", Value: "vda", Usage: "the disk's `NAME` in the guest's definition"},
+		&cli.BoolFlag{Name: "vhost-user", Usage: "use vhost-user instead of NBD; the guest needs shared memory"})}
+}
+
+func (s *shell) vdiXML(c *cli.Context) error {
+	name := c.Args().First()
+	if c.Bool("raw") || c.Bool("json") {
+		return usagef("%s prints only XML", c.Command.HelpName)
+	}
+	text, err := diskXML(name, c.String("target"), c.Bool("vhost-user"))
+	if err != nil {
+		return err
+	}
+	err = s.send(c, "Failed to find VDI "+name, func(m *manage.Client, ctx context.Context) error {
+		_, _, err := m.Find(ctx, name, "")
+		return err
+	})
+	if err == nil {
+		s.printf("%s", text)
+	}
+	return err
+}
+
+// diskXML names the socket of sheep-nbd@NAME.service, which libvirt's hook starts.
+func diskXML(name, target string, vhost bool) (string, error) {
+	socket := "/run/sheep-nbd/" + name + ".sock"
+	if !virtioTarget.MatchString(target) {
+		return "", usagef("Invalid --target '%s': use vda, vdb and so on", target)
+	}
+	if len(socket) > socketPathMax {
+		return "", usagef("The name of VDI %s is %d bytes too long for a socket: rename the VDI", name, len(socket)-socketPathMax)
+	}
+	escaped := func(text string) string {
+		var b strings.Builder
+		xml.EscapeText(&b, []byte(text))
+		return b.String()
+	}
+	form := nbdDiskXML
+	if vhost {
+		form = vhostDiskXML
+	}
+	return fmt.Sprintf(form, escaped(name), escaped(socket), target), nil
+}
