@@ -105,7 +105,7 @@ func (v *visitor) follow(ctx context.Context, c *client.Client, d *client.Disk, 
 		if !rights.Until.IsZero() {
 			valid, cancel = context.WithDeadline(ctx, rights.Until)
 		}
-		c.WaitMap(valid, m.Index+1)
+		c.WaitChange(valid, m)
 		cancel()
 	}
 }

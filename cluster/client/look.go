@@ -1,9 +1,11 @@
 package client
 
 import (
+	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -23,12 +25,13 @@ import (
 //
 // A write that was acknowledged and lost may be sent again to an object that a node found vacant
 // (R17). So nobody is asked while the session has something to send again. An answer that was given
-// under a newer map than the question does not count: groups may have resumed with that map.
+// under a newer map than the question does not count: groups may have resumed with that map. A
+// disk's view is often behind, so there it counts once that map is here and has the same groups.
 type look struct {
 	op    *Op
 	first uint32
-	n     uint32 // objects looked at
-	under uint64 // index of the map that it was asked under
+	n     uint32     // objects looked at
+	under *state.Map // that it was asked under
 	left  atomic.Int32
 
 	mu     sync.Mutex // guards what follows until nobody is left
@@ -42,6 +45,8 @@ const (
 	lookMin    = 8
 	lookFirst  = 64
 	lookGrowth = 16
+	// lookAwaitMax bounds the wait for the map that an answer was given under.
+	lookAwaitMax = time.Second
 )
 
 var looks = sync.Pool{New: func() any { return new(look) }}
@@ -111,7 +116,7 @@ func (op *Op) ask(first uint32, left uint64, m *state.Map, b *wire.Batch) {
 	}
 	l.first, l.n = first, uint32(min(n, left, wire.VacantMost))
 	clear(l.vacant[:])
-	l.under = m.Index
+	l.under = m
 	var list callList
 	var asked []state.NodeID
 	for i := range l.n {
@@ -173,15 +178,32 @@ func (q *question) Answered(r *wire.Request, b *wire.Batch) {
 }
 
 func (q *question) acknowledged(b *wire.Batch) {
-	l := q.look
-	if q.req.Done.Index <= l.under {
-		l.mu.Lock()
-		for i, bits := range q.req.Dst {
-			l.vacant[i] |= bits
+	l, c, index := q.look, q.s.c, q.req.Done.Index
+	switch {
+	case index <= l.under.Index:
+		q.count()
+	case l.under.IsDiskView() && c.apart(func(b *wire.Batch) {
+		ctx, cancel := context.WithTimeout(c.ctx, lookAwaitMax)
+		defer cancel()
+		if m, err := c.WaitMap(ctx, index); err == nil && sameSlice(m.Groups, l.under.Groups) && sameSlice(m.VDIs, l.under.VDIs) &&
+			sameSlice(m.Sessions, l.under.Sessions) && sameSlice(m.Transfers, l.under.Transfers) {
+			q.count()
 		}
-		l.mu.Unlock()
+		l.answered(b)
+	}):
+		return
 	}
 	l.answered(b)
+}
+
+// count adds the answer to the look.
+func (q *question) count() {
+	l := q.look
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i, bits := range q.req.Dst {
+		l.vacant[i] |= bits
+	}
 }
 
 func (q *question) settled(_ error, b *wire.Batch) { q.look.answered(b) }

@@ -25,6 +25,9 @@ const (
 // is the one they are about.
 func (c *Client) Lookup(ctx context.Context, name, snap string) (*state.VDI, *state.Map, error) {
 	m := c.Map()
+	if m.OutOfScope(name) {
+		return nil, m, fmt.Errorf("this client follows only some VDIs, and %s is not among them: %w", name, fs.ErrInvalid)
+	}
 	if m.Hides(name) { // a node says why, and records the attempt; the tender ends a granted session
 		if res, err := c.cfg.Propose(ctx, c.opensReader(name, snap, false)); err == nil && res.Code == state.Denied {
 			return nil, m, res.Err()
@@ -52,7 +55,13 @@ func (c *Client) Lookup(ctx context.Context, name, snap string) (*state.VDI, *st
 
 // WaitMap waits for a map of at least this index.
 func (c *Client) WaitMap(ctx context.Context, index uint64) (*state.Map, error) {
-	return WaitFor(ctx, c.cfg.Maps, func(m *state.Map) bool { return m.Index >= index })
+	return waitIndex(ctx, c.cfg.Maps, index)
+}
+
+// WaitChange waits for another map than m. Unlike WaitMap, it lets a disk's view take its time
+// with the changes of other disks.
+func (c *Client) WaitChange(ctx context.Context, m *state.Map) (*state.Map, error) {
+	return WaitFor(ctx, c.cfg.Maps, func(now *state.Map) bool { return now != m })
 }
 
 // WaitFor waits for a map that ok likes.
@@ -98,7 +107,7 @@ func (w *Watcher) catchUp(ctx context.Context) error {
 		try, cancel := context.WithTimeout(ctx, latestTimeout)
 		index, err := w.Latest(try)
 		if err == nil {
-			_, err = WaitFor(try, w, func(m *state.Map) bool { return m.Index >= index })
+			_, err = waitIndex(try, w, index)
 		} else if !w.Map().Formatted() {
 			who, failed := askWho(func() ([]byte, error) { return w.ask(try, wire.KindWho, nil) })
 			if failed == nil && who.Cluster == "" {

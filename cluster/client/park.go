@@ -21,6 +21,7 @@ type parked struct {
 func (c *Client) retry(p *call, want uint64) {
 	c.Stats.Retries.Add(1)
 	p.tries++
+	awaitIndex(c.cfg.Maps, want)
 	c.park(p, want, backoff(p.tries))
 }
 

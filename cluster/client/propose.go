@@ -28,7 +28,7 @@ func (w *Watcher) Propose(ctx context.Context, cmd *state.Command) (state.Result
 	for {
 		res, err := w.proposeOnce(ctx, meta)
 		if err == nil {
-			_, err := WaitFor(ctx, w, func(m *state.Map) bool { return m.Index >= res.Index })
+			_, err := waitIndex(ctx, w, res.Index)
 			return res, err
 		}
 		select {

@@ -17,8 +17,9 @@ import (
 )
 
 // Watcher is how a program that is no node follows the agreed map: from any node it was given or
-// learned of, command by command, applying each as the nodes do. It proposes through any node too,
-// and keeps the client's sessions alive.
+// learned of, command by command, applying each as the nodes do. With WatchConfig.Disks, or below
+// an operator, it gets a view and its changes. It proposes through any node too, and keeps the
+// client's sessions alive.
 //
 //	connect to a node ─▶ watch from our index ─▶ map or commands … ─(lost, or silent)─▶ connect to the next
 type Watcher struct {
@@ -32,6 +33,10 @@ type Watcher struct {
 	ended  chan struct{}
 	closed sync.Once
 	wg     sync.WaitGroup
+
+	scope   state.Scope   // grows with each map; only the current stream uses it
+	awaited atomic.Uint64 // the highest index that a caller has waited for
+	awaits  chan struct{} // has a value when awaited has risen
 
 	abandoned atomic.Pointer[error] // see Abandoned
 
@@ -61,6 +66,10 @@ type WatchConfig struct {
 	Net    wire.Network
 	ID     string // the client whose sessions are kept alive; "": none
 	Logger *slog.Logger
+	// Disks are the names of the only VDIs that the client uses; none: it follows the whole map.
+	// From level 6 on, the map then has only these disks (state.Map.DiskView), whatever names they
+	// get later, and changes of other disks cost the client next to nothing.
+	Disks []string
 }
 
 const (
@@ -83,6 +92,7 @@ func Watch(ctx context.Context, cfg WatchConfig) (*Watcher, error) {
 		cfg.Logger = slog.Default()
 	}
 	w := &Watcher{cfg: cfg, log: cfg.Logger, callers: wire.NewCallers(cfg.Net), first: make(chan struct{}), ended: make(chan struct{}), subs: map[chan struct{}]struct{}{}}
+	w.scope, w.awaits = state.Scope{Names: slices.Clone(cfg.Disks), Client: cfg.ID}, make(chan struct{}, 1)
 	ctx, w.giveUp = context.WithCancelCause(ctx)
 	defer w.giveUp(nil)
 	w.wg.Go(w.follow)
@@ -135,8 +145,12 @@ func (w *Watcher) Subscribe() (<-chan struct{}, func()) {
 // publish makes m the newest map, unless a newer one is there.
 func (w *Watcher) publish(m *state.Map) {
 	old := w.cur.Load()
-	if old != nil && m.Index <= old.Index {
+	// A disk's view also takes the place of a whole map of the same index, to free its memory.
+	if old != nil && (m.Index < old.Index || m.Index == old.Index && (old.IsDiskView() || !m.IsDiskView())) {
 		return
+	}
+	if len(w.cfg.Disks) > 0 && (old == nil || !sameSlice(old.VDIs, m.VDIs)) {
+		w.scope = w.scope.With(m, m.VDIs)
 	}
 	if n, ok := w.cfg.Net.(MapFollower); ok {
 		n.Follow(m)
@@ -146,6 +160,37 @@ func (w *Watcher) publish(m *state.Map) {
 		close(w.first)
 	}
 	w.notify()
+}
+
+func sameSlice[T any](a, b []T) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
+
+// await has the node send a map of this index as soon as it has one. Otherwise a disk's view learns
+// only once a second that other disks have changed.
+func (w *Watcher) await(index uint64) {
+	if m := w.Map(); m == nil || !m.IsDiskView() || m.Index >= index {
+		return
+	}
+	for was := w.awaited.Load(); was < index; was = w.awaited.Load() {
+		if w.awaited.CompareAndSwap(was, index) {
+			select {
+			case w.awaits <- struct{}{}:
+			default:
+			}
+		}
+	}
+}
+
+// waitIndex waits for a map of at least this index.
+func waitIndex(ctx context.Context, maps Maps, index uint64) (*state.Map, error) {
+	awaitIndex(maps, index)
+	return WaitFor(ctx, maps, func(m *state.Map) bool { return m.Index >= index })
+}
+
+// awaitIndex tells the source of maps that an index is waited for.
+func awaitIndex(maps Maps, index uint64) {
+	if w, ok := maps.(*Watcher); ok {
+		w.await(index)
+	}
 }
 
 // notify wakes the subscribers.
@@ -188,7 +233,12 @@ func (w *Watcher) nodes() []string {
 	w.mu.Unlock()
 	var rest []string
 	if m := w.Map(); m != nil {
-		for _, n := range m.Nodes {
+		// The disks of a node that stops spread over the others.
+		first := 0
+		if m.IsDiskView() {
+			first = int(wire.Checksum([]byte(w.cfg.ID)) % uint32(max(len(m.Nodes), 1)))
+		}
+		for _, n := range slices.Concat(m.Nodes[first:], m.Nodes[:first]) {
 			switch {
 			case n.Removed || n.Addr == "":
 			case n.Up:
@@ -318,6 +368,7 @@ type watchStream struct {
 	useful atomic.Bool
 	frames atomic.Int64
 	busy   atomic.Bool // with a frame: a large map takes seconds to be read
+	scoped atomic.Bool // the node sends a disk's view
 	maps   wire.MapReader
 	view   *state.Map // what the next KindView changes
 	ended  chan struct{}
@@ -333,13 +384,17 @@ func (s *watchStream) run(addr string) error {
 		s.w.worked(addr, false)
 		return err
 	}
-	conn.Start()
 	var watch wire.Watch
 	if m := s.w.Map(); m != nil {
 		watch = wire.Watch{Cluster: m.Cluster, History: m.History().Recent()}
 	}
 	h := wire.Header{Kind: wire.KindWatch, ID: 1}.WithLevel(state.NewestLevel)
-	conn.Send(&h, watch.Append(nil), nil, nil)
+	var scope []byte
+	if len(s.w.cfg.Disks) > 0 {
+		h.Flags, scope = wire.FlagScope, wire.AppendScope(nil, s.w.scope)
+	}
+	conn.Start()
+	conn.Send(&h, watch.Append(nil), scope, nil)
 	conn.Flush()
 	every := time.NewTicker(watchSilenceMax / silentLooks)
 	defer every.Stop()
@@ -353,6 +408,13 @@ func (s *watchStream) run(addr string) error {
 			conn.Close(ErrClosed)
 			<-s.ended
 			return ErrClosed
+		case <-s.w.awaits:
+			if s.scoped.Load() { // an older node would take it for another watch
+				want := wire.Moved{Index: s.w.awaited.Load()}
+				conn.Send(&wire.Header{Kind: wire.KindWatch, Flags: wire.FlagAwait}, want.Append(nil), nil, nil)
+				conn.Flush()
+			}
+			continue
 		case <-every.C:
 		}
 		if s.w.leaves(addr) {
@@ -404,18 +466,10 @@ func (s *watchStream) Frame(conn *wire.Conn, f *wire.Frame, _ *wire.Batch) {
 			if m == nil {
 				return // more follows
 			}
-			if old := s.w.Map(); old != nil && old.Formatted() {
-				if err = s.w.crossTo(old, m); err != nil {
-					break
-				}
-			}
-			s.view = m
-			s.w.publish(m)
+			err = s.begin(m)
 		}
 	case wire.KindView:
-		if s.view, err = state.ApplyChange(s.view, f.Meta); err == nil {
-			s.w.publish(s.view)
-		}
+		err = s.change(f)
 	case wire.KindCommand:
 		s.view, err = nil, s.command(f.Meta)
 	case wire.KindWatch | wire.KindAnswer: // it does not tell its map
@@ -436,6 +490,41 @@ func (s *watchStream) Frame(conn *wire.Conn, f *wire.Frame, _ *wire.Batch) {
 	}
 }
 
+// begin takes a whole map or view.
+func (s *watchStream) begin(m *state.Map) error {
+	if old := s.w.Map(); old != nil && old.Formatted() {
+		if err := s.w.crossTo(old, m); err != nil {
+			return err
+		}
+	}
+	s.view = m
+	s.w.publish(m)
+	return nil
+}
+
+// change takes a KindView.
+func (s *watchStream) change(f *wire.Frame) (err error) {
+	switch {
+	case f.Flags&wire.FlagWhole != 0:
+		m, err := wire.ApplyView(nil, f.Meta, s.w.scope)
+		if err != nil {
+			return err
+		}
+		s.scoped.Store(true)
+		return s.begin(m)
+	case f.Flags&wire.FlagScope == 0:
+		s.view, err = state.ApplyChange(s.view, f.Meta)
+	case s.view == nil || !s.scoped.Load():
+		err = errors.New("received a change before the view")
+	default:
+		s.view, err = wire.ApplyView(s.view, f.Meta, s.w.scope)
+	}
+	if err == nil {
+		s.w.publish(s.view)
+	}
+	return err
+}
+
 // command applies what was agreed next. Commands that we have are skipped: another node told us
 // before.
 func (s *watchStream) command(meta []byte) error {
@@ -444,7 +533,7 @@ func (s *watchStream) command(meta []byte) error {
 		return err
 	}
 	m := s.w.Map()
-	if m == nil {
+	if m == nil || m.IsDiskView() {
 		return errors.New("received a command before the cluster map")
 	}
 	if index <= m.Index {

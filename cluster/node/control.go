@@ -30,6 +30,8 @@ type control struct {
 	requests *tokens    // one for each request that a goroutine answers
 	watchers *tokens    // one for each program that follows the map
 	encoded  encodedMap // for watchers
+	views    userViews
+	disks    diskWatchers
 }
 
 // Each user of a secure cluster has these limits for itself.
@@ -39,7 +41,8 @@ const (
 )
 
 func newControl(n *Node) *control {
-	return &control{n: n, gate: newGate(n), requests: newTokens(controlsMax), watchers: newTokens(watchersMax)}
+	return &control{n: n, gate: newGate(n), requests: newTokens(controlsMax), watchers: newTokens(watchersMax),
+		disks: diskWatchers{n: n, all: map[*wire.Conn]*diskWatcher{}}}
 }
 
 // Closed forgets a connection.
@@ -53,7 +56,7 @@ func (k *control) Closed(c *wire.Conn, err error) {
 //	kind     from                       needs the leader   answered
 //	propose  anybody                    yes                by a goroutine
 //	renew    a node                     this node leads    at once
-//	watch    anybody                    no                 KindMap, KindCommand, by a goroutine
+//	watch    anybody                    no                 KindMap, KindCommand or KindView, by a goroutine
 //	exited   a guardian, a node         yes                by a goroutine
 //	closed   a primary                  this node leads    at once; it may be lost, and is repeated
 //	keep     a client program           yes                by a goroutine

@@ -144,58 +144,64 @@ func (v *visitor) propose(ctx context.Context, h wire.Header, meta []byte) (wire
 
 var errRightsChanged = errors.New("the watcher's rights have changed")
 
-// follow sends an operator the map and its commands, and another user its view. Both begin with a
-// whole map: the one that the watcher has may be of another role.
-func (v *visitor) follow(c *wire.Conn, at uint64, level int) error {
+// follow sends a disk's view to a client that names a scope. Otherwise it sends an operator the map
+// and its commands, and another user its view. All begin with a whole map: the one that the watcher
+// has may be of another role.
+func (v *visitor) follow(c *wire.Conn, req watchRequest) error {
 	m := v.n.Map()
-	if m.Index < at {
+	if m.Index < req.at {
 		return access.ErrBehind
 	}
-	if r, _ := v.gate.Rights(m, v.caller); r.Limited() {
-		return v.sendViews(c, level)
+	if req.outgrown(m) {
+		return v.watchDisks(c, *req.scope, func(m *state.Map) (*state.User, error) {
+			r, err := v.gate.Require(m, v.caller, access.Client)
+			return r.User, err
+		})
 	}
-	return v.watchWhile(c, 0, level, func() bool {
+	if r, _ := v.gate.Rights(m, v.caller); r.Limited() {
+		return v.sendViews(c, req)
+	}
+	req.at = 0
+	return v.watchWhile(c, req, func() bool {
 		r, _ := v.gate.Rights(v.n.Map(), v.caller)
 		return !r.Limited()
 	})
 }
 
 // sendViews sends the user's view, and then what changes in it.
-func (v *visitor) sendViews(c *wire.Conn, level int) error {
+func (v *visitor) sendViews(c *wire.Conn, req watchRequest) error {
 	sub := v.n.cons.Subscribe()
 	defer sub.Cancel()
+	shared, leave := v.views.join(v.caller.Name)
+	defer leave()
 	var sent *state.Map
 	for {
 		m := v.n.Map()
 		r, err := v.gate.Rights(m, v.caller)
-		if err != nil || !r.Limited() {
+		switch {
+		case err != nil || !r.Limited():
 			return errRightsChanged
-		}
-		if sent == nil || sent.Index != m.Index {
-			view := m.View(r.User)
-			if err := sendView(c, sent, view, level); err != nil {
+		case req.outgrown(m):
+			return errOutgrown
+		case sent == nil || sent.Index < m.Index:
+			view, change, whole, err := shared.next(m, r.User, sent)
+			if err != nil {
 				return err
 			}
-			sent = view
+			// Another watcher may have built it from a newer map, in which our token has ended.
+			if r, err := v.gate.Rights(v.n.Map(), v.caller); err != nil || !r.Limited() {
+				return errRightsChanged
+			}
+			if sent = view; whole == nil {
+				c.Send(&wire.Header{Kind: wire.KindView}, change, nil, nil)
+				c.Flush()
+				c.Written()
+			} else if err := whole.Send(c, req.level); err != nil {
+				return err
+			}
 		}
-		if !v.nextLook(c, sub) {
+		if !v.nextLook(c, sub.C) {
 			return nil
 		}
 	}
-}
-
-func sendView(c *wire.Conn, sent, view *state.Map, level int) error {
-	if sent != nil {
-		if change, err := state.EncodeChange(sent, view); err == nil && len(change) <= wire.MetaBytesMax {
-			c.Send(&wire.Header{Kind: wire.KindView}, change, nil, nil)
-			c.Flush()
-			c.Written()
-			return nil
-		}
-	}
-	whole, err := wire.EncodeMap(view)
-	if err != nil {
-		return err
-	}
-	return whole.Send(c, level)
 }

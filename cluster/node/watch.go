@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -14,9 +15,19 @@ import (
 
 // startWatch begins to send the map, and then the commands that change it. The meta is a
 // wire.Watch.
-func (k *control) startWatch(c *wire.Conn, f *wire.Frame, b *wire.Batch, watch func(c *wire.Conn, at uint64, level int) error) {
+func (k *control) startWatch(c *wire.Conn, f *wire.Frame, b *wire.Batch, watch func(*wire.Conn, watchRequest) error) {
+	if f.Flags&wire.FlagAwait != 0 {
+		k.disks.await(c, f.Meta)
+		return
+	}
 	var theirs wire.Watch
-	if err := theirs.Parse(f.Meta); err != nil {
+	var scope *state.Scope
+	err := theirs.Parse(f.Meta)
+	if err == nil && f.Flags&wire.FlagScope != 0 {
+		scope = new(state.Scope)
+		*scope, err = wire.ParseScope(f.Data)
+	}
+	if err != nil {
 		reply(c, f.Header, wire.StatusInvalid, []byte(err.Error()), b)
 		return
 	}
@@ -31,7 +42,7 @@ func (k *control) startWatch(c *wire.Conn, f *wire.Frame, b *wire.Batch, watch f
 		reply(c, f.Header, wire.StatusInvalid, fmt.Appendf(nil, "node %s belongs to cluster %q, not to %q", k.n.addr, m.Cluster, theirs.Cluster), b)
 		return
 	}
-	err := k.n.service.outdated()
+	err = k.n.service.outdated()
 	if err == nil && theirs.Cluster == m.Cluster && !k.n.Leased() && !m.History().Contains(theirs.History) {
 		// It may be forked. Only a node in service may make a client give up its history.
 		err = fmt.Errorf("node %s has no lease, and lacks this client's cluster map", k.n.addr)
@@ -57,7 +68,7 @@ func (k *control) startWatch(c *wire.Conn, f *wire.Frame, b *wire.Batch, watch f
 	if !k.n.life.spawn(func() {
 		defer k.watchers.give(c.Account())
 		defer k.n.levels.watching(c, level)()
-		if err := watch(c, from, level); err != nil {
+		if err := watch(c, watchRequest{from, level, scope}); err != nil {
 			reply(c, h, wire.StatusInvalid, []byte(err.Error()), nil)
 		}
 	}) {
@@ -68,12 +79,24 @@ func (k *control) startWatch(c *wire.Conn, f *wire.Frame, b *wire.Batch, watch f
 // watch sends the commands that the watcher lacks, or the whole map if the history does not have
 // them all. What waits for a watcher waits in its connection alone. A connection that takes nothing
 // is ended (package wire). An error is for the watcher, which gets nothing more.
-func (k *control) watch(c *wire.Conn, at uint64, level int) error {
-	return k.watchWhile(c, at, level, func() bool { return true })
+func (k *control) watch(c *wire.Conn, r watchRequest) error {
+	switch scoped, err := r.byScope(k.n.Map()); {
+	case err != nil:
+		return err
+	case scoped:
+		return k.watchDisks(c, *r.scope, func(*state.Map) (*state.User, error) { return nil, nil })
+	}
+	return k.watchWhile(c, r, func() bool { return true })
 }
 
+var (
+	errTwoWatches = errors.New("a connection carries only one watch")
+	errOutgrown   = errors.New("the cluster's level was raised: watch again, for a disk's view")
+)
+
 // watchWhile is watch for as long as the watcher has the right.
-func (k *control) watchWhile(c *wire.Conn, at uint64, level int, allowed func() bool) error {
+func (k *control) watchWhile(c *wire.Conn, r watchRequest, allowed func() bool) error {
+	at, level := r.at, r.level
 	sub := k.n.cons.Subscribe()
 	defer sub.Cancel()
 	first := at == 0
@@ -81,6 +104,9 @@ func (k *control) watchWhile(c *wire.Conn, at uint64, level int, allowed func() 
 		list, ok := k.n.cons.Since(at)
 		if !allowed() {
 			return errRightsChanged
+		}
+		if r.outgrown(k.n.Map()) {
+			return errOutgrown
 		}
 		if first || !ok {
 			m, err := k.encoded.since(k.n.cons)
@@ -99,16 +125,16 @@ func (k *control) watchWhile(c *wire.Conn, at uint64, level int, allowed func() 
 			}
 		}
 		c.Flush()
-		if !k.nextLook(c, sub) {
+		if !k.nextLook(c, sub.C) {
 			return nil
 		}
 	}
 }
 
 // nextLook waits for a new map, or for a second. It says whether the watcher's connection goes on.
-func (k *control) nextLook(c *wire.Conn, sub *consensus.Subscription) bool {
+func (k *control) nextLook(c *wire.Conn, changed <-chan struct{}) bool {
 	select {
-	case <-sub.C:
+	case <-changed:
 	case <-beat.After(time.Second):
 	case <-c.Ended():
 		return false

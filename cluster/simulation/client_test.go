@@ -35,11 +35,16 @@ type process struct {
 	guest *world.NBD // its connection; nil: not attached yet
 }
 
-// program starts a program.
-func (w *sim) program() (*process, error) {
-	p := &process{w: w, host: fmt.Sprint("c", w.clients.Add(1))}
+// program starts a program that follows only its volume, as sheep-nbd does. Every fourth follows
+// the whole map.
+func (w *sim) program(volume string) (*process, error) {
+	n, disks := w.clients.Add(1), []string{volume}
+	if n%4 == 0 {
+		disks = nil
+	}
+	p := &process{w: w, host: fmt.Sprint("c", n)}
 	var err error
-	p.p, err = w.TryProgramAt(p.host, 10*time.Second, w.placeOf(p.host))
+	p.p, err = w.TryProgramAt(p.host, 10*time.Second, w.placeOf(p.host), disks...)
 	return p, err
 }
 
@@ -193,7 +198,7 @@ func (s *slot) start(rng *rand.Rand) (p *process, err error) {
 		s.w.mu.Unlock()
 		p, err = m.guest()
 	default:
-		p, err = s.w.program()
+		p, err = s.w.program(s.v.name)
 	}
 	if err == nil {
 		s.mu.Lock()

@@ -1,7 +1,5 @@
 package state
 
-import "fmt"
-
 // Family is the map with fewer VDIs: those that a name means, what deleted disks of that name left,
 // and the ancestors and descendants of all these. So a question about one disk needs no map of a
 // million. If the name means nothing, no VDI is left.
@@ -28,8 +26,5 @@ func (m *Map) Family(name string) *Map {
 		}
 	}
 	next.Exports = m.exportsOf(next.VDIs)
-	if err := next.derive(); err != nil {
-		panic(fmt.Sprintf("the family of %q in map %d: %v", name, m.Index, err))
-	}
-	return &next
+	return next.indexed()
 }

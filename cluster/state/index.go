@@ -23,6 +23,7 @@ type index struct {
 	ties    *trie[ties]     // by vid: who refers to it
 	fills   []uint32        // the vids with a Fill, ascending; nil: none
 	splices *splice         // changes its identity whenever an ancestor is taken out of chains
+	scope   *Scope          // of a DiskView; nil: the map is none
 }
 
 // splice is an identity; it has a size so that no two share an address.

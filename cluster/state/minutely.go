@@ -12,7 +12,7 @@ func (m *Map) Transient(v *VDI) bool {
 		return false
 	}
 	work := m.Working(v.Name)
-	return work != nil && work.Settings[SnapshotsSetting] != ""
+	return work != nil && work.Settings[SnapshotsSetting] != "" || work == nil && m.OutOfScope(v.Name)
 }
 
 // mayExpire reports whether the cluster may delete a snapshot by itself. v may be nil.

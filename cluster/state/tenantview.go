@@ -44,7 +44,7 @@ func (m *Map) tenantView(u *User) *Map {
 		s.Joining, s.Differs = nil, nil
 		view.Mirrors = append(view.Mirrors, s)
 	}
-	return view.derived()
+	return view.indexed()
 }
 
 // ViewerTenant is the tenant whose view m is; "": it is no such view.
@@ -55,9 +55,9 @@ func (m *Map) ViewerTenant() string {
 	return ""
 }
 
-// hidesWorking says that m is a tenant's view which would lack the working VDI of this name.
+// hidesWorking says that m is a view which would lack the working VDI of this name.
 func (m *Map) hidesWorking(name string) bool {
-	return m.ViewerTenant() != "" && m.Access.User(m.Access.Viewer).RightTo(name) == NoRight
+	return m.OutOfScope(name) || m.ViewerTenant() != "" && m.Access.User(m.Access.Viewer).RightTo(name) == NoRight
 }
 
 // ofOtherTenant reports whether a client process belongs to another tenant than u does.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 )
 
@@ -38,7 +39,7 @@ func (m *Map) View(u *User) *Map {
 	view.VDIs = byVid(shown)
 	view.Mirrors = m.mirrorsOf(view.VDIs)
 	view.Exports = slices.DeleteFunc(m.exportsOf(view.VDIs), func(x *Export) bool { return u.RightTo(m.VDI(x.Vid).Name) < MayWrite })
-	return view.derived()
+	return view.indexed()
 }
 
 // Listing is the map for a reader: it has all disks and sessions.
@@ -50,13 +51,13 @@ func (m *Map) Listing(u *User) *Map {
 	for i, v := range view.VDIs {
 		view.VDIs[i] = u.sees(v)
 	}
-	return view.derived()
+	return view.indexed()
 }
 
 // Hides says that m is a view which leaves out any disk of this name.
 func (m *Map) Hides(name string) bool {
 	u := m.Access.User(m.Access.Viewer)
-	return u != nil && !u.Knows(name)
+	return u != nil && !u.Knows(name) || m.OutOfScope(name)
 }
 
 // sees is v without its attributes and its wrapped key, unless a grant names it. No grant names
@@ -84,13 +85,18 @@ func (m *Map) outline(u *User) *Map {
 		Pools: m.Pools, Nodes: m.Nodes, Groups: m.Groups, ShutDown: m.ShutDown, NextNode: m.NextNode, NextSess: m.NextSess,
 		FirstTerm: m.FirstTerm, DefaultPool: m.DefaultPool, Transfers: m.Transfers, TrashClock: m.TrashClock,
 		Access: Access{Users: []*User{u}, Viewer: u.Name}, Trust: m.Trust.Public(), Rescues: m.Rescues,
-		Lineage: m.History().Recent().Marks,
+		Lineage: m.History().Recent().Marks, starts: m.starts,
 	}
 }
 
-func (m *Map) derived() *Map {
-	if err := m.derive(); err != nil {
-		panic(fmt.Sprintf("a view of map %d: %v", m.Index, err))
+// indexed makes the index of a part of a valid map. Unlike derive it checks nothing again.
+func (m *Map) indexed() *Map {
+	m.dir = newIndex()
+	for _, v := range m.VDIs {
+		m.dir.vids.put(v.Vid, &node{vdi: v})
+	}
+	if err := m.dir.fill(m.VDIs); err != nil {
+		panic(fmt.Sprintf("a part of map %d: %v", m.Index, err))
 	}
 	return m
 }
@@ -111,7 +117,10 @@ func EncodeChange(old, next *Map) ([]byte, error) {
 	c := viewChange{Next: *next}
 	c.Next.Nodes = slices.DeleteFunc(slices.Clone(next.Nodes), func(n *Node) bool { return n == old.Node(n.ID) })
 	c.Next.Groups = slices.DeleteFunc(slices.Clone(next.Groups), func(g *Group) bool { return g == old.Group(g.ID) })
-	c.Next.VDIs = slices.DeleteFunc(slices.Clone(next.VDIs), func(v *VDI) bool { return v == old.VDI(v.Vid) })
+	c.Next.VDIs = slices.DeleteFunc(slices.Clone(next.VDIs), func(v *VDI) bool {
+		was := old.VDI(v.Vid)
+		return v == was || reflect.DeepEqual(v, was) // a view has its own copies of what it disguises
+	})
 	for _, v := range old.VDIs {
 		if next.VDI(v.Vid) == nil {
 			c.Gone = append(c.Gone, v.Vid)

@@ -129,7 +129,7 @@ func connect(ctx context.Context, o *options, log *slog.Logger) (*disks, error) 
 	defer cancel()
 	network := nodes.ServerNetwork(o.token, o.spare, o.nodes...)
 	connected := o.waits.Await(waiting.For("the cluster map from " + strings.Join(o.nodes, ", ")))
-	w, err := client.Watch(wait, client.WatchConfig{Nodes: o.nodes, Net: network, ID: id, Logger: log})
+	w, err := client.Watch(wait, client.WatchConfig{Nodes: o.nodes, Net: network, ID: id, Logger: log, Disks: o.followed()})
 	connected()
 	if errors.Is(err, fs.ErrPermission) {
 		return nil, err

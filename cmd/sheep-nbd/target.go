@@ -66,6 +66,15 @@ func parseTarget(o *options, text string, offline bool) (node string, err error)
 	return node, nil
 }
 
+// followed are the names of the VDIs that the target may mean.
+func (o *options) followed() []string {
+	name, _ := vdi.SplitName(o.target)
+	if o.ambiguous {
+		return []string{name, strings.TrimSuffix(qemuPrefix, ":")}
+	}
+	return []string{name}
+}
+
 // resolveTarget keeps the first meaning of sheepdog:NAME where it has one: a snapshot of the VDI
 // called sheepdog.
 func (o *options) resolveTarget(exists func(name, snap string) bool) {

@@ -45,12 +45,13 @@ func (w *World) TryProgram(host string, within time.Duration) (*Program, error) 
 	return w.program(host, within, nil)
 }
 
-// TryProgramAt is TryProgram for a program that reads from the replicas near a place (R26).
-func (w *World) TryProgramAt(host string, within time.Duration, place *client.Place) (*Program, error) {
-	return w.program(host, within, func(c *client.Config) { c.Place = place })
+// TryProgramAt is TryProgram for a program that reads from the replicas near a place (R26). If
+// disks are named, it follows only those, as sheep-nbd does.
+func (w *World) TryProgramAt(host string, within time.Duration, place *client.Place, disks ...string) (*Program, error) {
+	return w.program(host, within, func(c *client.Config) { c.Place = place }, disks...)
 }
 
-func (w *World) program(host string, within time.Duration, change func(*client.Config)) (*Program, error) {
+func (w *World) program(host string, within time.Duration, change func(*client.Config), disks ...string) (*Program, error) {
 	ctx, cancel := context.WithTimeout(w.Ctx, within)
 	defer cancel()
 	var nodes []string
@@ -63,7 +64,7 @@ func (w *World) program(host string, within time.Duration, change func(*client.C
 	}
 	p := &Program{Host: host, w: w, closed: make(chan struct{})}
 	var err error
-	if p.watcher, err = client.Watch(ctx, client.WatchConfig{Nodes: nodes, Net: net, ID: id, Logger: log}); err != nil {
+	if p.watcher, err = client.Watch(ctx, client.WatchConfig{Nodes: nodes, Net: net, ID: id, Logger: log, Disks: disks}); err != nil {
 		return nil, err
 	}
 	cfg := client.Config{Maps: p.watcher, Net: net, Propose: p.watcher.Propose, Latest: p.watcher.Latest, ID: id, Logger: log}
