@@ -59,6 +59,7 @@ contents:
     file_info: {mode: 0644}
 overrides:
   deb:
+    recommends: [e2fsprogs]
     suggests: [qemu-utils, curl, xz-utils, libnbd-bin, bash-completion]
     scripts:
       postinstall: source/scripts/debian/postinst
@@ -66,6 +67,7 @@ overrides:
       postremove: source/scripts/debian/postrm
   rpm:
     depends: [/bin/sh, coreutils, grep, sed]
+    recommends: [e2fsprogs, util-linux]
     suggests: [qemu-img, curl, xz, libnbd, bash-completion]
     scripts: {postinstall: rpm/postinst, preremove: rpm/prerm, postremove: rpm/postrm}
 rpm:

@@ -8,7 +8,7 @@ install_sheepdog() {
   install -Dt "top/lib/modules/$version" "$RIG/dl/k/lib/modules/$version"/kernel/{net/ipv4/{inet,tcp}_diag,drivers/block/nbd}.ko &&
     chroot top depmod "$version" &&
     cp "$SHEEP_BIN"/{sheep,sheep-nbd} top/usr/bin/ &&
-    cp "$repo"/scripts/systemd/sheep{,-nbd@}.service top/lib/systemd/system/ &&
+    cp "$repo"/scripts/systemd/sheep{,-nbd@}.service "$repo"/scripts/systemd/*.target top/lib/systemd/system/ &&
     sed 's/--listen 127.0.0.1/--listen 10.0.0.1/' "$repo/scripts/systemd/sheep.conf" |
     install -Dm644 /dev/stdin top/etc/sheepdog/sheep.conf &&
     cp -r "$repo/integrations/proxmox" "$rig_src/jobs/hypervisor.sh" "$RIG/dl/bb/bin/busybox" top/srv/

@@ -78,7 +78,7 @@ my sub start_unit($self, @arguments) {
     my @properties = (
         'Type=notify', 'Restart=on-failure', 'RestartSec=1', 'StartLimitIntervalSec=0',
         'RestartForceExitStatus=SIGHUP SIGINT SIGTERM SIGPIPE',
-        'OOMScoreAdjust=-900', 'After=network-online.target sheep.service',
+        'OOMScoreAdjust=-900', 'After=network-online.target sheep-clients.target',
         'Before=pve-guests.service pve-ha-lrm.service',
         "StandardOutput=truncate:$output", 'StandardError=journal',
     );
