@@ -41,6 +41,7 @@ func (o *object) apply(e *Entry, p pos, at func(i int) uint32) {
 		v = o.add(e.Vid, e.Gen)
 	}
 	first, count := int(e.First), int(e.Count)
+	v.stamped().set(first, count, e.Number.LSN)
 	switch e.Kind {
 	case KindWrite:
 		for i := range count {
@@ -67,8 +68,10 @@ func (o *object) apply(e *Entry, p pos, at func(i int) uint32) {
 		}
 	case KindMerge:
 		v = o.merge(v, e, p)
+		v.stamped().merged = e.Number.LSN
 	case KindMergeDown:
 		v = o.mergeDown(v, e, p)
+		v.stamped().merged = e.Number.LSN
 	case KindDelete:
 		o.drop(v, p)
 	}
@@ -128,6 +131,7 @@ func (o *object) move(from, to *table, block int) {
 	c := from.cells[block]
 	o.t.resolved = nil
 	from.cells[block], to.cells[block] = cell{}, c
+	to.stamped().set(block, 1, from.written(block))
 	o.count(from, c, -1)
 	o.count(to, c, 1)
 }

@@ -21,7 +21,7 @@ type tableCache struct {
 }
 
 // tableCost is what a version's table takes in memory.
-const tableCost = BlocksPerObject*8 + 128
+const tableCost = BlocksPerObject*(8+2) + 152
 
 func (c *tableCache) bytes() int64 {
 	return c.count.Load()*tableCost + c.bare.Load()*bareCost + c.records.Load()*recordCost

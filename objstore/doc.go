@@ -41,7 +41,8 @@
 // a table go to the catalog (patch.go, annex.go), and a checkpoint writes replaced blocks to their
 // old slots (inplace.go). Idle objects are tidied in the background (tidy.go, reorder.go). Blocks
 // may be encoded: their cells point into stripes, whose records the object holds (encoded.go,
-// encodedread.go, package stripe).
+// encodedread.go, package stripe). From level 6 on, tables say when their blocks were written
+// (stamps.go).
 //
 // # Invariants
 //

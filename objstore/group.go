@@ -79,6 +79,13 @@ func (g *Group) Damaged() bool {
 	return g.suspects > 0
 }
 
+// ObjectDamaged reports whether an object is known to have lost a table.
+func (g *Group) ObjectDamaged(key Key) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.suspects > 0 && g.objects[key] != nil && g.objects[key].damaged
+}
+
 // TermStarts is the first number seen of each of the newest terms, oldest
 // first, so that two replicas can find the last number they have in common.
 func (g *Group) TermStarts() []Number {

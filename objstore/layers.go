@@ -11,7 +11,7 @@ import "errors"
 // table becomes bare while its object is pinned, or while a checkpoint works on the object.
 
 // bareCost is what a bare table, its chunk and the chunk's slots take in memory.
-const bareCost = 320
+const bareCost = 344
 
 // need names the tables of an object whose cells a caller uses. The zero value names none.
 type need struct {
@@ -80,7 +80,7 @@ func (s *Store) shed(o *object) bool {
 		case v.recent:
 			v.recent = false
 		case v.cells != nil && !v.changed && !t.chunks[v.chunk].stale:
-			v.cells = nil
+			v.cells, v.stamps = nil, stamps{}
 			s.countBare(t, 1)
 		}
 	}
@@ -110,7 +110,7 @@ func (s *Store) loadBare(o *object, n need) error {
 		}
 		key, birth, at := t.chunks[v.chunk].key, o.birth, tablePlace{v.chunk, t.chunks[v.chunk].side}
 		g.mu.Unlock()
-		cells, err := s.readCells(o, birth, at, key)
+		stored, err := s.readCells(o, birth, at, key)
 		g.mu.Lock()
 		if err != nil || g.objects[o.key] != o {
 			return err
@@ -118,11 +118,12 @@ func (s *Store) loadBare(o *object, n need) error {
 		if v.cells != nil { // another caller was faster
 			continue
 		}
-		if cells == nil {
+		if stored == nil {
 			v.cells, t.leaky = new([BlocksPerObject]cell), true
 			s.tableDamaged(o)
 		} else {
-			v.cells = cells
+			v.cells, v.stamps = stored.cells, stored.stamps
+			s.noteStamps(v)
 			o.annex.apply(v, key)
 		}
 		s.countBare(t, -1)
@@ -130,8 +131,9 @@ func (s *Store) loadBare(o *object, n need) error {
 	return nil
 }
 
-// readCells reads one table of a chunk. No cells and no error means that the table is lost.
-func (s *Store) readCells(o *object, birth uint64, at tablePlace, key tableKey) (*[BlocksPerObject]cell, error) {
+// readCells reads the cells and stamps of one table of a chunk. No table and no error means that it
+// is lost.
+func (s *Store) readCells(o *object, birth uint64, at tablePlace, key tableKey) (*table, error) {
 	s.counters.loads.Add(1)
 	f, err := s.acquire(o, false)
 	if isLost(err) {
@@ -142,7 +144,7 @@ func (s *Store) readCells(o *object, birth uint64, at tablePlace, key tableKey) 
 	defer f.release()
 	buf := placeBuffers.Get().(*[2 * tableBytes]byte)
 	defer placeBuffers.Put(buf)
-	b := buf[:tableUsed]
+	b := buf[:stampsEnd]
 	if err := readRetrying(f.f.ReadAt, b, tableSlot(at.chunk, at.side)); err != nil {
 		if failed := s.Err(); failed != nil {
 			return nil, failed
@@ -154,7 +156,7 @@ func (s *Store) readCells(o *object, birth uint64, at tablePlace, key tableKey) 
 	if !parseStored(b, cells, o.key, birth, at.chunk, key) {
 		return nil, nil
 	}
-	return cells, nil
+	return &table{cells: cells, stamps: parseStamps(b, nil)}, nil
 }
 
 // parseStored fills cells from a place, and says whether that holds the expected table.

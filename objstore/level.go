@@ -5,11 +5,25 @@ package objstore
 // (inplace.go), and blocks may be encoded (encoded.go).
 const annexLevel = 3
 
+// stampLevel is the level from which checkpoints write stamps (stamps.go). An older program would
+// patch a table without regard to them.
+const stampLevel = 6
+
 // SetLevel tells the store that only programs of this cluster level or a higher one will open its
 // directory. Until then it writes only what every release can read and check. The level never goes
 // down, and a store that has used the formats of a level continues to use them after a restart.
 func (s *Store) SetLevel(level int) {
 	if level >= annexLevel && !s.annexes.Swap(true) {
 		s.tidy.pending.Store(true)
+	}
+	if level >= stampLevel {
+		s.stamps.Store(true)
+	}
+}
+
+// noteStamps learns the level from a table that was read. A replay comes before SetLevel.
+func (s *Store) noteStamps(v *table) {
+	if v.stamps.at != nil {
+		s.stamps.Store(true)
 	}
 }

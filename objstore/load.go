@@ -125,6 +125,7 @@ func (s *Store) readTables(o *object, want, birth uint64, direct bool) (*tables,
 		t.chunks[k] = c
 		keys = append(keys, c.key)
 		if v != nil {
+			s.noteStamps(v)
 			a.apply(v, c.key)
 			t.list = append(t.list, v)
 		}
@@ -188,7 +189,9 @@ func chooseTable(b *[2 * tableBytes]byte, key Key, birth uint64, k int, want uin
 	}
 	c.key = tableKey{h.vid, h.gen, h.checkpoint}
 	v = &table{vid: h.vid, gen: h.gen, version: h.version, chunk: k, cells: new([BlocksPerObject]cell)}
-	parseTable(b[best*tableBytes:(best+1)*tableBytes], v.cells)
+	place := b[best*tableBytes : (best+1)*tableBytes]
+	parseTable(place, v.cells)
+	v.stamps = parseStamps(place, nil)
 	c.owner = v
 	return c, v
 }

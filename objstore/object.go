@@ -120,6 +120,7 @@ type table struct {
 	u       *Usage
 	recent  bool                   // used since the cache's clock hand passed
 	cells   *[BlocksPerObject]cell // nil: the table is bare (layers.go)
+	stamps  stamps                 // in memory as long as the cells are
 }
 
 func (t *tables) find(vid Vid) *table {

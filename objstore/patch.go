@@ -37,6 +37,9 @@ func (a *annex) apply(v *table, stored tableKey) {
 			v.version = p.version
 			for _, c := range p.cells {
 				v.cells[c.block] = c.cell
+				if v.stamps.at != nil {
+					v.stamps.set(int(c.block), 1, p.version.LSN)
+				}
 			}
 		}
 	}
@@ -100,17 +103,22 @@ func (p *plan) movedOf(table int) (n int) {
 // difference compares a table with the one that counts in the file, which is usually in the page
 // cache. ok is false if they differ too much, or if that one cannot be read.
 func (p *plan) difference(t *tableCopy, buf *planBuffer) (cells []patchCell, ok bool) {
-	b := buf.table[:tableUsed]
+	b := buf.table[:stampsEnd]
 	if _, err := p.file.f.ReadAt(b, int64(tableSlot(t.at.chunk, t.at.side^1))*BlockSize); err != nil {
 		return nil, false
 	}
 	if !parseStored(b, &buf.cells, p.o.key, p.o.fileBirth(), t.at.chunk, t.stored) {
 		return nil, false
 	}
+	stored := parseStamps(b, &buf.stamps)
+	if t.stamps.at != nil && !t.patchKeepsStamps(stored, placeVersion(b)) {
+		return nil, false
+	}
 	var found [patchCellsMax]patchCell
 	n := 0
 	for block := range t.cells {
-		if t.cells[block] == buf.cells[block] {
+		// A block that was replaced in its slot, by one with the same checksum, has the same cell.
+		if t.cells[block] == buf.cells[block] && (t.stamps.at == nil || t.stamps.at[block] == stored.at[block]) {
 			continue
 		}
 		if n == patchCellsMax {
@@ -120,4 +128,11 @@ func (p *plan) difference(t *tableCopy, buf *planBuffer) (cells []patchCell, ok 
 		n++
 	}
 	return slices.Clone(found[:n]), true
+}
+
+// patchKeepsStamps reports whether a patch would tell the blocks' ages well enough (rule 34). It
+// gives all its blocks the stamp of the newest. A copy that leaves the in-sync set begins a new
+// term, so a patch within one term seldom mixes blocks that this copy has with later ones.
+func (t *tableCopy) patchKeepsStamps(stored stamps, version Number) bool {
+	return stored.at != nil && stored.shift == t.stamps.shift && stored.merged == t.stamps.merged && version.Term == t.version.Term
 }

@@ -30,6 +30,7 @@ type moved struct {
 type planBuffer struct {
 	table  [tableBytes]byte
 	cells  [BlocksPerObject]cell
+	stamps [BlocksPerObject]uint16
 	blocks []byte // made when a checkpoint first moves some
 }
 
@@ -157,7 +158,11 @@ func (p *plan) writeTables(c *checkpoint, buf *planBuffer) error {
 			continue
 		}
 		head.chunk, head.vid, head.gen, head.version, head.free = t.at.chunk, t.vid, t.gen, t.version, false
-		if err := p.writePlace(s, t.at, head.encode(buf.table[:], t.cells)); err != nil {
+		place := head.encode(buf.table[:], t.cells)
+		if t.stamps.at != nil {
+			t.stamps.encode(place)
+		}
+		if err := p.writePlace(s, t.at, place); err != nil {
 			return err
 		}
 		s.counters.tablesWritten.Add(1)

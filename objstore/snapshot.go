@@ -22,6 +22,7 @@ type tableCopy struct {
 	version Number
 	at      tablePlace
 	cells   *[BlocksPerObject]cell
+	stamps  stamps   // without values below level 6
 	stored  tableKey // of the table in the file, if a patch may build on it
 	patched bool     // it is not written (patch.go)
 }
@@ -32,7 +33,10 @@ type tablePlace struct {
 	side  uint8
 }
 
-var cellBuffers = sync.Pool{New: func() any { return new([BlocksPerObject]cell) }}
+var (
+	cellBuffers  = sync.Pool{New: func() any { return new([BlocksPerObject]cell) }}
+	stampBuffers = sync.Pool{New: func() any { return new([BlocksPerObject]uint16) }}
+)
 
 // snapshot takes what has changed since the last one. Holds the group's
 // mutex. The keys of what it will write have checkpoint 0 for now.
@@ -57,6 +61,11 @@ func (o *object) snapshot() *snapshot {
 			cells := cellBuffers.Get().(*[BlocksPerObject]cell)
 			*cells = *v.cells
 			copied := tableCopy{t: v, vid: v.vid, gen: v.gen, version: v.version, at: tablePlace{k, c.next()}, cells: cells}
+			if o.g.s.stamps.Load() {
+				copied.stamps = *v.stamped()
+				copied.stamps.at = stampBuffers.Get().(*[BlocksPerObject]uint16)
+				*copied.stamps.at = *v.stamps.at
+			}
 			if c.live && !c.stale && c.key.vid == v.vid && c.key.gen == v.gen {
 				copied.stored = c.key
 			}
@@ -87,6 +96,9 @@ func (s *snapshot) eachWritten(f func(tablePlace, tableKey)) {
 func (s *snapshot) free() {
 	for i := range s.tables {
 		cellBuffers.Put(s.tables[i].cells)
-		s.tables[i].cells = nil
+		if at := s.tables[i].stamps.at; at != nil {
+			stampBuffers.Put(at)
+		}
+		s.tables[i].cells, s.tables[i].stamps = nil, stamps{}
 	}
 }

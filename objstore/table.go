@@ -96,6 +96,8 @@ func slotPlace(slot uint32) (chunk, n int, ok bool) {
 //	 64  vid      u32
 //	 68  zero     u8×60
 //	128  cells    1024 × { at u32, crc u32 }
+//
+// From level 6 on, the table's stamps follow (stamps.go).
 type tableHead struct {
 	free       bool
 	chunk      int
@@ -181,7 +183,7 @@ func parseTable(b []byte, cells *[BlocksPerObject]cell) (h tableHead, st placeSt
 		birth:      binary.LittleEndian.Uint64(b[24:]),
 		checkpoint: binary.LittleEndian.Uint64(b[32:]),
 		gen:        binary.LittleEndian.Uint64(b[40:]),
-		version:    Number{binary.LittleEndian.Uint64(b[48:]), binary.LittleEndian.Uint64(b[56:])},
+		version:    placeVersion(b),
 		vid:        binary.LittleEndian.Uint32(b[64:]),
 	}
 	if h.free {
@@ -198,6 +200,10 @@ func parseTable(b []byte, cells *[BlocksPerObject]cell) (h tableHead, st placeSt
 		}
 	}
 	return h, placeTable
+}
+
+func placeVersion(b []byte) Number {
+	return Number{binary.LittleEndian.Uint64(b[48:]), binary.LittleEndian.Uint64(b[56:])}
 }
 
 func (c cell) validOnDisk() bool {

@@ -22,6 +22,7 @@ var Kinds = map[wire.Kind]Need{
 	wire.KindSyncStart: Node, wire.KindUnitList: Node, wire.KindUnitGet: Node, wire.KindCopyData: Node, wire.KindCopyEnd: Node,
 	wire.KindCopyDrop: Node, wire.KindSyncEnd: Node, wire.KindVerify: Node, wire.KindOnce: Node, wire.KindDigests: Node,
 	wire.KindFetch: Node, wire.KindRotten: Node, wire.KindTransfer: Node, wire.KindMapCheck: Node, wire.KindPreload: Node,
+	wire.KindAges: Node, wire.KindFlaws: Node, wire.KindOffer: Node,
 	wire.KindShardRead: Node, wire.KindShardPut: Node, wire.KindShardList: Node, wire.KindShardDelete: Node,
 	wire.KindShardVerify: Node, wire.KindShardNotice: Node,
 	wire.KindRenew: Node, wire.KindMap: Node, wire.KindCommand: Node, wire.KindView: Node, wire.KindExited: Node,

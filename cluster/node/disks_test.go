@@ -185,13 +185,21 @@ func TestRule21SecondCopyIsDiscarded(t *testing.T) {
 		t.Fatal(err)
 	}
 	log := config(t, dir, 1).Logger
-	if err := dropSecondCopies(list, log, nil); err != nil {
-		t.Fatal(err)
+	at, seconds, err := chooseCopies(list, log)
+	if err != nil || len(seconds) != 4 {
+		t.Fatalf("%d second copies: %v", len(seconds), err)
+	}
+	for _, c := range seconds {
+		if !c.store.Group(objstore.GroupID(c.group)).Syncing() {
+			t.Errorf("a second copy of group %d passes for a whole one", c.group)
+		}
 	}
 	got := ""
 	for i, st := range list {
 		for _, id := range st.Groups() {
-			got += strings.Repeat(" ", 1) + string(rune('a'+i)) + string(rune('0'+id))
+			if at[id] == st {
+				got += " " + string(rune('a'+i)) + string(rune('0'+id))
+			}
 		}
 	}
 	if got != " b1 c0" {

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/events"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
@@ -52,8 +51,10 @@ func (s *stores) open(cluster string) error {
 		opened = works // those that fail or hang at the start count as failed
 		disks, err = s.setAside(disks)
 	}
+	var homes map[objstore.GroupID]*objstore.Store
+	var seconds []secondCopy
 	if err == nil {
-		err = dropSecondCopies(opened, s.log, s.self.events)
+		homes, seconds, err = chooseCopies(opened, s.log)
 	}
 	if err != nil {
 		for _, st := range opened {
@@ -71,13 +72,14 @@ func (s *stores) open(cluster string) error {
 				d.store = opened[i]
 				d.total = len(opened[i].Groups())
 				d.device = s.device(d.Dir)
-				for _, id := range opened[i].Groups() {
-					s.homes.Store(state.GroupID(id), opened[i])
-				}
 			}
 		}
 		list = append(list, d)
 	}
+	for id, st := range homes {
+		s.setHome(state.GroupID(id), st)
+	}
+	s.seconds.Store(&seconds)
 	s.opened = time.Now()
 	s.list.Store(&list)
 	s.detach()
@@ -94,34 +96,54 @@ func onlyFailed(disks []found, opened []*objstore.Store) bool {
 	return true
 }
 
-// dropSecondCopies leaves one copy of each group. A move that was cut short has left two (store
-// rule 21). A whole copy wins over a mixture, then the one with more entries wins.
-func dropSecondCopies(opened []*objstore.Store, log *slog.Logger, record *events.Log) error {
-	at := map[objstore.GroupID]*objstore.Store{}
+// secondCopy is a copy of a group of which another drive of the node has a better one.
+type secondCopy struct {
+	group state.GroupID
+	store *objstore.Store
+}
+
+// chooseCopies chooses one copy of each group. There are two if a move was cut short (store rule
+// 21), or if an outdated copy was not deleted yet. A whole copy wins over a mixture, then the one
+// with more entries wins. The others are marked as mixtures, so that they lose after a restart too.
+func chooseCopies(opened []*objstore.Store, log *slog.Logger) (at map[objstore.GroupID]*objstore.Store, seconds []secondCopy, err error) {
+	at = map[objstore.GroupID]*objstore.Store{}
 	dirty := map[*objstore.Store]bool{}
 	for _, st := range opened {
 		for _, id := range st.Groups() {
-			keep, drop := st, at[id]
-			if drop != nil {
-				if preferred(drop.Group(id), keep.Group(id)) {
-					keep, drop = drop, keep
+			keep, other := st, at[id]
+			if other != nil {
+				if preferred(other.Group(id), keep.Group(id)) {
+					keep, other = other, keep
 				}
-				log.Info("discarding a duplicate copy of a placement group", "group", uint32(id), "disk", drop.Identity().Disk, "kept", keep.Identity().Disk)
-				if err := drop.DropGroup(id); err != nil {
-					return err
+				log.Info("found a duplicate copy of a placement group", "group", uint32(id), "disk", other.Identity().Disk, "kept", keep.Identity().Disk)
+				if err := other.Group(id).SetSyncing(); err != nil {
+					return nil, nil, err
 				}
-				dirty[drop] = true
-				record.Count(events.Cleanup, "deleted second copies of placement groups that an interrupted move had left", 1)
+				dirty[other] = true
+				seconds = append(seconds, secondCopy{state.GroupID(id), other})
 			}
 			at[id] = keep
 		}
 	}
 	for st := range dirty {
 		if err := st.SyncWait(); err != nil {
-			return err
+			return nil, nil, err
 		}
 	}
-	return nil
+	return at, seconds, nil
+}
+
+// outdateSeconds has the second copies deleted that the node has found at its start (R34).
+func (ds *disks) outdateSeconds() {
+	list := ds.stores.seconds.Swap(nil)
+	if list == nil {
+		return
+	}
+	for _, c := range *list {
+		if err := ds.engine.Outdated(c.group, c.store, "that another of its drives has too"); err != nil {
+			ds.log.Debug("give up a second copy", "group", c.group, "err", err) // its drive has failed
+		}
+	}
 }
 
 // preferred says whether a is the copy to keep.

@@ -46,6 +46,8 @@ type stores struct {
 	incMu opMutex              // one at a time tells disks the incarnations; taken after opMu
 	list  atomic.Pointer[[]*disk]
 	homes sync.Map // state.GroupID → *objstore.Store
+	// seconds were found when the disks were opened, and wait for moveGroups.
+	seconds atomic.Pointer[[]secondCopy]
 	// opened is when the disks were; it is set before list.
 	opened time.Time
 }

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/events"
 	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -21,7 +20,7 @@ import (
 // opened as after a power cut, the node takes a new incarnation if a drive has failed in this one
 // (D1), and the drive's copies are sorted out:
 //
-//	the node has a whole copy elsewhere       that one counts, and the drive's is dropped
+//	the node has a whole copy elsewhere       that one counts; the drive's repairs it, and is dropped
 //	the node has none, or a mixture           the drive's copy is brought up to date
 //	no node has another copy                  the group goes on with the drive's copy
 //	another drive, in use later, is away too  that one may have a newer copy: this drive's counts as
@@ -191,8 +190,8 @@ func (s *stores) usedLater(a, b string) bool {
 // busyPause is the pause before a busy group is asked again.
 const busyPause = 10 * time.Millisecond
 
-// sortOut keeps the disk's copies that are of use, and drops the others. A group whose writes were
-// all lost in the drive's failure continues empty there, as after a power cut.
+// sortOut keeps the disk's copies that are of use, and has the others dropped (R34). A group whose
+// writes were all lost in the drive's failure continues empty there, as after a power cut.
 func (ds *disks) sortOut(d *disk) (kept int, failed error) {
 	groups := ds.engine.GroupsOfDrive(d.UUID)
 	for _, id := range d.store.Groups() {
@@ -209,8 +208,7 @@ func (ds *disks) sortOut(d *disk) (kept int, failed error) {
 			use, err = ds.engine.TakeBack(id, d.store, flip)
 		}
 		if err == nil && !use && d.store.Holds(objstore.GroupID(id)) {
-			err = d.store.DropGroup(objstore.GroupID(id))
-			ds.stores.self.events.Count(events.Cleanup, "deleted outdated copies of placement groups on a drive that returned", 1)
+			err = ds.engine.Outdated(id, d.store, "that were outdated on a drive that returned")
 		}
 		if err != nil {
 			failed = fmt.Errorf("group %d: %w", id, err)

@@ -28,8 +28,10 @@ type copier struct {
 	from, to object
 	pay      func(bytes int) error // waits until so much may be copied ahead
 	// repairs a bad block of the source before it is copied; nil: it is not tried
-	heal  func(*objstore.BlockError) error
-	whole bool // a source with bad blocks is none
+	heal func(*objstore.BlockError) error
+	// repairs the blocks of a layer that stay bad, from what the other end has (R34); may be nil
+	repair func(objstore.Vid, []uint16) error
+	whole  bool // a source with bad blocks is none
 
 	layers objstore.Range // all, in parts as the cluster's level allows
 	common uint64         // both ends had the same object after this entry; 0: not known
@@ -41,6 +43,7 @@ type copier struct {
 	has    map[versionBlock]held  // blocks that the other end has
 	looked uint64                 // the version of the source when has was last confirmed
 	bad    []*objstore.BlockError // blocks that it got as bad
+	lost   []uint16               // of the layer that is being copied: bad at the source
 	bytes  int                    // put there
 	owed   int                    // of them, those that were not paid for, because somebody waited
 
@@ -125,7 +128,7 @@ func (c *copier) describeMissed(u *objstore.Unit) error {
 		if _, missed := c.missed[v.Vid]; !missed || !v.Same {
 			continue
 		}
-		one, _, err := c.from.part(objstore.Range{After: v.Vid - 1, To: v.Vid, Blocks: objstore.BlocksPerObject})
+		one, _, err := c.from.part(oneLayer(v.Vid))
 		if err != nil {
 			return err
 		}
@@ -174,6 +177,9 @@ func (c *copier) blocks(u *objstore.Unit) error {
 	defer c.release()
 	for _, v := range u.Versions {
 		for i := 0; i < len(v.Blocks); i++ {
+			if v.Blocks[i].State == objstore.Bad {
+				c.lost = append(c.lost, v.Blocks[i].Block)
+			}
 			n := c.run(v.Vid, v.Blocks[i:])
 			if n == 0 {
 				continue
@@ -187,8 +193,20 @@ func (c *copier) blocks(u *objstore.Unit) error {
 				return err
 			}
 		}
+		if err := c.repairLost(v.Vid); err != nil {
+			return err
+		}
 	}
 	return c.put(c.early)
+}
+
+// repairLost comes after each layer. Repairs are entries, so they cannot wait until the end.
+func (c *copier) repairLost(vid objstore.Vid) error {
+	lost := c.lost
+	if c.lost = nil; !c.early || c.repair == nil || len(lost) == 0 {
+		return nil
+	}
+	return c.repair(vid, lost)
 }
 
 // run is how many blocks at the head of list can be read together: neighbours that the other end
@@ -227,11 +245,15 @@ func (c *copier) read(vid objstore.Vid, list []objstore.UnitBlock) (int, error) 
 			list[0].State, list[0].CRC = objstore.Bad, 0
 			return 0, nil
 		case c.heal == nil || healed:
+			c.lost = append(c.lost, list[0].Block)
 			return 0, nil
 		default: // another may have it: a copy without it would leave fewer than there could be
 			n, healed = 1, true
-			if c.heal(bad) != nil {
-				c.heal = nil
+			if err := c.heal(bad); err != nil {
+				if !errors.Is(err, errNoCopy) { // the next block would wait as long
+					c.heal = nil
+				}
+				c.lost = append(c.lost, list[0].Block)
 				return 0, nil
 			}
 		}

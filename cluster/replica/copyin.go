@@ -150,8 +150,7 @@ func rangeOf(meta []byte) (key objstore.Key, r objstore.Range, ok bool) {
 // goroutine of its own.
 func (g *group) unitGet(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	g.mu.Lock()
-	s := g.admit(f, b)
-	o := &objectHere{store: g.local.store, data: g.local.data}
+	o, s := g.admitReader(f, b)
 	g.mu.Unlock()
 	key, r, ok := rangeOf(f.Meta)
 	o.key = key

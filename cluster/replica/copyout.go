@@ -25,6 +25,7 @@ func (l *leading) copyTo(ctx context.Context, m *member, key objstore.Key, commo
 	}
 	pay := func(n int) error { return l.e.payCopy(ctx, n) }
 	c := copier{from: here, to: there, pay: pay, heal: l.heal, layers: l.e.layers(copyPart), common: common}
+	c.repair = l.repairsFrom(there, common)
 	if err := c.ahead(); err != nil {
 		return err
 	}
@@ -54,7 +55,7 @@ func (l *leading) finishCopy(c *copier, there *objectThere, back bool) error {
 	}
 	err = c.finish()
 	if errors.Is(err, objstore.ErrDamaged) { // ours cannot be a source before it is whole itself
-		if err = l.healObject(key); err == nil {
+		if err = l.replaceLost(key, nil, true); err == nil {
 			err = c.finish()
 		}
 	}

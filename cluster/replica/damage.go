@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -47,6 +48,18 @@ func (g *group) noteDamage(bad *objstore.BlockError, result error) {
 		}
 		d.known[f] = damagedAt{}
 	}
+}
+
+// concerns reports whether a group has such damage.
+func (d *damage) concerns(id state.GroupID) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for f := range d.known {
+		if f.group == id {
+			return true
+		}
+	}
+	return false
 }
 
 // reviewDamage forgets what is no longer bad. It reads a block only if its object has changed,

@@ -35,7 +35,7 @@ func (d *digests) contradict(other *digests) bool {
 
 func (o *objectHere) digests(vid objstore.Vid, wanted *objstore.Blocks) (*digests, error) {
 	d := new(digests)
-	u, _, err := o.part(objstore.Range{After: vid - 1, To: vid, Blocks: objstore.BlocksPerObject})
+	u, _, err := o.part(oneLayer(vid))
 	if isBad(err) {
 		return d, nil
 	}

@@ -60,7 +60,9 @@
 //	resync         resyncer.go  turns.go  pace.go  resync.go  copyout.go  copyin.go
 //	               copier.go  object.go  held.go  digest.go
 //	drives         lost.go  older.go  rehome.go
+//	older copies   ages.go  fromolder.go  outdated.go  offer.go
 //	check, repair  check.go  mend.go  checktables.go  rot.go  repair.go  source.go  damage.go
+//	               writeoff.go
 //	encoded data   encodedread.go  smallread.go  decode.go  shardcalls.go  notices.go  holdernode.go
 //	for jobs       runtime.go  tenure.go  append.go  coder.go
 //
@@ -72,6 +74,9 @@
 // blocks that arrives (copiersMax for each primary), and a dialer for each peer that cannot be
 // reached. All end with Close, and so do those of the jobs and of the holder. Everything else runs
 // in the goroutine that brought the frame or request.
+//
+// One goroutine offers outdated copies, up to offersMax at once. A primary has one for each offer
+// that it examines, of which copiersMax read.
 //
 // A busy drive has one goroutine that writes its journal, while there is something to write. Each
 // request that waits for tables has one, and so has each group with a backlog; up to preloadsMax

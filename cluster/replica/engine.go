@@ -130,6 +130,9 @@ type Engine struct {
 	holder   *holder.Holder
 	codes    codes
 
+	offering  offering      // of our outdated copies
+	examiners chan struct{} // one for each offer for which we read a whole group
+
 	Stats Stats
 }
 
@@ -189,6 +192,7 @@ func New(cfg Config) *Engine {
 	e.groups.init()
 	e.inUse.init()
 	e.rot.found, e.rot.waiting = make(chan rotFinding, rotQueueMax), map[rotFinding]bool{}
+	e.offering.wake, e.examiners = make(chan struct{}, 1), make(chan struct{}, copiersMax)
 	e.wants.from = map[state.NodeID]wantsOfNode{}
 	e.board = stall.New(stall.Config{Self: e.self, Map: e.agreed, Ask: e.query})
 	e.proposer.init(e)
@@ -203,6 +207,7 @@ func New(cfg Config) *Engine {
 	e.wg.Go(e.resyncer.run)
 	e.wg.Go(e.repairRot)
 	e.wg.Go(e.checkTables)
+	e.wg.Go(e.offerOutdated)
 	e.wg.Go(func() { e.board.Run(e.ctx) })
 	return e
 }
@@ -288,6 +293,8 @@ func (e *Engine) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		e.announced(f)
 	case wire.KindRotten:
 		e.rotten(c, f, b)
+	case wire.KindOffer:
+		e.offered(c, f, b)
 	case wire.KindShardRead, wire.KindShardPut, wire.KindShardList, wire.KindShardDelete, wire.KindShardVerify, wire.KindShardNotice:
 		e.shardFrame(c, f, b)
 	case wire.KindPing:

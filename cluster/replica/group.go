@@ -23,6 +23,7 @@ type group struct {
 	fence     uint64 // the highest term known: messages of a lower one change nothing (invariant 6)
 	log       log
 	local     localCopy
+	outdated  []*outdatedCopy // on other drives than local; they wait for their deletion
 	done      doneChanges     // of shared VDIs, so that none is done twice
 	leading   *leading        // nil: we are not the primary
 	following *following      // nil: we are not a secondary
@@ -47,6 +48,7 @@ func (g *group) open() bool {
 	if store == nil || store.Dropping(objstore.GroupID(g.id)) || !g.local.open(store, objstore.GroupID(g.id), g.mayBeLost) {
 		return false
 	}
+	g.forgetOutdated(store) // it is the group's copy again
 	g.log.restart(g.local.data.Last().LSN)
 	return true
 }
@@ -187,12 +189,12 @@ func (g *group) idle(b *wire.Batch) {
 	g.following = nil
 }
 
-// giveUp drops our copy of a group that others keep now (R21): at this very term we are neither in
-// sync nor a target, and need not keep what we have. mu is held, so a later resync of us finds the
-// copy gone as a whole.
+// giveUp lets go of our copy of a group that others keep now (R21): at this very term we are
+// neither in sync nor a target. mu is held, as it is for the deletion. So a later resync of us
+// finds all of the copy, or none.
 func (g *group) giveUp(sg *state.Group) {
 	if g.local.data == nil {
-		if store := g.e.cfg.Store(g.id); store == nil || !store.Holds(objstore.GroupID(g.id)) {
+		if store := g.e.cfg.Store(g.id); store == nil || !store.Holds(objstore.GroupID(g.id)) || g.hasOutdated(store) {
 			return
 		}
 	}
@@ -200,7 +202,7 @@ func (g *group) giveUp(sg *state.Group) {
 		return
 	}
 	g.e.log.summed(slog.LevelDebug, "deleting copies that have moved to other nodes")
-	g.drop("that have moved to other nodes")
+	g.outdate("that have moved to other nodes")
 }
 
 // drop deletes our copy. which describes such groups for the event log. mu is held.

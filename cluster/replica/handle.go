@@ -68,11 +68,12 @@ func (l *leading) handle(r *wire.Request, v *view, b *wire.Batch) {
 				l.extents(r, v, b)
 			}
 		case wire.KindWrite:
-			if !l.doneBefore(r, b) && !l.holdBack(r, b) && !l.yieldToEncoder(r, b) && l.hasTables(r, v, b) && !l.fills(r, v, b) {
+			if !l.doneBefore(r, b) && !l.holdBack(r, b) && !l.yieldToEncoder(r, b) && l.hasTables(r, v, b) &&
+				!l.repairsFirst(r, v) && !l.fills(r, v, b) {
 				l.write(r, v, b)
 			}
 		case wire.KindZero, wire.KindTrim:
-			if !l.doneBefore(r, b) && l.hasTables(r, v, b) && !l.fills(r, v, b) {
+			if !l.doneBefore(r, b) && l.hasTables(r, v, b) && !l.repairsFirst(r, v) && !l.fills(r, v, b) {
 				l.zero(r, v, b)
 			}
 		case wire.KindFlush:

@@ -12,6 +12,9 @@ import (
 // that two blocks differ. Equal ones need a second proof: either no entry has changed the block on
 // either end since both were equal, or the blocks' digests are equal, too. Digests come last, since
 // both ends have to read the whole layer for them.
+//
+// A block that the source cannot read has no digest. The other end keeps its own if the ages prove
+// that it is the same version (R34).
 
 // held is a block that the other end of a copy has.
 type held struct {
@@ -50,12 +53,58 @@ func (c *copier) look(u *objstore.Unit) error {
 	for _, v := range u.Versions {
 		switch {
 		case first && !sameThere[v.Vid]:
-			err = c.confirm(v, nil)
+			err = c.confirm(v, nil, c.provedSame(v.Vid, since, c.from, c.to))
 		case !sameHere[v.Vid]:
-			err = c.confirm(v, changed)
+			err = c.confirm(v, changed, c.provedSame(v.Vid, since, c.from))
+		}
+		if err == nil && !c.early {
+			err = c.keepGood(v)
 		}
 		if err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// proof reports whether both ends surely have the same version of a block.
+type proof func(block uint16) (bool, error)
+
+// provedSame is the proof that no entry above since has changed a block on these ends. It asks
+// them at first need.
+func (c *copier) provedSame(vid objstore.Vid, since uint64, ends ...object) proof {
+	ages := make([]*objstore.Ages, 0, len(ends))
+	return func(block uint16) (bool, error) {
+		for i, o := range ends {
+			if i == len(ages) {
+				a, err := o.ages(vid)
+				if err != nil {
+					return false, err
+				}
+				ages = append(ages, a)
+			}
+			if !unchangedSince(ages[i], block, since) {
+				return false, nil
+			}
+		}
+		return true, nil
+	}
+}
+
+// keepGood has the other end keep its blocks where the source has marked the same version as bad.
+func (c *copier) keepGood(v objstore.UnitVersion) error {
+	same := c.provedSame(v.Vid, c.common, c.from, c.to)
+	for i := range v.Blocks {
+		bl := &v.Blocks[i]
+		if bl.State != objstore.Bad {
+			continue
+		}
+		if h, has := c.has[versionBlock{v.Vid, bl.Block}]; has {
+			if ok, err := same(bl.Block); err != nil {
+				return err
+			} else if ok {
+				bl.State, bl.CRC = objstore.Present, h.crc
+			}
 		}
 	}
 	return nil
@@ -81,8 +130,8 @@ func (c *copier) listHeld(u *objstore.Unit) error {
 
 // confirm forgets the blocks of a layer that have only their checksum in common with the source's.
 // changed are the only ones that can differ; nil: any can. Those that were written are copied
-// rather than read on the other end.
-func (c *copier) confirm(v objstore.UnitVersion, changed *objstore.Blocks) (err error) {
+// rather than read on the other end. same decides about those that the source cannot read.
+func (c *copier) confirm(v objstore.UnitVersion, changed *objstore.Blocks, same proof) (err error) {
 	var ours, theirs *digests // read at first need
 	for _, bl := range v.Blocks {
 		if !bl.Plain() || c.lacks(v.Vid, &bl) || changed != nil && !changed[bl.Block] {
@@ -104,8 +153,13 @@ func (c *copier) confirm(v objstore.UnitVersion, changed *objstore.Blocks) (err 
 			h.digest = theirs[bl.Block]
 			c.has[vb] = h
 		}
-		// If the source cannot read its block, the other end's may be the last good copy.
-		if d := ours[bl.Block]; d != 0 && d != h.digest {
+		keep := ours[bl.Block] == h.digest
+		if ours[bl.Block] == 0 { // the other end's may be the last good copy, or an older twin
+			if keep, err = same(bl.Block); err != nil {
+				return err
+			}
+		}
+		if !keep {
 			delete(c.has, vb)
 		}
 	}

@@ -29,8 +29,10 @@ type leading struct {
 	hold     hold                 // of writes, for drives that do not keep up (pressure.go)
 	pauses   map[objstore.Key]int // of writes to objects (pause.go)
 	repairs  repairs
-	coder    Coder  // nil: the pool has no code
-	encoded  moment // when blocks were last encoded
+	repaired uint64            // the last entry that repaired a block
+	offers   map[uint32]*offer // by node: the last one that needed an examination
+	coder    Coder             // nil: the pool has no code
+	encoded  moment            // when blocks were last encoded
 	flushes  flushState
 	durable  uint64 // on every in-sync replica, surviving a power cut
 	told     uint64 // the commit point the replicas were last told

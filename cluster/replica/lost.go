@@ -167,7 +167,7 @@ func (e *Engine) TakeBack(id state.GroupID, back *objstore.Store, flip func()) (
 	first := g.leading.takesOver()
 	g.stepDown(&b)
 	if open && g.local.store.Err() == nil {
-		g.drop("that a returned drive has too")
+		g.outdate("that a returned drive has too")
 	} else {
 		g.forget()
 	}

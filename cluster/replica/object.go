@@ -24,6 +24,8 @@ type object interface {
 	read(vid objstore.Vid, first int, dst []byte, crcs []uint32) error
 	// digests reads blocks of one layer: at least those that are wanted; nil: all.
 	digests(vid objstore.Vid, wanted *objstore.Blocks) (*digests, error)
+	// ages says when the blocks of one layer were written; nil: there is none, or it is lost.
+	ages(vid objstore.Vid) (*objstore.Ages, error)
 	// changedSince marks the blocks that entries above lsn may have changed; nil: not known.
 	changedSince(lsn uint64) *objstore.Blocks
 	// put takes blocks to where nobody sees them. settle: all that was put becomes durable.
@@ -241,7 +243,7 @@ func (o *objectHere) check(r objstore.Range) (bad []blockID, u *objstore.Unit, m
 					return nil, nil, false, err
 				} else if errors.As(err, &be) {
 					bad = append(bad, m)
-				} else if err != nil {
+				} else if err != nil && !notPlain(err) {
 					return bad, u, more, err
 				}
 			}

@@ -48,18 +48,18 @@ var (
 
 // GroupsOn lists the groups that a disk keeps, also those of which nothing is written yet. A copy
 // does not count if the group has moved to another disk, or got another one because this one
-// failed.
+// failed. An outdated copy counts until it is deleted.
 func (e *Engine) GroupsOn(s *objstore.Store) []state.GroupID {
 	var list []state.GroupID
 	known := map[state.GroupID]bool{}
 	e.eachGroup(func(g *group) {
 		g.mu.Lock()
-		store := g.local.store
+		store, outdated := g.local.store, g.hasOutdated(s)
 		g.mu.Unlock()
-		if store == s {
+		if store == s || outdated {
 			list = append(list, g.id)
 		}
-		known[g.id] = store != nil
+		known[g.id] = store != nil || outdated
 	})
 	for _, id := range s.Groups() {
 		if !known[state.GroupID(id)] {
@@ -77,6 +77,9 @@ func (e *Engine) Move(ctx context.Context, id state.GroupID, to *objstore.Store,
 	g := e.group(id)
 	g.mu.Lock()
 	switch {
+	case len(g.outdated) > 0: // the move might delete it
+		g.mu.Unlock()
+		return ErrBusy
 	case !g.open():
 		g.mu.Unlock()
 		return fmt.Errorf("move group %d: it has no drive", id)
@@ -260,8 +263,10 @@ func (m *mover) object(ctx context.Context, key objstore.Key, common uint64, sea
 			return c.bytes, err
 		}
 	}
-	// tables that are lost are healed by the scrub or by a read; then the move is tried again
 	err = c.finish()
+	if bad, ok := errors.AsType[*objstore.BlockError](err); ok && errors.Is(err, objstore.ErrDamaged) && !sealed && m.g.healRot(bad) == nil {
+		return c.bytes, objstore.ErrStale // the next pass has it
+	}
 	if err == nil {
 		m.bad[key] = c.bad // they are healed there as they would be here (store rule 13)
 		if !sealed {

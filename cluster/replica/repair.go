@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/stall"
@@ -208,18 +209,24 @@ func (l *leading) readAround(r *wire.Request, v *view) error {
 // rewrite numbers the block's bytes as an entry, unless they are not those that it should have, or
 // it is not what it was any more.
 func (l *leading) rewrite(bad *objstore.BlockError, was objstore.UnitBlock, data []byte) error {
+	return l.replaceBlock(bad, was, objstore.Entry{Kind: objstore.KindWrite, Data: data})
+}
+
+// replaceBlock is rewrite for an entry of any kind. Only a block that is marked as bad may become
+// one without bytes.
+func (l *leading) replaceBlock(bad *objstore.BlockError, was objstore.UnitBlock, en objstore.Entry) error {
 	var gen uint64 // records have none
 	if d := l.e.agreed().VDI(uint32(bad.Vid)); d != nil {
 		gen = d.Gen
 	} else if bad.Vid != objstore.RecordVid {
 		return fmt.Errorf("vid %06x is not in the directory", bad.Vid)
 	}
-	en := objstore.Entry{Kind: objstore.KindWrite, Key: bad.Key, Vid: bad.Vid, Gen: gen, First: uint16(bad.Block), Count: 1, Data: data}
+	en.Key, en.Vid, en.Gen, en.First, en.Count = bad.Key, bad.Vid, gen, uint16(bad.Block), 1
 	en.SumData()
 	err := l.tenure.Append(l.e.ctx, Change{Job: repair, Key: bad.Key, Number: func(tx Tx) error {
 		is, err := tx.Data.Block(bad.Key, bad.Vid, bad.Block)
 		if err != nil || l.uncommitted(bad.Key, bad.Block, 1, 0) != 0 ||
-			l.repairs[bad] || is != was || is.State != objstore.Bad && is.CRC != en.CRCs[0] {
+			l.repairs[bad] || is != was || is.State != objstore.Bad && !slices.Contains(en.CRCs, is.CRC) {
 			return err // it changed meanwhile: the read looks again
 		}
 		if _, err := tx.Number(en); isNoSpace(err) {
@@ -227,6 +234,7 @@ func (l *leading) rewrite(bad *objstore.BlockError, was objstore.UnitBlock, data
 		} else if err != nil {
 			return err
 		}
+		l.repaired = l.log.last
 		l.e.Stats.Repaired.Add(1)
 		return nil
 	}})
@@ -239,7 +247,12 @@ func (l *leading) rewrite(bad *objstore.BlockError, was objstore.UnitBlock, data
 // healObject copies an object whose tables are lost here from an in-sync replica, at a moment when
 // nothing of it is under way. If ours is at another version by then, another node is primary, and
 // we have taken an entry for the object from it.
-func (l *leading) healObject(key objstore.Key) error {
+// If no replica has its tables, the object is written off (R35).
+func (l *leading) healObject(key objstore.Key) error { return l.replaceLost(key, nil, false) }
+
+// replaceLost is healObject. old is one more source if it has the same version, and may be nil.
+// forCopy is that of mayWriteOff.
+func (l *leading) replaceLost(key objstore.Key, old *olderObject, forCopy bool) error {
 	resume, err := l.pause(l.e.ctx, key)
 	if err != nil {
 		return err
@@ -257,7 +270,38 @@ func (l *leading) healObject(key objstore.Key) error {
 	if !ready || err != nil { // a set that is too small commits nothing: they may not have it
 		return errLater
 	}
-	result := errNoCopy
+	// A source with bad blocks comes second, but costs less than the whole object.
+	for _, whole := range []bool{true, false} {
+		if err = l.fetchObject(here, was, sources, whole); err != errNoCopy {
+			return err
+		}
+	}
+	if old != nil && old.unit.Version == was {
+		if err := l.copyOver(here, was, old, false); !isBad(err) {
+			return err
+		}
+	}
+	if !here.data.ObjectDamaged(key) { // another caller was faster
+		return errLater
+	}
+	return l.writeOff(here, was, forCopy)
+}
+
+// copyOver makes an object of ours, which is at version was, what another is.
+func (l *leading) copyOver(here *objectHere, was objstore.Number, from object, whole bool) error {
+	to := &objectHere{key: here.key, store: here.store, data: here.data, was: &was}
+	defer to.discard()
+	c := copier{from: from, to: to, whole: whole, layers: l.e.layers(copyPart)}
+	if err := c.finish(); err != nil {
+		return err
+	}
+	l.e.Stats.Repaired.Add(1)
+	return nil
+}
+
+// fetchObject tries the sources in their order. whole is the copier's.
+func (l *leading) fetchObject(here *objectHere, was objstore.Number, sources []source, whole bool) error {
+	key, result := here.key, errNoCopy
 	kept := uint64(0) // some member keeps the object this far: an older one would differ from it
 	for _, o := range sources {
 		if o.upTo < kept {
@@ -268,12 +312,8 @@ func (l *leading) healObject(key objstore.Key) error {
 				return err
 			}
 		}
-		to := &objectHere{key: key, store: here.store, data: here.data, was: &was}
-		c := copier{from: o, to: to, whole: true, layers: l.e.layers(copyPart)}
-		err := c.finish()
-		to.discard()
+		err := l.copyOver(here, was, o, whole)
 		if err == nil {
-			l.e.Stats.Repaired.Add(1)
 			return nil
 		}
 		l.e.log.Warn("cannot fetch a damaged object from another replica", "group", l.id, "object", key.String(), "node", o.m.Node, "error", err,
@@ -291,8 +331,8 @@ func (l *leading) healObject(key objstore.Key) error {
 // fetchBlock gives a primary our copy of a block, if it is good.
 func (g *group) fetchBlock(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	g.mu.Lock()
-	s := g.admit(f, b)
-	st := g.local.data
+	o, s := g.admitReader(f, b)
+	st := o.data
 	g.mu.Unlock()
 	var m wire.Block
 	if err := m.Parse(f.Meta); s == wire.StatusOK && err != nil {

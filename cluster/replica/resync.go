@@ -141,17 +141,17 @@ func (r *resync) begin(pos *wire.Position) error {
 		r.j.pending[key] = struct{}{}
 	}
 	for key := range r.j.pending {
-		r.todo[key] = max(common, r.inOurLog(theirs[key]))
+		r.todo[key] = max(common, inLog(r.mine, theirs[key]))
 	}
 	r.j.listed = true
 	l.mu.Unlock()
 	return nil
 }
 
-// inOurLog is the LSN of an object's version on the replica, if our log has that entry; else 0. It
+// inLog is the LSN of an object's version on the replica, if our log has that entry; else 0. It
 // holds also where the replica's own log counts for nothing, as after a resync that broke off.
-func (r *resync) inOurLog(v wire.Number) uint64 {
-	if r.mine.Syncing || v.LSN > r.mine.Last.LSN || termAt(r.mine.Terms, v.LSN) != v.Term {
+func inLog(mine *wire.Position, v wire.Number) uint64 {
+	if mine.Syncing || isWrittenOff(v) || v.LSN > mine.Last.LSN || termAt(mine.Terms, v.LSN) != v.Term {
 		return 0
 	}
 	return v.LSN
@@ -213,7 +213,7 @@ func (r *resync) differ(theirs map[objstore.Key]wire.Number, common uint64) (lis
 		return true
 	})
 	for key, v := range theirs {
-		if mine, ok := have[key]; !ok || v != mine && (v.LSN > common || v.LSN == 0) {
+		if mine, ok := have[key]; !ok || v != mine && (v.LSN > common || v.LSN == 0 || isWrittenOff(v) || isWrittenOff(mine)) {
 			list = append(list, key)
 		}
 	}

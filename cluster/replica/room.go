@@ -259,7 +259,7 @@ func (e *Engine) emptiestFirst(drives []*objstore.Store, present *objstore.Store
 // takeDrive has the resync go to the drive on which it has claimed room. mu is held.
 func (g *group) takeDrive(s *objstore.Store, room *claim) wire.Status {
 	if s != g.local.store {
-		g.drop("that are resynced to another drive")
+		g.outdate("that are resynced to another drive")
 		g.e.cfg.SetStore(g.id, s)
 		if !g.open() || g.local.store != s {
 			room.release()

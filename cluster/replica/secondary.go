@@ -3,6 +3,7 @@ package replica
 import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
 // following is whom a secondary has the end of its log from.
@@ -51,6 +52,10 @@ func (g *group) take(c *wire.Conn, f *wire.Frame, mayWait bool, b *wire.Batch) b
 		g.unitGet(c, f, b)
 	case wire.KindDigests:
 		g.tellDigests(c, f, b)
+	case wire.KindAges:
+		g.tellAges(c, f, b)
+	case wire.KindFlaws:
+		g.tellFlaws(c, f, b)
 	case wire.KindCopyData:
 		g.copyData(c, f, b)
 	case wire.KindCopyEnd, wire.KindCopyDrop:
@@ -264,9 +269,15 @@ func (g *group) position(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 
 // where describes our copy. mu is held.
 func (g *group) where() *wire.Position {
-	last := g.local.data.Last()
-	p := &wire.Position{Last: wire.Number(last), Commit: g.log.commit, Syncing: g.local.data.Syncing(), Lost: g.local.state == lost, Credit: g.credit()}
-	for _, n := range g.local.data.TermStarts() {
+	p := positionOf(g.local.data)
+	p.Commit, p.Lost, p.Credit = g.log.commit, g.local.state == lost, g.credit()
+	return p
+}
+
+// positionOf is what a drive knows about its copy's log.
+func positionOf(data *objstore.Group) *wire.Position {
+	p := &wire.Position{Last: wire.Number(data.Last()), Syncing: data.Syncing()}
+	for _, n := range data.TermStarts() {
 		p.Terms = append(p.Terms, wire.Number(n))
 	}
 	return p

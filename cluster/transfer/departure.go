@@ -318,6 +318,9 @@ func (d *departure) addUnreadable(en objstore.Entry, err error) error {
 	case errors.Is(err, replica.ErrStripeLost):
 		// Its shards may be on drives that return, and the transfer would delete them.
 		return fmt.Errorf("block %d of object %v cannot be read; overwrite it, or delete its snapshot: %w", en.First, en.Key, err)
+	case errors.Is(err, replica.ErrNoCopy) && d.mayBeRepaired():
+		return fmt.Errorf("block %d of object %v is bad, and a node that is not in sync may have it; start or remove that node, or overwrite the block: %w",
+			en.First, en.Key, err)
 	case errors.Is(err, replica.ErrNoCopy):
 		// KindBad alone makes no layer.
 		for _, en.Kind = range []objstore.EntryKind{objstore.KindZero, objstore.KindBad} {
@@ -329,6 +332,13 @@ func (d *departure) addUnreadable(en objstore.Entry, err error) error {
 		return err
 	}
 	return nil
+}
+
+// mayBeRepaired reports whether the map names an older copy of the group. It can repair a bad block
+// only as long as the block is in this group (R34).
+func (d *departure) mayBeRepaired() bool {
+	now := d.tenure.State()
+	return !now.Serves || now.Map.AtLevel(6) && len(now.Group.Old) > 0
 }
 
 // send has the new group's primary take a step, with the entries that are gathered.

@@ -53,6 +53,11 @@ const (
 	KindFetch  Kind = 40 // a primary to a replica, for a good copy: Block → data
 	KindRotten Kind = 41 // a replica to the primary, to get back what it has lost: Damage → nothing
 
+	// Repair from older copies (R34). From level 6 on.
+	KindAges  Kind = 42 // Block → 8 bytes for its layer and for each block; nothing: there is none
+	KindFlaws Kind = 43 // a primary to a replica → nothing; Flags 1: its copy has known damage
+	KindOffer Kind = 44 // any node to the primary: Offer → nothing, once the copy may be deleted
+
 	// The primary of a family's old group to that of its new one (Group, Term). From level 2 on.
 	KindTransfer Kind = 45 // Transfer, data → nothing
 
@@ -104,6 +109,7 @@ var kindNames = map[Kind]string{
 	KindSyncEnd: "sync-end", KindVerify: "verify", KindOnce: "once", KindDigests: "digests",
 
 	KindFetch: "fetch", KindRotten: "rotten", KindTransfer: "transfer",
+	KindAges: "ages", KindFlaws: "flaws", KindOffer: "offer",
 
 	KindShardRead: "shard-read", KindShardPut: "shard-put", KindShardList: "shard-list",
 	KindShardDelete: "shard-delete", KindShardVerify: "shard-verify", KindShardNotice: "shard-notice",

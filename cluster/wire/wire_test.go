@@ -134,6 +134,7 @@ func fuzzMessages(b []byte) {
 	new(Append).Parse(b, FlagBasis)
 	new(MapCheck).Parse(b)
 	new(Position).Parse(b)
+	new(Offer).Parse(b)
 	new(SyncEnd).Parse(b)
 	new(UnitList).Parse(b)
 	new(Damage).Parse(b)

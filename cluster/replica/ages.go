@@ -1,0 +1,101 @@
+package replica
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore"
+)
+
+// Two copies have the same version of a block if neither has changed it since an entry that both
+// have (R34). The ages of a layer (store rule 34) show that without reading the block.
+
+// olderLevel is the cluster level from which nodes tell ages, keep outdated copies until their
+// primary has no use for them, and write objects off.
+const olderLevel = 6
+
+// agesBytes is the size of objstore.Ages on the wire: Merged, and then Written.
+const agesBytes = 8 * (1 + objstore.BlocksPerObject)
+
+func oneLayer(vid objstore.Vid) objstore.Range {
+	return objstore.Range{After: vid - 1, To: vid, Blocks: objstore.BlocksPerObject}
+}
+
+// unchangedSince reports whether a layer has had a block as it is since an entry. nil has none.
+func unchangedSince(a *objstore.Ages, block uint16, lsn uint64) bool {
+	return a != nil && lsn > 0 && max(a.Written[block], a.Merged) <= lsn
+}
+
+func (o *objectHere) ages(vid objstore.Vid) (*objstore.Ages, error) {
+	a, err := o.data.Ages(o.key, vid)
+	if isBad(err) {
+		return nil, nil
+	}
+	return a, err
+}
+
+func (o *objectThere) ages(vid objstore.Vid) (*objstore.Ages, error) {
+	if !o.l.e.agreed().AtLevel(olderLevel) {
+		return o.agesByVersion(vid)
+	}
+	m := wire.Block{Key: uint64(o.key), Vid: uint32(vid)}
+	answer, err := o.ask(wire.KindAges, 0, m.Append(nil), nil, nil)
+	switch {
+	case err != nil || len(answer.Meta) == 0:
+		return nil, err
+	case len(answer.Meta) != agesBytes:
+		return nil, fmt.Errorf("node %d: ages of %d bytes", o.m.Node, len(answer.Meta))
+	}
+	a := &objstore.Ages{Merged: binary.LittleEndian.Uint64(answer.Meta)}
+	for b := range a.Written {
+		a.Written[b] = binary.LittleEndian.Uint64(answer.Meta[8+8*b:])
+	}
+	return a, nil
+}
+
+// agesByVersion is what every release can tell: no block is younger than its object.
+func (o *objectThere) agesByVersion(vid objstore.Vid) (*objstore.Ages, error) {
+	u, _, err := o.part(oneLayer(vid))
+	if isBad(err) {
+		return nil, nil
+	}
+	if err != nil || u == nil || !hasLayer(u, vid) {
+		return nil, err
+	}
+	a := &objstore.Ages{Merged: u.Version.LSN}
+	for b := range a.Written {
+		a.Written[b] = u.Version.LSN
+	}
+	return a, nil
+}
+
+// tellAges describes one layer for the primary, in a goroutine of its own.
+func (g *group) tellAges(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	var m wire.Block
+	o, s := g.admitReader(f, b)
+	if s == wire.StatusOK && m.Parse(f.Meta) != nil {
+		s = wire.StatusInvalid
+	}
+	if s != wire.StatusOK {
+		g.deny(c, f, s, nil, b)
+		return
+	}
+	o.key = objstore.Key(m.Key)
+	h := wire.Header{Kind: f.Kind | wire.KindAnswer, ID: f.ID, Group: f.Group, Term: f.Term}
+	g.e.wg.Go(func() {
+		var meta []byte
+		if a, err := o.ages(objstore.Vid(m.Vid)); err != nil {
+			h.Status, meta = statusOf(err), []byte(err.Error())
+		} else if a != nil {
+			meta = binary.LittleEndian.AppendUint64(make([]byte, 0, agesBytes), a.Merged)
+			for _, lsn := range a.Written {
+				meta = binary.LittleEndian.AppendUint64(meta, lsn)
+			}
+		}
+		c.Send(&h, meta, nil, nil)
+		c.Flush()
+	})
+}

@@ -1,0 +1,279 @@
+package replica
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/sheepdog-go/sheepdog/objstore"
+)
+
+// A copy that is not in sync may have the last good copy of a block. So the primary repairs from it
+// before a resync overwrites it, or before its node deletes it (R34).
+
+// olderObject is an object in a copy that is not in sync. It does not change while it is used.
+type olderObject struct {
+	object
+	common uint64 // that copy had the group's entries up to here; 0: not known
+
+	described bool
+	unit      *objstore.Unit // nil: the copy has no such object, or has lost its tables
+}
+
+// describe reads all tables at first use.
+func (o *olderObject) describe(r objstore.Range) error {
+	for more := !o.described; more; r = behind(r, o.unit) {
+		var part *objstore.Unit
+		var err error
+		switch part, more, err = o.part(r); {
+		case isBad(err):
+			o.unit = nil
+		case err != nil:
+			o.unit = nil
+			return err
+		case o.unit == nil:
+			o.unit = part
+		case part != nil:
+			o.unit.Versions = append(o.unit.Versions, part.Versions...)
+		}
+	}
+	o.described = true
+	return nil
+}
+
+// blockOf is what a layer has for a block.
+func blockOf(v *objstore.UnitVersion, block uint16) objstore.UnitBlock {
+	i, ok := slices.BinarySearchFunc(v.Blocks, block, func(b objstore.UnitBlock, block uint16) int { return int(b.Block) - int(block) })
+	if !ok {
+		return objstore.UnitBlock{Block: block}
+	}
+	return v.Blocks[i]
+}
+
+// currentLayer is what the in-sync replicas know about a layer, taken together.
+type currentLayer struct {
+	ours objstore.UnitVersion
+	ages objstore.Ages
+	crcs map[uint16]uint32 // a block that a resync has marked as bad has none on that replica
+	// silent is the error of a replica that did not answer. It may know more.
+	silent error
+}
+
+// layerOf describes one layer of one copy. Its ages are nil if the copy cannot.
+func layerOf(o object, vid objstore.Vid) (v objstore.UnitVersion, a *objstore.Ages, err error) {
+	u, _, err := o.part(oneLayer(vid))
+	if isBad(err) {
+		return v, nil, nil
+	}
+	if err != nil || u == nil {
+		return v, nil, err
+	}
+	i := slices.IndexFunc(u.Versions, func(v objstore.UnitVersion) bool { return v.Vid == vid })
+	if i < 0 {
+		return v, nil, nil
+	}
+	a, err = o.ages(vid)
+	return u.Versions[i], a, err
+}
+
+// add takes one replica's word. Each age is an upper bound, so the lowest holds.
+func (c *currentLayer) add(v *objstore.UnitVersion, a *objstore.Ages) {
+	c.ages.Merged = min(c.ages.Merged, a.Merged)
+	for b, lsn := range a.Written {
+		c.ages.Written[b] = min(c.ages.Written[b], lsn)
+	}
+	for _, bl := range v.Blocks {
+		if bl.State == objstore.Present {
+			c.crcs[bl.Block] = bl.CRC
+		}
+	}
+}
+
+// currentLayer asks all in-sync replicas: one that got the layer by a resync knows less about it
+// than one that took its entries. nil: we have no such layer.
+func (l *leading) currentLayer(ctx context.Context, key objstore.Key, vid objstore.Vid) (*currentLayer, error) {
+	here, there, err := l.object(ctx, key)
+	if err != nil {
+		return nil, err
+	}
+	ours, ages, err := layerOf(here, vid)
+	if err != nil || ages == nil {
+		return nil, err
+	}
+	c := &currentLayer{ours: ours, ages: *ages, crcs: map[uint16]uint32{}}
+	c.add(&ours, ages)
+	l.mu.Lock()
+	there = slices.DeleteFunc(there, func(o *objectThere) bool { return o.m.suspected() })
+	l.mu.Unlock()
+	for _, o := range there {
+		if theirs, ages, err := layerOf(o, vid); err != nil {
+			c.silent = err
+		} else if ages != nil && theirs.Gen == ours.Gen {
+			c.add(&theirs, ages)
+		}
+	}
+	return c, nil
+}
+
+// repairFromOlder repairs those of a layer's bad blocks whose current version the older copy has,
+// and counts them. errLater says that a block could not be examined now.
+func (l *leading) repairFromOlder(ctx context.Context, key objstore.Key, old *olderObject, vid objstore.Vid, blocks []uint16) (repaired int, err error) {
+	if old.common == 0 {
+		return 0, nil
+	}
+	if err := old.describe(l.e.layers(copyPart)); err != nil || old.unit == nil {
+		return 0, err
+	}
+	list, end, later := l.beginRepairs(ctx, key, vid, blocks)
+	defer end()
+	if len(list) == 0 {
+		return 0, later
+	}
+	now, err := l.currentLayer(ctx, key, vid)
+	if err != nil || now == nil {
+		return 0, err
+	}
+	if d := l.e.agreed().VDI(vid); vid != objstore.RecordVid && (d == nil || d.Gen != now.ours.Gen) {
+		return 0, nil // no entry can name the layer
+	}
+	ages, err := old.ages(vid)
+	if err != nil {
+		return 0, err
+	}
+	for _, bad := range list {
+		was := blockOf(&now.ours, uint16(bad.Block))
+		if was.State != objstore.Bad && !was.Plain() {
+			continue
+		}
+		en, err := old.current(now, ages, was.Block)
+		if err != nil {
+			return repaired, err
+		}
+		if en == nil {
+			continue
+		}
+		if err := l.replaceBlock(bad, was, *en); err != nil {
+			return repaired, err
+		}
+		repaired++
+	}
+	if repaired > 0 {
+		l.e.log.Info("repaired bad blocks from an older copy", "group", l.id, "object", key.String(), "blocks", repaired)
+	}
+	if repaired < len(list) && now.silent != nil {
+		return repaired, now.silent
+	}
+	return repaired, later
+}
+
+// beginRepairs is beginRepair for several blocks. It leaves out those of which the in-sync replicas
+// may have different versions at the moment (R16), and returns errLater then.
+func (l *leading) beginRepairs(ctx context.Context, key objstore.Key, vid objstore.Vid, blocks []uint16) (list []*objstore.BlockError, end func(), err error) {
+	var ends []func()
+	end = func() {
+		for _, f := range ends {
+			f()
+		}
+	}
+	for _, b := range blocks {
+		bad := &objstore.BlockError{Group: objstore.GroupID(l.id), Key: key, Vid: vid, Block: int(b), Err: objstore.ErrChecksum}
+		list, ends = append(list, bad), append(ends, l.beginRepair(bad))
+	}
+	l.mu.Lock()
+	last := l.uncommitted(key, 0, objstore.BlocksPerObject, 0)
+	l.mu.Unlock()
+	if err := l.waitCommitted(ctx, last); err != nil {
+		return nil, end, err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	list = slices.DeleteFunc(list, func(bad *objstore.BlockError) bool { return !l.serves() || l.uncommitted(key, bad.Block, 1, 0) != 0 })
+	if len(list) < len(blocks) {
+		err = errLater
+	}
+	return list, end, err
+}
+
+// current returns an entry with the kind and the data that repair a block. nil: nothing proves that
+// the older copy has its current version. ages are those of the same layer in the older copy.
+func (o *olderObject) current(now *currentLayer, ages *objstore.Ages, block uint16) (*objstore.Entry, error) {
+	crc, hasCRC := now.crcs[block]
+	untouched := o.unit.Version.LSN <= o.common // it has taken no entry that the group lacks
+	switch {
+	case now.ages.Written[block] > o.common:
+		return nil, nil
+	case now.ages.Merged > o.common && hasCRC && untouched:
+		return o.inAnyLayer(block, crc)
+	case now.ages.Merged > o.common:
+		return nil, nil
+	}
+	is := objstore.UnitBlock{Block: block}
+	if i := slices.IndexFunc(o.unit.Versions, func(v objstore.UnitVersion) bool { return v.Vid == now.ours.Vid }); i >= 0 {
+		if o.unit.Versions[i].Gen != now.ours.Gen || !unchangedSince(ages, block, o.common) {
+			return nil, nil
+		}
+		is = blockOf(&o.unit.Versions[i], block)
+	} else if !untouched {
+		return nil, nil
+	}
+	switch {
+	case is.Plain() && (!hasCRC || is.CRC == crc):
+		return o.write(now.ours.Vid, block)
+	case hasCRC:
+		return nil, nil
+	// An object that was written off has bad blocks also where it had no data.
+	case is.State == objstore.Absent:
+		return &objstore.Entry{Kind: objstore.KindTrim}, nil
+	case is.State == objstore.Zero:
+		return &objstore.Entry{Kind: objstore.KindZero}, nil
+	}
+	return nil, nil
+}
+
+// inAnyLayer finds a block that a merge may have moved to another layer since. Its bytes are older
+// than the copy, so one of the copy's layers has them. They are certain if all layers with that
+// checksum agree.
+func (o *olderObject) inAnyLayer(block uint16, crc uint32) (found *objstore.Entry, err error) {
+	for i := range o.unit.Versions {
+		v := &o.unit.Versions[i]
+		is := blockOf(v, block)
+		if v.Vid == objstore.RecordVid || is.State != objstore.Bad && (is.State != objstore.Present || is.CRC != crc) {
+			continue
+		}
+		if !is.Plain() {
+			return nil, nil
+		}
+		en, err := o.write(v.Vid, block)
+		if err != nil || en == nil || found != nil && !bytes.Equal(found.Data, en.Data) {
+			return nil, err
+		}
+		found = en
+	}
+	return found, nil
+}
+
+// write reads a block for a repair. nil: it is bad here too.
+func (o *olderObject) write(vid objstore.Vid, block uint16) (*objstore.Entry, error) {
+	en := &objstore.Entry{Kind: objstore.KindWrite, Data: make([]byte, objstore.BlockSize)}
+	switch err := o.read(vid, int(block), en.Data, make([]uint32, 1)); {
+	case isBad(err):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	return en, nil
+}
+
+// repairsFrom returns the copier's repair for a resync. If a block cannot be repaired now, the
+// copier still lets the replica keep it.
+func (l *leading) repairsFrom(there *objectThere, common uint64) func(objstore.Vid, []uint16) error {
+	old := &olderObject{object: there, common: common}
+	return func(vid objstore.Vid, blocks []uint16) error {
+		_, err := l.repairFromOlder(there.ctx, there.key, old, vid, blocks)
+		if errors.Is(err, errLater) || errors.Is(err, errNoRoom) {
+			return nil
+		}
+		return err
+	}
+}

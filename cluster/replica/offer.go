@@ -1,0 +1,248 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore"
+)
+
+// The primary's end of an offer (outdated.go). A group that has all its copies, none of them with
+// known damage, needs nothing: the resync that completed it has verified what it copied. Otherwise
+// the primary reads its own copy, and repairs the bad blocks from the outdated one.
+
+// offerPasses is how often an object is examined before the offer has to be repeated.
+const offerPasses = 3
+
+// offer is an outdated copy that the primary examines.
+type offer struct {
+	wire.Offer
+	own *outdatedCopy // nil: it is on another node
+
+	// Guarded by the group's mu.
+	done bool
+	err  error
+}
+
+// offered takes an offer from another node.
+func (e *Engine) offered(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
+	o, m := new(offer), e.agreed()
+	if o.Parse(f.Meta) != nil {
+		e.answer(c, f, wire.StatusInvalid, nil, b)
+		return
+	}
+	// The node goes by a term under which it is not needed. We must know that term too.
+	if sg := m.Group(state.GroupID(f.Group)); sg == nil || sg.Term < f.Term || f.To != e.self().Inc || m.Node(state.NodeID(o.Node)) == nil {
+		e.answer(c, f, wire.StatusBusy, nil, b)
+		return
+	}
+	h := wire.Header{Kind: f.Kind | wire.KindAnswer, ID: f.ID, Group: f.Group, Term: f.Term}
+	e.wg.Go(func() {
+		var meta []byte
+		if err := e.group(state.GroupID(h.Group)).takeOffer(o); errors.Is(err, errLater) {
+			h.Status = wire.StatusBusy
+		} else if err != nil {
+			h.Status, meta = wire.StatusFailed, []byte(err.Error())
+		}
+		c.Send(&h, meta, nil, nil)
+		c.Flush()
+	})
+}
+
+// takeOffer returns nil if the group needs nothing more of an outdated copy. An examination takes
+// long, so it continues after errLater, and a later offer of the same copy gets its result.
+func (g *group) takeOffer(o *offer) error {
+	l := g.served()
+	if l == nil || !g.e.cfg.Leased() {
+		return errLater
+	}
+	if known, err := l.offerResult(o); known {
+		return err
+	}
+	if l.isFlawless() {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.offers == nil {
+		l.offers = map[uint32]*offer{}
+	}
+	if l.offers[o.Node] != nil {
+		return errLater
+	}
+	l.offers[o.Node] = o
+	l.e.wg.Go(func() {
+		err := l.examine(l.e.ctx, o)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		o.done, o.err = true, err
+	})
+	return errLater
+}
+
+// offerResult hands out what has become of the node's last offer, once.
+func (l *leading) offerResult(o *offer) (known bool, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	last := l.offers[o.Node]
+	switch {
+	case last == nil:
+		return false, nil
+	case !last.done:
+		return true, errLater
+	}
+	delete(l.offers, o.Node)
+	return last.Token == o.Token, last.err
+}
+
+// isFlawless reports whether the group has all its copies, and none knows of damage.
+func (l *leading) isFlawless() bool {
+	l.mu.Lock()
+	data, members, term, pool := l.local.data, l.inSyncMembers(), l.term, l.e.agreed().Pool(l.id.Pool())
+	complete := l.serves() && !l.stalled() && pool != nil && len(members)+1 >= pool.Copies && l.repaired <= l.durable
+	l.mu.Unlock()
+	if !complete || l.hasFlaws(data) {
+		return false
+	}
+	for _, m := range members {
+		if a, err := l.ask(l.e.ctx, m, wire.KindFlaws, 0, nil, nil, nil); err != nil || a.Flags != 0 {
+			return false
+		}
+	}
+	return l.under(term)
+}
+
+// hasFlaws reports whether our copy has bad blocks or lost tables, as far as that is known.
+func (g *group) hasFlaws(data *objstore.Group) bool {
+	for _, u := range data.UsedAll {
+		if u.Bad > 0 {
+			return true
+		}
+	}
+	return data.Damaged() || data.Used(objstore.RecordVid).Bad > 0 || g.e.damage.concerns(g.id)
+}
+
+// tellFlaws answers KindFlaws.
+func (g *group) tellFlaws(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	h := wire.Header{Kind: f.Kind | wire.KindAnswer, Status: g.admit(f, b), ID: f.ID, Group: f.Group, Term: f.Term}
+	if h.Status == wire.StatusOK && (g.hasFlaws(g.local.data) || g.local.store.Err() != nil) {
+		h.Flags = 1
+	}
+	c.Send(&h, nil, nil, nil)
+	b.Flush(c)
+}
+
+// examine repairs from an outdated copy all that it can, and makes that durable.
+func (l *leading) examine(ctx context.Context, o *offer) error {
+	select {
+	case l.e.examiners <- struct{}{}:
+		defer func() { <-l.e.examiners }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	l.mu.Lock()
+	if !l.serves() {
+		l.mu.Unlock()
+		return errLater
+	}
+	data, mine := l.local.data, l.where()
+	l.mu.Unlock()
+	var keys []objstore.Key
+	if err := data.Objects(0, func(o objstore.ObjectInfo) bool { keys = append(keys, o.Key); return true }); err != nil {
+		return err
+	}
+	var common uint64
+	if theirs := &o.Position; !theirs.Syncing {
+		common = lastCommon(mine.Terms, mine.Last.LSN, theirs.Terms, theirs.Last.LSN)
+	}
+	for _, key := range keys {
+		if err := l.examineObject(ctx, key, &olderObject{object: o.object(ctx, l, key), common: common}, mine); err != nil {
+			return err
+		}
+	}
+	return l.tenure.Flush(ctx)
+}
+
+// object is one object of the outdated copy.
+func (o *offer) object(ctx context.Context, l *leading, key objstore.Key) object {
+	if o.own != nil {
+		return &objectHere{key: key, store: o.own.store, data: o.own.data}
+	}
+	m := l.newMember(state.Member{Node: state.NodeID(o.Node), Inc: o.Token}, true)
+	return &objectThere{ctx: ctx, l: l, m: m, key: key, flags: flagOutdated}
+}
+
+// examineObject reads an object until a pass has repaired nothing.
+func (l *leading) examineObject(ctx context.Context, key objstore.Key, old *olderObject, mine *wire.Position) error {
+	for range offerPasses {
+		bad, err := l.readAll(ctx, key)
+		lost := errors.Is(err, objstore.ErrDamaged)
+		if !lost && (err != nil || len(bad) == 0) {
+			return err
+		}
+		if err := l.reach(ctx, old, mine); err != nil || old.unit == nil {
+			return err
+		}
+		if lost {
+			if err := l.replaceLost(key, old, true); err != nil {
+				return err
+			}
+			continue
+		}
+		repaired := 0
+		for len(bad) > 0 {
+			vid := bad[0].vid
+			var blocks []uint16
+			for ; len(bad) > 0 && bad[0].vid == vid; bad = bad[1:] {
+				blocks = append(blocks, uint16(bad[0].block))
+			}
+			n, err := l.repairFromOlder(ctx, key, old, vid, blocks)
+			if err != nil {
+				return err
+			}
+			repaired += n
+		}
+		if repaired == 0 {
+			return nil
+		}
+	}
+	return errLater
+}
+
+// reach describes an object of the outdated copy. Its version counts also where the copy's log does
+// not, as in a mixture.
+func (l *leading) reach(ctx context.Context, old *olderObject, mine *wire.Position) error {
+	if there, ok := old.object.(*objectThere); ok {
+		if err := there.m.peer().connect(ctx); err != nil {
+			return err
+		}
+	}
+	if err := old.describe(l.e.layers(copyPart)); err != nil || old.unit == nil {
+		return err
+	}
+	old.common = max(old.common, inLog(mine, wire.Number(old.unit.Version)))
+	return nil
+}
+
+// readAll lists the bad blocks of an object of ours, by layer. It keeps the pace of resyncs.
+func (l *leading) readAll(ctx context.Context, key objstore.Key) (all []blockID, err error) {
+	for r := l.e.layers(checkPart); ; {
+		here, _, err := l.object(ctx, key)
+		if err != nil {
+			return nil, err
+		}
+		bad, u, more, err := here.check(r)
+		if err == nil {
+			err = l.e.payCopy(ctx, int(presentBytes(u)))
+		}
+		if all = slices.Concat(all, bad); err != nil || !more {
+			return all, err
+		}
+		r = behind(r, u)
+	}
+}

@@ -1,0 +1,128 @@
+package replica
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore"
+)
+
+// An object whose tables are lost on all in-sync replicas is written off (R35): the primary gives
+// it new tables in which every block is bad. From then on it is like any object with bad blocks. It
+// can be copied and freed, a write or a discard heals a block, and an older copy may repair it.
+
+// isWrittenOff reports whether an object was written off, and has not changed since. Its version
+// has the LSN of its last entry, so that ages stay true, and no term, so that it equals no other.
+func isWrittenOff(version wire.Number) bool { return version.Term == 0 && version.LSN != 0 }
+
+// repairsFirst takes over a change of an object whose tables are lost here. The change would be
+// acknowledged, and could not be read. mu is held.
+func (l *leading) repairsFirst(r *wire.Request, v *view) bool {
+	key := objstore.Key(r.IO.Key)
+	if !l.local.data.ObjectDamaged(key) {
+		return false
+	}
+	first, _ := blocksOf(&r.IO)
+	l.repair(r, v, &objstore.BlockError{Group: objstore.GroupID(l.id), Key: key, Vid: r.IO.Vid, Block: first, Err: objstore.ErrDamaged})
+	return true
+}
+
+// mayWriteOff says why an object cannot be written off now. forCopy: a resync needs it. mu is held.
+func (l *leading) mayWriteOff(key objstore.Key, forCopy bool) error {
+	switch {
+	case !l.e.agreed().AtLevel(olderLevel):
+		return errNoCopy
+	case l.ended() || !l.e.cfg.Leased():
+		return errLater
+	// Its shards would be deleted, and only the complete tables of an older copy can name them.
+	case l.coder != nil && len(l.agree.Old) > 0 && !forCopy:
+		return errNoCopy
+	}
+	for _, m := range l.members {
+		if m.joiner == nil {
+			continue
+		}
+		if _, pending := m.joiner.pending[key]; !m.joiner.listed || !pending {
+			return errLater // it may be about to join with the same version
+		}
+	}
+	return nil
+}
+
+// writeOff replaces an object of ours at version was. Writes to it are paused.
+func (l *leading) writeOff(here *objectHere, was objstore.Number, forCopy bool) error {
+	l.mu.Lock()
+	err := l.mayWriteOff(here.key, forCopy)
+	l.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	to := &objectHere{key: here.key, store: here.store, data: here.data, was: &was}
+	defer to.discard()
+	if err := to.install(allBad(l.e.inUse.view(), here.data, here.key, was.LSN)); err != nil {
+		return fmt.Errorf("write off object %v: %w", here.key, err)
+	}
+	l.e.log.Error("the tables of an object are lost on all replicas; its blocks are marked as bad", "group", l.id, "object", here.key.String(),
+		"next", "run `sheep cluster check`, and overwrite or restore the blocks")
+	l.spreadWriteOff(here.key)
+	return nil
+}
+
+// spreadWriteOff gives the other members the new tables. Their scrubs ask again if that fails. A
+// takeover numbers an entry anyway.
+func (l *leading) spreadWriteOff(key objstore.Key) {
+	var b wire.Batch
+	var members []*member
+	l.mu.Lock()
+	if l.serves() {
+		members = l.inSyncMembers()
+		// A copy that returns has missed an entry now, so its objects are compared.
+		en := getEntry()
+		en.Kind = objstore.KindNoop
+		l.number(en, nil, &b)
+	}
+	l.mu.Unlock()
+	b.End()
+	for _, m := range members {
+		if err := l.restore(m, key); err != nil {
+			l.e.log.sparsely("cannot restore objects that were written off; retrying", m.Node, l.id, err)
+		}
+	}
+}
+
+// allBad describes an object that is written off. nil: no VDI has it.
+//
+// It has each layer that may have had a table, so that no backup takes the object for unchanged. It
+// also has the lowest living layer of each chain, so that no read finds zeros.
+func allBad(v *view, data *objstore.Group, key objstore.Key, lsn uint64) *objstore.Unit {
+	blocks := make([]objstore.UnitBlock, objstore.BlocksPerObject)
+	for b := range blocks {
+		blocks[b] = objstore.UnitBlock{Block: uint16(b), State: objstore.Bad}
+	}
+	u := &objstore.Unit{Key: key, Version: objstore.Number{LSN: lsn}}
+	start := uint64(key.Index()) * objstore.ObjectSize
+	for _, d := range v.m.VDIs {
+		if d.Root != key.Root() || d.Size <= start || data.Used(d.Vid).Objects == 0 && !isLowestLiving(v.m, d, start) {
+			continue
+		}
+		n := min((d.Size-start+objstore.BlockSize-1)/objstore.BlockSize, objstore.BlocksPerObject)
+		u.Versions = append(u.Versions, objstore.UnitVersion{Vid: d.Vid, Gen: d.Gen, Blocks: blocks[:n]})
+	}
+	if len(u.Versions) == 0 {
+		return nil
+	}
+	slices.SortFunc(u.Versions, func(a, b objstore.UnitVersion) int { return int(a.Vid) - int(b.Vid) })
+	return u
+}
+
+// isLowestLiving reports whether d lives, and no living ancestor reaches beyond an offset.
+func isLowestLiving(m *state.Map, d *state.VDI, offset uint64) bool {
+	for p := m.VDI(d.Parent); p != nil; p = m.VDI(p.Parent) {
+		if !p.Dead() && p.Size > offset {
+			return false
+		}
+	}
+	return !d.Dead()
+}

@@ -1,0 +1,138 @@
+package objstore
+
+import "encoding/binary"
+
+// A table notes when each of its blocks was written (rule 34). That tells whether another copy of
+// the group has the current version of a block that cannot be read here. Checksums cannot tell: all
+// blocks that end with their own CRC-32C have the same one.
+//
+// Every value is an upper bound. Rounding, patches and resyncs only make a block seem younger.
+
+// stamps are the LSNs of the entries that changed a table's blocks last.
+type stamps struct {
+	// at has each LSN in units of 1<<shift, rounded up. nil: all are the table's version.
+	at     *[BlocksPerObject]uint16
+	shift  uint8
+	merged uint64 // the last entry that moved blocks here from another layer
+}
+
+const stampMax = 1<<16 - 1
+
+// unit converts an LSN, and makes the units larger if it does not fit.
+func (s *stamps) unit(lsn uint64) uint16 {
+	if lsn == 0 {
+		return 0
+	}
+	for (lsn-1)>>s.shift >= stampMax {
+		s.shift++
+		for b, at := range s.at {
+			s.at[b] = at/2 + at%2
+		}
+	}
+	return uint16((lsn-1)>>s.shift + 1)
+}
+
+func (s *stamps) set(first, count int, lsn uint64) {
+	at := s.unit(lsn)
+	for b := first; b < first+count; b++ {
+		s.at[b] = at
+	}
+}
+
+// stamped returns the table's stamps, with a value for each block. It must be called before the
+// table's version changes.
+func (v *table) stamped() *stamps {
+	if v.stamps.at == nil {
+		v.stamps = stamps{at: new([BlocksPerObject]uint16), merged: v.version.LSN}
+		v.stamps.set(0, BlocksPerObject, v.version.LSN)
+	}
+	return &v.stamps
+}
+
+// written is the LSN after which no entry has changed a block.
+func (v *table) written(block int) uint64 {
+	if v.stamps.at == nil {
+		return v.version.LSN
+	}
+	return min(uint64(v.stamps.at[block])<<v.stamps.shift, v.version.LSN)
+}
+
+// Ages says how old the blocks of one layer are at least.
+type Ages struct {
+	// Written has an LSN for each block. No later entry has changed the block's content.
+	Written [BlocksPerObject]uint64
+	// Merged is an LSN after which no block has come here from another layer.
+	Merged uint64
+}
+
+// Ages describes one layer of an object. It returns nil and no error if there is no such layer.
+func (g *Group) Ages(key Key, vid Vid) (*Ages, error) {
+	o, unlock, err := g.lockFor(key, need{chain: []VidGen{{Vid: vid}}})
+	if err != nil || o == nil {
+		return nil, err
+	}
+	defer unlock()
+	if o.damaged {
+		return nil, &BlockError{Group: g.id, Key: key, Err: ErrDamaged}
+	}
+	v := o.t.find(vid)
+	if v == nil {
+		return nil, nil
+	}
+	a := &Ages{Merged: v.stamped().merged}
+	for b := range a.Written {
+		a.Written[b] = v.written(b)
+	}
+	return a, nil
+}
+
+// From level 6 on, the stamps follow the cells in a table's place:
+//
+//	8320  magic   u32 "SOS1"
+//	8324  crc     u32   CRC-32C of the table's crc and of all that follows
+//	8328  merged  u64
+//	8336  shift   u8 | zero u8×7
+//	8344  stamps  1024 × u16
+//
+// A table whose stamps are missing or corrupt is valid. Its blocks are as old as its version.
+const (
+	stampsMagic    = 0x31534f53
+	stampsHeadSize = 24
+	stampsEnd      = tableUsed + stampsHeadSize + 2*BlocksPerObject
+	stampShiftMax  = 48
+)
+
+func stampsSum(place []byte) uint32 {
+	return crcUpdate(Checksum(place[4:8]), place[tableUsed+8:stampsEnd])
+}
+
+// encode adds the stamps to a place that has its table.
+func (s *stamps) encode(place []byte) {
+	b := place[tableUsed:stampsEnd]
+	binary.LittleEndian.PutUint32(b, stampsMagic)
+	binary.LittleEndian.PutUint64(b[8:], s.merged)
+	b[16] = s.shift
+	for i, at := range s.at {
+		binary.LittleEndian.PutUint16(b[stampsHeadSize+2*i:], at)
+	}
+	binary.LittleEndian.PutUint32(b[4:], stampsSum(place))
+}
+
+// parseStamps reads the stamps of a place whose table is valid. into gets their values; nil: new
+// memory does.
+func parseStamps(place []byte, into *[BlocksPerObject]uint16) stamps {
+	if len(place) < stampsEnd {
+		return stamps{}
+	}
+	b := place[tableUsed:stampsEnd]
+	if binary.LittleEndian.Uint32(b) != stampsMagic || binary.LittleEndian.Uint32(b[4:]) != stampsSum(place) || b[16] > stampShiftMax {
+		return stamps{}
+	}
+	if into == nil {
+		into = new([BlocksPerObject]uint16)
+	}
+	for i := range into {
+		into[i] = binary.LittleEndian.Uint16(b[stampsHeadSize+2*i:])
+	}
+	return stamps{at: into, shift: b[16], merged: binary.LittleEndian.Uint64(b[8:])}
+}
