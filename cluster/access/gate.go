@@ -79,6 +79,7 @@ type Gate struct {
 	Audit  *audit.Log
 
 	rates rates
+	uses  uses
 }
 
 // Security is the cluster's mode. A node knows it before it has the map.
@@ -103,7 +104,7 @@ func (g *Gate) Rights(m *state.Map, c *Caller) (Rights, error) {
 	case c.Admitted != "":
 		return Rights{Rank: Operator}, nil
 	case c.Kind == trust.Client:
-		return userRights(m, c)
+		return g.userRights(m, c)
 	case c.Kind == trust.Node, c.Kind == trust.Plain && g.Security() < state.RequireTLS:
 		return Rights{Rank: Node}, nil
 	case g.relayed(c):
@@ -118,14 +119,17 @@ func (g *Gate) Rights(m *state.Map, c *Caller) (Rights, error) {
 	return unknown("this cluster is secure: run as root on a running node, or supply a token (SHEEP_TOKEN, or a bearer token over https)")
 }
 
-func userRights(m *state.Map, c *Caller) (Rights, error) {
+func (g *Gate) userRights(m *state.Map, c *Caller) (Rights, error) {
 	u := m.Access.User(c.Name)
 	if u == nil || u.Token(c.Key) == nil {
 		return unknown("this token or certificate of %.64q is unknown or revoked: ask an administrator for a new one", c.Name)
 	}
 	until := u.Token(c.Key).Until
-	if !until.IsZero() && !time.Now().Before(until) {
-		return unknown("the token of %s expired at %s: ask an administrator for a new one", u.Name, until.Format(time.RFC3339))
+	if !until.IsZero() {
+		now := time.Now()
+		if g.uses.note(c.Key, now); !now.Before(until) {
+			return unknown("the token of %s expired at %s: ask an administrator for a new one", u.Name, until.Format(time.RFC3339))
+		}
 	}
 	return Rights{Rank: Client + Need(slices.Index(state.UserRoles, u.Role)), User: u, Until: until}, nil
 }

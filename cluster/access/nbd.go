@@ -57,8 +57,18 @@ func (g *Gate) NBDCaller(from, to net.Addr, session *tls.ConnectionState, listed
 }
 
 // NoteClient has `sheep cluster secure` list an NBD client of a node that would be affected by the
-// step require, by closing loopback, or by a rotation of the authority.
+// step require, by closing loopback, or by a rotation of the authority. The client's token counts
+// as in use meanwhile.
 func (g *Gate) NoteClient(c *Caller, vdi string) (forget func()) {
+	unlist := g.listClient(c, vdi)
+	if r, _ := g.Rights(g.Map(), c); r.Until.IsZero() {
+		return unlist
+	}
+	release := g.uses.hold(c.Key)
+	return func() { unlist(); release() }
+}
+
+func (g *Gate) listClient(c *Caller, vdi string) (forget func()) {
 	switch {
 	case g.Member == nil:
 	case c.Unproven:

@@ -138,7 +138,8 @@ func New(node LocalNode, cfg Config) *Server {
 		s.dial = func(addr string) *Client { return NewClientOn(cfg.Network, addr) }
 	}
 	s.connections = cfg.Connections
-	s.monitor = monitor.New(node, s.can.forMonitor(monitor.Config{Log: log, Client: s.peer, Propose: s.agree, Measure: s.measure, Traffic: s.traffic}))
+	s.monitor = monitor.New(node, s.can.forMonitor(monitor.Config{Log: log, Client: s.peer, Propose: s.agree, Measure: s.measure, Traffic: s.traffic,
+		TokensInUse: s.gate.TokensInUse}))
 	s.doctor = newDoctor(s)
 	s.sampling, s.cancel = context.WithCancel(context.Background())
 	s.metrics = metricsHandler(s, cfg.Metrics, log)

@@ -32,8 +32,9 @@ var renewals = map[string]struct{ what, next string }{
 	"api":       {"the certificate for the page and the API of ", "replace the file of its --api-cert"},
 }
 
-// findExpiries makes one finding for each certificate, and for each user's last token, that ends
-// soon. It names a token and not its user, because readers may not know the names of other users.
+// findExpiries makes one finding for each certificate that ends soon, and for each such token that
+// is its user's last or is still in use. It names a token and not its user, because readers may not
+// know the names of other users.
 func (v *View) findExpiries() {
 	find := func(about Subject, what, next string, until time.Time) {
 		left := until.Sub(v.Now)
@@ -60,10 +61,23 @@ func (v *View) findExpiries() {
 			}
 		}
 	}
+	inUse := map[string]bool{}
+	for _, p := range v.peers(func(r *Report) bool { return len(r.TokensInUse) > 0 }) {
+		for _, id := range p.Report.TokensInUse {
+			inUse[id] = true
+		}
+	}
 	for _, u := range v.Map.Access.Users {
-		if t, ends := LastToken(u); ends && !v.Stale && v.Now.Sub(t.Until) < expiredShown {
-			find(Subject{Kind: KindToken, Name: t.ID()}, "the last token of a user", "`sheep access token list` names the user of token "+t.ID()+
-				"; if it still needs access, give it a new one from `sheep access token create USER`", t.Until)
+		last, ends := LastToken(u)
+		for _, t := range u.Tokens {
+			about, whose := Subject{Kind: KindToken, Name: t.ID()}, "`sheep access token list` names the user of token "+t.ID()
+			switch {
+			case v.Stale || t.Until.IsZero() || v.Now.Sub(t.Until) >= expiredShown:
+			case ends && t.Key == last.Key:
+				find(about, "the last token of a user", whose+"; if it still needs access, give it a new one from `sheep access token create USER`", t.Until)
+			case inUse[t.ID()]:
+				find(about, "a token that is still in use", whose+"; restart its programs with a newer token, and then run `sheep access token delete USER "+t.ID()+"`", t.Until)
+			}
 		}
 	}
 }

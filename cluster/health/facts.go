@@ -95,6 +95,7 @@ type Report struct {
 	NoRoom                *NoRoom
 	Metadata              Metadata
 	Expiries              []Expiry
+	TokensInUse           []string       // ids
 	Crashes               int            // within CrashWindow
 	ClockAhead            *time.Duration // of the clock of the node that asked; nil: it does not tell
 	Refusing              string         // why it has lately refused a client's connection

@@ -355,6 +355,10 @@ var scenes = map[string]func(s *scene){
 	"token ended":     func(s *scene) { s.tokens(-time.Hour) },
 	"token long gone": func(s *scene) { s.tokens(-48 * time.Hour) },
 	"token replaced":  func(s *scene) { s.tokens(time.Hour, 0) },
+	"replaced token in use": func(s *scene) {
+		s.tokens(time.Hour, time.Hour, 0, 90*24*time.Hour)
+		s.nodes[1].Self.TokensInUse = []string{"key1", "key3", "deleted"}
+	},
 	"certificates end": func(s *scene) {
 		for _, n := range s.nodes {
 			n.Self.Certificates = []manage.Expiry{{Of: "authority", Until: then.AddDate(0, 0, 20)}, {Of: "node", Until: then.AddDate(0, 6, 0)}}

@@ -122,13 +122,16 @@ func TestUpgradeComesBeforeForce(t *testing.T) {
 // TestFindingsOfScenes has what the model once overlooked, or saw where it was not.
 func TestFindingsOfScenes(t *testing.T) {
 	for name, want := range map[string]string{
-		"clock ahead here":   "clock-wrong node 0", // no late backup, and no token at its end
-		"clock behind":       "clock-wrong node 2",
-		"node crashing":      "node-crashing node 1",
-		"token ends":         "credentials-expire token key1",
-		"token ended":        "credentials-expire token key0",
-		"token long gone":    "",
-		"token replaced":     "",
+		"clock ahead here": "clock-wrong node 0", // no late backup, and no token at its end
+		"clock behind":     "clock-wrong node 2",
+		"node crashing":    "node-crashing node 1",
+		"token ends":       "credentials-expire token key1",
+		"token ended":      "credentials-expire token key0",
+		"token long gone":  "",
+		"token replaced":   "",
+
+		"replaced token in use": "credentials-expire token key1",
+
 		"certificates end":   "credentials-expire certificate nbd of node 1, credentials-expire certificate authority",
 		"space in the trash": "",
 	} {

@@ -52,7 +52,7 @@ func peerOf(m *state.Map, n *Node) health.Peer {
 		return p
 	}
 	r := reportOf(s)
-	r.DriveHangs = s.DriveHangs
+	r.DriveHangs, r.TokensInUse = s.DriveHangs, s.TokensInUse
 	if p.Report = r; s.NoRoom != nil {
 		r.NoRoom = new(health.NoRoom(*s.NoRoom))
 		r.NoRoom.Node = p.Addr

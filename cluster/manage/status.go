@@ -218,6 +218,7 @@ type Self struct {
 	Clock        time.Time `json:"clock,omitzero" description:"its time when it answered"`
 	Crashes      int       `json:"crashes,omitempty" description:"how often it has ended without a clean stop within the last hour"`
 	Certificates []Expiry  `json:"certificates,omitempty"`
+	TokensInUse  []string  `json:"tokensInUse,omitempty" description:"ids of the tokens that expire, and that its clients use"`
 }
 
 // ClientLevel is a program that uses the cluster and is no node, and the highest level that it can

@@ -45,6 +45,8 @@ type Config struct {
 	// Measure returns what VDIs hold in the whole cluster. It fails if a primary does not answer.
 	Measure func(context.Context, *state.Map) (manage.Usage, manage.Footprints, error)
 	Traffic *traffic.Table
+	// TokensInUse is access.Gate.TokensInUse. It may be nil.
+	TokensInUse func() []string
 
 	Resting, Member, Replacing, Formatting func() bool
 	Clones                                 func() []string

@@ -42,6 +42,9 @@ func (s *Monitor) Self() manage.Self {
 	self.Clones = s.cfg.Clones()
 	self.Clock, self.Crashes = time.Now(), s.cfg.Events.Crashes(health.CrashWindow)
 	self.Certificates = slices.Concat(self.Certificates, Certificates(s.cfg.Trust))
+	if s.cfg.TokensInUse != nil {
+		self.TokensInUse = s.cfg.TokensInUse()
+	}
 	s.drives.describe(&self)
 	self.Rescue, self.Fork = s.rescueStatus(s.node.Map()), s.cfg.Fork()
 	return self

@@ -37,7 +37,7 @@ func (e *examiner) report(f health.Finding) {
 		f.Text += ": " + f.Affected()
 	case f.Subject.Kind == health.KindToken: // only operators run the doctor, so it may name the user
 		for _, u := range e.Map.Access.Users {
-			if t, _ := health.LastToken(u); t.ID() == f.Subject.Name {
+			if slices.ContainsFunc(u.Tokens, func(t state.UserToken) bool { return t.ID() == f.Subject.Name }) {
 				f.Text += ": " + u.Name
 			}
 		}
