@@ -20,8 +20,7 @@ import (
 
 func (s *shell) clusterCommand() *cli.Command {
 	return &cli.Command{Name: "cluster", Usage: "manage the cluster as a whole", Subcommands: []*cli.Command{
-		{Name: "info", Usage: "show the cluster's status, findings and history", Action: s.clusterInfo, Flags: withAsk(
-			&cli.BoolFlag{Name: "all", Usage: "show all findings, remedies and details, also while the cluster is in trouble"})},
+		s.infoCommand("info", "show the cluster's status, findings and history"),
 		{Name: "format", Usage: "create a cluster from the nodes that have found each other", Action: s.formatOrPropose, Flags: withAsk(
 			copiesFlagOr("3"), compressFlag,
 			&cli.IntFlag{Name: "min-copies", DefaultText: "1 for 1 or 2 copies, else 2", Usage: "writes wait while fewer than `N` copies are in sync"},
@@ -51,27 +50,43 @@ func (s *shell) clusterCommand() *cli.Command {
 	}}
 }
 
+// infoCommand is `cluster info`, which is also called `status`.
+func (s *shell) infoCommand(name, usage string) *cli.Command {
+	return &cli.Command{Name: name, Usage: usage, Action: s.clusterInfo, Flags: withAsk(
+		&cli.BoolFlag{Name: "all", Usage: "show all findings, remedies and details, also while the cluster is in trouble"})}
+}
+
 func (s *shell) clusterInfo(c *cli.Context) error {
 	get := (*manage.Client).ShortStatus
 	if c.Bool("all") || style(c) == output.JSON {
 		get = (*manage.Client).Status
 	}
-	return show(s, c, "", get, func(st admin.Status) error {
-		switch {
-		case style(c) == output.Raw:
-			s.printf("%s\n", st.Text)
-		case !c.Bool("all") && slices.ContainsFunc(st.Findings, health.Finding.IsTrouble):
-			s.describeCondition(&st)
-			s.describeLevel(&st)
-			s.printf("%s", troublesText(&st))
-			return nil
-		default:
-			s.describeStatus(&st)
-			s.printf("%s", findingsText(st.Findings))
-		}
-		s.lastEpochs(c, st)
-		return nil
+	// Nodes that hang delay the answer. The cause of that is no news here: the status will say it.
+	var st admin.Status
+	err := s.direct(c, "", func(m *manage.Client) (err error) {
+		ctx, cancel := context.WithTimeout(c.Context, askTimeout)
+		defer cancel()
+		st, err = get(m, ctx)
+		return err
 	})
+	switch {
+	case err != nil:
+		return err
+	case style(c) == output.JSON:
+		return output.Value(s.out, st)
+	case style(c) == output.Raw:
+		s.printf("%s\n", st.Text)
+	case !c.Bool("all") && slices.ContainsFunc(st.Findings, health.Finding.IsTrouble):
+		s.describeCondition(&st)
+		s.describeLevel(&st)
+		s.printf("%s", troublesText(&st))
+		return nil
+	default:
+		s.describeStatus(&st)
+		s.printf("%s", findingsText(unsaid(&st)))
+	}
+	s.lastEpochs(c, st)
+	return nil
 }
 
 func (s *shell) describeCondition(st *admin.Status) {

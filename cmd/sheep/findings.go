@@ -19,7 +19,9 @@ func findingsText(findings []health.Finding) string {
 			about = ", " + f.Label()
 		}
 		fmt.Fprintf(&b, "  %-8s  %s%s, since %s\n", f.Severity, f.Code, about, units.Minute(f.Since))
-		fmt.Fprintf(&b, "            %s\n", f.Text)
+		if f.Text != "" {
+			fmt.Fprintf(&b, "            %s\n", f.Text)
+		}
 		if f.Acknowledged != nil {
 			fmt.Fprintf(&b, "            %s\n", f.Acknowledged.Text())
 		}
@@ -34,6 +36,22 @@ func findingsText(findings []health.Finding) string {
 		return ""
 	}
 	return "\nFindings:\n" + b.String()
+}
+
+// unsaid returns the findings for the long form. While the cluster waits, as without a quorum, the
+// status line and the next step have said all about the cause, so its finding does not repeat that.
+func unsaid(st *manage.Status) []health.Finding {
+	findings := slices.Clone(st.Findings)
+	i := slices.IndexFunc(findings, func(f health.Finding) bool { return f.Code == health.CodeOf(string(st.Is)) })
+	if i < 0 || !st.Is.Waits() {
+		return findings
+	}
+	f := &findings[i]
+	if strings.Contains(st.Text, f.Text) {
+		f.Text = ""
+	}
+	f.Remedies = slices.DeleteFunc(slices.Clone(f.Remedies), func(r health.Remedy) bool { return strings.Contains(st.Next, r.Text) })
+	return findings
 }
 
 // headline is the status line. Scripts compare its first word, so a cluster whose writes fail for

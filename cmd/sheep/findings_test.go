@@ -2,6 +2,7 @@ package main
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -91,5 +92,25 @@ func TestAnAcknowledgedFindingHidesNoOther(t *testing.T) {
 	st.Findings = append(st.Findings, down(1, "b"))
 	if text := troublesText(st); !strings.Contains(text, "b is down (and 1 more)") || strings.Contains(text, "it is known") || !strings.Contains(text, "start b") {
 		t.Error(text)
+	}
+}
+
+func TestAMissingQuorumIsExplainedOnce(t *testing.T) {
+	st := &manage.Status{Is: "no-majority", Text: "waiting: 1 of 3 voters respond", Next: "start b; if it is lost, rescue"}
+	st.Findings = []health.Finding{
+		{Key: health.Key{Code: health.NoQuorum}, Severity: health.Critical, Text: "1 of 3 voters respond",
+			Remedies: slices.Concat(health.Advice("start b"), health.Advice("if it is lost, rescue"), health.Advice("check the cables"))},
+		{Key: health.Key{Code: health.ClockWrong}, Severity: health.Warning, Text: "a clock is wrong", Remedies: health.Advice("set it")},
+	}
+	head := headline(st) + "\n" + st.Next
+	for text, parts := range map[string][]string{
+		head + troublesText(st):         {"voters respond", "start b", "rescue", "no-quorum"},
+		head + findingsText(unsaid(st)): {"voters respond", "start b", "rescue", "no-quorum", "the cables", "a clock is wrong", "set it"},
+	} {
+		for _, part := range parts {
+			if strings.Count(text, part) != 1 {
+				t.Errorf("%q should occur once in:\n%s", part, text)
+			}
+		}
 	}
 }

@@ -90,6 +90,7 @@ func (s *shell) app() *cli.App {
 		Commands: []*cli.Command{
 			s.daemonCommand(),
 			s.devCommand(),
+			s.infoCommand("status", "show the cluster's status; the same as sheep cluster info"),
 			s.clusterCommand(),
 			s.nodeCommand(),
 			s.vdiCommand(),

@@ -31,6 +31,7 @@ func (s *shell) vdiCommand() *cli.Command {
 			&cli.BoolFlag{Name: "prealloc", Aliases: []string{"P"}, Usage: "allocate all its space by writing zeros"}, verboseFlag)},
 		{Name: "list", Usage: "list VDIs and snapshots", ArgsUsage: "[NAME]", Action: s.vdiList, Flags: withAsk(
 			&cli.BoolFlag{Name: "trash", Usage: "list the trash instead"}, minutelyFlag)},
+		{Name: "info", Usage: "show one VDI: its size, health, users, settings, snapshots and backup, and how to attach it", ArgsUsage: "NAME", Flags: withAsk(), Action: s.vdiInfo},
 		{Name: "history", Usage: "list all snapshots of a VDI, with how much changed between them", ArgsUsage: "NAME", Flags: withAsk(), Action: s.vdiHistory},
 		s.vdiTopCommand(),
 		s.vdiXMLCommand(),
@@ -62,6 +63,7 @@ func (s *shell) vdiCommand() *cli.Command {
 var vdiExamples = map[string][]string{
 	"vdi create":      {"sheep vdi create vm1 20G", "sheep vdi create scratch 1.5T --copies 2 --json", "sheep vdi create archive 2T -c 4:2", "sheep vdi create secret 20G --encrypt --key-file secret.key"},
 	"vdi list":        {"sheep vdi list", "sheep vdi list vm1 --json", "sheep vdi list --trash"},
+	"vdi info":        {"sheep vdi info vm1", "sheep vdi info vm1 --json"},
 	"vdi top":         {"sheep vdi top", "sheep vdi top --sort latency -n 5", "sheep vdi top vm1 --json"},
 	"vdi xml":         {"sheep vdi xml vm1", "sheep vdi xml data --target vdb --vhost-user"},
 	"vdi tree":        {"sheep vdi tree"},
@@ -94,6 +96,8 @@ var vdiExamples = map[string][]string{
 	"vdi set":         {"sheep vdi set vm1 iops=500 bandwidth=100M", "sheep vdi set vm1 iops=", "sheep vdi set vm1 protected=true"},
 	"vdi setattr":     {"sheep vdi setattr vm1 owner alice"},
 	"vdi getattr":     {"sheep vdi getattr vm1 owner"},
+
+	"status": {"sheep status"},
 }
 
 // sizeArgument reads a size that a VDI may have.

@@ -1,0 +1,338 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/units"
+)
+
+// vdiDetails is what `vdi info` shows: the VDI as the HTTP API has it, and what belongs to it.
+type vdiDetails struct {
+	manage.VDI
+	Locks   []manage.Lock   `json:"locks"`   // also of its snapshots
+	Exports []manage.Export `json:"exports"` // likewise
+	Mirror  *vdiMirror      `json:"mirror,omitempty"`
+}
+
+// vdiMirror is a VDI's mirror set, without its other VDIs.
+type vdiMirror struct {
+	Set       string                 `json:"set"`
+	Role      state.MirrorRole       `json:"role"`
+	LastRound time.Time              `json:"lastRound,omitzero"`
+	Condition manage.MirrorCondition `json:"condition,omitempty"` // absent: the caller may not know
+	Lag       *float64               `json:"lag,omitempty"`       // seconds; absent: unknown
+}
+
+// snapshotsShown keeps `vdi info` on one screen, and so does itemsShown for each other list.
+const (
+	snapshotsShown = 3
+	itemsShown     = 4
+)
+
+func (s *shell) vdiInfo(c *cli.Context) error {
+	name, nodes := c.Args().First(), givenNodes(c) // before address has chosen one of them
+	if disk, _, isSnapshot := strings.Cut(name, ":"); isSnapshot && disk != "" {
+		return usagef("sheep vdi info shows a VDI with its snapshots: run `sheep vdi info %s`", state.Quote(disk))
+	}
+	d, err := call(s, c, "Failed to show VDI "+name, fetchDetails, name)
+	switch {
+	case err != nil:
+		return err
+	case style(c) == output.JSON:
+		return output.Value(s.out, d)
+	case style(c) == output.Raw:
+		for _, record := range d.records() {
+			output.Fields(s.out, record...)
+		}
+		return nil
+	}
+	for _, item := range d.items(nodes) {
+		label := item.label + ":"
+		for _, line := range item.lines {
+			s.printf("%-12s %s\n", label, line)
+			label = ""
+		}
+	}
+	return nil
+}
+
+// givenNodes is the value of --address for another program; "" if the user has named no node.
+func givenNodes(c *cli.Context) string {
+	if !c.IsSet("address") && !c.IsSet("port") {
+		return ""
+	}
+	list, _ := candidates(c) // the request reports the error
+	return strings.Join(list, ",")
+}
+
+// fetchDetails needs only the rights of a client, so tenants can use it.
+func fetchDetails(m *manage.Client, ctx context.Context, name string) (d vdiDetails, err error) {
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	if d.VDI, err = m.GetVDI(ctx, manage.VDIRequest{Name: name}); err != nil {
+		return d, err
+	}
+	if d.Locks, err = m.ListLocks(ctx, struct{}{}); err != nil {
+		return d, err
+	}
+	d.Locks = slices.DeleteFunc(d.Locks, func(l manage.Lock) bool { return l.Name != name })
+	now, err := m.Family(ctx, name)
+	if err != nil {
+		return d, err
+	}
+	d.Exports = slices.DeleteFunc(manage.ExportsOf(now), func(x manage.Export) bool { return x.VDI != name })
+	set := now.MirrorOf(now.Working(name))
+	if set == nil {
+		return d, nil
+	}
+	d.Mirror = &vdiMirror{Set: set.Name, Role: set.Role}
+	if set.Round != "" {
+		d.Mirror.LastRound = set.Taken
+	}
+	all, err := m.Mirrors(ctx)
+	for _, st := range all.Sets {
+		if st.Name == set.Name {
+			d.Mirror.Condition, d.Mirror.Lag = st.Condition, st.Lag
+		}
+	}
+	return d, err
+}
+
+// infoItem is a label with its lines. Without lines it is left out.
+type infoItem struct {
+	label string
+	lines []string
+}
+
+func (d *vdiDetails) items(nodes string) (list []infoItem) {
+	add := func(label string, lines ...string) {
+		list = append(list, infoItem{label, slices.DeleteFunc(lines, func(line string) bool { return line == "" })})
+	}
+	name := state.Quote(d.Name)
+	add("Name", d.title())
+	add("Size", d.sizeText())
+	add("Copies", d.copiesText())
+	add("Health", d.healthText())
+	if d.Encryption != nil {
+		add("Encryption", d.Encryption.Cipher+", key "+d.Encryption.Key)
+	}
+	add("In use by", atMost(d.users(), "`sheep vdi lock list` and `sheep nvme list` show all")...)
+	add("Settings", manage.TermsText(d.Settings))
+	add("Ceilings", manage.TermsText(d.Ceilings))
+	add("Attributes", strings.Join(atMost(slices.Sorted(maps.Keys(d.Attributes)), "--json shows all"), ", "))
+	add("Snapshots", d.snapshotLines(name)...)
+	if d.Deleted {
+		return list
+	}
+	add("Last backup", timeOr(d.LastBackup, "none recorded"))
+	add("Mirror", d.Mirror.text())
+	add("Attach", d.attachLines(name, nodes)...)
+	return list
+}
+
+// atMost shortens a list, and says where the rest is.
+func atMost(lines []string, rest string) []string {
+	if len(lines) <= itemsShown {
+		return lines
+	}
+	return append(lines[:itemsShown-1], fmt.Sprintf("and %d more; %s", len(lines)-itemsShown+1, rest))
+}
+
+func timeOr(t time.Time, otherwise string) string {
+	if t.IsZero() {
+		return otherwise
+	}
+	return units.Minute(t)
+}
+
+func (d *vdiDetails) title() string {
+	words := []string{d.Name}
+	if d.Deleted {
+		words = append(words, "deleted; only its snapshots are left")
+	}
+	if d.From != "" {
+		words = append(words, "a clone of "+d.From)
+	}
+	if d.MultiWriter {
+		words = append(words, "shared by several writers")
+	}
+	if d.Standby {
+		words = append(words, "a read-only standby")
+	}
+	return strings.Join(words, ", ")
+}
+
+func (d *vdiDetails) sizeText() string {
+	text := units.Human(d.Size)
+	if d.Used == nil {
+		return text + "; its use is unknown while a node does not answer"
+	}
+	if text += "; it uses " + units.Human(*d.Used); len(d.Snapshots)+d.Minutely > 0 {
+		text += " with its snapshots"
+	}
+	if d.Stored != nil {
+		text += ", which takes " + units.Human(*d.Stored) + " on all drives"
+	}
+	if d.ToEncode > 0 {
+		text += "; " + units.Human(d.ToEncode) + " wait to be encoded"
+	}
+	return text
+}
+
+func (d *vdiDetails) copiesText() string {
+	text := d.Short(cmp.Or(d.FromCopies, d.Copies)) + manage.OnDrives(d.Class)
+	if d.NextCopies > 0 {
+		text += ", changing to " + strings.TrimSpace(cmp.Or(d.NextEncoding, &d.Encoding).Short(d.NextCopies)+" "+d.NextClass)
+	}
+	return text
+}
+
+func (d *vdiDetails) healthText() string {
+	if d.Health == "" || d.Health == "healthy" {
+		return cmp.Or(d.Health, "unknown")
+	}
+	return d.Health + "; `sheep status` says why"
+}
+
+// users has a line for each client that has the VDI or a snapshot open, writers first.
+func (d *vdiDetails) users() []string {
+	var writers, others []string
+	for _, l := range d.Locks {
+		line := fmt.Sprintf("%s, since %s: %s", l.Owner, units.Minute(l.Since), cmp.Or(lockAccess(l), "writes"))
+		if l.ID > 0 {
+			line += " snapshot " + cmp.Or(l.Tag, fmt.Sprint(l.ID))
+		}
+		if l.ReadOnly {
+			others = append(others, line)
+		} else {
+			writers = append(writers, line)
+		}
+	}
+	for _, x := range d.Exports {
+		for _, h := range x.Hosts {
+			others = append(others, fmt.Sprintf("NVMe host %s: %s to %s", h.NQN, units.Count(len(h.Paths), "path", "paths"), x.Address()))
+		}
+	}
+	if len(writers)+len(others) == 0 {
+		return []string{"nobody"}
+	}
+	return append(writers, others...)
+}
+
+func (d *vdiDetails) snapshotLines(name string) []string {
+	head := strconv.Itoa(len(d.Snapshots))
+	if d.Minutely > 0 {
+		head += fmt.Sprintf(", and %d minutely", d.Minutely)
+	}
+	switch {
+	case len(d.Snapshots)+d.Minutely == 0:
+		head = "none"
+	case len(d.Snapshots) > snapshotsShown || d.Minutely > 0:
+		head += "; `sheep vdi history " + name + "` lists all"
+	}
+	lines := []string{head}
+	for _, snap := range d.Snapshots[max(0, len(d.Snapshots)-snapshotsShown):] {
+		lines = append(lines, strings.TrimSpace(units.Minute(snap.Taken)+"  "+snap.Export+"  "+quiescedWord(snap.Quiesced)))
+	}
+	return lines
+}
+
+// text is "" for a VDI that is not mirrored.
+func (m *vdiMirror) text() string {
+	if m == nil {
+		return ""
+	}
+	text := fmt.Sprintf("set %s, %s; last round: %s", m.Set, m.Role, timeOr(m.LastRound, "none yet"))
+	if m.Condition != "" {
+		text += fmt.Sprintf("; %s, lag %s", m.Condition, (&manage.MirrorStatus{Lag: m.Lag}).LagText())
+	}
+	return text
+}
+
+// attachLines are commands for a guest, and for a block device of this machine.
+func (d *vdiDetails) attachLines(name, nodes string) []string {
+	command := "sheep-nbd"
+	if nodes != "" {
+		command += " -a " + state.Quote(nodes)
+	}
+	if d.Standby {
+		command += " -r"
+	}
+	if d.Encryption != nil {
+		command += " --key-file KEY-FILE"
+	}
+	socket := d.Name + ".sock"
+	if strings.HasPrefix(d.Name, "-") {
+		name = "-- " + name
+	}
+	if len(socket) > 40 || socket[0] == '-' || socket[0] == '@' { // a socket's path has at most 107 bytes
+		socket = "disk.sock"
+	}
+	return []string{
+		fmt.Sprintf("to a guest:      %s -t -k %s %s", command, state.Quote(socket), name),
+		fmt.Sprintf("to this machine: %s -c /dev/nbd0 %s", command, name),
+	}
+}
+
+// records are the lines of --raw. Each begins with its key. A value that is unknown is "-".
+func (d *vdiDetails) records() (list [][]any) {
+	add := func(fields ...any) { list = append(list, fields) }
+	number := func(n *uint64) any {
+		if n == nil {
+			return ""
+		}
+		return *n
+	}
+	unix := func(t time.Time) any {
+		if t.IsZero() {
+			return ""
+		}
+		return t
+	}
+	add("name", d.Name)
+	add("size", d.Size)
+	add("used", number(d.Used))
+	add("stored", number(d.Stored))
+	add("copies", d.Copies)
+	add("health", d.Health)
+	add("backup", unix(d.LastBackup))
+	if m := d.Mirror; m != nil {
+		lag := ""
+		if m.Lag != nil {
+			lag = strconv.Itoa(int(math.Ceil(*m.Lag)))
+		}
+		add("mirror", m.Set, m.Role, m.Condition, lag, unix(m.LastRound))
+	}
+	for _, l := range d.Locks {
+		access := "writes"
+		if l.ReadOnly {
+			access = "reads"
+		}
+		add("lock", l.ID, l.Since, l.Owner, access)
+	}
+	for _, x := range d.Exports {
+		for _, h := range x.Hosts {
+			add("nvme", x.Address(), h.NQN, len(h.Paths))
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(d.Settings)) {
+		add("setting", key, d.Settings[key])
+	}
+	for _, snap := range d.Snapshots {
+		add("snapshot", snap.ID, snap.Taken, snap.Size, snap.Tag)
+	}
+	return list
+}
