@@ -34,6 +34,7 @@ type call struct {
 	// epoch under which it was relayed (R18); 0: it was not.
 	epoch  uint64
 	ownTry ownTry
+	onLane int8 // one more than its lane; 0: it has none yet
 
 	until time.Time // parked: not before
 	want  uint64    // parked: not before a map of this index
@@ -46,6 +47,7 @@ type call struct {
 //
 //	piece       the part of an Op that concerns one object
 //	groupFlush  the flush of one group
+//	flushPoll   the question to one primary which groups need no flush
 //	resend      an acknowledged change that its group lost (R17)
 //	question    a node's part of a look ahead
 type job interface {
@@ -66,6 +68,7 @@ type job interface {
 func (p *call) begin(s *session, j job) {
 	s.c.rouse()
 	p.s, p.job, p.tries, p.born, p.ownTry = s, j, 0, s.c.now.Load(), ownUntried
+	p.onLane = 0
 	p.req.Client, p.req.Epoch, p.req.To = s.c.cfg.ID, localEpoch, j
 }
 

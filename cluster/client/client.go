@@ -23,6 +23,7 @@ type Client struct {
 	wg   sync.WaitGroup
 
 	lanes   wire.Lanes
+	load    load
 	peers   sync.Map // state.NodeID → []*peer, by lane
 	near    atomic.Pointer[neighbours]
 	epochs  atomic.Uint64
@@ -166,6 +167,7 @@ func (c *Client) tend(changed <-chan struct{}) {
 		case <-c.ticker.C:
 			c.setNow()
 			c.ticker.Next()
+			c.load.measure(c.now.Load())
 			c.sayWaits(c.cfg.Maps.Map())
 			c.endUnattended(&b)
 		}

@@ -76,19 +76,28 @@ func (s *session) begin(r *round, b *wire.Batch) {
 	s.flushes.dirty = nil
 	r.left = len(groups) + 1 // one for us, while we send
 	upTo := s.changes.acks
-	list := make([]*groupFlush, len(groups))
-	for i, sg := range groups {
+	list := make([]*groupFlush, 0, len(groups))
+	var others []*groupFlush // for the sake of other clients alone
+	polls := len(groups) >= pollMin && s.c.Map().AtLevel(wire.FlushPollLevel)
+	for _, sg := range groups {
 		f := groupFlushes.Get().(*groupFlush)
 		f.begin(s, f)
 		f.sg, f.round, f.upTo, f.all = sg, r, upTo, sg.inherit
 		f.bulk = sg.keep.last != nil && len(sg.keep.last.data) >= wire.BulkBytes
 		f.req.Kind, f.req.Group = wire.KindFlush, uint32(sg.id)
-		list[i] = f
+		if polls && sg.inherit && sg.keep.first == nil {
+			others = append(others, f)
+		} else {
+			list = append(list, f)
+		}
 	}
 	s.mu.Unlock()
-	s.c.Stats.FlushedGroup.Add(int64(len(list)))
+	s.c.Stats.FlushedGroup.Add(int64(len(groups)))
 	for _, f := range list {
 		s.c.dispatch(&f.call, b)
+	}
+	if others != nil {
+		s.poll(others, b)
 	}
 	s.mu.Lock()
 	s.roundDown(r, b)

@@ -2,6 +2,8 @@ package client
 
 import (
 	"fmt"
+	"sync/atomic"
+	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -12,17 +14,80 @@ import (
 // That is enough, since every copy of a change takes the same lane, and the next change of a block
 // is sent only after the answer.
 
-// lane is the one that a call takes, each time it is sent or relayed. A transfer keeps the index of
-// its group.
+// A host runs one program for each of its disks, and most of them do little. So a program uses one
+// pair of lanes, and all that its machine has only while it is busy. A node's own client always
+// uses all.
+const (
+	// busyLoad is the number of requests a second from which on a client is busy. Each loadBytes
+	// of data count as one more. One host cannot keep many disks that busy.
+	busyLoad  = 5000
+	loadBytes = 16 << 10
+	// busyFor is how long a client then counts as busy.
+	busyFor = 10 * time.Second
+)
+
+// load measures whether a client is busy.
+type load struct {
+	count     atomic.Int64
+	busyUntil atomic.Int64 // tick
+	since     int64        // tick from which on count has counted; the tender's
+}
+
+func (l *load) measure(now int64) {
+	if passed := now - l.since; passed >= ticks(time.Second) {
+		if l.count.Swap(0)*ticks(time.Second) >= busyLoad*passed {
+			l.busyUntil.Store(now + ticks(busyFor))
+		}
+		l.since = now
+	}
+}
+
+// lane is the one that a call takes, each time it is sent or relayed. It is chosen when the call is
+// first sent.
 func (p *call) lane() int {
-	bulk := false
+	if p.onLane == 0 {
+		p.onLane = int8(p.chooseLane() + 1)
+	}
+	return int(p.onLane - 1)
+}
+
+// chooseLane takes a further lane only once it is connected, so no request waits for a connection
+// that a node refuses.
+func (p *call) chooseLane() int {
+	c, bulk := p.s.c, false
 	switch p.req.Kind {
 	case wire.KindRead, wire.KindWrite:
 		bulk = p.req.IO.Len >= wire.BulkBytes
 	case wire.KindFlush:
-		bulk = p.job.(*groupFlush).bulk
+		f, ok := p.job.(*groupFlush)
+		bulk = ok && f.bulk
 	}
-	return p.s.c.lanes.Of(p.group().Index(), bulk)
+	first, own := c.lanes.Of(0, bulk), c.lanes.Of(p.group().Index(), bulk)
+	if c.lanes == 1 || c.cfg.Local != nil {
+		return own
+	}
+	weight := int64(1)
+	if p.req.Kind == wire.KindRead || p.req.Kind == wire.KindWrite {
+		weight += int64(p.req.IO.Len / loadBytes)
+	}
+	c.load.count.Add(weight)
+	if own != first && c.now.Load() < c.load.busyUntil.Load() && c.peer(p.node, own).connected() {
+		return own
+	}
+	return first
+}
+
+// connected reports whether the lane takes requests, and has it dialed otherwise.
+func (p *peer) connected() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.state == peerReady {
+		return true
+	}
+	if p.wanted = p.c.now.Load(); p.state == peerIdle && !p.over {
+		p.dial(p.c.Map())
+	}
+	return false
 }
 
 // peer is one lane to a node. It is dialed at its first use.

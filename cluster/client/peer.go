@@ -233,6 +233,9 @@ func (p *peer) Frame(conn *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		conn.Close(err)
 		return
 	}
+	if q, ok := pc.job.(*flushPoll); ok {
+		q.req.Dst = append(q.req.Dst[:0], f.Meta...)
+	}
 	superseded := pc.req.Status == wire.StatusOldConn && pc.epoch == 0
 	pc.job.Answered(&pc.req, b)
 	if superseded { // by what was relayed under a higher epoch: this connection is refused for ever

@@ -221,6 +221,10 @@ func (e *Engine) serve(c *wire.Conn, f *wire.Frame, kind wire.Kind, meta []byte,
 		e.readOwnFrame(&r.Request, b)
 		return
 	}
+	if kind == wire.KindFlush && r.Flags&wire.FlagPoll != 0 {
+		e.pollFlush(&r.Request, b)
+		return
+	}
 	if !e.hasTurn(&r.Request) {
 		return
 	}
@@ -255,6 +259,8 @@ func (cr *connRequest) Answered(r *wire.Request, b *wire.Batch) {
 			}
 		case wire.KindWrite, wire.KindZero, wire.KindTrim:
 			meta = r.Done.Append(meta)
+		case wire.KindFlush:
+			meta = append(meta, r.Dst...) // of a poll
 		}
 	case wire.StatusInvalid, wire.StatusFailed, wire.StatusBad:
 		meta = append(meta, r.Message...)

@@ -13,8 +13,8 @@ type Lanes int
 const BulkBytes = 64 << 10
 
 // MachineLanes follows the number of processors. Fewer connections share more system calls, so a
-// machine gets a second pair only from eight processors on. The bound keeps a large host with many
-// guests within a user's limit of connections.
+// machine gets a second pair only from eight processors on. A program beside the nodes uses more
+// than one pair only while it is busy.
 func MachineLanes() Lanes { return Lanes(min(max(runtime.GOMAXPROCS(0)/4, 1), 8)) }
 
 // Count is the number of connections.

@@ -1,0 +1,95 @@
+package client_test
+
+import (
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/tests/world"
+)
+
+// counting counts the requests of one kind that the host "guest" sends.
+func counting(kind wire.Kind, n *atomic.Int64) func(*world.Message) world.Fate {
+	return func(m *world.Message) world.Fate {
+		if m.From == "guest" && m.Kind == kind && !m.Answer {
+			n.Add(1)
+		}
+		return world.Arrives
+	}
+}
+
+func TestR30OnlyABusyProgramUsesAllLanes(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(16))
+	var hellos atomic.Int64
+	world.Run(t, world.Options{Groups: 64, Intercept: counting(wire.KindHello, &hellos)}, func(t *testing.T, w *world.World) {
+		w.Create("d", 1<<30)
+		d := w.Program("guest").Disk("d")
+		defer d.Close()
+		read := func(size int, pause time.Duration) {
+			for object := range int64(128) {
+				if _, err := d.ReadAt(make([]byte, size), object*client.ObjectSize); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(pause)
+			}
+		}
+		read(4096, 10*time.Millisecond)
+		read(wire.BulkBytes, 10*time.Millisecond)
+		if n := hellos.Load(); n != 2*3 {
+			t.Errorf("a quiet program has %d connections to three nodes", n)
+		}
+		for end := w.Now() + 2*time.Second; w.Now() < end && hellos.Load() < 3*5; {
+			read(1<<20, 5*time.Millisecond)
+		}
+		if n := hellos.Load(); n < 3*5 {
+			t.Errorf("a busy program has %d connections to three nodes", n)
+		}
+	})
+}
+
+// The flush of a shared VDI covers other clients' writes, but costs a request only for each node
+// and for each group that has something to flush.
+func TestASharedFlushPollsItsGroups(t *testing.T) {
+	var flushes atomic.Int64
+	var mu sync.Mutex
+	flushed := map[uint32]bool{}
+	count := counting(wire.KindFlush, &flushes)
+	o := world.Options{Groups: 256, LoseUnsynced: true, Intercept: func(m *world.Message) world.Fate {
+		if m.From == "guest" && m.Kind == wire.KindFlush && m.Flags&wire.FlagPoll == 0 {
+			mu.Lock()
+			defer mu.Unlock()
+			flushed[m.Group] = true
+		}
+		return count(m)
+	}}
+	world.Run(t, o, func(t *testing.T, w *world.World) {
+		w.Propose(&state.Command{CreateVDI: &state.CreateVDI{Name: "d", Size: 20 << 30, Shared: true}})
+		other := w.Program("other")
+		d, theirs := w.Program("guest").Disk("d"), other.Disk("d")
+		if err := d.Flush(); err != nil {
+			t.Fatal(err)
+		}
+		flushes.Store(0)
+		block := []byte("what another client wrote")
+		if _, err := theirs.WriteAt(block, 77*client.ObjectSize); err != nil {
+			t.Fatal(err)
+		}
+		other.Kill()
+		if err := d.Flush(); err != nil || flushes.Load() != 3+1 {
+			t.Errorf("a flush of 256 groups took %d requests (%v)", flushes.Load(), err)
+		}
+		mu.Lock()
+		if group := w.Map().GroupFor(w.Map().Working("d"), 77); !flushed[uint32(group)] {
+			t.Error("the group that was written was not flushed")
+		}
+		mu.Unlock()
+		w.Blackout()
+		w.Whole()
+		d.Holds(block, 77*client.ObjectSize, "after a power cut")
+	})
+}
