@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 
@@ -26,8 +25,12 @@ func processBehind(nc net.Conn) int {
 		if err1 != nil || err2 != nil || client.Addr() != server.Addr() && !client.Addr().IsLoopback() {
 			return 0
 		}
-		if inode := socketInode(client, server); inode != "" {
-			return holder(inode)
+		if inode, user := socketInode(client, server); inode != "" {
+			search := socketSearch{proc: "/proc", link: "socket:[" + inode + "]"}
+			if user != strconv.Itoa(os.Geteuid()) { // it may be out of sight: do not search our files in vain
+				search.skip = os.Getpid()
+			}
+			return search.holder()
 		}
 	}
 	return 0
@@ -51,20 +54,24 @@ func connector(s *net.UnixConn) (pid int) {
 // kernel's tables (proc_net_tcp.txt in its documentation):
 //
 //	sl local_address rem_address st tx_queue:rx_queue tr:tm->when retrnsmt uid timeout inode …
-func socketInode(local, remote netip.AddrPort) string {
-	for table, v6 := range map[string]bool{"tcp": false, "tcp6": true} {
+func socketInode(local, remote netip.AddrPort) (inode, user string) {
+	for _, table := range []string{"tcp", "tcp6"} {
+		v6 := table == "tcp6"
 		b, err := os.ReadFile("/proc/thread-self/net/" + table)
 		if err != nil {
 			continue
 		}
 		pair := " " + procAddr(local, v6) + " " + procAddr(remote, v6) + " "
 		for line := range strings.Lines(string(b)) {
-			if f := strings.Fields(line); strings.Contains(line, pair) && len(f) > 9 {
-				return f[9]
+			if !strings.Contains(line, pair) {
+				continue
+			}
+			if f := strings.Fields(line); len(f) > 9 {
+				return f[9], f[7]
 			}
 		}
 	}
-	return ""
+	return "", ""
 }
 
 // procAddr writes an address as the kernel's tables have it: words of 32 bits, each in the byte
@@ -81,32 +88,4 @@ func procAddr(a netip.AddrPort, v6 bool) string {
 	}
 	fmt.Fprintf(&s, ":%04X", a.Port())
 	return s.String()
-}
-
-// holder is a process that has the socket with this inode open. Of several it is always the same
-// one.
-func holder(inode string) int {
-	procs, err := os.ReadDir("/proc")
-	if err != nil {
-		return 0
-	}
-	want := "socket:[" + inode + "]"
-	for _, p := range procs {
-		pid, err := strconv.Atoi(p.Name())
-		if err != nil {
-			continue
-		}
-		dir, err := os.Open(filepath.Join("/proc", p.Name(), "fd"))
-		if err != nil {
-			continue
-		}
-		fds, _ := dir.Readdirnames(-1)
-		dir.Close()
-		for _, fd := range fds {
-			if is, err := os.Readlink(filepath.Join("/proc", p.Name(), "fd", fd)); err == nil && is == want {
-				return pid
-			}
-		}
-	}
-	return 0
 }

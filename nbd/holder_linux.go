@@ -1,0 +1,106 @@
+package nbd
+
+import (
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// firstFiles is how many files of each process are looked at before any process is searched fully.
+// A client has few open files, and a new socket gets the lowest free number. A node or a database
+// may have a hundred thousand.
+const firstFiles = 256
+
+// socketSearch finds a process that has a socket open. The kernel has no index for that, so it
+// looks at the open files of processes, in the order in which they are likely to have the socket.
+type socketSearch struct {
+	proc   string // where procfs is
+	link   string // of the socket, as in proc/PID/fd
+	skip   int    // a process that cannot have it
+	looked int    // files
+}
+
+// holder returns the process, or 0. Of processes that share the socket it is the first ancestor, so
+// a child between fork and exec does not pass for its parent.
+func (s *socketSearch) holder() int {
+	var large []int
+	for _, pid := range s.newestFirst() {
+		fds := s.files(pid, firstFiles)
+		if fd := s.find(pid, fds); fd != "" {
+			return s.ancestor(pid, fd)
+		}
+		if len(fds) == firstFiles {
+			large = append(large, pid)
+		}
+	}
+	if i := slices.Index(large, os.Getpid()); i >= 0 { // a server is seldom its own client
+		large = append(slices.Delete(large, i, i+1), os.Getpid())
+	}
+	for _, pid := range large {
+		if fd := s.find(pid, s.files(pid, -1)); fd != "" {
+			return s.ancestor(pid, fd)
+		}
+	}
+	return 0
+}
+
+func (s *socketSearch) newestFirst() (pids []int) {
+	for _, name := range namesIn(s.proc, -1) {
+		if pid, err := strconv.Atoi(name); err == nil && pid != s.skip {
+			pids = append(pids, pid)
+		}
+	}
+	slices.Sort(pids)
+	slices.Reverse(pids)
+	return pids
+}
+
+func (s *socketSearch) path(pid int, name string) string {
+	return s.proc + "/" + strconv.Itoa(pid) + "/" + name
+}
+
+func (s *socketSearch) files(pid, limit int) []string { return namesIn(s.path(pid, "fd"), limit) }
+
+// namesIn lists up to limit entries of a directory, or all if limit is negative. A process may have
+// ended or be another user's, so an error gives none.
+func namesIn(path string, limit int) []string {
+	dir, err := os.Open(path)
+	if err != nil {
+		return nil
+	}
+	defer dir.Close()
+	names, _ := dir.Readdirnames(limit)
+	return names
+}
+
+// find returns the one of a process's descriptors that is the socket, or "".
+func (s *socketSearch) find(pid int, fds []string) string {
+	dir := s.path(pid, "fd/")
+	for _, fd := range fds {
+		s.looked++
+		if link, err := os.Readlink(dir + fd); err == nil && link == s.link {
+			return fd
+		}
+	}
+	return ""
+}
+
+// ancestor follows a descriptor up to the process from which it was inherited.
+func (s *socketSearch) ancestor(pid int, fd string) int {
+	for {
+		// The line is "PID (NAME) STATE PARENT ...", and the name may contain anything.
+		stat, _ := os.ReadFile(s.path(pid, "stat"))
+		fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
+		if len(fields) < 2 {
+			return pid
+		}
+		parent, _ := strconv.Atoi(fields[1])
+		if s.find(parent, []string{fd}) == "" { // a child may have moved it to another number
+			if fd = s.find(parent, s.files(parent, firstFiles)); fd == "" {
+				return pid
+			}
+		}
+		pid = parent
+	}
+}
