@@ -38,19 +38,16 @@ func findingsText(findings []health.Finding) string {
 	return "\nFindings:\n" + b.String()
 }
 
-// unsaid returns the findings for the long form. While the cluster waits, as without a quorum, the
-// status line and the next step have said all about the cause, so its finding does not repeat that.
+// unsaid returns the findings for the long form. For a node that has no quorum, the status line and
+// the next step are the text and the remedies of its finding, which therefore does not repeat them.
 func unsaid(st *manage.Status) []health.Finding {
-	findings := slices.Clone(st.Findings)
-	i := slices.IndexFunc(findings, func(f health.Finding) bool { return f.Code == health.CodeOf(string(st.Is)) })
-	if i < 0 || !st.Is.Waits() {
+	findings, deciding := slices.Clone(st.Findings), health.CodeOf(string(st.Is))
+	if deciding != health.NoQuorum && deciding != health.CutOff && deciding != health.Joining {
 		return findings
 	}
-	f := &findings[i]
-	if strings.Contains(st.Text, f.Text) {
-		f.Text = ""
+	if i := slices.IndexFunc(findings, func(f health.Finding) bool { return f.Code == deciding }); i >= 0 {
+		findings[i].Text, findings[i].Remedies = "", nil
 	}
-	f.Remedies = slices.DeleteFunc(slices.Clone(f.Remedies), func(r health.Remedy) bool { return strings.Contains(st.Next, r.Text) })
 	return findings
 }
 

@@ -99,13 +99,13 @@ func TestAMissingQuorumIsExplainedOnce(t *testing.T) {
 	st := &manage.Status{Is: "no-majority", Text: "waiting: 1 of 3 voters respond", Next: "start b; if it is lost, rescue"}
 	st.Findings = []health.Finding{
 		{Key: health.Key{Code: health.NoQuorum}, Severity: health.Critical, Text: "1 of 3 voters respond",
-			Remedies: slices.Concat(health.Advice("start b"), health.Advice("if it is lost, rescue"), health.Advice("check the cables"))},
+			Remedies: slices.Concat(health.Advice("start b"), health.Advice("if it is lost, rescue"))},
 		{Key: health.Key{Code: health.ClockWrong}, Severity: health.Warning, Text: "a clock is wrong", Remedies: health.Advice("set it")},
 	}
 	head := headline(st) + "\n" + st.Next
 	for text, parts := range map[string][]string{
 		head + troublesText(st):         {"voters respond", "start b", "rescue", "no-quorum"},
-		head + findingsText(unsaid(st)): {"voters respond", "start b", "rescue", "no-quorum", "the cables", "a clock is wrong", "set it"},
+		head + findingsText(unsaid(st)): {"voters respond", "start b", "rescue", "no-quorum", "a clock is wrong", "set it"},
 	} {
 		for _, part := range parts {
 			if strings.Count(text, part) != 1 {
