@@ -1,6 +1,11 @@
 package monitor
 
 import (
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -34,8 +39,39 @@ func LevelsOf(m *state.Map, nodes []manage.Node) manage.Levels {
 		b.Level, b.Program = max(n.Self.Level, 1), "sheep "+n.Self.Version
 		count(b)
 		for _, c := range n.Self.Clients {
-			count(manage.Behind{Addr: c.Addr, Program: "sheep-nbd, or another program that uses the cluster", Level: c.Level})
+			count(manage.Behind{Addr: c.Addr, Program: describeClient(m, nodes, c.Addr), Level: c.Level})
 		}
 	}
 	return l
 }
+
+// describeClient helps an operator to find the program at the far end of a connection. Older
+// programs do not name themselves there. But the map says which programs of a node's machine have
+// VDIs open, and that machine's kernel knows who has the port.
+func describeClient(m *state.Map, nodes []manage.Node, addr string) string {
+	ip, port, _ := net.SplitHostPort(addr)
+	host, programs := ip, []string{}
+	if i := slices.IndexFunc(nodes, func(n manage.Node) bool { return n.Host == ip && n.Self != nil && n.Self.Hostname != "" }); i >= 0 {
+		host = nodes[i].Self.Hostname
+	}
+	for _, s := range m.Sessions {
+		program, there := strings.CutSuffix(s.Owner, " on "+host)
+		if v := m.VDI(s.Vid); there && v != nil && s.Holder.Node == state.NoNode {
+			if text := program + " for " + v.Address(); !slices.Contains(programs, text) {
+				programs = append(programs, text)
+			}
+			if len(programs) > programsMax {
+				programs = nil
+				break
+			}
+		}
+	}
+	text := "sheep-nbd or another program on " + host
+	if len(programs) > 0 {
+		text += ", perhaps " + strings.Join(programs, " or ")
+	}
+	return fmt.Sprintf("%s; `ss -tp sport = :%s` there shows its process", text, port)
+}
+
+// programsMax is how many candidates are worth naming.
+const programsMax = 3

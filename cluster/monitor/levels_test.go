@@ -33,3 +33,11 @@ func TestLevelsOfNodesThatAreDown(t *testing.T) {
 		}
 	}
 }
+
+func TestAnOldClientCanBeFound(t *testing.T) {
+	self := &manage.Self{Level: state.NewestLevel, Hostname: "host1", Clients: []manage.ClientLevel{{Addr: "10.0.0.1:40000", Level: 1}}}
+	l := LevelsOf(state.New(), []manage.Node{{Host: "10.0.0.1", Port: 7000, Self: self}})
+	if got := manage.BehindNames(l.Behind); !strings.Contains(got, "on host1; `ss -tp sport = :40000` there") {
+		t.Error(got)
+	}
+}

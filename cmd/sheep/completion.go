@@ -36,6 +36,7 @@ var completions = cmdline.Sources{
 	"--nbd-tls-dir":      cmdline.Dirs,
 	"--nbd-tls-access":   cmdline.Files,
 
+	"setup --drive":               cmdline.Files,
 	"--bundle":                    cmdline.Files,
 	"--authority":                 cmdline.Dirs,
 	"--join-token-file":           cmdline.Files,

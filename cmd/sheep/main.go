@@ -88,6 +88,7 @@ func (s *shell) app() *cli.App {
 		Flags:           []cli.Flag{},
 		ExitErrHandler:  func(*cli.Context, error) {}, // run says it, once
 		Commands: []*cli.Command{
+			s.setupCommand(),
 			s.daemonCommand(),
 			s.devCommand(),
 			s.infoCommand("status", "show the cluster's status; the same as sheep cluster info"),

@@ -15,7 +15,7 @@ var firstSteps = [][2]string{
 var topics = map[string][]cmdline.Topic{
 	"": {
 		{Title: "Virtual disks", Commands: "vdi backup mirror nvme"},
-		{Title: "Running a cluster", Commands: "status dev daemon cluster node disk"},
+		{Title: "Running a cluster", Commands: "status setup dev daemon cluster node disk"},
 		{Title: "Security", Commands: "access tenant tls"},
 	},
 	"cluster": {

@@ -33,13 +33,17 @@ type Config struct {
 }
 
 // Configured reads the machine's configuration. A file that cannot be read counts as empty.
-func Configured() Config {
-	text := ""
+func Configured() Config { return parseConfig(configText()) }
+
+// Variables are all that the machine's configuration sets.
+func Variables() map[string]string { return variables(configText()) }
+
+func configText() (text string) {
 	for _, file := range files {
 		b, _ := os.ReadFile(file)
 		text += textfile.Decode(b) + "\n\n"
 	}
-	return parseConfig(text)
+	return text
 }
 
 func parseConfig(text string) Config {

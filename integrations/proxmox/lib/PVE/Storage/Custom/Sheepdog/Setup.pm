@@ -1,7 +1,8 @@
 package PVE::Storage::Custom::Sheepdog::Setup;
 
 # The command setup of sheep-pve: a secure cluster, a tenant and the storage, on all hosts. Each
-# step looks at what exists, so an interrupted setup is continued by repeating it (P7).
+# step looks at what exists, so an interrupted setup is continued by repeating it (P7). The drives
+# and the nodes are the work of `sheep setup` on each host.
 
 use v5.36;
 
@@ -14,21 +15,21 @@ use PVE::SSHInfo;
 use PVE::Storage;
 use PVE::Tools;
 
-use PVE::Storage::Custom::Sheepdog::Cluster qw(run sheep wait_until);
-use PVE::Storage::Custom::Sheepdog::Definition qw(contents);
+use PVE::Storage::Custom::Sheepdog::Cluster qw(run sheep);
+use PVE::Storage::Custom::Sheepdog::Definition ();
 use PVE::Storage::Custom::Sheepdog::Upkeep ();
 
 use constant JOIN_SECONDS => 120;
 
-my $SCRIPT = contents(__FILE__ =~ s/Setup\.pm\z/setup-host.sh/r);
+# Root needs no token at its own node.
+my $PRELUDE = 'PATH=$PATH:/usr/sbin:/sbin; unset SHEEP_ADDRESS SHEEP_TOKEN SHEEP_TOKEN_FILE; ';
 
 my sub quoted(@words) { return join(' ', map { "'" . s/'/'\\''/gr . "'" } @words) }
 
-# Runs a function of setup-host.sh or a program on a host, and returns its output. A hash at the
-# end has options for run_command.
+# Runs a program on a host, and returns its output. A hash at the end has options for run_command.
 my sub on($host, @words) {
     my %options = (timeout => 0, input => '', ref($words[-1]) ? pop(@words)->%* : ());
-    my @shell = ('bash', '-c', $SCRIPT . quoted(@words));
+    my @shell = ('bash', '-c', $PRELUDE . quoted(@words));
     my @command = $host->{ssh} ? ($host->{ssh}->@*, quoted(@shell)) : @shell;
     my $output = eval { run(@command, \%options) };
     return $output // die "$host->{name}: " . ($@ =~ s/\Acommand '.*' failed/$words[0] failed/sr);
@@ -71,13 +72,35 @@ my sub find_hosts($options) {
     return @hosts, { name => $witness, role => 'witness', drive => '', ssh => \@ssh };
 }
 
-# Gives each node its address and its step. Dies with the objections of all hosts.
+my sub setup_command($host) {
+    my @role = $host->{drive} ? ('--drive', $host->{drive}) : '--witness';
+    return qw(sheep setup), @role, '--listen', $host->{listen};
+}
+
+# Gives a node its address, the step for its drive, and the cluster that it belongs to.
+my sub plan($network, $host) {
+    my %packages = (sheep => 'sheepdog', 'sheep-pve' => 'sheepdog-pve');
+    for my $program ('sheep', $host->{role} eq 'witness' ? () : 'sheep-pve') {
+        on($host, 'eval', "command -v $program || "
+            . "{ echo 'the package $packages{$program} is not installed' >&2; false; }");
+    }
+    return if $host->{role} eq 'client';
+    $host->{listen} = $network;
+    if ($host->{role} eq 'witness' && on($host, qw(ip -o address show to), $network) eq '') {
+        my $connection = on($host, 'eval', 'echo "$SSH_CONNECTION"');
+        $host->{listen} = (split(' ', $connection))[2] // $network;
+    }
+    my $plan = decode_json(on($host, setup_command($host), qw(--dry-run --json)));
+    $host->{address} = $plan->{address} =~ s/:7000\z//r;
+    $host->@{qw(step cluster)} = ($plan->{drives}[0]{step} // 'keep', $plan->{cluster});
+    return;
+}
+
+# Dies with the objections of all hosts.
 my sub inspect($network, @hosts) {
     my $errors = '';
     for my $host (@hosts) {
-        my $found = eval { on($host, 'inspect', $host->{role}, $network, $host->{drive}) };
-        $errors .= $@ if !defined($found);
-        $host->@{qw(address step)} = split(' ', $found // '');
+        eval { plan($network, $host); 1 } or $errors .= $@ =~ s/Nothing was changed, because //r;
     }
     die "${errors}Nothing was changed.\n" if $errors;
     my @addresses = map { $_->{address} // () } @hosts;
@@ -132,20 +155,9 @@ sub summary($self) {
         . "the tenant $self->{tenant} and the storage $self->{storage}.\n";
 }
 
-my sub cluster_of($status) {
-    my $info = decode_json($status);
-    return $info->{state} =~ /\A(?:unformatted|joining)\z/ ? '' : $info->{cluster};
-}
-
-# Starts the nodes, and makes one cluster of them. Returns a host whose node is a member.
+# Makes one cluster of the nodes. Returns a host whose node is a member.
 my sub form_cluster($self) {
     my @nodes = $self->{nodes}->@*;
-    for my $host (@nodes) {
-        say "$host->{name}: starting the node";
-        on($host, 'prepare_drive', $host->@{qw(drive step)}) if $host->{drive};
-        my @witness = $host->{role} eq 'witness' ? qw(--vnodes 0) : ();
-        $host->{cluster} = cluster_of(on($host, 'start_node', $host->{address}, @witness));
-    }
     my @members = grep { $_->{cluster} } @nodes;
     die 'the nodes belong to different clusters: '
         . join(', ', map { "$_->{name} to $_->{cluster}" } @members) . "\n"
@@ -155,15 +167,16 @@ my sub form_cluster($self) {
         die "storage '$self->{storage}' exists, but none of these nodes belongs to a cluster\n"
             if existing_storage($self);
         say "$first->{name}: creating the cluster";
-        on($first, qw(sheep cluster format --copies), $self->{copies});
+        on($first, setup_command($first), '--force', '--copies', $self->{copies});
+    }
+    for my $host (@members) {
+        say "$host->{name}: starting the node";
+        on($host, setup_command($host));
     }
     for my $host (grep { !$_->{cluster} && $_ != $first } @nodes) {
         say "$host->{name}: joining the cluster";
         my $token = on($first, qw(sheep cluster token create --raw));
-        on($host, qw(sheep cluster join -), { input => $token });
-        wait_until(JOIN_SECONDS, sub { cluster_of(on($host, qw(sheep cluster info --json))) }, 0.5)
-            or die "$host->{name} has not joined: the ports 7000 and 7946 must be open between "
-            . "the nodes\n";
+        on($host, setup_command($host), qw(--force --join -), { input => $token });
     }
     on($first, qw(sheep cluster wait --available --timeout), JOIN_SECONDS . 's');
     return $first;

@@ -1,0 +1,179 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
+)
+
+const (
+	stepTimeout = 2 * time.Minute
+	retryPause  = 500 * time.Millisecond
+)
+
+// Result is how the cluster stands after the setup.
+type Result struct {
+	// Waits says that the node is a member, but that its cluster has no quorum yet.
+	Waits bool
+	// Lacking is how many more nodes with drives the cluster needs for its copies.
+	Lacking int
+	// Token lets them join. It is "" if the request had a token itself, or if none is lacking.
+	Token manage.JoinToken
+}
+
+// retry repeats a step until it succeeds, for stepTimeout at most.
+func retry(ctx context.Context, step func(context.Context) error) error {
+	limited, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	var last error
+	for {
+		err := step(limited)
+		if err == nil {
+			return nil
+		}
+		if last == nil || limited.Err() == nil {
+			last = err
+		}
+		if wait.Sleep(limited, retryPause) != nil {
+			return errors.Join(context.Cause(ctx), last)
+		}
+	}
+}
+
+// enterCluster takes the steps that need the running node.
+func (p *Plan) enterCluster(ctx context.Context, out io.Writer) (Result, error) {
+	node := nodes.Admin(p.Address)
+	defer func() { node.Close() }()
+	if err := retry(ctx, func(ctx context.Context) error { _, err := node.Node(ctx); return err }); err != nil {
+		return Result{}, fmt.Errorf("the node does not answer: %w; see journalctl -u sheep", err)
+	}
+	id, err := nodedir.ReadIdentity(dataDir, nil)
+	if err == nil && id.Cluster == "" {
+		err = p.createOrJoin(ctx, node, out)
+	}
+	if err != nil {
+		return Result{}, err
+	}
+	fmt.Fprintln(out, "Waiting until the node is in service")
+	var m *state.Map
+	err = retry(ctx, func(ctx context.Context) (err error) {
+		node.Close() // a connection from before the node had a certificate lacks root's rights
+		node = nodes.Admin(p.Address)
+		m, err = p.inService(ctx, node)
+		return err
+	})
+	if err != nil && id.Formatted && ctx.Err() == nil {
+		return Result{Waits: true}, nil
+	} else if err != nil {
+		return Result{}, fmt.Errorf("the node is not in service: %w; the ports 7000 and 7946 must be open between the nodes", err)
+	}
+	if id.Cluster != "" {
+		if err := p.checkSameCluster(m); err != nil {
+			return Result{}, err
+		}
+	}
+	for i, d := range p.Drives {
+		if i > 0 && !slices.ContainsFunc(id.Disks, func(k nodedir.Disk) bool { return k.UUID == d.holds.store }) {
+			fmt.Fprintf(out, "Adding %s\n", d.Dir)
+			if err := node.AddDisk(ctx, d.Dir); err != nil {
+				return Result{}, err
+			}
+		}
+	}
+	return p.complete(ctx, node, m, out)
+}
+
+// checkSameCluster catches a machine on which setup first ran without --join.
+func (p *Plan) checkSameCluster(m *state.Map) error {
+	token := p.request.Join
+	if token == nil || slices.ContainsFunc(m.Nodes, func(n *state.Node) bool { return n.Addr == token.Addr }) {
+		return nil
+	}
+	if len(m.Nodes) > 1 || len(m.VDIs) > 0 {
+		return fmt.Errorf("this machine's node is a member of a cluster that has no node %s: leave out --join", token.Addr)
+	}
+	dirs := dataDir
+	for _, d := range p.Drives[min(1, len(p.Drives)):] {
+		dirs += " " + d.Dir
+	}
+	return fmt.Errorf("this machine has a cluster of its own, without VDIs: delete it with `systemctl stop sheep && find %s -mindepth 1 -delete`", dirs)
+}
+
+func (p *Plan) createOrJoin(ctx context.Context, node *manage.Client, out io.Writer) error {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	if token := p.request.Join; token != nil {
+		fmt.Fprintln(out, "Joining the cluster")
+		if err := node.Join(ctx, token.Text()); err != nil {
+			return fmt.Errorf("join the cluster: %w", err)
+		}
+		return nil
+	}
+	fmt.Fprintln(out, "Creating the cluster")
+	if err := node.Format(ctx, manage.FormatRequest{Copies: p.request.Copies}); err != nil {
+		return fmt.Errorf("create the cluster: %w", err)
+	}
+	return nil
+}
+
+// inService returns the cluster map once the node serves. It completes a format that was cut off.
+func (p *Plan) inService(ctx context.Context, node *manage.Client) (*state.Map, error) {
+	st, err := node.ShortStatus(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if st.State == "unformatted" && p.request.Join == nil {
+		return nil, errors.Join(errors.New(st.Text), node.Format(ctx, manage.FormatRequest{Copies: p.request.Copies}))
+	}
+	if self, err := node.Node(ctx); err != nil {
+		return nil, err
+	} else if self.Self == nil || !self.Self.Lease || len(st.Pools) == 0 {
+		return nil, errors.New(st.Text)
+	}
+	return node.Map(ctx)
+}
+
+// complete prepares for the nodes that are lacking, or waits for the health of a complete cluster.
+func (p *Plan) complete(ctx context.Context, node *manage.Client, m *state.Map, out io.Writer) (r Result, err error) {
+	st, err := node.ShortStatus(ctx)
+	if err != nil {
+		return r, err
+	}
+	copies := 0
+	if i := slices.IndexFunc(st.Pools, func(p manage.Pool) bool { return p.Default }); i >= 0 {
+		copies = st.Pools[i].Copies
+	}
+	storing, witnesses := 0, 0
+	for _, n := range m.Nodes {
+		if !n.Removed && n.VNodes == 0 {
+			witnesses++
+		} else if !n.Removed {
+			storing++
+		}
+	}
+	if storing == 2 && witnesses > 0 && copies == 3 && len(m.VDIs) == 0 {
+		fmt.Fprintln(out, "Two nodes and a witness keep 2 copies. If a third node with a drive follows, run: sheep cluster alter-copy --copies 3")
+		if _, err := node.Observed(manage.Observer{Confirm: func(manage.Notice) error { return nil }}).SetDefaultCopies(ctx, manage.DefaultCopiesRequest{Copies: 2}); err != nil {
+			return r, fmt.Errorf("change the number of copies: %w", err)
+		}
+		copies = 2
+	}
+	if r.Lacking = max(copies-storing, 0); r.Lacking > 0 {
+		if p.request.Join == nil && st.Security != nil && st.Security.Step == state.RequireTLS.String() {
+			r.Token, err = node.CreateJoinToken(ctx, manage.JoinTokenRequest{Uses: max(r.Lacking, 2)})
+		}
+		return r, err
+	}
+	fmt.Fprintln(out, "Waiting until the cluster is healthy")
+	node.AwaitStatus(ctx, manage.WaitRequest{Seconds: int(stepTimeout.Seconds())}) // otherwise the doctor says why not
+	return r, context.Cause(ctx)
+}
