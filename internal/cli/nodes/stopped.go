@@ -9,6 +9,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/metafile"
+	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/hostdir"
@@ -47,6 +48,9 @@ func (c Config) Spare() *trust.Credentials {
 func (c Config) rootCredentials() *trust.Credentials {
 	if keys := c.savedKeys(); keys != nil {
 		return keys.RootCredentials()
+	}
+	if _, err := nodedir.ReadIdentity(c.Dir, nil); err == nil {
+		return nil // a new node has begun there, which does not accept its predecessor's credentials
 	}
 	return c.Spare()
 }
