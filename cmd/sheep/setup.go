@@ -126,7 +126,11 @@ func (s *shell) setup(c *cli.Context) error {
 		return nil
 	}
 	fmt.Fprintln(s.stdout, "Running `sheep cluster doctor`")
-	if _, err := s.examine(c, manage.DoctorRequest{}); err != nil {
+	var checks manage.DoctorRequest
+	if result.Lacking > 0 { // these would only say so, and propose fewer copies
+		checks.Skip = []string{"status", "redundancy", "restarts"}
+	}
+	if _, err := s.examine(c, checks); err != nil {
 		return err
 	}
 	s.printNextHosts(r, result)
