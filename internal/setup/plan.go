@@ -5,9 +5,9 @@
 //	format the blank drives ─▶ enter them in fstab ─▶ mount them ─▶ write sheep.conf
 //	  ─▶ start the node ─▶ create or join the cluster ─▶ add the further drives
 //
-// Each step finds out from the machine itself whether it is still needed, so an interrupted setup is
-// continued by repeating it. A drive is formatted only if it is blank, or if it holds nothing but the
-// remains of this machine's interrupted mkfs.
+// Each step finds out from the machine itself whether it is still needed, so an interrupted setup
+// is continued by repeating it. A drive is formatted only if it is blank, or if it holds nothing
+// but the remains of this machine's interrupted mkfs.
 package setup
 
 import (
@@ -168,7 +168,7 @@ func (p *Plan) Apply(ctx context.Context, out io.Writer) (Result, error) {
 	return p.enterCluster(ctx, out)
 }
 
-// run returns a program's output, or an error with its messages. root's PATH may lack sbin after su.
+// run returns a program's output, or an error with its messages. After su, PATH may lack sbin.
 func run(ctx context.Context, program string, args ...string) (string, error) {
 	path, err := exec.LookPath(program)
 	for _, dir := range []string{"/usr/sbin/", "/sbin/"} {
