@@ -14,7 +14,7 @@ import (
 type Copy struct {
 	g    *Group
 	o    *object
-	put  map[blockID]cell
+	put  map[blockID]putBlock
 	keep map[blockID]bool
 	done bool
 	laid bool // a part was installed; guarded by the group's mutex
@@ -31,6 +31,12 @@ type Copy struct {
 // copyUnsyncedMax bounds what a copy leaves to its own Sync. What goes beyond
 // is the next flush's, as any other write.
 const copyUnsyncedMax = 8 << 20
+
+// putBlock is where a block was put.
+type putBlock struct {
+	cell
+	second SecondSum
+}
 
 type blockID struct {
 	vid   Vid
@@ -56,7 +62,7 @@ func (g *Group) NewCopy(key Key) (*Copy, error) {
 		o.t.pins++
 		fresh := !o.exists()
 		unlock()
-		return &Copy{g: g, o: o, put: map[blockID]cell{}, keep: map[blockID]bool{}, fresh: fresh}, nil
+		return &Copy{g: g, o: o, put: map[blockID]putBlock{}, keep: map[blockID]bool{}, fresh: fresh}, nil
 	}
 }
 
@@ -86,7 +92,7 @@ func (c *Copy) Put(vid Vid, first int, crcs []uint32, data []byte) error {
 	}
 	slot := slotsOf(runs)
 	for i, crc := range crcs {
-		c.put[blockID{vid, uint16(first + i)}] = cell{slot(i), crc}
+		c.put[blockID{vid, uint16(first + i)}] = putBlock{cell{slot(i), crc}, SecondSumOf(data[i*BlockSize:][:BlockSize])}
 	}
 	return nil
 }
@@ -271,12 +277,18 @@ func (c *Copy) install(u *Unit, lay bool, was *Number) error {
 	if afresh {
 		im.flags |= imageAfresh
 	}
+	if g.s.stamps.Load() {
+		im.flags |= imageSummed
+	}
 	for _, v := range u.Versions {
 		iv := imageVersion{vid: v.Vid, gen: v.Gen, same: v.Same}
 		for _, b := range v.Blocks {
 			ib, err := c.imageBlock(v, b)
 			if err != nil {
 				return fmt.Errorf("install object %v block %d of vid %06x: %w", u.Key, b.Block, v.Vid, err)
+			}
+			if ib.how == imageSlot {
+				im.secondSum = im.secondSum.followedBy(c.put[blockID{v.Vid, b.Block}].second)
 			}
 			iv.blocks = append(iv.blocks, ib)
 		}

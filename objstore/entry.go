@@ -52,7 +52,7 @@ func (k EntryKind) hasCRCs() bool { return k == KindWrite || k == KindEncoded }
 //	32  vid     u32 | into u32
 //	40  gen     u64
 //	48  intoGen u64
-//	56  pointer u32        zero, except in KindEncoded
+//	56  pointer u32        in KindEncoded; in a write its SecondSum; else zero
 //	60  crc     u32        CRC-32C of bytes 0..60 and of all that follows in the head
 //	64  CRC-32C u32 × count, in a write and in KindEncoded
 //
@@ -70,6 +70,8 @@ type Entry struct {
 	CRCs    []uint32 // of the blocks of a write, or of KindEncoded
 	Data    []byte   // of a write; Count blocks
 	Encoded Pointer  // of KindEncoded: to its first block; the others have the following places
+
+	SecondSum SecondSum // of a write's data; it may be set from level 6 on
 }
 
 const (
@@ -110,7 +112,7 @@ func (e *Entry) AppendHead(dst []byte) []byte {
 	dst = binary.LittleEndian.AppendUint32(dst, e.Into)
 	dst = binary.LittleEndian.AppendUint64(dst, e.Gen)
 	dst = binary.LittleEndian.AppendUint64(dst, e.IntoGen)
-	dst = binary.LittleEndian.AppendUint32(dst, uint32(e.Encoded))
+	dst = binary.LittleEndian.AppendUint32(dst, uint32(e.Encoded)|uint32(e.SecondSum))
 	dst = append(dst, 0, 0, 0, 0)
 	if e.Kind.hasCRCs() {
 		for _, c := range e.CRCs {
@@ -155,6 +157,9 @@ func (e *Entry) ParseHead(b []byte) (n int, err error) {
 		Encoded: Pointer(binary.LittleEndian.Uint32(b[56:])),
 		CRCs:    crcs,
 	}
+	if e.Kind == KindWrite {
+		e.Encoded, e.SecondSum = 0, SecondSum(e.Encoded)
+	}
 	n = entryHeadSize
 	if e.Kind.hasCRCs() {
 		n += 4 * int(e.Count)
@@ -190,6 +195,8 @@ func (e *Entry) Validate() error {
 		return fmt.Errorf("entry %v: %d checksums for %d blocks: %w", e.Number, len(e.CRCs), count, ErrFormat)
 	case e.Kind != KindEncoded && e.Encoded != 0, e.Kind == KindEncoded && !e.Encoded.begins(count):
 		return fmt.Errorf("entry %v: %v of %d blocks with pointer %08x: %w", e.Number, e.Kind, count, uint32(e.Encoded), ErrFormat)
+	case e.Kind != KindWrite && e.SecondSum != 0:
+		return fmt.Errorf("entry %v: %v has no data to sum: %w", e.Number, e.Kind, ErrFormat)
 	case e.Kind != KindNoop && (e.Vid == 0 || e.Vid > vidMax) && !(e.Vid == RecordVid && e.suitsRecords()):
 		return fmt.Errorf("entry %v: vid %x: %w", e.Number, e.Vid, ErrFormat)
 	case e.Kind.merges() && (e.Into == 0 || e.Into > vidMax || e.Into == e.Vid):

@@ -18,12 +18,16 @@ import (
 //	40  { vid u32 | runs u32 (unitSame: none, it is the same) | gen u64 |
 //	      { block u16 | count u16 | state u8 | how u8 | zero u16 | slot u32 |
 //	        crc u32 × count, of Present blocks } × runs } × versions
+//
+// With the flag imageSummed, the SecondSum of the blocks in slots follows, a u32.
 type image struct {
 	key      Key
 	birth    uint64
 	version  Number
 	flags    uint32
 	versions []imageVersion // by vid
+
+	secondSum SecondSum
 }
 
 type imageVersion struct {
@@ -38,6 +42,9 @@ const (
 	imageLay    = 1 // versions that it does not name stay, and the object counts as damaged
 	imageAfresh = 2 // all that the object had goes
 )
+
+// imageSummed is a flag of any image. It needs level 6.
+const imageSummed = 4
 
 // leaves says that a version which the object has stays as it is.
 func (im *image) leaves(vid Vid) bool {
@@ -108,6 +115,9 @@ func (im *image) append(b []byte) []byte {
 		}
 		binary.LittleEndian.PutUint32(b[at:], runs)
 	}
+	if im.flags&imageSummed != 0 {
+		b = binary.LittleEndian.AppendUint32(b, uint32(im.secondSum))
+	}
 	return b
 }
 
@@ -140,7 +150,13 @@ func parseImage(b []byte) (im image, ok bool) {
 		}
 		im.versions = append(im.versions, v)
 	}
-	return im, len(b) == 0 && im.flags <= imageLay|imageAfresh
+	if im.flags&imageSummed != 0 {
+		if len(b) < 4 {
+			return im, false
+		}
+		im.secondSum, b = SecondSum(binary.LittleEndian.Uint32(b)), b[4:]
+	}
+	return im, len(b) == 0 && im.flags <= imageLay|imageAfresh|imageSummed
 }
 
 // parseRun adds the run with which b begins, whose blocks come after those that are there.

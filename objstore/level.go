@@ -6,7 +6,7 @@ package objstore
 const annexLevel = 3
 
 // stampLevel is the level from which checkpoints write stamps (stamps.go). An older program would
-// patch a table without regard to them.
+// patch a table without regard to them. Copied objects get a second sum from then on, too.
 const stampLevel = 6
 
 // SetLevel tells the store that only programs of this cluster level or a higher one will open its

@@ -237,7 +237,7 @@ func newWorldWith(seed uint64, change func(*Config)) (*world, error) {
 	}
 	var err error
 	if w.s, err = Open(w.cfg); err == nil && seed%4 != 0 { // the others get there on the way
-		w.s.SetLevel(annexLevel)
+		w.s.SetLevel([]int{annexLevel, stampLevel}[seed%2])
 	}
 	return w, err
 }
@@ -328,7 +328,7 @@ func (w *world) step() error {
 // tidy does the background work, and reorders a layer whether it is scattered or not.
 func (w *world) tidy(gid GroupID) {
 	if w.rng.IntN(4) == 0 {
-		w.s.SetLevel(annexLevel)
+		w.s.SetLevel(stampLevel)
 	}
 	if w.rng.IntN(2) == 0 {
 		w.note("tidy")

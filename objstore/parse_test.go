@@ -122,6 +122,8 @@ func FuzzParseImage(f *testing.F) {
 	f.Add(im.append(nil))
 	im.versions[1].blocks = []imageBlock{{1, Present, imageEncoded, 7, cellEncoded | 1023}, {2, Present, imageEncoded, 8, cellEncoded | 1024}}
 	f.Add(im.append(nil))
+	im.flags, im.secondSum = imageSummed, 7
+	f.Add(im.append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if im, ok := parseImage(b); ok && !bytes.Equal(im.append(nil), b) {
 			t.Fatalf("%x encodes again otherwise", b)

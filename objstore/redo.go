@@ -131,7 +131,7 @@ func (r *replay) redoEntry(g *Group, rec record, data []byte, seg *oldSegment, p
 		r.stop(g, p, err)
 		return nil
 	}
-	if len(bad) > 0 && p >= r.durable {
+	if p >= r.durable && (len(bad) > 0 || e.SecondSum.refutes(SecondSumOf(data))) {
 		r.stop(g, p, ErrChecksum)
 		return nil
 	}
@@ -189,7 +189,7 @@ func (r *replay) redoLarge(g *Group, rec record, p pos) error {
 		return bad
 	}
 	if bad == nil && p >= r.durable {
-		bad = r.verifySlots(o, runs, e.CRCs)
+		bad = r.verifySlots(o, runs, e.CRCs, e.SecondSum)
 	}
 	if bad != nil && p >= r.durable {
 		g.abandon(o)
@@ -243,13 +243,13 @@ func (r *replay) adopt(o *object, birth uint64) error {
 // verifySlots reads what a record above the durable mark says was written.
 // What the disk cannot read is no torn tail: it is applied, and reads will
 // say so.
-func (r *replay) verifySlots(o *object, runs []slotRun, sums []uint32) error {
+func (r *replay) verifySlots(o *object, runs []slotRun, sums []uint32, second SecondSum) error {
 	f, err := r.s.acquire(o, false)
 	if err != nil {
 		return err
 	}
 	defer f.release()
-	i := 0
+	i, found := 0, SecondSum(0)
 	buf := alignedBuffer(BlockSize)
 	for _, run := range runs {
 		for k := range run.n {
@@ -261,13 +261,16 @@ func (r *replay) verifySlots(o *object, runs []slotRun, sums []uint32) error {
 			if err != nil && err != io.EOF && err != ErrChecksum {
 				r.s.log.Error("journaled block is unreadable", "dir", r.s.cfg.Dir, "object", o.key, "slot", run.slot+k, "error", err,
 					"next", "run `sheep cluster check`; replace the drive if this repeats")
-				err = nil
+				err, second = nil, 0
 			}
 			if err != nil {
 				return fmt.Errorf("object %v slot %d: %w", o.key, run.slot+k, err)
 			}
-			i++
+			i, found = i+1, found.followedBy(SecondSumOf(buf))
 		}
+	}
+	if second.refutes(found) {
+		return fmt.Errorf("object %v: a slot has an older block: %w", o.key, ErrChecksum)
 	}
 	return nil
 }
@@ -298,7 +301,7 @@ func (r *replay) redoInstall(g *Group, rec record, p pos) error {
 			return bad
 		}
 		if bad == nil && p >= r.durable {
-			bad = r.verifySlots(o, runs, sums)
+			bad = r.verifySlots(o, runs, sums, im.secondSum)
 		}
 	}
 	if bad != nil && p >= r.durable {

@@ -44,7 +44,7 @@ type Store struct {
 
 	opened     atomic.Bool  // Open has succeeded
 	annexes    atomic.Bool  // the directory may have the formats of annexLevel
-	stamps     atomic.Bool  // and that of stampLevel
+	stamps     atomic.Bool  // and those of stampLevel
 	patchBytes atomic.Int64 // memory of all patches
 
 	counters counters

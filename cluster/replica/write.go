@@ -259,6 +259,9 @@ func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
 		err = l.keepsReserve(en)
 	}
 	if err == nil {
+		if l.e.agreed().AtLevel(6) { // once for all replicas (store rule 9)
+			en.SecondSum = objstore.SecondSumOf(en.Data)
+		}
 		err = l.local.data.Stage(&en.Entry)
 	}
 	if err != nil {

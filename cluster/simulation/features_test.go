@@ -93,7 +93,7 @@ func init() { // the functions refer to the table
 // without that flag, and must not fail by chance. Take a name out when it has passed 1,000 seeds.
 var onTrial = []string{"passing", tenants, manyGroups, largeWrites, scrubbing, encryption, nvmeHosts, classes, migration, resizing, mirroring,
 	filling,
-	"split", codedRescue, layersChecked}
+	"split", codedRescue, layersChecked, tornTwins}
 
 const (
 	codedRescue   = "codes: a rescue"
@@ -138,7 +138,7 @@ func featuresOf(seed uint64) featureSet {
 			has[f.needs] = true
 		}
 	}
-	has[twins] = has[twins] && *simKinds == ""
+	has[twins] = has[twins] && (*simKinds == "" || slices.Contains(with, twins))
 	has[encryption] = has[encryption] && !has[twins]
 	has[coded] = (has[coded] || *simCode != "") && *simCopies == 0
 	return has
@@ -162,7 +162,7 @@ func outcomeOf(seen *tally) seeded.Outcome {
 	}
 	o.Apart = [][2]string{{twins, encryption}} // equal checksums do not survive a cipher
 	for _, k := range kinds {
-		if o.Parts = append(o.Parts, k.part()); !slices.Contains(untorn, k.name) {
+		if o.Parts = append(o.Parts, k.part()); !slices.Contains(untorn, k.name) && !admitted(tornTwins) {
 			o.Apart = append(o.Apart, [2]string{twins, k.part()}) // see twins_test.go
 		}
 	}

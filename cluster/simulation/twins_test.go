@@ -7,8 +7,15 @@ import (
 )
 
 // With twins, all blocks that clients fill have the same checksum, and a resync must tell
-// them apart by other means (R20). Those seeds tear no write, since a replay would take an older
-// block for the one that is missing (docs/reference/limits.md).
+// them apart by other means (R20). So must a replay (store rule 9). It cannot below level 6, and
+// seeds that begin there tear no write.
+
+const tornTwins = "twins: torn writes"
+
+// tearsNoWrite reports whether the seed has only the untorn kinds of faults.
+func (w *sim) tearsNoWrite() bool {
+	return w.has[twins] && (w.beginning.level < 6 || !admitted(tornTwins))
+}
 
 // untorn are the kinds of faults in which no disk loses a part of a write.
 var untorn = []string{"kill", "partition", "split", "isolate", "link", "pause", "resets", "slow", "starve", "refuse", "clients", "people", "restart"}
