@@ -279,9 +279,12 @@ func (c *Copy) install(u *Unit, lay bool, was *Number) error {
 	}
 	if g.s.stamps.Load() {
 		im.flags |= imageSummed
+		if u.hasStamps() {
+			im.flags |= imageStamped
+		}
 	}
 	for _, v := range u.Versions {
-		iv := imageVersion{vid: v.Vid, gen: v.Gen, same: v.Same}
+		iv := imageVersion{vid: v.Vid, gen: v.Gen, same: v.Same, stamps: v.stamps}
 		for _, b := range v.Blocks {
 			ib, err := c.imageBlock(v, b)
 			if err != nil {

@@ -19,6 +19,7 @@ import (
 //	      { block u16 | count u16 | state u8 | how u8 | zero u16 | slot u32 |
 //	        crc u32 × count, of Present blocks } × runs } × versions
 //
+// With the flag imageStamped, stamps follow the runs of each version that is not the same.
 // With the flag imageSummed, the SecondSum of the blocks in slots follows, a u32.
 type image struct {
 	key      Key
@@ -35,6 +36,7 @@ type imageVersion struct {
 	gen    uint64
 	same   bool // as it is at this point of the journal; it has no blocks here
 	blocks []imageBlock
+	stamps stamps
 }
 
 // Flags of an image that is a part of an object (parts.go). They, and same, need level 2.
@@ -43,8 +45,11 @@ const (
 	imageAfresh = 2 // all that the object had goes
 )
 
-// imageSummed is a flag of any image. It needs level 6.
-const imageSummed = 4
+// Flags of any image. They need level 6.
+const (
+	imageSummed  = 4
+	imageStamped = 8
+)
 
 // leaves says that a version which the object has stays as it is.
 func (im *image) leaves(vid Vid) bool {
@@ -112,6 +117,8 @@ func (im *image) append(b []byte) []byte {
 		}
 		if v.same {
 			runs = unitSame
+		} else if im.flags&imageStamped != 0 {
+			b = v.stamps.append(b)
 		}
 		binary.LittleEndian.PutUint32(b[at:], runs)
 	}
@@ -148,6 +155,12 @@ func parseImage(b []byte) (im image, ok bool) {
 			}
 			b = b[used:]
 		}
+		if im.flags&imageStamped != 0 && !v.same {
+			if v.stamps = parseStamps(b, nil); v.stamps.at == nil {
+				return im, false
+			}
+			b = b[stampsSize:]
+		}
 		im.versions = append(im.versions, v)
 	}
 	if im.flags&imageSummed != 0 {
@@ -156,7 +169,7 @@ func parseImage(b []byte) (im image, ok bool) {
 		}
 		im.secondSum, b = SecondSum(binary.LittleEndian.Uint32(b)), b[4:]
 	}
-	return im, len(b) == 0 && im.flags <= imageLay|imageAfresh|imageSummed
+	return im, len(b) == 0 && im.flags <= imageLay|imageAfresh|imageSummed|imageStamped
 }
 
 // parseRun adds the run with which b begins, whose blocks come after those that are there.

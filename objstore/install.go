@@ -53,7 +53,8 @@ func (o *object) install(im *image, p pos) {
 			continue
 		}
 		v := o.add(iv.vid, iv.gen)
-		v.version, v.changed = im.version, true
+		v.version, v.changed, v.stamps = im.version, true, iv.stamps.clone()
+		o.g.s.noteStamps(v)
 		for b, c := range cells[i] {
 			if c.at != cellAbsent {
 				o.set(v, b, c, p)

@@ -156,7 +156,7 @@ func (s *Store) readCells(o *object, birth uint64, at tablePlace, key tableKey) 
 	if !parseStored(b, cells, o.key, birth, at.chunk, key) {
 		return nil, nil
 	}
-	return &table{cells: cells, stamps: parseStamps(b, nil)}, nil
+	return &table{cells: cells, stamps: placeStamps(b, nil)}, nil
 }
 
 // parseStored fills cells from a place, and says whether that holds the expected table.

@@ -191,7 +191,7 @@ func chooseTable(b *[2 * tableBytes]byte, key Key, birth uint64, k int, want uin
 	v = &table{vid: h.vid, gen: h.gen, version: h.version, chunk: k, cells: new([BlocksPerObject]cell)}
 	place := b[best*tableBytes : (best+1)*tableBytes]
 	parseTable(place, v.cells)
-	v.stamps = parseStamps(place, nil)
+	v.stamps = placeStamps(place, nil)
 	c.owner = v
 	return c, v
 }

@@ -19,6 +19,8 @@ type Range struct {
 	Blocks    int    // a part ends when it has described so many
 	// Unfinished: also of an object that is being installed, and may lack versions
 	Unfinished bool
+	// Ages: a copy that is installed from the part has the same ages (rule 34). It needs level 6.
+	Ages bool
 }
 
 // Part is Unit for the versions in a range. more: others follow behind the last one.
@@ -48,6 +50,10 @@ func (g *Group) Part(key Key, r Range) (u *Unit, more bool, err error) {
 		default:
 			uv := v.describe()
 			n += max(1, len(uv.Blocks))
+			if r.Ages {
+				uv.stamps = v.stamped().clone()
+				n += stampsSize / unitBlockSize
+			}
 			u.Versions = append(u.Versions, uv)
 		}
 	}

@@ -110,7 +110,7 @@ func (p *plan) difference(t *tableCopy, buf *planBuffer) (cells []patchCell, ok 
 	if !parseStored(b, &buf.cells, p.o.key, p.o.fileBirth(), t.at.chunk, t.stored) {
 		return nil, false
 	}
-	stored := parseStamps(b, &buf.stamps)
+	stored := placeStamps(b, &buf.stamps)
 	if t.stamps.at != nil && !t.patchKeepsStamps(stored, placeVersion(b)) {
 		return nil, false
 	}

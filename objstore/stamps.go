@@ -6,7 +6,7 @@ import "encoding/binary"
 // the group has the current version of a block that cannot be read here. Checksums cannot tell: all
 // blocks that end with their own CRC-32C have the same one.
 //
-// Every value is an upper bound. Rounding, patches and resyncs only make a block seem younger.
+// Every value is an upper bound. Rounding and patches only make a block seem younger.
 
 // stamps are the LSNs of the entries that changed a table's blocks last.
 type stamps struct {
@@ -86,46 +86,30 @@ func (g *Group) Ages(key Key, vid Vid) (*Ages, error) {
 	return a, nil
 }
 
-// From level 6 on, the stamps follow the cells in a table's place:
+// Stamps are the same in a table's place, in a unit and in an image:
 //
-//	8320  magic   u32 "SOS1"
-//	8324  crc     u32   CRC-32C of the table's crc and of all that follows
-//	8328  merged  u64
-//	8336  shift   u8 | zero u8×7
-//	8344  stamps  1024 × u16
-//
-// A table whose stamps are missing or corrupt is valid. Its blocks are as old as its version.
+//	 0  merged  u64
+//	 8  shift   u8 | zero u8×7
+//	16  stamps  1024 × u16
 const (
-	stampsMagic    = 0x31534f53
-	stampsHeadSize = 24
-	stampsEnd      = tableUsed + stampsHeadSize + 2*BlocksPerObject
+	stampsHeadSize = 16
+	stampsSize     = stampsHeadSize + 2*BlocksPerObject
 	stampShiftMax  = 48
 )
 
-func stampsSum(place []byte) uint32 {
-	return crcUpdate(Checksum(place[4:8]), place[tableUsed+8:stampsEnd])
+func (s *stamps) append(b []byte) []byte {
+	b = binary.LittleEndian.AppendUint64(b, s.merged)
+	b = binary.LittleEndian.AppendUint64(b, uint64(s.shift))
+	for _, at := range s.at {
+		b = binary.LittleEndian.AppendUint16(b, at)
+	}
+	return b
 }
 
-// encode adds the stamps to a place that has its table.
-func (s *stamps) encode(place []byte) {
-	b := place[tableUsed:stampsEnd]
-	binary.LittleEndian.PutUint32(b, stampsMagic)
-	binary.LittleEndian.PutUint64(b[8:], s.merged)
-	b[16] = s.shift
-	for i, at := range s.at {
-		binary.LittleEndian.PutUint16(b[stampsHeadSize+2*i:], at)
-	}
-	binary.LittleEndian.PutUint32(b[4:], stampsSum(place))
-}
-
-// parseStamps reads the stamps of a place whose table is valid. into gets their values; nil: new
-// memory does.
-func parseStamps(place []byte, into *[BlocksPerObject]uint16) stamps {
-	if len(place) < stampsEnd {
-		return stamps{}
-	}
-	b := place[tableUsed:stampsEnd]
-	if binary.LittleEndian.Uint32(b) != stampsMagic || binary.LittleEndian.Uint32(b[4:]) != stampsSum(place) || b[16] > stampShiftMax {
+// parseStamps reads the stamps with which b begins. They have no values if they are malformed. into
+// gets the values; nil: new memory does.
+func parseStamps(b []byte, into *[BlocksPerObject]uint16) stamps {
+	if len(b) < stampsSize || binary.LittleEndian.Uint64(b[8:]) > stampShiftMax {
 		return stamps{}
 	}
 	if into == nil {
@@ -134,5 +118,46 @@ func parseStamps(place []byte, into *[BlocksPerObject]uint16) stamps {
 	for i := range into {
 		into[i] = binary.LittleEndian.Uint16(b[stampsHeadSize+2*i:])
 	}
-	return stamps{at: into, shift: b[16], merged: binary.LittleEndian.Uint64(b[8:])}
+	return stamps{at: into, shift: b[8], merged: binary.LittleEndian.Uint64(b)}
+}
+
+func (s stamps) clone() stamps {
+	if s.at != nil {
+		at := *s.at
+		s.at = &at
+	}
+	return s
+}
+
+// From level 6 on, the stamps follow the cells in a table's place:
+//
+//	8320  magic   u32 "SOS1"
+//	8324  crc     u32   CRC-32C of the table's crc and of the stamps
+//	8328  stamps
+//
+// A table whose stamps are missing or corrupt is valid. Its blocks are as old as its version.
+const (
+	stampsMagic = 0x31534f53
+	stampsAt    = tableUsed + 8
+	stampsEnd   = stampsAt + stampsSize
+)
+
+func stampsSum(place []byte) uint32 {
+	return crcUpdate(Checksum(place[4:8]), place[stampsAt:stampsEnd])
+}
+
+// encode adds the stamps to a place that has its table.
+func (s *stamps) encode(place []byte) {
+	s.append(place[:stampsAt])
+	binary.LittleEndian.PutUint32(place[tableUsed:], stampsMagic)
+	binary.LittleEndian.PutUint32(place[tableUsed+4:], stampsSum(place))
+}
+
+// placeStamps is parseStamps for a place whose table is valid.
+func placeStamps(place []byte, into *[BlocksPerObject]uint16) stamps {
+	if len(place) < stampsEnd || binary.LittleEndian.Uint32(place[tableUsed:]) != stampsMagic ||
+		binary.LittleEndian.Uint32(place[tableUsed+4:]) != stampsSum(place) {
+		return stamps{}
+	}
+	return parseStamps(place[stampsAt:], into)
 }

@@ -2,7 +2,9 @@ package objstore
 
 import (
 	"encoding/binary"
+	"errors"
 	"math/rand/v2"
+	"reflect"
 	"testing"
 )
 
@@ -78,6 +80,29 @@ func TestRule34TablesWithoutStamps(t *testing.T) {
 	}
 }
 
+func TestRule34AgesTravelWithACopy(t *testing.T) {
+	_, cfg, s := simStore(t, nil)
+	s.SetLevel(stampLevel)
+	key := MakeKey(1, 0)
+	for b := range uint16(2) {
+		stage(t, s.Group(1), Entry{Kind: KindZero, Key: key, Vid: 1, First: b, Count: 1})
+	}
+	u, _, err := s.Group(1).Part(key, Range{To: 1, Blocks: 1, Ages: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := s.Group(2).NewCopy(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(c.Install(u), s.SyncWait()); err != nil {
+		t.Fatal(err)
+	}
+	wantAges(t, s.Group(2), key, 1, 0, 1, 2, 0)
+	abandonStore(s)
+	wantAges(t, reopen(t, cfg).Group(2), key, 1, 0, 1, 2, 0)
+}
+
 func TestRule34StampsAreCloseUpperBounds(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	v := new(table)
@@ -104,13 +129,17 @@ func FuzzParseStamps(f *testing.F) {
 		}
 		place := make([]byte, tableBytes)
 		s.encode(place)
-		got := parseStamps(place, nil)
+		got := placeStamps(place, nil)
 		if valid := shift <= stampShiftMax; valid != (got.at != nil) || valid && (*got.at != *s.at || got.shift != shift || got.merged != merged) {
 			t.Fatalf("parsed as %+v", got)
 		}
-		if place[4]++; parseStamps(place, nil).at != nil {
+		if place[4]++; placeStamps(place, nil).at != nil {
 			t.Fatal("the stamps pass for another table's")
 		}
 		parseStamps(values, nil)
+		u := &Unit{Key: 1, Versions: []UnitVersion{{Vid: 1, stamps: s}, {Vid: 2, Same: true}}}
+		if again, err := ParseUnit(u.Append(nil)); (err == nil) != (got.at != nil) || err == nil && !reflect.DeepEqual(again, u) {
+			t.Fatalf("the unit is parsed as %+v: %v", again, err)
+		}
 	})
 }

@@ -3,6 +3,7 @@ package objstore
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 )
 
 // Unit is all versions of one object, without the bytes: what resync
@@ -19,6 +20,8 @@ type UnitVersion struct {
 	Gen    uint64
 	Same   bool // it is as was told before (parts.go), and Blocks is empty
 	Blocks []UnitBlock
+
+	stamps stamps // they have values if Range.Ages asked for them, in all versions that are not Same
 }
 
 type UnitBlock struct {
@@ -165,7 +168,7 @@ func (g *Group) Vids(key Key) []Vid {
 
 // A unit on the wire:
 //
-//	 0  format   u32 = 1 or 2
+//	 0  format   u32 = 1, 2 or 3
 //	 4  crc      u32   CRC-32C of all that follows
 //	 8  key      u64
 //	16  term     u64 | lsn u64
@@ -176,16 +179,26 @@ func (g *Group) Vids(key Key) []Vid {
 //
 // A unit has format 2 if, and only if, it has encoded blocks or RecordVid (level 3). An encoded
 // block has 1 in place of the zero, and its pointer, a u32, behind the crc.
+//
+// Format 3 (level 6) is format 2 with stamps behind the blocks of each described version.
 const (
 	unitFormat      = 1
 	unitFormat2     = 2
+	unitFormat3     = 3
 	unitHead        = 40
 	unitVersionHead = 16
 	unitBlockSize   = 8
 	unitSame        = 1<<32 - 1
 )
 
+func (u *Unit) hasStamps() bool {
+	return slices.ContainsFunc(u.Versions, func(v UnitVersion) bool { return v.stamps.at != nil })
+}
+
 func (u *Unit) format() uint32 {
+	if u.hasStamps() {
+		return unitFormat3
+	}
 	if u.concernsStripes() {
 		return unitFormat2
 	}
@@ -218,6 +231,9 @@ func (u *Unit) Append(dst []byte) []byte {
 				dst = binary.LittleEndian.AppendUint32(dst, uint32(b.Encoded))
 			}
 		}
+		if v.stamps.at != nil {
+			dst = v.stamps.append(dst)
+		}
 	}
 	binary.LittleEndian.PutUint32(dst[at+4:], Checksum(dst[at+8:]))
 	return dst
@@ -230,7 +246,7 @@ func ParseUnit(b []byte) (*Unit, error) {
 		return nil, fmt.Errorf("unit: %d bytes: %w", len(b), ErrFormat)
 	}
 	format := binary.LittleEndian.Uint32(b)
-	if format != unitFormat && format != unitFormat2 {
+	if format < unitFormat || format > unitFormat3 {
 		return nil, fmt.Errorf("unit: format %d is unknown: %w", format, ErrFormat)
 	}
 	if Checksum(b[8:]) != binary.LittleEndian.Uint32(b[4:]) {
@@ -245,6 +261,10 @@ func ParseUnit(b []byte) (*Unit, error) {
 	b = b[unitHead:]
 	for range n {
 		v, used, ok := parseUnitVersion(b)
+		if ok && format == unitFormat3 && !v.Same {
+			v.stamps = parseStamps(b[used:], nil)
+			used, ok = used+stampsSize, v.stamps.at != nil
+		}
 		if !ok {
 			return nil, fmt.Errorf("unit %v: version %d: %w", u.Key, len(u.Versions), ErrFormat)
 		}
@@ -298,7 +318,7 @@ func parseUnitBlock(b []byte) (ub UnitBlock, n int, ok bool) {
 
 // Validate holds the refusals of a unit.
 func (u *Unit) Validate() error {
-	last := Vid(0)
+	last, stamped := Vid(0), u.hasStamps()
 	for _, v := range u.Versions {
 		if v.Vid <= last || v.Vid > RecordVid || v.Vid == RecordVid && v.Gen != 0 {
 			return fmt.Errorf("unit %v: vid %06x after %06x: %w", u.Key, v.Vid, last, ErrFormat)
@@ -306,6 +326,9 @@ func (u *Unit) Validate() error {
 		last = v.Vid
 		if v.Same && len(v.Blocks) > 0 {
 			return fmt.Errorf("unit %v: vid %06x is the same and has blocks: %w", u.Key, v.Vid, ErrFormat)
+		}
+		if (v.stamps.at != nil) != (stamped && !v.Same) {
+			return fmt.Errorf("unit %v: only some versions have stamps: %w", u.Key, ErrFormat)
 		}
 		next := 0
 		for _, b := range v.Blocks {

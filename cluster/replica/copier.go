@@ -128,7 +128,9 @@ func (c *copier) describeMissed(u *objstore.Unit) error {
 		if _, missed := c.missed[v.Vid]; !missed || !v.Same {
 			continue
 		}
-		one, _, err := c.from.part(oneLayer(v.Vid))
+		r := oneLayer(v.Vid)
+		r.Ages = c.layers.Ages
+		one, _, err := c.from.part(r)
 		if err != nil {
 			return err
 		}

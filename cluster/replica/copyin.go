@@ -143,7 +143,8 @@ func rangeOf(meta []byte) (key objstore.Key, r objstore.Range, ok bool) {
 	if m.Parse(meta) != nil {
 		return key, r, false
 	}
-	return objstore.Key(m.Key), objstore.Range{After: m.After, To: m.To, Since: m.Since, Blocks: int(m.Blocks), Unfinished: m.Flags&1 != 0}, true
+	return objstore.Key(m.Key), objstore.Range{After: m.After, To: m.To, Since: m.Since, Blocks: int(m.Blocks),
+		Unfinished: m.Flags&1 != 0, Ages: m.Flags&2 != 0}, true
 }
 
 // unitGet describes one object, or a part; for KindVerify after reading every block of it, in a

@@ -24,7 +24,7 @@ func (l *leading) copyTo(ctx context.Context, m *member, key objstore.Key, commo
 		l.mu.Unlock()
 	}
 	pay := func(n int) error { return l.e.payCopy(ctx, n) }
-	c := copier{from: here, to: there, pay: pay, heal: l.heal, layers: l.e.layers(copyPart), common: common}
+	c := copier{from: here, to: there, pay: pay, heal: l.heal, layers: l.e.copiedLayers(), common: common}
 	c.repair = l.repairsFrom(there, common)
 	if err := c.ahead(); err != nil {
 		return err

@@ -90,8 +90,8 @@ func (c *currentLayer) add(v *objstore.UnitVersion, a *objstore.Ages) {
 	}
 }
 
-// currentLayer asks all in-sync replicas: one that got the layer by a resync knows less about it
-// than one that took its entries. nil: we have no such layer.
+// currentLayer asks all in-sync replicas: ours may lack a checksum or a stamp that another has.
+// nil: we have no such layer.
 func (l *leading) currentLayer(ctx context.Context, key objstore.Key, vid objstore.Vid) (*currentLayer, error) {
 	here, there, err := l.object(ctx, key)
 	if err != nil {

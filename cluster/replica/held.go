@@ -170,7 +170,7 @@ func (c *copier) confirm(v objstore.UnitVersion, changed *objstore.Blocks, same 
 // that has lost its tables has none.
 func (c *copier) eachLayer(o object, u *objstore.Unit, since uint64, f func(objstore.UnitVersion)) error {
 	r := c.layers
-	r.Unfinished, r.Since = true, since
+	r.Unfinished, r.Since, r.Ages = true, since, false
 	if len(u.Versions) > 0 {
 		r.After, r.To = u.Versions[0].Vid-1, u.Versions[len(u.Versions)-1].Vid
 	}

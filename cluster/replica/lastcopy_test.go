@@ -137,7 +137,7 @@ func (p *pair) spoil(data []byte) func(*world.Machine) {
 
 // spoilTables corrupts both places of the first table of the first object.
 func (p *pair) spoilTables(m *world.Machine) {
-	name, _ := find(m, twin(1))
+	name, _ := find(m, twin(4))
 	for side := range int64(2) {
 		flip(p.World, m, name, tableAt+side*3*objstore.BlockSize+200)
 	}
@@ -387,5 +387,27 @@ func TestR34TransferWaitsForAnOlderCopy(t *testing.T) {
 		p.a.Start()
 		p.Until(5*time.Minute, "the transfer ends", func() bool { return len(p.Map().Transfers) == 0 })
 		p.holds(0, twin(1))
+	})
+}
+
+// No replica that took the entries is left when the drive returns: b has lost its tables too.
+func TestR34AgesOutliveTheirReplica(t *testing.T) {
+	withPair(t, world.Options{}, true, func(t *testing.T, p *pair) {
+		p.a.Kill()
+		p.put(1, twin(11))
+		p.restart(p.b, p.spoil(twin(1)), p.spoil(twin(11)))
+		p.failDrive()
+		p.a.Start()
+		p.complete()
+		p.restart(p.b, p.spoilTables)
+		p.put(2, twin(12))
+		p.Until(time.Minute, "b has the object from a", func() bool {
+			checked(p.World)
+			return !slices.ContainsFunc(p.b.Node().Stores(), func(st *objstore.Store) bool { return st.Metrics().ObjectsDamaged > 0 })
+		})
+		p.repairDrive()
+		p.settleCopies(1)
+		p.holds(0, twin(1))
+		p.lacks(1)
 	})
 }

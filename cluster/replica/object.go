@@ -89,6 +89,13 @@ func (e *Engine) layers(blocks int) objstore.Range {
 	return objstore.Range{To: math.MaxUint32, Blocks: blocks}
 }
 
+// copiedLayers is layers for the source of a copy.
+func (e *Engine) copiedLayers() objstore.Range {
+	r := e.layers(copyPart)
+	r.Ages = e.agreed().AtLevel(olderLevel)
+	return r
+}
+
 func (o *objectHere) part(r objstore.Range) (*objstore.Unit, bool, error) {
 	if err := o.store.Commit(); err != nil {
 		return nil, false, err
@@ -296,6 +303,9 @@ func (o *objectThere) rangeOf(r objstore.Range) []byte {
 	m := wire.UnitPart{Key: uint64(o.key), After: r.After, To: r.To, Since: r.Since, Blocks: uint32(r.Blocks)}
 	if r.Unfinished {
 		m.Flags = 1
+	}
+	if r.Ages {
+		m.Flags |= 2
 	}
 	return m.Append(nil)
 }

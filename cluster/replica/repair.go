@@ -291,7 +291,7 @@ func (l *leading) replaceLost(key objstore.Key, old *olderObject, forCopy bool) 
 func (l *leading) copyOver(here *objectHere, was objstore.Number, from object, whole bool) error {
 	to := &objectHere{key: here.key, store: here.store, data: here.data, was: &was}
 	defer to.discard()
-	c := copier{from: from, to: to, whole: whole, layers: l.e.layers(copyPart)}
+	c := copier{from: from, to: to, whole: whole, layers: l.e.copiedLayers()}
 	if err := c.finish(); err != nil {
 		return err
 	}

@@ -43,7 +43,7 @@ type UnitPart struct {
 	After, To uint32 // vids
 	Since     uint64 // layers that no later entry than this one changed are named alone (LSN)
 	Blocks    uint32 // that are described at most, but for the last layer
-	Flags     uint32 // 1: also of an object of which only a part has come
+	Flags     uint32 // 1: also of an object of which only a part has come; 2: with ages (level 6)
 }
 
 const unitPartBytes = 32
