@@ -11,6 +11,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
+	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 func (s *shell) auditCommand() *cli.Command {
@@ -32,6 +33,9 @@ func sinceOption(text string) (time.Time, error) {
 		if t, err := time.ParseInLocation(layout, text, time.Local); err == nil {
 			return t, nil
 		}
+	}
+	if t, err := units.ParseTime(text, time.Now()); err == nil {
+		return t, nil
 	}
 	return time.Time{}, usagef("Invalid --since '%s': use 2h, 7d, 2026-12-24 or '2026-12-24 18:00'", text)
 }
