@@ -1,7 +1,6 @@
 package collect
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -11,11 +10,10 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/retain"
 	"github.com/sheepdog-go/sheepdog/cluster/stall"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
 // Minutely snapshots give way to guests after the trash (W4). A node whose drive is short of space
-// has the pools on it take no more of them, and purges the oldest.
+// has the pools on it take no more of them, and purges some if that helps (victims.go).
 
 const (
 	// roomSettles is how long all drives must have had room before minutely snapshots continue.
@@ -63,7 +61,7 @@ func (c *collector) yieldHistory(m *state.Map) {
 	}
 	_, _, err := c.rt.Propose(&state.Command{YieldHistory: report}, proposeTimeout)
 	if c.rt.Board.Done(purgeTask, stall.For(health.ForTurn, err)); err == nil && len(report.Snapshots) > 0 {
-		c.rt.Log.Warn("a drive is nearly full: purged the oldest minutely snapshots early", "snapshots", len(report.Snapshots),
+		c.rt.Log.Warn("a drive is nearly full: purged minutely snapshots early", "snapshots", len(report.Snapshots),
 			"next", "add space: see `sheep node disk list`")
 	}
 }
@@ -83,39 +81,12 @@ func (c *collector) chooseHistory(drive replica.Drive, drives []replica.Drive, p
 	h := count()
 	maps.Copy(pools, h.pools)
 	early := c.rt.HasCodes() && time.Since(c.short.first) < replica.GainLag // as in tooEarly
-	if early || len(h.historyToPurge(shortage(drive.Store.Space()))) == 0 {
+	if early || len(h.historyToPurge(drive.Store.Space())) == 0 {
 		return nil
 	}
 	if h = count(); drive.Store.Checkpoint() != nil {
 		return nil
 	}
-	return h.historyToPurge(shortage(drive.Store.Space()))
+	return h.historyToPurge(drive.Store.Space())
 }
 
-// historyToPurge chooses the oldest minutely snapshots that free need bytes, or all that free
-// something. It chooses none while the trash can free anything.
-func (h *holdings) historyToPurge(need int64) (list []state.VidGen) {
-	if len(h.toPurge(need, false)) > 0 {
-		return nil
-	}
-	need -= h.coming()
-	all := slices.DeleteFunc(slices.Clone(h.m.VDIs), func(v *state.VDI) bool { return !h.m.Transient(v) || h.m.ExportOf(v) != nil })
-	slices.SortFunc(all, func(a, b *state.VDI) int { return cmp.Or(cmp.Compare(a.Gen, b.Gen), cmp.Compare(a.Vid, b.Vid)) })
-	purged, gains, useless := map[*state.VDI]bool{}, map[objstore.Vid]int64{}, map[objstore.Vid][]state.VidGen{}
-	gone := func(v *state.VDI) bool { return v.Dead() || purged[v] }
-	for i, v := range all {
-		if need <= 0 && (i == 0 || v.Gen != all[i-1].Gen) { // those of one moment stay or go together
-			break
-		}
-		if _, known := gains[v.Root]; !known {
-			gains[v.Root] = h.gain(v.Root, gone)
-		}
-		// A snapshot that frees nothing goes only with a newer one that does.
-		purged[v], useless[v.Root] = true, append(useless[v.Root], layerOf(v))
-		if gain := h.gain(v.Root, gone); gain > gains[v.Root] {
-			need -= gain - gains[v.Root]
-			list, gains[v.Root], useless[v.Root] = append(list, useless[v.Root]...), gain, nil
-		}
-	}
-	return list
-}
