@@ -85,11 +85,12 @@ func HasCodes(m *state.Map) bool {
 type Footprint struct {
 	Stored   uint64 `json:"stored" description:"bytes of its blocks on all drives: with copies and parity, after compression"`
 	ToEncode uint64 `json:"toEncode,omitempty" description:"bytes of one copy that wait to be encoded"`
+	Zeroed   uint64 `json:"zeroed,omitempty" description:"bytes that were trimmed or zeroed, and take no space"`
 }
 
 // Plus is the sum of two footprints.
 func (f Footprint) Plus(o Footprint) Footprint {
-	return Footprint{f.Stored + o.Stored, f.ToEncode + o.ToEncode}
+	return Footprint{f.Stored + o.Stored, f.ToEncode + o.ToEncode, f.Zeroed + o.Zeroed}
 }
 
 // Footprints are the footprints of VDIs by vid.

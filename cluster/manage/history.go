@@ -18,7 +18,7 @@ import (
 type History struct {
 	Name    string        `json:"name"`
 	Steps   []HistoryStep `json:"steps" description:"oldest first"`
-	Changed *uint64       `json:"changed,omitempty" description:"bytes written since the last snapshot or rollback; only while all primaries answer"`
+	Changed *uint64       `json:"changed,omitempty" description:"bytes written, trimmed or zeroed since the last snapshot or rollback; only while all primaries answer"`
 }
 
 // HistoryStep is one snapshot of a History.
@@ -35,7 +35,7 @@ func (m *Manager) GetHistory(ctx context.Context, r VDIRequest) (History, error)
 	if err != nil {
 		return History{}, err
 	}
-	usage, left, moments := m.KnownUsage(ctx, now), rewind.Left(now, r.Name), map[rewind.Moment][]string{}
+	usage, left, moments := m.knownChanges(ctx, now), rewind.Left(now, r.Name), map[rewind.Moment][]string{}
 	changed := func(v *state.VDI) *uint64 {
 		if usage == nil || v == nil {
 			return nil
@@ -55,6 +55,32 @@ func (m *Manager) GetHistory(ctx context.Context, r VDIRequest) (History, error)
 		h.Steps = append(h.Steps, HistoryStep{snapshotOf(s), changed(s), append([]string{r.Name}, moments[rewind.MomentOf(s)]...), left[s.Vid]})
 	}
 	return h, nil
+}
+
+// knownChanges is KnownUsage with the blocks that were trimmed or zeroed above older data.
+func (m *Manager) knownChanges(ctx context.Context, now *state.Map) Usage {
+	usage := m.KnownUsage(ctx, now)
+	if usage == nil || !now.AtLevel(3) {
+		return usage
+	}
+	ctx, cancel := context.WithTimeout(ctx, usageTimeout)
+	defer cancel()
+	footprints, err := m.Reports.Footprints(ctx, true)
+	if err != nil {
+		return nil
+	}
+	for vid, f := range footprints {
+		if v := now.VDI(vid); v != nil && hasSnapshotBeneath(now, v) {
+			usage[vid] += f.Zeroed
+		}
+	}
+	return usage
+}
+
+func hasSnapshotBeneath(m *state.Map, v *state.VDI) bool {
+	for v = m.VDI(v.Parent); v != nil && v.SnapID == 0; v = m.VDI(v.Parent) {
+	}
+	return v != nil
 }
 
 // ownBytes is the data of a VDI or a snapshot, with that of the deleted snapshots right beneath it.

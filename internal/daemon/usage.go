@@ -24,7 +24,7 @@ func (l *localNode) footprints() manage.Footprints {
 	stays := map[state.GroupID]map[objstore.Vid]int64{}
 	l.eachLayer(m, func(id state.GroupID, vid, owner objstore.Vid, used objstore.Usage) {
 		p, plain := m.Pool(id.Pool()), (used.Present-used.Encoded)*objstore.BlockSize
-		f := manage.Footprint{Stored: uint64(plain) * uint64(p.Copies)}
+		f := manage.Footprint{Stored: uint64(plain) * uint64(p.Copies), Zeroed: uint64(used.Zero) * objstore.BlockSize}
 		if p.Code.Encodes() {
 			f.Stored += uint64(used.Packed) * uint64(p.Code.Shards()) / uint64(p.Code.Data)
 			if _, known := stays[id]; !known {

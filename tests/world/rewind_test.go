@@ -255,6 +255,28 @@ func TestW4HistoryGivesWayToGuests(t *testing.T) {
 	})
 }
 
+func TestHistoryCountsTrimsAndZeros(t *testing.T) {
+	Run(t, Options{Nodes: 2, Groups: 4}, func(t *testing.T, w *World) {
+		w.Create("db", 8<<20)
+		d := w.Program("guest").Disk("db")
+		if err := errors.Join(fillUp(d, 2, 1), d.ZeroAt(3<<20, 1<<20)); err != nil {
+			t.Fatal(err)
+		}
+		w.Snapshot("db", "full")
+		if err := errors.Join(d.ZeroAt(0, 1<<20), d.Flush()); err != nil {
+			t.Fatal(err)
+		}
+		w.Snapshot("db", "wiped")
+		h, err := w.Machine(0).Admin().GetHistory(w.Ctx, manage.VDIRequest{Name: "db"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := []uint64{*h.Steps[0].Changed, *h.Steps[1].Changed, *h.Changed}; !slices.Equal(got, []uint64{2 << 20, 1 << 20, 0}) {
+			t.Errorf("the changes are %v", got)
+		}
+	})
+}
+
 // Of four versions of the same blocks, only the one that the VDI still reads is encoded.
 func TestFleetingDataIsNotEncoded(t *testing.T) {
 	Run(t, Options{Groups: 4}, func(t *testing.T, w *World) {
