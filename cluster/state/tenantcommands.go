@@ -23,9 +23,9 @@ func (m *Map) CheckTenant(u *User, c *Command) error {
 	case c.SetShared != nil:
 		return u.CheckOwn(c.SetShared.Name)
 	case c.ChangeKey != nil:
-		return u.CheckOwn(c.ChangeKey.Name)
+		return cmp.Or(u.CheckOwn(c.ChangeKey.Name), m.checkUnkept(c.ChangeKey.Name, "change its key"))
 	case c.SetVDI != nil:
-		return cmp.Or(u.CheckOwn(c.SetVDI.Name), m.Tenant(u.Tenant).checkSettings(c.SetVDI))
+		return cmp.Or(u.CheckOwn(c.SetVDI.Name), m.Tenant(u.Tenant).checkSettings(c.SetVDI), m.checkRuleUnkept(c.SetVDI))
 	case c.Rollback != nil:
 		return u.CheckOwn(c.Rollback.Name)
 	case c.PrepareRollback != nil:
@@ -39,7 +39,7 @@ func (m *Map) CheckTenant(u *User, c *Command) error {
 	case c.DeleteVDI != nil && (c.DeleteVDI.ByRule != 0 || c.DeleteVDI.Force && c.DeleteVDI.Snap != ""):
 		return refuse(Denied, "a tenant cannot delete a snapshot by force: ask an operator")
 	case c.DeleteVDI != nil:
-		return u.CheckOwn(c.DeleteVDI.Name)
+		return cmp.Or(u.CheckOwn(c.DeleteVDI.Name), m.checkSnapshotUnkept(c.DeleteVDI))
 	case c.Undelete != nil && c.Undelete.Snap == "" && c.Undelete.As != "":
 		return u.CheckOwn(c.Undelete.Name, c.Undelete.As)
 	case c.Undelete != nil:
