@@ -60,6 +60,10 @@ func (p *call) Answered(r *wire.Request, b *wire.Batch) {
 			c.retry(p, 0)
 			return
 		}
+		if r.Kind == wire.KindRead { // see Op.Bulk
+			p.job.settled(p.errorf(syscall.EBUSY, "its restore or import has stalled, or rests at the fill limit (see `sheep vdi fill`)"), b)
+			return
+		}
 		p.job.settled(p.errorf(syscall.ENOSPC, r.Message), b)
 	case wire.StatusDenied:
 		p.job.settled(p.errorf(syscall.EPERM, r.Message), b)

@@ -44,6 +44,9 @@ type Op struct {
 	// Since lets KindExtents report objects as absent that have not changed since this snapshot, an
 	// ancestor of the VDI. They cost no request of their own. Zero: all objects are reported.
 	Since state.VidGen
+	// Bulk marks a read as part of a copy, such as a backup. It fails with syscall.EBUSY where it
+	// would have to wait for a fill that has stalled, or that has reached the fill limit.
+	Bulk bool
 	// Gone, if not nil, says when nobody waits for the outcome any more: pieces that have not begun
 	// then do not, and the Op ends as soon as the others have.
 	Gone *atomic.Bool

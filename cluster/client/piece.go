@@ -50,6 +50,9 @@ func (p *piece) prepare(op *Op, index, off, n uint32) {
 	if op.FUA {
 		r.Flags = wire.FlagFUA
 	}
+	if op.Bulk && op.Kind == wire.KindRead {
+		r.Flags = wire.FlagBulk
+	}
 	if s.fills {
 		if r.Flags = wire.FlagFill; p.changes() {
 			r.Flags |= wire.FlagFUA // F3

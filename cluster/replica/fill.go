@@ -126,9 +126,24 @@ func (l *leading) awaitsFill(r *wire.Request, v *view, b *wire.Batch) bool {
 	case r.Flags&wire.FlagFill != 0 || fill.Fill.Lost.Has(key.Index()):
 		r.Message = "the data has not been restored or imported, and its source is damaged or was given up"
 		l.refuse(r, wire.StatusBad, b)
+	case r.Kind == wire.KindRead && r.Flags&wire.FlagBulk != 0 && l.refusesCopy(r, v, fill, b):
 	default:
 		l.e.wanted.add(wantedOf(r, fill), l.e.now())
 		l.parkForFill(r, b)
+	}
+	return true
+}
+
+// refusesCopy takes over the read of a backup or a mirror if the object would take the room of
+// guests, or may not come for long (F9). mu is held.
+func (l *leading) refusesCopy(r *wire.Request, v *view, fill *state.VDI, b *wire.Batch) bool {
+	switch full, err := l.filled(false); {
+	case len(full) > 0 || v.m.Session(fill.Fill.Filler) == nil || fill.Fill.Problem != "":
+		l.refuse(r, wire.StatusNoSpace, b)
+	case err != nil:
+		l.refuse(r, wire.StatusBusy, b) // room may be coming
+	default:
+		return false
 	}
 	return true
 }

@@ -25,7 +25,8 @@ const (
 	fillTextMax = 1024
 )
 
-// fillOptions are the options that a Fill may record. None of them runs a program.
+// fillOptions are the options that a Fill may record. None of them runs a program. From level 6 on
+// there is also --at.
 var fillOptions = []string{"--archive-key-file", "--key-file", "--format", "--other-files"}
 
 // Fill is what a layer still lacks, and where that comes from.
@@ -162,14 +163,14 @@ func (f *Fill) Command(name string) string {
 }
 
 // check refuses a Fill that a layer of this size cannot have.
-func (f *Fill) check(size uint64) *Error {
+func (f *Fill) check(m *Map, size uint64) *Error {
 	for _, text := range append([]string{f.Source, f.Backup, f.Identity, f.Problem}, f.Options...) {
 		if len(text) > fillTextMax || !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) {
 			return refuse(Invalid, "a fill cannot record %.80q: use at most %d bytes of UTF-8, without control characters", text, fillTextMax)
 		}
 	}
 	for i, option := range f.Options {
-		if name, _, _ := strings.Cut(option, "="); !slices.Contains(fillOptions, name) || i >= len(fillOptions) {
+		if name, _, _ := strings.Cut(option, "="); !slices.Contains(fillOptions, name) && (name != "--at" || !m.AtLevel(6)) || i >= len(fillOptions) {
 			return refuse(Invalid, "a fill cannot record the option %.80q", option)
 		}
 	}
@@ -201,7 +202,7 @@ func (e *edit) beginFill(c *BeginFill) *Error {
 	}
 	f := Fill{Source: c.Fill.Source, Backup: c.Fill.Backup, Options: c.Fill.Options, Identity: c.Fill.Identity,
 		Pending: c.Fill.Pending, Total: c.Fill.Pending.Count(), Began: e.now}
-	if err := f.check(v.Size); err != nil {
+	if err := f.check(e.m, v.Size); err != nil {
 		return err
 	}
 	vid := e.newVid(c.Name)
@@ -260,7 +261,7 @@ func (e *edit) openFill(c *OpenFill) *Error {
 	}
 	f := *v.Fill
 	f.Source, f.Options, f.Filler, f.Lost, f.Rate, f.Problem = c.Source, c.Options, e.m.NextSess, nil, 0, ""
-	if err := f.check(v.Size); err != nil {
+	if err := f.check(e.m, v.Size); err != nil {
 		return err
 	}
 	e.endFiller(v.Vid)
@@ -283,7 +284,7 @@ func (e *edit) advanceFill(c *AdvanceFill) *Error {
 	}
 	f := *v.Fill
 	f.Pending, f.Lost, f.Rate, f.Problem = f.Pending.Without(c.Done), c.Lost, c.Rate, c.Problem
-	if err := f.check(v.Size); err != nil {
+	if err := f.check(e.m, v.Size); err != nil {
 		return err
 	}
 	e.putFill(v.Vid, f)
@@ -355,7 +356,7 @@ func (m *Map) checkTenantFill(u *User, c *Command) error {
 
 func (m *Map) checkFills() error {
 	for _, v := range m.Fills() {
-		if err := v.Fill.check(v.Size); err != nil {
+		if err := v.Fill.check(m, v.Size); err != nil {
 			return fmt.Errorf("VDI %06x: %w", v.Vid, err)
 		}
 		if v.State < Frozen || len(v.Fill.Pending) == 0 || len(v.Collected) > 0 {

@@ -48,10 +48,10 @@ func TestFillRefusesBadRecords(t *testing.T) {
 		"more than at first": func(f *Fill) { f.Total = 1 },
 	} {
 		f := Fill{Source: "/a", Identity: "x", Pending: Ranges{{0, 2}}, Total: 2}
-		if err := f.check(4 * objectBytes); err != nil {
+		if err := f.check(New(), 4*objectBytes); err != nil {
 			t.Fatal(err)
 		}
-		if change(&f); f.check(4*objectBytes) == nil {
+		if change(&f); f.check(New(), 4*objectBytes) == nil {
 			t.Errorf("%s is accepted", name)
 		}
 	}

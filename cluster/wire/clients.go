@@ -25,7 +25,7 @@ const (
 	FlagFUA   = 1 // durable on every in-sync replica before the answer
 	FlagAgain = 2 // of a change: it was answered before, and lost since (R17)
 	FlagMark  = 4 // of a read: the answer is to have a Mark (R26); the first release ignores it
-	FlagBulk  = 8 // of a write: its VDI has much unflushed data (store rule 28); releases ignore it
+	FlagBulk  = 8 // of a write: its VDI has much unflushed data (store rule 28); of a read: a copy makes it (F9)
 	// From level 4 on, of a read (R26). FlagOwn: it is for a secondary, and a Mark takes the place
 	// of the checksums in IO. FlagProbe: the answer is a Mark without data.
 	FlagOwn   = 16

@@ -114,9 +114,13 @@ func (s *shell) backupRestoreAll(c *cli.Context, at time.Time) error {
 			var f *filling
 			report.now, f = s.restoreNow(ctx, c, from, to, "restoring")
 			err = s.restorePlan(ctx, c, plan, to, report)
+			others := report.now.Others(to.Client.Map(), plan.Items)
+			for _, text := range others {
+				s.backupWarning(text)
+			}
 			f.announce("These VDIs", c.Args().First())
 			if err = f.wait(err); err == nil && report.style == output.Text {
-				s.printf("All data is restored\n")
+				s.printf("%s\n", report.conclusion(len(others) > 0))
 			}
 		} else {
 			err = s.restorePlan(ctx, c, plan, to, report)
@@ -133,6 +137,18 @@ func (s *shell) backupRestoreAll(c *cli.Context, at time.Time) error {
 		return fmt.Errorf("Failed to restore from %s: %w", c.Args().First(), accessOf(c).Direct(err))
 	}
 	return omitted.err()
+}
+
+// conclusion is the last line of a restore with --now. others says that earlier ones are incomplete.
+func (r *restoreReport) conclusion(others bool) string {
+	text := "All data is restored"
+	if others {
+		text = "The selected VDIs are restored, but earlier restores remain incomplete"
+	}
+	if r.present > 0 {
+		text += fmt.Sprintf("; %d of %d VDIs existed already, and are left as they are", r.present, len(r.plan.Items))
+	}
+	return text
 }
 
 func planAdvice(plan *archive.Plan, err error) error {

@@ -1,19 +1,27 @@
 package main
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket"
 	"github.com/sheepdog-go/sheepdog/vdi/crypt"
+	"github.com/sheepdog-go/sheepdog/vdi/fill"
+	"github.com/sheepdog-go/sheepdog/vdi/staging"
 )
 
 func (s *shell) backupChangeKeyCommand() *cli.Command {
 	return &cli.Command{Name: "change-key", Usage: "change the key of an encrypted archive", ArgsUsage: "TARGET", Action: s.backupChangeKey,
 		Description: "No backup is written again. The old key stops opening the archive, unless object lock still protects its copy of the data key.",
-		Flags:       withArchive(&cli.StringFlag{Name: "new-key-file", Usage: "`PATH` of the new key (required)"})}
+		Flags:       withAsk(withArchive(&cli.StringFlag{Name: "new-key-file", Usage: "`PATH` of the new key (required)"})...)}
 }
 
 func (s *shell) backupChangeKey(c *cli.Context) error {
@@ -55,5 +63,23 @@ func (s *shell) changeArchiveKey(c *cli.Context, target string) error {
 	if earlierOpens {
 		s.backupWarning("the old key still opens the archive until its object lock ends; the first run with the new key after that removes it")
 	}
+	if archive.HasHolds(c.Context, b) {
+		if err := s.renameKeyOfFills(c, target); err != nil {
+			s.backupWarning(fmt.Sprintf("the status may name the old key in the commands that continue restores from this archive: %v", err))
+		}
+	}
 	return nil
+}
+
+// renameKeyOfFills has the commands that continue restores from an archive name its new key.
+func (s *shell) renameKeyOfFills(c *cli.Context, target string) error {
+	return s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) (err error) {
+		for _, layer := range cl.Map().Fills() {
+			if f := layer.Fill; f.Backup != "" && strings.TrimSuffix(f.Source, "/") == strings.TrimSuffix(absolute(target), "/") {
+				rest := slices.DeleteFunc(slices.Clone(f.Options), func(o string) bool { return strings.HasPrefix(o, "--"+archiveKeyOption+"=") })
+				err = cmp.Or(err, fill.SetOptions(ctx, staging.On(cl, propose), layer, append(fileOption(archiveKeyOption, c.String("new-key-file")), rest...)))
+			}
+		}
+		return err
+	})
 }

@@ -26,7 +26,7 @@ func (s *shell) backupRestoreCommand() *cli.Command {
 		Description: "Restores the VDI NAME under the name NEW, or under its own. With --all, restores every VDI that existed at the time, " +
 			"or those that match the names and patterns after the target. Repeat the command to continue after an interruption.",
 		Flags: withAsk(withArchive(
-			&cli.StringFlag{Name: "at", DefaultText: "the newest", Usage: "use the last backup up to `TIME`: '2026-12-20 18:00', 2026-12-20, or as `sheep backup list` shows it"},
+			&cli.StringFlag{Name: "at", DefaultText: "the newest", Usage: "use the last backup up to `TIME`: '2026-12-20 18:00', '2 hours ago', 2026-12-20, or as `sheep backup list` shows it"},
 			copiesFlag, compressFlag, restoredClassFlag, tryDamagedFlag, bandwidthFlag, nowFlag,
 			&cli.BoolFlag{Name: "all", Usage: "restore all VDIs under their own names; clones share their parent's blocks again"},
 			&cli.BoolFlag{Name: "settings", Usage: "with --all: also restore the cluster's settings, users and grants"},
@@ -36,7 +36,7 @@ func (s *shell) backupRestoreCommand() *cli.Command {
 }
 
 func (s *shell) backupRestore(c *cli.Context) error {
-	at, err := moment(c.String("at"))
+	at, err := moment(c)
 	if err != nil {
 		return usagef("%s: %v", c.Command.HelpName, err)
 	}
@@ -64,7 +64,7 @@ func (s *shell) backupRestore(c *cli.Context) error {
 	if fresh == "" {
 		fresh = strings.TrimSuffix(name, "/")
 	}
-	if err := restoredName(fresh, strings.TrimSuffix(name, "/")); err != nil {
+	if err := restoredName(fresh, strings.TrimSuffix(name, "/")); err != nil && !continuesOutlived(c, fresh) {
 		return err
 	}
 	var h *backup.Head
@@ -144,10 +144,14 @@ func withOlder(err error) error {
 	return err
 }
 
-// moment parses the time of a backup. Without one it is the latest.
-func moment(text string) (time.Time, error) {
-	if text == "" {
+// moment reads --at as the time of a backup. Without the option it is the latest.
+func moment(c *cli.Context) (time.Time, error) {
+	if !c.IsSet("at") {
 		return archive.Latest, nil
 	}
-	return units.ParseTime(text, time.Now())
+	at, err := units.ParseTime(c.String("at"), time.Now())
+	if err == nil && at.IsZero() { // the library takes that for the latest
+		err = fmt.Errorf("no backup is as old as %s", c.String("at"))
+	}
+	return at, err
 }

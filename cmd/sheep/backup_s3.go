@@ -172,7 +172,8 @@ func (s *shell) backupDeleteCommand() *cli.Command {
 		Description: "Deleted backups are lost permanently. Runs do not need damaged backups to be deleted, and their intact parts can still be served. " +
 			"In a directory that is not encrypted, delete the files instead.",
 		Flags: withArchive(&cli.StringFlag{Name: "at", DefaultText: "all", Usage: "delete only the backup of exactly this `TIME`"},
-			&cli.BoolFlag{Name: "damaged", Usage: "delete only backups that are known to be damaged"}, forceFlag)}
+			&cli.BoolFlag{Name: "damaged", Usage: "delete only backups that are known to be damaged"},
+			&cli.BoolFlag{Name: "held", Usage: "also delete backups that a restore with --now still needs, which loses its missing data"}, forceFlag)}
 }
 
 func (s *shell) backupDelete(c *cli.Context) error {
@@ -180,14 +181,14 @@ func (s *shell) backupDelete(c *cli.Context) error {
 		return err
 	}
 	target, name := c.Args().Get(0), c.Args().Get(1)
-	at, err := moment(c.String("at"))
+	at, err := moment(c)
 	switch {
 	case err != nil:
 		return usagef("%s: %v", c.Command.HelpName, err)
 	case !inBucketLayout(target):
-		return usagef("%s: TARGET must be s3://BUCKET/PATH or an encrypted directory; in another directory, move the VDI's folder elsewhere, or delete it, which loses all its backups", c.Command.HelpName)
-	case name == "" || c.IsSet("at") && c.String("at") == "":
-		return usagef("%s: NAME and TIME must not be empty", c.Command.HelpName)
+		return usagef("%s: TARGET must be s3://BUCKET/PATH or an encrypted directory; in another directory, move the VDI's folder elsewhere, or delete it, which loses all its backups and what an unfinished restore still needs of them", c.Command.HelpName)
+	case name == "":
+		return usagef("%s: NAME must not be empty", c.Command.HelpName)
 	}
 	a, err := s.readArchive(c, target)
 	if err != nil {
@@ -208,10 +209,22 @@ func (s *shell) backupDelete(c *cli.Context) error {
 	selected := func(taken time.Time, damaged bool) bool {
 		return (!oneTime || at.Equal(taken)) && (!onlyDamaged || damaged)
 	}
-	if err := s.confirm(c, fmt.Sprintf("This permanently deletes %s in the folder %s/ of %s.", what, key, target)); err != nil {
+	question := fmt.Sprintf("This permanently deletes %s in the folder %s/ of %s.", what, key, target)
+	if b, ok := a.(*archive.Bucket); ok {
+		switch err := b.CheckUnheld(c.Context, key, selected); {
+		case errors.Is(err, archive.ErrHeld) && c.Bool("held"):
+			question += " A restore that still needs them can never be completed."
+		case errors.Is(err, archive.ErrHeld):
+			return fmt.Errorf("Failed to delete from %s: %w; let it complete (see `sheep vdi fill`), or add --held if its VDI or its cluster is gone", target, err)
+		case err != nil:
+			return fmt.Errorf("Failed to delete from %s: %w", target, err)
+		}
+	}
+	if err := s.confirm(c, question); err != nil {
 		return err
 	}
 	err = s.writeBucket(c, target, func(b *archive.Bucket) error {
+		b.IgnoreHolds = c.Bool("held")
 		deleted, locked, err := b.Delete(c.Context, key, selected)
 		switch {
 		case err != nil:

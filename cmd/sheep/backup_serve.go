@@ -37,7 +37,7 @@ func (s *shell) backupServe(c *cli.Context) error {
 	if err != nil {
 		return usagef("%s: %v", c.Command.HelpName, err)
 	}
-	at, err := moment(c.String("at"))
+	at, err := moment(c)
 	if err != nil {
 		return usagef("%s: %v", c.Command.HelpName, err)
 	}

@@ -105,6 +105,12 @@ func unfilled(m *state.Map, name string) string {
 	return fmt.Sprintf("%s still lacks data from %s: `%s` continues the copy", name, f.Source, f.Command(name))
 }
 
+// continuesOutlived reports whether a command may continue the fill of a deleted VDI's snapshots.
+func continuesOutlived(c *cli.Context, name string) bool {
+	_, outlived := state.CutOutlived(name)
+	return outlived && c.Bool(nowFlag.Name)
+}
+
 // filling is the part of a restore or an import that follows when its VDIs can be used.
 type filling struct {
 	*fill.Filler

@@ -30,7 +30,10 @@ func (s *shell) vdiImport(c *cli.Context) error {
 	}
 	from, name, format := c.Args().Get(0), c.Args().Get(1), c.String("format")
 	keep, err := copiesOption(c)
-	switch err := cmp.Or(arguments(c, "SOURCE", "NAME"), newName(name), err, formatOption(c), limitBandwidth(c)); {
+	if !continuesOutlived(c, name) {
+		err = cmp.Or(newName(name), err)
+	}
+	switch err := cmp.Or(arguments(c, "SOURCE", "NAME"), err, formatOption(c), limitBandwidth(c)); {
 	case err != nil:
 		return err
 	case from == "-" && terminal(s.in):

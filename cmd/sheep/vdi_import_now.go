@@ -1,13 +1,17 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
+	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 	"github.com/sheepdog-go/sheepdog/vdi/fill"
 	"github.com/sheepdog-go/sheepdog/vdi/image"
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
@@ -28,9 +32,12 @@ func (s *shell) importNow(c *cli.Context, from, name string, keep redundancy) er
 			return err
 		}
 		var layer *state.VDI
-		if fills := m.FillsOf(name); len(fills) > 0 {
+		if fills := m.FillsOf(name); archive.Incomplete(m, name) {
 			layer = fills[len(fills)-1] // an import has no parent
 			d.Keys, err = keysFor(c, layer, true)
+			err = cmp.Or(err, checkRepeated(c, m, layer, name, keep))
+		} else if continuesOutlived(c, name) {
+			err = &coded{exitMissing, name + " is not being imported"}
 		} else if err = s.checkImport(c, name, keep); err == nil {
 			d.Encryption, d.Keys, err = newEncryption(c, name)
 		}
@@ -47,26 +54,50 @@ func (s *shell) importNow(c *cli.Context, from, name string, keep redundancy) er
 			return err
 		}
 		src.Options, src.Open.Keys = importOptions(c), d.Keys
-		if layer == nil {
+		resumed := layer != nil
+		if !resumed {
 			layer, err = d.BeginImport(ctx, im.Size, keep.copies, state.Fill{Source: src.Name, Options: src.Options, Identity: src.Identity, Pending: src.Pending()})
 		}
 		if err != nil || layer == nil {
 			return err
 		}
-		return s.fillImport(ctx, c, d, layer, src)
+		return s.fillImport(ctx, c, d, layer, src, resumed)
 	})
 }
 
-func (s *shell) fillImport(ctx context.Context, c *cli.Context, d *staging.Disk, layer *state.VDI, src *fill.Source) error {
+func (s *shell) fillImport(ctx context.Context, c *cli.Context, d *staging.Disk, layer *state.VDI, src *fill.Source, resumed bool) (err error) {
 	f := s.startFilling(ctx, c, d.Cluster, d.Name)
-	err := f.Add(layer, src, func(err error) { f.ended(layer, err) })
+	ended := func(err error) { f.ended(layer, err) }
+	if resumed {
+		bars := bars{s: s}
+		err = f.Resume(layer, src, func(done, total uint64) { bars.report("comparing", done, total) }, ended)
+		bars.end()
+	} else {
+		err = f.Add(layer, src, ended)
+	}
 	if err == nil {
 		f.announce(d.Name, src.Name)
 	}
-	if err = f.wait(err); err == nil {
+	switch err = f.wait(err); {
+	case err == nil:
 		fmt.Fprintf(s.err, "%s is complete, and no longer needs %s\n", d.Name, src.Name)
+	case errors.Is(err, fill.ErrChanged) || errors.Is(err, state.ErrWrong):
+		err = fmt.Errorf("%w; repeat the command with a source that has the original data, such as a copy or a snapshot; or, %s", err, archive.ToReplace(d.Name))
+	case errors.Is(err, fill.ErrDamaged):
+		err = fmt.Errorf("%w; repeat the command to try again, also with a copy of the source; or %s puts zeros in their place", err,
+			backup.Suggest("vdi fill", []string{d.Name}, "--give-up", "--zeros"))
 	}
 	return err
+}
+
+// checkRepeated refuses options that the VDI of an earlier import does not have.
+func checkRepeated(c *cli.Context, m *state.Map, layer *state.VDI, name string, keep redundancy) error {
+	has := m.Pool(layer.Pool).Layout()
+	if c.Bool("encrypt") && layer.Encryption == nil || has.With(keep.copies, keep.coding, c.String("class")) != has {
+		return &coded{exitExists, fmt.Sprintf("it was begun with other options for its encryption or its redundancy: `%s` continues that; %s",
+			layer.Fill.Command(name), archive.ToReplace(name))}
+	}
+	return nil
 }
 
 // importOptions are those that the command needs again to continue.

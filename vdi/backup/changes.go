@@ -120,7 +120,7 @@ func do(ctx context.Context, d *client.Disk, ops ...*client.Op) error {
 	}
 	var b wire.Batch
 	for _, op := range ops {
-		op.Gone = &gone
+		op.Gone, op.Bulk = &gone, true
 		op.Done = func(*client.Op, *wire.Batch) {
 			if left.Add(-1) == 0 {
 				close(done)

@@ -33,6 +33,9 @@ const (
 	yieldMax    = 2 * time.Second
 	yieldLinger = 100 * time.Millisecond
 	yieldPoll   = 10 * time.Millisecond
+	// An interrupted Filler goes on for up to restWait if at most restMax bytes are left.
+	restMax  = 16 * client.ObjectSize
+	restWait = 3 * time.Second
 )
 
 var (
@@ -54,6 +57,7 @@ type Source struct {
 	// Data are the objects that may differ from the layer's parent, or from zeros if it has none.
 	Data state.Ranges
 	// Read returns the client.ObjectSize bytes of an object. It keeps no reference to them.
+	// They also come with the error Unreadable.
 	Read func(ctx context.Context, object uint32) ([]byte, error)
 	// Changes is nil unless the layer is a clone. It is like Read, but leaves out the blocks that
 	// are the parent's.
@@ -86,7 +90,7 @@ type Options struct {
 	Jobs int
 	// Bandwidth limits the background, in bytes of the source per second; 0: it has no limit.
 	Bandwidth int64
-	// Warn, if not nil, is told why a fill makes no progress. It may be called concurrently.
+	// Warn, if not nil, is told what keeps a fill from making progress. It may be called concurrently.
 	Warn func(text string)
 }
 
@@ -124,7 +128,16 @@ type Filler struct {
 func New(ctx context.Context, c staging.Cluster, o Options) *Filler {
 	f := &Filler{cluster: c, o: o, jobs: map[state.VidGen]*job{}, started: make(chan struct{}),
 		turns: semaphore.NewWeighted(int64(max(o.Jobs, 1))), slots: semaphore.NewWeighted(wantedMax)}
-	f.ctx, f.stop = context.WithCancel(ctx)
+	own, stop := context.WithCancelCause(context.WithoutCancel(ctx))
+	f.ctx, f.stop = own, func() { stop(nil) }
+	f.watching.Go(func() {
+		select {
+		case <-ctx.Done():
+			f.finishRest()
+			stop(context.Cause(ctx))
+		case <-own.Done():
+		}
+	})
 	if f.background = f.ctx; o.Bandwidth > 0 {
 		f.background = flow.Limit(f.ctx, o.Bandwidth)
 	}
@@ -132,10 +145,22 @@ func New(ctx context.Context, c staging.Cluster, o Options) *Filler {
 	return f
 }
 
+// finishRest delays an interruption if the fills are nearly complete. Otherwise guests would wait
+// for another command, which has next to nothing to do.
+func (f *Filler) finishRest() {
+	select {
+	case <-f.started:
+		if p := f.Progress(); f.o.Bandwidth == 0 && p.Total-p.Done <= restMax {
+			wait.Sleep(f.ctx, restWait)
+		}
+	default:
+	}
+}
+
 // Add takes a fill over from whatever process had it, and serves its wanted objects from now on.
 // Unless Add fails, ended is called with the outcome: nil when the layer is complete.
 func (f *Filler) Add(layer *state.VDI, src *Source, ended func(error)) error {
-	j := &job{f: f, layer: layer, src: src, busy: map[uint32]*task{}}
+	j := &job{f: f, layer: layer, src: src, total: layer.Fill.Total, busy: map[uint32]*task{}, strikes: map[uint32]int{}}
 	if err := j.open(); err != nil {
 		return err
 	}
@@ -164,7 +189,7 @@ func (f *Filler) Progress() Progress {
 	defer f.mu.Unlock()
 	p, left := f.waits, uint64(0)
 	for _, j := range f.jobs {
-		p.Total += j.layer.Fill.Total * client.ObjectSize
+		p.Total += j.total * client.ObjectSize
 		left += j.pending.Without(j.done).Count() * client.ObjectSize
 	}
 	if p.Done = p.Total - left; f.rate() > 0 {

@@ -593,6 +593,10 @@ func TestFullDrives(t *testing.T) {
 		if f := finding(w, health.FillStalled); f == nil || !strings.Contains(f.Text, "fill limit") {
 			t.Fatalf("after %d objects the finding is %+v", fetched.Load(), f)
 		}
+		if err := w.Open(p.Client, "vm").Do(&client.Op{Kind: wire.KindRead, Off: (objects - 1) * object, Len: block, Data: make([]byte, block), Bulk: true}); !errors.Is(err, syscall.EBUSY) ||
+			!strings.Contains(err.Error(), "fill limit") {
+			t.Errorf("the read of a backup (F9): %v", err)
+		}
 		w.Open(p.Client, "vm").Holds(blockOf(1), (objects-1)*object, "at the fill limit")
 		w.Machine(0).FS().SetCapacity(4<<30, 0)
 		if err := <-ended; err != nil {

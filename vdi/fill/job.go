@@ -42,7 +42,10 @@ type job struct {
 	pending state.Ranges // as the map has it
 	done    state.Ranges // durable, and read back
 	lost    state.Ranges
+	total   uint64 // as the map has it
 	busy    map[uint32]*task
+	strikes map[uint32]int // how often an object that is not lost yet was found damaged
+	named   bool           // the map has had this source's name and options
 
 	finished time.Time // when an object was last finished, or there was nothing to do
 	moved    time.Time // when the source last delivered something
@@ -87,15 +90,21 @@ func (j *job) open() error {
 	if v == nil {
 		return nil // run finds out why
 	}
-	d, err := c.OpenFill(j.f.ctx, v, state.OpenFill{Name: v.Name, Identity: j.src.Identity, Source: j.src.Name, Options: j.src.Options}, j.src.Open)
+	cmd := state.OpenFill{Name: v.Name, Identity: j.src.Identity, Source: j.src.Name, Options: j.src.Options}
+	if j.named { // those in the map are newer
+		cmd.Source, cmd.Options = v.Fill.Source, v.Fill.Options
+	}
+	d, err := c.OpenFill(j.f.ctx, v, cmd, j.src.Open)
 	if err != nil {
 		return err
 	}
+	j.named = true
 	r := &round{disk: d, report: make(chan struct{}, 1)}
 	r.ctx, r.end = context.WithCancelCause(j.f.background)
 	j.f.mu.Lock()
 	defer j.f.mu.Unlock()
-	j.round, j.pending, j.lost, j.finished = r, v.Fill.Pending, nil, time.Now()
+	j.round, j.pending, j.total, j.finished = r, v.Fill.Pending, v.Fill.Total, time.Now()
+	j.done, j.lost = nil, nil // a forced recovery makes objects pending again
 	return nil
 }
 
@@ -134,7 +143,7 @@ func (j *job) follow(v *state.VDI) {
 	j.f.mu.Lock()
 	defer j.f.mu.Unlock()
 	if j.pending = nil; v != nil && v.Fill != nil {
-		j.pending = v.Fill.Pending
+		j.pending, j.total = v.Fill.Pending, v.Fill.Total
 	}
 }
 
@@ -214,7 +223,7 @@ func (j *job) report(ctx context.Context, r *round) (complete bool, err error) {
 	j.f.mu.Lock()
 	defer j.f.mu.Unlock()
 	if j.pending = before.Fill.Pending.Without(cmd.Done); len(j.pending) > 0 && exhausted {
-		return false, fmt.Errorf("%s cannot be read, so requests for that data fail: %w", units.Count(int(j.lost.Count()), "object", "objects"), j.damage)
+		return false, fmt.Errorf("%s cannot be read completely, so requests for the missing blocks fail: %w", units.Count(int(j.lost.Count()), "object", "objects"), j.damage)
 	}
 	return len(j.pending) == 0, nil
 }

@@ -55,6 +55,19 @@ func store(ctx context.Context, d *client.Disk, object uint32, data []byte, inhe
 	return nil
 }
 
+// storeReadable stores an object without its unreadable blocks. It returns damage, unless an earlier
+// try has stored those.
+func storeReadable(ctx context.Context, d *client.Disk, object uint32, data []byte, unreadable []bool, damage error) error {
+	if err := store(ctx, d, object, data, unreadable); err != nil {
+		return err
+	}
+	whole := &client.Op{Kind: wire.KindRead, Off: uint64(object) * client.ObjectSize, Len: client.ObjectSize, Data: make([]byte, client.ObjectSize)}
+	if do(ctx, d, []*client.Op{whole}) != nil {
+		return damage
+	}
+	return nil
+}
+
 func allZeros(data []byte) bool {
 	for block := range slices.Chunk(data, client.BlockSize) {
 		if !bytes.Equal(block, zeroBlock[:]) {

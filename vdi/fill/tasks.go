@@ -23,6 +23,9 @@ const (
 	echoWait = 500 * time.Millisecond
 	// restPause follows a write that found no room.
 	restPause = 5 * time.Second
+	// strikesMax is how often an object is found damaged before it is lost. Each try adds the blocks
+	// that it can read.
+	strikesMax = 3
 )
 
 // task is the work on one object.
@@ -111,6 +114,8 @@ func (j *job) fillInTurn(r *round, object uint32) {
 	}
 	if err == nil && (j.layer.Parent != 0 || !allZeros(data)) { // otherwise it reads so once it is reported
 		err = store(r.ctx, r.disk, object, data, inherited)
+	} else if partly, ok := errors.AsType[*Unreadable](err); ok {
+		err = storeReadable(r.ctx, r.disk, object, data, partly.Blocks, err)
 	}
 	switch j.finish(r, t, err); {
 	case errors.Is(err, syscall.ENOSPC):
@@ -188,7 +193,9 @@ func (j *job) fillWanted(r *round, object uint32) error {
 	j.f.readUrgently(func() {
 		data, err = j.src.Read(flow.Gate(ctx, func(context.Context) error { j.noteTraffic(); return nil }), object)
 	})
-	if err != nil {
+	if partly, ok := errors.AsType[*Unreadable](err); ok {
+		return storeReadable(r.ctx, r.disk, object, data, partly.Blocks, err)
+	} else if err != nil {
 		return err
 	}
 	if err = store(r.ctx, r.disk, object, data, nil); err != nil && j.src.Changes != nil && r.ctx.Err() == nil {
@@ -217,6 +224,10 @@ func (j *job) finish(r *round, t *task, err error) {
 	case errors.Is(err, ErrChanged):
 		r.end(err)
 	case errors.Is(err, ErrDamaged):
+		if j.strikes[t.object]++; j.strikes[t.object] < strikesMax {
+			break
+		}
+		delete(j.strikes, t.object)
 		if j.lost.Add(first, first+1); j.damage == nil {
 			j.damage = err
 		}

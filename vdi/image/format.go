@@ -81,6 +81,7 @@ var kinds = []kind{
 	{"compressed by lzma", ".lzma", 0, []string{"\x5d\x00\x00"}, unpackFirst},
 	{"compressed by lzip", ".lz", 0, []string{"LZIP\x01"}, unpackFirst},
 	{"compressed by lzop", ".lzo", 0, []string{"\x89LZO\x00"}, unpackFirst},
+	{"the delta of a VMware snapshot", "", 0, []string{"\xbe\xba\xfe\xca\x00\x00\x00\x00"}, "import its descriptor, the small .vmdk file beside it, with --other-files"},
 	{"a qcow image", ".qcow", 0, nil, convertIt},
 	{"a QED image", ".qed", 0, []string{"QED\x00"}, convertIt},
 	{"a Parallels image", ".hds", 0, []string{"WithoutFreeSpace", "WithouFreSpacExt"}, convertIt},

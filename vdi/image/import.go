@@ -43,19 +43,23 @@ func NewImport(ctx context.Context, im *Image) (_ *Import, err error) {
 func (job *Import) Run(ctx context.Context, d *staging.Disk, copies int, report Report) error {
 	report = report.as("importing")
 	return d.Make(ctx, job.size, copies, func(ctx context.Context, disk *client.Disk) error {
-		switch {
-		case job.image.File != nil:
-			_, err := Write(ctx, blank{vdi.NewStream(ctx, disk)}, job.image.File, 0, job.size, report)
-			return err
-		case job.pipe != nil:
-			return job.pipe.fill(ctx, d, disk, report)
-		}
-		uri, stop, err := Serve(ctx, vdi.NewBackend(d.Client, vdi.BackendOptions{Only: state.RestoringName(d.Name), Identity: disk.Identity(), Thin: true, Keys: d.Keys}))
-		if err != nil {
-			return err
-		}
-		return errors.Join(job.image.CopyTo(ctx, uri, report.percent("", job.size)), stop())
+		return job.image.unchanged(ctx, func() error { return job.copy(ctx, d, disk, report) })
 	})
+}
+
+func (job *Import) copy(ctx context.Context, d *staging.Disk, disk *client.Disk, report Report) error {
+	switch {
+	case job.image.File != nil:
+		_, err := Write(ctx, blank{vdi.NewStream(ctx, disk)}, job.image.File, 0, job.size, report)
+		return err
+	case job.pipe != nil:
+		return job.pipe.fill(ctx, d, disk, report)
+	}
+	uri, stop, err := Serve(ctx, vdi.NewBackend(d.Client, vdi.BackendOptions{Only: state.RestoringName(d.Name), Identity: disk.Identity(), Thin: true, Keys: d.Keys}))
+	if err != nil {
+		return err
+	}
+	return errors.Join(job.image.CopyTo(ctx, uri, report.percent("", job.size)), stop())
 }
 
 // pipe is bytes whose end is not known. The next part is read while one is written.

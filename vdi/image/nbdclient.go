@@ -9,14 +9,13 @@ import (
 	"io"
 	"net"
 	"net/url"
+	"os"
 	"strings"
 	"sync"
 	"syscall"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/flow"
-	"github.com/sheepdog-go/sheepdog/vdi/fill"
 )
 
 // From the NBD specification: the fixed newstyle handshake, NBD_OPT_GO, and simple replies.
@@ -37,24 +36,28 @@ const (
 const (
 	// nbdReadMax keeps a wanted object from queueing behind much of the background's data.
 	nbdReadMax = 512 << 10
-	// nbdSilenceMax is after how long a server that owes something is dialed again.
+	// nbdSilenceMax is after how long a server that owes something counts as dead.
 	nbdSilenceMax = time.Minute
-	nbdAnswerMax  = 64 << 10
+	// nbdGreetingMax bounds the handshake.
+	nbdGreetingMax = 30 * time.Second
+	nbdAnswerMax   = 64 << 10
 )
 
-// nbdClient reads an NBD export over one connection, since qemu-nbd accepts only one by default. A
-// read fails if the connection does, and the next one dials again. go-nbd's client hands its
-// connection to the kernel, so it cannot do this.
-type nbdClient struct {
-	network, address, export string
-	size                     uint64
+// errNoAnswer is what a server that is busy with another client looks like.
+var errNoAnswer = fmt.Errorf("the NBD server does not answer within %.0f s: it may still be serving another client, "+
+	"even a dead one, so restart it, and give qemu-nbd the option -e 0", nbdGreetingMax.Seconds())
 
-	mu     sync.Mutex // guards what follows; held while dialing and sending
-	conn   net.Conn   // nil: there is none
+// nbdClient reads an NBD export over one connection, since qemu-nbd accepts only one by default.
+// When that fails, all reads do. go-nbd's client hands its connection to the kernel, so it cannot do
+// this.
+type nbdClient struct {
+	conn net.Conn
+	size uint64
+
+	mu     sync.Mutex // guards what follows; held while sending
 	reads  map[uint64]*nbdRead
 	cookie uint64
-	served uint64 // the export's size, which qemu-img has rounded to sectors
-	dials  uint64
+	failed error
 }
 
 type nbdRead struct {
@@ -62,42 +65,43 @@ type nbdRead struct {
 	done chan error
 }
 
-func newNBDClient(uri string, size uint64) (*nbdClient, error) {
+// dialNBD connects, and starts the goroutine that receives.
+func dialNBD(ctx context.Context, uri string) (*nbdClient, error) {
 	u, err := url.Parse(uri)
 	if err != nil {
 		return nil, err
 	}
-	c := &nbdClient{network: "tcp", address: net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), nbdPort)), export: strings.TrimPrefix(u.Path, "/"), size: size}
+	network, address := "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), nbdPort))
 	if u.Scheme == "nbd+unix" {
-		c.network, c.address = "unix", u.Query().Get("socket")
+		network, address = "unix", u.Query().Get("socket")
 	}
+	conn, err := (&net.Dialer{Timeout: nbdGreetingMax}).DialContext(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	conn.SetDeadline(time.Now().Add(nbdGreetingMax))
+	c := &nbdClient{conn: conn, reads: map[uint64]*nbdRead{}}
+	if c.size, err = nbdHandshake(conn, strings.TrimPrefix(u.Path, "/")); errors.Is(err, os.ErrDeadlineExceeded) {
+		err = errNoAnswer
+	}
+	if err != nil {
+		conn.Close()
+		return nil, err
+	}
+	conn.SetDeadline(time.Time{})
+	go c.receive()
 	return c, nil
 }
 
-func (c *nbdClient) close() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.conn != nil {
-		c.conn.Close()
-	}
-}
-
-// connections counts how often it has connected. c may be nil.
-func (c *nbdClient) connections() uint64 {
-	if c == nil {
-		return 0
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.dials
-}
+func (c *nbdClient) close() { c.conn.Close() }
 
 // readAt may still write to p after an error.
 func (c *nbdClient) readAt(ctx context.Context, p []byte, off uint64) error {
 	for len(p) > 0 {
 		n := min(len(p), nbdReadMax)
 		r := &nbdRead{p[:n], make(chan error, 1)}
-		err := c.send(ctx, r, off)
+		err := c.send(r, off)
 		if err == nil {
 			select {
 			case err = <-r.done:
@@ -116,47 +120,23 @@ func (c *nbdClient) readAt(ctx context.Context, p []byte, off uint64) error {
 	return nil
 }
 
-func (c *nbdClient) send(ctx context.Context, r *nbdRead, off uint64) error {
+func (c *nbdClient) send(r *nbdRead, off uint64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.conn == nil {
-		if err := c.dial(ctx); err != nil {
-			return err
-		}
+	if c.failed != nil {
+		return c.failed
 	}
 	if len(c.reads) == 0 {
 		c.conn.SetDeadline(time.Now().Add(nbdSilenceMax))
 	}
 	c.cookie++
-	r.data = r.data[:min(uint64(len(r.data)), c.served-off)]
+	r.data = r.data[:min(uint64(len(r.data)), c.size-off)]
 	c.reads[c.cookie] = r
 	request := be.AppendUint32(be.AppendUint32(nil, nbdRequestMagic), 0) // no flags, NBD_CMD_READ
 	request = be.AppendUint32(be.AppendUint64(be.AppendUint64(request, c.cookie), off), uint32(len(r.data)))
 	if _, err := c.conn.Write(request); err != nil {
 		c.conn.Close() // receive fails the reads
 	}
-	return nil
-}
-
-// dial connects, and starts the goroutine that receives. mu is held.
-func (c *nbdClient) dial(ctx context.Context) error {
-	conn, err := (&net.Dialer{Timeout: nbdSilenceMax}).DialContext(ctx, c.network, c.address)
-	if err != nil {
-		return err
-	}
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	conn.SetDeadline(time.Now().Add(nbdSilenceMax))
-	size, err := nbdHandshake(conn, c.export)
-	if err == nil && max(size, c.size)-min(size, c.size) >= state.SectorSize {
-		err = fmt.Errorf("%w: the export has %d bytes instead of %d", fill.ErrChanged, size, c.size)
-	}
-	if err != nil {
-		conn.Close()
-		return err
-	}
-	c.conn, c.reads, c.served = conn, map[uint64]*nbdRead{}, size
-	c.dials++
-	go c.receive(conn)
 	return nil
 }
 
@@ -197,22 +177,22 @@ func nbdHandshake(conn io.ReadWriter, export string) (size uint64, err error) {
 }
 
 // receive completes reads until the connection fails, and then fails the others.
-func (c *nbdClient) receive(conn net.Conn) {
-	in := bufio.NewReader(conn)
+func (c *nbdClient) receive() {
+	in := bufio.NewReader(c.conn)
 	var err error
 	for err == nil {
-		err = c.receiveOne(conn, in)
+		err = c.receiveOne(in)
 	}
-	conn.Close()
+	c.conn.Close()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.failed = fmt.Errorf("the NBD connection failed: %w", err)
 	for _, r := range c.reads {
-		r.done <- fmt.Errorf("the NBD connection failed: %w", err)
+		r.done <- c.failed
 	}
-	c.conn, c.reads = nil, nil
 }
 
-func (c *nbdClient) receiveOne(conn net.Conn, in io.Reader) error {
+func (c *nbdClient) receiveOne(in io.Reader) error {
 	var head [16]byte
 	if _, err := io.ReadFull(in, head[:]); err != nil {
 		return err
@@ -226,15 +206,15 @@ func (c *nbdClient) receiveOne(conn net.Conn, in io.Reader) error {
 	}
 	var failure error
 	if code := be.Uint32(head[4:]); code != 0 {
-		failure = fmt.Errorf("the NBD server reports: %v", syscall.Errno(code))
+		failure = fmt.Errorf("the NBD server reports: %w", syscall.Errno(code))
 	} else if _, err := io.ReadFull(in, r.data); err != nil {
 		return err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.reads, cookie)
-	if conn.SetDeadline(time.Now().Add(nbdSilenceMax)); len(c.reads) == 0 {
-		conn.SetDeadline(time.Time{})
+	if c.conn.SetDeadline(time.Now().Add(nbdSilenceMax)); len(c.reads) == 0 {
+		c.conn.SetDeadline(time.Time{})
 	}
 	r.done <- failure
 	return nil

@@ -3,7 +3,6 @@ package image
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -29,17 +28,12 @@ import (
 )
 
 const (
-	// An image's identity has a digest of so many samples (F4).
-	samples     = 16
-	sampleBytes = 64 << 10
-	socketPoll  = 10 * time.Millisecond
+	socketPoll   = 10 * time.Millisecond
+	cacheSeconds = 5
 )
 
 // ErrSequential refuses an image that cannot be read at random.
 var ErrSequential = errors.New("a pipe or a packed image cannot be read at random: unpack it to a file first, or import it without --now")
-
-// readAt fills p with the disk's bytes from an offset.
-type readAt func(ctx context.Context, p []byte, off uint64) error
 
 // Source prepares an image that was opened with InPlace for a fill. It is valid until Close.
 func (im *Image) Source(ctx context.Context) (*fill.Source, error) {
@@ -49,76 +43,38 @@ func (im *Image) Source(ctx context.Context) (*fill.Source, error) {
 	if _, err := state.RoundSize(im.Size); err != nil {
 		return nil, err
 	}
-	src := &fill.Source{Name: im.path}
+	name := im.path
 	if u, err := url.Parse(im.path); Remote(im.path) && err == nil && u.User != nil {
 		u.User = nil
-		src.Name = u.String()
+		name = u.String()
 	}
-	stamp, err := im.stamp()
-	if err == nil {
-		src.Data, err = im.allocated(ctx)
+	data, err := flow.Bound(ctx, fill.OpenMax, im.allocated)
+	if err != nil {
+		return nil, fmt.Errorf("find the data of %s: %w", name, err)
 	}
+	src, close, err := fill.OpenDisk(ctx, name, data, im.openDisk)
 	if err != nil {
 		return nil, err
 	}
-	read, server, err := im.reader(ctx)
+	im.closers = append(im.closers, close)
+	return src, im.checkStamp() // otherwise data may lie in what was a hole
+}
+
+// openDisk opens the image once more, by its name.
+func (im *Image) openDisk(ctx context.Context) (fill.Disk, error) {
+	again := &Image{Size: im.Size, format: Raw, path: im.path, cancel: func() {}}
+	if !Remote(im.path) {
+		var err error
+		if again, err = Open(ctx, im.path, im.o); err != nil {
+			return fill.Disk{}, err
+		}
+	}
+	d, err := again.disk(ctx)
 	if err != nil {
-		return nil, err
+		again.Close()
 	}
-	digest, err := im.digest(ctx, read)
-	src.Identity = fmt.Sprintf("%d/%s/%x", im.Size, stamp, digest)
-	var compared atomic.Uint64 // the connection whose server has the same digest
-	compared.Store(server.connections())
-	src.Read = func(ctx context.Context, object uint32) ([]byte, error) {
-		data, begin := make([]byte, client.ObjectSize), uint64(object)*client.ObjectSize
-		if err := read(ctx, data[:min(im.Size-min(im.Size, begin), client.ObjectSize)], begin); err != nil {
-			return nil, fmt.Errorf("read %s: %w", src.Name, err)
-		}
-		if n := server.connections(); n != compared.Load() {
-			if now, err := im.digest(ctx, read); err != nil {
-				return nil, fmt.Errorf("read %s: %w", src.Name, err)
-			} else if !bytes.Equal(now, digest) {
-				return nil, fmt.Errorf("%w: %s serves other data than before", fill.ErrChanged, src.Name)
-			}
-			compared.Store(n)
-		}
-		now, err := im.stamp()
-		if err == nil && now != stamp {
-			err = fmt.Errorf("%w: %s was modified", fill.ErrChanged, src.Name)
-		}
-		return data, err
-	}
-	return src, err
-}
-
-// stamp is the time at which a regular file was modified, in seconds and their fraction.
-func (im *Image) stamp() (string, error) {
-	if len(im.files) == 0 {
-		return "", nil
-	}
-	info, err := im.files[0].Stat()
-	if err != nil || !info.Mode().IsRegular() {
-		return "", err
-	}
-	return fmt.Sprintf("%d.%09d", info.ModTime().Unix(), info.ModTime().Nanosecond()), nil
-}
-
-// digest hashes samples at fixed places. The second lies where most disks have the superblock of
-// their first file system, which changes whenever a guest runs.
-func (im *Image) digest(ctx context.Context, read readAt) ([]byte, error) {
-	sum := sha256.New()
-	for i := range uint64(samples) {
-		off := im.Size / samples * i &^ (sampleBytes - 1)
-		if i == 1 {
-			off = min(off, 1<<20)
-		}
-		sample := make([]byte, min(sampleBytes, im.Size-off))
-		if err := read(ctx, sample, off); err != nil {
-			return nil, err
-		}
-		sum.Write(sample)
-	}
-	return sum.Sum(nil)[:16], nil
+	d.Close = again.Close
+	return d, err
 }
 
 func addBytes(r *state.Ranges, first, end uint64) {
@@ -173,26 +129,39 @@ func (im *Image) mapped(ctx context.Context) (data state.Ranges, err error) {
 	return data, nil
 }
 
-// reader reads a raw file directly, and everything else over NBD.
-func (im *Image) reader(ctx context.Context) (_ readAt, _ *nbdClient, err error) {
+// disk reads a raw file directly, and everything else over NBD. It is valid until im.Close.
+func (im *Image) disk(ctx context.Context) (d fill.Disk, err error) {
+	d = fill.Disk{Size: im.Size, Stamp: im.stamp}
 	if im.File != nil {
-		return func(ctx context.Context, p []byte, off uint64) error {
-			_, err := io.ReadFull(flow.Reader(ctx, io.NewSectionReader(im.File, int64(off), int64(len(p)))), p)
-			return err
-		}, nil, nil
+		d.ReadAt = im.fileReader()
+		return d, nil
 	}
 	uri := im.path
 	if !Remote(uri) {
 		if uri, err = im.export(ctx); err != nil {
-			return nil, nil, err
+			return d, err
 		}
 	}
-	c, err := newNBDClient(uri, im.Size)
+	c, err := dialNBD(ctx, uri)
 	if err != nil {
-		return nil, nil, err
+		return d, err
 	}
 	im.closers = append(im.closers, c.close)
-	return c.readAt, c, nil
+	d.Size, d.ReadAt = (c.size+state.SectorSize-1)&^(state.SectorSize-1), c.readAt // as qemu-img rounds it
+	return d, nil
+}
+
+// fileReader reads im.File. Another host may write to a device behind this one's cache, so the cache
+// of a device is dropped every few seconds.
+func (im *Image) fileReader() func(ctx context.Context, p []byte, off uint64) error {
+	var dropped atomic.Int64 // the period of the last time
+	return func(ctx context.Context, p []byte, off uint64) error {
+		if now := time.Now().Unix() / cacheSeconds; im.firstStamp == "" && dropped.Swap(now) != now {
+			unix.Fadvise(int(im.File.Fd()), 0, 0, unix.FADV_DONTNEED)
+		}
+		_, err := io.ReadFull(flow.Reader(ctx, io.NewSectionReader(im.File, int64(off), int64(len(p)))), p)
+		return err
+	}
 }
 
 // export has qemu-nbd serve the image until Close, or until this process dies.

@@ -12,6 +12,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
+
+	"github.com/sheepdog-go/sheepdog/vdi/backup/flow"
+	"github.com/sheepdog-go/sheepdog/vdi/fill"
 )
 
 const (
@@ -41,23 +45,67 @@ type Image struct {
 	files   []*os.File // to be closed
 	closers []func()   // to be called, the last one first
 	cancel  context.CancelFunc
+
+	parts      []*os.File // the files that hold the image, whose changes count
+	firstStamp string     // theirs when they were opened
 }
 
 // Open opens an image: a file, a named pipe, a block device, or a disk of an NBD server.
 func Open(ctx context.Context, name string, o Options) (*Image, error) {
+	if o.InPlace { // nothing is unpacked, so it cannot take long
+		return flow.Bound(ctx, fill.OpenMax, func(ctx context.Context) (*Image, error) { return open(ctx, name, o) })
+	}
+	return open(ctx, name, o)
+}
+
+func open(ctx context.Context, name string, o Options) (*Image, error) {
 	return opened(ctx, o, func(ctx context.Context, im *Image) (err error) {
 		if Remote(name) {
 			im.format, im.path = Raw, name
-			im.Size, err = Size(ctx, Raw, name)
-			return err
+			return im.openExport(ctx)
 		}
 		f, err := os.Open(name)
 		if err != nil {
 			return err
 		}
-		im.files = append(im.files, f)
+		im.files, im.parts = append(im.files, f), []*os.File{f}
+		if im.firstStamp, err = im.stamp(); err != nil {
+			return err
+		}
 		return im.openFile(ctx, f)
 	})
+}
+
+// openExport measures the disk of an NBD server, and refuses one that is the file of an image.
+func (im *Image) openExport(ctx context.Context) (err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, nbdGreetingMax, errNoAnswer)
+	defer cancel()
+	if im.Size, err = Size(ctx, Raw, im.path); err != nil || im.o.Format == Raw || im.Size < sector {
+		return err
+	}
+	c, err := dialNBD(ctx, im.path)
+	if err != nil {
+		return context.Cause(ctx) // qemu-img knows older protocols too
+	}
+	defer c.close()
+	head, tail := make([]byte, HeadBytes), make([]byte, sector)
+	var k *kind
+	if c.readAt(ctx, head, 0) == nil { // an unreadable sector shows later
+		k = byContent(head)
+	}
+	if k == nil && c.size >= sector && c.readAt(ctx, tail, c.size-sector) == nil && footerOf(tail, c.size-sector) {
+		k = byName(".vhd")
+	}
+	switch {
+	case k == nil:
+		return context.Cause(ctx)
+	case k.isFormat():
+		return fmt.Errorf("the export is the file of a %s image, not the disk in it: import that file, or serve its disk with `qemu-nbd -r -t -e 0 -f %s FILE` %s",
+			k.name, driver(k.name), rawHint)
+	case k.refusal != "":
+		return fmt.Errorf("the export is %s: %s %s", k.name, k.refusal, rawHint)
+	}
+	return fmt.Errorf("the export is a %s file, not a disk: import that file %s", k.name, rawHint)
 }
 
 // Read opens an image that can be read only once.
@@ -112,7 +160,9 @@ func (im *Image) openFile(ctx context.Context, f *os.File) error {
 	}
 	head := make([]byte, HeadBytes)
 	n, err := f.ReadAt(head, 0)
-	if err != nil && !errors.Is(err, io.EOF) {
+	if errors.Is(err, syscall.EIO) && im.o.Format != Raw {
+		return fmt.Errorf("%w, so its format is not known %s", err, rawHint)
+	} else if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, syscall.EIO) {
 		return err
 	}
 	if im.format, err = im.detect(head[:n], f.Name()); err != nil {
@@ -156,6 +206,11 @@ func (im *Image) examine(ctx context.Context, f *os.File) error {
 	}
 	if im.Size, err = Size(ctx, im.format, im.path, im.passed...); err != nil {
 		return err
+	}
+	if names {
+		if err := im.openParts(ctx); err != nil {
+			return err
+		}
 	}
 	return checkSize(f, size, im.format, im.Size)
 }

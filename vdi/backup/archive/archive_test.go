@@ -243,7 +243,7 @@ func TestTwoRuns(t *testing.T) {
 	})
 }
 
-// TestWhatTheNextBackupBuildsOn: the newest point beneath it; else it holds everything.
+// TestWhatTheNextBackupBuildsOn: the newest point beneath it, or beside it after a rollback.
 func TestWhatTheNextBackupBuildsOn(t *testing.T) {
 	run(t, func(b *bench) {
 		b.change(1)
@@ -255,8 +255,8 @@ func TestWhatTheNextBackupBuildsOn(t *testing.T) {
 		b.w.Propose(&state.Command{Rollback: &state.Rollback{Name: "alpha", Snap: "mine"}})
 		b.disk = was
 		b.change(3)
-		if done := b.backup(); !done.Full {
-			b.Error("the disk was rolled back to before the last snapshot, and not everything was backed up")
+		if done := b.backup(); done.Full {
+			b.Error("the disk was rolled back to before the last snapshot, and everything was backed up")
 		}
 		m := b.w.Machine(0).Node().Map()
 		if snaps := m.Snapshots("alpha"); len(snaps) != 2 || snaps[0].Tag != "mine" {

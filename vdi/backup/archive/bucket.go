@@ -24,6 +24,8 @@ type Bucket struct {
 	Options []string
 	// Path is the directory that holds the archive, or "" if it is on a server.
 	Path string
+	// IgnoreHolds lets Delete remove backups that restores still need.
+	IgnoreHolds bool
 
 	b          *bucket.Bucket
 	tryDamaged bool
@@ -248,6 +250,11 @@ func (a *Bucket) mark(ctx context.Context, v *Subject, p *Point) (string, error)
 // It calls selected for each. It returns how many it deleted, and how many are locked.
 // Of a parent that readable backups build on, it deletes only damaged copies beside a good one.
 func (a *Bucket) Delete(ctx context.Context, key string, selected func(taken time.Time, damaged bool) bool) (deleted, locked int, err error) {
+	if !a.IgnoreHolds {
+		if err := a.CheckUnheld(ctx, key, selected); err != nil {
+			return 0, 0, err
+		}
+	}
 	points := a.b.Folder(key)
 	good := func(p *bucket.Point) bool { return p.Err == nil && !p.Unfinished }
 	hasGood := slices.ContainsFunc(points, good)

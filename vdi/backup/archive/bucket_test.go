@@ -21,6 +21,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket/buckettest"
+	"github.com/sheepdog-go/sheepdog/vdi/fill"
+	"github.com/sheepdog-go/sheepdog/vdi/staging"
 	"github.com/sheepdog-go/sheepdog/vdi/crypt"
 )
 
@@ -176,6 +178,40 @@ func TestSuspendedRun(t *testing.T) {
 			}
 			s.restores("vm", newest, word)
 		}
+	})
+}
+
+// TestF5DeleteSparesHeldBackups: a restore of a clone needs its backup, and the parent of that.
+func TestF5DeleteSparesHeldBackups(t *testing.T) {
+	withBucket(t, func(s *bucketSite) {
+		s.create("template", "shared")
+		s.w.Snapshot("template", "gold")
+		s.do(state.Command{CloneVDI: &state.CloneVDI{Name: "template", Snap: "gold", New: "vm"}})
+		s.run("vm")
+		to := s.target()
+		now := &archive.Now{From: s.archive(), Source: "s3://b", Filler: fill.New(s.w.Ctx, staging.On(to.Client, to.Propose), fill.Options{}), Ended: func(*state.VDI, error) {}}
+		h, err := now.Restore(s.w.Ctx, to, "vm", archive.Latest, "new")
+		if err != nil {
+			s.Fatal(err)
+		}
+		remove := func(key string) error {
+			b, err := bucket.Write(s.w.Ctx, s.store, s.options)
+			if err != nil {
+				return err
+			}
+			_, _, err = archive.NewBucket(b).Delete(s.w.Ctx, key, func(time.Time, bool) bool { return true })
+			return errors.Join(err, b.Close(s.w.Ctx))
+		}
+		for _, key := range []string{"vm", archive.ParentKey(h.Parent)} {
+			if err := remove(key); !errors.Is(err, archive.ErrHeld) {
+				s.Errorf("%s during the restore: %v", key, err)
+			}
+		}
+		now.Filler.Wait()
+		if err := remove("vm"); err != nil {
+			s.Errorf("after the restore: %v", err)
+		}
+		s.reads("new", "shared")
 	})
 }
 

@@ -46,45 +46,38 @@ func (n *Now) Restore(ctx context.Context, to *backup.Target, disk string, at ti
 	if err != nil {
 		return nil, err
 	}
-	if fills := m.FillsOf(name); len(fills) > 0 {
-		l, err := n.top(fills)
+	if Incomplete(m, name) {
+		l, err := n.admit(to, m, name, request{disk: disk, at: at})
 		if err != nil {
 			return nil, err
 		}
-		parent := func(v *state.VDI) bool { return v.Fill.Backup == disk && at.Equal(Latest) } // as the status names it
-		if h := l.Point.Head; !l.Folder.IsParent() && !means(n.From, disk, at, l) && !slices.ContainsFunc(fills, parent) {
-			return nil, refusef("%s is being restored from another backup, that of %s taken at %s: %s continues it",
-				name, h.Disk, stamp(h.Taken), "`"+fills[0].Fill.Command(name)+"`")
-		}
 		return l.Point.Head, n.resume(ctx, to, name)
+	}
+	if _, outlived := state.CutOutlived(name); outlived {
+		return nil, missingf("%s is not being restored", name)
 	}
 	f, p, err := Choose(n.From, disk, at, backup.ClusterOf(m.Cluster))
 	if err != nil {
 		return nil, err
 	}
-	if err = n.begin(ctx, to, Link{f, p}, name); err == nil && to.Warn != nil {
+	if err = n.begin(ctx, to, Link{f, p}, name, !at.Equal(Latest)); err != nil {
+		return p.Head, err
+	}
+	if to.Warn != nil {
 		warnOfRedundancy(to, p.Head, name)
+	}
+	for _, left := range m.FillsOf(name) { // the status names this command for a deleted VDI's snapshots
+		if now := to.Client.Map().VDI(left.Vid); now != nil && left.Fill.Identity == p.Head.Origin {
+			err = errors.Join(err, n.resume(ctx, to, now.Name))
+		}
 	}
 	return p.Head, err
 }
 
-// top returns the backup of the newest of a VDI's fills. The others are those of its parents.
-func (n *Now) top(fills []*state.VDI) (Link, error) {
-	return n.find(slices.MaxFunc(fills, func(a, b *state.VDI) int { return cmp.Compare(a.Gen, b.Gen) }))
-}
+func byGen(a, b *state.VDI) int { return cmp.Compare(a.Gen, b.Gen) }
 
 func refusef(format string, args ...any) error {
 	return &kindError{fmt.Errorf(format, args...), fs.ErrExist}
-}
-
-// means reports whether a name and a time may stand for a backup. Without a time they stand for any
-// of the VDI's backups, since runs may have added newer ones.
-func means(a Archive, disk string, at time.Time, l Link) bool {
-	if !at.Equal(Latest) {
-		_, p, err := Choose(a, disk, at, l.Folder.cluster())
-		return err == nil && p.Head.Origin == l.Point.Head.Origin
-	}
-	return disk == l.Point.Head.Disk || disk == l.Folder.Name || disk == l.Folder.Key+"/"
 }
 
 // find returns the backup from which a fill was begun, even if damage has been found in it since.
@@ -107,7 +100,7 @@ func (n *Now) find(layer *state.VDI) (Link, error) {
 			return found[max(own, 0)], nil
 		}
 	}
-	return Link{}, refusef("%s is being filled from %s, and this archive does not have that data", layer.Name, layer.Fill.Source)
+	return Link{}, refusef("%s is being filled from %s, and this archive does not have that data; %s", layer.Name, layer.Fill.Source, ToReplace(layer.Name))
 }
 
 // folders lists the archive once for all VDIs, and again to include the damaged backups.
@@ -160,20 +153,21 @@ func (n *Now) resume(ctx context.Context, to *backup.Target, name string) error 
 				return err
 			}
 		}
-		im, err := n.open(ctx, l)
+		im, err := n.openWithin(ctx, l)
 		if err != nil {
 			return err
 		}
 		parent := m.VDI(layer.Parent)
-		src, err := n.source(ctx, im, parent != nil && m.OriginOf(parent) == im.Head.Parent && im.Inherits())
+		src, h, err := n.source(ctx, l, im, parent != nil && m.OriginOf(parent) == im.Head.Parent && im.Inherits())
 		if err != nil {
-			im.Close()
+			h.Close()
 			return err
 		}
+		src.Options = n.optionsWith(pinOf(layer.Fill))
 		if parent != nil && src.Changes == nil { // the backup was stored again without that parent
 			src.Data = layer.Fill.Pending
 		}
-		if err := n.add(ctx, to, layer, src, im); err != nil {
+		if err := n.add(ctx, to, layer, src, h); err != nil {
 			return err
 		}
 	}
@@ -193,9 +187,10 @@ func (n *Now) claim(layer *state.VDI) bool {
 	return fresh
 }
 
-// begin creates a VDI. It becomes a clone of to.Parent if it can.
-func (n *Now) begin(ctx context.Context, to *backup.Target, l Link, name string) error {
-	im, err := n.open(ctx, l)
+// begin creates a VDI. It becomes a clone of to.Parent if it can. timed says that the command
+// names a time.
+func (n *Now) begin(ctx context.Context, to *backup.Target, l Link, name string, timed bool) error {
+	im, err := n.openWithin(ctx, l)
 	if err != nil {
 		return err
 	}
@@ -204,32 +199,35 @@ func (n *Now) begin(ctx context.Context, to *backup.Target, l Link, name string)
 		target.Parent, target.Adopt = nil, nil
 	}
 	var layer *state.VDI
-	src, err := n.source(ctx, im, target.Parent != nil)
+	src, h, err := n.source(ctx, l, im, target.Parent != nil)
+	if timed && m.AtLevel(6) {
+		src.Options = n.optionsWith(pinFor(im.Head.Taken))
+	}
 	if err == nil {
 		n.hold(ctx, to, src.Identity)
-		layer, err = target.BeginFill(ctx, name, im.Head, state.Fill{Source: n.Source, Backup: im.Head.Disk, Options: n.Options, Identity: src.Identity, Pending: src.Pending()})
+		layer, err = target.BeginFill(ctx, name, im.Head, state.Fill{Source: n.Source, Backup: im.Head.Disk, Options: src.Options, Identity: src.Identity, Pending: src.Pending()})
 	}
 	if layer == nil {
-		im.Close()
+		h.Close()
 		if n.release(ctx, to, im.Head.Origin); err != nil {
 			return err
 		}
 		return n.resume(ctx, to, name)
 	}
 	n.claim(layer)
-	return errors.Join(err, n.add(ctx, to, layer, src, im), n.resume(ctx, to, name)) // an earlier command may have begun its parent
+	return errors.Join(err, n.add(ctx, to, layer, src, h), n.resume(ctx, to, name)) // an earlier command may have begun its parent
 }
 
 // add hands a fill to the Filler, and with it the image.
-func (n *Now) add(ctx context.Context, to *backup.Target, layer *state.VDI, src *fill.Source, im *Image) error {
+func (n *Now) add(ctx context.Context, to *backup.Target, layer *state.VDI, src *fill.Source, h *fill.Handle[*Image]) error {
 	n.hold(ctx, to, src.Identity) // again: a run may have found it before the fill existed
 	err := n.Filler.Add(layer, src, func(err error) {
-		im.Close()
+		h.Close()
 		n.release(ctx, to, src.Identity)
 		n.Ended(layer, err)
 	})
 	if err != nil {
-		im.Close()
+		h.Close()
 	}
 	return err
 }
@@ -250,50 +248,35 @@ func (n *Now) release(ctx context.Context, to *backup.Target, origin string) {
 	}
 }
 
-// source describes an image for the Filler. With clone, the fill lies on the image's parent.
-func (n *Now) source(ctx context.Context, im *Image, clone bool) (*fill.Source, error) {
-	data, err := im.Data(ctx, clone)
-	src := &fill.Source{Name: n.Source, Identity: im.Head.Origin, Options: n.Options, Data: data}
-	src.Open.Ciphertext = true
-	src.Read = func(ctx context.Context, object uint32) ([]byte, error) {
-		data, err := im.Object(ctx, object)
-		return data, forFiller(err)
-	}
-	if clone {
-		src.Changes = func(ctx context.Context, object uint32) ([]byte, []bool, error) {
-			data, inherited, err := im.Changes(ctx, object)
-			return data, inherited, forFiller(err)
-		}
-	}
-	return src, err
-}
-
-func forFiller(err error) error {
-	if errors.Is(err, backup.ErrDamaged) {
-		return &kindError{err, fill.ErrDamaged}
-	}
-	return err
-}
-
 // resumeAll continues the fills of a plan's VDIs, and returns the outcome for each that has any.
-func (n *Now) resumeAll(ctx context.Context, to *backup.Target, items []*Item) map[*Item]error {
-	outcomes := map[*Item]error{}
+func (n *Now) resumeAll(ctx context.Context, to *backup.Target, p *Plan) map[*Item]error {
+	outcomes, m := map[*Item]error{}, to.Client.Map()
 	var running errgroup.Group
 	running.SetLimit(beginsMax)
-	for _, it := range items {
-		fills := to.Client.Map().FillsOf(it.Name)
-		if slices.ContainsFunc(fills, func(v *state.VDI) bool { return v.Fill.Backup != "" }) {
-			running.Go(func() error {
-				err := n.resume(ctx, to, it.Name)
-				if l, missing := n.top(fills); missing == nil && it.Folder != nil && l.Folder.Key == it.Folder.Key {
-					it.Link = l // the plan may have chosen another backup
-				}
-				n.mu.Lock()
-				defer n.mu.Unlock()
-				outcomes[it] = err
-				return nil
-			})
+	for _, it := range p.Items {
+		restores := slices.ContainsFunc(m.FillsOf(it.Name), func(v *state.VDI) bool { return v.Fill.Backup != "" })
+		if !restores || !Incomplete(m, it.Name) {
+			continue
 		}
+		running.Go(func() error {
+			q := request{disk: it.Name, at: p.at}
+			if it.Folder != nil {
+				q.disk = it.Folder.Key + "/"
+			}
+			if it.Point != nil {
+				q.head = it.Point.Head
+			}
+			l, err := n.admit(to, m, it.Name, q)
+			if err == nil {
+				if err = n.resume(ctx, to, it.Name); it.Folder != nil && l.Folder.Key == it.Folder.Key {
+					it.Link = l // the plan may have chosen a newer backup
+				}
+			}
+			n.mu.Lock()
+			defer n.mu.Unlock()
+			outcomes[it] = err
+			return nil
+		})
 	}
 	running.Wait()
 	return outcomes

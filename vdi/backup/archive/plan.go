@@ -36,6 +36,7 @@ type Plan struct {
 	Doubt error
 
 	from    Source
+	at      time.Time
 	parents map[string]Link
 }
 
@@ -88,7 +89,7 @@ func NewPlan(ctx context.Context, a Source, sel Selection) (*Plan, error) {
 	}
 	var plans []*Plan
 	for _, cluster := range slices.Sorted(maps.Keys(clusters)) {
-		p := &Plan{Cluster: cluster, from: a, parents: parentsByOrigin(all)}
+		p := &Plan{Cluster: cluster, from: a, at: sel.At, parents: parentsByOrigin(all)}
 		if err := p.fill(ctx, folders, sel.At); err != nil {
 			return nil, err
 		}

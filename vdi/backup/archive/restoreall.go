@@ -82,7 +82,7 @@ func (p *Plan) Restore(ctx context.Context, to *backup.Target, o RestoreOptions)
 		if _, err := staging.On(to.Client, to.Propose).Fillable(ctx); err != nil {
 			return 0, err
 		}
-		r.Jobs, resumed = beginsMax, o.Now.resumeAll(ctx, to, p.Items)
+		r.Jobs, resumed = beginsMax, o.Now.resumeAll(ctx, to, p)
 		m = to.Client.Map()
 	}
 	r.turns = make(chan struct{}, r.Jobs)
@@ -188,10 +188,21 @@ func (p *Plan) Present(m *state.Map, it *Item) (bool, error) {
 	// A later run may have replaced the backup's snapshot, and has then continued the item's
 	// folder.
 	v, last := newSubject(m, it.Name), it.Folder.latest()
-	if v.snapshotOf(it.head) != nil || backup.ClusterOf(last.Origin) != p.Cluster && slices.Contains(v.identities(), last.VDI) {
+	if v.snapshotOf(it.head) != nil || backup.ClusterOf(last.Origin) != p.Cluster && slices.Contains(v.identities(), last.VDI) && p.mayContinue(it, v) {
 		return true, nil
 	}
-	return false, &kindError{errors.New("the cluster has a different VDI of this name"), fs.ErrExist}
+	return false, refusef("the cluster has a different VDI of this name; %s", ToReplace(it.Name))
+}
+
+// mayContinue reports whether a VDI that was restored from an item's folder may have been restored
+// from that very backup. Its own first backup tells, for as long as that exists.
+func (p *Plan) mayContinue(it *Item, v *Subject) bool {
+	for _, q := range it.Folder.heads {
+		if slices.Contains(v.identities(), q.Head.VDI) && backup.ClusterOf(q.Head.Base) == p.Cluster && q.Head.Base != q.Head.Parent {
+			return q.Head.Base == it.head.Origin || p.at.Equal(Latest)
+		}
+	}
+	return p.at.Equal(Latest) || it.Folder.ofCluster(p.Cluster).latest() == it.head
 }
 
 // start restores the last of a line of parents, unless the cluster has it.
@@ -282,7 +293,7 @@ func (r *restoreAll) retry(ctx context.Context, to *backup.Target, name string, 
 	for begin := time.Now(); ; {
 		var err error
 		if r.Now != nil {
-			err = r.Now.begin(ctx, to, links[len(links)-1], name)
+			err = r.Now.begin(ctx, to, links[len(links)-1], name, !r.at.Equal(Latest))
 		} else {
 			_, err = restoreLinks(ctx, r.from, to, links, name)
 		}

@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -124,17 +125,20 @@ func (r *Run) Disks(ctx context.Context, names []string, each func(name string, 
 	}
 	good := &recorder{cluster: r.admin(), warn: r.warn, last: time.Now()}
 	defer good.flush(ctx)
-	for _, j := range jobs {
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
+	err := inOrder(ctx, r.Client.Map(), jobs, func(own context.Context, j *job) {
 		flow.Progress(ctx)
-		each(j.Name, func() (*Done, error) { return r.backUp(ctx, j) })
+		each(j.Name, func() (*Done, error) {
+			done, err := r.backUp(own, j)
+			if err != nil && context.Cause(own) == errUnfilled {
+				err = errUnfilled
+			}
+			return done, err
+		})
 		if j.saved {
 			good.add(ctx, j.snap)
 		}
-	}
-	return uncatalogued
+	})
+	return cmp.Or(err, uncatalogued)
 }
 
 func (r *Run) admin() staging.Cluster { return staging.On(r.Client, r.Propose) }
@@ -338,7 +342,7 @@ func (r *Run) put(ctx context.Context, j *job, snap *state.VDI) error {
 		return errReplaced
 	}
 	base, parent := r.startOf(ctx, j, m, now, bases)
-	src, err := backup.OpenSince(ctx, r.Client, now, base)
+	src, err := backup.OpenAgainst(ctx, r.Client, now, base)
 	if err != nil {
 		return err
 	}
@@ -370,7 +374,8 @@ func (r *Run) warnOfDamage(j *job) {
 	}
 }
 
-// baseOf returns the newest snapshot beneath snap that the archive has, and its backup.
+// baseOf returns the newest snapshot beneath snap that the archive has, and its backup. After a
+// rollback there may be none. Then it is the newest of the branch that was left.
 func baseOf(m *state.Map, snap *state.VDI, bases []*Point) (*state.VDI, *Point) {
 	for v := range ancestors(m, snap) {
 		origin := m.OriginOf(v)
@@ -378,7 +383,25 @@ func baseOf(m *state.Map, snap *state.VDI, bases []*Point) (*state.VDI, *Point) 
 			return v, bases[i]
 		}
 	}
+	for _, v := range slices.Backward(m.Snapshots(snap.Name)) {
+		if v.SnapID >= snap.SnapID || v.Size > snap.Size || !backup.Related(m, snap, v) { // a smaller VDI could not be merged
+			continue
+		}
+		if i := slices.IndexFunc(bases, func(p *Point) bool { return p.Head.Origin == m.OriginOf(v) && p.Head.Taken.Equal(v.Frozen) }); i >= 0 && descends(m, snap, bases[i].Head.Parent) {
+			return v, bases[i]
+		}
+	}
 	return nil, nil
+}
+
+// descends reports whether a snapshot descends from a backup's parent, which may be "".
+func descends(m *state.Map, snap *state.VDI, parent string) bool {
+	for v := m.VDI(snap.Parent); v != nil && parent != ""; v = m.VDI(v.Parent) {
+		if m.OriginOf(v) == parent {
+			return true
+		}
+	}
+	return parent == ""
 }
 
 // forget deletes the archive's snapshots of a VDI that are older than this one.

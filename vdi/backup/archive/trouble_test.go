@@ -171,7 +171,7 @@ func TestCopyGoesOn(t *testing.T) {
 				full bool
 				do   func()
 			}{
-				{"rollback", true, func() { a.do(state.Command{Rollback: &state.Rollback{Name: "vm", Snap: "good"}}) }},
+				{"rollback", false, func() { a.do(state.Command{Rollback: &state.Rollback{Name: "vm", Snap: "good"}}) }},
 				{"base deleted", true, func() { a.dropSnapshots("vm") }},
 				{"copy's snapshot", false, func() { b.w.Snapshot("vm", "theirs") }},
 				{"and deleted", false, func() {

@@ -70,6 +70,10 @@ func Moved(ctx context.Context, d Direction, n int) error {
 	if n > 0 {
 		Progress(ctx)
 	}
+	if b, ok := ctx.Value(boundKey{}).(*bound); ok {
+		b.timer.Stop()
+		defer b.timer.Reset(b.silence)
+	}
 	if pass, ok := ctx.Value(gateKey{}).(func(context.Context) error); ok {
 		if err := pass(ctx); err != nil {
 			return err
