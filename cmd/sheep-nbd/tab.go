@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"os/user"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -20,7 +21,8 @@ import (
 //
 //	NAME  VDI[:SNAPSHOT]  flags of sheep-nbd
 //
-// Words are divided by blanks; what follows a # at a word's beginning is a comment.
+// Words are divided by blanks; what follows a # at a word's beginning is a comment. The value of a
+// flag may stand in quotes.
 const defaultTab = "/etc/sheepdog/nbdtab"
 
 func tabFlags() []cli.Flag {
@@ -120,12 +122,19 @@ func findInTab(r io.Reader, name string) ([]string, error) {
 	return found, nil
 }
 
-func tabWords(line string) []string {
-	words := strings.Fields(line)
-	for i, w := range words {
-		if w[0] == '#' {
-			return words[:i]
+// tabWord is a word of the table. The first alternatives are a value in quotes, alone or after an
+// option's equals sign.
+var tabWord = regexp.MustCompile(`^\s*(?:(-[-\w]+=)?(?:'([^']*)'|"([^"]*)")(?:\s|$)|(\S+))`)
+
+// tabWords splits a line. The first two words are names, which may contain quotes.
+func tabWords(line string) (words []string) {
+	for m := tabWord.FindStringSubmatch(line); m != nil && !strings.HasPrefix(m[4], "#"); m = tabWord.FindStringSubmatch(line) {
+		word, taken := m[1]+m[2]+m[3]+m[4], m[0]
+		if len(words) < 2 && m[4] == "" {
+			word = strings.Fields(taken)[0]
+			taken = taken[:strings.Index(taken, word)+len(word)]
 		}
+		words, line = append(words, word), line[len(taken):]
 	}
 	return words
 }

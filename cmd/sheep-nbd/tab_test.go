@@ -37,6 +37,18 @@ func TestTab(t *testing.T) {
 	}
 }
 
+func TestTabQuotes(t *testing.T) {
+	for line, want := range map[string]string{
+		`a vm --at '2026-12-20 18:00' -r # it's old`: "a|vm|--at|2026-12-20 18:00|-r",
+		`a vm --at="10 # ago" -k /run/o'neil`:        "a|vm|--at=10 # ago|-k|/run/o'neil",
+		`'a b' --at ''`:                              "'a|b'|--at|",
+	} {
+		if got := strings.Join(tabWords(line), "|"); got != want {
+			t.Errorf("%s has the words %s", line, got)
+		}
+	}
+}
+
 func FuzzTab(f *testing.F) {
 	f.Add("a x -r\n", "a")
 	f.Fuzz(func(t *testing.T, text, name string) {
