@@ -16,7 +16,7 @@ import (
 //	last       one follows at once          the smallest change first, and only for writes without room
 
 const (
-	// A change is large if it has largeBlocks on this node, and is largeFactor times the usual one.
+	// A change is large if it has largeBlocks on this node, and is largeFactor times the one before.
 	largeBlocks = 1024
 	largeFactor = 4
 	// helpMin is the least gain for which snapshots are purged when writes are about to fail.
@@ -129,12 +129,14 @@ func (h *holdings) worths(family []*state.VDI) map[objstore.Vid]worth {
 		if v.State == state.Deleted || before == nil || before.Disk != v.Disk {
 			continue
 		}
-		own, first := h.change(before)
-		if first == nil {
-			own = 0 // it holds the whole VDI, which is no change
+		base, older := h.change(before)
+		if older == nil {
+			base = 0 // it holds the whole VDI, which is no change
+		} else if !h.m.Transient(older) {
+			base = min(base, usual[v.Disk]) // it also holds the changes of those that have expired
 		}
 		w := min(worths[v.Vid], earlier)
-		if base := min(own, usual[v.Disk]); blocks >= largeBlocks && blocks >= largeFactor*base {
+		if blocks >= largeBlocks && blocks >= largeFactor*base {
 			w = max(worth(blocks-base), worths[v.Vid]+1) // an attack may begin just before a snapshot
 		}
 		worths[before.Vid] = max(worths[before.Vid], w)
