@@ -89,4 +89,3 @@ func (c *collector) chooseHistory(drive replica.Drive, drives []replica.Drive, p
 	}
 	return h.historyToPurge(drive.Store.Space())
 }
-

@@ -8,15 +8,17 @@ import (
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
-// This file chooses the minutely snapshots that go for a drive's sake (W4). Ransomware fills drives,
-// so the snapshots before a large change are the ones that people will ask for. The order is:
+// This file chooses the minutely snapshots that go for a drive's sake (W4). Ransomware fills
+// drives, so the snapshots before a large change are the ones that people will ask for. The order
+// is:
 //
 //	ordinary   no large change follows      oldest first
 //	earlier    one follows later            oldest first
 //	last       one follows at once          the smallest change first, and only for writes without room
 
 const (
-	// A change is large if it has largeBlocks on this node, and is largeFactor times the one before.
+	// A change is large if it has largeBlocks on this node, and is largeFactor times the one
+	// before.
 	largeBlocks = 1024
 	largeFactor = 4
 	// helpMin is the least gain for which snapshots are purged when writes are about to fail.
@@ -37,8 +39,8 @@ type moment struct {
 	snapshots []*state.VDI
 }
 
-// historyToPurge chooses minutely snapshots that end the shortage of a drive, or else let its writes
-// go on. It chooses none while the trash can free anything, and none if that would not help.
+// historyToPurge chooses minutely snapshots that end the shortage of a drive, or else let its
+// writes go on. It chooses none while the trash can free anything, and none if that would not help.
 func (h *holdings) historyToPurge(sp objstore.Space) []state.VidGen {
 	need := shortage(sp)
 	if len(h.toPurge(need, false)) > 0 {

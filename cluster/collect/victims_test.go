@@ -9,8 +9,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
-// historyOf is a drive with one VDI. Its layers have so many MiB: an hourly snapshot, minutely ones,
-// and the working VDI. It also returns the vids of the layers.
+// historyOf is a drive with one VDI. Its layers have so many MiB: an hourly snapshot, minutely
+// ones, and the working VDI. It also returns the vids of the layers.
 func historyOf(t *testing.T, mib []int64) (*holdings, []uint32) {
 	m, node := state.New(), []state.Member{{Node: 0, Inc: 1}}
 	do := func(cmd state.Command) (r state.Result) {

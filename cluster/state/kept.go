@@ -3,7 +3,8 @@ package state
 import "slices"
 
 // From level 6 on, a protected VDI keeps the snapshots of an operator's rule from its tenant (T10).
-// The tenant can neither delete nor roll back a protected VDI, so these checks close the other ways.
+// The tenant can neither delete nor roll back a protected VDI, so these checks close the other
+// ways.
 
 // keptFromTenant reports whether v is such a snapshot.
 func (m *Map) keptFromTenant(v *VDI) bool {

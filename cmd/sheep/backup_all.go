@@ -139,7 +139,8 @@ func (s *shell) backupRestoreAll(c *cli.Context, at time.Time) error {
 	return omitted.err()
 }
 
-// conclusion is the last line of a restore with --now. others says that earlier ones are incomplete.
+// conclusion is the last line of a restore with --now. others says that earlier ones are
+// incomplete.
 func (r *restoreReport) conclusion(others bool) string {
 	text := "All data is restored"
 	if others {

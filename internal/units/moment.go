@@ -15,14 +15,15 @@ func Second(t time.Time) string { return t.Local().Format(time.DateTime) }
 var (
 	unixTime = regexp.MustCompile(`^(?:@(\d{1,11})|(\d{10}))$`)
 	weekday  = regexp.MustCompile(`^(?i:mon|tue|wed|thu|fri|sat|sun)[a-z]*,? `)
-	// clock matches the time of day and what follows it: AM or PM, an offset, and the name of a zone.
+	// clock matches the time of day and what follows it: AM or PM, an offset, and the name of a
+	// zone.
 	clock = regexp.MustCompile(`(?:^|[ T]|/\d{4}:)(\d?\d:\d\d(?::\d\d(?:[.,]\d+)?)?)(?: ?((?i:[ap]m))\b)?(?: ?([+-]\d\d(?::?\d\d)?))?(?: ?([A-Z]{1,5})\b)?`)
 	ago   = regexp.MustCompile(`^(\d{1,9}|an?) ?(second|sec|minute|min|hour|day|week)s? ago$`)
 
 	spans = map[string]time.Duration{"second": time.Second, "sec": time.Second, "minute": time.Minute, "min": time.Minute,
 		"hour": time.Hour, "day": 24 * time.Hour, "week": 7 * 24 * time.Hour}
-	// dayLayouts are what remains of the times of logs and of date(1) without the time of day. None has
-	// day and month as numbers before the year, since countries differ in their order.
+	// dayLayouts are what remains of the times of logs and of date(1) without the time of day. None
+	// has day and month as numbers before the year, since countries differ in their order.
 	dayLayouts = []string{time.DateOnly, "2006/01/02", "Jan 2 2006", "2 Jan 2006", "Jan 2, 2006", "2/Jan/2006"}
 )
 

@@ -140,8 +140,8 @@ func (w *watchedDisk) salvage(ctx context.Context, p []byte, begin uint64) error
 	return lost
 }
 
-// examine fails unless an examination that began after this call finds no change. Concurrent callers
-// share one.
+// examine fails unless an examination that began after this call finds no change. Concurrent
+// callers share one.
 func (w *watchedDisk) examine(ctx context.Context) error {
 	earlier := w.begun.Load()
 	select {

@@ -101,7 +101,8 @@ func (d *drive) read(ctx context.Context, epoch int, p []byte, off int64) (err e
 	return flow.Moved(ctx, flow.Download, len(p))
 }
 
-// importFrom is `sheep vdi import --now`. accepted, if not nil, is called when it has begun to fill.
+// importFrom is `sheep vdi import --now`. accepted, if not nil, is called when it has begun to
+// fill.
 func importFrom(ctx context.Context, p *world.Program, d *drive, accepted func()) (outcome error) {
 	src, close, err := fill.OpenDisk(ctx, d.name, state.Ranges{{0, d.objects}}, d.open)
 	if err != nil {
@@ -202,6 +203,19 @@ func TestGivingUpABadSectorKeepsItsNeighbours(t *testing.T) {
 		}
 		must(w.Machine(0).Admin().GiveUpFill(w.Ctx, manage.GiveUpFillRequest{Name: "vm", Zeros: true}))
 		holds(w.Open(p.Client, "vm"), world.Blocks{0: blockOf(1), 100 * block: blockOf(7), 101 * block: blockOf(0)}, "with zeros")
+	})
+}
+
+// TestInterruptionCompletesTheLastObjects: no guest has to wait for a second command then.
+func TestInterruptionCompletesTheLastObjects(t *testing.T) {
+	run(t, small, func(t *testing.T, w *world.World) {
+		d := newDrive("/dev/vm", 2, "")
+		d.delay = 2 * time.Second
+		ctx, cancel := context.WithCancel(w.Ctx)
+		defer cancel()
+		if err := importFrom(ctx, w.Program("importer"), d, func() { time.AfterFunc(time.Second, cancel) }); err != nil {
+			t.Error(err)
+		}
 	})
 }
 

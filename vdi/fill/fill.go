@@ -90,7 +90,8 @@ type Options struct {
 	Jobs int
 	// Bandwidth limits the background, in bytes of the source per second; 0: it has no limit.
 	Bandwidth int64
-	// Warn, if not nil, is told what keeps a fill from making progress. It may be called concurrently.
+	// Warn, if not nil, is told what keeps a fill from making progress. It may be called
+	// concurrently.
 	Warn func(text string)
 }
 
@@ -106,7 +107,8 @@ type Progress struct {
 type Filler struct {
 	cluster    staging.Cluster
 	o          Options
-	ctx        context.Context
+	caller     context.Context
+	ctx        context.Context // ends with it, after finishRest
 	background context.Context // with the bandwidth limit, and yielding to wanted objects
 	stop       context.CancelFunc
 	turns      *semaphore.Weighted // of the background
@@ -130,6 +132,7 @@ func New(ctx context.Context, c staging.Cluster, o Options) *Filler {
 		turns: semaphore.NewWeighted(int64(max(o.Jobs, 1))), slots: semaphore.NewWeighted(wantedMax)}
 	own, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 	f.ctx, f.stop = own, func() { stop(nil) }
+	f.caller = ctx
 	f.watching.Go(func() {
 		select {
 		case <-ctx.Done():
@@ -177,7 +180,9 @@ func (f *Filler) Wait() {
 	f.mu.Lock()
 	f.since = time.Now()
 	f.mu.Unlock()
-	close(f.started)
+	if f.caller.Err() == nil {
+		close(f.started)
+	}
 	f.running.Wait()
 	f.stop()
 	f.watching.Wait()

@@ -21,8 +21,9 @@ const (
 // Handle keeps a source open. Every use has a deadline, and after a failure the source is opened
 // again: its server may have restarted, or its file system may have been mounted again.
 type Handle[T interface{ Close() }] struct {
-	open    func(context.Context) (T, error)
-	opening chan struct{} // holds a token while open runs
+	open     func(context.Context) (T, error)
+	opening  chan struct{} // holds a token while open runs, and guards unopened
+	unopened error         // of the last call of open
 
 	mu      sync.Mutex // guards what follows, and the users of each opened
 	current *opened[T] // nil: the handle is closed
@@ -84,7 +85,7 @@ func (h *Handle[T]) renew(ctx context.Context) error {
 		return context.Cause(ctx)
 	}
 	if o := h.peek(); o == nil || !o.failed.Swap(false) {
-		return nil
+		return h.unopened
 	}
 	_, err := flow.Bound(ctx, OpenMax, func(ctx context.Context) (struct{}, error) {
 		source, err := h.open(ctx)
@@ -93,6 +94,9 @@ func (h *Handle[T]) renew(ctx context.Context) error {
 		}
 		return struct{}{}, err
 	})
+	if ctx.Err() == nil {
+		h.unopened = err
+	}
 	return err
 }
 

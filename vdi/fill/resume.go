@@ -20,8 +20,8 @@ import (
 // state.ErrWrong unless the source has that command's data (F4).
 //
 // A copy of the source has the same samples, but so may a disk that was modified elsewhere. So if
-// anything else differs, Resume first compares all that the fill has with the source. After that the
-// VDI is as if it had been imported from this source alone. report is told how far that is.
+// anything else differs, Resume first compares all that the fill has with the source. After that
+// the VDI is as if it had been imported from this source alone. report is told how far that is.
 func (f *Filler) Resume(layer *state.VDI, src *Source, report func(done, total uint64), ended func(error)) error {
 	other := &state.Error{Code: state.Wrong, Text: fmt.Sprintf("it was begun from %s, and this source has other data", layer.Fill.Source)}
 	switch likenessOf(layer.Fill, src) {

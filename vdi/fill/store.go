@@ -55,8 +55,8 @@ func store(ctx context.Context, d *client.Disk, object uint32, data []byte, inhe
 	return nil
 }
 
-// storeReadable stores an object without its unreadable blocks. It returns damage, unless an earlier
-// try has stored those.
+// storeReadable stores an object without its unreadable blocks. It returns damage, unless an
+// earlier try has stored those.
 func storeReadable(ctx context.Context, d *client.Disk, object uint32, data []byte, unreadable []bool, damage error) error {
 	if err := store(ctx, d, object, data, unreadable); err != nil {
 		return err

@@ -23,8 +23,8 @@ const (
 	echoWait = 500 * time.Millisecond
 	// restPause follows a write that found no room.
 	restPause = 5 * time.Second
-	// strikesMax is how often an object is found damaged before it is lost. Each try adds the blocks
-	// that it can read.
+	// strikesMax is how often an object is found damaged before it is lost. Each try adds the
+	// blocks that it can read.
 	strikesMax = 3
 )
 

@@ -48,8 +48,8 @@ var errNoAnswer = fmt.Errorf("the NBD server does not answer within %.0f s: it m
 	"even a dead one, so restart it, and give qemu-nbd the option -e 0", nbdGreetingMax.Seconds())
 
 // nbdClient reads an NBD export over one connection, since qemu-nbd accepts only one by default.
-// When that fails, all reads do. go-nbd's client hands its connection to the kernel, so it cannot do
-// this.
+// When that fails, all reads do. go-nbd's client hands its connection to the kernel, so it cannot
+// do this.
 type nbdClient struct {
 	conn net.Conn
 	size uint64

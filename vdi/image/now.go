@@ -151,8 +151,8 @@ func (im *Image) disk(ctx context.Context) (d fill.Disk, err error) {
 	return d, nil
 }
 
-// fileReader reads im.File. Another host may write to a device behind this one's cache, so the cache
-// of a device is dropped every few seconds.
+// fileReader reads im.File. Another host may write to a device behind this one's cache, so the
+// cache of a device is dropped every few seconds.
 func (im *Image) fileReader() func(ctx context.Context, p []byte, off uint64) error {
 	var dropped atomic.Int64 // the period of the last time
 	return func(ctx context.Context, p []byte, off uint64) error {

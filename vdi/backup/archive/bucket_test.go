@@ -21,9 +21,9 @@ import (
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket/buckettest"
+	"github.com/sheepdog-go/sheepdog/vdi/crypt"
 	"github.com/sheepdog-go/sheepdog/vdi/fill"
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
-	"github.com/sheepdog-go/sheepdog/vdi/crypt"
 )
 
 // bucketSite is a cluster that backs up to a bucket.

@@ -96,8 +96,8 @@ func HasHolds(ctx context.Context, a Notes) bool {
 // ErrHeld refuses to delete a backup that a restore needs.
 var ErrHeld error = &kindError{errors.New("a restore with --now still needs this backup, and its VDI has no other copy of the missing data"), syscall.EBUSY}
 
-// CheckUnheld fails with ErrHeld if Delete would remove a backup that a restore reads, or the parent
-// of one.
+// CheckUnheld fails with ErrHeld if Delete would remove a backup that a restore reads, or the
+// parent of one.
 func (a *Bucket) CheckUnheld(ctx context.Context, key string, selected func(taken time.Time, damaged bool) bool) error {
 	if err := relistHolds(ctx, a, holdPrefix); err != nil {
 		return err

@@ -91,8 +91,8 @@ func ToReplace(name string) string {
 		", which gives up all that was written to it, and repeat this command"
 }
 
-// Incomplete reports whether a restore or an import under this name meets an earlier one's fill. The
-// snapshots of a deleted VDI do not count until they have a name of their own.
+// Incomplete reports whether a restore or an import under this name meets an earlier one's fill.
+// The snapshots of a deleted VDI do not count until they have a name of their own.
 func Incomplete(m *state.Map, name string) bool {
 	_, outlived := state.CutOutlived(name)
 	return len(m.FillsOf(name)) > 0 && (outlived || m.Working(name) != nil)

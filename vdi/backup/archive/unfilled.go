@@ -10,8 +10,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// unfilledMax is how long a run spends on backups that need the source of a fill. Meanwhile the next
-// run cannot begin, and the other VDIs wait for that one.
+// unfilledMax is how long a run spends on backups that need the source of a fill. Meanwhile the
+// next run cannot begin, and the other VDIs wait for that one.
 const unfilledMax = 10 * time.Minute
 
 var errUnfilled error = &kindError{fmt.Errorf("its restore or import is not complete, and a run spends at most %.0f minutes on such VDIs; the next run continues",

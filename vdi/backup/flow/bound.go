@@ -24,9 +24,9 @@ type bound struct {
 	timer   *time.Timer
 }
 
-// Bound calls f, and fails once f has not called Moved for as long as silence. The pauses of a limit
-// or a gate do not count. Bound also returns if f ignores its context, as a read from a dead network
-// file system does. Then f keeps running, and its result is dropped.
+// Bound calls f, and fails once f has not called Moved for as long as silence. The pauses of a
+// limit or a gate do not count. Bound also returns if f ignores its context, as a read from a dead
+// network file system does. Then f keeps running, and its result is dropped.
 func Bound[T any](ctx context.Context, silence time.Duration, f func(context.Context) (T, error)) (none T, _ error) {
 	silent := fmt.Errorf("the source has not answered for %.0f s", silence.Seconds())
 	if abandoned.Load() >= abandonedMax {
