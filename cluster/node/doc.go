@@ -64,6 +64,7 @@
 //	mux        the port                      renew     asks for the lease
 //	follow     hands the map to the engine   guardian  keeps the guardian informed (if there is one)
 //	watch      one for each follower of the map (at most watchersMax for each user)
+//	diskWatchers.run  wakes the followers of single disks that a new map concerns (diskwatch.go)
 //	control    one for each request that has to wait (at most controlsMax for each user)
 //	moveGroups moves groups between the node's disks (moves.go)
 //	watchDrives sees disks fail and return; one examination for each that is away (quarantine.go)
