@@ -159,7 +159,9 @@ func (c *Client) tend(changed <-chan struct{}) {
 		case <-c.ctx.Done():
 			return
 		case <-changed:
-			c.rouse()
+			if m := c.cfg.Maps.Map(); seen == nil || !onlyIndexDiffers(seen, m) {
+				c.rouse()
+			}
 			c.endIfAbandoned()
 		case <-c.wake:
 			c.rouse()
@@ -185,6 +187,13 @@ func (c *Client) tend(changed <-chan struct{}) {
 			soon.Reset(max(time.Until(next), 0))
 		}
 	}
+}
+
+// onlyIndexDiffers reports whether a disk's view has merely learned that other disks have changed.
+// That is no reason for quick ticks: whatever it lets go on rouses the client itself.
+func onlyIndexDiffers(old, m *state.Map) bool {
+	return m.IsDiskView() && sameSlice(old.Nodes, m.Nodes) && sameSlice(old.Groups, m.Groups) &&
+		sameSlice(old.VDIs, m.VDIs) && sameSlice(old.Sessions, m.Sessions)
 }
 
 // followMap has sessions and connections take notice of a newer map.
