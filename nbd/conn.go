@@ -84,6 +84,7 @@ func (c *Conn) serve() {
 // (DISC, or end of file) still gets its replies; when the socket broke, the Device is told through
 // its context that nobody waits any more.
 func (c *Conn) finish(err error) {
+	c.noteEnd(err)
 	var broke *protocolError
 	if !expected(err) && !errors.Is(err, io.EOF) && !errors.As(err, &broke) {
 		c.die(err)

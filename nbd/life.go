@@ -1,11 +1,14 @@
 package nbd
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"io"
 	"net"
 	"os"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
@@ -84,6 +87,8 @@ func (c *Conn) drain() {
 // ending lets a Backend end a connection that it was asked to open an export for.
 type ending struct {
 	wanted atomic.Bool
+	hungUp atomic.Bool          // see Peer.HungUp
+	parted atomic.Bool          // see Peer.Parted
 	conn   atomic.Pointer[Conn] // nil until its transmission phase
 }
 
@@ -107,6 +112,30 @@ func (p Peer) Reconnect() {
 		c.retire()
 	}
 }
+
+// Parted says that the client has ended its connection because it is done with the export: it sent
+// DISC, or hung up while none of its requests was pending. After any other end it may connect again
+// and continue. It is valid when the Device is closed.
+func (p Peer) Parted() bool { return p.end != nil && p.end.parted.Load() }
+
+// HungUp says that the client has closed its connection without a DISC, and that the server had not
+// begun to end it. It is valid when the Device is closed.
+func (p Peer) HungUp() bool { return p.end != nil && p.end.hungUp.Load() }
+
+// noteEnd records for Parted and HungUp why the reader has ended.
+func (c *Conn) noteEnd(err error) {
+	why := cmp.Or(c.life.cause(), err)
+	closed := errors.Is(why, io.EOF) || errors.Is(why, errCutShort) || errors.Is(why, syscall.ECONNRESET) || errors.Is(why, syscall.EPIPE)
+	hungUp := closed && !c.life.draining.Load()
+	c.mu.Lock()
+	idle := c.out.answered == c.gate.taken
+	c.mu.Unlock()
+	c.peer.end.hungUp.Store(hungUp)
+	c.peer.end.parted.Store(errors.Is(err, errDisconnect) || hungUp && why == io.EOF && idle)
+}
+
+// Conn is the connection as it was accepted, or nil. It must not be read, written or closed.
+func (p Peer) Conn() net.Conn { return p.conn }
 
 // retire is drain for one connection whose client is to come back.
 func (c *Conn) retire() {

@@ -114,6 +114,12 @@ func (b *Backend) Info(ctx context.Context, export string) (nbd.ExportInfo, erro
 
 // Open opens an export for one connection.
 func (b *Backend) Open(ctx context.Context, export string) (nbd.Device, nbd.ExportInfo, error) {
+	return b.OpenBy(ctx, export, b.c.Open)
+}
+
+// OpenBy is Open with a function in the place of [client.Client.Open].
+func (b *Backend) OpenBy(ctx context.Context, export string,
+	open func(ctx context.Context, name, snap string, o client.OpenOptions) (*client.Disk, error)) (nbd.Device, nbd.ExportInfo, error) {
 	target, err := b.resolve(export)
 	if err != nil {
 		return nil, nbd.ExportInfo{}, err
@@ -125,10 +131,10 @@ func (b *Backend) Open(ctx context.Context, export string) (nbd.Device, nbd.Expo
 		return nil, nbd.ExportInfo{}, err
 	}
 	o := client.OpenOptions{ReadOnly: b.o.ReadOnly || readOnly, Identity: b.o.Identity, Keys: b.o.Keys}
-	d, err := b.c.Open(ctx, name, snap, o)
+	d, err := open(ctx, name, snap, o)
 	if m := b.c.Map(); errors.Is(err, fs.ErrInvalid) && !o.ReadOnly && b.offersReadOnly(m, m.Working(name)) {
 		o.ReadOnly = true // only after the refusal, because this map may lack a promotion
-		d, err = b.c.Open(ctx, name, snap, o)
+		d, err = open(ctx, name, snap, o)
 	}
 	if err != nil {
 		return nil, nbd.ExportInfo{}, err

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -41,6 +42,7 @@ type conn struct {
 	rings    [queuesMax]*vring
 	channel  notifier // for messages to the hypervisor
 	told     uint64   // the size that the hypervisor knows
+	parted   bool     // see Peer.Parted
 
 	opening
 	rewind    rewind
@@ -66,7 +68,7 @@ type vring struct {
 func newConn(s *Server, nc *net.UnixConn) *conn {
 	c := &conn{srv: s, log: s.cfg.Logger, nc: nc, memory: newMemory(nil)}
 	c.tried, c.opened = make(chan struct{}), make(chan struct{})
-	c.ctx, c.cancel = context.WithCancelCause(s.cut)
+	c.ctx, c.cancel = context.WithCancelCause(context.WithValue(s.cut, peerKey{}, Peer{c}))
 	return c
 }
 
@@ -79,6 +81,7 @@ func (c *conn) serve() {
 	if !errors.Is(err, io.EOF) && !errors.Is(err, context.Canceled) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, errRefused) {
 		c.log.Warn("a vhost-user connection failed", "err", err, "next", "check the options of the guest's vhost-user-blk device")
 	}
+	c.parted = errors.Is(err, io.EOF) && !c.runs() && slices.ContainsFunc(c.rings[:], func(r *vring) bool { return r != nil && r.ran })
 	c.end()
 	for m := range messages {
 		m.CloseFDs()

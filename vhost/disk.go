@@ -115,8 +115,9 @@ func (c *conn) mayLog() bool {
 // errRefused ends the connection of a hypervisor that is starting. openDisk has logged the reason.
 var errRefused = errors.New("the disk cannot be opened")
 
-// getConfig replies with a part of the device's configuration. It refuses with an empty body, as the
-// specification says, and then disconnects: Cloud Hypervisor and Firecracker would wait for the rest.
+// getConfig replies with a part of the device's configuration. It refuses with an empty body, as
+// the specification says, and then disconnects: Cloud Hypervisor and Firecracker would wait for the
+// rest.
 //
 //	| offset 4 | length 4 | flags 4 | bytes |
 func (c *conn) getConfig(m, reply *proto.Message) error {

@@ -13,6 +13,7 @@ type books struct {
 	held     map[*session]struct{}
 	openings map[*opening]struct{}
 	ending   map[uint64]struct{} // sessions that the cluster is asked to end
+	parted   map[uint64]struct{} // sessions that were closed by users that will not come back
 	telling  map[uint64]struct{} // sessions whose snapshot is being told to go on (snapshot.go)
 	untold   map[string]*untold  // by name: what a session's VM has not heard, for the next one
 }
@@ -20,14 +21,23 @@ type books struct {
 // opening is a session that the cluster is asked for. It may be granted even after whoever asks has
 // given up.
 type opening struct {
-	name  string        // to be written; "": others who open the VDI need not wait
-	take  bool          // from whoever writes it
+	name string // to be written; "": others who open the VDI need not wait
+	wish
 	first uint64        // no session with a lower number can be the one
 	over  chan struct{} // closed when somebody holds the session, or nobody wants it any more
 }
 
+// wish is how a session for writing is asked for.
+type wish struct {
+	take     bool   // the client is the VDI's heir, and ends the session of whoever writes it
+	resumes  uint64 // OpenOptions.Resume
+	identity uint64 // with resumes
+	guest    string // OpenOptions.Guest
+}
+
 func newBooks() books {
-	return books{held: map[*session]struct{}{}, openings: map[*opening]struct{}{}, ending: map[uint64]struct{}{}, telling: map[uint64]struct{}{}, untold: map[string]*untold{}}
+	return books{held: map[*session]struct{}{}, openings: map[*opening]struct{}{}, ending: map[uint64]struct{}{}, parted: map[uint64]struct{}{},
+		telling: map[uint64]struct{}{}, untold: map[string]*untold{}}
 }
 
 // sessions are those held.

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -29,11 +30,19 @@ const (
 // Close gives the Disk back. All its Ops must be done. The last one of a session flushes, and waits
 // until the cluster has ended the session; an error says that acknowledged writes may not be
 // durable. The session lives on until they are then, and the next Open finds it.
-func (d *Disk) Close(ctx context.Context) (err error) {
+func (d *Disk) Close(ctx context.Context) error { return d.close(ctx, false) }
+
+// Leave is Close for a user that will continue through another Client (OpenOptions.Resume). During
+// a handover, the heir then does not take the VDI over at once.
+func (d *Disk) Leave(ctx context.Context) error { return d.close(ctx, true) }
+
+func (d *Disk) close(ctx context.Context, away bool) (err error) {
 	d.once.Do(func() {
 		d.OnReconnect(nil)
+		d.s.away.Store(away)
 		err = d.s.leave(ctx)
 		if next := d.s.taken(ctx); next != nil {
+			next.away.Store(away)
 			err = next.leave(ctx)
 		}
 	})
@@ -101,6 +110,9 @@ func (s *session) retire() bool {
 	s.unattended = s.users == 0 && !clean
 	if done {
 		delete(k.held, s)
+		if s.writer && !s.away.Load() {
+			k.parted[s.ident.Load().sess] = struct{}{}
+		}
 		if l := s.untold(); l != nil {
 			k.untold[s.ident.Load().name] = l
 		}
@@ -136,13 +148,15 @@ func (c *Client) endUnheld(m *state.Map) {
 			continue
 		}
 		k.ending[ses.ID] = struct{}{}
-		c.spawn(func() { c.endSession(ses.ID) })
+		_, parted := k.parted[ses.ID]
+		c.spawn(func() { c.endSession(ses.ID, !parted && !ses.Read && m.AtLevel(2)) })
 	}
+	maps.DeleteFunc(k.parted, func(id uint64, _ struct{}) bool { return id < m.NextSess && m.Session(id) == nil })
 }
 
-// endSession asks until that has an outcome.
-func (c *Client) endSession(id uint64) {
-	end := c.command(func(cmd *state.Command) { cmd.CloseSess = &state.CloseSess{ID: id} })
+// endSession asks until that has an outcome. silent: the guest has not closed the VDI.
+func (c *Client) endSession(id uint64, silent bool) {
+	end := c.command(func(cmd *state.Command) { cmd.CloseSess = &state.CloseSess{ID: id, Silent: silent} })
 	for !c.closed() {
 		ctx, cancel := context.WithTimeout(c.ctx, endTimeout)
 		_, err := c.cfg.Propose(ctx, end)

@@ -37,7 +37,7 @@ func (c *Client) OpenFill(ctx context.Context, v *state.VDI, r state.OpenFill, o
 	if err != nil {
 		return nil, err
 	}
-	return &Disk{s: c.newSession(m, m.VDI(ses.Vid), ses, r.Name, true), cipher: cipher}, nil
+	return &Disk{s: c.newSession(m, m.VDI(ses.Vid), ses, r.Name, "", true), cipher: cipher}, nil
 }
 
 // endFilling ends a filler's session that the map no longer has. Unlike others it is not renewed.

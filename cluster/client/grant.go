@@ -31,7 +31,12 @@ func (c *Client) asked(o *opening) {
 // newWriter has the cluster grant a session for writing (R14).
 func (c *Client) newWriter(ctx context.Context, o *opening) (*session, error) {
 	defer c.asked(o)
-	ses, m, err := c.grant(ctx, c.opens(o.name, o.take))
+	if v := c.Map().Working(o.name); o.resumes != 0 {
+		if o.resumes = c.unbroken(v, o.resumes); v == nil || v.SessGen != o.resumes {
+			return nil, errOvertaken
+		}
+	}
+	ses, m, err := c.grant(ctx, c.opens(o.name, o.wish))
 	if err != nil {
 		return nil, err
 	}
@@ -39,14 +44,41 @@ func (c *Client) newWriter(ctx context.Context, o *opening) (*session, error) {
 	if v == nil {
 		return nil, fmt.Errorf("vid %06x no longer exists: %w", ses.Vid, syscall.EIO)
 	}
-	return c.newSession(m, v, ses, o.name, false), nil
+	if o.resumes != 0 && !follows(ses.Gen, o.resumes, v.Shared) { // only below level 6
+		return nil, errOvertaken
+	}
+	return c.newSession(m, v, ses, o.name, o.guest, false), nil
+}
+
+var errOvertaken = fmt.Errorf("it has been opened or unlocked meanwhile: %w", syscall.EBUSY)
+
+// follows says that nobody had a VDI between our last generation and the one that was granted.
+// Opening raises the generation. Of a shared VDI only fencing does.
+func follows(granted, last uint64, shared bool) bool {
+	return granted == last || granted == last+1 && !shared
 }
 
 // opens is the command that opens a session.
-func (c *Client) opens(name string, take bool) *state.Command {
-	return c.command(func(cmd *state.Command) {
-		cmd.OpenSess = &state.OpenSess{Name: name, Client: c.cfg.ID, Holder: c.holder(), Owner: c.cfg.Owner, Take: take, Portal: c.cfg.Portal}
-	})
+func (c *Client) opens(name string, w wish) *state.Command {
+	open := &state.OpenSess{Name: name, Client: c.cfg.ID, Holder: c.holder(), Owner: c.cfg.Owner, Take: w.take, Portal: c.cfg.Portal,
+		Guest: c.label(w.guest)}
+	m := c.Map()
+	switch v := m.Working(name); {
+	case w.resumes == 0:
+	case m.AtLevel(6):
+		open.Resumes, open.Identity = w.resumes, w.identity
+	case v != nil && v.Handover != nil: // older levels know the source of a migration by its owner
+		open.Owner = v.Handover.From
+	}
+	return c.command(func(cmd *state.Command) { cmd.OpenSess = open })
+}
+
+// label is a session's Guest as far as the cluster's level has it.
+func (c *Client) label(guest string) string {
+	if !c.Map().AtLevel(6) {
+		return ""
+	}
+	return guest
 }
 
 // grant proposes a session and waits until the map here holds it. Proposing a command again tells
@@ -102,10 +134,10 @@ func (c *Client) command(fill func(*state.Command)) *state.Command {
 }
 
 // newSession begins a session that the cluster granted, or without one a reader's view (level 1).
-func (c *Client) newSession(m *state.Map, v *state.VDI, ses *state.Session, name string, snap bool) *session {
+func (c *Client) newSession(m *state.Map, v *state.VDI, ses *state.Session, name, guest string, snap bool) *session {
 	pool := m.Pool(v.Pool)
 	s := &session{c: c, users: 1}
-	s.target = target{name: name, snap: snap, root: v.Root, pool: pool, identity: v.Identity(), encryption: v.Encryption}
+	s.target = target{name: name, guest: guest, snap: snap, root: v.Root, pool: pool, identity: v.Identity(), encryption: v.Encryption}
 	s.ctx, s.end = context.WithCancelCause(c.ctx)
 	s.groups.at = make([]atomic.Pointer[sgroup], pool.PGs)
 	s.groups.followed, s.groups.coveredAt = m.Index, m.Index

@@ -27,7 +27,8 @@ import (
 //   - a flush has reached every primary, so that each one knows, and refuses what the last writer
 //     still sends. What it wrote before is durable then.
 type heir struct {
-	next atomic.Pointer[session] // it writes the VDI, and has this session's requests
+	next   atomic.Pointer[session] // it writes the VDI, and has this session's requests
+	shares atomic.Int32            // Disks beside the first; together they are one user of next
 
 	mu     sync.Mutex    // guards what follows
 	taking chan struct{} // closed when that is over; nil: it has not begun
@@ -86,16 +87,16 @@ func (e *takenError) Is(target error) bool { return target == syscall.ENOSPC }
 
 // openHeir opens a VDI that another client writes, if it is being handed over to this one. busy
 // says that it is written.
-func (c *Client) openHeir(ctx context.Context, name string, busy error) (*session, error) {
+func (c *Client) openHeir(ctx context.Context, name, guest string, busy error) (*session, error) {
 	if v := c.Map().Working(name); v == nil || v.Handover == nil {
 		return nil, busy
 	}
 	defer c.asked(c.asks())
-	ses, m, err := c.grant(ctx, c.opensReader(name, "", true))
+	ses, m, err := c.grant(ctx, c.opensReaderFor(guest, name, "", true))
 	if err != nil {
 		return nil, err
 	}
-	return c.newSession(m, m.VDI(ses.Vid), ses, name, false), nil
+	return c.newSession(m, m.VDI(ses.Vid), ses, name, guest, false), nil
 }
 
 // inherits is the session in which an Op is done, or nil if the Op waits here.
@@ -237,7 +238,7 @@ func (s *session) takeNow() (*session, error) {
 	c := s.c
 	for s.ctx.Err() == nil {
 		from := s.predecessorAt(c.Map())
-		next, err := c.openWriter(s.ctx, s.ident.Load().name, true)
+		next, err := c.openWriter(s.ctx, s.ident.Load().name, wish{take: true, guest: s.guest})
 		switch {
 		case err == nil && next.identity != s.identity:
 			next.leave(c.ctx)
@@ -306,9 +307,9 @@ func (d *Disk) current() *session {
 	return cmp.Or(d.s.heir.next.Load(), d.s)
 }
 
-// taken is the session that writes the VDI, when a Disk of an heir is closed; nil if there is none.
+// taken is the session that writes the VDI, when an heir's last Disk is closed; otherwise nil.
 func (s *session) taken(ctx context.Context) *session {
-	if s.heir == nil {
+	if s.heir == nil || s.heir.shares.Add(-1) >= 0 {
 		return nil
 	}
 	s.heir.mu.Lock()

@@ -21,6 +21,14 @@ type OpenOptions struct {
 	// Ciphertext opens an encrypted VDI without its key, for backups. The Disk has the stored
 	// blocks, and a size of whole blocks. A plain VDI is opened as always.
 	Ciphertext bool
+
+	// Guest says for which process or device it is opened, for people.
+	Guest string
+	// Resume is the Generation of a Disk that another Client had. The VDI with this Identity is
+	// opened only if nobody has had it since. From level 6 on, that ends the other one's session.
+	Resume uint64
+	// Heir opens a VDI only if it is being handed over to this Client, even if it has no writer.
+	Heir bool
 }
 
 // Disk is an opened VDI or snapshot. Requests to it may come from many goroutines.
@@ -57,9 +65,15 @@ func (c *Client) open(ctx context.Context, m *state.Map, v *state.VDI, name, sna
 	if snap != "" || o.ReadOnly || v.State == state.Frozen {
 		return c.openReader(ctx, m, v, name, snap, o)
 	}
-	s, err := c.openWriter(ctx, name, false)
-	if errors.Is(err, syscall.EBUSY) {
-		s, err = c.openHeir(ctx, name, err)
+	var s *session
+	var err error
+	if o.Heir {
+		err = fmt.Errorf("it is not being handed over: %w", syscall.EBUSY)
+	} else {
+		s, err = c.openWriter(ctx, name, wish{guest: o.Guest, resumes: o.Resume, identity: v.Identity()})
+	}
+	if errors.Is(err, syscall.EBUSY) && o.Resume == 0 {
+		s, err = c.openHeir(ctx, name, o.Guest, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", name, err)
@@ -89,9 +103,8 @@ func exportName(name, snap string) string {
 
 // openWriter is the session in which a VDI is written, for one more user: the one there is, or a
 // new one. The cluster would grant a client that asks again the session it has. So nobody asks
-// while another one does, or while the last session has not surely ended. With take, the client is
-// the VDI's heir, and ends the session of whoever writes it.
-func (c *Client) openWriter(ctx context.Context, name string, take bool) (*session, error) {
+// while another one does, or while the last session has not surely ended.
+func (c *Client) openWriter(ctx context.Context, name string, w wish) (*session, error) {
 	var sure *session // known not to have lapsed
 	for {
 		c.books.mu.Lock()
@@ -120,7 +133,7 @@ func (c *Client) openWriter(ctx context.Context, name string, take bool) (*sessi
 				l.gen = c.unbroken(m.Working(name), l.gen)
 			}
 			o := c.books.begin(name, m)
-			o.take = take
+			o.wish = w
 			c.books.mu.Unlock()
 			return c.newWriter(ctx, o)
 		}
@@ -163,6 +176,27 @@ func (d *Disk) Vid() uint32 { return d.current().ident.Load().vid }
 
 // Session is the number of the session that the disk is open in now (state.Session), 0: none.
 func (d *Disk) Session() uint64 { return d.current().ident.Load().sess }
+
+// Generation is that of the session in which the VDI is written (R14). It is 0 for a reader, and
+// for an heir that has not taken the VDI over.
+func (d *Disk) Generation() uint64 {
+	if s := d.current(); s.writer {
+		return s.ident.Load().sessGen
+	}
+	return 0
+}
+
+// Share returns another Disk in the same session, without asking the cluster. Close both. d must
+// not be closed yet.
+func (d *Disk) Share() *Disk {
+	s := d.s
+	s.c.books.mu.Lock()
+	defer s.c.books.mu.Unlock()
+	if s.users++; s.heir != nil {
+		s.heir.shares.Add(1)
+	}
+	return &Disk{s: s, readOnly: d.readOnly, cipher: d.cipher}
+}
 
 // Name is what was opened: NAME or NAME:SNAPSHOT.
 func (d *Disk) Name() string { return d.s.name }

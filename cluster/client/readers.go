@@ -19,10 +19,10 @@ import (
 func (c *Client) openReader(ctx context.Context, m *state.Map, v *state.VDI, name, snap string, o OpenOptions) (*Disk, error) {
 	export := exportName(name, snap)
 	if !m.AtLevel(2) {
-		return &Disk{s: c.newSession(m, v, nil, export, snap != ""), readOnly: true}, nil
+		return &Disk{s: c.newSession(m, v, nil, export, o.Guest, snap != ""), readOnly: true}, nil
 	}
 	defer c.asked(c.asks())
-	ses, m, err := c.grant(ctx, c.opensReader(name, snap, false))
+	ses, m, err := c.grant(ctx, c.opensReaderFor(o.Guest, name, snap, false))
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", export, err)
 	}
@@ -30,12 +30,17 @@ func (c *Client) openReader(ctx context.Context, m *state.Map, v *state.VDI, nam
 	if err := o.meant(v.Identity(), name, snap); err != nil { // deleted and made anew just now
 		return nil, err
 	}
-	return &Disk{s: c.newSession(m, v, ses, export, snap != ""), readOnly: true}, nil
+	return &Disk{s: c.newSession(m, v, ses, export, o.Guest, snap != ""), readOnly: true}, nil
 }
 
 func (c *Client) opensReader(name, snap string, heir bool) *state.Command {
+	return c.opensReaderFor("", name, snap, heir)
+}
+
+func (c *Client) opensReaderFor(guest, name, snap string, heir bool) *state.Command {
 	return c.command(func(cmd *state.Command) {
-		cmd.OpenRead = &state.OpenRead{Name: name, Snap: snap, Client: c.cfg.ID, Holder: c.holder(), Owner: c.cfg.Owner, Heir: heir}
+		cmd.OpenRead = &state.OpenRead{Name: name, Snap: snap, Client: c.cfg.ID, Holder: c.holder(), Owner: c.cfg.Owner, Heir: heir,
+			Guest: c.label(guest)}
 	})
 }
 
@@ -75,9 +80,9 @@ func (s *session) renewReader(v *state.VDI) {
 	c := s.c
 	s.lapsed.renewing = c.spawn(func() {
 		defer c.asked(c.asks())
-		ses, _, err := c.grant(s.ctx, c.opensReader(v.Name, snap, s.heir != nil && v.Handover != nil))
+		ses, _, err := c.grant(s.ctx, c.opensReaderFor(s.guest, v.Name, snap, s.heir != nil && v.Handover != nil))
 		if s.heir != nil && errors.Is(err, syscall.EBUSY) { // it is the heir no more
-			ses, _, err = c.grant(s.ctx, c.opensReader(v.Name, snap, false))
+			ses, _, err = c.grant(s.ctx, c.opensReaderFor(s.guest, v.Name, snap, false))
 		}
 		if err != nil {
 			c.log.Debug("register as a reader", "vdi", s.name, "error", err)

@@ -151,7 +151,7 @@ func (s *session) renewOnce(ctx context.Context, r *renewal) (err error, final b
 		return err, true
 	}
 	if r.try == nil {
-		r.try = c.opens(s.disk(m).Name, false)
+		r.try = c.opens(s.disk(m).Name, wish{resumes: r.gen, identity: s.identity, guest: s.guest})
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -165,8 +165,7 @@ func (s *session) renewOnce(ctx context.Context, r *renewal) (err error, final b
 		return err, false
 	}
 	r.try = nil
-	// Opening raises it. Of a shared VDI only fencing does.
-	unbroken := ses.Gen == r.gen || ses.Gen == r.gen+1 && !s.shared
+	unbroken := follows(ses.Gen, r.gen, s.shared)
 	if err != nil && unbroken { // it lapsed too before its answer came
 		r.gen = ses.Gen
 		return err, false

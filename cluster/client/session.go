@@ -37,6 +37,8 @@ type session struct {
 	users      int  // Disks
 	unattended bool // nobody uses it, and not all is flushed yet
 
+	away atomic.Bool // its last user will continue through another client (Disk.Leave)
+
 	limits limiter
 	claims claims
 
@@ -58,6 +60,7 @@ func (s *session) disk(m *state.Map) *state.VDI {
 // target is what a session was opened for.
 type target struct {
 	name     string // as it was opened, for messages
+	guest    string // OpenOptions.Guest
 	snap     bool   // a snapshot: never follows its name
 	root     uint32
 	pool     *state.Pool // at that time: it gives the index of an object's group (transfer.go)

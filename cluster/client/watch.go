@@ -70,6 +70,8 @@ type WatchConfig struct {
 	// From level 6 on, the map then has only these disks (state.Map.DiskView), whatever names they
 	// get later, and changes of other disks cost the client next to nothing.
 	Disks []string
+	// Known adds disks to these by their state.VDI.Disk, since they may have been renamed.
+	Known []uint64
 }
 
 const (
@@ -92,7 +94,7 @@ func Watch(ctx context.Context, cfg WatchConfig) (*Watcher, error) {
 		cfg.Logger = slog.Default()
 	}
 	w := &Watcher{cfg: cfg, log: cfg.Logger, callers: wire.NewCallers(cfg.Net), first: make(chan struct{}), ended: make(chan struct{}), subs: map[chan struct{}]struct{}{}}
-	w.scope, w.awaits = state.Scope{Names: slices.Clone(cfg.Disks), Client: cfg.ID}, make(chan struct{}, 1)
+	w.scope, w.awaits = state.Scope{Names: slices.Clone(cfg.Disks), Disks: slices.Sorted(slices.Values(cfg.Known)), Client: cfg.ID}, make(chan struct{}, 1)
 	ctx, w.giveUp = context.WithCancelCause(ctx)
 	defer w.giveUp(nil)
 	w.wg.Go(w.follow)

@@ -7,8 +7,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// handovers ends those to which nobody came in time, or whose heir has left after that. A new
-// leader gives each one the full time again.
+// handovers ends those that have had no heir for their whole time. So an heir whose server restarts
+// late in a long migration can come back (G6). A new leader gives each one the full time again.
 func (l *Leader) handovers(ctx context.Context, m *state.Map) {
 	now := time.Now()
 	l.mu.Lock()
@@ -18,11 +18,11 @@ func (l *Leader) handovers(ctx context.Context, m *state.Map) {
 			continue
 		}
 		since, known := l.handed[v.Handover.Began]
-		if !known {
+		if !known || m.HeirOf(v.Vid) != nil {
 			since = now
 			l.handed[v.Handover.Began] = now
 		}
-		if now.Sub(since) >= v.Handover.For && m.HeirOf(v.Vid) == nil {
+		if now.Sub(since) >= v.Handover.For {
 			over = append(over, v)
 		}
 	}

@@ -40,6 +40,8 @@ func (l *Leader) Prepare(_ uint64, cmd *state.Command) error {
 		if l.keeper.Unsure() || len(l.keeper.Lapsed()) > 0 {
 			return fmt.Errorf("%w: the leader does not know yet which nodes are alive", consensus.ErrNotNow)
 		}
+	case cmd.OpenSess != nil && cmd.OpenSess.Resumes == 0:
+		return l.prepareOpen(cmd.OpenSess)
 	case cmd.InService != nil:
 		leased := l.keeper.Leased()
 		// they ask now, and get it as soon as this is applied

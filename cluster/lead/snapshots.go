@@ -136,6 +136,7 @@ func termsOf(m *state.Map, pool uint16) []uint64 {
 // kept is what this leader knows of a client program's session.
 type kept struct {
 	at    time.Time // when it was last kept alive
+	heard bool      // by this leader; otherwise at is when it first saw the session
 	level int       // highest that the program can do; 0: it was not heard of yet
 }
 
@@ -149,7 +150,7 @@ func (l *Leader) Keep(client string, level int) {
 	}
 	for _, s := range l.cons.Map().Sessions {
 		if s.Client == client && s.Holder.Node == state.NoNode {
-			l.kept[s.ID] = kept{now, level}
+			l.kept[s.ID] = kept{at: now, level: level, heard: true}
 		}
 	}
 }

@@ -26,6 +26,7 @@ type Lock struct {
 	ReadOnly bool   `json:"readOnly,omitempty"`
 	Heir     bool   `json:"heir,omitempty" description:"the client reads, and may take the VDI over"`
 	Handover string `json:"handover,omitempty" description:"of a writer: who may take the VDI over"`
+	Guest    string `json:"guest,omitempty" description:"the process or device that uses it, and its host"`
 	Deleted  bool   `json:"deleted,omitempty" description:"it is deleted, and stays until its readers close it"`
 }
 
@@ -47,7 +48,7 @@ func (m *Manager) ListLocks(ctx context.Context, _ struct{}) ([]Lock, error) {
 		}
 		known[who] = s.Read
 		l := Lock{Name: v.Name, Vid: fmt.Sprintf("%06x", v.Vid), Owner: s.Owner, Client: s.Client, Since: s.Since,
-			ID: v.SnapID, Tag: v.Tag, ReadOnly: s.Read, Deleted: v.Held, Heir: s.Heir}
+			ID: v.SnapID, Tag: v.Tag, ReadOnly: s.Read, Deleted: v.Held, Heir: s.Heir, Guest: s.Guest}
 		if !s.Read {
 			l.Handover = HandoverOf(now, v)
 		}

@@ -336,6 +336,11 @@ type OpenSess struct {
 	Take bool `json:",omitempty" level:"2"`
 	// Portal says that the client is the holder of the VDI's export (portals.go).
 	Portal bool `json:",omitempty" level:"4"`
+	// Resumes is the generation that the client continues, of the VDI with this Identity. The
+	// command is Stale unless that is still the newest. It ends the session of that generation.
+	Resumes  uint64 `json:",omitempty" level:"6"`
+	Identity uint64 `json:",omitempty" level:"6"`
+	Guest    string `json:",omitempty" level:"6"` // see Session
 }
 
 // OpenRead opens a VDI, or a snapshot by its tag or number, for reading. If the VDI is deleted, it
@@ -348,7 +353,8 @@ type OpenRead struct {
 	Owner  string
 	// Heir is for a client that may want to write the VDI later, which is being handed over. It is
 	// refused for any other VDI.
-	Heir bool `json:",omitempty"`
+	Heir  bool   `json:",omitempty"`
+	Guest string `json:",omitempty" level:"6"` // see Session
 }
 
 // CloseSess ends a session.

@@ -285,6 +285,9 @@ type VDI struct {
 	// SessFor is the client that SessGen was granted to; "": none, the generation only fences, or
 	// the VDI is shared.
 	SessFor string `json:"sessFor,omitempty"`
+	// SessFirst is the generation that later ones up to SessGen have only resumed
+	// (OpenSess.Resumes). 0: SessGen resumed none.
+	SessFirst uint64 `json:"sessFirst,omitempty" level:"6"`
 	// Handover says that another client may take the VDI over from the one that writes it.
 	Handover *Handover `json:"handover,omitempty" level:"2"`
 	// ByRule says that the cluster took the snapshot by its disk's rule (SnapshotsSetting), and may
@@ -403,4 +406,6 @@ type Session struct {
 	Hook bool `json:"hook,omitempty" level:"4"`
 	// Fills says that the client writes the blocks that a fill lacks (fill.go). Read is set too.
 	Fills bool `json:"fills,omitempty" level:"5"`
+	// Guest is the process or device for which the session was opened, for people; "": unknown.
+	Guest string `json:"guest,omitempty" level:"6"`
 }

@@ -1,6 +1,9 @@
 package state
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // openSess opens a VDI for writing (R14). The generation rises, unless the VDI is shared. So
 // requests of the last holder that are still under way are refused. An heir's word ends the session
@@ -13,7 +16,7 @@ func (e *edit) openSess(c *OpenSess) *Error {
 	if c.Holder.Node != NoNode && !e.m.InService(c.Holder) {
 		return refuse(Stale, "open %s for node %d incarnation %x: it is not in service", c.Name, c.Holder.Node, c.Holder.Inc)
 	}
-	if c.Client == "" || len(c.Client) > wordBytesMax || len(c.Owner) > wordBytesMax {
+	if c.Client == "" || len(c.Client) > wordBytesMax || len(c.Owner) > wordBytesMax || len(c.Guest) > wordBytesMax {
 		return refuse(Invalid, "open %s: a client needs a name", c.Name)
 	}
 	for _, s := range e.m.SessionsOf(v.Vid) {
@@ -27,6 +30,12 @@ func (e *edit) openSess(c *OpenSess) *Error {
 			return err
 		}
 	}
+	if c.Resumes != 0 {
+		if err := e.resumeSess(v, c); err != nil {
+			return err
+		}
+		v = e.m.VDI(v.Vid)
+	}
 	if !v.Shared {
 		if err := e.mayWrite(v, c); err != nil {
 			return err
@@ -39,18 +48,48 @@ func (e *edit) openSess(c *OpenSess) *Error {
 	v = e.mayBeWritten(e.m.VDI(v.Vid))
 	if !v.Shared || v.SessGen == 0 {
 		v = e.vdi(v.Vid)
+		if v.SessFirst = cmp.Or(v.SessFirst, c.Resumes); c.Resumes == 0 {
+			v.SessFirst = 0
+		}
 		v.SessGen++
 		if !v.Shared {
 			v.SessFor = c.Client
 		}
 		e.putVDI(v)
 	}
-	s := &Session{ID: e.m.NextSess, Vid: v.Vid, Gen: v.SessGen, Client: c.Client, Holder: c.Holder, Owner: c.Owner, Since: e.now}
+	s := &Session{ID: e.m.NextSess, Vid: v.Vid, Gen: v.SessGen, Client: c.Client, Holder: c.Holder, Owner: c.Owner, Since: e.now, Guest: c.Guest}
 	s.Hook = e.old.hasHook(c.Client) // an heir has offered it before it takes over
 	e.m.NextSess++
 	e.m.Sessions = append(slices.Clip(slices.Clone(e.m.Sessions)), s)
 	e.res.Vid, e.res.Sess = v.Vid, s
 	return nil
+}
+
+// resumeSess puts a client in the place of the one that had the VDI last, if nobody has had it
+// since (G2). During a handover it also becomes the writer that hands over (G6).
+func (e *edit) resumeSess(v *VDI, c *OpenSess) *Error {
+	switch {
+	case c.Take:
+		return refuse(Invalid, "open %s: a client cannot both resume and take over", c.Name)
+	case v.Identity() != c.Identity || v.SessGen != c.Resumes:
+		return refuse(Stale, "VDI %s has been opened, unlocked or replaced since generation %d", c.Name, c.Resumes)
+	case v.Shared:
+		return nil
+	}
+	e.releaseSessions(func(s *Session) bool { return s.Vid == v.Vid && !s.Read })
+	if v.Handover != nil {
+		v = e.vdi(v.Vid)
+		v.Handover = new(*v.Handover)
+		v.Handover.From = c.Owner
+		e.putVDI(v)
+	}
+	return nil
+}
+
+// Continues says whether the VDI's generation is gen, or follows from it only by sessions that
+// resumed one another.
+func (v *VDI) Continues(gen uint64) bool {
+	return cmp.Or(v.SessFirst, v.SessGen) <= gen && gen <= v.SessGen
 }
 
 // openRead opens a VDI or a snapshot for reading.
@@ -61,14 +100,15 @@ func (e *edit) openRead(c *OpenRead) *Error {
 		return asError(err)
 	case c.Holder.Node != NoNode && !e.m.InService(c.Holder):
 		return refuse(Stale, "read %s for node %d incarnation %x: it is not in service", v.Address(), c.Holder.Node, c.Holder.Inc)
-	case c.Client == "" || len(c.Client) > wordBytesMax || len(c.Owner) > wordBytesMax:
+	case c.Client == "" || len(c.Client) > wordBytesMax || len(c.Owner) > wordBytesMax || len(c.Guest) > wordBytesMax:
 		return refuse(Invalid, "read %s: a client needs a name", v.Address())
 	case c.Heir:
 		if err := e.mayInherit(v, c); err != nil {
 			return err
 		}
 	}
-	s := &Session{ID: e.m.NextSess, Vid: v.Vid, Client: c.Client, Holder: c.Holder, Owner: c.Owner, Since: e.now, Read: true, Heir: c.Heir}
+	s := &Session{ID: e.m.NextSess, Vid: v.Vid, Client: c.Client, Holder: c.Holder, Owner: c.Owner, Since: e.now, Read: true, Heir: c.Heir,
+		Guest: c.Guest}
 	e.m.NextSess++
 	e.m.Sessions = append(slices.Clip(slices.Clone(e.m.Sessions)), s)
 	e.res.Vid, e.res.Sess = v.Vid, s
@@ -157,7 +197,7 @@ func (e *edit) fence(vid uint32) {
 	e.releaseSessions(func(s *Session) bool { return s.Vid == vid && !s.Read })
 	v := e.vdi(vid)
 	v.SessGen++
-	v.SessFor = ""
+	v.SessFor, v.SessFirst = "", 0
 	e.putVDI(v)
 }
 

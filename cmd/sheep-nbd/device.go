@@ -1,18 +1,21 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/claim"
 	"github.com/sheepdog-go/sheepdog/internal/logsink"
 	"github.com/sheepdog-go/sheepdog/internal/nbdkernel"
 	"github.com/sheepdog-go/sheepdog/internal/units"
@@ -130,26 +133,71 @@ func backendName(cluster string, v *state.VDI, o *options) string {
 // serveDevice attaches the VDI and serves the device until it is detached, or a signal ends it.
 func serveDevice(ctx context.Context, o *options, log *slog.Logger) error {
 	return asDeviceServer(log, func(k nbdkernel.Kernel) error {
-		disks, err := connect(ctx, o, log)
+		left, claims := leftDevice(o)
+		var host claim.Kernel
+		if o.device.Device != nbdkernel.AnyDevice {
+			host.Device = nbdkernel.DeviceName(o.device.Device)
+		}
+		// The kernel is patient, and only the cluster can say whether the device has this VDI.
+		grace := min(o.connect, cmp.Or(o.device.DeadTimeout/2, o.connect))
+		s, err := startService(ctx, o, host, claims, grace, log)
 		if err != nil {
 			return err
 		}
-		defer disks.close()
-		defer disks.freezeGuests(ctx, o, log)()
-		observe, stopCounting := disks.countTraffic()
-		defer stopCounting()
-		changed, cancel := disks.watcher.Subscribe()
-		defer cancel()
-		backend, routing := disks.route(vdi.NewBackend(disks.client,
-			vdi.BackendOptions{ReadOnly: o.readOnly, Only: o.target, Identity: disks.vdi.Identity(), Thin: true, Steady: true, Keys: disks.keys}), o, log)
-		return attachAndServe(ctx, k, o, log, deviceBackend{
-			Backend: backend, routing: routing,
-			name: backendName(state.BaseIdentity(disks.client.Map().Cluster), disks.vdi, o), observe: observe,
-			sizes: func(last uint64) <-chan uint64 {
-				return sizes(ctx, disks.watcher.Map, changed, o.target, disks.vdi.Identity(), last)
-			},
-		})
+		b := deviceBackend{Backend: s, name: left.Backend, routing: s.routing, observe: s.observe(), sizes: s.sizes, detached: s.Forget,
+			taken: func(index int, joined bool) { s.keep(nbdkernel.LockFile(index), !joined) }}
+		if d := s.connected(); d != nil && !slices.ContainsFunc(claims, d.serves) {
+			b.name = backendName(state.BaseIdentity(d.client.Map().Cluster), d.vdi, o)
+		}
+		err = attachAndServe(s.ctx, k, o, log, b)
+		ended, flush := s.close()
+		return errors.Join(err, ended, flush)
 	})
+}
+
+// serves says whether a claim is on the VDI that was found.
+func (d *disks) serves(r claim.Record) bool {
+	return r.Identity == d.vdi.Identity() && state.BaseIdentity(r.Cluster) == state.BaseIdentity(d.client.Map().Cluster)
+}
+
+// leftDevice returns the device that an earlier process has left attached to the target, and its
+// claim. It returns no claim if there is no such device.
+func leftDevice(o *options) (nbdkernel.Device, []claim.Record) {
+	devices, _ := nbdkernel.List() // Attach reports it
+	for _, d := range devices {
+		if served, _ := nbdkernel.Served(d.Index); served || o.device.Device != nbdkernel.AnyDevice && o.device.Device != d.Index {
+			continue
+		}
+		list := claimsBeside(nbdkernel.LockFile(d.Index), claim.Kernel{})
+		if len(list) == 1 && d.Backend == backendName(state.BaseIdentity(list[0].Cluster), &state.VDI{Disk: list[0].Identity}, o) {
+			return d, list
+		}
+	}
+	return nbdkernel.Device{}, nil
+}
+
+// sizes reports the VDI's new sizes, once the cluster is found.
+func (s *service) sizes(last uint64) <-chan uint64 {
+	resized := make(chan uint64)
+	go func() {
+		if <-s.found; s.disks == nil {
+			return
+		}
+		changed, cancel := s.disks.watcher.Subscribe()
+		defer cancel()
+		from := sizes(s.ctx, s.disks.watcher.Map, changed, s.disks.vdi.Address(), s.disks.vdi.Identity(), last)
+		for to := (chan uint64)(nil); ; {
+			select {
+			case last = <-from:
+				to = resized
+			case to <- last:
+				to = nil
+			case <-s.ctx.Done():
+				return
+			}
+		}
+	}()
+	return resized
 }
 
 // asDeviceServer prepares this process for serving a device of the kernel, and calls f.
@@ -168,6 +216,9 @@ type deviceBackend struct {
 	routing *routing
 	observe nbd.Observer
 	sizes   func(last uint64) <-chan uint64 // reports new sizes
+
+	taken    func(index int, joined bool) // nbdkernel.Config.Taken
+	detached func()                       // the device is gone; may be nil
 }
 
 func attachAndServe(ctx context.Context, k nbdkernel.Kernel, o *options, log *slog.Logger, b deviceBackend) (err error) {
@@ -185,12 +236,17 @@ func attachAndServe(ctx context.Context, k nbdkernel.Kernel, o *options, log *sl
 	if b.routing != nil {
 		cfg.Passer = b.routing
 	}
-	cfg.Backend, cfg.OpenTimeout, cfg.Logger = b.name, o.connect, log
+	cfg.Backend, cfg.OpenTimeout, cfg.Logger, cfg.Taken = b.name, o.connect, log, b.taken
 	a, err := nbdkernel.Attach(ctx, k, server, exports, cfg)
 	if err != nil {
 		return err
 	}
 	defer a.Release()
+	defer func() {
+		if a.Detached() && b.detached != nil {
+			b.detached()
+		}
+	}()
 	removePid, err := writePid(o.pidFile)
 	if err != nil {
 		return errors.Join(err, a.Leave())

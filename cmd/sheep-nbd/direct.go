@@ -5,21 +5,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
-	"os"
+	"net"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/claim"
 	"github.com/sheepdog-go/sheepdog/internal/direct"
-	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
@@ -42,20 +41,18 @@ func checkDirect(c *cli.Context, o *options) error {
 	return nil
 }
 
-// localNode is the node on this machine, as a direct.Cluster. It is also the backend for the
-// connections that this process serves.
+// localNode is the node on this machine, as a direct.Cluster.
 type localNode struct {
-	*vdi.Backend
-	d     *disks
-	o     *options
-	log   *slog.Logger
-	place *client.Place
-	ctx   context.Context // ends when routing stops
-	stop  context.CancelFunc
-	links int
-	tasks sync.WaitGroup // freeze agents of links, and hold
+	keeper *claim.Keeper
+	log    *slog.Logger
+	place  *client.Place
+	links  int
+	tasks  sync.WaitGroup // freeze agents of links
 
-	holding atomic.Pointer[holding] // nil: the VDI is not held for absent clients
+	connected atomic.Bool // what follows is set
+	*vdi.Backend
+	d *disks
+	o *options
 }
 
 // routing is --direct at work. A nil one passes nothing.
@@ -64,14 +61,21 @@ type routing struct {
 	node *localNode
 }
 
-// route returns the backend to serve, and with --direct its routing.
-func (d *disks) route(b *vdi.Backend, o *options, log *slog.Logger) (nbd.Backend, *routing) {
+// newRouting returns nil without --direct.
+func newRouting(k *claim.Keeper, o *options, log *slog.Logger) *routing {
 	if !o.direct {
-		return b, nil
+		return nil
 	}
-	n := &localNode{Backend: b, d: d, o: o, log: log, place: client.ThisMachine(o.reads.zone)}
-	n.ctx, n.stop = context.WithCancel(context.Background())
-	return n, &routing{direct.NewRouter(n, direct.ReturnAfter, log), n}
+	n := &localNode{keeper: k, log: log, place: client.ThisMachine(o.reads.zone)}
+	return &routing{direct.NewRouter(n, direct.ReturnAfter, log), n}
+}
+
+// connect lets connections be passed, now that the cluster is known.
+func (r *routing) connect(d *disks, b *vdi.Backend, o *options) {
+	if r != nil {
+		r.node.d, r.node.Backend, r.node.o = d, b, o
+		r.node.connected.Store(true)
+	}
 }
 
 // configure completes the configuration of the server that gets the other connections.
@@ -88,12 +92,14 @@ func (r *routing) start(server *nbd.Server) (stop func()) {
 		return func() {}
 	}
 	var wg sync.WaitGroup
-	wg.Go(func() { r.Run(r.node.ctx, server) })
+	ctx, cancel := context.WithCancel(context.Background())
+	wg.Go(func() { r.Run(ctx, server) })
 	return func() {
-		r.node.stop()
+		r.node.keeper.Stop()
+		cancel()
 		wg.Wait()
 		r.node.tasks.Wait()
-		r.node.awaitLinks(context.Background(), stopTimeout)
+		r.node.awaitLinks()
 	}
 }
 
@@ -104,6 +110,9 @@ func (n *localNode) vdi(m *state.Map) (*state.VDI, error) {
 
 // Choose implements direct.Cluster.
 func (n *localNode) Choose() (direct.Node, error) {
+	if !n.connected.Load() {
+		return direct.Node{}, fmt.Errorf("the cluster has not been found yet: %w", fs.ErrNotExist)
+	}
 	m := n.d.client.Map()
 	v, err := n.vdi(m)
 	switch {
@@ -115,8 +124,6 @@ func (n *localNode) Choose() (direct.Node, error) {
 		return direct.Node{}, errors.New("the VDI is shared")
 	case v.State == state.Frozen && m.ViewerTenant() != "": // the node would not apply its ceilings
 		return direct.Node{}, errors.New("a tenant reads a snapshot")
-	case n.holding.Load() != nil:
-		return direct.Node{}, errors.New("it is taking them back from the node")
 	case v.Handover != nil:
 		return direct.Node{}, errors.New("the guest is migrating")
 	case slices.ContainsFunc(m.FillsUnder(v), func(f *state.VDI) bool { return f.Fill.Lost.Count() < f.Fill.Pending.Count() }):
@@ -153,7 +160,7 @@ func (n *localNode) Serves(chosen direct.Node) error {
 	if v, err := n.vdi(m); err == nil && !slices.ContainsFunc(m.GroupsOf(v), holds) {
 		return errors.New("the local node has no copy of the VDI")
 	}
-	return nil
+	return n.keeper.Lendable()
 }
 
 // follow notes which working VDI the node has opened. It may have been recreated since this process
@@ -198,108 +205,17 @@ func (n *localNode) linkPrefix() string { return n.d.client.ID() + "+" }
 
 func (n *localNode) ofLink(s *state.Session) bool { return strings.HasPrefix(s.Client, n.linkPrefix()) }
 
+// Lend implements direct.Cluster.
+func (n *localNode) Lend(c net.Conn) (direct.Loan, error) {
+	return n.keeper.Lend(c, fmt.Sprint(n.linkPrefix(), n.links))
+}
+
 // awaitLinks waits until the sessions of this process's links have ended.
-func (n *localNode) awaitLinks(ctx context.Context, limit time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+func (n *localNode) awaitLinks() {
+	if n.links == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
-	_, err := client.WaitFor(ctx, n.d.watcher, func(m *state.Map) bool { return !slices.ContainsFunc(m.Sessions, n.ofLink) })
-	return err
-}
-
-// flushWait is the time that a node gets to flush and end its session, after it has lost its link.
-const flushWait = time.Second
-
-// Open implements nbd.Backend. It does not refuse a client because the node still has the VDI,
-// since QEMU would wait for a second or more before its next attempt.
-func (n *localNode) Open(ctx context.Context, name string) (nbd.Device, nbd.ExportInfo, error) {
-	if err := n.endLinks(ctx); err != nil {
-		return nil, nbd.ExportInfo{}, err
-	}
-	d, info, err := n.Backend.Open(ctx, name)
-	if peer, _ := nbd.PeerFromContext(ctx); err == nil {
-		if h := n.holding.Load(); h != nil && slices.Contains(h.clients, peer.Client()) {
-			h.release()
-		}
-	}
-	return d, info, err
-}
-
-func (n *localNode) endLinks(ctx context.Context) error {
-	if n.awaitLinks(ctx, flushWait) == nil {
-		return nil
-	}
-	return n.d.endSessions(ctx, n.ofLink)
-}
-
-// holding keeps the VDI open for clients that were disconnected (DC6).
-type holding struct {
-	clients []string // as nbd.Peer.Client names them
-	release context.CancelFunc
-}
-
-// Expect implements direct.Cluster.
-func (n *localNode) Expect(pids []int) {
-	n.follow(n.d.client.Map())
-	name, snap := vdi.SplitName(n.Current())
-	if n.o.readOnly || snap != "" {
-		return
-	}
-	ctx, release := context.WithCancel(n.ctx)
-	h := &holding{release: release}
-	var processes []*os.Process
-	for _, pid := range pids {
-		if p, err := os.FindProcess(pid); pid > 0 && err == nil {
-			processes, h.clients = append(processes, p), append(h.clients, fmt.Sprint("process ", pid))
-		}
-	}
-	n.reserve(ctx, name, h.clients)
-	if last := n.holding.Swap(h); last != nil {
-		last.release()
-	}
-	n.tasks.Go(func() {
-		defer release()
-		lives := func(p *os.Process) bool { return !errors.Is(p.Signal(syscall.Signal(0)), os.ErrProcessDone) }
-		for slices.ContainsFunc(processes, lives) && wait.Sleep(ctx, time.Second/4) == nil {
-		}
-	})
-	n.tasks.Go(func() {
-		defer n.holding.CompareAndSwap(h, nil)
-		if err := n.hold(ctx.Done(), name); err != nil && n.ctx.Err() == nil {
-			n.log.Warn("cannot keep the VDI locked for a disconnected client", "err", err, "next", "see `sheep vdi lock list`")
-		}
-		release()
-	})
-}
-
-// reserve refuses other writers until ctx ends, as if the disconnected client were still there. Of
-// several clients, only the node knew which one writes.
-func (n *localNode) reserve(ctx context.Context, name string, clients []string) {
-	v := n.d.client.Map().Working(name)
-	if v == nil || len(clients) == 0 || slices.Min(clients) != slices.Max(clients) {
-		return
-	}
-	if r := n.Reserve(v.Identity(), clients[0]); r.Take() == nil {
-		context.AfterFunc(ctx, r.End)
-	} else {
-		r.End()
-	}
-}
-
-// hold keeps the VDI open until it is released. First it makes durable what the node has left
-// unflushed, even if the clients are back by then.
-func (n *localNode) hold(released <-chan struct{}, name string) error {
-	ctx := n.ctx
-	if err := n.endLinks(ctx); err != nil {
-		return err
-	}
-	d, err := n.d.client.Open(ctx, name, "", client.OpenOptions{})
-	if err != nil {
-		return err
-	}
-	defer d.Close(context.Background())
-	if err := d.Barrier(ctx); err != nil {
-		return err
-	}
-	<-released
-	return nil
+	client.WaitFor(ctx, n.d.watcher, func(m *state.Map) bool { return !slices.ContainsFunc(m.Sessions, n.ofLink) })
 }

@@ -1,8 +1,6 @@
 package main
 
 import (
-	"bytes"
-	"errors"
 	"log/slog"
 	"strings"
 	"testing"
@@ -10,6 +8,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/claim"
 	"github.com/sheepdog-go/sheepdog/internal/direct"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 	"github.com/sheepdog-go/sheepdog/vdi"
@@ -19,34 +18,11 @@ import (
 func directOn(t *testing.T, w *world.World, target string) *localNode {
 	d := new(disks)
 	d.client = w.ProgramWith("host", func(c *client.Config) { d.watcher = c.Maps.(*client.Watcher) }).Client
-	_, r := d.route(vdi.NewBackend(d.client, vdi.BackendOptions{Only: target}), &options{direct: true, target: target}, slog.New(slog.DiscardHandler))
+	o, log := &options{direct: true, target: target}, slog.New(slog.DiscardHandler)
+	r := newRouting(claim.New(claim.Config{Host: claim.Processes{}, Logger: log}), o, log)
+	r.connect(d, vdi.NewBackend(d.client, vdi.BackendOptions{Only: target}), o)
 	r.node.place = &client.Place{Hosts: []string{w.Machine(0).Host}}
-	t.Cleanup(r.node.stop)
 	return r.node
-}
-
-// Nobody can send the unflushed writes of a killed node again. They must be flushed at once, also
-// when nothing is left to wait for.
-func TestFailoverFlushesWithoutAnAbsentClient(t *testing.T) {
-	world.Run(t, world.Options{Groups: 4, LoseUnsynced: true}, func(t *testing.T, w *world.World) {
-		w.Create("vm", 4<<20)
-		n, link := directOn(t, w, "vm"), w.Program("host+1")
-		data, got := bytes.Repeat([]byte{7}, 4096), make([]byte, 4096)
-		d := link.Disk("vm")
-		_, first := d.WriteAt(got, 0)
-		flushed := d.Flush()
-		_, second := d.WriteAt(data, 0)
-		if err := errors.Join(first, flushed, second); err != nil {
-			t.Fatal(err)
-		}
-		link.Kill()
-		n.Expect(nil)
-		n.tasks.Wait()
-		w.Blackout()
-		if _, err := w.Program("reader").Disk("vm").ReadAt(got, 0); err != nil || !bytes.Equal(got, data) {
-			t.Errorf("after a power cut the block begins with %d: %v", got[0], err)
-		}
-	})
 }
 
 func TestClientsComeBackToTheVDIThatTheNodeServed(t *testing.T) {

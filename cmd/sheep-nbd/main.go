@@ -22,6 +22,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/internal/certs"
+	"github.com/sheepdog-go/sheepdog/internal/claim"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
@@ -77,6 +78,8 @@ type options struct {
 	at         *time.Time // see resolveTime
 
 	spare *trust.Credentials // root's, for the time in which this machine's node is down; nil: none
+
+	claims []claim.Record // of guests from before a restart
 }
 
 func main() {

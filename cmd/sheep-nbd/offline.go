@@ -62,7 +62,7 @@ func serveOffline(ctx context.Context, o *options, log *slog.Logger) error {
 	}
 	backend := offline.Backend(im, cmp.Or(o.export, o.target), cmp.Or(o.describe, "read from stopped nodes"), nil)
 	if !o.device.wanted {
-		return serveSockets(ctx, o, backend, nil, nil, log)
+		return serveSockets(ctx, o, backend, nil, func() {}, nil, log)
 	}
 	return asDeviceServer(log, func(k nbdkernel.Kernel) error {
 		// Its own name keeps it from taking over a device that the cluster served.

@@ -19,6 +19,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/claim"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/waiting"
 	"github.com/sheepdog-go/sheepdog/internal/logsink"
@@ -46,25 +47,27 @@ func serve(ctx context.Context, o *options) error {
 	if o.device.wanted {
 		return serveDevice(ctx, o, log)
 	}
-	disks, err := connect(ctx, o, log)
+	file := socketFile(o)
+	s, err := startService(ctx, o, claim.Processes{}, claimsBeside(file, claim.Processes{}), patience, log)
 	if err != nil {
 		return err
 	}
-	defer disks.close()
-	defer disks.freezeGuests(ctx, o, log)()
-	backend := vdi.NewBackend(disks.client, vdi.BackendOptions{ReadOnly: o.readOnly, Only: o.target, As: o.export, Description: o.describe, Keys: disks.keys,
-		Gate: disks.gate, AccessFile: o.security.HasAccessFile()})
-	observe, stop := disks.countTraffic()
-	defer stop()
+	listening := func() { s.keep(file, false) }
 	if o.vhost {
-		return serveVhost(ctx, o, vhostBackend{disks: disks, names: backend, timeout: o.connect}, observe, log)
+		err = serveVhost(s.ctx, o, claim.Vhost{Keeper: s.Keeper, Timeout: o.connect}, listening, s.observe(), log)
+	} else {
+		err = serveSockets(s.ctx, o, s, s.routing, listening, s.observe(), log)
 	}
-	served, routing := disks.route(backend, o, log)
-	return serveSockets(ctx, o, served, routing, observe, log)
+	ended, flush := s.close()
+	if flush != nil {
+		log.Warn("cannot close the VDI", "err", flush, "next", "see `sheep cluster info`")
+	}
+	return errors.Join(err, ended)
 }
 
-// serveSockets serves a backend on the sockets that the options ask for.
-func serveSockets(ctx context.Context, o *options, b nbd.Backend, r *routing, observe nbd.Observer, log *slog.Logger) error {
+// serveSockets serves a backend on the sockets that the options ask for. It calls listening before
+// it accepts a client.
+func serveSockets(ctx context.Context, o *options, b nbd.Backend, r *routing, listening func(), observe nbd.Observer, log *slog.Logger) error {
 	backend := newCounted(b, o.clients)
 	p, err := openPorts(ctx, o, backend, r, observe, log)
 	if err != nil {
@@ -76,6 +79,7 @@ func serveSockets(ctx context.Context, o *options, b nbd.Backend, r *routing, ob
 		return err
 	}
 	defer removePid()
+	listening()
 	defer r.start(p.local)()
 	served := p.serve()
 	if err := o.ready(); err != nil {
@@ -129,7 +133,7 @@ func connect(ctx context.Context, o *options, log *slog.Logger) (*disks, error) 
 	defer cancel()
 	network := nodes.ServerNetwork(o.token, o.spare, o.nodes...)
 	connected := o.waits.Await(waiting.For("the cluster map from " + strings.Join(o.nodes, ", ")))
-	w, err := client.Watch(wait, client.WatchConfig{Nodes: o.nodes, Net: network, ID: id, Logger: log, Disks: o.followed()})
+	w, err := client.Watch(wait, client.WatchConfig{Nodes: o.nodes, Net: network, ID: id, Logger: log, Disks: o.followed(), Known: o.claimed()})
 	connected()
 	if errors.Is(err, fs.ErrPermission) {
 		return nil, err
@@ -146,6 +150,7 @@ func connect(ctx context.Context, o *options, log *slog.Logger) (*disks, error) 
 		w.Close()
 		return nil, err
 	}
+	o.followClaims(c.Map())
 	o.resolveTarget(func(name, snap string) bool {
 		_, _, err := c.Lookup(ctx, name, snap)
 		return err == nil

@@ -6,15 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/block"
-	"github.com/sheepdog-go/sheepdog/cluster/client"
-	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vhost"
@@ -41,12 +37,12 @@ func exclude(c *cli.Context, set string, names ...string) error {
 	return nil
 }
 
-// serveVhost serves the VDI as a vhost-user-blk device until a signal ends it.
-func serveVhost(ctx context.Context, o *options, b vhostBackend, observe nbd.Observer, log *slog.Logger) error {
+// serveVhost serves the VDI as a vhost-user-blk device until a signal ends it. It calls listening
+// before it accepts a hypervisor.
+func serveVhost(ctx context.Context, o *options, b vhost.Backend, listening func(), observe nbd.Observer, log *slog.Logger) error {
 	_, snap := vdi.SplitName(o.target)
-	b.readOnly = o.readOnly || snap != ""
 	ops := [...]nbd.Op{block.Read: nbd.OpRead, block.Write: nbd.OpWrite, block.Flush: nbd.OpFlush, block.Trim: nbd.OpTrim, block.Zero: nbd.OpWriteZeroes}
-	server, err := vhost.NewServer(vhost.Config{ReadOnly: b.readOnly, Serial: cmp.Or(o.export, o.target), Logger: log,
+	server, err := vhost.NewServer(vhost.Config{ReadOnly: o.readOnly || snap != "", Serial: cmp.Or(o.export, o.target), Logger: log,
 		Observe: func(op block.Op, length uint64, took time.Duration, failed bool) {
 			code := uint32(0)
 			if failed {
@@ -67,6 +63,7 @@ func serveVhost(ctx context.Context, o *options, b vhostBackend, observe nbd.Obs
 		return err
 	}
 	defer removePid()
+	listening()
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(l) }()
 	if err := o.ready(); err != nil {
@@ -80,64 +77,3 @@ func serveVhost(ctx context.Context, o *options, b vhostBackend, observe nbd.Obs
 	defer cancel()
 	return errors.Join(err, server.Shutdown(end))
 }
-
-// vhostBackend opens the VDI for a guest.
-type vhostBackend struct {
-	*disks
-	names    *vdi.Backend // follows the VDI when it is renamed
-	timeout  time.Duration
-	readOnly bool
-}
-
-// Open implements vhost.Backend. The hypervisor has left the predecessor, so its session is ended
-// at once instead of after 10 s. The new session has a newer generation (V4). A running guest never
-// gets a VDI that was rolled back or recreated meanwhile.
-func (b vhostBackend) Open(ctx context.Context, predecessor string) (vhost.Disk, error) {
-	ctx, cancel := context.WithTimeout(ctx, b.timeout)
-	defer cancel()
-	number, last, _ := strings.Cut(predecessor, " ")
-	identity, _ := strconv.ParseUint(number, 10, 64) // 0 stands for any
-	if last != "" && last != b.client.ID() {
-		stale := func(s *state.Session) bool {
-			v := b.client.Map().VDI(s.Vid)
-			return s.Client == last && v != nil && v.Identity() == b.vdi.Identity()
-		}
-		if err := b.endSessions(ctx, stale); err != nil {
-			return nil, err
-		}
-	}
-	name, snap := vdi.SplitName(b.names.Current())
-	d, err := b.client.Open(ctx, name, snap, client.OpenOptions{ReadOnly: b.readOnly, Identity: identity, Keys: b.keys})
-	if err != nil {
-		return nil, err
-	}
-	m := b.client.Map()
-	if v := m.Disk(name, d.Identity()); v != nil && snap == "" {
-		b.names.Follow(m, v)
-	}
-	return vhostDisk{d, b.client.ID()}, nil
-}
-
-// endSessions ends some sessions of other clients, as their expiry would. If the cluster refuses
-// one, the VDI opens once that has expired.
-func (d *disks) endSessions(ctx context.Context, which func(*state.Session) bool) error {
-	m := d.client.Map()
-	for _, s := range m.Sessions {
-		if !which(s) {
-			continue
-		}
-		if _, err := d.watcher.Propose(ctx, &state.Command{CloseSess: &state.CloseSess{ID: s.ID, Silent: m.AtLevel(2)}}); err != nil {
-			return fmt.Errorf("end the session of %s: %w", s.Owner, err)
-		}
-	}
-	return nil
-}
-
-type vhostDisk struct {
-	*client.Disk
-	clientID string
-}
-
-func (d vhostDisk) NewDevice() block.Device { return vdi.NewBlockDevice(d.Disk) }
-func (d vhostDisk) Signature() string       { return fmt.Sprint(d.Identity(), " ", d.clientID) }
-func (d vhostDisk) Close() error            { return d.Disk.Close(context.Background()) }

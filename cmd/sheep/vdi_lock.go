@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -15,10 +16,15 @@ func (s *shell) lockList(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	t := output.NewTable(output.Column{Width: 1}, output.Column{Title: "Name", Width: 8, Gap: 1}, output.Column{Title: "Id", Width: 5, Right: true, Gap: 1},
-		output.Column{Title: "VDI id", Width: 7, Right: true, Gap: 1}, output.Column{Title: "Since", Width: 19}, output.Column{Title: "Owner node(s)"}, output.Column{Title: "Access"})
+	columns := []output.Column{{Width: 1}, {Title: "Name", Width: 8, Gap: 1}, {Title: "Id", Width: 5, Right: true, Gap: 1},
+		{Title: "VDI id", Width: 7, Right: true, Gap: 1}, {Title: "Since", Width: 19}, {Title: "Owner node(s)"}, {Title: "Access"}}
+	if slices.ContainsFunc(locks, func(l manage.Lock) bool { return l.Guest != "" }) {
+		columns = append(columns, output.Column{Title: "Guest"})
+	}
+	t := output.NewTable(columns...)
 	for _, l := range locks {
-		t.Row("", l.Name, fmt.Sprint(l.ID), l.Vid, l.Since.Local().Format(time.DateTime), l.Owner, lockAccess(l))
+		row := []string{"", l.Name, fmt.Sprint(l.ID), l.Vid, l.Since.Local().Format(time.DateTime), l.Owner, lockAccess(l), l.Guest}
+		t.Row(row[:len(columns)]...)
 		fields := []any{l.Name, l.ID, l.Vid, l.Since, l.Owner}
 		if l.ReadOnly {
 			fields = append(fields, "reads")

@@ -109,6 +109,7 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 		port.close()
 		return nil, errors.Join(err, n.Node.Stop(ctx))
 	}
+	n.gateway.keepClaims(listeners)
 	local := &localNode{n.Node, n}
 	n.admin = admin.New(local, admin.Config{Features: local.features(), Network: n.AdminNet(), Logger: log, Traffic: &n.gateway.traffic, Page: page.Serve, Gate: n.Gate(),
 		Data: &image.Mover{Connect: n.gateway.connect}, Connections: o.Node.Connections,
@@ -178,6 +179,7 @@ func (n *Node) Stop(ctx context.Context) error {
 		n.settling.Wait()
 		drain, cancel := context.WithTimeout(ctx, n.drainTime())
 		defer cancel()
+		n.gateway.claims.Stop()
 		var closing sync.WaitGroup
 		closing.Go(func() { n.sheepdog.Close(drain) })
 		closing.Go(func() { n.gateway.stopPortal(drain) })
@@ -187,7 +189,7 @@ func (n *Node) Stop(ctx context.Context) error {
 				"next", "check the guests that used this node")
 		}
 		closing.Wait()
-		n.gateway.close()
+		n.gateway.close(drain)
 		n.admin.Shutdown(drain)
 		n.stopErr = n.Node.Stop(ctx)
 		n.sheepdog.Wait()
@@ -206,7 +208,7 @@ func (n *Node) Crash() {
 		n.sheepdog.Close(now)
 		n.Node.Crash()
 		n.nbd.Shutdown(now)
-		n.gateway.close()
+		n.gateway.close(now)
 		n.admin.Shutdown(now)
 		n.settling.Wait()
 		n.gateway.stopPortal(now)

@@ -13,6 +13,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
+	"github.com/sheepdog-go/sheepdog/internal/claim"
 	"github.com/sheepdog-go/sheepdog/internal/direct"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/nbd"
@@ -113,6 +114,16 @@ func (x *linkedExport) Open(ctx context.Context, name string) (nbd.Device, nbd.E
 	d, info, err := x.Backend.Open(ctx, name)
 	x.record(err)
 	return d, info, err
+}
+
+// Borrow implements direct.Export.
+func (x *linkedExport) Borrow(ctx context.Context, name string, t claim.Ticket) (nbd.Device, claim.Receipt, error) {
+	if err := x.Allowed(); err != nil {
+		return nil, claim.Receipt{}, err
+	}
+	d, receipt, err := claim.Borrow(ctx, x.client, x.Backend, name, t)
+	x.record(err)
+	return d, receipt, err
 }
 
 // Observe implements direct.Export.

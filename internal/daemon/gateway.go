@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +18,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/claim"
 	"github.com/sheepdog-go/sheepdog/internal/direct"
 	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/vdi"
@@ -39,6 +42,8 @@ type gateway struct {
 	options *Options
 	log     *slog.Logger
 	traffic traffic.Table
+	claims  *claim.Keeper
+	store   *claim.Dir     // of the claims; nil: the node has no socket
 	portal  *portal.Portal // nil: the node serves no NVMe
 	direct  *direct.Server // nil: it takes no connections from sheep-nbd
 	linked  sync.Map       // has the *client.Client of each sheep-nbd that passes them
@@ -55,10 +60,26 @@ type served struct {
 func newGateway(n *node.Node, o *Options, log *slog.Logger) *gateway {
 	g := &gateway{node: n, options: o, log: log, opened: make(chan struct{})}
 	g.traffic.Limited = g.limited
+	g.claims = claim.New(claim.Config{Host: claim.Processes{}, Logger: log})
 	if o.NVMe != "" {
 		g.portal = g.newPortal()
 	}
 	return g
+}
+
+// keepClaims takes up the claims of guests from before a restart. They lie beside the first socket.
+func (g *gateway) keepClaims(listeners []net.Listener) {
+	for _, l := range listeners {
+		if at := l.Addr(); at.Network() == "unix" && !strings.HasPrefix(at.String(), "@") {
+			var err error
+			if g.store, err = claim.Beside(at.String()); err == nil {
+				g.claims.Keep(g.store)
+			} else {
+				g.log.Warn("cannot keep claims: after a restart, running guests would count as new ones", "err", err, "next", "let this node use that directory")
+			}
+			return
+		}
+	}
 }
 
 func (g *gateway) clientConfig() client.Config {
@@ -80,13 +101,23 @@ func (g *gateway) open(first func(*client.Client, *vdi.Backend)) {
 	b := vdi.NewBackend(c, vdi.BackendOptions{Keys: g.options.Keys, Gate: g.node.Gate(), AccessFile: g.options.Security.HasAccessFile()})
 	g.node.WatchActivity(func() bool { return !g.resting() })
 	first(c, b)
+	g.claims.Connect(claim.Cluster{Client: c, Maps: cfg.Maps, Propose: cfg.Propose, Latest: cfg.Latest, Backend: b, Keys: g.options.Keys})
 	g.ready.Store(&served{c, b})
 	close(g.opened)
 }
 
-func (g *gateway) close() {
-	if s := g.ready.Load(); s != nil {
-		s.client.Close()
+// close flushes the VDIs of guests that will be back, for as long as ctx allows.
+func (g *gateway) close(ctx context.Context) {
+	s := g.ready.Load()
+	if s != nil {
+		defer s.client.Close()
+		defer context.AfterFunc(ctx, s.client.Close)()
+	}
+	if err := g.claims.Close(ctx); err != nil && ctx.Err() == nil {
+		g.log.Warn("cannot close the VDIs of this node's guests", "err", err, "next", "see `sheep cluster info`")
+	}
+	if g.store != nil {
+		g.store.Close()
 	}
 }
 
@@ -142,20 +173,27 @@ func (g *gateway) List(ctx context.Context) ([]nbd.ExportInfo, error) {
 
 // Info implements nbd.Backend.
 func (g *gateway) Info(ctx context.Context, name string) (nbd.ExportInfo, error) {
-	s, err := g.formatted(ctx, name)
-	if err != nil {
+	if err := g.admits(ctx, name); err != nil {
 		return nbd.ExportInfo{}, err
 	}
-	return s.backend.Info(ctx, name)
+	return g.claims.Info(ctx, name)
 }
 
 // Open implements nbd.Backend.
 func (g *gateway) Open(ctx context.Context, name string) (nbd.Device, nbd.ExportInfo, error) {
-	s, err := g.formatted(ctx, name)
-	if err != nil {
+	if err := g.admits(ctx, name); err != nil {
 		return nil, nbd.ExportInfo{}, err
 	}
-	return s.backend.Open(ctx, name)
+	return g.claims.Open(ctx, name)
+}
+
+// admits waits for the cluster, unless the client is a guest from before a restart (G4).
+func (g *gateway) admits(ctx context.Context, name string) error {
+	if g.ready.Load() == nil && g.claims.Knows(ctx, name) {
+		return nil
+	}
+	_, err := g.formatted(ctx, name)
+	return err
 }
 
 // formatted waits until there is something to serve, if there will be.

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/sheepdog-go/sheepdog/internal/claim"
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
 
@@ -25,7 +26,7 @@ var quiet = slog.New(slog.DiscardHandler)
 type machine struct {
 	*nbd.MemBackend
 	node                          Node
-	unfit, denied                 atomic.Bool
+	unfit, denied, kept           atomic.Bool
 	left, closed, ended, expected atomic.Int32
 	hung                          atomic.Pointer[chan struct{}]
 }
@@ -56,9 +57,24 @@ func (m *machine) Allowed() error {
 
 func (m *machine) Offer(Node) (Offer, func())                  { return Offer{}, func() {} }
 func (*machine) Observe(nbd.Op, uint64, time.Duration, uint32) {}
-func (m *machine) Expect(processes []int)                      { m.expected.Store(int32(processes[0])) }
+func (m *machine) Ticket() claim.Ticket                        { return claim.Ticket{} }
+func (m *machine) Opened(claim.Receipt) error                  { return nil }
+func (m *machine) End(bool) bool                               { return false }
+func (m *machine) Recall()                                     { m.expected.Add(1) }
 func (m *machine) Leave()                                      { m.left.Add(1) }
 func (m *machine) Close(context.Context)                       { m.closed.Add(1) }
+
+func (m *machine) Lend(net.Conn) (Loan, error) {
+	if m.kept.Load() {
+		return nil, errors.New("kept")
+	}
+	return m, nil
+}
+
+func (m *machine) Borrow(ctx context.Context, name string, _ claim.Ticket) (nbd.Device, claim.Receipt, error) {
+	d, info, err := m.Open(ctx, name)
+	return d, claim.Receipt{Info: info}, err
+}
 
 func start(t *testing.T, returnAfter time.Duration) (*machine, *Server, *Router) {
 	t.Parallel()
@@ -155,7 +171,7 @@ func TestDC1ClientIsDisconnectedFromAFailedNode(t *testing.T) {
 			if m.connect(t, r) != nil || r.look(true) || m.ended.Load() != 1 {
 				t.Errorf("the next connection goes to the node, or the first has ended %d times", m.ended.Load())
 			}
-			if int(m.expected.Load()) != os.Getpid() {
+			if m.expected.Load() != 1 {
 				t.Error("the client is not expected back")
 			}
 		})
@@ -189,18 +205,13 @@ func TestDC5ConnectionsReturnTogetherAndLate(t *testing.T) {
 	eventually(t, "the node closes its export", func() bool { return m.left.Load() == 1 && m.closed.Load() == 1 })
 }
 
-func TestDC6RecalledClientIsExpected(t *testing.T) {
-	m, _, r := start(t, 0)
-	m.unfit.Store(true)
-	m.connect(t, r)
-	if m.unfit.Store(false); !r.look(true) {
-		t.Fatal("the client is not recalled")
+func TestDC6ClientStaysIfItsVDICannotBeLent(t *testing.T) {
+	m, _, r := start(t, time.Hour)
+	if m.kept.Store(true); m.connect(t, r) != nil {
+		t.Fatal("the connection was passed without a loan")
 	}
-	for c := range maps.Clone(r.here) {
-		r.Closed(c)
-	}
-	if r.look(false); int(m.expected.Load()) != os.Getpid() {
-		t.Error("a client that did not connect again is not expected")
+	if m.kept.Store(false); r.look(true) {
+		t.Error("it is recalled at once")
 	}
 }
 
@@ -209,7 +220,7 @@ func TestDC7PlainClientIsNeverMoved(t *testing.T) {
 	guest := m.connect(t, r)
 	_, plain := pair(t, unix.SOCK_STREAM)
 	r.keep(plain)
-	if _, err := io.ReadAll(guest); err != nil || int(m.expected.Load()) != os.Getpid() {
+	if _, err := io.ReadAll(guest); err != nil || m.expected.Load() != 1 {
 		t.Fatalf("the guest was not taken back, or is not expected: %v", err)
 	}
 	if m.connect(t, r) != nil || r.look(true) {
@@ -241,7 +252,7 @@ func TestDC4OnlyRootAndTheSameUserAreTrusted(t *testing.T) {
 }
 
 func FuzzOffer(f *testing.F) {
-	for _, seed := range []string{`{"offer":{"version":1,"target":"vm1"}}`, `{"offer":{"version":2}}`, `{"conn":1}`, `[`} {
+	for _, seed := range []string{`{"offer":{"version":1,"target":"vm1"}}`, `{"offer":{"version":3}}`, `{"conn":1}`, `[`} {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, packet []byte) {
@@ -249,7 +260,7 @@ func FuzzOffer(f *testing.F) {
 		theirs.Write(packet[:min(len(packet), noteMax)])
 		theirs.Close()
 		s := &Server{open: func(Offer) (Export, error) { return nil, nil }}
-		if offer, _, err := s.welcome(&wire{ours, make([]byte, noteMax)}); err == nil && offer.Version != version {
+		if offer, _, err := s.welcome(&wire{ours, make([]byte, noteMax)}); err == nil && (offer.Version < 1 || offer.Version > version) {
 			t.Errorf("accepted %+v", offer)
 		}
 	})

@@ -17,11 +17,14 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/sheepdog-go/sheepdog/internal/claim"
 )
 
 // A link is a unix socket of type SOCK_SEQPACKET. Each packet is a note in JSON. A change that
-// older programs must not ignore needs a new version.
-const version = 1
+// older programs must not ignore needs a new version. In version 1, which a node still accepts, a
+// connection has no ticket and gets no receipt.
+const version = 2
 
 // Offer says what sheep-nbd serves, and as whom.
 type Offer struct {
@@ -46,6 +49,12 @@ type note struct {
 	Offer   *Offer `json:"offer,omitempty"`
 	Refused string `json:"refused,omitempty"`
 	Conn    uint64 `json:"conn,omitempty"` // to the node: with its descriptor; from it: it has ended
+
+	// With Conn, these say something else or more.
+	Ticket  *claim.Ticket  `json:"ticket,omitempty"`  // to the node, with the descriptor
+	Receipt *claim.Receipt `json:"receipt,omitempty"` // from it: the VDI is open, and the handshake waits
+	Noted   bool           `json:"noted,omitempty"`   // to it: the receipt is recorded
+	Parted  bool           `json:"parted,omitempty"`  // from it, at the end: nbd.Peer.Parted
 }
 
 const (

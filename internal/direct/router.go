@@ -1,19 +1,19 @@
 package direct
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"maps"
 	"net"
-	"slices"
 	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/sheepdog-go/sheepdog/internal/claim"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
@@ -33,9 +33,17 @@ type Cluster interface {
 	Serves(Node) error
 	// Offer describes a new link to a node. ended is called when that link has ended.
 	Offer(Node) (o Offer, ended func())
-	// Expect says that the clients in these processes were disconnected. An idle QEMU notices that
-	// only with its next request, and its VDI must stay locked until then (DC6). It must not block.
-	Expect(processes []int)
+	// Lend hands the disk to the newest link, for a connection (DC6). After an error, the
+	// connection must not be passed.
+	Lend(net.Conn) (Loan, error)
+}
+
+// Loan is a [claim.Loan].
+type Loan interface {
+	Ticket() claim.Ticket
+	Opened(claim.Receipt) error
+	End(parted bool) (recall bool)
+	Recall()
 }
 
 const (
@@ -61,11 +69,10 @@ type Router struct {
 	returnAfter time.Duration
 	log         *slog.Logger
 
-	mu        sync.Mutex        // guards what follows; it is held while a node is asked, for 2 s at most
+	mu        sync.Mutex        // guards what follows; it is held for seconds while a connection is passed
 	link      *link             // nil: there is none
-	here      map[net.Conn]int  // connections that this process serves, with their clients' processes
+	here      map[net.Conn]bool // connections that this process serves
 	kept      map[net.Conn]bool // those of them whose clients do not reconnect
-	recalled  []int             // processes that were asked to connect again, and have not
 	chosen    Node
 	notBefore time.Time // of the next link
 	said      string    // the last reason that was logged
@@ -85,14 +92,14 @@ type link struct {
 // duplicate is a passed connection. It is never read or written, and stays out of Go's poller,
 // which each request would wake.
 type duplicate struct {
-	fd      int
-	process int
-	ended   func()
+	fd    int
+	loan  Loan
+	ended func()
 }
 
 // NewRouter returns a Router. Run it.
 func NewRouter(c Cluster, returnAfter time.Duration, log *slog.Logger) *Router {
-	return &Router{cluster: c, returnAfter: returnAfter, log: log, here: map[net.Conn]int{}, kept: map[net.Conn]bool{}}
+	return &Router{cluster: c, returnAfter: returnAfter, log: log, here: map[net.Conn]bool{}, kept: map[net.Conn]bool{}}
 }
 
 // Pass gives a new connection to the node, and later calls ended, which must not block. If it
@@ -114,14 +121,14 @@ func (r *Router) Pass(c *net.UnixConn, ended func()) bool {
 		time.Sleep(time.Millisecond)
 		r.mu.Lock()
 	}
-	if r.recalled = nil; r.link != nil {
-		err := r.link.pass(c, ended)
+	if r.link != nil {
+		err := r.link.pass(c, r.cluster, ended)
 		if err == nil {
 			return true
 		}
 		r.cut(err)
 	}
-	r.here[c] = nbd.ProcessBehind(c)
+	r.here[c] = true
 	return false
 }
 
@@ -130,7 +137,7 @@ func (r *Router) Pass(c *net.UnixConn, ended func()) bool {
 func (r *Router) keep(c net.Conn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.here[c], r.kept[c] = nbd.ProcessBehind(c), true
+	r.here[c], r.kept[c] = true, true
 	var why error
 	if r.link != nil && len(r.link.conns) > 0 {
 		why = errors.New("another client has come, which does not reconnect")
@@ -176,20 +183,12 @@ func (r *Router) look(busy bool) bool {
 	}
 	r.choose()
 	switch {
-	case r.recalled != nil && len(r.here) == 0:
-		r.cluster.Expect(r.recalled)
-		r.recalled = nil
-		r.cut(errors.New("a client has not connected again"))
 	case r.link == nil && len(r.here) > 0 && len(r.kept) == 0 && busy:
 		r.connect()
 	case r.link != nil && time.Since(r.link.used) > idleMax:
 		r.cut(nil)
 	}
-	if r.link == nil || len(r.here) == 0 {
-		return false
-	}
-	r.recalled = slices.Collect(maps.Values(r.here))
-	return true
+	return r.link != nil && len(r.here) > 0
 }
 
 // choose notes which node is fit. No connection is at a node.
@@ -215,7 +214,7 @@ func (r *Router) connect() {
 	w, err := dial(r.chosen, offer)
 	if err != nil {
 		ended()
-		r.cut(fmt.Errorf("%w; the node must be of release 0.5 or later, and run as the same user", err))
+		r.cut(fmt.Errorf("%w; the node must be of release 0.6 or later, and run as the same user", err))
 		return
 	}
 	r.link, r.said = &link{wire: w, node: r.chosen, ended: ended, conns: map[uint64]duplicate{}, used: time.Now()}, ""
@@ -248,36 +247,60 @@ func dial(node Node, offer Offer) (*wire, error) {
 }
 
 // pass leaves c untouched if it fails.
-func (l *link) pass(c *net.UnixConn, ended func()) error {
-	process := nbd.ProcessBehind(c)
-	err := control(c, func(fd int) error {
+func (l *link) pass(c *net.UnixConn, cluster Cluster, ended func()) error {
+	loan, err := cluster.Lend(c)
+	if err != nil {
+		return err
+	}
+	err = control(c, func(fd int) error {
 		own, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
 		if err != nil {
 			return err
 		}
 		l.count++
-		if err := l.send(note{Conn: l.count}, unix.UnixRights(own)); err != nil {
+		if err := l.send(note{Conn: l.count, Ticket: new(loan.Ticket())}, unix.UnixRights(own)); err != nil {
 			unix.Close(own)
 			return err
 		}
-		l.conns[l.count] = duplicate{own, process, ended}
+		l.conns[l.count] = duplicate{own, loan, ended}
 		return nil
 	})
-	if err == nil {
-		c.Close()
+	if err != nil {
+		loan.End(false)
+		return err
 	}
-	return err
+	c.Close()
+	return nil
 }
 
-// drop ends a connection for the client and for the node, whether or not the node runs (DC1).
+// drop ends a connection for the client and for the node, whether or not the node runs (DC1). Its
+// loan has ended.
 func (l *link) drop(number uint64) {
-	if d, ok := l.conns[number]; ok {
-		delete(l.conns, number)
-		unix.Shutdown(d.fd, unix.SHUT_RDWR)
-		unix.Close(d.fd)
-		l.used = time.Now()
-		d.ended()
+	d := l.conns[number]
+	delete(l.conns, number)
+	unix.Shutdown(d.fd, unix.SHUT_RDWR)
+	unix.Close(d.fd)
+	l.used = time.Now()
+	d.ended()
+}
+
+// take handles a note of the node. After an error the link must end.
+func (l *link) take(n note) error {
+	d, ok := l.conns[n.Conn]
+	if !ok {
+		return nil
 	}
+	if n.Receipt != nil {
+		if err := d.loan.Opened(*n.Receipt); err != nil {
+			return err
+		}
+		return l.send(note{Conn: n.Conn, Noted: true}, nil)
+	}
+	recall := d.loan.End(n.Parted)
+	if l.drop(n.Conn); recall {
+		return errors.New("the client that writes was disconnected, and others were not")
+	}
+	return nil
 }
 
 // follow reads a link's notes until it has ended.
@@ -286,7 +309,7 @@ func (r *Router) follow(l *link) {
 		var n note
 		n, err = l.await()
 		r.mu.Lock()
-		if l.drop(n.Conn); err != nil && r.link == l {
+		if err = cmp.Or(err, l.take(n)); err != nil && r.link == l {
 			r.cut(fmt.Errorf("the link to the node has ended: %w", err))
 		}
 		r.mu.Unlock()
@@ -308,14 +331,8 @@ func (r *Router) cut(why error) {
 	}
 	r.link = nil
 	l.Close() // first, so that the node does not take the clients for gone
-	var processes []int
-	for _, d := range l.conns {
-		processes = append(processes, d.process)
-	}
-	if why != nil && processes != nil {
-		r.cluster.Expect(processes)
-	}
-	for number := range l.conns {
+	for number, d := range l.conns {
+		d.loan.Recall()
 		l.drop(number)
 	}
 	l.ended()

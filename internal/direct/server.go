@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
+	"github.com/sheepdog-go/sheepdog/internal/claim"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
@@ -17,6 +18,8 @@ import (
 // Export is the disk of one link.
 type Export interface {
 	nbd.Backend
+	// Borrow is Open for a connection with a ticket: see [claim.Borrow].
+	Borrow(ctx context.Context, name string, t claim.Ticket) (nbd.Device, claim.Receipt, error)
 	// Observe is nbd.Config.Observe.
 	Observe(op nbd.Op, length uint64, took time.Duration, code uint32)
 	// Allowed returns nil while the link's user has its right to the disk (DC4).
@@ -85,9 +88,9 @@ func (s *Server) serve(w *wire) {
 		return
 	}
 	ctx, end := context.WithCancelCause(s.closing)
-	l := &servedLink{wire: w, ctx: ctx, end: end}
+	l := &servedLink{Export: export, wire: w, ctx: ctx, end: end}
 	server, err := nbd.NewServer(nbd.Config{Logger: s.log, Observe: export.Observe, QuietDrain: true,
-		HandshakeTimeout: max(offer.Handshake, 0), Closed: l.closed}, export)
+		HandshakeTimeout: max(offer.Handshake, 0), Closed: l.closed}, l)
 	if err != nil {
 		panic(err) // nothing in that configuration can be refused
 	}
@@ -113,42 +116,87 @@ func (s *Server) welcome(w *wire) (*Offer, Export, error) {
 	switch {
 	case err != nil:
 		return nil, nil, err
-	case n.Offer == nil || n.Offer.Version != version:
-		return nil, nil, fmt.Errorf("this node knows only version %d of --direct: upgrade it", version)
+	case n.Offer == nil || n.Offer.Version < 1 || n.Offer.Version > version:
+		return nil, nil, fmt.Errorf("this node knows --direct only up to version %d: upgrade it", version)
 	}
 	w.SetReadDeadline(time.Time{})
 	export, err := s.open(*n.Offer)
 	return n.Offer, export, err
 }
 
-// servedLink is a link at the node.
+// servedLink is a link at the node, and the backend of its NBD server.
 type servedLink struct {
-	*wire
+	Export
+	wire  *wire
 	ctx   context.Context // ends when the link begins to
 	end   context.CancelCauseFunc
-	conns sync.Map // net.Conn → its number
+	conns sync.Map // net.Conn → *passedConn
+	noted sync.Map // number of a connection → the channel on which its handshake waits
+}
+
+// passedConn is a connection at the node. Only its own goroutine uses it.
+type passedConn struct {
+	number uint64
+	ticket *claim.Ticket // nil: the link has version 1
+	peer   nbd.Peer
 }
 
 func (l *servedLink) receive(server *nbd.Server) {
 	for {
 		n, passed, err := l.wire.receive()
-		if err == nil && passed == nil {
+		if err == nil && passed == nil && !n.Noted {
 			err = errors.New("a connection came without its descriptor: the node may have too many open files")
 		}
 		if err != nil {
 			l.end(err)
 			return
 		}
-		l.conns.Store(passed, n.Conn)
-		server.ServeConn(passed)
+		if passed != nil {
+			l.conns.Store(passed, &passedConn{number: n.Conn, ticket: n.Ticket})
+			server.ServeConn(passed)
+		} else if noted, ok := l.noted.LoadAndDelete(n.Conn); ok {
+			close(noted.(chan struct{}))
+		}
+	}
+}
+
+// Open implements nbd.Backend. The client sends no request before sheep-nbd has recorded its claim.
+// A client that has one already is never refused: sheep-nbd takes it back (DC6).
+func (l *servedLink) Open(ctx context.Context, name string) (nbd.Device, nbd.ExportInfo, error) {
+	peer, _ := nbd.PeerFromContext(ctx)
+	entry, _ := l.conns.Load(peer.Conn())
+	c := entry.(*passedConn)
+	if c.peer = peer; c.ticket == nil {
+		return l.Export.Open(ctx, name)
+	}
+	d, receipt, err := l.Borrow(ctx, name, *c.ticket)
+	info := receipt.Info
+	if err != nil {
+		if c.ticket.Terms != nil {
+			l.end(err)
+		}
+		return nil, info, err
+	}
+	noted := make(chan struct{})
+	l.noted.Store(c.number, noted)
+	receipt.Info.Contexts = nil // there may be more than a note holds
+	if err := l.wire.send(note{Conn: c.number, Receipt: &receipt}, nil); err != nil {
+		l.end(err)
+	}
+	select {
+	case <-noted:
+		return d, info, nil
+	case <-l.ctx.Done():
+		return nil, info, errors.Join(context.Cause(l.ctx), d.Close())
 	}
 }
 
 // closed has sheep-nbd close its duplicate. While the link ends, the end itself says that, so that
 // the client does not come back here.
-func (l *servedLink) closed(c net.Conn) {
-	if number, _ := l.conns.LoadAndDelete(c); l.ctx.Err() == nil {
-		if err := l.send(note{Conn: number.(uint64)}, nil); err != nil {
+func (l *servedLink) closed(nc net.Conn) {
+	entry, _ := l.conns.LoadAndDelete(nc)
+	if c := entry.(*passedConn); l.ctx.Err() == nil {
+		if err := l.wire.send(note{Conn: c.number, Parted: c.peer.Parted()}, nil); err != nil {
 			l.end(err)
 		}
 	}

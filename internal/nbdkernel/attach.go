@@ -27,6 +27,7 @@ type Attachment struct {
 	export  Export          // as the newest connection found it
 	size    uint64          // as the kernel knows it
 	conns   []*net.UnixConn // the server's halves
+	gone    bool            // the device was detached
 
 	lastJoin time.Time     // when connections were replaced last
 	pause    time.Duration // before the next ones are
@@ -66,6 +67,9 @@ func (a *Attachment) Index() int { return a.index }
 
 // Size is how many bytes the disk had when the device was attached, or joined.
 func (a *Attachment) Size() uint64 { return a.size }
+
+// Detached says that the device is gone, and does not wait for another process.
+func (a *Attachment) Detached() bool { return a.gone }
 
 // Release lets another process serve the device. It comes after Run.
 func (a *Attachment) Release() {
@@ -116,7 +120,7 @@ func (a *Attachment) begin(ctx context.Context) error {
 		a.cfg.BlockSize = d.BlockSize
 	}
 	a.size = d.Size
-	// If the process before us was killed, its session has to run out first.
+	a.cfg.Taken(a.index, true)
 	ctx, cancel := context.WithTimeout(ctx, a.cfg.OpenTimeout)
 	defer cancel()
 	err := a.join(ctx)
@@ -150,9 +154,10 @@ func (a *Attachment) connect() error {
 		err = a.lock.write(a.cfg.Backend, a.cfg.Connections)
 	}
 	if err != nil {
-		err = errors.Join(err, a.kernel.Disconnect(index)) // nobody can use it yet
+		return errors.Join(err, a.kernel.Disconnect(index)) // nobody can use it yet
 	}
-	return err
+	a.cfg.Taken(index, false)
+	return nil
 }
 
 func (a *Attachment) name() string {
@@ -185,6 +190,7 @@ func (a *Attachment) Run(ctx context.Context, resized <-chan uint64) error {
 		switch {
 		case errors.Is(err, errDetached):
 			a.cfg.Logger.Info("detached by another process", "device", DeviceName(a.index))
+			a.gone = true
 			return a.quiet()
 		case err != nil && ctx.Err() == nil:
 			return err

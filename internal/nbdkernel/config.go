@@ -29,6 +29,9 @@ type Config struct {
 	Keep        bool          // Leave does not detach a device that seems unused
 	Logger      *slog.Logger  // default: silent
 	Passer      Passer        // nil: the server gets all connections
+	// Taken, if set, is called when this process has the device. With joined, the device was
+	// attached before, and the server has had no connection yet.
+	Taken func(index int, joined bool)
 
 	HoldDir string // default /run/sheep-nbd
 
@@ -68,6 +71,9 @@ func (c *Config) complete() error {
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
+	}
+	if c.Taken == nil {
+		c.Taken = func(int, bool) {}
 	}
 	if c.HoldDir == "" {
 		c.HoldDir = holdDir

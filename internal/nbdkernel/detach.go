@@ -38,6 +38,7 @@ func (a *Attachment) Leave() error {
 		if err := a.kernel.Disconnect(a.index); err != nil {
 			return fmt.Errorf("detach %s: %w", DeviceName(a.index), err)
 		}
+		a.gone = true
 		return a.quiet() // the next process finds the disk free
 	}
 	a.cfg.Logger.Warn("the device is in use and stays attached; its requests wait",

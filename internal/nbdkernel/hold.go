@@ -74,6 +74,9 @@ func readHold(dir string, index int) (who string, connections int) {
 	return who, connections
 }
 
+// LockFile is the file that the process of a device has locked.
+func LockFile(index int) string { return holdFile(holdDir, index) }
+
 func holdFile(dir string, index int) string {
 	return filepath.Join(dir, fmt.Sprintf("nbd%d.lock", index))
 }

@@ -82,6 +82,7 @@ var floors = []struct {
 	{"internal/pki", nil},
 	{"internal/units", nil},
 	{"internal/wait", nil},
+	{"internal/claim", []string{"vdi", "block", "nbd", "vhost", "cluster/client", "cluster/state"}},
 	{"internal", []string{"internal", "vdi", "block", "nbd", "nvme", "cluster", "objstore"}},
 	{"cmd", []string{"internal", "vdi", "block", "nbd", "nvme", "vhost", "cluster", "objstore"}},
 	{"integrations/csi", []string{"vdi/backup", "vdi/crypt", "cluster/client", "cluster/manage", "cluster/state", "internal/cli/nodes", "internal/version"}},

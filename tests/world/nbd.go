@@ -55,13 +55,18 @@ var nbdCommands = map[wire.Kind]uint16{wire.KindRead: 0, wire.KindWrite: 1, wire
 
 // Attach connects a guest, on a host of its own, to an export of the machine's daemon.
 func (m *Machine) Attach(host, export string) (*NBD, error) {
-	conn, err := m.w.network(host).Dial(m.Host+NBDPort, 5*time.Second)
+	return m.w.Attach(host, m.Host, export)
+}
+
+// Attach connects a guest to an export of whatever listens at a server's NBDPort.
+func (w *World) Attach(host, server, export string) (*NBD, error) {
+	conn, err := w.network(host).Dial(server+NBDPort, 5*time.Second)
 	if err != nil {
 		return nil, err
 	}
 	conn.SetDeadline(time.Now().Add(time.Minute))
 	err = greet(conn)
-	if user := m.w.asUser(nil); user != nil && err == nil {
+	if user := w.asUser(nil); user != nil && err == nil {
 		err = ask(conn, nbdStartTLS, nil)
 		conn = wire.TLSClient(conn, user.TLSConfig())
 	}
@@ -71,14 +76,14 @@ func (m *Machine) Attach(host, export string) (*NBD, error) {
 	}
 	if err != nil {
 		conn.Close()
-		return nil, fmt.Errorf("attach %s at %s: %w", export, m.Host, err)
+		return nil, fmt.Errorf("attach %s at %s: %w", export, server, err)
 	}
 	conn.SetDeadline(time.Time{})
-	g := &NBD{Host: host, w: m.w, conn: conn, lock: make(chan struct{}, 1), calls: map[uint64]*nbdCall{}, gone: make(chan struct{})}
-	m.w.wg.Go(g.read)
-	m.w.mu.Lock()
-	m.w.guests = append(m.w.guests, g)
-	m.w.mu.Unlock()
+	g := &NBD{Host: host, w: w, conn: conn, lock: make(chan struct{}, 1), calls: map[uint64]*nbdCall{}, gone: make(chan struct{})}
+	w.wg.Go(g.read)
+	w.mu.Lock()
+	w.guests = append(w.guests, g)
+	w.mu.Unlock()
 	return g, nil
 }
 

@@ -1,0 +1,32 @@
+// Package claim ties a VDI to the guest that uses it, and not to a connection or a server. It is
+// the one place where NBD, --direct, vhost-user and kernel devices decide what a reconnect means.
+// The rules G1 to G8 are in docs/design/claims.md.
+//
+//	              a restart, or --direct takes the guest back
+//	first open ──▶ held ───────────────────────────────────▶ resuming: requests wait
+//	                │ ▲                                        │ │
+//	                │ └─────── nobody else has had the VDI ────┘ │ somebody has, or the VDI was
+//	                │                                            ▼ unlocked or replaced
+//	                └──▶ ended ◀── the guest parts or ends ─── lost: requests fail
+//
+//	terms.go    what a claim is on, and whether a cluster map still honours it
+//	keeper.go   the claims of one server; resume.go: opening their VDIs again
+//	nbd.go      NBD clients, also the kernel; device.go: their requests
+//	vhost.go    vhost-user front ends
+//	loan.go     connections that the local node serves (--direct)
+//	host.go     telling guests apart; store.go: the files
+//
+// A [Keeper] reaches the machine only through a [Host] and a [Store], so a simulation can run it.
+//
+// # Goroutines
+//
+//	Keeper.tend     1 for each claim
+//	Keeper.resume   1 for each claim that is being resumed
+//	device.attach   1 for each connection that waits for its claim
+//
+// # Locks
+//
+// Keeper.mu is held while a claim's file is written, which keeps the writes in order. It is never
+// held while the cluster is asked, and requests do not take it, but for a connection's first
+// change.
+package claim

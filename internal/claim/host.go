@@ -1,0 +1,132 @@
+package claim
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"unicode"
+
+	"github.com/sheepdog-go/sheepdog/nbd"
+)
+
+// Process names a process for all time (G1). The zero value names none.
+type Process struct {
+	Boot  string `json:"boot"` // the kernel's boot ID
+	PID   int    `json:"pid"`
+	Start uint64 `json:"start"` // clock ticks since the boot
+}
+
+// Guest is who has a claim.
+type Guest struct {
+	Process
+	Label string `json:"label"` // for people: what it is, and on which host
+}
+
+// Host is the machine on which a Keeper runs.
+type Host interface {
+	// Behind returns the guest that made a connection, or false if that cannot be told.
+	Behind(net.Conn) (Guest, bool)
+	// Lives returns false only if the process has surely ended.
+	Lives(Process) bool
+	// Self is the process of the Keeper.
+	Self() Process
+}
+
+// Processes is the Host whose guests are the processes that connect to unix sockets.
+type Processes struct{}
+
+// Behind implements Host.
+func (Processes) Behind(c net.Conn) (Guest, bool) {
+	if _, unix := c.(*net.UnixConn); !unix {
+		return Guest{}, false
+	}
+	p, name, err := findProcess(nbd.ProcessBehind(c))
+	if err != nil {
+		return Guest{}, false
+	}
+	return Guest{p, onThisHost(fmt.Sprint(name, " ", p.PID))}, true
+}
+
+// Lives implements Host.
+func (Processes) Lives(p Process) bool {
+	now, _, err := findProcess(p.PID)
+	if err != nil { // out of descriptors, perhaps
+		return p.Boot == bootID() && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ESRCH)
+	}
+	return now == p
+}
+
+// Self implements Host.
+func (Processes) Self() Process {
+	p, _, _ := findProcess(os.Getpid()) // without /proc there are no guests either
+	return p
+}
+
+// Kernel is the Host whose only guest is a device of the kernel. That counts as process 0, and
+// lives until [Keeper.Forget].
+type Kernel struct {
+	Processes
+	Device string // its name; "": not known yet
+}
+
+// Behind implements Host.
+func (k Kernel) Behind(net.Conn) (Guest, bool) {
+	return Guest{Process{Boot: bootID()}, onThisHost(cmp.Or(k.Device, "a kernel device"))}, true
+}
+
+// Lives implements Host.
+func (k Kernel) Lives(p Process) bool {
+	return p == Process{Boot: bootID()} || k.Processes.Lives(p)
+}
+
+var bootID = sync.OnceValue(func() string {
+	b, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // without it, number and start must do
+	return string(bytes.TrimSpace(b))
+})
+
+func onThisHost(what string) string {
+	host, _ := os.Hostname()
+	return what + " on " + host
+}
+
+// findProcess returns a running process and its name. Errors wrap fs.ErrNotExist if there is none.
+func findProcess(pid int) (Process, string, error) {
+	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	if err != nil {
+		return Process{}, "", err
+	}
+	name, start, err := parseStat(string(b))
+	return Process{bootID(), pid, start}, name, err
+}
+
+// exiting is PF_EXITING among a task's flags. It is set before the task's sockets are closed.
+const exiting = 0x4
+
+// parseStat reads /proc/PID/stat, as proc_pid_stat(5) describes it. The name may hold any byte.
+//
+//	pid (name) state ppid pgrp session tty tpgid flags ... 22nd: starttime ...
+func parseStat(text string) (name string, start uint64, err error) {
+	open, end := strings.IndexByte(text, '('), strings.LastIndexByte(text, ')')
+	fields := strings.Fields(text[end+1:])
+	if open < 0 || end < open || len(fields) < 20 {
+		return "", 0, fmt.Errorf("a process has the status %q", text)
+	}
+	if flags, _ := strconv.ParseUint(fields[6], 10, 64); flags&exiting != 0 {
+		return "", 0, fmt.Errorf("the process is ending: %w", fs.ErrNotExist)
+	}
+	start, err = strconv.ParseUint(fields[19], 10, 64)
+	return strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return '?'
+		}
+		return r
+	}, text[open+1:end]), start, err
+}

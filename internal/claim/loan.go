@@ -1,0 +1,230 @@
+package claim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/nbd"
+	"github.com/sheepdog-go/sheepdog/vdi"
+)
+
+// With --direct, the claims stay with sheep-nbd, and the node borrows the VDI for each connection.
+//
+//	sheep-nbd                                 node
+//	Lend: closes the VDI ── Ticket ─────────▶ Borrow: opens it, in the ticket's generation only
+//	Loan.Opened: records ◀─ Receipt ───────── the handshake is completed after that
+//	Loan.End: resumes ◀──── the connection or the link has ended
+
+// lendTimeout bounds each side's part. After it sheep-nbd serves the guest, and needs no cluster
+// for the handshake.
+const lendTimeout = 3 * time.Second
+
+// Ticket says for whom the node is to open the VDI.
+type Ticket struct {
+	Guest string `json:"guest,omitempty"` // Guest.Label
+	Terms *Terms `json:"terms,omitempty"` // nil: the guest has no claim yet
+}
+
+// Receipt says what the node has opened.
+type Receipt struct {
+	Terms Terms          `json:"terms"`
+	Info  nbd.ExportInfo `json:"info"`
+}
+
+// Loan is a connection that the node serves. End it.
+type Loan struct {
+	k      *Keeper
+	key    key
+	guest  Guest
+	ticket Ticket
+	c      *claim // nil: there is none yet
+	opened bool
+}
+
+var errFenced = errors.New("a guest has lost the VDI")
+
+// Lendable says why the connections of this server cannot be at the node.
+func (k *Keeper) Lendable() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	fenced := func(c *claim) bool {
+		if c.lent > 0 {
+			_, err := c.follow(k.cluster.Maps.Map())
+			return errors.As(err, new(loss))
+		}
+		return c.Lost != "" && c.here > 0
+	}
+	if k.find(fenced) != nil {
+		return errFenced
+	}
+	return nil
+}
+
+// Lend closes the VDI here, so that the cluster client borrower can open it for a new connection.
+// This server must have no connection. After an error it serves the new one itself.
+func (k *Keeper) Lend(conn net.Conn, borrower string) (*Loan, error) {
+	ctx, cancel := context.WithTimeout(k.ctx, lendTimeout)
+	defer cancel()
+	g, identified := k.cfg.Host.Behind(conn)
+	l := &Loan{k: k, guest: g, key: k.keyOf(g, ""), ticket: Ticket{Guest: g.Label}}
+	if !identified {
+		l.key.loan = l
+	}
+	holds, err := l.begin(ctx, borrower)
+	if err != nil {
+		return nil, err
+	}
+	if err := leaveAll(ctx, holds); err != nil {
+		l.End(false)
+		return nil, err
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if c := l.c; c != nil {
+		k.advance(c)
+		l.ticket.Terms = new(c.Terms)
+		l.ticket.Terms.Index = k.cluster.Maps.Map().Index
+	}
+	return l, nil
+}
+
+// begin counts the loan, and returns the disks that must be closed for it.
+func (l *Loan) begin(ctx context.Context, borrower string) ([]*client.Disk, error) {
+	k := l.k
+	cl, err := k.connected(ctx)
+	if err != nil {
+		return nil, err
+	}
+	k.mu.Lock()
+	check := k.loans == 0 && len(k.claims) > 0
+	k.mu.Unlock()
+	if check { // closing would take long, and the node could not open the VDI
+		if _, err := cl.newest(ctx); err != nil {
+			return nil, err
+		}
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	busy := func(c *claim) bool { return c.resuming || c.pending() }
+	if err := k.await(ctx, func() bool { return k.loans > 0 || k.find(busy) == nil }); err != nil {
+		return nil, fmt.Errorf("the VDI is not open again yet: %w", err)
+	}
+	c := k.claims[l.key]
+	if c != nil && (c.Lost != "" || c.hold != nil && c.hold.Err() != nil) {
+		return nil, errFenced
+	}
+	// The node would let the new client write (G5).
+	if o := k.find(func(o *claim) bool { return o != c && o.seat != nil && k.cfg.Host.Lives(o.Guest.Process) }); o != nil {
+		return nil, fmt.Errorf("%s has not connected again", o.Guest.Label)
+	}
+	k.loans++
+	if l.c = c; c != nil {
+		c.lent++
+		c.unseat()
+	}
+	for _, c := range k.claims { // the borrower's session is that of all guests here
+		c.Terms = c.through(borrower)
+		k.save(c)
+	}
+	return k.release(), nil
+}
+
+// Ticket is for the node.
+func (l *Loan) Ticket() Ticket { return l.ticket }
+
+// Opened records the guest's claim. After an error the connection must be ended.
+func (l *Loan) Opened(r Receipt) error {
+	k := l.k
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	c, err := k.begin(l.key, l.guest, r.Terms, r.Info)
+	if err != nil {
+		return err
+	}
+	if l.opened = true; l.c == nil {
+		l.c = c
+		c.lent++
+	}
+	if r.Terms.Gen > c.Gen {
+		c.Gen, c.Index = r.Terms.Gen, r.Terms.Index
+	}
+	// Only the node sees who writes. A guest that is alone is taken to.
+	if c.Wrote.IsZero() && k.find(func(o *claim) bool { return o != c && o.Lost == "" }) == nil {
+		c.Wrote = time.Now().Round(0)
+	}
+	k.save(c)
+	return nil
+}
+
+// Recall is End for a connection that was taken from a node which may have failed. The VDI is then
+// flushed even if the guest does not come back (G7).
+func (l *Loan) Recall() {
+	l.k.mu.Lock()
+	if l.c != nil {
+		l.c.recalled = time.Now()
+	}
+	l.k.mu.Unlock()
+	l.End(false)
+}
+
+// End says that the node has closed the connection, and whether its guest has parted. If it returns
+// true, the node's other connections must be taken back: one could write in this guest's place.
+func (l *Loan) End(parted bool) (recall bool) {
+	k, c := l.k, l.c
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	defer k.notify()
+	if k.loans--; c == nil {
+		return false
+	}
+	c.lent, c.parted = c.lent-1, partedAt(parted && l.opened, false)
+	k.endIfLeft(c) // it has no hold
+	k.reserve(c)
+	return k.loans > 0 && c.seat != nil && k.cfg.Host.Lives(c.Guest.Process)
+}
+
+// Borrow opens an export at the node, for the connection that came with a ticket.
+func Borrow(ctx context.Context, c *client.Client, b *vdi.Backend, export string, t Ticket) (nbd.Device, Receipt, error) {
+	var disk *client.Disk
+	dev, info, err := b.OpenBy(ctx, export, func(ctx context.Context, name, snap string, o client.OpenOptions) (_ *client.Disk, err error) {
+		if o.Guest = t.Guest; t.Terms == nil {
+			disk, err = openFirst(ctx, c, name, snap, o)
+			return disk, err
+		}
+		if o.ReadOnly && !t.Terms.ReadOnly {
+			return nil, errReadOnly
+		}
+		ctx, cancel := context.WithTimeout(ctx, lendTimeout)
+		defer cancel()
+		if _, err = c.WaitMap(ctx, t.Terms.Index); err == nil {
+			disk, err = c.Open(ctx, name, snap, t.Terms.options(t.Guest, o.Keys))
+		}
+		return disk, err
+	})
+	if err != nil {
+		return nil, Receipt{}, err
+	}
+	peer, _ := nbd.PeerFromContext(ctx)
+	return &borrowed{dev.(*vdi.Device), disk.Share(), peer}, Receipt{termsOf(c, disk), info}, nil
+}
+
+// borrowed is a guest's device at the node.
+type borrowed struct {
+	*vdi.Device
+	last *client.Disk // closed after the Device, to say whether the guest will be back (G6)
+	peer nbd.Peer
+}
+
+func (d *borrowed) Close() error {
+	err := d.Device.Close()
+	if d.peer.Parted() {
+		return errors.Join(err, closeHold(d.last))
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+	defer cancel()
+	return errors.Join(err, d.last.Leave(ctx))
+}
