@@ -223,7 +223,7 @@ type deviceBackend struct {
 
 func attachAndServe(ctx context.Context, k nbdkernel.Kernel, o *options, log *slog.Logger, b deviceBackend) (err error) {
 	exports := nbdkernel.Watch(b.Backend)
-	server, err := nbd.NewServer(b.routing.configure(nbd.Config{Logger: log, Observe: b.observe, OpenTimeout: o.connect}), exports)
+	server, err := nbd.NewServer(b.routing.configure(bounded(nbd.Config{Logger: log, Observe: b.observe, OpenTimeout: o.connect})), exports)
 	if err != nil {
 		return err
 	}

@@ -84,6 +84,7 @@ type options struct {
 
 func main() {
 	nodes.DropComments()
+	limitMemory()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	errs := logsink.New(os.Stderr)
 	code := run(ctx, os.Args, os.Stdout, errs)

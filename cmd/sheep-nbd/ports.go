@@ -43,7 +43,7 @@ type ports struct {
 
 // openPorts opens the sockets that systemd passed, or else the one that the flags ask for.
 func openPorts(ctx context.Context, o *options, b nbd.Backend, r *routing, observe nbd.Observer, log *slog.Logger) (*ports, error) {
-	cfg := nbd.Config{Logger: log, Observe: observe, QuietDrain: true, HandshakeTimeout: o.shaking}
+	cfg := bounded(nbd.Config{Logger: log, Observe: observe, QuietDrain: true, HandshakeTimeout: o.shaking})
 	local, err := nbd.NewServer(r.configure(cfg), b)
 	if err != nil {
 		return nil, err

@@ -116,9 +116,12 @@ type disks struct {
 	client  *client.Client
 	vdi     *state.VDI  // what the target names, as it was found
 	keys    client.Keys // open it, if it is encrypted
+
+	stopTrimming func()
 }
 
 func (d *disks) close() {
+	d.stopTrimming()
 	d.client.Close()
 	d.watcher.Close()
 	d.gate.Audit.Close()
@@ -145,7 +148,7 @@ func connect(ctx context.Context, o *options, log *slog.Logger) (*disks, error) 
 		return nil, connectError{err}
 	}
 	c, err := client.New(client.Config{Maps: w, Net: network, Propose: w.Propose, Latest: w.Latest, ID: id, Owner: owner, Logger: log,
-		Place: o.reads.place(w.Map(), log)})
+		Place: o.reads.place(w.Map(), log), RetainBytesMax: retainBytes})
 	if err != nil {
 		w.Close()
 		return nil, err
@@ -163,6 +166,7 @@ func connect(ctx context.Context, o *options, log *slog.Logger) (*disks, error) 
 		}
 	}
 	d := &disks{owner: owner, watcher: w, client: c, vdi: v, network: network, gate: newGate(c.Map, log)}
+	d.stopTrimming = trimMemory(c.Resting)
 	if denied := d.checkRights(m, o); denied != nil {
 		err = denied
 	}
