@@ -20,17 +20,18 @@ import (
 
 // From the NBD specification: the fixed newstyle handshake, NBD_OPT_GO, and simple replies.
 const (
-	nbdMagic        = 0x4e42444d41474943
-	nbdOptionMagic  = 0x49484156454f5054
-	nbdAnswerMagic  = 0x3e889045565a9
-	nbdRequestMagic = 0x25609513
-	nbdReplyMagic   = 0x67446698
-	nbdFixed        = 1
-	nbdOptGo        = 7
-	nbdRepAck       = 1
-	nbdRepInfo      = 3
-	nbdRepError     = 1 << 31
-	nbdPort         = "10809"
+	nbdMagic         = 0x4e42444d41474943
+	nbdOptionMagic   = 0x49484156454f5054
+	nbdAnswerMagic   = 0x3e889045565a9
+	nbdRequestMagic  = 0x25609513
+	nbdReplyMagic    = 0x67446698
+	nbdFixed         = 1
+	nbdOptGo         = 7
+	nbdRepAck        = 1
+	nbdRepInfo       = 3
+	nbdRepError      = 1 << 31
+	nbdCmdDisconnect = 2
+	nbdPort          = "10809"
 )
 
 const (
@@ -40,6 +41,7 @@ const (
 	nbdSilenceMax = time.Minute
 	// nbdGreetingMax bounds the handshake.
 	nbdGreetingMax = 30 * time.Second
+	nbdPartingMax  = time.Second
 	nbdAnswerMax   = 64 << 10
 )
 
@@ -51,8 +53,9 @@ var errNoAnswer = fmt.Errorf("the NBD server does not answer within %.0f s: it m
 // When that fails, all reads do. go-nbd's client hands its connection to the kernel, so it cannot
 // do this.
 type nbdClient struct {
-	conn net.Conn
-	size uint64
+	conn  net.Conn
+	size  uint64
+	ended chan struct{} // closed when the connection is
 
 	mu     sync.Mutex // guards what follows; held while sending
 	reads  map[uint64]*nbdRead
@@ -81,7 +84,7 @@ func dialNBD(ctx context.Context, uri string) (*nbdClient, error) {
 	}
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	conn.SetDeadline(time.Now().Add(nbdGreetingMax))
-	c := &nbdClient{conn: conn, reads: map[uint64]*nbdRead{}}
+	c := &nbdClient{conn: conn, ended: make(chan struct{}), reads: map[uint64]*nbdRead{}}
 	if c.size, err = nbdHandshake(conn, strings.TrimPrefix(u.Path, "/")); errors.Is(err, os.ErrDeadlineExceeded) {
 		err = errNoAnswer
 	}
@@ -94,7 +97,15 @@ func dialNBD(ctx context.Context, uri string) (*nbdClient, error) {
 	return c, nil
 }
 
-func (c *nbdClient) close() { c.conn.Close() }
+// close lets the server finish the replies that it owes, and hang up. Some servers do not survive a
+// client that leaves earlier.
+func (c *nbdClient) close() {
+	defer time.AfterFunc(nbdPartingMax, func() { c.conn.Close() }).Stop()
+	c.mu.Lock()
+	c.conn.Write(append(be.AppendUint32(be.AppendUint32(nil, nbdRequestMagic), nbdCmdDisconnect), make([]byte, 20)...))
+	c.mu.Unlock()
+	<-c.ended
+}
 
 // readAt may still write to p after an error.
 func (c *nbdClient) readAt(ctx context.Context, p []byte, off uint64) error {
@@ -178,6 +189,7 @@ func nbdHandshake(conn io.ReadWriter, export string) (size uint64, err error) {
 
 // receive completes reads until the connection fails, and then fails the others.
 func (c *nbdClient) receive() {
+	defer close(c.ended)
 	in := bufio.NewReader(c.conn)
 	var err error
 	for err == nil {
