@@ -37,6 +37,8 @@ type Device struct {
 	thin bool              // BackendOptions.Thin
 	maps func() *state.Map // for pins; nil: there are none
 	pins []pin             // the snapshots whose dirty bitmaps are offered
+
+	warnAltered sync.Once
 }
 
 // NewDevice makes a Device of a disk, which it closes when it is closed.

@@ -71,15 +71,23 @@ func (c changes) flags(e wire.Extent) uint64 {
 
 // changes finds out whose blocks are clean. If the snapshot is gone, or the VDI was rolled back to
 // before it, the answer is that everything changed: a backup made from that is too large, and
-// right.
+// right. The same goes for an altered snapshot, of which the client may have the earlier content.
 func (d *Device) changes(context string) teller {
 	i := slices.IndexFunc(d.pins, func(p pin) bool { return p.context == context })
 	if i < 0 || d.maps == nil {
 		return changes{}
 	}
-	p, chain := d.pins[i], d.maps().Chain(d.d.Vid())
+	p, m := d.pins[i], d.maps()
+	chain := m.Chain(d.d.Vid())
 	at := slices.Index(chain, state.VidGen{Vid: p.vid, Gen: p.gen})
 	if at < 0 {
+		return changes{}
+	}
+	if snap := m.VDI(p.vid); state.IsAltered(m.OriginOf(snap)) {
+		d.warnAltered.Do(func() {
+			d.d.Logger().Warn("all blocks are reported as changed, because the snapshot may no longer hold what it held",
+				"vdi", d.d.Name(), "since", snap.Address(), "next", "use a newer snapshot for the next incremental backup")
+		})
 		return changes{}
 	}
 	return changes{chain[at:]}

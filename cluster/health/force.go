@@ -27,6 +27,10 @@ type ForcePlan struct {
 	Drives  []string
 	Losses  []Loss
 
+	// Unrecorded says that an older copy is from below level 6. The map then does not know what the
+	// collector has merged since.
+	Unrecorded bool
+
 	// Lacks are for the command. Below level 5 it cannot name them, so a group may get one of these
 	// copies, and has to be forced again.
 	Lacks []state.Lack
@@ -59,12 +63,18 @@ type Loss struct {
 	Gone      uint64
 
 	Undecodable uint64
+
+	Mixed    bool
+	Snapshot string
+	Taken    time.Time
+	Backup   time.Time
 }
 
 // fate is what force makes of a group.
 type fate struct {
 	state.Fate
-	left time.Time // when an older copy left the in-sync set
+	left  time.Time // when an older copy left the in-sync set
+	index uint64    // and at which map index: see state.Setbacks
 
 	undecodable bool
 }
@@ -101,21 +111,50 @@ func (p *ForcePlan) planShards(m *state.Map, unreadable map[state.GroupID]bool, 
 // upper bound (H2).
 func PlanForce(f Facts) ForcePlan {
 	p, fates := planGroups(f)
-	for _, v := range f.Map.VDIs {
-		if v.State != state.Deleted && p.Unflushed+p.Older+p.Empty+len(p.Shards) > 0 {
-			if l := lossOf(f.Map, v, fates); l.Unflushed+l.Older+l.Gone+l.Undecodable > 0 {
-				p.Losses = append(p.Losses, l)
-			}
+	if p.Unflushed+p.Older+p.Empty+len(p.Shards) == 0 {
+		return p
+	}
+	m, back := f.Map, state.Setbacks{}
+	for id, f := range fates {
+		if f.Fate == state.Older || f.Fate == state.Empty {
+			back[id] = f.index
+		}
+	}
+	alters, arrived := m.Alters(back), m.Arrivals()
+	for _, v := range m.VDIs {
+		if v.State == state.Deleted {
+			continue
+		}
+		l := lossOf(m, v, fates, arrived(v))
+		if v.SnapID != 0 && m.AtLevel(6) && !alters(v) {
+			l = Loss{VDI: l.VDI, Size: l.Size, Undecodable: l.Undecodable}
+		}
+		if v.SnapID == 0 && l.Older+l.Gone > 0 {
+			l.noteConsistent(m, v, alters)
+		}
+		if l.Unflushed+l.Older+l.Gone+l.Undecodable > 0 {
+			p.Losses = append(p.Losses, l)
 		}
 	}
 	return p
+}
+
+// noteConsistent finds what an operator can return to instead of what is left of a working VDI.
+func (l *Loss) noteConsistent(m *state.Map, v *state.VDI, alters func(*state.VDI) bool) {
+	l.Backup = v.LastBackup
+	for _, snap := range slices.Backward(m.Snapshots(v.Name)) {
+		if !alters(snap) && !state.IsAltered(m.OriginOf(snap)) {
+			l.Snapshot, l.Taken = snap.Address(), snap.Frozen
+			return
+		}
+	}
 }
 
 // planGroups is PlanForce without the losses of each VDI, which take a visit to every object.
 func planGroups(f Facts) (ForcePlan, map[state.GroupID]fate) {
 	p, fates := ForcePlan{Groups: []state.GroupTerm{}}, map[state.GroupID]fate{}
 	m, lacks, unreadable := f.Map, f.lacks(), map[state.GroupID]bool{}
-	fateOf := m.Fates(inService(m), lacks)
+	fateOf, back := m.Fates(inService(m), lacks), state.Setbacks{}
 	if m.AtLevel(5) {
 		p.Lacks = lacks
 	}
@@ -140,7 +179,9 @@ func planGroups(f Facts) (ForcePlan, map[state.GroupID]fate) {
 			continue
 		}
 		what, set, left := fateOf(g.Group)
-		fates[g.ID], p.Groups = fate{Fate: what, left: left}, append(p.Groups, state.GroupTerm{Group: g.ID, Term: g.Term})
+		back.Add(g.Group, what, set)
+		p.Unrecorded = p.Unrecorded || what == state.Older && back[g.ID] == 0
+		fates[g.ID], p.Groups = fate{Fate: what, left: left, index: back[g.ID]}, append(p.Groups, state.GroupTerm{Group: g.ID, Term: g.Term})
 		if *counts[what]++; what != state.Older && what != state.Empty {
 			continue
 		}
@@ -160,11 +201,17 @@ func planGroups(f Facts) (ForcePlan, map[state.GroupID]fate) {
 	return p, fates
 }
 
-func lossOf(m *state.Map, v *state.VDI, fates map[state.GroupID]fate) Loss {
+// lossOf adds up a VDI's objects. arrived is its result of state.Map.Arrivals.
+func lossOf(m *state.Map, v *state.VDI, fates map[state.GroupID]fate, arrived uint64) Loss {
 	const objectsMax = 1 << 20 // only the first 4 TiB are counted
 	l := Loss{VDI: v.Address(), Size: v.Size}
+	var index uint64 // of the last older object
 	for i := range min((v.Size+objectBytes-1)/objectBytes, objectsMax) {
-		f, bytes := fates[m.GroupFor(v, uint32(i))], min(objectBytes, v.Size-i*objectBytes)
+		id, bytes := m.GroupFor(v, uint32(i)), min(objectBytes, v.Size-i*objectBytes)
+		f := fates[id]
+		if f.Fate == state.Older && (arrived > f.index || id.Pool() != v.Pool) {
+			f.Fate = state.Empty // the copy may be from before a fill or a transfer brought the object
+		}
 		if f.undecodable && f.Fate != state.Empty {
 			l.Undecodable += bytes
 		}
@@ -174,6 +221,7 @@ func lossOf(m *state.Map, v *state.VDI, fates map[state.GroupID]fate) Loss {
 		case state.Empty:
 			l.Gone += bytes
 		case state.Older:
+			l.Mixed, index = l.Mixed || l.Older > 0 && f.index != index, f.index
 			if l.Older += bytes; l.OlderFrom.IsZero() || f.left.Before(l.OlderFrom) {
 				l.OlderFrom = f.left
 			}
@@ -182,6 +230,7 @@ func lossOf(m *state.Map, v *state.VDI, fates map[state.GroupID]fate) Loss {
 			}
 		}
 	}
+	l.Mixed = l.Mixed || !l.OlderFrom.Equal(l.OlderTo) || l.Older+l.Gone > 0 && max(l.Older, l.Gone) < min(v.Size, objectsMax*objectBytes)
 	return l
 }
 
@@ -216,7 +265,10 @@ func (p *ForcePlan) Warning(m *state.Map) string {
 	nodes(p.Newer, "Start %s first: newer copies than those in service are there.")
 	groups(p.Fewer, "%d groups will continue with fewer copies; they lose nothing unless more nodes fail.")
 	groups(p.Unflushed, "%d groups will continue with the nodes that returned; unflushed writes may be lost.")
-	groups(p.Older, "%d groups will continue with older copies: later writes ARE LOST PERMANENTLY, and so is data that a VDI inherited there from a snapshot deleted since.")
+	groups(p.Older, "%d groups will continue with older copies: later writes ARE LOST PERMANENTLY.")
+	if p.Unrecorded {
+		text = append(text, "These copies are from before level 6, so data that a VDI inherited there from a snapshot deleted since is lost too.")
+	}
 	if p.Older > 0 && slices.ContainsFunc(m.Pools, func(p *state.Pool) bool { return p.Code.Encodes() }) {
 		text = append(text, "With compression or an erasure code, an older copy may also lose blocks that were not written since.")
 	}
@@ -246,9 +298,30 @@ func (p *ForcePlan) Affected() string {
 		add(l.Gone, " gone, which read as zeros")
 		add(l.Undecodable, " where encoded blocks may be unreadable")
 		text += fmt.Sprintf("\n  %s (%s): %s", l.VDI, units.Human(l.Size), strings.Join(parts, ", "))
+		if l.Mixed && l.Older == l.Size { // not if the node missed all writes from one moment on
+			text += "; it may be a mix of times"
+		} else if l.Mixed {
+			text += "; it will be a mix of times"
+		}
+		text += l.consistent()
 	}
 	if more := len(p.Losses) - linesMax; more > 0 {
 		text += fmt.Sprintf("\n  and %d more", more)
 	}
 	return text
+}
+
+// consistent names what is left of one moment of a working VDI, on a line of its own.
+func (l Loss) consistent() string {
+	var list []string
+	if l.Snapshot != "" {
+		list = append(list, fmt.Sprintf("its snapshot %s of %s", l.Snapshot, l.Taken.Local().Format(time.DateTime)))
+	}
+	if !l.Backup.IsZero() {
+		list = append(list, "its backup of "+l.Backup.Local().Format(time.DateTime))
+	}
+	if len(list) == 0 {
+		return ""
+	}
+	return "\n    still consistent: " + strings.Join(list, ", and ")
 }

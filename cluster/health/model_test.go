@@ -252,7 +252,7 @@ func TestOlderCopyMayLoseEncodedBlocks(t *testing.T) {
 		fates[g.ID] = fate{Fate: state.Older}
 	}
 	new(ForcePlan).planShards(c.Map, nil, fates)
-	if l := lossOf(c.Map, c.Map.Working("coded"), fates); l.Older != 1<<30 || l.Undecodable != 1<<30 {
+	if l := lossOf(c.Map, c.Map.Working("coded"), fates, 0); l.Older != 1<<30 || l.Undecodable != 1<<30 {
 		t.Errorf("%+v", l)
 	}
 }

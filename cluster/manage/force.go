@@ -39,6 +39,11 @@ type Loss struct {
 	Gone      uint64    `json:"gone" description:"reads as zeros"`
 
 	Undecodable uint64 `json:"undecodable,omitempty" description:"reads of its encoded blocks may fail"`
+
+	Mixed    bool      `json:"mixed,omitempty" description:"its objects may be of different times"`
+	Snapshot string    `json:"snapshot,omitempty" description:"of a working VDI: its newest snapshot that stays as it was taken"`
+	Taken    time.Time `json:"taken,omitzero" description:"the time of that snapshot"`
+	Backup   time.Time `json:"backup,omitzero" description:"of a working VDI: the time of its newest backup"`
 }
 
 func forcePlanOf(h health.ForcePlan) ForcePlan {
@@ -93,12 +98,22 @@ func (m *Manager) ForceRecovery(ctx context.Context, r ForceRequest) (ForcePlan,
 		}
 		if err == nil {
 			m.adviseComparison(now, p.Losses)
+			m.adviseFullBackups(now, p.Losses)
 		} else if errors.Is(err, state.ErrStale) && p.Untouched > 0 && len(p.Missing) > 0 {
 			err = Refuse(state.ErrStale, "", "no node of %d groups is in service: if those nodes never return, drain each of them first, "+
 				"as with `sheep node drain %d`", p.Untouched, p.Missing[0])
 		}
 	}
 	return forcePlanOf(p), err
+}
+
+// adviseFullBackups is for a cluster below level 6, whose map cannot record that a force has
+// changed snapshots.
+func (m *Manager) adviseFullBackups(now *state.Map, losses []health.Loss) {
+	if !now.AtLevel(6) && slices.ContainsFunc(losses, func(l health.Loss) bool { return !l.Backup.IsZero() }) {
+		m.warn("", "Warning: below level 6, later backups of the affected VDIs would build on data that they no longer have. "+
+			"Delete their snapshots whose tags begin with backup-, so that the next backups are full ones.")
+	}
 }
 
 func (m *Manager) planForce(ctx context.Context, now *state.Map) (health.ForcePlan, error) {

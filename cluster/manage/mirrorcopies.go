@@ -45,13 +45,17 @@ func (m *Manager) warnOfGaps(before *state.Map, set *state.MirrorSet) {
 	} else if receivesNew(before, set) {
 		m.warn("", "Warning: the set lacks a VDI that has joined it at the other site, because its first copy was not complete.")
 	}
+	for _, v := range before.Members(set.Name) {
+		if state.IsAltered(before.Holds(v)) {
+			m.warn("", "Warning: a forced recovery may have changed the copy of %s since its last round.", v.Name)
+		}
+	}
 	if names := before.Differing(set); len(names) > 0 {
 		m.warn("", "Warning: `sheep mirror verify` has found differences between the sites in %s.", strings.Join(names, ", "))
 	}
 }
 
-// adviseComparison names the mirror sets that a forced recovery has affected. No round notices
-// that.
+// adviseComparison names the mirror sets that a forced recovery has affected.
 func (m *Manager) adviseComparison(now *state.Map, losses []health.Loss) {
 	for _, set := range now.Mirrors {
 		affected := func(l health.Loss) bool { return now.MirrorOf(now.Working(l.VDI)) == set }

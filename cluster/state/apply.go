@@ -120,6 +120,9 @@ func (e *edit) seal() {
 			}
 		}
 	}
+	if e.m.AtLevel(6) && (e.ownNodes || len(e.m.Merged) > 0) {
+		e.followOldCopies()
+	}
 	if e.nodesMoved && e.m.Formatted() {
 		e.newEpoch()
 	}

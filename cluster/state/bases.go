@@ -20,6 +20,8 @@ type Base struct {
 	// collector's rest depends on it, no data.
 	Heir   uint64 `json:"heir,omitempty"`
 	Merged Marks  `json:"merged,omitempty"`
+	// Revived says that a force has put the VDI back into the directory (merged.go).
+	Revived bool `json:"revived,omitempty" level:"6"`
 }
 
 // kept says that the VDI is a base now.

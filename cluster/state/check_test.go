@@ -333,6 +333,9 @@ func checkR24(old, now *Map, cmd *Command) error {
 		if was := old.VDI(v.Vid); was != nil && was.Gen == v.Gen {
 			continue
 		}
+		if i, ok := old.mergedAt(v.Vid); ok && old.Merged[i].Gen == v.Gen && v.Dead() { // a force has revived it (H7)
+			continue
+		}
 		if v.Gen != now.Index {
 			return fmt.Errorf("%06x has generation %d", v.Vid, v.Gen)
 		}

@@ -261,9 +261,10 @@ func (e *edit) collectedAll(c *Collected) *Error {
 
 // forget takes a collected VDI out of the directory. Its children get its parent.
 func (e *edit) forget(v *VDI) {
+	e.rememberMerged(v)
 	for _, vid := range e.m.dir.children(v.Vid) {
 		child := e.vdi(vid)
-		child.Parent = v.Parent
+		child.Parent, child.Arrived = v.Parent, max(child.Arrived, v.Arrived)
 		e.putVDI(child)
 	}
 	if p := e.m.VDI(v.Parent); p != nil && p.Next == v.Vid {

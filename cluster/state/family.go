@@ -14,7 +14,7 @@ func (m *Map) Family(name string) *Map {
 		}
 	}
 	next := *m
-	next.VDIs, next.Sessions = nil, nil
+	next.VDIs, next.Sessions, next.Merged = nil, nil, nil
 	for _, v := range m.VDIs {
 		if roots[v.Root] {
 			next.VDIs = append(next.VDIs, v)

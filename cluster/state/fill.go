@@ -40,7 +40,7 @@ type Fill struct {
 	// Identity tells the source's data from all other data (F4).
 	Identity string `json:"identity"`
 
-	// Pending are the objects whose absent blocks are not known yet. It only shrinks.
+	// Pending are the objects whose absent blocks are not known yet. Only a force adds any.
 	Pending Ranges `json:"pending"`
 	// Lost are pending objects for whose absent blocks requests fail instead of waiting.
 	Lost Ranges `json:"lost,omitempty"`
@@ -233,7 +233,7 @@ func (e *edit) nameFilled(c *BeginFill, fill, work uint32) *Error {
 func (e *edit) putFill(vid uint32, f Fill) {
 	v := e.vdi(vid)
 	if v.Fill = &f; len(f.Pending) == 0 {
-		v.Fill = nil
+		v.Fill, v.Arrived = nil, e.stamp()
 		e.endFiller(vid)
 	}
 	if len(f.Options) == 0 {
@@ -308,7 +308,9 @@ func (e *edit) giveUpFill(c *GiveUpFill) *Error {
 		if f.Lost = f.Pending; c.Zeros {
 			f.Pending, v = nil, e.vdi(v.Vid)
 			v.Origin = "" // it is no copy of the backup
-			e.putVDI(v)
+			if e.putVDI(v); e.m.AtLevel(6) {
+				e.alter(func(snap *VDI) bool { return e.m.readsThrough(snap, v) })
+			}
 		}
 		e.putFill(v.Vid, f)
 	}

@@ -94,6 +94,7 @@ func (m *Map) fate(g *Group, leased []Member, has func(Member) bool) (fate Fate,
 // force has groups go on with whoever is in service.
 func (e *edit) force(c *Force) *Error {
 	done, fateOf, lacking := 0, e.m.Fates(c.Leased, c.Lacks), lackingCopies(c.Lacks)
+	back := Setbacks{}
 	for _, t := range c.Groups {
 		i := e.m.groupAt(t.Group)
 		if i < 0 || e.m.Groups[i].Term != t.Term || e.m.Groups[i] != e.old.Groups[i] {
@@ -104,6 +105,7 @@ func (e *edit) force(c *Force) *Error {
 		// A primary that may still serve has to end first.
 		mayServe := !g.Lost() && e.m.Intact(g.Primary) && !lacking[nodeGroup{g.Primary.Node, g.ID}]
 		if fate != Untouched && (!mayServe || slices.Contains(set, g.Primary)) {
+			back.Add(g, fate, set)
 			e.forceGroup(i, fate, set)
 			done++
 		}
@@ -115,6 +117,9 @@ func (e *edit) force(c *Force) *Error {
 	}
 	if done == 0 {
 		return refuse(Stale, "every group has moved on, or nobody who might hold it is in service")
+	}
+	if len(back) > 0 && e.m.AtLevel(6) {
+		e.setBack(back)
 	}
 	if len(c.Shards) > 0 {
 		e.retarget() // finds successors for the holders that were given up

@@ -38,7 +38,16 @@ func (f *Frees) MayMerge(layer, into VidGen) bool {
 // MayMergeDown says that a layer is a base, and that all who read it do so through its child heir.
 func (f *Frees) MayMergeDown(base, heir VidGen) bool {
 	v, from := f.find(base), f.find(heir)
-	return f.MayMerge(base, heir) && (v == nil || v.Base != nil && (from == nil || from.Parent == v.Vid))
+	return f.MayMerge(base, heir) && (v == nil || v.Base != nil && (from == nil || f.standsOn(from, v)))
+}
+
+// standsOn says that base is v's parent, or was so before a force revived layers in between. Only
+// forced groups have anything of those, and their primaries have the newer map.
+func (f *Frees) standsOn(v, base *VDI) bool {
+	for v.Parent != base.Vid && f.m.VDI(v.Parent).revived() {
+		v = f.m.VDI(v.Parent)
+	}
+	return v.Parent == base.Vid
 }
 
 // find returns a layer's VDI; nil: it is not in the map.

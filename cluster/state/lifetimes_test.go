@@ -14,9 +14,9 @@ var lifetimes = []struct {
 	fields string
 }{
 	{"the layer", 0, `Vid Gen Name State Size Parent Root RootGen Disk Pool Created Encryption
-		Held Trash Collected Base Fill`},
+		Held Trash Collected Base Fill Arrived`},
 	{"the snapshot", 0, `Tag SnapID Frozen Next ByRule ByTenant QuiesceID Quiesced Minutely Absences
-		Origin UniqueOrigin Mirror Common Moment`},
+		Origin UniqueOrigin Mirror Common Moment FrozenAt Altered Agreed`},
 	{"a running operation", 0, `Closing CloseTag CloseWith SessGen SessFor SessFirst Handover Quiesce Unquiesced
 		Unwritten Shortened Prepared Reconnect`},
 	{"sharing", partSharing, "Shared"},

@@ -93,6 +93,9 @@ type Map struct {
 	// ShortNodes have a drive so full that minutely snapshots give way (minutely.go).
 	ShortNodes []ShortNode `json:"shortNodes,omitempty" level:"5"`
 
+	// Merged are the collected layers that older copies may have, ordered by vid (merged.go).
+	Merged []MergedLayer `json:"merged,omitempty" level:"6"`
+
 	// Derived from the rest.
 	starts []int  // where each pool's groups begin in Groups, and where the last pool's end
 	dir    *index // the VDIs by vid, by name and by parent
@@ -328,6 +331,14 @@ type VDI struct {
 	Origin string `json:"origin,omitempty" level:"2"`
 	// UniqueOrigin says that a snapshot was taken at level 3, so no other one has its origin.
 	UniqueOrigin bool `json:"uniqueOrigin,omitempty" level:"3"`
+	// FrozenAt is the map index at which a snapshot was taken. Arrived is that at which a fill or a
+	// transfer last completed a layer. Both are 0 if that was below level 6.
+	FrozenAt uint64 `json:"frozenAt,omitempty" level:"6"`
+	Arrived  uint64 `json:"arrived,omitempty" level:"6"`
+	// Altered is the map index at which a snapshot's content may last have changed (altered.go).
+	Altered uint64 `json:"altered,omitempty" level:"6"`
+	// Agreed says that a mirror's altered snapshot was compared with the standby's (M12).
+	Agreed *Agreement `json:"agreed,omitempty" level:"6"`
 	// LastBackup is the time of the newest snapshot of a working VDI that was backed up (BackedUp).
 	LastBackup time.Time `json:"lastBackup,omitzero" level:"3"`
 	// MirrorID is what both sites know a working VDI of a mirror set by, whatever its name is.

@@ -18,12 +18,50 @@ func RepairTag(t time.Time) string { return RepairTagPrefix + t.UTC().Format(tag
 type MirrorVerified struct {
 	Set           string
 	Equal, Differ []string `json:",omitempty"`
+	// Agreed are altered snapshots of the sending site, for which rounds need wait no longer.
+	Agreed []MirrorAgreed `json:",omitempty" level:"6"`
+}
+
+// MirrorAgreed names an altered snapshot of a VDI by its present origin.
+type MirrorAgreed struct {
+	ID, Origin string
+	Repaired   uint64 `json:",omitempty"` // see Agreement
+}
+
+// Agreement records that the standby has nothing in its copy of an altered snapshot that this site
+// lacks (M12).
+type Agreement struct {
+	At uint64 `json:"at"` // map index
+	// Repaired is the identity of the working VDI that was given the blocks that differ; 0: the two
+	// snapshots are equal.
+	Repaired uint64 `json:"repaired,omitempty"`
+}
+
+// Covers reports whether the changes from the altered snapshot to snap turn the standby's copy of
+// the former into snap. a may be nil.
+func (a *Agreement) Covers(snap *VDI) bool {
+	return a != nil && (a.Repaired == 0 || snap.Disk == a.Repaired && snap.FrozenAt > a.At)
+}
+
+func (e *edit) agree(v *VDI, x MirrorAgreed) {
+	for _, snap := range e.m.mirrorSnapshots(v.Name) {
+		if snap.Altered != 0 && e.m.OriginOf(snap) == x.Origin {
+			snap = e.vdi(snap.Vid)
+			snap.Agreed = &Agreement{At: e.index, Repaired: x.Repaired}
+			e.putVDI(snap)
+		}
+	}
 }
 
 func (e *edit) mirrorVerified(c *MirrorVerified) *Error {
 	s, err := e.mirrorSet(c.Set)
 	if err != nil {
 		return err
+	}
+	for _, x := range c.Agreed {
+		if v := e.m.Member(s.Name, x.ID); v != nil {
+			e.agree(v, x)
+		}
 	}
 	var differs []string
 	complete := len(e.m.Joiners(s)) == 0
@@ -97,7 +135,7 @@ func (e *edit) mirrorRepair(c *MirrorRepair) *Error {
 	snap := e.vdi(snaps[0].Vid)
 	work.LastSnap++
 	work.Parent, work.Disk = snap.Vid, e.index
-	snap.Name, snap.Tag, snap.SnapID, snap.Origin, snap.Frozen = v.Name, old.Tag, work.LastSnap, c.Origin, old.Frozen
+	snap.Name, snap.Tag, snap.SnapID, snap.Origin, snap.Frozen = v.Name, old.Tag, work.LastSnap, e.m.firstOrigin(old), old.Frozen
 	snap.Mirror, snap.Common, snap.Encryption = s.Name, true, old.Encryption
 	e.putVDI(snap, work)
 	e.dropStaged(staged)

@@ -22,6 +22,10 @@ type OldCopy struct {
 	// most. 0: the node was never in sync, and may have a part.
 	Term uint64    `json:"term,omitempty"`
 	Left time.Time `json:"left"` // when it left the set
+	// Index is the map index at which it left; 0: that was below level 6. Reach is the index at
+	// which its node last went out of service since then (merged.go).
+	Index uint64 `json:"index,omitempty" level:"6"`
+	Reach uint64 `json:"reach,omitempty" level:"6"`
 }
 
 // keepOld notes which nodes leave a group that is being changed. It forgets all older copies when
@@ -35,6 +39,9 @@ func (e *edit) keepOld(was, g *Group) {
 			list = append(list, c)
 		}
 	}
+	leaves := func(id NodeID, term uint64) OldCopy {
+		return OldCopy{Node: id, Term: term, Left: e.now, Index: e.stamp()}
+	}
 	for _, b := range was.InSync {
 		term := was.Term
 		// A primary that reported no copy is not the newest one. Otherwise repeated forced
@@ -42,7 +49,7 @@ func (e *edit) keepOld(was, g *Group) {
 		if e.m.AtLevel(3) && was.Lost() && b == was.Primary {
 			term = 0
 		}
-		keep(OldCopy{b.Node, term, e.now})
+		keep(leaves(b.Node, term))
 	}
 	for _, c := range g.Old {
 		keep(c)
@@ -50,7 +57,7 @@ func (e *edit) keepOld(was, g *Group) {
 	if !e.m.hasPrimary(g) {
 		for _, id := range was.Target { // it may have got a part of a copy
 			if !slices.Contains(g.Target, id) {
-				keep(OldCopy{id, 0, e.now})
+				keep(leaves(id, 0))
 			}
 		}
 	}

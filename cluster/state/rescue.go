@@ -113,9 +113,10 @@ func (m *Map) Preserved(vid uint32, gen uint64) bool {
 	return m.preserves(func(l Layer) bool { return l.Vid == vid && l.Gen == gen })
 }
 
-// reserved reports whether a preserved layer has this vid.
+// reserved reports whether a preserved or a merged layer has this vid.
 func (m *Map) reserved(vid uint32) bool {
-	return m.preserves(func(l Layer) bool { return l.Vid == vid })
+	_, merged := m.mergedAt(vid)
+	return merged || m.preserves(func(l Layer) bool { return l.Vid == vid })
 }
 
 func (m *Map) preserves(match func(Layer) bool) bool {
@@ -142,6 +143,9 @@ func (m *Map) Rescued(r Rescue, suffix string) (*Map, error) {
 		}
 	}
 	e.m.ShutDown = false
+	if e.m.AtLevel(6) {
+		e.alter(func(v *VDI) bool { return v.Origin == "" && v.FrozenAt > r.Sure })
+	}
 	e.keepOrigins(&r)
 	for _, v := range m.VDIs {
 		if e.m.VDI(v.Vid).State == Closing {
@@ -216,7 +220,7 @@ func (e *edit) keepOrigins(r *Rescue) {
 			continue
 		}
 		v = e.vdi(v.Vid)
-		v.Origin = e.m.OriginOf(v)
+		v.Origin = e.m.firstOrigin(v)
 		changed = append(changed, v)
 	}
 	e.putVDI(changed...)

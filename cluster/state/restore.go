@@ -40,8 +40,17 @@ func (e *edit) newName(name string) *Error {
 }
 
 // OriginOf tells a snapshot from all others, in every cluster. What was restored from a backup of
-// it has the same one, since it has the same bytes.
+// it has the same one, since it has the same bytes. A snapshot whose bytes may have changed gets
+// another origin (altered.go).
 func (m *Map) OriginOf(v *VDI) string {
+	if v.Altered != 0 {
+		return m.alteredOrigin(m.firstOrigin(v), v.Altered)
+	}
+	return m.firstOrigin(v)
+}
+
+// firstOrigin is the origin that a snapshot had when it came into this cluster.
+func (m *Map) firstOrigin(v *VDI) string {
 	if v.Origin != "" {
 		return v.Origin
 	}

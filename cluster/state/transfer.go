@@ -227,7 +227,7 @@ func (e *edit) setPool(root uint32, pool uint16) {
 	for _, v := range e.m.VDIs {
 		if v.Root == root {
 			v = e.vdi(v.Vid)
-			v.Pool = pool
+			v.Pool, v.Arrived = pool, e.stamp()
 			family = append(family, v)
 		}
 	}

@@ -15,7 +15,7 @@ func (m *Map) derive() error {
 	if m.FirstTerm == 0 || m.NextSess == 0 || max(m.FirstTerm, m.NextSess, m.Index, m.Epoch) > countMax {
 		return fmt.Errorf("first term %d, next session %d, index %d, epoch %d", m.FirstTerm, m.NextSess, m.Index, m.Epoch)
 	}
-	for _, check := range []func() error{m.checkNodes, m.checkTrust, m.checkPools, m.checkGroups, m.checkVDIs, m.checkTrash, m.checkBases, m.checkTransfers, m.checkSessions, m.checkFills, m.checkAccess, m.checkTenants, m.checkRescues, m.History().Check, m.checkMirrors, m.checkQuiesce, m.checkBackupTargets, m.checkAcknowledgements, m.checkExports} {
+	for _, check := range []func() error{m.checkNodes, m.checkTrust, m.checkPools, m.checkGroups, m.checkVDIs, m.checkTrash, m.checkBases, m.checkMerged, m.checkTransfers, m.checkSessions, m.checkFills, m.checkAccess, m.checkTenants, m.checkRescues, m.History().Check, m.checkMirrors, m.checkQuiesce, m.checkBackupTargets, m.checkAcknowledgements, m.checkExports} {
 		if err := check(); err != nil {
 			return err
 		}

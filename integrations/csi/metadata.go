@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
@@ -95,7 +97,11 @@ func eachRange(ctx context.Context, s, base vdi, from uint64, f func(offset, len
 			defer d.Close(ctx) // if that fails, the session expires
 			disks[i] = d
 		}
-		err := backup.ChangedRanges(ctx, c.Map(), disks[0], disks[1], from, f)
+		m := c.Map()
+		if b := disks[1]; b != nil && m.VDI(b.Vid()) != nil && state.IsAltered(m.OriginOf(m.VDI(b.Vid()))) {
+			slog.Warn("all blocks are reported as changed, because the base may no longer hold what it held", "base", b.Name())
+		}
+		err := backup.ChangedRanges(ctx, m, disks[0], disks[1], from, f)
 		if errors.Is(err, backup.ErrUnrelated) {
 			return errors.New("the target snapshot does not descend from the base: make a full backup")
 		}

@@ -15,7 +15,7 @@ all_long_tests() {
   git grep --untracked -lz 'tier\.Long(' -- '*_test.go' | xargs -0 awk '
     /^func / { name = $2; sub(/\(.*/, "", name) }
     /tier\.Long\(/ { package = FILENAME; sub("/[^/]*$", "", package); print "go/" package "/" name }'
-  printf '%s\n' backups mirror nvme-hosts old-images overwrites robot simulation
+  printf '%s\n' backups beyond mirror nvme-hosts old-images overwrites robot simulation
   test_files | xargs grep -l '^# long: ' | sed 's,^tests/e2e/,end-to-end/,'
 }
 
@@ -66,6 +66,7 @@ run_long() {
       race/*) go_tests race: 3600 -race -short "./${name#race/}" ;;
       go/*) SHEEP_LONG_TESTS=1 go_tests long: 3600 -run "^${name##*/}\$" "./$(dirname "${name#go/}")" ;;
       backups) go_tests year: 3600 -run YearOfBackups ./vdi/backup/archive -model.seeds 2 -model.runs 120 ;;
+      beyond) go_tests beyond: 3600 -run BeyondRedundancy ./cluster/simulation -sim.beyond 200 ;;
       mirror) go_tests mirror: 7200 -run 'TestSimulation$' ./vdi/mirror -mirror.seeds 200 ;;
       nvme-hosts) go_tests nvme: 3600 -run NVMeHosts ./cluster/simulation -sim.nvme 100 ;;
       old-images) go_tests images: 3600 -run OldImages ./cluster/simulation -sim.images 24 -sim.coded-images 8 ;;

@@ -23,6 +23,7 @@ var Drivers = []Driver{
 	{"nvme-hosts", "cluster/simulation", "TestNVMeHosts"},
 	{"old-images", "cluster/simulation", "TestOldImages"},
 	{"coded-images", "cluster/simulation", "TestCodedOldImages"},
+	{"beyond", "cluster/simulation", "TestBeyondRedundancy"},
 	{"robot", "tests/robot", "TestRobot"},
 	{"mirror", "vdi/mirror", "TestSimulation"},
 	{"mirror-pairs", "vdi/mirror", "TestSimulationOfPairs"},

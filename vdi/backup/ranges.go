@@ -12,7 +12,21 @@ import (
 // base. Without a base it reports the ranges that hold data. It begins at the offset from, reads no
 // data, and ends with the first error of f. If d does not descend from base, the error is
 // ErrUnrelated. The caller keeps base open, so that it is not collected.
+//
+// If base was altered (state.IsAltered), the caller's copy of it may differ anywhere. All of d
+// counts as changed then.
 func ChangedRanges(ctx context.Context, m *state.Map, d, base *client.Disk, from uint64, f func(offset, length uint64) error) error {
+	if base != nil && from < d.Size() {
+		v, b := m.VDI(d.Vid()), m.VDI(base.Vid())
+		if v != nil && b != nil && descends(m, v, b) && state.IsAltered(m.OriginOf(b)) {
+			return f(from, d.Size()-from)
+		}
+	}
+	return WrittenRanges(ctx, m, d, base, from, f)
+}
+
+// WrittenRanges is ChangedRanges for a caller that compares with base as it is now.
+func WrittenRanges(ctx context.Context, m *state.Map, d, base *client.Disk, from uint64, f func(offset, length uint64) error) error {
 	c := changes{d: d}
 	if base != nil {
 		v, b := m.VDI(d.Vid()), m.VDI(base.Vid())

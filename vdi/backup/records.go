@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"iter"
@@ -50,7 +51,7 @@ func (s *Source) Records(ctx context.Context, from uint64, complete func(index u
 	if err != nil {
 		return err
 	}
-	return q.finish()
+	return cmp.Or(q.finish(), s.checkUnaltered())
 }
 
 // CompleteRecords calls use with a complete record of each of the objects.
@@ -65,7 +66,7 @@ func (s *Source) CompleteRecords(ctx context.Context, indexes []uint32, use func
 			return err
 		}
 	}
-	return q.finish()
+	return cmp.Or(q.finish(), s.checkUnaltered())
 }
 
 func (s *Source) record(ctx context.Context, z *zstd.Encoder, index uint32, runs []run) (Record, error) {

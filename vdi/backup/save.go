@@ -19,6 +19,8 @@ const inFlight = 4
 // ErrUnrelated says why a snapshot's changes since another one cannot be backed up.
 var ErrUnrelated = errors.New("it is older, or the VDI was rolled back between them")
 
+var errAltered = errors.New("may have been changed by a forced recovery, a rescue or a fill that was given up")
+
 // Source is a snapshot that is to be backed up. Both snapshots stay whole until it is closed,
 // though somebody deletes them meanwhile.
 type Source struct {
@@ -28,6 +30,7 @@ type Source struct {
 	changes changes
 	base    *client.Disk // nil: all of the snapshot
 	forks   bool         // base need not be an ancestor
+	opened  uint64       // the index of the map that Head describes
 }
 
 // Open finds a snapshot, and the one since which changes are wanted; "": everything is.
@@ -69,7 +72,7 @@ func (s *Source) open(ctx context.Context, c *client.Client, name, snap, from st
 	if v == nil || v.State != state.Frozen {
 		return fmt.Errorf("%s is not a snapshot", s.changes.d.Name())
 	}
-	s.Head = HeadOf(m, v, nil)
+	s.Head, s.opened = HeadOf(m, v, nil), m.Index
 	if from == "" {
 		return nil
 	}
@@ -160,6 +163,9 @@ func (s *Source) Save(ctx context.Context, w *Writer, report func(done, size uin
 			return err
 		}
 		if p == nil {
+			if err := s.checkUnaltered(); err != nil {
+				return err
+			}
 			return w.End()
 		}
 		if _, err := await(w, p.done); err != nil {
@@ -176,6 +182,21 @@ func (s *Source) Save(ctx context.Context, w *Writer, report func(done, size uin
 		recycle(p.body)
 		report(uint64(p.index)*client.ObjectSize, s.Head.Size)
 	}
+}
+
+// checkUnaltered follows the last read, and fails if a snapshot may have changed meanwhile. A
+// client that has read from a forced group has the map that tells.
+func (s *Source) checkUnaltered() error {
+	m := s.client.Map()
+	for _, d := range []*client.Disk{s.changes.d, s.base} {
+		if d == nil {
+			continue
+		}
+		if v := m.VDI(d.Vid()); v != nil && v.Altered > s.opened {
+			return fmt.Errorf("%s %w while it was read: repeat the command", d.Name(), errAltered)
+		}
+	}
+	return nil
 }
 
 // pack reads and compresses what changed from an object on, some objects at a time.

@@ -247,11 +247,12 @@ func (s Source) reading(ctx context.Context, m *state.Map, name, origin string, 
 	return errors.Join(f(d), staging.Close(ctx, d))
 }
 
-// findSnapshot returns a mirror snapshot of a set and its working VDI, or nil twice.
+// findSnapshot returns a mirror snapshot of a set and its working VDI, or nil twice. The snapshot
+// may have been altered since it had this origin.
 func findSnapshot(m *state.Map, name, origin string) (work, snap *state.VDI) {
 	if set := m.MirrorSet(name); set != nil {
 		for _, v := range m.Members(name) {
-			if snap := snapshotWith(m, set, v, origin); snap != nil {
+			if snap := takenAs(m, set, v, origin); snap != nil {
 				return v, snap
 			}
 		}

@@ -55,13 +55,15 @@ func (s *Service) Repair(ctx context.Context, set, name string, from state.Mirro
 	if r.Comparison, err = r.all(ctx, v); err != nil {
 		return r.Repair, err
 	}
-	record := &state.MirrorVerified{Set: set, Equal: []string{r.id}}
+	record := &state.MirrorVerified{Set: set, Equal: []string{r.id}, Agreed: r.agreed(0)}
 	if r.Different > 0 {
 		if err := s.record(ctx, m, &state.MirrorVerified{Set: set, Differ: []string{r.id}}); err != nil {
 			return r.Repair, err
 		}
 		if role == state.MirrorPrimary { // the sites are equal only after the next round
-			err = r.original(ctx)
+			if err = r.original(ctx); err == nil {
+				err = s.record(ctx, m, &state.MirrorVerified{Set: set, Agreed: r.agreed(r.written)})
+			}
 			return r.Repair, err
 		}
 		if err = r.copy(ctx); err == nil && r.Repaired == r.Different {
@@ -77,6 +79,7 @@ func (s *Service) Repair(ctx context.Context, set, name string, from state.Mirro
 type repairer struct {
 	comparer
 	Repair
+	written uint64 // the identity of the working VDI that original has repaired
 }
 
 func (r *repairer) cluster() staging.Cluster { return staging.On(r.Client, r.Propose) }
@@ -183,6 +186,7 @@ func (r *repairer) original(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, staging.Close(ctx, d)) }()
+	r.written = v.Identity()
 	for _, batch := range batches(r.Ranges) {
 		err := r.inCommonRound(ctx, func(base *client.Disk, origin string) error {
 			ops, err := r.fetch(ctx, origin, batch, d)
@@ -214,7 +218,7 @@ func (r *repairer) withoutNewer(ctx context.Context, d, base *client.Disk, ops [
 		return nil, nil
 	}
 	all, end := len(ops), ops[len(ops)-1].Off+block
-	err := backup.ChangedRanges(ctx, r.Client.Map(), d, base, ops[0].Off, func(at, n uint64) error {
+	err := backup.WrittenRanges(ctx, r.Client.Map(), d, base, ops[0].Off, func(at, n uint64) error {
 		if at >= end {
 			return errEnough
 		}
@@ -222,7 +226,7 @@ func (r *repairer) withoutNewer(ctx context.Context, d, base *client.Disk, ops [
 		return nil
 	})
 	if errors.Is(err, backup.ErrUnrelated) {
-		return nil, errors.New("it was rolled back since the last round: repeat the repair after the next one")
+		return nil, errors.New("it was rolled back since the last round: repeat the repair after the next one, or repair the standby from this site")
 	}
 	if err != nil && !errors.Is(err, errEnough) {
 		return nil, err
@@ -276,7 +280,7 @@ func (r *repairer) inClone(ctx context.Context, clone *staging.Disk) error {
 		return fmt.Errorf("a round has changed the copy: %w", state.ErrStale)
 	}
 	for _, batch := range batches(r.Ranges) {
-		ops, err := r.fetch(ctx, origin, batch, d)
+		ops, err := r.fetch(ctx, state.Unaltered(origin), batch, d)
 		if errors.Is(err, fs.ErrNotExist) {
 			return errNoCommonRound
 		}

@@ -260,6 +260,9 @@ func (r *round) stage(ctx context.Context, o manage.OfferedVDI, h *backup.Head) 
 			return x, nil
 		}
 		base = snapshotWith(r.m, r.set, v, h.Base)
+		if held := snapshotWith(r.m, r.set, v, r.m.Holds(v)); held != nil && held.Altered != 0 {
+			r.warn(fmt.Sprintf("a forced recovery may have changed the copy of %s, so this round does not build on it", v.Name))
+		}
 	}
 	release, err := r.slot(ctx, base == nil || r.outlasts)
 	if err != nil {

@@ -35,6 +35,7 @@ type site struct {
 	line  *line          // from its services to the other site
 	user  *world.Program // reads and writes for the test
 	keys  client.Keys
+	first string   // the node of this site that its services are given; "": n0
 	said  []string // the warnings of the test's commands
 
 	services atomic.Int32
@@ -149,7 +150,7 @@ func (s *site) service() *service {
 	p := s.w.ProgramWith(host, func(c *client.Config) { cfg.Propose = c.Propose })
 	here, there := s.w.Net.Host(host), lineEnd{s.line, new(atomic.Bool)}
 	cfg.Client = p.Client
-	cfg.Here = mirror.NewSite([]string{"n0" + world.Port}, func(addr string) (*manage.Client, error) { return manage.NewClientOn(here, addr), nil })
+	cfg.Here = mirror.NewSite([]string{cmp.Or(s.first, "n0") + world.Port}, func(addr string) (*manage.Client, error) { return manage.NewClientOn(here, addr), nil })
 	cfg.There = mirror.NewSite([]string{cmp.Or(s.line.first, "n0") + world.Port}, func(addr string) (*manage.Client, error) { return manage.NewClientOn(there, addr), nil })
 	ctx, cancel := context.WithCancel(s.w.Ctx)
 	return &service{mirror.New(cfg), ctx, sync.OnceFunc(func() {

@@ -53,6 +53,9 @@ func (s Source) Offer(ctx context.Context, site manage.PullSite, r manage.OfferR
 	if state.NextMirrorStep(&r.Standby, set) != state.MirrorPull {
 		return describe(m, set, manage.OfferNone), nil
 	}
+	if err := checkAltered(m, set, r); err != nil {
+		return manage.Offer{}, err
+	}
 	if err := thinSource(ctx, site, m, r.Set, r.Peer); err != nil { // Confirm may have broken off
 		return manage.Offer{}, err
 	}
@@ -127,6 +130,9 @@ func pending(m *state.Map, set *state.MirrorSet, r manage.OfferRequest) bool {
 	snaps := roundOf(m, set, r)
 	if snaps == nil || slices.Contains([]string{"", r.Standby.Round, set.Confirmed, set.From}, set.Round) {
 		return false
+	}
+	if slices.ContainsFunc(snaps, func(v *state.VDI) bool { return v.Altered != 0 }) {
+		return false // it is no longer of one moment
 	}
 	return !abandoned(r, set.Round, set.Taken, len(snapshotsOf(m, set, snaps[0]))-1)
 }
@@ -204,7 +210,7 @@ func unchanged(ctx context.Context, site manage.PullSite, m *state.Map, pairs []
 	// The collector moves blocks out of these layers only after one of the two was deleted.
 	stays := func(v *state.VDI) bool {
 		now := after.VDI(v.Vid)
-		return now != nil && now.Gen == v.Gen && now.State == v.State && now.Pool == v.Pool && after.TransferOf(v.Root) == nil
+		return now != nil && now.Gen == v.Gen && now.State == v.State && now.Pool == v.Pool && now.Altered == v.Altered && after.TransferOf(v.Root) == nil
 	}
 	for i, p := range pairs {
 		same[i] = err == nil && len(layers[i]) > 0 && stays(p.v) && stays(p.base) &&
@@ -257,6 +263,9 @@ func offerRound(ctx context.Context, site manage.PullSite, m *state.Map, set *st
 	if snaps == nil || !set.Sends() {
 		return manage.Offer{}, manage.Refuse(state.ErrStale, "", "a VDI of the mirror set %s lacks the snapshot %s", set.Name, set.Round)
 	}
+	if err := checkAltered(m, set, r); err != nil { // a force may have come while the round was taken
+		return manage.Offer{}, err
+	}
 	o := describe(m, set, manage.OfferRound)
 	var pairs []pair
 	for _, snap := range snaps {
@@ -274,16 +283,16 @@ func offerRound(ctx context.Context, site manage.PullSite, m *state.Map, set *st
 
 func offerSnapshot(m *state.Map, set *state.MirrorSet, r manage.OfferRequest, snap *state.VDI) (v manage.OfferedVDI, p pair, err error) {
 	work := m.Working(snap.Name)
-	p = pair{v: snap}
+	p, theirs := pair{v: snap}, ""
 	for _, origin := range copyOf(r, work).Origins {
-		if base := snapshotWith(m, set, work, origin); base != nil && base != snap && backup.Related(m, snap, base) {
-			p.base = base
+		if base := baseFor(m, set, snap, origin); base != nil && base != snap && backup.Related(m, snap, base) {
+			p.base, theirs = base, origin
 			break
 		}
 	}
 	v = offered(m, work, copyOf(r, work))
 	h := backup.HeadOf(m, snap, p.base)
-	h.Settings = carried(h.Settings) // an older standby would take them all
+	h.Base, h.Settings = theirs, carried(h.Settings) // an older standby would take them all
 	v.Head, err = json.Marshal(h)
 	return v, p, err
 }
@@ -326,10 +335,10 @@ func thinSource(ctx context.Context, site manage.PullSite, m *state.Map, set, pe
 // Stream sends the changes between two mirror snapshots of a VDI that is in the set.
 func (s Source) Stream(ctx context.Context, m *state.Map, r manage.StreamRequest, w io.Writer) error {
 	work, snap := findSnapshot(m, r.Set, r.Origin)
-	if snap == nil {
+	if snap == nil || m.OriginOf(snap) != r.Origin {
 		return errGone(r.Set)
 	}
-	base := snapshotWith(m, m.MirrorOf(work), work, r.Base)
+	base := baseFor(m, m.MirrorOf(work), snap, r.Base)
 	if base == nil && r.Base != "" {
 		return errGone(r.Set)
 	}
@@ -342,7 +351,8 @@ func (s Source) Stream(ctx context.Context, m *state.Map, r manage.StreamRequest
 	if err != nil {
 		return err
 	}
-	if src.Head.Origin == r.Origin && src.Head.Base == r.Base {
+	if src.Head.Origin == r.Origin && (base == nil || src.Head.Base == m.OriginOf(base)) {
+		src.Head.Base = r.Base
 		err = src.Send(ctx, w, r.From)
 	} else {
 		err = manage.Refuse(state.ErrStale, "", "%s was replaced meanwhile", snap.Address())

@@ -74,7 +74,7 @@ func (s *Service) Verify(ctx context.Context, set string, names []string) (list 
 		case failed != nil:
 			err = fmt.Errorf("%s: %w", v.Name, failed)
 		case found.Different == 0:
-			record.Equal = append(record.Equal, v.MirrorID)
+			record.Equal, record.Agreed = append(record.Equal, v.MirrorID), append(record.Agreed, c.agreed(0)...)
 		}
 		if found.Different > 0 {
 			record.Differ = append(record.Differ, v.MirrorID)
@@ -95,7 +95,7 @@ func (s *Service) Verify(ctx context.Context, set string, names []string) (list 
 }
 
 func (s *Service) record(ctx context.Context, m *state.Map, c *state.MirrorVerified) error {
-	if !m.AtLevel(4) || len(c.Equal)+len(c.Differ) == 0 {
+	if !m.AtLevel(4) || len(c.Equal)+len(c.Differ)+len(c.Agreed) == 0 {
 		return nil
 	}
 	_, err := staging.On(s.Client, s.Propose).Do(ctx, state.Command{MirrorVerified: c})
@@ -142,6 +142,7 @@ type comparer struct {
 	*Service
 	set, id string
 	found   Comparison
+	origins []string // of this site's snapshots that were read, without repetitions
 }
 
 func (c *comparer) all(ctx context.Context, v *state.VDI) (Comparison, error) {
@@ -252,7 +253,11 @@ func (c *comparer) inCommonRound(ctx context.Context, f func(d *client.Disk, ori
 		}
 		err := errNoCommonRound
 		for i := 0; i < len(snaps) && err == errNoCommonRound; i++ {
-			err = c.withSnapshot(ctx, snaps[i], func(d *client.Disk) error { return f(d, m.OriginOf(snaps[i])) })
+			origin := m.OriginOf(snaps[i])
+			err = c.withSnapshot(ctx, snaps[i], func(d *client.Disk) error { return f(d, state.Unaltered(origin)) })
+			if err == nil {
+				c.origins = slices.Compact(append(c.origins, origin))
+			}
 		}
 		if err != errNoCommonRound && !nodeFailed(err) || time.Now().After(giveUp) {
 			return err

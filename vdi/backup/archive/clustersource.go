@@ -25,10 +25,12 @@ const parentAttribute = "sheep-backup-parent-of"
 // noteBytesMax bounds what is read of a VDI that has a note's name.
 const noteBytesMax = 1 << 30
 
+var errAlteredCopy = errors.New("a forced recovery of the cluster that keeps the backups may have changed it")
+
 // parent returns the snapshot that holds a parent, or nil.
 func (c *Cluster) parent(origin string) *state.VDI {
 	for _, v := range c.To.Client.Map().Snapshots(ParentKey(origin)) {
-		if v.Origin == origin {
+		if v.Origin == origin && v.Altered == 0 {
 			return v
 		}
 	}
@@ -53,7 +55,7 @@ func (c *Cluster) takesParent(key, origin string) bool {
 		return m.AtLevel(3)
 	}
 	parent := parentIn(m, work)
-	return parent != nil && parent.Origin == origin
+	return parent != nil && parent.Origin == origin && parent.Altered == 0
 }
 
 // Folders has one folder for each copy, with the snapshots that runs have sent.
@@ -73,10 +75,14 @@ func (c *Cluster) Folders() (list []*Folder, err error) {
 			if v.Origin != "" && (c.sent(v) || f.IsParent()) {
 				p := pointOf(m, v)
 				p.Head.VDI, p.Head.Disk = id, name
+				if f.heads = append(f.heads, p); v.Altered != 0 {
+					f.lost = append(f.lost, loss{p, v.Frozen, fmt.Errorf("%s: %w", v.Address(), errAlteredCopy)})
+					continue
+				}
 				f.Points = append(f.Points, p)
 			}
 		}
-		if f.heads = f.Points; len(f.Points) > 0 {
+		if len(f.heads) > 0 {
 			list = append(list, f)
 		}
 	}
@@ -87,7 +93,7 @@ func (c *Cluster) Folders() (list []*Folder, err error) {
 // Stream reads a snapshot of a copy. The stream has the settings that the copy has now.
 func (c *Cluster) Stream(ctx context.Context, w io.Writer, f *Folder, p *Point) error {
 	snaps := staging.Newest(ctx, c.To.Client).Snapshots(f.Key)
-	i := slices.IndexFunc(snaps, func(v *state.VDI) bool { return v.Origin == p.Head.Origin })
+	i := slices.IndexFunc(snaps, func(v *state.VDI) bool { return v.Origin == p.Head.Origin && v.Altered == 0 })
 	if i < 0 {
 		return fmt.Errorf("%s: %w", p.Head.Name(), errChanged)
 	}

@@ -15,9 +15,9 @@ import (
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
-// A rescued cluster may lack its last changes, and then a backup holds the only copy of them. Only
-// the first run after the rescue can tell, because it deletes the snapshot that shows it. So that
-// run marks the backup, and the rule spares marked backups.
+// After a rescue or a force a cluster may lack its last changes, and then a backup holds the only
+// copy of them. Only the first run afterwards can tell, because it deletes the snapshot that shows
+// it. So that run marks the backup, and the rule spares marked backups.
 
 const (
 	// keptSuffix ends the name of a marked file.
@@ -34,7 +34,7 @@ type marker interface {
 }
 
 // keepLost marks a VDI's newest backup if it was made before a rescue, and the rescued cluster
-// lacks its snapshot.
+// lacks its snapshot, or if that snapshot was altered since.
 func (r *Run) keepLost(ctx context.Context, v *Subject, points []*Point) error {
 	to, ok := r.To.(marker)
 	if !ok || len(points) == 0 {
@@ -42,15 +42,22 @@ func (r *Run) keepLost(ctx context.Context, v *Subject, points []*Point) error {
 	}
 	p := points[len(points)-1]
 	cluster, _ := splitOrigin(p.Head.Origin)
-	if state.RescueFrom(v.m.Rescues, cluster) == nil || v.snapshotOf(p.Head) != nil || to.marked(v, p) {
+	what, next := "writes that the rescue lost", ""
+	altered := slices.ContainsFunc(v.snaps, func(s *state.VDI) bool {
+		return s.Altered != 0 && s.Frozen.Equal(p.Head.Taken) && state.Unaltered(v.m.OriginOf(s)) == state.Unaltered(p.Head.Origin)
+	})
+	if altered {
+		what, next = "data that the cluster has lost since", ". Its snapshot may have changed, so no later backup builds on it"
+	}
+	if !altered && state.RescueFrom(v.m.Rescues, cluster) == nil || v.snapshotOf(p.Head) != nil || to.marked(v, p) {
 		return nil
 	}
 	command, err := to.mark(ctx, v, p)
 	if err != nil {
-		return fmt.Errorf("keep the last backup from before the rescue: %w", err)
+		return fmt.Errorf("keep the last backup from before the loss: %w", err)
 	}
-	r.warn(fmt.Sprintf("%s: the backup of %s may hold writes that the rescue lost. It stays until you remove it, and %s restores it",
-		v.Name, stamp(p.Head.Taken), command))
+	r.warn(fmt.Sprintf("%s: the backup of %s may hold %s. It stays until you remove it, and %s restores it%s",
+		v.Name, stamp(p.Head.Taken), what, command, next))
 	return nil
 }
 

@@ -195,7 +195,7 @@ func (r *Run) findPending(ctx context.Context, j *job, points []*Point) error {
 		if has(points, j.m.OriginOf(v)) {
 			break
 		}
-		if !r.owns(v) || v.Origin != "" {
+		if !r.owns(v) || v.Origin != "" || v.Altered != 0 { // an altered one is no longer of its time
 			continue
 		}
 		if j.pending != nil {
