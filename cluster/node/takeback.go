@@ -20,7 +20,7 @@ import (
 // opened as after a power cut, the node takes a new incarnation if a drive has failed in this one
 // (D1), and the drive's copies are sorted out:
 //
-//	the node has a whole copy elsewhere       that one counts; the drive's repairs it, and is dropped
+//	the node has a whole copy elsewhere       that one counts; the drive's is offered (R34)
 //	the node has none, or a mixture           the drive's copy is brought up to date
 //	no node has another copy                  the group goes on with the drive's copy
 //	another drive, in use later, is away too  that one may have a newer copy: this drive's counts as
