@@ -156,6 +156,11 @@ func (k *Keeper) Close(ctx context.Context) error {
 	k.tasks.Wait()
 	k.mu.Lock()
 	holds := k.release()
+	for _, c := range k.claims {
+		if !k.cfg.Host.Lives(c.Guest.Process) {
+			k.remove(c.Record)
+		}
+	}
 	k.store = nil
 	k.mu.Unlock()
 	return leaveAll(ctx, holds)

@@ -108,10 +108,10 @@ func (g *gateway) open(first func(*client.Client, *vdi.Backend)) {
 
 // close flushes the VDIs of guests that will be back, for as long as ctx allows.
 func (g *gateway) close(ctx context.Context) {
-	s := g.ready.Load()
-	if s != nil {
-		defer s.client.Close()
-		defer context.AfterFunc(ctx, s.client.Close)()
+	if s := g.ready.Load(); s != nil {
+		closeClient := sync.OnceFunc(s.client.Close) // a second call waits for the first
+		defer closeClient()
+		defer context.AfterFunc(ctx, closeClient)()
 	}
 	if err := g.claims.Close(ctx); err != nil && ctx.Err() == nil {
 		g.log.Warn("cannot close the VDIs of this node's guests", "err", err, "next", "see `sheep cluster info`")
