@@ -99,11 +99,11 @@ guest_down() {
 
 dd_to() { echo "dd of=/dev/$([ "$(way_of "$1")" = vhost ] && echo vda || echo nbd0) bs=4k conv=sync,fsync oflag=direct status=none"; }
 
-# keep_busy GUEST: it writes other blocks than the first, and prints "failed" for an error.
+# keep_busy GUEST: it writes other blocks than the first, and prints "write failed" for an error.
 keep_busy() {
   case $(way_of "$1") in
     nvme) mark[$1]=$(stat -c %s "$W/$1.out"); type_in "$1" churn; wait_until 60 printed "$1" '^ok' ;;
-    vhost | kernel) type_in "$1" "while usleep 100000; do echo busy | $(dd_to "$1") seek=9 || { echo failed; sleep 2; }; done </dev/null &" ;;
+    vhost | kernel) type_in "$1" "while usleep 100000; do echo busy | $(dd_to "$1") seek=9 || { echo write failed; sleep 2; }; done </dev/null &" ;;
     *) while sleep 0.2; do monitor "$1" 'qemu-io d "aio_write 1M 64k"'; done & track $!; feeder[$1]=$spawned ;;
   esac
 }
@@ -114,7 +114,7 @@ put() {
   mark[$1]=$(stat -c %s "$W/$1.out")
   case $(way_of "$1") in
     nvme) type_in "$1" "write $(printf %d "'$2")" ;;
-    vhost | kernel) type_in "$1" "{ echo $2 | $(dd_to "$1") && echo 'at offset 0' || echo failed; } &" ;;
+    vhost | kernel) type_in "$1" "{ echo $2 | $(dd_to "$1") && echo 'at offset 0' || echo write failed; } &" ;;
     *) monitor "$1" "qemu-io d \"aio_write -P $(printf %d "'$2") 0 4k\"" ;;
   esac
 }
@@ -122,4 +122,4 @@ written() { printed "$1" '^ok|at offset 0'; }
 begins_with() { [ "$(on 2 vdi read "$(vdi_of "$1")" 0 512 | head -c 1 | tr '\0' 0)" = "$2" ]; }
 
 # has_written GUEST LETTER: the last put has succeeded, and no request has ever failed.
-has_written() { wait_until 120 written "$1" && begins_with "$1" "$2" && ! grep -aE 'failed|^error' "$W/$1.out"; }
+has_written() { wait_until 120 written "$1" && begins_with "$1" "$2" && ! grep -aE 'write failed|^error' "$W/$1.out"; }
