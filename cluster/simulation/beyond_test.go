@@ -17,7 +17,7 @@ import (
 )
 
 var (
-	beyondSeeds    = flag.Int("sim.beyond", 2, "how many seeds of TestBeyondRedundancy")
+	beyondSeeds    = flag.Int("sim.beyond", 0, "how many seeds of TestBeyondRedundancy; 0: two fixed ones")
 	beyondEpisodes = flag.String("sim.episodes", "", "only these episodes of TestBeyondRedundancy, separated by commas")
 )
 
@@ -40,7 +40,11 @@ func TestBeyondRedundancy(t *testing.T) {
 		t.Fatalf("there is no episode %q", *beyondEpisodes)
 	}
 	covered := seeded.Cover(t)
-	seeded.Each(t, seeds(*beyondSeeds), func(t *testing.T, seed uint64) {
+	list := seeds(*beyondSeeds)
+	if len(list) == 0 {
+		list = seeded.Range(1, 2)
+	}
+	seeded.Each(t, list, func(t *testing.T, seed uint64) {
 		t.Parallel()
 		s := &beyond{r: rand.New(rand.NewPCG(seed, 90)), seed: seed, dir: t.TempDir()}
 		defer func() { covered.Add(seeded.Outcome{Seen: s.seen.names()}) }()
