@@ -114,7 +114,8 @@ at() {
   pid=$(init_of "$1") || return
   nsenter -t "$pid" -m -u -i -n -p -r -w env -i HOME=/root PATH=/usr/sbin:/usr/bin DEBIAN_FRONTEND=noninteractive bash -c "${*:2}"
 }
-off() { local n; for n; do [ ! -e "$W/host$n/pid" ] || return; done; }
+# In the trap at the end, a bare return would give the status of the test.
+off() { local n; for n; do [ ! -e "$W/host$n/pid" ] || return 1; done; }
 booted() { local n; for n; do at "$n" systemctl -q is-active multi-user.target || return; done; }
 power_off() { local n; for n; do at "$n" systemctl --no-block poweroff || return; done; }
 cut_power() {
