@@ -32,7 +32,7 @@ func (m *Map) Apply(index uint64, cmd *Command) (*Map, Result) {
 			return m, Result{Index: m.Index, Code: err.Code, Error: err.Text}
 		}
 		*e.m = *m
-		e.res = Result{Index: index, Code: err.Code, Error: err.Text}
+		e.res = m.refusal(index, err)
 	} else {
 		e.seal()
 	}

@@ -10,6 +10,8 @@ type Result struct {
 	Node  NodeID   `json:"node,omitempty"` // Register
 	Vid   uint32   `json:"vid,omitempty"`  // of commands on VDIs; FreezeVDI: the new working vid
 	Sess  *Session `json:"sess,omitempty"`
+
+	Blocker Blocker `json:"blocker,omitempty" level:"6"` // of a refusal as Busy
 }
 
 // CommandResult remembers an outcome for a proposer that asks again.

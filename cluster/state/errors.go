@@ -58,8 +58,11 @@ func (c Code) Err() error {
 
 // Error is a refusal: what kind it is, and why in words.
 type Error struct {
-	Code Code
-	Text string
+	Code    Code
+	Text    string
+	Blocker Blocker // of a refusal as Busy; may be empty
+
+	snapshotOf string // with BlockerSnapshot: the VDI's name
 }
 
 func (e *Error) Error() string { return e.Text }
@@ -72,7 +75,7 @@ func (r *Result) Err() error {
 	if r.Code == OK {
 		return nil
 	}
-	return &Error{Code: r.Code, Text: r.Error}
+	return &Error{Code: r.Code, Text: r.Error, Blocker: r.blocker()}
 }
 
 func refuse(c Code, format string, args ...any) *Error {

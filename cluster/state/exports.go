@@ -182,7 +182,7 @@ func (e *edit) grantHost(c *GrantHost) *Error {
 		return refuse(Busy, "host %s was revoked, and its last requests to %s are still running: try again", c.Host, v.Address())
 	case h != nil:
 	case len(x.Hosts) > 0 && !c.Also && v.State != Frozen:
-		return refuse(Busy, "VDI %s is granted to host %s%s", v.Name, x.Hosts[0].NQN, textOtherHost)
+		return blocked(BlockerOtherHost, "VDI %s is granted to host %s%s", v.Name, x.Hosts[0].NQN, textOtherHost)
 	case len(x.Hosts) >= ExportHostsMax:
 		return refuse(Invalid, "%s has %d hosts, which is the limit", v.Address(), ExportHostsMax)
 	default:
@@ -192,13 +192,6 @@ func (e *edit) grantHost(c *GrantHost) *Error {
 	e.putExports(x)
 	e.res.Vid = v.Vid
 	return nil
-}
-
-const textOtherHost = ", and two hosts that write it may corrupt it"
-
-// MetOtherHost says that GrantHost was refused for want of Also.
-func (r *Result) MetOtherHost() bool {
-	return r.Code == Busy && strings.HasSuffix(r.Error, textOtherHost)
 }
 
 // newExport makes an export without hosts, and fences the VDI's earlier writers (NV7).

@@ -116,7 +116,7 @@ func (m *Map) Working(name string) *VDI {
 func (m *Map) Lookup(name, snap string) (*VDI, error) {
 	n := m.dir.naming(name)
 	if n == nil || snap == "" && n.work == 0 {
-		return nil, &Error{Missing, textNoVDI}
+		return nil, &Error{Code: Missing, Text: textNoVDI}
 	}
 	if snap == "" {
 		return m.dir.vdi(n.work), nil
@@ -124,7 +124,7 @@ func (m *Map) Lookup(name, snap string) (*VDI, error) {
 	if v := m.snapshot(n, snap); v != nil {
 		return v, nil
 	}
-	return nil, &Error{Missing, textNoTag}
+	return nil, &Error{Code: Missing, Text: textNoTag}
 }
 
 func (m *Map) snapshot(n *naming, snap string) *VDI {

@@ -73,7 +73,7 @@ func (e *edit) mirrorSeed(c *MirrorSeed) *Error {
 	case v == nil:
 		s.Left = append(slices.Clone(s.Left), c.VDI.ID)
 	case v.State == Closing:
-		return refuse(Busy, "a snapshot of %s is being taken", v.Name)
+		return snapshotUnderWay("a", v.Name)
 	default:
 		copies[v.MirrorID] = v
 	}

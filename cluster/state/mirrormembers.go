@@ -3,7 +3,6 @@ package state
 import (
 	"fmt"
 	"slices"
-	"strings"
 )
 
 // This file has what the commands on single VDIs must know of mirror sets.
@@ -57,36 +56,6 @@ func (m *Map) CheckMirrors(c *Command) error {
 	return m.CheckWritable(m.Working(name))
 }
 
-// These end the refusal of a command that has met the snapshot of a round, or a minutely one.
-const (
-	textRound    = " for its mirror"
-	textMinutely = " by its rule"
-)
-
-// blameRound marks a refusal whose only cause may be a round or a minutely snapshot. These are
-// frequent and short, and users do not start them. So proposers repeat such a command (MetRound).
-func (m *Map) blameRound(err *Error) *Error {
-	if err == nil || err.Code != Busy || !strings.HasSuffix(err.Text, " is being taken") {
-		return err
-	}
-	for _, v := range m.VDIs {
-		switch s := m.MirrorOf(v); {
-		case v.State != Closing || !strings.HasSuffix(err.Text, " of "+v.Name+" is being taken"):
-		case v.Minutely:
-			return refuse(Busy, "%s%s", err.Text, textMinutely)
-		case s != nil && v.Closing == s.Closing:
-			return refuse(Busy, "%s%s", err.Text, textRound)
-		}
-	}
-	return err
-}
-
-// MetRound says that the command was refused because a mirror was taking its snapshots, or a rule
-// its minutely ones.
-func (r *Result) MetRound() bool {
-	return r.Code == Busy && (strings.HasSuffix(r.Error, textRound) || strings.HasSuffix(r.Error, textMinutely))
-}
-
 func (m *Map) hasLeft(name string) bool {
 	v := m.Working(name)
 	return m.Standby(v) && m.MirrorOf(v).HasLeft(v)
@@ -114,7 +83,7 @@ func (e *edit) changeSet(was, v *VDI) *Error {
 	case was.Settings[MirrorSetting] == to:
 		return nil
 	case from != nil && was.State == Closing:
-		return refuse(Busy, "a snapshot of %s is being taken", v.Name)
+		return snapshotUnderWay("a", v.Name)
 	case to != "" && v.BackupHelper():
 		return refuse(Invalid, "%s belongs to a backup or a restore, and cannot be mirrored", v.Name)
 	case s != nil && s.Role != MirrorPrimary:

@@ -80,7 +80,7 @@ func (e *edit) mirrorUpdate(c *MirrorUpdate) *Error {
 	s.Left = nil
 	for _, v := range e.m.Members(s.Name) {
 		if v.State == Closing {
-			return refuse(Busy, "a snapshot of %s is being taken", v.Name)
+			return snapshotUnderWay("a", v.Name)
 		}
 		if slices.ContainsFunc(c.VDIs, func(x MirrorVDI) bool { return x.ID == v.MirrorID }) {
 			copies[v.MirrorID] = v

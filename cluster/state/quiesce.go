@@ -108,12 +108,6 @@ func (m *Map) MayBeFrozen(v *VDI) bool {
 	return v.Unquiesced != nil && v.Unquiesced.Stuck != 0 && m.Session(v.Unquiesced.Stuck) != nil
 }
 
-// textQuiescing ends the refusal of a command that has to wait for a request.
-const textQuiescing = " is being frozen for a snapshot"
-
-// MetQuiesce reports whether a command was refused only because its guest is being frozen.
-func (r Result) MetQuiesce() bool { return r.Code == Busy && strings.HasSuffix(r.Error, textQuiescing) }
-
 // idle refuses a command that would rename, replace or delete a VDI while a snapshot of it is being
 // taken. A request counts from its beginning, so that all its VDIs get their snapshots.
 func (v *VDI) idle() *Error {
@@ -121,13 +115,13 @@ func (v *VDI) idle() *Error {
 	case v.Quiesce != nil:
 		return v.Quiesce.busy()
 	case v.State == Closing:
-		return refuse(Busy, "a snapshot of %s is being taken", v.Name)
+		return snapshotUnderWay("a", v.Name)
 	}
 	return nil
 }
 
 // busy is the refusal of a command that has to wait for the request.
-func (q *Quiesce) busy() *Error { return refuse(Busy, "guest %s%s", q.Guest, textQuiescing) }
+func (q *Quiesce) busy() *Error { return blocked(BlockerQuiesce, "guest %s%s", q.Guest, textQuiescing) }
 
 // byTenant is the value of VDI.ByTenant for the request's snapshot of v.
 func (q *Quiesce) byTenant(v *VDI) bool { return q.ByTenant || q.ByRule && v.OwnRule }
@@ -363,7 +357,7 @@ func (e *edit) advanceQuiesce(c *AdvanceQuiesce) *Error {
 		return nil
 	}
 	if i := slices.IndexFunc(all, func(v *VDI) bool { return v.State == Closing }); i >= 0 {
-		return refuse(Busy, "another snapshot of %s is being taken", all[i].Name)
+		return snapshotUnderWay("another", all[i].Name)
 	}
 	if c.From == QuiesceAsked {
 		q.Why = cmp.Or(q.Why, silence)

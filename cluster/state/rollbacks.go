@@ -52,7 +52,7 @@ func (e *edit) groupRollback(c *GroupRollback) *Error {
 			return refuse(Stale, "%s has changed since its rollback was prepared: try again", r.Name)
 		}
 		if err := e.rollbackAs(&r, v.Prepared); err != nil {
-			return refuse(err.Code, "%s: %s", r.Name, err.Text)
+			return err.after(r.Name + ": ")
 		}
 	}
 	return nil

@@ -53,7 +53,7 @@ func (e *edit) close(name string, c *CloseVDI) (*VDI, *Error) {
 	case v == nil:
 		return nil, refuse(Missing, textNoVDI)
 	case v.State == Closing:
-		return nil, refuse(Busy, "another snapshot of %s is being taken", name)
+		return nil, snapshotUnderWay("another", name)
 	case c.ByRule != 0 && (v.Gen != c.ByRule || v.Settings[SnapshotsSetting] == ""):
 		return nil, refuse(Stale, "%s has another snapshot since, or no rule any more", name)
 	case c.Tag != "" && e.m.snapshot(e.m.dir.naming(name), c.Tag) != nil:

@@ -2,7 +2,6 @@ package state
 
 import (
 	"slices"
-	"strings"
 )
 
 // Only the primaries know how much a tenant stores. The leader's node measures it, and records the
@@ -101,14 +100,6 @@ func (e *edit) keepsMore(c *Command) bool {
 	return c.CreateVDI != nil || c.CloneVDI != nil || c.CloseVDI != nil || c.Undelete != nil
 }
 
-// textMeasuring ends the refusal of a command that has to wait for a measurement.
-const textMeasuring = " is being measured: try again in a moment"
-
-// MetMeasuring reports whether a command was refused only until its tenant is measured again.
-func (r Result) MetMeasuring() bool {
-	return r.Code == Busy && strings.HasSuffix(r.Error, textMeasuring)
-}
-
 // checkStored refuses to keep more data for a tenant that is, or may be, above its limit (T6).
 func (t *Tenant) checkStored() *Error {
 	switch f := t.StoredFigure(); {
@@ -116,7 +107,7 @@ func (t *Tenant) checkStored() *Error {
 		return refuse(OverQuota, "tenant %s stores %s with a limit of %s, so it cannot keep more data: delete snapshots or VDIs, or ask an operator for a larger quota",
 			t.Name, sizeText(f.Used), sizeText(*f.Limit))
 	case t.AwaitsMeasuring():
-		return refuse(Busy, "the data of tenant %s%s", t.Name, textMeasuring)
+		return blocked(BlockerMeasuring, "the data of tenant %s%s", t.Name, textMeasuring)
 	}
 	return nil
 }

@@ -219,7 +219,7 @@ func (e *edit) resizeVDI(c *ResizeVDI) *Error {
 	case v == nil:
 		return refuse(Missing, textNoVDI)
 	case v.State == Closing:
-		return refuse(Busy, "a snapshot of %s is being taken", c.Name)
+		return snapshotUnderWay("a", c.Name)
 	case c.Reconnect && v.Handover != nil: // its writer could not come back
 		return refuse(Busy, "%s is being handed over to another host: try again when that is done", c.Name)
 	case size < v.Size:

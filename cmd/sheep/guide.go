@@ -117,8 +117,9 @@ var examples = map[string][]string{
 	"daemon": {"sheep daemon --secure --listen 10.0.0.1:7000 /var/lib/sheepdog", "sheep daemon --listen 10.0.0.2:7000 --join-token-file token.txt",
 		"sheep daemon --secure --listen 10.0.0.0/24 --peer-listen 10.1.0.0/24",
 		"sheep daemon --replace --secure --listen 10.0.0.3:7000 /var/lib/sheepdog,/mnt/disk2"},
-	"setup": {"sheep setup --drive /dev/sdb", "sheep setup --drive /dev/sdb --drive /dev/sdc --join TOKEN", "sheep setup --witness --join TOKEN"},
-	"dev":   {"sheep dev", "sheep dev --nodes 5 --dir ./cluster"},
+	"setup":  {"sheep setup --drive /dev/sdb", "sheep setup --drive /dev/sdb --drive /dev/sdc --join TOKEN", "sheep setup --witness --join TOKEN"},
+	"status": {"sheep status"},
+	"dev":    {"sheep dev", "sheep dev --nodes 5 --dir ./cluster"},
 
 	"cluster events":        {"sheep cluster events --since 7d"},
 	"cluster info":          {"sheep cluster info", "sheep cluster info -a 10.0.0.1,10.0.0.2 --json"},

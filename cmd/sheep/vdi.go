@@ -96,8 +96,6 @@ var vdiExamples = map[string][]string{
 	"vdi set":         {"sheep vdi set vm1 iops=500 bandwidth=100M", "sheep vdi set vm1 iops=", "sheep vdi set vm1 protected=true"},
 	"vdi setattr":     {"sheep vdi setattr vm1 owner alice"},
 	"vdi getattr":     {"sheep vdi getattr vm1 owner"},
-
-	"status": {"sheep status"},
 }
 
 // sizeArgument reads a size that a VDI may have.

@@ -211,7 +211,11 @@ func (d *vdiDetails) healthText() string {
 func (d *vdiDetails) users() []string {
 	var writers, others []string
 	for _, l := range d.Locks {
-		line := fmt.Sprintf("%s, since %s: %s", l.Owner, units.Minute(l.Since), cmp.Or(lockAccess(l), "writes"))
+		who := l.Owner
+		if l.Guest != "" {
+			who = l.Guest + " through " + l.Owner
+		}
+		line := fmt.Sprintf("%s, since %s: %s", who, units.Minute(l.Since), cmp.Or(lockAccess(l), "writes"))
 		if l.ID > 0 {
 			line += " snapshot " + cmp.Or(l.Tag, fmt.Sprint(l.ID))
 		}
