@@ -366,7 +366,7 @@ var routeOf = map[string]string{
 	"cluster space": "getSpace", "cluster check": "verify", "cluster set": "configure", "cluster alter-copy": "setDefaultCopies",
 	"cluster join": "join", "cluster secure": "getSecurity setSecurity", "cluster recover force": "previewForce forceRecovery",
 	"cluster token create": "createJoinToken", "cluster token list": "listJoinTokens", "cluster token delete": "deleteJoinToken",
-	"cluster doctor": "doctor bundle", "cluster watch": "getStatus",
+	"cluster doctor": "doctor bundle", "cluster watch": "getStatus", "status": "getStatus",
 	"cluster rescue": "previewRescue rescue joinRescue cancelRescue previewUndoRescue undoRescue", "cluster import": "NBD",
 
 	"cluster rotate-ca": "rotateAuthority", "access token refresh": "getAccess",
@@ -395,6 +395,7 @@ var routeOf = map[string]string{
 	"vdi create": "createVDI", "vdi clone": "createVDI", "vdi list": "listVDIs listTrash", "vdi tree": "getMap", "vdi graph": "getMap",
 	"vdi object": "getMap", "vdi check": "verify", "vdi delete": "deleteVDI deleteSnapshot purgeTrash", "vdi undelete": "undelete",
 	"vdi snapshot": "takeSnapshot takeGroupSnapshot", "vdi rollback": "rollBack undoRollback rollBackGroup", "vdi rename": "renameVDI",
+	"vdi info": "getVDI getUsage getVDIHealth getMap", "vdi xml": "getMap",
 	"vdi history": "getHistory getSnapshotAt",
 	"vdi resize":  "resizeVDI shrinkVDI", "vdi alter-copy": "changeCopies awaitCopies", "vdi handover": "handOver cancelHandover",
 	"vdi compact":    "compactVDI",
