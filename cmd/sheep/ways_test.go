@@ -395,7 +395,7 @@ var routeOf = map[string]string{
 	"vdi create": "createVDI", "vdi clone": "createVDI", "vdi list": "listVDIs listTrash", "vdi tree": "getMap", "vdi graph": "getMap",
 	"vdi object": "getMap", "vdi check": "verify", "vdi delete": "deleteVDI deleteSnapshot purgeTrash", "vdi undelete": "undelete",
 	"vdi snapshot": "takeSnapshot takeGroupSnapshot", "vdi rollback": "rollBack undoRollback rollBackGroup", "vdi rename": "renameVDI",
-	"vdi info": "getVDI getUsage getVDIHealth getMap", "vdi xml": "getMap",
+	"vdi info": "getVDI getMap listLocks listMirrors", "vdi xml": "getMap",
 	"vdi history": "getHistory getSnapshotAt",
 	"vdi resize":  "resizeVDI shrinkVDI", "vdi alter-copy": "changeCopies awaitCopies", "vdi handover": "handOver cancelHandover",
 	"vdi compact":    "compactVDI",
