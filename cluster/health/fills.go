@@ -123,7 +123,7 @@ func (v *View) findStalled(f *state.Fill, names []string, waits bool) bool {
 	}
 	key := Key{FillStalled, Subject{Kind: KindVDI, Name: name}}
 	remedies := []Remedy{
-		newRemedy("continue it on any host that reaches the source: `"+f.Command(name)+"`", nil, Op{Kind: ContinueFill, Subject: key.Subject, Arg: f.Source}),
+		newRemedy("continue it on any host that reaches the source, or name a copy of its original data if it has changed: `"+f.Command(name)+"`", nil, Op{Kind: ContinueFill, Subject: key.Subject, Arg: f.Source}),
 		newRemedy(fmt.Sprintf("if the source is permanently lost, `sheep vdi fill --give-up %s` makes reads of the missing data fail", Quote(name)), nil,
 			Op{Kind: GiveUpFill, Subject: key.Subject}),
 	}

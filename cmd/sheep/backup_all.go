@@ -142,14 +142,18 @@ func (s *shell) backupRestoreAll(c *cli.Context, at time.Time) error {
 // conclusion is the last line of a restore with --now. others says that earlier ones are
 // incomplete.
 func (r *restoreReport) conclusion(others bool) string {
-	text := "All data is restored"
-	if others {
-		text = "The selected VDIs are restored, but earlier restores remain incomplete"
+	switch {
+	case r.present > 0:
+		text := fmt.Sprintf("%d of %d VDIs existed already, and keep the data that they have. "+
+			"To get one from its backup, rename it and repeat this command", r.present, len(r.plan.Items))
+		if others {
+			text += ". Earlier restores remain incomplete"
+		}
+		return text
+	case others:
+		return "The selected VDIs are restored, but earlier restores remain incomplete"
 	}
-	if r.present > 0 {
-		text += fmt.Sprintf("; %d of %d VDIs existed already, and are left as they are", r.present, len(r.plan.Items))
-	}
-	return text
+	return "All data is restored"
 }
 
 func planAdvice(plan *archive.Plan, err error) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -70,6 +71,9 @@ func (s *shell) backupRestore(c *cli.Context) error {
 	var h *backup.Head
 	omitted := &omissions{s: s}
 	err = s.withRestore(c, omitted, func(ctx context.Context, from archive.Source, to *backup.Target) (err error) {
+		if fresh != strings.TrimSuffix(name, "/") && hasBackups(from, fresh) {
+			s.backupWarning(fmt.Sprintf("%s gets the data of %s, although it has backups of its own; to restore both VDIs, add --all", fresh, name))
+		}
 		if c.Bool("now") {
 			now, f := s.restoreNow(ctx, c, from, to, fresh)
 			if h, err = now.Restore(ctx, to, name, at, fresh); err == nil {
@@ -94,6 +98,12 @@ func (s *shell) backupRestore(c *cli.Context) error {
 	}
 	s.printf("Restored %s from the backup of %s taken at %s\n", fresh, name, h.Taken.Local().Format(time.DateTime))
 	return omitted.err()
+}
+
+// hasBackups reports whether an archive is known to have a VDI of this name.
+func hasBackups(from archive.Source, name string) bool {
+	folders, _ := from.Folders() // the restore reports an archive that cannot be read
+	return slices.ContainsFunc(folders, func(f *archive.Folder) bool { return f.Name == name })
 }
 
 // restoreNow prepares a restore with --now. The caller must wait for the filling.

@@ -22,8 +22,9 @@ import (
 // vdiDetails is what `vdi info` shows: the VDI as the HTTP API has it, and what belongs to it.
 type vdiDetails struct {
 	manage.VDI
-	Locks   []manage.Lock   `json:"locks"`   // also of its snapshots
-	Exports []manage.Export `json:"exports"` // likewise
+	Locks   []manage.Lock   `json:"locks"`           // also of its snapshots
+	Exports []manage.Export `json:"exports"`         // likewise
+	Fills   []manage.Fill   `json:"fills,omitempty"` // the restores and imports that it depends on
 	Mirror  *vdiMirror      `json:"mirror,omitempty"`
 }
 
@@ -94,6 +95,7 @@ func fetchDetails(m *manage.Client, ctx context.Context, name string) (d vdiDeta
 		return d, err
 	}
 	d.Exports = slices.DeleteFunc(manage.ExportsOf(now), func(x manage.Export) bool { return x.VDI != name })
+	d.Fills = slices.DeleteFunc(manage.FillsOf(now), func(f manage.Fill) bool { return !slices.Contains(f.VDIs, name) })
 	set := now.MirrorOf(now.Working(name))
 	if set == nil {
 		return d, nil
@@ -126,6 +128,13 @@ func (d *vdiDetails) items(nodes string) (list []infoItem) {
 	add("Size", d.sizeText())
 	add("Copies", d.copiesText())
 	add("Health", d.healthText())
+	for _, f := range d.Fills {
+		stalled := ""
+		if f.Stalled != "" {
+			stalled = "stalled, because " + f.Stalled + ": see `sheep vdi fill`"
+		}
+		add("Incomplete", fmt.Sprintf("up to %s have yet to be copied from %s", units.Human(f.Pending), f.Source), stalled)
+	}
 	if d.Encryption != nil {
 		add("Encryption", d.Encryption.Cipher+", key "+d.Encryption.Key)
 	}
@@ -319,6 +328,9 @@ func (d *vdiDetails) records() (list [][]any) {
 			lag = strconv.Itoa(int(math.Ceil(*m.Lag)))
 		}
 		add("mirror", m.Set, m.Role, m.Condition, lag, unix(m.LastRound))
+	}
+	for _, f := range d.Fills {
+		add("fill", f.Pending, f.Source)
 	}
 	for _, l := range d.Locks {
 		access := "writes"
