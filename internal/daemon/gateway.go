@@ -109,9 +109,17 @@ func (g *gateway) open(first func(*client.Client, *vdi.Backend)) {
 // close flushes the VDIs of guests that will be back, for as long as ctx allows.
 func (g *gateway) close(ctx context.Context) {
 	if s := g.ready.Load(); s != nil {
-		closeClient := sync.OnceFunc(s.client.Close) // a second call waits for the first
-		defer closeClient()
-		defer context.AfterFunc(ctx, closeClient)()
+		// The client closes when the time has run out, or else after the flush.
+		flushing, flushed := context.WithCancel(ctx)
+		closed := make(chan struct{})
+		context.AfterFunc(flushing, func() {
+			s.client.Close()
+			close(closed)
+		})
+		defer func() {
+			flushed()
+			<-closed
+		}()
 	}
 	if err := g.claims.Close(ctx); err != nil && ctx.Err() == nil {
 		g.log.Warn("cannot close the VDIs of this node's guests", "err", err, "next", "see `sheep cluster info`")
