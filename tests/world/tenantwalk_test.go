@@ -141,7 +141,7 @@ var (
 // closedKinds are for nodes.
 var closedKinds = strings.Fields(`
 	append acks commits sync activate map-check preload sync-start unit-list unit-get copy-data copy-end copy-drop
-	sync-end verify once digests fetch rotten transfer shard-read shard-put shard-list shard-delete shard-verify
+	sync-end verify once digests ages flaws offer fetch rotten transfer shard-read shard-put shard-list shard-delete shard-verify
 	shard-notice renew map command view exited closed join rescue report drives`)
 
 // walk is the tenant acme beside the tenant rival.
