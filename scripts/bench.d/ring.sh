@@ -21,7 +21,8 @@ ring_flags() {
   esac
 }
 
-wanted() { [[ ,${only:-before,qemu,vhost,direct}, == *,$1,* ]]; }
+# The earlier release is measured by the same ways as ours.
+wanted() { [[ ,${only:-qemu,vhost,direct}, == *,${1#before-},* ]]; }
 
 # ring_cluster starts three nodes with $drives directories each.
 ring_cluster() {
@@ -117,9 +118,13 @@ ring() {
   ring_offer qemu -k
   ring_offer vhost --vhost-user
   ring_offer direct --direct -k
-  if [ -n "$before" ] && wanted before; then
+  if [ -n "$before" ]; then
     as_before ring_cluster
-    as_before ring_offer before -k
+    as_before ring_offer before-qemu -k
+    if as_before sheep-nbd --help | grep -e --vhost-user >/dev/null; then
+      as_before ring_offer before-vhost --vhost-user
+      as_before ring_offer before-direct --direct -k
+    fi
   fi
   if wanted blind; then
     without_cachestat ring_cluster
@@ -134,14 +139,15 @@ ring() {
     done
     for who in "${servers[@]}"; do
       case $who in
-        before) ;;
+        before-*) ;;
         blind) compare blind "$job" blind vhost ;;
-        *) if [ -s "$W/before.turns" ]; then compare "$who" "$job" "$who" before
+        *) if [ -s "$W/before-$who.turns" ]; then compare "$who" "$job" "$who" "before-$who"
+           elif [ -s "$W/before-qemu.turns" ]; then compare "$who" "$job" "$who" before-qemu
            elif [ "$who" != qemu ]; then compare "$who" "$job" "$who" qemu; fi ;;
       esac
       echo "latency $job $who $(median "$who" 2 3 4 5)"
       [ -z "$goroutines" ] || busiest "$job" "$who"
     done
   done
-  ! grep -hs 'serves its clients itself' "$W/direct.log" || story_failed=1
+  ! grep -hs 'serves its clients itself' "$W"/*direct.log || story_failed=1
 }
