@@ -82,7 +82,9 @@ func TestVirtioMemSlots(t *testing.T) {
 		r.call(proto.AddMemReg, proto.Words(0, base+at, slotBytes, base+at, at), fd)
 	}
 	const across = 300*slotBytes - 256
+	r.disk.mu.Lock()
 	r.disk.data[511] = 7
+	r.disk.mu.Unlock()
 	r.do(proto.TypeRead, 0, base+across, 512)
 	got := make([]byte, 512)
 	if _, err := unix.Pread(fd, got, across); err != nil || got[511] != 7 {
