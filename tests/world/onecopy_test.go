@@ -14,8 +14,10 @@ import (
 // dataDrives are those that fail. Each node has a third one.
 var dataDrives = []string{"/disk1", "/disk2"}
 
+// withFilledDisk needs a group that has all its copies on dataDrives. The drives' random UUIDs
+// decide that, with a chance of 8 in 27 for each group: 16 groups have none in one of 280 clusters.
 func withFilledDisk(t *testing.T, f func(w *World, disk *Disk)) {
-	Run(t, Options{Disks: 3}, func(t *testing.T, w *World) {
+	Run(t, Options{Disks: 3, Groups: 64}, func(t *testing.T, w *World) {
 		w.Create("alpha", 256<<20)
 		disk := w.Program("guest").Disk("alpha")
 		disk.fill("sheep")
