@@ -406,19 +406,26 @@ func (s *imageRun) refused(m *world.Machine) bool {
 	return m.Err() != nil && strings.Contains(m.Err().Error(), "latest")
 }
 
+func (s *imageRun) ended() []*world.Machine {
+	return s.where(func(m *world.Machine) bool { return m.Err() != nil })
+}
+
 // repair does what the manual says about nodes that are refused, and about data that no node has.
 func (s *imageRun) repair() {
 	w := s.w
-	refused := s.where(func(m *world.Machine) bool { return m.Err() != nil })
+	w.Pass(10 * time.Second)
+	if len(s.where(serves)) == 0 {
+		s.seen.add("the refused nodes take the quorum with them")
+		s.note("%s are refused", hostsOf(s.ended()))
+		s.rescue(s.newer[0])
+		// A node that had not registered when the quorum went is only refused now.
+		w.Pass(10 * time.Second)
+	}
+	refused := s.ended()
 	for _, m := range refused {
 		if s.seen.add("a restored node is refused"); !s.refused(m) || slices.Contains(s.newer, m) {
 			s.t.Fatalf("%s has ended: %v", m.Host, m.Err())
 		}
-	}
-	w.Pass(10 * time.Second)
-	if len(s.where(serves)) == 0 {
-		s.seen.add("the refused nodes take the quorum with them")
-		s.rescue(s.newer[0])
 	}
 	s.replace(refused)
 	s.force()
