@@ -5,14 +5,15 @@
 // maintenance for a restart. When its guests have stopped, it calls Linger. The first row that fits
 // decides:
 //
-//	the cluster can spare the node                               leave
+//	the cluster can spare the node, and it serves no client      leave
 //	no other machine has a VDI open for writing                  leave
 //	no other node has announced a stop                           stay for aloneGrace
 //	a writer's machine has announced a stop, or has no node      stay up to the limit
 //	otherwise                                                    stay for jointGrace
 //
 // Nodes in maintenance count as stopped, so of the machines that power off together only as many
-// leave early as the cluster can spare.
+// leave early as the cluster can spare. A node's clients are those of its own NBD server, and the
+// guests of a VDI that a restore or an import on its machine still fills.
 package poweroff
 
 import (
@@ -83,7 +84,7 @@ func look(ctx context.Context, c Cluster, host string, limit time.Duration) (tim
 	ctx, cancel := context.WithTimeout(ctx, silenceMax)
 	defer cancel()
 	check, err := c.OKToStop(ctx, manage.StopRequest{Nodes: state.SelfName})
-	if err != nil || check.OK {
+	if err != nil || check.OK && !slices.ContainsFunc(check.Guests, servesOthers) {
 		return 0, nil, err
 	}
 	locks, err := c.ListLocks(ctx, struct{}{})
@@ -98,7 +99,10 @@ func look(ctx context.Context, c Cluster, host string, limit time.Duration) (tim
 	return stay, vdis, nil
 }
 
-// decide is the table of the package comment, for a node that the cluster cannot spare.
+// servesOthers reports whether guests of other machines may depend on this one through g.
+func servesOthers(g manage.Guest) bool { return g.Fills || g.Served }
+
+// decide is the table of the package comment, for a node that is needed.
 func decide(nodes []manage.Node, locks []manage.Lock, host string, limit time.Duration) (stay time.Duration, vdis []string) {
 	announced := func(n manage.Node) bool { return n.Maintenance != nil && n.Maintenance.Restart }
 	joint := slices.ContainsFunc(nodes, func(n manage.Node) bool { return announced(n) && hostOf(n) != host })

@@ -16,6 +16,7 @@ const never = time.Hour
 // site is three machines as machine a sees them. All times count from a's call of Linger.
 type site struct {
 	spare      bool
+	guest      manage.Guest // that depends on a
 	lock       manage.Lock
 	closes     time.Duration    // the lock ends
 	announces  [2]time.Duration // of b and c
@@ -28,7 +29,7 @@ func (s *site) OKToStop(ctx context.Context, _ manage.StopRequest) (manage.StopC
 	if time.Since(s.start) >= s.quorumLost {
 		<-ctx.Done()
 	}
-	return manage.StopCheck{OK: s.spare}, ctx.Err()
+	return manage.StopCheck{OK: s.spare, Guests: []manage.Guest{s.guest}}, ctx.Err()
 }
 
 func (s *site) ListLocks(context.Context, struct{}) ([]manage.Lock, error) {
@@ -61,6 +62,8 @@ func TestLinger(t *testing.T) {
 		{"one machine of a healthy cluster", site{spare: true, lock: on("b"), closes: never, announces: at{never, never}}, 0},
 		{"one machine that is needed", site{lock: on("b"), closes: never, announces: at{never, never}}, aloneGrace},
 		{"all machines", site{lock: on("b"), closes: 90 * s}, 90 * s},
+		{"this machine fills the guest's VDI", site{spare: true, guest: manage.Guest{Fills: true}, lock: on("b"), closes: 90 * s}, 90 * s},
+		{"this node is the guest's server", site{spare: true, guest: manage.Guest{Served: true}, lock: manage.Lock{Owner: "a:7000"}, closes: 90 * s}, 90 * s},
 		{"the others learn it later", site{lock: on("b"), closes: 90 * s, announces: at{25 * s, 5 * s}}, 90 * s},
 		{"the guest's machine stays up", site{lock: on("b"), closes: never, announces: at{never, 0}}, jointGrace},
 		{"a guest that never stops", site{lock: on("b"), closes: never}, limit},
