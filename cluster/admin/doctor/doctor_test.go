@@ -118,3 +118,17 @@ func TestWitnessIsExempt(t *testing.T) {
 		t.Errorf("a witness whose drive is too slow for raft: %+v", all)
 	}
 }
+
+func TestOnlyLostVotesSpeakAgainstAWitnessFileSystem(t *testing.T) {
+	for _, c := range []struct {
+		fileSystem, option string
+		want               int
+	}{{"overlay", "", 0}, {"btrfs", "", 0}, {"ext4", "data=journal", 0}, {"tmpfs", "", 1}, {"ext4", "nobarrier", 1}} {
+		drive := manage.DriveProbe{Path: "/sheep", MountPoint: "/sheep", FileSystem: c.fileSystem, Options: []string{c.option}}
+		e := &examiner{Facts: &Facts{Nodes: []manage.Node{{Host: "b", Port: 7, Self: new(manage.Self)}},
+			Exams: []manage.Examination{{Addr: "b:7", Drives: []manage.DriveProbe{drive}}}}}
+		if e.fileSystems(); len(e.result.Findings) != c.want {
+			t.Errorf("%+v: %+v", c, e.result.Findings)
+		}
+	}
+}

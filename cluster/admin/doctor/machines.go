@@ -51,6 +51,9 @@ type flaw struct {
 	why      string
 }
 
+// affects spares a witness, which stores no data, all but the flaws that would lose its votes.
+func (f flaw) affects(n *manage.Node) bool { return n.VNodes > 0 || f.severity == problem }
+
 var (
 	volatile    = flaw{problem, "loses all data at a reboot"}
 	remote      = flaw{warning, "is not a local drive, so copies may fail together"}
@@ -88,13 +91,13 @@ func (e *examiner) fileSystems() string {
 			}
 			types[d.FileSystem] = true
 			family, _, _ := strings.Cut(d.FileSystem, ".")
-			if f, ok := fileSystemFlaws[family]; ok {
+			if f, ok := fileSystemFlaws[family]; ok && f.affects(n) {
 				e.found(f.severity, move, "drive %s of %s is on %s, which %s", d.Path, n.Title(), d.FileSystem, f.why)
 			} else if d.MountPoint == "/" && n.VNodes > 0 {
 				e.found(note, move, "drive %s of %s is on the root file system, which guests can fill", d.Path, n.Title())
 			}
 			for _, option := range d.Options {
-				if f, ok := optionFlaws[option]; ok {
+				if f, ok := optionFlaws[option]; ok && f.affects(n) {
 					e.found(f.severity, fmt.Sprintf("mount %s without %s, and correct /etc/fstab", d.MountPoint, option),
 						"drive %s of %s is mounted with %s, which %s", d.Path, n.Title(), option, f.why)
 				}
