@@ -36,7 +36,8 @@ install_for_long() {
   local name set=none
   for name; do
     case $name in
-      race/* | end-to-end/nodes/* | end-to-end/security/*) [ $set = long ] || set=ci ;;
+      race/* | end-to-end/nodes/* | end-to-end/security/*) [ $set != none ] || set=ci ;;
+      end-to-end/hosts/*) [ $set = long ] || set=hosts ;;
       end-to-end/*) set=long ;;
     esac
   done

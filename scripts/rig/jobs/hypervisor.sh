@@ -43,4 +43,38 @@ second_boot() {
 
 boot_and_shutdown() { if [ -e /srv/second-boot ]; then second_boot; else first_boot; fi; }
 
+# /srv/nbdtab and /srv/fstab have the manual's lines.
+attach_device() {
+  add_address
+  sheep setup --force --drive /dev/nvme1n1 --listen 10.0.0.1 --copies 1
+  echo "SHOWN a setup"
+  sheep vdi create data 64M
+  cat /srv/nbdtab >>/etc/sheepdog/nbdtab
+  cat /srv/fstab >>/etc/fstab
+  systemctl enable --now sheep-nbd@data
+  mkfs.ext4 -q /dev/nbd0
+  systemctl start /srv/data
+  echo precious >/srv/data/file # only the shutdown flushes it
+  echo "SHOWN a mount"
+  systemctl poweroff
+}
+
+mount_late() {
+  until systemctl --quiet is-active multi-user.target; do sleep 1; done
+  findmnt /var/lib/sheepdog
+  echo "SHOWN a boot without the cluster"
+  while systemctl list-jobs | grep -q srv-data.mount; do sleep 2; done
+  findmnt /srv/data && exit 1
+  add_address
+  timeout 120 sh -c 'until findmnt /srv/data; do sleep 1; done'
+  grep precious /srv/data/file
+  journalctl -b | grep -E 'recovering journal|ordering cycle' && exit 1
+  echo "SHOWN a late mount"
+  dpkg --remove sheepdog && exit 1
+  echo "SHOWN a refused removal"
+  systemctl poweroff
+}
+
+device_in_fstab() { if [ -e /etc/sheepdog/nbdtab ]; then mount_late; else attach_device; fi; }
+
 "$1"

@@ -37,12 +37,12 @@ UNIT
   ln -s ../job.service $units/multi-user.target.wants/
 }
 
-# hypervisor_boot NAME. With -icount the guest's clock follows its instructions, so a busy host does
-# not end a lease. Mitigations and random addresses would cost emulation time.
+# hypervisor_boot NAME [QEMU-OPTION...]. With -icount the guest's clock follows its instructions, so a
+# busy host does not end a lease. Mitigations and random addresses would cost emulation time.
 hypervisor_boot() {
   [ -e debian.img ] || must "a disk of it" mke2fs -q -t ext4 -d top debian.img 4G
   CPU=qemu64 MEM=1536 GUEST_LIMIT=3000 guest_start "$1" -drive file=debian.img,format=raw,if=none,id=d,cache=unsafe \
-    -device nvme,drive=d,serial=1 -icount shift=0 -kernel "$RIG/vmlinuz" \
+    -device nvme,drive=d,serial=1 -icount shift=0 -kernel "$RIG/vmlinuz" "${@:2}" \
     -append 'root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet panic=-1 mitigations=off norandmaps systemd.unit=multi-user.target'
 }
 shown() { guest_wait "$1" "SHOWN $2" 3000; }

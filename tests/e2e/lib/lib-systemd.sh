@@ -11,7 +11,8 @@
 #	cut_power N...        kills their processes at once
 #	reinstall N           replaces the system disk of a host that is off
 #	new_drive N NAME      gives it the drive /dev/NAME at its next boot; ${drives[N/NAME]} is that drive here
-#	guest N NAME [FLAG]   starts a guest with autostart on a new VDI; FLAG is for `sheep vdi xml`
+#	guest N NAME [FLAG]   starts a guest with autostart on the VDI NAME, which it creates if there
+#	                      is none; FLAG is for `sheep vdi xml`
 #	console N NAME        what that guest has printed there: see scripts/rig/hosts-guest-init
 #	journal N ARG...      journalctl, also for a host that is off
 #
@@ -182,7 +183,7 @@ guest() {
 </domain>
 XML
   at "$1" "set -eo pipefail
-    sheep vdi import /srv/share/empty.img $2
+    sheep vdi xml $2 &>/dev/null || sheep vdi import /srv/share/empty.img $2
     virsh define /srv/share/$2.xml
     sheep vdi xml $2 ${3:-} | virsh attach-device $2 /dev/stdin --config
     virsh autostart $2
@@ -200,3 +201,5 @@ writes() {
   eventually 240 wrote_since "$1" "$2" "$was"
 }
 wrote_since() { [ "$(last_write "$1" "$2")" != "$3" ]; }
+# has_all N NAME WRITES: the guest has found at least so many writes on its disk.
+has_all() { writes "$1" "$2" && [ "$(console "$1" "$2" | sed -n 's/^GUEST-UP writes=\([0-9]*\).*/\1/p' | tail -1)" -ge "$3" ]; }
