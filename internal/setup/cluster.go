@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
@@ -108,31 +110,40 @@ func (p *Plan) checkSameCluster(m *state.Map) error {
 	return fmt.Errorf("this machine has a cluster of its own, without VDIs: delete it with `systemctl stop sheep && find %s -mindepth 1 -delete`", dirs)
 }
 
+// createOrJoin allows for an interrupted setup's request, which may still run or have succeeded.
 func (p *Plan) createOrJoin(ctx context.Context, node *manage.Client, out io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
+	doing, what, step := "Creating", "create", func() error { return p.format(ctx, node) }
 	if token := p.request.Join; token != nil {
-		fmt.Fprintln(out, "Joining the cluster")
-		if err := node.Join(ctx, token.Text()); err != nil {
-			return fmt.Errorf("join the cluster: %w", err)
-		}
-		return nil
+		doing, what, step = "Joining", "join", func() error { return node.Join(ctx, token.Text()) }
 	}
-	fmt.Fprintln(out, "Creating the cluster")
-	if err := node.Format(ctx, manage.FormatRequest{Copies: p.request.Copies}); err != nil {
-		return fmt.Errorf("create the cluster: %w", err)
+	fmt.Fprintln(out, doing, "the cluster")
+	err := step()
+	for errors.Is(err, syscall.EBUSY) && wait.Sleep(ctx, retryPause) == nil {
+		err = step()
+	}
+	if err != nil && !errors.Is(err, fs.ErrExist) && !errors.Is(err, state.ErrFormatted) {
+		return fmt.Errorf("%s the cluster: %w", what, err)
 	}
 	return nil
 }
 
-// inService returns the cluster map once the node serves. It completes a format that was cut off.
+func (p *Plan) format(ctx context.Context, node *manage.Client) error {
+	return node.Format(ctx, manage.FormatRequest{Copies: p.request.Copies})
+}
+
+// inService returns the cluster map once the node serves. It completes a format that was cut off,
+// after which the node's state is "joining". A node that does join a cluster refuses the format.
 func (p *Plan) inService(ctx context.Context, node *manage.Client) (*state.Map, error) {
 	st, err := node.ShortStatus(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if st.State == "unformatted" && p.request.Join == nil {
-		return nil, errors.Join(errors.New(st.Text), node.Format(ctx, manage.FormatRequest{Copies: p.request.Copies}))
+	if (st.State == "unformatted" || st.State == "joining") && p.request.Join == nil {
+		if id, err := nodedir.ReadIdentity(dataDir, nil); err == nil && !id.Formatted {
+			return nil, errors.Join(errors.New(st.Text), p.format(ctx, node))
+		}
 	}
 	if self, err := node.Node(ctx); err != nil {
 		return nil, err
