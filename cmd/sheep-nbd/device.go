@@ -141,6 +141,9 @@ func serveDevice(ctx context.Context, o *options, log *slog.Logger) error {
 		// The kernel is patient, and only the cluster can say whether the device has this VDI.
 		grace := min(o.connect, cmp.Or(o.device.DeadTimeout/2, o.connect))
 		s, err := startService(ctx, o, host, claims, grace, log)
+		if missing, ok := errors.AsType[missingError](err); ok {
+			abandonIfLost(k, left, claims, missing.in, log)
+		}
 		if err != nil {
 			return err
 		}
@@ -148,11 +151,26 @@ func serveDevice(ctx context.Context, o *options, log *slog.Logger) error {
 			taken: func(index int, joined bool) { s.keep(nbdkernel.LockFile(index), !joined) }}
 		if d := s.connected(); d != nil && !slices.ContainsFunc(claims, d.serves) {
 			b.name = backendName(state.BaseIdentity(d.client.Map().Cluster), d.vdi, o)
+			abandonIfLost(k, left, claims, d.client.Map(), log)
 		}
 		err = attachAndServe(s.ctx, k, o, log, b)
 		ended, flush := s.close()
 		return errors.Join(err, ended, flush)
 	})
+}
+
+// abandonIfLost fails the requests of a device whose VDI is gone (G2), since no server will come.
+func abandonIfLost(k nbdkernel.Kernel, d nbdkernel.Device, claims []claim.Record, m *state.Map, log *slog.Logger) {
+	if len(claims) == 0 || !claims[0].LostIn(m) {
+		return
+	}
+	name := nbdkernel.DeviceName(d.Index)
+	next := "end its users, and run `sheep-nbd -d " + name + "`"
+	if err := nbdkernel.Abandon(k, d); err != nil {
+		log.Error("a device has lost its VDI, and its requests wait for --dead-timeout", "device", name, "err", err, "next", next)
+		return
+	}
+	log.Error("a device has lost its VDI, and its requests fail", "device", name, "why", "the VDI was deleted, rolled back or replaced", "next", next)
 }
 
 // serves says whether a claim is on the VDI that was found.

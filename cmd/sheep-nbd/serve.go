@@ -127,6 +127,14 @@ func (d *disks) close() {
 	d.gate.Audit.Close()
 }
 
+// missingError says that a cluster map has no VDI with the target's name.
+type missingError struct {
+	error
+	in *state.Map
+}
+
+func (e missingError) Unwrap() error { return e.error }
+
 // connect finds the cluster and the VDI in it.
 func connect(ctx context.Context, o *options, log *slog.Logger) (*disks, error) {
 	host, _ := os.Hostname()
@@ -177,6 +185,8 @@ func connect(ctx context.Context, o *options, log *slog.Logger) (*disks, error) 
 		d.close()
 		if !m.Formatted() {
 			err = state.ErrUnformatted
+		} else if v == nil && errors.Is(err, fs.ErrNotExist) {
+			err = missingError{err, m}
 		}
 		return nil, fmt.Errorf("open VDI %s: %w", o.target, err)
 	}

@@ -50,7 +50,7 @@ func startService(ctx context.Context, o *options, host claim.Host, claims []cla
 	s.routing = newRouting(s.Keeper, o, log)
 	resolved := *o
 	resolved.claims = claims
-	go s.find(&resolved)
+	go s.find(&resolved, host)
 	var late <-chan time.Time
 	if len(claims) > 0 {
 		late = time.After(grace)
@@ -66,11 +66,11 @@ func startService(ctx context.Context, o *options, host claim.Host, claims []cla
 	return s, nil
 }
 
-func (s *service) find(o *options) {
+func (s *service) find(o *options, host claim.Host) {
 	defer close(s.found)
 	for {
 		s.disks, s.err = connect(s.ctx, o, s.log)
-		if _, down := errors.AsType[connectError](s.err); !down || len(o.claims) == 0 || wait.Sleep(s.ctx, time.Second) != nil {
+		if !s.persists(o, host) || wait.Sleep(s.ctx, time.Second) != nil {
 			break
 		}
 	}
@@ -89,6 +89,18 @@ func (s *service) find(o *options) {
 	s.stops = []func(){d.sendTraffic(&s.counter), d.freezeGuests(s.ctx, o, s.log), d.close}
 	s.Connect(claim.Cluster{Client: d.client, Maps: d.watcher, Propose: d.watcher.Propose, Latest: d.watcher.Latest, Backend: backend, Keys: d.keys})
 	s.routing.connect(d, backend, o)
+}
+
+// persists says whether guests need this program although the search has failed. They wait for a
+// cluster that is down. If their VDI is gone, somebody has to fail their requests (G2); the kernel
+// does that for its devices.
+func (s *service) persists(o *options, host claim.Host) bool {
+	if missing, ok := errors.AsType[missingError](s.err); ok && !o.device.wanted {
+		s.Judge(missing.in)
+		return slices.ContainsFunc(o.claims, func(r claim.Record) bool { return r.LostIn(missing.in) && host.Lives(r.Guest.Process) })
+	}
+	_, down := errors.AsType[connectError](s.err)
+	return down && len(o.claims) > 0
 }
 
 // connected returns the cluster, or nil if it has not been found so far.

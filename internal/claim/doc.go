@@ -15,6 +15,7 @@
 //	vhost.go    vhost-user front ends
 //	loan.go     connections that the local node serves (--direct)
 //	host.go     telling guests apart; store.go: the files
+//	downgrade.go  whether the next server can continue them
 //
 // A [Keeper] reaches the machine only through a [Host] and a [Store], so a simulation can run it.
 //

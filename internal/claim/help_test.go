@@ -35,6 +35,7 @@ type host struct {
 	records map[claim.Process]claim.Record
 	ended   map[int]bool
 	pids    int
+	older   bool    // the next server is of release 0.5
 	server  *server // the last one
 }
 
@@ -85,6 +86,12 @@ func (h *host) Lives(p claim.Process) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return !h.ended[p.PID]
+}
+
+func (h *host) Downgraded() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.older
 }
 
 func (s *server) Self() claim.Process { return claim.Process{PID: s.pid} }

@@ -38,6 +38,8 @@ type Host interface {
 	Lives(Process) bool
 	// Self is the process of the Keeper.
 	Self() Process
+	// Downgraded says that the next server will be of a release that has no claims.
+	Downgraded() bool
 }
 
 // Processes is the Host whose guests are the processes that connect to unix sockets.

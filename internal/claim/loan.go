@@ -53,8 +53,7 @@ func (k *Keeper) Lendable() error {
 	defer k.mu.Unlock()
 	fenced := func(c *claim) bool {
 		if c.lent > 0 {
-			_, err := c.follow(k.cluster.Maps.Map())
-			return errors.As(err, new(loss))
+			return c.LostIn(k.cluster.Maps.Map())
 		}
 		return c.Lost != "" && c.here > 0
 	}

@@ -112,12 +112,7 @@ func (k *Keeper) failed(c *claim, err error) (lost bool) {
 	why, lost := errors.AsType[loss](err)
 	switch {
 	case lost:
-		c.Lost, c.Server = string(why), k.self
-		k.save(c)
-		c.fail()
-		k.reserve(c)
-		k.cfg.Logger.Error("a guest has lost its VDI, and its requests fail", "vdi", c.Name, "guest", c.Guest.Label, "why", c.Lost,
-			"next", "stop this guest, or detach the device; `sheep vdi lock list` shows the VDI's writer")
+		k.lose(c, why)
 	case refused(err):
 		c.refusal = err
 	default:
@@ -125,6 +120,30 @@ func (k *Keeper) failed(c *claim, err error) (lost bool) {
 	}
 	k.notify()
 	return lost
+}
+
+// lose makes a claim's requests fail from now on. mu is held.
+func (k *Keeper) lose(c *claim, why loss) {
+	c.Lost, c.Server = string(why), k.self
+	k.save(c)
+	c.fail()
+	k.reserve(c)
+	k.cfg.Logger.Error("a guest has lost its VDI, and its requests fail", "vdi", c.Name, "guest", c.Guest.Label, "why", c.Lost,
+		"next", "stop this guest, or detach the device; `sheep vdi lock list` shows the VDI's writer")
+}
+
+// Judge fails the claims that a map shows to be lost. It is for a server that cannot Connect,
+// because its VDI is gone.
+func (k *Keeper) Judge(m *state.Map) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, c := range k.claims {
+		_, err := c.follow(m)
+		if why, lost := errors.AsType[loss](err); lost && c.Lost == "" {
+			k.lose(c, why)
+		}
+	}
+	k.notify()
 }
 
 // resumed lets a guest's requests begin. Then it flushes, since nobody can send the unflushed

@@ -71,6 +71,18 @@ func TestG2LostClaimStaysLost(t *testing.T) {
 	}
 }
 
+// The server cannot connect, since it does not find its VDI.
+func TestG2DeletedVDIFailsItsGuest(t *testing.T) {
+	run(t, world.Options{Nodes: 1, Groups: 4}, false, func(t *testing.T, r rig) {
+		g := r.a.mustBoot()
+		g.works(0, 'A')
+		r.a.current().stop()
+		r.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "vm"}})
+		r.a.start().keeper.Judge(r.Machine(0).Node().Map())
+		g.fails()
+	})
+}
+
 // The record is two generations behind: its server was killed before it could write it.
 func TestG2ResumedGenerationsCountAsOne(t *testing.T) {
 	run(t, world.Options{Nodes: 1, Groups: 4}, false, func(t *testing.T, r rig) {
@@ -122,6 +134,23 @@ func TestG3IdleGuestKeepsItsLock(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Release 0.5 opens the VDI for the guest, and leaves the claim's file alone.
+func TestG3GuestOutlastsADowngrade(t *testing.T) {
+	run(t, world.Options{Nodes: 1, Groups: 4, Level: 5}, false, func(t *testing.T, r rig) {
+		g := r.a.mustBoot()
+		g.works(0, 'A')
+		r.a.mu.Lock()
+		r.a.older = true
+		r.a.mu.Unlock()
+		r.a.current().stop()
+		if err := r.Program("release 0.5").Disk("vm").Close(); err != nil {
+			t.Fatal(err)
+		}
+		r.a.start().connect()
+		g.works('A', 'B')
+	})
 }
 
 func TestG4RequestsWaitForTheCluster(t *testing.T) {
@@ -202,6 +231,21 @@ func TestG6MigrationSurvivesRestarts(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The migration ends while the target's server is down, and that returns after the handover's time.
+func TestG6TargetOutlastsItsHandover(t *testing.T) {
+	eachWay(t, func(t *testing.T, r rig) {
+		source := r.a.mustBoot()
+		source.works(0, 'A')
+		r.Propose(&state.Command{HandoverVDI: &state.HandoverVDI{Name: "vm", For: 3 * time.Second}})
+		target := r.b.mustBoot()
+		r.b.current().stop()
+		source.quit()
+		r.Pass(5 * time.Second)
+		r.b.start().connect()
+		target.works('A', 'B')
+	})
 }
 
 // Nobody can send the unflushed writes of a killed node again. They must be flushed at once, also

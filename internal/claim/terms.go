@@ -108,6 +108,12 @@ func (t Terms) follow(m *state.Map) (Terms, error) {
 	return t, nil
 }
 
+// LostIn says whether a map shows that the guest can never have its VDI again.
+func (t Terms) LostIn(m *state.Map) bool {
+	_, err := t.follow(m)
+	return errors.As(err, new(loss))
+}
+
 // options open the VDI only if it is exactly as the terms say.
 func (t Terms) options(guest string, keys client.Keys) client.OpenOptions {
 	return client.OpenOptions{Identity: t.Identity, ReadOnly: t.ReadOnly, Resume: t.Gen, Heir: t.heir(), Guest: guest, Keys: keys}

@@ -462,6 +462,19 @@ func TestRootIsSwitched(t *testing.T) {
 }
 
 // TestUnused: a device that nobody uses goes with its process.
+func TestAbandon(t *testing.T) {
+	k, mem := newFakeKernel(t), nbd.NewMemBackend()
+	mem.Add(nbd.ExportInfo{Size: 1 << 20, MultiConn: true})
+	cfg := k.config(0)
+	serve(t, k, mem, cfg, nil).end(t)
+	if err := Abandon(k, Device{Size: 1 << 20, BlockSize: 512, Backend: cfg.Backend}); err != nil {
+		t.Fatal(err)
+	}
+	if r := k.devices[0].last; !k.attached(0) || r.DeadTimeout != time.Second || r.IOTimeout != time.Second || len(r.Sockets) != 1 {
+		t.Errorf("the kernel was told %+v", r)
+	}
+}
+
 func TestUnused(t *testing.T) {
 	k := newFakeKernel(t)
 	mem := nbd.NewMemBackend()

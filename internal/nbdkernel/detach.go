@@ -47,6 +47,34 @@ func (a *Attachment) Leave() error {
 	return a.quiet()
 }
 
+// wakeTime is how long the requests that wait for a connection get to notice one.
+const wakeTime = 500 * time.Millisecond
+
+// Abandon has the requests of a device that no process serves fail within seconds, instead of after
+// its DeadTimeout. The device stays attached, so that no other disk appears under its name.
+//
+// A request that waits already keeps the timeout with which it began, until a connection wakes it.
+// So the kernel gets one that is never answered.
+func Abandon(k Kernel, d Device) error {
+	server, kernel, err := pair()
+	if err != nil {
+		return err
+	}
+	defer server.Close()
+	defer kernel.Close()
+	f, err := forKernel(kernel)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	r := &Request{Size: d.Size, BlockSize: d.BlockSize, IOTimeout: time.Second, DeadTimeout: time.Second, Backend: d.Backend, Sockets: []int{int(f.Fd())}}
+	if err := k.Reconfigure(d.Index, r); err != nil {
+		return fmt.Errorf("shorten the timeouts of %s: %w", DeviceName(d.Index), err)
+	}
+	time.Sleep(wakeTime)
+	return nil
+}
+
 // notAttached is an fs.ErrNotExist in words of its own.
 type notAttached struct{ index int }
 
