@@ -7,15 +7,19 @@
 #   vhost                 Linux with a vhost-user disk
 #   kernel                Linux that runs sheep-nbd -c /dev/nbd0
 #   nvme                  tests/tools/nvmehost
-declare -A process=() server=() feeder=() mark=()
-reconnect_delay=20
+declare -A process=() server=() owner=() feeder=() mark=()
+reconnect_delay=20 server_flags=()
+
+# each FUNCTION [ARGUMENT...] calls it for each of the array guests.
+each() { local g rc=0; for g in "${guests[@]}"; do "$1" "$g" "${@:2}" || { echo "$1 $g has failed"; rc=1; }; done; return $rc; }
 
 way_of() { echo "${1%%-*}"; }
 vdi_of() { echo "${1%.2}"; }
 host_of() { [[ $1 == *.2 ]] && echo 2 || echo 1; }
 type_in() { echo "$2" 1<>"$W/$1.keys"; }
 monitor() { echo "$2" 1<>"$W/$1.monitor.in"; }
-printed() { tail -c +"$((${mark[$1]:-0} + 1))" "$W/$1.out" | grep -aE -- "$2"; } # since the last put
+from_now() { mark[$1]=$(stat -c %s "$W/$1.out"); }
+printed() { tail -c +"$((${mark[$1]:-0} + 1))" "$W/$1.out" | grep -aE -- "$2"; } # since from_now
 
 ways_prepare() {
   if [[ $ways == *vhost* || $ways == *kernel* ]]; then
@@ -30,19 +34,28 @@ ways_prepare() {
   [[ $ways != *nvme* ]] || must "the NVMe host is built" build_nvmehost
 }
 
-# server_start GUEST starts its sheep-nbd, if it has one.
+# server_start GUEST starts its sheep-nbd, if it has one. owner has its process number, as the cluster
+# sees it, and server the same if it is a process of this machine.
 server_start() {
   local how nodes; nodes=$(addr 1),$(addr 2),$(addr 3)
   case $(way_of "$1") in
     plain) how=(-t -k) ;;
     direct) how=(--direct -t -k) ;;
     vhost) how=(--vhost-user) ;;
-    kernel) type_in "$1" "/sheep-nbd -a $nodes -c /dev/nbd0 --keep-device $1 </dev/null 2>>/tmp/log & server=\$!"; return ;;
+    kernel)
+      from_now "$1"
+      type_in "$1" "/sheep-nbd -a $nodes -c /dev/nbd0 --keep-device $1 </dev/null & server=\$!; echo SERVER \$server STARTS"
+      wait_until 120 printed "$1" STARTS && owner[$1]=$(printed "$1" STARTS | sed 's/.*SERVER //; s/ .*//')
+      return ;;
     *) return 0 ;;
   esac
-  spawn sheep-nbd -a "$nodes" --zone "$(host_of "$1")" "${how[@]}" "$W/$1.sock" "$(vdi_of "$1")" >>"$W/$1.nbd.log" 2>&1
-  server[$1]=$spawned
-  wait_until 60 listens_on "$W/$1.sock" "$spawned"
+  spawn sheep-nbd -a "$nodes" --zone "$(host_of "$1")" "${server_flags[@]}" "${how[@]}" "$W/$1.sock" "$(vdi_of "$1")" >>"$W/$1.nbd.log" 2>&1
+  server[$1]=$spawned owner[$1]=$spawned
+  wait_until 60 listens_on "$W/$1.sock" "$spawned" || return
+  # QEMU 7.2 never connects again if its server ends while it reconnects.
+  if [[ $1 == vhost-* && $1 != *.2 && -n ${process[$1]:-} && $(vhost_options "") != *reconnect-ms* ]]; then
+    wait_until 60 grep -q memfd:memory-backend "/proc/${server[$1]}/maps" && sleep 0.5
+  fi
 }
 
 server_end() { # server_end GUEST SIGNAL
@@ -97,29 +110,48 @@ guest_down() {
   server_end "$1" KILL
 }
 
-dd_to() { echo "dd of=/dev/$([ "$(way_of "$1")" = vhost ] && echo vda || echo nbd0) bs=4k conv=sync,fsync oflag=direct status=none"; }
+device_of() { [ "$(way_of "$1")" = vhost ] && echo /dev/vda || echo /dev/nbd0; }
+dd_to() { echo "dd of=$(device_of "$1") bs=4k conv=sync,fsync oflag=direct status=none"; }
 
-# keep_busy GUEST: it writes other blocks than the first, and prints "write failed" for an error.
+# keep_busy GUEST: it writes other blocks than the first, and prints "aio_write failed" for an error.
+# An emulated guest is slow to start a program, so one dd writes many blocks.
 keep_busy() {
+  local lines='for i in $(seq 50); do read -t 0.2 <>/tmp/never; echo busy; done'
   case $(way_of "$1") in
-    nvme) mark[$1]=$(stat -c %s "$W/$1.out"); type_in "$1" churn; wait_until 60 printed "$1" '^ok' ;;
-    vhost | kernel) type_in "$1" "while usleep 100000; do echo busy | $(dd_to "$1") seek=9 || { echo write failed; sleep 2; }; done </dev/null &" ;;
+    nvme) from_now "$1"; type_in "$1" churn; wait_until 60 printed "$1" '^ok' ;;
+    vhost | kernel) type_in "$1" "mkfifo /tmp/never; while :; do $lines | $(dd_to "$1") seek=9 || { echo aio_write failed; sleep 2; }; done </dev/null &" ;;
     *) while sleep 0.2; do monitor "$1" 'qemu-io d "aio_write 1M 64k"'; done & track $!; feeder[$1]=$spawned ;;
   esac
 }
 rest() { [ -z "${feeder[$1]:-}" ] || { kill "${feeder[$1]}"; wait "${feeder[$1]}"; } 2>/dev/null; feeder[$1]=; }
 
-# put GUEST LETTER starts a write to the first block.
+# put GUEST LETTER starts a write to the first block, and get GUEST a read of it.
 put() {
-  mark[$1]=$(stat -c %s "$W/$1.out")
+  from_now "$1"
   case $(way_of "$1") in
     nvme) type_in "$1" "write $(printf %d "'$2")" ;;
     vhost | kernel) type_in "$1" "{ echo $2 | $(dd_to "$1") && echo 'at offset 0' || echo write failed; } &" ;;
-    *) monitor "$1" "qemu-io d \"aio_write -P $(printf %d "'$2") 0 4k\"" ;;
+    *) monitor "$1" "qemu-io d \"write -P $(printf %d "'$2") 0 4k\"" ;;
+  esac
+}
+get() {
+  from_now "$1"
+  case $(way_of "$1") in
+    nvme) type_in "$1" "check 0" ;;
+    vhost | kernel) type_in "$1" "dd if=$(device_of "$1") of=/dev/null bs=4k count=1 iflag=direct status=none || echo read failed" ;;
+    *) monitor "$1" 'qemu-io d "read 0 4k"' ;;
   esac
 }
 written() { printed "$1" '^ok|at offset 0'; }
+failed() { printed "$1" "(^|[^_])$2 failed|^error" | grep -av 'the block at'; } # failed GUEST write|read
 begins_with() { [ "$(on 2 vdi read "$(vdi_of "$1")" 0 512 | head -c 1 | tr '\0' 0)" = "$2" ]; }
 
 # has_written GUEST LETTER: the last put has succeeded, and no request has ever failed.
 has_written() { wait_until 120 written "$1" && begins_with "$1" "$2" && ! grep -aE 'write failed|^error' "$W/$1.out"; }
+
+# locked GUEST: its present server has the lock.
+locked() { on 3 vdi lock list | grep -w -- "$(vdi_of "$1")" | grep "${owner[$1]:+sheep-nbd ${owner[$1]} }"; }
+unlocked() { on 2 vdi lock list -r >locks && ! grep -w -- "$(vdi_of "$1")" locks; }
+
+# is_fenced GUEST LETTER: the last put fails, and so does a read. The VDI still begins with LETTER.
+is_fenced() { wait_until 40 failed "$1" write && begins_with "$1" "$2" && get "$1" && wait_until 40 failed "$1" read; }
