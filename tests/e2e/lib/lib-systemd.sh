@@ -201,5 +201,6 @@ writes() {
   eventually 240 wrote_since "$1" "$2" "$was"
 }
 wrote_since() { [ "$(last_write "$1" "$2")" != "$3" ]; }
-# has_all N NAME WRITES: the guest has found at least so many writes on its disk.
-has_all() { writes "$1" "$2" && [ "$(console "$1" "$2" | sed -n 's/^GUEST-UP writes=\([0-9]*\).*/\1/p' | tail -1)" -ge "$3" ]; }
+# has_all N NAME WRITES: the guest has found at least so many writes on its disk. A power cut may
+# have left half a line before its report.
+has_all() { writes "$1" "$2" && [ "$(console "$1" "$2" | sed -n 's/.*GUEST-UP writes=\([0-9]*\).*/\1/p' | tail -1)" -ge "$3" ]; }
