@@ -73,7 +73,7 @@ func errorLine(err error) string {
 	var conn *admin.ConnError
 	switch {
 	case errors.As(err, &conn) && errors.Is(err, syscall.ECONNREFUSED):
-		text += "; start a node there with `sheep daemon`, or name another with -a"
+		text += "; start a node there with `sheep setup`, `systemctl start sheep` or `sheep daemon`, or name another with -a"
 	case errors.Is(err, manage.ErrOutcomeUnknown):
 		return strings.Replace(text, "Failed to ", "No answer to the request to ", 1)
 	case errors.Is(err, context.Canceled):

@@ -91,6 +91,14 @@ func (s *shell) nodeDiskList(c *cli.Context) error {
 	return t.Print(s.out, style(c), lines)
 }
 
+// failedTo completes a node's error, which begins with what the node was doing.
+func failedTo(err error) error {
+	if conn := new(admin.ConnError); errors.As(err, &conn) {
+		return err
+	}
+	return fmt.Errorf("Failed to %w", err)
+}
+
 func (s *shell) nodeDiskAdd(c *cli.Context) error {
 	dir, err := filepath.Abs(c.Args().First()) // the daemon has another working directory
 	if err := cmp.Or(oneNode(c), err, checkClassOption(c)); err != nil {
@@ -101,7 +109,7 @@ func (s *shell) nodeDiskAdd(c *cli.Context) error {
 		return err
 	}
 	if err := s.send(c, "", func(m *manage.Client, ctx context.Context) error { return m.AddDisk(ctx, dir) }); err != nil {
-		return fmt.Errorf("Failed to %w", err)
+		return failedTo(err)
 	}
 	n, err := request(s, c, "", (*manage.Client).Node)
 	if d := n.Drive(dir); err == nil && d != nil && c.IsSet("class") {
@@ -134,7 +142,7 @@ func (s *shell) nodeDiskRemove(c *cli.Context) error {
 	dir, _ := filepath.Abs(name)
 	d := cmp.Or(n.Drive(dir), n.Drive(name), &admin.Disk{ID: name, Path: name})
 	if err := s.send(c, "", func(m *manage.Client, ctx context.Context) error { return m.RemoveDisk(ctx, d.ID) }); err != nil {
-		return fmt.Errorf("Failed to %w", err)
+		return failedTo(err)
 	}
 	err = perform(s, c, "Failed to watch the removal of "+d.Path, (*manage.Client).AwaitDriveRemoval, manage.DriveRequest{Drive: d.ID})
 	if c.Context.Err() != nil {

@@ -36,6 +36,14 @@ func (s *shell) setupCommand() *cli.Command {
 		forceFlag}}
 }
 
+// driveHint is for a drive that is given to setup without its flag.
+func driveHint(c *cli.Context) string {
+	if c.Command.Name == "setup" && strings.HasPrefix(c.Args().First(), "/dev/") {
+		return " (write --drive " + c.Args().First() + ")"
+	}
+	return ""
+}
+
 // setupRequest checks the flags.
 func (s *shell) setupRequest(c *cli.Context) (r setup.Request, err error) {
 	r = setup.Request{Drives: c.StringSlice("drive"), Witness: c.Bool("witness"), PeerListen: strings.ReplaceAll(c.String("peer-listen"), " ", ""), Copies: c.Int("copies")}

@@ -130,7 +130,7 @@ func arguments(c *cli.Context, names ...string) error {
 	case n < least:
 		return usagef("%s: %s is missing; Usage: %s %s", c.Command.HelpName, strings.Trim(names[n], "[]"), c.Command.HelpName, strings.Join(names, " "))
 	case n > len(names):
-		return usagef("%s: unexpected argument '%s'%s; Usage: %s %s", c.Command.HelpName, c.Args().Get(len(names)), compressHint(c), c.Command.HelpName, strings.Join(names, " "))
+		return usagef("%s: unexpected argument '%s'%s; Usage: %s %s", c.Command.HelpName, c.Args().Get(len(names)), compressHint(c)+driveHint(c), c.Command.HelpName, strings.Join(names, " "))
 	}
 	return nil
 }

@@ -109,7 +109,9 @@ func (d *Drive) examineMounted(ctx context.Context, mounts []string) (err error)
 	if d.holds, err = readContents(d.Dir); err != nil {
 		return err
 	}
-	if d.Dir != dataDir && (d.holds.node != nil || d.holds.store == "" && (label != ownLabel() || !d.holds.empty)) {
+	// A node that was killed while it took the drive in has left the beginnings of a store.
+	prepared := label == ownLabel() && (d.holds.empty || strings.HasPrefix(d.Dir, furtherDirs))
+	if d.Dir != dataDir && (d.holds.node != nil || d.holds.store == "" && !prepared) {
 		return fmt.Errorf("%s is in use: it is mounted at %s", d.Path, d.Dir)
 	}
 	return nil

@@ -11,6 +11,9 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 )
 
+// furtherDirs and a number are the directory of each drive but the first.
+const furtherDirs = "/mnt/sheepdog"
+
 const seeReplace = "see \"The first directory is lost\" in the manual's page on nodes and drives"
 
 // planDrives examines the drives, and gives each its directory. That of dataDir comes first.
@@ -34,7 +37,17 @@ func planDrives(ctx context.Context, paths []string) ([]*Drive, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(drives) > 0 && hasStrayNode() {
+		return nil, fmt.Errorf("%s has the files of a node that was started without a drive. It never had a cluster, "+
+			"so they hold no VDI: put them aside with `systemctl stop sheep && mv -T --backup=numbered %[1]s %[1]s.old`", dataDir)
+	}
 	return drives, arrange(drives, table, isVacant)
+}
+
+// hasStrayNode reports whether a node has been started on the system disk, and has got no further.
+func hasStrayNode() bool {
+	c, err := readContents(dataDir)
+	return err == nil && c.node != nil && c.cluster() == "" && c.store == "" && !isMountPoint(dataDir)
 }
 
 func (d *Drive) overlaps(other *Drive) bool {
@@ -94,7 +107,7 @@ func arrange(drives []*Drive, table fstab, vacant func(dir string) bool) error {
 	taken := func(dir string) bool { return slices.ContainsFunc(drives, func(d *Drive) bool { return d.Dir == dir }) }
 	for i, d := range drives {
 		for n := 2; d.Dir == ""; n++ {
-			if dir := fmt.Sprint("/mnt/sheepdog", n); !taken(dir) && table.source(dir) == "" && vacant(dir) && !first.holds.knows(dir) {
+			if dir := fmt.Sprint(furtherDirs, n); !taken(dir) && table.source(dir) == "" && vacant(dir) && !first.holds.knows(dir) {
 				d.Dir = dir
 			}
 		}
@@ -103,7 +116,7 @@ func arrange(drives []*Drive, table fstab, vacant func(dir string) bool) error {
 			return fmt.Errorf("two of the drives belong at %s, so they are of different nodes: name only one node's", d.Dir)
 		case d.Step == Keep:
 		case !vacant(d.Dir):
-			return fmt.Errorf("%s is not empty, and is not on %s: to add a drive to this machine's node, name its first drive too, or use `sheep node disk add`", d.Dir, d.Path)
+			return fmt.Errorf("%s is not empty, and is not on %s: to add a drive to this machine's node, name its first drive too; otherwise move those files away", d.Dir, d.Path)
 		case source != "" && !d.names(source):
 			return fmt.Errorf("%s mounts another drive at %s: mount that one, or delete its line if it is permanently lost", fstabFile, d.Dir)
 		}

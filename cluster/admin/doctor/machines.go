@@ -137,7 +137,7 @@ func (e *examiner) openFiles() string {
 			continue
 		}
 		if limits = append(limits, x.OpenFiles); x.OpenFiles < openFilesWarning {
-			e.found(warning, "set LimitNOFILE=1048576 in its systemd unit, or raise `ulimit -Hn`, and restart it",
+			e.found(warning, "raise `ulimit -Hn` where it starts, and restart it. The package's unit has LimitNOFILE=1048576, unless a container allows less",
 				"%s may open only %d files, so it keeps reopening objects and may refuse clients", n.Title(), x.OpenFiles)
 		}
 	}
