@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/rewind"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -72,6 +73,7 @@ type Snapshot struct {
 
 	Quiesced bool `json:"quiesced,omitempty" description:"its guest was frozen while it was taken"`
 	Minutely bool `json:"minutely,omitempty" description:"a rule took it as a minutely one"`
+	Altered  bool `json:"altered,omitempty" description:"a forced recovery, a rescue or an abandoned fill may have changed its content"`
 }
 
 // VDIsOf lists the VDIs of m by name. usage may be nil.
@@ -109,7 +111,8 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 }
 
 func snapshotOf(v *state.VDI) Snapshot {
-	return Snapshot{ID: v.SnapID, Tag: v.Tag, Export: v.Address(), Size: v.Size, Taken: v.Frozen, Quiesced: v.Quiesced, Minutely: v.Minutely}
+	return Snapshot{ID: v.SnapID, Tag: v.Tag, Export: v.Address(), Size: v.Size, Taken: v.Frozen, Quiesced: v.Quiesced, Minutely: v.Minutely,
+		Altered: rewind.IsAltered(v)}
 }
 
 // sourceOf names the nearest living snapshot of another VDI beneath v; "": there is none.

@@ -54,12 +54,23 @@ func At(m *state.Map, name string, at time.Time) (*state.VDI, error) {
 	return nil, refuse(state.Missing, "%s has no snapshot of its state at %s: the earlier ones were left by a rollback", name, units.Second(at))
 }
 
-// Together is At for several VDIs. It refuses unless their snapshots were taken at one moment.
+// Altered is what to tell a person about a snapshot for which IsAltered holds.
+const Altered = "a forced recovery, a rescue or an abandoned fill may have changed it since"
+
+// IsAltered reports whether a snapshot may hold other data than its VDI had when it was taken (H8).
+func IsAltered(s *state.VDI) bool { return s.Altered != 0 || state.IsAltered(s.Origin) }
+
+// Together is At for a rollback of one or several VDIs. It refuses unless their snapshots were
+// taken at one moment, and still hold what the VDIs had then.
 func Together(m *state.Map, names []string, at time.Time) (list []*state.VDI, _ error) {
 	for _, name := range names {
 		s, err := At(m, name, at)
 		if err != nil {
 			return nil, err
+		}
+		if IsAltered(s) {
+			return nil, refuse(state.Invalid, "%s was taken at %s, but %s: `sheep vdi history %s` marks such snapshots; choose an earlier time, or a snapshot by its tag or number",
+				s.Address(), units.Second(s.Frozen), Altered, state.Quote(name))
 		}
 		if list = append(list, s); MomentOf(s) != MomentOf(list[0]) {
 			return nil, refuse(state.Invalid, "the last snapshots of %s (%s) and %s (%s) were not taken together; %s",

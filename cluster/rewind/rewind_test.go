@@ -60,6 +60,20 @@ func (d *directory) expect(want map[int]string) {
 	}
 }
 
+func TestW5NoRollbackByTimeToAnAlteredSnapshot(t *testing.T) {
+	d := newDirectory(t, 6)
+	d.snapshot("early")
+	d.snapshot("late")
+	d.m.Snapshots("a")[1].Altered = d.m.Index
+	if _, err := Together(d.m, []string{"a"}, d.now); err == nil || !strings.Contains(err.Error(), Altered) {
+		t.Errorf("the altered snapshot: %v", err)
+	}
+	if list, err := Together(d.m, []string{"a"}, d.now.Add(-time.Minute)); err != nil || list[0].Tag != "early" {
+		t.Errorf("the one before: %v, %v", list, err)
+	}
+	d.expect(map[int]string{120: "late"}) // it can still be read and cloned
+}
+
 // For every time, At finds the newest surviving snapshot from which the VDI descended then.
 func TestW5AgainstAModel(t *testing.T) {
 	for seed := range uint64(100) {

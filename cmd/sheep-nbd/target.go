@@ -106,6 +106,9 @@ func (o *options) resolveTime(m *state.Map, log *slog.Logger) error {
 		return err
 	}
 	log.Warn("serving an earlier state", "snapshot", s.Address(), "taken", units.Second(s.Frozen), "next", "`sheep vdi history` lists the others")
+	if rewind.IsAltered(s) {
+		log.Warn("that snapshot may not show that state: "+rewind.Altered, "snapshot", s.Address(), "next", "`sheep vdi history` marks such snapshots")
+	}
 	o.export, o.target = cmp.Or(o.export, o.target), s.Address()
 	return nil
 }

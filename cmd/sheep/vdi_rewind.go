@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/rewind"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
@@ -49,6 +50,9 @@ func (s *shell) chosenSnapshot(c *cli.Context, name, snap string) (string, error
 		return "", err
 	}
 	fmt.Fprintf(s.err, "Using %s, taken at %s.\n", found.Export, units.Second(found.Taken))
+	if found.Altered {
+		fmt.Fprintf(s.err, "Warning: %s.\n", rewind.Altered)
+	}
 	return fmt.Sprint(found.ID), nil
 }
 
@@ -80,6 +84,9 @@ func (s *shell) vdiHistory(c *cli.Context) error {
 			notes := []string{quiescedWord(step.Quiesced), ""}
 			if step.Left {
 				notes[1] = "rolled back"
+			}
+			if step.Altered {
+				notes = append(notes, "altered")
 			}
 			t.Record(step.ID, step.Taken, raw, step.Tag, strings.Join(step.VDIs, ","))
 			t.Row(units.Second(step.Taken), changed, cmp.Or(step.Tag, fmt.Sprint(step.ID)), strings.Join(step.VDIs, ", "),
