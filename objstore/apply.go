@@ -116,6 +116,12 @@ func (o *object) mergeDown(v *table, e *Entry, p pos) *table {
 
 // rename gives a table to a version that has none.
 func (o *object) rename(v *table, vid Vid, gen uint64) *table {
+	for b, c := range v.cells {
+		if c.at != cellAbsent {
+			v.stamped().setSource(b, v.source(b))
+		}
+	}
+	v.stamped().traced = true
 	u := o.g.usageOf(vid, gen)
 	moveUsage(v, u)
 	o.t.remove(v)
@@ -132,6 +138,7 @@ func (o *object) move(from, to *table, block int) {
 	o.t.resolved = nil
 	from.cells[block], to.cells[block] = cell{}, c
 	to.stamped().set(block, 1, from.written(block))
+	to.stamps.setSource(block, from.source(block))
 	o.count(from, c, -1)
 	o.count(to, c, 1)
 }

@@ -42,7 +42,7 @@
 // old slots (inplace.go). Idle objects are tidied in the background (tidy.go, reorder.go). Blocks
 // may be encoded: their cells point into stripes, whose records the object holds (encoded.go,
 // encodedread.go, package stripe). From level 6 on, tables say when their blocks were written
-// (stamps.go).
+// (stamps.go), and in which layer (sources.go).
 //
 // # Invariants
 //

@@ -159,7 +159,7 @@ func parseImage(b []byte) (im image, ok bool) {
 			if v.stamps = parseStamps(b, nil); v.stamps.at == nil {
 				return im, false
 			}
-			b = b[stampsSize:]
+			b = b[v.stamps.size():]
 		}
 		im.versions = append(im.versions, v)
 	}

@@ -52,7 +52,7 @@ func (g *Group) Part(key Key, r Range) (u *Unit, more bool, err error) {
 			n += max(1, len(uv.Blocks))
 			if r.Ages {
 				uv.stamps = v.stamped().clone()
-				n += stampsSize / unitBlockSize
+				n += uv.stamps.size() / unitBlockSize
 			}
 			u.Versions = append(u.Versions, uv)
 		}

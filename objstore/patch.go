@@ -118,10 +118,12 @@ func (p *plan) difference(t *tableCopy, buf *planBuffer) (cells []patchCell, ok 
 	n := 0
 	for block := range t.cells {
 		// A block that was replaced in its slot, by one with the same checksum, has the same cell.
-		if t.cells[block] == buf.cells[block] && (t.stamps.at == nil || t.stamps.at[block] == stored.at[block]) {
+		from, moved := t.stamps.moved(block)
+		was, wasMoved := stored.moved(block)
+		if t.cells[block] == buf.cells[block] && (t.stamps.at == nil || t.stamps.at[block] == stored.at[block] && from == was && moved == wasMoved) {
 			continue
 		}
-		if n == patchCellsMax {
+		if n == patchCellsMax || moved { // a patch has no sources
 			return nil, false
 		}
 		found[n] = patchCell{t.cells[block], uint16(block)}
@@ -134,5 +136,6 @@ func (p *plan) difference(t *tableCopy, buf *planBuffer) (cells []patchCell, ok 
 // gives all its blocks the stamp of the newest. A copy that leaves the in-sync set begins a new
 // term, so a patch within one term seldom mixes blocks that this copy has with later ones.
 func (t *tableCopy) patchKeepsStamps(stored stamps, version Number) bool {
-	return stored.at != nil && stored.shift == t.stamps.shift && stored.merged == t.stamps.merged && version.Term == t.version.Term
+	return stored.at != nil && stored.shift == t.stamps.shift && stored.merged == t.stamps.merged && stored.traced == t.stamps.traced &&
+		version.Term == t.version.Term
 }

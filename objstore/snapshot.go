@@ -64,7 +64,7 @@ func (o *object) snapshot() *snapshot {
 			if o.g.s.stamps.Load() {
 				copied.stamps = *v.stamped()
 				copied.stamps.at = stampBuffers.Get().(*[BlocksPerObject]uint16)
-				*copied.stamps.at = *v.stamps.at
+				*copied.stamps.at, copied.stamps.sources = *v.stamps.at, v.stamps.sources.clone()
 			}
 			if c.live && !c.stale && c.key.vid == v.vid && c.key.gen == v.gen {
 				copied.stored = c.key

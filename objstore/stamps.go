@@ -14,6 +14,9 @@ type stamps struct {
 	at     *[BlocksPerObject]uint16
 	shift  uint8
 	merged uint64 // the last entry that moved blocks here from another layer
+
+	sources *sources // nil: no block is known to have come from another layer
+	traced  bool     // the blocks without a source were written in this layer
 }
 
 const stampMax = 1<<16 - 1
@@ -37,13 +40,16 @@ func (s *stamps) set(first, count int, lsn uint64) {
 	for b := first; b < first+count; b++ {
 		s.at[b] = at
 	}
+	if s.sources != nil {
+		clear(s.sources.of[first : first+count])
+	}
 }
 
 // stamped returns the table's stamps, with a value for each block. It must be called before the
 // table's version changes.
 func (v *table) stamped() *stamps {
 	if v.stamps.at == nil {
-		v.stamps = stamps{at: new([BlocksPerObject]uint16), merged: v.version.LSN}
+		v.stamps = stamps{at: new([BlocksPerObject]uint16), merged: v.version.LSN, traced: v.version.LSN == 0}
 		v.stamps.set(0, BlocksPerObject, v.version.LSN)
 	}
 	return &v.stamps
@@ -63,6 +69,8 @@ type Ages struct {
 	Written [BlocksPerObject]uint64
 	// Merged is an LSN after which no block has come here from another layer.
 	Merged uint64
+	// Sources has the layer in which each block was written.
+	Sources [BlocksPerObject]Source
 }
 
 // Ages describes one layer of an object. It returns nil and no error if there is no such layer.
@@ -81,7 +89,7 @@ func (g *Group) Ages(key Key, vid Vid) (*Ages, error) {
 	}
 	a := &Ages{Merged: v.stamped().merged}
 	for b := range a.Written {
-		a.Written[b] = v.written(b)
+		a.Written[b], a.Sources[b] = v.written(b), v.source(b)
 	}
 	return a, nil
 }
@@ -89,19 +97,41 @@ func (g *Group) Ages(key Key, vid Vid) (*Ages, error) {
 // Stamps are the same in a table's place, in a unit and in an image:
 //
 //	 0  merged  u64
-//	 8  shift   u8 | zero u8×7
+//	 8  shift   u8 | flags u8 | zero u8×6
 //	16  stamps  1024 × u16
+//	    sources, with the flag stampsSourced (sources.go)
 const (
 	stampsHeadSize = 16
 	stampsSize     = stampsHeadSize + 2*BlocksPerObject
 	stampShiftMax  = 48
+
+	stampsTraced  = 1
+	stampsSourced = 2
 )
+
+// size is the length of the encoded stamps.
+func (s *stamps) size() int {
+	if s.sources != nil {
+		return stampsSize + sourcesSize
+	}
+	return stampsSize
+}
 
 func (s *stamps) append(b []byte) []byte {
 	b = binary.LittleEndian.AppendUint64(b, s.merged)
-	b = binary.LittleEndian.AppendUint64(b, uint64(s.shift))
+	flags := uint64(0)
+	if s.traced {
+		flags |= stampsTraced
+	}
+	if s.sources != nil {
+		flags |= stampsSourced
+	}
+	b = binary.LittleEndian.AppendUint64(b, uint64(s.shift)|flags<<8)
 	for _, at := range s.at {
 		b = binary.LittleEndian.AppendUint16(b, at)
+	}
+	if s.sources != nil {
+		b = s.sources.append(b)
 	}
 	return b
 }
@@ -109,7 +139,11 @@ func (s *stamps) append(b []byte) []byte {
 // parseStamps reads the stamps with which b begins. They have no values if they are malformed. into
 // gets the values; nil: new memory does.
 func parseStamps(b []byte, into *[BlocksPerObject]uint16) stamps {
-	if len(b) < stampsSize || binary.LittleEndian.Uint64(b[8:]) > stampShiftMax {
+	if len(b) < stampsSize || b[8] > stampShiftMax {
+		return stamps{}
+	}
+	flags := binary.LittleEndian.Uint64(b[8:]) >> 8
+	if flags > stampsTraced|stampsSourced || flags&stampsSourced != 0 && len(b) < stampsSize+sourcesSize {
 		return stamps{}
 	}
 	if into == nil {
@@ -118,13 +152,17 @@ func parseStamps(b []byte, into *[BlocksPerObject]uint16) stamps {
 	for i := range into {
 		into[i] = binary.LittleEndian.Uint16(b[stampsHeadSize+2*i:])
 	}
-	return stamps{at: into, shift: b[8], merged: binary.LittleEndian.Uint64(b)}
+	s := stamps{at: into, shift: b[8], merged: binary.LittleEndian.Uint64(b), traced: flags&stampsTraced != 0}
+	if flags&stampsSourced != 0 {
+		s.sources = parseSources(b[stampsSize:])
+	}
+	return s
 }
 
 func (s stamps) clone() stamps {
 	if s.at != nil {
 		at := *s.at
-		s.at = &at
+		s.at, s.sources = &at, s.sources.clone()
 	}
 	return s
 }
@@ -139,11 +177,15 @@ func (s stamps) clone() stamps {
 const (
 	stampsMagic = 0x31534f53
 	stampsAt    = tableUsed + 8
-	stampsEnd   = stampsAt + stampsSize
+	stampsEnd   = stampsAt + stampsSize + sourcesSize // at most
 )
 
 func stampsSum(place []byte) uint32 {
-	return crcUpdate(Checksum(place[4:8]), place[stampsAt:stampsEnd])
+	end := stampsEnd
+	if place[stampsAt+9]&stampsSourced == 0 {
+		end -= sourcesSize
+	}
+	return crcUpdate(Checksum(place[4:8]), place[stampsAt:end])
 }
 
 // encode adds the stamps to a place that has its table.

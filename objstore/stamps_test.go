@@ -1,10 +1,12 @@
 package objstore
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"math/rand/v2"
 	"reflect"
+	"slices"
 	"testing"
 )
 
@@ -61,22 +63,95 @@ func TestRule34AgesOutliveTheProcess(t *testing.T) {
 	wantAges(t, restart(), key, 2, 6, 1, 4, 5, 0)
 }
 
-// Below level 6 the files are those of release 0.5, whose blocks are as young as their table.
-func TestRule34TablesWithoutStamps(t *testing.T) {
-	_, cfg, s := simStore(t, nil)
-	s.SetLevel(stampLevel - 1)
-	key := MakeKey(1, 0)
-	for b := range uint16(2) {
-		stage(t, s.Group(1), Entry{Kind: KindWrite, Key: key, Vid: 1, First: b, Data: twinBlock(1)})
+// The directory was written by the programs of release 0.5; only the unused ends of its journal
+// files were cut off. They wrote twins: 1 to 3 to the first blocks of a VDI, and after a restart 4
+// to block 1. After a snapshot they wrote 5 to block 2, and 6 to block 3, which a kill left in the
+// journal.
+func TestRule34TablesOfRelease05(t *testing.T) {
+	const snap, work = 0x1e773, 0x1e774
+	twin := func(x byte) []byte {
+		b := bytes.Repeat([]byte{x}, BlockSize-4)
+		return binary.LittleEndian.AppendUint32(b, Checksum(b))
 	}
-	for range 2 {
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+	cfg, key := simConfig(unpack(t, "testdata/level5.tar.gz")), MakeKey(snap, 0)
+	s := reopen(t, cfg)
+	restart := func(level int) *Group {
+		t.Helper()
+		must(t, s.Close())
+		wantSound(t, cfg)
+		s = reopen(t, cfg)
+		s.SetLevel(level)
+		return s.Group(0)
+	}
+	g := restart(stampLevel - 1)
+	u, err := g.Unit(key)
+	must(t, err)
+	chain, last := []VidGen{{work, u.Versions[1].Gen}, {snap, u.Versions[0].Gen}}, u.Version.LSN
+	wantRead(t, g, key, chain, 0, slices.Concat(twin(1), twin(4), twin(5), twin(6)))
+	wantAges(t, g, key, work, last, last, last, last, last) // its blocks are as young as their table
+	old, err := g.Ages(key, snap)
+	must(t, err)
+
+	g = restart(stampLevel)
+	stage(t, g, Entry{Kind: KindWrite, Key: key, Vid: work, Gen: chain[0].Gen, First: 3, Data: twin(7)})
+	written := g.Last().LSN
+	g = restart(stampLevel)
+	wantAges(t, g, key, work, last, last, last, last, written)
+	stage(t, g, Entry{Kind: KindMerge, Key: key, Vid: snap, Gen: chain[1].Gen, Into: work, IntoGen: chain[0].Gen})
+	g = restart(stampLevel)
+	wantAges(t, g, key, work, written+1, old.Merged, old.Merged, last, written)
+	wantSources(t, g, key, work, 0, 0, 0, 0)
+	wantRead(t, g, key, chain[:1], 0, slices.Concat(twin(1), twin(4), twin(5), twin(7)))
+}
+
+func wantSources(t *testing.T, g *Group, key Key, vid Vid, want ...Source) {
+	t.Helper()
+	a, err := g.Ages(key, vid)
+	must(t, err)
+	if got := a.Sources[:len(want)]; !slices.Equal(got, want) {
+		t.Fatalf("sources %v, want %v", got, want)
+	}
+}
+
+// Blocks keep their sources through each kind of merge, a patch and a restart.
+func TestRule34SourcesOutliveMerges(t *testing.T) {
+	_, cfg, s := simStore(t, nil)
+	s.SetLevel(stampLevel)
+	key := MakeKey(1, 0)
+	from := func(vid Vid) Source { return sourceOf(vid, 0) }
+	for vid := range Vid(3) {
+		stage(t, s.Group(1), Entry{Kind: KindWrite, Key: key, Vid: vid + 1, First: uint16(vid), Data: twinBlock(1)})
+	}
+	for _, step := range []struct {
+		entry Entry
+		vid   Vid
+		want  []Source
+	}{
+		{Entry{Kind: KindMergeDown, Vid: 1, Into: 2}, 1, []Source{from(1), from(2)}},
+		{Entry{Kind: KindMerge, Vid: 1, Into: 3}, 3, []Source{from(1), from(2), from(3)}},
+		{Entry{Kind: KindMerge, Vid: 3, Into: 4}, 4, []Source{from(1), from(2), from(3), from(4)}},
+		{Entry{Kind: KindWrite, Vid: 4, First: 1, Data: twinBlock(2)}, 4, []Source{from(1), from(4), from(3)}},
+	} {
+		step.entry.Key = key
+		stage(t, s.Group(1), step.entry)
+		must(t, s.Close())
 		s = reopen(t, cfg)
 		s.SetLevel(stampLevel)
-		wantAges(t, s.Group(1), key, 1, 2, 2, 2)
-		stage(t, s.Group(1), Entry{Kind: KindWrite, Key: key, Vid: 1, First: 2, Data: twinBlock(2)})
+		wantSources(t, s.Group(1), key, step.vid, step.want...)
+	}
+}
+
+func TestRule34TooManySourcesAreUnknown(t *testing.T) {
+	v := new(table)
+	for b := range sourcesMax + 1 {
+		v.stamped().setSource(b, Source(b+1))
+	}
+	v.stamps.set(7, 1, 1) // no block has source 8 any more
+	v.stamps.setSource(200, 500)
+	for b, want := range map[int]Source{0: 1, 8: 9, sourcesMax - 1: sourcesMax, sourcesMax: 0, 200: 500} {
+		if got := v.source(b); got != want {
+			t.Errorf("block %d has source %d, want %d", b, got, want)
+		}
 	}
 }
 
@@ -121,11 +196,13 @@ func TestRule34StampsAreCloseUpperBounds(t *testing.T) {
 
 func FuzzParseStamps(f *testing.F) {
 	f.Add(uint8(3), uint64(9), []byte{1, 2, 3})
+	f.Add(uint8(0), uint64(1), []byte{})
 	f.Add(uint8(200), uint64(0), []byte{})
 	f.Fuzz(func(t *testing.T, shift uint8, merged uint64, values []byte) {
 		s := stamps{at: new([BlocksPerObject]uint16), shift: shift, merged: merged}
 		for i, x := range values[:min(len(values), BlocksPerObject)] {
 			s.at[i] = uint16(x) * 257
+			s.setSource(i, Source(x))
 		}
 		place := make([]byte, tableBytes)
 		s.encode(place)

@@ -41,6 +41,7 @@ type Store struct {
 	values      values
 	scrub       scrubber
 	shards      *shard.Dir
+	aside       atomic.Pointer[[]string] // see Aside
 
 	opened     atomic.Bool  // Open has succeeded
 	annexes    atomic.Bool  // the directory may have the formats of annexLevel
@@ -229,6 +230,7 @@ func (s *Store) open() error {
 	if err != nil {
 		return err
 	}
+	s.listAside()
 	s.findReserve()
 	if err := s.replay(segs); err != nil {
 		return err

@@ -263,7 +263,7 @@ func ParseUnit(b []byte) (*Unit, error) {
 		v, used, ok := parseUnitVersion(b)
 		if ok && format == unitFormat3 && !v.Same {
 			v.stamps = parseStamps(b[used:], nil)
-			used, ok = used+stampsSize, v.stamps.at != nil
+			used, ok = used+v.stamps.size(), v.stamps.at != nil
 		}
 		if !ok {
 			return nil, fmt.Errorf("unit %v: version %d: %w", u.Key, len(u.Versions), ErrFormat)

@@ -23,6 +23,7 @@ const (
 	TooFewCopies    Code = "too-few-copies"
 	RequestsWait    Code = "requests-wait"
 	DataDamaged     Code = "data-damaged"
+	BlocksSetAside  Code = "blocks-set-aside"
 	TrashAway       Code = "trash-away"
 	CopiesMissing   Code = "copies-missing"
 	Moving          Code = "moving"
@@ -129,6 +130,7 @@ var Kinds = []Kind{
 	{DataDamaged, Critical, "Some blocks are damaged, and no copy can repair them."},
 	{GuestFrozen, Critical, "A guest may have been left frozen after a snapshot."},
 
+	{BlocksSetAside, Warning, "Older versions of unreadable blocks wait for a decision."},
 	{FillStalled, Warning, "A restore or an import of a VDI that can be used already has stopped."},
 	{LogFull, Warning, "A node's first directory is full."},
 	{MetadataDamaged, Warning, "A node's metadata is damaged."},

@@ -100,6 +100,7 @@ type Report struct {
 	ClockAhead            *time.Duration // of the clock of the node that asked; nil: it does not tell
 	Refusing              string         // why it has lately refused a client's connection
 	SlowDrives            []SlowDrive
+	Aside                 []Aside
 	DeadPaths             []DeadPath
 	MissingAddrs          []MissingAddr
 	// These are addresses: of nodes with its identity, of those that cannot keep up, and of

@@ -49,6 +49,9 @@ func (v *View) findPeers() {
 		if r.Damaged {
 			v.observe(Finding{Key: Key{DataDamaged, OfNode(p.ID)}, Text: p.Addr + " has found damage that no copy can repair", Remedies: v.damageAdvice()})
 		}
+		for _, a := range r.Aside {
+			v.findAside(p.ID, p.Addr, a)
+		}
 		if r.Crashes >= crashesMin {
 			find(NodeCrashing, fmt.Sprintf("%s has ended %d times within an hour without a clean stop", p.Addr, r.Crashes),
 				"`journalctl -u sheep` and `dmesg` on that machine say why, such as a lack of memory; the finding ends an hour after the crashes")

@@ -344,6 +344,10 @@ var scenes = map[string]func(s *scene){
 	},
 	"no inodes": func(s *scene) { s.fill(50 * gib); s.nodes[1].Self.Disks[0].Full = true },
 
+	"blocks set aside": func(s *scene) {
+		s.nodes[1].Self.Aside = []manage.Aside{{Dir: "/srv/a/aside", Roots: []uint32{s.vdi(state.CreateVDI{Name: "vm"}).Root}}}
+		s.nodes[2].Self.Aside = []manage.Aside{{Dir: "/srv/b/aside", Roots: []uint32{1}}}
+	},
 	"node crashing": func(s *scene) { s.nodes[1].Self.Crashes, s.nodes[2].Self.Crashes = 3, 2 },
 	"clock behind":  func(s *scene) { s.clocks(0, 0.001, -2) },
 	"clock ahead here": func(s *scene) {

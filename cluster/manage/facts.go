@@ -111,6 +111,9 @@ func reportOf(s *Self) *health.Report {
 	for i, x := range s.Shares {
 		r.Shares[i] = health.Share(x)
 	}
+	for _, a := range s.Aside {
+		r.Aside = append(r.Aside, health.Aside(a))
+	}
 	for _, x := range s.Shortages {
 		r.Shortages = append(r.Shortages, health.Shortage(x))
 	}

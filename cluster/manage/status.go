@@ -181,6 +181,8 @@ type Self struct {
 	Refusing string `json:"refusing,omitempty"`
 	// groups of which it should keep an older copy, but has none
 	LacksOld []state.GroupID `json:"lacksOld,omitempty"`
+	// where it keeps blocks of older copies for a person to decide about
+	Aside []Aside `json:"aside,omitempty"`
 	// its background jobs that cannot proceed
 	Stalls []health.Stall `json:"stalls,omitempty"`
 	// bytes that the trash holds in these groups
@@ -301,6 +303,12 @@ type Rot struct {
 	// objects that this node, as their primary, compared on all replicas
 	Compared uint64 `json:"compared"`
 	Differ   uint64 `json:"differ"` // those that were not equal
+}
+
+// Aside is a directory with older versions of blocks that no copy can read.
+type Aside struct {
+	Dir   string   `json:"dir"`
+	Roots []uint32 `json:"roots" description:"the first vids of the families that the blocks belong to"`
 }
 
 // Space sums a node's disks. A file system with several of them counts once.

@@ -15,8 +15,9 @@ import (
 // primary has no use for them, and write objects off.
 const olderLevel = 6
 
-// agesBytes is the size of objstore.Ages on the wire: Merged, and then Written.
-const agesBytes = 8 * (1 + objstore.BlocksPerObject)
+// agesBytes is the size of objstore.Ages on the wire: Merged, and then Written and Sources of each
+// block.
+const agesBytes = 8 * (1 + 2*objstore.BlocksPerObject)
 
 func oneLayer(vid objstore.Vid) objstore.Range {
 	return objstore.Range{After: vid - 1, To: vid, Blocks: objstore.BlocksPerObject}
@@ -49,7 +50,8 @@ func (o *objectThere) ages(vid objstore.Vid) (*objstore.Ages, error) {
 	}
 	a := &objstore.Ages{Merged: binary.LittleEndian.Uint64(answer.Meta)}
 	for b := range a.Written {
-		a.Written[b] = binary.LittleEndian.Uint64(answer.Meta[8+8*b:])
+		a.Written[b] = binary.LittleEndian.Uint64(answer.Meta[8+16*b:])
+		a.Sources[b] = objstore.Source(binary.LittleEndian.Uint64(answer.Meta[16+16*b:]))
 	}
 	return a, nil
 }
@@ -91,8 +93,9 @@ func (g *group) tellAges(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 			h.Status, meta = statusOf(err), []byte(err.Error())
 		} else if a != nil {
 			meta = binary.LittleEndian.AppendUint64(make([]byte, 0, agesBytes), a.Merged)
-			for _, lsn := range a.Written {
+			for b, lsn := range a.Written {
 				meta = binary.LittleEndian.AppendUint64(meta, lsn)
+				meta = binary.LittleEndian.AppendUint64(meta, uint64(a.Sources[b]))
 			}
 		}
 		c.Send(&h, meta, nil, nil)

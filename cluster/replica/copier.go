@@ -31,7 +31,11 @@ type copier struct {
 	heal func(*objstore.BlockError) error
 	// repairs the blocks of a layer that stay bad, from what the other end has (R34); may be nil
 	repair func(objstore.Vid, []uint16) error
-	whole  bool // a source with bad blocks is none
+	// keeps what the other end has of the blocks that it is about to get as bad; may be nil
+	setAside func(objstore.Vid, []uint16) error
+	// does both for a long object, which the other end cannot read once a part is laid; may be nil
+	examine func() error
+	whole   bool // a source with bad blocks is none
 
 	layers objstore.Range // all, in parts as the cluster's level allows
 	common uint64         // both ends had the same object after this entry; 0: not known
@@ -60,6 +64,9 @@ func (c *copier) ahead() error {
 	c.early = true
 	defer func() { c.early = false }()
 	u, more, err := c.from.part(c.layers)
+	if err == nil && more && c.examine != nil {
+		err = c.examine()
+	}
 	for pass := 0; err == nil && more && pass < copyPasses; pass++ {
 		_, err = c.parts()
 	}
@@ -198,6 +205,9 @@ func (c *copier) blocks(u *objstore.Unit) error {
 		if err := c.repairLost(v.Vid); err != nil {
 			return err
 		}
+		if err := c.setBadAside(&v); err != nil {
+			return err
+		}
 	}
 	return c.put(c.early)
 }
@@ -209,6 +219,23 @@ func (c *copier) repairLost(vid objstore.Vid) error {
 		return nil
 	}
 	return c.repair(vid, lost)
+}
+
+// setBadAside comes after each layer, when its description is final.
+func (c *copier) setBadAside(v *objstore.UnitVersion) error {
+	if c.early || c.setAside == nil {
+		return nil
+	}
+	var bad []uint16
+	for _, bl := range v.Blocks {
+		if bl.State == objstore.Bad {
+			bad = append(bad, bl.Block)
+		}
+	}
+	if len(bad) == 0 {
+		return nil
+	}
+	return c.setAside(v.Vid, bad)
 }
 
 // run is how many blocks at the head of list can be read together: neighbours that the other end

@@ -25,7 +25,7 @@ func (l *leading) copyTo(ctx context.Context, m *member, key objstore.Key, commo
 	}
 	pay := func(n int) error { return l.e.payCopy(ctx, n) }
 	c := copier{from: here, to: there, pay: pay, heal: l.heal, layers: l.e.copiedLayers(), common: common}
-	c.repair = l.repairsFrom(there, common)
+	l.spare(&c, there)
 	if err := c.ahead(); err != nil {
 		return err
 	}

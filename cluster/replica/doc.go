@@ -60,7 +60,7 @@
 //	resync         resyncer.go  turns.go  pace.go  resync.go  copyout.go  copyin.go
 //	               copier.go  object.go  held.go  digest.go
 //	drives         lost.go  older.go  rehome.go
-//	older copies   ages.go  fromolder.go  outdated.go  offer.go
+//	older copies   ages.go  fromolder.go  setaside.go  outdated.go  offer.go
 //	check, repair  check.go  mend.go  checktables.go  rot.go  repair.go  source.go  damage.go
 //	               writeoff.go
 //	encoded data   encodedread.go  smallread.go  decode.go  shardcalls.go  notices.go  holdernode.go

@@ -2,11 +2,13 @@ package replica
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 
 	"github.com/sheepdog-go/sheepdog/objstore"
+	"github.com/sheepdog-go/sheepdog/objstore/stripe"
 )
 
 // A copy that is not in sync may have the last good copy of a block. So the primary repairs from it
@@ -15,10 +17,29 @@ import (
 // olderObject is an object in a copy that is not in sync. It does not change while it is used.
 type olderObject struct {
 	object
+	g      *group
 	common uint64 // that copy had the group's entries up to here; 0: not known
 
 	described bool
 	unit      *objstore.Unit // nil: the copy has no such object, or has lost its tables
+	layers    map[objstore.Vid]*objstore.Ages
+	away      map[int]bool // the stripes that could not be decoded
+}
+
+// agesOf is ages, which it asks for once.
+func (o *olderObject) agesOf(vid objstore.Vid) (*objstore.Ages, error) {
+	if a, known := o.layers[vid]; known {
+		return a, nil
+	}
+	a, err := o.ages(vid)
+	if err != nil {
+		return nil, err
+	}
+	if o.layers == nil {
+		o.layers = map[objstore.Vid]*objstore.Ages{}
+	}
+	o.layers[vid] = a
+	return a, nil
 }
 
 // describe reads all tables at first use.
@@ -81,7 +102,7 @@ func layerOf(o object, vid objstore.Vid) (v objstore.UnitVersion, a *objstore.Ag
 func (c *currentLayer) add(v *objstore.UnitVersion, a *objstore.Ages) {
 	c.ages.Merged = min(c.ages.Merged, a.Merged)
 	for b, lsn := range a.Written {
-		c.ages.Written[b] = min(c.ages.Written[b], lsn)
+		c.ages.Written[b], c.ages.Sources[b] = min(c.ages.Written[b], lsn), cmp.Or(c.ages.Sources[b], a.Sources[b])
 	}
 	for _, bl := range v.Blocks {
 		if bl.State == objstore.Present {
@@ -137,16 +158,12 @@ func (l *leading) repairFromOlder(ctx context.Context, key objstore.Key, old *ol
 	if d := l.e.agreed().VDI(vid); vid != objstore.RecordVid && (d == nil || d.Gen != now.ours.Gen) {
 		return 0, nil // no entry can name the layer
 	}
-	ages, err := old.ages(vid)
-	if err != nil {
-		return 0, err
-	}
 	for _, bad := range list {
 		was := blockOf(&now.ours, uint16(bad.Block))
 		if was.State != objstore.Bad && !was.Plain() {
 			continue
 		}
-		en, err := old.current(now, ages, was.Block)
+		en, err := old.current(now, was.Block)
 		if err != nil {
 			return repaired, err
 		}
@@ -196,30 +213,31 @@ func (l *leading) beginRepairs(ctx context.Context, key objstore.Key, vid objsto
 }
 
 // current returns an entry with the kind and the data that repair a block. nil: nothing proves that
-// the older copy has its current version. ages are those of the same layer in the older copy.
-func (o *olderObject) current(now *currentLayer, ages *objstore.Ages, block uint16) (*objstore.Entry, error) {
+// the older copy has its current version.
+func (o *olderObject) current(now *currentLayer, block uint16) (*objstore.Entry, error) {
 	crc, hasCRC := now.crcs[block]
-	untouched := o.unit.Version.LSN <= o.common // it has taken no entry that the group lacks
 	switch {
 	case now.ages.Written[block] > o.common:
 		return nil, nil
-	case now.ages.Merged > o.common && hasCRC && untouched:
-		return o.inAnyLayer(block, crc)
 	case now.ages.Merged > o.common:
-		return nil, nil
+		return o.inAnyLayer(now, block)
 	}
 	is := objstore.UnitBlock{Block: block}
 	if i := slices.IndexFunc(o.unit.Versions, func(v objstore.UnitVersion) bool { return v.Vid == now.ours.Vid }); i >= 0 {
-		if o.unit.Versions[i].Gen != now.ours.Gen || !unchangedSince(ages, block, o.common) {
-			return nil, nil
+		ages, err := o.agesOf(now.ours.Vid)
+		if err != nil || o.unit.Versions[i].Gen != now.ours.Gen {
+			return nil, err
+		}
+		if !unchangedSince(ages, block, o.common) {
+			return o.inAnyLayer(now, block) // it may have taken a merge that the group lacks
 		}
 		is = blockOf(&o.unit.Versions[i], block)
-	} else if !untouched {
-		return nil, nil
+	} else if !o.untouched() {
+		return o.inAnyLayer(now, block)
 	}
 	switch {
-	case is.Plain() && (!hasCRC || is.CRC == crc):
-		return o.write(now.ours.Vid, block)
+	case is.State == objstore.Present && (!hasCRC || is.CRC == crc):
+		return o.write(now.ours.Vid, is)
 	case hasCRC:
 		return nil, nil
 	// An object that was written off has bad blocks also where it had no data.
@@ -231,20 +249,33 @@ func (o *olderObject) current(now *currentLayer, ages *objstore.Ages, block uint
 	return nil, nil
 }
 
-// inAnyLayer finds a block that a merge may have moved to another layer since. Its bytes are older
-// than the copy, so one of the copy's layers has them. They are certain if all layers with that
-// checksum agree.
-func (o *olderObject) inAnyLayer(block uint16, crc uint32) (found *objstore.Entry, err error) {
+// untouched reports that the object has taken no entry that the group lacks.
+func (o *olderObject) untouched() bool { return o.unit.Version.LSN <= o.common }
+
+// inAnyLayer finds a block that a merge may have moved to another layer on either side. It is older
+// than the copy, so it is the one that has the same source there. Where tables do not know sources,
+// it is certain only if all layers with its checksum agree.
+func (o *olderObject) inAnyLayer(now *currentLayer, block uint16) (found *objstore.Entry, err error) {
+	crc, hasCRC := now.crcs[block]
 	for i := range o.unit.Versions {
 		v := &o.unit.Versions[i]
 		is := blockOf(v, block)
-		if v.Vid == objstore.RecordVid || is.State != objstore.Bad && (is.State != objstore.Present || is.CRC != crc) {
+		if v.Vid == objstore.RecordVid || is.State != objstore.Bad && (is.State != objstore.Present || hasCRC && is.CRC != crc) {
 			continue
 		}
-		if !is.Plain() {
+		ages, err := o.agesOf(v.Vid)
+		if err != nil || ages == nil {
+			return nil, err
+		}
+		ours, theirs := now.ages.Sources[block], ages.Sources[block]
+		known := ours != 0 && theirs != 0
+		if known && ours != theirs {
+			continue
+		}
+		if is.State == objstore.Bad || ages.Written[block] > o.common || !known && !(hasCRC && o.untouched()) {
 			return nil, nil
 		}
-		en, err := o.write(v.Vid, block)
+		en, err := o.write(v.Vid, is)
 		if err != nil || en == nil || found != nil && !bytes.Equal(found.Data, en.Data) {
 			return nil, err
 		}
@@ -254,26 +285,60 @@ func (o *olderObject) inAnyLayer(block uint16, crc uint32) (found *objstore.Entr
 }
 
 // write reads a block for a repair. nil: it is bad here too.
-func (o *olderObject) write(vid objstore.Vid, block uint16) (*objstore.Entry, error) {
+func (o *olderObject) write(vid objstore.Vid, is objstore.UnitBlock) (*objstore.Entry, error) {
 	en := &objstore.Entry{Kind: objstore.KindWrite, Data: make([]byte, objstore.BlockSize)}
-	switch err := o.read(vid, int(block), en.Data, make([]uint32, 1)); {
-	case isBad(err):
+	block := int(is.Block)
+	if is.Encoded != 0 { // its record comes first
+		vid, block = objstore.RecordVid, is.Encoded.Stripe()
+	}
+	switch err := o.read(vid, block, en.Data, make([]uint32, 1)); {
+	case isBad(err) || notPlain(err):
 		return nil, nil
 	case err != nil:
 		return nil, err
+	case is.Encoded != 0 && !o.decode(is, en.Data):
+		return nil, nil
 	}
 	return en, nil
 }
 
-// repairsFrom returns the copier's repair for a resync. If a block cannot be repaired now, the
-// copier still lets the replica keep it.
-func (l *leading) repairsFrom(there *objectThere, common uint64) func(objstore.Vid, []uint16) error {
-	old := &olderObject{object: there, common: common}
-	return func(vid objstore.Vid, blocks []uint16) error {
-		_, err := l.repairFromOlder(there.ctx, there.key, old, vid, blocks)
+// decode replaces a stripe's record with one of its blocks. It gives up on a stripe at the first
+// failure: the group may have freed it since, and then no wait would end.
+func (o *olderObject) decode(is objstore.UnitBlock, buf []byte) bool {
+	rec, err := stripe.ParseRecord(bytes.Clone(buf))
+	if err != nil || o.away[is.Encoded.Stripe()] {
+		return false
+	}
+	d := decoder{g: o.g, ctx: o.g.e.ctx, sg: o.g.e.agreed().Group(o.g.id), rec: rec}
+	if d.read(is.Encoded.Place(), buf, []uint32{is.CRC}) == nil {
+		return true
+	}
+	if o.away == nil {
+		o.away = map[int]bool{}
+	}
+	o.away[is.Encoded.Stripe()] = true
+	return false
+}
+
+// spare has a copier look after what the other end has of the blocks that are bad here.
+func (l *leading) spare(c *copier, there *objectThere) {
+	ctx, key, old := there.ctx, there.key, &olderObject{object: there, g: l.group, common: c.common}
+	// If a block cannot be repaired now, the replica keeps it, or it is set aside.
+	notNow := func(err error) error {
 		if errors.Is(err, errLater) || errors.Is(err, errNoRoom) {
 			return nil
 		}
 		return err
+	}
+	c.repair = func(vid objstore.Vid, blocks []uint16) error {
+		_, err := l.repairFromOlder(ctx, key, old, vid, blocks)
+		return notNow(err)
+	}
+	c.setAside = func(vid objstore.Vid, blocks []uint16) error { return l.setAside(ctx, key, old, vid, blocks) }
+	c.examine = func() error {
+		if err := old.describe(c.layers); err != nil || old.unit == nil {
+			return err
+		}
+		return notNow(l.examineObject(ctx, key, old, nil))
 	}
 }

@@ -12,6 +12,9 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/health"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -268,26 +271,95 @@ func TestR34FailedDriveHasTheLastGoodBlock(t *testing.T) {
 	})
 }
 
-// A snapshot was deleted meanwhile, so the block is in another layer than on the older copy.
+// merge deletes a snapshot, and waits until b has merged it.
+func (p *pair) merge(snap string, vid uint32) {
+	p.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "d", Snap: snap}})
+	p.Until(time.Minute, "the snapshot is merged", func() bool { return p.Map().VDI(vid) == nil })
+}
+
+// A snapshot was deleted meanwhile, so the blocks are in another layer than on the older copy. That
+// also has their twins in a third layer, and one of those is bad.
 func TestR34BlockThatAMergeHasMoved(t *testing.T) {
-	withPair(t, world.Options{}, false, func(t *testing.T, p *pair) {
-		p.put(5, fill(5))
-		vid := p.Snapshot("d", "s")
-		p.put(6, fill(6))
-		p.a.Kill()
-		p.put(7, fill(7))
-		p.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "d", Snap: "s"}})
-		p.Until(time.Minute, "the snapshot is merged", func() bool {
-			return !slices.ContainsFunc(p.b.Node().Stores(), func(st *objstore.Store) bool {
-				return st.Holds(objstore.GroupID(p.id)) && st.Group(objstore.GroupID(p.id)).Used(vid).Objects > 0
+	for _, parts := range []bool{false, true} {
+		t.Run(fmt.Sprint("in parts: ", parts), func(t *testing.T) {
+			if parts {
+				defer replica.ShortParts(1)()
+			}
+			withPair(t, world.Options{}, false, func(t *testing.T, p *pair) {
+				p.Snapshot("d", "first")
+				p.put(0, twin(10))
+				p.put(1, twin(11))
+				vid := p.Snapshot("d", "s")
+				p.put(6, fill(6))
+				p.a.Stop()
+				p.put(7, fill(7))
+				p.merge("s", vid)
+				p.spoil(twin(2))(p.a)
+				p.restart(p.b, p.spoil(twin(10)), p.spoil(twin(11)))
+				p.a.Start()
+				p.complete()
+				p.holds(0, slices.Concat(twin(10), twin(11)))
 			})
 		})
-		p.restart(p.b, p.spoil(fill(5)))
-		p.a.Start()
-		p.complete()
-		p.holds(5, fill(5))
-		p.Whole()
-	})
+	}
+}
+
+// setAside returns the finding about blocks that were set aside, or nil.
+func (p *pair) setAside() *health.Finding {
+	p.Pass(10 * time.Second)
+	status, err := p.b.Admin().Status(p.Ctx)
+	if err != nil {
+		p.T.Fatal(err)
+	}
+	if i := slices.IndexFunc(status.Findings, func(f health.Finding) bool { return f.Code == health.BlocksSetAside }); i >= 0 {
+		return &status.Findings[i]
+	}
+	return nil
+}
+
+// An object changes while a is away, and then loses its tables. a's blocks outlast the resync or
+// the deletion of their copy, and a restart. No read returns them until a person says so.
+func TestR34UnprovedBlocksAreSetAside(t *testing.T) {
+	for name, returns := range map[string]func(*pair){
+		"its node returns": func(p *pair) {
+			p.a.Start()
+			p.complete()
+		},
+		"its drive returns": func(p *pair) {
+			p.failDrive()
+			p.a.Start()
+			p.complete()
+			p.repairDrive()
+			p.settleCopies(1)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withPair(t, world.Options{}, false, func(t *testing.T, p *pair) {
+				p.a.Kill()
+				p.put(1, twin(11))
+				p.restart(p.b, p.spoilTables)
+				returns(p)
+				p.restart(p.b)
+				p.complete()
+				p.lacks(0)
+				p.put(2, twin(12))
+				if f := p.setAside(); f == nil || !strings.Contains(f.Remedies[0].Text, "`sheep vdi recover d "+f.Subject.Name+"/aside`") {
+					t.Fatalf("the finding is %+v", f)
+				}
+				p.b.RecoverAside(p.disk)
+				p.holds(0, slices.Concat(twin(1), twin(2), twin(12), twin(4), fill(0)))
+				p.Whole()
+				for name := range p.b.FS().Files() {
+					if strings.Contains(name, "/aside/") {
+						p.b.FS().Remove(name)
+					}
+				}
+				if f := p.setAside(); f != nil {
+					t.Errorf("without the files: %+v", f)
+				}
+			})
+		})
+	}
 }
 
 // Below level 6 a resync tells versions apart too.
@@ -409,5 +481,39 @@ func TestR34AgesOutliveTheirReplica(t *testing.T) {
 		p.settleCopies(1)
 		p.holds(0, twin(1))
 		p.lacks(1)
+	})
+}
+
+// The older copy has only pointers into stripes, whose shards go when the object is written off.
+func TestR34EncodedBlocksAreSetAside(t *testing.T) {
+	o := world.Options{Copies: 2, Groups: 1, Setup: world.Witnesses("n2")}
+	world.Run(t, o, func(t *testing.T, w *world.World) {
+		p := &pair{World: w, a: w.Machine(0), b: w.Machine(1)}
+		w.CreateCoded("d", objstore.ObjectSize, state.Coding{Compress: true})
+		p.disk = w.Program("guest").Disk("d")
+		data := bytes.Repeat(twin(1), 256)
+		p.put(0, data)
+		if _, err := p.b.Admin().CompactVDI(p.Ctx, manage.VDIRequest{Name: "d"}); err != nil {
+			t.Fatal(err)
+		}
+		p.Until(time.Minute, "it is encoded", func() bool {
+			v := p.Map().Working("d")
+			id := objstore.GroupID(p.Map().GroupFor(v, 0))
+			is, _ := p.a.Node().Stores()[0].Group(id).Block(objstore.MakeKey(v.Root, 0), v.Vid, 0)
+			return is.Encoded != 0
+		})
+		p.a.Stop()
+		p.put(300, fill(3))
+		p.restart(p.b, func(m *world.Machine) {
+			for side := range int64(2) {
+				flip(w, m, objects(m)[0], tableAt+side*3*objstore.BlockSize+200)
+			}
+		})
+		p.a.Start()
+		p.Until(2*time.Minute, "the group has its copies", p.WholeNow)
+		p.Pass(time.Minute)
+		p.lacks(0)
+		p.b.RecoverAside(p.disk)
+		p.holds(0, data)
 	})
 }

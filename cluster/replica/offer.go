@@ -161,7 +161,7 @@ func (l *leading) examine(ctx context.Context, o *offer) error {
 		common = lastCommon(mine.Terms, mine.Last.LSN, theirs.Terms, theirs.Last.LSN)
 	}
 	for _, key := range keys {
-		if err := l.examineObject(ctx, key, &olderObject{object: o.object(ctx, l, key), common: common}, mine); err != nil {
+		if err := l.examineObject(ctx, key, &olderObject{object: o.object(ctx, l, key), g: l.group, common: common}, mine); err != nil {
 			return err
 		}
 	}
@@ -177,16 +177,24 @@ func (o *offer) object(ctx context.Context, l *leading, key objstore.Key) object
 	return &objectThere{ctx: ctx, l: l, m: m, key: key, flags: flagOutdated}
 }
 
-// examineObject reads an object until a pass has repaired nothing.
+// examineObject reads an object until a pass has repaired nothing, and sets aside what the older
+// copy has of the blocks that are bad then. mine is nil in a resync, which knows old.common, and
+// leaves the replica its layers that have not changed since.
 func (l *leading) examineObject(ctx context.Context, key objstore.Key, old *olderObject, mine *wire.Position) error {
+	r := l.e.layers(checkPart)
+	if mine == nil && old.untouched() {
+		r.Since = old.common
+	}
 	for range offerPasses {
-		bad, err := l.readAll(ctx, key)
+		bad, err := l.readAll(ctx, key, r)
 		lost := errors.Is(err, objstore.ErrDamaged)
 		if !lost && (err != nil || len(bad) == 0) {
 			return err
 		}
-		if err := l.reach(ctx, old, mine); err != nil || old.unit == nil {
-			return err
+		if mine != nil {
+			if err := l.reach(ctx, old, mine); err != nil || old.unit == nil {
+				return err
+			}
 		}
 		if lost {
 			if err := l.replaceLost(key, old, true); err != nil {
@@ -195,23 +203,34 @@ func (l *leading) examineObject(ctx context.Context, key objstore.Key, old *olde
 			continue
 		}
 		repaired := 0
-		for len(bad) > 0 {
-			vid := bad[0].vid
-			var blocks []uint16
-			for ; len(bad) > 0 && bad[0].vid == vid; bad = bad[1:] {
-				blocks = append(blocks, uint16(bad[0].block))
-			}
+		err = byLayer(bad, func(vid objstore.Vid, blocks []uint16) error {
 			n, err := l.repairFromOlder(ctx, key, old, vid, blocks)
-			if err != nil {
-				return err
-			}
 			repaired += n
+			return err
+		})
+		if err != nil {
+			return err
 		}
 		if repaired == 0 {
-			return nil
+			return byLayer(bad, func(vid objstore.Vid, blocks []uint16) error { return l.setAside(ctx, key, old, vid, blocks) })
 		}
 	}
 	return errLater
+}
+
+// byLayer calls f for each layer of a list of readAll.
+func byLayer(bad []blockID, f func(objstore.Vid, []uint16) error) error {
+	for len(bad) > 0 {
+		vid := bad[0].vid
+		var blocks []uint16
+		for ; len(bad) > 0 && bad[0].vid == vid; bad = bad[1:] {
+			blocks = append(blocks, uint16(bad[0].block))
+		}
+		if err := f(vid, blocks); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // reach describes an object of the outdated copy. Its version counts also where the copy's log does
@@ -230,8 +249,8 @@ func (l *leading) reach(ctx context.Context, old *olderObject, mine *wire.Positi
 }
 
 // readAll lists the bad blocks of an object of ours, by layer. It keeps the pace of resyncs.
-func (l *leading) readAll(ctx context.Context, key objstore.Key) (all []blockID, err error) {
-	for r := l.e.layers(checkPart); ; {
+func (l *leading) readAll(ctx context.Context, key objstore.Key, r objstore.Range) (all []blockID, err error) {
+	for {
 		here, _, err := l.object(ctx, key)
 		if err != nil {
 			return nil, err

@@ -97,6 +97,7 @@ func (e *Engine) repairRot() {
 			return
 		case <-review:
 			e.reviewDamage()
+			e.reviewAside()
 			review = beat.After(damageReview)
 		case f := <-e.rot.found:
 			if time.Now().After(r.until[f.group]) {

@@ -137,6 +137,10 @@ func (s *beyond) run(chosen []episode) {
 	s.backUp()
 	s.pull()
 	s.restoreAll()
+	if s.sometimes(8) && !s.t.Failed() {
+		first := s.r.IntN(2)
+		s.tableLostWhileAway(w.Machine(first), w.Machine(1-first))
+	}
 }
 
 // work does what users do on an ordinary day.
@@ -273,11 +277,6 @@ func (s *beyond) badSectorWhileAway(a, b *world.Machine) {
 	held := s.leave(a)
 	s.workAlone()
 	cells := s.spoilSome(b, held, func(int) bool { return true })
-	if m := s.w.Map(); s.twins && (s.ruled || len(m.Merged)+len(m.Deleted()) > 0) {
-		for _, cell := range cells { // R34 cannot prove which of several twins a merge has moved
-			s.unreadable[s.now[cell]] = true
-		}
-	}
 	a.Start()
 	s.heal(cells)
 }
@@ -297,16 +296,42 @@ func (s *beyond) badSectorInRebuild(a, b *world.Machine) {
 		s.whole()
 	}
 	cells := s.spoilSome(b, s.now, onDrive)
-	if s.twins && s.ruled { // as in badSectorWhileAway
-		for _, cell := range cells {
-			s.unreadable[s.now[cell]] = true
-		}
-	}
 	trouble := s.failDrive(a)
 	time.Sleep(time.Duration(3+s.r.IntN(15)) * time.Second)
 	trouble.End()
 	s.awaitDrive(a)
 	s.heal(cells)
+}
+
+// tableLostWhileAway: an object changes while a is away, and then loses its tables. Nothing proves
+// which of a's blocks are current, so they are set aside, and a person takes them. It ends a run,
+// since the snapshots stay unreadable.
+func (s *beyond) tableLostWhileAway(a, b *world.Machine) {
+	s.did("table-lost-while-away")
+	held := s.leave(a)
+	s.workAlone()
+	cell := s.r.IntN(len(s.now))
+	s.write([]int{cell})
+	s.stopGuest()
+	s.ok(b.Stop(), "stop")
+	s.spoilTable(b, cell)
+	b.Start()
+	a.Start()
+	s.whole()
+	s.disk = s.guest.Disk(beyondVDI)
+	want, first := s.now, cell-cell%cellsPerObject
+	for cell := first; cell < first+cellsPerObject; cell++ {
+		if _, err := s.disk.ReadAt(s.block(0), cellOffset(cell)); err != nil {
+			want[cell] = held[cell]
+		}
+	}
+	s.unreadable = map[uint32]bool{0: true} // nothing is set aside of an object without data
+	for _, m := range []*world.Machine{a, b} {
+		if m.RecoverAside(s.disk) > 0 {
+			s.did("blocks were set aside, and recovered")
+		}
+	}
+	s.compare(beyondVDI, s.disk, want)
 }
 
 // heal lets the cluster repair what it can, compares, and overwrites the cells with bad sectors.

@@ -74,6 +74,7 @@ var argumentWords = map[string]string{
 	"vdi export TARGET": "a new image file, a block device, an nbd:// address, or - for stdout",
 	"vdi backup FILE":   "the file to write (default: stdout)",
 	"vdi restore FILE":  "backup files, the oldest first (default: stdin)",
+	"vdi recover DIR":   "the directory that the finding blocks-set-aside names",
 	"vdi set KEY":       "one of the settings above, with = and its value",
 	"vdi KEY":           "an attribute's name",
 	"vdi VALUE":         "the attribute's value",

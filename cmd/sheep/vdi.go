@@ -56,6 +56,7 @@ func (s *shell) vdiCommand() *cli.Command {
 		{Name: "unshare", Usage: "allow only one writer of a VDI at a time; it must have none now", ArgsUsage: "NAME", Flags: withAsk(), Action: s.vdiUnshare},
 		{Name: "resize", Usage: "grow or shrink a VDI", ArgsUsage: "NAME SIZE", Action: s.vdiResize, Flags: withKey(forceFlag,
 			&cli.BoolFlag{Name: "reconnect", Usage: "close the VDI's NBD connections: clients that reconnect see the new size, others get I/O errors"})},
+		s.vdiRecoverCommand(),
 	}, s.dataCommands(), s.propertyCommands())}
 }
 
@@ -83,6 +84,7 @@ var vdiExamples = map[string][]string{
 	"vdi alter-copy":  {"sheep vdi alter-copy vm1 --copies 3", "sheep vdi alter-copy vm1 --compress", "sheep vdi alter-copy vm1 -c 4:2", "sheep vdi alter-copy vm1 --class ssd"},
 	"vdi compact":     {"sheep vdi compact debian"},
 	"vdi read":        {"sheep vdi read vm1 0 512 | od -c"},
+	"vdi recover":     {"sheep vdi recover vm1 /var/lib/sheepdog/aside"},
 	"vdi write":       {"sheep vdi write vm1 <disk.img"},
 	"vdi import":      {"sheep vdi import debian.qcow2 debian", "sheep vdi import nbd://helper/disk vm1 --now"},
 	"vdi fill":        {"sheep vdi fill", "sheep vdi fill vm1 --give-up"},

@@ -403,6 +403,7 @@ var routeOf = map[string]string{
 	"vdi change-key": "changeKey", "vdi lock list": "listLocks", "vdi lock unlock": "unlockVDI", "vdi set": "getVDI configureVDI",
 	"vdi setattr": "setAttribute deleteAttribute", "vdi getattr": "getAttribute", "vdi share": "shareVDI", "vdi unshare": "unshareVDI",
 	"vdi read": "NBD", "vdi write": "NBD", "vdi import": "NBD", "vdi export": "NBD", "vdi backup": "NBD", "vdi restore": "NBD",
+	"vdi recover": "NBD",
 }
 
 // A command that takes --address acts on a cluster.

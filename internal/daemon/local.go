@@ -14,6 +14,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/aside"
 	"github.com/sheepdog-go/sheepdog/internal/certs"
 	"github.com/sheepdog-go/sheepdog/internal/version"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -77,6 +78,9 @@ func (l *localNode) Self() admin.Self {
 	mended := int64(0)
 	for _, st := range node.Stores() {
 		mended += st.Scrub().Mended
+		if roots := aside.Roots(st.Aside()); len(roots) > 0 {
+			s.Aside = append(s.Aside, manage.Aside{Dir: st.AsideDir(), Roots: roots})
+		}
 	}
 	s.Rot = admin.Rot{Repaired: uint64(stats.RotRepaired.Load() + mended), Unrepairable: uint64(stats.RotLeft.Load()), Compared: uint64(stats.Compared.Load()),
 		Differ: uint64(stats.Differ.Load()), Damaged: uint64(node.Engine().Damaged())}

@@ -48,7 +48,7 @@ var floors = []struct {
 	{"cluster/wire", []string{"cluster/batch", "cluster/beat", "cluster/state"}},
 	{"cluster/stall", []string{"cluster/health", "cluster/beat", "cluster/state"}},
 	{"cluster/holder", []string{"cluster/events", "cluster/stall", "cluster/health", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
-	{"cluster/replica", []string{"cluster/events", "cluster/stall", "cluster/health", "cluster/holder", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
+	{"cluster/replica", []string{"internal/aside", "cluster/events", "cluster/stall", "cluster/health", "cluster/holder", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	// Background jobs use replication, and not each other.
 	{"cluster/collect", []string{"cluster/retain", "cluster/stall", "cluster/health", "cluster/replica", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/transfer", []string{"cluster/stall", "cluster/health", "cluster/replica", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
@@ -76,6 +76,7 @@ var floors = []struct {
 	{"cluster", []string{"cluster", "objstore"}},
 
 	{"vdi", []string{"vdi", "block", "nbd", "nvme", "cluster", "objstore"}},
+	{"internal/aside", []string{"cluster/state", "objstore"}},
 	{"internal/durable", []string{"objstore/vfs"}},
 	{"internal/connlimit", nil},
 	{"internal/logsink", nil},
@@ -87,7 +88,7 @@ var floors = []struct {
 	{"cmd", []string{"internal", "vdi", "block", "nbd", "nvme", "vhost", "cluster", "objstore"}},
 	{"integrations/csi", []string{"vdi/backup", "vdi/crypt", "cluster/client", "cluster/manage", "cluster/state", "internal/cli/nodes", "internal/version"}},
 	// builds clusters of true daemons for tests, and looks across floors as they do
-	{"tests/world", []string{"tests/seeded", "internal/wait", "internal/daemon", "internal/certs", "block", "nbd", "nvme", "vdi", "cluster", "objstore"}},
+	{"tests/world", []string{"internal/aside", "tests/seeded", "internal/wait", "internal/daemon", "internal/certs", "block", "nbd", "nvme", "vdi", "cluster", "objstore"}},
 	// runs a real daemon for the examples
 	{"tests/example", []string{"internal/daemon", "cluster", "objstore"}},
 	// follows the agreed map, as clients do

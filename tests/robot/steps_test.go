@@ -147,6 +147,11 @@ func (r *robot) repairByHand(f health.Finding) (changed bool) {
 		return r.driveOf(f.Subject).slow.Swap(false)
 	case health.DataDamaged:
 		return r.restoreDamaged(f)
+	case health.BlocksSetAside: // it restores backups instead
+		fs := r.node(f.Subject.Node).FS()
+		for name := range fs.Files() {
+			changed = strings.HasPrefix(name, f.Subject.Name+"/aside/") && fs.Remove(name) == nil || changed
+		}
 	case health.JobStalled:
 		return r.repairNetwork()
 	case health.Joining:

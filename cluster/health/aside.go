@@ -1,0 +1,39 @@
+package health
+
+import (
+	"fmt"
+	"path"
+	"slices"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// Aside is a directory in which a node has set blocks of older copies aside (R34).
+type Aside struct {
+	Dir   string
+	Roots []uint32 // the families that they belong to
+}
+
+// findAside lasts until a person removes the files.
+func (v *View) findAside(id state.NodeID, addr string, a Aside) {
+	var names []string
+	for _, d := range v.Map.VDIs {
+		if slices.Contains(a.Roots, d.Root) && v.Map.Working(d.Name) == d {
+			names = append(names, d.Name)
+		}
+	}
+	names = sortedSet(names)
+	whose, remove := "VDIs that were deleted", fmt.Sprintf("`rm -r %s` on that machine gives the older blocks up", Quote(a.Dir))
+	next := remove
+	if len(names) > 0 {
+		whose = Some(names)
+		next = fmt.Sprintf("unless a backup or a mirror has the data, stop the guest and run `sheep vdi recover %s %s` on that machine",
+			Quote(names[0]), Quote(a.Dir))
+		if len(names) > 1 {
+			next += ", and likewise for each VDI with read errors"
+		}
+		next += "; afterwards " + remove
+	}
+	v.observe(Finding{Key: Key{BlocksSetAside, OfDrive(id, path.Dir(a.Dir))}, VDIs: names, Remedies: Advice(next),
+		Text: fmt.Sprintf("%s keeps older versions of unreadable blocks of %s, which may be outdated", addr, whose)})
+}
