@@ -32,8 +32,8 @@ type Leader struct {
 	cons     *consensus.Consensus
 	tasks    map[string]struct{}
 	closings map[uint64]*closing // by VDI.Closing
-	kept     map[uint64]kept     // sessions of client programs
-	ownSess  uint64              // the first session that this leader grants
+	programs programs
+	ownSess  uint64 // the first session that this leader grants
 	lost     map[state.GroupID]time.Time
 	handed   map[uint64]time.Time // when each handover was first seen, by Handover.Began
 	down     map[state.NodeID]time.Time
@@ -86,7 +86,7 @@ func (l *Leader) Begin(c *consensus.Consensus, term uint64) {
 	l.cons = c
 	l.tasks = map[string]struct{}{}
 	l.closings = map[uint64]*closing{}
-	l.kept, l.ownSess = map[uint64]kept{}, c.Map().NextSess
+	l.programs, l.ownSess = newPrograms(), c.Map().NextSess
 	l.lost = map[state.GroupID]time.Time{}
 	l.handed = map[uint64]time.Time{}
 	l.down = map[state.NodeID]time.Time{}

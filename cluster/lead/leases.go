@@ -110,7 +110,7 @@ func (l *Leader) prepareRaise(r *state.Raise) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, s := range m.Sessions {
-		switch level := l.kept[s.ID].level; {
+		switch level := l.programs.kept[s.ID].level; {
 		case s.Holder.Node != state.NoNode || level >= r.Level:
 		case level == 0:
 			return fmt.Errorf("%w: the leader has not heard from client %s yet", consensus.ErrNotNow, s.Owner)

@@ -34,6 +34,6 @@ func (l *Leader) unheard(s *state.Session) bool {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	k, seen := l.kept[s.ID]
+	k, seen := l.programs.kept[s.ID]
 	return !k.heard && s.ID < l.ownSess || seen && time.Since(k.at) > overdueAfter
 }

@@ -11,12 +11,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
-const (
-	// A snapshot that takes longer than this is given up, and the writes that wait for it go on.
-	closeTimeout = 20 * time.Second
-	// A client program's session ends if the program has been silent for this long.
-	sessionTimeout = 10 * time.Second
-)
+// A snapshot that takes longer than this is given up, and the writes that wait for it go on.
+const closeTimeout = 20 * time.Second
 
 // closing is what the leader has heard of the snapshots that one command began. A group that has
 // reported for one of them has made the writes of all durable.
@@ -131,62 +127,4 @@ func termsOf(m *state.Map, pool uint16) []uint64 {
 		terms[i] = g.Term
 	}
 	return terms
-}
-
-// kept is what this leader knows of a client program's session.
-type kept struct {
-	at    time.Time // when it was last kept alive
-	heard bool      // by this leader; otherwise at is when it first saw the session
-	level int       // highest that the program can do; 0: it was not heard of yet
-}
-
-// Keep notes that a client program is alive, and the highest level that it can do.
-func (l *Leader) Keep(client string, level int) {
-	now := time.Now()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.cons == nil {
-		return
-	}
-	for _, s := range l.cons.Map().Sessions {
-		if s.Client == client && s.Holder.Node == state.NoNode {
-			l.kept[s.ID] = kept{at: now, level: level, heard: true}
-		}
-	}
-}
-
-// sessions ends the sessions of client programs that are silent. A new leader gives each program
-// the full time again.
-func (l *Leader) sessions(ctx context.Context, m *state.Map) {
-	for _, d := range l.sessionsDue(m) {
-		l.task(ctx, d.name, func(ctx context.Context) bool { return l.propose(ctx, d.name, d.cmd) })
-	}
-}
-
-func (l *Leader) sessionsDue(m *state.Map) (list []due) {
-	now := time.Now()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	live := 0
-	for _, s := range m.Sessions {
-		if s.Holder.Node != state.NoNode {
-			continue
-		}
-		live++
-		k, ok := l.kept[s.ID]
-		if !ok {
-			l.kept[s.ID] = kept{at: now}
-		} else if now.Sub(k.at) > sessionTimeout {
-			cmd := &state.Command{CloseSess: &state.CloseSess{ID: s.ID, Silent: m.AtLevel(2)}}
-			list = append(list, due{fmt.Sprintf("end of session %d", s.ID), cmd})
-		}
-	}
-	if live < len(l.kept) {
-		for id := range l.kept {
-			if m.Session(id) == nil {
-				delete(l.kept, id)
-			}
-		}
-	}
-	return list
 }
