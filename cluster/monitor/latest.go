@@ -93,7 +93,7 @@ func (s *Monitor) assessRegularly(ctx context.Context) {
 			s.endAcknowledgements(ctx, before, a)
 		}
 		if pause = assessEvery; a.Survives == nil { // the node may begin to serve at any moment
-			pause = assessEvery / 5
+			pause = max(assessEvery/5, askPause(s.size(s.node.Map())))
 		}
 	}
 }

@@ -21,10 +21,11 @@ const tellAfter = 2
 func (s *Monitor) tell(ctx context.Context) {
 	said, seen, times := manage.Condition(""), manage.Condition(""), 0
 	nodes := state.NoNode
+	var heard answers
 	for {
 		m := s.node.Map()
 		nodes = s.sayJoined(nodes)
-		now := s.look(ctx)
+		now := s.look(ctx, &heard)
 		s.told.Store(new(s.latest.worse(now, m)))
 		if now.Is != seen {
 			seen, times = now.Is, 0
@@ -77,18 +78,22 @@ func (s *Monitor) sayJoined(first state.NodeID) state.NodeID {
 
 // look finds the condition from what this node knows. It asks only the nodes that may explain why
 // something is missing.
-func (s *Monitor) look(ctx context.Context) manage.Told {
+func (s *Monitor) look(ctx context.Context, heard *answers) manage.Told {
 	self, m := s.ThisNode(), s.node.Map()
 	var nodes []manage.Node
 	switch voters := s.node.Voters(); {
 	case !m.Formatted() && s.node.Cluster() != "":
-		nodes = s.strangers(ctx)
+		nodes = heard.of(allMet, s.size(m), func() []manage.Node { return s.strangers(ctx) })
 	case !m.Formatted() || m.ShutDown:
 	case self.Self.Lease:
-		nodes = append(s.lookAtMissing(ctx, m), self)
+		nodes = heard.of(theMissing, s.size(m), func() []manage.Node { return s.lookAtMissing(ctx, m) })
+		nodes = append(slices.DeleteFunc(nodes, func(n manage.Node) bool { return m.InService(m.Current(n.ID)) }), self)
 	default:
-		nodes = slices.DeleteFunc(NodesOf(m), func(n manage.Node) bool { return !slices.Contains(voters, n.UUID) })
-		s.Ask(ctx, nodes)
+		nodes = heard.of(theVoters, s.size(m), func() []manage.Node {
+			list := slices.DeleteFunc(NodesOf(m), func(n manage.Node) bool { return !slices.Contains(voters, n.UUID) })
+			s.Ask(ctx, list)
+			return list
+		})
 	}
 	f := s.factsOf(m, self.Self, nodes)
 	f.Asked = false

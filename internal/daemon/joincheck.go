@@ -9,6 +9,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
 const (
@@ -79,7 +80,7 @@ func (o *Options) askWhose(ctx context.Context, ours string, left map[string]boo
 	type answer struct{ addr, cluster string }
 	answers := make(chan answer, len(left))
 	for addr := range left {
-		go func() { answers <- answer{addr, o.clusterAt(ctx, addr)} }()
+		go func() { answers <- answer{addr, o.clusterAt(ctx, addr, ours)} }()
 	}
 	for range len(left) {
 		switch a := <-answers; a.cluster {
@@ -95,9 +96,23 @@ func (o *Options) askWhose(ctx context.Context, ours string, left map[string]boo
 }
 
 // clusterAt asks a node which cluster it belongs to; "" if it does not answer or belongs to none.
-func (o *Options) clusterAt(ctx context.Context, addr string) string {
+// Only its status shows whether another cluster than ours is formatted. For that it asks all its
+// nodes, which would be too much for every node of a large cluster that starts.
+func (o *Options) clusterAt(ctx context.Context, addr, ours string) string {
 	ctx, cancel := context.WithTimeout(ctx, joinCheckWait)
 	defer cancel()
+	callers := wire.NewCallers(o.network())
+	defer callers.Close()
+	var who wire.Who
+	h, meta, err := callers.Do(ctx, addr, wire.Header{Kind: wire.KindWho}, nil)
+	if err != nil {
+		return ""
+	}
+	if h.Status == wire.StatusOK && who.Parse(meta) == nil {
+		if theirs := state.BaseIdentity(who.Cluster); theirs == "" || theirs == state.BaseIdentity(ours) {
+			return theirs
+		}
+	}
 	c := admin.NewClientOn(o.network(), addr)
 	defer c.Close()
 	st, err := c.Status(ctx)
