@@ -71,7 +71,7 @@ type LocalNode interface {
 const (
 	mapWait       = 25 * time.Second // how long /v1/map?after waits at most
 	proposeWait   = 30 * time.Second
-	formatWait    = 60 * time.Second
+	formatWait    = 4 * time.Minute
 	headerTimeout = 10 * time.Second
 	// bodyBytesMax bounds a request, and a line of /v1/check: both may name every group, of several
 	// pools with 65,536 each.

@@ -157,7 +157,7 @@ func (k *control) later(c *wire.Conn, f *wire.Frame, b *wire.Batch, answer func(
 func (k *control) who() wire.Who {
 	self, m := k.n.Self(), k.n.Map()
 	return wire.Who{UUID: k.n.UUID(), Addr: k.n.addr, Cluster: k.n.Cluster(), Leader: k.n.LeaderAddr(), Node: uint32(self.Node), Inc: self.Inc,
-		Index: m.Index, Lead: k.n.IsLeader(), Level: state.NewestLevel, Blank: k.n.joiner.blank()}
+		Index: m.Index, Lead: k.n.IsLeader(), Level: state.NewestLevel, Blank: k.n.joiner.blank(), Preparing: k.n.joiner.preparing.Load()}
 }
 
 func (k *control) answerRenew(c *wire.Conn, f *wire.Frame, b *wire.Batch) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -19,8 +20,15 @@ import (
 )
 
 const (
-	joinTimeout   = time.Second
-	formatTimeout = 10 * time.Second // for the other nodes to come into service
+	joinTimeout = time.Second
+
+	// A format waits while nodes come into service, or write their journals, which takes long on a
+	// busy drive. After that it waits inviteTimeout for nodes that have not joined, and
+	// joinedTimeout for those that have.
+	inviteTimeout = 10 * time.Second
+	joinedTimeout = 30 * time.Second
+	gatherTimeout = 3 * time.Minute // for all of that
+	formatTimeout = gatherTimeout + 20*time.Second
 	formatPeriod  = 20 * time.Millisecond
 )
 
@@ -45,6 +53,7 @@ type joiner struct {
 	joinMu      sync.Mutex    // held while the node's cluster is decided
 	formatMu    sync.Mutex
 	formatting  atomic.Bool
+	preparing   atomic.Bool              // wire.Who.Preparing
 	registering *registration            // without an outcome yet; live's own
 	mapCurrent  time.Time                // since when a replacement has a current map; live's own
 	refused     atomic.Pointer[string]   // says which node of another cluster was met
@@ -192,7 +201,7 @@ func (j *joiner) format(ctx context.Context, f state.Format, authority *trust.Au
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, 3*formatTimeout)
+	ctx, cancel := context.WithTimeout(ctx, formatTimeout)
 	defer cancel()
 	if err := j.gather(ctx); err != nil {
 		return err
@@ -227,16 +236,7 @@ func (j *joiner) blank() bool {
 // cluster is only a name: the node that chose it was interrupted after it had told the others. Any
 // of them may found the cluster.
 func (j *joiner) othersBlank(ctx context.Context) bool {
-	for _, m := range j.sameCluster() {
-		ctx, cancel := context.WithTimeout(ctx, joinTimeout)
-		var w wire.Who
-		h, meta, err := j.peers.Do(ctx, m.Addr, wire.Header{Kind: wire.KindWho}, nil)
-		cancel()
-		if err != nil || h.Status != wire.StatusOK || w.Parse(meta) != nil || !w.Blank {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(j.sameCluster(), func(m gossip.Meta) bool { return !j.who(ctx, m.Addr).Blank })
 }
 
 // bootstrap begins a new cluster with this node alone.
@@ -251,26 +251,38 @@ func (j *joiner) bootstrap() error {
 
 // gather invites every blank node that gossip knows and waits for all to be in service.
 func (j *joiner) gather(ctx context.Context) error {
-	waiting, cancel := context.WithTimeout(ctx, formatTimeout)
+	waiting, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()
-	cluster := j.Cluster()
+	cluster, began := j.Cluster(), time.Now()
 	invited := map[string]bool{}
-	for waiting.Err() == nil {
+	for most, progress, asked := 0, began, began; waiting.Err() == nil; wait.Sleep(waiting, formatPeriod) {
 		for _, m := range j.gossip.Met() {
 			if m.Cluster == "" && !invited[m.UUID] {
 				invited[m.UUID] = j.invite(waiting, m, cluster)
 			}
 		}
-		if j.allIn() {
+		in, joined, others := j.census(cluster, invited)
+		if len(joined)+others == 0 {
 			return nil
 		}
 		if err := j.life.why(); err != nil {
 			return fmt.Errorf("format: this node cannot continue: %w", err)
 		}
-		wait.Sleep(waiting, formatPeriod)
+		if in > most {
+			most, progress = in, time.Now()
+		}
+		if time.Since(asked) >= joinTimeout {
+			if j.anyPrepares(waiting, joined) {
+				progress = time.Now()
+			}
+			asked = time.Now()
+		}
+		if idle := time.Since(progress); idle >= joinedTimeout || len(joined) == 0 && idle >= inviteTimeout {
+			break
+		}
 	}
 	if j.Self().Node == state.NoNode {
-		return fmt.Errorf("format: this node is not registered after %s: the cluster has no quorum", formatTimeout)
+		return fmt.Errorf("format: this node is not registered after %s: see its log, and run the command again", time.Since(began).Round(time.Second))
 	}
 	j.log.Warn("the cluster was formatted without some nodes, which did not answer",
 		"next", "see `sheep node list`, and the logs of the missing nodes")
@@ -289,18 +301,44 @@ func (j *joiner) invite(ctx context.Context, m gossip.Meta, cluster string) bool
 	return true
 }
 
-// allIn says whether this node and all others met are in service.
-func (j *joiner) allIn() bool {
+// census sorts this node and all others met: those in service, the addresses of those that have
+// joined the cluster and are not in service yet, and the others.
+func (j *joiner) census(cluster string, invited map[string]bool) (in int, joined []string, others int) {
 	m := j.Map()
-	if !m.InService(j.Self()) {
-		return false
+	if m.InService(j.Self()) {
+		in++
+	} else {
+		joined = append(joined, j.addr)
 	}
 	for _, g := range j.gossip.Met() {
-		if x := m.NodeByUUID(g.UUID); x == nil || !x.Up {
-			return false
+		switch x := m.NodeByUUID(g.UUID); {
+		case x != nil && x.Up:
+			in++
+		case !g.Gone && (invited[g.UUID] || g.Cluster == cluster):
+			joined = append(joined, g.Addr)
+		default:
+			others++
 		}
 	}
-	return true
+	return in, joined, others
+}
+
+// anyPrepares reports whether one of these nodes is still setting up its drives.
+func (j *joiner) anyPrepares(ctx context.Context, addrs []string) bool {
+	return j.preparing.Load() || slices.ContainsFunc(addrs, func(addr string) bool {
+		return addr != j.addr && j.who(ctx, addr).Preparing
+	})
+}
+
+// who is what a node says of itself; it is zero if the node does not answer.
+func (j *joiner) who(ctx context.Context, addr string) (w wire.Who) {
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	defer cancel()
+	h, meta, err := j.peers.Do(ctx, addr, wire.Header{Kind: wire.KindWho}, nil)
+	if err != nil || h.Status != wire.StatusOK || w.Parse(meta) != nil {
+		return wire.Who{}
+	}
+	return w
 }
 
 // firstLevel is the level of a new cluster: the newest that all nodes can do. Level 1 is 0, as in a

@@ -69,7 +69,9 @@ func (j *joiner) liveOnce(refusedSince *time.Time) error {
 	if j.Self().Node == state.NoNode {
 		replacing := j.dir.get().Replacing
 		if !replacing {
-			if err := j.stores.open(j.Cluster()); err != nil {
+			j.preparing.Store(true)
+			err := j.stores.open(j.Cluster())
+			if j.preparing.Store(false); err != nil {
 				return err
 			}
 		}

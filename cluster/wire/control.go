@@ -195,6 +195,8 @@ type Who struct {
 	Lead    bool   `json:"lead,omitempty"`    // it leads
 	Level   int    `json:"level,omitempty"`   // highest that its program can do; 0 means 1
 	Blank   bool   `json:"blank,omitempty"`   // it never took part in raft, and forms no cluster
+
+	Preparing bool `json:"preparing,omitempty"` // it is opening its drives, or setting up new ones
 }
 
 // whoBytesMax bounds what is parsed of a stranger's word on itself.

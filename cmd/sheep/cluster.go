@@ -207,6 +207,9 @@ func (s *shell) epochs(c *cli.Context, st *admin.Status) {
 	}
 }
 
+// formatTimeout is longer than the node waits for the others to come into service.
+const formatTimeout = 5 * time.Minute
+
 func (s *shell) clusterFormat(c *cli.Context) error {
 	keep, err := copiesOption(c)
 	if !c.IsSet("copies") {
@@ -231,9 +234,11 @@ func (s *shell) clusterFormat(c *cli.Context) error {
 	if r.Authority, err = authorityToTakeOver(c); err != nil {
 		return err
 	}
-	done, err := request(s, c, "Failed to format the cluster", func(m *manage.Client, ctx context.Context) (manage.Formatted, error) {
+	done, err := call(s, c, "Failed to format the cluster", func(m *manage.Client, ctx context.Context, r manage.FormatRequest) (manage.Formatted, error) {
+		ctx, cancel := context.WithTimeout(ctx, formatTimeout)
+		defer cancel()
 		return m.FormatWithWarnings(ctx, r)
-	})
+	}, r)
 	if err != nil {
 		return err
 	}
