@@ -103,6 +103,7 @@ type Consensus struct {
 	ready     atomic.Uint64 // the term in which this node leads and takes proposals; 0: none
 	giving    givingWay
 	nudger    nudger
+	reports   reports
 	leader    leader
 
 	closing chan struct{}

@@ -125,6 +125,13 @@ func (c *Consensus) proposeAt(ctx context.Context, addr string, flags uint8, cmd
 
 // ProposeHere has this node put cmd into the log, which it can only while it leads.
 func (c *Consensus) ProposeHere(ctx context.Context, cmd *state.Command) (state.Result, error) {
+	if r := cmd.Collected; r != nil && r.Bases == nil && c.Leading() != 0 && len(c.Servers()) > ungatheredMax {
+		return c.proposeGathered(ctx, cmd)
+	}
+	return c.proposeAlone(ctx, cmd)
+}
+
+func (c *Consensus) proposeAlone(ctx context.Context, cmd *state.Command) (state.Result, error) {
 	f, err := c.enqueue(ctx, cmd)
 	if no := (*state.Error)(nil); errors.As(err, &no) { // refused for good
 		return state.Result{Index: c.Map().Index, Code: no.Code, Error: no.Text}, nil
