@@ -52,6 +52,34 @@ func TestR30OnlyABusyProgramUsesAllLanes(t *testing.T) {
 	})
 }
 
+func TestR30ABusyProgramDoesWithoutRefusedLanes(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(8))
+	var refused atomic.Int64
+	o := world.Options{Groups: 64, Intercept: func(m *world.Message) world.Fate {
+		if m.Kind != wire.KindHello || m.Answer || m.Flags&wire.FlagSpare == 0 {
+			return world.Arrives
+		}
+		refused.Add(1)
+		return m.Refuse(wire.StatusBusy)
+	}}
+	world.Run(t, o, func(t *testing.T, w *world.World) {
+		w.Create("d", 1<<30)
+		d := w.Program("guest").Disk("d")
+		defer d.Close()
+		buf := make([]byte, 1<<20)
+		for object := range int64(400) {
+			began := w.Now()
+			if _, err := d.ReadAt(buf, object%256*client.ObjectSize); err != nil || w.Now()-began > 50*time.Millisecond {
+				t.Fatalf("a read took %v: %v", w.Now()-began, err)
+			}
+			time.Sleep(7 * time.Millisecond)
+		}
+		if n := refused.Load(); n != 3 {
+			t.Errorf("the second lane for bulk data was dialed %d times at three nodes", n)
+		}
+	})
+}
+
 // The flush of a shared VDI covers other clients' writes, but costs a request only for each node
 // and for each group that has something to flush.
 func TestASharedFlushPollsItsGroups(t *testing.T) {

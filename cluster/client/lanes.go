@@ -84,10 +84,25 @@ func (p *peer) connected() bool {
 	if p.state == peerReady {
 		return true
 	}
-	if p.wanted = p.c.now.Load(); p.state == peerIdle && !p.over {
+	if p.wanted = p.c.now.Load(); p.state == peerIdle && !p.over && p.wanted >= p.spareAt {
 		p.dial(p.c.Map())
 	}
 	return false
+}
+
+// helloFlags marks a further lane as spare, unless a request is bound to it. mu is held.
+func (p *peer) helloFlags() uint8 {
+	if p.lane%int(p.c.lanes) == 0 || p.c.cfg.Local != nil || p.waiting.n > 0 || !p.c.Map().AtLevel(6) {
+		return 0
+	}
+	return wire.FlagSpare
+}
+
+// forgo gives up, for busyFor, a spare lane that the node has refused. The end of its connection is
+// then no outage. mu is held.
+func (p *peer) forgo() {
+	p.set(peerIdle)
+	p.conn, p.outage, p.spareAt = nil, outage{}, p.since+ticks(busyFor)
 }
 
 // peer is one lane to a node. It is dialed at its first use.

@@ -39,6 +39,7 @@ type peer struct {
 	meta    []byte              // scratch
 	since   int64               // tick of the last change of state
 	wanted  int64               // tick of the last request for it
+	spareAt int64               // tick before which it is not dialed as a spare lane
 	pinged  bool                // since the last frame
 	over    bool                // the client is closed
 	outage  outage
@@ -193,7 +194,7 @@ func (p *peer) connect(addr string, epoch uint64) {
 	p.doubted.Store(0)
 	conn.Start()
 	hello := wire.ClientHello{Client: p.name, Epoch: epoch}
-	conn.Send(&wire.Header{Kind: wire.KindHello, From: epoch}, hello.Append(nil), wire.Life(), nil)
+	conn.Send(&wire.Header{Kind: wire.KindHello, Flags: p.helloFlags(), From: epoch}, hello.Append(nil), wire.Life(), nil)
 	conn.Flush()
 }
 
@@ -252,6 +253,9 @@ func (p *peer) greeted(conn *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		return
 	}
 	if f.Status != wire.StatusOK && f.Status != wire.StatusDenied { // denied: each request is told so
+		if f.Status == wire.StatusBusy && p.helloFlags() == wire.FlagSpare {
+			p.forgo()
+		}
 		p.mu.Unlock()
 		conn.Close(fmt.Errorf("handshake refused: %s %s", f.Status, f.Meta))
 		return

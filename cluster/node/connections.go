@@ -61,10 +61,23 @@ func (u *unverified) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	case u.refusal != nil && (f.Kind == wire.KindHello || f.Kind == wire.KindWatch):
 		reply(c, f.Header, wire.StatusBusy, []byte(u.refusal.Error()), b)
 		return
+	case refuseSpare(u.entry, c, f, b):
+		return
 	default:
 		u.entry.IdleAfter(framesIdle)
 	}
 	u.control.Frame(c, f, b)
+}
+
+// refuseSpare refuses a busy client's further lane if its user is short of connections. Without a
+// connection for its watch a client loses its sessions, and without the lane only some speed.
+func refuseSpare(entry *connlimit.Entry, c *wire.Conn, f *wire.Frame, b *wire.Batch) bool {
+	if f.Kind != wire.KindHello || f.Flags&wire.FlagSpare == 0 || !entry.Crowded() {
+		return false
+	}
+	entry.IdleAfter(0)
+	reply(c, f.Header, wire.StatusBusy, []byte("too few connections are left for further lanes"), b)
+	return true
 }
 
 // tokens bounds the goroutines of each account, so that no user can take those of another user or

@@ -87,6 +87,9 @@ func (v *visitor) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		reply(c, f.Header, wire.StatusBusy, []byte(v.refusal.Error()), b)
 		return
 	}
+	if refuseSpare(v.entry, c, f, b) {
+		return
+	}
 	v.entry.IdleAfter(framesIdle)
 	leased := v.n.Leased()
 	// A node that has just returned may not have heard of the authority that signed a client's

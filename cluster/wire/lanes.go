@@ -17,6 +17,10 @@ const BulkBytes = 64 << 10
 // than one pair only while it is busy.
 func MachineLanes() Lanes { return Lanes(min(max(runtime.GOMAXPROCS(0)/4, 1), 8)) }
 
+// FlagSpare, on a KindHello, says that the client can do without this lane. A node refuses it while
+// connections are scarce, so that they remain for watches and first lanes. From level 6 on.
+const FlagSpare = 1
+
 // Count is the number of connections.
 func (n Lanes) Count() int { return 2 * int(n) }
 

@@ -85,6 +85,17 @@ func TestEachUserLeavesRoomForTheNext(t *testing.T) {
 	}
 }
 
+func TestAUserIsCrowdedBeyondHalfOfItsShare(t *testing.T) {
+	table := newTable()
+	acme, _ := table.fill(Tenant("acme"))
+	for held := len(acme); held > 0; held-- {
+		if crowded := table.Find(acme[0]).Crowded(); crowded != (held > 25) {
+			t.Errorf("with %d of 50 connections, crowded is %v", held, crowded)
+		}
+		acme[held-1].Close()
+	}
+}
+
 func TestIdleConnectionsMakeRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := newTable()

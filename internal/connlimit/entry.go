@@ -120,6 +120,25 @@ func (t *Table) share(user User) (held, free int) {
 	return held, free
 }
 
+// Crowded reports whether the connection's user has more than about half of those that it may have.
+// Its server should then refuse connections that the user can do without.
+func (e *Entry) Crowded() bool {
+	if e == nil {
+		return false
+	}
+	t := e.t
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	crowded := func() bool {
+		held, free := t.share(User{Name: e.account.name})
+		return 3*held > free
+	}
+	if crowded() && scanDue(len(t.entries), t.pruned) {
+		t.prune()
+	}
+	return crowded()
+}
+
 // Exempt takes the connection out of the table, because it is another node's.
 func (e *Entry) Exempt() {
 	if e == nil {
