@@ -21,7 +21,7 @@ const (
 	pushBytes = 256 << 10
 	// heldMax bounds the bytes of a connection's submitted requests. Beyond it, each queue can
 	// still have one.
-	heldMax = 64 << 20
+	heldMax = 16 << 20
 	// fullPause is the time between two attempts of a request that found no space.
 	fullPause = time.Second
 )
