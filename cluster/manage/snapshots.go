@@ -45,6 +45,10 @@ func (m *Manager) TakeSnapshot(ctx context.Context, r SnapshotRequest) (Snapshot
 	return list[0], nil
 }
 
+// familiesMax is for how many VDIs their families are fetched one by one. Each comes with all
+// placement groups, so for more VDIs the whole map is cheaper.
+const familiesMax = 16
+
 // TakeGroupSnapshot takes a snapshot of every VDI or of none, and returns them in the request's
 // order.
 func (m *Manager) TakeGroupSnapshot(ctx context.Context, r GroupSnapshotRequest) ([]Snapshot, error) {
@@ -59,8 +63,14 @@ func (m *Manager) TakeGroupSnapshot(ctx context.Context, r GroupSnapshotRequest)
 		return nil, err
 	}
 	list := []Snapshot{snapshotOf(first)}
+	var now *state.Map
 	for _, name := range r.VDIs[1:] {
-		now, err := m.Cluster.Family(ctx, name)
+		switch {
+		case len(r.VDIs) <= familiesMax:
+			now, err = m.Cluster.Family(ctx, name)
+		case now == nil:
+			now, err = m.Cluster.Map(ctx)
+		}
 		if err != nil {
 			return nil, fmt.Errorf("the snapshots were taken, but cannot be shown: %w", err)
 		}

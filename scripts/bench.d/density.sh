@@ -8,7 +8,8 @@ density_map() {
   must "tenant" on 1 tenant create pve
   (umask 077 && on 1 access create host --tenant pve >"$W/host.token" 2>/dev/null) || die "cannot create the tenant's user"
   for ((i = 1; i <= $1; i++)); do names+=("pve.vm$i"); done
-  for i in other "${names[@]}"; do on 1 vdi create "$i" 20G >/dev/null || die "cannot create $i"; done
+  printf '%s\n' other "${names[@]}" | SHEEP_ADDRESS=$(addr 1) xargs -P 4 -I NAME sheep vdi create NAME 20G >/dev/null ||
+    die "cannot create the VDIs"
   for i in {1..31}; do on 1 vdi snapshot -s "hour-$i" "${names[@]}" >/dev/null || die "cannot take snapshot $i"; done
 }
 
@@ -42,7 +43,7 @@ commands_us() {
 # interrupt_leader node_stop|node_kill DISKS FIGURE: while the guests write.
 interrupt_leader() {
   local leader writers
-  spawn guests "$2" --thinktime=1s --time_based --runtime=$((25 + $2 / 10))
+  spawn guests "$2" --thinktime=1s --time_based --runtime=$((20 + $2 / 20))
   writers=$spawned
   must "all guests are attached" wait_until 60 all_locked "$2"
   sleep 3
@@ -55,10 +56,10 @@ interrupt_leader() {
 }
 
 scenario_density() {
-  local i began alone count disks=${DISKS:-$(pick 20 200)} vdis=${VDIS:-$(pick 50 500)}
+  local i began alone count rest disks=${DISKS:-$(pick 20 200)} vdis=${VDIS:-$(pick 50 500)}
   [[ $disks$vdis =~ ^[0-9]+$ && $disks -ge 1 && $disks -le $vdis ]] ||
     die "DISKS and VDIS must be numbers, and DISKS from 1 to VDIS"
-  count=$(pick 5 20)
+  count=$(pick 5 15)
   secure_up 3
   slow_scrub
   density_map "$vdis"
@@ -73,7 +74,8 @@ scenario_density() {
   must "all write" guests "$disks" --number_ios=1
   note attach-all-ms $(($(now_ms) - began))
 
-  spawn guests "$disks" --thinktime=$((2 * count + 20 + disks / 10))s --number_ios=2
+  rest=$((2 * count + 20 + disks / 20))
+  spawn guests "$disks" --thinktime="$rest"s --time_based --runtime="$rest"
   must "all guests are attached" wait_until 60 all_locked "$disks"
   sleep 10
   i=$(commands_us "$count") || die "cannot set an attribute"
