@@ -36,6 +36,7 @@ func manyDisks(t *testing.T, count int) (done work) {
 			f.boot()
 			for _, m := range w.Machines() {
 				t.Logf("restart of %s: %v", m.Host, meter.of(w, func() { f.restart(m) }))
+				time.Sleep(time.Second)
 			}
 			f.write()
 			for batch := range slices.Chunk(f.names, 32) {
@@ -43,6 +44,7 @@ func manyDisks(t *testing.T, count int) (done work) {
 			}
 			f.write()
 		})
+		time.Sleep(12 * time.Second) // a session that nobody keeps alive lasts for 10 s
 		t.Logf("%d disks in %v: %v", count, w.Now().Round(time.Second), done)
 		f.checkSessions()
 		for i, p := range f.programs {
@@ -115,7 +117,11 @@ func readMetrics(f *fleet) {
 	}
 }
 
+// takeMinutely lasts equally long at both sizes, so that both include the same periodic work. The
+// leader takes 32 snapshots a second.
 func takeMinutely(f *fleet) {
+	end := time.Now().Add(time.Duration(*densityDisks/32+3) * time.Second)
+	defer func() { time.Sleep(time.Until(end)) }()
 	for _, name := range f.names {
 		f.w.Propose(&state.Command{SetVDI: &state.SetVDI{Name: name, Settings: map[string]string{state.SnapshotsSetting: "10 minutely"}}})
 	}
@@ -141,13 +147,13 @@ func TestCostOfOneDisk(t *testing.T) {
 	} {
 		t.Logf("%s:\n 1 TiB,  3 nodes: %v\n10 TiB,  3 nodes: %v\n 1 TiB, 30 nodes: %v", c.name, c.small, c.large, c.wide)
 	}
-	if large.flush.sends > 2*small.flush.sends || large.deletion.commands > 2*small.deletion.commands {
+	if large.flush.sends > 200 || large.deletion.commands > 15 {
 		t.Error("a first flush or a deletion grows with the size of the disk")
 	}
 	if large.backup.bytes > small.backup.bytes+(9<<40)/(4<<20) {
 		t.Error("a backup takes more than a byte for each empty object")
 	}
-	if wide.deletion.commands > 2*small.deletion.commands {
+	if wide.deletion.commands > 15 {
 		t.Error("the commands of a deletion grow with the nodes")
 	}
 }
@@ -164,7 +170,10 @@ func costOfOneDisk(t *testing.T, nodes int, size uint64) (c diskCosts) {
 			}
 		}
 		w.Create("d", size)
-		w.Pass(5 * time.Second) // the work of the format is over
+		earlier := w.Program("earlier").Disk("d") // it flushes what the format has left
+		must(earlier.Flush())
+		must(earlier.Close())
+		w.Pass(2 * time.Second)
 		p := w.Program("guest")
 		d := p.Disk("d")
 		c.flush = meter.of(w, func() { must(d.Flush()) })

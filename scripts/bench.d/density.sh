@@ -25,19 +25,22 @@ guests_longest_ms() { fio_result guests '[.write.clat_ns.max, .sync.lat_ns.max] 
 all_listen() { local i; for ((i = 1; i <= $1; i++)); do [ -S "$W/vm$i.sock" ] || return; done; }
 all_locked() { [ "$(on 1 vdi lock list -r | wc -l)" -ge "$1" ]; }
 
-# commands_us COUNT prints the CPU time of all servers over so many unrelated commands, one a
-# second, less that of as many idle seconds.
+# commands_us COUNT prints the CPU time of all servers for an unrelated command. It alternates
+# between 2 s with two commands and as long without, and takes the median of COUNT differences,
+# because background work comes in bursts.
 commands_us() {
-  local i before idle busy began=$EPOCHREALTIME
-  before=$(cpu_us)
+  local i marks took began
   for ((i = 0; i < $1; i++)); do
-    on 1 vdi setattr other key "$RANDOM" >/dev/null || return
-    sleep 1
-  done
-  busy=$(($(cpu_us) - before)) idle=$(awk -v a="$began" -v b="$EPOCHREALTIME" 'BEGIN { print b - a }')
-  before=$(cpu_us)
-  sleep "$idle"
-  echo $(((busy - ($(cpu_us) - before)) / $1))
+    marks=("$(cpu_us)") began=$EPOCHREALTIME
+    for _ in 1 2; do
+      on 1 vdi setattr other key "$RANDOM" >/dev/null || return
+      sleep 1
+    done
+    took=$(awk -v a="$began" -v b="$EPOCHREALTIME" 'BEGIN { print b - a }')
+    marks+=("$(cpu_us)")
+    sleep "$took"
+    echo $(((2 * marks[1] - marks[0] - $(cpu_us)) / 2))
+  done | sort -n | sed -n "$((($1 + 1) / 2))p"
 }
 
 # interrupt_leader node_stop|node_kill DISKS FIGURE: while the guests write.
@@ -59,7 +62,7 @@ scenario_density() {
   local i began alone count rest disks=${DISKS:-$(pick 20 200)} vdis=${VDIS:-$(pick 50 500)}
   [[ $disks$vdis =~ ^[0-9]+$ && $disks -ge 1 && $disks -le $vdis ]] ||
     die "DISKS and VDIS must be numbers, and DISKS from 1 to VDIS"
-  count=$(pick 5 15)
+  count=$(pick 3 9)
   secure_up 3
   slow_scrub
   density_map "$vdis"
@@ -74,7 +77,7 @@ scenario_density() {
   must "all write" guests "$disks" --number_ios=1
   note attach-all-ms $(($(now_ms) - began))
 
-  rest=$((2 * count + 20 + disks / 20))
+  rest=$((5 * count + 20 + disks / 20))
   spawn guests "$disks" --thinktime="$rest"s --time_based --runtime="$rest"
   must "all guests are attached" wait_until 60 all_locked "$disks"
   sleep 10
