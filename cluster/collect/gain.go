@@ -160,9 +160,20 @@ func (h *holdings) coming() (bytes int64) {
 	return bytes
 }
 
+// trashToPurge chooses the items that go for the shortage of a drive. Until writes are about to
+// fail, items stay that neither end the shortage nor relieve it noticeably.
+func (h *holdings) trashToPurge(sp objstore.Space) []state.TrashItem {
+	need := shortage(sp)
+	if sp.Free < shortMargin {
+		return h.toPurge(need, 0, false)
+	}
+	return h.toPurge(need, need/reliefShare, false)
+}
+
 // toPurge chooses the first items of purgeOrder that free need bytes, without those that add
-// nothing. If the whole trash frees less, it chooses what frees something, unless all is set.
-func (h *holdings) toPurge(need int64, all bool) (items []state.TrashItem) {
+// nothing. If the whole trash frees less, it chooses nothing if all is set. Otherwise it chooses
+// what frees something, except for items that together free at most spare bytes.
+func (h *holdings) toPurge(need, spare int64, all bool) (items []state.TrashItem) {
 	if need -= h.coming(); need <= 0 {
 		return nil
 	}
@@ -186,7 +197,10 @@ func (h *holdings) toPurge(need int64, all bool) (items []state.TrashItem) {
 	if all && total < need {
 		return nil
 	}
-	enough := min(total, need)
+	enough := need
+	if total < need {
+		enough = total - spare
+	}
 	for _, it := range slices.Backward(items) {
 		if set(it, false); total < enough {
 			set(it, true)

@@ -19,6 +19,10 @@ import (
 // estimateRest has estimates of the gain take a tenth of the collector's time at most.
 const estimateRest = 10
 
+// reliefShare says that a purge relieves a shortage if it brings more than a tenth of what is
+// lacking. That can be enough for a fill or a rebalance, whose limit lies within the shortage.
+const reliefShare = 10
+
 var purgeTask = stall.Task{Job: health.Purge, Group: health.NoGroup}
 
 // shortMargin is the least free space that a drive should have. It is above RoomMargin, where
@@ -66,10 +70,10 @@ func (c *collector) choose(drive replica.Drive, drives []replica.Drive, settle f
 	if settle != nil && settle() != nil {
 		return nil
 	}
-	if items := h.toPurge(shortage(drive.Store.Space()), false); len(items) > 0 {
+	if items := h.trashToPurge(drive.Store.Space()); len(items) > 0 {
 		return items
 	}
-	return h.toPurge(c.leastLack(h.m, drive, wants), true) // half the room is of no use to a job
+	return h.toPurge(c.leastLack(h.m, drive, wants), 0, true) // half the room is of no use to a job
 }
 
 // holdingsOf counts what one of the node's drives holds.

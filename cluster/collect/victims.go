@@ -40,10 +40,10 @@ type moment struct {
 }
 
 // historyToPurge chooses minutely snapshots that end the shortage of a drive, or else let its
-// writes go on. It chooses none while the trash can free anything, and none if that would not help.
+// writes go on. It chooses none while the trash gives way, and none if that would not help.
 func (h *holdings) historyToPurge(sp objstore.Space) []state.VidGen {
 	need := shortage(sp)
-	if len(h.toPurge(need, false)) > 0 {
+	if len(h.trashToPurge(sp)) > 0 {
 		return nil
 	}
 	coming, all := h.coming(), h.moments()

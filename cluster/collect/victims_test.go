@@ -10,8 +10,9 @@ import (
 )
 
 // historyOf is a drive with one VDI. Its layers have so many MiB: an hourly snapshot, minutely
-// ones, and the working VDI. It also returns the vids of the layers.
-func historyOf(t *testing.T, mib []int64) (*holdings, []uint32) {
+// ones, and the working VDI. It also returns the vids of the layers. Those whose indexes are in
+// deleted are in the trash.
+func historyOf(t *testing.T, mib []int64, deleted ...int) (*holdings, []uint32) {
 	m, node := state.New(), []state.Member{{Node: 0, Inc: 1}}
 	do := func(cmd state.Command) (r state.Result) {
 		if m, r = m.Apply(m.Index+1, &cmd); r.Err() != nil {
@@ -26,11 +27,16 @@ func historyOf(t *testing.T, mib []int64) (*holdings, []uint32) {
 	do(state.Command{SetVDI: &state.SetVDI{Name: "db", Settings: map[string]string{state.SnapshotsSetting: "120 minutely, 24 hourly"}}})
 	for i := range len(mib) - 1 {
 		v := m.Working("db")
-		r := do(state.Command{CloseVDI: &state.CloseVDI{Name: "db", Tag: fmt.Sprint("s", i), ByRule: v.Gen, Minutely: i > 0}})
+		r := do(state.Command{CloseVDI: &state.CloseVDI{Name: "db", Tag: fmt.Sprint("s", i), ByRule: v.Gen, Minutely: i > 0 && deleted == nil}})
 		do(state.Command{FreezeVDI: &state.FreezeVDI{Vid: v.Vid, Closing: r.Index, Terms: []uint64{m.Groups[0].Term}}})
 	}
+	layers := append(m.Snapshots("db"), m.Working("db"))
+	do(state.Command{Set: &state.Set{Key: "trash-time", Value: "24h"}})
+	for _, i := range deleted {
+		do(state.Command{DeleteVDI: &state.DeleteVDI{Name: "db", Snap: fmt.Sprint("s", i)}})
+	}
 	h, vids := newHoldings(m), []uint32{}
-	for i, v := range append(m.Snapshots("db"), m.Working("db")) {
+	for i, v := range layers {
 		h.sample[v.Vid], h.plain[v.Vid] = objstore.Usage{Present: mib[i] << 20 / objstore.BlockSize}, mib[i]<<20
 		vids = append(vids, v.Vid)
 	}
@@ -61,6 +67,32 @@ func TestW4PurgesOnlyWhatHelps(t *testing.T) {
 		var got []int
 		for _, v := range h.historyToPurge(objstore.Space{Total: total, Free: c.free << 20, NearFull: true}) {
 			got = append(got, slices.Index(vids, v.Vid))
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: it purges %v, not %v", c.what, got, c.want)
+		}
+	}
+}
+
+// The layers 1 and 3 are in the trash.
+func TestTrashIsPurgedOnlyIfThatHelps(t *testing.T) {
+	const total = 10 << 30
+	nearly := objstore.Space{Total: total}.NearFullBelow() >> 20
+	for _, c := range []struct {
+		what   string
+		layers []int64
+		free   int64 // MiB
+		want   []int
+	}{
+		{"2 MiB are no relief", []int64{200, 1, 200, 1, 200}, nearly - 100, nil},
+		{"unless they end the shortage", []int64{200, 1, 200, 1, 200}, nearly - 2, []int{1, 3}},
+		{"or writes would fail", []int64{200, 1, 200, 1, 200}, shortMargin>>20 - 1, []int{1, 3}},
+		{"a small item does not go with a large one", []int64{200, 1, 200, 50, 200}, nearly - 100, []int{3}},
+	} {
+		h, vids := historyOf(t, c.layers, 1, 3)
+		var got []int
+		for _, it := range h.trashToPurge(objstore.Space{Total: total, Free: c.free << 20, NearFull: true}) {
+			got = append(got, slices.Index(vids, it.Last().Vid))
 		}
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: it purges %v, not %v", c.what, got, c.want)
