@@ -63,6 +63,7 @@ type OfferedVDI struct {
 	Code      state.Coding    `json:"code,omitzero"`
 	Head      json.RawMessage `json:"head,omitempty" description:"the header of its backup stream"`
 	Unchanged bool            `json:"unchanged,omitempty" description:"its stream would hold no block"`
+	Unfilled  bool            `json:"unfilled,omitempty" description:"its stream needs the source of a restore or an import"`
 }
 
 // ConfirmRequest tells a site what the other site has.

@@ -76,11 +76,13 @@ type joinError struct{ error }
 
 func (e joinError) Unwrap() error { return e.error }
 
-// apart reports for each VDI of the offer whether the round may end without it.
+// apart reports for each VDI of the offer whether the round may end without it. A set's first
+// round leaves out only those that wait for a fill (F9).
 func (r *round) apart(heads []*backup.Head) []bool {
 	apart, follows := make([]bool, len(heads)), false
-	may := r.here.Level >= 4 && r.there.Level >= 4 && r.set.Role == state.MirrorStandby && r.set.Round != "" && r.offer.Set.Heir == ""
+	may := r.here.Level >= 4 && r.there.Level >= 4 && r.set.Role == state.MirrorStandby && r.offer.Set.Heir == ""
 	for i, h := range heads {
+		may := may && (r.set.Round != "" || r.offer.VDIs[i].Unfilled)
 		v := r.m.Member(r.name, r.offer.VDIs[i].ID)
 		if apart[i] = may && v == nil; may && v != nil && r.set.HasLeft(v) {
 			base := snapshotWith(r.m, r.set, v, h.Base)
@@ -95,23 +97,28 @@ func (r *round) apart(heads []*backup.Head) []bool {
 }
 
 // stageApart is stage for a VDI that the round does not wait for. ok says that its data is here.
-// A single run has no further rounds to do, and so waits.
+// A single run has no further rounds to do, and so waits. For a fill it does that in a second
+// round, when the other VDIs are up to date.
 func (r *round) stageApart(ctx context.Context, o manage.OfferedVDI, h *backup.Head) (x state.MirrorVDI, ok bool, err error) {
 	j, begun := r.startJoin(ctx, o, h)
 	var limit <-chan time.Time
-	if r.every > 0 {
+	if r.every > 0 || begun && o.Unfilled {
 		limit = time.After(joinGrace)
 	}
-	if begun {
+	waits := begun || r.every == 0
+	if waits {
 		select {
 		case <-j.done:
 		case <-limit:
 		}
 	}
 	if !j.ended() {
+		if r.every == 0 {
+			r.more.Store(true)
+		}
 		return x, false, nil
 	}
-	if begun {
+	if waits {
 		r.bytes.Add(j.bytes)
 	}
 	if j.err != nil && r.every > 0 && (errors.Is(j.err, ErrBusy) || errors.Is(j.err, state.ErrStale)) {
@@ -184,7 +191,7 @@ func (r *round) seed(ctx context.Context, x state.MirrorVDI, h *backup.Head) err
 			return joinError{fmt.Errorf("the first copy of %s: %w", h.Disk, err)}
 		}
 	}
-	r.more = true
+	r.more.Store(true)
 	return nil
 }
 

@@ -49,7 +49,7 @@ type round struct {
 	// current says that the standby has all that was written before the sites were compared.
 	current bool
 	// more says that a joining VDI needs another round.
-	more bool
+	more atomic.Bool
 	// outlasts says that this only serves the transfer of a joining VDI (join.go).
 	outlasts bool
 	// thinned says that the round has deleted snapshots, whose space may not be free yet.
@@ -264,7 +264,7 @@ func (r *round) stage(ctx context.Context, o manage.OfferedVDI, h *backup.Head) 
 			r.warn(fmt.Sprintf("a forced recovery may have changed the copy of %s, so this round does not build on it", v.Name))
 		}
 	}
-	release, err := r.slot(ctx, base == nil || r.outlasts)
+	release, err := r.slot(ctx, o, base == nil || r.outlasts)
 	if err != nil {
 		return x, err
 	}

@@ -26,9 +26,10 @@ const (
 	// a killed service end within this time.
 	patience = 45 * time.Second
 	// The transfers of all sets share slots, because each takes up to 50 MiB of memory. Full
-	// transfers take long, and so have their own.
-	fullSlots   = 4
-	changeSlots = 8
+	// transfers take long, and so have their own. So do those that wait for the source of a fill.
+	fullSlots     = 4
+	changeSlots   = 8
+	unfilledSlots = 2
 )
 
 var (
@@ -54,15 +55,16 @@ type Config struct {
 // Service pulls the mirror sets for which its cluster is the standby.
 type Service struct {
 	Config
-	pacer         pacer
-	full, changes chan struct{} // slots
-	unreadable    sync.Map      // by set, the round in which the other site found a bad block
-	joins         joins
+	pacer                   pacer
+	full, changes, unfilled chan struct{} // slots
+	unreadable              sync.Map      // by set, the round in which the other site found a bad block
+	joins                   joins
 }
 
 // New returns a service that does nothing yet.
 func New(cfg Config) *Service {
-	return &Service{Config: cfg, full: make(chan struct{}, fullSlots), changes: make(chan struct{}, changeSlots), joins: joins{byName: map[string]*join{}}}
+	return &Service{Config: cfg, full: make(chan struct{}, fullSlots), changes: make(chan struct{}, changeSlots),
+		unfilled: make(chan struct{}, unfilledSlots), joins: joins{byName: map[string]*join{}}}
 }
 
 // Outcome is what a service did about a set.
@@ -278,7 +280,7 @@ func (s *Service) update(ctx context.Context, both sites, name string, every tim
 		} else if giveUp.IsZero() {
 			giveUp = time.Now().Add(patience)
 		}
-		if again := err == nil && pulled && (!r.current || r.more) || transient(err) && time.Now().Before(giveUp); !again {
+		if again := err == nil && pulled && (!r.current || r.more.Load()) || transient(err) && time.Now().Before(giveUp); !again {
 			if res.Err = err; err != nil {
 				res.Outcome = Failed
 			}
@@ -421,9 +423,11 @@ func transient(err error) bool {
 }
 
 // slot waits for a transfer's turn.
-func (s *Service) slot(ctx context.Context, full bool) (release func(), err error) {
+func (s *Service) slot(ctx context.Context, o manage.OfferedVDI, full bool) (release func(), err error) {
 	slots := s.changes
-	if full {
+	if o.Unfilled {
+		slots = s.unfilled
+	} else if full {
 		slots = s.full
 	}
 	select {

@@ -27,7 +27,7 @@ const (
 	abortedPause = time.Minute
 	closeTimeout = 15 * time.Second
 	// streamsMax bounds a node's memory for streams. It is what two services can request at once.
-	streamsMax = 2 * (fullSlots + changeSlots)
+	streamsMax = 2 * (fullSlots + changeSlots + unfilledSlots)
 )
 
 // Source is the manage.PullSource of a node.
@@ -291,6 +291,7 @@ func offerSnapshot(m *state.Map, set *state.MirrorSet, r manage.OfferRequest, sn
 		}
 	}
 	v = offered(m, work, copyOf(r, work))
+	v.Unfilled = p.base == nil && len(m.FillsUnder(snap)) > 0
 	h := backup.HeadOf(m, snap, p.base)
 	h.Base, h.Settings = theirs, carried(h.Settings) // an older standby would take them all
 	v.Head, err = json.Marshal(h)
