@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"time"
@@ -82,16 +83,16 @@ func (im *Image) unchanged(ctx context.Context, read func() error) error {
 	if err := read(); err != nil {
 		return err
 	}
-	err := im.checkStamp()
+	err := bound(ctx, func(context.Context) error { return im.checkStamp() })
 	if err == nil && before != nil {
 		if after := im.fingerprint(ctx); after != nil {
 			err = before.Compare(after)
 		}
 	}
-	if err != nil {
+	if errors.Is(err, fill.ErrChanged) {
 		return fmt.Errorf("%w; stop its guest, or import a snapshot of it", err)
 	}
-	return nil
+	return err
 }
 
 // fingerprint returns that of a device or an NBD export, which have no time of modification. It is

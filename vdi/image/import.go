@@ -50,7 +50,7 @@ func (job *Import) Run(ctx context.Context, d *staging.Disk, copies int, report 
 func (job *Import) copy(ctx context.Context, d *staging.Disk, disk *client.Disk, report Report) error {
 	switch {
 	case job.image.File != nil:
-		_, err := Write(ctx, blank{vdi.NewStream(ctx, disk)}, job.image.File, 0, job.size, report)
+		_, err := Write(ctx, blank{vdi.NewStream(ctx, disk)}, boundFile{ctx, job.image.File}, 0, job.size, report)
 		return err
 	case job.pipe != nil:
 		return job.pipe.fill(ctx, d, disk, report)
@@ -59,7 +59,11 @@ func (job *Import) copy(ctx context.Context, d *staging.Disk, disk *client.Disk,
 	if err != nil {
 		return err
 	}
-	return errors.Join(job.image.CopyTo(ctx, uri, report.percent("", job.size)), stop())
+	err = bound(ctx, func(ctx context.Context) error {
+		defer excuse(ctx, func() bool { return len(d.Client.Waits()) > 0 })() // the cluster may take any time
+		return job.image.CopyTo(ctx, uri, report.percent("", job.size))
+	})
+	return errors.Join(err, stop())
 }
 
 // pipe is bytes whose end is not known. The next part is read while one is written.

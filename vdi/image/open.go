@@ -30,6 +30,7 @@ type Options struct {
 	OtherFiles bool              // it may name other files, such as a backing file
 	InPlace    bool              // refuse what would be unpacked, with ErrSequential
 	Report     func(done uint64) // is told how many bytes were unpacked to a temporary file
+	Alive      func()            // is called each second in which qemu-img works on a copy
 }
 
 // Image is an opened image. Its disk is read from File or Stream if one is set, or else by CopyTo.
@@ -52,8 +53,11 @@ type Image struct {
 
 // Open opens an image: a file, a named pipe, a block device, or a disk of an NBD server.
 func Open(ctx context.Context, name string, o Options) (*Image, error) {
-	if o.InPlace { // nothing is unpacked, so it cannot take long
-		return flow.Bound(ctx, fill.OpenMax, func(ctx context.Context) (*Image, error) { return open(ctx, name, o) })
+	inPlace := o
+	inPlace.InPlace = true // nothing is unpacked, so it cannot take long
+	im, err := flow.Bound(ctx, fill.OpenMax, func(ctx context.Context) (*Image, error) { return open(ctx, name, inPlace) })
+	if o.InPlace || !errors.Is(err, ErrSequential) {
+		return im, err
 	}
 	return open(ctx, name, o)
 }
@@ -63,6 +67,9 @@ func open(ctx context.Context, name string, o Options) (*Image, error) {
 		if Remote(name) {
 			im.format, im.path = Raw, name
 			return im.openExport(ctx)
+		}
+		if info, err := os.Stat(name); err == nil && sequential(info) && o.InPlace {
+			return ErrSequential // before it is opened, which its writer would notice
 		}
 		f, err := os.Open(name)
 		if err != nil {
@@ -139,6 +146,9 @@ func (im *Image) Close() {
 // CopyTo has qemu-img write the disk to an NBD export that reads as zeros.
 func (im *Image) CopyTo(ctx context.Context, uri string, report func(percent float64)) error {
 	options := []string{"-n", "--target-is-zero", "-W", "-m", "16", "-O", Raw}
+	if im.o.Alive != nil {
+		ctx = flow.Gate(ctx, func(context.Context) error { im.o.Alive(); return nil })
+	}
 	return convert(ctx, report, im.passed, slices.Concat(options, input(im.format, im.path), []string{uri})...)
 }
 
@@ -150,12 +160,14 @@ func (im *Image) detect(head []byte, name string) (string, error) {
 	return Detect(head, name)
 }
 
+func sequential(info os.FileInfo) bool { return info.Mode()&(os.ModeNamedPipe|os.ModeCharDevice) != 0 }
+
 func (im *Image) openFile(ctx context.Context, f *os.File) error {
 	info, err := f.Stat()
 	if err != nil {
 		return err
 	}
-	if info.Mode()&(os.ModeNamedPipe|os.ModeCharDevice) != 0 {
+	if sequential(info) {
 		return im.unpack(ctx, pipeFrom(ctx, f, math.MaxInt64), f.Name(), 0)
 	}
 	head := make([]byte, HeadBytes)
@@ -169,7 +181,7 @@ func (im *Image) openFile(ctx context.Context, f *os.File) error {
 		return err
 	}
 	if !slices.Contains(Formats, im.format) {
-		return im.unpack(ctx, f, f.Name(), 0)
+		return im.unpack(ctx, boundFile{ctx, f}, f.Name(), 0)
 	}
 	// An absolute path is never taken for one of QEMU's protocols.
 	if im.path, err = filepath.Abs(f.Name()); err != nil {

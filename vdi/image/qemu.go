@@ -86,7 +86,12 @@ func run(ctx context.Context, out io.Writer, open []*os.File, args ...string) er
 	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = out, &said, open
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = killAfter
-	err := cmd.Run()
+	err := cmd.Start()
+	if err == nil {
+		end := excuse(ctx, works(cmd.Process.Pid))
+		err = cmd.Wait()
+		end()
+	}
 	switch {
 	case errors.Is(err, exec.ErrNotFound):
 		return ErrNoQEMU

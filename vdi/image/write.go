@@ -95,7 +95,7 @@ func pipeFrom(ctx context.Context, in io.Reader, limit int64) io.Reader {
 // the disk ends, and returns how far that is. The file's bytes belong at off, and most of them are
 // wanted.
 func skipHole(in io.Reader, off, most uint64) (uint64, error) {
-	f, ok := in.(*os.File)
+	f, ok := in.(io.Seeker)
 	if !ok {
 		return 0, nil
 	}
