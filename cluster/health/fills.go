@@ -61,7 +61,7 @@ func (v *View) findFills() (others []Waiting) {
 			continue
 		}
 		if len(f.Lost) > 0 {
-			v.findLost(f, names)
+			v.findLost(layer, names)
 		}
 		if f.Lost.Count() == f.Pending.Count() {
 			continue
@@ -72,7 +72,7 @@ func (v *View) findFills() (others []Waiting) {
 			use.rate, use.proceeds = max(use.rate, f.Rate), true
 		}
 		waits := func(w Waiting) bool { return w.mayBeForFill() && slices.Contains(names, w.Disk) }
-		if v.findStalled(f, names, slices.ContainsFunc(v.Waits, waits)) {
+		if v.findStalled(layer, names, slices.ContainsFunc(v.Waits, waits)) {
 			others = slices.DeleteFunc(others, waits)
 		}
 	}
@@ -116,14 +116,15 @@ func (v *View) ofFills(vdi *state.VDI) VDIHealth {
 }
 
 // findStalled makes the finding of a fill that makes no progress, and reports whether there is one.
-func (v *View) findStalled(f *state.Fill, names []string, waits bool) bool {
+func (v *View) findStalled(layer *state.VDI, names []string, waits bool) bool {
+	f := layer.Fill
 	why, name := FillStall(v.Map, f, v.Now), names[0]
 	if why == "" {
 		return false
 	}
 	key := Key{FillStalled, Subject{Kind: KindVDI, Name: name}}
 	remedies := []Remedy{
-		newRemedy("continue it on any host that reaches the source, or name a copy of its original data if it has changed: `"+f.Command(name)+"`", nil, Op{Kind: ContinueFill, Subject: key.Subject, Arg: f.Source}),
+		newRemedy("continue it on any host that reaches the source, or name a copy of its original data if it has changed: `"+v.Map.FillCommand(layer, name)+"`"+v.orImage(layer, name), nil, Op{Kind: ContinueFill, Subject: key.Subject, Arg: f.Source}),
 		newRemedy(fmt.Sprintf("if the source is permanently lost, `sheep vdi fill --give-up %s` makes reads of the missing data fail", Quote(name)), nil,
 			Op{Kind: GiveUpFill, Subject: key.Subject}),
 	}
@@ -137,12 +138,20 @@ func (v *View) findStalled(f *state.Fill, names []string, waits bool) bool {
 	return true
 }
 
-func (v *View) findLost(f *state.Fill, names []string) {
-	about := Subject{Kind: KindVDI, Name: names[0]}
+// orImage ends the remedy of a restore with the way to continue it without its backup.
+func (v *View) orImage(layer *state.VDI, name string) string {
+	if layer.Fill.Backup == "" || layer.Name != name || v.Map.Working(name) == nil || !v.Map.AtLevel(6) || v.Map.ViewerTenant() != "" {
+		return ""
+	}
+	return fmt.Sprintf("; an image with the backup's data also completes it: `sheep vdi import --now --same-data IMAGE %s`", Quote(name))
+}
+
+func (v *View) findLost(layer *state.VDI, names []string) {
+	f, about := layer.Fill, Subject{Kind: KindVDI, Name: names[0]}
 	v.observe(Finding{Key: Key{DataDamaged, about}, VDIs: names,
 		Text: fmt.Sprintf("up to %s of %s could not be copied from %s, so reads of them fail", units.Human(f.Lost.Count()*objectBytes), names[0], f.Source),
 		Remedies: []Remedy{
-			newRemedy("if the source can be read again, run `"+f.Command(names[0])+"`", nil, Op{Kind: ContinueFill, Subject: about, Arg: f.Source}),
+			newRemedy("if the source can be read again, run `"+v.Map.FillCommand(layer, names[0])+"`"+v.orImage(layer, names[0]), nil, Op{Kind: ContinueFill, Subject: about, Arg: f.Source}),
 			newRemedy(fmt.Sprintf("otherwise `sheep vdi fill --give-up --zeros %s` replaces the missing data with zeros", Quote(names[0])), nil,
 				Op{Kind: GiveUpFill, Subject: about, Arg: "zeros"}),
 		}})

@@ -77,6 +77,9 @@ type OpenFill struct {
 	// Source and Options replace those of the Fill: the source may have moved.
 	Source  string
 	Options []string `json:",omitempty"`
+	// Replaces is the identity of a restore's backup, if an image takes its place. The fill is that
+	// of an import from then on.
+	Replaces string `json:",omitempty" level:"6"`
 }
 
 // AdvanceFill is the filler's report.
@@ -160,6 +163,16 @@ func (f *Fill) Command(name string) string {
 		words[i] = Quote(words[i])
 	}
 	return strings.Join(words, " ")
+}
+
+// FillCommand is Fill.Command for one of a fill's Dependents. If that VDI was deleted, the command
+// names one of its snapshots, because the name alone would make a new VDI.
+func (m *Map) FillCommand(fill *VDI, name string) string {
+	_, moved := CutOutlived(name)
+	if snaps := m.Snapshots(name); len(snaps) > 0 && !moved && m.Outlived(snaps[0]) {
+		name = fmt.Sprintf("%s:%d", name, snaps[0].SnapID)
+	}
+	return fill.Fill.Command(name)
 }
 
 // check refuses a Fill that a layer of this size cannot have.
@@ -251,9 +264,16 @@ func (e *edit) endFiller(vid uint32) {
 
 func (e *edit) openFill(c *OpenFill) *Error {
 	v := e.m.VDI(c.Layer.Vid)
-	switch {
-	case v == nil || v.Gen != c.Layer.Gen || v.Fill == nil:
+	if v == nil || v.Gen != c.Layer.Gen || v.Fill == nil {
 		return refuse(Missing, "%s is not being filled", c.Name)
+	}
+	if f := *v.Fill; f.Backup != "" && c.Replaces == f.Identity {
+		f.Backup, f.Identity = "", c.Identity
+		e.dropOrigin(v.Vid)
+		e.putFill(v.Vid, f)
+		v = e.m.VDI(v.Vid)
+	}
+	switch {
 	case c.Identity != v.Fill.Identity:
 		return refuse(Wrong, "%s was begun from %s, and this source has other data or another modification time", c.Name, v.Fill.Source)
 	case c.Client == "" || len(c.Client) > wordBytesMax || len(c.Owner) > wordBytesMax:
@@ -306,15 +326,22 @@ func (e *edit) giveUpFill(c *GiveUpFill) *Error {
 		}
 		f := *v.Fill
 		if f.Lost = f.Pending; c.Zeros {
-			f.Pending, v = nil, e.vdi(v.Vid)
-			v.Origin = "" // it is no copy of the backup
-			if e.putVDI(v); e.m.AtLevel(6) {
-				e.alter(func(snap *VDI) bool { return e.m.readsThrough(snap, v) })
-			}
+			f.Pending = nil
+			e.dropOrigin(v.Vid)
 		}
 		e.putFill(v.Vid, f)
 	}
 	return nil
+}
+
+// dropOrigin records that a fill may get other data than its source has. No later backup then
+// builds on an earlier one.
+func (e *edit) dropOrigin(vid uint32) {
+	v := e.vdi(vid)
+	v.Origin = ""
+	if e.putVDI(v); e.m.AtLevel(6) {
+		e.alter(func(snap *VDI) bool { return e.m.readsThrough(snap, v) })
+	}
 }
 
 // dropUnreadFills ends the fills through which nothing can read any more.

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
+	"os"
 	"path"
 	"slices"
 	"strings"
@@ -38,6 +40,7 @@ type restoredRow struct {
 type restoreReport struct {
 	s       *shell
 	style   output.Style
+	access  backup.Access
 	rows    []restoredRow
 	failed  []error
 	plan    *archive.Plan
@@ -54,7 +57,7 @@ func (r *restoreReport) add(it *archive.Item, result string, err error) {
 		row.Time, row.Backup = it.Point.Head.Taken, it.Point.Head.Taken.UTC().Format(archive.Stamp)
 	}
 	if err != nil {
-		row.Result, row.Error = "failed", withOlder(err).Error()
+		row.Result, row.Error = "failed", r.access.Direct(withOlder(err)).Error()
 		r.failed = append(r.failed, fmt.Errorf("%s: %w", it.Name, withOlder(err)))
 	}
 	r.rows = append(r.rows, row)
@@ -97,7 +100,7 @@ func (s *shell) backupRestoreAll(c *cli.Context, at time.Time) error {
 			return usagef("Invalid pattern '%s': %v", p, err)
 		}
 	}
-	report := &restoreReport{s: s, style: style(c), rows: []restoredRow{}}
+	report := &restoreReport{s: s, style: style(c), access: accessOf(c), rows: []restoredRow{}}
 	omitted := &omissions{s: s}
 	err := s.withRestore(c, omitted, func(ctx context.Context, from archive.Source, to *backup.Target) error {
 		sel.Into = to.Client.Map()
@@ -252,7 +255,17 @@ func (r *restoreReport) preview(m *state.Map, settings bool) error {
 	return r.failure(len(r.plan.Items))
 }
 
+// failure is the command's error. It repeats no reason that its reader has seen in a row.
 func (r *restoreReport) failure(of int) error {
+	if len(r.failed) > 0 && r.style == output.Text && sameFile(r.s.stdout, r.s.waits.Unwrap()) {
+		var names []string
+		for _, row := range r.rows {
+			if row.Error != "" {
+				names = append(names, row.Name)
+			}
+		}
+		return &coded{exitCode(inOneLine(r.failed)), fmt.Sprintf("%d of %d VDIs failed, for the reasons above: %s", len(names), of, someNames(names))}
+	}
 	if len(r.failed) > namesShown {
 		return fmt.Errorf("%d of %d VDIs failed, among them %w", len(r.failed), of, inOneLine(r.failed[:namesShown]))
 	}
@@ -278,4 +291,15 @@ func someNames(names []string) string {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:namesShown], ", "), len(names)-namesShown)
 	}
 	return strings.Join(names, ", ")
+}
+
+// sameFile reports whether two streams lead to one terminal, pipe or file.
+func sameFile(a, b io.Writer) bool {
+	stat := func(w io.Writer) (info os.FileInfo) {
+		if f, ok := w.(*os.File); ok {
+			info, _ = f.Stat()
+		}
+		return info
+	}
+	return os.SameFile(stat(a), stat(b))
 }

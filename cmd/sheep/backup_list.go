@@ -28,6 +28,7 @@ type pointRow struct {
 	Folder string    `json:"folder"` // what restore takes in place of the name, to tell namesakes apart
 
 	Quiesced bool `json:"quiesced,omitempty"` // its guest was frozen for the snapshot
+	Held     bool `json:"held,omitempty"`     // an incomplete restore needs it
 }
 
 // folderArguments opens an archive, and returns the folders that the command line names.
@@ -47,10 +48,10 @@ func noBackups(c *cli.Context) error {
 	return &coded{exitMissing, fmt.Sprintf("%s has no backups of %s", c.Args().First(), cmp.Or(c.Args().Get(1), "any VDI"))}
 }
 
-func pointRows(f *archive.Folder, points []*archive.Point) (rows []pointRow) {
+func pointRows(f *archive.Folder, points []*archive.Point, held map[*archive.Point]bool) (rows []pointRow) {
 	for _, p := range points {
 		h := p.Head
-		rows = append(rows, pointRow{f.Name, h.Taken.UTC().Format(archive.Stamp), h.Taken, h.Size, p.Bytes, p.File, f.Key + "/", h.Quiesced})
+		rows = append(rows, pointRow{f.Name, h.Taken.UTC().Format(archive.Stamp), h.Taken, h.Size, p.Bytes, p.File, f.Key + "/", h.Quiesced, held[p]})
 	}
 	return rows
 }
@@ -63,10 +64,14 @@ func (s *shell) backupList(c *cli.Context) error {
 	if late := c.Duration("late"); late > 0 {
 		return s.backupLate(c, d, folders, late)
 	}
+	held, err := archive.Held(c.Context, d, folders)
+	if err != nil {
+		s.backupWarning(fmt.Sprintf("backups that a restore needs are not marked: %v", err))
+	}
 	rows := []pointRow{}
 	var broken []error
 	for _, f := range folders {
-		rows, broken = append(rows, pointRows(f, f.Points)...), append(broken, f.Broken()...)
+		rows, broken = append(rows, pointRows(f, f.Points, held)...), append(broken, f.Broken()...)
 	}
 	if len(rows)+len(broken) == 0 {
 		return noBackups(c)
@@ -76,7 +81,7 @@ func (s *shell) backupList(c *cli.Context) error {
 
 // backupLate fails unless each VDI has a recent backup that can be restored.
 func (s *shell) backupLate(c *cli.Context, d archive.Archive, folders []*archive.Folder, late time.Duration) error {
-	m := s.mapIfAny(c)
+	m := s.mapIfAny(c, "VDIs that no run has included are not reported")
 	retired, err := archive.Retired(c.Context, d, folders, m)
 	if err != nil {
 		return err
@@ -97,7 +102,7 @@ func (s *shell) backupLate(c *cli.Context, d archive.Archive, folders []*archive
 		if n := len(f.Points); n == 0 {
 			alarms = append(alarms, fmt.Errorf("%s has no backup", f.Name))
 		} else if !retired[f] && time.Since(f.Points[n-1].Head.Taken).Abs() > late {
-			rows = append(rows, pointRows(f, f.Points[n-1:])...)
+			rows = append(rows, pointRows(f, f.Points[n-1:], nil)...)
 		}
 	}
 	alarms = append(alarms, neverBackedUp(c, m, folders, late)...)
@@ -108,8 +113,8 @@ func (s *shell) backupLate(c *cli.Context, d archive.Archive, folders []*archive
 }
 
 // mapIfAny returns the cluster map, or nil. The archive may be on a host that has no cluster, so a
-// failure is worth a warning only if an address was given.
-func (s *shell) mapIfAny(c *cli.Context) (m *state.Map) {
+// failure is worth a warning, with its effect, only if an address was given.
+func (s *shell) mapIfAny(c *cli.Context, effect string) (m *state.Map) {
 	err := s.ask(c, func(ctx context.Context, a *admin.Client) (err error) {
 		m, err = a.Map(ctx)
 		return err
@@ -118,7 +123,7 @@ func (s *shell) mapIfAny(c *cli.Context) (m *state.Map) {
 		return m
 	}
 	if c.IsSet("address") || c.IsSet("port") {
-		s.backupWarning(fmt.Sprintf("VDIs that no run has included are not reported: %v", err))
+		s.backupWarning(fmt.Sprintf("%s: %v", effect, err))
 	}
 	return nil
 }
@@ -142,7 +147,8 @@ func (s *shell) printPoints(st output.Style, rows []pointRow) error {
 		return output.Value(s.out, rows)
 	}
 	t := output.NewTable(output.Column{Title: "Name", Width: 8}, output.Column{Title: "Time", Width: 19}, output.Column{Title: "Backup", Width: 18},
-		output.Column{Title: "Size", Right: true, Width: 7}, output.Column{Title: "Stored", Right: true, Width: 7}, output.Column{Title: "Guest", Optional: true})
+		output.Column{Title: "Size", Right: true, Width: 7}, output.Column{Title: "Stored", Right: true, Width: 7}, output.Column{Title: "Guest", Optional: true},
+		output.Column{Title: "Held", Optional: true})
 	for _, r := range rows {
 		if st == output.Raw {
 			output.Fields(s.out, r.Name, r.Backup, r.Time, r.Size, r.Stored, r.File)
@@ -151,7 +157,11 @@ func (s *shell) printPoints(st output.Style, rows []pointRow) error {
 		if r.Folder != r.Name+"/" {
 			r.Name += " (" + r.Folder + ")"
 		}
-		t.Row(r.Name, r.Time.Local().Format(time.DateTime), r.Backup, units.Human(r.Size), units.Human(uint64(r.Stored)), quiescedWord(r.Quiesced))
+		held := ""
+		if r.Held {
+			held = "by a restore"
+		}
+		t.Row(r.Name, r.Time.Local().Format(time.DateTime), r.Backup, units.Human(r.Size), units.Human(uint64(r.Stored)), quiescedWord(r.Quiesced), held)
 	}
 	if st == output.Raw {
 		return nil

@@ -170,10 +170,10 @@ func checkBucketOptions(c *cli.Context, target string) error {
 func (s *shell) backupDeleteCommand() *cli.Command {
 	return &cli.Command{Name: "delete", Usage: "delete a VDI's backups from S3 or an encrypted directory", ArgsUsage: "TARGET NAME", Action: s.backupDelete,
 		Description: "Deleted backups are lost permanently. Runs do not need damaged backups to be deleted, and their intact parts can still be served. " +
-			"In a directory that is not encrypted, delete the files instead.",
-		Flags: withArchive(&cli.StringFlag{Name: "at", DefaultText: "all", Usage: "delete only the backup of exactly this `TIME`"},
+			"In a directory that is not encrypted, delete the files instead, except those that `sheep backup list` marks as held.",
+		Flags: withAsk(withArchive(&cli.StringFlag{Name: "at", DefaultText: "all", Usage: "delete only the backup of exactly this `TIME`"},
 			&cli.BoolFlag{Name: "damaged", Usage: "delete only backups that are known to be damaged"},
-			&cli.BoolFlag{Name: "held", Usage: "also delete backups that a restore with --now still needs, which loses its missing data"}, forceFlag)}
+			&cli.BoolFlag{Name: "held", Usage: "also delete backups that a restore with --now still needs, which loses its missing data"}, forceFlag)...)}
 }
 
 func (s *shell) backupDelete(c *cli.Context) error {
@@ -186,7 +186,7 @@ func (s *shell) backupDelete(c *cli.Context) error {
 	case err != nil:
 		return usagef("%s: %v", c.Command.HelpName, err)
 	case !inBucketLayout(target):
-		return usagef("%s: TARGET must be s3://BUCKET/PATH or an encrypted directory; in another directory, move the VDI's folder elsewhere, or delete it, which loses all its backups and what an unfinished restore still needs of them", c.Command.HelpName)
+		return usagef("%s: TARGET must be s3://BUCKET/PATH or an encrypted directory; in another directory, move the VDI's folder elsewhere, or delete it, which loses all its backups; an incomplete restore still needs those that `sheep backup list` marks as held", c.Command.HelpName)
 	case name == "":
 		return usagef("%s: NAME must not be empty", c.Command.HelpName)
 	}
@@ -210,21 +210,25 @@ func (s *shell) backupDelete(c *cli.Context) error {
 		return (!oneTime || at.Equal(taken)) && (!onlyDamaged || damaged)
 	}
 	question := fmt.Sprintf("This permanently deletes %s in the folder %s/ of %s.", what, key, target)
+	const unasked = "the cluster cannot tell which backups its restores need"
+	asked := false
 	if b, ok := a.(*archive.Bucket); ok {
+		b.Cluster = s.mapIfAny(c, unasked)
+		asked = b.Cluster != nil
 		switch err := b.CheckUnheld(c.Context, key, selected); {
 		case errors.Is(err, archive.ErrHeld) && c.Bool("held"):
 			question += " A restore that still needs them can never be completed."
-		case errors.Is(err, archive.ErrHeld):
-			return fmt.Errorf("Failed to delete from %s: %w; let it complete (see `sheep vdi fill`), or add --held if its VDI or its cluster is gone", target, err)
 		case err != nil:
-			return fmt.Errorf("Failed to delete from %s: %w", target, err)
+			return fmt.Errorf("Failed to delete from %s: %w", target, accessOf(c).Direct(err))
 		}
 	}
 	if err := s.confirm(c, question); err != nil {
 		return err
 	}
 	err = s.writeBucket(c, target, func(b *archive.Bucket) error {
-		b.IgnoreHolds = c.Bool("held")
+		if b.IgnoreHolds = c.Bool("held"); asked {
+			b.Cluster = s.mapIfAny(c, unasked) // again: a restore may have begun during the question
+		}
 		deleted, locked, err := b.Delete(c.Context, key, selected)
 		switch {
 		case err != nil:
@@ -238,7 +242,7 @@ func (s *shell) backupDelete(c *cli.Context) error {
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("Failed to delete from %s: %w", target, err)
+		return fmt.Errorf("Failed to delete from %s: %w", target, accessOf(c).Direct(err))
 	}
 	return nil
 }

@@ -24,7 +24,7 @@ func (s *shell) confirm(c *cli.Context, what string) error {
 	defer s.waits.Hold()()
 	fmt.Fprintf(s.err, "%s\nAre you sure you want to continue? [yes/no]: ", what)
 	answer, _ := bufio.NewReader(s.in).ReadString('\n')
-	if strings.EqualFold(strings.TrimSpace(answer), "yes") {
+	if answer = strings.ToLower(strings.TrimSpace(answer)); answer == "yes" || answer == "y" {
 		return nil
 	}
 	return &coded{exitFailed, "Nothing was done"}

@@ -18,12 +18,10 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
+	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 	"github.com/sheepdog-go/sheepdog/vdi/fill"
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
 )
-
-// fillLineEvery is how often the progress of fills is printed where there is no terminal.
-const fillLineEvery = 10 * time.Second
 
 var nowFlag = &cli.BoolFlag{Name: "now", Usage: "make the VDI usable at once, and copy its data meanwhile; repeat the command to continue after an interruption"}
 
@@ -101,14 +99,13 @@ func unfilled(m *state.Map, name string) string {
 	if len(fills) == 0 {
 		return ""
 	}
-	f := fills[0].Fill
-	return fmt.Sprintf("%s still lacks data from %s: `%s` continues the copy", name, f.Source, f.Command(name))
+	return fmt.Sprintf("%s still lacks data from %s: `%s` continues the copy", name, fills[0].Fill.Source, m.FillCommand(fills[0], name))
 }
 
 // continuesOutlived reports whether a command may continue the fill of a deleted VDI's snapshots.
 func continuesOutlived(c *cli.Context, name string) bool {
-	_, outlived := state.CutOutlived(name)
-	return outlived && c.Bool(nowFlag.Name)
+	_, snapshots := archive.CutSnapshots(name)
+	return snapshots && c.Bool(nowFlag.Name)
 }
 
 // filling is the part of a restore or an import that follows when its VDIs can be used.
@@ -175,7 +172,7 @@ func (f *filling) wait(first error) error {
 			over = nil
 		case <-tick:
 			p := f.Progress()
-			if bar.set(int64(p.Done), int64(p.Total)); bar.silent && time.Since(last) >= fillLineEvery {
+			if bar.set(int64(p.Done), int64(p.Total)); bar.silent && time.Since(last) >= plainEvery {
 				last = time.Now()
 				fmt.Fprintf(f.s.err, "%s: %s\n", f.label, progressText(p))
 			}

@@ -19,8 +19,10 @@ import (
 )
 
 func (s *shell) vdiImport(c *cli.Context) error {
-	if c.IsSet(importBandwidthFlag.Name) && !c.Bool("now") {
-		return usagef("%s: --bandwidth needs --now", c.Command.HelpName)
+	for _, flag := range []string{importBandwidthFlag.Name, sameDataFlag.Name} {
+		if c.IsSet(flag) && !c.Bool("now") {
+			return usagef("%s: --%s needs --now", c.Command.HelpName, flag)
+		}
 	}
 	if sheepdog.IsURL(c.Args().First()) && c.Bool("now") {
 		return usagef("%s: --now cannot read the original Sheepdog: serve that VDI with qemu-nbd, and import its NBD export", c.Command.HelpName)
@@ -49,7 +51,7 @@ func (s *shell) vdiImport(c *cli.Context) error {
 	if usage, ok := err.(*coded); err == nil || ok && usage.code == exitUsage { // it names the command
 		return err
 	}
-	return fmt.Errorf("Failed to import %s as %s: %w", from, name, err)
+	return fmt.Errorf("Failed to import %s as %s: %w", from, name, accessOf(c).Direct(err))
 }
 
 // checkImport refuses a new VDI before its image is opened.
@@ -77,7 +79,8 @@ func (s *shell) importImage(c *cli.Context, from, name string, keep redundancy) 
 	}
 	bars := bars{s: s}
 	defer bars.end()
-	o := image.Options{Format: c.String("format"), OtherFiles: c.Bool("other-files"), Report: func(done uint64) { bars.report("unpacking", done, 0) }}
+	o := image.Options{Format: c.String("format"), OtherFiles: c.Bool("other-files"), Report: func(done uint64) { bars.report("unpacking", done, 0) },
+		Alive: s.waits.Advance}
 	var im *image.Image
 	if from == "-" {
 		im, err = image.Read(c.Context, s.input(), o)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -20,11 +21,14 @@ import (
 var importBandwidthFlag = &cli.StringFlag{Name: bandwidthFlag.Name, DefaultText: "unlimited",
 	Usage: "with --now: read at most this `SIZE` per second from the source, besides what guests wait for"}
 
+var sameDataFlag = &cli.BoolFlag{Name: "same-data", Usage: "with --now: complete a restore whose backup is lost from this source, which has that backup's data"}
+
 // importNow creates a VDI above a fill, or continues the fill that it has.
-func (s *shell) importNow(c *cli.Context, from, name string, keep redundancy) error {
+func (s *shell) importNow(c *cli.Context, from, given string, keep redundancy) error {
 	if from == "-" {
 		return image.ErrSequential
 	}
+	name, snapshots := archive.CutSnapshots(given)
 	return s.withClient(c, func(ctx context.Context, cl *client.Client, propose proposer) error {
 		d := &staging.Disk{Cluster: staging.On(cl, propose), Name: name, Class: c.String("class"), Code: keep.coding}
 		m, err := d.Fillable(ctx)
@@ -32,12 +36,12 @@ func (s *shell) importNow(c *cli.Context, from, name string, keep redundancy) er
 			return err
 		}
 		var layer *state.VDI
-		if fills := m.FillsOf(name); archive.Incomplete(m, name) {
-			layer = fills[len(fills)-1] // an import has no parent
+		if fills := m.FillsOf(name); archive.Incomplete(m, given) {
+			layer = fills[0]
 			d.Keys, err = keysFor(c, layer, true)
-			err = cmp.Or(err, checkRepeated(c, m, layer, name, keep))
-		} else if continuesOutlived(c, name) {
-			err = &coded{exitMissing, name + " is not being imported"}
+			err = cmp.Or(checkRestored(c, m, layer, name), err, checkRepeated(c, m, layer, name, keep))
+		} else if snapshots || c.Bool(sameDataFlag.Name) {
+			err = &coded{exitMissing, given + " is not being imported or restored"}
 		} else if err = s.checkImport(c, name, keep); err == nil {
 			d.Encryption, d.Keys, err = newEncryption(c, name)
 		}
@@ -69,8 +73,11 @@ func (s *shell) fillImport(ctx context.Context, c *cli.Context, d *staging.Disk,
 	f := s.startFilling(ctx, c, d.Cluster, d.Name)
 	ended := func(err error) { f.ended(layer, err) }
 	if resumed {
-		bars := bars{s: s}
-		err = f.Resume(layer, src, func(done, total uint64) { bars.report("comparing", done, total) }, ended)
+		bars, resume := bars{s: s}, f.Resume
+		if layer.Fill.Backup != "" {
+			resume = f.Substitute
+		}
+		err = resume(layer, src, func(done, total uint64) { bars.report("comparing", done, total) }, ended)
 		bars.end()
 	} else {
 		err = f.Add(layer, src, ended)
@@ -90,12 +97,28 @@ func (s *shell) fillImport(ctx context.Context, c *cli.Context, d *staging.Disk,
 	return err
 }
 
+// checkRestored refuses to continue a restore, unless the user vouches for the source.
+func checkRestored(c *cli.Context, m *state.Map, layer *state.VDI, name string) error {
+	if layer.Fill.Backup == "" {
+		return nil
+	}
+	text := fmt.Sprintf("it is being restored from %s: `%s` continues that", layer.Fill.Source, m.FillCommand(layer, name))
+	switch {
+	case layer.Name != name:
+		return &coded{exitFailed, fmt.Sprintf("%s; what it lacks belongs to its parent %s, which an image of that snapshot can complete", text, layer.Address())}
+	case !c.Bool(sameDataFlag.Name):
+		return &coded{exitFailed, fmt.Sprintf("%s; if that backup is lost or damaged, and this source has exactly the data of %s at %s, add --%s; or, %s",
+			text, layer.Fill.Backup, layer.Frozen.Local().Format(time.DateTime), sameDataFlag.Name, archive.ToReplace(name))}
+	}
+	return nil
+}
+
 // checkRepeated refuses options that the VDI of an earlier import does not have.
 func checkRepeated(c *cli.Context, m *state.Map, layer *state.VDI, name string, keep redundancy) error {
 	has := m.Pool(layer.Pool).Layout()
 	if c.Bool("encrypt") && layer.Encryption == nil || has.With(keep.copies, keep.coding, c.String("class")) != has {
 		return &coded{exitExists, fmt.Sprintf("it was begun with other options for its encryption or its redundancy: `%s` continues that; %s",
-			layer.Fill.Command(name), archive.ToReplace(name))}
+			m.FillCommand(layer, name), archive.ToReplace(name))}
 	}
 	return nil
 }

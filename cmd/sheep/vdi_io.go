@@ -40,7 +40,7 @@ func (s *shell) dataCommands() []*cli.Command {
 		{Name: "import", Usage: "create a VDI from a disk image: a file, an NBD export, a VDI of the original Sheepdog, or - for stdin", ArgsUsage: "SOURCE NAME", Action: s.vdiImport, Flags: withKey(encryptFlag,
 			&cli.StringFlag{Name: "format", DefaultText: "detected from the content", Usage: formats},
 			&cli.BoolFlag{Name: "other-files", Usage: "also read the files that the image refers to, such as its backing file"}, copiesFlag, compressFlag, classFlag,
-			nowFlag, importBandwidthFlag)},
+			nowFlag, importBandwidthFlag, sameDataFlag)},
 		s.vdiFillCommand(),
 		{Name: "export", Usage: "write a VDI or a snapshot to a disk image: a new file, a block device, an NBD export, or - for stdout", ArgsUsage: "NAME[:SNAP] TARGET",
 			Action: s.vdiExport, Flags: withKey(atFlag, forceFlag, &cli.StringFlag{Name: "format", DefaultText: "by the file's extension, else raw", Usage: formats})},

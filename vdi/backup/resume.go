@@ -86,6 +86,9 @@ func (s *staged) resume(ctx context.Context) (bool, error) {
 	if snaps := len(m.Snapshots(v.Name)); s.transfer != nil && (snaps > 1 || snaps == 1 && next != allObjects) {
 		return false, nil // a competing transfer took one
 	}
+	if has := m.Pool(v.Pool).Layout(); s.transfer == nil && s.base == nil && has.With(s.t.Copies, s.t.Code, s.t.Class) != has {
+		return false, nil // it was begun with another redundancy
+	}
 	s.Resume(v)
 	s.next = next
 	return true, nil

@@ -125,6 +125,19 @@ func importFrom(ctx context.Context, p *world.Program, d *drive, accepted func()
 	return errors.Join(err, outcome)
 }
 
+// substitute is `sheep vdi import --now --same-data`.
+func substitute(ctx context.Context, p *world.Program, layer *state.VDI, d *drive) (outcome error) {
+	src, close, err := fill.OpenDisk(ctx, d.name, d.blocks.Source(nil).Data, d.open)
+	if err != nil {
+		return err
+	}
+	defer close()
+	f := fill.New(ctx, p.Cluster(), fill.Options{})
+	err = f.Substitute(layer, src, func(uint64, uint64) {}, func(err error) { outcome = err })
+	f.Wait()
+	return errors.Join(err, outcome)
+}
+
 // TestF4ChangedSourceIsNeverStored: so a copy of the original can still complete the VDI.
 func TestF4ChangedSourceIsNeverStored(t *testing.T) {
 	run(t, small, func(t *testing.T, w *world.World) {
@@ -219,9 +232,9 @@ func TestInterruptionCompletesTheLastObjects(t *testing.T) {
 	})
 }
 
-// guestOf writes to vm and checks its reads, until ctx ends. It returns what vm has to hold.
-func guestOf(ctx context.Context, t *testing.T, d *world.Disk, r *rand.Rand, objects int) world.Blocks {
-	want := image(objects)
+// guestOf writes to a VDI that holds want, and checks its reads, until ctx ends. It returns what
+// the VDI has to hold then.
+func guestOf(ctx context.Context, t *testing.T, d *world.Disk, r *rand.Rand, want world.Blocks, objects int, excused func(off int64, err error) bool) world.Blocks {
 	for wait.Sleep(ctx, time.Duration(r.IntN(20))*time.Second) == nil {
 		off, got := int64(r.IntN(objects))*object+int64(r.IntN(2))*block, make([]byte, block)
 		var err error
@@ -232,7 +245,7 @@ func guestOf(ctx context.Context, t *testing.T, d *world.Disk, r *rand.Rand, obj
 		} else if _, err = d.ReadAt(got, off); err == nil && !bytes.Equal(got, want.At(off)) {
 			t.Errorf("read %d at %d, not %d", got[0], off, want.At(off)[0])
 		}
-		if err != nil && (!errors.Is(err, syscall.EIO) || off%object == 0) { // only second blocks go bad
+		if err != nil && !excused(off, err) {
 			t.Errorf("at %d: %v", off, err)
 		}
 	}

@@ -64,6 +64,8 @@ type Source struct {
 	Changes func(ctx context.Context, object uint32) (data []byte, inherited []bool, err error)
 	// Open says whether the bytes are ciphertext, or which keys encrypt them.
 	Open client.OpenOptions
+
+	replaces string // as in state.OpenFill
 }
 
 // Pending is Data in as many ranges as a state.Fill takes. It closes the smallest gaps for that.

@@ -90,7 +90,7 @@ func (j *job) open() error {
 	if v == nil {
 		return nil // run finds out why
 	}
-	cmd := state.OpenFill{Name: v.Name, Identity: j.src.Identity, Source: j.src.Name, Options: j.src.Options}
+	cmd := state.OpenFill{Name: v.Name, Identity: j.src.Identity, Source: j.src.Name, Options: j.src.Options, Replaces: j.src.replaces}
 	if j.named { // those in the map are newer
 		cmd.Source, cmd.Options = v.Fill.Source, v.Fill.Options
 	}

@@ -9,8 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/tests/world"
+	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 	"github.com/sheepdog-go/sheepdog/vdi/fill"
 )
@@ -106,5 +108,70 @@ func TestF9StalledFillDelaysNoBackup(t *testing.T) {
 			t.Fatal(err)
 		}
 		must(run.Disk(s.Ctx, "vm"))
+	})
+}
+
+// TestF4ImageCompletesARestore: the image differs where nothing can tell. So the next backup must
+// not build on the one that was being restored.
+func TestF4ImageCompletesARestore(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.Create("vm", 3*object)
+		s.write("vm", image(3))
+		s.backUp("vm")
+		s.purge("vm")
+		c := s.command()
+		must(c.Restore(c.ctx, c.to, "vm", archive.Latest, "vm"))
+		s.holds("vm", image(1), "before the background begins")
+		c.interrupt()
+		s.write("vm", world.Blocks{object: blockOf(77)})
+		s.backUp("vm")
+
+		other := newDrive("/other.raw", 3, "1.0")
+		other.rewrite()
+		for _, wrong := range []*drive{other, newDrive("/larger.raw", 4, "1.0")} {
+			if err := substitute(s.Ctx, s.p, s.p.Map().Fills()[0], wrong); !errors.Is(err, state.ErrWrong) {
+				t.Fatalf("%s: %v", wrong.name, err)
+			}
+		}
+		alike := newDrive("/alike.raw", 3, "1.0")
+		alike.blocks[2*object] = blockOf(88)
+		if err := substitute(s.Ctx, s.p, s.p.Map().Fills()[0], alike); err != nil {
+			t.Fatal(err)
+		}
+		want := world.Blocks{0: blockOf(1), object: blockOf(77), 2 * object: blockOf(88)}
+		s.holds("vm", want, "from the image")
+		s.backUp("vm")
+		must(archive.Restore(s.Ctx, must(archive.Read(s.dir)), c.to, "vm", archive.Latest, "copy"))
+		s.holds("copy", want, "from the next backup")
+	})
+}
+
+func TestF8RepeatedRestoreHeedsItsRedundancy(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.Create("vm", object)
+		s.write("vm", image(1))
+		s.backUp("vm")
+		s.purge("vm")
+		for _, try := range []struct {
+			copies  int
+			refused bool
+		}{{2, false}, {3, true}, {2, false}, {0, false}} {
+			c := s.command()
+			c.to.Copies = try.copies
+			if _, err := c.Restore(c.ctx, c.to, "vm", archive.Latest, "vm"); errors.Is(err, fs.ErrExist) != try.refused {
+				t.Errorf("%d copies: %v", try.copies, err)
+			}
+			c.interrupt()
+		}
+	})
+}
+
+// TestStoredZerosMatchAHole: an encrypted backup has data where its image has zeros.
+func TestStoredZerosMatchAHole(t *testing.T) {
+	run(t, world.Options{Nodes: 1, Groups: 1}, func(t *testing.T, w *world.World) {
+		p, layer := begin(w, object, image(1))
+		d := must(p.OpenFill(w.Ctx, layer, state.OpenFill{Name: "vm", Identity: "blocks", Source: "/a"}, client.OpenOptions{}))
+		must(vdi.NewStream(w.Ctx, d).WriteAt(blockOf(0), block))
+		complete(t, w, p, layer, image(1))
 	})
 }

@@ -23,30 +23,72 @@ import (
 // anything else differs, Resume first compares all that the fill has with the source. After that
 // the VDI is as if it had been imported from this source alone. report is told how far that is.
 func (f *Filler) Resume(layer *state.VDI, src *Source, report func(done, total uint64), ended func(error)) error {
-	other := &state.Error{Code: state.Wrong, Text: fmt.Sprintf("it was begun from %s, and this source has other data", layer.Fill.Source)}
-	switch likenessOf(layer.Fill, src) {
-	case different:
-		return other
-	case doubtful:
-		if f.o.Warn != nil {
-			f.o.Warn(fmt.Sprintf("%s may differ from the source as it was at first, so it is compared with the data that has been copied; "+
-				"requests for missing data wait meanwhile", src.Name))
-		}
-		d, err := seize(f.ctx, f.cluster, layer, layer.Fill.Options, src.Open, "a source is being compared with the data that has been copied")
-		if err != nil {
-			return err
-		}
-		defer staging.Close(f.ctx, d) // after Add, so that no other filler gets in between
-		if err := compare(f.ctx, d, f.cluster.Client.Map().VDI(layer.Vid), src, report); errors.Is(err, errDiffers) {
-			other.Text += ": " + err.Error()
-			return other
-		} else if err != nil {
-			return err
-		}
-	}
 	accepted := *src
 	accepted.Identity = layer.Fill.Identity
-	return f.Add(layer, &accepted, ended)
+	switch likenessOf(layer.Fill, src) {
+	case different:
+		return otherData(layer, "")
+	case doubtful:
+		return f.addCompared(layer, &accepted, report, ended)
+	}
+	return f.Add(layer, covering(layer, &accepted), ended)
+}
+
+// Substitute is Resume for the fill of a restore whose backup is lost or damaged. Nothing tells
+// what the missing data was, so the caller vouches that the source has the backup's data. It is
+// compared with all that the fill has, and the fill becomes that of an import.
+func (f *Filler) Substitute(layer *state.VDI, src *Source, report func(done, total uint64), ended func(error)) error {
+	if err := checkSubstitute(f.cluster.Client.Map(), layer, src); err != nil {
+		return err
+	}
+	accepted := *src
+	accepted.replaces = layer.Fill.Identity
+	return f.addCompared(layer, &accepted, report, ended)
+}
+
+func checkSubstitute(m *state.Map, layer *state.VDI, src *Source) error {
+	id, _ := parseIdentity(src.Identity)
+	size, _ := state.RoundSize(id.size)
+	switch {
+	case !m.AtLevel(6):
+		return fmt.Errorf("an image can continue a restore from level 6 on, and the cluster is at %d: `sheep cluster upgrade` raises it", m.Level())
+	case len(m.FillsUnder(layer)) > 1:
+		return fmt.Errorf("it is a clone of %s, which lacks data too: complete that first", m.FillsUnder(layer)[1].Address())
+	case size != layer.Size:
+		return otherData(layer, fmt.Sprintf(": it has %d bytes instead of %d", size, layer.Size))
+	}
+	return nil
+}
+
+func otherData(layer *state.VDI, detail string) error {
+	return &state.Error{Code: state.Wrong, Text: fmt.Sprintf("it was begun from %s, and this source has other data%s", layer.Fill.Source, detail)}
+}
+
+// covering has a whole disk fill a clone: its holes have to hide the parent's blocks.
+func covering(layer *state.VDI, src *Source) *Source {
+	if layer.Parent != 0 {
+		src.Data = state.Ranges{{0, (layer.Size + client.ObjectSize - 1) / client.ObjectSize}}
+	}
+	return src
+}
+
+// addCompared is Add, if the source has all that the fill has.
+func (f *Filler) addCompared(layer *state.VDI, src *Source, report func(done, total uint64), ended func(error)) error {
+	if f.o.Warn != nil {
+		f.o.Warn(fmt.Sprintf("%s may differ from the source as it was at first, so it is compared with the data that has been copied; "+
+			"requests for missing data wait meanwhile", src.Name))
+	}
+	d, err := seize(f.ctx, f.cluster, layer, layer.Fill.Options, src.Open, "a source is being compared with the data that has been copied")
+	if err != nil {
+		return err
+	}
+	defer staging.Close(f.ctx, d) // after Add, so that no other filler gets in between
+	if err := compare(f.ctx, d, f.cluster.Client.Map().VDI(layer.Vid), src, report); errors.Is(err, errDiffers) {
+		return otherData(layer, ": "+err.Error())
+	} else if err != nil {
+		return err
+	}
+	return f.Add(layer, covering(layer, src), ended)
 }
 
 // SetOptions changes the options of the command that continues a fill. A running filler goes on.

@@ -3,8 +3,10 @@ package fill_test
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"math/rand/v2"
+	"syscall"
 	"testing"
 	"time"
 
@@ -14,16 +16,25 @@ import (
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
+var (
+	firstSeed = flag.Uint64("fill.first", 0, "the first seed of the simulations")
+	seeds     = flag.Uint64("fill.seeds", 12, "how many seeds each runs")
+)
+
 // TestSimulatedSources: under a guest's writes, a source stalls, fails, changes and comes back,
 // nodes lose power, and the command is killed and repeated with other sources. No wrong source is
 // accepted. The fill ends with the right bytes, or with a finding whose remedy leads to them.
 func TestSimulatedSources(t *testing.T) {
 	tier.Long(t)
-	for seed := range uint64(12) {
+	eachSeed(t, simulateSources)
+}
+
+func eachSeed(t *testing.T, simulate func(*testing.T, *world.World, *rand.Rand)) {
+	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			world.Run(t, world.Options{Groups: 4, Seed: seed, LoseUnsynced: true}, func(t *testing.T, w *world.World) {
 				defer time.AfterFunc(time.Hour, func() { panic(t.Name() + " still waits") }).Stop()
-				simulateSources(t, w, rand.New(rand.NewPCG(seed, 95)))
+				simulate(t, w, rand.New(rand.NewPCG(seed, 95)))
 			})
 		})
 	}
@@ -64,7 +75,8 @@ func simulateSources(t *testing.T, w *world.World, r *rand.Rand) {
 	ctx, stopGuest := context.WithCancel(w.Ctx)
 	defer stopGuest()
 	disk, own, guest := w.Open(w.Program("guest").Client, "vm"), rand.New(rand.NewPCG(r.Uint64(), 0)), make(chan world.Blocks, 1)
-	go func() { guest <- guestOf(ctx, t, disk, own, objects) }()
+	excused := func(off int64, err error) bool { return errors.Is(err, syscall.EIO) && off%object != 0 } // only second blocks go bad
+	go func() { guest <- guestOf(ctx, t, disk, own, image(objects), objects, excused) }()
 
 	for step := 0; step < 8 && w.Map().HasFills(); step++ {
 		d, fault := source, r.IntN(9)

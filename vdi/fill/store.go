@@ -45,8 +45,12 @@ func store(ctx context.Context, d *client.Disk, object uint32, data []byte, inhe
 	defer readBuffers.Put(back)
 	for _, c := range checks {
 		same := bytes.Equal(c.Data, data[c.Off-begin:][:len(c.Data)])
-		for _, e := range c.Extents {
-			same = same && client.Hole(e)
+		if slices.ContainsFunc(c.Extents, func(e wire.Extent) bool { return !client.Hole(e) }) { // a restore has stored encrypted zeros
+			zeros := &client.Op{Kind: wire.KindRead, Off: c.Off, Len: c.Len, Data: make([]byte, c.Len)}
+			if err := do(ctx, d, []*client.Op{zeros}); err != nil {
+				return err
+			}
+			same = allZeros(zeros.Data)
 		}
 		if !same {
 			return fmt.Errorf("%w: object %d of %s already holds other data", ErrChanged, object, d.Name())

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket"
 )
@@ -26,6 +27,8 @@ type Bucket struct {
 	Path string
 	// IgnoreHolds lets Delete remove backups that restores still need.
 	IgnoreHolds bool
+	// Cluster, if not nil, is the newest map of a cluster. Its fills count instead of its holds.
+	Cluster *state.Map
 
 	b          *bucket.Bucket
 	tryDamaged bool

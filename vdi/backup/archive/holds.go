@@ -45,9 +45,10 @@ func placeHold(ctx context.Context, a Notes, m *state.Map, origin string) error 
 	return err
 }
 
-// needsHold reports whether a hold belongs to another cluster, or to a fill of this one.
+// needsHold reports whether a hold belongs to another cluster, or to a fill of this one. A tenant
+// does not see all fills, and so cannot tell.
 func needsHold(m *state.Map, name string) bool {
-	return !strings.HasSuffix(name, digest(backup.ClusterOf(m.Cluster))) ||
+	return m.ViewerTenant() != "" || !strings.HasSuffix(name, digest(backup.ClusterOf(m.Cluster))) ||
 		slices.ContainsFunc(m.Fills(), func(v *state.VDI) bool { return holdName(m, v.Fill.Identity) == name })
 }
 
@@ -76,11 +77,41 @@ func (r *Run) held(ctx context.Context, fresh bool) (func(*Point) bool, error) {
 	for _, name := range names {
 		releaseHold(ctx, a, r.Client.Map(), name) // if that fails, the next run tries again
 	}
-	names = slices.DeleteFunc(names, func(name string) bool { return !needsHold(r.Client.Map(), name) })
-	for _, v := range r.Client.Map().Fills() { // a filler may have had no write access
-		names = append(names, holdOn(v.Fill.Identity))
-	}
+	names = correctHolds(names, r.Client.Map())
 	return func(p *Point) bool { return hasHold(names, p.Head.Origin) }, cmp.Or(stale, err)
+}
+
+// correctHolds brings notes in line with the fills of a cluster. m may be nil.
+func correctHolds(notes []string, m *state.Map) []string {
+	if m == nil {
+		return notes
+	}
+	notes = slices.DeleteFunc(slices.Clone(notes), func(name string) bool { return !needsHold(m, name) })
+	for _, v := range m.Fills() { // a filler may have had no write access
+		notes = append(notes, holdOn(v.Fill.Identity))
+	}
+	return notes
+}
+
+// Held returns the backups of folders that have a hold. In a Dir these include the files that such
+// a backup builds on.
+func Held(ctx context.Context, a Archive, folders []*Folder) (map[*Point]bool, error) {
+	notes, err := a.NoteNames(ctx)
+	_, chained := a.(*Dir)
+	held := map[*Point]bool{}
+	for _, f := range folders {
+		for _, p := range f.Points {
+			if !hasHold(notes, p.Head.Origin) {
+				continue
+			}
+			if held[p] = true; chained {
+				for _, q := range chain(f.Points, p) {
+					held[q] = true
+				}
+			}
+		}
+	}
+	return held, err
 }
 
 func hasHold(notes []string, origin string) bool {
@@ -106,6 +137,7 @@ func (a *Bucket) CheckUnheld(ctx context.Context, key string, selected func(take
 	if err != nil {
 		return err
 	}
+	notes = correctHolds(notes, a.Cluster)
 	for _, p := range a.b.Points() { // also damaged ones, whose other parts are read
 		for h, depth := p.Head, 0; h != nil && hasHold(notes, p.Head.Origin) && h.Parent != "" && depth < len(a.b.Points()); depth++ {
 			parents := a.b.Folder(ParentKey(h.Parent))
@@ -125,8 +157,28 @@ func (a *Bucket) CheckUnheld(ctx context.Context, key string, selected func(take
 			return q.Err == nil && !q.Unfinished && q.Head.Origin == p.Head.Origin && !selected(q.Taken(), false)
 		}
 		if !slices.ContainsFunc(points, spare) {
-			return fmt.Errorf("%s/ of %s: %w", key, stamp(p.Taken()), ErrHeld)
+			return fmt.Errorf("%s/ of %s: %w; %s", key, stamp(p.Taken()), ErrHeld, toRelease(a.Cluster, p.Head.Origin))
 		}
 	}
 	return nil
+}
+
+// toRelease says how the hold on a backup ends. m may be nil.
+func toRelease(m *state.Map, origin string) string {
+	for i := 0; m != nil && i < len(m.Fills()); i++ {
+		fill := m.Fills()[i]
+		if fill.Fill.Identity != origin {
+			continue
+		}
+		if names := m.Dependents(fill); len(names) > 0 {
+			return fmt.Sprintf("let the restore of %s complete: see %s", names[0], backup.Suggest("vdi fill", names[:1]))
+		}
+		for _, it := range m.Trash() {
+			if slices.ContainsFunc(it.VDIs, func(v *state.VDI) bool { return slices.Contains(m.FillsUnder(v), fill) }) {
+				return fmt.Sprintf("that VDI is in the trash, from where it can still be undeleted: wait until it expires, or give it up with %s",
+					backup.Suggest("vdi delete", []string{it.Name}, "--purge", "--id", fmt.Sprint(it.ID)))
+			}
+		}
+	}
+	return "in its cluster, `sheep vdi fill` shows the restore, or `sheep vdi list --trash` its deleted VDI; add --held if that cluster is gone"
 }

@@ -46,14 +46,15 @@ func (n *Now) Restore(ctx context.Context, to *backup.Target, disk string, at ti
 	if err != nil {
 		return nil, err
 	}
+	continued, snapshots := CutSnapshots(name)
 	if Incomplete(m, name) {
-		l, err := n.admit(to, m, name, request{disk: disk, at: at})
+		l, err := n.admit(to, m, continued, request{disk: disk, at: at})
 		if err != nil {
 			return nil, err
 		}
-		return l.Point.Head, n.resume(ctx, to, name)
+		return l.Point.Head, n.resume(ctx, to, continued)
 	}
-	if _, outlived := state.CutOutlived(name); outlived {
+	if snapshots {
 		return nil, missingf("%s is not being restored", name)
 	}
 	f, p, err := Choose(n.From, disk, at, backup.ClusterOf(m.Cluster))
@@ -66,7 +67,7 @@ func (n *Now) Restore(ctx context.Context, to *backup.Target, disk string, at ti
 	if to.Warn != nil {
 		warnOfRedundancy(to, p.Head, name)
 	}
-	for _, left := range m.FillsOf(name) { // the status names this command for a deleted VDI's snapshots
+	for _, left := range m.FillsOf(name) { // those of a deleted VDI's snapshots
 		if now := to.Client.Map().VDI(left.Vid); now != nil && left.Fill.Identity == p.Head.Origin {
 			err = errors.Join(err, n.resume(ctx, to, now.Name))
 		}
@@ -100,7 +101,9 @@ func (n *Now) find(layer *state.VDI) (Link, error) {
 			return found[max(own, 0)], nil
 		}
 	}
-	return Link{}, refusef("%s is being filled from %s, and this archive does not have that data; %s", layer.Name, layer.Fill.Source, ToReplace(layer.Name))
+	return Link{}, refusef("%s is being filled from %s, and this archive does not have that backup; if one here has the same data, "+
+		"export it with `sheep backup serve`, and run `sheep vdi import --now --same-data EXPORT %s`; or, %s",
+		layer.Name, layer.Fill.Source, backup.Quote(layer.Name), ToReplace(layer.Name))
 }
 
 // folders lists the archive once for all VDIs, and again to include the damaged backups.

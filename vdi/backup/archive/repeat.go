@@ -15,6 +15,7 @@ import (
 //	the first command   the second            result
 //	any                 names the same backup continued
 //	any                 another time          refused
+//	any                 another redundancy    refused
 //	named a time        names none            refused, unless that backup is the newest
 //	named no time       names none            continued; a warning tells of newer backups
 
@@ -73,16 +74,38 @@ func (n *Now) admit(to *backup.Target, m *state.Map, name string, q request) (Li
 	switch newest := q.at.Equal(Latest) && pinOf(top.Fill) == ""; {
 	case q.head != nil && (q.head.Origin == h.Origin || v.snapshotOf(q.head) != nil || newest && own(q.head)):
 	case slices.ContainsFunc(fills, asPrinted) || newest && sameVDI:
-		if q.head != nil && q.at.Equal(Latest) && !l.Folder.IsParent() && to.Warn != nil {
+		if q.head != nil && q.at.Equal(Latest) && (!l.Folder.IsParent() || q.disk == name) && to.Warn != nil {
 			n.mu.Lock() // other VDIs are admitted meanwhile
 			defer n.mu.Unlock()
-			to.Warn(fmt.Sprintf("%s continues from the backup of %s, although the newest is of %s now; %s", name, stamp(h.Taken), stamp(q.head.Taken), ToReplace(name)))
+			to.Warn(fmt.Sprintf("%s continues from the backup of %s, although the newest is of %s now; %s", name, stamp(restoredAsOf(m, name, h)), stamp(q.head.Taken), ToReplace(name)))
 		}
 	default:
 		return l, refusef("%s is being restored from another backup, that of %s taken at %s: `%s` continues that; %s",
-			name, h.Disk, stamp(h.Taken), top.Fill.Command(name), ToReplace(name))
+			name, h.Disk, stamp(h.Taken), m.FillCommand(top, name), ToReplace(name))
+	}
+	// A clone of a complete VDI never had a choice.
+	if has, other := otherLayout(m, top, to); other && slices.ContainsFunc(fills, func(v *state.VDI) bool { return v.Parent == 0 }) {
+		return l, refusef("%s is being restored with another redundancy or class (%s): `%s` continues that, and `sheep vdi alter-copy` changes it afterwards; %s",
+			name, has.Redundancy(), m.FillCommand(top, name), ToReplace(name))
 	}
 	return l, nil
+}
+
+// restoredAsOf is the time of the backup from which a VDI was restored. Its remaining fill, whose
+// backup has the head h, may be that of its parent.
+func restoredAsOf(m *state.Map, name string, h *backup.Head) time.Time {
+	for _, snap := range slices.Backward(m.Snapshots(name)) {
+		if snap.Origin != "" {
+			return snap.Frozen
+		}
+	}
+	return h.Taken
+}
+
+// otherLayout returns a VDI's layout, and reports whether a command asks for another one.
+func otherLayout(m *state.Map, v *state.VDI, to *backup.Target) (has state.Layout, other bool) {
+	has = m.Destination(v).Layout()
+	return has, has.With(to.Copies, to.Code, to.Class) != has
 }
 
 // ToReplace says how a VDI makes way for another restore or import.
@@ -92,10 +115,18 @@ func ToReplace(name string) string {
 }
 
 // Incomplete reports whether a restore or an import under this name meets an earlier one's fill.
-// The snapshots of a deleted VDI do not count until they have a name of their own.
+// The snapshots of a deleted VDI count only if the name means them.
 func Incomplete(m *state.Map, name string) bool {
+	name, snapshots := CutSnapshots(name)
+	return len(m.FillsOf(name)) > 0 && (snapshots || m.Working(name) != nil)
+}
+
+// CutSnapshots reports whether a command names snapshots, whose fill it can only continue. That is
+// NAME:SNAPSHOT, or the name that those of a deleted VDI have got. It returns the VDI's name.
+func CutSnapshots(given string) (name string, snapshots bool) {
+	name, snap, _ := strings.Cut(given, ":")
 	_, outlived := state.CutOutlived(name)
-	return len(m.FillsOf(name)) > 0 && (outlived || m.Working(name) != nil)
+	return name, snap != "" || outlived
 }
 
 // Others describes the incomplete VDIs from this archive that n has neither continued nor refused.
@@ -108,7 +139,7 @@ func (n *Now) Others(m *state.Map, selected []*Item) (texts []string) {
 		})
 		if f := layer.Fill; f.Backup != "" && f.Source == n.Source && len(names) > 0 && !n.added[state.VidGen{Vid: layer.Vid, Gen: layer.Gen}] {
 			texts = append(texts, fmt.Sprintf("%s is not selected, and remains from an earlier restore of the backup of %s: `%s` completes it, and %s removes it",
-				names[0], stamp(layer.Frozen), f.Command(names[0]), backup.Suggest("vdi delete", names[:1], "--with-snapshots")))
+				names[0], stamp(layer.Frozen), m.FillCommand(layer, names[0]), backup.Suggest("vdi delete", names[:1], "--with-snapshots")))
 		}
 	}
 	return texts

@@ -105,6 +105,9 @@ func (p *Plan) Restore(ctx context.Context, to *backup.Target, o RestoreOptions)
 		}
 		r.running.Go(func() {
 			present, err := work()
+			if err == nil && !present {
+				r.warnOfLayout(it.Name)
+			}
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			if err != nil {
@@ -122,6 +125,16 @@ func (p *Plan) Restore(ctx context.Context, to *backup.Target, o RestoreOptions)
 	}
 	r.record(ctx)
 	return failed, r.cleanUp(ctx)
+}
+
+// warnOfLayout warns if a VDI lacks the redundancy that was asked for. A clone has its parent's.
+func (r *restoreAll) warnOfLayout(name string) {
+	m := r.to.Client.Map()
+	if v := m.Working(name); v != nil {
+		if has, other := otherLayout(m, v, &r.to); other {
+			r.to.Warn(fmt.Sprintf("%s shares blocks with a VDI that existed, and so has its redundancy (%s) and class; `sheep vdi alter-copy` changes that", name, has.Redundancy()))
+		}
+	}
 }
 
 // record reports the backups of the restored VDIs to the cluster.
