@@ -78,6 +78,19 @@ func (w *World) strike(r *rand.Rand) {
 	w.Until(time.Minute, "all copies are in sync", w.WholeNow)
 }
 
+// ageLimit is how old a snapshot may be at a time, if batches were struck in these minutes. One
+// fault costs one minute. After further ones in a row, the next try comes after one, two, and then
+// every four minutes (W2). A snapshot may begin a second late.
+func ageLimit(struck []time.Time, taken, at time.Time) time.Duration {
+	limit, pause := 2*time.Minute+time.Second, time.Duration(0)
+	for _, minute := range struck {
+		if minute.After(taken) && !minute.After(at) {
+			limit, pause = limit+pause, min(max(2*pause, time.Minute), 4*time.Minute)
+		}
+	}
+	return limit
+}
+
 func TestAnyTimeGivesAPairThatExisted(t *testing.T) { rewindPair(t, 1, 5) }
 
 func TestAnyTimeGivesAPairWithMoreSeeds(t *testing.T) {
@@ -100,7 +113,9 @@ func rewindPair(t *testing.T, seed uint64, faults int) {
 		}
 		nextMinute()
 		first := time.Now()
+		var struck []time.Time
 		for range faults {
+			struck = append(struck, time.Now().Truncate(time.Minute).Add(time.Minute))
 			if w.strike(r); r.IntN(2) == 0 {
 				nextMinute()
 			}
@@ -112,7 +127,6 @@ func rewindPair(t *testing.T, seed uint64, faults int) {
 		if st, err := w.Machine(0).Admin().Status(w.Ctx); err != nil || slices.ContainsFunc(st.Findings, func(f health.Finding) bool { return f.Code == health.NotQuiesced }) {
 			t.Errorf("W1: %v, %+v", err, st.Findings)
 		}
-		var oldest time.Duration
 		for at, end := first, time.Now(); at.Before(end); at = at.Add(7001 * time.Millisecond) {
 			snaps, err := rewind.Together(w.Map(), pair, at)
 			if err != nil {
@@ -122,13 +136,9 @@ func rewindPair(t *testing.T, seed uint64, faults int) {
 			if n[0] != n[1] && n[0] != n[1]+1 || c.begun[n[0]].After(at) {
 				t.Fatalf("at %v the VDIs never had %v", at, n)
 			}
-			if n[0]+1 < len(c.begun) {
-				oldest = max(oldest, at.Sub(c.begun[n[0]+1]))
+			if limit := ageLimit(struck, snaps[0].Frozen, at); n[0]+1 < len(c.begun) && at.Sub(c.begun[n[0]+1]) > limit {
+				t.Errorf("at %v the pair was %v old, and the faults explain %v", at, at.Sub(c.begun[n[0]+1]), limit)
 			}
-		}
-		// The faults count as healthy time here. A snapshot may begin a second late.
-		if t.Logf("at most %v were lost", oldest); oldest > 2*time.Minute+time.Second {
-			t.Errorf("a pair was %v old", oldest)
 		}
 		w.rollBackPair(p, first)
 	})
