@@ -7,6 +7,8 @@ raced_long=(./cluster/{replica,collect,transfer,erasure,holder,node} ./nvme ./ob
 # The slice ends after this many seconds. A test that is cut short is left out, and does not fail.
 slice_seconds=${SLICE_SECONDS:-300}
 
+fuzz_time=${FUZZ_TIME:-1m}
+
 # The name of a long test is a path, and each of its prefixes names a part.
 all_long_tests() {
   printf '%s\n' tests/mutations/*/*.patch | sed 's,^tests/,,; s,\.patch$,,'
@@ -15,7 +17,8 @@ all_long_tests() {
   git grep --untracked -lz 'tier\.Long(' -- '*_test.go' | xargs -0 awk '
     /^func / { name = $2; sub(/\(.*/, "", name) }
     /tier\.Long\(/ { package = FILENAME; sub("/[^/]*$", "", package); print "go/" package "/" name }'
-  printf '%s\n' backups beyond mirror nvme-hosts old-images overwrites robot simulation
+  printf '%s\n' backups beyond mirror nvme-hosts old-images overwrites robot simulation site
+  git grep --untracked -oE '^func Fuzz\w+' -- '*_test.go' | sed 's,^,fuzz/,; s,[^/]*:func ,,'
   test_files | xargs grep -l '^# long: ' | sed 's,^tests/e2e/,end-to-end/,'
 }
 
@@ -30,14 +33,17 @@ long_tests() {
   done
 }
 
+# long_parts divides all long tests into parts that each take a few hours at most.
+long_parts() { long_tests | sed -E '\,^end-to-end/,!s,/.*,,; s,^(end-to-end/[^/]*)/.*,\1,' | awk '!seen[$0]++'; }
+
 # install_for_long NAME...: the race tests of vdi use QEMU's tools. The end-to-end tests in CI's
 # slice need no more than CI has.
 install_for_long() {
   local name set=none
   for name; do
     case $name in
-      race/* | end-to-end/nodes/* | end-to-end/security/*) [ $set != none ] || set=ci ;;
-      end-to-end/hosts/*) [ $set = long ] || set=hosts ;;
+      race/* | fuzz/* | end-to-end/nodes/* | end-to-end/security/*) [ $set != none ] || set=ci ;;
+      end-to-end/hosts/* | site) [ $set = long ] || set=hosts ;;
       end-to-end/*) set=long ;;
     esac
   done
@@ -74,6 +80,8 @@ run_long() {
       overwrites) go_tests overwrites: 3600 -run OverwritesInAFullCluster ./tests/world -churn.mib 32 ;;
       robot) go_tests robot: 3600 -run Robot ./tests/robot -robot.seeds 200 ;;
       simulation) step "200 new seeds with all features" limited 7200 go run ./tests/replay -fresh 200 simulation -sim.all ;;
+      site) can_run site root systemd-nspawn history && step "a site with a new seed" limited 7200 go run ./tests/site ;;
+      fuzz/*) step "$name" limited 900 env -C "$(dirname "${name#fuzz/}")" go test -run '^$' -fuzz "^${name##*/}\$" -fuzztime "$fuzz_time" ;;
       end-to-end/*) build_programs && end_to_end_test "${name##*/}" ;;
     esac
   done

@@ -95,6 +95,8 @@ var floors = []struct {
 	{"tests/tools/whole", []string{"cluster/trust", "cluster/admin", "cluster/client", "cluster/wire", "cluster/state"}},
 	// speaks to a node as callers without the right would
 	{"tests/tools/refused", []string{"cluster/trust", "cluster/admin", "cluster/wire", "cluster/state"}},
+	// knows only the packaged programs
+	{"tests/site", []string{"tests/site"}},
 	// what looks at us from outside
 	{"tests", []string{"tests", "block", "nbd", "nvme", "vhost"}},
 }

@@ -16,6 +16,9 @@
 #	console N NAME        what that guest has printed there: see scripts/rig/hosts-guest-init
 #	journal N ARG...      journalctl, also for a host that is off
 #
+# If the directory $W/common exists, all hosts can write to it as /srv/common. tests/site uses this
+# file too.
+#
 # Unlike a machine, a host has no udev, no AppArmor and no kernel of its own. So a power cut loses no
 # page cache, and drives.service stands in for the mounts of block devices in fstab. It leaves out a
 # drive while /srv/unplugged exists.
@@ -88,6 +91,7 @@ boot() {
   local n drive binds
   for n; do
     binds=(--bind-ro="$W/share:/srv/share")
+    [ ! -d "$W/common" ] || binds+=(--bind="$W/common:/srv/common")
     for drive in "${!drives[@]}"; do
       [[ $drive != "$n"/* ]] || binds+=(--bind="${drives[$drive]}:/dev/${drive#*/}")
     done

@@ -1,0 +1,63 @@
+# Runs every long test, so that none is broken unnoticed. The random tests draw new seeds each time.
+name: long
+
+on:
+  schedule:
+    - cron: "17 1 * * 6"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  parts:
+    runs-on: ubuntu-24.04
+    outputs:
+      parts: ${{ steps.list.outputs.parts }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: go.mod
+      - id: list
+        run: |
+          parts=$(scripts/test long --parts | jq -Rnc '[inputs]')
+          echo "parts=$parts" >>"$GITHUB_OUTPUT"
+
+  long:
+    needs: parts
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.parts.outputs.parts) }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    # As in test.yml. The hosts' overlays cannot lie on the container's own, so /tmp is a volume.
+    container:
+      image: golang:1.26-bookworm
+      options: --privileged --init --volume /dev:/dev --volume /tmp
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - env:
+          PART: ${{ matrix.part }}
+        run: scripts/test long "$PART"
+      # The site's journals, and the inputs that a fuzzer has found.
+      - if: ${{ failure() && (matrix.part == 'site' || matrix.part == 'fuzz') }}
+        run: |
+          { find /tmp -maxdepth 1 -name 'site-*'; git ls-files -o --exclude-standard; } >/tmp/evidence
+          tar -czf evidence.tar.gz -T /tmp/evidence
+      - if: ${{ failure() && (matrix.part == 'site' || matrix.part == 'fuzz') }}
+        uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.part }}
+          path: evidence.tar.gz

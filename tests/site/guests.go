@@ -1,0 +1,228 @@
+package main
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/tests/site/machine"
+	"github.com/sheepdog-go/sheepdog/tests/site/model"
+)
+
+const (
+	nodeSocket = "/run/sheepdog/nbd.sock"
+	firstMiB   = 6 // a new VDI, which so has a boundary between objects
+
+	nbdDisk = `<disk type='network' device='disk'><driver name='qemu' type='raw' cache='none' discard='unmap'/>
+<source protocol='nbd' name='{vdi}'><host transport='unix' socket='{socket}'/><reconnect delay='300'/></source>`
+	vhostDisk = `<disk type='vhostuser' device='disk'><driver name='qemu' type='raw'/>
+<source type='unix' path='{socket}'><reconnect enabled='yes' timeout='1'/></source>`
+	domain = `<domain type='qemu'><name>{name}</name><uuid>00000000-0000-4000-8000-{number}</uuid>
+<memory unit='MiB'>8</memory><memoryBacking><source type='memfd'/><access mode='shared'/></memoryBacking>
+<os><type arch='x86_64' machine='pc'>hvm</type><loader type='rom'>` + firmware + `</loader></os>
+<features><acpi/><tcg><tb-cache unit='MiB'>1</tb-cache></tcg></features>
+<devices><controller type='usb' model='none'/><memballoon model='none'/>
+<serial type='unix'><source mode='connect' path='/srv/common/{name}.line'/></serial>
+{disk}<target dev='vda' bus='virtio'/></disk></devices></domain>`
+)
+
+// way is how a guest reaches its VDI. A container has no kernel devices, NVMe/TCP or iSCSI.
+type way struct {
+	name   string
+	disk   string // for libvirt
+	tab    string // the options in nbdtab, if it needs a line there
+	prefix string // of the VDI's name
+	key    string // the option for commands that read the VDI
+	atNode bool   // it has no sheep-nbd
+}
+
+var ways = []way{
+	{name: "nbd", disk: nbdDisk},
+	{name: "direct", disk: nbdDisk, tab: "--direct -t -k {socket}"},
+	{name: "vhost", disk: vhostDisk, tab: "--vhost-user {socket}"},
+	{name: "node", disk: nbdDisk, atNode: true},
+	{name: "tenant", disk: nbdDisk, tab: "-a " + allNodes + " --token-file /etc/sheepdog/acme.token -t -k {socket}", prefix: "acme."},
+	{name: "encrypted", disk: nbdDisk, tab: "--key-file " + keyFile + " -t -k {socket}", key: " --key-file " + keyFile},
+}
+
+// guest is a libvirt domain with one VDI. It is defined on every server, and has autostart on one.
+type guest struct {
+	way
+	habits
+	site      *site
+	number    int
+	name, vdi string
+	mirrored  bool
+	port      *machine.Port
+	pings     chan chan struct{} // its present life answers each when it is between two requests
+	home      atomic.Pointer[host]
+	mib       atomic.Int64 // the least size that it may find at a boot
+
+	// Only steps use these, one at a time.
+	ghost     *host // where its replaced QEMU still runs
+	snapshots []snapshot
+
+	mu   sync.Mutex
+	disk model.Disk
+	life *life // the newest
+}
+
+func (g *guest) String() string { return g.name }
+func (g *guest) unit() string   { return "sheep-nbd@" + g.vdi }
+
+func (g *guest) expand(text string) string {
+	socket := "/run/sheep-nbd/" + g.vdi + ".sock"
+	if g.atNode {
+		socket = nodeSocket
+	}
+	return strings.NewReplacer("{name}", g.name, "{vdi}", g.vdi, "{socket}", socket,
+		"{number}", fmt.Sprintf("%012d", g.number)).Replace(text)
+}
+
+func (s *site) createGuests() {
+	r := s.plan.rand("guests")
+	for n := range s.options.guests {
+		g := &guest{way: ways[n%len(ways)], habits: drawHabits(r), site: s, number: n, mirrored: r.IntN(4) == 0 || n == 1, pings: make(chan chan struct{})}
+		g.name = fmt.Sprint(g.way.name, n)
+		g.vdi = g.prefix + g.name
+		g.mib.Store(firstMiB)
+		g.home.Store(pick(r, s.servers))
+		var err error
+		g.port, err = machine.Listen(s.path("common", g.name+".line"), g.live)
+		s.need(err)
+		s.guests = append(s.guests, g)
+		s.need(os.WriteFile(s.path("share", g.name+".xml"), []byte(g.expand(strings.Replace(domain, "{disk}", g.way.disk, 1))), 0o644))
+		g.createVDI(r)
+	}
+	each(s.servers, func(h *host) {
+		h.defineGuests()
+		for _, g := range s.guestsOf(h) {
+			s.need(g.runAt(h))
+		}
+	})
+}
+
+func (g *guest) createVDI(r *rand.Rand) {
+	script := fmt.Sprintf("sheep vdi create %s %dM", g.vdi, firstMiB)
+	if g.key != "" {
+		script += " --encrypt" + g.key
+	}
+	if r.IntN(3) == 0 {
+		script += fmt.Sprintf("; sheep vdi set %s snapshots='3 minutely, 2 hourly'", g.vdi)
+	}
+	if g.mirrored {
+		script += fmt.Sprintf("; sheep vdi set %s mirror=shop", g.vdi)
+	}
+	g.site.nodes[0].must("%s", script)
+}
+
+func (h *host) defineGuests() {
+	var tab []string
+	for _, g := range h.site.guests {
+		if g.tab != "" {
+			tab = append(tab, g.expand("{vdi} {vdi} "+g.tab+" --socket-mode 0660 --socket-owner :kvm"))
+		}
+	}
+	h.write("/etc/sheepdog/nbdtab", tab...)
+	h.must(`printf 'define %%s\n' /srv/share/*.xml | virsh -q`)
+}
+
+func (s *site) guestsOf(h *host) []*guest {
+	return slices.DeleteFunc(slices.Clone(s.guests), func(g *guest) bool { return g.home.Load() != h })
+}
+
+// arrival and departure are the commands that make a host the guest's home, and that end this. The
+// hook of release 0.5 starts no services.
+func (g *guest) arrival(h *host) string {
+	if h.old.Load() && !g.atNode {
+		return "systemctl enable --now " + g.unit() + "; "
+	}
+	return ""
+}
+
+func (g *guest) departure() string {
+	script := "virsh -q autostart --disable " + g.name
+	if g.site.hadOldRelease && !g.atNode {
+		script += fmt.Sprintf("; ! systemctl -q is-enabled %s || systemctl disable --now %[1]s", g.unit())
+	}
+	return script
+}
+
+// runAt starts the guest unless it runs there, and makes the host its home.
+func (g *guest) runAt(h *host) error {
+	g.home.Store(h)
+	_, err := h.try("%svirsh domstate %s | grep -q running || virsh -q start %[2]s; virsh -q autostart %[2]s", g.arrival(h), g)
+	return err
+}
+
+// shutDown returns when the guest is off, and would stay so at a boot.
+func (g *guest) shutDown() error {
+	_, err := g.home.Load().try("until virsh domstate %s | grep -q 'shut off'; do virsh -q shutdown %[1]s || :; sleep 2; done; %s", g, g.departure())
+	return err
+}
+
+// migrate makes one attempt. Afterwards, settle finds out where the guest is.
+func (g *guest) migrate(to *host, options string) error {
+	if script := g.arrival(to); script != "" {
+		if _, err := to.try("%s", script); err != nil {
+			return err
+		}
+	}
+	_, err := g.home.Load().try("virsh -q migrate --live%s %s qemu+tcp://%s/system", options, g, to)
+	return err
+}
+
+// settle is what an operator does after a command whose outcome is in doubt. A guest that runs
+// stays where it is, and one that is off is started at the given host.
+func (g *guest) settle(otherwise *host) error {
+	hosts, at := without(g.site.servers, g.ghost), otherwise
+	for _, h := range hosts {
+		state, err := h.look("virsh domstate --reason %s", g)
+		switch {
+		case err != nil:
+			return err
+		case strings.HasPrefix(state, "running"):
+			at = h
+		case !strings.HasPrefix(state, "shut off"):
+			return fmt.Errorf("%s is %s on %s", g, strings.TrimSpace(state), h)
+		}
+	}
+	for _, h := range without(hosts, at) {
+		if h == g.home.Load() || h == otherwise {
+			if _, err := h.try("%s", g.departure()); err != nil {
+				return err
+			}
+		}
+	}
+	return g.runAt(at)
+}
+
+// endGhost ends the QEMU that was replaced, if there is one.
+func (g *guest) endGhost() {
+	if g.ghost != nil {
+		g.ghost.must("virsh domstate %s | grep -q 'shut off' || virsh -q destroy %[1]s; %s", g, g.departure())
+		g.ghost = nil
+	}
+}
+
+// answers waits until the guest runs and its last request is done. libvirt starts guests in turn,
+// so the limit counts from the site's last boot.
+func (g *guest) answers(limit time.Duration) bool {
+	answered, pings, begun := make(chan struct{}), g.pings, time.Now()
+	for time.Since(begun) < limit || time.Since(time.Unix(g.site.lastBoot.Load(), 0)) < limit {
+		select {
+		case pings <- answered:
+			pings = nil
+		case <-answered:
+			return true
+		case <-time.After(time.Second):
+			g.site.endIfOver()
+		}
+	}
+	return false
+}
