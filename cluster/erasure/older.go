@@ -1,10 +1,14 @@
 package erasure
 
 import (
+	"cmp"
+	"errors"
 	"slices"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
+	"github.com/sheepdog-go/sheepdog/cluster/stall"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/stripe"
@@ -108,6 +112,21 @@ func (pg *group) spareForOlderCopies(now replica.State, names map[stripe.Name]bo
 		}
 	}
 	return waits
+}
+
+// errBadBlocksWait says that unnamed shards stay, because they may hold an object's bad blocks.
+var errBadBlocksWait = stall.For(health.ForCopies, errors.New("an object has bad blocks"))
+
+// spareForBadBlocks returns errBadBlocksWait if an object has blocks that are marked as bad. It may
+// have been written off (R35), and a drive that the map has forgotten may return with its records.
+func spareForBadBlocks(data *objstore.Group, key objstore.Key) (waits error) {
+	err := eachLayer(data, key, 0, func(v *objstore.UnitVersion) bool {
+		if slices.ContainsFunc(v.Blocks, func(b objstore.UnitBlock) bool { return b.State == objstore.Bad }) {
+			waits = errBadBlocksWait
+		}
+		return waits == nil
+	})
+	return cmp.Or(err, waits)
 }
 
 // Dropping releases the stripes of an object of which every block is in a layer that no VDI reads

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
@@ -41,6 +42,7 @@ var errSweepWaits = stall.For(health.ForCopies, errors.New("the group lacks copi
 type deadStripe struct {
 	shards []placed
 	size   uint32
+	freed  bool // this primary has ended it; otherwise a census has found it
 	proven bool // no record can name it again
 }
 
@@ -89,7 +91,7 @@ func (pg *group) settle(rec *stripe.Record, recorded bool) {
 // is held.
 func (pg *group) takeDying(sg *state.Group) {
 	for _, x := range pg.shards.dying {
-		dead := &deadStripe{size: x.size}
+		dead := &deadStripe{size: x.size, freed: true}
 		for at, holder := range sg.Holders {
 			for _, node := range [2]state.NodeID{holder, sg.Successor(at)} {
 				if node != state.NoNode {
@@ -213,6 +215,7 @@ func (pg *group) proveUnnamed(ctx context.Context, names map[stripe.Name]bool) (
 	}
 	for key, suspected := range byKey {
 		records, err := pg.recordsOf(now.Data, key)
+		lostItsRecord := sync.OnceValue(func() error { return spareForBadBlocks(now.Data, key) })
 		for _, name := range suspected {
 			if err != nil {
 				delete(names, name)
@@ -220,6 +223,11 @@ func (pg *group) proveUnnamed(ctx context.Context, names map[stripe.Name]bool) (
 			} else if slices.ContainsFunc(records, func(r *stripe.Record) bool { return r.Name == name }) {
 				delete(names, name)
 				named = append(named, name)
+			} else if dead := pg.shards.dead[name]; dead == nil || !dead.freed {
+				if err := lostItsRecord(); err != nil {
+					delete(names, name)
+					problem = err
+				}
 			}
 		}
 	}

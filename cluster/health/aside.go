@@ -14,6 +14,11 @@ type Aside struct {
 	Roots []uint32 // the families that they belong to
 }
 
+// AsideWarning is for the removal of a drive or a node, which ends the finding about its directory.
+func AsideWarning(dir string) string {
+	return dir + " has the only copy of blocks that were set aside. Keep it until you have recovered them, or given them up."
+}
+
 // findAside lasts until a person removes the files.
 func (v *View) findAside(id state.NodeID, addr string, a Aside) {
 	var names []string

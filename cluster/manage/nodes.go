@@ -163,6 +163,7 @@ func (m *Manager) RemoveNode(ctx context.Context, r NodeRequest) (Done, error) {
 	} else if cost := (Drain{Removal: now.Removal(n.ID)}).Cost(); cost != "" {
 		text += " Without it " + cost + "."
 	}
+	m.warnOfAside(ctx, n)
 	portals := portalNote(now, n.ID)
 	text += portals
 	if now.Trust != nil {

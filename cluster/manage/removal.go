@@ -35,6 +35,18 @@ func (m *Manager) tryRemoval(ctx context.Context, id state.NodeID) (health.Verdi
 	}
 }
 
+// warnOfAside reports the blocks that a node has set aside, if it answers.
+func (m *Manager) warnOfAside(ctx context.Context, n *state.Node) {
+	if !n.Up {
+		return
+	}
+	if f, err := m.factsWith(ctx, nil); err == nil && f.Reports[n.ID] != nil {
+		for _, a := range f.Reports[n.ID].Aside {
+			m.warn("", "Warning: on node %s, %s", f.Map.NodeName(n.ID), health.AsideWarning(a.Dir))
+		}
+	}
+}
+
 // checkRemoval refuses a removal that only the nodes' reports speak against. The cluster map
 // refuses the others itself.
 func (m *Manager) checkRemoval(ctx context.Context, id state.NodeID) error {

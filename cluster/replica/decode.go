@@ -106,6 +106,8 @@ type decoder struct {
 	ctx context.Context
 	sg  *state.Group
 	rec *stripe.Record
+	// mayBeFreed says that the record is an older copy's, so nothing rebuilds a missing shard.
+	mayBeFreed bool
 
 	scratch scratch // of read
 }
@@ -335,7 +337,7 @@ func (d *decoder) undecodable(r stripe.Range, failures []shardPart) error {
 		}
 	}
 	verdict := errShardsAway
-	if d.rec.Code.Lost(corrupt, absent, d.rec.Name.Term < d.sg.GaveUp) {
+	if d.rec.Code.Lost(corrupt, absent, d.mayBeFreed || d.rec.Name.Term < d.sg.GaveUp) {
 		verdict = errStripeLost
 	}
 	err := fmt.Errorf("stripe %v (group %d): %w (%v)", d.rec.Name, d.g.id, verdict, last)

@@ -19,11 +19,13 @@ type olderObject struct {
 	object
 	g      *group
 	common uint64 // that copy had the group's entries up to here; 0: not known
+	// disowned says that its versions prove nothing. A resync leaves common at 0 instead.
+	disowned bool
 
 	described bool
 	unit      *objstore.Unit // nil: the copy has no such object, or has lost its tables
 	layers    map[objstore.Vid]*objstore.Ages
-	away      map[int]bool // the stripes that could not be decoded
+	gone      map[int]bool // the stripes of which too few shards are left
 }
 
 // agesOf is ages, which it asks for once.
@@ -296,28 +298,33 @@ func (o *olderObject) write(vid objstore.Vid, is objstore.UnitBlock) (*objstore.
 		return nil, nil
 	case err != nil:
 		return nil, err
-	case is.Encoded != 0 && !o.decode(is, en.Data):
-		return nil, nil
+	case is.Encoded == 0:
+		return en, nil
+	}
+	if ok, err := o.decode(is, en.Data); !ok {
+		return nil, err
 	}
 	return en, nil
 }
 
-// decode replaces a stripe's record with one of its blocks. It gives up on a stripe at the first
-// failure: the group may have freed it since, and then no wait would end.
-func (o *olderObject) decode(is objstore.UnitBlock, buf []byte) bool {
+// decode replaces a stripe's record with one of its blocks. The group may have freed the stripe
+// since, so a shard that its holder lacks is not waited for. A holder that does not answer is.
+func (o *olderObject) decode(is objstore.UnitBlock, buf []byte) (ok bool, _ error) {
 	rec, err := stripe.ParseRecord(bytes.Clone(buf))
-	if err != nil || o.away[is.Encoded.Stripe()] {
-		return false
+	sg := o.g.e.agreed().Group(o.g.id)
+	if err != nil || o.gone[is.Encoded.Stripe()] || sg == nil || len(sg.Holders) != rec.Code.Shards() {
+		return false, nil
 	}
-	d := decoder{g: o.g, ctx: o.g.e.ctx, sg: o.g.e.agreed().Group(o.g.id), rec: rec}
-	if d.read(is.Encoded.Place(), buf, []uint32{is.CRC}) == nil {
-		return true
+	d := decoder{g: o.g, ctx: o.g.e.ctx, sg: sg, rec: rec, mayBeFreed: true}
+	err = d.read(is.Encoded.Place(), buf, []uint32{is.CRC})
+	if !errors.Is(err, errStripeLost) {
+		return err == nil, err
 	}
-	if o.away == nil {
-		o.away = map[int]bool{}
+	if o.gone == nil {
+		o.gone = map[int]bool{}
 	}
-	o.away[is.Encoded.Stripe()] = true
-	return false
+	o.gone[is.Encoded.Stripe()] = !MetCorruptShard(err) // its other pages may be good
+	return false, nil
 }
 
 // spare has a copier look after what the other end has of the blocks that are bad here.

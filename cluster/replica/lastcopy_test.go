@@ -13,7 +13,6 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/health"
-	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -484,36 +483,29 @@ func TestR34AgesOutliveTheirReplica(t *testing.T) {
 	})
 }
 
-// The older copy has only pointers into stripes, whose shards go when the object is written off.
-func TestR34EncodedBlocksAreSetAside(t *testing.T) {
-	o := world.Options{Copies: 2, Groups: 1, Setup: world.Witnesses("n2")}
-	world.Run(t, o, func(t *testing.T, w *world.World) {
-		p := &pair{World: w, a: w.Machine(0), b: w.Machine(1)}
-		w.CreateCoded("d", objstore.ObjectSize, state.Coding{Compress: true})
-		p.disk = w.Program("guest").Disk("d")
-		data := bytes.Repeat(twin(1), 256)
-		p.put(0, data)
-		if _, err := p.b.Admin().CompactVDI(p.Ctx, manage.VDIRequest{Name: "d"}); err != nil {
-			t.Fatal(err)
-		}
-		p.Until(time.Minute, "it is encoded", func() bool {
-			v := p.Map().Working("d")
-			id := objstore.GroupID(p.Map().GroupFor(v, 0))
-			is, _ := p.a.Node().Stores()[0].Group(id).Block(objstore.MakeKey(v.Root, 0), v.Vid, 0)
-			return is.Encoded != 0
-		})
-		p.a.Stop()
-		p.put(300, fill(3))
-		p.restart(p.b, func(m *world.Machine) {
-			for side := range int64(2) {
-				flip(w, m, objects(m)[0], tableAt+side*3*objstore.BlockSize+200)
+// A copy of another history proves nothing, although its versions equal the group's. Its blocks are
+// still not thrown away.
+func TestR34DisownedCopyIsOffered(t *testing.T) {
+	withPair(t, world.Options{Setup: world.Witnesses()}, false, func(t *testing.T, p *pair) {
+		id := p.a.Node().Self().Node
+		for _, st := range p.a.Node().Stores() {
+			if st.Holds(objstore.GroupID(p.id)) {
+				if err := errors.Join(st.Group(objstore.GroupID(p.id)).Disown(), st.SyncWait()); err != nil {
+					t.Fatal(err)
+				}
 			}
-		})
+		}
+		p.a.Kill()
+		p.restart(p.b, p.spoil(twin(1)))
+		p.Propose(&state.Command{NodeOut: &state.NodeOut{Node: id, Out: true, Drain: true}})
+		p.complete()
 		p.a.Start()
-		p.Until(2*time.Minute, "the group has its copies", p.WholeNow)
-		p.Pass(time.Minute)
+		p.Until(time.Minute, "it serves", func() bool { return p.AllServe() })
+		p.settleCopies(0)
 		p.lacks(0)
-		p.b.RecoverAside(p.disk)
-		p.holds(0, data)
+		for _, m := range p.Machines() {
+			m.RecoverAside(p.disk)
+		}
+		p.holds(0, twin(1))
 	})
 }

@@ -161,11 +161,17 @@ func (l *leading) examine(ctx context.Context, o *offer) error {
 		common = lastCommon(mine.Terms, mine.Last.LSN, theirs.Terms, theirs.Last.LSN)
 	}
 	for _, key := range keys {
-		if err := l.examineObject(ctx, key, &olderObject{object: o.object(ctx, l, key), g: l.group, common: common}, mine); err != nil {
+		old := &olderObject{object: o.object(ctx, l, key), g: l.group, common: common, disowned: o.disowned()}
+		if err := l.examineObject(ctx, key, old, mine); err != nil {
 			return err
 		}
 	}
 	return l.tenure.Flush(ctx)
+}
+
+// disowned is objstore.Group.Disowned for the outdated copy.
+func (o *offer) disowned() bool {
+	return len(o.Position.Terms) > 0 && o.Position.Terms[0] == wire.Number{}
 }
 
 // object is one object of the outdated copy.
@@ -234,14 +240,14 @@ func byLayer(bad []blockID, f func(objstore.Vid, []uint16) error) error {
 }
 
 // reach describes an object of the outdated copy. Its version counts also where the copy's log does
-// not, as in a mixture.
+// not, as in a mixture, unless the copy is of another history (L3).
 func (l *leading) reach(ctx context.Context, old *olderObject, mine *wire.Position) error {
 	if there, ok := old.object.(*objectThere); ok {
 		if err := there.m.peer().connect(ctx); err != nil {
 			return err
 		}
 	}
-	if err := old.describe(l.e.layers(copyPart)); err != nil || old.unit == nil {
+	if err := old.describe(l.e.layers(copyPart)); err != nil || old.unit == nil || old.disowned {
 		return err
 	}
 	old.common = max(old.common, inLog(mine, wire.Number(old.unit.Version)))

@@ -211,8 +211,7 @@ func (g *group) offer(c *outdatedCopy) error {
 	m, self := g.e.agreed(), g.e.self()
 	sg := m.Group(g.id)
 	switch {
-	// The numbers of a disowned copy prove nothing.
-	case m.Formatted() && !m.AtLevel(olderLevel), c.data.Disowned():
+	case m.Formatted() && !m.AtLevel(olderLevel):
 		return nil
 	case sg == nil || sg.Primary.Node == state.NoNode || self.Node == state.NoNode:
 		return errLater

@@ -276,7 +276,7 @@ func (l *leading) replaceLost(key objstore.Key, old *olderObject, forCopy bool) 
 			return err
 		}
 	}
-	if old != nil && old.unit.Version == was {
+	if old != nil && old.common != 0 && old.unit.Version == was {
 		if err := l.copyOver(here, was, old, false); !isBad(err) {
 			return err
 		}

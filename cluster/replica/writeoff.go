@@ -36,7 +36,7 @@ func (l *leading) mayWriteOff(key objstore.Key, forCopy bool) error {
 		return errNoCopy
 	case l.ended() || !l.e.cfg.Leased():
 		return errLater
-	// Its shards would be deleted, and only the complete tables of an older copy can name them.
+	// Without records its shards would not be rebuilt, and an older copy may bring those back.
 	case l.coder != nil && len(l.agree.Old) > 0 && !forCopy:
 		return errNoCopy
 	}

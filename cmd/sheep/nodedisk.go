@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
@@ -141,6 +142,13 @@ func (s *shell) nodeDiskRemove(c *cli.Context) error {
 	name := c.Args().First()
 	dir, _ := filepath.Abs(name)
 	d := cmp.Or(n.Drive(dir), n.Drive(name), &admin.Disk{ID: name, Path: name})
+	if n.Self != nil {
+		for _, a := range n.Self.Aside {
+			if filepath.Dir(a.Dir) == d.Path {
+				fmt.Fprintf(s.err, "Warning: %s\n", health.AsideWarning(a.Dir))
+			}
+		}
+	}
 	if err := s.send(c, "", func(m *manage.Client, ctx context.Context) error { return m.RemoveDisk(ctx, d.ID) }); err != nil {
 		return failedTo(err)
 	}

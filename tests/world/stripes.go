@@ -17,8 +17,8 @@ type placedShard struct {
 }
 
 // CheckStripes compares the records on the primaries with the shard files of all running nodes.
-// Every record must have its K+M shards on their holders, and every shard must have a record. That
-// holds once a healthy cluster has come to rest.
+// Every record must have its K+M shards on their holders, and every shard must have a record,
+// unless its object has bad blocks (E4). That holds once a healthy cluster has come to rest.
 func (w *World) CheckStripes() error {
 	m := w.Map()
 	wanted, found := map[placedShard]bool{}, map[placedShard]bool{}
@@ -53,7 +53,7 @@ func (w *World) CheckStripes() error {
 		}
 	}
 	for s := range found {
-		if !wanted[s] {
+		if !wanted[s] && !w.hasBadBlocks(s.id) {
 			problems = append(problems, fmt.Sprintf("node %d should not have shard %v", s.node, s.id))
 		}
 	}
@@ -61,6 +61,27 @@ func (w *World) CheckStripes() error {
 		return fmt.Errorf("%s (%d problems)", slices.Min(problems), len(problems))
 	}
 	return nil
+}
+
+// hasBadBlocks reports whether the primary has marked blocks of a shard's object as bad.
+func (w *World) hasBadBlocks(id shard.ID) bool {
+	g := w.Map().Group(state.GroupID(id.Group))
+	bad := func(v objstore.UnitVersion) bool {
+		return slices.ContainsFunc(v.Blocks, func(b objstore.UnitBlock) bool { return b.State == objstore.Bad })
+	}
+	for _, x := range w.Machines() {
+		n := x.Node()
+		if n == nil || g == nil || g.Primary != n.Self() {
+			continue
+		}
+		for _, h := range n.Engine().Holdings() {
+			if !h.Shards && h.Group == g.ID {
+				u, _ := h.Store.Group(objstore.GroupID(g.ID)).Unit(objstore.Key(id.Key))
+				return u != nil && slices.ContainsFunc(u.Versions, bad)
+			}
+		}
+	}
+	return false
 }
 
 func addWantedShards(wanted map[placedShard]bool, g *state.Group, data *objstore.Group) (err error) {
