@@ -3,19 +3,30 @@
 # at once and take short turns, like the throughput jobs.
 # shellcheck shell=bash disable=SC2004,SC2034,SC2154 # it shares variables and associative arrays with scripts/bench
 
-ring_jobs=(cold-1 cold-32 cold-128k cached-1 cached-32 write-1 write-32 write-flush mixed-32)
+ring_jobs=(cold-1 cold-32 cold-128k cached-1 cached-32 write-1 write-32 write-flush mixed-32 sustained-32)
 cached_mib=128
+sustained_seconds=${SUSTAINED_SECONDS:-40} # a store begins a checkpoint after 30 s at the latest
 declare -A results_of=()
 
 # ring_flags JOB prints the flags of the load generator.
 ring_flags() {
+  set -- "${1%@*}"
   case $1 in
     cold-128k) echo "-once -size 131072 -depth 8" ;;
     cold-[1-9]*) echo "-once -depth ${1#*-}" ;;
+    cached-1m) echo "-size $((1 << 20)) -depth 8 -span $((cached_mib << 20))" ;;
     cached-[1-9]*) echo "-depth ${1#*-} -span $((cached_mib << 20))" ;;
     write-flush) echo "-reads 0 -flush" ;;
     write-128k) echo "-reads 0 -size 131072 -depth 8" ;;
+    write-1m) echo "-reads 0 -size $((1 << 20)) -depth 8" ;;
     write-[1-9]*) echo "-reads 0 -depth ${1#*-}" ;;
+    sustained-[1-9]*) echo "-reads 0 -depth ${1#*-} -time ${sustained_seconds}s" ;;
+    flush-128k) echo "-reads 0 -flush -size 131072" ;;
+    sustained-flush) echo "-reads 0 -flush -size 131072 -time ${sustained_seconds}s" ;;
+    sustained-fresh) echo "-reads 0 -flush -size 131072 -time ${sustained_seconds}s -fresh" ;;
+    fsync) echo "-reads 0 -fsync" ;;
+    burst-[1-9]*) echo "-reads 0 -burst -depth ${1#*-}" ;;
+    guests) ;;
     mixed-[1-9]*) echo "-reads 70 -depth ${1#*-}" ;;
     *) die "unknown job $1 for --ring" ;;
   esac
@@ -24,9 +35,10 @@ ring_flags() {
 # The earlier release is measured by the same ways as ours.
 wanted() { [[ ,${only:-qemu,vhost,direct}, == *,${1#before-},* ]]; }
 
-# ring_cluster starts three nodes with $drives directories each.
+# ring_cluster starts three nodes with $drives directories each, or the cluster with delays.
 ring_cluster() {
   local n i
+  if [ -n "$delayed" ]; then delayed_cluster; return; fi
   for n in 1 2 3; do
     node_flags[$n]="--zone $n" more_dirs[$n]=
     for ((i = 2; i <= drives; i++)); do
@@ -34,7 +46,7 @@ ring_cluster() {
       more_dirs[$n]+=",$(node_dir $n)-$i"
     done
   done
-  cluster_up 3
+  if [ -n "$secure" ]; then secure_up 3; else cluster_up 3; fi
 }
 
 # without_cachestat COMMAND... runs a command with a cluster that seems to be on Linux before 6.5.
@@ -48,32 +60,57 @@ without_cachestat() {
 
 # ring_offer WHO FLAG...: a VDI of the cluster that was started last, at the socket $W/WHO.ring.
 ring_offer() {
-  local who=$1 socket=$W/$1.sock results
-  wanted "$who" || return 0
-  [[ $* != *--vhost-user ]] || socket=$W/$who.ring
-  must "create" on 1 vdi create "$who" 4G
-  SHEEP_ZONE=1 spawn sheep-nbd -a "$(addr 1)" -t "${@:2}" "$socket" "$who" 2>"$W/$who.log"
-  pids_of[$who]="${node_pid[*]} $spawned" dirs_of[$who]=$NODE_DIRS
-  must "sheep-nbd listens" wait_until 30 listens_on "$socket" "$spawned"
-  if [ "$socket" != "$W/$who.ring" ]; then
-    spawn qemu-storage-daemon --blockdev "driver=nbd,node-name=d,server.type=unix,server.path=$socket,export=$who" \
-      --export "type=vhost-user-blk,id=e,node-name=d,writable=on,addr.type=unix,addr.path=$W/$who.ring" 2>"$W/$who-qemu.log"
-    must "QEMU listens" wait_until 30 listens_on "$W/$who.ring" "$spawned"
-  fi
-  # It stays connected: the opening of a VDI keeps the nodes busy for a moment.
-  mkfifo "$W/$who.in" "$W/$who.out"
-  "$tools/ring" -lines "$W/$who.ring" <>"$W/$who.in" >"$W/$who.out" &
-  track $!
-  exec {results}<"$W/$who.out"
-  results_of[$who]=$results
-  must "fill $who" ring_load "$who" -once -reads 0 -size $((4 << 20)) -depth 4 -time 5m
-  servers+=("$who")
+  wanted "$1" || return 0
+  ring_attach 1 "$@"
+  servers+=("$1")
 }
 
-# ring_load WHO FLAG...
-ring_load() {
+# ring_attach HOST WHO FLAG...
+ring_attach() {
+  local who=$2 socket=$W/$2.sock
+  [[ $* != *--vhost-user ]] || socket=$W/$who.ring
+  must "create" on 1 vdi create "$who" 4G
+  # shellcheck disable=SC2046 # words wanted
+  SHEEP_ZONE=$1 spawn $(inside "$1") sheep-nbd -a "$(addr "$1")" -t "${@:3}" "$socket" "$who" 2>"$W/$who.log"
+  pids_of[$who]="${node_pid[*]} $spawned" dirs_of[$who]=$NODE_DIRS
+  must "sheep-nbd listens" wait_until 30 listens_on "$socket" "$spawned"
+  [ "$socket" = "$W/$who.ring" ] || ring_qemu "$who" "driver=nbd,server.type=unix,server.path=$socket,export=$who"
+  ring_connect "$who"
+}
+
+# ring_drive offers a plain file on the nodes' drive, as QEMU does for a guest without a cluster.
+ring_drive() {
+  mkdir "$W/drive" && truncate -s 4G "$W/drive/raw"
+  ring_qemu drive "driver=file,filename=$W/drive/raw,cache.direct=on,aio=native"
+  pids_of[drive]=$spawned dirs_of[drive]=$W/drive
+  ring_connect drive
+  servers+=(drive)
+}
+
+# ring_qemu WHO BLOCKDEV
+ring_qemu() {
+  spawn qemu-storage-daemon --blockdev "node-name=d,$2" \
+    --export "type=vhost-user-blk,id=e,node-name=d,writable=on,addr.type=unix,addr.path=$W/$1.ring" 2>"$W/$1-qemu.log"
+  must "QEMU listens" wait_until 30 listens_on "$W/$1.ring" "$spawned"
+}
+
+# ring_connect WHO starts the generator, and fills the disk. It stays connected: the opening of a VDI
+# keeps the nodes busy for a moment.
+ring_connect() {
+  local results
+  mkfifo "$W/$1.in" "$W/$1.out"
+  "$tools/ring" -lines "$W/$1.ring" <>"$W/$1.in" >"$W/$1.out" &
+  track $!
+  exec {results}<"$W/$1.out"
+  results_of[$1]=$results
+  must "fill $1" ring_load "$1" -once -reads 0 -size $((4 << 20)) -depth 4 -time 5m -calm 0s
+}
+
+# ring_load WHO FLAG... is ring_begin and ring_result.
+ring_load() { ring_begin "$@" && ring_result "$1"; }
+ring_begin() { echo "-span $((data_mib << 20)) -time ${seconds}s -calm ${CALM_SECONDS:-1}s ${*:2}" 1<>"$W/$1.in"; }
+ring_result() {
   local result
-  echo "-span $((data_mib << 20)) -time ${seconds}s ${*:2}" 1<>"$W/$1.in"
   read -r -u "${results_of[$1]}" result && echo "$result"
 }
 
@@ -82,6 +119,7 @@ ring_turn() {
   case $1 in
     cold-*|mixed-*) ring_evict "${dirs_of[$2]}" ;;
     cached-*) ring_warm "$2" || return 1 ;;
+    guests*) guests_turn "$2"; return ;;
   esac
   # shellcheck disable=SC2046 # words wanted
   ring_load "$2" $(ring_flags "$1") >>"$W/$2.turns"
@@ -91,7 +129,7 @@ ring_turn() {
 ring_evict() { sync -f "$1" && "$tools/ring" -evict "$1"; }
 
 # ring_warm WHO: requests of 1 MiB always take the page cache.
-ring_warm() { ring_load "$1" -once -size $((1 << 20)) -depth 4 -span $((cached_mib << 20)) -time 1m >/dev/null; }
+ring_warm() { ring_load "$1" -once -size $((1 << 20)) -depth 4 -span $((cached_mib << 20)) -time 1m -calm 0s >/dev/null; }
 
 # busiest JOB WHO prints, for each server process, the kind of goroutine that ran for longest.
 busiest() {
@@ -112,40 +150,50 @@ busiest() {
 
 # ring JOB...
 ring() {
-  local NODE_DIRS=$W/nodes tools=${BENCH_TOOLS:-$W} servers=() job round i who
-  [ -n "${BENCH_TOOLS:-}" ] || must "build the tools" go build -C "$repo" -o "$W/" ./tests/tools/ring ./tests/tools/nocachestat
+  local NODE_DIRS=$W/nodes tools=${BENCH_TOOLS:-$W} servers=() job rounds round i who other
+  [ -n "${BENCH_TOOLS:-}" ] || must "build the tools" go build -C "$repo" -o "$W/" ./tests/tools/{ring,nocachestat,slowlink,slowfile}
   ring_cluster
   ring_offer qemu -k
   ring_offer vhost --vhost-user
   ring_offer direct --direct -k
+  [[ $* != *guests* ]] || guests_attach vhost
+  if wanted drive; then ring_drive; fi
   if [ -n "$before" ]; then
     as_before ring_cluster
     as_before ring_offer before-qemu -k
     if as_before sheep-nbd --help | grep -e --vhost-user >/dev/null; then
       as_before ring_offer before-vhost --vhost-user
       as_before ring_offer before-direct --direct -k
+      [[ $* != *guests* ]] || as_before guests_attach before-vhost
     fi
   fi
   if wanted blind; then
     without_cachestat ring_cluster
     without_cachestat ring_offer blind --vhost-user
   fi
+  local all=("${servers[@]}")
   for job; do
     rm -f "$W"/*.turns
-    for ((round = 0; round < turns; round++)); do
+    rounds=$turns servers=("${all[@]}")
+    case $job in
+      sustained-*) rounds=${SUSTAINED_TURNS:-1} ;;
+      guests*) servers=("${guest_sets[@]}") ;;
+    esac
+    [ -z "$delayed" ] || set_delays "${job#*@}"
+    for ((round = 0; round < rounds; round++)); do
       for i in "${!servers[@]}"; do
         ring_turn "$job" "${servers[round % 2 ? -1 - i : i]}" || { story_failed=1; continue 3; }
       done
     done
     for who in "${servers[@]}"; do
+      for other in "before-$who" before-qemu qemu; do [ ! -s "$W/$other.turns" ] || break; done
       case $who in
-        before-*) ;;
+        before-*|drive|"$other") ;;
         blind) compare blind "$job" blind vhost ;;
-        *) if [ -s "$W/before-$who.turns" ]; then compare "$who" "$job" "$who" "before-$who"
-           elif [ -s "$W/before-qemu.turns" ]; then compare "$who" "$job" "$who" before-qemu
-           elif [ "$who" != qemu ]; then compare "$who" "$job" "$who" qemu; fi ;;
+        *) compare "$who" "$job" "$who" "$other"
+           [[ $job != guests* || ! -s $W/$other.turns ]] || echo "mean $job $who $(paired "$who" "$other" 6)" ;;
       esac
-      echo "latency $job $who $(median "$who" 2 3 4 5)"
+      echo "latency $job $who $(median "$who" 2 3 4 5 6 7 1)"
       [ -z "$goroutines" ] || busiest "$job" "$who"
     done
   done

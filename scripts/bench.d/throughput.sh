@@ -96,7 +96,7 @@ compare() {
 }
 
 # These run a command with the nodes and addresses of another cluster, and for "before" with its programs.
-as_before() { local SUBNET=$((SUBNET + 100)) NODE_DIRS=$NODE_DIRS-before PATH=$BEFORE_BIN:$PATH; "$@"; }
+as_before() { local -x NET=${NET:+${NET}b}; local SUBNET=$((SUBNET + 100)) NODE_DIRS=$NODE_DIRS-before PATH=$BEFORE_BIN:$PATH; "$@"; }
 as_secure() { local SUBNET=$((SUBNET + 1)) NODE_DIRS=$NODE_DIRS-secure; SHEEP_KEY_FILE=$W/key "$@"; }
 
 # offer WHO VDI [FLAG...]: creates a VDI in the cluster that was started last, and serves it by sheep-nbd.

@@ -31,11 +31,11 @@ drive_detach() {
 # drive_remount N: afterwards the kernel caches nothing of the drive. Its node must be stopped.
 drive_remount() { drive_detach "$1" && drive_attach "$1" "$(drive_image "$1")"; }
 
-# drive_delay N LATENCY: the same, and each request takes so long.
+# drive_delay N LATENCY [SLOWFILE-FLAG...]: the same, and each request takes so long.
 drive_delay() {
   [ -x "$W/slowfile" ] || go build -C "$repo" -o "$W/slowfile" ./tests/tools/slowfile || return 1
   drive_detach "$1" && : >"$W/view$1" || return 1
-  "$W/slowfile" -latency "$2" "$(drive_image "$1")" "$W/view$1" & # exits at the unmount
+  "$W/slowfile" -latency "$2" "${@:3}" "$(drive_image "$1")" "$W/view$1" & # exits at the unmount
   wait_until 30 mounted "$W/view$1" && drive_attach "$1" "$W/view$1"
 }
 

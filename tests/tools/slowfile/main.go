@@ -2,7 +2,10 @@
 // device with direct I/O on that view models a drive with latency and a deep queue, on kernels
 // without dm-delay.
 //
-//	slowfile [-latency 5ms] FILE VIEW
+//	slowfile [-latency 5ms] [-cache TIMEFILE] FILE VIEW
+//
+// With -cache it models a drive with a volatile cache. A sync then also takes the time in TIMEFILE,
+// which may change at any time, and writes wait for it.
 //
 // It needs root, and exits when VIEW is unmounted. It speaks FUSE itself, because nbdfuse serves
 // only ten requests at a time.
@@ -14,6 +17,8 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -40,14 +45,18 @@ type server struct {
 	file    *os.File
 	size    int64
 	latency time.Duration
+
+	cache    string       // the name of TIMEFILE; "": there is none
+	flushing sync.RWMutex // held by a flush of the cache, and for reading by writes
 }
 
 func main() {
 	var s server
 	flag.DurationVar(&s.latency, "latency", 5*time.Millisecond, "of each request")
+	flag.StringVar(&s.cache, "cache", "", "a `file` with the time of a flush of the drive's cache")
 	flag.Parse()
 	if flag.NArg() != 2 {
-		log.Fatal("usage: slowfile [-latency 5ms] FILE VIEW")
+		log.Fatal("usage: slowfile [-latency 5ms] [-cache TIMEFILE] FILE VIEW")
 	}
 	if err := s.run(flag.Arg(0), flag.Arg(1)); err != nil {
 		log.Fatal(err)
@@ -126,6 +135,8 @@ func (s *server) handle(op uint32, in []byte) (out []byte, errno unix.Errno) {
 		}
 	case opWrite:
 		time.Sleep(s.latency)
+		s.flushing.RLock()
+		defer s.flushing.RUnlock()
 		n, err := s.file.WriteAt(in[writeInBytes:], int64(le.Uint64(in[8:])))
 		if err != nil {
 			return nil, unix.EIO
@@ -133,8 +144,22 @@ func (s *server) handle(op uint32, in []byte) (out []byte, errno unix.Errno) {
 		out = le.AppendUint64(nil, uint64(n))
 	case opFsync: // a model of time, not of durability
 		time.Sleep(s.latency)
+		if s.cache != "" {
+			s.flushCache()
+		}
 	default:
 		return nil, unix.ENOSYS
 	}
 	return out, 0
+}
+
+// flushCache sleeps in the kernel, because Go's timers are late by up to a millisecond.
+func (s *server) flushCache() {
+	s.flushing.Lock()
+	defer s.flushing.Unlock()
+	text, _ := os.ReadFile(s.cache) // it is empty while it is being replaced
+	wait, _ := time.ParseDuration(strings.TrimSpace(string(text)))
+	left := unix.NsecToTimespec(int64(wait))
+	for unix.Nanosleep(&left, &left) == unix.EINTR {
+	}
 }
