@@ -34,6 +34,9 @@ type Config struct {
 	// LargeWriteBytes is where a write goes to its slots at once and only
 	// its table entries are journaled (64 KiB).
 	LargeWriteBytes int
+	// SlowSync is the time of a sync from which on large writes with Entry.Soon are
+	// journaled with their data (0.5 ms; negative: always).
+	SlowSync time.Duration
 	// DirtyBytesMax bounds what is written and not yet synced (64 MiB), so
 	// that a flush never waits for a flood. Past it large writes meet
 	// Pressure, and Stage blocks them at twice as much. Small writes wait when
@@ -102,6 +105,7 @@ func (c Config) sized(f vfs.FS) (Config, error) {
 	def(&c.CheckpointObjects, 16384)
 	def(&c.CheckpointInterval, 30*time.Second)
 	def(&c.LargeWriteBytes, 64<<10)
+	def(&c.SlowSync, 500*time.Microsecond)
 	def(&c.DirtyBytesMax, 64<<20)
 	def(&c.PendingBytesMax, 8<<20)
 	def(&c.TableCacheBytes, 256<<20)

@@ -21,6 +21,7 @@
 // the journal from then on. A write of LargeWriteBytes or more goes to free
 // slots of the object's file first, and only its table entries are journaled.
 // Where it can, it bypasses the page cache (writequeue.go, queuedfile.go).
+// One that will be flushed soon may be journaled whole instead (soon.go).
 // Commit (journal.go) writes all that waits with one pwrite. Sync (sync.go)
 // makes it durable, the journal and the files of large writes side by side.
 // A checkpoint (checkpoint.go) moves the net effect to the object files and

@@ -150,7 +150,12 @@ func (s *Store) syncJournal() error {
 		return err
 	}
 	y.journalSyncs.Add(1)
-	return s.syncFailed(s.syncSet(s.journal.takeUnsynced(), nil, nil))
+	segs, written, began := s.journal.takeUnsynced(), s.counters.journalBytes.Load(), time.Now()
+	err := s.syncFailed(s.syncSet(segs, nil, nil))
+	if len(segs) > 0 {
+		y.floor.measured(time.Since(began), written)
+	}
+	return err
 }
 
 // syncFailed ends the disk if a sync has failed. That has to happen before its files are let go: a

@@ -179,6 +179,7 @@ type world struct {
 	big   bool // wide block ranges and large writes more often
 	mood  mood
 
+	soon    bool // half of the large writes are journaled (soon.go)
 	stripes bool // blocks are encoded, too (encodedmodel_test.go)
 
 	entries, cuts, lives int  // done so far
@@ -226,6 +227,9 @@ func newWorldWith(seed uint64, change func(*Config)) (*world, error) {
 		w.fs.QueueWrites()
 	}
 	w.cfg = simConfig(w.fs)
+	if w.soon = seed%3 == 2; w.soon {
+		w.cfg.SlowSync = -1
+	}
 	change(&w.cfg)
 	w.big, w.stripes = seed%7 == 0, seed >= stripeSeeds
 	w.mood = moods[seed%uint64(len(moods))]
@@ -462,6 +466,7 @@ func (w *world) entry(gid GroupID) error {
 	w.note("group %d %v %v %v vid %d into %d blocks %d+%d", gid, e.Number, e.Kind, e.Key, e.Vid, e.Into, e.First, e.Count)
 	w.h[gid] = append(w.h[gid], top.apply(&e, seeds))
 	w.entries++
+	e.Soon = w.soon && e.Number.LSN%2 == 0
 	err := g.Stage(&e)
 	w.undo(gid, err)
 	return err

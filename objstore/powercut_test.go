@@ -56,12 +56,13 @@ func powerEntry(seed uint64, g GroupID, n uint64) (e Entry, seeds []uint64) {
 			e.Data = append(e.Data, pattern(s)...)
 		}
 		e.SumData()
+		e.Soon = n%2 == 0
 	}
 	return e, seeds
 }
 
 func powerConfig(dir string, fs vfs.FS) Config {
-	return Config{Dir: dir, FS: fs, Logger: quiet(), SegmentBytes: 1 << 20, JournalBytesMax: 8 << 20, ReserveBytes: 1 << 20}
+	return Config{Dir: dir, FS: fs, Logger: quiet(), SegmentBytes: 1 << 20, JournalBytesMax: 8 << 20, ReserveBytes: 1 << 20, SlowSync: -1}
 }
 
 // lyingFS says that syncs succeeded and does none: the control.
@@ -102,18 +103,22 @@ func TestPowerChild(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := rand.New(rand.NewPCG(seed, 99))
-	for i := 0; ; i++ {
+	for journaled := int64(0); ; {
 		g := s.Group(GroupID(r.IntN(powerGroups)))
 		e, _ := powerEntry(seed, g.ID(), g.Last().LSN+1)
+		small := s.counters.staged.Load()
 		if err := g.Stage(&e); err != nil {
 			t.Fatal(err)
+		}
+		if s.Large(len(e.Data)) {
+			journaled += s.counters.staged.Load() - small
 		}
 		if r.IntN(20) == 0 {
 			if err := s.SyncWait(); err != nil {
 				t.Fatal(err)
 			}
-			fmt.Printf("synced %d %d %d %d\n", s.Group(0).Last().LSN, s.Group(1).Last().LSN, s.Group(2).Last().LSN,
-				s.Metrics().DirectBytes)
+			fmt.Printf("synced %d %d %d %d %d\n", s.Group(0).Last().LSN, s.Group(1).Last().LSN, s.Group(2).Last().LSN,
+				s.Metrics().DirectBytes, journaled)
 		}
 		if r.IntN(500) == 0 {
 			if err := s.Checkpoint(); err != nil {
@@ -139,14 +144,17 @@ func powerCutsOn(t *testing.T, fs, how string) {
 		exec.Command("modprobe", fs).Run() != nil {
 		t.Skip("the kernel lacks", fs)
 	}
-	var direct int64
+	var direct, journaled int64
 	for seed := range uint64(*powerCuts) {
 		last, err := powerCut(t, fs, how, seed+1, false)
 		if err != nil {
 			t.Fatalf("cut %d: %v", seed+1, err)
 		}
-		t.Logf("cut %d: %v were synced, all there; %d KiB written directly", seed+1, last.synced, last.direct>>10)
-		direct += last.direct
+		t.Logf("cut %d: %v were synced, all there; %d KiB written directly, %d large writes journaled", seed+1, last.synced, last.direct>>10, last.journaled)
+		direct, journaled = direct+last.direct, journaled+last.journaled
+	}
+	if journaled == 0 {
+		t.Error("no large write was journaled")
 	}
 	if direct == 0 && os.Getpagesize() == BlockSize {
 		t.Error("no write bypassed the page cache")
@@ -259,8 +267,9 @@ func (d *powerDisk) unmount() {
 
 // powerReport is what the child says after a sync.
 type powerReport struct {
-	synced [powerGroups]uint64
-	direct int64 // bytes
+	synced    [powerGroups]uint64
+	direct    int64 // bytes
+	journaled int64 // large writes
 }
 
 // powerCut is one life of a store that ends with a cut, and the look at what
@@ -296,7 +305,7 @@ func powerCut(t *testing.T, fs, how string, seed uint64, lies bool) (last powerR
 	life := time.After(time.Duration(300+rand.New(rand.NewPCG(seed, 5)).IntN(900)) * time.Millisecond)
 	take := func(l string) {
 		if strings.HasPrefix(l, "synced ") {
-			fmt.Sscanf(l, "synced %d %d %d %d", &last.synced[0], &last.synced[1], &last.synced[2], &last.direct)
+			fmt.Sscanf(l, "synced %d %d %d %d %d", &last.synced[0], &last.synced[1], &last.synced[2], &last.direct, &last.journaled)
 		}
 	}
 	for alive := true; alive || last.synced[0] == 0; {

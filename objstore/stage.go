@@ -26,10 +26,10 @@ func (g *Group) stage(e *Entry, space func(*Store) Space) error {
 	if len(e.Data) != e.DataLen() {
 		return fmt.Errorf("entry %v: %d bytes of data, want %d: %w", e.Number, len(e.Data), e.DataLen(), ErrFormat)
 	}
-	if err := g.admit(e, space); err != nil {
+	large := g.s.bypassesJournal(e)
+	if err := g.admit(e, large, space); err != nil {
 		return err
 	}
-	large := e.Kind == KindWrite && g.s.Large(len(e.Data))
 	for {
 		var err error
 		if large {
@@ -49,7 +49,7 @@ func (g *Group) stage(e *Entry, space func(*Store) Space) error {
 // admit waits at the bounds that are the store's and refuses what there is
 // no space for: writes, and zeros that need a table. Everything else goes on
 // when the disk is full, and so does a stripe's record, which frees more than it takes.
-func (g *Group) admit(e *Entry, space func(*Store) Space) error {
+func (g *Group) admit(e *Entry, large bool, space func(*Store) Space) error {
 	s := g.s
 	if err := s.Err(); err != nil {
 		return err
@@ -68,7 +68,7 @@ func (g *Group) admit(e *Entry, space func(*Store) Space) error {
 			return err
 		}
 	}
-	return s.waitDirty(s.Large(len(e.Data)))
+	return s.waitDirty(large)
 }
 
 func (g *Group) hasVersion(key Key, vid Vid) bool {

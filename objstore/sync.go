@@ -49,6 +49,7 @@ type syncer struct {
 
 	journal      ioMutex       // one sync of the journal at a time
 	journalSyncs atomic.Uint64 // that have begun
+	floor        syncFloor     // of their times
 
 	round ioMutex // one round at a time
 	role  chan struct{}

@@ -114,9 +114,7 @@ func (s *session) submit(p *piece, b *wire.Batch) {
 		s.c.wakeTender()
 		return
 	}
-	if s.flushes.lockstep.change() && !s.shared {
-		p.req.Flags |= wire.FlagFUA
-	}
+	s.foresee(p)
 	if s.changes.retained >= bulkRetained {
 		p.req.Flags |= wire.FlagBulk
 	}

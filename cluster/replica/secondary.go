@@ -126,7 +126,7 @@ func (g *group) append(c *wire.Conn, f *wire.Frame, mayWait bool, b *wire.Batch)
 		_, err = en.ParseHead(head)
 	}
 	if err == nil {
-		en.Data = f.Data
+		en.Data, en.Soon = f.Data, f.Flags&wire.FlagSoon != 0
 		err = en.VerifyData()
 	}
 	g.mu.Lock()

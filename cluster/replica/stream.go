@@ -81,7 +81,9 @@ const flagHole = 1
 func (l *leading) send(m *member, en *entry, b *wire.Batch) {
 	h := wire.Header{Kind: wire.KindAppend, Group: uint32(l.id), Term: l.term, From: l.e.self().Inc, To: m.Inc}
 	ap := wire.Append{Commit: l.log.commit, Once: en.change, Part: en.part, Basis: en.basis}
-	h.Flags = ap.Flags()
+	if h.Flags = ap.Flags(); en.Soon {
+		h.Flags |= wire.FlagSoon
+	}
 	meta := ap.Append(l.scratch[:0])
 	if m.joiner != nil && m.joiner.lacks(en) {
 		hole := entry{}

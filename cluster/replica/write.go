@@ -44,6 +44,7 @@ func (l *leading) write(r *wire.Request, v *view, b *wire.Batch) {
 	l.e.Stats.Writes.Add(1)
 	l.e.Stats.WriteBytes.Add(int64(io.Len))
 	en.change, en.part = io.Once, wire.PartLast
+	en.Soon = r.Flags&wire.FlagSoon != 0 && l.e.agreed().AtLevel(wire.SoonLevel)
 	l.number(en, r, b)
 }
 

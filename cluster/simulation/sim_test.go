@@ -112,7 +112,8 @@ func newSim(t *testing.T, seed uint64, b beginning) *sim {
 	if b.has[encryption] {
 		w.dataKey, w.wholeBlocks = crypt.NewDataKey(), seeded.Stream(seed, "whole blocks").IntN(2) == 0
 	}
-	o.Setup = func(_ *world.Machine, o *daemon.Options) {
+	soon := w.uses(soonWrites)
+	o.Setup = func(m *world.Machine, o *daemon.Options) {
 		if o.Keys = w.keys(); b.has[scrubbing] {
 			o.Node.Store.ScrubPeriod = time.Duration(2+seed%10) * time.Second
 		}
@@ -121,6 +122,9 @@ func newSim(t *testing.T, seed uint64, b beginning) *sim {
 		s.JournalBytesMax, s.ReserveBytes = 2<<20, 256<<10
 		if w.roomyJournal() {
 			s.JournalBytesMax, s.CheckpointBytes = 64<<20, 1<<20
+		}
+		if soon && m != w.Machine(0) { // replicas may differ in what they journal (store rule 4)
+			s.SlowSync = -1
 		}
 		s.TableCacheBytes, s.OpenFilesMax, s.CheckpointInterval = w.tables, w.files, w.checkpoints
 	}

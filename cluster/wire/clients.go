@@ -32,8 +32,13 @@ const (
 	FlagProbe = 32
 	// From level 5 on: the request is a filler's, and IO.SessGen is the number of its session (F2).
 	FlagFill = 64
-	FlagMore = 1 // KindUnitList answers, KindMap: more follows
+	// From SoonLevel on, of a write and of KindAppend: objstore.Entry.Soon.
+	FlagSoon = FlagMark // which only reads have
+	FlagMore = 1        // KindUnitList answers, KindMap: more follows
 )
+
+// SoonLevel is the level from which writes may have FlagSoon.
+const SoonLevel = 6
 
 // IO is what a client asks of an object: KindRead, KindWrite, KindZero, KindTrim, KindFlush,
 // KindExtents.
