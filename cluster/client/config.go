@@ -80,6 +80,7 @@ func (cfg *Config) complete() error {
 	case len(cfg.ID) > 200:
 		return fmt.Errorf("cluster client: an ID of %d bytes is too long", len(cfg.ID))
 	}
+	cfg.Net = wire.PreferLocal(cfg.Net)
 	if cfg.Local == nil {
 		cfg.LocalNode = state.NoNode
 	}

@@ -104,8 +104,7 @@ func (n *Node) start() error {
 	}
 	n.started.Store(true)
 	run := n.life.wg.Go
-	run(func() { n.port.mux.Serve() })
-	run(func() { n.port.accept(n.control.connect) })
+	n.port.serve(run, n.control.connect)
 	run(func() { n.port.net.Serve(n.life.ctx, n.port.through, n.nodeAt) })
 	run(n.networks.run)
 	run(func() { n.networks.paths.Run(n.life.ctx) })

@@ -6,7 +6,6 @@ import (
 	"sync"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
 // conns are open connections. They are not wrapped, because the data path wants bare sockets. So
@@ -26,7 +25,7 @@ type conn struct {
 
 // closed is also true of a simulated plain connection, which cannot tell.
 func (c conn) closed() bool {
-	if t, ok := beneath[*wire.TLSConn](c.Conn); ok {
+	if t, ok := beneath[interface{ Closed() bool }](c.Conn); ok {
 		return t.Closed()
 	}
 	tcp, ok := beneath[*net.TCPConn](c.Conn)

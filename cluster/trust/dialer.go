@@ -85,17 +85,17 @@ func (d *Dialer) Dial(addr string, timeout time.Duration) (net.Conn, error) {
 		return nil, err
 	}
 	c := conn{Conn: nc}
-	switch t, local := d.known(); {
+	switch cfg := d.nodeConfig(); {
 	case d.pinned():
 		was := d.AuthorityHash()
-		if c, err = meetNode(nc, end, d.TLSConfig()); errors.Is(err, ErrForeign) {
+		if c, err = meetNode(nc, end, cfg); errors.Is(err, ErrForeign) {
 			// A stranger may never answer, and the caller should still learn why it was refused.
 			if d.askRotations(addr, time.Until(end)/2); d.AuthorityHash() != was && time.Now().Before(end) {
 				return d.Dial(addr, time.Until(end))
 			}
 		}
-	case local != nil && speaksTLS(t):
-		c, err = meetNode(nc, end, clientConfig(local, func(chain []*x509.Certificate) error { return checkNode(authorityOf(t), t, chain[0]) }))
+	case cfg != nil:
+		c, err = meetNode(nc, end, cfg)
 		if errors.Is(err, errNoTLS) && d.leaveHome(addr, nc.RemoteAddr().String()) {
 			return d.cfg.Net.Dial(addr, timeout)
 		}
@@ -106,6 +106,17 @@ func (d *Dialer) Dial(addr string, timeout time.Duration) (net.Conn, error) {
 	d.open.add(c)
 	d.judge(c) // Follow may have come too early for it
 	return c.Conn, nil
+}
+
+// nodeConfig is how the client shakes hands with a node now; nil: it does not.
+func (d *Dialer) nodeConfig() *tls.Config {
+	switch t, local := d.known(); {
+	case d.pinned():
+		return d.TLSConfig()
+	case local != nil && speaksTLS(t):
+		return clientConfig(local, func(chain []*x509.Certificate) error { return checkNode(authorityOf(t), t, chain[0]) })
+	}
+	return nil
 }
 
 // leaveHome forgets the cluster of this machine's node, if the client was sent to another one: it

@@ -10,7 +10,7 @@
 //	member.go     what a node keeps: its key, the authority's key, the cluster's secrets
 //	saved.go      checking saved keys that have no checksum
 //	stopped.go    root's use of a stopped node's keys
-//	gate.go       a node's connections, in and out
+//	gate.go       a node's connections, in and out; localsocket.go: those from its own machine
 //	conns.go      open connections, which end when their identity does
 //	exchange.go   the protocol by which nodes get secrets, and root gets a certificate
 //	join.go       join tokens

@@ -79,7 +79,9 @@ func NewConn(nc net.Conn, h Handler) *Conn {
 	c.idle.L = &c.mu
 	if t, ok := nc.(*net.TCPConn); ok {
 		t.SetNoDelay(true)
-		if raw, err := t.SyscallConn(); err == nil {
+	}
+	if socket, ok := nc.(syscall.Conn); ok {
+		if raw, err := socket.SyscallConn(); err == nil {
 			c.raw, c.rawWrite = raw, c.out.tryWrite
 		}
 	}

@@ -112,6 +112,14 @@ func (n *userNetwork) Dial(addr string, timeout time.Duration) (net.Conn, error)
 	return c, n.explain(addr, err)
 }
 
+// DialLocal implements wire.LocalDialer.
+func (n *userNetwork) DialLocal(addr string, timeout time.Duration) net.Conn {
+	if d := n.dialer.Load(); d != nil {
+		return d.DialLocal(addr, timeout)
+	}
+	return nil
+}
+
 // explain names the token if a node belongs to another authority than the token does.
 func (n *userNetwork) explain(addr string, err error) error {
 	if !errors.Is(err, trust.ErrForeign) {
