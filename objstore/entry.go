@@ -73,8 +73,8 @@ type Entry struct {
 
 	SecondSum SecondSum // of a write's data; it may be set from level 6 on
 
-	// Soon says that a flush is expected soon after this write, so the store may journal it although
-	// it is large. It is a hint, and no part of the head. It may be set from level 6 on.
+	// Soon says that a flush is expected soon after this write, so the store may journal it
+	// although it is large. It is a hint, and no part of the head. It may be set from level 6 on.
 	Soon bool
 }
 

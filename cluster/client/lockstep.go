@@ -9,8 +9,9 @@ import (
 // handled in the same way without them. The session's mu guards it.
 //
 // A change that is expected to be the only one before the next flush goes with FUA, and the flush
-// finds nothing left to do: one round trip instead of two. A database's log has such a change before
-// every flush, and ext4's fsync before every other (bench fsync). A wrong guess costs one sync.
+// finds nothing left to do: one round trip instead of two. A database's log has such a change
+// before every flush, and ext4's fsync before every other (bench fsync). A wrong guess costs one
+// sync.
 type lockstep struct {
 	changes int // since the last flush
 	bytes   int // that they wrote

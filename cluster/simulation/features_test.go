@@ -75,7 +75,7 @@ func init() { // the functions refer to the table
 		{name: smallCaches, percent: 66},
 		{name: queuedWrites, percent: 50},
 		{name: largeWrites, percent: 30},
-		{name: soonWrites, percent: 40, level: 6},
+		{name: soonWrites, percent: 40},
 		{name: twins, percent: 12},
 		{name: coded, percent: 40, level: 3},
 		{name: shared, percent: 75},
@@ -94,7 +94,7 @@ func init() { // the functions refer to the table
 // onTrial names features, faults and checks that seeds have only with -sim.all. CI runs new seeds
 // without that flag, and must not fail by chance. Take a name out when it has passed 1,000 seeds.
 var onTrial = []string{"passing", tenants, manyGroups, largeWrites, scrubbing, encryption, nvmeHosts, classes, migration, resizing, mirroring,
-	filling, soonWrites,
+	filling,
 	"split", codedRescue, layersChecked, tornTwins}
 
 const (

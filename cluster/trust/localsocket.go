@@ -68,10 +68,10 @@ func (g localGate) Admit(nc net.Conn, preface string) bool {
 }
 
 // DialLocal implements wire.LocalDialer. It gives no reason for a failure: Dial follows, and either
-// succeeds or has one.
+// succeeds or has one. Dial also renews root's certificate, so it is left to do that.
 func (d *Dialer) DialLocal(addr string, timeout time.Duration) net.Conn {
 	cfg := d.nodeConfig()
-	if _, real := d.cfg.Net.(wire.TCP); !real || cfg == nil {
+	if _, real := d.cfg.Net.(wire.TCP); !real || cfg == nil || !d.equipped() {
 		return nil
 	}
 	socket, err := net.DialUnix("unix", nil, localSocket(addr))
@@ -97,12 +97,15 @@ func (d *Dialer) DialLocal(addr string, timeout time.Duration) net.Conn {
 	return c.Conn
 }
 
+// overflowUID is what the kernel reports for every user that our user namespace does not map.
+const overflowUID = 65534
+
 // listenerTrusted says whether root or this process's user listens at the other end. Both could
 // read this process's memory anyway.
 func listenerTrusted(socket *net.UnixConn) (trusted bool) {
 	raw, err := socket.SyscallConn()
 	return err == nil && raw.Control(func(fd uintptr) {
 		cred, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
-		trusted = err == nil && rootOrUs(int(cred.Uid))
+		trusted = err == nil && cred.Uid != overflowUID && rootOrUs(int(cred.Uid))
 	}) == nil && trusted
 }

@@ -69,6 +69,21 @@ func TestLocalConnectionEndsWithItsNodesRemoval(t *testing.T) {
 	}
 }
 
+// A node accepts every handshake, so the client would never get to ask for a new certificate.
+func TestOutdatedCertificateOfRootIsRenewedFirst(t *testing.T) {
+	a := onLoopback(t)
+	frames := a.serveLocal(must(a.ListenLocal()))
+	root := NewDialer(DialerConfig{})
+	a.sees(root, http)
+	root.spare = true
+	if root.DialLocal(a.cfg.Addr, time.Minute) != nil {
+		t.Fatal("the client uses a saved certificate without asking its node")
+	}
+	a.sees(root, http)
+	_, server := a.openFrames(root, frames)
+	says(t, a.Identify(server), "root on node a")
+}
+
 func TestLocalSocketTakesOnlyFramesAfterItsOwnHandshake(t *testing.T) {
 	a := onLoopback(t)
 	a.serveLocal(must(a.ListenLocal()))
