@@ -80,21 +80,10 @@ func TestR30ABusyProgramDoesWithoutRefusedLanes(t *testing.T) {
 	})
 }
 
-// The flush of a shared VDI covers other clients' writes, but costs a request only for each node
-// and for each group that has something to flush.
+// The flush of a shared VDI covers other clients' writes, but costs a request only for each node.
 func TestASharedFlushPollsItsGroups(t *testing.T) {
 	var flushes atomic.Int64
-	var mu sync.Mutex
-	flushed := map[uint32]bool{}
-	count := counting(wire.KindFlush, &flushes)
-	o := world.Options{Groups: 256, LoseUnsynced: true, Intercept: func(m *world.Message) world.Fate {
-		if m.From == "guest" && m.Kind == wire.KindFlush && m.Flags&wire.FlagPoll == 0 {
-			mu.Lock()
-			defer mu.Unlock()
-			flushed[m.Group] = true
-		}
-		return count(m)
-	}}
+	o := world.Options{Groups: 256, LoseUnsynced: true, Intercept: counting(wire.KindFlush, &flushes)}
 	world.Run(t, o, func(t *testing.T, w *world.World) {
 		w.Propose(&state.Command{CreateVDI: &state.CreateVDI{Name: "d", Size: 20 << 30, Shared: true}})
 		other := w.Program("other")
@@ -104,20 +93,66 @@ func TestASharedFlushPollsItsGroups(t *testing.T) {
 		}
 		flushes.Store(0)
 		block := []byte("what another client wrote")
-		if _, err := theirs.WriteAt(block, 77*client.ObjectSize); err != nil {
-			t.Fatal(err)
+		for object := range int64(100) {
+			if _, err := theirs.WriteAt(block, object*client.ObjectSize); err != nil {
+				t.Fatal(err)
+			}
 		}
 		other.Kill()
-		if err := d.Flush(); err != nil || flushes.Load() != 3+1 {
+		if err := d.Flush(); err != nil || flushes.Load() != 3 {
 			t.Errorf("a flush of 256 groups took %d requests (%v)", flushes.Load(), err)
 		}
-		mu.Lock()
-		if group := w.Map().GroupFor(w.Map().Working("d"), 77); !flushed[uint32(group)] {
-			t.Error("the group that was written was not flushed")
-		}
-		mu.Unlock()
 		w.Blackout()
 		w.Whole()
-		d.Holds(block, 77*client.ObjectSize, "after a power cut")
+		for object := range int64(100) {
+			d.Holds(block, object*client.ObjectSize, "after a power cut")
+		}
 	})
+}
+
+// A first flush that cannot go on keeps few requests waiting, however many groups it covers. It
+// still makes durable what an earlier session has left.
+func TestAFirstFlushWaitsWithFewRequests(t *testing.T) {
+	for status, most := range map[wire.Status]int{wire.StatusBehind: 3, wire.StatusNotPrimary: 3 * 16} {
+		var mu sync.Mutex
+		refusing, asked := true, map[uint32]bool{}
+		o := world.Options{Groups: 256, LoseUnsynced: true, Intercept: func(m *world.Message) world.Fate {
+			mu.Lock()
+			defer mu.Unlock()
+			if !refusing || m.From != "guest" || m.Kind != wire.KindFlush || m.Answer {
+				return world.Arrives
+			}
+			asked[m.Group] = true
+			return m.Refuse(status)
+		}}
+		world.Run(t, o, func(t *testing.T, w *world.World) {
+			w.Create("d", 20<<30)
+			earlier, block := w.Program("earlier"), []byte("what an earlier session wrote")
+			theirs := earlier.Disk("d")
+			for object := range int64(100) {
+				if _, err := theirs.WriteAt(block, object*client.ObjectSize); err != nil {
+					t.Fatal(err)
+				}
+			}
+			earlier.Kill()
+			w.Until(time.Minute, "the earlier session ends", func() bool { return len(w.Map().Sessions) == 0 })
+			d := w.Program("guest").Disk("d")
+			done := make(chan error, 1)
+			go func() { done <- d.Flush() }()
+			w.Pass(time.Second)
+			mu.Lock()
+			if refusing = false; len(asked) > most || len(done) > 0 {
+				t.Errorf("refused with %v: %d groups were asked, and %d flushes ended", status, len(asked), len(done))
+			}
+			mu.Unlock()
+			if err := <-done; err != nil {
+				t.Fatal(err)
+			}
+			w.Blackout()
+			w.Whole()
+			for object := range int64(100) {
+				d.Holds(block, object*client.ObjectSize, "after a power cut")
+			}
+		})
+	}
 }

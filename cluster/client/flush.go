@@ -135,6 +135,8 @@ type groupFlush struct {
 	upTo  uint64 // acknowledgements it covers
 	all   bool   // it covers predecessors too
 	bulk  bool   // it follows bulk data, whose group may keep a connection's reader waiting
+
+	scouts *scouts // that it is one of; nil: no flush waits for it
 }
 
 var groupFlushes = sync.Pool{New: func() any { return new(groupFlush) }}
@@ -169,6 +171,7 @@ func (f *groupFlush) acknowledged(b *wire.Batch) {
 
 func (f *groupFlush) settled(err error, b *wire.Batch) {
 	s, sg, r := f.s, f.sg, f.round
+	defer f.scouts.ended(s, b)
 	s.mu.Lock()
 	if err == nil {
 		if sg.resending == nil { // it has items in hand

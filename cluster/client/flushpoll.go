@@ -9,12 +9,18 @@ import (
 )
 
 // A session's first flush, and each flush of a shared VDI, covers what other clients wrote. That
-// may be in any group of the VDI, but most groups have nothing to flush. So each primary is asked
-// once which of its groups have nothing (wire.FlushPoll). For those, the answer counts as that of a
-// flush. All others are flushed one by one, whatever the reason is.
+// may be in any group of the VDI. So each primary is asked once to flush all of them that it leads
+// (wire.FlushPoll). For the groups that it confirms, the answer counts as that of a flush.
+//
+// Of the others, a few are flushed one by one. These scouts wait for whatever is in the way, and
+// then the rest is polled again. If all were sent, the disks of a host that boots during a failover
+// would hold hundreds of thousands of calls, and use up the processors by tending them.
 
-// pollMin is from how many groups of one primary on a poll is worth its round trip.
-const pollMin = 8
+const (
+	// pollMin is from how many groups of one primary on a poll is worth its round trip.
+	pollMin   = 8
+	scoutsMax = 16
+)
 
 // flushPoll is the question to one primary.
 type flushPoll struct {
@@ -48,8 +54,8 @@ func (s *session) poll(list []*groupFlush, b *wire.Batch) {
 	for _, key := range order {
 		q := &flushPoll{flushes: polls[key]}
 		q.begin(s, q)
-		if len(q.flushes) < pollMin {
-			q.settled(nil, b)
+		if len(q.flushes) < pollMin || key.node == state.NoNode {
+			s.scout(q.flushes, b)
 			continue
 		}
 		slices.SortFunc(q.flushes, func(a, b *groupFlush) int { return a.group().Index() - b.group().Index() })
@@ -65,12 +71,13 @@ func (s *session) poll(list []*groupFlush, b *wire.Batch) {
 	}
 }
 
-// pollable returns the group of a flush, if dispatch would send it to another process at once.
+// pollable returns the group of a flush, if dispatch would send it to another process as soon as
+// the group has a primary.
 func (f *groupFlush) pollable(m *state.Map) *state.Group {
 	home, known := f.s.home(m, f.group())
 	g := m.Group(home)
 	if !known || g == nil || home != f.group() || f.heldBy(g) != f.sg || f.sg.resumes.Load() != g.Resumes ||
-		g.Primary.Node == state.NoNode || g.Primary.Node == f.s.c.cfg.LocalNode {
+		f.s.c.cfg.Local != nil && g.Primary.Node == f.s.c.cfg.LocalNode || f.s.deadErr() != nil {
 		return nil
 	}
 	return g
@@ -89,29 +96,62 @@ func (q *flushPoll) ready(g *state.Group, b *wire.Batch) bool {
 	return false
 }
 
-// Answered: a poll is not repeated, whatever the answer is.
+// Answered repeats a poll only if the node could not have served any of its groups.
 func (q *flushPoll) Answered(r *wire.Request, b *wire.Batch) {
-	if r.Status == wire.StatusOK {
-		q.acknowledged(b)
-	} else {
+	switch r.Status {
+	case wire.StatusOK, wire.StatusBehind, wire.StatusBusy:
+		q.call.Answered(r, b)
+	default:
 		q.settled(nil, b)
 	}
 }
 
 func (q *flushPoll) acknowledged(b *wire.Batch) {
+	var rest []*groupFlush
 	for _, f := range q.flushes {
 		if wire.GroupBits(q.req.Dst).Has(f.group().Index()) {
 			f.req.IO.Index = q.req.IO.Index
 			f.acknowledged(b)
 		} else {
-			q.s.c.dispatch(&f.call, b)
+			rest = append(rest, f)
 		}
+	}
+	q.s.scout(rest, b)
+}
+
+func (q *flushPoll) settled(err error, b *wire.Batch) {
+	if err == nil {
+		q.s.scout(q.flushes, b)
+		return
+	}
+	for _, f := range q.flushes { // they meet the error themselves
+		q.s.c.dispatch(&f.call, b)
 	}
 }
 
-// settled sends the flushes one by one. They meet the poll's error themselves.
-func (q *flushPoll) settled(_ error, b *wire.Batch) {
-	for _, f := range q.flushes {
-		q.s.c.dispatch(&f.call, b)
+// scouts are single flushes that others wait for.
+type scouts struct {
+	left atomic.Int32
+	rest []*groupFlush
+}
+
+// scout sends the first few flushes, and has the rest polled when these have ended.
+func (s *session) scout(list []*groupFlush, b *wire.Batch) {
+	var sc *scouts
+	if len(list) > scoutsMax {
+		sc = &scouts{rest: list[scoutsMax:]}
+		sc.left.Store(scoutsMax)
+		list = list[:scoutsMax]
+	}
+	for _, f := range list {
+		f.scouts = sc
+		s.c.dispatch(&f.call, b)
+	}
+}
+
+// ended counts the end of a scout. sc may be nil.
+func (sc *scouts) ended(s *session, b *wire.Batch) {
+	if sc != nil && sc.left.Add(-1) == 0 {
+		s.poll(sc.rest, b)
 	}
 }

@@ -222,7 +222,7 @@ func (e *Engine) serve(c *wire.Conn, f *wire.Frame, kind wire.Kind, meta []byte,
 		return
 	}
 	if kind == wire.KindFlush && r.Flags&wire.FlagPoll != 0 {
-		e.pollFlush(&r.Request, b)
+		e.pollFlush(r, b)
 		return
 	}
 	if !e.hasTurn(&r.Request) {

@@ -150,6 +150,9 @@ func TestCostOfOneDisk(t *testing.T) {
 	if large.flush.sends > 200 || large.deletion.commands > 15 {
 		t.Error("a first flush or a deletion grows with the size of the disk")
 	}
+	if wide.flush.sends > 30*30 { // a few tries, until each node knows of the session
+		t.Error("a first flush takes more than a few requests for each node")
+	}
 	if large.backup.bytes > small.backup.bytes+(9<<40)/(4<<20) {
 		t.Error("a backup takes more than a byte for each empty object")
 	}

@@ -1,8 +1,8 @@
 package wire
 
-// From FlushPollLevel on, a KindFlush may have FlagPoll. It then asks one primary which of many
-// groups have nothing to flush, and a FlushPoll takes the place of the checksums in its IO. The
-// answer has a bit for each such group, as in FlushPoll.Groups.
+// From FlushPollLevel on, a KindFlush may have FlagPoll. It then asks one primary to flush many
+// groups, and a FlushPoll takes the place of the checksums in its IO. The answer has a bit for each
+// group that is durable, as in FlushPoll.Groups.
 const (
 	FlushPollLevel = 6
 	FlagPoll       = FlagMark // which only reads have
