@@ -119,10 +119,11 @@ func (m *Map) DiskView(u *User, s Scope) *Map {
 }
 
 // AsDiskView checks the fields of a DiskView that came from a node, and returns them as a Map that
-// can be used. s is the scope that the client has asked for.
-func (m *Map) AsDiskView(s Scope) (*Map, error) {
+// can be used. s is the scope that the client has asked for. last is its previous view, or nil; the
+// groups that m shares with it are not checked again.
+func (m *Map) AsDiskView(s Scope, last *Map) (*Map, error) {
 	view := *m
-	if err := view.derive(); err != nil {
+	if err := view.deriveAfter(last); err != nil {
 		return nil, err
 	}
 	view.dir.scope = new(s.With(&view, view.VDIs))

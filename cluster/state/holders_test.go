@@ -266,7 +266,7 @@ func TestHoldersUnderRandomChanges(t *testing.T) {
 				replacement(m, g),
 			}).Draw(t, "command")
 			next, _ := m.Apply(m.Index+1, &c)
-			if err := errors.Join(next.checkGroups(), checkE6(m, next, &c)); err != nil {
+			if err := errors.Join(next.checkGroups(nil), checkE6(m, next, &c)); err != nil {
 				t.Fatal(err)
 			}
 			m = next

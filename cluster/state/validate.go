@@ -11,11 +11,15 @@ const countMax = 1 << 62
 
 // derive checks a Map that came from outside, and makes its indexes. After that Apply can trust the
 // Map: every number in it leads somewhere, and chains end.
-func (m *Map) derive() error {
+func (m *Map) derive() error { return m.deriveAfter(nil) }
+
+// deriveAfter is derive for a Map that may share groups with one that was checked. last may be nil.
+func (m *Map) deriveAfter(last *Map) error {
+	checkGroups := func() error { return m.checkGroups(last) }
 	if m.FirstTerm == 0 || m.NextSess == 0 || max(m.FirstTerm, m.NextSess, m.Index, m.Epoch) > countMax {
 		return fmt.Errorf("first term %d, next session %d, index %d, epoch %d", m.FirstTerm, m.NextSess, m.Index, m.Epoch)
 	}
-	for _, check := range []func() error{m.checkNodes, m.checkTrust, m.checkPools, m.checkGroups, m.checkVDIs, m.checkTrash, m.checkBases, m.checkMerged, m.checkTransfers, m.checkSessions, m.checkFills, m.checkAccess, m.checkTenants, m.checkRescues, m.History().Check, m.checkMirrors, m.checkQuiesce, m.checkBackupTargets, m.checkAcknowledgements, m.checkExports} {
+	for _, check := range []func() error{m.checkNodes, m.checkTrust, m.checkPools, checkGroups, m.checkVDIs, m.checkTrash, m.checkBases, m.checkMerged, m.checkTransfers, m.checkSessions, m.checkFills, m.checkAccess, m.checkTenants, m.checkRescues, m.History().Check, m.checkMirrors, m.checkQuiesce, m.checkBackupTargets, m.checkAcknowledgements, m.checkExports} {
 		if err := check(); err != nil {
 			return err
 		}
@@ -89,9 +93,18 @@ func (m *Map) checkPools() error {
 	return nil
 }
 
-func (m *Map) checkGroups() error {
+func (m *Map) checkGroups(last *Map) error {
+	// A valid group stays valid with the same pools, more nodes and a higher index.
+	holds := last != nil && slices.Equal(last.Pools, m.Pools) && len(last.Nodes) <= len(m.Nodes) && last.Index <= m.Index
 	for _, p := range m.Pools {
+		var checked []*Group
+		if holds {
+			checked = last.PoolGroups(p.ID)
+		}
 		for i, g := range m.PoolGroups(p.ID) {
+			if i < len(checked) && g == checked[i] {
+				continue
+			}
 			if g == nil || g.ID != NewGroupID(p.ID, i) {
 				return fmt.Errorf("group %d of pool %d is missing", i, p.ID)
 			}

@@ -2,13 +2,11 @@ package wire
 
 import (
 	"bytes"
-	"encoding/gob"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
 	"slices"
-	"sync"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -60,11 +58,10 @@ func ParseScope(b []byte) (s state.Scope, err error) {
 //
 //	┌───────┬──────────────┬───────────────┬────────────────┐
 //	│ level │ viewChange   │ patch of the  │ patch of the   │
-//	│ 1 byte│ in JSON      │ nodes, in gob │ groups, in gob │
+//	│ 1 byte│ in JSON      │ nodes         │ groups         │
 //	└───────┴──────────────┴───────────────┴────────────────┘
 //
-// A patch is empty if its table is the same. The tables are in gob because every client reads most
-// of them whenever a node stops, while its guest waits.
+// A patch (patch.go) is empty if its table is the same.
 type viewChange struct {
 	Fields map[string]json.RawMessage `json:"fields,omitempty"` // of state.Map, by their Go names
 	VDIs   []*state.VDI               `json:"vdis,omitempty"`   // new or changed
@@ -194,7 +191,7 @@ func applyView(old *state.Map, b []byte, scope state.Scope) (*state.Map, error) 
 	if err := errors.Join(errNodes, errGroups, errVDIs); err != nil {
 		return nil, err
 	}
-	return m.AsDiskView(scope)
+	return m.AsDiskView(scope, old)
 }
 
 func (c *viewChange) vdisAfter(old []*state.VDI) ([]*state.VDI, error) {
@@ -223,71 +220,4 @@ func decodeStrictly(text []byte, v any) error {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	return d.Decode(v)
-}
-
-// patch has the entries of a table that are new or changed, with their places.
-type patch[T any] struct {
-	Length  int // of the table afterwards
-	Places  []int
-	Entries []*T
-}
-
-// patches remembers the newest encoded patches of one table.
-type patches[T any] struct {
-	mu     sync.Mutex // held while one is encoded, which others wait for
-	recent [8]encodedPatch[T]
-	next   int
-}
-
-type encodedPatch[T any] struct {
-	from, to []*T
-	encoded  []byte
-}
-
-// between returns the encoded patch between two versions of a table; nil if they are the same.
-func (c *patches[T]) between(from, to []*T) ([]byte, error) {
-	if sameSlice(from, to) {
-		return nil, nil
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, e := range c.recent {
-		if sameSlice(e.from, from) && sameSlice(e.to, to) {
-			return e.encoded, nil
-		}
-	}
-	p := patch[T]{Length: len(to)}
-	for i, x := range to {
-		if i >= len(from) || from[i] != x {
-			p.Places, p.Entries = append(p.Places, i), append(p.Entries, x)
-		}
-	}
-	var b bytes.Buffer
-	if err := gob.NewEncoder(&b).Encode(p); err != nil {
-		return nil, err
-	}
-	c.recent[c.next], c.next = encodedPatch[T]{from, to, b.Bytes()}, (c.next+1)%len(c.recent)
-	return b.Bytes(), nil
-}
-
-func applyPatch[T any](old []*T, encoded []byte) ([]*T, error) {
-	if len(encoded) == 0 {
-		return old, nil
-	}
-	var p patch[T]
-	if err := gob.NewDecoder(bytes.NewReader(encoded)).Decode(&p); err != nil {
-		return nil, err
-	}
-	if len(p.Places) != len(p.Entries) || p.Length < 0 || p.Length > len(old)+len(p.Entries) {
-		return nil, errors.New("it does not follow the last one")
-	}
-	list := make([]*T, p.Length)
-	copy(list, old)
-	for i, at := range p.Places {
-		if at < 0 || at >= len(list) {
-			return nil, fmt.Errorf("entry %d of %d", at, len(list))
-		}
-		list[at] = p.Entries[i]
-	}
-	return list, nil
 }

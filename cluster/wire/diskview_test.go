@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -197,37 +198,26 @@ func TestADisksViewCostsTheSameBesideManyDisks(t *testing.T) {
 	}
 	few, many := measure(100), measure(1000)
 	t.Logf("beside 100 disks %+v, beside 1000 %+v", few, many)
-	if many.whole > few.whole+16 || many.whole > 150<<10 || many.change > 64 || many.allocations > few.allocations+10 {
+	if many.whole > few.whole+16 || many.whole > 40<<10 || many.change > 64 || many.allocations > few.allocations+10 {
 		t.Error("the cost depends on other disks")
 	}
 }
 
-// Gob leaves out what is zero, and so would drop a pointer to a zero number or a nil entry.
-func TestGobKeepsNodesAndGroups(t *testing.T) {
-	var check func(reflect.Type, string)
-	check = func(x reflect.Type, path string) {
-		switch x.Kind() {
-		case reflect.Pointer:
-			if x.Elem().Kind() != reflect.Struct {
-				t.Errorf("%s is a pointer to %s", path, x.Elem())
-			}
-			check(x.Elem(), path)
-		case reflect.Slice, reflect.Map:
-			check(x.Elem(), path)
-		case reflect.Interface:
-			t.Errorf("%s is an interface", path)
-		case reflect.Struct:
-			for f := range x.Fields() {
-				if !f.IsExported() && x.PkgPath() != "time" {
-					t.Errorf("%s.%s is not exported", path, f.Name)
-				} else if f.IsExported() {
-					check(f.Type, path+"."+f.Name)
-				}
-			}
+func TestAChangeMustLeaveAllGroupsValid(t *testing.T) {
+	scope := state.Scope{Names: []string{"acme.a"}}
+	sent := newHistory(t, 4).m.DiskView(nil, scope)
+	for name, damage := range map[string]func(*state.Map){
+		"a member is unknown": func(m *state.Map) { m.Nodes, m.NextNode = m.Nodes[:2], 2 },
+		"a set is empty":      func(m *state.Map) { m.Groups[3] = &state.Group{ID: m.Groups[3].ID, Term: 1} },
+	} {
+		next := *sent
+		next.Groups = slices.Clone(sent.Groups)
+		damage(&next)
+		change, _ := new(ViewEncoder).Encode(sent, &next)
+		if _, err := ApplyView(sent, change, scope); err == nil || !strings.Contains(err.Error(), "group") {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
-	check(reflect.TypeFor[state.Node](), "Node")
-	check(reflect.TypeFor[state.Group](), "Group")
 }
 
 func FuzzApplyView(f *testing.F) {
