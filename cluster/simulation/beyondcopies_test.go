@@ -211,15 +211,24 @@ func (s *beyond) reconcileSites() {
 	default:
 		s.did("the primary site is repaired")
 		s.stopGuest()
+		before, kept := s.now, ""
 		s.change(func() {
-			_, err := s.local.Repair(s.w.Ctx, mirrorSet, beyondVDI, state.MirrorStandby)
+			done, err := s.local.Repair(s.w.Ctx, mirrorSet, beyondVDI, state.MirrorStandby)
 			s.ok(err, "repair")
+			_, kept, _ = strings.Cut(done.Kept, ":")
 			for cell := range theirs {
 				if round.now[cell] != theirs[cell] {
 					s.now[cell] = theirs[cell]
 				}
 			}
 		})
+		if s.seed%2 == 0 {
+			s.did("the repair is rolled back")
+			s.change(func() {
+				s.w.Propose(&state.Command{Rollback: &state.Rollback{Name: beyondVDI, Snap: kept}})
+				s.now = before
+			})
+		}
 		s.compareAll()
 	}
 	s.pull()
