@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/access"
@@ -26,7 +25,10 @@ func (g *gateway) serveDirect(requests requestCounters) {
 		return
 	}
 	var err error
-	g.direct, err = direct.Listen(g.node.UUID(), func(o direct.Offer) (direct.Export, error) { return g.openLinked(o, requests) }, g.log)
+	open := func(o direct.Offer, ending func() bool) (direct.Export, error) {
+		return g.openLinked(o, ending, requests)
+	}
+	g.direct, err = direct.Listen(g.node.UUID(), open, g.log)
 	if err != nil {
 		g.log.Warn("cannot accept connections from sheep-nbd --direct", "err", err, "next", "restart this node; until then sheep-nbd serves them itself")
 	}
@@ -49,11 +51,11 @@ type linkedExport struct {
 	client   *client.Client
 	requests requestCounters
 	traffic  nbd.Observer // nil: only its snapshots are left
-	leaving  atomic.Bool
+	ending   func() bool  // see direct.Opener
 }
 
-func (g *gateway) openLinked(o direct.Offer, requests requestCounters) (direct.Export, error) {
-	x := &linkedExport{g: g, offer: o, requests: requests, traffic: g.observe(o.Target), caller: g.node.Gate().NBDCaller(nil, nil, nil, false)}
+func (g *gateway) openLinked(o direct.Offer, ending func() bool, requests requestCounters) (direct.Export, error) {
+	x := &linkedExport{g: g, offer: o, ending: ending, requests: requests, traffic: g.observe(o.Target), caller: g.node.Gate().NBDCaller(nil, nil, nil, false)}
 	if o.User != "" {
 		x.caller.Admitted, x.caller.Identity = "", trust.Identity{Kind: trust.Client, Name: o.User, Key: o.Key}
 	}
@@ -133,13 +135,10 @@ func (x *linkedExport) Observe(op nbd.Op, length uint64, took time.Duration, cod
 	}
 }
 
-// Leave implements direct.Export.
-func (x *linkedExport) Leave() { x.leaving.Store(true) }
-
 // propose keeps a link that is ending out of sheep-nbd's way. It gets no new session, and the end
 // of its session does not tell the target of a migration that the guest has left.
 func (x *linkedExport) propose(ctx context.Context, cmd *state.Command) (state.Result, error) {
-	if x.leaving.Load() {
+	if x.ending() {
 		if cmd.OpenSess != nil {
 			return state.Result{Code: state.Denied, Error: "sheep-nbd has taken its clients back"}, nil
 		}

@@ -25,10 +25,11 @@ var quiet = slog.New(slog.DiscardHandler)
 // machine is a node, and what sheep-nbd knows of it.
 type machine struct {
 	*nbd.MemBackend
-	node                          Node
-	unfit, denied, kept           atomic.Bool
-	left, closed, ended, expected atomic.Int32
-	hung                          atomic.Pointer[chan struct{}]
+	node                    Node
+	unfit, denied, kept     atomic.Bool
+	closed, ended, expected atomic.Int32
+	hung                    atomic.Pointer[chan struct{}]
+	ending                  atomic.Value // of the last link
 }
 
 func (m *machine) Choose() (Node, error) {
@@ -61,7 +62,7 @@ func (m *machine) Ticket() claim.Ticket                        { return claim.Ti
 func (m *machine) Opened(claim.Receipt) error                  { return nil }
 func (m *machine) End(bool) bool                               { return false }
 func (m *machine) Recall()                                     { m.expected.Add(1) }
-func (m *machine) Leave()                                      { m.left.Add(1) }
+func (m *machine) left() bool                                  { return m.ending.Load().(func() bool)() }
 func (m *machine) Close(context.Context)                       { m.closed.Add(1) }
 
 func (m *machine) Lend(net.Conn) (Loan, error) {
@@ -79,7 +80,10 @@ func (m *machine) Borrow(ctx context.Context, name string, _ claim.Ticket) (nbd.
 func start(t *testing.T, returnAfter time.Duration) (*machine, *Server, *Router) {
 	t.Parallel()
 	m := &machine{MemBackend: nbd.NewMemBackend(), node: Node{rand.Text(), 1}}
-	s, err := Listen(m.node.UUID, func(Offer) (Export, error) { return m, nil }, quiet)
+	s, err := Listen(m.node.UUID, func(_ Offer, ending func() bool) (Export, error) {
+		m.ending.Store(ending)
+		return m, nil
+	}, quiet)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -141,8 +145,8 @@ func TestNodeReportsTheEndOfAConnection(t *testing.T) {
 	eventually(t, "the duplicate is closed", func() bool { return m.ended.Load() == 1 })
 	client := m.connect(t, r)
 	r.CloseRead()
-	if _, err := io.ReadAll(client); err != nil || m.left.Load() != 0 {
-		t.Errorf("%v; the link has ended %d times", err, m.left.Load())
+	if _, err := io.ReadAll(client); err != nil || m.left() {
+		t.Errorf("%v; the link has ended: %v", err, m.left())
 	}
 }
 
@@ -202,7 +206,7 @@ func TestDC5ConnectionsReturnTogetherAndLate(t *testing.T) {
 		t.Error("a connection did not return, or did so while another was here")
 	}
 	r.Close()
-	eventually(t, "the node closes its export", func() bool { return m.left.Load() == 1 && m.closed.Load() == 1 })
+	eventually(t, "the node closes its export", func() bool { return m.left() && m.closed.Load() == 1 })
 }
 
 func TestDC6ClientStaysIfItsVDICannotBeLent(t *testing.T) {
@@ -245,6 +249,22 @@ func TestDC7PlainClientAloneCausesNoDelay(t *testing.T) {
 	}
 }
 
+// The node's goroutines may see the end of a connection before that of its link.
+func TestDC8LinkEndsBeforeItsConnections(t *testing.T) {
+	m, _, _ := start(t, 0)
+	for range 100 {
+		r := NewRouter(m, 0, quiet)
+		client := m.connect(t, r)
+		if m.left() {
+			t.Fatal("a new link is ending")
+		}
+		if r.Close(); !m.left() {
+			t.Fatal("the node would take the client for gone")
+		}
+		client.Close()
+	}
+}
+
 func TestDC4OnlyRootAndTheSameUserAreTrusted(t *testing.T) {
 	if checkUser(0, 1000) != nil || checkUser(1000, 1000) != nil || checkUser(1000, 0) == nil || checkUser(1000, 1001) == nil {
 		t.Error("wrong users are trusted")
@@ -259,8 +279,8 @@ func FuzzOffer(f *testing.F) {
 		ours, theirs := pair(t, unix.SOCK_SEQPACKET)
 		theirs.Write(packet[:min(len(packet), noteMax)])
 		theirs.Close()
-		s := &Server{open: func(Offer) (Export, error) { return nil, nil }}
-		if offer, _, err := s.welcome(&wire{ours, make([]byte, noteMax)}); err == nil && (offer.Version < 1 || offer.Version > version) {
+		s := &Server{open: func(Offer, func() bool) (Export, error) { return nil, nil }}
+		if offer, _, err := s.welcome(&wire{ours, make([]byte, noteMax)}, nil); err == nil && (offer.Version < 1 || offer.Version > version) {
 			t.Errorf("accepted %+v", offer)
 		}
 	})

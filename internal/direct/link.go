@@ -1,5 +1,5 @@
 // Package direct lets sheep-nbd pass its NBD connections to the node on its machine, and take them
-// back when that node fails. The rules DC1 to DC7 are in docs/design/direct.md.
+// back when that node fails. The rules DC1 to DC8 are in docs/design/direct.md.
 //
 //	client ── connects ──▶ Router (sheep-nbd) ── link: offer, descriptors ──▶ Server (node)
 //	   │                     keeps a duplicate ◀── heartbeats, ends ─────────   │
@@ -135,6 +135,18 @@ func (w *wire) receive() (n note, passed net.Conn, err error) {
 		}
 	}
 	return n, passed, err
+}
+
+// hungUp reports that the other end has ended the link, even if receive has not returned that yet.
+func (w *wire) hungUp() bool {
+	var ready int
+	err := control(w.UnixConn, func(fd int) (err error) {
+		for err = unix.EINTR; err == unix.EINTR; {
+			ready, err = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}, 0)
+		}
+		return err
+	})
+	return err != nil || ready > 0
 }
 
 // await is receive for the node's notes. If time runs out, it looks once more: this process may

@@ -330,7 +330,9 @@ func (r *Router) cut(why error) {
 		return
 	}
 	r.link = nil
-	l.Close() // first, so that the node does not take the clients for gone
+	// The link ends first (DC8). A child that is being started may keep it open beyond Close.
+	l.CloseWrite()
+	l.Close()
 	for number, d := range l.conns {
 		d.loan.Recall()
 		l.drop(number)

@@ -24,17 +24,19 @@ type Export interface {
 	Observe(op nbd.Op, length uint64, took time.Duration, code uint32)
 	// Allowed returns nil while the link's user has its right to the disk (DC4).
 	Allowed() error
-	// Leave says that the link is ending, and that its clients will continue elsewhere.
-	Leave()
 	// Close returns when the link's sessions have ended, or ctx has.
 	Close(ctx context.Context)
 }
+
+// Opener makes the Export of a link. ending reports that the link is ending, so that its clients
+// will continue elsewhere. That is true before sheep-nbd's end of the link ends a connection (DC8).
+type Opener func(o Offer, ending func() bool) (Export, error)
 
 // Server is a node's end of its links. Each link has two goroutines, besides those of its NBD
 // server.
 type Server struct {
 	listener *net.UnixListener
-	open     func(Offer) (Export, error)
+	open     Opener
 	log      *slog.Logger
 
 	closing  context.Context // ends when Shutdown begins
@@ -45,7 +47,7 @@ type Server struct {
 }
 
 // Listen accepts the links to the node with this UUID until Shutdown.
-func Listen(node string, open func(Offer) (Export, error), log *slog.Logger) (*Server, error) {
+func Listen(node string, open Opener, log *slog.Logger) (*Server, error) {
 	l, err := net.ListenUnix("unixpacket", address(node))
 	if err != nil {
 		return nil, err
@@ -82,12 +84,13 @@ func (s *Server) accept() {
 
 func (s *Server) serve(w *wire) {
 	defer w.Close()
-	offer, export, err := s.welcome(w)
+	ctx, end := context.WithCancelCause(s.closing)
+	defer end(nil)
+	offer, export, err := s.welcome(w, func() bool { return ctx.Err() != nil || w.hungUp() })
 	if err != nil {
 		w.send(note{Refused: err.Error()}, nil)
 		return
 	}
-	ctx, end := context.WithCancelCause(s.closing)
 	l := &servedLink{Export: export, wire: w, ctx: ctx, end: end}
 	server, err := nbd.NewServer(nbd.Config{Logger: s.log, Observe: export.Observe, QuietDrain: true,
 		HandshakeTimeout: max(offer.Handshake, 0), Closed: l.closed}, l)
@@ -105,13 +108,12 @@ func (s *Server) serve(w *wire) {
 		}
 	}
 	s.log.Debug("a link of sheep-nbd --direct ended", "owner", offer.Owner, "reason", context.Cause(ctx))
-	export.Leave()
 	server.Shutdown(s.cut)
 	w.Close()
 	export.Close(s.cut)
 }
 
-func (s *Server) welcome(w *wire) (*Offer, Export, error) {
+func (s *Server) welcome(w *wire, ending func() bool) (*Offer, Export, error) {
 	n, err := w.await()
 	switch {
 	case err != nil:
@@ -120,7 +122,7 @@ func (s *Server) welcome(w *wire) (*Offer, Export, error) {
 		return nil, nil, fmt.Errorf("this node knows --direct only up to version %d: upgrade it", version)
 	}
 	w.SetReadDeadline(time.Time{})
-	export, err := s.open(*n.Offer)
+	export, err := s.open(*n.Offer, ending)
 	return n.Offer, export, err
 }
 
