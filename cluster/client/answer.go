@@ -21,6 +21,7 @@ import (
 //	no space                                  an error; a resent write: again, a little later
 //	bad, invalid, failed, denied              an error
 func (p *call) Answered(r *wire.Request, b *wire.Batch) {
+	p.leave(r.Status == wire.StatusOK && r.Flags&wire.FlagProbe == 0, b)
 	if p.ownTry == ownAsked {
 		p.ownAnswered(b)
 		return

@@ -15,6 +15,7 @@ import (
 //
 //	dispatch ─┬─▶ local replica ───────────┐
 //	    ▲     ├─▶ peer's waiting list      │
+//	    │     ├─▶ its window (R37)         │
 //	    │     ├─▶ peer's sent ─────────────┼─▶ the job
 //	    │     ├─▶ held, while R17 resends  │
 //	    │     └─▶ parked list ◀────────────┘
@@ -35,6 +36,7 @@ type call struct {
 	epoch  uint64
 	ownTry ownTry
 	onLane int8 // one more than its lane; 0: it has none yet
+	place  place
 
 	until time.Time // parked: not before
 	want  uint64    // parked: not before a map of this index
@@ -68,7 +70,7 @@ type job interface {
 func (p *call) begin(s *session, j job) {
 	s.c.rouse()
 	p.s, p.job, p.tries, p.born, p.ownTry = s, j, 0, s.c.now.Load(), ownUntried
-	p.onLane = 0
+	p.onLane, p.place = 0, place{}
 	p.req.Client, p.req.Epoch, p.req.To = s.c.cfg.ID, localEpoch, j
 }
 

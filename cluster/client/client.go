@@ -37,6 +37,8 @@ type Client struct {
 
 	retaining atomic.Int64 // sessions that retain something (budget.go)
 
+	pulse    beat.Pulse // the tender feeds it
+	windows  windows
 	parked   parked
 	waits    waits
 	books    books
@@ -56,6 +58,7 @@ func New(cfg Config) (*Client, error) {
 	c.ctx, c.end = context.WithCancelCause(context.Background())
 	c.lanes = wire.MachineLanes()
 	c.barriers = barriers{groups: map[state.GroupID]groupBarrier{}, ended: make(chan struct{})}
+	c.windows.all = map[windowKey]*window{}
 	c.epochs.Store(localEpoch)
 	c.now.Store(1)
 	c.ticker = beat.NewTicker(tick)
@@ -91,6 +94,7 @@ func (c *Client) closeWith(why error) {
 		s.kill(why, &b)
 	}
 	c.wg.Wait()
+	c.tendWindows(c.now.Load(), &b)
 	c.eachPeer(func(x *peer) {
 		calls := x.close()
 		for p := calls.pop(); p != nil; p = calls.pop() {
@@ -168,7 +172,8 @@ func (c *Client) tend(changed <-chan struct{}) {
 		case <-soon.C:
 		case <-c.ticker.C:
 			c.setNow()
-			c.ticker.Next()
+			c.pulse.Woke()
+			c.pulse.Sleeps(c.ticker.Next())
 			c.load.measure(c.now.Load())
 			c.sayWaits(c.cfg.Maps.Map())
 			c.endUnattended(&b)
@@ -212,7 +217,9 @@ func (c *Client) lookAround(m *state.Map, b *wire.Batch) {
 	if c.doubts.Swap(false) {
 		c.eachPeer(func(p *peer) { p.doubt(now, b) })
 	}
-	c.eachPeer(func(p *peer) { p.look(m, now, b) })
+	silence := ticks(c.pulse.Stretch(c.cfg.SilenceMax))
+	c.eachPeer(func(p *peer) { p.look(m, now, silence, b) })
+	c.tendWindows(now, b)
 	retained := c.Stats.Retained.Load()
 	full, room := retained >= c.cfg.RetainBytesMax, c.Stats.Throttled.Load() > 0 && retained < 2*c.cfg.RetainBytesMax
 	if !full && !room {

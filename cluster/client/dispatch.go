@@ -9,6 +9,7 @@ import (
 // waits for that to be possible.
 func (c *Client) dispatch(p *call, b *wire.Batch) {
 	p.forgetOwn()
+	p.leave(false, b)
 	for {
 		if err := p.s.deadErr(); err != nil {
 			p.job.settled(err, b)
@@ -40,7 +41,7 @@ func (c *Client) dispatch(p *call, b *wire.Batch) {
 			}
 			continue // the map moved on, or what it asked for is done
 		}
-		if !p.job.ready(g, b) {
+		if !c.enter(p, m, g.Primary.Node) || !p.job.ready(g, b) {
 			return
 		}
 		if g.Primary.Node == state.NoNode {

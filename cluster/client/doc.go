@@ -26,6 +26,7 @@
 //	            ownread.go   reads from a nearby secondary (R26)
 //	            place.go     which nodes are near
 //	            secondary.go such reads over a connection, and their fallback
+//	            window.go    large calls wait while their path is full (R37)
 //	            transfer.go  objects change their groups (R25)
 //	            answer.go    what an answer means
 //	            park.go      calls that wait
@@ -94,9 +95,9 @@
 //
 // # Locks, in this order
 //
-// books.mu, session.mu, peer.mu, then Client.live or a connection's. parked.mu is taken alone, and
-// heir.mu before Client.live. No lock is held when an Op's Done is called, when something is
-// submitted to a primary, or during I/O.
+// books.mu, session.mu, peer.mu, then Client.live or a connection's. parked.mu and windows.mu are
+// taken alone, and heir.mu before Client.live. No lock is held when an Op's Done is called, when
+// something is submitted to a primary, or during I/O.
 //
 // # What it does not do
 //

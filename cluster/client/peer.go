@@ -28,6 +28,7 @@ type peer struct {
 	heard atomic.Int64 // tick of the last frame
 
 	doubted atomic.Int64 // tick of an unanswered ping of doubt; 0: there is none
+	moved   atomic.Int64 // tick of the last answer to a request, or sign of arriving data
 
 	mu      sync.Mutex // guards what follows
 	state   peerState
@@ -40,6 +41,7 @@ type peer struct {
 	since   int64               // tick of the last change of state
 	wanted  int64               // tick of the last request for it
 	spareAt int64               // tick before which it is not dialed as a spare lane
+	newest  int64               // tick at which the newest of the answered requests was sent
 	pinged  bool                // since the last frame
 	over    bool                // the client is closed
 	outage  outage
@@ -71,7 +73,7 @@ const (
 	tick        = 100 * time.Millisecond
 	pingAfter   = time.Second
 	// A node that talks but owes an answer this long may have lost the request: it is asked again
-	// on a new connection.
+	// on a new connection, unless the request is still in a queue that moves.
 	answerMax = 30 * time.Second
 	// A node that nobody wants any more is not tried again.
 	forgetAfter = 10 * time.Second
@@ -211,6 +213,9 @@ func (p *peer) Frame(conn *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		p.greeted(conn, f, b)
 		return
 	case wire.KindPing | wire.KindAnswer:
+		if len(f.Data) == 0 { // unlike the answer to the ping of silent
+			p.moved.Store(p.c.now.Load())
+		}
 		return
 	}
 	if f.Kind&wire.KindAnswer == 0 {
@@ -222,6 +227,10 @@ func (p *peer) Frame(conn *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		return
 	}
 	pc, ok := p.sent.Take(f.ID)
+	if ok {
+		p.newest = max(p.newest, pc.sent)
+		p.moved.Store(p.c.now.Load())
+	}
 	p.mu.Unlock()
 	if !ok {
 		return // withdrawn
@@ -333,13 +342,12 @@ func (p *peer) sweep(m *state.Map, b *wire.Batch) {
 }
 
 // look asks whether the node is silent, and whether it is time to try again. The tender calls it.
-func (p *peer) look(m *state.Map, now int64, b *wire.Batch) {
+func (p *peer) look(m *state.Map, now, silence int64, b *wire.Batch) {
 	p.mu.Lock()
 	var end *wire.Conn
 	var why error
 	var far bool
 	var list callList
-	silence := ticks(p.c.cfg.SilenceMax)
 	switch p.state {
 	case peerBroken:
 		n := m.Node(p.node)
@@ -398,7 +406,7 @@ func (p *peer) silent(now, silence int64) (*wire.Conn, error) {
 	switch {
 	case quiet >= silence:
 		return p.conn, fmt.Errorf("node %d does not answer pending requests", p.node)
-	case now-sent >= ticks(answerMax):
+	case max(now-max(sent, p.moved.Load()), p.newest-sent) >= ticks(answerMax):
 		return p.conn, fmt.Errorf("node %d has not answered for %s", p.node, answerMax)
 	case quiet >= ticks(pingAfter) && !p.pinged:
 		p.pinged = true

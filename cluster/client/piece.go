@@ -179,6 +179,7 @@ func (p *piece) acknowledged(b *wire.Batch) {
 }
 
 func (p *piece) settled(err error, b *wire.Batch) {
+	p.leave(false, b)
 	var free callList
 	if p.changes() {
 		p.s.mu.Lock()

@@ -107,6 +107,11 @@ func (c *Client) eachWaiting(f func(p *call, what wire.Reason)) {
 	c.parked.mu.Lock()
 	each(&c.parked.calls, wire.ForService)
 	c.parked.mu.Unlock()
+	c.windows.mu.Lock()
+	for _, w := range c.windows.all {
+		each(&w.waiting, wire.ForAnswer)
+	}
+	c.windows.mu.Unlock()
 	c.eachPeer(func(x *peer) {
 		x.mu.Lock()
 		defer x.mu.Unlock()

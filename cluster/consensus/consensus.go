@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -78,6 +79,7 @@ type Config struct {
 	Fatal func(error)
 
 	Logger *slog.Logger
+	Pulse  *beat.Pulse // knows when this process had no processor; may be nil
 }
 
 // Consensus is this node's part in the agreement.

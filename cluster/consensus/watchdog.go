@@ -74,8 +74,8 @@ func (t *timedStore) failed() error {
 	return t.err
 }
 
-// hung says whether a call has been under way for too long.
-func (t *timedStore) hung() bool { return t.late() > storeHangMax }
+// hung says whether a call of the store has been under way for too long.
+func (c *Consensus) hung() bool { return c.store.late() > c.cfg.Pulse.Stretch(storeHangMax) }
 
 // late is for how long the present call has been under way; 0: there is none.
 func (t *timedStore) late() time.Duration {
@@ -142,7 +142,7 @@ func (c *Consensus) watch() {
 			return
 		case <-beat.After(watchPeriod):
 		}
-		hung, quiet := c.store.hung(), time.Now().UnixNano() < c.giving.quiet.Load()
+		hung, quiet := c.hung(), time.Now().UnixNano() < c.giving.quiet.Load()
 		if mute := hung || quiet || c.fetch.silent(); mute != muted {
 			muted = mute
 			c.stream.mute(mute)

@@ -29,6 +29,9 @@ type Keeper struct {
 	self  string // this node's uuid
 	wake  func() // there may be news: somebody to bring into service, or to end
 
+	// Stretch is beat.Pulse.Stretch. It may be nil, and is set before Begin.
+	Stretch func(time.Duration) time.Duration
+
 	mu      sync.Mutex // guards what follows; no call is made under it but clock's and raft's
 	raft    Raft
 	lead    uint64 // the term this node leads and has begun; 0: none
@@ -166,6 +169,24 @@ func (k *Keeper) touch(now time.Duration) {
 		k.assume(now)
 	}
 	k.touched = now
+	k.excuse()
+}
+
+// excuse waits longer for renewals while this process is short of processors, since they may have
+// arrived and lie unread (R36). To end a node later is always safe.
+func (k *Keeper) excuse() {
+	if k.Stretch == nil {
+		return
+	}
+	patience := k.Stretch(Length)
+	if patience == Length {
+		return
+	}
+	for _, h := range k.nodes {
+		if !h.ending && h.known {
+			h.until = max(h.until, h.heard+patience+Margin)
+		}
+	}
 }
 
 // assume takes everybody as leased from now on, for one lease and a margin.

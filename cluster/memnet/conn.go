@@ -95,6 +95,10 @@ func (c *conn) readArrived(b []byte) (k int) {
 	}
 	if k > 0 {
 		c.inBytes -= k
+		if c.host != c.peerHost {
+			c.n.received[c.host] += uint64(k)
+			c.n.sent[c.peerHost] += uint64(k)
+		}
 		c.peer.wake.Broadcast()
 	}
 	return k

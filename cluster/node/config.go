@@ -64,6 +64,8 @@ type Config struct {
 	// A simulation's stand-ins; nil is the real thing.
 	Raft   medium.Medium                                          // instead of the directory's log
 	Finder func(self gossip.Meta, changed func()) (Finder, error) // instead of memberlist
+	// LinkBytes counts what the machine has received and sent. With another Net it has no default.
+	LinkBytes func() (in, out uint64)
 
 	Store  objstore.Config // settings for its stores; the node sets Dir, Logger, OnBad and MayEnd
 	Net    wire.Network    // TCP
@@ -131,7 +133,7 @@ func (c Config) withDefaults() (Config, error) {
 		if ip := net.ParseIP(host); ip != nil && !ip.IsUnspecified() {
 			tcp.From = host
 		}
-		c.Net = tcp
+		c.Net, c.LinkBytes = tcp, (&links{host: c.Advertise, peers: c.PeerListen}).bytes
 	}
 	if c.Clock == nil {
 		c.Clock = lease.Boottime

@@ -55,13 +55,17 @@ const (
 // stuck is how long the engine or a disk has hung. It is 0 if that is bearable. A node that hangs
 // serves nobody, so it asks for no lease, and others serve instead.
 func (s *service) stuck() time.Duration {
-	if d := s.engine.Stuck(); d > ticksLateMax {
+	if d := s.engine.Stuck(); d > s.pulse.Stretch(ticksLateMax) {
 		return d
 	}
 	if since := s.usingSince.Load(); since != 0 {
-		if d := s.clock() - time.Duration(since); d > mapLateMax {
+		if d := s.clock() - time.Duration(since); d > s.pulse.Stretch(mapLateMax) {
 			return d
 		}
 	}
-	return s.stores.late()
+	// A store has its own limits, which depend on --disk-timeout.
+	if d := s.stores.late(); d > 0 && d >= s.pulse.Stretch(min(d, ticksLateMax)) {
+		return d
+	}
+	return 0
 }

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"sync"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/collect"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus"
 	"github.com/sheepdog-go/sheepdog/cluster/erasure"
@@ -33,6 +34,7 @@ type Node struct {
 	cfg     Config
 	log     *slog.Logger
 	life    *lifetime
+	pulse   beat.Pulse
 	port    *port
 	leader  *lead.Leader // what it does while it leads the cluster
 	engine  *replica.Engine
@@ -110,6 +112,7 @@ func (n *Node) start() error {
 	run(func() { n.networks.paths.Run(n.life.ctx) })
 	run(n.followTrust)
 	run(n.keepTrust)
+	run(n.takePulse)
 	run(n.service.follow)
 	run(n.service.renew)
 	run(n.joiner.live)
@@ -177,6 +180,7 @@ func (n *Node) open() error {
 func (n *Node) join() error {
 	n.control = newControl(n)
 	n.leader = lead.New(n.cfg.Clock, n.UUID(), n.log)
+	n.leader.Keeper().Stretch = n.pulse.Stretch
 	n.service = newService(n)
 	n.joiner = newJoiner(n)
 	if err := n.startRaft(); err != nil {
@@ -191,7 +195,7 @@ func (n *Node) join() error {
 		NewCoder:      func(t *replica.Tenure, code state.Coding) replica.Coder { return n.erasure.NewCoder(t, code) },
 		GiveWay:       func() { n.cons.GiveWay() }, ScrubPeriod: n.cfg.Store.ScrubPeriod, BacklogBytesMax: n.cfg.BacklogBytesMax,
 		SharesNetwork: n.networks.paths.OnFallback, Detours: n.networks.paths.Detours, Doubt: n.networks.paths.Doubt,
-		Events: n.events, Logger: n.log})
+		Pulse: &n.pulse, LinkBytes: n.cfg.LinkBytes, Resting: n.joiner.expiries.resting, Events: n.events, Logger: n.log})
 	rt := n.engine.Runtime()
 	collect.Start(rt)
 	n.transfers = transfer.Start(rt)
@@ -214,6 +218,6 @@ func (n *Node) startRaft() (err error) {
 		Saved:   n.rescuer.applied.get,
 		Prepare: n.leader.Prepare, Begin: n.leader.Begin, Lead: n.leader.Run,
 		Member: id.Formatted, Alone: id.Alone, Others: n.raftPeers,
-		Applied: n.recordCommand(), Fatal: n.raftFailed, Logger: n.log})
+		Pulse: &n.pulse, Applied: n.recordCommand(), Fatal: n.raftFailed, Logger: n.log})
 	return explainRaft(err)
 }

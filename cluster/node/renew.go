@@ -130,7 +130,7 @@ func (s *service) askOnce(leader string, changed <-chan struct{}) (echo bool) {
 
 func (s *service) askLeader(leader string, r *wire.Renew, changed <-chan struct{}) (g wire.Grant, status wire.Status, err error) {
 	addr := s.cons.Addr(leader)
-	ctx, cancel := context.WithTimeout(s.life.ctx, renewTimeout)
+	ctx, cancel := context.WithTimeout(s.life.ctx, min(s.pulse.Stretch(renewTimeout), lease.Length))
 	defer cancel()
 	go func() {
 		select {

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/lead"
 	"github.com/sheepdog-go/sheepdog/cluster/lease"
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
@@ -20,6 +21,7 @@ type service struct {
 	life   *lifetime
 	log    *slog.Logger
 	clock  lease.Clock
+	pulse  *beat.Pulse
 	leader *lead.Leader // this node's own, for when it leads
 	stores *stores
 	engine *replica.Engine // nil until raft has started
@@ -40,7 +42,7 @@ type service struct {
 
 // newService makes one whose lease waits for the map that the engine uses.
 func newService(n *Node) *service {
-	s := &service{membership: n.membership, life: n.life, log: n.log, clock: n.cfg.Clock, leader: n.leader, stores: n.stores,
+	s := &service{membership: n.membership, life: n.life, log: n.log, clock: n.cfg.Clock, pulse: &n.pulse, leader: n.leader, stores: n.stores,
 		callers: wire.NewCallers(n.port.net), paths: n.port.net, wake: func() { n.joiner.poke() }}
 	s.holder = lease.NewHolder(s.clock, s.inUse.Load)
 	s.leased.Store(neverLeased)
@@ -73,7 +75,7 @@ func (s *service) logStalled() time.Duration {
 	if r := s.cons.Room(); r.Waiting > logLateMax {
 		return r.Waiting
 	}
-	if d := s.cons.Late(); d > logHangMax {
+	if d := s.cons.Late(); d > s.pulse.Stretch(logHangMax) {
 		return d
 	}
 	return 0
@@ -91,7 +93,7 @@ func (s *service) outdated() error {
 	last := s.leased.Load()
 	d := s.clock() - time.Duration(last)
 	switch {
-	case s.holder.Valid(), last != neverLeased && d <= outdatedAfter, !s.Map().Formatted() && !s.dir.get().Formatted:
+	case s.holder.Valid(), last != neverLeased && d <= s.pulse.Stretch(outdatedAfter), !s.Map().Formatted() && !s.dir.get().Formatted:
 		return nil
 	case last == neverLeased:
 		return fmt.Errorf("node %s is starting, and has not caught up with its cluster yet", s.addr)

@@ -60,6 +60,13 @@ type Config struct {
 	Detours func() []string
 	// Doubt is called for a silent node that owes an answer: see wire.Paths.Doubt. It may be nil.
 	Doubt func(addr string)
+	// Pulse knows when this process had no processor (R36). It may be nil.
+	Pulse *beat.Pulse
+	// LinkBytes counts what the node's machine has received and sent. It may be nil.
+	LinkBytes func() (in, out uint64)
+	// Resting reports that the node keeps failing, and should for now stay out of the sets that
+	// have copies enough (R38). It may be nil.
+	Resting func() bool
 	// ScrubPeriod is how often tables are compared, as objstore.Config.ScrubPeriod.
 	ScrubPeriod time.Duration
 	// BacklogBytesMax bounds the messages that wait for tables on this node's secondaries (R29).
@@ -298,12 +305,7 @@ func (e *Engine) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	case wire.KindShardRead, wire.KindShardPut, wire.KindShardList, wire.KindShardDelete, wire.KindShardVerify, wire.KindShardNotice:
 		e.shardFrame(c, f, b)
 	case wire.KindPing:
-		if f.Flags&flagYouAreSlow != 0 {
-			e.slow.mu.Lock()
-			e.slow.told = time.Now()
-			e.slow.mu.Unlock()
-		}
-		e.alive(c, f, nil, b)
+		e.pinged(c, f, b)
 	default:
 		e.fromPrimary(c, f, b)
 	}

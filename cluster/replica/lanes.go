@@ -21,6 +21,9 @@ type peerNode struct {
 	slow  atomic.Bool  // it stays out of our sets for its slowness (slow.go)
 	signs signs        // of its speed
 
+	inc       uint64      // by the newest map; peers.mu guards it
+	restarted atomic.Bool // inc has changed since keepsUp last looked
+
 	signLane atomic.Pointer[peer] // on which the last sign was asked for
 
 	creditsMu sync.Mutex

@@ -73,6 +73,9 @@ func (e *Engine) nodesChanged(m *state.Map) {
 		if n := m.Node(id); n == nil || n.Removed {
 			delete(e.peers.nodes, id)
 			go p.close()
+		} else if p.inc != n.Inc {
+			p.inc = n.Inc
+			p.restarted.Store(true)
 		}
 	}
 }
@@ -114,7 +117,7 @@ func (p *peer) dial() {
 	var conn *wire.Conn
 	err := fmt.Errorf("node %d is unknown", p.node)
 	if n := p.e.agreed().Node(p.node); n != nil {
-		conn, err = wire.DialFrames(p.e.cfg.Net, n.Addr, dialTimeout, p)
+		conn, err = wire.DialFrames(p.e.cfg.Net, n.Addr, p.e.cfg.Pulse.Stretch(dialTimeout), p)
 	}
 	p.mu.Lock()
 	p.dialing = false
@@ -202,7 +205,7 @@ func (p *peer) call(h *wire.Header, meta, data []byte, owner wire.Holder, limit 
 // Frame takes answers and acknowledgements.
 func (p *peer) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	p.hear()
-	if f.Kind != wire.KindPing|wire.KindAnswer {
+	if f.Kind != wire.KindPing|wire.KindAnswer || f.ID == 0 { // without an ID: our data is arriving
 		p.e.slow.exchange()
 	}
 	switch {
@@ -251,12 +254,15 @@ func (p *peer) expire(now time.Time) {
 	if now.Sub(p.lastHeard()) > wire.DoubtAfter && calls.Late(now.Add(replicaSilenceMax-wire.DoubtAfter)) {
 		p.doubt()
 	}
-	switch {
-	case !calls.Late(now):
-	case now.Sub(p.lastHeard()) <= replicaSilenceMax:
+	if !calls.Late(now) {
+		return
+	}
+	switch due := now.Add(-p.grace(now)); {
+	case !calls.Late(due):
+	case !p.e.silent(now.Sub(p.lastHeard())):
 		// it talks, but some answer did not come in time
 		p.renewIfSilent(now)
-		calls.GiveUp(now, false)
+		calls.GiveUp(due, false)
 	case conn != nil:
 		p.stalled()
 	}
@@ -269,7 +275,7 @@ func (p *peer) overdue(asked, now time.Time) bool {
 	if silence > wire.DoubtAfter {
 		p.doubt()
 	}
-	return silence > replicaSilenceMax
+	return p.e.silent(silence)
 }
 
 // doubt has the node's route probed, so that a detour is found before the node is given up.
@@ -307,11 +313,16 @@ func (p *peer) hear() {
 
 func (p *peer) lastHeard() time.Time { return p.e.start.Add(time.Duration(p.heard.Load())) }
 
+// silenceHere is how long nothing has arrived on this lane.
+func (p *peer) silenceHere(now time.Time) time.Duration {
+	return now.Sub(p.e.start) - time.Duration(p.heardHere.Load())
+}
+
 // renewIfSilent replaces a connection that owes an answer and is silent while other lanes talk. A
 // firewall may have forgotten it.
 func (p *peer) renewIfSilent(now time.Time) {
-	silence := now.Sub(p.e.start) - time.Duration(p.heardHere.Load())
-	if conn := p.current(); conn != nil && silence > replicaSilenceMax {
+	silence := p.silenceHere(now)
+	if conn := p.current(); conn != nil && p.e.silent(silence) {
 		conn.Close(fmt.Errorf("a connection to node %d is silent for %v", p.node, silence.Round(time.Millisecond)))
 	}
 }

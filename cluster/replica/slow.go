@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"sync"
@@ -16,7 +17,9 @@ import (
 //
 // Everybody is slow in a busy cluster, so slowness is a comparison. Nodes that exchange data ask
 // each other for signs of life, on the lane that carries the most, and so behind the data that
-// waits there. A node whose signs take long, while those of most others come in time, is slow:
+// waits there. A node whose signs take long, while those of most others come in time, is a suspect.
+// The data may be our own, and its link as good as any. So it is slow only if it is also outpaced
+// (judge.go):
 //
 //	         two late signs, or one that does not come while the node talks
 //	keeps up ──────────────────────────────────────────────────────────────▶ slow
@@ -52,8 +55,7 @@ const (
 	pauseFirst = 10 * time.Second // how long it stays out at least
 	pauseMost  = 10 * time.Minute
 
-	flagYouAreSlow = 1 // of KindPing; the first release ignores it
-	slowCopies     = 2 // how many copies stay in sync, at least, when a slow one leaves
+	slowCopies = 2 // how many copies stay in sync, at least, when a slow one leaves
 )
 
 var sign = make([]byte, signBytes)
@@ -66,6 +68,9 @@ type slowness struct {
 	mu    sync.Mutex // guards what follows, and the signs of each peer
 	told  time.Time  // when another node last said that this one is slow
 	ceded time.Time  // when this one last gave way as the cluster's leader
+	trial trial
+
+	link linkMeter
 }
 
 // exchange notes that data is exchanged.
@@ -87,6 +92,11 @@ type signs struct {
 	until time.Time     // it stays out until then
 	told  time.Time     // when it was last told that it is slow
 	pause time.Duration // how long it stayed out last
+
+	rate    float64   // bytes a second that its link carries
+	rated   time.Time // when it said so
+	cleared time.Time // until then it is no suspect, because its link was found to be only full
+	resting bool      // its last sign had flagResting
 
 	detour bool // the node is reached through another one
 }
@@ -152,11 +162,20 @@ func (p *peer) judge(peers []*peer, now time.Time) (slow, back bool) {
 		}
 	case s.delay(now) < s.lateFrom(), !s.since.IsZero() && now.Sub(s.since) > signFresh:
 		s.since = time.Time{}
-	case !s.farBehind(peers, now):
+	case now.Before(s.cleared), !s.farBehind(peers, now):
+	case p.e.cfg.Pulse.Shortage(replicaSilenceMax) >= starvedShare:
+		s.since = time.Time{}
 	case s.since.IsZero():
 		s.since, s.late = now, 0
 	case s.slow(now, p.lastHeard()):
-		slow = true
+		outpaced, known := p.outpaced(peers, now)
+		if !known {
+			break
+		}
+		if slow = outpaced; !slow {
+			s.since, s.cleared = time.Time{}, now.Add(signPause)
+			break
+		}
 		pause := pauseFirst
 		if s.pause > 0 && now.Sub(s.until) < 10*s.pause { // it returned just now
 			pause = min(2*s.pause, pauseMost)
@@ -171,7 +190,8 @@ func (p *peer) judge(peers []*peer, now time.Time) (slow, back bool) {
 func (e *Engine) lookForSlow(all []*peer, now time.Time, b *wire.Batch) {
 	busy := e.slow.busy.Swap(false)
 	e.markDetours(all)
-	var peers, ask, tell, slow []*peer
+	var peers, ask, tell, slow, suspects []*peer
+	var tried *peer
 	e.slow.mu.Lock()
 	late := 0
 	m := e.agreed()
@@ -192,6 +212,9 @@ func (e *Engine) lookForSlow(all []*peer, now time.Time, b *wire.Batch) {
 		out, back := p.judge(peers, now)
 		if out {
 			slow = append(slow, p)
+		}
+		if !s.since.IsZero() {
+			suspects, tried = append(suspects, p), cmp.Or(tried, p.beginTrial(peers, now))
 		}
 		if back {
 			e.log.Info("a slow node has recovered", "node", p.node)
@@ -228,8 +251,14 @@ func (e *Engine) lookForSlow(all []*peer, now time.Time, b *wire.Batch) {
 	for _, p := range tell {
 		p.tellSlow(b)
 	}
+	for _, p := range suspects {
+		p.askForRate(b)
+	}
 	for _, p := range ask {
 		p.askForSign(now, b)
+	}
+	if tried != nil {
+		tried.runTrial(b)
 	}
 }
 
@@ -267,24 +296,24 @@ func (p *peer) askForSign(now time.Time, b *wire.Batch) {
 	}
 	s.asked = now
 	p.e.slow.mu.Unlock()
-	done := func(a *wire.Frame, _ *wire.Batch) { p.gaveSign(now, a != nil) }
+	done := func(a *wire.Frame, _ *wire.Batch) { p.gaveSign(now, a) }
 	if !p.busiest().call(&wire.Header{Kind: wire.KindPing}, nil, sign, nil, callLimit, done, b) {
-		p.gaveSign(now, false)
+		p.gaveSign(now, nil)
 	}
 }
 
-// gaveSign takes a sign of life; !ok: the connection ended instead.
-func (p *peer) gaveSign(asked time.Time, ok bool) {
+// gaveSign takes a sign of life; nil: the connection ended instead.
+func (p *peer) gaveSign(asked time.Time, a *wire.Frame) {
 	p.e.slow.mu.Lock()
 	defer p.e.slow.mu.Unlock()
 	s, now := &p.signs, time.Now()
-	took := now.Sub(asked)
+	took, ok := now.Sub(asked), a != nil
 	s.asked = time.Time{}
 	if ok {
 		if now.Sub(s.came) >= signFresh {
 			p.e.resyncer.poke() // which may have waited for it
 		}
-		s.took, s.came = took, now
+		s.took, s.came, s.resting = took, now, a.Flags&flagResting != 0
 	}
 	intime := ok && took < s.lateFrom()
 	if s.good++; !intime {
@@ -298,8 +327,8 @@ func (p *peer) gaveSign(asked time.Time, ok bool) {
 	}
 }
 
-// keepsUp says whether a node may be brought up to date: it holds clients up if it is slow. It is
-// asked for a sign of life if it gave none lately.
+// keepsUp says whether a node may be brought up to date: it holds clients up if it is slow, or if
+// it keeps failing (R38). It is asked for a sign of life if it gave none lately.
 func (p *peer) keepsUp() bool {
 	if p.slow.Load() {
 		return false
@@ -307,9 +336,12 @@ func (p *peer) keepsUp() bool {
 	now := time.Now()
 	p.e.slow.mu.Lock()
 	s := &p.signs
+	if p.restarted.Swap(false) || s.resting && now.Sub(s.came) >= signPause {
+		s.came = time.Time{}
+	}
 	age := now.Sub(s.came)
 	// a late one is compared first
-	ok := age < signFresh && (s.took < s.lateFrom() || age > slowAfter && s.since.IsZero())
+	ok := age < signFresh && !s.resting && (s.took < s.lateFrom() || age > slowAfter && s.since.IsZero())
 	p.e.slow.mu.Unlock()
 	if !ok {
 		p.e.slow.exchange()
@@ -347,8 +379,17 @@ func (l *leading) giveAway(ch *change, agreed *state.Map) bool {
 	return true
 }
 
-// enough says that the group has copies enough to do without those of slow nodes. mu is held.
-func (g *group) enough() bool { return len(g.agree.InSync) >= max(g.minCopies(), slowCopies) }
+// enough says that the group has copies enough to do without those of slow nodes. Members that the
+// set only names, because they may return (R10), are no copies. mu is held.
+func (l *leading) enough() bool {
+	copies := 1
+	for _, m := range l.members {
+		if m.membership == inSync {
+			copies++
+		}
+	}
+	return copies >= max(l.minCopies(), slowCopies) && !l.low()
+}
 
 // HasOnlySlowPartner reports whether some set would consist of slow nodes alone without this one.
 func (e *Engine) HasOnlySlowPartner() bool {

@@ -144,7 +144,7 @@ func (g *group) refused(p *peer, c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		case wire.StatusOldTerm, wire.StatusGap, wire.StatusBusy:
 		case wire.StatusBehind:
 			l.resendSoon(m)
-			if !m.owing.IsZero() && time.Since(m.owing) > replicaSilenceMax {
+			if !m.owing.IsZero() && g.e.silent(time.Since(m.owing)) {
 				g.e.log.sparsely("replicas refused entries", m.Node, g.id, errors.New("the node's cluster map is behind"))
 				l.suspect(m)
 			}
@@ -190,7 +190,7 @@ func (l *leading) watch(m *member, now time.Time) {
 			m.peer().stalled()
 		}
 		m.owing = now
-	case now.Sub(m.owing) > syncSilenceMax: // it talks, but not of this group
+	case l.neglects(m, now):
 		m.peer().renewIfSilent(now)
 		l.suspect(m)
 		m.owing = now

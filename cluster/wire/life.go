@@ -22,9 +22,10 @@ func LifeFor(f *Frame) []byte { return life[:min(len(f.Data), lifeBytes)] }
 const arrivingInterval = 500 * time.Millisecond
 
 // arrival keeps a slow link from looking like a silent node (R8). A frame can take longer to cross
-// it than its sender waits for a word, and would then be sent again without end.
+// it than its sender waits for a word, and so can the frames in front of a ping. They would then be
+// sent again without end.
 type arrival struct {
-	told time.Time // when the frame began, or was last reported; zero: none is arriving
+	told time.Time // when the first frame began, or the last one was reported
 }
 
 // progressed is called after each read. While a frame of the data path arrives, the end that waits

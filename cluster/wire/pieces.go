@@ -1,7 +1,9 @@
 package wire
 
 import (
+	"errors"
 	"net"
+	"os"
 	"syscall"
 	"time"
 	"unsafe"
@@ -84,7 +86,7 @@ func (p *pieces) writeAll(nc net.Conn) error {
 		nc.SetWriteDeadline(time.Now().Add(writeStallMax))
 		n, err := nc.Write(b)
 		p.advance(n)
-		if err != nil {
+		if err != nil && (n == 0 || !errors.Is(err, os.ErrDeadlineExceeded)) {
 			return err
 		}
 	}

@@ -77,7 +77,7 @@ func (l *readLoop) handleFrames() {
 			return
 		}
 		l.c.account.Add(-l.arriving)
-		l.slow, l.arriving = arrival{}, 0
+		l.arriving = 0
 		l.batched += len(l.f.Data)
 		l.c.h.Frame(l.c, &l.f, &l.b)
 		if l.f.buf != nil {

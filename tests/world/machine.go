@@ -154,6 +154,7 @@ func (m *Machine) options() daemon.Options {
 	o := daemon.Options{Node: node.Config{Dirs: m.Dirs(), Listen: m.Host + Port, NBD: m.Host + NBDPort, Join: join, VNodes: 64,
 		Net: w.network(m.Host), Raft: m.raft, Finder: w.hub.join, Clock: m.clock(), BootID: fmt.Sprintf("%s-%030d", m.Host, m.boots),
 		Store: objstore.Config{FS: m.FS(), SegmentBytes: 256 << 10, JournalBytesMax: 4 << 20, ReserveBytes: 1 << 20, TableCacheBytes: 1 << 20}}}
+	o.Node.LinkBytes = func() (in, out uint64) { return w.Net.Carried(m.Host) }
 	o.Node.Store.ScrubPeriod = -1 // the scrub runs beside everything that tests do
 	if w.options.Secure {
 		o.Node.Secure, o.Security = true, &certs.Security{OfCluster: true, Mode: nbd.TLSRequired}

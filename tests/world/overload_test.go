@@ -1,0 +1,227 @@
+package world
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
+)
+
+// flood is a load that some part of the cluster cannot carry.
+type flood struct {
+	nodes, guests int
+	kind          wire.Kind
+	bytes         int           // of a request
+	depth         int           // of each guest, at which the part is just full
+	span          time.Duration // of each measurement
+	lightMost     time.Duration // that a light guest may wait; 0: any time
+	limit         func(w *World, ctx context.Context)
+}
+
+func links(bytesPerSec int) func(*World, context.Context) {
+	return func(w *World, _ context.Context) {
+		for _, m := range w.Machines() {
+			w.Net.Slow(m.Host, bytesPerSec)
+		}
+	}
+}
+
+func drives(w *World, _ context.Context) {
+	for _, m := range w.Machines() {
+		m.Disturb((&simfs.SlowDrive{PerRequest: 10 * time.Millisecond}).Call)
+	}
+}
+
+// processors lets each node run for a tenth of the time.
+func processors(w *World, ctx context.Context) {
+	links(1000*megabit)(w, ctx)
+	for _, m := range w.Machines() {
+		go func() {
+			for ; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
+				m.Starve(time.Duration(45+rand.IntN(90)) * time.Millisecond)
+			}
+		}()
+	}
+}
+
+// press keeps so many requests of each disk under way for the flood's span. It returns the bytes a
+// second that were done meanwhile, and all that were done.
+func (f flood) press(t *testing.T, w *World, disks []*Disk, depth int) (rate float64, all int64) {
+	var inTime, total atomic.Int64
+	var wg sync.WaitGroup
+	end, written := w.Now()+f.span, bytes.Repeat([]byte("bulk"), f.bytes/4)
+	for _, d := range disks {
+		var next atomic.Int64
+		for range depth {
+			wg.Go(func() {
+				data := written
+				if f.kind == wire.KindRead {
+					data = make([]byte, f.bytes)
+				}
+				for w.Now() < end {
+					at := next.Add(int64(f.bytes)) % d.Size()
+					if err := d.Do(&client.Op{Kind: f.kind, Off: uint64(at), Len: uint64(f.bytes), Data: data}); err != nil {
+						t.Error(err)
+						return
+					}
+					if total.Add(int64(f.bytes)); w.Now() <= end {
+						inTime.Add(int64(f.bytes))
+					}
+				}
+			})
+		}
+	}
+	wg.Wait()
+	return float64(inTime.Load()) / f.span.Seconds(), total.Load()
+}
+
+// run loads the cluster fully, and then ten times as much.
+func (f flood) run(t *testing.T) {
+	Run(t, Options{Nodes: f.nodes}, func(t *testing.T, w *World) {
+		var disks []*Disk
+		for i := range f.guests {
+			name := fmt.Sprint("bulk", i)
+			w.Create(name, uint64(max(96/f.guests, 16))<<20)
+			disks = append(disks, w.Program(name).Disk(name))
+		}
+		w.Create("light", 64<<20)
+		light := w.Program("light").Disk("light")
+		ctx, lift := context.WithCancel(w.Ctx)
+		defer lift()
+		f.limit(w, ctx)
+		before := w.Map()
+		peak, _ := f.press(t, w, disks, f.depth)
+
+		sent := func() (sum uint64) {
+			for _, m := range w.Machines() {
+				in, out := w.Net.Carried(m.Host)
+				sum += map[wire.Kind]uint64{wire.KindWrite: in, wire.KindRead: out}[f.kind]
+			}
+			return sum
+		}
+		first, waited := sent(), make(chan time.Duration)
+		go func() { waited <- use(t, w, light, 4<<10, f.span) }()
+		rate, all := f.press(t, w, disks, 10*f.depth)
+		longest, needed := <-waited, all
+		if f.kind == wire.KindWrite {
+			needed *= 3
+		}
+		excess := float64(sent()-first) / float64(needed)
+		t.Logf("%.2f MB/s, overloaded %.2f MB/s; %.2f times the needed bytes; the light guest waits %v", peak/1e6, rate/1e6, excess, longest)
+		if rate < 0.8*peak || excess > 1.2 || f.lightMost > 0 && longest > f.lightMost {
+			t.Error("the overload costs too much")
+		}
+		if m := w.Map(); !reflect.DeepEqual([]any{m.Nodes, m.Groups, m.Sessions}, []any{before.Nodes, before.Groups, before.Sessions}) {
+			w.Dump()
+			t.Error("a set, a lease or a session has changed")
+		}
+		for _, m := range w.Machines() {
+			if slow := m.Node().Engine().Slow(); len(slow) > 0 {
+				t.Errorf("%s calls %v slow", m.Host, slow)
+			}
+		}
+	})
+}
+
+// A deep queue on equal links only slows its own guest down.
+func TestR37DeepQueueWaitsAtItsGuest(t *testing.T) {
+	flood{3, 1, wire.KindWrite, 128 << 10, 12, 8 * time.Second, 2 * time.Second, links(10 * megabit)}.run(t)
+}
+
+// One large write fills the links of three nodes, and leaves those of two others idle.
+func TestR36FullLinkIsNoSlowNode(t *testing.T) {
+	Run(t, Options{Nodes: 5}, func(t *testing.T, w *World) {
+		w.Create("alpha", 64<<20)
+		d := w.Program("guest").Disk("alpha")
+		use(t, w, d, 4<<10, time.Second) // so that all nodes are connected
+		links(8*megabit)(w, w.Ctx)
+		before := w.Map()
+		for i := range int64(3) {
+			if _, err := d.WriteAt(bytes.Repeat([]byte("full"), 1<<20), i<<22); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if !reflect.DeepEqual(w.Map().Groups, before.Groups) {
+			w.Dump()
+			t.Error("a set has changed")
+		}
+	})
+}
+
+// Requests that one group never answers do not close the window for other groups.
+func TestR37StuckRequestsLeaveTheWindow(t *testing.T) {
+	var stuck atomic.Int64
+	stuck.Store(-1)
+	intercept := func(m *Message) Fate {
+		if m.Kind == wire.KindWrite && !m.Answer && (stuck.CompareAndSwap(-1, int64(m.Group)) || stuck.Load() == int64(m.Group)) {
+			return Lost
+		}
+		return Arrives
+	}
+	Run(t, Options{Nodes: 1, Intercept: intercept}, func(t *testing.T, w *World) {
+		w.Create("alpha", 64<<20)
+		d, data := w.Program("guest").Disk("alpha"), make([]byte, 256<<10)
+		for i := range 4 {
+			go d.Do(&client.Op{Kind: wire.KindWrite, Off: uint64(i * len(data)), Len: uint64(len(data)), Data: data})
+		}
+		w.Pass(100 * time.Millisecond)
+		began := w.Now()
+		if _, err := d.WriteAt(data, 4<<20); err != nil || w.Now()-began > 5*time.Second {
+			t.Errorf("a write to another group took %v: %v", w.Now()-began, err)
+		}
+	})
+}
+
+// A node whose link keeps failing stops pausing guests, unless its copies are needed.
+func TestR38FlappingNodeStaysOut(t *testing.T) {
+	Run(t, Options{}, func(t *testing.T, w *World) {
+		w.Create("alpha", 64<<20)
+		d, others := w.Program("guest").Disk("alpha"), w.Others(w.Leader())
+		flapping, pauses := others[0], 0
+		for range 7 {
+			w.Net.Unplug(flapping.Host)
+			if use(t, w, d, 4<<10, 5*time.Second) > time.Second {
+				pauses++
+			}
+			w.Net.Plug(flapping.Host)
+			use(t, w, d, 4<<10, 11*time.Second)
+		}
+		if n, _ := holds(w, flapping); pauses > 4 || n > 0 {
+			t.Errorf("7 failures caused %d pauses, and the node is in %d sets", pauses, n)
+		}
+		others[1].Kill()
+		if most := use(t, w, d, 4<<10, time.Second); most > 5*time.Second {
+			t.Errorf("a write waited %v for the copies of the node that rests", most)
+		}
+		others[1].Start()
+		w.Whole()
+	})
+}
+
+// Ten times the load that the links, the drives or the processors can carry breaks nothing.
+func TestOverload(t *testing.T) {
+	tier.Long(t)
+	const s = time.Second
+	for name, f := range map[string]flood{
+		"10 Mbit":                {3, 1, wire.KindWrite, 1 << 20, 8, 40 * s, 0, links(10 * megabit)},
+		"100 Mbit":               {3, 1, wire.KindWrite, 1 << 20, 8, 8 * s, 2 * s, links(100 * megabit)},
+		"100 Mbit, reads":        {3, 1, wire.KindRead, 1 << 20, 8, 4 * s, 2 * s, links(100 * megabit)},
+		"100 Mbit, small writes": {3, 1, wire.KindWrite, 32 << 10, 128, 4 * s, 2 * s, links(100 * megabit)},
+		"100 Mbit, six nodes":    {6, 3, wire.KindWrite, 1 << 20, 4, 6 * s, 2 * s, links(100 * megabit)},
+		"1000 Mbit, ten guests":  {3, 10, wire.KindWrite, 1 << 20, 2, 2 * s, 2 * s, links(1000 * megabit)},
+		"drives":                 {3, 1, wire.KindWrite, 64 << 10, 16, 20 * s, 0, drives},
+		"processors":             {3, 1, wire.KindWrite, 128 << 10, 16, 8 * s, 0, processors},
+	} {
+		t.Run(name, f.run)
+	}
+}
