@@ -104,7 +104,7 @@ func (s *Server) gather(ctx context.Context) *Overview {
 	})
 	wg.Wait()
 	o.Events = released(o.Log)
-	o.Status = s.monitor.StatusOf(m, o.Nodes)
+	o.Status = s.monitor.StatusOf(m, o.Nodes, o.Traffic)
 	o.vdis = sync.OnceValue(func() []VDI {
 		return healthOfVDIs(m, o.Nodes, manage.Living(m)).AddTo(m, footprints.AddTo(m, VDIsOf(m, o.Usage)))
 	})

@@ -42,6 +42,9 @@ const (
 	NodeOld          Code = "node-old"
 	NodeSlow         Code = "node-slow"
 	NodeCrashing     Code = "node-crashing"
+	NodeFlapping     Code = "node-flapping"
+	PacketLoss       Code = "packet-loss"
+	Overloaded       Code = "overloaded"
 	ClockWrong       Code = "clock-wrong"
 	ConnectionLimit  Code = "connection-limit"
 	Detour           Code = "detour"
@@ -148,6 +151,7 @@ var Kinds = []Kind{
 	{DriveSlow, Warning, "Guests run, but a drive is slow or failing."},
 	{Detour, Warning, "Guests run, but some nodes cannot reach each other."},
 	{PathDown, Warning, "Guests run, but a network path between nodes is down."},
+	{PacketLoss, Warning, "Guests run, but a link between nodes loses packets."},
 	{NVMeUnserved, Warning, "An NVMe host waits: it cannot reach the node that serves its VDI."},
 	{NVMePortal, Warning, "An NVMe export lacks a working portal."},
 	{NVMePathLost, Warning, "Guests run, but an NVMe host has lost a path."},
@@ -166,6 +170,7 @@ var Kinds = []Kind{
 	{HistoryShort, Warning, "Some VDIs lack minutely snapshots."},
 	{NotQuiesced, Warning, "A guest was not frozen for its snapshot."},
 	{NodeCrashing, Warning, "A node keeps crashing."},
+	{NodeFlapping, Warning, "A node keeps losing contact with the cluster."},
 	{ClockWrong, Warning, "A node's clock is wrong."},
 	{CredentialsExpire, Warning, "A token or a certificate is at its end."},
 	{MetadataRepaired, Warning, "A node's metadata was damaged, and is repaired."},
@@ -181,6 +186,7 @@ var Kinds = []Kind{
 	{SecurityWeak, Warning, "Security needs attention."},
 
 	{Moving, Info, "Data is moving between nodes."},
+	{Overloaded, Info, "Guests are slowed down: a link, a processor or a drive is full."},
 	{DriveReturned, Info, "A drive had failed, and is in use again."},
 	{Maintenance, Info, "Maintenance is under way."},
 	{Drained, Info, "A drained node can be removed."},

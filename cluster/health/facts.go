@@ -26,6 +26,8 @@ type Facts struct {
 	Waits    []Waiting // the longest first
 	Mirrors  []Mirror
 	Security Security
+	// Busiest is the VDI with the most traffic. It is known only during a shortage.
+	Busiest Busy
 	// CanLevel is the highest level that all nodes and clients support; 0: not known.
 	CanLevel int
 	// Since says when findings of earlier assessments began.
@@ -102,6 +104,7 @@ type Report struct {
 	SlowDrives            []SlowDrive
 	Aside                 []Aside
 	DeadPaths             []DeadPath
+	Strain                *Strain
 	MissingAddrs          []MissingAddr
 	// These are addresses: of nodes with its identity, of those that cannot keep up, and of
 	// Detours, whether in service or not.

@@ -348,6 +348,22 @@ var scenes = map[string]func(s *scene){
 		s.nodes[1].Self.Aside = []manage.Aside{{Dir: "/srv/a/aside", Roots: []uint32{s.vdi(state.CreateVDI{Name: "vm"}).Root}}}
 		s.nodes[2].Self.Aside = []manage.Aside{{Dir: "/srv/b/aside", Roots: []uint32{1}}}
 	},
+
+	"node flapping": func(s *scene) { s.nodes[1].Self.Strain = &health.Strain{Flaps: 4, Rest: 20 * time.Second} },
+	"packets lost": func(s *scene) {
+		s.nodes[0].Self.Strain = &health.Strain{Losses: []health.LinkLoss{{To: 2, Share: 0.04}}}
+		s.nodes[1].Self.Strain = &health.Strain{Losses: []health.LinkLoss{{To: 2, Share: 0.06}}}
+	},
+	"link full": func(s *scene) {
+		s.nodes[0].Self.Strain = &health.Strain{Out: 4e6, Queues: []state.NodeID{1}, Losses: []health.LinkLoss{{To: 1, Share: 0.1}}}
+		s.nodes[1].Self.Strain = &health.Strain{In: 12e6}
+	},
+	"processors and drives full": func(s *scene) {
+		s.nodes[0].Self.Strain = &health.Strain{Out: 90e6, Queues: []state.NodeID{1, 2}}
+		s.nodes[1].Self.Strain = &health.Strain{In: 45e6, Processors: true}
+		s.nodes[2].Self.Strain = &health.Strain{In: 45e6, Drives: []string{"/srv/c"}}
+	},
+
 	"node crashing": func(s *scene) { s.nodes[1].Self.Crashes, s.nodes[2].Self.Crashes = 3, 2 },
 	"clock behind":  func(s *scene) { s.clocks(0, 0.001, -2) },
 	"clock ahead here": func(s *scene) {

@@ -38,7 +38,7 @@ func (c Code) Topic() Topic {
 		return OnExpiries
 	case ClockWrong:
 		return OnClocks
-	case NodeCrashing:
+	case NodeCrashing, NodeFlapping:
 		return OnRestarts
 	case NodeOld, LevelBehind:
 		return OnVersions

@@ -53,6 +53,7 @@ func peerOf(m *state.Map, n *Node) health.Peer {
 	}
 	r := reportOf(s)
 	r.DriveHangs, r.TokensInUse = s.DriveHangs, s.TokensInUse
+	r.Strain = s.Strain
 	if p.Report = r; s.NoRoom != nil {
 		r.NoRoom = new(health.NoRoom(*s.NoRoom))
 		r.NoRoom.Node = p.Addr

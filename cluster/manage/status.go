@@ -193,6 +193,8 @@ type Self struct {
 	RoundTrips map[state.NodeID]time.Duration `json:"roundTrips,omitempty"`
 	// how often its lease has expired in the last five minutes, while it ran
 	LeasesLost int `json:"leasesLost,omitempty"`
+	// what it has lately been short of; absent while it is idle and nothing is wrong
+	Strain *health.Strain `json:"strain,omitempty"`
 	// it asks for no lease, because one of its drives does not answer
 	DriveHangs bool `json:"driveHangs,omitempty"`
 	// its drives that reads and primaries avoid

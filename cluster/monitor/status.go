@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -22,20 +23,37 @@ func (s *Monitor) ShortStatus(ctx context.Context) manage.Status {
 }
 
 // StatusOf is Status for nodes that have answered already.
-func (s *Monitor) StatusOf(m *state.Map, nodes []manage.Node) manage.Status {
-	return s.statusOf(m, nodes, (*health.View).Explained)
+func (s *Monitor) StatusOf(m *state.Map, nodes []manage.Node, loads map[string]traffic.Load) manage.Status {
+	return s.statusOf(m, nodes, loads, (*health.View).Explained)
 }
 
 func (s *Monitor) statusWith(ctx context.Context, findings func(*health.View) []health.Finding) manage.Status {
 	m := s.node.Map()
 	if !m.Formatted() && s.node.Cluster() == "" {
-		return s.statusOf(m, nil, findings)
+		return s.statusOf(m, nil, nil, findings)
 	}
-	return s.statusOf(m, s.Nodes(ctx), findings)
+	nodes := s.Nodes(ctx)
+	var loads map[string]traffic.Load
+	// A node that does not answer would delay the status a second time.
+	if !slices.ContainsFunc(nodes, func(n manage.Node) bool { return n.Self == nil && m.InService(m.Current(n.ID)) }) &&
+		slices.ContainsFunc(nodes, func(n manage.Node) bool { return n.Self != nil && n.Self.Strain != nil && n.Self.Strain.Short() }) && m.Formatted() {
+		loads = s.Traffic(ctx)
+	}
+	return s.statusOf(m, nodes, loads, findings)
+}
+
+// busiest returns the VDI that moves the most bytes.
+func busiest(m *state.Map, loads map[string]traffic.Load) (most health.Busy) {
+	for name, l := range loads {
+		if bytes := l.Read.Bytes + l.Write.Bytes; bytes > most.Bytes && m.Working(name) != nil {
+			most = health.Busy{Name: name, Bytes: bytes}
+		}
+	}
+	return most
 }
 
 // statusOf sums up the map and the nodes' answers. findings decides how much is said of each.
-func (s *Monitor) statusOf(m *state.Map, nodes []manage.Node, findings func(*health.View) []health.Finding) manage.Status {
+func (s *Monitor) statusOf(m *state.Map, nodes []manage.Node, loads map[string]traffic.Load, findings func(*health.View) []health.Finding) manage.Status {
 	st, self := statusOfMap(m), s.selfIn(nodes)
 	st.Leader, st.Mirrors, st.Rescue, st.Join = s.node.Leader(), s.Mirrors(m), self.Rescue, s.JoinFaults()
 	st.Maintenance, st.Names = manage.MaintenanceOf(manage.Named(m, nodes)), manage.LabelsOf(nodes)
@@ -48,6 +66,7 @@ func (s *Monitor) statusOf(m *state.Map, nodes []manage.Node, findings func(*hea
 		st.Metadata = s.ownMetadata(self)
 	}
 	f := s.factsOf(m, &self, nodes)
+	f.Busiest = busiest(m, loads)
 	if f.Security = s.securityFacts(m); st.Levels != nil {
 		f.CanLevel = st.Levels.Can
 	}

@@ -35,6 +35,7 @@ type Node struct {
 	log     *slog.Logger
 	life    *lifetime
 	pulse   beat.Pulse
+	strain  strain
 	port    *port
 	leader  *lead.Leader // what it does while it leads the cluster
 	engine  *replica.Engine
@@ -113,6 +114,7 @@ func (n *Node) start() error {
 	run(n.followTrust)
 	run(n.keepTrust)
 	run(n.takePulse)
+	run(n.watchStrain)
 	run(n.service.follow)
 	run(n.service.renew)
 	run(n.joiner.live)

@@ -19,3 +19,17 @@ func (e *Engine) RoundTrips() map[state.NodeID]time.Duration {
 	}
 	return all
 }
+
+// Queues returns how much longer than the quickest so far the signs of life take now.
+func (e *Engine) Queues() map[state.NodeID]time.Duration {
+	peers, now, all := e.peers.all(), time.Now(), map[state.NodeID]time.Duration{}
+	e.slow.mu.Lock()
+	defer e.slow.mu.Unlock()
+	for _, p := range peers {
+		// A node that is silent, or is left out, has a finding of its own.
+		if d := p.signs.delay(now) - p.signs.least; d > 0 && !p.slow.Load() && (p.signs.asked.IsZero() || !e.silent(now.Sub(p.lastHeard()))) {
+			all[p.node] = d
+		}
+	}
+	return all
+}

@@ -85,6 +85,7 @@ type signs struct {
 	asked time.Time     // when the one under way was asked for; zero: none is
 	took  time.Duration // what the last one took
 	came  time.Time     // when it came; zero: there was none yet
+	least time.Duration // that one has ever taken
 	next  time.Time     // when to ask again
 	since time.Time     // since when they are far behind those of the others; zero: they are not
 	late  int           // since then
@@ -313,6 +314,7 @@ func (p *peer) gaveSign(asked time.Time, a *wire.Frame) {
 		if now.Sub(s.came) >= signFresh {
 			p.e.resyncer.poke() // which may have waited for it
 		}
+		s.least = min(took, cmp.Or(s.least, took))
 		s.took, s.came, s.resting = took, now, a.Flags&flagResting != 0
 	}
 	intime := ok && took < s.lateFrom()

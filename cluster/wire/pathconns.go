@@ -22,6 +22,8 @@ type dialed struct {
 	pinned bool   // see Pin
 	acked  uint64 // bytes, when carries began to count
 	seenAt time.Time
+
+	counted tcpCounts // by TakeSegments
 }
 
 // closable is a simulated connection that can tell whether it was closed.

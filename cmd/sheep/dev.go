@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"net"
@@ -20,6 +21,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
+	"github.com/sheepdog-go/sheepdog/internal/cli/waiting"
 	"github.com/sheepdog-go/sheepdog/internal/daemon"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
@@ -33,6 +35,7 @@ const (
 	demoBytes   = 1 << 30
 	devPoll     = 20 * time.Millisecond
 	devReady    = 60 * time.Second // for the nodes to find each other, format and lead
+	devLook     = time.Second      // between two looks whether the machine is busy
 )
 
 func (s *shell) devCommand() *cli.Command {
@@ -96,7 +99,7 @@ func (s *shell) dev(c *cli.Context) error {
 		}
 	}
 	defer cleanup()
-	cluster, err := startDev(c.Context, o, log)
+	cluster, err := startDev(c.Context, o, log, s.err)
 	if err == nil {
 		s.welcome(o, keep)
 		err = cluster.wait(c.Context)
@@ -125,7 +128,7 @@ type devCluster struct {
 
 // startDev starts the nodes, formats the cluster if it is not, and makes the VDI to try. What was
 // started is in the result, also with an error.
-func startDev(ctx context.Context, o *devOptions, log *slog.Logger) (*devCluster, error) {
+func startDev(ctx context.Context, o *devOptions, log *slog.Logger, notes io.Writer) (*devCluster, error) {
 	cluster := &devCluster{}
 	for i := range o.nodes {
 		n, err := daemon.Start(ctx, o.node(i), log.With("node", i))
@@ -134,11 +137,32 @@ func startDev(ctx context.Context, o *devOptions, log *slog.Logger) (*devCluster
 		}
 		cluster.nodes = append(cluster.nodes, n)
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, devReady, errors.New("the nodes did not become ready in time"))
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(ctx)
+	var limit sync.WaitGroup
+	defer limit.Wait()
+	defer cancel(nil)
+	limit.Go(func() { cancel(awaitDevReady(ctx, cluster.nodes[0], notes)) })
 	client := admin.NewClient(net.JoinHostPort(devHost(0), strconv.Itoa(o.port)))
 	defer client.Close()
 	return cluster, prepareDev(ctx, client, o, cluster.nodes[0].Cluster() != "")
+}
+
+// awaitDevReady returns an error after devReady. The time in which the machine is busy does not
+// count, and it says so.
+func awaitDevReady(ctx context.Context, n *daemon.Node, notes io.Writer) error {
+	said := false
+	for left := devReady; left > 0; {
+		if err := wait.Sleep(ctx, devLook); err != nil {
+			return err
+		}
+		if s := n.Strain(); s == nil || !s.Processors {
+			left -= devLook
+		} else if !said {
+			said = true
+			fmt.Fprintf(notes, "%sfor the nodes to start, because %s\n", waiting.Prefix, machineBusy)
+		}
+	}
+	return errors.New("the nodes did not become ready in time")
 }
 
 func devHost(i int) string { return fmt.Sprintf("127.0.0.%d", i+1) }

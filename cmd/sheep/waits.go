@@ -28,11 +28,20 @@ func nodeWaits(node *manage.Client, expected bool) waiting.Source {
 			return awaited, false
 		case err != nil:
 			return awaited + ", where no node reports its status", false
+		case (t.Is == manage.Unformatted || t.Is == manage.Joining) && shortOfProcessors(ctx, node):
+			return awaited + ", because " + machineBusy, true
 		case t.Is.Waits() && !expected:
 			return fmt.Sprintf("%s. Next step: %s", strings.TrimPrefix(t.Text, "waiting: "), cmp.Or(t.Next, "none")), true
 		}
 		return "the command has not finished; the cluster's status is: " + t.Text, false
 	}
+}
+
+const machineBusy = "the machine is short of processors; `top` shows what uses them"
+
+func shortOfProcessors(ctx context.Context, node *manage.Client) bool {
+	n, err := node.Node(ctx)
+	return err == nil && n.Self != nil && n.Self.Strain != nil && n.Self.Strain.Processors
 }
 
 // input is stdin, for a command that reads data from it.

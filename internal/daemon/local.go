@@ -107,7 +107,7 @@ func (l *localNode) Self() admin.Self {
 		}
 	}
 	s.Detours, s.Networks = node.Detours(), networksOf(node.Node)
-	s.RoundTrips = node.Engine().RoundTrips()
+	s.RoundTrips, s.Strain = node.Engine().RoundTrips(), node.Strain()
 	s.Shares = l.shares()
 	if tls := l.n.nbd.tls; tls != nil {
 		s.Certificates = []manage.Expiry{{Of: "nbd", Until: certs.NotAfter(tls)}}

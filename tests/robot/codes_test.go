@@ -39,6 +39,11 @@ var elsewhere = map[health.Code]string{
 	health.ConnectionLimit: rare,
 	// Its machines share one clock.
 	health.ClockWrong: rare,
+	// Simulated connections have no packets.
+	health.PacketLoss: rare,
+	// Its guests are light, and few of its faults meet the same node.
+	health.Overloaded:   "tests/world TestR37DeepQueueWaitsAtItsGuest",
+	health.NodeFlapping: "tests/world TestR38FlappingNodeStaysOut",
 	// Only a bug causes it.
 	health.StalledUnexplained: rare,
 }

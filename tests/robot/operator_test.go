@@ -70,6 +70,8 @@ func (r *robot) isChosen(f health.Finding) bool {
 		return true
 	case health.NodeCrashing, health.MetadataRepaired: // they tell of the past, for an hour or a day
 		return true
+	case health.NodeFlapping, health.Overloaded: // they end by themselves
+		return true
 	case health.LossNotSurvived: // a VDI with too few copies
 		return len(f.Remedies) > 0 && f.Remedies[0].Steps[0].Kind == health.Manual
 	}

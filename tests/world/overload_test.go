@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"reflect"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
 	"github.com/sheepdog-go/sheepdog/tests/tier"
@@ -25,6 +27,7 @@ type flood struct {
 	depth         int           // of each guest, at which the part is just full
 	span          time.Duration // of each measurement
 	lightMost     time.Duration // that a light guest may wait; 0: any time
+	named         string        // in the status; it takes some seconds to appear
 	limit         func(w *World, ctx context.Context)
 }
 
@@ -85,6 +88,17 @@ func (f flood) press(t *testing.T, w *World, disks []*Disk, depth int) (rate flo
 	return float64(inTime.Load()) / f.span.Seconds(), total.Load()
 }
 
+// findingText is that of the first finding with this code; "": there is none.
+func findingText(w *World, code health.Code) string {
+	st, _ := w.Leader().Admin().Status(w.Ctx)
+	for _, f := range st.Findings {
+		if f.Code == code {
+			return f.Text
+		}
+	}
+	return ""
+}
+
 // run loads the cluster fully, and then ten times as much.
 func (f flood) run(t *testing.T) {
 	Run(t, Options{Nodes: f.nodes}, func(t *testing.T, w *World) {
@@ -111,7 +125,12 @@ func (f flood) run(t *testing.T) {
 		}
 		first, waited := sent(), make(chan time.Duration)
 		go func() { waited <- use(t, w, light, 4<<10, f.span) }()
+		status := make(chan string, 1)
+		time.AfterFunc(f.span-100*time.Millisecond, func() { status <- findingText(w, health.Overloaded) })
 		rate, all := f.press(t, w, disks, 10*f.depth)
+		if text := <-status; !strings.Contains(text, f.named) {
+			t.Errorf("the status does not name %q: %q", f.named, text)
+		}
 		longest, needed := <-waited, all
 		if f.kind == wire.KindWrite {
 			needed *= 3
@@ -135,7 +154,7 @@ func (f flood) run(t *testing.T) {
 
 // A deep queue on equal links only slows its own guest down.
 func TestR37DeepQueueWaitsAtItsGuest(t *testing.T) {
-	flood{3, 1, wire.KindWrite, 128 << 10, 12, 8 * time.Second, 2 * time.Second, links(10 * megabit)}.run(t)
+	flood{3, 1, wire.KindWrite, 128 << 10, 12, 8 * time.Second, 2 * time.Second, "link", links(10 * megabit)}.run(t)
 }
 
 // One large write fills the links of three nodes, and leaves those of two others idle.
@@ -199,6 +218,9 @@ func TestR38FlappingNodeStaysOut(t *testing.T) {
 		if n, _ := holds(w, flapping); pauses > 4 || n > 0 {
 			t.Errorf("7 failures caused %d pauses, and the node is in %d sets", pauses, n)
 		}
+		if text := findingText(w, health.NodeFlapping); !strings.Contains(text, "7 times") {
+			t.Errorf("the finding is %q", text)
+		}
 		others[1].Kill()
 		if most := use(t, w, d, 4<<10, time.Second); most > 5*time.Second {
 			t.Errorf("a write waited %v for the copies of the node that rests", most)
@@ -213,14 +235,14 @@ func TestOverload(t *testing.T) {
 	tier.Long(t)
 	const s = time.Second
 	for name, f := range map[string]flood{
-		"10 Mbit":                {3, 1, wire.KindWrite, 1 << 20, 8, 40 * s, 0, links(10 * megabit)},
-		"100 Mbit":               {3, 1, wire.KindWrite, 1 << 20, 8, 8 * s, 2 * s, links(100 * megabit)},
-		"100 Mbit, reads":        {3, 1, wire.KindRead, 1 << 20, 8, 4 * s, 2 * s, links(100 * megabit)},
-		"100 Mbit, small writes": {3, 1, wire.KindWrite, 32 << 10, 128, 4 * s, 2 * s, links(100 * megabit)},
-		"100 Mbit, six nodes":    {6, 3, wire.KindWrite, 1 << 20, 4, 6 * s, 2 * s, links(100 * megabit)},
-		"1000 Mbit, ten guests":  {3, 10, wire.KindWrite, 1 << 20, 2, 2 * s, 2 * s, links(1000 * megabit)},
-		"drives":                 {3, 1, wire.KindWrite, 64 << 10, 16, 20 * s, 0, drives},
-		"processors":             {3, 1, wire.KindWrite, 128 << 10, 16, 8 * s, 0, processors},
+		"10 Mbit":                {3, 1, wire.KindWrite, 1 << 20, 8, 40 * s, 0, "link", links(10 * megabit)},
+		"100 Mbit":               {3, 1, wire.KindWrite, 1 << 20, 8, 8 * s, 2 * s, "link", links(100 * megabit)},
+		"100 Mbit, reads":        {3, 1, wire.KindRead, 1 << 20, 8, 4 * s, 2 * s, "", links(100 * megabit)},
+		"100 Mbit, small writes": {3, 1, wire.KindWrite, 32 << 10, 128, 4 * s, 2 * s, "", links(100 * megabit)},
+		"100 Mbit, six nodes":    {6, 3, wire.KindWrite, 1 << 20, 4, 6 * s, 2 * s, "link", links(100 * megabit)},
+		"1000 Mbit, ten guests":  {3, 10, wire.KindWrite, 1 << 20, 2, 2 * s, 2 * s, "", links(1000 * megabit)},
+		"drives":                 {3, 1, wire.KindWrite, 64 << 10, 16, 20 * s, 0, "drive", drives},
+		"processors":             {3, 1, wire.KindWrite, 128 << 10, 16, 8 * s, 0, "", processors},
 	} {
 		t.Run(name, f.run)
 	}
