@@ -1,0 +1,46 @@
+package node
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+)
+
+func TestOnlyLastingPacketLossCounts(t *testing.T) {
+	for name, x := range map[string]struct {
+		lost []uint32 // of 200 segments in each period
+		want float64
+	}{
+		"steady":    {[]uint32{10, 10, 10, 10}, 0.05},
+		"one burst": {[]uint32{0, 0, 0, 0, 0, 0, 0, 150}, 0},
+		"too few":   {[]uint32{1, 1, 1, 1, 1, 1, 1, 1}, 0},
+		"over":      {[]uint32{20, 20, 20, 20, 20, 0, 0, 0}, 0},
+	} {
+		var periods []map[string]wire.Segments
+		for _, lost := range x.lost {
+			periods = append(periods, map[string]wire.Segments{"b": {Sent: 200, Lost: lost}})
+		}
+		if got := lossTo(periods, "b"); got != x.want {
+			t.Errorf("%s: the loss is %v, want %v", name, got, x.want)
+		}
+	}
+}
+
+func TestR38RestDoublesOnlyAfterItHasEnded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const s = time.Second
+		var e expiries
+		for i, step := range []struct{ after, rest time.Duration }{
+			{0, 0}, {16 * s, 0}, {16 * s, 10 * s}, {16 * s, 20 * s}, {16 * s, 20 * s}, {30 * s, 40 * s},
+			{41*s + steadyAfter, 0},
+		} {
+			time.Sleep(step.after)
+			e.note(uint64(i + 1))
+			if _, rest := e.flaps(); rest != step.rest {
+				t.Errorf("after failure %d the node rests for %v, want %v", i+1, rest, step.rest)
+			}
+		}
+	})
+}
