@@ -3,6 +3,8 @@ package consensus_test
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
+	"reflect"
 	"slices"
 	"sync"
 	"testing"
@@ -45,6 +47,72 @@ func TestScenario27LeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 		release()
 		w.Until(10*time.Second, "the hung node has it too", w.Agree)
 	})
+}
+
+// slowLogs makes every write of every log take 1 to 2.5 s, until the test ends.
+func slowLogs(w *world.World) (lift func()) {
+	set := func(takes func() time.Duration) {
+		for _, m := range w.Machines() {
+			m.Log().Slow(takes)
+		}
+	}
+	set(func() time.Duration { return time.Second + rand.N(1500*time.Millisecond) })
+	return func() { set(nil) }
+}
+
+// When all logs are slow, another leader would do no better.
+func TestR36SlowLogsEndNoLease(t *testing.T) {
+	world.Run(t, world.Options{}, func(t *testing.T, w *world.World) {
+		leader, before := w.Leader(), w.Map()
+		defer slowLogs(w)()
+		ctx, cancel := context.WithTimeout(w.Ctx, 2*time.Minute)
+		defer cancel()
+		go func() {
+			defer cancel()
+			for i := range 9 {
+				if _, err := propose(ctx, w.Machine(i%3), i); err != nil {
+					t.Errorf("proposal %d: %v", i, err)
+					return
+				}
+			}
+		}()
+		for began := w.Now(); ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+			if slices.ContainsFunc(w.Machines(), func(m *world.Machine) bool { return !m.Node().Leased() }) {
+				t.Errorf("a node has no lease after %v", w.Now()-began)
+				break
+			}
+		}
+		<-ctx.Done()
+		if w.Leader() != leader || !reflect.DeepEqual(w.Map().Nodes, before.Nodes) {
+			t.Error("the leader or a node has changed")
+		}
+	})
+}
+
+// An election needs six writes, which take far longer here than raft's usual timeouts.
+func TestR36SlowLogsElectALeader(t *testing.T) {
+	for _, warned := range []bool{false, true} {
+		t.Run(fmt.Sprint("slow writes before: ", warned), func(t *testing.T) {
+			world.Run(t, world.Options{}, func(t *testing.T, w *world.World) {
+				dead := w.Leader()
+				others := w.Others(dead)
+				defer slowLogs(w)()
+				ctx, cancel := context.WithTimeout(w.Ctx, 20*time.Minute) // votes may be split many times
+				defer cancel()
+				for i := 0; warned && i < 2; i++ {
+					if _, err := propose(ctx, dead, i); err != nil {
+						t.Fatal(err)
+					}
+				}
+				w.Kill(world.Vanish, dead)
+				began := w.Now()
+				if _, err := propose(ctx, others[0], 2); err != nil {
+					t.Error(err)
+				}
+				t.Logf("decided after %v", w.Now()-began)
+			})
+		})
+	}
 }
 
 func TestProposalsThroughEveryNode(t *testing.T) {

@@ -104,6 +104,7 @@ type Consensus struct {
 	changing  mutex         // one change of raft's members at a time
 	ready     atomic.Uint64 // the term in which this node leads and takes proposals; 0: none
 	giving    givingWay
+	onTrial   atomic.Bool // it makes a write that the leader has asked for
 	nudger    nudger
 	reports   reports
 	leader    leader

@@ -32,6 +32,7 @@
 // Disks: every call of raft's log store is timed. While one hangs, this node's raft connections are
 // cut (watchdog.go), so that the others elect a leader whose disk works. Raft itself would go on
 // sending heartbeats. A store that has failed once is not used again, and Config.Fatal is called.
+// If all disks are slow, the leader stays (trial.go), and elections get more time (pace.go).
 //
 // Damage: the log and the snapshots have checksums (package medium), and are verified at each
 // start and by [Consensus.Scrub]. A node that cannot use its log fetches it from the others, and
@@ -46,7 +47,7 @@
 //
 // Goroutines, besides raft's own: accept (one, stream.go), one short-lived per raft connection for
 // its hello, leadership (one), lead (at most one), watchdog (one), observe (one), nudges (one per
-// peer, short-lived, nudge.go), fetch (at most one). All end with Close.
+// peer, short-lived, nudge.go), trials (the same), fetch (at most one). All end with Close.
 //
 // What it does not do: decide who is alive or leased (packages lease and lead), or who should vote
 // (package lead).

@@ -191,7 +191,5 @@ func (c *Consensus) finishFetching() error {
 		return err
 	}
 	c.fetch.begin(nil)
-	rc := c.raft.ReloadableConfig()
-	rc.HeartbeatTimeout, rc.ElectionTimeout = heartbeatTimeout, electionTimeout
-	return c.raft.ReloadConfig(rc)
+	return c.setTimeouts()
 }

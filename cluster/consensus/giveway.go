@@ -26,7 +26,7 @@ type givingWay struct {
 // through and large ones don't, a node can be elected and stay leader, though nothing that it has
 // to say arrives: then it gives way.
 func (c *Consensus) barrier() error {
-	most := barrierMax << min(c.giving.failed.Load(), 6)
+	most := c.Allow(barrierMax) << min(c.giving.failed.Load(), 6)
 	late := time.AfterFunc(most, func() {
 		if c.GiveWay() {
 			c.giving.failed.Add(1)
@@ -65,7 +65,7 @@ func (c *Consensus) GiveWay() bool {
 
 // succeeded has a voter stand for election, and says whether another node leads soon after.
 func (c *Consensus) succeeded(s Server) bool {
-	late := time.After(electionTimeout)
+	late := time.After(c.Allow(electionTimeout))
 	go c.stand(s.UUID, s.Addr)
 	for {
 		uuid, changed := c.Leader()

@@ -11,7 +11,7 @@ import (
 // Campaign has this node stand for election now, without waiting for the leader's silence: for when
 // the leader is known to be gone. It changes nothing on a node that leads.
 func (c *Consensus) Campaign() {
-	if c.raft.State() != raft.Follower || c.hung() || c.Fetching() {
+	if c.raft.State() != raft.Follower || c.lateBeyond(leaderLateMax) > 0 || c.Fetching() {
 		return
 	}
 	c.stand(c.cfg.UUID, c.cfg.Addr)

@@ -17,10 +17,14 @@ import (
 func (t *transport) Consumer() <-chan raft.RPC { return t.rpcs }
 
 // RequestVote asks for a vote.
-func (t *transport) RequestVote(id raft.ServerID, a raft.ServerAddress, r *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+func (t *transport) RequestVote(id raft.ServerID, a raft.ServerAddress, r *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) (err error) {
 	own := *r
 	own.Candidate = t.c.credentials(state.LineageMax)
-	return t.NetworkTransport.RequestVote(id, a, &own, resp)
+	t.c.canvass(r.Term, func() bool {
+		err = t.NetworkTransport.RequestVote(id, a, &own, resp)
+		return err == nil
+	})
+	return err
 }
 
 // level is the cluster's, as far as this node has ever seen.
@@ -32,7 +36,7 @@ func (t *transport) judge() {
 	for {
 		select {
 		case rpc := <-t.NetworkTransport.Consumer():
-			if t.c.refusesForeign(rpc) || t.c.refusesDamaged(rpc) || t.c.answersWhileFetching(rpc) {
+			if t.c.refusesForeign(rpc) || t.c.refusesDamaged(rpc) || t.c.answersWhileFetching(rpc) || t.c.answersTrial(rpc) {
 				continue
 			}
 			if r, ok := rpc.Command.(*raft.RequestVoteRequest); ok && t.level() > parseCredentials(r.Candidate).level {

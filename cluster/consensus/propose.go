@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// One attempt: longer than any commit takes while the cluster works.
+	// One attempt: longer than any commit takes while the cluster works, but see pace.go.
 	attemptTimeout = 3 * time.Second
 	// Between attempts that were refused for now.
 	retryPause = 20 * time.Millisecond
@@ -79,7 +79,7 @@ func (c *Consensus) Propose(ctx context.Context, cmd *state.Command) (state.Resu
 
 // attempt asks once, whoever leads.
 func (c *Consensus) attempt(ctx context.Context, cmd *state.Command) (state.Result, error) {
-	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	ctx, cancel := context.WithTimeout(ctx, c.Allow(attemptTimeout))
 	defer cancel()
 	uuid, changed := c.Leader()
 	if uuid == c.cfg.UUID {

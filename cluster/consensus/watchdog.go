@@ -14,13 +14,17 @@ import (
 
 const (
 	// A call of raft's store that takes longer counts as hung: this node's raft connections are cut
-	// until it returns.
-	storeHangMax = 2 * time.Second
-	watchPeriod  = 250 * time.Millisecond
+	// until it returns. A busy drive may take some seconds.
+	storeHangMax = 10 * time.Second
+	// They are cut after leaderLateMax already if the call waits for room, or holds up a leader
+	// whose voters are quicker (trial.go).
+	leaderLateMax = 2 * time.Second
+	watchPeriod   = 250 * time.Millisecond
 	// A call longer than this is worth a word in the log.
 	storeSlow = 500 * time.Millisecond
 
 	truncating = "truncate"
+	trying     = "trial"
 	notFound   = "not found" // a store's error for a value that was never set, which counts as 0
 )
 
@@ -34,6 +38,7 @@ type timedStore struct {
 	slow   func(what string, d time.Duration)
 	fatal  func(error)
 	lull   lull
+	pace   pace
 
 	// began is the UnixNano of the append or set that is under way; 0: none. Both come from raft's
 	// main goroutine alone.
@@ -48,15 +53,18 @@ func (t *timedStore) do(what string, f func() error) error {
 		return err
 	}
 	start := t.now()
-	if what != truncating { // a truncation runs beside other calls; if it hangs, so do they
+	if what != truncating && what != trying { // these run beside other calls, which hang with them
 		t.began.Store(start.UnixNano())
 		defer t.began.Store(0)
 	}
 	err := f()
 	if noRoom(err) {
 		err = t.room.until(err, f)
-	} else if d := t.now().Sub(start); d > storeSlow {
-		t.slow(what, d)
+	} else {
+		d := t.now().Sub(start)
+		if t.pace.note(d); d > storeSlow {
+			t.slow(what, d)
+		}
 	}
 	if err != nil {
 		err = fmt.Errorf("%s in raft's store: %w", what, err)
@@ -74,9 +82,6 @@ func (t *timedStore) failed() error {
 	return t.err
 }
 
-// hung says whether a call of the store has been under way for too long.
-func (c *Consensus) hung() bool { return c.store.late() > c.cfg.Pulse.Stretch(storeHangMax) }
-
 // late is for how long the present call has been under way; 0: there is none.
 func (t *timedStore) late() time.Duration {
 	if began := t.began.Load(); began != 0 {
@@ -85,8 +90,16 @@ func (t *timedStore) late() time.Duration {
 	return 0
 }
 
-// Late is for how long the disk of raft's log has not answered a call; 0: none is under way.
-func (c *Consensus) Late() time.Duration { return c.store.late() }
+// lateBeyond is store.late if that exceeds a limit, and otherwise 0.
+func (c *Consensus) lateBeyond(limit time.Duration) time.Duration {
+	if d := c.store.late(); d > limit && d > c.cfg.Pulse.Stretch(limit) {
+		return d
+	}
+	return 0
+}
+
+// Hung is for how long the disk of raft's log has not answered a call; 0: that is bearable.
+func (c *Consensus) Hung() time.Duration { return c.lateBeyond(storeHangMax) }
 
 func (t *timedStore) StoreLog(l *raft.Log) error { return t.StoreLogs([]*raft.Log{l}) }
 
@@ -132,17 +145,28 @@ func (t *termStore) SetUint64(k []byte, v uint64) error {
 	return err
 }
 
-// watch mutes raft while the store hangs, or while this node gives way.
+// watch mutes raft while the store hangs, or while this node gives way. It also has raft's timeouts
+// follow the store's pace.
 func (c *Consensus) watch() {
 	defer c.wg.Done()
 	muted, told := c.stream.isMuted(), false
+	tried := new(trial)
 	for {
 		select {
 		case <-c.closing:
 			return
 		case <-beat.After(watchPeriod):
 		}
-		hung, quiet := c.hung(), time.Now().UnixNano() < c.giving.quiet.Load()
+		if !c.Fetching() {
+			c.setTimeouts() // they are always valid
+		}
+		call := c.store.began.Load()
+		if call != 0 && call != tried.call && c.raft.State() == raft.Leader && c.store.late() > trialAfter {
+			tried = c.beginTrial(call)
+		}
+		late := c.lateBeyond(leaderLateMax)
+		hung := late > 0 && (c.Hung() > 0 || c.Room().Waiting > 0 || call == tried.call && tried.outpaces(late))
+		quiet := time.Now().UnixNano() < c.giving.quiet.Load()
 		if mute := hung || quiet || c.fetch.silent(); mute != muted {
 			muted = mute
 			c.stream.mute(mute)
@@ -152,7 +176,7 @@ func (c *Consensus) watch() {
 			switch {
 			case c.Room().Waiting > 0: // which has been said
 			case hung:
-				c.log.Warn("the drive of the raft log does not answer; suspending raft on this node", "for", storeHangMax,
+				c.log.Warn("the drive of the raft log does not answer; suspending raft on this node", "for", late.Round(time.Second),
 					"next", "check the drive of the node's first directory")
 			default:
 				c.log.Info("the drive of the raft log responds again")

@@ -223,7 +223,7 @@ func (l *Leader) task(ctx context.Context, name string, f func(context.Context) 
 	l.wg.Add(1)
 	go func() {
 		defer l.wg.Done()
-		ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
+		ctx, cancel := context.WithTimeout(ctx, l.cons.Allow(proposeTimeout))
 		defer cancel()
 		done := f(ctx)
 		l.mu.Lock()

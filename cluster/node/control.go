@@ -144,7 +144,7 @@ func (k *control) later(c *wire.Conn, f *wire.Frame, b *wire.Batch, answer func(
 	h, meta := f.Header, append([]byte(nil), f.Meta...)
 	started := k.n.life.spawn(func() {
 		defer done()
-		ctx, cancel := context.WithTimeout(k.n.life.ctx, controlTimeout)
+		ctx, cancel := context.WithTimeout(k.n.life.ctx, k.n.cons.Allow(controlTimeout))
 		defer cancel()
 		s, m := answer(ctx, h, meta)
 		reply(c, h, s, m, nil)

@@ -62,9 +62,6 @@ func (s *service) fail(err error) {
 // others.
 const logLateMax = 2 * time.Second
 
-// logHangMax is the same for a disk that does not answer. A busy one may take some seconds.
-const logHangMax = 10 * time.Second
-
 // logStalled is how long this node has not followed what the cluster decides, because its log has
 // no room or its disk hangs. It is 0 if that is bearable, or if the node decides alone: then no
 // other could do better.
@@ -75,10 +72,7 @@ func (s *service) logStalled() time.Duration {
 	if r := s.cons.Room(); r.Waiting > logLateMax {
 		return r.Waiting
 	}
-	if d := s.cons.Late(); d > s.pulse.Stretch(logHangMax) {
-		return d
-	}
-	return 0
+	return s.cons.Hung()
 }
 
 // outdatedAfter is how long a node without a lease goes on sending its map, which may be old by

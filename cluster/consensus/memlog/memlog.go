@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -29,6 +30,7 @@ type Memory struct {
 	ended  <-chan struct{} // as given to Kill
 
 	full atomic.Bool
+	slow atomic.Pointer[func() time.Duration]
 	dead atomic.Bool                   // the process that uses it was killed
 	hung atomic.Pointer[chan struct{}] // closed when the log answers again; nil: it does
 }
@@ -82,6 +84,9 @@ func (m *Memory) Hang() (release func()) {
 		close(gate)
 	}
 }
+
+// Slow makes each transaction take the time that a function returns; nil ends that.
+func (m *Memory) Slow(takes func() time.Duration) { m.slow.Store(&takes) }
 
 // takes says whether a write has an effect. An error is what the disk says to it.
 func (m *Memory) takes() (bool, error) {
@@ -157,6 +162,9 @@ func (m *Memory) Discard() error { return m.Open(true) }
 func (m *Memory) Commit(ch medium.Change, result medium.Content) error {
 	if gate := m.hung.Load(); gate != nil && len(ch.Put) > 0 {
 		<-*gate
+	}
+	if takes := m.slow.Load(); takes != nil && *takes != nil {
+		time.Sleep((*takes)())
 	}
 	if m.SharedMaps != nil {
 		m.SharedMaps.share(ch.Put)
