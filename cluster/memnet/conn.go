@@ -14,6 +14,12 @@ import (
 // windowBytes is what a connection holds for a reader that does not read.
 const windowBytes = 4 << 20
 
+// Linux sends segments of segmentBytes over Ethernet, and repeats a lost one after resendAfter.
+const (
+	segmentBytes = 1448
+	resendAfter  = 200 * time.Millisecond
+)
+
 type packet struct {
 	b  []byte
 	at time.Time // when it arrives, if nothing is cut
@@ -34,6 +40,32 @@ type conn struct {
 	peerErr   error // why the peer closed, which is heard once it can get through
 	rd, wd    time.Time
 	busy      time.Time // when a slow link has carried all that it sent
+
+	segments int    // that it has sent
+	lost     int    // of those, in hundredths
+	taken    uint64 // bytes that the peer has read
+}
+
+// Segments returns the running sums that the kernel has for a socket.
+func (c *conn) Segments() (sent, lost uint32, arrivedBytes uint64) {
+	c.n.mu.Lock()
+	defer c.n.mu.Unlock()
+	return uint32(c.segments), uint32(c.lost / 100), c.taken
+}
+
+// resends counts the segments of a packet, and returns how late it is. Only the loss of its last
+// segment makes it late: TCP notices the others at once. mu is held.
+func (c *conn) resends(size int) time.Duration {
+	segments := (size + segmentBytes - 1) / segmentBytes
+	c.segments += segments
+	if len(c.n.loss) == 0 || c.host == c.peerHost {
+		return 0
+	}
+	percent := max(c.n.loss[c.host], c.n.loss[c.peerHost])
+	if c.lost += segments * percent; c.lost%100 >= percent {
+		return 0
+	}
+	return resendAfter
 }
 
 // open says whether the next packet from the peer gets through. mu is held.
@@ -95,6 +127,7 @@ func (c *conn) readArrived(b []byte) (k int) {
 	}
 	if k > 0 {
 		c.inBytes -= k
+		c.peer.taken += uint64(k)
 		if c.host != c.peerHost {
 			c.n.received[c.host] += uint64(k)
 			c.n.sent[c.peerHost] += uint64(k)
@@ -128,7 +161,7 @@ func (c *conn) Write(b []byte) (int, error) {
 		return len(b), nil
 	}
 	for part := range slices.Chunk(slices.Clone(b), max(1, n.packetBytes(c, len(b)))) {
-		c.peer.in = append(c.peer.in, packet{part, n.arrives(c, len(part))})
+		c.peer.in = append(c.peer.in, packet{part, n.arrives(c, len(part)).Add(c.resends(len(part)))})
 	}
 	c.peer.inBytes += len(b)
 	c.peer.wake.Broadcast()

@@ -58,6 +58,14 @@ func (n *Net) Slow(host string, bytesPerSec int) {
 	n.speed[host] = bytesPerSec
 }
 
+// Lose has a host's link lose so many of each 100 segments. They arrive when TCP has sent them
+// again, and hold up what follows on their connection.
+func (n *Net) Lose(host string, percent int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.loss[host] = percent
+}
+
 // Forget has a host's present connections to others carry nothing any more, as if its firewall had
 // forgotten them. New ones work.
 func (n *Net) Forget(host string) {

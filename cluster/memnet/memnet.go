@@ -32,6 +32,7 @@ type Net struct {
 	narrow    map[[2]string]int  // from, to: the largest packet that gets through
 	blocked   map[string]bool    // addresses that other hosts do not reach
 	speed     map[string]int     // of a host's link, in bytes a second each way
+	loss      map[string]int     // of the segments on a host's link, in percent
 	received  map[string]uint64  // bytes that a host has read from others
 	sent      map[string]uint64  // bytes that others have read from it
 	owners    map[string]string  // the hosts of attached addresses
@@ -46,7 +47,7 @@ type Net struct {
 func New() *Net {
 	n := &Net{listeners: map[string]*listener{}, conns: map[*conn]struct{}{}, cut: map[[2]string]bool{},
 		refused: map[[2]string]int{}, narrow: map[[2]string]int{}, blocked: map[string]bool{}, speed: map[string]int{},
-		received: map[string]uint64{}, sent: map[string]uint64{},
+		loss: map[string]int{}, received: map[string]uint64{}, sent: map[string]uint64{},
 		owners: map[string]string{}, unplugged: map[string]bool{}, paused: map[string]bool{}, killed: map[string]int{}}
 	n.wake = sync.NewCond(&n.mu)
 	n.latency = func(string, string) time.Duration { return 50 * time.Microsecond }

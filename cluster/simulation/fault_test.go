@@ -48,6 +48,8 @@ var kinds = []kind{
 	{"pause", 1, (*driver).pause},
 	{"resets", 1, (*driver).resets},
 	{"slow", 1, (*driver).slow},
+	{"loss", 1, (*driver).loss},
+	{"slow-logs", 1, (*driver).slowLogs},
 	{"starve", 1, (*driver).starve},
 	{"refuse", 1, (*driver).refuse},
 	{"disk", 1, (*driver).disk},

@@ -95,7 +95,7 @@ func init() { // the functions refer to the table
 // without that flag, and must not fail by chance. Take a name out when it has passed 1,000 seeds.
 var onTrial = []string{"passing", tenants, manyGroups, largeWrites, scrubbing, encryption, nvmeHosts, classes, migration, resizing, mirroring,
 	filling,
-	"split", codedRescue, layersChecked, tornTwins}
+	"split", "loss", "slow-logs", codedRescue, layersChecked, tornTwins}
 
 const (
 	codedRescue   = "codes: a rescue"

@@ -18,7 +18,7 @@ func (w *sim) tearsNoWrite() bool {
 }
 
 // untorn are the kinds of faults in which no disk loses a part of a write.
-var untorn = []string{"kill", "partition", "split", "isolate", "link", "pause", "resets", "slow", "starve", "refuse", "clients", "people", "restart"}
+var untorn = []string{"kill", "partition", "split", "isolate", "link", "pause", "resets", "slow", "loss", "slow-logs", "starve", "refuse", "clients", "people", "restart"}
 
 // word is what a write of a value repeats. For twins it is the value and then its checksum.
 func (w *sim) word(value uint64) uint64 {

@@ -14,19 +14,17 @@ func (ps *Paths) TakeSegments() map[string]Segments {
 	defer ps.mu.Unlock()
 	for addr, conns := range ps.conns {
 		for _, d := range conns {
-			d.control(func(fd uintptr) {
-				info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
-				if err != nil || d.detour {
-					return
-				}
-				was := d.counted
-				d.counted = tcpCounts{info.Data_segs_out, info.Total_retrans, info.Dsack_dups, info.Bytes_acked}
-				// A segment that has arrived twice was only late.
-				again, late := d.counted.again-was.again, d.counted.late-was.late
-				if sum := all[addr]; d.counted.acked > was.acked {
-					all[addr] = Segments{sum.Sent + d.counted.sent - was.sent, sum.Lost + again - min(again, late)}
-				}
-			})
+			now, ok := d.counts()
+			if !ok || d.detour {
+				continue
+			}
+			was := d.counted
+			d.counted = now
+			// A segment that has arrived twice was only late.
+			again, late := now.again-was.again, now.late-was.late
+			if sum := all[addr]; now.acked > was.acked {
+				all[addr] = Segments{sum.Sent + now.sent - was.sent, sum.Lost + again - min(again, late)}
+			}
 		}
 	}
 	return all
@@ -36,4 +34,23 @@ func (ps *Paths) TakeSegments() map[string]Segments {
 type tcpCounts struct {
 	sent, again, late uint32 // segments
 	acked             uint64 // bytes
+}
+
+// counts asks the kernel, or the simulated network.
+func (d *dialed) counts() (c tcpCounts, ok bool) {
+	if simulated, is := d.nc.(*closable); is {
+		counter, ok := simulated.Conn.(interface {
+			Segments() (sent, lost uint32, arrivedBytes uint64)
+		})
+		if ok {
+			c.sent, c.again, c.acked = counter.Segments()
+		}
+		return c, ok
+	}
+	d.control(func(fd uintptr) {
+		if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
+			c, ok = tcpCounts{info.Data_segs_out, info.Total_retrans, info.Dsack_dups, info.Bytes_acked}, true
+		}
+	})
+	return c, ok
 }

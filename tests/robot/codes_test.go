@@ -39,9 +39,8 @@ var elsewhere = map[health.Code]string{
 	health.ConnectionLimit: rare,
 	// Its machines share one clock.
 	health.ClockWrong: rare,
-	// Simulated connections have no packets.
-	health.PacketLoss: rare,
-	// Its guests are light, and few of its faults meet the same node.
+	// Its guests are light, its links lose nothing, and few of its faults meet the same node.
+	health.PacketLoss:   "tests/world TestLinkThatLosesPackets",
 	health.Overloaded:   "tests/world TestR37DeepQueueWaitsAtItsGuest",
 	health.NodeFlapping: "tests/world TestR38FlappingNodeStaysOut",
 	// Only a bug causes it.

@@ -25,6 +25,7 @@ type flood struct {
 	kind          wire.Kind
 	bytes         int           // of a request
 	depth         int           // of each guest, at which the part is just full
+	carries       float64       // bytes a second, if the limit is known
 	span          time.Duration // of each measurement
 	lightMost     time.Duration // that a light guest may wait; 0: any time
 	named         string        // in the status; it takes some seconds to appear
@@ -42,6 +43,26 @@ func links(bytesPerSec int) func(*World, context.Context) {
 func drives(w *World, _ context.Context) {
 	for _, m := range w.Machines() {
 		m.Disturb((&simfs.SlowDrive{PerRequest: 10 * time.Millisecond}).Call)
+	}
+}
+
+// slowSyncs makes each sync of every drive take 1 to 2.5 s, also those of raft's log.
+func slowSyncs(w *World, ctx context.Context) {
+	links(100*megabit)(w, ctx)
+	takes := func() time.Duration {
+		if ctx.Err() != nil {
+			return 0
+		}
+		return time.Second + rand.N(1500*time.Millisecond)
+	}
+	for _, m := range w.Machines() {
+		m.Log().Slow(takes)
+		m.Disturb(func(op, _ string) error {
+			if op == "sync" || op == "syncfs" {
+				time.Sleep(takes())
+			}
+			return nil
+		})
 	}
 }
 
@@ -99,7 +120,8 @@ func findingText(w *World, code health.Code) string {
 	return ""
 }
 
-// run loads the cluster fully, and then ten times as much.
+// run loads the cluster fully, and then ten times as much. The peak is what the links carry by
+// arithmetic, or else the best rate at three depths.
 func (f flood) run(t *testing.T) {
 	Run(t, Options{Nodes: f.nodes}, func(t *testing.T, w *World) {
 		var disks []*Disk
@@ -112,9 +134,23 @@ func (f flood) run(t *testing.T) {
 		light := w.Program("light").Disk("light")
 		ctx, lift := context.WithCancel(w.Ctx)
 		defer lift()
+		if f.kind == wire.KindRead { // holes cross no link
+			for _, d := range disks {
+				if _, err := d.WriteAt(bytes.Repeat([]byte("bulk"), int(d.Size())/4), 0); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
 		f.limit(w, ctx)
 		before := w.Map()
-		peak, _ := f.press(t, w, disks, f.depth)
+		peak, depths := f.carries, []int{f.depth}
+		if peak == 0 {
+			depths = []int{max(f.depth/4, 1), f.depth, 3 * f.depth}
+		}
+		for _, depth := range depths {
+			rate, _ := f.press(t, w, disks, depth)
+			peak = max(peak, rate)
+		}
 
 		sent := func() (sum uint64) {
 			for _, m := range w.Machines() {
@@ -154,7 +190,8 @@ func (f flood) run(t *testing.T) {
 
 // A deep queue on equal links only slows its own guest down.
 func TestR37DeepQueueWaitsAtItsGuest(t *testing.T) {
-	flood{3, 1, wire.KindWrite, 128 << 10, 12, 8 * time.Second, 2 * time.Second, "link", links(10 * megabit)}.run(t)
+	const carries = 8 * megabit // so short a span loses more at its ends than those of TestOverload
+	flood{3, 1, wire.KindWrite, 128 << 10, 12, carries, 8 * time.Second, 2 * time.Second, "link", links(10 * megabit)}.run(t)
 }
 
 // One large write fills the links of three nodes, and leaves those of two others idle.
@@ -230,19 +267,38 @@ func TestR38FlappingNodeStaysOut(t *testing.T) {
 	})
 }
 
+// The status names a link that loses packets, for as long as it does.
+func TestLinkThatLosesPackets(t *testing.T) {
+	Run(t, Options{}, func(t *testing.T, w *World) {
+		w.Create("alpha", 64<<20)
+		d, lossy := w.Program("guest").Disk("alpha"), w.Others(w.Leader())[0]
+		w.Net.Lose(lossy.Host, 5)
+		use(t, w, d, 4<<10, 30*time.Second)
+		if text := findingText(w, health.PacketLoss); !strings.Contains(text, "between "+lossy.Host) {
+			t.Errorf("the finding is %q", text)
+		}
+		w.Net.Lose(lossy.Host, 0)
+		w.Pass(25 * time.Second)
+		if text := findingText(w, health.PacketLoss); text != "" {
+			t.Errorf("after the repair: %s", text)
+		}
+	})
+}
+
 // Ten times the load that the links, the drives or the processors can carry breaks nothing.
 func TestOverload(t *testing.T) {
 	tier.Long(t)
 	const s = time.Second
 	for name, f := range map[string]flood{
-		"10 Mbit":                {3, 1, wire.KindWrite, 1 << 20, 8, 40 * s, 0, "link", links(10 * megabit)},
-		"100 Mbit":               {3, 1, wire.KindWrite, 1 << 20, 8, 8 * s, 2 * s, "link", links(100 * megabit)},
-		"100 Mbit, reads":        {3, 1, wire.KindRead, 1 << 20, 8, 4 * s, 2 * s, "", links(100 * megabit)},
-		"100 Mbit, small writes": {3, 1, wire.KindWrite, 32 << 10, 128, 4 * s, 2 * s, "", links(100 * megabit)},
-		"100 Mbit, six nodes":    {6, 3, wire.KindWrite, 1 << 20, 4, 6 * s, 2 * s, "link", links(100 * megabit)},
-		"1000 Mbit, ten guests":  {3, 10, wire.KindWrite, 1 << 20, 2, 2 * s, 2 * s, "", links(1000 * megabit)},
-		"drives":                 {3, 1, wire.KindWrite, 64 << 10, 16, 20 * s, 0, "drive", drives},
-		"processors":             {3, 1, wire.KindWrite, 128 << 10, 16, 8 * s, 0, "", processors},
+		"10 Mbit":                {3, 1, wire.KindWrite, 1 << 20, 8, 10 * megabit, 40 * s, 0, "link", links(10 * megabit)},
+		"100 Mbit":               {3, 1, wire.KindWrite, 1 << 20, 8, 100 * megabit, 8 * s, 2 * s, "link", links(100 * megabit)},
+		"100 Mbit, reads":        {3, 1, wire.KindRead, 1 << 20, 8, 300 * megabit, 4 * s, 2 * s, "", links(100 * megabit)},
+		"100 Mbit, small writes": {3, 1, wire.KindWrite, 32 << 10, 128, 100 * megabit, 4 * s, 2 * s, "", links(100 * megabit)},
+		"100 Mbit, six nodes":    {6, 3, wire.KindWrite, 1 << 20, 4, 0, 8 * s, 2 * s, "link", links(100 * megabit)},
+		"1000 Mbit, ten guests":  {3, 10, wire.KindWrite, 1 << 20, 2, 1000 * megabit, 2 * s, 2 * s, "", links(1000 * megabit)},
+		"drives":                 {3, 1, wire.KindWrite, 64 << 10, 16, 0, 20 * s, 0, "drive", drives},
+		"slow syncs":             {3, 1, wire.KindWrite, 64 << 10, 4, 0, 60 * s, 0, "drive", slowSyncs},
+		"processors":             {3, 1, wire.KindWrite, 128 << 10, 16, 0, 8 * s, 0, "", processors},
 	} {
 		t.Run(name, f.run)
 	}
