@@ -11,7 +11,7 @@ func (p *peer) doubt(now int64, b *wire.Batch) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.state == peerReady && p.doubted.CompareAndSwap(0, now) {
-		p.conn.Send(&wire.Header{Kind: wire.KindPing}, nil, nil, nil)
+		p.conn.Send(&wire.Header{Kind: wire.KindPing, ID: pingID}, nil, nil, nil)
 		b.Flush(p.conn)
 	}
 }

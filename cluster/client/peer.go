@@ -72,6 +72,8 @@ const (
 	dialTimeout = 2 * time.Second
 	tick        = 100 * time.Millisecond
 	pingAfter   = time.Second
+	// pingID tells the answer to a ping from the sign that data is arriving, which has no ID.
+	pingID = 1
 	// A node that talks but owes an answer this long may have lost the request: it is asked again
 	// on a new connection, unless the request is still in a queue that moves.
 	answerMax = 30 * time.Second
@@ -213,7 +215,7 @@ func (p *peer) Frame(conn *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		p.greeted(conn, f, b)
 		return
 	case wire.KindPing | wire.KindAnswer:
-		if len(f.Data) == 0 { // unlike the answer to the ping of silent
+		if f.ID != pingID { // a request or an answer is arriving
 			p.moved.Store(p.c.now.Load())
 		}
 		return
@@ -411,7 +413,7 @@ func (p *peer) silent(now, silence int64) (*wire.Conn, error) {
 	case quiet >= ticks(pingAfter) && !p.pinged:
 		p.pinged = true
 		p.c.doubts.Store(true)
-		p.conn.Send(&wire.Header{Kind: wire.KindPing}, nil, wire.Life(), nil)
+		p.conn.Send(&wire.Header{Kind: wire.KindPing, ID: pingID}, nil, wire.Life(), nil)
 		p.conn.Flush() // doesn't wait for the socket
 	case quiet < ticks(pingAfter):
 		p.pinged = false

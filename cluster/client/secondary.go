@@ -53,7 +53,7 @@ func (p *peer) takesOwnReads(m *state.Map) bool {
 		return false
 	case a.since != 0 && p.heard.Load() <= a.since:
 		a.until = now + ticks(avoidMin)
-		p.conn.Send(&wire.Header{Kind: wire.KindPing}, nil, wire.Life(), nil)
+		p.conn.Send(&wire.Header{Kind: wire.KindPing, ID: pingID}, nil, wire.Life(), nil)
 		p.conn.Flush() // does not wait for the socket
 		return false
 	}

@@ -25,7 +25,8 @@ const arrivingInterval = 500 * time.Millisecond
 // it than its sender waits for a word, and so can the frames in front of a ping. They would then be
 // sent again without end.
 type arrival struct {
-	told time.Time // when the first frame began, or the last one was reported
+	told  time.Time // when the first frame began, or the last one was reported
+	began time.Time // when the present frame began; zero: none is arriving
 }
 
 // progressed is called after each read. While a frame of the data path arrives, the end that waits
@@ -38,7 +39,14 @@ func (a *arrival) progressed(c *Conn, r *reader, b *Batch) {
 	if a.told.IsZero() {
 		a.told = now
 	}
+	if a.began.IsZero() {
+		a.began = now
+	}
 	if now.Sub(a.told) < arrivingInterval {
+		return
+	}
+	// Pings must not pass for progress: they go on while a request is lost, and among idle nodes.
+	if r.large.Kind&^KindAnswer == KindPing && now.Sub(a.began) < arrivingInterval {
 		return
 	}
 	a.told = now

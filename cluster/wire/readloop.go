@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 )
 
 // readLoop handles a connection's frames. Its state is not on its goroutine's stack, so that
@@ -77,7 +78,7 @@ func (l *readLoop) handleFrames() {
 			return
 		}
 		l.c.account.Add(-l.arriving)
-		l.arriving = 0
+		l.slow.began, l.arriving = time.Time{}, 0
 		l.batched += len(l.f.Data)
 		l.c.h.Frame(l.c, &l.f, &l.b)
 		if l.f.buf != nil {
