@@ -351,11 +351,11 @@ var scenes = map[string]func(s *scene){
 
 	"node flapping": func(s *scene) { s.nodes[1].Self.Strain = &health.Strain{Flaps: 4, Rest: 20 * time.Second} },
 	"packets lost": func(s *scene) {
-		s.nodes[0].Self.Strain = &health.Strain{Losses: []health.LinkLoss{{To: 2, Share: 0.04}}}
+		s.nodes[0].Self.Strain = &health.Strain{Out: 4e5, Queues: []state.NodeID{2}, Losses: []health.LinkLoss{{To: 2, Share: 0.04}}}
 		s.nodes[1].Self.Strain = &health.Strain{Losses: []health.LinkLoss{{To: 2, Share: 0.06}}}
 	},
 	"link full": func(s *scene) {
-		s.nodes[0].Self.Strain = &health.Strain{Out: 4e6, Queues: []state.NodeID{1}, Losses: []health.LinkLoss{{To: 1, Share: 0.1}}}
+		s.nodes[0].Self.Strain = &health.Strain{Out: 4e6, Queues: []state.NodeID{1}}
 		s.nodes[1].Self.Strain = &health.Strain{In: 12e6}
 	},
 	"processors and drives full": func(s *scene) {

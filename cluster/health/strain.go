@@ -50,11 +50,14 @@ const (
 
 func (s *Strain) rate() uint64 { return max(s.In, s.Out) }
 
-// Queued reports whether the node's data waits in the network.
-func (s *Strain) Queued() bool { return len(s.Queues) > 0 && s.rate() >= rateLeast }
+func (s *Strain) losesTo(id state.NodeID) bool {
+	return slices.ContainsFunc(s.Losses, func(l LinkLoss) bool { return l.To == id })
+}
 
 // Short reports whether the node has seen any shortage.
-func (s *Strain) Short() bool { return s.Queued() || s.Processors || len(s.Drives) > 0 }
+func (s *Strain) Short() bool {
+	return len(s.Queues) > 0 && s.rate() >= rateLeast || s.Processors || len(s.Drives) > 0
+}
 
 // strainFindings are about the nodes that have reported.
 func (f *Facts) strainFindings() (list []Finding) {
@@ -70,7 +73,7 @@ func (f *Facts) strainFindings() (list []Finding) {
 			list = append(list, f.flapping(id, s))
 		}
 	}
-	return slices.Concat(list, f.lossFindings(all, links), f.overload(all, ids, links))
+	return slices.Concat(list, f.lossFindings(all), f.overload(all, ids, links))
 }
 
 func (f *Facts) flapping(id state.NodeID, s *Strain) Finding {
@@ -84,13 +87,13 @@ func (f *Facts) flapping(id state.NodeID, s *Strain) Finding {
 }
 
 // fullLinks lists the nodes whose links explain the queues. A node that is short of processors, or
-// whose drives hold it up, answers late on any link.
+// whose drives hold it up, answers late on any link. So does one whose packets are lost.
 func fullLinks(all map[state.NodeID]*Strain) (full []state.NodeID) {
 	for id, s := range all {
 		for _, to := range s.Queues {
 			other := cmp.Or(all[to], new(Strain))
 			most := max(s.rate(), other.rate())
-			if most < rateLeast || s.Processors || other.Processors || len(other.Drives) > 0 {
+			if most < rateLeast || s.Processors || other.Processors || len(other.Drives) > 0 || s.losesTo(to) || other.losesTo(id) {
 				continue
 			}
 			for end, rate := range map[state.NodeID]uint64{id: s.rate(), to: other.rate()} {
@@ -145,14 +148,13 @@ func (f *Facts) overload(all map[state.NodeID]*Strain, ids, full []state.NodeID)
 	return []Finding{{Key: Key{Code: Overloaded}, Text: strings.Join(parts, "; "), Remedies: Advice(next)}}
 }
 
-// lossFindings blames the node that most lossy paths share, as pathFindings does. A full link drops
-// packets without being broken.
-func (f *Facts) lossFindings(all map[state.NodeID]*Strain, full []state.NodeID) (list []Finding) {
+// lossFindings blames the node that most lossy paths share, as pathFindings does.
+func (f *Facts) lossFindings(all map[state.NodeID]*Strain) (list []Finding) {
 	var paths []DeadPath
 	worst := map[state.NodeID]float64{}
 	for id, s := range all {
 		for _, l := range s.Losses {
-			if n := f.Map.Node(l.To); n != nil && n.Up && !slices.Contains(full, id) && !slices.Contains(full, l.To) {
+			if n := f.Map.Node(l.To); n != nil && n.Up {
 				paths = append(paths, DeadPath{Ends: [2]Endpoint{{Node: id}, {Node: l.To}}})
 				worst[id], worst[l.To] = max(worst[id], l.Share), max(worst[l.To], l.Share)
 			}

@@ -28,7 +28,7 @@ const (
 	readLeast  = 20 * time.Millisecond
 
 	// A link loses packets if it does so in half of the last lossPeriods, and in one of the last
-	// lossRecent. Periods in which it was full do not count: then every link drops some.
+	// lossRecent.
 	lossLooks   = 5 // make a period
 	lossPeriods = 8
 	lossRecent  = 3
@@ -75,11 +75,7 @@ func (n *Node) watchStrain() {
 			looks = append(slices.Clip(looks), n.look(looks))
 		}
 		if i%lossLooks == 0 {
-			period := n.port.net.TakeSegments()
-			if sum := sumLooks(looks); sum.Queued() {
-				period = nil
-			}
-			losses = append(slices.Clip(losses[max(0, len(losses)-lossPeriods+1):]), period)
+			losses = append(slices.Clip(losses[max(0, len(losses)-lossPeriods+1):]), n.port.net.TakeSegments())
 		}
 		s.mu.Lock()
 		s.looks, s.losses = looks, losses
