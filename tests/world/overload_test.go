@@ -191,7 +191,7 @@ func (f flood) run(t *testing.T) {
 // A deep queue on equal links only slows its own guest down.
 func TestR37DeepQueueWaitsAtItsGuest(t *testing.T) {
 	const carries = 8 * megabit // so short a span loses more at its ends than those of TestOverload
-	flood{3, 1, wire.KindWrite, 128 << 10, 12, carries, 8 * time.Second, 2 * time.Second, "link", links(10 * megabit)}.run(t)
+	flood{3, 1, wire.KindWrite, 128 << 10, 12, carries, 8 * time.Second, 5 * time.Second, "link", links(10 * megabit)}.run(t)
 }
 
 // One large write fills the links of three nodes, and leaves those of two others idle.
