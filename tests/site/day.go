@@ -33,6 +33,7 @@ type day struct {
 }
 
 func (s *site) pass(e entry) {
+	s.sleep(e.rest)
 	r := s.plan.rand("step", e.number)
 	d := &day{site: s, entry: e, rand: r, guest: pick(r, s.guests), passed: make(chan struct{})}
 	d.host = d.guest.home.Load()

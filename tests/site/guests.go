@@ -156,13 +156,13 @@ func (g *guest) departure() string {
 // runAt starts the guest unless it runs there, and makes the host its home.
 func (g *guest) runAt(h *host) error {
 	g.home.Store(h)
-	_, err := h.try("%svirsh domstate %s | grep -q running || virsh -q start %[2]s; virsh -q autostart %[2]s", g.arrival(h), g)
+	_, err := h.try("%svirsh domstate %s | grep running || virsh -q start %[2]s; virsh -q autostart %[2]s", g.arrival(h), g)
 	return err
 }
 
 // shutDown returns when the guest is off, and would stay so at a boot.
 func (g *guest) shutDown() error {
-	_, err := g.home.Load().try("until virsh domstate %s | grep -q 'shut off'; do virsh -q shutdown %[1]s || :; sleep 2; done; %s", g, g.departure())
+	_, err := g.home.Load().try("until virsh domstate %s | grep 'shut off'; do virsh -q shutdown %[1]s || :; sleep 2; done; %s", g, g.departure())
 	return err
 }
 
@@ -205,7 +205,7 @@ func (g *guest) settle(otherwise *host) error {
 // endGhost ends the QEMU that was replaced, if there is one.
 func (g *guest) endGhost() {
 	if g.ghost != nil {
-		g.ghost.must("virsh domstate %s | grep -q 'shut off' || virsh -q destroy %[1]s; %s", g, g.departure())
+		g.ghost.must("virsh domstate %s | grep 'shut off' || virsh -q destroy %[1]s; %s", g, g.departure())
 		g.ghost = nil
 	}
 }

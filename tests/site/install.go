@@ -45,7 +45,9 @@ func (s *site) install() {
 func (h *host) installPackage(file string) {
 	h.must("apt-get -y install %s", file)
 	_, err := h.look("sheep --help | grep -w setup")
-	h.old.Store(err != nil)
+	if h.old.Store(err != nil); h.old.Load() {
+		h.must("systemctl try-restart libvirtd") // which then finds the hook
+	}
 	h.must("sed -i 's|^SHEEP_OPTIONS=.*|& --nbd-socket %s --nbd-socket-mode 0660 --nbd-socket-owner :kvm|' /etc/sheepdog/sheep.conf", nodeSocket)
 }
 

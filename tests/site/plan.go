@@ -28,6 +28,7 @@ type entry struct {
 	trouble *trouble
 	delay   time.Duration // from the beginning of the step to that of the trouble
 	length  time.Duration // of the trouble
+	rest    time.Duration // before the day
 }
 
 func newPlan(seed uint64, mayUpgrade bool, only []string) *plan {
@@ -63,6 +64,8 @@ func (p *plan) next() entry {
 		e.length = between(r, 35*time.Second, 50*time.Second) // longer than a request may wait
 	}
 	kind := r.IntN(6)
+	// --direct returns to the node only after a minute.
+	e.rest = time.Duration(pick(r, []int{0, 0, 5, 10, 10, 70})) * time.Second
 	if p.upgrades && p.days == 1 {
 		e.step, e.delay = upgrade, 5*e.delay
 	} else if kind != 0 || len(p.troubles.all) == 0 {

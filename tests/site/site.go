@@ -36,6 +36,7 @@ type site struct {
 	hadOldRelease bool
 	secrets       secrets
 	excuses       model.Excuses
+	starved       atomic.Int64 // when this process last had to wait long for a processor, in Unix time
 	lastBoot      atomic.Int64 // of any guest, in Unix time
 	copies        copies
 }
@@ -82,6 +83,7 @@ func (s *site) live() {
 		s.awaitLevel("a sheep-nbd", serverUnits, serverLevel, recoveryMax)
 		s.tally.days.Add(1)
 	}
+	s.endIfOver()
 	s.judgeLastCopies()
 	s.judgeLevels(empty)
 	s.judgeJournals()
@@ -101,6 +103,9 @@ func (s *site) close() {
 func (s *site) failf(format string, args ...any) {
 	if s.ctx.Err() != nil {
 		return // only a consequence of the end
+	}
+	if time.Since(time.Unix(s.starved.Load(), 0)) < time.Minute {
+		format += " (this machine was short of processor time)"
 	}
 	s.log.failure(fmt.Sprintf(format, args...))
 	if !s.keepGoing {

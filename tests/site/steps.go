@@ -344,6 +344,7 @@ func (d *day) rejoin(h *host, number int) {
 		return unless(exitNotFound, err)
 	})
 	d.repeat(h, "%s", h.joinScript(member))
+	d.repeat(member, "sheep cluster rotate-ca -f") // the old drive has the authority's key
 }
 
 func (d *day) nodeNumber(h *host) int {

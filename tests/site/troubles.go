@@ -229,7 +229,7 @@ func fillDrive(b *blow) {
 		b.sleep(3 * time.Second)
 		for _, h := range b.servers {
 			if resumed, _ := h.look(`for g in $(virsh list --name --state-paused); do
-				! virsh domstate --reason $g | grep -q I/O || virsh resume $g; done`); resumed != "" {
+				! virsh domstate --reason $g | grep I/O >/dev/null || virsh resume $g; done`); resumed != "" {
 				b.log.command(h, "virsh resume GUEST # "+strings.Join(strings.Fields(resumed), " "))
 				calm = -1
 			}

@@ -31,7 +31,10 @@ var lasting = []string{
 func (s *site) watchRequests() {
 	reported := map[*guest]time.Time{}
 	for {
-		s.sleep(time.Second)
+		before := time.Now()
+		if s.sleep(time.Second); time.Since(before) > 1500*time.Millisecond {
+			s.starved.Store(time.Now().Unix())
+		}
 		for _, g := range s.guests {
 			home := g.home.Load()
 			subjects := []string{wholeCluster, home.name, g.name}
@@ -60,6 +63,7 @@ func (s *site) judgeCalm() {
 			state, _ := home.look("timeout 10 virsh domstate --reason %s", g)
 			s.failf("%s on %s does not run in a healthy cluster; libvirt says: %s", g, home, strings.TrimSpace(state))
 			s.endIfOver()
+			g.endGhost()
 			home.try("virsh -q destroy %s", g)
 			s.within(startMax, func() error { return g.settle(home) })
 		}
