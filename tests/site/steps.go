@@ -177,16 +177,22 @@ func restoreNow(d *day) {
 		d.fatalf("%s has no backup after a good run", g)
 	}
 	right, wrong := pick(d.rand, backups), pick(d.rand, backups)
+	all := d.rand.IntN(2) == 0
 	restore := func(b backup, bandwidth string) string {
-		return fmt.Sprintf("sheep backup restore %s %s %s --at %s --now --bandwidth %s", archive, b.Folder, g.vdi, b.Backup, bandwidth)
+		what := b.Folder + " " + g.vdi
+		if all {
+			what = "--all " + g.vdi
+		}
+		return fmt.Sprintf("sheep backup restore %s %s --at %s --now --bandwidth %s", archive, what, b.Backup, bandwidth)
 	}
 	g.replaceDisk(right.image)()
 	if wrong.Time != right.Time {
 		g.replaceDisk(wrong.image) // a backup or a mirror may copy it meanwhile
-		d.other.try("timeout -s INT 2 %s", restore(wrong, "10K"))
-		if _, err := d.other.try("timeout -s INT 2 %s", restore(right, "10K")); unless(exitTimeout, err) != nil {
-			_, err = d.other.try("%s", discard)
-			d.need(unless(exitNotFound, err))
+		_, interrupted := d.other.try("timeout -s INT 3 %s", restore(wrong, "16K"))
+		d.need(unless(exitTimeout, interrupted))
+		_, refused := d.other.try("timeout -s INT 3 %s", restore(right, "16K"))
+		if interrupted == nil || unless(exitTimeout, refused) != nil {
+			d.other.must("%s", discard)
 		}
 		g.replaceDisk(right.image)()
 	}
@@ -370,6 +376,6 @@ func upgradeAll(d *day) {
 		}
 	}
 	restartServers(d)
-	d.repeat(d.host, "sheep cluster upgrade -f")
-	d.repeat(d.standby, "sheep cluster upgrade -f")
+	d.repeat(d.host, "sheep cluster upgrade")
+	d.repeat(d.standby, "sheep cluster upgrade")
 }
