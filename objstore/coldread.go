@@ -1,6 +1,7 @@
 package objstore
 
 import (
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,13 +28,19 @@ const (
 	coldMisses = 64
 	coldWindow = 100 * time.Millisecond
 	coldCredit = 1024
+
+	// After coldStreak misses in a row, only one small read in coldProbe asks the page cache.
+	coldStreak, coldProbe = 64, 8
+	// coldBatch reads that wait for their submission are enough for the drive to begin with.
+	coldBatch = 5
 )
 
 // coldReads decides which reads of a store are queued.
 type coldReads struct {
 	misses   atomic.Uint32
-	sampled  atomic.Int64 // when misses last was a multiple of coldMisses, UnixNano
-	credit   atomic.Int32 // reads that may still try the queue
+	sampled  atomic.Int64  // when misses last was a multiple of coldMisses, UnixNano
+	credit   atomic.Int32  // reads that may still try the queue
+	streak   atomic.Uint32 // reads that have tried the queue since one was found in the page cache
 	starting sync.Once
 	queues   atomic.Pointer[[]*readQueue] // nil until they are needed, or if there can be none
 
@@ -170,8 +177,13 @@ func (g *Group) planColdRead(key Key, chain []VidGen, first, count int, dst []by
 
 // admit gives a read of whole blocks of a file a place in the queue. key stands for the file.
 func (q *readQueue) admit(f *watchedFile, key Key, off int64, n int) *ColdRead {
-	if !q.s.cold.blind.Load() && !q.kernel.Uncached(f.File, off, int64(n)) || q.heat.hot(key, uint32(off/BlockSize)) {
+	if q.cached(f, off, n) || q.heat.hot(key, uint32(off/BlockSize)) {
 		return nil
+	}
+	// Go runs the submitter on this processor, and so not before the caller has planned all its
+	// reads. The drive would be idle until then (bench --ring cold-32).
+	if len(q.started) >= coldBatch {
+		runtime.Gosched()
 	}
 	r := q.take(n)
 	if r == nil {
@@ -183,6 +195,18 @@ func (q *readQueue) admit(f *watchedFile, key Key, off int64, n int) *ColdRead {
 	}
 	r.name = &f.name
 	return r
+}
+
+// cached reports that a range was found in the page cache. It does not always look.
+func (q *readQueue) cached(f *watchedFile, off int64, n int) bool {
+	c := &q.s.cold
+	streak := c.streak.Add(1)
+	skip := streak > coldStreak && streak%coldProbe != 0 && n <= coldBlocksSmall*BlockSize
+	if skip || c.blind.Load() || q.kernel.Uncached(f.File, off, int64(n)) {
+		return false
+	}
+	c.streak.Store(0)
+	return true
 }
 
 func (r *ColdRead) releaseFile() {

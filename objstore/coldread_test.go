@@ -103,6 +103,29 @@ func TestWhichReadsAreQueued(t *testing.T) {
 	})
 }
 
+func TestOneHitEndsAStreakOfMisses(t *testing.T) {
+	withColdObject(t, nil, func(t *testing.T, sim *simfs.FS, c *coldObject) {
+		c.startQueue()
+		next := 0
+		queued := func(reads, blocks int) (n int) {
+			for range reads {
+				if next += 2; c.queue(next, blocks) && <-c.done {
+					n++
+				}
+			}
+			return n
+		}
+		for blocks, want := range map[int]int{1: coldProbe - 1, coldBlocksSmall + 1: 0} {
+			sim.SetUncached(true)
+			queued(coldStreak, 1)
+			sim.SetUncached(false)
+			if n := queued(coldStreak, blocks); n != want {
+				t.Errorf("%d cached reads of %d blocks were queued; want %d", n, blocks, want)
+			}
+		}
+	})
+}
+
 // Without cachestat, misses alone select the queue, and hits end its use.
 func TestQueueWithoutCachestat(t *testing.T) {
 	withColdObject(t, nil, func(t *testing.T, sim *simfs.FS, c *coldObject) {
