@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -48,7 +49,7 @@ func TestBeyondRedundancy(t *testing.T) {
 		t.Parallel()
 		s := &beyond{r: rand.New(rand.NewPCG(seed, 90)), seed: seed, dir: t.TempDir()}
 		defer func() { covered.Add(seeded.Outcome{Seen: s.seen.names()}) }()
-		o := world.Options{Seed: seed, Nodes: 3, Copies: 2, Groups: 4, Disks: 2, Setup: world.Witnesses("n2")}
+		o := world.Options{Seed: seed, Nodes: 3, Copies: 2, Groups: 4, Disks: 2, Setup: world.Witnesses("n2"), Intercept: s.intercept}
 		world.Run(t, o, func(t *testing.T, w *world.World) {
 			s.t, s.w = t, w
 			s.run(chosen)
@@ -81,6 +82,8 @@ type beyond struct {
 	disk  *world.Disk // nil while the guest is off
 	ruled bool
 	tags  int
+	// resyncsBreak keeps resyncs from ending, after they have copied everything.
+	resyncsBreak atomic.Bool
 	diskModel
 	safeCopies
 }
@@ -140,6 +143,11 @@ func (s *beyond) run(chosen []episode) {
 	if s.sometimes(8) && !s.t.Failed() {
 		first := s.r.IntN(2)
 		s.tableLostWhileAway(w.Machine(first), w.Machine(1-first))
+	} else if !s.t.Failed() && !s.ruled {
+		e, first := encores[s.r.IntN(len(encores))], s.r.IntN(2)
+		s.did(e.name)
+		e.play(s, w.Machine(first), w.Machine(1-first))
+		s.compareAll()
 	}
 }
 
@@ -151,9 +159,7 @@ func (s *beyond) work(steps int) {
 		}
 		switch s.r.IntN(6) {
 		case 0:
-			s.tags++
-			s.w.Snapshot(beyondVDI, fmt.Sprint("user", s.tags))
-			s.note("snapshot user%d", s.tags)
+			s.snapshot()
 		case 1:
 			s.deleteSnapshot()
 		case 2, 3:
@@ -168,12 +174,23 @@ func (s *beyond) work(steps int) {
 	}
 }
 
+func (s *beyond) snapshot() (tag string) {
+	s.tags++
+	tag = fmt.Sprint("user", s.tags)
+	s.w.Snapshot(beyondVDI, tag)
+	s.note("snapshot %s", tag)
+	return tag
+}
+
+func (s *beyond) delete(tag string) {
+	s.w.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: beyondVDI, Snap: tag}})
+	s.note("delete %s", tag)
+}
+
 func (s *beyond) deleteSnapshot() {
 	snaps := slices.DeleteFunc(s.w.Map().Snapshots(beyondVDI), func(v *state.VDI) bool { return !strings.HasPrefix(v.Tag, "user") })
 	if len(snaps) > 0 {
-		tag := snaps[s.r.IntN(len(snaps))].Tag
-		s.w.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: beyondVDI, Snap: tag}})
-		s.note("delete %s", tag)
+		s.delete(snaps[s.r.IntN(len(snaps))].Tag)
 	}
 }
 
@@ -228,7 +245,7 @@ func (s *beyond) awaitDrive(m *world.Machine) {
 func (s *beyond) workAlone() {
 	s.work(1 + s.r.IntN(5))
 	if !s.sometimes(4) {
-		s.until("the collector is done", func() bool { return s.w.Map().Freeing() == 0 })
+		s.awaitCollector()
 	}
 	if len(s.w.Map().Merged) > 0 {
 		s.did("layers were merged meanwhile")
@@ -284,7 +301,7 @@ func (s *beyond) badSectorWhileAway(a, b *world.Machine) {
 // badSectorInRebuild: a's drive fails, its groups are rebuilt from a copy with a bad sector, and
 // then the drive works again.
 func (s *beyond) badSectorInRebuild(a, b *world.Machine) {
-	s.until("the collector is done", func() bool { return s.w.Map().Freeing() == 0 })
+	s.awaitCollector()
 	m, groups := s.w.Map(), s.groupsOn(a, 1)
 	onDrive := func(cell int) bool {
 		return slices.Contains(groups, m.GroupFor(m.Working(beyondVDI), uint32(cell/cellsPerObject)))
@@ -344,14 +361,16 @@ func (s *beyond) heal(cells []int) {
 	s.write(cells)
 }
 
-// force waits until it is offered, and holds it to its preview. held is what the older copies have.
-func (s *beyond) force(held image) {
-	var plan manage.ForcePlan
+func (s *beyond) awaitForce() {
 	s.until("a force with older copies is offered", func() bool {
-		var err error
-		plan, err = s.admin().PreviewForce(s.w.Ctx, struct{}{})
+		plan, err := s.admin().PreviewForce(s.w.Ctx, struct{}{})
 		return err == nil && plan.Older > 0 && plan.Older == len(plan.Groups)
 	})
+}
+
+// force waits until it is offered, and holds it to its preview. held is what the older copies have.
+func (s *beyond) force(held image) {
+	s.awaitForce()
 	s.observe()
 	m := s.w.Map()
 	done, err := s.admin().ForceRecovery(s.w.Ctx, manage.ForceRequest{})
