@@ -134,7 +134,7 @@ func (s *site) checkMirror() (time.Duration, error) {
 		Sets []struct {
 			Round, Condition, Error string
 			Lag                     *float64
-			VDIs, Uncopied          []string
+			VDIs, Uncopied, Kept    []string
 		}
 	}
 	if err := s.standby.ask(&mirrors, "sheep mirror status --json"); err != nil || c.ended {
@@ -147,7 +147,7 @@ func (s *site) checkMirror() (time.Duration, error) {
 	lag := time.Duration(*set.Lag * float64(time.Second))
 	for _, vdi := range set.VDIs {
 		g := s.guestWith(vdi)
-		if g == nil || set.Round == c.round || slices.Contains(set.Uncopied, vdi) {
+		if g == nil || set.Round == c.round || slices.Contains(set.Uncopied, vdi) || slices.Contains(set.Kept, vdi) {
 			continue
 		}
 		// A round that arrives meanwhile ends the read, and is checked next time.

@@ -87,7 +87,7 @@ func (g *guest) expand(text string) string {
 func (s *site) createGuests() {
 	r := s.plan.rand("guests")
 	for n := range s.options.guests {
-		g := &guest{way: ways[n%len(ways)], habits: drawHabits(r), site: s, number: n, mirrored: r.IntN(4) == 0 || n == 1, pings: make(chan chan struct{})}
+		g := &guest{way: ways[n%len(ways)], habits: drawHabits(r), site: s, number: n, mirrored: r.IntN(4) == 0 || n == 0, pings: make(chan chan struct{})}
 		g.name = fmt.Sprint(g.way.name, n)
 		g.vdi = g.prefix + g.name
 		g.mib.Store(firstMiB)

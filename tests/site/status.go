@@ -2,14 +2,13 @@ package main
 
 import (
 	"fmt"
-	"slices"
+	"strings"
 	"time"
 )
 
 // The parts of `sheep cluster info --json` and `sheep node list --json` that the operator reads.
 type (
 	status struct {
-		Text     string
 		Findings []finding
 	}
 	finding struct {
@@ -19,10 +18,7 @@ type (
 	remedy struct {
 		Text  string
 		Loses bool
-		Steps []struct {
-			Kind    string
-			Subject struct{ Node int }
-		}
+		Steps []struct{ Kind string }
 	}
 	node struct {
 		ID   int
@@ -59,8 +55,7 @@ func (b *blow) followAdvice(stopped *host) {
 // adviceToStart returns the first remedy of a finding, if that starts the node and loses nothing.
 func (h *host) adviceToStart(stopped *host) string {
 	var st status
-	var nodes []node
-	if h.ask(&st, "sheep cluster info --json") != nil || h.ask(&nodes, "timeout 10 sheep node list --json") != nil {
+	if h.ask(&st, "sheep cluster info --json") != nil {
 		return ""
 	}
 	for _, f := range st.Findings {
@@ -68,7 +63,7 @@ func (h *host) adviceToStart(stopped *host) string {
 			continue
 		}
 		for _, op := range f.Remedies[0].Steps {
-			if op.Kind == "start" && slices.Contains(nodes, node{op.Subject.Node, stopped.name}) {
+			if op.Kind == "start" && strings.Contains(f.Remedies[0].Text, stopped.name) {
 				return f.Remedies[0].Text
 			}
 		}
