@@ -27,8 +27,8 @@ jobs:
           go-version-file: go.mod
       - id: list
         run: |
-          parts=$(scripts/test long --parts | jq -Rnc '[inputs]')
-          echo "parts=$parts" >>"$GITHUB_OUTPUT"
+          parts=$(scripts/test long --parts)
+          echo "parts=$(jq -Rnc '[inputs]' <<<"$parts")" >>"$GITHUB_OUTPUT"
 
   long:
     needs: parts
