@@ -204,8 +204,13 @@ func (p *peer) call(h *wire.Header, meta, data []byte, owner wire.Holder, limit 
 
 // Frame takes answers and acknowledgements.
 func (p *peer) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
-	p.hear()
-	if f.Kind != wire.KindPing|wire.KindAnswer || f.ID == 0 { // without an ID: our data is arriving
+	pong := f.Kind == wire.KindPing|wire.KindAnswer
+	// A suspect is asked for its rate all the time. Those small answers would make a path that
+	// passes no data look slow, and keep it from being found dead.
+	if !pong || f.Flags&flagRate == 0 {
+		p.hear()
+	}
+	if !pong || f.ID == 0 { // without an ID: our data is arriving
 		p.e.slow.exchange()
 	}
 	switch {
