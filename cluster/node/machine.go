@@ -23,7 +23,9 @@ func (n *Node) takePulse() {
 	if n.simulated() {
 		times = nil
 	}
-	n.pulse.Run(n.life.ctx, n.busy, times)
+	// The little work of an idle node can starve too, and would then pass for a drive that hangs.
+	late := func() bool { return n.engine.Stuck() > 0 || n.service.usingSince.Load() != 0 }
+	n.pulse.Run(n.life.ctx, func() bool { return n.busy() || late() }, times)
 }
 
 // simulated reports whether the kernel's counters say nothing about this node.
