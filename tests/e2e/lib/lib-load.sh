@@ -14,3 +14,23 @@ fio_longest_ms() { fio_result "$1" '[.read.clat_ns.max, .write.clat_ns.max] | ma
 
 # outages: how often a node has logged that the cluster is degraded or waits.
 outages() { cat "$W"/n?.log | grep -cE 'status="?(degraded|waiting)'; }
+
+starved=/sys/fs/cgroup/cpu$(awk -F: '$2 ~ /(^|,)cpu(,|$)/ { print $3 }' /proc/self/cgroup)/sheepdog-test-$$
+can_starve() { [ -e "${starved%/*}/cpu.cfs_quota_us" ]; }
+
+# starve PERCENT LOOPS [PID...]: the processes share so much of a processor with so many endless
+# loops, until feed is called. At 3.3 % for each loop, that is like two processors at a load of 60.
+# Call starved_down from story_cleanup.
+starve() {
+  local n
+  mkdir -p "$starved" && echo "${1}000" >"$starved/cpu.cfs_quota_us" || return 1
+  for n in "${@:3}"; do echo "$n" >"$starved/cgroup.procs"; done
+  loops=()
+  for n in $(seq "$2"); do
+    spawn sh -c "echo \$\$ >$starved/cgroup.procs && while :; do :; done"
+    # shellcheck disable=SC2154 # spawn sets it
+    loops+=("$spawned")
+  done
+}
+feed() { kill "${loops[@]}"; echo -1 >"$starved/cpu.cfs_quota_us"; }
+starved_down() { [ ! -d "$starved" ] || wait_until 20 rmdir "$starved"; }
