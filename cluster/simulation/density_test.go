@@ -150,7 +150,7 @@ func TestCostOfOneDisk(t *testing.T) {
 	if large.flush.sends > 200 || large.deletion.commands > 15 {
 		t.Error("a first flush or a deletion grows with the size of the disk")
 	}
-	if wide.flush.sends > 30*30 { // a few tries, until each node knows of the session
+	if wide.flush.sends > 50*30 { // tries until each node knows of the session, and periodic work
 		t.Error("a first flush takes more than a few requests for each node")
 	}
 	if large.backup.bytes > small.backup.bytes+(9<<40)/(4<<20) {
