@@ -162,8 +162,10 @@ func makeMistakes(d *day) {
 // or bring the right data.
 func restoreNow(d *day) {
 	g := d.guest
+	all, mistaken := d.rand.IntN(2) == 0, d.rand.IntN(3) != 0
 	g.endGhost()
-	if len(d.backupsOf(g)) < 2 {
+	for range 2 - min(2, len(d.backupsOf(g))) {
+		d.sleep(5 * time.Second)
 		d.nodes[0].must("systemctl start sheep-backup")
 	}
 	d.need(g.shutDown())
@@ -176,8 +178,8 @@ func restoreNow(d *day) {
 	if len(backups) == 0 {
 		d.fatalf("%s has no backup after a good run", g)
 	}
-	right, wrong := pick(d.rand, backups), pick(d.rand, backups)
-	all := d.rand.IntN(2) == 0
+	d.rand.Shuffle(len(backups), func(i, j int) { backups[i], backups[j] = backups[j], backups[i] })
+	right, wrong := backups[0], backups[len(backups)-1]
 	restore := func(b backup, bandwidth string) string {
 		what := b.Folder + " " + g.vdi
 		if all {
@@ -186,7 +188,7 @@ func restoreNow(d *day) {
 		return fmt.Sprintf("sheep backup restore %s %s --at %s --now --bandwidth %s", archive, what, b.Backup, bandwidth)
 	}
 	g.replaceDisk(right.image)()
-	if wrong.Time != right.Time {
+	if mistaken && !wrong.is(right) {
 		g.replaceDisk(wrong.image) // a backup or a mirror may copy it meanwhile
 		_, interrupted := d.other.try("timeout -s INT 3 %s", restore(wrong, "16K"))
 		d.need(unless(exitTimeout, interrupted))
