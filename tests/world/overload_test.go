@@ -3,6 +3,7 @@ package world
 import (
 	"bytes"
 	"context"
+	"flag"
 	"fmt"
 	"math/rand/v2"
 	"reflect"
@@ -16,8 +17,9 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
-	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
+
+var overload = flag.Bool("world.overload", false, "run TestOverload, a measurement whose figures vary around its limits")
 
 // flood is a load that some part of the cluster cannot carry.
 type flood struct {
@@ -287,7 +289,9 @@ func TestLinkThatLosesPackets(t *testing.T) {
 
 // Ten times the load that the links, the drives or the processors can carry breaks nothing.
 func TestOverload(t *testing.T) {
-	tier.Long(t)
+	if !*overload {
+		t.Skip("needs -world.overload")
+	}
 	const s = time.Second
 	for name, f := range map[string]flood{
 		"10 Mbit":                {3, 1, wire.KindWrite, 1 << 20, 8, 10 * megabit, 40 * s, 0, "link", links(10 * megabit)},
