@@ -65,11 +65,11 @@ func TestR36SlowLogsEndNoLease(t *testing.T) {
 	world.Run(t, world.Options{}, func(t *testing.T, w *world.World) {
 		leader, before := w.Leader(), w.Map()
 		defer slowLogs(w)()
-		ctx, cancel := context.WithTimeout(w.Ctx, 2*time.Minute)
+		ctx, cancel := context.WithTimeout(w.Ctx, 10*time.Minute)
 		defer cancel()
 		go func() {
 			defer cancel()
-			for i := range 9 {
+			for i := range 24 { // so that some write of the leader takes over 2 s
 				if _, err := propose(ctx, w.Machine(i%3), i); err != nil {
 					t.Errorf("proposal %d: %v", i, err)
 					return
