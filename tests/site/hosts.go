@@ -158,6 +158,8 @@ func (h *host) hang(hung bool) {
 func (h *host) kill() {
 	for end := time.Now().Add(time.Minute); h.on() && time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		if pid := h.systemd(); pid != 0 {
+			// No program of a host that hangs may run again before it ends.
+			os.WriteFile(filepath.Join(h.cgroup, "payload", "cgroup.kill"), []byte("1"), 0)
 			syscall.Kill(pid, syscall.SIGKILL)
 			h.hang(false)
 		}
