@@ -311,9 +311,16 @@ func TestR15OverlappingWritesGoOneByOne(t *testing.T) {
 
 // TestZerosThatAreWrittenDoNotFlood: of a request to write zeros over a whole disk only some
 // objects are under way at a time: each is 4 MiB to be moved to all replicas. Holes, which cost
-// nothing, go faster.
+// nothing, go faster. The written ones get quick answers, or R37 might admit even fewer.
 func TestZerosThatAreWrittenDoNotFlood(t *testing.T) {
-	for _, provision := range []bool{false, true} {
+	for _, with := range []struct {
+		provision bool
+		answer    time.Duration
+		want      int64
+	}{
+		{false, time.Second, client.PieceWindow},
+		{true, 10 * time.Millisecond, client.ZeroWindow},
+	} {
 		scripted(t, func(t *testing.T, s *script, c *client.Client, d *client.Disk) {
 			var now, most atomic.Int64
 			s.on(func(r *wire.Request) time.Duration {
@@ -324,18 +331,14 @@ func TestZerosThatAreWrittenDoNotFlood(t *testing.T) {
 					most.Store(n)
 				}
 				// just before it is answered
-				time.AfterFunc(time.Second-time.Millisecond, func() { now.Add(-1) })
-				return time.Second
+				time.AfterFunc(with.answer-time.Millisecond, func() { now.Add(-1) })
+				return with.answer
 			})
-			if err := do(d, &client.Op{Kind: wire.KindZero, Len: d.Size(), Provision: provision}); err != nil {
+			if err := do(d, &client.Op{Kind: wire.KindZero, Len: d.Size(), Provision: with.provision}); err != nil {
 				t.Fatal(err)
 			}
-			want := int64(client.PieceWindow)
-			if provision {
-				want = client.ZeroWindow
-			}
-			if n := most.Load(); n != want {
-				t.Errorf("provision %v: %d pieces under way, not %d", provision, n, want)
+			if n := most.Load(); n != with.want {
+				t.Errorf("%+v: %d pieces under way", with, n)
 			}
 			s.on(nil)
 		})
