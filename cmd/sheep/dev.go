@@ -211,8 +211,11 @@ func prepareDev(ctx context.Context, a *admin.Client, o *devOptions, kept bool) 
 	if kept {
 		return nil
 	}
-	_, err = a.Do(ctx, state.Command{CreateVDI: &state.CreateVDI{Name: demoName, Size: demoBytes}})
-	if err != nil && !errors.Is(err, fs.ErrExist) {
+	err = eventually(ctx, devLook, func() (bool, error) { // a busy machine may be electing a leader
+		_, err := a.Do(ctx, state.Command{CreateVDI: &state.CreateVDI{Name: demoName, Size: demoBytes}})
+		return err == nil || errors.Is(err, fs.ErrExist), err
+	})
+	if err != nil {
 		return fmt.Errorf("create the VDI %s: %w", demoName, err)
 	}
 	return nil
