@@ -98,9 +98,13 @@ func (h *host) on() bool {
 	return err == nil
 }
 
-// processes lists those of a unit.
+// processes lists those of a unit. Its slice differs between the releases.
 func (h *host) processes(unit string) (pids []int) {
-	files, _ := filepath.Glob(filepath.Join(h.cgroup, "payload", unit, "cgroup.procs"))
+	var files []string
+	for _, slice := range []string{"", "*.slice", "*.slice/*.slice"} {
+		found, _ := filepath.Glob(filepath.Join(h.cgroup, "payload", slice, unit, "cgroup.procs"))
+		files = append(files, found...)
+	}
 	for _, file := range files {
 		list, _ := os.ReadFile(file)
 		for field := range strings.FieldsSeq(string(list)) {

@@ -66,10 +66,10 @@ func (b *blow) server() *host {
 	return b.host
 }
 
-// The units of programs, as patterns for control groups.
+// The units of programs, as patterns.
 const (
-	nodeUnit    = "system.slice/sheep.service"
-	serverUnits = "system.slice/*/sheep-nbd@*"
+	nodeUnit    = "sheep.service"
+	serverUnits = "sheep-nbd@*"
 )
 
 // signal sends a signal to the processes of units whose command line has a word.
@@ -97,9 +97,9 @@ func killServers(b *blow) {
 func killServices(b *blow) {
 	b.nodes[0].try("systemctl --no-block start sheep-backup")
 	b.sleep(between(b.rand, 0, 2*time.Second))
-	b.nodes[0].signal(syscall.SIGKILL, "system.slice/sheep-backup.service", "")
-	b.nodes[1].signal(syscall.SIGKILL, "system.slice/sheep-watch.service", "")
-	b.standby.signal(syscall.SIGKILL, "system.slice/sheep-mirror.service", "")
+	b.nodes[0].signal(syscall.SIGKILL, "sheep-backup.service", "")
+	b.nodes[1].signal(syscall.SIGKILL, "sheep-watch.service", "")
+	b.standby.signal(syscall.SIGKILL, "sheep-mirror.service", "")
 }
 
 func hangNode(b *blow) {

@@ -98,7 +98,7 @@ func (s *site) servicesRun() error {
 			units = append(units, "sheep-mirror")
 		}
 		for _, unit := range units {
-			if len(h.processes("system.slice/"+unit+".service")) == 0 {
+			if len(h.processes(unit+".service")) == 0 {
 				return fmt.Errorf("%s does not run on %s", unit, h)
 			}
 		}
