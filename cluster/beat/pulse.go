@@ -16,6 +16,9 @@ const (
 	waitPeriod = 4 * Base
 	// lostMost keeps the limits finite: they grow tenfold at most, unless the process stands still.
 	lostMost = 0.9
+	// Slowdown looks back so far, and counts no more than gapCounted of any one gap.
+	slowdownSpan = 5 * time.Second
+	gapCounted   = time.Second
 )
 
 // Pulse measures the time in which this process wanted a processor and had none. That time is no
@@ -88,6 +91,26 @@ func (p *Pulse) Shortage(span time.Duration) float64 {
 	return 1 - float64(span)/float64(p.Stretch(span))
 }
 
+// Slowdown is how many times longer things have taken lately, from 1 to 10. It is for limits that
+// must be set before the wait begins. A single stop of the process says little about the time
+// after it, and so counts only in part.
+func (p *Pulse) Slowdown() float64 {
+	if p == nil {
+		return 1
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := time.Now()
+	lost := min(p.pending(now), gapCounted)
+	for _, g := range slices.Backward(p.gaps) {
+		if now.Sub(g.end) >= slowdownSpan {
+			break
+		}
+		lost += min(g.lost, gapCounted)
+	}
+	return 1 / (1 - min(max(float64(lost)/float64(slowdownSpan), p.waited), lostMost))
+}
+
 // Run feeds the Pulse until ctx ends. The scheduler prefers a thread that has slept, so timers can
 // be punctual while the threads that work starve. Therefore it also asks times, which may be nil,
 // how long all threads together have run and have waited for a processor. It does so only while the
@@ -95,16 +118,11 @@ func (p *Pulse) Shortage(span time.Duration) float64 {
 func (p *Pulse) Run(ctx context.Context, busy func() bool, times func() (ran, waited time.Duration)) {
 	var asked time.Time // zero: there is nothing to compare with
 	var ran, waited time.Duration
-	for {
+	for ctx.Err() == nil {
 		pause := Until(Base)
 		p.Sleeps(pause)
-		select {
-		case <-ctx.Done():
-			p.Woke()
-			return
-		case <-time.After(pause):
-		}
-		p.Woke()
+		due := time.After(pause)
+		// The asking is part of the wait. On a starved machine it can take seconds.
 		switch {
 		case times == nil:
 		case !busy():
@@ -117,6 +135,11 @@ func (p *Pulse) Run(ctx context.Context, busy func() bool, times func() (ran, wa
 			}
 			asked, ran, waited = time.Now(), r, w
 		}
+		select {
+		case <-ctx.Done():
+		case <-due:
+		}
+		p.Woke()
 	}
 }
 

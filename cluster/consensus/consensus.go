@@ -103,6 +103,7 @@ type Consensus struct {
 	number    uint64        // of this leadership's commands (lineage.go); proposing guards it
 	changing  mutex         // one change of raft's members at a time
 	ready     atomic.Uint64 // the term in which this node leads and takes proposals; 0: none
+	timeouts  sync.Mutex    // one change of raft's configuration at a time
 	giving    givingWay
 	onTrial   atomic.Bool // it makes a write that the leader has asked for
 	nudger    nudger
@@ -130,7 +131,9 @@ func Open(cfg Config) (*Consensus, error) {
 		return nil, err
 	}
 	c.store = &timedStore{LogStore: logs, stable: stable, room: c.room, now: time.Now, fatal: func(err error) { cfg.Fatal(fmt.Errorf("the drive of the raft log failed: %w", err)) }, slow: func(what string, d time.Duration) {
-		c.log.Warn("the drive of the raft log is slow", "call", what, "took", d, "next", "check the drive of the node's first directory")
+		if d > c.stretched(storeSlow) {
+			c.log.Warn("the drive of the raft log is slow", "call", what, "took", d, "next", "check the drive of the node's first directory")
+		}
 	}}
 	hlog := raftLogger(c.log)
 	c.stream = newStream(cfg.Listen, cfg.Net, cfg.Expect, cfg.UUID, cfg.Addr, cfg.Cluster)

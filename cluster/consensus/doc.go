@@ -33,6 +33,7 @@
 // cut (watchdog.go), so that the others elect a leader whose disk works. Raft itself would go on
 // sending heartbeats. A store that has failed once is not used again, and Config.Fatal is called.
 // If all disks are slow, the leader stays (trial.go), and elections get more time (pace.go).
+// All of raft's timeouts grow while the node is short of processors (timeouts.go).
 //
 // Damage: the log and the snapshots have checksums (package medium), and are verified at each
 // start and by [Consensus.Scrub]. A node that cannot use its log fetches it from the others, and

@@ -44,16 +44,10 @@ func (p *pace) now() time.Duration {
 	return min(p.took[0], p.took[1], paceMost)
 }
 
-// Allow raises the limit for an election or a command to what its writes may take now.
+// Allow raises the limit for an election or a command to what its writes and its processor time
+// may take now.
 func (c *Consensus) Allow(limit time.Duration) time.Duration {
-	return max(limit, patientWrites*c.store.pace.now())
-}
-
-// setTimeouts gives raft the timeouts of a node that has its log.
-func (c *Consensus) setTimeouts() error {
-	rc := c.raft.ReloadableConfig()
-	rc.HeartbeatTimeout, rc.ElectionTimeout = heartbeatTimeout, c.Allow(electionTimeout)
-	return c.raft.ReloadConfig(rc)
+	return max(c.stretched(limit), patientWrites*c.store.pace.now())
 }
 
 // canvass repeats a candidate's request until it is settled. Raft asks only once in an election,

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus/memlog"
 	"github.com/sheepdog-go/sheepdog/cluster/memnet"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -21,6 +22,8 @@ type trio struct {
 	net  *memnet.Net
 	cons []*Consensus
 	mem  []*memlog.Memory
+
+	pulse beat.Pulse // of all three
 }
 
 func newTrio(t *testing.T) *trio {
@@ -41,7 +44,7 @@ func newTrio(t *testing.T) *trio {
 			Lookup:  func(uuid string) string { return "n" + uuid[1:] + ":7000" },
 			Prepare: func(uint64, *state.Command) error { return nil }, Begin: func(*Consensus, uint64) {},
 			Lead:  func(ctx context.Context, _ *Consensus, _ uint64) { <-ctx.Done() },
-			Fatal: func(err error) { t.Error(err) }, Logger: slog.New(slog.DiscardHandler)})
+			Fatal: func(err error) { t.Error(err) }, Logger: slog.New(slog.DiscardHandler), Pulse: &x.pulse})
 		if err != nil {
 			t.Fatal(err)
 		}

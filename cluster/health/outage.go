@@ -45,7 +45,17 @@ func (v *View) findOutage() {
 		}
 		o.text, o.next = o.text+text, clauses(next, o.next)
 	}
+	if (o.code == NoQuorum || o.code == CutOff || o.code == Electing) && v.shortOfProcessors() {
+		o.text += "; this machine is short of processors, so the answers may only be late"
+	}
 	v.observe(Finding{Key: Key{Code: o.code}, Text: o.text, Remedies: v.waysOut(o)})
+}
+
+// shortOfProcessors is about the node that assesses.
+func (v *View) shortOfProcessors() bool {
+	return slices.ContainsFunc(v.Peers, func(p Peer) bool {
+		return p.UUID == v.Own.UUID && p.Report != nil && p.Report.Strain != nil && p.Report.Strain.Processors
+	})
 }
 
 // waysOut returns the remedies of an outage.

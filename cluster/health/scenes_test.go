@@ -214,6 +214,7 @@ var scenes = map[string]func(s *scene){
 	"shutting down":              func(s *scene) { s.m.ShutDown = true },
 	"no quorum":                  func(s *scene) { s.unleased(); s.down(1, 2) },
 	"no quorum of two":           func(s *scene) { s.unleased(); s.own.Voters = s.own.Voters[:2]; s.down(1) },
+	"no quorum, starved":         func(s *scene) { s.unleased(); s.down(1, 2); s.nodes[0].Self.Strain = &health.Strain{Processors: true} },
 	"no quorum, moved":           func(s *scene) { s.unleased(); s.down(1, 2); s.own.MovedFrom = "10.9.0.1:7000" },
 	"own log full":               func(s *scene) { s.unleased(); s.nodes[0].Self.NoRoom = fullLog(7) },
 	"no quorum, full log":        func(s *scene) { s.unleased(); s.down(1); s.nodes[2].Self.NoRoom = fullLog(7) },

@@ -166,7 +166,7 @@ const unheardMax = 2 * lease.Length
 // giveWay has another node lead if this one reaches the others, and they do not reach it.
 func (l *Leader) giveWay() {
 	d := l.keeper.Unheard()
-	if d < unheardMax {
+	if d < l.keeper.Patience(unheardMax) {
 		return
 	}
 	if l.cons.GiveWay() {

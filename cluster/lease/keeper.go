@@ -172,13 +172,18 @@ func (k *Keeper) touch(now time.Duration) {
 	k.excuse()
 }
 
+// Patience adds to a limit the time in which this process had no processor.
+func (k *Keeper) Patience(limit time.Duration) time.Duration {
+	if k.Stretch == nil {
+		return limit
+	}
+	return k.Stretch(limit)
+}
+
 // excuse waits longer for renewals while this process is short of processors, since they may have
 // arrived and lie unread (R36). To end a node later is always safe.
 func (k *Keeper) excuse() {
-	if k.Stretch == nil {
-		return
-	}
-	patience := k.Stretch(Length)
+	patience := k.Patience(Length)
 	if patience == Length {
 		return
 	}

@@ -221,14 +221,15 @@ func prepareDev(ctx context.Context, a *admin.Client, o *devOptions, kept bool) 
 	return nil
 }
 
-// eventually asks until it is so; a node that does not answer is asked again, too.
+// eventually asks until it is so; a node that does not answer is asked again, too. The pauses grow
+// with the wait, so that the questions do not take a busy machine's time from the nodes.
 func eventually(ctx context.Context, every time.Duration, ask func() (bool, error)) error {
-	for {
+	for began := time.Now(); ; {
 		ok, err := ask()
 		if ok {
 			return nil
 		}
-		if ended := wait.Sleep(ctx, every); ended != nil {
+		if ended := wait.Sleep(ctx, max(every, min(time.Since(began)/10, devLook))); ended != nil {
 			return errors.Join(ended, err)
 		}
 	}

@@ -3,7 +3,6 @@ package world
 import (
 	"bytes"
 	"context"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"reflect"
@@ -17,9 +16,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
-
-var overload = flag.Bool("world.overload", false, "run TestOverload, a measurement whose figures vary around its limits")
 
 // flood is a load that some part of the cluster cannot carry.
 type flood struct {
@@ -289,12 +287,10 @@ func TestLinkThatLosesPackets(t *testing.T) {
 
 // Ten times the load that the links, the drives or the processors can carry breaks nothing.
 func TestOverload(t *testing.T) {
-	if !*overload {
-		t.Skip("needs -world.overload")
-	}
+	tier.Long(t)
 	const s = time.Second
 	for name, f := range map[string]flood{
-		"10 Mbit":                {3, 1, wire.KindWrite, 1 << 20, 8, 10 * megabit, 40 * s, 0, "link", links(10 * megabit)},
+		"10 Mbit":                {3, 1, wire.KindWrite, 1 << 20, 8, 10 * megabit, 160 * s, 0, "link", links(10 * megabit)},
 		"100 Mbit":               {3, 1, wire.KindWrite, 1 << 20, 8, 100 * megabit, 8 * s, 2 * s, "link", links(100 * megabit)},
 		"100 Mbit, reads":        {3, 1, wire.KindRead, 1 << 20, 8, 300 * megabit, 4 * s, 2 * s, "", links(100 * megabit)},
 		"100 Mbit, small writes": {3, 1, wire.KindWrite, 32 << 10, 128, 100 * megabit, 4 * s, 2 * s, "", links(100 * megabit)},
