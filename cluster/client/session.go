@@ -39,6 +39,8 @@ type session struct {
 
 	away atomic.Bool // its last user will continue through another client (Disk.Leave)
 
+	windowed int64 // calls in all of its windows; the client's windows.mu guards it
+
 	limits limiter
 	claims claims
 

@@ -22,10 +22,11 @@ const (
 	// windowedBytes is the size from which on a read or a write needs a place. A guest's queue of
 	// smaller ones is short in bytes, and they are the requests whose cost counts.
 	windowedBytes = 16 << 10
-	// A window always admits windowLeast bytes, and windowCalls requests: one can arrive at the
-	// primary while the other goes on to the secondaries.
-	windowLeast = 256 << 10
-	windowCalls = 2
+	// A window always admits windowLeast bytes, and one request. It admits a second one, which can
+	// arrive at the primary while the first goes on to the secondaries, unless its VDI has
+	// sessionCalls under way. Those keep the links busy, and more would only lengthen the queues.
+	windowLeast  = 256 << 10
+	sessionCalls = 6
 	// Requests may also wait for something that is no queue, such as a group with too few copies.
 	// A window that gets no answer for stuckAfter, and for stuckTimes as long as the last answer
 	// took, stops counting them. It then admits twice as many, until an answer comes.
@@ -47,6 +48,7 @@ type windowKey struct {
 
 // window counts in the client's ticks.
 type window struct {
+	s            *session
 	calls, bytes int64 // under way
 	round        int   // of the places that count
 	waiting      callList
@@ -80,7 +82,14 @@ func (w *window) advance(now int64) {
 // hasRoom leaves the last answer out of the measurement: on a slow path, two large ones may come
 // together by chance.
 func (w *window) hasRoom() bool {
-	return w.calls < max(windowCalls, w.opened) || w.bytes < max(windowLeast, 2*(w.answered[0]+w.answered[1]-w.last))
+	return w.calls < w.opened || w.calls < 2 && w.s.windowed < sessionCalls ||
+		w.bytes < max(windowLeast, 2*(w.answered[0]+w.answered[1]-w.last))
+}
+
+// count changes what is under way.
+func (w *window) count(calls, bytes int64) {
+	w.calls, w.bytes = w.calls+calls, w.bytes+bytes
+	w.s.windowed += calls
 }
 
 // enter reports whether a call may go to a primary now. Otherwise it is dispatched again later.
@@ -97,7 +106,7 @@ func (c *Client) enter(p *call, m *state.Map, node state.NodeID) bool {
 	defer c.windows.mu.Unlock()
 	w := c.windows.all[key]
 	if w == nil {
-		w = &window{}
+		w = &window{s: p.s}
 		c.windows.all[key] = w
 	}
 	w.advance(now)
@@ -112,7 +121,7 @@ func (c *Client) enter(p *call, m *state.Map, node state.NodeID) bool {
 	if w.calls == 0 {
 		w.moved = now
 	}
-	w.calls, w.bytes = w.calls+1, w.bytes+int64(r.IO.Len)
+	w.count(1, int64(r.IO.Len))
 	p.place = place{w: w, round: w.round, since: now}
 	return true
 }
@@ -130,7 +139,7 @@ func (p *call) leave(answered bool, b *wire.Batch) {
 	w.advance(now)
 	counts := at.round == w.round
 	if counts {
-		w.calls, w.bytes = w.calls-1, w.bytes-bytes
+		w.count(-1, -bytes)
 	}
 	if answered {
 		w.answered[0] += bytes
@@ -168,7 +177,8 @@ func (c *Client) tendWindows(now int64, b *wire.Batch) {
 			}
 		case quiet >= ticks(stuckAfter)+stuckTimes*w.took || key.s.deadErr() != nil:
 			w.opened = 2 * max(w.calls, w.opened)
-			w.calls, w.bytes, w.round, w.moved = 0, 0, w.round+1, now
+			w.count(-w.calls, -w.bytes)
+			w.round, w.moved = w.round+1, now
 			open = append(open, w)
 		}
 	}

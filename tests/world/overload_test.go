@@ -109,6 +109,25 @@ func (f flood) press(t *testing.T, w *World, disks []*Disk, depth int) (rate flo
 	return float64(inTime.Load()) / f.span.Seconds(), total.Load()
 }
 
+// longestRequest is a light guest, which flushes each write. It times the two requests separately.
+func longestRequest(t *testing.T, w *World, d *Disk, span time.Duration) (most time.Duration) {
+	for i, end := int64(0), w.Now()+span; w.Now() < end; i++ {
+		write := func() error {
+			_, err := d.WriteAt(make([]byte, 4<<10), i*37%16<<22)
+			return err
+		}
+		for _, request := range []func() error{write, d.Flush} {
+			began := w.Now()
+			if err := request(); err != nil {
+				t.Error(err)
+			}
+			most = max(most, w.Now()-began)
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
+	return most
+}
+
 // findingText is that of the first finding with this code; "": there is none.
 func findingText(w *World, code health.Code) string {
 	st, _ := w.Leader().Admin().Status(w.Ctx)
@@ -160,7 +179,7 @@ func (f flood) run(t *testing.T) {
 			return sum
 		}
 		first, waited := sent(), make(chan time.Duration)
-		go func() { waited <- use(t, w, light, 4<<10, f.span) }()
+		go func() { waited <- longestRequest(t, w, light, f.span) }()
 		status := make(chan string, 1)
 		time.AfterFunc(f.span-100*time.Millisecond, func() { status <- findingText(w, health.Overloaded) })
 		rate, all := f.press(t, w, disks, 10*f.depth)
@@ -191,7 +210,7 @@ func (f flood) run(t *testing.T) {
 // A deep queue on equal links only slows its own guest down.
 func TestR37DeepQueueWaitsAtItsGuest(t *testing.T) {
 	const carries = 8 * megabit // so short a span loses more at its ends than those of TestOverload
-	flood{3, 1, wire.KindWrite, 128 << 10, 12, carries, 8 * time.Second, 5 * time.Second, "link", links(10 * megabit)}.run(t)
+	flood{3, 1, wire.KindWrite, 128 << 10, 12, carries, 8 * time.Second, 2 * time.Second, "link", links(10 * megabit)}.run(t)
 }
 
 // One large write fills the links of three nodes, and leaves those of two others idle.
