@@ -155,7 +155,7 @@ func (p *call) wait(m *state.Map, what wire.Reason) wire.Wait {
 func (p *call) words(m *state.Map, what wire.Reason) string {
 	switch what {
 	case wire.ForAnswer:
-		return whyUnanswered(m, p.node)
+		return p.s.c.whyUnanswered(m, p.node)
 	case wire.ForService:
 		return p.whyParked(m)
 	case wire.ForSession:
@@ -187,8 +187,8 @@ func (p *call) whyParked(m *state.Map) string {
 	return fmt.Sprintf("%s, the primary of group %d, is not serving it (%s): it or its replicas may be down or unreachable; see `sheep cluster info`", nameOf(m, p.node), g.ID, said)
 }
 
-// whyUnanswered is what the map says of a node that owes an answer.
-func whyUnanswered(m *state.Map, node state.NodeID) string {
+// whyUnanswered is what the map and the connections say of a node that owes an answer.
+func (c *Client) whyUnanswered(m *state.Map, node state.NodeID) string {
 	short, example := 0, (*state.Group)(nil)
 	for _, g := range m.Groups {
 		if g.Primary.Node != node {
@@ -204,11 +204,20 @@ func whyUnanswered(m *state.Map, node state.NodeID) string {
 			short, example = short+1, g
 		}
 	}
-	if short == 0 {
+	if short == 0 && c.answersOthers(node) {
+		return nameOf(m, node) + " answers other requests, so these may be in a queue"
+	} else if short == 0 {
 		return nameOf(m, node) + " does not answer"
 	}
 	return fmt.Sprintf("writes to %d groups of %s wait until %d copies are in sync (group %d has %d): see `sheep cluster info` for the nodes that are down",
 		short, nameOf(m, node), m.Pool(example.ID.Pool()).MinCopies, example.ID, len(example.InSync))
+}
+
+// answersOthers reports whether requests to a node have made progress during the wait.
+func (c *Client) answersOthers(node state.NodeID) (moves bool) {
+	since := max(c.now.Load()-ticks(waitWorthSaying/2), 0)
+	c.eachPeer(func(p *peer) { moves = moves || p.node == node && p.moved.Load() > since })
+	return moves
 }
 
 func nameOf(m *state.Map, id state.NodeID) string {

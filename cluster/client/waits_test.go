@@ -177,3 +177,25 @@ func TestWaitsForCopies(t *testing.T) {
 		closeAll(t, c, d)
 	})
 }
+
+// TestWaitsInAQueue: a node whose link is only full is not said to be silent.
+func TestWaitsInAQueue(t *testing.T) {
+	run(t, world.Options{}, func(t *testing.T, w *world.World) {
+		c, log := logging(w)
+		d := open(t, c, "alpha")
+		for _, m := range w.Machines() {
+			w.Net.Slow(m.Host, 512<<10)
+		}
+		var all sync.WaitGroup
+		for i := range uint64(48) {
+			all.Go(func() {
+				if err := <-start(d, &client.Op{Kind: wire.KindWrite, Off: i << 16, Len: 1 << 16, Data: bytes.Repeat([]byte{1}, 1<<16)}); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		all.Wait()
+		log.says(t, "requests wait", "answers other requests")
+		closeAll(t, c, d)
+	})
+}
