@@ -1,27 +1,40 @@
-# Fresh Debian machines that follow the manual's commands. Needs root, net_up and rig/make-root.
-# A machine is an overlay on the fresh root, with its own network, processes, mounts and /dev/sdb.
+# Fresh Debian machines that follow the manual's commands. Needs root, systemd-nspawn, net_up and
+# rig/make-root. A machine is an overlay on the fresh root, with a real systemd and its own /dev/sdb.
+# Unlike the hosts of lib-systemd.sh it has no libvirt, and is in the test's own network.
 init=() loops=() installs=0
 declare -A drives=()
-story_cleanup() { [ ${#loops[@]} = 0 ] || losetup -d "${loops[@]}"; }
+story_cleanup() {
+  local dir
+  for dir in "$W"/system[0-9]*; do
+    [ ! -e "$dir/pid" ] || { pkill -9 -P "$(cat "$dir/pid")"; wait_until 60 test ! -e "$dir/pid"; }
+    [ "$story_failed" = 0 ] || journalctl -q -D "$dir/upper/var/log/journal" -n 25 -u 'sheep*' | cut -c1-300 | sed 's/^/        /'
+  done
+  [ ${#loops[@]} = 0 ] || losetup -d "${loops[@]}"
+}
 
 # machine N FILE...: installs and boots machine N, with these files in /srv. If it has run before,
 # it keeps its /dev/sdb.
 machine() {
   local n=$1 dir=$W/system$((installs += 1)); shift
-  mkdir -p "$dir"/{upper/{srv,dev,run/systemd/system},work,top}
-  install -D "$rig_src/systemctl" "$dir/upper/usr/local/bin/systemctl"
+  mkdir -p "$dir"/{upper/{srv,etc,var/log/journal},work,top}
+  tr -d - </proc/sys/kernel/random/uuid >"$dir/upper/etc/machine-id"
   cp -r "$@" "$dir/upper/srv/"
-  ln -sf "$dir/upper/var/log/sheep.service.log" "$W/n$n.log"
   ip -n "${NET}h$n" addr replace "10.0.0.$n/24" dev eth0
-  spawn $(inside "$n") unshare --mount --pid --kill-child sh -ec '
-    mount -t overlay -o "lowerdir=$1,upperdir=$0/upper,workdir=$0/work" root "$0/top"
-    mount -t proc proc "$0/top/proc"
-    exec chroot "$0/top" bash -c "trap exit TERM; touch /run/up; sleep infinity & wait"' "$dir" "$RIG/debian12"
-  wait_until 30 test -e "$dir/upper/run/up" && init[$n]=$(pgrep -P "$spawned") || return
-  if [ -n "${drives[$n/sdb]:-}" ]; then plug "$n" sdb "${drives[$n/sdb]}"; else new_drive "$n" sdb; fi || return
-  at "$n" 'groupadd --system kvm' # as udev does on a true machine
-  at "$n" 'echo "DPkg::Path \"$PATH\";" >/etc/apt/apt.conf.d/stand-in'
+  $(inside "$n") unshare --mount bash -c 'dir=$1 root=$2 group=/sys/fs/cgroup/$3
+    mount -t overlay overlay -o "lowerdir=$root,upperdir=$dir/upper,workdir=$dir/work" "$dir/top" &&
+      mount -t tmpfs run /run && mount -t cgroup2 none /sys/fs/cgroup && mkdir "$group" || exit
+    (echo $BASHPID >"$group/cgroup.procs"; echo $BASHPID >"$dir/pid"
+     SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 exec systemd-nspawn -b -D "$dir/top" --register=no --keep-unit \
+       --link-journal=no --resolv-conf=off --timezone=off --console=read-only)
+    for _ in 1 2 3 4 5; do find "$group" -depth -type d -delete && break; sleep 1; done
+    rm "$dir/pid"' machine "$dir" "$RIG/debian12" "machine$$-$installs" </dev/null >"$dir/screen" 2>&1 &
+  disown
+  wait_until 120 has_booted "$n" "$dir" || { tail "$dir/screen"; return 1; }
+  at "$n" "groupadd -f --system kvm" # as udev does on a true machine
+  if [ -n "${drives[$n/sdb]:-}" ]; then plug "$n" sdb "${drives[$n/sdb]}"; else new_drive "$n" sdb; fi
 }
+has_booted() { init[$1]=$(pgrep -xP "$(cat "$2/pid")" systemd) && at "$1" 'systemctl is-active multi-user.target'; }
+
 # new_drive N NAME: an empty drive as /dev/NAME of machine N.
 new_drive() {
   local file=$W/drive${#loops[@]} loop
@@ -33,7 +46,7 @@ switch_off() { kill -9 "${init[$1]}"; wait_until 60 gone "${init[$1]}"; }
 
 # at N SCRIPT: in a shell of machine N.
 at() { $(shell_of "$1") "cd /srv; $2"; }
-shell_of() { echo "nsenter -t ${init[$1]} --mount --net --pid --root --wd env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin bash -ec"; }
+shell_of() { echo "nsenter -t ${init[$1]} --mount --net --pid --root --wd env -i PATH=/usr/sbin:/usr/bin bash -ec"; }
 # agree_at N SCRIPT: the same on a terminal, at which somebody answers "yes".
 agree_at() { echo yes | script="cd /srv; $2" SHELL=/bin/sh script -qec "$(shell_of "$1") \"\$script\"" /dev/null; }
 files_of() { echo "/proc/${init[$1]}/root"; } # machine N's file system, seen from outside
