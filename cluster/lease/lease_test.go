@@ -451,17 +451,20 @@ func BenchmarkValid(b *testing.B) {
 	}
 }
 
+// A leader that is merely busy does not wait longer, since guests wait with it.
 func TestR36StarvedLeaderWaitsLongerForARenewal(t *testing.T) {
-	r := newRig(t, 3)
-	r.k.Stretch = func(limit time.Duration) time.Duration { return 2 * limit }
-	r.ask(2, 1, 0)
-	silent := r.now
-	for len(r.k.Lapsed()) == 0 && r.now-silent < 10*Length {
-		r.now += Period
-		g, _ := r.ask(0, r.now, 0)
-		r.ask(1, r.now, time.Duration(g.Stamp))
-	}
-	if waited := r.now - silent; waited <= 2*Length || waited > 2*Length+Margin+Period {
-		t.Errorf("with half of its time lost, the leader ends a silent node after %v", waited)
+	for slowdown, want := range map[time.Duration]time.Duration{2: Length, 4: 2 * Length} {
+		r := newRig(t, 3)
+		r.k.Stretch = func(limit time.Duration) time.Duration { return slowdown * limit }
+		r.ask(2, 1, 0)
+		silent := r.now
+		for len(r.k.Lapsed()) == 0 && r.now-silent < 10*Length {
+			r.now += Period
+			g, _ := r.ask(0, r.now, 0)
+			r.ask(1, r.now, time.Duration(g.Stamp))
+		}
+		if waited := r.now - silent; waited <= want || waited > want+Margin+Period {
+			t.Errorf("with 1/%d of a processor, the leader ends a silent node after %v", slowdown, waited)
+		}
 	}
 }
