@@ -26,6 +26,9 @@ const (
 	// A drive is full of reads if readsLeast are under way on average, and each takes readLeast.
 	readsLeast = 4
 	readLeast  = 20 * time.Millisecond
+	// It is full of writes if it syncs for half of the time, and each sync takes syncLeast. The
+	// store need not feel any pressure then, because the queues are at the clients (R37).
+	syncLeast = 100 * time.Millisecond
 
 	// A link loses packets if it does so in half of the last lossPeriods, and in one of the last
 	// lossRecent.
@@ -55,7 +58,7 @@ type counters struct {
 	at             time.Time
 	received, sent uint64
 	ran, waited    time.Duration
-	reads          map[string]objstore.DriveTimes
+	times          map[string]objstore.DriveTimes
 }
 
 // watchStrain runs as long as the node.
@@ -85,7 +88,7 @@ func (n *Node) watchStrain() {
 
 // look compares the counters with those of the last of the earlier looks.
 func (n *Node) look(earlier []look) look {
-	l := look{counters: counters{at: time.Now(), reads: map[string]objstore.DriveTimes{}}, queues: n.engine.Queues()}
+	l := look{counters: counters{at: time.Now(), times: map[string]objstore.DriveTimes{}}, queues: n.engine.Queues()}
 	if n.cfg.LinkBytes != nil {
 		l.received, l.sent = n.cfg.LinkBytes()
 	}
@@ -97,23 +100,30 @@ func (n *Node) look(earlier []look) look {
 		was = earlier[len(earlier)-1].counters
 	}
 	span := l.at.Sub(was.at)
-	for _, d := range n.stores.disks() {
-		if d.store == nil {
-			continue
-		}
-		p, now := d.store.Pressure(), d.store.DriveTimes()
-		l.reads[d.Dir] = now
-		reads, took := now.Reads-was.reads[d.Dir].Reads, now.ReadTime-was.reads[d.Dir].ReadTime
-		if p.Wait || p.Delay > 0 && !p.Bulk || took/readsLeast >= span && took >= time.Duration(reads)*readLeast {
-			l.drives = append(l.drives, d.Dir)
-		}
-	}
 	if len(earlier) > 0 && l.received >= was.received && l.sent >= was.sent {
 		l.in, l.out = float64(l.received-was.received)/span.Seconds(), float64(l.sent-was.sent)/span.Seconds()
 		l.processors = (l.waited-was.waited).Seconds() >= waitedLeast*span.Seconds() ||
 			(l.ran-was.ran).Seconds() >= usedLeast*float64(runtime.GOMAXPROCS(0))*span.Seconds()
 	}
+	for _, d := range n.stores.disks() {
+		if d.store == nil {
+			continue
+		}
+		p, now := d.store.Pressure(), d.store.DriveTimes()
+		l.times[d.Dir] = now
+		before, known := was.times[d.Dir]
+		if p.Wait || p.Delay > 0 && !p.Bulk || known && !l.processors && keptBusy(before, now, span) {
+			l.drives = append(l.drives, d.Dir)
+		}
+	}
 	return l
+}
+
+// keptBusy reports whether slow calls have occupied a drive for a span.
+func keptBusy(before, now objstore.DriveTimes, span time.Duration) bool {
+	reads, read := time.Duration(now.Reads-before.Reads), now.ReadTime-before.ReadTime
+	syncs, synced := time.Duration(now.Syncs-before.Syncs), now.SyncTime-before.SyncTime
+	return read/readsLeast >= span && read >= reads*readLeast || 2*synced >= span && synced >= syncs*syncLeast
 }
 
 // sumLooks takes the looks that are missing for ones that saw nothing.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
 func TestOnlyLastingPacketLossCounts(t *testing.T) {
@@ -43,4 +44,23 @@ func TestR38RestDoublesOnlyAfterItHasEnded(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestWhatKeepsADriveBusy(t *testing.T) {
+	const ms = time.Millisecond
+	for name, x := range map[string]struct {
+		second objstore.DriveTimes
+		busy   bool
+	}{
+		"idle":             {},
+		"many quick syncs": {second: objstore.DriveTimes{Syncs: 100, SyncTime: 950 * ms}},
+		"one slow sync":    {second: objstore.DriveTimes{Syncs: 1, SyncTime: 200 * ms}},
+		"slow syncs":       {objstore.DriveTimes{Syncs: 4, SyncTime: 900 * ms}, true},
+		"many quick reads": {second: objstore.DriveTimes{Reads: 9000, ReadTime: 9000 * ms}},
+		"a queue of reads": {objstore.DriveTimes{Reads: 100, ReadTime: 9000 * ms}, true},
+	} {
+		if got := keptBusy(objstore.DriveTimes{}, x.second, time.Second); got != x.busy {
+			t.Errorf("%s: busy is %v", name, got)
+		}
+	}
 }
