@@ -181,8 +181,8 @@ func (k *Keeper) Patience(limit time.Duration) time.Duration {
 }
 
 // excuse waits longer for renewals while this process is short of processors, since they may have
-// arrived and lie unread (R36). To end a node later is always safe. Half a lease with a processor is
-// time for several renewals, so a leader that is merely busy notices a dead node as soon as ever.
+// arrived and lie unread (R36). To end a node later is always safe. Half a lease with a processor
+// is time for several renewals, so a leader that is merely busy notices a dead node as ever.
 func (k *Keeper) excuse() {
 	patience := k.Patience(Length / 2)
 	if patience <= Length {
