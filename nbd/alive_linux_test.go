@@ -11,12 +11,15 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // TestCheckEndsDeadMachines: a client's machine vanishes from the network. Its connection ends
 // within the time that Check is given, whether something was sent to it or not; that of a machine
 // that answers stays.
 func TestCheckEndsDeadMachines(t *testing.T) {
+	tier.Slow(t)
 	if _, err := exec.LookPath("ip"); err != nil {
 		t.Skip("ip is not installed")
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/sheepdog-go/sheepdog/objstore/stripe"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // The model's part for encoded blocks. There are no shards: a stripe is only its record.
@@ -210,6 +211,7 @@ func failWorld(t *testing.T, w *world, seed uint64, err error) {
 
 // TestModelCutsWithStripes is TestModelCuts with encoded blocks (rules 29 and 30).
 func TestModelCutsWithStripes(t *testing.T) {
+	tier.Slow(t)
 	var encoded atomic.Int64
 	eachOf(*modelSeeds/2, func(i int) {
 		if t.Failed() {
@@ -232,6 +234,7 @@ func TestModelCutsWithStripes(t *testing.T) {
 
 // TestModelEveryCutWithStripes is TestModelEveryCut with encoded blocks.
 func TestModelEveryCutWithStripes(t *testing.T) {
+	tier.Slow(t)
 	var cuts atomic.Int64
 	eachOf(*modelEvery, func(i int) {
 		seed := stripeSeeds + 1000 + uint64(i)

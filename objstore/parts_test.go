@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // copyParts copies an object from one group to another in parts of so many blocks, up to the end of
@@ -210,6 +211,7 @@ func TestPartOfAnotherCopy(t *testing.T) {
 // TestTenThousandVersions: an object with so many is too long for a record of the journal, and is
 // copied in parts. Then it is written, read and collected like any other.
 func TestTenThousandVersions(t *testing.T) {
+	tier.Slow(t)
 	const versions = 10_000
 	key := MakeKey(1, 0)
 	open := func(seed uint64) *Group {

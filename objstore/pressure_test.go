@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // withSimStore runs f on a new store. It serves the mutation tests too, which have no testing.T.
@@ -189,6 +190,7 @@ func TestRule23FullMeansFull(t *testing.T) {
 // second. A writer that obeys the pressure keeps the drive busy, gets a steady rate, and is never
 // blocked by Stage. No sync is long enough for raft to give up on the drive.
 func TestRule22SlowDrive(t *testing.T) {
+	tier.Slow(t)
 	const depth, period, periods = 16, 5 * time.Second, 30
 	for name, blocks := range map[string]int{"small writes": 1, "large writes": 4} {
 		t.Run(name, func(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 func quiet() *slog.Logger { return slog.New(slog.NewTextHandler(io.Discard, nil)) }
@@ -486,6 +487,7 @@ func TestDropGroup(t *testing.T) {
 }
 
 func TestManyWritesPastCheckpoints(t *testing.T) {
+	tier.Slow(t)
 	cfg := testConfig(t)
 	cfg.TableCacheBytes = 6 * tableCost
 	cfg.OpenFilesMax = 4

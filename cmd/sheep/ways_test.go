@@ -21,6 +21,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // sameWays are requests that must have one outcome by the command line, by their route, and as a
@@ -252,6 +253,7 @@ func (w *waysCluster) contents() string {
 }
 
 func TestEveryWayInHasTheSameOutcome(t *testing.T) {
+	tier.Slow(t)
 	exitCodes := map[string][]int{"ok": {exitOK}, "exists": {exitExists}, "missing": {exitMissing}, "invalid": {exitUsage, exitFailed}, "busy": {exitFailed}, "stale": {exitFailed}}
 	for _, x := range sameWays {
 		t.Run(x.line, func(t *testing.T) {

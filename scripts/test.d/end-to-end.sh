@@ -7,8 +7,6 @@ core_needs=(jq pgrep ss qemu-img qemu-io)
 declare -A core=(
   [s01-dev]="nbdinfo nbdcopy"
   [s04-kills]=""
-  [s06-join]=""
-  [s22-rot]="python3"
   [s24-old-name]="nbdinfo"
   [s27-backup]=""
   [s60-secure]="root ip nft nsenter python3 curl"
@@ -32,7 +30,7 @@ is_long() { grep -qs '^# long: ' "$(file_of "$1")"; }
 
 build_programs() {
   [ -z "${WITNESS_BUILT:-}" ] || return 0
-  step "the programs build" go build -o "$out/bin/" ./cmd/... &&
+  step "the programs build" env GOGC=400 go build -o "$out/bin/" ./cmd/... &&
     step "the witness builds" bash -c '. scripts/rig/lib.sh && build_witness' &&
     export WITNESS_BUILT=1
 }

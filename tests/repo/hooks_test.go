@@ -15,6 +15,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // unset are hooks that no program sets, and why that is right.
@@ -26,6 +28,7 @@ var unset = map[string]string{
 // TestHooksAreSet: each func field of a Config or an Options, and of the structs of ours in it, is
 // set by some code that is no test. A hook that only tests set works only in tests.
 func TestHooksAreSet(t *testing.T) {
+	tier.Slow(t)
 	m := loadModule(t)
 	hooks := m.hooks()
 	if len(hooks) < 10 {

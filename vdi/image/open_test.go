@@ -9,6 +9,8 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // workshop changes to a directory with the raw image "disk", and returns its bytes.
@@ -62,6 +64,7 @@ func diskOf(t *testing.T, file string) ([]byte, error) {
 // TestWholeOrRefused: each kind of file gives the disk's bytes. Cut off anywhere, it gives the same
 // bytes or an error.
 func TestWholeOrRefused(t *testing.T) {
+	tier.Slow(t)
 	disk := workshop(t, "qemu-img", "gzip", "xz", "zstd", "bzip2", "tar")
 	const convert = "qemu-img convert -f raw disk $f "
 	for _, c := range [][2]string{
