@@ -34,7 +34,7 @@ func (c *Consensus) setTimeouts() error {
 // setLeaderLease sets for how long a leader stays without an answer from a majority. That is no
 // matter of safety, neither for raft nor for the nodes' leases (R12).
 //
-// Raft reads the value anew for each check, but ReloadConfig leaves it out. If it stayed at 0.5 s,
+// Raft reads the value again for each check, but ReloadConfig leaves it out. If it stayed at 0.5 s,
 // each leader of a starved cluster would step down before its first command. So this writes to
 // raft's private field. TestR36StarvedLeaderStays fails if a new version of raft changes that.
 func setLeaderLease(r *raft.Raft, d time.Duration) {

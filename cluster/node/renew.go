@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
@@ -10,16 +9,9 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
-const (
-	renewTimeout = 5 * lease.Period
-	// renewEager is the period while the lease is not fresh: it is the first one, the leader is
-	// new, or an answer was lost.
-	renewEager = 40 * time.Millisecond
-)
-
-// proveEvery is how often a renewal also proves that data gets through. The first one on each new
-// connection does: if it is lost, the others wait behind it.
-const proveEvery = time.Second
+// renewEager is the period while the lease is not fresh: it is the first one, the leader is new, or
+// an answer was lost.
+const renewEager = 40 * time.Millisecond
 
 // renew asks for the lease a few times a second, and echoes the leader's stamps (package lease).
 func (s *service) renew() {
@@ -115,7 +107,7 @@ func (s *service) askOnce(leader string, changed <-chan struct{}) (echo bool) {
 		g, status = s.leader.Keeper().Renew(&r)
 	} else {
 		var err error
-		if g, status, err = s.askLeader(leader, &r, changed); err != nil {
+		if g, status, err = s.renewals.send(s.life.ctx, s.cons.Addr(leader), &r, changed); err != nil {
 			return false
 		}
 	}
@@ -126,38 +118,4 @@ func (s *service) askOnce(leader string, changed <-chan struct{}) (echo bool) {
 		s.wake()
 	}
 	return false
-}
-
-func (s *service) askLeader(leader string, r *wire.Renew, changed <-chan struct{}) (g wire.Grant, status wire.Status, err error) {
-	addr := s.cons.Addr(leader)
-	ctx, cancel := context.WithTimeout(s.life.ctx, min(s.pulse.Stretch(renewTimeout), lease.Length))
-	defer cancel()
-	go func() {
-		select {
-		case <-changed:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
-	var proof []byte
-	if now := time.Now(); now.Sub(s.proved) >= proveEvery {
-		proof = wire.Life()
-	}
-	answered := s.paths.Expect(addr)
-	h, meta, err := s.callers.DoWith(ctx, addr, wire.Header{Kind: wire.KindRenew}, r.Append(nil), proof)
-	answered()
-	if proof != nil {
-		s.proved = time.Now()
-	}
-	if err != nil {
-		s.proved = time.Time{}
-		if ctx.Err() != nil {
-			s.callers.Drop(addr) // a connection that hangs: the next renewal takes a new one
-		}
-		return g, status, err
-	}
-	if h.Status == wire.StatusOK || h.Status == wire.StatusWrongInc {
-		err = g.Parse(meta)
-	}
-	return g, h.Status, err
 }

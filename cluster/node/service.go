@@ -11,7 +11,6 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/lead"
 	"github.com/sheepdog-go/sheepdog/cluster/lease"
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
-	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
 // service decides whether this node may serve. It gives the engine the agreed maps (follow.go) and
@@ -32,18 +31,15 @@ type service struct {
 	usingSince atomic.Int64  // when that began, by the clock; 0: none is being given
 	inUse      atomic.Uint64 // index of the engine's map, for which leases wait (R12 d)
 
-	// callers are connections for renewals alone: no other message holds them up.
-	callers *wire.Callers
-	paths   *wire.Paths
-	proved  time.Time    // when the last proof was answered; zero: the next renewal is one
-	hangs   atomic.Bool  // no lease is asked for, because a drive does not answer
-	leased  atomic.Int64 // when this node last had a lease, by the clock, or neverLeased
+	renewals *renewals
+	hangs    atomic.Bool  // no lease is asked for, because a drive does not answer
+	leased   atomic.Int64 // when this node last had a lease, by the clock, or neverLeased
 }
 
 // newService makes one whose lease waits for the map that the engine uses.
 func newService(n *Node) *service {
 	s := &service{membership: n.membership, life: n.life, log: n.log, clock: n.cfg.Clock, pulse: &n.pulse, leader: n.leader, stores: n.stores,
-		callers: wire.NewCallers(n.port.net), paths: n.port.net, wake: func() { n.joiner.poke() }}
+		renewals: newRenewals(n.port.net, &n.pulse), wake: func() { n.joiner.poke() }}
 	s.holder = lease.NewHolder(s.clock, s.inUse.Load)
 	s.leased.Store(neverLeased)
 	return s

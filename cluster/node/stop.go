@@ -90,7 +90,7 @@ func (n *Node) teardown(inOrder bool) error {
 		n.port.peers.Close()
 	}
 	if n.service != nil {
-		n.service.callers.Close()
+		n.service.renewals.close()
 	}
 	n.life.wg.Wait()
 	if n.events != nil {

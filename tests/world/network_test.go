@@ -4,10 +4,12 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
 // longest has a program write all over a disk for half a minute, breaks something after three
@@ -57,9 +59,32 @@ func TestLargePacketsVanish(t *testing.T) {
 	})
 }
 
-// The same between the leader and everybody else. Raft's heartbeats are small, so the others go on
-// taking it for the leader, and nothing that it sends them arrives: it has to make room for
-// another.
+// A full link drops large packets first, so they arrive much later than small ones. That costs no
+// lease (R37).
+func TestLargePacketsAreLate(t *testing.T) {
+	var full atomic.Bool
+	late := func(m *Message) Fate {
+		if full.Load() && !m.Answer && len(m.Data) >= len(wire.Life()) {
+			return Fate(700 * time.Millisecond)
+		}
+		return Arrives
+	}
+	Run(t, Options{Intercept: late}, func(t *testing.T, w *World) {
+		full.Store(true)
+		for range 200 {
+			time.Sleep(50 * time.Millisecond)
+			for _, m := range w.Machines() {
+				if !m.Node().Leased() {
+					t.Fatalf("%s has no lease at %v", m.Host, w.Now())
+				}
+			}
+		}
+	})
+}
+
+// Large packets vanish between the leader and everybody else. Raft's heartbeats are small, so the
+// others go on taking it for the leader, and nothing that it sends them arrives: it has to make
+// room for another.
 func TestLargePacketsOfTheLeaderVanish(t *testing.T) {
 	for seed := range uint64(4) {
 		Run(t, Options{Seed: seed}, func(t *testing.T, w *World) {
