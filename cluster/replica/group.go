@@ -30,6 +30,7 @@ type group struct {
 	fetching  []*wire.Request // a goroutine has them, and waits for disks
 	stirred   bool            // something may wait: it is in Engine.due
 	placeless bool            // we are the primary, but had no drive with room for the group
+	givenUp   bool            // by agree, this node needs no copy (R21)
 
 	watcher func(*objstore.Entry) // see Tenure.Watch; nil: none
 	seal    seal                  // see Tenure.Seal
@@ -78,7 +79,7 @@ func (g *group) update(sg *state.Group, b *wire.Batch) {
 	defer g.mu.Unlock()
 	g.stir()
 	g.reviewClaim(sg)
-	g.agree, g.placeless = sg, false
+	g.agree, g.placeless, g.givenUp = sg, false, false
 	switch {
 	case sg.Term < g.fence: // somebody told us of a later term than our map holds yet
 		g.stepDown(b)
@@ -114,7 +115,7 @@ func (g *group) update(sg *state.Group, b *wire.Batch) {
 	default:
 		g.fence = sg.Term
 		g.idle(b)
-		g.giveUp(sg)
+		g.giveUp()
 	}
 }
 
@@ -192,7 +193,8 @@ func (g *group) idle(b *wire.Batch) {
 // giveUp lets go of our copy of a group that others keep now (R21): at this very term we are
 // neither in sync nor a target. mu is held, as it is for the deletion. So a later resync of us
 // finds all of the copy, or none.
-func (g *group) giveUp(sg *state.Group) {
+func (g *group) giveUp() {
+	g.givenUp = true
 	if g.local.data == nil {
 		if store := g.e.cfg.Store(g.id); store == nil || !store.Holds(objstore.GroupID(g.id)) || g.hasOutdated(store) {
 			return
@@ -237,6 +239,11 @@ func (g *group) tick(now time.Time, seldom bool, b *wire.Batch) {
 		g.placeless = false
 		g.stepDown(b)
 		g.lead(b)
+	}
+	// A late message of the primary has opened the copy again.
+	if seldom && g.givenUp && g.local.data != nil && g.agree.Term == g.fence && !g.needed(g.node()) {
+		g.idle(b)
+		g.giveUp()
 	}
 	if g.following != nil && seldom {
 		g.tellFailed(b)

@@ -481,10 +481,16 @@ func TestR20WriteBeforeTheObjectsAreListed(t *testing.T) {
 }
 
 // All restart: until one of them serves again, nobody gives a copy up, though no set names what
-// they are now.
+// they are now. A copy that was given up would be offered to its primary, which may still save it.
 func TestR21NoCopyIsGivenUpEarly(t *testing.T) {
 	withOne(t, world.Options{Nodes: 3}, func(t *testing.T, r *one) {
 		r.guest.Kill() // it would send again what is lost
+		r.when(func(m *world.Message) world.Fate {
+			if m.Kind == wire.KindOffer && !m.Answer {
+				t.Errorf("%s has given up a copy", m.From)
+			}
+			return world.Arrives
+		})
 		r.Kill(world.Kill)
 		r.start(r.Machines()...)
 		r.come()
@@ -492,6 +498,33 @@ func TestR21NoCopyIsGivenUpEarly(t *testing.T) {
 			t.Errorf("reads %d", x)
 		}
 		r.Whole()
+	})
+}
+
+// A question of the primary arrives when the group has moved, and the node has let go of its copy.
+func TestR21LateMessageDoesNotKeepACopy(t *testing.T) {
+	withOne(t, world.Options{}, func(t *testing.T, r *one) {
+		d := r.others[0]
+		self, store := d.Node().Self(), d.Node().Stores()[0]
+		var offered atomic.Bool
+		r.when(func(m *world.Message) world.Fate {
+			if m.Kind != wire.KindOffer || m.Answer || m.Group != uint32(r.id) {
+				return world.Arrives
+			}
+			offered.Store(true)
+			return m.Refuse(wire.StatusBusy)
+		})
+		r.Propose(&state.Command{NodeOut: &state.NodeOut{Node: self.Node, Drain: true}})
+		r.Until(time.Minute, "the copy is offered", offered.Load)
+		r.Whole()
+		c := r.dial("late", d)
+		defer c.Close()
+		late := wire.Header{Kind: wire.KindFlaws, Group: uint32(r.id), Term: r.group().Term, From: r.group().Primary.Inc, To: self.Inc}
+		if h, _, _, err := c.Do(r.Ctx, late, nil, nil); err != nil || h.Status != wire.StatusOK {
+			t.Fatal(h.Status, err)
+		}
+		r.when(nil)
+		r.Until(time.Minute, "the copy is deleted", func() bool { return !store.Holds(objstore.GroupID(r.id)) })
 	})
 }
 
