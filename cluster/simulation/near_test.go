@@ -88,6 +88,10 @@ func (w *sim) liveNear() {
 	quiet, watched := make(chan struct{}), make(chan struct{})
 	go func() { defer close(watched); w.watch(quiet) }()
 	defer func() { close(quiet); <-watched }()
+	w.until(healTime, "all nodes vote, so that a quorum survives two replicas", func() bool {
+		leader := w.Leader()
+		return leader != nil && len(leader.Node().Voters()) == len(w.machines)
+	})
 	d := driverOf(w, w.seed, only("kill", "pause", "resets", "partition", "slow"))
 	defer d.heal()
 	brief := []func(*target){(*target).lateWrite, (*target).oldMap}
@@ -165,8 +169,10 @@ func (x *target) readFor(length time.Duration) {
 func (x *target) replaceProgram() bool {
 	v, began := x.slot.v, x.w.seq.Add(1)
 	x.slot.killClient()
-	x.slot.unlock()
-	for range 500 {
+	for i := range 500 {
+		if i%100 == 0 { // more than once, since a request of the dead program may arrive late
+			x.slot.unlock()
+		}
 		time.Sleep(10 * time.Millisecond)
 		v.mu.Lock()
 		if n := len(v.sessions); n > 0 {
