@@ -93,6 +93,9 @@ func (p *pair) lacks(block int) {
 // restart leaves a node only what its files hold. between runs while it is stopped.
 func (p *pair) restart(m *world.Machine, between ...func(*world.Machine)) {
 	p.T.Helper()
+	if p.a.Node() == nil { // otherwise m may be the first that is known to have ended
+		p.Until(time.Minute, "a has left the set", func() bool { return len(p.Map().Group(p.id).InSync) == 1 })
+	}
 	if err := m.Stop(); err != nil {
 		p.T.Log(err)
 	}
