@@ -45,12 +45,16 @@ func TestIdleNodesSleep(t *testing.T) {
 // Only the routes of the leader are probed often. A stall starts further probes, which have to end.
 func TestIdleZonesProbeSeldom(t *testing.T) {
 	var mu sync.Mutex
-	pings := map[[2]string]int{}
+	pings, proofs := map[[2]string]int{}, map[[2]string]int{}
 	count := func(m *Message) Fate {
 		if m.Kind == wire.KindPing && !m.Answer && m.Flags&wire.FlagPath != 0 {
 			mu.Lock()
 			defer mu.Unlock()
-			pings[[2]string{m.From, m.To}]++
+			if pair := [2]string{m.From, m.To}; m.ID == 0 {
+				pings[pair]++
+			} else { // the proof that goes with a lease (R37)
+				proofs[pair]++
+			}
 		}
 		return Arrives
 	}
@@ -69,6 +73,7 @@ func TestIdleZonesProbeSeldom(t *testing.T) {
 			t.Error("the stall has started no probe")
 		}
 		clear(pings)
+		clear(proofs)
 		mu.Unlock()
 		time.Sleep(30 * time.Second)
 		mu.Lock()
@@ -77,6 +82,9 @@ func TestIdleZonesProbeSeldom(t *testing.T) {
 			for _, b := range w.Others(a) {
 				if n := pings[[2]string{a.Host, b.Host}]; zone(a) == zone(b) && n > 0 || a != leader && b != leader && n > 2 {
 					t.Errorf("%s has pinged %s %d times in 30 s", a.Host, b.Host, n)
+				}
+				if n := proofs[[2]string{a.Host, b.Host}]; n > 30 || b != leader && n > 0 {
+					t.Errorf("%s has sent %s %d proofs in 30 s", a.Host, b.Host, n)
 				}
 			}
 		}
