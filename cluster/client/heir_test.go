@@ -254,6 +254,27 @@ func TestR17HeirThatOnlyReadsIsReleased(t *testing.T) {
 	})
 }
 
+// A handover remains after a failed migration, and then all hosts lose their power. The source
+// starts its guest again at the first try.
+func TestOpenAfterAPowerCutDuringAHandover(t *testing.T) {
+	for name, hasHeir := range map[string]bool{"without an heir": false, "with an heir": true} {
+		t.Run(name, func(t *testing.T) {
+			run(t, world.Options{}, func(t *testing.T, w *world.World) {
+				source, target := w.Program("source"), w.Program("target")
+				open(t, source.Client, "alpha")
+				w.Propose(&state.Command{HandoverVDI: &state.HandoverVDI{Name: "alpha", To: []string{"target"}, For: time.Minute}})
+				if hasHeir {
+					open(t, target.Client, "alpha")
+				}
+				source.Kill()
+				target.Kill()
+				w.Blackout()
+				write(t, open(t, w.Program("restarted").Client, "alpha"), 0, 1)
+			})
+		})
+	}
+}
+
 func TestR17HeirOfACancelledHandoverIsNotHeld(t *testing.T) {
 	run(t, world.Options{Level: 3}, func(t *testing.T, w *world.World) {
 		source := open(t, w.Program("source").Client, "alpha")

@@ -1,6 +1,7 @@
 package lead
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -12,16 +13,16 @@ import (
 // overdueAfter is how long a living client program can be silent. It reports every 2 s.
 const overdueAfter = 3 * time.Second
 
-// prepareOpen holds back an open of a VDI whose writer may be dead, as after a power cut. Soon the
-// writer is heard of and the open is refused, or its session ends and the open succeeds. During a
-// handover the refusal comes at once, since it makes the client ask to be the heir.
+// prepareOpen holds back an open of a VDI whose writer or heir may be dead, as after a power cut.
+// Soon that one is heard of and the open is refused, or its session ends and the open succeeds. The
+// target of a handover is refused at once, since that makes it ask to be the heir.
 func (l *Leader) prepareOpen(c *state.OpenSess) error {
 	m := l.cons.Map()
 	v := m.Working(c.Name)
-	if v == nil || v.Shared || v.Handover != nil {
+	if v == nil || v.Shared || v.Handover != nil && v.Handover.IsFor(c.Owner) {
 		return nil
 	}
-	if s := m.WriterOf(v.Vid); s != nil && s.Client != c.Client && l.unheard(s) {
+	if s := cmp.Or(m.WriterOf(v.Vid), m.HeirOf(v.Vid)); s != nil && s.Client != c.Client && l.unheard(s) {
 		return fmt.Errorf("%w: VDI %s is already locked by %s, which has not been heard from", consensus.ErrNotNow, c.Name, s.Owner)
 	}
 	return nil

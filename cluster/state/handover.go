@@ -141,7 +141,7 @@ func (e *edit) mayInherit(v *VDI, c *OpenRead) *Error {
 		return refuse(Busy, "VDI %s is not being handed over", c.Name)
 	case heir != nil && heir.Client != c.Client:
 		return refuse(Busy, "VDI %s is being handed over to %s", c.Name, heir.Owner)
-	case !v.Handover.meant(c.Owner):
+	case !v.Handover.IsFor(c.Owner):
 		return refuse(Busy, "VDI %s is being handed over to %s, and this is %s", c.Name, v.Handover.To[0], c.Owner)
 	}
 	return nil
@@ -171,9 +171,9 @@ func (m *Map) lostGroup(v *VDI) bool {
 	return slices.ContainsFunc(m.GroupsOf(v), func(g *Group) bool { return !g.LostAt.IsZero() })
 }
 
-// meant says whether a session's owner is on the host that a handover is for. Owners are HOST:PORT,
+// IsFor says whether a session's owner is on the host that a handover is for. Owners are HOST:PORT,
 // or PROGRAM on HOST.
-func (h *Handover) meant(owner string) bool {
+func (h *Handover) IsFor(owner string) bool {
 	if len(h.To) == 0 {
 		return true
 	}

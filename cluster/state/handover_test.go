@@ -167,7 +167,7 @@ func TestHandoverIsForAHost(t *testing.T) {
 		{[]string{"fd00::1"}, "[fd00::1]:7000", true},
 		{[]string{"on"}, "sheep-nbd 12 on web1", false},
 	} {
-		if got := (&Handover{To: c.to}).meant(c.owner); got != c.want {
+		if got := (&Handover{To: c.to}).IsFor(c.owner); got != c.want {
 			t.Errorf("%s for %v: %v", c.owner, c.to, got)
 		}
 	}
