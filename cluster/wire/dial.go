@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"errors"
 	"net"
 	"slices"
@@ -154,6 +155,7 @@ func (ps *Paths) learn(r *route, x *race, searched bool) {
 	switch {
 	case x.won() && x.last.detour:
 		ps.add(r.Addr, &dialed{nc: beneathTLS(x.last.nc), to: x.last.to, detour: true})
+		r = cmp.Or(ps.routes[r.Addr], r) // it may have been replaced during the dial
 		r.via = x.last.to
 		ps.doubt(r)
 	case !x.won() && searched:

@@ -112,6 +112,8 @@ func (ps *Paths) Update(own []OwnAddr, nodes []PathNode) {
 		r.ensureUp(time.Now())
 		if r.alwaysWatched() {
 			ps.watch(r)
+		} else if !r.watched && ps.usesDetour(r) { // it was dialed for an earlier node at this address
+			ps.doubt(r)
 		}
 	}
 	for addr, r := range old {

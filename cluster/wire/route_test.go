@@ -195,3 +195,23 @@ func FuzzGreeting(f *testing.F) {
 		}
 	})
 }
+
+// A node that starts goes through old maps, in which a replaced node has the address. A detour that
+// was dialed then must be left like any other, and only probes bring that about.
+func TestDetourOfAReplacedNodeIsWatched(t *testing.T) {
+	const addr = "a:7000"
+	for name, duringDial := range map[string]bool{"after the dial": false, "during the dial": true} {
+		ps := NewPaths(PathsConfig{})
+		replace := func() { ps.Update(nil, []PathNode{{UUID: "new", Addr: addr, Up: true}}) }
+		ps.Update(nil, []PathNode{{UUID: "old", Addr: addr}})
+		dialed := ps.routes[addr]
+		if duringDial {
+			replace()
+		}
+		ps.learn(dialed, &race{last: attempt{way: way{to: "b:7000", detour: true}, nc: new(closable)}}, true)
+		replace()
+		if len(ps.Detours()) != 1 || !ps.routes[addr].watched {
+			t.Errorf("replaced %s: the detours are %v, and watched is %v", name, ps.Detours(), ps.routes[addr].watched)
+		}
+	}
+}
