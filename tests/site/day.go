@@ -10,6 +10,9 @@ import (
 // wholeCluster is the subject of the excuse that covers every request.
 const wholeCluster = "cluster"
 
+// rushTime is short, because a busy guest takes most of a processor.
+const rushTime = 2 * time.Second
+
 // day is an entry of the plan while it happens:
 //
 //	step      prepares | begin() ...... insists ...... returns |
@@ -48,8 +51,11 @@ func (s *site) pass(e entry) {
 		}
 	}, func() {
 		defer close(d.passed)
-		if <-begun; e.trouble != nil {
+		<-begun
+		d.guest.rush(rushTime)
+		if e.trouble != nil {
 			s.sleep(e.delay)
+			d.rush()
 			// Troubles prefer the hosts on which the step works.
 			r := s.plan.rand("trouble", e.number)
 			e.trouble.run(&blow{day: d, rand: r, host: pick(r, []*host{d.host, d.other, pick(r, s.nodes)})})
@@ -59,6 +65,15 @@ func (s *site) pass(e entry) {
 	for _, subject := range d.excused {
 		s.excuses.End(time.Now(), subject)
 	}
+}
+
+// rush makes some guests busy, so that the trouble meets many requests in flight.
+func (d *day) rush() {
+	r := d.plan.rand("rush", d.number)
+	for _, g := range []*guest{d.guest, pick(r, d.guests), pick(r, d.guests)} {
+		g.rush(rushTime)
+	}
+	d.sleep(rushTime / 4)
 }
 
 // excuse lets requests wait until the end of the day. A subject is the whole cluster, a host for

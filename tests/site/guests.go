@@ -60,6 +60,7 @@ type guest struct {
 	mirrored  bool
 	port      *machine.Port
 	pings     chan chan struct{} // its present life answers each when it is between two requests
+	rushes    chan time.Time     // it works without a pause until each
 	home      atomic.Pointer[host]
 	mib       atomic.Int64 // the least size that it may find at a boot
 
@@ -87,7 +88,8 @@ func (g *guest) expand(text string) string {
 func (s *site) createGuests() {
 	r := s.plan.rand("guests")
 	for n := range s.options.guests {
-		g := &guest{way: ways[n%len(ways)], habits: drawHabits(r), site: s, number: n, mirrored: r.IntN(4) == 0 || n == 0, pings: make(chan chan struct{})}
+		g := &guest{way: ways[n%len(ways)], habits: drawHabits(r), site: s, number: n, mirrored: r.IntN(4) == 0 || n == 0,
+			pings: make(chan chan struct{}), rushes: make(chan time.Time)}
 		g.name = fmt.Sprint(g.way.name, n)
 		g.vdi = g.prefix + g.name
 		g.mib.Store(firstMiB)

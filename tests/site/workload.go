@@ -55,7 +55,7 @@ func (g *guest) live(m *machine.Machine) {
 	}
 	l.work()
 	for end := time.Now().Add(g.shutdown); time.Now().Before(end); g.site.sleep(time.Second) {
-		l.do(l.draw())
+		l.do(l.draw(false))
 		l.do(machine.Request{Op: machine.Flush})
 	}
 	l.do(machine.Request{Op: machine.Flush})
@@ -73,9 +73,13 @@ func (l *life) work() {
 		select {
 		case <-burst:
 			for range 1 + l.rand.IntN(5) {
-				l.do(l.draw())
+				l.do(l.draw(false))
 			}
 			burst = time.After(time.Duration(l.rand.Int64N(int64(l.pause))))
+		case end := <-l.rushes:
+			for time.Now().Before(end) {
+				l.do(l.draw(true))
+			}
 		case answered := <-pings:
 			l.do(machine.Request{Op: machine.Ping})
 			close(answered)
@@ -93,8 +97,9 @@ func (l *life) replaced() bool {
 	return l.life != l
 }
 
-// draw prefers the first blocks and those around 4 MiB, so that reads meet recent writes.
-func (l *life) draw() machine.Request {
+// draw prefers the first blocks and those around 4 MiB, so that reads meet recent writes. Deep
+// requests fill the disk's queue.
+func (l *life) draw(deep bool) machine.Request {
 	r := l.rand
 	const read, write, flush = machine.Read, machine.Write, machine.Flush
 	op := pick(r, []machine.Op{read, read, read, write, write, write, write, flush, flush, machine.Zero})
@@ -102,11 +107,13 @@ func (l *life) draw() machine.Request {
 		return machine.Request{Op: op}
 	}
 	count := 1 + r.IntN(8)
-	if r.IntN(60) == 0 {
+	if deep {
+		count = 1 + r.IntN(machine.ScatteredMax)
+	} else if r.IntN(60) == 0 {
 		count = 1 + r.IntN(machine.BlocksMax)
 	}
 	first := pick(r, []int{r.IntN(16), 4*blocksPerMiB - 12 + r.IntN(16), r.IntN(l.capacity - count + 1)})
-	request := machine.Request{Op: op, First: first, Count: count}
+	request := machine.Request{Op: op, First: first, Count: count, Scattered: deep}
 	if op == write {
 		request.Stamp = uint32(l.site.tally.stamps.Add(1))
 	}
@@ -148,6 +155,14 @@ func (l *life) do(r machine.Request) {
 		if err := l.disk.Read(r.First, report.Stamps); err != nil {
 			l.site.fatalf("%s reads wrong data: %v", l.guest, err)
 		}
+	}
+}
+
+// rush keeps the guest's queue full for a while, unless it is off or waits for a request.
+func (g *guest) rush(d time.Duration) {
+	select {
+	case g.rushes <- time.Now().Add(d):
+	default:
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 
 // A line consists of hexadecimal numbers. Each is followed by a space, and the last is a checksum:
 //
-//	request   machine number op first count stamp sum
+//	request   machine number op first count stamp scattered sum
 //	report    machine number status capacity button [stamp count]... sum
 //
 // A migration can tear a line. The receiver drops it, and the request is sent again. A guest
@@ -26,20 +26,24 @@ const (
 	Off   Op = 257 // switches the guest off, and has no report
 )
 
-// BlocksMax is the size of the largest request.
-const BlocksMax = 256
+// The sizes of the largest request, and of the largest scattered one.
+const BlocksMax, ScatteredMax = 256, 64
 
 // Request is one thing that a guest does. Its unit is the block of 4 KiB.
 type Request struct {
 	Op           Op
 	First, Count int
 	Stamp        uint32 // what a write puts into its blocks
+	Scattered    bool   // the disk gets each block as a request of its own, half of them at a time
 }
 
 func (r Request) String() string {
 	name := map[Op]string{Read: "read", Write: "write", Flush: "flush", Zero: "zeroing", Ping: "ping", Off: "power-off"}[r.Op]
 	if r.Count == 0 {
 		return name
+	}
+	if r.Scattered {
+		name = "scattered " + name
 	}
 	return fmt.Sprintf("%s of blocks %d to %d", name, r.First, r.First+r.Count-1)
 }

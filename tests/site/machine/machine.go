@@ -124,7 +124,11 @@ func (p *Port) assign(line net.Conn, owner *Machine) {
 // Do waits for the report without a limit. Only one goroutine may call it.
 func (m *Machine) Do(r Request) (Report, error) {
 	m.number++
-	text := format(m.id, m.number, uint32(r.Op), uint32(r.First), uint32(r.Count), r.Stamp)
+	var scattered uint32
+	if r.Scattered {
+		scattered = 1
+	}
+	text := format(m.id, m.number, uint32(r.Op), uint32(r.First), uint32(r.Count), r.Stamp, scattered)
 	again := time.NewTicker(time.Second)
 	defer again.Stop()
 	for m.send(text); ; {

@@ -84,7 +84,7 @@ static u32 stamp_of(const u32 *w, u32 block) {
 // The disk, by the Virtio 1.1 specification, sections 2.6, 4.1.4 and 5.2. The offsets of the
 // register groups are QEMU's.
 
-enum { READ = 0, WRITE = 1, FLUSH = 4, ZERO = 13, PING = 256, OFF = 257, RING = 16 };
+enum { READ = 0, WRITE = 1, FLUSH = 4, ZERO = 13, PING = 256, OFF = 257, RING = 128, DEPTH = 32 };
 enum { COMMON = 0, INTERRUPT = 0x1000, CAPACITY = 0x2000, NOTIFY = 0x3000 };
 #define REGISTERS 0xe0000000u
 #define reg(type, at) (*(volatile type *)(REGISTERS + (at)))
@@ -92,9 +92,9 @@ enum { COMMON = 0, INTERRUPT = 0x1000, CAPACITY = 0x2000, NOTIFY = 0x3000 };
 static struct { u32 address, high, length; u16 flags, next; } descriptors[RING] __attribute__((aligned(4096)));
 static struct { u16 flags, index, ring[RING + 1]; } available __attribute__((aligned(4096)));
 static volatile struct { u16 flags, index; u32 ring[2 * RING + 1]; } used __attribute__((aligned(4096)));
-static struct request { u32 machine, number, op, first, count, stamp; } request;
-static volatile u8 status;
-static u32 busy;
+static struct request { u32 machine, number, op, first, count, stamp, scattered; } request;
+static volatile u8 statuses[DEPTH];
+static u32 status, queued, wave;
 
 static void start_disk(void) {
   u32 function = 0;
@@ -117,26 +117,39 @@ static void describe(u32 i, const volatile void *at, u32 length, u16 flags) {
   descriptors[i].flags = flags, descriptors[i].next = i + 1;
 }
 
-static void submit(void) {
+// enqueue gives the disk count blocks of the request, beginning with its block from.
+static void enqueue(u32 from, u32 count) {
   enum { MORE = 1, FILLED = 2 };
-  static u32 header[4], range[4];
-  u32 n = 0, op = request.op;
-  header[0] = op, header[2] = op == READ || op == WRITE ? request.first * 8 : 0;
-  range[0] = request.first * 8, range[2] = request.count * 8, range[3] = request.number & 1; // unmap
-  for (u32 i = 0; i < request.count; i++) {
+  static u32 headers[DEPTH][4], ranges[DEPTH][4];
+  u32 *header = headers[queued], *range = ranges[queued];
+  u32 n = 3 * queued, op = request.op, sector = (request.first + from) * 8;
+  header[0] = op, header[2] = op == READ || op == WRITE ? sector : 0;
+  range[0] = sector, range[2] = count * 8, range[3] = request.number & 1; // unmap
+  for (u32 i = from; i < from + count; i++) {
     if (op == WRITE) fill(buffer[i], request.first + i, request.stamp);
     if (op == READ) buffer[i][0] = GARBAGE; // a read that brings nothing must not pass
   }
-  describe(n++, header, sizeof header, MORE);
-  if (op == READ) describe(n++, buffer, request.count * 4096, MORE | FILLED);
-  if (op == WRITE) describe(n++, buffer, request.count * 4096, MORE);
-  if (op == ZERO) describe(n++, range, sizeof range, MORE);
-  describe(n, &status, 1, FILLED);
-  status = 0xff, busy = 1;
+  available.ring[available.index % RING] = n;
+  describe(n++, header, sizeof headers[0], MORE);
+  if (op == READ) describe(n++, buffer[from], count * 4096, MORE | FILLED);
+  if (op == WRITE) describe(n++, buffer[from], count * 4096, MORE);
+  if (op == ZERO) describe(n++, range, sizeof ranges[0], MORE);
+  describe(n, &statuses[queued], 1, FILLED);
+  statuses[queued++] = 0xff;
   fence();
-  available.index++; // every entry of the ring is 0, the first descriptor
+  available.index++;
+}
+
+// submit begins the next wave of the request, if it has one. A scattered request has the even
+// blocks in its first wave and the odd ones in its second, because QEMU would merge neighbours.
+static void submit(void) {
+  if (request.scattered && wave < 2)
+    for (u32 i = wave; i < request.count; i += 2) enqueue(i, 1);
+  else if (wave == 0)
+    enqueue(0, request.count);
+  wave++;
   fence();
-  reg(u16, NOTIFY) = 0;
+  if (queued) reg(u16, NOTIFY) = 0;
 }
 
 // The serial line.
@@ -172,26 +185,27 @@ static void report(u32 number) {
 }
 
 static void obey(const struct request *r) {
-  if (r->machine != machine || busy || r->number < request.number || r->count > BLOCKS_MAX) return;
+  if (r->machine != machine || queued || r->number < request.number) return;
+  if (r->count > (r->scattered ? 2 * DEPTH : BLOCKS_MAX)) return;
   if (r->number == request.number) return report(r->number);
-  request = *r, status = 0;
+  request = *r, status = wave = 0;
   if (r->op == OFF) out16(POWER + 4, 1 << 13);
   else if (r->op == PING) report(r->number);
   else submit();
 }
 
 static void receive(u8 c) {
-  static union { struct request request; u32 numbers[7]; } line;
+  static union { struct request request; u32 numbers[8]; } line;
   static u32 count, number;
   if (c == ' ') {
-    if (count < 7) line.numbers[count] = number;
+    if (count < 8) line.numbers[count] = number;
     count++, number = 0;
   } else if (c != '\n') {
     number = number << 4 | (c >= 'a' ? c - 'a' + 10 : c - '0');
   } else {
     u32 sum = 0;
-    for (u32 i = 0; i < 6; i++) sum = next(sum) ^ line.numbers[i];
-    if (count == 7 && (sum & 0xffff) == line.numbers[6]) obey(&line.request);
+    for (u32 i = 0; i < 7; i++) sum = next(sum) ^ line.numbers[i];
+    if (count == 8 && (sum & 0xffff) == line.numbers[7]) obey(&line.request);
     count = number = 0;
   }
 }
@@ -206,10 +220,11 @@ void run(void) {
   for (;;) {
     while (in8(SERIAL + 5) & 1) receive(in8(SERIAL));
     // Like Linux, it looks at the ring only after an interrupt of the disk.
-    if (reg(u8, INTERRUPT) & 1 && busy && used.index == available.index) {
+    if (reg(u8, INTERRUPT) & 1 && queued && used.index == available.index) {
       fence();
-      busy = 0;
-      report(request.number);
+      while (queued) status |= statuses[--queued];
+      submit();
+      if (!queued) report(request.number);
     }
     if (in16(POWER) & POWER_BUTTON) out16(POWER, POWER_BUTTON), button = 1, report(0);
     __asm__ volatile("sti; hlt; cli" ::: "memory");
