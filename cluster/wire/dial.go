@@ -183,11 +183,12 @@ func (ps *Paths) ways(addr string, full bool) (r *route, ways []way, stagger tim
 		ways = append(ways, ps.through(current.to))
 	}
 	for _, state := range []PathState{PathUp, PathRecovering, PathDown} {
-		if state == PathDown && len(ways) > 0 {
-			break
-		}
+		needed := state != PathDown || len(ways) == 0
 		for _, p := range r.paths {
-			if p.state == state && !p.detour {
+			// A stranger at the main address may be the node's replacement, which raft has to reach
+			// before the cluster map can name it.
+			replaced := p.to == addr && errors.Is(p.fault, ErrStranger)
+			if p.state == state && !p.detour && (needed || replaced) {
 				add(ps.over(r, p, p.to != addr))
 			}
 		}

@@ -179,6 +179,28 @@ func TestStrangerIsNotTakenForANode(t *testing.T) {
 	})
 }
 
+// The successor of a node refuses the greetings for that node, so the probes give its paths up.
+func TestSuccessorIsReachedAtTheMainAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := memnet.New()
+		n.Attach("self", "10.1.0.1")
+		l, _ := n.Host("node").Listen("node:7")
+		defer l.Close()
+		ps := NewPaths(PathsConfig{Net: n.Host("self"), Secure: func(n Network) Network { return n }})
+		ps.Update([]OwnAddr{{netip.MustParseAddr("10.1.0.1"), netip.Addr.Is4}}, []PathNode{{UUID: "old", Addr: "node:7", PeerAddrs: []string{"10.1.0.2:7"}}})
+		r := ps.routes["node:7"]
+		main := r.paths[1]
+		main.fail(time.Now())
+		for _, fault := range []error{errProbeOver, ErrStranger} {
+			r.lose(main, time.Now(), fault)
+			if _, err := ps.Dial("node:7", time.Second); (err == nil) != (fault == ErrStranger) {
+				t.Errorf("after %q at the main address: %v", fault, err)
+			}
+		}
+		time.Sleep(time.Second) // until the other attempts have ended
+	})
+}
+
 func FuzzGreeting(f *testing.F) {
 	own := TagOf("uuid", net.JoinHostPort("10.0.0.1", "7000"))
 	f.Add(own[:])
