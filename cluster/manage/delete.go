@@ -87,11 +87,27 @@ func (m *Manager) DeleteVDI(ctx context.Context, r DeleteRequest) (Deletion, err
 	if err := m.confirmTrashing(ctx, now, state.Command{DeleteVDI: cmd}, remains.Reason, fate+deletionNote(now, v)+remains.Text); err != nil {
 		return Deletion{}, err
 	}
-	_, _, err := m.change(ctx, now, "", state.Command{DeleteVDI: cmd})
+	res, _, err := m.change(ctx, now, "", state.Command{DeleteVDI: cmd})
+	if res.Code == state.Stale && all && v != nil && m.snapshottedBy(ctx, res.Index, v) {
+		return m.DeleteVDI(ctx, r) // which asks again, with the new snapshot
+	}
 	if remains.Text = strings.TrimSpace(remains.Text); remains.Text == "" || err != nil {
 		return Deletion{OK: err == nil}, err
 	}
 	return Deletion{true, &remains}, nil
+}
+
+// snapshottedBy reports whether the working VDI v has become a snapshot of the same disk at this map
+// index. Rules, backups and mirrors cause that at any time.
+func (m *Manager) snapshottedBy(ctx context.Context, index uint64, v *state.VDI) bool {
+	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
+	defer cancel()
+	now, err := m.Await(ctx, v.Name, index, func(*state.Map) (bool, error) { return true, nil })
+	if err != nil {
+		return false
+	}
+	work := now.Working(v.Name)
+	return work != nil && work.Gen != v.Gen && slices.Contains(now.Chain(work.Vid), state.VidGen{Vid: v.Vid, Gen: v.Gen})
 }
 
 // namesMax bounds how many snapshots or clones a sentence names.

@@ -108,10 +108,12 @@ const (
 )
 
 // Do proposes a command. A refusal is an error. If the answer is lost, Do repeats the command under
-// the same id, so that it is applied once at most. It also waits for a mirror's snapshot, a
-// frozen guest or the measurement of a tenant that is in the command's way.
+// the same id, so that it is applied once at most. It also waits for a snapshot, a frozen guest
+// or the measurement of a tenant that is in the command's way.
 func (m *Manager) Do(ctx context.Context, cmd state.Command) (state.Result, error) {
-	return m.doWhile(ctx, cmd, func(r state.Result) bool { return r.MetRound() || r.MetQuiesce() || r.MetMeasuring() })
+	return m.doWhile(ctx, cmd, func(r state.Result) bool {
+		return r.Blocker == state.BlockerSnapshot || r.MetRound() || r.MetQuiesce() || r.MetMeasuring()
+	})
 }
 
 func (m *Manager) doOnce(ctx context.Context, cmd state.Command) (state.Result, error) {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"net/http"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -32,6 +33,52 @@ func TestLeaderAdmitsCommands(t *testing.T) {
 			t.Errorf("there are %d pools and %d VDIs", len(m.Pools), len(m.VDIs))
 		}
 		w.Create("a b", 512) // only HTTP and the command line refuse spaces: see Map.AdmitName
+	})
+}
+
+// Rules, backups and mirrors take snapshots at any time, which must not fail a person's command.
+func TestCommandWaitsForASnapshot(t *testing.T) {
+	Run(t, Options{Groups: 4}, func(t *testing.T, w *World) {
+		w.Create("alpha", 64<<20)
+		leader := w.Leader()
+		for _, m := range w.Machines() {
+			if m != leader {
+				m.Pause() // its groups hold the snapshot up
+				time.AfterFunc(time.Second, m.Resume)
+				break
+			}
+		}
+		a := leader.Admin()
+		if _, err := a.Do(w.Ctx, state.Command{CloseVDI: &state.CloseVDI{Name: "alpha", Tag: "backup"}}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := a.TakeSnapshot(w.Ctx, manage.SnapshotRequest{Name: "alpha", Tag: "mine"}); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// A deletion asks again if its list of snapshots has grown.
+func TestDeletionMeetsANewSnapshot(t *testing.T) {
+	Run(t, Options{Groups: 4}, func(t *testing.T, w *World) {
+		w.Create("alpha", 1<<20)
+		w.Snapshot("alpha", "early")
+		var questions []string
+		a := w.Machine(1).Admin().Observed(manage.Observer{Confirm: func(n manage.Notice) error {
+			if questions = append(questions, n.Text); len(questions) == 1 {
+				w.Snapshot("alpha", "late")
+			}
+			return nil
+		}})
+		if _, err := a.DeleteVDI(w.Ctx, manage.DeleteRequest{Name: "alpha", WithSnapshots: true}); err != nil {
+			t.Fatal(err)
+		}
+		if len(questions) != 2 || !strings.Contains(questions[1], "alpha:late") {
+			t.Errorf("it asked %q", questions)
+		}
+		if m := w.Map(); m.Working("alpha") != nil || len(m.Snapshots("alpha")) != 0 {
+			t.Error("the VDI or a snapshot remains")
+		}
 	})
 }
 
