@@ -64,6 +64,14 @@ mutations() {
   fi
 }
 
+# fuzz DIR TEST: by default, Go would spend the whole minute on minimizing its first new input. It
+# also sometimes reports the end of -fuzztime as a failure, which then has no failing input.
+fuzz() {
+  limited 900 env -C "$1" go test -run '^$' -fuzz "^$2\$" -fuzztime "$fuzz_time" -fuzzminimizetime 10x |
+    tee "$out/fuzz" && return
+  [ "$(sed -n '/^--- FAIL/,/^FAIL/{/^ /p}' "$out/fuzz")" = '    context deadline exceeded' ]
+}
+
 # run_long NAME...: the mutations run together, since they share their test binaries.
 run_long() {
   local name patches=()
@@ -82,7 +90,7 @@ run_long() {
       robot) go_tests robot: 3600 -run Robot ./tests/robot -robot.seeds 200 ;;
       simulation) step "200 new seeds with all features" limited 7200 go run ./tests/replay -fresh 200 simulation -sim.all ;;
       site) can_run site root systemd-nspawn history && step "a site with a new seed" limited 7200 go run ./tests/site ;;
-      fuzz/*) step "$name" limited 900 env -C "$(dirname "${name#fuzz/}")" go test -run '^$' -fuzz "^${name##*/}\$" -fuzztime "$fuzz_time" ;;
+      fuzz/*) step "$name" fuzz "$(dirname "${name#fuzz/}")" "${name##*/}" ;;
       end-to-end/*) build_programs && end_to_end_test "${name##*/}" ;;
     esac
   done
