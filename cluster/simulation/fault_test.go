@@ -49,6 +49,7 @@ var kinds = []kind{
 	{"resets", 1, (*driver).resets},
 	{"slow", 1, (*driver).slow},
 	{"loss", 1, (*driver).loss},
+	{"bandwidth", 1, (*driver).bandwidth},
 	{"slow-logs", 1, (*driver).slowLogs},
 	{"starve", 1, (*driver).starve},
 	{"refuse", 1, (*driver).refuse},
@@ -69,9 +70,7 @@ var kinds = []kind{
 func driverOf(w *sim, seed uint64, factor func(name string) int) *driver {
 	d := &driver{w: w, r: w.rng, kinds: seeded.Urn[kind]{Seed: seed}}
 	for _, k := range kinds {
-		if admitted(k.name) || *simKinds != "" {
-			d.kinds.Add(k.name, k.weight*factor(k.name), k)
-		}
+		d.kinds.Add(k.name, k.weight*factor(k.name), k)
 	}
 	return d
 }

@@ -13,7 +13,6 @@ import (
 
 var (
 	simWith    = flag.String("sim.with", "", "all seeds have these features, by commas; they are in features_test.go")
-	simAll     = flag.Bool("sim.all", false, "seeds also draw the features and faults that are on trial")
 	simWithout = flag.String("sim.without", "", "no seed has these features")
 )
 
@@ -91,19 +90,6 @@ func init() { // the functions refer to the table
 	}
 }
 
-// onTrial names features, faults and checks that seeds have only with -sim.all. CI runs new seeds
-// without that flag, and must not fail by chance. Take a name out when it has passed 1,000 seeds.
-var onTrial = []string{"passing", tenants, manyGroups, largeWrites, scrubbing, encryption, nvmeHosts, classes, migration, resizing, mirroring,
-	filling,
-	"split", "loss", "slow-logs", codedRescue, layersChecked, tornTwins}
-
-const (
-	codedRescue   = "codes: a rescue"
-	layersChecked = "R27 at every moment"
-)
-
-func admitted(name string) bool { return *simAll || !slices.Contains(onTrial, name) }
-
 // What the administrators and clients of every seed do, if it comes to that.
 const (
 	snapshots  = "snapshots"
@@ -134,7 +120,7 @@ func featuresOf(seed uint64) featureSet {
 	with, without := namesIn(*simWith), namesIn(*simWithout)
 	has := featureSet{}
 	for _, f := range features {
-		drawn := seeded.Stream(seed, "feature "+f.name).IntN(100) < f.percent && admitted(f.name) && (f.needs == "" || has[f.needs])
+		drawn := seeded.Stream(seed, "feature "+f.name).IntN(100) < f.percent && (f.needs == "" || has[f.needs])
 		if slices.Contains(with, f.name) || drawn && !slices.Contains(without, f.name) {
 			has[f.name] = true
 			has[f.needs] = true
@@ -164,9 +150,7 @@ func outcomeOf(seen *tally) seeded.Outcome {
 	}
 	o.Apart = [][2]string{{twins, encryption}} // equal checksums do not survive a cipher
 	for _, k := range kinds {
-		if o.Parts = append(o.Parts, k.part()); !slices.Contains(untorn, k.name) && !admitted(tornTwins) {
-			o.Apart = append(o.Apart, [2]string{twins, k.part()}) // see twins_test.go
-		}
+		o.Parts = append(o.Parts, k.part())
 	}
 	return o
 }

@@ -13,6 +13,17 @@ func (d *driver) loss() {
 	})
 }
 
+// bandwidth limits one machine's link to between 2 and 64 Mbit/s.
+func (d *driver) bandwidth() {
+	m, mbit := d.machine(), 2<<d.r.IntN(6)
+	d.w.event("the link of %s carries %d Mbit/s", m.Host, mbit)
+	d.w.Net.Slow(m.Host, mbit*1e6/8)
+	d.undo = append(d.undo, func() {
+		d.w.event("the link of %s has no limit", m.Host)
+		d.w.Net.Slow(m.Host, 0)
+	})
+}
+
 // slowLogs has most raft logs take long for each write, as on overloaded drives.
 func (d *driver) slowLogs() {
 	for _, m := range d.present() {

@@ -21,7 +21,7 @@ const rescuesMax = 2
 func (d *driver) rescue() {
 	w := d.w
 	d.skip() // unless it comes to the destruction
-	if w.copies < 2 || w.code.Encodes() && (w.code.Parity < 2 || !admitted(codedRescue)) || len(w.Map().Rescues) >= rescuesMax {
+	if w.copies < 2 || w.code.Encodes() && w.code.Parity < 2 || len(w.Map().Rescues) >= rescuesMax {
 		return
 	}
 	if d.r.IntN(3) > 0 {
@@ -50,7 +50,7 @@ func (d *driver) rescue() {
 		return
 	}
 	if d.skipped = false; w.code.Encodes() {
-		w.seen.add(codedRescue)
+		w.seen.add("codes: a rescue")
 	}
 	w.done.faults.Add(3) // it takes as long as four others
 	c := d.destroy(survivors, lost)

@@ -295,7 +295,7 @@ func (w *sim) watch(stop chan struct{}) {
 		case <-time.After(watchPeriod):
 		}
 		found := []error{w.Check(), w.CheckCopies(look%looksObjects == 0), w.checkServed(served), w.checkOrphans()}
-		if look%looksObjects == 0 && admitted(layersChecked) {
+		if look%looksObjects == 0 {
 			found = append(found, w.checkLayers())
 		}
 		for _, err := range found {

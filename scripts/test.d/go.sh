@@ -74,7 +74,6 @@ simulation() {
   go_tests "" 900 -run '^TestSimulation$' ./cluster/simulation -sim.seeds 20
   go_tests one-copy: 300 -run '^TestSimulation$' ./cluster/simulation -sim.seeds 6 -sim.copies 1
   repeats simulation "$first-$((first + 3))"
-  repeats simulation 1-3 8 -sim.all
   repeats simulation 5002-5003 -sim.kinds=passing -sim.faults=3
   repeats nvme-hosts 1
   repeats old-images 1

@@ -88,7 +88,7 @@ run_long() {
       old-images) go_tests images: 3600 -run OldImages ./cluster/simulation -sim.images 24 -sim.coded-images 8 ;;
       overwrites) go_tests overwrites: 3600 -run OverwritesInAFullCluster ./tests/world -churn.mib 32 ;;
       robot) go_tests robot: 3600 -run Robot ./tests/robot -robot.seeds 200 ;;
-      simulation) step "200 new seeds with all features" limited 7200 go run ./tests/replay -fresh 200 simulation -sim.all ;;
+      simulation) step "200 new seeds of the simulation" limited 7200 go run ./tests/replay -fresh 200 simulation ;;
       site) can_run site root systemd-nspawn history && step "a site with a new seed" limited 7200 go run ./tests/site ;;
       fuzz/*) step "$name" fuzz "$(dirname "${name#fuzz/}")" "${name##*/}" ;;
       end-to-end/*) build_programs && end_to_end_test "${name##*/}" ;;
