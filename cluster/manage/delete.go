@@ -97,8 +97,8 @@ func (m *Manager) DeleteVDI(ctx context.Context, r DeleteRequest) (Deletion, err
 	return Deletion{true, &remains}, nil
 }
 
-// snapshottedBy reports whether the working VDI v has become a snapshot of the same disk at this map
-// index. Rules, backups and mirrors cause that at any time.
+// snapshottedBy reports whether the working VDI v has become a snapshot of the same disk at this
+// map index. Rules, backups and mirrors cause that at any time.
 func (m *Manager) snapshottedBy(ctx context.Context, index uint64, v *state.VDI) bool {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
