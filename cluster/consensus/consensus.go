@@ -25,9 +25,15 @@ const (
 	electionTimeout  = 500 * time.Millisecond
 	// Followers learn with the next message what is committed. An idle leader sends one after this
 	// time, but see nudge.go and lull.go.
-	commitTimeout     = 25 * time.Millisecond
-	rpcTimeout        = 3 * time.Second
-	snapshotThreshold = 4096
+	commitTimeout = 25 * time.Millisecond
+	rpcTimeout    = 3 * time.Second
+)
+
+// A node that starts replays the entries after its last snapshot, and if it is elected meanwhile,
+// the whole cluster waits for that. So it takes a snapshot after few entries, but at most once in
+// snapshotInterval.
+const (
+	snapshotThreshold = 256
 	trailingLogs      = 2048
 	snapshotInterval  = time.Minute
 	snapshotsKept     = 2
