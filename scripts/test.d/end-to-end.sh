@@ -30,7 +30,7 @@ is_long() { grep -qs '^# long: ' "$(file_of "$1")"; }
 
 build_programs() {
   [ -z "${WITNESS_BUILT:-}" ] || return 0
-  step "the programs build" env GOGC=400 go build -o "$out/bin/" ./cmd/... &&
+  step "the programs build" go build -o "$out/bin/" ./cmd/... &&
     step "the witness builds" bash -c '. scripts/rig/lib.sh && build_witness' &&
     export WITNESS_BUILT=1
 }

@@ -13,8 +13,7 @@ go_tests() {
   shift 2
   : >"$out/go"
   [ -x "$out/report" ] || go build -o "$out/report" ./tests/tools/report || { failed "tests/tools/report builds"; return; }
-  # A first run mostly compiles, which takes a sixth less time with this GOGC. Tests do not get it.
-  GOGC=400 limited "$limit" go test -exec 'env -u GOGC' -json -vet=off -count=1 -timeout $((limit - 60))s "$@" |
+  limited "$limit" go test -json -vet=off -count=1 -timeout $((limit - 60))s "$@" |
     "$out/report" -label "$label" "$out/go"
   status=$?
   cat "$out/go" >>"$results"
