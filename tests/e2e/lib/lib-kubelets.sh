@@ -76,7 +76,7 @@ power_off() { pkill -9 -P "${guest_pid[m$1]}"; wait "${guest_pid[m$1]}" 2>/dev/n
 on_machine() {
   local mark=DONE-$RANDOM$RANDOM
   guest_run "m$1" "$2; echo $mark=\$?"
-  guest_wait "m$1" "$mark=" 300 && guest_said "m$1" "$mark=0"
+  guest_wait "m$1" "$mark=[0-9]" 300 && guest_said "m$1" "$mark=0"
 }
 
 # install_chart OPTION...: its notes go to notes.txt. follow_notes runs the commands in them.
