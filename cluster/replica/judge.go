@@ -98,9 +98,9 @@ func (p *peer) outpaced(peers []*peer, now time.Time) (yes, known bool) {
 
 // fastestOther is the node with which this one is compared; nil: there is none. slow.mu is held.
 func (p *peer) fastestOther(peers []*peer, now time.Time) (best *peer) {
-	for _, o := range peers {
-		d := o.signs.delay(now)
-		if o != p && d > 0 && o.signs.detour == p.signs.detour && (best == nil || d < best.signs.delay(now)) {
+	rivals, _ := p.signs.rivals(peers, now)
+	for _, o := range rivals {
+		if best == nil || o.signs.delay(now) < best.signs.delay(now) {
 			best = o
 		}
 	}

@@ -36,7 +36,8 @@ import (
 // signs take seconds, so that the status shows it. Neither is told, since either may be the cause.
 //
 // A detour is slower than a direct path by its nature. So nodes that are reached by detours are
-// compared only with each other, and their signs are in time unless they take seconds.
+// compared with each other, and their signs are in time unless they take seconds. A node that is
+// the only one of its kind is compared with the other kind, by the same generous limit.
 
 const (
 	slowTicks     = 5           // of tickInterval between two looks
@@ -121,26 +122,38 @@ func (s *signs) delay(now time.Time) (d time.Duration) {
 	return d
 }
 
+// rivals returns the nodes with which this one is compared, and the time from which a sign is late
+// in that comparison.
+func (s *signs) rivals(peers []*peer, now time.Time) (list []*peer, lateFrom time.Duration) {
+	var alike, unlike []*peer
+	for _, o := range peers {
+		switch {
+		case &o.signs == s || o.signs.delay(now) == 0:
+		case o.signs.detour == s.detour:
+			alike = append(alike, o)
+		default:
+			unlike = append(unlike, o)
+		}
+	}
+	if len(alike) == 0 {
+		return unlike, slowAlone
+	}
+	return alike, s.lateFrom()
+}
+
 // farBehind says that a node's signs take much longer than those of most others, which are in time.
 func (s *signs) farBehind(peers []*peer, now time.Time) bool {
-	d, faster, others := s.delay(now), 0, 0
+	d, faster := s.delay(now), 0
 	if len(peers) == 1 {
 		return d >= slowAlone
 	}
-	for _, o := range peers {
-		x := o.signs.delay(now)
-		if &o.signs == s || x == 0 || o.signs.detour != s.detour {
-			continue
-		}
-		others++
-		if x < s.lateFrom() && x*slowTimes <= d {
+	rivals, lateFrom := s.rivals(peers, now)
+	for _, o := range rivals {
+		if x := o.signs.delay(now); x < lateFrom && x*slowTimes <= d {
 			faster++
 		}
 	}
-	if others == 0 && slices.ContainsFunc(peers, func(o *peer) bool { return o.signs.detour != s.detour }) {
-		return d >= slowAlone
-	}
-	return d >= s.lateFrom() && 2*faster > others
+	return d >= lateFrom && 2*faster > len(rivals)
 }
 
 // slow says that a node which is far behind is slow, and was not just stopped for a moment. heard

@@ -156,3 +156,40 @@ func TestLargeRequestsCrossSlowLinks(t *testing.T) {
 		}
 	})
 }
+
+// Of three nodes, two reach each other through the third. Each of the two then has a peer behind a
+// detour and a direct one, and no two of a kind to compare.
+func TestR36SlowLinksBesideADetour(t *testing.T) {
+	run := func(name string, test func(t *testing.T, w *World, d *Disk, far *Machine)) {
+		t.Run(name, func(t *testing.T) {
+			Run(t, Options{}, func(t *testing.T, w *World) {
+				w.Create("alpha", 64<<20)
+				d, apart := w.Program("guest").Disk("alpha"), w.Others(w.Leader())
+				cutApart(w, apart[0], apart[1])
+				use(t, w, d, 4<<10, 15*time.Second)
+				w.Until(time.Minute, "both use a detour", func() bool { return len(detours(w)) == 2 && w.WholeNow() })
+				test(t, w, d, apart[0])
+			})
+		})
+	}
+	run("all links are full", func(t *testing.T, w *World, d *Disk, _ *Machine) {
+		links(4*megabit)(w, w.Ctx)
+		for i := range int64(6) {
+			if _, err := d.WriteAt(bytes.Repeat([]byte("full"), 1<<19), i<<22); err != nil {
+				t.Fatal(err)
+			}
+			for _, m := range w.Machines() {
+				if slow := m.Node().Engine().Slow(); len(slow) > 0 {
+					t.Fatalf("%s calls %v slow", m.Host, slow)
+				}
+			}
+		}
+	})
+	run("one link is slow", func(t *testing.T, w *World, d *Disk, far *Machine) {
+		w.Net.Slow(far.Host, megabit/5)
+		use(t, w, d, 4<<10, time.Minute)
+		if n, _ := holds(w, far); n != 0 {
+			t.Errorf("the slow node is in %d sets", n)
+		}
+	})
+}
