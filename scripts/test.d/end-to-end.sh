@@ -73,7 +73,7 @@ lane() {
 # side_by_side NAME...: two lanes work through the tests from both ends, with the busy ones at the
 # first end. A third lane takes the small ones.
 side_by_side() {
-  local name forward=() backward=() third=()
+  local name forward=() backward=() third=() lanes=()
   build_programs || return
   for name; do
     if [[ $name =~ $alone ]]; then
@@ -85,10 +85,10 @@ side_by_side() {
       [[ ! $name =~ $small ]] || third+=("$name")
     fi
   done
-  lane 7 "${forward[@]}" &
-  lane 57 "${backward[@]}" &
-  lane 87 "${third[@]}" &
-  wait
+  lane 7 "${forward[@]}" & lanes+=($!)
+  lane 57 "${backward[@]}" & lanes+=($!)
+  lane 87 "${third[@]}" & lanes+=($!)
+  wait "${lanes[@]}"
 }
 
 core_tests() {

@@ -2,9 +2,10 @@
 # The Go tests of scripts/test.
 : "${out:?}" "${results:?}"
 
-# These packages have many goroutines, and are still quick with the race detector.
+# These packages have many goroutines, and are still quick with the race detector. Tests that import
+# the node are not, since they compile the whole program once more.
 # shellcheck disable=SC2034 # for scripts/test
-raced=(./{nbd,nvme,vhost}/... ./internal/direct ./cluster/{wire,lease,gossip,guard,admin,client}/...)
+raced=(./{nbd,nvme,vhost}/... ./internal/direct ./cluster/{wire,lease,gossip,guard}/...)
 
 # go_tests LABEL SECONDS ARGUMENTS... runs go test. Each test is one result. Go's own limit is the
 # shorter one, since it shows the goroutines of a test that hangs.

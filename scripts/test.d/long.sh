@@ -2,7 +2,8 @@
 # The long tests of scripts/test, and the slice of them that runs in CI.
 : "${out:?}" "${results:?}"
 
-raced_long=(./cluster/{replica,collect,transfer,erasure,holder,node} ./nvme ./objstore/... ./vdi)
+raced_long=(./cluster/{replica,collect,transfer,erasure,holder,node} ./cluster/{admin,client}/...
+  ./nvme ./objstore/... ./vdi)
 
 # The slice ends after this many seconds. A test that is cut short is left out, and does not fail.
 slice_seconds=${SLICE_SECONDS:-300}
