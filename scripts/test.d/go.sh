@@ -68,11 +68,15 @@ repeats() {
     grep -E '^The |^pairs of| passed, ' "$out/step"
 }
 
-# Most seeds are new in every run. A seed that fails says how to run it again.
+# The seeds are new in every run. A seed that fails says how to run it again.
 simulation() {
-  local first=$((1000000 + RANDOM * 30000))
   go_tests "" 900 -run '^TestSimulation$' ./cluster/simulation -sim.seeds 20
   go_tests one-copy: 300 -run '^TestSimulation$' ./cluster/simulation -sim.seeds 6 -sim.copies 1
+}
+
+# This is a long test, because it compiles everything once more, for another runtime.
+exact_replay() {
+  local first=$((1000000 + RANDOM * 30000))
   repeats simulation "$first-$((first + 3))"
   repeats simulation 5002-5003 -sim.kinds=passing -sim.faults=3
   repeats nvme-hosts 1

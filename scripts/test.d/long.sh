@@ -5,8 +5,10 @@
 raced_long=(./cluster/{replica,collect,transfer,erasure,holder,node} ./cluster/{admin,client}/...
   ./nvme ./objstore/... ./vdi)
 
-# The slice ends after this many seconds. A test that is cut short is left out, and does not fail.
-slice_seconds=${SLICE_SECONDS:-300}
+# The slice ends after this many seconds, or when the whole run has taken run_seconds. A test that
+# is cut short is left out, and does not fail.
+slice_seconds=${SLICE_SECONDS:-480}
+run_seconds=$((48 * 60))
 
 fuzz_time=${FUZZ_TIME:-1m}
 
@@ -18,7 +20,7 @@ all_long_tests() {
   git grep --untracked -lz 'tier\.Long(' -- '*_test.go' | xargs -0 awk '
     /^func / { name = $2; sub(/\(.*/, "", name) }
     /tier\.Long\(/ { package = FILENAME; sub("/[^/]*$", "", package); print "go/" package "/" name }'
-  printf '%s\n' backups beyond density mirror nvme-hosts old-images overwrites robot simulation site
+  printf '%s\n' backups beyond density mirror nvme-hosts old-images overwrites replay robot simulation site
   git grep --untracked -oE '^func Fuzz\w+' -- '*_test.go' | sed 's,^,fuzz/,; s,[^/]*:func ,,'
   test_files | xargs grep -l '^# long: ' | sed 's,^tests/e2e/,end-to-end/,'
 }
@@ -88,6 +90,7 @@ run_long() {
       nvme-hosts) go_tests nvme: 3600 -run NVMeHosts ./cluster/simulation -sim.nvme 100 ;;
       old-images) go_tests images: 3600 -run OldImages ./cluster/simulation -sim.images 24 -sim.coded-images 8 ;;
       overwrites) go_tests overwrites: 3600 -run OverwritesInAFullCluster ./tests/world -churn.mib 32 ;;
+      replay) exact_replay ;;
       robot) go_tests robot: 3600 -run Robot ./tests/robot -robot.seeds 200 ;;
       simulation) step "200 new seeds of the simulation" limited 7200 go run ./tests/replay -fresh 200 simulation ;;
       site) can_run site root systemd-nspawn history && step "a site with a new seed" limited 7200 go run ./tests/site ;;
@@ -119,6 +122,7 @@ slice() {
   echo "scripts/test long ${tests[*]}"
   install_for_long "${tests[@]}"
   deadline=$((SECONDS + slice_seconds))
+  [ -n "${SLICE_SECONDS:-}" ] || [ $deadline -le $run_seconds ] || deadline=$run_seconds
   run_long "${tests[@]}"
   # shellcheck disable=SC2034 # for results.sh
   deadline=

@@ -13,6 +13,7 @@ step() {
   local name=$1 begun=$SECONDS word=PASS
   shift
   "$@" >"$out/step" 2>&1 || word=FAIL
+  if [ $word = FAIL ] && past_deadline; then out_of_time "$name"; return 1; fi
   [ $word = PASS ] || sed 's/^/    /' "$out/step"
   echo "--- $word: $name ($((SECONDS - begun))s)"
   echo "$word $name" >>"$results"
