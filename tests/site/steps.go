@@ -192,8 +192,9 @@ func restoreNow(d *day) {
 		g.replaceDisk(wrong.image) // a backup or a mirror may copy it meanwhile
 		_, interrupted := d.other.try("timeout -s INT 3 %s", restore(wrong, "16K"))
 		d.need(unless(exitTimeout, interrupted))
-		_, refused := d.other.try("timeout -s INT 3 %s", restore(right, "16K"))
-		if interrupted == nil || unless(exitTimeout, refused) != nil {
+		// This one runs to its end, because an interruption could hide its refusal.
+		_, refused := d.other.try("%s", restore(right, "200K"))
+		if interrupted == nil || refused != nil {
 			d.other.must("%s", discard)
 		}
 		g.replaceDisk(right.image)()
