@@ -47,7 +47,7 @@ type Processes struct{}
 
 // Behind implements Host.
 func (Processes) Behind(c net.Conn) (Guest, bool) {
-	if _, unix := c.(*net.UnixConn); !unix {
+	if _, unix := c.(*net.UnixConn); !unix || numberInProc() != os.Getpid() {
 		return Guest{}, false
 	}
 	p, name, err := findProcess(nbd.ProcessBehind(c))
@@ -68,8 +68,16 @@ func (Processes) Lives(p Process) bool {
 
 // Self implements Host.
 func (Processes) Self() Process {
-	p, _, _ := findProcess(os.Getpid()) // without /proc there are no guests either
+	p, _, _ := findProcess(numberInProc()) // without /proc there are no guests either
 	return p
+}
+
+// numberInProc is this process's number in /proc, or 0. It differs from its own number if /proc
+// belongs to an outer PID namespace. The numbers of a socket's peers then name other processes.
+func numberInProc() int {
+	link, _ := os.Readlink("/proc/self")
+	pid, _ := strconv.Atoi(link)
+	return pid
 }
 
 // Kernel is the Host whose only guest is a device of the kernel. That counts as process 0, and

@@ -1,6 +1,8 @@
 package claim
 
 import (
+	"bytes"
+	"encoding/json"
 	"net"
 	"os"
 	"os/exec"
@@ -65,6 +67,28 @@ func TestG1ProcessesAreToldApart(t *testing.T) {
 		if host.Lives(p) {
 			t.Errorf("%+v lives", p)
 		}
+	}
+}
+
+// A server has a PID namespace of its own, but the host's /proc, in which its number is another's.
+func TestG1ServerInAPIDNamespaceEnds(t *testing.T) {
+	var host Processes
+	if os.Getenv("CLAIM_TEST_SERVER") != "" {
+		json.NewEncoder(os.Stdout).Encode(host.Self())
+		return
+	}
+	if out, err := exec.Command("unshare", "-pf", "true").CombinedOutput(); err != nil {
+		t.Skipf("needs a PID namespace: %v: %s", err, out)
+	}
+	server := exec.Command("unshare", "-pf", os.Args[0], "-test.run", t.Name())
+	server.Env = append(os.Environ(), "CLAIM_TEST_SERVER=1")
+	out, err := server.Output()
+	var p Process
+	if err != nil || json.NewDecoder(bytes.NewReader(out)).Decode(&p) != nil {
+		t.Fatalf("the server printed %q: %v", out, err)
+	}
+	if p.PID == 0 || host.Lives(p) {
+		t.Errorf("the server has ended, but it called itself %+v", p)
 	}
 }
 
