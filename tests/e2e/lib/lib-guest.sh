@@ -3,6 +3,10 @@
 
 declare -A guest_pid=() guest_in=() guest_began=() guest_still=()
 
+# Before QEMU 9.0, the migration of an emulated guest can miss pages that its processor has written,
+# if the size of its memory is a multiple of 256 KiB. QEMU's commit 03bfc2188f repairs that.
+guest_mib=192.125
+
 # disk_image: makes (or finds) the bootable disk as $W/disk.img.
 disk_image() { [ -e "$W/disk.img" ] || "$repo/scripts/rig/make-disk" "$W/disk.img"; }
 
@@ -12,7 +16,7 @@ guest_start() {
   local name=$1 fd; shift
   rm -f "$W/guest-$name.in"; mkfifo "$W/guest-$name.in"
   exec {fd}<>"$W/guest-$name.in"; guest_in[$name]=$fd
-  timeout -k 5 "${GUEST_LIMIT:-600}" ${GUEST_WRAPPER:-} qemu-system-x86_64 -M pc -accel "${ACCEL:-tcg}" -cpu "${CPU:-max}" -m "${MEM:-192}" -smp 1 \
+  timeout -k 5 "${GUEST_LIMIT:-600}" ${GUEST_WRAPPER:-} qemu-system-x86_64 -M pc -accel "${ACCEL:-tcg}" -cpu "${CPU:-max}" -m "${MEM:-$guest_mib}M" -smp 1 \
     -nodefaults -no-user-config -display none -serial stdio -no-reboot "$@" \
     <"$W/guest-$name.in" > >(stdbuf -oL tr -d '\r' >"$W/guest-$name.log") 2>"$W/guest-$name-qemu.log" &
   guest_pid[$name]=$!; track $!

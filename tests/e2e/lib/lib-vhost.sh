@@ -11,7 +11,7 @@ vhost_serve() {
 vhost_options() {
   local again=reconnect=1
   [[ $(qemu-system-x86_64 -help) != *reconnect-ms* ]] || again=reconnect-ms=1000
-  echo "-object memory-backend-memfd,id=mem,size=${MEM:-192}M,share=on -machine memory-backend=mem" \
+  echo "-object memory-backend-memfd,id=mem,size=${MEM:-$guest_mib}M,share=on -machine memory-backend=mem" \
     "-chardev socket,id=disk0,path=$1,$again -device vhost-user-blk-pci,chardev=disk0"
 }
 
