@@ -10,8 +10,9 @@ import (
 // handovers ends those that have had no heir for their whole time. So an heir whose server restarts
 // late in a long migration can come back (G6). A new leader gives each one the full time again.
 //
-// A handover does not end while its VDI has no writer. The migration may be complete, and the guest
-// may be waiting for the heir's server. Any other client that opens the VDI ends the handover.
+// A handover does not end while its writer is gone. The migration may be complete, and the guest
+// may be waiting for the heir's server. Any other client that opens the VDI ends the handover. One
+// that has never had a writer does end, since its VDI may simply be unused.
 func (l *Leader) handovers(ctx context.Context, m *state.Map) {
 	now := time.Now()
 	l.mu.Lock()
@@ -25,7 +26,7 @@ func (l *Leader) handovers(ctx context.Context, m *state.Map) {
 			since = now
 			l.handed[v.Handover.Began] = now
 		}
-		if m.WriterOf(v.Vid) == nil {
+		if m.WriterOf(v.Vid) == nil && v.Handover.From != "" {
 			continue
 		}
 		if now.Sub(since) >= v.Handover.For {

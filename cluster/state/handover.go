@@ -26,7 +26,7 @@ type Handover struct {
 	For   time.Duration `json:"for"`   // how long the leader waits for the heir to come
 	To    []string      `json:"to"`    // names and addresses of the host that may have it; none: any
 	// From is the owner of the session that had the VDI then. Until the VDI is taken over, nobody
-	// else writes it.
+	// else writes it. It is empty while the server that had the VDI last has not returned.
 	From string `json:"from"`
 	// Left says that the first writer has closed the VDI. It cannot come back while there is an
 	// heir, which takes over at once.
@@ -70,6 +70,9 @@ func (m *Map) UsersOf(vid uint32) []*Session {
 }
 
 // handoverVDI has a VDI wait for an heir. It takes the place of an earlier order.
+//
+// A VDI without a writer may still have a guest, whose server is down. Without a handover, the
+// target of its migration would open the VDI as a new writer, and so fence that guest (G6).
 func (e *edit) handoverVDI(c *HandoverVDI) *Error {
 	v := e.m.Working(c.Name)
 	if v == nil {
@@ -80,7 +83,7 @@ func (e *edit) handoverVDI(c *HandoverVDI) *Error {
 	switch {
 	case v.Shared:
 		return refuse(Invalid, "VDI %s is shared: any number of clients may open it", c.Name)
-	case writer == nil:
+	case writer == nil && (v.SessFor == "" || !e.m.AtLevel(6)):
 		return refuse(Stale, "nobody has VDI %s open: there is nothing to hand over", c.Name)
 	case c.For <= 0 || c.For > handoverMax:
 		return refuse(Invalid, "hand VDI %s over within %v: it must be more than 0 and at most %v", c.Name, c.For, handoverMax)
@@ -91,7 +94,10 @@ func (e *edit) handoverVDI(c *HandoverVDI) *Error {
 	}
 	e.endHandover(v.Vid)
 	v = e.vdi(v.Vid)
-	v.Handover = &Handover{Began: e.index, Since: e.now, For: c.For, To: slices.Clone(c.To), From: writer.Owner}
+	v.Handover = &Handover{Began: e.index, Since: e.now, For: c.For, To: slices.Clone(c.To)}
+	if writer != nil {
+		v.Handover.From = writer.Owner
+	}
 	e.putVDI(v)
 	return nil
 }

@@ -233,6 +233,43 @@ func TestG6MigrationSurvivesRestarts(t *testing.T) {
 	}
 }
 
+func TestG6MigrationBeginsWithoutTheSourcesServer(t *testing.T) {
+	for name, end := range endings {
+		for way, direct := range map[string]bool{"plain": false, "direct": true} {
+			t.Run(name+"/"+way, func(t *testing.T) {
+				run(t, world.Options{Nodes: 1, Groups: 4}, direct, func(t *testing.T, r rig) {
+					source := r.a.mustBoot()
+					source.works(0, 'A')
+					end(r.a.current())
+					r.unlocked()
+					r.Propose(&state.Command{HandoverVDI: &state.HandoverVDI{Name: "vm", For: 3 * time.Second}})
+					target := r.b.mustBoot()
+					r.Pass(5 * time.Second)
+					r.a.start().connect()
+					source.works('A', 'B')
+					target.works('B', 'C')
+					source.fails()
+				})
+			})
+		}
+	}
+}
+
+// libvirt also announces the migration of a guest that is off.
+func TestG6HandoverOfAnUnusedVDIEnds(t *testing.T) {
+	run(t, world.Options{Nodes: 1, Groups: 4}, false, func(t *testing.T, r rig) {
+		g := r.a.mustBoot()
+		g.works(0, 'A')
+		g.quit()
+		r.unlocked()
+		r.Propose(&state.Command{HandoverVDI: &state.HandoverVDI{Name: "vm", For: 3 * time.Second}})
+		r.Pass(5 * time.Second)
+		if h := r.vm().Handover; h != nil {
+			t.Errorf("the handover has stayed: %+v", h)
+		}
+	})
+}
+
 // The migration ends while the target's server is down, and that returns after the handover's time.
 func TestG6TargetOutlastsItsHandover(t *testing.T) {
 	eachWay(t, func(t *testing.T, r rig) {

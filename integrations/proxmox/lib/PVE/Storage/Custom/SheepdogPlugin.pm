@@ -312,10 +312,14 @@ my sub attach($scfg, $storeid, $volname, $snap, $row) {
 # Prepares for a volume that another client has locked. If it stays, the guest's start fails.
 my sub await_lock($scfg, $storeid, $volname) {
     my $server = server($storeid, $volname);
-    return if $server->in_use || !writer($scfg, $volname);
+    return if $server->in_use;
     if ($ENV{PVE_MIGRATED_FROM}) {    # qemu-server sets this on the target of a live migration
         $server->record(incoming => hostname());
-        sheep($scfg, 'vdi handover', '--to', hostname(), vdi($scfg, $volname));
+
+        # A volume without a writer needs this too, if the source's server is only down.
+        eval { sheep($scfg, 'vdi handover', '--to', hostname(), vdi($scfg, $volname)); 1 }
+            or $@ =~ /nothing to hand over/
+            or die $@;
     } else {
         wait_until($LOCK_WAIT, sub { !writer($scfg, $volname) }, 1);
     }
