@@ -34,6 +34,7 @@ class Connector:
     def disconnect_volume(self, data, device, **options):
         subprocess.check_call(["losetup", "-d", device["path"]])
         subprocess.check_call(["umount", "-l", self.folder])
+        os.rmdir(self.folder)  # also unmounts the copies in mount namespaces that began meanwhile
         self.fuse.wait()
 
 
