@@ -50,7 +50,7 @@ func (s *site) awaitLevel(what, units string, first level, limit time.Duration) 
 
 // judgeLevels removes all guests and VDIs. The nodes must then be as they were without them.
 func (s *site) judgeLevels(empty level) {
-	s.log.announce("all guests and VDIs are removed")
+	s.log.announce("removing all guests and VDIs")
 	s.nodes[0].must("sheep cluster check")
 	each(s.guests, func(g *guest) {
 		g.endGhost()
@@ -59,7 +59,9 @@ func (s *site) judgeLevels(empty level) {
 	s.standby.must("systemctl stop sheep-mirror")
 	s.nodes[0].must(`sheep mirror end shop -f; sheep cluster set trash-time 0s -f
 sheep vdi delete --with-snapshots --purge -f $(sheep vdi list --raw | cut -d ' ' -f 2 | sort -u)`)
-	now := s.awaitLevel("a node", nodeUnit, empty, 10*time.Minute)
+	const limit = 10 * time.Minute
+	s.log.announce("waiting for up to %v until the nodes have released memory, files and space", limit)
+	now := s.awaitLevel("a node", nodeUnit, empty, limit)
 	s.log.announce("a node uses %v, after %v at first", now, empty)
 	if left := s.measure(serverUnits); left.files != 0 {
 		s.failf("a sheep-nbd runs without a guest")
