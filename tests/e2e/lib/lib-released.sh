@@ -5,6 +5,7 @@ second_release=$("$repo/scripts/releases" 0.2)
 third_release=$("$repo/scripts/releases" 0.3)
 fourth_release=$("$repo/scripts/releases" 0.4)
 fifth_release=$("$repo/scripts/releases" 0.5)
+sixth_release=$("$repo/scripts/releases" 0.6)
 newest_level=$(sed -n 's/^const NewestLevel = //p' "$repo/cluster/state/level.go") # of this tree
 released=$first_release
 
