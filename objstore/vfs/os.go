@@ -15,8 +15,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// OS is the operating system's file system.
+// OS is the operating system's file system. Only their owner can use the files and directories that
+// it creates, since they hold guests' data.
 type OS struct{}
+
+const (
+	fileMode = 0o600
+	dirMode  = 0o700
+)
 
 // The optional interfaces that OS and its files implement.
 var (
@@ -30,18 +36,18 @@ var (
 func (OS) Open(name string) (File, error) { return asFile(openOS(name, unix.O_RDWR, 0)) }
 
 func (OS) Create(name string) (File, error) {
-	return asFile(openOS(name, unix.O_RDWR|unix.O_CREAT|unix.O_EXCL, 0o644))
+	return asFile(openOS(name, unix.O_RDWR|unix.O_CREAT|unix.O_EXCL, fileMode))
 }
 
 // CreateTemp uses O_TMPFILE; file systems without it get a hidden name that
 // Link takes away.
 func (OS) CreateTemp(dir string) (File, error) {
-	f, err := openOS(dir, unix.O_RDWR|unix.O_TMPFILE, 0o644)
+	f, err := openOS(dir, unix.O_RDWR|unix.O_TMPFILE, fileMode)
 	if err == nil || !errors.Is(err, unix.EOPNOTSUPP) && !errors.Is(err, unix.EISDIR) {
 		return asFile(f, err)
 	}
 	f, err = openOS(filepath.Join(dir, fmt.Sprintf(".tmp-%d-%d", os.Getpid(), tempSeq.Add(1))),
-		unix.O_RDWR|unix.O_CREAT|unix.O_EXCL, 0o644)
+		unix.O_RDWR|unix.O_CREAT|unix.O_EXCL, fileMode)
 	if err == nil {
 		f.hidden = f.name
 	}
@@ -64,7 +70,7 @@ func (OS) Link(file File, name string) error {
 	return pathError("link", name, err)
 }
 
-func (OS) Mkdir(name string) error      { return os.Mkdir(name, 0o755) }
+func (OS) Mkdir(name string) error      { return os.Mkdir(name, dirMode) }
 func (OS) Remove(name string) error     { return os.Remove(name) }
 func (OS) Rename(old, new string) error { return os.Rename(old, new) }
 func (OS) SyncFS(name string) error     { return syncDirWith(name, "syncfs", unix.Syncfs) }
@@ -105,7 +111,7 @@ func (OS) Statfs(name string) (Stat, error) {
 }
 
 func (OS) Lock(name string) (io.Closer, error) {
-	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o644)
+	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, fileMode)
 	if err != nil {
 		return nil, err
 	}
