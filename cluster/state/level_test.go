@@ -205,6 +205,7 @@ func TestLevelTwoIsWhatTheSecondReleaseDoes(t *testing.T)  { replayHistory(t, 2)
 func TestLevelThreeIsWhatTheThirdReleaseDoes(t *testing.T) { replayHistory(t, 3) }
 func TestLevelFourIsWhatTheFourthReleaseDoes(t *testing.T) { replayHistory(t, 4) }
 func TestLevelFiveIsWhatTheFifthReleaseDoes(t *testing.T)  { replayHistory(t, 5) }
+func TestLevelSixIsWhatTheSixthReleaseDoes(t *testing.T)   { replayHistory(t, 6) }
 
 // testdata/levelN-history.txt holds histories that the release of level N has applied: on each line
 // the number of the line before (0: a new map), a hash of the map and the result that it came to,
