@@ -23,7 +23,7 @@ type Client struct {
 	wg   sync.WaitGroup
 
 	lanes   wire.Lanes
-	load    load
+	load    busyness
 	peers   sync.Map // state.NodeID → []*peer, by lane
 	near    atomic.Pointer[neighbours]
 	epochs  atomic.Uint64

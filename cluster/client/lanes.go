@@ -26,14 +26,14 @@ const (
 	busyFor = 10 * time.Second
 )
 
-// load measures whether a client is busy.
-type load struct {
+// busyness measures whether a client is busy.
+type busyness struct {
 	count     atomic.Int64
 	busyUntil atomic.Int64 // tick
 	since     int64        // tick from which on count has counted; the tender's
 }
 
-func (l *load) measure(now int64) {
+func (l *busyness) measure(now int64) {
 	if passed := now - l.since; passed >= ticks(time.Second) {
 		if l.count.Swap(0)*ticks(time.Second) >= busyLoad*passed {
 			l.busyUntil.Store(now + ticks(busyFor))

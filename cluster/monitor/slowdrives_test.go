@@ -40,10 +40,10 @@ func TestJudgeDrive(t *testing.T) {
 			meter.Times.ReadErrors += c.errors
 			h.add(now, meter)
 		}
-		if got := h.judge(own, c.peers); (got != nil) != c.want || c.want && !h.suspect() {
+		if got := h.judge(own, c.peers); (got != nil) != c.want || c.want && !h.Suspect() {
 			t.Errorf("%s: %+v", c.name, got)
 		}
-		if h.add(now.Add(2*errorAgeMax), meter); h.judge(own, c.peers) != nil {
+		if h.add(now.Add(2*time.Hour), meter); h.judge(own, c.peers) != nil {
 			t.Errorf("%s: old measurements still count", c.name)
 		}
 	}

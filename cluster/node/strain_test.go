@@ -35,7 +35,7 @@ func TestR38RestDoublesOnlyAfterItHasEnded(t *testing.T) {
 		var e expiries
 		for i, step := range []struct{ after, rest time.Duration }{
 			{0, 0}, {16 * s, 0}, {16 * s, 10 * s}, {16 * s, 20 * s}, {16 * s, 20 * s}, {30 * s, 40 * s},
-			{41*s + steadyAfter, 0},
+			{41*s + 2*time.Minute, 0},
 		} {
 			time.Sleep(step.after)
 			e.note(uint64(i + 1))

@@ -28,12 +28,12 @@ type pendingRead struct {
 // beginRead registers a read that waits. finish has to follow, and then e.wg.Done.
 func (g *group) beginRead(done func(error, *wire.Batch), fetch func() error) *pendingRead {
 	g.e.wg.Add(1)
-	return &pendingRead{g, fetch, done, g.e.pace.reads.of(0).begin(g.e.now())}
+	return &pendingRead{g, fetch, done, g.e.pace.Reads().Begin(g.e.now())}
 }
 
 // finish is called with g.mu held, and releases it.
 func (p *pendingRead) finish(err error, b *wire.Batch) {
-	p.g.e.pace.reads.of(0).record(p.began, p.g.e.now())
+	p.g.e.pace.Reads().Record(p.began, p.g.e.now())
 	p.done(err, b)
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/load"
 )
 
 // Tenants take turns at a node (T9). While it serves more than one party, each tenant has a window
@@ -15,19 +16,6 @@ import (
 // never waits.
 //
 // A request that waits here is like one that is still in the network: nothing is decided about it.
-
-const (
-	// windowPerDrive is the size of a tenant's window, for each drive of the node. A request takes
-	// one place, and another for each placeBytes.
-	windowPerDrive = 8
-	placeBytes     = 256 << 10
-	// sharedFor is how long the node counts as shared after requests of two parties. A guest that
-	// waits for each request comes to a node rarely, and the more rarely the busier it is.
-	sharedFor = time.Second
-	// turnPeriod bounds a turn: a request loses its places after one or two periods. So a slow
-	// drive or a silent replica cannot stop a tenant's requests to other groups.
-	turnPeriod = 100 * time.Millisecond
-)
 
 // fairness knows who uses the node.
 type fairness struct {
@@ -42,18 +30,15 @@ type line struct {
 	queued atomic.Bool // waiting is not empty
 
 	mu      sync.Mutex // guards what follows; no other lock is held
-	window  int
-	period  int64  // the number of the present one
-	taken   [2]int // places, by the parity of the period in which they were taken
+	turns   load.Turns
 	waiting []*wire.Request
 	timed   bool // a timer will call admit
 }
 
 // tenantTurn is the places of one request.
 type tenantTurn struct {
-	line   *line
-	period int64
-	places int
+	line *line
+	turn load.Turn
 }
 
 // hasTurn reports whether a request may go to its group now. Otherwise it does so later.
@@ -72,7 +57,7 @@ func (e *Engine) hasTurn(r *wire.Request) bool {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.advance(now); len(l.waiting) == 0 && l.take(r) {
+	if l.turns.Advance(now, l.e.driveCount); len(l.waiting) == 0 && l.take(r) {
 		return true
 	}
 	l.waiting = append(l.waiting, r)
@@ -81,7 +66,7 @@ func (e *Engine) hasTurn(r *wire.Request) bool {
 }
 
 func (e *Engine) shared(now time.Duration) bool {
-	return now-time.Duration(e.fair.switched.Load()) < sharedFor
+	return load.Shared(time.Duration(e.fair.switched.Load()), now)
 }
 
 // lineOf returns the line of a VDI's tenant; nil if it has none.
@@ -101,30 +86,20 @@ func (e *Engine) lineOf(m *state.Map, vid uint32) *line {
 	return l.(*line)
 }
 
-// advance frees the places that were taken before the last period. mu is held.
-func (l *line) advance(now time.Duration) {
-	period := int64(now / turnPeriod)
-	if period <= l.period {
-		return
+func (e *Engine) driveCount() int {
+	if e.cfg.Stores == nil {
+		return 0
 	}
-	if l.taken[period%2] = 0; period > l.period+1 {
-		l.taken = [2]int{}
-	}
-	l.period, l.window = period, windowPerDrive
-	if stores := l.e.cfg.Stores; stores != nil {
-		l.window *= max(len(stores()), 1)
-	}
+	return len(e.cfg.Stores())
 }
 
 // take gives a request its places, unless the window is full. mu is held.
 func (l *line) take(r *wire.Request) bool {
-	if l.taken[0]+l.taken[1] >= l.window {
-		return false
+	turn, ok := l.turns.Take(len(r.Data) + len(r.Dst))
+	if ok {
+		r.Turn = &tenantTurn{l, turn}
 	}
-	t := &tenantTurn{l, l.period, 1 + (len(r.Data)+len(r.Dst))/placeBytes}
-	l.taken[t.period%2] += t.places
-	r.Turn = t
-	return true
+	return ok
 }
 
 // watch keeps a timer running while requests wait. mu is held.
@@ -133,7 +108,7 @@ func (l *line) watch() {
 		return
 	}
 	l.timed = true
-	time.AfterFunc(turnPeriod, func() {
+	time.AfterFunc(load.TurnPeriod, func() {
 		var b wire.Batch
 		l.mu.Lock()
 		l.timed = false
@@ -146,9 +121,7 @@ func (l *line) watch() {
 func (t *tenantTurn) Complete(b *wire.Batch) {
 	l := t.line
 	l.mu.Lock()
-	if t.period >= l.period-1 {
-		l.taken[t.period%2] -= t.places
-	}
+	l.turns.End(t.turn)
 	l.admit(b)
 }
 
@@ -156,7 +129,7 @@ func (t *tenantTurn) Complete(b *wire.Batch) {
 // is called with mu held, and releases it.
 func (l *line) admit(b *wire.Batch) {
 	now, n := l.e.now(), 0
-	l.advance(now)
+	l.turns.Advance(now, l.e.driveCount)
 	all := !l.e.shared(now) || l.e.ctx.Err() != nil
 	for n < len(l.waiting) && (all || l.take(l.waiting[n])) {
 		n++

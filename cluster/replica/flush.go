@@ -7,6 +7,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/load"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -32,7 +33,7 @@ type flushWaiter struct {
 type flushRound struct {
 	commit  uint64        // at its beginning: it makes at least that durable
 	upTo    uint64        // and at most this
-	gauge   *gauge        // measures it
+	gauge   *load.Gauge   // measures it
 	began   time.Duration // since start
 	waiters []flushWaiter
 	local   bool             // our own journal is still to come
@@ -82,8 +83,8 @@ func (f *flushState) begin(l *leading, upTo uint64, b *wire.Batch) {
 			rd.members = append(rd.members, m)
 		}
 	}
-	rd.gauge = l.e.pace.flushes.of(len(rd.members))
-	rd.began = rd.gauge.begin(l.e.now())
+	rd.gauge = l.e.pace.Flushes(len(rd.members))
+	rd.began = rd.gauge.Begin(l.e.now())
 	for _, m := range rd.members {
 		rd.ask(l, m, b)
 	}
@@ -248,7 +249,7 @@ func (f *flushState) finish(l *leading, rd *flushRound, b *wire.Batch) {
 		return
 	}
 	f.round = nil
-	rd.gauge.record(rd.began, l.e.now())
+	rd.gauge.Record(rd.began, l.e.now())
 	if !l.low() {
 		l.durable = max(l.durable, min(rd.upTo, l.log.commit))
 	}
@@ -292,7 +293,7 @@ func (f *flushState) setChanged(l *leading, b *wire.Batch) {
 // abandon gives all waiters back: we are not the primary any more. mu is held.
 func (f *flushState) abandon(l *leading, b *wire.Batch) {
 	if f.round != nil {
-		f.round.gauge.drop(f.round.began)
+		f.round.gauge.Drop(f.round.began)
 		for _, w := range f.round.waiters {
 			l.refuse(w.r, wire.StatusNotPrimary, b)
 		}

@@ -222,7 +222,7 @@ func (l *leading) wanted() *change {
 		if m.suspected() && size > max(l.minCopies(), 1) { // R10
 			ch.Remove = append(ch.Remove, m.Member)
 			size--
-		} else if m.inSync() && size > max(l.minCopies(), slowCopies) && m.peer().slow.Load() {
+		} else if m.inSync() && size > max(l.minCopies(), slowCopies) && m.peer().signs.Slow() {
 			ch.Remove = append(ch.Remove, m.Member)
 			size--
 		}
@@ -237,7 +237,7 @@ func (l *leading) wanted() *change {
 			ch.To = l.otherMember(agreed)
 		}
 		ch.Add, ch.Remove = nil, nil
-	case l.serves() && l.e.slow.self.Load() && l.giveAway(ch, agreed):
+	case l.serves() && l.e.slow.SelfSlow() && l.giveAway(ch, agreed):
 	case l.handTo != state.NoNode && l.takesOver():
 		ch.To = l.handTo
 	case !knowsCopy && !l.takeover.listens() && l.silentMember(agreed) != state.NoNode:
@@ -298,7 +298,7 @@ func (l *leading) preferOther(m *state.Map) bool {
 		}
 	}
 	x := l.inSyncNode(m.PreferredPrimary(l.agree)) // nil if it is this node
-	if x == nil || x.suspected() || x.peer().slow.Load() || !m.InService(x.Member) || x.peer().current() == nil || l.staysFor(x, m) || !l.e.proposer.healthy() {
+	if x == nil || x.suspected() || x.peer().signs.Slow() || !m.InService(x.Member) || x.peer().current() == nil || l.staysFor(x, m) || !l.e.proposer.healthy() {
 		return false
 	}
 	l.handTo = x.Node

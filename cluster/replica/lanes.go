@@ -6,6 +6,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/load"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -18,8 +19,7 @@ type peerNode struct {
 	node  state.NodeID
 	lanes []*peer      // each is dialed at its first use
 	heard atomic.Int64 // when the node last said anything, as time since start
-	slow  atomic.Bool  // it stays out of our sets for its slowness (slow.go)
-	signs signs        // of its speed
+	signs load.Peer    // its speed, and whether it stays out of our sets for that (slow.go)
 
 	inc       uint64      // by the newest map; peers.mu guards it
 	restarted atomic.Bool // inc has changed since keepsUp last looked

@@ -289,7 +289,7 @@ func (l *leading) otherMember(m *state.Map) state.NodeID {
 			r += len(l.agree.Target) + 1
 		}
 		if x.suspected() {
-			if (l.local.store == nil || l.local.store.Err() == nil) && !l.e.slow.self.Load() {
+			if (l.local.store == nil || l.local.store.Err() == nil) && !l.e.slow.SelfSlow() {
 				continue
 			}
 			r += 2 * (len(l.agree.Target) + 1)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/load"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -115,7 +116,7 @@ type entry struct {
 	part   wire.Part     // which of its entries
 	basis  uint64        // the map index that it rests on (R27)
 	req    *wire.Request // whom to answer when it is committed; nil: nobody
-	gauge  *gauge        // measures how long it takes to its commit; nil: it is not measured
+	gauge  *load.Gauge   // measures how long it takes to its commit; nil: it is not measured
 	began  time.Duration // when it was numbered, since start
 
 	renews bool // it gives a block the bytes that it had: readers need not wait for it
@@ -131,7 +132,7 @@ func (en *entry) free() {
 		en.owner.Release()
 	}
 	if en.gauge != nil {
-		en.gauge.drop(en.began)
+		en.gauge.Drop(en.began)
 	}
 	crcs := en.CRCs[:0]
 	*en = entry{}

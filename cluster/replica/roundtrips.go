@@ -6,14 +6,12 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// RoundTrips returns how long the signs of life take (slow.go), for the nodes that this one has
+// RoundTrips returns how long the signs of life take (signs.go), for the nodes that this one has
 // lately exchanged data with.
 func (e *Engine) RoundTrips() map[state.NodeID]time.Duration {
 	peers, now, all := e.peers.all(), time.Now(), map[state.NodeID]time.Duration{}
-	e.slow.mu.Lock()
-	defer e.slow.mu.Unlock()
 	for _, p := range peers {
-		if d := p.signs.delay(now); d > 0 {
+		if d, _, _ := e.slow.Delay(&p.signs, now); d > 0 {
 			all[p.node] = d
 		}
 	}
@@ -23,12 +21,11 @@ func (e *Engine) RoundTrips() map[state.NodeID]time.Duration {
 // Queues returns how much longer than the quickest so far the signs of life take now.
 func (e *Engine) Queues() map[state.NodeID]time.Duration {
 	peers, now, all := e.peers.all(), time.Now(), map[state.NodeID]time.Duration{}
-	e.slow.mu.Lock()
-	defer e.slow.mu.Unlock()
 	for _, p := range peers {
 		// A node that is silent, or is left out, has a finding of its own.
-		if d := p.signs.delay(now) - p.signs.least; d > 0 && !p.slow.Load() && (p.signs.asked.IsZero() || !e.silent(now.Sub(p.lastHeard()))) {
-			all[p.node] = d
+		d, least, underWay := e.slow.Delay(&p.signs, now)
+		if d > least && !p.signs.Slow() && (!underWay || !e.silent(now.Sub(p.lastHeard()))) {
+			all[p.node] = d - least
 		}
 	}
 	return all

@@ -82,7 +82,7 @@ func (rt *Runtime) Sleep(d time.Duration) bool { return rt.e.rest(d) }
 func (rt *Runtime) Pay(ctx context.Context, n int) error { return rt.e.payCopy(ctx, n) }
 
 // Contended reports whether clients are busy enough to lower that limit.
-func (rt *Runtime) Contended() bool { return rt.e.pace.get() < 1 }
+func (rt *Runtime) Contended() bool { return rt.e.pace.Share() < 1 }
 
 // ScrubDue reports whether a group's turn in the scrub came between two times.
 func (rt *Runtime) ScrubDue(id state.GroupID, since, now time.Time) bool {

@@ -52,7 +52,7 @@ func (l *leading) leaveSlowDrive(m *state.Map) bool {
 	}
 	for _, t := range l.agree.Target {
 		x := l.inSyncNode(t)
-		if x == nil || x.suspected() || x.peer().slow.Load() || !m.InService(x.Member) || m.InMaintenance(t) || l.onSlowDrive(x) {
+		if x == nil || x.suspected() || x.peer().signs.Slow() || !m.InService(x.Member) || m.InMaintenance(t) || l.onSlowDrive(x) {
 			continue
 		}
 		if !l.e.proposer.healthy() {

@@ -274,8 +274,8 @@ func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
 		en.basis = v.basis(en.Vid)
 	}
 	if r != nil && en.Number.LSN%paceSample == 0 {
-		en.gauge = l.e.pace.writes.of(l.receivers())
-		en.began = en.gauge.begin(l.e.now())
+		en.gauge = l.e.pace.Writes(l.receivers())
+		en.began = en.gauge.Begin(l.e.now())
 	}
 	l.stir()
 	for _, m := range l.members {
@@ -441,7 +441,7 @@ func (l *leading) committed(en *entry, b *wire.Batch) {
 	}
 	en.req = nil
 	if en.gauge != nil {
-		en.gauge.record(en.began, l.e.now())
+		en.gauge.Record(en.began, l.e.now())
 		en.gauge = nil
 	}
 	l.answer(r, en.Number, b)

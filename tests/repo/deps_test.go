@@ -1,11 +1,13 @@
 package repo
 
 import (
+	"go/ast"
 	"go/parser"
 	"go/token"
 	"io/fs"
 	"path"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -14,7 +16,7 @@ import (
 const module = "github.com/sheepdog-go/sheepdog/"
 
 // helpers may be imported by every package but those of the cluster map, which are pure.
-var helpers = []string{"internal/connlimit", "internal/durable", "internal/logsink", "internal/pki", "internal/units", "internal/wait"}
+var helpers = []string{"internal/connlimit", "internal/durable", "internal/load", "internal/logsink", "internal/pki", "internal/units", "internal/wait"}
 
 // floors says which packages of ours a package may import; a name stands for what is below it too.
 // Imports point down only: nbd knows nothing of clusters, cluster nothing of VDIs, objstore of
@@ -79,6 +81,7 @@ var floors = []struct {
 	{"internal/aside", []string{"cluster/state", "objstore"}},
 	{"internal/durable", []string{"objstore/vfs"}},
 	{"internal/connlimit", nil},
+	{"internal/load", nil},
 	{"internal/logsink", nil},
 	{"internal/pki", nil},
 	{"internal/units", nil},
@@ -197,6 +200,36 @@ func anyWithin(pkg string, roots []string) bool {
 }
 
 func within(pkg, root string) bool { return pkg == root || strings.HasPrefix(pkg, root+"/") }
+
+// TestLoadIsPure: the heuristics are given the time and the facts, so that tables can test them.
+func TestLoadIsPure(t *testing.T) {
+	may := []string{"cmp", "math", "slices", "sync", "sync/atomic", "time"}
+	names, _ := filepath.Glob("internal/load/*.go")
+	names = slices.DeleteFunc(names, func(name string) bool { return strings.HasSuffix(name, "_test.go") })
+	if len(names) == 0 {
+		t.Fatal("internal/load has no files")
+	}
+	for _, name := range names {
+		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for n := range ast.Preorder(file) {
+			switch n := n.(type) {
+			case *ast.ImportSpec:
+				if !slices.Contains(may, strings.Trim(n.Path.Value, `"`)) {
+					t.Errorf("%s imports %s, which is none of %v", name, n.Path.Value, may)
+				}
+			case *ast.GoStmt:
+				t.Errorf("%s starts a goroutine", name)
+			case *ast.SelectorExpr:
+				if pkg, f := selector(n); pkg == "time" && (f == "Sleep" || slices.Contains(clockReaders, f)) {
+					t.Errorf("%s uses time.%s: let its caller pass the time", name, f)
+				}
+			}
+		}
+	}
+}
 
 // TestFloorsHaveTeeth: the table refuses what it is there to refuse.
 func TestFloorsHaveTeeth(t *testing.T) {

@@ -1,0 +1,89 @@
+package replica
+
+import (
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/load"
+)
+
+// The pings by which nodes measure each other for load.Judge: signs of life, trials, and questions
+// for the rate of a link.
+
+const signBytes = 64 << 10 // of a sign of life
+
+var sign = make([]byte, signBytes)
+
+// Flags of KindPing, beside wire.FlagPath. Older releases ignore them.
+const (
+	flagYouAreSlow = 1
+	// flagRate asks for the rate of the node's link. An answer with this flag has it in From, in
+	// bytes a second. 0 says that the node has yet to measure it.
+	flagRate = 8
+	// flagResting, in an answer, asks to leave the node out of sets that have copies enough.
+	flagResting = 4
+)
+
+// tellSlow tells a node that it is slow.
+func (n *peerNode) tellSlow(b *wire.Batch) {
+	for _, p := range n.lanes {
+		if p.current() != nil {
+			h := wire.Header{Kind: wire.KindPing, Flags: flagYouAreSlow}
+			p.call(&h, nil, nil, nil, callLimit, func(*wire.Frame, *wire.Batch) {}, b)
+		}
+	}
+}
+
+// askForSign asks a node for a sign of life, unless one is under way.
+func (p *peer) askForSign(now time.Time, b *wire.Batch) {
+	if !p.e.slow.BeginSign(&p.signs, now) {
+		return
+	}
+	done := func(a *wire.Frame, _ *wire.Batch) {
+		if p.e.slow.EndSign(&p.signs, time.Now(), a != nil, a != nil && a.Flags&flagResting != 0) {
+			p.e.resyncer.poke() // which may have waited for it
+		}
+	}
+	if !p.busiest().call(&wire.Header{Kind: wire.KindPing}, nil, sign, nil, callLimit, done, b) {
+		done(nil, b)
+	}
+}
+
+// runTrial measures how quickly the node takes data.
+func (p *peer) runTrial(b *wire.Batch) {
+	began := time.Now()
+	done := func(a *wire.Frame, _ *wire.Batch) { p.e.slow.EndTrial(began, time.Now(), a != nil) }
+	if !p.signLane.Load().call(&wire.Header{Kind: wire.KindPing}, nil, make([]byte, load.TrialBytes), nil, syncSilenceMax, done, b) {
+		done(nil, b)
+	}
+}
+
+// askForRate asks what the node's link carries. It asks on a lane of each kind, since one of them
+// is likely to have a long queue.
+func (p *peer) askForRate(b *wire.Batch) {
+	done := func(a *wire.Frame, _ *wire.Batch) {
+		if a == nil || a.Flags&flagRate != 0 && a.From == 0 {
+			return
+		}
+		p.e.slow.GotRate(&p.signs, time.Now(), a.From)
+	}
+	for _, bulk := range []bool{false, true} {
+		p.lane(0, bulk).call(&wire.Header{Kind: wire.KindPing, Flags: flagRate}, nil, nil, nil, callLimit, done, b)
+	}
+}
+
+// pinged answers a ping, and what its flags ask.
+func (e *Engine) pinged(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
+	h := wire.Header{Kind: f.Kind | wire.KindAnswer, ID: f.ID, Group: f.Group, Term: f.Term}
+	if f.Flags&flagYouAreSlow != 0 {
+		e.slow.Told(time.Now())
+	}
+	if f.Flags&flagRate != 0 && e.cfg.LinkBytes != nil {
+		h.Flags, h.From = flagRate, e.slow.link.Rate(time.Now(), e.cfg.LinkBytes)
+	}
+	if e.cfg.Resting != nil && e.cfg.Resting() {
+		h.Flags |= flagResting
+	}
+	c.Send(&h, nil, wire.LifeFor(f), nil)
+	b.Flush(c)
+}
