@@ -57,6 +57,14 @@ func (s *shell) originalInfo(c *cli.Context) error {
 	})
 }
 
+// originalSize has no unit below MB.
+func originalSize(bytes uint64) string {
+	if bytes < 1<<20 {
+		return fmt.Sprintf("%.1f MB", float64(bytes)/(1<<20))
+	}
+	return units.Human(bytes)
+}
+
 // originalZone is a number: nodes without a zone have their own.
 func originalZone(n *admin.Node) string { return cmp.Or(n.Zone, fmt.Sprint(n.ID)) }
 
@@ -102,14 +110,14 @@ func (s *shell) originalSpace(c *cli.Context) error {
 			if style(c) == output.Raw {
 				s.record(n.ID, a, b, d, percent(b, a))
 			} else {
-				s.printf("%2d\t%s\t%s\t%s\t%4s\n", n.ID, units.Human(a), units.Human(b), units.Human(d), percent(b, a))
+				s.printf("%2d\t%s\t%s\t%s\t%4s\n", n.ID, originalSize(a), originalSize(b), originalSize(d), percent(b, a))
 			}
 		}
 		if style(c) == output.Raw {
 			s.record("Total", size, used, avail, percent(used, size), disks)
 			return nil
 		}
-		s.printf("Total\t%s\t%s\t%s\t%4s\n\nTotal virtual image size\t%s\n", units.Human(size), units.Human(used), units.Human(avail), percent(used, size), units.Human(disks))
+		s.printf("Total\t%s\t%s\t%s\t%4s\n\nTotal virtual image size\t%s\n", originalSize(size), originalSize(used), originalSize(avail), percent(used, size), originalSize(disks))
 		return nil
 	})
 }
@@ -157,7 +165,7 @@ func (s *shell) originalDisks(c *cli.Context) error {
 					s.record(hostPort(n), k, d.Size, d.Used, d.Avail, percent(d.Used, d.Size), d.Path)
 					continue
 				}
-				s.printf("%2d\t%s\t%s\t%s\t%4s\t%s\n", k, units.Human(d.Size), units.Human(d.Used), units.Human(d.Avail), percent(d.Used, d.Size), d.Path)
+				s.printf("%2d\t%s\t%s\t%s\t%4s\t%s\n", k, originalSize(d.Size), originalSize(d.Used), originalSize(d.Avail), percent(d.Used, d.Size), d.Path)
 			}
 		}
 		return nil
@@ -184,7 +192,7 @@ func (s *shell) originalVDIs(c *cli.Context) error {
 			if kind == "=" {
 				kind = " "
 			}
-			s.printf("%s %-8s %5d %7s %7s %7s %s  %7s %6s %13s %3s\n", kind, r.Name, r.ID, units.Human(r.Size), units.Human(r.Used), units.Human(r.Shared),
+			s.printf("%s %-8s %5d %7s %7s %7s %s  %7s %6s %13s %3s\n", kind, r.Name, r.ID, originalSize(r.Size), originalSize(r.Used), originalSize(r.Shared),
 				units.Minute(r.Created), strings.TrimLeft(r.Vid, "0"), strconv.Itoa(r.Copies), r.Tag, strconv.Itoa(blockSizeShift))
 		}
 		return nil

@@ -1,7 +1,7 @@
 // Package units reads and writes sizes the way Sheepdog's users know them.
 //
-// Sizes are powers of 1024. They are read as 512, 4K, 10M, 1.5G, 2T, 1P and written as 0.0 MB, 64
-// MB, 5.0 GB.
+// Sizes are powers of 1024. They are read as 512, 4K, 10M, 1.5G, 2T, 1P and written as 512 B,
+// 316 KB, 64 MB, 5.0 GB.
 package units
 
 import (
@@ -115,15 +115,12 @@ func scaleFraction(fraction string, power int) (uint64, bool) {
 	return quo, rem == 0
 }
 
-// Human writes a size as Sheepdog does: in MB at least, one decimal below ten.
-func Human(bytes uint64) string { return format(bytes, 2) }
+// HumanFine is Human.
+func HumanFine(bytes uint64) string { return Human(bytes) }
 
-// HumanFine is Human, but writes small sizes in B or KB.
-func HumanFine(bytes uint64) string { return format(bytes, 0) }
-
-// format uses a unit of at least 1024^power bytes.
-func format(bytes uint64, power int) string {
-	power = max(power, (bits.Len64(bytes)-1)/10)
+// Human writes a size in the largest unit that it reaches, with one decimal below ten.
+func Human(bytes uint64) string {
+	power := max(0, (bits.Len64(bytes)-1)/10)
 	if power == 0 {
 		return fmt.Sprintf("%d B", bytes)
 	}

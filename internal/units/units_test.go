@@ -34,7 +34,7 @@ func TestHumanFine(t *testing.T) {
 
 func TestHuman(t *testing.T) {
 	for bytes, want := range map[uint64]string{
-		0: "0.0 MB", 64 << 20: "64 MB", 12 << 20: "12 MB", 4 << 20: "4.0 MB", 5 << 30: "5.0 GB", 8 << 40: "8.0 TB", 81385750528: "76 GB",
+		0: "0 B", 512: "512 B", 316 << 10: "316 KB", 64 << 20: "64 MB", 12 << 20: "12 MB", 4 << 20: "4.0 MB", 5 << 30: "5.0 GB", 8 << 40: "8.0 TB", 81385750528: "76 GB",
 		244157251584: "227 GB", 192 << 20: "192 MB", 16 << 50: "16 PB",
 	} {
 		if got := Human(bytes); got != want {
