@@ -90,8 +90,7 @@ func (mv *Mover) Shrink(ctx context.Context, m *manage.Manager, r manage.ShrinkR
 				return nil
 			})
 			if confirm := m.Observer.Confirm; err == nil && confirm != nil {
-				err = confirm(manage.Notice{Text: fmt.Sprintf("This cuts off the last %s of VDI %s. %d bytes there hold data, which only its snapshots keep.",
-					units.Human(d.Size()-r.Size), r.Name, data)})
+				err = confirm(manage.Notice{Text: shrinkQuestion(r, d.Size(), uint64(data), len(cl.Map().Snapshots(r.Name)))})
 			}
 			if err != nil {
 				return err
@@ -99,6 +98,22 @@ func (mv *Mover) Shrink(ctx context.Context, m *manage.Manager, r manage.ShrinkR
 			return vdi.Shrink(ctx, d, r.Size, m.Cluster.Propose)
 		})
 	})
+}
+
+// shrinkQuestion states both sizes, and what becomes of the data beyond the new end.
+func shrinkQuestion(r manage.ShrinkRequest, size, data uint64, snapshots int) string {
+	from, to := units.Human(size), units.Human(r.Size)
+	if from == to {
+		from, to = fmt.Sprint(size, " bytes"), fmt.Sprint(r.Size, " bytes")
+	}
+	text := fmt.Sprintf("This shrinks VDI %s from %s to %s. The part that is cut off holds ", r.Name, from, to)
+	switch {
+	case data == 0:
+		return text + "no data, but a partition or a file system that reaches into it breaks."
+	case snapshots == 0:
+		return text + units.Human(data) + " of data. The VDI has no snapshot, so this data is lost: the trash does not keep it."
+	}
+	return text + units.Human(data) + " of data. Snapshots keep what they hold, but later writes there are lost: the trash does not keep them."
 }
 
 // open opens a snapshot for reading, or a VDI for writing.
