@@ -28,6 +28,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/waiting"
 	"github.com/sheepdog-go/sheepdog/internal/logsink"
+	"github.com/sheepdog-go/sheepdog/internal/plain"
 	"github.com/sheepdog-go/sheepdog/internal/version"
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
@@ -102,7 +103,7 @@ func run(ctx context.Context, line []string, out, errs io.Writer) int {
 	cmdline.AcceptDays(app)
 	err := app.RunContext(ctx, cmdline.Reorder(app, line))
 	if err != nil {
-		fmt.Fprintln(errs, "sheep-nbd: "+strings.Join(strings.Fields(err.Error()), " "))
+		fmt.Fprintln(errs, "sheep-nbd: "+plain.Text(strings.Join(strings.Fields(err.Error()), " ")))
 	}
 	return exitCode(err)
 }

@@ -79,23 +79,13 @@ func (s *shell) printRows(c *cli.Context, v any, rows [][]string, titles ...stri
 	for _, row := range rows {
 		var fields []any
 		for i, cell := range row {
-			row[i] = cmp.Or(printable(cell), "-")
+			row[i] = cmp.Or(cell, "-")
 			fields = append(fields, row[i])
 		}
 		table.Row(row...)
 		table.Record(fields...)
 	}
 	return table.Print(s.out, style(c), v)
-}
-
-// printable keeps a stranger's words from steering the terminal.
-func printable(text string) string {
-	return strings.Map(func(r rune) rune {
-		if strconv.IsPrint(r) {
-			return r
-		}
-		return '?'
-	}, text)
 }
 
 func (s *shell) accessCreate(c *cli.Context) error {

@@ -15,6 +15,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/plain"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
@@ -79,11 +80,11 @@ func (s *shell) clusterInfo(c *cli.Context) error {
 	case !c.Bool("all") && slices.ContainsFunc(st.Findings, health.Finding.IsTrouble):
 		s.describeCondition(&st)
 		s.describeLevel(&st)
-		s.printf("%s", troublesText(&st))
+		s.printf("%s", plain.Lines(troublesText(&st)))
 		return nil
 	default:
 		s.describeStatus(&st)
-		s.printf("%s", findingsText(unsaid(&st)))
+		s.printf("%s", plain.Lines(findingsText(unsaid(&st))))
 	}
 	s.lastEpochs(c, st)
 	return nil

@@ -7,6 +7,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/internal/plain"
 )
 
 // completions say what shells offer for arguments and for the values of flags. The longest key that
@@ -110,7 +111,7 @@ func (s *shell) completionCommand() *cli.Command {
 			if err != nil {
 				return usagef("sheep completion: unknown shell '%s': use bash, zsh or fish", c.Args().First())
 			}
-			s.printf("%s", script)
+			s.printf("%s", plain.Lines(script))
 			return nil
 		}}
 }

@@ -14,15 +14,18 @@ var forceFlag = &cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do 
 
 // confirm returns nil if -f was given or somebody at a terminal says yes. Without a terminal nobody
 // can: then only -f will do.
-func (s *shell) confirm(c *cli.Context, what string) error {
+func (s *shell) confirm(c *cli.Context, lines ...string) error {
 	if c.Bool("force") {
 		return nil
 	}
 	if !terminal(s.in) {
-		return &coded{exitFailed, what + " Nothing was done: use -f to skip the confirmation"}
+		return &coded{exitFailed, strings.Join(lines, " ") + " Nothing was done: use -f to skip the confirmation"}
 	}
 	defer s.waits.Hold()()
-	fmt.Fprintf(s.err, "%s\nAre you sure you want to continue? [yes/no]: ", what)
+	for _, line := range lines {
+		fmt.Fprintln(s.err, line)
+	}
+	fmt.Fprint(s.err, "Are you sure you want to continue? [yes/no]: ")
 	answer, _ := bufio.NewReader(s.in).ReadString('\n')
 	if answer = strings.ToLower(strings.TrimSpace(answer)); answer == "yes" || answer == "y" {
 		return nil

@@ -1,12 +1,12 @@
 package main
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/plain"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
@@ -18,18 +18,18 @@ func findingsText(findings []health.Finding) string {
 		if f.Subject != (health.Subject{}) {
 			about = ", " + f.Label()
 		}
-		fmt.Fprintf(&b, "  %-8s  %s%s, since %s\n", f.Severity, f.Code, about, units.Minute(f.Since))
+		plain.Fprintf(&b, "  %-8s  %s%s, since %s\n", f.Severity, f.Code, about, units.Minute(f.Since))
 		if f.Text != "" {
-			fmt.Fprintf(&b, "            %s\n", f.Text)
+			plain.Fprintf(&b, "            %s\n", f.Text)
 		}
 		if f.Acknowledged != nil {
-			fmt.Fprintf(&b, "            %s\n", f.Acknowledged.Text())
+			plain.Fprintf(&b, "            %s\n", f.Acknowledged.Text())
 		}
 		if f.VDICount > 0 {
-			fmt.Fprintf(&b, "            VDIs: %s\n", f.Affected())
+			plain.Fprintf(&b, "            VDIs: %s\n", f.Affected())
 		}
 		for _, r := range f.Remedies {
-			fmt.Fprintf(&b, "            Remedy: %s\n", r.Text)
+			plain.Fprintf(&b, "            Remedy: %s\n", r.Text)
 		}
 	}
 	if b.Len() == 0 {
@@ -94,25 +94,25 @@ func troublesText(st *manage.Status) string {
 			}
 			continue
 		}
-		fmt.Fprintf(&b, "  %-8s  %s, since %s", f.Severity, f.Code, units.Minute(f.Since))
+		plain.Fprintf(&b, "  %-8s  %s, since %s", f.Severity, f.Code, units.Minute(f.Since))
 		if f.Code != deciding || st.Is == manage.Running {
-			fmt.Fprintf(&b, ": %s", f.Text)
+			plain.Fprintf(&b, ": %s", f.Text)
 		}
 		if n > 1 {
-			fmt.Fprintf(&b, " (and %d more)", n-1)
+			plain.Fprintf(&b, " (and %d more)", n-1)
 		}
 		if b.WriteString("\n"); f.Acknowledged != nil {
-			fmt.Fprintf(&b, "            %s\n", f.Acknowledged.Text())
+			plain.Fprintf(&b, "            %s\n", f.Acknowledged.Text())
 			continue
 		}
 		if f.VDICount > 0 {
 			f.VDIs = f.VDIs[:min(len(f.VDIs), vdisShown)]
-			fmt.Fprintf(&b, "            VDIs: %s\n", f.Affected())
+			plain.Fprintf(&b, "            VDIs: %s\n", f.Affected())
 		}
 		if len(f.Remedies) > 0 && !slices.ContainsFunc(advised, func(steps []health.Op) bool { return slices.Equal(steps, f.Remedies[0].Steps) }) {
 			advised = append(advised, f.Remedies[0].Steps)
 			for _, r := range health.Brief(f.Remedies) {
-				fmt.Fprintf(&b, "            Remedy: %s\n", r.Text)
+				plain.Fprintf(&b, "            Remedy: %s\n", r.Text)
 			}
 		}
 	}

@@ -6,11 +6,12 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/internal/plain"
 )
 
 func (s *shell) manCommand() *cli.Command {
 	return &cli.Command{Name: "man", Usage: "print the manual page", Action: func(c *cli.Context) error {
-		s.printf("%s", guide.Page(c.App))
+		s.printf("%s", plain.Lines(guide.Page(c.App)))
 		return nil
 	}}
 }

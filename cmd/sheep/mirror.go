@@ -44,7 +44,7 @@ func mirrorRequest(c *cli.Context) manage.MirrorRequest {
 }
 
 func mirrorFailure(c *cli.Context) string {
-	return "Failed to " + c.Command.Name + " mirror set " + printable(c.Args().First())
+	return "Failed to " + c.Command.Name + " mirror set " + c.Args().First()
 }
 
 func (s *shell) mirrorStatus(c *cli.Context) error {

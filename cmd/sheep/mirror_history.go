@@ -14,7 +14,7 @@ import (
 
 func (s *shell) mirrorKeep(c *cli.Context) error {
 	r := manage.KeepRequest{Set: c.Args().Get(0), Rule: c.Args().Get(1)}
-	h, err := call(s, c, "Failed to set the history of mirror set "+printable(r.Set), (*manage.Client).KeepMirror, r)
+	h, err := call(s, c, "Failed to set the history of mirror set "+r.Set, (*manage.Client).KeepMirror, r)
 	switch {
 	case err != nil:
 		return err
@@ -29,7 +29,7 @@ func (s *shell) mirrorKeep(c *cli.Context) error {
 }
 
 func (s *shell) mirrorHistory(c *cli.Context) error {
-	h, err := call(s, c, "Failed to list the history of mirror set "+printable(c.Args().First()), (*manage.Client).GetMirrorHistory, mirrorRequest(c))
+	h, err := call(s, c, "Failed to list the history of mirror set "+c.Args().First(), (*manage.Client).GetMirrorHistory, mirrorRequest(c))
 	if err != nil {
 		return err
 	}

@@ -42,7 +42,7 @@ func (s *shell) mirrorVerify(c *cli.Context) error {
 		if len(names) != 1 {
 			return usagef("--repair-from needs the name of one VDI: sheep mirror verify SET NAME --repair-from %s", from)
 		}
-		failure, verb = "Failed to repair "+printable(names[0]), "repairing"
+		failure, verb = "Failed to repair "+names[0], "repairing"
 	}
 	addrs, err := s.otherSite(c, failure)
 	if err != nil {

@@ -70,7 +70,7 @@ func (s *shell) nvmeGrant(c *cli.Context) error {
 		return err
 	}
 	r := manage.GrantHostRequest{Name: name, Snapshot: snap, Host: c.Args().Get(1), Also: c.Bool("also"), NoAuth: c.Bool("no-auth")}
-	x, err := call(s, c, "Failed to grant VDI "+printable(c.Args().First()), (*manage.Client).GrantHost, r)
+	x, err := call(s, c, "Failed to grant VDI "+c.Args().First(), (*manage.Client).GrantHost, r)
 	if err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func (s *shell) nvmeRevoke(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	r, what := manage.RevokeHostRequest{Name: name, Snapshot: snap, Host: c.Args().Get(1)}, "Failed to revoke VDI "+printable(c.Args().First())
+	r, what := manage.RevokeHostRequest{Name: name, Snapshot: snap, Host: c.Args().Get(1)}, "Failed to revoke VDI "+c.Args().First()
 	done, err := call(s, c, what, (*manage.Client).RevokeHost, r)
 	if err == nil && !done.Granted { // a mistyped name must not pass for a fence
 		return &coded{exitMissing, fmt.Sprintf("%s: host %s has no grant for it; see `sheep nvme list`", what, r.Host)}
@@ -158,7 +158,7 @@ func (s *shell) nvmeMove(c *cli.Context) error {
 	if strings.Contains(r.Name, ":") {
 		return usagef("sheep nvme move: every portal serves a snapshot, so there is nothing to move")
 	}
-	return perform(s, c, "Failed to move the export of VDI "+printable(r.Name), (*manage.Client).MoveExport, r)
+	return perform(s, c, "Failed to move the export of VDI "+r.Name, (*manage.Client).MoveExport, r)
 }
 
 func (s *shell) nvmeSecret(c *cli.Context) (err error) {

@@ -9,6 +9,7 @@ import (
 	"github.com/vbauerster/mpb/v8/decor"
 
 	"github.com/sheepdog-go/sheepdog/internal/cli/waiting"
+	"github.com/sheepdog-go/sheepdog/internal/plain"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
@@ -75,7 +76,7 @@ func (p *progress) set(done, total int64) {
 
 func (p *progress) begin(total int64) *mpb.Bar {
 	if total == 0 && p.bytes {
-		return p.pool.New(0, mpb.NopStyle(), mpb.PrependDecorators(decor.Name(p.what+" "), decor.CurrentKibiByte("% .1f")),
+		return p.pool.New(0, mpb.NopStyle(), mpb.PrependDecorators(decor.Name(plain.Text(p.what)+" "), decor.CurrentKibiByte("% .1f")),
 			mpb.AppendDecorators(decor.AverageSpeed(decor.SizeB1024(0), "% .1f")))
 	}
 	counters, speed := decor.CountersNoUnit("%d / %d"), decor.AverageSpeed(0, "%.0f/s")
@@ -83,7 +84,7 @@ func (p *progress) begin(total int64) *mpb.Bar {
 		counters, speed = decor.CountersKibiByte("% .1f / % .1f"), decor.AverageSpeed(decor.SizeB1024(0), "% .1f")
 	}
 	return p.pool.AddBar(total,
-		mpb.PrependDecorators(decor.Name(p.what+" "), counters),
+		mpb.PrependDecorators(decor.Name(plain.Text(p.what)+" "), counters),
 		mpb.AppendDecorators(decor.Percentage(decor.WC{W: 5}), decor.Name(" "), speed, decor.Name(" "), decor.AverageETA(decor.ET_STYLE_GO)),
 		mpb.BarRemoveOnComplete(),
 	)

@@ -1,10 +1,14 @@
 package main
 
 import (
+	"context"
+	"strings"
+
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/plain"
 )
 
 func (s *shell) recoverCommand() *cli.Command {
@@ -14,7 +18,13 @@ func (s *shell) recoverCommand() *cli.Command {
 }
 
 func (s *shell) recoverForce(c *cli.Context) error {
-	p, err := call(s, c, "Failed to recover", (*manage.Client).ForceRecovery, manage.ForceRequest{})
+	var p manage.ForcePlan
+	err := s.manage(c, "Failed to recover", func(ctx context.Context, m *manage.Client) (err error) {
+		// The question has a line for each VDI. Names and tags cannot contain line breaks.
+		m.Observer.Confirm = func(n manage.Notice) error { return s.confirm(c, strings.Split(n.Text, "\n")...) }
+		p, err = m.ForceRecovery(ctx, manage.ForceRequest{})
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -30,10 +40,10 @@ func (s *shell) recoverForce(c *cli.Context) error {
 		s.printf("%d groups have given up the encoded blocks that cannot be decoded.\n", len(p.Shards))
 	}
 	if len(p.Losses) > 0 {
-		s.printf("%s\nCheck the file systems in their guests.\n", p.Affected())
+		s.printf("%s\nCheck the file systems in their guests.\n", plain.Lines(p.Affected()))
 	}
 	if len(p.Missing) > 0 {
-		s.printf("%s\n", health.AfterForce(p.Missing))
+		s.printf("%s\n", plain.Lines(health.AfterForce(p.Missing)))
 	}
 	return nil
 }

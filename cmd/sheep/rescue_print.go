@@ -9,6 +9,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/rescue"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/plain"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
@@ -89,8 +90,8 @@ func rescueNotes(p *rescue.Preview) (notes []string) {
 	case p.Complete:
 		add("The other node could change nothing alone: intact VDIs have every flushed write.")
 	case !p.AsOf.IsZero():
-		add("The survivors are known to be current until %s. If the lost nodes kept running after that,\n"+
-			"later writes, snapshots and VDIs are only on them. The survivors cannot tell whether they did.", p.AsOf.Local().Format(time.DateTime))
+		add("The survivors are known to be current until %s. If the lost nodes kept running after that,", p.AsOf.Local().Format(time.DateTime))
+		add("later writes, snapshots and VDIs are only on them. The survivors cannot tell whether they did.")
 	default:
 		add("The survivors' cluster map last changed at %s.", p.MapTime.Local().Format(time.DateTime))
 	}
@@ -175,6 +176,6 @@ func (s *shell) rescueNextSteps(p *rescue.Preview) {
 		lost = append(lost, n.ID)
 	}
 	if waiting := max(p.Groups.Older+p.Groups.Missing, p.Groups.Undecodable); waiting+len(lost) > 0 {
-		s.printf("- %s\n", health.AfterRescue(lost, waiting))
+		s.printf("- %s\n", plain.Lines(health.AfterRescue(lost, waiting)))
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"fmt"
 	"io"
 	"os"
 	"strings"
@@ -18,6 +17,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/cli/waiting"
 	"github.com/sheepdog-go/sheepdog/internal/logsink"
+	"github.com/sheepdog-go/sheepdog/internal/plain"
 )
 
 const defaultPort = 7000
@@ -35,8 +35,8 @@ const (
 type shell struct {
 	in     io.Reader
 	out    *bufio.Writer // stdout; flushed at the end
-	err    io.Writer
-	stdout io.Writer // beneath out
+	err    io.Writer     // takes one line at a time, and escapes it
+	stdout io.Writer     // beneath out
 	waits  *waiting.Monitor
 	logs   []*logsink.Writer // beneath both streams of a service
 }
@@ -151,4 +151,5 @@ func terminal(stream any) bool {
 	return err == nil
 }
 
-func (s *shell) printf(format string, v ...any) { fmt.Fprintf(s.out, format, v...) }
+// printf escapes its arguments, which may be text from users. See [plain.Fprintf].
+func (s *shell) printf(format string, v ...any) { plain.Fprintf(s.out, format, v...) }

@@ -65,7 +65,7 @@ func quotaOptions(c *cli.Context) (q state.Quota, unlimited []string, err error)
 		default:
 			n, err := limit.parse(text)
 			if err != nil {
-				return q, nil, usagef("Invalid --%s '%s': use %s, or %s", limit.key, printable(text), limit.example, noLimit)
+				return q, nil, usagef("Invalid --%s '%s': use %s, or %s", limit.key, text, limit.example, noLimit)
 			}
 			*limit.to = &n
 		}
@@ -90,7 +90,7 @@ func checkStoredUnit(c *cli.Context) error {
 			line = append(line, "--"+name, state.Quote(c.String(name)))
 		}
 	}
-	return usagef("Invalid --stored %d: that is only %s; add a unit, as in `%s`", n, units.Count(int(n), "byte", "bytes"), printable(strings.Join(line, " ")))
+	return usagef("Invalid --stored %d: that is only %s; add a unit, as in `%s`", n, units.Count(int(n), "byte", "bytes"), strings.Join(line, " "))
 }
 
 func (s *shell) tenantCreate(c *cli.Context) (err error) {

@@ -6,6 +6,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/plain"
 )
 
 const defaultPrefix = "default-"
@@ -68,7 +69,7 @@ func termOptions(c *cli.Context) (*manage.Terms, error) {
 
 // describeTerms prints what the table of tenants has no room for.
 func (s *shell) describeTerms(t manage.Tenant) {
-	heading := "\n" + t.Name + "\n"
+	heading := plain.Lines("\n" + plain.Text(t.Name) + "\n")
 	for _, line := range [][2]string{{"Stored:", manage.HoldingsText(t.Holds)}, {"Ceilings:", manage.TermsText(t.Ceilings)},
 		{"Defaults:", manage.TermsText(t.Defaults)}, {"May set:", strings.Join(t.MaySet, ", ")}} {
 		if line[1] != "" {

@@ -13,6 +13,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/plain"
 )
 
 // propertyCommands show and change what belongs to a VDI besides its contents.
@@ -133,7 +134,11 @@ func (s *shell) vdiGetattr(c *cli.Context) error {
 	if err == nil && style(c) == output.JSON {
 		return output.Value(s.out, a.Value)
 	}
-	s.printf("%s", a.Value)
+	if terminal(s.stdout) {
+		s.out.WriteString(plain.Line(a.Value))
+	} else { // a script gets the bytes that it has stored
+		s.out.WriteString(a.Value)
+	}
 	return err
 }
 

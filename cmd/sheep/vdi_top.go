@@ -44,7 +44,7 @@ func (s *shell) vdiTop(c *cli.Context) error {
 			record = append(record, int64(math.Ceil(f.Requests)), int64(f.Bytes), int64(f.Latency*1e6))
 		}
 		t.Record(record...)
-		if line := fmt.Sprintf("%s: %s\n", v.Delay.Cause, v.Delay.Next); v.Delay.Next != "" && !slices.Contains(advice, line) {
+		if line := fmt.Sprintf("%s: %s", v.Delay.Cause, v.Delay.Next); v.Delay.Next != "" && !slices.Contains(advice, line) {
 			advice = append(advice, line)
 		}
 	}
@@ -53,7 +53,7 @@ func (s *shell) vdiTop(c *cli.Context) error {
 		if i == 0 {
 			s.inform(c, "\nNext steps:\n")
 		}
-		s.inform(c, "  %s", line)
+		s.inform(c, "  %s\n", line)
 	}
 	return err
 }

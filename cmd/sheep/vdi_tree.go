@@ -13,6 +13,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/plain"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
@@ -105,7 +106,7 @@ func (s *shell) treeOf(c *cli.Context, label func(*state.VDI) string) error {
 //	alpha---[2026-11-22 08:25 first]-+-[2026-11-22 08:25]---(you are here)
 //	                                 `-clone---(you are here)
 func drawTree(w io.Writer, root *vdiNode, label func(*state.VDI) string) {
-	fmt.Fprint(w, root.title())
+	plain.Fprintf(w, "%s", root.title())
 	drawBelow(w, root.Name, []*vdiNode{root}, output.Width(root.title()), nil, label)
 }
 
@@ -131,7 +132,7 @@ func drawBelow(w io.Writer, name string, nodes []*vdiNode, column int, bars []in
 		if n.Name != name {
 			text = n.title() + "---" + text
 		}
-		fmt.Fprint(w, joint, text)
+		plain.Fprintf(w, "%s%s", joint, text)
 		if len(n.Below) == 0 {
 			fmt.Fprintln(w)
 			continue
@@ -180,8 +181,8 @@ func drawGraph(w io.Writer, roots []*vdiNode) {
 		if tag == "" {
 			tag = fmt.Sprint(v.SnapID)
 		}
-		fmt.Fprintf(w, "  \"%s\" -> \"%s\";\n  \"%s\" [\n    group = %s,\n    label = \"", above, n.Vid, n.Vid, dotQuote(v.Name))
-		fmt.Fprintf(w, "Name: %10s\\nTag:  %10s\\nSize: %10s\\nDate: %10s\\nTime: %10s\"", dotEscape(n.title()), dotEscape(tag), units.Human(v.Size),
+		plain.Fprintf(w, "  \"%s\" -> \"%s\";\n  \"%s\" [\n    group = %s,\n    label = \"", above, n.Vid, n.Vid, dotQuote(v.Name))
+		plain.Fprintf(w, "Name: %10s\\nTag:  %10s\\nSize: %10s\\nDate: %10s\\nTime: %10s\"", dotEscape(n.title()), dotEscape(tag), units.Human(v.Size),
 			bornAt(v).Local().Format("2006-01-02"), bornAt(v).Local().Format("15:04:05"))
 		if v.SnapID == 0 {
 			fmt.Fprint(w, ",\n    color=\"red\"")

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/plain"
 )
 
 // The disks of libvirt. Their arguments are the VDI, the socket and the target.
@@ -56,7 +57,7 @@ func (s *shell) vdiXML(c *cli.Context) error {
 		return err
 	})
 	if err == nil {
-		s.printf("%s", text)
+		s.printf("%s", plain.Lines(text))
 	}
 	return err
 }

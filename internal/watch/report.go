@@ -5,13 +5,12 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
+	"github.com/sheepdog-go/sheepdog/internal/plain"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
@@ -96,7 +95,7 @@ func idOf(list []health.Finding) string {
 func summaryOf(list []health.Finding) string {
 	var codes []string
 	for _, f := range list {
-		if code := printable(string(f.Code)); f.Acknowledged == nil && !slices.Contains(codes, code) {
+		if code := plain.Text(string(f.Code)); f.Acknowledged == nil && !slices.Contains(codes, code) {
 			codes = append(codes, code)
 		}
 	}
@@ -109,19 +108,6 @@ func summaryOf(list []health.Finding) string {
 	return strings.Join(codes, ", ")
 }
 
-// printable escapes line breaks and other control characters, so that no name can begin a line.
-func printable(text string) string {
-	var b strings.Builder
-	for _, r := range text {
-		if unicode.IsGraphic(r) {
-			b.WriteRune(r)
-		} else {
-			b.WriteString(strings.Trim(strconv.QuoteRune(r), "'"))
-		}
-	}
-	return b.String()
-}
-
 // Print writes the report as the program reads it.
 func (r Report) Print(w io.Writer, style output.Style) {
 	switch style {
@@ -130,11 +116,11 @@ func (r Report) Print(w io.Writer, style output.Style) {
 		return
 	case output.Raw:
 		for _, f := range r.Findings {
-			output.Fields(w, f.Severity, f.Code, printable(f.Subject.Label()), f.Since, printable(f.Text))
+			output.Fields(w, f.Severity, f.Code, plain.Text(f.Subject.Label()), f.Since, plain.Text(f.Text))
 		}
 		return
 	}
-	line := func(format string, v ...any) { fmt.Fprintln(w, printable(fmt.Sprintf(format, v...))) }
+	line := func(format string, v ...any) { fmt.Fprintln(w, plain.Text(fmt.Sprintf(format, v...))) }
 	title := func(f health.Finding) string { return strings.TrimSuffix(string(f.Code)+", "+f.Label(), ", ") }
 	line("Cluster status: %s", r.Status)
 	if len(r.Findings) > 0 {

@@ -8,9 +8,10 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/internal/plain"
 )
 
 // CompletionScripts has a script for each shell, under the shell's name.
@@ -78,7 +79,7 @@ func Complete(ctx context.Context, w io.Writer, app *cli.App, sources Sources, l
 	for _, word := range words {
 		switch {
 		case !old:
-			fmt.Fprintf(w, "%s\t%s\n", word.Text, Join(word.About))
+			plain.Fprintf(w, "%s\t%s\n", word.Text, Join(word.About))
 		case !strings.ContainsAny(word.Text, "$`<>"): // the old script for bash expands its words
 			fmt.Fprintln(w, word.Text)
 		}
@@ -117,7 +118,7 @@ func (s Sources) next(ctx context.Context, app *cli.App, typed []string, begun s
 		words = source.Words(ctx, l, begun)
 	}
 	words = slices.DeleteFunc(words, func(w Word) bool {
-		return !strings.HasPrefix(w.Text, begun) || strings.ContainsFunc(w.Text, unicode.IsControl)
+		return !strings.HasPrefix(w.Text, begun) || plain.Text(w.Text) != w.Text
 	})
 	for i := range words {
 		words[i].Text = prefix + words[i].Text

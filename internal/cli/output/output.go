@@ -1,6 +1,6 @@
 // Package output prints what commands have to say, in the three ways that every listing command
 // knows: a table for people, raw lines for scripts (fields by single spaces, sizes in bytes, times
-// in Unix seconds) and JSON.
+// in Unix seconds) and JSON. All three escape control characters.
 package output
 
 import (
@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/rivo/uniseg"
+
+	"github.com/sheepdog-go/sheepdog/internal/plain"
 )
 
 // Style is one of the three ways.
@@ -83,7 +85,7 @@ func (t *Table) WriteRows(w io.Writer, rows iter.Seq[[]string]) error {
 	}
 	for row := range rows {
 		for i, cell := range row {
-			widths[i] = max(widths[i], Width(cell))
+			widths[i] = max(widths[i], Width(plain.Text(cell)))
 		}
 	}
 	for i, c := range t.columns {
@@ -116,6 +118,7 @@ func (t *Table) line(row []string, widths []int) string {
 			}
 			b.WriteString(strings.Repeat(" ", gap))
 		}
+		cell = plain.Text(cell)
 		pad := strings.Repeat(" ", widths[i]-Width(cell))
 		if c.Right {
 			b.WriteString(pad + cell)
@@ -142,10 +145,15 @@ func Field(f any) string {
 	if t, ok := f.(time.Time); ok {
 		f = t.Unix()
 	}
-	return rawEscape.Replace(fmt.Sprint(f))
+	return plain.Replace(rawEscape.Replace(fmt.Sprint(f)), func(char string) (octal string) {
+		for _, b := range []byte(char) {
+			octal += fmt.Sprintf(`\%03o`, b)
+		}
+		return octal
+	})
 }
 
-var rawEscape = strings.NewReplacer(`\`, `\134`, " ", `\040`, "\t", `\011`, "\n", `\012`)
+var rawEscape = strings.NewReplacer(`\`, `\134`, " ", `\040`)
 
 // List prints what Value prints for a slice, and keeps only one element at a time.
 func List[T any](w io.Writer, list iter.Seq[T]) error {
@@ -155,7 +163,7 @@ func List[T any](w io.Writer, list iter.Seq[T]) error {
 		if err != nil {
 			return err
 		}
-		if _, err := fmt.Fprintf(w, "%s\n  %s", before, b); err != nil {
+		if _, err := fmt.Fprintf(w, "%s\n  %s", before, plain.Lines(b)); err != nil {
 			return err
 		}
 		before, end = ",", "\n]"
@@ -166,7 +174,9 @@ func List[T any](w io.Writer, list iter.Seq[T]) error {
 
 // Value prints v as indented JSON.
 func Value(w io.Writer, v any) error {
-	e := json.NewEncoder(w)
-	e.SetIndent("", "  ")
-	return e.Encode(v)
+	b, err := json.MarshalIndent(v, "", "  ")
+	if err == nil {
+		_, err = fmt.Fprintln(w, plain.Lines(b))
+	}
+	return err
 }

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/internal/plain"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
@@ -84,7 +85,7 @@ func (m *Monitor) poll(ctx context.Context) {
 	ask, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	text, cause := source(ask)
-	line := Prefix + text + "\n"
+	line := Prefix + plain.Text(text) + "\n"
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
@@ -99,14 +100,18 @@ func (m *Monitor) poll(ctx context.Context) {
 	}
 }
 
-// Write writes to standard error.
+// Write writes one line to standard error. It escapes control characters, and line breaks other
+// than a final one.
 func (m *Monitor) Write(b []byte) (int, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.active = time.Now(); bytes.HasPrefix(b, []byte(Prefix)) {
 		m.explained = string(b)
 	}
-	return m.out.Write(b)
+	if _, err := io.WriteString(m.out, plain.Line(string(b))); err != nil {
+		return 0, err
+	}
+	return len(b), nil
 }
 
 // Unwrap returns the stream that Write writes to.

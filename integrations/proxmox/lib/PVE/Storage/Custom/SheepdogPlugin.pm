@@ -20,6 +20,7 @@ use Sys::Hostname qw(hostname);
 use PVE::Storage::Custom::Sheepdog::Cluster
     qw(ask await_cluster flags is_serving run sheep space token_digest uptime wait_until);
 use PVE::Storage::Custom::Sheepdog::Device;
+use PVE::Storage::Custom::Sheepdog::Filter qw(printable);
 use PVE::Storage::Custom::Sheepdog::Qemu qw(drive_name needs_file_name resize_online writes_drive);
 use PVE::Storage::Custom::Sheepdog::Server;
 use PVE::Storage::Custom::Sheepdog::Stream qw(check_stream receive_data receive_size send_stream);
@@ -300,7 +301,8 @@ my sub attach($scfg, $storeid, $volname, $snap, $row) {
     if (!$node) {
         my $error = $@;
         my $writer = !is_read_only($volname, $snap) && eval { writer($scfg, $volname) };
-        die $writer ? "volume '$volname' is locked by $writer->{owner}\n" : $error;
+        die $error if !$writer;
+        die "volume '$volname' is locked by " . printable($writer->{owner}) . "\n";
     }
 
     # vzdump of Proxmox VE 8 gets the path of the TPM state before it starts a stopped guest, which
