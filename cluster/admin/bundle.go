@@ -45,7 +45,7 @@ func (b *bundle) add(name string, content []byte, missing error) {
 		fmt.Fprintf(&b.missing, "%s: %v\n", name, missing)
 		return
 	}
-	b.tar.WriteHeader(&tar.Header{Name: "sheepdog-bundle/" + name, Mode: 0o644, Size: int64(len(content)), ModTime: time.Now().Truncate(time.Second)})
+	b.tar.WriteHeader(&tar.Header{Name: "sheepdog-bundle/" + name, Mode: 0o600, Size: int64(len(content)), ModTime: time.Now().Truncate(time.Second)})
 	b.tar.Write(content)
 }
 

@@ -94,6 +94,7 @@ func newStores(cfg Config, self *dir) (*stores, error) {
 		s.unlock()
 		return nil, err
 	}
+	s.makeUnusedPrivate()
 	return s, nil
 }
 
@@ -119,6 +120,7 @@ func (s *stores) claim(dir string) error {
 	if s.cfg.FS != nil { // a simulation's: nobody else has it
 		return nil
 	}
+	s.makePrivate(dir)
 	if dir == s.named[0] {
 		return probeXattr(dir)
 	}

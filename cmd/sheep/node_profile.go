@@ -30,7 +30,7 @@ func (s *shell) nodeProfile(c *cli.Context) error {
 	case seconds < 1 || seconds > most:
 		return usagef("Invalid --seconds %d: use 1 to %d", seconds, most)
 	}
-	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return fmt.Errorf("Failed to save the profile: %w", err)
 	}
