@@ -71,6 +71,14 @@ type Examination struct {
 	Reconnecting []string     `json:"reconnecting,omitempty" description:"the exports that QEMU uses on its machine with reconnect-delay"`
 
 	Interfaces map[string]string `json:"interfaces,omitempty" description:"the network interface of each of its addresses, if it has peer addresses"`
+
+	OpenBackups []OpenBackups `json:"openBackups,omitempty"`
+}
+
+// OpenBackups is a directory of backups that all users of a node's machine can read.
+type OpenBackups struct {
+	Path string `json:"path"`
+	Data bool   `json:"data,omitempty" description:"they can read backups, and not only list the directory"`
 }
 
 // LinkProbe describes the network from another node to the examined one.

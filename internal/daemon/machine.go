@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"runtime"
@@ -27,7 +28,7 @@ const (
 // machine is the node's machine as the doctor sees it (admin.Machine).
 type machine struct {
 	n       *Node
-	syncing sync.Map // the directories with a probe under way: a hung drive gets no second one
+	probing sync.Map // the directories with a probe under way: a hung drive gets no second one
 }
 
 func (*machine) Now() time.Time { return time.Now() }
@@ -67,7 +68,7 @@ func (m *machine) Examine(ctx context.Context, x *manage.Examination, syncDrives
 	var wg sync.WaitGroup
 	for i, d := range drives {
 		wg.Go(func() {
-			x.Drives[i] = m.withinTime(ctx, d.Dir, func() (p manage.DriveProbe) {
+			p, err := withinTime(ctx, &m.probing, d.Dir, func() (p manage.DriveProbe) {
 				if physical {
 					p = mountOf(d.Dir)
 				}
@@ -76,30 +77,36 @@ func (m *machine) Examine(ctx context.Context, x *manage.Examination, syncDrives
 				}
 				return p
 			})
-			x.Drives[i].Path = d.Dir
+			if p.Path = d.Dir; err != nil {
+				p.Fault = err.Error()
+			}
+			x.Drives[i] = p
 		})
+	}
+	if physical {
+		x.OpenBackups = m.openBackups(ctx)
 	}
 	wg.Wait()
 }
 
 // withinTime runs a probe that may hang with its drive.
-func (m *machine) withinTime(ctx context.Context, dir string, probe func() manage.DriveProbe) manage.DriveProbe {
-	result := make(chan manage.DriveProbe, 1)
-	if _, busy := m.syncing.LoadOrStore(dir, true); busy {
-		return manage.DriveProbe{Fault: "an earlier test write has not finished"}
+func withinTime[T any](ctx context.Context, probing *sync.Map, dir string, probe func() T) (none T, err error) {
+	result := make(chan T, 1)
+	if _, busy := probing.LoadOrStore(dir, true); busy {
+		return none, errors.New("an earlier test write has not finished")
 	}
 	go func() {
 		p := probe()
-		m.syncing.Delete(dir)
+		probing.Delete(dir)
 		result <- p
 	}()
 	ctx, cancel := context.WithTimeout(ctx, syncProbeWait)
 	defer cancel()
 	select {
 	case p := <-result:
-		return p
+		return p, nil
 	case <-ctx.Done():
-		return manage.DriveProbe{Fault: fmt.Sprintf("a test write did not finish within %v", syncProbeWait)}
+		return none, fmt.Errorf("a test write did not finish within %v", syncProbeWait)
 	}
 }
 

@@ -160,6 +160,7 @@ func (e *examiner) restarts() string {
 
 func (e *examiner) backups() string {
 	e.relay(health.OnBackups)
+	e.openBackups()
 	if !e.Map.AtLevel(3) {
 		return "the cluster records backups from level 3 on"
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
 const (
@@ -126,6 +127,20 @@ func (e *examiner) sharedFileSystems() {
 		if len(drives[id]) > 1 {
 			e.found(warning, "give each directory a drive of its own, and check that it is mounted",
 				"these drives are on one file system, so they fill and fail together: %s", list(drives[id]))
+		}
+	}
+}
+
+// openBackups reports what no program of ours changes: the access to a directory of backups.
+func (e *examiner) openBackups() {
+	for n, x := range e.examined {
+		for _, dir := range x.OpenBackups {
+			next := "on that machine, run `chmod o= " + state.Quote(dir.Path) + "`"
+			if dir.Data {
+				e.found(warning, next, "all users of %s can read the backups in %s", n.Title(), dir.Path)
+			} else {
+				e.found(note, next, "all users of %s can list %s, but not read the backups in it", n.Title(), dir.Path)
+			}
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"strings"
 
@@ -109,7 +110,8 @@ func (e *examiner) roundTrip() string {
 		network := e.networkOf(l)
 		switch {
 		case l.Fault != "" && responds[l.Peer]: // otherwise the check "status" reports the peer
-			e.found(problem, "check the routes and firewalls between them", "%s%s cannot reach %s: %s", network, n.Title(), e.label(l.Peer), l.Fault)
+			_, port, _ := net.SplitHostPort(l.Peer)
+			e.found(problem, "check the routes and firewalls between them, for TCP port "+port, "%s%s cannot reach %s: %s", network, n.Title(), e.label(l.Peer), l.Fault)
 		case l.Fault != "":
 		case l.RoundTrip < roundTripWarning:
 			longest[network] = max(longest[network], l.RoundTrip)
