@@ -25,6 +25,10 @@ const (
 type Config struct {
 	TLS     *tls.Config // needed unless TLSMode is TLSOff; ClientAuth and ClientCAs are honoured
 	TLSMode TLSMode
+	// OfferTLS, if set, is asked when a client of a server with TLSOff sends STARTTLS, which is
+	// accepted if it returns true. It needs TLS. Other clients notice nothing, whereas TLSAllowed
+	// tells them that an unknown export requires TLS.
+	OfferTLS func() bool
 
 	Logger *slog.Logger // default: silent
 
@@ -131,7 +135,7 @@ func (c *Config) complete() error {
 	switch {
 	case c.TLSMode < TLSOff || c.TLSMode > TLSRequired:
 		return fmt.Errorf("nbd: unknown TLS mode %d", c.TLSMode)
-	case c.TLSMode != TLSOff && c.TLS == nil:
+	case (c.TLSMode != TLSOff || c.OfferTLS != nil) && c.TLS == nil:
 		return errors.New("nbd: TLS is wanted, but Config.TLS is not set")
 	case c.HandshakeTimeout < 0 || c.OpenTimeout < 0 || c.StallTimeout < 0 || c.DrainTimeout < 0:
 		return errors.New("nbd: a timeout is negative")

@@ -16,7 +16,7 @@ func (h *handshake) startTLS(data []byte) error {
 		return h.fail(optStartTLS, repErrInvalid, "STARTTLS has no data")
 	case h.peer.TLS != nil:
 		return h.fail(optStartTLS, repErrInvalid, "TLS is in use already")
-	case h.srv.cfg.TLSMode == TLSOff:
+	case h.srv.cfg.TLSMode == TLSOff && (h.srv.cfg.OfferTLS == nil || !h.srv.cfg.OfferTLS()):
 		return h.fail(optStartTLS, repErrPolicy, "this server does not offer TLS")
 	case h.rd.Buffered() > 0:
 		return &protocolError{"unencrypted data after STARTTLS"}

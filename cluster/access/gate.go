@@ -99,6 +99,8 @@ func (g *Gate) relayed(c *Caller) bool {
 // Rights says what a caller is by m, or why it is nobody.
 func (g *Gate) Rights(m *state.Map, c *Caller) (Rights, error) {
 	switch {
+	case closedTo(m, c) && g.Member == nil: // sheep-nbd, which has none of the cluster's certificates
+		return unknown("this cluster is secure, so this NBD port on loopback is closed to local users: use a unix socket")
 	case closedTo(m, c):
 		return unknown("this cluster is secure, and its NBD port on loopback is closed to local users: use a unix socket, or a certificate from `sheep access certificate`")
 	case c.Admitted != "":

@@ -42,6 +42,10 @@ func newNBDServers(o *Options, cfg nbd.Config, b *gateway, listeners []net.Liste
 			cfg.TLSMode = nbd.TLSRequired
 		}
 	}
+	if cfg.TLSMode == nbd.TLSOff { // users' certificates count as soon as the cluster is secured
+		member := b.node.Trust()
+		cfg.TLS, cfg.OfferTLS = member.ServerConfig(), func() bool { return !member.NotAfter().IsZero() }
+	}
 	s.tcp, err = nbd.NewServer(cfg, b)
 	return s, err
 }
