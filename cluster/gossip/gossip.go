@@ -109,7 +109,7 @@ func Start(cfg Config) (*Gossip, error) {
 	mc.Name = cfg.Self.UUID
 	mc.BindAddr, mc.BindPort = cfg.Host, cfg.Port
 	mc.AdvertiseAddr, mc.AdvertisePort = known, cfg.Port
-	mc.Label = "sheepdog"
+	mc.Label = label
 	mc.TCPTimeout = streamTimeout
 	mc.PushPullInterval = 10 * time.Second
 	mc.DeadNodeReclaimTime = time.Second // a node that moved to another address is the same node

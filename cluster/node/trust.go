@@ -13,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/sheepdog-go/sheepdog/cluster/gossip"
 	"github.com/sheepdog-go/sheepdog/cluster/metafile"
 	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -40,7 +41,7 @@ func (n *Node) openTrust() error {
 	saved, _, err := readKeys(n.dir.fs, n.dir.path, n.dir.get())
 	if err == nil || errors.Is(err, fs.ErrNotExist) && !n.dir.get().Keys {
 		n.trust, err = trust.NewMember(trust.Config{UUID: n.UUID(), Addr: n.addr, Gossip: n.cfg.gossipAddr(),
-			Hosts: n.cfg.hosts(), Seeds: n.cfg.seeds(), Locked: n.cfg.Secure && n.Cluster() == "",
+			Hosts: n.cfg.hosts(), Seeds: n.cfg.seeds(), Locked: n.cfg.Secure && n.Cluster() == "", GossipPing: gossip.Ping,
 			Saved: saved, Node: trusting{n}, Net: n.networks.paths.Direct(), Logger: n.log, APICertificate: n.cfg.APICertificate, OpenProtocol: n.cfg.OpenProtocol})
 	}
 	if err != nil {

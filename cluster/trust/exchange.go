@@ -27,7 +27,8 @@ import (
 //
 //	op         who may ask                  the answer has
 //	join       the holder of a join token   the list, the authorities' keys, the secrets
-//	fetch      a listed key                 the same
+//	preview    the same                     a Preview
+//	fetch      a listed key                 the same as for join
 //	status     a listed key                 what a Report needs
 //	local      root on the node's machine   a certificate, and the list
 //	rotations  anybody                      the endorsements of the authority
@@ -36,6 +37,10 @@ const (
 	protocolHTTP     = "http/1.1"
 
 	opJoin, opFetch, opStatus, opLocal, opRotations = "join", "fetch", "status", "local", "rotations"
+
+	opPreview = "preview"
+	// unknownRequest begins the answer to an op that a release does not have.
+	unknownRequest = "unknown request"
 
 	exchangeTimeout = 8 * time.Second // a join waits for raft
 	askTimeout      = 2 * time.Second // the others wait for nothing
@@ -46,9 +51,9 @@ const (
 // request holds nothing secret: it is sent before the asker knows who answers.
 type request struct {
 	Op           string
-	Token        string `json:",omitempty"` // join: the token's id
-	Proof        []byte `json:",omitempty"` // join: of the token
-	Addr, Gossip string `json:",omitempty"` // join
+	Token        string `json:",omitempty"` // join, preview: the token's id
+	Proof        []byte `json:",omitempty"` // join, preview: of the token
+	Addr, Gossip string `json:",omitempty"` // join, preview
 	Secret       string `json:",omitempty"` // fetch: id of the secret that the answer shall prove
 }
 
@@ -71,6 +76,7 @@ type answer struct {
 	Clients      []NBDClient      `json:",omitempty"`
 	Rotations    []state.Rotation `json:",omitempty"`
 	OpenProtocol bool             `json:",omitempty"`
+	Preview      *Preview         `json:",omitempty"`
 }
 
 // exchange is either end of one.
@@ -157,6 +163,8 @@ func (m *Member) answer(x *exchange, q *request) (answer, error) {
 	switch q.Op {
 	case opJoin:
 		return m.answerJoin(x, q)
+	case opPreview:
+		return m.answerPreview(x, q)
 	case opFetch:
 		return m.share(x, m.held.Load().secret(q.Secret))
 	case opStatus:
@@ -176,7 +184,7 @@ func (m *Member) answer(x *exchange, q *request) (answer, error) {
 	case opLocal:
 		return m.answerLocal(x)
 	}
-	return answer{}, fmt.Errorf("unknown request %.20q", q.Op)
+	return answer{}, fmt.Errorf(unknownRequest+" %.20q", q.Op)
 }
 
 // share gives a listed node all that nodes have in common, and proves s.

@@ -85,6 +85,8 @@ func (m *Member) Join(ctx context.Context, token Token) (cluster string, err err
 	return "", first
 }
 
+var errNotIssuer = errors.New("it is not the cluster that issued the token")
+
 func (m *Member) askToJoin(ctx context.Context, addr string, token Token) (answer, error) {
 	x, err := openExchange(ctx, m.cfg.Net, addr, m.cfg.UUID, m.held.Load().key, exchangeTimeout)
 	if err != nil {
@@ -92,27 +94,36 @@ func (m *Member) askToJoin(ctx context.Context, addr string, token Token) (answe
 	}
 	a, err := x.ask(request{Op: opJoin, Token: token.ID, Proof: x.proof(token.secret, asker), Addr: m.cfg.Addr, Gossip: m.cfg.Gossip})
 	if err == nil && !hmac.Equal(a.Proof, x.proof(token.secret, answerer)) {
-		return answer{}, errors.New("it is not the cluster that issued the token")
+		return answer{}, errNotIssuer
 	}
 	return a, err
 }
 
-func (m *Member) answerJoin(x *exchange, q *request) (answer, error) {
+// provenToken returns the token that the asker has proved to know, and its secret.
+func (m *Member) provenToken(x *exchange, q *request) (*state.JoinToken, secret, error) {
 	if m.cfg.Node.Leader() == "" { // its list may be old
-		return answer{}, errors.New("this node cannot reach a majority of its cluster")
+		return nil, nil, errors.New("this node cannot reach a majority of its cluster")
 	}
 	token := m.Trust().Token(q.Token)
 	if token == nil {
-		return answer{}, refuse(state.Wrong, "the cluster has no such join token: it expired, was deleted, or ended when a node was removed; "+
+		return nil, nil, refuse(state.Wrong, "the cluster has no such join token: it expired, was deleted, or ended when a node was removed; "+
 			"create another with `sheep cluster token create`")
 	}
 	s := m.held.Load().secret(token.Secret)
 	if s == nil {
-		return answer{}, errors.New("this node cannot check the token yet")
+		return nil, nil, errors.New("this node cannot check the token yet")
 	}
 	s = s.forToken(token.ID)
 	if !hmac.Equal(q.Proof, x.proof(s, asker)) {
-		return answer{}, refuse(state.Wrong, "the join token is wrong: copy it again")
+		return nil, nil, refuse(state.Wrong, "the join token is wrong: copy it again")
+	}
+	return token, s, nil
+}
+
+func (m *Member) answerJoin(x *exchange, q *request) (answer, error) {
+	token, s, err := m.provenToken(x, q)
+	if err != nil {
+		return answer{}, err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), exchangeTimeout-askTimeout)
 	defer cancel()

@@ -63,6 +63,8 @@ type Config struct {
 	// OpenProtocol says that the node serves the original protocol to local users. It is only
 	// reported.
 	OpenProtocol bool
+	// GossipPing makes Preview.Ping from the gossip key. It may be nil.
+	GossipPing func(key []byte) []byte
 }
 
 // Member is a node's part in the cluster's trust. In an open cluster it passes everything through.

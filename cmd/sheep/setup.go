@@ -20,7 +20,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
-const setupHelp = "It shows its plan, formats and mounts the drives, starts the node, creates or joins a secure cluster, and runs the doctor. " +
+const setupHelp = "It checks the drives, the token, the ports and the host's name, shows its plan, formats and mounts the drives, starts the node, creates or joins a secure cluster, and runs the doctor. " +
 	"It formats only blank drives, and keeps the data on a node's old drive. If it is interrupted, repeat it."
 
 func (s *shell) setupCommand() *cli.Command {
@@ -46,7 +46,7 @@ func driveHint(c *cli.Context) string {
 
 // setupRequest checks the flags.
 func (s *shell) setupRequest(c *cli.Context) (r setup.Request, err error) {
-	r = setup.Request{Drives: c.StringSlice("drive"), Witness: c.Bool("witness"), PeerListen: strings.ReplaceAll(c.String("peer-listen"), " ", ""), Copies: c.Int("copies")}
+	r = setup.Request{Drives: c.StringSlice("drive"), Witness: c.Bool("witness"), PeerListen: strings.ReplaceAll(c.String("peer-listen"), " ", ""), Copies: c.Int("copies"), CopiesSet: c.IsSet("copies")}
 	switch {
 	case r.Witness && len(r.Drives) > 0:
 		return r, usagef("sheep setup: a witness stores no data: leave out --witness or --drive")
@@ -129,8 +129,8 @@ func (s *shell) setup(c *cli.Context) error {
 	if err != nil {
 		return &coded{exitFailed, fmt.Sprintf("Failed to set up the node: %v. Repeat the command to continue.", err)}
 	}
-	if result.Waits {
-		s.printf("The node runs, and waits for the other nodes of its cluster: see sheep cluster info\n")
+	if result.Waits != "" {
+		s.printf("%s\n", result.Waits)
 		return nil
 	}
 	fmt.Fprintln(s.stdout, "Running `sheep cluster doctor`")

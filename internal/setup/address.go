@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -16,7 +17,8 @@ import (
 
 const (
 	nodePort    = 7000
-	dialTimeout = 5 * time.Second
+	gossipPort  = "7946"
+	dialTimeout = 3 * time.Second
 )
 
 // Address is an address of this machine.
@@ -53,6 +55,28 @@ func machineAddresses() (all []Address) {
 	return all
 }
 
+// temporaryAddresses are this machine's IPv6 privacy addresses (RFC 8981), each with its subnet.
+// The kernel prefers them for outgoing connections.
+func temporaryAddresses() map[netip.Addr]netip.Prefix {
+	table, _ := readOptional("/proc/net/if_inet6")
+	return parseTemporary(table)
+}
+
+func parseTemporary(table string) map[netip.Addr]netip.Prefix {
+	found := map[netip.Addr]netip.Prefix{}
+	for line := range strings.Lines(table) {
+		var raw []byte
+		var link, bits, scope, flags int
+		fmt.Sscanf(line, "%x %x %x %x %x", &raw, &link, &bits, &scope, &flags) // a bad line has no flags
+		if ip, ok := netip.AddrFromSlice(raw); ok && flags&syscall.IFA_F_TEMPORARY != 0 {
+			found[ip] = netip.PrefixFrom(ip, bits).Masked()
+		}
+	}
+	return found
+}
+
+func noneRegistered() []string { return nil }
+
 func isOwn(ip netip.Addr) bool {
 	return slices.ContainsFunc(machineAddresses(), func(a Address) bool { return a.IP == ip })
 }
@@ -60,10 +84,6 @@ func isOwn(ip netip.Addr) bool {
 // chooseAddress returns the node's host:port. former is the one that its cluster knows, or "".
 func (r *Request) chooseAddress(ctx context.Context, former string) (string, error) {
 	if was, err := netip.ParseAddrPort(former); former != "" && (err != nil || !isOwn(was.Addr())) {
-		// Two machines that mount the same drive destroy it.
-		if answers(ctx, former) {
-			return "", fmt.Errorf("the drive belongs to the node at %s, which runs on another machine", former)
-		}
 		if !r.Listen.IsSingleIP() {
 			return "", fmt.Errorf("the drive belongs to the node at %s, which is no address of this machine. If the drive has moved here, name the new address with --listen", former)
 		}
@@ -71,12 +91,19 @@ func (r *Request) chooseAddress(ctx context.Context, former string) (string, err
 		return former, nil
 	}
 	ip, err := r.chooseIP(ctx)
+	if subnet, temporary := temporaryAddresses()[ip]; temporary {
+		lasting, found := wire.OwnAddress(subnet, noneRegistered)
+		if _, also := temporaryAddresses()[lasting]; also || !found || r.Listen.IsValid() {
+			return "", fmt.Errorf("%s is a temporary address, which this machine will lose: name a fixed one with --listen", ip)
+		}
+		ip = lasting
+	}
 	return netip.AddrPortFrom(ip, nodePort).String(), err
 }
 
 func (r *Request) chooseIP(ctx context.Context) (netip.Addr, error) {
 	if r.Listen.IsValid() {
-		ip, found := wire.OwnAddress(r.Listen, func() []string { return nil })
+		ip, found := wire.OwnAddress(r.Listen, noneRegistered)
 		if !found {
 			return ip, fmt.Errorf("this machine has no address in %s", r.Listen)
 		}
@@ -90,7 +117,8 @@ func (r *Request) chooseIP(ctx context.Context) (netip.Addr, error) {
 		defer c.Close()
 		return c.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap(), nil
 	}
-	list := candidates(machineAddresses())
+	temporary := temporaryAddresses()
+	list := candidates(slices.DeleteFunc(machineAddresses(), func(a Address) bool { return temporary[a.IP].IsValid() }))
 	switch {
 	case len(list) == 0:
 		return netip.Addr{}, errors.New("this machine has no address that others can reach: configure its network, or name one with --listen")

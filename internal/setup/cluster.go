@@ -24,8 +24,8 @@ const (
 
 // Result is how the cluster stands after the setup.
 type Result struct {
-	// Waits says that the node is a member, but that its cluster has no quorum yet.
-	Waits bool
+	// Waits explains that the node is a member, but that its cluster has no quorum; "": it serves.
+	Waits string
 	// Lacking is how many more nodes with drives the cluster needs for its copies.
 	Lacking int
 	// Token lets them join. It is "" if the request had a token itself, or if none is lacking.
@@ -74,17 +74,18 @@ func (p *Plan) enterCluster(ctx context.Context, out io.Writer) (Result, error) 
 		return err
 	})
 	if err != nil && id.Formatted && ctx.Err() == nil {
-		return Result{Waits: true}, nil
-	} else if err != nil {
-		return Result{}, fmt.Errorf("the node is not in service: %w; the ports 7000 and 7946 must be open between the nodes", err)
-	}
-	if id.Cluster != "" {
-		if err := p.checkSameCluster(m); err != nil {
-			return Result{}, err
+		if st, down := node.ShortStatus(ctx); down == nil && st.Leader == "" {
+			return p.withoutQuorum(ctx, err)
 		}
 	}
+	if err != nil {
+		return Result{}, notInService(err)
+	}
+	if err := p.checkJoined(ctx); err != nil {
+		return Result{}, err
+	}
 	for i, d := range p.Drives {
-		if i > 0 && !slices.ContainsFunc(id.Disks, func(k nodedir.Disk) bool { return k.UUID == d.holds.store }) {
+		if i > 0 && !hasDrive(&id, d) {
 			fmt.Fprintf(out, "Adding %s\n", d.Dir)
 			if err := node.AddDisk(ctx, d.Dir); err != nil {
 				return Result{}, err
@@ -94,20 +95,12 @@ func (p *Plan) enterCluster(ctx context.Context, out io.Writer) (Result, error) 
 	return p.complete(ctx, node, m, out)
 }
 
-// checkSameCluster catches a machine on which setup first ran without --join.
-func (p *Plan) checkSameCluster(m *state.Map) error {
-	token := p.request.Join
-	if token == nil || slices.ContainsFunc(m.Nodes, func(n *state.Node) bool { return n.Addr == token.Addr }) {
-		return nil
-	}
-	if len(m.Nodes) > 1 || len(m.VDIs) > 0 {
-		return fmt.Errorf("this machine's node is a member of a cluster that has no node %s: leave out --join", token.Addr)
-	}
-	dirs := dataDir
-	for _, d := range p.Drives[min(1, len(p.Drives)):] {
-		dirs += " " + d.Dir
-	}
-	return fmt.Errorf("this machine has a cluster of its own, without VDIs: delete it with `systemctl stop sheep && find %s -mindepth 1 -delete`", dirs)
+func notInService(why error) error {
+	return fmt.Errorf("the node is not in service: %w; see journalctl -u sheep, and check that TCP ports 7000 and 7946 and UDP port 7946 are open between the nodes", why)
+}
+
+func hasDrive(node *nodedir.Identity, d *Drive) bool {
+	return slices.ContainsFunc(node.Disks, func(k nodedir.Disk) bool { return k.UUID == d.holds.store })
 }
 
 // createOrJoin allows for an interrupted setup's request, which may still run or have succeeded.
@@ -171,7 +164,11 @@ func (p *Plan) complete(ctx context.Context, node *manage.Client, m *state.Map, 
 			storing++
 		}
 	}
-	if storing == 2 && witnesses > 0 && copies == 3 && len(m.VDIs) == 0 {
+	pair := storing == 2 && witnesses > 0
+	if asked := p.request.Copies; p.request.CopiesSet && asked != copies && !(pair && asked == 3 && copies == 2) {
+		return r, fmt.Errorf("this machine's cluster exists already, with --copies %d: leave out --copies, or run `sheep cluster alter-copy --copies %d`", copies, asked)
+	}
+	if pair && copies == 3 && len(m.VDIs) == 0 {
 		fmt.Fprintln(out, "Two nodes and a witness keep 2 copies. If a third node with a drive follows, run: sheep cluster alter-copy --copies 3")
 		if _, err := node.Observed(manage.Observer{Confirm: func(manage.Notice) error { return nil }}).SetDefaultCopies(ctx, manage.DefaultCopiesRequest{Copies: 2}); err != nil {
 			return r, fmt.Errorf("change the number of copies: %w", err)

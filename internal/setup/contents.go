@@ -2,25 +2,32 @@ package setup
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
+	"time"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/sheepdog-go/sheepdog/cluster/metafile"
 	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
+// keysName is the file beside node.json that has the keys of a secure node.
+const keysName = "keys.json"
+
 // contents is what a directory holds.
 type contents struct {
-	empty bool
-	node  *nodedir.Identity // nil: it is no first directory
-	store string            // the UUID of its store; "": it has none
-	saved *state.Map        // of a first directory; nil below level 3
+	empty   bool
+	node    *nodedir.Identity // nil: it is no first directory
+	store   string            // the UUID of its store; "": it has none
+	storeOf string            // the cluster of that store
+	keys    *trust.SavedKeys  // nil: it has none that can be read
+	saved   *state.Map        // of a first directory; nil below level 3
+	savedAt time.Time
 }
 
 func (c contents) cluster() string {
@@ -45,7 +52,7 @@ func readContents(dir string) (c contents, err error) {
 	}
 	c.empty = !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" })
 	if id, err := objstore.ReadIdentity(objstore.Config{Dir: dir, FS: vfs.ReadOnly(vfs.OS{})}); err == nil {
-		c.store = id.Disk
+		c.store, c.storeOf = id.Disk, id.Cluster
 	}
 	id, err := nodedir.ReadIdentity(dir, nil)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -54,31 +61,14 @@ func readContents(dir string) (c contents, err error) {
 		return c, err
 	}
 	c.node = &id
-	if m, _, err := nodedir.ReadSavedMap(dir, nil); err == nil {
-		c.saved = m
+	if m, at, err := nodedir.ReadSavedMap(dir, nil); err == nil {
+		c.saved, c.savedAt = m, at
+	}
+	file := metafile.Mirror{FS: vfs.ReadOnly(vfs.OS{}), Name: filepath.Join(dir, nodedir.Epoch, keysName)}
+	if saved, err := file.Read(func([]byte) bool { return true }); err == nil {
+		if keys, err := trust.OpenSavedKeys(id.UUID, saved.JSON); err == nil {
+			c.keys = keys
+		}
 	}
 	return c, nil
-}
-
-// withoutReplay are the file systems that are examined, each with the option that keeps a read-only
-// mount from writing its journal back.
-var withoutReplay = map[string]string{"ext4": "noload", "xfs": "norecovery"}
-
-// peek reads an unmounted file system, and writes nothing to it. The mount is detached at once, so
-// it ends with this process.
-func peek(device, kind string) (contents, error) {
-	dir, err := os.MkdirTemp("/run", "sheep-setup-")
-	if err != nil {
-		return contents{}, err
-	}
-	defer os.Remove(dir)
-	if err := unix.Mount(device, dir, kind, unix.MS_RDONLY|unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, withoutReplay[kind]); err != nil {
-		return contents{}, fmt.Errorf("mount it read-only: %w", err)
-	}
-	top, err := os.Open(dir)
-	if err := errors.Join(err, unix.Unmount(dir, unix.MNT_DETACH)); err != nil {
-		return contents{}, err
-	}
-	defer top.Close()
-	return readContents(fmt.Sprintf("/proc/self/fd/%d", top.Fd()))
 }

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/internal/hostdir"
 	"github.com/sheepdog-go/sheepdog/internal/units"
@@ -45,6 +46,9 @@ const (
 	blankBytes = 16 << 20
 	// sizeMin leaves room for the journal and some data.
 	sizeMin = 1 << 30
+	// bytesPerInode gives 15 million files for each TB, whose tables take 0.4 % of the drive. A TB of
+	// shards has a million files, and more if the data compresses. Sparse objects are smaller too.
+	bytesPerInode = "65536"
 
 	// intentFile names the drive on which mkfs runs. mkfs writes the signature last, so its remains
 	// cannot be told from unknown data otherwise.
@@ -84,17 +88,36 @@ func examine(ctx context.Context, path string) (*Drive, error) {
 		d.Step, d.holds.empty = Format, true
 		return d, nil
 	}
-	if len(signatures) == 1 && withoutReplay[signatures[0]] != "" {
+	if len(signatures) == 1 && peekers[signatures[0]] != nil {
 		if ours, err := d.examineFileSystem(ctx); ours || err != nil {
 			return d, err
 		}
 	}
-	return nil, notEmpty(path, "a signature of "+strings.Join(signatures, ", "))
+	return nil, d.notEmpty("a signature of " + strings.Join(signatures, ", "))
 }
 
-func notEmpty(path, what string) error {
-	return fmt.Errorf("%s is not empty: it has %s. Check the name with lsblk -f. To give up all that is on it, run: wipefs -a %[1]s && blkdiscard -fz -l %[3]dM %[1]s",
-		path, what, blankBytes>>20)
+func (d *Drive) notEmpty(what string) error {
+	return fmt.Errorf("%s is not empty: it has %s. Check the name with lsblk -f. To give up all that is on it, run: %s", d.Path, what, d.eraseCommand())
+}
+
+// eraseCommand makes the drive blank.
+func (d *Drive) eraseCommand() string {
+	path, flags := state.Quote(d.Path), "-a"
+	// wipefs erases a table within a partition only by force. Otherwise it shall refuse a busy drive.
+	mapped, _ := os.ReadFile(d.sysfs("dm/uuid"))
+	if _, err := os.Stat(d.sysfs("partition")); err == nil || bytes.HasPrefix(mapped, []byte("part")) {
+		flags = "-af"
+	}
+	command := fmt.Sprintf("wipefs %s %s && blkdiscard -fz -l %dM %[2]s", flags, path, blankBytes>>20)
+	if d.hasPartitions() { // the kernel may remember them without a table
+		command = "partx -d " + path + " && " + command
+	}
+	return command
+}
+
+func (d *Drive) hasPartitions() bool {
+	parts, _ := filepath.Glob(d.sysfs("*/partition"))
+	return len(parts) > 0
 }
 
 func (d *Drive) examineMounted(ctx context.Context, mounts []string) (err error) {
@@ -110,7 +133,8 @@ func (d *Drive) examineMounted(ctx context.Context, mounts []string) (err error)
 		return err
 	}
 	// A node that was killed while it took the drive in has left the beginnings of a store.
-	prepared := label == ownLabel() && (d.holds.empty || strings.HasPrefix(d.Dir, furtherDirs))
+	further := strings.HasPrefix(d.Dir, furtherDirs)
+	prepared := label == ownLabel() && (d.holds.empty || further) || further && d.holds.empty
 	if d.Dir != dataDir && (d.holds.node != nil || d.holds.store == "" && !prepared) {
 		return fmt.Errorf("%s is in use: it is mounted at %s", d.Path, d.Dir)
 	}
@@ -123,7 +147,7 @@ func (d *Drive) examineFileSystem(ctx context.Context) (ours bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	if d.holds, err = peek(d.Path, d.kind); err != nil {
+	if d.holds, err = peek(ctx, d.Path, d.kind); err != nil {
 		return false, fmt.Errorf("%s has a file system that cannot be read: %w; check it with fsck", d.Path, err)
 	}
 	d.Step = Mount
@@ -167,8 +191,8 @@ func (d *Drive) checkUnused(blank bool) error {
 	if !blank {
 		return nil
 	}
-	if parts, _ := filepath.Glob(d.sysfs("*/partition")); len(parts) > 0 {
-		return notEmpty(d.Path, "partitions")
+	if d.hasPartitions() {
+		return d.notEmpty("partitions")
 	}
 	if d.size < sizeMin {
 		return fmt.Errorf("%s has only %s: a drive needs at least %s", d.Path, units.Human(uint64(d.size)), units.Human(uint64(sizeMin)))
@@ -178,7 +202,7 @@ func (d *Drive) checkUnused(blank bool) error {
 		return err
 	}
 	if intent, _ := readOptional(intentFile); intent != d.intent() && len(bytes.TrimLeft(start, "\x00")) > 0 {
-		return notEmpty(d.Path, "data of an unknown kind at its start")
+		return d.notEmpty("data of an unknown kind at its start")
 	}
 	return nil
 }
@@ -231,10 +255,16 @@ func (d *Drive) prepare(ctx context.Context, out io.Writer) error {
 	if err := os.MkdirAll(d.Dir, 0o700); err != nil {
 		return err
 	}
-	if dirs, _ := mountPoints(d.dev); slices.Contains(dirs, d.Dir) { // systemd was quicker
-		return nil
+	if dirs, _ := mountPoints(d.dev); !slices.Contains(dirs, d.Dir) { // systemd may have been quicker
+		if _, err := run(ctx, "mount", "-t", d.kind, d.Path, d.Dir); err != nil {
+			return err
+		}
 	}
-	_, err = run(ctx, "mount", "-t", d.kind, d.Path, d.Dir)
+	// The mount has replayed the journal, so the drive may hold more than it seemed to.
+	d.Step = Keep
+	if d.holds, err = readContents(d.Dir); err == nil && d.holds.empty {
+		err = os.Chmod(d.Dir, 0o700)
+	}
 	return err
 }
 
@@ -253,7 +283,7 @@ func (d *Drive) format(ctx context.Context) error {
 	if err := durable.WriteFile(intentFile, []byte(d.intent()), 0o600); err != nil {
 		return err
 	}
-	if _, err := run(ctx, "mkfs.ext4", "-q", "-L", ownLabel(), d.Path); err != nil {
+	if _, err := run(ctx, "mkfs.ext4", "-q", "-m", "0", "-i", bytesPerInode, "-L", ownLabel(), d.Path); err != nil {
 		return err
 	}
 	_, err = d.readTags(ctx)

@@ -16,8 +16,7 @@ const furtherDirs = "/mnt/sheepdog"
 
 const seeReplace = "see \"The first directory is lost\" in the manual's page on nodes and drives"
 
-// planDrives examines the drives, and gives each its directory. That of dataDir comes first.
-func planDrives(ctx context.Context, paths []string) ([]*Drive, error) {
+func examineAll(ctx context.Context, paths []string) ([]*Drive, error) {
 	drives := []*Drive{}
 	for _, path := range paths {
 		path, err := filepath.Abs(path)
@@ -33,15 +32,20 @@ func planDrives(ctx context.Context, paths []string) ([]*Drive, error) {
 		}
 		drives = append(drives, d)
 	}
+	return drives, nil
+}
+
+// planDrives gives each drive its directory. That of dataDir comes first.
+func planDrives(drives []*Drive) error {
 	table, err := readFstab()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if len(drives) > 0 && hasStrayNode() {
-		return nil, fmt.Errorf("%s has the files of a node that was started without a drive. It never had a cluster, "+
+		return fmt.Errorf("%s has the files of a node that was started without a drive. It never had a cluster, "+
 			"so they hold no VDI: put them aside with `systemctl stop sheep && mv -T --backup=numbered %[1]s %[1]s.old`", dataDir)
 	}
-	return drives, arrange(drives, table, isVacant)
+	return arrange(drives, table, isVacant)
 }
 
 // hasStrayNode reports whether a node has been started on the system disk, and has got no further.
@@ -130,12 +134,13 @@ func (d *Drive) returnTo(first *Drive) error {
 		return nil
 	}
 	if first.holds.node == nil {
-		return fmt.Errorf("%s holds data of a node, but is not that node's first drive: name that one too. If it is lost, %s", d.Path, seeReplace)
+		return fmt.Errorf("%s holds data of a node of cluster %s, but is not that node's first drive: name that one too. If it is lost, %s. %s",
+			d.Path, d.holds.storeOf, seeReplace, toGiveUp(d.giveUpCommands()))
 	}
 	disks := first.holds.node.Disks
 	i := slices.IndexFunc(disks, func(k nodedir.Disk) bool { return k.UUID == d.holds.store })
 	if i < 0 && d.Step != Keep { // a mounted one may be from an interrupted setup: the node decides
-		return fmt.Errorf("%s holds data, but is no drive of the node on %s", d.Path, first.Path)
+		return fmt.Errorf("%s holds data of cluster %s, but is no drive of the node on %s. %s", d.Path, d.holds.storeOf, first.Path, toGiveUp(d.giveUpCommands()))
 	}
 	if d.Dir == "" {
 		d.Dir = disks[i].Dir

@@ -3,8 +3,8 @@ package setup
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -37,7 +37,7 @@ func parseOptions(text string) (o options) {
 }
 
 // valueFlags are the flags with a value that setup reads or writes.
-var valueFlags = []string{"--listen", "--peer-listen", "--vnodes", "--zone", "--join", "--gossip-port"}
+var valueFlags = []string{"--listen", "--peer-listen", "--vnodes", "--zone", "--join", "--gossip-port", "--name", "--advertise"}
 
 func (o options) has(flag string) bool { return slices.Contains(o, flag) }
 
@@ -61,6 +61,18 @@ func (o options) with(flag, value string) options {
 
 func (o options) witness() bool { return o.has("--witness") || o.value("--vnodes") == "0" }
 
+// namesAddress reports whether somebody has configured a node, whose options setup keeps.
+func (o options) namesAddress() bool {
+	listen := o.value("--listen")
+	return listen != packagedListen && listen != ""
+}
+
+// advertised is the address by which other nodes know one at which this node listens.
+func (o options) advertised(addr string) string {
+	host, port, _ := net.SplitHostPort(addr)
+	return net.JoinHostPort(cmp.Or(o.value("--advertise"), host), port)
+}
+
 func (o options) String() string { return strings.Join(o, " ") }
 
 func configuredOptions() (options, error) {
@@ -75,14 +87,15 @@ func configuredOptions() (options, error) {
 }
 
 // planOptions sets Address and Options. Options that already name an address are never changed.
-func (p *Plan) planOptions(ctx context.Context, o options, found contents) (err error) {
+func (p *Plan) planOptions(ctx context.Context) (err error) {
+	o, found := p.configured, p.found
 	r, former := &p.request, found.former()
 	if former != nil && r.Witness && former.VNodes != 0 {
-		return errors.New("this machine's node stores data, and cannot become a witness")
+		return p.inTheWay("which stores data, and cannot become a witness")
 	}
-	if listen := o.value("--listen"); listen != packagedListen && listen != "" {
+	if o.namesAddress() {
 		p.Address, p.Options = nodes.Configured().Own, o.String()
-		return p.checkConfigured(o)
+		return p.request.checkConfigured(o, p.Cluster == "")
 	}
 	formerAddr := ""
 	if former != nil {
@@ -91,7 +104,7 @@ func (p *Plan) planOptions(ctx context.Context, o options, found contents) (err 
 	if p.Address, err = r.chooseAddress(ctx, formerAddr); err != nil {
 		return err
 	}
-	next := o.with("--listen", p.Address)
+	next := o.with("--listen", r.listenOption(p.Address))
 	if !next.has("--secure") {
 		next = append(options{"--secure"}, next...)
 	}
@@ -107,10 +120,19 @@ func (p *Plan) planOptions(ctx context.Context, o options, found contents) (err 
 	return nil
 }
 
+// listenOption keeps a subnet, so that the node follows its machine's address within it.
+func (r *Request) listenOption(addr string) string {
+	subnet := r.Listen.Masked()
+	if !subnet.IsValid() || subnet.IsSingleIP() || !state.UsablePeerAddr(subnet.Addr()) {
+		return addr
+	}
+	_, port, _ := net.SplitHostPort(addr)
+	return net.JoinHostPort(subnet.String(), port)
+}
+
 // checkConfigured refuses a request that the machine's own options contradict.
-func (p *Plan) checkConfigured(o options) error {
-	r := p.request
-	addr, err := netip.ParseAddrPort(p.Address)
+func (r *Request) checkConfigured(o options, newNode bool) error {
+	addr, err := netip.ParseAddrPort(nodes.Configured().Own)
 	why := ""
 	switch {
 	case r.Listen.IsValid() && (err != nil || !r.Listen.Contains(addr.Addr())):
@@ -121,7 +143,7 @@ func (p *Plan) checkConfigured(o options) error {
 		why = "a node that stores data"
 	case len(r.Drives) > 0 && o.witness():
 		why = "a witness"
-	case p.Cluster == "" && !o.has("--secure"):
+	case newNode && !o.has("--secure"):
 		why = "a node without --secure"
 	default:
 		return nil

@@ -1,6 +1,8 @@
 // Package setup turns a machine with the package into a member of a secure cluster.
 //
-// NewPlan examines the machine and changes nothing. Plan.Apply then takes these steps:
+// NewPlan examines the machine and changes nothing. It asks the cluster about a node that the machine
+// has already (oldnode.go), or whether a new one could join (newnode.go). Plan.Apply then takes
+// these steps:
 //
 //	format the blank drives ─▶ enter them in fstab ─▶ mount them ─▶ write sheep.conf
 //	  ─▶ start the node ─▶ create or join the cluster ─▶ add the further drives
@@ -37,6 +39,7 @@ type Request struct {
 	PeerListen string       // the daemon's --peer-listen; "": none
 	Join       *trust.Token // nil: create a cluster, unless the node has one
 	Copies     int          // of a new cluster
+	CopiesSet  bool         // the operator has named them, so an existing cluster must have as many
 
 	// Choose asks which of several addresses the node shall use. nil: nobody can be asked.
 	Choose func([]Address) (Address, error)
@@ -48,8 +51,11 @@ type Plan struct {
 	Address string   `json:"address"` // host:port
 	Options string   `json:"options"` // SHEEP_OPTIONS
 	Cluster string   `json:"cluster"` // that the node belongs to already; "": none
+	Notes   []string `json:"notes,omitempty"`
 
 	request      Request
+	configured   options  // SHEEP_OPTIONS before the setup
+	found        contents // of the node's first directory
 	writeOptions bool
 }
 
@@ -65,52 +71,40 @@ func NewPlan(ctx context.Context, r Request) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Plan{request: r}
-	if p.Drives, err = planDrives(ctx, r.Drives); err != nil {
+	p := &Plan{request: r, configured: current}
+	if p.Drives, err = examineAll(ctx, r.Drives); err != nil {
 		return nil, err
 	}
-	found, err := p.firstDirectory()
-	if err != nil {
+	if err := p.findNode(ctx); err != nil {
 		return nil, err
 	}
-	p.Cluster = found.cluster()
-	if err := p.planOptions(ctx, current, found); err != nil {
+	if err := p.checkFirstDirectory(); err != nil {
 		return nil, err
 	}
-	return p, p.checkToken(ctx)
+	if err := planDrives(p.Drives); err != nil {
+		return nil, err
+	}
+	if err := p.planOptions(ctx); err != nil {
+		return nil, err
+	}
+	return p, p.checkNetwork(ctx)
 }
 
-// firstDirectory returns what the node's first directory will hold.
-func (p *Plan) firstDirectory() (contents, error) {
-	if len(p.Drives) > 0 {
-		return p.Drives[0].holds, nil
-	}
-	found, err := readContents(dataDir)
-	if err != nil {
-		return found, err
-	}
+// checkFirstDirectory refuses a request without the drive that the node needs, or with one that
+// would hide a node.
+func (p *Plan) checkFirstDirectory() error {
 	table, err := readFstab()
 	mounted := isMountPoint(dataDir)
 	switch {
 	case err != nil:
-		return found, err
+		return err
+	case len(p.Drives) > 0 && p.Cluster != "" && !mounted && p.nodeDrive() == nil:
+		return p.inTheWay("which is on the system disk: to keep it, leave out --drive")
+	case len(p.Drives) > 0:
 	case table.source(dataDir) != "" && !mounted:
-		return found, fmt.Errorf("%s names a drive for %s, which is not mounted: mount it, or delete that line", fstabFile, dataDir)
-	case !p.request.Witness && !mounted && found.node == nil:
-		return found, errors.New("name the node's drive with --drive, such as /dev/sdb (lsblk lists them), or use --witness")
-	}
-	return found, nil
-}
-
-// checkToken fails before anything is changed if the token is of no use.
-func (p *Plan) checkToken(ctx context.Context) error {
-	token := p.request.Join
-	switch {
-	case token == nil:
-	case p.Cluster == "" && token.Addr == p.Address:
-		return errors.New("the token was created on this machine: use it on the others")
-	case p.Cluster == "" && !answers(ctx, token.Addr):
-		return fmt.Errorf("the token's node does not answer at %s: check that it runs, and that the ports 7000 and 7946 are open", token.Addr)
+		return fmt.Errorf("%s names a drive for %s, which is not mounted: mount it, or delete that line", fstabFile, dataDir)
+	case !p.request.Witness && !mounted && p.found.node == nil:
+		return errors.New("name the node's drive with --drive, such as /dev/sdb (lsblk lists them), or use --witness")
 	}
 	return nil
 }
@@ -142,14 +136,27 @@ func (p *Plan) Print(out io.Writer) error {
 	default:
 		fmt.Fprintf(w, "Cluster\tcreate a new, secure one with --copies %d\n", r.Copies)
 	}
+	for _, note := range p.Notes {
+		fmt.Fprintf(w, "Note\t%s\n", note)
+	}
 	return w.Flush()
 }
 
 // Apply carries the plan out, and reports each step to out.
 func (p *Plan) Apply(ctx context.Context, out io.Writer) (Result, error) {
+	if p.Formats() { // the token may have expired while the operator read the plan
+		if err := p.checkNetwork(ctx); err != nil {
+			return Result{}, err
+		}
+	}
 	for _, d := range p.Drives {
 		if err := d.prepare(ctx, out); err != nil {
 			return Result{}, fmt.Errorf("prepare %s: %w", d.Path, err)
+		}
+	}
+	if p.Cluster == "" { // a drive's journal may have hidden a node
+		if err := p.findNode(ctx); err != nil {
+			return Result{}, err
 		}
 	}
 	if p.writeOptions {

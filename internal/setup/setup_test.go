@@ -3,12 +3,16 @@ package setup
 import (
 	"fmt"
 	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 )
 
 // The end-to-end test hosts/setup-drives has real drives.
@@ -118,6 +122,76 @@ func FuzzFiles(f *testing.F) {
 		o := parseOptions(text)
 		if !slices.Contains(o.with("--listen", "new"), "new") {
 			t.Errorf("%q", o)
+		}
+	})
+}
+
+func TestASubnetIsSavedAsASubnet(t *testing.T) {
+	for listen, want := range map[string]string{"10.0.0.7/24": "10.0.0.0/24:7001", "fd00::/64": "[fd00::/64]:7001",
+		"10.0.0.7/32": "10.0.0.7:7001", "0.0.0.0/0": "10.0.0.7:7001"} {
+		r := Request{Listen: netip.MustParsePrefix(listen)}
+		if got := r.listenOption("10.0.0.7:7001"); got != want {
+			t.Errorf("%s: got %s", listen, got)
+		}
+	}
+}
+
+func TestNamesAndAddressesOfMembers(t *testing.T) {
+	for _, c := range []struct {
+		member        trust.PreviewNode
+		refusal, note string
+	}{
+		{trust.PreviewNode{Name: "b", Addr: "b:7000", Up: true}, "<nil>", "[]"},
+		{trust.PreviewNode{Name: "A", Addr: "b:7000", Up: true}, "is named A too", "[]"},
+		{trust.PreviewNode{Name: "a", Addr: "b:7000", ID: 3}, "sheep node rm 3", "[]"},
+		{trust.PreviewNode{Name: "b", Addr: "a:7000", Up: true}, "another address", "[]"},
+		{trust.PreviewNode{Name: "a", Addr: "a:7000", ID: 3}, "<nil>", "sheep node rm 3"},
+	} {
+		notes, err := checkUnique(trust.PreviewNode{Name: "a", Addr: "a:7000"}, []trust.PreviewNode{c.member})
+		if !strings.Contains(fmt.Sprint(err), c.refusal) || !strings.Contains(fmt.Sprint(notes), c.note) {
+			t.Errorf("%+v: got %v, %v", c.member, notes, err)
+		}
+	}
+}
+
+func TestStartingOverSparesTheOperatorsFiles(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "it's a drive")
+	for _, name := range []string{"obj/1", "journal", "photos"} {
+		if err := os.MkdirAll(filepath.Join(dir, name), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	said, err := exec.Command("sh", "-c", emptyCommand(dir)).CombinedOutput()
+	if left, _ := os.ReadDir(dir); err != nil || len(left) != 1 || left[0].Name() != "photos" {
+		t.Errorf("left %v: %v, %s", left, err, said)
+	}
+}
+
+const (
+	sampleListing   = "/2/040755/0/0/.//\n/12/100600/0/0/identity/171/\n/0/000000/0/0/gone/0/\n"
+	sampleAddresses = "fd000000000000000000000000000002 02 40 00 80 eth0\nfd0000000000000000000000000000ab 02 40 00 01 eth0\n"
+)
+
+func TestListings(t *testing.T) {
+	if got := fmt.Sprint(parseListing(sampleListing), parseTemporary(sampleAddresses)); got != "map[.:0 identity:171] map[fd00::ab:fd00::/64]" {
+		t.Error(got)
+	}
+}
+
+// FuzzListings: no name from a stranger's drive has a slash, and an address lies in its subnet.
+func FuzzListings(f *testing.F) {
+	f.Add(sampleListing)
+	f.Add(sampleAddresses)
+	f.Fuzz(func(t *testing.T, text string) {
+		for name, size := range parseListing(text) {
+			if strings.Contains(name, "/") || size < 0 {
+				t.Errorf("%q has %d bytes", name, size)
+			}
+		}
+		for ip, subnet := range parseTemporary(text) {
+			if subnet.IsValid() && !subnet.Contains(ip) {
+				t.Errorf("%v is not in %v", ip, subnet)
+			}
 		}
 	})
 }
