@@ -81,6 +81,18 @@ const (
 		"if they or their logs are lost, run `sheep cluster rescue` on a node that has its log, which gives up what only they know"
 )
 
+// ForPredecessor is the advice for a new machine with the name or address of a node that is down.
+func ForPredecessor(id state.NodeID) string {
+	return "If that node's drives still work, set this machine up with them. If they are lost, give up its copies with " + removals([]state.NodeID{id})
+}
+
+// ForUsedMachine is the advice for an old node that is in the way of a setup. The commands erase
+// it.
+func ForUsedMachine(commands []string) string {
+	return "If you still need any of its data, first save that with sheep disk export. " +
+		"To destroy the data and start over, run `" + strings.Join(commands, " && ") + "`"
+}
+
 // Advice about the whole cluster.
 const (
 	StartOver       = "to start over, export the VDIs that you need, then stop all nodes and empty their directories, which destroys all data"

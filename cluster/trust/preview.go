@@ -18,8 +18,8 @@ import (
 // Newcomer is a machine that wants to know whether it could join.
 type Newcomer struct {
 	UUID string // of its node; "": it has none yet
-	// The token's node connects to these, unless they are "". It also sends the token's ID to Gossip
-	// by UDP.
+	// The token's node connects to these, unless they are "". It also sends the token's ID to
+	// Gossip by UDP.
 	Addr, Gossip string
 }
 
@@ -41,8 +41,9 @@ type PreviewNode struct {
 // previewDatagrams are sent to a newcomer, since one may be lost.
 const previewDatagrams = 3
 
-// Preview tries the token, and changes nothing in the cluster. The error wraps state.ErrWrong if the
-// cluster refuses the token. It is errors.ErrUnsupported if the node runs release 0.6 or earlier.
+// Preview tries the token, and changes nothing in the cluster. The error wraps state.ErrWrong if
+// the cluster refuses the token. It is errors.ErrUnsupported if the node runs release 0.6 or
+// earlier.
 func (t Token) Preview(ctx context.Context, network wire.Network, n Newcomer) (*Preview, error) {
 	key, err := pki.NewKey()
 	if err != nil {

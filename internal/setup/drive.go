@@ -46,8 +46,9 @@ const (
 	blankBytes = 16 << 20
 	// sizeMin leaves room for the journal and some data.
 	sizeMin = 1 << 30
-	// bytesPerInode gives 15 million files for each TB, whose tables take 0.4 % of the drive. A TB of
-	// shards has a million files, and more if the data compresses. Sparse objects are smaller too.
+	// bytesPerInode gives 15 million files for each TB, whose tables take 0.4 % of the drive. A TB
+	// of shards has a million files, and more if the data compresses. Sparse objects are smaller
+	// too.
 	bytesPerInode = "65536"
 
 	// intentFile names the drive on which mkfs runs. mkfs writes the signature last, so its remains
@@ -103,14 +104,15 @@ func (d *Drive) notEmpty(what string) error {
 // eraseCommand makes the drive blank.
 func (d *Drive) eraseCommand() string {
 	path, flags := state.Quote(d.Path), "-a"
-	// wipefs erases a table within a partition only by force. Otherwise it shall refuse a busy drive.
+	// wipefs erases a table within a partition only by force. Otherwise it shall refuse a busy
+	// drive.
 	mapped, _ := os.ReadFile(d.sysfs("dm/uuid"))
 	if _, err := os.Stat(d.sysfs("partition")); err == nil || bytes.HasPrefix(mapped, []byte("part")) {
 		flags = "-af"
 	}
 	command := fmt.Sprintf("wipefs %s %s && blkdiscard -fz -l %dM %[2]s", flags, path, blankBytes>>20)
 	if d.hasPartitions() { // the kernel may remember them without a table
-		command = "partx -d " + path + " && " + command
+		command = "partx -d --nr 1:255 " + path + " && " + command
 	}
 	return command
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 )
 
@@ -135,12 +136,12 @@ func (d *Drive) returnTo(first *Drive) error {
 	}
 	if first.holds.node == nil {
 		return fmt.Errorf("%s holds data of a node of cluster %s, but is not that node's first drive: name that one too. If it is lost, %s. %s",
-			d.Path, d.holds.storeOf, seeReplace, toGiveUp(d.giveUpCommands()))
+			d.Path, d.holds.storeOf, seeReplace, health.ForUsedMachine(d.giveUpCommands()))
 	}
 	disks := first.holds.node.Disks
 	i := slices.IndexFunc(disks, func(k nodedir.Disk) bool { return k.UUID == d.holds.store })
 	if i < 0 && d.Step != Keep { // a mounted one may be from an interrupted setup: the node decides
-		return fmt.Errorf("%s holds data of cluster %s, but is no drive of the node on %s. %s", d.Path, d.holds.storeOf, first.Path, toGiveUp(d.giveUpCommands()))
+		return fmt.Errorf("%s holds data of cluster %s, but is no drive of the node on %s. %s", d.Path, d.holds.storeOf, first.Path, health.ForUsedMachine(d.giveUpCommands()))
 	}
 	if d.Dir == "" {
 		d.Dir = disks[i].Dir

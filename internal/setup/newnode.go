@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -100,20 +101,20 @@ func tryToJoin(ctx context.Context, token *trust.Token, self trust.PreviewNode, 
 	return notes, nil
 }
 
-// checkUnique refuses a member's name, by which handovers and power-offs know a host, and a member's
-// address. A machine may take both from a node that is down, since the two can never run together.
+// checkUnique refuses a member's name, by which handovers and power-offs know a host, and a
+// member's address. A machine may take both from a node that is down, since the two can never run
+// together.
 func checkUnique(self trust.PreviewNode, members []trust.PreviewNode) (notes []string, err error) {
 	for _, n := range members {
 		switch {
 		case n.Addr == self.Addr && n.Up:
 			return nil, fmt.Errorf("node %d of the cluster runs at %s: give this machine another address", n.ID, n.Addr)
 		case n.Addr == self.Addr:
-			notes = append(notes, fmt.Sprintf("node %d had this address, and is down. If its drives still work, name them instead. "+
-				"Otherwise run `sheep node rm %[1]d` after the setup", n.ID))
+			notes = append(notes, fmt.Sprintf("node %d had this address, and is down. %s after the setup", n.ID, health.ForPredecessor(n.ID)))
 		case n.Name != "" && strings.EqualFold(n.Name, self.Name):
 			text := fmt.Sprintf("node %d of the cluster, at %s, is named %s too: give this machine a name of its own with `hostnamectl set-hostname NAME`", n.ID, n.Addr, n.Name)
 			if !n.Up {
-				text += fmt.Sprintf(". If it replaces that node, run `sheep node rm %d` on a member instead, and create a new token", n.ID)
+				text += ", unless it replaces that node, which is down. " + health.ForPredecessor(n.ID) + " on a member, and create a new token"
 			}
 			return nil, finalError{errors.New(text)}
 		}

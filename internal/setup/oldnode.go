@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
@@ -54,7 +55,7 @@ func (p *Plan) findNode(ctx context.Context) (err error) {
 	alive := slices.Contains(peers, trust.StandingMember)
 	switch {
 	case keys != nil && keys.Removed(), !alive && (issuer == trust.StandingRemoved || slices.Contains(peers, trust.StandingRemoved)):
-		return p.inTheWay("which was removed from that cluster. If the cluster lacks any of its data, first save that with sheep disk export")
+		return p.inTheWay("which was removed from that cluster")
 	case issuer == trust.StandingMember, issuer == trust.StandingUnknown && alive && slices.Contains(keys.Others(), token.Addr):
 		return nil
 	case issuer == trust.StandingUnknown:
@@ -114,7 +115,7 @@ func (p *Plan) withoutQuorum(ctx context.Context, why error) (Result, error) {
 		return Result{}, fmt.Errorf("a drive cannot be added while the cluster has no quorum: %w", why)
 	}
 	return Result{Waits: fmt.Sprintf("The node runs, and waits for the other nodes of %s: see sheep cluster info\n"+
-		"No new cluster was created. %s", p.found.describeCluster(), toGiveUp(p.startOverCommands()))}, nil
+		"No new cluster was created. Start those nodes, unless that cluster is no longer wanted. %s", p.found.describeCluster(), health.ForUsedMachine(p.startOverCommands()))}, nil
 }
 
 // describeCluster helps an operator to recognise the cluster of a node.
@@ -139,11 +140,7 @@ func (c contents) describeCluster() string {
 
 // inTheWay is the error for a node that the operator has to give up first.
 func (p *Plan) inTheWay(why string) error {
-	return fmt.Errorf("this machine has a node of %s, %s. %s", p.found.describeCluster(), why, toGiveUp(p.startOverCommands()))
-}
-
-func toGiveUp(commands []string) string {
-	return "To start over, which destroys that data permanently, run `" + strings.Join(commands, " && ") + "`"
+	return fmt.Errorf("this machine has a node of %s, %s. %s", p.found.describeCluster(), why, health.ForUsedMachine(p.startOverCommands()))
 }
 
 // startOverCommands remove the node from all its drives that are named or mounted, so that the same

@@ -84,7 +84,8 @@ func peekExt4(ctx context.Context, device, dir string) (contents, error) {
 	return c, err
 }
 
-// listingLine is /INODE/MODE/UID/GID/NAME/SIZE/. A directory has no size, and an unused entry inode 0.
+// listingLine is /INODE/MODE/UID/GID/NAME/SIZE/. A directory has no size, and an unused entry inode
+// 0.
 var listingLine = regexp.MustCompile(`(?m)^/[1-9]\d*/\d+/-?\d+/-?\d+/([^/]+)/(\d*)/$`)
 
 // parseListing returns the sizes by name from the output of debugfs's "ls -p".

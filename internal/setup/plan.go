@@ -1,8 +1,8 @@
 // Package setup turns a machine with the package into a member of a secure cluster.
 //
-// NewPlan examines the machine and changes nothing. It asks the cluster about a node that the machine
-// has already (oldnode.go), or whether a new one could join (newnode.go). Plan.Apply then takes
-// these steps:
+// NewPlan examines the machine and changes nothing. It asks the cluster about a node that the
+// machine has already (oldnode.go), or whether a new one could join (newnode.go). Plan.Apply then
+// takes these steps:
 //
 //	format the blank drives ─▶ enter them in fstab ─▶ mount them ─▶ write sheep.conf
 //	  ─▶ start the node ─▶ create or join the cluster ─▶ add the further drives
