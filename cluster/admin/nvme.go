@@ -13,17 +13,17 @@ import (
 func (s *Server) nvmeRoutes() []route {
 	const operator = access.Operator
 	type m = *manage.Manager
-	getSecret := secret(operation(s, "GET /v1/nvme/hosts/{host}/secret", "getHostSecret", operator, "Show the secrets with which a host authenticates", s.hostSecrets(false)))
+	getSecret := secret(operation(s, "GET /v1/nvme/hosts/{host}/secret", "getHostSecret", operator, "Show the secrets with which a host authenticates", s.hostSecrets(false), forTenants))
 	getSecret.audited = true
 	return []route{
 		operation(s, "GET /v1/nvme/exports", "listExports", access.Client, "List the NVMe exports with their hosts, portals and paths", m.ListExports),
-		operation(s, "POST /v1/vdis/{name}/nvme/hosts", "grantHost", operator, "Let a host use a VDI, or read a snapshot, over NVMe/TCP", m.GrantHost, asks),
-		operation(s, "DELETE /v1/vdis/{name}/nvme/hosts/{host}", "revokeHost", operator, "End a host's grant, and wait until its requests are over", m.RevokeHost, asks),
+		operation(s, "POST /v1/vdis/{name}/nvme/hosts", "grantHost", operator, "Let a host use a VDI, or read a snapshot, over NVMe/TCP", m.GrantHost, asks, forTenants),
+		operation(s, "DELETE /v1/vdis/{name}/nvme/hosts/{host}", "revokeHost", operator, "End a host's grant, and wait until its requests are over", m.RevokeHost, asks, forTenants),
 		operation(s, "POST /v1/vdis/{name}/nvme/move", "moveExport", operator, "Have another portal serve a VDI's I/O", m.MoveExport),
 		getSecret,
-		secret(operation(s, "POST /v1/nvme/hosts/{host}/secret", "renewHostSecret", operator, "Replace the secrets of a host, and return the new ones", s.hostSecrets(true))),
+		secret(operation(s, "POST /v1/nvme/hosts/{host}/secret", "renewHostSecret", operator, "Replace the secrets of a host, and return the new ones", s.hostSecrets(true), forTenants)),
 		operation(s, "POST /v1/nvme/secrets", "renewHostSecrets", access.Administrator, "Replace the secrets of all hosts", m.RenewHostSecrets, asks),
-		operation(s, "DELETE /v1/nvme/hosts/{host}/old-secrets", "endOldSecretsOf", operator, "Refuse the replaced secrets of a host", m.EndOldSecretsOf, asks),
+		operation(s, "DELETE /v1/nvme/hosts/{host}/old-secrets", "endOldSecretsOf", operator, "Refuse the replaced secrets of a host", m.EndOldSecretsOf, asks, forTenants),
 		operation(s, "DELETE /v1/nvme/old-secrets", "endOldSecrets", access.Administrator, "Refuse the replaced secrets of all hosts", m.EndOldSecrets, asks),
 	}
 }

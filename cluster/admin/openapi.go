@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"path"
 	"reflect"
-	"slices"
 	"strings"
 
 	"github.com/swaggest/jsonschema-go"
@@ -41,7 +40,7 @@ func (rt *route) describe(r *openapi3.Reflector) error {
 	op.SetID(rt.id)
 	op.SetSummary(rt.summary)
 	op.(openapi3.OperationExposer).Operation().WithMapOfAnythingItem("x-role", rt.need.String())
-	if slices.Contains(openToTenants, rt.id) {
+	if rt.tenants {
 		op.(openapi3.OperationExposer).Operation().WithMapOfAnythingItem("x-tenants", true)
 	}
 	op.(openapi3.OperationExposer).Operation().Parameters = rt.parameters(path)

@@ -29,13 +29,16 @@ const (
 	long
 	// lenient: the route is released, and so it keeps ignoring unknown query parameters.
 	lenient
+	// forTenants sets route.tenants.
+	forTenants
 )
 
 // operation is the route of a method of manage.Manager. The fields of its request come from the
 // path, the query and the body, as their tags say.
 func operation[In, Out any](s *Server, pattern, id string, need access.Need, summary string,
 	run func(*manage.Manager, context.Context, In) (Out, error), options ...option) route {
-	rt := route{pattern: pattern, id: id, need: need, summary: summary, out: *new(Out), strict: !slices.Contains(options, lenient)}
+	rt := route{pattern: pattern, id: id, need: need, summary: summary, out: *new(Out), strict: !slices.Contains(options, lenient),
+		tenants: slices.Contains(options, forTenants)}
 	needsBody := false
 	for f := range reflect.TypeFor[In]().Fields() {
 		if name := f.Tag.Get("query"); name != "" {

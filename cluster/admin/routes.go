@@ -28,6 +28,10 @@ type route struct {
 	harmless bool        // it is no GET, but changes nothing that the audit log should have
 	audited  bool        // it is a GET, but the audit log records it like a change
 
+	// tenants opens it to a tenant's user, whatever need says. Its handler must work on the
+	// caller's view of the map, or reduce its answer.
+	tenants bool
+
 	// One of these two serves it. What answer returns is sent as JSON.
 	answer func(http.ResponseWriter, *http.Request) (any, error)
 	serve  http.HandlerFunc
@@ -49,14 +53,14 @@ func (s *Server) routes() []route {
 
 func (s *Server) clusterRoutes() []route {
 	return []route{
-		{pattern: "GET /v1/status", id: "getStatus", need: access.Reader, answer: local{s}.getStatus, out: Status{},
+		{pattern: "GET /v1/status", id: "getStatus", need: access.Reader, tenants: true, answer: local{s}.getStatus, out: Status{},
 			query:   []param{{"short", "1: during trouble, findings have at most their best remedy"}},
 			summary: "The cluster's status and the next step, gathered from all nodes"},
 		{pattern: "GET /v1/condition", id: "getCondition", need: access.Reader, answer: s.getCondition, out: Told{},
 			summary: "The cluster's condition as this node sees it; responds immediately"},
 		{pattern: "GET /v1/findings", id: "getFindings", need: access.Reader, answer: s.getFindings, out: Assessment{}, strict: true,
 			summary: "The findings of the leader's latest assessment, without remedies; responds immediately"},
-		{pattern: "GET /v1/space", id: "getSpace", need: access.Reader, answer: s.getSpace, out: manage.Space{}, strict: true,
+		{pattern: "GET /v1/space", id: "getSpace", need: access.Reader, tenants: true, answer: s.getSpace, out: manage.Space{}, strict: true,
 			summary: "How much more can be written to VDIs, by pool, and what limits it",
 			query: []param{{"copies", "only for VDIs with so many copies, even if there are none yet"}, {"class", "likewise for a drive class"},
 				{"code", "likewise for an erasure code such as 4:2"}, {"compress", "likewise with or without compression"}}},
@@ -111,7 +115,7 @@ func (s *Server) nodeRoutes() []route {
 			summary: "The list of all routes"},
 		{pattern: "GET /v1/openapi.json", id: "getOpenAPI", need: access.Client, answer: s.getOpenAPI, out: map[string]any{},
 			summary: "The OpenAPI description of all routes"},
-		{pattern: "GET /{$}", id: "getPage", need: access.Reader, serve: s.servePage, media: "text/html",
+		{pattern: "GET /{$}", id: "getPage", need: access.Reader, tenants: true, serve: s.servePage, media: "text/html",
 			summary: "The status page",
 			query:   []param{{"q", "only the VDIs whose names contain this text"}}},
 		{pattern: "GET /page/{file}", id: "getPageFile", need: access.Anybody, serve: s.servePage, media: "*/*",

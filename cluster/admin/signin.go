@@ -41,7 +41,7 @@ func (s *Server) sessionRoutes() []route {
 	// As harmless routes they work without a quorum, when the page is needed most. They write the
 	// audit log themselves.
 	return []route{
-		{pattern: "POST /v1/session", id: "signIn", need: access.Reader, strict: true, harmless: true, answer: s.postSession, out: SignIn{},
+		{pattern: "POST /v1/session", id: "signIn", need: access.Reader, tenants: true, strict: true, harmless: true, answer: s.postSession, out: SignIn{},
 			summary: "Trade the bearer token for a session key, as the status page does"},
 		{pattern: "DELETE /v1/session", id: "signOut", need: access.Client, strict: true, harmless: true, answer: s.deleteSession, out: Done{},
 			summary: "End the session whose key is the bearer token"},

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -25,21 +24,12 @@ func (s *Server) tenantRoutes() []route {
 	}
 }
 
-// openToTenants has the ids of the routes that a tenant's user may call beyond those of a client.
-// Their handlers must work on the caller's view of the map, or reduce their answers.
-var openToTenants = []string{
-	"getStatus", "getSpace", "getTop", "getPage", "signIn",
-	"createVDI", "deleteVDI", "renameVDI", "resizeVDI", "configureVDI", "shareVDI", "unshareVDI", "changeKey",
-	"deleteSnapshot", "rollBack", "undoRollback", "rollBackGroup", "listTrash", "purgeTrash", "undelete",
-	"grantHost", "revokeHost", "getHostSecret", "renewHostSecret", "endOldSecretsOf",
-}
-
 // needFor is the least that a caller must be for a route.
 func (s *Server) needFor(m *state.Map, rt *route, c *access.Caller) access.Need {
 	if rt.metrics && m.Access.PublicMetrics {
 		return access.Anybody
 	}
-	if r, _ := s.gate.Rights(m, c); r.OfTenant() && slices.Contains(openToTenants, rt.id) {
+	if r, _ := s.gate.Rights(m, c); r.OfTenant() && rt.tenants {
 		return access.Client
 	}
 	return rt.need
