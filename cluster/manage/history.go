@@ -195,8 +195,7 @@ func (r GroupRollbackRequest) targets(now *state.Map) (list []*state.VDI, _ erro
 // prepareRollbacks returns the command that rolls the VDIs back. That of one VDI needs no level.
 func (m *Manager) prepareRollbacks(ctx context.Context, now *state.Map, group *state.GroupRollback) (state.Command, error) {
 	if len(group.VDIs) == 1 {
-		v := now.Working(group.VDIs[0].Name)
-		return state.Command{Rollback: &group.VDIs[0]}, cmp.Or(now.CheckWritable(v), v.CheckUnprotected())
+		return state.Command{Rollback: &group.VDIs[0]}, checkRollback(now, group.VDIs[0].Name)
 	}
 	cmd := state.Command{GroupRollback: group}
 	for _, one := range group.VDIs {

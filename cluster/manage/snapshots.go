@@ -122,6 +122,12 @@ type RollbackRequest struct {
 	Purge    bool   `query:"purge" json:"-" description:"1: keep nothing in the trash"`
 }
 
+// checkRollback finds the refusals of a rollback before anyone is asked to confirm it.
+func checkRollback(now *state.Map, name string) error {
+	v := now.Working(name)
+	return cmp.Or(now.CheckWritable(v), now.CheckUnexported(v), v.CheckUnprotected())
+}
+
 // RollBack replaces the contents of a VDI that has no writer with those of a snapshot.
 func (m *Manager) RollBack(ctx context.Context, r RollbackRequest) (VDI, error) {
 	if r.Snapshot == "" {
@@ -129,7 +135,7 @@ func (m *Manager) RollBack(ctx context.Context, r RollbackRequest) (VDI, error) 
 	}
 	now, snap, err := m.Find(ctx, r.Name, r.Snapshot)
 	if err == nil {
-		err = cmp.Or(now.CheckWritable(now.Working(r.Name)), now.Working(r.Name).CheckUnprotected())
+		err = checkRollback(now, r.Name)
 	}
 	if err != nil {
 		return VDI{}, err
@@ -153,9 +159,9 @@ func (m *Manager) RollBack(ctx context.Context, r RollbackRequest) (VDI, error) 
 // UndoRollback returns a VDI to what it held before its last rollback.
 func (m *Manager) UndoRollback(ctx context.Context, r VDIRequest) (VDI, error) {
 	cmd := state.Command{Rollback: &state.Rollback{Name: r.Name, Undo: true}}
-	now, v, err := m.Find(ctx, r.Name, "")
+	now, _, err := m.Find(ctx, r.Name, "")
 	if err == nil {
-		err = cmp.Or(v.CheckUnprotected(), Supported(now, &cmd))
+		err = cmp.Or(checkRollback(now, r.Name), Supported(now, &cmd))
 	}
 	if err != nil {
 		return VDI{}, err

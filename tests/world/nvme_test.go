@@ -472,3 +472,24 @@ func TestHostsOfASecureClusterAuthenticate(t *testing.T) {
 		w.Until(time.Minute, "that finding ends", func() bool { return !exposed() })
 	})
 }
+
+func TestRollbackOfAnExportIsRefusedBeforeItsQuestion(t *testing.T) {
+	Run(t, Options{NVMe: true}, func(t *testing.T, w *World) {
+		w.Create("db", 64<<20)
+		w.Snapshot("db", "one")
+		back := manage.RollbackRequest{Name: "db", Snapshot: "one"}
+		if _, err := w.Leader().Admin().RollBack(w.Ctx, back); err != nil {
+			t.Fatal(err)
+		}
+		w.NVMeHost(1).Grant("db", "")
+		a := w.Leader().Admin().Observed(manage.Observer{Confirm: func(manage.Notice) error { return errors.New("it asks") }})
+		_, one := a.RollBack(w.Ctx, back)
+		_, undo := a.UndoRollback(w.Ctx, manage.VDIRequest{Name: "db"})
+		_, group := a.RollBackGroup(w.Ctx, manage.GroupRollbackRequest{VDIs: []string{"db"}, Snapshot: "one"})
+		for way, err := range map[string]error{"a rollback": one, "its undoing": undo, "a group of one": group} {
+			if !strings.Contains(fmt.Sprint(err), "is exported") {
+				t.Errorf("%s: %v", way, err)
+			}
+		}
+	})
+}
