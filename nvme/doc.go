@@ -1,6 +1,6 @@
 // Package nvme is an NVMe/TCP target for block devices that several servers offer together. It
 // knows the protocol and keeps late writes out; a [Backend] decides who may connect, and which
-// server does the I/O. docs/design/nvme.md has the reasoning and the rules NV1 to NV11.
+// server does the I/O. docs/design/nvme.md has the reasoning and the rules.
 //
 // A subsystem has one namespace. A host has a controller for each path to it, and a controller has
 // an admin queue and some I/O queues, each on its own connection. A controller ends when any of its

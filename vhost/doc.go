@@ -1,5 +1,5 @@
 // Package vhost serves one disk as a vhost-user-blk device. The hypervisor shares the guest's
-// memory, and the server takes requests straight from the guest's virtio rings. The rules V1 to V8
+// memory, and the server takes requests straight from the guest's virtio rings. Its rules
 // are in docs/design/vhost-user.md.
 //
 //	hypervisor ── messages ──▶ conn: memory, rings, marks, dirty log ── starts and stops ─┐

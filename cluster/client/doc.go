@@ -12,6 +12,38 @@
 //
 //	Disk ─▶ Op ─▶ piece ─▶ call ─▶ peer ─▶ primary
 //
+// # One write
+//
+// The caller's goroutine takes a write as far as the connection. Where the write has to wait, it is
+// put on a list, and whichever goroutine ends that wait continues with it.
+//
+//	Disk.Submit         takes the Op, for example from an NBD device of package vdi
+//	session.start       checks it, and lets it wait for the VDI's limits
+//	Op.issue            cuts it into pieces, each with the checksums of its blocks
+//	session.submit      lets a piece wait while too much is unflushed, or for an earlier change of
+//	                    the same blocks (R15)
+//	Client.dispatch     finds the group's primary in the newest map; every retry begins here
+//	Client.enter        lets a large piece wait for room in its window (R37)
+//	Client.sendTo       calls the primary if it is in this process; otherwise
+//	peer.send           queues it on a lane, which is written when the caller ends its wire.Batch
+//
+// The comment of package replica follows it from there. The goroutine that gets the answer does the
+// rest:
+//
+//	call.Answered       parks the call for another try, fails it, or calls
+//	piece.acknowledged  which lets the changes go that waited behind it, after
+//	session.remember    has retained its data (R17), and marked its group as dirty
+//	Op.finish           calls Op.Done when the last piece is settled
+//
+// # Its flush
+//
+//	session.flush       joins the next round, or is done at once if there is nothing to flush
+//	session.begin       starts a round: one call for each dirty group, through Client.dispatch
+//	groupFlush.settled  frees the retained data that its group has made durable
+//	session.roundDown   completes the flushes with the last answer, and starts the next round
+//
+// # Files
+//
 //	requests    op.go        Op: admission, cutting, completion
 //	            piece.go     the part of an Op that concerns one object
 //	            overlap.go   one unanswered change per block (R15)
@@ -33,17 +65,20 @@
 //	            waits.go     logging what they wait for
 //	            peer.go      the connection to a node's primaries
 //	            lanes.go     which of several connections a call takes (R30)
+//	            doubt.go     when one node falls silent, all are pinged
 //	            relay.go     the way through another node (R18)
 //	sessions    open.go      Disk, and how it is opened
 //	            grant.go     how the cluster grants a session (R14)
 //	            renew.go     a session that lapsed; readers.go: those of readers
 //	            heir.go      a VDI is taken over from another client
+//	            fill.go      the session that writes a fill
 //	            barrier.go   all primaries learn of a portal's session (NV2)
 //	            close.go     how sessions end
 //	            reconnect.go disks that are to be opened anew
 //	            groups.go    what a session knows of each group that it writes to
 //	            books.go     the sessions that this client holds and asks for
 //	durability  flush.go     flushes, by group; lockstep.go: those that can be foreseen
+//	            flushpoll.go one request flushes all groups of a primary
 //	            retain.go    what is acknowledged and not flushed (R17)
 //	            budget.go    how much of that each VDI may have
 //	            resend.go    what a group lost is sent again (R17)
@@ -54,7 +89,9 @@
 //	            lookup.go    finding a VDI by its name
 //	            rescue.go    whether a client may continue after a rescue
 //
-// client.go has the Client and its tender, session.go what all requests to a VDI share.
+// client.go has the Client and its tender, the goroutine for all that waits for time or for a map.
+// session.go has what all requests to a VDI share. The rest are config.go, logger.go, sizes.go and
+// stats.go.
 //
 // # What it promises
 //

@@ -1,6 +1,6 @@
 // Package erasure turns replicated data into erasure-coded data, and keeps that intact, in the
 // placement groups of which this node is the primary. docs/design/erasure.md has the design, and
-// the invariants that the code cites as E1 to E8.
+// the invariants that the code cites.
 //
 // Guests always write to replicas. Later this package compresses the blocks that have come to rest,
 // and cuts them into a stripe of K data and M parity shards, one for each of the group's holders

@@ -10,6 +10,6 @@
 //
 // Facts are values, and words come last: no code searches or cuts a finding's text.
 //
-// The package is pure: it has no clock and does no I/O. Its rules are H1 to H5 in
+// The package is pure: it has no clock and does no I/O. Its rules are in
 // docs/design/health.md.
 package health

@@ -10,7 +10,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
-// The rules W1 to W4 of minutely snapshots are in docs/design/rewind.md.
+// The rules of minutely snapshots are in docs/design/rewind.md.
 
 const (
 	// batchMax is how many VDIs get their minutely snapshots in one command, unless one guest has

@@ -1,6 +1,6 @@
 // Package replica keeps placement groups: it is the primary of some, a secondary of others
-// (PacificA). The rules that the code cites as R1, R2 and so on stand in
-// docs/design/replication.md. It takes its orders from the agreed map and asks raft, through
+// (PacificA). docs/design/rules.md lists the rules that the code cites, and docs/design/glossary.md
+// explains its words. It takes its orders from the agreed map and asks raft, through
 // Config.Propose, to change in-sync sets.
 //
 // # A group
@@ -29,12 +29,61 @@
 //
 // # One write
 //
-//	Submit, Frame   a request comes, from this process or from a connection
-//	group.handle    may it be done? Then it gets a number
-//	Stage, pump     our journal and the peers' queues have the entry
-//	Batch.End       one write to each peer, then one to the journal
-//	Finish, acked   we have it; a peer has it
-//	advance         all have it: it is committed, and answered
+// No goroutine belongs to a write. Whichever goroutine brings a request or a message takes the
+// group's lock, moves the write one stage on, and leaves the I/O in a wire.Batch. It ends the batch
+// when it has no more input, without the lock. So all that arrived together shares one write to
+// each connection and one to the journal.
+//
+// First the primary decides whether the write may have a number. Until then it can be refused, or
+// parked: put on a list, from which it comes to leading.handle again.
+//
+//	Engine.Submit       takes a request of this process, and
+//	Engine.Frame        one from a connection
+//	Engine.hasTurn      lets a tenant wait while it has too many requests under way (T9)
+//	leading.handle      has all further checks. The main ones are:
+//	  leading.judge     Are we the primary, with a lease and enough copies? Is the session valid?
+//	  leading.holdBack  Does some replica's drive ask writers to wait (store rule 22)?
+//	leading.write       makes an entry of whole blocks
+//
+// Then the entry gets its number, in one hold of the lock:
+//
+//	leading.tryNumber   stages it: our store takes it, but has yet to write the journal. It calls:
+//	  group.stir        to have the ticker watch the group for timeouts until it is idle again
+//	  leading.steer     to choose each member's lane, for small or for bulk data (R30)
+//	  doneChanges.note  to recognize the write of a shared VDI if its client sends it again
+//	  repairs.note      to tell the repairs under way that these blocks have changed
+//	  leading.pump      to queue for a member all entries that it has not been sent
+//	  group.journal     to have the journal written at the end of the batch
+//
+// In a pool with a code, [Coder].Note also tells the encoder that the object is not at rest. The
+// entry now waits in the log's tail, while all replicas write their journals at the same time:
+//
+//	group.append        on a secondary: checks the term and the number, and stages the entry (R1)
+//	group.finish        on each replica: the journal's file has it (R4)
+//	group.ack           on a secondary: tells the primary so
+//	group.acked         on the primary: records that
+//	leading.advance     commits what the primary and all in-sync members have
+//	leading.answer      answers the client; with FUA, only after a flush
+//
+// # Its flush
+//
+// A committed entry may be in page caches only. A flush has no entry of its own. It waits for a
+// round, in which every in-sync replica syncs its journal:
+//
+//	leading.flush       waits for the next round, unless all that is committed is durable already
+//	flushState.begin    starts a round, with the sync of our own journal
+//	flushRound.ask      sends KindSync to a member
+//	group.sync          on that member: syncs, and answers
+//	flushState.finish   answers the flushes when all have synced, and starts the next round
+//
+// # If a member holds it up
+//
+// The write waits until the member answers, or raft has taken it out of the set (R10).
+// docs/design/load.md has the evidence that this takes.
+//
+//	leading.watch       finds a member that is silent, or that neglects the group (judge.go)
+//	Engine.lookForSlow  asks load.Judge which nodes are slow
+//	leading.wantSet     has the proposer work out the new set, and bring it to raft
 //
 // # Background jobs
 //
@@ -48,19 +97,20 @@
 //	the engine     engine.go  inuse.go  due.go  table.go  sparse.go
 //	a group        group.go  log.go  localcopy.go  removed.go
 //	its roles      leading.go  member.go  stream.go  secondary.go  takeover.go  skipped.go
-//	in-sync sets   insync.go  suspect.go  slow.go  slowdrive.go  mapcheck.go
+//	in-sync sets   insync.go  suspect.go  mapcheck.go
+//	slow members   judge.go  slow.go  signs.go  roundtrips.go  slowdrive.go
 //	connections    clients.go  peer.go  lanes.go  ask.go
-//	requests       handle.go  write.go  flush.go  done.go  closing.go
+//	requests       handle.go  write.go  flush.go  flushpoll.go  done.go  closing.go
 //	               read.go  coldread.go  ownread.go  vacant.go  written.go  bases.go
 //	fills          fill.go  wanted.go
 //	what waits     park.go  waits.go  pause.go  pressure.go  busy.go
-//	               loader.go  loading.go  backlog.go
+//	               loader.go  loading.go  backlog.go  fairness.go
 //	space          writable.go  credit.go  room.go  transferroom.go  encoderoom.go  trash.go
 //	               wants.go
 //	resync         resyncer.go  turns.go  pace.go  resync.go  copyout.go  copyin.go
 //	               copier.go  object.go  held.go  digest.go
 //	drives         lost.go  older.go  rehome.go
-//	older copies   ages.go  fromolder.go  setaside.go  outdated.go  offer.go
+//	older copies   ages.go  fromolder.go  setaside.go  outdated.go  offer.go  oldcopies.go
 //	check, repair  check.go  mend.go  checktables.go  rot.go  repair.go  source.go  damage.go
 //	               writeoff.go
 //	encoded data   encodedread.go  smallread.go  decode.go  shardcalls.go  notices.go  holdernode.go
@@ -84,7 +134,7 @@
 //
 // # Locks
 //
-// In this order: clientState.mu, group.mu, objectHere.mu, slowness.mu, then any one of the others:
+// In this order: clientState.mu, group.mu, objectHere.mu, then any one of the others:
 // those of peer, peers, clients, due, inUse, a backlog, a loader, a connection, or a job. None is
 // held while waiting for disk or network, except that staging a large entry may write its data.
 // Requests are answered without any lock, through the Batch.

@@ -87,8 +87,9 @@ func (l *leading) handle(r *wire.Request, v *view, b *wire.Batch) {
 	}
 }
 
-// judge holds every reason not to do a request now, in the order that matters: first who we are,
-// then who asks, then what for.
+// judge has the reasons not to do a request now that follow from the group's state and the map, in
+// the order that matters: first who we are, then who asks, then what for. Those that depend on
+// drives and data follow in handle.
 func (l *leading) judge(r *wire.Request, v *view) (verdict, wire.Status) {
 	writes := r.Kind == wire.KindWrite || r.Kind == wire.KindZero || r.Kind == wire.KindTrim
 	switch {

@@ -8,7 +8,7 @@ import (
 )
 
 // An export offers a VDI or a snapshot to hosts over NVMe/TCP. It exists while it has hosts.
-// docs/design/nvme.md has the rules NV1 to NV11.
+// docs/design/nvme.md has the rules.
 //
 //	        GrantHost            RevokeHost            ReportPaths: no path is left
 //	(none) ──────────▶ granted ─────────────▶ revoked ─────────────────────────────▶ (none)

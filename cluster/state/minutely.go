@@ -2,7 +2,7 @@ package state
 
 import "slices"
 
-// This file has the commands on minutely snapshots. The rules W1 to W5 are in
+// This file has the commands on minutely snapshots. Their rules are in
 // docs/design/rewind.md.
 
 // Transient reports whether v is a minutely snapshot that its VDI's rule deletes within hours.

@@ -14,7 +14,7 @@ import (
 // A mirror set is the VDIs that have the same value of the setting mirror. Two clusters, the sites,
 // have the set. One is its primary site, and the other copies it in rounds. A round is one snapshot
 // of each VDI, all of the same moment and with the same tag. docs/design/mirror.md explains the
-// invariants M1 to M11. This package enforces them at each site:
+// invariants. This package enforces them at each site:
 //
 //	         MirrorDemote          last snapshot         MirrorUpdate
 //	primary ─────────────▶ demoting ───────────▶ demoted ───────────▶ standby ◀── MirrorFollow

@@ -12,7 +12,7 @@ import (
 const tenantsMax = 10000
 
 // Tenant is a platform or a team whose users manage their own VDIs. It owns the names that begin
-// with its prefix, also those that others created. docs/design/tenants.md has the rules T1 to T8.
+// with its prefix, also those that others created. docs/design/tenants.md has the rules.
 type Tenant struct {
 	Name  string `json:"name"`
 	Quota Quota  `json:"quota"`

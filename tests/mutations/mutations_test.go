@@ -75,9 +75,9 @@ func TestEveryRuleHasAPatch(t *testing.T) {
 			covered[rule] = true
 		}
 	}
-	for page, prefix := range map[string]string{"replication.md": "R", "store.md": "store rule ", "quarantine.md": "D"} {
+	for page, prefix := range map[string]string{"replication.md": "R", "load.md": "R", "store.md": "store rule ", "quarantine.md": "D"} {
 		text := read(t, filepath.Join(root, "docs/design", page))
-		headings := regexp.MustCompile(`(?m)^### (?:R|Rule |D)(\d+)$`).FindAllStringSubmatch(text, -1)
+		headings := regexp.MustCompile(`(?m)^### (?:<a id="\w+"></a>)?(?:R|Rule |D)(\d+)\b`).FindAllStringSubmatch(text, -1)
 		if len(headings) == 0 {
 			t.Errorf("found no rules in %s", page)
 		}

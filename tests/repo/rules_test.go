@@ -1,7 +1,6 @@
 package repo
 
 import (
-	"fmt"
 	"os"
 	"regexp"
 	"strings"
@@ -38,9 +37,9 @@ func TestRulesAreFoundBroken(t *testing.T) {
 			}
 		}
 	}
-	for i := 1; i <= 25; i++ {
-		if r := fmt.Sprint("R", i); !rules[r] {
-			t.Errorf("no line for %s", r)
+	for _, r := range designRules(t) {
+		if r.series == "R" && !rules[r.code()] {
+			t.Errorf("tests/RULES.md has no line for %s", r.code())
 		}
 	}
 }

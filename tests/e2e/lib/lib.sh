@@ -1,7 +1,7 @@
 # What the end-to-end stories share: clusters of real processes, guests, checks. A story is one
 # file:
 #
-#	. "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+#	. "$(dirname "${BASH_SOURCE[0]}")/../lib/lib.sh"
 #	story "one line that says what is shown"
 #	cluster_up 3
 #	check "the name of a claim" command ...     # counts; a failure does not end the story

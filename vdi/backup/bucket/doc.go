@@ -16,7 +16,7 @@
 //
 //	point ─▶ root ─▶ page (1,024 objects) ─▶ records (at most 8 for each object)
 //
-// docs/design/backups.md has the formats and the rules B1 to B7 that the code cites.
+// docs/design/backups.md has the formats and the rules that the code cites.
 //
 // # Goroutines
 //
