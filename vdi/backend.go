@@ -131,6 +131,7 @@ func (b *Backend) OpenBy(ctx context.Context, export string,
 		return nil, nbd.ExportInfo{}, err
 	}
 	o := client.OpenOptions{ReadOnly: b.o.ReadOnly || readOnly, Identity: b.o.Identity, Keys: b.o.Keys}
+	o.Tentative = !b.o.Steady // an NBD client cannot say that it only reads; a kernel device can
 	d, err := open(ctx, name, snap, o)
 	if m := b.c.Map(); errors.Is(err, fs.ErrInvalid) && !o.ReadOnly && b.offersReadOnly(m, m.Working(name)) {
 		o.ReadOnly = true // only after the refusal, because this map may lack a promotion

@@ -109,6 +109,18 @@ func (w *writers) sitAs(identity uint64, client string, peer nbd.Peer) *seat {
 	return s
 }
 
+// TakeIfFree makes the connection's client the disk's writer, as its first change would, unless
+// another client of the Backend is.
+func (d *Device) TakeIfFree() {
+	if s := d.seat; s != nil {
+		s.w.mu.Lock()
+		defer s.w.mu.Unlock()
+		if s.u.disk.writer == nil {
+			s.askLocked() // a refusal is repeated for the first change
+		}
+	}
+}
+
 // admit says whether a change may begin. If not, it is answered, or begins later.
 func (s *seat) admit(d *Device, r *nbd.Request) bool {
 	if s.u.writes.Load() {

@@ -84,6 +84,8 @@ func grantsAllow(m *state.Map, u *state.User, c *state.Command) error {
 		return nil
 	case c.CloseSess != nil:
 		return ownsSession(m, u, c.CloseSess.ID)
+	case c.ConfirmSess != nil:
+		return ownsSession(m, u, c.ConfirmSess.Sess)
 	case c.Replayed != nil:
 		return ownsSession(m, u, c.Replayed.Sess)
 	case c.AdvanceFill != nil:

@@ -77,7 +77,7 @@ func (g *Gate) Pace(ctx context.Context, cmd *state.Command) error {
 		return nil
 	}
 	key := rateKey{tenant: cmd.Tenant, what: "sessions"}
-	if kind, _ := cmd.Kind(); kind.HTTP {
+	if kind, _ := cmd.Kind(); kind.HTTP && cmd.ConfirmSess == nil {
 		key.what = "commands"
 	}
 	ahead, ok := g.rates.take(commandBurst+commandWaitMax, charge{key, time.Second / commandsPerSecond})

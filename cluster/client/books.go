@@ -33,6 +33,8 @@ type wish struct {
 	resumes  uint64 // OpenOptions.Resume
 	identity uint64 // with resumes
 	guest    string // OpenOptions.Guest
+
+	tentative bool // OpenOptions.Tentative
 }
 
 func newBooks() books {

@@ -71,6 +71,7 @@
 //	            grant.go     how the cluster grants a session (R14)
 //	            renew.go     a session that lapsed; readers.go: those of readers
 //	            heir.go      a VDI is taken over from another client
+//	            confirm.go   the first change of a tentative session (G9)
 //	            fill.go      the session that writes a fill
 //	            barrier.go   all primaries learn of a portal's session (NV2)
 //	            close.go     how sessions end
@@ -125,6 +126,7 @@
 //	connect    1     for each node that is being dialed; at most dialTimeout
 //	renew      1     for each session that lapsed, until it is opened again or dead
 //	takeNow    1     for each Disk of an heir, until it writes or is refused
+//	confirm    1     for each tentative session whose first change waits
 //	tell       1     for each session whose snapshot waits for what is sent again
 //	endSession 1     for each session that nobody here holds, until the cluster has ended it
 //	reader, writer   of each connection (package wire)

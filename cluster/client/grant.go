@@ -32,7 +32,7 @@ func (c *Client) asked(o *opening) {
 func (c *Client) newWriter(ctx context.Context, o *opening) (*session, error) {
 	defer c.asked(o)
 	if v := c.Map().Working(o.name); o.resumes != 0 {
-		if o.resumes = c.unbroken(v, o.resumes); v == nil || v.SessGen != o.resumes {
+		if o.resumes = c.unbroken(v, o.resumes); v == nil || v.SessGen != o.resumes && !v.MayReturn(o.resumes) {
 			return nil, errOvertaken
 		}
 	}
@@ -44,7 +44,7 @@ func (c *Client) newWriter(ctx context.Context, o *opening) (*session, error) {
 	if v == nil {
 		return nil, fmt.Errorf("vid %06x no longer exists: %w", ses.Vid, syscall.EIO)
 	}
-	if o.resumes != 0 && !follows(ses.Gen, o.resumes, v.Shared) { // only below level 6
+	if o.resumes != 0 && !follows(ses.Gen, o.resumes, v.Shared) && !v.Continues(o.resumes) { // only below level 6
 		return nil, errOvertaken
 	}
 	return c.newSession(m, v, ses, o.name, o.guest, false), nil
@@ -65,6 +65,7 @@ func (c *Client) opens(name string, w wish) *state.Command {
 	m := c.Map()
 	switch v := m.Working(name); {
 	case w.resumes == 0:
+		open.Tentative = w.tentative && m.AtLevel(7)
 	case m.AtLevel(6):
 		open.Resumes, open.Identity = w.resumes, w.identity
 	case v != nil && v.Handover != nil: // older levels know the source of a migration by its owner
@@ -151,6 +152,7 @@ func (c *Client) newSession(m *state.Map, v *state.VDI, ses *state.Session, name
 	if ses != nil && !ses.Read {
 		s.writer = true
 		s.shared = v.Shared
+		s.confirmation.needed.Store(v.Tentative())
 		// Also with the first generation: a client that asks again is granted the session it has.
 		s.flushes.inherit = true
 	}

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"sync/atomic"
@@ -104,13 +105,18 @@ func (s *session) start(op *Op, readOnly bool, b *wire.Batch) {
 		op.failed.Store(nil)
 	}
 	if err := s.admit(op, readOnly); err != nil {
-		op.Err = err
+		if op.Kind != wire.KindFlush || !errors.Is(err, errLeftFlushed) {
+			op.Err = err
+		}
 		op.Done(op, b)
 		return
 	}
 	s.c.Stats.count(op)
 	if op.Kind == wire.KindFlush {
 		s.flush(op, b)
+		return
+	}
+	if s.confirmation.needed.Load() && op.changes() && s.awaitsConfirmation(op) {
 		return
 	}
 	if op.Kind == wire.KindExtents || s.limits.admit(op) {

@@ -25,10 +25,14 @@ type OpenOptions struct {
 	// Guest says for which process or device it is opened, for people.
 	Guest string
 	// Resume is the Generation of a Disk that another Client had. The VDI with this Identity is
-	// opened only if nobody has had it since. From level 6 on, that ends the other one's session.
+	// opened only if nobody has had it since, other than tentatively. From level 6 on, that ends
+	// the VDI's present session.
 	Resume uint64
 	// Heir opens a VDI only if it is being handed over to this Client, even if it has no writer.
 	Heir bool
+	// Tentative is for a user that may only read. Until its first change, the VDI's earlier writer
+	// may resume, and this Disk then fails. It has no effect below level 7.
+	Tentative bool
 }
 
 // Disk is an opened VDI or snapshot. Requests to it may come from many goroutines.
@@ -70,7 +74,7 @@ func (c *Client) open(ctx context.Context, m *state.Map, v *state.VDI, name, sna
 	if o.Heir {
 		err = fmt.Errorf("it is not being handed over: %w", syscall.EBUSY)
 	} else {
-		s, err = c.openWriter(ctx, name, wish{guest: o.Guest, resumes: o.Resume, identity: v.Identity()})
+		s, err = c.openWriter(ctx, name, wish{guest: o.Guest, resumes: o.Resume, identity: v.Identity(), tentative: o.Tentative})
 	}
 	if errors.Is(err, syscall.EBUSY) && o.Resume == 0 {
 		s, err = c.openHeir(ctx, name, o.Guest, err)

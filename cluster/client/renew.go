@@ -16,7 +16,7 @@ import (
 // a while), when an administrator unlocks the VDI, or when another client takes it over.
 //
 // In the first case the session is opened again, and the guest sees a pause. That is so only if
-// nobody had the VDI meanwhile, as its generation shows. Late copies of our old requests are fenced
+// nobody changed the VDI meanwhile, as the map shows. Late copies of our old requests are fenced
 // like anybody's. In the other cases going on would overwrite what others wrote: the session is
 // dead (R14).
 
@@ -122,8 +122,13 @@ func (s *session) renew() {
 			return
 		case final:
 			c.Stats.Fenced.Add(1)
-			c.log.Error("the session was ended by another client or an operator", "vdi", s.name, "error", err,
-				"next", "stop this guest; `sheep vdi lock list` shows the VDI's writer")
+			if s.handedOver(r.gen) {
+				c.log.Info("handed a VDI over", "vdi", s.name)
+				err = fmt.Errorf("%w, %w", err, errLeftFlushed)
+			} else {
+				c.log.Error("the session was ended by another client or an operator", "vdi", s.name, "error", err,
+					"next", "stop this guest; `sheep vdi lock list` shows the VDI's writer")
+			}
 			var b wire.Batch
 			s.kill(fmt.Errorf("%s is fenced: %w: %w", s.name, err, syscall.EIO), &b)
 			b.End()
@@ -132,6 +137,18 @@ func (s *session) renew() {
 		c.log.Warn("cannot reopen an expired session", "vdi", s.name, "error", err, "next", "see `sheep cluster info`")
 		wait.Sleep(s.ctx, renewInterval)
 	}
+}
+
+// errLeftFlushed marks the end of a migration's source. Its flushes still succeed, since they have
+// nothing to do. QEMU sends some when it quits.
+var errLeftFlushed = errors.New("after a handover")
+
+// handedOver says that an heir has taken the VDI from this generation, whose writes are durable.
+func (s *session) handedOver(gen uint64) bool {
+	v := s.disk(s.c.Map())
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return v != nil && v.Tenure.Given == gen && s.flushes.clean() && s.losses.flush == nil
 }
 
 // renewal is what the tries to open one session again know of each other.
@@ -165,7 +182,7 @@ func (s *session) renewOnce(ctx context.Context, r *renewal) (err error, final b
 		return err, false
 	}
 	r.try = nil
-	unbroken := follows(ses.Gen, r.gen, s.shared)
+	unbroken := follows(ses.Gen, r.gen, s.shared) || c.unbroken(s.disk(m), r.gen) == ses.Gen
 	if err != nil && unbroken { // it lapsed too before its answer came
 		r.gen = ses.Gen
 		return err, false
@@ -196,6 +213,8 @@ func (s *session) mayRenew(m *state.Map, r *renewal) error {
 	case s.c.unbroken(v, r.gen) == v.SessGen:
 		r.gen = v.SessGen
 		return nil
+	case v.MayReturn(r.gen):
+		return nil
 	}
 	for _, ses := range m.SessionsOf(v.Vid) {
 		if ses.Client != s.c.cfg.ID {
@@ -209,7 +228,7 @@ func (s *session) mayRenew(m *state.Map, r *renewal) error {
 // it is so up to gen. The next one may be of a session that was granted here without anybody
 // hearing it.
 func (c *Client) unbroken(v *state.VDI, gen uint64) uint64 {
-	if v != nil && v.SessGen == gen+1 && v.SessFor == c.cfg.ID {
+	if v != nil && (v.SessGen == gen+1 || gen != 0 && v.Tenure.Returned == gen) && v.SessFor == c.cfg.ID {
 		return v.SessGen
 	}
 	return gen

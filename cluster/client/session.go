@@ -44,6 +44,8 @@ type session struct {
 	limits limiter
 	claims claims
 
+	confirmation confirmation
+
 	mu          sync.Mutex // guards what follows
 	onReconnect map[*Disk]reconnectHook
 	lapsed      lapse

@@ -77,6 +77,8 @@ type HandoverRequest struct {
 	Name    string  `path:"name" json:"-"`
 	To      string  `json:"to,omitempty" description:"the host of that client; absent: any"`
 	Seconds float64 `json:"seconds,omitempty" description:"how long it may take to open the VDI; absent: 600"`
+
+	ReadOnly bool `json:"readOnly,omitempty" description:"the guest only reads the VDI, so other programs on its new host may write it"`
 }
 
 const (
@@ -113,6 +115,7 @@ func (m *Manager) HandOver(ctx context.Context, r HandoverRequest) (VDI, error) 
 	if err := m.awaitThaw(ctx, now, r.Name); err != nil {
 		return VDI{}, err
 	}
+	cmd.ReadOnly = r.ReadOnly && now.AtLevel(7) // below, no guest is a writer before it has written
 	return m.changeVDI(ctx, now, r.Name, state.Command{HandoverVDI: cmd})
 }
 

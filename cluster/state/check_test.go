@@ -243,7 +243,7 @@ func checkHandover(old, now *Map, cmd *Command) error {
 		if heir := now.HeirOf(s.Vid); s.Heir && heir.Client != s.Client {
 			return fmt.Errorf("%06x has the heirs %s and %s", s.Vid, heir.Client, s.Client)
 		}
-		if !s.Read && v.Handover != nil && s.Owner != v.Handover.From {
+		if !s.Read && v.Handover != nil && s.Owner != v.Handover.From && (v.Handover.Bypassed == 0 || !v.Tentative()) {
 			return fmt.Errorf("%s writes %06x, which %s hands over", s.Owner, s.Vid, v.Handover.From)
 		}
 	}

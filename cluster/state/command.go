@@ -339,10 +339,13 @@ type OpenSess struct {
 	// Portal says that the client is the holder of the VDI's export (portals.go).
 	Portal bool `json:",omitempty" level:"4"`
 	// Resumes is the generation that the client continues, of the VDI with this Identity. The
-	// command is Stale unless that is still the newest. It ends the session of that generation.
+	// command is Stale unless that is still the newest, or VDI.MayReturn. It ends the session of
+	// the newest generation.
 	Resumes  uint64 `json:",omitempty" level:"6"`
 	Identity uint64 `json:",omitempty" level:"6"`
 	Guest    string `json:",omitempty" level:"6"` // see Session
+	// Tentative promises that the client changes nothing before a ConfirmSess.
+	Tentative bool `json:",omitempty" level:"7"`
 }
 
 // OpenRead opens a VDI, or a snapshot by its tag or number, for reading. If the VDI is deleted, it
@@ -384,6 +387,8 @@ type HandoverVDI struct {
 	Name string
 	To   []string      // names and addresses of the client's host; none: any host
 	For  time.Duration // how long the client may take to come
+
+	ReadOnly bool `json:",omitempty" level:"7"` // see Handover
 }
 
 // EndHandover ends a handover before the VDI was taken over.

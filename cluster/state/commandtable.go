@@ -60,6 +60,8 @@ type Command struct {
 	Unlock     *Unlock     `json:"unlock,omitempty"`
 	Force      *Force      `json:"force,omitempty"`
 
+	ConfirmSess *ConfirmSess `json:"confirmSess,omitempty" level:"7"`
+
 	SetUser   *SetUser   `json:"setUser,omitempty" level:"2"`
 	SetGrants *SetGrants `json:"setGrants,omitempty" level:"2"`
 	SetPublic *SetPublic `json:"setPublic,omitempty" level:"2"`
@@ -260,6 +262,7 @@ var commandTable = []commandRow{
 	row((*edit).openSess, CommandKind{Role: Client, AuditAction: "openWrite"}),
 	row((*edit).openRead, CommandKind{Role: Client}),
 	row((*edit).closeSess, CommandKind{Role: Client, Routine: true}),
+	row((*edit).confirmSess, CommandKind{Role: Client, HTTP: true, Routine: true}),
 	row((*edit).replayed, CommandKind{Role: Client, Routine: true}),
 	row((*edit).unlock, CommandKind{Role: Client, HTTP: true}),
 	row((*edit).handoverVDI, CommandKind{Role: Client, HTTP: true}),

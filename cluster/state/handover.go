@@ -31,6 +31,19 @@ type Handover struct {
 	// Left says that the first writer has closed the VDI. It cannot come back while there is an
 	// heir, which takes over at once.
 	Left bool `json:"left,omitempty"`
+	// ReadOnly says that the guest only reads the VDI, so other programs on its host may write it.
+	ReadOnly bool `json:"readOnly,omitempty" level:"7"`
+	// Bypassed is the first writer's generation, if a third client has opened the VDI tentatively
+	// since. The handover ends if that client changes the VDI.
+	Bypassed uint64 `json:"bypassed,omitempty" level:"7"`
+}
+
+// changeHandover applies change to a copy of a vid's handover.
+func (e *edit) changeHandover(vid uint32, change func(*Handover)) {
+	v := e.vdi(vid)
+	v.Handover = new(*v.Handover)
+	change(v.Handover)
+	e.putVDI(v)
 }
 
 // handoverMax bounds Handover.For: a forgotten one lets a machine that is started twice do harm.
@@ -94,7 +107,7 @@ func (e *edit) handoverVDI(c *HandoverVDI) *Error {
 	}
 	e.endHandover(v.Vid)
 	v = e.vdi(v.Vid)
-	v.Handover = &Handover{Began: e.index, Since: e.now, For: c.For, To: slices.Clone(c.To)}
+	v.Handover = &Handover{Began: e.index, Since: e.now, For: c.For, To: slices.Clone(c.To), ReadOnly: c.ReadOnly}
 	if writer != nil {
 		v.Handover.From = writer.Owner
 	}

@@ -17,7 +17,7 @@ var lifetimes = []struct {
 		Held Trash Collected Base Fill Arrived`},
 	{"the snapshot", 0, `Tag SnapID Frozen Next ByRule ByTenant QuiesceID Quiesced Minutely Absences
 		Origin UniqueOrigin Mirror Common Moment FrozenAt Altered Agreed`},
-	{"a running operation", 0, `Closing CloseTag CloseWith SessGen SessFor SessFirst Handover Quiesce Unquiesced
+	{"a running operation", 0, `Closing CloseTag CloseWith SessGen SessFor SessFirst Tenure Handover Quiesce Unquiesced
 		Unwritten Shortened Prepared Reconnect`},
 	{"sharing", partSharing, "Shared"},
 	{"settings", partSettings, "Settings Attributes"},

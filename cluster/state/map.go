@@ -291,6 +291,8 @@ type VDI struct {
 	// SessFirst is the generation that later ones up to SessGen have only resumed
 	// (OpenSess.Resumes). 0: SessGen resumed none.
 	SessFirst uint64 `json:"sessFirst,omitempty" level:"6"`
+	// Tenure says which earlier generations may still be resumed (tenure.go).
+	Tenure Tenure `json:"tenure,omitzero" level:"7"`
 	// Handover says that another client may take the VDI over from the one that writes it.
 	Handover *Handover `json:"handover,omitempty" level:"2"`
 	// ByRule says that the cluster took the snapshot by its disk's rule (SnapshotsSetting), and may

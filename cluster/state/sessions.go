@@ -40,7 +40,12 @@ func (e *edit) openSess(c *OpenSess) *Error {
 		if err := e.mayWrite(v, c); err != nil {
 			return err
 		}
-		if v.Handover != nil && (c.Take || c.Owner != v.Handover.From) {
+		switch h := v.Handover; {
+		case h == nil, c.Resumes != 0:
+		case !c.Take && c.Owner == h.From && h.Bypassed == 0:
+		case v.opensTentatively(c):
+			e.changeHandover(v.Vid, func(h *Handover) { h.Bypassed = cmp.Or(h.Bypassed, v.SessGen) })
+		default:
 			e.releaseSessions(func(s *Session) bool { return s.Vid == v.Vid && (!s.Read || s.Heir) })
 			e.endHandover(v.Vid)
 		}
@@ -48,10 +53,7 @@ func (e *edit) openSess(c *OpenSess) *Error {
 	v = e.mayBeWritten(e.m.VDI(v.Vid))
 	if !v.Shared || v.SessGen == 0 {
 		v = e.vdi(v.Vid)
-		if v.SessFirst = cmp.Or(v.SessFirst, c.Resumes); c.Resumes == 0 {
-			v.SessFirst = 0
-		}
-		v.SessGen++
+		e.raiseFor(v, c)
 		if !v.Shared {
 			v.SessFor = c.Client
 		}
@@ -65,23 +67,24 @@ func (e *edit) openSess(c *OpenSess) *Error {
 	return nil
 }
 
-// resumeSess puts a client in the place of the one that had the VDI last, if nobody has had it
-// since (G2). During a handover it also becomes the writer that hands over (G6).
+// resumeSess puts a client in the place of the one that had the VDI last, if nobody has changed it
+// since (G2). During a handover the source also becomes the writer that hands over (G6).
 func (e *edit) resumeSess(v *VDI, c *OpenSess) *Error {
 	switch {
 	case c.Take:
 		return refuse(Invalid, "open %s: a client cannot both resume and take over", c.Name)
-	case v.Identity() != c.Identity || v.SessGen != c.Resumes:
+	case v.Identity() != c.Identity || v.SessGen != c.Resumes && !v.MayReturn(c.Resumes):
 		return refuse(Stale, "VDI %s has been opened, unlocked or replaced since generation %d", c.Name, c.Resumes)
 	case v.Shared:
 		return nil
 	}
 	e.releaseSessions(func(s *Session) bool { return s.Vid == v.Vid && !s.Read })
-	if v.Handover != nil {
-		v = e.vdi(v.Vid)
-		v.Handover = new(*v.Handover)
-		v.Handover.From = c.Owner
-		e.putVDI(v)
+	switch h := v.Handover; {
+	case h == nil:
+	case c.Resumes == cmp.Or(h.Bypassed, v.SessGen), h.From == "" && c.Resumes == v.Tenure.Kept:
+		e.changeHandover(v.Vid, func(h *Handover) { h.From, h.Bypassed = c.Owner, 0 })
+	case v.MayReturn(c.Resumes): // the source loses the VDI, and so its target must
+		e.endHandover(v.Vid)
 	}
 	return nil
 }
@@ -89,6 +92,9 @@ func (e *edit) resumeSess(v *VDI, c *OpenSess) *Error {
 // Continues says whether the VDI's generation is gen, or follows from it only by sessions that
 // resumed one another.
 func (v *VDI) Continues(gen uint64) bool {
+	if gen != 0 && gen == v.Tenure.Returned {
+		return true
+	}
 	return cmp.Or(v.SessFirst, v.SessGen) <= gen && gen <= v.SessGen
 }
 
@@ -134,11 +140,7 @@ func (e *edit) closeSess(c *CloseSess) *Error {
 		return refuse(Missing, "no session %d", c.ID)
 	}
 	if !s.Read && !c.Silent && e.m.HeirOf(s.Vid) != nil {
-		v := e.vdi(s.Vid)
-		left := *v.Handover
-		left.Left = true
-		v.Handover = &left
-		e.putVDI(v)
+		e.changeHandover(s.Vid, func(h *Handover) { h.Left = h.Left || h.Bypassed == 0 })
 	}
 	e.releaseSessions(func(s *Session) bool { return s.ID == c.ID })
 	return nil
@@ -197,7 +199,7 @@ func (e *edit) fence(vid uint32) {
 	e.releaseSessions(func(s *Session) bool { return s.Vid == vid && !s.Read })
 	v := e.vdi(vid)
 	v.SessGen++
-	v.SessFor, v.SessFirst = "", 0
+	v.SessFor, v.SessFirst, v.Tenure = "", 0, Tenure{}
 	e.putVDI(v)
 }
 

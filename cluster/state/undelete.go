@@ -131,7 +131,7 @@ func (e *edit) revive(vid uint32, name string, adjust func(*VDI)) {
 		v.State, v.Settings, v.Attributes, v.ByRule = Working, v.Trash.Settings, v.Trash.Attributes, false
 		v.ByTenant, v.OwnRule = false, v.OwnRule && v.Settings[SnapshotsSetting] != ""
 		// A writer of before the deletion must not resume (R14).
-		v.SessGen, v.SessFor, v.SessFirst = v.SessGen+1, "", 0
+		v.SessGen, v.SessFor, v.SessFirst, v.Tenure = v.SessGen+1, "", 0, Tenure{}
 	}
 	v.Name, v.Trash, v.Held = name, nil, false
 	if adjust != nil {

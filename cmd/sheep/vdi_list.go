@@ -34,6 +34,7 @@ type vdiRow struct {
 	Minutely bool `json:"minutely,omitempty"` // a snapshot that only --minutely shows
 
 	Health string `json:"health,omitempty"` // absent: the node does not report it
+	Stamp  string `json:"stamp,omitempty"`  // see state.Map.Stamp; absent: a snapshot, or never opened
 
 	Handover   string `json:"handover,omitempty"`   // who may take it over
 	NextCopies int    `json:"nextCopies,omitempty"` // while the number of copies changes
@@ -141,6 +142,9 @@ func vdiRows(m *state.Map, usage manage.Usage, footprints manage.Footprints, hea
 		row := vdiRow{Kind: kindOf(m, v), Name: v.Name, ID: v.SnapID, Size: v.Size, Used: usage[v.Vid], Created: bornAt(v),
 			Vid: fmt.Sprintf("%06x", v.Vid), Tag: v.Tag, Alone: m.Outlived(v), Settings: v.Settings, Handover: manage.HandoverOf(m, v), MultiWriter: v.Shared,
 			LastBackup: v.LastBackup, Standby: m.Standby(v), Health: health[v.Vid], Quiesced: v.Quiesced, Minutely: m.Transient(v)}
+		if v.SnapID == 0 && v.SessGen != 0 {
+			row.Stamp = m.Stamp(v)
+		}
 		row.Encoding, row.NextEncoding, row.Footprint = manage.EncodingOf(m.Pool(v.Pool).Code), manage.NextEncoding(m, v), footprints[v.Vid]
 		row.Class, row.NextClass, row.FromCopies = m.ClassOf(v), manage.NextClass(m, v), manage.FromCopies(m, v)
 		row.Copies, row.NextCopies, row.Encryption, row.Attributes = m.CopiesOf(v), manage.NextCopies(m, v), manage.EncryptionOf(v), manage.AttributesOf(v)

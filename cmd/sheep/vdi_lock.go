@@ -55,10 +55,12 @@ func (s *shell) lockUnlock(c *cli.Context) error {
 }
 
 func (s *shell) vdiHandover(c *cli.Context) error {
-	r := manage.HandoverRequest{Name: c.Args().First(), To: c.String("to"), Seconds: c.Duration("for").Seconds()}
+	r := manage.HandoverRequest{Name: c.Args().First(), To: c.String("to"), Seconds: c.Duration("for").Seconds(), ReadOnly: c.Bool("read-only")}
 	switch {
 	case c.Bool("cancel") && (c.IsSet("to") || c.IsSet("for")):
 		return usagef("sheep vdi handover: --cancel takes neither --to nor --for")
+	case c.Bool("cancel") && r.ReadOnly:
+		return usagef("sheep vdi handover: --cancel does not take --read-only")
 	case c.Bool("cancel"):
 		return perform(s, c, "Failed to cancel the handover of VDI "+r.Name, (*manage.Client).CancelHandover, manage.VDIRequest{Name: r.Name})
 	case c.IsSet("to") && r.To == "":

@@ -29,6 +29,7 @@ func (s *shell) propertyCommands() []*cli.Command {
 		{Name: "handover", Usage: "let a second client take a VDI over with its first write, for a live migration", ArgsUsage: "NAME", Action: s.vdiHandover, Flags: withAsk(
 			&cli.StringFlag{Name: "to", DefaultText: "any", Usage: "only a client on `HOST`"},
 			&cli.DurationFlag{Name: "for", Value: manage.DefaultHandoverTime, Usage: "how long the client may take to open the VDI"},
+			&cli.BoolFlag{Name: "read-only", Usage: "the guest only reads the VDI, so other programs on its new host may write it"},
 			&cli.BoolFlag{Name: "cancel", Usage: "cancel the handover; a client that has opened the VDI for it becomes read-only"})},
 		{Name: "change-key", Usage: "change the key of an encrypted VDI and its snapshots, also while it is in use", ArgsUsage: "NAME", Action: s.vdiChangeKey, Flags: withKey(
 			&cli.StringFlag{Name: "new-key-file", Usage: "`PATH` of the new key"},

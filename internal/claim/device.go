@@ -98,16 +98,22 @@ func (d *device) refuse(r *nbd.Request) {
 
 // Submit implements nbd.Device.
 func (d *device) Submit(r *nbd.Request) {
-	if d.used = true; !d.wrote && (r.Op == nbd.OpWrite || r.Op == nbd.OpWriteZeroes || r.Op == nbd.OpTrim) {
+	if d.used = true; !d.wrote && changes(r) {
 		d.wrote = true
 		d.k.wrote(d.c)
 	}
-	switch {
-	case d.c.failure.Load() != nil:
+	switch failure := d.c.failure.Load(); {
+	case failure != nil && r.Op == nbd.OpFlush && d.open != nil && errors.Is(*failure, migrated):
+		d.open.Submit(r) // its session knows whether anything was left to flush
+	case failure != nil:
 		d.refuse(r)
 	case d.open != nil || d.opened(r):
 		d.open.Submit(r)
 	}
+}
+
+func changes(r *nbd.Request) bool {
+	return r.Op == nbd.OpWrite || r.Op == nbd.OpWriteZeroes || r.Op == nbd.OpTrim
 }
 
 // opened says whether the export is open by now. If not, it takes the request.

@@ -1,11 +1,11 @@
 // Package claim ties a VDI to the guest that uses it, and not to a connection or a server. It is
 // the one place where NBD, --direct, vhost-user and kernel devices decide what a reconnect means.
-// The rules G1 to G8 are in docs/design/claims.md.
+// The rules G1 to G10 are in docs/design/claims.md.
 //
 //	              a restart, or --direct takes the guest back
 //	first open ──▶ held ───────────────────────────────────▶ resuming: requests wait
 //	                │ ▲                                        │ │
-//	                │ └─────── nobody else has had the VDI ────┘ │ somebody has, or the VDI was
+//	                │ └───── nobody else has changed the VDI ──┘ │ somebody has, or the VDI was
 //	                │                                            ▼ unlocked or replaced
 //	                └──▶ ended ◀── the guest parts or ends ─── lost: requests fail
 //

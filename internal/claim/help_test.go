@@ -255,7 +255,9 @@ func (n *node) Open(ctx context.Context, name string) (nbd.Device, nbd.ExportInf
 		return nil, nbd.ExportInfo{}, net.ErrClosed
 	}
 	l.peer = peer
-	d, r, err := claim.Borrow(ctx, n.program.Client, n.Backend, name, l.Ticket())
+	ticket := l.Ticket()
+	ticket.Wrote = l.Wrote
+	d, r, err := claim.Borrow(ctx, n.program.Client, n.Backend, name, ticket)
 	if err != nil {
 		return nil, r.Info, err
 	}

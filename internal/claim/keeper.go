@@ -272,6 +272,9 @@ func (k *Keeper) begin(id key, g Guest, t Terms, info nbd.ExportInfo) (*claim, e
 	}
 	info.Contexts = nil // they are for backup programs, which do not reconnect
 	c := k.add(id, Record{Version: recordVersion, Guest: g, Export: id.export, Terms: t, Target: k.cfg.Target, Server: k.self, Info: info})
+	if t.arrivesWriting(k.cluster.Maps.Map()) {
+		c.Wrote = time.Now().Round(0)
+	}
 	k.save(c)
 	return c, nil
 }
@@ -442,7 +445,7 @@ func (k *Keeper) wrote(c *claim) {
 
 // fail makes a lost claim's requests fail.
 func (c *claim) fail() {
-	err := fmt.Errorf("%s is fenced: %s: %w", c.Name, c.Lost, syscall.EIO)
+	err := fmt.Errorf("%s is fenced: %w: %w", c.Name, loss(c.Lost), syscall.EIO)
 	c.failure.Store(&err)
 	c.lose()
 }

@@ -17,6 +17,7 @@ import (
 //	sheep-nbd                                 node
 //	Lend: closes the VDI ── Ticket ─────────▶ Borrow: opens it, in the ticket's generation only
 //	Loan.Opened: records ◀─ Receipt ───────── the handshake is completed after that
+//	Loan.Wrote: records ◀── before the connection's first change
 //	Loan.End: resumes ◀──── the connection or the link has ended
 
 // lendTimeout bounds each side's part. After it sheep-nbd serves the guest, and needs no cluster
@@ -27,12 +28,18 @@ const lendTimeout = 3 * time.Second
 type Ticket struct {
 	Guest string `json:"guest,omitempty"` // Guest.Label
 	Terms *Terms `json:"terms,omitempty"` // nil: the guest has no claim yet
+
+	Writes bool `json:"writes,omitempty"` // it is the writer among the server's clients (G5)
+	// Wrote is set at the node. It has Loan.Wrote called.
+	Wrote func() `json:"-"`
 }
 
 // Receipt says what the node has opened.
 type Receipt struct {
 	Terms Terms          `json:"terms"`
 	Info  nbd.ExportInfo `json:"info"`
+
+	Reports bool `json:"reports,omitempty"` // the node will report the first change
 }
 
 // Loan is a connection that the node serves. End it.
@@ -85,7 +92,7 @@ func (k *Keeper) Lend(conn net.Conn, borrower string) (*Loan, error) {
 	defer k.mu.Unlock()
 	if c := l.c; c != nil {
 		k.advance(c)
-		l.ticket.Terms = new(c.Terms)
+		l.ticket.Terms, l.ticket.Writes = new(c.Terms), k.writes(c)
 		l.ticket.Terms.Index = k.cluster.Maps.Map().Index
 	}
 	return l, nil
@@ -151,12 +158,19 @@ func (l *Loan) Opened(r Receipt) error {
 	if r.Terms.Gen > c.Gen {
 		c.Gen, c.Index = r.Terms.Gen, r.Terms.Index
 	}
-	// Only the node sees who writes. A guest that is alone is taken to.
-	if c.Wrote.IsZero() && k.find(func(o *claim) bool { return o != c && o.Lost == "" }) == nil {
+	// A node of release 0.6 does not report who writes. A guest that is alone is taken to.
+	if !r.Reports && c.Wrote.IsZero() && k.find(func(o *claim) bool { return o != c && o.Lost == "" }) == nil {
 		c.Wrote = time.Now().Round(0)
 	}
 	k.save(c)
 	return nil
+}
+
+// Wrote records that the guest has asked for a change.
+func (l *Loan) Wrote() {
+	if l.c != nil {
+		l.k.wrote(l.c)
+	}
 }
 
 // Recall is End for a connection that was taken from a node which may have failed. The VDI is then
@@ -208,14 +222,27 @@ func Borrow(ctx context.Context, c *client.Client, b *vdi.Backend, export string
 		return nil, Receipt{}, err
 	}
 	peer, _ := nbd.PeerFromContext(ctx)
-	return &borrowed{dev.(*vdi.Device), disk.Share(), peer}, Receipt{termsOf(c, disk), info}, nil
+	d, terms := &borrowed{dev.(*vdi.Device), disk.Share(), peer, t.Wrote}, termsOf(c, disk)
+	if t.Writes || terms.arrivesWriting(c.Map()) {
+		d.TakeIfFree()
+	}
+	return d, Receipt{terms, info, t.Wrote != nil}, nil
 }
 
 // borrowed is a guest's device at the node.
 type borrowed struct {
 	*vdi.Device
-	last *client.Disk // closed after the Device, to say whether the guest will be back (G6)
-	peer nbd.Peer
+	last  *client.Disk // closed after the Device, to say whether the guest will be back (G6)
+	peer  nbd.Peer
+	wrote func() // Ticket.Wrote; nil: it was called
+}
+
+func (d *borrowed) Submit(r *nbd.Request) {
+	if d.wrote != nil && changes(r) {
+		d.wrote()
+		d.wrote = nil
+	}
+	d.Device.Submit(r)
 }
 
 func (d *borrowed) Close() error {

@@ -93,6 +93,7 @@ func (k *Keeper) Open(ctx context.Context, export string) (nbd.Device, nbd.Expor
 		inner.Close()
 		return nil, info, err
 	}
+	k.seat(c, inner)
 	d.bind(c)
 	d.inner, d.open, d.used = inner, inner, true
 	close(d.settled)
@@ -170,9 +171,17 @@ func (k *Keeper) openClaimed(ctx context.Context, c *claim) (nbd.Device, nbd.Exp
 		return disk.Share(), nil
 	})
 	if err == nil {
-		k.mu.Lock()
-		c.unseat() // the connection has the guest's place now
-		k.mu.Unlock()
+		k.seat(c, dev)
 	}
 	return dev, info, err
+}
+
+// seat gives a new connection its guest's place among this server's clients (G5).
+func (k *Keeper) seat(c *claim, dev nbd.Device) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.writes(c) {
+		dev.(*vdi.Device).TakeIfFree()
+	}
+	c.unseat()
 }

@@ -128,6 +128,10 @@ func (k *Keeper) lose(c *claim, why loss) {
 	k.save(c)
 	c.fail()
 	k.reserve(c)
+	if why == migrated {
+		k.cfg.Logger.Info("a guest has migrated", "vdi", c.Name, "guest", c.Guest.Label)
+		return
+	}
 	k.cfg.Logger.Error("a guest has lost its VDI, and its requests fail", "vdi", c.Name, "guest", c.Guest.Label, "why", c.Lost,
 		"next", "stop this guest, or detach the device; `sheep vdi lock list` shows the VDI's writer")
 }

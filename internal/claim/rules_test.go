@@ -105,11 +105,12 @@ func TestG2ClusterRefusesAStaleResume(t *testing.T) {
 		r.a.mustBoot().quit()
 		r.unlocked()
 		old, g := r.vm(), r.b.mustBoot()
+		g.works(0, 'A')
 		open := &state.OpenSess{Name: "vm", Client: "late", Holder: state.Member{Node: state.NoNode}, Resumes: old.SessGen, Identity: old.Identity()}
 		if res, _ := r.Try(time.Minute, &state.Command{OpenSess: open}); res.Code != state.Stale {
 			t.Errorf("a late request to resume: %+v", res)
 		}
-		g.works(0, 'B')
+		g.works('A', 'B')
 	})
 }
 
@@ -324,7 +325,7 @@ func TestClaimsAtRandom(t *testing.T) {
 	tier.Long(t)
 	for seed := range uint64(24) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			run(t, world.Options{Groups: 4, Level: 5 + int(seed%2)}, seed%4 >= 2, func(t *testing.T, r rig) {
+			run(t, world.Options{Groups: 4, Level: 5 + int(seed%3)}, seed%4 >= 2, func(t *testing.T, r rig) {
 				random, here, there := rand.New(rand.NewPCG(seed, 0)), r.a, r.b
 				g, last := here.mustBoot(), byte(0)
 				var fenced []*guest
@@ -341,6 +342,9 @@ func TestClaimsAtRandom(t *testing.T) {
 						here.current().kill()
 						r.unlocked()
 						fenced, g = append(fenced, g), there.mustBoot()
+						if seed%3 == 2 { // from level 7 on, only a change counts
+							g.works(last, last)
+						}
 						here.start().connect()
 						here, there = there, here
 					}

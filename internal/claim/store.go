@@ -30,7 +30,7 @@ type Record struct {
 	Target string         `json:"target,omitempty"` // Config.Target
 	Server Process        `json:"server"`           // that has kept it last
 	Info   nbd.ExportInfo `json:"info"`             // for a handshake without the cluster
-	Wrote  time.Time      `json:"wrote,omitzero"`   // when the guest first asked for a change
+	Wrote  time.Time      `json:"wrote,omitzero"`   // its first change, or its arrival as a writer
 	Lost   string         `json:"lost,omitempty"`   // why its requests fail; "": they do not
 }
 

@@ -46,6 +46,13 @@ func termsOf(c *client.Client, d *client.Disk) Terms {
 
 func (t Terms) heir() bool { return !t.ReadOnly && t.Gen == 0 }
 
+// arrivesWriting says that the guest is the target of a migration, and writes the VDI (G6). Below
+// level 7 a handover cannot say whether it does.
+func (t Terms) arrivesWriting(m *state.Map) bool {
+	v := t.Find(m)
+	return t.heir() && m.AtLevel(7) && v != nil && v.Handover != nil && !v.Handover.ReadOnly
+}
+
 // through returns the terms for a client that is about to open the VDI.
 func (t Terms) through(client string) Terms {
 	others := slices.DeleteFunc(slices.Clone(t.Clients), func(c string) bool { return c == client })
@@ -73,6 +80,9 @@ type loss string
 
 func (l loss) Error() string { return string(l) }
 
+// migrated is the loss of a migration's source, which is about to end.
+const migrated loss = "the VDI was handed over to another host"
+
 var errBehind = errors.New("the cluster map is older than the claim")
 
 // follow returns the terms as a map has them. Its error is a loss if the map shows that the guest
@@ -99,6 +109,9 @@ func (t Terms) follow(m *state.Map) (Terms, error) {
 		}
 	case v.Continues(t.Gen), v.SessGen == t.Gen+1 && ours: // below level 6, only the latter tells
 		gen = v.SessGen
+	case v.MayReturn(t.Gen): // G9
+	case v.Tenure.Given == t.Gen:
+		return t, migrated
 	default:
 		return t, loss(fmt.Sprintf("the VDI was unlocked, or opened by another client (generation %d, the guest's is %d)", v.SessGen, t.Gen))
 	}

@@ -55,6 +55,10 @@ type note struct {
 	Receipt *claim.Receipt `json:"receipt,omitempty"` // from it: the VDI is open, and the handshake waits
 	Noted   bool           `json:"noted,omitempty"`   // to it: the receipt is recorded
 	Parted  bool           `json:"parted,omitempty"`  // from it, at the end: nbd.Peer.Parted
+
+	// Wrote is a connection whose first change the node is about to begin. Release 0.6 takes this
+	// note for a heartbeat.
+	Wrote uint64 `json:"wrote,omitempty"`
 }
 
 const (

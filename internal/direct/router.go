@@ -42,6 +42,7 @@ type Cluster interface {
 type Loan interface {
 	Ticket() claim.Ticket
 	Opened(claim.Receipt) error
+	Wrote()
 	End(parted bool) (recall bool)
 	Recall()
 }
@@ -286,6 +287,9 @@ func (l *link) drop(number uint64) {
 
 // take handles a note of the node. After an error the link must end.
 func (l *link) take(n note) error {
+	if d, ok := l.conns[n.Wrote]; ok {
+		d.loan.Wrote()
+	}
 	d, ok := l.conns[n.Conn]
 	if !ok {
 		return nil

@@ -171,6 +171,11 @@ func (l *servedLink) Open(ctx context.Context, name string) (nbd.Device, nbd.Exp
 	if c.peer = peer; c.ticket == nil {
 		return l.Export.Open(ctx, name)
 	}
+	c.ticket.Wrote = func() {
+		if err := l.wire.send(note{Wrote: c.number}, nil); err != nil {
+			l.end(err)
+		}
+	}
 	d, receipt, err := l.Borrow(ctx, name, *c.ticket)
 	info := receipt.Info
 	if err != nil {

@@ -44,6 +44,7 @@ var tenantCommands = map[string][]string{
 	"openRead":    {`"Name":"THEIRS","Snap":"s","Client":"acme-user/1","Holder":{"node":4294967295}`},
 	"closeSess":   {`"ID":SESSION`},
 	"replayed":    {`"Sess":SESSION,"Index":1`},
+	"confirmSess": {`"Sess":SESSION`},
 	"offerHook":   {`"Sess":SESSION`},
 	"quiesced":    {`"Sess":SESSION`},
 	"thawed":      {`"Sess":SESSION`},

@@ -1,0 +1,122 @@
+package claim_test
+
+import (
+	"errors"
+	"fmt"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/tests/world"
+)
+
+// bothWays runs a test with and without --direct, at the newest level.
+func bothWays(t *testing.T, name string, f func(t *testing.T, r rig)) {
+	for _, direct := range []bool{false, true} {
+		t.Run(fmt.Sprintf("%s,direct=%v", name, direct), func(t *testing.T) {
+			run(t, world.Options{Nodes: 1, Groups: 4}, direct, f)
+		})
+	}
+}
+
+func (r rig) stamp() string { return r.Machine(0).Node().Map().Stamp(r.vm()) }
+
+func TestG9ProbesCostNoClaim(t *testing.T) {
+	for name, end := range endings {
+		bothWays(t, name, func(t *testing.T, r rig) {
+			g := r.a.mustBoot()
+			g.works(0, 'A')
+			stamp := r.stamp()
+			end(r.a.current())
+			r.unlocked()
+			r.b.mustBoot().quit()
+			r.unlocked()
+			stays := r.b.mustBoot()
+			r.a.start().connect()
+			g.works('A', 'B')
+			stays.fails()
+			if g.works('B', 'C'); r.stamp() != stamp {
+				t.Errorf("the stamp was %s, and is %s", stamp, r.stamp())
+			}
+		})
+	}
+}
+
+func TestG9ExpiredSessionOutlastsAProbe(t *testing.T) {
+	run(t, world.Options{Nodes: 1, Groups: 4}, false, func(t *testing.T, r rig) {
+		g := r.a.mustBoot()
+		g.works(0, 'A')
+		r.Net.Pause(r.a.current().address)
+		r.unlocked()
+		r.b.mustBoot().quit()
+		r.Net.Resume(r.a.current().address)
+		g.works('A', 'B')
+	})
+}
+
+func TestG9ConfirmedGuestNeedsNoChange(t *testing.T) {
+	bothWays(t, "stop", func(t *testing.T, r rig) {
+		old := r.a.mustBoot()
+		old.works(0, 'A')
+		r.a.current().stop()
+		r.unlocked()
+		g := r.b.mustBoot()
+		r.Propose(&state.Command{ConfirmSess: &state.ConfirmSess{Sess: r.writer().ID}})
+		r.a.start().connect()
+		old.fails()
+		g.works('A', 'B')
+	})
+}
+
+// A cloud-init image is regenerated beside its guest.
+func TestG5ReaderKeepsNobodyOut(t *testing.T) {
+	bothWays(t, "restart", func(t *testing.T, r rig) {
+		r.a.mustBoot()
+		r.a.current().stop()
+		r.a.start().connect()
+		r.a.mustBoot().works(0, 'A')
+	})
+}
+
+func TestG6MigrationCarriesTheMode(t *testing.T) {
+	for readOnly, want := range map[bool]error{false: syscall.ENOSPC, true: nil} {
+		for _, restart := range []bool{false, true} {
+			bothWays(t, fmt.Sprintf("readOnly=%v,restart=%v", readOnly, restart), func(t *testing.T, r rig) {
+				source := r.a.mustBoot()
+				r.Propose(&state.Command{HandoverVDI: &state.HandoverVDI{Name: "vm", For: time.Minute, ReadOnly: readOnly}})
+				r.Pass(time.Second)
+				r.b.mustBoot()
+				source.quit()
+				if r.Pass(time.Second); restart {
+					r.b.current().stop()
+					r.b.start().connect()
+				}
+				if err := r.b.mustBoot().write('X'); !errors.Is(err, want) {
+					t.Errorf("a second program writes with %v, want %v", err, want)
+				}
+			})
+		}
+	}
+}
+
+func TestG6SourceFlushesOnlyWhatIsDurable(t *testing.T) {
+	for flushed, want := range map[bool]error{true: nil, false: syscall.EIO} {
+		bothWays(t, fmt.Sprint("flushed=", flushed), func(t *testing.T, r rig) {
+			source := r.a.mustBoot()
+			r.Propose(&state.Command{HandoverVDI: &state.HandoverVDI{Name: "vm", For: time.Minute}})
+			target := r.b.mustBoot()
+			if err := source.do(&client.Op{Kind: wire.KindWrite, Len: 4096, Data: block('A'), FUA: flushed}); err != nil {
+				t.Fatal(err)
+			}
+			target.works('A', 'B')
+			r.Pass(time.Second)
+			if err := source.do(&client.Op{Kind: wire.KindFlush}); !errors.Is(err, want) {
+				t.Errorf("the source flushes with %v, want %v", err, want)
+			}
+			source.fails()
+		})
+	}
+}
