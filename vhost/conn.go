@@ -42,6 +42,7 @@ type conn struct {
 	rings    [queuesMax]*vring
 	channel  notifier // for messages to the hypervisor
 	told     uint64   // the size that the hypervisor knows
+	greeted  bool     // the hypervisor has begun the connection with the handshake
 	parted   bool     // see Peer.Parted
 
 	opening
@@ -78,10 +79,14 @@ func (c *conn) serve() {
 	context.AfterFunc(c.ctx, func() { c.nc.SetDeadline(past) })
 	c.cancel(c.control(messages))
 	err := context.Cause(c.ctx)
-	if !errors.Is(err, io.EOF) && !errors.Is(err, context.Canceled) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, errRefused) {
+	if errors.Is(err, errUnaware) {
+		c.log.Info("disconnecting the hypervisor, so that it connects again", "why", err)
+	} else if !errors.Is(err, io.EOF) && !errors.Is(err, context.Canceled) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, errRefused) {
 		c.log.Warn("a vhost-user connection failed", "err", err, "next", "check the options of the guest's vhost-user-blk device")
 	}
-	c.parted = errors.Is(err, io.EOF) && !c.runs() && slices.ContainsFunc(c.rings[:], func(r *vring) bool { return r != nil && r.ran })
+	// A hypervisor that gives up a reconnect has neither asked for the size nor run a ring.
+	used := c.told != 0 || slices.ContainsFunc(c.rings[:], func(r *vring) bool { return r != nil && r.ran })
+	c.parted = errors.Is(err, io.EOF) && !c.runs() && used
 	c.end()
 	for m := range messages {
 		m.CloseFDs()
@@ -114,10 +119,16 @@ func (c *conn) control(messages <-chan *proto.Message) error {
 			if err := c.handle(m); err != nil {
 				return err
 			}
+			if c.unaware() {
+				tick.Reset(sizeInterval)
+			}
 		case <-opened:
 			opened = nil
 			c.sign()
 		case <-tick.C:
+			if c.unaware() {
+				return errUnaware
+			}
 			c.reportSize()
 		case <-c.srv.closing.Done():
 			c.eachQueue((*queue).beginStop)
@@ -127,6 +138,15 @@ func (c *conn) control(messages <-chan *proto.Message) error {
 			return nil
 		}
 	}
+}
+
+var errUnaware = errors.New("it has missed this server's restart, as QEMU 7.2 does while its guest is suspended")
+
+// unaware says that the hypervisor starts rings as if this were its last connection, so it will
+// never send the guest's memory. If that start failed, the disk would hang permanently. So it
+// is allowed to finish. The guest runs then, and QEMU handles the next disconnect properly.
+func (c *conn) unaware() bool {
+	return !c.greeted && len(c.memory.regions) == 0 && slices.ContainsFunc(c.rings[:], func(r *vring) bool { return r != nil && r.kick != nil })
 }
 
 func (c *conn) eachQueue(f func(*queue)) {
@@ -174,7 +194,7 @@ func (c *conn) ring(index uint32) (*vring, error) {
 
 // startRings starts the rings that have all they need.
 func (c *conn) startRings() error {
-	if c.features&proto.FeatureLogAll != 0 && c.dirty == nil {
+	if c.features&proto.FeatureLogAll != 0 && c.dirty == nil || c.unaware() {
 		return nil
 	}
 	for i, r := range c.rings {

@@ -35,7 +35,7 @@ var handlers = map[proto.Kind]struct {
 }{
 	proto.GetFeatures:         {0, 0, (*conn).getFeatures},
 	proto.SetFeatures:         {8, 0, (*conn).setFeatures},
-	proto.SetOwner:            {0, 0, ignore},
+	proto.SetOwner:            {0, 0, (*conn).setOwner},
 	proto.ResetOwner:          {0, 0, (*conn).disableRings},
 	proto.GetProtocolFeatures: {0, 0, constant(protocolFeatures)},
 	proto.SetProtocolFeatures: {8, 0, ignore},
@@ -94,6 +94,11 @@ func constant(n uint64) handler {
 		reply.Body = proto.Words(n)
 		return nil
 	}
+}
+
+func (c *conn) setOwner(_, _ *proto.Message) error {
+	c.greeted = true
+	return nil
 }
 
 func (c *conn) getFeatures(_, reply *proto.Message) error {

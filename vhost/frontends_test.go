@@ -3,7 +3,9 @@ package vhost
 import (
 	"bytes"
 	"io"
+	"net"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -103,4 +105,31 @@ func TestHugePagesAreNotReserved(t *testing.T) {
 	r := started(t)
 	r.call(proto.AddMemReg, proto.Words(0, size, size-4096, size, 4096), fd)
 	r.do(proto.TypeFlush, 0, 0, 0)
+}
+
+// QEMU 7.2 misses a restart of the server while its guest is suspended, and omits the handshake.
+func TestUnawareHypervisorIsDisconnectedAfterItsStart(t *testing.T) {
+	r := started(t)
+	r.Disconnect()
+	var err error
+	r.Conn, err = net.DialUnix("unix", nil, &net.UnixAddr{Name: r.path})
+	must(t, err)
+	must(t, r.Start())
+	r.Conn.SetReadDeadline(time.Now().Add(patience))
+	if _, err := r.Conn.Read(make([]byte, 1)); err != io.EOF {
+		t.Fatalf("the connection has not ended: %v", err)
+	}
+	r.start()
+}
+
+func TestDeviceThatNeverRanHasPartedWhenUnplugged(t *testing.T) {
+	r := newRig(t, Config{})
+	must(t, r.Connect(r.path))
+	_, err := r.Size()
+	must(t, err)
+	r.Disconnect()
+	r.server.turn <- struct{}{} // the disk has been closed
+	if <-r.server.turn; !r.disk.peer.Load().(Peer).Parted() {
+		t.Error("the hypervisor is expected back")
+	}
 }

@@ -24,6 +24,8 @@ const (
 
 // testDisk is a Backend in memory. While manual is set, the test answers its requests.
 type testDisk struct {
+	peer atomic.Value // the last Peer
+
 	size    atomic.Uint64
 	manual  atomic.Bool
 	refuse  atomic.Bool
@@ -35,7 +37,8 @@ type testDisk struct {
 	predecessors []string
 }
 
-func (d *testDisk) Open(_ context.Context, predecessor string) (Disk, error) {
+func (d *testDisk) Open(ctx context.Context, predecessor string) (Disk, error) {
+	d.peer.Store(PeerFromContext(ctx))
 	if d.refuse.Load() {
 		return nil, errors.New("busy")
 	}
