@@ -13,7 +13,7 @@ use Fixture qw(refused $MiB $plugin);
 use Guest;
 use PVE::QemuServer;
 use PVE::QemuServer::Monitor;
-use PVE::Storage::Custom::Sheepdog::Cluster qw(ask run wait_until);
+use PVE::Storage::Custom::Sheepdog::Cluster qw(ask run sheep wait_until);
 
 plan skip_all => 'needs a cluster: run tests/e2e/integrations/s53-proxmox' if !$ENV{TEST_CLUSTER};
 $PVE::Storage::Custom::Sheepdog::Service::SYSTEMD = $ENV{TEST_SYSTEMD};
@@ -207,6 +207,37 @@ subtest 'scratch volumes bypass the trash' => sub {
         for @names;
     my @trash = map { $_->{name} =~ /(vm-120-.*)/ } ask($scfg, 'vdi list', '--trash')->@*;
     is_deeply([sort(uniq(@trash))], [@names[0, 1]], 'the others can be undeleted');
+};
+
+subtest 'a cloud-init drive' => sub {
+    plan skip_all => 'it needs a node on this host' if $ENV{TEST_TOKEN_FILE};
+    my $volume = $plugin->alloc_image('s', $scfg, 140, 'raw', 'vm-140-cloudinit', 4096);
+    my $guest = start($volume);
+    run(qw(qemu-io -f raw -c), 'write -P 7 0 4k', activate($volume));
+    ok(holds(7, $volume), 'is regenerated beside its guest');
+
+    # The guest is disconnected, and no monitor reports the drive, as after an unplug.
+    $plugin->deactivate_volume('s', $scfg, $volume);
+    my $other = $plugin->rename_volume($scfg, 's', $volume, 141) =~ s/\As://r;
+    activate($plugin->alloc_image('s', $scfg, 140, 'raw', $volume, 4096));
+    ok($guest->io(read => 0), 'a new volume of the same name is the new one');
+    undef $guest;
+    $plugin->free_image('s', $scfg, $_) for $volume, $other;
+};
+
+subtest 'hibernation' => sub {
+    my $volume = $plugin->alloc_image('s', $scfg, 150, 'raw', undef, 8192);
+    my $guest = start($volume);
+    my $memory = $plugin->alloc_image('s', $scfg, 150, 'raw', 'vm-150-state-suspend-2027-01-04', 1024);
+    ok($guest->io(write => 1), 'the guest writes until its end');
+    undef $guest;
+    $plugin->deactivate_volume('s', $scfg, $volume);
+    ok(holds(1, $volume) && activate($memory), 'it may resume after its disk was read');
+    run(qw(qemu-io -f raw -c), 'write -P 2 0 4k', activate($volume));
+    refused(sub { activate($memory) }, qr/changed since: $volume\./, 'but not after a change');
+    sheep($scfg, 'vdi setattr', '-d', "lab.$memory", 'pve.stamps');
+    ok(activate($memory), 'unless the operator insists');
+    $plugin->free_image('s', $scfg, $_) for $volume, $memory;
 };
 
 subtest 'template, linked clone' => sub {

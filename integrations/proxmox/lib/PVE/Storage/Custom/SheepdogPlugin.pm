@@ -21,6 +21,7 @@ use PVE::Storage::Custom::Sheepdog::Cluster
     qw(ask await_cluster flags is_serving run sheep space token_digest uptime wait_until);
 use PVE::Storage::Custom::Sheepdog::Device;
 use PVE::Storage::Custom::Sheepdog::Filter qw(printable);
+use PVE::Storage::Custom::Sheepdog::Hibernation qw(check_disks note_disks);
 use PVE::Storage::Custom::Sheepdog::Qemu qw(drive_name needs_file_name resize_online writes_drive);
 use PVE::Storage::Custom::Sheepdog::Server;
 use PVE::Storage::Custom::Sheepdog::Stream qw(check_stream receive_data receive_size send_stream);
@@ -318,8 +319,12 @@ my sub await_lock($scfg, $storeid, $volname) {
     if ($ENV{PVE_MIGRATED_FROM}) {    # qemu-server sets this on the target of a live migration
         $server->record(incoming => hostname());
 
+        # Proxmox VE itself rewrites a cloud-init image. Releases before 0.7 lack the option.
+        my @mode = $volname =~ /-cloudinit\z/ && run(qw(sheep vdi handover --help)) =~ /--read-only/
+            ? '--read-only' : ();
+
         # A volume without a writer needs this too, if the source's server is only down.
-        eval { sheep($scfg, 'vdi handover', '--to', hostname(), vdi($scfg, $volname)); 1 }
+        eval { sheep($scfg, 'vdi handover', '--to', hostname(), @mode, vdi($scfg, $volname)); 1 }
             or $@ =~ /nothing to hand over/
             or die $@;
     } else {
@@ -336,6 +341,7 @@ my sub usable_row($scfg, $volname, $snap) {
     die "the other site has taken volume '$volname' over: to follow it, run "
         . "`sheep mirror yield $row->{settings}{mirror}` on a node\n"
         if $row->{superseded} && !is_read_only($volname, $snap);
+    check_disks($scfg, $volname, $row);
     return $row;
 }
 
@@ -403,6 +409,7 @@ sub alloc_image($class, $storeid, $scfg, $vmid, $format, $name, $kib, @) {
     $name ||= $class->find_free_diskname($storeid, $scfg, $vmid, 'raw');
     die "invalid volume name '$name': use vm-$vmid-NAME\n" if $name !~ /\Avm-\Q$vmid\E-/;
     create($scfg, $name, $kib * 1024);
+    eval { note_disks($scfg, $name); 1 } or warn $@;
     configure_new($storeid, $scfg, $name);
     return $name;
 }

@@ -11,6 +11,8 @@ use v5.36;
 
 use parent qw(PVE::Storage::Custom::Sheepdog::Service);
 
+use File::Path qw(remove_tree);
+
 use PVE::Storage::Custom::Sheepdog::Cluster qw(ask uptime wait_until);
 use PVE::Storage::Custom::Sheepdog::Qemu qw(guest_uses);
 
@@ -49,7 +51,7 @@ sub start($self, $target, $identity, @options) {
     my $lock = $self->exclusive;
     my $serves = $self->description($target, $identity, @options);
     if (!$self->pid || $self->recorded('serves') ne $serves && !$self->in_use) {
-        $self->end;
+        $self->pid ? $self->detach : $self->end;    # after a crash, its guest continues
         push @options, '--plain-socket', $self->file('plain') if grep { $_ eq '--direct' } @options;
         $self->launch($target, @options, '-t', '-k', $self->path);
         $self->record(serves => $serves);
@@ -62,8 +64,17 @@ sub start($self, $target, $identity, @options) {
 sub stop($self) {
     my $lock = $self->exclusive;
     return 0 if !wait_until(2, sub { !$self->connections }) || $self->in_use;
-    $self->end;
+    $self->detach;
     return 1;
+}
+
+# Ends the server and its claims. sheep-nbd does not notice when a disconnected guest loses the
+# drive. That guest's next volume of the same name would be taken for this one.
+sub detach($self) {
+    $self->end;
+    my $claims = $self->file('sock.claims');
+    remove_tree($claims) if -d $claims && !guest_uses($self);
+    return;
 }
 
 sub end($self) {
@@ -92,7 +103,7 @@ sub sweep($class, $scfg, $storeid) {
     for (grep { !$exists{ $_->[2] } } @idle) {
         my ($server, $serves) = @$_;
         my $lock = $server->exclusive;
-        $server->end if $server->recorded('serves') eq $serves && !$server->in_use;
+        $server->detach if $server->recorded('serves') eq $serves && !$server->in_use;
     }
     return;
 }

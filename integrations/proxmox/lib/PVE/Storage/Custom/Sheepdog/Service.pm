@@ -79,7 +79,7 @@ my sub start_unit($self, @arguments) {
         'Type=notify', 'Restart=on-failure', 'RestartSec=1', 'StartLimitIntervalSec=0',
         'RestartForceExitStatus=SIGHUP SIGINT SIGTERM SIGPIPE',
         'OOMScoreAdjust=-900', 'After=network-online.target sheep-clients.target',
-        'Before=pve-guests.service pve-ha-lrm.service',
+        'Before=pve-guests.service pve-ha-lrm.service', 'IgnoreOnIsolate=yes',
         "StandardOutput=truncate:$output", 'StandardError=journal',
     );
     run('systemd-run', '--quiet', '--collect', "--unit=$self->{unit}",

@@ -1,0 +1,50 @@
+package PVE::Storage::Custom::Sheepdog::Hibernation;
+
+# Keeps a hibernated guest from resuming on disks that have changed. Proxmox VE allocates a volume
+# for the guest's memory while that still runs, and activates it before it resumes. An attribute of
+# that volume has the stamps of the guest's disks, as words of the form VOLUME=STAMP. A stamp
+# changes when another client writes the disk.
+
+use v5.36;
+
+use Exporter qw(import);
+
+use PVE::Storage::Custom::Sheepdog::Cluster qw(sheep);
+use PVE::Storage::Custom::Sheepdog::Volume qw($SCRATCH prefix volumes);
+
+our @EXPORT_OK = qw(check_disks note_disks);
+
+use constant {
+    ATTRIBUTE => 'pve.stamps',
+    SMALL_BYTES => 4 << 20,    # cloud-init, TPM and EFI volumes, which a start or a backup rewrites
+};
+
+my $MEMORY = qr/\Avm-(\d+)-state-suspend-\d{4}-\d\d-\d\d\z/a;
+
+# A volume has no stamp until it is opened, also after a rollback.
+my sub stamps($scfg, $vmid) {
+    return map { ($_->{volname}, $_->{stamp} // 'none') }
+        grep { $_->{volname} !~ $SCRATCH && $_->{size} > SMALL_BYTES }
+        grep { $_->{vmid} eq $vmid } volumes($scfg);
+}
+
+sub note_disks($scfg, $volname) {
+    my ($vmid) = $volname =~ $MEMORY or return;
+    my %stamps = stamps($scfg, $vmid) or return;
+    sheep($scfg, 'vdi setattr', prefix($scfg) . $volname, ATTRIBUTE,
+        { input => join(' ', map { "$_=$stamps{$_}" } sort keys %stamps) });
+    return;
+}
+
+sub check_disks($scfg, $volname, $row) {
+    my ($vmid) = $volname =~ $MEMORY or return;
+    my %left = ($row->{attributes}{ +ATTRIBUTE } // '') =~ /([^\s=]+)=(\S+)/g or return;
+    my %now = stamps($scfg, $vmid);
+    my @changed = grep { $now{$_} && $now{$_} ne $left{$_} } sort keys %left or return;
+    die "guest $vmid was hibernated, and these volumes may have changed since: @changed. "
+        . "Its saved memory could corrupt them. Either discard that memory with "
+        . "`qm set $vmid --delete vmstate`. Or roll them back to snapshots of the hibernated "
+        . "guest, and run `sheep vdi setattr -d $row->{name} " . ATTRIBUTE . "` on a node\n";
+}
+
+1;
