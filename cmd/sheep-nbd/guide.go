@@ -2,6 +2,7 @@ package main
 
 import (
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/internal/nbdtab"
 )
 
 // guide goes into --help and the manual page.
@@ -19,8 +20,8 @@ var guide = &cmdline.Guide{
 	Sections: []cmdline.Section{
 		{Title: "FILES", Terms: [][2]string{
 			{"/etc/sheepdog/sheep.conf", "names the nodes and the token file, unless --address or SHEEP_ADDRESS is given, and the zone"},
-			{defaultTab, "one line for each service sheep-nbd@NAME that needs options: NAME VDI OPTION..."},
-			{socketDir + "/NAME.sock", "where sheep-nbd@NAME serves the VDI NAME if the table has no line for it"},
+			{nbdtab.File, "one line for each service sheep-nbd@NAME that needs options: NAME VDI OPTION..."},
+			{nbdtab.SocketDir + "/NAME.sock", "where sheep-nbd@NAME serves the VDI NAME if the table has no line for it"},
 		}},
 		{Title: "SEE ALSO", Terms: [][2]string{{"sheep(8)", "runs nodes and manages VDIs"}}},
 	},

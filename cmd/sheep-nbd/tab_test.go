@@ -11,11 +11,7 @@ import (
 )
 
 func TestTab(t *testing.T) {
-	text, err := os.ReadFile("../../scripts/systemd/nbdtab.example")
-	if err != nil {
-		t.Fatal(err)
-	}
-	words, err := findInTab(bytes.NewReader(text), "web1")
+	words, err := readTab("../../scripts/systemd/nbdtab.example", "web1")
 	if err != nil || !slices.Equal(words, []string{"web1", "-a", "10.0.0.1,10.0.0.2,10.0.0.3", "-c", "/dev/nbd0", "-C", "4"}) {
 		t.Errorf("%q, %v", words, err)
 	}
@@ -35,28 +31,6 @@ func TestTab(t *testing.T) {
 	if code := run(context.Background(), []string{"sheep-nbd", "--tab", "a", "--tab-file", file + "x"}, new(bytes.Buffer), new(bytes.Buffer)); code != exitMissing {
 		t.Error("no table: exit code", code)
 	}
-}
-
-func TestTabQuotes(t *testing.T) {
-	for line, want := range map[string]string{
-		`a vm --at '2026-12-20 18:00' -r # it's old`: "a|vm|--at|2026-12-20 18:00|-r",
-		`a vm --at="10 # ago" -k /run/o'neil`:        "a|vm|--at=10 # ago|-k|/run/o'neil",
-		`'a b' --at ''`:                              "'a|b'|--at|",
-	} {
-		if got := strings.Join(tabWords(line), "|"); got != want {
-			t.Errorf("%s has the words %s", line, got)
-		}
-	}
-}
-
-func FuzzTab(f *testing.F) {
-	f.Add("a x -r\n", "a")
-	f.Fuzz(func(t *testing.T, text, name string) {
-		words, err := findInTab(strings.NewReader(text), name)
-		if err == nil && (len(words) == 0 || !strings.Contains(text, words[0])) {
-			t.Errorf("%q of %q became %q", name, text, words)
-		}
-	})
 }
 
 func TestDefaultLine(t *testing.T) {

@@ -106,6 +106,7 @@ func (s *shell) app() *cli.App {
 			s.manCommand(),
 			s.guardianCommand(),
 			s.lingerCommand(),
+			s.libvirtCommand(),
 		},
 	}
 	app.Action = group(app.Commands)

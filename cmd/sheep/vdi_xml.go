@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/libvirt"
 	"github.com/sheepdog-go/sheepdog/internal/plain"
 )
 
@@ -53,13 +54,31 @@ func (s *shell) vdiXML(c *cli.Context) error {
 		return err
 	}
 	err = s.send(c, "Failed to find VDI "+name, func(m *manage.Client, ctx context.Context) error {
-		_, _, err := m.Find(ctx, name, "")
+		_, v, err := m.Find(ctx, name, "")
+		if err == nil && !c.Bool("vhost-user") { // libvirt refuses <shareable/> for that
+			version, _ := libvirt.Run(ctx, "virsh", "--version") // without it, the XML is for another host
+			text = fitNBDDisk(text, v.Shared, version)
+		}
 		return err
 	})
 	if err == nil {
 		s.printf("%s", plain.Lines(text))
 	}
 	return err
+}
+
+// withoutReconnect matches the versions of libvirt before 9.2, whose schema lacks that element.
+var withoutReconnect = regexp.MustCompile(`^([0-8]|9\.[01])\.`)
+
+// fitNBDDisk adapts the XML to the VDI, and to the version of libvirt.
+func fitNBDDisk(text string, shared bool, version string) string {
+	if withoutReconnect.MatchString(version) {
+		text = strings.Replace(text, "    <reconnect delay='300'/>\n", "", 1)
+	}
+	if shared {
+		text = strings.Replace(text, "</disk>", "  <shareable/>\n</disk>", 1)
+	}
+	return text
 }
 
 // diskXML names the socket of sheep-nbd@NAME.service, which libvirt's hook starts.

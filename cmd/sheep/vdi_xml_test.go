@@ -31,3 +31,14 @@ func TestDiskXMLKeepsNamesAsText(t *testing.T) {
 		}
 	}
 }
+
+func TestDiskXMLFitsLibvirt(t *testing.T) {
+	for version, reconnects := range map[string]bool{"8.0.0": false, "9.0.0": false, "9.2.0": true, "9.10.0": true, "11.3.0": true, "": true} {
+		for _, shared := range []bool{false, true} {
+			text := fitNBDDisk(nbdDiskXML, shared, version)
+			if strings.Contains(text, "<reconnect") != reconnects || strings.Contains(text, "<shareable/>") != shared {
+				t.Errorf("libvirt %q, shared %v:\n%s", version, shared, text)
+			}
+		}
+	}
+}

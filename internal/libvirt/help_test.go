@@ -1,0 +1,122 @@
+package libvirt
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/tests/world"
+)
+
+const (
+	unit   = "sheep-nbd@vm.service"
+	domain = `<domain><devices><disk type="network"><source name="vm" protocol="nbd">
+<host transport="unix" socket="/run/sheep-nbd/vm.sock"/></source></disk></devices></domain>`
+)
+
+// rig is the host "here" with the guest and the VDI "vm". It stands in for systemd and virsh.
+type rig struct {
+	*world.World
+	hook     Hook
+	active   map[string]bool // units
+	broken   bool            // they fail
+	starts   int             // by virsh
+	programs int
+	back     time.Time // until when the cluster has no quorum
+}
+
+func run(t *testing.T, name string, f func(t *testing.T, r *rig)) {
+	t.Run(name, func(t *testing.T) {
+		root := t.TempDir()
+		world.Run(t, world.Options{Nodes: 1, Groups: 4}, func(t *testing.T, w *world.World) {
+			w.Create("vm", 4<<20)
+			r := &rig{World: w, active: map[string]bool{}}
+			r.hook = Hook{Host: "here", Script: "/hook", Root: root, Log: io.Discard, Run: r.program, Connect: r.connect}
+			r.write("/run/systemd/system", "")
+			f(t, r)
+		})
+	})
+}
+
+func (r *rig) connect(context.Context, string) (Cluster, error) {
+	if time.Now().Before(r.back) {
+		return nil, errors.New("no quorum")
+	}
+	return manage.NewClientOn(r.Network("here"), r.Machine(0).Node().Map().Nodes[0].Addr), nil
+}
+
+func (r *rig) program(_ context.Context, program string, args ...string) (string, error) {
+	has := func(word string) bool { return slices.Contains(args, word) }
+	switch last := args[len(args)-1]; {
+	case program == "systemd-run":
+		r.active["later"] = true
+	case has("dumpxml"):
+		return domain, nil
+	case has("domstate"):
+		return "shut off", nil
+	case program == "virsh":
+		r.starts++
+	case has("is-enabled"):
+		return "", errors.New("disabled")
+	case has("is-active") && r.active[last]:
+		return "active", nil
+	case has("start"), has("stop"):
+		r.active[last] = has("start") && !r.broken
+	case has("SubState") && r.broken:
+		return "auto-restart", nil
+	}
+	return "", nil
+}
+
+func (r *rig) check(err error) {
+	if r.T.Helper(); err != nil {
+		r.T.Fatal(err)
+	}
+}
+
+func (r *rig) write(file, text string) { r.check(write(r.hook.Root+file, text)) }
+
+func (r *rig) try(name string) error { return r.hook.Do(r.Ctx, "vm", name, strings.NewReader(domain)) }
+
+func (r *rig) do(names ...string) {
+	r.T.Helper()
+	for _, name := range names {
+		r.check(r.try(name))
+	}
+}
+
+func (r *rig) vm() *state.VDI { return r.Machine(0).Node().Map().Working("vm") }
+
+// open opens the VDI for a guest on a host, and returns what closes it.
+func (r *rig) open(host string, writes bool) func() {
+	r.programs++
+	d, err := r.Program(fmt.Sprint("program", r.programs)).Client.Open(r.Ctx, "vm", "", client.OpenOptions{Guest: "qemu 7 on " + host, Tentative: !writes})
+	r.check(err)
+	return func() { d.Close(r.Ctx) }
+}
+
+// save ends the guest as `virsh save` does.
+func (r *rig) save() {
+	const log = "/var/log/libvirt/qemu/vm.log"
+	r.write(log, "1: shutting down, reason=destroyed\n2: shutting down, reason=saved\nterminating")
+	r.do("release end")
+	r.check(os.Remove(r.hook.Root + log))
+}
+
+func (r *rig) nothingIsLeft() {
+	r.T.Helper()
+	files, _ := filepath.Glob(r.hook.Root + "/run/sheep-nbd/.hook/*/*")
+	if len(files) > 0 || r.active[unit] || r.active["later"] || r.vm().Handover != nil {
+		r.T.Errorf("left are the files %v, the units %v and the handover %v", files, r.active, r.vm().Handover)
+	}
+}

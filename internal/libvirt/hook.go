@@ -1,0 +1,176 @@
+package libvirt
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+)
+
+// Hook is the host on which the hook runs.
+type Hook struct {
+	Host   string    // its name
+	Script string    // the installed file that calls the hook
+	Table  string    // "": nbdtab.File
+	Root   string    // before all paths; "": none
+	Log    io.Writer // for warnings
+
+	Run func(ctx context.Context, program string, args ...string) (string, error) // see [Run]
+	// Connect returns a client of one of these nodes, or with "" of this host's cluster.
+	Connect func(ctx context.Context, nodes string) (Cluster, error)
+}
+
+// phase is how far an attachment has come. It is "" without one, and for a guest that release 0.6
+// has started.
+//
+//	      migrate              prepare             started            release
+//	none ────────▶ announced ─────────▶ starting ─────────▶ running ─────────▶ none
+//	  └──────────── prepare ────────────▲    └───────────── release ───────────▲
+type phase string
+
+const (
+	announced phase = "announced"
+	starting  phase = "starting"
+	running   phase = "running"
+)
+
+// attachment is what the steps of one guest tell each other.
+type attachment struct {
+	Phase     phase     `json:"phase"`
+	Announced time.Time `json:"announced,omitzero"`
+	Defined   time.Time `json:"defined,omitzero"` // when its definition had last been written then
+	Incoming  bool      `json:"incoming,omitempty"`
+	// Handed says that handovers to this host may be left. It outlasts a release in an outage.
+	Handed bool              `json:"handed,omitempty"`
+	Stamps map[string]string `json:"stamps,omitempty"` // of its VDIs, when it had started
+}
+
+// step is one call of the hook.
+type step struct {
+	Hook
+	attachment
+	ctx   context.Context
+	guest string
+	disks []disk
+}
+
+var steps = map[string]func(*step) error{
+	"migrate begin": (*step).announce,
+	"restore begin": (*step).restore,
+	"prepare begin": (*step).prepare,
+	"started begin": (*step).started,
+	"release end":   (*step).release,
+}
+
+// Do runs a step such as "prepare begin" for a guest. After an error libvirt does not start it.
+func (h Hook) Do(ctx context.Context, guest, name string, definition io.Reader) error {
+	s := &step{Hook: h, ctx: ctx, guest: guest}
+	switch {
+	case guest == "" || strings.Contains(guest, "/"):
+		return fmt.Errorf("%q is not the name of a guest", guest)
+	case name == "await cluster":
+		return s.await()
+	case steps[name] == nil:
+		return nil
+	}
+	// A guest whose disks were all unplugged still has its units.
+	if err := s.readDisks(definition); err != nil || len(s.disks) == 0 && name != "release end" {
+		return err
+	}
+	if text := read(s.record("attachments", guest)); text != "" {
+		s.warn(json.Unmarshal([]byte(text), &s.attachment))
+	}
+	return steps[name](s)
+}
+
+func (s *step) warn(err error) {
+	if err != nil {
+		fmt.Fprintln(s.Log, err)
+	}
+}
+
+func (s *step) enter(p phase) error {
+	s.Phase = p
+	return writeJSON(s.record("attachments", s.guest), s.attachment)
+}
+
+// announce only takes a note. No further step follows for an offline migration, or for one that
+// libvirt refuses at once.
+func (s *step) announce() error {
+	if s.Phase == running {
+		return nil
+	}
+	s.Announced, s.Defined = time.Now(), s.defined()
+	return s.enter(announced)
+}
+
+func (s *step) defined() time.Time {
+	info, err := os.Stat(s.path("/etc/libvirt/qemu", s.guest+".xml"))
+	if err != nil {
+		return time.Time{}
+	}
+	return info.ModTime()
+}
+
+// migrates says that a start is the announced migration. A live one prepares at once, and defines
+// the guest at its end. An offline one only defines it.
+func (s *step) migrates() bool {
+	return s.Phase == announced && s.Defined.Equal(s.defined()) && time.Since(s.Announced) < patience
+}
+
+func (s *step) prepare() error {
+	incoming := s.migrates()
+	s.attachment = attachment{Incoming: incoming, Handed: s.Handed}
+	err := s.enter(starting)
+	if err == nil && s.Handed && !incoming { // this guest would take the disks from the running one
+		err = s.awaitReady(s.withdraw)
+	}
+	if err == nil && s.hasSystemd() {
+		if err = s.locked(s.startUnits); err == nil {
+			err = s.awaitReady(s.disksReady)
+		}
+	}
+	switch {
+	case err != nil:
+		s.detach()
+	case incoming:
+		s.warn(s.handOver())
+	case s.hasSystemd():
+		s.warn(write(s.record("starting", s.guest), s.servers()))
+	}
+	return err
+}
+
+// started never fails, since libvirt would end the guest.
+func (s *step) started() error {
+	os.Remove(s.record("starting", s.guest))
+	if !s.Incoming {
+		s.Handed = false
+		s.warn(s.confirm())
+	}
+	s.warn(s.enter(running))
+	return nil
+}
+
+func (s *step) release() error {
+	if len(s.disks) > 0 && s.wasSaved() {
+		s.warn(s.noteSaved())
+	}
+	if s.startsByItself() && !s.hostStops() && s.storageFailed() {
+		s.warn(s.startLater())
+	}
+	os.Remove(s.record("starting", s.guest))
+	s.detach()
+	if s.Handed {
+		if err := s.withdraw(); err != nil {
+			s.warn(err)
+			s.attachment = attachment{Handed: true}
+			return s.enter("")
+		}
+	}
+	os.Remove(s.record("attachments", s.guest))
+	return nil
+}

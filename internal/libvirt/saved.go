@@ -1,0 +1,87 @@
+package libvirt
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+const savedVersion = 1
+
+// saved is what a guest's disks were when it was last saved on this host (G10). It outlasts a boot,
+// and also a restore: the same image must not be loaded twice.
+type saved struct {
+	Version int               `json:"version"`
+	Stamps  map[string]string `json:"stamps"` // by VDI; "": it matches no state of the VDI
+}
+
+func (s *step) savedFile() string   { return s.path("/var/lib/libvirt/sheepdog", s.guest+".json") }
+func (s *step) managedSave() string { return s.path("/var/lib/libvirt/qemu/save", s.guest+".save") }
+
+// wasSaved says whether the guest has just stopped for that. libvirt gives the reason only in the
+// guest's log.
+func (s *step) wasSaved() bool {
+	const mark = ": shutting down, reason="
+	log := read(s.path("/var/log/libvirt/qemu", s.guest+".log"))
+	logged := strings.HasPrefix(log[max(0, strings.LastIndex(log, mark)):], mark+"saved")
+	return s.Phase == running && exists(s.managedSave()) || s.Phase != starting && logged
+}
+
+// noteSaved prefers the stamps of the guest's start. They need no cluster, and stay right if the
+// guest has lost its disks since.
+func (s *step) noteSaved() error {
+	stamps := map[string]string{}
+	err := s.eachVDI(func(d disk, m *state.Map, v *state.VDI) error {
+		stamps[d.vdi] = m.Stamp(v)
+		if w := m.WriterOf(v.Vid); w != nil && !v.Tentative() && w.Guest != "" && !s.isHere(w) {
+			stamps[d.vdi] = ""
+		}
+		return nil
+	})
+	for _, d := range s.disks {
+		_, found := stamps[d.vdi]
+		if first, noted := s.Stamps[d.vdi]; noted || err != nil && !found && d.working() && (d.unit != "" || d.atNode()) {
+			stamps[d.vdi] = first
+		}
+	}
+	return writeJSON(s.savedFile(), saved{savedVersion, stamps})
+}
+
+// restore refuses to load a guest's memory unless its disks are as it left them.
+func (s *step) restore() error {
+	b, err := os.ReadFile(s.savedFile())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	var left saved
+	if err != nil || json.Unmarshal(b, &left) != nil || left.Version != savedVersion {
+		return s.refuseRestore("the record of its disks is damaged, or of a newer release")
+	}
+	if len(left.Stamps) == 0 {
+		return nil
+	}
+	return s.awaitReady(func() error {
+		return s.eachVDI(func(d disk, m *state.Map, v *state.VDI) error {
+			switch stamp, noted := left.Stamps[d.vdi]; {
+			case !noted || stamp == m.Stamp(v):
+				return nil
+			case d.kind == device && s.isServed(d): // attaching it at a boot has changed its stamp
+				return nil
+			case stamp == "" || !m.AtLevel(7):
+				return s.refuseRestore("VDI " + d.vdi + " may have changed since")
+			}
+			return s.refuseRestore("VDI " + d.vdi + " was changed, unlocked or replaced since")
+		})
+	})
+}
+
+func (s *step) refuseRestore(why string) error {
+	return fmt.Errorf("guest %s was saved, and %s. Its saved memory could corrupt the disk. "+
+		"Either boot it without that memory: virsh start --force-boot --domain %s. "+
+		"Or roll its VDIs back to snapshots of the saved guest, and try again after: rm %s", s.guest, why, state.Quote(s.guest), state.Quote(s.savedFile()))
+}

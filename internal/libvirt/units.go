@@ -1,0 +1,112 @@
+package libvirt
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/sheepdog-go/sheepdog/internal/nbdtab"
+)
+
+// vhostSuffix names the file that asks a sheep-nbd without a line in nbdtab for vhost-user.
+const vhostSuffix = ".vhost-user"
+
+func (s *step) isStopped(unit string) bool {
+	return slices.Contains([]string{"", "inactive", "failed", "deactivating"}, s.systemctl("is-active", unit))
+}
+
+func (s *step) isEnabled(unit string) bool {
+	_, err := s.Run(s.ctx, "systemctl", "--quiet", "is-enabled", unit)
+	return err == nil
+}
+
+// locked runs f while the hooks of other guests start and stop no units.
+func (s *step) locked(f func() error) error {
+	lock, err := os.OpenFile(s.record("", "lock"), os.O_CREATE|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX); err != nil {
+		return os.NewSyscallError("flock", err)
+	}
+	return f()
+}
+
+func (s *step) needs(guest string) []string { return strings.Fields(read(s.record("needs", guest))) }
+
+// startUnits does not wait for them.
+func (s *step) startUnits() error {
+	var units []string
+	for _, d := range s.disks {
+		if d.err != nil {
+			return d.err
+		}
+		units = append(units, d.unit)
+	}
+	if err := write(s.record("needs", s.guest), strings.Join(units, "\n")); err != nil {
+		return err
+	}
+	for _, d := range s.disks {
+		if d.unit == "" || !s.isStopped(d.unit) {
+			continue
+		}
+		if err := s.startUnit(d); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *step) startUnit(d disk) (err error) {
+	stem := strings.TrimSuffix(d.path, ".sock")
+	if !s.isEnabled(d.unit) {
+		err = write(s.record("started", d.unit), stem)
+	}
+	if filepath.Dir(stem) == nbdtab.SocketDir {
+		if os.Remove(s.path(stem + vhostSuffix)); d.kind == vhost {
+			err = errors.Join(err, write(s.path(stem+vhostSuffix), ""))
+		}
+	}
+	if err == nil {
+		_, err = s.Run(s.ctx, "systemctl", "--no-block", "start", d.unit)
+	}
+	return err
+}
+
+// detach stops the units that the hook has started, unless another guest needs them.
+func (s *step) detach() {
+	if exists(s.record("needs", s.guest)) {
+		s.warn(s.locked(s.stopUnits))
+	}
+}
+
+// stopUnits leaves them to systemd at a shutdown, which stops them only after all guests.
+func (s *step) stopUnits() error {
+	units := s.needs(s.guest)
+	if err := os.Remove(s.record("needs", s.guest)); err != nil {
+		return err
+	}
+	others, err := os.ReadDir(s.record("needs", ""))
+	if err != nil {
+		return err
+	}
+	for _, unit := range units {
+		started := s.record("started", unit)
+		if !exists(started) || slices.ContainsFunc(others, func(e os.DirEntry) bool { return slices.Contains(s.needs(e.Name()), unit) }) {
+			continue
+		}
+		if !s.isEnabled(unit) && !s.hostStops() {
+			_, err := s.Run(s.ctx, "systemctl", "stop", unit)
+			s.warn(err)
+			s.systemctl("reset-failed", unit) // it fails if it is stopped while it waits
+			os.Remove(s.path(strings.TrimSuffix(read(started), "\n") + vhostSuffix))
+		}
+		s.warn(os.Remove(started))
+	}
+	return nil
+}
