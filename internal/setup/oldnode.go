@@ -30,7 +30,9 @@ func (p *Plan) nodeDrive() *Drive {
 // findNode looks for a node on the drives or in dataDir. It refuses one that cannot be a member of
 // the cluster that was asked for.
 func (p *Plan) findNode(ctx context.Context) (err error) {
-	if d := p.nodeDrive(); d != nil {
+	d := p.nodeDrive()
+	unmounted := d != nil && d.Step == Mount
+	if d != nil {
 		p.found = d.holds
 	} else if p.found, err = readContents(dataDir); err != nil {
 		return err
@@ -39,13 +41,15 @@ func (p *Plan) findNode(ctx context.Context) (err error) {
 		return nil
 	}
 	// Two machines that mount the same drive destroy it, and so would the advice to erase it.
-	if n := p.found.former(); n != nil && (!p.configured.namesAddress() || n.Addr != p.configured.advertised(nodes.Configured().Own)) {
+	if n := p.found.former(); n != nil && (!p.configured.namesAddress() || unmounted && n.Addr != p.configured.advertised(nodes.Configured().Own)) {
 		if was, err := netip.ParseAddrPort(n.Addr); (err != nil || !isOwn(was.Addr())) && answers(ctx, n.Addr) {
 			return fmt.Errorf("the drive belongs to the node at %s, which runs on another machine", n.Addr)
 		}
 	}
 	keys, token := p.found.keys, p.request.Join
-	if keys == nil && p.found.node.Keys {
+	if unmounted && p.found.node.Keys && (keys == nil || keys.RootCredentials() == nil) {
+		return nil // the current keys may still be in the journal, so Apply decides
+	} else if keys == nil && p.found.node.Keys {
 		return fmt.Errorf("the keys of this machine's node, of cluster %s, cannot be read: %s", p.Cluster, seeReplace)
 	}
 	peers, issuer := p.askPeers(ctx), trust.StandingMember

@@ -149,12 +149,13 @@ func (p *Plan) Apply(ctx context.Context, out io.Writer) (Result, error) {
 			return Result{}, err
 		}
 	}
+	mounts := len(p.Drives) > 0 && p.Drives[0].Step == Mount
 	for _, d := range p.Drives {
 		if err := d.prepare(ctx, out); err != nil {
 			return Result{}, fmt.Errorf("prepare %s: %w", d.Path, err)
 		}
 	}
-	if p.Cluster == "" { // a drive's journal may have hidden a node
+	if mounts { // the drive's journal may have hidden a node, or its keys
 		if err := p.findNode(ctx); err != nil {
 			return Result{}, err
 		}
