@@ -25,8 +25,18 @@ var errNoCertificate = errors.New("this node has no certificate yet")
 
 // ServerConfig shows the node's current certificate, and asks the client for one. The handshake
 // takes any, so that a refusal can be put into words: ask IdentifyTLS.
+//
+// It is for the NBD port. Unlike the node's own port it accepts TLS 1.2, which the NBD
+// specification requires. nbd-client 3.24 has no other version.
 func (m *Member) ServerConfig() *tls.Config {
-	return &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return m.serverConfig() }}
+	return &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		cfg, err := m.serverConfig()
+		if err == nil {
+			cfg.MinVersion, cfg.CipherSuites = tls.VersionTLS12, []uint16{tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
+				tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256}
+		}
+		return cfg, err
+	}}
 }
 
 func (m *Member) serverConfig(protocols ...string) (*tls.Config, error) {
