@@ -1,6 +1,6 @@
 // Package claim ties a VDI to the guest that uses it, and not to a connection or a server. It is
 // the one place where NBD, --direct, vhost-user and kernel devices decide what a reconnect means.
-// The rules G1 to G10 are in docs/design/claims.md.
+// Its rules are in docs/design/claims.md.
 //
 //	              a restart, or --direct takes the guest back
 //	first open ──▶ held ───────────────────────────────────▶ resuming: requests wait

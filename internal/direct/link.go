@@ -1,5 +1,5 @@
 // Package direct lets sheep-nbd pass its NBD connections to the node on its machine, and take them
-// back when that node fails. The rules DC1 to DC8 are in docs/design/direct.md.
+// back when that node fails. Its rules are in docs/design/direct.md.
 //
 //	client ── connects ──▶ Router (sheep-nbd) ── link: offer, descriptors ──▶ Server (node)
 //	   │                     keeps a duplicate ◀── heartbeats, ends ─────────   │
