@@ -5,7 +5,10 @@ import (
 	"context"
 	"io/fs"
 	"maps"
+	"slices"
+	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/retain"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -27,7 +30,35 @@ func (m *Manager) ConfigureVDI(ctx context.Context, r SettingsRequest) (VDI, err
 			return VDI{}, malformed(err)
 		}
 	}
-	return m.changeVDI(ctx, nil, r.Name, cmd)
+	expired := m.expiredBy(ctx, r.Name, cmd.SetVDI.Settings[state.SnapshotsSetting])
+	v, err := m.changeVDI(ctx, nil, r.Name, cmd)
+	if err == nil && len(expired) > 0 {
+		m.warn("", "Warning: this rule replaces the previous one, and permanently deletes %s (%s).", Snapshots(len(expired)), addressesOf(expired))
+	}
+	return v, err
+}
+
+// expiredBy returns the hourly and longer snapshots of a VDI's rule that another rule would delete.
+func (m *Manager) expiredBy(ctx context.Context, name, rule string) (expired []*state.VDI) {
+	schedule, err := retain.ParseSchedule(rule)
+	if err != nil || rule == "" {
+		return nil
+	}
+	now, _, err := m.Find(ctx, name, "")
+	if err != nil {
+		return nil // the change itself reports it
+	}
+	own := slices.DeleteFunc(now.Snapshots(name), func(s *state.VDI) bool { return !s.ByRule || s.Minutely })
+	times := make([]time.Time, len(own))
+	for i, s := range own {
+		times[i] = s.Frozen
+	}
+	for i, keep := range schedule.Rule.Keep(time.Now(), times) {
+		if !keep && i < len(own)-1 && now.ExportOf(own[i]) == nil {
+			expired = append(expired, own[i])
+		}
+	}
+	return expired
 }
 
 // Normalize rewrites the settings in a command with SettingValue.

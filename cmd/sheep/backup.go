@@ -38,7 +38,8 @@ func (s *shell) backupCommand() *cli.Command {
 			Description: "Without a NAME, all VDIs are backed up, except those with the setting backup=false. Their snapshots are taken at one moment. " +
 				"S3 takes its credentials from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, its server from AWS_ENDPOINT_URL, or both from the AWS profile.",
 			Flags: withAsk(withArchive(
-				&cli.StringFlag{Name: "keep", Value: "24 hourly, 7 daily, 4 weekly", Usage: "retention `RULE`: how many hourly, daily, weekly, monthly and yearly backups to keep"},
+				&cli.StringFlag{Name: "keep", DefaultText: "the archive's rule; in a new one, " + archive.DefaultRule,
+					Usage: "retention `RULE` for this and later runs: how many hourly, daily, weekly, monthly and yearly backups to keep"},
 				&cli.BoolFlag{Name: "new", Usage: "start a new archive in a directory where earlier runs found another file system"},
 				bandwidthFlag,
 				&cli.StringFlag{Name: "lock", Usage: "protect new backups in S3 from deletion for a `PERIOD` such as 30d, with object lock"})...)},
@@ -61,6 +62,8 @@ type backupRow struct {
 	Full    bool   `json:"full"`    // everything, not only what changed
 	Backups int    `json:"backups"` // that can be restored
 	Error   string `json:"error,omitempty"`
+
+	Deleted []string `json:"deleted,omitempty"` // the backups that the rule deleted, as `backup list` names them
 }
 
 // left says how many backups there are.
@@ -89,7 +92,7 @@ func (s *shell) backupRun(c *cli.Context) error {
 		}
 	}
 	rule, err := retain.Parse(c.String("keep"))
-	if err != nil {
+	if err != nil && c.String("keep") != "" { // the timer passes an empty rule if it has none
 		return usagef("%s: %v", c.Command.HelpName, err)
 	}
 	if err := cmp.Or(checkBucketOptions(c, to), limitBandwidth(c)); err != nil {
@@ -103,7 +106,7 @@ func (s *shell) backupRun(c *cli.Context) error {
 		disks, missing := archive.Select(cl.Map(), names)
 		err := s.archiveAt(ctx, c, to, cl.Map(), func(t archive.Target) (err error) {
 			disks, missing = archive.Select(cl.Map(), names) // it may have waited for the target
-			run := &archive.Run{Client: cl, Propose: propose, To: t, Keep: rule, Warn: s.backupWarning}
+			run := &archive.Run{Client: cl, Propose: propose, To: t, Keep: rule, FollowArchive: true, Warn: s.backupWarning}
 			if len(disks) == 0 { // the last VDI may have left a snapshot
 				missing = cmp.Or(missing, errors.New("the cluster has no VDIs"))
 				return run.Disks(ctx, nil, nil)
@@ -228,6 +231,21 @@ func (s *shell) backupDisks(ctx context.Context, st output.Style, run *archive.R
 	rows := []backupRow{}
 	var failed []error
 	begin, written := time.Now(), int64(0)
+	deleted := map[string][]string{}
+	var deletions []string // lines that wait for the progress bar to end
+	run.Deleted = func(name string, rule retain.Rule, taken []time.Time) {
+		var stamps []string
+		for _, t := range taken {
+			stamps = append(stamps, t.UTC().Format(archive.Stamp))
+		}
+		deleted[name] = append(deleted[name], stamps...)
+		deletions = append(deletions, fmt.Sprintf("%s: deleted %s by the rule '%s': %s", name, backups(len(taken)), rule, strings.Join(stamps, " ")))
+	}
+	printDeletions := func() {
+		for ; len(deletions) > 0 && st == output.Text; deletions = deletions[1:] {
+			s.printf("%s\n", deletions[0])
+		}
+	}
 	err := run.Disks(ctx, disks, func(name string, save func() (*archive.Done, error)) {
 		bars := bars{s: s, of: " " + name}
 		run.Report = bars.report
@@ -252,8 +270,13 @@ func (s *shell) backupDisks(ctx context.Context, st output.Style, run *archive.R
 		case st == output.Text && err == nil:
 			s.printf("%s: %s written, %s\n", name, units.Human(uint64(row.Written)), row.left())
 		}
+		printDeletions()
 		s.out.Flush() // a run may take hours
 	})
+	printDeletions()
+	for i := range rows {
+		rows[i].Deleted = deleted[rows[i].Name]
+	}
 	if ctx.Err() != nil || err != nil && !errors.Is(err, archive.ErrCatalog) {
 		return rows, cmp.Or(err, context.Cause(ctx))
 	}

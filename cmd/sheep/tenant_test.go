@@ -38,7 +38,7 @@ func TestATenantBacksUpWithoutWarnings(t *testing.T) {
 		for range 2 {
 			var out, errs strings.Builder
 			code := run(w.Ctx, []string{"sheep", "backup", "run", "--new", "-a", node.Host, archive}, nil, &out, &errs)
-			if said := out.String() + errs.String(); code != 0 || !strings.Contains(said, "1 of 1 VDIs backed up") || strings.Contains(said, "denied") {
+			if said := out.String() + errs.String(); code != 0 || !strings.Contains(said, "1 of 1 VDIs backed up") || strings.Contains(said, "denied") || strings.Contains(said, "no retention rule") {
 				t.Fatalf("exit code %d: %s", code, said)
 			}
 			time.Sleep(2 * time.Second)

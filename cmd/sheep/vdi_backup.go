@@ -59,7 +59,7 @@ func (s *shell) vdiBackup(c *cli.Context) error {
 		}
 		return s.saveFile(ctx, src, file)
 	})
-	if errors.Is(err, backup.ErrUnrelated) {
+	if errors.Is(err, backup.ErrUnrelated) || errors.Is(err, backup.ErrAlteredBase) {
 		err = fmt.Errorf("%w. Leave out -F to back up everything", err)
 	}
 	if err != nil {

@@ -19,6 +19,10 @@ const inFlight = 4
 // ErrUnrelated says why a snapshot's changes since another one cannot be backed up.
 var ErrUnrelated = errors.New("it is older, or the VDI was rolled back between them")
 
+// ErrAlteredBase says that earlier backups of a snapshot may hold other data than it has now. The
+// changes since that snapshot could not be restored on top of them.
+var ErrAlteredBase = fmt.Errorf("%w, so its earlier backup cannot be continued", errAltered)
+
 var errAltered = errors.New("may have been changed by a forced recovery, a rescue or a fill that was given up")
 
 // Source is a snapshot that is to be backed up. Both snapshots stay whole until it is closed,
@@ -33,7 +37,8 @@ type Source struct {
 	opened  uint64       // the index of the map that Head describes
 }
 
-// Open finds a snapshot, and the one since which changes are wanted; "": everything is.
+// Open finds a snapshot, and the one since which changes are wanted; "": everything is. It refuses
+// an altered one with ErrAlteredBase. A caller that has compared the origins can use OpenSince.
 func Open(ctx context.Context, c *client.Client, name, snap, from string) (*Source, error) {
 	s := &Source{client: c}
 	if err := s.open(ctx, c, name, snap, from); err != nil {
@@ -76,7 +81,13 @@ func (s *Source) open(ctx context.Context, c *client.Client, name, snap, from st
 	if from == "" {
 		return nil
 	}
-	return s.openBase(ctx, c, name, from)
+	if err := s.openBase(ctx, c, name, from); err != nil {
+		return err
+	}
+	if base := c.Map().VDI(s.base.Vid()); base != nil && base.Altered != 0 {
+		return fmt.Errorf("%s %w", s.base.Name(), ErrAlteredBase)
+	}
+	return nil
 }
 
 // HeadOf describes the stream of a snapshot's changes since base, which may be nil.

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/retain"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
@@ -28,6 +29,8 @@ type catalog struct {
 	Index   uint64    `json:"index"` // of the cluster map that it was made from
 	VDIs    []entry   `json:"vdis"`
 	Configs []*Config `json:"configs"` // oldest first, thinned out by the rule
+
+	Keep string `json:"keep,omitempty"` // the retention rule for VDIs that have no backup yet
 }
 
 // entry is a VDI that exists, or a deleted one that a run has included.
@@ -37,6 +40,7 @@ type entry struct {
 	Included bool      `json:"included,omitempty"` // in a run, which may have failed
 	Exempt   bool      `json:"exempt,omitempty"`   // it has the setting backup=false
 	Deleted  time.Time `json:"deleted,omitzero"`   // the time of the first run without it
+	Keep     retention `json:"keep,omitzero"`
 }
 
 const catalogFormat = 1
@@ -79,11 +83,15 @@ func catalogsOf(cluster string) string { return catalogPrefix + digest(cluster) 
 
 // readCatalog returns a cluster's newest catalog, or nil, and the names of all its notes, sorted.
 func readCatalog(ctx context.Context, a Notes, cluster string) (c *catalog, names []string, err error) {
+	return readCatalogAt(ctx, a, catalogsOf(cluster))
+}
+
+func readCatalogAt(ctx context.Context, a Notes, prefix string) (c *catalog, names []string, err error) {
 	for range 2 { // a run may replace the note in between
 		if names, err = a.NoteNames(ctx); err != nil {
 			return nil, nil, err
 		}
-		names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, catalogsOf(cluster)) })
+		names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, prefix) })
 		if len(names) == 0 {
 			return nil, nil, nil
 		}
@@ -118,13 +126,14 @@ func CheckCatalogs(ctx context.Context, a Notes, folders []*Folder) (broken []er
 	return broken, nil
 }
 
-// updateCatalog records the cluster as m has it.
-func (r *Run) updateCatalog(ctx context.Context, a Notes, m *state.Map, jobs []*job) error {
-	if m.Access.Viewer != "" { // m lacks other users' VDIs, which would count as deleted
-		return nil
-	}
-	cluster := backup.ClusterOf(m.Cluster)
-	old, names, err := readCatalog(ctx, a, cluster)
+// updateCatalog records the cluster as m has it, and gives each job its retention rule.
+//
+// A user's view lacks the other users' VDIs, which would count as deleted. So that user gets a
+// separate catalog, from which only the rules are ever read.
+func (r *Run) updateCatalog(ctx context.Context, a Source, m *state.Map, jobs []*job) error {
+	viewer := m.Access.Viewer
+	prefix := catalogsOf(backup.ClusterOf(m.Cluster) + viewer)
+	old, names, err := readCatalogAt(ctx, a, prefix)
 	if errors.Is(err, backup.ErrDamaged) {
 		r.warn(fmt.Sprintf("%v; this run replaces it", err))
 	} else if err != nil {
@@ -137,14 +146,24 @@ func (r *Run) updateCatalog(ctx context.Context, a Notes, m *state.Map, jobs []*
 	if old == nil {
 		old = &catalog{Since: now}
 	}
-	next := &catalog{Since: old.Since, Index: old.Index, VDIs: old.entries(m, jobs, now), Configs: r.configs(old.Configs, configOf(m, now))}
+	rules, err := recordedRules(ctx, a, old, prefix)
+	if err != nil {
+		return err
+	}
+	next := &catalog{Since: old.Since, Index: old.Index, Keep: r.archiveRule(a, m, old.Keep, jobs)}
+	for _, j := range jobs {
+		r.chooseRule(j, rules, next.Keep)
+	}
+	if next.VDIs = old.entries(m, jobs, now); viewer == "" {
+		next.Configs = addConfig(old.Configs, configOf(m, now), r.rule(next.Keep))
+	}
 	before, _ := old.encode()
 	if after, _ := next.encode(); bytes.Equal(before, after) {
-		names = names[:len(names)-1]
+		names = names[:max(0, len(names)-1)]
 	} else {
 		next.Index = m.Index
-		err = writeCatalog(ctx, a, catalogsOf(cluster), names, next)
-		if errors.Is(err, errors.ErrUnsupported) {
+		err = writeCatalog(ctx, a, prefix, names, next)
+		if errors.Is(err, errors.ErrUnsupported) || viewer != "" && len(names) == 0 && errors.Is(err, fs.ErrPermission) {
 			return nil
 		} else if err != nil {
 			return err
@@ -184,14 +203,16 @@ func (c *catalog) byID() map[string]int {
 // entries returns the catalog's entries, brought up to date.
 func (c *catalog) entries(m *state.Map, jobs []*job, now time.Time) (list []entry) {
 	included, index, seen := map[string]bool{}, c.byID(), map[int]bool{}
+	rules := map[string]retention{}
 	for _, j := range jobs {
-		included[j.Name] = true
+		included[j.Name], rules[j.Name] = true, j.keep
 	}
 	for _, name := range vdiNames(m) {
-		e := entry{Name: name, IDs: newSubject(m, name).identities(), Included: included[name], Exempt: !m.Working(name).ExpectsBackup()}
+		e := entry{Name: name, IDs: newSubject(m, name).identities(), Included: included[name], Exempt: !m.Working(name).ExpectsBackup(), Keep: rules[name]}
 		for _, id := range slices.Clone(e.IDs) {
 			if i, ok := index[id]; ok && !seen[i] {
 				seen[i], e.IDs, e.Included = true, append(e.IDs, c.VDIs[i].IDs...), e.Included || c.VDIs[i].Included
+				e.Keep = e.Keep.orLater(c.VDIs[i].Keep)
 			}
 		}
 		slices.Sort(e.IDs)
@@ -209,8 +230,8 @@ func (c *catalog) entries(m *state.Map, jobs []*job, now time.Time) (list []entr
 	return list
 }
 
-// configs adds the present configuration to the earlier ones, if it differs.
-func (r *Run) configs(list []*Config, now *Config) []*Config {
+// addConfig adds the present configuration to the earlier ones, if it differs.
+func addConfig(list []*Config, now *Config, rule retain.Rule) []*Config {
 	if n := len(list); n > 0 {
 		last := *list[n-1]
 		if last.Time = now.Time; reflect.DeepEqual(&last, now) {
@@ -222,7 +243,7 @@ func (r *Run) configs(list []*Config, now *Config) []*Config {
 		times[i] = c.Time
 	}
 	var kept []*Config
-	for i, keep := range r.Keep.Keep(now.Time, times) {
+	for i, keep := range rule.Keep(now.Time, times) {
 		if keep {
 			kept = append(kept, list[i])
 		}

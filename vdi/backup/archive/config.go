@@ -58,6 +58,13 @@ func configOf(m *state.Map, now time.Time) *Config {
 	return c
 }
 
+// shortensTrash reports whether a saved trash-time would cut short the stay of items in the trash.
+// Nobody has ordered that for these items (H6).
+func shortensTrash(m *state.Map, value string) bool {
+	saved, err := time.ParseDuration(value)
+	return err == nil && saved < m.Settings.TrashTime && len(m.Trash()) > 0
+}
+
 // Restore applies the settings to a cluster, and creates the tenants and the users that it lacks,
 // without tokens. A tenant that exists keeps its quota. A user who exists keeps its role and its
 // grants, and gets those for other patterns. Restore continues after a refusal, and returns the
@@ -73,6 +80,11 @@ func (c *Config) Restore(ctx context.Context, to *backup.Target) (created []stri
 		return err == nil
 	}
 	for _, key := range slices.Sorted(maps.Keys(c.Settings)) {
+		if key == "trash-time" && shortensTrash(m, c.Settings[key]) {
+			failed = append(failed, fmt.Errorf("setting trash-time: it would destroy this cluster's deleted VDIs sooner; if you want that, run %s",
+				backup.Suggest("cluster set", []string{key, c.Settings[key]})))
+			continue
+		}
 		do("setting "+key, state.Command{Set: &state.Set{Key: key, Value: c.Settings[key]}})
 	}
 	if m.Trust == nil {

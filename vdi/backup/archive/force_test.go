@@ -1,6 +1,7 @@
 package archive_test
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/tests/world"
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 )
 
@@ -28,6 +30,11 @@ func TestH7H8BackupsAroundAForce(t *testing.T) {
 		i := slices.IndexFunc(plan.Losses, func(l manage.Loss) bool { return l.VDI == "vm" })
 		if i < 0 || plan.Losses[i].Gone > 0 || plan.Losses[i].Backup.IsZero() || plan.Losses[i].Snapshot != "" {
 			t.Fatalf("the preview: %+v", plan.Losses)
+		}
+		altered := s.m().Snapshots("vm")[0].Tag
+		w.Snapshot("vm", "after")
+		if _, err := backup.Open(w.Ctx, w.Machine(2).Gateway(), "vm", "after", altered); !errors.Is(err, backup.ErrAlteredBase) {
+			t.Errorf("a file with the changes since the altered snapshot: %v", err)
 		}
 		for _, full := range []bool{true, false} {
 			s.write("vm", 4<<20, "later")

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"syscall"
 	"testing"
+	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/retain"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
@@ -51,10 +53,13 @@ func TestAllVDIsMakeRoom(t *testing.T) {
 		s.create("big", "1")
 		s.run("a", "big")
 		for _, newCatalog := range []bool{false, true} {
-			s.rule = "9 daily"
-			s.run("big")
-			s.rule = "1 daily"
 			d := s.open()
+			keepAll := s.newRun(d)
+			keepAll.Keep = retain.Rule{} // unlike a longer rule, this leaves the catalog as it is
+			if _, err := keepAll.Disk(s.w.Ctx, "big"); err != nil {
+				s.Error(err)
+			}
+			time.Sleep(2 * time.Second)
 			_, err := s.tryTo(cramped{d, false}, "a", "big")
 			if !errors.Is(err, archive.ErrUnmerged) || !errors.Is(err, syscall.ENOSPC) || len(s.folders("big")[0].Points) != 2 {
 				s.Errorf("without room for a merge: %v", err)

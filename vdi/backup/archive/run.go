@@ -51,9 +51,15 @@ type Run struct {
 	// Propose has a command agreed on. A refusal is no error: the Result's Code says so.
 	Propose func(ctx context.Context, cmd *state.Command) (state.Result, error)
 	To      Target
-	Keep    retain.Rule
+	Keep    retain.Rule // the archive records it for the run's VDIs, unless it is zero
 	Report  Report
 	Warn    func(text string) // is told of problems that the run got around; may be nil
+
+	// FollowArchive makes a zero Keep mean the rule that the archive records for each VDI. A
+	// new archive begins with DefaultRule. Without a rule, the run warns and deletes nothing.
+	FollowArchive bool
+	// Deleted, if not nil, is told the times of the backups that a rule has deleted, oldest first.
+	Deleted func(name string, rule retain.Rule, taken []time.Time)
 }
 
 // Done says what a run did for one disk.
@@ -74,9 +80,10 @@ type job struct {
 	parents *parents // nil: clones share nothing
 	rebased bool     // its last attempt left its chain of backups for a parent
 
-	all      []*job // of its run, which can make room for it
-	thinned  bool   // the rule has been applied since its last backup
-	unmerged error  // why that left more backups than the rule wants
+	keep     retention // as the catalog records it
+	all      []*job    // of its run, which can make room for it
+	thinned  bool      // the rule has been applied since its last backup
+	unmerged error     // why that left more backups than the rule wants
 }
 
 func healthy(jobs []*job) []*job {
@@ -122,6 +129,9 @@ func (r *Run) Disks(ctx context.Context, names []string, each func(name string, 
 		if err != nil && ctx.Err() == nil {
 			uncatalogued = fmt.Errorf("%w: %w", ErrCatalog, err)
 		}
+	}
+	if uncatalogued == nil && ctx.Err() == nil {
+		r.warnOfNoRule(jobs)
 	}
 	good := &recorder{cluster: r.admin(), warn: r.warn, last: time.Now()}
 	defer good.flush(ctx)
@@ -296,7 +306,7 @@ func (r *Run) thinOnce(ctx context.Context, j *job) (fewer bool, err error) {
 	for i, p := range points {
 		times[i] = p.Head.Taken
 	}
-	keep := r.Keep.Keep(time.Now(), times)
+	keep := r.rule(j.keep.Rule).Keep(time.Now(), times)
 	keep[len(keep)-1] = true // the next backup continues it
 	r.locator().Pin(j.Subject, points, keep)
 	r.pinMarked(j.Subject, points, keep)
@@ -308,7 +318,10 @@ func (r *Run) thinOnce(ctx context.Context, j *job) (fewer bool, err error) {
 		keep[i] = keep[i] || held(p)
 	}
 	j.done.Points, err = r.To.Thin(ctx, j.Key, points, keep)
-	return j.done.Points < len(points), err
+	if fewer = j.done.Points < len(points); fewer {
+		r.reportDeleted(ctx, j, points, keep)
+	}
+	return fewer, err
 }
 
 // startsMax is how many things a backup may build on: an unfinished one, its base, and a parent.

@@ -1,0 +1,163 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/retain"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/units"
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
+)
+
+// DefaultRule is the retention rule with which a new archive begins.
+const DefaultRule = "24 hourly, 7 daily, 4 weekly"
+
+// retention is the rule that a catalog records for one VDI. Each VDI has its own, because runs for
+// different VDIs may share an archive. A rule is applied only to backups that were made under it,
+// or for which a person has named it (H6).
+type retention struct {
+	Rule string `json:"rule"`
+	// Serial rises with each change. A VDI that several clusters or users have backed up is in
+	// several catalogs, and the highest counts.
+	Serial uint64 `json:"serial"`
+}
+
+func (a retention) orLater(b retention) retention {
+	if b.Serial > a.Serial {
+		return b
+	}
+	return a
+}
+
+// ruleOf reads a recorded rule. One that is missing, or that this release cannot read, keeps all.
+func ruleOf(text string) retain.Rule {
+	rule, _ := retain.Parse(text)
+	return rule
+}
+
+// recordedRules returns the rules in all catalogs, by the VDIs' identities. own is the catalog
+// whose notes have the given prefix.
+func recordedRules(ctx context.Context, a Notes, own *catalog, prefix string) (map[string]retention, error) {
+	names, err := a.NoteNames(ctx)
+	if err != nil {
+		return nil, err
+	}
+	catalogs, seen := []*catalog{own}, map[string]bool{prefix: true}
+	for _, name := range names {
+		other := name[:strings.LastIndex(name, "-")+1]
+		if seen[other] || !strings.HasPrefix(other, catalogPrefix) {
+			continue
+		}
+		seen[other] = true
+		switch c, _, err := readCatalogAt(ctx, a, other); {
+		case c != nil:
+			catalogs = append(catalogs, c)
+		case err != nil && !errors.Is(err, backup.ErrDamaged) && !errors.Is(err, backup.ErrNewer):
+			return nil, err
+		}
+	}
+	rules := map[string]retention{}
+	for _, c := range catalogs {
+		for _, e := range c.VDIs {
+			for _, id := range e.IDs {
+				rules[id] = rules[id].orLater(e.Keep)
+			}
+		}
+	}
+	return rules, nil
+}
+
+// archiveRule returns the rule for VDIs that have no backup yet, or "". A run for only some VDIs
+// does not replace it.
+func (r *Run) archiveRule(a Source, m *state.Map, recorded string, jobs []*job) string {
+	included := map[string]bool{}
+	for _, j := range jobs {
+		included[j.Name] = true
+	}
+	all, _ := Select(m, nil)
+	rule := cmp.Or(r.Keep.String(), recorded)
+	if slices.ContainsFunc(all, func(name string) bool { return !included[name] }) {
+		rule = cmp.Or(recorded, rule)
+	}
+	if rule == "" && r.FollowArchive && isNew(a, m, jobs) {
+		return DefaultRule
+	}
+	return rule
+}
+
+// isNew reports whether an archive has no backups of this cluster, or of the VDIs of this run.
+func isNew(a Source, m *state.Map, jobs []*job) bool {
+	folders, err := a.Folders()
+	return err == nil && !slices.ContainsFunc(jobs, func(j *job) bool { return len(j.points) > 0 }) &&
+		!slices.ContainsFunc(folders, func(f *Folder) bool { return f.cluster() == backup.ClusterOf(m.Cluster) })
+}
+
+// chooseRule decides which rule the catalog records for a job's VDI. first is the archive's.
+func (r *Run) chooseRule(j *job, recorded map[string]retention, first string) {
+	if j.work == nil {
+		return
+	}
+	var known retention
+	for _, id := range j.identities() {
+		known = known.orLater(recorded[id])
+	}
+	for _, p := range j.points { // a restored VDI continues the backups of its original
+		known = known.orLater(recorded[p.Head.VDI])
+	}
+	rule := cmp.Or(r.Keep.String(), known.Rule)
+	if rule == "" && r.FollowArchive && j.Err == nil && len(j.points) == 0 {
+		rule = first
+	}
+	if j.keep = known; rule != known.Rule {
+		j.keep = retention{rule, known.Serial + 1}
+	}
+}
+
+// rule returns the rule that this run applies, given the one that the archive records.
+func (r *Run) rule(recorded string) retain.Rule {
+	if r.FollowArchive && r.Keep == (retain.Rule{}) {
+		return ruleOf(recorded)
+	}
+	return r.Keep
+}
+
+// warnOfNoRule names the VDIs whose backups accumulate.
+func (r *Run) warnOfNoRule(jobs []*job) {
+	jobs = slices.DeleteFunc(healthy(jobs), func(j *job) bool { return r.rule(j.keep.Rule) != retain.Rule{} })
+	if !r.FollowArchive || len(jobs) == 0 {
+		return
+	}
+	which := jobs[0].Name
+	if len(jobs) > 1 {
+		which += " and " + units.Count(len(jobs)-1, "other VDI", "other VDIs")
+	}
+	r.warn(fmt.Sprintf("the archive records no retention rule for %s, so old backups are not deleted; "+
+		"name your rule with --keep, or with BACKUP_KEEP for the timer", which))
+}
+
+// reportDeleted tells the caller which of the points that need not be kept are gone.
+func (r *Run) reportDeleted(ctx context.Context, j *job, points []*Point, keep []bool) {
+	if r.Deleted == nil {
+		return
+	}
+	left, err := r.To.Points(ctx, j.Key)
+	if err != nil {
+		r.warn(fmt.Sprintf("%s: old backups were deleted, but the remaining ones cannot be listed: %v", j.Name, err))
+		return
+	}
+	var taken []time.Time
+	for i, p := range points {
+		if !keep[i] && !has(left, p.Head.Origin) {
+			taken = append(taken, p.Head.Taken)
+		}
+	}
+	if len(taken) > 0 {
+		r.Deleted(j.Name, r.rule(j.keep.Rule), taken)
+	}
+}
