@@ -186,7 +186,7 @@ var Kinds = []Kind{
 	{SecurityWeak, Warning, "Security needs attention."},
 
 	{Moving, Info, "Data is moving between nodes."},
-	{Overloaded, Info, "Guests are slowed down: a link, a processor or a drive is full."},
+	{Overloaded, Info, "A node is busy, so requests may take longer."},
 	{DriveReturned, Info, "A drive had failed, and is in use again."},
 	{Maintenance, Info, "Maintenance is under way."},
 	{Drained, Info, "A drained node can be removed."},

@@ -201,3 +201,15 @@ func tally(m *state.Map, groups []group) Tally {
 	t.Degraded += t.FewerShards
 	return t
 }
+
+// Copies counts the copies of all groups, together with the holders of their shards.
+type Copies struct{ InSync, Wanted int }
+
+// CountCopies leaves out the additional copies of a move, which make up for no missing one.
+func (f *Facts) CountCopies() (c Copies) {
+	for _, g := range f.count() {
+		c.InSync += min(len(g.copies), g.pool.Copies) + len(g.holders)
+		c.Wanted += g.pool.Copies + len(g.Holders)
+	}
+	return c
+}

@@ -65,6 +65,7 @@ type Peer struct {
 	Report     *Report       // nil: it did not answer
 	Taken      *state.NodeID // another node that answers at its address
 	Cause      *Cause
+	Refuses    bool // its machine refuses connections, so no node runs there
 }
 
 // Report is what only a node itself knows.

@@ -81,6 +81,8 @@ type Finding struct {
 	Extent       int              `json:"extent,omitempty" description:"grows when the finding gets worse; its unit depends on the code"`
 	Acknowledged *Acknowledgement `json:"acknowledged,omitempty" description:"absent unless an operator has acknowledged it"`
 
+	Expected bool `json:"expected,omitempty" description:"it is no warning, because it was ordered or is healing in its usual time"`
+
 	// View.Explained fills these in.
 	VDIs     []string `json:"vdis,omitempty" description:"the first of the VDIs that are affected"`
 	VDICount int      `json:"vdiCount,omitempty" description:"how many VDIs are affected"`

@@ -45,10 +45,16 @@ func (v *View) findOutage() {
 		}
 		o.text, o.next = o.text+text, clauses(next, o.next)
 	}
-	if (o.code == NoQuorum || o.code == CutOff || o.code == Electing) && v.shortOfProcessors() {
+	if (o.code == NoQuorum || o.code == CutOff || o.code == Electing) && v.shortOfProcessors() && !v.missingNodesRefuse() {
 		o.text += "; this machine is short of processors, so the answers may only be late"
 	}
 	v.observe(Finding{Key: Key{Code: o.code}, Text: o.text, Remedies: v.waysOut(o)})
+}
+
+// missingNodesRefuse reports whether the nodes without an answer are known not to run.
+func (v *View) missingNodesRefuse() bool {
+	return slices.ContainsFunc(v.Peers, func(p Peer) bool { return p.Refuses }) &&
+		!slices.ContainsFunc(v.Peers, func(p Peer) bool { return p.Report == nil && !p.Refuses })
 }
 
 // shortOfProcessors is about the node that assesses.

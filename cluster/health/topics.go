@@ -51,8 +51,9 @@ func (c Code) Topic() Topic {
 }
 
 // IsTrouble is true for a finding that guests feel, or soon will. The others are precautions.
+// An expected one needs no action, but the cluster is not healthy meanwhile.
 func (f Finding) IsTrouble() bool {
-	return f.Severity == Critical || f.Severity == Warning && f.Code.Topic() == OnStatus
+	return f.Severity == Critical || (f.Severity == Warning || f.Expected) && f.Code.Topic() == OnStatus
 }
 
 // Affected names the VDIs of a finding, and counts those that it does not list.

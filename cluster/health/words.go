@@ -195,6 +195,10 @@ func (f *Facts) name(s Subject) string {
 		return node
 	case KindDrive:
 		return "drive " + s.Name + " of " + node
+	case KindCertificate:
+		if s.IsOn(s.Node) {
+			return "certificate " + s.Name + " of " + node
+		}
 	case "":
 		return "the cluster"
 	}

@@ -6,6 +6,7 @@ import (
 	"math"
 	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
@@ -49,6 +50,7 @@ func FactsOf(m *state.Map, nodes []Node, now time.Time) health.Facts {
 func peerOf(m *state.Map, n *Node) health.Peer {
 	p, s := health.Peer{ID: n.ID, UUID: n.UUID, Addr: n.Addr(), Taken: n.Taken, Cause: (*health.Cause)(n.Cause)}, n.Self
 	if s == nil {
+		p.Refuses = strings.Contains(n.Fault, "connection refused")
 		return p
 	}
 	r := reportOf(s)

@@ -12,6 +12,9 @@ import (
 // start passes through several reasons.
 const apartFor = 5 * time.Second
 
+// busyFor is how long a finding must last before it is an event, if a busy moment can cause it.
+const busyFor = 15 * time.Second
+
 // findingRecorder turns assessments into events. Only assessRegularly uses it.
 type findingRecorder struct {
 	log  *events.Log
@@ -32,6 +35,9 @@ func (c *findingRecorder) record(a *Assessment, own bool) {
 	} else {
 		o.Late, c.last, c.made = !own && time.Since(c.last) > assessmentAge, time.Now(), a.Time
 	}
+	o.Findings = slices.DeleteFunc(slices.Clone(o.Findings), func(f health.Finding) bool {
+		return (f.Code == health.Detour || f.Code == health.Overloaded) && a.Time.Sub(f.Since) < busyFor
+	})
 	c.log.Observe(o)
 }
 

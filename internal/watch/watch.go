@@ -1,4 +1,4 @@
-// Package watch polls a cluster's findings, and reports each lasting change to a program.
+// Package watch polls a cluster's findings, and reports each lasting change of its warnings.
 //
 // It runs in a client, because a hook on the leader would be silent exactly when the quorum is
 // lost. Delivery is at least once for each watcher: a report counts as delivered when the program
@@ -13,6 +13,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
@@ -60,6 +61,7 @@ func Run(ctx context.Context, cfg Config) error {
 	if w.saved, err = load(cfg.State, cfg.Log); err != nil {
 		return err
 	}
+	w.saved.Findings = slices.DeleteFunc(w.saved.Findings, isInformation) // which release 0.6 saved too
 	w.Log.Info("watching the cluster", "state", cfg.State)
 	for {
 		o := w.Poll(ctx, w.saved.Members)
@@ -76,18 +78,38 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 }
 
+func isInformation(f health.Finding) bool { return f.Severity == health.Info }
+
+// calls returns the findings that call for a person. Only a change of these is reported.
+//
+// A reported warning has not ended while it is merely expected. Nor has one about redundancy while
+// a maintenance hides it behind another.
+func (w *watcher) calls(o Observation) []health.Finding {
+	list := slices.DeleteFunc(slices.Clone(o.Findings), isInformation)
+	for _, old := range w.saved.Findings {
+		same := func(f health.Finding) bool { return f.Key == old.Key }
+		hides := func(f health.Finding) bool {
+			return f.Expected && (same(f) || f.Code.Topic() == health.OnRedundancy && old.Code.Topic() == health.OnRedundancy)
+		}
+		if !slices.ContainsFunc(list, same) && slices.ContainsFunc(o.Findings, hides) {
+			list = append(list, old)
+		}
+	}
+	return list
+}
+
 // observe decides whether o has lasted.
 func (w *watcher) observe(o Observation) {
 	if known := &w.saved.Members; len(o.Members.Addrs) > 0 && (known.Cluster != o.Members.Cluster || !slices.Equal(known.Addrs, o.Members.Addrs)) {
 		*known = o.Members
 		w.save()
 	}
-	now, id := time.Now(), idOf(o.Findings)
+	now, id := time.Now(), idOf(w.calls(o))
 	if id != w.seen {
 		w.seen, w.seenSince = id, now
 		w.Log.Info("findings", "now", summaryOf(o.Findings), "status", o.Status)
 	}
-	if w.lasted && id == idOf(w.settled.Findings) || now.Sub(w.seenSince) >= w.Settle || now.Sub(w.matched) >= unsettledMax*w.Settle {
+	if w.lasted && id == idOf(w.calls(w.settled)) || now.Sub(w.seenSince) >= w.Settle || now.Sub(w.matched) >= unsettledMax*w.Settle {
 		w.settled, w.lasted, w.matched = o, true, now
 	}
 	// An acknowledgement is not reported, but its end is.
@@ -106,7 +128,7 @@ func (w *watcher) due() Reason {
 	switch {
 	case !w.lasted || time.Now().Before(w.retry):
 		return ""
-	case w.saved.Unsure || hasNews(w.settled.Findings, w.saved.Findings):
+	case w.saved.Unsure || hasNews(w.calls(w.settled), w.saved.Findings):
 		return Change
 	case w.Repeat > 0 && time.Since(w.saved.Time) >= w.Repeat:
 		return Repeat
@@ -128,7 +150,7 @@ func (w *watcher) report(ctx context.Context, reason Reason) {
 		return
 	}
 	w.Log.Info("reported", "id", r.ID, "reason", reason, "findings", r.Summary)
-	w.saved.Findings, w.saved.Time, w.saved.Unsure, w.pause = briefsOf(r.Findings), time.Now(), false, 0
+	w.saved.Findings, w.saved.Time, w.saved.Unsure, w.pause = briefsOf(w.calls(w.settled)), time.Now(), false, 0
 	w.save()
 }
 

@@ -18,7 +18,7 @@ import (
 
 // script is a cluster whose findings follow a timetable, and a program that fails at times.
 type script struct {
-	findings func(second int) string // codes; one that ends in ! is critical, in ? acknowledged
+	findings func(second int) string // codes; one that ends in ! is critical, in ? acknowledged, in . expected
 	fails    func(second int) bool
 	repeat   time.Duration
 	stops    []int // the seconds at which the watcher stops; it starts again after all but the last
@@ -51,6 +51,9 @@ func (s script) run(t *testing.T) (calls []string) {
 			f := health.Finding{Severity: health.Warning, Since: time.Now(), Text: fmt.Sprint("it is ", second())}
 			if rest, ok := strings.CutSuffix(word, "?"); ok {
 				word, f.Acknowledged = rest, new(health.Acknowledgement)
+			}
+			if rest, ok := strings.CutSuffix(word, "."); ok {
+				word, f.Severity, f.Expected = rest, health.Info, true
 			}
 			code, critical := strings.CutSuffix(word, "!")
 			if f.Code = health.Code(code); critical {
@@ -105,6 +108,12 @@ func TestReports(t *testing.T) {
 		"a finding that is acknowledged in time is never reported": {script{findings: from(0, "a", 20, "a?", 300, ""), stops: []int{900}}, ""},
 		"an acknowledged finding hides no other": {script{findings: from(0, "a!", 100, "a!?", 200, "a!? b", 300, "a!?", 400, ""), stops: []int{900}},
 			"30 change critical: a|230 change warning: b|330 change ok: only acknowledged findings -b|430 change ok: no findings -a"},
+		"information is silent":         {script{findings: from(100, "a.", 300, ""), stops: []int{900}}, ""},
+		"information delays no warning": {script{findings: from(0, "a", 20, "a b.", 200, "a"), stops: []int{900}}, "30 change warning: a, b"},
+		"what overstays is reported, and so is its end": {script{findings: from(0, "a.", 100, "a", 200, "a.", 300, ""), stops: []int{900}},
+			"130 change warning: a|330 change ok: no findings -a"},
+		"a maintenance does not end a standing warning": {script{stops: []int{900},
+			findings: from(0, "loss-not-survived", 100, "quorum-at-risk.", 300, "loss-not-survived")}, "30 change warning: loss-not-survived"},
 		"a restart repeats nothing": {script{findings: from(0, "a"), stops: []int{100, 900}}, "30 change warning: a"},
 		"a recovery during a restart": {script{findings: from(0, "a", 100, ""), stops: []int{100, 900}},
 			"30 change warning: a|130 change ok: no findings -a"},

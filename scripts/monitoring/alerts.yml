@@ -1,6 +1,7 @@
 # Alert rules for Prometheus. They expect the nodes in a job named "sheepdog".
 # Every node reports on the whole cluster; "max by (job)" makes one alert of that.
 # "unless" leaves out the findings that an operator has acknowledged.
+# A finding with the severity "info" is expected, as during a maintenance, and fires nothing.
 groups:
   - name: sheepdog
     rules:
@@ -23,11 +24,11 @@ groups:
           description: "Guests may see old data. Run `sheep cluster info` there before you remove or empty anything."
 
       - alert: CriticalFinding
-        expr: max by (job, code, subject) (sheepdog_finding{severity="critical",code!~"no-quorum|rescuing|cut-off|data-lost|data-away|too-few-copies|requests-wait|forked|split|drive-full|data-damaged|mirror-diverged"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
+        expr: max by (job, code, subject, subject_name) (sheepdog_finding{severity="critical",code!~"no-quorum|rescuing|cut-off|data-lost|data-away|too-few-copies|requests-wait|forked|split|drive-full|data-damaged|mirror-diverged"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Finding {{ $labels.code }} for {{ or $labels.subject `the cluster` }}"
+          summary: "Finding {{ $labels.code }} for {{ or $labels.subject_name $labels.subject `the cluster` }}"
           description: "`sheep cluster info` has the remedies."
 
       - alert: NoNodeAnswers
@@ -39,19 +40,19 @@ groups:
           description: "All guests are paused, or Prometheus is cut off. Start the nodes."
 
       - alert: DiskFull
-        expr: max by (job, subject) (sheepdog_finding{code="drive-full"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
+        expr: max by (job, subject, subject_name) (sheepdog_finding{code="drive-full"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The {{ $labels.subject }} is full"
+          summary: "The {{ or $labels.subject_name $labels.subject }} is full"
           description: "Writes fail. Run `sheep node disk add`, or delete VDIs or snapshots that you can do without."
 
       - alert: DiskNearFull
-        expr: max by (job, subject) (sheepdog_finding{code="drive-near-full"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
+        expr: max by (job, subject, subject_name) (sheepdog_finding{code="drive-near-full"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "The {{ $labels.subject }} is nearly full"
+          summary: "The {{ or $labels.subject_name $labels.subject }} is nearly full"
           description: "Writes will fail soon. Run `sheep node disk add`, or delete VDIs or snapshots that you can do without."
 
       - alert: NoRoomForLog
@@ -82,17 +83,19 @@ groups:
           description: "Run `sheep cluster info`. It names the problem and the next step."
 
       - alert: MetadataRepaired
-        expr: max by (job, subject) (sheepdog_finding{code="metadata-repaired"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
+        expr: max by (job, subject, subject_name) (sheepdog_finding{code="metadata-repaired"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
         labels: {severity: warning}
         annotations:
-          summary: "The metadata of {{ $labels.subject }} had to be repaired"
+          summary: "The metadata of {{ or $labels.subject_name $labels.subject }} had to be repaired"
           description: "Check that machine's first drive and its memory."
 
       # A node that is down cannot say which target it is, so the two are only counted.
       - alert: NodeDown
         expr: >-
           up{job="sheepdog"} == 0
-          unless on (job) count by (job) (up{job="sheepdog"} == 0) <= count by (job) (max by (job, subject) (sheepdog_finding_acknowledged{code="node-down"}))
+          unless on (job) (count by (job) (up{job="sheepdog"} == 0)
+          <= count by (job) (max by (job, subject) (sheepdog_finding_acknowledged{code="node-down"} or sheepdog_finding{code="maintenance"}))
+          unless on (job) (sheepdog_finding{code="node-down"} unless ignoring (own) sheepdog_finding_acknowledged))
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -100,7 +103,7 @@ groups:
           description: "Start it. `journalctl -u sheep` on that machine says why it stopped."
 
       - alert: MajorityAtRisk
-        expr: max by (job) (sheepdog_finding{code="quorum-at-risk"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
+        expr: max by (job) (sheepdog_finding{code="quorum-at-risk",severity!="info"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -147,8 +150,8 @@ groups:
       - alert: LossNotSurvived
         expr: >-
           max by (job, loss) (sheepdog_survives{loss!="drive"}) == 0
-          unless on (job) (sheepdog_finding_acknowledged{code=~"loss-not-survived|quorum-at-risk"}
-          unless on (job) (sheepdog_finding{code=~"loss-not-survived|quorum-at-risk"} unless ignoring (own) sheepdog_finding_acknowledged))
+          unless on (job) (sheepdog_finding{code=~"loss-not-survived|quorum-at-risk"}
+          unless on (job) (sheepdog_finding{code=~"loss-not-survived|quorum-at-risk",severity!="info"} unless ignoring (own) sheepdog_finding_acknowledged))
         for: 60m
         labels: {severity: warning}
         annotations:
@@ -166,7 +169,7 @@ groups:
           description: "Writes wait for it. Check the drive and what else uses it, or replace it."
 
       - alert: CopiesMissing
-        expr: max by (job) (sheepdog_finding{code="copies-missing"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
+        expr: max by (job) (sheepdog_finding{code="copies-missing",severity!="info"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -177,6 +180,7 @@ groups:
         expr: >-
           sum by (job) (sheepdog_shards_missing) > 0
           unless on (job) sheepdog_finding_acknowledged{code="copies-missing"}
+          unless on (job) sheepdog_finding{code="copies-missing",severity="info"}
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -195,7 +199,7 @@ groups:
           description: "Start the nodes that `sheep cluster info` names. Restore what was given up."
 
       - alert: ResyncStuck
-        expr: max by (job, subject) (sheepdog_finding{code=~"job-stalled|stalled-unexplained|no-space-to-copy"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
+        expr: max by (job, subject, subject_name) (sheepdog_finding{code=~"job-stalled|stalled-unexplained|no-space-to-copy"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -260,11 +264,11 @@ groups:
 
       # The first four codes are settings that may be intended. The others have alerts of their own.
       - alert: WarningFinding
-        expr: max by (job, code, subject) (sheepdog_finding{severity="warning",code!~"cluster-open|security-weak|min-copies-low|code-no-spare|joining|electing|returning|log-full|metadata-damaged|metadata-repaired|drive-missing|drive-failed|drive-slow|node-down|copies-missing|quorum-at-risk|loss-not-survived|mirror-behind|backup-late|drive-near-full|space-low|no-space-to-copy|job-stalled|stalled-unexplained"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
+        expr: max by (job, code, subject, subject_name) (sheepdog_finding{severity="warning",code!~"cluster-open|security-weak|min-copies-low|code-no-spare|joining|electing|returning|log-full|metadata-damaged|metadata-repaired|drive-missing|drive-failed|drive-slow|node-down|copies-missing|quorum-at-risk|loss-not-survived|mirror-behind|backup-late|drive-near-full|space-low|no-space-to-copy|job-stalled|stalled-unexplained"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Finding {{ $labels.code }} for {{ or $labels.subject `the cluster` }}"
+          summary: "Finding {{ $labels.code }} for {{ or $labels.subject_name $labels.subject `the cluster` }}"
           description: "`sheep cluster info` has the remedies."
 
       - alert: BlocksRot

@@ -426,3 +426,43 @@ tests:
           - {labels: '{alertname="MajorityAtRisk"}', value: 1}
           - {labels: '{alertname="NodeDown"}', value: 1}
           - {labels: '{alertname="WarningFinding"}', value: 1}
+
+  # A maintenance of two hours fires nothing, until it overstays.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="sheepdog",instance="a:7000"}', values: 1x200}
+      - {series: 'up{job="sheepdog",instance="b:7000"}', values: 0x200}
+      - {series: 'sheepdog_survives{job="sheepdog",instance="a:7000",loss="node"}', values: 0x200}
+      - {series: 'sheepdog_finding{job="sheepdog",instance="a:7000",code="maintenance",severity="info",subject="node 1"}', values: 1x119 stale}
+      - {series: 'sheepdog_finding{job="sheepdog",instance="a:7000",code="copies-missing",severity="info"}', values: 1x119 stale}
+      - {series: 'sheepdog_finding{job="sheepdog",instance="a:7000",code="copies-missing",severity="warning"}', values: _x120 1x80}
+      - {series: 'sheepdog_finding{job="sheepdog",instance="a:7000",code="quorum-at-risk",severity="info"}', values: 1x119 stale}
+      - {series: 'sheepdog_finding{job="sheepdog",instance="a:7000",code="quorum-at-risk",severity="warning"}', values: _x120 1x80}
+      - {series: 'sheepdog_finding{job="sheepdog",instance="a:7000",code="node-down",severity="warning",subject="node 1"}', values: _x120 1x80}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 119m, exp_samples: []}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 190m
+        exp_samples:
+          - {labels: '{alertname="CopiesMissing"}', value: 1}
+          - {labels: '{alertname="LossNotSurvived"}', value: 1}
+          - {labels: '{alertname="MajorityAtRisk"}', value: 1}
+          - {labels: '{alertname="NodeDown"}', value: 1}
+
+  # The maintenance of one node hides no other, and an alert has the name of its node.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="sheepdog",instance="b:7000"}', values: 0x30}
+      - {series: 'sheepdog_finding{job="sheepdog",instance="a:7000",code="maintenance",severity="info",subject="node 0"}', values: 1x30}
+      - {series: 'sheepdog_finding{job="sheepdog",instance="a:7000",code="node-down",severity="warning",subject="node 1"}', values: 1x30}
+      - {series: 'sheepdog_finding{job="sheepdog",instance="a:7000",code="clock-wrong",severity="warning",subject="node 0",subject_name="node3"}', values: 1x30}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="NodeDown"})', eval_time: 20m, exp_samples: [{value: 1}]}
+    alert_rule_test:
+      - alertname: WarningFinding
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sheepdog, code: clock-wrong, subject: node 0, subject_name: node3}
+            exp_annotations:
+              summary: "Finding clock-wrong for node3"
+              description: "`sheep cluster info` has the remedies."

@@ -31,7 +31,7 @@ func (r *robot) testMetrics() {
 
 func seriesOf(st manage.Status) (series []string) {
 	for _, f := range st.Findings {
-		series = append(series, fmt.Sprintf("sheepdog_finding{code=%q,severity=%q,subject=%q} 1", f.Code, f.Severity, f.Subject.Label()))
+		series = append(series, fmt.Sprintf("sheepdog_finding{code=%q,severity=%q,subject=%q,subject_name=%q} 1", f.Code, f.Severity, f.Subject.Label(), f.Label()))
 	}
 	if s := st.Survives; s != nil {
 		for loss, yes := range map[string]bool{"drive": s.Drive, "node": s.Node, "zone": s.Zone} {

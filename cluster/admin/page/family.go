@@ -2,7 +2,7 @@ package page
 
 import (
 	"cmp"
-	"math"
+	"maps"
 	"slices"
 	"strings"
 
@@ -13,18 +13,21 @@ import (
 
 // These keep the page small in a large cluster.
 const (
-	vdisShown      = 100
-	snapshotsShown = 10   // of each VDI
-	snapshotsFound = 1000 // of the VDI whose name is the query
-	trashShown     = 20
+	vdisShown       = 50
+	snapshotsShown  = 10   // of each VDI
+	snapshotsFound  = 1000 // of the VDI whose name is the query
+	attributesShown = 10   // of each VDI, except the one whose name is the query
+	trashShown      = 20
 )
 
-// family is the tree of VDIs: each clone stands beneath the VDI that it was made from.
+// family is one page of VDIs. In the order by name, each clone stands beneath the VDI that it was
+// made from, if that is on the same page.
 type family struct {
-	Roots               []*branch
-	Query               string
-	Oldest              string // a key of orders; "": the VDIs are a tree
-	Total, Found, Shown int
+	listing
+	Roots        []*branch
+	Total, Found int
+	First, Last  int // the places of this page's VDIs among those found, from 1
+	Pages        int
 }
 
 // branch is a VDI and its clones.
@@ -35,8 +38,9 @@ type branch struct {
 	Sought bool // its name is the query
 	Acts   bool // the viewer may change it
 	// Protection is the age of its backup or mirror, in a list that is ordered by it.
-	Protection string
-	parent     *branch
+	Protection     string
+	MoreAttributes int // that are left out
+	parent         *branch
 }
 
 func newBranch(v *admin.VDI, load traffic.Load, query string, viewer admin.Viewer) *branch {
@@ -44,38 +48,43 @@ func newBranch(v *admin.VDI, load traffic.Load, query string, viewer admin.Viewe
 	if !viewer.Operates {
 		b.Attributes = nil // the API hides them from readers
 	}
+	if len(b.Attributes) > attributesShown && !b.Sought {
+		b.Attributes, b.MoreAttributes = map[string]string{}, len(v.Attributes)-attributesShown
+		for _, key := range slices.Sorted(maps.Keys(v.Attributes))[:attributesShown] {
+			b.Attributes[key] = v.Attributes[key]
+		}
+	}
 	return b
 }
 
-// newFamily arranges the VDIs whose names contain query. Of too many it keeps the one with exactly
-// that name, and the busiest. It does not change all.
-func newFamily(all []admin.VDI, loads map[string]traffic.Load, query string, viewer admin.Viewer) family {
-	type candidate struct {
-		*admin.VDI
-		rank float64
-	}
-	var vdis []candidate
+// newFamily arranges the VDIs of a listing. ranks are those of its order, or nil for that by name.
+// It does not change all.
+func newFamily(all []admin.VDI, loads map[string]traffic.Load, ranks map[string]rank, l listing, viewer admin.Viewer) family {
+	var vdis []*admin.VDI
 	for i := range all {
-		if v := &all[i]; v.Name == query {
-			vdis = append(vdis, candidate{v, math.Inf(1)})
-		} else if matches(v.Name, query) {
-			load := loads[v.Name]
-			vdis = append(vdis, candidate{v, load.Read.Requests + load.Write.Requests})
+		if _, ranked := ranks[all[i].Name]; (ranked || ranks == nil) && l.has(&all[i]) {
+			vdis = append(vdis, &all[i])
 		}
 	}
-	f := family{Query: query, Total: len(all), Found: len(vdis), Shown: min(len(vdis), vdisShown)}
-	if f.Found > f.Shown {
-		slices.SortStableFunc(vdis, func(a, b candidate) int { return cmp.Compare(b.rank, a.rank) })
-		vdis = vdis[:f.Shown]
-		slices.SortFunc(vdis, func(a, b candidate) int { return cmp.Compare(a.Name, b.Name) })
+	tree := ranks == nil
+	if tree { // the name that was asked for must be on the first page
+		ranks = map[string]rank{l.Query: {value: 1}}
 	}
+	slices.SortFunc(vdis, func(a, b *admin.VDI) int {
+		return cmp.Or(cmp.Compare(ranks[b.Name].value, ranks[a.Name].value), compareNames(a.Name, b.Name))
+	})
+	f := family{listing: l, Total: len(all), Found: len(vdis), Pages: (len(vdis) + vdisShown - 1) / vdisShown}
+	f.Page = max(1, min(f.Page, f.Pages))
+	f.First, f.Last = (f.Page-1)*vdisShown+1, min(f.Page*vdisShown, f.Found)
+	vdis = vdis[f.First-1 : f.Last]
 	branches := map[string]*branch{}
 	for _, v := range vdis {
-		branches[v.Name] = newBranch(v.VDI, loads[v.Name], query, viewer)
+		branches[v.Name] = newBranch(v, loads[v.Name], l.Query, viewer)
+		branches[v.Name].Protection = ranks[v.Name].text
 	}
 	for _, v := range vdis {
 		source, _, _ := strings.Cut(v.From, ":")
-		if b, p := branches[v.Name], branches[source]; p == nil || p.beneath(b) {
+		if b, p := branches[v.Name], branches[source]; !tree || p == nil || p.beneath(b) {
 			f.Roots = append(f.Roots, b)
 		} else {
 			b.parent, p.Clones = p, append(p.Clones, b)
@@ -84,8 +93,21 @@ func newFamily(all []admin.VDI, loads map[string]traffic.Load, query string, vie
 	return f
 }
 
-func matches(name, query string) bool {
-	return strings.Contains(strings.ToLower(name), strings.ToLower(query))
+// turn is a link to another page.
+type turn struct {
+	Title string
+	Page  int // 0: there is no such page
+}
+
+// Turns are the links beneath the list.
+func (f family) Turns() []turn {
+	turns := []turn{{"First", 1}, {"Previous", f.Page - 1}, {"Next", f.Page + 1}, {"Last", f.Pages}}
+	for i, t := range turns {
+		if t.Page == f.Page || t.Page > f.Pages {
+			turns[i].Page = 0
+		}
+	}
+	return turns
 }
 
 // Locked says why the VDI cannot be deleted or rolled back; "" if it can.

@@ -36,18 +36,14 @@ func Serve(w http.ResponseWriter, r *http.Request, overview func() *admin.Overvi
 	}
 	viewer := admin.ViewerOf(r)
 	var v any
-	name, status, query := "page.html", http.StatusOK, strings.TrimSpace(r.URL.Query().Get("q"))
+	name, status, wanted := "page.html", http.StatusOK, listingOf(r.URL.Query())
 	switch {
 	case viewer.Stranger:
 		v, status = &view{Viewer: viewer}, http.StatusUnauthorized
 	case viewer.Tenant:
-		v, name = newTenantView(overview(), query, viewer), "tenant.html"
+		v, name = newTenantView(overview(), wanted.Query, viewer), "tenant.html"
 	default:
-		cluster := newView(overview(), query, viewer)
-		if order := r.URL.Query().Get("oldest"); orders[order] != nil {
-			cluster.Family = oldestFirst(cluster.Overview, order, query, viewer)
-		}
-		v = cluster
+		v = newView(overview(), wanted, viewer)
 	}
 	var page bytes.Buffer
 	if err := html.ExecuteTemplate(&page, name, v); err != nil {

@@ -6,13 +6,13 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/admintest"
-	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
@@ -51,8 +51,8 @@ func TestPageFollowsTheCluster(t *testing.T) {
 	await(t, url, "A mirror needs attention", "Lag unknown", "no-copy, 1 VDI")
 	await(t, url+"metrics", `sheepdog_mirror_lag_seconds{set="shop"} +Inf`, `sheepdog_mirror_diverged{set="shop"} 0`)
 	cluster.Kill(2)
-	await(t, url, "some copies are missing", "complete in 0 of 4 groups", ">degraded<", "too few copies would remain", addrs[2]+" went out of service")
-	await(t, url+"metrics", `sheepdog_finding{code="node-down",severity="warning",subject="node 2"} 1`, `sheepdog_survives{loss="node"} 0`)
+	await(t, url, "some copies are missing", "8 of 12 copies", ">66%<", ">degraded<", "too few copies would remain", addrs[2]+" went out of service")
+	await(t, url+"metrics", `sheepdog_finding{code="node-down",severity="warning",subject="node 2",subject_name="`+addrs[2]+`"} 1`, `sheepdog_survives{loss="node"} 0`)
 	cluster.Return(2)
 	await(t, url, "some copies are missing", "4 of 4 groups left")
 }
@@ -114,23 +114,45 @@ func TestAllCopiesOfTwoPoolsAreInSync(t *testing.T) {
 	o := &admin.Overview{Map: m, Nodes: []admin.Node{{Self: &admin.Self{Lease: true}}}}
 	o.Status.Health = admin.Health{Groups: len(m.Groups), Full: len(m.Groups)}
 	var page strings.Builder
-	if err := html.Execute(&page, newView(o, "", admin.Viewer{})); err != nil || len(m.Pools) != 2 || !strings.Contains(page.String(), "in all 8 groups") {
+	if err := html.Execute(&page, newView(o, listing{}, admin.Viewer{})); err != nil || len(m.Pools) != 2 || !strings.Contains(page.String(), "in all 8 groups") {
 		t.Error(err, len(m.Pools), page.String())
 	}
 }
 
 func TestFamily(t *testing.T) {
-	circle := newFamily([]admin.VDI{{Name: "a", From: "b:1"}, {Name: "b", From: "a:1"}}, nil, "", admin.Viewer{})
+	circle := newFamily([]admin.VDI{{Name: "a", From: "b:1"}, {Name: "b", From: "a:1"}}, nil, nil, listing{}, admin.Viewer{})
 	if len(circle.Roots) != 1 || len(circle.Roots[0].Clones) != 1 {
 		t.Errorf("two VDIs that descend from each other's names: %+v", circle)
 	}
-	var many []admin.VDI
-	for i := range 1000 {
-		many = append(many, admin.VDI{Name: fmt.Sprintf("vm%03d", i)})
+}
+
+func TestManyVDIsAreFilteredAndPaged(t *testing.T) {
+	many := make([]admin.VDI, 3000)
+	for i := range many {
+		many[i] = admin.VDI{Name: fmt.Sprint("vm-", len(many)-i), Health: "healthy"}
 	}
-	f := newFamily(many, map[string]traffic.Load{"vm999": {Read: traffic.Rate{Requests: 1}}}, "VM", admin.Viewer{})
-	if len(f.Roots) != vdisShown || f.Roots[vdisShown-1].Name != "vm999" {
-		t.Errorf("%d VDIs are shown; the busy one must be the last", len(f.Roots))
+	many[0].Health, many[1].Health = "paused", "degraded"
+	for address, want := range map[string]string{
+		"":                          "vm-1 to vm-50 of 3000",
+		"page=3":                    "vm-101 to vm-150 of 3000",
+		"page=99999999999999999999": "vm-2951 to vm-3000 of 3000",
+		"page=-1&health=x&order=y":  "vm-1 to vm-50 of 3000",
+		"q=VM-29&page=3":            "vm-2989 to vm-2999 of 111",
+		"health=not+healthy":        "vm-2999 to vm-3000 of 2",
+		"health=paused&page=2":      "vm-3000 to vm-3000 of 1",
+	} {
+		values, _ := url.ParseQuery(address)
+		f := newFamily(many, nil, nil, listingOf(values), admin.Viewer{})
+		if got := fmt.Sprintf("%s to %s of %d", f.Roots[0].Name, f.Roots[len(f.Roots)-1].Name, f.Found); got != want {
+			t.Errorf("?%s shows %s, not %s", address, got, want)
+		}
+	}
+}
+
+func TestASharedFileSystemCountsOnce(t *testing.T) {
+	node := admin.Node{Self: &admin.Self{Disks: []admin.Disk{{FileSystem: "one", Size: 100, Avail: 30}}}}
+	if size, free := rawSpace([]admin.Node{node, node, {}}); size != 100 || free != 30 {
+		t.Errorf("%d of %d bytes are free", free, size)
 	}
 }
 
@@ -147,7 +169,7 @@ func TestButtonsAndAttributesAreForOperators(t *testing.T) {
 	o := &admin.Overview{Map: cluster.Node(0).Map(), Nodes: []admin.Node{{}}}
 	for _, operates := range []bool{true, false} {
 		var page strings.Builder
-		if err := html.Execute(&page, newView(o, "", admin.Viewer{Operates: operates})); err != nil || strings.Contains(page.String(), "<i>") {
+		if err := html.Execute(&page, newView(o, listing{}, admin.Viewer{Operates: operates})); err != nil || strings.Contains(page.String(), "<i>") {
 			t.Fatal(err, page.String())
 		}
 		for _, text := range []string{"data-action", `"create"`, `"delete"`, `"undelete"`, `"drain"`, "hidden-value"} {
@@ -164,8 +186,8 @@ func TestTheExactNameIsFoundAmongMany(t *testing.T) {
 		many = append(many, admin.VDI{Name: fmt.Sprintf("a%03dvm", i)})
 	}
 	many = append(many, admin.VDI{Name: "vm", Snapshots: make([]admin.Snapshot, 50)})
-	if last := newFamily(many, nil, "vm", admin.Viewer{}).Roots[vdisShown-1]; last.Name != "vm" || len(last.Newest()) != 50 {
-		t.Errorf("%s with %d snapshots", last.Name, len(last.Newest()))
+	if first := newFamily(many, nil, nil, listing{Query: "vm"}, admin.Viewer{}).Roots[0]; first.Name != "vm" || len(first.Newest()) != 50 {
+		t.Errorf("%s with %d snapshots", first.Name, len(first.Newest()))
 	}
 }
 

@@ -49,9 +49,11 @@ func (s statement) Others() int { return len(s.Findings) - 1 + s.More }
 // statements arranges the findings, which come with the most urgent first. The first statement is
 // the headline. It calls the cluster healthy if all findings are information or precautions.
 func statements(findings []health.Finding, serving bool) (list []statement) {
-	healthy, shown := serving, map[string]bool{}
+	healthy, shown, headline := serving, map[string]bool{}, 0
 	for _, f := range openFirst(findings) {
-		healthy = healthy && !f.IsTrouble()
+		if healthy && f.IsTrouble() { // an expected trouble comes after the precautions
+			healthy, headline = false, len(list)
+		}
 		i := slices.IndexFunc(list, func(s statement) bool { return s.Code == f.Code && s.Tone == tones[f.Severity] })
 		if i < 0 {
 			i, list = len(list), append(list, statement{Tone: tones[f.Severity], Sentence: title(f, findings[0]), Code: f.Code, Since: f.Since})
@@ -74,7 +76,7 @@ func statements(findings []health.Finding, serving bool) (list []statement) {
 	case len(list) == 0:
 		return []statement{{Tone: warn, Sentence: "The state of the cluster is not known."}}
 	}
-	return list
+	return slices.Concat(list[headline:headline+1], list[:headline], list[headline+1:])
 }
 
 // openFirst moves acknowledged findings behind the others of their code, which are adjacent.
@@ -96,6 +98,9 @@ func openFirst(findings []health.Finding) (list []health.Finding) {
 // title is a finding's heading. It does not claim that guests run if the worst one denies it.
 func title(f, worst health.Finding) string {
 	text := f.Code.Kind().Title
+	if f.Expected && f.Code == health.CopiesMissing {
+		text = "Guests run, but some copies are missing, as expected."
+	}
 	if rest, found := strings.CutPrefix(text, "Guests run, but "); found && worst.Severity == health.Critical {
 		return strings.ToUpper(rest[:1]) + rest[1:]
 	}

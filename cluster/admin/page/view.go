@@ -7,6 +7,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/traffic"
 	"github.com/sheepdog-go/sheepdog/cluster/events"
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 )
 
@@ -56,15 +57,19 @@ type drive struct {
 	Slow bool
 }
 
-func newView(o *admin.Overview, query string, viewer admin.Viewer) *view {
+func newView(o *admin.Overview, wanted listing, viewer admin.Viewer) *view {
+	var ranks map[string]rank
+	if wanted.Order != "" {
+		ranks = orders[wanted.Order](o)
+	}
 	log := o.Log
 	if !viewer.Operates && viewer.User != "" {
 		log = events.Public(log)
 	}
 	all, shown := statements(o.Status.Findings, o.Status.State == "running"), min(len(log), eventsShown)
 	v := &view{Overview: o, Verdict: all[0], Also: all[1:],
-		Family: newFamily(o.VDIs(), o.Traffic, query, viewer), Recent: log[:shown], Past: log[shown:],
-		Viewer: viewer, Trash: newTrash(o.Map, query), Exports: newExports(o.Map, query), Tenants: newTenants(o.Map)}
+		Family: newFamily(o.VDIs(), o.Traffic, ranks, wanted, viewer), Recent: log[:shown], Past: log[shown:],
+		Viewer: viewer, Trash: newTrash(o.Map, wanted.Query), Exports: newExports(o.Map, wanted.Query), Tenants: newTenants(o.Map)}
 	if viewer.Operates && o.Map.Formatted() {
 		v.Forms = newForms(o.Map)
 		for _, s := range all {
@@ -86,17 +91,36 @@ func newView(o *admin.Overview, query string, viewer admin.Viewer) *view {
 			v.Here = n.Title()
 		}
 		if n.Self != nil {
-			size, _, free := n.Self.Space()
-			v.Answering, v.Size, v.Free = v.Answering+1, v.Size+size, v.Free+free
+			v.Answering++
 		}
 	}
-	// Shorter titles first: node9 stands before node10.
-	slices.SortStableFunc(v.Cards, func(a, b card) int { return cmp.Or(len(a.Title())-len(b.Title()), cmp.Compare(a.Title(), b.Title())) })
+	v.Size, v.Free = rawSpace(o.Nodes)
+	slices.SortStableFunc(v.Cards, func(a, b card) int { return compareNames(a.Title(), b.Title()) })
 	v.Cards, v.Folded = fold(v.Cards)
 	for _, load := range o.Traffic {
 		v.Load = v.Load.Plus(load)
 	}
 	return v
+}
+
+// rawSpace counts a file system once, however many drives and nodes are on it.
+func rawSpace(nodes []admin.Node) (size, free uint64) {
+	seen := map[string]bool{}
+	for _, n := range nodes {
+		if n.Self == nil {
+			continue
+		}
+		for _, d := range n.Self.Disks {
+			parts := uint64(1)
+			if d.FileSystem == "" { // an older release says only how many drives share it
+				parts = uint64(max(d.Sharing, 1))
+			} else if seen[d.FileSystem] {
+				continue
+			}
+			seen[d.FileSystem], size, free = true, size+d.Size/parts, free+d.Avail/parts
+		}
+	}
+	return size, free
 }
 
 // fold divides the cards of a large cluster: the worst of the nodes in trouble, and the rest.
@@ -149,7 +173,7 @@ func newCard(o *admin.Overview, n admin.Node) card {
 	case n.Cause != nil:
 		c.Word, c.Tone = "unusable", bad
 	case n.Self == nil && n.Maintenance != nil:
-		c.Word, c.Tone = "down", warn
+		c.Word = "down"
 	case n.Self == nil:
 		c.Word, c.Tone = "down", bad
 	case n.State == "unformatted", n.State == "draining":
@@ -180,3 +204,9 @@ func (d drive) Tone() tone {
 
 // InSync counts the groups that have all their copies and shards.
 func (v *view) InSync() int { return v.Status.Health.Full + v.Status.Health.Moving }
+
+// Copies counts the copies and shards that are in sync.
+func (v *view) Copies() health.Copies {
+	facts := manage.FactsOf(v.Map, v.Nodes, v.Time)
+	return facts.CountCopies()
+}

@@ -77,6 +77,8 @@ function schedule(delay) {
  */
 function search(name, value) {
   const query = new URLSearchParams(location.search);
+  query.delete("page");
+  if (name === "order") query.delete("oldest"); // its earlier name
   if (value) query.set(name, value);
   else query.delete(name);
   history.replaceState(null, "", String(query) ? "?" + query : location.pathname);
@@ -147,7 +149,15 @@ document.addEventListener("submit", async (event) => {
 
 document.addEventListener("input", ({ target }) => {
   if (target instanceof HTMLInputElement && target.id === "q") search("q", target.value);
-  if (target instanceof HTMLSelectElement && target.id === "oldest") search("oldest", target.value);
+  if (target instanceof HTMLSelectElement && target.closest("[role=search]")) search(target.name, target.value);
+});
+
+document.addEventListener("click", (event) => {
+  const page = event.target instanceof HTMLAnchorElement && event.target.dataset.page;
+  if (!page || event.ctrlKey || event.metaKey || event.shiftKey) return;
+  event.preventDefault();
+  search("page", page);
+  byId("vdis").scrollIntoView();
 });
 
 byId("pause").addEventListener("click", () => {

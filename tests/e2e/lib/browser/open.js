@@ -61,7 +61,8 @@ browse(url, async (open) => {
     }
   }));
   await timed("the node's answer", async () => assert.ok((await (await fetch(url)).text()).length < 300_000));
-  await timed("loading", async () => (await page.goto(url), page.locator("#found", { hasText: "100 busiest of 10000" }).waitFor()));
+  await timed("loading", async () => (await page.goto(url), page.locator("#found", { hasText: "1 to 50 of 10000" }).waitFor()));
+  await timed("paging", async () => (await page.getByRole("link", { name: "Next" }).click(), page.locator("#found", { hasText: "51 to 100 of" }).waitFor()));
   await timed("searching", async () => (await page.getByRole("searchbox").fill("vm9"), page.locator("#found", { hasText: "of 1111" }).waitFor()));
   assert.ok(await page.isVisible("#vdi-vm9"));
   await timed("creating, until it is listed", () => create(page, "vm9-more"));

@@ -1,0 +1,76 @@
+package page
+
+import (
+	"cmp"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/sheepdog-go/sheepdog/cluster/admin"
+)
+
+// listing is the viewer's choice of VDIs. It is kept in the page's address.
+type listing struct {
+	Query  string // a part of the name
+	Order  string // a key of orders; "": by name, as a tree
+	Health string // one of healths; "": any
+	Page   int    // from 1
+}
+
+// unwell is the filter for all VDIs that are not healthy.
+const unwell = "not healthy"
+
+var healths = []string{unwell, "paused", "damaged", "full", "degraded", "unknown", "moving", "healthy"}
+
+// listingOf ignores the values that it does not know. "oldest" is the earlier name of "order".
+func listingOf(address url.Values) listing {
+	l := listing{Query: strings.TrimSpace(address.Get("q"))}
+	if order := cmp.Or(address.Get("order"), address.Get("oldest")); orders[order] != nil {
+		l.Order = order
+	}
+	if health := address.Get("health"); slices.Contains(healths, health) {
+		l.Health = health
+	}
+	l.Page, _ = strconv.Atoi(address.Get("page"))
+	return l
+}
+
+// Healths are the choices of the filter.
+func (listing) Healths() []string { return healths }
+
+// Link is the address of another page of this listing.
+func (l listing) Link(page int) string {
+	address := url.Values{"page": {strconv.Itoa(page)}}
+	for key, value := range map[string]string{"q": l.Query, "order": l.Order, "health": l.Health} {
+		if value != "" {
+			address.Set(key, value)
+		}
+	}
+	return "?" + address.Encode() + "#vdis"
+}
+
+func (l listing) has(v *admin.VDI) bool {
+	health := string(v.Health)
+	return matches(v.Name, l.Query) && (l.Health == "" || l.Health == health || l.Health == unwell && health != "" && health != "healthy")
+}
+
+func matches(name, query string) bool {
+	return strings.Contains(strings.ToLower(name), strings.ToLower(query))
+}
+
+// compareNames orders the numbers within names by their values, so vm-101 stands before vm-1000.
+func compareNames(a, b string) int {
+	digits := func(s string) int { return len(s) - len(strings.TrimLeft(s, "0123456789")) }
+	for a != "" && b != "" {
+		i, k := digits(a), digits(b)
+		if i == 0 || k == 0 {
+			i, k = 1, 1
+		}
+		if order := cmp.Or(i-k, strings.Compare(a[:i], b[:k])); order != 0 {
+			return order
+		}
+		a, b = a[i:], b[k:]
+	}
+	return len(a) - len(b)
+}
