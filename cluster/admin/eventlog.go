@@ -77,7 +77,7 @@ func (s *Server) eventLog(ctx context.Context, m *state.Map, f events.Filter) ma
 		defer mu.Unlock()
 		log.Entries, log.Missing = append(log.Entries, part.Entries...), append(log.Missing, part.Missing...)
 		if err != nil {
-			log.Missing = append(log.Missing, fmt.Sprintf("%s: %v", n.Addr(), err))
+			log.Missing = append(log.Missing, fmt.Sprintf("%s: %v", m.NodeTitle(n.ID), err))
 		}
 	})
 	logged := f.Select(log.Entries)
@@ -89,6 +89,12 @@ func (s *Server) eventLog(ctx context.Context, m *state.Map, f events.Filter) ma
 		}
 	}
 	log.Entries = f.Select(all)
+	names := manage.LabelsOf(monitor.NodesOf(m))
+	for i, e := range log.Entries {
+		if e.Node != "" { // a node knows itself only by its address
+			log.Entries[i].Text = names.Spell(e.Text)
+		}
+	}
 	slices.Sort(log.Missing)
 	return log
 }

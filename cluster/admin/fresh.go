@@ -35,7 +35,7 @@ func (s *Server) newest(ctx context.Context) (*state.Map, error) {
 		d := s.monitor.Condition()
 		switch {
 		case d != nil && (hopeless(d.Is) || ctx.Err() != nil && d.Is.Waits()):
-			return nil, fmt.Errorf("%w: %s. Next step: %s", manage.ErrStarting, d.Text, d.Next)
+			return nil, refuse(manage.ErrStarting, "%s. Next step: %s", d.Text, d.Next)
 		case ctx.Err() != nil:
 			return nil, fmt.Errorf("%w: %w", manage.ErrStarting, err)
 		}

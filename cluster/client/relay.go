@@ -38,7 +38,7 @@ func (p *peer) relayEpoch(pc *call) uint64 {
 	if p.outage.relayed == 0 {
 		p.outage.relayed = p.c.epochs.Add(1)
 		p.c.Stats.Relays.Add(1)
-		p.c.log.Warn("a primary is unreachable; relaying through other nodes", "node", p.node, "group", pc.req.Group,
+		p.c.log.Warn("a primary is unreachable; relaying through other nodes", "node", p.c.Map().NodeName(p.node), "group", pc.req.Group,
 			"next", "check the network to that node")
 	}
 	return p.outage.relayed

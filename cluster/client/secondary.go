@@ -101,7 +101,7 @@ func (p *peer) withdrawLate(now int64) (list callList) {
 		list.push(pc)
 	}
 	p.avoid(now)
-	p.c.log.Info("a nearby replica is late; reading from the primaries", "node", p.node,
+	p.c.log.Info("a nearby replica is late; reading from the primaries", "node", p.c.Map().NodeName(p.node),
 		"for", time.Duration(p.avoidance.length)*tick)
 	return list
 }

@@ -316,11 +316,13 @@ func (w *Watcher) follow() {
 			w.abandon(rescued)
 		}
 		alone = rescued != nil && !waits
+		what := "no node of the cluster answers; retrying"
 		pause, next := watchPause, "start the nodes, or check the network to them"
 		if why != nil && advised != nil {
 			why, next = advised, advised.Advice()
 		}
 		if why != nil && len(denials) > 0 {
+			what = "the cluster refuses this program's credentials; retrying"
 			pause, next = deniedPause, "give this program a valid token, or start this machine's node"
 			// A node that is down may be the one that root's certificate has yet to come from.
 			if why = denials[0]; w.Map() == nil && len(denials) == len(w.nodes()) {
@@ -333,7 +335,7 @@ func (w *Watcher) follow() {
 		w.mu.Unlock()
 		if now := time.Now(); why != nil && now.Sub(complained) >= complainEvery {
 			complained = now
-			w.log.Warn("no node of the cluster answers; retrying", "nodes", strings.Join(w.nodes(), ","), "error", why,
+			w.log.Warn(what, "nodes", strings.Join(w.nodes(), ","), "error", why,
 				"next", next)
 		}
 		if w.pause(pause) {

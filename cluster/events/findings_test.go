@@ -87,7 +87,7 @@ func TestDestructionIsSummedAndNothingIsWrittenBelowLevel4(t *testing.T) {
 		}
 		closeAndWait(l)
 		list, _ := l.Read(Filter{Local: true})
-		expect(t, list, "Node a:1 deleted copies: 18 in the last minute", "Node a:1 deleted copies: 2 in the last minute")
+		expect(t, list, "Node a:1 deleted copies: 18 within a minute", "Node a:1 deleted copies: 2 within a minute")
 	})
 	if _, err := os.Stat(dir); err == nil {
 		t.Error("the log has files")
@@ -100,4 +100,16 @@ func TestEntriesFromTheFutureHideNothing(t *testing.T) {
 		list = append(list, Entry{Time: time.Now().AddDate(1, 0, i), Text: fmt.Sprint("future ", i)}, Entry{Time: time.Unix(int64(i), 0), Text: fmt.Sprint(i)})
 	}
 	expect(t, Filter{Limit: 4}.Select(list), "2", "3", "4", "future 4")
+}
+
+func TestASnapshotNamesItsRequester(t *testing.T) {
+	l := InMemory("a:1")
+	l.Record([]Entry{
+		{Index: 1, Kind: Routine, Operation: "closeVDI", Subject: "vm", By: "ann"},
+		{Index: 2, Kind: Routine, Operation: "closeVDI", Subject: "other", By: "bob"},
+		{Index: 3, Kind: Change, Operation: "freezeVDI", Subject: "vm"},
+	})
+	if list, _ := l.Read(Filter{}); len(list) != 1 || list[0].By != "ann" {
+		t.Errorf("%+v", list)
+	}
 }

@@ -21,7 +21,7 @@ func (l *Log) Note(e Entry) {
 }
 
 func (l *Log) note(e Entry) {
-	e.Time, e.Node, e.Subject, e.Text = time.Now().UTC(), l.node, l.node, "Node "+cmp.Or(l.node, "self")+" "+e.Text
+	e.Time, e.Node, e.Subject, e.Text = cmp.Or(e.Time, time.Now()).UTC(), l.node, l.node, "Node "+cmp.Or(l.node, "self")+" "+e.Text
 	l.add(e)
 }
 
@@ -29,6 +29,12 @@ func (l *Log) note(e Entry) {
 type sum struct {
 	kind Kind
 	what string
+}
+
+// total has the time of its first count, so that its entry stands beside that of the cause.
+type total struct {
+	count int
+	first time.Time
 }
 
 // Count notes that this node has destroyed n things by itself. what continues "Node ADDRESS", and
@@ -43,7 +49,8 @@ func (l *Log) Count(k Kind, what string, n int) {
 	if len(l.sums) == 0 {
 		l.summing = time.AfterFunc(sumFor, l.noteSums)
 	}
-	l.sums[sum{k, what}] += n
+	t := l.sums[sum{k, what}]
+	l.sums[sum{k, what}] = total{t.count + n, cmp.Or(t.first, time.Now())}
 }
 
 func (l *Log) noteSums() {
@@ -52,8 +59,8 @@ func (l *Log) noteSums() {
 	if l.summing != nil {
 		l.summing.Stop()
 	}
-	for s, n := range l.sums {
-		l.note(Entry{Kind: s.kind, Operation: "destroy", Count: n, Text: fmt.Sprintf("%s: %d in the last minute", s.what, n)})
+	for s, t := range l.sums {
+		l.note(Entry{Time: t.first, Kind: s.kind, Operation: "destroy", Count: t.count, Text: fmt.Sprintf("%s: %d within a minute", s.what, t.count)})
 	}
 	clear(l.sums)
 }

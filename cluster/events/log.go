@@ -48,7 +48,8 @@ type Log struct {
 	mu              sync.Mutex // guards what follows
 	recent, pending map[Kind][]Entry
 	open            map[health.Key]Entry // the beginnings of the findings that have not ended
-	sums            map[sum]int
+	sums            map[sum]total
+	requesters      map[string]string // of the snapshots that are being taken, by VDI
 	summing         *time.Timer
 	running         bool        // the last run has not ended
 	crashes         []time.Time // the starts that followed such a run
@@ -56,7 +57,7 @@ type Log struct {
 
 // InMemory returns a log without files, for the node at this address. It needs no closing.
 func InMemory(node string) *Log {
-	return &Log{node: node, recent: map[Kind][]Entry{}, pending: map[Kind][]Entry{}, open: map[health.Key]Entry{}, sums: map[sum]int{}}
+	return &Log{node: node, recent: map[Kind][]Entry{}, pending: map[Kind][]Entry{}, open: map[health.Key]Entry{}, sums: map[sum]total{}, requesters: map[string]string{}}
 }
 
 // Open returns the log in dir, of the node at this address. It writes nothing before Persist. Close
@@ -103,9 +104,23 @@ func (l *Log) Record(list []Entry) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range list {
-		if e.Index > l.index || e.Time.After(l.time) {
+		if l.nameRequester(&e); e.Index > l.index || e.Time.After(l.time) {
 			l.add(e)
 		}
+	}
+}
+
+// nameRequester gives a snapshot's entry the user who requested it, since it is the leader that
+// completes it. mu is held.
+func (l *Log) nameRequester(e *Entry) {
+	switch e.Operation {
+	case "closeVDI":
+		l.requesters[e.Subject] = e.By
+	case "freezeVDI":
+		if e.Kind == Change {
+			e.By = l.requesters[e.Subject]
+		}
+		delete(l.requesters, e.Subject)
 	}
 }
 

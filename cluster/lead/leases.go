@@ -142,13 +142,20 @@ func (l *Leader) endLapsed(ctx context.Context) {
 	if len(lapsed) == 0 {
 		return
 	}
+	gone := map[state.Member]bool{}
+	for _, b := range lapsed {
+		gone[b] = l.keeper.Gone(b)
+	}
 	l.task(ctx, "ended", func(ctx context.Context) bool {
 		if !l.propose(ctx, "ended", &state.Command{Ended: &state.Ended{Members: lapsed, Why: "no lease"}}) {
 			return false
 		}
 		for _, b := range lapsed {
-			l.log.Warn("node is out of service: it stopped, or its lease expired", "node", b.Node, "incarnation", fmt.Sprintf("%x", b.Inc),
-				"next", "start it; `sheep node list` shows its address")
+			if gone[b] { // its own log says whether it crashed, and a finding says if it stays down
+				l.log.Info("node is out of service: it has stopped", "node", b.Node)
+			} else {
+				l.log.Warn("node is out of service: it does not answer", "node", b.Node, "next", "check that machine and its network")
+			}
 		}
 		return true
 	})

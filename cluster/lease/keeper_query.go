@@ -53,6 +53,14 @@ func (k *Keeper) Lapsed() []state.Member {
 	return list
 }
 
+// Gone reports whether a member's process is known to have ended, rather than to be silent.
+func (k *Keeper) Gone(m state.Member) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	h := k.nodes[m.Node]
+	return h != nil && h.member == m && h.gone
+}
+
 // Fresh says that every member has renewed its lease lately, and that none is about to come.
 func (k *Keeper) Fresh() bool {
 	k.mu.Lock()

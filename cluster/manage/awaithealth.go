@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/internal/wait"
@@ -47,7 +48,7 @@ func (m *Manager) AwaitStatus(ctx context.Context, r WaitRequest) (Status, error
 		}
 		if kind != st.Is && limited.Err() == nil {
 			kind = st.Is
-			m.warn("", "Waiting: %s", why)
+			m.warn("", "Waiting: %s", strings.TrimLeft(strings.TrimPrefix(why, "waiting"), ": "))
 		}
 		if wait.Sleep(limited, healthPause) != nil {
 			return st, cmp.Or(context.Cause(ctx), Refuse(ErrNoAnswer, "", "after %v: %s", time.Duration(r.Seconds)*time.Second, why))

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"log/slog"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -55,35 +54,4 @@ func (n *Node) proposeOnce(cmd *state.Command) (state.Result, error) {
 	defer cancel()
 	cmd.Time = time.Now()
 	return n.Propose(ctx, cmd)
-}
-
-// namingHandler adds the attribute nodeName to log records whose attribute node is a node's number.
-type namingHandler struct {
-	slog.Handler
-	n *Node
-}
-
-func (h namingHandler) Handle(ctx context.Context, r slog.Record) error {
-	var named *state.Node
-	if h.n.membership != nil && h.n.started.Load() {
-		r.Attrs(func(a slog.Attr) bool {
-			if id, ok := a.Value.Any().(state.NodeID); ok && a.Key == "node" {
-				named = h.n.Map().Node(id)
-			}
-			return named == nil
-		})
-	}
-	if named != nil && named.Name != "" {
-		r = r.Clone()
-		r.AddAttrs(slog.String("nodeName", named.Name))
-	}
-	return h.Handler.Handle(ctx, r)
-}
-
-func (h namingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return namingHandler{h.Handler.WithAttrs(attrs), h.n}
-}
-
-func (h namingHandler) WithGroup(name string) slog.Handler {
-	return namingHandler{h.Handler.WithGroup(name), h.n}
 }

@@ -51,6 +51,9 @@ func (k *control) connect(nc net.Conn) *wire.Conn {
 		return k.connectUnverified(nc, entry)
 	}
 	v := &visitor{control: k, caller: &access.Caller{Identity: who, From: nc.RemoteAddr().String(), Via: "wire"}, entry: entry}
+	if _, local := nc.(*wire.LocalConn); local {
+		v.caller.From = "local"
+	}
 	stranger := who.Cert == nil || who.Kind == trust.Refused
 	if !stranger {
 		user, _ := k.gate.CountAs(v.caller)

@@ -1,10 +1,13 @@
 package replica
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"syscall"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/stall"
@@ -29,6 +32,15 @@ func (p *peer) ask(h wire.Header, meta, data []byte, owner wire.Holder, b *wire.
 	return q
 }
 
+// reasonIn returns ": " and the text of a refusal. Some refusals carry numbers instead.
+func reasonIn(meta []byte) string {
+	binary := func(r rune) bool { return unicode.IsControl(r) && r != '\n' }
+	if len(meta) == 0 || !utf8.Valid(meta) || bytes.ContainsFunc(meta, binary) {
+		return ""
+	}
+	return ": " + string(meta)
+}
+
 // answer waits for the answer. A status other than OK is an error. nil: nothing was asked.
 func (q *asked) answer(ctx context.Context) (a wire.Frame, err error) {
 	if q == nil {
@@ -40,9 +52,9 @@ func (q *asked) answer(ctx context.Context) (a wire.Frame, err error) {
 		case f == nil:
 			return a, fmt.Errorf("%v: no connection to node %d, or it was lost", q.kind, q.p.node)
 		case f.Status == wire.StatusNoSpace:
-			err = fmt.Errorf("%v: node %d answered %w: %s", q.kind, q.p.node, syscall.ENOSPC, f.Meta)
+			err = fmt.Errorf("%v: node %d answered %w%s", q.kind, q.p.node, syscall.ENOSPC, reasonIn(f.Meta))
 		case f.Status != wire.StatusOK:
-			err = fmt.Errorf("%v: node %d answered %v %s", q.kind, q.p.node, f.Status, f.Meta)
+			err = fmt.Errorf("%v: node %d answered %v%s", q.kind, q.p.node, f.Status, reasonIn(f.Meta))
 		}
 		return *f, err
 	case <-ctx.Done():

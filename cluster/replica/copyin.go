@@ -63,7 +63,7 @@ func (g *group) syncStart(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		return
 	}
 	if g.local.state == whole && g.log.last > 0 {
-		g.e.cfg.Events.Count(events.Cleanup, "began to overwrite its outdated copies of placement groups by a resync", 1)
+		g.e.cfg.Events.Count(events.Cleanup, "began to catch up, which overwrites its outdated copies", 1)
 	}
 	g.local.dropIncoming()
 	g.log.restart(nums[0].LSN)

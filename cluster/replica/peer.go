@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
@@ -177,7 +178,7 @@ func (e *Engine) peerFailed(p *peer, all bool, err error) {
 		}
 	})
 	if n > 0 {
-		e.log.sparsely("a replica does not answer", p.node, 0, fmt.Errorf("%d groups: %w", n, err))
+		e.log.sparsely("a replica does not answer", p.node, health.NoGroup, fmt.Errorf("%d groups: %w", n, err))
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -64,7 +65,14 @@ func (s *sparse) say(log *slog.Logger, what string, node state.NodeID, group sta
 	more := c.more
 	c.at, c.more = time.Now(), 0
 	s.mu.Unlock()
-	log.Warn(what, "node", node, "group", group, "before", more, "error", err, "next", "if this repeats, see `sheep cluster info`")
+	var where, repeats slog.Attr // handlers leave out an empty one
+	if group != health.NoGroup {
+		where = slog.Any("group", group)
+	}
+	if more > 0 {
+		repeats = slog.Int("repeats", more)
+	}
+	log.Warn(what, "node", node, where, repeats, "error", err, "next", "if this repeats, see `sheep cluster info`")
 }
 
 // summed logs one line for each kind of what happens to many groups at once, with their number.

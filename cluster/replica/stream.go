@@ -149,7 +149,7 @@ func (g *group) refused(p *peer, c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 				l.suspect(m)
 			}
 		default:
-			g.e.log.sparsely("replicas refused entries", m.Node, g.id, fmt.Errorf("%v: %s", f.Status, f.Meta))
+			g.e.log.sparsely("replicas refused entries", m.Node, g.id, fmt.Errorf("%v%s", f.Status, reasonIn(f.Meta)))
 			l.suspect(m)
 		}
 	}

@@ -261,7 +261,7 @@ func (m *Member) plainHosts() (hosts []string) {
 }
 
 // errNoTLS says that a node hung up on a handshake, or answered it in another protocol.
-var errNoTLS = errors.New("it does not answer TLS: it is open, not formatted yet, or stopping")
+var errNoTLS = errors.New("it does not answer TLS: it has just stopped, or is not in a secure cluster yet")
 
 func explainHandshake(err error) error {
 	var other tls.RecordHeaderError

@@ -326,7 +326,7 @@ func (s *shell) daemon(c *cli.Context) error {
 	}
 	if stopped != nil && c.Context.Err() == nil && os.Getenv("NOTIFY_SOCKET") != "" {
 		// The cluster told the node to stop. After a failure systemd would start it again.
-		log.Error("the node did not stop cleanly; it replays its journal at the next start", "err", stopped,
+		log.Warn("the node did not stop cleanly; it replays its journal at the next start", "err", stopped,
 			"next", "nothing to do")
 		return nil
 	}

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -140,7 +141,8 @@ func (x *linkedExport) Observe(op nbd.Op, length uint64, took time.Duration, cod
 func (x *linkedExport) propose(ctx context.Context, cmd *state.Command) (state.Result, error) {
 	if x.ending() {
 		if cmd.OpenSess != nil {
-			return state.Result{Code: state.Denied, Error: "sheep-nbd has taken its clients back"}, nil
+			why := cmp.Or(x.Allowed(), errors.New("sheep-nbd has taken its clients back"))
+			return state.Result{Code: state.Denied, Error: why.Error()}, nil
 		}
 		if cmd.CloseSess != nil {
 			cmd.CloseSess.Silent = x.client.Map().AtLevel(2)

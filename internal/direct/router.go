@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"net"
 	"sync"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -307,6 +309,9 @@ func (l *link) take(n note) error {
 	return nil
 }
 
+// errNodeLeft is part of every restart of a node, and so no reason for a warning.
+var errNodeLeft = errors.New("the node has closed the link")
+
 // follow reads a link's notes until it has ended.
 func (r *Router) follow(l *link) {
 	for err := error(nil); err == nil; {
@@ -314,7 +319,11 @@ func (r *Router) follow(l *link) {
 		n, err = l.await()
 		r.mu.Lock()
 		if err = cmp.Or(err, l.take(n)); err != nil && r.link == l {
-			r.cut(fmt.Errorf("the link to the node has ended: %w", err))
+			if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
+				r.cut(errNodeLeft)
+			} else {
+				r.cut(fmt.Errorf("the link to the node has ended: %w", err))
+			}
 		}
 		r.mu.Unlock()
 	}
@@ -324,7 +333,13 @@ func (r *Router) follow(l *link) {
 func (r *Router) cut(why error) {
 	if why != nil {
 		r.notBefore = time.Now().Add(r.returnAfter)
-		if why.Error() != r.said {
+		switch {
+		case why.Error() == r.said:
+		case r.said == errNodeLeft.Error() && errors.Is(why, syscall.ECONNREFUSED): // it is not back yet
+		case why == errNodeLeft:
+			r.said = why.Error()
+			go r.log.Info("sheep-nbd serves its clients itself", "reason", why)
+		default:
 			r.said = why.Error()
 			go r.log.Warn("sheep-nbd serves its clients itself", "reason", why, "next", "nothing to do for clients that reconnect: they are only slower")
 		}

@@ -155,7 +155,7 @@ ring() {
   ring_cluster
   ring_offer qemu -k
   ring_offer vhost --vhost-user
-  ring_offer direct --direct -k
+  ring_offer direct --log-level info --direct -k
   [[ $* != *guests* ]] || guests_attach vhost
   if wanted drive; then ring_drive; fi
   if [ -n "$before" ]; then
