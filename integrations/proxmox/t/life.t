@@ -212,7 +212,7 @@ subtest 'scratch volumes bypass the trash' => sub {
 subtest 'a cloud-init drive' => sub {
     plan skip_all => 'it needs a node on this host' if $ENV{TEST_TOKEN_FILE};
     my $volume = $plugin->alloc_image('s', $scfg, 140, 'raw', 'vm-140-cloudinit', 4096);
-    my $guest = start($volume);
+    my $guest = start($volume, '-S');    # its firmware would read, and so reconnect
     run(qw(qemu-io -f raw -c), 'write -P 7 0 4k', activate($volume));
     ok(holds(7, $volume), 'is regenerated beside its guest');
 
