@@ -79,9 +79,7 @@ func (c *conn) serve() {
 	context.AfterFunc(c.ctx, func() { c.nc.SetDeadline(past) })
 	c.cancel(c.control(messages))
 	err := context.Cause(c.ctx)
-	if errors.Is(err, errUnaware) {
-		c.log.Info("disconnecting the hypervisor, so that it connects again", "why", err)
-	} else if !errors.Is(err, io.EOF) && !errors.Is(err, context.Canceled) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, errRefused) {
+	if !errors.Is(err, io.EOF) && !errors.Is(err, context.Canceled) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, errRefused) {
 		c.log.Warn("a vhost-user connection failed", "err", err, "next", "check the options of the guest's vhost-user-blk device")
 	}
 	// A hypervisor that gives up a reconnect has neither asked for the size nor run a ring.
@@ -119,16 +117,10 @@ func (c *conn) control(messages <-chan *proto.Message) error {
 			if err := c.handle(m); err != nil {
 				return err
 			}
-			if c.unaware() {
-				tick.Reset(sizeInterval)
-			}
 		case <-opened:
 			opened = nil
 			c.sign()
 		case <-tick.C:
-			if c.unaware() {
-				return errUnaware
-			}
 			c.reportSize()
 		case <-c.srv.closing.Done():
 			c.eachQueue((*queue).beginStop)
@@ -140,11 +132,9 @@ func (c *conn) control(messages <-chan *proto.Message) error {
 	}
 }
 
-var errUnaware = errors.New("it has missed this server's restart, as QEMU 7.2 does while its guest is suspended")
-
-// unaware says that the hypervisor starts rings as if this were its last connection, so it will
-// never send the guest's memory. If that start failed, the disk would hang permanently. So it
-// is allowed to finish. The guest runs then, and QEMU handles the next disconnect properly.
+// unaware says that the hypervisor starts rings as if this were its last connection. It will never
+// send the guest's memory, not even on a new connection. Its messages are still answered, so that
+// the guest can migrate with its pending requests.
 func (c *conn) unaware() bool {
 	return !c.greeted && len(c.memory.regions) == 0 && slices.ContainsFunc(c.rings[:], func(r *vring) bool { return r != nil && r.kick != nil })
 }
@@ -194,7 +184,14 @@ func (c *conn) ring(index uint32) (*vring, error) {
 
 // startRings starts the rings that have all they need.
 func (c *conn) startRings() error {
-	if c.features&proto.FeatureLogAll != 0 && c.dirty == nil || c.unaware() {
+	if c.features&proto.FeatureLogAll != 0 && c.dirty == nil {
+		return nil
+	}
+	if c.unaware() {
+		if c.mayLog() {
+			c.log.Error("the guest's disk hangs: QEMU has missed this server's restart, as version 7.2 does while a guest is suspended",
+				"next", "give the guest a new QEMU: migrate it, or save and restore it")
+		}
 		return nil
 	}
 	for i, r := range c.rings {

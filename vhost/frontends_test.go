@@ -5,7 +5,6 @@ import (
 	"io"
 	"net"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -108,18 +107,16 @@ func TestHugePagesAreNotReserved(t *testing.T) {
 }
 
 // QEMU 7.2 misses a restart of the server while its guest is suspended, and omits the handshake.
-func TestUnawareHypervisorIsDisconnectedAfterItsStart(t *testing.T) {
+func TestUnawareHypervisorCanStopItsRings(t *testing.T) {
 	r := started(t)
 	r.Disconnect()
 	var err error
 	r.Conn, err = net.DialUnix("unix", nil, &net.UnixAddr{Name: r.path})
 	must(t, err)
 	must(t, r.Start())
-	r.Conn.SetReadDeadline(time.Now().Add(patience))
-	if _, err := r.Conn.Read(make([]byte, 1)); err != io.EOF {
-		t.Fatalf("the connection has not ended: %v", err)
+	if next, err := r.Stop(0); err != nil || next != r.q.UsedIndex() {
+		t.Errorf("the ring stops at %d: %v", next, err)
 	}
-	r.start()
 }
 
 func TestDeviceThatNeverRanHasPartedWhenUnplugged(t *testing.T) {
