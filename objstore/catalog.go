@@ -21,13 +21,14 @@ import (
 //	 8  len        u64   header and records; zeros up to the next 4 KiB follow
 //	16  checkpoint u64
 //	24  cut        u64   position in the journal; replay starts there
-//	32  flags      u32   1: says everything
-//	36  zero       u32
+//	32  flags      u32   1: says everything; 2: the store is in doubt (doubt.go)
+//	36  tag        u32   the store's, once it has a reach (reach.go); 0 before
 //	40  records
 const (
 	catalogMagic  = 0x31544353
 	catalogHeader = 40
 	catalogAll    = 1
+	catalogDoubt  = 2
 )
 
 // Records of the catalog. All are multiples of 8 bytes long.
@@ -38,6 +39,7 @@ const (
 	catGroupGone  = 4
 	catAnnex      = 5 // from level 3 on (annex.go)
 	catEncoded    = 6 // likewise (encodedusage.go)
+	catFlushed    = 7 // from level 7 on (flushed.go)
 
 	catObjectSize = 56
 	catGoneSize   = 16
@@ -131,7 +133,7 @@ func (g *Group) appendRecord(b []byte) []byte {
 			b = binary.LittleEndian.AppendUint64(b, v)
 		}
 	}
-	return g.appendEncodedUsage(b)
+	return g.appendFlushed(g.appendEncodedUsage(b))
 }
 
 // catalogBatch is a decoded header.
@@ -139,6 +141,8 @@ type catalogBatch struct {
 	checkpoint uint64
 	cut        pos
 	complete   bool
+	doubt      bool
+	tag        uint32
 	records    []byte
 	len        int64 // with the padding
 }
@@ -152,6 +156,16 @@ func beginBatch(checkpoint uint64, cut pos, all bool) []byte {
 		binary.LittleEndian.PutUint32(b[32:], catalogAll)
 	}
 	return b
+}
+
+// describeStore adds to a batch's header what level 7 has brought.
+func (s *Store) describeStore(b []byte) {
+	if s.doubt.records.Load() {
+		b[32] |= catalogDoubt
+	}
+	if s.reach.exists.Load() {
+		binary.LittleEndian.PutUint32(b[36:], s.tag)
+	}
 }
 
 func endBatch(b []byte, off int64) []byte {
@@ -176,6 +190,8 @@ func parseBatch(b []byte, off int64) (h catalogBatch, ok bool) {
 		checkpoint: binary.LittleEndian.Uint64(b[16:]),
 		cut:        pos(binary.LittleEndian.Uint64(b[24:])),
 		complete:   binary.LittleEndian.Uint32(b[32:])&catalogAll != 0,
+		doubt:      binary.LittleEndian.Uint32(b[32:])&catalogDoubt != 0,
+		tag:        binary.LittleEndian.Uint32(b[36:]),
 		records:    b[catalogHeader:n],
 		len:        alignUp(int64(n), BlockSize),
 	}, true
@@ -190,12 +206,14 @@ type catalog struct {
 	f    vfs.File
 	end  int64 // where the next batch goes
 	base int64 // size of the first batch
+
+	tagged bool // Open found that it expects a reach
 }
 
 func (c *catalog) name() string { return filepath.Join(c.dir, "catalog") }
 
 // ErrCatalog is a catalog in which something before the last batch is
-// damaged, or that is not there.
+// damaged, that is another store's, or that is not there.
 var ErrCatalog = errors.New("catalog is damaged")
 
 // readCatalog returns the catalog's valid batches. What follows the last
@@ -233,7 +251,7 @@ func readCatalog(f vfs.File) (list []catalogBatch, end int64, err error) {
 	return list, end, nil
 }
 
-// loadCatalog fills the store from the catalog.
+// loadCatalog fills the store from the catalog, and reads how far that should reach.
 func (s *Store) loadCatalog() error {
 	f, err := s.fs.Open(s.checkpoints.catalog.name())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -257,12 +275,18 @@ func (s *Store) loadCatalog() error {
 	c.f, c.end, c.base = f, end, list[0].len
 	c.growAhead()
 	s.checkpoints.done, s.checkpoints.doneCut = last.checkpoint, last.cut
-	return nil
+	c.tagged = last.tag != 0
+	s.doubt.records.Store(last.doubt)
+	s.reach.wanted.Store(c.tagged || last.doubt)
+	return s.loadReach()
 }
 
 // loadBatch applies a batch's records. They passed a checksum: what does not
 // parse was written by something else than this program.
 func (s *Store) loadBatch(h catalogBatch) error {
+	if h.tag != 0 && h.tag != s.tag {
+		return fmt.Errorf("it belongs to another drive: %w", ErrCatalog)
+	}
 	for b := h.records; len(b) > 0; {
 		n, err := s.loadRecord(b)
 		if err != nil {
@@ -330,6 +354,8 @@ func (s *Store) loadRecord(b []byte) (int, error) {
 		return s.groupLocked(id).loadState(b)
 	case catEncoded:
 		return s.groupLocked(id).loadEncodedUsage(b)
+	case catFlushed:
+		return s.groupLocked(id).loadFlushed(b)
 	case catGroupGone:
 		s.groupLocked(id).forgetAnnexes()
 		delete(s.groups.all, id)
@@ -351,7 +377,7 @@ func (g *Group) loadState(b []byte) (int, error) {
 	}
 	g.syncing, g.anyNext, g.miscounted = b[1]&1 != 0, b[1]&2 != 0, b[1]&4 != 0
 	g.last = Number{binary.LittleEndian.Uint64(b[8:]), binary.LittleEndian.Uint64(b[16:])}
-	g.terms = nil
+	g.terms, g.flushed = nil, Number{}
 	at := catGroupSize
 	for range terms {
 		g.terms = append(g.terms, Number{binary.LittleEndian.Uint64(b[at:]), binary.LittleEndian.Uint64(b[at+8:])})

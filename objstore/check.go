@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
-	"strconv"
 
 	"github.com/sheepdog-go/sheepdog/objstore/shard"
 )
@@ -169,8 +168,13 @@ func (c *checker) journal() error {
 	if err := r.run(); err != nil {
 		return err
 	}
-	if r.lost {
-		c.problem(filepath.Join(c.s.cfg.Dir, "journal"), "damaged before %v, which was synced", r.durable)
+	switch {
+	case r.behind:
+		c.problem(c.s.checkpoints.catalog.name(), "%s", r.incomplete)
+	case r.lost:
+		c.problem(filepath.Join(c.s.cfg.Dir, "journal"), "%s", r.incomplete)
+	case c.s.InDoubt():
+		c.problem(c.s.checkpoints.catalog.name(), "an earlier start found that the store may lack flushed writes")
 	}
 	return nil
 }
@@ -178,7 +182,7 @@ func (c *checker) journal() error {
 // large verifies what a large write that was synced put into its slots: they are not used again
 // before a checkpoint takes the record. A file that is not there, or another's, was removed since.
 func (c *checker) large(group GroupID, e *Entry, birth uint64, runs []slotRun) {
-	name := filepath.Join(c.s.groupDir(group), e.Key.String())
+	name := filepath.Join(c.s.groupDir(group), baseName(e.Key, birth))
 	f, err := c.s.fs.Open(name)
 	if err != nil {
 		return
@@ -216,9 +220,9 @@ func (c *checker) group(g *Group) {
 		c.problem(dir, "%v", err)
 	}
 	for _, n := range names {
-		v, err := strconv.ParseUint(n, 16, 64)
-		if g.objects[Key(v)] == nil && !c.inLog[Key(v)] && n[0] != '.' {
-			if err != nil || len(n) != 16 {
+		key, ok := keyOfFile(n)
+		if g.objects[key] == nil && !c.inLog[key] && n[0] != '.' {
+			if !ok {
 				c.problem(filepath.Join(dir, n), "not an object's name")
 			} // else the scrub removes it
 		}

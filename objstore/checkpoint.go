@@ -95,7 +95,7 @@ func (c *checkpointer) try() error {
 	}
 	s.counters.checkpoints.Add(1)
 	s.counters.checkpointTime.Add(int64(time.Since(p.began)))
-	return nil
+	return s.noteReach(p.number)
 }
 
 // takeGroups freezes every group that a writer has not frozen already.
@@ -223,6 +223,7 @@ func (s *Store) syncPlans(wave []*plan) error {
 // commit writes the catalog: from then on the new tables count.
 func (c *checkpoint) commit() error {
 	b := beginBatch(c.number, c.cut, c.complete)
+	c.s.describeStore(b)
 	for _, d := range c.dropped {
 		if !c.complete {
 			b = appendGone(b, catGroupGone, d.g.id, 0)

@@ -235,6 +235,11 @@ func (c *Copy) installOver(u *Unit, lay bool, was *Number) error {
 	if !c.g.s.annexes.Load() && u.concernsStripes() {
 		return fmt.Errorf("install object %v: %w", u.Key, ErrLevel)
 	}
+	if isWriteOff(u.Version) && len(c.put) == 0 && c.g.s.reach.exists.Load() {
+		if err := c.g.s.prepareWriteOff(c.o); err != nil {
+			return err
+		}
+	}
 	c.leaveToFlush() // whatever makes the record durable makes the rest of its blocks durable too
 	for {
 		err := c.install(u, lay, was)

@@ -8,6 +8,7 @@
 //	lock               held while a store is open
 //	catalog            what the last checkpoint committed (catalog.go)
 //	journal/NNN        segments of the journal (record.go, segment.go)
+//	reach              how far the catalog and the journal have come (reach.go)
 //	obj/GGGGGGGG/KEY   one file per object, by group (table.go); each has one
 //	                   extended attribute, user.sheepdog, that says what it is
 //	shards/GGGGGGGG/…  shards of encoded stripes (package shard)
@@ -45,6 +46,10 @@
 // encodedread.go, package stripe). From level 6 on, tables say when their blocks were written
 // (stamps.go), and in which layer (sources.go).
 //
+// From level 7 on, a store knows that it is complete, or is in doubt (reach.go, doubt.go). Groups
+// know what all their replicas had flushed (flushed.go), and a write-off keeps the object's file
+// (former.go).
+//
 // # Invariants
 //
 //   - Bytes that count are never overwritten: data go to free slots, tables to
@@ -79,6 +84,7 @@
 //	reclaimLoop     1: gives scattered free slots back to the file system, slowly
 //	read queues     1, and 2 for each queue, from the first burst of cold reads until the disk ends
 //	tidyLoop        1, likewise: puts blocks in order and returns the space of idle objects, slowly
+//	reachLoop       1, likewise: syncs the reach, once a second at most
 //	eachPlan        at most 3 beside the checkpointer, for the length of a wave
 //	parallel        at most 8 for the length of a sync round
 //	wakeAll         1, once, when the disk failed

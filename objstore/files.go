@@ -36,8 +36,11 @@ func (s *Store) groupDir(id GroupID) string {
 	return filepath.Join(s.cfg.Dir, "obj", fmt.Sprintf("%08x", uint32(id)))
 }
 
-func (s *Store) objectName(o *object) string {
-	return filepath.Join(s.groupDir(o.g.id), o.key.String())
+// objectName is fileName for an object whose file cannot be replaced meanwhile.
+func (s *Store) objectName(o *object) string { return s.fileName(o, o.birth) }
+
+func (s *Store) fileName(o *object, birth uint64) string {
+	return filepath.Join(s.groupDir(o.g.id), baseName(o.key, birth))
 }
 
 func newObjFile(f vfs.File, o *object) *objFile {
@@ -66,9 +69,10 @@ func (s *Store) stripe(k Key) ioMutex {
 	return s.files.stripes[(uint64(k)*0x9e3779b97f4a7c15)>>58]
 }
 
-// newBirth is a number that no other file of the same key has had.
+// newBirth is a number that no other file of the same key has had. By the tag, that includes the
+// files of other stores.
 func (s *Store) newBirth() uint64 {
-	return uint64(s.journal.endNow().gen())<<32 | uint64(s.files.births.Add(1))
+	return uint64(s.journal.endNow().gen())<<32 | uint64(s.files.births.Add(1)+s.tag)
 }
 
 // hold takes the open file, if there is one. Holds the group's mutex.
@@ -111,11 +115,11 @@ func (s *Store) acquire(o *object, create bool) (*objFile, error) {
 	}
 	var err error
 	if birth == 0 {
-		f, birth, err = s.createFile(o)
+		f, birth, err = s.createFile(o, birth)
 	} else {
 		f, err = s.openFile(o, birth, checked)
 		if create && damaged && isLost(err) {
-			f, birth, err = s.createFile(o)
+			f, birth, err = s.createFile(o, birth)
 		}
 	}
 	if err != nil {
@@ -185,7 +189,7 @@ func (s *Store) forgetIfReplaying(f vfs.File) {
 // file is replaced later, the checksums of its blocks and the scrub reveal that.
 func (s *Store) openFile(o *object, birth uint64, checked bool) (*objFile, error) {
 	var f vfs.File
-	if err := s.lookUp("open object "+o.key.String(), func() (err error) { f, err = s.fs.Open(s.objectName(o)); return }); err != nil {
+	if err := s.lookUp("open object "+o.key.String(), func() (err error) { f, err = s.fs.Open(s.fileName(o, birth)); return }); err != nil {
 		return nil, err
 	}
 	s.forgetIfReplaying(f)
@@ -251,13 +255,13 @@ const xattrName = "user.sheepdog"
 
 // createFile makes the object's file whole before it has its name (rule 2).
 // A file that has the name already belongs to no object: the catalog and the
-// journal know of none.
-func (s *Store) createFile(o *object) (*objFile, uint64, error) {
+// journal know of none. It gets the name of the file of birth lost.
+func (s *Store) createFile(o *object, lost uint64) (*objFile, uint64, error) {
 	dir := s.groupDir(o.g.id)
 	if err := s.makeGroupDir(dir); err != nil {
 		return nil, 0, s.writeError("make "+dir, err)
 	}
-	birth := s.newBirth()
+	birth := s.newBirth() | lost&otherName
 	f, err := s.fs.CreateTemp(dir)
 	if err != nil {
 		return nil, 0, s.writeError("create object "+o.key.String(), err)
@@ -267,7 +271,7 @@ func (s *Store) createFile(o *object) (*objFile, uint64, error) {
 		err = f.SetXattr(xattrName, s.describe(o))
 	}
 	if err == nil {
-		name := s.objectName(o)
+		name := s.fileName(o, birth)
 		err = s.fs.Link(f, name)
 		if errors.Is(err, fs.ErrExist) {
 			if err = s.fs.Remove(name); err == nil {

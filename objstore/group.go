@@ -27,6 +27,11 @@ type Group struct {
 	dropped  bool
 	suspects int // damaged objects
 
+	flushed      Number // flushed.go
+	flushedWaits bool   // it is among the store's flushedGroups
+	lacksFiles   bool   // doubt.go
+	former       *Group // former.go
+
 	miscounted bool // usage still has what a damaged object had that was copied again
 
 	droppedAt pos

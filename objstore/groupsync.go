@@ -112,6 +112,9 @@ func (s *Store) runGroupSync(x *groupSync) {
 	if err == nil {
 		err = s.syncWithJournal(x.files, x.dirs)
 	}
+	if err == nil {
+		err = s.noteReach(0)
+	}
 	for f := range x.files {
 		f.release()
 	}
@@ -150,10 +153,14 @@ func (s *Store) syncJournal() error {
 		return err
 	}
 	y.journalSyncs.Add(1)
+	upTo := s.journal.written.Load()
 	segs, written, began := s.journal.takeUnsynced(), s.counters.journalBytes.Load(), time.Now()
 	err := s.syncFailed(s.syncSet(segs, nil, nil))
 	if len(segs) > 0 {
 		y.floor.measured(time.Since(began), written)
+	}
+	if err == nil {
+		s.journal.synced.Store(upTo)
 	}
 	return err
 }

@@ -21,6 +21,7 @@ type journal struct {
 
 	written atomic.Uint64 // pos: everything before it is in the files
 	durable atomic.Uint64 // pos: everything before it is synced
+	synced  atomic.Uint64 // pos: the same, but for the files of large writes
 	made    atomic.Int64  // segments that there are
 
 	wake chan struct{} // wakes segmentLoop
@@ -154,7 +155,7 @@ func (j *journal) beginBatch(at int64, kind recordKind) { j.beginBatchAfter(j.en
 func (j *journal) beginBatchAfter(prevEnd pos, at int64, kind recordKind) {
 	c := j.staged.begin(j.cur, at, 0, j.chunkSize())
 	b := beginFrame(c.b)
-	b = batchMark{gen: j.cur.gen, prevEnd: prevEnd, durable: pos(j.durable.Load()), segBytes: j.segBytes}.append(b)
+	b = batchMark{gen: j.cur.gen, prevEnd: prevEnd, durable: pos(j.durable.Load()), segBytes: j.segBytes, tag: j.s.tag}.append(b)
 	c.b = endFrame(b, 0, kind, 0, 0, j.cur.gen, at)
 	j.end = at + int64(len(c.b))
 	j.staged.bytes += int64(len(c.b))

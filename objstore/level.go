@@ -9,12 +9,19 @@ const annexLevel = 3
 // patch a table without regard to them. Copied objects get a second sum from then on, too.
 const stampLevel = 6
 
+// reachLevel is the level from which a store notices that it is incomplete (reach.go, doubt.go),
+// knows what was flushed (flushed.go), and keeps the files that it writes off (former.go).
+const reachLevel = 7
+
 // SetLevel tells the store that only programs of this cluster level or a higher one will open its
 // directory. Until then it writes only what every release can read and check. The level never goes
 // down, and a store that has used the formats of a level continues to use them after a restart.
 func (s *Store) SetLevel(level int) {
 	if level >= annexLevel && !s.annexes.Swap(true) {
 		s.tidy.pending.Store(true)
+	}
+	if level >= reachLevel && !s.reach.wanted.Swap(true) {
+		poke(s.reach.wake)
 	}
 	if level >= stampLevel {
 		s.stamps.Store(true)

@@ -30,6 +30,12 @@ type Identity struct {
 // anything else is looked at. (1 had data at slot 7 of an object's file.)
 const storeFormat = 2
 
+// otherFormat is also errors.ErrUnsupported, which tells a file of another program from a damaged
+// one.
+type otherFormat struct{ error }
+
+func (e otherFormat) Unwrap() []error { return []error{e.error, errors.ErrUnsupported} }
+
 func encodeNamed(value []byte) []byte {
 	return append(fmt.Appendf(nil, "sheepdog %d crc32c=%08x bytes=%d\n", storeFormat, Checksum(value), len(value)), value...)
 }
@@ -43,7 +49,7 @@ func decodeNamed(b []byte) ([]byte, error) {
 		return nil, fmt.Errorf("first line %.40q: %w", line, ErrFormat)
 	}
 	if format != storeFormat {
-		return nil, fmt.Errorf("format %d, but this program supports up to %d: %w", format, storeFormat, ErrFormat)
+		return nil, fmt.Errorf("format %d, but this program supports up to %d: %w", format, storeFormat, otherFormat{ErrFormat})
 	}
 	if n != len(value) || Checksum(value) != sum || !bytes.Equal(encodeNamed(value)[:len(line)], line) {
 		return nil, ErrChecksum

@@ -241,7 +241,8 @@ func newWorldWith(seed uint64, change func(*Config)) (*world, error) {
 	}
 	var err error
 	if w.s, err = Open(w.cfg); err == nil && seed%4 != 0 { // the others get there on the way
-		w.s.SetLevel([]int{annexLevel, stampLevel}[seed%2])
+		w.s.SetLevel([]int{1: stampLevel, annexLevel, reachLevel}[seed%4])
+		err = w.s.saveReach()
 	}
 	return w, err
 }
@@ -331,6 +332,9 @@ func (w *world) step() error {
 
 // tidy does the background work, and reorders a layer whether it is scattered or not.
 func (w *world) tidy(gid GroupID) {
+	w.s.Group(gid).NoteFlushed(w.s.Group(gid).Last())
+	w.s.saveFlushed()
+	w.s.saveReach()
 	if w.rng.IntN(4) == 0 {
 		w.s.SetLevel(stampLevel)
 	}
@@ -602,6 +606,10 @@ func (w *world) reopen() error {
 	w.lives++
 	if w.s, err = Open(w.cfg); err != nil {
 		return fmt.Errorf("open after crash: %w", err)
+	}
+	if w.s.InDoubt() {
+		abandonStore(w.s)
+		return errors.New("a crash has put the store in doubt")
 	}
 	for gid, h := range w.h {
 		if err := w.match(gid, h); err != nil {

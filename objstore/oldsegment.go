@@ -2,7 +2,9 @@ package objstore
 
 import (
 	"encoding/binary"
+	"errors"
 	"io"
+	"io/fs"
 	"path/filepath"
 )
 
@@ -12,13 +14,15 @@ type oldSegment struct {
 	size int64
 	head batchMark
 	ok   bool // head is valid, or lost and made from a batch behind it
+	// foreign says that it is another store's. It is not used again, since its records look valid.
+	foreign bool
 }
 
 // openSegments opens the journal's files.
 func (s *Store) openSegments() ([]*oldSegment, error) {
 	dir := filepath.Join(s.cfg.Dir, "journal")
 	names, err := s.fs.ReadDir(dir)
-	if err != nil {
+	if err != nil && !(errors.Is(err, fs.ErrNotExist) && s.reach.wanted.Load()) {
 		return nil, err
 	}
 	var list []*oldSegment
@@ -51,6 +55,9 @@ func (s *Store) openSegments() ([]*oldSegment, error) {
 				return nil, err
 			}
 		}
+		if g.foreign = g.head.tag != 0 && g.head.tag != s.tag; g.foreign {
+			g.head, g.ok = batchMark{}, false
+		}
 		g.gen = g.head.gen
 	}
 	return list, nil
@@ -67,7 +74,7 @@ func (g *oldSegment) headFromBatches() error {
 	}
 	for q := int64(BlockSize); q < int64(len(b)); q += BlockSize {
 		if m, ok := parseBatchMark(b, q, recMark); ok && m.gen >= g.head.gen {
-			g.head, g.ok = batchMark{gen: m.gen, durable: max(g.head.durable, m.durable)}, true
+			g.head, g.ok = batchMark{gen: m.gen, durable: max(g.head.durable, m.durable), tag: m.tag}, true
 		}
 	}
 	return nil
@@ -109,10 +116,11 @@ func (g *oldSegment) upto(b []byte, next *oldSegment) []byte {
 // the disk: what no sync has covered may be in memory only, after a write-back
 // that failed.
 func (g *oldSegment) read(direct bool, buf []byte) ([]byte, error) {
-	if int64(cap(buf)) < g.size {
-		buf = alignedBuffer(int(g.size))
+	size := alignUp(g.size, BlockSize) // it may have been cut short anywhere
+	if int64(cap(buf)) < size {
+		buf = alignedBuffer(int(size))
 	}
-	b := buf[:g.size]
+	b := buf[:size]
 	read := g.f.ReadAt
 	if direct {
 		read = g.f.ReadDirect

@@ -155,6 +155,7 @@ func FuzzCatalog(f *testing.F) {
 	s := newStore(Config{Logger: quiet()}, testIdentity)
 	g := s.groupLocked(3)
 	g.terms = []Number{{1, 2}}
+	g.flushed = Number{1, 2}
 	*g.usageOf(4, 5) = Usage{Gen: 5, Objects: 1, Present: 2, Encoded: 1, Packed: 8}
 	b := g.appendRecord(nil)
 	b = objectRecord{group: 3, key: 4, damaged: true}.append(b)

@@ -137,6 +137,9 @@ func (p *plan) openFile(s *Store) (err error) {
 	if p.file != nil {
 		return nil
 	}
+	if err := p.leaveLostFile(s); err != nil {
+		return err
+	}
 	if p.file, err = s.acquireForWrite(p.o); err != nil {
 		return s.writeError("open object "+p.o.key.String(), err)
 	}

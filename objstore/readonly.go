@@ -57,9 +57,10 @@ func (r *Reader) load() error {
 	if err != nil {
 		return err
 	}
-	r.lost = replayed.lost
+	r.lost = replayed.lost || r.s.InDoubt()
 	// The store stays in this phase, in which an unreadable file does not end it (Store.lookUp).
 	r.s.disk.phase.Store(diskReplaying)
+	r.s.findFormer() // without them, only the blocks that were written off fail
 	return nil
 }
 
@@ -72,8 +73,8 @@ func (r *Reader) Close() {
 // Identity says whose drive this is.
 func (r *Reader) Identity() Identity { return r.s.id }
 
-// JournalDamaged reports that flushed records of the journal are lost. All groups then count as
-// being resynced, and a group that was only in the journal may be absent.
+// JournalDamaged reports that flushed records of the journal or the catalog may be lost. The groups
+// then count as being resynced, and some may be absent.
 func (r *Reader) JournalDamaged() bool { return r.lost }
 
 // Groups returns the groups that hold something, in order. Their methods that write must not be

@@ -30,8 +30,9 @@ const (
 	recTerms     recordKind = 9  // the group's term history is this
 	recDropGroup recordKind = 10 // everything of the group goes
 	recInstall   recordKind = 11 // an object becomes exactly this (resync)
+	recFlushed   recordKind = 12 // this entry was durable on all replicas (level 7)
 
-	recKindEnd = 12
+	recKindEnd = 13
 )
 
 // record is the frame around whatever the journal holds.
@@ -125,12 +126,14 @@ func parseRecord(seg []byte, gen uint32, off int64) (r record, ok bool) {
 //	 4  gen      u32   generation of this segment (the seed, in clear)
 //	 8  prevEnd  u64   position where the records before this batch end
 //	16  durable  u64   everything before this position was durable when this was written
-//	24  segBytes u64
+//	24  segBytes u32
+//	28  tag      u32   the store's; programs before level 7 write 0, and ignore it
 type batchMark struct {
 	gen      uint32
 	prevEnd  pos
 	durable  pos
 	segBytes int64
+	tag      uint32
 }
 
 const (
@@ -143,7 +146,8 @@ func (m batchMark) append(b []byte) []byte {
 	b = binary.LittleEndian.AppendUint32(b, m.gen)
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.prevEnd))
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.durable))
-	return binary.LittleEndian.AppendUint64(b, uint64(m.segBytes))
+	b = binary.LittleEndian.AppendUint32(b, uint32(m.segBytes))
+	return binary.LittleEndian.AppendUint32(b, m.tag)
 }
 
 func parseMark(b []byte) (m batchMark, ok bool) {
@@ -154,6 +158,7 @@ func parseMark(b []byte) (m batchMark, ok bool) {
 		gen:      binary.LittleEndian.Uint32(b[4:]),
 		prevEnd:  pos(binary.LittleEndian.Uint64(b[8:])),
 		durable:  pos(binary.LittleEndian.Uint64(b[16:])),
-		segBytes: int64(binary.LittleEndian.Uint64(b[24:])),
+		segBytes: int64(binary.LittleEndian.Uint32(b[24:])),
+		tag:      binary.LittleEndian.Uint32(b[28:]),
 	}, true
 }

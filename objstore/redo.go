@@ -22,6 +22,7 @@ func (r *replay) stop(g *Group, p pos, why error) {
 	if p < r.durable {
 		level = r.s.log.Error
 		g.syncing, g.changed = true, true
+		r.s.doubt.records.Store(r.s.reach.wanted.Load())
 	}
 	level("group stops in replay", "group", uint32(g.id), "last", g.last, "at", p, "why", why)
 }
@@ -34,6 +35,9 @@ func (r *replay) redo(rec record, data []byte, seg *oldSegment, p pos) error {
 	r.records++
 	if r.inspect != nil {
 		r.inspect(rec, data, p)
+		return nil
+	}
+	if r.behind && r.lost { // it would replace files of which the catalog knows nothing
 		return nil
 	}
 	g := r.s.groupLocked(rec.group)
@@ -58,7 +62,11 @@ func (r *replay) redo(rec record, data []byte, seg *oldSegment, p pos) error {
 		}
 	case recTerms:
 		if n, ok := parseNumbers(rec.body); ok && len(n) <= termsKept {
-			g.terms = n
+			g.setTerms(n)
+		}
+	case recFlushed:
+		if n, ok := parseNumbers(rec.body); ok && len(n) == 1 {
+			g.flushed = n[0]
 		}
 	case recDropGroup:
 		r.s.dropInReplay(g, p)
@@ -131,7 +139,7 @@ func (r *replay) redoEntry(g *Group, rec record, data []byte, seg *oldSegment, p
 		r.stop(g, p, err)
 		return nil
 	}
-	if p >= r.durable && (len(bad) > 0 || e.SecondSum.refutes(SecondSumOf(data))) {
+	if p >= max(r.durable, r.synced) && (len(bad) > 0 || e.SecondSum.refutes(SecondSumOf(data))) {
 		r.stop(g, p, ErrChecksum)
 		return nil
 	}
@@ -302,6 +310,10 @@ func (r *replay) redoInstall(g *Group, rec record, p pos) error {
 		}
 		if bad == nil && p >= r.durable {
 			bad = r.verifySlots(o, runs, sums, im.secondSum)
+		}
+	} else if isWriteOff(im.version) && im.birth != o.birth && im.birth != 0 && r.s.reach.wanted.Load() {
+		if bad = r.adoptWriteOff(o, im.birth); bad != nil && !isLost(bad) {
+			return bad
 		}
 	}
 	if bad != nil && p >= r.durable {

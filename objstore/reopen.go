@@ -25,7 +25,7 @@ func (r *replay) mayKeep(segs []*oldSegment) bool {
 // usable says that a segment is one that the configuration asks for. Another
 // size has one that was being made when the process died.
 func (s *Store) usable(g *oldSegment) bool {
-	return g.size == s.cfg.SegmentBytes && g.index < s.cfg.segments()
+	return g.size == s.cfg.SegmentBytes && g.index < s.cfg.segments() && !g.foreign
 }
 
 // keepJournal has the journal go on behind the end of the chain, in a fresh

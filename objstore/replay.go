@@ -12,7 +12,8 @@ import (
 // was promised to be durable decides (rule 5):
 //
 //	end below the durable mark   damage: the walk goes on at the next batch
-//	                             that is whole, and every group is a mixture
+//	                             that is whole, every group is a mixture, and
+//	                             the store is in doubt (doubt.go)
 //	end at or above it           the torn tail: nothing behind it was flushed
 //
 // What becomes of each record is in redo.go. A group that has stopped takes nothing more, so it is
@@ -26,6 +27,7 @@ type replay struct {
 	segs    []*oldSegment // those that count, by generation
 	nextGen uint32
 	durable pos
+	synced  pos // the journal itself was durable up to here, which may be further (rule 28)
 	stopped map[GroupID]bool
 	lost    bool
 	partial bool // something was not taken, or not taken as it was written
@@ -33,11 +35,15 @@ type replay struct {
 	records int
 	applied int
 	inspect func(rec record, data []byte, p pos) // instead of applying, for Check
+
+	incomplete string // why the store may lack something durable; "": it does not
+	behind     bool   // the catalog is older than the objects' files
 }
 
 func newReplay(s *Store, segs []*oldSegment) *replay {
 	r := &replay{s: s, cut: s.checkpoints.doneCut, end: s.checkpoints.doneCut, stopped: map[GroupID]bool{}}
-	seen := r.cut.gen()
+	r.durable, r.synced = s.reach.found.durable, s.reach.found.synced
+	seen := max(r.cut, r.durable, r.synced).gen()
 	for _, g := range segs {
 		if g.ok {
 			seen = max(seen, g.gen)
@@ -68,7 +74,7 @@ func (s *Store) redoJournal(segs []*oldSegment) (*replay, error) {
 	}
 	s.journal.base = makePos(r.nextGen, 0)
 	s.journal.written.Store(uint64(s.journal.base))
-	s.checkpoints.next = s.checkpoints.done + 1
+	s.checkpoints.next = max(s.checkpoints.done, s.reach.found.checkpoint) + 1
 	s.disk.phase.Store(diskReplaying)
 	err := r.run()
 	s.disk.phase.Store(diskOpen)
@@ -84,6 +90,9 @@ func (s *Store) replay(segs []*oldSegment) error {
 	if err != nil {
 		return err
 	}
+	if err := s.doubtIfFilesMiss(); err != nil {
+		return err
+	}
 	if r.mayKeep(segs) {
 		return s.keepJournal(r, segs)
 	}
@@ -96,8 +105,21 @@ func (s *Store) replay(segs []*oldSegment) error {
 	return s.freshJournal(segs, r.nextGen)
 }
 
-// run finds the durable mark and walks the chain.
+// run walks the chain, and finds out whether the store is complete.
 func (r *replay) run() error {
+	r.checkReach()
+	if err := r.walkChain(); err != nil {
+		return err
+	}
+	if r.end < max(r.durable, r.synced) {
+		r.damage(r.end)
+	}
+	r.lost = r.incomplete != ""
+	return nil
+}
+
+// walkChain finds the durable mark and takes the records.
+func (r *replay) walkChain() error {
 	if len(r.segs) == 0 {
 		return nil
 	}
@@ -146,9 +168,6 @@ func (r *replay) run() error {
 			at = makePos(g.gen, end)
 		}
 	}
-	if at < r.durable {
-		r.damage(at)
-	}
 	return nil
 }
 
@@ -171,7 +190,7 @@ func (r *replay) nextBatch(g *oldSegment, b []byte, off int64) int64 {
 // that segment's bytes.
 func (r *replay) findDurable() ([]byte, error) {
 	last := r.segs[len(r.segs)-1]
-	r.durable = last.head.durable
+	r.durable = max(r.durable, last.head.durable)
 	b, err := last.read(true, nil)
 	if err != nil {
 		return nil, fmt.Errorf("read journal segment %03d: %w", last.index, err)
@@ -188,10 +207,7 @@ func (r *replay) findDurable() ([]byte, error) {
 
 // damage notes that something which was durable cannot be read any more.
 func (r *replay) damage(at pos) {
-	if !r.lost {
-		r.s.log.Error("the synced part of the journal is damaged: all placement groups must be compared with their replicas", "dir", r.s.cfg.Dir,
-			"at", at, "durable", r.durable, "next", "run `sheep cluster check`; replace the drive if this repeats")
-	}
+	r.incomplete = cmp.Or(r.incomplete, fmt.Sprintf("the journal is damaged at %v, which was synced", at))
 	r.lost = true
 }
 
@@ -228,6 +244,9 @@ func (r *replay) report() {
 		}
 	}
 	if r.lost {
+		r.s.log.Error("a drive may lack flushed writes; its placement groups must be compared with their replicas", "dir", r.s.cfg.Dir,
+			"why", r.incomplete, "next", "see `sheep status`; replace the drive if this repeats")
+		r.s.doubt.records.Store(r.s.reach.wanted.Load())
 		for _, g := range r.s.groups.all {
 			g.syncing, g.changed = true, true
 		}

@@ -318,15 +318,18 @@ func (s *Store) noteScrub() error {
 // what a crash left between a checkpoint and the removal it decided on. gone
 // says that a checkpoint took the whole group out of the catalog.
 func (s *Store) removeOrphans(id GroupID, gone bool) {
+	if !gone && s.InDoubt() { // the catalog may lack their objects
+		return
+	}
 	names, err := s.fs.ReadDir(s.groupDir(id))
 	for _, n := range names {
-		v, bad := strconv.ParseUint(n, 16, 64)
-		if bad != nil || len(n) != 16 {
+		key, ok := keyOfFile(n)
+		if !ok {
 			continue
 		}
-		stripe := s.stripe(Key(v))
+		stripe := s.stripe(key)
 		stripe.Lock()
-		if s.isOrphan(id, Key(v), gone) {
+		if s.isOrphan(id, key, gone) {
 			if !gone {
 				s.log.Info("remove a file that belongs to no object", "group", uint32(id), "file", n)
 			}

@@ -95,7 +95,7 @@ func (l *objectScrub) all() {
 		return
 	}
 	// of its own: a scrub must not fill the cache of open files
-	f, err := s.fs.Open(s.objectName(o))
+	f, err := s.fs.Open(s.fileName(o, l.birth))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return
 	}
@@ -276,7 +276,7 @@ func (s *Store) fileLost(o *object, birth uint64) fileState {
 	stripe := s.stripe(o.key)
 	stripe.Lock()
 	defer stripe.Unlock()
-	f, err := s.fs.Open(s.objectName(o))
+	f, err := s.fs.Open(s.fileName(o, birth))
 	if err == nil {
 		h, ok := readHeader(f)
 		f.Close()

@@ -23,6 +23,7 @@ type Store struct {
 	fs   vfs.FS // cfg.FS, watched
 	log  *slog.Logger
 	id   Identity
+	tag  uint32 // of id
 	lock io.Closer
 
 	disk        *disk // its state
@@ -39,6 +40,9 @@ type Store struct {
 	tidy        tidier
 	space       space
 	values      values
+	reach       reachFile
+	doubt       doubt
+	flushed     flushedGroups
 	scrub       scrubber
 	shards      *shard.Dir
 	aside       atomic.Pointer[[]string] // see Aside
@@ -91,11 +95,10 @@ func (s *Store) create() error {
 	if err := s.probeXattr(); err != nil {
 		return err
 	}
-	for _, d := range storeDirs {
-		if err := s.fs.Mkdir(filepath.Join(s.cfg.Dir, d)); err != nil && !errors.Is(err, fs.ErrExist) {
-			return err
-		}
+	if err := s.makeDirs(); err != nil {
+		return err
 	}
+	s.fs.Remove(s.reachName()) // of a store that was erased
 	for i := range journalSegsMin {
 		s.fs.Remove(segmentName(s.cfg.Dir, i))
 		seg, err := createSegment(s.fs, s.cfg.Dir, i, s.cfg.SegmentBytes)
@@ -110,6 +113,16 @@ func (s *Store) create() error {
 	s.checkpoints.catalog.f.Close()
 	// The identity comes last: without it there is no store.
 	return writeNamed(s.fs, name, s.id.encode())
+}
+
+// makeDirs makes those of storeDirs that are missing.
+func (s *Store) makeDirs() error {
+	for _, d := range storeDirs {
+		if err := s.fs.Mkdir(filepath.Join(s.cfg.Dir, d)); err != nil && !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+	}
+	return nil
 }
 
 // journalSegsMin is how many segments there always are: one to write to, and
@@ -164,6 +177,7 @@ func Open(cfg Config) (*Store, error) {
 	go s.scrubLoop()
 	go s.reclaimLoop()
 	s.wg.Go(s.tidyLoop)
+	s.wg.Go(s.reachLoop)
 	return s, nil
 }
 
@@ -181,6 +195,7 @@ func begin(cfg Config) (*Store, error) {
 		if s.id, err = readIdentity(s.fs, cfg.Dir); err != nil {
 			err = fmt.Errorf("open store: %w", err)
 		}
+		s.tag = s.id.tag()
 	}
 	if err != nil {
 		s.disk.watch.close()
@@ -201,6 +216,7 @@ func newStore(cfg Config, id Identity) *Store {
 	s.writes.s, s.writes.collecting = s, newIOMutex()
 	s.shards = shard.New(s.fs, cfg.Dir, shardDrive{s})
 	s.checkpoints = newCheckpointer(s)
+	s.reach.wake, s.reach.noting, s.reach.saving = make(chan struct{}, 1), newIOMutex(), newIOMutex()
 	s.scrub.wake = make(chan struct{}, 1)
 	s.tidy.reordered = map[*object]time.Time{}
 	s.reclaim.wake = make(chan struct{}, 1)
@@ -216,6 +232,9 @@ func (s *Store) open() error {
 		return err
 	}
 	if err := s.loadCatalog(); err != nil {
+		return err
+	}
+	if err := s.replaceLostDirs(); err != nil {
 		return err
 	}
 	dirs, err := s.fs.ReadDir(filepath.Join(s.cfg.Dir, "obj"))
@@ -234,6 +253,14 @@ func (s *Store) open() error {
 	s.findReserve()
 	if err := s.replay(segs); err != nil {
 		return err
+	}
+	s.reach.now.checkpoint = s.checkpoints.done
+	unused, err := s.findFormer()
+	if err != nil {
+		return err
+	}
+	for _, name := range unused {
+		s.fs.Remove(filepath.Join(s.cfg.Dir, "epoch", name))
 	}
 	if err := s.makeReserve(); err != nil {
 		s.log.Warn("no reserve for checkpoints on a full drive", "dir", s.cfg.Dir, "error", err,
@@ -303,6 +330,7 @@ func (s *Store) Close() error {
 		if err = s.checkpoints.makeSoon(); vfs.NoRoom(err) && s.Err() == nil {
 			err = s.syncNow() // the journal keeps it
 		}
+		s.saveReach()   // otherwise it has an older record
 		s.shards.Save() // otherwise the next process lists the folders that have changed
 	}
 	s.disk.close()

@@ -288,7 +288,7 @@ func (s *Store) syncNow() error {
 	}
 	s.journal.settled(target)
 	s.counters.syncs.Add(1)
-	return nil
+	return s.noteReach(0)
 }
 
 // syncfsFrom is from how many files on one syncfs is cheaper than syncing

@@ -51,6 +51,7 @@ func (g *Group) synced(last Number) {
 		last = g.last
 	}
 	g.syncing, g.anyNext, g.last = false, false, last
+	g.lacksFiles = false
 	if len(g.terms) > 0 && g.terms[0] == (Number{}) {
 		g.terms = g.terms[1:]
 	}
@@ -67,7 +68,7 @@ func (g *Group) SetTermStarts(terms []Number) error {
 		body = appendNumber(body, t)
 	}
 	terms = append([]Number(nil), terms...)
-	_, err := g.control(recTerms, body, func(place) { g.terms = terms })
+	_, err := g.control(recTerms, body, func(place) { g.setTerms(terms) })
 	return err
 }
 

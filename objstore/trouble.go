@@ -3,6 +3,7 @@ package objstore
 import (
 	"errors"
 	"io"
+	"io/fs"
 	"path/filepath"
 	"time"
 
@@ -10,12 +11,14 @@ import (
 )
 
 // Every error of a call to the drive passes through this file before its caller sees it (rule 32).
-// It takes out the two troubles that a caller would mistake for lasting damage:
+// It takes out the troubles that a caller would mistake for lasting damage:
 //
 //   - A shortage of the process is waited out. Only a call that needs a new descriptor returns it,
 //     because its caller may hold the files that have to be closed.
 //   - A failed read is a bad sector only if the drive still reads something else. Otherwise the
 //     drive has failed as a whole, and no block or table is recorded as bad.
+//   - A file that is not found is lost only if the rest of the store is there. Otherwise the drive
+//     was unmounted or hidden, or its file system is damaged, and it has failed as well.
 //
 // A sync of a file is never repeated, whatever its error: the pages may be gone (rule 8).
 
@@ -32,6 +35,13 @@ func (w *watch) judge(c diskCall, name string, err error, try int) (again bool, 
 	case s == nil || s.Err() != nil:
 	case vfs.Shortage(err):
 		return s.awaitSupply(c, err, try), err
+	case c == callOpen && errors.Is(err, fs.ErrNotExist) && s.opened.Load():
+		if s.isGone() {
+			return false, s.disk.fail("open "+name, errGone)
+		}
+		if _, isObject := keyOfFile(filepath.Base(name)); isObject && s.missesMany() {
+			return false, s.disk.fail("open "+name, errManyMissing)
+		}
 	case (c == callRead || c == callOpen || c == callReadDir || c == callSize) && (vfs.DriveError(err) || vfs.Timeout(err)):
 		if s.readsNothing() {
 			return false, s.disk.fail(callNames[c]+" "+name, err)
@@ -79,6 +89,26 @@ func (s *Store) awaitSupply(c diskCall, err error, try int) bool {
 func (d *disk) firstShortage() bool {
 	now, last := time.Now(), d.shortage.Load()
 	return (last == nil || now.Sub(*last) > time.Minute) && d.shortage.CompareAndSwap(last, &now)
+}
+
+var errGone = errors.New("the directory no longer holds the store: its drive is unmounted, or hidden by another mount")
+
+// isGone reports whether the directory lacks two files that every store has.
+func (s *Store) isGone() bool {
+	for _, name := range []string{"identity", "catalog"} {
+		name = filepath.Join(s.cfg.Dir, name)
+		_, err := doOnce(s.disk.watch, callOpen, &name, func() (int, error) {
+			f, err := s.cfg.FS.Open(name)
+			if err == nil {
+				f.Close()
+			}
+			return 0, err
+		}, nil)
+		if !errors.Is(err, fs.ErrNotExist) {
+			return false
+		}
+	}
+	return true
 }
 
 // readsNothing reports whether the drive fails to read two files that every store has.

@@ -139,9 +139,14 @@ type object struct {
 	data  *objstore.Group
 	key   objstore.Key
 	chain []objstore.VidGen // empty: the object reads as zeros
+	// later is the copy in which the object was written off, if data has its former file.
+	later *objstore.Group
 }
 
 func (im *Image) read(o object, first int, dst []byte) error {
+	if err := o.checkUnchanged(first, len(dst)/blockSize); err != nil {
+		return err
+	}
 	if err := im.checkFilled(o, first, len(dst)/blockSize); err != nil {
 		return err
 	}
@@ -205,6 +210,9 @@ func (im *Image) sources(index uint32) iter.Seq2[object, error] {
 				r.rating = best.rating // equal versions are equal bytes (store rule 10)
 			}
 			if !yield(im.objectIn(r, key)) {
+				return
+			}
+			if o, ok := im.formerIn(r, key); ok && !yield(o, nil) {
 				return
 			}
 		}
@@ -361,7 +369,7 @@ func (im *Image) Extents(off, n int64) iter.Seq[Extent] {
 func (im *Image) objectExtents(base int64) (list []Extent) {
 	var cause error
 	for o, err := range im.sources(uint32(base / objectSize)) {
-		if err == nil && im.checkFilled(o, 0, objstore.BlocksPerObject) != nil { // reads find the gaps
+		if err == nil && (o.later != nil || im.checkFilled(o, 0, objstore.BlocksPerObject) != nil) { // reads find the gaps
 			return []Extent{{Offset: base, Length: objectSize}}
 		}
 		if err == nil && len(o.chain) == 0 {

@@ -32,6 +32,7 @@ func (i *inode) page(f *FS, n int64) *page {
 
 // touch prepares sectors of a page for a change.
 func (p *page) touch(from, to int) {
+	p.bad = false
 	if p.old == nil {
 		old := p.data
 		p.old = &old
@@ -113,7 +114,9 @@ func (h *file) readAt(b []byte, off int64) (int, error) {
 		at := off + int64(n)
 		end := min(at/pageSize*pageSize+pageSize, h.i.size)
 		part := b[n:min(len(b), n+int(end-at))]
-		if p := h.i.pages[at/pageSize]; p != nil {
+		if p := h.i.pages[at/pageSize]; p != nil && p.bad {
+			return n, fail("read", h.name, syscall.EIO)
+		} else if p != nil {
 			copy(part, p.data[at%pageSize:])
 		} else {
 			clear(part)

@@ -170,7 +170,7 @@ func (f *FS) inodeImage(g *FS, i *inode) *inode {
 	slices.Sort(numbers)
 	for _, k := range numbers {
 		p := i.pages[k]
-		q := &page{data: p.data}
+		q := &page{data: p.data, bad: p.bad}
 		for s := 0; s < pageSize/sectorSize && p.dirty|p.lost != 0; s++ {
 			at := s * sectorSize
 			if p.lost&(1<<s) != 0 {

@@ -139,6 +139,7 @@ type page struct {
 	dirty uint8
 	lost  uint8 // sectors that a failed sync left in memory only
 	hole  bool  // takes no space
+	bad   bool  // reads fail until it is written
 }
 
 const (
@@ -238,6 +239,19 @@ func (f *FS) Flip(name string, bit int64) error {
 	if p.old != nil {
 		p.old[at] ^= mask
 	}
+	return nil
+}
+
+// MakeUnreadable has reads of the page at an offset fail with EIO until it is written, as those of
+// a bad sector do.
+func (f *FS) MakeUnreadable(name string, off int64) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	_, _, i := f.lookup(name)
+	if i == nil {
+		return fail("spoil", name, fs.ErrNotExist)
+	}
+	i.page(f, off/pageSize).bad = true
 	return nil
 }
 

@@ -1,0 +1,137 @@
+package objstore
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+// killedStore has two checkpoints, and a synced write behind them. older are its files before the
+// second checkpoint.
+func killedStore(t *testing.T, id Identity) (cfg Config, older string) {
+	cfg, older = testConfig(t), t.TempDir()
+	if err := Create(cfg, id); err != nil {
+		t.Fatal(err)
+	}
+	s := reopen(t, cfg)
+	s.SetLevel(reachLevel)
+	err := s.saveReach()
+	for i := range 3 {
+		stage(t, s.Group(1), Entry{Kind: KindWrite, Key: MakeKey(1, uint32(i)), Vid: 1, Gen: 1, Data: fill(uint64(i), 1)})
+		if i < 2 {
+			err = errors.Join(err, s.Checkpoint())
+		}
+		if i == 0 { // the catalog is tagged, and nothing changes while it is copied
+			err = errors.Join(err, s.Close(), os.CopyFS(older, os.DirFS(cfg.Dir)))
+			s = reopen(t, cfg)
+		}
+	}
+	if err = errors.Join(err, s.SyncWait()); err != nil {
+		t.Fatal(err)
+	}
+	abandonStore(s)
+	return cfg, older
+}
+
+func TestRule35IncompleteStoreIsInDoubt(t *testing.T) {
+	foreign, _ := killedStore(t, Identity{Cluster: testIdentity.Cluster, Disk: "another"})
+	from := func(dir, name string) []byte {
+		b, _ := os.ReadFile(filepath.Join(dir, name))
+		return b
+	}
+	damages := map[string]func(older, name string, b []byte) []byte{
+		"empty":   func(_, _ string, _ []byte) []byte { return nil },
+		"short":   func(_, _ string, b []byte) []byte { return b[:len(bytes.TrimRight(b, "\x00"))-1] },
+		"zeroed":  func(_, _ string, b []byte) []byte { return make([]byte, len(b)) },
+		"older":   func(older, name string, _ []byte) []byte { return from(older, name) },
+		"foreign": func(_, name string, _ []byte) []byte { return from(foreign.Dir, name) },
+	}
+	want := map[string]string{ // all others are in doubt
+		"catalog/empty": "refused", "catalog/zeroed": "refused", "catalog/foreign": "refused",
+		"reach/short": "complete", "reach/older": "complete",
+	}
+	for kind, pattern := range map[string]string{"catalog": "catalog", "journal": "journal/*", "reach": "reach"} {
+		for damage, change := range damages {
+			t.Run(kind+"/"+damage, func(t *testing.T) {
+				cfg, older := killedStore(t, testIdentity)
+				files, _ := filepath.Glob(filepath.Join(cfg.Dir, pattern))
+				for _, file := range files {
+					name, _ := filepath.Rel(cfg.Dir, file)
+					if b := from(cfg.Dir, name); len(bytes.TrimRight(b, "\x00")) > 0 {
+						os.WriteFile(file, change(older, name, b), 0o600)
+					}
+				}
+				switch want[kind+"/"+damage] {
+				case "refused":
+					if _, err := Open(cfg); !errors.Is(err, ErrCatalog) {
+						t.Errorf("Open: %v", err)
+					}
+				case "complete":
+					if s := reopen(t, cfg); s.InDoubt() || s.Group(1).Last().LSN != 3 {
+						t.Errorf("in doubt: %v, at %v", s.InDoubt(), s.Group(1).Last())
+					}
+				default:
+					wantLastingDoubt(t, cfg)
+				}
+			})
+		}
+	}
+}
+
+func wantLastingDoubt(t *testing.T, cfg Config) {
+	if sum, err := Check(cfg, func(Problem) {}); err != nil || sum.Problems == 0 {
+		t.Errorf("the check finds nothing: %v", err)
+	}
+	for range 2 {
+		s := reopen(t, cfg)
+		if !s.InDoubt() || !s.Group(1).InDoubt() || !s.Group(2).InDoubt() {
+			t.Fatal("the store or a group is not in doubt")
+		}
+		s.removeOrphans(1, false)
+		if names, _ := os.ReadDir(s.groupDir(1)); len(names) < 2 {
+			t.Errorf("of its objects' files, %v are left", names)
+		}
+		abandonStore(s)
+	}
+	s := reopen(t, cfg)
+	s.EndDoubt()
+	if s.Close(); reopen(t, cfg).InDoubt() {
+		t.Error("the doubt does not end")
+	}
+}
+
+func TestFlushedOutlastsRestartsButNoOtherHistory(t *testing.T) {
+	cfg, _ := killedStore(t, testIdentity)
+	s, flushed := reopen(t, cfg), Number{1, 2}
+	s.Group(1).NoteFlushed(flushed)
+	s.Group(1).NoteFlushed(Number{1, 1})
+	s.Close()
+	s = reopen(t, cfg)
+	if got := s.Group(1).Flushed(); got != flushed {
+		t.Errorf("after a restart it is %v", got)
+	}
+	if err := s.Group(1).Disown(); err != nil || !s.Group(1).Flushed().IsZero() {
+		t.Errorf("a disowned group has %v: %v", s.Group(1).Flushed(), err)
+	}
+}
+
+func FuzzReach(f *testing.F) {
+	f.Add(reach{1, 2, 3}.encode(make([]byte, reachBytes), 5))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if r, ok := parseReach(b, 5); ok && !bytes.HasPrefix(b, r.encode(make([]byte, reachBytes), 5)) {
+			t.Fatalf("%x encodes again otherwise", b)
+		}
+	})
+}
+
+func FuzzFormer(f *testing.F) {
+	f.Add(objectRecord{group: 3, key: 4, version: Number{1, 2}, birth: otherName}.append(nil))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		r, ok := parseFormer(b)
+		if key, named := keyOfFile(baseName(r.key, r.birth)); ok && (!named || key != r.key) {
+			t.Fatalf("the file of %+v has the key %v", r, key)
+		}
+	})
+}
