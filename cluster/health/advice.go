@@ -70,7 +70,9 @@ const (
 		"and `sheep node rm` it, stop it, mount the directory and start again. If it is lost, start with --replace and the drives that are left"
 	ForNoDrives = "mount the drives that are left, and name them after the first directory. " +
 		"If none is left, start a new node in an empty directory without --replace, and give up the old one's copies with `sheep node rm`"
-	ForNoReplace = "restore its first directory if you can. " +
+	ForForeignFiles = "mount this node's own drive there, or put back the files that were overwritten. " + ForNewNode
+	ForNewNode      = "If that is impossible, keep the directory, start a new node in an empty one, and give up the old one's copies with `sheep node rm`"
+	ForNoReplace    = "restore its first directory if you can. " +
 		"Otherwise `sheep node rm` gives up the old node's copies; keep its drives until a new node in empty directories has resynced"
 	ForRemovedNode = "keep it while the cluster lacks any data, " +
 		"which `sheep disk export` can read from it, and start a new node in other, empty directories, without --replace"

@@ -18,6 +18,8 @@ const (
 // The state of the data.
 const (
 	DataLost        Code = "data-lost"
+	DataInDoubt     Code = "data-in-doubt"
+	DataDisputed    Code = "data-disputed"
 	DataAway        Code = "data-away"
 	Returning       Code = "returning"
 	TooFewCopies    Code = "too-few-copies"
@@ -125,6 +127,8 @@ var Kinds = []Kind{
 	{Split, Critical, "A rescue has split the cluster, and both sides run."},
 
 	{DataLost, Critical, "Some guests are paused: the drives with their only copies are missing."},
+	{DataInDoubt, Critical, "Some guests are paused: their only copies in service may lack flushed writes."},
+	{DataDisputed, Critical, "Some guests are paused: a copy has flushed writes that the current ones lack."},
 	{DataAway, Critical, "Some guests are paused: their data is on a node or a drive that is down."},
 	{Returning, Warning, "Some guests are paused while nodes return."},
 	{TooFewCopies, Critical, "Some writes are paused: too few copies are left."},

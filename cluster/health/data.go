@@ -26,6 +26,7 @@ func (v *View) findData() {
 			v.add(Key{Code: code}, fmt.Sprintf(format, v.share(groups)), groups...)
 		}
 	}
+	by[lost] = v.findDoubts(by[lost])
 	if missing := v.drives(Missing); len(missing) > 0 {
 		find(DataLost, by[lost], "%s wait, the drives with their only copies are lost; missing: "+strings.ReplaceAll(v.names(missing), "%", "%%"))
 	} else {

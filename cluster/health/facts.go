@@ -81,6 +81,8 @@ type Report struct {
 	Successor *rescue.Successor
 	// Lacks are groups for which it counts as in sync, but whose drive failed or is missing.
 	Lacks []state.GroupID
+	// Doubts are those of Lacks and LacksOld whose drive works, but may lack flushed writes.
+	Doubts []state.Doubt
 	// LacksOld are groups of which the map says that it keeps an older copy, which it has lost.
 	LacksOld []state.GroupID
 	// Led are the groups that it is primary of, and that are not known to be complete.

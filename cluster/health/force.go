@@ -27,6 +27,11 @@ type ForcePlan struct {
 	Drives  []string
 	Losses  []Loss
 
+	// Incomplete are those of Empty that continue with a copy which may lack flushed writes.
+	// Overruled are the nodes that have disputed a group, and whose copy it gives up.
+	Incomplete int
+	Overruled  []state.NodeID
+
 	// Unrecorded says that an older copy is from below level 6. The map then does not know what the
 	// collector has merged since.
 	Unrecorded bool
@@ -45,6 +50,9 @@ func (f *Facts) lacks() (list []state.Lack) {
 		}
 		l := state.Lack{Node: n.ID, Groups: slices.Concat(r.Lacks, r.LacksOld),
 			NoDrive: len(r.Drives) > 0 && !slices.ContainsFunc(r.Drives, func(d Drive) bool { return !d.Absent() })}
+		if f.Map.AtLevel(7) {
+			l.Doubts = r.Doubts
+		}
 		if len(l.Groups) > 0 || l.NoDrive {
 			list = append(list, l)
 		}
@@ -154,7 +162,7 @@ func (l *Loss) noteConsistent(m *state.Map, v *state.VDI, alters func(*state.VDI
 func planGroups(f Facts) (ForcePlan, map[state.GroupID]fate) {
 	p, fates := ForcePlan{Groups: []state.GroupTerm{}}, map[state.GroupID]fate{}
 	m, lacks, unreadable := f.Map, f.lacks(), map[state.GroupID]bool{}
-	fateOf, back := m.Fates(inService(m), lacks), state.Setbacks{}
+	fateOf, back, inDoubt := m.Fates(inService(m), lacks), state.Setbacks{}, f.inDoubt()
 	if m.AtLevel(5) {
 		p.Lacks = lacks
 	}
@@ -171,14 +179,18 @@ func planGroups(f Facts) (ForcePlan, map[state.GroupID]fate) {
 				complete = false
 			}
 		}
-		if g.Lost() {
-			noteNode(&p.Failed, g.Primary.Node)
-		} else if g.standing() == lost && m.AtLevel(5) { // its primary has not said so, or cannot
-			noteNode(&p.Failed, g.lacking[0])
-		} else if complete {
+		isLost := g.Lost() || g.standing() == lost && m.AtLevel(5) // its primary has not said so, or cannot
+		if complete && !isLost {
 			continue
 		}
 		what, set, left := fateOf(g.Group)
+		switch {
+		case (what == state.Older || what == state.Empty) && p.noteDoubts(g.Group, set, inDoubt[g.ID]):
+		case g.Lost():
+			noteNode(&p.Failed, g.Primary.Node)
+		case isLost:
+			noteNode(&p.Failed, g.lacking[0])
+		}
 		back.Add(g.Group, what, set)
 		p.Unrecorded = p.Unrecorded || what == state.Older && back[g.ID] == 0
 		fates[g.ID], p.Groups = fate{Fate: what, left: left, index: back[g.ID]}, append(p.Groups, state.GroupTerm{Group: g.ID, Term: g.Term})
@@ -272,7 +284,9 @@ func (p *ForcePlan) Warning(m *state.Map) string {
 	if p.Older > 0 && slices.ContainsFunc(m.Pools, func(p *state.Pool) bool { return p.Code.Encodes() }) {
 		text = append(text, "With compression or an erasure code, an older copy may also lose blocks that were not written since.")
 	}
-	groups(p.Empty, "No node in service is known to have a copy of %d groups. They will continue EMPTY, or with whatever is found: writes to them ARE LOST PERMANENTLY.")
+	nodes(p.Overruled, "The flushed writes that only %s kept ARE LOST PERMANENTLY; start that first to continue with them.")
+	groups(p.Incomplete, "%d groups will continue with incomplete copies: the flushed writes that these lack ARE LOST PERMANENTLY. Nothing tells which, so all their data is listed as gone.")
+	groups(p.Empty-p.Incomplete, "No node in service is known to have a copy of %d groups. They will continue EMPTY, or with whatever is found: writes to them ARE LOST PERMANENTLY.")
 	groups(len(p.Shards), "%d groups have too few shards left: encoded blocks that cannot be decoded ARE LOST PERMANENTLY, and reads of them fail until they are overwritten.")
 	groups(p.Untouched, "%d groups will keep waiting: none of their nodes is in service with a drive that works. Drain these nodes to assign the groups to others.")
 	if len(p.Losses) > 0 {

@@ -14,6 +14,8 @@ var candidates map[Code]func(*planner)
 func init() { // the functions refer to the table
 	candidates = map[Code]func(*planner){
 		DataLost:        (*planner).regainData,
+		DataInDoubt:     (*planner).awaitHealthyCopy,
+		DataDisputed:    (*planner).decideDispute,
 		DataAway:        (*planner).regainData,
 		TrashAway:       (*planner).regainData,
 		Returning:       func(p *planner) { p.advise(Op{Kind: Wait}) },

@@ -251,6 +251,14 @@ var scenes = map[string]func(s *scene){
 	"only copy failed":    func(s *scene) { s.onlyOn(0, 0); s.m.Groups[0].NoCopy = 1 },
 	"only copy unmounted": func(s *scene) { s.m.Groups[0].NoCopy = 1; s.unmount() },
 	"only copy down":      func(s *scene) { s.onlyOn(1, 1); s.down(1) },
+	"only copy in doubt": func(s *scene) {
+		s.down(1, 2)
+		s.m.Groups[0].NoCopy, s.nodes[0].Self.Lacks, s.nodes[0].Self.Doubts = 1, []state.GroupID{0}, []state.Doubt{{Term: 1, LSN: 5}}
+	},
+	"disputed": func(s *scene) {
+		g := s.m.Groups[0]
+		g.InSync, g.NoCopy, g.Disputed = g.InSync[:2], 1, []state.NodeID{2}
+	},
 	"only the trash away": func(s *scene) {
 		s.vdi(state.CreateVDI{Name: "scratch", Copies: 1})
 		s.do(state.Command{DeleteVDI: &state.DeleteVDI{Name: "scratch"}})

@@ -32,6 +32,8 @@ var conditions = []struct {
 	{CutOff, "cut-off", "waiting: "},
 	{Electing, "electing", ""},
 	{DataLost, "disks-lost", "degraded: "},
+	{DataInDoubt, "disks-lost", "degraded: "},
+	{DataDisputed, "disks-lost", "degraded: "},
 	{Returning, "returning", "degraded: "},
 	{DataAway, "data-away", "degraded: "},
 	{TooFewCopies, "too-few-copies", "degraded: "},
@@ -196,7 +198,7 @@ func (v *View) nextStep(f *Finding) []Remedy {
 	switch _, unreadable := v.ledBy(func(l Led) int { return l.Unreadable }); {
 	case !found, waits && f.Severity != Critical:
 		return nil
-	case waits, starts && f.Code != DataLost && unreadable == 0:
+	case waits, starts && f.Code != DataLost && f.Code != DataInDoubt && unreadable == 0:
 		return []Remedy{best}
 	}
 	return v.Remedies(f.Key)

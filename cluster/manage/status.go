@@ -177,6 +177,8 @@ type Self struct {
 	Shards []ShardGroup `json:"shards,omitempty"`
 	// groups for which it counts as in sync, but whose drive failed or is missing
 	Lacks []state.GroupID `json:"lacks,omitempty"`
+	// groups whose drive works, but may lack flushed writes
+	Doubts []state.Doubt `json:"doubts,omitempty"`
 	// why it has refused a client's connection in the last five minutes
 	Refusing string `json:"refusing,omitempty"`
 	// groups of which it should keep an older copy, but has none

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"slices"
 
+	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -107,7 +108,8 @@ func (id *identity) owns(uuid string) bool {
 // turns up again is stopped before it writes to the drive.
 func (s *stores) refuseTakenOver(dir string, self *identity) error {
 	if l := s.readDriveList(dir); l != nil && !self.owns(l.Node) {
-		return fmt.Errorf("the first directory %s was replaced and cannot be used again: %s now belongs to node %s. Start the node on its new first directory", s.named[0], dir, l.Node)
+		return fmt.Errorf("the first directory %s was replaced and cannot be used again: %s now belongs to node %s. Start the node on its new first directory; if it has none, %s",
+			s.named[0], dir, l.Node, health.ForForeignFiles)
 	}
 	return nil
 }

@@ -58,7 +58,7 @@ func (s *stores) newIncarnation() (inc uint64, err error) {
 			}
 		}
 		id.fail(failed)
-		id.begin(inc, s.boot, all)
+		id.begin(inc, s.boot, all && !s.inDoubt())
 	})
 }
 
@@ -188,7 +188,7 @@ func (s *stores) stale(dir string, k knownDisk) (why string, err error) {
 		s.log.Warn("a drive's list of incarnations is damaged; rewriting it", "dir", dir, "err", err,
 			"next", "check this drive")
 		return "", nil
-	case errors.Is(err, objstore.ErrChecksum):
+	case errors.Is(err, objstore.ErrChecksum), errors.Is(err, objstore.ErrFormat):
 		return "its list of incarnations is damaged, so it may be an outdated copy of the drive", nil
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:

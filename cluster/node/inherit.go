@@ -28,7 +28,8 @@ func (s *stores) inherit(m *state.Map, old *state.Node, drives []drive) error {
 	defer s.opMu.Unlock()
 	h := s.readInheritance(old, drives)
 	if h.history == nil {
-		return fmt.Errorf("no drive knows its last incarnation %x: they are outdated copies, or had failed. Name its other drives too", old.Inc)
+		return fmt.Errorf("no drive knows its last incarnation %x: they are outdated copies, or had failed. Name its other drives too. %s",
+			old.Inc, health.ForNewNode)
 	}
 	if state.Related(h.list.Cluster, m.Cluster) && state.RescueFrom(m.Rescues, h.list.Cluster) == nil { // N7
 		return errors.New("they belong to a rescued cluster that runs apart from this one. " + health.ForRescuedDrives)

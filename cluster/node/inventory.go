@@ -78,7 +78,7 @@ func (v *inventory) look(dir string, named bool) error {
 	case id.Cluster != state.BaseIdentity(v.cluster):
 		return fmt.Errorf("directory %s belongs to cluster %s, this node to %q", dir, id.Cluster, v.cluster)
 	case id.Node != "" && !v.self.owns(id.Node):
-		return fmt.Errorf("directory %s belongs to node %s, this is node %s", dir, id.Node, v.self.UUID)
+		return fmt.Errorf("directory %s belongs to node %s, this is node %s: %s", dir, id.Node, v.self.UUID, health.ForForeignFiles)
 	case v.at[id.Disk] != "":
 		return fmt.Errorf("directories %s and %s hold the same drive %s: one is a copy", v.at[id.Disk], dir, id.Disk)
 	case slices.Contains(v.self.Gone, id.Disk):

@@ -8,6 +8,7 @@ import (
 	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
+	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
@@ -41,12 +42,13 @@ func asMissing(k knownDisk, dir, why string) knownDisk {
 	return k
 }
 
-// unreadable says whether err means that the operating system cannot read a disk of this node,
-// or one that was removed from it.
+// unreadable says whether err means that the identity of a disk of this node is damaged or cannot
+// be read, or that of one that was removed from it.
 func (s *stores) unreadable(dir string, err error) bool {
 	var no syscall.Errno
 	self := s.self.get()
-	return errors.As(err, &no) && !vfs.Shortage(err) && (hasDir(self.Disks, dir) || slices.Contains(self.Vacated, dir))
+	damaged := errors.Is(err, objstore.ErrChecksum) || errors.Is(err, objstore.ErrFormat) && !errors.Is(err, errors.ErrUnsupported)
+	return (damaged || errors.As(err, &no)) && !vfs.Shortage(err) && (hasDir(self.Disks, dir) || slices.Contains(self.Vacated, dir))
 }
 
 // withoutNew leaves out the empty directories while a disk is nowhere to be found. One of them may

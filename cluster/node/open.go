@@ -47,7 +47,7 @@ func (s *stores) open(cluster string) error {
 		}
 		return err
 	})
-	if works := slices.DeleteFunc(slices.Clone(opened), func(st *objstore.Store) bool { return st == nil }); err != nil && len(works) > 0 && onlyFailed(disks, opened) {
+	if works := slices.DeleteFunc(slices.Clone(opened), func(st *objstore.Store) bool { return st == nil }); err != nil && onlyFailed(disks, opened) {
 		opened = works // those that fail or hang at the start count as failed
 		disks, err = s.setAside(disks)
 	}

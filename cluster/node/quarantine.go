@@ -94,6 +94,7 @@ func (ds *disks) watchDrives() {
 				ds.reportFailed(d)
 			}
 		}
+		ds.endDoubt()
 		ds.leaveIfNoDisk()
 		ds.resignIfNoStore()
 	}

@@ -179,7 +179,9 @@ func markMixtures(st *objstore.Store) error {
 
 // lostCopies reports whether mixtures on this node count as lost copies, which are never served
 // (package replica, lost.go).
-func (r *rescuer) lostCopies() bool { return r.n.stores.lostDisk() || r.file.Load().Diverged }
+func (r *rescuer) lostCopies() bool {
+	return r.n.stores.lostDisk() || r.n.stores.inDoubt() || r.file.Load().Diverged
+}
 
 // endDivergence clears the flag once no in-sync set names this node for a diverged copy.
 func (r *rescuer) endDivergence() error {

@@ -10,7 +10,7 @@ import "slices"
 //	the daemon is killed           it has everything: the machine goes on
 //	the daemon stops in order      it has everything: its stores made all durable
 //	the machine ends under it      unflushed writes may be lost: only later incarnations count
-//	a disk is missing, or failed   the same
+//	a disk is missing, or failed   the same, and also for one in doubt
 
 // begin notes a new incarnation. all says that every disk is there.
 func (id *identity) begin(inc uint64, boot string, all bool) {

@@ -24,8 +24,8 @@ func parseKey(b []byte) (objstore.Key, bool) {
 	return objstore.Key(binary.LittleEndian.Uint64(b)), true
 }
 
-// syncStart says where we stand; with the flag it marks our copy as a mixture and begins the stream
-// after the number given.
+// syncStart says where we stand; with flagBegin it marks our copy as a mixture and begins the
+// stream after the number given.
 func (g *group) syncStart(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -49,9 +49,19 @@ func (g *group) syncStart(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		g.tellPosition(c, f, pos, b)
 		return
 	}
-	nums := wire.ParseNumbers(f.Meta)
-	if len(nums) != 1 {
+	var theirs history
+	if theirs.Parse(f.Meta) != nil || f.Flags&flagHistory == 0 && len(theirs.Terms) > 0 {
 		g.deny(c, f, wire.StatusInvalid, []byte("a resync begins after one number"), b)
+		return
+	}
+	if f.Flags&flagHistory != 0 {
+		if err := g.checkHistory(g.local.data, f.Term, &theirs); err != nil {
+			g.deny(c, f, wire.StatusBusy, []byte(err.Error()), b)
+			return
+		}
+	}
+	if f.Flags&flagBegin == 0 {
+		g.deny(c, f, wire.StatusOK, nil, b)
 		return
 	}
 	if g.local.state == ending || g.local.holdsResync() {
@@ -66,7 +76,7 @@ func (g *group) syncStart(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		g.e.cfg.Events.Count(events.Cleanup, "began to catch up, which overwrites its outdated copies", 1)
 	}
 	g.local.dropIncoming()
-	g.log.restart(nums[0].LSN)
+	g.log.restart(theirs.Last.LSN)
 	g.local.source = c
 	if g.local.state != lost {
 		g.local.state = mixture
@@ -271,6 +281,11 @@ func (g *group) copyEnd(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	s := g.admitCopy(c, f, b)
 	if s == wire.StatusOK && !ok {
 		s = wire.StatusInvalid
+	}
+	if s == wire.StatusOK && f.Flags&flagBack == 0 {
+		if err = g.checkObject(f.Term, key, u); err != nil {
+			s = wire.StatusBusy
+		}
 	}
 	switch part := f.Flags&flagPart != 0; {
 	case s != wire.StatusOK:

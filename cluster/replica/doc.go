@@ -111,6 +111,8 @@
 //	               copier.go  object.go  held.go  digest.go
 //	drives         lost.go  older.go  rehome.go
 //	older copies   ages.go  fromolder.go  setaside.go  outdated.go  offer.go  oldcopies.go
+//	               findshards.go
+//	disputes       flushed.go  dispute.go
 //	check, repair  check.go  mend.go  checktables.go  rot.go  repair.go  source.go  damage.go
 //	               writeoff.go
 //	encoded data   encodedread.go  smallread.go  decode.go  shardcalls.go  notices.go  holdernode.go

@@ -16,6 +16,7 @@ type due struct {
 	mu        sync.Mutex // guards what follows
 	stirred   []*group   // something may wait there
 	committed []*leading // further than their replicas were told
+	flushed   []*leading // likewise, for what is durable
 }
 
 // Rouse has an idle engine look at all its groups soon: one of its disks has failed.

@@ -36,8 +36,8 @@ type Config struct {
 	// Stores returns a new list of all open drives of the node. If it is nil, the node can hold no
 	// shards.
 	Stores func() []*objstore.Store
-	// LostDisk says that this node once had a disk that it does not have any more: of a group that
-	// it has nothing of, it cannot know whether it held something.
+	// LostDisk says that this node once had a disk that it does not have any more, or has one in
+	// doubt: of a group that it has nothing of, it cannot know whether it held something.
 	LostDisk func() bool
 	Leased   func() bool // this node's lease holds now (R12, R13)
 	Propose  func(ctx context.Context, cmd *state.Command) (state.Result, error)
@@ -364,6 +364,9 @@ func (e *Engine) tick() {
 		}
 		if n%paceTicks == 0 {
 			e.lookAtPace()
+		}
+		if n%flushedTicks == 0 {
+			e.tellFlushed(&b)
 		}
 		if n%waitsTicks == 0 {
 			said = e.sayWaits(said, now)

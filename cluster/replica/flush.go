@@ -252,6 +252,7 @@ func (f *flushState) finish(l *leading, rd *flushRound, b *wire.Batch) {
 	rd.gauge.Record(rd.began, l.e.now())
 	if !l.low() {
 		l.durable = max(l.durable, min(rd.upTo, l.log.commit))
+		l.tellFlushedLater()
 	}
 	waiters := append(rd.waiters, f.next...)
 	f.next = nil

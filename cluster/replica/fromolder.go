@@ -7,6 +7,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/stripe"
 )
@@ -25,7 +26,8 @@ type olderObject struct {
 	described bool
 	unit      *objstore.Unit // nil: the copy has no such object, or has lost its tables
 	layers    map[objstore.Vid]*objstore.Ages
-	gone      map[int]bool // the stripes of which too few shards are left
+	gone      map[int]bool         // the stripes of which too few shards are left
+	holders   map[int]*state.Group // of the stripes whose shards were searched for
 }
 
 // agesOf is ages, which it asks for once.
@@ -315,8 +317,18 @@ func (o *olderObject) decode(is objstore.UnitBlock, buf []byte) (ok bool, _ erro
 	if err != nil || o.gone[is.Encoded.Stripe()] || sg == nil || len(sg.Holders) != rec.Code.Shards() {
 		return false, nil
 	}
-	d := decoder{g: o.g, ctx: o.g.e.ctx, sg: sg, rec: rec, mayBeFreed: true}
+	d := decoder{g: o.g, ctx: o.g.e.ctx, sg: cmp.Or(o.holders[is.Encoded.Stripe()], sg), rec: rec, mayBeFreed: true}
 	err = d.read(is.Encoded.Place(), buf, []uint32{is.CRC})
+	if errors.Is(err, errStripeLost) && d.sg == sg {
+		if d.sg, err = o.g.findShards(sg, rec); err != nil {
+			return false, err
+		}
+		if o.holders == nil {
+			o.holders = map[int]*state.Group{}
+		}
+		o.holders[is.Encoded.Stripe()] = d.sg
+		err = d.read(is.Encoded.Place(), buf, []uint32{is.CRC})
+	}
 	if !errors.Is(err, errStripeLost) {
 		return err == nil, err
 	}

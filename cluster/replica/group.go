@@ -50,6 +50,7 @@ func (g *group) open() bool {
 		return false
 	}
 	g.forgetOutdated(store) // it is the group's copy again
+	g.offerFormer()
 	g.log.restart(g.local.data.Last().LSN)
 	return true
 }
@@ -78,6 +79,7 @@ func (g *group) update(sg *state.Group, b *wire.Batch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.stir()
+	g.takeDisputing(sg, b)
 	g.reviewClaim(sg)
 	g.agree, g.placeless, g.givenUp = sg, false, false
 	switch {

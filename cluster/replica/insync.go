@@ -35,8 +35,9 @@ type proposer struct {
 	answered atomic.Int64 // when raft last answered, as time since start
 	probing  atomic.Bool
 
-	mu     sync.Mutex
-	wished map[*leading]struct{}
+	mu       sync.Mutex
+	wished   map[*leading]struct{}
+	disputes []state.SetChange
 }
 
 // healthy says whether raft answered a moment ago. If it did not, healthy asks it something. Writes
@@ -100,6 +101,7 @@ func (p *proposer) run() {
 		case <-p.ticker.C:
 			p.ticker.Next()
 		}
+		p.proposeDisputes()
 		p.round()
 	}
 }
@@ -199,6 +201,12 @@ func (l *leading) wanted() *change {
 	}
 	ch := &change{term: l.term}
 	ch.Group, ch.Term, ch.To = l.id, l.term, state.NoNode
+	if l.disputed() { // it only confirms that it serves no more
+		if ch.NoCopy = l.takesOver() && !l.agree.Lost(); !ch.NoCopy {
+			return nil
+		}
+		return ch
+	}
 	size := len(l.agree.InSync)
 	for _, m := range l.members {
 		if m.membership == durable && m.acked >= l.log.commit { // R11, invariant 1
@@ -229,6 +237,11 @@ func (l *leading) wanted() *change {
 	}
 	if len(ch.Add) == 0 && len(ch.Remove) == 0 && l.serves() {
 		l.wantRetire(ch)
+	}
+	if agreed.ShutDown && agreed.AtLevel(7) {
+		if ch.Awaited = l.takesOver() || !l.atRest(); !ch.Awaited {
+			ch.Remove = nil
+		}
 	}
 	switch {
 	case l.local.store != nil && l.local.store.Err() != nil:

@@ -39,6 +39,8 @@ type leading struct {
 	lazy     bool   // they are told by the next tick
 	leaseOut bool   // answers wait for our lease
 	scratch  []byte // for encoding what is sent
+
+	flushedDue bool // it is in due.flushed
 }
 
 // lead begins a grant. mu is held.
@@ -102,6 +104,7 @@ func (l *leading) end(b *wire.Batch) {
 // goOn continues as primary under a new term of the same grant: the set changed. mu is held.
 func (l *leading) goOn(b *wire.Batch) {
 	l.term = l.agree.Term
+	l.tellFlushedLater()
 	if l.change != nil && l.change.term < l.term {
 		l.change = nil
 	}

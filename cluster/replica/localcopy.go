@@ -40,7 +40,8 @@ const (
 	whole   copyState = iota // as the log was at its last entry
 	ending                   // complete; the mark of a mixture is being taken off
 	mixture                  // objects of different times: it is being brought up to date
-	// it went with a disk: here is nothing, or a mixture that nobody finished (lost.go)
+	// it went with a disk: here is nothing, or a mixture that nobody finished; or it is in doubt
+	// (lost.go)
 	lost
 )
 
@@ -71,7 +72,7 @@ func (c *localCopy) open(store *objstore.Store, id objstore.GroupID, lostDisk fu
 	syncing := data.Syncing()
 	switch {
 	case c.state == lost:
-	case (syncing || data.Last().LSN == 0) && lostDisk():
+	case data.InDoubt(), (syncing || data.Last().LSN == 0) && lostDisk():
 		c.state = lost
 	case syncing:
 		c.state = mixture

@@ -25,6 +25,9 @@ import (
 //     that the cluster knows;
 //   - `cluster recover force` gives it up: the group goes on with the longest of what there is, which
 //     may be nothing (state.Group.Forced).
+//
+// A copy in doubt is lost in the same sense (R39), and its store stays in doubt as long as a set
+// names this node for a lost group.
 
 // NamedOn counts the groups on a disk whose in-sync set, as the map in use has it, names this node:
 // what they have there would be missed.
@@ -82,6 +85,17 @@ func (e *Engine) Lacks() (list []state.GroupID) {
 			list = append(list, sg.ID)
 		}
 		g.mu.Unlock()
+	}
+	return list
+}
+
+// Doubts lists those of Lacks and LacksOld whose drive works, and may lack flushed writes.
+func (e *Engine) Doubts() (list []state.Doubt) {
+	for _, id := range append(e.Lacks(), e.LacksOld()...) {
+		if data := e.group(id).ownData(); data != nil && data.InDoubt() {
+			last := data.Last()
+			list = append(list, state.Doubt{Group: id, Term: last.Term, LSN: last.LSN})
+		}
 	}
 	return list
 }
@@ -280,7 +294,7 @@ func (t *takeover) giveLost(l *leading) (wait bool) {
 		l.wantSet()
 		return true
 	}
-	l.e.log.summed(slog.LevelWarn, "placement groups restart empty after `cluster recover force`")
+	l.e.log.summed(slog.LevelWarn, "placement groups continue with what is left, or empty, after `cluster recover force`")
 	l.local.found()
 	return false
 }

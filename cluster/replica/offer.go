@@ -42,14 +42,28 @@ func (e *Engine) offered(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	h := wire.Header{Kind: f.Kind | wire.KindAnswer, ID: f.ID, Group: f.Group, Term: f.Term}
 	e.wg.Go(func() {
 		var meta []byte
-		if err := e.group(state.GroupID(h.Group)).takeOffer(o); errors.Is(err, errLater) {
+		ours, err := e.group(state.GroupID(h.Group)).answerOffer(o)
+		if ours != nil {
+			h.Flags, meta = flagHistory, ours.Append(nil)
+		}
+		if errors.Is(err, errLater) {
 			h.Status = wire.StatusBusy
 		} else if err != nil {
-			h.Status, meta = wire.StatusFailed, []byte(err.Error())
+			h.Status, h.Flags, meta = wire.StatusFailed, 0, []byte(err.Error())
 		}
 		c.Send(&h, meta, nil, nil)
 		c.Flush()
 	})
+}
+
+// answerOffer is takeOffer with the history that the outdated copy has to check (R40).
+func (g *group) answerOffer(o *offer) (ours *history, _ error) {
+	if g.e.agreed().AtLevel(disputeLevel) {
+		if ours = g.shownHistory(); ours == nil {
+			return nil, errLater
+		}
+	}
+	return ours, g.takeOffer(o)
 }
 
 // takeOffer returns nil if the group needs nothing more of an outdated copy. An examination takes

@@ -1,11 +1,13 @@
 package replica
 
 import (
+	"cmp"
 	"errors"
 	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -32,13 +34,16 @@ const (
 	flagOutdated = 8
 )
 
-// outdatedCopy does not change.
+// outdatedCopy takes no entries.
 type outdatedCopy struct {
 	store *objstore.Store
 	data  *objstore.Group
 	token uint64
 	pos   *wire.Position // before it was marked as a mixture
 	which string         // describes such copies for the event log
+	// formerOf is the copy whose former files these are (R35); nil for a copy of the whole group.
+	formerOf *objstore.Group
+	disputes atomic.Bool // it has flushed writes that the group lacks
 }
 
 // offering lists the groups that have outdated copies.
@@ -79,6 +84,14 @@ func (g *group) outdate(which string) {
 	g.addOutdated(old)
 }
 
+// offerFormer offers the files of our copy that are back after a write-off. mu is held.
+func (g *group) offerFormer() {
+	former := g.local.data.Former()
+	if former != nil && !slices.ContainsFunc(g.outdated, func(c *outdatedCopy) bool { return c.data == former }) {
+		g.addOutdated(&outdatedCopy{store: g.local.store, data: former, pos: positionOf(former), formerOf: g.local.data})
+	}
+}
+
 // addOutdated has a copy offered. mu is held.
 func (g *group) addOutdated(c *outdatedCopy) {
 	c.token = rand.Uint64()
@@ -95,12 +108,12 @@ func (g *group) addOutdated(c *outdatedCopy) {
 
 // hasOutdated reports whether a drive has an outdated copy of the group. mu is held.
 func (g *group) hasOutdated(s *objstore.Store) bool {
-	return slices.ContainsFunc(g.outdated, func(c *outdatedCopy) bool { return c.store == s })
+	return slices.ContainsFunc(g.outdated, func(c *outdatedCopy) bool { return c.store == s && c.formerOf == nil })
 }
 
 // forgetOutdated ends the offer of a drive's copy. mu is held.
 func (g *group) forgetOutdated(s *objstore.Store) {
-	g.outdated = slices.DeleteFunc(g.outdated, func(c *outdatedCopy) bool { return c.store == s })
+	g.outdated = slices.DeleteFunc(g.outdated, func(c *outdatedCopy) bool { return c.store == s && c.formerOf == nil })
 }
 
 // admitReader is admit for a question that changes nothing, and returns the copy that it is about.
@@ -177,12 +190,15 @@ func (g *group) offerOne() (left bool) {
 	if !c.gone() {
 		err = g.offer(c)
 	}
+	if err == nil && c.formerOf != nil && !c.gone() {
+		err = c.formerOf.DropFormer()
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
 	case !slices.Contains(g.outdated, c): // a resync has begun with it
-	case c.gone():
-		g.forgetOutdated(c.store)
+	case c.gone(), err == nil && c.formerOf != nil:
+		g.outdated = slices.DeleteFunc(g.outdated, func(o *outdatedCopy) bool { return o == c })
 	case err == nil:
 		g.dropOutdated(c)
 	case !errors.Is(err, errLater) && g.e.ctx.Err() == nil:
@@ -216,7 +232,8 @@ func (g *group) offer(c *outdatedCopy) error {
 	case sg == nil || sg.Primary.Node == state.NoNode || self.Node == state.NoNode:
 		return errLater
 	case sg.Primary.Node == self.Node:
-		return g.takeOffer(&offer{Offer: wire.Offer{Node: uint32(self.Node), Token: c.token, Position: *c.pos}, own: c})
+		theirs, err := g.answerOffer(&offer{Offer: wire.Offer{Node: uint32(self.Node), Token: c.token, Position: *c.pos}, own: c})
+		return cmp.Or(g.checkOutdated(c, theirs), err)
 	}
 	p := g.e.peer(sg.Primary.Node)
 	if err := p.connect(g.e.ctx); err != nil {
@@ -229,7 +246,25 @@ func (g *group) offer(c *outdatedCopy) error {
 	b.End()
 	a, err := q.answer(g.e.ctx)
 	if a.Status == wire.StatusBusy {
-		return errLater
+		err = errLater
+	}
+	var theirs history
+	if a.Flags&flagHistory == 0 {
+		return err
+	} else if err := theirs.Parse(a.Meta); err != nil {
+		return err
+	}
+	return cmp.Or(g.checkOutdated(c, &theirs), err)
+}
+
+// checkOutdated is checkHistory for an outdated copy. Below disputeLevel, theirs is nil.
+func (g *group) checkOutdated(c *outdatedCopy, theirs *history) error {
+	if theirs == nil {
+		return nil
+	}
+	err := g.checkHistory(c.data, theirs.Last.Term, theirs)
+	if err == errDisputed {
+		c.disputes.Store(true)
 	}
 	return err
 }

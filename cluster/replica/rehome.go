@@ -314,6 +314,7 @@ func (m *mover) seal(ctx context.Context) error {
 	if m.mv.off || g.local.data != m.src || g.local.syncing() || g.log.last != at || !m.mv.paused {
 		return ErrBusy // it was given up, or taken over, meanwhile
 	}
+	m.dst.NoteFlushed(m.src.Flushed())
 	m.flip()
 	g.local.store, g.local.data = m.mv.to, m.dst
 	g.log.journaled = g.log.last

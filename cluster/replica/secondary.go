@@ -34,6 +34,10 @@ func (g *group) take(c *wire.Conn, f *wire.Frame, mayWait bool, b *wire.Batch) b
 	case wire.KindAppend:
 		return g.append(c, f, mayWait, b)
 	case wire.KindCommits:
+		if f.Flags&flagFlushed != 0 {
+			wire.EachGroupPos(f.Meta, g.e.takeFlushed)
+			break
+		}
 		wire.EachGroupPos(f.Meta, func(pos wire.GroupPos) { g.e.group(state.GroupID(pos.Group)).takeCommit(f, pos) })
 	case wire.KindSync:
 		g.sync(c, f, b)

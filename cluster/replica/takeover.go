@@ -31,6 +31,7 @@ type takeover struct {
 	mark      uint64                 // our own entry's number; 0: not numbered yet
 	slow      bool                   // said so in the log
 	askedLost time.Time              // when members were asked last that had lost their copies
+	shown     time.Time              // when older copies were last shown our history
 }
 
 // slowTakeover is when a takeover that still waits says what for.
@@ -60,6 +61,7 @@ func (t *takeover) tick(l *leading, now time.Time, b *wire.Batch) {
 		l.dropEnded()
 	}
 	t.askLost(l, now)
+	t.showHistory(l, now, b)
 	t.ask(l, b)
 	for _, m := range l.members {
 		l.pump(m, b)
@@ -163,7 +165,7 @@ func (t *takeover) listens() bool {
 
 // step goes as far as can be gone now. mu is held.
 func (t *takeover) step(l *leading, b *wire.Batch) {
-	if t == nil || t.equal || l.handTo != state.NoNode || t.repairing {
+	if t == nil || t.equal || l.handTo != state.NoNode || t.repairing || l.disputed() {
 		if t != nil && t.equal && t.mark == 0 {
 			t.sign(l, b)
 		}

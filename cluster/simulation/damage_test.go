@@ -64,7 +64,7 @@ func (d *driver) damage() {
 	m.faults.clear()
 	w.until(healTime, "every group is whole after the damage", w.WholeNow)
 	if kindOf(file) == "catalog" {
-		// A damaged last batch looks torn, so the store returns to the checkpoint before, and
+		// With a damaged last batch the store returns to the checkpoint before, and
 		// misses the files that were removed since. The scrub has them repaired within a minute.
 		w.until(healTime, "the lost objects are repaired", func() bool { time.Sleep(time.Second); return w.rotten() == 0 })
 	}

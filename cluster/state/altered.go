@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -53,7 +54,8 @@ func (s Setbacks) Add(g *Group, fate Fate, set []Member) {
 	case Older:
 		s[g.ID] = math.MaxUint64
 		for _, b := range set {
-			s[g.ID] = min(s[g.ID], g.oldOf(b.Node).Index)
+			// The map may have forgotten a copy that disputes the group.
+			s[g.ID] = min(s[g.ID], cmp.Or(g.oldOf(b.Node), &OldCopy{}).Index)
 		}
 	}
 }

@@ -133,6 +133,12 @@ type SetChange struct {
 	// NoOld is a node's own word that it wants to delete its older copy (Group.Old). By need not be
 	// the primary. Nothing else is changed with it.
 	NoOld bool `json:",omitempty" level:"2"`
+	// Dispute is a node's own word that its copy has flushed writes which the group lacks
+	// (Group.Disputed). By need not be the primary. Nothing else is changed with it.
+	Dispute bool `json:",omitempty" level:"7"`
+	// Awaited says that requests wait for Remove. In a shutdown no member leaves otherwise, so that
+	// any of them can continue afterwards.
+	Awaited bool `json:",omitempty" level:"7"`
 }
 
 // Recovered says how far a resumed set recovered (R17).

@@ -22,6 +22,15 @@ type Lack struct {
 	Node    NodeID
 	Groups  []GroupID `json:",omitempty"`
 	NoDrive bool      `json:",omitempty"` // no drive of it works, so it cannot take a copy either
+	// Doubts are those of Groups of which a damaged drive still has a part.
+	Doubts []Doubt `json:",omitempty" level:"7"`
+}
+
+// Doubt is a copy that may lack flushed writes (R39), with the number of its last entry.
+type Doubt struct {
+	Group GroupID `json:"group"`
+	Term  uint64  `json:"term"`
+	LSN   uint64  `json:"lsn"`
 }
 
 // Fate says what force would make of a group now, and with which nodes the group would go on. If
@@ -36,9 +45,42 @@ func (m *Map) Fates(leased []Member, lacks []Lack) func(*Group) (fate Fate, set 
 	for _, l := range lacks {
 		usable = slices.DeleteFunc(usable, func(b Member) bool { return l.NoDrive && b.Node == l.Node })
 	}
+	doubts := m.furthestDoubts(usable, lacks)
 	return func(g *Group) (Fate, []Member, time.Time) {
-		return m.fate(g, usable, func(b Member) bool { return !lacking[nodeGroup{b.Node, g.ID}] })
+		has := func(b Member) bool { return !lacking[nodeGroup{b.Node, g.ID}] }
+		if fate, set, left := m.disputedFate(g, usable, has); len(set) > 0 {
+			return fate, set, left
+		}
+		fate, set, left := m.fate(g, usable, has)
+		// A copy in doubt continues alone: the empty copy of another node would win against it.
+		if d, ok := doubts[g.ID]; ok && (fate == Empty || fate == Older && d.Term > g.oldOf(set[0].Node).Term) {
+			return Empty, []Member{d.on}, time.Time{}
+		}
+		return fate, set, left
 	}
+}
+
+type doubtOn struct {
+	Doubt
+	on Member
+}
+
+// furthestDoubts has for each group the copy in doubt with the longest log that is in service.
+func (m *Map) furthestDoubts(leased []Member, lacks []Lack) map[GroupID]doubtOn {
+	best := map[GroupID]doubtOn{}
+	for _, b := range m.serving(leased, leased) {
+		for _, l := range lacks {
+			if l.Node != b.Node {
+				continue
+			}
+			for _, d := range l.Doubts {
+				if o := best[d.Group]; d.Term > o.Term || d.Term == o.Term && d.LSN > o.LSN {
+					best[d.Group] = doubtOn{d, b}
+				}
+			}
+		}
+	}
+	return best
 }
 
 type nodeGroup struct {
@@ -142,6 +184,9 @@ func (e *edit) forceGroup(i int, fate Fate, set []Member) {
 	e.goOn(i, set, nil)
 	if fate != Unflushed { // an older copy may name stripes whose shards were deleted since
 		e.giveUpStripes(i)
+	}
+	if fate != Unflushed && e.m.AtLevel(7) {
+		e.endDispute(i)
 	}
 	if fate == Older {
 		// Its last numbers may have gone to other writes since, so they say nothing of what

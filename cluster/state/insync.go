@@ -34,6 +34,9 @@ func (e *edit) setChange(by Member, c *SetChange, leased []Member) *Error {
 		return refuse(Invalid, "no group %x", uint32(c.Group))
 	}
 	g := e.m.Groups[i]
+	if c.Dispute {
+		return e.dispute(i, by.Node, c.Term)
+	}
 	if c.NoOld && g.Term == c.Term {
 		return e.giveUpOld(i, by)
 	}
@@ -45,6 +48,9 @@ func (e *edit) setChange(by Member, c *SetChange, leased []Member) *Error {
 			e.group(i).NoCopy = g.Term
 		}
 		return nil
+	}
+	if len(c.Remove) > 0 && e.m.ShutDown && e.m.AtLevel(7) && !c.Awaited {
+		return refuse(Stale, "group %x keeps its members while the cluster shuts down", uint32(c.Group))
 	}
 	set, err := e.changed(g, c)
 	if err != nil {

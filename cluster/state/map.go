@@ -225,6 +225,11 @@ type Group struct {
 	NoCopy uint64 `json:"noCopy,omitempty"`
 	// Forced is the term that Force gave last. Its primary serves what there is, even nothing.
 	Forced uint64 `json:"forced,omitempty"`
+	// SetBack is the term that Force gave last when it gave up flushed writes. No copy disputes the
+	// group for an entry of an earlier term.
+	SetBack uint64 `json:"setBack,omitempty" level:"7"`
+	// Disputed are the nodes whose copies have flushed writes that the group lacks (dispute.go).
+	Disputed []NodeID `json:"disputed,omitempty" level:"7"`
 	// Resumes counts how often the set went on after all its members had restarted, or by force
 	// (R17).
 	Resumes   uint64 `json:"resumes"`

@@ -51,7 +51,7 @@ func (m *Map) Removal(id NodeID) Removal {
 	for _, g := range m.Groups {
 		moving := r.countShards(m, g, id)
 		if !slices.ContainsFunc(g.InSync, func(b Member) bool { return b.Node == id }) {
-			if c := g.oldOf(id); c != nil && c.Term > 0 && !m.hasPrimary(g) && m.newestOf(g) == c.Term {
+			if c := g.oldOf(id); c != nil && c.Term > 0 && !m.hasPrimary(g) && m.newestOf(g) == c.Term || slices.Contains(g.Disputed, id) {
 				r.Old++
 			}
 			if moving {

@@ -175,6 +175,9 @@ func (e *edit) fillPool(p *Pool) *Error {
 	groups := slices.Grow(slices.Clone(m.Groups), p.PGs)
 	for i, target := range place.Assign(make([][]NodeID, p.PGs), here, p.Copies) {
 		g := &Group{ID: NewGroupID(p.ID, i), Term: m.FirstTerm, Granted: m.FirstTerm, Target: target}
+		if m.AtLevel(7) && m.FirstTerm > 1 { // a group of this number may have existed before
+			g.SetBack = m.FirstTerm
+		}
 		for _, id := range target {
 			g.InSync = append(g.InSync, m.Current(id))
 		}

@@ -123,7 +123,7 @@ func (m *Map) checkGroup(g *Group) error {
 	if g.Primary.Node != NoNode && !slices.Contains(g.InSync, g.Primary) {
 		return fmt.Errorf("the primary, node %d, is not in sync", g.Primary.Node)
 	}
-	if g.Term == 0 || g.Term > countMax || g.Resumes > countMax || g.ResumedAt > m.Index || max(g.Granted, g.NoCopy, g.Forced) > g.Term {
+	if g.Term == 0 || g.Term > countMax || g.Resumes > countMax || g.ResumedAt > m.Index || max(g.Granted, g.NoCopy, g.Forced, g.SetBack) > g.Term {
 		return fmt.Errorf("term %d, granted at %d", g.Term, g.Granted)
 	}
 	for i, b := range g.InSync {
@@ -140,6 +140,9 @@ func (m *Map) checkGroup(g *Group) error {
 		if m.Node(id) == nil || slices.Contains(g.Target[:i], id) {
 			return fmt.Errorf("target %d, node %d, is unknown or there twice", i, id)
 		}
+	}
+	if slices.ContainsFunc(g.Disputed, func(id NodeID) bool { return m.Node(id) == nil }) {
+		return fmt.Errorf("it is disputed by an unknown node")
 	}
 	return m.checkHolders(g)
 }

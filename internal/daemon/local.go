@@ -86,7 +86,10 @@ func (l *localNode) Self() admin.Self {
 		Differ: uint64(stats.Differ.Load()), Damaged: uint64(node.Engine().Damaged())}
 	s.Shortages, s.Shards = shortagesOf(node.Node), shardsOf(node.Node)
 	s.Stalls = node.Engine().Board().Stalls()
-	if slices.ContainsFunc(s.Disks, func(d admin.Disk) bool { return d.Fault != "" }) {
+	if slices.ContainsFunc(node.Stores(), (*objstore.Store).InDoubt) {
+		s.Doubts = node.Engine().Doubts()
+	}
+	if len(s.Doubts) > 0 || slices.ContainsFunc(s.Disks, func(d admin.Disk) bool { return d.Fault != "" }) {
 		s.Lacks = node.Engine().Lacks()
 	}
 	s.Refusing = l.n.options.Node.Connections.Refusing()

@@ -102,7 +102,7 @@ func anchors(page string) (names []string) {
 // stands in docs/design.
 func TestCitedRulesAreDefined(t *testing.T) {
 	defined := map[string]bool{}
-	for _, page := range []string{"docs/design/replication.md", "docs/design/load.md", "docs/design/store.md"} {
+	for _, page := range []string{"docs/design/replication.md", "docs/design/load.md", "docs/design/doubt.md", "docs/design/store.md"} {
 		b, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)

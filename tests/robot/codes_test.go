@@ -24,6 +24,9 @@ var elsewhere = map[health.Code]string{
 	health.MirrorDiffers: "vdi/mirror TestVerifySendsLittleAndFindsOneBlock",
 	// It needs a bad block on all copies, and an older copy that proves nothing.
 	health.BlocksSetAside: "cluster/replica TestR34UnprovedBlocksAreSetAside",
+	// It damages blocks, but no catalog or journal.
+	health.DataInDoubt:  "tests/damage TestR39CopyInDoubtWaitsForTheHealthyOne",
+	health.DataDisputed: "tests/damage TestR40CopyRefusesAResyncThatLacksItsWrites",
 	// It lasts for a moment only.
 	health.Rescuing: rare,
 	// All its nodes run this release.

@@ -1,0 +1,35 @@
+package node
+
+import (
+	"slices"
+
+	"github.com/sheepdog-go/sheepdog/cluster/events"
+	"github.com/sheepdog-go/sheepdog/objstore"
+)
+
+// A store that may lack flushed writes is in doubt (store rule 35). Its copies count as lost, like
+// those of a failed drive, but it stays in use and is resynced (R39).
+
+// inDoubt reports whether a store of the node is.
+func (s *stores) inDoubt() bool { return slices.ContainsFunc(s.all(), (*objstore.Store).InDoubt) }
+
+// endDoubt ends the doubt once no in-sync set names this node for a lost copy. The lease shows that
+// the map is recent enough to tell.
+func (ds *disks) endDoubt() {
+	if !ds.stores.inDoubt() || !ds.leased() {
+		return
+	}
+	ds.stores.opMu.Lock() // no drive is being taken back
+	defer ds.stores.opMu.Unlock()
+	if ds.engine.LostGroups() > 0 {
+		return
+	}
+	for _, d := range ds.stores.disks() {
+		if d.store != nil && d.store.InDoubt() {
+			d.store.EndDoubt()
+			ds.stores.self.events.Note(events.Entry{Kind: events.Cleanup, Warning: true,
+				Text: "found the files in " + d.Dir + " incomplete; no placement group relies on them any more"})
+		}
+	}
+	ds.engine.DrivesBack() // what is left of them is an older copy now, as it would be after a restart
+}

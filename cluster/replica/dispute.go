@@ -1,0 +1,156 @@
+package replica
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore"
+)
+
+// A copy is overwritten or deleted only after it has checked that its successor has all that was
+// flushed in it (R40). Otherwise its node disputes the group through raft, and the group waits for
+// a person. The check relies on nothing that the successor believes about itself.
+
+// disputeLevel is the cluster level from which primaries show their histories.
+const disputeLevel = 7
+
+// Flags of KindSyncStart. Without any, it asks for the replica's position.
+const (
+	flagBegin   = 1 // the resync begins
+	flagHistory = 2 // the meta is the primary's history, and not only its last number
+)
+
+var errDisputed = errors.New("this copy has flushed writes that the group lacks")
+
+// history is a copy's last number, and the first one of each of its latest terms.
+type history = wire.SyncEnd
+
+func historyOf(data *objstore.Group) *history {
+	pos := positionOf(data)
+	return &history{Last: pos.Last, Terms: pos.Terms}
+}
+
+// includes reports whether a history has an entry, or begins too late to tell.
+func includes(h *history, n objstore.Number) bool {
+	if len(h.Terms) > 0 && h.Terms[0].LSN > n.LSN && h.Terms[0].Term > n.Term {
+		return true
+	}
+	return n.LSN <= h.Last.LSN && termAt(h.Terms, n.LSN) == n.Term
+}
+
+// checkSuccessor returns nil if a copy may give way to the primary of a term. accounts says whether
+// that has what the copy had when an entry was flushed.
+func (g *group) checkSuccessor(data *objstore.Group, term uint64, accounts func(flushed objstore.Number) bool) error {
+	m, flushed := g.e.agreed(), data.Flushed()
+	sg := m.Group(g.id)
+	// A force or a rescue has given up whatever is missing from before it.
+	if flushed.IsZero() || sg == nil || flushed.Term < max(sg.SetBack, state.RescueFloor(len(m.Rescues))) || accounts(flushed) {
+		return nil
+	}
+	if sg.Term < term || term <= flushed.Term { // we may not know of a force yet, or the message is old
+		return errLater
+	}
+	if !slices.Contains(sg.Disputed, g.node()) {
+		g.e.proposer.dispute(sg)
+	}
+	return errDisputed
+}
+
+// checkHistory is checkSuccessor for the primary's log.
+func (g *group) checkHistory(data *objstore.Group, term uint64, theirs *history) error {
+	return g.checkSuccessor(data, term, func(flushed objstore.Number) bool { return includes(theirs, flushed) })
+}
+
+// checkObject is checkSuccessor for an object that is to become u, or to go if that is nil. A
+// primary may have the right log, and still have forgotten objects. mu is held.
+func (g *group) checkObject(term uint64, key objstore.Key, u *objstore.Unit) error {
+	data := g.local.data
+	return g.checkSuccessor(data, term, func(flushed objstore.Number) bool {
+		ours := data.VersionOf(key)
+		if ours.Term == 0 || ours.Term > flushed.Term || ours.LSN > flushed.LSN || data.ObjectDamaged(key) {
+			return true
+		}
+		if u != nil {
+			return u.Version.LSN >= ours.LSN
+		}
+		layers, _ := data.Layers(key) // there are none if they cannot be read
+		return !slices.ContainsFunc(layers, func(layer objstore.VidGen) bool { return g.isPermanent(key, layer) })
+	})
+}
+
+// isPermanent reports whether no entry can have deleted an object with this layer: its VDI lives,
+// and has never left the group.
+func (g *group) isPermanent(key objstore.Key, layer objstore.VidGen) bool {
+	m := g.e.agreed()
+	v := m.VDI(layer.Vid)
+	return v != nil && v.Gen == layer.Gen && !v.Dead() && v.Size > uint64(key.Index())*objstore.ObjectSize &&
+		v.Arrived == 0 && len(m.PoolsOf(v)) == 1 && m.GroupFor(v, key.Index()) == g.id
+}
+
+// dispute has the next round tell raft.
+func (p *proposer) dispute(sg *state.Group) {
+	p.mu.Lock()
+	p.disputes = append(p.disputes, state.SetChange{Group: sg.ID, Term: sg.Term, To: state.NoNode, Dispute: true})
+	p.mu.Unlock()
+	p.poke()
+}
+
+func (p *proposer) proposeDisputes() {
+	p.mu.Lock()
+	list := p.disputes
+	p.disputes = nil
+	p.mu.Unlock()
+	for some := range slices.Chunk(list, changesMax) {
+		p.e.log.Error("this node has flushed writes that the current copies lack; keeping them, and pausing their placement groups",
+			"groups", len(some), "first", some[0].Group, "next", "see `sheep status`")
+		p.propose(&state.Command{Sync: &state.SyncChange{By: p.e.self(), Changes: some}})
+	}
+}
+
+// disputed reports whether the group waits for a person's choice. mu is held.
+func (g *group) disputed() bool { return g.agree != nil && len(g.agree.Disputed) > 0 }
+
+// showHistory lets the other copies of a disputed group check it too. One of them may have more
+// than the first that objected, and a force continues with the longest. mu is held.
+func (t *takeover) showHistory(l *leading, now time.Time, b *wire.Batch) {
+	if !l.disputed() || now.Sub(t.shown) < lostPause {
+		return
+	}
+	t.shown = now
+	for _, c := range l.agree.Old {
+		if m := l.e.agreed(); m.InService(m.Current(c.Node)) && !slices.Contains(l.agree.Disputed, c.Node) {
+			p := l.e.peer(c.Node)
+			p.ensure()
+			h := wire.Header{Kind: wire.KindSyncStart, Flags: flagHistory, Group: uint32(l.id), Term: l.term, From: l.e.self().Inc, To: m.Current(c.Node).Inc}
+			p.call(&h, historyOf(l.local.data).Append(nil), nil, nil, callLimit, func(*wire.Frame, *wire.Batch) {}, b)
+		}
+	}
+}
+
+// shownHistory is what a primary answers to an offer; nil: it cannot tell yet.
+func (g *group) shownHistory() *history {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.leading.serves() || g.leading != nil && g.disputed() {
+		return historyOf(g.local.data)
+	}
+	return nil
+}
+
+// takeDisputing continues with the outdated copy for which a force has decided, if the node has a
+// current one on another drive. mu is held.
+func (g *group) takeDisputing(next *state.Group, b *wire.Batch) {
+	if !g.disputed() || len(next.Disputed) > 0 || !isMember(next.InSync, g.e.self()) {
+		return
+	}
+	if i := slices.IndexFunc(g.outdated, func(c *outdatedCopy) bool { return c.disputes.Load() }); i >= 0 && g.e.cfg.SetStore != nil {
+		g.stepDown(b)
+		if g.local.data != nil {
+			g.drop("that a forced recovery gave up")
+		}
+		g.e.cfg.SetStore(g.id, g.outdated[i].store)
+	}
+}
