@@ -20,7 +20,7 @@ all_long_tests() {
   git grep --untracked -lz 'tier\.Long(' -- '*_test.go' | xargs -0 awk '
     /^func / { name = $2; sub(/\(.*/, "", name) }
     /tier\.Long\(/ { package = FILENAME; sub("/[^/]*$", "", package); print "go/" package "/" name }'
-  printf '%s\n' backups beyond density mirror nvme-hosts old-images overwrites replay robot simulation site
+  printf '%s\n' backups beyond damage density mirror nvme-hosts old-images overwrites replay robot simulation site
   git grep --untracked -oE '^func Fuzz\w+' -- '*_test.go' | sed 's,^,fuzz/,; s,[^/]*:func ,,'
   test_files | xargs grep -l '^# long: ' | sed 's,^tests/e2e/,end-to-end/,'
 }
@@ -85,6 +85,7 @@ run_long() {
       go/*) SHEEP_LONG_TESTS=1 go_tests long: 3600 -run "^${name##*/}\$" "./$(dirname "${name#go/}")" ;;
       backups) go_tests year: 3600 -run YearOfBackups ./vdi/backup/archive -model.seeds 2 -model.runs 120 ;;
       beyond) go_tests beyond: 3600 -run BeyondRedundancy ./cluster/simulation -sim.beyond 200 ;;
+      damage) go_tests damage: 14400 -run 'Table|TwoDamaged' ./tests/damage -damage.cells 0 -damage.seeds 200 ;;
       density) SHEEP_LONG_TESTS=1 go_tests density: 7200 -run ManyDisks ./cluster/simulation -density.disks 2000 -density.nodes 20 ;;
       mirror) go_tests mirror: 7200 -run 'TestSimulation$' ./vdi/mirror -mirror.seeds 200 ;;
       nvme-hosts) go_tests nvme: 3600 -run NVMeHosts ./cluster/simulation -sim.nvme 100 ;;

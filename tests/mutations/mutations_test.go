@@ -75,7 +75,7 @@ func TestEveryRuleHasAPatch(t *testing.T) {
 			covered[rule] = true
 		}
 	}
-	for page, prefix := range map[string]string{"replication.md": "R", "load.md": "R", "store.md": "store rule ", "quarantine.md": "D"} {
+	for page, prefix := range map[string]string{"replication.md": "R", "load.md": "R", "doubt.md": "R", "store.md": "store rule ", "quarantine.md": "D"} {
 		text := read(t, filepath.Join(root, "docs/design", page))
 		headings := regexp.MustCompile(`(?m)^### (?:<a id="\w+"></a>)?(?:R|Rule |D)(\d+)\b`).FindAllStringSubmatch(text, -1)
 		if len(headings) == 0 {

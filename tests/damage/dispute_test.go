@@ -1,0 +1,132 @@
+package damage
+
+import (
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/health"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/daemon"
+	"github.com/sheepdog-go/sheepdog/objstore"
+	"github.com/sheepdog-go/sheepdog/tests/world"
+)
+
+// These faults stand for those that nobody has thought of: the store cannot notice them.
+
+// forgetWrites puts back an older version of the whole store.
+func (s *site) forgetWrites(m *world.Machine) {
+	s.must(removeAll(m.FS(), drive+"journal"))
+	for name := range s.older[m].Files() {
+		if !strings.HasPrefix(name, drive+"epoch") {
+			s.must(replace(m.FS(), name, read(s.older[m], name)))
+		}
+	}
+}
+
+// forgetObjects leaves the store its logs, and no object.
+func (s *site) forgetObjects(m *world.Machine) {
+	store, err := objstore.Open(objstore.Config{Dir: drive, FS: m.FS(), Logger: slog.New(slog.DiscardHandler), SegmentBytes: 256 << 10, JournalBytesMax: 4 << 20, ReserveBytes: 1 << 20})
+	s.must(err)
+	for _, id := range store.Groups() {
+		g := store.Group(id)
+		s.must(g.Objects(0, func(o objstore.ObjectInfo) bool { s.must(g.DeleteObject(o.Key)); return true }))
+	}
+	s.must(store.Close())
+}
+
+// serveAlone has a node continue alone after a fault. It returns the nodes that are still off.
+func (s *site) serveAlone(m *world.Machine, fault func(*site, *world.Machine)) []*world.Machine {
+	s.blackout()
+	fault(s, m)
+	s.start(s.quorumWith(m)...)
+	if wrong, _ := s.look(30 * time.Second); wrong == 0 {
+		s.t.Fatal("the node has noticed the fault, so this tests nothing")
+	}
+	return s.Others(s.running()...)
+}
+
+func (s *site) awaitDispute() {
+	s.t.Helper()
+	s.finding(health.DataDisputed)
+	time.Sleep(5 * time.Second)
+	s.readsNothingWrong("during the dispute")
+}
+
+func TestR40CopyRefusesAResyncThatLacksItsWrites(t *testing.T) {
+	for name, fault := range map[string]func(*site, *world.Machine){"writes": (*site).forgetWrites, "objects": (*site).forgetObjects} {
+		t.Run(name, func(t *testing.T) {
+			withSite(t, pair, 6, func(s *site) {
+				s.start(s.serveAlone(s.Machine(0), fault)...)
+				s.awaitDispute()
+				s.Blackout()
+				s.awaitDispute()
+				if f := s.finding(health.DataDisputed); stepsOf(f) != "force | manual force" {
+					s.t.Errorf("the finding is %+v", f)
+				}
+				s.force()
+				s.heal()
+				s.readsAll("after the force")
+			})
+		})
+	}
+}
+
+func TestR40PersonMayKeepTheNewerWrites(t *testing.T) {
+	withSite(t, pair, 6, func(s *site) {
+		healthy := s.serveAlone(s.Machine(0), (*site).forgetWrites)[0]
+		guest := s.guest()
+		disk := guest.Disk("vm")
+		for i, object := range s.model {
+			copy(object, noise(s.rng, len(object)))
+			_, err := disk.WriteAt(object, int64(i)*objstore.ObjectSize)
+			s.must(err)
+		}
+		s.must(disk.Close())
+		s.start(healthy)
+		s.awaitDispute()
+		healthy.Stop()
+		s.force()
+		s.start(healthy)
+		s.heal()
+		s.readsAll("after the force")
+	})
+}
+
+func TestR40CopyRefusesItsDeletion(t *testing.T) {
+	withSite(t, pair, 6, func(s *site) {
+		healthy := s.serveAlone(s.Machine(0), (*site).forgetWrites)[0]
+		spare := s.Add()
+		spare.Setup = func(o *daemon.Options) { o.Node.Join = []string{s.Machine(0).Host} }
+		s.start(spare)
+		s.await("the new node serves", func() bool { return s.AllServe(spare) })
+		_, err := s.contact().Admin().DrainNode(s.Ctx, manage.NodeRequest{Node: healthy.Host + world.Port})
+		s.must(err)
+		s.await("the groups have all their copies", func() bool {
+			return s.WholeNow() && !slices.ContainsFunc(s.Map().Groups, func(g *state.Group) bool { return len(g.InSync) < 2 })
+		})
+		s.start(healthy)
+		s.awaitDispute()
+		s.force()
+		s.heal()
+		s.readsAll("after the force")
+	})
+}
+
+func TestR40ForceIsNotDisputed(t *testing.T) {
+	withSite(t, pair, 6, func(s *site) {
+		var before [][]byte
+		for _, object := range s.model {
+			before = append(before, slices.Clone(object))
+		}
+		s.ForceOlderCopy(func() {
+			s.write(journaled + 1)
+			time.Sleep(3 * time.Second)
+		})
+		s.model = before
+		s.readsAll("after the force")
+	})
+}

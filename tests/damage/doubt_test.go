@@ -1,0 +1,167 @@
+package damage
+
+import (
+	"errors"
+	"io/fs"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/health"
+	"github.com/sheepdog-go/sheepdog/tests/world"
+)
+
+var single = pool{"single", world.Options{Nodes: 1, Groups: 2}, false}
+
+func harmNamed(name string) harm {
+	all := harms()
+	return all[slices.IndexFunc(all, func(h harm) bool { return h.name == name })]
+}
+
+// stepsOf lists the operations of a finding's remedies.
+func stepsOf(f health.Finding) string {
+	var list []string
+	for _, r := range f.Remedies {
+		for _, op := range r.Steps {
+			list = append(list, string(op.Kind))
+		}
+		list = append(list, "|")
+	}
+	return strings.TrimSuffix(strings.Join(list, " "), " |")
+}
+
+func (s *site) readsNothing(when string) {
+	s.t.Helper()
+	if _, unread := s.look(time.Second); unread != len(s.model) {
+		s.t.Fatalf("%s, %d objects are served", when, len(s.model)-unread)
+	}
+}
+
+func TestR39CopyInDoubtWaitsForTheHealthyOne(t *testing.T) {
+	for name, objects := range map[string]int{"catalog/one-page": 6, "journal/record-garbled": 6, "journal/older": 6, "obj-folder/missing": 40} {
+		t.Run(name, func(t *testing.T) {
+			withSite(t, pair, objects, func(s *site) {
+				damaged, healthy := s.Machine(0), s.Machine(1)
+				s.blackout()
+				s.damage(damaged, harmNamed(name))
+				for range 2 { // the doubt outlasts a restart
+					damaged.Kill()
+					s.start(s.Others(healthy)...)
+					time.Sleep(resumeWait + 5*time.Second)
+					s.readsNothing("with the damaged node alone")
+				}
+				if f := s.finding(health.DataInDoubt); stepsOf(f) != "start | force" || !strings.Contains(f.Remedies[0].Text, healthy.Host) {
+					s.t.Errorf("the finding is %+v", f)
+				}
+				s.start(healthy)
+				s.heal()
+				s.await("the doubt ends", func() bool { return !damaged.Node().Stores()[0].InDoubt() })
+				healthy.Kill()
+				s.readsAll("from the repaired node")
+			})
+		})
+	}
+}
+
+// Otherwise the node that stopped last would have the only copies that count.
+func TestShutdownKeepsAllMembers(t *testing.T) {
+	withSite(t, pair, 1, func(s *site) {
+		for range 4 {
+			s.shutDown()
+			s.start(s.Others(s.Machine(1))...)
+			s.readsAll("without the second server")
+			s.start(s.Machine(1))
+			s.heal()
+		}
+	})
+}
+
+func TestR39TornEndIsNoDamage(t *testing.T) {
+	for seed := range uint64(3) {
+		p := pair
+		p.options.Seed = seed
+		withSite(t, p, 6, func(s *site) {
+			s.blackout()
+			s.start(s.Others(s.Machine(1))...)
+			s.readsAll("with one server")
+		})
+	}
+}
+
+// Without its reach, a store is in doubt although it has everything.
+func TestR39ForceTakesTheFurthestCopyInDoubt(t *testing.T) {
+	for better := range 2 {
+		withSite(t, pair, 6, func(s *site) {
+			s.blackout()
+			s.damage(s.Machine(better), harmNamed("reach/missing"))
+			s.damage(s.Machine(1-better), harmNamed("journal/missing"))
+			s.start(s.Machines()...)
+			s.finding(health.DataInDoubt)
+			s.readsNothing("with both copies in doubt")
+			if f := s.finding(health.DataInDoubt); stepsOf(f) != "force" {
+				s.t.Errorf("the finding is %+v", f)
+			}
+			s.force()
+			s.heal()
+			s.readsAll("after the force")
+		})
+	}
+}
+
+func TestR39MissingFilesThatComeBackEndTheDoubt(t *testing.T) {
+	withSite(t, single, 40, func(s *site) {
+		m := s.Machine(0)
+		s.shutDown()
+		putBack := s.takeObjects(m)
+		s.start(m)
+		s.finding(health.DataInDoubt)
+		s.readsNothing("without the files")
+		m.Stop()
+		putBack()
+		s.start(m)
+		s.readsAll("with the files back")
+	})
+}
+
+// Whether the whole drive is hidden or only its objects, none of them is written off.
+func TestFilesThatAreHiddenForAMoment(t *testing.T) {
+	for hidden, objects := range map[string]int{drive: 6, drive + "obj": 40} {
+		t.Run(hidden, func(t *testing.T) {
+			withSite(t, pair, objects, func(s *site) {
+				s.set("scrub-speed", "1")
+				s.shutDown()
+				s.start(s.Machines()...)
+				s.await("the cluster serves", func() bool { return s.AllServe() && s.WholeNow() })
+				for _, m := range s.Machines()[:2] {
+					m.Disturb(func(op, name string) error {
+						if (op == "open" || op == "readdir") && strings.HasPrefix(name, hidden) && !strings.Contains(name, "epoch") {
+							return fs.ErrNotExist
+						}
+						return nil
+					})
+				}
+				s.readsNothingWrong("while they are hidden")
+				for _, m := range s.Machines()[:2] {
+					if m.Disturb(nil); len(formerRecords(m)) > 0 {
+						s.t.Errorf("%s has written objects off", m.Host)
+					}
+				}
+				s.readsAll("when they are back")
+			})
+		})
+	}
+}
+
+// takeObjects removes the files of all objects, as fsck does when it moves them to lost+found.
+func (s *site) takeObjects(m *world.Machine) (putBack func()) {
+	before := m.FS().Clone()
+	s.must(errors.Join(removeAll(m.FS(), drive+"obj"), m.FS().Mkdir(drive+"obj")))
+	return func() {
+		for name := range before.Files() {
+			if strings.HasPrefix(name, drive+"obj/") {
+				s.must(replace(m.FS(), name, read(before, name)))
+			}
+		}
+	}
+}
