@@ -39,9 +39,11 @@ func (v *View) findDoubts(lost []state.GroupID) (rest []state.GroupID) {
 // inDoubt has the nodes in service whose copy of a group is in doubt.
 func (f *Facts) inDoubt() map[state.GroupID][]state.NodeID {
 	nodes := map[state.GroupID][]state.NodeID{}
-	for _, l := range f.lacks() {
-		for _, d := range l.Doubts {
-			nodes[d.Group] = append(nodes[d.Group], l.Node)
+	for _, n := range f.Map.Nodes {
+		if r := f.report(n.ID); r != nil {
+			for _, d := range r.Doubts {
+				nodes[d.Group] = append(nodes[d.Group], n.ID)
+			}
 		}
 	}
 	return nodes
@@ -83,7 +85,7 @@ func (p *planner) decideDispute() {
 	p.list = append(p.list,
 		newRemedy("stop the guests of these VDIs; to get those writes back, and give up what was written since, run `sheep cluster recover force` with "+
 			names+" running", nil, append(starts, force)...),
-		newRemedy("to give those writes up instead, run it with "+names+" stopped", nil, Op{Kind: Manual, Arg: "stop " + names}, force))
+		newRemedy("to give up those writes instead, stop "+names+" before `sheep cluster recover force`", nil, Op{Kind: Manual, Arg: "stop " + names}, force))
 }
 
 // noteDoubts counts a group that waits because of a dispute or of copies in doubt, and reports

@@ -252,7 +252,8 @@ var scenes = map[string]func(s *scene){
 	"only copy unmounted": func(s *scene) { s.m.Groups[0].NoCopy = 1; s.unmount() },
 	"only copy down":      func(s *scene) { s.onlyOn(1, 1); s.down(1) },
 	"only copy in doubt": func(s *scene) {
-		s.down(1, 2)
+		s.down(1)
+		s.m.Groups[0].InSync = s.m.Groups[0].InSync[:2]
 		s.m.Groups[0].NoCopy, s.nodes[0].Self.Lacks, s.nodes[0].Self.Doubts = 1, []state.GroupID{0}, []state.Doubt{{Term: 1, LSN: 5}}
 	},
 	"disputed": func(s *scene) {
