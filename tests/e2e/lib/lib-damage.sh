@@ -34,7 +34,7 @@ poke() {
 }
 
 start_nodes() { local n; for n; do node_start "$n"; done; }
-shut_down() { on "$1" cluster shutdown -f && for n; do wait_until 60 gone "${node_pid[$n]}" || return; done; }
+shut_down() { on "$1" cluster shutdown && for n; do wait_until 60 gone "${node_pid[$n]}" || return; done; }
 intact() { on "$1" vdi read vm | cmp - "$W/image"; }
 reports() { on "$1" cluster info --json | jq -e --arg code "$2" 'any(.findings[]?; .code == $code)'; }
 garble() { dd if=/dev/urandom of="$1" bs=512 seek=$(($2 / 512)) count=1 conv=notrunc status=none; }
