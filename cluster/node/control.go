@@ -73,7 +73,7 @@ func (k *control) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		return
 	}
 	if f.Kind&^wire.KindAnswer < controlKinds {
-		k.n.engine.Frame(c, f, b)
+		k.n.engine.Receive(c, f, b)
 		return
 	}
 	switch f.Kind {

@@ -1,10 +1,12 @@
 package replica
 
 import (
+	"slices"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/load"
+	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
 // The pings by which nodes measure each other for load.Judge: signs of life, trials, and questions
@@ -22,6 +24,8 @@ const (
 	flagRate = 8
 	// flagResting, in an answer, asks to leave the node out of sets that have copies enough.
 	flagResting = 4
+	// flagHeld, beside flagRate in an answer, says that busy drives keep the node from reading.
+	flagHeld = 16
 )
 
 // tellSlow tells a node that it is slow.
@@ -65,11 +69,16 @@ func (p *peer) askForRate(b *wire.Batch) {
 		if a == nil || a.Flags&flagRate != 0 && a.From == 0 {
 			return
 		}
-		p.e.slow.GotRate(&p.signs, time.Now(), a.From)
+		p.e.slow.GotRate(&p.signs, time.Now(), a.From, a.Flags&flagHeld != 0 && p.e.hasBusyDrive())
 	}
 	for _, bulk := range []bool{false, true} {
 		p.lane(0, bulk).call(&wire.Header{Kind: wire.KindPing, Flags: flagRate}, nil, nil, nil, callLimit, done, b)
 	}
+}
+
+// hasBusyDrive reports that the syncs of some drive have been slow lately.
+func (e *Engine) hasBusyDrive() bool {
+	return slices.ContainsFunc(e.workingStores(), (*objstore.Store).Busy)
 }
 
 // pinged answers a ping, and what its flags ask.
@@ -79,11 +88,24 @@ func (e *Engine) pinged(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		e.slow.Told(time.Now())
 	}
 	if f.Flags&flagRate != 0 && e.cfg.LinkBytes != nil {
-		h.Flags, h.From = flagRate, e.slow.link.Rate(time.Now(), e.cfg.LinkBytes)
+		rate, held := e.slow.link.Rate(time.Now(), e.cfg.LinkBytes)
+		if h.Flags, h.From = flagRate, rate; held && e.hasBusyDrive() {
+			h.Flags |= flagHeld
+		}
 	}
 	if e.cfg.Resting != nil && e.cfg.Resting() {
 		h.Flags |= flagResting
 	}
 	c.Send(&h, nil, wire.LifeFor(f), nil)
 	b.Flush(c)
+}
+
+// Receive is Frame, and measures how long large entries hold up the connection's reader. Signs of
+// life wait behind them, which is not the fault of the link (R36).
+func (e *Engine) Receive(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
+	if f.Kind == wire.KindAppend && len(f.Data) >= wire.BulkBytes {
+		e.slow.link.Hold(time.Now(), 1)
+		defer func() { e.slow.link.Hold(time.Now(), -1) }()
+	}
+	e.Frame(c, f, b)
 }

@@ -8,6 +8,10 @@ import (
 // Late signs of life may only mean that a link is full. So a suspect reports what its link carries,
 // and a trial measures what another node can take. A link that is merely full carries about as
 // much.
+//
+// They may also mean that a drive is busy. It then stalls the goroutine that reads a connection,
+// and the signs wait behind that. The link is nearly idle meanwhile, so any trial outpaces it. When
+// all drives are overloaded, they stall in turn, and that says nothing against one of their nodes.
 
 const (
 	// A node is outpaced if another node takes data at so many times the rate of its link.
@@ -20,6 +24,8 @@ const (
 	// A node reports the mean rate of its link over a span between these.
 	rateSpanLeast = 400 * time.Millisecond
 	rateSpanMost  = time.Second
+	// Its readers count as held up if they wait for this share of the span.
+	heldShare = 0.25
 )
 
 // trial is the last measurement of what this node can send to a node that keeps up.
@@ -34,6 +40,8 @@ type trial struct {
 func (j *Judge) outpaced(p *Peer, peers []*Peer, now time.Time) (yes, known bool) {
 	t := &j.trial
 	switch {
+	case !p.excused.Before(p.since):
+		return false, true
 	case p.fastestOther(peers, now) == nil: // its signs take seconds then
 		return true, true
 	case t.open:
@@ -76,27 +84,50 @@ func (j *Judge) EndTrial(began, now time.Time, answered bool) {
 	}
 }
 
-// GotRate records how many bytes a second a suspect's link carries, by its own LinkMeter.
-func (j *Judge) GotRate(p *Peer, now time.Time, rate uint64) {
+// GotRate records how many bytes a second a suspect's link carries, by its own LinkMeter. drives
+// says that busy drives hold its readers up, and that this node has a busy drive too.
+func (j *Judge) GotRate(p *Peer, now time.Time, rate uint64, drives bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	p.rate, p.rated = float64(rate), now
+	if drives {
+		p.excused = now
+	}
 }
 
 // LinkMeter measures this node's link while other nodes ask for its rate.
 type LinkMeter struct {
 	mu      sync.Mutex
 	samples []linkSample // oldest first
+
+	heldMu  sync.Mutex    // guards what follows; readers do not wait for a sample
+	readers int           // that are held up now
+	held    time.Duration // for so long any have been, in all
+	counted time.Time     // held is as of then
 }
 
 type linkSample struct {
 	at      time.Time
 	in, out uint64
+	held    time.Duration
+}
+
+// Hold records that a reader of the link begins (1) or ends (-1) to wait for a drive. It returns
+// for how long any have waited in all.
+func (m *LinkMeter) Hold(now time.Time, change int) time.Duration {
+	m.heldMu.Lock()
+	defer m.heldMu.Unlock()
+	if m.readers > 0 {
+		m.held += now.Sub(m.counted)
+	}
+	m.readers, m.counted = m.readers+change, now
+	return m.held
 }
 
 // Rate returns the bytes a second of the busier direction, at least 1; 0: it is not known yet. It
-// calls read when it needs another sample of the counters.
-func (m *LinkMeter) Rate(now time.Time, read func() (in, out uint64)) uint64 {
+// calls read when it needs another sample of the counters. held says that the rate is not what the
+// link can carry, because its readers were held up.
+func (m *LinkMeter) Rate(now time.Time, read func() (in, out uint64)) (rate uint64, held bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for len(m.samples) > 0 && now.Sub(m.samples[0].at) > rateSpanMost {
@@ -104,12 +135,13 @@ func (m *LinkMeter) Rate(now time.Time, read func() (in, out uint64)) uint64 {
 	}
 	if n := len(m.samples); n == 0 || now.Sub(m.samples[n-1].at) >= rateSpanLeast/4 {
 		in, out := read()
-		m.samples = append(m.samples, linkSample{now, in, out})
+		m.samples = append(m.samples, linkSample{now, in, out, m.Hold(now, 0)})
 	}
 	first, last := m.samples[0], m.samples[len(m.samples)-1]
 	span := last.at.Sub(first.at)
 	if span < rateSpanLeast || last.in < first.in || last.out < first.out {
-		return 0
+		return 0, false
 	}
-	return 1 + uint64(float64(max(last.in-first.in, last.out-first.out))/span.Seconds())
+	rate = 1 + uint64(float64(max(last.in-first.in, last.out-first.out))/span.Seconds())
+	return rate, (last.held - first.held).Seconds() >= heldShare*span.Seconds()
 }

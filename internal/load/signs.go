@@ -35,6 +35,7 @@ type Peer struct {
 
 	rate    float64   // bytes a second that its link carries
 	rated   time.Time // when it said so
+	excused time.Time // when its drives were last to blame, and ours were busy too
 	cleared time.Time // until then it is no suspect, because its link was found to be only full
 	resting bool      // its last sign said that it rests (R38)
 
