@@ -32,7 +32,7 @@ var commandChecks = []struct {
 	{false, false, "they concern deleted data",
 		"purgeTrash ageTrash collected"},
 	{false, false, "they give nobody the right to write",
-		"openRead closeSess replayed unlock endHandover"},
+		"openRead confirmSess closeSess replayed unlock endHandover"},
 	{false, false, "they are the mirror's own, and keepExports follows them",
 		`mirrorSnapshot mirrorConfirm mirrorThin mirrorDiverged mirrorFollow mirrorUpdate mirrorDemote
 		mirrorPromote mirrorYield mirrorEnd mirrorSeed mirrorKeep mirrorRemember mirrorVerified mirrorRepair`},
