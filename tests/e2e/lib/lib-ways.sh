@@ -79,7 +79,7 @@ guest_up() {
     kernel) options=(-m 320 -netdev "user,id=n" -device "virtio-net-pci,netdev=n,romfile=") ;;
     *)
       [ "$way" != node ] || socket=$(node_socket "$(host_of "$g")")
-      options=(-m 16 -device "virtio-blk-pci,drive=d" -S
+      options=(-m 16 -device "virtio-blk-pci,id=disk,drive=d" -S
         -drive "if=none,id=d,driver=nbd,server.type=unix,server.path=$socket,export=$(vdi_of "$g"),reconnect-delay=$reconnect_delay") ;;
   esac
   [ ! -e "initrd.$way" ] || options+=(-kernel "$RIG/vmlinuz" -initrd "initrd.$way" -append 'console=ttyS0 quiet no_timer_check')
