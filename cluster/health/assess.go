@@ -48,7 +48,7 @@ func Assess(f Facts) *View {
 	v.findLevel()
 	v.observe(slices.Concat(v.pathFindings(), v.strainFindings(), backupFindings(f.Map, v.Now), guestFindings(f.Map), exportFindings(f.Map), tenantFindings(f.Map))...)
 	v.observe(historyFindings(f.Map, v.Now)...)
-	return v.counted().markAcknowledged()
+	return v.counted().markExpected().markAcknowledged()
 }
 
 // counted adds the findings that operations can change, which are all that a trial needs.
@@ -70,11 +70,15 @@ func (v *View) counted() *View {
 		v.findFullDrives()
 	}
 	v.keepQuotas()
+	v.sortFindings()
+	return v
+}
+
+func (v *View) sortFindings() {
 	slices.SortStableFunc(v.Findings, func(a, b Finding) int {
 		return cmp.Or(cmp.Compare(b.Severity.Rank(), a.Severity.Rank()), cmp.Compare(order[a.Code], order[b.Code]),
 			cmp.Compare(a.Subject.Node, b.Subject.Node), cmp.Compare(a.Subject.Name, b.Subject.Name))
 	})
-	return v
 }
 
 // add makes a finding that affects the VDIs of these groups. The result is valid until the next

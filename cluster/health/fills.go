@@ -88,8 +88,11 @@ func (v *View) findFills() (others []Waiting) {
 		if !use.proceeds {
 			advice = "keep the source; the copy has stopped, see the finding fill-stalled"
 		}
-		v.observe(Finding{Key: Key{Filling, Subject{Kind: KindSource, Name: source}}, VDIs: use.names, Text: text,
-			Remedies: []Remedy{newRemedy(advice, nil, Op{Kind: Wait})}})
+		key := Key{Filling, Subject{Kind: KindSource, Name: source}}
+		v.observe(Finding{Key: key, VDIs: use.names, Text: text, Remedies: []Remedy{newRemedy(advice, nil, Op{Kind: Wait})}})
+		if use.proceeds {
+			v.Find(key).expect()
+		}
 	}
 	return others
 }

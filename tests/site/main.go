@@ -12,6 +12,7 @@
 //	plan.go, day.go           what a seed draws, and how one day passes
 //	steps.go, troubles.go     the two tables from which it draws
 //	verdict.go, copies.go     what must hold after each day, and for backups and the mirror
+//	alarms.go                 when errors, mails and alerts may come
 //	levels.go                 memory, files and space
 package main
 

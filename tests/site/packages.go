@@ -22,6 +22,7 @@ func (s *site) sharePackages() {
 	if s.plan.upgrades {
 		s.need(s.rig(s.packageScript(s.from) + ` && cp "$deb" "$W/share/sheepdog_old.deb"`))
 	}
+	s.sharePrometheus()
 	s.need(machine.BuildFirmware(s.path("share", "guest.rom")))
 }
 

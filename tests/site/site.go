@@ -38,15 +38,16 @@ type site struct {
 	excuses       model.Excuses
 	starved       atomic.Int64 // when this process last had to wait long for a processor, in Unix time
 	lastBoot      atomic.Int64 // of any guest, in Unix time
+	lastNoise     time.Time    // the end of the last day that may have had alarms
 	copies        copies
 }
 
 // tally counts what a run has judged.
-type tally struct{ days, requests, stamps, backups, rounds atomic.Int64 }
+type tally struct{ days, quietDays, requests, stamps, backups, rounds atomic.Int64 }
 
 func (t *tally) String() string {
-	return fmt.Sprintf("%d days, %d requests, %d backups and %d mirror rounds",
-		t.days.Load(), t.requests.Load(), t.backups.Load(), t.rounds.Load())
+	return fmt.Sprintf("%d days (%d judged as quiet), %d requests, %d backups and %d mirror rounds",
+		t.days.Load(), t.quietDays.Load(), t.requests.Load(), t.backups.Load(), t.rounds.Load())
 }
 
 func newSite(ctx context.Context, o options) (*site, error) {
@@ -71,15 +72,20 @@ func (s *site) live() {
 	s.log.announce("seed %d: %v, in %s", s.seed, s.plan, s.dir)
 	s.bootHosts()
 	s.install()
+	s.startPrometheus()
 	empty := s.measure(nodeUnit)
 	s.createGuests()
 	go s.watchRequests()
 	go s.watchCopies()
 	s.judgeCalm()
 	serverLevel := s.measure(serverUnits)
+	s.lastNoise = time.Now()
 	for end := time.Now().Add(s.duration); time.Now().Before(end); {
-		s.pass(s.plan.next())
+		e := s.plan.next()
+		judgeAlarms := s.expectQuiet(e)
+		s.pass(e)
 		s.judgeCalm()
+		judgeAlarms()
 		s.awaitLevel("a sheep-nbd", serverUnits, serverLevel, recoveryMax)
 		s.tally.days.Add(1)
 	}

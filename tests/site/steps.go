@@ -30,6 +30,7 @@ var steps = []*step{
 	{"restart-servers", 2, anyKind, restartServers},
 	{"start-elsewhere", 2, crash | network, startElsewhere},
 	{"reboot", 1, crash | network | space, reboot},
+	{"maintenance", 1, 0, maintain},
 	{"power-off", 1, 0, powerOff},
 	{"replace-drive", 1, anyKind &^ corruption, replaceDrive},
 	{"replace-host", 1, anyKind &^ corruption, replaceHost},
@@ -272,6 +273,17 @@ func reboot(d *day) {
 		})
 	})
 	h.awaitLogin()
+}
+
+// maintain follows maintenance.md, and keeps the node down for longer than any alarm takes.
+func maintain(d *day) {
+	h := pick(d.rand, d.nodes)
+	d.loseNode(h)
+	h.must("sheep node maintenance self on --wait 2m; systemctl stop sheep")
+	d.sleep(alertAfter + 30*time.Second)
+	h.must("systemctl start sheep")
+	d.begin()
+	d.repeat(h, "sheep node maintenance self off")
 }
 
 // powerOff switches all hosts off at once, as a UPS does. Guests keep their disks until they have

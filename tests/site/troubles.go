@@ -27,6 +27,7 @@ const (
 	power
 	space
 	corruption
+	repair // it lasts until a person comes, so no step bears it
 
 	anyKind = corruption<<1 - 1
 )
@@ -46,6 +47,7 @@ var troubles = []*trouble{
 	{"power-cut", power, cutOneHost},
 	{"blackout", power, cutAllHosts},
 	{"missing-drive", power, loseDriveAtBoot},
+	{"failed-drive", repair, failDrive},
 	{"full-drive", space, fillDrive},
 	{"bad-sector", corruption, spoilSectors},
 }
@@ -210,6 +212,18 @@ func loseDriveAtBoot(b *blow) {
 	h.boot()
 	b.sleep(b.length)
 	h.must("rm -f /srv/unplugged; ! grep -q sheepdog /etc/fstab || findmnt /var/lib/sheepdog || systemctl start drives")
+}
+
+// failDrive lasts until the operator has been called, who then resets the host.
+func failDrive(b *blow) {
+	h, begin := b.server(), time.Now()
+	b.loseHost(h)
+	b.log.note("the file system on the drive of %s fails", h)
+	h.loseCache()
+	b.awaitAlarms(begin)
+	h.kill()
+	h.awaitUnmount()
+	h.boot()
 }
 
 // fillDrive pauses the guests that get "no space". The operator resumes them when there is room.

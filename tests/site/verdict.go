@@ -14,6 +14,7 @@ import (
 //	the site after each day           judgeCalm
 //	backups and the mirror            copies.go
 //	memory, files and space           levels.go
+//	errors, mails and alerts          alarms.go
 //	panics                            judgeJournals
 
 const (
