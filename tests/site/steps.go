@@ -23,6 +23,10 @@ type step struct {
 var steps = []*step{
 	{"stop-and-start", 2, anyKind, stopAndStart},
 	{"migrate", 3, anyKind, migrate},
+	{"fail-migration", 1, 0, failMigration},
+	{"save-and-restore", 1, 0, saveAndRestore},
+	{"hot-plug", 1, 0, hotPlug},
+	{"probe", 1, crash | network, probe},
 	{"resize", 1, anyKind, resize},
 	{"roll-back", 2, anyKind, rollBack},
 	{"make-mistakes", 1, 0, makeMistakes},
@@ -150,6 +154,11 @@ func makeMistakes(d *day) {
 		}
 		d.host.must("sheep vdi delete %s -s mistake --purge -f", g.vdi)
 	}
+	d.startTwice()
+}
+
+// startTwice tries to start the day's guest on the other server while it runs.
+func (d *day) startTwice() {
 	if g := d.guest; g.ghost == nil && g.way.disk != vhostDisk { // there the start would wait
 		if _, err := d.other.try("%svirsh -q start %s", g.arrival(d.other), g); err == nil {
 			d.failf("%s was started on a second host while it runs", g)
