@@ -51,7 +51,7 @@ func (s *shell) clusterCommand() *cli.Command {
 	}}
 }
 
-// infoCommand is `cluster info`, which is also called `status`.
+// infoCommand is `cluster info` or `status`. They differ only while there is no trouble.
 func (s *shell) infoCommand(name, usage string) *cli.Command {
 	return &cli.Command{Name: name, Usage: usage, Action: s.clusterInfo, Flags: withAsk(
 		&cli.BoolFlag{Name: "all", Usage: "show all findings, remedies and details, also while the cluster is in trouble"})}
@@ -62,6 +62,7 @@ func (s *shell) clusterInfo(c *cli.Context) error {
 	if c.Bool("all") || style(c) == output.JSON {
 		get = (*manage.Client).Status
 	}
+	brief := c.Command.Name == "status" && !c.Bool("all") && style(c) == output.Text
 	// Nodes that hang delay the answer. The cause of that is no news here: the status will say it.
 	var st admin.Status
 	err := s.direct(c, "", func(m *manage.Client) (err error) {
@@ -82,11 +83,15 @@ func (s *shell) clusterInfo(c *cli.Context) error {
 		s.describeLevel(&st)
 		s.printf("%s", plain.Lines(troublesText(&st)))
 		return nil
+	case brief && st.Is == manage.Running:
+		s.summarize(c, &st)
 	default:
 		s.describeStatus(&st)
 		s.printf("%s", plain.Lines(findingsText(unsaid(&st))))
 	}
-	s.lastEpochs(c, st)
+	if !brief {
+		s.lastEpochs(c, st)
+	}
 	return nil
 }
 

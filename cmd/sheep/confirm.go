@@ -1,24 +1,30 @@
 package main
 
 import (
-	"bufio"
+	"context"
 	"fmt"
+	"io"
 	"os"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sys/unix"
+
+	"github.com/sheepdog-go/sheepdog/internal/cli/waiting"
 )
 
 var forceFlag = &cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do not ask for confirmation"}
 
 // confirm returns nil if -f was given or somebody at a terminal says yes. Without a terminal nobody
-// can: then only -f will do.
+// can: then only -f will do. The original's scripts pipe their answer in, so dog takes that too.
 func (s *shell) confirm(c *cli.Context, lines ...string) error {
 	if c.Bool("force") {
 		return nil
 	}
 	if !terminal(s.in) {
+		if s.dog && s.saysYes(c.Context) {
+			return nil
+		}
 		return &coded{exitFailed, strings.Join(lines, " ") + " Nothing was done: use -f to skip the confirmation"}
 	}
 	defer s.waits.Hold()()
@@ -26,11 +32,34 @@ func (s *shell) confirm(c *cli.Context, lines ...string) error {
 		fmt.Fprintln(s.err, line)
 	}
 	fmt.Fprint(s.err, "Are you sure you want to continue? [yes/no]: ")
-	answer, _ := bufio.NewReader(s.in).ReadString('\n')
-	if answer = strings.ToLower(strings.TrimSpace(answer)); answer == "yes" || answer == "y" {
+	if s.saysYes(c.Context) {
 		return nil
 	}
 	return &coded{exitFailed, "Nothing was done"}
+}
+
+// answerBytesMax ends an answer that has no line break.
+const answerBytesMax = 256
+
+// saysYes reads one line of the input, and leaves the rest for the next question or program.
+func (s *shell) saysYes(ctx context.Context) bool {
+	defer s.waits.Await(waiting.For("a yes on standard input; -f skips the question"))()
+	answer := make(chan string, 1)
+	go func() {
+		var line []byte
+		for b := []byte{0}; b[0] != '\n' && len(line) < answerBytesMax; line = append(line, b[0]) {
+			if _, err := io.ReadFull(s.in, b); err != nil {
+				break
+			}
+		}
+		answer <- strings.ToLower(strings.TrimSpace(string(line)))
+	}()
+	select {
+	case word := <-answer:
+		return word == "yes" || word == "y" && terminal(s.in)
+	case <-ctx.Done():
+		return false
+	}
 }
 
 // doubt asks at a terminal whether to go on, in spite of what speaks against it. A script is

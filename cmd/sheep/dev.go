@@ -285,17 +285,18 @@ func (s *shell) welcome(o *devOptions, keep bool) {
 	for _, line := range []string{
 		"qemu-img info " + uri(0, "/"+demoName),
 		"nbdinfo --list " + uri(1, ""),
-		sheep + " cluster info" + at,
+		sheep + " status" + at,
 		sheep + " node info" + at,
 		sheep + " vdi list" + at,
+		sheep + " vdi info " + demoName + at,
 		"nbdcopy " + uri(2, "/"+demoName) + " " + demoName + ".img",
-		sheep + " vdi snapshot " + demoName + " -s empty" + at,
+		sheep + " vdi snapshot " + demoName + ":empty" + at,
 		sheep + " vdi tree" + at,
 		sheep + " cluster check" + at,
 	} {
 		s.printf("    %s\n", line)
 	}
-	s.printf("\nCtrl-C stops it.\n")
+	s.printf("\nThe status page is at http://%s:%d/\nCtrl-C stops the cluster.\n", devHost(0), o.port)
 	s.out.Flush()
 }
 

@@ -22,6 +22,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // forgery tries to erase a line of the terminal, and to add one of its own.
@@ -30,6 +31,7 @@ const forgery = "x\x1b[1A\u009b2K\r\nForged"
 // TestUsersTextStaysText fills what clients and tenants choose with control characters. Then it
 // runs every command that asks a node, in every style and under both names.
 func TestUsersTextStaysText(t *testing.T) {
+	tier.Slow(t)
 	w := startWays(t)
 	none, reversed := state.Member{Node: state.NoNode}, "a\u202eb"
 	for _, cmd := range []state.Command{
@@ -67,7 +69,7 @@ func TestUsersTextStaysText(t *testing.T) {
 	}
 
 	// These need real nodes or another cluster, or would undo the setup.
-	skipped := regexp.MustCompile(`^(backup|mirror (run|verify|repair)|cluster (import|shutdown|rescue)|vdi (read|write|import|export|restore|recover|handover|snapshot))\b`)
+	skipped := regexp.MustCompile(`^(backup|mirror (run|verify|repair)|cluster (doctor|import|shutdown|rescue)|vdi (read|write|import|export|restore|recover|handover|snapshot))\b`)
 	for path, c := range cmdline.Commands((&shell{out: bufio.NewWriter(io.Discard)}).app()) {
 		if skipped.MatchString(path) || !slices.ContainsFunc(c.Flags, func(f cli.Flag) bool { return f.Names()[0] == "address" }) {
 			continue
@@ -81,7 +83,8 @@ func TestUsersTextStaysText(t *testing.T) {
 			}
 		}
 		for _, form := range []string{"sheep %s", "sheep %s --raw", "sheep %s --json", "sheep %s --all", "dog %s", "dog %s -r"} {
-			if form[0] == 'd' && path == "vdi lock unlock" { // it does not ask
+			// dog unlocks without asking, and top takes a second each time.
+			if form[0] == 'd' && path == "vdi lock unlock" || path == "vdi top" && form != "sheep %s" {
 				continue
 			}
 			if strings.Contains(try(strings.Fields(fmt.Sprintf(form, line))...), `x\x1b[1A`) {

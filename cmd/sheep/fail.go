@@ -74,6 +74,8 @@ func errorLine(err error) string {
 	switch {
 	case errors.As(err, &conn) && errors.Is(err, syscall.ECONNREFUSED):
 		text += "; start a node there with `sheep setup`, `systemctl start sheep` or `sheep daemon`, or name another with -a"
+	case errors.As(err, &conn) && strings.Contains(text, "NBDMAGIC"):
+		return fmt.Sprintf("failed to connect to %s: that is an NBD port; commands use the node's own port, by default %d", conn.Addr, defaultPort)
 	case errors.Is(err, manage.ErrOutcomeUnknown):
 		return strings.Replace(text, "Failed to ", "No answer to the request to ", 1)
 	case errors.Is(err, context.Canceled):

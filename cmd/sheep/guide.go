@@ -69,6 +69,9 @@ var argumentWords = map[string]string{
 	"cluster secure STEP": "accept, prefer or require",
 
 	"vdi create NAME":   "the new VDI's name, without spaces, / and :",
+	"vdi list NAME":     "a VDI's name, NAME:TAG, or a pattern such as 'web-*'",
+	"vdi snapshot NAME": "a VDI's name; NAME:TAG also gives the snapshot's tag",
+	"vdi resize SIZE":   "the new size, such as 40G, or a change, such as +10G or -1G; without a unit it is in bytes",
 	"vdi import SOURCE": "an image file, which may be compressed, an nbd:// or sheepdog:// address, or - for stdin",
 	"vdi import NAME":   "the new VDI's name",
 	"vdi export NAME":   "a VDI; NAME:SNAP is one of its snapshots",

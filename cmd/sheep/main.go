@@ -8,6 +8,8 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/urfave/cli/v2"
@@ -59,14 +61,23 @@ func run(ctx context.Context, line []string, in io.Reader, out, errs io.Writer) 
 // execute runs the command that a line names.
 func execute(ctx context.Context, app *cli.App, line []string) error {
 	l := cmdline.Parse(app, line[1:])
-	name := cmdline.Join(app.HelpName, l.Path)
+	name, isGroup := cmdline.Join(app.HelpName, l.Path), len(l.Command.Subcommands) > 0
 	switch {
-	case len(l.Command.Subcommands) > 0 && len(l.Args) > 0:
-		return usagef("%s: unknown command '%s'%s", name, l.Args[0], cmp.Or(cmdline.SuggestCommand(l.Command, l.Args[0]), seeHelp(name)))
+	case isGroup && len(l.Args) > 0 && l.Args[0] == "help":
+		return execute(ctx, app, slices.Concat(line[:1], strings.Fields(l.Path), l.Args[1:], []string{"--help"}))
+	case slices.Equal(line[1:], []string{"version"}):
+		return execute(ctx, app, []string{line[0], "--version"})
+	case l.Path == "" && l.Pending != nil && line[len(line)-1] == "-s" && len(l.Args) == 0:
+		return usagef("%s: unknown option -s%s", name, habit("", "health"))
+	case isGroup && len(l.Args) > 0:
+		return usagef("%s: unknown command '%s'%s", name, l.Args[0], cmp.Or(habit(l.Path, l.Args...), cmdline.SuggestCommand(l.Command, l.Args[0]), seeHelp(name)))
 	case l.Pending != nil: // the parser would take the first argument for the value
 		return usagef("%s: %s needs a value%s", name, cmdline.Dashed(l.Pending.Names()[0]), seeHelp(name))
 	}
 	joinSizes(l)
+	if err := splitSnapshots(l); err != nil {
+		return usagef("%s: %v", name, err)
+	}
 	guide.AddToHelp(app)
 	cmdline.AcceptDays(app)
 	return app.RunContext(ctx, append(line[:1:1], l.Words()...))
@@ -91,7 +102,7 @@ func (s *shell) app() *cli.App {
 			s.setupCommand(),
 			s.daemonCommand(),
 			s.devCommand(),
-			s.infoCommand("status", "show the cluster's status; the same as sheep cluster info"),
+			s.infoCommand("status", "show the cluster's health in a few lines, or its troubles and what to do"),
 			s.clusterCommand(),
 			s.nodeCommand(),
 			s.vdiCommand(),
@@ -115,6 +126,9 @@ func (s *shell) app() *cli.App {
 	for path, c := range cmdline.Commands(app) {
 		if path == "daemon" || path == "backup run" || path == "mirror run" {
 			c.Action = s.refuseComments(c.Action)
+		}
+		if namesVDIs(path) && path != "vdi delete" { // which explains each name by itself
+			c.Action = s.explaining(c.Action)
 		}
 	}
 	prepare(app.Commands)
@@ -140,7 +154,17 @@ func prepare(commands []*cli.Command) {
 }
 
 func onUsageError(c *cli.Context, err error, _ bool) error {
-	return usagef("%s: %v%s", c.Command.HelpName, err, cmp.Or(cmdline.SuggestFlag(c.Command, err), seeHelp(c.Command.HelpName)))
+	name := c.Command.HelpName
+	option, unknown := cmdline.UnknownFlag(err)
+	if !unknown {
+		return usagef("%s: %v%s", name, err, seeHelp(name))
+	}
+	_, words, _ := strings.Cut(name, " ")
+	usage := ""
+	if list := guide.Examples[words]; len(list) > 0 && c.Command.ArgsUsage != "" {
+		usage = fmt.Sprintf("; Usage: %s %s, as in `%s`", name, c.Command.ArgsUsage, list[0])
+	}
+	return usagef("%s: unknown option %s%s", name, cmdline.Dashed(option), cmp.Or(cmdline.SuggestFlag(c.Command, err), usage+seeHelp(name)))
 }
 
 // group is the action of a command that has others below it: reached when none of them was named.

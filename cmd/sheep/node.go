@@ -35,7 +35,11 @@ func (s *shell) nodeCommand() *cli.Command {
 
 func hostPort(n *admin.Node) string { return fmt.Sprintf("%s:%d", n.Host, n.Port) }
 
-// nameColumn follows a node's number. Nodes of older releases have no names.
+// nodeColumn has the word by which commands take a node: its name, or its number if it has no name
+// of its own. Only `node list` shows both, because node3 may well have the number 1.
+var nodeColumn = output.Column{Title: "Node"}
+
+// nameColumn is empty for nodes of older releases.
 var nameColumn = output.Column{Title: "Name", Optional: true}
 
 func zoneOf(n *admin.Node) string { return cmp.Or(n.Zone, "-") }
@@ -92,9 +96,9 @@ func (s *shell) nodeList(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	t := output.NewTable(output.Column{Title: "Id", Width: 4, Right: true}, nameColumn, output.Column{Title: "Host:Port", Width: 21, Gap: 3},
+	t := output.NewTable(nameColumn, output.Column{Title: "Host:Port", Width: 21},
 		output.Column{Title: "Peer addresses", Optional: true},
-		output.Column{Title: "V-Nodes", Right: true}, output.Column{Title: "Zone", Width: 8}, output.Column{Title: "State"},
+		output.Column{Title: "V-Nodes", Right: true}, output.Column{Title: "Zone", Width: 8}, output.Right("Id", 2), output.Column{Title: "State"},
 		output.Column{Title: "Down since", Optional: true})
 	for i := range nodes {
 		n := &nodes[i]
@@ -107,7 +111,7 @@ func (s *shell) nodeList(c *cli.Context) error {
 		if !n.DownSince.IsZero() {
 			since = units.Minute(n.DownSince)
 		}
-		t.Row(id, n.Name, hostPort(n), strings.Join(n.PeerAddresses(), ","), fmt.Sprint(n.VNodes), zoneOf(n), stateWords(n, nodes...), since)
+		t.Row(n.Name, hostPort(n), strings.Join(n.PeerAddresses(), ","), fmt.Sprint(n.VNodes), zoneOf(n), id, stateWords(n, nodes...), since)
 	}
 	return t.Print(s.out, style(c), nodes)
 }
@@ -127,8 +131,8 @@ func (s *shell) nodeInfo(c *cli.Context) error {
 
 // scrubInfo says what the slow check of everything on the disks found.
 func (s *shell) scrubInfo(nodes []admin.Node) error {
-	s.printf("\nScrub:\n")
-	t := output.NewTable(output.Right("Id", 5), nameColumn, output.Column{Title: "Last full pass", Width: 16}, output.Right("Passes", 6), output.Right("Blocks read", 11), output.Right("Bad", 5),
+	s.printf("\nScrub (counted since each node's start):\n")
+	t := output.NewTable(nodeColumn, output.Column{Title: "Last full pass", Width: 16}, output.Right("Passes", 6), output.Right("Blocks read", 11), output.Right("Bad", 5),
 		output.Right("Repaired", 8), output.Right("Not repairable", 14), output.Right("Replicas differ", 15))
 	for i := range nodes {
 		n := &nodes[i]
@@ -147,7 +151,7 @@ func (s *shell) scrubInfo(nodes []admin.Node) error {
 		if !last.IsZero() {
 			when = last.Local().Format("2006-01-02 15:04")
 		}
-		t.Row(fmt.Sprint(n.ID), n.Name, when, fmt.Sprint(rounds), fmt.Sprint(blocks), fmt.Sprint(bad), fmt.Sprint(n.Self.Rot.Repaired), fmt.Sprint(n.Self.Rot.Unrepairable),
+		t.Row(n.Ref(), when, fmt.Sprint(rounds), fmt.Sprint(blocks), fmt.Sprint(bad), fmt.Sprint(n.Self.Rot.Repaired), fmt.Sprint(n.Self.Rot.Unrepairable),
 			fmt.Sprint(n.Self.Rot.Differ))
 	}
 	return t.Write(s.out)
@@ -171,7 +175,7 @@ func (s *shell) nodeRecovery(c *cli.Context) error {
 		return err
 	}
 	s.inform(c, "Nodes In Recovery:\n")
-	t := output.NewTable(output.Column{Title: "Id", Width: 4, Right: true}, nameColumn, output.Column{Title: "Host:Port", Width: 21, Gap: 3},
+	t := output.NewTable(nodeColumn, output.Column{Title: "Host:Port", Width: 21, Gap: 3},
 		output.Column{Title: "V-Nodes", Right: true}, output.Column{Title: "Zone", Width: 8}, output.Column{Title: "Groups left", Right: true},
 		output.Column{Title: "Progress", Right: true}, output.Column{Title: "Time left", Right: true})
 	for _, r := range rows {
@@ -180,7 +184,7 @@ func (s *shell) nodeRecovery(c *cli.Context) error {
 			left = (time.Duration(r.Progress.Seconds) * time.Second).String()
 		}
 		t.Record(r.Node.ID, hostPort(&r.Node), r.Node.VNodes, zoneOf(&r.Node), r.Progress.Total-r.Progress.Left, r.Progress.Total, r.Progress.Seconds)
-		t.Row(fmt.Sprint(r.Node.ID), r.Node.Name, hostPort(&r.Node), fmt.Sprint(r.Node.VNodes), zoneOf(&r.Node), fmt.Sprint(r.Progress.Left),
+		t.Row(r.Node.Ref(), hostPort(&r.Node), fmt.Sprint(r.Node.VNodes), zoneOf(&r.Node), fmt.Sprint(r.Progress.Left),
 			fmt.Sprintf("%.1f%%", r.Progress.Percent()), left)
 	}
 	return t.Print(s.out, style(c), rows)

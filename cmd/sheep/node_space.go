@@ -45,22 +45,26 @@ func spaceOf(nodes ...admin.Node) space {
 
 // spaceTable prints the nodes' space for people.
 func (s *shell) spaceTable(nodes []admin.Node) error {
-	t := output.NewTable(output.Right("Id", 5), nameColumn, output.Right("Size", 7), output.Right("Used", 7), output.Right("Sheepdog", 8), output.Right("Avail", 7), output.Right("Use%", 4),
+	t := output.NewTable(nodeColumn, output.Right("Size", 7), output.Right("Used", 7), output.Right("Sheepdog", 8), output.Right("Avail", 7), output.Right("Use%", 4),
 		output.Right("Primary", 7), output.Right("In sync", 7), output.Column{Title: "State"})
-	row := func(id, name string, x space, state string) {
+	row := func(name string, x space, state string) {
 		human := func(bytes uint64, known bool) string {
 			if !known || x.size == 0 {
 				return "-"
 			}
 			return units.Human(bytes)
 		}
-		t.Row(id, name, human(x.size, true), human(x.used, true), human(x.data, x.dataKnown), human(x.avail, true), percent(x.used, x.size),
+		use := "-"
+		if x.size > 0 {
+			use = percent(x.used, x.size)
+		}
+		t.Row(name, human(x.size, true), human(x.used, true), human(x.data, x.dataKnown), human(x.avail, true), use,
 			fmt.Sprint(x.primaries), fmt.Sprint(x.inSync), state)
 	}
 	for _, n := range nodes {
-		row(fmt.Sprint(n.ID), n.Name, spaceOf(n), stateWords(&n, nodes...))
+		row(n.Ref(), spaceOf(n), stateWords(&n, nodes...))
 	}
-	row("Total", "", spaceOf(nodes...), "")
+	row("Total", spaceOf(nodes...), "")
 	return t.Write(s.out)
 }
 

@@ -69,6 +69,7 @@ func (s *shell) nodeDiskList(c *cli.Context) error {
 		Node     uint32 `json:"node"`
 		NodeName string `json:"nodeName,omitempty"`
 		admin.Disk
+		ref string
 	}
 	lines := []line{}
 	for _, n := range nodes {
@@ -77,16 +78,16 @@ func (s *shell) nodeDiskList(c *cli.Context) error {
 			continue
 		}
 		for _, d := range n.Self.Disks {
-			lines = append(lines, line{uint32(n.ID), n.Name, d})
+			lines = append(lines, line{uint32(n.ID), n.Name, d, n.Ref()})
 		}
 	}
-	t := output.NewTable(output.Column{Title: "Node", Width: 4, Right: true}, nameColumn, output.Column{Title: "Directory", Width: 20}, output.Column{Title: "Id", Width: 36},
+	t := output.NewTable(nodeColumn, output.Column{Title: "Directory", Width: 20}, output.Column{Title: "Id", Width: 36},
 		output.Column{Title: "Class", Width: 5}, output.Column{Title: "Size", Width: 7, Right: true}, output.Column{Title: "Used", Width: 7, Right: true}, output.Column{Title: "Free", Width: 7, Right: true},
 		output.Column{Title: "Groups", Width: 6, Right: true}, output.Right("Sync", 7), output.Right("Read", 7), output.Column{Title: "State"})
 	for i := range lines {
 		d := &lines[i].Disk
 		t.Record(lines[i].Node, d.Path, d.ID, d.Size, d.Used, d.Avail, d.Groups, d.State, d.Total)
-		t.Row(fmt.Sprint(lines[i].Node), lines[i].NodeName, d.Path, d.ID, cmp.Or(d.Class, "-"), units.Human(d.Size), units.Human(d.Used), units.Human(d.Avail), fmt.Sprint(d.Groups),
+		t.Row(lines[i].ref, d.Path, d.ID, cmp.Or(d.Class, "-"), units.Human(d.Size), units.Human(d.Used), units.Human(d.Avail), fmt.Sprint(d.Groups),
 			latencyWords(d.Latency.Sync), latencyWords(d.Latency.Read), diskState(d))
 	}
 	return t.Print(s.out, style(c), lines)

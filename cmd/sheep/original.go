@@ -1,11 +1,10 @@
 package main
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -14,7 +13,8 @@ import (
 )
 
 // Called as dog or collie, the program answers as the original Sheepdog's tools did, so that old
-// scripts go on. This file has the words that differ, original_print.go the output.
+// scripts go on. This file has the words that differ, original_actions.go what the commands do
+// differently, and original_print.go the output.
 
 // originalName is the name that the program was called by, "" for its own.
 func originalName(line []string) string {
@@ -28,7 +28,7 @@ func originalName(line []string) string {
 
 // original changes the commands to the original's.
 func (s *shell) original(app *cli.App, name string) {
-	app.Name, app.HelpName = name, name
+	app.Name, app.HelpName, s.dog = name, name, true
 	app.Usage = "Sheepdog's commands as old scripts use them; new ones better call sheep"
 	find := func(path ...string) *cli.Command {
 		list, c := app.Commands, (*cli.Command)(nil)
@@ -59,11 +59,23 @@ func (s *shell) original(app *cli.App, name string) {
 	instead(s.alterCopy(true), "vdi", "alter-copy")
 	instead(s.defaultCopies(true), "cluster", "alter-copy")
 	instead(unasked(s.lockUnlock), "vdi", "lock", "unlock")
-	flags("vdi", "create",
-		&cli.BoolFlag{Name: "hyper", Aliases: []string{"y"}, Usage: "not needed: any VDI may have up to 16 PB", Hidden: true},
-		&cli.StringFlag{Name: "block_size_shift", Aliases: []string{"z"}, Usage: "not needed: objects have 4 MiB", Hidden: true})
 	independent := slices.IndexFunc(find("vdi", "clone").Flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), "copy") })
-	find("vdi", "clone").Flags[independent].(*cli.BoolFlag).Aliases = []string{"n"}
+	find("vdi", "clone").Flags[independent].(*cli.BoolFlag).Aliases = []string{"n", "no-share"}
+	flags("vdi", "clone", &cli.BoolFlag{Name: "prealloc", Aliases: []string{"P"}, Usage: "the same as --copy",
+		Action: func(c *cli.Context, on bool) error { return c.Set("copy", fmt.Sprint(on || c.Bool("copy"))) }})
+	flags("vdi", "snapshot", &cli.BoolFlag{Name: "reduce-identical-snapshots", Aliases: []string{"R"}, Usage: "take none if nothing was written since the last one"})
+	instead(s.originalSnapshot, "vdi", "snapshot")
+	flags("vdi", "restore", snapshotFlag)
+	instead(s.originalRestore, "vdi", "restore")
+	flags("cluster", "format", &cli.BoolFlag{Name: "strict", Aliases: []string{"t"}, Usage: "writes wait unless all copies are in sync"},
+		&cli.StringFlag{Name: "store", Aliases: []string{"b"}, Value: "plain", Usage: "plain or tree, which are the same here"})
+	find("node", "recovery").ArgsUsage = "[info] [MAX] [INTERVAL]"
+	add("node", &cli.Command{Name: "kill", Usage: "stop a node", ArgsUsage: "[ID]", Action: s.originalKill, Flags: withAsk(
+		&cli.BoolFlag{Name: "local", Aliases: []string{"l"}, Usage: "stop the node that is contacted"})})
+	add("cluster", &cli.Command{Name: "reweight", Usage: "not needed: a node's share follows its drives", Flags: withAsk(), Action: func(c *cli.Context) error {
+		_, err := request(s, c, "", (*manage.Client).ShortStatus)
+		return err
+	}})
 	recover := find("cluster", "recover")
 	recover.Subcommands = append(recover.Subcommands,
 		&cli.Command{Name: "enable", Usage: "rebuild the data of nodes that stay down", Flags: withAsk(), Action: s.originalRecover("default")},
@@ -76,9 +88,13 @@ func (s *shell) original(app *cli.App, name string) {
 	add("node", &cli.Command{Name: "md", Usage: "manage the drives of a node", Subcommands: []*cli.Command{
 		{Name: "info", Usage: "list the drives of the node", Action: s.originalDisks, Flags: withAsk(
 			&cli.BoolFlag{Name: "all", Aliases: []string{"A"}, Usage: "list those of all nodes"})},
-		{Name: "plug", Usage: "add a drive to the node", ArgsUsage: "DIR", Flags: withAsk(forceFlag), Action: s.nodeDiskAdd},
-		{Name: "unplug", Usage: "remove a drive from the node", ArgsUsage: "DIR", Flags: withAsk(), Action: s.nodeDiskRemove},
+		{Name: "plug", Usage: "add a drive to the node", ArgsUsage: "DIR", Flags: withAsk(forceFlag), Action: eachDrive(s.nodeDiskAdd)},
+		{Name: "unplug", Usage: "remove a drive from the node", ArgsUsage: "DIR", Flags: withAsk(), Action: eachDrive(s.nodeDiskRemove)},
 	}})
+	for command, options := range ignoredOptions {
+		c := find(strings.Fields(command)...)
+		c.Flags = slices.Concat(c.Flags, hiddenFlags(options))
+	}
 	checkArguments("", app.Commands)
 	instead(s.originalDelete, "vdi", "delete") // it takes only one name
 	for _, g := range gone {
@@ -91,13 +107,41 @@ func (s *shell) original(app *cli.App, name string) {
 	s.like(app.Commands)
 }
 
+// ignoredOptions are options of the original that mean nothing here. Those with = take a value.
+var ignoredOptions = map[string]string{
+	"vdi create":              "hyper,y block_size_shift,z=",
+	"vdi write":               "writeback,w",
+	"vdi check":               "exist,e snapshot,s=",
+	"vdi delete":              reclaimOptions + " max-reclaim,m=",
+	"vdi rollback":            reclaimOptions + " verbose,v",
+	"vdi restore":             reclaimOptions,
+	"node recovery":           "progress,P",
+	"node md unplug":          "force,f",
+	"cluster info":            "diff,d",
+	"cluster format":          "lock,l recyclevid,R fixedvnodes,V avoid-diskfull,F block_size_shift,z=",
+	"cluster recover enable":  "force,f",
+	"cluster recover disable": "force,f",
+}
+
+const reclaimOptions = "nr-batched-reclamation,B= reclamation-interval,I="
+
+func hiddenFlags(options string) (flags []cli.Flag) {
+	for option := range strings.FieldsSeq(options) {
+		option, takesValue := strings.CutSuffix(option, "=")
+		if names := strings.Split(option, ","); takesValue {
+			flags = append(flags, &cli.StringFlag{Name: names[0], Aliases: names[1:], Hidden: true})
+		} else {
+			flags = append(flags, &cli.BoolFlag{Name: names[0], Aliases: names[1:], Hidden: true})
+		}
+	}
+	return flags
+}
+
 // gone are commands of the original whose place something else has taken.
 var gone = []struct{ group, name, instead string }{
-	{"node", "kill", "stop the service on that node, or call `sheep cluster shutdown` for all"},
 	{"node", "stat", "http://NODE:7000/metrics has these numbers"},
 	{"node", "log", "start the node with --log-level"},
 	{"node", "vnodes", "start the node with --vnodes"},
-	{"cluster", "reweight", "start a node with another --vnodes to change its share"},
 	{"cluster", "snapshot", "`sheep vdi backup` writes disks to files"},
 	{"vdi", "cache", "there is no object cache"},
 }
@@ -107,7 +151,8 @@ var gone = []struct{ group, name, instead string }{
 func (s *shell) like(commands []*cli.Command) {
 	for _, c := range commands {
 		s.like(c.Subcommands)
-		if action := c.Action; action != nil && len(c.Subcommands) == 0 && c.Name != "setattr" && c.Name != "getattr" {
+		if action := c.Action; action != nil && len(c.Subcommands) == 0 {
+			keepsCodes := c.Name == "setattr" || c.Name == "getattr"
 			c.Flags = append(slices.Clip(c.Flags), &cli.BoolFlag{Name: "time", Aliases: []string{"T"}, Usage: "say how long it took"})
 			c.Action = func(c *cli.Context) error {
 				begun := time.Now()
@@ -115,68 +160,11 @@ func (s *shell) like(commands []*cli.Command) {
 				if c.Bool("time") {
 					s.printf("\nElapsed time: %.3f seconds\n", time.Since(begun).Seconds())
 				}
-				if code := exitCode(err); code == exitExists || code == exitMissing || code == exitFull {
-					return &coded{exitFailed, errorLine(err)}
+				if code := exitCode(err); !keepsCodes && (code == exitExists || code == exitMissing || code == exitFull) {
+					return &coded{exitFailed, originalLine(err)}
 				}
 				return err
 			}
 		}
-	}
-}
-
-// unasked is an action that the original did without a question.
-func unasked(action cli.ActionFunc) cli.ActionFunc {
-	return func(c *cli.Context) error {
-		if err := c.Set("force", "true"); err != nil {
-			return err
-		}
-		return action(c)
-	}
-}
-
-// originalDelete asks nobody. What is not there needs no deletion: the program says so and
-// succeeds, and OpenStack's driver rests on both.
-func (s *shell) originalDelete(c *cli.Context) error {
-	if err := arguments(c, "NAME"); err != nil {
-		return err
-	}
-	err := unasked(s.vdiDelete)(c)
-	if errors.Is(err, fs.ErrNotExist) {
-		fmt.Fprintln(s.err, errorLine(err))
-		return nil
-	}
-	return err
-}
-
-// originalObject takes the words of collie and those of dog.
-func (s *shell) originalObject(c *cli.Context) error {
-	if c.NArg() == 2 && c.Args().First() != "location" {
-		return usagef("%s %s does not exist here; Usage: %[1]s %[3]s", c.Command.HelpName, c.Args().First(), c.Command.ArgsUsage)
-	}
-	return s.vdiObject(c)
-}
-
-// originalFormat takes more copies than there are nodes, with a warning.
-func (s *shell) originalFormat(c *cli.Context) error {
-	err := s.clusterFormat(c)
-	refusal, ok := errors.AsType[*manage.Error](err)
-	if !ok || refusal.Reason != manage.TooFewNodes {
-		return err
-	}
-	fmt.Fprintf(s.err, "Warning: %s; continuing anyway\n", refusal.Text)
-	return unasked(s.clusterFormat)(c)
-}
-
-// never is after what time a node is given up while recovery is disabled.
-const never = 365 * 24 * time.Hour
-
-// originalRecover sets after what time nodes are given up.
-func (s *shell) originalRecover(value string) cli.ActionFunc {
-	return func(c *cli.Context) error {
-		err := perform(s, c, "Failed to "+c.Command.Name+" recovery", (*manage.Client).Configure, manage.ConfigureRequest{Key: "rebuild-after", Value: value})
-		if err == nil {
-			s.printf("Cluster recovery: %s\n", c.Command.Name)
-		}
-		return err
 	}
 }

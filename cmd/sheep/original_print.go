@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -123,6 +124,9 @@ func (s *shell) originalSpace(c *cli.Context) error {
 }
 
 func (s *shell) originalRecovery(c *cli.Context) error {
+	if c.NArg() > 0 && c.Args().First() != "info" {
+		return usagef("%s %s does not exist here: `sheep cluster set recovery-speed` limits the recovery", c.Command.HelpName, c.Args().First())
+	}
 	return show(s, c, "", (*manage.Client).Recovery, func(rows []admin.Recovery) error {
 		s.inform(c, "Nodes In Recovery:\n  Id   Host:Port         V-Nodes       Zone       Progress\n")
 		for _, r := range rows {
@@ -193,8 +197,21 @@ func (s *shell) originalVDIs(c *cli.Context) error {
 				kind = " "
 			}
 			s.printf("%s %-8s %5d %7s %7s %7s %s  %7s %6s %13s %3s\n", kind, r.Name, r.ID, originalSize(r.Size), originalSize(r.Used), originalSize(r.Shared),
-				units.Minute(r.Created), strings.TrimLeft(r.Vid, "0"), strconv.Itoa(r.Copies), r.Tag, strconv.Itoa(blockSizeShift))
+				units.Minute(r.Created), strings.TrimLeft(r.Vid, "0"), cmp.Or(r.Code, strconv.Itoa(r.Copies)), r.Tag, strconv.Itoa(blockSizeShift))
 		}
 		return nil
 	})
+}
+
+// openFailure matches the error of manage.Lookup: the name, and a snapshot's number or tag.
+var openFailure = regexp.MustCompile(`^(Failed to open VDI [^ :]*)(?: \(snapshot: (?:(\d{1,7})|(.*))\))?: `)
+
+// originalLine is errorLine, with a missing VDI or snapshot in the original's words.
+func originalLine(err error) string {
+	text := errorLine(err)
+	m := openFailure.FindStringSubmatch(text)
+	if m == nil {
+		return text
+	}
+	return fmt.Sprintf("%s (snapshot id: %s snapshot tag: %s): %s", m[1], cmp.Or(m[2], "0"), m[3], text[len(m[0]):])
 }

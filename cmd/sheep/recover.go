@@ -21,7 +21,7 @@ func (s *shell) recoverForce(c *cli.Context) error {
 	var p manage.ForcePlan
 	err := s.manage(c, "Failed to recover", func(ctx context.Context, m *manage.Client) (err error) {
 		// The question has a line for each VDI. Names and tags cannot contain line breaks.
-		m.Observer.Confirm = func(n manage.Notice) error { return s.confirm(c, strings.Split(n.Text, "\n")...) }
+		m.Observer.Confirm = func(n manage.Notice) error { return s.confirm(c, strings.Split(advised(n), "\n")...) }
 		p, err = m.ForceRecovery(ctx, manage.ForceRequest{})
 		return err
 	})

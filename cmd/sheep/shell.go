@@ -38,6 +38,7 @@ type shell struct {
 	err    io.Writer     // takes one line at a time, and escapes it
 	stdout io.Writer     // beneath out
 	waits  *waiting.Monitor
+	dog    bool              // called as dog or collie
 	logs   []*logsink.Writer // beneath both streams of a service
 }
 
@@ -69,7 +70,7 @@ func candidates(c *cli.Context) ([]string, error) {
 	}
 	text := cmp.Or(c.String("address"), nodes.Configured().Own)
 	list := nodes.Split(text, port)
-	if len(list) == 0 {
+	if len(list) == 0 || strings.Contains(text, "/") {
 		return nil, usagef("Invalid address '%s': use HOST[:PORT],...", text)
 	}
 	return list, nil

@@ -1,8 +1,14 @@
 package main
 
 import (
+	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
@@ -16,5 +22,43 @@ func joinSizes(l *cmdline.Line) {
 		if size && units.IsUnit(l.Args[i+1]) {
 			l.Args = slices.Replace(l.Args, i, i+2, l.Args[i]+" "+l.Args[i+1])
 		}
+	}
+}
+
+// newSize reads the SIZE of `vdi resize`. With a sign, it is relative to the VDI's size.
+func (s *shell) newSize(c *cli.Context, name, text string) (uint64, error) {
+	if !strings.HasPrefix(text, "+") && !strings.HasPrefix(text, "-") {
+		return sizeArgument(text)
+	}
+	change, err := units.ParseSize(text[1:])
+	if err != nil {
+		return 0, usagef("%s: %v", c.Command.HelpName, err)
+	}
+	switch v, err := s.find(c, name, ""); {
+	case err != nil:
+		return 0, err
+	case text[0] == '+' && change > state.SizeMax-v.Size:
+		return 0, usagef("Invalid size '%s': a VDI has at most %s", text, units.Human(state.SizeMax))
+	case text[0] == '+':
+		return state.RoundSize(v.Size + change)
+	case change >= v.Size:
+		return 0, usagef("Invalid size '%s': VDI %s has only %s", text, name, units.Human(v.Size))
+	default:
+		return state.RoundSize(v.Size - change)
+	}
+}
+
+// sizeRemark explains a tiny size without a unit, which rbd and lvm take for megabytes. It is ""
+// for any other size.
+func sizeRemark(text string) string {
+	if n, err := strconv.ParseUint(strings.TrimLeft(text, "+-"), 10, 64); err != nil || n >= 1<<20 {
+		return ""
+	}
+	return fmt.Sprintf("The size %[1]s is in bytes; megabytes are written as %[1]sM, and gigabytes as %[1]sG.", text)
+}
+
+func (s *shell) remarkOnSize(text string) {
+	if remark := sizeRemark(text); remark != "" && !s.dog {
+		fmt.Fprintln(s.err, remark)
 	}
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"io/fs"
 	"slices"
 	"strings"
 
@@ -19,7 +18,7 @@ import (
 )
 
 var (
-	snapshotFlag = &cli.StringFlag{Name: "snapshot", Aliases: []string{"s"}, Usage: "the snapshot with this `TAG` or number"}
+	snapshotFlag = &cli.StringFlag{Name: "snapshot", Aliases: []string{"s"}, Usage: "the snapshot with this `TAG` or number; the same as NAME:TAG"}
 	verboseFlag  = &cli.BoolFlag{Name: "verbose", Aliases: []string{"v"}, Usage: "print the new VDI id"}
 	copiesFlag   = copiesFlagOr("the cluster's default")
 	itemFlag     = &cli.Uint64Flag{Name: "id", DefaultText: "none", Usage: "the item of the trash with this `ID`, as sheep vdi list --trash shows it"}
@@ -63,24 +62,24 @@ func (s *shell) vdiCommand() *cli.Command {
 // vdiExamples go into --help and the manual page.
 var vdiExamples = map[string][]string{
 	"vdi create":      {"sheep vdi create vm1 20G", "sheep vdi create scratch 1.5T --copies 2 --json", "sheep vdi create archive 2T -c 4:2", "sheep vdi create secret 20G --encrypt --key-file secret.key"},
-	"vdi list":        {"sheep vdi list", "sheep vdi list vm1 --json", "sheep vdi list --trash"},
+	"vdi list":        {"sheep vdi list", "sheep vdi list vm1 --json", "sheep vdi list 'web-*'", "sheep vdi list --trash"},
 	"vdi info":        {"sheep vdi info vm1", "sheep vdi info vm1 --json"},
 	"vdi top":         {"sheep vdi top", "sheep vdi top --sort latency -n 5", "sheep vdi top vm1 --json"},
 	"vdi xml":         {"sheep vdi xml vm1", "sheep vdi xml data --target vdb --vhost-user"},
 	"vdi tree":        {"sheep vdi tree"},
 	"vdi graph":       {"sheep vdi graph | dot -Tsvg >disks.svg"},
 	"vdi check":       {"sheep vdi check vm1"},
-	"vdi delete":      {"sheep vdi delete vm1 -s monday", "sheep vdi delete vm1 --with-snapshots", "sheep vdi delete scratch --purge"},
-	"vdi undelete":    {"sheep vdi undelete vm1", "sheep vdi undelete vm1 --as vm1-old", "sheep vdi undelete vm1 -s monday"},
-	"vdi snapshot":    {"sheep vdi snapshot vm1 -s monday", "sheep vdi snapshot db db-log -s before-upgrade"},
-	"vdi clone":       {"sheep vdi clone debian -s v1 vm2", "sheep vdi clone db --at 14:02:30 db-before"},
+	"vdi delete":      {"sheep vdi delete vm1:monday", "sheep vdi delete vm1 --with-snapshots", "sheep vdi delete scratch --purge"},
+	"vdi undelete":    {"sheep vdi undelete vm1", "sheep vdi undelete vm1 --as vm1-old", "sheep vdi undelete vm1:monday"},
+	"vdi snapshot":    {"sheep vdi snapshot vm1:monday", "sheep vdi snapshot db db-log -s before-upgrade"},
+	"vdi clone":       {"sheep vdi clone debian:v1 vm2", "sheep vdi clone db --at 14:02:30 db-before"},
 	"vdi history":     {"sheep vdi history db"},
-	"vdi rollback":    {"sheep vdi rollback vm1 -s monday", "sheep vdi rollback db db-log --at 14:02:30", "sheep vdi rollback vm1 --undo"},
+	"vdi rollback":    {"sheep vdi rollback vm1:monday", "sheep vdi rollback db db-log --at 14:02:30", "sheep vdi rollback vm1 --undo"},
 	"vdi rename":      {"sheep vdi rename vm1 web1"},
 	"vdi share":       {"sheep vdi share quorum-disk"},
 	"vdi unshare":     {"sheep vdi unshare quorum-disk"},
 	"vdi change-key":  {"sheep vdi change-key vm1 --key-file old.key --new-key-file new.key"},
-	"vdi resize":      {"sheep vdi resize vm1 40G"},
+	"vdi resize":      {"sheep vdi resize vm1 40G", "sheep vdi resize vm1 +10G"},
 	"vdi alter-copy":  {"sheep vdi alter-copy vm1 --copies 3", "sheep vdi alter-copy vm1 --compress", "sheep vdi alter-copy vm1 -c 4:2", "sheep vdi alter-copy vm1 --class ssd"},
 	"vdi compact":     {"sheep vdi compact debian"},
 	"vdi read":        {"sheep vdi read vm1 0 512 | od -c"},
@@ -148,6 +147,9 @@ func (s *shell) vdiCreate(c *cli.Context) (err error) {
 			return err
 		}
 		v, err := m.CreateVDI(ctx, r)
+		if err == nil {
+			s.remarkOnSize(c.Args().Get(1))
+		}
 		if err == nil && style(c) == output.JSON {
 			return s.printNew(ctx, m, r)
 		} else if err == nil && c.Bool("verbose") {
@@ -176,9 +178,7 @@ func (s *shell) vdiClone(c *cli.Context) error {
 	r := manage.CreateRequest{Name: c.Args().Get(1), From: name + ":" + snap, FullCopy: c.Bool("copy"), MultiWriter: c.Bool("shared")}
 	switch {
 	case snap == "":
-		return usagef("sheep vdi clone: Only snapshot VDIs can be cloned: name the snapshot with -s")
-	case strings.Contains(name, ":"):
-		return manage.Refuse(fs.ErrNotExist, "", "Failed to open VDI %s: No VDI found", name)
+		return snapshotMissing(name, "sheep vdi clone: Only snapshot VDIs can be cloned: name the snapshot with -s")
 	case !r.FullCopy && (c.IsSet("encrypt") || cliflags.KeyGiven(c)):
 		return usagef("sheep vdi clone: --encrypt and keys need --copy, because a clone shares the snapshot's blocks and key")
 	}
@@ -206,18 +206,20 @@ func (s *shell) vdiRename(c *cli.Context) error {
 }
 
 func (s *shell) vdiResize(c *cli.Context) error {
-	size, err := sizeArgument(c.Args().Get(1))
+	typed := c.Args().Get(1)
+	size, err := s.newSize(c, c.Args().First(), typed)
 	if err != nil {
 		return err
 	}
 	r := manage.ResizeRequest{Name: c.Args().First(), Size: size, Reconnect: c.Bool("reconnect")}
-	return s.manage(c, "Failed to resize VDI "+r.Name, func(ctx context.Context, m *manage.Client) error {
-		if _, err := m.ResizeVDI(ctx, r); manage.ReasonOf(err) != manage.WouldShrink {
+	err = s.manage(c, "Failed to resize VDI "+r.Name, func(ctx context.Context, m *manage.Client) error {
+		if _, err := m.ResizeVDI(ctx, r); manage.ReasonOf(err) != manage.WouldShrink || typed[0] == '+' {
 			return err
 		}
 		if r.Reconnect {
 			return usagef("sheep vdi resize: --reconnect is only for a VDI that grows, because a VDI must be closed to shrink")
 		}
+		m.Observer.Confirm = func(n manage.Notice) error { return s.confirm(c, strings.TrimSpace(n.Text+" "+sizeRemark(typed))) }
 		_, v, err := m.Find(ctx, r.Name, "")
 		if err == nil {
 			s.moveLocally(c, m).Keys, err = keysFor(c, v, true)
@@ -227,6 +229,10 @@ func (s *shell) vdiResize(c *cli.Context) error {
 		}
 		return err
 	})
+	if err == nil {
+		s.remarkOnSize(typed)
+	}
+	return err
 }
 
 // vdiCheck compares the copies of disks, one after the other.
@@ -241,7 +247,9 @@ func (s *shell) vdiCheck(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := s.checkVerdict(c, v, "check of "+name); err != nil && first == nil {
+		if s.dog && v.OK && v.Repaired == 0 && style(c) == output.Text {
+			s.printf("finish check&repair %s\n", name)
+		} else if err := s.checkVerdict(c, v, "check of "+name); err != nil && first == nil {
 			first = err
 		}
 	}

@@ -51,7 +51,7 @@ func (s *shell) vdiRollback(c *cli.Context) error {
 	case undo:
 		return perform(s, c, "Failed to undo the rollback of VDI "+r.Name, (*manage.Client).UndoRollback, manage.VDIRequest{Name: r.Name})
 	case r.Snapshot == "":
-		return usagef("sheep vdi rollback: name a snapshot of %s with -s", r.Name)
+		return snapshotMissing(r.Name, "sheep vdi rollback: name a snapshot of "+r.Name+" with -s")
 	}
 	return perform(s, c, fmt.Sprintf("Failed to roll back VDI %s to snapshot %s", r.Name, r.Snapshot), (*manage.Client).RollBack, r)
 }
@@ -64,11 +64,14 @@ func (s *shell) vdiDelete(c *cli.Context) error {
 		return err
 	case r.Snapshot == "" && c.IsSet("snapshot"):
 		return usagef("sheep vdi delete: the snapshot's tag is empty")
-	case c.IsSet("id") && (!r.Purge || r.Snapshot != "" || r.WithSnapshots):
+	case c.IsSet("id") && (!r.Purge || r.Snapshot != "" || strings.Contains(strings.Join(names, ""), ":") || r.WithSnapshots):
 		return usagef("sheep vdi delete: --id needs --purge, and takes neither -s nor --with-snapshots")
 	}
 	for i, name := range names {
-		r.Name = name
+		r := r
+		if r.Name = name; strings.Contains(name, ":") {
+			r.Name, r.Snapshot, _ = strings.Cut(name, ":")
+		}
 		if err := s.deleteOne(c, r); err != nil && i+1 < len(names) {
 			return fmt.Errorf("%w; not deleted either: %s", err, strings.Join(names[i+1:], ", "))
 		} else if err != nil {
@@ -83,10 +86,13 @@ func (s *shell) deleteOne(c *cli.Context, r manage.DeleteRequest) error {
 		return perform(s, c, "Failed to purge VDI "+r.Name, (*manage.Client).PurgeTrash, manage.PurgeRequest{Name: r.Name, ID: c.Uint64("id")})
 	}
 	d, err := call(s, c, "Failed to delete "+subject(r.Name, r.Snapshot), (*manage.Client).DeleteVDI, r)
-	if d.Remains != nil && c.Bool("force") { // otherwise it was part of the question
+	if d.Remains != nil && c.Bool("force") && !s.dog { // otherwise it was part of the question
 		fmt.Fprintln(s.err, advised(*d.Remains))
 	}
-	return err
+	if d.Remains != nil && err == nil && c.Bool("raw") && !s.dog { // zfs destroy -r takes the snapshots along
+		fmt.Fprintln(s.err, "Warning: -r stands for --raw, not for --with-snapshots.")
+	}
+	return s.explainMissing(c, err, r.Snapshot, r.Name)
 }
 
 func subject(name, snap string) string {

@@ -86,14 +86,15 @@ func fetchDetails(m *manage.Client, ctx context.Context, name string) (d vdiDeta
 	if d.VDI, err = m.GetVDI(ctx, manage.VDIRequest{Name: name}); err != nil {
 		return d, err
 	}
-	if d.Locks, err = m.ListLocks(ctx, struct{}{}); err != nil {
-		return d, err
-	}
-	d.Locks = slices.DeleteFunc(d.Locks, func(l manage.Lock) bool { return l.Name != name })
 	now, err := m.Family(ctx, name)
 	if err != nil {
 		return d, err
 	}
+	family := manage.Manager{Cluster: knownMap{m.Cluster, now}}
+	if d.Locks, err = family.ListLocks(ctx, struct{}{}); err != nil {
+		return d, err
+	}
+	d.Locks = slices.DeleteFunc(d.Locks, func(l manage.Lock) bool { return l.Name != name })
 	d.Exports = slices.DeleteFunc(manage.ExportsOf(now), func(x manage.Export) bool { return x.VDI != name })
 	d.Fills = slices.DeleteFunc(manage.FillsOf(now), func(f manage.Fill) bool { return !slices.Contains(f.VDIs, name) })
 	set := now.MirrorOf(now.Working(name))
@@ -112,6 +113,14 @@ func fetchDetails(m *manage.Client, ctx context.Context, name string) (d vdiDeta
 	}
 	return d, err
 }
+
+// knownMap spares an operation the transfer of the whole cluster map.
+type knownMap struct {
+	manage.Cluster
+	known *state.Map
+}
+
+func (k knownMap) Map(context.Context) (*state.Map, error) { return k.known, nil }
 
 // infoItem is a label with its lines. Without lines it is left out.
 type infoItem struct {
@@ -189,6 +198,11 @@ func (d *vdiDetails) sizeText() string {
 	if d.Used == nil {
 		return text + "; its use is unknown while a node does not answer"
 	}
+	if *d.Used == 0 && d.From != "" {
+		return text + "; it uses no space, and shares all its data with " + d.From
+	} else if *d.Used == 0 {
+		return text + "; it uses no space"
+	}
 	if text += "; it uses " + units.Human(*d.Used); len(d.Snapshots)+d.Minutely > 0 {
 		text += " with its snapshots"
 	}
@@ -213,7 +227,7 @@ func (d *vdiDetails) healthText() string {
 	if d.Health == "" || d.Health == "healthy" {
 		return cmp.Or(d.Health, "unknown")
 	}
-	return d.Health + "; `sheep status` says why"
+	return d.Health + "; `sheep status` on a node says why"
 }
 
 // users has a line for each client that has the VDI or a snapshot open, writers first.
@@ -281,7 +295,11 @@ func (d *vdiDetails) attachLines(name, nodes string) []string {
 	if nodes != "" {
 		command += " -a " + state.Quote(nodes)
 	}
-	if d.Standby {
+	onlySnapshots := d.Vid == "" && len(d.Snapshots) > 0 // are granted to the caller
+	if onlySnapshots {
+		name = state.Quote(d.Snapshots[len(d.Snapshots)-1].Export)
+	}
+	if d.Standby || onlySnapshots {
 		command += " -r"
 	}
 	if d.Encryption != nil {

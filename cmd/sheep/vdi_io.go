@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -182,6 +183,9 @@ func (s *shell) vdiWrite(c *cli.Context) error {
 	}
 	name := c.Args().First()
 	return s.withDisk(c, "Failed to write VDI "+name, name, "", false, func(d *client.Disk, _ *image.Source) error {
+		if s.dog && offset <= d.Size() { // the original stops at the end
+			length = min(length, d.Size()-offset)
+		}
 		size, wanted := d.Size(), length
 		if offset > size || length > size-offset {
 			return fmt.Errorf("offset %d and length %d are past its end at %d", offset, length, size)
@@ -192,7 +196,12 @@ func (s *shell) vdiWrite(c *cli.Context) error {
 		in, to, bars := image.Interruptible(c.Context, s.input(), wanted), vdi.NewStream(c.Context, d), bars{s: s}
 		defer bars.end()
 		written, err := image.Write(c.Context, to, in, offset, length, bars.report)
-		if err = cmp.Or(err, to.Flush()); err != nil {
+		if end := offset + written; s.dog && err == nil && !whole && written < length {
+			// The original pads short input, but only within the object in which it ends.
+			zeros := make([]byte, min(length-written, objectBytes-end%objectBytes))
+			_, err = image.Write(c.Context, to, bytes.NewReader(zeros), end, uint64(len(zeros)), bars.report)
+		}
+		if err = cmp.Or(err, to.Flush()); err != nil || s.dog {
 			return err
 		}
 		if !whole && written < length {

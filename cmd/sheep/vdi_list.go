@@ -3,7 +3,10 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -59,6 +62,11 @@ type vdiRow struct {
 	Attributes map[string]string `json:"attributes,omitempty"`
 }
 
+// hasTag reports whether the row is the snapshot with a tag or number. All rows have the tag "".
+func (r *vdiRow) hasTag(tag string) bool {
+	return tag == "" || r.ID > 0 && (r.Tag == tag || fmt.Sprint(r.ID) == tag)
+}
+
 // layout is the column Copies. During `vdi alter-copy` it has the old layout and the new one.
 func (r *vdiRow) layout() string {
 	from := strings.TrimSpace(r.Short(cmp.Or(r.FromCopies, r.Copies)) + " " + r.Class)
@@ -76,7 +84,11 @@ func (s *shell) listVDIs(c *cli.Context, show func(output.Style, []vdiRow) error
 	if c.Bool("trash") {
 		return s.listTrash(c)
 	}
-	name := c.Args().First()
+	name, tag, _ := strings.Cut(c.Args().First(), ":")
+	pattern := ""
+	if strings.ContainsAny(name, "*?[") && !s.dog {
+		name, pattern = "", name
+	}
 	return s.askFor(c, listTimeout, func(ctx context.Context, a *manage.Client) error {
 		fetch := a.Map
 		if name != "" {
@@ -85,6 +97,9 @@ func (s *shell) listVDIs(c *cli.Context, show func(output.Style, []vdiRow) error
 		m, err := fetch(ctx)
 		if err != nil {
 			return err
+		}
+		if pattern != "" && m.Newest(pattern) != nil { // a name may have such characters
+			name, pattern = pattern, ""
 		}
 		usage := manage.Usage{}
 		if len(m.VDIs) > 0 {
@@ -104,7 +119,10 @@ func (s *shell) listVDIs(c *cli.Context, show func(output.Style, []vdiRow) error
 		}
 		rows, hidden, bytes := []vdiRow{}, 0, uint64(0)
 		for _, row := range vdiRows(m, usage, footprints, health, name) {
-			if row.Minutely && !c.Bool("minutely") {
+			if matches, _ := path.Match(pattern, row.Name); pattern != "" && !matches || !row.hasTag(tag) {
+				continue
+			}
+			if row.Minutely && !c.Bool("minutely") && tag == "" {
 				hidden, bytes = hidden+1, bytes+row.Used
 			} else {
 				rows = append(rows, row)
@@ -112,6 +130,12 @@ func (s *shell) listVDIs(c *cli.Context, show func(output.Style, []vdiRow) error
 		}
 		if err = show(style(c), rows); err == nil && hidden > 0 && style(c) != output.Raw && style(c) != output.JSON {
 			fmt.Fprintf(s.err, "--minutely also lists %s with %s.\n", units.Count(hidden, "minutely snapshot", "minutely snapshots"), units.Human(bytes))
+		}
+		if len(rows)+hidden == 0 && name != "" && style(c) == output.Text && !s.dog {
+			// Scripts test for a VDI by an empty list, so this is no failure.
+			if _, missing := manage.Lookup(m, name, tag); errors.Is(missing, fs.ErrNotExist) {
+				fmt.Fprintln(s.err, s.explainMissing(c, missing, tag, name))
+			}
 		}
 		return err
 	})

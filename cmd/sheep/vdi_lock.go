@@ -1,8 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -16,14 +18,34 @@ func (s *shell) lockList(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if name, tag, _ := strings.Cut(c.Args().First(), ":"); c.NArg() > 0 {
+		locks = slices.DeleteFunc(locks, func(l manage.Lock) bool {
+			return l.Name != name || tag != "" && l.Tag != tag && fmt.Sprint(l.ID) != tag
+		})
+		if len(locks) == 0 { // a mistyped name must not look unused
+			if _, err := s.find(c, name, tag); err != nil {
+				return err
+			}
+		}
+	}
+	owner := "Client"
+	if s.dog {
+		owner = "Owner node(s)"
+	}
+	if style(c) == output.Text {
+		slices.SortStableFunc(locks, func(a, b manage.Lock) int { return strings.Compare(a.Name, b.Name) })
+	}
 	columns := []output.Column{{Width: 1}, {Title: "Name", Width: 8, Gap: 1}, {Title: "Id", Width: 5, Right: true, Gap: 1},
-		{Title: "VDI id", Width: 7, Right: true, Gap: 1}, {Title: "Since", Width: 19}, {Title: "Owner node(s)"}, {Title: "Access"}}
+		{Title: "VDI id", Width: 7, Right: true, Gap: 1}, {Title: "Since", Width: 19}, {Title: owner}, {Title: "Access"}}
 	if slices.ContainsFunc(locks, func(l manage.Lock) bool { return l.Guest != "" }) {
 		columns = append(columns, output.Column{Title: "Guest"})
 	}
 	t := output.NewTable(columns...)
 	for _, l := range locks {
 		row := []string{"", l.Name, fmt.Sprint(l.ID), l.Vid, l.Since.Local().Format(time.DateTime), l.Owner, lockAccess(l), l.Guest}
+		if !s.dog { // its scripts take the last word of a writer's line for the owner
+			row[6] = cmp.Or(row[6], "writes")
+		}
 		t.Row(row[:len(columns)]...)
 		fields := []any{l.Name, l.ID, l.Vid, l.Since, l.Owner}
 		if l.ReadOnly {

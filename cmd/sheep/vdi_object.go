@@ -40,11 +40,11 @@ func (s *shell) vdiObject(c *cli.Context) error {
 		if c.IsSet("index") && (only < 0 || only >= objects) {
 			return usagef("Invalid index %d: VDI %s has objects 0 to %d", only, v.Name, objects-1)
 		}
-		return s.printObjects(style(c), m, v, only, objects)
+		return s.printObjects(c.Context, style(c), m, v, only, objects)
 	})
 }
 
-func (s *shell) printObjects(st output.Style, m *state.Map, v *state.VDI, only, objects int64) error {
+func (s *shell) printObjects(ctx context.Context, st output.Style, m *state.Map, v *state.VDI, only, objects int64) error {
 	from, to := int64(0), objects
 	if only >= 0 {
 		from, to = only, only+1
@@ -55,18 +55,18 @@ func (s *shell) printObjects(st output.Style, m *state.Map, v *state.VDI, only, 
 			names[i] = m.NodeTitle(n.ID)
 		}
 	}
-	err := writeObjects(s.out, st, func(yield func(objectRow) bool) {
-		for i := from; i < to; i++ {
+	err := writeObjects(s.out, st, names, func(yield func(objectRow) bool) {
+		for i := from; i < to && ctx.Err() == nil; i++ {
 			if !yield(locate(m, v, uint32(i), names)) {
 				return
 			}
 		}
 	})
-	return cmp.Or(err, s.out.Flush())
+	return cmp.Or(err, ctx.Err(), s.out.Flush())
 }
 
 // writeObjects keeps no row: a large disk has millions.
-func writeObjects(w io.Writer, st output.Style, rows iter.Seq[objectRow]) error {
+func writeObjects(w io.Writer, st output.Style, names []string, rows iter.Seq[objectRow]) error {
 	switch st {
 	case output.JSON:
 		return output.List(w, rows)
@@ -84,6 +84,9 @@ func writeObjects(w io.Writer, st output.Style, rows iter.Seq[objectRow]) error 
 	}
 	t := output.NewTable(output.Column{Title: "Index", Width: 8}, output.Column{Title: "Object", Width: 16}, output.Column{Title: "Group", Width: 6},
 		output.Column{Title: "Primary", Width: 18}, output.Column{Title: "In sync"})
+	for _, name := range names {
+		t.Row("", "", "", name)
+	}
 	return t.WriteRows(w, func(yield func([]string) bool) {
 		for row := range rows {
 			if !yield([]string{fmt.Sprintf("%08x", row.Index), row.Object, row.Group, row.Primary, fmt.Sprint(row.InSync)}) {

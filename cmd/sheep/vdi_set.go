@@ -35,7 +35,7 @@ func (s *shell) propertyCommands() []*cli.Command {
 			&cli.StringFlag{Name: "new-key-file", Usage: "`PATH` of the new key"},
 			&cli.StringFlag{Name: "new-key-command", Usage: "a shell `COMMAND` that prints the new key"})},
 		{Name: "lock", Usage: "list and break the locks of clients", Subcommands: []*cli.Command{
-			{Name: "list", Usage: "list the clients that have a VDI or a snapshot open; the column Access marks readers and handovers", Flags: withAsk(), Action: s.lockList},
+			{Name: "list", Usage: "list the clients that have a VDI or a snapshot open", ArgsUsage: "[NAME]", Flags: withAsk(), Action: s.lockList},
 			{Name: "unlock", Usage: "break the lock on a VDI; its client gets I/O errors", ArgsUsage: "NAME", Flags: withAsk(forceFlag), Action: s.lockUnlock},
 		}},
 		{Name: "set", Usage: "change or list a VDI's settings", ArgsUsage: "NAME [KEY=VALUE]...", Description: diskSettingsHelp(), Flags: withAsk(), Action: s.vdiSet},
@@ -115,8 +115,11 @@ func ceilingsText(m *state.Map, v *state.VDI) string {
 func (s *shell) vdiSetattr(c *cli.Context) (err error) {
 	r := manage.SetAttributeRequest{Name: c.Args().Get(0), Key: c.Args().Get(1), Exclusive: c.Bool("exclusive")}
 	what := "Failed to change attributes of VDI " + r.Name
+	if s.dog {
+		what = ""
+	}
 	switch {
-	case c.Bool("delete") && (c.NArg() > 2 || r.Exclusive):
+	case c.Bool("delete") && (c.NArg() > 2 && !s.dog || r.Exclusive):
 		return usagef("sheep vdi setattr: -d takes neither VALUE nor -x")
 	case c.Bool("delete"):
 		return perform(s, c, what, (*manage.Client).DeleteAttribute, manage.AttributeRequest{Name: r.Name, Key: r.Key})

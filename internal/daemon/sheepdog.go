@@ -44,6 +44,13 @@ func (n *Node) serveSheepdog() *server.Server {
 		FS: fsys, LockFile: filepath.Join(o.Node.Dirs[0], sheepdogLocks), Logger: n.log, BytesMax: o.sheepdogBytesMax,
 	})
 	s.Serve(n.Sheepdog())
+	if addr := o.shortNameAddr(); addr != "" {
+		if l, err := o.network().Listen(addr); err != nil {
+			n.log.Info("the Sheepdog protocol is not served on loopback", "err", err)
+		} else {
+			s.Serve(o.Node.Connections.Listen(l))
+		}
+	}
 	if o.Sheepdog == ReachNone || o.Node.Store.FS != nil { // a simulated disk holds no socket
 		return s
 	}
@@ -54,6 +61,16 @@ func (n *Node) serveSheepdog() *server.Server {
 	}
 	s.Serve(o.Node.Connections.Listen(l))
 	return s
+}
+
+// shortNameAddr is a further address for that protocol alone, or "". Old QEMU connects to localhost
+// for the short name sheepdog:NAME. Every local user can do so, which is why this needs ReachAll.
+func (o *Options) shortNameAddr() string {
+	host, port, _ := net.SplitHostPort(o.Node.Listen)
+	if ip := net.ParseIP(host); o.Sheepdog != ReachAll || host == "" || ip.IsLoopback() || ip.IsUnspecified() {
+		return ""
+	}
+	return net.JoinHostPort("127.0.0.1", port)
 }
 
 // admitSheepdog says why a connection is not served.

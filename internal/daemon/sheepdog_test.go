@@ -57,3 +57,16 @@ func TestWhoMayUseTheSheepdogProtocol(t *testing.T) {
 		}
 	}
 }
+
+func TestShortNamesNeedLoopback(t *testing.T) {
+	for listen, want := range map[string]string{"192.0.2.1:7000": "127.0.0.1:7000", "[2001:db8::1]:7001": "127.0.0.1:7001",
+		"127.0.0.2:7000": "", "0.0.0.0:7000": "", ":7000": ""} {
+		o := Options{Sheepdog: ReachAll, Node: node.Config{Listen: listen}}
+		if got := o.shortNameAddr(); got != want {
+			t.Errorf("%s: got %q, want %q", listen, got, want)
+		}
+		if o.Sheepdog = ReachLocal; o.shortNameAddr() != "" {
+			t.Errorf("%s: loopback is opened without the option", listen)
+		}
+	}
+}

@@ -7,6 +7,8 @@
 package nbdtab
 
 import (
+	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -51,11 +53,14 @@ func Read(file string) (Table, error) {
 }
 
 func parse(r io.Reader) (t Table, err error) {
-	lines := textfile.Lines(r)
-	for n := 1; lines.Scan(); n++ {
+	lines, n := textfile.Lines(r), 1
+	for ; lines.Scan(); n++ {
 		if words := split(lines.Text()); len(words) > 0 {
 			t = append(t, Line{n, words[0], words[1:]})
 		}
+	}
+	if errors.Is(lines.Err(), bufio.ErrTooLong) {
+		return t, fmt.Errorf("line %d is too long", n)
 	}
 	return t, lines.Err()
 }

@@ -3,6 +3,7 @@ package cmdline
 import (
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/urfave/cli/v2"
 )
@@ -40,6 +41,8 @@ func Parse(app *cli.App, words []string) *Line {
 			l.Args = append(l.Args, word)
 		case word == "--":
 			l.Dashed = true
+		case Name(l.Command, len(l.Args)) == "SIZE" && len(word) > 1 && word[0] == '-' && unicode.IsDigit(rune(word[1])):
+			l.Args = append(l.Args, word) // a relative size
 		case len(word) > 1 && word[0] == '-':
 			all := visible(known, commands)
 			for _, part := range split(all, word) {
@@ -77,6 +80,11 @@ func (l *Line) addFlag(known []cli.Flag, word string) {
 	default:
 		l.Pending = f
 	}
+}
+
+// Set adds a flag with its value.
+func (l *Line) Set(name, value string) {
+	l.flags, l.Values[name] = append(l.flags, Dashed(name)+"="+value), value
 }
 
 // Words is the line in the order that urfave/cli wants.

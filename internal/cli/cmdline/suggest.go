@@ -1,6 +1,7 @@
 package cmdline
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -35,13 +36,30 @@ func SuggestCommand(group *cli.Command, word string) string {
 
 // SuggestFlag does the same for the parser's error about an unknown flag.
 func SuggestFlag(c *cli.Command, err error) string {
-	word, unknown := strings.CutPrefix(err.Error(), "flag provided but not defined: -")
+	word, unknown := UnknownFlag(err)
 	var names []string
 	for _, f := range c.VisibleFlags() {
 		names = append(names, f.Names()[0])
 	}
 	if name := closest(names, word); unknown && name != "" {
 		return question(Dashed(name))
+	}
+	return ""
+}
+
+// UnknownFlag returns the name of the flag that the parser did not know, if that is its error.
+func UnknownFlag(err error) (name string, ok bool) {
+	return strings.CutPrefix(err.Error(), "flag provided but not defined: -")
+}
+
+// SuggestName returns "; did you mean ...?" if one of the names is a typing slip away from word.
+func SuggestName(names []string, word string) string {
+	near := func(name string) bool {
+		return swapped(name, word) || strings.EqualFold(name, word) || len(word) > 2 && smetrics.WagnerFischer(name, word, 1, 1, 1) == 1
+	}
+	// Among vm-101 and vm-102, a guess for vm-103 would point to somebody else's disk.
+	if i := slices.IndexFunc(names, near); i >= 0 && !slices.ContainsFunc(names[i+1:], near) {
+		return question(names[i])
 	}
 	return ""
 }

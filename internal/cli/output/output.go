@@ -76,14 +76,15 @@ func (t *Table) Print(w io.Writer, st Style, v any) error {
 // Write prints heading and rows, without spaces at the ends of lines.
 func (t *Table) Write(w io.Writer) error { return t.WriteRows(w, slices.Values(t.rows)) }
 
-// WriteRows is Write for rows that are too many to keep. It goes through them twice.
+// WriteRows is Write for rows that are too many to keep. The rows that Row has added are not
+// printed: they are the samples that decide the widths.
 func (t *Table) WriteRows(w io.Writer, rows iter.Seq[[]string]) error {
 	widths := make([]int, len(t.columns))
 	head := make([]string, len(t.columns))
 	for i, c := range t.columns {
 		head[i] = c.Title
 	}
-	for row := range rows {
+	for _, row := range t.rows {
 		for i, cell := range row {
 			widths[i] = max(widths[i], Width(plain.Text(cell)))
 		}
@@ -119,7 +120,7 @@ func (t *Table) line(row []string, widths []int) string {
 			b.WriteString(strings.Repeat(" ", gap))
 		}
 		cell = plain.Text(cell)
-		pad := strings.Repeat(" ", widths[i]-Width(cell))
+		pad := strings.Repeat(" ", max(0, widths[i]-Width(cell)))
 		if c.Right {
 			b.WriteString(pad + cell)
 		} else {

@@ -1,0 +1,67 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
+)
+
+// TestHabitsOfOtherTools types everyday tasks as users of rbd, ceph, zfs, lvm and qemu-img would.
+// Each line works, or its error has the given advice.
+func TestHabitsOfOtherTools(t *testing.T) {
+	w := startWays(t)
+	t.Setenv("SHEEP_ADDRESS", w.addr)
+	for _, row := range [][2]string{
+		{"help"}, {"help vdi create"}, {"vdi help"}, {"version"}, {"vdi ls"}, {"vdi ls v*"}, {"vdi resize vm +1G"}, {"vdi snapshot vm:two"},
+		{"vdi clone vm:one copy"}, {"vdi rollback -f vm:two"}, {"vdi rm -f vm:two"}, {"vdi lock ls open"},
+		{"-s", "sheep status"},
+		{"health", "sheep status"},
+		{"df", "cluster space"},
+		{"osd tree", "node list"},
+		{"ls -l", "vdi list"},
+		{"rm vm", "'sheep vdi delete NAME'"},
+		{"resize vm 2G", "vdi resize"},
+		{"vdi du", "vdi list"},
+		{"vdi cp vm new", "clone --copy"},
+		{"vdi map vm", "sheep-nbd -c"},
+		{"vdi extend vm 1G", "+SIZE"},
+		{"convert -O qcow2 vm vm.qcow2", "vdi export"},
+		{"send vm@one", "vdi backup"},
+		{"trash ls", "--trash"},
+		{"vdi trash restore gone", "undelete"},
+		{"snap create vm@three", "snapshot NAME:TAG"},
+		{"vdi snap ls vm", "history"},
+		{"vdi snapshot create vm", "snapshot NAME:TAG"},
+		{"vdi snapshot ls vm", "history"},
+		{"vdi snapshot rm vm:one", "delete NAME:TAG"},
+		{"vdi snapshot vm monday", "vm:monday"},
+		{"vdi snapshot vm@monday", "vm:monday"},
+		{"vdi snapshot -c monday vm", "vm1:monday"},
+		{"vdi clone vm@one new", "vm:one"},
+		{"vdi rollback vm@one", "vm:one"},
+		{"vdi rm -f vm@one", "vm:one"},
+		{"vdi create new --size 1G", "unknown option --size; Usage: sheep vdi create NAME SIZE"},
+		{"vdi info gone", "sheep vdi undelete"},
+	} {
+		var out strings.Builder
+		code := run(t.Context(), strings.Fields("sheep "+row[0]), nil, &out, &out)
+		if (code == 0) != (row[1] == "") || !strings.Contains(out.String(), row[1]) {
+			t.Errorf("sheep %s: exit code %d, want the advice %q: %s", row[0], code, row[1], &out)
+		}
+	}
+}
+
+func TestTheAdviceForHabitsParses(t *testing.T) {
+	for _, advice := range habits {
+		for command := range strings.SplitSeq(advice, "' or '") {
+			app, line := new(shell).app(), strings.Fields(command)
+			cmdline.Parse(app, line[1:]).Command.Action = func(c *cli.Context) error { return arguments(c, strings.Fields(c.Command.ArgsUsage)...) }
+			if line[0] == "sheep" && execute(t.Context(), app, line) != nil {
+				t.Errorf("%s is not accepted", command)
+			}
+		}
+	}
+}

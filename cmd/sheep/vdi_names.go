@@ -1,0 +1,159 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
+)
+
+const (
+	// argumentBytesMax is more than any NAME:TAG has, also that of a deleted VDI.
+	argumentBytesMax = 1024
+	// hintTimeout bounds a request whose answer only adds to a command's output.
+	hintTimeout = 10 * time.Second
+)
+
+// namesVDIs reports whether the arguments NAME of a command are VDIs that exist in the cluster.
+func namesVDIs(command string) bool {
+	group, verb, _ := strings.Cut(command, " ")
+	return (group == "vdi" || group == "nvme") && !slices.Contains([]string{"create", "import", "restore"}, verb)
+}
+
+// splitSnapshots turns NAME:TAG into NAME -s TAG, for the commands that have that flag.
+func splitSnapshots(l *cmdline.Line) error {
+	if !namesVDIs(l.Path) {
+		return nil
+	}
+	var tags []string
+	takesSnapshot := slices.ContainsFunc(l.Command.Flags, func(f cli.Flag) bool { return f.Names()[0] == "snapshot" })
+	_, flagged := l.Values["snapshot"]
+	for i, arg := range l.Args {
+		switch name, tag, tagged := strings.Cut(arg, ":"); {
+		case cmdline.Name(l.Command, i) != "NAME":
+		case len(arg) > argumentBytesMax:
+			return errors.New("the name is longer than 255 bytes")
+		case !takesSnapshot:
+		case tagged && (name == "" || tag == ""): // an empty variable must not select the VDI itself
+			return fmt.Errorf("'%s' is not NAME:TAG", arg)
+		case tagged && flagged:
+			return fmt.Errorf("%s names a snapshot already: leave out -s", arg)
+		case l.Path != "vdi delete": // which takes another tag with each name
+			l.Args[i], tags = name, append(tags, tag)
+		}
+	}
+	switch tags = slices.Compact(tags); {
+	case len(tags) > 1:
+		return errors.New("give each name the same tag" + habitOf("snap", l.Args[0]))
+	case len(tags) == 1 && tags[0] != "":
+		l.Set("snapshot", tags[0])
+	}
+	return nil
+}
+
+// explaining passes an action's error through explainMissing.
+func (s *shell) explaining(action cli.ActionFunc) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		var names []string
+		for i, arg := range c.Args().Slice() {
+			if cmdline.Name(c.Command, i) == "NAME" {
+				names = append(names, arg)
+			}
+		}
+		return s.explainMissing(c, action(c), c.String("snapshot"), names...)
+	}
+}
+
+// notFound matches the ways in which nodes report a missing VDI or snapshot. Some are results of
+// raft commands, which cannot change.
+var notFound = regexp.MustCompile(`No VDI found|there is no VDI "|Failed to find requested tag`)
+
+// explainMissing gives a missing VDI or snapshot one message, whichever operation has noticed it.
+// It returns other errors as they are.
+func (s *shell) explainMissing(c *cli.Context, err error, snap string, names ...string) error {
+	if s.dog || !errors.Is(err, fs.ErrNotExist) || !notFound.MatchString(err.Error()) {
+		return err
+	}
+	m := s.mapForHints(c)
+	if m == nil {
+		return err
+	}
+	for i, arg := range names {
+		name, tag, _ := strings.Cut(arg, ":")
+		if tag = cmp.Or(tag, snap); c.Command.Name == "snapshot" { // its tag is new
+			tag = ""
+		}
+		_, missing := manage.Lookup(m, name, tag)
+		if missing == nil && name != arg {
+			return fmt.Errorf("%w; %s takes a VDI, and %s is a snapshot", err, c.Command.HelpName, arg)
+		} else if missing == nil {
+			continue
+		}
+		hint := whereIs(m, name, tag)
+		if c.Command.Name == "snapshot" && i == 0 && len(names) > 1 {
+			hint = cmp.Or(habitOf("snap", name), hint)
+		} else if c.Command.Name == "snapshot" && len(names) == 2 && snap == "" {
+			hint = cmp.Or(hint, "; to give a tag, write "+state.Quote(names[0]+":"+name))
+		}
+		return accessOf(c).Direct(fmt.Errorf("%w%s", missing, hint))
+	}
+	return err
+}
+
+// mapForHints returns the caller's view of the cluster map, or nil if that fails or takes long.
+func (s *shell) mapForHints(c *cli.Context) (m *state.Map) {
+	if s.askFor(c, hintTimeout, func(ctx context.Context, a *manage.Client) (err error) {
+		m, err = a.Map(ctx)
+		return err
+	}) != nil {
+		return nil
+	}
+	return m
+}
+
+// whereIs says what the user may have meant by a missing VDI or snapshot. The text begins with a
+// semicolon, or is empty.
+func whereIs(m *state.Map, name, tag string) string {
+	for _, it := range m.TrashOf(name) {
+		switch {
+		case it.Kind == state.TrashedVDI && m.Working(name) == nil && (tag == "" || it.Snapshot(tag) != nil):
+			return "; it is in the trash: " + backup.Suggest("vdi undelete", []string{name}) + " brings it back"
+		case it.Kind == state.TrashedSnapshots && tag != "" && it.Snapshot(tag) != nil:
+			return "; it is in the trash: " + backup.Suggest("vdi undelete", []string{name + ":" + tag}) + " brings it back"
+		}
+	}
+	if disk, snap, ok := strings.Cut(name, "@"); ok && m.Newest(disk) != nil {
+		return "; a snapshot is written as " + state.Quote(disk+":"+snap)
+	}
+	var known []string
+	if m.Newest(name) == nil {
+		for _, v := range manage.Living(m) {
+			known = append(known, v.Name)
+		}
+		return cmdline.SuggestName(slices.Compact(known), name)
+	}
+	for _, v := range m.Snapshots(name) {
+		known = append(known, v.Tag)
+	}
+	return cmdline.SuggestName(known, tag)
+}
+
+// snapshotMissing is the usage error of a command that needs a snapshot of the VDI name.
+func snapshotMissing(name, text string) error {
+	if disk, snap, ok := strings.Cut(name, "@"); ok {
+		text += ", or write " + state.Quote(disk+":"+snap)
+	}
+	return usagef("%s", text)
+}
