@@ -76,11 +76,11 @@ func (s *Store) replaceLostDirs() error {
 
 // doubtIfFilesMiss follows the replay. If many files are missing, their groups are in doubt.
 func (s *Store) doubtIfFilesMiss() error {
-	missing, err := s.missingFiles(false)
+	missing, err := s.missingFiles(false, "")
 	if err != nil || len(missing) < missingMany {
 		return err
 	}
-	if missing, err = s.missingFiles(true); err != nil {
+	if missing, err = s.missingFiles(true, ""); err != nil {
 		return err
 	}
 	for _, o := range missing {
@@ -97,12 +97,12 @@ func (s *Store) doubtIfFilesMiss() error {
 	return nil
 }
 
-// missesMany is asked when an object's file is not found.
-func (s *Store) missesMany() bool {
+// missesMany is asked when an object's file is not found in a folder.
+func (s *Store) missesMany(folder string) bool {
 	if last := s.doubt.counted.Load(); last != nil && time.Since(*last) < countPause {
 		return false
 	}
-	if missing, _ := s.missingFiles(false); len(missing) >= missingMany {
+	if missing, _ := s.missingFiles(false, folder); len(missing) >= missingMany {
 		return true
 	}
 	s.doubt.counted.Store(new(time.Now()))
@@ -110,8 +110,9 @@ func (s *Store) missesMany() bool {
 }
 
 // missingFiles lists the objects that lack their files, and are not known to be damaged. Unless all
-// is set, it takes a sample: once it has seen enough files, it only looks for missing folders.
-func (s *Store) missingFiles(all bool) (missing []*object, _ error) {
+// is set, it takes a sample, which begins with the folder first: once it has seen enough files, it
+// only looks for missing folders.
+func (s *Store) missingFiles(all bool, first string) (missing []*object, _ error) {
 	if !s.reach.wanted.Load() {
 		return nil, nil
 	}
@@ -119,8 +120,9 @@ func (s *Store) missingFiles(all bool) (missing []*object, _ error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	seen := 0
-	for _, id := range s.groupsFrom(0) {
+	seen, ids := 0, s.groupsFrom(0)
+	from := max(0, slices.IndexFunc(ids, func(id GroupID) bool { return s.groupDir(id) == first }))
+	for _, id := range slices.Concat(ids[from:], ids[:from]) {
 		g, dir := s.groupIfAny(id), s.groupDir(id)
 		_, hasFolder := slices.BinarySearch(folders, filepath.Base(dir))
 		if g == nil || hasFolder && !all && max(seen, len(missing)) >= missingMany || len(g.withoutFiles(nil)) == 0 {

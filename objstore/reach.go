@@ -172,7 +172,9 @@ func (s *Store) createReach(now reach) error {
 	if err != nil {
 		return s.writeError("create "+s.reachName(), err)
 	}
+	s.reach.saved = now
 	s.reach.exists.Store(true)
+	poke(s.reach.wake) // for what was noted meanwhile
 	return nil
 }
 

@@ -135,3 +135,24 @@ func FuzzFormer(f *testing.F) {
 		}
 	})
 }
+
+func TestManyFilesMissFromOneFolder(t *testing.T) {
+	for _, harmed := range []GroupID{1, 2} {
+		sim, _, s := simStore(t, nil)
+		s.SetLevel(reachLevel)
+		for i := range uint32(2 * missingMany) {
+			stage(t, s.Group(GroupID(1+i%2)), Entry{Kind: KindWrite, Key: MakeKey(1, i), Vid: 1, Gen: 1, Data: fill(1, 1)})
+		}
+		if err := s.Checkpoint(); err != nil {
+			t.Fatal(err)
+		}
+		folder := s.groupDir(harmed)
+		names, err := sim.ReadDir(folder)
+		for _, name := range names {
+			err = errors.Join(err, sim.Remove(filepath.Join(folder, name)))
+		}
+		if err != nil || !s.missesMany(folder) {
+			t.Errorf("the %d files of group %d are not missed: %v", len(names), harmed, err)
+		}
+	}
+}
