@@ -4,9 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/stall"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
@@ -43,7 +45,7 @@ func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
 		case errors.Is(err, errNoRoom):
 			r.Message = bad.Error()
 			l.refuse(r, wire.StatusNoSpace, &b)
-		case errors.Is(err, errNoCopy):
+		case errors.Is(err, errNoCopy) && !l.awaitsOlder():
 			l.e.log.Error("cannot repair a bad block", "group", l.id, "object", bad.Key.String(), "block", bad.Block, "error", err,
 				"next", "run `sheep cluster check`")
 			r.Message = bad.Error()
@@ -55,6 +57,27 @@ func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
 		l.mu.Unlock()
 		b.End()
 	})
+}
+
+// olderWait is how long requests for lost blocks wait for the resync of an older copy. It is
+// limited because that resync may never end, as on a full drive.
+const olderWait = 20 * time.Second
+
+// awaitsOlder reports whether an older copy has returned, which may soon repair what is bad on all
+// in-sync replicas (R34). mu is held.
+func (l *leading) awaitsOlder() bool {
+	m := l.e.agreed()
+	returned := func(c state.OldCopy) bool {
+		return c.Term > 0 && slices.Contains(l.agree.Target, c.Node) && m.InService(m.Current(c.Node))
+	}
+	if !slices.ContainsFunc(l.agree.Old, returned) {
+		l.olderSince = time.Time{}
+		return false
+	}
+	if l.olderSince.IsZero() {
+		l.olderSince = time.Now()
+	}
+	return time.Since(l.olderSince) < olderWait
 }
 
 // What a repair that did not happen says of the block.
