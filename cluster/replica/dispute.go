@@ -68,7 +68,8 @@ func (g *group) checkHistory(data *objstore.Group, term uint64, theirs *history)
 // primary may have the right log, and still have forgotten objects. mu is held.
 func (g *group) checkObject(term uint64, key objstore.Key, u *objstore.Unit) error {
 	data := g.local.data
-	return g.checkSuccessor(data, term, func(flushed objstore.Number) bool {
+	var unread error
+	err := g.checkSuccessor(data, term, func(flushed objstore.Number) bool {
 		ours := data.VersionOf(key)
 		if ours.Term == 0 || ours.Term > flushed.Term || ours.LSN > flushed.LSN || data.ObjectDamaged(key) {
 			return true
@@ -76,9 +77,14 @@ func (g *group) checkObject(term uint64, key objstore.Key, u *objstore.Unit) err
 		if u != nil {
 			return u.Version.LSN >= ours.LSN
 		}
-		layers, _ := data.Layers(key) // there are none if they cannot be read
+		var layers []objstore.VidGen
+		layers, unread = data.Layers(key)
 		return !slices.ContainsFunc(layers, func(layer objstore.VidGen) bool { return g.isPermanent(key, layer) })
 	})
+	if unread != nil && !errors.Is(unread, objstore.ErrDamaged) && !data.ObjectDamaged(key) {
+		return errLater
+	}
+	return err
 }
 
 // isPermanent reports whether no entry can have deleted an object with this layer: its VDI lives,
@@ -146,7 +152,7 @@ func (g *group) takeDisputing(next *state.Group, b *wire.Batch) {
 	if !g.disputed() || len(next.Disputed) > 0 || !isMember(next.InSync, g.e.self()) {
 		return
 	}
-	if i := slices.IndexFunc(g.outdated, func(c *outdatedCopy) bool { return c.disputes.Load() }); i >= 0 && g.e.cfg.SetStore != nil {
+	if i := slices.IndexFunc(g.outdated, func(c *outdatedCopy) bool { return c.disputes.Load() && !c.gone() }); i >= 0 && g.e.cfg.SetStore != nil {
 		g.stepDown(b)
 		if g.local.data != nil {
 			g.drop("that a forced recovery gave up")
