@@ -10,7 +10,7 @@ import (
 
 // ownNames are what a node and its store keep at the top of a drive, apart from sockets.
 var ownNames = []string{"obj", "journal", "shards", "aside", Epoch, "events", "audit",
-	"catalog", "identity", "identity.removed", "reserve", "lock", LockName, "sheepdog-locks.json"}
+	"catalog", "reach", "identity", "identity.removed", "reserve", "lock", LockName, "sheepdog-locks.json"}
 
 // OwnFiles lists the node's files and directories at the top of a drive. An operator may keep other
 // things beside them.

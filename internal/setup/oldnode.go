@@ -65,6 +65,8 @@ func (p *Plan) findNode(ctx context.Context) (err error) {
 	case issuer == trust.StandingUnknown:
 		return fmt.Errorf("this machine has a node of %s, and the token's node does not say whether that is its cluster. "+
 			"Check that it runs, and that no firewall blocks %s. A member needs no --join", p.found.describeCluster(), portName("TCP", token.Addr))
+	case keys == nil && p.found.peerAnswers(ctx):
+		return p.inTheWay(otherCluster + ". Its own cluster may still run: if so, first drain and remove the node there")
 	case alive:
 		return p.inTheWay(otherCluster + ". Its own cluster still runs, so first drain and remove the node there")
 	}
@@ -80,6 +82,21 @@ func (p *Plan) askPeers(ctx context.Context) []trust.Standing {
 		return nil
 	}
 	return askAll(keys.Others(), func(addr string) trust.Standing { return keys.StandingAt(ctx, wire.TCP{}, addr) })
+}
+
+// peerAnswers reports whether anything listens at the address of another node. A member of an open
+// cluster has no keys with which to ask more.
+func (c contents) peerAnswers(ctx context.Context) bool {
+	if c.saved == nil {
+		return false
+	}
+	var others []string
+	for _, n := range c.saved.Nodes {
+		if !n.Removed && n != c.former() {
+			others = append(others, n.Addr)
+		}
+	}
+	return slices.Contains(askAll(others, func(addr string) bool { return answers(ctx, addr) }), true)
 }
 
 // askIssuer returns what the token's node says about the node. The token itself may have ended long
