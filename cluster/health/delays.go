@@ -110,7 +110,7 @@ func (f *Facts) DelayOf(vdi *state.VDI, l Load, timings map[state.NodeID]Timing,
 		}
 	}
 	if most >= backgroundLeast && background >= guests && total.Latency >= noticeable.Seconds() && !worst.fault {
-		return Delay{"background", fmt.Sprintf("background work at %s/s, which is more than all guests move", units.HumanFine(uint64(background))),
+		return Delay{"background", fmt.Sprintf("background work at %s/s, which is more than all guests move", units.Human(uint64(background))),
 			"it yields to guests down to the settings recovery-floor and scrub-floor, which `sheep cluster set` can lower"}
 	}
 	return worst.Delay
@@ -154,7 +154,7 @@ func limitDelay(m *state.Map, vdi *state.VDI, total Flow, share float64) Delay {
 	limits := m.LimitsOf(vdi)
 	key, value, twice := "iops", fmt.Sprint(limits.IOPS), fmt.Sprint(2*limits.IOPS)
 	if limits.IOPS == 0 || limits.Bandwidth > 0 && total.Bytes/float64(limits.Bandwidth) > total.Requests/float64(limits.IOPS) {
-		key, value, twice = "bandwidth", units.HumanFine(uint64(limits.Bandwidth))+"/s", fmt.Sprint(2*limits.Bandwidth>>20, "M")
+		key, value, twice = "bandwidth", units.Human(uint64(limits.Bandwidth))+"/s", fmt.Sprint(2*limits.Bandwidth>>20, "M")
 	}
 	whose, next := "its own", fmt.Sprintf("`sheep vdi set %s %s=` removes the limit", Quote(vdi.Name), key)
 	if own := vdi.Limits(); key == "iops" && own.IOPS != limits.IOPS || key == "bandwidth" && own.Bandwidth != limits.Bandwidth {

@@ -30,9 +30,9 @@ func (v *View) findFullDrives() {
 		} else {
 			groups = nil
 		}
-		text := fmt.Sprintf("%s has %s of %s left", v.name(s), units.HumanFine(d.Free), units.HumanFine(d.Size))
+		text := fmt.Sprintf("%s has %s of %s left", v.name(s), units.Human(d.Free), units.Human(d.Size))
 		if d.Full && d.Free > 0 && state.Full(state.Writable(int64(d.Free))) {
-			text += ", and writes stop at " + units.HumanFine(state.WriteMargin)
+			text += ", and writes stop at " + units.Human(state.WriteMargin)
 		} else if d.lacksInodes() {
 			text += ", but no inodes"
 		}
@@ -184,7 +184,7 @@ func (f *Facts) holdsLittle(d *Drive) bool {
 // makeRoom is for the findings about space.
 func (p *planner) makeRoom() {
 	if d := p.drive(p.key.Subject); d != nil && p.holdsLittle(d) {
-		p.manual("remove the files of other programs from " + p.name(p.key.Subject) + ", where VDIs take only " + units.HumanFine(d.Data))
+		p.manual("remove the files of other programs from " + p.name(p.key.Subject) + ", where VDIs take only " + units.Human(d.Data))
 		if d.Data == 0 && len(p.writtenTo(p.key.Subject.Node, d)) == 0 {
 			return // nothing else gains any room there
 		}

@@ -142,7 +142,7 @@ func (f *Facts) overload(all map[state.NodeID]*Strain, ids, full []state.NodeID)
 	}
 	next := "check what else runs there, and `sheep node recovery`"
 	if b := f.Busiest; b.Bytes >= rateLeast {
-		parts = append(parts, fmt.Sprintf("the busiest VDI is %s, with %s/s", b.Name, units.HumanFine(uint64(b.Bytes))))
+		parts = append(parts, fmt.Sprintf("the busiest VDI is %s, with %s/s", b.Name, units.Human(uint64(b.Bytes))))
 		next = fmt.Sprintf("if other guests suffer, `sheep vdi set %s bandwidth=%dK` halves its traffic; `sheep vdi top` lists all busy VDIs", Quote(b.Name), int64(b.Bytes)>>11)
 	}
 	return []Finding{{Key: Key{Code: Overloaded}, Text: strings.Join(parts, "; "), Remedies: Advice(next)}}

@@ -39,7 +39,7 @@ func nearText(f state.Figure) string {
 	if f.Key != state.StoredLimit {
 		return f.Amount(f.Used) + " with a limit of " + f.Amount(*f.Limit)
 	}
-	text := units.HumanFine(f.Used) + " on the drives with a limit of " + units.HumanFine(*f.Limit)
+	text := units.Human(f.Used) + " on the drives with a limit of " + units.Human(*f.Limit)
 	if f.Exceeded() {
 		text += ", so it gets no more snapshots, not even by rules"
 	}
@@ -54,7 +54,7 @@ func holders(m *state.Map) string {
 	var list []string
 	for _, t := range slices.SortedStableFunc(slices.Values(m.Tenants), func(a, b *state.Tenant) int { return cmp.Compare(b.Holds.Stored(), a.Holds.Stored()) }) {
 		if h := t.Holds; h.Stored() > 0 && len(list) < holdersNamed {
-			list = append(list, fmt.Sprintf("tenant %s stores %s (%s in snapshots, %s in the trash)", t.Name, units.HumanFine(h.Stored()), units.HumanFine(h.Snapshots), units.HumanFine(h.Trash)))
+			list = append(list, fmt.Sprintf("tenant %s stores %s (%s in snapshots, %s in the trash)", t.Name, units.Human(h.Stored()), units.Human(h.Snapshots), units.Human(h.Trash)))
 		}
 	}
 	return strings.Join(list, ", ")

@@ -39,7 +39,7 @@ func TermsText(values map[string]string) string {
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		value := values[key]
 		if n, err := units.ParseSize(value); key == "bandwidth" && err == nil {
-			value = units.HumanFine(n) + "/s"
+			value = units.Human(n) + "/s"
 		}
 		words = append(words, key+"="+value)
 	}

@@ -200,7 +200,7 @@ func (l *mirrorLog) print(r mirror.Result) {
 		output.Fields(l.s.out, row.Set, row.Outcome, row.Received, cmp.Or(row.Round, "-"))
 	case l.style != output.Text:
 	case r.Outcome == mirror.Updated:
-		l.s.printf("%s: received %s (%s)\n", r.Set, r.Round, units.HumanFine(uint64(r.Bytes)))
+		l.s.printf("%s: received %s (%s)\n", r.Set, r.Round, units.Human(uint64(r.Bytes)))
 	case r.Outcome == mirror.Idle:
 		l.s.printf("%s: up to date\n", r.Set)
 	case r.Outcome == mirror.Waiting:

@@ -102,13 +102,13 @@ func verdictOf(x mirror.Comparison) string {
 
 // describeDifferences says where a VDI differs, and gives hints on which site has lost data.
 func describeDifferences(x mirror.Comparison) string {
-	text := fmt.Sprintf("%s in %s, the first at offset %d", units.HumanFine(x.Different), units.Count(len(x.Ranges), "range", "ranges"), x.Ranges[0].Offset)
+	text := fmt.Sprintf("%s in %s, the first at offset %d", units.Human(x.Different), units.Count(len(x.Ranges), "range", "ranges"), x.Ranges[0].Offset)
 	for _, hint := range []struct {
 		bytes uint64
 		what  string
 	}{{x.Here.Zeros, "zeros here"}, {x.Here.Unreadable, "unreadable here"}, {x.There.Zeros, "zeros at the other site"}, {x.There.Unreadable, "unreadable at the other site"}} {
 		if hint.bytes > 0 {
-			text += fmt.Sprintf("; %s %s", units.HumanFine(hint.bytes), hint.what)
+			text += fmt.Sprintf("; %s %s", units.Human(hint.bytes), hint.what)
 		}
 	}
 	return text
@@ -167,9 +167,9 @@ func (s *shell) printRepair(c *cli.Context, r mirror.Repair, from state.MirrorRo
 	case r.Different == 0:
 		s.printf("%s: equal, so nothing was repaired\n", r.VDI)
 	default:
-		s.printf("%s: repaired %s of %s\n", r.VDI, units.HumanFine(r.Repaired), describeDifferences(r.Comparison))
+		s.printf("%s: repaired %s of %s\n", r.VDI, units.Human(r.Repaired), describeDifferences(r.Comparison))
 		if r.Newer > 0 {
-			s.printf("%s were written here after the last round, and stay as they are.\n", units.HumanFine(r.Newer))
+			s.printf("%s were written here after the last round, and stay as they are.\n", units.Human(r.Newer))
 		}
 		if r.Kept != "" {
 			s.printf("Its previous data stays in %s until you delete that snapshot.\n", r.Kept)
@@ -182,7 +182,7 @@ func (s *shell) printRepair(c *cli.Context, r mirror.Repair, from state.MirrorRo
 		}
 	}
 	if left := r.Different - r.Repaired - r.Newer; left > 0 {
-		return fmt.Errorf("%s are unreadable at the other site, and stay as they are here", units.HumanFine(left))
+		return fmt.Errorf("%s are unreadable at the other site, and stay as they are here", units.Human(left))
 	}
 	return err
 }

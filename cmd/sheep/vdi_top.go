@@ -37,7 +37,7 @@ func (s *shell) vdiTop(c *cli.Context) error {
 		output.Right("Read", 7), output.Right("Write", 7), output.Right("Flush", 7), output.Column{Title: "Time goes to"})
 	var advice []string
 	for _, v := range list {
-		t.Row(v.Name, fmt.Sprint(math.Ceil(v.Total().Requests)), units.HumanFine(uint64(v.Read.Bytes)), units.HumanFine(uint64(v.Write.Bytes)),
+		t.Row(v.Name, fmt.Sprint(math.Ceil(v.Total().Requests)), units.Human(uint64(v.Read.Bytes)), units.Human(uint64(v.Write.Bytes)),
 			latencyOf(v.Read), latencyOf(v.Write), latencyOf(v.Flush), v.Delay.Text)
 		record := []any{v.Name, v.Delay.Cause}
 		for _, f := range []health.Flow{v.Read, v.Write, v.Flush} {

@@ -115,9 +115,6 @@ func scaleFraction(fraction string, power int) (uint64, bool) {
 	return quo, rem == 0
 }
 
-// HumanFine is Human.
-func HumanFine(bytes uint64) string { return Human(bytes) }
-
 // Human writes a size in the largest unit that it reaches, with one decimal below ten.
 func Human(bytes uint64) string {
 	power := max(0, (bits.Len64(bytes)-1)/10)

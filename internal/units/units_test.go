@@ -24,10 +24,10 @@ func TestParseSize(t *testing.T) {
 	}
 }
 
-func TestHumanFine(t *testing.T) {
+func TestHumanKeepsADecimal(t *testing.T) {
 	for bytes, want := range map[uint64]string{0: "0 B", 1023: "1023 B", 1536: "1.5 KB", 1<<20 - 1024: "1023 KB", 64 << 20: "64 MB", 1<<64 - 1: "16 EB"} {
-		if got := HumanFine(bytes); got != want {
-			t.Errorf("HumanFine(%d) = %q, want %q", bytes, got, want)
+		if got := Human(bytes); got != want {
+			t.Errorf("Human(%d) = %q, want %q", bytes, got, want)
 		}
 	}
 }

@@ -67,7 +67,7 @@ func (e *examiner) space() string {
 		e.found(note, "run `sheep cluster set placement capacity`", "by vnodes, VDIs can hold %s; by the sizes of the drives they could hold %s, after moving %d%% of the data",
 			units.Human(p.Gain.Now), units.Human(p.Gain.ByCapacity), p.Gain.MovePercent)
 	}
-	return units.HumanFine(e.Status.Space.Available) + " can still be written"
+	return units.Human(e.Status.Space.Available) + " can still be written"
 }
 
 func (e *examiner) redundancy() string {

@@ -137,8 +137,8 @@ func (e *examiner) throughput() string {
 		network := e.networkOf(l)
 		if least[network] = min(cmp.Or(least[network], l.BytesPerSec), l.BytesPerSec); l.BytesPerSec < throughputWarning {
 			e.found(e.weightOf(n, l), "check the speed of both interfaces with `ethtool`, the cables, and other traffic on the link",
-				"%s%s receives only %s/s from %s", network, n.Title(), units.HumanFine(l.BytesPerSec), e.label(l.Peer))
+				"%s%s receives only %s/s from %s", network, n.Title(), units.Human(l.BytesPerSec), e.label(l.Peer))
 		}
 	}
-	return perNetwork(least, func(speed uint64) string { return "at least " + units.HumanFine(speed) + "/s" })
+	return perNetwork(least, func(speed uint64) string { return "at least " + units.Human(speed) + "/s" })
 }

@@ -17,8 +17,8 @@ import (
 
 // formats are the functions that page.html calls.
 var formats = template.FuncMap{
-	"size":    units.HumanFine,
-	"speed":   func(bytes float64) string { return units.HumanFine(uint64(bytes)) + "/s" },
+	"size":    units.Human,
+	"speed":   func(bytes float64) string { return units.Human(uint64(bytes)) + "/s" },
 	"latency": latency,
 	"seconds": func(n int) string { return span(time.Duration(n) * time.Second) },
 	"ago":     func(t time.Time) string { return span(time.Since(t)) + " ago" },

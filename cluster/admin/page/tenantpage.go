@@ -74,7 +74,7 @@ func limitsText(m *state.Map, name string) string {
 		words = append(words, fmt.Sprint(l.IOPS, " IOPS"))
 	}
 	if l.Bandwidth > 0 {
-		words = append(words, units.HumanFine(uint64(l.Bandwidth))+"/s")
+		words = append(words, units.Human(uint64(l.Bandwidth))+"/s")
 	}
 	if words == nil {
 		return ""
