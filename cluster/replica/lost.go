@@ -94,8 +94,8 @@ func (e *Engine) Doubts() (list []state.Doubt) {
 	for _, id := range append(e.Lacks(), e.LacksOld()...) {
 		if data := e.group(id).ownData(); data != nil && data.InDoubt() {
 			last := data.Last()
-			// A term from after the node has left the set is that of an unfinished resync, which may
-			// have brought next to nothing. It must not make the copy look newer than a whole one.
+			// A term from after the node has left the set is that of an unfinished resync, which
+			// may have brought little. It must not make the copy look newer than a whole one.
 			resynced := func(c state.OldCopy) bool { return c.Node == e.self().Node && c.Term < last.Term }
 			if sg := e.agreed().Group(id); sg != nil && slices.ContainsFunc(sg.Old, resynced) {
 				last.Term = 0
