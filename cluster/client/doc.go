@@ -30,6 +30,7 @@
 // The comment of package replica follows it from there. The goroutine that gets the answer does the
 // rest:
 //
+//	peer.Frame          finds the call for an answer that came over a connection
 //	call.Answered       parks the call for another try, fails it, or calls
 //	piece.acknowledged  which lets the changes go that waited behind it, after
 //	session.remember    has retained its data (R17), and marked its group as dirty
@@ -37,8 +38,13 @@
 //
 // # Its flush
 //
+// A flush is an Op too, and leaves the way of a write in session.start. Each call has a job, which
+// gets its answer: for a write that is the piece, and here it is a groupFlush.
+//
 //	session.flush       joins the next round, or is done at once if there is nothing to flush
 //	session.begin       starts a round: one call for each dirty group, through Client.dispatch
+//	session.poll        covers what other clients wrote, in a session's first flush or for a
+//	                    shared VDI, with one call for many groups of a primary
 //	groupFlush.settled  frees the retained data that its group has made durable
 //	session.roundDown   completes the flushes with the last answer, and starts the next round
 //

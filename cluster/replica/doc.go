@@ -32,7 +32,8 @@
 // No goroutine belongs to a write. Whichever goroutine brings a request or a message takes the
 // group's lock, moves the write one stage on, and leaves the I/O in a wire.Batch. It ends the batch
 // when it has no more input, without the lock. So all that arrived together shares one write to
-// each connection and one to the journal.
+// each connection and one to the journal. Batch.End in package cluster/batch does that I/O, and
+// calls back. A leading embeds its group, so l.journal in the code is group.journal below.
 //
 // First the primary decides whether the write may have a number. Until then it can be refused, or
 // parked: put on a list, from which it comes to leading.handle again.
@@ -47,33 +48,42 @@
 //
 // Then the entry gets its number, in one hold of the lock:
 //
-//	leading.tryNumber   stages it: our store takes it, but has yet to write the journal. It calls:
+//	leading.tryNumber   stages it with objstore's Group.Stage: our store takes it, but has yet
+//	                    to write the journal. Then it calls:
 //	  group.stir        to have the ticker watch the group for timeouts until it is idle again
 //	  leading.steer     to choose each member's lane, for small or for bulk data (R30)
 //	  doneChanges.note  to recognize the write of a shared VDI if its client sends it again
 //	  repairs.note      to tell the repairs under way that these blocks have changed
-//	  leading.pump      to queue for a member all entries that it has not been sent
-//	  group.journal     to have the journal written at the end of the batch
+//	  leading.pump      to queue for a member all entries that it has not been sent (KindAppend)
+//	  group.journal     to have the journal written at the end of the batch, by Store.Commit;
+//	                    a busy drive's journalWriter does that instead
 //
 // In a pool with a code, [Coder].Note also tells the encoder that the object is not at rest. The
 // entry now waits in the log's tail, while all replicas write their journals at the same time:
 //
+//	Engine.fromPrimary  on a secondary: gets the frame from Engine.Frame
 //	group.append        on a secondary: checks the term and the number, and stages the entry (R1)
-//	group.finish        on each replica: the journal's file has it (R4)
-//	group.ack           on a secondary: tells the primary so
-//	group.acked         on the primary: records that
+//	group.finish        on each replica: is called back when the journal's file has it (R4)
+//	group.ack           on a secondary: tells the primary so (KindAcks)
+//	group.acked         on the primary: gets that from peer.Frame, and records it
 //	leading.advance     commits what the primary and all in-sync members have
 //	leading.answer      answers the client; with FUA, only after a flush
 //
+// The batch delivers the answer to the request's field To. That is connRequest.Answered for a
+// client on a connection, and package client itself for one in this process.
+//
 // # Its flush
 //
-// A committed entry may be in page caches only. A flush has no entry of its own. It waits for a
-// round, in which every in-sync replica syncs its journal:
+// A committed entry may be in page caches only. A flush has no entry of its own. It comes through
+// leading.handle too, and waits for a round, in which every in-sync replica syncs its journal:
 //
 //	leading.flush       waits for the next round, unless all that is committed is durable already
 //	flushState.begin    starts a round, with the sync of our own journal
 //	flushRound.ask      sends KindSync to a member
-//	group.sync          on that member: syncs, and answers
+//	group.sync          on that member: leaves the sync in the batch
+//	disk.Sync           on each replica: calls objstore's Store.SyncGroups, which syncs the drive
+//	syncedFor.Synced    on the member: then answers the primary
+//	syncedHere.Synced   on the primary: then records its own sync
 //	flushState.finish   answers the flushes when all have synced, and starts the next round
 //
 // # If a member holds it up
@@ -82,8 +92,9 @@
 // docs/design/load.md has the evidence that this takes.
 //
 //	leading.watch       finds a member that is silent, or that neglects the group (judge.go)
-//	Engine.lookForSlow  asks load.Judge which nodes are slow
-//	leading.wantSet     has the proposer work out the new set, and bring it to raft
+//	Engine.lookForSlow  asks load.Judge which nodes are slow; that only marks them
+//	leading.wanted      reads both verdicts at the group's next tick, and works out the new set
+//	proposer.round      brings that set to raft, and lets the write commit without the member
 //
 // # Background jobs
 //
