@@ -138,7 +138,7 @@ var examples = map[string][]string{
 	"cluster token delete":  {"sheep cluster token delete 5f0c21aa"},
 	"cluster secure":        {"sheep cluster secure", "sheep cluster secure accept", "sheep cluster secure --loopback closed"},
 	"cluster rotate-ca":     {"sheep cluster rotate-ca", "sheep cluster rotate-ca --prepare"},
-	"access token refresh":  {"sheep access token refresh >new.token"},
+	"access token refresh":  {"(umask 077; sheep access token refresh >new.token)"},
 	"cluster format":        {"sheep cluster format --copies 3"},
 	"cluster shutdown":      {"sheep cluster shutdown"},
 	"cluster upgrade":       {"sheep cluster upgrade"},
@@ -190,7 +190,7 @@ var examples = map[string][]string{
 	"nvme secret": {"sheep nvme secret nqn.2026-12.com.example:host1", "sheep nvme secret --new --all", "sheep nvme secret --new --end-old nqn.2026-12.com.example:host1"},
 
 	"access list":         {"sheep access list"},
-	"access create":       {"sheep access create host1 >host1.token", "sheep access create alice --role operator --for 90d", "sheep access create acme-csi --tenant acme"},
+	"access create":       {"(umask 077; sheep access create host1 >host1.token)", "sheep access create alice --role operator --for 90d", "sheep access create acme-csi --tenant acme"},
 	"access delete":       {"sheep access delete alice"},
 	"access role":         {"sheep access role alice administrator"},
 	"access grant":        {"sheep access grant host1 write 'web-*'", "sheep access grant host1 read debian:v1", "sheep access grant site-b mirror shop"},

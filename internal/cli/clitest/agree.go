@@ -23,7 +23,7 @@ var (
 	flagsInMan  = regexp.MustCompile(`(?m)^\.B\n(-.*)`)
 	flagsListed = regexp.MustCompile(`(?m)^(-.*)\t`)
 	flagName    = regexp.MustCompile(`(?:^|, )(-[-\w]+)`)
-	plumbing    = regexp.MustCompile(` [|<>].*`)
+	plumbing    = regexp.MustCompile(`^\(umask 077; | [|<>].*`)
 )
 
 // Agree walks all commands. Help, manual page and completion must name the same flags. Help and
@@ -60,6 +60,9 @@ func (p Program) Agree(t *testing.T) {
 		for line := range strings.Lines(examples) {
 			if line = strings.TrimSpace(line); !strings.Contains(man, line) || !p.accepts(path, line) {
 				t.Errorf("%s: the example %q is wrong, or missing in the manual page", name, line)
+			}
+			if strings.Contains(line, " >") && strings.HasSuffix(line, ".token") {
+				t.Errorf("%s: put the example %q into (umask 077; ...)", name, line)
 			}
 		}
 	}
