@@ -169,6 +169,7 @@ func (j *joiner) register() error {
 	}
 	// Before the first write of this incarnation: no image from before it contains this point.
 	j.rescuer.applied.save(j.Map())
+	j.outdateSeconds()
 	j.registered(state.Member{Node: res.Node, Inc: r.cmd.Inc})
 	return nil
 }

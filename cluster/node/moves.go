@@ -36,7 +36,6 @@ func (ds *disks) moveGroups() {
 		if ds.Self().Node == state.NoNode || !ds.Map().Formatted() {
 			continue
 		}
-		ds.outdateSeconds()
 		for _, d := range ds.stores.disks() {
 			switch {
 			case d.away() || d.hasFailed() || d.returning:

@@ -133,15 +133,16 @@ func chooseCopies(opened []*objstore.Store, log *slog.Logger) (at map[objstore.G
 	return at, seconds, nil
 }
 
-// outdateSeconds has the second copies deleted that the node has found at its start (R34).
-func (ds *disks) outdateSeconds() {
-	list := ds.stores.seconds.Swap(nil)
+// outdateSeconds has the second copies deleted that the node has found at its start (R34). The
+// engine must know them before it serves, because a force may have chosen one of them (R40).
+func (j *joiner) outdateSeconds() {
+	list := j.stores.seconds.Swap(nil)
 	if list == nil {
 		return
 	}
 	for _, c := range *list {
-		if err := ds.engine.Outdated(c.group, c.store, "that another of its drives has too"); err != nil {
-			ds.log.Debug("give up a second copy", "group", c.group, "err", err) // its drive has failed
+		if err := j.service.engine.Outdated(c.group, c.store, "that another of its drives has too"); err != nil {
+			j.log.Debug("give up a second copy", "group", c.group, "err", err) // its drive has failed
 		}
 	}
 }

@@ -283,7 +283,7 @@ func (g *group) copyEnd(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		s = wire.StatusInvalid
 	}
 	if s == wire.StatusOK && f.Flags&flagBack == 0 {
-		if err = g.checkObject(f.Term, key, u); err != nil {
+		if err = g.checkObject(f, key, u); err != nil {
 			s = wire.StatusBusy
 		}
 	}

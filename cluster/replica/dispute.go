@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"encoding/binary"
 	"errors"
 	"slices"
 	"time"
@@ -46,17 +47,21 @@ func includes(h *history, n objstore.Number) bool {
 func (g *group) checkSuccessor(data *objstore.Group, term uint64, accounts func(flushed objstore.Number) bool) error {
 	m, flushed := g.e.agreed(), data.Flushed()
 	sg := m.Group(g.id)
-	// A force or a rescue has given up whatever is missing from before it.
-	if flushed.IsZero() || sg == nil || flushed.Term < max(sg.SetBack, state.RescueFloor(len(m.Rescues))) || accounts(flushed) {
+	if flushed.IsZero() || sg == nil || wasGivenUp(m, sg, flushed.Term) || accounts(flushed) {
 		return nil
 	}
 	if sg.Term < term || term <= flushed.Term { // we may not know of a force yet, or the message is old
 		return errLater
 	}
 	if !slices.Contains(sg.Disputed, g.node()) {
-		g.e.proposer.dispute(sg)
+		g.e.proposer.dispute(sg, flushed)
 	}
 	return errDisputed
+}
+
+// wasGivenUp reports whether a force or a rescue has given up what the group lacks of a term.
+func wasGivenUp(m *state.Map, sg *state.Group, term uint64) bool {
+	return term < sg.SetBack && term != sg.DisputedTerm || term < state.RescueFloor(len(m.Rescues))
 }
 
 // checkHistory is checkSuccessor for the primary's log.
@@ -66,10 +71,9 @@ func (g *group) checkHistory(data *objstore.Group, term uint64, theirs *history)
 
 // checkObject is checkSuccessor for an object that is to become u, or to go if that is nil. A
 // primary may have the right log, and still have forgotten objects. mu is held.
-func (g *group) checkObject(term uint64, key objstore.Key, u *objstore.Unit) error {
-	data := g.local.data
-	var unread error
-	err := g.checkSuccessor(data, term, func(flushed objstore.Number) bool {
+func (g *group) checkObject(f *wire.Frame, key objstore.Key, u *objstore.Unit) error {
+	data, lags, unsure := g.local.data, g.e.lagsBehind(f.Data), false
+	err := g.checkSuccessor(data, f.Term, func(flushed objstore.Number) bool {
 		ours := data.VersionOf(key)
 		if ours.Term == 0 || ours.Term > flushed.Term || ours.LSN > flushed.LSN || data.ObjectDamaged(key) {
 			return true
@@ -77,14 +81,28 @@ func (g *group) checkObject(term uint64, key objstore.Key, u *objstore.Unit) err
 		if u != nil {
 			return u.Version.LSN >= ours.LSN
 		}
-		var layers []objstore.VidGen
-		layers, unread = data.Layers(key)
-		return !slices.ContainsFunc(layers, func(layer objstore.VidGen) bool { return g.isPermanent(key, layer) })
+		layers, err := data.Layers(key)
+		needed := slices.ContainsFunc(layers, func(layer objstore.VidGen) bool { return g.isPermanent(key, layer) })
+		unsure = needed && lags || err != nil && !errors.Is(err, objstore.ErrDamaged) && !data.ObjectDamaged(key)
+		return unsure || !needed
 	})
-	if unread != nil && !errors.Is(unread, objstore.ErrDamaged) && !data.ObjectDamaged(key) {
+	if unsure {
 		return errLater
 	}
 	return err
+}
+
+// mapIndex is the data of KindCopyDrop. By an older map than ours, the object's VDI may be alive.
+func (e *Engine) mapIndex() []byte {
+	if m := e.agreed(); m.AtLevel(disputeLevel) {
+		return binary.LittleEndian.AppendUint64(nil, m.Index)
+	}
+	return nil
+}
+
+// lagsBehind reports whether our map is older than that of another node's mapIndex.
+func (e *Engine) lagsBehind(index []byte) bool {
+	return len(index) == 8 && e.agreed().Index < binary.LittleEndian.Uint64(index)
 }
 
 // isPermanent reports whether no entry can have deleted an object with this layer: its VDI lives,
@@ -97,9 +115,9 @@ func (g *group) isPermanent(key objstore.Key, layer objstore.VidGen) bool {
 }
 
 // dispute has the next round tell raft.
-func (p *proposer) dispute(sg *state.Group) {
+func (p *proposer) dispute(sg *state.Group, flushed objstore.Number) {
 	p.mu.Lock()
-	p.disputes = append(p.disputes, state.SetChange{Group: sg.ID, Term: sg.Term, To: state.NoNode, Dispute: true})
+	p.disputes = append(p.disputes, state.SetChange{Group: sg.ID, Term: sg.Term, To: state.NoNode, Dispute: flushed.Term})
 	p.mu.Unlock()
 	p.poke()
 }
@@ -148,15 +166,21 @@ func (g *group) shownHistory() *history {
 
 // takeDisputing continues with the outdated copy for which a force has decided, if the node has a
 // current one on another drive. mu is held.
-func (g *group) takeDisputing(next *state.Group, b *wire.Batch) {
-	if !g.disputed() || len(next.Disputed) > 0 || !isMember(next.InSync, g.e.self()) {
+func (g *group) takeDisputing(b *wire.Batch) {
+	sg := g.agree
+	if sg.DisputedTerm == 0 || g.disputed() || len(g.outdated) == 0 || !isMember(sg.InSync, g.e.self()) {
 		return
 	}
-	if i := slices.IndexFunc(g.outdated, func(c *outdatedCopy) bool { return c.disputes.Load() && !c.gone() }); i >= 0 && g.e.cfg.SetStore != nil {
+	if !g.open() || g.local.data.Last().Term >= sg.SetBack { // our copy has served since the force
+		return
+	}
+	i := slices.IndexFunc(g.outdated, func(c *outdatedCopy) bool {
+		flushed := c.data.Flushed()
+		return flushed.Term == sg.DisputedTerm && !includes(historyOf(g.local.data), flushed) && !c.gone()
+	})
+	if i >= 0 {
 		g.stepDown(b)
-		if g.local.data != nil {
-			g.drop("that a forced recovery gave up")
-		}
+		g.drop("that a forced recovery gave up")
 		g.e.cfg.SetStore(g.id, g.outdated[i].store)
 	}
 }

@@ -79,9 +79,9 @@ func (g *group) update(sg *state.Group, b *wire.Batch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.stir()
-	g.takeDisputing(sg, b)
 	g.reviewClaim(sg)
 	g.agree, g.placeless, g.givenUp = sg, false, false
+	g.takeDisputing(b)
 	switch {
 	case sg.Term < g.fence: // somebody told us of a later term than our map holds yet
 		g.stepDown(b)

@@ -353,7 +353,7 @@ func (o *objectThere) put(items []wire.CopyItem, data []byte, owner wire.Holder,
 
 func (o *objectThere) install(u *objstore.Unit) (err error) {
 	if u == nil {
-		_, err = o.ask(wire.KindCopyDrop, 0, wireKey(o.key), nil, nil)
+		_, err = o.ask(wire.KindCopyDrop, 0, wireKey(o.key), o.l.e.mapIndex(), nil)
 	} else {
 		_, err = o.ask(wire.KindCopyEnd, 0, u.Append(nil), nil, nil)
 	}

@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -43,7 +42,6 @@ type outdatedCopy struct {
 	which string         // describes such copies for the event log
 	// formerOf is the copy whose former files these are (R35); nil for a copy of the whole group.
 	formerOf *objstore.Group
-	disputes atomic.Bool // it has flushed writes that the group lacks
 }
 
 // offering lists the groups that have outdated copies.
@@ -262,9 +260,5 @@ func (g *group) checkOutdated(c *outdatedCopy, theirs *history) error {
 	if theirs == nil {
 		return nil
 	}
-	err := g.checkHistory(c.data, theirs.Last.Term, theirs)
-	if err == errDisputed {
-		c.disputes.Store(true)
-	}
-	return err
+	return g.checkHistory(c.data, theirs.Last.Term, theirs)
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -12,8 +14,8 @@ import (
 )
 
 // Resync, of whatever kind (a return, a move, a member that lost its tail), is one mechanism: the
-// replica gets the group's stream from now on; object versions above the last common number are
-// compared; objects that differ are copied, block by block where they differ, at a moment when
+// replica gets the group's stream from now on; object versions are compared;
+// objects that differ are copied, block by block where they differ, at a moment when
 // nothing of them is uncommitted (R16, R20); what the replica holds is made durable; it joins the
 // in-sync set (R11). Until its object is copied, the replica gets an empty entry in place of each
 // that changes it: the copy has it.
@@ -131,7 +133,7 @@ func (r *resync) begin(pos *wire.Position) error {
 	if err := l.waitCommitted(r.j.ctx, since); err != nil {
 		return err
 	}
-	differ, err := r.differ(theirs, common)
+	differ, err := r.differ(theirs)
 	if err != nil {
 		return err
 	}
@@ -203,24 +205,18 @@ func (r *resync) startStream(pos *wire.Position) (common, since uint64, same boo
 	return common, since, same, nil
 }
 
-// differ lists the objects that are not the same here and there: theirs are the replica's, and both
-// copies are equal up to common.
-func (r *resync) differ(theirs map[objstore.Key]wire.Number, common uint64) (list []objstore.Key, err error) {
-	have := map[objstore.Key]wire.Number{}
+// differ lists the objects that are not the same here and on the replica. It does not rely on the
+// logs, so that the replica also gets to check a difference that they do not explain (R40).
+func (r *resync) differ(theirs map[objstore.Key]wire.Number) (list []objstore.Key, err error) {
+	onlyTheirs := maps.Clone(theirs)
 	err = r.data.Objects(0, func(o objstore.ObjectInfo) bool {
-		v := wire.Number(o.Version)
-		have[o.Key] = v
-		if t, ok := theirs[o.Key]; (o.Version.LSN > common || !ok || o.Damaged) && (t != v || !ok) {
+		if v, ok := theirs[o.Key]; !ok || v != wire.Number(o.Version) {
 			list = append(list, o.Key)
 		}
+		delete(onlyTheirs, o.Key)
 		return true
 	})
-	for key, v := range theirs {
-		if mine, ok := have[key]; !ok || v != mine && (v.LSN > common || v.LSN == 0 || isWrittenOff(v) || isWrittenOff(mine)) {
-			list = append(list, key)
-		}
-	}
-	return list, err
+	return slices.AppendSeq(list, maps.Keys(onlyTheirs)), err
 }
 
 // listOf asks for a replica's objects.

@@ -134,8 +134,9 @@ type SetChange struct {
 	// the primary. Nothing else is changed with it.
 	NoOld bool `json:",omitempty" level:"2"`
 	// Dispute is a node's own word that its copy has flushed writes which the group lacks
-	// (Group.Disputed). By need not be the primary. Nothing else is changed with it.
-	Dispute bool `json:",omitempty" level:"7"`
+	// (Group.Disputed): the term of the last of them. By need not be the primary. Nothing else is
+	// changed with it.
+	Dispute uint64 `json:",omitempty" level:"7"`
 	// Awaited says that requests wait for Remove. In a shutdown no member leaves otherwise, so that
 	// any of them can continue afterwards.
 	Awaited bool `json:",omitempty" level:"7"`

@@ -10,23 +10,30 @@ import (
 // the group waits for Force. That continues with the disputing copies if one of their nodes is in
 // service, and otherwise with the members.
 
-// dispute takes a node's word. term is the one by which the node has judged.
-func (e *edit) dispute(i int, by NodeID, term uint64) *Error {
+// dispute takes a node's word. term is the one by which the node has judged, and flushed is that of
+// its last flushed write.
+func (e *edit) dispute(i int, by NodeID, term, flushed uint64) *Error {
 	g := e.m.Groups[i]
-	if term < g.SetBack || term > g.Term || slices.Contains(g.Disputed, by) {
+	if term < g.SetBack || max(term, flushed) > g.Term || slices.Contains(g.Disputed, by) {
 		return refuse(Stale, "the dispute of group %x is known, or has been decided", uint32(g.ID))
 	}
 	if len(g.Disputed) == 0 {
 		e.regrant(i)
+		e.group(i).DisputedTerm = 0
 	}
-	e.group(i).Disputed = append(slices.Clip(g.Disputed), by)
+	g = e.group(i)
+	g.Disputed, g.DisputedTerm = append(slices.Clip(g.Disputed), by), max(g.DisputedTerm, flushed)
 	return nil
 }
 
-// endDispute records that a person has given up what the group lacks now.
-func (e *edit) endDispute(i int) {
+// endDispute records that a person has given up what the group lacks now. If the person has chosen
+// the disputing copies, they dispute again should the group continue without them after all.
+func (e *edit) endDispute(i int, fate Fate, set []Member) {
 	e.regrant(i)
 	g := e.group(i)
+	if fate != Older || !slices.Contains(g.Disputed, set[0].Node) {
+		g.DisputedTerm = 0
+	}
 	g.Disputed, g.SetBack = nil, g.Granted
 }
 

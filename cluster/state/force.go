@@ -186,7 +186,7 @@ func (e *edit) forceGroup(i int, fate Fate, set []Member) {
 		e.giveUpStripes(i)
 	}
 	if fate != Unflushed && e.m.AtLevel(7) {
-		e.endDispute(i)
+		e.endDispute(i, fate, set)
 	}
 	if fate == Older {
 		// Its last numbers may have gone to other writes since, so they say nothing of what

@@ -34,8 +34,8 @@ func (e *edit) setChange(by Member, c *SetChange, leased []Member) *Error {
 		return refuse(Invalid, "no group %x", uint32(c.Group))
 	}
 	g := e.m.Groups[i]
-	if c.Dispute {
-		return e.dispute(i, by.Node, c.Term)
+	if c.Dispute != 0 {
+		return e.dispute(i, by.Node, c.Term, c.Dispute)
 	}
 	if c.NoOld && g.Term == c.Term {
 		return e.giveUpOld(i, by)

@@ -230,6 +230,9 @@ type Group struct {
 	SetBack uint64 `json:"setBack,omitempty" level:"7"`
 	// Disputed are the nodes whose copies have flushed writes that the group lacks (dispute.go).
 	Disputed []NodeID `json:"disputed,omitempty" level:"7"`
+	// DisputedTerm is the term of the last of those writes. It stays after a Force that has chosen
+	// them, as the one exception to SetBack.
+	DisputedTerm uint64 `json:"disputedTerm,omitempty" level:"7"`
 	// Resumes counts how often the set went on after all its members had restarted, or by force
 	// (R17).
 	Resumes   uint64 `json:"resumes"`

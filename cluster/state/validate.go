@@ -123,7 +123,7 @@ func (m *Map) checkGroup(g *Group) error {
 	if g.Primary.Node != NoNode && !slices.Contains(g.InSync, g.Primary) {
 		return fmt.Errorf("the primary, node %d, is not in sync", g.Primary.Node)
 	}
-	if g.Term == 0 || g.Term > countMax || g.Resumes > countMax || g.ResumedAt > m.Index || max(g.Granted, g.NoCopy, g.Forced, g.SetBack) > g.Term {
+	if g.Term == 0 || g.Term > countMax || g.Resumes > countMax || g.ResumedAt > m.Index || max(g.Granted, g.NoCopy, g.Forced, g.SetBack, g.DisputedTerm) > g.Term {
 		return fmt.Errorf("term %d, granted at %d", g.Term, g.Granted)
 	}
 	for i, b := range g.InSync {

@@ -1,15 +1,18 @@
 package damage
 
 import (
+	"io/fs"
 	"log/slog"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/daemon"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/tests/world"
@@ -19,9 +22,11 @@ import (
 
 // forgetWrites puts back an older version of the whole store.
 func (s *site) forgetWrites(m *world.Machine) {
-	s.must(removeAll(m.FS(), drive+"journal"))
+	for _, dir := range m.Dirs() {
+		s.must(removeAll(m.FS(), dir+"/journal"))
+	}
 	for name := range s.older[m].Files() {
-		if !strings.HasPrefix(name, drive+"epoch") {
+		if !strings.Contains(name, "/epoch/") {
 			s.must(replace(m.FS(), name, read(s.older[m], name)))
 		}
 	}
@@ -129,4 +134,91 @@ func TestR40ForceIsNotDisputed(t *testing.T) {
 		s.model = before
 		s.readsAll("after the force")
 	})
+}
+
+// A node has both histories, on two drives. Whatever happens around the force, the chosen one
+// survives.
+func TestR40CopyOnASecondDriveDisputes(t *testing.T) {
+	const second = "/disk1"
+	twoDrives := pair
+	twoDrives.options.Disks, twoDrives.options.Groups = 2, 16
+	for name, decide := range map[string]func(*site, *world.Machine){
+		"force": func(s *site, _ *world.Machine) { s.force() },
+		"restart without an offer": func(s *site, m *world.Machine) {
+			s.Kill(world.Power, s.Machine(0), m)
+			s.start(m)
+			s.force()
+			s.start(s.Machine(0))
+		},
+		"the drive is away during the force": func(s *site, m *world.Machine) {
+			m.Stop()
+			hide(m, second)
+			s.start(m)
+			s.force()
+			time.Sleep(5 * time.Second)
+			m.Disturb(nil)
+			s.awaitDispute()
+			s.force()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSite(t, twoDrives, 12, func(s *site) {
+				m, faulty := s.Machine(1), s.Machine(0)
+				s.blackout()
+				s.forgetWrites(faulty)
+				hide(m, second)
+				s.start(s.Machines()...)
+				s.await("the first drive has the group", func() bool { return s.AllServe() && s.WholeNow() })
+				if wrong, _ := s.look(30 * time.Second); wrong == 0 {
+					s.t.Fatal("the node has noticed the fault, so this tests nothing")
+				}
+				m.Disturb(nil)
+				s.awaitDispute()
+				decide(s, m)
+				s.heal()
+				s.readsAll("after the force")
+			})
+		})
+	}
+}
+
+// hide unmounts a drive, until Disturb(nil).
+func hide(m *world.Machine, dir string) {
+	m.Disturb(func(_, name string) error {
+		if strings.HasPrefix(name, dir) {
+			return fs.ErrNotExist
+		}
+		return nil
+	})
+}
+
+// A replica cannot tell a deletion from a loss while its map is older than the primary's.
+func TestR40LaggingMapCausesNoDispute(t *testing.T) {
+	var lags atomic.Bool
+	var drops atomic.Int64
+	lagging := pair
+	lagging.options.Intercept = func(m *world.Message) world.Fate {
+		if m.Kind == wire.KindCopyDrop && !m.Answer && lags.Load() {
+			m.Data[6]++ // the index of a much later map
+			drops.Add(1)
+		}
+		return world.Arrives
+	}
+	withSite(t, lagging, 6, func(s *site) {
+		lags.Store(true)
+		s.start(s.serveAlone(s.Machine(0), (*site).forgetObjects)...)
+		s.await("the deletions are repeated", func() bool { return drops.Load() > int64(2*len(s.model)) })
+		if s.isDisputed() {
+			s.t.Fatal("a replica has disputed by an older map")
+		}
+		lags.Store(false)
+		s.awaitDispute()
+		s.force()
+		s.heal()
+		s.readsAll("after the force")
+	})
+}
+
+func (s *site) isDisputed() bool {
+	return slices.ContainsFunc(s.Map().Groups, func(g *state.Group) bool { return len(g.Disputed) > 0 })
 }

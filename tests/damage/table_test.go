@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/tests/tier"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
@@ -109,7 +108,7 @@ func (c cell) run(t *testing.T) {
 		c.startAgain(s, victims)
 		if *guardFlag {
 			time.Sleep(5 * time.Second)
-			if slices.ContainsFunc(s.Map().Groups, func(g *state.Group) bool { return len(g.Disputed) > 0 }) {
+			if s.isDisputed() {
 				s.readsNothingWrong("during the dispute")
 				s.t.Log("a person decides")
 				s.force()
