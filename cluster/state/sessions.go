@@ -83,6 +83,7 @@ func (e *edit) resumeSess(v *VDI, c *OpenSess) *Error {
 	case h == nil:
 	case c.Resumes == cmp.Or(h.Bypassed, v.SessGen), h.From == "" && c.Resumes == v.Tenure.Kept:
 		e.changeHandover(v.Vid, func(h *Handover) { h.From, h.Bypassed = c.Owner, 0 })
+	case h.Bypassed != 0 && c.Resumes > h.Bypassed: // the source may still return
 	case v.MayReturn(c.Resumes): // the source loses the VDI, and so its target must
 		e.endHandover(v.Vid)
 	}

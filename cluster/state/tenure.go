@@ -9,13 +9,13 @@ import (
 // earlier writer its right to continue (G9).
 //
 //	          OpenSess.Tentative
-//	settled ─────────────────────▶ tentative ◀─┐ another tentative open, or the
-//	   ▲                             │  └──────┘ newest generation is resumed
+//	settled ─────────────────────▶ tentative ◀─┐ another tentative open, or a
+//	   ▲                             │  └──────┘ tentative generation is resumed
 //	   └─────────────────────────────┘
 //	     ConfirmSess, any other open, a fence: no earlier generation can return
-//	     an earlier generation returns: no other one can
+//	     the last writer returns: no other generation can
 
-// Tenure relates a VDI's newest sessions to earlier ones. All its fields are generations.
+// Tenure relates a VDI's newest sessions to earlier ones. Its numbers are generations.
 type Tenure struct {
 	// Kept is the last one that may have changed the VDI, while all later ones are tentative.
 	Kept uint64 `json:"kept,omitempty"`
@@ -25,14 +25,17 @@ type Tenure struct {
 	Returned uint64 `json:"returned,omitempty"`
 	// Given is the one from which the target of a migration has taken the VDI over.
 	Given uint64 `json:"given,omitempty"`
+	// Guest is Session.Guest of the newest generation. It outlasts that session, but not a fence.
+	Guest string `json:"guest,omitempty"`
 }
 
 // Tentative says that the newest session must be confirmed before it changes the VDI.
 func (v *VDI) Tentative() bool { return v.Tenure.Kept != 0 }
 
-// MayReturn says that others have opened the VDI after a generation, but none has changed it.
+// MayReturn says that others have opened the VDI after a generation, but none has changed it. A
+// return is not undone by the generations that it has displaced, so idle guests do not take turns.
 func (v *VDI) MayReturn(gen uint64) bool {
-	return v.Tentative() && v.Tenure.Kept <= gen && gen < cmp.Or(v.SessFirst, v.SessGen)
+	return v.Tentative() && v.Tenure.Kept <= gen && gen < cmp.Or(v.Tenure.Returned, v.SessFirst, v.SessGen)
 }
 
 func (v *VDI) writerBegan() uint64 { return cmp.Or(v.Tenure.Began, v.SessFirst, v.SessGen) }
@@ -55,8 +58,9 @@ func (e *edit) raiseFor(v *VDI, c *OpenSess) {
 	var first uint64
 	switch {
 	case v.MayReturn(c.Resumes):
-		if next.Returned = c.Resumes; c.Resumes == v.Tenure.Kept {
-			next.Began = v.Tenure.Began
+		next = Tenure{Began: v.Tenure.Began, Returned: c.Resumes}
+		if c.Resumes != v.Tenure.Kept { // it is still tentative
+			next.Kept = v.Tenure.Kept
 		}
 	case c.Resumes != 0:
 		next, first = v.Tenure, cmp.Or(v.SessFirst, c.Resumes)
@@ -64,6 +68,9 @@ func (e *edit) raiseFor(v *VDI, c *OpenSess) {
 		next = Tenure{Kept: cmp.Or(v.Tenure.Kept, v.SessGen), Began: v.writerBegan()}
 	case c.Take && e.m.AtLevel(7):
 		next.Given = v.SessGen
+	}
+	if e.m.AtLevel(7) {
+		next.Guest = c.Guest
 	}
 	v.SessGen, v.SessFirst, v.Tenure = v.SessGen+1, first, next
 }
@@ -81,7 +88,7 @@ func (e *edit) confirmSess(c *ConfirmSess) *Error {
 		return nil
 	}
 	v := e.vdi(s.Vid)
-	v.Tenure = Tenure{}
+	v.Tenure = Tenure{Guest: v.Tenure.Guest}
 	e.putVDI(v)
 	if v.Handover != nil && v.Handover.Bypassed != 0 {
 		e.endHandover(v.Vid)

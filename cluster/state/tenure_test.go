@@ -33,13 +33,14 @@ func (p *passed) closeWriter(silent bool) {
 	}
 }
 
-// In any order of events, a guest resumes exactly if no other has written or returned since its
-// open. The stamp changes exactly when the writer does.
+// In any order of events, a guest resumes unless another has written since its open, the writer has
+// returned, or an earlier guest has just displaced it. The stamp changes exactly with the writer.
 func TestTenureAgainstAModel(t *testing.T) {
 	type guest struct{ gen uint64 }
 	p, random := newTenure(t), rand.New(rand.NewPCG(1, 2))
 	newest := &guest{p.vm().SessGen}
 	writer, guests, valid := newest, []*guest{newest}, map[*guest]bool{newest: true}
+	displaced := map[*guest]bool{}
 	for step := range 1000 {
 		stamp, before := p.m.Stamp(p.vm()), writer
 		switch g := guests[max(0, len(guests)-1-random.IntN(4))]; random.IntN(8) {
@@ -47,6 +48,7 @@ func TestTenureAgainstAModel(t *testing.T) {
 			p.closeWriter(true)
 			newest = &guest{p.ok(p.probe("b")).Sess.Gen}
 			guests, valid[newest] = append(guests, newest), true
+			clear(displaced)
 		case 3:
 			if s := p.m.WriterOf(p.vm().Vid); s != nil {
 				p.ok(Command{ConfirmSess: &ConfirmSess{Sess: s.ID}})
@@ -56,7 +58,7 @@ func TestTenureAgainstAModel(t *testing.T) {
 			p.ok(Command{Unlock: &Unlock{Name: "vm"}})
 			writer, valid = new(guest), map[*guest]bool{}
 		default:
-			if p.closeWriter(true); !valid[g] {
+			if p.closeWriter(true); !valid[g] || displaced[g] {
 				p.refused(p.resume("c", g.gen), Stale, "since generation")
 				break
 			}
@@ -65,13 +67,36 @@ func TestTenureAgainstAModel(t *testing.T) {
 				t.Fatalf("step %d: generation %d does not continue %d", step, g.gen, last)
 			}
 			if g != newest {
-				writer, newest, valid = g, g, map[*guest]bool{g: true}
+				for other := range valid {
+					displaced[other] = other != g && other.gen > last
+				}
+			}
+			if newest = g; g == writer {
+				valid = map[*guest]bool{g: true}
 			}
 		}
 		if now := p.m.Stamp(p.vm()); (now == stamp) != (writer == before) {
 			t.Fatalf("step %d: the stamp was %s, and is %s", step, stamp, now)
 		}
 	}
+}
+
+func TestReturningProbeFencesNoGuest(t *testing.T) {
+	p := newTenure(t)
+	source := p.vm().SessGen
+	p.ok(p.over("b"))
+	p.closeWriter(true)
+	first := p.ok(p.probe("c")).Sess.Gen
+	p.closeWriter(true)
+	second := p.ok(p.probe("d")).Sess.Gen
+	p.closeWriter(true)
+	p.ok(p.resume("c", first))
+	p.closeWriter(true)
+	p.refused(p.resume("d", second), Stale, "since generation")
+	p.ok(p.resume("a", source))
+	p.ok(p.inherit("b"))
+	p.ok(p.open("b", true))
+	p.writer("b")
 }
 
 func TestHandoverOutlastsAProbeButNoChange(t *testing.T) {

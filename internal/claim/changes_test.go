@@ -57,6 +57,35 @@ func TestG9ExpiredSessionOutlastsAProbe(t *testing.T) {
 	})
 }
 
+func TestG9ReturnedProbeCountsFromItsFirstChange(t *testing.T) {
+	for _, writes := range []bool{false, true} {
+		bothWays(t, fmt.Sprint("writes=", writes), func(t *testing.T, r rig) {
+			g := r.a.mustBoot()
+			g.works(0, 'A')
+			r.a.current().stop()
+			r.unlocked()
+			probe := r.b.mustBoot()
+			r.b.current().stop()
+			r.unlocked()
+			second, err := r.Program("probe").Client.Open(r.Ctx, "vm", "", client.OpenOptions{Tentative: true})
+			if err != nil {
+				t.Fatal(err)
+			}
+			second.Close(r.Ctx)
+			r.b.start().connect()
+			r.Pass(time.Second)
+			winner, loser := g, probe
+			if writes {
+				probe.works('A', 'A')
+				winner, loser = probe, g
+			}
+			r.a.start().connect()
+			winner.works('A', 'B')
+			loser.fails()
+		})
+	}
+}
+
 func TestG9ConfirmedGuestNeedsNoChange(t *testing.T) {
 	bothWays(t, "stop", func(t *testing.T, r rig) {
 		old := r.a.mustBoot()
