@@ -125,10 +125,10 @@ func (s *step) withdraw() error {
 // confirm makes a guest that has started the writer of its disks before its first write. A guest
 // that it replaces then cannot return (G9). It notes their stamps, for the case that it is saved.
 func (s *step) confirm() error {
-	s.Stamps = map[string]string{}
+	s.Stamps, s.Labels = map[string]string{}, map[string]string{}
 	return s.eachVDI(func(d disk, m *state.Map, v *state.VDI) (err error) {
 		w := m.WriterOf(v.Vid)
-		if d.readOnly || !m.AtLevel(7) || w == nil || !s.isHere(w) {
+		if d.readOnly || !m.AtLevel(7) || w == nil || !s.isHere(w.Guest) {
 			return nil
 		}
 		if v.Tentative() {
@@ -137,11 +137,11 @@ func (s *step) confirm() error {
 			}
 		}
 		if err == nil {
-			s.Stamps[d.vdi] = m.Stamp(v)
+			s.Stamps[d.vdi], s.Labels[d.vdi] = m.Stamp(v), w.Guest
 		}
 		return err
 	})
 }
 
-// isHere says that a session is for a guest that has a claim on this host.
-func (s *step) isHere(w *state.Session) bool { return strings.HasSuffix(w.Guest, " on "+s.Host) }
+// isHere says that a session's label names a guest that has a claim on this host.
+func (s *step) isHere(label string) bool { return strings.HasSuffix(label, " on "+s.Host) }

@@ -98,9 +98,11 @@ func (r *rig) do(names ...string) {
 func (r *rig) vm() *state.VDI { return r.Machine(0).Node().Map().Working("vm") }
 
 // open opens the VDI for a guest on a host, and returns what closes it.
-func (r *rig) open(host string, writes bool) func() {
+func (r *rig) open(host string, writes bool) func() { return r.openFor("qemu 7 on "+host, writes) }
+
+func (r *rig) openFor(guest string, writes bool) func() {
 	r.programs++
-	d, err := r.Program(fmt.Sprint("program", r.programs)).Client.Open(r.Ctx, "vm", "", client.OpenOptions{Guest: "qemu 7 on " + host, Tentative: !writes})
+	d, err := r.Program(fmt.Sprint("program", r.programs)).Client.Open(r.Ctx, "vm", "", client.OpenOptions{Guest: guest, Tentative: !writes})
 	r.check(err)
 	return func() { d.Close(r.Ctx) }
 }

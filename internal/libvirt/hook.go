@@ -46,6 +46,8 @@ type attachment struct {
 	// Handed says that handovers to this host may be left. It outlasts a release in an outage.
 	Handed bool              `json:"handed,omitempty"`
 	Stamps map[string]string `json:"stamps,omitempty"` // of its VDIs, when it had started
+	// Labels name its QEMU as the sessions of those VDIs did then.
+	Labels map[string]string `json:"labels,omitempty"`
 }
 
 // step is one call of the hook.

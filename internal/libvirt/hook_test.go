@@ -54,6 +54,22 @@ func TestG10SavedGuestResumesOnlyOnItsDisk(t *testing.T) {
 		defer r.open("here", false)()
 		r.do("started begin")
 	}
+	replug := func(r *rig) {
+		defer r.open("here", false)()
+		writer := r.Machine(0).Node().Map().WriterOf(r.vm().Vid)
+		r.Propose(&state.Command{ConfirmSess: &state.ConfirmSess{Sess: writer.ID}})
+	}
+	arrive := func(r *rig) {
+		r.do("release end")
+		endSource := r.open("there", true)
+		r.do("migrate begin", "prepare begin")
+		// The simulated programs have other host names.
+		r.Propose(&state.Command{HandoverVDI: &state.HandoverVDI{Name: "vm", For: time.Minute}})
+		defer r.open("here", false)()
+		r.do("started begin")
+		endSource()
+		r.Pass(time.Second)
+	}
 	for name, c := range map[string]struct {
 		then    func(*rig)
 		refused bool
@@ -68,6 +84,16 @@ func TestG10SavedGuestResumesOnlyOnItsDisk(t *testing.T) {
 		"restored before": {func(r *rig) { r.save(); live(r); r.do("release end") }, true},
 		"rolled back":     {func(r *rig) { r.save(); r.Propose(&state.Command{Rollback: &state.Rollback{Name: "vm", Snap: "old"}}) }, true},
 		"damaged record":  {func(r *rig) { r.save(); r.write("/var/lib/libvirt/sheepdog/vm.json", "{") }, true},
+		"fenced here":     {func(r *rig) { r.openFor("qemu-io 8 on here", true)(); r.save() }, true},
+		"unlocked before": {func(r *rig) { r.Propose(&state.Command{Unlock: &state.Unlock{Name: "vm"}}); r.save() }, true},
+
+		"replugged":          {func(r *rig) { replug(r); r.Snapshot("vm", "new"); r.save() }, false},
+		"changed, replugged": {func(r *rig) { r.open("there", true)(); r.open("here", false)(); r.save() }, false},
+		"replugged, fenced":  {func(r *rig) { replug(r); r.open("there", true)(); r.save() }, true},
+		"replugged, written": {func(r *rig) { replug(r); r.save(); r.open("here", true)() }, true},
+		"migrated":           {func(r *rig) { arrive(r); r.save() }, false},
+		"migrated, fenced":   {func(r *rig) { arrive(r); r.open("there", true)(); r.save() }, true},
+
 		"managed, and a start has failed": {func(r *rig) {
 			r.write("/var/lib/libvirt/qemu/save/vm.save", "")
 			r.do("release end")

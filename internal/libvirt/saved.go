@@ -32,24 +32,44 @@ func (s *step) wasSaved() bool {
 	return s.Phase == running && exists(s.managedSave()) || s.Phase != starting && logged
 }
 
-// noteSaved prefers the stamps of the guest's start. They need no cluster, and stay right if the
-// guest has lost its disks since.
+// noteSaved stores the stamps of the guest's disks. Without the cluster, those of its start count.
 func (s *step) noteSaved() error {
 	stamps := map[string]string{}
 	err := s.eachVDI(func(d disk, m *state.Map, v *state.VDI) error {
-		stamps[d.vdi] = m.Stamp(v)
-		if w := m.WriterOf(v.Vid); w != nil && !v.Tentative() && w.Guest != "" && !s.isHere(w) {
-			stamps[d.vdi] = ""
-		}
+		stamps[d.vdi] = s.stampLeft(d, m, v)
 		return nil
 	})
 	for _, d := range s.disks {
-		_, found := stamps[d.vdi]
-		if first, noted := s.Stamps[d.vdi]; noted || err != nil && !found && d.working() && (d.unit != "" || d.atNode()) {
+		if _, found := stamps[d.vdi]; found {
+			continue
+		}
+		if first, noted := s.Stamps[d.vdi]; noted || err != nil && d.working() && (d.unit != "" || d.atNode()) {
 			stamps[d.vdi] = first
 		}
 	}
 	return writeJSON(s.savedFile(), saved{savedVersion, stamps})
+}
+
+// stampLeft is the stamp of a VDI as the guest has seen it last. That is not the present one if the
+// guest had lost the VDI before it was saved.
+func (s *step) stampLeft(d disk, m *state.Map, v *state.VDI) string {
+	last := v.Tenure.Guest
+	if first, noted := s.Stamps[d.vdi]; noted {
+		// The guest itself changes the stamp by a replug. A device's label names no process.
+		if last != "" && last == s.Labels[d.vdi] && d.kind != device {
+			return m.Stamp(v)
+		}
+		return first
+	}
+	if w := m.WriterOf(v.Vid); w != nil {
+		last = w.Guest
+	} else if !s.Incoming || d.readOnly || v.Handover != nil { // it may never have been the writer
+		last = ""
+	}
+	if last != "" && !v.Tentative() && !s.isHere(last) {
+		return ""
+	}
+	return m.Stamp(v)
 }
 
 // restore refuses to load a guest's memory unless its disks are as it left them.
