@@ -158,6 +158,48 @@ func TestOneWriter(t *testing.T) {
 	})
 }
 
+func TestG9SleepingLockOutlastsProbes(t *testing.T) {
+	runBoth(t, func(t *testing.T, w *world.World, newClient newDriver) {
+		w.Create("vm", object)
+		d := newClient(w, "a", 0).open("vm", "")
+		d.write(0, 1)
+		sleep := func() { d.data.Close(); w.Pass(5 * time.Second) }
+		probe := func(node int) {
+			guest, err := w.Machine(node).Attach("b", "vm")
+			is(t, err, nil)
+			guest.Close()
+			w.Pass(time.Second)
+		}
+		for _, nodes := range [][]int{{1}, {0}, {0, 0}, {1, 0, 2}} {
+			sleep()
+			for _, node := range nodes {
+				probe(node)
+			}
+			d.write(0, 2)
+		}
+
+		is(t, w.Machine(0).Stop(), nil)
+		probe(1)
+		w.Machine(0).Start()
+		d.write(0, 3)
+
+		sleep()
+		other := newClient(w, "b", 1).open("vm", "")
+		other.holds(0, 3)
+		d.write(0, 4)
+		w.Pass(5 * time.Second)
+		is(t, other.tryWrite(0, 5), sd.NotLocked)
+
+		sleep()
+		other = newClient(w, "b", 1).open("vm", "")
+		other.holds(0, 4)
+		other.write(0, 6)
+		other.close()
+		probe(0)
+		is(t, d.tryWrite(0, 7), sd.NotLocked)
+	})
+}
+
 func TestTakingTurnsWithNBD(t *testing.T) {
 	run(t, func(t *testing.T, w *world.World) {
 		w.Create("vm", object)

@@ -24,10 +24,10 @@ import (
 //	                   no connection uses it, or the node stops
 //	OpLock ─▶ awake ────────────────────────────────────────────▶ asleep
 //	            │   ◀────────────────────────────────────────────   │
-//	            │      a request comes, and nobody had the disk     │
+//	            │   a request comes, and nobody changed the disk    │
 //	            ▼                                                   │
 //	          ended ◀── OpRelease; the disk is unlocked or deleted; ┘
-//	                    another client has had it
+//	                    another client has changed it (G9)
 type lock struct {
 	record
 	all     *locks
@@ -75,7 +75,7 @@ func (l *lock) holds() bool {
 		return true
 	}
 	v := l.working(m)
-	return v != nil && (v.SessGen == l.Gen || v.SessFor == l.Gateway)
+	return v != nil && (v.SessGen == l.Gen || v.SessFor == l.Gateway || v.MayReturn(l.Gen))
 }
 
 // with calls f with the disk, and wakes the lock for that. data says that the request is for the
@@ -110,7 +110,8 @@ func (l *lock) exclusively(ctx context.Context, f func(context.Context) error) e
 // locks.mu is held.
 func (l *lock) unbroken(v *state.VDI) bool {
 	ours := v.SessFor == l.Gateway || v.SessFor == l.all.s.c.ID()
-	return v.SessGen == l.Gen || v.SessGen == l.Gen+1 && ours
+	next := v.SessGen == l.Gen+1 || l.Gen != 0 && v.Tenure.Returned == l.Gen
+	return v.SessGen == l.Gen || next && ours
 }
 
 // wake opens the disk again. It waits for the cluster, and for the end of the session that this
@@ -144,17 +145,28 @@ func (l *lock) wake(ctx context.Context) error {
 // it was as v says.
 func (l *lock) open(ctx context.Context, v *state.VDI) error {
 	c := l.all.s.c
-	d, err := c.Open(ctx, v.Name, "", client.OpenOptions{Identity: l.Disk})
+	// A client locks even if it only reads. A lock that has written stays the writer when it wakes.
+	l.all.mu.Lock()
+	o := client.OpenOptions{Identity: l.Disk, Tentative: l.Gen == 0 || v.Tentative()}
+	if v.MayReturn(l.Gen) {
+		o.Resume = l.Gen
+	}
+	l.all.mu.Unlock()
+	d, err := c.Open(ctx, v.Name, "", o)
 	if err != nil {
 		return err
 	}
-	session := c.Map().Session(d.Session())
+	m := c.Map()
+	session := m.Session(d.Session())
 	switch {
 	case session == nil:
 		err = fmt.Errorf("its session has expired: %w", syscall.EBUSY)
 	case session.Read: // an heir's index would be stale when it takes the disk
 		err = fmt.Errorf("it is being handed over: %w", syscall.EBUSY)
-	case session.Gen > v.SessGen+1:
+	case o.Resume == 0 && session.Gen > v.SessGen+1:
+		err = errFenced
+	case o.Resume != 0 && !m.VDI(session.Vid).Continues(o.Resume) && !m.VDI(session.Vid).MayReturn(o.Resume):
+		// The cluster checks nothing if the lock joins a session that this node already has.
 		err = errFenced
 	case l.seat != nil:
 		if err = l.seat.Take(); err != nil {

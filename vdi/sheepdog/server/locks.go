@@ -176,7 +176,9 @@ func (ls *locks) remove(l *lock) {
 // renew says whether a sleeping lock may open its disk. If so, it notes which process is about to.
 func (ls *locks) renew(l *lock, v *state.VDI) (ok bool) {
 	ls.change(func() {
-		if ok = l.unbroken(v); ok {
+		if ok = v.MayReturn(l.Gen); ok {
+			l.Gateway = ls.s.c.ID()
+		} else if ok = l.unbroken(v); ok {
 			l.Gen, l.Gateway = v.SessGen, ls.s.c.ID()
 		}
 	})
