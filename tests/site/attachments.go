@@ -81,11 +81,11 @@ func probe(d *day) {
 		}
 	}
 	for d.begin(); ; d.sleep(time.Second) {
+		pick(d.rand, guests).probeAt(d.other)
 		select {
 		case <-d.passed:
 			return
 		default:
-			pick(d.rand, guests).probeAt(d.other)
 		}
 	}
 }
