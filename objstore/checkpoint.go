@@ -264,8 +264,9 @@ func (c *checkpoint) appendOthers(b []byte) []byte {
 			if planned[o] || o.checkpoint == 0 {
 				continue
 			}
-			// What made a damaged object whole is behind the cut, and may be lost.
-			r := objectRecord{group: cg.g.id, key: o.key, version: o.version, checkpoint: o.checkpoint, birth: o.birth, sum: o.sum, damaged: o.damaged || o.damagedInCatalog}
+			// The record stays as it was. A missing file may come back (rule 36), and what made a
+			// damaged object whole is behind the cut, and may be lost.
+			r := objectRecord{group: cg.g.id, key: o.key, version: o.version, checkpoint: o.checkpoint, birth: o.birth, sum: o.sum, damaged: o.damagedInCatalog}
 			r.chores, r.annex = o.chores, o.annex
 			if o.t != nil {
 				r.version = o.t.durable

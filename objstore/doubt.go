@@ -26,6 +26,9 @@ const (
 	// missingMany files are a fault of the drive, and not of their objects.
 	missingMany = 32
 	countPause  = 10 * time.Second
+	// countAll is a value whose presence has Open list every folder: its sample may miss the files
+	// for which the drive has failed.
+	countAll = "count-files-v1"
 )
 
 var errManyMissing = errors.New("the files of many objects are missing")
@@ -76,9 +79,17 @@ func (s *Store) replaceLostDirs() error {
 
 // doubtIfFilesMiss follows the replay. If many files are missing, their groups are in doubt.
 func (s *Store) doubtIfFilesMiss() error {
-	missing, err := s.missingFiles(false, "")
-	if err != nil || len(missing) < missingMany {
+	_, err := s.Meta(countAll)
+	all := !errors.Is(err, fs.ErrNotExist)
+	missing, err := s.missingFiles(all, "")
+	if err != nil {
 		return err
+	}
+	if len(missing) < missingMany {
+		if all {
+			return s.SetMeta(countAll, nil)
+		}
+		return nil
 	}
 	if missing, err = s.missingFiles(true, ""); err != nil {
 		return err
@@ -103,6 +114,7 @@ func (s *Store) missesMany(folder string) bool {
 		return false
 	}
 	if missing, _ := s.missingFiles(false, folder); len(missing) >= missingMany {
+		s.SetMeta(countAll, []byte{1}) // the drive fails even without it
 		return true
 	}
 	s.doubt.counted.Store(new(time.Now()))

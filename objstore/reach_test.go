@@ -156,3 +156,38 @@ func TestManyFilesMissFromOneFolder(t *testing.T) {
 		}
 	}
 }
+
+// The files are in a folder that the sample of a start does not reach.
+func TestRule35MissingFilesStayInDoubtUntilTheyAreBack(t *testing.T) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	cfg, aside := testConfig(t), filepath.Join(t.TempDir(), "files")
+	must(Create(cfg, testIdentity))
+	s := reopen(t, cfg)
+	s.SetLevel(reachLevel)
+	must(s.saveReach())
+	for i := range uint32(4 * missingMany) {
+		stage(t, s.Group(GroupID(1+i%2)), Entry{Kind: KindWrite, Key: MakeKey(1, i), Vid: 1, Gen: 1, Data: fill(uint64(i), 1)})
+	}
+	folder := s.groupDir(2)
+	must(errors.Join(s.Checkpoint(), s.Close(), os.Rename(folder, aside), os.Mkdir(folder, 0o700)))
+
+	s = reopen(t, cfg)
+	if s.Group(2).Layers(MakeKey(1, 1)); s.Err() == nil {
+		t.Fatal("the drive has not failed")
+	}
+	s.Close()
+	if s = reopen(t, cfg); !s.Group(2).InDoubt() || s.Group(1).InDoubt() {
+		t.Fatal("only group 2 should be in doubt")
+	}
+	stage(t, s.Group(1), Entry{Kind: KindWrite, Key: MakeKey(1, 0), Vid: 1, Gen: 1, Data: fill(9, 1)})
+	s.checkpoints.rotten.Store(true) // the catalog is written anew
+	must(errors.Join(s.Checkpoint(), s.Close(), os.Remove(folder), os.Rename(aside, folder)))
+	if s = reopen(t, cfg); s.InDoubt() || s.Group(2).Damaged() {
+		t.Errorf("with the files back: in doubt %v, damaged %v", s.InDoubt(), s.Group(2).Damaged())
+	}
+}
