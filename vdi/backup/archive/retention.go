@@ -74,7 +74,7 @@ func recordedRules(ctx context.Context, a Notes, own *catalog, prefix string) (m
 }
 
 // archiveRule returns the rule for VDIs that have no backup yet, or "". A run for only some VDIs
-// does not replace it.
+// does not set it.
 func (r *Run) archiveRule(a Source, m *state.Map, recorded string, jobs []*job) string {
 	included := map[string]bool{}
 	for _, j := range jobs {
@@ -83,7 +83,7 @@ func (r *Run) archiveRule(a Source, m *state.Map, recorded string, jobs []*job) 
 	all, _ := Select(m, nil)
 	rule := cmp.Or(r.Keep.String(), recorded)
 	if slices.ContainsFunc(all, func(name string) bool { return !included[name] }) {
-		rule = cmp.Or(recorded, rule)
+		rule = recorded
 	}
 	if rule == "" && r.FollowArchive && isNew(a, m, jobs) {
 		return DefaultRule

@@ -37,16 +37,32 @@ func TestH6RunFollowsTheArchivesRules(t *testing.T) {
 	sites(t, state.NewestLevel, func(a, b *site) {
 		dir := a.open()
 		defer dir.Close()
-		for _, name := range []string{"db", "web", "new"} {
-			a.create(name, name)
-		}
-		for _, to := range []archive.Target{dir, b.asTarget(a)} {
+		a.create("db", "db")
+		a.create("web", "web")
+		targets := []archive.Target{dir, b.asTarget(a)}
+		for _, to := range targets {
 			a.deletes(to, longRule, nil, "db", "web")
+		}
+		a.create("new", "new")
+		for _, to := range targets {
 			a.deletes(to, shortRule, nil, "web")
 			a.deletes(to, "", nil, "db", "new")
 			a.deletes(to, "", nil, "new")
 			a.deletes(to, "", map[string]string{"db": longRule, "web": shortRule, "new": longRule}, "db", "web", "new")
 		}
+	})
+}
+
+func TestH6RuleForOneVDIIsNoOrderForOthers(t *testing.T) {
+	sites(t, state.NewestLevel, func(a, _ *site) {
+		dir := a.open()
+		defer dir.Close()
+		a.create("scratch", "data")
+		a.create("db", "data")
+		a.deletes(dir, "1 daily", nil, "scratch")
+		a.deletes(dir, "", nil, "db")
+		a.deletes(dir, "", nil, "db")
+		a.deletes(dir, "", map[string]string{"db": archive.DefaultRule}, "db")
 	})
 }
 
