@@ -56,10 +56,12 @@ func ofNodes(ids []state.NodeID) (list []Subject) {
 	return list
 }
 
-// awaitHealthyCopy offers the members that are away before force.
+// awaitHealthyCopy offers the members that are away before force, or else the missing files.
 func (p *planner) awaitHealthyCopy() {
-	members := map[state.NodeID]bool{}
+	var damaged []state.NodeID
+	members, inDoubt := map[state.NodeID]bool{}, p.inDoubt()
 	for _, id := range p.Find(p.key).groups {
+		damaged = append(damaged, inDoubt[id]...)
 		for _, b := range p.Map.Group(id).InSync {
 			members[b.Node] = true
 		}
@@ -68,6 +70,8 @@ func (p *planner) awaitHealthyCopy() {
 	absent := slices.Concat(drives, p.down(func(n *state.Node) bool { return members[n.ID] }))
 	if len(absent) > 0 {
 		p.advise(p.bringBack(absent)...)
+	} else {
+		p.advise(Op{Kind: Manual, Arg: "if files below obj/ are missing, put them back (look in lost+found), and restart " + p.names(ofNodes(damaged))})
 	}
 	if !p.giveUpQuarantined(absent) {
 		p.offer(absent, Op{Kind: Force})

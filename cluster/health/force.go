@@ -85,6 +85,7 @@ type fate struct {
 	index uint64    // and at which map index: see state.Setbacks
 
 	undecodable bool
+	disputed    bool
 }
 
 // noteNode adds a node to a sorted list.
@@ -122,8 +123,9 @@ func PlanForce(f Facts) ForcePlan {
 	if p.Unflushed+p.Older+p.Empty+len(p.Shards) == 0 {
 		return p
 	}
-	m, back := f.Map, state.Setbacks{}
+	m, back, disputed := f.Map, state.Setbacks{}, false
 	for id, f := range fates {
+		disputed = disputed || f.disputed
 		if f.Fate == state.Older || f.Fate == state.Empty {
 			back[id] = f.index
 		}
@@ -139,6 +141,9 @@ func PlanForce(f Facts) ForcePlan {
 		}
 		if v.SnapID == 0 && l.Older+l.Gone > 0 {
 			l.noteConsistent(m, v, alters)
+		}
+		if disputed && l.Backup.After(l.OlderFrom) { // it may have read the faulty copy
+			l.Backup = time.Time{}
 		}
 		if l.Unflushed+l.Older+l.Gone+l.Undecodable > 0 {
 			p.Losses = append(p.Losses, l)
@@ -193,7 +198,7 @@ func planGroups(f Facts) (ForcePlan, map[state.GroupID]fate) {
 		}
 		back.Add(g.Group, what, set)
 		p.Unrecorded = p.Unrecorded || what == state.Older && back[g.ID] == 0
-		fates[g.ID], p.Groups = fate{Fate: what, left: left, index: back[g.ID]}, append(p.Groups, state.GroupTerm{Group: g.ID, Term: g.Term})
+		fates[g.ID], p.Groups = fate{Fate: what, left: left, index: back[g.ID], disputed: len(g.Disputed) > 0}, append(p.Groups, state.GroupTerm{Group: g.ID, Term: g.Term})
 		if *counts[what]++; what != state.Older && what != state.Empty {
 			continue
 		}
@@ -285,7 +290,7 @@ func (p *ForcePlan) Warning(m *state.Map) string {
 		text = append(text, "With compression or an erasure code, an older copy may also lose blocks that were not written since.")
 	}
 	nodes(p.Overruled, "The flushed writes that only %s kept ARE LOST PERMANENTLY; start that first to continue with them.")
-	groups(p.Incomplete, "%d groups will continue with incomplete copies: the flushed writes that these lack ARE LOST PERMANENTLY. Nothing tells which, so all their data is listed as gone.")
+	groups(p.Incomplete, "%d groups will continue with incomplete copies: the flushed writes that these lack ARE LOST PERMANENTLY. Nothing tells which, so all their data is listed.")
 	groups(p.Empty-p.Incomplete, "No node in service is known to have a copy of %d groups. They will continue EMPTY, or with whatever is found: writes to them ARE LOST PERMANENTLY.")
 	groups(len(p.Shards), "%d groups have too few shards left: encoded blocks that cannot be decoded ARE LOST PERMANENTLY, and reads of them fail until they are overwritten.")
 	groups(p.Untouched, "%d groups will keep waiting: none of their nodes is in service with a drive that works. Drain these nodes to assign the groups to others.")
@@ -299,6 +304,10 @@ func (p *ForcePlan) Warning(m *state.Map) string {
 func (p *ForcePlan) Affected() string {
 	const linesMax = 20
 	text := "Affected VDIs (the sizes include unwritten space):"
+	gone := " gone, which read as zeros"
+	if p.Incomplete > 0 {
+		gone = " of which any part may be outdated, unreadable or gone"
+	}
 	for _, l := range p.Losses[:min(len(p.Losses), linesMax)] {
 		var parts []string
 		add := func(bytes uint64, what string) {
@@ -309,7 +318,7 @@ func (p *ForcePlan) Affected() string {
 		when := slices.Compact([]string{l.OlderFrom.Local().Format(time.DateTime), l.OlderTo.Local().Format(time.DateTime)})
 		add(l.Unflushed, " without unflushed writes")
 		add(l.Older, " as of "+strings.Join(when, " to "))
-		add(l.Gone, " gone, which read as zeros")
+		add(l.Gone, gone)
 		add(l.Undecodable, " where encoded blocks may be unreadable")
 		text += fmt.Sprintf("\n  %s (%s): %s", l.VDI, units.Human(l.Size), strings.Join(parts, ", "))
 		if l.Mixed && l.Older == l.Size { // not if the node missed all writes from one moment on

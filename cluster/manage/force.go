@@ -21,6 +21,8 @@ type ForcePlan struct {
 	Empty     int `json:"empty" description:"groups that have no copy left"`
 	Untouched int `json:"untouched" description:"groups that keep waiting"`
 
+	Incomplete int `json:"incomplete,omitempty" description:"those counted as empty that continue with a copy which may lack flushed writes"`
+
 	Missing []state.NodeID `json:"missing,omitempty" description:"the nodes that groups wait for"`
 	Failed  []state.NodeID `json:"failed,omitempty" description:"the nodes whose failed drives had the only copies"`
 	Newer   []state.NodeID `json:"newer,omitempty" description:"nodes that are down and have newer copies than those in service"`
@@ -48,7 +50,7 @@ type Loss struct {
 
 func forcePlanOf(h health.ForcePlan) ForcePlan {
 	p := ForcePlan{Groups: h.Groups, Shards: h.Shards, Fewer: h.Fewer, Unflushed: h.Unflushed, Older: h.Older, Empty: h.Empty,
-		Untouched: h.Untouched, Missing: h.Missing, Failed: h.Failed, Newer: h.Newer, Drives: h.Drives}
+		Untouched: h.Untouched, Incomplete: h.Incomplete, Missing: h.Missing, Failed: h.Failed, Newer: h.Newer, Drives: h.Drives}
 	for _, l := range h.Losses {
 		p.Losses = append(p.Losses, Loss(l))
 	}
@@ -57,7 +59,7 @@ func forcePlanOf(h health.ForcePlan) ForcePlan {
 
 // Affected lists the first losses, a line each.
 func (p *ForcePlan) Affected() string {
-	var h health.ForcePlan
+	h := health.ForcePlan{Incomplete: p.Incomplete}
 	for _, l := range p.Losses {
 		h.Losses = append(h.Losses, health.Loss(l))
 	}

@@ -13,15 +13,15 @@ import (
 // inDoubt reports whether a store of the node is.
 func (s *stores) inDoubt() bool { return slices.ContainsFunc(s.all(), (*objstore.Store).InDoubt) }
 
-// endDoubt ends the doubt once no in-sync set names this node for a lost copy. The lease shows that
-// the map is recent enough to tell.
+// endDoubt ends the doubt once the map names no lost copy of this node, as a member or as an older
+// copy, which a force would trust. The lease shows that the map is recent enough to tell.
 func (ds *disks) endDoubt() {
 	if !ds.stores.inDoubt() || !ds.leased() {
 		return
 	}
 	ds.stores.opMu.Lock() // no drive is being taken back
 	defer ds.stores.opMu.Unlock()
-	if ds.engine.LostGroups() > 0 {
+	if ds.engine.LostGroups() > 0 || len(ds.engine.LacksOld()) > 0 {
 		return
 	}
 	for _, d := range ds.stores.disks() {
@@ -31,5 +31,5 @@ func (ds *disks) endDoubt() {
 				Text: "found the files in " + d.Dir + " incomplete; no placement group relies on them any more"})
 		}
 	}
-	ds.engine.DrivesBack() // what is left of them is an older copy now, as it would be after a restart
+	ds.engine.DrivesBack() // no copy counts as lost any more, as after a restart
 }

@@ -26,7 +26,7 @@ import (
 //   - `cluster recover force` gives it up: the group goes on with the longest of what there is, which
 //     may be nothing (state.Group.Forced).
 //
-// A copy in doubt is lost in the same sense (R39), and its store stays in doubt as long as a set
+// A copy in doubt is lost in the same sense (R39), and its store stays in doubt as long as the map
 // names this node for a lost group.
 
 // NamedOn counts the groups on a disk whose in-sync set, as the map in use has it, names this node:

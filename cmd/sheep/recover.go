@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -33,8 +34,12 @@ func (s *shell) recoverForce(c *cli.Context) error {
 		return nil
 	}
 	if len(p.Groups) > 0 {
-		s.printf("%d groups continue: %d with fewer copies, %d with the nodes that returned, %d with older copies, %d empty.\n",
-			len(p.Groups)-p.Untouched, p.Fewer, p.Unflushed, p.Older, p.Empty)
+		var incomplete string
+		if p.Incomplete > 0 {
+			incomplete = fmt.Sprintf(" %d with incomplete copies,", p.Incomplete)
+		}
+		s.printf("%d groups continue: %d with fewer copies, %d with the nodes that returned, %d with older copies,%s %d empty.\n",
+			len(p.Groups)-p.Untouched, p.Fewer, p.Unflushed, p.Older, incomplete, p.Empty-p.Incomplete)
 	}
 	if len(p.Shards) > 0 {
 		s.printf("%d groups have given up the encoded blocks that cannot be decoded.\n", len(p.Shards))

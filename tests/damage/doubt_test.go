@@ -5,10 +5,12 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -99,14 +101,48 @@ func TestR39ForceTakesTheFurthestCopyInDoubt(t *testing.T) {
 			s.start(s.Machines()...)
 			s.finding(health.DataInDoubt)
 			s.readsNothing("with both copies in doubt")
-			if f := s.finding(health.DataInDoubt); stepsOf(f) != "force" {
+			if f := s.finding(health.DataInDoubt); stepsOf(f) != "manual | force" {
 				s.t.Errorf("the finding is %+v", f)
 			}
-			s.force()
+			if plan := s.force(); plan.Incomplete == 0 || strings.Contains(plan.Affected(), "zeros") {
+				s.t.Errorf("the result is %+v: %s", plan, plan.Affected())
+			}
 			s.heal()
 			s.readsAll("after the force")
 		})
 	}
+}
+
+// The damaged node has left the set last, and its resync has only begun.
+func TestR39ForcePrefersAWholeOlderCopy(t *testing.T) {
+	var stalls atomic.Bool
+	p := five
+	p.options.MinCopies = 1
+	p.options.Intercept = func(m *world.Message) world.Fate {
+		if m.Kind == wire.KindCopyEnd && !m.Answer && stalls.Load() {
+			return m.Refuse(wire.StatusBusy)
+		}
+		return world.Arrives
+	}
+	withSite(t, p, 1, func(s *site) {
+		members := s.membersOf(0)
+		last, damaged, whole := members[0], members[1], members[2]
+		for _, m := range []*world.Machine{whole, damaged} {
+			m.Stop()
+			time.Sleep(5 * time.Second)
+		}
+		stalls.Store(true)
+		s.damage(damaged, harmNamed("catalog/one-page"))
+		s.start(damaged)
+		time.Sleep(10 * time.Second)
+		s.guest().Disk("vm").WriteAt(noise(s.rng, page), usedBytes) // the damaged copy gets an entry
+		last.Kill()
+		s.start(whole)
+		time.Sleep(10 * time.Second)
+		stalls.Store(false)
+		s.force()
+		s.readsAll("after the force")
+	})
 }
 
 func TestR39MissingFilesThatComeBackEndTheDoubt(t *testing.T) {
