@@ -161,3 +161,24 @@ func TestQuickSyncsEndBusy(t *testing.T) {
 		}
 	})
 }
+
+func TestRule35WriteThatAGroupSyncFlushedIsNoTornEnd(t *testing.T) {
+	besideBulk(t, 1, func(string, string) error { return nil }, func(sim *simfs.FS, cfg Config, s *Store) {
+		s.SetLevel(reachLevel)
+		if err := flushQuiet(s, 0); err != nil {
+			t.Error(err)
+		}
+		g := s.Group(quietGroup)
+		g.NoteFlushed(g.Last())
+		time.Sleep(2 * reachLag)
+		cut := sim.Cut()
+		if err := cut.Remove(s.groupDir(quietGroup) + "/" + Key(2<<32|2).String()); err != nil {
+			t.Error(err)
+		}
+		left := after(t, cfg, cut)
+		defer abandonStore(left)
+		if !left.Group(quietGroup).InDoubt() {
+			t.Errorf("the group is at %v of %v, and not in doubt", left.Group(quietGroup).Last(), g.Last())
+		}
+	})
+}

@@ -21,10 +21,27 @@ func (r *replay) stop(g *Group, p pos, why error) {
 	level := r.s.log.Info
 	if p < r.durable {
 		level = r.s.log.Error
-		g.syncing, g.changed = true, true
-		r.s.doubt.records.Store(r.s.reach.wanted.Load())
+		r.doubt(g)
 	}
 	level("group stops in replay", "group", uint32(g.id), "last", g.last, "at", p, "why", why)
+}
+
+func (r *replay) doubt(g *Group) {
+	g.syncing, g.changed = true, true
+	r.s.doubt.records.Store(r.s.reach.wanted.Load())
+}
+
+// skip passes over a record of a stopped group. It may show that the group has not stopped at a
+// torn write, since a group sync flushes without moving the durable mark (rule 28).
+func (r *replay) skip(g *Group, rec record) {
+	if rec.kind != recFlushed || g.syncing {
+		return
+	}
+	if n, ok := parseNumbers(rec.body); ok && len(n) == 1 && n[0].LSN > g.last.LSN {
+		r.doubt(g)
+		r.s.log.Error("a flushed write is damaged; its placement group must be compared with its replicas", "dir", r.s.cfg.Dir,
+			"group", uint32(g.id), "next", "see `sheep status`; replace the drive if this repeats")
+	}
 }
 
 // redo does what one record says. Its error is the disk's.
@@ -42,6 +59,7 @@ func (r *replay) redo(rec record, data []byte, seg *oldSegment, p pos) error {
 	}
 	g := r.s.groupLocked(rec.group)
 	if r.stopped[g.id] {
+		r.skip(g, rec)
 		return nil
 	}
 	g.changed = true
