@@ -30,32 +30,42 @@ func (m *Manager) ConfigureVDI(ctx context.Context, r SettingsRequest) (VDI, err
 			return VDI{}, malformed(err)
 		}
 	}
-	expired := m.expiredBy(ctx, r.Name, cmd.SetVDI.Settings[state.SnapshotsSetting])
-	v, err := m.changeVDI(ctx, nil, r.Name, cmd)
-	if err == nil && len(expired) > 0 {
-		m.warn("", "Warning: this rule replaces the previous one, and permanently deletes %s (%s).", Snapshots(len(expired)), addressesOf(expired))
+	if err := m.doubtShorterRule(ctx, r.Name, cmd.SetVDI.Settings[state.SnapshotsSetting]); err != nil {
+		return VDI{}, err
 	}
-	return v, err
+	return m.changeVDI(ctx, nil, r.Name, cmd)
 }
 
-// expiredBy returns the hourly and longer snapshots of a VDI's rule that another rule would delete.
-func (m *Manager) expiredBy(ctx context.Context, name, rule string) (expired []*state.VDI) {
-	schedule, err := retain.ParseSchedule(rule)
+// doubtShorterRule names the snapshots that a VDI's new rule would delete.
+func (m *Manager) doubtShorterRule(ctx context.Context, name, rule string) error {
+	next, err := retain.ParseSchedule(rule)
 	if err != nil || rule == "" {
 		return nil
 	}
-	now, _, err := m.Find(ctx, name, "")
+	now, v, err := m.Find(ctx, name, "")
 	if err != nil {
 		return nil // the change itself reports it
 	}
+	was, _ := retain.ParseSchedule(v.Settings[state.SnapshotsSetting])
 	own := slices.DeleteFunc(now.Snapshots(name), func(s *state.VDI) bool { return !s.ByRule || s.Minutely })
-	times := make([]time.Time, len(own))
-	for i, s := range own {
+	expired := slices.DeleteFunc(expiredBy(was.Rule, next.Rule, own), func(s *state.VDI) bool { return now.ExportOf(s) != nil })
+	if len(expired) == 0 {
+		return nil
+	}
+	return m.doubt("", "This rule replaces the previous one, and will permanently delete %s (%s).", Snapshots(len(expired)), addressesOf(expired))
+}
+
+// expiredBy returns the snapshots that a change of the rule deletes at once, or as soon as new ones
+// have taken their places. The newest one always stays.
+func expiredBy(was, next retain.Rule, snapshots []*state.VDI) (expired []*state.VDI) {
+	times := make([]time.Time, len(snapshots))
+	for i, s := range snapshots {
 		times[i] = s.Frozen
 	}
-	for i, keep := range schedule.Rule.Keep(time.Now(), times) {
-		if !keep && i < len(own)-1 && now.ExportOf(own[i]) == nil {
-			expired = append(expired, own[i])
+	shorter := next.Span() > 0 && next.Span() < was.Span()
+	for i, keep := range next.Keep(time.Now(), times) {
+		if (!keep || shorter && time.Since(times[i]).Hours() > next.Span()) && i < len(times)-1 {
+			expired = append(expired, snapshots[i])
 		}
 	}
 	return expired

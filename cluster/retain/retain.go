@@ -94,6 +94,14 @@ func (r Rule) String() string {
 	return strings.Join(parts, ", ")
 }
 
+// Span is about how far back the rule reaches when points are made regularly.
+func (r Rule) Span() (hours float64) {
+	for i, n := range r.counts {
+		hours += float64(n) * periods[i].least.Hours()
+	}
+	return hours
+}
+
 // Keep says which of these points in time stay.
 func (r Rule) Keep(now time.Time, points []time.Time) []bool {
 	keep := make([]bool, len(points))
