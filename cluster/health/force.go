@@ -32,8 +32,8 @@ type ForcePlan struct {
 	Incomplete int
 	Overruled  []state.NodeID
 
-	// Unrecorded says that an older copy is from below level 6. The map then does not know what the
-	// collector has merged since.
+	// Unrecorded says that an older copy is from below level 6, or disputes without being in
+	// Group.Old. The map then does not know what the collector has merged since.
 	Unrecorded bool
 
 	// Lacks are for the command. Below level 5 it cannot name them, so a group may get one of these
@@ -284,12 +284,12 @@ func (p *ForcePlan) Warning(m *state.Map) string {
 	groups(p.Unflushed, "%d groups will continue with the nodes that returned; unflushed writes may be lost.")
 	groups(p.Older, "%d groups will continue with older copies: later writes ARE LOST PERMANENTLY.")
 	if p.Unrecorded {
-		text = append(text, "These copies are from before level 6, so data that a VDI inherited there from a snapshot deleted since is lost too.")
+		text = append(text, "These copies are from before level 6 or of an unknown age, so data that a VDI inherited there from a snapshot deleted since is lost too.")
 	}
 	if p.Older > 0 && slices.ContainsFunc(m.Pools, func(p *state.Pool) bool { return p.Code.Encodes() }) {
 		text = append(text, "With compression or an erasure code, an older copy may also lose blocks that were not written since.")
 	}
-	nodes(p.Overruled, "The flushed writes that only %s kept ARE LOST PERMANENTLY; start that first to continue with them.")
+	nodes(p.Overruled, "The flushed writes that only %s kept ARE LOST PERMANENTLY; to continue with them, it must run with all its drives.")
 	groups(p.Incomplete, "%d groups will continue with incomplete copies: the flushed writes that these lack ARE LOST PERMANENTLY. Nothing tells which, so all their data is listed.")
 	groups(p.Empty-p.Incomplete, "No node in service is known to have a copy of %d groups. They will continue EMPTY, or with whatever is found: writes to them ARE LOST PERMANENTLY.")
 	groups(len(p.Shards), "%d groups have too few shards left: encoded blocks that cannot be decoded ARE LOST PERMANENTLY, and reads of them fail until they are overwritten.")
@@ -316,6 +316,9 @@ func (p *ForcePlan) Affected() string {
 			}
 		}
 		when := slices.Compact([]string{l.OlderFrom.Local().Format(time.DateTime), l.OlderTo.Local().Format(time.DateTime)})
+		if l.OlderFrom.IsZero() {
+			when = []string{"an unknown time"}
+		}
 		add(l.Unflushed, " without unflushed writes")
 		add(l.Older, " as of "+strings.Join(when, " to "))
 		add(l.Gone, gone)

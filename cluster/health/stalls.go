@@ -98,7 +98,7 @@ var jobNames = map[Job]string{
 
 // stallFindings makes one finding for each node or drive that has to change for the jobs' sake. It
 // leaves out what other findings say: waits for a node that is down, for copies, or for the room to
-// make them.
+// make them, and disputes.
 func stallFindings(f *Facts) (found []Finding) {
 	type kind struct {
 		Key
@@ -117,7 +117,8 @@ func stallFindings(f *Facts) (found []Finding) {
 				k.Code = StalledUnexplained
 			}
 			short := s.Job == Resync && s.For == ForSpace && slices.ContainsFunc(shortages, func(x Shortage) bool { return x.Node == s.On.Node })
-			if told[k] || short || s.For == ForCopies || !f.Map.InService(f.Map.Current(s.On.Node)) {
+			disputed := f.Map.Group(s.Group) != nil && len(f.Map.Group(s.Group).Disputed) > 0
+			if told[k] || short || disputed || s.For == ForCopies || !f.Map.InService(f.Map.Current(s.On.Node)) {
 				continue
 			}
 			told[k] = true

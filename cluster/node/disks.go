@@ -280,6 +280,9 @@ func (ds *disks) refuseRemoval(d *disk) error {
 	if d.store == nil || d.State == DiskFailed || d.store.Err() != nil {
 		return ds.refuseLoss(d)
 	}
+	if d.inDoubt() && ds.refuseLoss(d) != nil {
+		return errInDoubt
+	}
 	m, class := ds.Map(), s.classOf(d)
 	room, others := map[string]int64{}, map[string]int{} // by class; "": all
 	for _, o := range s.disks() {

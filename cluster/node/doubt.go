@@ -1,7 +1,9 @@
 package node
 
 import (
+	"fmt"
 	"slices"
+	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/cluster/events"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -12,6 +14,11 @@ import (
 
 // inDoubt reports whether a store of the node is.
 func (s *stores) inDoubt() bool { return slices.ContainsFunc(s.all(), (*objstore.Store).InDoubt) }
+
+func (d *disk) inDoubt() bool { return d.store != nil && d.store.InDoubt() }
+
+// errInDoubt keeps a drive: without it, nothing would say that the node's copies are incomplete.
+var errInDoubt = fmt.Errorf("its files are damaged, and some of its copies are not replaced yet: see `sheep status`: %w", syscall.EBUSY)
 
 // endDoubt ends the doubt once the map names no lost copy of this node, as a member or as an older
 // copy, which a force would trust. The lease shows that the map is recent enough to tell.
@@ -25,7 +32,7 @@ func (ds *disks) endDoubt() {
 		return
 	}
 	for _, d := range ds.stores.disks() {
-		if d.store != nil && d.store.InDoubt() {
+		if d.inDoubt() {
 			d.store.EndDoubt()
 			ds.stores.self.events.Note(events.Entry{Kind: events.Cleanup, Warning: true,
 				Text: "found the files in " + d.Dir + " incomplete; no placement group relies on them any more"})

@@ -124,7 +124,9 @@ func (ds *disks) empty(d *disk) error {
 	}
 	s.opMu.Lock()
 	defer s.opMu.Unlock()
-	if len(ds.engine.GroupsOn(d.store)) == 0 && d.store.Shards().Seal() {
+	if d.inDoubt() {
+		err = stall.For(health.ForCopies, errInDoubt)
+	} else if len(ds.engine.GroupsOn(d.store)) == 0 && d.store.Shards().Seal() {
 		if err = ds.letGo(d); err == nil {
 			return nil
 		}

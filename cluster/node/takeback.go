@@ -170,10 +170,10 @@ func (ds *disks) putToUse(ctx context.Context, d *disk) error {
 	return s.join(d)
 }
 
-// lostSince says whether another disk is lost that may have been in use later than this one.
+// lostSince says whether another disk is lost or in doubt, and may have been in use after this one.
 func (s *stores) lostSince(d *disk) bool {
 	return slices.ContainsFunc(s.disks(), func(o *disk) bool {
-		return o.UUID != d.UUID && (o.away() || o.hasFailed()) && s.usedLater(o.UUID, d.UUID)
+		return o.UUID != d.UUID && (o.away() || o.hasFailed() || o.inDoubt()) && s.usedLater(o.UUID, d.UUID)
 	})
 }
 

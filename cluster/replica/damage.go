@@ -26,6 +26,7 @@ type damage struct {
 type damagedAt struct {
 	data    *objstore.Group
 	version objstore.Number
+	term    uint64 // of the group when its replicas were last asked
 }
 
 func (g *group) ownData() *objstore.Group {
@@ -39,15 +40,23 @@ func (g *group) noteDamage(bad *objstore.BlockError, result error) {
 	d, f := &g.e.damage, findingOf(bad)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	switch _, known := d.known[f]; {
+	switch at, known := d.known[f]; {
 	case result == nil:
 		delete(d.known, f)
-	case errors.Is(result, errNoCopy) && !known && len(d.known) < rotLeftMax:
+	case errors.Is(result, errNoCopy) && (known || len(d.known) < rotLeftMax):
 		if d.known == nil {
 			d.known = map[rotFinding]damagedAt{}
 		}
-		d.known[f] = damagedAt{}
+		at.term = g.e.termOf(g.id)
+		d.known[f] = at
 	}
+}
+
+func (e *Engine) termOf(id state.GroupID) uint64 {
+	if sg := e.agreed().Group(id); sg != nil {
+		return sg.Term
+	}
+	return 0
 }
 
 // concerns reports whether a group has such damage.
@@ -70,7 +79,10 @@ func (e *Engine) reviewDamage() {
 	known := maps.Clone(d.known)
 	d.mu.Unlock()
 	for f, was := range known {
-		now := damagedAt{data: e.group(f.group).ownData()}
+		now := damagedAt{data: e.group(f.group).ownData(), term: was.term}
+		if e.termOf(f.group) > was.term { // a replica with a good copy may have returned
+			e.Rotten(f.bad())
+		}
 		if now.data != nil {
 			if now.version = now.data.VersionOf(f.key); now == was && !f.tables {
 				continue

@@ -86,7 +86,7 @@ func (e *Engine) Move(ctx context.Context, id state.GroupID, to *objstore.Store,
 	case g.local.store == to:
 		g.mu.Unlock()
 		return nil
-	case g.local.move != nil || g.local.syncing() || g.awaitsResync() && g.local.lacks == 0:
+	case g.local.move != nil || g.local.syncing() || g.local.data.InDoubt() || g.awaitsResync() && g.local.lacks == 0:
 		g.mu.Unlock()
 		return ErrBusy // a resync comes first, unless it has found no room here
 	case g.local.store.Err() != nil:

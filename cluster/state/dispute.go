@@ -23,7 +23,45 @@ func (e *edit) dispute(i int, by NodeID, term, flushed uint64) *Error {
 	}
 	g = e.group(i)
 	g.Disputed, g.DisputedTerm = append(slices.Clip(g.Disputed), by), max(g.DisputedTerm, flushed)
+	if u := e.m.Nodes[by].Unchecked; u != nil && !g.KeepsOld(by) {
+		g.Old = append(slices.Clip(g.Old), OldCopy{Node: by, Term: flushed, Left: u.Left, Index: u.Index, Reach: u.Reach})
+	}
 	return nil
+}
+
+// UncheckedCopies sums up a node's entries that have left Group.Old. The node checks each copy only
+// now, before it deletes it. If one disputes, a force needs its age and its merged layers (H7).
+type UncheckedCopies struct {
+	Left  time.Time `json:"left"`  // the earliest
+	Index uint64    `json:"index"` // the lowest
+	Reach uint64    `json:"reach"` // the highest
+	Since time.Time `json:"since"` // when the last one was added
+}
+
+// checkTime is how long a node in service has for these checks, which take seconds.
+const checkTime = time.Hour
+
+// noteUnchecked is called when a group forgets an older copy.
+func (e *edit) noteUnchecked(c OldCopy) {
+	if !e.m.AtLevel(7) || c.Term == 0 || c.Index == e.index { // it was in sync until now
+		return
+	}
+	n, u := e.node(c.Node), UncheckedCopies{Left: c.Left, Index: c.Index, Reach: max(c.Index, c.Reach), Since: e.now}
+	if was := n.Unchecked; was != nil {
+		if u.Reach = max(u.Reach, was.Reach); was.Index < u.Index {
+			u.Left, u.Index = was.Left, was.Index
+		}
+	}
+	n.Unchecked = &u
+}
+
+// forgetChecked ends Node.Unchecked of the nodes that have had their time.
+func (e *edit) forgetChecked() {
+	for _, n := range e.m.Nodes {
+		if u := n.Unchecked; u != nil && (n.Removed || n.Up && min(e.now.Sub(u.Since), e.now.Sub(n.Since)) > checkTime) {
+			e.node(n.ID).Unchecked = nil
+		}
+	}
 }
 
 // endDispute records that a person has given up what the group lacks now. If the person has chosen

@@ -48,10 +48,14 @@ func (m *Map) Fates(leased []Member, lacks []Lack) func(*Group) (fate Fate, set 
 	doubts := m.furthestDoubts(usable, lacks)
 	return func(g *Group) (Fate, []Member, time.Time) {
 		has := func(b Member) bool { return !lacking[nodeGroup{b.Node, g.ID}] }
-		if fate, set, left := m.disputedFate(g, usable, has); len(set) > 0 {
+		fate, set, left := m.disputedFate(g, usable, has)
+		if d, ok := doubts[g.ID]; ok && fate == Empty && slices.Contains(g.Disputed, d.on.Node) {
+			set = []Member{d.on} // the disputing copy is in doubt itself
+		}
+		if len(set) > 0 {
 			return fate, set, left
 		}
-		fate, set, left := m.fate(g, usable, has)
+		fate, set, left = m.fate(g, usable, has)
 		// A copy in doubt continues alone: the empty copy of another node would win against it.
 		if d, ok := doubts[g.ID]; ok && (fate == Empty || fate == Older && d.Term > g.oldOf(set[0].Node).Term) {
 			return Empty, []Member{d.on}, time.Time{}

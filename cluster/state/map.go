@@ -190,6 +190,8 @@ type Node struct {
 	PeerAddrs []string `json:"peerAddrs,omitempty" level:"4"`
 	// Portal is where it serves NVMe/TCP (IP:port); "": nowhere.
 	Portal string `json:"portal,omitempty" level:"4"`
+	// Unchecked describes its older copies that groups have just forgotten (dispute.go).
+	Unchecked *UncheckedCopies `json:"unchecked,omitempty" level:"7"`
 }
 
 // Disk is a disk of a node, by the identity that is stored on it. A disk belongs to one node.

@@ -36,6 +36,11 @@ func (m *Map) reach() (gen uint64) {
 			}
 		}
 	}
+	for _, n := range m.Nodes {
+		if n.Unchecked != nil {
+			gen = max(gen, n.Unchecked.Reach)
+		}
+	}
 	return gen
 }
 
@@ -80,6 +85,7 @@ func (e *edit) followOldCopies() {
 			e.extendReach(was.ID)
 		}
 	}
+	e.forgetChecked()
 	if len(e.m.Merged) > 0 {
 		reach := e.m.reach()
 		e.dropMerged(func(l MergedLayer) bool { return l.Gen > reach })

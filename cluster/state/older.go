@@ -63,7 +63,13 @@ func (e *edit) keepOld(was, g *Group) {
 	}
 	if e.m.hasAllCopies(g) {
 		// Nodes that are down have copies still, and delete them when they return.
-		list = slices.DeleteFunc(list, func(c OldCopy) bool { return e.m.Intact(e.m.Current(c.Node)) })
+		list = slices.DeleteFunc(list, func(c OldCopy) bool {
+			goes := e.m.Intact(e.m.Current(c.Node)) && !slices.Contains(g.Disputed, c.Node)
+			if goes {
+				e.noteUnchecked(c)
+			}
+			return goes
+		})
 	}
 	if len(list) == 0 {
 		list = nil

@@ -67,6 +67,9 @@ func TestR40CopyRefusesAResyncThatLacksItsWrites(t *testing.T) {
 			withSite(t, pair, 6, func(s *site) {
 				s.start(s.serveAlone(s.Machine(0), fault)...)
 				s.awaitDispute()
+				if time.Sleep(time.Minute); s.reports(health.JobStalled) {
+					s.t.Error("the status blames the refused resync on the node")
+				}
 				s.Blackout()
 				s.awaitDispute()
 				if f := s.finding(health.DataDisputed); stepsOf(f) != "force | manual force" {
@@ -78,6 +81,18 @@ func TestR40CopyRefusesAResyncThatLacksItsWrites(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestR40ForceChoosesADisputingCopyThatIsInDoubt(t *testing.T) {
+	withSite(t, pair, 6, func(s *site) {
+		other := s.serveAlone(s.Machine(0), (*site).forgetWrites)[0]
+		s.damage(other, harmNamed("reach/missing"))
+		s.start(other)
+		s.awaitDispute()
+		s.force()
+		s.heal()
+		s.readsAll("after the force")
+	})
 }
 
 func TestR40PersonMayKeepTheNewerWrites(t *testing.T) {
@@ -101,8 +116,13 @@ func TestR40PersonMayKeepTheNewerWrites(t *testing.T) {
 	})
 }
 
+// The copy has also missed the merge of a snapshot, and a backup of the faulty data.
 func TestR40CopyRefusesItsDeletion(t *testing.T) {
 	withSite(t, pair, 6, func(s *site) {
+		s.snapshot("base")
+		s.checkpoint()
+		s.older[s.Machine(0)] = s.Machine(0).FS().Clone()
+		s.write(journaled + 1)
 		healthy := s.serveAlone(s.Machine(0), (*site).forgetWrites)[0]
 		spare := s.Add()
 		spare.Setup = func(o *daemon.Options) { o.Node.Join = []string{s.Machine(0).Host} }
@@ -113,9 +133,18 @@ func TestR40CopyRefusesItsDeletion(t *testing.T) {
 		s.await("the groups have all their copies", func() bool {
 			return s.WholeNow() && !slices.ContainsFunc(s.Map().Groups, func(g *state.Group) bool { return len(g.InSync) < 2 })
 		})
+		s.await("the dead guest has lost the VDI", func() bool { return len(s.Map().Sessions) == 0 })
+		late := s.snapshot("late")
+		s.Propose(&state.Command{BackedUp: &state.BackedUp{Snapshots: []state.VidGen{{Vid: late.Vid, Gen: late.Gen}}}})
+		s.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "vm", Snap: "base"}})
+		s.await("the snapshot is merged", func() bool { return len(s.Map().Merged) > 0 })
 		s.start(healthy)
 		s.awaitDispute()
-		s.force()
+		for _, l := range s.force().Losses {
+			if l.OlderFrom.IsZero() || !l.Backup.IsZero() {
+				s.t.Errorf("the force reports %+v", l)
+			}
+		}
 		s.heal()
 		s.readsAll("after the force")
 	})
@@ -139,9 +168,6 @@ func TestR40ForceIsNotDisputed(t *testing.T) {
 // A node has both histories, on two drives. Whatever happens around the force, the chosen one
 // survives.
 func TestR40CopyOnASecondDriveDisputes(t *testing.T) {
-	const second = "/disk1"
-	twoDrives := pair
-	twoDrives.options.Disks, twoDrives.options.Groups = 2, 16
 	for name, decide := range map[string]func(*site, *world.Machine){
 		"force": func(s *site, _ *world.Machine) { s.force() },
 		"restart without an offer": func(s *site, m *world.Machine) {
@@ -162,7 +188,7 @@ func TestR40CopyOnASecondDriveDisputes(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withSite(t, twoDrives, 12, func(s *site) {
+			withSite(t, twoDrives(), 12, func(s *site) {
 				m, faulty := s.Machine(1), s.Machine(0)
 				s.blackout()
 				s.forgetWrites(faulty)
@@ -180,6 +206,14 @@ func TestR40CopyOnASecondDriveDisputes(t *testing.T) {
 			})
 		})
 	}
+}
+
+const second = "/disk1"
+
+func twoDrives() pool {
+	p := pair
+	p.options.Disks, p.options.Groups = 2, 16
+	return p
 }
 
 // hide unmounts a drive, until Disturb(nil).
@@ -221,4 +255,11 @@ func TestR40LaggingMapCausesNoDispute(t *testing.T) {
 
 func (s *site) isDisputed() bool {
 	return slices.ContainsFunc(s.Map().Groups, func(g *state.Group) bool { return len(g.Disputed) > 0 })
+}
+
+func (s *site) snapshot(tag string) *state.VDI {
+	_, err := s.contact().Admin().TakeSnapshot(s.Ctx, manage.SnapshotRequest{Name: "vm", Tag: tag})
+	s.must(err)
+	all := s.Map().Snapshots("vm")
+	return all[len(all)-1]
 }

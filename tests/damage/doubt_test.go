@@ -160,6 +160,58 @@ func TestR39MissingFilesThatComeBackEndTheDoubt(t *testing.T) {
 	})
 }
 
+func TestR39ReturnedDriveDoesNotReplaceACopyInDoubt(t *testing.T) {
+	withSite(t, twoDrives(), 12, func(s *site) {
+		m, healthy := s.Machine(0), s.Machine(1)
+		m.Stop()
+		hide(m, second)
+		s.start(m)
+		s.await("the first drive has all groups", func() bool { return s.AllServe() && s.WholeNow() })
+		s.write(journaled + 1)
+		s.shutDown()
+		s.damage(m, harmNamed("catalog/one-page"))
+		m.Disturb(nil)
+		s.start(s.Others(healthy)...)
+		time.Sleep(30 * time.Second)
+		s.readsNothing("with the outdated drive back")
+		s.start(healthy)
+		s.heal()
+		s.readsAll("in the end")
+	})
+}
+
+func TestR39DriveInDoubtIsNotRemoved(t *testing.T) {
+	withSite(t, twoDrives(), 12, func(s *site) {
+		m, healthy := s.Machine(0), s.Machine(1)
+		s.shutDown()
+		s.must(replace(m.FS(), second+"/catalog", read(m.FS(), second+"/catalog")[:page]))
+		s.start(s.Others(healthy)...)
+		s.finding(health.DataInDoubt)
+		if err := m.Admin().RemoveDisk(s.Ctx, second); err == nil || !strings.Contains(err.Error(), "files are damaged") {
+			s.t.Fatalf("the removal: %v", err)
+		}
+		s.start(healthy)
+		s.heal()
+		s.await("the drive may be removed", func() bool { return m.Admin().RemoveDisk(s.Ctx, second) == nil })
+		s.readsAll("in the end")
+	})
+}
+
+func TestReturnedCopyEndsTheDamageFinding(t *testing.T) {
+	withSite(t, pair, 6, func(s *site) {
+		s.set("scrub-speed", "1")
+		s.shutDown()
+		s.damage(s.Machine(0), harmNamed("object/block-garbled"))
+		s.start(s.Others(s.Machine(1))...)
+		s.look(30 * time.Second)
+		s.finding(health.DataDamaged)
+		s.start(s.Machine(1))
+		if time.Sleep(15 * time.Second); s.reports(health.DataDamaged) {
+			s.t.Error("the block counts as lost, although a copy in sync has it")
+		}
+	})
+}
+
 // Whether the whole drive is hidden or only its objects, none of them is written off.
 func TestFilesThatAreHiddenForAMoment(t *testing.T) {
 	for hidden, objects := range map[string]int{drive: 6, drive + "obj": 40} {

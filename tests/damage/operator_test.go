@@ -30,6 +30,10 @@ func (s *site) findings() []health.Finding {
 	return status.Findings
 }
 
+func (s *site) reports(code health.Code) bool {
+	return slices.ContainsFunc(s.findings(), func(f health.Finding) bool { return f.Code == code })
+}
+
 // finding waits for a finding.
 func (s *site) finding(code health.Code) (f health.Finding) {
 	s.t.Helper()
