@@ -38,8 +38,10 @@ func (p *peer) relayEpoch(pc *call) uint64 {
 	if p.outage.relayed == 0 {
 		p.outage.relayed = p.c.epochs.Add(1)
 		p.c.Stats.Relays.Add(1)
-		p.c.log.Warn("a primary is unreachable; relaying through other nodes", "node", p.c.Map().NodeName(p.node), "group", pc.req.Group,
-			"next", "check the network to that node")
+		if p.c.refusal() == nil { // otherwise the network is not to blame
+			p.c.log.Warn("a primary is unreachable; relaying through other nodes", "node", p.c.Map().NodeName(p.node), "group", pc.req.Group,
+				"next", "check the network to that node")
+		}
 	}
 	return p.outage.relayed
 }

@@ -37,7 +37,11 @@ func (c *Client) sayWaits(m *state.Map) {
 			w.since = oldest
 		}
 		w.said = now
-		c.log.Warn("requests wait", "for", time.Duration(now-oldest)*tick, "why", why, "next", "see `sheep cluster info`")
+		next := "see `sheep cluster info`"
+		if err := c.refusal(); err != nil {
+			why, next = err.Error(), afterRefusal
+		}
+		c.log.Warn("requests wait", "for", time.Duration(now-oldest)*tick, "why", why, "next", next)
 	}
 }
 

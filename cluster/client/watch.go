@@ -323,7 +323,7 @@ func (w *Watcher) follow() {
 		}
 		if why != nil && len(denials) > 0 {
 			what = "the cluster refuses this program's credentials; retrying"
-			pause, next = deniedPause, "give this program a valid token, or start this machine's node"
+			pause, next = deniedPause, afterRefusal
 			// A node that is down may be the one that root's certificate has yet to come from.
 			if why = denials[0]; w.Map() == nil && len(denials) == len(w.nodes()) {
 				w.giveUp(why)
@@ -342,6 +342,22 @@ func (w *Watcher) follow() {
 			return
 		}
 	}
+}
+
+const afterRefusal = "restart this program with a valid token; without one, this machine needs a running node that is a member"
+
+// refusal returns why the cluster refuses the client's credentials, if it does so now.
+func (c *Client) refusal() error {
+	w, ok := c.cfg.Maps.(*Watcher)
+	if !ok {
+		return nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if e, ok := errors.AsType[*state.Error](w.why); ok && e.Code == state.Denied && w.good == "" {
+		return e
+	}
+	return nil
 }
 
 func (w *Watcher) done() bool {

@@ -30,7 +30,7 @@ func Describe(before, after *state.Map, c *state.Command) []Entry {
 	} else if after.Formatted() {
 		d.command(c, kind)
 		d.deletions(c)
-		d.nodes()
+		d.nodes(c)
 	}
 	return d.list
 }
@@ -243,7 +243,11 @@ func (d *description) deletions(c *state.Command) {
 	}
 }
 
-func (d *description) nodes() {
+func (d *description) nodes(c *state.Command) {
+	left := "left maintenance"
+	if c.EndMaintenance != nil && c.EndMaintenance.Expired != 0 {
+		left += ", whose time has run out"
+	}
 	for _, is := range d.after.Nodes {
 		was := d.before.Node(is.ID)
 		if was == is {
@@ -267,12 +271,12 @@ func (d *description) nodes() {
 			say(Deletion, "was removed")
 			continue
 		case was.Up && !is.Up:
-			say(Service, "went out of service").Warning = true
+			say(Service, "went out of service").Warning = was.Maintenance == nil && !d.after.ShutDown
 		case is.Up && !was.Up:
 			say(Service, "came into service")
 		}
 		flip(was.Draining, is.Draining, "began to drain", "stopped draining")
 		flip(was.Out, is.Out, "gave up its share of the data", "took its share of the data again")
-		flip(was.Maintenance != nil, is.Maintenance != nil, "went into maintenance", "left maintenance")
+		flip(was.Maintenance != nil, is.Maintenance != nil, "went into maintenance", left)
 	}
 }

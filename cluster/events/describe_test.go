@@ -35,3 +35,13 @@ func TestEveryCommandHasASentence(t *testing.T) {
 		t.Errorf("only %d commands have an entry", tried)
 	}
 }
+
+func TestAPlannedStopIsNoWarning(t *testing.T) {
+	for _, planned := range []*state.Maintenance{nil, {}} {
+		d := description{before: state.New(), after: state.New()}
+		d.before.Nodes, d.after.Nodes = []*state.Node{{Up: true, Maintenance: planned}}, []*state.Node{{Maintenance: planned}}
+		if d.nodes(new(state.Command)); len(d.list) != 1 || d.list[0].Warning != (planned == nil) {
+			t.Errorf("with the maintenance %v: %+v", planned, d.list)
+		}
+	}
+}

@@ -170,6 +170,7 @@ var Kinds = []Kind{
 	{MirrorBehind, Warning, "A mirror needs attention."},
 	{BackupFailed, Warning, "A backup run has failed."},
 	{BackupLate, Warning, "Some VDIs have no recent backup."},
+	{BackupMissing, Warning, "Some VDIs have never been backed up."},
 	{Filling, Warning, "Some VDIs still depend on the source of their restore or import."},
 	{HistoryShort, Warning, "Some VDIs lack minutely snapshots."},
 	{NotQuiesced, Warning, "A guest was not frozen for its snapshot."},
@@ -197,7 +198,6 @@ var Kinds = []Kind{
 	{CodeOneParity, Info, "An erasure code has only one parity shard."},
 	{NodeOld, Info, "A node runs an older release, which reports less."},
 	{LevelBehind, Info, "The cluster's level can be raised."},
-	{BackupMissing, Info, "Some VDIs have never been backed up."},
 }
 
 // order is each code's place in Kinds.

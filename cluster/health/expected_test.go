@@ -51,3 +51,13 @@ func TestOnlyWhatNeedsAPersonIsAWarning(t *testing.T) {
 		})
 	}
 }
+
+func TestNoRebuildIsPromisedDuringAMaintenance(t *testing.T) {
+	c := newModel(t, 4, 16)
+	c.Now = time.Unix(1e9, 0)
+	c.do(state.Command{Time: c.Now, StartMaintenance: &state.StartMaintenance{Node: 2, For: time.Hour, Restart: true, Force: true}})
+	c.kill(2)
+	if text := c.waitWords(Op{Kind: Wait}, "", true); !strings.Contains(text, "not during its maintenance") {
+		t.Error(text)
+	}
+}

@@ -100,10 +100,25 @@ func (f *Facts) inventory() *inventory {
 			inv.silent = append(inv.silent, n.ID)
 		}
 	}
+	inv.loadSilent(pools)
 	if f.sizes != nil {
 		inv.sizes = f.sizes
 	}
 	return inv
+}
+
+// loadSilent is for a cluster on one machine. If all known drives of several nodes are on one file
+// system, those of the silent nodes are taken to be there too. Otherwise the space would grow with
+// each node that stops.
+func (inv *inventory) loadSilent(pools map[uint16][]placed) {
+	if len(inv.byNode) < 2 || slices.ContainsFunc(inv.drives, func(d *drive) bool { return d.fs != inv.drives[0].fs }) {
+		return
+	}
+	for id, list := range pools {
+		for _, n := range inv.silent {
+			inv.drives[0].fs.load[id] += float64(list[n].plain) + float64(list[n].encodable)/float64(max(inv.m.Pool(id).Code.Data, 1))
+		}
+	}
 }
 
 // addDrives adds a node's working drives, and returns their data. shared has the file systems that

@@ -90,6 +90,18 @@ func TestPoolsThatShareDrivesWarnTogether(t *testing.T) {
 	}
 }
 
+func TestAStoppedNodeFreesNoSpaceOfASharedFileSystem(t *testing.T) {
+	c := newModel(t, 3, 16)
+	c.fill([]uint64{90, 90, 90}, "/a", 0)
+	for _, r := range c.Reports {
+		r.Drives[0].FileSystem = "root"
+	}
+	c.kill(2)
+	if got := SpaceOf(c.Facts).Pools[0].Available / gib; got != 30 {
+		t.Errorf("%d GiB of 90 are available for three copies", got)
+	}
+}
+
 func TestNewDataTakesCopiesWhileNothingIsEncoded(t *testing.T) {
 	c := newModel(t, 3, 16)
 	c.codedVDI()

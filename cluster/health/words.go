@@ -164,6 +164,8 @@ func (f *Facts) waitWords(op Op, names string, afterLoss bool) string {
 	switch {
 	case op.Subject.Kind == KindNode:
 		return "wait until the nodes that were just started are in service: " + names
+	case afterLoss && slices.ContainsFunc(f.Map.Nodes, func(n *state.Node) bool { return !n.Up && n.Maintenance != nil }):
+		return fmt.Sprintf("wait: other nodes take over the data of a node that has been down for %v, but not during its maintenance", f.Map.Settings.RebuildAfter)
 	case afterLoss:
 		return fmt.Sprintf("wait: other nodes take over the data of a node that has been down for %v", f.Map.Settings.RebuildAfter)
 	}

@@ -26,7 +26,7 @@ func (s *Monitor) endAcknowledgements(ctx context.Context, m *state.Map, a *Asse
 		i := slices.IndexFunc(a.Findings, func(f health.Finding) bool { return string(f.Code) == x.Code && f.Subject.Label() == x.Subject })
 		why := "its time is up"
 		switch {
-		case i < 0 && !open[[2]string{x.Code, x.Subject}]:
+		case i < 0 && !open[[2]string{x.Code, x.Subject}] && !mayBeHidden(health.Code(x.Code), a.Findings):
 			why = "the finding has ended"
 		case i < 0 && a.Time.Before(x.Until), i >= 0 && a.Findings[i].Acknowledged != nil:
 			continue
@@ -39,4 +39,10 @@ func (s *Monitor) endAcknowledgements(ctx context.Context, m *state.Map, a *Asse
 			return
 		}
 	}
+}
+
+// mayBeHidden reports whether a planned absence has replaced a finding about redundancy by another.
+// That finding then returns with the node.
+func mayBeHidden(code health.Code, findings []health.Finding) bool {
+	return code.Topic() == health.OnRedundancy && slices.ContainsFunc(findings, func(f health.Finding) bool { return f.Expected })
 }

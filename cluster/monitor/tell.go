@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/health"
@@ -15,12 +16,15 @@ import (
 // over within a second is not worth it.
 const tellAfter = 2
 
+// startGrace is how long a member may take to come into service before its log warns.
+const startGrace = 15 * time.Second
+
 // tell looks at the cluster once a second, for the health check and the metrics. It writes to the
 // log whenever the condition changes, in the words of `cluster info`: whoever wonders in the
 // morning why a guest paused finds it there.
 func (s *Monitor) tell(ctx context.Context) {
 	said, seen, times := manage.Condition(""), manage.Condition(""), 0
-	nodes := state.NoNode
+	nodes, begun := state.NoNode, time.Now()
 	var heard answers
 	for {
 		m := s.node.Map()
@@ -30,7 +34,8 @@ func (s *Monitor) tell(ctx context.Context) {
 		if now.Is != seen {
 			seen, times = now.Is, 0
 		}
-		if times++; times >= tellAfter && seen != said {
+		starting := said == "" && seen != manage.Running && s.node.Cluster() != "" && time.Since(begun) < startGrace
+		if times++; times >= tellAfter && seen != said && !starting {
 			first := said == ""
 			said = seen
 			if !first || said != manage.Running { // otherwise nothing was ever wrong
@@ -55,7 +60,8 @@ const restLooks = 10
 
 func (s *Monitor) say(st manage.Status) {
 	s.latest.renew()
-	if st.State == "running" {
+	expected := func(f health.Finding) bool { return f.Code == health.CopiesMissing && f.Expected }
+	if st.State == "running" || st.State == "degraded" && slices.ContainsFunc(st.Findings, expected) {
 		s.cfg.Log.Info("cluster", "status", st.Text)
 		return
 	}
@@ -70,7 +76,7 @@ func (s *Monitor) sayJoined(first state.NodeID) state.NodeID {
 	}
 	for _, n := range m.Nodes {
 		if n.ID >= first {
-			s.cfg.Log.Info("a new node has joined", "node", n.ID, "address", n.Addr)
+			s.cfg.Log.Info("a new node has joined", "address", n.Addr) // its name follows later
 		}
 	}
 	return m.NextNode

@@ -37,15 +37,19 @@ func (h namingHandler) WithGroup(name string) slog.Handler {
 // nodeNumber matches "node 2", and also the beginning of an address, which is then no number.
 var nodeNumber = regexp.MustCompile(`\bnode \d[\w.-]*`)
 
-// forPeople replaces the numbers of nodes by their names, since the node with the number 1 may be
-// called node3. A warning about another node that is in maintenance becomes information.
-func forPeople(r slog.Record, m *state.Map, self state.NodeID) slog.Record {
-	name := func(mention string) string {
+// WithNames replaces the number in each "node 2" of a text by that node's name.
+func WithNames(m *state.Map, text string) string {
+	return nodeNumber.ReplaceAllStringFunc(text, func(mention string) string {
 		if id, err := strconv.ParseUint(mention[len("node "):], 10, 32); err == nil {
 			return "node " + m.NodeName(state.NodeID(id))
 		}
 		return mention
-	}
+	})
+}
+
+// forPeople replaces the numbers of nodes by their names, since the node with the number 1 may be
+// called node3. A warning about another node that is in maintenance becomes information.
+func forPeople(r slog.Record, m *state.Map, self state.NodeID) slog.Record {
 	var attrs []slog.Attr
 	level := r.Level
 	for a := range r.Attrs {
@@ -60,7 +64,7 @@ func forPeople(r slog.Record, m *state.Map, self state.NodeID) slog.Record {
 			}
 		case error:
 			if text := a.Value.String(); nodeNumber.MatchString(text) {
-				a.Value = slog.StringValue(nodeNumber.ReplaceAllStringFunc(text, name))
+				a.Value = slog.StringValue(WithNames(m, text))
 			}
 		}
 		attrs = append(attrs, a)

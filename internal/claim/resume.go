@@ -44,12 +44,13 @@ func (k *Keeper) resume(c *claim) {
 		if k.failed(c, err) {
 			return
 		}
+		next := "see `sheep cluster info` and `sheep vdi lock list`"
 		if refused(err) {
-			pause = refusedPause
+			pause, next = refusedPause, "give this server the right, token or key that it lacks, or stop the guest"
 		}
 		if c.ctx.Err() == nil && time.Since(logged) >= logInterval {
 			logged = time.Now()
-			k.cfg.Logger.Warn("a guest waits for its VDI", "guest", c.Guest.Label, "err", err, "next", "see `sheep cluster info` and `sheep vdi lock list`")
+			k.cfg.Logger.Warn("a guest waits for its VDI", "guest", c.Guest.Label, "err", err, "next", next)
 		}
 		wait.Sleep(c.ctx, pause)
 	}

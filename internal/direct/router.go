@@ -79,6 +79,7 @@ type Router struct {
 	chosen    Node
 	notBefore time.Time // of the next link
 	said      string    // the last reason that was logged
+	hadLink   bool
 	closed    bool
 }
 
@@ -143,7 +144,7 @@ func (r *Router) keep(c net.Conn) {
 	r.here[c], r.kept[c] = true, true
 	var why error
 	if r.link != nil && len(r.link.conns) > 0 {
-		why = errors.New("another client has come, which does not reconnect")
+		why = errOtherClient
 	}
 	r.cut(why)
 }
@@ -217,9 +218,10 @@ func (r *Router) connect() {
 	w, err := dial(r.chosen, offer)
 	if err != nil {
 		ended()
-		r.cut(fmt.Errorf("%w; the node must be of release 0.6 or later, and run as the same user", err))
+		r.cut(fmt.Errorf("%w; %w", err, errUnfitNode))
 		return
 	}
+	r.hadLink = true
 	r.link, r.said = &link{wire: w, node: r.chosen, ended: ended, conns: map[uint64]duplicate{}, used: time.Now()}, ""
 	r.log.Info("the local node serves the clients")
 	go r.follow(r.link)
@@ -329,6 +331,16 @@ func (r *Router) follow(l *link) {
 	}
 }
 
+var (
+	errOtherClient = errors.New("another client has come, which does not reconnect")
+	errUnfitNode   = errors.New("the node must be of release 0.6 or later, and run as the same user")
+)
+
+// lasts is false for the reasons that a node's restart causes, after which the link returns.
+func lasts(why error) bool {
+	return why == errOtherClient || errors.Is(why, errUnfitNode) && !errors.Is(why, syscall.ECONNREFUSED)
+}
+
 // cut ends the link, if there is one. With a reason, the next one has to wait (DC5).
 func (r *Router) cut(why error) {
 	if why != nil {
@@ -336,7 +348,7 @@ func (r *Router) cut(why error) {
 		switch {
 		case why.Error() == r.said:
 		case r.said == errNodeLeft.Error() && errors.Is(why, syscall.ECONNREFUSED): // it is not back yet
-		case why == errNodeLeft:
+		case r.hadLink && !lasts(why):
 			r.said = why.Error()
 			go r.log.Info("sheep-nbd serves its clients itself", "reason", why)
 		default:

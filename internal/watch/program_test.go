@@ -17,7 +17,7 @@ func TestNamesStayText(t *testing.T) {
 		Severity: health.Warning, Text: name, VDIs: []string{name}, VDICount: 1, Remedies: health.Advice(name)}
 	var out strings.Builder
 	p := Program{Args: []string{"sh", "-c", "env | grep ^SHEEP_HEALTH; cat"}, Stdout: &out, Limit: time.Minute}
-	if err := p.Deliver(t.Context(), newReport(Change, Observation{Status: name, Findings: []health.Finding{f}}, nil)); err != nil {
+	if err := p.Deliver(t.Context(), newReport(Change, Observation{Status: name, Findings: []health.Finding{f}}, []health.Finding{f}, nil)); err != nil {
 		t.Fatal(err)
 	}
 	env, text, _ := strings.Cut(out.String(), "Cluster status:")
@@ -28,7 +28,7 @@ func TestNamesStayText(t *testing.T) {
 
 func TestNothingEndsWhileNoNodeServes(t *testing.T) {
 	before := []health.Finding{{Key: health.Key{Code: health.DriveFull}}}
-	if r := newReport(Change, Observation{}, before); len(r.Ended) > 0 {
+	if r := newReport(Change, Observation{}, nil, before); len(r.Ended) > 0 {
 		t.Errorf("ended: %v", r.Ended)
 	}
 }
@@ -36,7 +36,7 @@ func TestNothingEndsWhileNoNodeServes(t *testing.T) {
 func TestAnEndedFindingKeepsTheNameOfItsNode(t *testing.T) {
 	before := briefsOf([]health.Finding{{Key: health.Key{Code: health.NodeDown, Subject: health.OfNode(1)}, About: "store3"}})
 	var out strings.Builder
-	newReport(Change, Observation{Serves: true}, before).Print(&out, output.Text)
+	newReport(Change, Observation{Serves: true}, nil, before).Print(&out, output.Text)
 	if !strings.Contains(out.String(), "node-down, store3") {
 		t.Errorf("the report is:\n%s", &out)
 	}

@@ -37,11 +37,16 @@ type Report struct {
 	Ended    []health.Finding `json:"ended"` // of the previous report
 }
 
-func newReport(reason Reason, o Observation, before []health.Finding) Report {
-	r := Report{ID: idOf(o.Findings), Reason: reason, Severity: "ok", Summary: summaryOf(o.Findings), Time: time.Now(), Cluster: o.Members.Cluster,
+// newReport lists all findings, but is judged by those that call for a person. The end of the
+// others is not reported, so they must not keep a report from saying "ok".
+func newReport(reason Reason, o Observation, calls, before []health.Finding) Report {
+	r := Report{ID: idOf(calls), Reason: reason, Severity: "ok", Summary: summaryOf(calls), Time: time.Now(), Cluster: o.Members.Cluster,
 		Node: o.Node, Status: o.Status, Findings: append([]health.Finding{}, o.Findings...), Ended: []health.Finding{}}
-	for _, s := range []health.Severity{health.Info, health.Warning, health.Critical} {
-		if slices.ContainsFunc(o.Findings, func(f health.Finding) bool { return f.Severity == s && f.Acknowledged == nil }) {
+	if len(calls) == 0 && len(o.Findings) > 0 {
+		r.Summary = "only information"
+	}
+	for _, s := range []health.Severity{health.Warning, health.Critical} {
+		if slices.ContainsFunc(calls, func(f health.Finding) bool { return f.Severity == s && f.Acknowledged == nil }) {
 			r.Severity = string(s)
 		}
 	}

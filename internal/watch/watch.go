@@ -141,7 +141,7 @@ func (w *watcher) report(ctx context.Context, reason Reason) {
 		w.saved.Unsure = true
 		w.save()
 	}
-	r := newReport(reason, w.settled, w.saved.Findings)
+	r := newReport(reason, w.settled, w.calls(w.settled), w.saved.Findings)
 	if err := w.Deliver(ctx, r); err != nil {
 		w.pause = min(max(2*w.pause, retryMin), retryMax)
 		if w.retry = time.Now().Add(w.pause); ctx.Err() == nil {

@@ -264,7 +264,7 @@ groups:
 
       # The first four codes are settings that may be intended. The others have alerts of their own.
       - alert: WarningFinding
-        expr: max by (job, code, subject, subject_name) (sheepdog_finding{severity="warning",code!~"cluster-open|security-weak|min-copies-low|code-no-spare|joining|electing|returning|log-full|metadata-damaged|metadata-repaired|drive-missing|drive-failed|drive-slow|node-down|copies-missing|quorum-at-risk|loss-not-survived|mirror-behind|backup-late|drive-near-full|space-low|no-space-to-copy|job-stalled|stalled-unexplained"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
+        expr: max by (job, code, subject, subject_name) (sheepdog_finding{severity="warning",code!~"cluster-open|security-weak|min-copies-low|code-no-spare|joining|electing|returning|log-full|metadata-damaged|metadata-repaired|drive-missing|drive-failed|drive-slow|node-down|copies-missing|quorum-at-risk|loss-not-survived|mirror-behind|backup-late|backup-missing|drive-near-full|space-low|no-space-to-copy|job-stalled|stalled-unexplained"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
         for: 15m
         labels: {severity: warning}
         annotations:

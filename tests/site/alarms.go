@@ -21,7 +21,8 @@ const (
 )
 
 // planned are the steps in which nothing fails.
-var planned = []string{"stop-and-start", "migrate", "resize", "roll-back", "restore-now", "restart-servers", "reboot", "maintenance"}
+var planned = []string{"stop-and-start", "migrate", "fail-migration", "save-and-restore", "hot-plug", "probe",
+	"resize", "roll-back", "restore-now", "restart-servers", "reboot", "maintenance"}
 
 // sharePrometheus gives the hosts Prometheus, with the alerts of this tree.
 func (s *site) sharePrometheus() {
