@@ -31,6 +31,8 @@ type Features struct {
 	Clones func() []string
 	// DiskDoubt says why a directory may be the wrong one to add as a drive; "": no doubt.
 	DiskDoubt func(dir string) string
+	// SetVNodes returns nil once the node serves with this weight.
+	SetVNodes func(ctx context.Context, vnodes int) error
 	// Drives measures the drives that work; nil: none is ever found slow.
 	Drives func() []DriveMeter
 	// CheckFamily is LocalNode.Check for the objects with one root vid; nil: all are checked.

@@ -103,6 +103,8 @@ func (s *Server) nodeRoutes() []route {
 			summary: "Status 200 while this node serves, otherwise 500"},
 		{pattern: "POST /v1/stop", id: "stopNode", need: access.Operator, answer: s.postStop, out: Done{},
 			summary: "Stop this node"},
+		{pattern: "PUT /v1/node/vnodes", id: "setVNodes", need: access.Operator, answer: withBody(proposeWait, s.putVNodes), in: manage.VNodesRequest{}, out: Done{},
+			summary: "Change the share of a node that runs with --vnodes, until it restarts"},
 		{pattern: "POST /v1/disk/add", id: "addDisk", need: access.Operator, answer: withBody(proposeWait, s.postDiskAdd), in: DiskRequest{}, out: Done{},
 			summary: "Add a directory to this node as a drive"},
 		{pattern: "POST /v1/disk/doubt", id: "doubtDisk", need: access.Operator, harmless: true, answer: withBody(proposeWait, s.postDiskDoubt), in: DiskRequest{}, out: DiskDoubt{},

@@ -313,6 +313,14 @@ func (s *Server) postStop(http.ResponseWriter, *http.Request) (any, error) {
 	return Done{OK: true}, nil
 }
 
+func (s *Server) putVNodes(ctx context.Context, r manage.VNodesRequest) (any, error) {
+	if s.can.SetVNodes == nil {
+		return nil, errors.ErrUnsupported
+	}
+	note(ctx, fmt.Sprint(r.VNodes))
+	return Done{OK: true}, s.can.SetVNodes(ctx, r.VNodes)
+}
+
 func (s *Server) postDiskAdd(ctx context.Context, d DiskRequest) (any, error) {
 	note(ctx, d.Disk)
 	return Done{OK: true}, s.node.AddDisk(ctx, d.Disk)

@@ -265,6 +265,16 @@ func (c *Client) Stop(ctx context.Context) error {
 	return c.Call(ctx, http.MethodPost, "/v1/stop", struct{}{}, nil)
 }
 
+// VNodesRequest is the body of /v1/node/vnodes.
+type VNodesRequest struct {
+	VNodes int `json:"vnodes" required:"true" description:"1 to 65535; 64 is the share of an average node"`
+}
+
+// SetVNodes changes the share of the node asked, until that restarts. It must run with --vnodes.
+func (c *Client) SetVNodes(ctx context.Context, vnodes int) error {
+	return c.Call(ctx, http.MethodPut, "/v1/node/vnodes", VNodesRequest{vnodes}, nil)
+}
+
 // AddDisk gives the node asked another disk, a directory of its machine.
 func (c *Client) AddDisk(ctx context.Context, dir string) error {
 	return c.Call(ctx, http.MethodPost, "/v1/disk/add", DiskRequest{dir}, nil)

@@ -52,7 +52,7 @@ func (m *Manager) GetHistory(ctx context.Context, r VDIRequest) (History, error)
 	}
 	h := History{Name: r.Name, Steps: []HistoryStep{}, Changed: changed(now.Working(r.Name))}
 	for _, s := range now.Snapshots(r.Name) {
-		h.Steps = append(h.Steps, HistoryStep{snapshotOf(s), changed(s), append([]string{r.Name}, moments[rewind.MomentOf(s)]...), left[s.Vid]})
+		h.Steps = append(h.Steps, HistoryStep{SnapshotOf(s), changed(s), append([]string{r.Name}, moments[rewind.MomentOf(s)]...), left[s.Vid]})
 	}
 	return h, nil
 }
@@ -122,7 +122,7 @@ func (m *Manager) SnapshotAt(ctx context.Context, r SnapshotAtRequest) (Snapshot
 	if err != nil {
 		return Snapshot{}, err
 	}
-	return snapshotOf(s), nil
+	return SnapshotOf(s), nil
 }
 
 // GroupRollbackRequest rolls VDIs back. It has exactly one of At, Snapshot and Undo.
@@ -155,7 +155,7 @@ func (m *Manager) RollBackGroup(ctx context.Context, r GroupRollbackRequest) ([]
 	for i, name := range r.VDIs {
 		one := state.Rollback{Name: name, Undo: r.Undo, Purge: r.Purge && now.AtLevel(3)}
 		if !r.Undo {
-			one.Snap, list = fmt.Sprint(targets[i].SnapID), append(list, snapshotOf(targets[i]))
+			one.Snap, list = fmt.Sprint(targets[i].SnapID), append(list, SnapshotOf(targets[i]))
 		}
 		group.VDIs = append(group.VDIs, one)
 	}

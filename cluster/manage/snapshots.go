@@ -62,7 +62,7 @@ func (m *Manager) TakeGroupSnapshot(ctx context.Context, r GroupSnapshotRequest)
 	if err != nil {
 		return nil, err
 	}
-	list := []Snapshot{snapshotOf(first)}
+	list := []Snapshot{SnapshotOf(first)}
 	var now *state.Map
 	for _, name := range r.VDIs[1:] {
 		switch {
@@ -77,7 +77,7 @@ func (m *Manager) TakeGroupSnapshot(ctx context.Context, r GroupSnapshotRequest)
 		var found Snapshot // stays empty if it was deleted or renamed a moment ago
 		for _, v := range now.Snapshots(name) {
 			if v.Frozen.Equal(first.Frozen) && v.Tag == first.Tag {
-				found = snapshotOf(v)
+				found = SnapshotOf(v)
 			}
 		}
 		list = append(list, found)

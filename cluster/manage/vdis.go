@@ -98,7 +98,7 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 			continue
 		}
 		if v.State == state.Frozen {
-			d.Snapshots = append(d.Snapshots, snapshotOf(v))
+			d.Snapshots = append(d.Snapshots, SnapshotOf(v))
 			continue
 		}
 		d.Vid, d.Attributes, d.Handover = fmt.Sprintf("%06x", v.Vid), AttributesOf(v), HandoverOf(m, v)
@@ -110,7 +110,8 @@ func VDIsOf(m *state.Map, usage Usage) []VDI {
 	return list
 }
 
-func snapshotOf(v *state.VDI) Snapshot {
+// SnapshotOf describes a snapshot of the cluster map.
+func SnapshotOf(v *state.VDI) Snapshot {
 	return Snapshot{ID: v.SnapID, Tag: v.Tag, Export: v.Address(), Size: v.Size, Taken: v.Frozen, Quiesced: v.Quiesced, Minutely: v.Minutely,
 		Altered: rewind.IsAltered(v)}
 }

@@ -75,7 +75,7 @@ func newDisks(n *Node) *disks {
 	n.stores.rescuer = n.rescuer
 	return &disks{membership: n.membership, life: n.life, log: n.log, stores: n.stores, engine: n.engine, leased: n.Leased, wake: make(chan struct{}, 1),
 		renew: n.reincarnate, end: n.service.fail,
-		fixedVNodes: n.cfg.FixedVNodes && n.cfg.VNodes == state.DefaultVNodes}
+		fixedVNodes: n.cfg.FixedVNodes && n.cfg.VNodes > 0}
 }
 
 // infos describes the disks.

@@ -58,6 +58,7 @@ type joiner struct {
 	mapCurrent  time.Time                // since when a replacement has a current map; live's own
 	refused     atomic.Pointer[string]   // says which node of another cluster was met
 	farewell    atomic.Pointer[farewell] // the incarnation that is to end (reincarnate.go)
+	vnodes      atomic.Int64             // of SetVNodes; 0: those of cfg
 	sayFarewell func(*farewell)
 	record      record // room for what the node keeps of itself
 	expiries    expiries

@@ -182,6 +182,9 @@ func (j *joiner) newRegistration() (*registration, error) {
 	}
 	r := state.Register{UUID: known.UUID, Addr: j.addr, Gossip: j.cfg.gossipAddr(), NBD: j.cfg.NBD, Zone: j.cfg.Zone, VNodes: j.cfg.VNodes,
 		Disk: j.stores.bytes(), Disks: registered(j.stores.disks()), Inc: inc, Boot: j.cfg.BootID, History: known.Incarnations}
+	if vnodes := j.vnodes.Load(); vnodes != 0 {
+		r.VNodes = int(vnodes)
+	}
 	if k := len(known.Incarnations); k > 0 {
 		r.PrevInc = known.Incarnations[k-1]
 	}

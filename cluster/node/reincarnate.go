@@ -55,7 +55,7 @@ func (n *Node) sayFarewell(f *farewell) {
 		}
 	}
 	if n.Leased() {
-		n.log.Info("rejoining with a new incarnation, to take a drive back after a failure")
+		n.log.Info("rejoining with a new incarnation")
 		step(n.engine.Resign)
 	}
 	n.service.holder.Drop()

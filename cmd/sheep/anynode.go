@@ -10,6 +10,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/nodedir"
+	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 )
 
@@ -83,6 +84,9 @@ func standIn(c *cli.Context, own string) (string, error) {
 		return own, nil
 	}
 	other, err := nodes.Choose(c.Context, append(otherNodes(c, own), own))
+	if err != nil && strings.Contains(err.Error(), trust.ErrRemoved.Error()) { // the API sends only its text
+		return "", systemf("This machine's node was removed from its cluster, so root has no access here: use a token and -a, or run the command on a node")
+	}
 	if err != nil || other == own {
 		return own, nil // the command fails with the error of its own node
 	}

@@ -140,7 +140,7 @@ func (s *shell) describeStatus(st *admin.Status) {
 	s.securityNotes(st.Security)
 	s.describeSlowDrives(st)
 	s.describeSurvival(st.Survives)
-	s.describeSpace(st.Space)
+	s.describeSpace(st.Space, st.Names)
 	s.describePools(st)
 	if r := st.Rescue; r != nil && r.Count > 0 {
 		s.printf("Cluster rescued at %s\n", r.Last.Local().Format(time.ANSIC))

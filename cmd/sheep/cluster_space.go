@@ -43,13 +43,17 @@ func (s *shell) clusterSpace(c *cli.Context) error {
 			t.Row(p.Short(p.Copies), cmp.Or(p.Class, "any"), units.Human(p.Available), units.Human(p.Used), units.Human(p.Provisioned), p.Limit.Text())
 		}
 		err := t.Write(s.out)
-		s.describeOutlook(&space)
+		var names manage.Labels
+		if len(space.Silent) > 0 {
+			names = s.nodeNames(c)
+		}
+		s.describeOutlook(&space, names)
 		return err
 	})
 }
 
 // describeSpace is the part of `cluster info` about space.
-func (s *shell) describeSpace(space *manage.Space) {
+func (s *shell) describeSpace(space *manage.Space, names manage.Labels) {
 	if space == nil {
 		return
 	}
@@ -65,17 +69,17 @@ func (s *shell) describeSpace(space *manage.Space) {
 		s.printf("Space (%s): %s available, limited by %s; %s used%s, %s provisioned\n", p.Name(), units.Human(p.Available), p.Limit.Text(),
 			units.Human(p.Used), stored, units.Human(p.Provisioned))
 	}
-	s.describeOutlook(space)
+	s.describeOutlook(space, names)
 }
 
-func (s *shell) describeOutlook(space *manage.Space) {
+func (s *shell) describeOutlook(space *manage.Space, names manage.Labels) {
 	for _, p := range space.Pools {
 		if p.FromTrash >= max(p.Available/100, 1<<20) { // less would not change the figure
 			s.printf("From the trash (%s): about %s more, which is purged before writes fail\n", p.Name(), units.Human(p.FromTrash))
 		}
 	}
 	if len(space.Silent) > 0 {
-		s.printf("Not counted: the drives of %s\n", strings.Join(space.Silent, ", "))
+		s.printf("Not counted: the drives of %s\n", names.Spell(strings.Join(space.Silent, ", ")))
 	}
 	for _, p := range space.Pools {
 		if p.Forecast != nil {

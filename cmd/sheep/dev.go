@@ -131,7 +131,8 @@ type devCluster struct {
 func startDev(ctx context.Context, o *devOptions, log *slog.Logger, notes io.Writer) (*devCluster, error) {
 	cluster := &devCluster{}
 	for i := range o.nodes {
-		n, err := daemon.Start(ctx, o.node(i), log.With("node", i))
+		options := o.node(i)
+		n, err := daemon.Start(ctx, options, log.With("on", options.Node.Name))
 		if err != nil {
 			return cluster, err
 		}

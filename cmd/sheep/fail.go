@@ -76,6 +76,8 @@ func errorLine(err error) string {
 		text += "; start a node there with `sheep setup`, `systemctl start sheep` or `sheep daemon`, or name another with -a"
 	case errors.As(err, &conn) && strings.Contains(text, "NBDMAGIC"):
 		return fmt.Sprintf("failed to connect to %s: that is an NBD port; commands use the node's own port, by default %d", conn.Addr, defaultPort)
+	case errors.As(err, &conn) && strings.Contains(text, "malformed HTTP"):
+		return fmt.Sprintf("failed to connect to %s: that port speaks another protocol, perhaps only the original Sheepdog's; name the address of the node's --listen with -a", conn.Addr)
 	case errors.Is(err, manage.ErrOutcomeUnknown):
 		return strings.Replace(text, "Failed to ", "No answer to the request to ", 1)
 	case errors.Is(err, context.Canceled):

@@ -35,23 +35,44 @@ var habits = map[string]string{
 	"trash":                       "sheep vdi list --trash",
 	"trash mv|move":               "sheep vdi delete NAME",
 	"trash restore":               "sheep vdi undelete NAME",
-	"trash rm|remove|purge":       "sheep vdi delete --purge NAME",
+	"trash rm|remove|purge":       "sheep vdi delete --purge --id ID NAME",
 	"snap":                        "sheep vdi snapshot NAME:TAG",
 	"snap create|add":             "sheep vdi snapshot NAME:TAG",
 	"snap ls|list":                "sheep vdi history NAME",
 	"snap rm|remove|delete|purge": "sheep vdi delete NAME:TAG",
 	"snap rollback|revert":        "sheep vdi rollback NAME:TAG",
+	"snap clone":                  "sheep vdi clone NAME:TAG NEW",
+	"snap info":                   "sheep vdi info NAME:TAG",
+	"pool|pools":                  "sheep cluster space",
+	"pool create|add":             "sheep vdi create --class CLASS NAME SIZE",
+	"node df|du|usage":            "sheep node info",
+	"cluster df|du|usage":         "sheep cluster space",
+	"cluster health":              "sheep status",
+	"cluster scrub":               "sheep cluster check",
+	"backup create|start|add":     "sheep backup run TARGET NAME",
+	"set copies|replicas":         "sheep vdi alter-copy --copies N NAME",
+	"set size|volsize":            "sheep vdi resize NAME SIZE",
 }
+
+// withoutCounterpart answers the commands for which we have none.
+var withoutCounterpart = map[string]string{
+	"snap protect":   needsNoProtection,
+	"snap unprotect": needsNoProtection,
+	"snap rename":    "; a snapshot keeps its tag",
+}
+
+const needsNoProtection = "; a snapshot needs no protection for its clones, which keep their data if it is deleted"
 
 // habit returns "; did you mean ...?" for words that are no command of a group, or "".
 func habit(group string, words ...string) string {
 	if group != "" && group != "vdi" {
-		return ""
+		return habitOf(group, words[0])
 	}
 	if len(words) == 1 {
 		return habitOf("", words[0])
 	}
-	return cmp.Or(habitOf(strings.TrimSuffix(words[0], "shot"), words[1]), habitOf("", words[0]))
+	first := strings.TrimSuffix(words[0], "shot")
+	return cmp.Or(withoutCounterpart[first+" "+words[1]], habitOf(first, words[1]), habitOf("", words[0]))
 }
 
 // habitOf looks up a word that follows the word before, or that stands first.

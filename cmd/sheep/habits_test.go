@@ -44,6 +44,14 @@ func TestHabitsOfOtherTools(t *testing.T) {
 		{"vdi rollback vm@one", "vm:one"},
 		{"vdi rm -f vm@one", "vm:one"},
 		{"vdi create new --size 1G", "unknown option --size; Usage: sheep vdi create NAME SIZE"},
+		{"trash rm vm", "--purge --id"}, // without it, the working VDI would go
+		{"snap protect vm@one", "needs no protection"},
+		{"node df", "node info"},
+		{"pool ls", "cluster space"},
+		{"backup create vm dir", "backup run"},
+		{"vdi set copies=2 vm", "alter-copy"},
+		{"vdi set vm size=2G", "vdi resize"},
+		{"vdi backup vm@one file", "vm:one"},
 		{"vdi info gone", "sheep vdi undelete"},
 	} {
 		var out strings.Builder
@@ -57,7 +65,7 @@ func TestHabitsOfOtherTools(t *testing.T) {
 func TestTheAdviceForHabitsParses(t *testing.T) {
 	for _, advice := range habits {
 		for command := range strings.SplitSeq(advice, "' or '") {
-			app, line := new(shell).app(), strings.Fields(command)
+			app, line := new(shell).app(), strings.Fields(strings.Replace(command, " ID ", " 1 ", 1))
 			cmdline.Parse(app, line[1:]).Command.Action = func(c *cli.Context) error { return arguments(c, strings.Fields(c.Command.ArgsUsage)...) }
 			if line[0] == "sheep" && execute(t.Context(), app, line) != nil {
 				t.Errorf("%s is not accepted", command)

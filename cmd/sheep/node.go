@@ -11,6 +11,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/monitor"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
@@ -188,4 +189,13 @@ func (s *shell) nodeRecovery(c *cli.Context) error {
 			fmt.Sprintf("%.1f%%", r.Progress.Percent()), left)
 	}
 	return t.Print(s.out, style(c), rows)
+}
+
+// nodeNames is empty if the caller may not know them.
+func (s *shell) nodeNames(c *cli.Context) manage.Labels {
+	m := s.mapForHints(c)
+	if m == nil {
+		return nil
+	}
+	return manage.LabelsOf(monitor.NodesOf(m))
 }

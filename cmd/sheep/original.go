@@ -58,18 +58,25 @@ func (s *shell) original(app *cli.App, name string) {
 	instead(func(c *cli.Context) error { return s.treeOf(c, originalLabel) }, "vdi", "tree")
 	instead(s.alterCopy(true), "vdi", "alter-copy")
 	instead(s.defaultCopies(true), "cluster", "alter-copy")
-	instead(unasked(s.lockUnlock), "vdi", "lock", "unlock")
+	unlock := find("vdi", "lock", "unlock")
+	unlock.Action, unlock.Flags = s.originalUnlock, append(unlock.Flags, snapshotFlag)
+	flags("vdi", "rollback", verboseFlag)
+	instead(s.originalRollback, "vdi", "rollback")
+	instead(s.originalCheck, "vdi", "check")
 	independent := slices.IndexFunc(find("vdi", "clone").Flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), "copy") })
 	find("vdi", "clone").Flags[independent].(*cli.BoolFlag).Aliases = []string{"n", "no-share"}
 	flags("vdi", "clone", &cli.BoolFlag{Name: "prealloc", Aliases: []string{"P"}, Usage: "the same as --copy",
 		Action: func(c *cli.Context, on bool) error { return c.Set("copy", fmt.Sprint(on || c.Bool("copy"))) }})
 	flags("vdi", "snapshot", &cli.BoolFlag{Name: "reduce-identical-snapshots", Aliases: []string{"R"}, Usage: "take none if nothing was written since the last one"})
 	instead(s.originalSnapshot, "vdi", "snapshot")
+	flags("vdi", "check", snapshotFlag, &cli.BoolFlag{Name: "exist", Aliases: []string{"e"}, Usage: "say whether objects are missing"})
 	flags("vdi", "restore", snapshotFlag)
 	instead(s.originalRestore, "vdi", "restore")
 	flags("cluster", "format", &cli.BoolFlag{Name: "strict", Aliases: []string{"t"}, Usage: "writes wait unless all copies are in sync"},
 		&cli.StringFlag{Name: "store", Aliases: []string{"b"}, Value: "plain", Usage: "plain or tree, which are the same here"})
-	find("node", "recovery").ArgsUsage = "[info] [MAX] [INTERVAL]"
+	find("node", "recovery").ArgsUsage = "[info|get-throttle|set-throttle] [MAX] [INTERVAL]"
+	add("node", &cli.Command{Name: "vnodes", Usage: "manage a node's share of the data", Subcommands: []*cli.Command{
+		{Name: "set", Usage: "change the node's --vnodes until it restarts", ArgsUsage: "VNODES", Flags: withAsk(), Action: s.originalVNodes}}})
 	add("node", &cli.Command{Name: "kill", Usage: "stop a node", ArgsUsage: "[ID]", Action: s.originalKill, Flags: withAsk(
 		&cli.BoolFlag{Name: "local", Aliases: []string{"l"}, Usage: "stop the node that is contacted"})})
 	add("cluster", &cli.Command{Name: "reweight", Usage: "not needed: a node's share follows its drives", Flags: withAsk(), Action: func(c *cli.Context) error {
@@ -111,9 +118,8 @@ func (s *shell) original(app *cli.App, name string) {
 var ignoredOptions = map[string]string{
 	"vdi create":              "hyper,y block_size_shift,z=",
 	"vdi write":               "writeback,w",
-	"vdi check":               "exist,e snapshot,s=",
 	"vdi delete":              reclaimOptions + " max-reclaim,m=",
-	"vdi rollback":            reclaimOptions + " verbose,v",
+	"vdi rollback":            reclaimOptions,
 	"vdi restore":             reclaimOptions,
 	"node recovery":           "progress,P",
 	"node md unplug":          "force,f",
@@ -141,7 +147,6 @@ func hiddenFlags(options string) (flags []cli.Flag) {
 var gone = []struct{ group, name, instead string }{
 	{"node", "stat", "http://NODE:7000/metrics has these numbers"},
 	{"node", "log", "start the node with --log-level"},
-	{"node", "vnodes", "start the node with --vnodes"},
 	{"cluster", "snapshot", "`sheep vdi backup` writes disks to files"},
 	{"vdi", "cache", "there is no object cache"},
 }

@@ -119,11 +119,47 @@ func unwritten(ctx context.Context, cl *client.Client, name string) error {
 		switch parent := m.VDI(v.Parent); {
 		case parent == nil:
 			return compare(nil, nil)
-		case parent.State == state.Frozen && !parent.ByRule && parent.Size == v.Size:
+		case parent.State == state.Frozen && isPersons(parent) && parent.Size == v.Size:
 			return image.WithVDI(ctx, cl, parent.Name, fmt.Sprint(parent.SnapID), reading, compare)
 		}
 		return backup.ErrChanged
 	})
+}
+
+// isPersons reports whether a snapshot stays until a person deletes it. In doubt it says no.
+func isPersons(v *state.VDI) bool {
+	return !v.ByRule && v.Mirror == "" && v.Moment == nil && !strings.HasPrefix(v.Tag, "backup-")
+}
+
+// originalRollback takes -v.
+func (s *shell) originalRollback(c *cli.Context) error {
+	if err := s.vdiRollback(c); err != nil || !c.Bool("verbose") {
+		return err
+	}
+	v, err := s.find(c, c.Args().First(), "")
+	if err == nil {
+		s.printVids(c, "New VDI ID of rollbacked VDI: %s\n", fmt.Sprintf("%06x", v.Vid))
+	}
+	return err
+}
+
+// originalCheck takes -s. A check covers all snapshots anyway, but that one must exist.
+func (s *shell) originalCheck(c *cli.Context) error {
+	if c.IsSet("snapshot") {
+		if _, err := s.find(c, c.Args().First(), c.String("snapshot")); err != nil {
+			return err
+		}
+	}
+	return s.vdiCheck(c)
+}
+
+// originalUnlock takes -s. A snapshot has no writer, so there is nothing to unlock then.
+func (s *shell) originalUnlock(c *cli.Context) error {
+	if c.IsSet("snapshot") {
+		_, err := s.find(c, c.Args().First(), c.String("snapshot"))
+		return err
+	}
+	return unasked(s.lockUnlock)(c)
 }
 
 // originalRestore takes -s, the snapshot that the backup continues. Our backups name that snapshot

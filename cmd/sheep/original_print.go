@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
@@ -47,6 +49,7 @@ func (s *shell) originalInfo(c *cli.Context) error {
 		s.printf("Cluster status: %s\n", text)
 		if c.Bool("verbose") && len(st.Pools) > 0 {
 			s.printf("Cluster store: plain with %d redundancy policy\n", st.DefaultCopies())
+			s.printf("Cluster vnodes strategy: %s\nCluster vnode mode: node\n", vnodesStrategy(s.mapForHints(c)))
 		}
 		if st.Created.IsZero() {
 			s.printf("\n")
@@ -56,6 +59,15 @@ func (s *shell) originalInfo(c *cli.Context) error {
 		s.epochs(c, &st)
 		return nil
 	})
+}
+
+// vnodesStrategy is "fixed" if no node's share follows its drives. m may be nil.
+func vnodesStrategy(m *state.Map) string {
+	follows := func(n *state.Node) bool { return !n.Removed && !n.Overrides() }
+	if m == nil || m.Settings.Placement == state.ByCapacity && slices.ContainsFunc(m.Nodes, follows) {
+		return "auto"
+	}
+	return "fixed"
 }
 
 // originalSize has no unit below MB.
@@ -123,10 +135,7 @@ func (s *shell) originalSpace(c *cli.Context) error {
 	})
 }
 
-func (s *shell) originalRecovery(c *cli.Context) error {
-	if c.NArg() > 0 && c.Args().First() != "info" {
-		return usagef("%s %s does not exist here: `sheep cluster set recovery-speed` limits the recovery", c.Command.HelpName, c.Args().First())
-	}
+func (s *shell) originalRecoveryInfo(c *cli.Context) error {
 	return show(s, c, "", (*manage.Client).Recovery, func(rows []admin.Recovery) error {
 		s.inform(c, "Nodes In Recovery:\n  Id   Host:Port         V-Nodes       Zone       Progress\n")
 		for _, r := range rows {
@@ -174,6 +183,28 @@ func (s *shell) originalDisks(c *cli.Context) error {
 		}
 		return nil
 	})
+}
+
+// printVids is the line of -v. The original's --raw has only the ids.
+func (s *shell) printVids(c *cli.Context, sentence string, vids ...any) {
+	if !s.dog || style(c) != output.Raw {
+		s.printf(sentence, vids...)
+		return
+	}
+	var short []any
+	for _, vid := range vids {
+		short = append(short, strings.TrimLeft(fmt.Sprint(vid), "0"))
+	}
+	s.record(short...)
+}
+
+// originalVerdict ends a check that has found nothing.
+func (s *shell) originalVerdict(c *cli.Context, name string) {
+	if c.Bool("exist") {
+		s.printf("%s is fine, no object is missing.\n", name)
+	} else {
+		s.printf("finish check&repair %s\n", name)
+	}
 }
 
 // blockSizeShift is the last field of `vdi list`: 2 to this power is the size of an object.

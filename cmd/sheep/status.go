@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"net/http"
 	"slices"
@@ -27,8 +28,14 @@ func (s *shell) summarize(c *cli.Context, st *manage.Status) {
 	for _, f := range st.Findings {
 		if f.Severity != health.Info && f.Acknowledged == nil {
 			warnings = append(warnings, f)
-		} else if !slices.Contains(notes, string(f.Code)) {
-			notes = append(notes, string(f.Code))
+			continue
+		}
+		note := string(f.Code)
+		if f.Acknowledged != nil {
+			note += " (acknowledged)"
+		}
+		if !slices.Contains(notes, note) {
+			notes = append(notes, note)
 		}
 	}
 	verdict := "healthy"
@@ -39,6 +46,12 @@ func (s *shell) summarize(c *cli.Context, st *manage.Status) {
 		verdict += "; --all explains " + strings.Join(notes, ", ")
 	}
 	m, tenant := s.mapForHints(c), st.Space != nil && st.Space.Tenant != nil
+	if tenant { // which gets no findings
+		all, _ := request(s, c, "", func(a *manage.Client, ctx context.Context) (manage.VDIHealth, error) {
+			return a.KnownHealth(ctx, ""), nil
+		})
+		verdict = cmp.Or(unhealthySummary(all), verdict)
+	}
 	s.describeCondition(st)
 	s.printf("Health: %s\n", verdict)
 	if m != nil && !tenant {
@@ -55,7 +68,9 @@ func (s *shell) summarize(c *cli.Context, st *manage.Status) {
 	if m != nil && m.ViewerTenant() == "" {
 		s.printf("Traffic: %s\n", s.trafficSummary(c))
 	}
-	if st.Survives != nil {
+	if st.Survives != nil && !st.Survives.Node && len(st.Survives.Exceptions) > 0 {
+		s.printf("One more failure could pause guests.\n")
+	} else if st.Survives != nil {
 		s.printf("Survives the loss of: %s\n", st.Survives.Text)
 	}
 	if m != nil {
@@ -63,6 +78,18 @@ func (s *shell) summarize(c *cli.Context, st *manage.Status) {
 	}
 	s.describeLevel(st)
 	s.printf("%s", plain.Lines(findingsText(warnings)))
+}
+
+// unhealthySummary is "" if all VDIs are healthy. all is nil if that is not known.
+func unhealthySummary(all manage.VDIHealth) string {
+	words := slices.Compact(slices.Sorted(maps.Values(all)))
+	switch words = slices.DeleteFunc(words, func(w string) bool { return w == "healthy" || w == "moving" }); {
+	case all == nil:
+		return "unknown"
+	case len(words) == 0:
+		return ""
+	}
+	return "some VDIs are " + strings.Join(words, " or ") + "; `sheep vdi list` shows which"
 }
 
 func nodesSummary(m *state.Map, inMaintenance int) string {
@@ -128,7 +155,7 @@ func (s *shell) trafficSummary(c *cli.Context) string {
 	case requests == 0:
 		return "none"
 	}
-	return fmt.Sprintf("%.0f requests/s, %s/s read, %s/s written", math.Ceil(requests), units.Human(uint64(read)), units.Human(uint64(written)))
+	return fmt.Sprintf("%s/s, %s/s read, %s/s written", units.Count(int(math.Ceil(requests)), "request", "requests"), units.Human(uint64(read)), units.Human(uint64(written)))
 }
 
 // backupSummary also gives the oldest of the VDIs' last backups: one fresh backup must not hide it.
@@ -136,7 +163,7 @@ func backupSummary(m *state.Map) string {
 	var times []time.Time
 	vdis := 0
 	for _, v := range manage.Living(m) {
-		if v.SnapID > 0 {
+		if !v.ExpectsBackup() {
 			continue
 		}
 		if vdis++; !v.LastBackup.IsZero() {

@@ -30,7 +30,7 @@ func (s *shell) vdiCommand() *cli.Command {
 			&cli.BoolFlag{Name: "prealloc", Aliases: []string{"P"}, Usage: "allocate all its space by writing zeros"}, verboseFlag)},
 		{Name: "list", Usage: "list VDIs and snapshots", ArgsUsage: "[NAME]", Action: s.vdiList, Flags: withAsk(
 			&cli.BoolFlag{Name: "trash", Usage: "list the trash instead"}, minutelyFlag)},
-		{Name: "info", Usage: "show one VDI: its size, health, users, settings, snapshots and backup, and how to attach it", ArgsUsage: "NAME", Flags: withAsk(), Action: s.vdiInfo},
+		{Name: "info", Usage: "show one VDI: its size, health, users, settings, snapshots and backup, and how to attach it", ArgsUsage: "NAME", Flags: withAsk(snapshotFlag), Action: s.vdiInfo},
 		{Name: "history", Usage: "list all snapshots of a VDI, with how much changed between them", ArgsUsage: "NAME", Flags: withAsk(), Action: s.vdiHistory},
 		s.vdiTopCommand(),
 		s.vdiXMLCommand(),
@@ -153,7 +153,7 @@ func (s *shell) vdiCreate(c *cli.Context) (err error) {
 		if err == nil && style(c) == output.JSON {
 			return s.printNew(ctx, m, r)
 		} else if err == nil && c.Bool("verbose") {
-			s.printf("VDI ID of newly created VDI: %s\n", v.Vid)
+			s.printVids(c, "VDI ID of newly created VDI: %s\n", v.Vid)
 		}
 		return err
 	})
@@ -194,7 +194,7 @@ func (s *shell) vdiClone(c *cli.Context) error {
 		}
 		v, err := m.CreateVDI(ctx, r)
 		if err == nil && c.Bool("verbose") {
-			s.printf("VDI ID of newly created clone: %s\n", v.Vid)
+			s.printVids(c, "VDI ID of newly created clone: %s\n", v.Vid)
 		}
 		return err
 	})
@@ -248,7 +248,7 @@ func (s *shell) vdiCheck(c *cli.Context) error {
 			return err
 		}
 		if s.dog && v.OK && v.Repaired == 0 && style(c) == output.Text {
-			s.printf("finish check&repair %s\n", name)
+			s.originalVerdict(c, name)
 		} else if err := s.checkVerdict(c, v, "check of "+name); err != nil && first == nil {
 			first = err
 		}

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sys/unix"
@@ -24,7 +25,9 @@ const partSuffix = ".part"
 func (s *shell) vdiBackup(c *cli.Context) error {
 	name, file := c.Args().Get(0), c.Args().Get(1)
 	snap, from := c.String("snapshot"), c.String("from")
-	if snap == "" {
+	if snap == "" && strings.Contains(name, "@") {
+		return snapshotMissing(name, c.Command.HelpName+": choose a snapshot with -s")
+	} else if snap == "" {
 		return accessOf(c).Direct(usagef("%s: choose a snapshot of %s with -s; %s takes one", c.Command.HelpName, name,
 			backup.Suggest("vdi snapshot", []string{name}, "-s", "TAG")))
 	}
@@ -39,6 +42,11 @@ func (s *shell) vdiBackup(c *cli.Context) error {
 	}
 	if _, err := s.find(c, name, snap); err != nil {
 		return err
+	}
+	if tag, named := strings.CutPrefix(from, name+":"); named && tag != "" {
+		if _, err := s.find(c, name, from); errors.Is(err, fs.ErrNotExist) { // a tag may have a colon
+			from = tag
+		}
 	}
 	err := s.withClient(c, func(ctx context.Context, cl *client.Client, _ proposer) (err error) {
 		src, err := backup.Open(ctx, cl, name, snap, from)

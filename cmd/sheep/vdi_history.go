@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,7 +30,7 @@ func (s *shell) vdiSnapshot(c *cli.Context) error {
 		for i := 0; i < len(list) && err == nil && c.Bool("verbose"); i++ {
 			var v *state.VDI
 			if _, v, err = m.Find(ctx, names[i], fmt.Sprint(list[i].ID)); err == nil {
-				s.printf("new VID of original VDI: %06x, VDI ID of newly created snapshot: %06x\n", v.Next, v.Vid)
+				s.printVids(c, "new VID of original VDI: %s, VDI ID of newly created snapshot: %s\n", fmt.Sprintf("%06x", v.Next), fmt.Sprintf("%06x", v.Vid))
 			}
 		}
 		return err
@@ -110,13 +112,18 @@ func (s *shell) vdiUndelete(c *cli.Context) error {
 	return perform(s, c, "Failed to undelete "+subject(r.Name, r.Snapshot), (*manage.Client).Undelete, r)
 }
 
-// listTrash is `vdi list --trash`.
-func (s *shell) listTrash(c *cli.Context) error {
+// listTrash is `vdi list --trash`. name, pattern and tag each select, unless they are empty.
+func (s *shell) listTrash(c *cli.Context, name, pattern, tag string) error {
+	tagged := func(snap manage.Snapshot) bool { return snap.Tag == tag || fmt.Sprint(snap.ID) == tag }
+	unwanted := func(it manage.TrashItem) bool {
+		matches, _ := path.Match(pattern, it.Name)
+		return pattern != "" && pattern != it.Name && !matches || tag != "" && !slices.ContainsFunc(it.Snapshots, tagged)
+	}
 	return s.askFor(c, listTimeout, func(ctx context.Context, a *manage.Client) error {
 		m, err := a.Family(ctx, "")
 		items := []manage.TrashItem{}
 		if err == nil && m.AtLevel(3) {
-			items, err = a.Trash(ctx, c.Args().First())
+			items, err = a.Trash(ctx, name)
 		}
 		switch {
 		case err != nil:
@@ -126,7 +133,7 @@ func (s *shell) listTrash(c *cli.Context) error {
 		case !m.Trashes(""):
 			fmt.Fprintln(s.err, "The trash is off: `sheep cluster set trash-time default` turns it on.")
 		}
-		return s.printTrash(style(c), items)
+		return s.printTrash(style(c), slices.DeleteFunc(items, unwanted))
 	})
 }
 

@@ -26,6 +26,9 @@ type vdiDetails struct {
 	Exports []manage.Export `json:"exports"`         // likewise
 	Fills   []manage.Fill   `json:"fills,omitempty"` // the restores and imports that it depends on
 	Mirror  *vdiMirror      `json:"mirror,omitempty"`
+
+	narrowed    bool   // to the only one of Snapshots
+	whereabouts string // of a deleted VDI: see whereIs
 }
 
 // vdiMirror is a VDI's mirror set, without its other VDIs.
@@ -45,10 +48,13 @@ const (
 
 func (s *shell) vdiInfo(c *cli.Context) error {
 	name, nodes := c.Args().First(), givenNodes(c) // before address has chosen one of them
-	if disk, _, isSnapshot := strings.Cut(name, ":"); isSnapshot && disk != "" {
-		return usagef("sheep vdi info shows a VDI with its snapshots: run `sheep vdi info %s`", state.Quote(disk))
-	}
 	d, err := call(s, c, "Failed to show VDI "+name, fetchDetails, name)
+	if snap := c.String("snapshot"); err == nil && snap != "" {
+		var v *state.VDI
+		if v, err = s.find(c, name, snap); err == nil {
+			d.narrowTo(manage.SnapshotOf(v))
+		}
+	}
 	switch {
 	case err != nil:
 		return err
@@ -60,6 +66,11 @@ func (s *shell) vdiInfo(c *cli.Context) error {
 		}
 		return nil
 	}
+	if d.Deleted {
+		if m := s.mapForHints(c); m != nil {
+			d.whereabouts = whereIs(m, name, "")
+		}
+	}
 	for _, item := range d.items(nodes) {
 		label := item.label + ":"
 		for _, line := range item.lines {
@@ -68,6 +79,13 @@ func (s *shell) vdiInfo(c *cli.Context) error {
 		}
 	}
 	return nil
+}
+
+// narrowTo leaves out what belongs to the VDI's other snapshots, or to its present state.
+func (d *vdiDetails) narrowTo(snap manage.Snapshot) {
+	d.narrowed, d.Snapshots, d.Size = true, []manage.Snapshot{snap}, snap.Size
+	d.Locks = slices.DeleteFunc(d.Locks, func(l manage.Lock) bool { return l.ID != snap.ID })
+	d.Exports = slices.DeleteFunc(d.Exports, func(x manage.Export) bool { return x.Address() != snap.Export })
 }
 
 // givenNodes is the value of --address for another program; "" if the user has named no node.
@@ -133,8 +151,15 @@ func (d *vdiDetails) items(nodes string) (list []infoItem) {
 		list = append(list, infoItem{label, slices.DeleteFunc(lines, func(line string) bool { return line == "" })})
 	}
 	name := state.Quote(d.Name)
-	add("Name", d.title())
-	add("Size", d.sizeText())
+	if d.narrowed {
+		snap := d.Snapshots[0]
+		add("Name", fmt.Sprintf("%s, snapshot %d of %s", snap.Export, snap.ID, d.Name))
+		add("Size", units.Human(snap.Size))
+		add("Taken", strings.TrimSpace(units.Minute(snap.Taken)+"  "+quiescedWord(snap.Quiesced)))
+	} else {
+		add("Name", d.title())
+		add("Size", d.sizeText())
+	}
 	add("Copies", d.copiesText())
 	add("Health", d.healthText())
 	for _, f := range d.Fills {
@@ -148,6 +173,10 @@ func (d *vdiDetails) items(nodes string) (list []infoItem) {
 		add("Encryption", d.Encryption.Cipher+", key "+d.Encryption.Key)
 	}
 	add("In use by", atMost(d.users(), "`sheep vdi lock list` and `sheep nvme list` show all")...)
+	if d.narrowed {
+		add("Attach", d.attachLines(name, nodes)...)
+		return list
+	}
 	add("Settings", manage.TermsText(d.Settings))
 	add("Ceilings", manage.TermsText(d.Ceilings))
 	add("Attributes", strings.Join(atMost(slices.Sorted(maps.Keys(d.Attributes)), "--json shows all"), ", "))
@@ -179,7 +208,7 @@ func timeOr(t time.Time, otherwise string) string {
 func (d *vdiDetails) title() string {
 	words := []string{d.Name}
 	if d.Deleted {
-		words = append(words, "deleted; only its snapshots are left")
+		words = append(words, "deleted; only its snapshots are left"+d.whereabouts)
 	}
 	if d.From != "" {
 		words = append(words, "a clone of "+d.From)
@@ -295,7 +324,7 @@ func (d *vdiDetails) attachLines(name, nodes string) []string {
 	if nodes != "" {
 		command += " -a " + state.Quote(nodes)
 	}
-	onlySnapshots := d.Vid == "" && len(d.Snapshots) > 0 // are granted to the caller
+	onlySnapshots := d.narrowed || d.Vid == "" && len(d.Snapshots) > 0 // are shown, or granted to the caller
 	if onlySnapshots {
 		name = state.Quote(d.Snapshots[len(d.Snapshots)-1].Export)
 	}
@@ -306,6 +335,9 @@ func (d *vdiDetails) attachLines(name, nodes string) []string {
 		command += " --key-file KEY-FILE"
 	}
 	socket := d.Name + ".sock"
+	if d.narrowed { // the VDI's own guest may have that one
+		socket = fmt.Sprintf("%s.%d.sock", d.Name, d.Snapshots[0].ID)
+	}
 	if strings.HasPrefix(d.Name, "-") {
 		name = "-- " + name
 	}

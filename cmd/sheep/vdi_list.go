@@ -81,13 +81,16 @@ func (s *shell) vdiList(c *cli.Context) error { return s.listVDIs(c, s.printVDIs
 
 // listVDIs fetches the rows of `vdi list` and shows them.
 func (s *shell) listVDIs(c *cli.Context, show func(output.Style, []vdiRow) error) error {
-	if c.Bool("trash") {
-		return s.listTrash(c)
+	name, tag, tagged := strings.Cut(c.Args().First(), ":")
+	if tagged && (name == "" || tag == "") { // an empty variable must not select more
+		return usagef("%s: '%s' is not NAME:TAG", c.Command.HelpName, c.Args().First())
 	}
-	name, tag, _ := strings.Cut(c.Args().First(), ":")
 	pattern := ""
-	if strings.ContainsAny(name, "*?[") && !s.dog {
+	if _, bad := path.Match(name, ""); bad == nil && strings.ContainsAny(name, "*?[") && !s.dog {
 		name, pattern = "", name
+	}
+	if c.Bool("trash") {
+		return s.listTrash(c, name, pattern, tag)
 	}
 	return s.askFor(c, listTimeout, func(ctx context.Context, a *manage.Client) error {
 		fetch := a.Map

@@ -60,6 +60,11 @@ func (s *shell) vdiSet(c *cli.Context) error {
 	if c.NArg() == 1 {
 		return s.listSettings(c, r.Name)
 	}
+	for _, word := range c.Args().Slice() { // zfs has the name last
+		if key, _, ok := strings.Cut(word, "="); ok && habitOf("set", key) != "" && (word != r.Name || !strings.Contains(c.Args().Get(1), "=")) {
+			return usagef("sheep vdi set: %s is not a setting%s", key, habitOf("set", key))
+		}
+	}
 	for _, word := range c.Args().Tail() {
 		key, value, ok := strings.Cut(word, "=")
 		if _, twice := r.Settings[key]; !ok || twice {

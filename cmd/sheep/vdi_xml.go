@@ -39,25 +39,35 @@ const (
 var virtioTarget = regexp.MustCompile(`^vd[a-z]{1,3}$`)
 
 func (s *shell) vdiXMLCommand() *cli.Command {
-	return &cli.Command{Name: "xml", Usage: "print the disk element with which a libvirt guest uses a VDI", ArgsUsage: "NAME", Action: s.vdiXML, Flags: withAsk(
+	return &cli.Command{Name: "xml", Usage: "print the disk element with which a libvirt guest uses a VDI", ArgsUsage: "NAME", Action: s.vdiXML, Flags: withAsk(snapshotFlag,
 		&cli.StringFlag{Name: "target", Value: "vda", Usage: "the disk's `NAME` in the guest's definition"},
 		&cli.BoolFlag{Name: "vhost-user", Usage: "use vhost-user instead of NBD; the guest needs shared memory"})}
 }
 
 func (s *shell) vdiXML(c *cli.Context) error {
-	name := c.Args().First()
+	name, snap := c.Args().First(), c.String("snapshot")
+	export := name
+	if c.IsSet("snapshot") {
+		export += ":" + snap
+	}
 	if c.Bool("raw") || c.Bool("json") {
 		return usagef("%s prints only XML", c.Command.HelpName)
 	}
-	text, err := diskXML(name, c.String("target"), c.Bool("vhost-user"))
+	if c.IsSet("snapshot") && (snap == "" || strings.Contains(snap, "/")) {
+		return usagef("%s: the tag '%s' cannot name a socket: give the snapshot's number", c.Command.HelpName, snap)
+	}
+	text, err := diskXML(export, c.String("target"), c.Bool("vhost-user"))
 	if err != nil {
 		return err
 	}
 	err = s.send(c, "Failed to find VDI "+name, func(m *manage.Client, ctx context.Context) error {
-		_, v, err := m.Find(ctx, name, "")
-		if err == nil && !c.Bool("vhost-user") { // libvirt refuses <shareable/> for that
+		_, v, err := m.Find(ctx, name, snap)
+		if err == nil && !c.Bool("vhost-user") { // libvirt refuses <shareable/> and <readonly/> for that
 			version, _ := libvirt.Run(ctx, "virsh", "--version") // without it, the XML is for another host
 			text = fitNBDDisk(text, v.Shared, version)
+			if snap != "" {
+				text = strings.Replace(text, "</disk>", "  <readonly/>\n</disk>", 1)
+			}
 		}
 		return err
 	})

@@ -33,7 +33,8 @@ func (l *localNode) Stop()            { l.n.tell() }
 
 func (l *localNode) features() admin.Features {
 	n := l.Node
-	return admin.Features{Events: n.Events(), Latest: n.Latest, Member: n.Member, Replacing: n.Replacing, DiskDoubt: n.DiskDoubt, Trust: n.Trust(), Join: n.Join, Rescuer: n,
+	return admin.Features{Events: n.Events(), Latest: n.Latest, Member: n.Member, Replacing: n.Replacing, DiskDoubt: n.DiskDoubt, SetVNodes: n.SetVNodes,
+		Trust: n.Trust(), Join: n.Join, Rescuer: n,
 		Fork: n.Fork, Clones: n.Clones, RescueSplit: n.RescueSplit, RescueUndo: n.RescueUndo,
 		Formatting: n.Formatting, LastLevel: n.LastLevel, Resting: l.resting, JoinTargets: l.joinTargets, CheckFamily: l.checkFamily, Drives: l.driveMeters, Machine: &machine{n: l.n},
 		Footprints: l.footprints, Compact: l.compact, Pull: mirror.NewSource(l.n.Client), Written: l.written, Paths: l.pathsTo, HostSecrets: hostSecrets(n)}
@@ -145,23 +146,23 @@ func levelsOf(n *Node) (own int, clients []admin.ClientLevel, heard []admin.Node
 func (l *localNode) ResyncBytes() uint64 { return uint64(l.n.Engine().Stats.ResyncBytes.Load()) }
 
 func (l *localNode) Check(ctx context.Context, only []uint32, event func(admin.CheckEvent)) error {
-	return l.n.Engine().Repair(ctx, only, tellCheck(event))
+	return l.n.Engine().Repair(ctx, only, l.tellCheck(event))
 }
 
 func (l *localNode) checkFamily(ctx context.Context, root uint32, only []uint32, event func(admin.CheckEvent)) error {
-	return l.n.Engine().RepairFamily(ctx, objstore.Vid(root), only, tellCheck(event))
+	return l.n.Engine().RepairFamily(ctx, objstore.Vid(root), only, l.tellCheck(event))
 }
 
 func (l *localNode) compact(ctx context.Context, root uint32, groups []uint32, event func(admin.CheckEvent)) error {
-	return l.n.Erasure().Compact(ctx, objstore.Vid(root), groups, tellCheck(event))
+	return l.n.Erasure().Compact(ctx, objstore.Vid(root), groups, l.tellCheck(event))
 }
 
-func tellCheck(event func(admin.CheckEvent)) func(replica.CheckProgress) {
+func (l *localNode) tellCheck(event func(admin.CheckEvent)) func(replica.CheckProgress) {
 	return func(p replica.CheckProgress) {
 		e := admin.CheckEvent{Groups: p.GroupsDone, Total: p.Groups, Objects: uint64(p.Objects), Repaired: uint64(p.Repaired), Left: uint64(p.Left),
 			ShardsRepaired: uint64(p.ShardsRepaired), ShardsLeft: uint64(p.ShardsLeft)}
 		for _, f := range p.Findings {
-			e.Finding = f
+			e.Finding = node.WithNames(l.n.Map(), f)
 			event(e)
 		}
 		e.Finding, e.Checked = "", p.Checked

@@ -1,6 +1,7 @@
 package cmdline
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 
@@ -52,12 +53,16 @@ func UnknownFlag(err error) (name string, ok bool) {
 	return strings.CutPrefix(err.Error(), "flag provided but not defined: -")
 }
 
+var digits = regexp.MustCompile(`\d+`)
+
 // SuggestName returns "; did you mean ...?" if one of the names is a typing slip away from word.
 func SuggestName(names []string, word string) string {
 	near := func(name string) bool {
+		if digits.ReplaceAllString(name, "") == digits.ReplaceAllString(word, "") {
+			return false // web1 is another disk than web2, and may be somebody else's
+		}
 		return swapped(name, word) || strings.EqualFold(name, word) || len(word) > 2 && smetrics.WagnerFischer(name, word, 1, 1, 1) == 1
 	}
-	// Among vm-101 and vm-102, a guess for vm-103 would point to somebody else's disk.
 	if i := slices.IndexFunc(names, near); i >= 0 && !slices.ContainsFunc(names[i+1:], near) {
 		return question(names[i])
 	}
