@@ -224,7 +224,7 @@ func (pg *group) proveUnnamed(ctx context.Context, names map[stripe.Name]bool) (
 				delete(names, name)
 				named = append(named, name)
 			} else if dead := pg.shards.dead[name]; dead == nil || !dead.freed {
-				if err := lostItsRecord(); err != nil {
+				if err := cmp.Or(spareForDisputes(now, name), lostItsRecord()); err != nil {
 					delete(names, name)
 					problem = err
 				}

@@ -30,6 +30,16 @@ func (l *leading) tellFlushedLater() {
 	d.mu.Unlock()
 }
 
+// flushAtUpgrade flushes once when the cluster reaches disputeLevel. Otherwise the copies of a
+// group that no guest writes would never learn what is flushed. mu is held.
+func (l *leading) flushAtUpgrade(b *wire.Batch) {
+	was := l.awaitsLevel
+	if l.awaitsLevel = !l.e.agreed().AtLevel(disputeLevel); was && !l.awaitsLevel {
+		l.flushes.add(l, &wire.Request{Kind: wire.KindFlush, Group: uint32(l.id), To: flushFunc(func(bool) {})}, l.log.commit, b)
+		l.tellFlushedLater()
+	}
+}
+
 // tellFlushed sends what is due.
 func (e *Engine) tellFlushed(b *wire.Batch) {
 	e.due.mu.Lock()

@@ -43,6 +43,8 @@ type leading struct {
 	scratch    []byte // for encoding what is sent
 
 	flushedDue bool // it is in due.flushed
+
+	awaitsLevel bool // the cluster was below disputeLevel at the last tick
 }
 
 // lead begins a grant. mu is held.
@@ -258,6 +260,7 @@ func (l *leading) tick(now time.Time, seldom bool, b *wire.Batch) {
 		return
 	}
 	l.dropEnded()
+	l.flushAtUpgrade(b)
 	l.askSkipped(now, b)
 	l.releaseHold(now, b)
 	if l.leaseOut || len(l.parked) > 0 || len(l.reads) > 0 {

@@ -233,7 +233,10 @@ func (g *group) belowMinCopies() bool {
 // catchesUp reports whether the node was in sync before and has only missed some writes. Without
 // this exception, a restart would leave a well filled cluster degraded. mu is held.
 func (g *group) catchesUp(missing int64) bool {
-	return g.agree.KeepsOld(g.node()) && g.local.state != lost && (g.local.data.Last().LSN > 0 || missing <= 2*objstore.ObjectSize)
+	if g.local.state == lost { // in doubt, it does not count the files that a resync replaces
+		return g.agree.KeepsOld(g.node()) && g.local.data.InDoubt()
+	}
+	return g.agree.KeepsOld(g.node()) && (g.local.data.Last().LSN > 0 || missing <= 2*objstore.ObjectSize)
 }
 
 // mayChangeDrive reports whether nobody counts on the copy (R21), so that a resync may begin again

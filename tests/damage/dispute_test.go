@@ -150,6 +150,43 @@ func TestR40CopyRefusesItsDeletion(t *testing.T) {
 	})
 }
 
+func TestR40ShardsWaitForACopyThatMayDispute(t *testing.T) {
+	p := coded
+	p.options.Nodes = 5
+	withSite(t, p, 1, func(s *site) {
+		s.write(1) // all blocks, in a stripe that the older files do not know
+		_, err := s.contact().Admin().CompactVDI(s.Ctx, manage.VDIRequest{Name: "vm"})
+		s.must(err)
+		s.write(journaled)
+		faulty, healthy := s.membersOf(0)[0], s.membersOf(0)[1]
+		s.set("rebuild-after", "10s")
+		s.set("min-copies", "1")
+		s.blackout()
+		s.forgetWrites(faulty)
+		s.start(s.Others(healthy)...)
+		time.Sleep(2 * time.Minute)
+		s.start(healthy)
+		s.awaitDispute()
+		s.force()
+		s.readsAll("after the force")
+	})
+}
+
+func TestR40GuardsWhatWasWrittenBeforeTheUpgrade(t *testing.T) {
+	p := pair
+	p.options.Level = 6
+	withSite(t, p, 6, func(s *site) {
+		time.Sleep(10 * time.Second)
+		s.must(s.Raise(7))
+		time.Sleep(10 * time.Second)
+		for _, g := range s.Map().Groups {
+			if s.Machine(1).Node().Stores()[0].Group(objstore.GroupID(g.ID)).Flushed().IsZero() {
+				s.t.Errorf("group %d knows of no flush", g.ID)
+			}
+		}
+	})
+}
+
 func TestR40ForceIsNotDisputed(t *testing.T) {
 	withSite(t, pair, 6, func(s *site) {
 		var before [][]byte
