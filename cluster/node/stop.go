@@ -34,6 +34,7 @@ func (n *Node) Crash() {
 func (n *Node) leaveService(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
+	n.engine.AwaitLastFlushes(ctx)
 	if m := n.Map(); m.Formatted() && !m.ShutDown && n.othersServe(m) {
 		if err := n.engine.Resign(ctx); err != nil {
 			n.log.Info("not every placement group could be handed over before stopping", "err", err)

@@ -1,8 +1,11 @@
 package replica
 
 import (
+	"context"
+
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -37,6 +40,14 @@ func (l *leading) flushAtUpgrade(b *wire.Batch) {
 	if l.awaitsLevel = !l.e.agreed().AtLevel(disputeLevel); was && !l.awaitsLevel {
 		l.flushes.add(l, &wire.Request{Kind: wire.KindFlush, Group: uint32(l.id), To: flushFunc(func(bool) {})}, l.log.commit, b)
 		l.tellFlushedLater()
+	}
+}
+
+// AwaitLastFlushes lets primaries and members exchange these messages once more when the whole
+// cluster shuts down.
+func (e *Engine) AwaitLastFlushes(ctx context.Context) {
+	if m := e.agreed(); m.ShutDown && m.AtLevel(disputeLevel) {
+		wait.Sleep(ctx, 2*flushedTicks*tickInterval)
 	}
 }
 

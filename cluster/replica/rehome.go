@@ -303,6 +303,7 @@ func (m *mover) seal(ctx context.Context) error {
 	if err := m.dst.SetTermStarts(m.src.TermStarts()); err != nil {
 		return err
 	}
+	m.dst.NoteFlushed(m.src.Flushed())
 	if err := m.dst.EndSyncing(m.src.Last()); err != nil {
 		return err
 	}

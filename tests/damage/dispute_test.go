@@ -172,6 +172,42 @@ func TestR40ShardsWaitForACopyThatMayDispute(t *testing.T) {
 	})
 }
 
+func TestR40GuardsTheLastFlushBeforeAShutdown(t *testing.T) {
+	withSite(t, pair, 6, func(s *site) {
+		s.shutDown()
+		s.forgetWrites(s.Machine(0))
+		s.start(s.Others(s.Machine(1))...)
+		s.look(30 * time.Second)
+		s.start(s.Machine(1))
+		s.awaitDispute()
+		s.force()
+		s.readsAll("after the force")
+	})
+}
+
+func TestR40GuardMovesToAnotherDrive(t *testing.T) {
+	withSite(t, twoDrives(), 12, func(s *site) {
+		m := s.Machine(1)
+		guarded := func() (n int) {
+			for _, store := range m.Node().Stores() {
+				for _, id := range store.Groups() {
+					if !store.Group(id).Flushed().IsZero() {
+						n++
+					}
+				}
+			}
+			return n
+		}
+		time.Sleep(2 * time.Second)
+		before := guarded()
+		s.must(m.Admin().RemoveDisk(s.Ctx, second))
+		s.await("the drive is removed", func() bool { return len(m.Node().Stores()) == 1 })
+		if before == 0 || guarded() < before {
+			s.t.Errorf("%d of %d copies know what was flushed", guarded(), before)
+		}
+	})
+}
+
 func TestR40GuardsWhatWasWrittenBeforeTheUpgrade(t *testing.T) {
 	p := pair
 	p.options.Level = 6

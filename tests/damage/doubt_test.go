@@ -115,12 +115,17 @@ func TestR39ForceTakesTheFurthestCopyInDoubt(t *testing.T) {
 
 // The damaged node has left the set last, and its resync has only begun.
 func TestR39ForcePrefersAWholeOlderCopy(t *testing.T) {
+	t.Run("in doubt", func(t *testing.T) { forceDuringResync(t, "catalog/one-page") })
+	t.Run("on a replaced drive", func(t *testing.T) { forceDuringResync(t, "catalog/missing") })
+}
+
+func forceDuringResync(t *testing.T, harm string) {
 	var stalls atomic.Bool
 	p := five
 	p.options.MinCopies = 1
 	p.options.Intercept = func(m *world.Message) world.Fate {
 		if m.Kind == wire.KindCopyEnd && !m.Answer && stalls.Load() {
-			return m.Refuse(wire.StatusBusy)
+			return world.Lost
 		}
 		return world.Arrives
 	}
@@ -132,12 +137,17 @@ func TestR39ForcePrefersAWholeOlderCopy(t *testing.T) {
 			time.Sleep(5 * time.Second)
 		}
 		stalls.Store(true)
-		s.damage(damaged, harmNamed("catalog/one-page"))
+		s.damage(damaged, harmNamed(harm))
 		s.start(damaged)
-		time.Sleep(10 * time.Second)
+		if time.Sleep(10 * time.Second); s.reports(health.DriveFailed) {
+			s.replaceDrive(s.finding(health.DriveFailed))
+			time.Sleep(10 * time.Second)
+		}
 		s.guest().Disk("vm").WriteAt(noise(s.rng, page), usedBytes) // the damaged copy gets an entry
+		time.Sleep(time.Second)
 		last.Kill()
-		s.start(whole)
+		damaged.Stop()
+		s.start(damaged, whole)
 		time.Sleep(10 * time.Second)
 		stalls.Store(false)
 		s.force()
