@@ -40,7 +40,7 @@ func HasKeys(dir string) bool {
 func (n *Node) openTrust() error {
 	saved, _, err := readKeys(n.dir.fs, n.dir.path, n.dir.get())
 	if err == nil || errors.Is(err, fs.ErrNotExist) && !n.dir.get().Keys {
-		n.trust, err = trust.NewMember(trust.Config{UUID: n.UUID(), Addr: n.addr, Gossip: n.cfg.gossipAddr(),
+		n.trust, err = trust.NewMember(trust.Config{UUID: n.UUID(), Addr: n.addr, Gossip: n.cfg.gossipAddr(), Name: n.cfg.Name, Boot: n.cfg.BootID,
 			Hosts: n.cfg.hosts(), Seeds: n.cfg.seeds(), Locked: n.cfg.Secure && n.Cluster() == "", GossipPing: gossip.Ping,
 			Saved: saved, Node: trusting{n}, Net: n.networks.paths.Direct(), Logger: n.log, APICertificate: n.cfg.APICertificate, OpenProtocol: n.cfg.OpenProtocol})
 	}

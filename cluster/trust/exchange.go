@@ -54,6 +54,7 @@ type request struct {
 	Token        string `json:",omitempty"` // join, preview: the token's id
 	Proof        []byte `json:",omitempty"` // join, preview: of the token
 	Addr, Gossip string `json:",omitempty"` // join, preview
+	Name, Boot   string `json:",omitempty"` // join; releases up to 0.6 ignore them
 	Secret       string `json:",omitempty"` // fetch: id of the secret that the answer shall prove
 }
 

@@ -92,7 +92,8 @@ func (m *Member) askToJoin(ctx context.Context, addr string, token Token) (answe
 	if err != nil {
 		return answer{}, err
 	}
-	a, err := x.ask(request{Op: opJoin, Token: token.ID, Proof: x.proof(token.secret, asker), Addr: m.cfg.Addr, Gossip: m.cfg.Gossip})
+	a, err := x.ask(request{Op: opJoin, Token: token.ID, Proof: x.proof(token.secret, asker), Addr: m.cfg.Addr, Gossip: m.cfg.Gossip,
+		Name: m.cfg.Name, Boot: m.cfg.Boot})
 	if err == nil && !hmac.Equal(a.Proof, x.proof(token.secret, answerer)) {
 		return answer{}, errNotIssuer
 	}
@@ -120,9 +121,24 @@ func (m *Member) provenToken(x *exchange, q *request) (*state.JoinToken, secret,
 	return token, s, nil
 }
 
+// checkName refuses the name of a member on another machine: migrations and power-offs know a
+// machine by its name. A newcomer may replace a member that is down, or that had its address.
+func checkName(m *state.Map, q *request) error {
+	for _, n := range m.Nodes {
+		if q.Name != "" && strings.EqualFold(n.Name, q.Name) && n.Up && !n.Removed && n.Boot != q.Boot && n.Addr != q.Addr {
+			return refuse(state.Wrong, "node %d, on another machine at %s, is named %s too: give this machine a name of its own with "+
+				"`hostnamectl set-hostname NAME`, change the node's --name if it has one, and restart the node", n.ID, n.Addr, n.Name)
+		}
+	}
+	return nil
+}
+
 func (m *Member) answerJoin(x *exchange, q *request) (answer, error) {
 	token, s, err := m.provenToken(x, q)
 	if err != nil {
+		return answer{}, err
+	}
+	if err := checkName(m.cfg.Node.Map(), q); err != nil {
 		return answer{}, err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), exchangeTimeout-askTimeout)

@@ -48,6 +48,7 @@ type Cluster interface {
 // Config says which node a Member belongs to.
 type Config struct {
 	UUID, Addr, Gossip string
+	Name, Boot         string // the node's name and its machine's boot id, which a join presents
 
 	Hosts  []string // names and addresses by which QEMU, curl and browsers know the node
 	Seeds  []string // host:port of nodes to ask besides the listed ones

@@ -36,6 +36,36 @@ func TestAPreviewTriesATokenWithoutUsingIt(t *testing.T) {
 	})
 }
 
+func TestAJoinRefusesTheNameOfAnotherMachine(t *testing.T) {
+	for _, c := range []struct {
+		name, boot string
+		up, joins  bool
+	}{
+		{"HOST", "other", true, false},
+		{"host", "same", true, true},
+		{"host", "other", false, true},
+		{"host2", "other", true, true},
+	} {
+		simulated(t, func(t *testing.T, r *rig, a *testNode) {
+			b, token := r.blank("b"), a.token()
+			r.locked(func() {
+				m, n := *r.m, *r.m.Nodes[0]
+				n.Name, n.Boot, n.Up = "host", "same", c.up
+				m.Nodes, m.Raised = []*state.Node{&n}, 3 // the level of names
+				r.m = &m
+			})
+			b.cfg.Name, b.cfg.Boot = c.name, c.boot
+			if !c.joins {
+				if _, err := b.Join(t.Context(), token); !errors.Is(err, state.ErrWrong) || !strings.Contains(err.Error(), "is named host too") {
+					t.Errorf("%+v: %v", c, err)
+				}
+				b.cfg.Name = "renamed" // the token is still good
+			}
+			must(b.Join(t.Context(), token))
+		})
+	}
+}
+
 func TestTheStandingOfAStoppedNode(t *testing.T) {
 	simulated(t, func(t *testing.T, r *rig, a *testNode) {
 		b := r.join("b", a)
