@@ -18,6 +18,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/retain"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/backupdir"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
@@ -195,6 +196,9 @@ func (s *shell) archiveAt(ctx context.Context, c *cli.Context, to string, from *
 			return fmt.Errorf("%w; mount it, or add --new to start a new archive", err)
 		case warning != "":
 			s.backupWarning(warning)
+		}
+		if _, data := backupdir.Examine(to); data { // no node may see this machine
+			s.backupWarning(fmt.Sprintf("all users of this machine can read the backups in %s: run `chmod o= %s`", to, state.Quote(to)))
 		}
 		if archiveKeyFile(c) != "" || inBucketLayout(to) {
 			if _, err := os.Stat(to); err != nil {

@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin/doctor"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/backupdir"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
@@ -54,6 +56,9 @@ func (s *shell) examine(c *cli.Context, r manage.DoctorRequest) (manage.DoctorRe
 	if err != nil {
 		return report, err
 	}
+	if !slices.Contains(r.Skip, doctor.Backups) {
+		s.examineOwnBackups(c, &report)
+	}
 	if style(c) == output.JSON {
 		return report, output.Value(s.out, report)
 	}
@@ -73,6 +78,29 @@ func (s *shell) examine(c *cli.Context, r manage.DoctorRequest) (manage.DoctorRe
 		}
 	}
 	return report, s.out.Flush()
+}
+
+// examineOwnBackups covers this command's machine, which may be a backup server without a node.
+func (s *shell) examineOwnBackups(c *cli.Context, report *manage.DoctorReport) {
+	dirs, err := request(s, c, "", func(a *manage.Client, ctx context.Context) ([]manage.OpenBackups, error) {
+		m, err := a.Map(ctx)
+		if err != nil {
+			return nil, nil // the check "status" says why the cluster does not answer
+		}
+		found := make(chan []manage.OpenBackups, 1)
+		go func() { found <- backupdir.Exposed(m) }()
+		select {
+		case dirs := <-found:
+			return dirs, nil
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	})
+	if err != nil {
+		s.backupWarning("this machine's directories of backups were not examined: " + err.Error())
+	}
+	host, _ := os.Hostname()
+	doctor.AddOpenBackups(report, host, dirs)
 }
 
 func (s *shell) saveBundle(c *cli.Context, r manage.DoctorRequest) (err error) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/internal/backupdir"
 	"github.com/sheepdog-go/sheepdog/internal/certs"
 	"github.com/sheepdog-go/sheepdog/internal/version"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -84,7 +85,8 @@ func (m *machine) Examine(ctx context.Context, x *manage.Examination, syncDrives
 		})
 	}
 	if physical {
-		x.OpenBackups = m.openBackups(ctx)
+		const key = "" // no drive has this directory
+		x.OpenBackups, _ = withinTime(ctx, &m.probing, key, func() []manage.OpenBackups { return backupdir.Exposed(m.n.Map()) })
 	}
 	wg.Wait()
 }

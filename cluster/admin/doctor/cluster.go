@@ -47,6 +47,7 @@ func (e *examiner) report(f health.Finding) {
 
 func (e *examiner) status() string {
 	e.relay(health.OnStatus)
+	e.sharedNames()
 	for i, x := range e.Exams {
 		switch n := &e.Nodes[i]; {
 		case x.Fault == "":

@@ -32,6 +32,9 @@ const (
 	DriveSync  = "drive-sync"
 )
 
+// Backups is the check to which AddOpenBackups adds.
+const Backups = "backups"
+
 // check reports its findings to the examiner, and returns a summary for when there are none.
 type check struct {
 	name string
@@ -54,7 +57,7 @@ var checks = []check{
 	{"certificates", (*examiner).certificates},
 	{"redundancy", (*examiner).redundancy},
 	{"restarts", (*examiner).restarts},
-	{"backups", (*examiner).backups},
+	{Backups, (*examiner).backups},
 	{"mirrors", (*examiner).mirrors},
 }
 

@@ -39,6 +39,29 @@ func TestBackupsThatAreLateOrExempt(t *testing.T) {
 	}
 }
 
+func TestOpenBackupsOnAMachineWithoutANode(t *testing.T) {
+	dirs := []manage.OpenBackups{{Path: "/known"}, {Path: "/here", Data: true}}
+	report := manage.DoctorReport{OK: true, Nodes: []manage.Examination{{OpenBackups: dirs[:1]}},
+		Checks: []manage.DoctorCheck{{Name: Backups, Severity: manage.SeverityOK, Summary: "fine"}}}
+	AddOpenBackups(&report, "vault", dirs)
+	if c := report.Checks[0]; report.OK || c.Severity != warning || len(c.Findings) != 1 || c.Findings[0].Text != "all users of vault can read the backups in /here" {
+		t.Errorf("%+v", report)
+	}
+}
+
+func TestTwoMachinesWithOneName(t *testing.T) {
+	e := &examiner{Facts: &Facts{Map: &state.Map{Nodes: []*state.Node{
+		{ID: 0, Name: "a", Boot: "1", Up: true},
+		{ID: 1, Name: "a", Boot: "1", Up: true},
+		{ID: 2, Name: "a", Boot: "2"},
+		{ID: 3, Name: "A", Boot: "3", Up: true},
+		{ID: 4, Name: "b", Boot: "4", Up: true},
+	}}}}
+	if e.status(); len(e.result.Findings) != 1 || !strings.Contains(e.result.Findings[0].Text, "nodes 0 and 3") {
+		t.Errorf("%+v", e.result)
+	}
+}
+
 func TestSpaceWarningsAreFindings(t *testing.T) {
 	low := health.Finding{Key: health.Key{Code: health.SpaceLow}, Severity: health.Warning, Text: "100% is provisioned"}
 	e := &examiner{Facts: &Facts{Status: manage.Status{Space: new(manage.Space), Findings: []health.Finding{low}}}}

@@ -135,12 +135,46 @@ func (e *examiner) sharedFileSystems() {
 func (e *examiner) openBackups() {
 	for n, x := range e.examined {
 		for _, dir := range x.OpenBackups {
-			next := "on that machine, run `chmod o= " + state.Quote(dir.Path) + "`"
-			if dir.Data {
-				e.found(warning, next, "all users of %s can read the backups in %s", n.Title(), dir.Path)
-			} else {
-				e.found(note, next, "all users of %s can list %s, but not read the backups in it", n.Title(), dir.Path)
-			}
+			e.openBackup(n.Title(), dir)
+		}
+	}
+}
+
+func (e *examiner) openBackup(machine string, dir manage.OpenBackups) {
+	next := "on that machine, run `chmod o= " + state.Quote(dir.Path) + "`"
+	if dir.Data {
+		e.found(warning, next, "all users of %s can read the backups in %s", machine, dir.Path)
+	} else {
+		e.found(note, next, "all users of %s can list %s, but not read the backups in it", machine, dir.Path)
+	}
+}
+
+// AddOpenBackups adds the open directories of a machine that may have no node to a report. It
+// leaves out those that a node has reported.
+func AddOpenBackups(report *manage.DoctorReport, machine string, dirs []manage.OpenBackups) {
+	i := slices.IndexFunc(report.Checks, func(c manage.DoctorCheck) bool { return c.Name == Backups })
+	for _, dir := range dirs {
+		if i < 0 || slices.ContainsFunc(report.Nodes, func(x manage.Examination) bool { return slices.Contains(x.OpenBackups, dir) }) {
+			continue
+		}
+		e := &examiner{Facts: new(Facts), result: report.Checks[i]}
+		e.openBackup(machine, dir)
+		e.result.Summary = ""
+		report.Checks[i], report.OK = e.result, report.OK && !e.result.Severity.Exceeds(note)
+	}
+}
+
+// sharedNames finds what a join cannot refuse: the machines of an open cluster, and renamed ones.
+func (e *examiner) sharedNames() {
+	first := map[string]*state.Node{}
+	for _, n := range e.Map.Nodes {
+		switch name := strings.ToLower(n.Name); {
+		case name == "" || n.Removed || !n.Up:
+		case first[name] == nil:
+			first[name] = n
+		case first[name].Boot != n.Boot:
+			e.found(warning, "rename one with `hostnamectl set-hostname NAME` while it has no guests, change its node's --name if it has one, and restart that node",
+				"the machines of nodes %d and %d are both named %s, so migrations and power-offs may confuse them", first[name].ID, n.ID, n.Name)
 		}
 	}
 }

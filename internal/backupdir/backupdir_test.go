@@ -1,4 +1,4 @@
-package daemon
+package backupdir
 
 import (
 	"io/fs"

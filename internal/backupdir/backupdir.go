@@ -1,13 +1,14 @@
-package daemon
+// Package backupdir finds the directories of backups that all users of this machine can read.
+package backupdir
 
 import (
-	"context"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
 const (
@@ -18,20 +19,31 @@ const (
 	othersRead, othersEnter = 0o004, 0o001
 )
 
-// openBackups examines those of the cluster's backup targets that are directories on this machine.
-func (m *machine) openBackups(ctx context.Context) []manage.OpenBackups {
-	const key = "" // no drive has this directory
-	list, _ := withinTime(ctx, &m.probing, key, func() (list []manage.OpenBackups) {
-		for _, t := range m.n.Map().BackupTargets {
-			if dir, err := filepath.EvalSymlinks(t.Name); err == nil && filepath.IsAbs(t.Name) && allMayEnter(dir) {
-				if names, data := exposure(os.DirFS(dir)); names || data {
-					list = append(list, manage.OpenBackups{Path: t.Name, Data: data})
-				}
-			}
+// Exposed examines those of a cluster's backup targets that are directories on this machine. It
+// hangs if one of their file systems does.
+func Exposed(m *state.Map) (list []manage.OpenBackups) {
+	for _, t := range m.BackupTargets {
+		if !filepath.IsAbs(t.Name) {
+			continue
 		}
-		return list
-	})
+		if names, data := Examine(t.Name); names || data {
+			list = append(list, manage.OpenBackups{Path: t.Name, Data: data})
+		}
+	}
 	return list
+}
+
+// Examine reports whether all users can list a directory of backups, and whether they can read a
+// backup in it.
+func Examine(dir string) (names, data bool) {
+	dir, err := filepath.Abs(dir)
+	if err == nil {
+		dir, err = filepath.EvalSymlinks(dir)
+	}
+	if err != nil || !allMayEnter(dir) {
+		return false, false
+	}
+	return exposure(os.DirFS(dir))
 }
 
 // allMayEnter also looks at the directories above.
@@ -40,7 +52,7 @@ func allMayEnter(dir string) bool {
 	return err == nil && st.Mode()&othersEnter != 0 && (dir == "/" || allMayEnter(filepath.Dir(dir)))
 }
 
-// exposure reports whether all users can list an archive, and whether they can read a backup in it.
+// exposure is Examine for an archive that all users can enter.
 func exposure(archive fs.FS) (names, data bool) {
 	if _, err := fs.Stat(archive, archiveMark); err != nil {
 		return false, false
