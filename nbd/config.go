@@ -27,7 +27,8 @@ type Config struct {
 	TLSMode TLSMode
 	// OfferTLS, if set, is asked when a client of a server with TLSOff sends STARTTLS, which is
 	// accepted if it returns true. It needs TLS. Other clients notice nothing, whereas TLSAllowed
-	// tells them that an unknown export requires TLS.
+	// tells them that an unknown export requires TLS. A client without a certificate keeps the
+	// rights that it has without TLS: its Peer.TLS is nil.
 	OfferTLS func() bool
 
 	Logger *slog.Logger // default: silent

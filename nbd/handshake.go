@@ -59,6 +59,8 @@ type handshake struct {
 	contexts   []metaContext
 
 	reply []byte // replies gathered for one write
+
+	encrypted bool // STARTTLS has succeeded
 }
 
 func newHandshake(s *Server, nc net.Conn) *handshake {

@@ -14,7 +14,7 @@ func (h *handshake) startTLS(data []byte) error {
 	switch {
 	case len(data) != 0:
 		return h.fail(optStartTLS, repErrInvalid, "STARTTLS has no data")
-	case h.peer.TLS != nil:
+	case h.encrypted:
 		return h.fail(optStartTLS, repErrInvalid, "TLS is in use already")
 	case h.srv.cfg.TLSMode == TLSOff && (h.srv.cfg.OfferTLS == nil || !h.srv.cfg.OfferTLS()):
 		return h.fail(optStartTLS, repErrPolicy, "this server does not offer TLS")
@@ -33,7 +33,9 @@ func (h *handshake) startTLS(data []byte) error {
 		return errors.New("TLS handshake is incomplete")
 	}
 	h.nc, h.rd = tc, bufio.NewReaderSize(tc, 4096)
-	h.peer.TLS = &state
+	if h.encrypted = true; h.srv.cfg.TLSMode != TLSOff || len(state.PeerCertificates) > 0 {
+		h.peer.TLS = &state
+	}
 	h.mode, h.metaExport, h.contexts = simpleReplies, "", nil
 	return nil
 }
