@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"fmt"
 	"io"
 	"net/netip"
@@ -46,7 +47,8 @@ func driveHint(c *cli.Context) string {
 
 // setupRequest checks the flags.
 func (s *shell) setupRequest(c *cli.Context) (r setup.Request, err error) {
-	r = setup.Request{Drives: c.StringSlice("drive"), Witness: c.Bool("witness"), PeerListen: strings.ReplaceAll(c.String("peer-listen"), " ", ""), Copies: c.Int("copies"), CopiesSet: c.IsSet("copies")}
+	r = setup.Request{Drives: c.StringSlice("drive"), Witness: c.Bool("witness"), PeerListen: strings.ReplaceAll(c.String("peer-listen"), " ", ""), Copies: c.Int("copies"), CopiesSet: c.IsSet("copies"),
+		MayJoin: c.Bool("json")}
 	switch {
 	case r.Witness && len(r.Drives) > 0:
 		return r, usagef("sheep setup: a witness stores no data: leave out --witness or --drive")
@@ -126,7 +128,9 @@ func (s *shell) setup(c *cli.Context) error {
 		}
 	}
 	result, err := plan.Apply(c.Context, s.stdout)
-	if err != nil {
+	if setup.IsFinal(err) {
+		return &coded{exitFailed, fmt.Sprintf("Failed to set up the node: %v", err)}
+	} else if err != nil {
 		return &coded{exitFailed, fmt.Sprintf("Failed to set up the node: %v. Repeat the command to continue.", err)}
 	}
 	if result.Waits != "" {
@@ -164,6 +168,6 @@ func (s *shell) printNextHosts(r setup.Request, result setup.Result) {
 		drives += " --drive " + path
 	}
 	s.printf("Run this on %d more machines before %s, with the names of their drives:\n\n", result.Token.Uses, result.Token.Until.Local().Format(time.DateTime))
-	s.printf("    sheep setup%s --join %s\n\n", drives, token)
+	s.printf("    sheep setup%s --join %s\n\n", cmp.Or(drives, " --drive DEVICE"), token)
 	s.printf("For two servers and a witness, use --witness instead of --drive on the third machine.\n")
 }

@@ -51,6 +51,9 @@ type savedCredentials struct {
 
 func (d Dir) file(name string) string { return filepath.Join(string(d), name) }
 
+// CredentialsFile is where Credentials reads them.
+func (d Dir) CredentialsFile() string { return d.file(credentialsName) }
+
 // Credentials returns nil if there are none, or if the user may not read them.
 func (d Dir) Credentials() *trust.Credentials {
 	var saved savedCredentials

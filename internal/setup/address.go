@@ -87,6 +87,8 @@ func (r *Request) chooseAddress(ctx context.Context, former string) (string, err
 		if !r.Listen.IsSingleIP() {
 			return "", fmt.Errorf("the drive belongs to the node at %s, which is no address of this machine. If the drive has moved here, name the new address with --listen", former)
 		}
+	} else if was.Addr().IsLoopback() && !r.Listen.IsValid() {
+		return "", fmt.Errorf("this machine's node is at %s, which other machines cannot reach: name another address with --listen, or that one to keep it", former)
 	} else if former != "" && (!r.Listen.IsValid() || r.Listen.Contains(was.Addr())) {
 		return former, nil
 	}

@@ -84,6 +84,9 @@ func (p *Plan) enterCluster(ctx context.Context, out io.Writer) (Result, error) 
 	if err := p.checkJoined(ctx); err != nil {
 		return Result{}, err
 	}
+	if err := p.request.checkCopies(m); err != nil {
+		return Result{}, err
+	}
 	for i, d := range p.Drives {
 		if i > 0 && !hasDrive(&id, d) {
 			fmt.Fprintf(out, "Adding %s\n", d.Dir)
@@ -91,6 +94,9 @@ func (p *Plan) enterCluster(ctx context.Context, out io.Writer) (Result, error) 
 				return Result{}, err
 			}
 		}
+	}
+	if err := p.checkDrivesServe(); err != nil {
+		return Result{}, err
 	}
 	return p.complete(ctx, node, m, out)
 }
@@ -156,18 +162,7 @@ func (p *Plan) complete(ctx context.Context, node *manage.Client, m *state.Map, 
 	if i := slices.IndexFunc(st.Pools, func(p manage.Pool) bool { return p.Default }); i >= 0 {
 		copies = st.Pools[i].Copies
 	}
-	storing, witnesses := 0, 0
-	for _, n := range m.Nodes {
-		if !n.Removed && n.VNodes == 0 {
-			witnesses++
-		} else if !n.Removed {
-			storing++
-		}
-	}
-	pair := storing == 2 && witnesses > 0
-	if asked := p.request.Copies; p.request.CopiesSet && asked != copies && !(pair && asked == 3 && copies == 2) {
-		return r, fmt.Errorf("this machine's cluster exists already, with --copies %d: leave out --copies, or run `sheep cluster alter-copy --copies %d`", copies, asked)
-	}
+	storing, pair := countStoring(m)
 	if pair && copies == 3 && len(m.VDIs) == 0 {
 		fmt.Fprintln(out, "Two nodes and a witness keep 2 copies. If a third node with a drive follows, run: sheep cluster alter-copy --copies 3")
 		if _, err := node.Observed(manage.Observer{Confirm: func(manage.Notice) error { return nil }}).SetDefaultCopies(ctx, manage.DefaultCopiesRequest{Copies: 2}); err != nil {

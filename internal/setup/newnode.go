@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -24,6 +23,12 @@ const checkPatience = 8 * time.Second
 
 // finalError is the result of a check that would fail again.
 type finalError struct{ error }
+
+// IsFinal reports whether repeating the same request cannot help.
+func IsFinal(err error) bool {
+	_, final := errors.AsType[finalError](err)
+	return final
+}
 
 // checkNetwork finds out whether the node could listen, and a new one join.
 func (p *Plan) checkNetwork(ctx context.Context) (err error) {
@@ -43,8 +48,7 @@ func (p *Plan) checkNetwork(ctx context.Context) (err error) {
 	case token.Addr == p.Address:
 		return errors.New("the token was created on this machine: use it on the others")
 	}
-	machine, _ := os.Hostname()
-	self := trust.PreviewNode{Name: cmp.Or(o.value("--name"), state.NodeNameOf(machine)), Addr: o.advertised(p.Address), Gossip: o.advertised(gossip)}
+	self := trust.PreviewNode{Name: o.nodeName(), Addr: o.advertised(p.Address), Gossip: o.advertised(gossip)}
 	if trust.Loopback(self.Addr) && !trust.Loopback(token.Addr) {
 		return fmt.Errorf("other machines cannot reach this one at %s: name another address with --listen", host)
 	}
@@ -53,7 +57,7 @@ func (p *Plan) checkNetwork(ctx context.Context) (err error) {
 	}
 	for began := time.Now(); ; {
 		p.Notes, err = tryToJoin(ctx, token, self, ports, ports != nil || answers(ctx, p.Address))
-		if _, final := errors.AsType[finalError](err); err == nil || final || time.Since(began) > checkPatience || wait.Sleep(ctx, retryPause) != nil {
+		if err == nil || IsFinal(err) || time.Since(began) > checkPatience || wait.Sleep(ctx, retryPause) != nil {
 			return err
 		}
 	}

@@ -3,7 +3,9 @@ package setup
 import (
 	"context"
 	"fmt"
+	"io/fs"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -16,6 +18,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
+	"github.com/sheepdog-go/sheepdog/internal/hostdir"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
@@ -37,14 +40,18 @@ func (p *Plan) findNode(ctx context.Context) (err error) {
 	} else if p.found, err = readContents(dataDir); err != nil {
 		return err
 	}
+	if err := p.checkOwner(ctx, p.found); err != nil {
+		return err
+	}
+	for _, further := range p.Drives {
+		if further != d && further.Step == Mount {
+			if err := p.checkOwner(ctx, further.holds); err != nil {
+				return err
+			}
+		}
+	}
 	if p.Cluster = p.found.cluster(); p.Cluster == "" {
 		return nil
-	}
-	// Two machines that mount the same drive destroy it, and so would the advice to erase it.
-	if n := p.found.former(); n != nil && (!p.configured.namesAddress() || unmounted && n.Addr != p.configured.advertised(nodes.Configured().Own)) {
-		if was, err := netip.ParseAddrPort(n.Addr); (err != nil || !isOwn(was.Addr())) && answers(ctx, n.Addr) {
-			return fmt.Errorf("the drive belongs to the node at %s, which runs on another machine", n.Addr)
-		}
 	}
 	keys, token := p.found.keys, p.request.Join
 	if unmounted && p.found.node.Keys && (keys == nil || keys.RootCredentials() == nil) {
@@ -57,46 +64,102 @@ func (p *Plan) findNode(ctx context.Context) (err error) {
 		issuer = p.askIssuer(ctx)
 	}
 	alive := slices.Contains(peers, trust.StandingMember)
-	switch {
-	case keys != nil && keys.Removed(), !alive && (issuer == trust.StandingRemoved || slices.Contains(peers, trust.StandingRemoved)):
+	if keys != nil && keys.Removed() || !alive && (issuer == trust.StandingRemoved || slices.Contains(peers, trust.StandingRemoved)) {
 		return p.inTheWay("which was removed from that cluster")
+	}
+	if alive {
+		p.caution = ". Its own cluster still runs, so first drain and remove the node there"
+	} else if keys == nil && p.found.peerAnswers(ctx) {
+		p.caution = ". Its own cluster may still run: if so, first drain and remove the node there"
+	}
+	switch {
 	case issuer == trust.StandingMember, issuer == trust.StandingUnknown && alive && slices.Contains(keys.Others(), token.Addr):
 		return nil
 	case issuer == trust.StandingUnknown:
 		return fmt.Errorf("this machine has a node of %s, and the token's node does not say whether that is its cluster. "+
 			"Check that it runs, and that no firewall blocks %s. A member needs no --join", p.found.describeCluster(), portName("TCP", token.Addr))
-	case keys == nil && p.found.peerAnswers(ctx):
-		return p.inTheWay(otherCluster + ". Its own cluster may still run: if so, first drain and remove the node there")
-	case alive:
-		return p.inTheWay(otherCluster + ". Its own cluster still runs, so first drain and remove the node there")
 	}
 	return p.inTheWay(otherCluster)
 }
 
 const otherCluster = "but the token is from another cluster"
 
+// checkOwner refuses the drive of a node that runs elsewhere, and a copy of it. Two machines that
+// mount the same drive destroy it, and so would the advice to erase it.
+func (p *Plan) checkOwner(ctx context.Context, c contents) error {
+	if n := c.former(); n != nil && n.Removed || c.keys != nil && c.keys.Removed() {
+		return nil // its successor may have the address
+	}
+	addr := c.formerAddr()
+	if addr == "" || p.configured.namesAddress() && addr == p.configured.advertised(nodes.Configured().Own) {
+		return nil
+	}
+	if was, err := netip.ParseAddrPort(addr); (err != nil || !isOwn(was.Addr())) && answers(ctx, addr) {
+		return fmt.Errorf("the drive belongs to the node at %s, which runs on another machine", addr)
+	}
+	return nil
+}
+
+// checkLostNode keeps a machine that has lost its node from creating a second cluster by mistake.
+// That would replace the credentials with which its guests reach the first one.
+func (p *Plan) checkLostNode(ctx context.Context) error {
+	root := hostdir.Default.Credentials()
+	if p.Cluster != "" || p.request.Join != nil || root == nil || root.Trust == nil || len(root.Others()) == 0 {
+		return nil
+	}
+	had := "this machine had a node in the cluster of " + someOf(root.Others())
+	if p.request.MayJoin || !anyAnswers(ctx, root.Others()) {
+		p.Notes = append(p.Notes, had)
+		return nil
+	}
+	return fmt.Errorf("%s, where a node still runs. To return to it, add --join with a new token; if a further drive has survived, %s. "+
+		"To create another cluster instead, first run `%s`", had, seeReplace, forgetCommand())
+}
+
+func forgetCommand() string { return "rm -f " + hostdir.Default.CredentialsFile() }
+
 // askPeers returns what each of the other nodes in the node's list says about it.
 func (p *Plan) askPeers(ctx context.Context) []trust.Standing {
 	keys := p.found.keys
 	if keys == nil {
-		return nil
+		return askAll(p.found.peers(), func(addr string) trust.Standing { return p.found.standingInMap(ctx, addr) })
 	}
 	return askAll(keys.Others(), func(addr string) trust.Standing { return keys.StandingAt(ctx, wire.TCP{}, addr) })
 }
 
-// peerAnswers reports whether anything listens at the address of another node. A member of an open
-// cluster has no keys with which to ask more.
-func (c contents) peerAnswers(ctx context.Context) bool {
-	if c.saved == nil {
-		return false
+// standingInMap asks a node of an open cluster, which gives its map to anybody if it has a quorum.
+func (c contents) standingInMap(ctx context.Context, addr string) trust.Standing {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	peer := nodes.Admin(addr)
+	defer peer.Close()
+	m, err := peer.Map(ctx)
+	if err != nil || m.Cluster != c.cluster() {
+		return trust.StandingUnknown
 	}
-	var others []string
-	for _, n := range c.saved.Nodes {
-		if !n.Removed && n != c.former() {
-			others = append(others, n.Addr)
+	if slices.ContainsFunc(m.Nodes, func(n *state.Node) bool { return n.UUID == c.node.UUID && n.Removed }) {
+		return trust.StandingRemoved
+	}
+	return trust.StandingMember
+}
+
+// peers are the addresses of the other nodes in the saved map.
+func (c contents) peers() (addrs []string) {
+	if self := c.former(); self != nil {
+		for _, n := range c.saved.Nodes {
+			if !n.Removed && n != self {
+				addrs = append(addrs, n.Addr)
+			}
 		}
 	}
-	return slices.Contains(askAll(others, func(addr string) bool { return answers(ctx, addr) }), true)
+	return addrs
+}
+
+// peerAnswers reports whether anything listens at the address of another node.
+func (c contents) peerAnswers(ctx context.Context) bool { return anyAnswers(ctx, c.peers()) }
+
+func anyAnswers(ctx context.Context, addrs []string) bool {
+	return slices.Contains(askAll(addrs, func(addr string) bool { return answers(ctx, addr) }), true)
 }
 
 // askIssuer returns what the token's node says about the node. The token itself may have ended long
@@ -128,7 +191,7 @@ func (p *Plan) withoutQuorum(ctx context.Context, why error) (Result, error) {
 		count[s]++
 	}
 	switch members := count[trust.StandingMember]; {
-	case p.found.node == nil, p.found.keys != nil && 2*(members+1) > len(peers)+1: // enough nodes run
+	case p.found.node == nil, (p.found.keys != nil || members > 0) && 2*(members+1) > len(peers)+1: // enough nodes run
 		return Result{}, notInService(why)
 	case members == 0 && count[trust.StandingStranger] > 0:
 		return Result{}, p.inTheWay("but another cluster runs at the addresses of its other nodes")
@@ -142,26 +205,32 @@ func (p *Plan) withoutQuorum(ctx context.Context, why error) (Result, error) {
 // describeCluster helps an operator to recognise the cluster of a node.
 func (c contents) describeCluster() string {
 	m := c.saved
-	if m == nil {
+	if m == nil && c.keys != nil && c.formerAddr() != "" && len(c.keys.Others()) > 0 {
+		return fmt.Sprintf("cluster %s (with %s)", c.cluster(), someOf(c.keys.Others()))
+	} else if m == nil {
 		return "cluster " + c.cluster()
 	}
-	const namesMax = 5
 	var names []string
 	for _, n := range m.Nodes {
 		if !n.Removed {
 			names = append(names, m.NodeTitle(n.ID))
 		}
 	}
-	if len(names) > namesMax {
-		names = append(names[:namesMax], "and others")
-	}
 	return fmt.Sprintf("cluster %s (last recorded on %s with %s, on %s)", c.cluster(), c.savedAt.Local().Format(time.DateTime),
-		units.Count(len(m.VDIs), "VDI", "VDIs and snapshots"), strings.Join(names, ", "))
+		units.Count(len(m.VDIs), "VDI", "VDIs and snapshots"), someOf(names))
+}
+
+func someOf(names []string) string {
+	const namesMax = 5
+	if len(names) > namesMax {
+		return strings.Join(names[:namesMax], ", ") + ", and others"
+	}
+	return strings.Join(names, ", ")
 }
 
 // inTheWay is the error for a node that the operator has to give up first.
 func (p *Plan) inTheWay(why string) error {
-	return fmt.Errorf("this machine has a node of %s, %s. %s", p.found.describeCluster(), why, health.ForUsedMachine(p.startOverCommands()))
+	return fmt.Errorf("this machine has a node of %s, %s. %s", p.found.describeCluster(), why+p.caution, health.ForUsedMachine(p.startOverCommands()))
 }
 
 // startOverCommands remove the node from all its drives that are named or mounted, so that the same
@@ -187,6 +256,9 @@ func (p *Plan) startOverCommands() []string {
 	} else {
 		add(emptyCommand(dataDir))
 	}
+	if hostdir.Default.Credentials() != nil && p.request.Join == nil {
+		add(forgetCommand())
+	}
 	if p.configured.namesAddress() && p.request.checkConfigured(p.configured, true) != nil {
 		add(fmt.Sprintf(`printf '\nSHEEP_OPTIONS=%s\n' >>%s`, packagedOptions, confFile))
 	}
@@ -208,14 +280,24 @@ func (d *Drive) giveUpCommands() []string {
 // setupDir matches the directories that setup gives to drives.
 var setupDir = regexp.MustCompile(`^(` + dataDir + `|` + furtherDirs + `\d+)$`)
 
-// emptyCommand spares other files in a directory that the operator has chosen.
+// emptyCommand spares the operator's own files. Without any, it leaves a directory of setup
+// empty, so that a drive can be mounted there.
 func emptyCommand(dir string) string {
-	if setupDir.MatchString(filepath.Clean(dir)) {
+	own := nodedir.OwnFiles(dir)
+	if setupDir.MatchString(filepath.Clean(dir)) && !holdsOthers(dir, own) {
 		return "find " + filepath.Clean(dir) + "/ -xdev -mindepth 1 -delete"
 	}
-	command := "rm -r"
-	for _, path := range nodedir.OwnFiles(dir) {
+	command := "rm -rf"
+	for _, path := range own {
 		command += " " + state.Quote(path)
 	}
 	return command
+}
+
+// holdsOthers reports whether a directory has entries that are neither a node's nor mkfs's.
+func holdsOthers(dir string, own []string) bool {
+	entries, _ := os.ReadDir(dir)
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
+		return e.Type() != fs.ModeSocket && e.Name() != "lost+found" && !slices.Contains(own, filepath.Join(dir, e.Name()))
+	})
 }

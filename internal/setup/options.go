@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 )
 
@@ -73,6 +76,11 @@ func (o options) advertised(addr string) string {
 	return net.JoinHostPort(cmp.Or(o.value("--advertise"), host), port)
 }
 
+func (o options) nodeName() string {
+	machine, _ := os.Hostname()
+	return cmp.Or(o.value("--name"), state.NodeNameOf(machine))
+}
+
 func (o options) String() string { return strings.Join(o, " ") }
 
 func configuredOptions() (options, error) {
@@ -97,12 +105,15 @@ func (p *Plan) planOptions(ctx context.Context) (err error) {
 		p.Address, p.Options = nodes.Configured().Own, o.String()
 		return p.request.checkConfigured(o, p.Cluster == "")
 	}
-	formerAddr := ""
-	if former != nil {
-		formerAddr = former.Addr
-	}
-	if p.Address, err = r.chooseAddress(ctx, formerAddr); err != nil {
+	r.Witness = r.Witness || found.isWitness() && len(p.Drives) == 0
+	if p.Address, err = r.chooseAddress(ctx, found.formerAddr()); err != nil {
 		return err
+	}
+	peers, _ := node.ParsePeerListen(r.PeerListen) // the command has checked the syntax
+	for _, subnet := range peers {
+		if _, has := wire.OwnAddress(subnet, noneRegistered); !has {
+			return fmt.Errorf("this machine has no address in %s: configure that network, or correct --peer-listen", subnet)
+		}
 	}
 	next := o.with("--listen", r.listenOption(p.Address))
 	if !next.has("--secure") {

@@ -1,8 +1,8 @@
 // Package setup turns a machine with the package into a member of a secure cluster.
 //
 // NewPlan examines the machine and changes nothing. It asks the cluster about a node that the
-// machine has already (oldnode.go), or whether a new one could join (newnode.go). Plan.Apply then
-// takes these steps:
+// machine has already (oldnode.go, member.go), or whether a new one could join (newnode.go).
+// Plan.Apply then takes these steps:
 //
 //	format the blank drives ─▶ enter them in fstab ─▶ mount them ─▶ write sheep.conf
 //	  ─▶ start the node ─▶ create or join the cluster ─▶ add the further drives
@@ -38,6 +38,7 @@ type Request struct {
 	Listen     netip.Prefix // the node's address, or a subnet that has it; zero: choose one
 	PeerListen string       // the daemon's --peer-listen; "": none
 	Join       *trust.Token // nil: create a cluster, unless the node has one
+	MayJoin    bool         // the plan is for a tool, which may add a token later
 	Copies     int          // of a new cluster
 	CopiesSet  bool         // the operator has named them, so an existing cluster must have as many
 
@@ -56,6 +57,7 @@ type Plan struct {
 	request      Request
 	configured   options  // SHEEP_OPTIONS before the setup
 	found        contents // of the node's first directory
+	caution      string   // precedes the advice to erase a node that its cluster may still need
 	writeOptions bool
 }
 
@@ -87,6 +89,12 @@ func NewPlan(ctx context.Context, r Request) (*Plan, error) {
 	if err := p.planOptions(ctx); err != nil {
 		return nil, err
 	}
+	if err := p.checkLostNode(ctx); err != nil {
+		return nil, err
+	}
+	if err := p.checkMember(ctx); err != nil {
+		return nil, err
+	}
 	return p, p.checkNetwork(ctx)
 }
 
@@ -100,6 +108,8 @@ func (p *Plan) checkFirstDirectory() error {
 		return err
 	case len(p.Drives) > 0 && p.Cluster != "" && !mounted && p.nodeDrive() == nil:
 		return p.inTheWay("which is on the system disk: to keep it, leave out --drive")
+	case len(p.Drives) > 0 && p.Cluster != "" && p.nodeDrive() == nil:
+		return fmt.Errorf("this machine has a node already: to add a drive, also name its first drive, which is mounted at %s", dataDir)
 	case len(p.Drives) > 0:
 	case table.source(dataDir) != "" && !mounted:
 		return fmt.Errorf("%s names a drive for %s, which is not mounted: mount it, or delete that line", fstabFile, dataDir)

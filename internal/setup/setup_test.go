@@ -2,6 +2,8 @@ package setup
 
 import (
 	"fmt"
+	"io/fs"
+	"net"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -136,6 +138,17 @@ func TestASubnetIsSavedAsASubnet(t *testing.T) {
 	}
 }
 
+func TestANodeStaysOnLoopbackOnlyIfAsked(t *testing.T) {
+	var r Request
+	if addr, err := r.chooseAddress(t.Context(), packagedListen); err == nil {
+		t.Errorf("got %s", addr)
+	}
+	r.Listen = netip.MustParsePrefix("127.0.0.1/32")
+	if addr, err := r.chooseAddress(t.Context(), packagedListen); addr != packagedListen {
+		t.Errorf("got %s, %v", addr, err)
+	}
+}
+
 func TestNamesAndAddressesOfMembers(t *testing.T) {
 	for _, c := range []struct {
 		member        trust.PreviewNode
@@ -156,14 +169,53 @@ func TestNamesAndAddressesOfMembers(t *testing.T) {
 
 func TestStartingOverSparesTheOperatorsFiles(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "it's a drive")
-	for _, name := range []string{"obj/1", "journal", "photos"} {
+	for _, name := range []string{"obj/00000001", "journal", "photos", "audit/2026", "audit/uses.jsonl", "events/party", "reserve/fund"} {
 		if err := os.MkdirAll(filepath.Join(dir, name), 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
 	said, err := exec.Command("sh", "-c", emptyCommand(dir)).CombinedOutput()
-	if left, _ := os.ReadDir(dir); err != nil || len(left) != 1 || left[0].Name() != "photos" {
+	top, _ := fs.Glob(os.DirFS(dir), "*")
+	below, _ := fs.Glob(os.DirFS(dir), "*/*")
+	if left := fmt.Sprint(top, below); err != nil || left != "[audit events photos reserve] [audit/2026 events/party reserve/fund]" {
 		t.Errorf("left %v: %v, %s", left, err, said)
+	}
+}
+
+func TestAMemberOfAnOpenClusterIsWarnedWhileAPeerAnswers(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	self, peer := &state.Node{UUID: "self", Addr: l.Addr().String()}, &state.Node{ID: 1, UUID: "peer", Addr: l.Addr().String()}
+	holds := contents{node: &nodedir.Identity{UUID: "self", Cluster: "old"}, saved: &state.Map{Nodes: []*state.Node{self, peer}}}
+	expect := func(when string, warned bool) {
+		t.Helper()
+		p := &Plan{Drives: []*Drive{{Step: Keep, Dir: t.TempDir(), holds: holds}}, request: Request{Join: new(trust.Token)}, configured: parseOptions("--listen 10.0.0.1:7000")}
+		if said := fmt.Sprint(p.findNode(t.Context())); !strings.Contains(said, otherCluster) || strings.Contains(said, "first drain") != warned {
+			t.Errorf("%s: %s", when, said)
+		}
+	}
+	expect("the peer runs", true)
+	peer.Removed = true
+	expect("only the node itself and a removed one run", false)
+	peer.Removed = false
+	l.Close()
+	expect("the peer is down", false)
+}
+
+func TestARemovedNodeDoesNotRunElsewhere(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.2:0") // no interface has this address
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	for _, removed := range []bool{false, true} {
+		saved := &state.Map{Nodes: []*state.Node{{UUID: "self", Addr: l.Addr().String(), Removed: removed}}}
+		if err := new(Plan).checkOwner(t.Context(), contents{node: &nodedir.Identity{UUID: "self"}, saved: saved}); (err == nil) != removed {
+			t.Errorf("removed %v: %v", removed, err)
+		}
 	}
 }
 
