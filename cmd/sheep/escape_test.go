@@ -121,3 +121,9 @@ func TestNoCommandPrintsPastTheEscaping(t *testing.T) {
 		}
 	}
 }
+
+func TestAnErrorKeepsTheSpacesOfAName(t *testing.T) {
+	if got := errorLine(fmt.Errorf("failed: \n\tremove '%s'", "a  b")); got != "failed: remove 'a  b'" {
+		t.Error(got)
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"regexp"
 	"strings"
 	"syscall"
 
@@ -67,9 +68,12 @@ func exitCode(err error) int {
 	return exitFailed
 }
 
+// lineBreak spares other runs of spaces, which may be part of a name in a suggested command.
+var lineBreak = regexp.MustCompile(` *[\t\r\n]\s*`)
+
 // errorLine is what is printed of an error: one line, with what to do next where that is known.
 func errorLine(err error) string {
-	text := strings.Join(strings.Fields(err.Error()), " ")
+	text := lineBreak.ReplaceAllString(strings.TrimSpace(err.Error()), " ")
 	var conn *admin.ConnError
 	switch {
 	case errors.As(err, &conn) && errors.Is(err, syscall.ECONNREFUSED):
