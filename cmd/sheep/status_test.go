@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"strings"
 	"testing"
 
@@ -13,5 +14,12 @@ func TestATenantsVerdictFollowsItsVDIs(t *testing.T) {
 		if got, _, _ := strings.Cut(unhealthySummary(all), ";"); got != want {
 			t.Errorf("%v: got %q, want %q", all, got, want)
 		}
+	}
+}
+
+func TestAPortOfAnotherProtocolIsExplained(t *testing.T) {
+	err := &manage.ConnError{Addr: "127.0.0.1:7000", Err: errors.New(`malformed HTTP response "\x02"`)}
+	if line := errorLine(err); !strings.Contains(line, "--listen") {
+		t.Error(line)
 	}
 }

@@ -182,7 +182,11 @@ func (s *shell) vdiClone(c *cli.Context) error {
 	case !r.FullCopy && (c.IsSet("encrypt") || cliflags.KeyGiven(c)):
 		return usagef("sheep vdi clone: --encrypt and keys need --copy, because a clone shares the snapshot's blocks and key")
 	}
-	return s.manage(c, fmt.Sprintf("Failed to clone %s as %s", r.From, r.Name), func(ctx context.Context, m *manage.Client) error {
+	failure := fmt.Sprintf("Failed to clone %s as %s", r.From, r.Name)
+	if s.dog {
+		failure = "Failed to create VDI " + r.Name
+	}
+	return s.manage(c, failure, func(ctx context.Context, m *manage.Client) error {
 		if r.FullCopy {
 			_, source, err := m.Find(ctx, name, snap)
 			if err == nil {
