@@ -220,7 +220,9 @@ func Retire(cfg Config) error {
 	vf.Remove(filepath.Join(cfg.Dir, "reserve"))
 	names, _ := vf.ReadDir(filepath.Join(cfg.Dir, "journal"))
 	for _, n := range names {
-		vf.Remove(filepath.Join(cfg.Dir, "journal", n))
+		if _, ours := segmentIndex(n); ours {
+			vf.Remove(filepath.Join(cfg.Dir, "journal", n))
+		}
 	}
 	return nil
 }
