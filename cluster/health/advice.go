@@ -39,7 +39,7 @@ func ForCopiedDrive(dir string) string {
 // eraseStore is the command that deletes a drive's store. It spares the folder epoch, which in a
 // first directory has the node's identity, its keys and raft's log.
 func eraseStore(dir string) string {
-	return "`(cd " + Quote(dir) + " && rm -rf identity catalog journal obj shards reserve)`"
+	return "`(cd " + Quote(dir) + " && rm -rf identity catalog journal obj shards reserve reach)`"
 }
 
 // ForMissingDrive is the advice for the directory of a drive that is missing.

@@ -197,6 +197,10 @@ func TestH3DrainedNodeIsRemovableOnlyIfRemovalSucceeds(t *testing.T) {
 	if got := c.remedies(Key{Drained, OfNode(2)}); got != "remove-node" {
 		t.Errorf("with a new node, the remedies are %q", got)
 	}
+	c.kill(2)
+	if got := c.remedies(Key{NodeDown, OfNode(2)}); got != "remove-node" {
+		t.Errorf("when it has been stopped, the remedies are %q", got)
+	}
 }
 
 func TestH3RemovalCountsShardsThatOthersLack(t *testing.T) {

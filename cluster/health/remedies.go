@@ -355,6 +355,9 @@ func (p *planner) repairDamage() {
 
 func (p *planner) returnNode() {
 	node := []Subject{p.key.Subject}
+	if p.Find(Key{Drained, node[0]}) != nil && p.offer(nil, Op{Kind: RemoveNode, Subject: node[0]}) {
+		return
+	}
 	p.offer(nil, p.bringBack(node)...)
 	if p.Reports[node[0].Node] != nil {
 		return // it runs, so it is not lost

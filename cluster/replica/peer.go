@@ -177,7 +177,7 @@ func (e *Engine) peerFailed(p *peer, all bool, err error) {
 			n++
 		}
 	})
-	if n > 0 {
+	if n > 0 && !e.agreed().ShutDown {
 		e.log.sparsely("a replica does not answer", p.node, health.NoGroup, fmt.Errorf("%d groups: %w", n, err))
 	}
 }
