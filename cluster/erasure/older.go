@@ -117,18 +117,22 @@ func (pg *group) spareForOlderCopies(now replica.State, names map[stripe.Name]bo
 // disputeTime is how long a node that has returned gets to check the group's history (R40).
 const disputeTime = 30 * time.Second
 
-// spareForDisputes returns errSweepWaits for a stripe that this primary has not seen die, if an
+// spareForDisputes returns an error for a stripe that this primary has not seen die, if an
 // older copy may yet dispute the group. A set that has resumed may only have forgotten its record.
 func spareForDisputes(now replica.State, name stripe.Name) (waits error) {
 	if !now.Map.AtLevel(7) || now.Group.Resumes == 0 || !now.Map.FamilyLives(objstore.Key(name.Key).Root()) {
 		return nil
 	}
-	knewIt := func(c state.OldCopy) bool { return c.Term >= name.Term }
+	givenUp := max(now.Group.SetBack, state.RescueFloor(len(now.Map.Rescues)))
+	knewIt := func(c state.OldCopy) bool { return c.Term >= max(name.Term, givenUp) }
 	checks := func(n *state.Node) bool {
 		return n.Unchecked != nil && time.Since(n.Unchecked.Since).Abs() < disputeTime
 	}
-	if slices.ContainsFunc(now.Group.Old, knewIt) || slices.ContainsFunc(now.Map.Nodes, checks) {
+	switch {
+	case slices.ContainsFunc(now.Group.Old, knewIt):
 		return errSweepWaits
+	case slices.ContainsFunc(now.Map.Nodes, checks):
+		return stall.For(health.ForTurn, errors.New("a node that has returned is checking its copies"))
 	}
 	return nil
 }
