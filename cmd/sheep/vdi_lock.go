@@ -41,12 +41,8 @@ func (s *shell) lockList(c *cli.Context) error {
 		columns = append(columns, output.Column{Title: "Guest"})
 	}
 	t := output.NewTable(columns...)
-	var names manage.Labels
-	if style(c) == output.Text && !s.dog && len(locks) > 0 {
-		names = s.nodeNames(c)
-	}
 	for _, l := range locks {
-		row := []string{"", l.Name, fmt.Sprint(l.ID), l.Vid, l.Since.Local().Format(time.DateTime), names.Apply(l.Owner), lockAccess(l), l.Guest}
+		row := []string{"", l.Name, fmt.Sprint(l.ID), l.Vid, l.Since.Local().Format(time.DateTime), l.Owner, lockAccess(l), l.Guest}
 		if !s.dog { // its scripts take the last word of a writer's line for the owner
 			row[6] = cmp.Or(row[6], "writes")
 		}
