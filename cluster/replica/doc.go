@@ -121,7 +121,8 @@
 //	resync         resyncer.go  turns.go  pace.go  resync.go  copyout.go  copyin.go
 //	               copier.go  object.go  held.go  digest.go
 //	drives         lost.go  older.go  rehome.go
-//	older copies   ages.go  fromolder.go  setaside.go  outdated.go  offer.go  oldcopies.go
+//	older copies   ages.go  fromolder.go  fromkept.go  setaside.go  outdated.go  offer.go
+//	               oldcopies.go
 //	               findshards.go
 //	disputes       flushed.go  dispute.go
 //	check, repair  check.go  mend.go  checktables.go  rot.go  repair.go  source.go  damage.go

@@ -170,10 +170,7 @@ func (l *leading) examine(ctx context.Context, o *offer) error {
 	if err := data.Objects(0, func(o objstore.ObjectInfo) bool { keys = append(keys, o.Key); return true }); err != nil {
 		return err
 	}
-	var common uint64
-	if theirs := &o.Position; !theirs.Syncing {
-		common = lastCommon(mine.Terms, mine.Last.LSN, theirs.Terms, theirs.Last.LSN)
-	}
+	common := o.commonWith(mine)
 	for _, key := range keys {
 		old := &olderObject{object: o.object(ctx, l, key), g: l.group, common: common, disowned: o.disowned()}
 		if err := l.examineObject(ctx, key, old, mine); err != nil {
@@ -181,6 +178,14 @@ func (l *leading) examine(ctx context.Context, o *offer) error {
 		}
 	}
 	return l.tenure.Flush(ctx)
+}
+
+// commonWith is the last entry that both copies have; 0: not known.
+func (o *offer) commonWith(mine *wire.Position) uint64 {
+	if o.Position.Syncing {
+		return 0
+	}
+	return lastCommon(mine.Terms, mine.Last.LSN, o.Position.Terms, o.Position.Last.LSN)
 }
 
 // disowned is objstore.Group.Disowned for the outdated copy.

@@ -25,6 +25,9 @@ func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
 		l.e.readers <- struct{}{}
 		err := l.heal(bad)
 		<-l.e.readers
+		if errors.Is(err, errNoCopy) && l.healFromKept(bad) {
+			err = nil
+		}
 		if errors.Is(err, errNoRoom) && r.Kind == wire.KindRead {
 			err = l.readAround(r, v)
 		}

@@ -80,6 +80,14 @@ func TestTwoDamagedNodes(t *testing.T) {
 	}
 }
 
+// The only good copy is on a node that has been replaced as a target, and the group cannot get all
+// its copies.
+func TestR34KeptOlderCopyRepairsABlock(t *testing.T) {
+	c := cell{[]harm{harmNamed("object/block-garbled"), harmNamed("identity/start-garbled")}, "running", "alone", five}
+	c.pool.options.Seed = 20819023
+	c.run(t)
+}
+
 func TestEveryKindOfFileHasARow(t *testing.T) {
 	withSite(t, coded, 6, func(s *site) {
 		time.Sleep(time.Minute)
