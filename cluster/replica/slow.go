@@ -35,7 +35,8 @@ func (s *slowness) exchange() {
 
 // lookForSlow is the ticker's.
 func (e *Engine) lookForSlow(all []*peer, now time.Time, b *wire.Batch) {
-	o := e.slow.Look(now, e.seen(all), e.slow.busy.Swap(false), e.cfg.Pulse.Shortage(replicaSilenceMax))
+	o := e.slow.Look(now, e.seen(all), load.Own{Exchanged: e.slow.busy.Swap(false),
+		BusyDrive: e.hasBusyDrive(), Lost: e.cfg.Pulse.Shortage(replicaSilenceMax)})
 	for _, i := range o.Dial {
 		if n := e.agreed().Node(all[i].node); n != nil && n.Up {
 			all[i].ensure()

@@ -67,6 +67,13 @@ type Seen struct {
 	Heard     time.Time // when anything last arrived from it
 }
 
+// Own is what the caller knows of its own node at one look.
+type Own struct {
+	Exchanged bool    // data was exchanged since the last look
+	BusyDrive bool    // the syncs of some drive have been slow lately
+	Lost      float64 // the share of the time in which this process lately had no processor
+}
+
 // Orders are the result of one look. The lists hold indexes into the nodes that were seen.
 type Orders struct {
 	Out     []int // these have become slow
@@ -81,9 +88,8 @@ type Orders struct {
 	Cede     bool // it should give up the lead of the cluster, if it has it
 }
 
-// Look judges all nodes. It is called a few times a second. busy says that data was exchanged since
-// the last look, and lost is the share of the time in which this process lately had no processor.
-func (j *Judge) Look(now time.Time, all []Seen, busy bool, lost float64) (o Orders) {
+// Look judges all nodes. It is called a few times a second.
+func (j *Judge) Look(now time.Time, all []Seen, own Own) (o Orders) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	var peers []*Peer
@@ -109,7 +115,7 @@ func (j *Judge) Look(now time.Time, all []Seen, busy bool, lost float64) (o Orde
 		case p.Slow() && p.good >= goodSigns && now.After(p.until):
 			p.slow.Store(false)
 			o.Back = append(o.Back, i)
-		case !p.Slow() && j.provesSlow(p, peers, now, lost):
+		case !p.Slow() && j.provesSlow(p, peers, now, own):
 			p.takeOut(now)
 			o.Out = append(o.Out, i)
 		}
@@ -122,7 +128,7 @@ func (j *Judge) Look(now time.Time, all []Seen, busy bool, lost float64) (o Orde
 		if p.Slow() && len(peers) > 1 && now.Sub(p.told) >= tellEvery {
 			p.told, o.Tell = now, append(o.Tell, i)
 		}
-		if p.signDue(now) && (busy && len(o.AskSign) < signsMax || told || p.Slow() || p.suspect()) {
+		if p.signDue(now) && (own.Exchanged && len(o.AskSign) < signsMax || told || p.Slow() || p.suspect()) {
 			o.AskSign = append(o.AskSign, i)
 		}
 	}
@@ -137,17 +143,17 @@ func (j *Judge) Look(now time.Time, all []Seen, busy bool, lost float64) (o Orde
 func (s Seen) reachable() bool { return s.Connected || !s.Peer.asked.IsZero() }
 
 // provesSlow makes a node a suspect, clears it, or reports that it is slow. mu is held.
-func (j *Judge) provesSlow(p *Peer, peers []*Peer, now time.Time, lost float64) bool {
+func (j *Judge) provesSlow(p *Peer, peers []*Peer, now time.Time, own Own) bool {
 	switch {
 	case p.delay(now) < p.lateFrom(), p.suspect() && now.Sub(p.since) > signFresh:
 		p.since = time.Time{}
 	case now.Before(p.cleared), !p.farBehind(peers, now):
-	case lost >= starvedShare:
+	case own.Lost >= starvedShare:
 		p.since = time.Time{}
 	case !p.suspect():
 		p.since, p.late = now, 0
 	case p.staysBehind(now):
-		outpaced, known := j.outpaced(p, peers, now)
+		outpaced, known := j.outpaced(p, peers, now, own)
 		if known && !outpaced {
 			p.since, p.cleared = time.Time{}, now.Add(signPause)
 		}

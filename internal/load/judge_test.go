@@ -40,6 +40,7 @@ type court struct {
 	peers [8]Peer
 	lost  float64
 	idle  bool
+	busy  bool // a drive of the judging node is
 
 	now     time.Duration
 	answers []answer
@@ -75,7 +76,7 @@ func (c *court) look(now time.Time) {
 			seen[i].Heard = now
 		}
 	}
-	o := c.Look(now, seen, !c.idle, c.lost)
+	o := c.Look(now, seen, Own{Exchanged: !c.idle, BusyDrive: c.busy, Lost: c.lost})
 	c.record("out", o.Out...)
 	c.record("back", o.Back...)
 	c.record("tell", o.Tell...)
@@ -128,6 +129,7 @@ func TestR36WhichNodeIsSlow(t *testing.T) {
 		name  string
 		nodes []node
 		lost  float64
+		busy  bool
 		out   string // when the first node is taken out; the others never are
 	}{
 		{name: "all are quick", nodes: []node{quick, quick}},
@@ -143,10 +145,15 @@ func TestR36WhichNodeIsSlow(t *testing.T) {
 		{name: "a link with a fifth of it", nodes: []node{{sign: 600 * ms, rate: 2 << 20}, quick}, out: "1.5s"},
 		{name: "not even the rate arrives", nodes: []node{{sign: 600 * ms}, quick}, out: "2.25s"},
 		{name: "the trial gets no answer", nodes: []node{crawl, {sign: 10 * ms}}},
+		{name: "no rate, and no answer to the trial", nodes: []node{{sign: 600 * ms}, {sign: 10 * ms}}},
+		{name: "no rate, and a trial of 2.5 s", nodes: []node{{sign: 600 * ms}, {sign: 10 * ms, trial: 2500 * ms}}},
+		{name: "no rate, and a trial of 1.5 s", nodes: []node{{sign: 600 * ms}, {sign: 10 * ms, trial: 1500 * ms}}, out: "2.25s"},
 
 		// A drive that stalls a large write stalls its connection, so the link is nearly idle.
 		{name: "only its drives stall", nodes: []node{{sign: 600 * ms, rate: 1 << 20}, quick}, out: "1.5s"},
-		{name: "all drives are throttled", nodes: []node{{sign: 600 * ms, rate: 1 << 20, drives: true}, quick}},
+		{name: "all drives are throttled", nodes: []node{{sign: 600 * ms, rate: 1 << 20, drives: true}, quick}, busy: true},
+		{name: "they stall its report too", nodes: []node{{sign: 3 * sec}, quick}, busy: true},
+		{name: "a slow link beside busy drives", nodes: []node{crawl, quick}, busy: true, out: "1.5s"},
 
 		{name: "no sign comes, but the node talks", nodes: []node{late(time.Hour), quick}, out: "1.25s"},
 		{name: "the node is stopped", nodes: []node{{sign: time.Hour, mute: true}, quick}},
@@ -161,7 +168,7 @@ func TestR36WhichNodeIsSlow(t *testing.T) {
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			c := newCourt(x.nodes...)
-			c.lost = x.lost
+			c.lost, c.busy = x.lost, x.busy
 			c.run(time.Minute).expect(t, "out 0", x.out)
 			for _, never := range []string{"out 1", "out 2", "back 0", "self 0"} {
 				c.expect(t, never, "")

@@ -20,6 +20,7 @@ const (
 	TrialBytes = 512 << 10
 	trialShare = 40 // trials take this part of the time at most
 	trialPause = 5 * time.Second
+	rateWait   = 2 * time.Second // for the suspect's report
 
 	// A node reports the mean rate of its link over a span between these.
 	rateSpanLeast = 400 * time.Millisecond
@@ -37,7 +38,7 @@ type trial struct {
 
 // outpaced reports whether a node that is far behind has a slower link than the others, or a slow
 // machine. known is false while the measurements are under way. mu is held.
-func (j *Judge) outpaced(p *Peer, peers []*Peer, now time.Time) (yes, known bool) {
+func (j *Judge) outpaced(p *Peer, peers []*Peer, now time.Time, own Own) (yes, known bool) {
 	t := &j.trial
 	switch {
 	case !p.excused.Before(p.since):
@@ -46,8 +47,10 @@ func (j *Judge) outpaced(p *Peer, peers []*Peer, now time.Time) (yes, known bool
 		return true, true
 	case t.open:
 		return false, false
-	case p.rated.Before(p.since): // not even the smallest answer gets through
-		return true, now.Sub(p.since) >= 2*slowAfter
+	case p.rated.Before(p.since):
+		// Not even the smallest answer gets through, in a time that suffices for a whole trial. Busy
+		// drives can stall all of a node's readers, so if ours are busy, we wait for its excuse.
+		return t.rate >= TrialBytes/rateWait.Seconds(), !own.BusyDrive && now.Sub(p.since) >= rateWait
 	}
 	return t.rate >= outpacedTimes*p.rate, true
 }
