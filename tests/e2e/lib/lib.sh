@@ -63,8 +63,8 @@ check() {
 must() { check "$@" || { echo "        the story cannot go on"; exit 1; }; }
 
 # expect_rc STATUS COMMAND...: exactly that exit status, and for a failure exactly one line on
-# stderr, the last one, beside what a server logs there and the reasons for a wait.
-log_line='^time=[^ ]* level=\|^Waiting: '
+# stderr, the last one, beside what a server logs there, the reasons for a wait, and progress.
+log_line='^time=[^ ]* level=\|^Waiting: \|: [0-9][^:]* of [0-9][^:]* ([0-9.]*%)$'
 expect_rc() {
   local want=$1 rc; shift
   "$@" >"$W/out" 2>"$W/err" <"${STDIN:-/dev/null}"; rc=$?
