@@ -24,6 +24,9 @@ const (
 	// flushWait is the time that a node gets to flush and end its session, after it has lost a
 	// guest.
 	flushWait = time.Second
+
+	// probeWait is how long a new guest waits for a client that may only be looking at its VDI.
+	probeWait = 2 * time.Second
 )
 
 // resume opens a claim's VDI again, or finds that the claim is lost. It has no time limit (G4).
@@ -251,9 +254,35 @@ func (k *Keeper) find(ok func(*claim) bool) *claim {
 	return nil
 }
 
-// openFirst is a guest's first open. During a handover it becomes the heir even if the VDI has no
-// writer, since the source's server may be restarting (G6).
+// openFirst is a guest's first open. QEMU does not repeat that, so it briefly waits for a holder
+// that has changed nothing, such as `qemu-img info` (G9).
 func openFirst(ctx context.Context, c *client.Client, name, snap string, o client.OpenOptions) (*client.Disk, error) {
+	d, err := openOrInherit(ctx, c, name, snap, o)
+	if !errors.Is(err, syscall.EBUSY) || !probeLeaves(ctx, c, name) {
+		return d, err
+	}
+	return openOrInherit(ctx, c, name, snap, o)
+}
+
+// probeLeaves says whether a VDI's tentative writer or its heir is gone within probeWait.
+func probeLeaves(ctx context.Context, c *client.Client, name string) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeWait)
+	defer cancel()
+	var err error
+	for m := c.Map(); err == nil; m, err = c.WaitChange(ctx, m) {
+		switch v := m.Working(name); {
+		case v == nil || v.Handover == nil && !v.Tentative():
+			return false
+		case m.HeirOf(v.Vid) == nil && (v.Handover != nil || m.WriterOf(v.Vid) == nil):
+			return true
+		}
+	}
+	return false
+}
+
+// openOrInherit makes a guest the heir during a handover even if the VDI has no writer, since the
+// source's server may be restarting (G6).
+func openOrInherit(ctx context.Context, c *client.Client, name, snap string, o client.OpenOptions) (*client.Disk, error) {
 	m := c.Map()
 	if v := m.Working(name); o.Guest != "" && v != nil && v.Handover != nil && !v.Handover.Left {
 		if w := m.WriterOf(v.Vid); w == nil || w.Client != c.ID() {
