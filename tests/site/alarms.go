@@ -17,7 +17,7 @@ const (
 	// alertAfter replaces the waits of 2 to 60 minutes in alerts.yml, which no day here would last.
 	alertAfter = time.Minute
 	// mailAfter is how long the watcher takes to report a change.
-	mailAfter = 45 * time.Second
+	mailAfter = time.Minute
 )
 
 // planned are the steps in which nothing fails.
@@ -86,15 +86,17 @@ func (s *site) expectQuiet(e entry) (judge func()) {
 	if e.trouble != nil || !slices.Contains(planned, e.step.name) || slices.ContainsFunc(s.guests, hasGhost) {
 		return func() { s.lastNoise = time.Now() }
 	}
-	var st status
-	s.need(s.nodes[0].ask(&st, "sheep cluster info --json"))
-	warned := slices.ContainsFunc(st.Findings, func(f finding) bool { return f.Severity != "info" })
-	s.sleep(mailAfter - time.Since(s.lastNoise))
+	warned := s.hasWarning()
+	if rest := mailAfter - time.Since(s.lastNoise); rest > 0 {
+		s.sleep(rest)
+		warned = warned || s.hasWarning()
+	}
 	begin := time.Now()
 	return func() {
 		a := s.alarmsSince(begin)
 		if warned { // the end of an earlier day's warning is reported too
 			a.mails, s.lastNoise = nil, time.Now()
+			s.log.announce("a warning has lasted from an earlier day, so mails are not judged")
 		}
 		if all := slices.Concat(a.errors, a.mails, a.alerts); len(all) > 0 {
 			s.failf("a planned day has called for a person:\n%s", strings.Join(all, "\n"))
@@ -103,13 +105,22 @@ func (s *site) expectQuiet(e entry) (judge func()) {
 	}
 }
 
+func (s *site) hasWarning() bool {
+	var st status
+	s.need(s.nodes[0].ask(&st, "sheep cluster info --json"))
+	return slices.ContainsFunc(st.Findings, func(f finding) bool { return f.Severity != "info" })
+}
+
 // awaitAlarms returns when the loss of copies has raised each kind of alarm.
 func (s *site) awaitAlarms(begin time.Time) {
 	ofCopies := func(mail string) bool { return strings.Contains(mail, "copies-missing") }
 	if err := s.within(alertAfter+recoveryMax, func() error {
-		if a := s.alarmsSince(begin); len(a.errors) == 0 || len(a.alerts) == 0 || !slices.ContainsFunc(a.mails, ofCopies) {
+		s.sleep(10 * time.Second) // each look starts several large programs
+		a := s.alarmsSince(begin)
+		if len(a.errors) == 0 || len(a.alerts) == 0 || !slices.ContainsFunc(a.mails, ofCopies) {
 			return fmt.Errorf("it has %d ERROR lines, the mails %q, and the alerts %q", len(a.errors), a.mails, a.alerts)
 		}
+		s.log.announce("the operator is called by:\n%s", strings.Join(slices.Concat(a.errors[:1], a.mails, a.alerts), "\n"))
 		return nil
 	}); err != nil {
 		s.failf("a lasting trouble does not call for a person: %v", err)

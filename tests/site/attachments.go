@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"sync"
 	"time"
 )
 
@@ -90,7 +91,35 @@ func probe(d *day) {
 	}
 }
 
+// probeAtAnyMoment looks at a VDI every few seconds, whatever else happens, until its result is
+// called. Half of the time that is the VDI of the day's guest.
+func (d *day) probeAtAnyMoment() (stop func()) {
+	if d.step == upgrade { // a probe fences the guests of the earlier release
+		return func() {}
+	}
+	over := make(chan struct{})
+	var prober sync.WaitGroup
+	prober.Go(func() {
+		for r := d.plan.rand("probes", d.number); ; {
+			select {
+			case <-over:
+				return
+			case <-time.After(between(r, 0, 8*time.Second)):
+			}
+			g, h := pick(r, []*guest{d.guest, pick(r, d.guests)}), pick(r, d.servers)
+			d.probing.Lock()
+			g.probeAt(h)
+			d.probing.Unlock()
+		}
+	})
+	return func() {
+		close(over)
+		prober.Wait()
+	}
+}
+
 // probeAt may be refused.
 func (g *guest) probeAt(h *host) {
-	h.try("timeout 20 qemu-img info 'nbd+unix:///%s?socket=%s'", g.vdi, nodeSocket)
+	_, err := h.look("timeout 20 qemu-img info 'nbd+unix:///%s?socket=%s'", g.vdi, nodeSocket)
+	g.site.log.note("%s: qemu-img info of %s has %s", h, g.vdi, map[bool]string{true: "succeeded", false: "failed"}[err == nil])
 }

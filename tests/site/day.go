@@ -30,11 +30,14 @@ type day struct {
 	begin  func()        // lets the trouble come
 	passed chan struct{} // closed when it has ended
 
+	probing sync.Mutex // held during a probe, and by a step that bears none
+
 	mu      sync.Mutex
 	hit     []*host  // whose nodes have been out of service today
 	excused []string // until the end of the day
 }
 
+// pass returns when the site has recovered from the day.
 func (s *site) pass(e entry) {
 	s.sleep(e.rest)
 	r := s.plan.rand("step", e.number)
@@ -44,6 +47,7 @@ func (s *site) pass(e entry) {
 	begun := make(chan struct{})
 	d.begin = sync.OnceFunc(func() { close(begun) })
 	s.log.announce("%v", e)
+	defer d.probeAtAnyMoment()()
 	together(func() {
 		defer d.begin()
 		if e.step != nil {
@@ -65,6 +69,7 @@ func (s *site) pass(e entry) {
 	for _, subject := range d.excused {
 		s.excuses.End(time.Now(), subject)
 	}
+	s.judgeCalm()
 }
 
 // rush makes some guests busy, so that the trouble meets many requests in flight.

@@ -42,12 +42,13 @@ type way struct {
 }
 
 var ways = []way{
-	{name: "nbd", disk: nbdDisk},
-	{name: "direct", disk: nbdDisk, tab: "--direct -t -k {socket}"},
+	{name: "nbd", disk: nbdDisk, tab: "-t -k {socket}"},
+	{name: "default", disk: nbdDisk},
 	{name: "vhost", disk: vhostDisk, tab: "--vhost-user {socket}"},
 	{name: "node", disk: nbdDisk, atNode: true},
 	{name: "tenant", disk: nbdDisk, tab: "-a " + allNodes + " --token-file /etc/sheepdog/acme.token -t -k {socket}", prefix: "acme."},
 	{name: "encrypted", disk: nbdDisk, tab: "--key-file " + keyFile + " -t -k {socket}", key: " --key-file " + keyFile},
+	{name: "direct", disk: nbdDisk, tab: "--direct -t -k {socket}"},
 }
 
 // guest is a libvirt domain with one VDI. It is defined on every server, and has autostart on one.

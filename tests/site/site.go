@@ -84,7 +84,6 @@ func (s *site) live() {
 		e := s.plan.next()
 		judgeAlarms := s.expectQuiet(e)
 		s.pass(e)
-		s.judgeCalm()
 		judgeAlarms()
 		s.awaitLevel("a sheep-nbd", serverUnits, serverLevel, recoveryMax)
 		s.tally.days.Add(1)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/tests/site/model"
@@ -178,6 +179,9 @@ func restoreNow(d *day) {
 		d.sleep(5 * time.Second)
 		d.nodes[0].must("systemctl start sheep-backup")
 	}
+	d.probing.Lock() // an open VDI cannot be deleted
+	allowProbes := sync.OnceFunc(d.probing.Unlock)
+	defer allowProbes()
 	d.need(g.shutDown())
 	discard := fmt.Sprintf("sheep vdi delete %s --with-snapshots -f", g.vdi)
 	d.host.must("%s", discard)
@@ -209,6 +213,7 @@ func restoreNow(d *day) {
 		}
 		g.replaceDisk(right.image)()
 	}
+	allowProbes()
 	d.handle(g)
 	d.begin()
 	together(func() {

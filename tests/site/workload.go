@@ -162,7 +162,7 @@ func (l *life) do(r machine.Request) {
 func (g *guest) rush(d time.Duration) {
 	select {
 	case g.rushes <- time.Now().Add(d):
-	default:
+	case <-time.After(100 * time.Millisecond):
 	}
 }
 
