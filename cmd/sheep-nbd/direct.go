@@ -26,6 +26,7 @@ import (
 // checkDirect refuses the flags that --direct cannot keep.
 func checkDirect(c *cli.Context, o *options) error {
 	o.direct, o.plain = c.Bool("direct"), c.String("plain-socket")
+	_, o.unasked = c.App.Metadata[byDefault]
 	if c.IsSet("plain-socket") && (!o.direct || o.socket.Path == "" || o.plain == "" || o.plain == o.socket.Path) {
 		return usageError{errors.New("--plain-socket requires --direct, -k PATH, and a path of its own")}
 	}
@@ -67,6 +68,9 @@ func newRouting(k *claim.Keeper, o *options, log *slog.Logger) *routing {
 		return nil
 	}
 	n := &localNode{keeper: k, log: log, place: client.ThisMachine(o.reads.zone)}
+	if o.unasked {
+		log = slog.New(slog.DiscardHandler)
+	}
 	return &routing{direct.NewRouter(n, direct.ReturnAfter, log), n}
 }
 

@@ -54,6 +54,7 @@ type options struct {
 	bind     string         // host:port
 	vhost    bool           // the socket speaks vhost-user
 	direct   bool
+	unasked  bool   // no person has asked for direct, so it is no surprise if that has no effect
 	plain    string // with direct: a second socket, for clients that do not reconnect; "": none
 	stay     bool
 	readOnly bool

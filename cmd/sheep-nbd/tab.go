@@ -22,6 +22,9 @@ func tabFlags() []cli.Flag {
 	}
 }
 
+// byDefault is in an App's Metadata if its options come from defaultLine.
+const byDefault = "default line"
+
 // runTab runs the line that --tab names.
 func runTab(c *cli.Context, out, errs io.Writer) error {
 	if c.NArg() > 0 || c.NumFlags() != 1 && !(c.NumFlags() == 2 && c.IsSet("tab-file")) {
@@ -29,13 +32,14 @@ func runTab(c *cli.Context, out, errs io.Writer) error {
 	}
 	file := c.String("tab-file")
 	words, err := readTab(file, c.String("tab"))
+	app := newApp(out, errs)
 	if errors.Is(err, fs.ErrNotExist) && !c.IsSet("tab-file") {
-		words, err = defaultLine(c.String("tab"))
+		words, err = defaultLine(nbdtab.SocketDir, c.String("tab"))
+		app.Metadata = map[string]any{byDefault: true}
 	}
 	if err != nil {
 		return err
 	}
-	app := newApp(out, errs)
 	err = app.RunContext(c.Context, cmdline.Reorder(app, append([]string{"sheep-nbd"}, words...)))
 	var usage usageError
 	if errors.As(err, &usage) {
@@ -61,16 +65,18 @@ func readTab(file, name string) ([]string, error) {
 }
 
 // defaultLine serves the VDI of a name at a socket of that name. The group kvm may connect, since
-// libvirt's QEMU belongs to it. The socket speaks vhost-user if libvirt's hook has asked for that
-// with an empty file NAME.vhost-user beside it.
-func defaultLine(name string) ([]string, error) {
+// libvirt's QEMU belongs to it. libvirt's hook may have asked for a faster path.
+func defaultLine(dir, name string) ([]string, error) {
 	name = nbdtab.Unescape(name)
 	if name == "" || strings.Contains(name, "/") {
 		return nil, usageError{fmt.Errorf("%q is not a valid VDI name, and no line of %s begins with it", name, nbdtab.File)}
 	}
-	words := []string{"-t", "-k", nbdtab.SocketDir + "/" + name + ".sock"}
-	if _, err := os.Stat(nbdtab.SocketDir + "/" + name + ".vhost-user"); err == nil {
-		words = []string{"--vhost-user", nbdtab.SocketDir + "/" + name + ".sock"}
+	stem := dir + "/" + name
+	words := []string{"-t", "-k", stem + ".sock"}
+	if _, err := os.Stat(stem + nbdtab.VhostSuffix); err == nil {
+		words = []string{"--vhost-user", stem + ".sock"}
+	} else if _, err := os.Stat(stem + nbdtab.DirectSuffix); err == nil {
+		words = append(words, "--direct")
 	}
 	if _, err := user.LookupGroup("kvm"); err == nil && os.Geteuid() == 0 {
 		words = append(words, "--socket-mode", "0660", "--socket-owner", ":kvm")

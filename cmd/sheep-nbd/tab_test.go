@@ -35,14 +35,26 @@ func TestTab(t *testing.T) {
 
 func TestDefaultLine(t *testing.T) {
 	for instance, name := range map[string]string{"vm-1": "vm-1", "db:monday": "db:monday", `b\xc3\xbcro`: "büro"} {
-		words, err := defaultLine(instance)
+		words, err := defaultLine("/run/sheep-nbd", instance)
 		if err != nil || words[len(words)-1] != name || !slices.Contains(words, "/run/sheep-nbd/"+name+".sock") {
 			t.Errorf("%s: %q, %v", instance, words, err)
 		}
 	}
 	for _, instance := range []string{"", "a/b", `a\x2fb`} {
-		if words, err := defaultLine(instance); err == nil {
+		if words, err := defaultLine("/run/sheep-nbd", instance); err == nil {
 			t.Errorf("%q became %q", instance, words)
+		}
+	}
+}
+
+func TestDefaultLineFollowsTheHook(t *testing.T) {
+	dir := t.TempDir()
+	for _, option := range []string{"direct", "vhost-user"} {
+		before, _ := defaultLine(dir, "vm")
+		os.WriteFile(filepath.Join(dir, "vm."+option), nil, 0o600)
+		after, _ := defaultLine(dir, "vm")
+		if slices.Contains(before, "--"+option) || !slices.Contains(after, "--"+option) {
+			t.Errorf("%s: %q, and then %q", option, before, after)
 		}
 	}
 }

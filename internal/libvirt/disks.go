@@ -29,6 +29,8 @@ type disk struct {
 	host     string // with TCP
 	vdi      string // NAME[:SNAPSHOT]; "": not known
 	readOnly bool
+	shared   bool
+	delay    uint // the seconds for which QEMU holds requests while it reconnects by NBD
 
 	line nbdtab.Line // zero: it has none
 	unit string      // "": a node, another program or a sheep-nbd that was started by hand serves it
@@ -44,10 +46,23 @@ func (d disk) servedReadOnly() bool { return d.line.Values("r", "read-only", "at
 // working says that the disk may be a VDI, and is not a snapshot.
 func (d disk) working() bool { return d.vdi != "" && !strings.Contains(d.vdi, ":") }
 
+// delayMin is the delay with which tests/e2e/nbd/claims passes.
+const delayMin = 20
+
+// reconnects says that the guest outlasts the moves of --direct (DC2).
+func (d disk) reconnects() bool { return d.kind == nbd && d.delay >= delayMin }
+
+// wantsDirect leaves out the disks that several guests may have. One that does not reconnect could
+// join them by a hot plug, which the hook does not see.
+func (d disk) wantsDirect() bool {
+	return d.reconnects() && d.line.Number == 0 && d.working() && !d.readOnly && !d.shared
+}
+
 type diskElement struct {
-	Type     string    `xml:"type,attr"`
-	ReadOnly *struct{} `xml:"readonly"`
-	Source   struct {
+	Type      string    `xml:"type,attr"`
+	ReadOnly  *struct{} `xml:"readonly"`
+	Shareable *struct{} `xml:"shareable"`
+	Source    struct {
 		Protocol string `xml:"protocol,attr"`
 		Name     string `xml:"name,attr"`
 		Path     string `xml:"path,attr"`
@@ -56,6 +71,9 @@ type diskElement struct {
 			Name   string `xml:"name,attr"`
 			Socket string `xml:"socket,attr"`
 		} `xml:"host"`
+		Reconnect struct {
+			Delay uint `xml:"delay,attr"`
+		} `xml:"reconnect"`
 	} `xml:"source"`
 }
 
@@ -69,7 +87,7 @@ func parseDisks(r io.Reader) (disks []disk, err error) {
 		return nil, fmt.Errorf("read the guest's definition: %w", err)
 	}
 	for _, e := range append(root.Disks, root.diskElement) {
-		d := disk{readOnly: e.ReadOnly != nil}
+		d := disk{readOnly: e.ReadOnly != nil, shared: e.Shareable != nil, delay: e.Source.Reconnect.Delay}
 		switch from := e.Source; {
 		case e.Type == "vhostuser":
 			d.kind, d.path = vhost, from.Path

@@ -12,9 +12,6 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/nbdtab"
 )
 
-// vhostSuffix names the file that asks a sheep-nbd without a line in nbdtab for vhost-user.
-const vhostSuffix = ".vhost-user"
-
 func (s *step) isStopped(unit string) bool {
 	return slices.Contains([]string{"", "inactive", "failed", "deactivating"}, s.systemctl("is-active", unit))
 }
@@ -52,10 +49,15 @@ func (s *step) startUnits() error {
 		return err
 	}
 	for _, d := range s.disks {
-		if d.unit == "" || !s.isStopped(d.unit) {
-			continue
+		var err error
+		switch {
+		case d.unit == "":
+		case s.isStopped(d.unit):
+			err = s.startUnit(d)
+		case d.kind == nbd && !d.reconnects():
+			err = s.endDirect(d)
 		}
-		if err := s.startUnit(d); err != nil {
+		if err != nil {
 			return err
 		}
 	}
@@ -64,17 +66,35 @@ func (s *step) startUnits() error {
 
 func (s *step) startUnit(d disk) (err error) {
 	stem := strings.TrimSuffix(d.path, ".sock")
-	if !s.isEnabled(d.unit) {
+	ours := !s.isEnabled(d.unit)
+	if ours {
 		err = write(s.record("started", d.unit), stem)
 	}
 	if filepath.Dir(stem) == nbdtab.SocketDir {
-		if os.Remove(s.path(stem + vhostSuffix)); d.kind == vhost {
-			err = errors.Join(err, write(s.path(stem+vhostSuffix), ""))
+		switch s.removeOptions(stem); {
+		case d.kind == vhost:
+			err = errors.Join(err, write(s.path(stem+nbdtab.VhostSuffix), ""))
+		case ours && d.wantsDirect():
+			err = errors.Join(err, write(s.path(stem+nbdtab.DirectSuffix), ""))
 		}
 	}
 	if err == nil {
 		_, err = s.Run(s.ctx, "systemctl", "--no-block", "start", d.unit)
 	}
+	return err
+}
+
+func (s *step) removeOptions(stem string) {
+	os.Remove(s.path(stem + nbdtab.VhostSuffix))
+	os.Remove(s.path(stem + nbdtab.DirectSuffix))
+}
+
+// endDirect restarts a unit that got --direct for an earlier guest. That guest reconnects.
+func (s *step) endDirect(d disk) error {
+	if d.line.Number != 0 || os.Remove(s.path(strings.TrimSuffix(d.path, ".sock")+nbdtab.DirectSuffix)) != nil {
+		return nil
+	}
+	_, err := s.Run(s.ctx, "systemctl", "restart", d.unit)
 	return err
 }
 
@@ -104,7 +124,7 @@ func (s *step) stopUnits() error {
 			_, err := s.Run(s.ctx, "systemctl", "stop", unit)
 			s.warn(err)
 			s.systemctl("reset-failed", unit) // it fails if it is stopped while it waits
-			os.Remove(s.path(strings.TrimSuffix(read(started), "\n") + vhostSuffix))
+			s.removeOptions(strings.TrimSuffix(read(started), "\n"))
 		}
 		s.warn(os.Remove(started))
 	}

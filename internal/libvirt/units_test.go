@@ -15,3 +15,33 @@ func TestServersOutlastAnIsolate(t *testing.T) {
 		}
 	}
 }
+
+func TestDC2DirectIsForGuestsThatReconnect(t *testing.T) {
+	reconnects := strings.Replace(domain, "</source>", "<reconnect delay='300'/></source>", 1)
+	with := func(old, text string) string { return strings.Replace(reconnects, old, text, 1) }
+	run(t, "in turn", func(t *testing.T, r *rig) {
+		direct := func(guest, name, definition string, want bool) {
+			t.Helper()
+			r.check(r.hook.Do(r.Ctx, guest, name, strings.NewReader(definition)))
+			if exists(r.hook.Root+"/run/sheep-nbd/vm.direct") != want {
+				t.Errorf("after %s, --direct is not %v for %s", name, want, definition)
+			}
+		}
+		for _, definition := range []string{reconnects, domain, with("300", "0"), with("300", "2"),
+			with("</disk>", "<readonly/></disk>"), with("</disk>", "<shareable/></disk>")} {
+			direct("vm", "prepare begin", definition, definition == reconnects)
+			direct("vm", "release end", definition, false)
+		}
+
+		direct("vm", "prepare begin", reconnects, true)
+		direct("other", "prepare begin", domain, false)
+		direct("vm", "release end", reconnects, false)
+		direct("vm", "prepare begin", reconnects, false)
+		direct("other", "release end", domain, false)
+		direct("vm", "release end", reconnects, false)
+		r.nothingIsLeft()
+
+		r.write("/etc/sheepdog/nbdtab", "vm vm -t -k /run/sheep-nbd/vm.sock")
+		direct("vm", "prepare begin", reconnects, false)
+	})
+}

@@ -26,6 +26,10 @@ const (
 	File = "/etc/sheepdog/nbdtab"
 	// SocketDir holds the sockets of services that have no line.
 	SocketDir = "/run/sheep-nbd"
+
+	// An empty file NAME+SUFFIX there gives such a service that option. libvirt's hook writes it.
+	VhostSuffix  = ".vhost-user"
+	DirectSuffix = ".direct"
 )
 
 // Line is one service. It has not been checked unless Find returned it.
