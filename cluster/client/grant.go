@@ -35,6 +35,9 @@ func (c *Client) newWriter(ctx context.Context, o *opening) (*session, error) {
 		if o.resumes = c.unbroken(v, o.resumes); v == nil || v.SessGen != o.resumes && !v.MayReturn(o.resumes) {
 			return nil, errOvertaken
 		}
+		if other := c.displacer(c.Map(), v, o.resumes); other != nil {
+			return nil, fmt.Errorf("it is locked by %s: %w", other.Owner, syscall.EBUSY)
+		}
 	}
 	ses, m, err := c.grant(ctx, c.opens(o.name, o.wish))
 	if err != nil {

@@ -167,6 +167,11 @@ func (s *session) renewOnce(ctx context.Context, r *renewal) (err error, final b
 	if err := s.mayRenew(m, r); err != nil {
 		return err, true
 	}
+	if other := c.displacer(m, s.disk(m), r.gen); other != nil {
+		c.log.Warn("waiting for another client to close the VDI", "vdi", s.name, "owner", other.Owner, "next", "end that client, or this one")
+		WaitFor(ctx, c.cfg.Maps, func(m *state.Map) bool { return c.displacer(m, s.disk(m), r.gen) == nil })
+		return fmt.Errorf("%s has had the VDI open", other.Owner), false
+	}
 	if r.try == nil {
 		r.try = c.opens(s.disk(m).Name, wish{resumes: r.gen, identity: s.identity, guest: s.guest})
 	}
@@ -202,6 +207,16 @@ func (s *session) renewOnce(ctx context.Context, r *renewal) (err error, final b
 	s.mu.Unlock()
 	s.ident.Store(&ident{vid: v.Vid, gen: v.Gen, size: v.Size, name: v.Name, sess: ses.ID, sessGen: ses.Gen, index: m.Index})
 	return nil, false
+}
+
+// displacer is state.Map.Displacer, unless that session is this client's. v may be nil.
+func (c *Client) displacer(m *state.Map, v *state.VDI, gen uint64) *state.Session {
+	if v != nil {
+		if s := m.Displacer(v, gen); s != nil && s.Client != c.cfg.ID {
+			return s
+		}
+	}
+	return nil
 }
 
 // mayRenew says why the session can't be had back.

@@ -78,6 +78,9 @@ func (e *edit) resumeSess(v *VDI, c *OpenSess) *Error {
 	case v.Shared:
 		return nil
 	}
+	if s := e.m.Displacer(v, c.Resumes); s != nil {
+		return refuse(Busy, "VDI %s is already locked by %s", c.Name, s.Owner)
+	}
 	e.releaseSessions(func(s *Session) bool { return s.Vid == v.Vid && !s.Read })
 	switch h := v.Handover; {
 	case h == nil:

@@ -27,15 +27,33 @@ type Tenure struct {
 	Given uint64 `json:"given,omitempty"`
 	// Guest is Session.Guest of the newest generation. It outlasts that session, but not a fence.
 	Guest string `json:"guest,omitempty"`
+	// KeptGuest is the same for Kept.
+	KeptGuest string `json:"keptGuest,omitempty"`
 }
 
 // Tentative says that the newest session must be confirmed before it changes the VDI.
 func (v *VDI) Tentative() bool { return v.Tenure.Kept != 0 }
 
-// MayReturn says that others have opened the VDI after a generation, but none has changed it. A
-// return is not undone by the generations that it has displaced, so idle guests do not take turns.
+// MayReturn says that others have opened the VDI after a generation, but none has changed it.
 func (v *VDI) MayReturn(gen uint64) bool {
-	return v.Tentative() && v.Tenure.Kept <= gen && gen < cmp.Or(v.Tenure.Returned, v.SessFirst, v.SessGen)
+	return v.Tentative() && v.Tenure.Kept <= gen && gen < cmp.Or(v.SessFirst, v.SessGen) && gen != v.Tenure.Returned
+}
+
+// Displacer is the session for whose end a generation must wait before it returns, or nil. That one
+// has returned from an earlier generation. Without the wait, idle guests would take turns.
+func (m *Map) Displacer(v *VDI, gen uint64) *Session {
+	if v.MayReturn(gen) && v.Tenure.Returned != 0 && gen > v.Tenure.Returned {
+		return m.WriterOf(v.Vid)
+	}
+	return nil
+}
+
+// LastWriter is Session.Guest of the writer that the VDI's stamp names, if that is known.
+func (v *VDI) LastWriter() string {
+	if v.Tentative() {
+		return v.Tenure.KeptGuest
+	}
+	return v.Tenure.Guest
 }
 
 func (v *VDI) writerBegan() uint64 { return cmp.Or(v.Tenure.Began, v.SessFirst, v.SessGen) }
@@ -60,12 +78,12 @@ func (e *edit) raiseFor(v *VDI, c *OpenSess) {
 	case v.MayReturn(c.Resumes):
 		next = Tenure{Began: v.Tenure.Began, Returned: c.Resumes}
 		if c.Resumes != v.Tenure.Kept { // it is still tentative
-			next.Kept = v.Tenure.Kept
+			next.Kept, next.KeptGuest = v.Tenure.Kept, v.Tenure.KeptGuest
 		}
 	case c.Resumes != 0:
 		next, first = v.Tenure, cmp.Or(v.SessFirst, c.Resumes)
 	case v.opensTentatively(c):
-		next = Tenure{Kept: cmp.Or(v.Tenure.Kept, v.SessGen), Began: v.writerBegan()}
+		next = Tenure{Kept: cmp.Or(v.Tenure.Kept, v.SessGen), KeptGuest: v.LastWriter(), Began: v.writerBegan()}
 	case c.Take && e.m.AtLevel(7):
 		next.Given = v.SessGen
 	}

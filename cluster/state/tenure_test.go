@@ -33,8 +33,8 @@ func (p *passed) closeWriter(silent bool) {
 	}
 }
 
-// In any order of events, a guest resumes unless another has written since its open, the writer has
-// returned, or an earlier guest has just displaced it. The stamp changes exactly with the writer.
+// In any order of events, a guest resumes unless another has written since its open, or the writer
+// has returned. It waits for one that has displaced it. The stamp changes exactly with the writer.
 func TestTenureAgainstAModel(t *testing.T) {
 	type guest struct{ gen uint64 }
 	p, random := newTenure(t), rand.New(rand.NewPCG(1, 2))
@@ -58,7 +58,10 @@ func TestTenureAgainstAModel(t *testing.T) {
 			p.ok(Command{Unlock: &Unlock{Name: "vm"}})
 			writer, valid = new(guest), map[*guest]bool{}
 		default:
-			if p.closeWriter(true); !valid[g] || displaced[g] {
+			if valid[g] && displaced[g] && p.m.WriterOf(p.vm().Vid) != nil {
+				p.refused(p.resume("d", g.gen), Busy, "locked")
+			}
+			if p.closeWriter(true); !valid[g] {
 				p.refused(p.resume("c", g.gen), Stale, "since generation")
 				break
 			}
@@ -91,8 +94,9 @@ func TestReturningProbeFencesNoGuest(t *testing.T) {
 	second := p.ok(p.probe("d")).Sess.Gen
 	p.closeWriter(true)
 	p.ok(p.resume("c", first))
+	p.refused(p.resume("d", second), Busy, "locked")
 	p.closeWriter(true)
-	p.refused(p.resume("d", second), Stale, "since generation")
+	p.ok(p.resume("d", second))
 	p.ok(p.resume("a", source))
 	p.ok(p.inherit("b"))
 	p.ok(p.open("b", true))

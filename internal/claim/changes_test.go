@@ -86,6 +86,38 @@ func TestG9ReturnedProbeCountsFromItsFirstChange(t *testing.T) {
 	}
 }
 
+func TestG9DisplacedGuestKeepsItsClaim(t *testing.T) {
+	for _, then := range []string{"quits", "restart", "writes"} {
+		bothWays(t, then, func(t *testing.T, r rig) {
+			first := r.a.mustBoot()
+			first.works(0, 'A')
+			first.quit()
+			r.unlocked()
+			probe := r.b.mustBoot()
+			r.b.current().stop()
+			r.unlocked()
+			g := r.a.mustBoot()
+			r.b.start().connect()
+			r.Pass(time.Second)
+			gen := r.vm().SessGen
+			if then == "restart" {
+				r.a.current().stop()
+				r.a.start().connect()
+			}
+			if r.Pass(20 * time.Second); r.vm().SessGen != gen {
+				t.Errorf("they take turns: generation %d has become %d", gen, r.vm().SessGen)
+			}
+			if then == "writes" {
+				probe.works('A', 'B')
+				g.fails()
+				return
+			}
+			probe.quit()
+			g.works('A', 'B')
+		})
+	}
+}
+
 func TestG9ConfirmedGuestNeedsNoChange(t *testing.T) {
 	bothWays(t, "stop", func(t *testing.T, r rig) {
 		old := r.a.mustBoot()
