@@ -32,7 +32,20 @@ func (w *writers) watch(identity uint64, name string) *seat {
 }
 
 // Take makes the client the disk's writer. Its error wraps syscall.EBUSY or ErrOvertaken.
-func (r *Reservation) Take() error {
+func (r *Reservation) Take() error { return r.take(true) }
+
+// Hold is Take for a client that may only read. It keeps others from writing, but overtakes none.
+// Take must precede its first change.
+func (r *Reservation) Hold() error { return r.take(false) }
+
+// Overtaken says that the disk can never be taken again.
+func (r *Reservation) Overtaken() bool {
+	r.seat.w.mu.Lock()
+	defer r.seat.w.mu.Unlock()
+	return r.seat.u.late
+}
+
+func (r *Reservation) take(writes bool) error {
 	w, u := r.seat.w, r.seat.u
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -42,8 +55,9 @@ func (r *Reservation) Take() error {
 	case u.late:
 		return ErrOvertaken
 	}
-	u.disk.writer, u.refused = u, false
-	u.writeLocked()
+	if u.disk.writer, u.refused = u, false; writes {
+		u.writeLocked()
+	}
 	return nil
 }
 

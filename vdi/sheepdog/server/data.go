@@ -118,7 +118,7 @@ func (c *conn) writeData(r *request) error {
 	if err != nil {
 		return err
 	}
-	return l.with(c, true, func(d *client.Disk) error {
+	return l.changing(c, func(d *client.Disk) error {
 		if !l.current(r, d) {
 			return sheepdog.ReadOnly
 		}
@@ -146,7 +146,7 @@ func (c *conn) discard(r *request, index uint32) error {
 	} else if err != nil {
 		return err
 	}
-	return l.with(c, true, func(d *client.Disk) error {
+	return l.changing(c, func(d *client.Disk) error {
 		off, size := uint64(index)*client.ObjectSize, d.Size()
 		if off >= size || !l.current(r, d) {
 			return nil

@@ -200,6 +200,37 @@ func TestG9SleepingLockOutlastsProbes(t *testing.T) {
 	})
 }
 
+func TestG9SleepingLockOutlastsALockThatReads(t *testing.T) {
+	runBoth(t, func(t *testing.T, w *world.World, newClient newDriver) {
+		w.Create("vm", object)
+		d := newClient(w, "a", 0).open("vm", "")
+		d.write(0, 1)
+		second := func(host string) *driver {
+			d.data.Close()
+			w.Pass(5 * time.Second)
+			other := newClient(w, host, 0).open("vm", "")
+			other.holds(0, 1)
+			return other
+		}
+		for _, host := range []string{"a", "b"} {
+			second(host).close()
+			d.write(0, 1)
+		}
+
+		other := second("b")
+		time.AfterFunc(2*time.Second, func() { other.data.Close() })
+		d.write(0, 1)
+		is(t, other.tryWrite(0, 2), sd.NotLocked)
+
+		other = second("b")
+		other.write(0, 3)
+		other.close()
+		is(t, w.Machine(0).Stop(), nil)
+		w.Machine(0).Start()
+		is(t, d.tryWrite(0, 4), sd.NotLocked)
+	})
+}
+
 func TestTakingTurnsWithNBD(t *testing.T) {
 	run(t, func(t *testing.T, w *world.World) {
 		w.Create("vm", object)

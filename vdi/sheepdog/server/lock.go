@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -39,6 +40,8 @@ type lock struct {
 	// Each request holds one unit of gate. Waking, sleeping and ending take all units.
 	gate *semaphore.Weighted
 	seat *vdi.Reservation // nil for a shared disk
+	// overtake precedes each change, and acts once for each time that the lock is awake.
+	overtake func() error
 
 	// These are guarded by locks.mu. disk and ended change only while all of gate is held, too.
 	disk     *client.Disk // nil: asleep or ended
@@ -95,6 +98,16 @@ func (l *lock) with(c *conn, data bool, f func(*client.Disk) error) error {
 			return fmt.Errorf("VDI %s: %w", l.Name, err)
 		}
 	}
+}
+
+// changing is with for a request that changes the disk's bytes.
+func (l *lock) changing(c *conn, f func(*client.Disk) error) error {
+	return l.with(c, true, func(d *client.Disk) error {
+		if err := l.overtake(); err != nil {
+			return err
+		}
+		return f(d)
+	})
 }
 
 // exclusively calls f while no request uses the disk. It is the way to wake, sleep and end.
@@ -169,7 +182,7 @@ func (l *lock) open(ctx context.Context, v *state.VDI) error {
 		// The cluster checks nothing if the lock joins a session that this node already has.
 		err = errFenced
 	case l.seat != nil:
-		if err = l.seat.Take(); err != nil {
+		if err = l.seat.Hold(); err != nil && l.seat.Overtaken() { // or it waits for a reader
 			err = fmt.Errorf("%w: %v", errFenced, err)
 		}
 	}
@@ -177,6 +190,7 @@ func (l *lock) open(ctx context.Context, v *state.VDI) error {
 		d.Close(ctx)
 		return err
 	}
+	l.overtake = sync.OnceValue(func() error { return l.all.overtake(l) })
 	l.all.change(func() { l.disk, l.Gen, l.Gateway, l.alone = d, session.Gen, c.ID(), time.Now() })
 	return nil
 }

@@ -137,7 +137,7 @@ func (ls *locks) take(c *conn, v *state.VDI, name string, shared bool) error {
 	}
 }
 
-// add tries once to make a lock. It ends the sleeping locks that the new one overtakes.
+// add tries once to make a lock. It ends the oldest sleeping ones if there are too many.
 func (ls *locks) add(c *conn, r record) error {
 	v := ls.s.c.Map().Disk(r.Name, r.Disk)
 	if v == nil {
@@ -154,7 +154,7 @@ func (ls *locks) add(c *conn, r record) error {
 	var overtaken []*lock
 	ls.change(func() {
 		for _, old := range ls.list {
-			if old.disk == nil && (old.Disk == l.Disk && !l.Shared || len(ls.list)-len(overtaken) >= locksMax) {
+			if old.disk == nil && len(ls.list)-len(overtaken) >= locksMax {
 				overtaken = append(overtaken, old)
 			}
 		}
@@ -164,6 +164,23 @@ func (ls *locks) add(c *conn, r record) error {
 		old.exclusively(c.ctx, old.end) // if this fails, the lock ends when it wakes
 	}
 	return nil
+}
+
+// overtake ends the other locks of a disk that is about to be changed (G9). They are asleep, and
+// might take this lock's generation for their own.
+func (ls *locks) overtake(l *lock) error {
+	if l.seat == nil {
+		return nil
+	}
+	err := l.seat.Take()
+	for err == nil {
+		old := ls.find(func(o *lock) bool { return o != l && o.Disk == l.Disk && o.disk == nil })
+		if old == nil {
+			break
+		}
+		err = old.exclusively(ls.s.ctx, old.end)
+	}
+	return err
 }
 
 func (ls *locks) remove(l *lock) {
