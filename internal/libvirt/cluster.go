@@ -97,10 +97,6 @@ func (s *step) handOver() error {
 		if d.kind == device || d.servedReadOnly() {
 			return nil
 		}
-		s.Handed = true
-		if err := s.enter(starting); err != nil {
-			return err
-		}
 		s.warn(s.ask(d, handoverTime, func(ctx context.Context, c Cluster) error {
 			_, err := c.HandOver(ctx, manage.HandoverRequest{Name: d.vdi, To: s.Host, Seconds: handoverTime.Seconds(), ReadOnly: d.readOnly})
 			return err
@@ -109,17 +105,36 @@ func (s *step) handOver() error {
 	})
 }
 
-// withdraw ends the handovers to this host.
-func (s *step) withdraw() error {
-	return s.eachVDI(func(d disk, _ *state.Map, v *state.VDI) error {
-		if h := v.Handover; h == nil || len(h.To) == 0 || h.To[0] != s.Host {
-			return nil
-		}
-		if err := s.propose(d, state.Command{EndHandover: &state.EndHandover{Name: v.Name}}); err != nil && !errors.Is(err, state.ErrStale) {
-			return outage{fmt.Errorf("cancel the handover of VDI %s: %w", v.Name, err)}
-		}
+func (s *step) comesHere(v *state.VDI) bool {
+	return v.Handover != nil && len(v.Handover.To) > 0 && v.Handover.To[0] == s.Host
+}
+
+// withdraw ends a VDI's handover to this host.
+func (s *step) withdraw(d disk, _ *state.Map, v *state.VDI) error {
+	if !s.comesHere(v) {
 		return nil
+	}
+	if err := s.propose(d, state.Command{EndHandover: &state.EndHandover{Name: v.Name}}); err != nil && !errors.Is(err, state.ErrStale) {
+		return outage{fmt.Errorf("cancel the handover of VDI %s: %w", v.Name, err)}
+	}
+	return nil
+}
+
+// withdrawUnused precedes a start that is no migration. With a handover that an outage or a crash
+// has left, that guest would take its disk from the running one.
+func (s *step) withdrawUnused() (refusal error) {
+	// The disks may be another server's, so a cluster that does not answer is left to confirm.
+	s.eachVDI(func(d disk, m *state.Map, v *state.VDI) error {
+		switch heir := m.HeirOf(v.Vid); {
+		case d.readOnly:
+		case heir != nil && s.comesHere(v):
+			refusal = pending{fmt.Errorf("VDI %s is being handed over to %s: see sheep vdi lock list", v.Name, heir.Owner)}
+		default:
+			refusal = s.withdraw(d, m, v)
+		}
+		return refusal
 	})
+	return refusal
 }
 
 // confirm makes a guest that has started the writer of its disks before its first write. A guest
@@ -127,6 +142,9 @@ func (s *step) withdraw() error {
 func (s *step) confirm() error {
 	s.Stamps, s.Labels = map[string]string{}, map[string]string{}
 	return s.eachVDI(func(d disk, m *state.Map, v *state.VDI) (err error) {
+		if !d.readOnly && s.comesHere(v) {
+			return s.withdraw(d, m, v)
+		}
 		w := m.WriterOf(v.Vid)
 		if d.readOnly || !m.AtLevel(7) || w == nil || !s.isHere(w.Guest) {
 			return nil

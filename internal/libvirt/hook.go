@@ -43,8 +43,7 @@ type attachment struct {
 	Announced time.Time `json:"announced,omitzero"`
 	Defined   time.Time `json:"defined,omitzero"` // when its definition had last been written then
 	Incoming  bool      `json:"incoming,omitempty"`
-	// Handed says that handovers to this host may be left. It outlasts a release in an outage.
-	Handed bool              `json:"handed,omitempty"`
+
 	Stamps map[string]string `json:"stamps,omitempty"` // of its VDIs, when it had started
 	// Labels name its QEMU as the sessions of those VDIs did then.
 	Labels map[string]string `json:"labels,omitempty"`
@@ -125,15 +124,15 @@ func (s *step) migrates() bool {
 
 func (s *step) prepare() error {
 	incoming := s.migrates()
-	s.attachment = attachment{Incoming: incoming, Handed: s.Handed}
+	s.attachment = attachment{Incoming: incoming}
 	err := s.enter(starting)
-	if err == nil && s.Handed && !incoming { // this guest would take the disks from the running one
-		err = s.awaitReady(s.withdraw)
-	}
 	if err == nil && s.hasSystemd() {
 		if err = s.locked(s.startUnits); err == nil {
 			err = s.awaitReady(s.disksReady)
 		}
+	}
+	if err == nil && !incoming {
+		err = s.awaitReady(s.withdrawUnused)
 	}
 	switch {
 	case err != nil:
@@ -149,8 +148,8 @@ func (s *step) prepare() error {
 // started never fails, since libvirt would end the guest.
 func (s *step) started() error {
 	os.Remove(s.record("starting", s.guest))
+	s.warn(s.forgetLabels())
 	if !s.Incoming {
-		s.Handed = false
 		s.warn(s.confirm())
 	}
 	s.warn(s.enter(running))
@@ -166,12 +165,8 @@ func (s *step) release() error {
 	}
 	os.Remove(s.record("starting", s.guest))
 	s.detach()
-	if s.Handed {
-		if err := s.withdraw(); err != nil {
-			s.warn(err)
-			s.attachment = attachment{Handed: true}
-			return s.enter("")
-		}
+	if s.Incoming {
+		s.warn(s.eachVDI(s.withdraw))
 	}
 	os.Remove(s.record("attachments", s.guest))
 	return nil

@@ -17,6 +17,11 @@ func TestOnlyALiveMigrationGetsAHandover(t *testing.T) {
 		"offline": func(r *rig) { r.write("/etc/libvirt/qemu/vm.xml", domain) },
 		"refused": func(r *rig) { r.Pass(patience) },
 		"failed":  func(r *rig) { r.do("prepare begin", "started begin", "release end"); r.nothingIsLeft() },
+		"the host has crashed": func(r *rig) {
+			r.do("prepare begin")
+			r.check(os.RemoveAll(r.hook.Root + nbdtab.SocketDir))
+			clear(r.active)
+		},
 		"failed in an outage": func(r *rig) {
 			r.do("prepare begin")
 			r.back = time.Now().Add(2 * time.Second)
@@ -35,6 +40,32 @@ func TestOnlyALiveMigrationGetsAHandover(t *testing.T) {
 			r.nothingIsLeft()
 		})
 	}
+}
+
+func TestStartDoesNotEndAnotherGuestsMigration(t *testing.T) {
+	run(t, "an heir", func(t *testing.T, r *rig) {
+		defer r.open("there", true)()
+		r.Propose(&state.Command{HandoverVDI: &state.HandoverVDI{Name: "vm", To: []string{"here", "program2"}, For: time.Minute}})
+		defer r.open("here", false)()
+		err := r.try("prepare begin")
+		if r.do("release end"); !strings.Contains(fmt.Sprint(err), "being handed over") || r.vm().Handover == nil {
+			t.Errorf("%v, with the handover %v", err, r.vm().Handover)
+		}
+	})
+}
+
+func TestStartInAnOutageKeepsNoHandover(t *testing.T) {
+	run(t, "by TCP", func(t *testing.T, r *rig) {
+		const disk = `<disk><source protocol='nbd' name='vm'><host name='node'/></source></disk>`
+		defer r.open("there", true)()
+		r.Propose(&state.Command{HandoverVDI: &state.HandoverVDI{Name: "vm", To: []string{"here"}, For: time.Minute}})
+		r.back = time.Now().Add(time.Second)
+		r.check(r.hook.Do(r.Ctx, "vm", "prepare begin", strings.NewReader(disk)))
+		r.Pass(time.Second)
+		if r.check(r.hook.Do(r.Ctx, "vm", "started begin", strings.NewReader(disk))); r.vm().Handover != nil {
+			t.Error("the guest can take the VDI over")
+		}
+	})
 }
 
 func TestReleaseKeepsTheHandoverToTheNextHost(t *testing.T) {
@@ -59,6 +90,7 @@ func TestG10SavedGuestResumesOnlyOnItsDisk(t *testing.T) {
 		writer := r.Machine(0).Node().Map().WriterOf(r.vm().Vid)
 		r.Propose(&state.Command{ConfirmSess: &state.ConfirmSess{Sess: writer.ID}})
 	}
+	saveInOutage := func(r *rig) { r.back = time.Now().Add(2 * time.Second); r.save() }
 	arrive := func(r *rig) {
 		r.do("release end")
 		endSource := r.open("there", true)
@@ -77,7 +109,7 @@ func TestG10SavedGuestResumesOnlyOnItsDisk(t *testing.T) {
 		"untouched":       {(*rig).save, false},
 		"read":            {func(r *rig) { r.save(); r.open("there", false)() }, false},
 		"snapshot":        {func(r *rig) { r.save(); r.Snapshot("vm", "new") }, false},
-		"outage":          {func(r *rig) { r.back = time.Now().Add(2 * time.Second); r.save() }, false},
+		"outage":          {saveInOutage, false},
 		"saved elsewhere": {func(r *rig) { r.do("release end"); r.open("there", true)() }, false},
 		"written":         {func(r *rig) { r.save(); r.open("there", true)() }, true},
 		"fenced before":   {func(r *rig) { r.open("there", true)(); r.save() }, true},
@@ -93,6 +125,13 @@ func TestG10SavedGuestResumesOnlyOnItsDisk(t *testing.T) {
 		"replugged, written": {func(r *rig) { replug(r); r.save(); r.open("here", true)() }, true},
 		"migrated":           {func(r *rig) { arrive(r); r.save() }, false},
 		"migrated, fenced":   {func(r *rig) { arrive(r); r.open("there", true)(); r.save() }, true},
+
+		"replugged, probed":        {func(r *rig) { replug(r); r.open("there", false)(); r.save() }, false},
+		"replugged, outage":        {func(r *rig) { replug(r); saveInOutage(r); r.open("there", false)() }, false},
+		"outage, written":          {func(r *rig) { saveInOutage(r); r.open("there", true)() }, true},
+		"outage, restored before":  {func(r *rig) { saveInOutage(r); live(r); r.do("release end") }, true},
+		"migrated, probed":         {func(r *rig) { arrive(r); r.open("there", false)(); r.save() }, false},
+		"migrated, fenced, probed": {func(r *rig) { arrive(r); r.open("there", true)(); r.open("here", false)(); r.save() }, true},
 
 		"managed, and a start has failed": {func(r *rig) {
 			r.write("/var/lib/libvirt/qemu/save/vm.save", "")

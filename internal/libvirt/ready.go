@@ -20,8 +20,8 @@ const (
 
 // Waiting may help against these two kinds of error, and against no other.
 type (
-	outage   struct{ error } // of the cluster or of this host's node, which all guests share
-	slowUnit struct{ error }
+	outage  struct{ error } // of the cluster or of this host's node, which all guests share
+	pending struct{ error } // of one disk
 )
 
 func isOutage(err error) bool { return errors.As(err, new(outage)) }
@@ -31,7 +31,7 @@ func isOutage(err error) bool { return errors.As(err, new(outage)) }
 func (s *step) awaitReady(check func() error) error {
 	for begun := time.Now(); ; {
 		err := check()
-		if !isOutage(err) && !errors.As(err, new(slowUnit)) || s.hostStops() {
+		if !isOutage(err) && !errors.As(err, new(pending)) || s.hostStops() {
 			return err
 		}
 		// A host with many guests does not wait for each of them in turn.
@@ -94,5 +94,5 @@ func (s *step) unitReady(d disk) error {
 	case refuses && v != nil && v.Encryption != nil && d.line.Values("key-file", "key-command") == nil:
 		return fmt.Errorf("VDI %s is encrypted, and its server cannot open it: name its key with --key-file in a line of nbdtab, and see journalctl -u '%s'", d.vdi, d.unit)
 	}
-	return slowUnit{fmt.Errorf("%s has not started: see journalctl -u '%[1]s'", d.unit)}
+	return pending{fmt.Errorf("%s has not started: see journalctl -u '%[1]s'", d.unit)}
 }

@@ -18,6 +18,8 @@ const savedVersion = 1
 type saved struct {
 	Version int               `json:"version"`
 	Stamps  map[string]string `json:"stamps"` // by VDI; "": it matches no state of the VDI
+	// Labels are those of its attachment, for the VDIs whose stamps an outage has hidden.
+	Labels map[string]string `json:"labels,omitempty"`
 }
 
 func (s *step) savedFile() string   { return s.path("/var/lib/libvirt/sheepdog", s.guest+".json") }
@@ -34,7 +36,7 @@ func (s *step) wasSaved() bool {
 
 // noteSaved stores the stamps of the guest's disks. Without the cluster, those of its start count.
 func (s *step) noteSaved() error {
-	stamps := map[string]string{}
+	stamps, labels := map[string]string{}, map[string]string{}
 	err := s.eachVDI(func(d disk, m *state.Map, v *state.VDI) error {
 		stamps[d.vdi] = s.stampLeft(d, m, v)
 		return nil
@@ -44,29 +46,44 @@ func (s *step) noteSaved() error {
 			continue
 		}
 		if first, noted := s.Stamps[d.vdi]; noted || err != nil && d.working() && (d.unit != "" || d.atNode()) {
-			stamps[d.vdi] = first
+			stamps[d.vdi], labels[d.vdi] = first, s.Labels[d.vdi]
 		}
 	}
-	return writeJSON(s.savedFile(), saved{savedVersion, stamps})
+	return writeJSON(s.savedFile(), saved{savedVersion, stamps, labels})
+}
+
+// forgetLabels is for a new QEMU of the guest, which may have the process number of the saved one.
+func (s *step) forgetLabels() error {
+	var left saved
+	if json.Unmarshal([]byte(read(s.savedFile())), &left) != nil || left.Version != savedVersion || left.Labels == nil {
+		return nil
+	}
+	left.Labels = nil
+	return writeJSON(s.savedFile(), left)
+}
+
+// sawLast says that nobody has changed a VDI since the QEMU with this label opened it. That one
+// changes the stamp itself by a replug. A device's label names no process.
+func (d disk) sawLast(label string, v *state.VDI) bool {
+	return label != "" && d.kind != device && (label == v.Tenure.Guest || label == v.LastWriter())
 }
 
 // stampLeft is the stamp of a VDI as the guest has seen it last. That is not the present one if the
 // guest had lost the VDI before it was saved.
 func (s *step) stampLeft(d disk, m *state.Map, v *state.VDI) string {
-	last := v.Tenure.Guest
 	if first, noted := s.Stamps[d.vdi]; noted {
-		// The guest itself changes the stamp by a replug. A device's label names no process.
-		if last != "" && last == s.Labels[d.vdi] && d.kind != device {
+		if d.sawLast(s.Labels[d.vdi], v) {
 			return m.Stamp(v)
 		}
 		return first
 	}
-	if w := m.WriterOf(v.Vid); w != nil {
+	last := v.LastWriter()
+	if w := m.WriterOf(v.Vid); w != nil && !v.Tentative() {
 		last = w.Guest
 	} else if !s.Incoming || d.readOnly || v.Handover != nil { // it may never have been the writer
 		last = ""
 	}
-	if last != "" && !v.Tentative() && !s.isHere(last) {
+	if last != "" && !s.isHere(last) {
 		return ""
 	}
 	return m.Stamp(v)
@@ -88,7 +105,7 @@ func (s *step) restore() error {
 	return s.awaitReady(func() error {
 		return s.eachVDI(func(d disk, m *state.Map, v *state.VDI) error {
 			switch stamp, noted := left.Stamps[d.vdi]; {
-			case !noted || stamp == m.Stamp(v):
+			case !noted || stamp == m.Stamp(v) || d.sawLast(left.Labels[d.vdi], v):
 				return nil
 			case d.kind == device && s.isServed(d): // attaching it at a boot has changed its stamp
 				return nil
