@@ -5,6 +5,7 @@
 
 ring_jobs=(cold-1 cold-32 cold-128k cached-1 cached-32 write-1 write-32 write-flush mixed-32 sustained-32)
 cached_mib=128
+ring_fill=(-size $((4 << 20)) -depth 4)
 sustained_seconds=${SUSTAINED_SECONDS:-40} # a store begins a checkpoint after 30 s at the latest
 declare -A results_of=()
 
@@ -27,6 +28,7 @@ ring_flags() {
     fsync) echo "-reads 0 -fsync" ;;
     burst-[1-9]*) echo "-reads 0 -burst -depth ${1#*-}" ;;
     guests) ;;
+    steady-*|started-*) large_flags "$1" ;;
     mixed-[1-9]*) echo "-reads 70 -depth ${1#*-}" ;;
     *) die "unknown job $1 for --ring" ;;
   esac
@@ -47,6 +49,7 @@ ring_cluster() {
     done
   done
   if [ -n "$secure" ]; then secure_up 3; else cluster_up 3; fi
+  [ -z "$large" ] || must "slow the scrub down" large_scrub
 }
 
 # without_cachestat COMMAND... runs a command with a cluster that seems to be on Linux before 6.5.
@@ -69,7 +72,7 @@ ring_offer() {
 ring_attach() {
   local who=$2 socket=$W/$2.sock
   [[ $* != *--vhost-user ]] || socket=$W/$who.ring
-  must "create" on 1 vdi create "$who" 4G
+  must "create" on 1 vdi create "$who" "$((data_mib > 4096 ? data_mib : 4096))M"
   # shellcheck disable=SC2046 # words wanted
   SHEEP_ZONE=$1 spawn $(inside "$1") sheep-nbd -a "$(addr "$1")" -t "${@:3}" "$socket" "$who" 2>"$W/$who.log"
   pids_of[$who]="${node_pid[*]} $spawned" dirs_of[$who]=$NODE_DIRS
@@ -103,7 +106,7 @@ ring_connect() {
   track $!
   exec {results}<"$W/$1.out"
   results_of[$1]=$results
-  must "fill $1" ring_load "$1" -once -reads 0 -size $((4 << 20)) -depth 4 -time 5m -calm 0s
+  must "fill $1" ring_load "$1" -once -reads 0 "${ring_fill[@]}" -time 1h -calm 0s
 }
 
 # ring_load WHO FLAG... is ring_begin and ring_result.
@@ -120,6 +123,7 @@ ring_turn() {
     cold-*|mixed-*) ring_evict "${dirs_of[$2]}" ;;
     cached-*) ring_warm "$2" || return 1 ;;
     guests*) guests_turn "$2"; return ;;
+    steady-*|started-*) large_turn "$@"; return ;;
   esac
   # shellcheck disable=SC2046 # words wanted
   ring_load "$2" $(ring_flags "$1") >>"$W/$2.turns"
@@ -176,10 +180,11 @@ ring() {
     rm -f "$W"/*.turns
     rounds=$turns servers=("${all[@]}")
     case $job in
-      sustained-*) rounds=${SUSTAINED_TURNS:-1} ;;
+      *sustained-*) rounds=${SUSTAINED_TURNS:-1} ;;
       guests*) servers=("${guest_sets[@]}") ;;
     esac
     [ -z "$delayed" ] || set_delays "${job#*@}"
+    [ -z "$large" ] || large_prepare "$job"
     for ((round = 0; round < rounds; round++)); do
       for i in "${!servers[@]}"; do
         ring_turn "$job" "${servers[round % 2 ? -1 - i : i]}" || { story_failed=1; continue 3; }
@@ -194,6 +199,7 @@ ring() {
            [[ $job != guests* || ! -s $W/$other.turns ]] || echo "mean $job $who $(paired "$who" "$other" 6)" ;;
       esac
       echo "latency $job $who $(median "$who" 2 3 4 5 6 7 1)"
+      [[ $job != *sustained-* ]] || echo "slowest $job $who $(median "$who" 8)"
       [ -z "$goroutines" ] || busiest "$job" "$who"
     done
   done

@@ -9,7 +9,8 @@
 // stamp, and ring fails if a read returns another one. It prints, with times in µs:
 //
 //	requests a second, p50, p99, the longest, the machine's CPU time for a request, the mean time,
-//	and the percentage of the processors' time that the machine's host stole
+//	and the percentage of the processors' time that the machine's host stole, and the rate of the
+//	slowest second as a share of the mean
 //
 // A write counts as one request together with the flushes and the journal's writes that follow it.
 package main
@@ -38,6 +39,8 @@ var (
 	size    = flag.Int("size", 4096, "bytes of a request")
 	depth   = flag.Int("depth", 1, "requests under way")
 	span    = flag.Int("span", 256<<20, "bytes of the disk to use")
+	stride  = flag.Int("stride", 0, "bytes from one of the blocks that are used to the next; 0: their size")
+	from    = flag.Int("from", 0, "where the span begins")
 	length  = flag.Duration("time", 2*time.Second, "how long to run")
 	once    = flag.Bool("once", false, "end early when every block was used")
 	flushed = flag.Bool("flush", false, "follow each write with a flush")
@@ -107,6 +110,7 @@ type run struct {
 	sent   int
 	wrote  bool
 	took   []time.Duration
+	ended  []time.Time
 }
 
 type slot struct {
@@ -152,10 +156,10 @@ func play(socket string) error {
 func (d *disk) measure() (err error) {
 	each := max(*size, transactionBytes)
 	if *depth < 1 || *depth > vhosttest.Slots || *size < 1 || *size%blockBytes != 0 || *span < *size || *depth*each > bufferBytes ||
-		*span/blockBytes > len(d.counts) || *fsync && *span < journalBytes {
+		*stride%blockBytes != 0 || *span < *stride || *from < 0 || (*from+*span)/blockBytes > len(d.counts) || *fsync && *span < journalBytes {
 		return fmt.Errorf("%d requests of %d bytes in %d are not possible", *depth, *size, *span)
 	}
-	r := &run{disk: d, q: d.Queues[0], blocks: rand.Perm(*span / *size), slots: make([]slot, *depth), took: make([]time.Duration, 0, 1<<16)}
+	r := &run{disk: d, q: d.Queues[0], blocks: rand.Perm(*span / max(*size, *stride)), slots: make([]slot, *depth), took: make([]time.Duration, 0, 1<<16)}
 	for i := range r.slots {
 		r.slots[i].buffer = d.buffers + uint64(i*each)
 		rand.NewChaCha8([32]byte{byte(i)}).Read(d.Memory[r.slots[i].buffer:][:each])
@@ -183,9 +187,25 @@ func (d *disk) measure() (err error) {
 		sum += t
 	}
 	slices.Sort(r.took)
-	fmt.Printf("%.1f %d %d %d %.1f %d %.0f\n", float64(n)/seconds, r.took[n/2].Microseconds(), r.took[n*99/100].Microseconds(),
-		r.took[n-1].Microseconds(), (all-(idleNow-idle))*1e6/float64(n), sum.Microseconds()/int64(n), 100*(stolenNow-stolen)/all)
+	fmt.Printf("%.1f %d %d %d %.1f %d %.0f %.2f\n", float64(n)/seconds, r.took[n/2].Microseconds(), r.took[n*99/100].Microseconds(),
+		r.took[n-1].Microseconds(), (all-(idleNow-idle))*1e6/float64(n), sum.Microseconds()/int64(n), 100*(stolenNow-stolen)/all,
+		r.slowestSecond(began))
 	return nil
+}
+
+// slowestSecond compares the whole seconds of a run. It is 1 if there is none.
+func (r *run) slowestSecond(began time.Time) float64 {
+	counts, sum := make([]int, min(*length, time.Since(began))/time.Second), 0
+	for _, t := range r.ended {
+		if i := int(t.Sub(began) / time.Second); i < len(counts) {
+			counts[i]++
+			sum++
+		}
+	}
+	if sum == 0 {
+		return 1
+	}
+	return float64(slices.Min(counts)*len(counts)) / float64(sum)
 }
 
 func (r *run) load(end time.Time) error {
@@ -207,7 +227,7 @@ func (r *run) load(end time.Time) error {
 				r.follow(a.Slot)
 				continue
 			}
-			r.took = append(r.took, now.Sub(s.began))
+			r.took, r.ended = append(r.took, now.Sub(s.began)), append(r.ended, now)
 			if now.Before(end) && (!*once || r.sent < len(r.blocks)) {
 				r.submit(a.Slot, now)
 			}
@@ -242,7 +262,7 @@ func (r *run) submit(i int, now time.Time) {
 		time.Sleep(rand.N(2 * *pause))
 		now = time.Now()
 	}
-	s, at := &r.slots[i], r.blocks[r.sent%len(r.blocks)]**size
+	s, at := &r.slots[i], *from+r.blocks[r.sent%len(r.blocks)]*max(*size, *stride)
 	r.sent++
 	if s.began = now; rand.N(100) < *reads {
 		s.read = at
