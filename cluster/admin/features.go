@@ -15,7 +15,7 @@ import (
 type Features struct {
 	// Latest returns the index of the leader's map; nil: the node's own map is the newest.
 	Latest func(ctx context.Context) (index uint64, err error)
-	// Resting reports that the node has had no work for a while, so that it is polled less often.
+	// Resting reports that the node is idle or untroubled, so that it is polled less often.
 	Resting func() bool
 	// Member reports from the node's own files that it has been part of a formatted cluster.
 	Member func() bool

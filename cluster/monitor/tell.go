@@ -55,7 +55,7 @@ func (s *Monitor) tell(ctx context.Context) {
 	}
 }
 
-// A look goes through all groups. A healthy node at rest makes one in so many.
+// A look goes through all groups. A healthy node without troubles makes one in so many.
 const restLooks = 10
 
 func (s *Monitor) say(st manage.Status) {

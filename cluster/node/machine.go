@@ -4,11 +4,11 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -40,10 +40,17 @@ func (n *Node) busy() bool { return !n.engine.Resting() || !n.Leased() }
 // processorTimes returns how long the threads of this process have run, and have waited for a
 // processor.
 func processorTimes() (ran, waited time.Duration) {
-	names, _ := filepath.Glob("/proc/self/task/*/schedstat")
-	for _, name := range names {
-		text, _ := os.ReadFile(name)
-		fields := strings.Fields(string(text))
+	threads, _ := os.ReadDir("/proc/self/task")
+	var text [80]byte
+	for _, thread := range threads {
+		// os.ReadFile would take three times the system calls, for each of hundreds of threads.
+		fd, err := syscall.Open("/proc/self/task/"+thread.Name()+"/schedstat", syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
+		if err != nil {
+			continue
+		}
+		n, _ := syscall.Read(fd, text[:])
+		syscall.Close(fd)
+		fields := strings.Fields(string(text[:max(0, n)]))
 		ran, waited = ran+time.Duration(numberAt(fields, 0)), waited+time.Duration(numberAt(fields, 1))
 	}
 	return ran, waited

@@ -281,7 +281,9 @@ func (e *Engine) Submit(r *wire.Request, b *wire.Batch) {
 
 // Frame takes what arrives on a connection that a client or a primary opened to this node.
 func (e *Engine) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
-	e.due.ticker.Rouse()
+	if f.Kind != wire.KindPing || f.Flags != 0 || len(f.Data) > 0 { // idle clients send empty pings
+		e.due.ticker.Rouse()
+	}
 	if f.Kind != wire.KindPing {
 		e.slow.exchange()
 	}

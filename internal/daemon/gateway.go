@@ -156,6 +156,11 @@ func (g *gateway) clients() []*client.Client {
 	return list
 }
 
+// waiting reports that a request of some client has been waiting for long.
+func (g *gateway) waiting() bool {
+	return slices.ContainsFunc(g.clients(), func(c *client.Client) bool { return len(c.Waits()) > 0 })
+}
+
 // resting reports that no client has had a request under way for a while.
 func (g *gateway) resting() bool {
 	return !slices.ContainsFunc(g.clients(), func(c *client.Client) bool { return !c.Resting() })

@@ -184,9 +184,10 @@ func waitOf(m *state.Map, w *wire.Wait) admin.Wait {
 	return x
 }
 
-// resting says that the node has its lease, and has seen no request and no new map for a while.
+// resting says that the node has its lease, and is idle or serves its requests without trouble.
 func (l *localNode) resting() bool {
-	return l.n.Leased() && l.n.Engine().Resting() && l.n.gateway.resting()
+	e, g := l.n.Engine(), l.n.gateway
+	return l.n.Leased() && (e.Resting() && g.resting() || len(e.Waits())+len(e.Slow())+len(l.n.Detours()) == 0 && !g.waiting())
 }
 
 // diskOf describes one disk.
