@@ -347,29 +347,27 @@ func FuzzParseIndex(f *testing.F) {
 	})
 }
 
-// A checkpoint cannot read two tables to compare them, so it writes them. The drive is full after
-// the first. The retry could read them, but a patch would contradict the table that is written.
+// A checkpoint has no memory for patches, so it writes two tables. The drive is full after the
+// first. The retry has the memory, but a patch would contradict the table that is written.
 func TestRule25RetryKeepsItsChoice(t *testing.T) {
 	sim, s := level3Store(t, func(c *Config) { c.ReserveBytes = 64 << 10 })
 	writeLayers(t, s, 0, 2, 0)
 	must(t, s.Checkpoint())
 	writeLayers(t, s, 0, 2, 1)
-	compared, written := false, 0
+	const others, secondTable = 1 << 40, 4 // after two blocks
+	s.patchBytes.Add(others)
+	written := 0
 	sim.Before(func(op, name string) error {
-		switch {
-		case written == 2 || !strings.Contains(name, "/obj/"):
-		case op == "read":
-			compared = true
-			return syscall.EIO
-		case op == "write" && compared:
-			if written++; written == 2 {
+		if op == "write" && strings.Contains(name, "/obj/") {
+			if written++; written == secondTable {
+				s.patchBytes.Add(-others)
 				return syscall.ENOSPC
 			}
 		}
 		return nil
 	})
 	must(t, s.Checkpoint())
-	if written != 2 {
+	if written <= secondTable {
 		t.Fatal("the checkpoint was not retried")
 	}
 	s, _ = reopenMetered(t, s, sim)

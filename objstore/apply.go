@@ -75,7 +75,8 @@ func (o *object) apply(e *Entry, p pos, at func(i int) uint32) {
 	case KindDelete:
 		o.drop(v, p)
 	}
-	v.version, v.changed, v.recent = e.Number, true, true
+	v.noteChange(e)
+	v.version, v.recent = e.Number, true
 	o.version = e.Number
 }
 

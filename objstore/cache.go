@@ -1,10 +1,8 @@
 package objstore
 
 import (
-	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 )
 
 // tableCache keeps the tables of objects at rest under their bound, by a
@@ -17,7 +15,7 @@ type tableCache struct {
 	count   atomic.Int64 // tables in memory
 	bare    atomic.Int64 // and those whose cells are not
 	records atomic.Int64 // kept records
-	aged    time.Time    // when cacheAge last went round; the checkpointer's
+	yielded atomic.Int64 // the part of the bound that the machine needs (Memory.Yield)
 }
 
 // tableCost is what a version's table takes in memory.
@@ -67,7 +65,7 @@ func (s *Store) cacheShrink(keep *object) {
 	if keep != nil {
 		tries = min(tries, passesPerLoad)
 	}
-	for ; tries > 0 && c.bytes() > s.tableCacheMax(); tries-- {
+	for ; tries > 0 && c.bytes() > s.tablesKept(); tries-- {
 		c.mu.Lock()
 		if len(c.clock) == 0 {
 			c.mu.Unlock()
@@ -95,29 +93,5 @@ func (s *Store) cachePass(o *object) {
 	} else if o.t != nil && !o.t.busy() && len(o.t.list) > 0 && !o.damaged {
 		s.cacheRemove(o)
 		o.t = nil
-	}
-}
-
-const (
-	ageIntervals = 4  // of CheckpointInterval between two rounds of cacheAge
-	ageFloor     = 16 // this part of TableCacheBytes stays, used or not
-)
-
-// cacheAge passes all objects now and then. So memory follows the data in use, and not all that
-// was ever written or scrubbed.
-func (s *Store) cacheAge() {
-	c := &s.tables
-	if time.Since(c.aged) < ageIntervals*s.cfg.CheckpointInterval {
-		return
-	}
-	c.aged = time.Now()
-	c.mu.Lock()
-	all := slices.Clone(c.clock)
-	c.mu.Unlock()
-	for _, o := range all {
-		if c.bytes() <= s.tableCacheMax()/ageFloor {
-			return
-		}
-		s.cachePass(o)
 	}
 }

@@ -40,6 +40,7 @@ type checkpoint struct {
 	written     int   // how many of the plans are
 	inPlace     bool  // it may write blocks to the slots that they had
 	requestsMax int64 // of the present wave
+	superseded  int64 // slots that it frees
 
 	// Shared by the workers.
 	blocksLost  atomic.Bool  // it found journaled blocks that are bad
@@ -63,18 +64,10 @@ func (c *checkpointer) try() error {
 	if err := s.Err(); err != nil {
 		return err
 	}
-	p := &checkpoint{s: s, number: c.next, began: time.Now(), complete: c.catalog.isFull() || c.rotten.Swap(false)}
-	c.next++
-	c.complete.Store(p.complete)
-	superseded := s.space.superseded.Load()
-	room, _ := s.journal.roomLeft(s.Space())
-	p.cut = s.journal.beginCut(p.number)
-	p.progress = &progress{cut: p.cut, began: p.began, budget: min(room, s.cfg.JournalBytesMax/2)}
-	c.large.Store(0)
-	p.takeGroups()
-	s.journal.endCut()
-	c.cut.Store(uint64(p.cut))
-	c.progress.Store(p.progress)
+	var p *checkpoint
+	if err := s.withoutDeferred(func() { p = c.takeCut() }); err != nil {
+		return fmt.Errorf("checkpoint %d: %w", c.next, err)
+	}
 	defer c.progress.Store(nil)
 
 	if err := p.write(); err != nil {
@@ -89,13 +82,31 @@ func (c *checkpointer) try() error {
 	s.journal.retire(p.cut)
 	s.cacheShrink(nil)
 	s.spaceChanged()
-	s.space.superseded.Add(-superseded)
+	s.space.superseded.Add(-p.superseded)
 	if p.progress.limiting.Load() {
 		c.wantNow()
 	}
 	s.counters.checkpoints.Add(1)
 	s.counters.checkpointTime.Add(int64(time.Since(p.began)))
 	return s.noteReach(p.number)
+}
+
+// takeCut begins a checkpoint.
+func (c *checkpointer) takeCut() *checkpoint {
+	s := c.s
+	p := &checkpoint{s: s, number: c.next, began: time.Now(), complete: c.catalog.isFull() || c.rotten.Swap(false)}
+	c.next++
+	c.complete.Store(p.complete)
+	p.superseded = s.space.superseded.Load()
+	room, _ := s.journal.roomLeft(s.Space())
+	p.cut = s.journal.beginCut(p.number)
+	p.progress = &progress{cut: p.cut, began: p.began, budget: min(room, s.cfg.JournalBytesMax/2)}
+	c.large.Store(0)
+	p.takeGroups()
+	s.journal.endCut()
+	c.cut.Store(uint64(p.cut))
+	c.progress.Store(p.progress)
+	return p
 }
 
 // takeGroups freezes every group that a writer has not frozen already.
@@ -289,7 +300,6 @@ func (c *checkpoint) finish() {
 		} else if len(punch) > 0 {
 			s.punch(p.o, punch)
 		}
-		p.snap.free()
 		c.progress.done.Add(workFinish)
 	}
 }

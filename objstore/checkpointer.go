@@ -134,7 +134,6 @@ func (c *checkpointer) loop() {
 			}
 		}
 		s.giveBackSpares()
-		s.cacheAge()
 		s.trimFiles(nil)
 		if !due || s.Err() != nil {
 			continue

@@ -47,8 +47,7 @@ type Config struct {
 	PendingBytesMax int64
 
 	// TableCacheBytes bounds the block tables kept in memory (256 MiB);
-	// those with changes that are not checkpointed stay beyond it. Tables that are
-	// not used for some minutes leave, down to a sixteenth of it.
+	// those with changes that are not checkpointed stay beyond it.
 	TableCacheBytes int64
 	// Memory, if set, replaces TableCacheBytes with this store's share of a budget. A small share
 	// also lowers CheckpointObjects and PendingBytesMax, and slows down writers to many objects.

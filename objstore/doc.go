@@ -23,6 +23,7 @@
 // slots of the object's file first, and only its table entries are journaled.
 // Where it can, it bypasses the page cache (writequeue.go, queuedfile.go).
 // One that will be flushed soon may be journaled whole instead (soon.go).
+// A secondary may stage a small write before it has the table (deferred.go).
 // Commit (journal.go) writes all that waits with one pwrite. Sync (sync.go)
 // makes it durable, the journal and the files of large writes side by side.
 // A checkpoint (checkpoint.go) moves the net effect to the object files and
@@ -85,6 +86,7 @@
 //	read queues     1, and 2 for each queue, from the first burst of cold reads until the disk ends
 //	tidyLoop        1, likewise: puts blocks in order and returns the space of idle objects, slowly
 //	reachLoop       1, likewise: syncs the reach, once a second at most
+//	deferredLoop    1, likewise, and at most 8 for a while: load the objects of deferred writes
 //	eachPlan        at most 3 beside the checkpointer, for the length of a wave
 //	parallel        at most 8 for the length of a sync round
 //	wakeAll         1, once, when the disk failed

@@ -90,6 +90,11 @@ func (o *object) hold() *objFile {
 // acquire opens the object's file, or makes it; the caller releases it. The
 // caller has the object pinned.
 func (s *Store) acquire(o *object, create bool) (*objFile, error) {
+	return s.acquireFor(o, create, slotRun{})
+}
+
+// acquireFor is acquire. If it opens the file, it has the drive begin to read some slots.
+func (s *Store) acquireFor(o *object, create bool, soon slotRun) (*objFile, error) {
 	o.g.mu.Lock()
 	f := o.hold()
 	o.g.mu.Unlock()
@@ -117,7 +122,7 @@ func (s *Store) acquire(o *object, create bool) (*objFile, error) {
 	if birth == 0 {
 		f, birth, err = s.createFile(o, birth)
 	} else {
-		f, err = s.openFile(o, birth, checked)
+		f, err = s.openFile(o, birth, checked, soon)
 		if create && damaged && isLost(err) {
 			f, birth, err = s.createFile(o, birth)
 		}
@@ -187,12 +192,15 @@ func (s *Store) forgetIfReplaying(f vfs.File) {
 // openFile opens the object's file and checks its header, unless that was done before. The check
 // costs a request to the drive, and a read at a file's start makes the kernel read ahead. If the
 // file is replaced later, the checksums of its blocks and the scrub reveal that.
-func (s *Store) openFile(o *object, birth uint64, checked bool) (*objFile, error) {
+func (s *Store) openFile(o *object, birth uint64, checked bool, soon slotRun) (*objFile, error) {
 	var f vfs.File
 	if err := s.lookUp("open object "+o.key.String(), func() (err error) { f, err = s.fs.Open(s.fileName(o, birth)); return }); err != nil {
 		return nil, err
 	}
 	s.forgetIfReplaying(f)
+	if soon.n > 0 {
+		_ = f.WillRead(int64(soon.slot)*BlockSize, int64(soon.n)*BlockSize)
+	}
 	if checked {
 		return newObjFile(f, o), nil
 	}

@@ -34,6 +34,8 @@ type Group struct {
 
 	miscounted bool // usage still has what a damaged object had that was copied again
 
+	deferred map[*object][]deferredWrite // deferred.go
+
 	droppedAt pos
 
 	changed    bool      // state or objects, since the last cut
@@ -149,8 +151,8 @@ func (g *Group) Objects(above uint64, yield func(ObjectInfo) bool) error {
 	}
 	list := make([]ObjectInfo, 0, len(g.objects))
 	for k, o := range g.objects {
-		if o.exists() && (o.version.LSN > above || above == 0 || o.damaged) {
-			list = append(list, ObjectInfo{Key: k, Version: o.version, Damaged: o.damaged})
+		if o.exists() && (o.newest().LSN > above || above == 0 || o.damaged) {
+			list = append(list, ObjectInfo{Key: k, Version: o.newest(), Damaged: o.damaged})
 		}
 	}
 	g.mu.Unlock()

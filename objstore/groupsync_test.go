@@ -162,6 +162,24 @@ func TestQuickSyncsEndBusy(t *testing.T) {
 	})
 }
 
+func TestBusyLastsInProportionToTheSlowSyncs(t *testing.T) {
+	for _, c := range []struct {
+		syncs      int
+		each, want time.Duration
+	}{{9, slowSync - 1, 0}, {1, slowSync, 3 * time.Second}, {1, 5 * time.Second, busyTime}, {12, syncTarget, busyTime}} {
+		synctest.Test(t, func(t *testing.T) {
+			v := newSpeed()
+			for range c.syncs {
+				time.Sleep(c.each)
+				v.measured(batchMin, c.each)
+			}
+			if got := v.busyLeft(); got != c.want {
+				t.Errorf("%d syncs of %v: busy for %v, want %v", c.syncs, c.each, got, c.want)
+			}
+		})
+	}
+}
+
 func TestRule35WriteThatAGroupSyncFlushedIsNoTornEnd(t *testing.T) {
 	besideBulk(t, 1, func(string, string) error { return nil }, func(sim *simfs.FS, cfg Config, s *Store) {
 		s.SetLevel(reachLevel)

@@ -156,7 +156,7 @@ func parseImage(b []byte) (im image, ok bool) {
 			b = b[used:]
 		}
 		if im.flags&imageStamped != 0 && !v.same {
-			if v.stamps = parseStamps(b, nil); v.stamps.at == nil {
+			if v.stamps = parseStamps(b); v.stamps.at == nil {
 				return im, false
 			}
 			b = b[v.stamps.size():]

@@ -172,6 +172,9 @@ type place struct {
 	cutting uint64 // the checkpoint that was taking its cut; 0: none was
 }
 
+// cell is where a table finds the i-th block of the record's data.
+func (p place) cell(i int) uint32 { return cellJournal | (p.data + uint32(i)*(BlockSize/recordAlign)) }
+
 // appendEntry stages an entry's record, for a small write with its data.
 func (j *journal) appendEntry(group GroupID, e *Entry) (place, error) {
 	n := frameLen(e.HeadSize()) + e.DataLen()

@@ -18,6 +18,10 @@ type need struct {
 	all     bool
 	records bool     // that of RecordVid
 	chain   []VidGen // only the vids count
+
+	// guess is where a reader's blocks lie if they were never moved (rule 3). The drive reads them
+	// together with the tables, which saves a wait (bench large, started-read-1).
+	guess slotRun
 }
 
 var needAll = need{all: true}
@@ -79,7 +83,7 @@ func (s *Store) shed(o *object) bool {
 		switch {
 		case v.recent:
 			v.recent = false
-		case v.cells != nil && !v.changed && !t.chunks[v.chunk].stale:
+		case v.cells != nil && !v.dirty() && !t.chunks[v.chunk].stale:
 			v.cells, v.stamps = nil, stamps{}
 			s.countBare(t, 1)
 		}
@@ -118,17 +122,22 @@ func (s *Store) loadBare(o *object, n need) error {
 		if v.cells != nil { // another caller was faster
 			continue
 		}
-		if stored == nil {
-			v.cells, t.leaky = new([BlocksPerObject]cell), true
-			s.tableDamaged(o)
-		} else {
-			v.cells, v.stamps = stored.cells, stored.stamps
-			s.noteStamps(v)
-			o.annex.apply(v, key)
-		}
-		s.countBare(t, -1)
+		s.fillBare(o, v, stored)
 	}
 	return nil
+}
+
+// fillBare gives a bare table what readCells has returned. Holds the group's mutex.
+func (s *Store) fillBare(o *object, v, stored *table) {
+	if stored == nil {
+		v.cells, o.t.leaky = new([BlocksPerObject]cell), true
+		s.tableDamaged(o)
+	} else {
+		v.cells, v.stamps, v.stampsStored = stored.cells, stored.stamps, stored.stamps.at != nil
+		s.noteStamps(v)
+		o.annex.apply(v, o.t.chunks[v.chunk].key)
+	}
+	s.countBare(o.t, -1)
 }
 
 // readCells reads the cells and stamps of one table of a chunk. No table and no error means that it
@@ -156,7 +165,7 @@ func (s *Store) readCells(o *object, birth uint64, at tablePlace, key tableKey) 
 	if !parseStored(b, cells, o.key, birth, at.chunk, key) {
 		return nil, nil
 	}
-	return &table{cells: cells, stamps: placeStamps(b, nil)}, nil
+	return &table{cells: cells, stamps: placeStamps(b)}, nil
 }
 
 // parseStored fills cells from a place, and says whether that holds the expected table.

@@ -15,7 +15,7 @@ func (s *Store) load(o *object, n need) error {
 		if o.g.objects[o.key] != o { // dropped meanwhile
 			return nil
 		}
-		if err := s.loadLayers(o); err != nil {
+		if err := s.loadLayers(o, n.guess); err != nil {
 			return err
 		}
 	}
@@ -32,24 +32,32 @@ func (s *Store) load(o *object, n need) error {
 
 // loadLayers finds out which layers an object has, and which slots are free. Holds the group's
 // mutex, but releases it to read.
-func (s *Store) loadLayers(o *object) (err error) {
+func (s *Store) loadLayers(o *object, guess slotRun) (err error) {
 	want, sum, birth, a := o.checkpoint, o.sum, o.birth, o.annex
 	if o.damaged {
 		a = nil
 	}
+	layer := o.deferredLayer()
 	o.g.mu.Unlock()
 	t := s.readIndex(o, a, birth, sum)
+	var deferred *table // the cells that deferred writes change, if they are not in t
+	if t != nil && t.find(layer) != nil {
+		k := t.find(layer).chunk
+		if deferred, _ = s.readCells(o, birth, tablePlace{k, t.chunks[k].side}, t.chunks[k].key); deferred == nil {
+			t = nil // all tables are read, which tells what is wrong
+		}
+	}
 	indexed, damaged := t != nil, false
 	if !indexed {
 		var keys []tableKey
-		t, keys, err = s.readTables(o, want, birth, false)
+		t, keys, err = s.readTablesFor(o, want, birth, false, guess)
 		damaged = t == nil || sumOf(keys) != sum
 		if damaged && err == nil {
 			err = s.Err() // a drive that reads nothing has lost no table
 		}
 	}
 	o.g.mu.Lock()
-	if err != nil || o.g.objects[o.key] != o || o.t != nil || o.checkpoint != want {
+	if err != nil || o.g.objects[o.key] != o || o.t != nil || o.checkpoint != want || indexed && o.deferredLayer() != layer {
 		return err // what was read says nothing
 	}
 	o.t = cmp.Or(t, &tables{})
@@ -66,6 +74,10 @@ func (s *Store) loadLayers(o *object) (err error) {
 	} else if o.wantsIndex() {
 		o.addChores(choreIndex)
 	}
+	if deferred != nil {
+		s.fillBare(o, t.find(layer), deferred)
+	}
+	o.applyDeferred()
 	return nil
 }
 
@@ -89,8 +101,13 @@ func (s *Store) tableUnreadable(o *object, err error) {
 // No tables and no error means that the file is lost. direct: from the disk,
 // whatever memory has.
 func (s *Store) readTables(o *object, want, birth uint64, direct bool) (*tables, []tableKey, error) {
+	return s.readTablesFor(o, want, birth, direct, slotRun{})
+}
+
+// readTablesFor is readTables for a caller that expects to read some slots next.
+func (s *Store) readTablesFor(o *object, want, birth uint64, direct bool, soon slotRun) (*tables, []tableKey, error) {
 	s.counters.loads.Add(1)
-	f, err := s.acquire(o, false)
+	f, err := s.acquireFor(o, false, soon)
 	switch {
 	case isLost(err):
 		s.log.Error("object's file is lost", "dir", s.cfg.Dir, "object", o.key, "group", uint32(o.g.id), "error", err,
@@ -166,7 +183,7 @@ func chooseTable(b *[2 * tableBytes]byte, key Key, birth uint64, k int, want uin
 	var heads [2]tableHead
 	best := -1
 	for side := range heads {
-		h, st := parseTable(b[side*tableBytes:(side+1)*tableBytes], nil)
+		h, st := parseTableHead(b[side*tableBytes : (side+1)*tableBytes])
 		if st != placeFree && st != placeTable || h.key != key || h.chunk != k || h.birth != birth {
 			continue
 		}
@@ -190,8 +207,11 @@ func chooseTable(b *[2 * tableBytes]byte, key Key, birth uint64, k int, want uin
 	c.key = tableKey{h.vid, h.gen, h.checkpoint}
 	v = &table{vid: h.vid, gen: h.gen, version: h.version, chunk: k, cells: new([BlocksPerObject]cell)}
 	place := b[best*tableBytes : (best+1)*tableBytes]
-	parseTable(place, v.cells)
-	v.stamps = placeStamps(place, nil)
+	if !parseCells(place, v.cells) {
+		return chunkState{held: true, side: c.side, stale: true}, nil // the sum over the tables will tell
+	}
+	v.stamps = placeStamps(place)
+	v.stampsStored = v.stamps.at != nil
 	c.owner = v
 	return c, v
 }

@@ -1,22 +1,61 @@
 package objstore
 
-import "sync/atomic"
+import (
+	"sync"
+	"sync/atomic"
+)
 
 // Memory is a budget for block tables and staged writes. The open stores that have it in their
 // Config get equal shares. Changed tables may exceed a share by half until their checkpoint.
 type Memory struct {
 	bytes  int64
 	stores atomic.Int64
+	open   sync.Map // has these stores as its keys
 }
 
 // NewMemory returns a budget of so many bytes.
 func NewMemory(bytes int64) *Memory { return &Memory{bytes: bytes} }
 
-// join is called with 1 when a store has opened, and with -1 when it closes.
-func (m *Memory) join(d int64) {
+// join is called when a store has opened.
+func (m *Memory) join(s *Store) {
 	if m != nil {
-		m.stores.Add(d)
+		m.stores.Add(1)
+		m.open.Store(s, nil)
 	}
+}
+
+// leave is called when it closes.
+func (m *Memory) leave(s *Store) {
+	if m != nil {
+		m.stores.Add(-1)
+		m.open.Delete(s)
+	}
+}
+
+// Yield is for a machine that is short of memory. It drops tables of up to so many bytes, and
+// returns their size. The stores then keep no more than they have, until a call with a negative
+// number lets them grow by so much. They may always use a sixteenth of the budget for tables.
+func (m *Memory) Yield(bytes int64) (dropped int64) {
+	each := bytes / max(1, m.stores.Load())
+	for key := range m.open.Range {
+		s := key.(*Store)
+		had := s.tables.bytes()
+		s.tables.yielded.Store(max(0, s.tableCacheMax()-had+each))
+		if bytes > 0 {
+			s.cacheShrink(nil)
+			dropped += max(0, had-s.tables.bytes())
+		}
+	}
+	return dropped
+}
+
+// keptPart of the table cache stays however short of memory the machine is.
+const keptPart = 16
+
+// tablesKept is the size above which tables leave memory now.
+func (s *Store) tablesKept() int64 {
+	most := s.tableCacheMax()
+	return max(most/keptPart, most-s.tables.yielded.Load())
 }
 
 func (m *Memory) share() int64 { return m.bytes / max(1, m.stores.Load()) }

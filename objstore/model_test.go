@@ -471,7 +471,10 @@ func (w *world) entry(gid GroupID) error {
 	w.h[gid] = append(w.h[gid], top.apply(&e, seeds))
 	w.entries++
 	e.Soon = w.soon && e.Number.LSN%2 == 0
-	err := g.Stage(&e)
+	var err error
+	if e.Number.LSN%3 == 0 || !g.StageDeferred(&e) {
+		err = g.Stage(&e)
+	}
 	w.undo(gid, err)
 	return err
 }

@@ -116,12 +116,18 @@ type table struct {
 	gen     uint64
 	version Number
 	chunk   int
-	changed bool // since the last cut
+	changed bool     // since the last cut, in a way that no patch can express
+	touched []uint16 // otherwise, the blocks that have changed since then (patch.go)
 	u       *Usage
 	recent  bool                   // used since the cache's clock hand passed
 	cells   *[BlocksPerObject]cell // nil: the table is bare (layers.go)
 	stamps  stamps                 // in memory as long as the cells are
+
+	stampsStored bool // the table in the file has stamps
 }
+
+// dirty reports whether the table has changed since the last cut.
+func (v *table) dirty() bool { return v.changed || len(v.touched) > 0 }
 
 func (t *tables) find(vid Vid) *table {
 	if i, ok := t.search(vid); ok {
@@ -150,7 +156,7 @@ func (o *object) add(vid Vid, gen uint64) *table {
 	t := o.t
 	k := t.freeChunk()
 	t.grow(k + 1)
-	v := &table{vid: vid, gen: gen, chunk: k, u: o.g.usageOf(vid, gen), cells: new([BlocksPerObject]cell)}
+	v := &table{vid: vid, gen: gen, chunk: k, changed: true, u: o.g.usageOf(vid, gen), cells: new([BlocksPerObject]cell)}
 	t.resolved = nil
 	v.u.Objects++
 	t.chunks[k].owner = v

@@ -47,7 +47,7 @@ func (a *annex) apply(v *table, stored tableKey) {
 
 // choosePatches decides for each changed table whether it is patched or written. It returns the
 // object's patches as of this checkpoint, and completes the snapshot's keys.
-func (p *plan) choosePatches(c *checkpoint, buf *planBuffer) (patches []patch) {
+func (p *plan) choosePatches(c *checkpoint) (patches []patch) {
 	s, snap := c.s, p.snap
 	for _, t := range snap.tables {
 		snap.keys[t.at.chunk].checkpoint = c.number
@@ -63,10 +63,10 @@ func (p *plan) choosePatches(c *checkpoint, buf *planBuffer) (patches []patch) {
 	for i := range snap.tables {
 		t := &snap.tables[i]
 		t.patched = false
-		if !may || t.stored.vid == 0 || len(patches) >= patchesMax || p.movedOf(i) > patchCellsMax {
+		if !may || t.stored.vid == 0 || len(patches) >= patchesMax {
 			continue
 		}
-		cells, ok := p.difference(t, buf)
+		cells, ok := p.difference(t)
 		if ok && c.admitPatch(patchCost+int64(len(cells))*patchCellSize, p.old.patchBytes()) {
 			patches = append(patches, patch{t.at.chunk, t.stored.checkpoint, t.version, cells})
 			t.patched, snap.keys[t.at.chunk] = true, t.stored
@@ -90,52 +90,40 @@ func (p *plan) changes(chunk int) bool {
 	return slices.ContainsFunc(p.snap.tables, func(t tableCopy) bool { return t.at.chunk == chunk })
 }
 
-// movedOf counts the blocks of one of the snapshot's tables that come from the journal.
-func (p *plan) movedOf(table int) (n int) {
-	for _, m := range p.moved {
-		if m.table == table {
-			n += len(m.from)
+// noteChange records which blocks an entry has changed, so that a checkpoint need not read the
+// stored table to find them (bench large). It is called before the table's version changes.
+//
+// A patch gives all its blocks the stamp of the newest (rule 34). A copy that leaves the in-sync
+// set begins a new term, so a patch within one term seldom mixes blocks that this copy has with
+// later ones.
+func (v *table) noteChange(e *Entry) {
+	v.changed = v.changed || e.Count == 0 || e.Number.Term != v.version.Term
+	for block := e.First; block < e.First+e.Count && !v.changed; block++ {
+		if !slices.Contains(v.touched, block) {
+			v.touched = append(v.touched, block)
+			v.changed = len(v.touched) > patchCellsMax
 		}
 	}
-	return n
 }
 
-// difference compares a table with the one that counts in the file, which is usually in the page
-// cache. ok is false if they differ too much, or if that one cannot be read.
-func (p *plan) difference(t *tableCopy, buf *planBuffer) (cells []patchCell, ok bool) {
-	b := buf.table[:stampsEnd]
-	if _, err := p.file.f.ReadAt(b, int64(tableSlot(t.at.chunk, t.at.side^1))*BlockSize); err != nil {
-		return nil, false
-	}
-	if !parseStored(b, &buf.cells, p.o.key, p.o.fileBirth(), t.at.chunk, t.stored) {
-		return nil, false
-	}
-	stored := placeStamps(b, &buf.stamps)
-	if t.stamps.at != nil && !t.patchKeepsStamps(stored, placeVersion(b)) {
-		return nil, false
-	}
-	var found [patchCellsMax]patchCell
-	n := 0
-	for block := range t.cells {
-		// A block that was replaced in its slot, by one with the same checksum, has the same cell.
-		from, moved := t.stamps.moved(block)
-		was, wasMoved := stored.moved(block)
-		if t.cells[block] == buf.cells[block] && (t.stamps.at == nil || t.stamps.at[block] == stored.at[block] && from == was && moved == wasMoved) {
-			continue
+// difference lists the cells that have changed since the table in the file was written: those of
+// its present patch, and the touched ones. ok is false if they are too many.
+func (p *plan) difference(t *tableCopy) (cells []patchCell, ok bool) {
+	blocks := t.touched
+	if p.old != nil {
+		for _, old := range p.old.patches {
+			if old.chunk == t.at.chunk && old.checkpoint == t.stored.checkpoint {
+				for _, c := range old.cells {
+					blocks = append(blocks, c.block)
+				}
+			}
 		}
-		if n == patchCellsMax || moved { // a patch has no sources
-			return nil, false
-		}
-		found[n] = patchCell{t.cells[block], uint16(block)}
-		n++
 	}
-	return slices.Clone(found[:n]), true
-}
-
-// patchKeepsStamps reports whether a patch would tell the blocks' ages well enough (rule 34). It
-// gives all its blocks the stamp of the newest. A copy that leaves the in-sync set begins a new
-// term, so a patch within one term seldom mixes blocks that this copy has with later ones.
-func (t *tableCopy) patchKeepsStamps(stored stamps, version Number) bool {
-	return stored.at != nil && stored.shift == t.stamps.shift && stored.merged == t.stamps.merged && stored.traced == t.stamps.traced &&
-		version.Term == t.version.Term
+	slices.Sort(blocks)
+	blocks = slices.Compact(blocks)
+	cells = make([]patchCell, len(blocks))
+	for i, block := range blocks {
+		cells[i] = patchCell{t.cells[block], block}
+	}
+	return cells, len(cells) <= patchCellsMax
 }

@@ -29,8 +29,6 @@ type moved struct {
 // planBuffer is a worker's memory for what plans write, one after the other.
 type planBuffer struct {
 	table  [tableBytes]byte
-	cells  [BlocksPerObject]cell
-	stamps [BlocksPerObject]uint16
 	blocks []byte // made when a checkpoint first moves some
 }
 
@@ -109,7 +107,7 @@ func (p *plan) write(c *checkpoint, buf *planBuffer) (err error) {
 	}
 	c.progress.done.Add(workTables)
 	if !p.patchesChosen { // a retry must not patch a table that the first attempt has written
-		p.patches, p.patchesChosen = p.choosePatches(c, buf), true
+		p.patches, p.patchesChosen = p.choosePatches(c), true
 	}
 	a := annex{patches: p.patches}
 	if a.index, err = p.writeIndex(c); err != nil {
@@ -339,7 +337,7 @@ func (p *plan) settle(m *moved) {
 	end := p.o.g.s.journal.endNow()
 	for k, from := range m.from {
 		b, slot := m.block+k, m.run.slot+uint32(k)
-		to := p.snap.tables[m.table].cells[b]
+		to := cell{cellSlot | slot, from.sum}
 		v := t.holder(p.snap.tables[m.table].t, b, from)
 		if v == nil {
 			// the record that superseded it is before the end

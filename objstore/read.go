@@ -172,7 +172,7 @@ func (p *piece) loadChain() error {
 	if p.nowait {
 		return ErrWouldBlock
 	}
-	return p.g.s.load(p.o, need{chain: p.chain})
+	return p.g.s.load(p.o, need{chain: p.chain, guess: slotRun{dataSlot(0, p.first), uint32(p.count)}})
 }
 
 // openPinned opens the object's file for somebody who will hold it next.

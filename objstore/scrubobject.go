@@ -218,7 +218,7 @@ func (l *objectScrub) tables() bool {
 			continue
 		}
 		// A changed table goes to the next checkpoint anyway, which must not just patch it.
-		c.stale, rotten = true, rotten || c.owner == nil || !c.owner.changed
+		c.stale, rotten = true, rotten || c.owner == nil || !c.owner.dirty()
 	}
 	if rotten {
 		l.found = append(l.found, flaw{block: flawTable, c: cell{sum: uint32(want)}})

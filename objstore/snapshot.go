@@ -24,6 +24,7 @@ type tableCopy struct {
 	cells   *[BlocksPerObject]cell
 	stamps  stamps   // without values below level 6
 	stored  tableKey // of the table in the file, if a patch may build on it
+	touched []uint16 // then, the blocks that have changed since the last checkpoint
 	patched bool     // it is not written (patch.go)
 }
 
@@ -56,8 +57,7 @@ func (o *object) snapshot() *snapshot {
 		switch {
 		case v == nil && c.needsMark():
 			s.marks = append(s.marks, tablePlace{k, c.next()})
-		case v != nil && (v.changed || c.stale):
-			v.changed = false
+		case v != nil && (v.dirty() || c.stale):
 			cells := cellBuffers.Get().(*[BlocksPerObject]cell)
 			*cells = *v.cells
 			copied := tableCopy{t: v, vid: v.vid, gen: v.gen, version: v.version, at: tablePlace{k, c.next()}, cells: cells}
@@ -65,10 +65,12 @@ func (o *object) snapshot() *snapshot {
 				copied.stamps = *v.stamped()
 				copied.stamps.at = stampBuffers.Get().(*[BlocksPerObject]uint16)
 				*copied.stamps.at, copied.stamps.sources = *v.stamps.at, v.stamps.sources.clone()
+				v.changed, v.stampsStored = v.changed || !v.stampsStored, true
 			}
-			if c.live && !c.stale && c.key.vid == v.vid && c.key.gen == v.gen {
-				copied.stored = c.key
+			if c.live && !c.stale && c.key.vid == v.vid && c.key.gen == v.gen && !v.changed {
+				copied.stored, copied.touched = c.key, v.touched
 			}
+			v.changed, v.touched = false, nil
 			s.tables = append(s.tables, copied)
 			s.keys[k] = tableKey{vid: v.vid, gen: v.gen}
 		case v != nil:
@@ -93,9 +95,12 @@ func (s *snapshot) eachWritten(f func(tablePlace, tableKey)) {
 	}
 }
 
+// free gives up the cells and stamps. It may be called again.
 func (s *snapshot) free() {
 	for i := range s.tables {
-		cellBuffers.Put(s.tables[i].cells)
+		if cells := s.tables[i].cells; cells != nil {
+			cellBuffers.Put(cells)
+		}
 		if at := s.tables[i].stamps.at; at != nil {
 			stampBuffers.Put(at)
 		}

@@ -19,7 +19,8 @@ type speed struct {
 	batch      atomic.Int64  // requests that one sync should cover at most
 	fixed      time.Duration // what a sync takes however small it is; 0 until batches were smallest
 
-	slowAt atomic.Pointer[time.Time] // when a sync last took slowSync
+	slowAt  atomic.Pointer[time.Time] // when a sync last took slowSync
+	busyFor atomic.Int64              // time.Duration, from then on
 
 	quick  int                       // syncs in a row that took less than quickSync
 	calmAt atomic.Pointer[time.Time] // when calmSyncs of them had last ended
@@ -39,9 +40,11 @@ const (
 	// has not been slow lately may improve faster, by a factor of speedParts with each sync.
 	speedParts = 4
 
-	// A drive counts as busy for busyTime after a sync that took slowSync, or until calmSyncs in a
-	// row were quick. Otherwise one large sync would cost every flushed write of the next minute
-	// a hand-over to another goroutine.
+	// A drive counts as busy after a sync that took slowSync. Each such sync prolongs that by
+	// busyTimes its duration, up to busyTime. It also ends when calmSyncs in a row were quick.
+	// Otherwise one large sync would cost every write of the next minute a hand-over to another
+	// goroutine (bench --ring write-1).
+	busyTimes = 15
 	slowSync  = syncTarget / 2
 	busyTime  = time.Minute
 	quickSync = slowSync / 10
@@ -65,6 +68,7 @@ func (v *speed) set(perRequest time.Duration) {
 func (v *speed) measured(requests int64, took time.Duration) {
 	if took >= slowSync {
 		now := time.Now()
+		v.busyFor.Store(int64(min(v.busyLeft()+busyTimes*took, busyTime)))
 		v.slowAt.Store(&now)
 	}
 	if v.quick++; took >= quickSync {
@@ -84,16 +88,25 @@ func (v *speed) measured(requests int64, took time.Duration) {
 	if v.batch.Load() == batchMin || took < v.fixed {
 		v.fixed = took
 	}
-	if sample < old && !v.busy() {
+	if sample < old && !v.slowLately() {
 		v.set(max(sample, old/speedParts))
 		return
 	}
 	v.set(old + (sample-old)/speedParts)
 }
 
-func (v *speed) busy() bool {
+func (v *speed) slowLately() bool {
 	at := v.slowAt.Load()
 	return at != nil && time.Since(*at) < busyTime
+}
+
+// busyLeft is how much longer the slow syncs make the drive busy.
+func (v *speed) busyLeft() time.Duration {
+	at := v.slowAt.Load()
+	if at == nil {
+		return 0
+	}
+	return max(0, time.Duration(v.busyFor.Load())-time.Since(*at))
 }
 
 // Busy says that syncs have been slow lately. The file system may then stall any write for seconds,
@@ -101,7 +114,7 @@ func (v *speed) busy() bool {
 func (s *Store) Busy() bool {
 	calm := s.sync.speed.calmAt.Load()
 	for _, v := range [2]*speed{s.sync.speed, s.checkpoints.speed} {
-		if at := v.slowAt.Load(); at != nil && (calm == nil || at.After(*calm)) && v.busy() {
+		if at := v.slowAt.Load(); at != nil && (calm == nil || at.After(*calm)) && v.busyLeft() > 0 {
 			return true
 		}
 	}

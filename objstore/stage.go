@@ -98,7 +98,7 @@ func (g *Group) stageSmall(e *Entry) error {
 		return nil
 	}
 	o.willChange()
-	o.apply(e, pl.pos, func(i int) uint32 { return cellJournal | (pl.data + uint32(i)*(BlockSize/recordAlign)) })
+	o.apply(e, pl.pos, pl.cell)
 	g.s.counters.staged.Add(1)
 	if e.Kind == KindWrite {
 		g.s.sync.turns.small.Store(true)

@@ -136,9 +136,8 @@ func (s *stamps) append(b []byte) []byte {
 	return b
 }
 
-// parseStamps reads the stamps with which b begins. They have no values if they are malformed. into
-// gets the values; nil: new memory does.
-func parseStamps(b []byte, into *[BlocksPerObject]uint16) stamps {
+// parseStamps reads the stamps with which b begins. They have no values if they are malformed.
+func parseStamps(b []byte) stamps {
 	if len(b) < stampsSize || b[8] > stampShiftMax {
 		return stamps{}
 	}
@@ -146,9 +145,7 @@ func parseStamps(b []byte, into *[BlocksPerObject]uint16) stamps {
 	if flags > stampsTraced|stampsSourced || flags&stampsSourced != 0 && len(b) < stampsSize+sourcesSize {
 		return stamps{}
 	}
-	if into == nil {
-		into = new([BlocksPerObject]uint16)
-	}
+	into := new([BlocksPerObject]uint16)
 	for i := range into {
 		into[i] = binary.LittleEndian.Uint16(b[stampsHeadSize+2*i:])
 	}
@@ -196,10 +193,10 @@ func (s *stamps) encode(place []byte) {
 }
 
 // placeStamps is parseStamps for a place whose table is valid.
-func placeStamps(place []byte, into *[BlocksPerObject]uint16) stamps {
+func placeStamps(place []byte) stamps {
 	if len(place) < stampsEnd || binary.LittleEndian.Uint32(place[tableUsed:]) != stampsMagic ||
 		binary.LittleEndian.Uint32(place[tableUsed+4:]) != stampsSum(place) {
 		return stamps{}
 	}
-	return parseStamps(place[stampsAt:], into)
+	return parseStamps(place[stampsAt:])
 }

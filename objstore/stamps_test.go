@@ -206,14 +206,14 @@ func FuzzParseStamps(f *testing.F) {
 		}
 		place := make([]byte, tableBytes)
 		s.encode(place)
-		got := placeStamps(place, nil)
+		got := placeStamps(place)
 		if valid := shift <= stampShiftMax; valid != (got.at != nil) || valid && (*got.at != *s.at || got.shift != shift || got.merged != merged) {
 			t.Fatalf("parsed as %+v", got)
 		}
-		if place[4]++; placeStamps(place, nil).at != nil {
+		if place[4]++; placeStamps(place).at != nil {
 			t.Fatal("the stamps pass for another table's")
 		}
-		parseStamps(values, nil)
+		parseStamps(values)
 		u := &Unit{Key: 1, Versions: []UnitVersion{{Vid: 1, stamps: s}, {Vid: 2, Same: true}}}
 		if again, err := ParseUnit(u.Append(nil)); (err == nil) != (got.at != nil) || err == nil && !reflect.DeepEqual(again, u) {
 			t.Fatalf("the unit is parsed as %+v: %v", again, err)

@@ -33,6 +33,7 @@ type Store struct {
 	groups      groupList
 	files       *files // of objects
 	tables      tableCache
+	deferrals   deferrals
 	cold        coldReads
 	writes      writeQueue
 	spares      spares
@@ -169,7 +170,7 @@ func Open(cfg Config) (*Store, error) {
 	}
 	s.opened.Store(true)
 	s.shareFiles(1)
-	s.cfg.Memory.join(1)
+	s.cfg.Memory.join(s)
 	s.wg.Add(5)
 	go s.behindLoop()
 	go s.checkpoints.loop()
@@ -178,6 +179,7 @@ func Open(cfg Config) (*Store, error) {
 	go s.reclaimLoop()
 	s.wg.Go(s.tidyLoop)
 	s.wg.Go(s.reachLoop)
+	s.wg.Go(s.deferredLoop)
 	return s, nil
 }
 
@@ -217,6 +219,7 @@ func newStore(cfg Config, id Identity) *Store {
 	s.shards = shard.New(s.fs, cfg.Dir, shardDrive{s})
 	s.checkpoints = newCheckpointer(s)
 	s.reach.wake, s.reach.noting, s.reach.saving = make(chan struct{}, 1), newIOMutex(), newIOMutex()
+	s.deferrals.wake, s.deferrals.loading = make(chan struct{}, 1), newIOMutex()
 	s.scrub.wake = make(chan struct{}, 1)
 	s.tidy.reordered = map[*object]time.Time{}
 	s.reclaim.wake = make(chan struct{}, 1)
@@ -340,6 +343,6 @@ func (s *Store) Close() error {
 	s.closeFiles()
 	s.checkpoints.running.Unlock()
 	s.shareFiles(-1)
-	s.cfg.Memory.join(-1)
+	s.cfg.Memory.leave(s)
 	return err
 }

@@ -162,6 +162,17 @@ const (
 
 // parseTable decodes a place; cells is filled for a table if not nil.
 func parseTable(b []byte, cells *[BlocksPerObject]cell) (h tableHead, st placeState) {
+	if cells == nil {
+		cells = new([BlocksPerObject]cell)
+	}
+	if h, st = parseTableHead(b); st == placeTable && !parseCells(b, cells) {
+		st = placeDamaged
+	}
+	return h, st
+}
+
+// parseTableHead verifies the checksum of a place, and decodes all but its cells.
+func parseTableHead(b []byte) (h tableHead, st placeState) {
 	if len(b) < tableHeadSize || allZero(b[:tableHeadSize]) {
 		return h, placeBlank
 	}
@@ -189,17 +200,21 @@ func parseTable(b []byte, cells *[BlocksPerObject]cell) (h tableHead, st placeSt
 	if h.free {
 		return h, placeFree
 	}
-	for i := range BlocksPerObject {
-		at := tableHeadSize + 8*i
-		c := cell{binary.LittleEndian.Uint32(b[at:]), binary.LittleEndian.Uint32(b[at+4:])}
-		if !c.validOnDisk() {
-			return h, placeDamaged
-		}
-		if cells != nil {
-			cells[i] = c
-		}
-	}
 	return h, placeTable
+}
+
+// parseCells decodes the cells of a place that holds a table, and reports whether all are valid.
+func parseCells(place []byte, cells *[BlocksPerObject]cell) bool {
+	b := (*[8 * BlocksPerObject]byte)(place[tableHeadSize:])
+	for i := range cells {
+		both := binary.LittleEndian.Uint64(b[8*i:])
+		c := cell{uint32(both), uint32(both >> 32)}
+		if c.at != cellAbsent && c.at != cellSlot|dataSlot(0, i) && !c.validOnDisk() {
+			return false
+		}
+		cells[i] = c
+	}
+	return true
 }
 
 func placeVersion(b []byte) Number {

@@ -132,7 +132,7 @@ func (g *Group) VersionOf(key Key) Number {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if o := g.objects[key]; o != nil {
-		return o.version
+		return o.newest()
 	}
 	return Number{}
 }
@@ -262,7 +262,7 @@ func ParseUnit(b []byte) (*Unit, error) {
 	for range n {
 		v, used, ok := parseUnitVersion(b)
 		if ok && format == unitFormat3 && !v.Same {
-			v.stamps = parseStamps(b[used:], nil)
+			v.stamps = parseStamps(b[used:])
 			used, ok = used+v.stamps.size(), v.stamps.at != nil
 		}
 		if !ok {

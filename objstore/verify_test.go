@@ -19,6 +19,8 @@ func verify(t testing.TB, s *Store) {
 func verifyStore(s *Store) error {
 	s.checkpoints.running.Lock()
 	defer s.checkpoints.running.Unlock()
+	s.deferrals.loading.Lock()
+	defer s.deferrals.loading.Unlock()
 	var unplaced, dirty, tables, bare int64
 	all := slices.Collect(maps.Values(s.groups.all))
 	for _, d := range s.groups.dropping { // they count until a checkpoint has taken the drop
@@ -32,6 +34,9 @@ func verifyStore(s *Store) error {
 			inDirty[o] = true
 		}
 		for _, o := range g.objects {
+			for _, w := range g.deferred[o] {
+				unplaced += int64(w.entry.Count)
+			}
 			if o.t == nil {
 				continue
 			}
@@ -78,7 +83,7 @@ func (o *object) cellsOf(v *table) (*[BlocksPerObject]cell, error) {
 	if stored != nil {
 		o.annex.apply(stored, c.key)
 	}
-	if stored == nil || c.key != o.t.chunks[v.chunk].key || stored.vid != v.vid || stored.version != v.version || v.changed {
+	if stored == nil || c.key != o.t.chunks[v.chunk].key || stored.vid != v.vid || stored.version != v.version || v.dirty() {
 		return nil, fmt.Errorf("vid %06x is bare, and the file does not have its table", v.vid)
 	}
 	return stored.cells, nil

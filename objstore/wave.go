@@ -35,6 +35,9 @@ func (c *checkpoint) writeWave() error {
 	}
 	err := c.s.syncPlans(wave)
 	c.s.checkpoints.speed.measured(requests, time.Since(began))
+	for _, p := range wave {
+		p.snap.free()
+	}
 	return err
 }
 

@@ -118,6 +118,7 @@ func TestR29ColdRequestsLoadInParallel(t *testing.T) {
 	for name, c := range map[string]change{
 		"write":         {3, 2, wire.KindWrite, 4096, 4096},
 		"write level 2": {2, 4, wire.KindWrite, 4096, 4096},
+		"write level 7": {7, 2, wire.KindWrite, 4096, 4096},
 		"partial write": {3, 3, wire.KindWrite, 512, 512},
 		"partial zeros": {3, 4, wire.KindZero, 512, 4096},
 		"trim":          {3, 2, wire.KindTrim, 0, 4096},
@@ -182,7 +183,7 @@ func TestR29ColdRequestsLoadInParallel(t *testing.T) {
 	}
 }
 
-// A write to a warm object follows one to a cold object of the same group, and then a flush. The
+// A write to a warm object follows a trim of a cold object of the same group, and then a flush. The
 // secondaries take all three in that order, and no node is taken out of the set.
 func TestR29BacklogKeepsTheOrder(t *testing.T) {
 	var refused atomic.Int32
@@ -200,7 +201,9 @@ func TestR29BacklogKeepsTheOrder(t *testing.T) {
 		index := w.Map().Index
 		refused.Store(0)
 		var wg sync.WaitGroup
-		wg.Go(func() { eachObject(t, 1, writer(d, 0, fill(2))) })
+		wg.Go(func() {
+			eachObject(t, 1, func(int64) error { return d.Do(&client.Op{Kind: wire.KindTrim, Len: 4096}) })
+		})
 		time.Sleep(250 * time.Millisecond) // the secondaries load the first object
 		eachObject(t, 1, writer(d, objstore.ObjectSize, fill(3)))
 		if err := d.Flush(); err != nil {
@@ -232,5 +235,46 @@ func TestR29EdgeThatChangedIsReadAgain(t *testing.T) {
 		r.disk.Holds(want, r.off(0), "two sectors")
 		thaw(r.World)
 		r.Whole()
+	})
+}
+
+// Store rule 37: the primary reads a header and a table, and nobody waits for the other drives. The
+// write is there when the primary dies just after it.
+func TestSmallWriteWaitsForNoTableOfASecondary(t *testing.T) {
+	withDisk(t, world.Options{Nodes: 3, Groups: 1, Setup: largeCache}, &state.CreateVDI{Name: "d", Size: 1 << 30}, func(t *testing.T, r *one) {
+		drives := chill(r.World, 20*time.Millisecond)
+		eachObject(t, 1, writer(r.disk, r.off(0), fill(2)))
+		var readers []*world.Machine
+		for i, drive := range drives {
+			if _, all := drive.counts(); all > 0 {
+				readers = append(readers, r.Machines()[i])
+			}
+		}
+		if len(readers) != 1 {
+			t.Fatalf("%d nodes have read their drives", len(readers))
+		}
+		readers[0].Kill()
+		r.disk.Holds(fill(2), r.off(0), "the deferred write")
+		thaw(r.World)
+		readers[0].Start()
+		r.Whole()
+	})
+}
+
+func TestIdleClientLetsNodesRest(t *testing.T) {
+	withDisk(t, world.Options{Nodes: 3, Setup: largeCache}, &state.CreateVDI{Name: "d", Size: 1 << 30}, func(t *testing.T, r *one) {
+		time.Sleep(90 * time.Second)
+		awake := 0
+		for range 50 {
+			time.Sleep(100 * time.Millisecond)
+			for _, m := range r.Machines() {
+				if !m.Node().Engine().Resting() {
+					awake++
+				}
+			}
+		}
+		if awake > 0 {
+			t.Errorf("nodes were awake in %d of 150 looks", awake)
+		}
 	})
 }

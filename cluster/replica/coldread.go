@@ -55,7 +55,10 @@ func (n holderNode) QueueRead(cold *objstore.ColdRead, r *holder.PendingRead) bo
 	return started
 }
 
-func (e *Engine) blockingRead(p *pendingRead) { e.finishRead(p, p.fetch()) }
+func (e *Engine) blockingRead(p *pendingRead) {
+	growStack(0)
+	e.finishRead(p, p.fetch())
+}
 
 // finishRead waits for the group's mutex, and answers a read.
 func (e *Engine) finishRead(p *pendingRead, err error) {

@@ -56,9 +56,19 @@ func (d *disks) loader(s *objstore.Store) *loader {
 	return v.(*loader)
 }
 
+// growStack gives a new goroutine the stack that a load takes. Growing it step by step, deep in the
+// store, takes longer than decoding the table (bench large).
+//
+//go:noinline
+func growStack(i int) byte {
+	var frame [10 << 10]byte
+	return frame[i]
+}
+
 // load brings tables into memory. Callers that need the same object take turns, so that it is read
 // once. An error is dropped: the call that needs the tables meets it again, and reports it.
 func (ld *loader) load(data *objstore.Group, t tables) {
+	growStack(0)
 	done := make(chan struct{})
 	ld.mu.Lock()
 	before := ld.running[t.key]

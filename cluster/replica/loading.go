@@ -64,7 +64,9 @@ func (l *leading) hasTables(r *wire.Request, v *view, b *wire.Batch) bool {
 	if l.tablesFor(r, v).in(l.local.data) || l.justLoaded(r) {
 		return true
 	}
-	if r.Kind != wire.KindExtents && r.Kind != wire.KindRead {
+	// Secondaries need no tables for a small write (store rule 37).
+	deferred := r.Kind == wire.KindWrite && !l.tablesFor(r, v).file && v.m.AtLevel(7)
+	if r.Kind != wire.KindExtents && r.Kind != wire.KindRead && !deferred {
 		l.announce(&r.IO, b)
 	}
 	l.loadLater(r, v, b)

@@ -162,11 +162,13 @@ func (g *group) append(c *wire.Conn, f *wire.Frame, mayWait bool, b *wire.Batch)
 	case !g.e.inUse.view().accountsFor(g.id, &en.Entry, m.Basis): // R27, R28
 		en.free()
 		g.deny(c, f, wire.StatusBehind, nil, b)
-	case !mayWait && !tablesOf(&en.Entry, g.local.store).in(g.local.data):
-		en.free()
-		return false
 	default:
-		if err := g.local.data.StagePromised(&en.Entry); err != nil {
+		if !mayWait && !tablesOf(&en.Entry, g.local.store).in(g.local.data) {
+			if !g.local.data.StageDeferred(&en.Entry) {
+				en.free()
+				return false
+			}
+		} else if err := g.local.data.StagePromised(&en.Entry); err != nil {
 			en.free()
 			g.deny(c, f, statusOf(err), []byte(err.Error()), b)
 			return true

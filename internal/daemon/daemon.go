@@ -12,6 +12,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin/page"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/internal/membudget"
 	"github.com/sheepdog-go/sheepdog/internal/version"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
@@ -127,6 +128,9 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 	n.settling.Go(func() { n.joinByToken(settle) })
 	n.settling.Go(func() { n.revive(settle) })
 	n.settling.Go(func() { n.paceScrub(settle) })
+	if o.MemoryBytes != 0 {
+		n.settling.Go(func() { membudget.Share(settle, o.Node.Store.Memory) })
+	}
 	n.settling.Go(func() {
 		if err := n.checkAfter(settle); err != nil {
 			n.broken <- err

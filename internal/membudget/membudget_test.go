@@ -75,3 +75,28 @@ func TestLimitFollowsTheLiveHeap(t *testing.T) {
 		t.Errorf("%d warnings: %s", n, &log)
 	}
 }
+
+func TestShortage(t *testing.T) {
+	for meminfo, want := range map[string]int64{
+		"MemTotal: 1600 kB\nMemFree: 1 kB\nMemAvailable:  900 kB\n":  -800 << 10,
+		"MemTotal: 1600 kB\nMemAvailable: 30 kB\n":                   70 << 10,
+		"MemTotal: 1600 kB\nMemAvailable: 30 kB\nHugetlb: 1440 kB\n": -20 << 10,
+		"MemTotal: 1073741824 kB\nMemAvailable: 0 kB\n":              reserveMax,
+	} {
+		if got, known := shortage(meminfo); got != want || !known {
+			t.Errorf("%q: got %d, %v; want %d", meminfo, got, known, want)
+		}
+	}
+	if _, known := shortage("MemTotal: 1600 kB\n"); known {
+		t.Error("a shortage is known without MemAvailable")
+	}
+}
+
+func FuzzShortage(f *testing.F) {
+	f.Add("MemTotal: 1 kB\nMemAvailable: 99999999999999999999 kB\nHugetlb: -1")
+	f.Fuzz(func(t *testing.T, meminfo string) {
+		if n, _ := shortage(meminfo); n > reserveMax {
+			t.Errorf("%d bytes are short", n)
+		}
+	})
+}
