@@ -97,6 +97,7 @@ func TestReturningProbeFencesNoGuest(t *testing.T) {
 	p.refused(p.resume("d", second), Busy, "locked")
 	p.closeWriter(true)
 	p.ok(p.resume("d", second))
+	p.closeWriter(true)
 	p.ok(p.resume("a", source))
 	p.ok(p.inherit("b"))
 	p.ok(p.open("b", true))
