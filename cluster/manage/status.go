@@ -195,6 +195,8 @@ type Self struct {
 	RoundTrips map[state.NodeID]time.Duration `json:"roundTrips,omitempty"`
 	// how often its lease has expired in the last five minutes, while it ran
 	LeasesLost int `json:"leasesLost,omitempty"`
+	// it was started with --vnodes
+	FixedVNodes bool `json:"fixedVNodes,omitempty"`
 	// what it has lately been short of; absent while it is idle and nothing is wrong
 	Strain *health.Strain `json:"strain,omitempty"`
 	// it asks for no lease, because one of its drives does not answer

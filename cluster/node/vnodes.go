@@ -8,6 +8,9 @@ import (
 	"math"
 )
 
+// FixedVNodes returns Config.FixedVNodes.
+func (n *Node) FixedVNodes() bool { return n.cfg.FixedVNodes }
+
 // SetVNodes replaces Config.VNodes until the process ends. A weight is part of a registration, so
 // the node takes a new incarnation. After a timeout the change still takes effect.
 func (n *Node) SetVNodes(ctx context.Context, vnodes int) error {

@@ -55,6 +55,8 @@ func (s *shell) original(app *cli.App, name string) {
 	instead(s.originalSpace, "node", "info")
 	instead(s.originalRecovery, "node", "recovery")
 	instead(s.originalVDIs, "vdi", "list")
+	oid := &cli.StringFlag{Name: "oid", Aliases: []string{"o"}, Usage: "only for the object with this hexadecimal `ID`"}
+	flags("vdi", "list", oid)
 	instead(func(c *cli.Context) error { return s.treeOf(c, originalLabel) }, "vdi", "tree")
 	instead(s.alterCopy(true), "vdi", "alter-copy")
 	instead(s.defaultCopies(true), "cluster", "alter-copy")
@@ -73,6 +75,7 @@ func (s *shell) original(app *cli.App, name string) {
 	flags("vdi", "restore", snapshotFlag)
 	instead(s.originalRestore, "vdi", "restore")
 	flags("cluster", "format", &cli.BoolFlag{Name: "strict", Aliases: []string{"t"}, Usage: "writes wait unless all copies are in sync"},
+		&cli.BoolFlag{Name: "fixedvnodes", Aliases: []string{"V"}, Usage: "refuse unless all nodes that store run with --vnodes"},
 		&cli.StringFlag{Name: "store", Aliases: []string{"b"}, Value: "plain", Usage: "plain or tree, which are the same here"})
 	find("node", "recovery").ArgsUsage = "[info|get-throttle|set-throttle] [MAX] [INTERVAL]"
 	add("node", &cli.Command{Name: "vnodes", Usage: "manage a node's share of the data", Subcommands: []*cli.Command{
@@ -83,6 +86,7 @@ func (s *shell) original(app *cli.App, name string) {
 		_, err := request(s, c, "", (*manage.Client).ShortStatus)
 		return err
 	}})
+	add("cluster", s.clusterSnapshotCommand())
 	recover := find("cluster", "recover")
 	recover.Subcommands = append(recover.Subcommands,
 		&cli.Command{Name: "enable", Usage: "rebuild the data of nodes that stay down", Flags: withAsk(), Action: s.originalRecover("default")},
@@ -91,7 +95,7 @@ func (s *shell) original(app *cli.App, name string) {
 	find("vdi", "object").ArgsUsage = "[location] NAME"
 	instead(s.originalObject, "vdi", "object")
 	instead(s.originalFormat, "cluster", "format")
-	add("vdi", &cli.Command{Name: "track", Usage: "who holds an object", ArgsUsage: "NAME", Flags: withAsk(snapshotFlag, index), Action: s.vdiObject})
+	add("vdi", &cli.Command{Name: "track", Usage: "who holds an object", ArgsUsage: "NAME", Flags: withAsk(snapshotFlag, index, oid), Action: s.originalTrack})
 	add("node", &cli.Command{Name: "md", Usage: "manage the drives of a node", Subcommands: []*cli.Command{
 		{Name: "info", Usage: "list the drives of the node", Action: s.originalDisks, Flags: withAsk(
 			&cli.BoolFlag{Name: "all", Aliases: []string{"A"}, Usage: "list those of all nodes"})},
@@ -124,7 +128,7 @@ var ignoredOptions = map[string]string{
 	"node recovery":           "progress,P",
 	"node md unplug":          "force,f",
 	"cluster info":            "diff,d",
-	"cluster format":          "lock,l recyclevid,R fixedvnodes,V avoid-diskfull,F block_size_shift,z=",
+	"cluster format":          "lock,l recyclevid,R avoid-diskfull,F block_size_shift,z=",
 	"cluster recover enable":  "force,f",
 	"cluster recover disable": "force,f",
 }
@@ -147,7 +151,6 @@ func hiddenFlags(options string) (flags []cli.Flag) {
 var gone = []struct{ group, name, instead string }{
 	{"node", "stat", "http://NODE:7000/metrics has these numbers"},
 	{"node", "log", "start the node with --log-level"},
-	{"cluster", "snapshot", "`sheep vdi backup` writes disks to files"},
 	{"vdi", "cache", "there is no object cache"},
 }
 

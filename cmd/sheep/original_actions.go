@@ -11,6 +11,7 @@ import (
 	"io"
 	"io/fs"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -56,6 +57,51 @@ func (s *shell) originalObject(c *cli.Context) error {
 	return s.vdiObject(c)
 }
 
+// objectID is an object's name in `vdi object`: the root of its family, and its index.
+type objectID struct{ root, index uint32 }
+
+func oidOption(c *cli.Context) (objectID, error) {
+	id, err := strconv.ParseUint(strings.TrimPrefix(c.String("oid"), "0x"), 16, 56)
+	if err != nil {
+		return objectID{}, fmt.Errorf("Invalid object id '%s': use one that `dog vdi object location` shows", c.String("oid"))
+	}
+	return objectID{uint32(id >> 32), uint32(id)}, nil
+}
+
+func (id objectID) partOf(v *state.VDI) bool {
+	return v.Root == id.root && uint64(id.index)*objectBytes < v.Size
+}
+
+// originalTrack takes -o in place of -i.
+func (s *shell) originalTrack(c *cli.Context) error {
+	if !c.IsSet("oid") {
+		return s.vdiObject(c)
+	}
+	id, invalid := oidOption(c)
+	v, err := s.find(c, c.Args().First(), c.String("snapshot"))
+	if err := cmp.Or(invalid, err, c.Set("index", fmt.Sprint(id.index))); err != nil {
+		return err
+	}
+	if !id.partOf(v) {
+		return fmt.Errorf("%s has no object %s", v.Name, c.String("oid"))
+	}
+	return s.vdiObject(c)
+}
+
+// sharingObject returns the rows whose VDIs have the object of -o.
+func (s *shell) sharingObject(c *cli.Context, rows []vdiRow) ([]vdiRow, error) {
+	id, invalid := oidOption(c)
+	m, err := request(s, c, "", (*manage.Client).Map)
+	if err := cmp.Or(invalid, err); err != nil {
+		return nil, err
+	}
+	shares := map[string]bool{}
+	for _, v := range m.VDIs {
+		shares[fmt.Sprintf("%06x", v.Vid)] = id.partOf(v)
+	}
+	return slices.DeleteFunc(rows, func(r vdiRow) bool { return !shares[r.Vid] }), nil
+}
+
 // never is after what time a node is given up while recovery is disabled.
 const never = 365 * 24 * time.Hour
 
@@ -77,6 +123,9 @@ func (s *shell) originalFormat(c *cli.Context) error {
 		return systemf("Failed to format the cluster: there is no store '%s': use plain or tree", store)
 	}
 	keep, err := copiesOption(c)
+	if err == nil && c.Bool("fixedvnodes") {
+		err = s.send(c, "Failed to format the cluster", checkFixedVNodes)
+	}
 	if err == nil && c.Bool("strict") && keep.code == "" && !c.IsSet("min-copies") {
 		err = c.Set("min-copies", fmt.Sprint(cmp.Or(keep.copies, 3)))
 	}
@@ -89,6 +138,16 @@ func (s *shell) originalFormat(c *cli.Context) error {
 	}
 	if err == nil && s.out.Buffered() == 0 { // the join token of a secure cluster stays alone
 		s.inform(c, "using backend %s store\n", store)
+	}
+	return err
+}
+
+func checkFixedVNodes(m *manage.Client, ctx context.Context) error {
+	list, err := m.Nodes(ctx)
+	for _, n := range list {
+		if n.VNodes == state.DefaultVNodes && n.Self != nil && !n.Self.FixedVNodes {
+			return fmt.Errorf("-V needs fixed shares, but %s was started without --vnodes", cmp.Or(n.Name, n.Addr()))
+		}
 	}
 	return err
 }

@@ -211,7 +211,12 @@ func (s *shell) originalVerdict(c *cli.Context, name string) {
 const blockSizeShift = 22
 
 func (s *shell) originalVDIs(c *cli.Context) error {
-	return s.listVDIs(c, func(st output.Style, rows []vdiRow) error {
+	return s.listVDIs(c, func(st output.Style, rows []vdiRow) (err error) {
+		if c.IsSet("oid") {
+			if rows, err = s.sharingObject(c, rows); err != nil {
+				return err
+			}
+		}
 		if st == output.JSON {
 			return s.printVDIs(st, rows)
 		}

@@ -43,8 +43,11 @@ func (s *shell) vdiBackup(c *cli.Context) error {
 	if _, err := s.find(c, name, snap); err != nil {
 		return err
 	}
-	if tag, named := strings.CutPrefix(from, name+":"); named && tag != "" {
+	if disk, tag, _ := strings.Cut(from, ":"); tag != "" {
 		if _, err := s.find(c, name, from); errors.Is(err, fs.ErrNotExist) { // a tag may have a colon
+			if disk != name {
+				return &coded{exitMissing, fmt.Sprintf("Failed to back up %s:%s: -F takes an earlier snapshot of %[1]s, and %[3]s is not one", name, snap, from)}
+			}
 			from = tag
 		}
 	}
@@ -53,11 +56,7 @@ func (s *shell) vdiBackup(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		defer func() {
-			end, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
-			defer cancel()
-			src.Close(end)
-		}()
+		defer closeSource(ctx, src)
 		if toStdout {
 			w, err := backup.NewWriter(s.out, src.Head)
 			if err != nil {
@@ -74,6 +73,13 @@ func (s *shell) vdiBackup(c *cli.Context) error {
 		return fmt.Errorf("Failed to back up %s:%s: %w", name, snap, err)
 	}
 	return nil
+}
+
+// closeSource also works after ctx has ended.
+func closeSource(ctx context.Context, src *backup.Source) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
+	defer cancel()
+	src.Close(ctx)
 }
 
 func (s *shell) save(ctx context.Context, src *backup.Source, w *backup.Writer) error {
