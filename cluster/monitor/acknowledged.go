@@ -44,5 +44,7 @@ func (s *Monitor) endAcknowledgements(ctx context.Context, m *state.Map, a *Asse
 // mayBeHidden reports whether a planned absence has replaced a finding about redundancy by another.
 // That finding then returns with the node.
 func mayBeHidden(code health.Code, findings []health.Finding) bool {
-	return code.Topic() == health.OnRedundancy && slices.ContainsFunc(findings, func(f health.Finding) bool { return f.Expected })
+	return code.Topic() == health.OnRedundancy && slices.ContainsFunc(findings, func(f health.Finding) bool {
+		return f.Expected && f.Code.Topic() == health.OnRedundancy
+	})
 }
