@@ -207,17 +207,23 @@ func (m *Manager) prepareRollbacks(ctx context.Context, now *state.Map, group *s
 }
 
 func (r GroupRollbackRequest) consequences(now *state.Map, targets []*state.VDI) string {
-	var words, notes []string
+	var goals, words, notes []string
+	names := map[string][]string{} // by goal
 	for i, to := range targets {
 		name, v := r.VDIs[i], now.Working(r.VDIs[i])
+		goal := strings.TrimSpace("the snapshot "+to.Tag) + " of " + units.Second(to.Frozen)
 		if r.Undo {
-			words = append(words, fmt.Sprintf("%s to its state before the rollback of %s", name, units.Second(to.Trash.Time)))
-		} else {
-			words = append(words, fmt.Sprintf("%s to its snapshot of %s", name, units.Second(to.Frozen)))
+			goal = "the state before the rollback of " + units.Second(to.Trash.Time)
+		}
+		if names[goal] = append(names[goal], name); len(names[goal]) == 1 {
+			goals = append(goals, goal)
 		}
 		if notes = append(notes, rollbackNote(now, v)); v != nil && v.Size != to.Size {
 			notes = append(notes, fmt.Sprintf(" The size of %s returns from %s to %s.", name, units.Human(v.Size), units.Human(to.Size)))
 		}
+	}
+	for _, goal := range goals {
+		words = append(words, strings.Join(names[goal], ", ")+" to "+goal)
 	}
 	fate := "are lost"
 	if now.Trashes(r.VDIs[0]) && !r.Purge {

@@ -83,7 +83,7 @@ func (s *shell) clusterInfo(c *cli.Context) error {
 		s.describeLevel(&st)
 		s.printf("%s", plain.Lines(troublesText(&st)))
 		return nil
-	case brief && st.Is == manage.Running:
+	case brief && isOrdinary(&st):
 		s.summarize(c, &st)
 	default:
 		s.describeStatus(&st)

@@ -2,11 +2,14 @@ package main
 
 import (
 	"fmt"
+	"strconv"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
@@ -24,6 +27,11 @@ func (s *shell) nodeDrain(c *cli.Context) error {
 		return usagef("%s: --undo cannot be combined with --wait", c.Command.HelpName)
 	case c.Bool("undo"):
 		return perform(s, c, fmt.Sprintf("Failed to cancel the drain of node %s", r.Node), (*manage.Client).CancelDrain, r)
+	}
+	if number, err := strconv.ParseUint(r.Node, 10, 16); err == nil {
+		if err := s.doubt(c, lookalike(s.mapForHints(c), state.NodeID(number))); err != nil {
+			return err
+		}
 	}
 	d, err := call(s, c, fmt.Sprintf("Failed to drain node %s", r.Node), (*manage.Client).DrainNode, r)
 	if err != nil {
@@ -47,6 +55,24 @@ func (s *shell) nodeDrain(c *cli.Context) error {
 		return nil
 	}
 	return err
+}
+
+// lookalike returns a warning if a node's number ends the name of another node, but not its own.
+// m may be nil.
+func lookalike(m *state.Map, id state.NodeID) string {
+	endsInID := func(n *state.Node) bool {
+		number, err := strconv.Atoi(n.Name[len(strings.TrimRight(n.Name, "0123456789")):])
+		return err == nil && number == int(id)
+	}
+	if m == nil || m.Node(id) == nil || endsInID(m.Node(id)) {
+		return ""
+	}
+	for _, n := range m.Nodes {
+		if !n.Removed && endsInID(n) {
+			return fmt.Sprintf("%d is the number of %s, not of %s.", id, m.NodeTitle(id), n.Name)
+		}
+	}
+	return ""
 }
 
 // inform prints a message for people, unless the output is for scripts.

@@ -47,6 +47,8 @@ func TestHabitsOfOtherTools(t *testing.T) {
 		{"trash rm vm", "--purge --id"}, // without it, the working VDI would go
 		{"snap protect vm@one", "needs no protection"},
 		{"node df", "node info"},
+		{"snapshot -l vm", "vdi history"},
+		{"set copies=2 vm", "alter-copy"},
 		{"pool ls", "cluster space"},
 		{"backup create vm dir", "backup run"},
 		{"vdi set copies=2 vm", "alter-copy"},

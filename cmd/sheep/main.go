@@ -70,7 +70,11 @@ func execute(ctx context.Context, app *cli.App, line []string) error {
 	case l.Path == "" && l.Pending != nil && line[len(line)-1] == "-s" && len(l.Args) == 0:
 		return usagef("%s: unknown option -s%s", name, habit("", "health"))
 	case isGroup && len(l.Args) > 0:
-		return usagef("%s: unknown command '%s'%s", name, l.Args[0], cmp.Or(habit(l.Path, l.Args...), cmdline.SuggestCommand(l.Command, l.Args[0]), seeHelp(name)))
+		typed := line[slices.Index(line, l.Args[0]):] // with options, which are qemu-img's verbs
+		if len(typed) < 2 || typed[0] != "snapshot" {
+			typed = l.Args
+		}
+		return usagef("%s: unknown command '%s'%s", name, l.Args[0], cmp.Or(habit(l.Path, typed...), cmdline.SuggestCommand(l.Command, l.Args[0]), seeHelp(name)))
 	case l.Pending != nil: // the parser would take the first argument for the value
 		return usagef("%s: %s needs a value%s", name, cmdline.Dashed(l.Pending.Names()[0]), seeHelp(name))
 	}

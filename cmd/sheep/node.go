@@ -152,7 +152,11 @@ func (s *shell) scrubInfo(nodes []admin.Node) error {
 		if !last.IsZero() {
 			when = last.Local().Format("2006-01-02 15:04")
 		}
-		t.Row(n.Ref(), when, fmt.Sprint(rounds), fmt.Sprint(blocks), fmt.Sprint(bad), fmt.Sprint(n.Self.Rot.Repaired), fmt.Sprint(n.Self.Rot.Unrepairable),
+		passes := fmt.Sprint(rounds)
+		if rounds == 0 { // the last pass may be older than the process
+			passes = "-"
+		}
+		t.Row(n.Ref(), when, passes, fmt.Sprint(blocks), fmt.Sprint(bad), fmt.Sprint(n.Self.Rot.Repaired), fmt.Sprint(n.Self.Rot.Unrepairable),
 			fmt.Sprint(n.Self.Rot.Differ))
 	}
 	return t.Write(s.out)

@@ -20,6 +20,11 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
+// isOrdinary reports whether the summary says enough. Data that moves unhindered is ordinary.
+func isOrdinary(st *manage.Status) bool {
+	return st.Is == manage.Running || st.Is == manage.Moving && len(st.Shortages) == 0
+}
+
 // summarize is `sheep status` for a cluster without trouble: eight lines, and then only what needs
 // a person.
 func (s *shell) summarize(c *cli.Context, st *manage.Status) {

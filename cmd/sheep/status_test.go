@@ -23,3 +23,9 @@ func TestAPortOfAnotherProtocolIsExplained(t *testing.T) {
 		t.Error(line)
 	}
 }
+
+func TestMovingDataIsOrdinaryUnlessItLacksSpace(t *testing.T) {
+	if !isOrdinary(&manage.Status{Is: manage.Moving}) || isOrdinary(&manage.Status{Is: manage.Moving, Shortages: make([]manage.Shortage, 1)}) {
+		t.Error("the wrong one gets the summary")
+	}
+}

@@ -27,8 +27,9 @@ type vdiDetails struct {
 	Fills   []manage.Fill   `json:"fills,omitempty"` // the restores and imports that it depends on
 	Mirror  *vdiMirror      `json:"mirror,omitempty"`
 
-	narrowed    bool   // to the only one of Snapshots
-	whereabouts string // of a deleted VDI: see whereIs
+	family      *state.Map // as the caller sees it
+	narrowed    bool       // to the only one of Snapshots
+	whereabouts string     // of a deleted VDI: see whereIs
 }
 
 // vdiMirror is a VDI's mirror set, without its other VDIs.
@@ -71,6 +72,7 @@ func (s *shell) vdiInfo(c *cli.Context) error {
 			d.whereabouts = whereIs(m, name, "")
 		}
 	}
+	nameOwners(d.family, d.Locks)
 	for _, item := range d.items(nodes) {
 		label := item.label + ":"
 		for _, line := range item.lines {
@@ -108,6 +110,7 @@ func fetchDetails(m *manage.Client, ctx context.Context, name string) (d vdiDeta
 	if err != nil {
 		return d, err
 	}
+	d.family = now
 	family := manage.Manager{Cluster: knownMap{m.Cluster, now}}
 	if d.Locks, err = family.ListLocks(ctx, struct{}{}); err != nil {
 		return d, err
@@ -159,6 +162,7 @@ func (d *vdiDetails) items(nodes string) (list []infoItem) {
 	} else {
 		add("Name", d.title())
 		add("Size", d.sizeText())
+		add("Created", d.createdText())
 	}
 	add("Copies", d.copiesText())
 	add("Health", d.healthText())
@@ -244,6 +248,23 @@ func (d *vdiDetails) sizeText() string {
 	return text
 }
 
+// createdText is exact while the map has the VDI's first entry, which goes with its first snapshot.
+func (d *vdiDetails) createdText() string {
+	oldest := d.family.Newest(d.Name)
+	if oldest == nil {
+		return ""
+	}
+	for _, v := range d.family.VDIs {
+		if v.Disk == oldest.Disk && v.Gen < oldest.Gen {
+			oldest = v
+		}
+	}
+	if oldest.Gen != oldest.Disk {
+		return units.Minute(oldest.Created) + " or earlier"
+	}
+	return units.Minute(oldest.Created)
+}
+
 func (d *vdiDetails) copiesText() string {
 	text := d.Short(cmp.Or(d.FromCopies, d.Copies)) + manage.OnDrives(d.Class)
 	if d.NextCopies > 0 {
@@ -318,25 +339,35 @@ func (m *vdiMirror) text() string {
 	return text
 }
 
+// right is the caller's right to the VDI, or to its snapshot with one of these tags or numbers.
+func (d *vdiDetails) right(snapshot ...string) state.Right {
+	if u := d.family.Access.User(d.family.Access.Viewer); u != nil {
+		return u.RightTo(d.Name, snapshot...)
+	}
+	return state.MayWrite
+}
+
 // attachLines are commands for a guest, and for a block device of this machine.
 func (d *vdiDetails) attachLines(name, nodes string) []string {
 	command := "sheep-nbd"
 	if nodes != "" {
 		command += " -a " + state.Quote(nodes)
 	}
-	onlySnapshots := d.narrowed || d.Vid == "" && len(d.Snapshots) > 0 // are shown, or granted to the caller
-	if onlySnapshots {
-		name = state.Quote(d.Snapshots[len(d.Snapshots)-1].Export)
+	socket := d.Name + ".sock"
+	if d.narrowed || d.right() == state.NoRight {
+		granted := slices.DeleteFunc(slices.Clone(d.Snapshots), func(x manage.Snapshot) bool { return d.right(x.Tag, fmt.Sprint(x.ID)) == state.NoRight })
+		if len(granted) == 0 {
+			return nil
+		}
+		snap := granted[len(granted)-1]
+		// The VDI's own guest may have the other socket.
+		name, socket = state.Quote(snap.Export), fmt.Sprintf("%s.%d.sock", d.Name, snap.ID)
 	}
-	if d.Standby || onlySnapshots {
+	if d.Standby || d.narrowed || d.right() < state.MayWrite {
 		command += " -r"
 	}
 	if d.Encryption != nil {
 		command += " --key-file KEY-FILE"
-	}
-	socket := d.Name + ".sock"
-	if d.narrowed { // the VDI's own guest may have that one
-		socket = fmt.Sprintf("%s.%d.sock", d.Name, d.Snapshots[0].ID)
 	}
 	if strings.HasPrefix(d.Name, "-") {
 		name = "-- " + name

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
@@ -27,6 +28,9 @@ func (s *shell) lockList(c *cli.Context) error {
 				return err
 			}
 		}
+	}
+	if style(c) == output.Text && !s.dog && len(locks) > 0 {
+		nameOwners(s.mapForHints(c), locks)
 	}
 	owner := "Client"
 	if s.dog {
@@ -54,6 +58,22 @@ func (s *shell) lockList(c *cli.Context) error {
 		t.Record(fields...)
 	}
 	return t.Print(s.out, style(c), locks)
+}
+
+// nameOwners replaces the addresses of nodes by their names. m may be nil.
+func nameOwners(m *state.Map, locks []manage.Lock) {
+	if m == nil {
+		return
+	}
+	names := manage.Labels{}
+	for _, n := range m.Nodes {
+		if !n.Removed && m.NodeTitle(n.ID) == n.Name {
+			names[n.Addr] = n.Name
+		}
+	}
+	for i := range locks {
+		locks[i].Owner = names.Spell(locks[i].Owner)
+	}
 }
 
 // lockAccess describes a client that is not an ordinary writer.
