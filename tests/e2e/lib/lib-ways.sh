@@ -7,7 +7,7 @@
 #   vhost                 Linux with a vhost-user disk
 #   kernel                Linux that runs sheep-nbd -c /dev/nbd0
 #   nvme                  tests/tools/nvmehost
-declare -A process=() server=() owner=() feeder=() mark=()
+declare -A process=() server=() owner=() feeder=() mark=() read_only=()
 reconnect_delay=20 server_flags=()
 
 # each FUNCTION [ARGUMENT...] calls it for each of the array guests.
@@ -20,6 +20,7 @@ type_in() { echo "$2" 1<>"$W/$1.keys"; }
 monitor() { echo "$2" 1<>"$W/$1.monitor.in"; }
 from_now() { mark[$1]=$(stat -c %s "$W/$1.out"); }
 printed() { tail -c +"$((${mark[$1]:-0} + 1))" "$W/$1.out" | grep -aE -- "$2"; } # since from_now
+run_in() { from_now "$1"; type_in "$1" "$2; echo FINISHED"; wait_until 300 printed "$1" FINISHED; }
 
 ways_prepare() {
   if [[ $ways == *vhost* || $ways == *kernel* ]]; then
@@ -41,10 +42,10 @@ server_start() {
   case $(way_of "$1") in
     plain) how=(-t -k) ;;
     direct) how=(--direct -t -k) ;;
-    vhost) how=(--vhost-user) ;;
+    vhost) how=(${read_only[$1]:+-r} --vhost-user) ;;
     kernel)
       from_now "$1"
-      type_in "$1" "/sheep-nbd -a $nodes -c /dev/nbd0 --keep-device $1 </dev/null & server=\$!; echo SERVER \$server STARTS"
+      type_in "$1" "/sheep-nbd -a $nodes -c /dev/nbd0 --keep-device ${read_only[$1]:+-r} $(vdi_of "$1") </dev/null & server=\$!; echo SERVER \$server STARTS"
       wait_until 120 printed "$1" STARTS && owner[$1]=$(printed "$1" STARTS | sed 's/.*SERVER //; s/ .*//')
       return ;;
     *) return 0 ;;
@@ -53,7 +54,7 @@ server_start() {
   server[$1]=$spawned owner[$1]=$spawned
   wait_until 60 listens_on "$W/$1.sock" "$spawned" || return
   # QEMU 7.2 never connects again if its server ends while it reconnects.
-  if [[ $1 == vhost-* && $1 != *.2 && -n ${process[$1]:-} && $(vhost_options "") != *reconnect-ms* ]]; then
+  if [[ $1 == vhost-* && $1 != *.2 && -n ${process[$1]:-} && -z ${unplugged:-} && $(vhost_options "") != *reconnect-ms* ]]; then
     wait_until 60 grep -q memfd:memory-backend "/proc/${server[$1]}/maps" && sleep 0.5
   fi
 }
@@ -64,18 +65,25 @@ server_end() { # server_end GUEST SIGNAL
   server[$1]=
 }
 
+granted() { echo "$(vdi_of "$1")${read_only[$1]:+:empty}"; }
+nvme_up() { # nvme_up GUEST [OPTION-OF-THE-GRANT]
+  wait_until 60 on 2 nvme grant --no-auth "${@:2}" "$(granted "$1")" "$(nqn "$1")" || return
+  [ -p "$W/$1.keys" ] || mkfifo "$W/$1.keys"
+  touch "$W/$1.out" && from_now "$1"
+  "$W/nvmehost" "$(nqn "$1")" "$(portal 1)" <>"$W/$1.keys" >>"$W/$1.out" 2>&1 &
+  track $!; process[$1]=$spawned
+}
+nvme_do() { from_now "$1"; type_in "$1" "$2"; wait_until 60 printed "$1" '^ok'; }
+nvme_down() { nvme_do "$1" disconnect && guest_down "$1" && wait_until 60 on 2 nvme revoke "$(granted "$1")" "$(nqn "$1")"; }
+
 # guest_up GUEST [QEMU-OPTION...] does not wait for it.
 guest_up() {
   local g=$1 way options socket=$W/$1.sock
   way=$(way_of "$g")
   mkfifo "$W/$g".{keys,monitor.in,monitor.out}
   case $way in
-    nvme)
-      wait_until 60 on 2 nvme grant --no-auth "$g" "$(nqn "$g")" || return
-      "$W/nvmehost" "$(nqn "$g")" "$(portal 1)" <>"$W/$g.keys" >>"$W/$g.out" 2>&1 &
-      track $!; process[$g]=$spawned
-      return ;;
-    vhost) read -ra options < <(MEM=128 vhost_options "$socket"); options+=(-m 128) ;;
+    nvme) nvme_up "$g"; return ;;
+    vhost) read -ra options < <(MEM=128 vhost_options "$socket"); options[-1]+=,id=disk; options+=(-m 128) ;;
     kernel) options=(-m 320 -netdev "user,id=n" -device "virtio-net-pci,netdev=n,romfile=") ;;
     *)
       [ "$way" != node ] || socket=$(node_socket "$(host_of "$g")")
@@ -118,9 +126,16 @@ dd_to() { echo "dd of=$(device_of "$1") bs=4k conv=sync,fsync oflag=direct statu
 keep_busy() {
   local lines='for i in $(seq 50); do read -t 0.2 <>/tmp/never; echo busy; done'
   case $(way_of "$1") in
-    nvme) from_now "$1"; type_in "$1" churn; wait_until 60 printed "$1" '^ok' ;;
-    vhost | kernel) type_in "$1" "mkfifo /tmp/never; while :; do $lines | $(dd_to "$1") seek=9 || { echo aio_write failed; sleep 2; }; done </dev/null &" ;;
+    nvme) nvme_do "$1" churn ;;
+    vhost | kernel) type_in "$1" "mkfifo /tmp/never; until [ -e /tmp/rest ]; do $lines | $(dd_to "$1") seek=9 || { echo aio_write failed; sleep 2; }; done </dev/null & busy=\$!" ;;
     *) while sleep 0.2; do monitor "$1" 'qemu-io d "aio_write 1M 64k"'; done & track $!; feeder[$1]=$spawned ;;
+  esac
+}
+end_busy() {
+  case $(way_of "$1") in
+    nvme) nvme_do "$1" rest ;;
+    vhost | kernel) run_in "$1" ': >/tmp/rest; wait $busy; rm /tmp/rest /tmp/never' ;;
+    *) rest "$1" ;;
   esac
 }
 rest() { [ -z "${feeder[$1]:-}" ] || { kill "${feeder[$1]}"; wait "${feeder[$1]}"; } 2>/dev/null; feeder[$1]=; }
@@ -138,7 +153,7 @@ get() {
   from_now "$1"
   case $(way_of "$1") in
     nvme) type_in "$1" "check 0" ;;
-    vhost | kernel) type_in "$1" "dd if=$(device_of "$1") of=/dev/null bs=4k count=1 iflag=direct status=none || echo read failed" ;;
+    vhost | kernel) type_in "$1" "dd if=$(device_of "$1") of=/dev/null bs=4k count=1 iflag=direct status=none && echo 'at offset 0' || echo read failed" ;;
     *) monitor "$1" 'qemu-io d "read 0 4k"' ;;
   esac
 }
