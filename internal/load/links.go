@@ -48,8 +48,8 @@ func (j *Judge) outpaced(p *Peer, peers []*Peer, now time.Time, own Own) (yes, k
 	case t.open:
 		return false, false
 	case p.rated.Before(p.since):
-		// Not even the smallest answer gets through, in a time that suffices for a whole trial. Busy
-		// drives can stall all of a node's readers, so if ours are busy, we wait for its excuse.
+		// Not even the smallest answer gets through, in a time that suffices for a whole trial.
+		// Busy drives can stall all its readers, so if ours are busy, we wait for its excuse.
 		return t.rate >= TrialBytes/rateWait.Seconds(), !own.BusyDrive && now.Sub(p.since) >= rateWait
 	}
 	return t.rate >= outpacedTimes*p.rate, true
