@@ -149,6 +149,29 @@ func TestF5TheSourceStays(t *testing.T) {
 	})
 }
 
+// TestRepeatedRestoreEndsAHold: the first command dies just after it has completed a VDI.
+func TestRepeatedRestoreEndsAHold(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.Create("vm", 2*object)
+		s.write("vm", image(2))
+		s.backUp("vm")
+		s.purge("vm")
+		for _, dies := range []bool{true, false} {
+			c := s.command()
+			defer c.cancel()
+			ctx, die := context.WithCancel(c.ctx) // the Filler does not see this one
+			defer die()
+			c.ctx = ctx
+			if c.restoreAll(s.t); dies {
+				die()
+			}
+			if err, held := c.finish(), archive.HasHolds(s.Ctx, c.From); err != nil || held != dies {
+				s.t.Fatalf("the command dies: %v; the backup is held: %v; error: %v", dies, held, err)
+			}
+		}
+	})
+}
+
 // TestF6ClonesShareTheirParent: the parent is deleted while a clone is being filled.
 func TestF6ClonesShareTheirParent(t *testing.T) {
 	withSite(t, func(s *site) {

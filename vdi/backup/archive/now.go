@@ -256,9 +256,14 @@ func (n *Now) resumeAll(ctx context.Context, to *backup.Target, p *Plan) map[*It
 	outcomes, m := map[*Item]error{}, to.Client.Map()
 	var running errgroup.Group
 	running.SetLimit(beginsMax)
+	notes, _ := n.From.NoteNames(ctx)
 	for _, it := range p.Items {
 		restores := slices.ContainsFunc(m.FillsOf(it.Name), func(v *state.VDI) bool { return v.Fill.Backup != "" })
 		if !restores || !Incomplete(m, it.Name) {
+			// The last command may have died between the end of this fill and that of its hold.
+			if it.Point != nil && m.Working(it.Name) != nil && hasHold(notes, it.Point.Head.Origin) {
+				n.release(ctx, to, it.Point.Head.Origin)
+			}
 			continue
 		}
 		running.Go(func() error {
