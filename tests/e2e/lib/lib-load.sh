@@ -24,6 +24,7 @@ can_starve() { [ -e "${starved%/*}/cpu.cfs_quota_us" ]; }
 starve() {
   local n
   mkdir -p "$starved" && echo "${1}000" >"$starved/cpu.cfs_quota_us" || return 1
+  echo 65536 >"$starved/cpu.shares" # on a busy machine they would get even less than the quota
   for n in "${@:3}"; do echo "$n" >"$starved/cgroup.procs"; done
   loops=()
   for n in $(seq "$2"); do
@@ -32,5 +33,5 @@ starve() {
     loops+=("$spawned")
   done
 }
-feed() { kill "${loops[@]}"; echo -1 >"$starved/cpu.cfs_quota_us"; }
+feed() { kill "${loops[@]}"; echo 1024 >"$starved/cpu.shares"; echo -1 >"$starved/cpu.cfs_quota_us"; }
 starved_down() { [ ! -d "$starved" ] || wait_until 20 rmdir "$starved"; }
