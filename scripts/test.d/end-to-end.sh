@@ -9,17 +9,13 @@ declare -A core=(
   [s04-kills]=""
   [s24-old-name]="nbdinfo"
   [s27-backup]=""
-  [s60-secure]="root ip nft nsenter python3 curl"
-  [s66-encrypted]="nbdinfo fio"
-  [s67-trash]="nbdinfo curl"
-  [s78-serve]="nbdinfo nbdcopy"
 )
 
 # These run alone, since they measure time. So does s14, whose nodes may fail a drive that is slow
 # for 6 s, and drive-returns, whose mounts another test's mount namespace would keep alive.
 alone='^(drive-returns|s21-upgrade.*|s01-dev|s03-guest-kill-primary|s04-kills|s05-snapshot|s06-join|s14-.*|s17-partitions|peer-network.*|two-nodes-and-a-witness|upgrade-with-a-witness|line-between-rooms)$'
 # These have a guest, which keeps a processor busy. They run one after the other.
-busy='^(s10-strangers|s11-attach|s00-rig|s02-image)$'
+busy='^(s10-strangers|s11-attach|s02-image)$'
 # These need little processor time.
 small='^(s08-bad-input|s07-same-list|s12-services|s20-two-nodes|s15-space|s25-filled|s26-mounts|s09-powercut|cinder-client|s193-storage-pods|s194-chart)$'
 
@@ -91,19 +87,28 @@ side_by_side() {
   wait "${lanes[@]}"
 }
 
+# core_tests COMMAND... runs the command beside the tests, which mostly wait. Only s01-dev has to
+# end first: it listens on the default ports, where Go tests must not find a cluster.
 core_tests() {
-  local name needs tests=()
+  local name needs first='' tests=() background
   for name in $(printf '%s\n' "${!core[@]}" | sort); do
     read -ra needs <<<"${core[$name]}"
-    can_run "$name" "${core_needs[@]}" "${needs[@]}" && tests+=("$name")
+    can_run "$name" "${core_needs[@]}" "${needs[@]}" || continue
+    if [ "$name" = s01-dev ]; then first=$name; else tests+=("$name"); fi
   done
-  [ ${#tests[@]} = 0 ] || side_by_side "${tests[@]}"
+  if [ ${#tests[@]} = 0 ] || ! build_programs; then "$@"; return; fi
+  BUSY_MACHINE=1 lane 7 "${tests[@]}" &
+  background=$!
+  [ -z "$first" ] || BUSY_MACHINE=1 end_to_end_test "$first"
+  "$@"
+  wait $background
 }
 
+# other_tests repeats the core tests that measure time, with their real limits.
 other_tests() {
   local name tests=()
   for name in $(test_files | sed 's,.*/,,' | sort); do
-    [[ -v core[$name] ]] || is_long "$name" || tests+=("$name")
+    [[ -v core[$name] && ! $name =~ $alone ]] || is_long "$name" || tests+=("$name")
   done
   side_by_side "${tests[@]}"
 }

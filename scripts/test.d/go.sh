@@ -3,9 +3,9 @@
 : "${out:?}" "${results:?}"
 
 # These packages have many goroutines, and are still quick with the race detector. Tests that import
-# the node are not, since they compile the whole program once more.
+# the node or the client are not, since they compile most of the program once more.
 # shellcheck disable=SC2034 # for scripts/test
-raced=(./{nbd,nvme,vhost}/... ./internal/direct ./cluster/{wire,lease,gossip,guard}/...)
+raced=(./{nbd,nvme,vhost}/... ./cluster/{wire,lease,gossip,guard}/...)
 
 # go_tests LABEL SECONDS ARGUMENTS... runs go test. Each test is one result. Go's own limit is the
 # shorter one, since it shows the goroutines of a test that hangs.
@@ -17,7 +17,7 @@ go_tests() {
   limited "$limit" go test -json -vet=off -count=1 -timeout $((limit - 60))s "$@" |
     "$out/report" -label "$label" "$out/go"
   status=$?
-  cat "$out/go" >>"$results"
+  flock "$results" tee -a "$results" <"$out/go" >/dev/null
   if [ $status != 0 ] && past_deadline; then
     out_of_time "${label}go test"
   elif [ $status != 0 ]; then
@@ -27,8 +27,19 @@ go_tests() {
   fi
 }
 
+# Go's build cache does not keep test binaries, but Go does not link one again that -o has kept.
+binaries=.test
+
+# package_tests SECONDS ARGUMENTS... is go_tests for many packages. Some of them wait, so one more
+# runs than there are processors.
+package_tests() { go_tests "" "$1" -p $(($(nproc) + 1)) ${binaries:+-o "$binaries/"} "${@:2}"; }
+
 short_go_tests() {
-  go_tests "" 900 -short ./...
+  local packages twins
+  mapfile -t packages < <(go list -e -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...)
+  twins=$(printf '%s\n' "${packages[@]##*/}" | sort | uniq -d)
+  [ -z "$twins" ] || { echo "No test binaries are kept, since two would be named: $twins"; binaries=; }
+  package_tests 3600 -short "${packages[@]}"
   cp "$out/go" "$out/short"
 }
 
@@ -59,7 +70,7 @@ other_go_tests() {
   # These tests get their result now.
   grep -vxFf <(grep '^SKIP' "$out/short") "$results" >"$out/kept"
   cp "$out/kept" "$results"
-  go_tests "" 1800 -run "^($names)\$" "${packages[@]}"
+  package_tests 2400 -run "^($names)\$" "${packages[@]}"
 }
 
 # repeats DRIVER SEEDS [FLAGS] runs each seed twice under tests/replay, and compares the traces.

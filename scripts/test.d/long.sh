@@ -3,7 +3,7 @@
 : "${out:?}" "${results:?}"
 
 raced_long=(./cluster/{replica,collect,transfer,erasure,holder,node} ./cluster/{admin,client}/...
-  ./nvme ./objstore/... ./vdi)
+  ./internal/direct ./nvme ./objstore/... ./vdi)
 
 # The slice ends after this many seconds, or when the whole run has taken run_seconds. A test that
 # is cut short is left out, and does not fail.

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 func load(t *testing.T) (root string, all []*mutation) {
@@ -32,13 +34,17 @@ func read(t *testing.T, path string) string {
 }
 
 func TestPatchesApply(t *testing.T) {
+	if _, err := newOverlay(load(t)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestPatchesCompile(t *testing.T) {
+	tier.Long(t)
 	root, all := load(t)
 	o, err := newOverlay(root, all)
 	if err != nil {
 		t.Fatal(err)
-	}
-	if testing.Short() {
-		return
 	}
 	path, err := o.write(t.TempDir())
 	if err != nil {

@@ -13,7 +13,7 @@
 #
 # Environment: SHEEP_BIN (folder with sheep and sheep-nbd; built from the tree when not given),
 # KEEP=1 (keep $W), STORY_LOG (file that collects the results), VERBOSE=1 (command output also of
-# checks that pass).
+# checks that pass), BUSY_MACHINE=1 (see time_limit).
 set -uo pipefail
 lib_dir=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 . "$lib_dir/../../../scripts/rig/lib.sh"
@@ -74,6 +74,10 @@ expect_rc() {
   [ "$(grep -vc "$log_line" "$W/err")" = 1 ] || { echo "stderr has $(grep -vc "$log_line" "$W/err") lines, not one"; return 1; }
   ! tail -1 "$W/err" | grep -q "$log_line" || { echo "the last line on stderr is not the error"; return 1; }
 }
+
+# time_limit SECONDS prints a limit that the product promises only if it has the machine to itself.
+# With BUSY_MACHINE=1 it is ten times as long.
+time_limit() { if [ -n "${BUSY_MACHINE:-}" ]; then echo $((10 * $1)); else echo "$1"; fi; }
 
 expect_failure() { ! "$@"; }
 below() { awk -v v="$1" -v l="$2" 'BEGIN{ if (v == "" || v + 0 >= l + 0) { print v " is not below " l; exit 1 } print v " < " l }'; }
