@@ -4,6 +4,8 @@ import (
 	"runtime"
 	"sync"
 	"testing"
+
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // heldBy fills a server with reads (or writes) of one length, of which none is answered, and
@@ -67,6 +69,7 @@ func heldBy(t *testing.T, cmd uint16, length uint32, conns, each int) (budget, m
 
 // TestBudgetIsMemory: what is held is what is charged, more or less.
 func TestBudgetIsMemory(t *testing.T) {
+	tier.Slow(t)
 	for _, c := range []struct {
 		cmd    uint16
 		length uint32

@@ -7,10 +7,13 @@ import (
 	"testing"
 	"time"
 	"unsafe"
+
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // TestListMemory: those who ask for the list and do not take it.
 func TestListMemory(t *testing.T) {
+	tier.Slow(t)
 	const exports, conns = 100_000, 64
 	mem := NewMemBackend()
 	for i := range exports {

@@ -363,6 +363,7 @@ func TestFullDisk(t *testing.T) {
 // uses it gets an error by then. The disk cannot be opened again before the call has come back
 // (rule 33), and that changes nothing of what counts.
 func TestHangs(t *testing.T) {
+	tier.Slow(t)
 	for _, op := range faultOps {
 		t.Run(op, func(t *testing.T) {
 			n := 0

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 var modelLives = flag.Int("model.lives", 12, "seeds of the model's short lives, each with 25 of them")
@@ -28,6 +30,7 @@ type lives struct {
 // every way, also one after the other with no checkpoint between, nothing that
 // was flushed is lost and nothing that was dropped comes back.
 func TestModelLives(t *testing.T) {
+	tier.Slow(t)
 	var mu sync.Mutex // guards what follows
 	kept, opens := 0, 0
 	eachOf(*modelLives, func(i int) {

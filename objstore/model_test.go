@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // The model: what a store must hold after a prefix of what was done to it.
@@ -807,6 +808,7 @@ var (
 // every k of short ones and random ones of longer ones (rules 1 to 11, 15 to
 // 17).
 func TestModelCuts(t *testing.T) {
+	tier.Slow(t)
 	var mu sync.Mutex // guards what follows
 	var entries, cuts, lives int
 	start := time.Now()

@@ -7,6 +7,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // dirty stages something that a sync has to write.
@@ -131,6 +133,7 @@ func TestSyncOfADiskThatHangs(t *testing.T) {
 // TestSyncsOfMany: everybody is answered, once, whoever makes the rounds, and what he staged before
 // is durable then. Writers who wait at the bound are let go on.
 func TestSyncsOfMany(t *testing.T) {
+	tier.Slow(t)
 	_, _, s := simStore(t, func(c *Config) { c.DirtyBytesMax = 1 << 20 })
 	const each = 200
 	var wg sync.WaitGroup

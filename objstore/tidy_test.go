@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // background is the default intervals and speed, without rounds of the scrub.
@@ -160,6 +161,7 @@ func TestRule27LeavesBadBlocksAndFullDrives(t *testing.T) {
 }
 
 func TestRule27DeadTablesGo(t *testing.T) {
+	tier.Slow(t)
 	const layers = 12
 	sim, s := level3Store(t, nil)
 	empty := usedBesideJournal(sim, s)

@@ -15,6 +15,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 	"github.com/sheepdog-go/sheepdog/vdi/crypt"
 )
@@ -79,6 +80,7 @@ func someChange(rnd *rand.Rand, model []byte) *client.Op {
 // TestEncryptedDiskFollowsModel: changes that overlap are under way together on two Disks, while
 // messages are late, connections break, a node dies and all lose power.
 func TestEncryptedDiskFollowsModel(t *testing.T) {
+	tier.Slow(t)
 	o, set := faulty()
 	run(t, o, func(t *testing.T, w *world.World) {
 		c, keys := w.Program("guest").Client, makeSecret(w, false)

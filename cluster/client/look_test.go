@@ -11,6 +11,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -20,6 +21,7 @@ const object = client.ObjectSize
 // and not one for each object; and nothing is made. A cluster that nodes of the first release may
 // join is asked for each object.
 func TestLargeZerosOfNothing(t *testing.T) {
+	tier.Slow(t)
 	for _, level := range []int{2, 1} {
 		synctest.Test(t, func(t *testing.T) {
 			w := world.New(t, world.Options{})

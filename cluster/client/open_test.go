@@ -14,6 +14,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -146,6 +147,7 @@ func elsewhere(w *world.World, name string) (block int, at *world.Machine) {
 // TestR17RetainedOutlivesTheLastClose: a VM's connections end while a group is out of service,
 // which resumes without what it had not flushed.
 func TestR17RetainedOutlivesTheLastClose(t *testing.T) {
+	tier.Slow(t)
 	each(t, alone, func(t *testing.T, w *world.World, c *client.Client) {
 		block, at := stuck(t, w, c)
 		open(t, c, "alpha").Close(w.Ctx) // and once more
@@ -170,6 +172,7 @@ func TestR17RetainedOutlivesTheLastClose(t *testing.T) {
 
 // TestR17LastFlushGoesOnAfterTheLastClose: the session ends by itself, with everything durable.
 func TestR17LastFlushGoesOnAfterTheLastClose(t *testing.T) {
+	tier.Slow(t)
 	each(t, alone, func(t *testing.T, w *world.World, c *client.Client) {
 		block, at := stuck(t, w, c)
 		time.Sleep(30 * time.Second)

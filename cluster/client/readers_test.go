@@ -8,6 +8,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -45,6 +46,7 @@ func collected(w *world.World, vid uint32) func() bool {
 // A retention rule deletes a snapshot while two backups read it, and takes the next one of that
 // name. Both backups come to their end; then the space is given back.
 func TestReadersKeepADeletedSnapshot(t *testing.T) {
+	tier.Slow(t)
 	run(t, world.Options{}, func(t *testing.T, w *world.World) {
 		vid := monday(t, w)
 		a, b := w.Program("backup").Client, w.Machine(1).Gateway()

@@ -9,6 +9,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -92,6 +93,7 @@ func TestR22SnapshotIsFollowed(t *testing.T) {
 // its node's power, is sent again and durable before the vid is frozen, while new writes wait. The
 // power goes before the snapshot is asked for, or while it is taken.
 func TestR22LostWritesComeBeforeTheSnapshot(t *testing.T) {
+	tier.Slow(t)
 	for _, before := range []bool{true, false} {
 		o, fate := faulty()
 		o.Copies = 1

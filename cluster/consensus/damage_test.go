@@ -24,6 +24,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/memnet"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 func ok(t testing.TB, errs ...error) {
@@ -68,6 +69,7 @@ func sameContent(a, b medium.Content) bool {
 // Every flip is either detected or changes nothing that raft reads. All bits of the pages' headers
 // and of the meta pages are tried, and one bit of every other byte.
 func TestNoBitFlipInTheLogGoesUnnoticed(t *testing.T) {
+	tier.Slow(t)
 	b, want := sampleLog(t)
 	f := must(openBoltFile(bytes.NewReader(b), int64(len(b))))
 	ok(t, f.each(func(string, []byte, []byte) error { return nil }))
@@ -155,6 +157,7 @@ func TestOlderProgramsShareTheLog(t *testing.T) {
 
 // The parser is stricter than bbolt. It must accept every file that an older program can leave.
 func TestIntactLogsAreAccepted(t *testing.T) {
+	tier.Slow(t)
 	d, rng := &directory{path: t.TempDir()}, rand.New(rand.NewPCG(1, 1))
 	b := must(raftboltdb.New(raftboltdb.Options{Path: d.file(LogName), BoltOptions: boltOptions(), NoSync: true}))
 	defer b.Close()

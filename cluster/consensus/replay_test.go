@@ -4,10 +4,13 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // A dozen guests with snapshot rules, backups and a mirror cause two commands a second.
 func TestStartReplaysOnlyTheLastMinutes(t *testing.T) {
+	tier.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		const perMinute = 120
 		x := newTrio(t)

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 func rule(t *testing.T, text string) Rule {
@@ -138,6 +140,7 @@ func kept(r Rule, now time.Time, points []time.Time) (list []time.Time) {
 // TestClockChanges: a clock that is set forth and back, by any time, never makes fewer points stay
 // than the rule's numbers, as long as there are as many.
 func TestClockChanges(t *testing.T) {
+	tier.Slow(t)
 	r := rule(t, "24 hourly, 7 daily, 4 weekly")
 	for seed := range uint64(100) {
 		rnd := rand.New(rand.NewPCG(seed, 2))

@@ -13,6 +13,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -64,6 +65,7 @@ func (m *machine) rotten(n int) (flipped int) {
 // What the scrub of a node finds on its disk is repaired, whether the node is the group's primary
 // or a secondary. Nobody reads or asks.
 func TestScrubbedRotIsRepaired(t *testing.T) {
+	tier.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		w, want := filled(t)
 		defer w.endAll()

@@ -86,6 +86,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/tests/seeded"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 var (
@@ -101,6 +102,7 @@ var (
 )
 
 func TestSimulation(t *testing.T) {
+	tier.Slow(t)
 	gc := debug.SetGCPercent(400) // a run holds little, and makes much garbage
 	t.Cleanup(func() { debug.SetGCPercent(gc) })
 	covered := seeded.Cover(t)

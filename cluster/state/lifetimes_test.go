@@ -5,6 +5,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // lifetimes assigns each field of VDI to what it describes.
@@ -263,6 +265,7 @@ var transitions = []struct {
 // The recorded histories of levels 3 to 5 have these commands too, so the results are also those
 // of the releases.
 func TestWhatADiskKeeps(t *testing.T) {
+	tier.Slow(t)
 	for _, x := range transitions {
 		for level := max(x.level, 3); level <= NewestLevel; level++ {
 			t.Run(fmt.Sprintf("%s at level %d", x.name, level), func(t *testing.T) {

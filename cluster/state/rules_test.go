@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // cluster makes a formatted cluster of n nodes in service.
@@ -585,6 +587,7 @@ func TestOpeningGivenUp(t *testing.T) {
 
 // TestRecent: a proposer that asks again is told what was done the first time.
 func TestRecent(t *testing.T) {
+	tier.Slow(t)
 	m, _ := cluster(t, 1, 1, 1)
 	c := Command{ID: "once", CreateVDI: &CreateVDI{Name: "a", Size: 512}}
 	m, first := must(t, m, c)

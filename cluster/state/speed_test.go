@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // large is a cluster of 30 nodes with 2,048 groups and 10,000 VDIs.
@@ -128,6 +130,7 @@ func BenchmarkLookup(b *testing.B) {
 // Test300 grows a cluster to 300 nodes, kills a tenth of it and heals it, and says how long that
 // takes and how large the state is.
 func Test300(t *testing.T) {
+	tier.Slow(t)
 	m, all := cluster(t, 3, 3, 0)
 	const limit = time.Second
 	var slowest time.Duration

@@ -3,6 +3,8 @@ package state
 import (
 	"math/rand/v2"
 	"testing"
+
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 func newTenure(t *testing.T) *passed {
@@ -36,6 +38,7 @@ func (p *passed) closeWriter(silent bool) {
 // In any order of events, a guest resumes unless another has written since its open, or the writer
 // has returned. It waits for one that has displaced it. The stamp changes exactly with the writer.
 func TestTenureAgainstAModel(t *testing.T) {
+	tier.Slow(t)
 	type guest struct{ gen uint64 }
 	p, random := newTenure(t), rand.New(rand.NewPCG(1, 2))
 	newest := &guest{p.vm().SessGen}

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // trashCommand reads one line of a story. "-" stands for an empty word.
@@ -220,6 +222,7 @@ func TestViewsHideTheTrash(t *testing.T) {
 
 // Whatever commands come, the map stays valid, and nothing is lost that was not purged.
 func TestTrashLosesNothing(t *testing.T) {
+	tier.Slow(t)
 	verbs := strings.Fields("create create delete delete-all clone adopt rollback undo undelete undelete undelete-oldest rename snapshot snapshot")
 	for seed := range uint64(12) {
 		r, m := rand.New(rand.NewPCG(seed, 0)), story(t, 3)

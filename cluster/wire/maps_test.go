@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // mapTaker reads the maps that a connection brings.
@@ -54,6 +55,7 @@ func largeMap(size int) *state.Map {
 }
 
 func TestMapsOfEverySizeArrive(t *testing.T) {
+	tier.Slow(t)
 	for _, size := range []int{0, mapPartBytes / 2, 3 * mapPartBytes} {
 		m := largeMap(size)
 		want, err := state.EncodeMap(m)

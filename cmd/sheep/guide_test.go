@@ -9,9 +9,11 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/internal/cli/clitest"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 func TestHelpManualAndCompletionAgree(t *testing.T) {
+	tier.Slow(t)
 	s := &shell{out: bufio.NewWriter(io.Discard)}
 	clitest.Program{App: s.app, Man: []string{"man"}, Run: func(words ...string) string {
 		var out strings.Builder

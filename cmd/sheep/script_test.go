@@ -20,6 +20,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/admin/admintest"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 func TestMain(m *testing.M) {
@@ -81,6 +82,7 @@ func setFreePorts(e *testscript.Env, variables ...string) error {
 // TestScripts runs the stories in testdata/script, each against a made-up cluster of three nodes
 // whose agreed state is the true one.
 func TestScripts(t *testing.T) {
+	tier.Slow(t)
 	testscript.Run(t, testscript.Params{
 		Dir:           "testdata/script",
 		UpdateScripts: os.Getenv("UPDATE_GOLDEN") != "", // to be looked at before it is committed

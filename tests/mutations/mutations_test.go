@@ -97,6 +97,7 @@ func TestEveryRuleHasAPatch(t *testing.T) {
 
 // TestRunner runs the command on a small module.
 func TestRunner(t *testing.T) {
+	tier.Slow(t)
 	t.Chdir(t.TempDir())
 	const header = "Rule: R1\nBug: the sum is wrong\nTest: p "
 	const wrongSum = "\n@@ p sum\n-n += x\n+n -= x\n"

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // destroying matches the expressions that delete or overwrite stored data, or order that. A call is
@@ -33,6 +35,7 @@ var destroyingBackups = regexp.MustCompile(`^.*\.(Remove|RemoveAll|Delete)\(\)$|
 // TestEveryDestructionHasAGround: tests/DESTRUCTION.md lists each function that destroys data, with
 // one of the grounds of docs/design/destruction.md.
 func TestEveryDestructionHasAGround(t *testing.T) {
+	tier.Slow(t)
 	table, err := os.ReadFile("tests/DESTRUCTION.md")
 	if err != nil {
 		t.Fatal(err)

@@ -13,10 +13,13 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // TestDocsLinks: what the pages link to exists, down to the heading.
 func TestDocsLinks(t *testing.T) {
+	tier.Slow(t)
 	code := regexp.MustCompile("`[^`\n]*`")
 	link := regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	links := 0
