@@ -97,7 +97,7 @@ core_tests() {
     if [ "$name" = s01-dev ]; then first=$name; else tests+=("$name"); fi
   done
   if [ ${#tests[@]} = 0 ] || ! build_programs; then "$@"; return; fi
-  BUSY_MACHINE=1 lane 7 "${tests[@]}" &
+  BUSY_MACHINE=1 FORMAT_FLAGS='--pgs 64' lane 7 "${tests[@]}" &
   background=$!
   [ -z "$first" ] || BUSY_MACHINE=1 end_to_end_test "$first"
   "$@"

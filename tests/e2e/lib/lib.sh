@@ -76,8 +76,8 @@ expect_rc() {
 }
 
 # time_limit SECONDS prints a limit that the product promises only if it has the machine to itself.
-# With BUSY_MACHINE=1 it is ten times as long.
-time_limit() { if [ -n "${BUSY_MACHINE:-}" ]; then echo $((10 * $1)); else echo "$1"; fi; }
+# With BUSY_MACHINE=1 it only detects a hang: starved nodes are slow to elect a leader.
+time_limit() { if [ -n "${BUSY_MACHINE:-}" ]; then echo 120; else echo "$1"; fi; }
 
 expect_failure() { ! "$@"; }
 below() { awk -v v="$1" -v l="$2" 'BEGIN{ if (v == "" || v + 0 >= l + 0) { print v " is not below " l; exit 1 } print v " < " l }'; }
