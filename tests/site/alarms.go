@@ -100,6 +100,7 @@ func (s *site) expectQuiet(e entry) (judge func()) {
 		}
 		if all := slices.Concat(a.errors, a.mails, a.alerts); len(all) > 0 {
 			s.failf("a planned day has called for a person:\n%s", strings.Join(all, "\n"))
+			s.lastNoise = time.Now()
 		}
 		s.tally.quietDays.Add(1)
 	}

@@ -54,9 +54,12 @@ func (h *host) installPackage(file string) {
 func (h *host) isWitness() bool { return h.site.plan.witness && h == h.site.nodes[2] }
 
 func (h *host) createCluster(copies int) {
-	if h.old.Load() {
+	switch {
+	case h.site.pgs != 0:
+		h.must("%s\nsheep cluster format --copies %d --pgs %d", h.byHand(), copies, h.site.pgs)
+	case h.old.Load():
 		h.must("%s\nsheep cluster format --copies %d", h.byHand(), copies)
-	} else {
+	default:
 		h.must("sheep setup -f --drive /dev/sdb --copies %d", copies)
 	}
 }

@@ -34,6 +34,7 @@ type options struct {
 	seed      uint64
 	duration  time.Duration
 	guests    int
+	pgs       int
 	pkg, from string
 	only      []string
 	keepGoing bool
@@ -44,6 +45,7 @@ func main() {
 	flag.Uint64Var(&o.seed, "seed", rand.Uint64N(1e9), "draws the site and its days; a new one by default")
 	flag.DurationVar(&o.duration, "for", 30*time.Minute, "begin new days for so long")
 	flag.IntVar(&o.guests, "guests", 20, "the number of guests")
+	flag.IntVar(&o.pgs, "pgs", 0, "format by hand with so many placement groups; few need less processor time")
 	flag.StringVar(&o.pkg, "package", "", "the package to test: a .deb, or a release such as 0.5 (default: this tree)")
 	flag.StringVar(&o.from, "from", "0.6", "the package from which a third of the sites upgrade: a .deb, a release, or none")
 	flag.BoolVar(&o.keepGoing, "keep-going", false, "after a failure, start the guests again and continue")

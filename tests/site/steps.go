@@ -163,6 +163,7 @@ func (d *day) startTwice() {
 	if g := d.guest; g.ghost == nil && g.way.disk != vhostDisk { // there the start would wait
 		if _, err := d.other.try("%svirsh -q start %s", g.arrival(d.other), g); err == nil {
 			d.failf("%s was started on a second host while it runs", g)
+			d.other.must("virsh -q destroy %s", g)
 		}
 		d.other.must("%s", g.departure())
 	}
