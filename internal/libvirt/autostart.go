@@ -54,7 +54,18 @@ func (s *step) servers() string {
 func (s *step) storageFailed() bool {
 	file := s.record("starting", s.guest)
 	info, err := os.Stat(file)
-	return err == nil && (strings.TrimSpace(read(file)) != s.servers() || time.Since(info.ModTime()) >= slowStart || s.disksReady() != nil)
+	return err == nil && (strings.TrimSpace(read(file)) != s.servers() || time.Since(info.ModTime()) >= slowStart ||
+		s.disksReady() != nil || slices.ContainsFunc(s.disks, s.isProbed))
+}
+
+// isProbed says that a client holds a disk's VDI without having changed it (G9). In an outage even
+// `qemu-img info` does so for long.
+func (s *step) isProbed(d disk) bool {
+	if !d.working() || d.unit == "" && !d.atNode() {
+		return false
+	}
+	m, v, err := s.find(d)
+	return err == nil && v.Tentative() && m.WriterOf(v.Vid) != nil
 }
 
 func (s *step) virsh(command string) (string, error) {
@@ -71,7 +82,7 @@ func (s *step) await() error {
 	if err != nil {
 		return err
 	}
-	down := func(d disk) bool { return isOutage(s.diskReady(d)) }
+	down := func(d disk) bool { return isOutage(s.diskReady(d)) || s.isProbed(d) }
 	for starts := 0; s.startsByItself() && starts < startsMax; {
 		if !slices.ContainsFunc(s.disks, down) {
 			if state, _ := s.virsh("domstate"); state != "shut off" {
