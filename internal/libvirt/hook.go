@@ -60,7 +60,7 @@ type step struct {
 
 var steps = map[string]func(*step) error{
 	"migrate begin": (*step).announce,
-	"restore begin": (*step).restore,
+	"restore begin": (*step).restoreFile,
 	"prepare begin": (*step).prepare,
 	"started begin": (*step).started,
 	"release end":   (*step).release,
@@ -122,10 +122,22 @@ func (s *step) migrates() bool {
 	return s.Phase == announced && s.Defined.Equal(s.defined()) && time.Since(s.Announced) < patience
 }
 
+// restoreFile leaves a managed save to prepare. If this step refuses one, libvirt 11.3 reports that
+// the guest has started.
+func (s *step) restoreFile() error {
+	if exists(s.managedSave()) {
+		return nil
+	}
+	return s.restore()
+}
+
 func (s *step) prepare() error {
 	incoming := s.migrates()
 	s.attachment = attachment{Incoming: incoming}
 	err := s.enter(starting)
+	if err == nil && !incoming && exists(s.managedSave()) { // --force-boot removes it first
+		err = s.restore()
+	}
 	if err == nil && s.hasSystemd() {
 		if err = s.locked(s.startUnits); err == nil {
 			err = s.awaitReady(s.disksReady)

@@ -137,7 +137,11 @@ func TestG10SavedGuestResumesOnlyOnItsDisk(t *testing.T) {
 			r.write("/var/lib/libvirt/qemu/save/vm.save", "")
 			r.do("release end")
 			r.open("there", true)()
-			r.do("prepare begin", "release end")
+			r.do("restore begin")
+			if r.try("prepare begin") == nil {
+				r.T.Error("the guest starts")
+			}
+			r.do("release end")
 		}, true},
 	} {
 		run(t, name, func(t *testing.T, r *rig) {
@@ -146,13 +150,16 @@ func TestG10SavedGuestResumesOnlyOnItsDisk(t *testing.T) {
 			live(r)
 			c.then(r)
 			err := r.try("restore begin")
+			if err == nil {
+				err = r.try("prepare begin")
+			}
 			if (err != nil) != c.refused {
 				t.Fatalf("the restore ends with %v", err)
 			}
 			if _, file, advised := strings.Cut(fmt.Sprint(err), "after: rm "); advised {
 				r.check(os.Remove(strings.Trim(file, "'")))
 			}
-			r.do("restore begin")
+			r.do("restore begin", "prepare begin")
 		})
 	}
 }
