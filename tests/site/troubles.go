@@ -216,6 +216,7 @@ func loseDriveAtBoot(b *blow) {
 
 // failDrive lasts until the operator has been called, who then resets the host.
 func failDrive(b *blow) {
+	b.sleep(mailAfter - time.Since(b.lastNoise)) // or it may look like the last trouble
 	h, begin := b.server(), time.Now()
 	b.loseHost(h)
 	b.log.note("the file system on the drive of %s fails", h)
