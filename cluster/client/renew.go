@@ -122,10 +122,13 @@ func (s *session) renew() {
 			return
 		case final:
 			c.Stats.Fenced.Add(1)
-			if s.handedOver(r.gen) {
+			switch v := s.disk(c.Map()); {
+			case s.handedOver(r.gen):
 				c.log.Info("handed a VDI over", "vdi", s.name)
 				err = fmt.Errorf("%w, %w", err, errLeftFlushed)
-			} else {
+			case v != nil && v.SessGen != r.gen && v.Continues(r.gen) && v.SessFor != c.cfg.ID: // as with --direct
+				c.log.Info("another server has resumed this session for its guest", "vdi", s.name)
+			default:
 				c.log.Error("the session was ended by another client or an operator", "vdi", s.name, "error", err,
 					"next", "stop this guest; `sheep vdi lock list` shows the VDI's writer")
 			}

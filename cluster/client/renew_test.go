@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -488,4 +489,26 @@ func TestR14CloseWithoutALeader(t *testing.T) {
 		sessions(t, w, 0)
 		open(t, w.Machine(0).Gateway(), "alpha")
 	})
+}
+
+// With --direct, sheep-nbd takes a healthy guest back from a node that is slow.
+func TestOnlyALostSessionCallsForAPerson(t *testing.T) {
+	for _, resumed := range []bool{false, true} {
+		run(t, world.Options{Nodes: 1}, func(t *testing.T, w *world.World) {
+			c, log := logging(w)
+			d := open(t, c, "alpha")
+			write(t, d, 0, 1)
+			if resumed {
+				w.Propose(&state.Command{OpenSess: &state.OpenSess{Name: "alpha", Client: "other",
+					Holder: state.Member{Node: state.NoNode}, Resumes: d.Generation(), Identity: d.Identity()}})
+			} else {
+				w.Propose(&state.Command{Unlock: &state.Unlock{Name: "alpha"}})
+			}
+			w.Until(time.Minute, "the session has ended", func() bool { return d.Err() != nil })
+			if said := log.take(); strings.Contains(said, "level=ERROR") == resumed {
+				t.Errorf("resumed is %v, and the log says: %s", resumed, said)
+			}
+			closeAll(t, c, d)
+		})
+	}
 }
