@@ -1,8 +1,10 @@
 package objstore
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // tableCache keeps the tables of objects at rest under their bound, by a
@@ -16,6 +18,7 @@ type tableCache struct {
 	bare    atomic.Int64 // and those whose cells are not
 	records atomic.Int64 // kept records
 	yielded atomic.Int64 // the part of the bound that the machine needs (Memory.Yield)
+	swept   time.Time    // when cacheSweep last went round; the checkpointer's
 }
 
 // tableCost is what a version's table takes in memory.
@@ -93,5 +96,31 @@ func (s *Store) cachePass(o *object) {
 	} else if o.t != nil && !o.t.busy() && len(o.t.list) > 0 && !o.damaged {
 		s.cacheRemove(o)
 		o.t = nil
+	}
+}
+
+const sweepIntervals = 4 // of CheckpointInterval between two rounds of cacheSweep
+
+// cacheSweep frees now and then what the bound does not count: what readers of long chains have
+// resolved, and the slots of lost tables, which are free when their object is loaded again.
+func (s *Store) cacheSweep() {
+	c := &s.tables
+	if time.Since(c.swept) < sweepIntervals*s.cfg.CheckpointInterval {
+		return
+	}
+	c.swept = time.Now()
+	c.mu.Lock()
+	all := slices.Clone(c.clock)
+	c.mu.Unlock()
+	for _, o := range all {
+		o.g.mu.Lock()
+		leaky := o.t != nil && o.t.leaky
+		if o.t != nil {
+			o.t.resolved = nil
+		}
+		o.g.mu.Unlock()
+		if leaky {
+			s.cachePass(o)
+		}
 	}
 }

@@ -39,6 +39,20 @@ func TestTablesStayUntilTheMachineNeedsTheMemory(t *testing.T) {
 	})
 }
 
+func TestIdleTablesKeepNothingThatIsNotCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, s := coldStore(t, 1, 1)
+		g := s.Group(1)
+		must(t, writeLayer(g, 0, 1, 0))
+		wantRead(t, g, MakeKey(1, 0), []VidGen{{5, 1}, {4, 1}, {3, 1}, {2, 1}, {1, 1}}, 0, pattern(1<<16))
+		time.Sleep(2 * sweepIntervals * s.cfg.CheckpointInterval)
+		synctest.Wait()
+		if kept := g.objects[MakeKey(1, 0)].t; kept.resolved != nil || cap(kept.slots.superseded) > 0 {
+			t.Errorf("resolved: %v; room for %d superseded runs", kept.resolved != nil, cap(kept.slots.superseded))
+		}
+	})
+}
+
 // callsOf counts the calls to objects' files that f causes.
 func callsOf(sim *simfs.FS, f func()) map[string]int {
 	var mu sync.Mutex

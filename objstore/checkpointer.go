@@ -134,6 +134,7 @@ func (c *checkpointer) loop() {
 			}
 		}
 		s.giveBackSpares()
+		s.cacheSweep()
 		s.trimFiles(nil)
 		if !due || s.Err() != nil {
 			continue

@@ -52,10 +52,12 @@ func (m *Memory) Yield(bytes int64) (dropped int64) {
 // keptPart of the table cache stays however short of memory the machine is.
 const keptPart = 16
 
-// tablesKept is the size above which tables leave memory now.
+// tablesKept is the size above which tables leave memory now. Changed ones cannot leave, and must
+// not push out the part that stays.
 func (s *Store) tablesKept() int64 {
 	most := s.tableCacheMax()
-	return max(most/keptPart, most-s.tables.yielded.Load())
+	least := min(most, most/keptPart+s.checkpoints.objects.Load()*tableCost)
+	return max(least, most-s.tables.yielded.Load())
 }
 
 func (m *Memory) share() int64 { return m.bytes / max(1, m.stores.Load()) }

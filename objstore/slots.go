@@ -289,7 +289,9 @@ func (s *slots) freeSuperseded(cut pos, freed []slotRun) []slotRun {
 		}
 	}
 	clear(s.superseded[len(kept):])
-	s.superseded = kept
+	if s.superseded = kept; len(kept) == 0 {
+		s.superseded = nil // it can be larger than the table, and the cache does not count it
+	}
 	s.freeRuns(freed)
 	return freed
 }

@@ -49,6 +49,9 @@ const (
 	busyTime  = time.Minute
 	quickSync = slowSync / 10
 	calmSyncs = 64
+	// A drive whose smallest syncs take this long stays busy for all of busyTime, and so until its
+	// next checkpoint. The hand-over costs it nothing.
+	seekingSync = 4 * time.Millisecond
 )
 
 func newSpeed() *speed {
@@ -112,9 +115,9 @@ func (v *speed) busyLeft() time.Duration {
 // Busy says that syncs have been slow lately. The file system may then stall any write for seconds,
 // so a goroutine that must stay responsive should leave Commit to another one.
 func (s *Store) Busy() bool {
-	calm := s.sync.speed.calmAt.Load()
+	calm, seeks := s.sync.speed.calmAt.Load(), s.sync.floor.get() >= seekingSync
 	for _, v := range [2]*speed{s.sync.speed, s.checkpoints.speed} {
-		if at := v.slowAt.Load(); at != nil && (calm == nil || at.After(*calm)) && v.busyLeft() > 0 {
+		if at := v.slowAt.Load(); at != nil && (calm == nil || at.After(*calm)) && (v.busyLeft() > 0 || seeks && v.slowLately()) {
 			return true
 		}
 	}

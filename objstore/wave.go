@@ -7,7 +7,7 @@ import (
 )
 
 // checkpointWorkers is how many objects a checkpoint writes at once. Each may have to wait for the
-// drive: to open its file, to read the journal back, or to read a table.
+// drive: to open its file, or to read the journal back.
 const checkpointWorkers = 4
 
 // writeWave writes and syncs one wave of what is left.

@@ -51,6 +51,7 @@ func (s *Monitor) tell(ctx context.Context) {
 			if seen != manage.Running || said != manage.Running || m != s.node.Map() || !s.cfg.Resting() {
 				break
 			}
+			s.told.Store(new(s.latest.worse(now, m)))
 		}
 	}
 }

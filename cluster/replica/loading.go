@@ -64,13 +64,18 @@ func (l *leading) hasTables(r *wire.Request, v *view, b *wire.Batch) bool {
 	if l.tablesFor(r, v).in(l.local.data) || l.justLoaded(r) {
 		return true
 	}
-	// Secondaries need no tables for a small write (store rule 37).
-	deferred := r.Kind == wire.KindWrite && !l.tablesFor(r, v).file && v.m.AtLevel(7)
-	if r.Kind != wire.KindExtents && r.Kind != wire.KindRead && !deferred {
+	if r.Kind != wire.KindExtents && r.Kind != wire.KindRead && !l.secondariesDefer(r, v) {
 		l.announce(&r.IO, b)
 	}
 	l.loadLater(r, v, b)
 	return false
+}
+
+// secondariesDefer guesses from our own copy whether they can take a request without its tables
+// (store rule 37). They cannot if they have other tables of the object in memory. mu is held.
+func (l *leading) secondariesDefer(r *wire.Request, v *view) bool {
+	t := l.tablesFor(r, v)
+	return r.Kind == wire.KindWrite && !t.file && v.m.AtLevel(7) && !l.local.data.Loaded(t.key, nil, false) && !l.local.store.Space().NearFull
 }
 
 // loadLater has a goroutine load a request's tables and edges. mu is held.

@@ -129,7 +129,7 @@ func start(ctx context.Context, o *Options, log *slog.Logger) (*Node, error) {
 	n.settling.Go(func() { n.revive(settle) })
 	n.settling.Go(func() { n.paceScrub(settle) })
 	if o.MemoryBytes != 0 {
-		n.settling.Go(func() { membudget.Share(settle, o.Node.Store.Memory) })
+		n.settling.Go(func() { membudget.Share(settle, o.Node.Store.Memory, log) })
 	}
 	n.settling.Go(func() {
 		if err := n.checkAfter(settle); err != nil {

@@ -87,6 +87,9 @@ func TestShortage(t *testing.T) {
 			t.Errorf("%q: got %d, %v; want %d", meminfo, got, known, want)
 		}
 	}
+	if n := zfsSpare("name type data\nc_min 4 100\nsize 4 900\ndata_size 4 7\n"); n != 800 {
+		t.Errorf("ZFS can spare %d bytes", n)
+	}
 	if _, known := shortage("MemTotal: 1600 kB\n"); known {
 		t.Error("a shortage is known without MemAvailable")
 	}
@@ -95,7 +98,7 @@ func TestShortage(t *testing.T) {
 func FuzzShortage(f *testing.F) {
 	f.Add("MemTotal: 1 kB\nMemAvailable: 99999999999999999999 kB\nHugetlb: -1")
 	f.Fuzz(func(t *testing.T, meminfo string) {
-		if n, _ := shortage(meminfo); n > reserveMax {
+		if n, _ := shortage(meminfo); n > reserveMax || zfsSpare(meminfo) < 0 {
 			t.Errorf("%d bytes are short", n)
 		}
 	})

@@ -2,11 +2,14 @@ package membudget
 
 import (
 	"context"
+	"log/slog"
 	"os"
 	"runtime/debug"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 // Cache is memory that the process can do without.
@@ -27,21 +30,48 @@ const (
 )
 
 // Share has a cache yield to the machine's other programs, such as guests, until ctx ends.
-func Share(ctx context.Context, c Cache) {
+func Share(ctx context.Context, c Cache, log *slog.Logger) {
 	ticker := time.NewTicker(lookEvery)
 	defer ticker.Stop()
+	var logged time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
 		}
-		text, _ := os.ReadFile("/proc/meminfo")
+		meminfo, _ := os.ReadFile("/proc/meminfo")
+		arcstats, _ := os.ReadFile("/proc/spl/kstat/zfs/arcstats")
+		n, known := shortage(string(meminfo))
+		if n -= zfsSpare(string(arcstats)); !known {
+			continue
+		}
 		// The heap grows to twice its live data, so half of a surplus is all that a cache may take.
-		if n, known := shortage(string(text)); known && c.Yield(max(n, n/2)) >= returnFrom {
-			debug.FreeOSMemory()
+		freed := c.Yield(max(n, n/2))
+		if freed < returnFrom {
+			continue
+		}
+		debug.FreeOSMemory()
+		if time.Since(logged) > time.Hour {
+			logged = time.Now()
+			log.Info("the machine is short of memory; keeping fewer block tables", "freed", units.Human(uint64(freed)))
 		}
 	}
+}
+
+// zfsSpare is what the cache of ZFS would give up. The kernel does not count that as available.
+func zfsSpare(arcstats string) (bytes int64) {
+	for line := range strings.Lines(arcstats) {
+		if f := strings.Fields(line); len(f) == 3 {
+			switch n, _ := strconv.ParseInt(f[2], 10, 56); f[0] {
+			case "size":
+				bytes += n
+			case "c_min":
+				bytes -= n
+			}
+		}
+	}
+	return max(0, bytes)
 }
 
 // shortage is how much memory the machine lacks, according to /proc/meminfo. A surplus is negative.
