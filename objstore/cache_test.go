@@ -53,6 +53,18 @@ func TestIdleTablesKeepNothingThatIsNotCounted(t *testing.T) {
 	})
 }
 
+func TestRule25WriteReplacesATableThatRottedWhileItWasCached(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sim, s := coldStore(t, 1, 1)
+		f, err := sim.Open(s.groupDir(1) + "/" + MakeKey(1, 0).String())
+		must(t, err, readLayer(s.Group(1), 0, 1, 0))
+		_, err = f.WriteAt([]byte("rot"), int64(tableSlot(0, 0))*BlockSize+1000)
+		time.Sleep(2 * patchTrust)
+		must(t, err, f.Close(), writeLayer(s.Group(1), 0, 1, 1), s.Close())
+		must(t, readLayer(reopen(t, s.cfg).Group(1), 0, 1, 1))
+	})
+}
+
 // callsOf counts the calls to objects' files that f causes.
 func callsOf(sim *simfs.FS, f func()) map[string]int {
 	var mu sync.Mutex

@@ -5,6 +5,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"time"
 )
 
 // load brings the needed tables of an object into memory; all of them, if it has none there and no
@@ -211,7 +212,7 @@ func chooseTable(b *[2 * tableBytes]byte, key Key, birth uint64, k int, want uin
 		return chunkState{held: true, side: c.side, stale: true}, nil // the sum over the tables will tell
 	}
 	v.stamps = placeStamps(place)
-	v.stampsStored = v.stamps.at != nil
+	v.stampsStored, v.verified = v.stamps.at != nil, time.Now()
 	c.owner = v
 	return c, v
 }

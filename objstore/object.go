@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"slices"
 	"sync/atomic"
+	"time"
 )
 
 // object is one key of a group with all its versions. At rest it is this
@@ -123,7 +124,8 @@ type table struct {
 	cells   *[BlocksPerObject]cell // nil: the table is bare (layers.go)
 	stamps  stamps                 // in memory as long as the cells are
 
-	stampsStored bool // the table in the file has stamps
+	stampsStored bool      // the table in the file has stamps
+	verified     time.Time // when that table was last read or written
 }
 
 // dirty reports whether the table has changed since the last cut.

@@ -1,6 +1,9 @@
 package objstore
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 // patch is the difference between a table in its object's file and what the table is now
 // (rule 25). The catalog holds it. A table takes three pages in a file of its own object, while the
@@ -25,6 +28,9 @@ const (
 	// Patches stay in memory. They may take this part of what the table cache may take.
 	patchPart = 8
 	patchCost = 96 // in memory, without the cells
+	// A table stays in memory for months, and its stored copy may rot meanwhile. So a patch builds
+	// only on one that was read or written within this time.
+	patchTrust = time.Hour
 )
 
 // apply brings a table that was read from a chunk up to date.
@@ -47,7 +53,7 @@ func (a *annex) apply(v *table, stored tableKey) {
 
 // choosePatches decides for each changed table whether it is patched or written. It returns the
 // object's patches as of this checkpoint, and completes the snapshot's keys.
-func (p *plan) choosePatches(c *checkpoint) (patches []patch) {
+func (p *plan) choosePatches(c *checkpoint, buf *planBuffer) (patches []patch) {
 	s, snap := c.s, p.snap
 	for _, t := range snap.tables {
 		snap.keys[t.at.chunk].checkpoint = c.number
@@ -67,7 +73,7 @@ func (p *plan) choosePatches(c *checkpoint) (patches []patch) {
 			continue
 		}
 		cells, ok := p.difference(t)
-		if ok && c.admitPatch(patchCost+int64(len(cells))*patchCellSize, p.old.patchBytes()) {
+		if ok && (!t.verify || p.storedIsIntact(t, buf)) && c.admitPatch(patchCost+int64(len(cells))*patchCellSize, p.old.patchBytes()) {
 			patches = append(patches, patch{t.at.chunk, t.stored.checkpoint, t.version, cells})
 			t.patched, snap.keys[t.at.chunk] = true, t.stored
 		}
@@ -88,6 +94,12 @@ func (c *checkpoint) admitPatch(cost, replaced int64) bool {
 
 func (p *plan) changes(chunk int) bool {
 	return slices.ContainsFunc(p.snap.tables, func(t tableCopy) bool { return t.at.chunk == chunk })
+}
+
+func (p *plan) storedIsIntact(t *tableCopy, buf *planBuffer) bool {
+	b := buf.table[:tableUsed]
+	_, err := p.file.f.ReadAt(b, int64(tableSlot(t.at.chunk, t.at.side^1))*BlockSize)
+	return err == nil && parseStored(b, nil, p.o.key, p.o.fileBirth(), t.at.chunk, t.stored)
 }
 
 // noteChange records which blocks an entry has changed, so that a checkpoint need not read the

@@ -107,7 +107,7 @@ func (p *plan) write(c *checkpoint, buf *planBuffer) (err error) {
 	}
 	c.progress.done.Add(workTables)
 	if !p.patchesChosen { // a retry must not patch a table that the first attempt has written
-		p.patches, p.patchesChosen = p.choosePatches(c), true
+		p.patches, p.patchesChosen = p.choosePatches(c, buf), true
 	}
 	a := annex{patches: p.patches}
 	if a.index, err = p.writeIndex(c); err != nil {

@@ -1,6 +1,9 @@
 package objstore
 
-import "sync"
+import (
+	"sync"
+	"time"
+)
 
 // snapshot is what a checkpoint writes of an object: its changed tables as
 // they were at the cut, whatever has happened since.
@@ -25,6 +28,7 @@ type tableCopy struct {
 	stamps  stamps   // without values below level 6
 	stored  tableKey // of the table in the file, if a patch may build on it
 	touched []uint16 // then, the blocks that have changed since the last checkpoint
+	verify  bool     // and the table in the file has to be read first
 	patched bool     // it is not written (patch.go)
 }
 
@@ -69,6 +73,9 @@ func (o *object) snapshot() *snapshot {
 			}
 			if c.live && !c.stale && c.key.vid == v.vid && c.key.gen == v.gen && !v.changed {
 				copied.stored, copied.touched = c.key, v.touched
+			}
+			if copied.verify = time.Since(v.verified) > patchTrust; copied.verify {
+				v.verified = time.Now()
 			}
 			v.changed, v.touched = false, nil
 			s.tables = append(s.tables, copied)
