@@ -237,6 +237,14 @@ subtest 'hibernation' => sub {
     refused(sub { activate($memory) }, qr/changed since: $volume\./, 'but not after a change');
     sheep($scfg, 'vdi setattr', '-d', "lab.$memory", 'pve.stamps');
     ok(activate($memory), 'unless the operator insists');
+
+    $guest = start($volume);
+    sheep($scfg, 'vdi lock unlock', '-f', "lab.$volume");
+    my $server = PVE::Storage::Custom::Sheepdog::Server->new('s', $volume);
+    PVE::Storage::Custom::Sheepdog::Cluster::wait_until(30, sub { $server->is_fenced });
+    refused(sub { $plugin->alloc_image('s', $scfg, 150, 'raw', $memory =~ s/4\z/5/r, 1024) },
+        qr/has lost these volumes.*$volume/, 'a fenced guest cannot hibernate');
+    undef $guest;
     $plugin->free_image('s', $scfg, $_) for $volume, $memory;
 };
 

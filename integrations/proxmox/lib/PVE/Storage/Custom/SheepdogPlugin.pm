@@ -21,7 +21,7 @@ use PVE::Storage::Custom::Sheepdog::Cluster
     qw(ask await_cluster flags is_serving run sheep space token_digest uptime wait_until);
 use PVE::Storage::Custom::Sheepdog::Device;
 use PVE::Storage::Custom::Sheepdog::Filter qw(printable);
-use PVE::Storage::Custom::Sheepdog::Hibernation qw(check_disks note_disks);
+use PVE::Storage::Custom::Sheepdog::Hibernation qw(check_disks check_guest note_disks);
 use PVE::Storage::Custom::Sheepdog::Qemu qw(drive_name needs_file_name resize_online writes_drive);
 use PVE::Storage::Custom::Sheepdog::Server;
 use PVE::Storage::Custom::Sheepdog::Stream qw(check_stream receive_data receive_size send_stream);
@@ -408,6 +408,7 @@ sub alloc_image($class, $storeid, $scfg, $vmid, $format, $name, $kib, @) {
     die "unsupported format '$format': use raw\n" if ($format // 'raw') ne 'raw';
     $name ||= $class->find_free_diskname($storeid, $scfg, $vmid, 'raw');
     die "invalid volume name '$name': use vm-$vmid-NAME\n" if $name !~ /\Avm-\Q$vmid\E-/;
+    check_guest($storeid, $scfg, $name);
     create($scfg, $name, $kib * 1024);
     eval { note_disks($scfg, $name); 1 } or warn $@;
     configure_new($storeid, $scfg, $name);

@@ -10,9 +10,10 @@ use v5.36;
 use Exporter qw(import);
 
 use PVE::Storage::Custom::Sheepdog::Cluster qw(sheep);
+use PVE::Storage::Custom::Sheepdog::Server;
 use PVE::Storage::Custom::Sheepdog::Volume qw($SCRATCH prefix volumes);
 
-our @EXPORT_OK = qw(check_disks note_disks);
+our @EXPORT_OK = qw(check_disks check_guest note_disks);
 
 use constant {
     ATTRIBUTE => 'pve.stamps',
@@ -26,6 +27,16 @@ my sub stamps($scfg, $vmid) {
     return map { ($_->{volname}, $_->{stamp} // 'none') }
         grep { $_->{volname} !~ $SCRATCH && $_->{size} > SMALL_BYTES }
         grep { $_->{vmid} eq $vmid } volumes($scfg);
+}
+
+# Refuses to hibernate a guest that has lost a disk. The stamp would be that of another writer.
+sub check_guest($storeid, $scfg, $volname) {
+    my ($vmid) = $volname =~ $MEMORY or return;
+    my %stamps = stamps($scfg, $vmid);
+    my @lost = grep { PVE::Storage::Custom::Sheepdog::Server->new($storeid, $_)->is_fenced }
+        sort keys %stamps or return;
+    die "guest $vmid has lost these volumes, and its memory no longer fits them: @lost. "
+        . "Stop it with `qm stop $vmid`\n";
 }
 
 sub note_disks($scfg, $volname) {

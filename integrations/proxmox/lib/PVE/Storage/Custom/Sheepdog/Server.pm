@@ -12,6 +12,7 @@ use v5.36;
 use parent qw(PVE::Storage::Custom::Sheepdog::Service);
 
 use File::Path qw(remove_tree);
+use JSON::PP qw(decode_json);
 
 use PVE::Storage::Custom::Sheepdog::Cluster qw(ask uptime wait_until);
 use PVE::Storage::Custom::Sheepdog::Qemu qw(guest_uses);
@@ -45,6 +46,17 @@ sub connections($self) {
 # An idle guest that was disconnected, as by a restart of the node, reconnects only with its next
 # request.
 sub in_use($self) { return $self->connections || $self->pid && guest_uses($self) }
+
+# Reports whether a client of the server has lost its claim.
+sub is_fenced($self) {
+    my $claims = $self->file('sock.claims');
+    opendir(my $dir, $claims) or return 0;
+    for my $name (grep { /\.json\z/ } readdir($dir)) {
+        open(my $file, '<', "$claims/$name") or next;
+        return 1 if eval { decode_json(join('', <$file>))->{lost} };
+    }
+    return 0;
+}
 
 # Starts the server unless it runs. An idle one is replaced if it serves something else.
 sub start($self, $target, $identity, @options) {
