@@ -121,6 +121,18 @@ func (d *Device) TakeIfFree() {
 	}
 }
 
+// TakeIfFreeFor is TakeIfFree for another client, as nbd.Peer.Client names it. It does nothing
+// unless that one has the disk open, and was not refused.
+func (d *Device) TakeIfFreeFor(client string) {
+	if s := d.seat; s != nil && client != "" {
+		s.w.mu.Lock()
+		defer s.w.mu.Unlock()
+		if disk, u := s.u.disk, s.u.disk.users[client]; u != nil && !u.refused && disk.writer == nil {
+			disk.writer = u
+		}
+	}
+}
+
 // admit says whether a change may begin. If not, it is answered, or begins later.
 func (s *seat) admit(d *Device, r *nbd.Request) bool {
 	if s.u.writes.Load() {

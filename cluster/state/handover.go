@@ -179,10 +179,16 @@ func (e *edit) mayWrite(v *VDI, c *OpenSess) *Error {
 		return refuse(Busy, "VDI %s is already locked by %s", c.Name, writer.Owner)
 	case c.Take:
 		return refuse(Busy, "VDI %s is not being handed over to %s", c.Name, c.Owner)
-	case heir != nil && (v.Handover.Left || c.Owner != v.Handover.From):
+	case heir != nil && (v.Handover.Left || !e.m.maybeSource(v.Handover, c)):
 		return refuse(Busy, "VDI %s is being handed over to %s", c.Name, heir.Owner)
 	}
 	return nil
+}
+
+// maybeSource says that an open may be the return of the writer that hands over. A guest with a
+// claim resumes, so from level 7 on a new one at the same server is a third client.
+func (m *Map) maybeSource(h *Handover, c *OpenSess) bool {
+	return c.Owner == h.From && (c.Resumes != 0 || c.Guest == "" || !m.AtLevel(7))
 }
 
 // lostGroup says that the VDI has a group of which no member is in service.

@@ -42,7 +42,7 @@ func (e *edit) openSess(c *OpenSess) *Error {
 		}
 		switch h := v.Handover; {
 		case h == nil, c.Resumes != 0:
-		case !c.Take && c.Owner == h.From && h.Bypassed == 0:
+		case !c.Take && e.m.maybeSource(h, c) && h.Bypassed == 0:
 		case v.opensTentatively(c):
 			e.changeHandover(v.Vid, func(h *Handover) { h.Bypassed = cmp.Or(h.Bypassed, v.SessGen) })
 		default:

@@ -14,6 +14,7 @@
 //	nbd.go      NBD clients, also the kernel; device.go: their requests
 //	vhost.go    vhost-user front ends
 //	loan.go     connections that the local node serves (--direct)
+//	mode.go     guests that their platform has declared as writers
 //	host.go     telling guests apart; store.go: the files
 //	downgrade.go  whether the next server can continue them
 //

@@ -35,6 +35,7 @@ type host struct {
 	records map[claim.Process]claim.Record
 	ended   map[int]bool
 	pids    int
+	writer  int     // the process that the platform has declared
 	older   bool    // the next server is of release 0.5
 	server  *server // the last one
 }
@@ -118,6 +119,12 @@ func (s *server) Remove(r claim.Record) error {
 		delete(s.records, r.Guest.Process)
 	}
 	return nil
+}
+
+func (h *host) Declared(r claim.Record) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return r.Guest.PID == h.writer
 }
 
 // start runs a server that has no cluster yet.

@@ -159,6 +159,12 @@ func (k *Keeper) Close(ctx context.Context) error {
 	k.tasks.Wait()
 	downgraded := k.cfg.Host.Downgraded()
 	k.mu.Lock()
+	var ended []*client.Disk
+	for _, c := range k.claims {
+		if hold := k.endIfLeft(c); hold != nil {
+			ended = append(ended, hold)
+		}
+	}
 	holds := k.release()
 	for _, c := range k.claims {
 		if !k.cfg.Host.Lives(c.Guest.Process) || downgraded && c.Lost == "" {
@@ -167,7 +173,13 @@ func (k *Keeper) Close(ctx context.Context) error {
 	}
 	k.store = nil
 	k.mu.Unlock()
-	return leaveAll(ctx, holds)
+	// A platform stops the server as soon as a migration's source has ended, perhaps before tend
+	// has noticed. The target must hear of that end, or it would not take the VDI over (G6).
+	var errs error
+	for _, d := range ended {
+		errs = errors.Join(errs, d.Close(ctx))
+	}
+	return errors.Join(errs, leaveAll(ctx, holds))
 }
 
 // Forget ends all claims, because their guest is a device that was detached.
@@ -406,8 +418,8 @@ func (k *Keeper) reserve(c *claim) {
 	wanted := k.claims[c.key] == c && c.absent() && k.writes(c)
 	switch {
 	case c.seat == nil && wanted && k.cluster != nil:
-		c.seat = k.cluster.Backend.Reserve(c.Identity, fmt.Sprint("process ", c.Guest.PID)) // as nbd.Peer.Client has it
-		c.seat.Take()                                                                       // or another client writes, and this one has to wait for it
+		c.seat = k.cluster.Backend.Reserve(c.Identity, c.client())
+		c.seat.Take() // or another client writes, and this one has to wait for it
 	case c.seat != nil && (k.claims[c.key] != c || c.Lost != "" || c.lent > 0):
 		c.unseat()
 	}

@@ -30,6 +30,8 @@ type Ticket struct {
 	Terms *Terms `json:"terms,omitempty"` // nil: the guest has no claim yet
 
 	Writes bool `json:"writes,omitempty"` // it is the writer among the server's clients (G5)
+	// Writer is another client that is, as nbd.Peer.Client names it.
+	Writer string `json:"writer,omitempty"`
 	// Wrote is set at the node. It has Loan.Wrote called.
 	Wrote func() `json:"-"`
 }
@@ -123,6 +125,7 @@ func (l *Loan) begin(ctx context.Context, borrower string) ([]*client.Disk, erro
 	if c != nil && (c.Lost != "" || c.hold != nil && c.hold.Err() != nil) {
 		return nil, errFenced
 	}
+	l.ticket.Writer = k.writerAmong(func(o *claim) bool { return o != c })
 	// The node would let the new client write (G5).
 	if o := k.find(func(o *claim) bool { return o != c && o.seat != nil && k.cfg.Host.Lives(o.Guest.Process) }); o != nil {
 		return nil, fmt.Errorf("%s has not connected again", o.Guest.Label)
@@ -223,6 +226,7 @@ func Borrow(ctx context.Context, c *client.Client, b *vdi.Backend, export string
 	}
 	peer, _ := nbd.PeerFromContext(ctx)
 	d, terms := &borrowed{dev.(*vdi.Device), disk.Share(), peer, t.Wrote}, termsOf(c, disk)
+	d.TakeIfFreeFor(t.Writer)
 	if t.Writes || terms.arrivesWriting(c.Map()) {
 		d.TakeIfFree()
 	}

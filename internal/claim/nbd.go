@@ -85,8 +85,14 @@ func (k *Keeper) Open(ctx context.Context, export string) (nbd.Device, nbd.Expor
 		disk, err = k.openNew(ctx, cl, name, snap, o)
 		return disk, err
 	})
-	if err != nil || !identified { // G8
-		return inner, info, err
+	if err != nil {
+		return nil, info, err
+	}
+	k.mu.Lock()
+	inner.(*vdi.Device).TakeIfFreeFor(k.writerAmong(func(c *claim) bool { return c.Identity == disk.Identity() }))
+	k.mu.Unlock()
+	if !identified { // G8
+		return inner, info, nil
 	}
 	c, err := k.admit(k.keyOf(g, export), g, disk, info)
 	if err != nil {

@@ -41,6 +41,8 @@ type Store interface {
 	// Save replaces a record completely or not at all.
 	Save(Record) error
 	Remove(Record) error
+	// Declared says that DeclareWriter was called for a record.
+	Declared(Record) bool
 }
 
 // Dir is a Store with one file for each record. The directory exists only while there are any.
@@ -92,6 +94,12 @@ func (d *Dir) Load() (list []Record, err error) {
 	entries, err := fs.ReadDir(d.parent.FS(), d.name)
 	for _, e := range entries {
 		name := path.Join(d.name, e.Name())
+		if record, declares := strings.CutSuffix(name, writerSuffix); declares {
+			if _, missing := d.parent.Lstat(record); missing != nil {
+				d.parent.Remove(name)
+			}
+			continue
+		}
 		b, failed := d.parent.ReadFile(name)
 		if failed == nil && (!strings.HasSuffix(name, ".json") || !json.Valid(b)) {
 			d.parent.Remove(name) // left by a kill or a power cut
@@ -143,6 +151,7 @@ func (d *Dir) Remove(r Record) error {
 	if err := d.parent.Remove(d.file(r)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+	d.parent.Remove(d.file(r) + writerSuffix)
 	d.parent.Remove(d.name) // only if it is empty
 	return nil
 }
