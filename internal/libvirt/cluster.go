@@ -154,6 +154,10 @@ func (s *step) confirm() error {
 				m, v, err = s.find(d)
 			}
 		}
+		if errors.Is(err, fs.ErrPermission) { // its server has another token
+			s.warn(err)
+			return nil
+		}
 		if err == nil {
 			s.Stamps[d.vdi], s.Labels[d.vdi] = m.Stamp(v), w.Guest
 		}

@@ -75,18 +75,26 @@ type diskElement struct {
 			Delay uint `xml:"delay,attr"`
 		} `xml:"reconnect"`
 	} `xml:"source"`
+	Backing *diskElement `xml:"backingStore"`
 }
 
-// parseDisks reads a domain, or a single disk element.
-func parseDisks(r io.Reader) (disks []disk, err error) {
+// parseDisks reads a domain, libvirt's status of a running one, or a single disk element.
+func parseDisks(r io.Reader) (disks []disk, uuid string, err error) {
 	var root struct {
 		diskElement
-		Disks []diskElement `xml:"devices>disk"`
+		Disks   []diskElement `xml:"devices>disk"`
+		Running []diskElement `xml:"domain>devices>disk"`
+		UUID    string        `xml:"uuid"`
 	}
 	if err := xml.NewDecoder(r).Decode(&root); err != nil && err != io.EOF {
-		return nil, fmt.Errorf("read the guest's definition: %w", err)
+		return nil, "", fmt.Errorf("read the guest's definition: %w", err)
 	}
-	for _, e := range append(root.Disks, root.diskElement) {
+	for rest := append(slices.Concat(root.Disks, root.Running), root.diskElement); len(rest) > 0; rest = rest[1:] {
+		e := rest[0]
+		if e.Backing != nil { // an external snapshot has put a file on top of it
+			e.Backing.ReadOnly = new(struct{})
+			rest = append(rest, *e.Backing)
+		}
 		d := disk{readOnly: e.ReadOnly != nil, shared: e.Shareable != nil, delay: e.Source.Reconnect.Delay}
 		switch from := e.Source; {
 		case e.Type == "vhostuser":
@@ -100,13 +108,13 @@ func parseDisks(r io.Reader) (disks []disk, err error) {
 		}
 		disks = append(disks, d)
 	}
-	return disks, nil
+	return disks, root.UUID, nil
 }
 
 // readDisks finds the guest's disks and their servers.
 func (s *step) readDisks(definition io.Reader) error {
-	disks, err := parseDisks(definition)
-	if len(disks) == 0 {
+	disks, uuid, err := parseDisks(definition)
+	if s.uuid = uuid; len(disks) == 0 {
 		return err
 	}
 	table, err := nbdtab.Read(s.path(cmp.Or(s.Table, nbdtab.File)))

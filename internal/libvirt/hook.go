@@ -6,9 +6,15 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strconv"
 	"strings"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/internal/claim"
 )
+
+// runningDir has libvirt's files GUEST.pid and GUEST.xml for each running guest.
+const runningDir = "/run/libvirt/qemu"
 
 // Hook is the host on which the hook runs.
 type Hook struct {
@@ -42,6 +48,7 @@ type attachment struct {
 	Phase     phase     `json:"phase"`
 	Announced time.Time `json:"announced,omitzero"`
 	Defined   time.Time `json:"defined,omitzero"` // when its definition had last been written then
+	UUID      string    `json:"uuid,omitempty"`   // of the guest that was announced
 	Incoming  bool      `json:"incoming,omitempty"`
 
 	Stamps map[string]string `json:"stamps,omitempty"` // of its VDIs, when it had started
@@ -55,6 +62,7 @@ type step struct {
 	attachment
 	ctx   context.Context
 	guest string
+	uuid  string
 	disks []disk
 }
 
@@ -104,7 +112,7 @@ func (s *step) announce() error {
 	if s.Phase == running {
 		return nil
 	}
-	s.Announced, s.Defined = time.Now(), s.defined()
+	s.Announced, s.Defined, s.UUID = time.Now(), s.defined(), s.uuid
 	return s.enter(announced)
 }
 
@@ -117,9 +125,10 @@ func (s *step) defined() time.Time {
 }
 
 // migrates says that a start is the announced migration. A live one prepares at once, and defines
-// the guest at its end. An offline one only defines it.
+// the guest at its end. An offline one only defines it. libvirt refuses both if this host has
+// defined the name with another UUID.
 func (s *step) migrates() bool {
-	return s.Phase == announced && s.Defined.Equal(s.defined()) && time.Since(s.Announced) < patience
+	return s.Phase == announced && s.UUID == s.uuid && s.Defined.Equal(s.defined()) && time.Since(s.Announced) < patience
 }
 
 // restoreFile leaves a managed save to prepare. If this step refuses one, libvirt 11.3 reports that
@@ -160,12 +169,23 @@ func (s *step) prepare() error {
 // started never fails, since libvirt would end the guest.
 func (s *step) started() error {
 	os.Remove(s.record("starting", s.guest))
+	s.declareWriter()
 	s.warn(s.forgetLabels())
 	if !s.Incoming {
 		s.warn(s.confirm())
 	}
 	s.warn(s.enter(running))
 	return nil
+}
+
+// declareWriter keeps other programs at the guest's own servers from changing its disks (G5).
+func (s *step) declareWriter() {
+	pid, err := strconv.Atoi(strings.TrimSpace(read(s.path(runningDir, s.guest+".pid"))))
+	for _, d := range s.disks {
+		if err == nil && d.kind == nbd && d.path != "" && !d.readOnly {
+			s.warn(claim.DeclareWriter(s.path(d.path), d.vdi, pid))
+		}
+	}
 }
 
 func (s *step) release() error {

@@ -22,6 +22,9 @@ func TestOnlyALiveMigrationGetsAHandover(t *testing.T) {
 			r.check(os.RemoveAll(r.hook.Root + nbdtab.SocketDir))
 			clear(r.active)
 		},
+		"refused for its UUID": func(r *rig) {
+			r.check(r.hook.Do(r.Ctx, "vm", "migrate begin", strings.NewReader(strings.Replace(domain, "<devices>", "<uuid>7</uuid><devices>", 1))))
+		},
 		"failed in an outage": func(r *rig) {
 			r.do("prepare begin")
 			r.back = time.Now().Add(2 * time.Second)
@@ -133,6 +136,12 @@ func TestG10SavedGuestResumesOnlyOnItsDisk(t *testing.T) {
 		"migrated, probed":         {func(r *rig) { arrive(r); r.open("there", false)(); r.save() }, false},
 		"migrated, fenced, probed": {func(r *rig) { arrive(r); r.open("there", true)(); r.open("here", false)(); r.save() }, true},
 
+		"shared since": {func(r *rig) {
+			r.save()
+			r.Propose(&state.Command{SetShared: &state.SetShared{Name: "vm", Shared: true}})
+		}, true},
+		"not found": {func(r *rig) { r.save(); r.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "vm"}}) }, true},
+
 		"managed, and a start has failed": {func(r *rig) {
 			r.write("/var/lib/libvirt/qemu/save/vm.save", "")
 			r.do("release end")
@@ -232,11 +241,11 @@ func TestDisks(t *testing.T) {
 
 		`<disk><source protocol='nbd' name='vm'><host name='node'/></source></disk>`: "vm",
 
-		`<disk><backingStore><source protocol='nbd' name='vm'/></backingStore></disk>`: "",
+		`<disk><backingStore><source protocol='nbd' name='vm'/></backingStore></disk>`: "vm  reads",
 
 		`<domain><metadata>` + socket("/run/b.sock") + `</metadata></domain>`: "",
 	} {
-		disks, err := parseDisks(strings.NewReader(text))
+		disks, _, err := parseDisks(strings.NewReader(text))
 		got := ""
 		for _, d := range disks {
 			d.resolve(table)
@@ -256,7 +265,7 @@ func FuzzDefinition(f *testing.F) {
 	f.Add(domain, "vm")
 	f.Add("<disk", strings.Repeat("ü", 100))
 	f.Fuzz(func(t *testing.T, text, guest string) {
-		disks, _ := parseDisks(strings.NewReader(text))
+		disks, _, _ := parseDisks(strings.NewReader(text))
 		units := []string{(&step{guest: guest}).laterUnit()}
 		for _, d := range disks {
 			if d.resolve(nil); d.err == nil {

@@ -103,18 +103,37 @@ func (s *step) restore() error {
 		return nil
 	}
 	return s.awaitReady(func() error {
-		return s.eachVDI(func(d disk, m *state.Map, v *state.VDI) error {
-			switch stamp, noted := left.Stamps[d.vdi]; {
-			case !noted || stamp == m.Stamp(v) || d.sawLast(left.Labels[d.vdi], v):
-				return nil
-			case d.kind == device && s.isServed(d): // attaching it at a boot has changed its stamp
-				return nil
-			case stamp == "" || !m.AtLevel(7):
-				return s.refuseRestore("VDI " + d.vdi + " may have changed since")
+		for _, d := range s.disks {
+			if err := s.checkSaved(d, left); err != nil {
+				return err
 			}
-			return s.refuseRestore("VDI " + d.vdi + " was changed, unlocked or replaced since")
-		})
+		}
+		return nil
 	})
+}
+
+// checkSaved also refuses a VDI that the hook no longer finds. Its server may still open it, with
+// another token or under a new name.
+func (s *step) checkSaved(d disk, left saved) error {
+	stamp, noted := left.Stamps[d.vdi]
+	if !noted {
+		return nil
+	}
+	switch m, v, err := s.find(d); {
+	case isOutage(err):
+		return err
+	case stamp == "" && (err != nil || v.Shared): // only an outage has had it noted
+		return nil
+	case err != nil:
+		return s.refuseRestore(fmt.Sprintf("VDI %s cannot be checked (%v)", d.vdi, err))
+	case stamp == m.Stamp(v) || d.sawLast(left.Labels[d.vdi], v):
+		return nil
+	case d.kind == device && s.isServed(d): // attaching it at a boot has changed its stamp
+		return nil
+	case stamp == "" || !m.AtLevel(7):
+		return s.refuseRestore("VDI " + d.vdi + " may have changed since")
+	}
+	return s.refuseRestore("VDI " + d.vdi + " was changed, unlocked or replaced since")
 }
 
 func (s *step) refuseRestore(why string) error {

@@ -105,10 +105,43 @@ func (s *step) detach() {
 	}
 }
 
+// passOn adds units to the needs of the guests that have got their disks by a hot plug, for which
+// libvirt calls no hook.
+func (s *step) passOn(units []string) error {
+	byStem := map[string]string{}
+	for _, unit := range units {
+		if stem, ours := strings.CutSuffix(read(s.record("started", unit)), "\n"); ours {
+			byStem[stem] = unit
+		}
+	}
+	files, _ := os.ReadDir(s.path(runningDir)) // without it, no guest runs
+	for _, f := range files {
+		guest, isStatus := strings.CutSuffix(f.Name(), ".xml")
+		if !isStatus || guest == s.guest {
+			continue
+		}
+		disks, _, err := parseDisks(strings.NewReader(read(s.path(runningDir, f.Name()))))
+		s.warn(err)
+		for _, d := range disks {
+			unit := byStem[strings.TrimSuffix(d.path, ".sock")]
+			if unit == "" || slices.Contains(s.needs(guest), unit) {
+				continue
+			}
+			if err := write(s.record("needs", guest), strings.Join(append(s.needs(guest), unit), "\n")); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // stopUnits leaves them to systemd at a shutdown, which stops them only after all guests.
 func (s *step) stopUnits() error {
 	units := s.needs(s.guest)
 	if err := os.Remove(s.record("needs", s.guest)); err != nil {
+		return err
+	}
+	if err := s.passOn(units); err != nil {
 		return err
 	}
 	others, err := os.ReadDir(s.record("needs", ""))
