@@ -241,23 +241,29 @@ func TestR29EdgeThatChangedIsReadAgain(t *testing.T) {
 // Store rule 37: the primary reads a header and a table, and nobody waits for the other drives. The
 // write is there when the primary dies just after it.
 func TestSmallWriteWaitsForNoTableOfASecondary(t *testing.T) {
-	withDisk(t, world.Options{Nodes: 3, Groups: 1, Setup: largeCache}, &state.CreateVDI{Name: "d", Size: 1 << 30}, func(t *testing.T, r *one) {
-		drives := chill(r.World, 20*time.Millisecond)
-		eachObject(t, 1, writer(r.disk, r.off(0), fill(2)))
+	world.Run(t, world.Options{Groups: 1, Setup: largeCache}, func(t *testing.T, w *world.World) {
+		w.Create("d", 1<<30)
+		d := w.Program("guest").Disk("d")
+		eachObject(t, 1, writer(d, 0, fill(1)))
+		if err := d.Flush(); err != nil {
+			t.Fatal(err)
+		}
+		drives := chill(w, 20*time.Millisecond)
+		eachObject(t, 1, writer(d, 0, fill(2)))
 		var readers []*world.Machine
 		for i, drive := range drives {
 			if _, all := drive.counts(); all > 0 {
-				readers = append(readers, r.Machines()[i])
+				readers = append(readers, w.Machines()[i])
 			}
 		}
 		if len(readers) != 1 {
 			t.Fatalf("%d nodes have read their drives", len(readers))
 		}
 		readers[0].Kill()
-		r.disk.Holds(fill(2), r.off(0), "the deferred write")
-		thaw(r.World)
+		d.Holds(fill(2), 0, "the deferred write")
+		thaw(w)
 		readers[0].Start()
-		r.Whole()
+		w.Whole()
 	})
 }
 
