@@ -10,17 +10,22 @@ import (
 type Memory struct {
 	bytes  int64
 	stores atomic.Int64
-	open   sync.Map // has these stores as its keys
+	open   atomic.Pointer[sync.Map] // by store; the pointer keeps Memory comparable
 }
 
 // NewMemory returns a budget of so many bytes.
 func NewMemory(bytes int64) *Memory { return &Memory{bytes: bytes} }
 
+func (m *Memory) openStores() *sync.Map {
+	m.open.CompareAndSwap(nil, new(sync.Map))
+	return m.open.Load()
+}
+
 // join is called when a store has opened.
 func (m *Memory) join(s *Store) {
 	if m != nil {
 		m.stores.Add(1)
-		m.open.Store(s, nil)
+		m.openStores().Store(s, nil)
 	}
 }
 
@@ -28,7 +33,7 @@ func (m *Memory) join(s *Store) {
 func (m *Memory) leave(s *Store) {
 	if m != nil {
 		m.stores.Add(-1)
-		m.open.Delete(s)
+		m.openStores().Delete(s)
 	}
 }
 
@@ -37,7 +42,7 @@ func (m *Memory) leave(s *Store) {
 // number lets them grow by so much. They may always use a sixteenth of the budget for tables.
 func (m *Memory) Yield(bytes int64) (dropped int64) {
 	each := bytes / max(1, m.stores.Load())
-	for key := range m.open.Range {
+	for key := range m.openStores().Range {
 		s := key.(*Store)
 		had := s.tables.bytes()
 		s.tables.yielded.Store(max(0, s.tableCacheMax()-had+each))
