@@ -1,6 +1,7 @@
 package nbd
 
 import (
+	"net"
 	"testing"
 	"time"
 )
@@ -15,4 +16,15 @@ func TestObserveExport(t *testing.T) {
 	if a, b := <-seen, <-seen; a != "all" || b != "disk" {
 		t.Errorf("observed by %s and %s", a, b)
 	}
+}
+
+func TestErrorThatNoClientGetsIsNotObserved(t *testing.T) {
+	r, _ := memRig(t, func(c *Config) {
+		c.Observe = func(op Op, _ uint64, _ time.Duration, code uint32) { t.Errorf("observed %v with code %d", op, code) }
+	})
+	w := r.ready(t, "disk", extendedReplies)
+	within(t, "the session to begin", func() bool { return r.srv.Stats().Sessions == 1 })
+	w.nc.(*net.UnixConn).CloseRead()
+	w.send(extRequest(cmdTrim, 0, 1, testSize, 4096))
+	within(t, "the session to end", func() bool { return r.srv.Stats().Sessions == 0 })
 }

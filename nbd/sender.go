@@ -41,6 +41,7 @@ type output struct {
 	reqs requestList
 	bufs [][]byte // what is left to send
 	mem  [][]byte // the memory of bufs
+	lost bool     // the connection has broken while it was sent
 }
 
 // answer encodes and queues a reply. It returns whether the caller has to send.
@@ -109,7 +110,7 @@ func (s *sender) send(wait bool) {
 		}
 		if err != nil {
 			s.c.die(fmt.Errorf("sending a reply: %w", err))
-			s.batch.bufs = s.batch.bufs[:0]
+			s.batch.bufs, s.batch.lost = s.batch.bufs[:0], true
 			continue // next cleans up
 		}
 		s.batch.sent(n)
@@ -158,7 +159,8 @@ func (s *sender) finish() (freed int64, count int, stats ConnStats) {
 		freed += r.cost
 		count++
 		stats.count(r)
-		if observe != nil {
+		// A client that reconnects repeats the request, and never sees this error.
+		if observe != nil && (r.code == codeOK || !s.batch.lost) {
 			observe(r.Op, r.Length, now.Sub(r.start), r.code)
 		}
 		r.free()
