@@ -15,6 +15,7 @@
 //	vhost.go    vhost-user front ends
 //	loan.go     connections that the local node serves (--direct)
 //	mode.go     guests that their platform has declared as writers
+//	fenced.go   showing the cluster that such a guest has lost its VDI
 //	host.go     telling guests apart; store.go: the files
 //	downgrade.go  whether the next server can continue them
 //
@@ -25,6 +26,7 @@
 //	Keeper.tend     1 for each claim
 //	Keeper.resume   1 for each claim that is being resumed
 //	device.attach   1 for each connection that waits for its claim
+//	showFenced      1 for each lost claim of a declared writer
 //
 // # Locks
 //

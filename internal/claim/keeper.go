@@ -94,6 +94,7 @@ type claim struct {
 	seat     *vdi.Reservation // keeps this server's other clients from writing
 	resuming bool
 	refusal  error // why it cannot be resumed until a person acts
+	shown    bool  // it is lost, and showFenced was started
 }
 
 func (c *claim) absent() bool { return c.here+c.lent == 0 }
@@ -379,7 +380,11 @@ func (k *Keeper) tend(c *claim) {
 // review brings a claim up to date, and has it resumed if it needs that. doubt says that the map
 // no longer honours it, which its hold has yet to confirm. mu is held.
 func (k *Keeper) review(c *claim) (doubt bool) {
-	if c.ctx.Err() != nil || k.cluster == nil || c.Lost != "" {
+	if c.ctx.Err() != nil || k.cluster == nil {
+		return false
+	}
+	if c.Lost != "" {
+		k.reviewLost(c)
 		return false
 	}
 	doubt = !k.advance(c) && c.hold != nil

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/claim"
 )
 
 func TestG5DeclaredGuestIsTheWriterAtOnce(t *testing.T) {
@@ -67,6 +68,44 @@ func TestG6NewGuestAtTheSourceIsAnotherClient(t *testing.T) {
 			r.b.start().connect()
 			target.fails()
 			second.works('B', 'C')
+		})
+	}
+}
+
+func TestG11FencedGuestIsShownWhileItRuns(t *testing.T) {
+	for name, fence := range map[string]func(rig){
+		"successor": func(r rig) { r.b.mustBoot().works('A', 'B') },
+		"unlock":    func(r rig) { r.Propose(&state.Command{Unlock: &state.Unlock{Name: "vm"}}) },
+		"rollback":  func(r rig) { r.rollback() },
+	} {
+		bothWays(t, name, func(t *testing.T, r rig) {
+			g := r.a.mustBoot()
+			r.a.mu.Lock()
+			r.a.writer = g.pid
+			r.a.mu.Unlock()
+			shows := func(want string) {
+				t.Helper()
+				r.Pass(time.Second)
+				if got := claim.FencedGuest(r.Machine(0).Node().Map(), r.vm()); got != want {
+					t.Fatalf("the fenced guest is %q, and should be %q", got, want)
+				}
+			}
+			g.works(0, 'A')
+			shows("")
+			for _, meanwhile := range []func(rig){fence, func(rig) {}} {
+				r.a.current().stop()
+				meanwhile(r)
+				r.a.start().connect()
+				shows(fmt.Sprintf("qemu %d on a", g.pid))
+			}
+			r.Propose(&state.Command{Unlock: &state.Unlock{Name: "vm"}})
+			r.Propose(&state.Command{Rollback: &state.Rollback{Name: "vm", Snap: "old"}})
+			shows(fmt.Sprintf("qemu %d on a", g.pid))
+			g.fails()
+			g.quit()
+			if shows(""); len(r.Machine(0).Node().Map().Sessions) != 0 {
+				t.Error("a session outlasts the guest")
+			}
 		})
 	}
 }

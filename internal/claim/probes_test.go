@@ -2,11 +2,13 @@ package claim_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
 func TestG9NewGuestWaitsBrieflyForAProbe(t *testing.T) {
@@ -30,4 +32,20 @@ func TestG9NewGuestWaitsBrieflyForAProbe(t *testing.T) {
 			r.b.mustBoot().works('A', 'B')
 		})
 	}
+}
+
+func TestG9DisplacedProbeIsToldApart(t *testing.T) {
+	run(t, world.Options{Nodes: 1, Groups: 4}, false, func(t *testing.T, r rig) {
+		g := r.a.mustBoot()
+		g.works(0, 'A')
+		r.a.current().stop()
+		probe := r.b.mustBoot()
+		r.a.start().connect()
+		g.works('A', 'B')
+		r.Pass(time.Second)
+		probe.fails()
+		if records, _ := r.b.current().Load(); len(records) != 1 || !strings.Contains(records[0].Lost, "earlier writer") {
+			t.Errorf("the probe's server has recorded %+v", records)
+		}
+	})
 }

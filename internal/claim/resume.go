@@ -136,6 +136,11 @@ func (k *Keeper) lose(c *claim, why loss) {
 		k.cfg.Logger.Info("a guest has migrated", "vdi", c.Name, "guest", c.Guest.Label)
 		return
 	}
+	if why == displaced {
+		k.cfg.Logger.Warn("a client has lost its VDI to the earlier writer", "vdi", c.Name, "guest", c.Guest.Label,
+			"next", "stop this client, if it still runs")
+		return
+	}
 	k.cfg.Logger.Error("a guest has lost its VDI, and its requests fail", "vdi", c.Name, "guest", c.Guest.Label, "why", c.Lost,
 		"next", "stop this guest, or detach the device; `sheep vdi lock list` shows the VDI's writer")
 }

@@ -83,6 +83,9 @@ func (l loss) Error() string { return string(l) }
 // migrated is the loss of a migration's source, which is about to end.
 const migrated loss = "the VDI was handed over to another host"
 
+// displaced is the loss of a client that has changed nothing, most often a probe (G9).
+const displaced loss = "the VDI's earlier writer has returned"
+
 var errBehind = errors.New("the cluster map is older than the claim")
 
 // follow returns the terms as a map has them. Its error is a loss if the map shows that the guest
@@ -112,6 +115,8 @@ func (t Terms) follow(m *state.Map) (Terms, error) {
 	case v.MayReturn(t.Gen): // G9
 	case v.Tenure.Given == t.Gen:
 		return t, migrated
+	case v.Tenure.Returned != 0 && v.Tenure.Returned < t.Gen:
+		return t, displaced
 	default:
 		return t, loss(fmt.Sprintf("the VDI was unlocked, or opened by another client (generation %d, the guest's is %d)", v.SessGen, t.Gen))
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/claim"
 )
 
 // Cluster is the part of a manage.Client that the hook uses.
@@ -88,6 +89,19 @@ func (s *step) propose(d disk, cmd state.Command) error {
 		}
 		return res.Err()
 	})
+}
+
+// refuseFenced ends a migration that may be of a guest which has lost a disk (G11).
+func (s *step) refuseFenced() (refusal error) {
+	// In an outage no handover begins either.
+	s.eachVDI(func(d disk, m *state.Map, v *state.VDI) error {
+		if guest := claim.FencedGuest(m, v); guest != "" && !d.readOnly {
+			refusal = fmt.Errorf("%s has lost VDI %s and still runs. A migration could give it that disk again. "+
+				"First stop it on its host: see sheep vdi lock list", guest, v.Name)
+		}
+		return refusal
+	})
+	return refusal
 }
 
 // handOver lets QEMU open the disks beside the source. A failure does not end the migration, since

@@ -152,7 +152,9 @@ func (s *step) prepare() error {
 			err = s.awaitReady(s.disksReady)
 		}
 	}
-	if err == nil && !incoming {
+	if err == nil && incoming {
+		err = s.refuseFenced()
+	} else if err == nil {
 		err = s.awaitReady(s.withdrawUnused)
 	}
 	switch {
@@ -178,11 +180,12 @@ func (s *step) started() error {
 	return nil
 }
 
-// declareWriter keeps other programs at the guest's own servers from changing its disks (G5).
+// declareWriter keeps other programs at the guest's own servers from changing its disks (G5). Those
+// servers also show it when the guest has lost a disk (G11).
 func (s *step) declareWriter() {
 	pid, err := strconv.Atoi(strings.TrimSpace(read(s.path(runningDir, s.guest+".pid"))))
 	for _, d := range s.disks {
-		if err == nil && d.kind == nbd && d.path != "" && !d.readOnly {
+		if err == nil && d.kind != device && d.path != "" && !d.readOnly {
 			s.warn(claim.DeclareWriter(s.path(d.path), d.vdi, pid))
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -97,6 +98,25 @@ func TestG9RefusalLeavesNoOtherDiskUnconfirmed(t *testing.T) {
 		both := strings.Replace(domain, "<devices>", "<devices><disk><source protocol='nbd' name='first'/></disk>", 1)
 		if r.check(r.hook.Do(r.Ctx, "vm", "started begin", strings.NewReader(both))); r.vm().Tentative() {
 			t.Error("the second disk is not confirmed")
+		}
+	})
+}
+
+func TestG11NoMigrationWhileAFencedGuestRuns(t *testing.T) {
+	run(t, "beside its successor", func(t *testing.T, r *rig) {
+		defer r.open("there", true)()
+		shown, err := r.Program("server").Client.Open(r.Ctx, "vm", "", client.OpenOptions{ReadOnly: true, Guest: "qemu 9 on old (fenced)"})
+		r.check(err)
+		r.do("migrate begin")
+		if err := r.try("prepare begin"); err == nil || !strings.Contains(err.Error(), "qemu 9 on old has lost VDI vm") {
+			t.Errorf("the migration begins with %v", err)
+		}
+		r.do("release end")
+		r.nothingIsLeft()
+		r.check(shown.Close(r.Ctx))
+		r.Pass(time.Second)
+		if r.do("migrate begin", "prepare begin"); r.vm().Handover == nil {
+			t.Error("the successor cannot migrate")
 		}
 	})
 }

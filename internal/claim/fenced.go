@@ -1,0 +1,59 @@
+package claim
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/wait"
+)
+
+// libvirt does not tell the target of a migration where its guest comes from. Only the server of a
+// fenced guest knows that this one still runs, so it shows that in the cluster map (G11). It does
+// so with a reader's session, which locks nothing, and ends with the guest or with its host.
+
+// fencedSuffix ends the label of such a session. All other labels end with a host's name.
+const fencedSuffix = " (fenced)"
+
+// FencedGuest names a declared writer that has lost this VDI and still runs. It returns "" if there
+// is none.
+func FencedGuest(m *state.Map, v *state.VDI) string {
+	for _, s := range m.ReadersOf(v.Vid) {
+		if label, fenced := strings.CutSuffix(s.Guest, fencedSuffix); fenced {
+			return label
+		}
+	}
+	return ""
+}
+
+// reviewLost has a lost claim shown, if its guest could be migrated. mu is held.
+func (k *Keeper) reviewLost(c *claim) {
+	if c.shown || loss(c.Lost) == migrated || k.store == nil || !k.store.Declared(c.Record) {
+		return
+	}
+	c.shown = true
+	cl, terms := k.cluster, c.Terms
+	k.tasks.Go(func() { cl.showFenced(c, terms) })
+}
+
+// showFenced keeps the session until the claim ends. After a rollback or a replacement it moves to
+// the VDI that a target would open, so it keeps no deleted one.
+func (cl *Cluster) showFenced(c *claim, t Terms) {
+	target := func(m *state.Map) *state.VDI { return cmp.Or(m.Working(t.Name), t.Find(m)) }
+	for c.ctx.Err() == nil {
+		m, err := client.WaitFor(c.ctx, cl.Maps, func(m *state.Map) bool { return m.AtLevel(6) && target(m) != nil })
+		if err != nil {
+			return
+		}
+		d, err := cl.Client.Open(c.ctx, target(m).Name, "", client.OpenOptions{ReadOnly: true, Ciphertext: true, Guest: c.Guest.Label + fencedSuffix})
+		if refused(err) {
+			return
+		} else if err != nil {
+			wait.Sleep(c.ctx, retryMax)
+			continue
+		}
+		client.WaitFor(c.ctx, cl.Maps, func(m *state.Map) bool { return target(m) == nil || target(m).Identity() != d.Identity() })
+		closeHold(d) // otherwise the session expires
+	}
+}
