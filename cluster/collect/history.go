@@ -10,6 +10,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/retain"
 	"github.com/sheepdog-go/sheepdog/cluster/stall"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
 // Minutely snapshots give way to guests after the trash (W4). A node whose drive is short of space
@@ -34,7 +35,11 @@ func (c *collector) yieldHistory(m *state.Map) {
 	if !m.AtLevel(5) || time.Now().Before(c.short.estimated) {
 		return
 	}
-	drives, now := c.rt.Drives(), time.Now()
+	var drives []replica.Drive
+	if slices.ContainsFunc(c.rt.Stores(), func(s *objstore.Store) bool { return shortage(s.Space()) != 0 }) {
+		drives = c.rt.Drives()
+	}
+	now := time.Now()
 	short := slices.DeleteFunc(slices.Clone(drives), func(d replica.Drive) bool { return shortage(d.Store.Space()) == 0 })
 	if settled := now.Sub(c.short.last) >= roomSettles; len(short) == 0 && !settled {
 		return

@@ -83,13 +83,17 @@ func (s *Monitor) assessRegularly(ctx context.Context) {
 			return
 		}
 		// From level 4 on the nodes' logs are merged, so only the leader's times may enter them.
-		self := s.node.Self()
-		if !own || a.Survives == nil || self.Leader && self.Lease || !s.node.Map().AtLevel(4) {
+		leads := false
+		if own {
+			self := s.node.Self()
+			leads = self.Leader && self.Lease
+		}
+		if !own || a.Survives == nil || leads || !s.node.Map().AtLevel(4) {
 			recorder.record(a, own)
 		}
 		a.received = time.Now()
 		s.latest.newest.Store(a)
-		if own && a.Survives != nil && self.Leader && self.Lease {
+		if leads && a.Survives != nil {
 			s.endAcknowledgements(ctx, before, a)
 		}
 		if pause = assessEvery; a.Survives == nil { // the node may begin to serve at any moment

@@ -137,6 +137,9 @@ type Drive struct {
 	groups []*group
 }
 
+// Stores is Drives without the visit to every group.
+func (rt *Runtime) Stores() []*objstore.Store { return rt.e.workingStores() }
+
 // Drives lists those that work.
 func (rt *Runtime) Drives() (list []Drive) {
 	groups := map[*objstore.Store][]*group{}
