@@ -3,6 +3,7 @@ package objstore
 import (
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -197,6 +198,33 @@ func TestRule35WriteThatAGroupSyncFlushedIsNoTornEnd(t *testing.T) {
 		defer abandonStore(left)
 		if !left.Group(quietGroup).InDoubt() {
 			t.Errorf("the group is at %v of %v, and not in doubt", left.Group(quietGroup).Last(), g.Last())
+		}
+	})
+}
+
+// The drive takes 10 ms for each MiB, so a sync of half of DirtyBytesMax would be a slow one.
+func TestUnflushedWritesLeaveAFastDriveCalm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sim, _, s := simStore(t, func(c *Config) {
+			c.SegmentBytes, c.JournalBytesMax, c.CheckpointBytes, c.DirtyBytesMax = 8<<20, 256<<20, 0, 0
+		})
+		defer abandonStore(s)
+		var synced atomic.Int64
+		sim.Before(func(op, _ string) error {
+			if written := s.counters.journalBytes.Load(); op == "sync" {
+				time.Sleep(time.Duration(written-synced.Swap(written)) * 10 * time.Millisecond >> 20)
+			}
+			return nil
+		})
+		for data := make([]byte, 8*BlockSize); synced.Load() < 4*journalSyncBytes; time.Sleep(time.Millisecond) {
+			must(t, writeBlocks(s.Group(1), 0, 0, data))
+			must(t, s.Commit())
+			if n := s.counters.journalBytes.Load() - synced.Load(); n > journalSyncBytes+1<<20 {
+				t.Fatalf("%d bytes wait for one sync", n)
+			}
+		}
+		if s.Busy() || s.sync.floor.get() >= seekingSync {
+			t.Errorf("busy is %v, and the shortest sync seems to take %v", s.Busy(), s.sync.floor.get())
 		}
 	})
 }

@@ -36,6 +36,10 @@ func createSegment(fs vfs.FS, dir string, index int, size int64) (*segment, erro
 	zeros := make([]byte, min(size, 1<<20))
 	for off := int64(0); off < size && err == nil; off += int64(len(zeros)) {
 		_, err = f.WriteAt(zeros[:min(int64(len(zeros)), size-off)], off)
+		// One large sync would hold up the flushes beside it.
+		if end := off + int64(len(zeros)); err == nil && end < size && end%journalSyncBytes == 0 {
+			err = f.Datasync()
+		}
 	}
 	if err == nil {
 		err = f.Datasync()

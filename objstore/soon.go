@@ -40,9 +40,13 @@ type syncFloor struct {
 func (f *syncFloor) get() time.Duration { return time.Duration(f.nanos.Load()) }
 
 // measured allows for the transfer of the data at 1 GB/s. Otherwise the journaled writes themselves
-// would make a fast drive look slow.
+// would make a fast drive look slow. The time of a large sync is mostly transfer, at a speed that
+// is not known, so it cannot raise the estimate.
 func (f *syncFloor) measured(took time.Duration, written int64) {
 	sample, old := max(0, int64(took)-(written-f.written)), f.nanos.Load()
+	if written-f.written > journalSyncBytes {
+		sample = min(sample, old)
+	}
 	f.written = written
 	f.nanos.Store(min(sample, old+(sample-old)/speedParts))
 }

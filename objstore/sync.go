@@ -421,11 +421,17 @@ func (s *Store) addDirty(n int64) {
 	s.sync.mu.Unlock()
 }
 
+// journalSyncBytes is how much is written to the journal before it is synced without a flush.
+// Larger syncs make even a fast drive Busy, which costs a write a quarter of its speed (bench
+// --ring sustained-32).
+const journalSyncBytes = 4 << 20
+
 // countDirty is addDirty with mu held.
 func (s *Store) countDirty(n int64) {
 	y := s.sync
 	y.dirty += n
-	if y.dirty > s.cfg.DirtyBytesMax/2 || y.requests() > y.turns.batch(max(batchMin, y.speed.batch.Load()/2)) {
+	if y.dirty > s.cfg.DirtyBytesMax/2 || y.dirty-y.large > journalSyncBytes ||
+		y.requests() > y.turns.batch(max(batchMin, y.speed.batch.Load()/2)) {
 		s.wantRound()
 	}
 }
