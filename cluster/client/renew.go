@@ -128,7 +128,7 @@ func (s *session) renew() {
 				err = fmt.Errorf("%w, %w", err, errLeftFlushed)
 			case v != nil && v.SessGen != r.gen && v.Continues(r.gen) && v.SessFor != c.cfg.ID: // as with --direct
 				c.log.Info("another server has resumed this session for its guest", "vdi", s.name)
-			case v != nil && v.Tenure.Returned != 0 && v.Tenure.Returned < r.gen: // G9
+			case v != nil && v.Tenure.Returned != 0 && v.Tenure.Returned < r.gen && !v.Continues(r.gen): // G9
 				c.log.Warn("the earlier writer has ended a session that changed nothing", "vdi", s.name,
 					"next", "stop this client, if it still runs")
 			default:

@@ -11,7 +11,7 @@ import (
 
 // libvirt does not tell the target of a migration where its guest comes from. Only the server of a
 // fenced guest knows that this one still runs, so it shows that in the cluster map (G11). It does
-// so with a reader's session, which locks nothing, and ends with the guest or with its host.
+// so with a reader's session, which keeps no writer out, and ends with the guest or its host.
 
 // fencedSuffix ends the label of such a session. All other labels end with a host's name.
 const fencedSuffix = " (fenced)"
@@ -29,12 +29,19 @@ func FencedGuest(m *state.Map, v *state.VDI) string {
 
 // reviewLost has a lost claim shown, if its guest could be migrated. mu is held.
 func (k *Keeper) reviewLost(c *claim) {
-	if c.shown || loss(c.Lost) == migrated || k.store == nil || !k.store.Declared(c.Record) {
+	if c.shown || k.store == nil || !k.store.Declared(c.Record) {
 		return
 	}
 	c.shown = true
 	cl, terms := k.cluster, c.Terms
-	k.tasks.Go(func() { cl.showFenced(c, terms) })
+	// A migration's source is about to end. Below level 7 it looks like any other fenced guest.
+	ending := loss(c.Lost) == migrated || !cl.Maps.Map().AtLevel(7)
+	k.tasks.Go(func() {
+		if ending {
+			wait.Sleep(c.ctx, returnWait)
+		}
+		cl.showFenced(c, terms)
+	})
 }
 
 // showFenced keeps the session until the claim ends. After a rollback or a replacement it moves to
@@ -47,10 +54,8 @@ func (cl *Cluster) showFenced(c *claim, t Terms) {
 			return
 		}
 		d, err := cl.Client.Open(c.ctx, target(m).Name, "", client.OpenOptions{ReadOnly: true, Ciphertext: true, Guest: c.Guest.Label + fencedSuffix})
-		if refused(err) {
-			return
-		} else if err != nil {
-			wait.Sleep(c.ctx, retryMax)
+		if err != nil {
+			wait.Sleep(c.ctx, refusedPause)
 			continue
 		}
 		client.WaitFor(c.ctx, cl.Maps, func(m *state.Map) bool { return target(m) == nil || target(m).Identity() != d.Identity() })

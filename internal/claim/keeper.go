@@ -356,7 +356,8 @@ func (k *Keeper) tend(c *claim) {
 		}
 		hold := k.endIfLeft(c)
 		doubt := k.review(c)
-		changed, poll := k.changed, doubt || c.absent()
+		undeclared := c.Lost != "" && !c.shown // its platform may not have finished the start
+		changed, poll := k.changed, doubt || c.absent() || undeclared
 		k.mu.Unlock()
 		if err := closeHold(hold); err != nil {
 			k.cfg.Logger.Warn("cannot close the VDI of a guest that has ended", "err", err, "next", "see `sheep cluster info`")

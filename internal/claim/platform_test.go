@@ -9,6 +9,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/claim"
+	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
 func TestG5DeclaredGuestIsTheWriterAtOnce(t *testing.T) {
@@ -108,4 +109,22 @@ func TestG11FencedGuestIsShownWhileItRuns(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestG11SourceIsShownOnlyIfItStays(t *testing.T) {
+	run(t, world.Options{Nodes: 1, Groups: 4}, false, func(t *testing.T, r rig) {
+		source := r.a.mustBoot()
+		source.works(0, 'A')
+		r.Propose(&state.Command{HandoverVDI: &state.HandoverVDI{Name: "vm", For: time.Minute}})
+		r.b.mustBoot().works('A', 'B')
+		r.Pass(time.Second)
+		r.a.mu.Lock()
+		r.a.writer = source.pid // a declaration may follow the loss
+		r.a.mu.Unlock()
+		shown := func() bool { return claim.FencedGuest(r.Machine(0).Node().Map(), r.vm()) != "" }
+		if r.Pass(2 * time.Second); shown() {
+			t.Error("the source has had no time to end")
+		}
+		r.Until(10*time.Second, "the source is shown", shown)
+	})
 }

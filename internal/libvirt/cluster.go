@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strings"
 	"time"
 
@@ -92,23 +93,31 @@ func (s *step) propose(d disk, cmd state.Command) error {
 }
 
 // refuseFenced ends a migration that may be of a guest which has lost a disk (G11).
-func (s *step) refuseFenced() (refusal error) {
-	// In an outage no handover begins either.
-	s.eachVDI(func(d disk, m *state.Map, v *state.VDI) error {
-		if guest := claim.FencedGuest(m, v); guest != "" && !d.readOnly {
-			refusal = fmt.Errorf("%s has lost VDI %s and still runs. A migration could give it that disk again. "+
-				"First stop it on its host: see sheep vdi lock list", guest, v.Name)
+func (s *step) refuseFenced() error {
+	for _, d := range s.disks {
+		if !d.working() || d.readOnly {
+			continue
 		}
-		return refusal
-	})
-	return refusal
+		m, v, err := s.find(d)
+		if isOutage(err) {
+			if slices.ContainsFunc(s.disks, func(d disk) bool { return d.unit != "" || d.atNode() }) {
+				return err
+			}
+			return nil // the disks may be another server's, and handOver looks again
+		}
+		if err == nil && claim.FencedGuest(m, v) != "" {
+			return fmt.Errorf("%s has lost VDI %s and still runs. A migration could give it that disk again. "+
+				"First stop it on its host: see sheep vdi lock list", claim.FencedGuest(m, v), v.Name)
+		}
+	}
+	return nil
 }
 
 // handOver lets QEMU open the disks beside the source. A failure does not end the migration, since
 // the disk may be of another server. Otherwise QEMU says by whom it is locked.
 func (s *step) handOver() error {
-	return s.eachVDI(func(d disk, _ *state.Map, _ *state.VDI) error {
-		if d.kind == device || d.servedReadOnly() {
+	return s.eachVDI(func(d disk, m *state.Map, v *state.VDI) error {
+		if d.kind == device || d.servedReadOnly() || !d.readOnly && claim.FencedGuest(m, v) != "" {
 			return nil
 		}
 		s.warn(s.ask(d, handoverTime, func(ctx context.Context, c Cluster) error {

@@ -153,7 +153,7 @@ func (s *step) prepare() error {
 		}
 	}
 	if err == nil && incoming {
-		err = s.refuseFenced()
+		err = s.awaitReady(s.refuseFenced)
 	} else if err == nil {
 		err = s.awaitReady(s.withdrawUnused)
 	}
