@@ -155,6 +155,10 @@ func lossTo(periods []map[string]wire.Segments, addr string) float64 {
 	var sent, lost float64
 	lossy, recent := 0, false
 	for i, p := range periods {
+		// Heavy traffic before the loss began would hide it until that has left the periods.
+		if lost == 0 && float64(p[addr].Lost) < lossLeast*float64(p[addr].Sent) {
+			continue
+		}
 		sent, lost = sent+float64(p[addr].Sent), lost+float64(p[addr].Lost)
 		if p[addr].Lost > 0 {
 			lossy, recent = lossy+1, len(periods)-i <= lossRecent

@@ -29,6 +29,14 @@ func TestOnlyLastingPacketLossCounts(t *testing.T) {
 	}
 }
 
+func TestEarlierTrafficHidesNoPacketLoss(t *testing.T) {
+	heavy, lossy := map[string]wire.Segments{"b": {Sent: 20000, Lost: 3}}, map[string]wire.Segments{"b": {Sent: 200, Lost: 10}}
+	periods := []map[string]wire.Segments{heavy, heavy, heavy, heavy, lossy, lossy, lossy, lossy}
+	if early, now := lossTo(periods[:7], "b"), lossTo(periods, "b"); early != 0 || now != 0.05 {
+		t.Errorf("the loss is %v after three periods, and %v after four", early, now)
+	}
+}
+
 func TestR38RestDoublesOnlyAfterItHasEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const s = time.Second
