@@ -2,21 +2,25 @@ package gossip
 
 import (
 	"log/slog"
+	"math/rand/v2"
 	"net"
 	"strconv"
 	"testing"
 	"time"
 )
 
+// freePort stays below the ports that the kernel hands out. One of those may be in use at another
+// address of loopback, or be taken before the test listens.
 func freePort(t *testing.T) int {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
+	for range 100 {
+		port := 20000 + rand.IntN(10000)
+		if l, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(port)); err == nil {
+			l.Close()
+			return port
+		}
 	}
-	defer l.Close()
-	_, p, _ := net.SplitHostPort(l.Addr().String())
-	n, _ := strconv.Atoi(p)
-	return n
+	t.Fatal("no port is free")
+	return 0
 }
 
 func start(t *testing.T, port int, host, uuid, cluster string, join ...string) *Gossip {
