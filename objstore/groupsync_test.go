@@ -3,7 +3,6 @@ package objstore
 import (
 	"fmt"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -202,29 +201,27 @@ func TestRule35WriteThatAGroupSyncFlushedIsNoTornEnd(t *testing.T) {
 	})
 }
 
-// The drive takes 10 ms for each MiB, so a sync of half of DirtyBytesMax would be a slow one.
-func TestUnflushedWritesLeaveAFastDriveCalm(t *testing.T) {
+func TestUnflushedJournalIsSyncedInSteps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		sim, _, s := simStore(t, func(c *Config) {
-			c.SegmentBytes, c.JournalBytesMax, c.CheckpointBytes, c.DirtyBytesMax = 8<<20, 256<<20, 0, 0
-		})
+		_, _, s := simStore(t, func(c *Config) { c.JournalBytesMax, c.LargeWriteBytes = 64<<20, 0 })
 		defer abandonStore(s)
-		var synced atomic.Int64
-		sim.Before(func(op, _ string) error {
-			if written := s.counters.journalBytes.Load(); op == "sync" {
-				time.Sleep(time.Duration(written-synced.Swap(written)) * 10 * time.Millisecond >> 20)
-			}
-			return nil
-		})
-		for data := make([]byte, 8*BlockSize); synced.Load() < 4*journalSyncBytes; time.Sleep(time.Millisecond) {
+		before := s.counters.syncs.Load()
+		for data := make([]byte, 8*BlockSize); s.counters.journalBytes.Load() < journalSyncBytes*5/2; synctest.Wait() {
 			must(t, writeBlocks(s.Group(1), 0, 0, data))
 			must(t, s.Commit())
-			if n := s.counters.journalBytes.Load() - synced.Load(); n > journalSyncBytes+1<<20 {
-				t.Fatalf("%d bytes wait for one sync", n)
-			}
 		}
-		if s.Busy() || s.sync.floor.get() >= seekingSync {
-			t.Errorf("busy is %v, and the shortest sync seems to take %v", s.Busy(), s.sync.floor.get())
+		if n := s.counters.syncs.Load() - before; n != 2 {
+			t.Errorf("%d syncs, want 2", n)
 		}
 	})
+}
+
+func TestLargeSyncsRaiseNoFloor(t *testing.T) {
+	var f syncFloor
+	if f.measured(100*time.Millisecond, 2*journalSyncBytes); f.get() != 0 {
+		t.Errorf("a large sync raises the floor to %v", f.get())
+	}
+	if f.measured(100*time.Millisecond, 2*journalSyncBytes+BlockSize); f.get() < seekingSync {
+		t.Errorf("a small one raises it only to %v", f.get())
+	}
 }
