@@ -333,7 +333,13 @@ func (w *world) step() error {
 
 // tidy does the background work, and reorders a layer whether it is scattered or not.
 func (w *world) tidy(gid GroupID) {
-	w.s.Group(gid).NoteFlushed(w.s.Group(gid).Last())
+	durable := w.s.Group(gid).Last()
+	for _, m := range w.h[gid] { // a crash may leave any of these
+		if m.last.LSN < durable.LSN {
+			durable = m.last
+		}
+	}
+	w.s.Group(gid).NoteFlushed(durable)
 	w.s.saveFlushed()
 	w.s.saveReach()
 	if w.rng.IntN(4) == 0 {
