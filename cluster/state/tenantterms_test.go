@@ -65,8 +65,11 @@ func TestT7Ceilings(t *testing.T) {
 	expect("acme.a", DiskLimits{200, 1 << 20, burstMin})
 
 	// What an operator sets on one VDI stays with it.
-	m, _ = must(t, m, vdiSetting("acme.a", "iops", "5000"))
-	m = asAnn(t, m, "snapshot acme.a s, rollback acme.a s, undo acme.a, delete acme.a, undelete acme.a, rename acme.a acme.b, clone acme.b s acme.c")
+	m, _ = must(t, m, vdiSetting("acme.a", "iops", "4000"))
+	m = asAnn(t, m, "snapshot acme.a s, rollback acme.a s")
+	expect("acme.a", DiskLimits{4000, 1 << 20, burstMin})
+	m, _ = must(t, m, vdiSetting("acme.a", "iops", "5000")) // the trash still has the older ceiling
+	m = asAnn(t, m, "undo acme.a, delete acme.a, undelete acme.a, rename acme.a acme.b, clone acme.b s acme.c")
 	expect("acme.b", DiskLimits{5000, 1 << 20, burstMin})
 	expect("acme.c", DiskLimits{200, 0, burstMin})
 	refused(t, m, byAnn(vdiSetting("acme.b", "iops", "")), Denied, "to 5000")
