@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -120,13 +121,22 @@ func droppedOnce() error {
 		return err
 	}
 	err = write4k(s.Group(1), key, 0, pattern(1))
-	failSync(sim, segmentName("/", s.journal.cur.index))
+	segment := segmentName("/", s.journal.cur.index)
+	refuse := func(ops ...string) {
+		sim.Before(func(op, name string) error {
+			if slices.Contains(ops, op) && strings.HasSuffix(name, segment) {
+				return syscall.EIO
+			}
+			return nil
+		})
+	}
+	refuse("sync", "forget") // each life ends before it can drop the pages (rule 33)
 	lost := write4k(s.Group(1), key, 0, pattern(1000))
 	abandonStore(s)
 	if err != nil || lost == nil {
 		return fmt.Errorf("first life: %v; its last sync: %v", err, lost)
 	}
-	sim.Before(nil)
+	refuse("forget")
 	if s, err = Open(cfg); err != nil {
 		return err
 	}

@@ -60,6 +60,16 @@ func TestRule31ReadsSeeWritesInFlight(t *testing.T) {
 	})
 }
 
+func TestRule31ScrubWaitsForWritesInFlight(t *testing.T) {
+	withWriteQueue(t, nil, func(t *testing.T, _ *simfs.FS, _ Config, s *Store) {
+		queuedWriteOf(t, s, 0, fill(1, queuedBlocks))
+		read := s.scrubObject(s.Group(1).objectFrom(0))
+		if bad := s.counters.scrubBad.Load(); bad != 0 || read < queuedBlocks*BlockSize {
+			t.Errorf("the scrub read %d bytes, and found %d bad blocks", read, bad)
+		}
+	})
+}
+
 // With many files the sync is one of the whole file system.
 func TestRule31SyncsCoverWritesInFlight(t *testing.T) {
 	for _, files := range []uint32{1, syncfsFrom} {
