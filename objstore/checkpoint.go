@@ -40,6 +40,7 @@ type checkpoint struct {
 	written     int   // how many of the plans are
 	inPlace     bool  // it may write blocks to the slots that they had
 	requestsMax int64 // of the present wave
+	hurried     bool  // the present wave is large, and has all workers
 	superseded  int64 // slots that it frees
 
 	// Shared by the workers.
@@ -169,10 +170,10 @@ func (c *checkpoint) write() error {
 
 // A wave is what a checkpoint has written and not yet synced. It is bounded, in bytes and by the
 // drive's speed, so that a flush beside it never waits for a flood (rules 6 and 22). It is smaller
-// where there is time to rest behind it.
+// while the checkpoint need not hurry.
 const (
-	waveBytes  = 16 << 20
-	aheadBytes = 4 << 20
+	waveBytes = 16 << 20
+	calmBytes = 4 << 20
 	// While the store opens nobody flushes, and a node that comes back waits for
 	// this. It is bounded so that a slow disk is not taken for one that hangs.
 	openWaveBytes = 256 << 20
@@ -182,8 +183,8 @@ func (c *checkpoint) waveMax() int {
 	switch {
 	case c.s.disk.phase.Load() == diskSettling:
 		return openWaveBytes
-	case c.isAhead():
-		return aheadBytes
+	case !c.hurried:
+		return calmBytes
 	}
 	return waveBytes
 }

@@ -2,6 +2,7 @@ package objstore
 
 import (
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -80,6 +81,54 @@ func TestRule6CheckpointRests(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestRule6OnlyACheckpointInAHurryTakesAllWorkers(t *testing.T) {
+	const objects, interval = 64, 10 * time.Second
+	for name, c := range map[string]struct {
+		write   time.Duration // on the drive
+		awaited bool
+		workers int
+	}{
+		"on schedule":    {time.Millisecond, false, 1},
+		"far behind":     {interval / 16, false, checkpointWorkers},
+		"somebody waits": {time.Millisecond, true, checkpointWorkers},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			sim, _, s := simStore(t, func(c *Config) {
+				c.CheckpointInterval, c.JournalBytesMax, c.OpenFilesMax = interval, 16<<20, 16
+			})
+			defer s.Close()
+			var mu sync.Mutex
+			writing, most, was := 0, 0, s.Metrics().Checkpoints
+			count := func(n int) int {
+				mu.Lock()
+				defer mu.Unlock()
+				writing += n
+				most = max(most, writing)
+				return most
+			}
+			sim.Before(func(op, name string) error {
+				if onObjects(op, name, "write") {
+					count(1)
+					time.Sleep(c.write)
+					count(-1)
+				}
+				return nil
+			})
+			for i := range uint32(objects) {
+				stage(t, s.Group(1), Entry{Kind: KindWrite, Key: MakeKey(1, i), Vid: 1, Gen: 1, Data: fill(1, 1)})
+			}
+			if !c.awaited {
+				time.Sleep(20 * interval)
+			} else if err := s.Checkpoint(); err != nil {
+				t.Fatal(err)
+			}
+			if got, ended := count(0), s.Metrics().Checkpoints-was; got != c.workers || ended == 0 {
+				t.Errorf("%s: %d checkpoints wrote %d objects at once, want %d", name, ended, got, c.workers)
+			}
+		})
+	}
 }
 
 // TestSlotsOfWhatWasOverwrittenBesideACheckpoint: the slot of a block that was overwritten while a

@@ -35,7 +35,7 @@ func (s *Store) Pressure() Pressure {
 	c := s.checkpoints
 	var p Pressure
 	if run := c.progress.Load(); run != nil {
-		if p = run.pressure(max(s.journal.sinceCut(run.cut), s.memoryUsed(run))); p != (Pressure{}) {
+		if p = run.pressure(s.budgetUsed(run)); p != (Pressure{}) {
 			poke(c.hurry)
 		}
 	}
@@ -56,6 +56,11 @@ func (s *Store) Pressure() Pressure {
 		return Pressure{Delay: turn, Large: true, Bulk: true}
 	}
 	return p
+}
+
+// budgetUsed is how much of a running checkpoint's budget the writers have taken.
+func (s *Store) budgetUsed(run *progress) int64 {
+	return max(s.journal.sinceCut(run.cut), s.memoryUsed(run))
 }
 
 // floodPressure keeps large writes near DirtyBytesMax on a drive that is so fast that two batches

@@ -2,24 +2,29 @@ package objstore
 
 import "time"
 
-// isAhead says that a checkpoint may rest: nobody waits for it, and at this rate it is done before
-// the next one is due, by time, by what was journaled since its cut, and by the objects that have
-// changed since.
-func (c *checkpoint) isAhead() bool {
+// lead is the share of its objects by which a checkpoint is ahead of its schedule. It has to be
+// done before the next one is due: by time, by what was journaled since its cut, and by the objects
+// that have changed since. The lead is negative if it is behind, and -1 if somebody waits for it.
+func (c *checkpoint) lead() float64 {
 	s, all := c.s, c.s.checkpoints
 	if all.waiting.Load() > 0 || all.atOnce.Load() || s.journal.full() || s.Space().NearFull {
-		return false
+		return -1
 	}
-	if c.progress.awaited.Load() || c.progress.excess(s.journal.sinceCut(c.cut)) > 0 {
-		return false
+	if c.progress.awaited.Load() || c.progress.excess(s.budgetUsed(c.progress)) > 0 {
+		return -1
 	}
 	room := (s.cfg.JournalBytesMax - s.cfg.CheckpointBytes) / 2
-	return float64(c.written)/float64(len(c.plans)) > max(
+	return float64(c.written)/float64(len(c.plans)) - max(
 		time.Since(c.began).Seconds()/s.cfg.CheckpointInterval.Seconds(),
 		float64(s.journal.sinceCut(c.cut))/float64(room),
 		float64(all.large.Load())/float64(s.cfg.CheckpointBytes),
 		float64(all.objects.Load()-int64(len(c.plans)))/float64(s.changedObjectsMax()))
 }
+
+// lagMax is how far a checkpoint may fall behind before it hurries. Beside a steady writer, each
+// rest leaves it a little behind. Catching up in a hurry would make the slowest 1 % of the writes
+// take 1.4 times as long (bench --ring sustained-32).
+const lagMax = 1.0 / 8
 
 const (
 	restTimes = 4 // as long as the wave before it took
@@ -34,7 +39,7 @@ func (c *checkpoint) rest(wave time.Duration) {
 	case <-c.s.checkpoints.hurry: // from a time when none rested
 	default:
 	}
-	if !c.isAhead() {
+	if c.lead() <= 0 {
 		return
 	}
 	t := time.NewTimer(min(restTimes*wave, restMax))

@@ -6,12 +6,13 @@ import (
 	"time"
 )
 
-// checkpointWorkers is how many objects a checkpoint writes at once. Each may have to wait for the
-// drive: to open its file, or to read the journal back.
+// checkpointWorkers is how many objects a checkpoint in a hurry writes at once. Each may have to
+// wait for the drive: to open its file, or to read the journal back.
 const checkpointWorkers = 4
 
 // writeWave writes and syncs one wave of what is left.
 func (c *checkpoint) writeWave() error {
+	c.hurried = c.lead() < -lagMax
 	wave := c.nextWave()
 	if err := c.eachPlan(wave, (*plan).write); err != nil {
 		return err
@@ -70,7 +71,7 @@ func (c *checkpoint) eachPlan(plans []*plan, step func(*plan, *checkpoint, *plan
 		}
 		buffers := &c.s.checkpoints.buffers
 		var wg sync.WaitGroup
-		for i := 1; i < min(len(buffers), len(plans)); i++ {
+		for i := 1; c.hurried && i < min(len(buffers), len(plans)); i++ {
 			wg.Go(func() { work(buffers.get(i)) })
 		}
 		work(buffers.get(0))
