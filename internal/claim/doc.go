@@ -26,7 +26,7 @@
 //	Keeper.tend     1 for each claim
 //	Keeper.resume   1 for each claim that is being resumed
 //	device.attach   1 for each connection that waits for its claim
-//	showFenced      1 for each lost claim of a declared writer
+//	showFenced      1 for each lost claim of a libvirt guest
 //
 // # Locks
 //

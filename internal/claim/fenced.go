@@ -16,7 +16,7 @@ import (
 // fencedSuffix ends the label of such a session. All other labels end with a host's name.
 const fencedSuffix = " (fenced)"
 
-// FencedGuest names a declared writer that has lost this VDI and still runs. It returns "" if there
+// FencedGuest names a libvirt guest that has lost this VDI and still runs. It returns "" if there
 // is none.
 func FencedGuest(m *state.Map, v *state.VDI) string {
 	for _, s := range m.ReadersOf(v.Vid) {
@@ -27,9 +27,16 @@ func FencedGuest(m *state.Map, v *state.VDI) string {
 	return ""
 }
 
+// mayMigrate says that libvirt could move a claim's guest, as a writer. No hook runs for a
+// hot-plugged disk, so that one has no declaration.
+func (k *Keeper) mayMigrate(c *claim) bool {
+	return k.store != nil && k.store.Declared(c.Record) ||
+		!c.Terms.ReadOnly && !c.Terms.Shared && k.cfg.Host.OfLibvirt(c.Guest.Process)
+}
+
 // reviewLost has a lost claim shown, if its guest could be migrated. mu is held.
 func (k *Keeper) reviewLost(c *claim) {
-	if c.shown || k.store == nil || !k.store.Declared(c.Record) {
+	if c.shown || !k.mayMigrate(c) {
 		return
 	}
 	c.shown = true

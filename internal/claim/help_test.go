@@ -36,6 +36,7 @@ type host struct {
 	ended   map[int]bool
 	pids    int
 	writer  int     // the process that the platform has declared
+	libvirt int     // the process that libvirt lists
 	older   bool    // the next server is of release 0.5
 	server  *server // the last one
 }
@@ -125,6 +126,12 @@ func (h *host) Declared(r claim.Record) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return r.Guest.PID == h.writer
+}
+
+func (h *host) OfLibvirt(p claim.Process) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return p.PID == h.libvirt
 }
 
 // start runs a server that has no cluster yet.

@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -40,6 +42,8 @@ type Host interface {
 	Self() Process
 	// Downgraded says that the next server will be of a release that has no claims.
 	Downgraded() bool
+	// OfLibvirt says that the process is one of libvirt's guests.
+	OfLibvirt(Process) bool
 }
 
 // Processes is the Host whose guests are the processes that connect to unix sockets.
@@ -70,6 +74,18 @@ func (Processes) Lives(p Process) bool {
 func (Processes) Self() Process {
 	p, _, _ := findProcess(numberInProc()) // without /proc there are no guests either
 	return p
+}
+
+// LibvirtDir has libvirt's files GUEST.pid and GUEST.xml for each running guest.
+const LibvirtDir = "/run/libvirt/qemu"
+
+// OfLibvirt implements Host.
+func (Processes) OfLibvirt(p Process) bool {
+	files, _ := filepath.Glob(LibvirtDir + "/*.pid") // the pattern is valid
+	return slices.ContainsFunc(files, func(name string) bool {
+		b, err := os.ReadFile(name)
+		return err == nil && string(bytes.TrimSpace(b)) == strconv.Itoa(p.PID)
+	})
 }
 
 // numberInProc is this process's number in /proc, or 0. It differs from its own number if /proc

@@ -111,6 +111,28 @@ func TestG11FencedGuestIsShownWhileItRuns(t *testing.T) {
 	}
 }
 
+func TestG11GuestWithAHotPluggedDiskIsShown(t *testing.T) {
+	for _, ofLibvirt := range []bool{false, true} {
+		bothWays(t, fmt.Sprint("libvirt=", ofLibvirt), func(t *testing.T, r rig) {
+			g := r.a.mustBoot()
+			if ofLibvirt {
+				r.a.mu.Lock()
+				r.a.libvirt = g.pid
+				r.a.mu.Unlock()
+			}
+			g.works(0, 'A')
+			r.Propose(&state.Command{Unlock: &state.Unlock{Name: "vm"}})
+			if r.Pass(time.Second); r.a.current().keeper.Lendable() != nil {
+				r.a.current().killNode() // a direct.Router takes the connections back
+			}
+			r.Pass(5 * time.Second)
+			if got := claim.FencedGuest(r.Machine(0).Node().Map(), r.vm()); (got != "") != ofLibvirt {
+				t.Errorf("the fenced guest is %q", got)
+			}
+		})
+	}
+}
+
 func TestG11SourceIsShownOnlyIfItStays(t *testing.T) {
 	run(t, world.Options{Nodes: 1, Groups: 4}, false, func(t *testing.T, r rig) {
 		source := r.a.mustBoot()

@@ -13,8 +13,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/claim"
 )
 
-// runningDir has libvirt's files GUEST.pid and GUEST.xml for each running guest.
-const runningDir = "/run/libvirt/qemu"
+const runningDir = claim.LibvirtDir
 
 // Hook is the host on which the hook runs.
 type Hook struct {
