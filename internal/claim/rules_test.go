@@ -297,7 +297,8 @@ func TestG7FailoverFlushes(t *testing.T) {
 		}
 		r.a.end(g.pid)
 		r.a.current().killNode()
-		r.unlocked()
+		// The session's expiry, or a checkpoint, would come much later.
+		r.Until(3*time.Second, "the VDI is unlocked", func() bool { return r.writer() == nil })
 		r.Blackout()
 		got := block(0)
 		if _, err := r.Program("reader").Disk("vm").ReadAt(got, 0); err != nil || got[0] != 'B' {
