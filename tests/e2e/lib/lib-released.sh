@@ -6,6 +6,7 @@ third_release=$("$repo/scripts/releases" 0.3)
 fourth_release=$("$repo/scripts/releases" 0.4)
 fifth_release=$("$repo/scripts/releases" 0.5)
 sixth_release=$("$repo/scripts/releases" 0.6)
+seventh_release=$("$repo/scripts/releases" 0.7)
 newest_level=$(sed -n 's/^const NewestLevel = //p' "$repo/cluster/state/level.go") # of this tree
 released=$first_release
 
