@@ -207,6 +207,8 @@ func TestLevelFourIsWhatTheFourthReleaseDoes(t *testing.T) { replayHistory(t, 4)
 func TestLevelFiveIsWhatTheFifthReleaseDoes(t *testing.T)  { replayHistory(t, 5) }
 func TestLevelSixIsWhatTheSixthReleaseDoes(t *testing.T)   { replayHistory(t, 6) }
 
+func TestLevelSevenIsWhatTheSeventhReleaseDoes(t *testing.T) { replayHistory(t, 7) }
+
 // testdata/levelN-history.txt holds histories that the release of level N has applied: on each line
 // the number of the line before (0: a new map), a hash of the map and the result that it came to,
 // and the command. Up to that level every program comes to the same, to the byte.
