@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/mounttable"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
@@ -25,37 +26,19 @@ func (s *stores) detectClass(dir string) string {
 	if s.class != "" || s.cfg.FS != nil {
 		return cmp.Or(s.class, classSSD)
 	}
-	mounts, _ := os.ReadFile("/proc/self/mountinfo")
-	return classOfDevice("/sys", blockDevice(dir, string(mounts)))
+	return classOfDevice("/sys", blockDevice(dir))
 }
 
 // blockDevice is the device that holds dir. Some file systems, such as btrfs, give their files a
 // made-up device; then it is the one that is mounted.
-func blockDevice(dir, mountinfo string) uint64 {
+func blockDevice(dir string) uint64 {
 	dev := device(dir)
-	dir, _ = filepath.EvalSymlinks(dir)
+	mounts, _ := mounttable.Read()
 	var st unix.Stat_t
-	if unix.Major(dev) == 0 && unix.Stat(mountSource(dir, mountinfo), &st) == nil && st.Mode&unix.S_IFMT == unix.S_IFBLK {
+	if unix.Major(dev) == 0 && unix.Stat(mounts.Holding(mounttable.Resolve(dir)).Source, &st) == nil && st.Mode&unix.S_IFMT == unix.S_IFBLK {
 		return st.Rdev
 	}
 	return dev
-}
-
-// mountSource finds what is mounted at dir or above it, in the text of /proc/self/mountinfo.
-func mountSource(dir, mountinfo string) (source string) {
-	longest := 0
-	for line := range strings.Lines(mountinfo) {
-		head, tail, _ := strings.Cut(line, " - ")
-		mount, fs := strings.Fields(head), strings.Fields(tail)
-		if len(mount) < 5 || len(fs) < 2 {
-			continue
-		}
-		at := strings.TrimSuffix(mount[4], "/") + "/"
-		if strings.HasPrefix(dir+"/", at) && len(at) >= longest {
-			source, longest = fs[1], len(at)
-		}
-	}
-	return source
 }
 
 // classOfDevice is hdd if the kernel says that the device rotates, and otherwise ssd.

@@ -1,13 +1,13 @@
 package node
 
 import (
-	"bufio"
-	"bytes"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
+
+	"github.com/sheepdog-go/sheepdog/internal/mounttable"
 )
 
 // An empty directory may be where a disk should have been mounted. The node cannot be sure of that,
@@ -82,45 +82,20 @@ func unmounted(dir string) string {
 	if err != nil {
 		return ""
 	}
-	mounts, err := os.ReadFile("/proc/self/mounts")
+	mounts, err := mounttable.Read()
 	if err != nil {
 		return ""
 	}
-	if abs, err := filepath.Abs(dir); err == nil {
-		dir = abs
-	}
-	if real, err := filepath.EvalSymlinks(dir); err == nil {
-		dir = real
-	}
-	return missingMount(dir, table, mounts)
+	return missingMount(mounttable.Resolve(dir), string(table), mounts)
 }
 
-// missingMount is the innermost mount point in table above dir, if mounts does not have it.
-func missingMount(dir string, table, mounts []byte) string {
-	there := map[string]bool{"/": true}
-	for _, at := range mountPoints(mounts) {
-		there[at] = true
-	}
-	known := map[string]bool{}
-	for _, at := range mountPoints(table) {
-		known[at] = true
-	}
-	for ; !there[dir]; dir = filepath.Dir(dir) {
-		if known[dir] {
-			return dir
+// missingMount is the innermost mount point in fstab above dir, if mounts does not have it.
+func missingMount(dir, fstab string, mounts mounttable.Table) (missing string) {
+	mounted := mounts.Holding(dir).Mountpoint
+	for _, at := range mounttable.Fstab(fstab) {
+		if len(at) > max(len(mounted), len(missing)) && strings.HasPrefix(dir+"/", at+"/") {
+			missing = at
 		}
 	}
-	return ""
-}
-
-// mountPoints reads the second column of a table of mounts.
-func mountPoints(table []byte) (list []string) {
-	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-	for sc := bufio.NewScanner(bytes.NewReader(table)); sc.Scan(); {
-		f := strings.Fields(sc.Text())
-		if len(f) > 1 && !strings.HasPrefix(f[0], "#") && strings.HasPrefix(f[1], "/") {
-			list = append(list, filepath.Clean(unescape.Replace(f[1])))
-		}
-	}
-	return list
+	return missing
 }

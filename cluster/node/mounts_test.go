@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/sheepdog-go/sheepdog/internal/mounttable"
 )
 
 func TestMissingMount(t *testing.T) {
@@ -15,8 +17,7 @@ UUID=2 none swap sw 0 0
 UUID=3 /srv ext4 defaults 0 2
 UUID=4 /srv/disk\040two/ ext4 nofail 0 2
 `)
-	mounts := "/dev/sda1 / ext4 rw 0 0\nproc /proc proc rw 0 0\n"
-	srv := "/dev/sdb1 /srv ext4 rw 0 0\n"
+	mounts, srv := "/,/proc", ",/srv"
 	for _, c := range [][3]string{
 		{"/srv", mounts, "/srv"},
 		{"/srv/node/a", mounts, "/srv"},
@@ -24,10 +25,14 @@ UUID=4 /srv/disk\040two/ ext4 nofail 0 2
 		{"/srv", mounts + srv, ""},
 		{"/srv/node", mounts + srv, ""},
 		{"/srv/disk two/node", mounts + srv, "/srv/disk two"},
-		{"/srv/disk two/node", mounts + srv + `/dev/sdc1 /srv/disk\040two ext4 rw 0 0`, ""},
+		{"/srv/disk two/node", mounts + srv + ",/srv/disk two", ""},
 		{"/var/lib/sheepdog", mounts, ""},
 	} {
-		if got := missingMount(c[0], table, []byte(c[1])); got != c[2] {
+		var mounted mounttable.Table
+		for at := range strings.SplitSeq(c[1], ",") {
+			mounted = append(mounted, mounttable.Table{{Mountpoint: at}}...)
+		}
+		if got := missingMount(c[0], string(table), mounted); got != c[2] {
 			t.Errorf("%s: %q is missing, want %q", c[0], got, c[2])
 		}
 	}

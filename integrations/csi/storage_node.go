@@ -22,6 +22,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/mounttable"
 )
 
 const (
@@ -97,7 +98,7 @@ func (s *storageNode) run(ctx context.Context) error {
 // checkDrives refuses a drive that would still exist if its file system were not mounted: a blank
 // node would then start on the system disk.
 func checkDrives(drives []string) error {
-	mounts, err := os.ReadFile("/proc/self/mountinfo")
+	mounts, err := mounttable.Read()
 	if err != nil {
 		return err
 	}
@@ -105,7 +106,7 @@ func checkDrives(drives []string) error {
 		if _, err := os.Stat(dir); err != nil {
 			return fmt.Errorf("%w: mount the drive, or create the directory on it", err)
 		}
-		if showsWholeFileSystem(string(mounts), dir) {
+		if showsWholeFileSystem(mounts, mounttable.Resolve(dir)) {
 			return fmt.Errorf("%s is a mount point, so a missing mount would go unnoticed: name a directory below it, such as %[1]s/sheepdog", dir)
 		}
 	}
@@ -113,13 +114,9 @@ func checkDrives(drives []string) error {
 }
 
 // showsWholeFileSystem reports whether the last mount at dir is the root of a file system.
-func showsWholeFileSystem(mountinfo, dir string) (whole bool) {
-	for line := range strings.Lines(mountinfo) {
-		if fields := strings.Fields(line); len(fields) > 4 && fields[4] == dir {
-			whole = fields[3] == "/"
-		}
-	}
-	return whole
+func showsWholeFileSystem(mounts mounttable.Table, dir string) bool {
+	m := mounts.Holding(dir)
+	return m.Mountpoint == dir && m.Root == "/"
 }
 
 // awaitOrphans waits for the daemon's guardian. The end of a container's first process would kill

@@ -10,6 +10,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin/doctor"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/mounttable"
 )
 
 func kernelRelease() string {
@@ -26,29 +27,16 @@ func openFilesLimit() uint64 {
 
 // mountOf describes the file system of a directory, as far as it can.
 func mountOf(dir string) manage.DriveProbe {
-	if abs, err := filepath.Abs(dir); err == nil {
-		dir = abs
-	}
-	if target, err := filepath.EvalSymlinks(dir); err == nil {
-		dir = target
-	}
-	mounts, _ := os.ReadFile("/proc/self/mounts")
-	return findMount(string(mounts), dir)
+	mounts, _ := mounttable.Read()
+	return findMount(mounts, mounttable.Resolve(dir))
 }
 
-var unescapeMount = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-
-// findMount returns the innermost mount above dir. Of several at one place, the last is on top.
-func findMount(mounts, dir string) (p manage.DriveProbe) {
-	for line := range strings.Lines(mounts) {
-		fields := strings.Fields(line) // device, mount point, type, options
-		if len(fields) < 4 {
-			continue
-		}
-		at := unescapeMount.Replace(fields[1])
-		if len(at) >= len(p.MountPoint) && strings.HasPrefix(dir+"/", strings.TrimSuffix(at, "/")+"/") {
-			p.MountPoint, p.FileSystem = at, fields[2]
-			p.Options = slices.DeleteFunc(strings.Split(fields[3], ","), func(option string) bool { return !doctor.Matters(option) })
+func findMount(mounts mounttable.Table, dir string) manage.DriveProbe {
+	m := mounts.Holding(dir)
+	p := manage.DriveProbe{MountPoint: m.Mountpoint, FileSystem: m.FSType}
+	for option := range strings.SplitSeq(m.Options+","+m.VFSOptions, ",") {
+		if doctor.Matters(option) && !slices.Contains(p.Options, option) {
+			p.Options = append(p.Options, option)
 		}
 	}
 	return p

@@ -5,13 +5,16 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/sheepdog-go/sheepdog/internal/mounttable"
 )
 
-const someMounts = `/dev/sda1 / ext4 rw,relatime 0 0
-/dev/sdb /srv xfs rw 0 0
-/dev/sdc /srv/a\040b ext4 rw,nobarrier,user=ann 0 0
-tmpfs /srv tmpfs rw 0 0
-`
+var someMounts = mounttable.Table{
+	{Mountpoint: "/", FSType: "ext4", Options: "rw,relatime"},
+	{Mountpoint: "/srv", FSType: "xfs"},
+	{Mountpoint: "/srv/a b", FSType: "ext4", Options: "rw", VFSOptions: "rw,nobarrier,user=ann"},
+	{Mountpoint: "/srv", FSType: "tmpfs"},
+}
 
 func TestFindMount(t *testing.T) {
 	for dir, want := range map[string]string{"/srv2": "/ ext4 []", "/srv": "/srv tmpfs []", "/srv/a b/c": "/srv/a b ext4 [nobarrier]"} {
@@ -36,11 +39,10 @@ func TestParseReconnecting(t *testing.T) {
 }
 
 func FuzzProcfs(f *testing.F) {
-	f.Add(someMounts)
 	f.Add(someQEMU)
 	f.Fuzz(func(t *testing.T, text string) {
-		if p := findMount(text, "/srv/x"); !strings.HasPrefix("/srv/x/", p.MountPoint) || slices.Contains(parseReconnecting(text), "") {
-			t.Errorf("%+v, %q", p, parseReconnecting(text))
+		if slices.Contains(parseReconnecting(text), "") {
+			t.Errorf("%q", parseReconnecting(text))
 		}
 	})
 }

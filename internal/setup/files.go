@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/sheepdog-go/sheepdog/internal/durable"
+	"github.com/sheepdog-go/sheepdog/internal/mounttable"
 )
 
 const fstabFile = "/etc/fstab"
@@ -27,12 +28,7 @@ func readFstab() (fstab, error) {
 
 // entries yields the source and the directory of each line.
 func (t fstab) entries(yield func(source, dir string) bool) {
-	for line := range strings.Lines(string(t)) {
-		f := strings.Fields(line)
-		if len(f) >= 2 && f[0][0] != '#' && !yield(strings.ReplaceAll(unescape(f[0]), `"`, ""), filepath.Clean(unescape(f[1]))) {
-			return
-		}
-	}
+	mounttable.Fstab(string(t))(yield)
 }
 
 // source is what is mounted at a directory; "": nothing.
@@ -62,11 +58,8 @@ func terminated(text string) string {
 	return text
 }
 
-// fstab and mountinfo write these characters in octal.
-var (
-	escape   = strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`).Replace
-	unescape = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace
-)
+// fstab has these characters in octal.
+var escape = strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`).Replace
 
 // replaceFile keeps the file's mode, and a symbolic link to it.
 func replaceFile(name, text string) error {
@@ -90,10 +83,10 @@ func deviceNumber(dev uint64) string {
 
 // mountPoints are the directories at which the file system on a device is mounted.
 func mountPoints(dev uint64) (dirs []string, err error) {
-	text, err := os.ReadFile("/proc/self/mountinfo")
-	for line := range strings.Lines(string(text)) {
-		if f := strings.Fields(line); len(f) > 4 && f[2] == deviceNumber(dev) {
-			dirs = append(dirs, unescape(f[4]))
+	mounts, err := mounttable.Read()
+	for _, m := range mounts {
+		if unix.Mkdev(uint32(m.Major), uint32(m.Minor)) == dev {
+			dirs = append(dirs, m.Mountpoint)
 		}
 	}
 	return dirs, err

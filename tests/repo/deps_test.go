@@ -16,7 +16,7 @@ import (
 const module = "github.com/sheepdog-go/sheepdog/"
 
 // helpers may be imported by every package but those of the cluster map, which are pure.
-var helpers = []string{"internal/connlimit", "internal/durable", "internal/load", "internal/logsink", "internal/pki", "internal/units", "internal/wait"}
+var helpers = []string{"internal/connlimit", "internal/durable", "internal/load", "internal/logsink", "internal/mounttable", "internal/pki", "internal/units", "internal/wait"}
 
 // floors says which packages of ours a package may import; a name stands for what is below it too.
 // Imports point down only: nbd knows nothing of clusters, cluster nothing of VDIs, objstore of
@@ -83,6 +83,7 @@ var floors = []struct {
 	{"internal/connlimit", nil},
 	{"internal/load", nil},
 	{"internal/logsink", nil},
+	{"internal/mounttable", nil},
 	{"internal/pki", nil},
 	{"internal/units", nil},
 	{"internal/wait", nil},
@@ -91,7 +92,7 @@ var floors = []struct {
 	{"cmd", []string{"internal", "vdi", "block", "nbd", "nvme", "vhost", "cluster", "objstore"}},
 	{"integrations/csi", []string{"vdi/backup", "vdi/crypt", "cluster/client", "cluster/manage", "cluster/state", "internal/cli/nodes", "internal/version"}},
 	// builds clusters of true daemons for tests, and looks across floors as they do
-	{"tests/world", []string{"internal/aside", "tests/seeded", "internal/wait", "internal/daemon", "internal/certs", "block", "nbd", "nvme", "vdi", "cluster", "objstore"}},
+	{"tests/world", []string{"internal/aside", "tests/seeded", "tests/tier", "internal/wait", "internal/daemon", "internal/certs", "block", "nbd", "nvme", "vdi", "cluster", "objstore"}},
 	// runs a real daemon for the examples
 	{"tests/example", []string{"internal/daemon", "cluster", "objstore"}},
 	// follows the agreed map, as clients do
@@ -113,6 +114,7 @@ var rooms = []struct {
 	{"github.com/vbauerster/mpb", []string{"cmd"}},
 	{"github.com/prometheus/client_golang", []string{"cluster/admin"}},
 	{"github.com/swaggest", []string{"cluster/admin"}},
+	{"github.com/moby/sys", []string{"internal/mounttable"}},
 	{"github.com/mdlayher", []string{"internal/nbdkernel"}},
 	{"github.com/hashicorp/memberlist", []string{"cluster/gossip"}},
 	{"github.com/hashicorp/raft", []string{"cluster/consensus"}},
