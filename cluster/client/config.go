@@ -44,6 +44,10 @@ type Config struct {
 	// then stays dead: the hosts have repeated its requests elsewhere.
 	Portal bool
 
+	// Ticket, if set, lets the client write a VDI only while one of its attributes has this value.
+	// It applies to the sessions that are opened from level 8 on.
+	Ticket string
+
 	ID     string       // who this client is, unique per process; default: random
 	Owner  string       // who holds a VDI, for people: host:port or a program's name; default: ID
 	Logger *slog.Logger // default: slog.Default()

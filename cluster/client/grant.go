@@ -66,6 +66,9 @@ func (c *Client) opens(name string, w wish) *state.Command {
 	open := &state.OpenSess{Name: name, Client: c.cfg.ID, Holder: c.holder(), Owner: c.cfg.Owner, Take: w.take, Portal: c.cfg.Portal,
 		Guest: c.label(w.guest)}
 	m := c.Map()
+	if m.AtLevel(8) {
+		open.Ticket = c.cfg.Ticket
+	}
 	switch v := m.Working(name); {
 	case w.resumes == 0:
 		open.Tentative = w.tentative && m.AtLevel(7)

@@ -353,6 +353,8 @@ type OpenSess struct {
 	Guest    string `json:",omitempty" level:"6"` // see Session
 	// Tentative promises that the client changes nothing before a ConfirmSess.
 	Tentative bool `json:",omitempty" level:"7"`
+
+	Ticket string `json:",omitempty" level:"8"` // see Session
 }
 
 // OpenRead opens a VDI, or a snapshot by its tag or number, for reading. If the VDI is deleted, it

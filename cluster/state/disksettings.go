@@ -230,6 +230,7 @@ func (e *edit) setVDI(c *SetVDI) *Error {
 	}
 	e.putVDI(v)
 	e.afterLeaving(was)
+	e.withdrawTickets(v)
 	e.res.Vid = v.Vid
 	return nil
 }

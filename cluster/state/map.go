@@ -431,4 +431,6 @@ type Session struct {
 	Fills bool `json:"fills,omitempty" level:"5"`
 	// Guest is the process or device for which the session was opened, for people; "": unknown.
 	Guest string `json:"guest,omitempty" level:"6"`
+	// Ticket is a value that one of the VDI's attributes must have while the session lasts.
+	Ticket string `json:"ticket,omitempty" level:"8"`
 }

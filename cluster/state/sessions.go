@@ -19,6 +19,9 @@ func (e *edit) openSess(c *OpenSess) *Error {
 	if c.Client == "" || len(c.Client) > wordBytesMax || len(c.Owner) > wordBytesMax || len(c.Guest) > wordBytesMax {
 		return refuse(Invalid, "open %s: a client needs a name", c.Name)
 	}
+	if !v.honours(c.Ticket) {
+		return refuse(Denied, "open %s: the client's ticket was withdrawn", c.Name)
+	}
 	for _, s := range e.m.SessionsOf(v.Vid) {
 		if s.Client == c.Client && s.Holder == c.Holder { // the same process opens it once more
 			e.res.Vid, e.res.Sess = v.Vid, s
@@ -59,7 +62,8 @@ func (e *edit) openSess(c *OpenSess) *Error {
 		}
 		e.putVDI(v)
 	}
-	s := &Session{ID: e.m.NextSess, Vid: v.Vid, Gen: v.SessGen, Client: c.Client, Holder: c.Holder, Owner: c.Owner, Since: e.now, Guest: c.Guest}
+	s := &Session{ID: e.m.NextSess, Vid: v.Vid, Gen: v.SessGen, Client: c.Client, Holder: c.Holder, Owner: c.Owner, Since: e.now, Guest: c.Guest,
+		Ticket: c.Ticket}
 	s.Hook = e.old.hasHook(c.Client) // an heir has offered it before it takes over
 	e.m.NextSess++
 	e.m.Sessions = append(slices.Clip(slices.Clone(e.m.Sessions)), s)

@@ -33,6 +33,7 @@ func deviceFlags() []cli.Flag {
 		&cli.DurationFlag{Name: "io-timeout", DefaultText: "15s", Usage: "with -c: how long the kernel waits before it resends a request"},
 		&cli.DurationFlag{Name: "dead-timeout", DefaultText: "10m", Usage: "with -c: how long requests wait for sheep-nbd to restart before they fail"},
 		&cli.BoolFlag{Name: "keep-device", Usage: "with -c: leave the device attached on exit, even if it is not in use"},
+		&cli.StringFlag{Name: "ticket", Usage: "with -c: write the VDI only while one of its attributes has this `VALUE`"},
 		&cli.StringFlag{Name: "disconnect", Aliases: []string{"d"}, Usage: "detach `DEVICE` and exit"},
 		&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "with -d: detach even if the device is in use; its users get errors"},
 		&cli.BoolFlag{Name: "list", Aliases: []string{"l"}, Usage: "list the attached devices and exit"},
@@ -43,13 +44,14 @@ func deviceFlags() []cli.Flag {
 // deviceOptions is what the command line says of a device of the kernel.
 type deviceOptions struct {
 	wanted bool // -c
+	ticket string
 	nbdkernel.Config
 }
 
 // parseDevice checks the flags of -c.
 func parseDevice(c *cli.Context) (d deviceOptions, err error) {
 	if !c.IsSet("connect") {
-		for _, name := range []string{"connections", "block-size", "io-timeout", "dead-timeout", "keep-device"} {
+		for _, name := range []string{"connections", "block-size", "io-timeout", "dead-timeout", "keep-device", "ticket"} {
 			if c.IsSet(name) {
 				return d, usageError{fmt.Errorf("--%s requires -c DEVICE", name)}
 			}
@@ -61,7 +63,7 @@ func parseDevice(c *cli.Context) (d deviceOptions, err error) {
 			return d, usageError{fmt.Errorf("--%s cannot be used with -c DEVICE, where the kernel is the only client", name)}
 		}
 	}
-	d.wanted, d.Keep = true, c.Bool("keep-device")
+	d.wanted, d.Keep, d.ticket = true, c.Bool("keep-device"), c.String("ticket")
 	if d.Device, err = nbdkernel.ParseDevice(c.String("connect")); err != nil {
 		return d, usageError{err}
 	}

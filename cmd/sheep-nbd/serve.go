@@ -156,7 +156,7 @@ func connect(ctx context.Context, o *options, log *slog.Logger) (*disks, error) 
 		return nil, connectError{err}
 	}
 	c, err := client.New(client.Config{Maps: w, Net: network, Propose: w.Propose, Latest: w.Latest, ID: id, Owner: owner, Logger: log,
-		Place: o.reads.place(w.Map(), log), RetainBytesMax: retainBytes})
+		Place: o.reads.place(w.Map(), log), RetainBytesMax: retainBytes, Ticket: o.device.ticket})
 	if err != nil {
 		w.Close()
 		return nil, err
