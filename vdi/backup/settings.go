@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -72,8 +73,8 @@ func (s *staged) omit(format string, args ...any) {
 }
 
 // configure gives the restored VDI the settings and attributes of its backup. Others that it has
-// stay. This comes last, because a limit would slow the restore down, and a rule would take
-// snapshots of an incomplete VDI.
+// stay, except for deletedAttributes. This comes last, because a limit would slow the restore down,
+// and a rule would take snapshots of an incomplete VDI.
 func (s *staged) configure(ctx context.Context) error {
 	m := s.Client.Map()
 	work := m.Working(s.Name)
@@ -98,6 +99,7 @@ func (s *staged) configure(ctx context.Context) error {
 	if Unfinished(work) { // in the same step, since the other attributes may need its room
 		set.Remove = [][]byte{[]byte(progressAttribute)}
 	}
+	set.Remove = append(set.Remove, s.deletedAttributes(m, work)...)
 	if len(set.Settings)+len(set.Attributes)+len(set.Remove) == 0 {
 		return nil
 	}
@@ -112,6 +114,21 @@ func (s *staged) configure(ctx context.Context) error {
 		return fmt.Errorf("%s is restored, but without its settings and attributes: %w", s.Name, err)
 	}
 	return nil
+}
+
+// deletedAttributes are those that a copy in a second cluster has, and its original no longer. A
+// restore would bring them back. Our own marks stay, and so does everything of a copy in use.
+func (s *staged) deletedAttributes(m *state.Map, work *state.VDI) (keys [][]byte) {
+	if !s.update || s.transfer == nil || len(m.SessionsOf(work.Vid)) > 0 {
+		return nil
+	}
+	for _, a := range work.Attributes {
+		ours := string(a.Key) == progressAttribute || bytes.HasPrefix(a.Key, []byte("sheep-backup-"))
+		if !ours && !slices.ContainsFunc(s.head.Attributes, func(b state.Attribute) bool { return bytes.Equal(a.Key, b.Key) }) {
+			keys = append(keys, a.Key)
+		}
+	}
+	return keys
 }
 
 // isDefault reports whether a VDI has the value of a setting that its tenant gives to new VDIs.

@@ -247,6 +247,11 @@ func TestRestoreKeepsSettings(t *testing.T) {
 			} else if !same("vm") {
 				b.Error("a copy lost settings")
 			}
+			a.do(state.Command{SetVDI: &state.SetVDI{Name: "vm", Remove: [][]byte{[]byte("owner")}}})
+			a.runTo(b.asTarget(a), "vm")
+			if owner, _ := b.m().Working("vm").Attribute([]byte("owner")); len(owner) > 0 {
+				b.Error("a copy keeps a deleted attribute")
+			}
 		})
 	})
 }
