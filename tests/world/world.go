@@ -17,6 +17,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/daemon"
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 )
 
 // Options say what a world is like. Zero means the default.
@@ -91,9 +92,7 @@ type World struct {
 // and every group is whole.
 func Run(t *testing.T, o Options, f func(t *testing.T, w *World)) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("starts nodes")
-	}
+	tier.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := New(t, o)
 		defer w.End()
@@ -105,9 +104,7 @@ func Run(t *testing.T, o Options, f func(t *testing.T, w *World)) {
 // RunLive is Run in real time, for tests whose clients are other programs.
 func RunLive(t testing.TB, o Options, f func(w *World)) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("starts nodes")
-	}
+	tier.Slow(t)
 	w := New(t, o)
 	w.live = true
 	// goroutines take their time anyway
