@@ -92,7 +92,7 @@ func (p *ports) route(o *options, r *routing) error {
 		return nil
 	}
 	for i, l := range p.list {
-		p.list[i] = r.Listener(l)
+		p.list[i] = r.Listener(l, func(c net.Conn) bool { return r.node.keeper.Stays(c, !o.unasked) })
 	}
 	if o.plain == "" {
 		return nil

@@ -3,8 +3,8 @@ package main
 import (
 	"cmp"
 	"context"
-	"io"
 	"os"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -27,19 +27,25 @@ func (s *shell) libvirtHook(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	c.App.ErrWriter = io.Discard // each question would repeat that another node stands in
-	given := c.String("address")
+	given, last := c.String("address"), ""
+	// The node is chosen for each question, since nodes come and go during a wait. The one that has
+	// answered last is asked first, so one that hangs delays only a single question, and briefly.
 	connect := func(ctx context.Context, list string) (libvirt.Cluster, error) {
-		once := *c // the node is chosen for each question, since nodes come and go during a wait
-		once.Context = ctx
-		if err := once.Set("address", cmp.Or(list, given)); err != nil {
+		if err := c.Set("address", cmp.Or(list, given)); err != nil {
 			return nil, err
 		}
-		addr, err := address(&once)
+		addrs, err := candidates(c)
 		if err != nil {
 			return nil, err
 		}
-		return nodes.Admin(addr), nil
+		addrs = append(addrs, otherNodes(c, addrs[0])...)
+		if i := slices.Index(addrs, last); i > 0 {
+			addrs[0], addrs[i] = last, addrs[0]
+		}
+		if last, err = nodes.Choose(ctx, addrs); err != nil {
+			return nil, err
+		}
+		return nodes.Admin(last), nil
 	}
 	hook := libvirt.Hook{Host: host, Script: c.Args().First(), Table: os.Getenv("SHEEP_NBDTAB"), Log: s.err, Run: libvirt.Run, Connect: connect}
 	return hook.Do(c.Context, c.Args().Get(1), c.Args().Get(2), s.in)

@@ -25,6 +25,7 @@ type device struct {
 	// These belong to the connection's reader.
 	open        nbd.Device // inner, once the reader has seen it
 	used, wrote bool
+	copies      bool // see copiesOntoItself
 
 	mu      sync.Mutex // guards what follows
 	inner   nbd.Device
@@ -99,6 +100,10 @@ func (d *device) refuse(r *nbd.Request) {
 // Submit implements nbd.Device.
 func (d *device) Submit(r *nbd.Request) {
 	if d.used = true; !d.wrote && changes(r) {
+		if d.copies = d.copies || d.copiesOntoItself(); d.copies {
+			r.Queue(errSelfCopy)
+			return
+		}
 		d.wrote = true
 		d.k.wrote(d.c)
 	}

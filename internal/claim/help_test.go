@@ -18,6 +18,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/claim"
+	"github.com/sheepdog-go/sheepdog/internal/platform"
 	"github.com/sheepdog-go/sheepdog/nbd"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 	"github.com/sheepdog-go/sheepdog/vdi"
@@ -35,10 +36,11 @@ type host struct {
 	records map[claim.Process]claim.Record
 	ended   map[int]bool
 	pids    int
-	writer  int     // the process that the platform has declared
-	libvirt int     // the process that libvirt lists
-	older   bool    // the next server is of release 0.5
-	server  *server // the last one
+	writer  int                  // the process that the platform has declared
+	libvirt int                  // the process that libvirt lists
+	uses    map[int]platform.Use // by process
+	older   bool                 // the next server is of release 0.5
+	server  *server              // the last one
 }
 
 // server is one run of sheep-nbd. It is its own claim.Store, which it cannot reach after a kill.

@@ -8,14 +8,13 @@ import (
 	"io/fs"
 	"net"
 	"os"
-	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"unicode"
 
+	"github.com/sheepdog-go/sheepdog/internal/platform"
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
 
@@ -44,6 +43,8 @@ type Host interface {
 	Downgraded() bool
 	// OfLibvirt says that the process is one of libvirt's guests.
 	OfLibvirt(Process) bool
+	// UseOf returns what its platform says about the guest of a connection; "" is any export.
+	UseOf(p Process, c net.Conn, export string) platform.Use
 }
 
 // Processes is the Host whose guests are the processes that connect to unix sockets.
@@ -76,17 +77,8 @@ func (Processes) Self() Process {
 	return p
 }
 
-// LibvirtDir has libvirt's files GUEST.pid and GUEST.xml for each running guest.
-const LibvirtDir = "/run/libvirt/qemu"
-
 // OfLibvirt implements Host.
-func (Processes) OfLibvirt(p Process) bool {
-	files, _ := filepath.Glob(LibvirtDir + "/*.pid") // the pattern is valid
-	return slices.ContainsFunc(files, func(name string) bool {
-		b, err := os.ReadFile(name)
-		return err == nil && string(bytes.TrimSpace(b)) == strconv.Itoa(p.PID)
-	})
-}
+func (Processes) OfLibvirt(p Process) bool { return platform.Machine("").LibvirtGuest(p.PID) != "" }
 
 // numberInProc is this process's number in /proc, or 0. It differs from its own number if /proc
 // belongs to an outer PID namespace. The numbers of a socket's peers then name other processes.

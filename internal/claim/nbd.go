@@ -82,6 +82,7 @@ func (k *Keeper) Open(ctx context.Context, export string) (nbd.Device, nbd.Expor
 	var disk *client.Disk
 	inner, info, err := cl.Backend.OpenBy(d.ctx, export, func(ctx context.Context, name, snap string, o client.OpenOptions) (_ *client.Disk, err error) {
 		o.Guest = g.Label
+		o.ReadOnly = o.ReadOnly || k.cfg.Host.UseOf(g.Process, d.peer.Conn(), k.keyOf(g, export).export).ReadOnly // G12
 		disk, err = k.openNew(ctx, cl, name, snap, o)
 		return disk, err
 	})

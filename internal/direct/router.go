@@ -390,32 +390,33 @@ func (r *Router) Close() {
 	r.cut(nil)
 }
 
-// Listener returns those connections of a unix socket that are not passed.
-func (r *Router) Listener(l net.Listener) net.Listener { return listener{l, r} }
+// Listener returns those connections of a unix socket that are not passed. stays chooses those that
+// must never be, such as the connections of clients that do not reconnect.
+func (r *Router) Listener(l net.Listener, stays func(net.Conn) bool) net.Listener {
+	return listener{l, r, stays}
+}
 
 type listener struct {
 	net.Listener
-	r *Router
+	r     *Router
+	stays func(net.Conn) bool
 }
 
 func (l listener) Accept() (net.Conn, error) {
 	for {
-		c, err := l.Listener.Accept()
-		if err != nil || !l.r.Pass(c.(*net.UnixConn), func() {}) {
-			return c, err
+		switch c, err := l.Listener.Accept(); {
+		case err != nil:
+			return nil, err
+		case l.stays(c):
+			l.r.keep(c)
+			return c, nil
+		case !l.r.Pass(c.(*net.UnixConn), func() {}):
+			return c, nil
 		}
 	}
 }
 
 // Plain returns all connections of a socket for clients that do not reconnect.
-func (r *Router) Plain(l net.Listener) net.Listener { return plainListener{l, r} }
-
-type plainListener listener
-
-func (l plainListener) Accept() (net.Conn, error) {
-	c, err := l.Listener.Accept()
-	if err == nil {
-		l.r.keep(c)
-	}
-	return c, err
+func (r *Router) Plain(l net.Listener) net.Listener {
+	return r.Listener(l, func(net.Conn) bool { return true })
 }

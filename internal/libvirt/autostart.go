@@ -58,10 +58,10 @@ func (s *step) storageFailed() bool {
 		s.disksReady() != nil || slices.ContainsFunc(s.disks, s.isProbed))
 }
 
-// isProbed says that a client holds a disk's VDI without having changed it (G9). In an outage even
-// `qemu-img info` does so for long.
+// isProbed says that a tool holds the lock that a disk needs, and has changed nothing (G9). In an
+// outage even `qemu-img info` does so for long.
 func (s *step) isProbed(d disk) bool {
-	if !d.working() || d.unit == "" && !d.atNode() {
+	if !d.working() || !d.own() || d.unit == "" && !d.atNode() {
 		return false
 	}
 	m, v, err := s.find(d)

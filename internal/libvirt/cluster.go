@@ -13,6 +13,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/claim"
+	"github.com/sheepdog-go/sheepdog/internal/platform"
 )
 
 // Cluster is the part of a manage.Client that the hook uses.
@@ -60,18 +61,23 @@ func (s *step) find(d disk) (m *state.Map, v *state.VDI, err error) {
 	return m, v, err
 }
 
-// eachVDI calls f for the disks that are VDIs with one writer, as far as this host may see them. It
-// stops at the first outage or error of f, so that many disks take no longer than one.
-func (s *step) eachVDI(f func(disk, *state.Map, *state.VDI) error) error {
+// These choose the disks of eachVDI.
+func local(d disk) bool    { return !d.remote }
+func readOnly(d disk) bool { return local(d) && d.ReadOnly }
+func written(d disk) bool  { return local(d) && d.own() }
+
+// eachVDI calls f for the chosen disks that are VDIs with one writer, as far as this host may see
+// them. It stops at the first outage or error of f, so that many disks take no longer than one.
+func (s *step) eachVDI(chosen func(disk) bool, f func(disk, *state.Map, *state.VDI) error) error {
 	for _, d := range s.disks {
-		if !d.working() {
+		if !d.working() || !chosen(d) {
 			continue
 		}
 		m, v, err := s.find(d)
 		if isOutage(err) {
 			return err
 		}
-		if err != nil || v.Shared {
+		if err != nil || v.Shared || d.remote && !s.mayServe(d, m, v) {
 			continue
 		}
 		if err := f(d, m, v); err != nil {
@@ -95,7 +101,7 @@ func (s *step) propose(d disk, cmd state.Command) error {
 // refuseFenced ends a migration that may be of a guest which has lost a disk (G11).
 func (s *step) refuseFenced() error {
 	for _, d := range s.disks {
-		if !d.working() || d.readOnly {
+		if !d.working() || d.ReadOnly || d.remote {
 			continue
 		}
 		m, v, err := s.find(d)
@@ -113,15 +119,41 @@ func (s *step) refuseFenced() error {
 	return nil
 }
 
+// refuseCopy ends a migration that may copy a VDI onto itself (G13). A server refuses just that
+// copy, but only for a guest that it can identify.
+func (s *step) refuseCopy() error {
+	status, _ := platform.Machine(s.Root).Status(s.guest)
+	exposed := func(d disk) bool { return status.Copying && d.Path == "" && d.own() }
+	err := s.eachVDI(exposed, func(_ disk, m *state.Map, v *state.VDI) error {
+		// The writer may be this QEMU, into whose empty VDI a local disk is copied.
+		if w := m.WriterOf(v.Vid); w == nil || m.HeirOf(v.Vid) == nil && w.Since.After(s.Announced) {
+			return nil
+		}
+		return fmt.Errorf("the guest uses VDI %s over TCP, and a migration that copies storage could destroy its data. "+
+			"Attach it as sheep vdi xml prints, or import the guest's local disks too", v.Name)
+	})
+	if isOutage(err) && !slices.ContainsFunc(s.disks, local) { // all may be another server's
+		return nil
+	}
+	return err
+}
+
+// mayNeedLock says that a read-only disk may be locked by the source of its migration, and that its
+// server here may ask for that lock. Only a sheep-nbd@ from release 0.8 on is sure to see the mode.
+func (d disk) mayNeedLock(m *state.Map, v *state.VDI) bool {
+	writerMigrates := v.Handover != nil && !v.Handover.ReadOnly
+	return (d.unit == "" || !m.AtLevel(8)) && !d.servedReadOnly() && m.WriterOf(v.Vid) != nil && !writerMigrates
+}
+
 // handOver lets QEMU open the disks beside the source. A failure does not end the migration, since
 // the disk may be of another server. Otherwise QEMU says by whom it is locked.
 func (s *step) handOver() error {
-	return s.eachVDI(func(d disk, m *state.Map, v *state.VDI) error {
-		if d.kind == device || d.servedReadOnly() || !d.readOnly && claim.FencedGuest(m, v) != "" {
+	return s.eachVDI(local, func(d disk, m *state.Map, v *state.VDI) error {
+		if d.Kind == platform.Device || d.ReadOnly && !d.mayNeedLock(m, v) || !d.ReadOnly && claim.FencedGuest(m, v) != "" {
 			return nil
 		}
 		s.warn(s.ask(d, handoverTime, func(ctx context.Context, c Cluster) error {
-			_, err := c.HandOver(ctx, manage.HandoverRequest{Name: d.vdi, To: s.Host, Seconds: handoverTime.Seconds(), ReadOnly: d.readOnly})
+			_, err := c.HandOver(ctx, manage.HandoverRequest{Name: d.vdi, To: s.Host, Seconds: handoverTime.Seconds(), ReadOnly: !d.own()})
 			return err
 		}))
 		return nil
@@ -133,8 +165,8 @@ func (s *step) comesHere(v *state.VDI) bool {
 }
 
 // withdraw ends a VDI's handover to this host.
-func (s *step) withdraw(d disk, _ *state.Map, v *state.VDI) error {
-	if !s.comesHere(v) {
+func (s *step) withdraw(d disk, m *state.Map, v *state.VDI) error {
+	if !s.comesHere(v) || d.ReadOnly && m.AtLevel(7) && !v.Handover.ReadOnly { // that is a writer's
 		return nil
 	}
 	if err := s.propose(d, state.Command{EndHandover: &state.EndHandover{Name: v.Name}}); err != nil && !errors.Is(err, state.ErrStale) {
@@ -143,13 +175,20 @@ func (s *step) withdraw(d disk, _ *state.Map, v *state.VDI) error {
 	return nil
 }
 
+// withdrawIfUnused follows the open of a read-only disk, which has most often needed no handover.
+func (s *step) withdrawIfUnused(d disk, m *state.Map, v *state.VDI) error {
+	if m.HeirOf(v.Vid) != nil {
+		return nil
+	}
+	return s.withdraw(d, m, v)
+}
+
 // withdrawUnused precedes a start that is no migration. With a handover that an outage or a crash
 // has left, that guest would take its disk from the running one.
 func (s *step) withdrawUnused() (refusal error) {
-	// The disks may be another server's, so a cluster that does not answer is left to confirm.
-	s.eachVDI(func(d disk, m *state.Map, v *state.VDI) error {
+	// The disks may be another server's, so a cluster that does not answer is left to noteStamps.
+	s.eachVDI(written, func(d disk, m *state.Map, v *state.VDI) error {
 		switch heir := m.HeirOf(v.Vid); {
-		case d.readOnly:
 		case heir != nil && s.comesHere(v):
 			refusal = pending{fmt.Errorf("VDI %s is being handed over to %s: see sheep vdi lock list", v.Name, heir.Owner)}
 		default:
@@ -160,31 +199,17 @@ func (s *step) withdrawUnused() (refusal error) {
 	return refusal
 }
 
-// confirm makes a guest that has started the writer of its disks before its first write. A guest
-// that it replaces then cannot return (G9). It notes their stamps, for the case that it is saved.
-func (s *step) confirm() error {
+// noteStamps notes the stamps of a guest that has started, for the case that it is saved.
+func (s *step) noteStamps() error {
 	s.Stamps, s.Labels = map[string]string{}, map[string]string{}
-	return s.eachVDI(func(d disk, m *state.Map, v *state.VDI) (err error) {
-		if !d.readOnly && s.comesHere(v) {
+	return s.eachVDI(written, func(d disk, m *state.Map, v *state.VDI) error {
+		if s.comesHere(v) {
 			return s.withdraw(d, m, v)
 		}
-		w := m.WriterOf(v.Vid)
-		if d.readOnly || !m.AtLevel(7) || w == nil || !s.isHere(w.Guest) {
-			return nil
-		}
-		if v.Tentative() {
-			if err = s.propose(d, state.Command{ConfirmSess: &state.ConfirmSess{Sess: w.ID}}); err == nil {
-				m, v, err = s.find(d)
-			}
-		}
-		if errors.Is(err, fs.ErrPermission) { // its server has another token
-			s.warn(err)
-			return nil
-		}
-		if err == nil {
+		if w := m.WriterOf(v.Vid); m.AtLevel(7) && w != nil && s.isHere(w.Guest) {
 			s.Stamps[d.vdi], s.Labels[d.vdi] = m.Stamp(v), w.Guest
 		}
-		return err
+		return nil
 	})
 }
 

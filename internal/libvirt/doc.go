@@ -3,9 +3,10 @@
 // states is in docs/design/claims.md.
 //
 //	hook.go       the steps, and the attachment that they advance
-//	disks.go      a guest's disks, from its XML and nbdtab
+//	disks.go      a guest's disks, from its XML and nbdtab; backing.go: from qcow2 headers
+//	servers.go    telling other servers' disks from VDIs
 //	units.go      their services; ready.go: waiting for those and for the cluster
-//	cluster.go    handovers, and confirming a guest as the writer
+//	cluster.go    handovers, and the stamps of a guest that has started
 //	saved.go      the disks that a saved guest has left
 //	autostart.go  starting a guest later
 //	host.go       the machine's files and programs

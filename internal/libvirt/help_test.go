@@ -27,12 +27,15 @@ const (
 // rig is the host "here" with the guest and the VDI "vm". It stands in for systemd and virsh.
 type rig struct {
 	*world.World
-	hook     Hook
-	active   map[string]bool // units
-	broken   bool            // they fail
-	starts   int             // by virsh
-	programs int
-	back     time.Time // until when the cluster has no quorum
+	hook      Hook
+	active    map[string]bool // units
+	broken    bool            // they fail
+	starts    int             // by virsh
+	programs  int
+	questions int    // to the cluster
+	listener  string // the program that ss names
+	domain    string
+	back      time.Time // until when the cluster has no quorum
 }
 
 func run(t *testing.T, name string, f func(t *testing.T, r *rig)) {
@@ -40,7 +43,7 @@ func run(t *testing.T, name string, f func(t *testing.T, r *rig)) {
 		root := t.TempDir()
 		world.Run(t, world.Options{Nodes: 1, Groups: 4}, func(t *testing.T, w *world.World) {
 			w.Create("vm", 4<<20)
-			r := &rig{World: w, active: map[string]bool{}}
+			r := &rig{World: w, domain: domain, active: map[string]bool{}}
 			r.hook = Hook{Host: "here", Script: "/hook", Root: root, Log: io.Discard, Run: r.program, Connect: r.connect}
 			r.write("/run/systemd/system", "")
 			f(t, r)
@@ -49,7 +52,7 @@ func run(t *testing.T, name string, f func(t *testing.T, r *rig)) {
 }
 
 func (r *rig) connect(context.Context, string) (Cluster, error) {
-	if time.Now().Before(r.back) {
+	if r.questions++; time.Now().Before(r.back) {
 		return nil, errors.New("no quorum")
 	}
 	return manage.NewClientOn(r.Network("here"), r.Machine(0).Node().Map().Nodes[0].Addr), nil
@@ -60,8 +63,10 @@ func (r *rig) program(_ context.Context, program string, args ...string) (string
 	switch last := args[len(args)-1]; {
 	case program == "systemd-run":
 		r.active["later"] = true
+	case program == "ss" && r.listener != "":
+		return fmt.Sprintf("users:((%q,pid=7,fd=3))", r.listener), nil
 	case has("dumpxml"):
-		return domain, nil
+		return r.domain, nil
 	case has("domstate"):
 		return "shut off", nil
 	case program == "virsh":
@@ -86,7 +91,9 @@ func (r *rig) check(err error) {
 
 func (r *rig) write(file, text string) { r.check(write(r.hook.Root+file, text)) }
 
-func (r *rig) try(name string) error { return r.hook.Do(r.Ctx, "vm", name, strings.NewReader(domain)) }
+func (r *rig) try(name string) error {
+	return r.hook.Do(r.Ctx, "vm", name, strings.NewReader(r.domain))
+}
 
 func (r *rig) do(names ...string) {
 	r.T.Helper()

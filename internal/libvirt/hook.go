@@ -6,14 +6,13 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/internal/claim"
+	"github.com/sheepdog-go/sheepdog/internal/platform"
 )
 
-const runningDir = claim.LibvirtDir
+const runningDir = platform.LibvirtDir
 
 // Hook is the host on which the hook runs.
 type Hook struct {
@@ -53,6 +52,8 @@ type attachment struct {
 	Stamps map[string]string `json:"stamps,omitempty"` // of its VDIs, when it had started
 	// Labels name its QEMU as the sessions of those VDIs did then.
 	Labels map[string]string `json:"labels,omitempty"`
+	// Checked has the generations in which its VDIs were found fit for its saved memory.
+	Checked map[string]uint64 `json:"checked,omitempty"`
 }
 
 // step is one call of the hook.
@@ -141,7 +142,7 @@ func (s *step) restoreFile() error {
 
 func (s *step) prepare() error {
 	incoming := s.migrates()
-	s.attachment = attachment{Incoming: incoming}
+	s.attachment = attachment{Incoming: incoming, Announced: s.Announced, Checked: s.Checked}
 	err := s.enter(starting)
 	if err == nil && !incoming && exists(s.managedSave()) { // --force-boot removes it first
 		err = s.restore()
@@ -167,32 +168,26 @@ func (s *step) prepare() error {
 	return err
 }
 
-// started never fails, since libvirt would end the guest.
+// started fails only for the target of a migration, since libvirt ends the guest then.
 func (s *step) started() error {
 	os.Remove(s.record("starting", s.guest))
-	s.declareWriter()
 	s.warn(s.forgetLabels())
 	if !s.Incoming {
-		s.warn(s.confirm())
+		s.warn(s.noteStamps())
+	} else if err := s.refuseCopy(); err != nil {
+		return err
+	} else {
+		s.warn(s.eachVDI(readOnly, s.withdrawIfUnused))
 	}
 	s.warn(s.enter(running))
 	return nil
 }
 
-// declareWriter keeps other programs at the guest's own servers from changing its disks (G5). Those
-// servers also show it when the guest has lost a disk (G11).
-func (s *step) declareWriter() {
-	pid, err := strconv.Atoi(strings.TrimSpace(read(s.path(runningDir, s.guest+".pid"))))
-	for _, d := range s.disks {
-		if err == nil && d.kind != device && d.path != "" && !d.readOnly {
-			s.warn(claim.DeclareWriter(s.path(d.path), d.vdi, pid))
-		}
-	}
-}
-
 func (s *step) release() error {
 	if len(s.disks) > 0 && s.wasSaved() {
 		s.warn(s.noteSaved())
+	} else if s.Phase == starting {
+		s.warn(s.renewSaved())
 	}
 	if s.startsByItself() && !s.hostStops() && s.storageFailed() {
 		s.warn(s.startLater())
@@ -200,7 +195,7 @@ func (s *step) release() error {
 	os.Remove(s.record("starting", s.guest))
 	s.detach()
 	if s.Incoming {
-		s.warn(s.eachVDI(s.withdraw))
+		s.warn(s.eachVDI(local, s.withdraw))
 	}
 	os.Remove(s.record("attachments", s.guest))
 	return nil

@@ -9,6 +9,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/nbdtab"
+	"github.com/sheepdog-go/sheepdog/internal/platform"
 )
 
 func TestOnlyALiveMigrationGetsAHandover(t *testing.T) {
@@ -59,7 +60,7 @@ func TestStartDoesNotEndAnotherGuestsMigration(t *testing.T) {
 
 func TestStartInAnOutageKeepsNoHandover(t *testing.T) {
 	run(t, "by TCP", func(t *testing.T, r *rig) {
-		const disk = `<disk><source protocol='nbd' name='vm'><host name='node'/></source></disk>`
+		const disk = `<disk><source protocol='nbd' name='vm'><host name='127.0.0.1'/></source></disk>`
 		defer r.open("there", true)()
 		r.Propose(&state.Command{HandoverVDI: &state.HandoverVDI{Name: "vm", To: []string{"here"}, For: time.Minute}})
 		r.back = time.Now().Add(time.Second)
@@ -85,13 +86,24 @@ func TestReleaseKeepsTheHandoverToTheNextHost(t *testing.T) {
 func TestG10SavedGuestResumesOnlyOnItsDisk(t *testing.T) {
 	live := func(r *rig) {
 		r.do("prepare begin")
-		defer r.open("here", false)()
+		defer r.open("here", true)()
 		r.do("started begin")
 	}
 	replug := func(r *rig) {
 		defer r.open("here", false)()
 		writer := r.Machine(0).Node().Map().WriterOf(r.vm().Vid)
 		r.Propose(&state.Command{ConfirmSess: &state.ConfirmSess{Sess: writer.ID}})
+	}
+	failRestore := func(openers ...string) func(*rig) {
+		return func(r *rig) {
+			r.save()
+			r.write("/proc/9/fd/0", "")
+			r.do("restore begin", "prepare begin")
+			for _, label := range openers {
+				r.openFor(label, true)()
+			}
+			r.do("release end")
+		}
 	}
 	saveInOutage := func(r *rig) { r.back = time.Now().Add(2 * time.Second); r.save() }
 	arrive := func(r *rig) {
@@ -135,6 +147,11 @@ func TestG10SavedGuestResumesOnlyOnItsDisk(t *testing.T) {
 		"outage, restored before":  {func(r *rig) { saveInOutage(r); live(r); r.do("release end") }, true},
 		"migrated, probed":         {func(r *rig) { arrive(r); r.open("there", false)(); r.save() }, false},
 		"migrated, fenced, probed": {func(r *rig) { arrive(r); r.open("there", true)(); r.open("here", false)(); r.save() }, true},
+
+		"a restore has failed":   {failRestore("qemu 8 on here"), false},
+		"failed, written":        {failRestore("qemu-io 8 on here"), true},
+		"failed, written before": {failRestore("qemu 8 on there", "qemu 8 on here"), true},
+		"failed, another guest":  {failRestore("qemu 9 on here"), true},
 
 		"shared since": {func(r *rig) {
 			r.save()
@@ -241,15 +258,17 @@ func TestDisks(t *testing.T) {
 
 		`<disk><source protocol='nbd' name='vm'><host name='node'/></source></disk>`: "vm",
 
-		`<disk><backingStore><source protocol='nbd' name='vm'/></backingStore></disk>`: "vm  reads",
+		`<disk><backingStore><source protocol='nbd' name='vm'/></backingStore></disk>`: "vm",
+
+		`<disk><backingStore><source protocol='nbd' name='vm'/></backingStore><readonly/></disk>`: "vm  reads",
 
 		`<domain><metadata>` + socket("/run/b.sock") + `</metadata></domain>`: "",
 	} {
-		disks, _, err := parseDisks(strings.NewReader(text))
+		parsed, err := platform.ParseDomain(strings.NewReader(text))
 		got := ""
-		for _, d := range disks {
-			d.resolve(table)
-			if got = d.vdi + " " + d.unit; d.readOnly {
+		for _, found := range parsed.Disks {
+			d := resolve(found, table)
+			if got = d.vdi + " " + d.unit; d.ReadOnly {
 				got += " reads"
 			} else if d.err != nil {
 				got = "refused"
@@ -265,10 +284,10 @@ func FuzzDefinition(f *testing.F) {
 	f.Add(domain, "vm")
 	f.Add("<disk", strings.Repeat("ü", 100))
 	f.Fuzz(func(t *testing.T, text, guest string) {
-		disks, _, _ := parseDisks(strings.NewReader(text))
+		parsed, _ := platform.ParseDomain(strings.NewReader(text))
 		units := []string{(&step{guest: guest}).laterUnit()}
-		for _, d := range disks {
-			if d.resolve(nil); d.err == nil {
+		for _, found := range parsed.Disks {
+			if d := resolve(found, nil); d.err == nil {
 				units = append(units, d.unit)
 			}
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/internal/nbdtab"
+	"github.com/sheepdog-go/sheepdog/internal/platform"
 )
 
 // Run runs a program, and returns its trimmed output, also beside an error.
@@ -37,15 +38,14 @@ func (s *step) hostStops() bool  { return s.systemctl("is-system-running") == "s
 // isServed does not connect, since that would open the VDI. Another machine counts as serving.
 func (s *step) isServed(d disk) bool {
 	switch {
-	case d.kind == device:
-		return exists(s.path("/sys/block", filepath.Base(d.path), "pid"))
-	case d.path == "":
-		route, _ := s.Run(s.ctx, "ip", "route", "get", d.host) // it fails for a name
-		return d.host != "localhost" && !strings.HasPrefix(route, "local")
+	case d.Kind == platform.Device:
+		return exists(s.path("/sys/block", filepath.Base(d.Path), "pid"))
+	case d.Path == "":
+		return d.remote
 	}
 	const listening = "00010000"
 	for line := range strings.Lines(read(s.path("/proc/net/unix"))) {
-		if f := strings.Fields(line); len(f) >= 8 && f[3] == listening && strings.HasSuffix(line, " "+d.path+"\n") {
+		if f := strings.Fields(line); len(f) >= 8 && f[3] == listening && strings.HasSuffix(line, " "+d.Path+"\n") {
 			return true
 		}
 	}

@@ -1,9 +1,7 @@
 package libvirt
 
 import (
-	"context"
-	"fmt"
-	"io/fs"
+	"errors"
 	"os"
 	"os/exec"
 	"strings"
@@ -11,25 +9,35 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
-	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/internal/claim"
 )
 
 // libvirt kills a running guest whose hook fails at reconnect.
 func TestBrokenSheepFailsOnlyItsOwnSteps(t *testing.T) {
-	dir := t.TempDir()
-	if err := os.Symlink("/bin/false", dir+"/sheep"); err != nil {
+	broken, good := t.TempDir(), t.TempDir()
+	if err := errors.Join(os.Symlink("/bin/false", broken+"/sheep"), os.Symlink("/bin/true", good+"/sheep")); err != nil {
 		t.Fatal(err)
 	}
-	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+	for _, name := range []string{"bash", "grep", "realpath"} { // no installed sheep is in PATH
+		program, err := exec.LookPath(name)
+		if err = errors.Join(err, os.Symlink(program, broken+"/"+name)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	call := func(path, name, definition string, fails bool) {
+		cmd := exec.Command("../../integrations/libvirt/qemu", strings.Fields("vm "+name)...)
+		cmd.Env, cmd.Stdin = []string{"PATH=" + path}, strings.NewReader(definition)
+		if out, err := cmd.CombinedOutput(); (err != nil) != fails {
+			t.Errorf("%s of %s with %s: %v: %s", name, definition, path, err, out)
+		}
+	}
 	fails := map[string]bool{"reconnect begin": false, "await cluster": true}
 	for name := range steps {
 		fails[name] = true
 	}
 	for name, want := range fails {
-		if err := exec.Command("../../integrations/libvirt/qemu", strings.Fields("vm "+name)...).Run(); (err != nil) != want {
-			t.Errorf("%s: %v", name, err)
-		}
+		call(broken, name, domain, want)
+		call(broken+":"+good, name, domain, false)
+		call(broken, name, strings.Replace(domain, "sheep-nbd", "other", 1), name == "await cluster")
 	}
 }
 
@@ -42,63 +50,6 @@ func TestHotPlugTakesTheServerAlong(t *testing.T) {
 		}
 		r.check(r.hook.Do(r.Ctx, "other", "release end", strings.NewReader(domain)))
 		r.nothingIsLeft()
-	})
-}
-
-func TestG5StartDeclaresTheWriter(t *testing.T) {
-	run(t, "in turn", func(t *testing.T, r *rig) {
-		r.do("prepare begin")
-		r.write(runningDir+"/vm.pid", fmt.Sprint(os.Getpid()))
-		socket := r.hook.Root + "/run/sheep-nbd/vm.sock"
-		dir, err := claim.Beside(socket)
-		r.check(err)
-		defer dir.Close()
-		for _, export := range []string{"", "vm"} {
-			c := claim.Record{Version: 1, Guest: claim.Guest{Process: claim.Processes{}.Self()}, Export: export, Terms: claim.Terms{Name: "vm"}}
-			for _, mode := range []string{"", "<readonly/>"} {
-				r.check(dir.Save(c))
-				r.check(r.hook.Do(r.Ctx, "vm", "started begin", strings.NewReader(strings.Replace(domain, "</disk>", mode+"</disk>", 1))))
-				if _, err := dir.Load(); err != nil || dir.Declared(c) != (mode == "") {
-					t.Errorf("export %q with %q: declared is %v, %v", export, mode, dir.Declared(c), err)
-				}
-				if r.check(dir.Remove(c)); exists(socket + ".claims") {
-					t.Error("the declaration outlasts its claim")
-				}
-			}
-		}
-	})
-}
-
-// foreignSession is a Cluster in which one session belongs to another user.
-type foreignSession struct {
-	Cluster
-	id uint64
-}
-
-func (c foreignSession) Propose(ctx context.Context, cmd *state.Command) (state.Result, error) {
-	if cmd.ConfirmSess != nil && cmd.ConfirmSess.Sess == c.id {
-		return state.Result{}, fs.ErrPermission
-	}
-	return c.Cluster.Propose(ctx, cmd)
-}
-
-func TestG9RefusalLeavesNoOtherDiskUnconfirmed(t *testing.T) {
-	run(t, "another token", func(t *testing.T, r *rig) {
-		r.Create("first", 4<<20)
-		r.Propose(&state.Command{Unlock: &state.Unlock{Name: "first"}}) // a new VDI needs no confirmation
-		first, err := r.Program("server").Client.Open(r.Ctx, "first", "", client.OpenOptions{Guest: "qemu 7 on here", Tentative: true})
-		r.check(err)
-		defer first.Close(r.Ctx)
-		r.open("there", true)()
-		defer r.open("here", false)()
-		r.hook.Connect = func(ctx context.Context, nodes string) (Cluster, error) {
-			c, err := r.connect(ctx, nodes)
-			return foreignSession{c, first.Session()}, err
-		}
-		both := strings.Replace(domain, "<devices>", "<devices><disk><source protocol='nbd' name='first'/></disk>", 1)
-		if r.check(r.hook.Do(r.Ctx, "vm", "started begin", strings.NewReader(both))); r.vm().Tentative() {
-			t.Error("the second disk is not confirmed")
-		}
 	})
 }
 

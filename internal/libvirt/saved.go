@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"regexp"
 	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/platform"
 )
 
 const savedVersion = 1
@@ -37,7 +39,7 @@ func (s *step) wasSaved() bool {
 // noteSaved stores the stamps of the guest's disks. Without the cluster, those of its start count.
 func (s *step) noteSaved() error {
 	stamps, labels := map[string]string{}, map[string]string{}
-	err := s.eachVDI(func(d disk, m *state.Map, v *state.VDI) error {
+	err := s.eachVDI(disk.own, func(d disk, m *state.Map, v *state.VDI) error {
 		stamps[d.vdi] = s.stampLeft(d, m, v)
 		return nil
 	})
@@ -45,7 +47,7 @@ func (s *step) noteSaved() error {
 		if _, found := stamps[d.vdi]; found {
 			continue
 		}
-		if first, noted := s.Stamps[d.vdi]; noted || err != nil && d.working() && (d.unit != "" || d.atNode()) {
+		if first, noted := s.Stamps[d.vdi]; noted || err != nil && d.working() && d.own() && (d.unit != "" || d.atNode()) {
 			stamps[d.vdi], labels[d.vdi] = first, s.Labels[d.vdi]
 		}
 	}
@@ -65,7 +67,7 @@ func (s *step) forgetLabels() error {
 // sawLast says that nobody has changed a VDI since the QEMU with this label opened it. That one
 // changes the stamp itself by a replug. A device's label names no process.
 func (d disk) sawLast(label string, v *state.VDI) bool {
-	return label != "" && d.kind != device && (label == v.Tenure.Guest || label == v.LastWriter())
+	return label != "" && d.Kind != platform.Device && (label == v.Tenure.Guest || label == v.LastWriter())
 }
 
 // stampLeft is the stamp of a VDI as the guest has seen it last. That is not the present one if the
@@ -80,7 +82,7 @@ func (s *step) stampLeft(d disk, m *state.Map, v *state.VDI) string {
 	last := v.LastWriter()
 	if w := m.WriterOf(v.Vid); w != nil && !v.Tentative() {
 		last = w.Guest
-	} else if !s.Incoming || d.readOnly || v.Handover != nil { // it may never have been the writer
+	} else if !s.Incoming || v.Handover != nil { // it may never have been the writer
 		last = ""
 	}
 	if last != "" && !s.isHere(last) {
@@ -102,21 +104,48 @@ func (s *step) restore() error {
 	if len(left.Stamps) == 0 {
 		return nil
 	}
+	s.Checked = map[string]uint64{}
 	return s.awaitReady(func() error {
 		for _, d := range s.disks {
 			if err := s.checkSaved(d, left); err != nil {
 				return err
 			}
 		}
-		return nil
+		return s.enter(s.Phase)
 	})
+}
+
+// renewSaved lets a failed restore be repeated. Its QEMU has changed the stamps by opening the
+// disks, but its guest has not run.
+func (s *step) renewSaved() error {
+	var left saved
+	if s.Checked == nil || json.Unmarshal([]byte(read(s.savedFile())), &left) != nil {
+		return nil
+	}
+	checked := func(d disk) bool { return s.Checked[d.vdi] != 0 && left.Stamps[d.vdi] != "" }
+	return s.eachVDI(checked, func(d disk, m *state.Map, v *state.VDI) error {
+		if !v.Continues(s.Checked[d.vdi]+1) || !s.isEndedQEMU(v.LastWriter()) {
+			return nil
+		}
+		left.Stamps[d.vdi] = m.Stamp(v)
+		return writeJSON(s.savedFile(), left)
+	})
+}
+
+var qemuLabel = regexp.MustCompile(`^(?:qemu|qemu-system\S*|qemu-kvm|kvm) (\d+) `)
+
+// isEndedQEMU says that a label names a QEMU of this host that no longer runs. libvirt removes the
+// number of a failed one before it calls the hook.
+func (s *step) isEndedQEMU(label string) bool {
+	match := qemuLabel.FindStringSubmatch(label)
+	return match != nil && s.isHere(label) && !exists(s.path("/proc", match[1], "fd/0"))
 }
 
 // checkSaved also refuses a VDI that the hook no longer finds. Its server may still open it, with
 // another token or under a new name.
 func (s *step) checkSaved(d disk, left saved) error {
 	stamp, noted := left.Stamps[d.vdi]
-	if !noted {
+	if !noted || d.ReadOnly { // release 0.7 has noted those too
 		return nil
 	}
 	switch m, v, err := s.find(d); {
@@ -127,8 +156,9 @@ func (s *step) checkSaved(d disk, left saved) error {
 	case err != nil:
 		return s.refuseRestore(fmt.Sprintf("VDI %s cannot be checked (%v)", d.vdi, err))
 	case stamp == m.Stamp(v) || d.sawLast(left.Labels[d.vdi], v):
+		s.Checked[d.vdi] = v.SessGen
 		return nil
-	case d.kind == device && s.isServed(d): // attaching it at a boot has changed its stamp
+	case d.Kind == platform.Device && s.isServed(d): // attaching it at a boot has changed its stamp
 		return nil
 	case stamp == "" || !m.AtLevel(7):
 		return s.refuseRestore("VDI " + d.vdi + " may have changed since")
@@ -139,5 +169,6 @@ func (s *step) checkSaved(d disk, left saved) error {
 func (s *step) refuseRestore(why string) error {
 	return fmt.Errorf("guest %s was saved, and %s. Its saved memory could corrupt the disk. "+
 		"Either boot it without that memory: virsh start --force-boot --domain %s. "+
-		"Or roll its VDIs back to snapshots of the saved guest, and try again after: rm %s", s.guest, why, state.Quote(s.guest), state.Quote(s.savedFile()))
+		"Or roll its VDIs back to snapshots of the saved guest. "+
+		"Then, or if this image is of a later save on another host and the guest has not run since, try again after: rm %s", s.guest, why, state.Quote(s.guest), state.Quote(s.savedFile()))
 }

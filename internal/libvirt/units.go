@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/sheepdog-go/sheepdog/internal/nbdtab"
+	"github.com/sheepdog-go/sheepdog/internal/platform"
 )
 
 func (s *step) isStopped(unit string) bool {
@@ -49,15 +50,10 @@ func (s *step) startUnits() error {
 		return err
 	}
 	for _, d := range s.disks {
-		var err error
-		switch {
-		case d.unit == "":
-		case s.isStopped(d.unit):
-			err = s.startUnit(d)
-		case d.kind == nbd && !d.reconnects():
-			err = s.endDirect(d)
+		if d.unit == "" || !s.isStopped(d.unit) {
+			continue
 		}
-		if err != nil {
+		if err := s.startUnit(d); err != nil {
 			return err
 		}
 	}
@@ -65,16 +61,16 @@ func (s *step) startUnits() error {
 }
 
 func (s *step) startUnit(d disk) (err error) {
-	stem := strings.TrimSuffix(d.path, ".sock")
+	stem := strings.TrimSuffix(d.Path, ".sock")
 	ours := !s.isEnabled(d.unit)
 	if ours {
 		err = write(s.record("started", d.unit), stem)
 	}
 	if filepath.Dir(stem) == nbdtab.SocketDir {
 		switch s.removeOptions(stem); {
-		case d.kind == vhost:
+		case d.Kind == platform.Vhost:
 			err = errors.Join(err, write(s.path(stem+nbdtab.VhostSuffix), ""))
-		case ours && d.wantsDirect():
+		case ours && d.Reconnects && d.line.Number == 0 && d.working() && d.own():
 			err = errors.Join(err, write(s.path(stem+nbdtab.DirectSuffix), ""))
 		}
 	}
@@ -87,15 +83,6 @@ func (s *step) startUnit(d disk) (err error) {
 func (s *step) removeOptions(stem string) {
 	os.Remove(s.path(stem + nbdtab.VhostSuffix))
 	os.Remove(s.path(stem + nbdtab.DirectSuffix))
-}
-
-// endDirect restarts a unit that got --direct for an earlier guest. That guest reconnects.
-func (s *step) endDirect(d disk) error {
-	if d.line.Number != 0 || os.Remove(s.path(strings.TrimSuffix(d.path, ".sock")+nbdtab.DirectSuffix)) != nil {
-		return nil
-	}
-	_, err := s.Run(s.ctx, "systemctl", "restart", d.unit)
-	return err
 }
 
 // detach stops the units that the hook has started, unless another guest needs them.
@@ -120,10 +107,10 @@ func (s *step) passOn(units []string) error {
 		if !isStatus || guest == s.guest {
 			continue
 		}
-		disks, _, err := parseDisks(strings.NewReader(read(s.path(runningDir, f.Name()))))
+		status, err := platform.Machine(s.Root).Status(guest)
 		s.warn(err)
-		for _, d := range disks {
-			unit := byStem[strings.TrimSuffix(d.path, ".sock")]
+		for _, d := range status.Disks {
+			unit := byStem[strings.TrimSuffix(d.Path, ".sock")]
 			if unit == "" || slices.Contains(s.needs(guest), unit) {
 				continue
 			}

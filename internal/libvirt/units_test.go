@@ -28,17 +28,10 @@ func TestDC2DirectIsForGuestsThatReconnect(t *testing.T) {
 			}
 		}
 		for _, definition := range []string{reconnects, domain, with("300", "0"), with("300", "2"),
-			with("</disk>", "<readonly/></disk>"), with("</disk>", "<shareable/></disk>")} {
+			with("</disk>", "<readonly/></disk>")} {
 			direct("vm", "prepare begin", definition, definition == reconnects)
 			direct("vm", "release end", definition, false)
 		}
-
-		direct("vm", "prepare begin", reconnects, true)
-		direct("other", "prepare begin", domain, false)
-		direct("vm", "release end", reconnects, false)
-		direct("vm", "prepare begin", reconnects, false)
-		direct("other", "release end", domain, false)
-		direct("vm", "release end", reconnects, false)
 		r.nothingIsLeft()
 
 		r.write("/etc/sheepdog/nbdtab", "vm vm -t -k /run/sheep-nbd/vm.sock")

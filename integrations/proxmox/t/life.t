@@ -225,6 +225,35 @@ subtest 'a cloud-init drive' => sub {
     $plugin->free_image('s', $scfg, $_) for $volume, $other;
 };
 
+subtest 'read-only drives' => sub {
+    local $PVE::Storage::Custom::Sheepdog::Definition::DIR = "$dir/etc";
+    local $PVE::Storage::Custom::Sheepdog::Qemu::DIR = $dir;
+    my $volume = $plugin->alloc_image('s', $scfg, 160, 'raw', undef, 1024);
+    my $boot = sub($host, $vmid, $mode, $folder = '') {
+        on_host($host);
+        run(qw(mkdir -p), "$dir/etc/$folder/qemu-server");
+        open(my $config, '>', "$dir/etc/$folder/qemu-server/$vmid.conf") or die $!;
+        print $config "scsi0: s:$volume,$mode\n\n[old]\nscsi0: s:$volume\n";
+        close($config);
+        activate($volume);
+        my $disk = { $plugin->qemu_blockdev_options($scfg, 's', $volume)->%*,
+            'node-name' => 'disk', 'read-only' => $mode eq 'ro=0' ? \0 : \1 };
+        return Guest->new('-S', '-pidfile', "$dir/$vmid.pid", '-blockdev', encode_json($disk));
+    };
+    my @guests = ($boot->(a => 160, 'ro=1'), $boot->(b => 161, 'media=cdrom'));
+    ok($_->io(read => 0), 'guests of two hosts read one') for @guests;
+    run(qw(qemu-io -f raw -c), 'write -P 7 0 4k', activate($volume));
+    ok($_->io(read => 7), 'and see it regenerated') for @guests;
+    my $unlocked = sub { !grep { !$_->{readOnly} } ask($scfg, 'vdi lock list')->@* };
+    ok(eventually($unlocked), 'without a lock');
+    { local $ENV{PVE_MIGRATED_FROM} = 'a'; push @guests, $boot->(c => 162, 'ro=1', 'nodes/a') }
+    ok($unlocked->() && !-e $servers[-1]->file('incoming'), 'or a handover');
+    @guests = ();
+    ok($boot->(a => 160, 'ro=0')->io(write => 8), 'the drive becomes writable');
+    for my $host (qw(c b a)) { on_host($host); $plugin->deactivate_volume('s', $scfg, $volume) }
+    $plugin->free_image('s', $scfg, $volume);
+};
+
 subtest 'hibernation' => sub {
     my $volume = $plugin->alloc_image('s', $scfg, 150, 'raw', undef, 8192);
     my $guest = start($volume);

@@ -22,7 +22,8 @@ use PVE::Storage::Custom::Sheepdog::Cluster
 use PVE::Storage::Custom::Sheepdog::Device;
 use PVE::Storage::Custom::Sheepdog::Filter qw(printable);
 use PVE::Storage::Custom::Sheepdog::Hibernation qw(check_disks check_guest note_disks);
-use PVE::Storage::Custom::Sheepdog::Qemu qw(drive_name needs_file_name resize_online writes_drive);
+use PVE::Storage::Custom::Sheepdog::Qemu
+    qw(drive_name needs_file_name readers resize_online writes_drive);
 use PVE::Storage::Custom::Sheepdog::Server;
 use PVE::Storage::Custom::Sheepdog::Stream qw(check_stream receive_data receive_size send_stream);
 use PVE::Storage::Custom::Sheepdog::Upkeep qw(configure_new keep_guests snapshot_rule);
@@ -315,7 +316,11 @@ my sub attach($scfg, $storeid, $volname, $snap, $row) {
 # Prepares for a volume that another client has locked. If it stays, the guest's start fails.
 my sub await_lock($scfg, $storeid, $volname) {
     my $server = server($storeid, $volname);
-    return if $server->in_use;
+    my ($readers, $only_read) = readers("$storeid:$volname");
+    $server->set_readers(@$readers);
+
+    # A guest that only reads has a lock only if a release before 0.8 has started it.
+    return if $server->in_use || $only_read && !writer($scfg, $volname);
     if ($ENV{PVE_MIGRATED_FROM}) {    # qemu-server sets this on the target of a live migration
         $server->record(incoming => hostname());
 

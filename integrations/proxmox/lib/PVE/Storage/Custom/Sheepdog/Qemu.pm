@@ -7,14 +7,14 @@ use v5.36;
 use Digest::SHA qw(sha256_hex);
 use Exporter qw(import);
 use JSON::PP;
-use List::Util qw(any uniq);
+use List::Util qw(all any uniq);
 
-use PVE::Storage::Custom::Sheepdog::Cluster qw(wait_until);
-use PVE::Storage::Custom::Sheepdog::Definition;
+use PVE::Storage::Custom::Sheepdog::Cluster qw(untaint wait_until);
+use PVE::Storage::Custom::Sheepdog::Definition qw(contents);
 
-our @EXPORT_OK = qw(drive_name guest_uses needs_file_name resize_online writes_drive);
+our @EXPORT_OK = qw(drive_name guest_uses needs_file_name readers resize_online writes_drive);
 
-our $DIR = '/run/qemu-server';    # has VMID.qmp for each running guest
+our $DIR = '/run/qemu-server';    # has VMID.qmp and VMID.pid for each running guest
 
 # Reports whether one of these functions of qemu-server is among the callers. The storage API has no
 # hint for what a path is needed. A lexical function has no package in its name.
@@ -82,6 +82,22 @@ sub guest_uses($server) {
         return 1 if @nodes || $@ =~ /timeout/;
     }
     return 0;
+}
+
+# Returns the pid files of the guests that have a volume only as a read-only disk or a CD, and
+# whether no other guest has it. A guest that is migrating here still belongs to its source.
+sub readers($volid) {
+    my ($etc, $others, @files) = $PVE::Storage::Custom::Sheepdog::Definition::DIR;
+    for my $host ($etc, map { "$etc/nodes/" . untaint($_) } $ENV{PVE_MIGRATED_FROM} // ()) {
+        opendir(my $dir, "$host/qemu-server") or next;
+        for my $vmid (map { /\A(\d+)\.conf\z/a } readdir($dir)) {
+            my $current = (contents("$host/qemu-server/$vmid.conf") // '') =~ s/^\[.*//msr;
+            my @drives = $current =~ /^(\w+:.*[ ,=]\Q$volid\E(?:,.*)?)$/mg or next;
+            my $reads = all { /[ ,](?:ro=(?:1|on|yes|true)|media=cdrom)(?:,|\z)/ } @drives;
+            $reads ? push(@files, "$DIR/$vmid.pid") : $others++;
+        }
+    }
+    return ([uniq(@files)], @files && !$others);
 }
 
 # Returns the guest that uses a server, and the names of its block nodes for it. That is usually the

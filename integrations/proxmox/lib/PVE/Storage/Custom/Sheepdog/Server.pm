@@ -1,17 +1,19 @@
 package PVE::Storage::Custom::Sheepdog::Server;
 
 # The sheep-nbd that serves one volume or snapshot to QEMU, on a unix socket. It locks the VDI only
-# while it has a client, so an idle server hinders no other host. It has up to three more files:
+# while it has a client, so an idle server hinders no other host. It has these further files:
 #
 #   .sock   the socket for guests; older plugins end a server that has no connection there
 #   .plain  with --direct, the socket for clients that do not reconnect, such as qemu-img
 #   .uri    a link to the one of them that those clients use
+#
+# .sock.readers has links to the pid files of guests that sheep-nbd serves read-only, without a lock.
 
 use v5.36;
 
 use parent qw(PVE::Storage::Custom::Sheepdog::Service);
 
-use File::Path qw(remove_tree);
+use File::Path qw(make_path remove_tree);
 use JSON::PP qw(decode_json);
 
 use PVE::Storage::Custom::Sheepdog::Cluster qw(ask uptime wait_until);
@@ -72,6 +74,17 @@ sub start($self, $target, $identity, @options) {
     return;
 }
 
+# Names the guests that only read the volume. Another one may be connecting, so its link stays.
+sub set_readers($self, @pid_files) {
+    my ($lock, $dir) = ($self->exclusive, $self->file('sock.readers'));
+    my %links = map { (s{.*/}{}r => $_) } @pid_files or return remove_tree($dir);
+    make_path($dir);
+    opendir(my $entries, $dir) or die "open $dir: $!\n";
+    unlink("$dir/$_") for grep { !$links{$_} } map { /\A(\d+\.pid)\z/a } readdir($entries);
+    $self->record("sock.readers/$_" => $links{$_}) for keys %links;
+    return;
+}
+
 # Ends the server and returns true, unless a client stays. A guest and a backup may share it.
 sub stop($self) {
     my $lock = $self->exclusive;
@@ -84,6 +97,7 @@ sub stop($self) {
 # drive. That guest's next volume of the same name would be taken for this one.
 sub detach($self) {
     $self->end;
+    remove_tree($self->file('sock.readers'));
     my $claims = $self->file('sock.claims');
     remove_tree($claims) if -d $claims && !guest_uses($self);
     return;

@@ -1,0 +1,87 @@
+package claim_test
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/claim"
+	"github.com/sheepdog-go/sheepdog/internal/platform"
+	"github.com/sheepdog-go/sheepdog/tests/world"
+)
+
+func (h *host) UseOf(p claim.Process, _ net.Conn, _ string) platform.Use {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.uses[p.PID]
+}
+
+// bootWith starts a guest that its platform describes.
+func (h *host) bootWith(use platform.Use) *guest {
+	h.mu.Lock()
+	h.uses = map[int]platform.Use{h.pids + 1: use}
+	h.mu.Unlock()
+	return h.mustBoot()
+}
+
+func TestG12ReadersNeedNoLock(t *testing.T) {
+	run(t, world.Options{Nodes: 1, Groups: 4}, false, func(t *testing.T, r rig) {
+		readers := []*guest{r.a.bootWith(platform.Use{ReadOnly: true}), r.b.bootWith(platform.Use{ReadOnly: true})}
+		if r.vm().SessGen != 0 {
+			t.Error("a reader has locked the VDI")
+		}
+		writer := r.a.mustBoot()
+		for fill := range byte(2) {
+			writer.works(fill, fill+1)
+			for _, g := range readers {
+				op := &client.Op{Kind: wire.KindRead, Len: 4096, Data: block('?')}
+				if err := g.do(op); err != nil || op.Data[0] != fill+1 || g.write('X') == nil {
+					t.Errorf("a reader can write, or has read %d instead of %d: %v", op.Data[0], fill+1, err)
+				}
+				g.current().stop()
+				g.start().connect()
+			}
+		}
+	})
+}
+
+func TestG13NoCopyOntoItself(t *testing.T) {
+	for _, source := range []string{"runs", "has no server", "shares", "is a file"} {
+		t.Run(fmt.Sprint("the source ", source), func(t *testing.T) {
+			run(t, world.Options{Nodes: 1, Groups: 4}, false, func(t *testing.T, r rig) {
+				if source == "shares" {
+					r.Propose(&state.Command{SetShared: &state.SetShared{Name: "vm", Shared: true}})
+				}
+				g := r.a.mustBoot()
+				if g.works(0, 'A'); source == "is a file" {
+					g.quit()
+					r.unlocked()
+				}
+				if source != "shares" {
+					r.Propose(&state.Command{HandoverVDI: &state.HandoverVDI{Name: "vm", For: time.Minute}})
+				}
+				target := r.b.bootWith(platform.Use{Copying: true})
+				if source == "is a file" {
+					target.works('A', 'B')
+					return
+				}
+				if source == "has no server" {
+					r.a.current().stop()
+				}
+				if err := target.write(0); !errors.Is(err, syscall.EPERM) {
+					t.Errorf("the copy begins with %v", err)
+				}
+				if target.quit(); source == "has no server" {
+					r.a.start().connect()
+				}
+				g.works('A', 'B')
+			})
+		})
+	}
+}

@@ -1,0 +1,70 @@
+package libvirt
+
+import (
+	"cmp"
+	"net"
+	"net/netip"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+)
+
+// A disk that has neither a unit nor a node's socket may be another server's, whatever its export
+// is called. The hook tells that without connecting to the server, and without the cluster.
+
+func (d disk) port() string { return cmp.Or(d.Port, "10809") }
+
+// ourListener matches the output of ss for our programs, and for those that listen in their place.
+var ourListener = regexp.MustCompile(`\("(sheep[^"]*|systemd|docker-proxy)",`)
+
+// isForeign says that another program of this host listens at a disk's address.
+func (s *step) isForeign(d disk) bool {
+	args := []string{"-Hlnpx", "src", d.Path}
+	if d.Path == "" {
+		args = []string{"-Hlnpt", "sport", "=", ":" + d.port()}
+	}
+	listeners, _ := s.Run(s.ctx, "ss", args...)
+	return strings.Contains(listeners, "users:") && !ourListener.MatchString(listeners)
+}
+
+// addresses resolves a host's name, as QEMU is about to.
+func (s *step) addresses(host string) []string {
+	list, _ := net.DefaultResolver.LookupHost(s.ctx, host)
+	return append(list, host)
+}
+
+// isRemote says that a disk's server is on another machine. No handover to this host concerns it.
+func (s *step) isRemote(d disk) bool {
+	return d.Path == "" && !slices.ContainsFunc(s.addresses(d.Host), func(address string) bool {
+		ip, err := netip.ParseAddr(address)
+		if err != nil || ip.IsLoopback() {
+			return err == nil
+		}
+		route, _ := s.Run(s.ctx, "ip", "route", "get", address)
+		return strings.HasPrefix(route, "local")
+	})
+}
+
+// mayServe says that a remote disk can be this VDI: its address is that of a node, or the VDI's
+// last server was a sheep-nbd whose client came over TCP.
+func (s *step) mayServe(d disk, m *state.Map, v *state.VDI) bool {
+	lastServer := func(program string) bool {
+		return strings.HasPrefix(path.Base(v.SessFor), program) && v.Tenure.Guest == ""
+	}
+	if lastServer("sheep-nbd-") {
+		return true
+	}
+	addresses := s.addresses(d.Host)
+	return slices.ContainsFunc(m.Nodes, func(n *state.Node) bool {
+		host, port, _ := net.SplitHostPort(n.NBD)
+		if host != "" && !net.ParseIP(host).IsUnspecified() {
+			return port == d.port() && slices.Contains(addresses, host)
+		}
+		// The map has only one address of a node that listens on all of them.
+		host, _, _ = net.SplitHostPort(n.Addr)
+		return port == d.port() && (slices.Contains(addresses, host) || lastServer("node"))
+	})
+}

@@ -1,0 +1,92 @@
+// Package platform reads what libvirt and Proxmox VE know about a guest's disks. An NBD client
+// cannot say that it only reads, or that it reconnects, so its server looks that up here.
+//
+//	domain.go   libvirt's XML
+//	use.go      how a process uses a socket
+//
+// libvirt writes a guest's status before QEMU runs, and again after each change. A disk that is
+// being hot-plugged is not in it yet, and so counts as writable and as unable to reconnect.
+package platform
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+)
+
+// LibvirtDir has libvirt's files GUEST.pid and GUEST.xml for each running guest.
+const LibvirtDir = "/run/libvirt/qemu"
+
+// readersSuffix follows a socket's path in the name of a directory of the Proxmox VE plugin. That
+// has links to the pid files of the guests that only read there.
+const readersSuffix = ".readers"
+
+// Use is how a process uses an export. The zero value is for a process that no platform describes.
+type Use struct {
+	ReadOnly   bool
+	Reconnects bool // see Disk
+	Copying    bool // see Domain
+}
+
+// Machine is the root directory of a host; "": this one's.
+type Machine string
+
+// Status returns libvirt's status of a running guest. Only root may read it.
+func (m Machine) Status(guest string) (Domain, error) {
+	f, err := os.Open(filepath.Join(string(m), LibvirtDir, guest+".xml"))
+	if err != nil {
+		return Domain{}, err
+	}
+	defer f.Close()
+	return ParseDomain(f)
+}
+
+// LibvirtGuest returns the name of the guest whose QEMU a process is, or "".
+func (m Machine) LibvirtGuest(pid int) string { return nameOf(pid, string(m)+LibvirtDir) }
+
+// UseOf returns how a process uses an export of a unix socket; "" stands for all exports.
+func (m Machine) UseOf(pid int, socket, export string) Use {
+	guest := m.LibvirtGuest(pid)
+	if guest == "" {
+		return Use{ReadOnly: trusted(socket+readersSuffix) && nameOf(pid, socket+readersSuffix) != ""}
+	}
+	domain, _ := m.Status(guest) // without it, the guest counts as one that was started by hand
+	disks := slices.DeleteFunc(domain.Disks, func(d Disk) bool {
+		return d.Kind != NBD || export != "" && d.Export != export || !sameFile(d.Path, socket)
+	})
+	use := Use{ReadOnly: len(disks) > 0, Reconnects: len(disks) > 0, Copying: domain.Copying}
+	for _, d := range disks { // the server cannot tell their connections apart
+		use.ReadOnly = use.ReadOnly && d.ReadOnly
+		use.Reconnects = use.Reconnects && d.Reconnects
+	}
+	return use
+}
+
+// nameOf returns NAME if a directory's file NAME.pid has a process's number, and otherwise "".
+func nameOf(pid int, dir string) string {
+	files, _ := os.ReadDir(dir)
+	for _, f := range files {
+		if name, ok := strings.CutSuffix(f.Name(), ".pid"); ok {
+			if b, _ := os.ReadFile(filepath.Join(dir, f.Name())); string(bytes.TrimSpace(b)) == strconv.Itoa(pid) {
+				return name
+			}
+		}
+	}
+	return ""
+}
+
+// trusted says that no other user has made a file. A socket may lie in a directory such as /tmp.
+func trusted(file string) bool {
+	info, err := os.Lstat(file)
+	return err == nil && slices.Contains([]int{0, os.Geteuid()}, int(info.Sys().(*syscall.Stat_t).Uid))
+}
+
+func sameFile(a, b string) bool {
+	first, _ := os.Stat(a) // SameFile is false for nil
+	second, _ := os.Stat(b)
+	return a == b || os.SameFile(first, second)
+}
