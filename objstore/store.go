@@ -229,9 +229,7 @@ func newStore(cfg Config, id Identity) *Store {
 }
 
 func (s *Store) open() error {
-	// What an earlier process wrote or named and died before syncing is read
-	// as if it were durable; from here on it is.
-	if err := s.fs.SyncFS(s.cfg.Dir); err != nil {
+	if err := s.syncInherited(); err != nil {
 		return err
 	}
 	if err := s.loadCatalog(); err != nil {

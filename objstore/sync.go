@@ -305,26 +305,8 @@ func (s *Store) syncSet(segs []*segment, files map[*objFile]struct{}, dirs map[s
 	}
 	start := time.Now()
 	defer func() { s.counters.syncTime(time.Since(start)) }()
-	if n >= syncfsFrom {
-		for f := range files {
-			if err := f.f.await(); err != nil {
-				return err
-			}
-		}
-		if err := s.fs.SyncFS(s.cfg.Dir); err != nil {
-			return err
-		}
-		for f := range files {
-			if err := f.sync(true); err != nil {
-				return err
-			}
-		}
-		for _, g := range segs {
-			if err := g.f.WriteBackError(); err != nil {
-				return err
-			}
-		}
-		return nil
+	if n >= syncfsFrom && len(files) > 0 {
+		return s.syncTogether(segs, files)
 	}
 	work := make([]func() error, 0, n)
 	for _, g := range segs {
@@ -337,6 +319,45 @@ func (s *Store) syncSet(segs []*segment, files map[*objFile]struct{}, dirs map[s
 		work = append(work, func() error { return s.fs.SyncDir(d) })
 	}
 	return parallel(work, syncParallel)
+}
+
+// syncTogether syncs the whole file system for the sake of some files, of which there is at least
+// one.
+func (s *Store) syncTogether(segs []*segment, files map[*objFile]struct{}) error {
+	var last *objFile
+	for last = range files {
+		if err := last.f.await(); err != nil {
+			return err
+		}
+	}
+	if err := s.fs.SyncFS(s.cfg.Dir); err != nil {
+		return err
+	}
+	for f := range files {
+		if err := f.sync(true); err != nil {
+			return err
+		}
+	}
+	for _, g := range segs {
+		if err := g.f.WriteBackError(); err != nil {
+			return err
+		}
+	}
+	return last.sync(false) // flushes the drive's cache, which SyncFS does not promise (rule 4)
+}
+
+// syncInherited makes durable what an earlier process wrote or named and did not sync, because a
+// replay cannot tell that from what is durable.
+func (s *Store) syncInherited() error {
+	f, err := s.fs.Open(filepath.Join(s.cfg.Dir, "identity"))
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if err := s.fs.SyncFS(s.cfg.Dir); err != nil {
+		return err
+	}
+	return f.Datasync() // flushes the drive's cache
 }
 
 // parallel runs all work, at most width at once, and returns the first error.

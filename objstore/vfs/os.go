@@ -126,7 +126,10 @@ type osLock struct{ *os.File }
 
 // SyncFS implements FSSyncer.
 func (l osLock) SyncFS() error {
-	return pathError("syncfs", l.Name(), retry(func() error { return unix.Syncfs(int(l.Fd())) }))
+	if err := retry(func() error { return unix.Syncfs(int(l.Fd())) }); err != nil {
+		return pathError("syncfs", l.Name(), err)
+	}
+	return l.Sync()
 }
 
 // osFile is a bare descriptor: package os would add a lock, a poller check

@@ -34,8 +34,9 @@ type FS interface {
 	ReadDir(name string) ([]string, error)
 	// SyncDir makes the directory's names durable.
 	SyncDir(name string) error
-	// SyncFS makes everything on the file system that holds name durable:
-	// data, sizes, names.
+	// SyncFS writes everything on the file system that holds name to the drive: data, sizes and
+	// names. It may leave them in the drive's cache, as XFS does when its log has nothing new. They
+	// are durable after the next Datasync of any file on that file system.
 	SyncFS(name string) error
 	// Statfs says how much room the file system of name has.
 	Statfs(name string) (Stat, error)
@@ -44,7 +45,8 @@ type FS interface {
 	Lock(name string) (io.Closer, error)
 }
 
-// FSSyncer is a lock that can do FS.SyncFS for its file system, without another descriptor.
+// FSSyncer is a lock that can make its whole file system durable without another descriptor: it
+// does FS.SyncFS, and the Datasync that has to follow.
 type FSSyncer interface {
 	SyncFS() error
 }

@@ -33,6 +33,7 @@ func (i *inode) page(f *FS, n int64) *page {
 // touch prepares sectors of a page for a change.
 func (p *page) touch(from, to int) {
 	p.bad = false
+	p.dirty, p.cached = p.dirty&^p.cached, 0 // the drive may write its cache out at any time
 	if p.old == nil {
 		old := p.data
 		p.old = &old
@@ -56,10 +57,24 @@ func (i *inode) sync() {
 	i.durable = i.size
 }
 
-// syncAll is sync with what fdatasync leaves behind.
-func (i *inode) syncAll() {
-	i.sync()
-	i.xattrOld = nil
+// writeOut is a file's part of SyncFS.
+func (f *FS) writeOut(i *inode) {
+	for _, p := range i.pages {
+		if p.cached = p.dirty; p.old != nil {
+			f.cached = append(f.cached, p)
+		}
+	}
+	i.durable, i.xattrOld = i.size, nil
+}
+
+// flushCache makes the sectors in the drive's cache durable.
+func (f *FS) flushCache() {
+	for _, p := range f.cached {
+		if p.dirty, p.cached = p.dirty&^p.cached, 0; p.dirty|p.lost == 0 {
+			p.old = nil
+		}
+	}
+	f.cached = nil
 }
 
 // syncFailed is what a kernel does: the pages count as clean, what they hold
@@ -217,7 +232,10 @@ func (h *file) Datasync() error {
 	if err := h.failure("sync"); err != nil {
 		return err
 	}
-	return h.fs.syncing("sync", h.name, h.i.sync)
+	return h.fs.syncing("sync", h.name, func() {
+		h.i.sync()
+		h.fs.flushCache()
+	})
 }
 
 func (h *file) failure(op string) error {

@@ -274,7 +274,7 @@ func (f *FS) SyncFS(name string) error {
 	return f.syncing("syncfs", name, func() {
 		for _, d := range f.dirs {
 			for _, i := range d.names {
-				i.syncAll()
+				f.writeOut(i)
 			}
 			d.sync()
 		}

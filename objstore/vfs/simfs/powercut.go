@@ -69,7 +69,7 @@ func (f *FS) Kill() *FS {
 	}
 	f.landAll()
 	f.off = true
-	f.cutImage = &FS{queuesWrites: f.queuesWrites, rng: f.rng, root: f.root, dirs: f.dirs, locks: map[string]bool{}, flushOne: f.flushOne,
+	f.cutImage = &FS{queuesWrites: f.queuesWrites, cached: f.cached, rng: f.rng, root: f.root, dirs: f.dirs, locks: map[string]bool{}, flushOne: f.flushOne,
 		capacity: f.capacity, used: f.used, inodesMax: f.inodesMax, inodes: f.inodes, noXattr: f.noXattr, room: f.room}
 	return f.cutImage
 }

@@ -10,6 +10,10 @@
 // got its name come with the name; those set later are durable only with
 // SyncFS. Sectors may also reach the disk by themselves at any time before.
 //
+// The model promises only what ext4, XFS, btrfs and ZFS all do (docs/design/file-systems.md). So
+// SyncFS leaves sectors in the drive's cache, where they count as not synced until the next
+// Datasync of any file.
+//
 // After a sync that failed with EIO what it was to write is read from memory
 // as before, and never reaches the disk.
 //
@@ -50,6 +54,8 @@ type FS struct {
 	cutAt    int // the sync at which power goes; 0: never
 	cutImage *FS
 	flushOne int // one in so many writes lets some sectors reach the disk
+
+	cached []*page // with sectors in the drive's cache
 
 	loseUnsynced bool // see LoseUnsynced
 
@@ -134,12 +140,13 @@ type inode struct {
 // page is 4 KiB of a file. old is what the disk has of the sectors in
 // dirty and lost.
 type page struct {
-	data  [pageSize]byte
-	old   *[pageSize]byte
-	dirty uint8
-	lost  uint8 // sectors that a failed sync left in memory only
-	hole  bool  // takes no space
-	bad   bool  // reads fail until it is written
+	data   [pageSize]byte
+	old    *[pageSize]byte
+	dirty  uint8
+	cached uint8 // dirty sectors that SyncFS has left in the drive's cache
+	lost   uint8 // sectors that a failed sync left in memory only
+	hole   bool  // takes no space
+	bad    bool  // reads fail until it is written
 }
 
 const (
