@@ -393,7 +393,7 @@ func (r *Router) Close() {
 // Listener returns those connections of a unix socket that are not passed. stays chooses those that
 // must never be, such as the connections of clients that do not reconnect.
 func (r *Router) Listener(l net.Listener, stays func(net.Conn) bool) net.Listener {
-	return listener{l, r, stays}
+	return &listener{l, r, stays}
 }
 
 type listener struct {
@@ -402,7 +402,7 @@ type listener struct {
 	stays func(net.Conn) bool
 }
 
-func (l listener) Accept() (net.Conn, error) {
+func (l *listener) Accept() (net.Conn, error) {
 	for {
 		switch c, err := l.Listener.Accept(); {
 		case err != nil:
