@@ -26,7 +26,7 @@ import (
 // deviceFlags are those about devices of the kernel.
 func deviceFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "connect", Aliases: []string{"c"}, Usage: "attach the VDI as the kernel's `DEVICE` (/dev/nbdN, or /dev/nbd for any free device)"},
+		&cli.StringFlag{Name: "connect", TakesFile: true, Aliases: []string{"c"}, Usage: "attach the VDI as the kernel's `DEVICE` (/dev/nbdN, or /dev/nbd for any free device)"},
 		&cli.IntFlag{Name: "connections", Aliases: []string{"C"}, Value: int(wire.MachineLanes()), DefaultText: "one for every four processors, up to 8",
 			Usage: "with -c: use `NUM` connections to the kernel"},
 		&cli.StringFlag{Name: "block-size", Value: "512", Usage: "with -c: the sector size, 512 to 4096 `BYTES`"},
@@ -34,7 +34,7 @@ func deviceFlags() []cli.Flag {
 		&cli.DurationFlag{Name: "dead-timeout", DefaultText: "10m", Usage: "with -c: how long requests wait for sheep-nbd to restart before they fail"},
 		&cli.BoolFlag{Name: "keep-device", Usage: "with -c: leave the device attached on exit, even if it is not in use"},
 		&cli.StringFlag{Name: "ticket", Usage: "with -c: write the VDI only while one of its attributes has this `VALUE`"},
-		&cli.StringFlag{Name: "disconnect", Aliases: []string{"d"}, Usage: "detach `DEVICE` and exit"},
+		&cli.StringFlag{Name: "disconnect", TakesFile: true, Aliases: []string{"d"}, Usage: "detach `DEVICE` and exit"},
 		&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "with -d: detach even if the device is in use; its users get errors"},
 		&cli.BoolFlag{Name: "list", Aliases: []string{"l"}, Usage: "list the attached devices and exit"},
 		&cli.BoolFlag{Name: "json", Usage: "with -l: print JSON"},

@@ -23,7 +23,7 @@ import (
 const freezeVariable = "SHEEP_FREEZE_HOOK"
 
 func freezeFlags() []cli.Flag {
-	return []cli.Flag{&cli.StringFlag{Name: "freeze-hook", DefaultText: "$" + freezeVariable,
+	return []cli.Flag{&cli.StringFlag{Name: "freeze-hook", TakesFile: true, DefaultText: "$" + freezeVariable,
 		Usage: "run `PROGRAM` to freeze the VDI's guest for the snapshots of rules and backups"}}
 }
 

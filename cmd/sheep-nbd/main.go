@@ -97,11 +97,10 @@ func main() {
 
 func run(ctx context.Context, line []string, out, errs io.Writer) int {
 	app := newApp(out, errs)
-	if cmdline.Complete(ctx, out, app, completions, line) {
+	if cmdline.Complete(ctx, out, app, line) {
 		return 0
 	}
 	guide.AddToHelp(app)
-	cmdline.AcceptDays(app)
 	err := app.RunContext(ctx, cmdline.Reorder(app, line))
 	if err != nil {
 		fmt.Fprintln(errs, "sheep-nbd: "+plain.Text(strings.Join(strings.Fields(err.Error()), " ")))
@@ -134,20 +133,19 @@ func exitCode(err error) int {
 }
 
 func newApp(out, errs io.Writer) *cli.App {
-	return &cli.App{
-		Name: "sheep-nbd", HelpName: "sheep-nbd", Usage: "serve one VDI of a Sheepdog cluster over NBD or vhost-user", ArgsUsage: "NAME[:SNAP]", HideVersion: true,
-		Writer: out, ErrWriter: errs, HideHelpCommand: true, ExitErrHandler: func(*cli.Context, error) {},
+	root := &cmdline.Command{Command: cli.Command{
+		Name: "sheep-nbd", Usage: "serve one VDI of a Sheepdog cluster over NBD or vhost-user", ArgsUsage: "NAME[:SNAP]",
 		OnUsageError: func(c *cli.Context, err error, _ bool) error {
 			return usageError{fmt.Errorf("%w%s", err, cmp.Or(cmdline.SuggestFlag(c.Command, err), "; see sheep-nbd --help"))}
 		},
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "address", Aliases: []string{"a"}, EnvVars: []string{"SHEEP_ADDRESS"}, DefaultText: "this machine's node and those that it joins",
 				Usage: "nodes to contact first, as `HOST[:PORT],...`; one reachable node is enough"},
-			&cli.StringFlag{Name: "token-file", DefaultText: "$SHEEP_TOKEN, or $SHEEP_TOKEN_FILE", Usage: "`FILE` with a user's token for a secure cluster"},
-			&cli.StringFlag{Name: "socket", Aliases: []string{"k"}, Usage: "listen on the unix socket `PATH`; sockets passed by systemd replace this, -b and -p"},
-			&cli.StringFlag{Name: "vhost-user", Usage: "serve a vhost-user-blk device on the unix socket `PATH` instead of NBD; implies -t"},
+			&cli.StringFlag{Name: "token-file", TakesFile: true, DefaultText: "$SHEEP_TOKEN, or $SHEEP_TOKEN_FILE", Usage: "`FILE` with a user's token for a secure cluster"},
+			&cli.StringFlag{Name: "socket", TakesFile: true, Aliases: []string{"k"}, Usage: "listen on the unix socket `PATH`; sockets passed by systemd replace this, -b and -p"},
+			&cli.StringFlag{Name: "vhost-user", TakesFile: true, Usage: "serve a vhost-user-blk device on the unix socket `PATH` instead of NBD; implies -t"},
 			&cli.BoolFlag{Name: "direct", Usage: "let this machine's node serve the connections while it is healthy; only for clients that reconnect"},
-			&cli.StringFlag{Name: "plain-socket", Usage: "with --direct and -k: also listen on `PATH`, for clients that do not reconnect"},
+			&cli.StringFlag{Name: "plain-socket", TakesFile: true, Usage: "with --direct and -k: also listen on `PATH`, for clients that do not reconnect"},
 			&cli.StringFlag{Name: "bind", Aliases: []string{"b"}, Value: "127.0.0.1", Usage: "listen on `HOST`"},
 			&cli.IntFlag{Name: "port", Aliases: []string{"p"}, Value: defaultNBDPort, Usage: "listen on `PORT`"},
 			&cli.BoolFlag{Name: "persistent", Aliases: []string{"t"}, Usage: "keep running after the last client disconnects"},
@@ -158,7 +156,7 @@ func newApp(out, errs io.Writer) *cli.App {
 			&cli.IntFlag{Name: "shared", Aliases: []string{"e"}, Usage: "serve at most `NUM` connections at a time; 0 means no limit"},
 			&cli.IntFlag{Name: "handshake-limit", Value: 10, Usage: "disconnect clients whose handshake takes more than `SECONDS`"},
 			&cli.BoolFlag{Name: "fork", Usage: "continue in the background once clients can connect"},
-			&cli.StringFlag{Name: "pid-file", Usage: "write the process id to `FILE`"},
+			&cli.StringFlag{Name: "pid-file", TakesFile: true, Usage: "write the process id to `FILE`"},
 			&cli.DurationFlag{Name: "connect-timeout", Value: 30 * time.Second, Usage: "how long to wait for the cluster at startup"},
 			&cli.StringFlag{Name: "log-level", Value: "warn", Usage: "debug, info, warn or error"},
 			&cli.BoolFlag{Name: "verbose", Aliases: []string{"v"}, Usage: "the same as --log-level debug"},
@@ -183,8 +181,21 @@ func newApp(out, errs io.Writer) *cli.App {
 				return forkAndWait(c.Context)
 			}
 			return serve(c.Context, o)
+		}},
+		Args: []cmdline.Arg{{Name: "NAME", Help: "the VDI to serve; NAME:SNAP is one of its snapshots; QEMU's sheepdog:[HOST:PORT:]NAME[:SNAP] works too", Complete: cmdline.Exports}},
+		Values: map[string]cmdline.Source{"tab": cmdline.VDIs, "tls": cmdline.OneOf("off", "allow", "require"), "offline": cmdline.Dirs, "tls-dir": cmdline.Dirs,
+			"log-level": cmdline.OneOf("debug", "info", "warn", "error"), "block-size": cmdline.OneOf("512", "1024", "2048", "4096")},
+		Examples: []string{
+			"sheep-nbd -t -k /run/sheep-nbd/vm1.sock vm1",
+			"sheep-nbd -a 10.0.0.1,10.0.0.2 --token-file token -k vm1.sock vm1",
+			"sheep-nbd --vhost-user /run/sheep-nbd/vm1.sock vm1",
+			"sheep-nbd -r -p 10810 vm1:monday",
+			"sheep-nbd -c /dev/nbd0 --fork data",
+			"sheep-nbd -d /dev/nbd0",
+			"sheep-nbd --offline /mnt/node1,/mnt/node2 -k vm1.sock vm1",
 		},
 	}
+	return cmdline.Build(&cli.App{HideVersion: true, Writer: out, ErrWriter: errs}, root, nil)
 }
 
 // aboutItself prints what needs neither cluster nor kernel.

@@ -18,7 +18,7 @@ import (
 func tabFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "tab", Usage: "serve the table's entry for `NAME`; without an entry, serve the VDI NAME at " + nbdtab.SocketDir + "/NAME.sock"},
-		&cli.StringFlag{Name: "tab-file", Value: nbdtab.File, Usage: "the table; if it is named here, it must have the entry"},
+		&cli.StringFlag{Name: "tab-file", TakesFile: true, Value: nbdtab.File, Usage: "the table; if it is named here, it must have the entry"},
 	}
 }
 
@@ -35,7 +35,7 @@ func runTab(c *cli.Context, out, errs io.Writer) error {
 	app := newApp(out, errs)
 	if errors.Is(err, fs.ErrNotExist) && !c.IsSet("tab-file") {
 		words, err = defaultLine(nbdtab.SocketDir, c.String("tab"))
-		app.Metadata = map[string]any{byDefault: true}
+		app.Metadata[byDefault] = true
 	}
 	if err != nil {
 		return err

@@ -9,33 +9,35 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
-func (s *shell) accessCommand() *cli.Command {
-	lifetime := &cli.StringFlag{Name: "for", DefaultText: "until it is deleted", Usage: "the token's lifetime: a `TIME` such as 12h or 90d"}
-	return &cli.Command{Name: "access", Usage: "manage the users of a secure cluster, and show its audit log", Subcommands: []*cli.Command{
-		{Name: "list", Usage: "list the users with their roles and grants", Flags: withAsk(), Action: s.accessList},
-		{Name: "create", Usage: "create a user, and print its first token", ArgsUsage: "USER", Action: s.accessCreate,
-			Flags: withAsk(&cli.StringFlag{Name: "role", Value: "client", Usage: "client, reader, operator or administrator"}, lifetime,
+var lifetimeFlag = &cli.StringFlag{Name: "for", DefaultText: "until it is deleted", Usage: "the token's lifetime: a `TIME` such as 12h or 90d"}
+
+func (s *shell) accessCommand() *command {
+	return &command{Command: cli.Command{Name: "access", Usage: "manage the users of a secure cluster, and show its audit log"}, Topic: "Security", Below: []*command{
+		{Command: cli.Command{Name: "list", Usage: "list the users with their roles and grants", Flags: withAsk(), Action: s.accessList},
+			Examples: []string{"sheep access list"}},
+		{Command: cli.Command{Name: "create", Usage: "create a user, and print its first token", Action: s.accessCreate,
+			Flags: withAsk(&cli.StringFlag{Name: "role", Value: "client", Usage: "client, reader, operator or administrator"}, lifetimeFlag,
 				&cli.StringFlag{Name: "tenant", Usage: "let the user manage the VDIs of this `TENANT`"})},
-		{Name: "delete", Usage: "delete a user, revoke its tokens and certificates, and close its connections", ArgsUsage: "USER",
-			Flags: withAsk(forceFlag), Action: s.accessDelete},
-		{Name: "role", Usage: "change the role of a user", ArgsUsage: "USER ROLE", Flags: withAsk(), Action: s.accessRole},
-		{Name: "grant", Usage: "let a user read or write VDIs, or pull mirror sets", ArgsUsage: "USER RIGHT PATTERN...", Flags: withAsk(), Action: s.accessGrant},
-		{Name: "revoke", Usage: "revoke grants, also for open connections", ArgsUsage: "USER PATTERN...", Flags: withAsk(), Action: s.accessRevoke},
-		{Name: "token", Usage: "manage the tokens that authenticate users", Subcommands: []*cli.Command{
-			{Name: "create", Usage: "create and print another token for a user", ArgsUsage: "USER", Flags: withAsk(lifetime), Action: s.userTokenCreate},
-			{Name: "import", Usage: "accept a certificate from sheep tls client as a token of the user that it names", ArgsUsage: "DIR",
-				Flags: withAsk(), Action: s.userTokenImport},
-			{Name: "refresh", Usage: "print your token with the cluster's current certificate authority", Flags: withAsk(), Action: s.userTokenRefresh},
-			{Name: "list", Usage: "list the tokens, without their secrets", Flags: withAsk(), Action: s.userTokenList},
-			{Name: "delete", Usage: "revoke a token and its certificates", ArgsUsage: "USER ID", Flags: withAsk(), Action: s.userTokenDelete},
-		}},
-		{Name: "certificate", Usage: "turn your token into a directory of certificates for QEMU, libnbd and curl", ArgsUsage: "DIR",
-			Flags:  withAsk(&cli.StringFlag{Name: "server", Usage: "as an administrator, create a certificate for a sheep-nbd at `HOST,...` instead"}),
-			Action: s.accessCertificate},
-		{Name: "metrics", Usage: "set who may fetch /metrics and /v1/health", ArgsUsage: "WHO", Flags: withAsk(), Action: s.accessMetrics},
+			Args: []argument{{Name: "USER", Help: "a user's name", Complete: cmdline.Nothing}}, Values: values{"role": roles, "tenant": cmdline.Tenants},
+			Examples: []string{"(umask 077; sheep access create host1 >host1.token)", "sheep access create alice --role operator --for 90d",
+				"sheep access create acme-csi --tenant acme"}},
+		{Command: cli.Command{Name: "delete", Usage: "delete a user, revoke its tokens and certificates, and close its connections", Flags: withAsk(forceFlag),
+			Action: s.accessDelete},
+			Args: []argument{userArg}, Examples: []string{"sheep access delete alice"}},
+		{Command: cli.Command{Name: "role", Usage: "change the role of a user", Flags: withAsk(), Action: s.accessRole},
+			Args: []argument{userArg, {Name: "ROLE", Help: "client, reader, operator or administrator", Complete: roles}}, Examples: []string{"sheep access role alice administrator"}},
+		{Command: cli.Command{Name: "grant", Usage: "let a user read or write VDIs, or pull mirror sets", Flags: withAsk(), Action: s.accessGrant},
+			Args:     []argument{userArg, {Name: "RIGHT", Help: "read, write or mirror; write includes read", Complete: cmdline.OneOf("read", "write", "mirror")}, repeated(patternArg)},
+			Examples: []string{"sheep access grant host1 write 'web-*'", "sheep access grant host1 read debian:v1", "sheep access grant site-b mirror shop"}},
+		{Command: cli.Command{Name: "revoke", Usage: "revoke grants, also for open connections", Flags: withAsk(), Action: s.accessRevoke},
+			Args: []argument{userArg, repeated(patternArg)}, Examples: []string{"sheep access revoke host1 'web-*'"}},
+		s.accessTokenCommand(), s.accessCertificateCommand(),
+		{Command: cli.Command{Name: "metrics", Usage: "set who may fetch /metrics and /v1/health", Flags: withAsk(), Action: s.accessMetrics},
+			Args: []argument{{Name: "WHO", Help: "everybody or readers", Complete: cmdline.OneOf("everybody", "readers")}}, Examples: []string{"sheep access metrics everybody"}},
 		s.auditCommand(),
 	}}
 }

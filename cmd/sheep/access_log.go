@@ -11,18 +11,19 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/audit"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
-func (s *shell) auditCommand() *cli.Command {
-	return &cli.Command{Name: "log", Usage: "show the audit log of all nodes: who did what to which VDI, and from where", Action: s.auditLog,
-		Flags: withAsk(
-			&cli.StringFlag{Name: "user", Usage: "only the entries of `USER`"},
-			&cli.StringFlag{Name: "vdi", Usage: "only VDIs that match `PATTERN`"},
-			&cli.StringFlag{Name: "kind", Usage: "only entries of one `KIND`: change, open or refusal"},
-			&cli.StringFlag{Name: "since", Usage: "only entries since `TIME`: 2h, 7d, 2026-12-24 or '2026-12-24 18:00'"},
-			&cli.IntFlag{Name: "limit", Aliases: []string{"n"}, Value: 100, Usage: "only the newest `NUM` entries"},
-		)}
+func (s *shell) auditCommand() *command {
+	return &command{Command: cli.Command{Name: "log", Usage: "show the audit log of all nodes: who did what to which VDI, and from where", Action: s.auditLog, Flags: withAsk(
+		&cli.StringFlag{Name: "user", Usage: "only the entries of `USER`"},
+		&cli.StringFlag{Name: "vdi", Usage: "only VDIs that match `PATTERN`"},
+		&cli.StringFlag{Name: "kind", Usage: "only entries of one `KIND`: change, open or refusal"},
+		&cli.StringFlag{Name: "since", Usage: "only entries since `TIME`: 2h, 7d, 2026-12-24 or '2026-12-24 18:00'"},
+		&cli.IntFlag{Name: "limit", Aliases: []string{"n"}, Value: 100, Usage: "only the newest `NUM` entries"})},
+		Values:   values{"user": cmdline.Users, "vdi": cmdline.VDIs, "kind": cmdline.OneOf("change", "open", "refusal")},
+		Examples: []string{"sheep access log --vdi web-1 --since 7d", "sheep access log --kind refusal --json"}}
 }
 
 func sinceOption(text string) (time.Time, error) {

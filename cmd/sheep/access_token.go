@@ -17,6 +17,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/certs"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/pki"
@@ -27,6 +28,25 @@ import (
 func parseSpan(text string) (span time.Duration, ok bool) {
 	span, err := units.ParseDuration(text)
 	return span, err == nil && span > 0
+}
+
+func (s *shell) accessTokenCommand() *command {
+	return &command{Command: cli.Command{Name: "token", Usage: "manage the tokens that authenticate users"}, Below: []*command{
+		{Command: cli.Command{Name: "create", Usage: "create and print another token for a user", Flags: withAsk(lifetimeFlag), Action: s.userTokenCreate},
+			Args: []argument{userArg}, Examples: []string{"sheep access token create host1 --for 12h"}},
+		{Command: cli.Command{Name: "import", Usage: "accept a certificate from sheep tls client as a token of the user that it names", Flags: withAsk(),
+			Action: s.userTokenImport},
+			Args:     []argument{{Name: "DIR", Help: "the directory with client-cert.pem and ca-cert.pem", Complete: cmdline.Dirs}},
+			Examples: []string{"sheep access token import ./web1"}},
+		{Command: cli.Command{Name: "refresh", Usage: "print your token with the cluster's current certificate authority", Flags: withAsk(),
+			Action: s.userTokenRefresh},
+			Examples: []string{"(umask 077; sheep access token refresh >new.token)"}},
+		{Command: cli.Command{Name: "list", Usage: "list the tokens, without their secrets", Flags: withAsk(), Action: s.userTokenList},
+			Examples: []string{"sheep access token list"}},
+		{Command: cli.Command{Name: "delete", Usage: "revoke a token and its certificates", Flags: withAsk(), Action: s.userTokenDelete},
+			Args:     []argument{userArg, {Name: "ID", Help: "a token's id, as sheep access token list shows it", Complete: cmdline.Nothing}},
+			Examples: []string{"sheep access token delete host1 3fa85f6457174562"}},
+	}}
 }
 
 func (s *shell) userTokenCreate(c *cli.Context) error {
@@ -123,6 +143,13 @@ func timeCell(c *cli.Context, t time.Time) string {
 func (s *shell) userTokenDelete(c *cli.Context) error {
 	r := manage.TokenRequest{User: c.Args().First(), ID: c.Args().Get(1)}
 	return perform(s, c, "Failed to delete a token of "+r.User, (*manage.Client).DeleteToken, r)
+}
+
+func (s *shell) accessCertificateCommand() *command {
+	return &command{Command: cli.Command{Name: "certificate", Usage: "turn your token into a directory of certificates for QEMU, libnbd and curl",
+		Flags: withAsk(&cli.StringFlag{Name: "server", Usage: "as an administrator, create a certificate for a sheep-nbd at `HOST,...` instead"}), Action: s.accessCertificate},
+		Args:     []argument{{Name: "DIR", Help: "the directory for the certificates and the key", Complete: cmdline.Dirs}},
+		Examples: []string{"sheep access certificate /etc/pki/sheepdog -a 10.0.0.1"}}
 }
 
 func (s *shell) accessCertificate(c *cli.Context) error {

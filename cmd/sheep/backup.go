@@ -19,6 +19,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/retain"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/backupdir"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
@@ -33,27 +34,11 @@ const clusterScheme = "sheep://"
 // targetToken is the environment variable for the token of that cluster.
 const targetToken = "SHEEP_TARGET_TOKEN"
 
-func (s *shell) backupCommand() *cli.Command {
-	return &cli.Command{Name: "backup", Usage: "keep regular backups in a directory, S3 or another cluster (one file: vdi backup)", Subcommands: []*cli.Command{
-		{Name: "run", Usage: "back up the changes since the last run, and delete old backups", ArgsUsage: "TARGET [NAME|PATTERN]...", Action: s.backupRun,
-			Description: "Without a NAME, all VDIs are backed up, except those with the setting backup=false. Their snapshots are taken at one moment. " +
-				"S3 takes its credentials from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, its server from AWS_ENDPOINT_URL, or both from the AWS profile.",
-			Flags: withAsk(withArchive(
-				&cli.StringFlag{Name: "keep", DefaultText: "the archive's rule; in a new one, " + archive.DefaultRule,
-					Usage: "retention `RULE` for this and later runs: how many hourly, daily, weekly, monthly and yearly backups to keep"},
-				&cli.BoolFlag{Name: "new", Usage: "start a new archive in a directory where earlier runs found another file system"},
-				bandwidthFlag,
-				&cli.StringFlag{Name: "lock", Usage: "protect new backups in S3 from deletion for a `PERIOD` such as 30d, with object lock"})...)},
-		{Name: "list", Usage: "list the backups that can be restored", ArgsUsage: "TARGET [NAME]", Action: s.backupList,
-			Description: "The command needs no cluster. If one answers, --late also reports its VDIs that have never been backed up.", Flags: withAsk(withArchive(
-				&cli.DurationFlag{Name: "late", Usage: "list only VDIs whose newest backup is older than `TIME`, and fail if there are any or a VDI has no backup"})...)},
-		s.backupRestoreCommand(),
-		s.backupServeCommand(),
-		{Name: "check", Usage: "read all backups and verify their checksums", ArgsUsage: "TARGET [NAME]", Action: s.backupCheck, Flags: withArchive(
-			&cli.StringFlag{Name: "part", DefaultText: "everything", Usage: "read only part `N/M` of the data, such as 1/30; after M, N starts again at 1"}, bandwidthFlag)},
-		s.backupDeleteCommand(),
-		s.backupChangeKeyCommand(),
-	}}
+func (s *shell) backupCommand() *command {
+	return &command{Command: cli.Command{Name: "backup", Usage: "keep regular backups in a directory, S3 or another cluster (one file: vdi backup)"},
+		Topic: "Virtual disks",
+		Below: []*command{s.backupRunCommand(), s.backupListCommand(), s.backupRestoreCommand(), s.backupServeCommand(), s.backupCheckCommand(), s.backupDeleteCommand(),
+			s.backupChangeKeyCommand()}}
 }
 
 // backupRow is what a run did for one disk.
@@ -82,10 +67,23 @@ func backups(n int) string {
 	return fmt.Sprintf("%d backups", n)
 }
 
+func (s *shell) backupRunCommand() *command {
+	return &command{Command: cli.Command{Name: "run", Usage: "back up the changes since the last run, and delete old backups", ArgsUsage: "TARGET [NAME|PATTERN]...",
+		Action: s.backupRun, Before: s.refuseComments,
+		Description: "Without a NAME, all VDIs are backed up, except those with the setting backup=false. Their snapshots are taken at one moment. " +
+			"S3 takes its credentials from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, its server from AWS_ENDPOINT_URL, or both from the AWS profile.",
+		Flags: withAsk(withArchive(
+			&cli.StringFlag{Name: "keep", DefaultText: "the archive's rule; in a new one, " + archive.DefaultRule,
+				Usage: "retention `RULE` for this and later runs: how many hourly, daily, weekly, monthly and yearly backups to keep"},
+			&cli.BoolFlag{Name: "new", Usage: "start a new archive in a directory where earlier runs found another file system"},
+			bandwidthFlag,
+			&cli.StringFlag{Name: "lock", Usage: "protect new backups in S3 from deletion for a `PERIOD` such as 30d, with object lock"})...)},
+		Args: []argument{{Name: "TARGET", Help: "an existing directory, s3://BUCKET/PATH, or sheep://HOST for another cluster", Complete: cmdline.Dirs},
+			{Name: "NAME", Help: "a VDI's name, or a pattern such as 'vm*'", Complete: cmdline.VDIs, Optional: true, Repeated: true}},
+		Examples: []string{"sheep backup run /mnt/backup db 'vm*'", "sheep backup run s3://backups/sheep --lock 30d"}}
+}
+
 func (s *shell) backupRun(c *cli.Context) error {
-	if c.NArg() == 0 {
-		return arguments(c, "TARGET", "[NAME|PATTERN]...")
-	}
 	to, names := c.Args().First(), c.Args().Tail()
 	for _, p := range names {
 		if _, err := path.Match(p, ""); err != nil {

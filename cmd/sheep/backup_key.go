@@ -18,16 +18,14 @@ import (
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
 )
 
-func (s *shell) backupChangeKeyCommand() *cli.Command {
-	return &cli.Command{Name: "change-key", Usage: "change the key of an encrypted archive", ArgsUsage: "TARGET", Action: s.backupChangeKey,
+func (s *shell) backupChangeKeyCommand() *command {
+	return &command{Command: cli.Command{Name: "change-key", Usage: "change the key of an encrypted archive", Action: s.backupChangeKey,
 		Description: "No backup is written again. The old key stops opening the archive, unless object lock still protects its copy of the data key.",
-		Flags:       withAsk(withArchive(&cli.StringFlag{Name: "new-key-file", Usage: "`PATH` of the new key (required)"})...)}
+		Flags:       withAsk(withArchive(&cli.StringFlag{Name: "new-key-file", TakesFile: true, Usage: "`PATH` of the new key (required)"})...)},
+		Args: []argument{archiveArg}, Examples: []string{"sheep backup change-key /mnt/backup --archive-key-file old.key --new-key-file new.key"}}
 }
 
 func (s *shell) backupChangeKey(c *cli.Context) error {
-	if err := arguments(c, "TARGET"); err != nil {
-		return err
-	}
 	if archiveKeyFile(c) == "" || c.String("new-key-file") == "" {
 		return usagef("%s: name the present key with --%s, and the new one with --new-key-file", c.Command.HelpName, archiveKeyOption)
 	}

@@ -33,9 +33,6 @@ type pointRow struct {
 
 // folderArguments opens an archive, and returns the folders that the command line names.
 func (s *shell) folderArguments(c *cli.Context) (archive.Archive, []*archive.Folder, error) {
-	if err := arguments(c, "TARGET", "[NAME]"); err != nil {
-		return nil, nil, err
-	}
 	d, err := s.readArchive(c, c.Args().First())
 	if err != nil {
 		return nil, nil, err
@@ -54,6 +51,13 @@ func pointRows(f *archive.Folder, points []*archive.Point, held map[*archive.Poi
 		rows = append(rows, pointRow{f.Name, h.Taken.UTC().Format(archive.Stamp), h.Taken, h.Size, p.Bytes, p.File, f.Key + "/", h.Quiesced, held[p]})
 	}
 	return rows
+}
+
+func (s *shell) backupListCommand() *command {
+	return &command{Command: cli.Command{Name: "list", Usage: "list the backups that can be restored", Action: s.backupList,
+		Description: "The command needs no cluster. If one answers, --late also reports its VDIs that have never been backed up.", Flags: withAsk(withArchive(
+			&cli.DurationFlag{Name: "late", Usage: "list only VDIs whose newest backup is older than `TIME`, and fail if there are any or a VDI has no backup"})...)},
+		Args: []argument{archiveArg, optional(archivedArg)}, Examples: []string{"sheep backup list /mnt/backup", "sheep backup list /mnt/backup --late 2h"}}
 }
 
 func (s *shell) backupList(c *cli.Context) error {
@@ -167,6 +171,13 @@ func (s *shell) printPoints(st output.Style, rows []pointRow) error {
 		return nil
 	}
 	return t.Write(s.out)
+}
+
+func (s *shell) backupCheckCommand() *command {
+	return &command{Command: cli.Command{Name: "check", Usage: "read all backups and verify their checksums", Action: s.backupCheck, Flags: withArchive(
+		&cli.StringFlag{Name: "part", DefaultText: "everything", Usage: "read only part `N/M` of the data, such as 1/30; after M, N starts again at 1"}, bandwidthFlag)},
+		Args:     []argument{archiveArg, optional(archivedArg)},
+		Examples: []string{"sheep backup check /mnt/backup", "sheep backup check s3://backups/sheep --part 1/30 --bandwidth 10M"}}
 }
 
 func (s *shell) backupCheck(c *cli.Context) error {

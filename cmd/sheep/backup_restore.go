@@ -22,18 +22,20 @@ var tryDamagedFlag = &cli.BoolFlag{Name: "try-damaged", Usage: "read a backup th
 
 var restoredClassFlag = &cli.StringFlag{Name: classFlag.Name, DefaultText: "that of the original", Usage: classFlag.Usage}
 
-func (s *shell) backupRestoreCommand() *cli.Command {
-	return &cli.Command{Name: "restore", Usage: "restore one VDI, or all, from backups", ArgsUsage: "TARGET [NAME] [NEW]", Action: s.backupRestore,
+func (s *shell) backupRestoreCommand() *command {
+	return &command{Command: cli.Command{Name: "restore", Usage: "restore one VDI, or all, from backups", Action: s.backupRestore,
 		Description: "Restores the VDI NAME under the name NEW, or under its own. With --all, restores every VDI that existed at the time, " +
-			"or those that match the names and patterns after the target. Repeat the command to continue after an interruption.",
-		Flags: withAsk(withArchive(
+			"or those that match the names and patterns after the target. Repeat the command to continue after an interruption.", Flags: withAsk(withArchive(
 			&cli.StringFlag{Name: "at", DefaultText: "the newest", Usage: "use the last backup up to `TIME`: '2026-12-20 18:00', '2 hours ago', 2026-12-20, or as `sheep backup list` shows it"},
 			copiesFlag, compressFlag, restoredClassFlag, tryDamagedFlag, bandwidthFlag, nowFlag,
 			&cli.BoolFlag{Name: "all", Usage: "restore all VDIs under their own names; clones share their parent's blocks again"},
 			&cli.BoolFlag{Name: "settings", Usage: "with --all: also restore the cluster's settings, users and grants"},
 			&cli.StringFlag{Name: "cluster", Usage: "with --all: use the backups of the cluster whose ID begins with `ID`, if there are several"},
 			&cli.IntFlag{Name: "jobs", Value: archive.DefaultJobs, Usage: "with --all: restore `N` VDIs at a time"},
-			&cli.BoolFlag{Name: "dry-run", Usage: "with --all: list the backups that would be restored"})...)}
+			&cli.BoolFlag{Name: "dry-run", Usage: "with --all: list the backups that would be restored"})...)},
+		Args: []argument{archiveArg, optional(archivedArg), optional(newArg)}, OwnCount: true,
+		Examples: []string{"sheep backup restore /mnt/backup db db-old --at 2026-12-20", "sheep backup restore /mnt/backup --all --settings",
+			"sheep backup restore /mnt/backup --all 'shop-*'"}}
 }
 
 func (s *shell) backupRestore(c *cli.Context) error {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket"
@@ -31,7 +32,7 @@ const (
 
 // withArchive adds the options of commands that open an archive.
 func withArchive(flags ...cli.Flag) []cli.Flag {
-	return append(flags, &cli.StringFlag{Name: archiveKeyOption,
+	return append(flags, &cli.StringFlag{Name: archiveKeyOption, TakesFile: true,
 		Usage: "`PATH` of the key that encrypts the archive (also " + archiveKeyVariable + ")"})
 }
 
@@ -167,19 +168,18 @@ func checkBucketOptions(c *cli.Context, target string) error {
 	return nil
 }
 
-func (s *shell) backupDeleteCommand() *cli.Command {
-	return &cli.Command{Name: "delete", Usage: "delete a VDI's backups from S3 or an encrypted directory", ArgsUsage: "TARGET NAME", Action: s.backupDelete,
+func (s *shell) backupDeleteCommand() *command {
+	return &command{Command: cli.Command{Name: "delete", Usage: "delete a VDI's backups from S3 or an encrypted directory", Action: s.backupDelete,
 		Description: "Deleted backups are lost permanently. Runs do not need damaged backups to be deleted, and their intact parts can still be served. " +
 			"In a directory that is not encrypted, delete the files instead, except those that `sheep backup list` marks as held.",
 		Flags: withAsk(withArchive(&cli.StringFlag{Name: "at", DefaultText: "all", Usage: "delete only the backup of exactly this `TIME`"},
 			&cli.BoolFlag{Name: "damaged", Usage: "delete only backups that are known to be damaged"},
-			&cli.BoolFlag{Name: "held", Usage: "also delete backups that a restore with --now still needs, which loses its missing data"}, forceFlag)...)}
+			&cli.BoolFlag{Name: "held", Usage: "also delete backups that a restore with --now still needs, which loses its missing data"}, forceFlag)...)},
+		Args:     []argument{{Name: "TARGET", Help: "s3://BUCKET/PATH, or an encrypted directory", Complete: cmdline.Dirs}, archivedArg},
+		Examples: []string{"sheep backup delete s3://backups/sheep db-old"}}
 }
 
 func (s *shell) backupDelete(c *cli.Context) error {
-	if err := arguments(c, "TARGET", "NAME"); err != nil {
-		return err
-	}
 	target, name := c.Args().Get(0), c.Args().Get(1)
 	at, err := moment(c)
 	switch {

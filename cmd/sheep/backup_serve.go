@@ -16,19 +16,17 @@ import (
 	"github.com/sheepdog-go/sheepdog/vdi/backup/export"
 )
 
-func (s *shell) backupServeCommand() *cli.Command {
+func (s *shell) backupServeCommand() *command {
 	flags := withArchive(
-		&cli.StringFlag{Name: "socket", Aliases: []string{"k"}, Usage: "listen on the unix socket `PATH` (required)"},
+		&cli.StringFlag{Name: "socket", TakesFile: true, Aliases: []string{"k"}, Usage: "listen on the unix socket `PATH` (required)"},
 		&cli.StringFlag{Name: "at", DefaultText: "the newest", Usage: "serve the last backup up to `TIME`"}, tryDamagedFlag)
-	return &cli.Command{Name: "serve", Usage: "export a backup read-only over NBD", ArgsUsage: "TARGET NAME", Action: s.backupServe,
+	return &command{Command: cli.Command{Name: "serve", Usage: "export a backup read-only over NBD", Action: s.backupServe,
 		Description: "The command needs no cluster, and runs until it is interrupted. The export's name is NAME or empty.",
-		Flags:       append(append(flags, cliflags.Socket("")...), cliflags.Key()...)}
+		Flags:       append(append(flags, cliflags.Socket("")...), cliflags.Key()...)},
+		Args: []argument{archiveArg, archivedArg}, Examples: []string{"sheep backup serve /mnt/backup db --at 2026-12-20 -k /run/db.sock"}}
 }
 
 func (s *shell) backupServe(c *cli.Context) error {
-	if err := arguments(c, "TARGET", "NAME"); err != nil {
-		return err
-	}
 	target, name := c.Args().Get(0), c.Args().Get(1)
 	if c.String("socket") == "" || name == "" {
 		return usagef("%s: name a VDI, and a unix socket with -k", c.Command.HelpName)

@@ -3,13 +3,10 @@ package main
 import (
 	"context"
 	"fmt"
-	"slices"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
-	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
@@ -70,25 +67,4 @@ func (s *shell) direct(c *cli.Context, what string, f func(*manage.Client) error
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	return err
-}
-
-// ownArguments are the commands that checkArguments leaves out: ArgsUsage is not their rule.
-var ownArguments = []string{"vdi import", "backup", "man"}
-
-// checkArguments has the commands below path check their arguments against their ArgsUsage.
-func checkArguments(path string, commands []*cli.Command) {
-	for _, cmd := range commands {
-		name, action, names := cmdline.Join(path, cmd.Name), cmd.Action, strings.Fields(cmd.ArgsUsage)
-		if cmd.Hidden || slices.Contains(ownArguments, name) {
-			continue
-		}
-		checkArguments(name, cmd.Subcommands)
-		repeats := slices.ContainsFunc(names, func(n string) bool { return strings.HasSuffix(n, "...") })
-		cmd.Action = func(c *cli.Context) error {
-			if err := arguments(c, names...); err != nil && (c.NArg() < len(names) || !repeats) {
-				return err
-			}
-			return action(c)
-		}
-	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 )
 
 var (
@@ -22,6 +23,12 @@ func checkClassOption(c *cli.Context) error {
 		return usagef("%v", err)
 	}
 	return nil
+}
+
+func (s *shell) nodeDiskClassCommand() *command {
+	return &command{Command: cli.Command{Name: "class", Usage: "change the class of a drive; VDIs with another class move off it", Flags: withAsk(), Action: s.nodeDiskClass},
+		Args:     []argument{driveArg, {Name: "CLASS", Help: "a drive class, such as ssd or hdd; default restores the detected one", Complete: cmdline.Nothing}},
+		Examples: []string{"sheep node disk class /mnt/disk2 nvme -a 10.0.0.2"}}
 }
 
 func (s *shell) nodeDiskClass(c *cli.Context) error {

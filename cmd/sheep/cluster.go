@@ -19,44 +19,27 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
-func (s *shell) clusterCommand() *cli.Command {
-	return &cli.Command{Name: "cluster", Usage: "manage the cluster as a whole", Subcommands: []*cli.Command{
-		s.infoCommand("info", "show the cluster's status, findings and history"),
-		{Name: "format", Usage: "create a cluster from the nodes that have found each other", Action: s.formatOrPropose, Flags: withAsk(
-			copiesFlagOr("3"), compressFlag,
-			&cli.IntFlag{Name: "min-copies", DefaultText: "1 for 1 or 2 copies, else 2", Usage: "writes wait while fewer than `N` copies are in sync"},
-			&cli.IntFlag{Name: "pgs", DefaultText: "2048", Usage: "number of placement groups, a power of two; it cannot be changed later"},
-			authorityFlag(), forceFlag)},
-		s.eventsCommand(),
-		s.clusterSpaceCommand(),
-		s.clusterWaitCommand(),
-		s.watchCommand(),
-		s.acknowledgeCommand(),
-		s.joinCommand(),
-		s.joinTokenCommand(),
-		s.secureCommand(),
-		s.rotateCommand(),
-		{Name: "shutdown", Usage: "stop all nodes cleanly", Flags: withAsk(), Action: func(c *cli.Context) error {
-			return s.send(c, "Failed to shut down the cluster", (*manage.Client).Shutdown)
-		}},
-		{Name: "upgrade", Usage: "enable the features of a new release, once all nodes and clients run it", Flags: withAsk(), Action: s.clusterUpgrade},
-		{Name: "set", Usage: "change a setting of the running cluster", Description: settingsHelp(), ArgsUsage: "KEY VALUE", Flags: withAsk(forceFlag), Action: s.clusterSet},
-		{Name: "check", Usage: "check the data: compare all copies byte by byte, and repair bad blocks", Flags: withAsk(), Action: s.clusterCheck},
-		s.doctorCommand(),
-		s.clusterImportCommand(),
-		{Name: "alter-copy", Usage: "change the number of copies, the code, the compression or the drive class that new VDIs get", Action: s.defaultCopies(false), Flags: withAsk(
-			copiesFlagOr("unchanged"), compressFlag, newClassFlag, forceFlag)},
-		s.recoverCommand(),
-		s.rescueCommand(),
-	}}
+func (s *shell) clusterCommand() *command {
+	return &command{Command: cli.Command{Name: "cluster", Usage: "manage the cluster as a whole"},
+		Topic: "Running a cluster", Topics: []string{"Health", "Setup", "Maintenance", "After a permanent loss"},
+		Below: []*command{s.infoCommand(), s.clusterSpaceCommand(), s.eventsCommand(), s.doctorCommand(), s.clusterCheckCommand(), s.clusterWaitCommand(), s.watchCommand(),
+			s.clusterFormatCommand(), s.joinCommand(), s.joinTokenCommand(), s.clusterSetCommand(), s.defaultCopiesCommand(), s.clusterImportCommand(), s.clusterUpgradeCommand(),
+			s.clusterShutdownCommand(), s.secureCommand(), s.rotateCommand(), s.rescueCommand(), s.recoverCommand(), s.acknowledgeCommand()}}
 }
 
-// infoCommand is `cluster info` or `status`. They differ only while there is no trouble.
-func (s *shell) infoCommand(name, usage string) *cli.Command {
-	return &cli.Command{Name: name, Usage: usage, Action: s.clusterInfo, Flags: withAsk(
-		&cli.BoolFlag{Name: "all", Usage: "show all findings, remedies and details, also while the cluster is in trouble"})}
+func (s *shell) infoCommand() *command {
+	return &command{Command: cli.Command{Name: "info", Usage: "show the cluster's status, findings and history", Action: s.clusterInfo, Flags: withAsk(
+		&cli.BoolFlag{Name: "all", Usage: "show all findings, remedies and details, also while the cluster is in trouble"})},
+		Topic: "Health", Examples: []string{"sheep cluster info", "sheep cluster info -a 10.0.0.1,10.0.0.2 --json"}}
 }
 
+func (s *shell) statusCommand() *command {
+	return &command{Command: cli.Command{Name: "status", Usage: "show the cluster's health in a few lines, or its troubles and what to do", Action: s.clusterInfo,
+		Flags: s.infoCommand().Flags},
+		Topic: "Running a cluster", Examples: []string{"sheep status"}}
+}
+
+// clusterInfo is `cluster info` and `status`. They differ only while there is no trouble.
 func (s *shell) clusterInfo(c *cli.Context) error {
 	get := (*manage.Client).ShortStatus
 	if c.Bool("all") || style(c) == output.JSON {
@@ -263,11 +246,22 @@ func (s *shell) clusterFormat(c *cli.Context) error {
 	return nil
 }
 
+func (s *shell) clusterUpgradeCommand() *command {
+	return &command{Command: cli.Command{Name: "upgrade", Usage: "enable the features of a new release, once all nodes and clients run it", Flags: withAsk(),
+		Action: s.clusterUpgrade},
+		Topic: "Maintenance", Examples: []string{"sheep cluster upgrade"}}
+}
+
 func (s *shell) clusterUpgrade(c *cli.Context) error {
 	return show(s, c, "Failed to upgrade the cluster", (*manage.Client).Upgrade, func(l manage.Levels) error {
 		s.printf("Cluster level: %d\n", l.Now)
 		return nil
 	})
+}
+
+func (s *shell) clusterCheckCommand() *command {
+	return &command{Command: cli.Command{Name: "check", Usage: "check the data: compare all copies byte by byte, and repair bad blocks", Flags: withAsk(), Action: s.clusterCheck},
+		Topic: "Health", Examples: []string{"sheep cluster check"}}
 }
 
 func (s *shell) clusterCheck(c *cli.Context) error {
@@ -303,4 +297,10 @@ func (s *shell) checkVerdict(c *cli.Context, v manage.Verdict, what string) erro
 		return errors.New(what + ": not everything could be checked")
 	}
 	return nil
+}
+
+func (s *shell) clusterShutdownCommand() *command {
+	return &command{Command: cli.Command{Name: "shutdown", Usage: "stop all nodes cleanly", Flags: withAsk(), Action: func(c *cli.Context) error {
+		return s.send(c, "Failed to shut down the cluster", (*manage.Client).Shutdown)
+	}}, Topic: "Maintenance", Examples: []string{"sheep cluster shutdown"}}
 }

@@ -9,18 +9,23 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
-func (s *shell) acknowledgeCommand() *cli.Command {
-	return &cli.Command{Name: "acknowledge", Aliases: []string{"ack"}, Usage: "keep findings from sending mails and firing alerts for a time",
-		Description: "It ends early when a finding gets worse or ends. The finding is still listed, and still counts for ok-to-stop and wait.",
-		ArgsUsage:   "CODE...", Action: s.clusterAcknowledge, Flags: withAsk(
+func (s *shell) acknowledgeCommand() *command {
+	return &command{Command: cli.Command{Name: "acknowledge", Aliases: []string{"ack"}, Usage: "keep findings from sending mails and firing alerts for a time",
+		Description: "It ends early when a finding gets worse or ends. The finding is still listed, and still counts for ok-to-stop and wait.", Action: s.clusterAcknowledge,
+		Flags: withAsk(
 			&cli.StringFlag{Name: "for", Usage: "for at most this `TIME`, such as 4h or 7d"},
 			&cli.StringFlag{Name: "reason", Usage: "the `TEXT` that is shown with the finding"},
 			&cli.StringFlag{Name: "about", DefaultText: "all of that code", Usage: "only the findings about this `SUBJECT`, such as a node or a drive's directory"},
-			&cli.BoolFlag{Name: "undo", Usage: "end the acknowledgement"})}
+			&cli.BoolFlag{Name: "undo", Usage: "end the acknowledgement"})},
+		Topic: "Other",
+		Args:  []argument{{Name: "CODE", Help: "the code of a finding, as sheep cluster info shows it", Complete: cmdline.OneOf(findingCodes()...), Repeated: true}},
+		Examples: []string{"sheep cluster acknowledge node-down copies-missing --for 2d --reason 'a new board is ordered'",
+			"sheep cluster acknowledge drive-slow --about node2 --undo"}}
 }
 
 func (s *shell) clusterAcknowledge(c *cli.Context) error {

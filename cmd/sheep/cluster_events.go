@@ -11,13 +11,13 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 )
 
-func (s *shell) eventsCommand() *cli.Command {
-	return &cli.Command{Name: "events", Usage: "show what happened to the cluster's VDIs, nodes and health, and who did it", Action: s.clusterEvents,
+func (s *shell) eventsCommand() *command {
+	return &command{Command: cli.Command{Name: "events", Usage: "show what happened to the cluster's VDIs, nodes and health, and who did it", Action: s.clusterEvents,
 		Flags: withAsk(
 			&cli.StringFlag{Name: "since", Usage: "only events since `TIME`: 2h, 7d, 2026-12-24 or '2026-12-24 18:00'"},
 			&cli.IntFlag{Name: "limit", Aliases: []string{"n"}, Value: 100, Usage: "only the newest `NUM` events"},
-			&cli.BoolFlag{Name: "all", Usage: "also show the routine work of snapshot rules, mirrors and restores"},
-		)}
+			&cli.BoolFlag{Name: "all", Usage: "also show the routine work of snapshot rules, mirrors and restores"})},
+		Topic: "Health", Examples: []string{"sheep cluster events --since 7d"}}
 }
 
 func (s *shell) clusterEvents(c *cli.Context) (err error) {

@@ -13,6 +13,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/vdi/sheepdog"
 	"github.com/sheepdog-go/sheepdog/vdi/sheepdog/importer"
@@ -20,15 +21,14 @@ import (
 
 const clusterURL = "sheepdog://HOST[:PORT]"
 
-func (s *shell) clusterImportCommand() *cli.Command {
-	return &cli.Command{
-		Name: "import", Usage: "copy all VDIs of an original Sheepdog cluster, with their snapshots and clones", ArgsUsage: clusterURL,
-		Description: "The old cluster is only read. Every copy is verified. If it is interrupted, run it again to continue.",
-		Action:      s.clusterImport, Flags: withAsk(
+func (s *shell) clusterImportCommand() *command {
+	return &command{Command: cli.Command{Name: "import", Usage: "copy all VDIs of an original Sheepdog cluster, with their snapshots and clones", ArgsUsage: clusterURL,
+		Description: "The old cluster is only read. Every copy is verified. If it is interrupted, run it again to continue.", Action: s.clusterImport, Flags: withAsk(
 			&cli.BoolFlag{Name: "snapshots-only", Usage: "copy the snapshots while the machines still run; a later run completes the VDIs"},
 			&cli.BoolFlag{Name: "keep-code", Usage: "give each VDI that has an erasure code the same code here"},
-			copiesFlagOr("as the cluster was formatted"), compressFlag, classFlag),
-	}
+			copiesFlagOr("as the cluster was formatted"), compressFlag, classFlag)},
+		Topic: "Setup", Args: []argument{{Name: "HOST", Help: "any node of the old cluster", Complete: cmdline.Nothing}},
+		Examples: []string{"sheep cluster import sheepdog://10.0.1.1 --snapshots-only", "sheep cluster import sheepdog://10.0.1.1"}}
 }
 
 func (s *shell) clusterImport(c *cli.Context) error {

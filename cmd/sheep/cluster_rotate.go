@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
@@ -14,11 +15,12 @@ const rotateHelp = "Every node has the authority's key, and keeps it when it is 
 	"Nodes, tokens and sheep-nbd follow automatically, also nodes that are down. It lists the certificates that must be renewed. " +
 	"If it is interrupted, run it again."
 
-func (s *shell) rotateCommand() *cli.Command {
-	return &cli.Command{Name: "rotate-ca", Usage: "replace the certificate authority of a secure cluster", Description: rotateHelp,
-		Action: s.clusterRotate, Flags: withAsk(
+func (s *shell) rotateCommand() *command {
+	return &command{Command: cli.Command{Name: "rotate-ca", Usage: "replace the certificate authority of a secure cluster", Description: rotateHelp, Action: s.clusterRotate,
+		Flags: withAsk(
 			&cli.BoolFlag{Name: "prepare", Usage: "only announce the new authority, so that certificates can be renewed before the switch"},
-			authorityFlag(), forceFlag)}
+			authorityFlag(), forceFlag)},
+		Topic: "Maintenance", Values: values{"authority": cmdline.Dirs}, Examples: []string{"sheep cluster rotate-ca", "sheep cluster rotate-ca --prepare"}}
 }
 
 func (s *shell) clusterRotate(c *cli.Context) (err error) {

@@ -14,6 +14,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/internal/certs"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
@@ -24,11 +25,13 @@ func authorityFlag() cli.Flag {
 	return &cli.StringFlag{Name: "authority", DefaultText: "a new one", Usage: "use the certificate authority that sheep tls init created in `DIR`"}
 }
 
-func (s *shell) secureCommand() *cli.Command {
-	return &cli.Command{Name: "secure", Usage: "show the cluster's security, or take the next step to secure it", ArgsUsage: "[STEP]", Description: secureHelp,
+func (s *shell) secureCommand() *command {
+	return &command{Command: cli.Command{Name: "secure", Usage: "show the cluster's security, or take the next step to secure it", Description: secureHelp,
 		Action: s.clusterSecure, Flags: withAsk(authorityFlag(),
 			&cli.StringFlag{Name: "loopback", Usage: "`STATE` of the NBD ports on loopback: open to all local users, or closed to all but root"},
-			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "with require or --loopback closed: disconnect the clients that lose access; with accept: replace the certificate authority"})}
+			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "with require or --loopback closed: disconnect the clients that lose access; with accept: replace the certificate authority"})},
+		Topic: "Maintenance", Args: []argument{{Name: "STEP", Help: "accept, prefer or require", Complete: cmdline.OneOf("accept", "prefer", "require"), Optional: true}},
+		Values: values{"authority": cmdline.Dirs}, Examples: []string{"sheep cluster secure", "sheep cluster secure accept", "sheep cluster secure --loopback closed"}}
 }
 
 func (s *shell) clusterSecure(c *cli.Context) error {

@@ -12,11 +12,12 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
-func (s *shell) clusterSpaceCommand() *cli.Command {
-	return &cli.Command{Name: "space", Usage: "show how much more can be written to VDIs, and what limits it", Action: s.clusterSpace, Flags: withAsk(
+func (s *shell) clusterSpaceCommand() *command {
+	return &command{Command: cli.Command{Name: "space", Usage: "show how much more can be written to VDIs, and what limits it", Action: s.clusterSpace, Flags: withAsk(
 		&cli.StringFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "all pools", Usage: "only for VDIs with `N` copies or the erasure code K:M; an estimate if there are none yet"},
 		&cli.BoolFlag{Name: "compress", DisableDefaultText: true, Usage: "only for VDIs with compression"},
-		&cli.StringFlag{Name: "class", DefaultText: "all pools", Usage: "only for VDIs on drives of this `CLASS`"})}
+		&cli.StringFlag{Name: "class", DefaultText: "all pools", Usage: "only for VDIs on drives of this `CLASS`"})},
+		Topic: "Health", Examples: []string{"sheep cluster space", "sheep cluster space --copies 2 --json"}}
 }
 
 func (s *shell) clusterSpace(c *cli.Context) error {

@@ -16,24 +16,32 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/textfile"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
 // joinTokenBytesMax bounds what is read as a join token.
 const joinTokenBytesMax = 1 << 10
 
-func (s *shell) joinTokenCommand() *cli.Command {
-	return &cli.Command{Name: "token", Usage: "manage the tokens with which nodes join (those of users: access token)", Subcommands: []*cli.Command{
-		{Name: "create", Usage: "create a join token, and print the command that uses it", Action: s.joinTokenCreate, Flags: withAsk(
+func (s *shell) joinTokenCommand() *command {
+	return &command{Command: cli.Command{Name: "token", Usage: "manage the tokens with which nodes join (those of users: access token)"}, Topic: "Setup", Below: []*command{
+		{Command: cli.Command{Name: "create", Usage: "create a join token, and print the command that uses it", Action: s.joinTokenCreate, Flags: withAsk(
 			&cli.DurationFlag{Name: "for", Value: time.Hour, DefaultText: "1h", Usage: "the token's lifetime, a `TIME`"},
 			&cli.IntFlag{Name: "uses", Value: 1, Usage: "`N` nodes may join with it"})},
-		{Name: "list", Usage: "list the join tokens that are still valid", Action: s.joinTokenList, Flags: withAsk()},
-		{Name: "delete", Usage: "revoke a join token", ArgsUsage: "ID", Action: s.joinTokenDelete, Flags: withAsk()},
+			Examples: []string{"sheep cluster token create", "sheep cluster token create --for 24h --uses 10 --raw"}},
+		{Command: cli.Command{Name: "list", Usage: "list the join tokens that are still valid", Action: s.joinTokenList, Flags: withAsk()},
+			Examples: []string{"sheep cluster token list"}},
+		{Command: cli.Command{Name: "delete", Usage: "revoke a join token", Action: s.joinTokenDelete, Flags: withAsk()},
+			Args:     []argument{{Name: "ID", Help: "a token's id, as sheep cluster token list shows it, or the whole token", Complete: cmdline.Nothing}},
+			Examples: []string{"sheep cluster token delete 5f0c21aa"}},
 	}}
 }
 
-func (s *shell) joinCommand() *cli.Command {
-	return &cli.Command{Name: "join", Usage: "add this machine's unformatted node to a secure cluster", ArgsUsage: "TOKEN", Action: s.clusterJoin, Flags: withAsk()}
+func (s *shell) joinCommand() *command {
+	return &command{Command: cli.Command{Name: "join", Usage: "add this machine's unformatted node to a secure cluster", Action: s.clusterJoin, Flags: withAsk()},
+		Topic:    "Setup",
+		Args:     []argument{{Name: "TOKEN", Help: "the token printed by sheep cluster format or sheep cluster token create; - reads it from stdin", Complete: cmdline.Nothing}},
+		Examples: []string{"sheep cluster join - <token.txt"}}
 }
 
 func (s *shell) joinTokenCreate(c *cli.Context) error {

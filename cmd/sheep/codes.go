@@ -82,6 +82,12 @@ func (s *shell) checkLayout(c *cli.Context, r redundancy) error {
 	})
 }
 
+func (s *shell) vdiCompactCommand() *command {
+	return &command{Command: cli.Command{Name: "compact", Usage: "compress and encode the data of a VDI, its snapshots and their clones now, and wait for that", Flags: withAsk(),
+		Action: s.vdiCompact},
+		Topic: "Storage and encryption", Args: []argument{vdiArg}, Examples: []string{"sheep vdi compact debian"}}
+}
+
 func (s *shell) vdiCompact(c *cli.Context) error {
 	name := c.Args().First()
 	v, err := call(s, c, "Failed to compact VDI "+name, (*manage.Client).CompactVDI, manage.VDIRequest{Name: name})

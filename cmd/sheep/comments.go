@@ -22,21 +22,19 @@ func commentInArguments(c *cli.Context, argument string) error {
 	return usagef("%s: '%s' looks like a comment: %s", c.Command.HelpName, argument, commentAdvice)
 }
 
-// refuseComments wraps the action of a command that a service runs. Its first argument is a place
-// for data. One that is in use keeps working, whatever its name is.
-func (s *shell) refuseComments(action cli.ActionFunc) cli.ActionFunc {
-	return func(c *cli.Context) error {
-		switch place := c.Args().First(); {
-		case slices.Contains(c.Args().Slice(), "#"):
-			return commentInArguments(c, "#")
-		case textfile.WithoutComments(place) == place:
-		case s.inUse(c, place):
-			fmt.Fprintf(s.err, "Warning: '%s' is used with its comment: %s\n", place, commentAdvice)
-		default:
-			return commentInArguments(c, place)
-		}
-		return action(c)
+// refuseComments precedes the action of a command that a service runs. Its first argument is a
+// place for data. One that is in use keeps working, whatever its name is.
+func (s *shell) refuseComments(c *cli.Context) error {
+	switch place := c.Args().First(); {
+	case slices.Contains(c.Args().Slice(), "#"):
+		return commentInArguments(c, "#")
+	case textfile.WithoutComments(place) == place:
+	case s.inUse(c, place):
+		fmt.Fprintf(s.err, "Warning: '%s' is used with its comment: %s\n", place, commentAdvice)
+	default:
+		return commentInArguments(c, place)
 	}
+	return nil
 }
 
 // inUse reports whether a bucket may have an archive, or the directory with the comment exists.

@@ -21,6 +21,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/certs"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/daemon"
 	"github.com/sheepdog-go/sheepdog/internal/hostdir"
 	"github.com/sheepdog-go/sheepdog/internal/logtail"
@@ -44,32 +45,37 @@ const (
 	diskTimeoutMin = time.Second // a disk that sleeps, or writes much at once, may take as long
 )
 
-func (s *shell) daemonCommand() *cli.Command {
-	return &cli.Command{Name: "daemon", Usage: "run a node", ArgsUsage: "[DIR[,DIR...]]", Description: daemonDirs, Action: s.daemon, Flags: append([]cli.Flag{
-		&cli.StringFlag{Name: "listen", Value: "127.0.0.1:7000", Usage: "`HOST:PORT` for clients, administration and other nodes; a subnet as HOST selects this machine's address in it"},
-		&cli.StringFlag{Name: "peer-listen", Usage: "up to two addresses or subnets, as `IP[/BITS],...`, of a separate network for replication; other nodes prefer them to --listen"},
-		&cli.StringFlag{Name: "advertise", Usage: "the `HOST` that other machines connect to (default: that of --listen)"},
-		&cli.IntFlag{Name: "gossip-port", Value: defaultGossipPort, Usage: "TCP and UDP `PORT` for discovering other nodes"},
-		&cli.StringFlag{Name: "join", Usage: "existing nodes of the cluster, as `HOST[:PORT],...` with their gossip port"},
-		&cli.BoolFlag{Name: "secure", Usage: "encrypt all traffic and require credentials; a new node waits for sheep cluster format or join"},
-		&cli.StringFlag{Name: "join-token", EnvVars: []string{"SHEEP_JOIN_TOKEN"}, Usage: "join the secure cluster that issued this `TOKEN`; implies --secure"},
-		&cli.StringFlag{Name: "join-token-file", Usage: "read the join token from `FILE`"},
-		&cli.StringFlag{Name: "api-cert", Usage: "PEM `FILE` with your own certificate for the status page and the HTTP API; reloaded when it changes"},
-		&cli.StringFlag{Name: "api-key", DefaultText: "that of --api-cert", Usage: "PEM `FILE` with its private key"},
-		&cli.BoolFlag{Name: "replace", Usage: "if the first DIR has lost the node's identity, rejoin as that node with the data in all DIRs; otherwise it has no effect"},
-		&cli.StringFlag{Name: "nbd", Value: defaultNBD, Usage: "`HOST:PORT` for NBD clients, or off"},
-		&cli.StringFlag{Name: "nbd-socket", Usage: "unix socket `PATH` for NBD clients, or off (default: DIR/nbd.sock)"},
-		&cli.StringFlag{Name: "nvme", Value: off, Usage: "`HOST:PORT` for NVMe/TCP hosts, or off; the default port is 4420"},
-		&cli.BoolFlag{Name: "nvme-insecure", Usage: "allow --nvme beyond loopback, although NVMe/TCP carries data in plaintext"},
-		&cli.BoolFlag{Name: "sheepdog-protocol", Usage: "serve the original protocol (tgt, old QEMU) to other machines too, without authentication; =false disables it entirely"},
-		&cli.StringFlag{Name: "name", Usage: "the node's `NAME` in lists, messages and commands (default: the host name)"},
-		&cli.StringFlag{Name: "zone", Usage: "`NAME` of the failure domain, such as a rack: copies go to different zones (default: one zone per node)"},
-		&cli.DurationFlag{Name: "disk-timeout", Value: diskTimeout, Usage: "treat a drive as failed if it does not answer for this `TIME`, unless it is the node's last"},
-		&cli.IntFlag{Name: "vnodes", Value: state.DefaultVNodes, Usage: "fix the node's share of the data, where 64 is an average node's; without this flag it follows the drives; 0 is the same as --witness"},
-		&cli.BoolFlag{Name: "witness", Usage: "store no data; the node still votes, so that two other nodes or rooms can fail over, and it can export VDIs"},
-		&cli.StringFlag{Name: "class", Usage: "the `CLASS` of the node's drives, such as ssd or hdd (default: detected for each drive)"},
-		&cli.StringFlag{Name: "memory", Usage: "memory budget: caches and buffers follow this `SIZE`, at least 256M (default: a quarter of the machine's memory or half of the cgroup's limit, at most 16G)"},
-	}, slices.Concat(cliflags.Socket("nbd-"), certs.Flags("nbd-"), cliflags.Key(), logFlags("info"))...)}
+func (s *shell) daemonCommand() *command {
+	return &command{Command: cli.Command{Name: "daemon", Usage: "run a node", ArgsUsage: "[DIR[,DIR...]]", Description: daemonDirs, Action: s.daemon, Before: s.refuseComments,
+		Flags: append([]cli.Flag{
+			&cli.StringFlag{Name: "listen", Value: "127.0.0.1:7000", Usage: "`HOST:PORT` for clients, administration and other nodes; a subnet as HOST selects this machine's address in it"},
+			&cli.StringFlag{Name: "peer-listen", Usage: "up to two addresses or subnets, as `IP[/BITS],...`, of a separate network for replication; other nodes prefer them to --listen"},
+			&cli.StringFlag{Name: "advertise", Usage: "the `HOST` that other machines connect to (default: that of --listen)"},
+			&cli.IntFlag{Name: "gossip-port", Value: defaultGossipPort, Usage: "TCP and UDP `PORT` for discovering other nodes"},
+			&cli.StringFlag{Name: "join", Usage: "existing nodes of the cluster, as `HOST[:PORT],...` with their gossip port"},
+			&cli.BoolFlag{Name: "secure", Usage: "encrypt all traffic and require credentials; a new node waits for sheep cluster format or join"},
+			&cli.StringFlag{Name: "join-token", EnvVars: []string{"SHEEP_JOIN_TOKEN"}, Usage: "join the secure cluster that issued this `TOKEN`; implies --secure"},
+			&cli.StringFlag{Name: "join-token-file", TakesFile: true, Usage: "read the join token from `FILE`"},
+			&cli.StringFlag{Name: "api-cert", Usage: "PEM `FILE` with your own certificate for the status page and the HTTP API; reloaded when it changes"},
+			&cli.StringFlag{Name: "api-key", DefaultText: "that of --api-cert", Usage: "PEM `FILE` with its private key"},
+			&cli.BoolFlag{Name: "replace", Usage: "if the first DIR has lost the node's identity, rejoin as that node with the data in all DIRs; otherwise it has no effect"},
+			&cli.StringFlag{Name: "nbd", Value: defaultNBD, Usage: "`HOST:PORT` for NBD clients, or off"},
+			&cli.StringFlag{Name: "nbd-socket", TakesFile: true, Usage: "unix socket `PATH` for NBD clients, or off (default: DIR/nbd.sock)"},
+			&cli.StringFlag{Name: "nvme", Value: off, Usage: "`HOST:PORT` for NVMe/TCP hosts, or off; the default port is 4420"},
+			&cli.BoolFlag{Name: "nvme-insecure", Usage: "allow --nvme beyond loopback, although NVMe/TCP carries data in plaintext"},
+			&cli.BoolFlag{Name: "sheepdog-protocol", Usage: "serve the original protocol (tgt, old QEMU) to other machines too, without authentication; =false disables it entirely"},
+			&cli.StringFlag{Name: "name", Usage: "the node's `NAME` in lists, messages and commands (default: the host name)"},
+			&cli.StringFlag{Name: "zone", Usage: "`NAME` of the failure domain, such as a rack: copies go to different zones (default: one zone per node)"},
+			&cli.DurationFlag{Name: "disk-timeout", Value: diskTimeout, Usage: "treat a drive as failed if it does not answer for this `TIME`, unless it is the node's last"},
+			&cli.IntFlag{Name: "vnodes", Value: state.DefaultVNodes, Usage: "fix the node's share of the data, where 64 is an average node's; without this flag it follows the drives; 0 is the same as --witness"},
+			&cli.BoolFlag{Name: "witness", Usage: "store no data; the node still votes, so that two other nodes or rooms can fail over, and it can export VDIs"},
+			&cli.StringFlag{Name: "class", Usage: "the `CLASS` of the node's drives, such as ssd or hdd (default: detected for each drive)"},
+			&cli.StringFlag{Name: "memory", Usage: "memory budget: caches and buffers follow this `SIZE`, at least 256M (default: a quarter of the machine's memory or half of the cgroup's limit, at most 16G)"},
+		}, slices.Concat(cliflags.Socket("nbd-"), certs.Flags("nbd-"), cliflags.Key(), logFlags("info"))...)},
+		Topic: "Running a cluster", Args: []argument{{Name: "DIR", Help: "a data directory, one for each drive", Complete: cmdline.Dirs, Optional: true}},
+		Values: values{"nbd-tls": cmdline.OneOf("off", "allow", "require"), "nbd-tls-dir": cmdline.Dirs, "log-level": logLevels, "log-format": logFormats},
+		Examples: []string{"sheep daemon --secure --listen 10.0.0.1:7000 /var/lib/sheepdog", "sheep daemon --listen 10.0.0.2:7000 --join-token-file token.txt",
+			"sheep daemon --secure --listen 10.0.0.0/24 --peer-listen 10.1.0.0/24", "sheep daemon --replace --secure --listen 10.0.0.3:7000 /var/lib/sheepdog,/mnt/disk2"}}
 }
 
 // daemonOptions checks the flags.

@@ -20,6 +20,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/waiting"
 	"github.com/sheepdog-go/sheepdog/internal/daemon"
@@ -38,15 +39,17 @@ const (
 	devLook     = time.Second      // between two looks whether the machine is busy
 )
 
-func (s *shell) devCommand() *cli.Command {
-	return &cli.Command{Name: "dev", Usage: "run a trial cluster on this machine", Action: s.dev, Flags: append([]cli.Flag{
+func (s *shell) devCommand() *command {
+	return &command{Command: cli.Command{Name: "dev", Usage: "run a trial cluster on this machine", Action: s.dev, Flags: append([]cli.Flag{
 		&cli.IntFlag{Name: "nodes", Value: 3, Usage: "number of nodes; they listen on 127.0.0.1, 127.0.0.2, ..."},
 		&cli.StringFlag{Name: "dir", Usage: "store the cluster in `DIR`, and reuse an existing one (default: a temporary directory)"},
 		&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "3, or the number of nodes if fewer", Usage: "number of copies"},
 		&cli.IntFlag{Name: "port", Aliases: []string{"p"}, Value: defaultPort, Usage: "the nodes' port"},
 		&cli.IntFlag{Name: "gossip-port", Value: defaultGossipPort, Usage: "the nodes' gossip port"},
 		&cli.IntFlag{Name: "nbd-port", Value: 10809, Usage: "the nodes' NBD port"},
-	}, logFlags("error")...)}
+	}, logFlags("error")...)},
+		Topic: "Running a cluster", Values: values{"dir": cmdline.Dirs, "log-level": logLevels, "log-format": logFormats},
+		Examples: []string{"sheep dev", "sheep dev --nodes 5 --dir ./cluster"}}
 }
 
 // devOptions is what the command line asks for.

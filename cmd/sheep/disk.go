@@ -12,19 +12,23 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
-func (s *shell) diskCommand() *cli.Command {
-	return &cli.Command{Name: "disk", Usage: "inspect the drives of a stopped node (of a running one: node disk)", Subcommands: []*cli.Command{
-		{Name: "check", Usage: "verify a drive's metadata and every block; changes nothing", ArgsUsage: "DIR", Action: s.diskCheck,
-			Flags: []cli.Flag{&cli.BoolFlag{Name: "json", Usage: "print JSON"}}},
-		{Name: "dump", Usage: "describe a drive's contents, or one object (its file name, 16 hex digits)", ArgsUsage: "DIR [OBJECT]", Action: s.diskDump},
-		s.diskListCommand(),
-		s.diskExportCommand(),
-	}}
+func (s *shell) diskCommand() *command {
+	return &command{Command: cli.Command{Name: "disk", Usage: "inspect the drives of a stopped node (of a running one: node disk)"}, Topic: "Running a cluster",
+		Below: []*command{
+			{Command: cli.Command{Name: "check", Usage: "verify a drive's metadata and every block; changes nothing", Action: s.diskCheck,
+				Flags: []cli.Flag{&cli.BoolFlag{Name: "json", Usage: "print JSON"}}},
+				Args: []argument{stoppedArg}, Examples: []string{"sheep disk check /var/lib/sheepdog"}},
+			{Command: cli.Command{Name: "dump", Usage: "describe a drive's contents, or one object (its file name, 16 hex digits)", Action: s.diskDump},
+				Args:     []argument{stoppedArg, {Name: "OBJECT", Help: "the name of an object's file", Complete: cmdline.Nothing, Optional: true}},
+				Examples: []string{"sheep disk dump /var/lib/sheepdog"}},
+			s.diskListCommand(), s.diskExportCommand(),
+		}}
 }
 
 // diskError gives what the store says of a directory the right exit code: none of it is about VDIs

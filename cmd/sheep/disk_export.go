@@ -16,6 +16,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/internal/cli/cliflags"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/nbd"
@@ -24,11 +25,13 @@ import (
 	"github.com/sheepdog-go/sheepdog/vdi/offline"
 )
 
-func (s *shell) diskExportCommand() *cli.Command {
-	format := &cli.StringFlag{Name: "format", DefaultText: "by the file name's extension, else raw", Usage: "the image's `FORMAT`: raw, qcow2, vmdk, vhd, vhdx or vdi"}
-	return &cli.Command{Name: "export", Usage: "write a VDI or a snapshot from the directories of stopped nodes to a new file, or - for stdout",
+func (s *shell) diskExportCommand() *command {
+	return &command{Command: cli.Command{Name: "export", Usage: "write a VDI or a snapshot from the directories of stopped nodes to a new file, or - for stdout",
 		ArgsUsage: "DIR... NAME[:SNAP] FILE", Action: s.diskExport,
-		Flags: withStyle(slices.Concat([]cli.Flag{format}, cliflags.Offline(""), cliflags.Key())...)}
+		Flags: withStyle(slices.Concat([]cli.Flag{formatFlag("by the file name's extension, else raw")}, cliflags.Offline(""), cliflags.Key())...)},
+		Args: []argument{repeated(stoppedArg), {Name: "NAME", Help: "a VDI as sheep disk list shows it; NAME:SNAP is one of its snapshots", Complete: cmdline.Dirs},
+			{Name: "FILE", Help: "a new image file, or - for stdout", Complete: cmdline.Files}}, Values: values{"format": imageFormats},
+		Examples: []string{"sheep disk export /var/lib/sheepdog vm1:monday vm1.qcow2", "sheep disk export /mnt/node1 /mnt/node2 vm1 vm1.raw --stale --holes"}}
 }
 
 // offlineExport is one run of `disk export`. Its exported fields are the output of --json.

@@ -21,9 +21,9 @@ func withStyle(flags ...cli.Flag) []cli.Flag {
 		&cli.BoolFlag{Name: "json", Usage: "print JSON"})
 }
 
-func (s *shell) diskListCommand() *cli.Command {
-	return &cli.Command{Name: "list", Usage: "list the VDIs in the directories of stopped nodes; changes nothing", ArgsUsage: "DIR...",
-		Action: s.diskList, Flags: withStyle()}
+func (s *shell) diskListCommand() *command {
+	return &command{Command: cli.Command{Name: "list", Usage: "list the VDIs in the directories of stopped nodes; changes nothing", Action: s.diskList, Flags: withStyle()},
+		Args: []argument{repeated(stoppedArg)}, Examples: []string{"sheep disk list /mnt/node1 /mnt/node2"}}
 }
 
 // openOffline opens the directories of stopped nodes, and prints what is doubtful about them.

@@ -19,13 +19,13 @@ import (
 // bundleCPUSeconds is the duration of the CPU profiles in a bundle.
 const bundleCPUSeconds = 3
 
-func (s *shell) doctorCommand() *cli.Command {
-	return &cli.Command{Name: "doctor", Usage: "check the setup: look for mistakes in it, and say what to do", Action: s.clusterDoctor,
+func (s *shell) doctorCommand() *command {
+	return &command{Command: cli.Command{Name: "doctor", Usage: "check the setup: look for mistakes in it, and say what to do", Action: s.clusterDoctor,
 		Description: "The checks are " + strings.Join(doctor.Names(), ", ") + ". They change nothing and can run while guests do. " +
-			"The exit status is 1 if there is a warning or a problem; with --bundle, only if the bundle was not written.",
-		Flags: withAsk(
+			"The exit status is 1 if there is a warning or a problem; with --bundle, only if the bundle was not written.", Flags: withAsk(
 			&cli.StringFlag{Name: "skip", Usage: "leave out these checks: `CHECK,...`"},
-			&cli.StringFlag{Name: "bundle", Usage: "also save the status, settings, logs and profiles of all nodes in a new `FILE` (tar.gz), for a bug report"})}
+			&cli.StringFlag{Name: "bundle", TakesFile: true, Usage: "also save the status, settings, logs and profiles of all nodes in a new `FILE` (tar.gz), for a bug report"})},
+		Topic: "Health", Examples: []string{"sheep cluster doctor", "sheep cluster doctor --skip backups,restarts --json", "sheep cluster doctor --bundle report.tar.gz"}}
 }
 
 func (s *shell) clusterDoctor(c *cli.Context) error {

@@ -18,6 +18,13 @@ func nodeArgument(c *cli.Context) (manage.NodeRequest, error) {
 	return manage.NodeRequest{Node: c.Args().First()}, nodeArguments(c, c.Args().First())
 }
 
+func (s *shell) nodeDrainCommand() *command {
+	return &command{Command: cli.Command{Name: "drain", Usage: "move a node's data to other nodes; it keeps serving meanwhile", Action: s.nodeDrain, Flags: withAsk(
+		&cli.BoolFlag{Name: "undo", Usage: "cancel the drain"},
+		&cli.BoolFlag{Name: "wait", Usage: "wait until the node can be removed, also without a terminal"})},
+		Args: []argument{nodeArg}, Examples: []string{"sheep node drain store3", "sheep node drain store3 --undo"}}
+}
+
 func (s *shell) nodeDrain(c *cli.Context) error {
 	r, err := nodeArgument(c)
 	switch {
@@ -87,6 +94,11 @@ func drainCost(d manage.Drain) string {
 		return ""
 	}
 	return " No other node can take all its copies, so they stay until it is removed; then " + d.Cost() + "."
+}
+
+func (s *shell) nodeRemoveCommand() *command {
+	return &command{Command: cli.Command{Name: "rm", Usage: "remove a node permanently; it cannot rejoin with its data", Flags: withAsk(forceFlag), Action: s.nodeRemove},
+		Args: []argument{nodeArg}, Examples: []string{"sheep node rm store3"}}
 }
 
 func (s *shell) nodeRemove(c *cli.Context) error {

@@ -70,7 +70,7 @@ func TestUsersTextStaysText(t *testing.T) {
 
 	// These need real nodes or another cluster, or would undo the setup.
 	skipped := regexp.MustCompile(`^(backup|mirror (run|verify|repair)|cluster (doctor|import|shutdown|rescue)|vdi (read|write|import|export|restore|recover|handover|snapshot))\b`)
-	for path, c := range cmdline.Commands((&shell{out: bufio.NewWriter(io.Discard)}).app()) {
+	for path, c := range cmdline.Commands((&shell{out: bufio.NewWriter(io.Discard)}).app("sheep")) {
 		if skipped.MatchString(path) || !slices.ContainsFunc(c.Flags, func(f cli.Flag) bool { return f.Names()[0] == "address" }) {
 			continue
 		}

@@ -43,11 +43,11 @@ func TestTheCommandsOfRemediesParse(t *testing.T) {
 			t.Errorf("%s has no command: %s", op.Kind, words)
 		}
 		for _, command := range commands {
-			app, line, ran := new(shell).app(), strings.Fields(command[1]), false
+			app, line, ran := new(shell).app("sheep"), strings.Fields(command[1]), false
 			app.Writer, app.ErrWriter = t.Output(), t.Output()
 			c := cmdline.Parse(app, line[1:]).Command
 			c.Action = func(ctx *cli.Context) error {
-				ran = len(c.Subcommands) == 0 && ctx.NArg() == len(cmdline.Names(c))
+				ran = len(c.Subcommands) == 0 && ctx.NArg() == len(c.Args)
 				return nil
 			}
 			if err := execute(t.Context(), app, line); err != nil || !ran {

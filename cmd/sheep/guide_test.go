@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/urfave/cli/v2"
+
 	"github.com/sheepdog-go/sheepdog/internal/cli/clitest"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/tests/tier"
@@ -15,7 +17,7 @@ import (
 func TestHelpManualAndCompletionAgree(t *testing.T) {
 	tier.Slow(t)
 	s := &shell{out: bufio.NewWriter(io.Discard)}
-	clitest.Program{App: s.app, Man: []string{"man"}, Run: func(words ...string) string {
+	clitest.Program{App: func() *cli.App { return s.app("sheep") }, Man: []string{"man"}, Run: func(words ...string) string {
 		var out strings.Builder
 		if code := run(t.Context(), append([]string{"sheep"}, words...), nil, &out, &out); code != 0 {
 			t.Errorf("%q: exit code %d: %s", words, code, &out)
@@ -30,9 +32,11 @@ func FuzzCompletion(f *testing.F) {
 		f.Add(line)
 	}
 	s := &shell{out: bufio.NewWriter(io.Discard)}
+	ended, cancel := context.WithCancel(f.Context())
+	cancel() // so that no node is contacted
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, line := range []string{"sheep --complete " + text, "sheep " + text + " --generate-bash-completion"} {
-			if !cmdline.Complete(context.Background(), io.Discard, s.app(), nil, strings.Split(line, " ")) {
+			if !cmdline.Complete(ended, io.Discard, s.app("sheep"), strings.Split(line, " ")) {
 				t.Errorf("%q would be run", line)
 			}
 		}
@@ -40,21 +44,14 @@ func FuzzCompletion(f *testing.F) {
 }
 
 func TestHelpHasTopicsAndFirstSteps(t *testing.T) {
-	app := (&shell{out: bufio.NewWriter(io.Discard)}).app()
-	for path, list := range topics {
+	app := (&shell{out: bufio.NewWriter(io.Discard)}).app("sheep")
+	for _, path := range []string{"", "cluster", "vdi"} {
 		var help strings.Builder
 		run(t.Context(), strings.Fields("sheep "+path+" --help"), nil, &help, &help)
 		parent := cmdline.Parse(app, strings.Fields(path)).Command
 		for _, c := range parent.VisibleCommands() {
 			if n := strings.Count(help.String(), "\n     "+strings.Join(c.Names(), ", ")+" "); n != 1 {
 				t.Errorf("sheep %s --help lists %s %d times", path, c.Name, n)
-			}
-		}
-		for _, topic := range list {
-			for name := range strings.FieldsSeq(topic.Commands) {
-				if parent.Command(name) == nil {
-					t.Errorf("the topic %s has %s, which is no command", topic.Title, name)
-				}
 			}
 		}
 		if strings.Contains(help.String(), "FIRST STEPS:\n   sheep dev") != (path == "") {

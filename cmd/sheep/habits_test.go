@@ -67,7 +67,7 @@ func TestHabitsOfOtherTools(t *testing.T) {
 func TestTheAdviceForHabitsParses(t *testing.T) {
 	for _, advice := range habits {
 		for command := range strings.SplitSeq(advice, "' or '") {
-			app, line := new(shell).app(), strings.Fields(strings.Replace(command, " ID ", " 1 ", 1))
+			app, line := new(shell).app("sheep"), strings.Fields(strings.Replace(command, " ID ", " 1 ", 1))
 			cmdline.Parse(app, line[1:]).Command.Action = func(c *cli.Context) error { return arguments(c, strings.Fields(c.Command.ArgsUsage)...) }
 			if line[0] == "sheep" && execute(t.Context(), app, line) != nil {
 				t.Errorf("%s is not accepted", command)

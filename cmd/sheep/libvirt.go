@@ -12,9 +12,9 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/libvirt"
 )
 
-func (s *shell) libvirtCommand() *cli.Command {
-	return &cli.Command{Name: "libvirt-hook", Hidden: true, Usage: "for libvirt's hook: prepare or release the disks of a guest",
-		Flags: withAsk(), Action: s.libvirtHook}
+func (s *shell) libvirtCommand() *command {
+	return &command{Command: cli.Command{Name: "libvirt-hook", Hidden: true, Usage: "for libvirt's hook: prepare or release the disks of a guest", Flags: withAsk(),
+		Action: s.libvirtHook}, OwnCount: true}
 }
 
 // libvirtHook prints nothing, since that would replace the guest's definition.

@@ -10,10 +10,9 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/poweroff"
 )
 
-func (s *shell) lingerCommand() *cli.Command {
-	return &cli.Command{Name: "linger", Hidden: true, Usage: "for sheep-turn.service: wait while guests of other machines need this node to shut down",
-		Flags: []cli.Flag{&cli.DurationFlag{Name: "for", Value: 6 * time.Minute, Usage: "wait for this `TIME` at most"}},
-		Action: func(c *cli.Context) error {
+func (s *shell) lingerCommand() *command {
+	return &command{Command: cli.Command{Name: "linger", Hidden: true, Usage: "for sheep-turn.service: wait while guests of other machines need this node to shut down",
+		Flags: []cli.Flag{&cli.DurationFlag{Name: "for", Value: 6 * time.Minute, Usage: "wait for this `TIME` at most"}}, Action: func(c *cli.Context) error {
 			s.waits.Stop()
 			addrs, err := candidates(c)
 			if err != nil {
@@ -27,5 +26,5 @@ func (s *shell) lingerCommand() *cli.Command {
 			defer node.Close()
 			poweroff.Linger(c.Context, node, host, c.Duration("for"), s.err)
 			return nil
-		}}
+		}}, OwnCount: true}
 }

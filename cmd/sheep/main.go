@@ -38,12 +38,9 @@ func run(ctx context.Context, line []string, in io.Reader, out, errs io.Writer) 
 	buffered := bufio.NewWriterSize(waits.Output(out), outBytes)
 	s := &shell{in: in, out: buffered, err: waits, stdout: out, waits: waits}
 	defer s.flushLogs()
-	app := s.app()
-	if name := originalName(line); name != "" {
-		s.original(app, name)
-	}
+	app := s.app(programName(line))
 	var err error
-	if !cmdline.Complete(ctx, buffered, app, completions, line) {
+	if !cmdline.Complete(ctx, buffered, app, line) {
 		err = execute(ctx, app, line)
 	}
 	waits.Stop()
@@ -61,7 +58,7 @@ func run(ctx context.Context, line []string, in io.Reader, out, errs io.Writer) 
 // execute runs the command that a line names.
 func execute(ctx context.Context, app *cli.App, line []string) error {
 	l := cmdline.Parse(app, line[1:])
-	name, isGroup := cmdline.Join(app.HelpName, l.Path), len(l.Command.Subcommands) > 0
+	name, isGroup := cmdline.Join(app.HelpName, l.Path), len(l.Command.Below) > 0
 	switch {
 	case isGroup && len(l.Args) > 0 && l.Args[0] == "help":
 		return execute(ctx, app, slices.Concat(line[:1], strings.Fields(l.Path), l.Args[1:], []string{"--help"}))
@@ -78,111 +75,76 @@ func execute(ctx context.Context, app *cli.App, line []string) error {
 	case l.Pending != nil: // the parser would take the first argument for the value
 		return usagef("%s: %s needs a value%s", name, cmdline.Dashed(l.Pending.Names()[0]), seeHelp(name))
 	}
-	joinSizes(l)
+	l.JoinSizes()
 	if err := splitSnapshots(l); err != nil {
 		return usagef("%s: %v", name, err)
 	}
 	guide.AddToHelp(app)
-	cmdline.AcceptDays(app)
 	return app.RunContext(ctx, append(line[:1:1], l.Words()...))
 }
 
-func seeHelp(command string) string { return "; see " + command + " --help" }
+func seeHelp(name string) string { return "; see " + name + " --help" }
 
-// app is all commands. It is also what completion and the man page are made of.
-func (s *shell) app() *cli.App {
-	app := &cli.App{
-		Name:            "sheep",
-		HelpName:        "sheep",
-		Usage:           "Sheepdog: a replicated block store for virtual machines",
-		Version:         version.String(),
-		Reader:          s.in,
-		Writer:          s.out,
-		ErrWriter:       s.err,
-		HideHelpCommand: true,
-		Flags:           []cli.Flag{},
-		ExitErrHandler:  func(*cli.Context, error) {}, // run says it, once
-		Commands: []*cli.Command{
-			s.setupCommand(),
-			s.daemonCommand(),
-			s.devCommand(),
-			s.infoCommand("status", "show the cluster's health in a few lines, or its troubles and what to do"),
-			s.clusterCommand(),
-			s.nodeCommand(),
-			s.vdiCommand(),
-			s.backupCommand(),
-			s.mirrorCommand(),
-			s.nvmeCommand(),
-			s.accessCommand(),
-			s.tenantCommand(),
-			s.tlsCommand(),
-			s.diskCommand(),
-			s.completionCommand(),
-			s.manCommand(),
-			s.guardianCommand(),
-			s.lingerCommand(),
-			s.libvirtCommand(),
-		},
+// app is all commands of the program with this name.
+func (s *shell) app(name string) *cli.App {
+	root := &command{Command: cli.Command{Name: name, Usage: "Sheepdog: a replicated block store for virtual machines"},
+		Topics: []string{"Virtual disks", "Running a cluster", "Security"},
+		Below: []*command{s.statusCommand(), s.setupCommand(), s.devCommand(), s.daemonCommand(), s.clusterCommand(), s.nodeCommand(), s.vdiCommand(), s.backupCommand(),
+			s.mirrorCommand(), s.nvmeCommand(), s.accessCommand(), s.tenantCommand(), s.tlsCommand(), s.diskCommand(), s.completionCommand(), s.manCommand(), s.guardianCommand(),
+			s.lingerCommand(), s.libvirtCommand()}}
+	if name != "sheep" {
+		s.original(root)
 	}
-	app.Action = group(app.Commands)
-	app.OnUsageError = onUsageError
-	checkArguments("", app.Commands)
-	for path, c := range cmdline.Commands(app) {
-		if path == "daemon" || path == "backup run" || path == "mirror run" {
-			c.Action = s.refuseComments(c.Action)
-		}
-		if namesVDIs(path) && path != "vdi delete" { // which explains each name by itself
-			c.Action = s.explaining(c.Action)
-		}
-	}
-	prepare(app.Commands)
-	return app
+	return cmdline.Build(&cli.App{Version: version.String(), Reader: s.in, Writer: s.out, ErrWriter: s.err}, root, s.prepare)
 }
 
 // aliases are second names of commands, in every group.
 var aliases = map[string]string{"list": "ls", "delete": "rm", "remove": "rm"}
 
-// prepare gives every command the manners of all: usage errors of one line, and aliases.
-func prepare(commands []*cli.Command) {
-	for _, c := range commands {
-		c.OnUsageError = onUsageError
-		c.HideHelpCommand = true
-		if alias := aliases[c.Name]; alias != "" && !c.HasName(alias) {
-			c.Aliases = append(c.Aliases, alias)
+// prepare gives a command what all have: an alias, usage errors of one line, and the checks that
+// follow from its arguments.
+func (s *shell) prepare(cmd *command) {
+	cmd.OnUsageError = func(c *cli.Context, err error, _ bool) error { return optionError(c, cmd, err) }
+	if alias := aliases[cmd.Name]; alias != "" && !cmd.HasName(alias) {
+		cmd.Aliases = append(cmd.Aliases, alias)
+	}
+	if len(cmd.Below) > 0 {
+		cmd.Action = group
+		return
+	}
+	action := cmd.Action
+	cmd.Action = func(c *cli.Context) error {
+		if !cmd.OwnCount && !cmd.Takes(c.NArg()) {
+			return arguments(c, strings.Fields(cmd.ArgsUsage)...)
 		}
-		if len(c.Subcommands) > 0 {
-			c.Action = group(c.Subcommands)
-			prepare(c.Subcommands)
-		}
+		return s.explainArguments(c, cmd, action(c))
+	}
+	if s.dog {
+		s.like(cmd)
 	}
 }
 
-func onUsageError(c *cli.Context, err error, _ bool) error {
+func optionError(c *cli.Context, cmd *command, err error) error {
 	name := c.Command.HelpName
 	option, unknown := cmdline.UnknownFlag(err)
 	if !unknown {
 		return usagef("%s: %v%s", name, err, seeHelp(name))
 	}
-	_, words, _ := strings.Cut(name, " ")
 	usage := ""
-	if list := guide.Examples[words]; len(list) > 0 && c.Command.ArgsUsage != "" {
-		usage = fmt.Sprintf("; Usage: %s %s, as in `%s`", name, c.Command.ArgsUsage, list[0])
+	if len(cmd.Examples) > 0 && len(cmd.Args) > 0 {
+		usage = fmt.Sprintf("; Usage: %s %s, as in `%s`", name, cmd.ArgsUsage, cmd.Examples[0])
 	}
 	return usagef("%s: unknown option %s%s", name, cmdline.Dashed(option), cmp.Or(cmdline.SuggestFlag(c.Command, err), usage+seeHelp(name)))
 }
 
 // group is the action of a command that has others below it: reached when none of them was named.
-func group(below []*cli.Command) cli.ActionFunc {
-	return func(c *cli.Context) error {
-		if len(c.Lineage()) <= 2 && c.App.Name == c.Command.Name {
-			return cli.ShowAppHelp(c)
-		}
-		names := ""
-		for _, b := range below {
-			if !b.Hidden {
-				names += "|" + b.Name
-			}
-		}
-		return usagef("Usage: %s {%s} ...", c.Command.HelpName, names[1:])
+func group(c *cli.Context) error {
+	if len(c.Lineage()) <= 2 && c.App.Name == c.Command.Name {
+		return cli.ShowAppHelp(c)
 	}
+	names := ""
+	for _, below := range c.Command.VisibleCommands() {
+		names += "|" + below.Name
+	}
+	return usagef("Usage: %s {%s} ...", c.Command.HelpName, names[1:])
 }

@@ -12,28 +12,33 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
-func (s *shell) okToStopCommand() *cli.Command {
-	return &cli.Command{Name: "ok-to-stop", Usage: "check whether nodes can stop without making guests wait; exits with 1 if not",
-		ArgsUsage: "NODE...", Flags: withAsk(), Action: s.okToStop}
+func (s *shell) okToStopCommand() *command {
+	return &command{Command: cli.Command{Name: "ok-to-stop", Usage: "check whether nodes can stop without making guests wait; exits with 1 if not", Flags: withAsk(),
+		Action: s.okToStop},
+		Args: []argument{repeated(nodeArg)}, Examples: []string{"sheep node ok-to-stop node2", "sheep node ok-to-stop node2 node3 --json"}}
 }
 
-func (s *shell) maintenanceCommand() *cli.Command {
-	return &cli.Command{Name: "maintenance", Usage: "prepare a node for a stop: move its roles away and postpone its rebuild",
-		ArgsUsage: "NODE SWITCH", Action: s.maintenance, Flags: withAsk(
+func (s *shell) maintenanceCommand() *command {
+	return &command{Command: cli.Command{Name: "maintenance", Usage: "prepare a node for a stop: move its roles away and postpone its rebuild", Action: s.maintenance,
+		Flags: withAsk(
 			&cli.DurationFlag{Name: "for", Value: manage.DefaultMaintenance, Usage: "end the maintenance after this `TIME`, at most 168h"},
 			&cli.BoolFlag{Name: "restart", Usage: "also end it when the node has restarted, and accept a pause that the cluster is too small to avoid"},
 			&cli.DurationFlag{Name: "wait", DefaultText: "do not wait", Usage: "wait up to this `TIME` until the cluster can spare the node"},
-			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "continue although guests will have to wait"})}
+			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "continue although guests will have to wait"})},
+		Args:     []argument{nodeArg, {Name: "SWITCH", Help: "on or off", Complete: cmdline.OneOf("on", "off")}},
+		Examples: []string{"sheep node maintenance node2 on --for 2h", "sheep node maintenance node2 off", "sheep node maintenance self on --restart --wait 30m"}}
 }
 
-func (s *shell) clusterWaitCommand() *cli.Command {
-	return &cli.Command{Name: "wait", Usage: "wait until the cluster is healthy, or until it serves", Action: s.clusterWait, Flags: withAsk(
+func (s *shell) clusterWaitCommand() *command {
+	return &command{Command: cli.Command{Name: "wait", Usage: "wait until the cluster is healthy, or until it serves", Action: s.clusterWait, Flags: withAsk(
 		&cli.BoolFlag{Name: "healthy", Usage: "until all nodes serve, none is in maintenance, and all copies are in sync"},
 		&cli.BoolFlag{Name: "available", Usage: "until all VDIs can be read and written"},
-		&cli.DurationFlag{Name: "timeout", DefaultText: "never", Usage: "exit with 1 after this `TIME`"})}
+		&cli.DurationFlag{Name: "timeout", DefaultText: "never", Usage: "exit with 1 after this `TIME`"})},
+		Topic: "Health", Examples: []string{"sheep cluster wait --healthy", "sheep cluster wait --available --timeout 5m"}}
 }
 
 // nodeArguments checks arguments that name nodes. "self" must not depend on which node answers.

@@ -12,30 +12,31 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
-func (s *shell) mirrorCommand() *cli.Command {
-	return &cli.Command{Name: "mirror", Usage: "keep VDIs at a second site, and move them between the sites", Subcommands: []*cli.Command{
+func (s *shell) mirrorCommand() *command {
+	return &command{Command: cli.Command{Name: "mirror", Usage: "keep VDIs at a second site, and move them between the sites"}, Topic: "Virtual disks", Below: []*command{
 		s.mirrorRunCommand(),
-		{Name: "status", Usage: "show the mirror sets with their roles and their lag", Flags: withAsk(), Action: s.mirrorStatus},
-		{Name: "demote", Usage: "make a set read-only here, and offer its last writes to the other site", ArgsUsage: "SET", Action: s.mirrorDemote,
+		{Command: cli.Command{Name: "status", Usage: "show the mirror sets with their roles and their lag", Flags: withAsk(), Action: s.mirrorStatus},
+			Examples: []string{"sheep mirror status", "sheep mirror status --json"}},
+		{Command: cli.Command{Name: "demote", Usage: "make a set read-only here, and offer its last writes to the other site", Action: s.mirrorDemote,
 			Flags: withAsk(&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do not ask if guests still use the VDIs"})},
-		{Name: "promote", Usage: "make this cluster the primary site of a set", ArgsUsage: "SET", Action: s.mirrorPromote, Flags: withAsk(
+			Args: []argument{setArg}, Examples: []string{"sheep mirror demote shop"}},
+		{Command: cli.Command{Name: "promote", Usage: "make this cluster the primary site of a set", Action: s.mirrorPromote, Flags: withAsk(
 			&cli.DurationFlag{Name: "wait", DefaultText: "do not wait", Usage: "wait up to this `TIME` for the last writes of the demoted site"},
 			&cli.StringFlag{Name: "to", Usage: "take all VDIs back to this `MOMENT` of the history; their later data stays as snapshots"},
 			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "continue without the other site; its newest writes may be missing"})},
-		{Name: "keep", Usage: "set the rule by which this site, as the standby, keeps a history of a set", ArgsUsage: "SET RULE",
-			Flags: withAsk(forceFlag), Action: s.mirrorKeep},
-		{Name: "history", Usage: "list the moments that this site keeps of a set", ArgsUsage: "SET", Flags: withAsk(), Action: s.mirrorHistory},
-		s.mirrorVerifyCommand(),
-		{Name: "yield", Usage: "become the standby of a diverged set; this site's writes stay as snapshots", ArgsUsage: "SET",
-			Flags: withAsk(forceFlag), Action: s.mirrorYield},
-		{Name: "unpair", Usage: "forget the standby of a set, so that another cluster can replace it", ArgsUsage: "SET", Flags: withAsk(forceFlag),
+			Args:     []argument{setArg},
+			Examples: []string{"sheep mirror promote shop --wait 10m", "sheep mirror promote shop --force", "sheep mirror promote shop --force --to history-2026-12-26T190000Z"}},
+		s.mirrorKeepCommand(), s.mirrorHistoryCommand(), s.mirrorVerifyCommand(),
+		{Command: cli.Command{Name: "yield", Usage: "become the standby of a diverged set; this site's writes stay as snapshots", Flags: withAsk(forceFlag),
+			Action: s.mirrorYield},
+			Args: []argument{setArg}, Examples: []string{"sheep mirror yield shop"}},
+		{Command: cli.Command{Name: "unpair", Usage: "forget the standby of a set, so that another cluster can replace it", Flags: withAsk(forceFlag),
 			Action: func(c *cli.Context) error {
 				return perform(s, c, mirrorFailure(c), (*manage.Client).UnpairMirror, mirrorRequest(c))
-			}},
-		{Name: "end", Usage: "end a mirror set at this site, and keep its VDIs", ArgsUsage: "SET", Flags: withAsk(forceFlag),
-			Action: func(c *cli.Context) error {
-				return perform(s, c, mirrorFailure(c), (*manage.Client).EndMirror, mirrorRequest(c))
-			}},
+			}}, Args: []argument{setArg}, Examples: []string{"sheep mirror unpair shop"}},
+		{Command: cli.Command{Name: "end", Usage: "end a mirror set at this site, and keep its VDIs", Flags: withAsk(forceFlag), Action: func(c *cli.Context) error {
+			return perform(s, c, mirrorFailure(c), (*manage.Client).EndMirror, mirrorRequest(c))
+		}}, Args: []argument{setArg}, Examples: []string{"sheep mirror end shop"}},
 	}}
 }
 

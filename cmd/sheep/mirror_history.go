@@ -8,9 +8,17 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
+
+func (s *shell) mirrorKeepCommand() *command {
+	return &command{Command: cli.Command{Name: "keep", Usage: "set the rule by which this site, as the standby, keeps a history of a set", Flags: withAsk(forceFlag),
+		Action: s.mirrorKeep},
+		Args:     []argument{setArg, {Name: "RULE", Help: "how many moments to keep, such as '24 hourly, 7 daily'; none deletes them all", Complete: cmdline.OneOf("none")}},
+		Examples: []string{"sheep mirror keep shop '24 hourly, 7 daily'"}}
+}
 
 func (s *shell) mirrorKeep(c *cli.Context) error {
 	r := manage.KeepRequest{Set: c.Args().Get(0), Rule: c.Args().Get(1)}
@@ -26,6 +34,11 @@ func (s *shell) mirrorKeep(c *cli.Context) error {
 		s.inform(c, "This site keeps %s of mirror set %s, and has %s now.\n", h.Rule, h.Set, units.Count(len(h.Moments), "moment", "moments"))
 	}
 	return nil
+}
+
+func (s *shell) mirrorHistoryCommand() *command {
+	return &command{Command: cli.Command{Name: "history", Usage: "list the moments that this site keeps of a set", Flags: withAsk(), Action: s.mirrorHistory},
+		Args: []argument{setArg}, Examples: []string{"sheep mirror history shop"}}
 }
 
 func (s *shell) mirrorHistory(c *cli.Context) error {

@@ -17,6 +17,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
@@ -33,14 +34,16 @@ const (
 	mirrorRepeat = 10 * time.Minute
 )
 
-func (s *shell) mirrorRunCommand() *cli.Command {
-	return &cli.Command{Name: "run", Usage: "pull the sets for which this cluster is the standby", ArgsUsage: "SITE [SET]...", Action: s.mirrorRun,
+func (s *shell) mirrorRunCommand() *command {
+	return &command{Command: cli.Command{Name: "run", Usage: "pull the sets for which this cluster is the standby", Action: s.mirrorRun, Before: s.refuseComments,
 		Description: "Without --every, it brings each set up to date once, and fails if a set does. It also pulls the other site's new sets. " +
-			"The token for the other site comes from --peer-token-file, SHEEP_PEER_TOKEN or SHEEP_PEER_TOKEN_FILE.",
-		Flags: withAsk(
+			"The token for the other site comes from --peer-token-file, SHEEP_PEER_TOKEN or SHEEP_PEER_TOKEN_FILE.", Flags: withAsk(
 			&cli.DurationFlag{Name: "every", Usage: "keep running, and begin a round at this `INTERVAL`, such as 30s (at least 5s)"},
 			&cli.StringFlag{Name: "bandwidth", Usage: "receive at most this `SIZE` per second, such as 10M"},
-			peerTokenFlag())}
+			peerTokenFlag())},
+		Args: []argument{{Name: "SITE", Help: "sheep://HOST, the other site; a list of its nodes has commas", Complete: cmdline.Nothing},
+			{Name: "SET", Help: "a mirror set's name, or a pattern such as 'shop*' (default: all)", Complete: cmdline.MirrorSets, Optional: true, Repeated: true}},
+		Examples: []string{"sheep mirror run sheep://10.1.0.1 --peer-token-file site-a.token", "sheep mirror run sheep://10.1.0.1,10.1.0.2 'shop*' --every 30s --bandwidth 10M"}}
 }
 
 func peerTokenFlag() cli.Flag {
@@ -131,9 +134,6 @@ func parseSite(text string) ([]string, error) {
 
 // mirrorOptions checks the command line, and returns the other site's nodes.
 func mirrorOptions(c *cli.Context) (cfg mirror.Config, addrs []string, err error) {
-	if c.NArg() == 0 {
-		return cfg, nil, arguments(c, "SITE", "[SET]...")
-	}
 	if addrs, err = parseSite(c.Args().First()); err != nil {
 		return cfg, nil, err
 	}

@@ -12,27 +12,27 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/mirror"
 )
 
-func (s *shell) mirrorVerifyCommand() *cli.Command {
-	return &cli.Command{Name: "verify", Usage: "compare a set with the other site, or repair one of its VDIs", ArgsUsage: "SET [NAME]...", Action: s.mirrorVerify,
+func (s *shell) mirrorVerifyCommand() *command {
+	return &command{Command: cli.Command{Name: "verify", Usage: "compare a set with the other site, or repair one of its VDIs", Action: s.mirrorVerify,
 		Description: "It runs at either site, reads all data at both, and sends only digests. It fails if the sites differ. " +
 			"A repair overwrites the differing blocks at this site, and keeps the VDI's previous data as a snapshot. " +
-			"The token for the other site is that of `sheep mirror run`.",
-		Flags: withAsk(
+			"The token for the other site is that of `sheep mirror run`.", Flags: withAsk(
 			&cli.StringFlag{Name: "repair-from", Usage: "repair one VDI here with the blocks of the other site, whose `ROLE` is primary or standby"},
 			&cli.StringFlag{Name: "site", DefaultText: "that of this site's `sheep mirror run`", Usage: "the other `SITE`, such as sheep://HOST"},
-			peerTokenFlag())}
+			peerTokenFlag())},
+		Args:     []argument{setArg, {Name: "NAME", Help: "a VDI of the set (default: all)", Complete: cmdline.VDIs, Optional: true, Repeated: true}},
+		Values:   values{"repair-from": cmdline.OneOf("primary", "standby")},
+		Examples: []string{"sheep mirror verify shop --peer-token-file site-a.token", "sheep mirror verify shop vm-data --repair-from primary"}}
 }
 
 func (s *shell) mirrorVerify(c *cli.Context) error {
-	if c.NArg() == 0 {
-		return arguments(c, "SET", "[NAME]...")
-	}
 	set, names, from := c.Args().First(), c.Args().Tail(), state.MirrorRole(c.String("repair-from"))
 	failure, verb := mirrorFailure(c), "comparing"
 	if c.IsSet("repair-from") {

@@ -17,20 +17,17 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
-func (s *shell) nodeCommand() *cli.Command {
-	return &cli.Command{Name: "node", Usage: "manage nodes and their drives", Subcommands: []*cli.Command{
-		{Name: "list", Usage: "list the nodes of the cluster", Flags: withAsk(), Action: s.nodeList},
-		{Name: "info", Usage: "show the nodes' space and scrub results; with --json, all that they report", Flags: withAsk(), Action: s.nodeInfo},
-		{Name: "recovery", Usage: "show the progress of automatic rebuilds (after a permanent loss: cluster recover)", Action: s.nodeRecovery, Flags: withAsk(
-			&cli.BoolFlag{Name: "wait", Usage: "first wait until all groups have all their copies and shards in place"})},
-		{Name: "drain", Usage: "move a node's data to other nodes; it keeps serving meanwhile", ArgsUsage: "NODE", Action: s.nodeDrain, Flags: withAsk(
-			&cli.BoolFlag{Name: "undo", Usage: "cancel the drain"},
-			&cli.BoolFlag{Name: "wait", Usage: "wait until the node can be removed, also without a terminal"})},
-		{Name: "rm", Usage: "remove a node permanently; it cannot rejoin with its data", ArgsUsage: "NODE", Flags: withAsk(forceFlag), Action: s.nodeRemove},
-		s.okToStopCommand(),
-		s.maintenanceCommand(),
-		s.nodeDiskCommand(),
-		s.nodeProfileCommand(),
+func (s *shell) nodeCommand() *command {
+	return &command{Command: cli.Command{Name: "node", Usage: "manage nodes and their drives"}, Topic: "Running a cluster", Below: []*command{
+		{Command: cli.Command{Name: "list", Usage: "list the nodes of the cluster", Flags: withAsk(), Action: s.nodeList},
+			Examples: []string{"sheep node list"}},
+		{Command: cli.Command{Name: "info", Usage: "show the nodes' space and scrub results; with --json, all that they report", Flags: withAsk(), Action: s.nodeInfo},
+			Examples: []string{"sheep node info"}},
+		{Command: cli.Command{Name: "recovery", Usage: "show the progress of automatic rebuilds (after a permanent loss: cluster recover)", Action: s.nodeRecovery,
+			Flags: withAsk(
+				&cli.BoolFlag{Name: "wait", Usage: "first wait until all groups have all their copies and shards in place"})},
+			Examples: []string{"sheep node recovery"}},
+		s.nodeDrainCommand(), s.nodeRemoveCommand(), s.okToStopCommand(), s.maintenanceCommand(), s.nodeDiskCommand(), s.nodeProfileCommand(),
 	}}
 }
 

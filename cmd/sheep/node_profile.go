@@ -11,11 +11,15 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 )
 
-func (s *shell) nodeProfileCommand() *cli.Command {
-	return &cli.Command{Name: "profile", Usage: "save a CPU or memory profile of a node, for go tool pprof", ArgsUsage: "KIND FILE",
-		Action: s.nodeProfile, Flags: withAsk(&cli.IntFlag{Name: "seconds", Value: 30, Usage: "record a CPU profile for `N` seconds"})}
+func (s *shell) nodeProfileCommand() *command {
+	return &command{Command: cli.Command{Name: "profile", Usage: "save a CPU or memory profile of a node, for go tool pprof", Action: s.nodeProfile,
+		Flags: withAsk(&cli.IntFlag{Name: "seconds", Value: 30, Usage: "record a CPU profile for `N` seconds"})},
+		Args: []argument{{Name: "KIND", Help: "cpu, heap, allocs or goroutine", Complete: cmdline.OneOf("cpu", "heap", "allocs", "goroutine")},
+			{Name: "FILE", Help: "a new file for the profile", Complete: cmdline.Files}},
+		Examples: []string{"sheep node profile cpu cpu.pprof --seconds 10", "sheep node profile heap heap.pprof -a 10.0.0.2"}}
 }
 
 func (s *shell) nodeProfile(c *cli.Context) error {

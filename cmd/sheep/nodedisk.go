@@ -17,13 +17,18 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
-func (s *shell) nodeDiskCommand() *cli.Command {
-	return &cli.Command{Name: "disk", Usage: "manage the drives of a running node (of a stopped one: sheep disk)", Subcommands: []*cli.Command{
-		{Name: "list", Usage: "list the drives of all nodes, with their latency and state", Flags: withAsk(), Action: s.nodeDiskList},
-		{Name: "add", Usage: "add a directory on the node's machine as a drive, or take a failed drive back", ArgsUsage: "DIR", Action: s.nodeDiskAdd, Flags: withAsk(forceFlag,
-			&cli.StringFlag{Name: "class", DefaultText: "detected", Usage: "give the drive this `CLASS`"})},
-		{Name: "class", Usage: "change the class of a drive; VDIs with another class move off it", ArgsUsage: "DIR CLASS", Flags: withAsk(), Action: s.nodeDiskClass},
-		{Name: "remove", Usage: "move a drive's data to the node's other drives, then remove the drive", ArgsUsage: "DIR", Flags: withAsk(), Action: s.nodeDiskRemove},
+func (s *shell) nodeDiskCommand() *command {
+	return &command{Command: cli.Command{Name: "disk", Usage: "manage the drives of a running node (of a stopped one: sheep disk)"}, Below: []*command{
+		{Command: cli.Command{Name: "list", Usage: "list the drives of all nodes, with their latency and state", Flags: withAsk(), Action: s.nodeDiskList},
+			Examples: []string{"sheep node disk list"}},
+		{Command: cli.Command{Name: "add", Usage: "add a directory on the node's machine as a drive, or take a failed drive back", Action: s.nodeDiskAdd,
+			Flags: withAsk(forceFlag,
+				&cli.StringFlag{Name: "class", DefaultText: "detected", Usage: "give the drive this `CLASS`"})},
+			Args: []argument{driveArg}, Examples: []string{"sheep node disk add /mnt/disk2 -a 10.0.0.2"}},
+		s.nodeDiskClassCommand(),
+		{Command: cli.Command{Name: "remove", Usage: "move a drive's data to the node's other drives, then remove the drive", Flags: withAsk(),
+			Action: s.nodeDiskRemove},
+			Args: []argument{driveArg}, Examples: []string{"sheep node disk remove /mnt/disk2 -a 10.0.0.2"}},
 	}}
 }
 

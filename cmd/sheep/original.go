@@ -10,42 +10,34 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 )
 
 // Called as dog or collie, the program answers as the original Sheepdog's tools did, so that old
 // scripts go on. This file has the words that differ, original_actions.go what the commands do
 // differently, and original_print.go the output.
 
-// originalName is the name that the program was called by, "" for its own.
-func originalName(line []string) string {
+// programName is dog or collie if the program was called so, and otherwise sheep.
+func programName(line []string) string {
 	if len(line) > 0 {
 		if name := filepath.Base(line[0]); name == "dog" || name == "collie" {
 			return name
 		}
 	}
-	return ""
+	return "sheep"
 }
 
 // original changes the commands to the original's.
-func (s *shell) original(app *cli.App, name string) {
-	app.Name, app.HelpName, s.dog = name, name, true
-	app.Usage = "Sheepdog's commands as old scripts use them; new ones better call sheep"
-	find := func(path ...string) *cli.Command {
-		list, c := app.Commands, (*cli.Command)(nil)
-		for _, word := range path {
-			i := slices.IndexFunc(list, func(c *cli.Command) bool { return c.Name == word })
-			c = list[i]
-			list = c.Subcommands
-		}
-		return c
-	}
+func (s *shell) original(root *command) {
+	s.dog, root.Usage = true, "Sheepdog's commands as old scripts use them; new ones better call sheep"
+	find := root.Find
 	instead := func(action cli.ActionFunc, path ...string) { find(path...).Action = action }
-	add := func(group string, commands ...*cli.Command) {
+	add := func(group string, commands ...*command) {
 		g := find(group)
-		g.Subcommands = append(g.Subcommands, commands...)
+		g.Below = append(g.Below, commands...)
 	}
-	flags := func(group, command string, more ...cli.Flag) {
-		c := find(group, command)
+	flags := func(group, name string, more ...cli.Flag) {
+		c := find(group, name)
 		c.Flags = append(c.Flags, more...)
 	}
 
@@ -78,44 +70,46 @@ func (s *shell) original(app *cli.App, name string) {
 		&cli.BoolFlag{Name: "fixedvnodes", Aliases: []string{"V"}, Usage: "refuse unless all nodes that store run with --vnodes"},
 		&cli.StringFlag{Name: "store", Aliases: []string{"b"}, Value: "plain", Usage: "plain or tree, which are the same here"})
 	find("node", "recovery").ArgsUsage = "[info|get-throttle|set-throttle] [MAX] [INTERVAL]"
-	add("node", &cli.Command{Name: "vnodes", Usage: "manage a node's share of the data", Subcommands: []*cli.Command{
-		{Name: "set", Usage: "change the node's --vnodes until it restarts", ArgsUsage: "VNODES", Flags: withAsk(), Action: s.originalVNodes}}})
-	add("node", &cli.Command{Name: "kill", Usage: "stop a node", ArgsUsage: "[ID]", Action: s.originalKill, Flags: withAsk(
-		&cli.BoolFlag{Name: "local", Aliases: []string{"l"}, Usage: "stop the node that is contacted"})})
-	add("cluster", &cli.Command{Name: "reweight", Usage: "not needed: a node's share follows its drives", Flags: withAsk(), Action: func(c *cli.Context) error {
+	find("node", "recovery").Args = []argument{{Optional: true}, {Name: "MAX", Optional: true}, {Name: "INTERVAL", Optional: true}}
+	add("node", &command{Command: cli.Command{Name: "vnodes", Usage: "manage a node's share of the data"}, Below: []*command{
+		{Command: cli.Command{Name: "set", Usage: "change the node's --vnodes until it restarts", Flags: withAsk(), Action: s.originalVNodes}, Args: []argument{{Name: "VNODES"}}}}})
+	add("node", &command{Command: cli.Command{Name: "kill", Usage: "stop a node", Action: s.originalKill, Flags: withAsk(
+		&cli.BoolFlag{Name: "local", Aliases: []string{"l"}, Usage: "stop the node that is contacted"})}, Args: []argument{{Name: "ID", Optional: true}}})
+	add("cluster", &command{Command: cli.Command{Name: "reweight", Usage: "not needed: a node's share follows its drives", Flags: withAsk(), Action: func(c *cli.Context) error {
 		_, err := request(s, c, "", (*manage.Client).ShortStatus)
 		return err
-	}})
+	}}})
 	add("cluster", s.clusterSnapshotCommand())
 	recover := find("cluster", "recover")
-	recover.Subcommands = append(recover.Subcommands,
-		&cli.Command{Name: "enable", Usage: "rebuild the data of nodes that stay down", Flags: withAsk(), Action: s.originalRecover("default")},
-		&cli.Command{Name: "disable", Usage: "wait indefinitely for nodes that are down", Flags: withAsk(), Action: s.originalRecover(never.String())})
+	recover.Below = append(recover.Below,
+		&command{Command: cli.Command{Name: "enable", Usage: "rebuild the data of nodes that stay down", Flags: withAsk(), Action: s.originalRecover("default")}},
+		&command{Command: cli.Command{Name: "disable", Usage: "wait indefinitely for nodes that are down", Flags: withAsk(), Action: s.originalRecover(never.String())}})
 	index := &cli.Int64Flag{Name: "index", Aliases: []string{"i"}, Value: -1, Usage: "only the object with this `INDEX`"}
-	find("vdi", "object").ArgsUsage = "[location] NAME"
-	instead(s.originalObject, "vdi", "object")
+	object := find("vdi", "object")
+	object.Action, object.ArgsUsage, object.Args = s.originalObject, "[location] NAME", []argument{{Optional: true}, snapshotArg}
 	instead(s.originalFormat, "cluster", "format")
-	add("vdi", &cli.Command{Name: "track", Usage: "who holds an object", ArgsUsage: "NAME", Flags: withAsk(snapshotFlag, index, oid), Action: s.originalTrack})
-	add("node", &cli.Command{Name: "md", Usage: "manage the drives of a node", Subcommands: []*cli.Command{
-		{Name: "info", Usage: "list the drives of the node", Action: s.originalDisks, Flags: withAsk(
-			&cli.BoolFlag{Name: "all", Aliases: []string{"A"}, Usage: "list those of all nodes"})},
-		{Name: "plug", Usage: "add a drive to the node", ArgsUsage: "DIR", Flags: withAsk(forceFlag), Action: eachDrive(s.nodeDiskAdd)},
-		{Name: "unplug", Usage: "remove a drive from the node", ArgsUsage: "DIR", Flags: withAsk(), Action: eachDrive(s.nodeDiskRemove)},
+	add("vdi", &command{Command: cli.Command{Name: "track", Usage: "who holds an object", Flags: withAsk(snapshotFlag, index, oid), Action: s.originalTrack}, Args: []argument{snapshotArg}})
+	add("node", &command{Command: cli.Command{Name: "md", Usage: "manage the drives of a node"}, Below: []*command{
+		{Command: cli.Command{Name: "info", Usage: "list the drives of the node", Action: s.originalDisks, Flags: withAsk(
+			&cli.BoolFlag{Name: "all", Aliases: []string{"A"}, Usage: "list those of all nodes"})}},
+		{Command: cli.Command{Name: "plug", Usage: "add a drive to the node", Flags: withAsk(forceFlag), Action: eachDrive(s.nodeDiskAdd)}, Args: []argument{driveArg}},
+		{Command: cli.Command{Name: "unplug", Usage: "remove a drive from the node", Flags: withAsk(), Action: eachDrive(s.nodeDiskRemove)}, Args: []argument{driveArg}},
 	}})
-	for command, options := range ignoredOptions {
-		c := find(strings.Fields(command)...)
+	for path, options := range ignoredOptions {
+		c := find(strings.Fields(path)...)
 		c.Flags = slices.Concat(c.Flags, hiddenFlags(options))
 	}
-	checkArguments("", app.Commands)
-	instead(s.originalDelete, "vdi", "delete") // it takes only one name
-	for _, g := range gone {
-		add(g.group, &cli.Command{Name: g.name, Usage: g.instead, Hidden: true, SkipFlagParsing: true, Action: func(*cli.Context) error {
-			return usagef("%s %s %s does not exist here: %s", name, g.group, g.name, g.instead)
-		}})
+	unlock.Args[0], find("vdi", "check").Args[0] = snapshotArg, repeated(snapshotArg)
+	for _, c := range []*command{unlock, find("vdi", "check"), find("vdi", "restore"), find("vdi", "track")} {
+		c.Values = values{"snapshot": cmdline.Snapshots}
 	}
-	app.Action = group(app.Commands)
-	prepare(app.Commands)
-	s.like(app.Commands)
+	instead(s.originalDelete, "vdi", "delete")
+	find("vdi", "delete").OwnCount = true // it takes only one name
+	for _, g := range gone {
+		add(g.group, &command{Command: cli.Command{Name: g.name, Usage: g.instead, Hidden: true, SkipFlagParsing: true, Action: func(*cli.Context) error {
+			return usagef("%s %s %s does not exist here: %s", root.Name, g.group, g.name, g.instead)
+		}}, OwnCount: true})
+	}
 }
 
 // ignoredOptions are options of the original that mean nothing here. Those with = take a value.
@@ -154,25 +148,20 @@ var gone = []struct{ group, name, instead string }{
 	{"vdi", "cache", "there is no object cache"},
 }
 
-// like makes every command end as the original's did: whatever was refused is 1, and -T says how
+// like makes a command end as the original's did: whatever was refused is 1, and -T says how
 // long it took.
-func (s *shell) like(commands []*cli.Command) {
-	for _, c := range commands {
-		s.like(c.Subcommands)
-		if action := c.Action; action != nil && len(c.Subcommands) == 0 {
-			keepsCodes := c.Name == "setattr" || c.Name == "getattr"
-			c.Flags = append(slices.Clip(c.Flags), &cli.BoolFlag{Name: "time", Aliases: []string{"T"}, Usage: "say how long it took"})
-			c.Action = func(c *cli.Context) error {
-				begun := time.Now()
-				err := action(c)
-				if c.Bool("time") {
-					s.printf("\nElapsed time: %.3f seconds\n", time.Since(begun).Seconds())
-				}
-				if code := exitCode(err); !keepsCodes && (code == exitExists || code == exitMissing || code == exitFull) {
-					return &coded{exitFailed, originalLine(err)}
-				}
-				return err
-			}
+func (s *shell) like(c *command) {
+	action, keepsCodes := c.Action, c.Name == "setattr" || c.Name == "getattr"
+	c.Flags = append(slices.Clip(c.Flags), &cli.BoolFlag{Name: "time", Aliases: []string{"T"}, Usage: "say how long it took"})
+	c.Action = func(c *cli.Context) error {
+		begun := time.Now()
+		err := action(c)
+		if c.Bool("time") {
+			s.printf("\nElapsed time: %.3f seconds\n", time.Since(begun).Seconds())
 		}
+		if code := exitCode(err); !keepsCodes && (code == exitExists || code == exitMissing || code == exitFull) {
+			return &coded{exitFailed, originalLine(err)}
+		}
+		return err
 	}
 }

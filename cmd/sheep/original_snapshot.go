@@ -21,6 +21,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
@@ -53,13 +54,14 @@ type savedSnapshot struct {
 	File string `json:"file"`
 }
 
-func (s *shell) clusterSnapshotCommand() *cli.Command {
+func (s *shell) clusterSnapshotCommand() *command {
 	flags := withAsk(hiddenFlags("multithread,m")...)
-	return &cli.Command{Name: "snapshot", Usage: "keep the snapshots of all VDIs in a directory", Subcommands: []*cli.Command{
-		{Name: "save", Usage: "save the existing snapshots", ArgsUsage: "TAG DIR [VDI]...", Flags: flags, Action: s.saveCluster},
-		{Name: "list", Usage: "list the saves", ArgsUsage: "DIR", Flags: flags, Action: s.listSaves},
-		{Name: "show", Usage: "list the snapshots of a save", ArgsUsage: "TAG DIR", Flags: flags, Action: s.showSave},
-		{Name: "load", Usage: "create the VDIs of a save", ArgsUsage: "TAG DIR [VDI]...", Flags: flags, Action: s.loadCluster},
+	tag, dir, vdis := argument{Name: "TAG"}, argument{Name: "DIR", Complete: cmdline.Dirs}, argument{Name: "VDI", Optional: true, Repeated: true}
+	return &command{Command: cli.Command{Name: "snapshot", Usage: "keep the snapshots of all VDIs in a directory"}, Below: []*command{
+		{Command: cli.Command{Name: "save", Usage: "save the existing snapshots", Flags: flags, Action: s.saveCluster}, Args: []argument{tag, dir, vdis}},
+		{Command: cli.Command{Name: "list", Usage: "list the saves", Flags: flags, Action: s.listSaves}, Args: []argument{dir}},
+		{Command: cli.Command{Name: "show", Usage: "list the snapshots of a save", Flags: flags, Action: s.showSave}, Args: []argument{tag, dir}},
+		{Command: cli.Command{Name: "load", Usage: "create the VDIs of a save", Flags: flags, Action: s.loadCluster}, Args: []argument{tag, dir, vdis}},
 	}}
 }
 

@@ -12,10 +12,13 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/plain"
 )
 
-func (s *shell) recoverCommand() *cli.Command {
-	return &cli.Command{Name: "recover", Usage: "give up copies that are permanently lost; needs a quorum (without one: rescue)", Subcommands: []*cli.Command{
-		{Name: "force", Usage: "continue without the nodes and drives that groups wait for; may lose data", Flags: withAsk(forceFlag), Action: s.recoverForce},
-	}}
+func (s *shell) recoverCommand() *command {
+	return &command{Command: cli.Command{Name: "recover", Usage: "give up copies that are permanently lost; needs a quorum (without one: rescue)"},
+		Topic: "After a permanent loss", Below: []*command{
+			{Command: cli.Command{Name: "force", Usage: "continue without the nodes and drives that groups wait for; may lose data", Flags: withAsk(forceFlag),
+				Action: s.recoverForce},
+				Examples: []string{"sheep cluster recover force"}},
+		}}
 }
 
 func (s *shell) recoverForce(c *cli.Context) error {

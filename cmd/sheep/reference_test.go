@@ -11,5 +11,5 @@ import (
 // TestCommandReference: docs/reference/sheep.md is what the program's help says.
 func TestCommandReference(t *testing.T) {
 	s := &shell{out: bufio.NewWriter(io.Discard)}
-	clitest.Check(t, s.app(), "../../docs/reference/sheep.md")
+	clitest.Check(t, s.app("sheep"), "../../docs/reference/sheep.md")
 }

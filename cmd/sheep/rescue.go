@@ -22,13 +22,15 @@ const rescueHelp = "Run it on a surviving node when a majority of the voters is 
 	"continue as a cluster of their own; their daemons restart by themselves. The command first shows the survivors, the lost nodes " +
 	"and what is left of each VDI. It deletes no data. If it is interrupted, run it again."
 
-func (s *shell) rescueCommand() *cli.Command {
-	return &cli.Command{Name: "rescue", Usage: "continue from the surviving nodes after the quorum is lost", Description: rescueHelp, Action: s.clusterRescue,
+func (s *shell) rescueCommand() *command {
+	return &command{Command: cli.Command{Name: "rescue", Usage: "continue from the surviving nodes after the quorum is lost", Description: rescueHelp, Action: s.clusterRescue,
 		Flags: withAsk(forceFlag,
 			&cli.BoolFlag{Name: "dry-run", Usage: "show what would happen, and change nothing"},
 			&cli.BoolFlag{Name: "join", Usage: "add this node, which the rescue had given up, to the rescued cluster; discards writes that only it has"},
 			&cli.BoolFlag{Name: "cancel", Usage: "cancel an unfinished rescue, or one whose nodes are all stopped"},
-			&cli.BoolFlag{Name: "undo", Usage: "return this node, which was rescued by mistake, to the old cluster; discards its writes since"})}
+			&cli.BoolFlag{Name: "undo", Usage: "return this node, which was rescued by mistake, to the old cluster; discards its writes since"})},
+		Topic:    "After a permanent loss",
+		Examples: []string{"sheep cluster rescue --dry-run", "sheep cluster rescue", "sheep cluster rescue --join", "sheep cluster rescue --undo --dry-run"}}
 }
 
 func (s *shell) clusterRescue(c *cli.Context) error {

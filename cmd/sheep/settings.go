@@ -7,6 +7,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 )
 
 // settingWords say what each key of `cluster set` does.
@@ -34,6 +35,15 @@ func settingsHelp() string {
 	return text
 }
 
+func (s *shell) clusterSetCommand() *command {
+	return &command{Command: cli.Command{Name: "set", Usage: "change a setting of the running cluster", Description: settingsHelp(), Flags: withAsk(forceFlag),
+		Action: s.clusterSet},
+		Topic: "Setup",
+		Args: []argument{{Name: "KEY", Help: "one of the settings above", Complete: cmdline.Source{Words: clusterSettingKeys}},
+			{Name: "VALUE", Help: "the new value, or default", Kind: cmdline.Size, Complete: cmdline.OneOf("default")}},
+		Examples: []string{"sheep cluster set recovery-speed 200M", "sheep cluster set rebuild-after default"}}
+}
+
 func (s *shell) clusterSet(c *cli.Context) error {
 	r := manage.ConfigureRequest{Key: c.Args().Get(0), Value: c.Args().Get(1)}
 	now, err := call(s, c, fmt.Sprintf("Failed to set %s to %s", r.Key, r.Value), (*manage.Client).Configure, r)
@@ -41,6 +51,13 @@ func (s *shell) clusterSet(c *cli.Context) error {
 		fmt.Fprintf(s.err, "Warning: writes to %d of %d groups wait until they have enough copies in sync\n", h.Stalled, h.Groups)
 	}
 	return err
+}
+
+func (s *shell) defaultCopiesCommand() *command {
+	return &command{Command: cli.Command{Name: "alter-copy", Usage: "change the number of copies, the code, the compression or the drive class that new VDIs get",
+		Action: s.defaultCopies(false), Flags: withAsk(
+			copiesFlagOr("unchanged"), compressFlag, newClassFlag, forceFlag)},
+		Topic: "Setup", Examples: []string{"sheep cluster alter-copy --copies 2"}}
 }
 
 // defaultCopies is `cluster alter-copy`. original: it answers as dog did.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/setup"
@@ -24,17 +25,20 @@ import (
 const setupHelp = "It checks the drives, the token, the ports and the host's name, shows its plan, formats and mounts the drives, starts the node, creates or joins a secure cluster, and runs the doctor. " +
 	"It formats only blank drives, and keeps the data on a node's old drive. If it is interrupted, repeat it."
 
-func (s *shell) setupCommand() *cli.Command {
-	return &cli.Command{Name: "setup", Usage: "make this machine a node of a new or an existing cluster", Description: setupHelp, Action: s.setup, Flags: []cli.Flag{
-		&cli.StringSliceFlag{Name: "drive", Usage: "store data on this block `DEVICE`; repeat the option for further drives"},
-		&cli.StringFlag{Name: "join", DefaultText: "create a cluster", Usage: "join the cluster that issued this `TOKEN`; - reads it from stdin"},
-		&cli.BoolFlag{Name: "witness", Usage: "with --join: store no data, and only vote"},
-		&cli.StringFlag{Name: "listen", DefaultText: "the only one, or the one that leads to the cluster", Usage: "the node's address, as `IP` or as a subnet that has it"},
-		&cli.StringFlag{Name: "peer-listen", Usage: "addresses or subnets, as `IP[/BITS],...`, of a separate network for replication"},
-		&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, Value: 3, Usage: "a new cluster keeps `N` copies"},
-		&cli.BoolFlag{Name: "dry-run", Usage: "only show the plan"},
-		&cli.BoolFlag{Name: "json", Usage: "with --dry-run: print the plan as JSON"},
-		forceFlag}}
+func (s *shell) setupCommand() *command {
+	return &command{Command: cli.Command{Name: "setup", Usage: "make this machine a node of a new or an existing cluster", Description: setupHelp, Action: s.setup,
+		Flags: []cli.Flag{
+			&cli.StringSliceFlag{Name: "drive", Usage: "store data on this block `DEVICE`; repeat the option for further drives"},
+			&cli.StringFlag{Name: "join", DefaultText: "create a cluster", Usage: "join the cluster that issued this `TOKEN`; - reads it from stdin"},
+			&cli.BoolFlag{Name: "witness", Usage: "with --join: store no data, and only vote"},
+			&cli.StringFlag{Name: "listen", DefaultText: "the only one, or the one that leads to the cluster", Usage: "the node's address, as `IP` or as a subnet that has it"},
+			&cli.StringFlag{Name: "peer-listen", Usage: "addresses or subnets, as `IP[/BITS],...`, of a separate network for replication"},
+			&cli.IntFlag{Name: "copies", Aliases: []string{"c"}, Value: 3, Usage: "a new cluster keeps `N` copies"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "only show the plan"},
+			&cli.BoolFlag{Name: "json", Usage: "with --dry-run: print the plan as JSON"},
+			forceFlag}},
+		Topic: "Running a cluster", Values: values{"drive": cmdline.Files},
+		Examples: []string{"sheep setup --drive /dev/sdb", "sheep setup --drive /dev/sdb --drive /dev/sdc --join TOKEN", "sheep setup --witness --join TOKEN"}}
 }
 
 // driveHint is for a drive that is given to setup without its flag.

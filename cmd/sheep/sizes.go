@@ -2,28 +2,14 @@ package main
 
 import (
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
-
-// joinSizes makes one argument of a size that was typed as two words: 10 GiB.
-func joinSizes(l *cmdline.Line) {
-	for i := 0; i+1 < len(l.Args); i++ {
-		name := cmdline.Name(l.Command, i)
-		size := name == "SIZE" || name == "OFFSET" || name == "LENGTH" || l.Path == "cluster set" && name == "VALUE" ||
-			l.Path == "vdi set" && name == "KEY"
-		if size && units.IsUnit(l.Args[i+1]) {
-			l.Args = slices.Replace(l.Args, i, i+2, l.Args[i]+" "+l.Args[i+1])
-		}
-	}
-}
 
 // newSize reads the SIZE of `vdi resize`. With a sign, it is relative to the VDI's size.
 func (s *shell) newSize(c *cli.Context, name, text string) (uint64, error) {

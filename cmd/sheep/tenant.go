@@ -11,6 +11,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
@@ -28,19 +29,30 @@ func tenantFlags(absent string) []cli.Flag {
 	}, tenantTermFlags(absent)...)
 }
 
-func (s *shell) tenantCommand() *cli.Command {
-	return &cli.Command{Name: "tenant", Usage: "manage tenants, whose users manage their own VDIs within a quota", Subcommands: []*cli.Command{
-		{Name: "list", Usage: "list the tenants with their use and their limits", Flags: withAsk(), Action: s.tenantList},
-		{Name: "create", Usage: "create a tenant, which owns the VDIs whose names begin with its name and a dot", ArgsUsage: "TENANT",
+func (s *shell) tenantCommand() *command {
+	return &command{Command: cli.Command{Name: "tenant", Usage: "manage tenants, whose users manage their own VDIs within a quota"}, Topic: "Security", Below: []*command{
+		{Command: cli.Command{Name: "list", Usage: "list the tenants with their use and their limits", Flags: withAsk(), Action: s.tenantList},
+			Examples: []string{"sheep tenant list"}},
+		{Command: cli.Command{Name: "create", Usage: "create a tenant, which owns the VDIs whose names begin with its name and a dot",
 			Flags: withAsk(append(tenantFlags(noLimit), forceFlag)...), Action: s.tenantCreate},
-		{Name: "set", Usage: "change the limits, ceilings and defaults of a tenant", ArgsUsage: "TENANT", Flags: withAsk(tenantFlags("unchanged")...), Action: s.tenantSet},
-		{Name: "delete", Usage: "delete a tenant that has no users, and keep its VDIs", ArgsUsage: "TENANT", Flags: withAsk(), Action: s.tenantDelete},
-		{Name: "host", Usage: "manage the NVMe hosts to which tenants may grant their VDIs", Subcommands: []*cli.Command{
-			{Name: "list", Usage: "list the hosts of the tenants", Flags: withAsk(), Action: s.tenantHostList},
-			{Name: "add", Usage: "let a tenant grant its VDIs to a host, and read the host's secrets", ArgsUsage: "TENANT HOSTNQN", Action: s.tenantHostAdd,
+			Args:     []argument{{Name: "TENANT", Help: "a tenant's name: up to 14 letters, digits, _ and -", Complete: cmdline.Nothing}},
+			Examples: []string{"sheep tenant create acme --size 2T --vdis 100 --snapshots 500"}},
+		{Command: cli.Command{Name: "set", Usage: "change the limits, ceilings and defaults of a tenant", Flags: withAsk(tenantFlags("unchanged")...),
+			Action: s.tenantSet},
+			Args: []argument{tenantArg},
+			Examples: []string{"sheep tenant set acme --size 4T", "sheep tenant set acme --snapshots none", "sheep tenant set acme --stored 9T --iops 2000 --bandwidth 200M",
+				"sheep tenant set acme --default-snapshots '7 daily' --may-set snapshots,backup"}},
+		{Command: cli.Command{Name: "delete", Usage: "delete a tenant that has no users, and keep its VDIs", Flags: withAsk(), Action: s.tenantDelete},
+			Args: []argument{tenantArg}, Examples: []string{"sheep tenant delete acme"}},
+		{Command: cli.Command{Name: "host", Usage: "manage the NVMe hosts to which tenants may grant their VDIs"}, Below: []*command{
+			{Command: cli.Command{Name: "list", Usage: "list the hosts of the tenants", Flags: withAsk(), Action: s.tenantHostList},
+				Examples: []string{"sheep tenant host list"}},
+			{Command: cli.Command{Name: "add", Usage: "let a tenant grant its VDIs to a host, and read the host's secrets", Action: s.tenantHostAdd,
 				Flags: withAsk(&cli.BoolFlag{Name: "no-auth", Usage: "let the tenant exempt the host from authentication"})},
-			{Name: "remove", Usage: "take a host that has no grants from a tenant, and replace its secrets", ArgsUsage: "TENANT HOSTNQN",
-				Flags: withAsk(), Action: s.tenantHostRemove},
+				Args: []argument{tenantArg, tenantHostArg}, Examples: []string{"sheep tenant host add acme nqn.2026-12.com.example:host1"}},
+			{Command: cli.Command{Name: "remove", Usage: "take a host that has no grants from a tenant, and replace its secrets", Flags: withAsk(),
+				Action: s.tenantHostRemove},
+				Args: []argument{tenantArg, tenantHostArg}, Examples: []string{"sheep tenant host remove acme nqn.2026-12.com.example:host1"}},
 		}},
 	}}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/internal/certs"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
@@ -17,18 +18,28 @@ const (
 	daysMax     = 36500
 )
 
-func (s *shell) tlsCommand() *cli.Command {
-	days := &cli.IntFlag{Name: "days", Value: defaultDays, Usage: "validity period in days"}
-	hosts := &cli.StringFlag{Name: "host", Usage: "the server's host names and addresses, as `NAME,ADDRESS,...` (default: this machine's name, localhost, 127.0.0.1, ::1)"}
-	dir := &cli.StringFlag{Name: "dir", Value: certs.DefaultDir, Usage: "`DIR` that contains the certificate authority"}
-	return &cli.Command{Name: "tls", Usage: "manage your own certificates for NBD over TLS (the cluster's: access certificate)", Subcommands: []*cli.Command{
-		{Name: "init", Usage: "create a certificate authority, a server certificate and a client certificate", ArgsUsage: "[DIR]", Action: s.tlsInit, Flags: []cli.Flag{hosts, days,
-			&cli.StringFlag{Name: "client", Value: "client", Usage: "`NAME` in the client certificate, as used by --nbd-tls-access"}}},
-		{Name: "server", Usage: "issue a server certificate", ArgsUsage: "OUT-DIR", Action: s.tlsServer, Flags: []cli.Flag{dir, hosts, days}},
-		{Name: "client", Usage: "issue a client certificate", ArgsUsage: "NAME OUT-DIR", Action: s.tlsClient, Flags: []cli.Flag{dir, days}},
-		{Name: "show", Usage: "list the certificates in a directory", ArgsUsage: "[DIR]", Action: s.tlsShow, Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "raw", Aliases: []string{"r"}, Usage: "print one record per line"}, &cli.BoolFlag{Name: "json", Usage: "print JSON"}}},
-	}}
+var (
+	daysFlag         = &cli.IntFlag{Name: "days", Value: defaultDays, Usage: "validity period in days"}
+	hostsFlag        = &cli.StringFlag{Name: "host", Usage: "the server's host names and addresses, as `NAME,ADDRESS,...` (default: this machine's name, localhost, 127.0.0.1, ::1)"}
+	authorityDirFlag = &cli.StringFlag{Name: "dir", Value: certs.DefaultDir, Usage: "`DIR` that contains the certificate authority"}
+)
+
+func (s *shell) tlsCommand() *command {
+	return &command{Command: cli.Command{Name: "tls", Usage: "manage your own certificates for NBD over TLS (the cluster's: access certificate)"}, Topic: "Security",
+		Below: []*command{
+			{Command: cli.Command{Name: "init", Usage: "create a certificate authority, a server certificate and a client certificate", Action: s.tlsInit,
+				Flags: []cli.Flag{hostsFlag, daysFlag,
+					&cli.StringFlag{Name: "client", Value: "client", Usage: "`NAME` in the client certificate, as used by --nbd-tls-access"}}},
+				Args: []argument{optional(certsArg)}, Examples: []string{"sheep tls init --host node1,10.0.0.1"}},
+			{Command: cli.Command{Name: "server", Usage: "issue a server certificate", Action: s.tlsServer, Flags: []cli.Flag{authorityDirFlag, hostsFlag, daysFlag}},
+				Args: []argument{certsOutArg}, Values: values{"dir": cmdline.Dirs}, Examples: []string{"sheep tls server ./node2 --host node2,10.0.0.2"}},
+			{Command: cli.Command{Name: "client", Usage: "issue a client certificate", Action: s.tlsClient, Flags: []cli.Flag{authorityDirFlag, daysFlag}},
+				Args: []argument{{Name: "NAME", Help: "the client's name in its certificate", Complete: cmdline.Nothing}, certsOutArg}, Values: values{"dir": cmdline.Dirs},
+				Examples: []string{"sheep tls client web1 ./web1"}},
+			{Command: cli.Command{Name: "show", Usage: "list the certificates in a directory", Action: s.tlsShow, Flags: []cli.Flag{
+				&cli.BoolFlag{Name: "raw", Aliases: []string{"r"}, Usage: "print one record per line"}, &cli.BoolFlag{Name: "json", Usage: "print JSON"}}},
+				Args: []argument{optional(certsArg)}, Examples: []string{"sheep tls show"}},
+		}}
 }
 
 // validDays reads --days.

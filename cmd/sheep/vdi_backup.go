@@ -15,12 +15,22 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
 // partSuffix marks a file that is not whole yet.
 const partSuffix = ".part"
+
+func (s *shell) vdiBackupCommand() *command {
+	return &command{Command: cli.Command{Name: "backup", Usage: "write one snapshot, or its changes, to a file (regular backups: sheep backup)", Action: s.vdiBackup,
+		Flags: withAsk(snapshotFlag,
+			&cli.StringFlag{Name: "from", Aliases: []string{"F"}, Usage: "only the changes since snapshot `FROM`"})},
+		Topic: "Data in and out", Args: []argument{snapshotArg, {Name: "FILE", Help: "the file to write (default: stdout)", Complete: cmdline.Files, Optional: true}},
+		Values:   values{"snapshot": cmdline.Snapshots, "from": cmdline.Snapshots},
+		Examples: []string{"sheep vdi backup vm1 -s monday full.bak", "sheep vdi backup vm1 -s tuesday --from monday changes.bak"}}
+}
 
 func (s *shell) vdiBackup(c *cli.Context) error {
 	name, file := c.Args().Get(0), c.Args().Get(1)
@@ -128,6 +138,15 @@ func publish(f *os.File, part, file string) error {
 		return systemf("%w", err)
 	}
 	return durable.SyncDir(filepath.Dir(file))
+}
+
+func (s *shell) vdiRestoreCommand() *command {
+	return &command{Command: cli.Command{Name: "restore", Usage: "restore a VDI and its snapshots from the files of vdi backup", Action: s.vdiRestore, Flags: withAsk(
+		&cli.StringFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "the cluster's default", Usage: "keep `N` copies of a new VDI, or use an erasure code K:M such as 4:2"}, compressFlag, restoredClassFlag)},
+		Topic: "Data in and out",
+		Args: []argument{{Name: "NAME", Help: "a VDI's name", Complete: cmdline.VDIs},
+			{Name: "FILE", Help: "backup files, the oldest first (default: stdin)", Complete: cmdline.Files, Optional: true, Repeated: true}},
+		Examples: []string{"sheep vdi restore vm1 full.bak changes.bak"}}
 }
 
 func (s *shell) vdiRestore(c *cli.Context) error {

@@ -25,11 +25,12 @@ import (
 
 var nowFlag = &cli.BoolFlag{Name: "now", Usage: "make the VDI usable at once, and copy its data meanwhile; repeat the command to continue after an interruption"}
 
-func (s *shell) vdiFillCommand() *cli.Command {
-	return &cli.Command{Name: "fill", Usage: "show the restores and imports with --now that are incomplete, or give one up", ArgsUsage: "[NAME]", Action: s.vdiFill,
+func (s *shell) vdiFillCommand() *command {
+	return &command{Command: cli.Command{Name: "fill", Usage: "show the restores and imports with --now that are incomplete, or give one up", Action: s.vdiFill,
 		Flags: withAsk(forceFlag,
 			&cli.BoolFlag{Name: "give-up", Usage: "the source is lost: make reads of the missing data fail instead of wait"},
-			&cli.BoolFlag{Name: "zeros", Usage: "with --give-up: replace the missing data with zeros, permanently"})}
+			&cli.BoolFlag{Name: "zeros", Usage: "with --give-up: replace the missing data with zeros, permanently"})},
+		Topic: "Data in and out", Args: []argument{optional(vdiArg)}, Examples: []string{"sheep vdi fill", "sheep vdi fill vm1 --give-up"}}
 }
 
 func (s *shell) vdiFill(c *cli.Context) error {

@@ -13,9 +13,19 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
+
+func (s *shell) vdiSnapshotCommand() *command {
+	return &command{Command: cli.Command{Name: "snapshot", Usage: "take a snapshot of a VDI, or of several VDIs at the same moment", Action: s.vdiSnapshot, Flags: withAsk(
+		&cli.StringFlag{Name: "snapshot", Aliases: []string{"s"}, Usage: "the snapshot's `TAG`; without one it has only its number"}, verboseFlag,
+		&cli.BoolFlag{Name: "quiesce", Usage: "freeze the guest that the setting guest names; if that fails, warn and take the snapshot anyway"})},
+		Topic:    "Snapshots and clones",
+		Args:     []argument{{Name: "NAME", Help: "a VDI's name; NAME:TAG also gives the snapshot's tag", Kind: cmdline.NewSnapshot, Complete: cmdline.VDIs, Repeated: true}},
+		Examples: []string{"sheep vdi snapshot vm1:monday", "sheep vdi snapshot db db-log -s before-upgrade"}}
+}
 
 func (s *shell) vdiSnapshot(c *cli.Context) error {
 	names, err := severalNames(c)
@@ -37,6 +47,15 @@ func (s *shell) vdiSnapshot(c *cli.Context) error {
 	})
 }
 
+func (s *shell) vdiRollbackCommand() *command {
+	return &command{Command: cli.Command{Name: "rollback", Usage: "roll VDIs back to a snapshot or a time, all or none", Action: s.vdiRollback,
+		Flags: withAsk(snapshotFlag, atFlag, forceFlag,
+			&cli.BoolFlag{Name: "undo", Usage: "undo the last rollback"},
+			&cli.BoolFlag{Name: "purge", Usage: "do not keep the current contents in the trash"})},
+		Topic: "Snapshots and clones", Args: []argument{repeated(snapshotArg)}, Values: values{"snapshot": cmdline.Snapshots},
+		Examples: []string{"sheep vdi rollback vm1:monday", "sheep vdi rollback db db-log --at 14:02:30", "sheep vdi rollback vm1 --undo"}}
+}
+
 func (s *shell) vdiRollback(c *cli.Context) error {
 	r := manage.RollbackRequest{Name: c.Args().First(), Snapshot: c.String("snapshot"), Purge: c.Bool("purge")}
 	names, twice := severalNames(c)
@@ -56,6 +75,15 @@ func (s *shell) vdiRollback(c *cli.Context) error {
 		return snapshotMissing(r.Name, "sheep vdi rollback: name a snapshot of "+r.Name+" with -s")
 	}
 	return perform(s, c, fmt.Sprintf("Failed to roll back VDI %s to snapshot %s", r.Name, r.Snapshot), (*manage.Client).RollBack, r)
+}
+
+func (s *shell) vdiDeleteCommand() *command {
+	return &command{Command: cli.Command{Name: "delete", Usage: "delete VDIs, or one snapshot of each", Action: s.vdiDelete, Flags: withAsk(snapshotFlag, forceFlag,
+		&cli.BoolFlag{Name: "with-snapshots", Usage: "also delete all its snapshots, which otherwise stay"},
+		&cli.BoolFlag{Name: "purge", Usage: "destroy it at once, or remove it from the trash"}, itemFlag)},
+		Topic: "Basics", Args: []argument{{Name: "NAME", Help: "a VDI's name", Kind: cmdline.OwnTag, Complete: cmdline.VDIs, Repeated: true}},
+		Values:   values{"snapshot": cmdline.Snapshots},
+		Examples: []string{"sheep vdi delete vm1:monday", "sheep vdi delete vm1 --with-snapshots", "sheep vdi delete scratch --purge"}}
 }
 
 func (s *shell) vdiDelete(c *cli.Context) error {
@@ -94,7 +122,7 @@ func (s *shell) deleteOne(c *cli.Context, r manage.DeleteRequest) error {
 	if d.Remains != nil && err == nil && c.Bool("raw") && !s.dog { // zfs destroy -r takes the snapshots along
 		fmt.Fprintln(s.err, "Warning: -r stands for --raw, not for --with-snapshots.")
 	}
-	return s.explainMissing(c, err, r.Snapshot, r.Name)
+	return s.explainMissing(c, err, cmdline.OwnTag, r.Snapshot, r.Name)
 }
 
 func subject(name, snap string) string {
@@ -102,6 +130,14 @@ func subject(name, snap string) string {
 		return fmt.Sprintf("snapshot %s of VDI %s", snap, name)
 	}
 	return "VDI " + name
+}
+
+func (s *shell) vdiUndeleteCommand() *command {
+	return &command{Command: cli.Command{Name: "undelete", Usage: "bring a deleted VDI or snapshot back from the trash", Action: s.vdiUndelete,
+		Flags: withAsk(snapshotFlag, itemFlag, forceFlag,
+			&cli.StringFlag{Name: "as", Usage: "give the VDI the name `NEW`, or the snapshot that tag"})},
+		Topic: "Basics", Args: []argument{{Name: "NAME", Help: "a VDI's name", Kind: cmdline.Snapshot, Complete: cmdline.Trashed}},
+		Values: values{"snapshot": cmdline.TrashedSnapshots}, Examples: []string{"sheep vdi undelete vm1", "sheep vdi undelete vm1 --as vm1-old", "sheep vdi undelete vm1:monday"}}
 }
 
 func (s *shell) vdiUndelete(c *cli.Context) error {

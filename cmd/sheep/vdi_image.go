@@ -12,11 +12,24 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vdi/image"
 	"github.com/sheepdog-go/sheepdog/vdi/sheepdog"
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
 )
+
+func (s *shell) vdiImportCommand() *command {
+	return &command{Command: cli.Command{Name: "import", Usage: "create a VDI from a disk image: a file, an NBD export, a VDI of the original Sheepdog, or - for stdin",
+		Action: s.vdiImport, Flags: withKey(encryptFlag,
+			formatFlag("detected from the content"),
+			&cli.BoolFlag{Name: "other-files", Usage: "also read the files that the image refers to, such as its backing file"}, copiesFlag, compressFlag, classFlag,
+			nowFlag, importBandwidthFlag, sameDataFlag)},
+		Topic: "Data in and out",
+		Args: []argument{{Name: "SOURCE", Help: "an image file, which may be compressed, an nbd:// or sheepdog:// address, or - for stdin", Complete: cmdline.Files},
+			{Name: "NAME", Help: "the new VDI's name", Complete: cmdline.Nothing}}, OwnCount: true, Values: values{"format": imageFormats},
+		Examples: []string{"sheep vdi import debian.qcow2 debian", "sheep vdi import nbd://helper/disk vm1 --now"}}
+}
 
 func (s *shell) vdiImport(c *cli.Context) error {
 	for _, flag := range []string{importBandwidthFlag.Name, sameDataFlag.Name} {
@@ -100,6 +113,10 @@ func (s *shell) importImage(c *cli.Context, from, name string, keep redundancy) 
 	})
 }
 
+func formatFlag(normal string) cli.Flag {
+	return &cli.StringFlag{Name: "format", DefaultText: normal, Usage: "the image's `FORMAT`: raw, qcow2, vmdk, vhd, vhdx or vdi"}
+}
+
 func formatOption(c *cli.Context) error {
 	if format := c.String("format"); c.IsSet("format") {
 		if err := image.CheckFormat(format); err != nil {
@@ -107,6 +124,14 @@ func formatOption(c *cli.Context) error {
 		}
 	}
 	return nil
+}
+
+func (s *shell) vdiExportCommand() *command {
+	return &command{Command: cli.Command{Name: "export", Usage: "write a VDI or a snapshot to a disk image: a new file, a block device, an NBD export, or - for stdout",
+		ArgsUsage: "NAME[:SNAP] TARGET", Action: s.vdiExport, Flags: withKey(atFlag, forceFlag, formatFlag("by the file's extension, else raw"))},
+		Topic:  "Data in and out",
+		Args:   []argument{exportArg, {Name: "TARGET", Help: "a new image file, a block device, an nbd:// address, or - for stdout", Complete: cmdline.Files}},
+		Values: values{"format": imageFormats}, Examples: []string{"sheep vdi export vm1:monday vm1.qcow2"}}
 }
 
 func (s *shell) vdiExport(c *cli.Context) error {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
@@ -46,6 +47,12 @@ const (
 	snapshotsShown = 3
 	itemsShown     = 4
 )
+
+func (s *shell) vdiInfoCommand() *command {
+	return &command{Command: cli.Command{Name: "info", Usage: "show one VDI: its size, health, users, settings, snapshots and backup, and how to attach it",
+		Flags: withAsk(snapshotFlag), Action: s.vdiInfo},
+		Topic: "Basics", Args: []argument{snapshotArg}, Values: values{"snapshot": cmdline.Snapshots}, Examples: []string{"sheep vdi info vm1", "sheep vdi info vm1 --json"}}
+}
 
 func (s *shell) vdiInfo(c *cli.Context) error {
 	name, nodes := c.Args().First(), givenNodes(c) // before address has chosen one of them

@@ -19,6 +19,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/nodes"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/nbd"
@@ -31,26 +32,6 @@ const (
 	connectTimeout = 15 * time.Second
 	closeTimeout   = 15 * time.Second
 )
-
-// dataCommands read and write the contents of VDIs.
-func (s *shell) dataCommands() []*cli.Command {
-	const formats = "the image's `FORMAT`: raw, qcow2, vmdk, vhd, vhdx or vdi"
-	return []*cli.Command{
-		{Name: "read", Usage: "copy a VDI's bytes to stdout", ArgsUsage: "NAME [OFFSET [LENGTH]]", Flags: withKey(snapshotFlag, atFlag), Action: s.vdiRead},
-		{Name: "write", Usage: "copy stdin to a VDI", ArgsUsage: "NAME [OFFSET [LENGTH]]", Flags: withKey(), Action: s.vdiWrite},
-		{Name: "import", Usage: "create a VDI from a disk image: a file, an NBD export, a VDI of the original Sheepdog, or - for stdin", ArgsUsage: "SOURCE NAME", Action: s.vdiImport, Flags: withKey(encryptFlag,
-			&cli.StringFlag{Name: "format", DefaultText: "detected from the content", Usage: formats},
-			&cli.BoolFlag{Name: "other-files", Usage: "also read the files that the image refers to, such as its backing file"}, copiesFlag, compressFlag, classFlag,
-			nowFlag, importBandwidthFlag, sameDataFlag)},
-		s.vdiFillCommand(),
-		{Name: "export", Usage: "write a VDI or a snapshot to a disk image: a new file, a block device, an NBD export, or - for stdout", ArgsUsage: "NAME[:SNAP] TARGET",
-			Action: s.vdiExport, Flags: withKey(atFlag, forceFlag, &cli.StringFlag{Name: "format", DefaultText: "by the file's extension, else raw", Usage: formats})},
-		{Name: "backup", Usage: "write one snapshot, or its changes, to a file (regular backups: sheep backup)", ArgsUsage: "NAME [FILE]", Action: s.vdiBackup, Flags: withAsk(snapshotFlag,
-			&cli.StringFlag{Name: "from", Aliases: []string{"F"}, Usage: "only the changes since snapshot `FROM`"})},
-		{Name: "restore", Usage: "restore a VDI and its snapshots from the files of vdi backup", ArgsUsage: "NAME [FILE]...", Action: s.vdiRestore, Flags: withAsk(
-			&cli.StringFlag{Name: "copies", Aliases: []string{"c"}, DefaultText: "the cluster's default", Usage: "keep `N` copies of a new VDI, or use an erasure code K:M such as 4:2"}, compressFlag, restoredClassFlag)},
-	}
-}
 
 // rangeArguments reads [OFFSET [LENGTH]]. Without a length, whole is true.
 func rangeArguments(c *cli.Context) (offset, length uint64, whole bool, err error) {
@@ -153,6 +134,13 @@ func (s *shell) find(c *cli.Context, name, snap string) (v *state.VDI, err error
 	return v, err
 }
 
+func (s *shell) vdiReadCommand() *command {
+	return &command{Command: cli.Command{Name: "read", Usage: "copy a VDI's bytes to stdout", ArgsUsage: "NAME [OFFSET [LENGTH]]", Flags: withKey(snapshotFlag, atFlag),
+		Action: s.vdiRead},
+		Topic: "Data in and out", Args: []argument{snapshotArg, optional(offsetArg), optional(lengthArg)}, Values: values{"snapshot": cmdline.Snapshots},
+		Examples: []string{"sheep vdi read vm1 0 512 | od -c"}}
+}
+
 func (s *shell) vdiRead(c *cli.Context) error {
 	offset, length, whole, err := rangeArguments(c)
 	if err != nil {
@@ -174,6 +162,11 @@ func (s *shell) vdiRead(c *cli.Context) error {
 		defer bar.end()
 		return from.WriteRange(c.Context, s.out, offset, length, func(_ string, done, total uint64) { bar.set(int64(done), int64(total)) })
 	})
+}
+
+func (s *shell) vdiWriteCommand() *command {
+	return &command{Command: cli.Command{Name: "write", Usage: "copy stdin to a VDI", ArgsUsage: "NAME [OFFSET [LENGTH]]", Flags: withKey(), Action: s.vdiWrite},
+		Topic: "Data in and out", Args: []argument{vdiArg, optional(offsetArg), optional(lengthArg)}, Examples: []string{"sheep vdi write vm1 <disk.img"}}
 }
 
 func (s *shell) vdiWrite(c *cli.Context) error {

@@ -101,6 +101,14 @@ func findKey(c *cli.Context, v *state.VDI) (*crypt.Key, *crypt.DataKey, error) {
 	return key, data, nil
 }
 
+func (s *shell) vdiChangeKeyCommand() *command {
+	return &command{Command: cli.Command{Name: "change-key", Usage: "change the key of an encrypted VDI and its snapshots, also while it is in use", Action: s.vdiChangeKey,
+		Flags: withKey(
+			&cli.StringFlag{Name: "new-key-file", TakesFile: true, Usage: "`PATH` of the new key"},
+			&cli.StringFlag{Name: "new-key-command", Usage: "a shell `COMMAND` that prints the new key"})},
+		Topic: "Storage and encryption", Args: []argument{vdiArg}, Examples: []string{"sheep vdi change-key vm1 --key-file old.key --new-key-file new.key"}}
+}
+
 func (s *shell) vdiChangeKey(c *cli.Context) error {
 	fresh, err := cliflags.NamedKey(c, "new-")
 	if err != nil {

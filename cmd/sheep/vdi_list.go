@@ -15,6 +15,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
@@ -77,6 +78,13 @@ func (r *vdiRow) layout() string {
 	return strings.TrimSpace(from + " -> " + to + " " + cmp.Or(r.NextClass, r.Class))
 }
 
+func (s *shell) vdiListCommand() *command {
+	return &command{Command: cli.Command{Name: "list", Usage: "list VDIs and snapshots", Action: s.vdiList, Flags: withAsk(
+		&cli.BoolFlag{Name: "trash", Usage: "list the trash instead"}, minutelyFlag)},
+		Topic: "Basics", Args: []argument{{Name: "NAME", Help: "a VDI's name, NAME:TAG, or a pattern such as 'web-*'", Kind: cmdline.VDI, Complete: cmdline.VDIs, Optional: true}},
+		Examples: []string{"sheep vdi list", "sheep vdi list vm1 --json", "sheep vdi list 'web-*'", "sheep vdi list --trash"}}
+}
+
 func (s *shell) vdiList(c *cli.Context) error { return s.listVDIs(c, s.printVDIs) }
 
 // listVDIs fetches the rows of `vdi list` and shows them.
@@ -137,7 +145,7 @@ func (s *shell) listVDIs(c *cli.Context, show func(output.Style, []vdiRow) error
 		if len(rows)+hidden == 0 && name != "" && style(c) == output.Text && !s.dog {
 			// Scripts test for a VDI by an empty list, so this is no failure.
 			if _, missing := manage.Lookup(m, name, tag); errors.Is(missing, fs.ErrNotExist) {
-				fmt.Fprintln(s.err, s.explainMissing(c, missing, tag, name))
+				fmt.Fprintln(s.err, s.explainMissing(c, missing, cmdline.VDI, tag, name))
 			}
 		}
 		return err

@@ -14,6 +14,15 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
+func (s *shell) vdiLockCommand() *command {
+	return &command{Command: cli.Command{Name: "lock", Usage: "list and break the locks of clients"}, Topic: "Writers", Below: []*command{
+		{Command: cli.Command{Name: "list", Usage: "list the clients that have a VDI or a snapshot open", Flags: withAsk(), Action: s.lockList},
+			Args: []argument{optional(vdiArg)}, Examples: []string{"sheep vdi lock list"}},
+		{Command: cli.Command{Name: "unlock", Usage: "break the lock on a VDI; its client gets I/O errors", Flags: withAsk(forceFlag), Action: s.lockUnlock},
+			Args: []argument{vdiArg}, Examples: []string{"sheep vdi lock unlock vm1"}},
+	}}
+}
+
 func (s *shell) lockList(c *cli.Context) error {
 	locks, err := call(s, c, "", (*manage.Client).ListLocks, struct{}{})
 	if err != nil {
@@ -94,6 +103,16 @@ func lockAccess(l manage.Lock) string {
 func (s *shell) lockUnlock(c *cli.Context) error {
 	r := manage.VDIRequest{Name: c.Args().First()}
 	return perform(s, c, "Failed to unlock VDI "+r.Name, (*manage.Client).UnlockVDI, r)
+}
+
+func (s *shell) vdiHandoverCommand() *command {
+	return &command{Command: cli.Command{Name: "handover", Usage: "let a second client take a VDI over with its first write, for a live migration", Action: s.vdiHandover,
+		Flags: withAsk(
+			&cli.StringFlag{Name: "to", DefaultText: "any", Usage: "only a client on `HOST`"},
+			&cli.DurationFlag{Name: "for", Value: manage.DefaultHandoverTime, Usage: "how long the client may take to open the VDI"},
+			&cli.BoolFlag{Name: "read-only", Usage: "the guest only reads the VDI, so other programs on its new host may write it"},
+			&cli.BoolFlag{Name: "cancel", Usage: "cancel the handover; a client that has opened the VDI for it becomes read-only"})},
+		Topic: "Writers", Args: []argument{vdiArg}, Examples: []string{"sheep vdi handover vm1 --to host2"}}
 }
 
 func (s *shell) vdiHandover(c *cli.Context) error {

@@ -26,31 +26,22 @@ const (
 	hintTimeout = 10 * time.Second
 )
 
-// namesVDIs reports whether the arguments NAME of a command are VDIs that exist in the cluster.
-func namesVDIs(command string) bool {
-	group, verb, _ := strings.Cut(command, " ")
-	return (group == "vdi" || group == "nvme") && !slices.Contains([]string{"create", "import", "restore"}, verb)
-}
-
 // splitSnapshots turns NAME:TAG into NAME -s TAG, for the commands that have that flag.
 func splitSnapshots(l *cmdline.Line) error {
-	if !namesVDIs(l.Path) {
-		return nil
-	}
 	var tags []string
-	takesSnapshot := slices.ContainsFunc(l.Command.Flags, func(f cli.Flag) bool { return f.Names()[0] == "snapshot" })
 	_, flagged := l.Values["snapshot"]
 	for i, arg := range l.Args {
+		kind := l.Command.Arg(i).Kind
 		switch name, tag, tagged := strings.Cut(arg, ":"); {
-		case cmdline.Name(l.Command, i) != "NAME":
+		case !kind.NamesVDI():
 		case len(arg) > argumentBytesMax:
 			return errors.New("the name is longer than 255 bytes")
-		case !takesSnapshot:
+		case kind == cmdline.VDI:
 		case tagged && (name == "" || tag == ""): // an empty variable must not select the VDI itself
 			return fmt.Errorf("'%s' is not NAME:TAG", arg)
 		case tagged && flagged:
 			return fmt.Errorf("%s names a snapshot already: leave out -s", arg)
-		case l.Path != "vdi delete": // which takes another tag with each name
+		case kind != cmdline.OwnTag:
 			l.Args[i], tags = name, append(tags, tag)
 		}
 	}
@@ -63,17 +54,15 @@ func splitSnapshots(l *cmdline.Line) error {
 	return nil
 }
 
-// explaining passes an action's error through explainMissing.
-func (s *shell) explaining(action cli.ActionFunc) cli.ActionFunc {
-	return func(c *cli.Context) error {
-		var names []string
-		for i, arg := range c.Args().Slice() {
-			if cmdline.Name(c.Command, i) == "NAME" {
-				names = append(names, arg)
-			}
+// explainArguments passes an action's error through explainMissing.
+func (s *shell) explainArguments(c *cli.Context, cmd *command, err error) error {
+	var names []string
+	for i, arg := range c.Args().Slice() {
+		if kind := cmd.Arg(i).Kind; kind.NamesVDI() && kind != cmdline.OwnTag {
+			names = append(names, arg)
 		}
-		return s.explainMissing(c, action(c), c.String("snapshot"), names...)
 	}
+	return s.explainMissing(c, err, cmd.Arg(0).Kind, c.String("snapshot"), names...)
 }
 
 // notFound matches the ways in which nodes report a missing VDI or snapshot. Some are results of
@@ -82,8 +71,8 @@ var notFound = regexp.MustCompile(`No VDI found|there is no VDI "|Failed to find
 
 // explainMissing gives a missing VDI or snapshot one message, whichever operation has noticed it.
 // It returns other errors as they are.
-func (s *shell) explainMissing(c *cli.Context, err error, snap string, names ...string) error {
-	if s.dog || !errors.Is(err, fs.ErrNotExist) || !notFound.MatchString(err.Error()) {
+func (s *shell) explainMissing(c *cli.Context, err error, kind cmdline.Kind, snap string, names ...string) error {
+	if s.dog || len(names) == 0 || !errors.Is(err, fs.ErrNotExist) || !notFound.MatchString(err.Error()) {
 		return err
 	}
 	m := s.mapForHints(c)
@@ -92,7 +81,7 @@ func (s *shell) explainMissing(c *cli.Context, err error, snap string, names ...
 	}
 	for i, arg := range names {
 		name, tag, _ := strings.Cut(arg, ":")
-		if tag = cmp.Or(tag, snap); c.Command.Name == "snapshot" { // its tag is new
+		if tag = cmp.Or(tag, snap); kind == cmdline.NewSnapshot {
 			tag = ""
 		}
 		_, missing := manage.Lookup(m, name, tag)
@@ -102,9 +91,9 @@ func (s *shell) explainMissing(c *cli.Context, err error, snap string, names ...
 			continue
 		}
 		hint := whereIs(m, name, tag)
-		if c.Command.Name == "snapshot" && i == 0 && len(names) > 1 {
+		if kind == cmdline.NewSnapshot && i == 0 && len(names) > 1 {
 			hint = cmp.Or(habitOf("snap", name), hint)
-		} else if c.Command.Name == "snapshot" && len(names) == 2 && snap == "" {
+		} else if kind == cmdline.NewSnapshot && len(names) == 2 && snap == "" {
 			hint = cmp.Or(hint, "; to give a tag, write "+state.Quote(names[0]+":"+name))
 		}
 		return accessOf(c).Direct(fmt.Errorf("%w%s", missing, hint))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 )
 
@@ -27,6 +28,12 @@ type objectRow struct {
 	InSync  []string `json:"inSync"`
 	Target  []string `json:"target"`
 	Holders []string `json:"holders,omitempty"` // of its shards, by position
+}
+
+func (s *shell) vdiObjectCommand() *command {
+	return &command{Command: cli.Command{Name: "object", Usage: "show which nodes hold a VDI's objects", Action: s.vdiObject, Flags: withAsk(snapshotFlag,
+		&cli.Int64Flag{Name: "index", Aliases: []string{"i"}, Value: -1, Usage: "only the object with this `INDEX`"})},
+		Topic: "Storage and encryption", Args: []argument{snapshotArg}, Values: values{"snapshot": cmdline.Snapshots}, Examples: []string{"sheep vdi object vm1 --index 0"}}
 }
 
 func (s *shell) vdiObject(c *cli.Context) error {

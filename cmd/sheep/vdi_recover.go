@@ -10,13 +10,16 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/internal/aside"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/vdi"
 )
 
-func (s *shell) vdiRecoverCommand() *cli.Command {
-	return &cli.Command{Name: "recover", Usage: "replace unreadable blocks with older ones that a node has set aside", ArgsUsage: "NAME DIR",
-		Flags: withAsk(forceFlag), Action: s.vdiRecover}
+func (s *shell) vdiRecoverCommand() *command {
+	return &command{Command: cli.Command{Name: "recover", Usage: "replace unreadable blocks with older ones that a node has set aside", Flags: withAsk(forceFlag),
+		Action: s.vdiRecover},
+		Topic: "Other", Args: []argument{vdiArg, {Name: "DIR", Help: "the directory that the finding blocks-set-aside names", Complete: cmdline.Dirs}},
+		Examples: []string{"sheep vdi recover vm1 /var/lib/sheepdog/aside"}}
 }
 
 func (s *shell) vdiRecover(c *cli.Context) error {

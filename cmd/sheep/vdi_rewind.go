@@ -65,6 +65,11 @@ func (s *shell) rollBackGroup(c *cli.Context, r manage.GroupRollbackRequest) err
 	return err
 }
 
+func (s *shell) vdiHistoryCommand() *command {
+	return &command{Command: cli.Command{Name: "history", Usage: "list all snapshots of a VDI, with how much changed between them", Flags: withAsk(), Action: s.vdiHistory},
+		Topic: "Other", Args: []argument{vdiArg}, Examples: []string{"sheep vdi history db"}}
+}
+
 func (s *shell) vdiHistory(c *cli.Context) error {
 	name := c.Args().First()
 	return s.manage(c, "Failed to show the history of VDI "+name, func(ctx context.Context, m *manage.Client) error {

@@ -12,39 +12,10 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/plain"
 )
-
-// propertyCommands show and change what belongs to a VDI besides its contents.
-func (s *shell) propertyCommands() []*cli.Command {
-	return []*cli.Command{
-		{Name: "object", Usage: "show which nodes hold a VDI's objects", ArgsUsage: "NAME", Action: s.vdiObject, Flags: withAsk(snapshotFlag,
-			&cli.Int64Flag{Name: "index", Aliases: []string{"i"}, Value: -1, Usage: "only the object with this `INDEX`"})},
-		{Name: "alter-copy", Usage: "change the number of copies, the code, the compression or the drive class of a VDI, its snapshots and their clones, also while they are in use",
-			ArgsUsage: "NAME", Action: s.alterCopy(false), Flags: withAsk(copiesFlagOr("unchanged"), compressFlag, newClassFlag, forceFlag,
-				&cli.BoolFlag{Name: "alone", Usage: "refuse if other VDIs share its data, and would change with it"},
-				&cli.BoolFlag{Name: "no-wait", Usage: "return at once; the cluster continues by itself"})},
-		{Name: "compact", Usage: "compress and encode the data of a VDI, its snapshots and their clones now, and wait for that", ArgsUsage: "NAME", Flags: withAsk(), Action: s.vdiCompact},
-		{Name: "handover", Usage: "let a second client take a VDI over with its first write, for a live migration", ArgsUsage: "NAME", Action: s.vdiHandover, Flags: withAsk(
-			&cli.StringFlag{Name: "to", DefaultText: "any", Usage: "only a client on `HOST`"},
-			&cli.DurationFlag{Name: "for", Value: manage.DefaultHandoverTime, Usage: "how long the client may take to open the VDI"},
-			&cli.BoolFlag{Name: "read-only", Usage: "the guest only reads the VDI, so other programs on its new host may write it"},
-			&cli.BoolFlag{Name: "cancel", Usage: "cancel the handover; a client that has opened the VDI for it becomes read-only"})},
-		{Name: "change-key", Usage: "change the key of an encrypted VDI and its snapshots, also while it is in use", ArgsUsage: "NAME", Action: s.vdiChangeKey, Flags: withKey(
-			&cli.StringFlag{Name: "new-key-file", Usage: "`PATH` of the new key"},
-			&cli.StringFlag{Name: "new-key-command", Usage: "a shell `COMMAND` that prints the new key"})},
-		{Name: "lock", Usage: "list and break the locks of clients", Subcommands: []*cli.Command{
-			{Name: "list", Usage: "list the clients that have a VDI or a snapshot open", ArgsUsage: "[NAME]", Flags: withAsk(), Action: s.lockList},
-			{Name: "unlock", Usage: "break the lock on a VDI; its client gets I/O errors", ArgsUsage: "NAME", Flags: withAsk(forceFlag), Action: s.lockUnlock},
-		}},
-		{Name: "set", Usage: "change or list a VDI's settings", ArgsUsage: "NAME [KEY=VALUE]...", Description: diskSettingsHelp(), Flags: withAsk(), Action: s.vdiSet},
-		{Name: "setattr", Usage: "set a custom attribute on a VDI; without VALUE, read it from stdin", ArgsUsage: "NAME KEY [VALUE]", Action: s.vdiSetattr, Flags: withAsk(
-			&cli.BoolFlag{Name: "exclusive", Aliases: []string{"x"}, Usage: "fail if the VDI has that attribute already"},
-			&cli.BoolFlag{Name: "delete", Aliases: []string{"d"}, Usage: "delete the attribute"})},
-		{Name: "getattr", Usage: "print a custom attribute of a VDI", ArgsUsage: "NAME KEY", Flags: withAsk(), Action: s.vdiGetattr},
-	}
-}
 
 // diskSettingsHelp is what `vdi set -h` says of keys and values.
 func diskSettingsHelp() string {
@@ -53,6 +24,15 @@ func diskSettingsHelp() string {
 		text += fmt.Sprintf("\n%s: %s", d.Key, d.Help)
 	}
 	return text
+}
+
+func (s *shell) vdiSetCommand() *command {
+	return &command{Command: cli.Command{Name: "set", Usage: "change or list a VDI's settings", ArgsUsage: "NAME [KEY=VALUE]...", Description: diskSettingsHelp(),
+		Flags: withAsk(), Action: s.vdiSet},
+		Topic: "Basics",
+		Args: []argument{vdiArg,
+			{Name: "KEY", Help: "one of the settings above, with = and its value", Kind: cmdline.Size, Complete: cmdline.Source{Words: diskSettingKeys}, Optional: true, Repeated: true}},
+		Examples: []string{"sheep vdi set vm1 iops=500 bandwidth=100M", "sheep vdi set vm1 iops=", "sheep vdi set vm1 protected=true"}}
 }
 
 func (s *shell) vdiSet(c *cli.Context) error {
@@ -117,6 +97,14 @@ func ceilingsText(m *state.Map, v *state.VDI) string {
 	return manage.TermsText(ceilings)
 }
 
+func (s *shell) vdiSetattrCommand() *command {
+	return &command{Command: cli.Command{Name: "setattr", Usage: "set a custom attribute on a VDI; without VALUE, read it from stdin", Action: s.vdiSetattr, Flags: withAsk(
+		&cli.BoolFlag{Name: "exclusive", Aliases: []string{"x"}, Usage: "fail if the VDI has that attribute already"},
+		&cli.BoolFlag{Name: "delete", Aliases: []string{"d"}, Usage: "delete the attribute"})},
+		Topic: "Custom attributes", Args: []argument{vdiArg, attributeArg, {Name: "VALUE", Help: "the attribute's value", Complete: cmdline.Nothing, Optional: true}},
+		Examples: []string{"sheep vdi setattr vm1 owner alice"}}
+}
+
 func (s *shell) vdiSetattr(c *cli.Context) (err error) {
 	r := manage.SetAttributeRequest{Name: c.Args().Get(0), Key: c.Args().Get(1), Exclusive: c.Bool("exclusive")}
 	what := "Failed to change attributes of VDI " + r.Name
@@ -138,6 +126,11 @@ func (s *shell) vdiSetattr(c *cli.Context) (err error) {
 	return perform(s, c, what, (*manage.Client).SetAttribute, r)
 }
 
+func (s *shell) vdiGetattrCommand() *command {
+	return &command{Command: cli.Command{Name: "getattr", Usage: "print a custom attribute of a VDI", Flags: withAsk(), Action: s.vdiGetattr},
+		Topic: "Custom attributes", Args: []argument{vdiArg, attributeArg}, Examples: []string{"sheep vdi getattr vm1 owner"}}
+}
+
 func (s *shell) vdiGetattr(c *cli.Context) error {
 	a, err := call(s, c, "", (*manage.Client).GetAttribute, manage.AttributeRequest{Name: c.Args().Get(0), Key: c.Args().Get(1)})
 	if err == nil && style(c) == output.JSON {
@@ -149,6 +142,17 @@ func (s *shell) vdiGetattr(c *cli.Context) error {
 		s.out.WriteString(a.Value)
 	}
 	return err
+}
+
+func (s *shell) alterCopyCommand() *command {
+	return &command{Command: cli.Command{Name: "alter-copy",
+		Usage:  "change the number of copies, the code, the compression or the drive class of a VDI, its snapshots and their clones, also while they are in use",
+		Action: s.alterCopy(false), Flags: withAsk(copiesFlagOr("unchanged"), compressFlag, newClassFlag, forceFlag,
+			&cli.BoolFlag{Name: "alone", Usage: "refuse if other VDIs share its data, and would change with it"},
+			&cli.BoolFlag{Name: "no-wait", Usage: "return at once; the cluster continues by itself"})},
+		Topic: "Storage and encryption", Args: []argument{vdiArg},
+		Examples: []string{"sheep vdi alter-copy vm1 --copies 3", "sheep vdi alter-copy vm1 --compress", "sheep vdi alter-copy vm1 -c 4:2",
+			"sheep vdi alter-copy vm1 --class ssd"}}
 }
 
 // alterCopy is `vdi alter-copy`. With original, it prints what dog did.

@@ -11,16 +11,18 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/cli/output"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
-func (s *shell) vdiTopCommand() *cli.Command {
-	return &cli.Command{Name: "top", Usage: "show the busiest VDIs, and where the time of their requests goes", ArgsUsage: "[NAME]", Action: s.vdiTop,
-		Description: "The figures are means over the last six seconds.",
-		Flags: withAsk(
+func (s *shell) vdiTopCommand() *command {
+	return &command{Command: cli.Command{Name: "top", Usage: "show the busiest VDIs, and where the time of their requests goes", Action: s.vdiTop,
+		Description: "The figures are means over the last six seconds.", Flags: withAsk(
 			&cli.StringFlag{Name: "sort", Value: "requests", Usage: "order them by this `KEY`: requests, bytes or latency"},
-			&cli.IntFlag{Name: "limit", Aliases: []string{"n"}, Value: 20, Usage: "show at most `N` VDIs; 0 shows all"})}
+			&cli.IntFlag{Name: "limit", Aliases: []string{"n"}, Value: 20, Usage: "show at most `N` VDIs; 0 shows all"})},
+		Topic: "Other", Args: []argument{optional(vdiArg)}, Values: values{"sort": cmdline.OneOf("requests", "bytes", "latency")},
+		Examples: []string{"sheep vdi top", "sheep vdi top --sort latency -n 5", "sheep vdi top vm1 --json"}}
 }
 
 func (s *shell) vdiTop(c *cli.Context) error {

@@ -86,6 +86,11 @@ func (s *shell) withMap(c *cli.Context, f func(m *state.Map) error) error {
 	})
 }
 
+func (s *shell) vdiTreeCommand() *command {
+	return &command{Command: cli.Command{Name: "tree", Usage: "show the ancestry of VDIs and snapshots", Flags: withAsk(minutelyFlag), Action: s.vdiTree},
+		Topic: "Snapshots and clones", Examples: []string{"sheep vdi tree"}}
+}
+
 func (s *shell) vdiTree(c *cli.Context) error { return s.treeOf(c, nodeLabel) }
 
 func (s *shell) treeOf(c *cli.Context, label func(*state.VDI) string) error {
@@ -162,6 +167,11 @@ func originalLabel(v *state.VDI) string {
 		return "(you are here)"
 	}
 	return "[" + units.Minute(bornAt(v)) + "]"
+}
+
+func (s *shell) vdiGraphCommand() *command {
+	return &command{Command: cli.Command{Name: "graph", Usage: "print the ancestry for Graphviz: sheep vdi graph | dot -Tsvg", Flags: withAsk(minutelyFlag), Action: s.vdiGraph},
+		Topic: "Snapshots and clones", Examples: []string{"sheep vdi graph | dot -Tsvg >disks.svg"}}
 }
 
 func (s *shell) vdiGraph(c *cli.Context) error {

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/libvirt"
 	"github.com/sheepdog-go/sheepdog/internal/plain"
 )
@@ -38,10 +39,12 @@ const (
 
 var virtioTarget = regexp.MustCompile(`^vd[a-z]{1,3}$`)
 
-func (s *shell) vdiXMLCommand() *cli.Command {
-	return &cli.Command{Name: "xml", Usage: "print the disk element with which a libvirt guest uses a VDI", ArgsUsage: "NAME", Action: s.vdiXML, Flags: withAsk(snapshotFlag,
+func (s *shell) vdiXMLCommand() *command {
+	return &command{Command: cli.Command{Name: "xml", Usage: "print the disk element with which a libvirt guest uses a VDI", Action: s.vdiXML, Flags: withAsk(snapshotFlag,
 		&cli.StringFlag{Name: "target", Value: "vda", Usage: "the disk's `NAME` in the guest's definition"},
-		&cli.BoolFlag{Name: "vhost-user", Usage: "use vhost-user instead of NBD; the guest needs shared memory"})}
+		&cli.BoolFlag{Name: "vhost-user", Usage: "use vhost-user instead of NBD; the guest needs shared memory"})},
+		Topic: "Basics", Args: []argument{snapshotArg}, Values: values{"snapshot": cmdline.Snapshots},
+		Examples: []string{"sheep vdi xml vm1", "sheep vdi xml data --target vdb --vhost-user"}}
 }
 
 func (s *shell) vdiXML(c *cli.Context) error {

@@ -22,16 +22,16 @@ import (
 
 const watchRepeatMin = time.Minute
 
-func (s *shell) watchCommand() *cli.Command {
-	return &cli.Command{Name: "watch", Usage: "run a program whenever the cluster's findings change", ArgsUsage: "[ARG]...", Action: s.clusterWatch,
+func (s *shell) watchCommand() *command {
+	return &command{Command: cli.Command{Name: "watch", Usage: "run a program whenever the cluster's findings change", Action: s.clusterWatch,
 		Description: "It keeps running. The program gets a report on its standard input, as JSON with --json. " +
-			"If it fails or takes more than a minute, it is run again with the newest findings.",
-		Flags: withAsk(
-			&cli.StringFlag{Name: cmdline.ExecFlag, Usage: "the `PROGRAM` to run; all words after it are its arguments, so give this option last"},
+			"If it fails or takes more than a minute, it is run again with the newest findings.", Flags: withAsk(
+			&cli.StringFlag{Name: cmdline.ExecFlag, TakesFile: true, Usage: "the `PROGRAM` to run; all words after it are its arguments, so give this option last"},
 			&cli.DurationFlag{Name: "repeat", DefaultText: "never", Usage: "also report after this `INTERVAL` without a change, such as 24h"},
 			&cli.DurationFlag{Name: "settle", Value: watch.DefaultSettle, Usage: "report a change once it has lasted for this `DURATION`"},
-			&cli.StringFlag{Name: "state", DefaultText: "in ~/.local/state/sheepdog", Usage: "remember the last report in `FILE`"},
-		)}
+			&cli.StringFlag{Name: "state", TakesFile: true, DefaultText: "in ~/.local/state/sheepdog", Usage: "remember the last report in `FILE`"})},
+		Topic: "Health", Args: []argument{{Name: "ARG", Help: "an argument of the program, passed as given", Complete: cmdline.Files, Optional: true, Repeated: true}},
+		Examples: []string{"sheep cluster watch --exec logger -t sheepdog", "sheep cluster watch --repeat 24h --exec mail -s Sheepdog root"}}
 }
 
 func (s *shell) clusterWatch(c *cli.Context) error {

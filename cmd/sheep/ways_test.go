@@ -421,7 +421,7 @@ func TestEveryClusterCommandHasARoute(t *testing.T) {
 		}
 	}
 	unused := maps.Clone(routeOf)
-	for path, c := range cmdline.Commands(new(shell).app()) {
+	for path, c := range cmdline.Commands(new(shell).app("sheep")) {
 		remote := slices.ContainsFunc(c.Flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), "address") })
 		if !remote || strings.HasPrefix(path, "backup ") { // backups move contents
 			continue

@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 )
 
 // nodeWeight reads --vnodes and --witness.
@@ -20,6 +21,15 @@ func nodeWeight(c *cli.Context) (int, error) {
 		return 0, usagef("sheep daemon: a witness stores no data: leave out --witness or --vnodes")
 	}
 	return 0, nil
+}
+
+func (s *shell) clusterFormatCommand() *command {
+	return &command{Command: cli.Command{Name: "format", Usage: "create a cluster from the nodes that have found each other", Action: s.formatOrPropose, Flags: withAsk(
+		copiesFlagOr("3"), compressFlag,
+		&cli.IntFlag{Name: "min-copies", DefaultText: "1 for 1 or 2 copies, else 2", Usage: "writes wait while fewer than `N` copies are in sync"},
+		&cli.IntFlag{Name: "pgs", DefaultText: "2048", Usage: "number of placement groups, a power of two; it cannot be changed later"},
+		authorityFlag(), forceFlag)},
+		Topic: "Setup", Values: values{"authority": cmdline.Dirs}, Examples: []string{"sheep cluster format --copies 3"}}
 }
 
 // formatOrPropose is clusterFormat, but proposes two copies for two nodes and a witness. It never

@@ -18,7 +18,7 @@ var ErrPlain = errors.New("a key was given, but the VDI is not encrypted: leave 
 // Key returns the options.
 func Key() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "key-file", Usage: "for encrypted VDIs: `PATH` of the key, or of a directory of keys"},
+		&cli.StringFlag{Name: "key-file", TakesFile: true, Usage: "for encrypted VDIs: `PATH` of the key, or of a directory of keys"},
 		&cli.StringFlag{Name: "key-command", Usage: "for encrypted VDIs: a shell `COMMAND` that prints the key of $SHEEP_VDI"},
 	}
 }

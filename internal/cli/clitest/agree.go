@@ -49,12 +49,12 @@ func (p Program) Agree(t *testing.T) {
 		}
 		_, examples, _ := strings.Cut(help, "EXAMPLES:\n")
 		if examples == "" {
-			t.Errorf("%s: give it an example in guide.go", name)
+			t.Errorf("%s: give it an example", name)
 		}
-		for _, arg := range cmdline.Names(c) {
-			m := regexp.MustCompile(`(?m)^   ` + arg + `  +(\S.*)`).FindStringSubmatch(help)
-			if m == nil || !strings.Contains(man, arg+"\n"+m[1]) {
-				t.Errorf("%s: explain the argument %q in guide.go", name, arg)
+		for _, arg := range c.Args {
+			m := regexp.MustCompile(`(?m)^   ` + arg.Name + `  +(\S.*)`).FindStringSubmatch(help)
+			if m == nil || !strings.Contains(man, arg.Name+"\n"+m[1]) {
+				t.Errorf("%s: explain the argument %q", name, arg.Name)
 			}
 		}
 		for line := range strings.Lines(examples) {
@@ -91,6 +91,5 @@ func (p Program) accepts(path, example string) bool {
 	l := cmdline.Parse(app, line[1:])
 	app.Action = func(*cli.Context) error { return nil }
 	l.Command.Action = app.Action
-	surplus := len(l.Args) > 0 && cmdline.Name(l.Command, len(l.Args)-1) == ""
-	return l.Path == path && !surplus && app.Run(cmdline.Reorder(app, line)) == nil
+	return l.Path == path && (len(l.Args) == 0 && path == "" || l.Command.Takes(len(l.Args))) && app.Run(cmdline.Reorder(app, line)) == nil
 }

@@ -6,6 +6,8 @@ import (
 	"unicode"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
 // ExecFlag names a program. It ends the flags: all words after its value are that program's.
@@ -13,7 +15,7 @@ const ExecFlag = "exec"
 
 // Line is a command line, taken apart.
 type Line struct {
-	Command *cli.Command      // the last command that it names; without one, the program
+	Command *Command          // the last command that it names; without one, the program
 	Path    string            // of that command, without aliases: "vdi list"
 	Args    []string          // the words that are neither commands nor flags
 	Values  map[string]string // of the flags that have one, by their long names
@@ -41,7 +43,7 @@ func Parse(app *cli.App, words []string) *Line {
 			l.Args = append(l.Args, word)
 		case word == "--":
 			l.Dashed = true
-		case Name(l.Command, len(l.Args)) == "SIZE" && len(word) > 1 && word[0] == '-' && unicode.IsDigit(rune(word[1])):
+		case l.Command.Arg(len(l.Args)).Kind == Size && len(word) > 1 && word[0] == '-' && unicode.IsDigit(rune(word[1])):
 			l.Args = append(l.Args, word) // a relative size
 		case len(word) > 1 && word[0] == '-':
 			all := visible(known, commands)
@@ -49,7 +51,7 @@ func Parse(app *cli.App, words []string) *Line {
 				l.addFlag(all, part)
 			}
 		default:
-			if c := find(commands, word); c != nil {
+			if c := l.Command.Find(word); c != nil && commands != nil {
 				l.Command, l.Path = c, Join(l.Path, c.Name)
 				commands, known = c.Subcommands, append(slices.Clip(known), c.Flags...)
 				continue
@@ -99,13 +101,13 @@ func (l *Line) Words() []string {
 	return append(words, l.Args...)
 }
 
-func find(commands []*cli.Command, name string) *cli.Command {
-	for _, c := range commands {
-		if c.HasName(name) {
-			return c
+// JoinSizes makes one argument of a size that was typed as two words: 10 GiB.
+func (l *Line) JoinSizes() {
+	for i := 0; i+1 < len(l.Args); i++ {
+		if l.Command.Arg(i).Kind == Size && units.IsUnit(l.Args[i+1]) {
+			l.Args = slices.Replace(l.Args, i, i+2, l.Args[i]+" "+l.Args[i+1])
 		}
 	}
-	return nil
 }
 
 // visible is what a flag may be at this place: a flag of the commands so far, or one of any command

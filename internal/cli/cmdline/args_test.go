@@ -11,16 +11,16 @@ func testApp() *cli.App {
 	address := &cli.StringFlag{Name: "address", Aliases: []string{"a"}}
 	raw := &cli.BoolFlag{Name: "raw", Aliases: []string{"r"}}
 	verbose := &cli.BoolFlag{Name: "verbose", Aliases: []string{"v"}}
-	leaf := func(name string, extra ...cli.Flag) *cli.Command {
-		return &cli.Command{Name: name, Flags: append([]cli.Flag{address, raw, verbose}, extra...)}
+	leaf := func(name string, extra ...cli.Flag) *Command {
+		return &Command{Command: cli.Command{Name: name, Flags: append([]cli.Flag{address, raw, verbose}, extra...)}}
 	}
-	return &cli.App{Name: "sheep", Commands: []*cli.Command{
-		{Name: "vdi", Subcommands: []*cli.Command{
+	return Build(&cli.App{}, &Command{Below: []*Command{
+		{Command: cli.Command{Name: "vdi"}, Below: []*Command{
 			leaf("snapshot", &cli.StringFlag{Name: "snapshot", Aliases: []string{"s"}}),
 			leaf("create", &cli.IntFlag{Name: "copies", Aliases: []string{"c"}}),
 			leaf("list"),
 		}},
-	}}
+	}}, nil)
 }
 
 func TestReorder(t *testing.T) {

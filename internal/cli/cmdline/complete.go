@@ -30,17 +30,17 @@ const (
 // Word is one completion.
 type Word struct{ Text, About string }
 
-// Source says what an argument, or a flag's value, may be. The zero Source offers nothing.
+// Source says what an argument, or a flag's value, may be.
 type Source struct {
-	paths string // "files" or "dirs": the shell lists them
+	Paths string // "files" or "dirs": the shell lists them
 	// Words may return too many: those that do not continue the begun word are dropped.
 	Words func(ctx context.Context, l *Line, begun string) []Word
 }
 
 // Sources that the shell completes by itself.
 var (
-	Files = Source{paths: "files"}
-	Dirs  = Source{paths: "dirs"}
+	Files = Source{Paths: "files"}
+	Dirs  = Source{Paths: "dirs"}
 )
 
 // OneOf offers fixed words.
@@ -53,11 +53,11 @@ func OneOf(texts ...string) Source {
 	}}
 }
 
-// Sources is a table for Nearest. Its keys end with an argument's name or a flag's long name.
-type Sources map[string]Source
+// Nothing is for free text, such as a new name. Tests take the zero Source for an oversight.
+var Nothing = OneOf()
 
 // Complete says whether line (program name first) asks for completions, and prints them if so.
-func Complete(ctx context.Context, w io.Writer, app *cli.App, sources Sources, line []string) bool {
+func Complete(ctx context.Context, w io.Writer, app *cli.App, line []string) bool {
 	last := len(line) - 1
 	if last < 1 || line[1] != request && line[last] != oldRequest {
 		return false
@@ -72,7 +72,7 @@ func Complete(ctx context.Context, w io.Writer, app *cli.App, sources Sources, l
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	kind, words := sources.next(ctx, app, typed, begun)
+	kind, words := next(ctx, app, typed, begun)
 	if !old {
 		fmt.Fprintln(w, kind)
 	}
@@ -88,7 +88,7 @@ func Complete(ctx context.Context, w io.Writer, app *cli.App, sources Sources, l
 }
 
 // next finds the words that continue begun.
-func (s Sources) next(ctx context.Context, app *cli.App, typed []string, begun string) (kind string, words []Word) {
+func next(ctx context.Context, app *cli.App, typed []string, begun string) (kind string, words []Word) {
 	l, prefix := Parse(app, typed), ""
 	isFlag := strings.HasPrefix(begun, "-") && l.Pending == nil && !l.Dashed
 	if name, value, ok := strings.Cut(begun, "="); ok && isFlag {
@@ -97,7 +97,7 @@ func (s Sources) next(ctx context.Context, app *cli.App, typed []string, begun s
 	var source Source
 	switch {
 	case l.Pending != nil:
-		source = Nearest(s, l.Path, Dashed(l.Pending.Names()[0]))
+		source = l.Command.Value(l.Pending)
 	case prefix != "": // that flag takes no value
 	case isFlag:
 		words = flags(l.Command)
@@ -109,10 +109,10 @@ func (s Sources) next(ctx context.Context, app *cli.App, typed []string, begun s
 			words = append(words, Word{c.Name, c.Usage})
 		}
 	default:
-		source = Nearest(s, l.Path, Name(l.Command, len(l.Args)))
+		source = l.Command.Arg(len(l.Args)).Complete
 	}
-	if source.paths != "" {
-		return source.paths, nil
+	if source.Paths != "" {
+		return source.Paths, nil
 	}
 	if source.Words != nil {
 		words = source.Words(ctx, l, begun)
@@ -127,7 +127,15 @@ func (s Sources) next(ctx context.Context, app *cli.App, typed []string, begun s
 	return "words", slices.CompactFunc(words, func(a, b Word) bool { return a.Text == b.Text })
 }
 
-func flags(c *cli.Command) (words []Word) {
+// Value says what the value of one of the command's flags may be.
+func (c *Command) Value(f cli.Flag) Source {
+	if text, ok := f.(*cli.StringFlag); ok && text.TakesFile {
+		return Files
+	}
+	return c.Values[f.Names()[0]]
+}
+
+func flags(c *Command) (words []Word) {
 	for _, f := range append(c.VisibleFlags(), cli.HelpFlag) {
 		about := strings.ReplaceAll(f.(cli.DocGenerationFlag).GetUsage(), "`", "")
 		for _, name := range f.Names() {

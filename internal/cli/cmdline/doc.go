@@ -1,5 +1,6 @@
 // Package cmdline adds to urfave/cli what both programs need: flags after arguments, suggestions
-// for mistyped words, arguments and examples in the help, a manual page, and shell completion.
+// for mistyped words, arguments and examples in the help, a manual page, and shell completion. A
+// program declares a tree of Command, from which Build makes the library's App.
 //
 // Users type flags anywhere (`vdi snapshot NAME -s TAG`, `vdi create -c2 NAME 1G`), but urfave/cli
 // stops parsing flags at the first argument. Reorder therefore sorts a command line before it is

@@ -8,17 +8,12 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/units"
 )
 
-// AcceptDays makes every cli.DurationFlag of a program read its value with units.ParseDuration.
-func AcceptDays(app *cli.App) { acceptDays(root(app)) }
-
-func acceptDays(c *cli.Command) {
-	for i, f := range c.Flags {
+// acceptDays makes every cli.DurationFlag read its value with units.ParseDuration.
+func acceptDays(flags []cli.Flag) {
+	for i, f := range flags {
 		if d, ok := f.(*cli.DurationFlag); ok {
-			c.Flags[i] = durationFlag{d}
+			flags[i] = durationFlag{d}
 		}
-	}
-	for _, sub := range c.Subcommands {
-		acceptDays(sub)
 	}
 }
 

@@ -11,13 +11,12 @@ import (
 
 func TestDurationFlagsAcceptDays(t *testing.T) {
 	run := func(line string) (own, sub time.Duration, err error) {
-		app := &cli.App{Writer: io.Discard, Flags: []cli.Flag{&cli.DurationFlag{Name: "own", Value: time.Minute}},
-			Commands: []*cli.Command{{Name: "sub", Flags: []cli.Flag{&cli.DurationFlag{Name: "for", Aliases: []string{"f"}}},
+		app := Build(&cli.App{Writer: io.Discard}, &Command{Command: cli.Command{Flags: []cli.Flag{&cli.DurationFlag{Name: "own", Value: time.Minute}}},
+			Below: []*Command{{Command: cli.Command{Name: "sub", Flags: []cli.Flag{&cli.DurationFlag{Name: "for", Aliases: []string{"f"}}},
 				Action: func(c *cli.Context) error {
 					own, sub = c.Duration("own"), c.Duration("for")
 					return nil
-				}}}}
-		AcceptDays(app)
+				}}}}}, nil)
 		err = app.Run(strings.Fields(line))
 		return own, sub, err
 	}

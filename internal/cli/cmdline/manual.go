@@ -9,14 +9,10 @@ import (
 	"github.com/sheepdog-go/sheepdog/internal/version"
 )
 
-// Guide is what the definitions of commands have no field for.
+// Guide is what help and manual page say about the program as a whole.
 type Guide struct {
-	Arguments map[string]string   // what each argument is: a table for Nearest
-	Examples  map[string][]string // command lines, by the command's path
-	Sections  []Section           // they end the manual page
-
-	FirstSteps [][2]string        // command lines with their purposes, for the program's own help
-	Topics     map[string][]Topic // they divide a long list of commands, by the path of its parent
+	FirstSteps [][2]string // command lines with their purposes, for the program's own help
+	Sections   []Section   // they end the manual page
 }
 
 // Section is a list of terms, each with its explanation.
@@ -30,14 +26,14 @@ func (g *Guide) AddToHelp(app *cli.App) {
 	g.addTopics(app)
 	for path, c := range Commands(app) {
 		var b strings.Builder
-		for i, name := range Names(c) {
+		for i, a := range c.Args {
 			if i == 0 {
 				b.WriteString("\nARGUMENTS:\n")
 			}
-			fmt.Fprintf(&b, "   %s\t%s\n", name, Nearest(g.Arguments, path, name))
+			fmt.Fprintf(&b, "   %s\t%s\n", a.Name, a.Help)
 		}
-		if lines := g.Examples[path]; len(lines) > 0 {
-			fmt.Fprintf(&b, "\nEXAMPLES:\n   %s\n", strings.Join(lines, "\n   "))
+		if len(c.Examples) > 0 {
+			fmt.Fprintf(&b, "\nEXAMPLES:\n   %s\n", strings.Join(c.Examples, "\n   "))
 		}
 		text := fmt.Sprintf("{{%q}}", b.String())
 		if path == "" {
@@ -63,7 +59,7 @@ func (g *Guide) Page(app *cli.App) string {
 		} else {
 			p.put(".SS", Join(app.Name, path))
 		}
-		g.command(&p, app.Name, path, c)
+		p.command(app.Name, path, c)
 	}
 	for _, s := range g.Sections {
 		p.put(".SH", s.Title)
@@ -74,7 +70,7 @@ func (g *Guide) Page(app *cli.App) string {
 	return p.String()
 }
 
-func (g *Guide) command(p *page, program, path string, c *cli.Command) {
+func (p *page) command(program, path string, c *Command) {
 	p.put(".B", Join(program, path, "[OPTION...]", c.ArgsUsage))
 	p.put(".PP", strings.ToUpper(c.Usage[:1])+c.Usage[1:]+".")
 	if len(c.Aliases) > 0 {
@@ -85,8 +81,8 @@ func (g *Guide) command(p *page, program, path string, c *cli.Command) {
 			p.put(".PP", line)
 		}
 	}
-	for _, name := range Names(c) {
-		p.term(name, Nearest(g.Arguments, path, name))
+	for _, a := range c.Args {
+		p.term(a.Name, a.Help)
 	}
 	for _, f := range c.VisibleFlags() {
 		if f != cli.HelpFlag {
@@ -95,7 +91,7 @@ func (g *Guide) command(p *page, program, path string, c *cli.Command) {
 		}
 	}
 	p.put(".TP", "Examples:")
-	for _, line := range g.Examples[path] {
+	for _, line := range c.Examples {
 		p.put(".br", line)
 	}
 }

@@ -17,7 +17,7 @@ var synonyms = map[string]string{"status": "info", "show": "info", "remove": "rm
 	"mv": "rename", "new": "create", "volume": "vdi", "image": "vdi"}
 
 // SuggestCommand returns "; did you mean ...?" for a word that is no command of a group, or "".
-func SuggestCommand(group *cli.Command, word string) string {
+func SuggestCommand(group *Command, word string) string {
 	word = strings.ToLower(word)
 	var names, meant []string
 	for _, c := range group.VisibleCommands() {
@@ -25,7 +25,7 @@ func SuggestCommand(group *cli.Command, word string) string {
 		if c.HasName(word) || c.HasName(synonyms[word]) {
 			return question(c.Name)
 		}
-		if below := find(c.VisibleCommands(), word); below != nil { // the group was left out
+		if below := c.Command(word); below != nil && !below.Hidden { // the group was left out
 			meant = append(meant, c.Name+" "+below.Name)
 		}
 	}

@@ -1,6 +1,7 @@
 package cmdline
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -8,14 +9,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Topic is a heading in a list of commands.
-type Topic struct {
-	Title    string
-	Commands string // their names, separated by spaces
-}
-
-// otherTopic has the commands that no topic names.
-const otherTopic = "Other"
+// OtherTopic is the last heading in a list of commands, and the default.
+const OtherTopic = "Other"
 
 // commandList is where the library's templates list commands. Its own categories are sorted by
 // name, which would put rare commands first.
@@ -23,46 +18,39 @@ const commandList = `{{template "visibleCommandCategoryTemplate" .}}`
 
 // addTopics divides the lists of commands in --help, and adds the first steps.
 func (g *Guide) addTopics(app *cli.App) {
-	for path, topics := range g.Topics {
-		c := Parse(app, strings.Fields(path)).Command
-		list := fmt.Sprintf("{{%q}}", listByTopic(c.VisibleCommands(), topics))
-		if path != "" {
-			c.CustomHelpTemplate = strings.Replace(cli.SubcommandHelpTemplate, commandList, list, 1)
-			continue
+	top := root(app)
+	if len(top.Below) == 0 {
+		return
+	}
+	steps := "\nFIRST STEPS:\n"
+	for _, step := range g.FirstSteps {
+		steps += fmt.Sprintf("   %s\t%s\n", step[0], step[1])
+	}
+	app.CustomAppHelpTemplate = top.byTopic(cli.AppHelpTemplate) + fmt.Sprintf("{{%q}}", steps)
+	for _, group := range top.Below {
+		if len(group.Topics) > 0 {
+			group.CustomHelpTemplate = group.byTopic(cli.SubcommandHelpTemplate)
 		}
-		steps := "\nFIRST STEPS:\n"
-		for _, step := range g.FirstSteps {
-			steps += fmt.Sprintf("   %s\t%s\n", step[0], step[1])
-		}
-		app.CustomAppHelpTemplate = strings.Replace(cli.AppHelpTemplate, commandList, list, 1) + fmt.Sprintf("{{%q}}", steps)
 	}
 }
 
-func listByTopic(commands []*cli.Command, topics []Topic) string {
+// byTopic replaces the list of commands in a template.
+func (c *Command) byTopic(template string) string {
 	width := 0
-	for _, c := range commands {
-		width = max(width, len(strings.Join(c.Names(), ", ")))
+	for _, below := range c.VisibleCommands() {
+		width = max(width, len(strings.Join(below.Names(), ", ")))
 	}
 	var parts []string
-	add := func(title string, members []*cli.Command) {
-		part := "\n   " + title + ":"
-		for _, c := range members {
-			part += fmt.Sprintf("\n     %-*s  %s", width, strings.Join(c.Names(), ", "), c.Usage)
-		}
-		parts = append(parts, part)
-	}
-	for _, topic := range topics {
-		var members []*cli.Command
-		for name := range strings.FieldsSeq(topic.Commands) {
-			if c := find(commands, name); c != nil {
-				members = append(members, c)
+	for _, title := range append(slices.Clip(c.Topics), OtherTopic) {
+		part := ""
+		for _, below := range c.Below {
+			if !below.Hidden && cmp.Or(below.Topic, OtherTopic) == title {
+				part += fmt.Sprintf("\n     %-*s  %s", width, strings.Join(below.Names(), ", "), below.Usage)
 			}
 		}
-		add(topic.Title, members)
-		commands = slices.DeleteFunc(commands, func(c *cli.Command) bool { return slices.Contains(members, c) })
+		if part != "" {
+			parts = append(parts, "\n   "+title+":"+part)
+		}
 	}
-	if len(commands) > 0 {
-		add(otherTopic, commands)
-	}
-	return strings.Join(parts, "\n")
+	return strings.Replace(template, commandList, fmt.Sprintf("{{%q}}", strings.Join(parts, "\n")), 1)
 }
