@@ -52,19 +52,25 @@ type response struct {
 type attempt struct {
 	server  *server
 	silence time.Duration // after which a request is abandoned
+	outage  time.Duration // before this attempt
 
 	idle   time.Duration // how long it had moved no data when it ended
 	gained bool          // the next attempt has less to do
 }
 
-// send sends a request, and again if the server corrects its region. The response is never nil.
+// once is Store.retry without retries.
+func (a *attempt) once(_ context.Context, try func(*attempt) error) error { return try(a) }
+
+// send sends a request, and again if the server corrects its region or the credentials have been
+// renewed. The response is never nil.
 func (a *attempt) send(ctx context.Context, r *request) (*response, error) {
 	region, err := a.server.findRegion(ctx, a)
 	if err != nil {
 		return &response{}, err
 	}
+	used := *a.server.credentials.Load()
 	got, err := a.exchange(ctx, r, region)
-	if right := a.server.correctRegion(region, err); right != region {
+	if right := a.server.correctRegion(region, err); a.server.renew(used, err) || right != region {
 		return a.exchange(ctx, r, right)
 	}
 	return got, err
@@ -88,6 +94,8 @@ func (a *attempt) exchange(ctx context.Context, r *request, region string) (*res
 	}
 	a.idle, got.uploaded = t.end()
 	switch {
+	case got.status/100 == 2 && !plausible(r, got):
+		return &response{uploaded: got.uploaded}, &serverError{Code: statusCode(got.status), status: got.status, foreign: true}
 	case err != nil && ctx.Err() != nil:
 		return got, &lineError{context.Cause(ctx)}
 	case err != nil:

@@ -27,6 +27,8 @@ type Config struct {
 	SessionToken         string // only for temporary credentials
 
 	Transport http.RoundTripper // nil: the network
+
+	origin *origin // nil: the credentials cannot be renewed
 }
 
 // endpoint returns the server's host and port, and whether it speaks TLS.

@@ -26,7 +26,9 @@ type serverError struct {
 	Region        string // of the bucket, if the server tells
 	Endpoint      string // to which the server redirects
 
-	status int
+	status    int
+	foreign   bool // it does not come from S3, but for example from a proxy whose server is down
+	renewable bool // the credentials have expired, and their file may get new ones
 }
 
 // parseRefusal also makes sense of a response without S3's XML, such as that of a proxy.
@@ -38,18 +40,35 @@ func parseRefusal(r *request, got *response) *serverError {
 	case got.status == http.StatusNotImplemented:
 		e.Code = notImplemented
 	case e.Code != "":
-	case got.status == http.StatusNotFound && r.key == "":
-		e.Code = noSuchBucket
-	case got.status == http.StatusNotFound:
-		e.Code = noSuchKey
+	case r.method == http.MethodHead, e.Region != "", got.status == http.StatusRequestEntityTooLarge:
+		e.Code = statusCode(got.status)
 	default:
-		e.Code = fmt.Sprint("HTTP status ", got.status)
+		e.Code, e.foreign = statusCode(got.status), true
 	}
 	return e
 }
 
+func statusCode(status int) string { return fmt.Sprint("HTTP status ", status) }
+
+// plausible reports whether a success comes from S3. A proxy's maintenance page must pass neither
+// for an object, nor for the confirmation of an upload or a deletion.
+func plausible(r *request, got *response) bool {
+	switch {
+	case r.key == "", got.header.Get("X-Amz-Request-Id") != "": // parsePage examines a listing
+		return true
+	case len(got.body) > 0 && strings.HasPrefix(got.header.Get("Content-Type"), "text/html"):
+		return false
+	case r.method == http.MethodDelete:
+		return got.status == http.StatusNoContent
+	}
+	return r.query.Has("retention") || got.header.Get("ETag") != ""
+}
+
 func (e *serverError) Error() string {
 	text := e.Code + ": " + cmp.Or(e.Message, http.StatusText(e.status))
+	if e.foreign {
+		text += ", which is not an S3 response"
+	}
 	if e.Endpoint != "" {
 		text += " (the server names the endpoint " + e.Endpoint + ")"
 	}
@@ -65,11 +84,17 @@ func (e *serverError) full() bool {
 		strings.Contains(message, "storage cap exceeded") // Backblaze B2, as AccessDenied
 }
 
-// transientCodes are the refusals below status 500 that a repeated request may not get.
-var transientCodes = []string{
-	"RequestTimeout", "IncompleteBody", "BadDigest", "OperationAborted",
-	"SlowDown", "Throttling", "ThrottlingException", "RequestLimitExceeded", "RequestThrottled",
+func (e *serverError) missing() bool {
+	return e.Code == noSuchKey || e.Code == "NoSuchVersion" || e.Code == noSuchBucket
 }
+
+func (e *serverError) throttled() bool {
+	return e.status == http.StatusTooManyRequests ||
+		slices.Contains([]string{"SlowDown", "Throttling", "ThrottlingException", "RequestLimitExceeded", "RequestThrottled"}, e.Code)
+}
+
+// transientCodes are other refusals below status 500 that a repeated request may not get.
+var transientCodes = []string{"RequestTimeout", "IncompleteBody", "BadDigest", "OperationAborted"}
 
 // statusClientClosed is nginx's status for a connection that broke.
 const statusClientClosed = 499
@@ -78,7 +103,7 @@ func (e *serverError) transient() bool {
 	switch {
 	case e.full(), e.Code == notImplemented:
 		return false
-	case e.status == http.StatusRequestTimeout, e.status == http.StatusTooManyRequests, e.status >= statusClientClosed:
+	case e.foreign, e.renewable, e.throttled(), e.status == http.StatusRequestTimeout, e.status >= statusClientClosed:
 		return true
 	}
 	return slices.Contains(transientCodes, e.Code)
@@ -117,7 +142,7 @@ func (s *Store) wrap(verb, key string, err error) error {
 	case !refused:
 	case e.Code == noSuchBucket:
 		return &kindError{fmt.Sprintf("the bucket %s does not exist at %s", s.server.bucket, s.server), fs.ErrNotExist}
-	case e.Code == noSuchKey, e.Code == "NoSuchVersion":
+	case e.missing():
 		err = fs.ErrNotExist
 	case e.full():
 		err = &kindError{"the bucket is full: " + cmp.Or(e.Message, e.Code), bucket.ErrFull}

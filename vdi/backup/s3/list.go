@@ -51,9 +51,9 @@ func parsePage(text []byte) (*page, error) {
 
 func (s *Store) List(ctx context.Context, prefix string) ([]bucket.Object, error) {
 	versions := !s.unversioned.Load()
-	list, err := s.list(ctx, prefix, versions)
+	list, err := s.list(ctx, prefix, versions, s.retry)
 	if versions && code(err) == notImplemented {
-		if list, err = s.list(ctx, prefix, false); err == nil {
+		if list, err = s.list(ctx, prefix, false, s.retry); err == nil {
 			s.unversioned.Store(true)
 		}
 	}
@@ -65,7 +65,7 @@ func (s *Store) List(ctx context.Context, prefix string) ([]bucket.Object, error
 	return list, nil
 }
 
-func (s *Store) list(ctx context.Context, prefix string, versions bool) (list []bucket.Object, err error) {
+func (s *Store) list(ctx context.Context, prefix string, versions bool, retry func(context.Context, func(*attempt) error) error) (list []bucket.Object, err error) {
 	r := &request{method: http.MethodGet, query: url.Values{"prefix": {s.prefix + prefix}}}
 	if versions {
 		r.query.Set("versions", "")
@@ -74,11 +74,17 @@ func (s *Store) list(ctx context.Context, prefix string, versions bool) (list []
 	}
 	for seen := map[string]bool{}; !seen[r.query.Encode()]; {
 		seen[r.query.Encode()] = true
-		got, err := s.do(ctx, r)
-		if err != nil {
-			return nil, err
-		}
-		p, err := parsePage(got.body)
+		var p *page
+		err := retry(ctx, func(a *attempt) error {
+			got, err := a.send(ctx, r)
+			if err != nil {
+				return err
+			}
+			if p, err = parsePage(got.body); err != nil {
+				return &lineError{err}
+			}
+			return nil
+		})
 		if err != nil {
 			return nil, err
 		}

@@ -41,6 +41,7 @@ func FromEnvironment(getenv func(string) string) (Config, error) {
 		return c, nil
 	}
 	c.AccessKey, c.SecretKey, c.SessionToken = p["aws_access_key_id"], p["aws_secret_access_key"], p["aws_session_token"]
+	c.origin = &origin{getenv, c.Endpoint}
 	switch {
 	case len(p) == 0:
 		return c, ErrNoCredentials

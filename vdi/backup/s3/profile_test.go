@@ -86,7 +86,7 @@ func TestProfiles(t *testing.T) {
 				parts := strings.Split(scope, "/")
 				got = r.URL.Scheme + "://" + r.URL.Host + r.URL.Path + " " + parts[0] + " " + parts[2]
 			}
-			return http.StatusOK, strings.NewReader("")
+			return http.StatusNoContent, strings.NewReader("")
 		})
 		var s *Store
 		if err == nil {
@@ -103,7 +103,7 @@ func TestProfiles(t *testing.T) {
 
 // TestPrivateAuthority: a certificate that is not trusted is no outage.
 func TestPrivateAuthority(t *testing.T) {
-	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }))
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	server.StartTLS()
 	defer server.Close()

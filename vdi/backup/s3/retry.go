@@ -41,7 +41,7 @@ func (s *Store) do(ctx context.Context, r *request) (got *response, err error) {
 func (s *Store) retry(ctx context.Context, try func(*attempt) error) error {
 	outage, silence, backoff := time.Duration(0), silenceFirst, backoffFirst
 	for ctx.Err() == nil {
-		a := &attempt{server: s.server, silence: silence}
+		a := &attempt{server: s.server, silence: silence, outage: outage}
 		err := try(a)
 		switch {
 		case err != nil && ctx.Err() != nil:

@@ -18,6 +18,7 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/minio/minio-go/v7/pkg/s3utils"
@@ -35,11 +36,14 @@ var regionName = regexp.MustCompile(`^[\w-]+$`)
 
 // server is how a bucket is reached.
 type server struct {
-	config    Config
 	bucket    string
 	endpoint  url.URL
 	virtual   bool // the bucket is part of the host name
 	transport http.RoundTripper
+
+	origin      *origin
+	credentials atomic.Pointer[credentials]
+	accepted    atomic.Bool // a request has succeeded
 
 	mu     sync.Mutex
 	region string // "": the server has not been asked yet
@@ -53,7 +57,8 @@ func newServer(bucket string, c Config) (s *server, err error) {
 	if c.AccessKey == "" || c.SecretKey == "" {
 		return nil, ErrNoCredentials
 	}
-	s = &server{config: c, bucket: bucket, transport: c.Transport}
+	s = &server{origin: c.origin, bucket: bucket, transport: c.Transport}
+	s.credentials.Store(new(c.credentials()))
 	if s.endpoint = (url.URL{Scheme: "http", Host: strings.TrimSuffix(host, ":80")}); secure {
 		s.endpoint = url.URL{Scheme: "https", Host: strings.TrimSuffix(host, ":443")}
 	}
@@ -117,9 +122,11 @@ func (s *server) findRegion(ctx context.Context, a *attempt) (string, error) {
 		return region, nil
 	}
 	got, err := a.exchange(ctx, &request{method: http.MethodGet, query: url.Values{"location": {""}}}, "")
-	switch {
+	switch e, _ := errors.AsType[*serverError](err); {
 	case err == nil:
 		xml.Unmarshal(got.body, &region)
+	case e != nil && e.foreign && e.status < http.StatusRequestTimeout && e.status != http.StatusNotFound: // a proxy may bar this request
+		region = defaultRegion
 	case code(err) == "", code(err) == noSuchBucket: // SeaweedFS would create it for an upload
 		return "", err
 	default: // the request itself may still succeed, or else gets a more telling refusal
@@ -185,7 +192,8 @@ func (s *server) sign(ctx context.Context, r *request, region string, body io.Re
 		payload = fmt.Sprintf("%x", sha256.Sum256(r.body))
 	}
 	req.Header.Set("X-Amz-Content-Sha256", payload)
-	req = signer.SignV4(*req, s.config.AccessKey, s.config.SecretKey, s.config.SessionToken, cmp.Or(region, defaultRegion))
+	c := s.credentials.Load()
+	req = signer.SignV4(*req, c.accessKey, c.secretKey, c.sessionToken, cmp.Or(region, defaultRegion))
 	if len(r.body) > 0 {
 		if req.Body, req.ContentLength = io.NopCloser(body), int64(len(r.body)); r.askFirst {
 			req.Header.Set("Expect", "100-continue")

@@ -73,9 +73,11 @@ var badListings = []string{
 func TestIncompleteListingFails(t *testing.T) {
 	for _, text := range badListings {
 		s := mocked(t, func(*http.Request) (int, io.Reader) { return http.StatusOK, strings.NewReader(text) })
-		if list, err := s.List(t.Context(), ""); err == nil {
-			t.Errorf("%q is taken for %+v", text, list)
-		}
+		synctest.Test(t, func(t *testing.T) {
+			if list, err := s.List(t.Context(), ""); err == nil {
+				t.Errorf("%q is taken for %+v", text, list)
+			}
+		})
 	}
 }
 

@@ -2,10 +2,11 @@
 //
 //	store.go, list.go, retention.go   the five calls, as S3 requests
 //	retry.go                          repeats a request during an outage
+//	unreadable.go                     tells a damaged object from an outage
 //	attempt.go                        sends it once, with a deadline for progress
 //	server.go                         addresses and signs it
 //
-// Requests are signed with a static key, by minio-go's signer. They go to the configured endpoint
+// Requests are signed with the configured key, by minio-go's signer. They go to the configured endpoint
 // only: the package follows no redirect, asks no metadata service and runs no program.
 package s3
 
@@ -17,6 +18,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -35,6 +37,9 @@ type Store struct {
 	unversioned atomic.Bool  // the server cannot list versions
 	locks       atomic.Bool  // the server was seen to keep a lock
 	warned      atomic.Int64 // when Warn was last called, in Unix seconds
+
+	delivered  atomic.Pointer[objectID] // an object that could be downloaded
+	unreadable sync.Map                 // has the objectIDs that were found damaged
 }
 
 // New returns the store at s3://BUCKET/PATH. It sends no request.
@@ -110,10 +115,11 @@ func (s *Store) usable(ctx context.Context, key, version string) (string, error)
 	return version, nil
 }
 
-// Get continues a download that breaks off.
+// Get continues a download that breaks off. It reports an unreadable object as damaged.
 func (s *Store) Get(ctx context.Context, key, version string, offset, length int64) (body []byte, err error) {
 	etag, most := "", 0
-	err = s.retry(ctx, func(a *attempt) error {
+	o := &suspect{objectID: objectID{key, version}, store: s, whole: length == 0}
+	download := func(a *attempt) error {
 		r, from := s.object(http.MethodGet, key, version), offset+int64(len(body))
 		if length > 0 {
 			r.header.Set("Range", fmt.Sprintf("bytes=%d-%d", from, offset+length-1))
@@ -128,7 +134,7 @@ func (s *Store) Get(ctx context.Context, key, version string, offset, length int
 		case got.status == http.StatusOK: // the whole object, whatever was requested
 			body, got.body = nil, got.body[min(offset, int64(len(got.body))):]
 		case got.status != http.StatusPartialContent:
-			return err
+			return s.confirmMissing(ctx, a, o.objectID, err)
 		}
 		if len(body) > 0 && got.header.Get("ETag") != etag {
 			body = nil
@@ -145,17 +151,23 @@ func (s *Store) Get(ctx context.Context, key, version string, offset, length int
 		}
 		a.gained, most = len(body) > most && len(body) < objectBytesMax, max(most, len(body))
 		return err
-	})
-	if err != nil {
+	}
+	if err := s.retry(ctx, func(a *attempt) error { return o.judge(ctx, a, download(a)) }); err != nil {
 		return nil, s.wrap("download", key, err)
+	}
+	if len(body) > 0 {
+		s.delivered.CompareAndSwap(nil, &o.objectID)
 	}
 	return body, nil
 }
 
 func (s *Store) Delete(ctx context.Context, key, version string) error {
-	_, err := s.do(ctx, s.object(http.MethodDelete, key, version))
+	err := s.retry(ctx, func(a *attempt) error {
+		_, err := a.send(ctx, s.object(http.MethodDelete, key, version))
+		return s.confirmMissing(ctx, a, objectID{key, version}, err)
+	})
 	// Servers differ in how they refuse, so the object's retention tells whether it is locked.
-	if code(err) != "" && version != "" {
+	if code(err) != "" && code(err) != noSuchKey && version != "" {
 		if has, _ := s.retention(ctx, key, version); has.Until.After(time.Now().Add(-clockSkewMax)) {
 			return fmt.Errorf("delete %s: %w", key, bucket.ErrLocked)
 		}

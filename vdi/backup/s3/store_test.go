@@ -86,7 +86,7 @@ type mock func(*http.Request) (status int, body io.Reader)
 
 func (m mock) RoundTrip(r *http.Request) (*http.Response, error) {
 	status, body := m(r)
-	header := http.Header{"Last-Modified": {time.Now().UTC().Format(http.TimeFormat)}}
+	header := http.Header{"Etag": {`"0"`}, "Last-Modified": {time.Now().UTC().Format(http.TimeFormat)}}
 	return &http.Response{StatusCode: status, Header: header, Body: io.NopCloser(body), Request: r}, nil
 }
 

@@ -18,6 +18,10 @@ type Fault int
 const (
 	None        Fault = iota
 	Unavailable       // a proxy answers 503
+	NotFound          // a proxy has no route, and answers 404
+	Forbidden         // a proxy answers 403
+	Maintenance       // a proxy answers 200 with a page of its own
+	Blank             // a proxy answers 200 without a body
 	Refused           // the connection is refused
 	Silent            // the request disappears
 	Dropped           // the connection breaks in the middle of a body
@@ -49,7 +53,17 @@ func (l *Line) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	switch fault {
 	case Unavailable:
-		return &http.Response{StatusCode: http.StatusServiceUnavailable, Body: io.NopCloser(strings.NewReader("<html>busy</html>"))}, nil
+		return page(http.StatusServiceUnavailable, "<html>busy</html>"), nil
+	case NotFound:
+		return page(http.StatusNotFound, "404 page not found"), nil
+	case Forbidden:
+		return page(http.StatusForbidden, "<html>forbidden</html>"), nil
+	case Maintenance:
+		answer := page(http.StatusOK, "<html>back soon</html>")
+		answer.Header.Set("ETag", `"page"`)
+		return answer, nil
+	case Blank:
+		return page(http.StatusOK, ""), nil
 	case Refused:
 		return nil, syscall.ECONNREFUSED
 	case Silent:
@@ -68,6 +82,11 @@ func (l *Line) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	answer.Body = &body{answer.Body, ctx, l, fault, max(answer.ContentLength/2, 1)}
 	return answer, nil
+}
+
+func page(status int, text string) *http.Response {
+	header := http.Header{"Content-Type": {http.DetectContentType([]byte(text))}}
+	return &http.Response{StatusCode: status, Header: header, Body: io.NopCloser(strings.NewReader(text))}
 }
 
 func (l *Line) carry(ctx context.Context, n int) error {

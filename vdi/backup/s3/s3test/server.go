@@ -122,9 +122,13 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, body []byte) erro
 			version = "7e3f"
 		}
 		w.Header().Set("X-Amz-Version-Id", version)
+		w.Header().Set("ETag", fmt.Sprintf(`"%x"`, md5.Sum(body)))
 		return err
 	case r.Method == http.MethodDelete:
-		return s.Store.Delete(ctx, key, version)
+		if err := s.Store.Delete(ctx, key, version); err != nil {
+			return err
+		}
+		w.WriteHeader(http.StatusNoContent)
 	default:
 		return s.get(w, r, key, version)
 	}
