@@ -111,6 +111,9 @@ func readCatalogAt(ctx context.Context, a Notes, prefix string) (c *catalog, nam
 
 // CheckCatalogs reads the catalogs of the clusters that back up to folders, and returns the damage.
 func CheckCatalogs(ctx context.Context, a Notes, folders []*Folder) (broken []error, err error) {
+	if err := checkIdentity(a); err != nil {
+		broken = append(broken, err)
+	}
 	seen := map[string]bool{"": true}
 	for _, f := range folders {
 		if seen[f.cluster()] {

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -30,9 +31,10 @@ const (
 
 // Dir is a directory of backups.
 type Dir struct {
-	path string
-	id   identity
-	lock *os.File // nil: it is only read
+	path  string
+	id    identity
+	lock  *os.File      // nil: it is only read
+	lease *bucket.Lease // nil: flock suffices
 
 	tryDamaged bool
 }
@@ -74,9 +76,34 @@ func (id *identity) parse(path string, b []byte) error {
 	return nil
 }
 
+// checkIdentity returns the damage to an archive's idFile, which readers can often do without.
+func checkIdentity(a Notes) error {
+	switch a := a.(type) {
+	case *Bucket:
+		return a.b.ConfigDamage()
+	case *Dir:
+		name := filepath.Join(a.path, idFile)
+		switch text, err := os.ReadFile(name); {
+		case errors.Is(err, fs.ErrPermission): // on SMB, a run's lock bars readers
+		case !errors.Is(err, fs.ErrNotExist):
+			return new(identity).parse(a.path, text)
+		default:
+			if _, err := os.Stat(filepath.Join(a.path, notesFolder)); err == nil { // or else it is a copy of some folders
+				return fmt.Errorf("%s is missing: put back a copy, or let the next run replace it", name)
+			}
+		}
+	}
+	return nil
+}
+
 // Write opens a directory to add backups. The directory exists: else a disk that is not mounted
 // would pass for an empty archive.
 func Write(path string) (*Dir, error) {
+	return WriteContext(context.Background(), path, func(string) {})
+}
+
+// WriteContext is Write. On a share it may have to wait for a run that was killed, and warns then.
+func WriteContext(ctx context.Context, path string, warn func(string)) (*Dir, error) {
 	if _, err := os.Stat(path); err != nil {
 		return nil, err
 	}
@@ -86,21 +113,22 @@ func Write(path string) (*Dir, error) {
 		return nil, err
 	}
 	d := &Dir{path: path, lock: f}
-	if err := d.begin(name); err != nil {
-		f.Close()
+	if err = d.exclude(ctx, warn); err == nil {
+		err = d.identify()
+	}
+	if err != nil {
+		d.Close()
 		return nil, err
 	}
 	return d, nil
 }
 
-// begin locks the directory, and gives a new one its identity.
-func (d *Dir) begin(name string) error {
-	if err := unix.Flock(int(d.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
-		return fmt.Errorf("%s: %w", d.path, ErrBusy)
-	} else if err != nil {
-		return fmt.Errorf("lock %s: %w", name, err)
+// identify reads the directory's identity, or gives a new directory one.
+func (d *Dir) identify() error {
+	b, err := io.ReadAll(d.lock) // on SMB, the lock bars every other descriptor
+	if damage(err) {
+		return d.id.parse(d.path, nil)
 	}
-	b, err := os.ReadFile(name)
 	if err != nil || len(b) > 0 {
 		return cmp.Or(err, d.id.parse(d.path, b))
 	}
@@ -118,14 +146,6 @@ func (d *Dir) begin(name string) error {
 		return fullDisk(d.path, err)
 	}
 	return durable.SyncDir(d.path)
-}
-
-// Close lets others write.
-func (d *Dir) Close() error {
-	if d.lock == nil {
-		return nil
-	}
-	return d.lock.Close()
 }
 
 func (d *Dir) ID() string { return d.id.ID }

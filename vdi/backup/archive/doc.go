@@ -23,6 +23,7 @@
 // An encrypted directory has the layout of a bucket instead of this one (LayoutOf).
 //
 //	DIR/sheep-backup.json                        its ID; locked while something writes
+//	DIR/.runs/                                   on a share, the lease of the run that writes
 //	DIR/vm/2026-12-20T101821Z.backup             a stream of package backup
 //	DIR/vm/.2026-12-20T101821Z.backup.checked    what its last verification found (verify.go)
 //	DIR/vm.2/                                    another VDI that is called vm
@@ -34,6 +35,6 @@
 //
 //	full ◀─ 10:00 ◀─ 11:00 ◀─ 12:00        10:00 and 11:00 go:   full ◀─ 12:00
 //
-// The merged stream takes the place of the old one by a renaming. What it holds of others is
+// The merged stream takes the place of the old one (twins.go). What it holds of others is
 // deleted afterwards, the newest first. So at each moment every stream has what it builds on.
 package archive

@@ -169,11 +169,13 @@ func (d *Dir) read(key string) (*Folder, error) {
 		}
 	}
 	f.sortOut()
+	f.hideTwins()
 	return f, err
 }
 
 // readFiles reads the heads of a folder's files. If one is gone, a run may have merged it into a
-// file that the listing lacks, so it lists them again. A file that is then still listed is lost.
+// file that the listing lacks, so it lists them again. SMB lists a deleted file for as long as a
+// reader has it open.
 func (d *Dir) readFiles(key string) (heads []*Point, lost []loss, err error) {
 	gone := map[string]bool{}
 	for again := true; again; {
@@ -183,12 +185,13 @@ func (d *Dir) readFiles(key string) (heads []*Point, lost []loss, err error) {
 			return nil, nil, err
 		}
 		for _, e := range entries {
-			if !strings.HasSuffix(e.Name(), fileSuffix) {
+			if !strings.HasSuffix(e.Name(), fileSuffix) || strings.HasPrefix(e.Name(), "._") { // of macOS
 				continue
 			}
 			switch p, err := readPoint(filepath.Join(d.folder(key), e.Name())); {
 			case errors.Is(err, fs.ErrNotExist) && !gone[e.Name()]:
 				gone[e.Name()], again = true, true
+			case errors.Is(err, fs.ErrNotExist) && e.Type().IsRegular():
 			case err != nil:
 				taken, _ := time.Parse(Stamp, e.Name()[:min(len(e.Name()), len(Stamp))])
 				lost = append(lost, loss{taken: taken, err: err})

@@ -25,7 +25,7 @@ func TestFileIsVerifiedWhileWritten(t *testing.T) {
 	for want, data := range map[error][]byte{nil: good, backup.ErrDamaged: flipped, backup.ErrCut: good[:len(good)-1]} {
 		synctest.Test(t, func(t *testing.T) {
 			file, begin := filepath.Join(t.TempDir(), "backup"), time.Now()
-			err := whole(flow.Limit(t.Context(), int64(len(data)/2)), file+partSuffix, file, func(f *flow.Followed) error {
+			err := new(Dir).whole(flow.Limit(t.Context(), int64(len(data)/2)), file+partSuffix, file, func(f *flow.Followed) error {
 				_, err := f.Write(data)
 				return err
 			})

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/sheepdog-go/sheepdog/internal/durable"
+	"github.com/sheepdog-go/sheepdog/vdi/backup/dirstore"
 )
 
 const (
@@ -27,6 +28,9 @@ func (d *Dir) noteFile(name string) string {
 // WriteNote writes a file atomically.
 func (d *Dir) WriteNote(_ context.Context, name string, body []byte) error {
 	file := d.noteFile(name)
+	if _, err := os.Lstat(file); err == nil { // B8
+		return &fs.PathError{Op: "write", Path: file, Err: fs.ErrExist}
+	}
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return fullDisk(d.path, err)
 	}
@@ -46,7 +50,8 @@ func (d *Dir) WriteNote(_ context.Context, name string, body []byte) error {
 }
 
 func (d *Dir) ReadNote(_ context.Context, name string) ([]byte, error) {
-	return os.ReadFile(d.noteFile(name))
+	body, err := os.ReadFile(d.noteFile(name))
+	return body, dirstore.AsDamage(err)
 }
 
 func (d *Dir) NoteNames(context.Context) (names []string, err error) {

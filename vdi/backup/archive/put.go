@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/sheepdog-go/sheepdog/internal/durable"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
@@ -26,7 +27,7 @@ func (d *Dir) Put(ctx context.Context, disk string, src *backup.Source, report R
 			return nil, fullDisk(d.path, err)
 		}
 	}
-	file, err := freeName(folder, src.Head)
+	file, err := freeName(folder, src.Head, fileSuffix)
 	if err != nil {
 		return nil, err
 	}
@@ -34,7 +35,7 @@ func (d *Dir) Put(ctx context.Context, disk string, src *backup.Source, report R
 	if err := dropParts(folder, part); err != nil {
 		return nil, err
 	}
-	err = whole(ctx, part, file, func(f *flow.Followed) error {
+	err = d.whole(ctx, part, file, func(f *flow.Followed) error {
 		w, err := backup.Continue(f, src.Head)
 		if errors.Is(err, backup.ErrOther) || errors.Is(err, backup.ErrNoBackup) || errors.Is(err, backup.ErrDamaged) {
 			if err = f.Truncate(0); err == nil {
@@ -57,17 +58,14 @@ func (d *Dir) Put(ctx context.Context, disk string, src *backup.Source, report R
 
 // freeName is what a backup's file is called. Two snapshots have one time if a clock was set back,
 // and a snapshot whose file is damaged is backed up again.
-func freeName(folder string, h *backup.Head) (string, error) {
-	name := filepath.Join(folder, stamp(h.Taken))
-	file := name + fileSuffix
-	for n := h.Number; ; n++ {
-		if _, err := os.Lstat(file); errors.Is(err, os.ErrNotExist) {
-			return file, nil
-		} else if err != nil {
-			return "", err
-		}
-		file = fmt.Sprintf("%s-%d%s", name, n, fileSuffix)
+// It goes by the listing, which on SMB also has the deleted files that are still open.
+func freeName(folder string, h *backup.Head, suffix string) (string, error) {
+	entries, err := os.ReadDir(folder)
+	name := stamp(h.Taken) + suffix
+	for n := h.Number; slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() == name }); n++ {
+		name = fmt.Sprintf("%s-%d%s", stamp(h.Taken), n, suffix)
 	}
+	return filepath.Join(folder, name), err
 }
 
 // dropParts deletes what broken off runs left, but for one file.
@@ -83,13 +81,13 @@ func dropParts(folder, but string) error {
 }
 
 // whole has a file written under another name, and gives it its name when it is durable and a good
-// backup. Where the disk is full, nothing of it is left, so that others have room.
-func whole(ctx context.Context, part, file string, write func(f *flow.Followed) error) error {
+// backup. Where the disk is full, nothing of it is left, so that others have room. The name must
+// be free (B8).
+func (d *Dir) whole(ctx context.Context, part, file string, write func(f *flow.Followed) error) error {
 	f, err := os.OpenFile(part, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
-	defer f.Close()
 	var damage error
 	w := flow.Follow(ctx, f, func(r io.Reader) error {
 		_, err := backup.CheckRecords(r)
@@ -100,7 +98,8 @@ func whole(ctx context.Context, part, file string, write func(f *flow.Followed) 
 	} else {
 		w.Abort()
 	}
-	if noRoom(err) {
+	// SMB renames no open file, and a share may report a failed write only now.
+	if err = cmp.Or(err, f.Close()); noRoom(err) {
 		return errors.Join(err, os.Remove(part))
 	}
 	if err != nil {
@@ -109,10 +108,13 @@ func whole(ctx context.Context, part, file string, write func(f *flow.Followed) 
 	if damage != nil {
 		return errors.Join(fmt.Errorf("%s failed verification after it was written; its drive may be failing: %w", part, damage), os.Remove(part))
 	}
+	if err := d.checkLease(ctx); err != nil {
+		return err
+	}
 	if err := os.Rename(part, file); err != nil {
 		return err
 	}
-	if info, err := f.Stat(); err == nil {
+	if info, err := os.Stat(file); err == nil {
 		writeVerdict(file, info, nil)
 	}
 	return durable.SyncDir(filepath.Dir(file))

@@ -108,6 +108,7 @@ func TestH6ArchiveWithoutARuleLosesNothing(t *testing.T) {
 		a.warned("no retention rule for db, so")
 
 		notes, _ := dir.NoteNames(a.w.Ctx)
+		dir.DeleteNote(a.w.Ctx, notes[0])
 		if err := dir.WriteNote(a.w.Ctx, notes[0], []byte("damaged")); err != nil {
 			t.Error(err)
 		}

@@ -26,6 +26,8 @@ type Point struct {
 
 	verified bool  // the file has not changed since it was read to its end
 	damage   error // what that found
+
+	twins []*Point // other files that hold the same backup
 }
 
 // Target is what keeps backups.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 	"syscall"
 
@@ -19,8 +20,14 @@ import (
 
 // Thin merges what goes into what continues it.
 func (d *Dir) Thin(ctx context.Context, disk string, points []*Point, keep []bool) (left int, err error) {
+	if err := d.checkLease(ctx); err != nil {
+		return len(points), err
+	}
 	if isParentKey(disk) && !slices.Contains(keep, true) {
 		return 0, os.RemoveAll(d.folder(disk))
+	}
+	if err := d.dropTwins(ctx, points); err != nil {
+		return len(points), err
 	}
 	stays := map[*Point]bool{}
 	for i, p := range points {
@@ -34,7 +41,7 @@ func (d *Dir) Thin(ctx context.Context, disk string, points []*Point, keep []boo
 		}
 	}
 	// Files are deleted as early as possible, and the small merges come first: each makes room.
-	rest, err := removeUnneeded(points, stays)
+	rest, err := d.removeUnneeded(ctx, points, stays)
 	var full error
 	for _, p := range slices.Backward(points) {
 		if err != nil || !stays[p] {
@@ -54,7 +61,7 @@ func (d *Dir) Thin(ctx context.Context, disk string, points []*Point, keep []boo
 			err = nil
 		}
 		if err == nil {
-			rest, err = removeUnneeded(rest, stays)
+			rest, err = d.removeUnneeded(ctx, rest, stays)
 		}
 	}
 	d.keepReserve(rest)
@@ -81,7 +88,7 @@ func (e *unmergedError) Error() string {
 }
 
 // removeUnneeded deletes the files that go and that nothing builds on, and returns the others.
-func removeUnneeded(points []*Point, stays map[*Point]bool) (rest []*Point, err error) {
+func (d *Dir) removeUnneeded(ctx context.Context, points []*Point, stays map[*Point]bool) (rest []*Point, err error) {
 	rest = slices.Clone(points)
 	for {
 		needed := map[*Point]bool{}
@@ -92,12 +99,23 @@ func removeUnneeded(points []*Point, stays map[*Point]bool) (rest []*Point, err 
 		if i < 0 {
 			return rest, nil
 		}
-		if err := os.Remove(rest[i].File); err != nil {
+		if err := d.remove(ctx, rest[i].File); err != nil {
 			return rest, err
 		}
-		os.Remove(verdictFile(rest[i].File))
 		rest = slices.Delete(rest, i, i+1)
 	}
+}
+
+// remove deletes a backup's file.
+func (d *Dir) remove(ctx context.Context, file string) error {
+	if err := d.checkLease(ctx); err != nil {
+		return err
+	}
+	if err := os.Remove(file); err != nil {
+		return err
+	}
+	os.Remove(verdictFile(file))
+	return nil
 }
 
 // merged lists a backup that stays with those beneath it that go, oldest first.
@@ -116,13 +134,19 @@ func (d *Dir) mergeInto(ctx context.Context, list []*Point) error {
 		return nil
 	}
 	p := list[len(list)-1]
-	part := p.File + partSuffix
-	err := whole(ctx, part, p.File, func(f *flow.Followed) error {
-		if err := f.Truncate(0); err != nil {
-			return err
-		}
-		return merge(ctx, f, list)
-	})
+	suffix := fileSuffix
+	if d.marked(nil, p) {
+		suffix = keptSuffix
+	}
+	twin, err := freeName(filepath.Dir(p.File), p.Head, suffix)
+	if err != nil {
+		return err
+	}
+	part := twin + partSuffix
+	if err := removeIfThere(part); err != nil { // a run that was taken for dead may have it open
+		return err
+	}
+	err = d.whole(ctx, part, twin, func(f *flow.Followed) error { return merge(ctx, f, list) })
 	if errors.Is(err, syscall.EIO) { // find out whether one of the files stays unreadable
 		for _, q := range list {
 			q.verify(ctx)
@@ -131,7 +155,11 @@ func (d *Dir) mergeInto(ctx context.Context, list []*Point) error {
 	if err != nil {
 		return errors.Join(err, removeIfThere(part))
 	}
-	now, err := readPoint(p.File)
+	file, err := d.replace(ctx, p.File, twin)
+	if err != nil {
+		return err
+	}
+	now, err := readPoint(file)
 	if err == nil {
 		*p = *now
 	}

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/crypt"
 )
 
@@ -80,11 +81,15 @@ func newBucket(store Store, o Options) *Bucket {
 // Read opens an archive for reading. It takes no lock, and works while a run writes.
 func Read(ctx context.Context, store Store, o Options) (*Bucket, error) {
 	b := newBucket(store, o)
-	if err := b.readConfig(ctx); err != nil {
-		return nil, err
+	damage := b.readConfig(ctx) // an archive that is not encrypted can be read without
+	if damage != nil && (o.Key != (crypt.Source{}) || !errors.Is(damage, backup.ErrDamaged)) {
+		return nil, damage
 	}
 	if err := b.Reload(ctx); err != nil {
 		return nil, err
+	}
+	if damage != nil && !b.anyReadable() {
+		return nil, damage
 	}
 	if len(b.points) == 0 {
 		return nil, ErrNoArchive
@@ -112,9 +117,7 @@ func write(ctx context.Context, store Store, o Options, create bool) (*Bucket, e
 		b.buffers <- nil
 	}
 	var err error
-	b.lock, err = acquire(ctx, store, func() {
-		b.options.Warn(fmt.Sprintf("%s is in use by another run; waiting up to %s to see whether that run is still alive", store, staleAfter))
-	})
+	b.lock, err = acquire(ctx, store, b.options.Warn)
 	if err != nil {
 		return nil, err
 	}
@@ -168,10 +171,29 @@ func (b *Bucket) String() string { return b.store.String() }
 // URL is the address of an object in the archive.
 func (b *Bucket) URL(key string) string { return b.store.String() + "/" + key }
 
-// lockFile locks an object irrevocably. The bucket's default retention may hold it for longer in
+// lockFile locks all versions of an object, since any of them may be the only intact one.
+func (b *Bucket) lockFile(ctx context.Context, f *file, until time.Time) (missing error) {
+	locked := false
+	for _, o := range f.versions() {
+		switch err := b.lockVersion(ctx, o, until); {
+		case err == nil:
+			locked = true
+		case errors.Is(err, fs.ErrNotExist), errors.Is(err, errMissing):
+			missing = err
+		default:
+			return err
+		}
+	}
+	if locked {
+		return nil
+	}
+	return missing
+}
+
+// lockVersion locks irrevocably. The bucket's default retention may hold it for longer in
 // governance mode. A small object then gets the longer period. A pack does not, because the owner
 // could no longer get rid of much data that was never meant to be locked for so long.
-func (b *Bucket) lockFile(ctx context.Context, f *file, until time.Time) error {
+func (b *Bucket) lockVersion(ctx context.Context, f Object, until time.Time) error {
 	err := b.store.Lock(ctx, f.Key, f.Version, until)
 	governed, _ := errors.AsType[*GovernanceError](err)
 	switch id, isPack := parsePackKey(f.Key); {

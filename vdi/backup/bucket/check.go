@@ -153,13 +153,19 @@ func (c *checker) readIndex(ctx context.Context, p *Point) error {
 }
 
 func (c *checker) readPack(ctx context.Context, id packID) error {
-	contents, missing := c.b.getPack(ctx, id, 0, 0)
-	for r := range c.records[id] {
-		err := missing
-		if err == nil {
+	unverified := maps.Clone(c.records[id])
+	err := c.b.usePack(ctx, id, 0, 0, func(contents []byte) (damage error) {
+		for r := range unverified {
 			rest := contents[min(int(r.Offset), len(contents)):]
-			_, err = c.b.verify(r, rest[:min(int(r.Length), len(rest))])
+			if _, err := c.b.verify(r, rest[:min(int(r.Length), len(rest))]); err != nil {
+				damage = err
+			} else {
+				delete(unverified, r)
+			}
 		}
+		return damage
+	})
+	for r := range unverified {
 		if err := c.note(r, err); err != nil {
 			return err
 		}

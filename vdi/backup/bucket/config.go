@@ -53,12 +53,13 @@ func parseConfig(text []byte) (c config, err error) {
 	return c, nil
 }
 
-// storedConfig is a config as it was found.
+// storedConfig is a version of a config as it was found.
 type storedConfig struct {
 	config
-	file   *file
-	number uint64 // 0 for configKey
-	err    error  // why it is of no use
+	file     *file
+	modified time.Time
+	number   uint64 // 0 for configKey
+	err      error  // why it is of no use
 }
 
 func (c *storedConfig) stub() bool { return c.Format == formatRekeyed && c.Encryption == nil }
@@ -70,27 +71,34 @@ func (b *Bucket) listConfigs(ctx context.Context) (list []*storedConfig, err err
 		return nil, err
 	}
 	for f := range maps.Values(files) {
-		c := &storedConfig{file: f}
+		var number uint64
 		if f.Key != configKey {
-			if c.number, err = strconv.ParseUint(strings.TrimPrefix(f.Key, configKey+"."), 10, 32); err != nil || c.number == 0 {
+			if number, err = strconv.ParseUint(strings.TrimPrefix(f.Key, configKey+"."), 10, 32); err != nil || number == 0 {
 				continue
 			}
 		}
-		text, err := b.store.Get(ctx, f.Key, f.Version, 0, 0)
-		switch {
-		case err == nil:
-			c.config, c.err = parseConfig(text)
-		case errors.Is(err, fs.ErrNotExist), errors.Is(err, backup.ErrDamaged): // another may do
-			c.err = err
-		default:
-			return nil, err
-		}
-		if list = append(list, c); c.err != nil {
-			c.config, c.err = config{}, fmt.Errorf("%s: %w", b.URL(f.Key), c.err)
+		for _, o := range f.versions() { // a config has no checksum, so only the key tells which is intact
+			c := &storedConfig{file: f, modified: o.Modified, number: number}
+			switch text, err := b.store.Get(ctx, f.Key, o.Version, 0, 0); {
+			case err == nil:
+				c.config, c.err = parseConfig(text)
+			case errors.Is(err, fs.ErrNotExist): // another may do
+				c.err = errListedOnly
+			case errors.Is(err, backup.ErrDamaged):
+				c.err = err
+			default:
+				return nil, err
+			}
+			if errors.Is(c.err, backup.ErrDamaged) {
+				c.err = fmt.Errorf("%w; put back a good copy, or back up to another path", c.err)
+			}
+			if list = append(list, c); c.err != nil {
+				c.config, c.err = config{}, fmt.Errorf("%s: %w", b.URL(f.Key), c.err)
+			}
 		}
 	}
-	slices.SortFunc(list, func(a, b *storedConfig) int {
-		return cmp.Or(a.file.Modified.Compare(b.file.Modified), cmp.Compare(a.number, b.number))
+	slices.SortStableFunc(list, func(a, b *storedConfig) int {
+		return cmp.Or(a.modified.Compare(b.modified), cmp.Compare(a.number, b.number))
 	})
 	return list, nil
 }
@@ -106,7 +114,7 @@ func (b *Bucket) readConfig(ctx context.Context) (err error) {
 	} else if slices.ContainsFunc(b.configs, func(c *storedConfig) bool { return c.Encryption != nil }) {
 		err = ErrNeedsKey
 	}
-	first := slices.IndexFunc(b.configs, func(c *storedConfig) bool { return c.number == 0 })
+	first := slices.IndexFunc(b.configs, func(c *storedConfig) bool { return c.number == 0 && !errors.Is(c.err, backup.ErrDamaged) })
 	switch {
 	case found != nil:
 	case first >= 0 && b.configs[first].Format == format && b.configs[first].Encryption == nil:
@@ -150,13 +158,32 @@ func (c *storedConfig) supersededBy(next *storedConfig) bool {
 	return next.number > c.number && next.ID == c.ID && next.Encryption != nil && next.Encryption.SameBlocks(c.Encryption)
 }
 
+// anyReadable reports whether a point can be decoded. Without a key, that proves that the archive
+// is not encrypted.
+func (b *Bucket) anyReadable() bool {
+	return slices.ContainsFunc(b.Points(), func(p *Point) bool { return !p.unreadable })
+}
+
+// ConfigDamage says what is wrong with the config of an archive that could be opened, or is nil.
+func (b *Bucket) ConfigDamage() error {
+	if len(b.configs) == 0 && b.configFile == nil {
+		return fmt.Errorf("%s is missing: put back a copy; unless the archive is encrypted, the next run also replaces it", b.URL(configKey))
+	}
+	for _, c := range b.configs {
+		if !slices.ContainsFunc(b.configs, func(other *storedConfig) bool { return other.file == c.file && other.err == nil }) {
+			return c.err
+		}
+	}
+	return nil
+}
+
 // create gives a new archive its ID and its data key.
 func (b *Bucket) create(ctx context.Context) (err error) {
 	b.config = config{Format: format, ID: randomHex(3)}
+	if len(b.points) > 0 && (b.options.Key != (crypt.Source{}) || !b.anyReadable()) {
+		return b.keyMissing()
+	}
 	if b.options.Key != (crypt.Source{}) {
-		if len(b.points) > 0 {
-			return b.keyMissing()
-		}
 		key, err := b.options.Key.Key(ctx, "")
 		if err != nil {
 			return err

@@ -79,6 +79,9 @@ func (b *Bucket) examineFolder(ctx context.Context, folder string, points []*Poi
 	marked := maps.Clone(b.packMarks)
 	b.mu.Unlock()
 	isMarked := func(id packID) bool { return marked[id] != nil }
+	if err := b.findRepairs(ctx, points, isMarked); err != nil {
+		return err
+	}
 	points = slices.DeleteFunc(points, func(p *Point) bool { return !p.usable() })
 	newest := newestOf(points)
 	var first, rest []*Point // if the newest point is intact, its doubts do not concern the rest
@@ -101,6 +104,31 @@ func (b *Bucket) examineFolder(ctx context.Context, folder string, points []*Poi
 	}
 	b.examinedFolders[folder] = err == nil
 	return err
+}
+
+// findRepairs lets a reader use the marked points whose packs have been put back. The marks stay,
+// so a run builds on such a point only after Check has read all of it.
+func (b *Bucket) findRepairs(ctx context.Context, points []*Point, isMarked func(packID) bool) error {
+	points = slices.DeleteFunc(slices.Clone(points), func(p *Point) bool { return b.lock != nil || !b.putBack(p, isMarked) })
+	c := newChecker(b)
+	if err := c.read(ctx, points, isMarked, func(uint64, uint64) {}); err != nil {
+		return err
+	}
+	for _, p := range points {
+		b.update(p, func(now *Point) { now.Err = c.verdict(p) })
+	}
+	return nil
+}
+
+// putBack reports whether a marked pack of a point has been written since the point was marked.
+func (b *Bucket) putBack(p *Point, isMarked func(packID) bool) bool {
+	for id := range p.packIDs() {
+		if f := b.pack(id); f != nil && p.damaged != nil && isMarked(id) &&
+			slices.ContainsFunc(f.versions(), func(o Object) bool { return !o.Modified.Before(p.damaged.Modified) }) {
+			return true
+		}
+	}
+	return false
 }
 
 // newestOf returns the finished point that was made last, or nil.
@@ -137,7 +165,7 @@ func (b *Bucket) mark(ctx context.Context, points map[*Point]error, packs []pack
 		b.update(p, func(p *Point) { p.Err = damage })
 	}
 	err := forEach(ctx, slices.Collect(maps.Keys(points)), func(ctx context.Context, p *Point) error {
-		if p.damaged != nil {
+		if e, ok := errors.AsType[*packError](points[p]); p.damaged != nil || ok && b.pack(e.id) == nil {
 			return nil
 		}
 		f, err := putFile(ctx, b.store, p.markKey(damagedPrefix), nil, time.Time{})

@@ -143,17 +143,14 @@ func (b *Bucket) readPoints(ctx context.Context, read map[string]Point) (map[str
 
 // readPoint fails if the store does. Damage is recorded in the point.
 func (b *Bucket) readPoint(ctx context.Context, p *Point) error {
-	text, err := b.store.Get(ctx, p.Key, p.file.Version, 0, 0)
+	text, err := b.readFile(ctx, p.file)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		err = errListedOnly
-	case errors.Is(err, backup.ErrDamaged):
+	case errors.Is(err, backup.ErrDamaged), errors.Is(err, fs.ErrPermission):
 	case err != nil:
 		return err
 	default:
-		text, err = b.sealer.decodeFile(p.Key, text)
-	}
-	if err == nil {
 		err = p.parse(text)
 	}
 	if err != nil {

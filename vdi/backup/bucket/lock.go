@@ -48,8 +48,8 @@ type runLock struct {
 	stopped chan struct{}
 }
 
-// acquire takes the lock. It calls waiting before it waits for a run that may be dead.
-func acquire(ctx context.Context, store Store, waiting func()) (*runLock, error) {
+// acquire takes the lock. It warns before it waits for a run that may be dead.
+func acquire(ctx context.Context, store Store, warn func(string)) (*runLock, error) {
 	for {
 		l := &runLock{store: store, key: locksPrefix + randomHex(8)}
 		others, err := l.announce(ctx)
@@ -64,7 +64,7 @@ func acquire(ctx context.Context, store Store, waiting func()) (*runLock, error)
 			err = withdrawn
 		}
 		if err == nil {
-			err = l.outwait(ctx, others, waiting)
+			err = l.outwait(ctx, others, warn)
 		}
 		if err != nil {
 			return nil, err
@@ -108,13 +108,13 @@ func visible(files map[string]*file) map[string]*file {
 
 // outwait returns nil once other runs' objects are gone or deleted as stale, and ErrBusy as soon as
 // a new one appears.
-func (l *runLock) outwait(ctx context.Context, others map[string]*file, waiting func()) error {
+func (l *runLock) outwait(ctx context.Context, others map[string]*file, warn func(string)) error {
 	stale := true
 	for _, f := range others {
 		stale = stale && l.created.Sub(f.Modified) > staleAfter
 	}
 	if !stale {
-		waiting()
+		warn(fmt.Sprintf("%s is in use by another run; waiting up to %s to see whether that run is still alive", l.store, staleAfter))
 	}
 	for begin := time.Now(); !stale; stale = time.Since(begin) > staleAfter {
 		select {
@@ -188,3 +188,21 @@ func (l *runLock) withdraw(ctx context.Context) error {
 	}
 	return err
 }
+
+// Lease is the lock of a Bucket, for a writer that keeps its data elsewhere.
+type Lease struct{ lock *runLock }
+
+// TakeLease fails with ErrBusy while another holder is alive. It warns before it waits.
+func TakeLease(ctx context.Context, store Store, warn func(string)) (*Lease, error) {
+	l, err := acquire(ctx, store, warn)
+	if err != nil {
+		return nil, err
+	}
+	return &Lease{l}, nil
+}
+
+// Check returns nil if there has been no other holder since the lease was taken.
+func (l *Lease) Check(ctx context.Context) error { return l.lock.check(ctx) }
+
+// Release ends the lease and its heartbeat.
+func (l *Lease) Release(ctx context.Context) error { return l.lock.release(ctx) }

@@ -35,13 +35,10 @@ func (b *Bucket) ReadNote(ctx context.Context, name string) ([]byte, error) {
 	if f == nil {
 		return nil, fmt.Errorf("%s: %w", b.URL(notesPrefix+name), fs.ErrNotExist)
 	}
-	text, err := b.store.Get(ctx, f.Key, f.Version, 0, 0)
+	text, err := b.readFile(ctx, f)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, b.noteMissing(ctx, f.Key, err)
 	} else if err != nil {
-		return nil, err
-	}
-	if text, err = b.sealer.decodeFile(f.Key, text); err != nil {
 		return nil, fmt.Errorf("%s: %w", b.URL(f.Key), err)
 	}
 	return text, nil

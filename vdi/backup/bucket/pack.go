@@ -73,29 +73,34 @@ func (b *Bucket) packBytes(ids []packID) (n int64) {
 // errMissing is the damage of a point whose pack is gone.
 var errMissing = fmt.Errorf("%w: the pack is missing", backup.ErrDamaged)
 
-// getPack reads a part of a pack, or all of it if length is 0.
-func (b *Bucket) getPack(ctx context.Context, id packID, offset, length uint32) ([]byte, error) {
+// usePack passes a part of a pack to use, or all of it if length is 0. If use finds damage, it gets
+// the same part of the next version.
+func (b *Bucket) usePack(ctx context.Context, id packID, offset, length uint32, use func(stored []byte) error) error {
 	f := b.pack(id)
 	if f == nil {
-		return nil, &packError{id: id, err: errMissing}
+		return &packError{id: id, err: errMissing}
 	}
-	stored, err := b.store.Get(ctx, f.Key, f.Version, int64(offset), int64(length))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, &packError{id: id, err: errMissing}
-	}
-	if errors.Is(err, backup.ErrDamaged) {
-		return nil, &packError{id: id, err: err}
-	}
-	return stored, err
+	return f.firstIntact(func(version string) error {
+		switch stored, err := b.store.Get(ctx, f.Key, version, int64(offset), int64(length)); {
+		case errors.Is(err, fs.ErrNotExist):
+			return &packError{id: id, err: errMissing}
+		case errors.Is(err, backup.ErrDamaged):
+			return &packError{id: id, err: err}
+		case err != nil:
+			return err
+		default:
+			return use(stored)
+		}
+	})
 }
 
 // fetch reads and verifies what a ref locates.
-func (b *Bucket) fetch(ctx context.Context, r ref) ([]byte, error) {
-	stored, err := b.getPack(ctx, r.Pack, r.Offset, r.Length)
-	if err != nil {
-		return nil, err
-	}
-	return b.verify(r, stored)
+func (b *Bucket) fetch(ctx context.Context, r ref) (plain []byte, err error) {
+	err = b.usePack(ctx, r.Pack, r.Offset, r.Length, func(stored []byte) (err error) {
+		plain, err = b.verify(r, stored)
+		return err
+	})
+	return plain, err
 }
 
 func (b *Bucket) verify(r ref, stored []byte) (plain []byte, err error) {

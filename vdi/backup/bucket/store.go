@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -12,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
 // Store is a directory in an object store. A completed change must be visible to every later call.
@@ -63,7 +66,7 @@ func (e *GovernanceError) Error() string {
 const parallelRequests = 16
 
 // file is a key with all its versions. Keys are written once, so the oldest version is the true
-// one, whatever has overwritten or hidden it since (B5).
+// one, whatever has overwritten or hidden it since (B5). Later ones count only where it is damaged.
 type file struct {
 	Object
 	later []Object
@@ -71,6 +74,35 @@ type file struct {
 
 // hidden reports whether a plain delete has been applied to the key.
 func (f *file) hidden() bool { return len(f.later) > 0 && f.later[len(f.later)-1].DeleteMarker }
+
+// versions omits delete markers. The oldest comes first.
+func (f *file) versions() []Object {
+	return slices.DeleteFunc(append([]Object{f.Object}, f.later...), func(o Object) bool { return o.DeleteMarker })
+}
+
+// firstIntact calls read for one version after the other while they are damaged or missing, because
+// a good copy that is put back becomes a later version. If all are, it returns the first error.
+func (f *file) firstIntact(read func(version string) error) (first error) {
+	for _, o := range f.versions() {
+		err := read(o.Version)
+		if !errors.Is(err, backup.ErrDamaged) && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		first = cmp.Or(first, err)
+	}
+	return first
+}
+
+// readFile returns the content of a point or a note.
+func (b *Bucket) readFile(ctx context.Context, f *file) (text []byte, err error) {
+	err = f.firstIntact(func(version string) (err error) {
+		if text, err = b.store.Get(ctx, f.Key, version, 0, 0); err == nil {
+			text, err = b.sealer.decodeFile(f.Key, text)
+		}
+		return err
+	})
+	return text, err
+}
 
 func listFiles(ctx context.Context, s Store, prefix string) (map[string]*file, error) {
 	objects, err := s.List(ctx, prefix)

@@ -126,24 +126,34 @@ func (s *Store) dropAbandoned() {
 	}
 }
 
+// AsDamage adds backup.ErrDamaged to the errors with which file systems report a bad sector or a
+// corrupt inode.
+func AsDamage(err error) error {
+	if corrupt(err) {
+		return fmt.Errorf("%w: %w", backup.ErrDamaged, err)
+	}
+	return err
+}
+
+func corrupt(err error) bool {
+	return errors.Is(err, unix.EIO) || errors.Is(err, unix.EUCLEAN) || errors.Is(err, unix.EBADMSG)
+}
+
 // Get reports a bad sector as damage, so that no later backup builds on it.
 func (s *Store) Get(ctx context.Context, key, _ string, offset, length int64) ([]byte, error) {
 	f, err := os.Open(s.file(key))
 	if err != nil {
-		return nil, err
+		return nil, AsDamage(err)
 	}
 	defer f.Close()
 	info, err := f.Stat()
 	if err != nil {
-		return nil, err
+		return nil, AsDamage(err)
 	}
 	size := max(info.Size()-offset, 0)
 	body := make([]byte, min(size, cmp.Or(length, size)))
 	_, err = io.ReadFull(flow.Reader(ctx, io.NewSectionReader(f, offset, size)), body)
-	if errors.Is(err, unix.EIO) {
-		err = fmt.Errorf("%w: %w", backup.ErrDamaged, err)
-	}
-	return body, err
+	return body, AsDamage(err)
 }
 
 // List fails if it cannot read a folder, and follows symbolic links: the packs of a point that it
@@ -170,6 +180,8 @@ func (s *Store) list(folder, prefix string) (list []bucket.Object, err error) {
 		var more []bucket.Object
 		switch info, err := os.Stat(s.file(key)); {
 		case errors.Is(err, fs.ErrNotExist) && e.Type()&fs.ModeSymlink == 0: // it was deleted meanwhile
+		case corrupt(err) && e.Type().IsRegular() && within: // Get reports it
+			more = []bucket.Object{{Key: key}}
 		case err != nil:
 			return nil, err
 		case info.IsDir():

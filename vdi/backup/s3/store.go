@@ -6,7 +6,7 @@
 //	attempt.go                        sends it once, with a deadline for progress
 //	server.go                         addresses and signs it
 //
-// Requests are signed with the configured key, by minio-go's signer. They go to the configured endpoint
+// Requests are signed with a given key, by minio-go's signer. They go to the configured endpoint
 // only: the package follows no redirect, asks no metadata service and runs no program.
 package s3
 
