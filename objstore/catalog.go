@@ -40,6 +40,7 @@ const (
 	catAnnex      = 5 // from level 3 on (annex.go)
 	catEncoded    = 6 // likewise (encodedusage.go)
 	catFlushed    = 7 // from level 7 on (flushed.go)
+	catHinted     = 8 // from level 8 on: catObject, followed by a hint (hint.go)
 
 	catObjectSize = 56
 	catGoneSize   = 16
@@ -64,6 +65,7 @@ type objectRecord struct {
 	damaged    bool
 	chores     chores
 	annex      *annex
+	hint       layerHint
 }
 
 func (r objectRecord) append(b []byte) []byte {
@@ -71,6 +73,7 @@ func (r objectRecord) append(b []byte) []byte {
 	if r.damaged {
 		flags |= 1
 	}
+	start := len(b)
 	b = append(b, catObject, flags, byte(r.chores), 0)
 	b = binary.LittleEndian.AppendUint32(b, uint32(r.group))
 	b = binary.LittleEndian.AppendUint64(b, uint64(r.key))
@@ -79,7 +82,12 @@ func (r objectRecord) append(b []byte) []byte {
 	b = binary.LittleEndian.AppendUint64(b, r.checkpoint)
 	b = binary.LittleEndian.AppendUint64(b, r.birth)
 	b = binary.LittleEndian.AppendUint32(b, r.sum)
-	return r.annex.append(append(b, 0, 0, 0, 0), r.group, r.key)
+	b = append(b, 0, 0, 0, 0)
+	if r.hint.known() {
+		b[start] = catHinted
+		b = r.hint.append(b)
+	}
+	return r.annex.append(b, r.group, r.key)
 }
 
 func appendGone(b []byte, kind byte, group GroupID, key Key) []byte {
@@ -304,8 +312,12 @@ func (s *Store) loadRecord(b []byte) (int, error) {
 	id := GroupID(binary.LittleEndian.Uint32(b[4:]))
 	key := Key(binary.LittleEndian.Uint64(b[8:]))
 	switch b[0] {
-	case catObject:
-		if len(b) < catObjectSize {
+	case catObject, catHinted:
+		size := catObjectSize
+		if b[0] == catHinted {
+			size += hintSize
+		}
+		if len(b) < size {
 			return 0, ErrFormat
 		}
 		g := s.groupLocked(id)
@@ -318,6 +330,10 @@ func (s *Store) loadRecord(b []byte) (int, error) {
 		o.checkpoint = binary.LittleEndian.Uint64(b[32:])
 		o.birth = binary.LittleEndian.Uint64(b[40:])
 		o.sum = binary.LittleEndian.Uint32(b[48:])
+		if o.hint = (layerHint{}); b[0] == catHinted {
+			o.hint = parseHint(b[catObjectSize:])
+			s.hints.Store(true)
+		}
 		o.setAnnex(nil)
 		if o.chores = 0; b[1]&2 != 0 {
 			o.addChores(chores(b[2]) & choresAll)
@@ -336,7 +352,7 @@ func (s *Store) loadRecord(b []byte) (int, error) {
 				s.counters.damaged.Add(-1)
 			}
 		}
-		return catObjectSize, nil
+		return size, nil
 	case catObjectGone:
 		g := s.groupLocked(id)
 		if o := g.objects[key]; o != nil && o.damaged {

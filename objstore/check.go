@@ -246,6 +246,9 @@ func (c *checker) object(o *object) {
 	case sumOf(keys) != o.sum:
 		c.problem(name, "a block table is damaged")
 	case !o.damaged:
+		if o.hint.known() && o.hint != t.hint() {
+			c.problem(name, "the catalog's hint of its layers differs from the block tables")
+		}
 		// An index that does not count is no problem: the tables are read instead.
 		if x := c.s.readIndex(o, o.annex, o.birth, o.sum); x != nil && !sameLayout(x, t) {
 			c.problem(name, "the index of its layers differs from the block tables")

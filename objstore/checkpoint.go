@@ -95,7 +95,7 @@ func (c *checkpointer) try() error {
 // takeCut begins a checkpoint.
 func (c *checkpointer) takeCut() *checkpoint {
 	s := c.s
-	p := &checkpoint{s: s, number: c.next, began: time.Now(), complete: c.catalog.isFull() || c.rotten.Swap(false)}
+	p := &checkpoint{s: s, number: c.next, began: time.Now(), complete: c.hintsDue() || c.catalog.isFull() || c.rotten.Swap(false)}
 	c.next++
 	c.complete.Store(p.complete)
 	p.superseded = s.space.superseded.Load()
@@ -247,7 +247,7 @@ func (c *checkpoint) commit() error {
 	for _, p := range c.plans {
 		switch {
 		case !p.snap.gone:
-			b = p.record(c.number).append(b)
+			b = p.record(c).append(b)
 		case !c.complete:
 			b = appendGone(b, catObjectGone, p.o.g.id, p.o.key)
 		}
@@ -279,7 +279,7 @@ func (c *checkpoint) appendOthers(b []byte) []byte {
 			// The record stays as it was. A missing file may come back (rule 36), and what made a
 			// damaged object whole is behind the cut, and may be lost.
 			r := objectRecord{group: cg.g.id, key: o.key, version: o.version, checkpoint: o.checkpoint, birth: o.birth, sum: o.sum, damaged: o.damagedInCatalog}
-			r.chores, r.annex = o.chores, o.annex
+			r.chores, r.annex, r.hint = o.chores, o.annex, c.storedHint(o.hint)
 			if o.t != nil {
 				r.version = o.t.durable
 			}

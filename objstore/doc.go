@@ -49,7 +49,7 @@
 //
 // From level 7 on, a store knows that it is complete, or is in doubt (reach.go, doubt.go). Groups
 // know what all their replicas had flushed (flushed.go), and a write-off keeps the object's file
-// (former.go).
+// (former.go). From level 8 on, the catalog says which layers an object may have (hint.go).
 //
 // # Invariants
 //

@@ -13,6 +13,9 @@ const stampLevel = 6
 // knows what was flushed (flushed.go), and keeps the files that it writes off (former.go).
 const reachLevel = 7
 
+// hintLevel is the level from which the catalog keeps the hints of objects (hint.go).
+const hintLevel = 8
+
 // SetLevel tells the store that only programs of this cluster level or a higher one will open its
 // directory. Until then it writes only what every release can read and check. The level never goes
 // down, and a store that has used the formats of a level continues to use them after a restart.
@@ -22,6 +25,9 @@ func (s *Store) SetLevel(level int) {
 	}
 	if level >= reachLevel && !s.reach.wanted.Swap(true) {
 		poke(s.reach.wake)
+	}
+	if level >= hintLevel {
+		s.hints.Store(true)
 	}
 	if level >= stampLevel {
 		s.stamps.Store(true)

@@ -66,6 +66,7 @@ func (s *Store) loadLayers(o *object, guess slotRun) (err error) {
 	if damaged && !o.damaged {
 		s.tableDamaged(o)
 	}
+	o.learnHint()
 	for _, v := range o.t.list {
 		v.u = o.g.usageOf(v.vid, v.gen)
 	}

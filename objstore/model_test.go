@@ -242,7 +242,7 @@ func newWorldWith(seed uint64, change func(*Config)) (*world, error) {
 	}
 	var err error
 	if w.s, err = Open(w.cfg); err == nil && seed%4 != 0 { // the others get there on the way
-		w.s.SetLevel([]int{1: stampLevel, annexLevel, reachLevel}[seed%4])
+		w.s.SetLevel([]int{1: stampLevel, annexLevel, hintLevel, 5: stampLevel, annexLevel, reachLevel}[seed%8])
 		err = w.s.saveReach()
 	}
 	return w, err
@@ -264,6 +264,9 @@ func (w *world) note(format string, args ...any) {
 // step does one random thing.
 func (w *world) step() error {
 	gid := GroupID(w.rng.IntN(worldGroups))
+	if err := hidesNoLayer(w.s.groupIfAny(gid), w.h[gid].top()); err != nil && w.s.Err() == nil {
+		return err
+	}
 	m := &w.mood
 	p := w.rng.IntN(1000)
 	is := func(share int) bool {
@@ -344,6 +347,9 @@ func (w *world) tidy(gid GroupID) {
 	w.s.saveReach()
 	if w.rng.IntN(4) == 0 {
 		w.s.SetLevel(stampLevel)
+		if w.s.reach.wanted.Load() {
+			w.s.SetLevel(hintLevel)
+		}
 	}
 	if w.rng.IntN(2) == 0 {
 		w.note("tidy")
@@ -656,6 +662,9 @@ func (w *world) same(gid GroupID, m *mGroup) error {
 	g.Objects(0, func(i ObjectInfo) bool { n++; return true })
 	if n != len(m.objects) {
 		return fmt.Errorf("%d objects, want %d", n, len(m.objects))
+	}
+	if err := hidesNoLayer(g, m); err != nil { // before the tables are loaded
+		return err
 	}
 	usage := map[Vid]Usage{}
 	for key, o := range m.objects {

@@ -20,6 +20,7 @@ type object struct {
 	checkpoint       uint64 // that wrote its tables last
 	birth            uint64 // of its file; 0: no file yet
 	annex            *annex
+	hint             layerHint
 	sum              uint32 // over its tables' places, so that a lost or rotten table is noticed
 	damaged          bool   // a table or the file is lost: no read may trust it
 	damagedInCatalog bool
@@ -30,8 +31,8 @@ type object struct {
 	active        bool // a checkpoint has taken it since the tidier's last pass
 
 	// Of an object that is being installed in parts (parts.go), and damaged until it has all.
-	builder  *Copy // the last that installed one; nil: none did, or not since the start
 	wasWhole bool  // before
+	builder  *Copy // the last that installed one; nil: none did, or not since the start
 
 	t    *tables
 	file *objFile

@@ -159,6 +159,7 @@ func FuzzCatalog(f *testing.F) {
 	*g.usageOf(4, 5) = Usage{Gen: 5, Objects: 1, Present: 2, Encoded: 1, Packed: 8}
 	b := g.appendRecord(nil)
 	b = objectRecord{group: 3, key: 4, damaged: true}.append(b)
+	b = objectRecord{group: 3, key: 5, hint: layerHint{7, 6}}.append(b)
 	b = appendGone(b, catObjectGone, 3, 4)
 	f.Add(appendGone(b, catGroupGone, 3, 0))
 	f.Fuzz(func(t *testing.T, records []byte) {

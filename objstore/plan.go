@@ -282,11 +282,11 @@ func (p *plan) releaseFile() {
 	}
 }
 
-func (p *plan) record(n uint64) objectRecord {
+func (p *plan) record(c *checkpoint) objectRecord {
 	return objectRecord{
-		group: p.o.g.id, key: p.o.key, version: p.snap.version, checkpoint: n,
+		group: p.o.g.id, key: p.o.key, version: p.snap.version, checkpoint: c.number,
 		birth: p.o.fileBirth(), sum: sumOf(p.snap.keys), damaged: p.snap.damaged,
-		chores: p.oldChores | p.chores, annex: p.annex,
+		chores: p.oldChores | p.chores, annex: p.annex, hint: c.storedHint(p.snap.hint()),
 	}
 }
 
@@ -304,6 +304,7 @@ func (p *plan) finish(c *checkpoint, maySpare bool) (punch []slotRun) {
 	}
 	snap.eachWritten(func(at tablePlace, key tableKey) { t.chunks[at.chunk].wrote(at.side, key) })
 	o.setAnnex(p.annex)
+	o.hint = snap.hint()
 	o.chores &^= choreIndex
 	o.addChores(p.chores)
 	o.active = true

@@ -1,7 +1,5 @@
 package objstore
 
-import "slices"
-
 // Stage, Empty and Extents read an object's tables from the drive if they are not in memory. A
 // caller that holds a lock, or serves others, asks Loaded first and leaves Load to a goroutine.
 
@@ -32,22 +30,4 @@ func (g *Group) Load(key Key, chain []VidGen, file bool) error {
 		return nil
 	}
 	return g.openPinned(o)
-}
-
-// MayHold is false if an object surely has none of these layers. It does not access the drive. The
-// group's usage (rule 18) rules out layers that no object has. Tables in memory decide the rest.
-func (g *Group) MayHold(key Key, layers []VidGen) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	o := g.objects[key]
-	if o == nil {
-		return g.dropped
-	}
-	if g.dropped || g.suspects > 0 || g.miscounted {
-		return true
-	}
-	return slices.ContainsFunc(layers, func(layer VidGen) bool {
-		u := g.usage[layer.Vid]
-		return u != nil && u.Objects != 0 && (o.t == nil || o.t.find(layer.Vid) != nil)
-	})
 }

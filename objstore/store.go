@@ -51,7 +51,10 @@ type Store struct {
 	opened     atomic.Bool  // Open has succeeded
 	annexes    atomic.Bool  // the directory may have the formats of annexLevel
 	stamps     atomic.Bool  // and those of stampLevel
+	hints      atomic.Bool  // and those of hintLevel
 	patchBytes atomic.Int64 // memory of all patches
+
+	hintsUnsaved atomic.Int64 // at most so many hints are in memory only
 
 	counters counters
 	wg       sync.WaitGroup // goroutines that Close waits for

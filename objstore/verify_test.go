@@ -90,6 +90,9 @@ func (o *object) cellsOf(v *table) (*[BlocksPerObject]cell, error) {
 }
 
 func (o *object) verify() (unplaced int, err error) {
+	if !o.t.busy() && !o.damaged && o.hint != o.t.hint() {
+		return 0, fmt.Errorf("hint %x, but the tables have %x", o.hint, o.t.hint())
+	}
 	owner := map[uint32]string{}
 	for _, l := range o.t.slots.superseded {
 		for k := range l.n {
