@@ -41,7 +41,7 @@ type diskPhase = uint32
 
 const (
 	diskOpen      diskPhase = iota
-	diskReplaying           // Open reads the journal; nothing is concurrent
+	diskReplaying           // Open reads the journal; only its workers run
 	diskSettling            // Open checkpoints what it replayed; likewise
 	diskClosing             // Close has begun
 )

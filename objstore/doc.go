@@ -89,6 +89,7 @@
 //	deferredLoop    1, likewise, and at most 8 for a while: load the objects of deferred writes
 //	eachPlan        at most 3 beside the checkpointer, for the length of a wave
 //	parallel        at most 8 for the length of a sync round
+//	replay          at most 32 during Open, each for one group at a time, and 1 that reports the progress
 //	wakeAll         1, once, when the disk failed
 //	watch           1, likewise: looks whether calls come back
 //	detached calls  while Detach is on, one for each call to the disk; one that hangs stays until it is let go

@@ -137,8 +137,10 @@ func (s *Store) leaveFile(o *object, byPlan bool) error {
 // adoptWriteOff moves an object to the file that its write-off has made, even if the former one is
 // back by now.
 func (r *replay) adoptWriteOff(o *object, birth uint64) error {
-	if o.file != nil {
-		r.s.closeFile(o.file)
+	if f := o.file; f != nil {
+		relock := o.unlocked()
+		r.s.closeFile(f)
+		relock()
 	}
 	for k, c := range o.t.chunks {
 		o.t.chunks[k] = chunkState{owner: c.owner}

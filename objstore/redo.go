@@ -17,6 +17,8 @@ import (
 )
 
 func (r *replay) stop(g *Group, p pos, why error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	r.stopped[g.id] = true
 	level := r.s.log.Info
 	if p < r.durable {
@@ -24,6 +26,12 @@ func (r *replay) stop(g *Group, p pos, why error) {
 		r.doubt(g)
 	}
 	level("group stops in replay", "group", uint32(g.id), "last", g.last, "at", p, "why", why)
+}
+
+func (r *replay) hasStopped(g *Group) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.stopped[g.id]
 }
 
 func (r *replay) doubt(g *Group) {
@@ -44,21 +52,18 @@ func (r *replay) skip(g *Group, rec record) {
 	}
 }
 
-// redo does what one record says. Its error is the disk's.
+// redo does what one record says. Its error is the disk's. It holds the group's mutex, except while
+// it reads, since the workers of other groups drop tables and close files.
 func (r *replay) redo(rec record, data []byte, seg *oldSegment, p pos) error {
-	if rec.kind == recStart || rec.kind == recMark {
-		return nil
-	}
-	r.records++
-	if r.inspect != nil {
-		r.inspect(rec, data, p)
-		return nil
-	}
 	if r.behind && r.lost { // it would replace files of which the catalog knows nothing
 		return nil
 	}
+	r.s.groups.mu.Lock()
 	g := r.s.groupLocked(rec.group)
-	if r.stopped[g.id] {
+	r.s.groups.mu.Unlock()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if r.hasStopped(g) {
 		r.skip(g, rec)
 		return nil
 	}
@@ -92,7 +97,7 @@ func (r *replay) redo(rec record, data []byte, seg *oldSegment, p pos) error {
 		r.stop(g, p, ErrFormat)
 		return nil
 	}
-	r.applied++
+	r.applied.Add(1)
 	return nil
 }
 
@@ -100,6 +105,8 @@ func (r *replay) redo(rec record, data []byte, seg *oldSegment, p pos) error {
 // the catalog.
 func (s *Store) dropInReplay(g *Group, p pos) {
 	g.dropped, g.droppedAt = true, p
+	s.groups.mu.Lock()
+	defer s.groups.mu.Unlock()
 	delete(s.groups.all, g.id)
 	s.groups.dropping = append(s.groups.dropping, droppedGroup{g, p})
 }
@@ -114,8 +121,6 @@ func (r *replay) object(g *Group, key Key, make bool, n need) (*object, error) {
 		return g.newObject(key), nil
 	}
 	if !o.has(n) {
-		g.mu.Lock()
-		defer g.mu.Unlock()
 		if err := r.s.load(o, n); err != nil {
 			return nil, err
 		}
@@ -162,7 +167,7 @@ func (r *replay) redoEntry(g *Group, rec record, data []byte, seg *oldSegment, p
 		return nil
 	}
 	g.advance(&e)
-	r.applied++
+	r.applied.Add(1)
 	if o == nil {
 		return nil
 	}
@@ -175,7 +180,7 @@ func (r *replay) redoEntry(g *Group, rec record, data []byte, seg *oldSegment, p
 		return cellJournal | (at + uint32(i)*(BlockSize/recordAlign))
 	})
 	if len(bad) > 0 {
-		r.partial = true
+		r.partial.Store(true)
 		r.s.log.Error("journaled blocks are bad", "dir", r.s.cfg.Dir, "object", e.Key, "entry", e.Number, "blocks", len(bad),
 			"next", "run `sheep cluster check`; replace the drive if this repeats")
 		o.clean(&e, bad)
@@ -223,12 +228,12 @@ func (r *replay) redoLarge(g *Group, rec record, p pos) error {
 		return nil
 	}
 	if bad != nil {
-		r.partial = true
+		r.partial.Store(true)
 		g.markDamaged(o)
 	}
 	o.t.slots.use(runs...)
 	g.advance(&e)
-	r.applied++
+	r.applied.Add(1)
 	o.willChange()
 	o.apply(&e, p, slotsOf(runs))
 	r.s.checkpoints.wroteLarge(int64(e.Count) * BlockSize)
@@ -249,13 +254,16 @@ func (r *replay) adopt(o *object, birth uint64) error {
 	// Since the last checkpoint the file was made, or the object came back
 	// before its file went. Whatever tables it has do not count.
 	o.birth = birth
+	relock := o.unlocked()
 	f, err := r.s.acquire(o, false)
 	if err != nil {
+		relock()
 		o.birth = 0
 		return err
 	}
-	f.release()
 	t, _, err := r.s.readTables(o, 0, birth, false)
+	f.release()
+	relock()
 	if err != nil || t == nil {
 		return errors.Join(err, ErrDamaged)
 	}
@@ -270,17 +278,22 @@ func (r *replay) adopt(o *object, birth uint64) error {
 // What the disk cannot read is no torn tail: it is applied, and reads will
 // say so.
 func (r *replay) verifySlots(o *object, runs []slotRun, sums []uint32, second SecondSum) error {
+	defer o.unlocked()()
 	f, err := r.s.acquire(o, false)
 	if err != nil {
 		return err
 	}
 	defer f.release()
 	i, found := 0, SecondSum(0)
-	buf := alignedBuffer(BlockSize)
-	for _, run := range runs {
+	blocks := alignedBuffer(min(len(sums), verifyRun) * BlockSize)
+	for _, run := range readRuns(runs) {
+		// after a sync that failed, memory may have what the disk has not
+		_, runErr := f.f.ReadDirect(blocks[:run.n*BlockSize], int64(run.slot)*BlockSize)
 		for k := range run.n {
-			// after a sync that failed, memory may have what the disk has not
-			_, err := f.f.ReadDirect(buf, int64(run.slot+k)*BlockSize)
+			buf, err := blocks[k*BlockSize:][:BlockSize], runErr
+			if err != nil && run.n > 1 { // find the blocks that the error concerns
+				_, err = f.f.ReadDirect(buf, int64(run.slot+k)*BlockSize)
+			}
 			if err == nil && Checksum(buf) != sums[i] {
 				err = ErrChecksum
 			}
@@ -299,6 +312,23 @@ func (r *replay) verifySlots(o *object, runs []slotRun, sums []uint32, second Se
 		return fmt.Errorf("object %v: a slot has an older block: %w", o.key, ErrChecksum)
 	}
 	return nil
+}
+
+// verifyRun is how many slots verifySlots reads at once.
+const verifyRun = 64
+
+// readRuns returns the same slots in the same order, in as few reads as possible.
+func readRuns(runs []slotRun) (reads []slotRun) {
+	for _, run := range runs {
+		for slot := run.slot; slot < run.slot+run.n; slot++ {
+			if last := len(reads) - 1; last >= 0 && reads[last].n < verifyRun && reads[last].slot+reads[last].n == slot {
+				reads[last].n++
+			} else {
+				reads = append(reads, slotRun{slot, 1})
+			}
+		}
+	}
+	return reads
 }
 
 func (r *replay) redoInstall(g *Group, rec record, p pos) error {
@@ -340,10 +370,12 @@ func (r *replay) redoInstall(g *Group, rec record, p pos) error {
 		return nil
 	}
 	o.t.slots.use(runs...)
-	r.applied++
+	r.applied.Add(1)
 	o.willChange()
 	o.install(&im, p)
-	r.partial = r.partial || bad != nil
+	if bad != nil {
+		r.partial.Store(true)
+	}
 	if bad != nil || im.flags&imageLay != 0 {
 		g.markDamaged(o)
 	}
@@ -359,7 +391,7 @@ func (r *replay) redoDelete(g *Group, rec record, p pos) error {
 	if err != nil || o == nil {
 		return err
 	}
-	r.applied++
+	r.applied.Add(1)
 	o.willChange()
 	o.clear(p)
 	return nil

@@ -7,7 +7,7 @@ import "slices"
 // mayKeep says that the journal can go on as it is: all of it was taken, from
 // a cut on, its segments are as they are wanted now, and one is free.
 func (r *replay) mayKeep(segs []*oldSegment) bool {
-	if r.partial || r.lost || len(r.stopped) > 0 || r.cut == 0 || r.s.journal.segBytes != r.s.cfg.SegmentBytes {
+	if r.partial.Load() || r.lost || len(r.stopped) > 0 || r.cut == 0 || r.s.journal.segBytes != r.s.cfg.SegmentBytes {
 		return false
 	}
 	usable := 0

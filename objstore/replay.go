@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"sync"
+	"sync/atomic"
 )
 
 // Replay brings back what the journal has beyond the last checkpoint. It
@@ -28,16 +30,19 @@ type replay struct {
 	nextGen uint32
 	durable pos
 	synced  pos // the journal itself was durable up to here, which may be further (rule 28)
-	stopped map[GroupID]bool
 	lost    bool
-	partial bool // something was not taken, or not taken as it was written
-	end     pos  // of the chain
+	end     pos // of the chain
 	records int
-	applied int
 	inspect func(rec record, data []byte, p pos) // instead of applying, for Check
 
 	incomplete string // why the store may lack something durable; "": it does not
 	behind     bool   // the catalog is older than the objects' files
+
+	// Shared by the workers (redogroups.go).
+	partial atomic.Bool // something was not taken, or not taken as it was written
+	applied atomic.Int64
+	mu      sync.Mutex // guards stopped; taken after a group's
+	stopped map[GroupID]bool
 }
 
 func newReplay(s *Store, segs []*oldSegment) *replay {
@@ -90,6 +95,7 @@ func (s *Store) replay(segs []*oldSegment) error {
 	if err != nil {
 		return err
 	}
+	s.opening.begin("checking its files")
 	if err := s.doubtIfFilesMiss(); err != nil {
 		return err
 	}
@@ -127,6 +133,7 @@ func (r *replay) walkChain() error {
 	if err != nil {
 		return err
 	}
+	r.s.opening.total.Store(r.syncedBytes())
 	var buf []byte
 	at := r.cut
 	defer func() { r.end = at }()
@@ -146,7 +153,7 @@ func (r *replay) walkChain() error {
 		if i == 0 && at.gen() == g.gen {
 			off = at.off()
 		} else if g.head.prevEnd != at {
-			if r.partial = true; at >= r.durable {
+			if r.partial.Store(true); at >= r.durable {
 				return nil // the tail before this segment is torn
 			}
 			r.damage(at)
@@ -213,25 +220,32 @@ func (r *replay) damage(at pos) {
 
 // walk takes records from off on and says where they end.
 func (r *replay) walk(g *oldSegment, b []byte, off int64) (end int64, resumed bool, err error) {
-	for {
+	found, end := findRecords(g, b, off)
+	return end, false, r.redoAll(g, found)
+}
+
+// findRecords lists the records from off on, without the marks, and says where they end.
+func findRecords(g *oldSegment, b []byte, off int64) (found []foundRecord, end int64) {
+	for last := off; ; {
 		rec, ok := parseRecord(b, g.gen, off)
 		if !ok {
 			// A sync may lie between: then a batch starts on the next 4 KiB
 			// and says that it follows.
 			q := alignUp(off, BlockSize)
 			if rec, ok = parseRecord(b, g.gen, q); !ok || rec.kind != recMark {
-				return off, false, nil
+				return found, off
 			}
 			if m, ok := parseMark(rec.body); !ok || m.prevEnd != makePos(g.gen, off) {
-				return off, false, nil
+				return found, off
 			}
 			off = q
 		}
 		data := b[off+int64(rec.headLen):][:rec.dataLen]
-		if err := r.redo(rec, data, g, makePos(g.gen, off)); err != nil {
-			return off, false, err
-		}
+		at := makePos(g.gen, off)
 		off += int64(rec.headLen) + int64(rec.dataLen)
+		if rec.kind != recStart && rec.kind != recMark {
+			found, last = append(found, foundRecord{rec, data, at, off - last}), off
+		}
 	}
 }
 
@@ -252,8 +266,8 @@ func (r *replay) report() {
 		}
 	}
 	if r.records > 0 || r.lost {
-		r.s.log.Info("journal replayed", "dir", r.s.cfg.Dir, "records", r.records, "applied", r.applied,
+		r.s.log.Info("journal replayed", "dir", r.s.cfg.Dir, "records", r.records, "applied", r.applied.Load(),
 			"groups stopped", len(r.stopped), "damaged", r.lost)
 	}
-	r.s.counters.replayed.Store(int64(r.applied))
+	r.s.counters.replayed.Store(r.applied.Load())
 }

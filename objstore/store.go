@@ -48,6 +48,7 @@ type Store struct {
 	shards      *shard.Dir
 	aside       atomic.Pointer[[]string] // see Aside
 
+	opening    opening
 	opened     atomic.Bool  // Open has succeeded
 	annexes    atomic.Bool  // the directory may have the formats of annexLevel
 	stamps     atomic.Bool  // and those of stampLevel
@@ -232,9 +233,12 @@ func newStore(cfg Config, id Identity) *Store {
 }
 
 func (s *Store) open() error {
+	s.opening.begin("syncing the file system")
+	defer s.reportOpening()()
 	if err := s.syncInherited(); err != nil {
 		return err
 	}
+	s.opening.begin("reading the catalog")
 	if err := s.loadCatalog(); err != nil {
 		return err
 	}
@@ -246,9 +250,11 @@ func (s *Store) open() error {
 		return err
 	}
 	s.files.groupDirs.Store(int64(len(dirs)))
+	s.opening.begin("listing shards")
 	if err := s.shards.Load(); err != nil {
 		return err
 	}
+	s.opening.begin("replaying the journal")
 	segs, err := s.openSegments()
 	if err != nil {
 		return err
