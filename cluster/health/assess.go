@@ -46,6 +46,7 @@ func Assess(f Facts) *View {
 	v.findSecurity()
 	v.findExpiries()
 	v.findLevel()
+	v.findScrubs()
 	v.observe(slices.Concat(v.pathFindings(), v.strainFindings(), backupFindings(f.Map, v.Now), guestFindings(f.Map), exportFindings(f.Map), tenantFindings(f.Map))...)
 	v.observe(historyFindings(f.Map, v.Now)...)
 	return v.counted().markExpected().markAcknowledged()

@@ -56,6 +56,7 @@ const (
 	Drained          Code = "drained"
 	DriveMissing     Code = "drive-missing"
 	DriveFailed      Code = "drive-failed"
+	ScrubOverdue     Code = "scrub-overdue"
 	DriveReturned    Code = "drive-returned"
 	DriveSlow        Code = "drive-slow"
 	LogFull          Code = "log-full"
@@ -179,6 +180,7 @@ var Kinds = []Kind{
 	{ClockWrong, Warning, "A node's clock is wrong."},
 	{CredentialsExpire, Warning, "A token or a certificate is at its end."},
 	{MetadataRepaired, Warning, "A node's metadata was damaged, and is repaired."},
+	{ScrubOverdue, Warning, "A drive's data has not been verified for weeks."},
 	{SpaceLow, Warning, "Space needs attention."},
 	{ConnectionLimit, Warning, "A client has reached the limit on connections."},
 	{QuotaNear, Warning, "A tenant is near or above its quota."},

@@ -18,6 +18,8 @@ type Drive struct {
 	Returned   time.Duration // how long ago it came back from quarantine; 0: never
 	LastFault  string        // why it had failed then
 
+	ScrubBegan time.Time // its present pass; zero: the scrub rests
+
 	// FileSystem is equal for drives that share their space; "": it has its own.
 	FileSystem string
 	Size, Free uint64 // of the file system

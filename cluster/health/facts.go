@@ -93,9 +93,10 @@ type Report struct {
 
 	// The rest counts for Peers.
 	Leader                bool
-	Formatted, Formatting bool // it has seen its cluster formatted, or formats one now
-	Damaged               bool // its scrub has found blocks that no copy can repair
-	DriveHangs            bool // it asks for no lease until the drive answers
+	Formatted, Formatting bool   // it has seen its cluster formatted, or formats one now
+	Damaged               bool   // its scrub has found blocks that no copy can repair
+	DriveHangs            bool   // it asks for no lease until the drive answers
+	Opening               string // the drives that it is opening at its start, and how far it is
 	Fork                  *rescue.Fork
 	NoRoom                *NoRoom
 	Metadata              Metadata

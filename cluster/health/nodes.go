@@ -23,7 +23,7 @@ func (v *View) findNodes() {
 		case !n.Up && v.Find(key(LogFull)) != nil:
 			v.add(key(NodeDown), n.Addr+" runs, but is out of service").Since = n.Since
 		case !n.Up && r != nil:
-			v.add(key(NodeDown), n.Addr+" was started, but is not in service yet").Since = n.Since
+			v.add(key(NodeDown), n.Addr+" was started, but is not in service yet"+v.opening(n.ID)).Since = n.Since
 		case !n.Up && n.Out && !n.Draining:
 			v.add(key(NodeDown), n.Addr+" is down, and was given up").Since = n.Since
 		case !n.Up && isWitness(v.Map, n.ID):
@@ -31,7 +31,7 @@ func (v *View) findNodes() {
 		case !n.Up:
 			v.add(key(NodeDown), n.Addr+" is down").Since = n.Since
 		case v.unknown(n.ID):
-			v.add(key(NodeUnknown), n.Addr+" does not report that it serves, so nothing is known of its drives and shards")
+			v.add(key(NodeUnknown), n.Addr+" does not report that it serves, so nothing is known of its drives and shards"+v.opening(n.ID))
 		case r != nil && r.Level < 4:
 			v.add(key(NodeOld), n.Addr+" runs an older release, which does not report stalled jobs or how much it can still take")
 		}
@@ -44,6 +44,14 @@ func (v *View) findNodes() {
 			}
 		}
 	}
+}
+
+// opening is the progress of a node that is opening its drives, in parentheses; otherwise "".
+func (f *Facts) opening(id state.NodeID) string {
+	if p := f.peer(id); p != nil && p.Report != nil && p.Report.Opening != "" {
+		return " (opening " + p.Report.Opening + ")"
+	}
+	return ""
 }
 
 // findDrives makes the findings about drives that cannot be read.

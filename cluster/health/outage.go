@@ -30,7 +30,7 @@ const (
 
 // findOutage makes the finding of a node that does not serve, and sets v.Stale.
 func (v *View) findOutage() {
-	o := v.whyApart()
+	o := v.withOpening(v.whyApart())
 	if v.outage, v.Stale = o.code, o.code != ""; !v.Stale {
 		return
 	}
@@ -49,6 +49,21 @@ func (v *View) findOutage() {
 		o.text += "; this machine is short of processors, so the answers may only be late"
 	}
 	v.observe(Finding{Key: Key{Code: o.code}, Text: o.text, Remedies: v.waysOut(o)})
+}
+
+// withOpening adds the progress of the node's own start. If the cluster has its quorum, that is the
+// whole reason.
+func (v *View) withOpening(o outage) outage {
+	i := slices.IndexFunc(v.Peers, func(p Peer) bool { return p.UUID == v.Own.UUID && p.Report != nil && p.Report.Opening != "" })
+	if i < 0 || !o.code.missesNodes() {
+		return o
+	}
+	text := "this node is starting, and is opening " + v.Peers[i].Report.Opening
+	if o.kind == Wait || o.code == CutOff {
+		return outage{code: Joining, text: text, next: "none: it continues when its drives are open", kind: Wait}
+	}
+	o.text += "; " + text
+	return o
 }
 
 // missingNodesRefuse reports whether the nodes without an answer are known not to run.

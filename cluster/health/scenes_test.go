@@ -66,6 +66,14 @@ func (s *scene) down(ids ...int) {
 
 func (s *scene) unleased() { s.own.Lease, s.nodes[0].Self.Lease = false, false }
 
+const replaying = "drive /srv/first: replaying the journal, 40% done"
+
+// scrubbing gives a drive so much data, and a pass of the scrub that began days ago.
+func (s *scene) scrubbing(days int, data uint64) {
+	d := &s.nodes[1].Self.Disks[0]
+	d.Scrub.Started, d.Data = then.AddDate(0, 0, -days), &data
+}
+
 // withoutMap is a node that was just started, and meets so many nodes with itself.
 func (s *scene) withoutMap(nodes int) {
 	s.m, s.own.Lease, s.nodes = state.New(), false, s.nodes[:nodes]
@@ -335,6 +343,13 @@ var scenes = map[string]func(s *scene){
 		d := &s.nodes[1].Self.Disks[0]
 		d.ReturnedSeconds, d.LastFault = 60, "no answer in time"
 	},
+	"opening":                    func(s *scene) { s.unleased(); s.nodes[0].Self.Opening = replaying },
+	"opening alone":              func(s *scene) { s.withoutMap(1); s.nodes[0].Self.Opening = replaying },
+	"opening elsewhere":          func(s *scene) { s.down(2); s.nodes[2].Self = &manage.Self{Level: 4, Opening: replaying} },
+	"scrub in time":              func(s *scene) { s.scrubbing(27, 4<<40) },
+	"scrub overdue":              func(s *scene) { s.scrubbing(29, 4<<40) },
+	"scrub overdue, large drive": func(s *scene) { s.scrubbing(29, 16<<40) },
+	"scrub overdue, small drive": func(s *scene) { s.scrubbing(29, 1<<30) },
 	"drive slow": func(s *scene) {
 		s.nodes[2].Self.SlowDrives = []manage.SlowDrive{{Path: "/srv/b", Call: "sync", Latency: time.Second, Peers: time.Millisecond}}
 	},

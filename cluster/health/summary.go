@@ -263,7 +263,7 @@ func (v *View) downNodes() string {
 		case p.Taken != nil:
 			taken += "; " + v.Find(Key{NodeUnusable, OfNode(n.ID)}).Text
 		default:
-			starting = append(starting, n.Addr)
+			starting = append(starting, n.Addr+v.opening(n.ID))
 		}
 	}
 	switch {

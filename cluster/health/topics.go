@@ -30,7 +30,7 @@ func (c Code) Topic() Topic {
 	switch c {
 	case ClusterOpen, SecurityWeak, ConnectionLimit: // no client must be able to make the cluster unhealthy
 		return OnSecurity
-	case QuorumAtRisk, LossNotSurvived, MinCopiesLow, CodeLacksNodes, CodeNoSpare, CodeOneParity:
+	case QuorumAtRisk, LossNotSurvived, MinCopiesLow, CodeLacksNodes, CodeNoSpare, CodeOneParity, ScrubOverdue:
 		return OnRedundancy
 	case SpaceLow, HistoryShort, QuotaNear:
 		return OnSpace

@@ -55,7 +55,7 @@ func peerOf(m *state.Map, n *Node) health.Peer {
 	}
 	r := reportOf(s)
 	r.DriveHangs, r.TokensInUse = s.DriveHangs, s.TokensInUse
-	r.Strain = s.Strain
+	r.Strain, r.Opening = s.Strain, s.Opening
 	if p.Report = r; s.NoRoom != nil {
 		r.NoRoom = new(health.NoRoom(*s.NoRoom))
 		r.NoRoom.Node = p.Addr
@@ -129,7 +129,7 @@ func reportOf(s *Self) *health.Report {
 
 func driveOf(d Disk) health.Drive {
 	drive := health.Drive{ID: d.ID, Path: d.Path, Class: d.Class, Fault: d.Fault, FileSystem: d.FileSystem,
-		Size: d.Size, Free: d.Avail, Data: *cmp.Or(d.Data, &d.Used), Full: d.Full, Near: d.Near, Inodes: d.Inodes,
+		Size: d.Size, Free: d.Avail, Data: *cmp.Or(d.Data, &d.Used), Full: d.Full, Near: d.Near, Inodes: d.Inodes, ScrubBegan: d.Scrub.Started,
 		Quarantine: health.Quarantine(d.Quarantine), Returned: time.Duration(d.ReturnedSeconds) * time.Second, LastFault: d.LastFault}
 	if parts := uint64(max(d.Sharing, 1)); d.FileSystem == "" { // an older release does not say with which drives it shares
 		drive.Size, drive.Free = d.Size/parts, d.Avail/parts

@@ -67,7 +67,7 @@ type Config struct {
 	// LinkBytes counts what the machine has received and sent. With another Net it has no default.
 	LinkBytes func() (in, out uint64)
 
-	Store  objstore.Config // settings for its stores; the node sets Dir, Logger, OnBad and MayEnd
+	Store  objstore.Config // settings for its stores; the node sets Dir, Logger, MayEnd and the On… functions
 	Net    wire.Network    // TCP
 	Clock  lease.Clock     // CLOCK_BOOTTIME
 	BootID string          // of the machine; "": as the kernel has it

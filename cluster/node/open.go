@@ -2,6 +2,7 @@ package node
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -84,6 +85,21 @@ func (s *stores) open(cluster string) error {
 	s.list.Store(&list)
 	s.detach()
 	return nil
+}
+
+// Opening describes the drives that the node's start waits for; "": there are none.
+func (n *Node) Opening() string {
+	var list []string
+	for dir, progress := range n.stores.opening.Range {
+		list = append(list, fmt.Sprintf("drive %s: %s", dir, progress))
+	}
+	switch {
+	case len(list) == 0 || n.stores.list.Load() != nil:
+		return ""
+	case len(list) == 1:
+		return list[0]
+	}
+	return fmt.Sprintf("%d drives, such as %s", len(list), slices.Min(list))
 }
 
 // onlyFailed says whether all disks that could not be opened are broken.
@@ -220,7 +236,9 @@ func (s *stores) openStore(dir string, others bool) (*objstore.Store, error) {
 		st := self.Load()
 		return st == nil && others || st != nil && slices.ContainsFunc(s.disks(), func(d *disk) bool { return d.store != st && d.usable() && d.store.Late() == 0 })
 	}
+	cfg.OnOpening = func(progress string) { s.opening.Store(dir, progress) }
 	st, err := objstore.Open(cfg)
+	s.opening.Delete(dir)
 	self.Store(st)
 	if err == nil { // a resync may bring encoded blocks at once
 		st.SetLevel(s.self.get().Format)

@@ -48,6 +48,8 @@ type stores struct {
 	homes sync.Map // state.GroupID → *objstore.Store
 	// seconds were found when the disks were opened, and wait for moveGroups.
 	seconds atomic.Pointer[[]secondCopy]
+	// opening has the progress of each directory whose store is being opened.
+	opening sync.Map
 	// opened is when the disks were; it is set before list.
 	opened time.Time
 }

@@ -49,3 +49,43 @@ func TestRoutesRefuseAMapThatHasNotCaughtUp(t *testing.T) {
 		}
 	})
 }
+
+// While a node replays its journal, its own status and that of the others say how far it is.
+func TestStatusShowsTheProgressOfAStart(t *testing.T) {
+	Run(t, Options{Groups: 1}, func(t *testing.T, w *World) {
+		const objects = 16
+		w.Create("vm", objects<<22)
+		d, m := w.Program("guest").Disk("vm"), w.Machine(0)
+		for range 2 {
+			if err := m.Node().Stores()[0].Checkpoint(); err != nil {
+				t.Fatal(err)
+			}
+			for i := range int64(objects) {
+				if _, err := d.WriteAt([]byte("data"), i<<22); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		m.Kill()
+		m.Disturb(func(op, name string) error {
+			if op == "read" && strings.Contains(name, "/obj/") {
+				time.Sleep(time.Second)
+			}
+			return nil
+		})
+		m.Start()
+		wantProgress := func(want bool) {
+			for _, asked := range w.Machines() {
+				var st manage.Status
+				if err := asked.Admin().Call(w.Ctx, "GET", "/v1/status", nil, &st); err != nil || strings.Contains(st.Text, "% done") != want {
+					t.Errorf("%s says %q: %v", asked.Host, st.Text, err)
+				}
+			}
+		}
+		w.Pass(15 * time.Second)
+		wantProgress(true)
+		m.Disturb(nil)
+		w.Whole()
+		wantProgress(false)
+	})
+}
