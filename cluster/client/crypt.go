@@ -42,6 +42,10 @@ type cryptOp struct {
 // seqread-1m), and those of 128 KiB nothing.
 const decryptAsideBytes = 256 << 10
 
+// A write of this size is encrypted and sent by a goroutine of its own. Otherwise one processor
+// would bound a guest's connection (bench --ring --encrypted --goroutines write-1m).
+const encryptAsideBytes = 256 << 10
+
 var cryptOps = sync.Pool{New: func() any { return new(cryptOp) }}
 
 var zeroBlock [blockSize]byte
@@ -141,8 +145,24 @@ func (c *cryptOp) lastEdge(b *wire.Batch) {
 	c.fetch(c.buf.B[len(c.buf.B)-blockSize:], roundDown(c.to), (*cryptOp).store, b)
 }
 
-// store merges the caller's bytes into the blocks, and encrypts and writes them.
+// store writes the part. Its claim keeps the order of overlapping changes in any goroutine.
 func (c *cryptOp) store(b *wire.Batch) {
+	if len(c.buf.B) < encryptAsideBytes {
+		c.encrypt(b)
+		return
+	}
+	go c.aside((*cryptOp).encrypt)
+}
+
+// aside is the goroutine of a step that takes long.
+func (c *cryptOp) aside(step func(*cryptOp, *wire.Batch)) {
+	var b wire.Batch
+	step(c, &b)
+	b.End()
+}
+
+// encrypt merges the caller's bytes into the blocks, and encrypts and writes them.
+func (c *cryptOp) encrypt(b *wire.Batch) {
 	op, off, blocks := c.outer, roundDown(c.from), c.buf.B
 	if op.Kind == wire.KindWrite {
 		copy(c.part(), op.Data)
@@ -184,11 +204,7 @@ func innerDone(in *Op, b *wire.Batch) {
 	case in.Len < decryptAsideBytes:
 		c.decrypt(b)
 	default:
-		go func() {
-			var b wire.Batch
-			c.decrypt(&b)
-			b.End()
-		}()
+		go c.aside((*cryptOp).decrypt)
 	}
 }
 
