@@ -24,6 +24,7 @@ type Client struct {
 
 	lanes   wire.Lanes
 	load    busyness
+	spread  wire.Spread
 	peers   sync.Map // state.NodeID → []*peer, by lane
 	near    atomic.Pointer[neighbours]
 	epochs  atomic.Uint64

@@ -15,8 +15,8 @@ import (
 // is sent only after the answer.
 
 // A host runs one program for each of its disks, and most of them do little. So a program uses one
-// pair of lanes, and all that its machine has only while it is busy. A node's own client always
-// uses all.
+// pair of lanes, and further ones only while it is busy. A node's own client always counts as busy.
+// Small requests take a further lane only if a reader is saturated, too.
 const (
 	// busyLoad is the number of requests a second from which on a client is busy. Each loadBytes
 	// of data count as one more. One host cannot keep many disks that busy.
@@ -63,6 +63,9 @@ func (p *call) chooseLane() int {
 		bulk = ok && f.bulk
 	}
 	first, own := c.lanes.Of(0, bulk), c.lanes.Of(p.group().Index(), bulk)
+	if c.lanes > 1 && !bulk && c.Map().AtLevel(wire.SpreadLevel) {
+		own = c.spread.Lanes().Of(p.group().Index(), false)
+	}
 	if c.lanes == 1 || c.cfg.Local != nil {
 		return own
 	}
@@ -75,6 +78,13 @@ func (p *call) chooseLane() int {
 		return own
 	}
 	return first
+}
+
+// saturated takes the report that a reader of this lane has little time left.
+func (p *peer) saturated() {
+	if p.lane < int(p.c.lanes) {
+		p.c.spread.Widen(p.c.lanes)
+	}
 }
 
 // connected reports whether the lane takes requests, and has it dialed otherwise.

@@ -215,7 +215,9 @@ func (p *peer) Frame(conn *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		p.greeted(conn, f, b)
 		return
 	case wire.KindPing | wire.KindAnswer:
-		if f.ID != pingID { // a request or an answer is arriving
+		if f.Saturated() {
+			p.saturated()
+		} else if f.ID != pingID { // a request or an answer is arriving
 			p.moved.Store(p.c.now.Load())
 		}
 		return

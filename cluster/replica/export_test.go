@@ -163,3 +163,15 @@ func (e *Engine) LanesUsed() (n int) {
 	}
 	return n
 }
+
+// SmallLanesUsed is LanesUsed without those for bulk data.
+func (e *Engine) SmallLanesUsed() (n int) {
+	for _, p := range e.peers.all() {
+		for _, lane := range p.lanes[:e.lanes] {
+			if lane.current() != nil {
+				n++
+			}
+		}
+	}
+	return n
+}

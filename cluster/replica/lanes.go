@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -16,10 +17,11 @@ import (
 
 // peerNode is what the lanes to one node share.
 type peerNode struct {
-	node  state.NodeID
-	lanes []*peer      // each is dialed at its first use
-	heard atomic.Int64 // when the node last said anything, as time since start
-	signs load.Peer    // its speed, and whether it stays out of our sets for that (slow.go)
+	node   state.NodeID
+	lanes  []*peer      // each is dialed at its first use
+	spread wire.Spread  // over those for small messages
+	heard  atomic.Int64 // when the node last said anything, as time since start
+	signs  load.Peer    // its speed, and whether it stays out of our sets for that (slow.go)
 
 	inc       uint64      // by the newest map; peers.mu guards it
 	restarted atomic.Bool // inc has changed since keepsUp last looked
@@ -42,7 +44,18 @@ func newPeerNode(e *Engine, id state.NodeID) *peerNode {
 
 // lane returns the connection to the same node that suits a group's traffic.
 func (p *peer) lane(id state.GroupID, bulk bool) *peer {
-	return p.lanes[p.e.lanes.Of(id.Index(), bulk)]
+	lanes := p.e.lanes
+	if lanes > 1 && !bulk && p.e.agreed().AtLevel(wire.SpreadLevel) {
+		lanes = p.spread.Lanes()
+	}
+	return p.lanes[lanes.Of(id.Index(), bulk)]
+}
+
+// saturated takes the report that a reader of this lane has little time left.
+func (p *peer) saturated() {
+	if slices.Contains(p.lanes[:p.e.lanes], p) {
+		p.spread.Widen(p.e.lanes)
+	}
 }
 
 // connected says that some lane is.
@@ -95,7 +108,7 @@ func (l *leading) steer(m *member, en *entry) {
 
 // mayChangeLane says that nothing but entries is on its way to a member, whose order a change could
 // break. Bulk data leaves the lane of small requests at once, since a busy group always has entries
-// under way. The way back waits until there are none, so that bulk data is not sent twice. mu is
+// under way. Any other change waits until there are none, so that nothing is sent twice. mu is
 // held.
 func (l *leading) mayChangeLane(m *member, toBulk bool) bool {
 	return l.serves() && m.membership == inSync && m.joiner == nil && !m.keepsLane && (toBulk || m.acked == l.log.last)

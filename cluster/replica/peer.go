@@ -215,6 +215,8 @@ func (p *peer) Frame(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		p.e.slow.exchange()
 	}
 	switch {
+	case f.Saturated():
+		p.saturated()
 	case f.Kind == wire.KindAcks:
 		credit, list, err := wire.ParseAcks(f.Meta)
 		if err == nil {

@@ -50,8 +50,14 @@ func (a *arrival) progressed(c *Conn, r *reader, b *Batch) {
 		return
 	}
 	a.told = now
-	sign := Frame{Header: Header{Kind: KindPing | KindAnswer}}
-	if r.large.Kind&KindAnswer != 0 {
+	c.tellDialer(r.large.Kind, 0, b)
+}
+
+// tellDialer gives such an answer to the end that has dialed. The kind of a frame that has arrived
+// here shows which end that is.
+func (c *Conn) tellDialer(arrived Kind, flags uint8, b *Batch) {
+	sign := Frame{Header: Header{Kind: KindPing | KindAnswer, Flags: flags}}
+	if arrived&KindAnswer != 0 || arrived == KindAcks {
 		c.h.Frame(c, &sign, b)
 		return
 	}

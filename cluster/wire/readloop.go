@@ -16,8 +16,11 @@ type readLoop struct {
 	f        Frame // one for all frames: handlers keep nothing of it
 	err      error
 	slow     arrival
-	batched  int // bytes
-	arriving int // bytes that are charged to the account
+	load     saturation
+	socket   *socketReader // beneath r; nil: there is none
+	last     Kind          // of the last frame
+	batched  int           // bytes
+	arriving int           // bytes that are charged to the account
 }
 
 func newReadLoop(c *Conn) *readLoop {
@@ -25,6 +28,11 @@ func newReadLoop(c *Conn) *readLoop {
 	if c.raw != nil {
 		l.r.nc = SocketReader(c.raw)
 	}
+	from := l.r.nc
+	if t, ok := from.(*TLSConn); ok {
+		from = t.under.from
+	}
+	l.socket, _ = from.(*socketReader)
 	if c.account != nil {
 		l.r.reserve = func(n int) error {
 			err := c.awaitRoom(n, &l.b)
@@ -45,7 +53,7 @@ func (l *readLoop) run() {
 			l.b.End()
 			c.Written() // a client that takes no answers gets no more
 		}
-		if l.err = l.r.fill(); l.err != nil {
+		if l.err = l.fill(); l.err != nil {
 			break
 		}
 		l.handleFrames()
@@ -80,6 +88,7 @@ func (l *readLoop) handleFrames() {
 		l.c.account.Add(-l.arriving)
 		l.slow.began, l.arriving = time.Time{}, 0
 		l.batched += len(l.f.Data)
+		l.last = l.f.Kind
 		l.c.h.Frame(l.c, &l.f, &l.b)
 		if l.f.buf != nil {
 			l.f.buf.Release()

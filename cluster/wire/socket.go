@@ -17,6 +17,8 @@ type socketReader struct {
 	dst   []byte
 	n     int
 	errno syscall.Errno
+
+	waited bool // a read has found nothing; its user resets that
 }
 
 // SocketReader returns a reader of a socket, for one goroutine at a time.
@@ -46,6 +48,7 @@ func (s *socketReader) tryRead(fd uintptr) bool {
 	for {
 		n, _, errno := syscall.RawSyscall(syscall.SYS_READ, fd, uintptr(unsafe.Pointer(unsafe.SliceData(s.dst))), uintptr(len(s.dst)))
 		if s.n, s.errno = int(n), errno; errno != syscall.EINTR {
+			s.waited = s.waited || errno == syscall.EAGAIN
 			return errno != syscall.EAGAIN
 		}
 	}
