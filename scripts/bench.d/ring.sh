@@ -72,7 +72,7 @@ ring_offer() {
 ring_attach() {
   local who=$2 socket=$W/$2.sock
   [[ $* != *--vhost-user ]] || socket=$W/$who.ring
-  must "create" on 1 vdi create "$who" "$((data_mib > 4096 ? data_mib : 4096))M"
+  must "create" on 1 vdi create ${encrypted:+--encrypt} "$who" "$((data_mib > 4096 ? data_mib : 4096))M"
   # shellcheck disable=SC2046 # words wanted
   SHEEP_ZONE=$1 spawn $(inside "$1") sheep-nbd -a "$(addr "$1")" -t "${@:3}" "$socket" "$who" 2>"$W/$who.log"
   pids_of[$who]="${node_pid[*]} $spawned" dirs_of[$who]=$NODE_DIRS
@@ -147,6 +147,7 @@ busiest() {
       split($1, process, " ")
       for (i = NF - 1; i > 2 && $i ~ /gowrap|WaitGroup/; i--);
       split($i, word, " "); sub(/.*\//, "", word[2])
+      if (word[2] ~ /cryptOp|innerDone/) next # one for each request, so they are not serial
       if (++count[process[2], word[2]] > most[process[2]]) { most[process[2]]++; name[process[2]] = process[1] " " word[2] }
     }
     END { for (pid in most) printf "busiest %s %s %.1f %s\n", job, who, most[pid] * 500 / (n * s), name[pid] }' | sort -k4,4rn | head -2
@@ -156,6 +157,11 @@ busiest() {
 ring() {
   local NODE_DIRS=$W/nodes tools=${BENCH_TOOLS:-$W} servers=() job rounds round i who other
   [ -n "${BENCH_TOOLS:-}" ] || must "build the tools" go build -C "$repo" -o "$W/" ./tests/tools/{ring,nocachestat,slowlink,slowfile}
+  if [ -n "$encrypted" ]; then
+    local -x SHEEP_KEY_FILE=$W/key
+    (umask 077; head -c 32 /dev/urandom | base64 >"$W/key")
+    : "${only:=qemu,vhost}"
+  fi
   ring_cluster
   ring_offer qemu -k
   ring_offer vhost --vhost-user
