@@ -17,7 +17,7 @@ import (
 )
 
 // Background work reads what has changed, however large the VDI is (store rule 38).
-func TestBackgroundWorkCostsWhatHasChanged(t *testing.T) { compareCosts(t, 60, 12) }
+func TestBackgroundWorkCostsWhatHasChanged(t *testing.T) { compareCosts(t, 100, 8) }
 
 func TestBackgroundWorkOnThirtyThousandObjects(t *testing.T) {
 	tier.Long(t)
