@@ -75,7 +75,7 @@ type Config struct {
 	// OnBad is told of each bad block that the scrub finds, from its
 	// goroutine, so that the block can be repaired from another replica.
 	OnBad func(*BlockError)
-	// OnOpening is told every second what Open is doing and how far it is, in words for people. It is
+	// OnOpening is told every second what Open is doing and how far it is, in words. It is
 	// called from another goroutine, and never after Open has returned.
 	OnOpening func(progress string)
 }
