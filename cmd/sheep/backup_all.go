@@ -179,6 +179,9 @@ func (s *shell) restorePlan(ctx context.Context, c *cli.Context, plan *archive.P
 	if c.Bool("settings") && plan.Config == nil {
 		return &coded{exitMissing, fmt.Sprintf("the cluster's settings are not available: %v; leave out --settings", plan.Doubt)}
 	}
+	if plan.Warning != "" {
+		s.backupWarning(plan.Warning + "; --cluster selects another")
+	}
 	if plan.Doubt != nil {
 		s.backupWarning(fmt.Sprintf("deleted VDIs are restored too: %v", plan.Doubt))
 	}
@@ -213,6 +216,9 @@ func (s *shell) restorePlan(ctx context.Context, c *cli.Context, plan *archive.P
 		}})
 	if bar.end(); err != nil {
 		return err
+	}
+	if failed < len(plan.Items) {
+		s.adoptTarget(ctx, to, c.Args().First())
 	}
 	if report.style == output.Text && report.now == nil {
 		s.printf("%d of %d VDIs restored in %s", len(plan.Items)-failed-report.present, len(plan.Items), time.Since(begin).Round(time.Second))

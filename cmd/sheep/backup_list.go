@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -28,7 +29,10 @@ type pointRow struct {
 	Folder string    `json:"folder"` // what restore takes in place of the name, to tell namesakes apart
 
 	Quiesced bool `json:"quiesced,omitempty"` // its guest was frozen for the snapshot
-	Held     bool `json:"held,omitempty"`     // an incomplete restore needs it
+	Held     bool `json:"held,omitempty"`     // a command reads it, or an incomplete restore needs it
+
+	Cluster string `json:"cluster"`        // that made it
+	Rule    string `json:"rule,omitempty"` // the retention rule that the archive records for its VDI
 }
 
 // folderArguments opens an archive, and returns the folders that the command line names.
@@ -38,17 +42,28 @@ func (s *shell) folderArguments(c *cli.Context) (archive.Archive, []*archive.Fol
 		return nil, nil, err
 	}
 	folders, err := archive.Find(d, c.Args().Get(1))
+	if err == nil {
+		folders, err = archive.WithoutRemoved(c.Context, d, folders, s.backupWarning)
+	}
 	return d, folders, err
+}
+
+// withRemedy adds the way out to a folder's damage, if backups are missing.
+func withRemedy(a archive.Archive, f *archive.Folder, broken []error) []error {
+	if errors.Is(several(broken), archive.ErrMissing) {
+		return append(broken, errors.New(archive.MissingRemedy(a, f.Key)))
+	}
+	return broken
 }
 
 func noBackups(c *cli.Context) error {
 	return &coded{exitMissing, fmt.Sprintf("%s has no backups of %s", c.Args().First(), cmp.Or(c.Args().Get(1), "any VDI"))}
 }
 
-func pointRows(f *archive.Folder, points []*archive.Point, held map[*archive.Point]bool) (rows []pointRow) {
+func pointRows(f *archive.Folder, points []*archive.Point, held map[*archive.Point]bool, rule string) (rows []pointRow) {
 	for _, p := range points {
 		h := p.Head
-		rows = append(rows, pointRow{f.Name, h.Taken.UTC().Format(archive.Stamp), h.Taken, h.Size, p.Bytes, p.File, f.Key + "/", h.Quiesced, held[p]})
+		rows = append(rows, pointRow{f.Name, h.Taken.UTC().Format(archive.Stamp), h.Taken, h.Size, p.Bytes, p.File, f.Key + "/", h.Quiesced, held[p], p.Cluster(), rule})
 	}
 	return rows
 }
@@ -72,10 +87,14 @@ func (s *shell) backupList(c *cli.Context) error {
 	if err != nil {
 		s.backupWarning(fmt.Sprintf("backups that a restore needs are not marked: %v", err))
 	}
+	rules, err := archive.Rules(c.Context, d, folders)
+	if err != nil {
+		s.backupWarning(fmt.Sprintf("the retention rules are not shown: %v", err))
+	}
 	rows := []pointRow{}
 	var broken []error
 	for _, f := range folders {
-		rows, broken = append(rows, pointRows(f, f.Points, held)...), append(broken, f.Broken()...)
+		rows, broken = append(rows, pointRows(f, f.Points, held, rules[f])...), append(broken, withRemedy(d, f, f.Broken())...)
 	}
 	if len(rows)+len(broken) == 0 {
 		return noBackups(c)
@@ -101,12 +120,12 @@ func (s *shell) backupLate(c *cli.Context, d archive.Archive, folders []*archive
 		if bars.end(); err != nil {
 			return err
 		}
-		alarms = append(alarms, f.Broken()...)
+		alarms = append(alarms, withRemedy(d, f, f.Broken())...)
 		// A backup from the future would keep the alarm quiet until then.
-		if n := len(f.Points); n == 0 {
+		if p := f.Newest(m); p == nil {
 			alarms = append(alarms, fmt.Errorf("%s has no backup", f.Name))
-		} else if !retired[f] && time.Since(f.Points[n-1].Head.Taken).Abs() > late {
-			rows = append(rows, pointRows(f, f.Points[n-1:], nil)...)
+		} else if !retired[f] && time.Since(p.Head.Taken).Abs() > late {
+			rows = append(rows, pointRows(f, []*archive.Point{p}, nil, "")...)
 		}
 	}
 	alarms = append(alarms, neverBackedUp(c, m, folders, late)...)
@@ -152,8 +171,9 @@ func (s *shell) printPoints(st output.Style, rows []pointRow) error {
 	}
 	t := output.NewTable(output.Column{Title: "Name", Width: 8}, output.Column{Title: "Time", Width: 19}, output.Column{Title: "Backup", Width: 18},
 		output.Column{Title: "Size", Right: true, Width: 7}, output.Column{Title: "Stored", Right: true, Width: 7}, output.Column{Title: "Guest", Optional: true},
-		output.Column{Title: "Held", Optional: true})
-	for _, r := range rows {
+		output.Column{Title: "Held", Optional: true}, output.Column{Title: "Cluster", Optional: true}, output.Column{Title: "Rule", Optional: true})
+	oneCluster := !slices.ContainsFunc(rows, func(r pointRow) bool { return r.Cluster != rows[0].Cluster })
+	for i, r := range rows {
 		if st == output.Raw {
 			output.Fields(s.out, r.Name, r.Backup, r.Time, r.Size, r.Stored, r.File)
 			continue
@@ -165,7 +185,13 @@ func (s *shell) printPoints(st output.Style, rows []pointRow) error {
 		if r.Held {
 			held = "by a restore"
 		}
-		t.Row(r.Name, r.Time.Local().Format(time.DateTime), r.Backup, units.Human(r.Size), units.Human(uint64(r.Stored)), quiescedWord(r.Quiesced), held)
+		if oneCluster {
+			r.Cluster = ""
+		}
+		if i+1 < len(rows) && rows[i+1].Folder == r.Folder { // the rule stands beside the newest backup
+			r.Rule = ""
+		}
+		t.Row(r.Name, r.Time.Local().Format(time.DateTime), r.Backup, units.Human(r.Size), units.Human(uint64(r.Stored)), quiescedWord(r.Quiesced), held, r.Cluster, r.Rule)
 	}
 	if st == output.Raw {
 		return nil
@@ -211,7 +237,7 @@ func (s *shell) backupCheck(c *cli.Context) error {
 		if bars.end(); err != nil {
 			return err
 		}
-		broken = append(broken, bad...)
+		broken = append(broken, withRemedy(d, f, bad)...)
 	}
 	if c.Args().Get(1) == "" {
 		bad, err := archive.CheckCatalogs(c.Context, d, all)

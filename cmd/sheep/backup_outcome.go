@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/flow"
 )
@@ -68,5 +69,14 @@ func (s *shell) reportOutcome(ctx context.Context, m *state.Map, propose propose
 	}
 	if err != nil && end.Why == "" { // a failure has its own message
 		s.backupWarning(fmt.Sprintf("the cluster could not record the end of this run: %v", err))
+	}
+}
+
+// adoptTarget tells a new cluster of the target from which it was restored, so that the failure of
+// its very first run is a finding too.
+func (s *shell) adoptTarget(ctx context.Context, to *backup.Target, target string) {
+	end, m := outcomeOf(ctx, []string{target}, nil, nil, nil), to.Client.Map()
+	if end.Saved = true; m.Access.Viewer == "" && !slices.ContainsFunc(m.BackupTargets, func(t state.BackupTarget) bool { return t.Name == state.OneLine(end.Target) }) {
+		s.reportOutcome(ctx, m, to.Propose, end)
 	}
 }

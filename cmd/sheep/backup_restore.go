@@ -76,6 +76,11 @@ func (s *shell) backupRestore(c *cli.Context) error {
 		if fresh != strings.TrimSuffix(name, "/") && hasBackups(from, fresh) {
 			s.backupWarning(fmt.Sprintf("%s gets the data of %s, although it has backups of its own; to restore both VDIs, add --all", fresh, name))
 		}
+		defer func() {
+			if err == nil && h.Disk == fresh {
+				s.adoptTarget(ctx, to, dir)
+			}
+		}()
 		if c.Bool("now") {
 			now, f := s.restoreNow(ctx, c, from, to, fresh)
 			if h, err = now.Restore(ctx, to, name, at, fresh); err == nil {
@@ -147,7 +152,7 @@ func (s *shell) withRestore(c *cli.Context, omitted *omissions, f func(context.C
 
 // withOlder adds the ways out to an error about a backup that cannot be restored.
 func withOlder(err error) error {
-	if errors.Is(err, backup.ErrDamaged) {
+	if errors.Is(err, backup.ErrDamaged) && !errors.Is(err, archive.ErrMissing) {
 		err = fmt.Errorf("%w; with --try-damaged, restore tries it again and serve reads its intact parts", err)
 	}
 	if e, ok := errors.AsType[*archive.LostError](err); ok {

@@ -14,7 +14,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
 	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket"
@@ -169,13 +168,12 @@ func checkBucketOptions(c *cli.Context, target string) error {
 }
 
 func (s *shell) backupDeleteCommand() *command {
-	return &command{Command: cli.Command{Name: "delete", Usage: "delete a VDI's backups from S3 or an encrypted directory", Action: s.backupDelete,
-		Description: "Deleted backups are lost permanently. Runs do not need damaged backups to be deleted, and their intact parts can still be served. " +
-			"In a directory that is not encrypted, delete the files instead, except those that `sheep backup list` marks as held.",
+	return &command{Command: cli.Command{Name: "delete", Usage: "delete a VDI's backups from a directory or S3", Action: s.backupDelete,
+		Description: "Deleted backups are lost permanently. Runs do not need damaged backups to be deleted, and their intact parts can still be served.",
 		Flags: withAsk(withArchive(&cli.StringFlag{Name: "at", DefaultText: "all", Usage: "delete only the backup of exactly this `TIME`"},
-			&cli.BoolFlag{Name: "damaged", Usage: "delete only backups that are known to be damaged"},
-			&cli.BoolFlag{Name: "held", Usage: "also delete backups that a restore with --now still needs, which loses its missing data"}, forceFlag)...)},
-		Args:     []argument{{Name: "TARGET", Help: "s3://BUCKET/PATH, or an encrypted directory", Complete: cmdline.Dirs}, archivedArg},
+			&cli.BoolFlag{Name: "damaged", Usage: "delete only backups that are known to be damaged or missing"},
+			&cli.BoolFlag{Name: "held", Usage: "also delete backups that are being read; a restore with --now loses its missing data"}, forceFlag)...)},
+		Args:     []argument{archiveArg, archivedArg},
 		Examples: []string{"sheep backup delete s3://backups/sheep db-old"}}
 }
 
@@ -185,8 +183,6 @@ func (s *shell) backupDelete(c *cli.Context) error {
 	switch {
 	case err != nil:
 		return usagef("%s: %v", c.Command.HelpName, err)
-	case !inBucketLayout(target):
-		return usagef("%s: TARGET must be s3://BUCKET/PATH or an encrypted directory; in another directory, move the VDI's folder elsewhere, or delete it, which loses all its backups; an incomplete restore still needs those that `sheep backup list` marks as held", c.Command.HelpName)
 	case name == "":
 		return usagef("%s: NAME must not be empty", c.Command.HelpName)
 	}
@@ -211,24 +207,22 @@ func (s *shell) backupDelete(c *cli.Context) error {
 	}
 	question := fmt.Sprintf("This permanently deletes %s in the folder %s/ of %s.", what, key, target)
 	const unasked = "the cluster cannot tell which backups its restores need"
-	asked := false
-	if b, ok := a.(*archive.Bucket); ok {
-		b.Cluster = s.mapIfAny(c, unasked)
-		asked = b.Cluster != nil
-		switch err := b.CheckUnheld(c.Context, key, selected); {
-		case errors.Is(err, archive.ErrHeld) && c.Bool("held"):
-			question += " A restore that still needs them can never be completed."
-		case err != nil:
-			return fmt.Errorf("Failed to delete from %s: %w", target, accessOf(c).Direct(err))
-		}
+	m := s.mapIfAny(c, unasked)
+	a.(deleter).SetHolds(archive.HoldOptions{Cluster: m})
+	switch err := a.(deleter).CheckUnheld(c.Context, key, selected); {
+	case errors.Is(err, archive.ErrHeld) && c.Bool("held"):
+		question += " A restore that still needs them can never be completed."
+	case err != nil:
+		return fmt.Errorf("Failed to delete from %s: %w", target, accessOf(c).Direct(err))
 	}
 	if err := s.confirm(c, question); err != nil {
 		return err
 	}
-	err = s.writeBucket(c, target, func(b *archive.Bucket) error {
-		if b.IgnoreHolds = c.Bool("held"); asked {
-			b.Cluster = s.mapIfAny(c, unasked) // again: a restore may have begun during the question
+	err = s.withDeleter(c, target, func(b deleter) error {
+		if m != nil {
+			m = s.mapIfAny(c, unasked) // again: a restore may have begun during the question
 		}
+		b.SetHolds(archive.HoldOptions{IgnoreHolds: c.Bool("held"), Cluster: m})
 		deleted, locked, err := b.Delete(c.Context, key, selected)
 		switch {
 		case err != nil:
@@ -245,6 +239,26 @@ func (s *shell) backupDelete(c *cli.Context) error {
 		return fmt.Errorf("Failed to delete from %s: %w", target, accessOf(c).Direct(err))
 	}
 	return nil
+}
+
+// deleter is a directory or a bucket.
+type deleter interface {
+	SetHolds(archive.HoldOptions)
+	CheckUnheld(ctx context.Context, key string, selected func(taken time.Time, damaged bool) bool) error
+	Delete(ctx context.Context, key string, selected func(taken time.Time, damaged bool) bool) (deleted, locked int, err error)
+}
+
+// withDeleter calls f while it holds an archive's lock.
+func (s *shell) withDeleter(c *cli.Context, target string, f func(deleter) error) error {
+	if inBucketLayout(target) {
+		return s.writeBucket(c, target, func(b *archive.Bucket) error { return f(b) })
+	}
+	d, err := archive.WriteContext(c.Context, target, s.backupWarning)
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	return f(d)
 }
 
 // onlyFolder returns the key of the folder that a name means, unless the name is ambiguous.

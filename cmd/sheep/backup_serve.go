@@ -59,6 +59,9 @@ func (s *shell) serveBackup(c *cli.Context, target, name string, at time.Time, s
 		return err
 	}
 	defer image.Close()
+	for _, text := range image.Warnings {
+		s.backupWarning(text)
+	}
 	h := image.Head
 	cipher, err := keys.Unlock(c.Context, &state.VDI{Name: h.Disk, Encryption: h.Encryption})
 	if err != nil {

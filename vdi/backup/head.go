@@ -47,6 +47,10 @@ type Head struct {
 	VDI      string `json:"vdi,omitempty"`
 	Sequence uint64 `json:"sequence,omitempty"`
 
+	// Catalog names the note in which the run recorded its cluster and the retention rules, so that
+	// the loss of that note is noticed. Backups by releases up to 0.7 have none.
+	Catalog string `json:"catalog,omitempty"`
+
 	// Shared, Settings and Attributes are those of the working VDI when the backup was made.
 	Shared     bool              `json:"shared,omitempty"`
 	Settings   map[string]string `json:"settings,omitempty"`
@@ -101,7 +105,7 @@ func (h *Head) Name() string {
 func (h *Head) same(other *Head) bool {
 	blocks := func(h Head) string {
 		h.VDI, h.Sequence, h.Shared, h.Settings, h.Attributes, h.Copies = "", 0, false, nil, nil, 0
-		h.Code, h.Mirror, h.Class, h.Quiesced = state.Coding{}, "", "", false
+		h.Code, h.Mirror, h.Class, h.Quiesced, h.Catalog = state.Coding{}, "", "", false, ""
 		b, _ := json.Marshal(h)
 		return string(b)
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/retain"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
@@ -40,6 +41,26 @@ func TestBackupsAtTheStandby(t *testing.T) {
 				b.Fatalf("backup %d: %+v, %v", i, done, err)
 			}
 			time.Sleep(time.Second)
+		}
+	})
+}
+
+func TestPromotedStandbyKeepsTheRetentionRule(t *testing.T) {
+	small(t, func(a, b *site) {
+		a.create("db", object)
+		a.create("other", object) // so that the rule is not that of the whole archive
+		dir := a.directory()
+		first := a.newRun(dir)
+		first.Keep, _ = retain.Parse("60 monthly")
+		_, err := first.Disk(a.w.Ctx, "db")
+		a.ok(err)
+		b.pull(mirror.Updated)
+		a.handOver()
+		b.backUp(dir, "db")
+		folders, _ := dir.Find("db")
+		rules, err := archive.Rules(b.w.Ctx, dir, folders)
+		if rule := rules[folders[len(folders)-1]]; rule != "60 monthly" {
+			b.Errorf("the rule is %q: %v", rule, err)
 		}
 	})
 }

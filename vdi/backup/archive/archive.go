@@ -63,6 +63,10 @@ func Choose(a Source, name string, at time.Time, cluster string) (*Folder, *Poin
 	if err != nil {
 		return nil, nil, err
 	}
+	return chooseIn(all, name, at, cluster)
+}
+
+func chooseIn(all []*Folder, name string, at time.Time, cluster string) (*Folder, *Point, error) {
 	f, p, err := choose(called(all, name), at, cluster)
 	if f == nil && err == nil {
 		f, p, err = choose(formerly(all, name), at, cluster)

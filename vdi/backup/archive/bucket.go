@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket"
 )
@@ -25,10 +25,7 @@ type Bucket struct {
 	Options []string
 	// Path is the directory that holds the archive, or "" if it is on a server.
 	Path string
-	// IgnoreHolds lets Delete remove backups that restores still need.
-	IgnoreHolds bool
-	// Cluster, if not nil, is the newest map of a cluster. Its fills count instead of its holds.
-	Cluster *state.Map
+	HoldOptions
 
 	b          *bucket.Bucket
 	tryDamaged bool
@@ -85,6 +82,8 @@ func (a *Bucket) buildOwn(key string, points []*bucket.Point) *Folder {
 		switch url := a.b.URL(p.Key); {
 		case p.Unfinished:
 			f.Name, f.waiting = p.Name, true
+		case p.Missing():
+			f.lost = append(f.lost, loss{taken: p.Taken(), err: fmt.Errorf("%s: %w", url, ErrMissing)})
 		case p.Head == nil:
 			f.lost = append(f.lost, loss{taken: p.Taken(), err: fmt.Errorf("%s: %w", url, p.Err)})
 		default:
@@ -134,7 +133,11 @@ func (a *Bucket) Locate(ctx context.Context, vdis []*Subject, warn func(string))
 	if err := a.b.Sweep(ctx); err != nil {
 		warn(fmt.Sprintf("could not delete unused data: %v", err))
 	}
+	if err := a.b.UpdateMarks(ctx); err != nil {
+		warn(fmt.Sprintf("could not record which backups the archive has: %v", err))
+	}
 	folders, _ := a.Folders()
+	warnOfMissing(a, folders, warn)
 	sequence, owned := lastSequence(folders), match(folders, vdis)
 	for _, v := range vdis {
 		v.Sequence = sequence
@@ -176,13 +179,31 @@ func (a *Bucket) Thin(ctx context.Context, _ string, points []*Point, keep []boo
 		if keep[i] || stored == nil {
 			continue
 		}
-		if err := a.b.Remove(ctx, stored); err == nil {
+		if err := a.remove(ctx, stored); err == nil {
 			left--
-		} else if !errors.Is(err, bucket.ErrLocked) {
+		} else if !errors.Is(err, bucket.ErrLocked) && !errors.Is(err, ErrHeld) {
 			return left, err
 		}
 	}
 	return left, a.b.Sweep(ctx)
+}
+
+// remove deletes a point, but stores it again if a hold has appeared since the caller looked for
+// one. A reader looks for its point after it has placed its hold, so one of the two sees the other.
+func (a *Bucket) remove(ctx context.Context, p *bucket.Point) error {
+	if err := a.b.Remove(ctx, p); err != nil || a.IgnoreHolds || p.Err != nil || p.Unfinished {
+		return err
+	}
+	known, _ := a.NoteNames(ctx)
+	if err := relistHolds(ctx, a, holdOn(p.Head.Origin)); err != nil {
+		return errors.Join(err, a.b.Reinstate(ctx, p))
+	}
+	notes, _ := a.NoteNames(ctx)
+	notes = slices.DeleteFunc(notes, func(name string) bool { return slices.Contains(known, name) })
+	if hasHold(notes, p.Head.Origin) {
+		return cmp.Or(a.b.Reinstate(ctx, p), heldError(a.Cluster, notes, p.Folder, p.Taken(), p.Head.Origin))
+	}
+	return nil
 }
 
 func (a *Bucket) Stream(ctx context.Context, w io.Writer, _ *Folder, p *Point) error {
@@ -199,11 +220,13 @@ func (a *Bucket) Layers(ctx context.Context, _ *Folder, p *Point) ([]backup.Laye
 }
 
 // reading calls read. If a run has removed the point meanwhile, it reloads the archive and returns
-// errChanged, so that the caller chooses again.
+// errChanged, so that the caller looks for it again.
 func (a *Bucket) reading(ctx context.Context, p *Point, read func(*bucket.Point) error) error {
 	err := errChanged
 	if stored := a.stored(p); stored != nil {
-		err = read(stored)
+		if err = a.b.Confirm(ctx, stored); err == nil {
+			err = read(stored)
+		}
 	}
 	if errors.Is(err, bucket.ErrRemoved) {
 		if err = a.b.Reload(ctx); err == nil {
@@ -264,13 +287,14 @@ func (a *Bucket) Delete(ctx context.Context, key string, selected func(taken tim
 	points = slices.DeleteFunc(points, func(p *bucket.Point) bool { return !selected(p.Taken(), errors.Is(p.Err, backup.ErrDamaged)) })
 	if users := a.usersOf(key); len(users) > 0 {
 		if points = slices.DeleteFunc(points, good); !hasGood || len(points) == 0 {
-			return 0, 0, fmt.Errorf("backups in %s/ build on this parent snapshot, and cannot be restored without it: "+
-				"keep it, and a run deletes it once nothing needs it; or delete them first, which loses these VDIs' backups",
-				strings.Join(users, "/, "))
+			return 0, 0, neededParent(users)
 		}
 	}
+	if a.Path != "" {
+		noteDeletion(ctx, a, a.folder(key), selected)
+	}
 	for _, p := range points {
-		switch err := a.b.Remove(ctx, p); {
+		switch err := a.remove(ctx, p); {
 		case errors.Is(err, bucket.ErrLocked):
 			locked++
 		case err != nil:

@@ -365,7 +365,7 @@ func TestSpaceIsReclaimed(t *testing.T) {
 	})
 }
 
-// TestRestoreOfARemovedBackup: a reader that a run overtakes chooses again.
+// TestRestoreOfARemovedBackup: a reader that a run overtakes delivers no other backup.
 func TestRestoreOfARemovedBackup(t *testing.T) {
 	withBucket(t, func(s *bucketSite) {
 		s.create("vm", "old")
@@ -376,9 +376,9 @@ func TestRestoreOfARemovedBackup(t *testing.T) {
 		s.run("vm")
 		ctx, cancel := context.WithTimeout(s.w.Ctx, time.Minute)
 		defer cancel()
-		if _, err := archive.Restore(ctx, stale, s.target(), "vm", newest, "restored"); err != nil {
+		if _, err := archive.Restore(ctx, stale, s.target(), "vm", newest, "restored"); !errors.Is(err, os.ErrNotExist) {
 			s.Fatal(err)
 		}
-		s.reads("restored", "new")
+		s.has("vm")
 	})
 }

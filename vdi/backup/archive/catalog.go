@@ -2,6 +2,7 @@ package archive
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,8 +11,6 @@ import (
 	"io/fs"
 	"reflect"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/retain"
@@ -31,6 +30,12 @@ type catalog struct {
 	Configs []*Config `json:"configs"` // oldest first, thinned out by the rule
 
 	Keep string `json:"keep,omitempty"` // the retention rule for VDIs that have no backup yet
+
+	// Number is that in the note's name, so that an older catalog cannot pass for it.
+	Number uint64 `json:"number,omitempty"`
+	// Lost names the catalog that was damaged or missing when this series began. Any other record
+	// of its rules may be out of date.
+	Lost string `json:"lost,omitempty"`
 }
 
 // entry is a VDI that exists, or a deleted one that a run has included.
@@ -41,6 +46,8 @@ type entry struct {
 	Exempt   bool      `json:"exempt,omitempty"`   // it has the setting backup=false
 	Deleted  time.Time `json:"deleted,omitzero"`   // the time of the first run without it
 	Keep     retention `json:"keep,omitzero"`
+	// Succeeds is set for a restored VDI: the origin of its original's last backup at the time.
+	Succeeds string `json:"succeeds,omitempty"`
 }
 
 const catalogFormat = 1
@@ -77,68 +84,19 @@ func parseCatalog(b []byte) (*catalog, error) {
 // bring back deleted ones, and older settings.
 var ErrCatalog = errors.New("the list of VDIs and the cluster's settings were not saved")
 
-const catalogPrefix = "catalog-"
-
-func catalogsOf(cluster string) string { return catalogPrefix + digest(cluster) + "-" }
-
-// readCatalog returns a cluster's newest catalog, or nil, and the names of all its notes, sorted.
-func readCatalog(ctx context.Context, a Notes, cluster string) (c *catalog, names []string, err error) {
-	return readCatalogAt(ctx, a, catalogsOf(cluster))
-}
-
-func readCatalogAt(ctx context.Context, a Notes, prefix string) (c *catalog, names []string, err error) {
-	for range 2 { // a run may replace the note in between
-		if names, err = a.NoteNames(ctx); err != nil {
-			return nil, nil, err
-		}
-		names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, prefix) })
-		if len(names) == 0 {
-			return nil, nil, nil
-		}
-		var b []byte
-		if b, err = a.ReadNote(ctx, names[len(names)-1]); err == nil {
-			c, err = parseCatalog(b)
-		}
-		if !errors.Is(err, fs.ErrNotExist) {
-			break
-		}
-	}
-	if err != nil {
-		err = fmt.Errorf("%s: %w", names[len(names)-1], err)
-	}
-	return c, names, err
-}
-
-// CheckCatalogs reads the catalogs of the clusters that back up to folders, and returns the damage.
-func CheckCatalogs(ctx context.Context, a Notes, folders []*Folder) (broken []error, err error) {
-	if err := checkIdentity(a); err != nil {
-		broken = append(broken, err)
-	}
-	seen := map[string]bool{"": true}
-	for _, f := range folders {
-		if seen[f.cluster()] {
-			continue
-		}
-		seen[f.cluster()] = true
-		if _, _, err := readCatalog(ctx, a, f.cluster()); errors.Is(err, backup.ErrDamaged) {
-			broken = append(broken, fmt.Errorf("the list of VDIs and settings, which the cluster's next run replaces: %w", err))
-		} else if err != nil {
-			return broken, err
-		}
-	}
-	return broken, nil
-}
-
 // updateCatalog records the cluster as m has it, and gives each job its retention rule.
 //
 // A user's view lacks the other users' VDIs, which would count as deleted. So that user gets a
 // separate catalog, from which only the rules are ever read.
-func (r *Run) updateCatalog(ctx context.Context, a Source, m *state.Map, jobs []*job) error {
+func (r *Run) updateCatalog(ctx context.Context, a Source, m *state.Map, all []*Folder, jobs []*job) error {
 	viewer := m.Access.Viewer
 	prefix := catalogsOf(backup.ClusterOf(m.Cluster) + viewer)
-	old, names, err := readCatalogAt(ctx, a, prefix)
+	old, names, err := readCatalog(ctx, a, prefix, all)
+	r.catalog = slices.Max(append(slices.Clone(names), expectedCatalog(prefix, all)))
+	lost := ""
 	if errors.Is(err, backup.ErrDamaged) {
-		r.warn(fmt.Sprintf("%v; this run replaces it", err))
+		r.warn(fmt.Sprintf("the list of VDIs, rules and settings: %v; this run replaces it", err))
+		lost = r.catalog
 	} else if err != nil {
 		return err
 	}
@@ -149,28 +107,41 @@ func (r *Run) updateCatalog(ctx context.Context, a Source, m *state.Map, jobs []
 	if old == nil {
 		old = &catalog{Since: now}
 	}
-	rules, err := recordedRules(ctx, a, old, prefix)
-	if err != nil {
-		return err
+	before, _ := old.encode()
+	old.Lost = cmp.Or(lost, old.Lost)
+	if slices.Contains(names, old.Lost) && lost == "" {
+		if found, err := readCatalogNote(ctx, a, old.Lost); err == nil { // it was put back
+			old.recover(found)
+		}
 	}
-	next := &catalog{Since: old.Since, Index: old.Index, Keep: r.archiveRule(a, m, old.Keep, jobs)}
+	catalogs := map[string]*catalog{}
+	if old.Lost == "" {
+		if catalogs, err = readCatalogs(ctx, a, all); err != nil {
+			return err
+		}
+	}
+	catalogs[prefix] = old
+	next := &catalog{Since: old.Since, Index: old.Index, Number: old.Number, Lost: old.Lost}
+	next.Keep = r.archiveRule(m, old.Keep, inheritedRule(m, catalogs, all), jobs)
+	rules := recordedRules(catalogs)
 	for _, j := range jobs {
-		r.chooseRule(j, rules, next.Keep)
+		r.chooseRule(j, all, rules, next.Keep)
 	}
 	if next.VDIs = old.entries(m, jobs, now); viewer == "" {
 		next.Configs = addConfig(old.Configs, configOf(m, now), r.rule(next.Keep))
 	}
-	before, _ := old.encode()
 	if after, _ := next.encode(); bytes.Equal(before, after) {
 		names = names[:max(0, len(names)-1)]
 	} else {
-		next.Index = m.Index
-		err = writeCatalog(ctx, a, prefix, names, next)
+		_, number := splitCatalogName(r.catalog)
+		next.Index, next.Number = m.Index, number+1
+		err = writeCatalog(ctx, a, prefix, next)
 		if errors.Is(err, errors.ErrUnsupported) || viewer != "" && len(names) == 0 && errors.Is(err, fs.ErrPermission) {
 			return nil
 		} else if err != nil {
 			return err
 		}
+		r.catalog = catalogName(prefix, next.Number)
 	}
 	for _, name := range names {
 		if err := a.DeleteNote(ctx, name); err != nil && ctx.Err() == nil {
@@ -180,16 +151,29 @@ func (r *Run) updateCatalog(ctx context.Context, a Source, m *state.Map, jobs []
 	return nil
 }
 
-func writeCatalog(ctx context.Context, a Notes, prefix string, older []string, c *catalog) error {
-	number := uint64(0)
-	if len(older) > 0 {
-		number, _ = strconv.ParseUint(strings.TrimPrefix(older[len(older)-1], prefix), 10, 64)
-	}
+func writeCatalog(ctx context.Context, a Notes, prefix string, c *catalog) error {
 	b, err := c.encode()
 	if err != nil {
 		return err
 	}
-	return a.WriteNote(ctx, fmt.Sprintf("%s%010d", prefix, number+1), b)
+	return a.WriteNote(ctx, catalogName(prefix, c.Number), b)
+}
+
+// recover takes from the lost catalog what has not been recorded again since.
+func (c *catalog) recover(lost *catalog) {
+	c.Since, c.Keep, c.Lost = lost.Since, cmp.Or(c.Keep, lost.Keep), lost.Lost
+	c.Configs = append(lost.Configs, c.Configs...)
+	index := c.byID()
+	for _, e := range lost.VDIs {
+		i := slices.IndexFunc(e.IDs, func(id string) bool { _, ok := index[id]; return ok })
+		if i < 0 {
+			c.VDIs = append(c.VDIs, e)
+			continue
+		}
+		now := &c.VDIs[index[e.IDs[i]]]
+		now.IDs, now.Succeeds = append(now.IDs, e.IDs...), cmp.Or(e.Succeeds, now.Succeeds)
+		now.Keep = retention{cmp.Or(now.Keep.Rule, e.Keep.Rule), now.Keep.Serial + e.Keep.Serial}
+	}
 }
 
 // byID finds an entry's position by any of its identities.
@@ -206,16 +190,16 @@ func (c *catalog) byID() map[string]int {
 // entries returns the catalog's entries, brought up to date.
 func (c *catalog) entries(m *state.Map, jobs []*job, now time.Time) (list []entry) {
 	included, index, seen := map[string]bool{}, c.byID(), map[int]bool{}
-	rules := map[string]retention{}
+	rules, succeeds := map[string]retention{}, map[string]string{}
 	for _, j := range jobs {
-		included[j.Name], rules[j.Name] = true, j.keep
+		included[j.Name], rules[j.Name], succeeds[j.Name] = true, j.keep, j.succeeds
 	}
 	for _, name := range vdiNames(m) {
-		e := entry{Name: name, IDs: newSubject(m, name).identities(), Included: included[name], Exempt: !m.Working(name).ExpectsBackup(), Keep: rules[name]}
+		e := entry{Name: name, IDs: newSubject(m, name).identities(), Included: included[name], Exempt: !m.Working(name).ExpectsBackup(), Keep: rules[name], Succeeds: succeeds[name]}
 		for _, id := range slices.Clone(e.IDs) {
 			if i, ok := index[id]; ok && !seen[i] {
 				seen[i], e.IDs, e.Included = true, append(e.IDs, c.VDIs[i].IDs...), e.Included || c.VDIs[i].Included
-				e.Keep = e.Keep.orLater(c.VDIs[i].Keep)
+				e.Keep, e.Succeeds = e.Keep.orLater(c.VDIs[i].Keep), cmp.Or(c.VDIs[i].Succeeds, e.Succeeds)
 			}
 		}
 		slices.Sort(e.IDs)

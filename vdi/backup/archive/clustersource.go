@@ -76,7 +76,7 @@ func (c *Cluster) Folders() (list []*Folder, err error) {
 				p := pointOf(m, v)
 				p.Head.VDI, p.Head.Disk = id, name
 				if f.heads = append(f.heads, p); v.Altered != 0 {
-					f.lost = append(f.lost, loss{p, v.Frozen, fmt.Errorf("%s: %w", v.Address(), errAlteredCopy)})
+					f.lost = append(f.lost, loss{point: p, taken: v.Frozen, err: fmt.Errorf("%s: %w", v.Address(), errAlteredCopy)})
 					continue
 				}
 				f.Points = append(f.Points, p)

@@ -357,7 +357,8 @@ func TestUnconfirmedOrUnrecordedDamage(t *testing.T) {
 			}
 			return call()
 		})
-		if first, second := s.restoreFrom(a, newest), s.restoreFrom(a, newest); first == nil || second != nil || len(s.warnings) > 0 {
+		notOfHolds := func(text string) bool { return !strings.Contains(text, "cannot be marked as in use") }
+		if first, second := s.restoreFrom(a, newest), s.restoreFrom(a, newest); first == nil || second != nil || slices.ContainsFunc(s.warnings, notOfHolds) {
 			s.Errorf("%v, then %v, with the warnings %q", first, second, s.warnings)
 		}
 		s.store.Flip(pack.Key, 100)

@@ -31,6 +31,8 @@ const (
 
 // Dir is a directory of backups.
 type Dir struct {
+	HoldOptions
+
 	path  string
 	id    identity
 	lock  *os.File      // nil: it is only read
@@ -58,7 +60,7 @@ var (
 func Read(path string) (*Dir, error) {
 	d := &Dir{path: path}
 	disks, err := d.Disks()
-	if err == nil && len(disks) == 0 {
+	if marks, _ := d.readMarks(); err == nil && len(disks)+len(marks) == 0 {
 		err = fmt.Errorf("%s: %w", path, ErrNoArchive)
 	}
 	return d, err
@@ -180,7 +182,7 @@ func (d *Dir) scan() (list []string, skipped bool, err error) {
 			skipped = skipped || e.Type()&fs.ModeSymlink != 0
 			continue
 		}
-		key := strings.NewReplacer("%2E", ".", "%25", "%").Replace(e.Name())
+		key := keyOf(e.Name())
 		inside, err := os.ReadDir(d.folder(key))
 		if errors.Is(err, unix.EIO) {
 			return nil, false, err

@@ -28,6 +28,8 @@
 //	DIR/vm/.2026-12-20T101821Z.backup.checked    what its last verification found (verify.go)
 //	DIR/vm.2/                                    another VDI that is called vm
 //	DIR/db/.waiting                              the name of a VDI that has no backup yet
+//	DIR/.expected/                               which backups there should be (expected.go)
+//	DIR/.notes/                                  catalogs and holds
 //
 // Streams build on each other by the origins in their heads, and are ordered by the sequence
 // numbers there. The names of files and folders are for people. A stream that the rule gives up is

@@ -27,6 +27,7 @@ type Folder struct {
 	lost    []loss
 	parents []*Point // in a Dir: the files of other folders that these build on
 	waiting bool     // Name is that of waitingFile
+	removed bool     // its directory is gone, and only its marks remain
 	partial bool     // the list of folders that it came in may lack some (Dir.scan)
 
 	keyIs func(key string) bool // reports whether a run knows it by this key; nil in a Cluster
@@ -64,6 +65,7 @@ type loss struct {
 	point *Point    // nil: its head cannot be read
 	taken time.Time // from the head, or else from the file's name
 	err   error
+	file  string // in a Dir, if point is nil; "": it is missing
 }
 
 // Broken says what is wrong with the files that cannot be restored.
@@ -103,6 +105,26 @@ func order(a, b *backup.Head) int {
 
 // Folders returns all folders by their VDIs' names. Of namesakes the latest comes last.
 func (d *Dir) Folders() ([]*Folder, error) {
+	marks, unlisted := d.readMarks()
+	for again := d.lock == nil; ; again = false {
+		list, err := d.readFolders()
+		if err != nil {
+			return nil, err
+		}
+		missing, _ := d.strayMarks(marks, list)
+		if len(missing) > 0 && again { // a run may have renamed a file or a folder meanwhile
+			continue
+		}
+		list = d.addMissing(list, missing)
+		for _, f := range list {
+			f.partial = f.partial || unlisted != nil
+		}
+		sortFolders(list)
+		return list, nil
+	}
+}
+
+func (d *Dir) readFolders() ([]*Folder, error) {
 	keys, skipped, err := d.scan()
 	if err != nil {
 		return nil, err
@@ -116,7 +138,6 @@ func (d *Dir) Folders() ([]*Folder, error) {
 		f.partial = skipped
 		list = append(list, f)
 	}
-	sortFolders(list)
 	return list, nil
 }
 
@@ -194,7 +215,7 @@ func (d *Dir) readFiles(key string) (heads []*Point, lost []loss, err error) {
 			case errors.Is(err, fs.ErrNotExist) && e.Type().IsRegular():
 			case err != nil:
 				taken, _ := time.Parse(Stamp, e.Name()[:min(len(e.Name()), len(Stamp))])
-				lost = append(lost, loss{taken: taken, err: err})
+				lost = append(lost, loss{taken: taken, err: err, file: filepath.Join(d.folder(key), e.Name())})
 			default:
 				heads = append(heads, p)
 			}
@@ -239,10 +260,10 @@ func (f *Folder) sortOut() {
 		case good[p]:
 			f.Points = append(f.Points, p)
 		case p.damage != nil:
-			f.lost = append(f.lost, loss{p, p.Head.Taken, fmt.Errorf("%s: %w", p.File, p.damage)})
+			f.lost = append(f.lost, loss{point: p, taken: p.Head.Taken, err: fmt.Errorf("%s: %w", p.File, p.damage)})
 		default:
 			err := fmt.Errorf("%s cannot be restored: a backup that it builds on is gone or damaged", p.File)
-			f.lost = append(f.lost, loss{p, p.Head.Taken, &kindError{err, backup.ErrDamaged}})
+			f.lost = append(f.lost, loss{point: p, taken: p.Head.Taken, err: &kindError{err, backup.ErrDamaged}})
 		}
 	}
 }

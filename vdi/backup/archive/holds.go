@@ -14,11 +14,23 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket"
+	"github.com/sheepdog-go/sheepdog/vdi/staging"
 )
 
-// A hold is a note that keeps runs from deleting a backup while a cluster fills a VDI from it (F5).
-// Each cluster has its own, so none ends another's.
-const holdPrefix = "hold-"
+// A hold is a note that keeps runs from deleting a backup while a command reads it (reader.go), or
+// while a cluster fills a VDI from it (F5). Each cluster has its own, so none ends another's.
+const holdPrefix = bucket.HoldPrefix
+
+// HoldOptions say how Delete treats holds.
+type HoldOptions struct {
+	// IgnoreHolds lets Delete remove backups that restores still need.
+	IgnoreHolds bool
+	// Cluster, if not nil, is the newest map of a cluster. Its fills count instead of its holds.
+	Cluster *state.Map
+}
+
+// SetHolds replaces the options of the archive that embeds them.
+func (o *HoldOptions) SetHolds(to HoldOptions) { *o = to }
 
 func holdOn(origin string) string { return holdPrefix + digest(origin) + "-" }
 
@@ -45,10 +57,13 @@ func placeHold(ctx context.Context, a Notes, m *state.Map, origin string) error 
 	return err
 }
 
-// needsHold reports whether a hold belongs to another cluster, or to a fill of this one. A tenant
-// does not see all fills, and so cannot tell.
+// needsHold reports whether a hold belongs to a reader that may be alive, to another cluster, or to
+// a fill of this one. A tenant does not see all fills, and so cannot tell. m may be nil.
 func needsHold(m *state.Map, name string) bool {
-	return m.ViewerTenant() != "" || !strings.HasSuffix(name, digest(backup.ClusterOf(m.Cluster))) ||
+	if end, ok := holdEnd(name); ok {
+		return time.Now().Before(end)
+	}
+	return m == nil || m.ViewerTenant() != "" || !strings.HasSuffix(name, digest(backup.ClusterOf(m.Cluster))) ||
 		slices.ContainsFunc(m.Fills(), func(v *state.VDI) bool { return holdName(m, v.Fill.Identity) == name })
 }
 
@@ -64,7 +79,7 @@ func releaseHold(ctx context.Context, a Notes, m *state.Map, name string) error 
 // fills of the run's own cluster have left behind. A run that is about to delete a backup must ask
 // for fresh holds, since a restore may have begun after it.
 func (r *Run) held(ctx context.Context, fresh bool) (func(*Point) bool, error) {
-	a, ok := r.To.(Archive)
+	a, ok := r.To.(Source)
 	if !ok {
 		return func(*Point) bool { return false }, nil
 	}
@@ -74,19 +89,23 @@ func (r *Run) held(ctx context.Context, fresh bool) (func(*Point) bool, error) {
 	}
 	names, err := a.NoteNames(ctx)
 	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, holdPrefix) })
-	for _, name := range names {
-		releaseHold(ctx, a, r.Client.Map(), name) // if that fails, the next run tries again
+	m := r.Client.Map()
+	if len(names) > 0 {
+		m = staging.Newest(ctx, r.Client)
 	}
-	names = correctHolds(names, r.Client.Map())
+	for _, name := range names {
+		releaseHold(ctx, a, m, name) // if that fails, the next run tries again
+	}
+	names = correctHolds(names, m)
 	return func(p *Point) bool { return hasHold(names, p.Head.Origin) }, cmp.Or(stale, err)
 }
 
 // correctHolds brings notes in line with the fills of a cluster. m may be nil.
 func correctHolds(notes []string, m *state.Map) []string {
+	notes = slices.DeleteFunc(slices.Clone(notes), func(name string) bool { return !needsHold(m, name) })
 	if m == nil {
 		return notes
 	}
-	notes = slices.DeleteFunc(slices.Clone(notes), func(name string) bool { return !needsHold(m, name) })
 	for _, v := range m.Fills() { // a filler may have had no write access
 		notes = append(notes, holdOn(v.Fill.Identity))
 	}
@@ -97,6 +116,7 @@ func correctHolds(notes []string, m *state.Map) []string {
 // a backup builds on.
 func Held(ctx context.Context, a Archive, folders []*Folder) (map[*Point]bool, error) {
 	notes, err := a.NoteNames(ctx)
+	notes = correctHolds(notes, nil)
 	_, chained := a.(*Dir)
 	held := map[*Point]bool{}
 	for _, f := range folders {
@@ -118,10 +138,13 @@ func hasHold(notes []string, origin string) bool {
 	return slices.ContainsFunc(notes, func(name string) bool { return strings.HasPrefix(name, holdOn(origin)) })
 }
 
-// HasHolds reports whether any restore may be reading an archive.
+// HasHolds reports whether any fill may depend on an archive.
 func HasHolds(ctx context.Context, a Notes) bool {
 	names, _ := a.NoteNames(ctx)
-	return slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, holdPrefix) })
+	return slices.ContainsFunc(names, func(name string) bool {
+		_, reader := holdEnd(name)
+		return strings.HasPrefix(name, holdPrefix) && !reader
+	})
 }
 
 // ErrHeld refuses to delete a backup that a restore needs.
@@ -157,10 +180,26 @@ func (a *Bucket) CheckUnheld(ctx context.Context, key string, selected func(take
 			return q.Err == nil && !q.Unfinished && q.Head.Origin == p.Head.Origin && !selected(q.Taken(), false)
 		}
 		if !slices.ContainsFunc(points, spare) {
-			return fmt.Errorf("%s/ of %s: %w; %s", key, stamp(p.Taken()), ErrHeld, toRelease(a.Cluster, p.Head.Origin))
+			return heldError(a.Cluster, notes, key, p.Taken(), p.Head.Origin)
 		}
 	}
 	return nil
+}
+
+// heldError refuses to delete a backup because of the holds on origin.
+func heldError(m *state.Map, notes []string, key string, taken time.Time, origin string) error {
+	ofFills := slices.DeleteFunc(slices.Clone(notes), func(name string) bool { _, reader := holdEnd(name); return reader })
+	if hasHold(ofFills, origin) {
+		return fmt.Errorf("%s/ of %s: %w; %s", key, stamp(taken), ErrHeld, toRelease(m, origin))
+	}
+	return &kindError{fmt.Errorf("%s/ of %s: a restore or `sheep backup serve` is reading this backup; "+
+		"let that command end, or add --held if it was killed", key, stamp(taken)), ErrHeld}
+}
+
+// heldNow looks for a hold that was placed while a merge was under way.
+func (d *Dir) heldNow(ctx context.Context, p *Point) bool {
+	notes, err := d.NoteNames(ctx)
+	return !d.IgnoreHolds && (err != nil || hasHold(correctHolds(notes, d.Cluster), p.Head.Origin))
 }
 
 // toRelease says how the hold on a backup ends. m may be nil.

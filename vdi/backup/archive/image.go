@@ -16,41 +16,42 @@ import (
 // Image is a backup that is open for random access.
 type Image struct {
 	*backup.Image
+	Warnings []string // from OpenImage
 	releases []func()
 }
 
-// OpenImage opens the backup that Choose selects. It needs no cluster.
-func OpenImage(ctx context.Context, a Archive, name string, at time.Time) (*Image, error) {
-	for {
-		f, p, err := Choose(a, name, at, "")
-		if err != nil {
-			return nil, err
-		}
-		all, err := a.Folders()
-		if err != nil {
-			return nil, err
-		}
-		if m, err := openLink(ctx, a, all, Link{f, p}); !errors.Is(err, errChanged) {
-			return m, err
-		}
+// OpenImage opens the backup that Choose selects, and holds it until Close. It needs no cluster.
+func OpenImage(ctx context.Context, a Archive, name string, at time.Time) (m *Image, err error) {
+	var warnings []string
+	warn := func(text string) { warnings = append(warnings, text) }
+	links, err := chooseLinks(a, name, at, "", warn)
+	if err != nil {
+		return nil, err
 	}
+	release := holdFor(ctx, a, warn, links[len(links)-1].Point.Head.Origin)
+	if m, err = openLinks(ctx, a, links); err != nil {
+		release()
+		return nil, err
+	}
+	m.Warnings, m.releases = warnings, append(m.releases, release)
+	return m, nil
 }
 
-// openLink opens a backup with its parents. all are the archive's folders.
-func openLink(ctx context.Context, a Archive, all []*Folder, l Link) (*Image, error) {
+// openLinks opens a backup with its parents.
+func openLinks(ctx context.Context, a Archive, links []Link) (*Image, error) {
 	m := new(Image)
-	if err := m.open(ctx, a, all, l.Folder, l.Point); err != nil {
+	err := following(ctx, a, links, func(links []Link) error {
+		m.Close()
+		return m.open(ctx, a, links)
+	})
+	if err != nil {
 		m.Close()
 		return nil, err
 	}
 	return m, nil
 }
 
-func (m *Image) open(ctx context.Context, a Archive, all []*Folder, f *Folder, p *Point) error {
-	links, err := Lineage(all, f, p)
-	if err != nil {
-		return err
-	}
+func (m *Image) open(ctx context.Context, a Archive, links []Link) (err error) {
 	var chain []backup.Layer
 	for _, l := range links {
 		layers, release, err := a.Layers(ctx, l.Folder, l.Point)

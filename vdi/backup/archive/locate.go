@@ -26,13 +26,18 @@ func (d *Dir) Locate(_ context.Context, vdis []*Subject, warn func(string)) erro
 	for _, v := range vdis { // first, because this frees names
 		if f := owned[v]; f != nil {
 			v.Key = d.follow(f, v.Name)
+			f.Key = v.Key
 		}
 	}
+	if err := d.updateMarks(folders); err != nil {
+		warn(fmt.Sprintf("could not record which backups the archive has: %v", err))
+	}
+	warnOfMissing(d, folders, warn)
 	for _, v := range vdis {
 		if v.Sequence = sequence; owned[v] != nil {
 			continue
 		}
-		if v.Key, v.Err = d.newFolder(v.Name); v.Err == nil && v.Key != v.Name {
+		if v.Key, v.Err = d.newFolder(v.Name); v.Err == nil && v.Key != v.Name && !d.isRemoved(v.Name) {
 			warn(fmt.Sprintf("%s holds the backups of another VDI, which stay. Those of %s go to %s", d.folder(v.Name), v.Name, d.folder(v.Key)))
 		}
 	}
@@ -78,6 +83,16 @@ func match(folders []*Folder, vdis []*Subject) map[*Subject]*Folder {
 			})
 		}
 	}
+	for _, f := range slices.Backward(folders) { // a VDI takes its folder back after a drill
+		if len(vdis) == 0 || f.IsParent() {
+			continue
+		}
+		if h := f.forkedFrom(backup.ClusterOf(vdis[0].m.Cluster)); h != nil {
+			for _, v := range vdis {
+				claim(v, []*Folder{f}, func(*backup.Head) bool { return slices.Contains(v.identities(), h.VDI) && v.confirms(h) })
+			}
+		}
+	}
 	return owned
 }
 
@@ -89,12 +104,13 @@ func (d *Dir) follow(f *Folder, name string) string {
 	}
 	for n := 1; numbered(name, n) != f.Key; n++ {
 		key := numbered(name, n)
-		if _, err := os.Lstat(d.folder(key)); err == nil {
+		if _, err := os.Lstat(d.folder(key)); err == nil || d.isRemoved(key) {
 			continue
 		}
 		if os.Rename(d.folder(f.Key), d.folder(key)) != nil {
 			break
 		}
+		os.Rename(marksOf(d.folder(f.Key)), marksOf(d.folder(key))) // or else updateMarks moves them
 		durable.SyncDir(d.path)
 		return key
 	}
@@ -110,7 +126,7 @@ func (d *Dir) newFolder(name string) (key string, err error) {
 	for n := 1; ; n++ {
 		key = numbered(stem, n)
 		f, err := d.read(key)
-		if errors.Is(err, syscall.ENOTDIR) || err == nil && (len(f.heads) > 0 || f.waiting && f.Name != name) {
+		if errors.Is(err, syscall.ENOTDIR) || d.isRemoved(key) || err == nil && (len(f.heads) > 0 || f.waiting && f.Name != name) {
 			continue
 		}
 		if err == nil {
@@ -139,6 +155,9 @@ func (d *Dir) Bases(ctx context.Context, v *Subject, report Report) ([]*Point, e
 // into one folder.
 func (d *Dir) Pin(v *Subject, points []*Point, keep []bool) {
 	v.pinOtherClusters(points, keep)
+	if slices.Contains(keep, false) {
+		d.pinBasesOfLost(v.Key, points, keep)
+	}
 	for i, p := range points {
 		cluster, gen := splitOrigin(p.Head.Origin)
 		continued := slices.ContainsFunc(points, func(q *Point) bool { return q.Head.Base == p.Head.Origin })

@@ -39,7 +39,7 @@ func stamp(t time.Time) string { return t.UTC().Format(Stamp) }
 var ownTag = regexp.MustCompile(`^backup-[^-]+-(?:([0-9a-f]{8})-)?\d{4}-\d\d-\d\dT\d{6}Z$`)
 
 // prefix begins the tags of the archive's snapshots.
-func (r *Run) prefix() string { return "backup-" + r.To.ID() + "-" }
+func (r *Run) prefix() string { return "backup-" + r.id + "-" }
 
 func (r *Run) owns(v *state.VDI) bool {
 	return v.State == state.Frozen && strings.HasPrefix(v.Tag, r.prefix())

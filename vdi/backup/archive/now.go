@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
-	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 	"github.com/sheepdog-go/sheepdog/vdi/fill"
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
@@ -57,16 +56,19 @@ func (n *Now) Restore(ctx context.Context, to *backup.Target, disk string, at ti
 	if snapshots {
 		return nil, missingf("%s is not being restored", name)
 	}
-	f, p, err := Choose(n.From, disk, at, backup.ClusterOf(m.Cluster))
+	links, err := chooseLinks(n.From, disk, at, backup.ClusterOf(m.Cluster), to.Warn)
 	if err != nil {
 		return nil, err
 	}
+	f, p := links[len(links)-1].Folder, links[len(links)-1].Point
+	defer holdFor(ctx, n.From, nil, p.Head.Origin)() // until the fill has its own
 	if err = n.begin(ctx, to, Link{f, p}, name, !at.Equal(Latest)); err != nil {
 		return p.Head, err
 	}
 	if to.Warn != nil {
 		warnOfRedundancy(to, p.Head, name)
 	}
+	recordRestored(ctx, to, p.Head, name)
 	for _, left := range m.FillsOf(name) { // those of a deleted VDI's snapshots
 		if now := to.Client.Map().VDI(left.Vid); now != nil && left.Fill.Identity == p.Head.Origin {
 			err = errors.Join(err, n.resume(ctx, to, now.Name))
@@ -121,23 +123,27 @@ func (n *Now) folders(damaged bool) (_ []*Folder, err error) {
 
 // open opens a backup. It follows files that a run merges meanwhile.
 func (n *Now) open(ctx context.Context, l Link) (*Image, error) {
-	for {
-		all, err := n.folders(false)
-		if err != nil {
-			return nil, err
-		}
-		if im, err := openLink(ctx, n.From, all, l); !errors.Is(err, errChanged) {
-			return im, err
-		}
-		n.mu.Lock()
-		again, err := reread(n.From, []Link{l})
-		n.all = nil
-		n.mu.Unlock()
-		if err = cmp.Or(err, wait.Sleep(ctx, busyPause)); err != nil {
-			return nil, err
-		}
-		l = again[0]
+	all, err := n.folders(false)
+	if err != nil {
+		return nil, err
 	}
+	links, err := Lineage(all, l.Folder, l.Point)
+	if err != nil {
+		return nil, err
+	}
+	return openLinks(ctx, serialized{n.From, &n.mu}, links)
+}
+
+// serialized is an archive whose listing waits for a concurrent TryDamaged.
+type serialized struct {
+	Archive
+	mu *sync.Mutex
+}
+
+func (s serialized) Folders() ([]*Folder, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.Archive.Folders()
 }
 
 // resume continues the fills of a VDI.

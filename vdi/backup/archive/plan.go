@@ -34,6 +34,8 @@ type Plan struct {
 	Config  *Config  // nil: the archive has none
 	// Doubt, if not nil, says why the archive cannot tell which VDIs were deleted.
 	Doubt error
+	// Warning, if not "", says that the plan has chosen among several clusters.
+	Warning string
 
 	from    Source
 	at      time.Time
@@ -100,6 +102,13 @@ func NewPlan(ctx context.Context, a Source, sel Selection) (*Plan, error) {
 	p, err := onePlan(plans, sel)
 	if err != nil {
 		return nil, err
+	}
+	if sel.Cluster == "" && sel.Into != nil {
+		here := backup.ClusterOf(sel.Into.Cluster)
+		if slices.ContainsFunc(plans, func(own *Plan) bool { return own != p && own.Cluster == here && p.overtakes(own, sel.Patterns) }) {
+			return nil, &ClustersError{plans}
+		}
+		p.Warning = otherCluster(all, p.Cluster, here)
 	}
 	return p, p.narrow(sel)
 }
@@ -177,7 +186,7 @@ func itemAt(f, part *Folder, at time.Time) *Item {
 
 // fill sorts the cluster's folders into Items and Deleted.
 func (p *Plan) fill(ctx context.Context, folders []*Folder, at time.Time) error {
-	c, _, err := readCatalog(ctx, p.from, p.Cluster)
+	c, _, err := readCatalog(ctx, p.from, catalogsOf(p.Cluster), folders)
 	if err != nil && !errors.Is(err, backup.ErrDamaged) {
 		return err
 	}
@@ -186,10 +195,22 @@ func (p *Plan) fill(ctx context.Context, folders []*Folder, at time.Time) error 
 	}
 	p.Config = c.configAt(at)
 	var items []*Item
+	bare := c.withoutBackups(folders)
 	for _, f := range folders {
-		if it := itemAt(f, f.ofCluster(p.Cluster), at); it != nil {
-			items = append(items, it)
+		it := itemAt(f, f.ofCluster(p.Cluster), at)
+		if it == nil {
+			continue
 		}
+		// Only the catalog can tell whose folder it is if no backup in it can be read.
+		if i := slices.IndexFunc(bare, func(e entry) bool { return f.mayHold(e.Name) }); i >= 0 {
+			if it.Name = bare[i].Name; c.deleted(it, &bare[i], at) {
+				p.Deleted = append(p.Deleted, it)
+				continue
+			}
+		} else if f.removed && p.Doubt == nil {
+			continue
+		}
+		items = append(items, it)
 	}
 	slices.SortStableFunc(items, newestFirst)
 	found, taken := c.finder(), map[string]bool{}

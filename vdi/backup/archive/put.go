@@ -27,7 +27,11 @@ func (d *Dir) Put(ctx context.Context, disk string, src *backup.Source, report R
 			return nil, fullDisk(d.path, err)
 		}
 	}
-	file, err := freeName(folder, src.Head, fileSuffix)
+	suffix := fileSuffix
+	if exists(markFile(folder, src.Head)) { // a missing file may still be put back under the usual name
+		suffix = fmt.Sprintf("-%d%s", src.Head.Number, fileSuffix)
+	}
+	file, err := freeName(folder, src.Head, suffix)
 	if err != nil {
 		return nil, err
 	}
@@ -53,6 +57,7 @@ func (d *Dir) Put(ctx context.Context, disk string, src *backup.Source, report R
 	if err := removeIfThere(filepath.Join(folder, waitingFile)); err != nil {
 		return nil, err
 	}
+	expect(folder, src.Head) // if that fails, the next run tries again, and warns
 	return readPoint(file)
 }
 

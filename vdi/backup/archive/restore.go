@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -18,30 +17,51 @@ import (
 func Restore(ctx context.Context, a Source, to *backup.Target, disk string, at time.Time, name string) (*backup.Head, error) {
 	final := *to
 	final.Final = true
-	for {
-		here := backup.ClusterOf(to.Client.Map().Cluster)
-		f, p, err := Choose(a, disk, at, here)
-		if err != nil {
-			return nil, err
+	here := backup.ClusterOf(to.Client.Map().Cluster)
+	links, err := chooseLinks(a, disk, at, here, to.Warn)
+	if err != nil {
+		return nil, err
+	}
+	chosen := links[len(links)-1]
+	defer holdFor(ctx, a, to.Warn, chosen.Point.Head.Origin)()
+	var h *backup.Head
+	err = following(ctx, a, links, func(links []Link) (err error) {
+		h, err = restoreLinks(ctx, a, &final, links, name)
+		return err
+	})
+	if damage(err) { // it is recorded now, so the choice names an older backup
+		_, _, again := Choose(a, disk, at, here)
+		if lost, ok := errors.AsType[*LostError](again); ok {
+			return h, &LostError{err, lost.Older}
 		}
-		h, err := restore(ctx, a, &final, f, p, name)
-		if errors.Is(err, errChanged) {
-			continue
-		}
-		if damage(err) { // it is recorded now, so the choice names an older backup
-			_, _, again := Choose(a, disk, at, here)
-			if lost, ok := errors.AsType[*LostError](again); ok {
-				return h, &LostError{err, lost.Older}
-			}
-		}
-		if err == nil && to.Warn != nil {
-			for _, broken := range f.Broken() {
-				to.Warn(broken.Error())
-			}
-			warnOfRedundancy(to, h, name)
-		}
+	}
+	if err != nil {
 		return h, err
 	}
+	if to.Warn != nil {
+		for _, broken := range chosen.Folder.Broken() {
+			to.Warn(broken.Error())
+		}
+		warnOfRedundancy(to, h, name)
+	}
+	recordRestored(ctx, to, h, name)
+	return h, nil
+}
+
+// chooseLinks returns the backup that Choose selects, after its parents. warn may be nil.
+func chooseLinks(a Source, name string, at time.Time, here string, warn func(string)) ([]Link, error) {
+	all, err := a.Folders()
+	if err != nil {
+		return nil, err
+	}
+	f, p, err := chooseIn(all, name, at, here)
+	if err != nil {
+		return nil, err
+	}
+	if text := otherCluster(all, p.Cluster(), here); text != "" && warn != nil {
+		warn(text)
+	}
+	return Lineage(all, f, p)
 }
 
 // warnOfRedundancy warns if a VDI got the cluster's default, and its original had something else.
@@ -74,7 +94,7 @@ func candidates(folders []*Folder) (list []candidate) {
 	var headless []candidate
 	for _, f := range folders {
 		for _, p := range f.Points {
-			list = append(list, candidate{f, loss{p, p.Head.Taken, nil}})
+			list = append(list, candidate{f, loss{point: p, taken: p.Head.Taken}})
 		}
 		for _, l := range f.lost {
 			if l.point == nil {
@@ -135,39 +155,7 @@ type LostError struct {
 func (e *LostError) Error() string { return "the newest backup cannot be restored: " + e.Err.Error() }
 func (e *LostError) Unwrap() error { return e.Err }
 
-// oneCluster narrows backups of namesakes in several clusters to those of the cluster here.
-func oneCluster(list []candidate, here string) ([]candidate, error) {
-	clusters := map[string]bool{}
-	var keys []string
-	for _, c := range list {
-		if key := backup.Quote(c.folder.Key + "/"); c.folder.cluster() != "" && !slices.Contains(keys, key) {
-			clusters[c.folder.cluster()], keys = true, append(keys, key)
-		}
-	}
-	switch {
-	case len(clusters) < 2:
-		return list, nil
-	case !clusters[here]:
-		return nil, fmt.Errorf("VDIs of several clusters have this name: in its place, name one of the folders %s", strings.Join(keys, " "))
-	}
-	return slices.DeleteFunc(list, func(c candidate) bool { return c.folder.cluster() != here }), nil
-}
-
-// restore gives the target one stream that holds a point and its parents.
-func restore(ctx context.Context, a Source, to *backup.Target, f *Folder, p *Point, name string) (*backup.Head, error) {
-	links := []Link{{f, p}}
-	if p.Head.Parent != "" {
-		all, err := a.Folders()
-		if err != nil {
-			return nil, err
-		}
-		if links, err = Lineage(all, f, p); err != nil {
-			return nil, err
-		}
-	}
-	return restoreLinks(ctx, a, to, links, name)
-}
-
+// restoreLinks gives the target one stream that holds a point and its parents.
 func restoreLinks(ctx context.Context, a Source, to *backup.Target, links []Link, name string) (*backup.Head, error) {
 	var in inputs
 	defer in.close()

@@ -77,6 +77,7 @@ func (p *Plan) Restore(ctx context.Context, to *backup.Target, o RestoreOptions)
 	if r.Jobs <= 0 {
 		r.Jobs = DefaultJobs
 	}
+	defer r.hold(ctx, m)()
 	var resumed map[*Item]error
 	if o.Now != nil {
 		if _, err := staging.On(to.Client, to.Propose).Fillable(ctx); err != nil {
@@ -125,6 +126,20 @@ func (p *Plan) Restore(ctx context.Context, to *backup.Target, o RestoreOptions)
 	}
 	r.record(ctx)
 	return failed, r.cleanUp(ctx)
+}
+
+// hold holds all backups from the start, since an item may wait for hours for its turn.
+func (r *restoreAll) hold(ctx context.Context, m *state.Map) (release func()) {
+	var origins []string
+	for _, it := range r.Items {
+		if present, err := r.Present(m, it); !present && err == nil {
+			origins = append(origins, it.Point.Head.Origin)
+		}
+	}
+	if r.Now != nil { // it has a warning of its own
+		return holdFor(ctx, r.from, nil, origins...)
+	}
+	return holdFor(ctx, r.from, r.to.Warn, origins...)
 }
 
 // warnOfLayout warns if a VDI lacks the redundancy that was asked for. A clone has its parent's.
@@ -308,39 +323,21 @@ func (r *restoreAll) retry(ctx context.Context, to *backup.Target, name string, 
 		if r.Now != nil {
 			err = r.Now.begin(ctx, to, links[len(links)-1], name, !r.at.Equal(Latest))
 		} else {
-			_, err = restoreLinks(ctx, r.from, to, links, name)
+			err = following(ctx, r.from, links, func(links []Link) error {
+				_, err := restoreLinks(ctx, r.from, to, links, name)
+				return err
+			})
 		}
 		if errors.Is(err, backup.ErrThere) { // another restore was quicker
 			return nil
 		}
-		if !errors.Is(err, syscall.EBUSY) && !errors.Is(err, errChanged) || time.Since(begin) > busyWait {
+		if !errors.Is(err, syscall.EBUSY) || time.Since(begin) > busyWait {
 			return err
 		}
 		if err := wait.Sleep(ctx, busyPause); err != nil {
 			return err
 		}
-		if errors.Is(err, errChanged) {
-			if links, err = reread(r.from, links); err != nil {
-				return err
-			}
-		}
 	}
-}
-
-func reread(a Source, links []Link) (now []Link, err error) {
-	all, err := a.Folders()
-	if err != nil {
-		return nil, err
-	}
-	for _, l := range links {
-		same := func(p *Point) bool { return p.Head.Origin == l.Point.Head.Origin }
-		i := slices.IndexFunc(all, func(f *Folder) bool { return slices.ContainsFunc(f.Points, same) })
-		if i < 0 {
-			return nil, missingf("a backup run has removed the backup of %s", stamp(l.Point.Head.Taken))
-		}
-		now = append(now, Link{all[i], all[i].Points[slices.IndexFunc(all[i].Points, same)]})
-	}
-	return now, nil
 }
 
 // layout has the copies and the code of the original, as far as the cluster can hold them. It has

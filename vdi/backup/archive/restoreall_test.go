@@ -193,8 +193,10 @@ func TestParentStaysWhileNeeded(t *testing.T) {
 			t.Fatalf("parents: %q; broken: %v", parents(), broken)
 		}
 
+		p := place{site: a}
+		remove := func(key string) { p.ok(p.delete(key, func(time.Time, bool) bool { return true })) }
 		a.remove("tmpl")
-		os.RemoveAll(filepath.Join(a.dir, "tmpl"))
+		remove("tmpl")
 		a.run("web1", "web2")
 		a.run("web1", "web2")
 		b.restoreAll(b.source(), archive.Selection{})
@@ -204,10 +206,10 @@ func TestParentStaysWhileNeeded(t *testing.T) {
 			t.Errorf("web2 has %q of its parent", got)
 		}
 
-		os.RemoveAll(filepath.Join(a.dir, "web1"))
+		remove("web1")
 		a.run("web2")
 		a.restores("web2", "web2")
-		os.RemoveAll(filepath.Join(a.dir, "web2"))
+		remove("web2")
 		a.run("web1")
 		a.restores("web1", "web1")
 		if len(parents()) > 0 {

@@ -3,10 +3,8 @@ package archive
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/retain"
@@ -41,27 +39,20 @@ func ruleOf(text string) retain.Rule {
 	return rule
 }
 
-// recordedRules returns the rules in all catalogs, by the VDIs' identities. own is the catalog
-// whose notes have the given prefix.
-func recordedRules(ctx context.Context, a Notes, own *catalog, prefix string) (map[string]retention, error) {
-	names, err := a.NoteNames(ctx)
-	if err != nil {
-		return nil, err
-	}
-	catalogs, seen := []*catalog{own}, map[string]bool{prefix: true}
-	for _, name := range names {
-		other := name[:strings.LastIndex(name, "-")+1]
-		if seen[other] || !strings.HasPrefix(other, catalogPrefix) {
-			continue
-		}
-		seen[other] = true
-		switch c, _, err := readCatalogAt(ctx, a, other); {
-		case c != nil:
-			catalogs = append(catalogs, c)
-		case err != nil && !errors.Is(err, backup.ErrDamaged) && !errors.Is(err, backup.ErrNewer):
-			return nil, err
+// Rules returns the retention rule that the archive records for each of some folders, or "".
+func Rules(ctx context.Context, a Notes, folders []*Folder) (map[*Folder]string, error) {
+	catalogs, err := readCatalogs(ctx, a, folders)
+	recorded, rules := recordedRules(catalogs), map[*Folder]string{}
+	for _, f := range folders {
+		if h := f.latest(); h != nil {
+			rules[f] = recorded[h.VDI].Rule
 		}
 	}
+	return rules, err
+}
+
+// recordedRules returns the rules in catalogs, by the VDIs' identities.
+func recordedRules(catalogs map[string]*catalog) map[string]retention {
 	rules := map[string]retention{}
 	for _, c := range catalogs {
 		for _, e := range c.VDIs {
@@ -70,12 +61,12 @@ func recordedRules(ctx context.Context, a Notes, own *catalog, prefix string) (m
 			}
 		}
 	}
-	return rules, nil
+	return rules
 }
 
 // archiveRule returns the rule for VDIs that have no backup yet, or "". A run for only some VDIs
 // does not set it.
-func (r *Run) archiveRule(a Source, m *state.Map, recorded string, jobs []*job) string {
+func (r *Run) archiveRule(m *state.Map, recorded, inherited string, jobs []*job) string {
 	included := map[string]bool{}
 	for _, j := range jobs {
 		included[j.Name] = true
@@ -85,21 +76,34 @@ func (r *Run) archiveRule(a Source, m *state.Map, recorded string, jobs []*job) 
 	if slices.ContainsFunc(all, func(name string) bool { return !included[name] }) {
 		rule = recorded
 	}
-	if rule == "" && r.FollowArchive && isNew(a, m, jobs) {
-		return DefaultRule
+	if rule == "" && r.FollowArchive {
+		return inherited
 	}
 	return rule
 }
 
-// isNew reports whether an archive has no backups of this cluster, or of the VDIs of this run.
-func isNew(a Source, m *state.Map, jobs []*job) bool {
-	folders, err := a.Folders()
-	return err == nil && !slices.ContainsFunc(jobs, func(j *job) bool { return len(j.points) > 0 }) &&
-		!slices.ContainsFunc(folders, func(f *Folder) bool { return f.cluster() == backup.ClusterOf(m.Cluster) })
+// inheritedRule is the archive's rule for a cluster that has no backups in it yet: the one on which
+// the other clusters agree, or DefaultRule if there are none. Otherwise it is "".
+func inheritedRule(m *state.Map, catalogs map[string]*catalog, all []*Folder) string {
+	var rules []string
+	for cluster := range lastBackups(all) {
+		c := catalogs[catalogsOf(cluster)]
+		if c == nil || cluster == backup.ClusterOf(m.Cluster) {
+			return ""
+		}
+		rules = append(rules, c.Keep)
+	}
+	switch len(slices.Compact(rules)) {
+	case 0:
+		return DefaultRule
+	case 1:
+		return rules[0]
+	}
+	return ""
 }
 
 // chooseRule decides which rule the catalog records for a job's VDI. first is the archive's.
-func (r *Run) chooseRule(j *job, recorded map[string]retention, first string) {
+func (r *Run) chooseRule(j *job, all []*Folder, recorded map[string]retention, first string) {
 	if j.work == nil {
 		return
 	}
@@ -107,8 +111,16 @@ func (r *Run) chooseRule(j *job, recorded map[string]retention, first string) {
 	for _, id := range j.identities() {
 		known = known.orLater(recorded[id])
 	}
-	for _, p := range j.points { // a restored VDI continues the backups of its original
-		known = known.orLater(recorded[p.Head.VDI])
+	if n := len(j.points); n > 0 && known.Serial == 0 && j.points[n-1].Cluster() == backup.ClusterOf(j.m.Cluster) {
+		known = recorded[j.points[n-1].Head.VDI] // it had another identity before a rollback
+	}
+	own := func(p *Point) bool { return slices.Contains(j.identities(), p.Head.VDI) }
+	if known.Serial == 0 && !slices.ContainsFunc(j.points, own) {
+		if l, restored := j.original(all); l.Point != nil {
+			if known, first = recorded[l.Point.Head.VDI], ""; restored {
+				j.succeeds = l.Folder.ofCluster(l.Point.Cluster()).latest().Origin
+			}
+		}
 	}
 	rule := cmp.Or(r.Keep.String(), known.Rule)
 	if rule == "" && r.FollowArchive && j.Err == nil && len(j.points) == 0 {

@@ -83,6 +83,7 @@ func TestH6RuleStaysWithItsBackups(t *testing.T) {
 
 		b.restore("db", newest, "db")
 		b.deletes(dir, "", nil, "db")
+		b.deletes(dir, "", nil, "db")
 		b.deletes(dir, "", want, "db")
 	})
 }

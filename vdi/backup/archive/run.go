@@ -62,6 +62,9 @@ type Run struct {
 	FollowArchive bool
 	// Deleted, if not nil, is told the times of the backups that a rule has deleted, oldest first.
 	Deleted func(name string, rule retain.Rule, taken []time.Time)
+
+	id      string // in the tags of its snapshots (rotation.go)
+	catalog string // the name of the current one, for the heads of new backups
 }
 
 // Done says what a run did for one disk.
@@ -81,6 +84,9 @@ type job struct {
 	points  []*Point // when the run began
 	parents *parents // nil: clones share nothing
 	rebased bool     // its last attempt left its chain of backups for a parent
+
+	clusters map[string]time.Time // the last backup of each cluster in the archive
+	succeeds string               // see entry
 
 	keep     retention // as the catalog records it
 	all      []*job    // of its run, which can make room for it
@@ -104,7 +110,6 @@ func (r *Run) Disk(ctx context.Context, disk string) (done *Done, err error) {
 // each for every VDI all the same.
 func (r *Run) Disks(ctx context.Context, names []string, each func(name string, save func() (*Done, error))) error {
 	m := staging.Newest(ctx, r.Client)
-	r.sweep(ctx, m)
 	var jobs []*job
 	var found []*Subject
 	for _, name := range names {
@@ -116,8 +121,18 @@ func (r *Run) Disks(ctx context.Context, names []string, each func(name string, 
 	if err := r.locator().Locate(ctx, found, r.warn); err != nil {
 		return err
 	}
+	var folders []*Folder
+	var err error
+	if a, ok := r.To.(Source); ok {
+		folders, err = a.Folders()
+	}
+	if err = cmp.Or(err, r.chooseID(ctx, m, folders, found)); err != nil {
+		return err
+	}
+	r.sweep(ctx, m)
+	clusters := lastBackups(folders)
 	for _, j := range healthy(jobs) {
-		j.Err = r.prepare(ctx, j)
+		j.clusters, j.Err = clusters, r.prepare(ctx, j)
 	}
 	r.snapshot(ctx, healthy(jobs))
 	all := healthy(jobs)
@@ -127,7 +142,7 @@ func (r *Run) Disks(ctx context.Context, names []string, each func(name string, 
 	var uncatalogued error
 	if a, ok := r.To.(Source); ok && ctx.Err() == nil {
 		r.planParents(ctx, a, healthy(jobs))
-		err := r.withRoom(ctx, all, func() (bool, error) { return false, r.updateCatalog(ctx, a, m, jobs) })
+		err := r.withRoom(ctx, all, func() (bool, error) { return false, r.updateCatalog(ctx, a, m, folders, jobs) })
 		if err != nil && ctx.Err() == nil {
 			uncatalogued = fmt.Errorf("%w: %w", ErrCatalog, err)
 		}
@@ -137,7 +152,7 @@ func (r *Run) Disks(ctx context.Context, names []string, each func(name string, 
 	}
 	good := &recorder{cluster: r.admin(), warn: r.warn, last: time.Now()}
 	defer good.flush(ctx)
-	err := inOrder(ctx, r.Client.Map(), jobs, func(own context.Context, j *job) {
+	err = inOrder(ctx, r.Client.Map(), jobs, func(own context.Context, j *job) {
 		flow.Progress(ctx)
 		each(j.Name, func() (*Done, error) {
 			done, err := r.backUp(own, j)
@@ -250,7 +265,7 @@ func (r *Run) backUp(ctx context.Context, j *job) (*Done, error) {
 		r.warn(fmt.Sprintf("%s: %v", j.Name, saved))
 		saved = nil
 	}
-	if err := r.forget(ctx, j.snap); err != nil {
+	if err := r.forget(ctx, j); err != nil {
 		return nil, err
 	}
 	_, err := r.thin(ctx, j)
@@ -304,11 +319,7 @@ func (r *Run) thinOnce(ctx context.Context, j *job) (fewer bool, err error) {
 	if err != nil || len(points) == 0 {
 		return false, err
 	}
-	times := make([]time.Time, len(points))
-	for i, p := range points {
-		times[i] = p.Head.Taken
-	}
-	keep := r.rule(j.keep.Rule).Keep(time.Now(), times)
+	keep := r.applyRule(j, points)
 	keep[len(keep)-1] = true // the next backup continues it
 	r.locator().Pin(j.Subject, points, keep)
 	r.pinMarked(j.Subject, points, keep)
@@ -317,7 +328,12 @@ func (r *Run) thinOnce(ctx context.Context, j *job) (fewer bool, err error) {
 		return false, err
 	}
 	for i, p := range points {
-		keep[i] = keep[i] || held(p)
+		if held(p) { // on a share, a reader loses an open file that a merge replaces
+			keep[i] = true
+			for _, q := range chain(points, p) {
+				keep[slices.Index(points, q)] = true
+			}
+		}
 	}
 	j.done.Points, err = r.To.Thin(ctx, j.Key, points, keep)
 	if fewer = j.done.Points < len(points); fewer {
@@ -366,7 +382,7 @@ func (r *Run) put(ctx context.Context, j *job, snap *state.VDI) error {
 		return errReplaced
 	}
 	j.Sequence++
-	src.Head.Sequence, src.Head.Parent = j.Sequence, parent
+	src.Head.Sequence, src.Head.Parent, src.Head.Catalog = j.Sequence, parent, r.catalog
 	p, err := r.To.Put(ctx, j.Key, src, r.report(ctx))
 	if p != nil {
 		j.done.Bytes += p.Bytes
@@ -419,14 +435,16 @@ func descends(m *state.Map, snap *state.VDI, parent string) bool {
 	return parent == ""
 }
 
-// forget deletes the archive's snapshots of a VDI that are older than this one.
-func (r *Run) forget(ctx context.Context, last *state.VDI) error {
-	m := r.Client.Map()
+// forget deletes the archive's snapshots of a VDI that are older than this run's. Those from
+// before a change of its ID are known by their backups.
+func (r *Run) forget(ctx context.Context, j *job) error {
+	m, last := r.Client.Map(), j.snap
 	if last = m.VDI(last.Vid); last == nil || last.State != state.Frozen {
 		return nil
 	}
 	for _, v := range m.Snapshots(last.Name) {
-		if r.owns(v) && v.SnapID < last.SnapID {
+		former := r.id != r.To.ID() && ownTag.MatchString(v.Tag) && has(j.points, m.OriginOf(v))
+		if (r.owns(v) || former) && v.SnapID < last.SnapID {
 			if err := r.admin().Discard(ctx, v); err != nil {
 				return err
 			}

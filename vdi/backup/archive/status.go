@@ -1,8 +1,8 @@
 package archive
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -52,6 +52,32 @@ func (r *recorder) flush(ctx context.Context) {
 	}
 }
 
+// recordRestored lets the alarms about late backups continue for a VDI that has taken the place of
+// its original.
+func recordRestored(ctx context.Context, to *backup.Target, h *backup.Head, name string) {
+	if v := newSubject(to.Client.Map(), name); name == h.Disk && v.snapshotOf(h) != nil {
+		good := &recorder{cluster: staging.On(to.Client, to.Propose), warn: to.Warn, last: time.Now(), failed: to.Warn == nil}
+		good.add(ctx, v.snapshotOf(h))
+		good.flush(ctx)
+	}
+}
+
+// Newest returns the backup by which a folder is late, or nil. While the cluster of m, which may be
+// nil, still has the folder's first VDI, the backups of a drill do not count.
+func (f *Folder) Newest(m *state.Map) *Point {
+	points := f.Points
+	if m != nil {
+		here := backup.ClusterOf(m.Cluster)
+		if h := f.forkedFrom(here); h != nil && lives(m, h) {
+			points = f.ofCluster(here).Points
+		}
+	}
+	if len(points) == 0 {
+		return nil
+	}
+	return points[len(points)-1]
+}
+
 // NeverBackedUp returns the VDIs that are mirrored or have existed for longer than age, expect a
 // backup, and have none in any archive. It returns none unless the folders are an archive of this
 // cluster, and the cluster is at level 3.
@@ -80,9 +106,9 @@ func NeverBackedUp(m *state.Map, folders []*Folder, age time.Duration) (names []
 	return names
 }
 
-// Retired returns those of the folders that expect no more backups, because their VDI was deleted
-// or has the setting backup=false. m may be nil. For the folders of its cluster it decides, since
-// it is newer than the catalog.
+// Retired returns those of the folders that expect no more backups, because their VDI was deleted,
+// has the setting backup=false, or has a successor in another cluster. m may be nil. For the
+// folders of its cluster it decides, since it is newer than the catalog.
 func Retired(ctx context.Context, a Notes, folders []*Folder, m *state.Map) (map[*Folder]bool, error) {
 	byCluster, retired := map[string][]*Folder{}, map[*Folder]bool{}
 	for _, f := range folders {
@@ -90,21 +116,25 @@ func Retired(ctx context.Context, a Notes, folders []*Folder, m *state.Map) (map
 			byCluster[f.cluster()] = append(byCluster[f.cluster()], f)
 		}
 	}
+	catalogs, err := readCatalogs(ctx, a, folders)
+	if err != nil {
+		return nil, err
+	}
+	succeeded := map[string]bool{}
+	for _, c := range catalogs {
+		for _, e := range c.VDIs {
+			succeeded[e.Succeeds] = true
+		}
+	}
 	for cluster, list := range byCluster {
-		c, _, err := readCatalog(ctx, a, cluster)
-		if err != nil && !errors.Is(err, backup.ErrDamaged) {
-			return nil, err
-		}
-		if c == nil {
-			c = &catalog{}
-		}
+		c := cmp.Or(catalogs[catalogsOf(cluster)], &catalog{})
 		found, expects := c.finder(), expectations(m, cluster)
 		for _, f := range list {
 			it := &Item{Name: f.Name, head: f.latest()}
 			if e := found(it); expects != nil {
 				retired[f] = !expects(it, e)
 			} else {
-				retired[f] = c.deleted(it, e, Latest) || e != nil && e.Exempt
+				retired[f] = c.deleted(it, e, Latest) || e != nil && e.Exempt || succeeded[f.latest().Origin]
 			}
 		}
 	}

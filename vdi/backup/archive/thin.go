@@ -99,6 +99,15 @@ func (d *Dir) removeUnneeded(ctx context.Context, points []*Point, stays map[*Po
 		if i < 0 {
 			return rest, nil
 		}
+		if d.heldNow(ctx, rest[i]) {
+			for _, p := range append(chain(rest, rest[i]), rest[i]) {
+				stays[p] = true
+			}
+			continue
+		}
+		if err := unexpect(markFile(filepath.Dir(rest[i].File), rest[i].Head)); err != nil {
+			return rest, err
+		}
 		if err := d.remove(ctx, rest[i].File); err != nil {
 			return rest, err
 		}

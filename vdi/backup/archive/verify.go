@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -173,6 +174,8 @@ func (d *Dir) check(ctx context.Context, disk string, part Part, f func(*Point))
 			broken = append(broken, fmt.Errorf("%s: %w", p.File, err))
 		}
 	}
+	missing, failed := d.missingFrom(folder)
+	folder.lost, err = append(folder.lost, missing...), cmp.Or(err, failed)
 	folder.sortOut()
 	for _, l := range folder.lost {
 		if l.point != nil && l.point.damage != nil && l.point != folder.heads[len(folder.heads)-1] {

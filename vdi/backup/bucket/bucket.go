@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -66,6 +67,7 @@ type Bucket struct {
 	listing
 	writing  map[uint64]bool // the writes whose packs are not in a point yet
 	obsolete map[string]bool // keys of notes that could not be deleted
+	released map[packID]bool // packs of deleted points, which no lost point can share
 	warned   bool            // of points that prevent sweeping
 }
 
@@ -74,7 +76,7 @@ func newBucket(store Store, o Options) *Bucket {
 	if o.Warn == nil {
 		o.Warn = func(string) {}
 	}
-	return &Bucket{store: store, options: o, writing: map[uint64]bool{}, obsolete: map[string]bool{},
+	return &Bucket{store: store, options: o, writing: map[uint64]bool{}, obsolete: map[string]bool{}, released: map[packID]bool{},
 		examinedPacks: map[packID]bool{}, examinedFolders: map[string]bool{}}
 }
 
@@ -149,7 +151,9 @@ func (b *Bucket) Close(ctx context.Context) (err error) {
 	}
 	if b.options.Lock > 0 && ctx.Err() == nil {
 		b.mu.Lock()
-		files := slices.DeleteFunc(slices.Collect(maps.Values(b.notes)), func(f *file) bool { return b.obsolete[f.Key] })
+		files := slices.DeleteFunc(slices.Collect(maps.Values(b.notes)), func(f *file) bool {
+			return b.obsolete[f.Key] || strings.HasPrefix(f.Key, notesPrefix+HoldPrefix)
+		})
 		b.mu.Unlock()
 		until := b.packLockEnd()
 		err = forEach(ctx, append(files, b.configFile), func(ctx context.Context, f *file) error {
@@ -209,7 +213,7 @@ func (b *Bucket) lockVersion(ctx context.Context, f Object, until time.Time) err
 
 // lockEnd is when the object lock of a backup that is written now may end; zero: it has none.
 func (b *Bucket) lockEnd() time.Time {
-	if b.options.Lock == 0 {
+	if b.options.Lock == 0 || b.lock == nil {
 		return time.Time{}
 	}
 	return b.lock.now().Add(b.options.Lock + time.Second).Truncate(time.Second)
@@ -217,7 +221,7 @@ func (b *Bucket) lockEnd() time.Time {
 
 // packLockEnd is lockEnd with a margin.
 func (b *Bucket) packLockEnd() time.Time {
-	if b.options.Lock == 0 {
+	if b.options.Lock == 0 || b.lock == nil {
 		return time.Time{}
 	}
 	return b.lockEnd().Add(min(b.options.Lock/4, lockMarginMax).Truncate(time.Second))

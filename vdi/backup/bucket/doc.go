@@ -6,6 +6,7 @@
 //	points/FOLDER/TIME-RANDOM     one backup: its head, its index's root, the packs that it needs
 //	packs/WRITE-NUMBER            records of objects, or pages and roots of indexes, end to end
 //	kept/..., damaged/...         empty marks for the point of that name
+//	expected/...                  an empty mark for each backup that should exist (expected.go)
 //	damaged/packs/WRITE-NUMBER    an empty mark for a pack
 //	notes/NAME                    small files of the caller
 //	locks/RUN, locks/RUN.N        the run that writes, and its heartbeat

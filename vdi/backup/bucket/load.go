@@ -23,6 +23,7 @@ type listing struct {
 	packMarks map[packID]*file // of packs in which damage was found
 	uses      map[packID]int   // how many points need each pack
 	notes     map[string]*file
+	thinned   []*Point // that an earlier release has deleted, leaving their marks
 }
 
 // Reload reads the archive's state. Only a reader needs to call it again.
@@ -39,7 +40,7 @@ func (b *Bucket) Reload(ctx context.Context) error {
 		}
 		again = false
 		for key, p := range l.points {
-			if b.lock == nil && !incomplete[key] && (errors.Is(p.Err, errListedOnly) || errors.Is(p.Err, errMissing)) {
+			if b.lock == nil && !incomplete[key] && (p.Missing() || errors.Is(p.Err, errListedOnly) || errors.Is(p.Err, errMissing)) {
 				incomplete[key], again = true, true
 			}
 		}
@@ -75,13 +76,14 @@ func (b *Bucket) list(ctx context.Context, read map[string]Point) (l listing, er
 		return l, err
 	}
 	lists := map[string]map[string]*file{}
-	for _, prefix := range []string{packsPrefix, keptPrefix, damagedPrefix, notesPrefix} {
+	for _, prefix := range []string{packsPrefix, keptPrefix, damagedPrefix, expectedPrefix, notesPrefix} {
 		if lists[prefix], err = listFiles(ctx, b.store, prefix); err != nil {
 			return l, err
 		}
 	}
 	l.packs, l.packMarks = byPack(lists[packsPrefix], ""), byPack(visible(lists[damagedPrefix]), damagedPrefix)
 	l.uses, l.notes = map[packID]int{}, lists[notesPrefix]
+	l.addMissing(lists[expectedPrefix])
 	for _, p := range l.points {
 		p.kept, p.damaged = lists[keptPrefix][p.markKey(keptPrefix)], lists[damagedPrefix][p.markKey(damagedPrefix)]
 		if p.damaged != nil && p.Err == nil {

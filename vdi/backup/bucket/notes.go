@@ -12,6 +12,10 @@ import (
 
 const notesPrefix = "notes/"
 
+// HoldPrefix begins the names of notes that no run locks, because readers must be able to delete
+// them.
+const HoldPrefix = "hold-"
+
 // NoteNames returns the names of all notes, sorted. A note is a small file that never changes.
 func (b *Bucket) NoteNames(context.Context) (names []string, err error) {
 	b.mu.Lock()

@@ -36,7 +36,8 @@ type Point struct {
 	Err error
 	manifest
 
-	file          *file
+	file          *file // nil: it is missing
+	expected      bool  // it has that mark
 	unreadable    bool
 	kept, damaged *file // its marks
 }
@@ -167,9 +168,10 @@ func (b *Bucket) addPoint(ctx context.Context, h *backup.Head, m manifest) (*Poi
 	if p.file, err = putFile(ctx, b.store, p.Key, b.sealer.encodeFile(p.Key, text), m.LockedUntil); err != nil {
 		return nil, err
 	}
+	p.expected = p.needsMark() && b.expect(ctx, p) == nil // otherwise the next run marks it
 	// A run that took over meanwhile has not seen the point, and may have deleted its packs.
 	if err := b.lock.check(ctx); errors.Is(err, ErrLockLost) {
-		return nil, errors.Join(err, p.file.remove(ctx, b.store))
+		return nil, errors.Join(err, b.unexpect(ctx, p), p.file.remove(ctx, b.store))
 	} else if err != nil {
 		return nil, err
 	}

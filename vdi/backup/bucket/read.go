@@ -14,6 +14,14 @@ import (
 // ErrRemoved means that a run removed a point while it was being read.
 var ErrRemoved = errors.New("a run has removed this backup")
 
+// Confirm returns ErrRemoved if a point has been deleted since the archive was loaded.
+func (b *Bucket) Confirm(ctx context.Context, p *Point) error {
+	if b.removed(ctx, p, errMissing) {
+		return ErrRemoved
+	}
+	return nil
+}
+
 // Stream writes the backup stream of a point.
 func (b *Bucket) Stream(ctx context.Context, w io.Writer, p *Point) error {
 	x, err := b.openIndex(ctx, p)

@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
+	"slices"
+	"time"
 )
 
 // Remove deletes a point, or returns ErrLocked. Sweep then frees its space.
@@ -11,11 +14,21 @@ func (b *Bucket) Remove(ctx context.Context, p *Point) error {
 	if p.LockedUntil.After(b.lock.now()) {
 		return ErrLocked
 	}
-	if err := p.file.remove(ctx, b.store); err != nil {
+	if err := b.unexpect(ctx, p); err != nil {
 		return err
 	}
+	if !p.Missing() {
+		if err := p.file.remove(ctx, b.store); err != nil {
+			return err
+		}
+	}
+	// Only the points of one folder share packs.
+	intact := !slices.ContainsFunc(b.Points(), func(q *Point) bool { return q.unreadable && path.Dir(q.Key) == path.Dir(p.Key) })
 	b.mu.Lock()
 	delete(b.points, p.Key)
+	for id := range p.packIDs() {
+		b.released[id] = intact
+	}
 	b.mu.Unlock()
 	b.count(p, -1)
 	for _, mark := range []*file{p.kept, p.damaged} {
@@ -24,6 +37,17 @@ func (b *Bucket) Remove(ctx context.Context, p *Point) error {
 		}
 	}
 	return nil
+}
+
+// Reinstate stores an intact point again that was removed since the last Sweep. It gets a new key.
+func (b *Bucket) Reinstate(ctx context.Context, p *Point) error {
+	m := p.manifest
+	m.LockedUntil = time.Time{} // that has passed
+	again, err := b.addPoint(ctx, p.Head, m)
+	if err == nil && p.Kept() {
+		err = b.Keep(ctx, again)
+	}
+	return err
 }
 
 // Sweep deletes the packs that no point needs (B2). Locked packs stay for a later run. No run ever
@@ -50,26 +74,44 @@ func (b *Bucket) Sweep(ctx context.Context) error {
 func (b *Bucket) takeGarbage() (garbage []*file, warning string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	doubt := b.missingParent()
 	for _, p := range b.points {
-		if p.unreadable { // it may need any pack
-			if !b.warned {
-				warning = fmt.Sprintf("no space is freed while %s cannot be read: %v", b.URL(p.Key), p.Err)
-			}
-			b.warned = true
-			return nil, warning
+		if p.unreadable { // it may need any pack that is not known to be another folder's
+			doubt = fmt.Sprintf("no space is freed in %s/, or after interrupted runs, while %s cannot be read: %v", p.Folder, b.URL(p.Key), p.Err)
 		}
 	}
+	if doubt != "" && !b.warned {
+		warning, b.warned = doubt, true
+	}
+	unused := func(id packID) bool { return b.uses[id] == 0 && (doubt == "" || b.released[id]) }
 	for id, f := range b.packs {
-		if b.uses[id] == 0 && !b.writing[id.Write] {
+		if unused(id) && !b.writing[id.Write] {
 			garbage = append(garbage, f)
 			delete(b.packs, id)
 		}
 	}
 	for id, mark := range b.packMarks {
-		if b.uses[id] == 0 {
+		if unused(id) {
 			garbage = append(garbage, mark)
 			delete(b.packMarks, id)
 		}
 	}
-	return garbage, ""
+	return garbage, warning
+}
+
+// missingParent returns a warning if a backup names a parent that has no point, and otherwise "".
+// The caller holds b.mu.
+func (b *Bucket) missingParent() string {
+	stored := map[string]bool{"": true}
+	for _, p := range b.points {
+		if p.Head != nil && !p.Unfinished {
+			stored[p.Head.Origin] = true
+		}
+	}
+	for _, p := range b.points {
+		if p.Head != nil && !p.Unfinished && !stored[p.Head.Parent] {
+			return fmt.Sprintf("no space is freed after interrupted runs while the parent snapshot of %s is missing", b.URL(p.Key))
+		}
+	}
+	return ""
 }

@@ -1,0 +1,161 @@
+package archive
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
+)
+
+// A VDI that is restored into another cluster continues its folder. The archive cannot tell a
+// disaster from a drill, after which the first cluster is still at work. So (B11):
+//
+//   - The first cluster takes its folder back with its next run, and the other one gets a new one.
+//   - No run deletes the backups of another cluster that is still active.
+//   - A restore does not choose between its own cluster's backup and a newer one of another.
+
+// activeFor is how long after its last backup a cluster counts as active.
+const activeFor = 32 * 24 * time.Hour
+
+// Cluster is the ID of the cluster that made the backup.
+func (p *Point) Cluster() string { return backup.ClusterOf(p.Head.Origin) }
+
+// lastBackups returns the time of each cluster's newest backup.
+func lastBackups(all []*Folder) map[string]time.Time {
+	last := map[string]time.Time{}
+	for _, f := range called(all, "") {
+		for _, p := range f.heads {
+			if p.Head.Taken.After(last[p.Cluster()]) {
+				last[p.Cluster()] = p.Head.Taken
+			}
+		}
+	}
+	return last
+}
+
+// outlived reports whether other clusters have long continued without this one.
+func outlived(last map[string]time.Time, cluster string) bool {
+	for _, t := range last {
+		if t.Sub(last[cluster]) > activeFor {
+			return true
+		}
+	}
+	return false
+}
+
+// forkedFrom returns a cluster's last backup in a folder, if a VDI of another cluster has continued
+// the folder only since then.
+func (f *Folder) forkedFrom(cluster string) *backup.Head {
+	for i, p := range slices.Backward(f.heads) {
+		if p.Cluster() != cluster {
+			continue
+		}
+		if slices.ContainsFunc(f.heads[:i+1], func(q *Point) bool { return q.Head.VDI == f.latest().VDI }) {
+			return nil
+		}
+		return p.Head
+	}
+	return nil
+}
+
+// applyRule returns which of a VDI's backups the rule keeps. Those of other active clusters stay,
+// and displace none. So does the backup before them, by which forkedFrom knows who came first.
+func (r *Run) applyRule(j *job, points []*Point) []bool {
+	other := func(p *Point) bool {
+		return p.Cluster() != backup.ClusterOf(j.m.Cluster) && time.Since(j.clusters[p.Cluster()]) < activeFor
+	}
+	var times []time.Time
+	for _, p := range points {
+		if !other(p) {
+			times = append(times, p.Head.Taken)
+		}
+	}
+	byRule, keep := r.rule(j.keep.Rule).Keep(time.Now(), times), make([]bool, len(points))
+	for i, p := range points {
+		if other(p) {
+			keep[max(i-1, 0)], keep[i] = true, true
+		} else {
+			keep[i], byRule = byRule[0], byRule[1:]
+		}
+	}
+	return keep
+}
+
+// oneCluster narrows the backups that a name may mean to those of the cluster here, if it has any.
+func oneCluster(list []candidate, here string) ([]candidate, error) {
+	for i, own := range slices.Backward(list) {
+		if own.point == nil || own.point.Cluster() != here {
+			continue
+		}
+		for _, c := range slices.Backward(list[i+1:]) {
+			if c.point != nil && c.folder == own.folder && stamp(c.taken) != stamp(own.taken) {
+				return nil, fmt.Errorf("cluster %s has made a newer backup of this VDI than this cluster: "+
+					"`--at %s` selects this cluster's, and `--at %s` the other one's", c.point.Cluster(), stamp(own.taken), stamp(c.taken))
+			}
+		}
+		return slices.DeleteFunc(list, func(c candidate) bool {
+			if c.point != nil {
+				return c.point.Cluster() != here
+			}
+			return len(c.folder.ofCluster(here).lost) == 0
+		}), nil
+	}
+	clusters := map[string]bool{}
+	var keys []string
+	for _, c := range list {
+		if key := backup.Quote(c.folder.Key + "/"); c.folder.cluster() != "" && !slices.Contains(keys, key) {
+			clusters[c.folder.cluster()], keys = true, append(keys, key)
+		}
+	}
+	switch {
+	case len(clusters) < 2:
+		return list, nil
+	case !clusters[here]:
+		return nil, fmt.Errorf("VDIs of several clusters have this name: in its place, name one of the folders %s", strings.Join(keys, " "))
+	}
+	return slices.DeleteFunc(list, func(c candidate) bool { return c.folder.cluster() != here }), nil
+}
+
+// otherCluster returns a warning if a command has chosen the backups of one of several clusters,
+// and that is not the cluster here. Otherwise it returns "".
+func otherCluster(all []*Folder, chosen, here string) string {
+	if chosen == here || len(lastBackups(all)) < 2 {
+		return ""
+	}
+	return fmt.Sprintf("several clusters have backed up to this target, and this data comes from cluster %s", chosen)
+}
+
+// overtakes reports whether p has a newer backup of a selected VDI than the plan own.
+func (p *Plan) overtakes(own *Plan, patterns []string) bool {
+	f, newest := newFilter(patterns), map[string]*backup.Head{}
+	for _, it := range slices.Concat(own.Deleted, own.Items) {
+		newest[it.Name] = it.head
+	}
+	return slices.ContainsFunc(p.Items, func(it *Item) bool {
+		return it.head != nil && f.matches(it.Name) && newest[it.Name] != nil && order(it.head, newest[it.Name]) > 0
+	})
+}
+
+// original returns the backup from which a VDI was restored under its own name, or the last one
+// that the other site of its mirror has made. The Link is zero if there is neither.
+func (v *Subject) original(all []*Folder) (l Link, restored bool) {
+	mirrored := v.m.MirrorOf(v.work) != nil
+	for _, f := range all {
+		for _, p := range f.heads {
+			if p.Head.Disk != v.Name || f.IsParent() {
+				continue
+			}
+			if s := v.snapshotOf(p.Head); s != nil && s.Origin != "" {
+				return Link{f, p}, !mirrored
+			}
+			received := func(s *state.VDI) bool { return backup.ClusterOf(s.Origin) == p.Cluster() }
+			if p.Head.Mirror != "" && (mirrored || slices.ContainsFunc(v.snaps, received)) {
+				l = Link{f, p}
+			}
+		}
+	}
+	return l, false
+}
