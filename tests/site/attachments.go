@@ -76,9 +76,9 @@ func probe(d *day) {
 	for _, g := range guests {
 		if !g.atNode {
 			d.excuse(g.name)
-			d.host.must("systemctl stop %s", g.unit())
+			d.host.must("systemctl stop %s", g.units())
 			g.probeAt(d.other)
-			d.host.must("systemctl start %s", g.unit())
+			d.host.must("systemctl start %s", g.units())
 		}
 	}
 	for d.begin(); ; d.sleep(time.Second) {

@@ -16,7 +16,9 @@ import (
 
 const (
 	nodeSocket = "/run/sheepdog/nbd.sock"
-	firstMiB   = 6 // a new VDI, which so has a boundary between objects
+	firstMiB   = 6    // a new VDI, which so has a boundary between objects
+	sideBlocks = 4    // that guests use of their idle and read-only disks
+	cdVDI      = "cd" // the read-only disk of all guests
 
 	nbdDisk = `<disk type='network' device='disk'><driver name='qemu' type='raw' cache='none' discard='unmap'/>
 <source protocol='nbd' name='{vdi}'><host transport='unix' socket='{socket}'/><reconnect delay='300'/></source>`
@@ -28,8 +30,12 @@ const (
 <features><acpi/><tcg><tb-cache unit='MiB'>1</tb-cache></tcg></features>
 <devices><controller type='usb' model='none'/><memballoon model='none'/>
 <serial type='unix'><source mode='connect' path='/srv/common/{name}.line'/></serial>
-{disk}<target dev='vda' bus='virtio'/></disk></devices></domain>`
+{busy}<target dev='vda' bus='virtio'/></disk>
+{idle}<target dev='vdb' bus='virtio'/></disk>
+{cd}<target dev='vdc' bus='virtio'/><readonly/></disk></devices></domain>`
 )
+
+var cdImage = slices.Repeat(model.Image{0xcd}, sideBlocks)
 
 // way is how a guest reaches its VDI. A container has no kernel devices, NVMe/TCP or iSCSI.
 type way struct {
@@ -51,7 +57,8 @@ var ways = []way{
 	{name: "direct", disk: nbdDisk, tab: "--direct -t -k {socket}"},
 }
 
-// guest is a libvirt domain with one VDI. It is defined on every server, and has autostart on one.
+// guest is a libvirt domain with a busy VDI, an idle one, and the site's read-only one. It is
+// defined on every server, and has autostart on one.
 type guest struct {
 	way
 	habits
@@ -69,24 +76,36 @@ type guest struct {
 	ghost     *host // where its replaced QEMU still runs
 	snapshots []snapshot
 
-	mu   sync.Mutex
-	disk model.Disk
-	life *life // the newest
+	mu         sync.Mutex
+	disk, idle model.Disk
+	life       *life // the newest
 }
 
-func (g *guest) String() string { return g.name }
-func (g *guest) unit() string   { return "sheep-nbd@" + g.vdi }
+func (g *guest) String() string  { return g.name }
+func (g *guest) idleVDI() string { return g.vdi + "-idle" }
+func (g *guest) units() string   { return "sheep-nbd@" + g.vdi + " sheep-nbd@" + g.idleVDI() }
 
-func (g *guest) expand(text string) string {
-	socket := "/run/sheep-nbd/" + g.vdi + ".sock"
-	if g.atNode {
+func (w way) expand(text, vdi string) string {
+	socket := "/run/sheep-nbd/" + vdi + ".sock"
+	if w.atNode {
 		socket = nodeSocket
 	}
-	return strings.NewReplacer("{name}", g.name, "{vdi}", g.vdi, "{socket}", socket,
-		"{number}", fmt.Sprintf("%012d", g.number)).Replace(text)
+	return strings.NewReplacer("{vdi}", vdi, "{socket}", socket).Replace(text)
+}
+
+// mayLockCD says that the site runs a release whose servers ignore <readonly/>.
+func (s *site) mayLockCD() bool { return s.plan.upgrades || s.hadOldRelease }
+
+func (g *guest) definition() string {
+	cd := way{atNode: g.atNode && !g.site.mayLockCD()}
+	return strings.NewReplacer("{name}", g.name, "{number}", fmt.Sprintf("%012d", g.number),
+		"{busy}", g.expand(g.way.disk, g.vdi), "{idle}", g.expand(g.way.disk, g.idleVDI()),
+		"{cd}", cd.expand(nbdDisk, cdVDI)).Replace(domain)
 }
 
 func (s *site) createGuests() {
+	s.need(os.WriteFile(s.path("share", "cd.raw"), cdImage.Bytes(), 0o644))
+	s.nodes[0].must("sheep vdi import /srv/share/cd.raw %s", cdVDI)
 	r := s.plan.rand("guests")
 	for n := range s.options.guests {
 		g := &guest{way: ways[n%len(ways)], habits: drawHabits(r), site: s, number: n, mirrored: r.IntN(4) == 0 || n == 0,
@@ -99,7 +118,7 @@ func (s *site) createGuests() {
 		g.port, err = machine.Listen(s.path("common", g.name+".line"), g.live)
 		s.need(err)
 		s.guests = append(s.guests, g)
-		s.need(os.WriteFile(s.path("share", g.name+".xml"), []byte(g.expand(strings.Replace(domain, "{disk}", g.way.disk, 1))), 0o644))
+		s.need(os.WriteFile(s.path("share", g.name+".xml"), []byte(g.definition()), 0o644))
 		g.createVDI(r)
 	}
 	each(s.servers, func(h *host) {
@@ -111,10 +130,11 @@ func (s *site) createGuests() {
 }
 
 func (g *guest) createVDI(r *rand.Rand) {
-	script := fmt.Sprintf("sheep vdi create %s %dM", g.vdi, firstMiB)
+	var options string
 	if g.key != "" {
-		script += " --encrypt" + g.key
+		options = " --encrypt" + g.key
 	}
+	script := fmt.Sprintf("sheep vdi create %s %dM%s; sheep vdi create %s 1M%[3]s", g.vdi, firstMiB, options, g.idleVDI())
 	if r.IntN(3) == 0 {
 		script += fmt.Sprintf("; sheep vdi set %s snapshots='3 minutely, 2 hourly'", g.vdi)
 	}
@@ -126,12 +146,22 @@ func (g *guest) createVDI(r *rand.Rand) {
 
 func (h *host) defineGuests() {
 	var tab []string
-	for _, g := range h.site.guests {
-		if g.tab != "" {
-			tab = append(tab, g.expand("{vdi} {vdi} "+g.tab+" --socket-mode 0660 --socket-owner :kvm"))
+	add := func(w way, vdi string) {
+		if w.tab != "" {
+			tab = append(tab, w.expand("{vdi} {vdi} "+w.tab+" --socket-mode 0660 --socket-owner :kvm", vdi))
 		}
 	}
+	for _, g := range h.site.guests {
+		add(g.way, g.vdi)
+		add(g.way, g.idleVDI())
+	}
+	if h.site.mayLockCD() {
+		add(way{tab: "-r -t -k {socket}"}, cdVDI)
+	}
 	h.write("/etc/sheepdog/nbdtab", tab...)
+	if h.old.Load() {
+		h.must("systemctl enable --now sheep-nbd@%s", cdVDI)
+	}
 	h.must(`printf 'define %%s\n' /srv/share/*.xml | virsh -q`)
 }
 
@@ -143,7 +173,7 @@ func (s *site) guestsOf(h *host) []*guest {
 // hook of release 0.5 starts no services.
 func (g *guest) arrival(h *host) string {
 	if h.old.Load() && !g.atNode {
-		return "systemctl enable --now " + g.unit() + "; "
+		return "systemctl enable --now " + g.units() + "; "
 	}
 	return ""
 }
@@ -151,7 +181,7 @@ func (g *guest) arrival(h *host) string {
 func (g *guest) departure() string {
 	script := "virsh -q autostart --disable " + g.name
 	if g.site.hadOldRelease && !g.atNode {
-		script += fmt.Sprintf("; ! systemctl -q is-enabled %s || systemctl disable --now %[1]s", g.unit())
+		script += fmt.Sprintf("; ! systemctl -q is-enabled %s || systemctl disable --now %[1]s", g.units())
 	}
 	return script
 }

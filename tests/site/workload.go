@@ -45,6 +45,7 @@ func (g *guest) live(m *machine.Machine) {
 	g.site.lastBoot.Store(time.Now().Unix())
 	g.mu.Lock()
 	g.disk.Crash()
+	g.idle.Crash()
 	g.life = l
 	g.mu.Unlock()
 	if mib := g.mib.Load(); int64(m.Capacity) < mib*blocksPerMiB {
@@ -53,7 +54,11 @@ func (g *guest) live(m *machine.Machine) {
 	for first := 0; first < l.capacity; first += machine.BlocksMax {
 		l.do(machine.Request{Op: machine.Read, First: first, Count: machine.BlocksMax})
 	}
+	l.readOthers()
 	l.work()
+	if l.rand.IntN(2) == 0 {
+		l.writeIdle()
+	}
 	for end := time.Now().Add(g.shutdown); time.Now().Before(end); g.site.sleep(time.Second) {
 		l.do(l.draw(false))
 		l.do(machine.Request{Op: machine.Flush})
@@ -75,6 +80,13 @@ func (l *life) work() {
 			for range 1 + l.rand.IntN(5) {
 				l.do(l.draw(false))
 			}
+			// A replaced guest tries for the disk that its successor has not written.
+			if l.replaced() {
+				l.writeIdle()
+			}
+			if l.replaced() || l.rand.IntN(10) == 0 {
+				l.readOthers()
+			}
 			burst = time.After(time.Duration(l.rand.Int64N(int64(l.pause))))
 		case end := <-l.rushes:
 			for time.Now().Before(end) {
@@ -89,6 +101,16 @@ func (l *life) work() {
 			runtime.Goexit()
 		}
 	}
+}
+
+func (l *life) readOthers() {
+	l.do(machine.Request{Op: machine.Read, Disk: machine.Idle, Count: sideBlocks})
+	l.do(machine.Request{Op: machine.Read, Disk: machine.ReadOnly, Count: sideBlocks})
+}
+
+func (l *life) writeIdle() {
+	l.do(machine.Request{Op: machine.Write, Disk: machine.Idle, First: l.rand.IntN(sideBlocks), Count: 1, Stamp: uint32(l.site.tally.stamps.Add(1))})
+	l.do(machine.Request{Op: machine.Flush, Disk: machine.Idle})
 }
 
 func (l *life) replaced() bool {
@@ -124,10 +146,14 @@ func (l *life) draw(deep bool) machine.Request {
 func (l *life) do(r machine.Request) {
 	writes := r.Op == machine.Write || r.Op == machine.Zero
 	var written func()
+	disk := &l.disk
+	if r.Disk == machine.Idle {
+		disk = &l.idle
+	}
 	l.mu.Lock()
 	replacedBefore := l.life != l
 	if l.request, l.issued = r, time.Now(); writes && !replacedBefore {
-		written = l.disk.Write(l.issued, r.First, slices.Repeat(model.Image{r.Stamp}, r.Count))
+		written = disk.Write(l.issued, r.First, slices.Repeat(model.Image{r.Stamp}, r.Count))
 	}
 	l.mu.Unlock()
 
@@ -150,10 +176,14 @@ func (l *life) do(r machine.Request) {
 	case writes:
 		written()
 	case r.Op == machine.Flush:
-		l.disk.Flushed(time.Now())
+		disk.Flushed(time.Now())
+	case r.Disk == machine.ReadOnly:
+		if !slices.Equal(report.Stamps, cdImage) {
+			l.site.fatalf("%s gets the stamps %v for its %v", l.guest, report.Stamps, r)
+		}
 	case r.Op == machine.Read:
-		if err := l.disk.Read(r.First, report.Stamps); err != nil {
-			l.site.fatalf("%s reads wrong data: %v", l.guest, err)
+		if err := disk.Read(r.First, report.Stamps); err != nil {
+			l.site.fatalf("%s gets wrong data for its %v: %v", l.guest, r, err)
 		}
 	}
 }

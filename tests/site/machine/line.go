@@ -8,7 +8,7 @@ import (
 
 // A line consists of hexadecimal numbers. Each is followed by a space, and the last is a checksum:
 //
-//	request   machine number op first count stamp scattered sum
+//	request   machine number op first count stamp scattered disk sum
 //	report    machine number status capacity button [stamp count]... sum
 //
 // A migration can tear a line. The receiver drops it, and the request is sent again. A guest
@@ -29,9 +29,19 @@ const (
 // The sizes of the largest request, and of the largest scattered one.
 const BlocksMax, ScatteredMax = 256, 64
 
+// Disk is one of a guest's disks, in the order of their PCI slots.
+type Disk uint32
+
+const (
+	Busy Disk = iota
+	Idle
+	ReadOnly
+)
+
 // Request is one thing that a guest does. Its unit is the block of 4 KiB.
 type Request struct {
 	Op           Op
+	Disk         Disk
 	First, Count int
 	Stamp        uint32 // what a write puts into its blocks
 	Scattered    bool   // the disk gets each block as a request of its own, half of them at a time
@@ -39,19 +49,20 @@ type Request struct {
 
 func (r Request) String() string {
 	name := map[Op]string{Read: "read", Write: "write", Flush: "flush", Zero: "zeroing", Ping: "ping", Off: "power-off"}[r.Op]
+	where := map[Disk]string{Idle: " of the idle disk", ReadOnly: " of the read-only disk"}[r.Disk]
 	if r.Count == 0 {
-		return name
+		return name + where
 	}
 	if r.Scattered {
 		name = "scattered " + name
 	}
-	return fmt.Sprintf("%s of blocks %d to %d", name, r.First, r.First+r.Count-1)
+	return fmt.Sprintf("%s of blocks %d to %d", name, r.First, r.First+r.Count-1) + where
 }
 
 // Report is the result of a request.
 type Report struct {
 	Failed   bool     // the disk has returned an error
-	Capacity int      // blocks, as the guest sees its disk now
+	Capacity int      // blocks, as the guest sees its busy disk now
 	Stamps   []uint32 // of each block of a read
 
 	machine, number uint32

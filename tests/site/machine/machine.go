@@ -1,5 +1,5 @@
 // Package machine lets the site test act as the software of a guest. The guest's firmware carries
-// out the requests that arrive on its serial line, one at a time, on a real virtio disk.
+// out the requests that arrive on its serial line, one at a time, on real virtio disks.
 //
 // Each QEMU of a guest connects its serial line to the guest's Port, on whichever host it runs. A
 // Machine is one boot of that guest: it moves with the guest's memory in a migration, and ends with
@@ -31,7 +31,7 @@ type Port struct {
 
 // Machine is one boot of a guest.
 type Machine struct {
-	Capacity int           // blocks of the disk at the boot
+	Capacity int           // blocks of the busy disk at the boot
 	Button   chan struct{} // closed when the power button has been pressed
 	Ended    chan struct{} // closed when no QEMU has the machine any more
 
@@ -128,7 +128,7 @@ func (m *Machine) Do(r Request) (Report, error) {
 	if r.Scattered {
 		scattered = 1
 	}
-	text := format(m.id, m.number, uint32(r.Op), uint32(r.First), uint32(r.Count), r.Stamp, scattered)
+	text := format(m.id, m.number, uint32(r.Op), uint32(r.First), uint32(r.Count), r.Stamp, scattered, uint32(r.Disk))
 	again := time.NewTicker(time.Second)
 	defer again.Stop()
 	for m.send(text); ; {

@@ -34,6 +34,15 @@ func Decode(disk []byte) Image {
 	return image
 }
 
+// Bytes reverses Decode.
+func (im Image) Bytes() []byte {
+	disk := make([]byte, len(im)*BlockSize)
+	for i, stamp := range im {
+		fill(disk[i*BlockSize:][:BlockSize], i, stamp)
+	}
+	return disk
+}
+
 // fill writes what the guests' firmware writes.
 func fill(to []byte, block int, stamp uint32) {
 	if stamp == Zeros {

@@ -1,5 +1,5 @@
 // The whole software of a guest: a ROM for QEMU's machine "pc". It takes requests from the serial
-// line, gives them to its virtio disk, and reports the results. It sleeps otherwise, so an idle
+// line, gives them to its virtio disks, and reports the results. It sleeps otherwise, so an idle
 // guest costs no processor time. ../line.go describes the lines.
 
 typedef unsigned char u8;
@@ -48,7 +48,7 @@ static void start_chipset(void) {
   __asm__ volatile("lidt %0" ::"m"(table) : "memory");
   *(volatile u32 *)0xfee000f0 = 0x1ff, *(volatile u32 *)0xfee00350 = 0x700; // through the APIC
   // Both interrupt controllers end interrupts by themselves. IRQ 4 is the serial line, 9 the
-  // power button, and 10 the disk.
+  // power button, and 10 the disks.
   out8(0x20, 0x11), out8(0x21, 32), out8(0x21, 4), out8(0x21, 3), out8(0x21, 0xeb);
   out8(0xa0, 0x11), out8(0xa1, 40), out8(0xa1, 2), out8(0xa1, 3), out8(0xa1, 0xf9);
   pci_set(ISA_BRIDGE, 0x60, 0x0a0a0a0a);
@@ -81,35 +81,35 @@ static u32 stamp_of(const u32 *w, u32 block) {
   return wrong || w[0] != MAGIC || w[2] != block ? GARBAGE : w[1];
 }
 
-// The disk, by the Virtio 1.1 specification, sections 2.6, 4.1.4 and 5.2. The offsets of the
+// The disks, by the Virtio 1.1 specification, sections 2.6, 4.1.4 and 5.2. The offsets of the
 // register groups are QEMU's.
 
 enum { READ = 0, WRITE = 1, FLUSH = 4, ZERO = 13, PING = 256, OFF = 257, RING = 128, DEPTH = 32 };
 enum { COMMON = 0, INTERRUPT = 0x1000, CAPACITY = 0x2000, NOTIFY = 0x3000 };
-#define REGISTERS 0xe0000000u
-#define reg(type, at) (*(volatile type *)(REGISTERS + (at)))
+enum { DISKS = 3 };
+#define REGISTERS(disk) (0xe0000000u + (disk) * 0x4000)
+#define reg(disk, type, at) (*(volatile type *)(REGISTERS(disk) + (at)))
 
+// Only one disk has requests at a time, so all share the descriptors.
 static struct { u32 address, high, length; u16 flags, next; } descriptors[RING] __attribute__((aligned(4096)));
-static struct { u16 flags, index, ring[RING + 1]; } available __attribute__((aligned(4096)));
-static volatile struct { u16 flags, index; u32 ring[2 * RING + 1]; } used __attribute__((aligned(4096)));
-static struct request { u32 machine, number, op, first, count, stamp, scattered; } request;
+static struct __attribute__((aligned(4096))) { u16 flags, index, ring[RING + 1]; } available[DISKS];
+static volatile struct __attribute__((aligned(4096))) { u16 flags, index; u32 ring[2 * RING + 1]; } used[DISKS];
+static struct request { u32 machine, number, op, first, count, stamp, scattered, disk; } request;
 static volatile u8 statuses[DEPTH];
 static u32 status, queued, wave;
 
-static void start_disk(void) {
-  u32 function = 0;
-  while (pci_get(function, 0) != 0x10011af4) function += 8;
-  pci_set(function, 0x20, REGISTERS), pci_set(function, 0x24, 0), pci_set(function, 4, 6);
-  reg(u8, COMMON + 20) = 3;
-  reg(u32, COMMON + 8) = 0, reg(u32, COMMON + 12) = 1 << 9 | 1 << 14; // flushes and zeros
-  reg(u32, COMMON + 8) = 1, reg(u32, COMMON + 12) = 1;                // version 1
-  reg(u8, COMMON + 20) = 11;
-  reg(u16, COMMON + 22) = 0, reg(u16, COMMON + 24) = RING;
-  reg(u32, COMMON + 32) = (u32)descriptors;
-  reg(u32, COMMON + 40) = (u32)&available;
-  reg(u32, COMMON + 48) = (u32)&used;
-  reg(u16, COMMON + 28) = 1;
-  reg(u8, COMMON + 20) = 15;
+static void start_disk(u32 d, u32 function) {
+  pci_set(function, 0x20, REGISTERS(d)), pci_set(function, 0x24, 0), pci_set(function, 4, 6);
+  reg(d, u8, COMMON + 20) = 3;
+  reg(d, u32, COMMON + 8) = 0, reg(d, u32, COMMON + 12) = 1 << 9 | 1 << 14; // flushes and zeros
+  reg(d, u32, COMMON + 8) = 1, reg(d, u32, COMMON + 12) = 1;                // version 1
+  reg(d, u8, COMMON + 20) = 11;
+  reg(d, u16, COMMON + 22) = 0, reg(d, u16, COMMON + 24) = RING;
+  reg(d, u32, COMMON + 32) = (u32)descriptors;
+  reg(d, u32, COMMON + 40) = (u32)&available[d];
+  reg(d, u32, COMMON + 48) = (u32)&used[d];
+  reg(d, u16, COMMON + 28) = 1;
+  reg(d, u8, COMMON + 20) = 15;
 }
 
 static void describe(u32 i, const volatile void *at, u32 length, u16 flags) {
@@ -129,7 +129,7 @@ static void enqueue(u32 from, u32 count) {
     if (op == WRITE) fill(buffer[i], request.first + i, request.stamp);
     if (op == READ) buffer[i][0] = GARBAGE; // a read that brings nothing must not pass
   }
-  available.ring[available.index % RING] = n;
+  available[request.disk].ring[available[request.disk].index % RING] = n;
   describe(n++, header, sizeof headers[0], MORE);
   if (op == READ) describe(n++, buffer[from], count * 4096, MORE | FILLED);
   if (op == WRITE) describe(n++, buffer[from], count * 4096, MORE);
@@ -137,7 +137,7 @@ static void enqueue(u32 from, u32 count) {
   describe(n, &statuses[queued], 1, FILLED);
   statuses[queued++] = 0xff;
   fence();
-  available.index++;
+  available[request.disk].index++;
 }
 
 // submit begins the next wave of the request, if it has one. A scattered request has the even
@@ -149,7 +149,19 @@ static void submit(void) {
     enqueue(0, request.count);
   wave++;
   fence();
-  if (queued) reg(u16, NOTIFY) = 0;
+  if (queued) reg(request.disk, u16, NOTIFY) = 0;
+}
+
+// interrupted says whether the request's disk has answered. The disks share a line, which gives a
+// new edge only after it was low for all of them.
+static int interrupted(void) {
+  int answered = 0;
+  for (u32 d = 0, quiet = 0; quiet < DISKS; d = (d + 1) % DISKS) {
+    u8 causes = reg(d, u8, INTERRUPT);
+    quiet = causes ? 0 : quiet + 1;
+    if (d == request.disk) answered |= causes & 1;
+  }
+  return answered;
 }
 
 // The serial line.
@@ -172,7 +184,7 @@ static void put_number(u32 v) {
 static void report(u32 number) {
   sent_sum = 0;
   put_number(machine), put_number(number), put_number(status);
-  put_number(reg(u32, CAPACITY) / 8), put_number(button);
+  put_number(reg(0, u32, CAPACITY) / 8), put_number(button);
   if (number != 0 && request.op == READ && status == 0) {
     u32 stamp = stamp_of(buffer[0], request.first), run = 1;
     for (u32 i = 1; i < request.count; i++, run++) {
@@ -186,7 +198,7 @@ static void report(u32 number) {
 
 static void obey(const struct request *r) {
   if (r->machine != machine || queued || r->number < request.number) return;
-  if (r->count > (r->scattered ? 2 * DEPTH : BLOCKS_MAX)) return;
+  if (r->disk >= DISKS || r->count > (r->scattered ? 2 * DEPTH : BLOCKS_MAX)) return;
   if (r->number == request.number) return report(r->number);
   request = *r, status = wave = 0;
   if (r->op == OFF) out16(POWER + 4, 1 << 13);
@@ -195,24 +207,25 @@ static void obey(const struct request *r) {
 }
 
 static void receive(u8 c) {
-  static union { struct request request; u32 numbers[8]; } line;
+  static union { struct request request; u32 numbers[9]; } line;
   static u32 count, number;
   if (c == ' ') {
-    if (count < 8) line.numbers[count] = number;
+    if (count < 9) line.numbers[count] = number;
     count++, number = 0;
   } else if (c != '\n') {
     number = number << 4 | (c >= 'a' ? c - 'a' + 10 : c - '0');
   } else {
     u32 sum = 0;
-    for (u32 i = 0; i < 7; i++) sum = next(sum) ^ line.numbers[i];
-    if (count == 8 && (sum & 0xffff) == line.numbers[7]) obey(&line.request);
+    for (u32 i = 0; i < 8; i++) sum = next(sum) ^ line.numbers[i];
+    if (count == 9 && (sum & 0xffff) == line.numbers[8]) obey(&line.request);
     count = number = 0;
   }
 }
 
 void run(void) {
   start_chipset();
-  start_disk();
+  for (u32 d = 0, function = 0; d < DISKS; function += 8)
+    if (pci_get(function, 0) == 0x10011af4) start_disk(d++, function);
   // Memory that is not zeros lets a slow migration last some seconds.
   for (u32 i = 0; i < 3 * BLOCKS_MAX; i++) buffer[i][0] = GARBAGE;
   __asm__ volatile("rdtsc" : "=a"(machine)::"edx");
@@ -220,7 +233,7 @@ void run(void) {
   for (;;) {
     while (in8(SERIAL + 5) & 1) receive(in8(SERIAL));
     // Like Linux, it looks at the ring only after an interrupt of the disk.
-    if (reg(u8, INTERRUPT) & 1 && queued && used.index == available.index) {
+    if (interrupted() && queued && used[request.disk].index == available[request.disk].index) {
       fence();
       while (queued) status |= statuses[--queued];
       submit();
