@@ -51,6 +51,34 @@ func TestG12ReadersNeedNoLock(t *testing.T) {
 	})
 }
 
+// describing is a Host whose platform says the same of every client.
+type describing struct {
+	claim.Processes
+	use platform.Use
+}
+
+func (h describing) UseOf(claim.Process, net.Conn, string) platform.Use { return h.use }
+
+func TestDC7WhoStays(t *testing.T) {
+	for _, c := range []struct {
+		use                             platform.Use
+		promised, servesReadOnly, stays bool
+	}{
+		{platform.Use{}, false, false, true},
+		{platform.Use{}, true, false, false},
+		{platform.Use{Reconnects: true}, false, false, false},
+		{platform.Use{Reconnects: true, Copying: true}, true, false, true},
+		{platform.Use{Reconnects: true, ReadOnly: true}, true, false, true},
+		{platform.Use{Reconnects: true, ReadOnly: true}, true, true, false},
+	} {
+		k := claim.New(claim.Config{Host: describing{use: c.use}, ReadOnly: c.servesReadOnly, Logger: quiet})
+		if k.Stays(nil, c.promised) != c.stays {
+			t.Errorf("%+v does not hold", c)
+		}
+		k.Stop()
+	}
+}
+
 func TestG13NoCopyOntoItself(t *testing.T) {
 	for _, source := range []string{"runs", "has no server", "shares", "is a file"} {
 		t.Run(fmt.Sprint("the source ", source), func(t *testing.T) {

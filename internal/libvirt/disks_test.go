@@ -82,6 +82,7 @@ func TestExportIsAVDIOnlyAtOurServers(t *testing.T) {
 	}{
 		{"socket='/srv/vm.sock'", "sheep-nbd", true, true},
 		{"socket='/srv/vm.sock'", "qemu-nbd", false, false},
+		{"socket='/srv/vm.sock'", "systemd", true, true},
 		{"name='127.0.0.1'", "sheep", true, true},
 		{"name='127.0.0.1'", "nbdkit", false, false},
 		{"name='filer'", "sheep", false, false},

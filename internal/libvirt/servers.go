@@ -17,17 +17,24 @@ import (
 
 func (d disk) port() string { return cmp.Or(d.Port, "10809") }
 
-// ourListener matches the output of ss for our programs, and for those that listen in their place.
-var ourListener = regexp.MustCompile(`\("(sheep[^"]*|systemd|docker-proxy)",`)
+// listener matches a program in the output of ss.
+var listener = regexp.MustCompile(`\("([^"]*)",`)
 
 // isForeign says that another program of this host listens at a disk's address.
-func (s *step) isForeign(d disk) bool {
+func (s *step) isForeign(d disk) (foreign bool) {
 	args := []string{"-Hlnpx", "src", d.Path}
 	if d.Path == "" {
 		args = []string{"-Hlnpt", "sport", "=", ":" + d.port()}
 	}
 	listeners, _ := s.Run(s.ctx, "ss", args...)
-	return strings.Contains(listeners, "users:") && !ourListener.MatchString(listeners)
+	for _, match := range listener.FindAllStringSubmatch(listeners, -1) {
+		if strings.HasPrefix(match[1], "sheep") {
+			return false
+		}
+		// These two may listen in our place.
+		foreign = foreign || match[1] != "systemd" && match[1] != "docker-proxy"
+	}
+	return foreign
 }
 
 // addresses resolves a host's name, as QEMU is about to.
@@ -51,10 +58,9 @@ func (s *step) isRemote(d disk) bool {
 // mayServe says that a remote disk can be this VDI: its address is that of a node, or the VDI's
 // last server was a sheep-nbd whose client came over TCP.
 func (s *step) mayServe(d disk, m *state.Map, v *state.VDI) bool {
-	lastServer := func(program string) bool {
-		return strings.HasPrefix(path.Base(v.SessFor), program) && v.Tenure.Guest == ""
-	}
-	if lastServer("sheep-nbd-") {
+	// Our commands put their name into a client's ID, and a node does not.
+	last, unidentified := path.Base(v.SessFor), v.SessFor != "" && v.Tenure.Guest == ""
+	if unidentified && strings.HasPrefix(last, "sheep-nbd-") {
 		return true
 	}
 	addresses := s.addresses(d.Host)
@@ -65,6 +71,6 @@ func (s *step) mayServe(d disk, m *state.Map, v *state.VDI) bool {
 		}
 		// The map has only one address of a node that listens on all of them.
 		host, _, _ = net.SplitHostPort(n.Addr)
-		return port == d.port() && (slices.Contains(addresses, host) || lastServer("node"))
+		return port == d.port() && (slices.Contains(addresses, host) || unidentified && !strings.HasPrefix(last, "sheep-"))
 	})
 }
