@@ -208,6 +208,9 @@ func (s *step) noteStamps() error {
 		}
 		if w := m.WriterOf(v.Vid); m.AtLevel(7) && w != nil && s.isHere(w.Guest) {
 			s.Stamps[d.vdi], s.Labels[d.vdi] = m.Stamp(v), w.Guest
+			if v.Tentative() { // its server is of release 0.7, and has not restarted yet (G9)
+				s.warn(s.propose(d, state.Command{ConfirmSess: &state.ConfirmSess{Sess: w.ID}}))
+			}
 		}
 		return nil
 	})
