@@ -59,17 +59,6 @@ func (c *controller) change(ctx context.Context, id string, f func(vdi) error) e
 	return f(v)
 }
 
-// DeleteVolume keeps the volume's snapshots.
-func (c *controller) DeleteVolume(ctx context.Context, req *csi.DeleteVolumeRequest) (*csi.DeleteVolumeResponse, error) {
-	err := c.change(ctx, req.VolumeId, func(v vdi) error {
-		if nodes := v.nodes(); len(nodes) > 0 {
-			return status.Errorf(codes.FailedPrecondition, "volume %q is still published on %q", v.Name, nodes)
-		}
-		return do(ctx, (*manage.Client).DeleteVDI, manage.DeleteRequest{Name: v.Name})
-	})
-	return &csi.DeleteVolumeResponse{}, ignore(codes.NotFound, err)
-}
-
 func (c *controller) ControllerExpandVolume(ctx context.Context, req *csi.ControllerExpandVolumeRequest) (*csi.ControllerExpandVolumeResponse, error) {
 	if req.CapacityRange == nil {
 		return nil, invalid("the request has no capacity range")
@@ -80,6 +69,9 @@ func (c *controller) ControllerExpandVolume(ctx context.Context, req *csi.Contro
 		reply.CapacityBytes, err = grow(ctx, v, req.CapacityRange)
 		return err
 	})
+	if status.Code(err) == codes.FailedPrecondition { // the resizer would wait until the pod stops
+		err = status.Error(codes.Unavailable, status.Convert(err).Message())
+	}
 	return reply, err
 }
 

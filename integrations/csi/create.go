@@ -106,6 +106,11 @@ func (o order) findOrMake(ctx context.Context) (v vdi, isNew bool, err error) {
 
 func (o order) makeVDI(ctx context.Context) error {
 	size, err := sizeFor(o.CapacityRange, 0, sectorOf(o.encrypted))
+	for _, use := range o.VolumeCapabilities { // a volume may be larger than requested
+		if least := fileSystems[use.GetMount().GetFsType()].least; err == nil && size < least && o.VolumeContentSource == nil {
+			size, err = sizeFor(o.CapacityRange, least, sectorOf(o.encrypted))
+		}
+	}
 	r := manage.CreateRequest{Name: o.id, MultiWriter: slices.ContainsFunc(o.VolumeCapabilities, multiWriter)}
 	switch {
 	case err != nil:

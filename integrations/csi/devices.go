@@ -68,6 +68,8 @@ func (k *kernelDevices) start(s stage, device string) (*process, error) {
 	args := slices.Concat([]string{"--dead-timeout", deadTimeout.String()}, k.options, []string{"--keep-device", "-c", device})
 	if s.ReadOnly {
 		args = append(args, "-r")
+	} else if s.Ticket != "" {
+		args = append(args, "--ticket", string(s.Ticket))
 	}
 	if s.Encrypted {
 		args = append(args, "--key-file", k.stages.keyDir(s.Volume), "--block-size", strconv.Itoa(encryptedSectorBytes))

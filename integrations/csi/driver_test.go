@@ -104,9 +104,26 @@ func TestDataIsNotFormatted(t *testing.T) {
 	r.beginsWith(device, "precious")
 	r.want(codes.NotFound, errorOf(r.NodeGetVolumeHealth(r.ctx, &csi.NodeGetVolumeHealthRequest{VolumeId: id})))
 
-	r.ok(setAttribute(r.ctx, id, formattingKey, "ext4")) // as after an interrupted mkfs
+	v, err := findVolume(r.ctx, id)
+	r.ok(err)
+	for _, copied := range []string{"ext4", vdi{Cluster: "other", Identity: v.Identity}.scope(), vdi{Cluster: v.Cluster}.scope()} {
+		r.ok(setAttribute(r.ctx, id, formattingKey, copied))
+		r.want(codes.FailedPrecondition, r.stage(id, ext4))
+		r.beginsWith(device, "precious")
+	}
+
+	r.ok(setAttribute(r.ctx, id, formattingKey, v.scope())) // as after an interrupted mkfs
 	r.use(id, ext4, false)
 	r.release(id)
+
+	r.ok(write(device, "boot sector")) // which mkfs would clear
+	r.ok(setAttribute(r.ctx, id, formattingKey, v.scope()))
+	r.use(id, ext4, false)
+	r.release(id)
+	r.beginsWith(device, "boot sector")
+	if v, err = findVolume(r.ctx, id); err != nil || v.Attributes[formattingKey] != "" {
+		t.Errorf("a complete file system keeps its mark: %v", err)
+	}
 	r.want(codes.FailedPrecondition, r.stage(id, capability("xfs", oneWriter)))
 }
 

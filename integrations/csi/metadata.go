@@ -87,7 +87,7 @@ func eachRange(ctx context.Context, s, base vdi, from uint64, f func(offset, len
 	return withData(ctx, func(c *client.Client) error {
 		var disks [2]*client.Disk
 		for i, v := range []vdi{s, base} {
-			if v.Tag == "" {
+			if v.Name == "" {
 				continue
 			}
 			d, err := c.Open(ctx, v.Name, v.Tag, client.OpenOptions{ReadOnly: true, Ciphertext: true, Identity: v.Identity})
@@ -103,7 +103,7 @@ func eachRange(ctx context.Context, s, base vdi, from uint64, f func(offset, len
 		}
 		err := backup.ChangedRanges(ctx, m, disks[0], disks[1], from, f)
 		if errors.Is(err, backup.ErrUnrelated) {
-			return errors.New("the target snapshot does not descend from the base: make a full backup")
+			return status.Error(codes.FailedPrecondition, "the target snapshot does not descend from the base: make a full backup")
 		}
 		return err
 	})

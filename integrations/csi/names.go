@@ -25,6 +25,9 @@ const (
 	clonePrefix = "for-" // and a volume's id: the snapshot that exists while that clone is made
 )
 
+// notInVolumeID are the characters that would make an id name something other than a VDI.
+const notInVolumeID = ":/\x00"
+
 // nameBytesMax keeps a snapshot's id within CSI's 128 bytes.
 const nameBytesMax = 56
 

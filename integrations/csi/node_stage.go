@@ -3,6 +3,8 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"slices"
@@ -40,18 +42,43 @@ func (n *node) NodeStageVolume(ctx context.Context, req *csi.NodeStageVolumeRequ
 	}
 	s := stage{Volume: v.Name, Cluster: v.Cluster, Node: n.id(cluster), Ticket: t, Path: req.StagingTargetPath, Encrypted: v.Encryption != nil,
 		Block: req.VolumeCapability.GetBlock() != nil, ReadOnly: t.readOnly() || readerOnly(req.VolumeCapability)}
+	if old, err := n.stages.load(s.Volume); err == nil && old.Replaying { // by a driver that was killed
+		if err := n.unstage(ctx, old); err != nil {
+			return nil, err
+		}
+	}
 	d, err := n.devices.find(ctx, s)
 	switch {
 	case err != nil:
 		return nil, err
 	case d.Path == "":
 		err = n.stageNew(ctx, v, s, req)
+		if errors.Is(err, errMount) && s.ReadOnly && v.Attributes[sourceKey] != "" && !v.MultiWriter {
+			err = n.replayAndStage(context.WithoutCancel(ctx), v, s, req)
+		}
 	default:
 		if err = n.checkRepeated(s, d); err == nil {
 			err = n.mount(ctx, v, s, d.Path, req.VolumeCapability)
 		}
 	}
 	return &csi.NodeStageVolumeResponse{}, err
+}
+
+var errMount = errors.New("the file system cannot be mounted")
+
+// replayAndStage is for the copy of a file system that was mounted. Linux refuses that on a
+// read-only device until its journal is replayed, so it is attached writable for one mount. The
+// VDI's lock lets one machine do that, while the others repeat their calls.
+func (n *node) replayAndStage(ctx context.Context, v vdi, s stage, req *csi.NodeStageVolumeRequest) error {
+	replay := s
+	replay.ReadOnly, replay.Replaying = false, true
+	if err := n.stageNew(ctx, v, replay, req); err != nil {
+		return err
+	}
+	if err := n.unstage(ctx, replay); err != nil {
+		return err
+	}
+	return n.stageNew(ctx, v, s, req)
 }
 
 // stageNew leaves no device behind if it fails. The orchestrator would not unstage the volume, and
@@ -127,16 +154,17 @@ func (n *node) mount(ctx context.Context, v vdi, s stage, device string, use *cs
 		return err
 	}
 	options := use.GetMount().GetMountFlags()
-	if s.ReadOnly {
+	readOnly := s.ReadOnly || s.Replaying
+	if readOnly {
 		options = append(options, "ro")
 	}
 	if !mounted {
-		fsType, err := prepare(ctx, v, device, use.GetMount().GetFsType(), s.ReadOnly)
+		fsType, err := prepare(ctx, v, device, use.GetMount().GetFsType(), readOnly)
 		if err != nil {
 			return err
 		}
 		if err := n.mounts.mount(device, s.Path, fsType, slices.Concat(fileSystems[fsType].options, options)); err != nil {
-			return err
+			return fmt.Errorf("%w: %w", errMount, err)
 		}
 	}
 	if slices.Contains(options, "ro") {
@@ -172,6 +200,14 @@ func (n *node) NodeUnstageVolume(ctx context.Context, req *csi.NodeUnstageVolume
 func (n *node) unstage(ctx context.Context, s stage) error {
 	if err := n.mounts.unmount(s.Path); err != nil {
 		return err
+	}
+	// A container with a hostPath may have a private copy of the mount, which keeps the device in
+	// use. Linux drops such copies when their mount point is removed. The directory belongs to the
+	// orchestrator, so it is made again.
+	if !s.Block && os.Remove(s.Path) == nil {
+		if err := os.Mkdir(s.Path, 0o750); err != nil {
+			return err
+		}
 	}
 	if err := n.devices.detach(ctx, s); err != nil {
 		return err

@@ -15,7 +15,6 @@ import (
 
 // exitCodes translates the exit codes of sheep-nbd (docs/reference/scripts.md).
 var exitCodes = map[int]codes.Code{
-	1:  codes.FailedPrecondition,
 	2:  codes.Unavailable,
 	3:  codes.AlreadyExists,
 	4:  codes.ResourceExhausted,

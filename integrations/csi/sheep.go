@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -32,16 +31,20 @@ func withNode(ctx context.Context, f func(addr string) error) error {
 	if err == nil {
 		err = f(addr)
 	}
-	code := codes.FailedPrecondition
+	code := codes.Internal // which all sidecars retry
 	switch {
-	case err == nil:
-		return nil
+	case status.Code(err) != codes.Unknown:
+		return err
 	case ctx.Err() != nil:
 		return status.FromContextError(ctx.Err()).Err()
 	case manage.ReasonOf(err) == manage.BadRequest:
 		code = codes.InvalidArgument
 	case errors.As(err, new(*manage.ConnError)), errors.Is(err, manage.ErrNoAnswer), errors.Is(err, manage.ErrStarting):
 		code = codes.Unavailable
+	case errors.Is(err, fs.ErrPermission):
+		code = codes.PermissionDenied
+	case errors.Is(err, syscall.EBUSY):
+		code = codes.FailedPrecondition
 	case errors.Is(err, fs.ErrExist):
 		code = codes.AlreadyExists
 	case errors.Is(err, syscall.ENOSPC):
@@ -99,6 +102,7 @@ type vdi struct {
 	Identity    uint64 // state.VDI.Identity
 	Encryption  *state.Encryption
 	Snapshot    bool
+	ByRule      bool // the VDI's rule took this snapshot
 	Name        string
 	Tag         string
 	Size        int64
@@ -127,7 +131,7 @@ func listVDIs(ctx context.Context, keep func(vdi) bool, name ...string) (rows []
 		return nil, err
 	}
 	for _, v := range manage.Living(m) {
-		row := vdi{Snapshot: v.SnapID > 0, Name: v.Name, Tag: v.Tag, Size: int64(v.Size), Copies: m.CopiesOf(v), Code: m.Pool(v.Pool).Code, Class: m.ClassOf(v), Created: v.Frozen,
+		row := vdi{Snapshot: v.SnapID > 0, ByRule: v.ByRule, Name: v.Name, Tag: v.Tag, Size: int64(v.Size), Copies: m.CopiesOf(v), Code: m.Pool(v.Pool).Code, Class: m.ClassOf(v), Created: v.Frozen,
 			Cluster: state.BaseIdentity(m.Cluster), Identity: v.Identity(), Encryption: v.Encryption, MultiWriter: v.Shared, Attributes: manage.AttributesOf(v)}
 		if (len(name) == 0 || v.Name == name[0]) && keep(row) {
 			rows = append(rows, row)
@@ -149,7 +153,7 @@ func familyOf(ctx context.Context, c *manage.Client, name string) (*state.Map, e
 		return nil, err
 	}
 	if t := view.Tenants[0]; strings.HasPrefix(name, namePrefix) || strings.Contains(name, "."+namePrefix) {
-		return nil, fmt.Errorf("volume %q does not belong to tenant %s: new volumes need --prefix=%s, and older ones need their former token", name, t.Name, t.Prefix())
+		return nil, status.Errorf(codes.FailedPrecondition, "volume %q does not belong to tenant %s: new volumes need --prefix=%s, and older ones need their former token", name, t.Name, t.Prefix())
 	}
 	return view, nil
 }
@@ -160,7 +164,7 @@ func findVolume(ctx context.Context, id string) (vdi, error) {
 		return vdi{}, err
 	}
 	missing := status.Errorf(codes.NotFound, "there is no volume %q", id)
-	if strings.ContainsAny(id, ":/\x00") {
+	if strings.ContainsAny(id, notInVolumeID) {
 		return vdi{}, missing
 	}
 	rows, err := listVDIs(ctx, func(v vdi) bool { return !v.isSnapshot() }, id)
@@ -179,7 +183,8 @@ const (
 	// revisionKey and grantedKey keep two controllers from granting tickets at once.
 	revisionKey = "csi.revision."
 	grantedKey  = "csi.granted"
-	// formattingKey says that mkfs began and did not finish.
+	// formattingKey says that mkfs began and did not finish. Its value is the volume's scope, so
+	// it is void on a copy, and after a restore or a rollback.
 	formattingKey = "csi.formatting"
 )
 

@@ -23,7 +23,8 @@ type stage struct {
 	Block     bool            `json:"block"`
 	ReadOnly  bool            `json:"readOnly"`
 	Encrypted bool            `json:"encrypted,omitempty"`
-	Targets   map[string]bool `json:"targets"` // where it is published; true: read-only
+	Replaying bool            `json:"replaying,omitempty"` // see replayAndStage
+	Targets   map[string]bool `json:"targets"`             // where it is published; true: read-only
 }
 
 // stages is the directory of these records. They are not synced: a power cut ends the devices too.

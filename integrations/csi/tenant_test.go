@@ -6,6 +6,7 @@ import (
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 )
@@ -69,5 +70,7 @@ func TestVolumesOfOthers(t *testing.T) {
 		}
 	}
 	t.Setenv("SHEEP_TOKEN", "invalid")
-	r.want(codes.FailedPrecondition, r.delete("unknown"))
+	if code := status.Code(r.delete("unknown")); code != codes.Internal && code != codes.PermissionDenied {
+		t.Errorf("with an invalid token: %v", code)
+	}
 }

@@ -22,7 +22,8 @@ import (
 //
 // The cluster's lock is not enough, because it ends with sheep-nbd while the mount stays. Another
 // node may then write the volume and release it. If the old mount went on, it would write stale
-// metadata. So a node serves a device again only while the volume has the same ticket.
+// metadata. So a node serves a device again only while the volume has the same ticket. The cluster
+// checks it too, whenever a running sheep-nbd opens its session again.
 //
 // Attributes outlive a rollback, and a restore brings back those of the past. The last word makes
 // such tickets void. The first driver left it out.

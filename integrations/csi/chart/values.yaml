@@ -40,7 +40,8 @@ node:
   nbdOptions: "" # more options for sheep-nbd
   nodeSelector: {kubernetes.io/os: linux}
   tolerations: [{operator: Exists}]
-  resources: {} # set no memory limit: all I/O of the machine's volumes goes through the driver
+  # Set no limits: all I/O of the machine's volumes goes through the driver.
+  resources: {requests: {cpu: 100m}}
   # A restart of the driver pauses its machine's volumes. With OnDelete, you choose the moment.
   updateStrategy: RollingUpdate
 

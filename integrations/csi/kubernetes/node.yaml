@@ -25,6 +25,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - name: SHEEP_TOKEN # an open cluster needs none
               valueFrom: {secretKeyRef: {name: sheep-csi, key: token, optional: true}}
+          resources: {requests: {cpu: 100m}}
           securityContext: {privileged: true}
           volumeMounts:
             - {name: socket, mountPath: /csi}
