@@ -2,9 +2,7 @@
 # The Go tests of scripts/test.
 : "${out:?}" "${results:?}"
 
-# These packages have many goroutines, and are still quick with the race detector. Tests that import
-# the node or the client are not, since they compile most of the program once more.
-# shellcheck disable=SC2034 # for scripts/test
+# These packages have many goroutines, and are still quick with the race detector.
 raced=(./{nbd,nvme,vhost}/... ./cluster/{wire,lease,gossip,guard}/...)
 
 # go_tests LABEL SECONDS ARGUMENTS... runs go test. Each test is one result. Go's own limit is the
@@ -94,4 +92,20 @@ exact_replay() {
   repeats old-images 1
   repeats robot 1
   repeats mirror-pairs 12
+}
+
+# race_tests SECONDS ARGUMENTS... is go_tests with the race detector. A package that skips all its
+# tests fails, since the detector has seen nothing of it.
+race_tests() {
+  local package
+  go_tests race: "$1" -race -short "${@:2}"
+  while read -r package; do
+    failed "$package skips all its tests"
+  done < <(awk '{ ran[$2] += $1 != "SKIP" } END { for (p in ran) if (!ran[p]) print p }' "$out/go")
+}
+
+# One seed of the simulation takes the detector through the node, replication, the store and the client.
+race() {
+  race_tests 900 "${raced[@]}"
+  race_tests 1500 -run '^TestSimulation$' ./cluster/simulation -sim.seeds 1 -sim.faults 4
 }

@@ -2,8 +2,8 @@
 # The long tests of scripts/test, and the slice of them that runs in CI.
 : "${out:?}" "${results:?}"
 
-raced_long=(./cluster/{replica,collect,transfer,erasure,holder,node} ./cluster/{admin,client}/...
-  ./internal/direct ./nvme ./objstore/... ./vdi)
+raced_long=(./cluster/{replica,collect,transfer,erasure,holder,node,simulation}
+  ./cluster/{admin,client,consensus}/... ./internal/{claim,direct} ./nvme ./objstore/... ./tests/world ./vdi)
 
 # The slice ends after this many seconds, or when the whole run has taken run_seconds. A test that
 # is cut short is left out, and does not fail.
@@ -20,7 +20,7 @@ all_long_tests() {
   git grep --untracked -lz 'tier\.Long(' -- '*_test.go' | xargs -0 awk '
     /^func / { name = $2; sub(/\(.*/, "", name) }
     /tier\.Long\(/ { package = FILENAME; sub("/[^/]*$", "", package); print "go/" package "/" name }'
-  printf '%s\n' backups beyond damage density mirror nvme-hosts old-images overwrites replay robot simulation site
+  printf '%s\n' backups beyond damage density leaks mirror nvme-hosts old-images overwrites replay robot simulation site
   git grep --untracked -oE '^func Fuzz\w+' -- '*_test.go' | sed 's,^,fuzz/,; s,[^/]*:func ,,'
   test_files | xargs grep -l '^# long: ' | sed 's,^tests/e2e/,end-to-end/,'
 }
@@ -81,12 +81,13 @@ run_long() {
   for name; do
     case $name in
       mutations/*) patches+=("${name##*/}") ;;
-      race/*) go_tests race: 3600 -race -short "./${name#race/}" ;;
+      race/*) race_tests 7200 "./${name#race/}" ;;
       go/*) SHEEP_LONG_TESTS=1 go_tests long: 3600 -run "^${name##*/}\$" "./$(dirname "${name#go/}")" ;;
       backups) go_tests year: 3600 -run YearOfBackups ./vdi/backup/archive -model.seeds 2 -model.runs 120 ;;
       beyond) go_tests beyond: 3600 -run BeyondRedundancy ./cluster/simulation -sim.beyond 200 ;;
       damage) go_tests damage: 14400 -run 'Table|TwoDamaged' ./tests/damage -damage.cells 0 -damage.seeds 200 ;;
       density) SHEEP_LONG_TESTS=1 go_tests density: 7200 -run ManyDisks ./cluster/simulation -density.disks 2000 -density.nodes 20 ;;
+      leaks) go_tests leaks: 3600 -run '^TestLong$' ./cluster/simulation -sim.long 1000 ;;
       mirror) go_tests mirror: 7200 -run 'TestSimulation$' ./vdi/mirror -mirror.seeds 200 ;;
       nvme-hosts) go_tests nvme: 3600 -run NVMeHosts ./cluster/simulation -sim.nvme 100 ;;
       old-images) go_tests images: 3600 -run OldImages ./cluster/simulation -sim.images 24 -sim.coded-images 8 ;;
