@@ -40,8 +40,22 @@ func TestR6CommandOfAnEarlierLeadershipIsSkipped(t *testing.T) {
 
 func TestInvariant12GarbageInTheLogIsSkipped(t *testing.T) {
 	f := newFSM()
+	f.Apply(entry(t, 1, 1, 1, setting(1)))
+	content := func() []byte {
+		m := *f.cur.Load()
+		m.Index = 0 // a command that does nothing still has its place
+		b, err := state.EncodeMap(&m)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return b
+	}
+	want := content()
 	for i, data := range [][]byte{nil, {1}, make([]byte, 8), append(make([]byte, 8), "\x01{}"...), append(make([]byte, 8), "\x01{\"set\":3}"...)} {
-		f.Apply(&raft.Log{Type: raft.LogCommand, Index: uint64(i + 1), Data: data})
+		f.Apply(&raft.Log{Type: raft.LogCommand, Index: uint64(i + 2), Data: data})
+		if got := content(); !bytes.Equal(got, want) {
+			t.Errorf("%q has changed the map to %s", data, got)
+		}
 	}
 }
 

@@ -501,10 +501,13 @@ func TestShardsOnSeveralDrives(t *testing.T) {
 		w.Until(time.Minute, "the new drive is filled", func() bool { return m.diskAt(added).State == m.diskAt(m.Dirs()[0]).State })
 		v.awaitComplete("after a drive was added")
 
+		for i := 0; i < 16 && on(added)+on(m.Node().Disks()[1].Dir) == 0; i++ { // all are on the first drive
+			v = w.sharded(fmt.Sprint("more", i), shardCode21, 16)
+		}
 		fails := slices.MaxFunc([]string{added, m.Node().Disks()[1].Dir}, func(a, b string) int { return on(a) - on(b) })
 		before, lost := rebuilt(), on(fails)
 		if lost == 0 {
-			t.Skip("all shards of the node are on its first drive")
+			t.Fatal("all shards of the node are on its first drive")
 		}
 		m.Disturb(func(_, name string) error {
 			if strings.HasPrefix(name, fails+"/") {

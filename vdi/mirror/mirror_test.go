@@ -74,10 +74,10 @@ func TestIdleSetCostsNoCommand(t *testing.T) {
 // A set is not idle just because the node with its changes is silent.
 func TestSilentNodeHidesNoWrite(t *testing.T) {
 	twoSites(t, world.Options{Groups: 16}, world.Options{Nodes: 1}, func(a, b *site) {
-		a.create("db", 32*object)
+		a.create("db", 256*object) // so that every group has an object
 		b.pull(mirror.Updated)
 		m, leader := a.m(), a.w.Leader()
-		for i := range uint32(32) {
+		for i := range uint32(256) {
 			addr := m.Node(m.Group(m.GroupFor(m.Working("db"), i)).Primary.Node).Addr
 			if addr != "n0"+world.Port && addr != leader.Host+world.Port {
 				a.write("db", int64(i)*object, noise(1, 4096))
@@ -89,7 +89,7 @@ func TestSilentNodeHidesNoWrite(t *testing.T) {
 				return
 			}
 		}
-		a.Skip("that node is primary of none of the objects")
+		a.Fatal("no other node is the primary of an object")
 	})
 }
 
