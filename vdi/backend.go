@@ -13,6 +13,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/access"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/program"
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
 
@@ -131,7 +132,8 @@ func (b *Backend) OpenBy(ctx context.Context, export string,
 		return nil, nbd.ExportInfo{}, err
 	}
 	o := client.OpenOptions{ReadOnly: b.o.ReadOnly || readOnly, Identity: b.o.Identity, Keys: b.o.Keys}
-	o.Tentative = !b.o.Steady // an NBD client cannot say that it only reads; a kernel device can
+	peer, known := nbd.PeerFromContext(ctx)
+	o.Tentative = !o.ReadOnly && program.Of(nbd.ProcessBehind(peer.Conn())).IsTool() // G9
 	d, err := open(ctx, name, snap, o)
 	if m := b.c.Map(); errors.Is(err, fs.ErrInvalid) && !o.ReadOnly && b.offersReadOnly(m, m.Working(name)) {
 		o.ReadOnly = true // only after the refusal, because this map may lack a promotion
@@ -140,7 +142,6 @@ func (b *Backend) OpenBy(ctx context.Context, export string,
 	if err != nil {
 		return nil, nbd.ExportInfo{}, err
 	}
-	peer, known := nbd.PeerFromContext(ctx)
 	if known && !b.o.Steady {
 		d.OnReconnect(peer.Reconnect)
 	}

@@ -27,7 +27,9 @@ func (w *writers) watch(identity uint64, name string) *seat {
 	s := w.sitAs(identity, name, nbd.Peer{})
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	s.u.refused, s.u.late = true, s.u.disk.writer != nil
+	if len(s.u.seats) == 1 { // otherwise it shares the place of a connected client
+		s.u.refused, s.u.late = true, s.u.disk.writer != nil
+	}
 	return s
 }
 

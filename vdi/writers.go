@@ -73,6 +73,10 @@ type seat struct {
 	u    *user
 	peer nbd.Peer
 	left bool // guarded by writers.mu
+
+	reporting sync.Mutex             // keeps reports in order; it comes before writers.mu
+	report    func(begins bool) bool // Device.OnChange
+	begun     atomic.Bool            // a change has begun on this connection
 }
 
 // takenError refuses a change. It is "no space" to NBD: QEMU pauses a guest for that, and tries
@@ -133,17 +137,45 @@ func (d *Device) TakeIfFreeFor(client string) {
 	}
 }
 
+// OnChange has f called when another writer holds up a change of this connection. It is also called
+// before a change begins, if that is the connection's first or another client has asked for the
+// disk. If f returns false then, the connection is ended instead. Call OnChange before Submit.
+func (d *Device) OnChange(f func(begins bool) bool) {
+	if d.seat != nil {
+		d.seat.report = f
+	}
+}
+
+// begins reports a change of the writer. If it returns false, the connection has been ended.
+func (s *seat) begins(r *nbd.Request) bool {
+	if s.report != nil && !s.report(true) {
+		r.Conn().Kill()
+		return false
+	}
+	s.begun.Store(true)
+	return true
+}
+
 // admit says whether a change may begin. If not, it is answered, or begins later.
 func (s *seat) admit(d *Device, r *nbd.Request) bool {
-	if s.u.writes.Load() {
+	if s.u.writes.Load() && s.begun.Load() {
 		return true
 	}
+	s.reporting.Lock()
+	defer s.reporting.Unlock()
 	s.w.mu.Lock()
 	wait, err := s.askLocked()
 	if wait {
 		s.u.held = append(s.u.held, change{d, r})
 	}
+	heldUp := !s.left && (wait || err != nil)
 	s.w.mu.Unlock()
+	switch {
+	case heldUp && s.report != nil:
+		s.report(false)
+	case !wait && err == nil && !s.begins(r):
+		err = context.Canceled
+	}
 	if err != nil {
 		r.Queue(err)
 	}
@@ -221,11 +253,23 @@ func (s *seat) leave(d *Device) {
 		c.r.Done(context.Canceled)
 	}
 	if next != nil {
-		b := wire.Batch{Patient: true}
-		for _, c := range next {
+		go beginAll(next) // whoever ends a Reservation may hold a lock that a report needs
+	}
+}
+
+// beginAll starts the changes that have waited for the last writer.
+func beginAll(held []change) {
+	b := wire.Batch{Patient: true}
+	defer b.End()
+	for _, c := range held {
+		s := c.d.seat
+		s.reporting.Lock()
+		begins := s.begins(c.r)
+		if s.reporting.Unlock(); begins {
 			c.d.submit(c.r, &b)
+		} else {
+			c.r.Done(context.Canceled)
 		}
-		b.End()
 	}
 }
 

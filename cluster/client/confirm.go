@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -52,7 +53,7 @@ func (f *confirmation) take(confirmed bool) (held []*Op) {
 
 // confirm tries until the session is confirmed or dead. One that has expired is renewed meanwhile.
 func (s *session) confirm() {
-	for !s.confirmOnce() {
+	for !s.confirmOnce(s.ctx) {
 		if wait.Sleep(s.ctx, renewInterval) != nil {
 			failAll(s.confirmation.take(false), context.Cause(s.ctx))
 			return
@@ -69,15 +70,28 @@ func (s *session) confirm() {
 	}
 }
 
-func (s *session) confirmOnce() bool {
+// confirmNow is for a user that has the VDI from its open on, and has found the session tentative.
+func (s *session) confirmNow(ctx context.Context) error {
+	for s.confirmation.needed.Load() && !s.confirmOnce(ctx) {
+		if err := s.deadErr(); err != nil {
+			return fmt.Errorf("%v: %w", err, syscall.EBUSY)
+		}
+		if err := wait.Sleep(ctx, renewInterval); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *session) confirmOnce(ctx context.Context) bool {
 	c, id := s.c, s.ident.Load().sess
 	m := c.Map()
 	if v := s.disk(m); v == nil || m.Session(id) == nil {
 		return false
-	} else if !v.Tentative() { // its platform has confirmed it
+	} else if !v.Tentative() { // another user has confirmed it
 		return true
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, endTimeout)
+	ctx, cancel := context.WithTimeout(ctx, endTimeout)
 	defer cancel()
 	res, err := c.cfg.Propose(ctx, c.command(func(cmd *state.Command) { cmd.ConfirmSess = &state.ConfirmSess{Sess: id} }))
 	if err != nil || res.Err() != nil {

@@ -163,7 +163,7 @@ func (c *Client) newSession(m *state.Map, v *state.VDI, ses *state.Session, name
 		s.flushes.inherit = true
 	}
 	if ses != nil && ses.Heir {
-		s.heir = new(heir)
+		s.heir = &heir{gen: v.SessGen}
 	}
 	s.ident.Store(id)
 	s.limit(m, v)

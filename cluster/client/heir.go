@@ -29,6 +29,7 @@ import (
 type heir struct {
 	next   atomic.Pointer[session] // it writes the VDI, and has this session's requests
 	shares atomic.Int32            // Disks beside the first; together they are one user of next
+	gen    uint64                  // of the VDI when the heir came
 
 	mu     sync.Mutex    // guards what follows
 	taking chan struct{} // closed when that is over; nil: it has not begun
@@ -159,10 +160,17 @@ func (s *session) followHandover(m *state.Map, ses *state.Session) {
 	if v := s.disk(m); v != nil {
 		w := m.WriterOf(v.Vid)
 		left := v.Handover != nil && v.Handover.Left && ses != nil && ses.Heir
-		if left || ses == nil && w != nil && w.Client == s.c.cfg.ID { // another Disk here has taken it over
+		takenHere := ses == nil && w != nil && w.Client == s.c.cfg.ID // by another Disk
+		if left || takenHere || s.wasGiven(v) {
 			s.takeOver()
 		}
 	}
+}
+
+// wasGiven says that the VDI's newest generation was made for this heir. The next handover does
+// that if the last writer has vanished. v may be nil.
+func (s *session) wasGiven(v *state.VDI) bool {
+	return v != nil && v.SessFor == s.c.cfg.ID && v.Tenure.Given >= s.heir.gen
 }
 
 // release takes out what waits.
@@ -238,7 +246,11 @@ func (s *session) takeNow() (*session, error) {
 	c := s.c
 	for s.ctx.Err() == nil {
 		from := s.predecessorAt(c.Map())
-		next, err := c.openWriter(s.ctx, s.ident.Load().name, wish{take: true, guest: s.guest})
+		w := wish{take: true, guest: s.guest}
+		if v := s.disk(c.Map()); s.wasGiven(v) {
+			w = wish{resumes: v.SessGen, identity: s.identity, guest: s.guest}
+		}
+		next, err := c.openWriter(s.ctx, s.ident.Load().name, w)
 		switch {
 		case err == nil && next.identity != s.identity:
 			next.leave(c.ctx)
@@ -263,6 +275,9 @@ func (s *session) takeNow() (*session, error) {
 // with its node's lease, and be about to get another one.
 func (s *session) mayTake(m *state.Map) bool {
 	v := s.disk(m)
+	if s.wasGiven(v) {
+		return true
+	}
 	if v == nil || v.Handover == nil {
 		return false
 	}

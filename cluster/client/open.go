@@ -31,7 +31,8 @@ type OpenOptions struct {
 	// Heir opens a VDI only if it is being handed over to this Client, even if it has no writer.
 	Heir bool
 	// Tentative is for a user that may only read. Until its first change, the VDI's earlier writer
-	// may resume, and this Disk then fails. It has no effect below level 7.
+	// may resume, and this Disk then fails. It has no effect below level 7. An open without it
+	// confirms the session that it joins or resumes.
 	Tentative bool
 }
 
@@ -86,6 +87,12 @@ func (c *Client) open(ctx context.Context, m *state.Map, v *state.VDI, name, sna
 	if err := o.meant(s.identity, name, snap); err != nil { // deleted and made anew just now
 		d.Close(ctx)
 		return nil, err
+	}
+	if !o.Tentative {
+		if err := s.confirmNow(ctx); err != nil {
+			d.Leave(ctx)
+			return nil, fmt.Errorf("open %s: %w", name, err)
+		}
 	}
 	return d, nil
 }

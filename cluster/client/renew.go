@@ -178,6 +178,11 @@ func (s *session) renewOnce(ctx context.Context, r *renewal) (err error, final b
 		WaitFor(ctx, c.cfg.Maps, func(m *state.Map) bool { return c.displacer(m, s.disk(m), r.gen) == nil })
 		return fmt.Errorf("%s has had the VDI open", other.Owner), false
 	}
+	if err := m.CheckUnexported(s.disk(m)); err != nil {
+		c.log.Warn("waiting for the end of an NVMe grant", "vdi", s.name, "next", "end this guest, or use `sheep nvme revoke`")
+		WaitFor(ctx, c.cfg.Maps, func(m *state.Map) bool { return m.ExportOf(s.disk(m)) == nil || s.mayRenew(m, r) != nil })
+		return err, false
+	}
 	if r.try == nil {
 		r.try = c.opens(s.disk(m).Name, wish{resumes: r.gen, identity: s.identity, guest: s.guest})
 	}

@@ -194,7 +194,8 @@ func (e *edit) grantHost(c *GrantHost) *Error {
 	return nil
 }
 
-// newExport makes an export without hosts, and fences the VDI's earlier writers (NV7).
+// newExport makes an export without hosts. It keeps the VDI's earlier writers out (NV7). From
+// level 8 on, they may return if it ends before a portal has had a session (G9).
 func (e *edit) newExport(v *VDI, uuid string) (*Export, error) {
 	if v.ExportUUID != "" && e.m.Export(v.ExportUUID) == nil {
 		uuid = v.ExportUUID
@@ -216,12 +217,21 @@ func (e *edit) newExport(v *VDI, uuid string) (*Export, error) {
 		return nil, refuse(Invalid, "VDI %s is shared, and an export must be its only writer: unshare it first", v.Name)
 	case len(users) > 0:
 		return nil, refuse(Busy, "VDI %s is in use by %s", v.Name, users[0].Owner)
+	case v.Handover != nil && e.m.AtLevel(8):
+		return nil, refuse(Busy, "VDI %s is being handed over: if its guest has ended, run `sheep vdi handover --cancel %s`", v.Name, Quote(v.Name))
 	}
 	x := &Export{UUID: uuid, Vid: v.Vid, Portals: [PortalsMax]NodeID{NoNode, NoNode, NoNode}, MoveTo: NoNode}
 	if e.m.fillPortals(x); x.Portals[0] == NoNode {
 		return nil, refuse(Invalid, "no node serves NVMe/TCP: start nodes with `sheep daemon --nvme HOST:PORT`")
 	}
-	if v.State != Frozen {
+	switch {
+	case v.State == Frozen:
+	case e.m.AtLevel(8) && v.SessFor != "":
+		v = e.vdi(v.Vid)
+		e.raiseFor(v, &OpenSess{Tentative: true})
+		v.SessFor = uuid
+		e.putVDI(v)
+	default:
 		e.fence(v.Vid)
 	}
 	v = e.vdi(v.Vid)

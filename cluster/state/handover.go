@@ -105,11 +105,19 @@ func (e *edit) handoverVDI(c *HandoverVDI) *Error {
 	case v.Quiesce != nil && v.Quiesce.Sess != 0: // it would migrate frozen (Q4)
 		return v.Quiesce.busy()
 	}
+	heir := e.m.HeirOf(v.Vid)
 	e.endHandover(v.Vid)
 	v = e.vdi(v.Vid)
 	v.Handover = &Handover{Began: e.index, Since: e.now, For: c.For, To: slices.Clone(c.To), ReadOnly: c.ReadOnly}
-	if writer != nil {
+	switch {
+	case writer != nil && v.Tentative() && e.m.AtLevel(8): // a tool is not the source
+		v.Handover.Bypassed = v.Tenure.Kept
+	case writer != nil:
 		v.Handover.From = writer.Owner
+	case heir != nil && e.m.AtLevel(8) && (len(c.To) == 0 || !v.Handover.IsFor(heir.Owner)):
+		// The last target moves on. It has never written the VDI, and its source has vanished.
+		e.raiseFor(v, &OpenSess{Take: true, Guest: heir.Guest})
+		v.SessFor = heir.Client
 	}
 	e.putVDI(v)
 	return nil
@@ -188,7 +196,7 @@ func (e *edit) mayWrite(v *VDI, c *OpenSess) *Error {
 // maybeSource says that an open may be the return of the writer that hands over. A guest with a
 // claim resumes, so from level 7 on a new one at the same server is a third client.
 func (m *Map) maybeSource(h *Handover, c *OpenSess) bool {
-	return c.Owner == h.From && (c.Resumes != 0 || c.Guest == "" || !m.AtLevel(7))
+	return c.Owner == h.From && (!h.Left || !m.AtLevel(8)) && (c.Resumes != 0 || c.Guest == "" || !m.AtLevel(7))
 }
 
 // lostGroup says that the VDI has a group of which no member is in service.

@@ -88,6 +88,8 @@ func (e *edit) resumeSess(v *VDI, c *OpenSess) *Error {
 	e.releaseSessions(func(s *Session) bool { return s.Vid == v.Vid && !s.Read })
 	switch h := v.Handover; {
 	case h == nil:
+	case h.Left && h.Bypassed == 0 && e.m.AtLevel(8) && e.m.HeirOf(v.Vid) == nil: // a guest has stayed after all
+		e.changeHandover(v.Vid, func(h *Handover) { h.From, h.Left = c.Owner, false })
 	case c.Resumes == cmp.Or(h.Bypassed, v.SessGen), h.From == "" && c.Resumes == v.Tenure.Kept:
 		e.changeHandover(v.Vid, func(h *Handover) { h.From, h.Bypassed = c.Owner, 0 })
 	case h.Bypassed != 0 && c.Resumes > h.Bypassed: // the source may still return
@@ -147,7 +149,8 @@ func (e *edit) closeSess(c *CloseSess) *Error {
 	if s == nil {
 		return refuse(Missing, "no session %d", c.ID)
 	}
-	if !s.Read && !c.Silent && e.m.HeirOf(s.Vid) != nil {
+	// A guest with a claim closes the VDI only at its end. Another client may be reconnecting.
+	if !s.Read && !c.Silent && (e.m.HeirOf(s.Vid) != nil || e.m.AtLevel(8) && s.Guest != "" && e.m.VDI(s.Vid).Handover != nil) {
 		e.changeHandover(s.Vid, func(h *Handover) { h.Left = h.Left || h.Bypassed == 0 })
 	}
 	e.releaseSessions(func(s *Session) bool { return s.ID == c.ID })

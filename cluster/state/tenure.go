@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// Many programs open a VDI for writing and only read it. From level 7 on, such an open costs no
+// Tools open a VDI for writing and only read it. From level 7 on, such an open costs no
 // earlier writer its right to continue (G9).
 //
 //	          OpenSess.Tentative
@@ -94,7 +94,7 @@ func (e *edit) raiseFor(v *VDI, c *OpenSess) {
 }
 
 // ConfirmSess makes a tentative session the VDI's writer. Its client proposes that before the first
-// change, and a platform when it has started a guest.
+// change, or when a guest joins the session.
 type ConfirmSess struct{ Sess uint64 }
 
 func (e *edit) confirmSess(c *ConfirmSess) *Error {

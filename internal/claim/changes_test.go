@@ -32,9 +32,9 @@ func TestG9ProbesCostNoClaim(t *testing.T) {
 			stamp := r.stamp()
 			end(r.a.current())
 			r.unlocked()
-			r.b.mustBoot().quit()
+			r.b.mustRun(tool).quit()
 			r.unlocked()
-			stays := r.b.mustBoot()
+			stays := r.b.mustRun(tool)
 			r.a.start().connect()
 			g.works('A', 'B')
 			stays.fails()
@@ -51,7 +51,7 @@ func TestG9ExpiredSessionOutlastsAProbe(t *testing.T) {
 		g.works(0, 'A')
 		r.Net.Pause(r.a.current().address)
 		r.unlocked()
-		r.b.mustBoot().quit()
+		r.b.mustRun(tool).quit()
 		r.Net.Resume(r.a.current().address)
 		g.works('A', 'B')
 	})
@@ -64,7 +64,7 @@ func TestG9ReturnedProbeCountsFromItsFirstChange(t *testing.T) {
 			g.works(0, 'A')
 			r.a.current().stop()
 			r.unlocked()
-			probe := r.b.mustBoot()
+			probe := r.b.mustRun(tool)
 			r.b.current().stop()
 			r.unlocked()
 			second, err := r.Program("probe").Client.Open(r.Ctx, "vm", "", client.OpenOptions{Tentative: true})
@@ -86,17 +86,17 @@ func TestG9ReturnedProbeCountsFromItsFirstChange(t *testing.T) {
 	}
 }
 
-func TestG9DisplacedGuestKeepsItsClaim(t *testing.T) {
+func TestG9DisplacedToolKeepsItsClaim(t *testing.T) {
 	for _, then := range []string{"quits", "restart", "writes"} {
 		bothWays(t, then, func(t *testing.T, r rig) {
 			first := r.a.mustBoot()
 			first.works(0, 'A')
 			first.quit()
 			r.unlocked()
-			probe := r.b.mustBoot()
+			probe := r.b.mustRun(tool)
 			r.b.current().stop()
 			r.unlocked()
-			g := r.a.mustBoot()
+			g := r.a.mustRun(tool)
 			r.b.start().connect()
 			r.Pass(time.Second)
 			gen := r.vm().SessGen
@@ -118,27 +118,13 @@ func TestG9DisplacedGuestKeepsItsClaim(t *testing.T) {
 	}
 }
 
-func TestG9ConfirmedGuestNeedsNoChange(t *testing.T) {
-	bothWays(t, "stop", func(t *testing.T, r rig) {
-		old := r.a.mustBoot()
-		old.works(0, 'A')
-		r.a.current().stop()
-		r.unlocked()
-		g := r.b.mustBoot()
-		r.Propose(&state.Command{ConfirmSess: &state.ConfirmSess{Sess: r.writer().ID}})
-		r.a.start().connect()
-		old.fails()
-		g.works('A', 'B')
-	})
-}
-
 // A cloud-init image is regenerated beside its guest.
-func TestG5ReaderKeepsNobodyOut(t *testing.T) {
+func TestG5ReaderKeepsNoToolOut(t *testing.T) {
 	bothWays(t, "restart", func(t *testing.T, r rig) {
 		r.a.mustBoot()
 		r.a.current().stop()
 		r.a.start().connect()
-		r.a.mustBoot().works(0, 'A')
+		r.a.mustRun(tool).works(0, 'A')
 	})
 }
 
@@ -155,7 +141,7 @@ func TestG6MigrationCarriesTheMode(t *testing.T) {
 					r.b.current().stop()
 					r.b.start().connect()
 				}
-				if err := r.b.mustBoot().write('X'); !errors.Is(err, want) {
+				if err := r.b.mustRun(tool).write('X'); !errors.Is(err, want) {
 					t.Errorf("a second program writes with %v, want %v", err, want)
 				}
 			})

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"sync"
 
+	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/nbd"
+	"github.com/sheepdog-go/sheepdog/vdi"
 )
 
 // device is one NBD connection of a guest. Its requests wait until the guest's claim is held.
@@ -26,6 +28,7 @@ type device struct {
 	open        nbd.Device // inner, once the reader has seen it
 	used, wrote bool
 	copies      bool // see copiesOntoItself
+	overtaken   bool // Record.Overtaken at its handshake
 
 	mu      sync.Mutex // guards what follows
 	inner   nbd.Device
@@ -46,10 +49,18 @@ func newDevice(ctx context.Context, k *Keeper) *device {
 // guest that hangs would keep out its successor at the same server.
 func (d *device) bind(c *claim) { d.c, d.unbind = c, context.AfterFunc(c.valid, d.cancel) }
 
+// watch has the claims follow the changes of an export that was opened for this connection.
+func (d *device) watch(inner nbd.Device, disk *client.Disk) {
+	inner.(*vdi.Device).OnChange(func(begins bool) bool {
+		d.k.noteChange(disk.Identity(), d.c, begins)
+		return true
+	})
+}
+
 // attach opens the export, and starts the requests that have waited for that.
 func (d *device) attach() {
 	defer close(d.settled)
-	inner, info, err := d.k.openClaimed(d.ctx, d.c)
+	inner, info, err := d.k.openClaimed(d)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.told && d.c.failure.Load() == nil && (err != nil || info.Size != d.info.Size && d.c.Guest.PID != 0) {
@@ -105,13 +116,14 @@ func (d *device) Submit(r *nbd.Request) {
 			return
 		}
 		d.wrote = true
-		d.k.wrote(d.c)
 	}
 	switch failure := d.c.failure.Load(); {
 	case failure != nil && r.Op == nbd.OpFlush && d.open != nil && errors.Is(*failure, migrated):
 		d.open.Submit(r) // its session knows whether anything was left to flush
 	case failure != nil:
 		d.refuse(r)
+	case d.overtaken && changes(r):
+		r.Queue(errOvertaken)
 	case d.open != nil || d.opened(r):
 		d.open.Submit(r)
 	}

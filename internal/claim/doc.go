@@ -14,9 +14,9 @@
 //	nbd.go      NBD clients, also the kernel; device.go: their requests
 //	vhost.go    vhost-user front ends
 //	loan.go     connections that the local node serves (--direct)
-//	mode.go     guests that their platform has declared as writers
+//	writer.go   which guest writes, and which was refused
 //	use.go      read-only disks, and what else a platform says about a disk
-//	fenced.go   showing the cluster that such a guest has lost its VDI
+//	fenced.go   showing the cluster that a libvirt guest has lost its VDI
 //	host.go     telling guests apart; store.go: the files
 //	downgrade.go  whether the next server can continue them
 //

@@ -27,16 +27,9 @@ func FencedGuest(m *state.Map, v *state.VDI) string {
 	return ""
 }
 
-// mayMigrate says that libvirt could move a claim's guest, as a writer. No hook runs for a
-// hot-plugged disk, so that one has no declaration.
-func (k *Keeper) mayMigrate(c *claim) bool {
-	return k.store != nil && k.store.Declared(c.Record) ||
-		!c.Terms.ReadOnly && !c.Terms.Shared && k.cfg.Host.OfLibvirt(c.Guest.Process)
-}
-
-// reviewLost has a lost claim shown, if its guest could be migrated. mu is held.
+// reviewLost has a lost claim shown, if libvirt could migrate its guest. mu is held.
 func (k *Keeper) reviewLost(c *claim) {
-	if c.shown || !k.mayMigrate(c) {
+	if c.shown || c.ReadOnly || c.Shared || !k.cfg.Host.OfLibvirt(c.Guest.Process) {
 		return
 	}
 	c.shown = true

@@ -26,17 +26,20 @@ import (
 
 var quiet = slog.New(slog.DiscardHandler)
 
-// host is a simulated machine with one sheep-nbd for the VDI "vm". It is its claim.Host.
+// host is a simulated machine with one sheep-nbd for one VDI. It is its claim.Host.
 type host struct {
-	w      *world.World
-	name   string
-	direct bool // connections are lent to a node
+	w        *world.World
+	name     string
+	direct   bool // connections are lent to a node
+	vdi      string
+	readOnly bool
+	root     platform.Machine // has libvirt's files; "": the fields below stand for them
 
 	mu      sync.Mutex // guards what follows
 	records map[claim.Process]claim.Record
 	ended   map[int]bool
 	pids    int
-	writer  int                  // the process that the platform has declared
+	kinds   map[int]kind         // by process
 	libvirt int                  // the process that libvirt lists
 	uses    map[int]platform.Use // by process
 	older   bool                 // the next server is of release 0.5
@@ -54,8 +57,14 @@ type server struct {
 	node    *node          // nil: it serves its guests itself
 }
 
+func hostOf(w *world.World, name, vdi string, direct bool) *host {
+	return &host{w: w, name: name, vdi: vdi, direct: direct, records: map[claim.Process]claim.Record{}, ended: map[int]bool{},
+		kinds: map[int]kind{}, pids: 1000 * int(name[0])}
+}
+
+// newHost starts a server of the VDI "vm".
 func newHost(w *world.World, name string, direct bool) *host {
-	h := &host{w: w, name: name, direct: direct, records: map[claim.Process]claim.Record{}, ended: map[int]bool{}, pids: 1000 * int(name[0])}
+	h := hostOf(w, name, "vm", direct)
 	h.start().connect()
 	return h
 }
@@ -82,8 +91,13 @@ func (h *host) current() *server {
 // Behind relies on each guest having a network host of its own, which is named after its process.
 func (h *host) Behind(c net.Conn) (g claim.Guest, ok bool) {
 	_, err := fmt.Sscanf(c.RemoteAddr().String(), "process %d:", &g.PID)
-	g.Label = fmt.Sprintf("qemu %d on %s", g.PID, h.name)
-	return g, err == nil
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	g.Label, g.Boots = fmt.Sprintf("%s %d on %s", h.kinds[g.PID].program, g.PID, h.name), h.kinds[g.PID].boots
+	if err != nil {
+		return claim.Guest{}, false
+	}
+	return g, true
 }
 
 func (h *host) Lives(p claim.Process) bool {
@@ -124,23 +138,17 @@ func (s *server) Remove(r claim.Record) error {
 	return nil
 }
 
-func (h *host) Declared(r claim.Record) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return r.Guest.PID == h.writer
-}
-
 func (h *host) OfLibvirt(p claim.Process) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return p.PID == h.libvirt
+	return p.PID == h.libvirt || h.root != "" && h.root.LibvirtGuest(p.PID) != ""
 }
 
 // start runs a server that has no cluster yet.
 func (h *host) start() *server {
 	s := &server{host: h, pid: h.newProcess()}
-	s.address = fmt.Sprint(h.name, s.pid)
-	s.keeper = claim.New(claim.Config{Host: s, Target: "vm", Export: "vm", Logger: quiet})
+	s.address = fmt.Sprint(h.name, h.vdi, s.pid)
+	s.keeper = claim.New(claim.Config{Host: s, Target: h.vdi, Export: h.vdi, ReadOnly: h.readOnly, Logger: quiet})
 	s.keeper.Keep(s)
 	s.nbd, _ = nbd.NewServer(nbd.Config{Logger: quiet, QuietDrain: true}, s.keeper)
 	l, err := h.w.Network(s.address).Listen(s.address + world.NBDPort)
@@ -154,14 +162,18 @@ func (h *host) start() *server {
 	return s
 }
 
+func (s *server) own(c *client.Config) {
+	c.Owner = fmt.Sprintf("sheep-nbd %d on %s", s.pid, hostName(s.name))
+}
+
 func (s *server) connect() {
 	var cfg client.Config
-	s.program = s.w.ProgramWith(s.address, func(c *client.Config) { cfg = *c })
+	s.program = s.w.ProgramWith(s.address, func(c *client.Config) { s.own(c); cfg = *c })
 	s.keeper.Connect(claim.Cluster{Client: s.program.Client, Maps: cfg.Maps, Propose: cfg.Propose, Latest: cfg.Latest,
-		Backend: vdi.NewBackend(s.program.Client, vdi.BackendOptions{Only: "vm"})})
+		Backend: vdi.NewBackend(s.program.Client, vdi.BackendOptions{Only: s.vdi, ReadOnly: s.readOnly})})
 	if s.direct {
-		n := &node{program: s.w.Program(s.address + "+1"), loans: map[net.Conn]*loan{}}
-		n.Backend = vdi.NewBackend(n.program.Client, vdi.BackendOptions{Only: "vm"})
+		n := &node{program: s.w.ProgramWith(s.address+"+1", s.own), loans: map[net.Conn]*loan{}}
+		n.Backend = vdi.NewBackend(n.program.Client, vdi.BackendOptions{Only: s.vdi})
 		n.nbd, _ = nbd.NewServer(nbd.Config{Logger: quiet, QuietDrain: true, Closed: n.closed}, n)
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -272,7 +284,14 @@ func (n *node) Open(ctx context.Context, name string) (nbd.Device, nbd.ExportInf
 	}
 	l.peer = peer
 	ticket := l.Ticket()
-	ticket.Wrote = l.Wrote
+	ticket.Changes = func(begins bool) bool {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		if n.loans != nil {
+			l.Changes(begins)
+		}
+		return n.loans != nil
+	}
 	d, r, err := claim.Borrow(ctx, n.program.Client, n.Backend, name, ticket)
 	if err != nil {
 		return nil, r.Info, err
@@ -309,15 +328,40 @@ type guest struct {
 	conn *world.NBD
 }
 
-// boot starts a guest, and returns the error of its first handshake.
-func (h *host) boot() (*guest, error) {
-	g := &guest{host: h, pid: h.newProcess()}
+// kind is what a server can find out about a process.
+type kind struct {
+	program string
+	boots   bool
+}
+
+var (
+	qemu    = kind{program: "qemu"} // it may be the target of a migration
+	booting = kind{"qemu", true}
+	tool    = kind{program: "qemu-img"}
+	unknown = kind{program: "python3"}
+)
+
+// run starts a client, and returns the error of its first handshake.
+func (h *host) run(k kind) (*guest, error) { return h.connectAs(h.newProcess(), k) }
+
+func (h *host) connectAs(pid int, k kind) (*guest, error) {
+	g := &guest{host: h, pid: pid}
+	h.mu.Lock()
+	h.kinds[pid] = k
+	h.mu.Unlock()
 	return g, g.attach()
 }
 
+func (h *host) boot() (*guest, error) { return h.run(qemu) }
+
 func (h *host) mustBoot() *guest {
 	h.w.T.Helper()
-	g, err := h.boot()
+	return h.mustRun(qemu)
+}
+
+func (h *host) mustRun(k kind) *guest {
+	h.w.T.Helper()
+	g, err := h.run(k)
 	if err != nil {
 		h.w.T.Fatal(err)
 	}
@@ -325,7 +369,7 @@ func (h *host) mustBoot() *guest {
 }
 
 func (g *guest) attach() (err error) {
-	g.conn, err = g.w.Attach(fmt.Sprint("process ", g.pid), g.current().address, "vm")
+	g.conn, err = g.w.Attach(fmt.Sprint("process ", g.pid), g.current().address, g.vdi)
 	return err
 }
 

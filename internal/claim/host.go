@@ -15,6 +15,7 @@ import (
 	"unicode"
 
 	"github.com/sheepdog-go/sheepdog/internal/platform"
+	"github.com/sheepdog-go/sheepdog/internal/program"
 	"github.com/sheepdog-go/sheepdog/nbd"
 )
 
@@ -28,7 +29,13 @@ type Process struct {
 // Guest is who has a claim.
 type Guest struct {
 	Process
-	Label string `json:"label"` // for people: what it is, and on which host
+	Label string `json:"label"` // its program, its number and its host; or its device
+	Boots bool   `json:"-"`     // it is surely not the target of a migration
+}
+
+func (g Guest) program() program.Name {
+	name, _, _ := strings.Cut(g.Label, " ")
+	return program.Name(name)
 }
 
 // Host is the machine on which a Keeper runs.
@@ -59,7 +66,7 @@ func (Processes) Behind(c net.Conn) (Guest, bool) {
 	if err != nil {
 		return Guest{}, false
 	}
-	return Guest{p, onThisHost(fmt.Sprint(name, " ", p.PID))}, true
+	return Guest{p, onThisHost(fmt.Sprint(name, " ", p.PID)), program.Boots(p.PID)}, true
 }
 
 // Lives implements Host.
@@ -97,7 +104,7 @@ type Kernel struct {
 
 // Behind implements Host.
 func (k Kernel) Behind(net.Conn) (Guest, bool) {
-	return Guest{Process{Boot: bootID()}, onThisHost(cmp.Or(k.Device, "a kernel device"))}, true
+	return Guest{Process: Process{Boot: bootID()}, Label: onThisHost(cmp.Or(k.Device, "a kernel device"))}, true
 }
 
 // Lives implements Host.

@@ -286,7 +286,7 @@ func (k *Keeper) begin(id key, g Guest, t Terms, info nbd.ExportInfo) (*claim, e
 	info.Contexts = nil // they are for backup programs, which do not reconnect
 	c := k.add(id, Record{Version: recordVersion, Guest: g, Export: id.export, Terms: t, Target: k.cfg.Target, Server: k.self, Info: info})
 	if t.arrivesWriting(k.cluster.Maps.Map()) {
-		c.Wrote = time.Now().Round(0)
+		k.makeWriter(c)
 	}
 	k.save(c)
 	return c, nil
@@ -308,7 +308,6 @@ func (k *Keeper) leave(c *claim, parted time.Time) error {
 	k.mu.Lock()
 	c.here, c.parted = c.here-1, parted
 	hold := k.endIfLeft(c)
-	k.reserve(c)
 	k.notify()
 	k.mu.Unlock()
 	return closeHold(hold)
@@ -356,8 +355,7 @@ func (k *Keeper) tend(c *claim) {
 		}
 		hold := k.endIfLeft(c)
 		doubt := k.review(c)
-		undeclared := c.Lost != "" && !c.shown // its platform may not have finished the start
-		changed, poll := k.changed, doubt || c.absent() || undeclared
+		changed, poll := k.changed, doubt || c.absent()
 		k.mu.Unlock()
 		if err := closeHold(hold); err != nil {
 			k.cfg.Logger.Warn("cannot close the VDI of a guest that has ended", "err", err, "next", "see `sheep cluster info`")
@@ -416,49 +414,6 @@ func (k *Keeper) advance(c *claim) (honoured bool) {
 		k.save(c)
 	}
 	return err == nil && k.cluster.abandoned() == nil
-}
-
-// reserve keeps a disconnected guest's place as the writer among this server's clients (G5). It
-// does so for the guest that wrote first. mu is held.
-func (k *Keeper) reserve(c *claim) {
-	wanted := k.claims[c.key] == c && c.absent() && k.writes(c)
-	switch {
-	case c.seat == nil && wanted && k.cluster != nil:
-		c.seat = k.cluster.Backend.Reserve(c.Identity, c.client())
-		c.seat.Take() // or another client writes, and this one has to wait for it
-	case c.seat != nil && (k.claims[c.key] != c || c.Lost != "" || c.lent > 0):
-		c.unseat()
-	}
-}
-
-func (c *claim) unseat() {
-	if c.seat != nil {
-		c.seat.End()
-		c.seat = nil
-	}
-}
-
-// writes says that of all guests of its VDI, this one has asked for a change first. mu is held.
-func (k *Keeper) writes(c *claim) bool {
-	if c.Wrote.IsZero() || c.Lost != "" || c.Shared || c.ReadOnly || c.Guest.PID == 0 {
-		return false
-	}
-	for _, o := range k.claims {
-		if o.Identity == c.Identity && o.Lost == "" && !o.Wrote.IsZero() && o.Wrote.Before(c.Wrote) {
-			return false
-		}
-	}
-	return true
-}
-
-// wrote notes that a guest has asked for a change.
-func (k *Keeper) wrote(c *claim) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if c.Wrote.IsZero() {
-		c.Wrote = time.Now().Round(0)
-		k.save(c)
-	}
 }
 
 // fail makes a lost claim's requests fail.

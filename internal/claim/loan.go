@@ -17,7 +17,7 @@ import (
 //	sheep-nbd                                 node
 //	Lend: closes the VDI ── Ticket ─────────▶ Borrow: opens it, in the ticket's generation only
 //	Loan.Opened: records ◀─ Receipt ───────── the handshake is completed after that
-//	Loan.Wrote: records ◀── before the connection's first change
+//	Loan.Changes: records ◀─ a change begins, or is held up
 //	Loan.End: resumes ◀──── the connection or the link has ended
 
 // lendTimeout bounds each side's part. After it sheep-nbd serves the guest, and needs no cluster
@@ -27,13 +27,14 @@ const lendTimeout = 3 * time.Second
 // Ticket says for whom the node is to open the VDI.
 type Ticket struct {
 	Guest string `json:"guest,omitempty"` // Guest.Label
+	Boots bool   `json:"boots,omitempty"` // Guest.Boots
 	Terms *Terms `json:"terms,omitempty"` // nil: the guest has no claim yet
 
 	Writes bool `json:"writes,omitempty"` // it is the writer among the server's clients (G5)
 	// Writer is another client that is, as nbd.Peer.Client names it.
 	Writer string `json:"writer,omitempty"`
-	// Wrote is set at the node. It has Loan.Wrote called.
-	Wrote func() `json:"-"`
+	// Changes is set at the node, for vdi.Device.OnChange. It has Loan.Changes called.
+	Changes func(begins bool) bool `json:"-"`
 }
 
 // Receipt says what the node has opened.
@@ -46,12 +47,13 @@ type Receipt struct {
 
 // Loan is a connection that the node serves. End it.
 type Loan struct {
-	k      *Keeper
-	key    key
-	guest  Guest
-	ticket Ticket
-	c      *claim // nil: there is none yet
-	opened bool
+	k        *Keeper
+	key      key
+	guest    Guest
+	ticket   Ticket
+	c        *claim // nil: there is none yet
+	opened   bool
+	identity uint64 // of the VDI, once it is opened
 }
 
 var errFenced = errors.New("a guest has lost the VDI")
@@ -64,7 +66,7 @@ func (k *Keeper) Lendable() error {
 		if c.lent > 0 {
 			return c.LostIn(k.cluster.Maps.Map())
 		}
-		return c.Lost != "" && c.here > 0
+		return (c.Lost != "" || c.Overtaken) && c.here > 0
 	}
 	if k.find(fenced) != nil {
 		return errFenced
@@ -78,7 +80,7 @@ func (k *Keeper) Lend(conn net.Conn, borrower string) (*Loan, error) {
 	ctx, cancel := context.WithTimeout(k.ctx, lendTimeout)
 	defer cancel()
 	g, identified := k.cfg.Host.Behind(conn)
-	l := &Loan{k: k, guest: g, key: k.keyOf(g, ""), ticket: Ticket{Guest: g.Label}}
+	l := &Loan{k: k, guest: g, key: k.keyOf(g, ""), ticket: Ticket{Guest: g.Label, Boots: g.Boots}}
 	if !identified {
 		l.key.loan = l
 	}
@@ -122,18 +124,24 @@ func (l *Loan) begin(ctx context.Context, borrower string) ([]*client.Disk, erro
 		return nil, fmt.Errorf("the VDI is not open again yet: %w", err)
 	}
 	c := k.claims[l.key]
-	if c != nil && (c.Lost != "" || c.hold != nil && c.hold.Err() != nil) {
+	if c != nil && (c.Lost != "" || c.Overtaken || c.hold != nil && c.hold.Err() != nil) {
 		return nil, errFenced
 	}
-	l.ticket.Writer = k.writerAmong(func(o *claim) bool { return o != c })
-	// The node would let the new client write (G5).
-	if o := k.find(func(o *claim) bool { return o != c && o.seat != nil && k.cfg.Host.Lives(o.Guest.Process) }); o != nil {
+	// A guest that reconnects gives way only to the writer.
+	if w := k.writerBefore(l.guest.program().IsTool(), func(o *claim) bool { return c == nil || k.writes(o) }); w != nil {
+		l.ticket.Writer = w.client()
+	}
+	// The node would let this client write (G5), and take its end for that of a source (G6).
+	away := func(o *claim) bool {
+		return o != c && (o.seat != nil || c == nil && o.absent() && o.mayWrite()) && k.cfg.Host.Lives(o.Guest.Process)
+	}
+	if o := k.find(away); o != nil {
 		return nil, fmt.Errorf("%s has not connected again", o.Guest.Label)
 	}
 	k.loans++
 	if l.c = c; c != nil {
 		c.lent++
-		c.unseat()
+		k.reserve(c)
 	}
 	for _, c := range k.claims { // the borrower's session is that of all guests here
 		c.Terms = c.through(borrower)
@@ -154,25 +162,26 @@ func (l *Loan) Opened(r Receipt) error {
 	if err != nil {
 		return err
 	}
-	if l.opened = true; l.c == nil {
+	if l.opened, l.identity = true, c.Identity; l.c == nil {
 		l.c = c
 		c.lent++
+		k.reserve(c)
 	}
 	if r.Terms.Gen > c.Gen {
 		c.Gen, c.Index = r.Terms.Gen, r.Terms.Index
 	}
 	// A node of release 0.6 does not report who writes. A guest that is alone is taken to.
-	if !r.Reports && c.Wrote.IsZero() && k.find(func(o *claim) bool { return o != c && o.Lost == "" }) == nil {
-		c.Wrote = time.Now().Round(0)
+	if !r.Reports && k.find(func(o *claim) bool { return o != c && o.Lost == "" }) == nil {
+		k.makeWriter(c)
 	}
 	k.save(c)
 	return nil
 }
 
-// Wrote records that the guest has asked for a change.
-func (l *Loan) Wrote() {
-	if l.c != nil {
-		l.k.wrote(l.c)
+// Changes records that a change of the guest begins, or is held up by another writer.
+func (l *Loan) Changes(begins bool) {
+	if l.opened {
+		l.k.noteChange(l.identity, l.c, begins)
 	}
 }
 
@@ -207,8 +216,9 @@ func (l *Loan) End(parted bool) (recall bool) {
 func Borrow(ctx context.Context, c *client.Client, b *vdi.Backend, export string, t Ticket) (nbd.Device, Receipt, error) {
 	var disk *client.Disk
 	dev, info, err := b.OpenBy(ctx, export, func(ctx context.Context, name, snap string, o client.OpenOptions) (_ *client.Disk, err error) {
-		if o.Guest = t.Guest; t.Terms == nil {
-			disk, err = openFirst(ctx, c, name, snap, o)
+		g := Guest{Label: t.Guest, Boots: t.Boots}
+		if t.Terms == nil {
+			disk, err = openFirst(ctx, c, g, name, snap, o)
 			return disk, err
 		}
 		if o.ReadOnly && !t.Terms.ReadOnly {
@@ -217,7 +227,7 @@ func Borrow(ctx context.Context, c *client.Client, b *vdi.Backend, export string
 		ctx, cancel := context.WithTimeout(ctx, lendTimeout)
 		defer cancel()
 		if _, err = c.WaitMap(ctx, t.Terms.Index); err == nil {
-			disk, err = c.Open(ctx, name, snap, t.Terms.options(t.Guest, o.Keys))
+			disk, err = c.Open(ctx, name, snap, t.Terms.options(g, o.Keys))
 		}
 		return disk, err
 	})
@@ -225,28 +235,20 @@ func Borrow(ctx context.Context, c *client.Client, b *vdi.Backend, export string
 		return nil, Receipt{}, err
 	}
 	peer, _ := nbd.PeerFromContext(ctx)
-	d, terms := &borrowed{dev.(*vdi.Device), disk.Share(), peer, t.Wrote}, termsOf(c, disk)
+	d, terms := &borrowed{dev.(*vdi.Device), disk.Share(), peer}, termsOf(c, disk)
+	d.OnChange(t.Changes)
 	d.TakeIfFreeFor(t.Writer)
 	if t.Writes || terms.arrivesWriting(c.Map()) {
 		d.TakeIfFree()
 	}
-	return d, Receipt{terms, info, t.Wrote != nil}, nil
+	return d, Receipt{terms, info, t.Changes != nil}, nil
 }
 
 // borrowed is a guest's device at the node.
 type borrowed struct {
 	*vdi.Device
-	last  *client.Disk // closed after the Device, to say whether the guest will be back (G6)
-	peer  nbd.Peer
-	wrote func() // Ticket.Wrote; nil: it was called
-}
-
-func (d *borrowed) Submit(r *nbd.Request) {
-	if d.wrote != nil && changes(r) {
-		d.wrote()
-		d.wrote = nil
-	}
-	d.Device.Submit(r)
+	last *client.Disk // closed after the Device, to say whether the guest will be back (G6)
+	peer nbd.Peer
 }
 
 func (d *borrowed) Close() error {

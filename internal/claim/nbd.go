@@ -80,18 +80,22 @@ func (k *Keeper) Open(ctx context.Context, export string) (nbd.Device, nbd.Expor
 	}
 	d := newDevice(ctx, k)
 	var disk *client.Disk
+	var tool bool
 	inner, info, err := cl.Backend.OpenBy(d.ctx, export, func(ctx context.Context, name, snap string, o client.OpenOptions) (_ *client.Disk, err error) {
-		o.Guest = g.Label
+		tool = o.Tentative || g.program().IsTool()
 		o.ReadOnly = o.ReadOnly || k.cfg.Host.UseOf(g.Process, d.peer.Conn(), k.keyOf(g, export).export).ReadOnly // G12
-		disk, err = k.openNew(ctx, cl, name, snap, o)
+		disk, err = k.openNew(ctx, cl, g, name, snap, o)
 		return disk, err
 	})
 	if err != nil {
 		return nil, info, err
 	}
-	k.mu.Lock()
-	inner.(*vdi.Device).TakeIfFreeFor(k.writerAmong(func(c *claim) bool { return c.Identity == disk.Identity() }))
-	k.mu.Unlock()
+	if !info.ReadOnly {
+		k.mu.Lock()
+		k.writerBefore(tool, func(c *claim) bool { return c.Identity == disk.Identity() })
+		k.mu.Unlock()
+	}
+	d.watch(inner, disk)
 	if !identified { // G8
 		return inner, info, nil
 	}
@@ -100,7 +104,6 @@ func (k *Keeper) Open(ctx context.Context, export string) (nbd.Device, nbd.Expor
 		inner.Close()
 		return nil, info, err
 	}
-	k.seat(c, inner)
 	d.bind(c)
 	d.inner, d.open, d.used = inner, inner, true
 	close(d.settled)
@@ -144,6 +147,9 @@ func (k *Keeper) join(id key) (*claim, nbd.ExportInfo, error) {
 func (k *Keeper) reconnect(ctx context.Context, c *claim, last nbd.ExportInfo) (nbd.Device, nbd.ExportInfo, error) {
 	d := newDevice(ctx, k)
 	d.bind(c)
+	k.mu.Lock()
+	d.overtaken = c.Overtaken
+	k.mu.Unlock()
 	go d.attach()
 	select {
 	case <-d.settled:
@@ -159,7 +165,8 @@ func (k *Keeper) reconnect(ctx context.Context, c *claim, last nbd.ExportInfo) (
 
 // openClaimed opens the export of a connection on its guest's claim. The backend checks the
 // client's rights as for any other.
-func (k *Keeper) openClaimed(ctx context.Context, c *claim) (nbd.Device, nbd.ExportInfo, error) {
+func (k *Keeper) openClaimed(d *device) (nbd.Device, nbd.ExportInfo, error) {
+	ctx, c := d.ctx, d.c
 	disk, err := k.share(ctx, c)
 	if err != nil {
 		return nil, nbd.ExportInfo{}, err
@@ -178,17 +185,7 @@ func (k *Keeper) openClaimed(ctx context.Context, c *claim) (nbd.Device, nbd.Exp
 		return disk.Share(), nil
 	})
 	if err == nil {
-		k.seat(c, dev)
+		d.watch(dev, disk)
 	}
 	return dev, info, err
-}
-
-// seat gives a new connection its guest's place among this server's clients (G5).
-func (k *Keeper) seat(c *claim, dev nbd.Device) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.writes(c) {
-		dev.(*vdi.Device).TakeIfFree()
-	}
-	c.unseat()
 }

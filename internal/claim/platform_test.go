@@ -12,18 +12,18 @@ import (
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
-func TestG5DeclaredGuestIsTheWriterAtOnce(t *testing.T) {
+func TestG5LibvirtGuestIsTheWriterAtOnce(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		bothWays(t, fmt.Sprint("restart=", restart), func(t *testing.T, r rig) {
 			g := r.a.mustBoot()
 			r.a.mu.Lock()
-			r.a.writer = g.pid
+			r.a.libvirt = g.pid
 			r.a.mu.Unlock()
 			if restart {
 				r.a.current().stop()
 				r.a.start().connect()
 			}
-			if err := r.a.mustBoot().write('X'); !errors.Is(err, syscall.ENOSPC) {
+			if err := r.a.mustRun(tool).write('X'); !errors.Is(err, syscall.ENOSPC) {
 				t.Errorf("a second program writes with %v", err)
 			}
 			g.works(0, 'A')
@@ -82,7 +82,7 @@ func TestG11FencedGuestIsShownWhileItRuns(t *testing.T) {
 		bothWays(t, name, func(t *testing.T, r rig) {
 			g := r.a.mustBoot()
 			r.a.mu.Lock()
-			r.a.writer = g.pid
+			r.a.libvirt = g.pid
 			r.a.mu.Unlock()
 			shows := func(want string) {
 				t.Helper()
@@ -136,13 +136,13 @@ func TestG11GuestWithAHotPluggedDiskIsShown(t *testing.T) {
 func TestG11SourceIsShownOnlyIfItStays(t *testing.T) {
 	run(t, world.Options{Nodes: 1, Groups: 4}, false, func(t *testing.T, r rig) {
 		source := r.a.mustBoot()
+		r.a.mu.Lock()
+		r.a.libvirt = source.pid
+		r.a.mu.Unlock()
 		source.works(0, 'A')
 		r.Propose(&state.Command{HandoverVDI: &state.HandoverVDI{Name: "vm", For: time.Minute}})
 		r.b.mustBoot().works('A', 'B')
 		r.Pass(time.Second)
-		r.a.mu.Lock()
-		r.a.writer = source.pid // a declaration may follow the loss
-		r.a.mu.Unlock()
 		shown := func() bool { return claim.FencedGuest(r.Machine(0).Node().Map(), r.vm()) != "" }
 		if r.Pass(2 * time.Second); shown() {
 			t.Error("the source has had no time to end")

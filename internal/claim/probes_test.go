@@ -39,7 +39,7 @@ func TestG9DisplacedProbeIsToldApart(t *testing.T) {
 		g := r.a.mustBoot()
 		g.works(0, 'A')
 		r.a.current().stop()
-		probe := r.b.mustBoot()
+		probe := r.b.mustRun(tool)
 		r.a.start().connect()
 		g.works('A', 'B')
 		r.Pass(time.Second)

@@ -106,7 +106,7 @@ func (k *Keeper) resumeOnce(c *claim) (*client.Disk, error) {
 	defer giveUp()
 	defer context.AfterFunc(c.ctx, func() { time.AfterFunc(flushWait, giveUp) })()
 	name, snap := vdi.SplitName(t.Name)
-	return cl.Client.Open(ctx, name, snap, t.options(c.Guest.Label, cl.Keys))
+	return cl.Client.Open(ctx, name, snap, t.options(c.Guest, cl.Keys))
 }
 
 // failed takes the error of an attempt to resume a claim. It returns true if that is lost (G2).
@@ -235,7 +235,7 @@ func (k *Keeper) share(ctx context.Context, c *claim) (*client.Disk, error) {
 }
 
 // openNew opens a VDI for a client without a claim. The claims on that VDI come first (G4).
-func (k *Keeper) openNew(ctx context.Context, cl *Cluster, name, snap string, o client.OpenOptions) (*client.Disk, error) {
+func (k *Keeper) openNew(ctx context.Context, cl *Cluster, g Guest, name, snap string, o client.OpenOptions) (*client.Disk, error) {
 	if v := cl.Maps.Map().Working(name); v != nil && snap == "" {
 		k.mu.Lock()
 		err := k.await(ctx, func() bool {
@@ -246,7 +246,7 @@ func (k *Keeper) openNew(ctx context.Context, cl *Cluster, name, snap string, o 
 			return nil, fmt.Errorf("open %s: a running guest is waiting for it (%v): %w", name, err, syscall.EBUSY)
 		}
 	}
-	return openFirst(ctx, cl.Client, name, snap, o)
+	return openFirst(ctx, cl.Client, g, name, snap, o)
 }
 
 // find returns a claim that ok likes, or nil. mu is held.
@@ -261,12 +261,15 @@ func (k *Keeper) find(ok func(*claim) bool) *claim {
 
 // openFirst is a guest's first open. QEMU does not repeat that, so it briefly waits for a holder
 // that has changed nothing, such as `qemu-img info` (G9).
-func openFirst(ctx context.Context, c *client.Client, name, snap string, o client.OpenOptions) (*client.Disk, error) {
-	d, err := openOrInherit(ctx, c, name, snap, o)
+func openFirst(ctx context.Context, c *client.Client, g Guest, name, snap string, o client.OpenOptions) (*client.Disk, error) {
+	if g.Label != "" {
+		o.Guest, o.Tentative = g.Label, g.program().IsTool()
+	}
+	d, err := openOrInherit(ctx, c, g, name, snap, o)
 	if !errors.Is(err, syscall.EBUSY) || !probeLeaves(ctx, c, name) {
 		return d, err
 	}
-	return openOrInherit(ctx, c, name, snap, o)
+	return openOrInherit(ctx, c, g, name, snap, o)
 }
 
 // probeLeaves says whether a VDI's tentative writer or its heir is gone within probeWait.
@@ -287,9 +290,9 @@ func probeLeaves(ctx context.Context, c *client.Client, name string) bool {
 
 // openOrInherit makes a guest the heir during a handover even if the VDI has no writer, since the
 // source's server may be restarting (G6).
-func openOrInherit(ctx context.Context, c *client.Client, name, snap string, o client.OpenOptions) (*client.Disk, error) {
+func openOrInherit(ctx context.Context, c *client.Client, g Guest, name, snap string, o client.OpenOptions) (*client.Disk, error) {
 	m := c.Map()
-	if v := m.Working(name); o.Guest != "" && v != nil && v.Handover != nil && !v.Handover.Left {
+	if v := m.Working(name); o.Guest != "" && !g.Boots && v != nil && v.Handover != nil && !v.Handover.Left {
 		if w := m.WriterOf(v.Vid); w == nil || w.Client != c.ID() {
 			heir := o
 			heir.Heir = true

@@ -41,6 +41,7 @@ func TestG1ClaimEndsWithItsGuest(t *testing.T) {
 func TestG2LostClaimStaysLost(t *testing.T) {
 	for name, lose := range map[string]func(rig){
 		"successor": func(r rig) { g := r.b.mustBoot(); g.works('A', 'B'); g.quit() },
+		"tool":      func(r rig) { g := r.b.mustRun(tool); g.works('A', 'B'); g.quit() },
 		"unlock":    func(r rig) { r.Propose(&state.Command{Unlock: &state.Unlock{Name: "vm"}}) },
 		"rollback":  func(r rig) { r.rollback() },
 		"recreate": func(r rig) {
@@ -326,7 +327,7 @@ func TestClaimsAtRandom(t *testing.T) {
 	tier.Long(t)
 	for seed := range uint64(24) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			run(t, world.Options{Groups: 4, Level: 5 + int(seed%3)}, seed%4 >= 2, func(t *testing.T, r rig) {
+			run(t, world.Options{Groups: 4, Level: []int{5, 6, state.NewestLevel}[seed%3]}, seed%4 >= 2, func(t *testing.T, r rig) {
 				random, here, there := rand.New(rand.NewPCG(seed, 0)), r.a, r.b
 				g, last := here.mustBoot(), byte(0)
 				var fenced []*guest
@@ -343,9 +344,6 @@ func TestClaimsAtRandom(t *testing.T) {
 						here.current().kill()
 						r.unlocked()
 						fenced, g = append(fenced, g), there.mustBoot()
-						if seed%3 == 2 { // from level 7 on, only a change counts
-							g.works(last, last)
-						}
 						here.start().connect()
 						here, there = there, here
 					}

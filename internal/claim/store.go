@@ -32,6 +32,9 @@ type Record struct {
 	Info   nbd.ExportInfo `json:"info"`             // for a handshake without the cluster
 	Wrote  time.Time      `json:"wrote,omitzero"`   // its first change, or its arrival as a writer
 	Lost   string         `json:"lost,omitempty"`   // why its requests fail; "": they do not
+
+	Refused   bool `json:"refused,omitempty"`   // another writer has held up its last change
+	Overtaken bool `json:"overtaken,omitempty"` // and the VDI was changed after that
 }
 
 // Store keeps records for as long as the machine runs. A guest has one for each export.
@@ -41,8 +44,6 @@ type Store interface {
 	// Save replaces a record completely or not at all.
 	Save(Record) error
 	Remove(Record) error
-	// Declared says that DeclareWriter was called for a record.
-	Declared(Record) bool
 }
 
 // Dir is a Store with one file for each record. The directory exists only while there are any.
@@ -94,15 +95,9 @@ func (d *Dir) Load() (list []Record, err error) {
 	entries, err := fs.ReadDir(d.parent.FS(), d.name)
 	for _, e := range entries {
 		name := path.Join(d.name, e.Name())
-		if record, declares := strings.CutSuffix(name, writerSuffix); declares {
-			if _, missing := d.parent.Lstat(record); missing != nil {
-				d.parent.Remove(name)
-			}
-			continue
-		}
 		b, failed := d.parent.ReadFile(name)
 		if failed == nil && (!strings.HasSuffix(name, ".json") || !json.Valid(b)) {
-			d.parent.Remove(name) // left by a kill or a power cut
+			d.parent.Remove(name) // left by a kill, a power cut, or the hook of release 0.7
 			continue
 		}
 		var r Record
@@ -151,7 +146,6 @@ func (d *Dir) Remove(r Record) error {
 	if err := d.parent.Remove(d.file(r)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	d.parent.Remove(d.file(r) + writerSuffix)
 	d.parent.Remove(d.name) // only if it is empty
 	return nil
 }

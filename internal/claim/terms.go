@@ -83,7 +83,7 @@ func (l loss) Error() string { return string(l) }
 // migrated is the loss of a migration's source, which is about to end.
 const migrated loss = "the VDI was handed over to another host"
 
-// displaced is the loss of a client that has changed nothing, most often a probe (G9).
+// displaced is the loss of a tool that has changed nothing (G9).
 const displaced loss = "the VDI's earlier writer has returned"
 
 var errBehind = errors.New("the cluster map is older than the claim")
@@ -133,8 +133,9 @@ func (t Terms) LostIn(m *state.Map) bool {
 }
 
 // options open the VDI only if it is exactly as the terms say.
-func (t Terms) options(guest string, keys client.Keys) client.OpenOptions {
-	return client.OpenOptions{Identity: t.Identity, ReadOnly: t.ReadOnly, Resume: t.Gen, Heir: t.heir(), Guest: guest, Keys: keys}
+func (t Terms) options(g Guest, keys client.Keys) client.OpenOptions {
+	return client.OpenOptions{Identity: t.Identity, ReadOnly: t.ReadOnly, Resume: t.Gen, Heir: t.heir(), Keys: keys,
+		Guest: g.Label, Tentative: g.program().IsTool()}
 }
 
 // blocks says that a session of an earlier server would keep the next one out.

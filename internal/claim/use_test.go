@@ -17,6 +17,9 @@ import (
 )
 
 func (h *host) UseOf(p claim.Process, _ net.Conn, _ string) platform.Use {
+	if h.root != "" {
+		return h.root.UseOf(p.PID, socketOf(h.vdi), "")
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.uses[p.PID]

@@ -71,7 +71,7 @@ func (b Vhost) openUnclaimed(ctx context.Context, g Guest, signature string) (*c
 		return nil, err
 	}
 	name, snap := vdi.SplitName(cl.Backend.Current())
-	d, err := b.openNew(ctx, cl, name, snap, client.OpenOptions{ReadOnly: b.cfg.ReadOnly, Identity: identity, Keys: cl.Keys, Guest: g.Label, Tentative: true})
+	d, err := b.openNew(ctx, cl, g, name, snap, client.OpenOptions{ReadOnly: b.cfg.ReadOnly, Identity: identity, Keys: cl.Keys})
 	if err != nil {
 		return nil, err
 	}

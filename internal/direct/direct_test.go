@@ -61,7 +61,7 @@ func (*machine) Observe(nbd.Op, uint64, time.Duration, uint32) {}
 func (m *machine) Ticket() claim.Ticket                        { return claim.Ticket{} }
 func (m *machine) Opened(claim.Receipt) error                  { return nil }
 func (m *machine) End(bool) bool                               { return false }
-func (m *machine) Wrote()                                      {}
+func (m *machine) Changes(bool)                                {}
 func (m *machine) Recall()                                     { m.expected.Add(1) }
 func (m *machine) left() bool                                  { return m.ending.Load().(func() bool)() }
 func (m *machine) Close(context.Context)                       { m.closed.Add(1) }

@@ -56,9 +56,10 @@ type note struct {
 	Noted   bool           `json:"noted,omitempty"`   // to it: the receipt is recorded
 	Parted  bool           `json:"parted,omitempty"`  // from it, at the end: nbd.Peer.Parted
 
-	// Wrote is a connection whose first change the node is about to begin. Release 0.6 takes this
-	// note for a heartbeat.
+	// Wrote is a connection whose change the node is about to begin, and Held one whose change
+	// another writer holds up. A release that lacks such a note takes it for a heartbeat.
 	Wrote uint64 `json:"wrote,omitempty"`
+	Held  uint64 `json:"held,omitempty"`
 }
 
 const (

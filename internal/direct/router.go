@@ -44,7 +44,7 @@ type Cluster interface {
 type Loan interface {
 	Ticket() claim.Ticket
 	Opened(claim.Receipt) error
-	Wrote()
+	Changes(begins bool)
 	End(parted bool) (recall bool)
 	Recall()
 }
@@ -291,8 +291,8 @@ func (l *link) drop(number uint64) {
 
 // take handles a note of the node. After an error the link must end.
 func (l *link) take(n note) error {
-	if d, ok := l.conns[n.Wrote]; ok {
-		d.loan.Wrote()
+	if d, ok := l.conns[cmp.Or(n.Wrote, n.Held)]; ok {
+		d.loan.Changes(n.Wrote != 0)
 	}
 	d, ok := l.conns[n.Conn]
 	if !ok {

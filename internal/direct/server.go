@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
@@ -171,10 +172,19 @@ func (l *servedLink) Open(ctx context.Context, name string) (nbd.Device, nbd.Exp
 	if c.peer = peer; c.ticket == nil {
 		return l.Export.Open(ctx, name)
 	}
-	c.ticket.Wrote = func() {
-		if err := l.wire.send(note{Wrote: c.number}, nil); err != nil {
+	var held atomic.Bool
+	c.ticket.Changes = func(begins bool) bool {
+		n := note{Wrote: c.number}
+		if waited := held.Swap(!begins); !begins {
+			n = note{Held: c.number}
+		} else if waited && (l.ctx.Err() != nil || l.wire.hungUp()) {
+			held.Store(true)
+			return false // the writer has not left: it continues at sheep-nbd
+		}
+		if err := l.wire.send(n, nil); err != nil {
 			l.end(err)
 		}
+		return true
 	}
 	d, receipt, err := l.Borrow(ctx, name, *c.ticket)
 	info := receipt.Info

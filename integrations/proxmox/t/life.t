@@ -262,6 +262,10 @@ subtest 'hibernation' => sub {
     undef $guest;
     $plugin->deactivate_volume('s', $scfg, $volume);
     ok(holds(1, $volume) && activate($memory), 'it may resume after its disk was read');
+    $guest = start($volume, '-S');
+    undef $guest;
+    $plugin->deactivate_volume('s', $scfg, $_) for $volume, $memory;
+    ok(activate($memory), 'and after a resume that has failed');
     run(qw(qemu-io -f raw -c), 'write -P 2 0 4k', activate($volume));
     refused(sub { activate($memory) }, qr/changed since: $volume\./, 'but not after a change');
     sheep($scfg, 'vdi setattr', '-d', "lab.$memory", 'pve.stamps');

@@ -165,9 +165,7 @@ func TestG9SleepingLockOutlastsProbes(t *testing.T) {
 		d.write(0, 1)
 		sleep := func() { d.data.Close(); w.Pass(5 * time.Second) }
 		probe := func(node int) {
-			guest, err := w.Machine(node).Attach("b", "vm")
-			is(t, err, nil)
-			guest.Close()
+			newClient(w, "tool", node).open("vm", "").close()
 			w.Pass(time.Second)
 		}
 		for _, nodes := range [][]int{{1}, {0}, {0, 0}, {1, 0, 2}} {
@@ -184,14 +182,14 @@ func TestG9SleepingLockOutlastsProbes(t *testing.T) {
 		d.write(0, 3)
 
 		sleep()
-		other := newClient(w, "b", 1).open("vm", "")
+		other := newClient(w, "tool", 1).open("vm", "")
 		other.holds(0, 3)
 		d.write(0, 4)
 		w.Pass(5 * time.Second)
 		is(t, other.tryWrite(0, 5), sd.NotLocked)
 
 		sleep()
-		other = newClient(w, "b", 1).open("vm", "")
+		other = newClient(w, "tool", 1).open("vm", "")
 		other.holds(0, 4)
 		other.write(0, 6)
 		other.close()
@@ -203,7 +201,7 @@ func TestG9SleepingLockOutlastsProbes(t *testing.T) {
 func TestG9SleepingLockOutlastsALockThatReads(t *testing.T) {
 	runBoth(t, func(t *testing.T, w *world.World, newClient newDriver) {
 		w.Create("vm", object)
-		d := newClient(w, "a", 0).open("vm", "")
+		d := newClient(w, "tools-and-guest", 0).open("vm", "")
 		d.write(0, 1)
 		second := func(host string) *driver {
 			d.data.Close()
@@ -212,22 +210,40 @@ func TestG9SleepingLockOutlastsALockThatReads(t *testing.T) {
 			other.holds(0, 1)
 			return other
 		}
-		for _, host := range []string{"a", "b"} {
+		for _, host := range []string{"tools-and-guest", "tool"} {
 			second(host).close()
 			d.write(0, 1)
 		}
 
-		other := second("b")
+		other := second("tool")
 		time.AfterFunc(2*time.Second, func() { other.data.Close() })
 		d.write(0, 1)
 		is(t, other.tryWrite(0, 2), sd.NotLocked)
 
-		other = second("b")
+		other = second("tool")
 		other.write(0, 3)
 		other.close()
 		is(t, w.Machine(0).Stop(), nil)
 		w.Machine(0).Start()
 		is(t, d.tryWrite(0, 4), sd.NotLocked)
+	})
+}
+
+func TestG9IdleSuccessorEndsASleepingLock(t *testing.T) {
+	runBoth(t, func(t *testing.T, w *world.World, newClient newDriver) {
+		for node, name := range []string{"same-node", "other-node"} {
+			w.Create(name, object)
+			old := newClient(w, "a", 0).open(name, "")
+			old.write(0, 1)
+			old.data.Close()
+			w.Pass(5 * time.Second)
+			next := newClient(w, "b", node).open(name, "")
+			next.holds(0, 1)
+			next.data.Close()
+			w.Pass(5 * time.Second)
+			is(t, old.tryWrite(0, 2), sd.NotLocked)
+			next.write(0, 3)
+		}
 	})
 }
 

@@ -32,6 +32,7 @@ import (
 type lock struct {
 	record
 	all     *locks
+	tool    bool        // a new lock counts only from its first change (G9)
 	flushes atomic.Bool // the client has sent a flush
 	// goingBack says that the client has looked up a snapshot of its disk, as QEMU does before it
 	// rolls back. A second QEMU at the same address that boots from a snapshot locks it instead.
@@ -124,7 +125,7 @@ func (l *lock) exclusively(ctx context.Context, f func(context.Context) error) e
 func (l *lock) unbroken(v *state.VDI) bool {
 	ours := v.SessFor == l.Gateway || v.SessFor == l.all.s.c.ID()
 	next := v.SessGen == l.Gen+1 || l.Gen != 0 && v.Tenure.Returned == l.Gen
-	return v.SessGen == l.Gen || next && ours
+	return v.SessGen == l.Gen || next && ours && v.Tenure.Guest == "" // or a guest has it by NBD
 }
 
 // wake opens the disk again. It waits for the cluster, and for the end of the session that this
@@ -158,9 +159,9 @@ func (l *lock) wake(ctx context.Context) error {
 // it was as v says.
 func (l *lock) open(ctx context.Context, v *state.VDI) error {
 	c := l.all.s.c
-	// A client locks even if it only reads. A lock that has written stays the writer when it wakes.
+	// A tool locks even if it only reads. A lock that has written stays the writer when it wakes.
 	l.all.mu.Lock()
-	o := client.OpenOptions{Identity: l.Disk, Tentative: l.Gen == 0 || v.Tentative()}
+	o := client.OpenOptions{Identity: l.Disk, Tentative: l.tool && l.Gen == 0 || l.Gen != 0 && v.Tentative()}
 	if v.MayReturn(l.Gen) {
 		o.Resume = l.Gen
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/program"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vdi/sheepdog"
@@ -144,6 +145,7 @@ func (ls *locks) add(c *conn, r record) error {
 		return errDeleted
 	}
 	l := ls.newLock(r)
+	l.tool = isTool(r.Owner)
 	if err := l.open(c.ctx, v); err != nil {
 		if l.seat != nil {
 			l.seat.End()
@@ -163,11 +165,17 @@ func (ls *locks) add(c *conn, r record) error {
 	for _, old := range overtaken {
 		old.exclusively(c.ctx, old.end) // if this fails, the lock ends when it wakes
 	}
-	return nil
+	if l.tool {
+		return nil
+	}
+	return ls.overtake(l)
 }
 
-// overtake ends the other locks of a disk that is about to be changed (G9). They are asleep, and
-// might take this lock's generation for their own.
+// isTool is a variable for tests, whose clients have no processes.
+var isTool = func(o owner) bool { return program.Of(o.Process).IsTool() }
+
+// overtake ends the other locks of a disk that a guest has opened, or a tool changes (G9). They are
+// asleep, and might take this lock's generation for their own.
 func (ls *locks) overtake(l *lock) error {
 	if l.seat == nil {
 		return nil

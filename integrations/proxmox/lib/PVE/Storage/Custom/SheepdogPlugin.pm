@@ -21,7 +21,7 @@ use PVE::Storage::Custom::Sheepdog::Cluster
     qw(ask await_cluster flags is_serving run sheep space token_digest uptime wait_until);
 use PVE::Storage::Custom::Sheepdog::Device;
 use PVE::Storage::Custom::Sheepdog::Filter qw(printable);
-use PVE::Storage::Custom::Sheepdog::Hibernation qw(check_disks check_guest note_disks);
+use PVE::Storage::Custom::Sheepdog::Hibernation qw(check_disks check_guest note_disks renew_disks);
 use PVE::Storage::Custom::Sheepdog::Qemu
     qw(drive_name needs_file_name readers resize_online writes_drive);
 use PVE::Storage::Custom::Sheepdog::Server;
@@ -371,11 +371,12 @@ sub unmap_volume($class, $storeid, $scfg, $volname, $snap = undef, @) {
     return 1;
 }
 
-# This needs the cluster only after a migration: at a shutdown it may be gone already.
+# This needs the cluster only after a migration or a resume: at a shutdown it may be gone.
 sub deactivate_volume($class, $storeid, $scfg, $volname, $snap = undef, @) {
     my $server = server($storeid, $volname, $snap);
     my @pids = map { $_->pid } $server, device($storeid, $volname, $snap);
     $class->unmap_volume($storeid, $scfg, $volname, $snap);
+    eval { renew_disks($scfg, $volname); 1 } or warn $@;
     return 1 if !$server->stop || !unlink($server->file('incoming'));
 
     # After a failed migration this host must not keep its right to take the disk over.

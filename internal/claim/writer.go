@@ -1,0 +1,83 @@
+package claim
+
+import (
+	"fmt"
+	"syscall"
+	"time"
+)
+
+// The clients of one server share its session, and a vdi.Backend lets one of them write. It forgets
+// a client with its connections, so the claims remember who writes and who was refused (G5).
+
+// errOvertaken is "no space" like the Backend's own refusal, so that QEMU stays paused.
+var errOvertaken = fmt.Errorf("this guest was refused write access, and another client has changed the VDI since: %w", syscall.ENOSPC)
+
+// noteChange records that a client's change begins, or is held up by another writer. c is nil for a
+// client without a claim.
+func (k *Keeper) noteChange(identity uint64, c *claim, begins bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, o := range k.claims {
+		switch {
+		case o == c && begins:
+			o.Refused, o.Overtaken = false, false
+			k.makeWriter(o)
+		case o == c:
+			o.Refused = true
+		case begins && o.Identity == identity:
+			o.Overtaken = o.Refused
+		}
+		k.save(o)
+	}
+}
+
+// makeWriter gives a guest the writer's place, unless another one has it. mu is held.
+func (k *Keeper) makeWriter(c *claim) {
+	if c.Wrote.IsZero() {
+		c.Wrote = time.Now().Round(0)
+		k.save(c)
+		k.reserve(c)
+	}
+}
+
+// writerBefore returns the chosen claim whose guest keeps a new client from writing, or nil. A QEMU
+// does that even before its first change. It admits a tool unless it is libvirt's, because it may
+// only read the disk, as with a cloud-init image that is rewritten. mu is held.
+func (k *Keeper) writerBefore(tool bool, chosen func(*claim) bool) *claim {
+	c := k.find(func(c *claim) bool { return chosen(c) && k.writes(c) })
+	if c != nil {
+		return c
+	}
+	c = k.find(func(c *claim) bool {
+		return chosen(c) && c.mayWrite() && (!tool && c.Guest.program().IsQEMU() || k.cfg.Host.OfLibvirt(c.Guest.Process))
+	})
+	if c != nil {
+		k.makeWriter(c)
+	}
+	return c
+}
+
+func (c *claim) mayWrite() bool {
+	return c.Lost == "" && !c.Refused && !c.Shared && !c.ReadOnly && c.Guest.PID != 0
+}
+
+// writes says that of all guests of its VDI, this one became the writer first. mu is held.
+func (k *Keeper) writes(c *claim) bool {
+	wrote := func(o *claim) bool { return o.Identity == c.Identity && o.mayWrite() && !o.Wrote.IsZero() }
+	return wrote(c) && k.find(func(o *claim) bool { return wrote(o) && o.Wrote.Before(c.Wrote) }) == nil
+}
+
+// reserve keeps the writer's place for it, whether or not it is connected. mu is held.
+func (k *Keeper) reserve(c *claim) {
+	switch wanted := k.claims[c.key] == c && c.lent == 0 && k.writes(c); {
+	case c.seat == nil && wanted && k.cluster != nil:
+		c.seat = k.cluster.Backend.Reserve(c.Identity, c.client())
+		c.seat.Hold() // or a client without a claim writes, and this one has to wait for it
+	case c.seat != nil && !wanted:
+		c.seat.End()
+		c.seat = nil
+	}
+}
+
+// client is the guest as nbd.Peer.Client names it.
+func (c *claim) client() string { return fmt.Sprint("process ", c.Guest.PID) }
