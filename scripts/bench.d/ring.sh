@@ -135,7 +135,7 @@ ring_evict() { sync -f "$1" && "$tools/ring" -evict "$1"; }
 # ring_warm WHO: requests of 1 MiB always take the page cache.
 ring_warm() { ring_load "$1" -once -size $((1 << 20)) -depth 4 -span $((cached_mib << 20)) -time 1m -calm 0s >/dev/null; }
 
-# busiest JOB WHO prints, for each server process, the kind of goroutine that ran for longest.
+# busiest JOB WHO prints, for each program, the kind of goroutine that ran for longest.
 busiest() {
   local rate pids=${pids_of[$2]// /,}
   [[ $1 != cold-* && $1 != mixed-* ]] || ring_evict "${dirs_of[$2]}"
@@ -150,7 +150,7 @@ busiest() {
       if (word[2] ~ /cryptOp|innerDone/) next # one for each request, so they are not serial
       if (++count[process[2], word[2]] > most[process[2]]) { most[process[2]]++; name[process[2]] = process[1] " " word[2] }
     }
-    END { for (pid in most) printf "busiest %s %s %.1f %s\n", job, who, most[pid] * 500 / (n * s), name[pid] }' | sort -k4,4rn | head -2
+    END { for (pid in most) printf "busiest %s %s %.1f %s\n", job, who, most[pid] * 500 / (n * s), name[pid] }' | sort -k4,4rn | awk '!seen[$5]++'
 }
 
 # ring JOB...
