@@ -1,6 +1,9 @@
 package main
 
-import "github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
+import (
+	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
+	"github.com/sheepdog-go/sheepdog/vdi/image"
+)
 
 type (
 	command  = cmdline.Command
@@ -21,7 +24,7 @@ var (
 	driveArg      = argument{Name: "DIR", Help: "the drive's directory on the node's machine", Complete: cmdline.Dirs}
 	stoppedArg    = argument{Name: "DIR", Help: "a data directory of a stopped node", Complete: cmdline.Dirs}
 	archiveArg    = argument{Name: "TARGET", Help: "a directory, or s3://BUCKET/PATH", Complete: cmdline.Dirs}
-	archivedArg   = argument{Name: "NAME", Help: "a VDI's name", Complete: cmdline.VDIs}
+	archivedArg   = argument{Name: "NAME", Help: "a VDI's name", Complete: cmdline.Source{Words: archivedNames}}
 	setArg        = argument{Name: "SET", Help: "a mirror set's name", Complete: cmdline.MirrorSets}
 	userArg       = argument{Name: "USER", Help: "a user's name", Complete: cmdline.Users}
 	patternArg    = argument{Name: "PATTERN", Help: "a VDI's name, a pattern such as 'web-*', or NAME:SNAP for snapshots alone; with mirror, a mirror set", Complete: cmdline.VDIs}
@@ -32,7 +35,7 @@ var (
 	certsOutArg   = argument{Name: "OUT-DIR", Help: "the directory for the new certificate and its key", Complete: cmdline.Dirs}
 
 	roles        = cmdline.OneOf("client", "reader", "operator", "administrator")
-	imageFormats = cmdline.OneOf("raw", "qcow2", "vmdk", "vhdx", "vdi")
+	imageFormats = cmdline.OneOf(image.Formats...)
 	logLevels    = cmdline.OneOf("debug", "info", "warn", "error")
 	logFormats   = cmdline.OneOf("text", "json")
 )

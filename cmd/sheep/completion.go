@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"io"
 
 	"github.com/urfave/cli/v2"
 
@@ -20,6 +21,19 @@ func clusterSettingKeys(context.Context, *cmdline.Line, string) (words []cmdline
 func diskSettingKeys(context.Context, *cmdline.Line, string) (words []cmdline.Word) {
 	for _, d := range state.DiskSettings {
 		words = append(words, cmdline.Word{Text: d.Key + "=", About: d.Help})
+	}
+	return words
+}
+
+// archivedNames offers the VDIs of the archive in the first argument.
+func archivedNames(ctx context.Context, l *cmdline.Line, _ string) (words []cmdline.Word) {
+	a, err := (&shell{err: io.Discard}).readArchive(l.Context(ctx), l.Args[0])
+	if err != nil {
+		return nil
+	}
+	folders, _ := a.Folders()
+	for _, f := range folders {
+		words = append(words, cmdline.Word{Text: f.Name})
 	}
 	return words
 }

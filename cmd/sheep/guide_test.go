@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 
@@ -49,8 +50,11 @@ func TestHelpHasTopicsAndFirstSteps(t *testing.T) {
 		var help strings.Builder
 		run(t.Context(), strings.Fields("sheep "+path+" --help"), nil, &help, &help)
 		parent := cmdline.Parse(app, strings.Fields(path)).Command
-		for _, c := range parent.VisibleCommands() {
-			if n := strings.Count(help.String(), "\n     "+strings.Join(c.Names(), ", ")+" "); n != 1 {
+		for _, c := range parent.Below {
+			if !c.Hidden && !slices.Contains(parent.Topics, c.Topic) && (path != "" || c.Topic != cmdline.OtherTopic) {
+				t.Errorf("give sheep %s %s one of the topics %q", path, c.Name, parent.Topics)
+			}
+			if n := strings.Count(help.String(), "\n     "+strings.Join(c.Names(), ", ")+" "); n != 1 && !c.Hidden {
 				t.Errorf("sheep %s --help lists %s %d times", path, c.Name, n)
 			}
 		}

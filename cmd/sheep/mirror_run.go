@@ -47,7 +47,7 @@ func (s *shell) mirrorRunCommand() *command {
 }
 
 func peerTokenFlag() cli.Flag {
-	return &cli.StringFlag{Name: "peer-token-file", Usage: "read the token for the other site from `FILE`"}
+	return &cli.StringFlag{Name: "peer-token-file", TakesFile: true, Usage: "read the token for the other site from `FILE`"}
 }
 
 // mirrorRow is what a run did for one set.

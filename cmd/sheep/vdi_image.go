@@ -13,7 +13,6 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/internal/cli/cmdline"
-	"github.com/sheepdog-go/sheepdog/vdi"
 	"github.com/sheepdog-go/sheepdog/vdi/image"
 	"github.com/sheepdog-go/sheepdog/vdi/sheepdog"
 	"github.com/sheepdog-go/sheepdog/vdi/staging"
@@ -128,25 +127,26 @@ func formatOption(c *cli.Context) error {
 
 func (s *shell) vdiExportCommand() *command {
 	return &command{Command: cli.Command{Name: "export", Usage: "write a VDI or a snapshot to a disk image: a new file, a block device, an NBD export, or - for stdout",
-		ArgsUsage: "NAME[:SNAP] TARGET", Action: s.vdiExport, Flags: withKey(atFlag, forceFlag, formatFlag("by the file's extension, else raw"))},
-		Topic:  "Data in and out",
-		Args:   []argument{exportArg, {Name: "TARGET", Help: "a new image file, a block device, an nbd:// address, or - for stdout", Complete: cmdline.Files}},
-		Values: values{"format": imageFormats}, Examples: []string{"sheep vdi export vm1:monday vm1.qcow2"}}
+		ArgsUsage: "NAME[:SNAP] TARGET", Action: s.vdiExport, Flags: withKey(snapshotFlag, atFlag, forceFlag, formatFlag("by the file's extension, else raw"))},
+		Topic: "Data in and out",
+		Args: []argument{{Name: "NAME", Help: exportArg.Help, Kind: cmdline.Snapshot, Complete: cmdline.Exports},
+			{Name: "TARGET", Help: "a new image file, a block device, an nbd:// address, or - for stdout", Complete: cmdline.Files}},
+		Values: values{"format": imageFormats, "snapshot": cmdline.Snapshots}, Examples: []string{"sheep vdi export vm1:monday vm1.qcow2"}}
 }
 
 func (s *shell) vdiExport(c *cli.Context) error {
 	if err := formatOption(c); err != nil {
 		return err
 	}
-	from, to, given := c.Args().Get(0), c.Args().Get(1), c.String("format")
-	name, snap := vdi.SplitName(from)
+	name, snap, to, given := c.Args().Get(0), c.String("snapshot"), c.Args().Get(1), c.String("format")
+	from := strings.TrimSuffix(name+":"+snap, ":")
 	info, absent := os.Stat(to)
 	device := absent == nil && to != "-" && info.Mode().Type() == fs.ModeDevice
 	file := to != "-" && !image.Remote(to) && !device
 	format, compression, err := image.OutputOf(to, given)
 	switch {
-	case snap == "" && strings.HasSuffix(from, ":"):
-		return usagef("%s: the snapshot's tag or number is missing in %s", c.Command.HelpName, from)
+	case snap == "" && c.IsSet("snapshot"):
+		return usagef("%s: the snapshot's tag is empty", c.Command.HelpName)
 	case !file && given != "" && given != image.Raw:
 		return usagef("%s: only a file can have the format %s", c.Command.HelpName, given)
 	case file && err != nil:

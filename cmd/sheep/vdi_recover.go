@@ -18,7 +18,7 @@ import (
 func (s *shell) vdiRecoverCommand() *command {
 	return &command{Command: cli.Command{Name: "recover", Usage: "replace unreadable blocks with older ones that a node has set aside", Flags: withAsk(forceFlag),
 		Action: s.vdiRecover},
-		Topic: "Other", Args: []argument{vdiArg, {Name: "DIR", Help: "the directory that the finding blocks-set-aside names", Complete: cmdline.Dirs}},
+		Topic: "Storage and encryption", Args: []argument{vdiArg, {Name: "DIR", Help: "the directory that the finding blocks-set-aside names", Complete: cmdline.Dirs}},
 		Examples: []string{"sheep vdi recover vm1 /var/lib/sheepdog/aside"}}
 }
 

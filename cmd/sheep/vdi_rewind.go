@@ -67,7 +67,7 @@ func (s *shell) rollBackGroup(c *cli.Context, r manage.GroupRollbackRequest) err
 
 func (s *shell) vdiHistoryCommand() *command {
 	return &command{Command: cli.Command{Name: "history", Usage: "list all snapshots of a VDI, with how much changed between them", Flags: withAsk(), Action: s.vdiHistory},
-		Topic: "Other", Args: []argument{vdiArg}, Examples: []string{"sheep vdi history db"}}
+		Topic: "Snapshots and clones", Args: []argument{vdiArg}, Examples: []string{"sheep vdi history db"}}
 }
 
 func (s *shell) vdiHistory(c *cli.Context) error {

@@ -21,7 +21,7 @@ func (s *shell) vdiTopCommand() *command {
 		Description: "The figures are means over the last six seconds.", Flags: withAsk(
 			&cli.StringFlag{Name: "sort", Value: "requests", Usage: "order them by this `KEY`: requests, bytes or latency"},
 			&cli.IntFlag{Name: "limit", Aliases: []string{"n"}, Value: 20, Usage: "show at most `N` VDIs; 0 shows all"})},
-		Topic: "Other", Args: []argument{optional(vdiArg)}, Values: values{"sort": cmdline.OneOf("requests", "bytes", "latency")},
+		Topic: "Basics", Args: []argument{optional(vdiArg)}, Values: values{"sort": cmdline.OneOf("requests", "bytes", "latency")},
 		Examples: []string{"sheep vdi top", "sheep vdi top --sort latency -n 5", "sheep vdi top vm1 --json"}}
 }
 

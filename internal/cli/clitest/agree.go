@@ -1,6 +1,7 @@
 package clitest
 
 import (
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -47,6 +48,7 @@ func (p Program) Agree(t *testing.T) {
 		if !slices.Equal(a, b) || !slices.Equal(a, d) {
 			t.Errorf("%s: the flags differ:\nhelp       %v\nmanual     %v\ncompletion %v", name, a, b, d)
 		}
+		checkDeclaration(t, name, c)
 		_, examples, _ := strings.Cut(help, "EXAMPLES:\n")
 		if examples == "" {
 			t.Errorf("%s: give it an example", name)
@@ -65,6 +67,31 @@ func (p Program) Agree(t *testing.T) {
 				t.Errorf("%s: put the example %q into (umask 077; ...)", name, line)
 			}
 		}
+	}
+}
+
+// takesPath matches the usage of a flag whose value is in the file system.
+var takesPath = regexp.MustCompile("`(FILE|PATH|DIR|DEVICE|PROGRAM)")
+
+// checkDeclaration refuses an argument, a path or a snapshot without a completion.
+func checkDeclaration(t *testing.T, name string, c *cmdline.Command) {
+	missing := func(s cmdline.Source) bool { return s.Paths == "" && s.Words == nil }
+	for _, arg := range c.Args {
+		if missing(arg.Complete) {
+			t.Errorf("%s: give %s a completion, or cmdline.Nothing", name, arg.Name)
+		}
+	}
+	unused := maps.Clone(c.Values)
+	for _, f := range c.VisibleFlags() {
+		long := f.Names()[0]
+		delete(unused, long)
+		needs := takesPath.MatchString(f.(cli.DocGenerationFlag).GetUsage()) || long == "snapshot" && c.Arg(0).Kind != cmdline.NewSnapshot
+		if needs && missing(c.Value(f)) {
+			t.Errorf("%s: give --%s TakesFile, or an entry in Values", name, long)
+		}
+	}
+	for long := range unused {
+		t.Errorf("%s: Values has %s, which is no flag", name, long)
 	}
 }
 

@@ -1,6 +1,8 @@
 package cmdline
 
 import (
+	"context"
+	"flag"
 	"slices"
 	"strings"
 	"unicode"
@@ -87,6 +89,17 @@ func (l *Line) addFlag(known []cli.Flag, word string) {
 // Set adds a flag with its value.
 func (l *Line) Set(name, value string) {
 	l.flags, l.Values[name] = append(l.flags, Dashed(name)+"="+value), value
+}
+
+// Context has the values of the line's flags, so that a completion can share an action's code.
+func (l *Line) Context(ctx context.Context) *cli.Context {
+	var set flag.FlagSet
+	for name, value := range l.Values {
+		set.String(name, value, "")
+	}
+	c := cli.NewContext(&cli.App{}, &set, nil)
+	c.Context = ctx
+	return c
 }
 
 // Words is the line in the order that urfave/cli wants.
