@@ -68,6 +68,15 @@ func Named(m *state.Map, nodes []Node) *state.Map {
 	return m.WithNames(names)
 }
 
+// FindNode returns the number of the node with a name, number or address, or of state.SelfName.
+func (m *Manager) FindNode(ctx context.Context, text string) (state.NodeID, error) {
+	_, n, err := m.findNode(ctx, text)
+	if err != nil {
+		return state.NoNode, err
+	}
+	return n.ID, nil
+}
+
 // findNode returns the current map, which may lack all VDIs, and the node that a request means.
 func (m *Manager) findNode(ctx context.Context, text string) (*state.Map, *state.Node, error) {
 	now, err := m.Cluster.Family(ctx, "")

@@ -45,7 +45,7 @@ func (s *shell) clusterInfo(c *cli.Context) error {
 	if c.Bool("all") || style(c) == output.JSON {
 		get = (*manage.Client).Status
 	}
-	brief := c.Command.Name == "status" && !c.Bool("all") && style(c) == output.Text
+	summary := c.Command.Name == "status" && style(c) == output.Text
 	// Nodes that hang delay the answer. The cause of that is no news here: the status will say it.
 	var st admin.Status
 	err := s.direct(c, "", func(m *manage.Client) (err error) {
@@ -66,13 +66,13 @@ func (s *shell) clusterInfo(c *cli.Context) error {
 		s.describeLevel(&st)
 		s.printf("%s", plain.Lines(troublesText(&st)))
 		return nil
-	case brief && isOrdinary(&st):
+	case summary && isOrdinary(&st) && !slices.ContainsFunc(st.Findings, health.Finding.IsTrouble):
 		s.summarize(c, &st)
 	default:
-		s.describeStatus(&st)
-		s.printf("%s", plain.Lines(findingsText(unsaid(&st))))
+		s.describeCondition(&st)
+		s.describeDetails(&st)
 	}
-	if !brief {
+	if !summary || c.Bool("all") {
 		s.lastEpochs(c, st)
 	}
 	return nil
@@ -94,8 +94,7 @@ func (s *shell) describeLevel(st *admin.Status) {
 	}
 }
 
-func (s *shell) describeStatus(st *admin.Status) {
-	s.describeCondition(st)
+func (s *shell) describeDetails(st *admin.Status) {
 	for _, n := range st.Maintenance {
 		s.printf("Maintenance: %s\n", n.Text())
 	}
@@ -128,6 +127,7 @@ func (s *shell) describeStatus(st *admin.Status) {
 	if r := st.Rescue; r != nil && r.Count > 0 {
 		s.printf("Cluster rescued at %s\n", r.Last.Local().Format(time.ANSIC))
 	}
+	s.printf("%s", plain.Lines(findingsText(unsaid(st))))
 }
 
 func (s *shell) describeDeleted(d *admin.Deleted) {

@@ -125,7 +125,7 @@ func (s *shell) diskExport(c *cli.Context) error {
 }
 
 func (s *shell) exportOffline(ctx context.Context, x *offlineExport, view *offline.View, o offline.Options) error {
-	name, snap := vdi.SplitName(x.VDI)
+	name, snap := vdi.SplitName(cmdline.ResolveAt(view.Map(), x.VDI))
 	im, err := view.Open(ctx, name, snap, o)
 	if err != nil {
 		return err

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// habits are commands of rbd, ceph, zfs, lvm and qemu-img, with ours for the same task. Each key
-// lists the alternatives for its last word.
+// habits are commands of rbd, ceph, zfs, lvm, kubectl and qemu-img, with ours for the same task.
+// Each key lists the alternatives for its last word.
 var habits = map[string]string{
 	"health":                         "sheep status",
 	"df|usage|free":                  "sheep cluster space",
@@ -16,7 +16,11 @@ var habits = map[string]string{
 	"scrub":                          "sheep cluster check",
 	"iostat|perf|stats":              "sheep vdi top",
 	"ls|du":                          "sheep vdi list",
-	"get":                            "sheep vdi info NAME",
+	"get|inspect|describe":           "sheep vdi info NAME",
+	"get node|nodes":                 "sheep node list",
+	"get vdis|volumes|pv|pvc":        "sheep vdi list",
+	"label|annotate":                 "sheep vdi setattr NAME KEY VALUE",
+	"node inspect|describe":          "sheep node info NODE",
 	"rm|del|destroy":                 "sheep vdi delete NAME",
 	"mv|move":                        "sheep vdi rename NAME NEW",
 	"extend|grow|expand":             "sheep vdi resize NAME +SIZE",

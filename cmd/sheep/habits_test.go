@@ -38,11 +38,11 @@ func TestHabitsOfOtherTools(t *testing.T) {
 		{"vdi snapshot ls vm", "history"},
 		{"vdi snapshot rm vm:one", "delete NAME:TAG"},
 		{"vdi snapshot vm monday", "vm:monday"},
-		{"vdi snapshot vm@monday", "vm:monday"},
+		{"vdi list -o json", "--json"},
 		{"vdi snapshot -c monday vm", "vm1:monday"},
-		{"vdi clone vm@one new", "vm:one"},
-		{"vdi rollback vm@one", "vm:one"},
-		{"vdi rm -f vm@one", "vm:one"},
+		{"vdi list --format json", "--json"},
+		{"get nodes", "node list"},
+		{"vdi inspect vm", "vdi info"},
 		{"vdi create new --size 1G", "unknown option --size; Usage: sheep vdi create NAME SIZE"},
 		{"trash rm vm", "--purge --id"}, // without it, the working VDI would go
 		{"snap protect vm@one", "needs no protection"},
@@ -53,7 +53,7 @@ func TestHabitsOfOtherTools(t *testing.T) {
 		{"backup create vm dir", "backup run"},
 		{"vdi set copies=2 vm", "alter-copy"},
 		{"vdi set vm size=2G", "vdi resize"},
-		{"vdi backup vm@one file", "vm:one"},
+		{"vdi label vm a=b", "setattr"},
 		{"vdi info gone", "sheep vdi undelete"},
 	} {
 		var out strings.Builder

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -76,9 +77,6 @@ func execute(ctx context.Context, app *cli.App, line []string) error {
 		return usagef("%s: %s needs a value%s", name, cmdline.Dashed(l.Pending.Names()[0]), seeHelp(name))
 	}
 	l.JoinSizes()
-	if err := splitSnapshots(l); err != nil {
-		return usagef("%s: %v", name, err)
-	}
 	guide.AddToHelp(app)
 	return app.RunContext(ctx, append(line[:1:1], l.Words()...))
 }
@@ -114,6 +112,12 @@ func (s *shell) prepare(cmd *command) {
 	}
 	action := cmd.Action
 	cmd.Action = func(c *cli.Context) error {
+		c, err := cmd.SplitSnapshots(c, func(name string) string { return s.resolveAt(c, name) })
+		if errors.Is(err, cmdline.ErrTagsDiffer) {
+			return usagef("%s: %v%s", c.Command.HelpName, err, habitOf("snap", c.Args().First()))
+		} else if err != nil {
+			return usagef("%s: %v", c.Command.HelpName, err)
+		}
 		if !cmd.OwnCount && !cmd.Takes(c.NArg()) {
 			return arguments(c, strings.Fields(cmd.ArgsUsage)...)
 		}
@@ -133,6 +137,9 @@ func optionError(c *cli.Context, cmd *command, err error) error {
 	usage := ""
 	if len(cmd.Examples) > 0 && len(cmd.Args) > 0 {
 		usage = fmt.Sprintf("; Usage: %s %s, as in `%s`", name, cmd.ArgsUsage, cmd.Examples[0])
+	}
+	if slices.Contains([]string{"o", "ojson", "output", "format"}, option) && slices.ContainsFunc(cmd.Flags, func(f cli.Flag) bool { return f.Names()[0] == "json" }) {
+		return usagef("%s: unknown option %s; for JSON, use --json%s", name, cmdline.Dashed(option), seeHelp(name))
 	}
 	return usagef("%s: unknown option %s%s", name, cmdline.Dashed(option), cmp.Or(cmdline.SuggestFlag(c.Command, err), usage+seeHelp(name)))
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -22,7 +23,7 @@ func (s *shell) nodeCommand() *command {
 		{Command: cli.Command{Name: "list", Usage: "list the nodes of the cluster", Flags: withAsk(), Action: s.nodeList},
 			Examples: []string{"sheep node list"}},
 		{Command: cli.Command{Name: "info", Usage: "show the nodes' space and scrub results; with --json, all that they report", Flags: withAsk(), Action: s.nodeInfo},
-			Examples: []string{"sheep node info"}},
+			Args: []argument{optional(nodeArg)}, Examples: []string{"sheep node info"}},
 		{Command: cli.Command{Name: "recovery", Usage: "show the progress of automatic rebuilds (after a permanent loss: cluster recover)", Action: s.nodeRecovery,
 			Flags: withAsk(
 				&cli.BoolFlag{Name: "wait", Usage: "first wait until all groups have all their copies and shards in place"})},
@@ -115,7 +116,15 @@ func (s *shell) nodeList(c *cli.Context) error {
 }
 
 func (s *shell) nodeInfo(c *cli.Context) error {
-	return show(s, c, "", (*manage.Client).Nodes, func(nodes []admin.Node) error {
+	chosen := func(m *manage.Client, ctx context.Context) ([]admin.Node, error) {
+		nodes, err := m.Nodes(ctx)
+		if err != nil || c.NArg() == 0 {
+			return nodes, err
+		}
+		id, err := m.FindNode(ctx, c.Args().First())
+		return slices.DeleteFunc(nodes, func(n admin.Node) bool { return n.ID != id }), err
+	}
+	return show(s, c, "", chosen, func(nodes []admin.Node) error {
 		if style(c) == output.Raw {
 			s.spaceLines(nodes)
 			return nil

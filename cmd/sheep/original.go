@@ -45,6 +45,7 @@ func (s *shell) original(root *command) {
 	flags("cluster", "info", verboseFlag)
 	instead(s.originalNodes, "node", "list")
 	instead(s.originalSpace, "node", "info")
+	find("node", "info").Args = nil
 	instead(s.originalRecovery, "node", "recovery")
 	instead(s.originalVDIs, "vdi", "list")
 	oid := &cli.StringFlag{Name: "oid", Aliases: []string{"o"}, Usage: "only for the object with this hexadecimal `ID`"}

@@ -26,7 +26,7 @@ func isOrdinary(st *manage.Status) bool {
 }
 
 // summarize is `sheep status` for a cluster without trouble: eight lines, and then only what needs
-// a person.
+// a person. With --all the details follow, which have more about space and failures.
 func (s *shell) summarize(c *cli.Context, st *manage.Status) {
 	var warnings []health.Finding
 	var notes []string
@@ -43,11 +43,11 @@ func (s *shell) summarize(c *cli.Context, st *manage.Status) {
 			notes = append(notes, note)
 		}
 	}
-	verdict := "healthy"
+	verdict, brief := "healthy", !c.Bool("all")
 	if len(warnings) > 0 {
 		verdict = "the data is healthy, but see the findings below"
 	}
-	if len(notes) > 0 {
+	if brief && len(notes) > 0 {
 		verdict += "; --all explains " + strings.Join(notes, ", ")
 	}
 	m, tenant := s.mapForHints(c), st.Space != nil && st.Space.Tenant != nil
@@ -62,9 +62,9 @@ func (s *shell) summarize(c *cli.Context, st *manage.Status) {
 	if m != nil && !tenant {
 		s.printf("Nodes: %s\n", nodesSummary(m, len(st.Maintenance)))
 	}
-	if tenant {
+	if brief && tenant {
 		s.describeQuota(st.Space)
-	} else if st.Space != nil {
+	} else if brief && st.Space != nil {
 		s.printf("Space: %s\n", spaceSummary(st.Space))
 	}
 	if m != nil {
@@ -73,13 +73,17 @@ func (s *shell) summarize(c *cli.Context, st *manage.Status) {
 	if m != nil && m.ViewerTenant() == "" {
 		s.printf("Traffic: %s\n", s.trafficSummary(c))
 	}
-	if st.Survives != nil && !st.Survives.Node && len(st.Survives.Exceptions) > 0 {
+	if brief && st.Survives != nil && !st.Survives.Node && len(st.Survives.Exceptions) > 0 {
 		s.printf("One more failure could pause guests.\n")
-	} else if st.Survives != nil {
+	} else if brief && st.Survives != nil {
 		s.printf("Survives the loss of: %s\n", st.Survives.Text)
 	}
 	if m != nil {
 		s.printf("Last backup: %s\n", backupSummary(m))
+	}
+	if !brief {
+		s.describeDetails(st)
+		return
 	}
 	s.describeLevel(st)
 	s.printf("%s", plain.Lines(findingsText(warnings)))

@@ -133,7 +133,7 @@ func (s *shell) vdiClone(c *cli.Context) error {
 	r := manage.CreateRequest{Name: c.Args().Get(1), From: name + ":" + snap, FullCopy: c.Bool("copy"), MultiWriter: c.Bool("shared")}
 	switch {
 	case snap == "":
-		return snapshotMissing(name, "sheep vdi clone: Only snapshot VDIs can be cloned: name the snapshot with -s")
+		return usagef("sheep vdi clone: Only snapshot VDIs can be cloned: name the snapshot with -s")
 	case !r.FullCopy && (c.IsSet("encrypt") || cliflags.KeyGiven(c)):
 		return usagef("sheep vdi clone: --encrypt and keys need --copy, because a clone shares the snapshot's blocks and key")
 	}

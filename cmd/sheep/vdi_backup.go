@@ -35,9 +35,7 @@ func (s *shell) vdiBackupCommand() *command {
 func (s *shell) vdiBackup(c *cli.Context) error {
 	name, file := c.Args().Get(0), c.Args().Get(1)
 	snap, from := c.String("snapshot"), c.String("from")
-	if snap == "" && strings.Contains(name, "@") {
-		return snapshotMissing(name, c.Command.HelpName+": choose a snapshot with -s")
-	} else if snap == "" {
+	if snap == "" {
 		return accessOf(c).Direct(usagef("%s: choose a snapshot of %s with -s; %s takes one", c.Command.HelpName, name,
 			backup.Suggest("vdi snapshot", []string{name}, "-s", "TAG")))
 	}

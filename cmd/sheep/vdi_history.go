@@ -72,7 +72,7 @@ func (s *shell) vdiRollback(c *cli.Context) error {
 	case undo:
 		return perform(s, c, "Failed to undo the rollback of VDI "+r.Name, (*manage.Client).UndoRollback, manage.VDIRequest{Name: r.Name})
 	case r.Snapshot == "":
-		return snapshotMissing(r.Name, "sheep vdi rollback: name a snapshot of "+r.Name+" with -s")
+		return usagef("sheep vdi rollback: name a snapshot of %s with -s", r.Name)
 	}
 	return perform(s, c, fmt.Sprintf("Failed to roll back VDI %s to snapshot %s", r.Name, r.Snapshot), (*manage.Client).RollBack, r)
 }

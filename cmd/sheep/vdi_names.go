@@ -19,39 +19,15 @@ import (
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
-const (
-	// argumentBytesMax is more than any NAME:TAG has, also that of a deleted VDI.
-	argumentBytesMax = 1024
-	// hintTimeout bounds a request whose answer only adds to a command's output.
-	hintTimeout = 10 * time.Second
-)
+// hintTimeout bounds a request whose answer only adds to a command's output.
+const hintTimeout = 10 * time.Second
 
-// splitSnapshots turns NAME:TAG into NAME -s TAG, for the commands that have that flag.
-func splitSnapshots(l *cmdline.Line) error {
-	var tags []string
-	_, flagged := l.Values["snapshot"]
-	for i, arg := range l.Args {
-		kind := l.Command.Arg(i).Kind
-		switch name, tag, tagged := strings.Cut(arg, ":"); {
-		case !kind.NamesVDI():
-		case len(arg) > argumentBytesMax:
-			return errors.New("the name is longer than 255 bytes")
-		case kind == cmdline.VDI:
-		case tagged && (name == "" || tag == ""): // an empty variable must not select the VDI itself
-			return fmt.Errorf("'%s' is not NAME:TAG", arg)
-		case tagged && flagged:
-			return fmt.Errorf("%s names a snapshot already: leave out -s", arg)
-		case kind != cmdline.OwnTag:
-			l.Args[i], tags = name, append(tags, tag)
-		}
+// resolveAt reads NAME@TAG. It fetches the whole cluster map only if no VDI has that name.
+func (s *shell) resolveAt(c *cli.Context, name string) string {
+	if _, err := s.find(c, name, ""); s.dog || !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) {
+		return name
 	}
-	switch tags = slices.Compact(tags); {
-	case len(tags) > 1:
-		return errors.New("give each name the same tag" + habitOf("snap", l.Args[0]))
-	case len(tags) == 1 && tags[0] != "":
-		l.Set("snapshot", tags[0])
-	}
-	return nil
+	return cmdline.ResolveAt(s.mapForHints(c), name)
 }
 
 // explainArguments passes an action's error through explainMissing.
@@ -123,9 +99,6 @@ func whereIs(m *state.Map, name, tag string) string {
 			return "; it is in the trash: " + backup.Suggest("vdi undelete", []string{name + ":" + tag}) + " brings it back"
 		}
 	}
-	if disk, snap, ok := strings.Cut(name, "@"); ok && m.Newest(disk) != nil {
-		return "; a snapshot is written as " + state.Quote(disk+":"+snap)
-	}
 	var known []string
 	if m.Newest(name) == nil {
 		for _, v := range manage.Living(m) {
@@ -137,12 +110,4 @@ func whereIs(m *state.Map, name, tag string) string {
 		known = append(known, v.Tag)
 	}
 	return cmdline.SuggestName(known, tag)
-}
-
-// snapshotMissing is the usage error of a command that needs a snapshot of the VDI name.
-func snapshotMissing(name, text string) error {
-	if disk, snap, ok := strings.Cut(name, "@"); ok {
-		text += ", or write " + state.Quote(disk+":"+snap)
-	}
-	return usagef("%s", text)
 }

@@ -86,11 +86,6 @@ func (l *Line) addFlag(known []cli.Flag, word string) {
 	}
 }
 
-// Set adds a flag with its value.
-func (l *Line) Set(name, value string) {
-	l.flags, l.Values[name] = append(l.flags, Dashed(name)+"="+value), value
-}
-
 // Context has the values of the line's flags, so that a completion can share an action's code.
 func (l *Line) Context(ctx context.Context) *cli.Context {
 	var set flag.FlagSet
