@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -136,7 +137,9 @@ func startDev(ctx context.Context, o *devOptions, log *slog.Logger, notes io.Wri
 	for i := range o.nodes {
 		options := o.node(i)
 		n, err := daemon.Start(ctx, options, log.With("on", options.Node.Name))
-		if err != nil {
+		if err != nil && strings.Contains(err.Error(), syscall.EADDRINUSE.Error()) { // memberlist keeps only the text
+			return cluster, fmt.Errorf("%w; choose other ports with --port, --gossip-port and --nbd-port", err)
+		} else if err != nil {
 			return cluster, err
 		}
 		cluster.nodes = append(cluster.nodes, n)

@@ -48,7 +48,7 @@ func (s *shell) originalInfo(c *cli.Context) error {
 		}
 		s.printf("Cluster status: %s\n", text)
 		if c.Bool("verbose") && len(st.Pools) > 0 {
-			s.printf("Cluster store: plain with %d redundancy policy\n", st.DefaultCopies())
+			s.printf("Cluster store: plain with %s redundancy policy\n", cmp.Or(st.DefaultEncoding().Code, strconv.Itoa(st.DefaultCopies())))
 			s.printf("Cluster vnodes strategy: %s\nCluster vnode mode: node\n", vnodesStrategy(s.mapForHints(c)))
 		}
 		if st.Created.IsZero() {
@@ -225,7 +225,7 @@ func (s *shell) originalVDIs(c *cli.Context) error {
 		}
 		for _, r := range rows {
 			if st == output.Raw {
-				s.record(r.Kind, r.Name, r.ID, r.Size, r.Used, r.Shared, r.Created, strings.TrimLeft(r.Vid, "0"), r.Copies, r.Tag, blockSizeShift)
+				s.record(r.Kind, r.Name, r.ID, r.Size, r.Used, r.Shared, r.Created, strings.TrimLeft(r.Vid, "0"), cmp.Or(r.Code, strconv.Itoa(r.Copies)), r.Tag, blockSizeShift)
 				continue
 			}
 			kind := r.Kind
