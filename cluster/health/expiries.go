@@ -3,6 +3,7 @@ package health
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -11,7 +12,8 @@ import (
 const (
 	// expiryWarning leaves time to hand out new credentials.
 	expiryWarning = 30 * 24 * time.Hour
-	// expiredShown is how long a token stays a finding after its end, which may be intended.
+	// expiredShown is how long a token or an issued certificate stays a finding after its end,
+	// which may be intended.
 	expiredShown = 24 * time.Hour
 )
 
@@ -46,7 +48,7 @@ func (v *View) findExpiries() {
 			passed := slices.DeleteFunc(slices.Clone(reminders), func(d time.Duration) bool { return left > d })
 			v.observe(Finding{Key: Key{CredentialsExpire, about}, Text: text, Extent: len(passed), Remedies: Advice(next)})
 		}
-		if left <= 0 && about.Kind != KindToken { // clients are refused
+		if left <= 0 && about.Kind == KindCertificate { // clients are refused
 			v.Find(Key{CredentialsExpire, about}).Severity = Critical
 		}
 	}
@@ -80,6 +82,35 @@ func (v *View) findExpiries() {
 			}
 		}
 	}
+	if v.Stale {
+		return
+	}
+	for _, c := range Issued(v.Map, v.Now.Add(-expiredShown), v.Now.Add(expiryWarning)) {
+		if token := (Subject{Kind: KindToken, Name: c.Token}); c.User == "" {
+			find(Subject{Kind: KindServer, Name: c.Hosts}, "the certificate of the NBD server "+c.Hosts,
+				"if that server is still in use, run `sheep access certificate DIR --server "+state.Quote(c.Hosts)+"` there, with its --tls-dir as DIR", c.Until)
+		} else if v.Find(Key{CredentialsExpire, token}) == nil {
+			find(token, "the certificate of an NBD client", "run `sheep access certificate DIR` again with token "+c.Token, c.Until)
+		}
+	}
+}
+
+// Issued returns the certificates from `sheep access certificate` that end between two times. It
+// leaves out a server's if a later one has all its hosts.
+func Issued(m *state.Map, from, to time.Time) (list []state.Issued) {
+	if m.Trust == nil {
+		return nil
+	}
+	for _, c := range m.Trust.Issued {
+		replaces := func(later state.Issued) bool {
+			lacks := func(host string) bool { return !strings.Contains(","+later.Hosts+",", ","+host+",") }
+			return c.User == "" && later.User == "" && later.Until.After(c.Until) && !slices.ContainsFunc(strings.Split(c.Hosts, ","), lacks)
+		}
+		if c.Until.Before(to) && m.StillValid(c, from) && !slices.ContainsFunc(m.Trust.Issued, replaces) {
+			list = append(list, c)
+		}
+	}
+	return list
 }
 
 // LastToken returns the token with which a user loses its access, if that ever happens.

@@ -28,9 +28,9 @@ func (s Severity) Rank() int {
 
 // Subject is what a finding or an operation is about. The zero value is the whole cluster.
 type Subject struct {
-	Kind SubjectKind  `json:"kind,omitempty" enum:"node,drive,zone,mirror,guest,target,tenant,token,certificate,vdi,source" description:"absent: the whole cluster"`
+	Kind SubjectKind  `json:"kind,omitempty" enum:"node,drive,zone,mirror,guest,target,tenant,token,certificate,vdi,source,server" description:"absent: the whole cluster"`
 	Node state.NodeID `json:"node" description:"the number of a node, or of the node of a drive or a certificate"`
-	Name string       `json:"name,omitempty" description:"a drive's directory, a zone, a mirror set, a guest, a backup target, a tenant, a token's id, a kind of certificate, a VDI, or the source of a restore or an import"`
+	Name string       `json:"name,omitempty" description:"a drive's directory, a zone, a mirror set, a guest, a backup target, a tenant, a token's id, a kind of certificate, a VDI, an NBD server's hosts, or the source of a restore or an import"`
 }
 
 // SubjectKind tells the fields of a Subject that count.
@@ -46,6 +46,7 @@ const (
 	KindTenant SubjectKind = "tenant"
 	KindVDI    SubjectKind = "vdi"
 	KindSource SubjectKind = "source"
+	KindServer SubjectKind = "server"
 
 	KindToken       SubjectKind = "token"
 	KindCertificate SubjectKind = "certificate"

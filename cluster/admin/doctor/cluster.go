@@ -126,6 +126,9 @@ func (e *examiner) certificates() string {
 	if len(ends) == 0 {
 		return "there are none"
 	}
+	for _, c := range health.Issued(e.Map, e.Time, slices.MinFunc(ends, time.Time.Compare)) {
+		ends = append(ends, c.Until)
+	}
 	return "the first expires in " + span(slices.MinFunc(ends, time.Time.Compare).Sub(e.Time).Seconds())
 }
 
