@@ -64,7 +64,7 @@ func (c *conn) openDisk(predecessor string) {
 			return
 		}
 		if c.ctx.Err() == nil && c.mayLog() {
-			next := "see `sheep vdi lock list` and `sheep cluster info`"
+			next := "see `sheep vdi lock list` and `sheep status`"
 			if errors.Is(err, fs.ErrNotExist) {
 				next = "see `sheep vdi list`; after a rollback, restart the guest's QEMU"
 			}
@@ -95,7 +95,7 @@ func (c *conn) closeDisk() {
 		return
 	}
 	if err := c.disk.Close(); err != nil {
-		c.log.Warn("cannot close the disk", "err", err, "next", "see `sheep cluster info`")
+		c.log.Warn("cannot close the disk", "err", err, "next", "see `sheep status`")
 	}
 	<-c.srv.turn
 }

@@ -279,7 +279,7 @@ func (q *queue) fail(r *request, err error) {
 // retryLater holds a request until there is space (V6).
 func (q *queue) retryLater(r *request, err error) {
 	if q.c.mayLog() {
-		go q.c.log.Warn("a request of the guest is waiting", "err", err, "next", "see `sheep cluster info`")
+		go q.c.log.Warn("a request of the guest is waiting", "err", err, "next", "see `sheep status --all`")
 	}
 	if q.full = append(q.full, r); len(q.full) > 1 {
 		return

@@ -163,7 +163,7 @@ func (r *request) finish(err error) {
 		r.answer(proto.StatusOK)
 	default:
 		if c.mayLog() { // not here: the log may block
-			go c.log.Warn("a request of the guest failed", "op", r.Op, "err", err, "next", "see `sheep cluster info`")
+			go c.log.Warn("a request of the guest failed", "op", r.Op, "err", err, "next", "see `sheep status`")
 		}
 		r.answer(proto.StatusIOError)
 	}

@@ -19,7 +19,7 @@ func (s *Server) getHealth(_ http.ResponseWriter, r *http.Request) (any, error) 
 	d := s.monitor.Condition()
 	why := "it was just started"
 	if below(r.Context(), access.Reader) != nil {
-		d, why = nil, "`sheep cluster info` shows the reason"
+		d, why = nil, "`sheep status` shows the reason"
 	}
 	if !s.node.Self().Lease {
 		if d != nil && d.Is.State() != "running" {

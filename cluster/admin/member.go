@@ -15,7 +15,7 @@ func (s *Server) errNoMap() error {
 	if !s.can.Member() {
 		return state.ErrUnformatted
 	}
-	return fmt.Errorf("%w: it is waiting for the other nodes of its cluster; see `sheep cluster info`", manage.ErrStarting)
+	return fmt.Errorf("%w: it is waiting for the other nodes of its cluster; see `sheep status`", manage.ErrStarting)
 }
 
 // refuseFormat refuses to format a member that has no map yet. With a map, the node itself refuses.
@@ -23,5 +23,5 @@ func (s *Server) refuseFormat() error {
 	if s.node.Map().Formatted() || !s.can.Member() {
 		return nil
 	}
-	return refuse(state.ErrFormatted, "this node holds data of a cluster and is waiting for its other nodes; see `sheep cluster info`")
+	return refuse(state.ErrFormatted, "this node holds data of a cluster and is waiting for its other nodes; see `sheep status`")
 }

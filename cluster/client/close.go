@@ -69,7 +69,7 @@ func (s *session) leave(ctx context.Context) error {
 		}
 		if s.deadErr() == nil {
 			c.log.Warn("a VDI was closed, and its final flush is still running", "vdi", s.name, "error", err,
-				"next", "keep this program running, and see `sheep cluster info`")
+				"next", "keep this program running, and see `sheep status`")
 		}
 		return fmt.Errorf("close %s: flush: %w", s.name, err)
 	}
@@ -79,7 +79,7 @@ func (s *session) leave(ctx context.Context) error {
 	}
 	if err := c.waitEnd(id, endTimeout); err != nil {
 		c.log.Warn("a VDI was closed, and its session has not ended yet", "vdi", s.name, "error", err,
-			"next", "see `sheep cluster info`")
+			"next", "see `sheep status`")
 		return fmt.Errorf("close %s: end the session: %w", s.name, err)
 	}
 	s.mu.Lock()

@@ -297,7 +297,7 @@ func (s *session) settle(ctx context.Context, from predecessor) {
 		if ctx.Err() != nil || s.deadErr() != nil {
 			return
 		}
-		s.c.log.Warn("cannot flush a VDI after taking it over", "vdi", s.name, "error", err, "next", "see `sheep cluster info`")
+		s.c.log.Warn("cannot flush a VDI after taking it over", "vdi", s.name, "error", err, "next", "see `sheep status`")
 		wait.Sleep(ctx, renewInterval)
 	}
 	s.mu.Lock()

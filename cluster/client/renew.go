@@ -140,7 +140,7 @@ func (s *session) renew() {
 			b.End()
 			return
 		}
-		c.log.Warn("cannot reopen an expired session", "vdi", s.name, "error", err, "next", "see `sheep cluster info`")
+		c.log.Warn("cannot reopen an expired session", "vdi", s.name, "error", err, "next", "see `sheep status`")
 		wait.Sleep(s.ctx, renewInterval)
 	}
 }

@@ -37,7 +37,7 @@ func (w *Watcher) crossTo(old, m *state.Map) error {
 		return fmt.Errorf("it belongs to cluster %q, not to %s", m.Cluster, old.Cluster)
 	}
 	if m.Continues(old) {
-		w.log.Warn("the cluster was rescued: continuing with the surviving nodes", "cluster", m.Cluster, "next", "see `sheep cluster info`")
+		w.log.Warn("the cluster was rescued: continuing with the surviving nodes", "cluster", m.Cluster, "next", "see `sheep status`")
 		return nil
 	}
 	return leftBehind{fmt.Errorf("the cluster was rescued at %s from a state that lacks what this program has seen (map %d, here %d)",

@@ -64,7 +64,7 @@ func (c *Client) tell(s *session, sess, index uint64) {
 	c.spawn(func() {
 		if err := c.flushAndTell(s, sess, index); err != nil {
 			c.log.Warn("cannot report resent writes to the cluster", "session", sess, "error", err,
-				"next", "if this repeats, see `sheep cluster info`")
+				"next", "if this repeats, see `sheep status`")
 			wait.Sleep(c.ctx, renewInterval)
 		}
 		c.books.mu.Lock()

@@ -37,7 +37,7 @@ func (c *Client) sayWaits(m *state.Map) {
 			w.since = oldest
 		}
 		w.said = now
-		next := "see `sheep cluster info`"
+		next := "see `sheep status`"
 		if err := c.refusal(); err != nil {
 			why, next = err.Error(), afterRefusal
 		}
@@ -188,7 +188,7 @@ func (p *call) whyParked(m *state.Map) string {
 	if p.req.Message != "" {
 		said += ", " + p.req.Message
 	}
-	return fmt.Sprintf("%s, the primary of group %d, is not serving it (%s): it or its replicas may be down or unreachable; see `sheep cluster info`", nameOf(m, p.node), g.ID, said)
+	return fmt.Sprintf("%s, the primary of group %d, is not serving it (%s): it or its replicas may be down or unreachable; see `sheep status`", nameOf(m, p.node), g.ID, said)
 }
 
 // whyUnanswered is what the map and the connections say of a node that owes an answer.
@@ -213,7 +213,7 @@ func (c *Client) whyUnanswered(m *state.Map, node state.NodeID) string {
 	} else if short == 0 {
 		return nameOf(m, node) + " does not answer"
 	}
-	return fmt.Sprintf("writes to %d groups of %s wait until %d copies are in sync (group %d has %d): see `sheep cluster info` for the nodes that are down",
+	return fmt.Sprintf("writes to %d groups of %s wait until %d copies are in sync (group %d has %d): see `sheep status` for the nodes that are down",
 		short, nameOf(m, node), m.Pool(example.ID.Pool()).MinCopies, example.ID, len(example.InSync))
 }
 

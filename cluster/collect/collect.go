@@ -407,7 +407,7 @@ func (c *collector) propose(r *state.Collected) bool {
 	_, _, err := c.rt.Propose(&state.Command{Collected: r}, proposeTimeout)
 	if c.rt.Board.Done(task, stall.For(health.ForTurn, err)); err != nil {
 		c.rt.Log.Warn("cannot report freed VDIs to the cluster", "vdis", 1+len(r.Others), "error", err,
-			"next", "if this repeats, see `sheep cluster info`")
+			"next", "if this repeats, see `sheep status`")
 	}
 	return err == nil
 }

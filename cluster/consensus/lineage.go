@@ -212,6 +212,6 @@ func (c *Consensus) noteFork(from raft.RPCHeader, theirs state.Mark) {
 	}
 	if c.fork.Swap(f) == nil {
 		c.log.Error("another node lacks changes that this node has, as after a restore from old images: this node keeps its data and does not follow",
-			"other", f.Addr, "index", c.Committed().Index, "next", "see `sheep cluster info` on this node")
+			"other", f.Addr, "index", c.Committed().Index, "next", "see `sheep status` on this node")
 	}
 }

@@ -14,7 +14,7 @@ import (
 // other packages.
 
 // SeeStatus refers to the remedies of the status, which were tried.
-const SeeStatus = "`sheep cluster info` shows the remedies"
+const SeeStatus = "`sheep status --all` shows the remedies"
 
 // Advice about drives.
 const (
@@ -98,7 +98,7 @@ func ForUsedMachine(commands []string) string {
 // Advice about the whole cluster.
 const (
 	StartOver       = "to start over, export the VDIs that you need, then stop all nodes and empty their directories, which destroys all data"
-	ForNeededShards = "keep it running until `sheep cluster info` shows no missing shards; " +
+	ForNeededShards = "keep it running until `sheep status --all` shows no missing shards; " +
 		"if it is lost, `sheep cluster recover force` lists the data that is lost with it"
 )
 

@@ -63,7 +63,7 @@ func (e Evidence) Cause() *Cause {
 			"compare `date` on the machines, correct the wrong clock, and restart that node; it is " + here + " here"}
 	case e.Failure == Untrusted && e.Refusal != "":
 		return &Cause{"certificate", "this node's certificate is refused there: " + e.Refusal,
-			"run `sheep cluster info` on " + e.Addr + ", and see the logs of both nodes"}
+			"run `sheep status` on " + e.Addr + ", and see the logs of both nodes"}
 	case e.Failure == Untrusted:
 		return &Cause{"certificate", "the certificate there belongs to no node of this cluster",
 			"check that " + e.Addr + " runs on its own first directory, and that no other node has its address (" + e.Addr + ")"}

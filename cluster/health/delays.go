@@ -86,7 +86,7 @@ type suspect struct {
 func (f *Facts) DelayOf(vdi *state.VDI, l Load, timings map[state.NodeID]Timing, guests float64) Delay {
 	ofTenant := f.Map.ViewerTenant() != ""
 	if i := slices.IndexFunc(f.Waits, func(w Waiting) bool { return w.Disk == vdi.Name }); i >= 0 {
-		d := Delay{"paused", fmt.Sprintf("requests have waited for %d s", f.Waits[i].Seconds), "`sheep cluster info` says what they wait for"}
+		d := Delay{"paused", fmt.Sprintf("requests have waited for %d s", f.Waits[i].Seconds), "`sheep status --all` says what they wait for"}
 		if ofTenant {
 			d.Next = askOperator
 		}

@@ -75,5 +75,5 @@ func endSplit(rescued string) string {
 }
 
 func keepDivergedWrites(node string) string {
-	return "run `sheep cluster info` on " + node + ", which may have writes that this cluster lacks: it names the ways to keep them, or to discard them"
+	return "run `sheep status` on " + node + ", which may have writes that this cluster lacks: it names the ways to keep them, or to discard them"
 }

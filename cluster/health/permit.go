@@ -119,7 +119,7 @@ func (f *Facts) mayGiveUp(drive Subject, groups []group) error {
 	case only > 0:
 		return &Refusal{Text: fmt.Sprintf("%d groups have their only copy on it, or on another lost drive of this node", only) + orForce}
 	case unknown:
-		return &Refusal{"it is not known yet whether encoded data needs its shards: try again when `sheep cluster info` shows no waiting groups", true}
+		return &Refusal{"it is not known yet whether encoded data needs its shards: try again when `sheep status --all` shows no waiting groups", true}
 	}
 	return nil
 }

@@ -103,5 +103,5 @@ func (r FindingRequest) pick(m *state.Map, all []health.Finding) (list []health.
 	case slices.Contains(codes, r.Code):
 		return nil, Refuse(fs.ErrNotExist, "", "the finding %s is about the whole cluster: name no subject", r.Code)
 	}
-	return nil, Refuse(fs.ErrNotExist, "", "there is no finding %.60q now: `sheep cluster info` lists their codes", r.Code)
+	return nil, Refuse(fs.ErrNotExist, "", "there is no finding %.60q now: `sheep status` lists their codes", r.Code)
 }

@@ -66,7 +66,7 @@ func (s *Monitor) say(st manage.Status) {
 		s.cfg.Log.Info("cluster", "status", st.Text)
 		return
 	}
-	s.cfg.Log.Warn("cluster", "status", st.Text, "next", cmp.Or(st.Next, "watch `sheep cluster info`"))
+	s.cfg.Log.Warn("cluster", "status", st.Text, "next", cmp.Or(st.Next, "watch `sheep status`"))
 }
 
 // sayJoined logs one line for each node from the number first on, and returns the next number.

@@ -119,7 +119,7 @@ func (j *joiner) checkWriteCount(self state.NodeID) error {
 		return nil
 	}
 	j.log.Error("this node's directory is an old image: it lacks writes that the node had stored. Its copies are resynced from other nodes, and not served before that",
-		"write count", id.WriteCount, "expected", agreed, "next", "see `sheep cluster info`")
+		"write count", id.WriteCount, "expected", agreed, "next", "see `sheep status`")
 	var drives []string
 	for _, k := range id.Disks {
 		drives = append(drives, k.UUID)

@@ -101,7 +101,7 @@ func (ds *disks) leaveIfNoDisk() {
 	}
 	if err != nil {
 		ds.log.Warn("cannot report the state of this node's drives to the cluster", "err", err,
-			"next", "if this repeats, see `sheep cluster info`")
+			"next", "if this repeats, see `sheep status`")
 		return
 	}
 	ds.none = !works

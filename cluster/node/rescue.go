@@ -68,7 +68,7 @@ func openRescuer(n *Node, d *dir) (*rescuer, error) {
 	}
 	r.applied = openApplied(d, r.log)
 	if r.parked = r.file.Load().pending(); r.parked {
-		r.log.Info("this node stays out of raft and gossip because of a rescue: see `sheep cluster info`")
+		r.log.Info("this node stays out of raft and gossip because of a rescue: see `sheep status`")
 	}
 	return r, nil
 }
@@ -109,7 +109,7 @@ func (r *rescuer) run() {
 		}
 		if err != nil && ctx.Err() == nil && err.Error() != said {
 			said = err.Error()
-			r.log.Error("the rescue cannot continue yet", "err", err, "next", "see `sheep cluster info`")
+			r.log.Error("the rescue cannot continue yet", "err", err, "next", "see `sheep status`")
 		}
 		select {
 		case <-beat.After(pause):
@@ -186,7 +186,7 @@ func (r *rescuer) found(ctx context.Context, plan *rescue.Plan) error {
 		return err
 	}
 	r.log.Warn("starting the rescued cluster", "cluster", m.Cluster, "survivors", plan.Addrs(), "log index", record.End.Index,
-		"committed", record.Sure, "unknown layers", len(record.Layers), "next", "see `sheep cluster info`")
+		"committed", record.Sure, "unknown layers", len(record.Layers), "next", "see `sheep status`")
 	end := state.LogEnd{Term: max(stored.CurrentTerm, stored.Term) + 1, Index: m.Index}
 	return r.switchTo(&raftSwitch{Cluster: m.Cluster, Map: encoded, End: end}, false, plan)
 }
@@ -196,7 +196,7 @@ func (r *rescuer) found(ctx context.Context, plan *rescue.Plan) error {
 func (r *rescuer) switchTo(next *raftSwitch, diverged bool, plan *rescue.Plan) error {
 	err := r.change(func(f *rescueFile) error {
 		if f.Plan != plan || f.Switch != nil {
-			return rescue.Refuse(state.Stale, "the rescue has changed meanwhile: see `sheep cluster info`")
+			return rescue.Refuse(state.Stale, "the rescue has changed meanwhile: see `sheep status`")
 		}
 		f.Pending, f.Switch = rescue.Pending{}, next
 		if next.Back != nil {
@@ -228,11 +228,11 @@ func (r *rescuer) savePlan(cluster string, plan *rescue.Plan) error {
 		case plan == nil || !plan.Has(r.n.UUID()):
 			return rescue.Refuse(state.Invalid, "the plan does not name node %s", r.n.addr)
 		case cluster != r.n.Cluster() || f.Successor != nil || f.Switch != nil:
-			return rescue.Refuse(state.Stale, "node %s has seen another rescue meanwhile: see `sheep cluster info`", r.n.addr)
+			return rescue.Refuse(state.Stale, "node %s has seen another rescue meanwhile: see `sheep status`", r.n.addr)
 		case r.n.Leased():
 			return r.refuseInService()
 		case f.Plan == nil:
-			r.log.Warn("a rescue has begun", "survivors", plan.Addrs(), "next", "see `sheep cluster info`")
+			r.log.Warn("a rescue has begun", "survivors", plan.Addrs(), "next", "see `sheep status`")
 			f.Plan = plan
 		case !f.Plan.Equal(plan):
 			return rescue.Refuse(state.Busy, "node %s takes part in a rescue with %s: wait for it, or run `sheep cluster rescue --cancel`",

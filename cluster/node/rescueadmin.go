@@ -105,7 +105,7 @@ func (r *rescuer) survey(ctx context.Context) (stored *consensus.Stored, reports
 	own := r.n.cons.Committed()
 	forked := func(rep rescue.Report) bool { return own.Conflicts(rep.History()) }
 	if i := slices.IndexFunc(reports, func(rep rescue.Report) bool { return rep.Lease && forked(rep) }); i >= 0 {
-		return nil, nil, rescue.Refuse(state.Wrong, "node %s is in service with another history: `sheep cluster info` on node %s names the steps", reports[i].Addr, r.n.addr)
+		return nil, nil, rescue.Refuse(state.Wrong, "node %s is in service with another history: `sheep status` on node %s names the steps", reports[i].Addr, r.n.addr)
 	}
 	return stored, slices.DeleteFunc(reports, forked), nil
 }
@@ -114,7 +114,7 @@ func (r *rescuer) survey(ctx context.Context) (stored *consensus.Stored, reports
 func (r *rescuer) refuseInService() error {
 	rescued := ""
 	if list := r.n.Map().Rescues; len(list) > 0 {
-		rescued = fmt.Sprintf(". The cluster was rescued at %s: see `sheep cluster info`", list[len(list)-1].Time.Local().Format(time.DateTime))
+		rescued = fmt.Sprintf(". The cluster was rescued at %s: see `sheep status --all`", list[len(list)-1].Time.Local().Format(time.DateTime))
 	}
 	return rescue.Refuse(state.Busy, "the cluster has a quorum: node %s is in service%s", r.n.addr, rescued)
 }
@@ -124,7 +124,7 @@ func (r *rescuer) refuseInService() error {
 func (n *Node) RescueJoin(ctx context.Context) error {
 	r := n.rescuer
 	if split := n.RescueSplit(); n.RescuePending().Successor == nil && (split == nil || split.Successor == nil) {
-		return rescue.Refuse(state.Wrong, "node %s has not met a rescued node, so there is nothing to join: see `sheep cluster info`", n.addr)
+		return rescue.Refuse(state.Wrong, "node %s has not met a rescued node, so there is nothing to join: see `sheep status`", n.addr)
 	}
 	var rep *rescue.Report
 	var record *state.Rescue

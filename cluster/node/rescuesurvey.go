@@ -70,7 +70,7 @@ func (r *rescuer) do(ctx context.Context, q *rescueRequest) (a rescueAnswer, err
 	case q.Op == opReport:
 		a.Report, err = r.report(q)
 	case q.Cluster == "" || q.Cluster != r.n.Cluster():
-		err = rescue.Refuse(state.Stale, "node %s belongs to cluster %q: see `sheep cluster info`", r.n.addr, r.n.Cluster())
+		err = rescue.Refuse(state.Stale, "node %s belongs to cluster %q: see `sheep status`", r.n.addr, r.n.Cluster())
 	case q.Op == opPreview:
 		a.Preview, a.Plan, err = r.preview(ctx, false)
 	case q.Op == opPlan:

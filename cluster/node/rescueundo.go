@@ -79,7 +79,7 @@ func (n *Node) RescueUndo(ctx context.Context, dryRun bool) (rescue.Undo, error)
 // this node can return to.
 func (r *rescuer) findOldCluster(ctx context.Context) (*rescue.Report, *state.Rescue, error) {
 	if len(r.n.Map().Rescues) == 0 {
-		return nil, nil, rescue.Refuse(state.Wrong, "node %s is not part of a rescued cluster, so there is nothing to undo: see `sheep cluster info`", r.n.addr)
+		return nil, nil, rescue.Refuse(state.Wrong, "node %s is not part of a rescued cluster, so there is nothing to undo: see `sheep status`", r.n.addr)
 	}
 	// Nodes that the rescued cluster has removed are asked too.
 	peers := r.peers(r.n.Map())
@@ -92,7 +92,7 @@ func (r *rescuer) findOldCluster(ctx context.Context) (*rescue.Report, *state.Re
 	i := slices.IndexFunc(reports, func(rep rescue.Report) bool { return rep.Lease && r.rescuedFrom(&rep) != nil })
 	if i < 0 {
 		return nil, nil, rescue.Refuse(state.Busy, "no node of the old cluster is in service: start them, or repair the network. "+
-			"If they are superseded, see `sheep cluster info` on one of them")
+			"If they are superseded, see `sheep status` on one of them")
 	}
 	switch old := &reports[i]; {
 	case old.Level == 0:

@@ -169,7 +169,7 @@ func (a *Agent) report(ctx context.Context, r state.Thawed) {
 	if r.Why = state.OneLine(r.Why); r.Stuck {
 		a.Log.Warn("the guest may still be frozen", "why", r.Why, "next", "check the guest, and thaw it by hand")
 	} else if r.Why != "" {
-		a.Log.Warn("a snapshot was not quiesced", "why", r.Why, "next", "see `sheep cluster info`")
+		a.Log.Warn("a snapshot was not quiesced", "why", r.Why, "next", "see `sheep status --all`")
 	}
 	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()

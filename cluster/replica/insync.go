@@ -175,7 +175,7 @@ func (p *proposer) propose(cmd *state.Command) {
 			return
 		}
 		p.e.log.Warn("a change of in-sync sets is still pending", "error", err,
-			"next", "if this repeats, see `sheep cluster info`")
+			"next", "if this repeats, see `sheep status`")
 		wait.Sleep(p.e.ctx, 100*time.Millisecond)
 	}
 }

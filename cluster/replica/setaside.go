@@ -65,7 +65,7 @@ func (l *leading) setAside(ctx context.Context, key objstore.Key, old *olderObje
 		return nil
 	}
 	l.e.log.Error("an older copy has blocks that no replica can read, but they may be outdated; setting them aside", "group", l.id,
-		"object", key.String(), "blocks", count, "dir", here.store.AsideDir(), "next", "see `sheep cluster info`")
+		"object", key.String(), "blocks", count, "dir", here.store.AsideDir(), "next", "see `sheep status --all`")
 	return store(&objstore.UnitVersion{}, old.unwritten(now, blocks))
 }
 

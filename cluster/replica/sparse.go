@@ -72,7 +72,7 @@ func (s *sparse) say(log *slog.Logger, what string, node state.NodeID, group sta
 	if more > 0 {
 		repeats = slog.Int("repeats", more)
 	}
-	log.Warn(what, "node", node, where, repeats, "error", err, "next", "if this repeats, see `sheep cluster info`")
+	log.Warn(what, "node", node, where, repeats, "error", err, "next", "if this repeats, see `sheep status`")
 }
 
 // summed logs one line for each kind of what happens to many groups at once, with their number.
@@ -99,7 +99,7 @@ func (s *summed) say(log *slog.Logger, level slog.Level, what string) {
 		delete(s.groups, what)
 		s.mu.Unlock()
 		if level >= slog.LevelWarn {
-			log = log.With("next", "see `sheep cluster info`")
+			log = log.With("next", "see `sheep status`")
 		}
 		log.Log(context.Background(), level, what, "groups", n)
 	})

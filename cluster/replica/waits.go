@@ -55,7 +55,7 @@ func (e *Engine) sayWaits(said, now time.Time) time.Time {
 	if line == "" {
 		return said
 	}
-	e.log.Warn("a request is waiting", "for", longest.Round(time.Second), "request", line, "next", "see `sheep cluster info`")
+	e.log.Warn("a request is waiting", "for", longest.Round(time.Second), "request", line, "next", "see `sheep status --all`")
 	return now
 }
 

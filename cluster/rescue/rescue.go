@@ -166,7 +166,7 @@ func (s *Survey) check() error {
 	// With the plan on all of them, they have left raft or are about to, and elect nobody.
 	agreed := !slices.ContainsFunc(s.Reports, func(r Report) bool { return !plan.Equal(r.Plan) })
 	if voting > len(s.Voters)/2 && !agreed {
-		return Refuse(state.Busy, "%d of the %d voters answer, which is a quorum: see `sheep cluster info`%s", voting, len(s.Voters), cancel)
+		return Refuse(state.Busy, "%d of the %d voters answer, which is a quorum: see `sheep status`%s", voting, len(s.Voters), cancel)
 	}
 	for _, r := range s.Reports {
 		if r.Plan != nil && !plan.Equal(r.Plan) {

@@ -60,7 +60,7 @@ func serve(ctx context.Context, o *options) error {
 	}
 	ended, flush := s.close()
 	if flush != nil {
-		log.Warn("cannot close the VDI", "err", flush, "next", "see `sheep cluster info`")
+		log.Warn("cannot close the VDI", "err", flush, "next", "see `sheep status`")
 	}
 	return errors.Join(err, ended)
 }

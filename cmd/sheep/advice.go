@@ -12,15 +12,15 @@ var advice = map[manage.Reason]string{
 	manage.NeedsUpgrade: "`sheep cluster upgrade` raises it",
 
 	// VDIs
-	manage.SnapshotAborted: "check `sheep cluster info`, then try again",
+	manage.SnapshotAborted: "check `sheep status`, then try again",
 	manage.PlainCopies:     "`sheep vdi alter-copy` with --compress or -c K:M changes that",
-	manage.CannotEncode:    "check `sheep cluster info`, then try again",
+	manage.CannotEncode:    "check `sheep status`, then try again",
 	manage.NameReused:      "choose another with --as",
 	manage.NotInTrash:      "`sheep vdi list --trash` lists the items",
 	manage.AlsoInTrash:     "delete the existing one without --purge, which can be undone, or destroy that item permanently with --id",
 	manage.SnapshotsRemain: "Run the command with --with-snapshots to delete the snapshots too.",
 	manage.SharesData:      "omit --alone to change them all, or copy a snapshot with `sheep vdi clone NAME -s SNAPSHOT NEW --copy` and change the copy",
-	manage.CopiesStalled:   "`sheep cluster info` shows nodes that are down and drives that are full.",
+	manage.CopiesStalled:   "`sheep status --all` shows nodes that are down and drives that are full.",
 
 	// NVMe exports
 	manage.OtherHost: "revoke that host, or use --also for a live migration or a clustered file system",

@@ -22,7 +22,7 @@ const outcomeTimeout = 15 * time.Second
 func backupRemedy(err error) string {
 	switch {
 	case errors.Is(err, flow.ErrStuck):
-		return "check the target and `sheep cluster info`"
+		return "check the target and `sheep status`"
 	case errors.Is(err, archive.ErrUnmerged):
 		return "free that much space, or move the directory to a larger file system"
 	case errors.Is(err, archive.ErrFull):

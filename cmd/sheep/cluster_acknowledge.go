@@ -23,7 +23,7 @@ func (s *shell) acknowledgeCommand() *command {
 			&cli.StringFlag{Name: "about", DefaultText: "all of that code", Usage: "only the findings about this `SUBJECT`, such as a node or a drive's directory"},
 			&cli.BoolFlag{Name: "undo", Usage: "end the acknowledgement"})},
 		Topic: "Health",
-		Args:  []argument{{Name: "CODE", Help: "the code of a finding, as sheep cluster info shows it", Complete: cmdline.OneOf(findingCodes()...), Repeated: true}},
+		Args:  []argument{{Name: "CODE", Help: "the code of a finding, as sheep status shows it", Complete: cmdline.OneOf(findingCodes()...), Repeated: true}},
 		Examples: []string{"sheep cluster acknowledge node-down copies-missing --for 2d --reason 'a new board is ordered'",
 			"sheep cluster acknowledge drive-slow --about node2 --undo"}}
 }

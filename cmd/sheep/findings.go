@@ -120,7 +120,7 @@ func troublesText(st *manage.Status) string {
 	if len(others) > 0 {
 		also = "Other findings: " + strings.Join(others, ", ") + ". "
 	}
-	return "\nFindings:\n" + b.String() + also + "`sheep cluster info --all` shows everything.\n"
+	return "\nFindings:\n" + b.String() + also + "`sheep status --all` shows everything.\n"
 }
 
 // vdisShown is how many VDIs the short form names.

@@ -84,7 +84,7 @@ func (s *shell) rescue(c *cli.Context, a *admin.Client) error {
 	case rescued && style(c) == output.JSON:
 		return output.Value(s.out, rescueResult{Rescued: true})
 	case rescued:
-		s.inform(c, "The cluster is rescued. `sheep cluster info` shows the next step.\n")
+		s.inform(c, "The cluster is rescued. `sheep status` shows the next step.\n")
 		return nil
 	}
 	switch style(c) {
@@ -121,7 +121,7 @@ func (s *shell) awaitRescue(c *cli.Context, a *admin.Client, from, what string, 
 	s.inform(c, "\nWaiting for %s to restart in the rescued cluster...\n", a.Addr())
 	s.out.Flush()
 	if err := a.AwaitRescue(ctx, from); err != nil && ctx.Err() != nil {
-		return fmt.Errorf("Failed to %s: %w; the nodes keep trying, see `sheep cluster info`", what, err)
+		return fmt.Errorf("Failed to %s: %w; the nodes keep trying, see `sheep status`", what, err)
 	} else if err != nil {
 		return fmt.Errorf("Failed to %s: %w", what, err)
 	}
@@ -150,7 +150,7 @@ func (s *shell) rescueJoin(c *cli.Context, a *admin.Client) error {
 		a.Addr(), by.Time.Local().Format(time.DateTime))
 	if by.Diverged {
 		what = fmt.Sprintf("The cluster was rescued without node %s at %s, and the node has seen changes that the rescued cluster lacks. "+
-			"To keep them, continue with the old cluster (see `sheep cluster info`), or stop the node and save them with `sheep disk export`. "+
+			"To keep them, continue with the old cluster (see `sheep status`), or stop the node and save them with `sheep disk export`. "+
 			"If it joins, its copies will be overwritten: what was written only there IS LOST.",
 			a.Addr(), by.Time.Local().Format(time.DateTime))
 	}

@@ -161,12 +161,12 @@ func (s *shell) rescueRaw(p *rescue.Preview) {
 
 func (s *shell) rescueNextSteps(p *rescue.Preview) {
 	if len(p.Lost)+p.Groups.ReadOnly+p.Groups.Older+p.Groups.Missing == 0 {
-		s.printf("The cluster is rescued. `sheep cluster info` shows its state.\n")
+		s.printf("The cluster is rescued. `sheep status` shows its state.\n")
 		return
 	}
 	s.printf("The cluster is rescued. Next steps:\n")
 	if len(p.Lost) > 0 {
-		s.printf("- Bring back the lost nodes if you can, and keep their drives. `sheep cluster info` on such a node names its next step.\n")
+		s.printf("- Bring back the lost nodes if you can, and keep their drives. `sheep status` on such a node names its next step.\n")
 	}
 	if p.Groups.ReadOnly > 0 {
 		s.printf("- Writes wait until more nodes have joined. `sheep cluster set min-copies 1` allows them now, and one failed drive can lose them.\n")

@@ -28,7 +28,7 @@ var settingWords = map[string]string{
 
 // settingsHelp is what `cluster set -h` says of keys and values.
 func settingsHelp() string {
-	text := "A setting takes effect at once on all nodes, and survives restarts. The value \"default\" resets it. `sheep cluster info --json` shows all settings.\n"
+	text := "A setting takes effect at once on all nodes, and survives restarts. The value \"default\" resets it. `sheep status --json` shows all settings.\n"
 	for _, key := range state.SettingKeys {
 		text += fmt.Sprintf("\n%s: %s", key, settingWords[key])
 	}

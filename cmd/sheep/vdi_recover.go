@@ -29,7 +29,7 @@ func (s *shell) vdiRecover(c *cli.Context) error {
 		return failed(err)
 	}
 	if _, err := os.ReadDir(dir); err != nil {
-		return failed(fmt.Errorf("%w; run this as root on the machine that `sheep cluster info` names", err))
+		return failed(fmt.Errorf("%w; run this as root on the machine that `sheep status --all` names", err))
 	}
 	if err := s.confirm(c, "This replaces the unreadable blocks of "+name+" with those of an older copy, which may be outdated."); err != nil {
 		return err

@@ -171,7 +171,7 @@ func (s *shell) alterCopy(original bool) cli.ActionFunc {
 		if err != nil || c.Bool("no-wait") {
 			return err
 		}
-		const continues = "the change of copies continues, and `sheep cluster info` shows its progress"
+		const continues = "the change of copies continues, and `sheep status --all` shows its progress"
 		v, err := call(s, c, "", (*manage.Client).AwaitCopies, manage.VDIRequest{Name: name})
 		switch {
 		case c.Context.Err() != nil:

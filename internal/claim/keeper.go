@@ -358,7 +358,7 @@ func (k *Keeper) tend(c *claim) {
 		changed, poll := k.changed, doubt || c.absent()
 		k.mu.Unlock()
 		if err := closeHold(hold); err != nil {
-			k.cfg.Logger.Warn("cannot close the VDI of a guest that has ended", "err", err, "next", "see `sheep cluster info`")
+			k.cfg.Logger.Warn("cannot close the VDI of a guest that has ended", "err", err, "next", "see `sheep status`")
 		}
 		var later <-chan time.Time
 		if poll {

@@ -47,7 +47,7 @@ func (k *Keeper) resume(c *claim) {
 		if k.failed(c, err) {
 			return
 		}
-		next := "see `sheep cluster info` and `sheep vdi lock list`"
+		next := "see `sheep status` and `sheep vdi lock list`"
 		if refused(err) {
 			pause, next = refusedPause, "give this server the right, token or key that it lacks, or stop the guest"
 		}

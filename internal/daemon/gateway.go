@@ -122,7 +122,7 @@ func (g *gateway) close(ctx context.Context) {
 		}()
 	}
 	if err := g.claims.Close(ctx); err != nil && ctx.Err() == nil {
-		g.log.Warn("cannot close the VDIs of this node's guests", "err", err, "next", "see `sheep cluster info`")
+		g.log.Warn("cannot close the VDIs of this node's guests", "err", err, "next", "see `sheep status`")
 	}
 	if g.store != nil {
 		g.store.Close()

@@ -56,7 +56,7 @@ func (s *step) find(d disk) (m *state.Map, v *state.VDI, err error) {
 	case err == nil:
 		v, err = manage.Lookup(m, name, "")
 	case !errors.Is(err, fs.ErrPermission):
-		err = outage{fmt.Errorf("the Sheepdog cluster does not serve (%v): see sheep cluster info", err)}
+		err = outage{fmt.Errorf("the Sheepdog cluster does not serve (%v): see sheep status", err)}
 	}
 	return m, v, err
 }

@@ -108,7 +108,7 @@ func (a *Attachment) join(ctx context.Context) error {
 			return err
 		}
 		a.cfg.Logger.Warn("the device is waiting for its VDI", "device", DeviceName(a.index), "err", err,
-			"next", "see `sheep cluster info`")
+			"next", "see `sheep status`")
 		if wait.Sleep(ctx, delay) != nil {
 			return fmt.Errorf("serve %s: %w", DeviceName(a.index), err)
 		}

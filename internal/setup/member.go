@@ -61,7 +61,7 @@ func (p *Plan) checkDrivesServe() error {
 	}
 	for _, d := range p.Drives {
 		if slices.ContainsFunc(id.Disks, func(k nodedir.Disk) bool { return k.UUID == d.holds.store && k.State == nodedir.DiskFailed }) {
-			return finalError{fmt.Errorf("the drive %s has failed: `sheep cluster info` has the next step", d.Path)}
+			return finalError{fmt.Errorf("the drive %s has failed: `sheep status --all` has the next step", d.Path)}
 		}
 	}
 	if dirs := absentDrives(&id, p.Drives); len(dirs) > 0 {
@@ -84,7 +84,7 @@ func absentDrives(node *nodedir.Identity, named []*Drive) (dirs []string) {
 }
 
 func lacksDrive(dir string) string {
-	return "the node lacks the drive that it had at " + dir + ": name that one with --drive too. If it is lost, `sheep cluster info` has the next step"
+	return "the node lacks the drive that it had at " + dir + ": name that one with --drive too. If it is lost, `sheep status --all` has the next step"
 }
 
 // checkCopies refuses a --copies that the cluster contradicts. Setup itself lowers 3 for a pair.

@@ -198,7 +198,7 @@ func (p *Plan) withoutQuorum(ctx context.Context, why error) (Result, error) {
 	case slices.ContainsFunc(p.Drives, func(d *Drive) bool { return d.Dir != dataDir && !hasDrive(p.found.node, d) }):
 		return Result{}, fmt.Errorf("a drive cannot be added while the cluster has no quorum: %w", why)
 	}
-	return Result{Waits: fmt.Sprintf("The node runs, and waits for the other nodes of %s: see sheep cluster info. "+
+	return Result{Waits: fmt.Sprintf("The node runs, and waits for the other nodes of %s: see sheep status. "+
 		"No new cluster was created. Start those nodes, unless that cluster is no longer wanted. %s", p.found.describeCluster(), health.ForUsedMachine(p.startOverCommands()))}, nil
 }
 

@@ -11,7 +11,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Some guests are paused"
-          description: "Run `sheep cluster info`. It names the cause and the next step."
+          description: "Run `sheep status`. It names the cause and the next step."
 
       - alert: HistoriesDiffer
         expr: >-
@@ -21,7 +21,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has changes that other nodes lack"
-          description: "Guests may see old data. Run `sheep cluster info` there before you remove or empty anything."
+          description: "Guests may see old data. Run `sheep status` there before you remove or empty anything."
 
       - alert: CriticalFinding
         expr: max by (job, code, subject, subject_name) (sheepdog_finding{severity="critical",code!~"no-quorum|rescuing|cut-off|data-lost|data-away|too-few-copies|requests-wait|forked|split|drive-full|data-damaged|mirror-diverged"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
@@ -29,7 +29,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Finding {{ $labels.code }} for {{ or $labels.subject_name $labels.subject `the cluster` }}"
-          description: "`sheep cluster info` has the remedies."
+          description: "`sheep status --all` has the remedies."
 
       - alert: NoNodeAnswers
         expr: max by (job) (up{job="sheepdog"}) == 0
@@ -80,7 +80,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The metadata of {{ $labels.instance }} is damaged, or its cluster map differs"
-          description: "Run `sheep cluster info`. It names the problem and the next step."
+          description: "Run `sheep status`. It names the problem and the next step."
 
       - alert: MetadataRepaired
         expr: max by (job, subject, subject_name) (sheepdog_finding{code="metadata-repaired"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
@@ -156,7 +156,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The loss of one {{ $labels.loss }} could pause guests"
-          description: "`sheep cluster info` names the exception and the remedy."
+          description: "`sheep status --all` names the exception and the remedy."
 
       - alert: DiskSlow
         expr: >-
@@ -174,7 +174,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Some data has too few copies"
-          description: "Run `sheep cluster info`. Start the nodes that it names, or add a node."
+          description: "Run `sheep status`. Start the nodes that it names, or add a node."
 
       - alert: ShardsMissing
         expr: >-
@@ -185,7 +185,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Nodes in service lack shards of encoded data"
-          description: "`sheep cluster info` says why the rebuild does not proceed."
+          description: "`sheep status --all` says why the rebuild does not proceed."
 
       - alert: EncodedDataUnreadable
         expr: >-
@@ -196,7 +196,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Some encoded data has too few shards to be read"
-          description: "Start the nodes that `sheep cluster info` names. Restore what was given up."
+          description: "Start the nodes that `sheep status` names. Restore what was given up."
 
       - alert: ResyncStuck
         expr: max by (job, subject, subject_name) (sheepdog_finding{code=~"job-stalled|stalled-unexplained|no-space-to-copy"} unless ignoring (own) sheepdog_finding_acknowledged) == 1
@@ -204,7 +204,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A resync or another background job makes no progress"
-          description: "`sheep cluster info` says what it waits for."
+          description: "`sheep status --all` says what it waits for."
 
       - alert: RequestsFail
         expr: sum by (job, vdi) (increase(sheepdog_vdi_request_errors_total[10m])) > 0
@@ -269,7 +269,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Finding {{ $labels.code }} for {{ or $labels.subject_name $labels.subject `the cluster` }}"
-          description: "`sheep cluster info` has the remedies."
+          description: "`sheep status --all` has the remedies."
 
       - alert: BlocksRot
         expr: increase(sheepdog_scrub_bad_total[1d]) > 0
@@ -284,4 +284,4 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "A client keeps the space of a deleted snapshot"
-          description: "`sheep cluster info` names the client. Stop it."
+          description: "`sheep status --all` names the client. Stop it."

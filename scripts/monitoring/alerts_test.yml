@@ -15,7 +15,7 @@ tests:
           - exp_labels: {severity: critical, job: sheepdog}
             exp_annotations:
               summary: "Some guests are paused"
-              description: "Run `sheep cluster info`. It names the cause and the next step."
+              description: "Run `sheep status`. It names the cause and the next step."
 
   - interval: 1m
     input_series:
@@ -28,7 +28,7 @@ tests:
           - exp_labels: {severity: critical, job: sheepdog, instance: "a:7000"}
             exp_annotations:
               summary: "a:7000 has changes that other nodes lack"
-              description: "Guests may see old data. Run `sheep cluster info` there before you remove or empty anything."
+              description: "Guests may see old data. Run `sheep status` there before you remove or empty anything."
 
   - interval: 1m
     input_series:
@@ -95,7 +95,7 @@ tests:
           - exp_labels: {severity: warning, job: sheepdog, loss: zone}
             exp_annotations:
               summary: "The loss of one zone could pause guests"
-              description: "`sheep cluster info` names the exception and the remedy."
+              description: "`sheep status --all` names the exception and the remedy."
 
   - interval: 1m
     input_series:
@@ -214,7 +214,7 @@ tests:
           - exp_labels: {severity: warning, job: sheepdog}
             exp_annotations:
               summary: "Some data has too few copies"
-              description: "Run `sheep cluster info`. Start the nodes that it names, or add a node."
+              description: "Run `sheep status`. Start the nodes that it names, or add a node."
 
   - interval: 1m
     input_series:
@@ -227,7 +227,7 @@ tests:
           - exp_labels: {severity: warning, job: sheepdog, subject: node 2}
             exp_annotations:
               summary: "A resync or another background job makes no progress"
-              description: "`sheep cluster info` says what it waits for."
+              description: "`sheep status --all` says what it waits for."
 
   - interval: 1m
     input_series:
@@ -279,7 +279,7 @@ tests:
           - exp_labels: {severity: info, job: sheepdog}
             exp_annotations:
               summary: "A client keeps the space of a deleted snapshot"
-              description: "`sheep cluster info` names the client. Stop it."
+              description: "`sheep status --all` names the client. Stop it."
 
   - interval: 1m
     input_series:
@@ -293,7 +293,7 @@ tests:
           - exp_labels: {severity: critical, job: sheepdog, instance: "a:7000"}
             exp_annotations:
               summary: "The metadata of a:7000 is damaged, or its cluster map differs"
-              description: "Run `sheep cluster info`. It names the problem and the next step."
+              description: "Run `sheep status`. It names the problem and the next step."
       - {alertname: MetadataRepaired, eval_time: 9m, exp_alerts: []}
       - alertname: MetadataRepaired
         eval_time: 10m
@@ -362,7 +362,7 @@ tests:
           - exp_labels: {severity: warning, job: sheepdog}
             exp_annotations:
               summary: "Nodes in service lack shards of encoded data"
-              description: "`sheep cluster info` says why the rebuild does not proceed."
+              description: "`sheep status --all` says why the rebuild does not proceed."
       - {alertname: EncodedDataUnreadable, eval_time: 20m, exp_alerts: []}
       - alertname: EncodedDataUnreadable
         eval_time: 21m
@@ -370,7 +370,7 @@ tests:
           - exp_labels: {severity: critical, job: sheepdog, state: lost}
             exp_annotations:
               summary: "Some encoded data has too few shards to be read"
-              description: "Start the nodes that `sheep cluster info` names. Restore what was given up."
+              description: "Start the nodes that `sheep status` names. Restore what was given up."
 
   - interval: 1m
     input_series:
@@ -386,7 +386,7 @@ tests:
           - exp_labels: {severity: critical, job: sheepdog, code: superseded}
             exp_annotations:
               summary: "Finding superseded for the cluster"
-              description: "`sheep cluster info` has the remedies."
+              description: "`sheep status --all` has the remedies."
       - {alertname: WarningFinding, eval_time: 24m, exp_alerts: []}
       - alertname: WarningFinding
         eval_time: 25m
@@ -394,7 +394,7 @@ tests:
           - exp_labels: {severity: warning, job: sheepdog, code: drain-blocked, subject: node 2}
             exp_annotations:
               summary: "Finding drain-blocked for node 2"
-              description: "`sheep cluster info` has the remedies."
+              description: "`sheep status --all` has the remedies."
 
   # Acknowledged until minute 20.
   - interval: 1m
@@ -465,4 +465,4 @@ tests:
           - exp_labels: {severity: warning, job: sheepdog, code: clock-wrong, subject: node 0, subject_name: node3}
             exp_annotations:
               summary: "Finding clock-wrong for node3"
-              description: "`sheep cluster info` has the remedies."
+              description: "`sheep status --all` has the remedies."

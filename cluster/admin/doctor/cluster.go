@@ -42,7 +42,7 @@ func (e *examiner) report(f health.Finding) {
 			}
 		}
 	}
-	e.found(severities[f.Severity], cmp.Or(strings.Join(steps, "; or "), "watch `sheep cluster info`"), "%s", f.Text)
+	e.found(severities[f.Severity], cmp.Or(strings.Join(steps, "; or "), "watch `sheep status`"), "%s", f.Text)
 }
 
 func (e *examiner) status() string {
