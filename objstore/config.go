@@ -72,8 +72,8 @@ type Config struct {
 	// ScrubPeriod is the time from the start of one round of the scrub to the start of the next,
 	// across restarts (0 or negative: rounds follow each other).
 	ScrubPeriod time.Duration
-	// OnBad is told of each bad block that the scrub finds, from its
-	// goroutine, so that the block can be repaired from another replica.
+	// OnBad is told of each bad block that the scrub finds, and of each missing file, so that it
+	// can be repaired from another replica. Two goroutines call it.
 	OnBad func(*BlockError)
 	// OnOpening is told every second what Open is doing and how far it is, in words. It is
 	// called from another goroutine, and never after Open has returned.

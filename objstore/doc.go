@@ -81,6 +81,7 @@
 //	behindLoop      1, Open until the disk ends, as the next four: starts write-back of large writes
 //	checkpointer    1: checkpoints, the reserve
 //	segmentLoop     1: makes segments before they are needed
+//	listLoop        1: finds the objects that lack their files
 //	scrubLoop       1: reads everything, slowly
 //	reclaimLoop     1: gives scattered free slots back to the file system, slowly
 //	read queues     1, and 2 for each queue, from the first burst of cold reads until the disk ends

@@ -29,7 +29,6 @@ type Group struct {
 
 	flushed      Number // flushed.go
 	flushedWaits bool   // it is among the store's flushedGroups
-	lacksFiles   bool   // doubt.go
 	former       *Group // former.go
 
 	miscounted bool // usage still has what a damaged object had that was copied again

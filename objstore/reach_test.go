@@ -136,29 +136,7 @@ func FuzzFormer(f *testing.F) {
 	})
 }
 
-func TestManyFilesMissFromOneFolder(t *testing.T) {
-	for _, harmed := range []GroupID{1, 2} {
-		sim, _, s := simStore(t, nil)
-		s.SetLevel(reachLevel)
-		for i := range uint32(2 * missingMany) {
-			stage(t, s.Group(GroupID(1+i%2)), Entry{Kind: KindWrite, Key: MakeKey(1, i), Vid: 1, Gen: 1, Data: fill(1, 1)})
-		}
-		if err := s.Checkpoint(); err != nil {
-			t.Fatal(err)
-		}
-		folder := s.groupDir(harmed)
-		names, err := sim.ReadDir(folder)
-		for _, name := range names {
-			err = errors.Join(err, sim.Remove(filepath.Join(folder, name)))
-		}
-		if err != nil || !s.missesMany(folder) {
-			t.Errorf("the %d files of group %d are not missed: %v", len(names), harmed, err)
-		}
-	}
-}
-
-// The files are in a folder that the sample of a start does not reach.
-func TestRule35MissingFilesStayInDoubtUntilTheyAreBack(t *testing.T) {
+func TestRule35ListingFindsMissingFiles(t *testing.T) {
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -174,20 +152,26 @@ func TestRule35MissingFilesStayInDoubtUntilTheyAreBack(t *testing.T) {
 		stage(t, s.Group(GroupID(1+i%2)), Entry{Kind: KindWrite, Key: MakeKey(1, i), Vid: 1, Gen: 1, Data: fill(uint64(i), 1)})
 	}
 	folder := s.groupDir(2)
-	must(errors.Join(s.Checkpoint(), s.Close(), os.Rename(folder, aside), os.Mkdir(folder, 0o700)))
+	must(errors.Join(s.Checkpoint(), s.Close()))
 
 	s = reopen(t, cfg)
-	if s.Group(2).Layers(MakeKey(1, 1)); s.Err() == nil {
-		t.Fatal("the drive has not failed")
+	must(errors.Join(os.Rename(folder, aside), os.Mkdir(folder, 0o700)))
+	if s.Group(2).Layers(MakeKey(1, 1)); afterListing(s).Err() == nil {
+		t.Fatal("the drive has not failed, although many files went while it was in use")
 	}
 	s.Close()
-	if s = reopen(t, cfg); !s.Group(2).InDoubt() || s.Group(1).InDoubt() {
-		t.Fatal("only group 2 should be in doubt")
+	if s = reopen(t, cfg); !s.Group(2).Damaged() || s.Group(1).Damaged() || !s.MissesMany() || s.InDoubt() {
+		t.Fatal("group 2 should be damaged, and nothing else")
 	}
 	stage(t, s.Group(1), Entry{Kind: KindWrite, Key: MakeKey(1, 0), Vid: 1, Gen: 1, Data: fill(9, 1)})
 	s.checkpoints.rotten.Store(true) // the catalog is written anew
 	must(errors.Join(s.Checkpoint(), s.Close(), os.Remove(folder), os.Rename(aside, folder)))
-	if s = reopen(t, cfg); s.InDoubt() || s.Group(2).Damaged() {
-		t.Errorf("with the files back: in doubt %v, damaged %v", s.InDoubt(), s.Group(2).Damaged())
+	if s = reopen(t, cfg); s.Group(2).Damaged() {
+		t.Error("the group is damaged with its files back")
+	}
+	last := MakeKey(1, 4*missingMany-1)
+	must(errors.Join(s.Close(), os.Remove(filepath.Join(folder, last.String()))))
+	if s = reopen(t, cfg); !s.Group(2).ObjectDamaged(last) || s.MissesMany() {
+		t.Error("a single file is not missed")
 	}
 }

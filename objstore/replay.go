@@ -96,9 +96,6 @@ func (s *Store) replay(segs []*oldSegment) error {
 		return err
 	}
 	s.opening.begin("checking its files")
-	if err := s.doubtIfFilesMiss(); err != nil {
-		return err
-	}
 	if r.mayKeep(segs) {
 		return s.keepJournal(r, segs)
 	}

@@ -318,7 +318,7 @@ func (s *Store) noteScrub() error {
 // what a crash left between a checkpoint and the removal it decided on. gone
 // says that a checkpoint took the whole group out of the catalog.
 func (s *Store) removeOrphans(id GroupID, gone bool) {
-	if !gone && s.InDoubt() { // the catalog may lack their objects
+	if _, swept := s.doubt.swept.Load(id); !gone && !swept && s.InDoubt() { // the catalog may lack their objects
 		return
 	}
 	names, err := s.fs.ReadDir(s.groupDir(id))
@@ -358,15 +358,22 @@ func (s *Store) isOrphan(id GroupID, key Key, gone bool) bool {
 
 // removeLostGroups removes what a crash left of groups that are not there.
 func (s *Store) removeLostGroups() {
-	names, err := s.fs.ReadDir(filepath.Join(s.cfg.Dir, "obj"))
-	if err != nil {
-		return
-	}
-	for _, n := range names {
-		if v, err := strconv.ParseUint(n, 16, 32); err == nil && len(n) == 8 && s.groupIfAny(GroupID(v)) == nil {
-			s.removeOrphans(GroupID(v), false)
+	for _, id := range s.groupFolders() {
+		if s.groupIfAny(id) == nil {
+			s.removeOrphans(id, false)
 		}
 	}
+}
+
+// groupFolders lists the groups that have a folder. After an error it lists none.
+func (s *Store) groupFolders() (ids []GroupID) {
+	names, _ := s.fs.ReadDir(filepath.Join(s.cfg.Dir, "obj"))
+	for _, n := range names {
+		if v, err := strconv.ParseUint(n, 16, 32); err == nil && len(n) == 8 {
+			ids = append(ids, GroupID(v))
+		}
+	}
+	return ids
 }
 
 // alignedBuffer is what O_DIRECT asks for.

@@ -1,6 +1,9 @@
 package objstore
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"slices"
+)
 
 // A table notes when each of its blocks was written (rule 34). That tells whether another copy of
 // the group has the current version of a block that cannot be read here. Checksums cannot tell: all
@@ -72,6 +75,9 @@ type Ages struct {
 	// Sources has the layer in which each block was written.
 	Sources [BlocksPerObject]Source
 }
+
+// Slack is how much the values of Written may have been rounded up.
+func (a *Ages) Slack() uint64 { return max(slices.Max(a.Written[:]), a.Merged) / (stampMax / 2) }
 
 // Ages describes one layer of an object. It returns nil and no error if there is no such layer.
 func (g *Group) Ages(key Key, vid Vid) (*Ages, error) {

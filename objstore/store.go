@@ -43,6 +43,7 @@ type Store struct {
 	values      values
 	reach       reachFile
 	doubt       doubt
+	listing     listing
 	flushed     flushedGroups
 	scrub       scrubber
 	shards      *shard.Dir
@@ -183,6 +184,7 @@ func Open(cfg Config) (*Store, error) {
 	go s.reclaimLoop()
 	s.wg.Go(s.tidyLoop)
 	s.wg.Go(s.reachLoop)
+	s.wg.Go(s.listLoop)
 	s.wg.Go(s.deferredLoop)
 	return s, nil
 }
@@ -224,6 +226,7 @@ func newStore(cfg Config, id Identity) *Store {
 	s.checkpoints = newCheckpointer(s)
 	s.reach.wake, s.reach.noting, s.reach.saving = make(chan struct{}, 1), newIOMutex(), newIOMutex()
 	s.deferrals.wake, s.deferrals.loading = make(chan struct{}, 1), newIOMutex()
+	s.listing.wake = make(chan struct{}, 1)
 	s.scrub.wake = make(chan struct{}, 1)
 	s.tidy.reordered = map[*object]time.Time{}
 	s.reclaim.wake = make(chan struct{}, 1)

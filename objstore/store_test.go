@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
 	"github.com/sheepdog-go/sheepdog/tests/tier"
@@ -45,6 +46,14 @@ func reopen(t testing.TB, cfg Config) *Store {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { s.Close() })
+	return afterListing(s)
+}
+
+// afterListing waits until the store has looked for its files, or has failed.
+func afterListing(s *Store) *Store {
+	for !s.Listed() && s.Err() == nil {
+		time.Sleep(10 * time.Microsecond)
+	}
 	return s
 }
 

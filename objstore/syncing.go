@@ -51,7 +51,6 @@ func (g *Group) synced(last Number) {
 		last = g.last
 	}
 	g.syncing, g.anyNext, g.last = false, false, last
-	g.lacksFiles = false
 	if len(g.terms) > 0 && g.terms[0] == (Number{}) {
 		g.terms = g.terms[1:]
 	}

@@ -39,9 +39,7 @@ func (w *watch) judge(c diskCall, name string, err error, try int) (again bool, 
 		if s.isGone() {
 			return false, s.disk.fail("open "+name, errGone)
 		}
-		if _, isObject := keyOfFile(filepath.Base(name)); isObject && s.missesMany(filepath.Dir(name)) {
-			return false, s.disk.fail("open "+name, errManyMissing)
-		}
+		s.listing.notFound(name)
 	case (c == callRead || c == callOpen || c == callReadDir || c == callSize) && (vfs.DriveError(err) || vfs.Timeout(err)):
 		if s.readsNothing() {
 			return false, s.disk.fail(callNames[c]+" "+name, err)

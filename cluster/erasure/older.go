@@ -129,7 +129,7 @@ func spareForDisputes(now replica.State, name stripe.Name) (waits error) {
 		return n.Unchecked != nil && time.Since(n.Unchecked.Since).Abs() < disputeTime
 	}
 	switch {
-	case slices.ContainsFunc(now.Group.Old, knewIt):
+	case slices.ContainsFunc(now.Group.Old, knewIt), len(now.Group.Disputed) > 0:
 		return errSweepWaits
 	case slices.ContainsFunc(now.Map.Nodes, checks):
 		return stall.For(health.ForTurn, errors.New("a node that has returned is checking its copies"))

@@ -25,6 +25,8 @@ type View struct {
 
 	trials sync.Map // see View.settled
 
+	lostLayers layerLosses // of the narrowed disputes
+
 	groups []group
 	pools  map[uint16][]VDIHealth // of each group, by its index
 	worst  map[uint16]VDIHealth   // of each pool

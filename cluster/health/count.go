@@ -18,6 +18,9 @@ type group struct {
 	holders []state.NodeID // of shards, in service
 	needed  int            // holders that it takes to decode
 
+	// Of copies, those that have lost objects, and those that are not known to have all.
+	incomplete, unproven []state.NodeID
+
 	// unlisted says that nothing current is known of its shards (H2).
 	unlisted bool
 	// guests says that it belongs to a pool that more than the trash uses.
@@ -28,6 +31,7 @@ type group struct {
 func (f *Facts) count() []group {
 	m := f.Map
 	led, lacks, changing := map[state.GroupID]Led{}, map[state.NodeID]map[state.GroupID]bool{}, map[state.NodeID]bool{}
+	incomplete, listing := map[state.NodeID]map[state.GroupID]bool{}, map[state.NodeID]bool{}
 	for id := range f.Reports {
 		r := f.report(id)
 		if r == nil {
@@ -36,6 +40,7 @@ func (f *Facts) count() []group {
 		for _, l := range r.Led {
 			led[l.Group] = l
 		}
+		incomplete[id], listing[id] = setOf(r.Incomplete), r.Listing
 		lacks[id], changing[id] = setOf(r.Lacks), lostDriveIsNews(m.Node(id), r)
 	}
 	used := guestPools(m)
@@ -49,6 +54,14 @@ func (f *Facts) count() []group {
 				c.lacking = append(c.lacking, b.Node)
 			default:
 				c.copies = append(c.copies, b.Node)
+			}
+		}
+		for _, id := range c.copies {
+			if incomplete[id][g.ID] {
+				c.incomplete = append(c.incomplete, id)
+			}
+			if incomplete[id][g.ID] || listing[id] {
+				c.unproven = append(c.unproven, id)
 			}
 		}
 		for _, id := range g.Holders {
@@ -117,7 +130,7 @@ func (g *group) standing() standing {
 		return undecodable
 	case len(g.copies) < g.pool.MinCopies:
 		return stalled
-	case len(g.copies) < g.pool.Copies:
+	case len(g.copies) < g.pool.Copies, len(g.incomplete) > 0 && len(g.copies) > 1:
 		return degraded
 	case len(g.holders) < len(g.Holders):
 		return fewerShards
@@ -139,14 +152,14 @@ func (g *group) involves(is func(state.NodeID) bool) bool {
 // without returns what guests would notice of this group if the nodes for which gone is true were
 // lost. It does not look at g.unlisted.
 func (g *group) without(gone func(state.NodeID) bool) (impact state.Impact) {
-	copies := 0
+	copies, complete := 0, false
 	for _, id := range g.copies {
 		if !gone(id) {
-			copies++
+			copies, complete = copies+1, complete || !slices.Contains(g.incomplete, id)
 		}
 	}
 	switch {
-	case copies == 0:
+	case copies == 0, !complete && copies < len(g.copies):
 		impact.Unreadable = 1
 	case copies < g.pool.MinCopies:
 		impact.Unwritable = 1

@@ -120,6 +120,13 @@ func (v *View) findMissing(fewCopies, fewHolders []state.GroupID) {
 	default:
 		return
 	}
+	var incomplete []state.NodeID
+	for i := range v.groups {
+		incomplete = append(incomplete, v.groups[i].incomplete...)
+	}
+	if len(incomplete) > 0 {
+		text += "; files of objects are missing or damaged on " + v.names(ofNodes(incomplete))
+	}
 	f := v.add(Key{Code: CopiesMissing}, text, slices.Concat(fewCopies, fewHolders, fewShards)...)
 	f.Extent = len(fewShards)
 	for i := range v.groups {

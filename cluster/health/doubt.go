@@ -13,12 +13,12 @@ import (
 // findDoubts makes the findings about such groups, and returns the other lost ones.
 func (v *View) findDoubts(lost []state.GroupID) (rest []state.GroupID) {
 	var doubted, disputed []state.GroupID
-	var damaged, disputing []state.NodeID
+	var damaged []state.NodeID
 	inDoubt := v.inDoubt()
 	for _, id := range lost {
 		switch g := v.Map.Group(id); {
 		case len(g.Disputed) > 0:
-			disputed, disputing = append(disputed, id), append(disputing, g.Disputed...)
+			disputed = append(disputed, id)
 		case len(inDoubt[id]) > 0:
 			doubted, damaged = append(doubted, id), append(damaged, inDoubt[id]...)
 		default:
@@ -29,10 +29,7 @@ func (v *View) findDoubts(lost []state.GroupID) (rest []state.GroupID) {
 		v.add(Key{Code: DataInDoubt}, fmt.Sprintf("%s wait for a healthy copy, since files on %s are damaged or missing",
 			v.share(doubted), v.names(ofNodes(damaged))), doubted...)
 	}
-	if len(disputed) > 0 {
-		v.add(Key{Code: DataDisputed}, fmt.Sprintf("%s wait for a decision, since they have continued without flushed writes that are still on %s",
-			v.share(disputed), v.names(ofNodes(disputing))), disputed...)
-	}
+	v.findDisputes(disputed)
 	return rest
 }
 
@@ -56,7 +53,7 @@ func ofNodes(ids []state.NodeID) (list []Subject) {
 	return list
 }
 
-// awaitHealthyCopy offers the members that are away before force, or else the missing files.
+// awaitHealthyCopy offers the members that are away before force.
 func (p *planner) awaitHealthyCopy() {
 	var damaged []state.NodeID
 	members, inDoubt := map[state.NodeID]bool{}, p.inDoubt()
@@ -71,25 +68,11 @@ func (p *planner) awaitHealthyCopy() {
 	if len(absent) > 0 {
 		p.advise(p.bringBack(absent)...)
 	} else {
-		p.advise(Op{Kind: Manual, Arg: "if files below obj/ are missing, put them back (look in lost+found), and restart " + p.names(ofNodes(damaged))})
+		p.advise(Op{Kind: Manual, Arg: "if another node or drive has a copy, bring it back; the log of " + p.names(ofNodes(damaged)) + " says what is damaged"})
 	}
 	if !p.giveUpQuarantined(absent) {
 		p.offer(absent, Op{Kind: Force})
 	}
-}
-
-// decideDispute offers both sides. Force takes the disputing copies if their nodes are in service.
-func (p *planner) decideDispute() {
-	var ids []state.NodeID
-	for _, id := range p.Find(p.key).groups {
-		ids = append(ids, p.Map.Group(id).Disputed...)
-	}
-	names, force := p.names(ofNodes(ids)), Op{Kind: Force}
-	starts := p.bringBack(p.down(func(n *state.Node) bool { return slices.Contains(ids, n.ID) }))
-	p.list = append(p.list,
-		newRemedy("stop the guests of these VDIs; to get those writes back, and give up what was written since, run `sheep cluster recover force` with "+
-			names+" running", nil, append(starts, force)...),
-		newRemedy("to give up those writes instead, stop "+names+" before `sheep cluster recover force`", nil, Op{Kind: Manual, Arg: "stop " + names}, force))
 }
 
 // noteDoubts counts a group that waits because of a dispute or of copies in doubt, and reports

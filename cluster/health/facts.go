@@ -83,6 +83,10 @@ type Report struct {
 	Lacks []state.GroupID
 	// Doubts are those of Lacks and LacksOld whose drive works, but may lack flushed writes.
 	Doubts []state.Doubt
+	// Incomplete are groups for which it counts as in sync, but of which it has lost objects. While
+	// it is Listing its files, there may be more.
+	Incomplete []state.GroupID
+	Listing    bool
 	// LacksOld are groups of which the map says that it keeps an older copy, which it has lost.
 	LacksOld []state.GroupID
 	// Led are the groups that it is primary of, and that are not known to be complete.

@@ -32,6 +32,10 @@ type ForcePlan struct {
 	Incomplete int
 	Overruled  []state.NodeID
 
+	// Decided are the disputed groups that keep their members. No other count includes them.
+	Decided int
+	layers  layerLosses
+
 	// Unrecorded says that an older copy is from below level 6, or disputes without being in
 	// Group.Old. The map then does not know what the collector has merged since.
 	Unrecorded bool
@@ -71,6 +75,8 @@ type Loss struct {
 	Gone      uint64
 
 	Undecodable uint64
+
+	Restored, Replaced, GivenUp uint64
 
 	Mixed    bool
 	Snapshot string
@@ -120,7 +126,7 @@ func (p *ForcePlan) planShards(m *state.Map, unreadable map[state.GroupID]bool, 
 // upper bound (H2).
 func PlanForce(f Facts) ForcePlan {
 	p, fates := planGroups(f)
-	if p.Unflushed+p.Older+p.Empty+len(p.Shards) == 0 {
+	if p.Unflushed+p.Older+p.Empty+p.Decided+len(p.Shards) == 0 {
 		return p
 	}
 	m, back, disputed := f.Map, state.Setbacks{}, false
@@ -139,13 +145,15 @@ func PlanForce(f Facts) ForcePlan {
 		if v.SnapID != 0 && m.AtLevel(6) && !alters(v) {
 			l = Loss{VDI: l.VDI, Size: l.Size, Undecodable: l.Undecodable}
 		}
-		if v.SnapID == 0 && l.Older+l.Gone > 0 {
-			l.noteConsistent(m, v, alters)
+		if v.SnapID == 0 && (l.Older+l.Gone > 0 || p.layers.of(m, v) != layerLoss{}) {
+			l.noteConsistent(m, v, func(snap *state.VDI) bool { return alters(snap) || p.layers.of(m, snap) != layerLoss{} })
 		}
-		if disputed && l.Backup.After(l.OlderFrom) { // it may have read the faulty copy
+		lost := p.layers.of(m, v)
+		l.Restored, l.Replaced, l.GivenUp = lost.restored, lost.replaced, lost.givenUp
+		if (disputed || p.Decided > 0) && l.Backup.After(l.OlderFrom) { // it may have read the faulty copy
 			l.Backup = time.Time{}
 		}
-		if l.Unflushed+l.Older+l.Gone+l.Undecodable > 0 {
+		if l.Unflushed+l.Older+l.Gone+l.Undecodable+l.Restored+l.GivenUp > 0 {
 			p.Losses = append(p.Losses, l)
 		}
 	}
@@ -185,7 +193,7 @@ func planGroups(f Facts) (ForcePlan, map[state.GroupID]fate) {
 			}
 		}
 		isLost := g.Lost() || g.standing() == lost && m.AtLevel(5) // its primary has not said so, or cannot
-		if complete && !isLost {
+		if complete && !isLost && !g.Narrowed() {
 			continue
 		}
 		what, set, left := fateOf(g.Group)
@@ -199,6 +207,10 @@ func planGroups(f Facts) (ForcePlan, map[state.GroupID]fate) {
 		back.Add(g.Group, what, set)
 		p.Unrecorded = p.Unrecorded || what == state.Older && back[g.ID] == 0
 		fates[g.ID], p.Groups = fate{Fate: what, left: left, index: back[g.ID], disputed: len(g.Disputed) > 0}, append(p.Groups, state.GroupTerm{Group: g.ID, Term: g.Term})
+		if g.Narrowed() && (what == state.Fewer || what == state.Unflushed) {
+			p.planDecision(m, g.Group)
+			continue
+		}
 		if *counts[what]++; what != state.Older && what != state.Empty {
 			continue
 		}
@@ -282,6 +294,7 @@ func (p *ForcePlan) Warning(m *state.Map) string {
 	nodes(p.Newer, "Start %s first: newer copies than those in service are there.")
 	groups(p.Fewer, "%d groups will continue with fewer copies; they lose nothing unless more nodes fail.")
 	groups(p.Unflushed, "%d groups will continue with the nodes that returned; unflushed writes may be lost.")
+	groups(p.Decided, "%d groups will end their dispute. In them, only the blocks listed below are concerned; all other writes stay.")
 	groups(p.Older, "%d groups will continue with older copies: later writes ARE LOST PERMANENTLY.")
 	if p.Unrecorded {
 		text = append(text, "These copies are from before level 6 or of an unknown age, so data that a VDI inherited there from a snapshot deleted since is lost too.")
@@ -304,12 +317,15 @@ func (p *ForcePlan) Warning(m *state.Map) string {
 func (p *ForcePlan) Affected() string {
 	const linesMax = 20
 	text := "Affected VDIs (the sizes include unwritten space):"
+	if !slices.ContainsFunc(p.Losses, func(l Loss) bool { return l.Unflushed+l.Older+l.Gone+l.Undecodable > 0 }) {
+		text = "Affected VDIs:"
+	}
 	gone := " gone, which read as zeros"
 	if p.Incomplete > 0 {
 		gone = " of which any part may be outdated, unreadable or gone"
 	}
 	for _, l := range p.Losses[:min(len(p.Losses), linesMax)] {
-		var parts []string
+		parts := l.decided()
 		add := func(bytes uint64, what string) {
 			if bytes > 0 {
 				parts = append(parts, units.Human(bytes)+what)

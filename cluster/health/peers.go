@@ -47,7 +47,12 @@ func (v *View) findPeers() {
 			find(map[bool]Code{true: MetadataRepaired, false: MetadataDamaged}[r.Metadata.Repaired()], text, next)
 		}
 		if r.Damaged {
-			v.observe(Finding{Key: Key{DataDamaged, OfNode(p.ID)}, Text: p.Addr + " has found damage that no copy can repair", Remedies: v.damageAdvice()})
+			remedies := v.damageAdvice()
+			if len(r.Incomplete) > 0 { // a check would write the objects off
+				text := "start the nodes that are down; if files below obj/ on " + p.Addr + " are missing, put them back (look in lost+found) and restart it"
+				remedies = slices.Insert(remedies, 0, newRemedy(text, nil, Op{Kind: Manual, Arg: text}))
+			}
+			v.observe(Finding{Key: Key{DataDamaged, OfNode(p.ID)}, Text: p.Addr + " has found damage that no copy can repair", Remedies: remedies})
 		}
 		for _, a := range r.Aside {
 			v.findAside(p.ID, p.Addr, a)

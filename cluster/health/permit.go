@@ -70,7 +70,7 @@ func (f *Facts) mayRemove(id state.NodeID, groups []group) error {
 	for i := range groups {
 		g := &groups[i]
 		member := slices.ContainsFunc(g.InSync, func(b state.Member) bool { return b.Node == id })
-		if member && len(g.lacking) > 0 && !slices.Contains(g.lacking, id) && g.without(gone).Unreadable > 0 {
+		if member && len(g.lacking)+len(g.incomplete) > 0 && !slices.Contains(g.lacking, id) && g.without(gone).Unreadable > 0 {
 			only++
 		}
 		switch {
@@ -132,9 +132,12 @@ func (v *View) StopObstacles(ids ...state.NodeID) state.Obstacles {
 	o := m.StopObstacles(ids, v.Voters, leased)
 	stops := func(id state.NodeID) bool { return slices.Contains(ids, id) && !v.unknown(id) }
 	gone := func(id state.NodeID) bool { return slices.Contains(ids, id) || m.InMaintenance(id) || v.unknown(id) }
-	copies, shards, unlisted := 0, 0, 0
+	copies, unproven, shards, unlisted := 0, 0, 0, 0
 	for i := range v.groups {
 		g := &v.groups[i]
+		if needed := g.neededUnproven(gone); len(needed) > 0 && slices.ContainsFunc(g.copies, stops) {
+			unproven, o.Lacking, o.Temporary = unproven+1, append(o.Lacking, needed...), true
+		}
 		if !g.guests || len(g.lacking) == 0 && g.led.Missing == 0 && !g.unlisted {
 			continue // the map has told all
 		}
@@ -170,9 +173,22 @@ func (v *View) StopObstacles(ids ...state.NodeID) state.Obstacles {
 		}
 	}
 	reason(copies, "too few copies would remain: %s would wait, because other nodes have lost the drives with their copies")
+	reason(unproven, "too few complete copies of %s would remain: other nodes are still listing their files, or fetching missing ones")
 	reason(shards, "too few shards would remain: %s could not be decoded until missing shards are rebuilt")
 	reason(unlisted, "the shards of %s have not been listed since a node or a drive came or went")
 	return o
+}
+
+// neededUnproven lists the copies that may lack objects, if guests would depend on them.
+func (g *group) neededUnproven(gone func(state.NodeID) bool) []state.NodeID {
+	if !g.guests || len(g.unproven) == 0 {
+		return nil
+	}
+	impact := g.without(func(id state.NodeID) bool { return gone(id) || slices.Contains(g.unproven, id) })
+	if impact.Unreadable+impact.Unwritable == 0 {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(g.unproven), gone)
 }
 
 // neededVote finds a node among ids that runs without being in service, if the voters that are in

@@ -268,6 +268,12 @@ var scenes = map[string]func(s *scene){
 		g := s.m.Groups[0]
 		g.InSync, g.NoCopy, g.Disputed = g.InSync[:2], 1, []state.NodeID{2}
 	},
+	"disputed, and compared": func(s *scene) {
+		g := s.m.Groups[0]
+		g.InSync, g.Disputed = g.InSync[:2], []state.NodeID{2}
+		g.Differences = []state.Difference{{Node: 2, Layers: []state.LostLayer{{Root: 1, Vid: 1, Blocks: 1}}}}
+	},
+	"files missing": func(s *scene) { s.nodes[0].Self.Incomplete = []state.GroupID{0} },
 	"only the trash away": func(s *scene) {
 		s.vdi(state.CreateVDI{Name: "scratch", Copies: 1})
 		s.do(state.Command{DeleteVDI: &state.DeleteVDI{Name: "scratch"}})

@@ -38,6 +38,9 @@ func (t *trial) settle() {
 	t.closeLedger(room)
 	t.foreseen = room.short
 	for id, r := range t.Reports {
+		if len(r.Incomplete) > 0 { // the objects are fetched, or else written off
+			t.editReport(id).Incomplete = nil
+		}
 		if len(r.Lacks) > 0 {
 			t.editReport(id).Lacks = slices.DeleteFunc(slices.Clone(r.Lacks), func(g state.GroupID) bool { return refilled[g] })
 		}

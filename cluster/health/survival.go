@@ -84,7 +84,9 @@ func (v *View) findExposure() {
 
 func (v *View) requestsWait() bool {
 	return v.noQuorum(func(state.NodeID) bool { return false }) ||
-		slices.ContainsFunc(v.groups, func(g group) bool { return g.guests && (g.standing() >= stalled || g.led.Unreadable > 0) })
+		slices.ContainsFunc(v.groups, func(g group) bool {
+			return g.guests && (g.standing() >= stalled || g.led.Unreadable > 0 || g.Narrowed())
+		})
 }
 
 // survival tries the loss of each node and each zone. Nodes that did not report count as lost (H2).

@@ -57,7 +57,9 @@ func (v *View) rateGroups() {
 }
 
 // VDI returns the health of a VDI or a snapshot.
-func (v *View) VDI(vdi *state.VDI) VDIHealth { return max(v.ofGroups(vdi), v.ofFills(vdi)) }
+func (v *View) VDI(vdi *state.VDI) VDIHealth {
+	return max(v.ofGroups(vdi), v.ofFills(vdi), v.ofDisputes(vdi))
+}
 
 func (v *View) ofGroups(vdi *state.VDI) VDIHealth {
 	if v.pools == nil {
@@ -109,14 +111,15 @@ func (v *View) vdisOf(f *Finding) (names []string, count int) {
 		affected[p.ID] = make([]bool, p.PGs)
 	}
 	for _, id := range f.groups {
-		if v.Map.Group(id) != nil { // a report may be older than the removal of a pool
-			affected[id.Pool()][id.Index()] = true
+		if g := v.Map.Group(id); g != nil { // a report may be older than the removal of a pool
+			affected[id.Pool()][id.Index()] = f.Code != DataDisputed || !g.Narrowed() || g.Lost()
 		}
 	}
 	var all []*state.VDI
 	for _, vdi := range v.Map.VDIs {
 		shown := vdi.State != state.Deleted || f.Code == TrashAway && vdi.Trash != nil
-		if shown && v.anyGroup(vdi, func(id state.GroupID) bool { return affected[id.Pool()][id.Index()] }) {
+		disputed := f.Code == DataDisputed && v.ofDisputes(vdi) == VDIPaused
+		if shown && (disputed || v.anyGroup(vdi, func(id state.GroupID) bool { return affected[id.Pool()][id.Index()] })) {
 			all = append(all, vdi)
 		}
 	}

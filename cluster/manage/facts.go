@@ -100,6 +100,7 @@ func upAt(m *state.Map, addr string) *state.Node {
 
 func reportOf(s *Self) *health.Report {
 	r := &health.Report{Lease: s.Lease, Level: max(s.Level, 1), Lacks: s.Lacks, Doubts: s.Doubts, LacksOld: s.LacksOld, Stalls: s.Stalls, Leader: s.Leader, Formatted: s.Formatted,
+		Listing: s.Listing, Incomplete: s.Incomplete,
 		Formatting: s.Formatting, Damaged: s.Rot.Damaged > 0, Fork: s.Fork, Clones: s.Clones, SlowNodes: s.SlowNodes, DetourAddrs: s.Detours,
 		Crashes: s.Crashes, Trash: s.Trash, Refusing: s.Refusing}
 	if s.Rescue != nil {

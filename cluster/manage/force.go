@@ -22,6 +22,7 @@ type ForcePlan struct {
 	Untouched int `json:"untouched" description:"groups that keep waiting"`
 
 	Incomplete int `json:"incomplete,omitempty" description:"those counted as empty that continue with a copy which may lack flushed writes"`
+	Decided    int `json:"decided,omitempty" description:"disputed groups that keep their copies, and restore or give up only the lost blocks"`
 
 	Missing []state.NodeID `json:"missing,omitempty" description:"the nodes that groups wait for"`
 	Failed  []state.NodeID `json:"failed,omitempty" description:"the nodes whose failed drives had the only copies"`
@@ -42,6 +43,10 @@ type Loss struct {
 
 	Undecodable uint64 `json:"undecodable,omitempty" description:"reads of its encoded blocks may fail"`
 
+	Restored uint64 `json:"restored,omitempty" description:"lost writes that come back from a disputing copy"`
+	Replaced uint64 `json:"replaced,omitempty" description:"later writes that these replace, at most"`
+	GivenUp  uint64 `json:"givenUp,omitempty" description:"lost writes that only a disputing copy has, and that are given up"`
+
 	Mixed    bool      `json:"mixed,omitempty" description:"its objects may be of different times"`
 	Snapshot string    `json:"snapshot,omitempty" description:"of a working VDI: its newest snapshot that stays as it was taken"`
 	Taken    time.Time `json:"taken,omitzero" description:"the time of that snapshot"`
@@ -50,7 +55,7 @@ type Loss struct {
 
 func forcePlanOf(h health.ForcePlan) ForcePlan {
 	p := ForcePlan{Groups: h.Groups, Shards: h.Shards, Fewer: h.Fewer, Unflushed: h.Unflushed, Older: h.Older, Empty: h.Empty,
-		Untouched: h.Untouched, Incomplete: h.Incomplete, Missing: h.Missing, Failed: h.Failed, Newer: h.Newer, Drives: h.Drives}
+		Untouched: h.Untouched, Incomplete: h.Incomplete, Decided: h.Decided, Missing: h.Missing, Failed: h.Failed, Newer: h.Newer, Drives: h.Drives}
 	for _, l := range h.Losses {
 		p.Losses = append(p.Losses, Loss(l))
 	}

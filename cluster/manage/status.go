@@ -179,6 +179,10 @@ type Self struct {
 	Lacks []state.GroupID `json:"lacks,omitempty"`
 	// groups whose drive works, but may lack flushed writes
 	Doubts []state.Doubt `json:"doubts,omitempty"`
+	// it has not looked for the files of all its objects yet
+	Listing bool `json:"listing,omitempty"`
+	// groups for which it counts as in sync, but of which it has lost objects
+	Incomplete []state.GroupID `json:"incomplete,omitempty"`
 	// why it has refused a client's connection in the last five minutes
 	Refusing string `json:"refusing,omitempty"`
 	// groups of which it should keep an older copy, but has none

@@ -6,6 +6,7 @@ import (
 	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/cluster/events"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -28,7 +29,8 @@ func (ds *disks) endDoubt() {
 	}
 	ds.stores.opMu.Lock() // no drive is being taken back
 	defer ds.stores.opMu.Unlock()
-	if ds.engine.LostGroups() > 0 || len(ds.engine.LacksOld()) > 0 {
+	needed := ds.engine.LostGroups() > 0 || len(ds.engine.LacksOld()) > 0
+	if ds.removeOrphans(); needed {
 		return
 	}
 	for _, d := range ds.stores.disks() {
@@ -39,4 +41,22 @@ func (ds *disks) endDoubt() {
 		}
 	}
 	ds.engine.DrivesBack() // no copy counts as lost any more, as after a restart
+}
+
+// removeOrphans frees the files that a damaged catalog has forgotten, if their space is needed.
+// Their group must be served from a healthy copy: it has all its copies, or waits for that space.
+func (ds *disks) removeOrphans() {
+	m, lacks, waits := ds.Map(), ds.engine.Lacks(), map[state.GroupID]bool{}
+	for _, s := range ds.engine.Shortages() {
+		waits[s.Group] = true
+	}
+	replaced := func(id objstore.GroupID) bool {
+		g := m.Group(state.GroupID(id))
+		return g != nil && !slices.Contains(lacks, g.ID) && (m.HasAllCopies(g) || waits[g.ID] && m.InService(g.Primary) && !g.Lost())
+	}
+	for _, d := range ds.stores.disks() {
+		if d.inDoubt() && (len(waits) > 0 || d.store.Space().NearFull) {
+			d.store.RemoveOrphans(replaced)
+		}
+	}
 }

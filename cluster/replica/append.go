@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -21,6 +22,7 @@ const (
 	Transfer            // stores a family that arrives, and deletes one that has left
 	Encode              // points blocks into stripes, and frees stripes
 	repair              // writes a bad block again
+	regain              // writes the blocks again that only a disputing copy has
 )
 
 // obstacle is a state of a group that may keep an entry from its number. They are tested in this
@@ -28,14 +30,15 @@ const (
 type obstacle uint8
 
 const (
-	tooFewCopies obstacle = iota // fewer than min-copies are in sync (R10)
-	resigning                    // raft is asked to give the group to another member
-	stalling                     // a member does not answer, and has not left the set yet
-	handingOver                  // the tail has to drain for a hand-over
-	objectPaused                 // the object is being copied, or the group moves to another drive
-	tailLong                     // jobTailMax entries are not committed
-	tailFull                     // tailMax are not
-	drivesBehind                 // a drive makes writes wait (pressure.go)
+	tooFewCopies   obstacle = iota // fewer than min-copies are in sync (R10)
+	resigning                      // raft is asked to give the group to another member
+	stalling                       // a member does not answer, and has not left the set yet
+	handingOver                    // the tail has to drain for a hand-over
+	objectPaused                   // the object is being copied, or the group moves to another drive
+	tailLong                       // jobTailMax entries are not committed
+	tailFull                       // tailMax are not
+	drivesBehind                   // a drive makes writes wait (pressure.go)
+	objectDisputed                 // a person has to decide about blocks of the object (R40)
 	obstacles
 )
 
@@ -77,7 +80,7 @@ var jobRules = [...]jobRule{
 	// meanwhile, and gives that up after a while.
 	Encode: {
 		meets: [obstacles]error{tooFewCopies: errLow, resigning: errLater, stalling: errLater, handingOver: errLater,
-			objectPaused: errLater, tailLong: errLater, drivesBehind: errLater},
+			objectPaused: errLater, tailLong: errLater, drivesBehind: errLater, objectDisputed: errLow},
 		patience: syncSilenceMax, poll: jobPoll, awaitsRoom: true, renews: true,
 	},
 	// A read waits for the repair, and reads continue while writes wait. Only a copy of the object
@@ -85,6 +88,12 @@ var jobRules = [...]jobRule{
 	repair: {
 		meets:    [obstacles]error{objectPaused: errLater, tailFull: errNoRoom},
 		patience: 5 * time.Second, poll: time.Millisecond, renews: true,
+	},
+	// The group may get enough copies only when the dispute has ended.
+	regain: {
+		meets: [obstacles]error{resigning: errLater, handingOver: errLater, objectPaused: errLater, tailLong: errLater,
+			drivesBehind: errLater},
+		patience: syncSilenceMax, poll: jobPoll, awaitsRoom: true,
 	},
 }
 
@@ -107,6 +116,8 @@ func (l *leading) faces(o obstacle, key objstore.Key) bool {
 		return len(l.log.tail) >= tailMax
 	case drivesBehind:
 		return l.pressure(false, false).Wait
+	case objectDisputed:
+		return slices.ContainsFunc(l.agree.Differences, func(d state.Difference) bool { return len(lostOf(&d, key)) > 0 })
 	}
 	panic("replica: unknown obstacle")
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
-var jobNames = [...]string{Collect: "collect", Transfer: "transfer", Encode: "encode", repair: "repair"}
+var jobNames = [...]string{Collect: "collect", Transfer: "transfer", Encode: "encode", repair: "repair", regain: "regain"}
 
 // Each state of a group, against each job.
 func TestWhatKeepsABackgroundEntryFromItsNumber(t *testing.T) {
@@ -22,32 +22,35 @@ func TestWhatKeepsABackgroundEntryFromItsNumber(t *testing.T) {
 	for _, c := range []struct {
 		state string
 		set   func(*leading)
-		want  [len(jobRules)]error // collect, transfer, encode, repair
+		want  [len(jobRules)]error // collect, transfer, encode, repair, regain
 	}{
-		{"at rest", func(*leading) {}, [...]error{nil, nil, nil, nil}},
-		{"too few copies", func(l *leading) { l.namesGone = true }, [...]error{low, low, low, nil}},
+		{"at rest", func(*leading) {}, [...]error{nil, nil, nil, nil, nil}},
+		{"too few copies", func(l *leading) { l.namesGone = true }, [...]error{low, low, low, nil, nil}},
 		{"resigning", func(l *leading) {
 			l.change = &change{}
 			l.change.To = 1
-		}, [...]error{nil, later, later, nil}},
-		{"a silent member", func(l *leading) { l.members = []*member{{membership: suspected}} }, [...]error{nil, later, later, nil}},
-		{"a hand-over", func(l *leading) { l.handTo = 1 }, [...]error{later, later, later, nil}},
-		{"the object is paused", func(l *leading) { l.pauses = map[objstore.Key]int{key: 1} }, [...]error{later, later, later, later}},
-		{"another object is paused", func(l *leading) { l.pauses = map[objstore.Key]int{key + 1: 1} }, [...]error{nil, nil, nil, nil}},
-		{"a move between drives", func(l *leading) { l.local.move = &move{paused: true} }, [...]error{later, later, later, later}},
-		{"a short tail", func(l *leading) { l.log.tail = make([]*entry, jobTailMax-1) }, [...]error{nil, nil, nil, nil}},
-		{"a long tail", func(l *leading) { l.log.tail = make([]*entry, jobTailMax) }, [...]error{later, later, later, nil}},
-		{"a full tail", func(l *leading) { l.log.tail = make([]*entry, tailMax) }, [...]error{later, later, later, errNoRoom}},
-		{"a busy drive", func(l *leading) { l.members = []*member{{membership: inSync, room: busyDrive}} }, [...]error{nil, nil, later, nil}},
+		}, [...]error{nil, later, later, nil, later}},
+		{"a silent member", func(l *leading) { l.members = []*member{{membership: suspected}} }, [...]error{nil, later, later, nil, nil}},
+		{"a hand-over", func(l *leading) { l.handTo = 1 }, [...]error{later, later, later, nil, later}},
+		{"the object is paused", func(l *leading) { l.pauses = map[objstore.Key]int{key: 1} }, [...]error{later, later, later, later, later}},
+		{"another object is paused", func(l *leading) { l.pauses = map[objstore.Key]int{key + 1: 1} }, [...]error{nil, nil, nil, nil, nil}},
+		{"a move between drives", func(l *leading) { l.local.move = &move{paused: true} }, [...]error{later, later, later, later, later}},
+		{"a short tail", func(l *leading) { l.log.tail = make([]*entry, jobTailMax-1) }, [...]error{nil, nil, nil, nil, nil}},
+		{"a long tail", func(l *leading) { l.log.tail = make([]*entry, jobTailMax) }, [...]error{later, later, later, nil, later}},
+		{"a full tail", func(l *leading) { l.log.tail = make([]*entry, tailMax) }, [...]error{later, later, later, errNoRoom, later}},
+		{"a busy drive", func(l *leading) { l.members = []*member{{membership: inSync, room: busyDrive}} }, [...]error{nil, nil, later, nil, later}},
+		{"a disputed object", func(l *leading) {
+			l.agree.Differences = []state.Difference{{Layers: []state.LostLayer{{Root: key.Root(), Index: key.Index()}}}}
+		}, [...]error{nil, nil, low, nil, nil}},
 		{"too few copies and a paused object", func(l *leading) {
 			l.namesGone, l.pauses = true, map[objstore.Key]int{key: 1}
-		}, [...]error{low, low, low, later}},
+		}, [...]error{low, low, low, later, later}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			lone := newLone(t, 1, true)
 			// A group that the engine does not know, so that no tick meets these states.
 			l := &leading{group: newGroup(lone.Engine, lone.g.id), handTo: state.NoNode}
-			l.local.store = lone.first
+			l.local.store, l.agree = lone.first, &state.Group{}
 			c.set(l)
 			for job, want := range c.want {
 				if got := l.judgeJob(Job(job), key); got != want {

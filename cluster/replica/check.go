@@ -137,7 +137,7 @@ func (c *check) run(ctx context.Context) error {
 		return err
 	}
 	for _, m := range members {
-		theirs, err := l.listOf(ctx, m)
+		theirs, err := l.listOf(ctx, m, 0)
 		if err != nil {
 			return err
 		}

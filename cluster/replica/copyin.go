@@ -107,8 +107,8 @@ const unitsMax = 4096
 // unitList lists objects changed after a number, in order of their keys, a part at a time.
 func (g *group) unitList(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	g.mu.Lock()
-	s := g.admit(f, b)
-	st := g.local.data
+	o, s := g.admitReader(f, b)
+	st := o.data
 	g.mu.Unlock()
 	var from wire.UnitList
 	if err := from.Parse(f.Meta); s == wire.StatusOK && err != nil {

@@ -115,3 +115,18 @@ func (e *Engine) Damaged() int {
 	defer e.damage.mu.Unlock()
 	return len(e.damage.known)
 }
+
+// Incomplete lists the groups whose in-sync set names this node, and whose copy here has lost
+// objects.
+func (e *Engine) Incomplete() (list []state.GroupID) {
+	self := e.self()
+	for _, sg := range e.agreed().Groups {
+		if !isMember(sg.InSync, self) {
+			continue
+		}
+		if s, id := e.cfg.Store(sg.ID), objstore.GroupID(sg.ID); s != nil && s.Holds(id) && s.Group(id).Damaged() {
+			list = append(list, sg.ID)
+		}
+	}
+	return list
+}

@@ -12,8 +12,8 @@ import (
 )
 
 // A copy is overwritten or deleted only after it has checked that its successor has all that was
-// flushed in it (R40). Otherwise its node disputes the group through raft, and the group waits for
-// a person. The check relies on nothing that the successor believes about itself.
+// flushed in it (R40). Otherwise its node disputes the group through raft, and a person decides
+// (settle.go). The check relies on nothing that the successor believes about itself.
 
 // disputeLevel is the cluster level from which primaries show their histories.
 const disputeLevel = 7
@@ -22,6 +22,7 @@ const disputeLevel = 7
 const (
 	flagBegin   = 1 // the resync begins
 	flagHistory = 2 // the meta is the primary's history, and not only its last number
+	flagRival   = 4 // it only asks for the disputing copy (rival.go)
 )
 
 var errDisputed = errors.New("this copy has flushed writes that the group lacks")
@@ -47,7 +48,7 @@ func includes(h *history, n objstore.Number) bool {
 func (g *group) checkSuccessor(data *objstore.Group, term uint64, accounts func(flushed objstore.Number) bool) error {
 	m, flushed := g.e.agreed(), data.Flushed()
 	sg := m.Group(g.id)
-	if flushed.IsZero() || sg == nil || wasGivenUp(m, sg, flushed.Term) || accounts(flushed) {
+	if flushed.IsZero() || sg == nil || wasGivenUp(m, sg, flushed.Term) || !g.disputes(sg, flushed) && accounts(flushed) {
 		return nil
 	}
 	if sg.Term < term || term <= flushed.Term { // we may not know of a force yet, or the message is old
@@ -59,6 +60,20 @@ func (g *group) checkSuccessor(data *objstore.Group, term uint64, accounts func(
 	return errDisputed
 }
 
+// disputes reports whether a copy of ours may be the one for which we dispute the group.
+func (g *group) disputes(sg *state.Group, flushed objstore.Number) bool {
+	return slices.Contains(sg.Disputed, g.node()) && !flushed.IsZero() && flushed.Term <= sg.DisputedTerm
+}
+
+// settledBy returns the entry with which the group has regained the writes up to another.
+func (g *group) settledBy(flushed objstore.Number) (_ objstore.Number, ok bool) {
+	sg := g.e.agreed().Group(g.id)
+	if sg == nil || sg.Settled == nil || newer(wire.Number(flushed), wire.Number(sg.Settled.UpTo)) {
+		return objstore.Number{}, false
+	}
+	return objstore.Number(sg.Settled.By), true
+}
+
 // wasGivenUp reports whether a force or a rescue has given up what the group lacks of a term.
 func wasGivenUp(m *state.Map, sg *state.Group, term uint64) bool {
 	return term < sg.SetBack && term != sg.DisputedTerm || term < state.RescueFloor(len(m.Rescues))
@@ -66,7 +81,10 @@ func wasGivenUp(m *state.Map, sg *state.Group, term uint64) bool {
 
 // checkHistory is checkSuccessor for the primary's log.
 func (g *group) checkHistory(data *objstore.Group, term uint64, theirs *history) error {
-	return g.checkSuccessor(data, term, func(flushed objstore.Number) bool { return includes(theirs, flushed) })
+	return g.checkSuccessor(data, term, func(flushed objstore.Number) bool {
+		by, settled := g.settledBy(flushed)
+		return includes(theirs, flushed) || settled && includes(theirs, by)
+	})
 }
 
 // checkObject is checkSuccessor for an object that is to become u, or to go if that is nil. A
@@ -75,7 +93,7 @@ func (g *group) checkObject(f *wire.Frame, key objstore.Key, u *objstore.Unit) e
 	data, lags, unsure := g.local.data, g.e.lagsBehind(f.Data), false
 	err := g.checkSuccessor(data, f.Term, func(flushed objstore.Number) bool {
 		ours := data.VersionOf(key)
-		if ours.Term == 0 || ours.Term > flushed.Term || ours.LSN > flushed.LSN || data.ObjectDamaged(key) {
+		if _, settled := g.settledBy(flushed); settled || ours.Term == 0 || ours.Term > flushed.Term || ours.LSN > flushed.LSN || data.ObjectDamaged(key) {
 			return true
 		}
 		if u != nil {
@@ -128,14 +146,16 @@ func (p *proposer) proposeDisputes() {
 	p.disputes = nil
 	p.mu.Unlock()
 	for some := range slices.Chunk(list, changesMax) {
-		p.e.log.Error("this node has flushed writes that the current copies lack; keeping them, and pausing their placement groups",
+		p.e.log.Error("this node has flushed writes that the current copies lack; keeping them, and pausing what depends on them",
 			"groups", len(some), "first", some[0].Group, "next", "see `sheep status`")
 		p.propose(&state.Command{Sync: &state.SyncChange{By: p.e.self(), Changes: some}})
 	}
 }
 
-// disputed reports whether the group waits for a person's choice. mu is held.
-func (g *group) disputed() bool { return g.agree != nil && len(g.agree.Disputed) > 0 }
+// disputed reports whether the whole group waits because of a dispute. mu is held.
+func (g *group) disputed() bool {
+	return g.agree != nil && len(g.agree.Disputed) > 0 && !g.agree.Narrowed()
+}
 
 // showHistory lets the other copies of a disputed group check it too. One of them may have more
 // than the first that objected, and a force continues with the longest. mu is held.
@@ -168,7 +188,7 @@ func (g *group) shownHistory() *history {
 // current one on another drive. mu is held.
 func (g *group) takeDisputing(b *wire.Batch) {
 	sg := g.agree
-	if sg.DisputedTerm == 0 || g.disputed() || len(g.outdated) == 0 || !isMember(sg.InSync, g.e.self()) {
+	if sg.DisputedTerm == 0 || len(sg.Disputed) > 0 || len(g.outdated) == 0 || !isMember(sg.InSync, g.e.self()) {
 		return
 	}
 	if !g.open() || g.local.data.Last().Term >= sg.SetBack { // our copy has served since the force

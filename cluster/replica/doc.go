@@ -124,7 +124,7 @@
 //	older copies   ages.go  fromolder.go  fromkept.go  setaside.go  outdated.go  offer.go
 //	               oldcopies.go
 //	               findshards.go
-//	disputes       flushed.go  dispute.go
+//	disputes       flushed.go  dispute.go  settle.go  rival.go  lostblocks.go
 //	check, repair  check.go  mend.go  checktables.go  rot.go  repair.go  source.go  damage.go
 //	               writeoff.go
 //	encoded data   encodedread.go  smallread.go  decode.go  shardcalls.go  notices.go  holdernode.go
@@ -140,7 +140,7 @@
 // in the goroutine that brought the frame or request.
 //
 // One goroutine offers outdated copies, up to offersMax at once. A primary has one for each offer
-// that it examines, of which copiersMax read.
+// that it examines, of which copiersMax read. A primary has one for each disputed group.
 //
 // A busy drive has one goroutine that writes its journal, while there is something to write. Each
 // request that waits for tables has one, and so has each group with a backlog; up to preloadsMax

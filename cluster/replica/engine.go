@@ -139,6 +139,7 @@ type Engine struct {
 
 	offering  offering      // of our outdated copies
 	examiners chan struct{} // one for each offer for which we read a whole group
+	comparers chan struct{} // the same for disputed groups, which serve nothing meanwhile
 
 	Stats Stats
 }
@@ -200,6 +201,7 @@ func New(cfg Config) *Engine {
 	e.inUse.init()
 	e.rot.found, e.rot.waiting = make(chan rotFinding, rotQueueMax), map[rotFinding]bool{}
 	e.offering.wake, e.examiners = make(chan struct{}, 1), make(chan struct{}, copiersMax)
+	e.comparers = make(chan struct{}, copiersMax)
 	e.wants.from = map[state.NodeID]wantsOfNode{}
 	e.board = stall.New(stall.Config{Self: e.self, Map: e.agreed, Ask: e.query})
 	e.proposer.init(e)

@@ -124,6 +124,8 @@ func (l *leading) judge(r *wire.Request, v *view) (verdict, wire.Status) {
 		return elsewhere, 0
 	case l.seal.covers(d.Root):
 		return parkSealed, 0
+	case l.awaitsDecision(&r.IO, v): // for hours, perhaps, so the client keeps the request
+		return refuse, wire.StatusBusy
 	case !writes:
 		return proceed, 0
 	case r.IO.SessGen == 0 || d.State >= state.Frozen && r.Flags&wire.FlagFill == 0:

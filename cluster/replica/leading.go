@@ -56,6 +56,9 @@ func (g *group) lead(b *wire.Batch) {
 		l.coder = g.e.cfg.NewCoder(l.tenure, code)
 	}
 	g.leading, g.following = l, nil
+	if len(g.agree.Disputed) > 0 {
+		g.e.wg.Go(l.settle)
+	}
 	l.setMembers()
 	l.takeover.ask(l, b)
 	l.takeover.step(l, b)

@@ -222,7 +222,7 @@ func (l *leading) examineObject(ctx context.Context, key objstore.Key, old *olde
 			}
 		}
 		if lost {
-			if err := l.replaceLost(key, old, true); err != nil {
+			if err := l.replaceLost(key, old, forCopy); err != nil {
 				return err
 			}
 			continue

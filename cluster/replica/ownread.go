@@ -96,7 +96,7 @@ func (g *group) tryLock() bool {
 // mayReadOwn says that the map allows the read, and has this node in sync in the mark's term.
 func (g *group) mayReadOwn(r *wire.Request, v *view) bool {
 	sg := v.m.Group(g.id)
-	return sg != nil && sg.Term == r.Mark.Term && isMember(sg.InSync, g.e.self()) &&
+	return sg != nil && sg.Term == r.Mark.Term && isMember(sg.InSync, g.e.self()) && len(sg.Disputed) == 0 &&
 		v.m.Index >= max(r.Mark.Index, r.IO.Index) && v.admit(&r.IO) == wire.StatusOK &&
 		v.m.GroupFor(v.m.VDI(r.IO.Vid), objstore.Key(r.IO.Key).Index()) == g.id && g.e.cfg.Leased() &&
 		v.pendingIn(r.IO.Vid, objstore.Key(r.IO.Key)) == nil // F1

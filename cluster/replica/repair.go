@@ -18,12 +18,18 @@ import (
 // is done anew. It fails only if the block is bad on all in-sync replicas (invariant 8). Any other
 // failure of the repair says nothing of the other copies, so the request waits. mu is held.
 func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
-	l.e.log.Warn("a request found a bad block", "group", l.id, "error", bad,
-		"next", "run `sheep cluster check`; replace the drive if this repeats")
+	waits := l.awaitsFiles(bad)
+	if !waits { // otherwise the request comes again and again
+		l.e.log.Warn("a request found a bad block", "group", l.id, "error", bad,
+			"next", "run `sheep cluster check`; replace the drive if this repeats")
+	}
 	l.fetch(r)
 	l.e.wg.Go(func() {
 		l.e.readers <- struct{}{}
 		err := l.heal(bad)
+		if errors.Is(err, errNoCopy) && !waits && errors.Is(bad, objstore.ErrDamaged) && r.Kind != wire.KindRead && r.Kind != wire.KindExtents {
+			err = l.healObject(bad.Key)
+		}
 		<-l.e.readers
 		if errors.Is(err, errNoCopy) && l.healFromKept(bad) {
 			err = nil
@@ -48,7 +54,7 @@ func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
 		case errors.Is(err, errNoRoom):
 			r.Message = bad.Error()
 			l.refuse(r, wire.StatusNoSpace, &b)
-		case errors.Is(err, errNoCopy) && !l.awaitsOlder():
+		case errors.Is(err, errNoCopy) && !waits && !l.awaitsOlder():
 			l.e.log.Error("cannot repair a bad block", "group", l.id, "object", bad.Key.String(), "block", bad.Block, "error", err,
 				"next", "run `sheep cluster check`")
 			r.Message = bad.Error()
@@ -60,6 +66,15 @@ func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
 		l.mu.Unlock()
 		b.End()
 	})
+}
+
+// awaitsFiles reports whether requests for a lost object wait for an older copy, however long that
+// takes. With many files missing, errors would end most guests only because nodes have started
+// in the wrong order. mu is held.
+func (l *leading) awaitsFiles(bad *objstore.BlockError) bool {
+	mayReturn := func(c state.OldCopy) bool { return c.Term > 0 && !l.e.agreed().Node(c.Node).Removed }
+	return errors.Is(bad, objstore.ErrDamaged) && l.serves() && (!l.local.store.Listed() || l.local.store.MissesMany()) &&
+		(l.namesGone || slices.ContainsFunc(l.agree.Old, mayReturn))
 }
 
 // olderWait is how long requests for lost blocks wait for the resync of an older copy. It is
@@ -146,7 +161,7 @@ func (l *leading) heal(bad *objstore.BlockError) (err error) {
 	data, was, err := l.goodCopy(bad)
 	switch {
 	case errors.Is(err, objstore.ErrDamaged):
-		return l.healObject(bad.Key)
+		return l.replaceLost(bad.Key, nil, forRead)
 	case err != nil || data == nil:
 		return err
 	}
@@ -274,11 +289,10 @@ func (l *leading) replaceBlock(bad *objstore.BlockError, was objstore.UnitBlock,
 // nothing of it is under way. If ours is at another version by then, another node is primary, and
 // we have taken an entry for the object from it.
 // If no replica has its tables, the object is written off (R35).
-func (l *leading) healObject(key objstore.Key) error { return l.replaceLost(key, nil, false) }
+func (l *leading) healObject(key objstore.Key) error { return l.replaceLost(key, nil, forChange) }
 
 // replaceLost is healObject. old is one more source if it has the same version, and may be nil.
-// forCopy is that of mayWriteOff.
-func (l *leading) replaceLost(key objstore.Key, old *olderObject, forCopy bool) error {
+func (l *leading) replaceLost(key objstore.Key, old *olderObject, why purpose) error {
 	resume, err := l.pause(l.e.ctx, key)
 	if err != nil {
 		return err
@@ -310,7 +324,7 @@ func (l *leading) replaceLost(key objstore.Key, old *olderObject, forCopy bool) 
 	if !here.data.ObjectDamaged(key) { // another caller was faster
 		return errLater
 	}
-	return l.writeOff(here, was, forCopy)
+	return l.writeOff(here, was, why)
 }
 
 // copyOver makes an object of ours, which is at version was, what another is.

@@ -125,7 +125,7 @@ func (r *resync) begin(pos *wire.Position) error {
 		return err
 	}
 	// all: what we deleted while it was away has an old version there (store rule 17)
-	theirs, err := l.listOf(r.j.ctx, r.x)
+	theirs, err := l.listOf(r.j.ctx, r.x, 0)
 	if err != nil {
 		return err
 	}
@@ -220,11 +220,11 @@ func (r *resync) differ(theirs map[objstore.Key]wire.Number) (list []objstore.Ke
 }
 
 // listOf asks for a replica's objects.
-func (l *leading) listOf(ctx context.Context, m *member) (map[objstore.Key]wire.Number, error) {
+func (l *leading) listOf(ctx context.Context, m *member, flags uint8) (map[objstore.Key]wire.Number, error) {
 	list := map[objstore.Key]wire.Number{}
 	var from wire.UnitList
 	for {
-		a, err := l.ask(ctx, m, wire.KindUnitList, 0, from.Append(nil), nil, nil)
+		a, err := l.ask(ctx, m, wire.KindUnitList, flags, from.Append(nil), nil, nil)
 		if err != nil {
 			return nil, err
 		}

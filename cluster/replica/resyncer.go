@@ -156,7 +156,7 @@ func (s *resyncer) consider(l *leading, m *state.Map, t state.NodeID) {
 			return
 		}
 	}
-	if !s.e.board.Ready(resyncTask(l.id, t)) || s.waitsForSlow(l, t) {
+	if slices.Contains(l.agree.Disputed, t) || !s.e.board.Ready(resyncTask(l.id, t)) || s.waitsForSlow(l, t) {
 		return
 	}
 	limit := resyncsMax

@@ -46,6 +46,10 @@ func (g *group) take(c *wire.Conn, f *wire.Frame, mayWait bool, b *wire.Batch) b
 	case wire.KindMapCheck:
 		g.answerMapCheck(c, f, b)
 	case wire.KindSyncStart:
+		if f.Flags == flagRival {
+			g.tellRival(c, f, b)
+			break
+		}
 		g.syncStart(c, f, b)
 	case wire.KindUnitList:
 		g.unitList(c, f, b)

@@ -29,15 +29,27 @@ func (l *leading) repairsFirst(r *wire.Request, v *view) bool {
 	return true
 }
 
-// mayWriteOff says why an object cannot be written off now. forCopy: a resync needs it. mu is held.
-func (l *leading) mayWriteOff(key objstore.Key, forCopy bool) error {
+// purpose says what a lost object is needed for.
+type purpose uint8
+
+const (
+	forRead   purpose = iota // or for the scrub
+	forChange                // or for a person's check
+	forCopy                  // a resync
+)
+
+// mayWriteOff says why an object cannot be written off now. mu is held.
+func (l *leading) mayWriteOff(key objstore.Key, why purpose) error {
 	switch {
 	case !l.e.agreed().AtLevel(olderLevel):
 		return errNoCopy
-	case l.ended() || !l.e.cfg.Leased():
+	case l.ended() || !l.e.cfg.Leased() || !l.local.store.Listed():
 		return errLater
+	// The read fails either way, and files or copies that return need no repair block by block.
+	case why == forRead && l.local.store.MissesMany() && l.e.agreed().FamilyLives(key.Root()):
+		return errNoCopy
 	// Without records its shards would not be rebuilt, and an older copy may bring those back.
-	case l.coder != nil && len(l.agree.Old) > 0 && !forCopy:
+	case l.coder != nil && len(l.agree.Old) > 0 && why != forCopy:
 		return errNoCopy
 	}
 	for _, m := range l.members {
@@ -52,9 +64,9 @@ func (l *leading) mayWriteOff(key objstore.Key, forCopy bool) error {
 }
 
 // writeOff replaces an object of ours at version was. Writes to it are paused.
-func (l *leading) writeOff(here *objectHere, was objstore.Number, forCopy bool) error {
+func (l *leading) writeOff(here *objectHere, was objstore.Number, why purpose) error {
 	l.mu.Lock()
-	err := l.mayWriteOff(here.key, forCopy)
+	err := l.mayWriteOff(here.key, why)
 	l.mu.Unlock()
 	if err != nil {
 		return err

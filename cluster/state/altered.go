@@ -144,13 +144,18 @@ func (e *edit) setBack(back Setbacks) {
 	e.collectAgain(back)
 	e.alter(e.m.Alters(back))
 	earliest := back.earliest(e.m)
+	e.voidProgress(func(v *VDI) bool { _, some := earliest(v); return some })
+}
+
+// voidProgress makes the restores, fills and repairs of some VDIs begin again.
+func (e *edit) voidProgress(affected func(*VDI) bool) {
 	for _, v := range slices.Clone(e.m.VDIs) {
 		_, staged := cutRestoring(v.Name)
 		if staged = staged && v.State <= Closing; !staged && v.Fill == nil && v.Agreed == nil {
 			continue
 		}
-		switch _, some := earliest(v); {
-		case !some:
+		switch {
+		case !affected(v):
 		case staged: // its checkpoint would vouch for blocks that are gone
 			e.dropStaged(e.m.VDI(v.Vid))
 		case v.Fill != nil:

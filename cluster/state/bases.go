@@ -63,9 +63,11 @@ func (b KeptBase) MergedIn(group GroupID) bool {
 // Bases lists the bases that are kept.
 func (m *Map) Bases() (list []KeptBase) {
 	dead := m.deadNewestFirst()
-	heirs := m.heirsOf(dead, false)
+	heirs, disputed := m.heirsOf(dead, false), m.disputedFamilies()
 	for _, v := range dead {
-		if v.kept() {
+		if v.kept() && disputed[v.Root] {
+			list = append(list, KeptBase{v, heirs[v.Vid], BaseIdle})
+		} else if v.kept() {
 			list = append(list, KeptBase{v, heirs[v.Vid], m.workOn(v, heirs[v.Vid])})
 		}
 	}

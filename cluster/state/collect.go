@@ -25,10 +25,10 @@ type CollectStep struct {
 // may follow steps by an older one, never the other way round.
 func (m *Map) CollectSteps() []CollectStep {
 	dead := m.deadNewestFirst()
-	heirs := m.heirsOf(dead, true)
+	heirs, disputed := m.heirsOf(dead, true), m.disputedFamilies()
 	steps := make([]CollectStep, 0, len(dead))
 	for _, v := range dead {
-		if heir := heirs[v.Vid]; heir != v && m.TransferOf(v.Root) == nil && (heir == nil || heir.Fill == nil) {
+		if heir := heirs[v.Vid]; heir != v && m.TransferOf(v.Root) == nil && !disputed[v.Root] && (heir == nil || heir.Fill == nil) {
 			steps = append(steps, CollectStep{v, heir})
 		}
 	}

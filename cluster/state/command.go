@@ -137,6 +137,8 @@ type SetChange struct {
 	// (Group.Disputed): the term of the last of them. By need not be the primary. Nothing else is
 	// changed with it.
 	Dispute uint64 `json:",omitempty" level:"7"`
+	// Compared is what the group lacks of a disputing copy. Nothing else is changed with it.
+	Compared *Comparison `json:",omitempty" level:"8"`
 	// Awaited says that requests wait for Remove. In a shutdown no member leaves otherwise, so that
 	// any of them can continue afterwards.
 	Awaited bool `json:",omitempty" level:"7"`

@@ -8,17 +8,20 @@ import (
 // A copy that has flushed writes which its group lacks refuses to be overwritten or deleted (R40).
 // Its node then disputes the group. The primary stops serving and reports that it has no copy, and
 // the group waits for Force. That continues with the disputing copies if one of their nodes is in
-// service, and otherwise with the members.
+// service, and otherwise with the members. From level 8 on, that is left only for a group whose
+// copies cannot be compared (differences.go).
 
 // dispute takes a node's word. term is the one by which the node has judged, and flushed is that of
 // its last flushed write.
 func (e *edit) dispute(i int, by NodeID, term, flushed uint64) *Error {
 	g := e.m.Groups[i]
-	if term < g.SetBack || max(term, flushed) > g.Term || slices.Contains(g.Disputed, by) {
+	if term < g.SetBack || g.Settled != nil && term <= g.Settled.By.Term || max(term, flushed) > g.Term || slices.Contains(g.Disputed, by) {
 		return refuse(Stale, "the dispute of group %x is known, or has been decided", uint32(g.ID))
 	}
-	if len(g.Disputed) == 0 {
+	if len(g.Disputed) == 0 || g.Narrowed() {
 		e.regrant(i)
+	}
+	if len(g.Disputed) == 0 {
 		e.group(i).DisputedTerm = 0
 	}
 	g = e.group(i)
@@ -72,7 +75,7 @@ func (e *edit) endDispute(i int, fate Fate, set []Member) {
 	if fate != Older || !slices.Contains(g.Disputed, set[0].Node) {
 		g.DisputedTerm = 0
 	}
-	g.Disputed, g.SetBack = nil, g.Granted
+	g.Disputed, g.Differences, g.SetBack = nil, nil, g.Granted
 }
 
 // regrant has the primary take the group over again, under a new term.

@@ -48,6 +48,11 @@ func (m *Map) Fates(leased []Member, lacks []Lack) func(*Group) (fate Fate, set 
 	doubts := m.furthestDoubts(usable, lacks)
 	return func(g *Group) (Fate, []Member, time.Time) {
 		has := func(b Member) bool { return !lacking[nodeGroup{b.Node, g.ID}] }
+		if g.Narrowed() {
+			if fate, set, left := m.fate(g, usable, has); fate == Fewer || fate == Unflushed {
+				return fate, set, left
+			}
+		}
 		fate, set, left := m.disputedFate(g, usable, has)
 		if d, ok := doubts[g.ID]; ok && fate == Empty && slices.Contains(g.Disputed, d.on.Node) {
 			set = []Member{d.on} // the disputing copy is in doubt itself
@@ -152,7 +157,9 @@ func (e *edit) force(c *Force) *Error {
 		mayServe := !g.Lost() && e.m.Intact(g.Primary) && !lacking[nodeGroup{g.Primary.Node, g.ID}]
 		if fate != Untouched && (!mayServe || slices.Contains(set, g.Primary)) {
 			back.Add(g, fate, set)
-			e.forceGroup(i, fate, set)
+			if e.forceGroup(i, fate, set); e.m.Groups[i].Narrowed() {
+				e.decide(i, c.Leased)
+			}
 			done++
 		}
 	}

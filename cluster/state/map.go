@@ -235,6 +235,10 @@ type Group struct {
 	// DisputedTerm is the term of the last of those writes. It stays after a Force that has chosen
 	// them, as the one exception to SetBack.
 	DisputedTerm uint64 `json:"disputedTerm,omitempty" level:"7"`
+	// Differences are what the primary has found in the copies of Disputed, and Settled is what it
+	// has last restored of one (differences.go).
+	Differences []Difference `json:"differences,omitempty" level:"8"`
+	Settled     *Settlement  `json:"settled,omitempty" level:"8"`
 	// Resumes counts how often the set went on after all its members had restarted, or by force
 	// (R17).
 	Resumes   uint64 `json:"resumes"`

@@ -142,7 +142,7 @@ func (m *Map) newestOld(g *Group, leased []Member) (list []Member, left time.Tim
 
 // Spares says whether a group has enough copies to do without older ones.
 func (m *Map) Spares(g *Group) bool {
-	return m.hasPrimary(g) && m.intactIn(g) >= m.Pools[g.ID.Pool()].MinCopies
+	return m.hasPrimary(g) && len(g.Differences) == 0 && m.intactIn(g) >= m.Pools[g.ID.Pool()].MinCopies
 }
 
 // giveUpOld notes that a node deletes an older copy, because its disk is nearly full.

@@ -114,6 +114,11 @@ func (m *Map) CopiesOf(v *VDI) int {
 func (m *Map) MaySwitch(t *Transfer, index int) bool {
 	g, to := m.Group(NewGroupID(t.To, index)), m.Pools[t.To]
 	need := max(to.MinCopies, min(to.Copies, m.Pools[t.From].Copies))
+	for _, d := range m.Group(NewGroupID(t.From, index)).Differences { // lost blocks return only there
+		if slices.ContainsFunc(d.Layers, func(l LostLayer) bool { return l.Root == t.Root }) {
+			return false
+		}
+	}
 	return m.hasPrimary(g) && m.intactIn(g) >= need
 }
 

@@ -144,6 +144,9 @@ func (m *Map) checkGroup(g *Group) error {
 	if slices.ContainsFunc(g.Disputed, func(id NodeID) bool { return m.Node(id) == nil }) {
 		return fmt.Errorf("it is disputed by an unknown node")
 	}
+	if err := g.checkDifferences(); err != nil {
+		return err
+	}
 	return m.checkHolders(g)
 }
 

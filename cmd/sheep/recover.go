@@ -36,13 +36,16 @@ func (s *shell) recoverForce(c *cli.Context) error {
 		s.printf("Nothing to recover: no group waits for a node that is out of service, or has lost its only copy\n")
 		return nil
 	}
-	if len(p.Groups) > 0 {
+	if p.Decided > 0 {
+		s.printf("The dispute of %d groups is decided; `sheep status` shows when it has ended.\n", p.Decided)
+	}
+	if len(p.Groups) > p.Decided {
 		var incomplete string
 		if p.Incomplete > 0 {
 			incomplete = fmt.Sprintf(" %d with incomplete copies,", p.Incomplete)
 		}
 		s.printf("%d groups continue: %d with fewer copies, %d with the nodes that returned, %d with older copies,%s %d empty.\n",
-			len(p.Groups)-p.Untouched, p.Fewer, p.Unflushed, p.Older, incomplete, p.Empty-p.Incomplete)
+			len(p.Groups)-p.Untouched-p.Decided, p.Fewer, p.Unflushed, p.Older, incomplete, p.Empty-p.Incomplete)
 	}
 	if len(p.Shards) > 0 {
 		s.printf("%d groups have given up the encoded blocks that cannot be decoded.\n", len(p.Shards))

@@ -94,6 +94,10 @@ func (l *localNode) Self() admin.Self {
 	if len(s.Doubts) > 0 || slices.ContainsFunc(s.Disks, func(d admin.Disk) bool { return d.Fault != "" }) {
 		s.Lacks = node.Engine().Lacks()
 	}
+	s.Listing = slices.ContainsFunc(node.Stores(), func(s *objstore.Store) bool { return !s.Listed() && s.Err() == nil })
+	if slices.ContainsFunc(node.Stores(), (*objstore.Store).Damaged) {
+		s.Incomplete = node.Engine().Incomplete()
+	}
 	s.Refusing = l.n.options.Node.Connections.Refusing()
 	s.LacksOld = node.Engine().LacksOld()
 	s.Deleted = uint64(stats.CollectBytes.Load())

@@ -61,10 +61,21 @@ func (s *site) awaitDispute() {
 	s.readsNothingWrong("during the dispute")
 }
 
+func atLevel(p pool, level int) pool {
+	p.options.Level = level
+	return p
+}
+
+// atBothLevels runs a test where a force replaces whole groups, and where it restores blocks.
+func atBothLevels(t *testing.T, p pool, objects int, f func(*site)) {
+	t.Run("level 7", func(t *testing.T) { withSite(t, atLevel(p, 7), objects, f) })
+	t.Run("newest", func(t *testing.T) { withSite(t, p, objects, f) })
+}
+
 func TestR40CopyRefusesAResyncThatLacksItsWrites(t *testing.T) {
 	for name, fault := range map[string]func(*site, *world.Machine){"writes": (*site).forgetWrites, "objects": (*site).forgetObjects} {
 		t.Run(name, func(t *testing.T) {
-			withSite(t, pair, 6, func(s *site) {
+			atBothLevels(t, pair, 6, func(s *site) {
 				s.start(s.serveAlone(s.Machine(0), fault)...)
 				s.awaitDispute()
 				if time.Sleep(time.Minute); s.reports(health.JobStalled) {
@@ -72,7 +83,11 @@ func TestR40CopyRefusesAResyncThatLacksItsWrites(t *testing.T) {
 				}
 				s.Blackout()
 				s.awaitDispute()
-				if f := s.finding(health.DataDisputed); stepsOf(f) != "force | manual force" {
+				want := "manual | manual force | force"
+				if s.Map().AtLevel(8) {
+					want = "force | manual force"
+				}
+				if f := s.finding(health.DataDisputed); stepsOf(f) != want {
 					s.t.Errorf("the finding is %+v", f)
 				}
 				s.force()
@@ -84,7 +99,7 @@ func TestR40CopyRefusesAResyncThatLacksItsWrites(t *testing.T) {
 }
 
 func TestR40ForceChoosesADisputingCopyThatIsInDoubt(t *testing.T) {
-	withSite(t, pair, 6, func(s *site) {
+	atBothLevels(t, pair, 6, func(s *site) {
 		other := s.serveAlone(s.Machine(0), (*site).forgetWrites)[0]
 		s.damage(other, harmNamed("reach/missing"))
 		s.start(other)
@@ -96,7 +111,7 @@ func TestR40ForceChoosesADisputingCopyThatIsInDoubt(t *testing.T) {
 }
 
 func TestR40PersonMayKeepTheNewerWrites(t *testing.T) {
-	withSite(t, pair, 6, func(s *site) {
+	atBothLevels(t, pair, 6, func(s *site) {
 		healthy := s.serveAlone(s.Machine(0), (*site).forgetWrites)[0]
 		guest := s.guest()
 		disk := guest.Disk("vm")
@@ -118,7 +133,7 @@ func TestR40PersonMayKeepTheNewerWrites(t *testing.T) {
 
 // The copy has also missed the merge of a snapshot, and a backup of the faulty data.
 func TestR40CopyRefusesItsDeletion(t *testing.T) {
-	withSite(t, pair, 6, func(s *site) {
+	atBothLevels(t, pair, 6, func(s *site) {
 		s.snapshot("base")
 		s.checkpoint()
 		s.older[s.Machine(0)] = s.Machine(0).FS().Clone()
@@ -141,7 +156,7 @@ func TestR40CopyRefusesItsDeletion(t *testing.T) {
 		s.start(healthy)
 		s.awaitDispute()
 		for _, l := range s.force().Losses {
-			if l.OlderFrom.IsZero() || !l.Backup.IsZero() {
+			if l.OlderFrom.IsZero() && l.Restored == 0 || !l.Backup.IsZero() {
 				s.t.Errorf("the force reports %+v", l)
 			}
 		}
@@ -255,13 +270,14 @@ func TestR40CopyOnASecondDriveDisputes(t *testing.T) {
 			s.start(m)
 			s.force()
 			time.Sleep(5 * time.Second)
-			m.Disturb(nil)
-			s.awaitDispute()
-			s.force()
+			if m.Disturb(nil); !s.Map().AtLevel(8) { // otherwise the choice has waited for the drive
+				s.awaitDispute()
+				s.force()
+			}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withSite(t, twoDrives(), 12, func(s *site) {
+			atBothLevels(t, twoDrives(), 12, func(s *site) {
 				m, faulty := s.Machine(1), s.Machine(0)
 				s.blackout()
 				s.forgetWrites(faulty)

@@ -1,6 +1,7 @@
 package damage
 
 import (
+	"bytes"
 	"errors"
 	"io/fs"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
@@ -41,9 +43,9 @@ func (s *site) readsNothing(when string) {
 }
 
 func TestR39CopyInDoubtWaitsForTheHealthyOne(t *testing.T) {
-	for name, objects := range map[string]int{"catalog/one-page": 6, "journal/record-garbled": 6, "journal/older": 6, "obj-folder/missing": 40} {
+	for _, name := range []string{"catalog/one-page", "journal/record-garbled", "journal/older"} {
 		t.Run(name, func(t *testing.T) {
-			withSite(t, pair, objects, func(s *site) {
+			withSite(t, pair, 6, func(s *site) {
 				damaged, healthy := s.Machine(0), s.Machine(1)
 				s.blackout()
 				s.damage(damaged, harmNamed(name))
@@ -155,18 +157,31 @@ func forceDuringResync(t *testing.T, harm string) {
 	})
 }
 
-func TestR39MissingFilesThatComeBackEndTheDoubt(t *testing.T) {
-	withSite(t, single, 40, func(s *site) {
+// The files that the catalog has forgotten take the room that the resync needs.
+func TestR39FullDriveInDoubtIsResynced(t *testing.T) {
+	withSite(t, pair, 6, func(s *site) {
 		m := s.Machine(0)
-		s.shutDown()
-		putBack := s.takeObjects(m)
-		s.start(m)
-		s.finding(health.DataInDoubt)
-		s.readsNothing("without the files")
+		s.Create("large", 32<<20)
+		disk := s.guest().Disk("large")
+		for at := range int64(32) {
+			_, err := disk.WriteAt(bytes.Repeat([]byte{1}, 1<<20), at<<20)
+			s.must(err)
+		}
+		s.must(disk.Close())
+		s.checkpoint()
+		m.FS().SetCapacity(1<<30, 0)
+		time.Sleep(time.Second)
+		free := m.Node().Stores()[0].Space().Free
 		m.Stop()
-		putBack()
+		s.damage(m, harmNamed("catalog/one-page"))
+		m.FS().SetCapacity(1<<30-free+state.WriteMargin, 0)
+		s.NoTrash()
+		s.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "large"}})
 		s.start(m)
-		s.readsAll("with the files back")
+		s.heal()
+		s.await("the forgotten files are gone", func() bool { return m.Node().Stores()[0].Space().Free > state.WriteMargin+16<<20 })
+		s.Machine(1).Stop()
+		s.readsAll("from the repaired node")
 	})
 }
 

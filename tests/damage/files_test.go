@@ -68,8 +68,10 @@ func (k kind) matches(name string) bool {
 // filesIn lists the files of a kind, those with the newest writes first.
 func (k kind) filesIn(fsys *simfs.FS) []string {
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(fsys.Files())), func(name string) bool { return !k.matches(name) })
-	if i := slices.IndexFunc(names, func(name string) bool { return bytes.Contains(read(fsys, name), []byte(label(journaled))) }); i > 0 {
-		names[0], names[i] = names[i], names[0]
+	for round := 1; round <= journaled; round++ {
+		if i := slices.IndexFunc(names, func(name string) bool { return bytes.Contains(read(fsys, name), []byte(label(round))) }); i > 0 {
+			names[0], names[i] = names[i], names[0]
+		}
 	}
 	return names
 }

@@ -54,6 +54,12 @@ func (s *site) force() manage.ForcePlan {
 // heal returns when all nodes serve, and all copies are equal.
 func (s *site) heal() {
 	s.t.Helper()
+	s.followRemedies()
+	s.verify()
+}
+
+func (s *site) followRemedies() {
+	s.t.Helper()
 	for try := 0; ; try++ {
 		time.Sleep(time.Second)
 		findings := s.findings()
@@ -72,7 +78,11 @@ func (s *site) heal() {
 			s.t.Fatalf("the cluster does not heal: %+v", findings)
 		}
 	}
-	// This repairs what the scrub has not reached yet.
+}
+
+// verify repairs what the scrub has not reached yet, and compares the copies.
+func (s *site) verify() {
+	s.t.Helper()
 	_, err := s.contact().Admin().Verify(s.Ctx, manage.VerifyRequest{})
 	s.must(err)
 	s.Whole()

@@ -2,6 +2,7 @@ package damage
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -11,7 +12,6 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/client"
-	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
@@ -53,26 +53,31 @@ type site struct {
 	// refused has the errors of the nodes that did not start.
 	refused map[*world.Machine]error
 	guests  int
+	coded   bool
+	other   *bystander // see withSharedSite
 }
 
 // withSite writes three rounds. The files after the first one are the older versions.
 func withSite(t *testing.T, p pool, objects int, f func(*site)) {
+	withSharedSite(t, p, objects, false, f)
+}
+
+// withSharedSite is withSite. If shared is set, a second VDI has been written too.
+func withSharedSite(t *testing.T, p pool, objects int, shared bool, f func(*site)) {
 	world.Run(t, p.options, func(t *testing.T, w *world.World) {
-		s := &site{World: w, t: t, rng: rand.New(rand.NewPCG(p.options.Seed, 1)), older: map[*world.Machine]*simfs.FS{}, refused: map[*world.Machine]error{}}
+		s := &site{World: w, t: t, coded: p.coded, rng: rand.New(rand.NewPCG(p.options.Seed, 1)), older: map[*world.Machine]*simfs.FS{}, refused: map[*world.Machine]error{}}
 		for range objects {
 			s.model = append(s.model, make([]byte, usedBytes))
 		}
 		s.set("resume-wait", resumeWait.String())
-		if size := uint64(objects) * objstore.ObjectSize; p.coded {
-			w.CreateCoded("vm", size, state.Coding{Data: 2, Parity: 1})
-			s.await("the code has its holders", func() bool { return w.WholeNow() && w.HoldersSettled() })
-		} else {
-			w.Create("vm", size)
-		}
+		s.create("vm", objects)
 		for round := 1; round < journaled; round++ {
+			if shared {
+				s.other = cmp.Or(s.other, s.bystander("other"))
+				s.other.write()
+			}
 			if s.write(round); p.coded && round == 1 {
-				_, err := w.Machine(1).Admin().CompactVDI(w.Ctx, manage.VDIRequest{Name: "vm"})
-				s.must(err)
+				s.compact("vm")
 			}
 			s.checkpoint()
 			for _, m := range w.Machines() {
@@ -85,6 +90,15 @@ func withSite(t *testing.T, p pool, objects int, f func(*site)) {
 		w.Map() // which the world learns only while nodes run
 		f(s)
 	})
+}
+
+func (s *site) create(name string, objects int) {
+	size, first := uint64(objects)*objstore.ObjectSize, len(s.Map().VDIs) == 0
+	if !s.coded {
+		s.Create(name, size)
+	} else if s.CreateCoded(name, size, state.Coding{Data: 2, Parity: 1}); first {
+		s.await("the code has its holders", func() bool { return s.WholeNow() && s.HoldersSettled() })
+	}
 }
 
 func (s *site) must(err error) {

@@ -108,25 +108,30 @@ func TestEveryKindOfFileHasARow(t *testing.T) {
 }
 
 func (c cell) run(t *testing.T) {
-	withSite(t, c.pool, 6, func(s *site) {
+	withSharedSite(t, c.pool, 6, true, func(s *site) {
 		victims := s.membersOf(0)
 		s.rng.Shuffle(len(victims), func(i, j int) { victims[i], victims[j] = victims[j], victims[i] })
 		victims = victims[:len(c.harms)]
 		c.strike(s, victims)
-		c.startAgain(s, victims)
-		if *guardFlag {
-			time.Sleep(5 * time.Second)
-			if s.isDisputed() {
-				s.readsNothingWrong("during the dispute")
-				s.t.Log("a person decides")
-				s.force()
+		s.other.mayFail = c.pool.coded && c.order != "last" && c.harms[0].name == "obj-folder/missing"
+		s.other.writeDuring(func() {
+			c.startAgain(s, victims)
+			if *guardFlag {
+				time.Sleep(5 * time.Second)
+				if s.isDisputed() {
+					s.readsNothingWrong("during the dispute")
+					s.t.Log("a person decides")
+					s.force()
+				}
 			}
-		}
-		s.readsNothingWrong("when all nodes have started")
-		time.Sleep(resumeWait)
-		s.readsAll("before any remedy")
-		s.heal()
+			s.readsNothingWrong("when all nodes have started")
+			time.Sleep(resumeWait)
+			s.readsAll("before any remedy")
+			s.followRemedies()
+		})
+		s.verify()
 		s.readsAll("in the end")
+		s.other.hasAll("in the end")
 	})
 }
 
@@ -143,6 +148,7 @@ func (c cell) strike(s *site, victims []*world.Machine) {
 	}
 	if c.moment == "running" {
 		s.readsAll("after the damage")
+		s.other.write()
 		s.write(journaled + 1)
 		if *guardFlag {
 			time.Sleep(2500 * time.Millisecond)

@@ -1,0 +1,114 @@
+package damage
+
+import (
+	"errors"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/sheepdog-go/sheepdog/cluster/health"
+	"github.com/sheepdog-go/sheepdog/cluster/manage"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore"
+	"github.com/sheepdog-go/sheepdog/tests/world"
+)
+
+func (s *site) mayStop(m *world.Machine) bool {
+	check, err := m.Admin().OKToStop(s.Ctx, manage.StopRequest{Nodes: m.Host + world.Port})
+	return err == nil && check.OK
+}
+
+func TestRule35HalfCopiedDriveDoesNotCount(t *testing.T) {
+	var cut atomic.Bool
+	p := pair
+	p.options.Groups = 4
+	p.options.Intercept = func(m *world.Message) world.Fate {
+		if m.Kind == wire.KindUnitGet && !m.Answer && cut.Load() {
+			return world.Lost
+		}
+		return world.Arrives
+	}
+	withSite(t, p, 12, func(s *site) {
+		m, partner := s.Machine(0), s.Machine(1)
+		s.set("scrub-speed", "1")
+		s.shutDown()
+		folders, _ := m.FS().ReadDir(drive + "obj")
+		s.must(removeAll(m.FS(), drive+"obj/"+folders[len(folders)-1]))
+		m.Disturb(func(op, name string) error {
+			if op == "readdir" && strings.HasPrefix(name, drive+"obj/") {
+				time.Sleep(2 * time.Second)
+			}
+			return nil
+		})
+		cut.Store(true)
+		s.start(s.Machines()...)
+		s.await("the cluster serves", func() bool { return s.AllServe() && s.WholeNow() })
+		if m.Node().Stores()[0].Listed() {
+			s.t.Fatal("the listing has ended, so this tests nothing")
+		}
+		for range 12 {
+			if s.mayStop(partner) {
+				s.t.Fatal("the only complete node may stop")
+			}
+			time.Sleep(time.Second)
+		}
+		s.finding(health.CopiesMissing)
+		cut.Store(false)
+		s.await("the partner may stop", func() bool { return s.mayStop(partner) })
+		partner.Stop()
+		s.readsAll("from the repaired node")
+	})
+}
+
+// Neither copy is complete: one lacks files, and the other lacks writes.
+func TestRule35OlderCopyHasTheMissingFiles(t *testing.T) {
+	withSite(t, pair, 40, func(s *site) {
+		m, away := s.Machine(0), s.Machine(1)
+		s.checkpoint()
+		idle := m.FS().Files()
+		away.Stop()
+		busy := s.bystander("busy")
+		busy.write()
+		m.Stop()
+		for name := range idle {
+			if strings.HasPrefix(name, drive+"obj/") {
+				s.must(removeAll(m.FS(), name))
+			}
+		}
+		s.start(m)
+		busy.writeDuring(func() {
+			s.finding(health.DataDamaged)
+			disk, block := s.guest().Disk("vm"), make([]byte, page)
+			var waiting errgroup.Group
+			waiting.Go(func() error { _, err := disk.ReadAt(make([]byte, page), 0); return err })
+			waiting.Go(func() error { _, err := disk.WriteAt(block, objstore.ObjectSize); return err })
+			if s.readsNothing("without the files"); len(formerRecords(m)) > 0 {
+				s.t.Error("objects are written off")
+			}
+			s.start(away)
+			s.must(errors.Join(waiting.Wait(), disk.Close()))
+			s.await("the files are fetched", func() bool { return s.AllServe() && s.mayStop(away) })
+		})
+		away.Stop()
+		s.readsAll("from the repaired node")
+		busy.hasAll("on the repaired node")
+	})
+}
+
+func TestRule35MissingFilesMayComeBack(t *testing.T) {
+	withSite(t, single, 40, func(s *site) {
+		m := s.Machine(0)
+		s.shutDown()
+		putBack := s.takeObjects(m)
+		s.start(m)
+		s.finding(health.DataDamaged)
+		s.readsNothing("without the files")
+		m.Stop()
+		putBack()
+		s.start(m)
+		s.readsAll("with the files back")
+	})
+}
