@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"sync/atomic"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -17,6 +18,11 @@ type aioWrites struct {
 	buffers  []byte
 	requests []aioRequest // by slot
 	events   []aioEvent
+
+	// One goroutine fills a slot, and another may collect it and hand it on. The kernel orders the
+	// two, since it reports only what was submitted, but Go's memory model does not know that. So
+	// Submit adds to this counter after filling, and Collect loads it after the kernel's answer.
+	filled atomic.Uint64
 }
 
 const aioOpWrite = 1 // IOCB_CMD_PWRITE
@@ -60,6 +66,7 @@ func (q *aioWrites) Submit(slots []int, file File, p []byte, off int64) int {
 			buf: uint64(uintptr(unsafe.Pointer(&buf[0]))), bytes: uint64(n), offset: off + int64(i)*WriteSlotBytes}
 		batch[i] = &q.requests[slot]
 	}
+	q.filled.Add(1)
 	return aioSubmit(q.context, batch)
 }
 
@@ -77,6 +84,7 @@ func (q *aioWrites) Collect(done []Completion, wait bool) ([]Completion, error) 
 		n, _, errno := unix.Syscall6(unix.SYS_IO_GETEVENTS, q.context, least, uintptr(len(q.events)),
 			uintptr(unsafe.Pointer(&q.events[0])), uintptr(unsafe.Pointer(timeout)), 0)
 		if errno == 0 {
+			q.filled.Load()
 			return appendCompletions(done, q.events[:n]), nil
 		}
 		if errno != unix.EINTR {

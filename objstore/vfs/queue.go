@@ -8,7 +8,8 @@ type ReadQueuer interface {
 }
 
 // ReadQueue reads from the drive and bypasses the page cache. One goroutine calls Wait, and any
-// goroutine may call the other methods.
+// goroutine may call the other methods. The caller orders the uses of a slot, by a lock that it
+// takes between Prepare and Submit, and again after Wait.
 type ReadQueue interface {
 	// SeesCache says whether Uncached works. If not, it always reports false.
 	SeesCache() bool
@@ -49,7 +50,8 @@ const (
 
 // WriteQueue writes to the drive and bypasses the page cache. A write that was submitted is carried
 // out even if the process is killed. Until it is collected, a read may return the old bytes and a
-// sync may leave it out. Collect is for one goroutine at a time.
+// sync may leave it out. Collect is for one goroutine at a time. Submit's copy to a slot happens
+// before the Collect that returns the slot.
 type WriteQueue interface {
 	// Submit copies p to idle slots, WriteSlotBytes to each, and starts the writes of the first n.
 	// The others were refused. The length of p and off are multiples of 4096. The range must lie
