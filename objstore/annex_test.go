@@ -41,6 +41,8 @@ func (m *meter) Open(name string) (vfs.File, error) {
 	return meteredFile{f, m}, nil
 }
 
+func (f meteredFile) Truncate(size int64) error { return f.File.(vfs.Truncater).Truncate(size) }
+
 func (f meteredFile) ReadAt(b []byte, off int64) (int, error) {
 	f.m.reads.Add(1)
 	f.m.bytesRead.Add(int64(len(b)))

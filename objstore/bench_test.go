@@ -315,3 +315,35 @@ func BenchmarkReadJournaled(b *testing.B) {
 		}
 	}
 }
+
+// BenchmarkCheckpoint overwrites random blocks of fully written objects. It reports the CPU time
+// that the checkpoint takes for each block, without the kernel's own threads.
+func BenchmarkCheckpoint(b *testing.B) {
+	const objects = 256
+	s := benchStore(b, func(c *Config) { c.CheckpointInterval, c.ScrubBytesPerSecond = time.Hour, -1 })
+	s.SetLevel(reachLevel)
+	data := fill(1, 256)
+	write := func(object, first, blocks int) {
+		stage(b, s.Group(GroupID(object%16)), Entry{Kind: KindWrite, Key: MakeKey(1, uint32(object)), Vid: 1, Gen: 1,
+			First: uint16(first), Data: data[:blocks*BlockSize]})
+	}
+	for i := range objects * 4 {
+		write(i/4, i%4*256, 256)
+	}
+	must(b, s.Checkpoint())
+	for _, blocks := range []int{1, 100} {
+		b.Run(fmt.Sprintf("blocks=%d", blocks), func(b *testing.B) {
+			var cpu int64
+			for b.Loop() {
+				for i := range objects * blocks {
+					write(i%objects, rand.IntN(BlocksPerObject), 1)
+				}
+				must(b, s.SyncWait())
+				began := processTime()
+				must(b, s.Checkpoint())
+				cpu += processTime() - began
+			}
+			b.ReportMetric(float64(cpu)/float64(b.N*objects*blocks), "cpu-ns/block")
+		})
+	}
+}

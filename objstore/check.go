@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
+	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/objstore/shard"
 )
@@ -263,7 +264,8 @@ func (c *checker) object(o *object) {
 		f.release()
 		c.s.closeFile(f)
 	}()
-	if v, err := f.f.GetXattr(xattrName); err != nil || v != c.s.describe(o) {
+	// A power cut may leave a new file without its attribute, on which nothing depends (rule 2).
+	if v, err := f.f.GetXattr(xattrName); err != nil && !errors.Is(err, syscall.ENODATA) || v != "" && v != c.s.describe(o) {
 		c.problem(name, "attribute %s is %q, want %q", xattrName, v, c.s.describe(o))
 	}
 	buf := make([]byte, BlockSize)

@@ -21,7 +21,7 @@ import (
 )
 
 // faultOps are the calls to a disk, as simfs names them.
-var faultOps = []string{"write", "read", "sync", "syncdir", "syncfs", "create", "link", "open", "remove", "rename", "mkdir", "punch",
+var faultOps = []string{"write", "read", "sync", "syncdir", "syncfs", "create", "open", "remove", "rename", "mkdir", "punch",
 	"allocate", "setxattr", "getxattr", "size", "writeback", "readdir", "statfs", "lock"}
 
 // TestFaults makes the k-th call of each kind fail, for every k of a short

@@ -261,39 +261,37 @@ func ownTables(f vfs.File, key Key, birth uint64) bool {
 
 const xattrName = "user.sheepdog"
 
-// createFile makes the object's file whole before it has its name (rule 2).
-// A file that has the name already belongs to no object: the catalog and the
-// journal know of none. It gets the name of the file of birth lost.
+// createFile makes the object's file. It counts only when a record or the catalog has its birth
+// (rule 2), so a file that has the name already belongs to no object. It gets the name of the file
+// of birth lost.
 func (s *Store) createFile(o *object, lost uint64) (*objFile, uint64, error) {
 	dir := s.groupDir(o.g.id)
 	if err := s.makeGroupDir(dir); err != nil {
 		return nil, 0, s.writeError("make "+dir, err)
 	}
 	birth := s.newBirth() | lost&otherName
-	f, err := s.fs.CreateTemp(dir)
-	if err != nil {
-		return nil, 0, s.writeError("create object "+o.key.String(), err)
-	}
-	_, err = f.WriteAt(fileHeader{o.key, birth, o.g.id}.encode(), 0)
-	if err == nil {
-		err = f.SetXattr(xattrName, s.describe(o))
-	}
-	if err == nil {
-		name := s.fileName(o, birth)
-		err = s.fs.Link(f, name)
-		if errors.Is(err, fs.ErrExist) {
-			if err = s.fs.Remove(name); err == nil {
-				err = s.fs.Link(f, name)
-			}
+	name := s.fileName(o, birth)
+	created, err := s.fs.Create(name)
+	if errors.Is(err, fs.ErrExist) {
+		if err = s.fs.Remove(name); err == nil {
+			created, err = s.fs.Create(name)
 		}
 	}
 	if err != nil {
-		f.Close()
+		return nil, 0, s.writeError("create object "+o.key.String(), err)
+	}
+	f := newObjFile(created, o)
+	if err = f.f.SetXattr(xattrName, s.describe(o)); err == nil {
+		_, err = f.f.WriteAt(fileHeader{o.key, birth, o.g.id}.encode(), 0)
+	}
+	if err != nil {
+		f.f.Close()
+		s.fs.Remove(name)
 		return nil, 0, s.writeError("create object "+o.key.String(), err)
 	}
 	s.namesChanged(dir)
 	s.counters.created.Add(1)
-	return newObjFile(f, o), birth, nil
+	return f, birth, nil
 }
 
 // describe is the one attribute a file has: what never changes, in words.

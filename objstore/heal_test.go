@@ -47,7 +47,7 @@ func TestHealedBehindTheCut(t *testing.T) {
 			}
 			var once atomic.Bool
 			sim.Before(func(op, name string) error {
-				if (op == "write" || op == "link") && strings.Contains(name, other.String()) {
+				if op == "write" && strings.Contains(name, other.String()) {
 					if !once.Swap(true) {
 						c, err := g.NewCopy(key)
 						if err != nil {

@@ -1,5 +1,7 @@
 package objstore
 
+import "github.com/sheepdog-go/sheepdog/objstore/vfs"
+
 // punchMin is the shortest run that is given back to the file system by a
 // checkpoint; shorter ones are used again, or left to the reclaimer and the scrub.
 const punchMin = 16
@@ -67,4 +69,13 @@ func (s *Store) punchFree(o *object) bool {
 	g.mu.Unlock()
 	s.punch(o, runs)
 	return true
+}
+
+// punchGaps punches the slots between the tables and the data of each chunk but the first, which has
+// the index there. Nothing uses them, but releases up to 0.7 let XFS allocate them.
+func punchGaps(f vfs.File) {
+	size, err := f.Size()
+	for at := int64(chunkSlots+indexSlot) * BlockSize; err == nil && at < size; at += chunkSlots * BlockSize {
+		err = f.Punch(at, indexBytesMax)
+	}
 }

@@ -18,8 +18,8 @@ type queuedFile struct {
 	inFlight atomic.Int32 // slots of the queue
 	readers  atomic.Int32 // reads through the page cache in progress
 
-	changing ioMutex // held by a call that may change the size, and until a write is submitted
-	size     int64   // the file has at least this size; guarded by changing
+	changing ioMutex      // held by a call that may change the size, and until a write is submitted
+	size     atomic.Int64 // the file has at least this size
 }
 
 // queueWrite hands a run of slots to the drive. It returns how many bytes at the beginning were
@@ -36,7 +36,7 @@ func (f *queuedFile) queueWrite(p []byte, slot uint32) int {
 		return 0
 	}
 	var taken int64
-	if chunk, _, _ := slotPlace(slot); f.readers.Load() == 0 && f.extend(int64(dataSlot(chunk, BlocksPerObject))*BlockSize) {
+	if f.readers.Load() == 0 && f.extend(off) {
 		var err error
 		taken, err = f.count(callWrite, func() (int64, error) { return int64(q.kernel.Submit(slots, f.File, p, off)), nil })
 		if err != nil { // the disk has ended, and the call may still use the slots
@@ -47,10 +47,13 @@ func (f *queuedFile) queueWrite(p []byte, slot uint32) int {
 	return min(len(p), int(taken)*vfs.WriteSlotBytes)
 }
 
-// extend gives the file at least a size, with a hole. The kernel carries out a direct write that
-// extends a file synchronously.
-func (f *queuedFile) extend(size int64) bool {
-	if f.size >= size {
+// extend grows the file, with a hole, to the end of the chunk that holds an offset. No write should
+// extend a file: the kernel carries out such a direct write synchronously, and XFS allocates blocks
+// behind a buffered one, which stay for good when the file grows past them (rule 3).
+func (f *queuedFile) extend(off int64) bool {
+	const chunkBytes = chunkSlots * BlockSize
+	size := (off/chunkBytes + 1) * chunkBytes
+	if f.size.Load() >= size {
 		return true
 	}
 	t, ok := f.File.(vfs.Truncater)
@@ -58,8 +61,17 @@ func (f *queuedFile) extend(size int64) bool {
 	if !ok || err != nil || has < size && f.do(callAllocate, func() error { return t.Truncate(size) }) != nil {
 		return false
 	}
-	f.size = max(has, size)
+	f.size.Store(max(has, size))
 	return true
+}
+
+// Size saves extend a call later.
+func (f *queuedFile) Size() (int64, error) {
+	size, err := f.watchedFile.Size()
+	if err == nil {
+		f.size.CompareAndSwap(0, size)
+	}
+	return size, err
 }
 
 // awaitRange waits for the writes in flight that overlap a range. The caller holds changing.
@@ -121,6 +133,7 @@ func (f *queuedFile) WriteAt(p []byte, off int64) (int, error) {
 	if err := f.awaitRange(off, int64(len(p))); err != nil {
 		return 0, err
 	}
+	f.extend(off) // if that fails, the write extends the file or reports the reason
 	return f.watchedFile.WriteAt(p, off)
 }
 

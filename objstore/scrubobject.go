@@ -118,6 +118,7 @@ func (l *objectScrub) all() {
 	l.header(f)
 	l.blocks(f, list)
 	s.punchFree(o)
+	punchGaps(f)
 }
 
 // lost says that the object has to be copied from another replica.

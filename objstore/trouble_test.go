@@ -23,7 +23,7 @@ func writeOf(index uint32, data []byte) Entry {
 
 // Each kind of call meets a shortage for a second, while the store writes, syncs and checkpoints.
 func TestRule32ShortageFailsNoDrive(t *testing.T) {
-	for _, short := range []string{"open", "create", "link", "mkdir", "write", "read", "syncdir", "syncfs", "setxattr", "size", "statfs"} {
+	for _, short := range []string{"open", "create", "mkdir", "write", "read", "syncdir", "syncfs", "setxattr", "size", "statfs"} {
 		t.Run(short, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				sim, _, s := simStore(t, func(c *Config) { c.TableCacheBytes, c.OpenFilesMax = tableCost, 2 })

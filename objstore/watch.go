@@ -38,7 +38,6 @@ type diskCall uint32
 const (
 	callOpen diskCall = iota
 	callCreate
-	callLink
 	callMkdir
 	callRemove
 	callRename
@@ -63,7 +62,7 @@ const (
 	callClose
 )
 
-var callNames = [...]string{"open", "create", "link", "make directory", "remove", "rename", "read directory", "sync directory", "sync file system", "query free space of",
+var callNames = [...]string{"open", "create", "make directory", "remove", "rename", "read directory", "sync directory", "sync file system", "query free space of",
 	"lock", "read", "read ahead in", "write", "sync", "begin write-back of", "wait for write-back of", "begin to read", "drop from memory part of", "punch", "allocate", "query the size of", "set attribute of", "get attribute of", "close"}
 
 type watchSlot struct {

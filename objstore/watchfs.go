@@ -46,11 +46,6 @@ func (d descriptor) Close() error {
 	return d.h.File.Close()
 }
 
-func (f watchedFS) Link(file vfs.File, name string) error {
-	h := file.(*watchedFile)
-	return h.do(callLink, func() error { return f.FS.Link(h.File, name) })
-}
-
 func (f watchedFS) Mkdir(name string) error {
 	return f.w.do(callMkdir, name, func() error { return f.FS.Mkdir(name) })
 }

@@ -1,9 +1,3 @@
-// Package vfs is the edge between the store and the disk: the few calls the
-// store makes, the operating system's implementation of them (OS), and in
-// sub-package simfs a simulated disk on which power can be cut.
-//
-// Names are paths as the operating system takes them. Errors wrap what
-// package fs and package syscall define.
 package vfs
 
 import (
@@ -25,7 +19,8 @@ type FS interface {
 	// CreateTemp makes a file that has no name yet and goes with its last
 	// descriptor unless Link gives it one.
 	CreateTemp(dir string) (File, error)
-	// Link names a file of CreateTemp; fs.ErrExist if the name is taken.
+	// Link names a file of CreateTemp; fs.ErrExist if the name is taken. The store does not use
+	// it, because on ZFS it waits for a commit of the whole pool.
 	Link(f File, name string) error
 	Mkdir(name string) error // fs.ErrExist if it is there
 	Remove(name string) error

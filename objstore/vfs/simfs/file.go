@@ -194,6 +194,10 @@ func (h *file) writeAt(b []byte, off int64) (int, error) {
 // store is writeAt with the mutex held.
 func (h *file) store(b []byte, off int64) (int, error) {
 	f, n := h.fs, 0
+	if off+int64(len(b)) > h.i.size {
+		f.grow(h.i, off)
+		h.i.growing = true
+	}
 	for n < len(b) {
 		at := off + int64(n)
 		p := h.i.page(f, at/pageSize)
@@ -352,7 +356,8 @@ func (h *file) Truncate(size int64) error {
 			f.used -= pageSize
 		}
 	}
-	h.i.size = size
+	f.grow(h.i, size)
+	h.i.size, h.i.growing = size, false
 	return nil
 }
 
@@ -372,7 +377,7 @@ func (h *file) SetXattr(name, value string) error {
 	if h.fs.noXattr {
 		return fail("setxattr", h.name, syscall.ENOTSUP)
 	}
-	if h.i.links > 0 && h.i.xattrOld == nil {
+	if h.i.xattrOld == nil {
 		h.i.xattrOld = maps.Clone(h.i.xattr)
 	}
 	h.i.xattr[name] = value

@@ -155,9 +155,9 @@ func (f *FS) Mkdir(name string) error {
 	if err != nil {
 		return err
 	}
-	i.isDir = true
+	i.isDir, i.dir = true, newDir()
 	d.do(map[string]*inode{base: i})
-	f.dirs[filepath.Clean(name)] = newDir()
+	f.dirs[filepath.Clean(name)] = i.dir
 	return nil
 }
 
@@ -199,8 +199,7 @@ func (f *FS) collect(i *inode) {
 	}
 }
 
-// Rename implements vfs.FS, within one directory. A directory must have no subdirectories, and its
-// new name is durable at once.
+// Rename implements vfs.FS, within one directory. A directory must have no subdirectories.
 func (f *FS) Rename(old, new string) error {
 	if err := f.before("rename", old); err != nil {
 		return err
@@ -215,7 +214,6 @@ func (f *FS) Rename(old, new string) error {
 	if i.isDir {
 		f.dirs[filepath.Clean(new)] = f.dirs[filepath.Clean(old)]
 		delete(f.dirs, filepath.Clean(old))
-		d.sync()
 	}
 	if j != nil {
 		j.links--

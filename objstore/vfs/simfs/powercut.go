@@ -98,39 +98,34 @@ func (f *FS) image() *FS {
 		seed = f.rng.Uint64()
 	}
 	g.rng = rand.New(rand.NewPCG(seed, 0x5eed))
-	seen := map[*inode]*inode{}
-	for _, path := range sortedKeys(f.dirs) {
-		d := f.dirs[path]
-		names := map[string]*inode{}
-		apply(names, d.durable)
-		for _, op := range d.pending {
-			if f.keep() {
-				apply(names, op.set)
-			}
-		}
-		nd := newDir()
-		for _, n := range sortedKeys(names) {
-			i := names[n]
-			if seen[i] == nil {
-				seen[i] = f.inodeImage(g, i)
-			}
-			nd.names[n], nd.durable[n] = seen[i], seen[i]
-			seen[i].links++
-		}
-		g.dirs[path] = nd
-	}
-	// A directory whose name did not survive is gone with what it holds.
-	g.root = g.dirs["/"]
-	for path := range g.dirs {
-		for p := path; p != "/"; p = filepath.Dir(p) {
-			parent := g.dirs[filepath.Dir(p)]
-			if parent == nil || parent.names[filepath.Base(p)] == nil {
-				delete(g.dirs, path)
-				break
-			}
-		}
-	}
+	g.root = f.dirImage(g, "/", f.root, map[*inode]*inode{})
 	return g
+}
+
+// dirImage adds to g what a power cut leaves of a directory and of all below it. seen has the
+// images of the inodes so far.
+func (f *FS) dirImage(g *FS, path string, d *dir, seen map[*inode]*inode) *dir {
+	names := map[string]*inode{}
+	apply(names, d.durable)
+	for _, op := range d.pending {
+		if f.keep() {
+			apply(names, op.set)
+		}
+	}
+	image := newDir()
+	g.dirs[path] = image
+	for _, n := range sortedKeys(names) {
+		i := names[n]
+		if seen[i] == nil || i.isDir {
+			seen[i] = f.inodeImage(g, i)
+		}
+		if i.isDir {
+			seen[i].dir = f.dirImage(g, filepath.Join(path, n), i.dir, seen)
+		}
+		image.names[n], image.durable[n] = seen[i], seen[i]
+		seen[i].links++
+	}
+	return image
 }
 
 func (f *FS) keep() bool { return f.rng == nil || f.rng.IntN(2) == 0 }

@@ -19,6 +19,9 @@ const (
 	// writing over something needs space, too, but for files that are written
 	// in place.
 	RoomNoneCopying
+	// RoomNoneReserved is RoomNoneCopying on a file system that neither writes in place nor
+	// reserves space, as ZFS: every write fails.
+	RoomNoneReserved
 )
 
 // SetRoom has somebody else fill the file system, or leave it again.
@@ -30,6 +33,9 @@ func (f *FS) SetRoom(r Room) {
 
 // allocate gives a page of a file its space, to be written.
 func (f *FS) allocate(i *inode, p *page) bool {
+	if f.room == RoomNoneReserved {
+		return false
+	}
 	if p.hole && i.ahead > 0 {
 		i.ahead--
 		p.hole = false
@@ -47,6 +53,18 @@ func (f *FS) allocate(i *inode, p *page) bool {
 	p.hole = false
 	f.used += pageSize
 	return true
+}
+
+// grow is called before a file grows by a hole that ends at an offset. Behind a write that extends
+// a file of 64 KiB or more, XFS allocates as much again. It takes that back by itself, except where
+// the file has grown past it.
+func (f *FS) grow(i *inode, to int64) {
+	if !i.growing || i.size < 64<<10 {
+		return
+	}
+	for k := (i.size + pageSize - 1) / pageSize; k < min(to, 2*i.size)/pageSize; k++ {
+		f.allocate(i, i.page(f, k))
+	}
 }
 
 var _ vfs.InPlacer = (*file)(nil)

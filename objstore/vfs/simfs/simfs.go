@@ -6,13 +6,12 @@
 // seeded choice, any subset of the 512-byte sectors that were not synced,
 // some of them torn inside, any size between the synced and the last one, and
 // any subset of the changes of names that their directory's sync has not
-// covered; a rename happens whole or not at all. Attributes set before a file
-// got its name come with the name; those set later are durable only with
-// SyncFS. Sectors may also reach the disk by themselves at any time before.
+// covered; a rename happens whole or not at all. Attributes are durable only
+// with SyncFS. Sectors may also reach the disk by themselves at any time before.
 //
-// The model promises only what ext4, XFS, btrfs and ZFS all do (docs/design/file-systems.md). So
+// The model promises only what ext4, XFS, btrfs and ZFS all do (see package vfs). So
 // SyncFS leaves sectors in the drive's cache, where they count as not synced until the next
-// Datasync of any file.
+// Datasync of any file. A write that extends a file may take space behind it (see grow).
 //
 // After a sync that failed with EIO what it was to write is read from memory
 // as before, and never reaches the disk.
@@ -123,6 +122,7 @@ func (f *FS) Syncs() int {
 // inode is a file or a directory.
 type inode struct {
 	isDir   bool
+	dir     *dir // then, its names
 	pages   map[int64]*page
 	size    int64
 	durable int64 // size
@@ -134,6 +134,7 @@ type inode struct {
 	opens    int
 	failures int // of write-back
 	inPlace  bool
+	growing  bool  // a write has set the size
 	ahead    int64 // pages that have their space and are not there yet
 }
 
