@@ -50,6 +50,8 @@ func (p *plan) reuseSlots(c *checkpoint, i int) {
 		m.from = append(m.from, copied.cells[block])
 		copied.cells[block].at = cellSlot | l.slot
 		l.reused = true
+		copied.reused++
+		p.snap.unplaced--
 		t.slots.writtenSmall(slotRun{l.slot, 1})
 	}
 }

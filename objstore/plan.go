@@ -51,8 +51,10 @@ func (p *plan) begin(c *checkpoint) {
 	}
 	p.snap, t.snap, t.cut, t.plan, p.old = t.snap, nil, false, true, p.o.annex
 	for i := range p.snap.tables {
-		p.reuseSlots(c, i)
-		p.takeSlots(i)
+		// After overwrites no block is left, and no table has to be searched (BenchmarkCheckpoint).
+		if p.reuseSlots(c, i); p.snap.unplaced > 0 {
+			p.takeSlots(i)
+		}
 	}
 	p.noteChores(c.cut)
 }

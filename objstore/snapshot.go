@@ -8,13 +8,14 @@ import (
 // snapshot is what a checkpoint writes of an object: its changed tables as
 // they were at the cut, whatever has happened since.
 type snapshot struct {
-	version Number
-	gone    bool // no version is left
-	damaged bool
-	tables  []tableCopy
-	marks   []tablePlace // chunks whose dead table gets a free mark
-	keys    []tableKey   // by chunk, for the sum; those this checkpoint writes have its number
-	index   index        // as of the cut; nil: the object gets none
+	version  Number
+	gone     bool // no version is left
+	damaged  bool
+	tables   []tableCopy
+	marks    []tablePlace // chunks whose dead table gets a free mark
+	keys     []tableKey   // by chunk, for the sum; those this checkpoint writes have its number
+	unplaced int          // journaled blocks in tables that have not got their old slots
+	index    index        // as of the cut; nil: the object gets none
 }
 
 // tableCopy is a version's table at the cut and the place it goes to.
@@ -29,8 +30,12 @@ type tableCopy struct {
 	stored  tableKey // of the table in the file, if a patch may build on it
 	touched []uint16 // then, the blocks that have changed since the last checkpoint
 	verify  bool     // and the table in the file has to be read first
+	reused  int      // blocks that have got their old slots (inplace.go)
 	patched bool     // it is not written (patch.go)
 }
+
+// keepsSlots says that each block lies where it lay after the last checkpoint.
+func (t *tableCopy) keepsSlots() bool { return t.stored.vid != 0 && t.reused == len(t.touched) }
 
 // tablePlace is a table place.
 type tablePlace struct {
@@ -48,7 +53,7 @@ var (
 func (o *object) snapshot() *snapshot {
 	t := o.t
 	s := &snapshot{
-		version: o.version, damaged: o.damaged,
+		version: o.version, damaged: o.damaged, unplaced: t.unplaced,
 		gone: len(t.list) == 0 && !o.damaged,
 		keys: make([]tableKey, len(t.chunks)),
 	}

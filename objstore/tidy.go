@@ -43,7 +43,7 @@ func (p *plan) noteChores(cut pos) {
 		p.chores |= choreSpace
 	}
 	for _, t := range p.snap.tables {
-		if scattered(t.cells) {
+		if !t.keepsSlots() && scattered(t.cells) {
 			p.chores |= choreOrder
 		}
 	}
