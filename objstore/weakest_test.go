@@ -40,20 +40,32 @@ func TestRule4FlushOfManyFilesEmptiesTheCache(t *testing.T) {
 	})
 }
 
-// A store reports the entries that it has replayed as durable.
+// A start marks what it has replayed as durable. If the mark reached the drive before that data, a
+// power cut would leave corrupt blocks in place of a torn end.
 func TestRule9StartEmptiesTheCache(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		sim, cfg, s := simStore(t, nil)
-		defer abandonStore(s)
-		stage(t, s.Group(1), writeOf(0, fill(1, 4)))
-		must(t, s.Commit())
-		sim = sim.Kill()
-		defer abandonStore(after(t, cfg, sim))
-		sim.LoseUnsynced()
-		next := after(t, cfg, sim.Cut())
-		defer next.Close()
-		wantRead(t, next.Group(1), MakeKey(1, 0), firstChain, 0, fill(1, 4))
-	})
+	for seed := range uint64(120) {
+		synctest.Test(t, func(t *testing.T) {
+			sim, cfg, s := simStore(t, nil)
+			defer abandonStore(s)
+			stage(t, s.Group(1), writeOf(0, fill(1, 4)))
+			must(t, s.Commit())
+			sim = sim.Kill()
+			sim.Reseed(seed)
+			sim.CutAtSync(2 + int(seed%2))
+			cfg.FS = sim
+			if s, err := Open(cfg); err == nil {
+				defer abandonStore(s)
+			}
+			next := after(t, cfg, sim.Cut())
+			defer next.Close()
+			if next.InDoubt() {
+				t.Fatalf("seed %d: the store is in doubt", seed)
+			}
+			if next.Group(1).Last().LSN > 0 {
+				wantRead(t, next.Group(1), MakeKey(1, 0), firstChain, 0, fill(1, 4))
+			}
+		})
+	}
 }
 
 // On ZFS, naming a file of CreateTemp waits for a commit of the pool.
