@@ -45,8 +45,8 @@ var powerCases = []powerCase{
 	{"btrfs", "volatile", false},
 }
 
-// Every other life is wide: it overwrites so many objects before each flush that the store syncs the
-// whole file system, and the power fails right after a flush.
+// Every other life is wide: it overwrites so many objects before each flush that the store syncs
+// the whole file system, and the power fails right after a flush.
 func isWide(seed uint64) bool { return seed%2 == 0 }
 
 const wideObjects = 2 * syncfsFrom / powerGroups // in each group

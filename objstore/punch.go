@@ -71,8 +71,8 @@ func (s *Store) punchFree(o *object) bool {
 	return true
 }
 
-// punchGaps punches the slots between the tables and the data of each chunk but the first, which has
-// the index there. Nothing uses them, but releases up to 0.7 let XFS allocate them.
+// punchGaps punches the slots between the tables and the data of each chunk but the first, which
+// has the index there. Nothing uses them, but releases up to 0.7 let XFS allocate them.
 func punchGaps(f vfs.File) {
 	size, err := f.Size()
 	for at := int64(chunkSlots+indexSlot) * BlockSize; err == nil && at < size; at += chunkSlots * BlockSize {

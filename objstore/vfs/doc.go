@@ -1,21 +1,21 @@
 // Package vfs is the edge between the store and the disk: the few calls the store makes, the
-// operating system's implementation of them (OS), and in sub-package simfs a simulated disk on which
-// power can be cut.
+// operating system's implementation of them (OS), and in sub-package simfs a simulated disk on
+// which power can be cut.
 //
 // Names are paths as the operating system takes them. Errors wrap what package fs and package
 // syscall define.
 //
 // A node relies only on what ext4, XFS, btrfs and ZFS all promise. The lists below have each call
-// on which durability or space depends, with its users. Functions in brackets are those of Linux 6.1
-// and OpenZFS 2.1.
+// on which durability or space depends, with its users. Functions in brackets are those of Linux
+// 6.1 and OpenZFS 2.1.
 //
 // # Durability
 //
-// fdatasync and fsync of a file (journal, objects, catalog, reach, shards, raft's log and snapshots,
-// small files) cover its finished writes, its size and its holes on all four, and flush the drive's
-// cache. They cover no other file: btrfs and ZFS log files one by one, and may send no flush for an
-// unchanged one (btrfs_sync_file, zil_commit). ext4 needs its journal; without one it sends no flush
-// after an overwrite (ext4_fsync_nojournal).
+// fdatasync and fsync of a file (journal, objects, catalog, reach, shards, raft's log and
+// snapshots, small files) cover its finished writes, its size and its holes on all four, and flush
+// the drive's cache. They cover no other file: btrfs and ZFS log files one by one, and may send no
+// flush for an unchanged one (btrfs_sync_file, zil_commit). ext4 needs its journal; without one it
+// sends no flush after an overwrite (ext4_fsync_nojournal).
 //
 // syncfs (a flush or checkpoint of many files, each start, and a directory's sync without a free
 // descriptor) is always followed by a file's sync. On btrfs and ZFS it is durable by itself. On XFS
