@@ -196,7 +196,11 @@ func (s *shell) archiveAt(ctx context.Context, c *cli.Context, to string, from *
 			s.backupWarning(warning)
 		}
 		if _, data := backupdir.Examine(to); data { // no node may see this machine
-			s.backupWarning(fmt.Sprintf("all users of this machine can read the backups in %s: run `chmod o= %s`", to, state.Quote(to)))
+			remedy := fmt.Sprintf("run `chmod o= %s`", state.Quote(to))
+			if archive.OnSMB(to) { // where chmod has no effect
+				remedy = "mount the share with the option dir_mode=0700"
+			}
+			s.backupWarning(fmt.Sprintf("all users of this machine can read the backups in %s: %s", to, remedy))
 		}
 		if archiveKeyFile(c) != "" || inBucketLayout(to) {
 			if _, err := os.Stat(to); err != nil {

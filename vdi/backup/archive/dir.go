@@ -69,7 +69,7 @@ func Read(path string) (*Dir, error) {
 func (id *identity) parse(path string, b []byte) error {
 	err := json.Unmarshal(b, id)
 	switch {
-	case err != nil || id.ID == "" || id.Format < 1:
+	case err != nil || !bucket.ValidID(id.ID) || id.Format < 1:
 		return fmt.Errorf("%s is damaged: restore it from a copy, or delete it; that loses no backup, but runs then "+
 			"take new snapshots and no longer delete the earlier backup-… snapshots", filepath.Join(path, idFile))
 	case id.Format > dirFormat:

@@ -46,14 +46,25 @@ func (d *Dir) exclude(ctx context.Context, warn func(string)) error {
 // shared reports whether other hosts may write to the directory. On the file server itself, only
 // their leaseFolder shows that.
 func (d *Dir) shared() bool {
-	var fs unix.Statfs_t
-	unix.Statfs(d.path, &fs)
-	switch uint32(fs.Type) {
+	switch fileSystem(d.path) {
 	case unix.NFS_SUPER_MAGIC, unix.CIFS_SUPER_MAGIC, unix.SMB2_SUPER_MAGIC, unix.FUSE_SUPER_MAGIC, unix.V9FS_MAGIC:
 		return true
 	}
 	_, err := os.Stat(filepath.Join(d.path, leaseFolder))
 	return err == nil
+}
+
+// OnSMB reports whether a path is on an SMB share.
+func OnSMB(path string) bool {
+	kind := fileSystem(path)
+	return kind == unix.CIFS_SUPER_MAGIC || kind == unix.SMB2_SUPER_MAGIC
+}
+
+// fileSystem returns 0 if it cannot tell.
+func fileSystem(path string) uint32 {
+	var fs unix.Statfs_t
+	unix.Statfs(path, &fs)
+	return uint32(fs.Type)
 }
 
 // checkLease fails if another run has taken this one for dead. It precedes each step that adds or

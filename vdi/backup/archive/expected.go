@@ -177,12 +177,19 @@ func (d *Dir) updateMarks(folders []*Folder) error {
 	}
 	for _, f := range folders {
 		for _, p := range f.heads {
-			if err == nil {
+			if err == nil && !misplaced(p) {
 				err = expect(d.folder(f.Key), p.Head)
 			}
 		}
 	}
 	return err
+}
+
+// misplaced reports whether a file has the name of another backup, which may be put back over it.
+func misplaced(p *Point) bool {
+	name := filepath.Base(p.File)
+	named, err := time.Parse(Stamp, name[:min(len(name), len(Stamp))])
+	return err == nil && stamp(named) != stamp(p.Head.Taken)
 }
 
 // isRemoved reports whether a folder is gone and may be put back, so that its key must stay free.

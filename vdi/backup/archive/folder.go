@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
@@ -281,6 +282,9 @@ func readPoint(file string) (*Point, error) {
 	info, err := f.Stat()
 	if err != nil {
 		return nil, err
+	}
+	if info.Sys().(*syscall.Stat_t).Nlink == 0 && OnSMB(filepath.Dir(file)) { // deleted, but open on this host
+		return nil, fmt.Errorf("%s: %w", file, fs.ErrNotExist)
 	}
 	p := &Point{Head: h, Bytes: info.Size(), File: file}
 	p.verified, p.damage = readVerdict(file, info)

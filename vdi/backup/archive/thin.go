@@ -120,7 +120,7 @@ func (d *Dir) remove(ctx context.Context, file string) error {
 	if err := d.checkLease(ctx); err != nil {
 		return err
 	}
-	if err := os.Remove(file); err != nil {
+	if err := removeIfThere(file); err != nil {
 		return err
 	}
 	os.Remove(verdictFile(file))

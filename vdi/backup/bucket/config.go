@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -41,13 +42,18 @@ type config struct {
 	Encryption *state.Encryption `json:"encryption,omitempty"`
 }
 
+var idPattern = regexp.MustCompile(`^[0-9A-Za-z]+$`)
+
+// ValidID reports whether an archive's ID can be part of the tags of its snapshots.
+func ValidID(id string) bool { return idPattern.MatchString(id) }
+
 func parseConfig(text []byte) (c config, err error) {
 	switch err := json.Unmarshal(text, &c); {
 	case err == nil && c.Format > formatRekeyed:
 		return c, backup.ErrNewer
 	case err == nil && c.Format == 1:
 		return c, errors.New("this is a copy of a backup directory: download it to use it")
-	case err != nil || c.Format < format || c.ID == "" || c.Encryption.Check() != nil:
+	case err != nil || c.Format < format || !ValidID(c.ID) || c.Encryption.Check() != nil:
 		return c, backup.ErrDamaged
 	}
 	return c, nil

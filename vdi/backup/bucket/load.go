@@ -145,18 +145,33 @@ func (b *Bucket) readPoints(ctx context.Context, read map[string]Point) (map[str
 
 // readPoint fails if the store does. Damage is recorded in the point.
 func (b *Bucket) readPoint(ctx context.Context, p *Point) error {
-	text, err := b.readFile(ctx, p.file)
+	var invalid error
+	err := b.useFile(ctx, p.file, func(text []byte) error {
+		p.Head, p.manifest = nil, manifest{}
+		if invalid = p.parse(text); invalid == nil && !b.fitsKey(p) {
+			invalid = fmt.Errorf("%w: it has the content of another backup", backup.ErrDamaged)
+		}
+		return invalid
+	})
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		err = errListedOnly
 	case errors.Is(err, backup.ErrDamaged), errors.Is(err, fs.ErrPermission):
-	case err != nil:
+	case err != nil && err != invalid:
 		return err
-	default:
-		err = p.parse(text)
 	}
 	if err != nil {
 		p.Err, p.unreadable, p.Head, p.manifest = err, true, nil, manifest{}
 	}
 	return nil
+}
+
+// fitsKey reports whether a point has the folder and the time that its key names. Only encryption
+// binds content to its key otherwise.
+func (b *Bucket) fitsKey(p *Point) bool {
+	prefix := pointsPrefix + b.sealer.folderName(p.Folder) + "/"
+	if p.Head != nil {
+		prefix += p.Head.Taken.UTC().Format(stampLayout)
+	}
+	return strings.HasPrefix(p.Key, prefix)
 }

@@ -39,7 +39,8 @@ func (b *Bucket) ReadNote(ctx context.Context, name string) ([]byte, error) {
 	if f == nil {
 		return nil, fmt.Errorf("%s: %w", b.URL(notesPrefix+name), fs.ErrNotExist)
 	}
-	text, err := b.readFile(ctx, f)
+	var text []byte
+	err := b.useFile(ctx, f, func(content []byte) error { text = content; return nil })
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, b.noteMissing(ctx, f.Key, err)
 	} else if err != nil {

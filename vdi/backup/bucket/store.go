@@ -93,15 +93,18 @@ func (f *file) firstIntact(read func(version string) error) (first error) {
 	return first
 }
 
-// readFile returns the content of a point or a note.
-func (b *Bucket) readFile(ctx context.Context, f *file) (text []byte, err error) {
-	err = f.firstIntact(func(version string) (err error) {
-		if text, err = b.store.Get(ctx, f.Key, version, 0, 0); err == nil {
+// useFile passes the content of a point or a note to use, which may find it damaged.
+func (b *Bucket) useFile(ctx context.Context, f *file, use func(text []byte) error) error {
+	return f.firstIntact(func(version string) error {
+		text, err := b.store.Get(ctx, f.Key, version, 0, 0)
+		if err == nil {
 			text, err = b.sealer.decodeFile(f.Key, text)
 		}
-		return err
+		if err != nil {
+			return err
+		}
+		return use(text)
 	})
-	return text, err
 }
 
 func listFiles(ctx context.Context, s Store, prefix string) (map[string]*file, error) {
