@@ -7,7 +7,7 @@ package PVE::Storage::Custom::Sheepdog::Server;
 #   .plain  with --direct, the socket for clients that do not reconnect, such as qemu-img
 #   .uri    a link to the one of them that those clients use
 #
-# .sock.readers has links to the pid files of guests that sheep-nbd serves read-only, without a lock.
+# .sock.readers has links to the pid files of guests that sheep-nbd serves read-only.
 
 use v5.36;
 
