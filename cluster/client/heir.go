@@ -256,6 +256,7 @@ func (s *session) takeNow() (*session, error) {
 			next.leave(c.ctx)
 			return nil, fmt.Errorf("%s was deleted and recreated: %w", s.name, syscall.EIO)
 		case err == nil:
+			next.confirmNow(s.ctx) // if that fails, so do its requests
 			next.settle(s.ctx, from)
 			c.log.Info("took over a VDI", "vdi", s.name)
 			return next, nil

@@ -36,6 +36,8 @@ type Handover struct {
 	// Bypassed is the first writer's generation, if a third client has opened the VDI tentatively
 	// since. The handover ends if that client changes the VDI.
 	Bypassed uint64 `json:"bypassed,omitempty" level:"7"`
+	// Heir is the client that was the heir last. Its guest may outlive its session.
+	Heir string `json:"heir,omitempty" level:"8"`
 }
 
 // changeHandover applies change to a copy of a vid's handover.
@@ -105,7 +107,7 @@ func (e *edit) handoverVDI(c *HandoverVDI) *Error {
 	case v.Quiesce != nil && v.Quiesce.Sess != 0: // it would migrate frozen (Q4)
 		return v.Quiesce.busy()
 	}
-	heir := e.m.HeirOf(v.Vid)
+	heir, last := e.m.HeirOf(v.Vid), v.Handover
 	e.endHandover(v.Vid)
 	v = e.vdi(v.Vid)
 	v.Handover = &Handover{Began: e.index, Since: e.now, For: c.For, To: slices.Clone(c.To), ReadOnly: c.ReadOnly}
@@ -118,6 +120,10 @@ func (e *edit) handoverVDI(c *HandoverVDI) *Error {
 		// The last target moves on. It has never written the VDI, and its source has vanished.
 		e.raiseFor(v, &OpenSess{Take: true, Guest: heir.Guest})
 		v.SessFor = heir.Client
+	case heir == nil && last != nil && last.Heir != "":
+		// Both servers of the last migration are away. The one whose guest still runs will resume.
+		e.raiseFor(v, &OpenSess{Tentative: true})
+		v.SessFor, v.Tenure.Given = last.Heir, v.SessGen-1
 	}
 	e.putVDI(v)
 	return nil

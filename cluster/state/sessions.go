@@ -122,6 +122,9 @@ func (e *edit) openRead(c *OpenRead) *Error {
 		if err := e.mayInherit(v, c); err != nil {
 			return err
 		}
+		if e.m.AtLevel(8) {
+			e.changeHandover(v.Vid, func(h *Handover) { h.Heir = c.Client })
+		}
 	}
 	s := &Session{ID: e.m.NextSess, Vid: v.Vid, Client: c.Client, Holder: c.Holder, Owner: c.Owner, Since: e.now, Read: true, Heir: c.Heir,
 		Guest: c.Guest}

@@ -148,6 +148,39 @@ func TestG6IdleGuestOutlastsTheNextHandover(t *testing.T) {
 	}
 }
 
+func TestG6SourceOutlastsARetryWithoutItsServer(t *testing.T) {
+	bothWays(t, "stop", func(t *testing.T, r rig) {
+		source := r.a.mustBoot()
+		source.works(0, 'A')
+		r.handOver(time.Minute)
+		r.b.mustBoot().quit()
+		r.a.current().stop()
+		r.unlocked()
+		r.handOver(time.Minute)
+		target := r.b.mustBoot()
+		r.Pass(time.Second)
+		r.a.start().connect()
+		source.works('A', 'B')
+		target.works('B', 'C')
+		source.fails()
+	})
+}
+
+func TestG6FormerTargetJoinsNoNewGuest(t *testing.T) {
+	run(t, world.Options{Nodes: 1, Groups: 4}, false, func(t *testing.T, r rig) {
+		source := r.a.mustBoot()
+		r.handOver(time.Minute)
+		target := r.b.mustBoot()
+		r.Propose(&state.Command{EndHandover: &state.EndHandover{Name: "vm"}})
+		source.works(0, 'A')
+		source.quit()
+		r.unlocked()
+		g := r.b.mustBoot()
+		target.fails()
+		g.works('A', 'B')
+	})
+}
+
 func TestG6ToolIsNotTheSource(t *testing.T) {
 	bothWays(t, "it has the lock", func(t *testing.T, r rig) {
 		source := r.a.mustBoot()

@@ -387,9 +387,8 @@ func (k *Keeper) review(c *claim) (doubt bool) {
 		return false
 	}
 	doubt = !k.advance(c) && c.hold != nil
-	if dead := c.hold; dead != nil && dead.Err() != nil {
-		c.hold = nil
-		k.tasks.Go(func() { dead.Leave(k.ctx) })
+	if c.hold != nil && c.hold.Err() != nil {
+		k.dropHold(c)
 	}
 	if c.hold == nil && !c.resuming && k.loans == 0 {
 		c.resuming = true
@@ -397,6 +396,14 @@ func (k *Keeper) review(c *claim) (doubt bool) {
 	}
 	k.reserve(c)
 	return doubt
+}
+
+// dropHold has a claim resumed, or found to be lost. mu is held.
+func (k *Keeper) dropHold(c *claim) {
+	hold := c.hold
+	c.hold = nil
+	k.tasks.Go(func() { hold.Leave(k.ctx) })
+	k.notify()
 }
 
 // advance records the VDI's newest generation, name and size, if the map honours the claim. mu is

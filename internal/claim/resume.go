@@ -238,6 +238,11 @@ func (k *Keeper) share(ctx context.Context, c *claim) (*client.Disk, error) {
 func (k *Keeper) openNew(ctx context.Context, cl *Cluster, g Guest, name, snap string, o client.OpenOptions) (*client.Disk, error) {
 	if v := cl.Maps.Map().Working(name); v != nil && snap == "" {
 		k.mu.Lock()
+		for _, c := range k.claims { // a former target would take the new session for its own
+			if c.Identity == v.Identity() && c.heir() && c.hold != nil && c.ctx.Err() == nil && c.LostIn(cl.Maps.Map()) {
+				k.dropHold(c)
+			}
+		}
 		err := k.await(ctx, func() bool {
 			return k.find(func(c *claim) bool { return c.Identity == v.Identity() && c.pending() }) == nil
 		})

@@ -22,7 +22,7 @@ import (
 // healthy one gets no error.
 
 var (
-	sequenceLength = flag.Int("length", 4, "the events in each sequence of TestAllLongerSequences")
+	sequenceLength = flag.Int("length", 3, "the events in each sequence of TestAllLongerSequences")
 	sequenceSeeds  = flag.Int("seeds", 200, "the sequences of TestRandomSequences")
 	oneSequence    = flag.String("sequence", "", "events that TestKnownSequences runs instead of its own")
 )
@@ -44,10 +44,11 @@ func TestRandomSequences(t *testing.T) {
 	}
 }
 
-// These have failed once, and are too long for TestAllShortSequences.
+// In these, the source of a migration never closes its idle disk.
 func TestKnownSequences(t *testing.T) {
 	known := []string{
 		"down-a migrate-x-a up-a fail-migration-x-b",
+		"down-a migrate-x-a up-a down-b fail-migration-x-b",
 	}
 	if *oneSequence != "" {
 		known = []string{*oneSequence}

@@ -104,7 +104,7 @@ func (t Terms) follow(m *state.Map) (Terms, error) {
 	ours, gen := slices.Contains(t.Clients, v.SessFor), t.Gen
 	switch {
 	case t.ReadOnly:
-	case t.heir() && ours: // it has taken the VDI over
+	case t.heir() && ours && (v.Handover == nil || v.Handover.Began != t.Handover): // it has taken the VDI over
 		gen = v.SessGen
 	case t.heir():
 		if v.Handover == nil || v.Handover.Began != t.Handover {
