@@ -43,7 +43,7 @@ type Head struct {
 	Encryption *state.Encryption `json:"encryption,omitempty"`
 
 	// VDI tells the snapshot's VDI from others, whatever they are called (see Identity). Sequence
-	// orders the backups of an archive without a clock. Older backups have neither.
+	// orders the backups of an archive even if clocks are wrong. Older backups have neither.
 	VDI      string `json:"vdi,omitempty"`
 	Sequence uint64 `json:"sequence,omitempty"`
 

@@ -2,6 +2,7 @@ package archive
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"time"
 
@@ -73,6 +74,12 @@ func chooseIn(all []*Folder, name string, at time.Time, cluster string) (*Folder
 	}
 	if f == nil && err == nil {
 		err = missingf("there is no backup of %s%s", name, upTo(at))
+	}
+	if err == nil && cluster != "" && p.Cluster() != cluster && stamp(p.Head.Taken) != stamp(at) {
+		if own := ownNamesake(all, name, at, cluster); own != nil {
+			return nil, nil, fmt.Errorf("several VDIs have had this name: in its place, name the folder %s for that of cluster %s, or the folder %s",
+				backup.Quote(f.Key+"/"), p.Cluster(), backup.Quote(own.Key+"/"))
+		}
 	}
 	return f, p, err
 }

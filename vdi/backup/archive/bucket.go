@@ -137,7 +137,6 @@ func (a *Bucket) Locate(ctx context.Context, vdis []*Subject, warn func(string))
 		warn(fmt.Sprintf("could not record which backups the archive has: %v", err))
 	}
 	folders, _ := a.Folders()
-	warnOfMissing(a, folders, warn)
 	sequence, owned := lastSequence(folders), match(folders, vdis)
 	for _, v := range vdis {
 		v.Sequence = sequence
@@ -146,7 +145,13 @@ func (a *Bucket) Locate(ctx context.Context, vdis []*Subject, warn func(string))
 		} else if v.Key, v.Err = a.newFolder(ctx, v.Name); v.Err == nil && v.Key != v.Name {
 			warn(fmt.Sprintf("the folder %s/ holds the backups of another VDI, which are kept; those of %s go to %s/", v.Name, v.Name, v.Key))
 		}
+		for _, f := range folders {
+			if len(f.heads) == 0 && v.Err == nil && f.keyIs(v.Key) { // later commands know it by this key
+				f.Key = v.Key
+			}
+		}
 	}
+	warnOfMissing(a, folders, warn)
 	return nil
 }
 

@@ -50,7 +50,12 @@ type entry struct {
 	Succeeds string `json:"succeeds,omitempty"`
 }
 
-const catalogFormat = 1
+const (
+	catalogFormat = 1
+	// lostCatalogTerm is how long runs keep a damaged catalog, which may become readable again. It
+	// ends because a server that cannot deliver it delays each run.
+	lostCatalogTerm = 7 * 24 * time.Hour
+)
 
 type sealedCatalog struct {
 	Format  int             `json:"format"`
@@ -144,6 +149,9 @@ func (r *Run) updateCatalog(ctx context.Context, a Source, m *state.Map, all []*
 		r.catalog = catalogName(prefix, next.Number)
 	}
 	for _, name := range names {
+		if name == next.Lost && now.Sub(next.Since) < lostCatalogTerm {
+			continue
+		}
 		if err := a.DeleteNote(ctx, name); err != nil && ctx.Err() == nil {
 			r.warn(fmt.Sprintf("could not delete an outdated list of VDIs: %v", err))
 		}

@@ -103,11 +103,19 @@ func readCatalogs(ctx context.Context, a Notes, folders []*Folder) (map[string]*
 	return catalogs, err
 }
 
+// isExcerpt reports whether the directory has only folders that were copied out of an archive, and
+// the holds of their readers.
+func (d *Dir) isExcerpt(ctx context.Context) bool {
+	names, err := d.NoteNames(ctx)
+	return err == nil && !exists(filepath.Join(d.path, idFile)) && !exists(filepath.Join(d.path, expectedFolder)) &&
+		!slices.ContainsFunc(names, func(name string) bool { return !strings.HasPrefix(name, holdPrefix) })
+}
+
 // CheckCatalogs reads the catalogs of the clusters and users that back up to folders, and returns
 // the damage.
 func CheckCatalogs(ctx context.Context, a Notes, folders []*Folder) (broken []error, err error) {
-	if d, ok := a.(*Dir); ok && !exists(filepath.Join(d.path, idFile)) && !exists(filepath.Join(d.path, notesFolder)) {
-		return nil, nil // folders that were copied out of an archive
+	if d, ok := a.(*Dir); ok && d.isExcerpt(ctx) {
+		return nil, nil
 	}
 	if err := checkIdentity(a); err != nil {
 		broken = append(broken, err)

@@ -16,6 +16,7 @@ import (
 //   - The first cluster takes its folder back with its next run, and the other one gets a new one.
 //   - No run deletes the backups of another cluster that is still active.
 //   - A restore does not choose between its own cluster's backup and a newer one of another.
+//   - Nor does it take another cluster's VDI for one that its own has deleted or renamed.
 
 // activeFor is how long after its last backup a cluster counts as active.
 const activeFor = 32 * 24 * time.Hour
@@ -128,14 +129,33 @@ func otherCluster(all []*Folder, chosen, here string) string {
 	return fmt.Sprintf("several clusters have backed up to this target, and this data comes from cluster %s", chosen)
 }
 
-// overtakes reports whether p has a newer backup of a selected VDI than the plan own.
-func (p *Plan) overtakes(own *Plan, patterns []string) bool {
-	f, newest := newFilter(patterns), map[string]*backup.Head{}
+// ownNamesake returns a folder in which the cluster here has, or may have lost, a backup that it
+// made under a name up to a time. Otherwise it returns nil.
+func ownNamesake(all []*Folder, name string, at time.Time, here string) *Folder {
+	own := func(p *Point) bool {
+		return p.Head.Disk == name && p.Cluster() == here && !p.Head.Taken.Truncate(time.Second).After(at)
+	}
+	for _, f := range slices.Backward(all) {
+		if !f.IsParent() && (slices.ContainsFunc(f.heads, own) || f.mayHold(name)) {
+			return f
+		}
+	}
+	return nil
+}
+
+// rivals reports whether p, the plan of another cluster, has a newer backup of a selected VDI than
+// the destination's own plan, or would take the place of a VDI that the destination has lost.
+func (p *Plan) rivals(own *Plan, all []*Folder, sel Selection) bool {
+	f, newest := newFilter(sel.Patterns), map[string]*backup.Head{}
 	for _, it := range slices.Concat(own.Deleted, own.Items) {
 		newest[it.Name] = it.head
 	}
 	return slices.ContainsFunc(p.Items, func(it *Item) bool {
-		return it.head != nil && f.matches(it.Name) && newest[it.Name] != nil && order(it.head, newest[it.Name]) > 0
+		if it.head == nil || !f.matches(it.Name) {
+			return false
+		}
+		return newest[it.Name] != nil && order(it.head, newest[it.Name]) > 0 ||
+			sel.Into.Working(it.Name) == nil && ownNamesake(all, it.Name, sel.At, own.Cluster) != nil
 	})
 }
 

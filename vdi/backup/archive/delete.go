@@ -76,11 +76,12 @@ func (d *Dir) Delete(ctx context.Context, key string, selected func(taken time.T
 	return deleted, 0, nil
 }
 
-// mayDelete refuses to delete a parent that is needed, and to judge a folder that cannot be read.
+// mayDelete refuses to delete a parent that is needed, and to judge a folder if it or one of its
+// parents cannot be read.
 func mayDelete(all []*Folder, f *Folder, keep []bool) error {
-	for _, l := range f.lost {
-		if !damage(l.err) {
-			return l.err
+	for _, g := range WithParents(all, []*Folder{f}) {
+		if i := slices.IndexFunc(g.lost, func(l loss) bool { return !damage(l.err) }); i >= 0 {
+			return g.lost[i].err
 		}
 	}
 	var users []string

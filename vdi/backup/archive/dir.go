@@ -134,6 +134,10 @@ func (d *Dir) identify() error {
 	if err != nil || len(b) > 0 {
 		return cmp.Or(err, d.id.parse(d.path, b))
 	}
+	// `rm -r DIR/*` leaves the marks of the previous archive, which would keep its folders' names.
+	if folders, skipped, err := d.scan(); err == nil && len(folders) == 0 && !skipped {
+		os.RemoveAll(filepath.Join(d.path, expectedFolder))
+	}
 	id := make([]byte, 3)
 	rand.Read(id)
 	d.id = identity{dirFormat, hex.EncodeToString(id)}

@@ -96,11 +96,11 @@ func (d *Dir) readMarks() (marks map[string][]string, failed error) {
 // mark is outdated. marks must have been read before the folders.
 func (d *Dir) strayMarks(marks map[string][]string, folders []*Folder) (missing map[string][]loss, outdated []string) {
 	missing = map[string][]loss{}
-	byKey, anywhere := map[string]*Folder{}, map[string]bool{}
+	byKey, anywhere := map[string]*Folder{}, map[string]*Folder{}
 	for _, f := range called(folders, "") {
 		byKey[f.Key] = f
 		for _, p := range f.heads {
-			anywhere[markName(p.Head)] = true
+			anywhere[markName(p.Head)] = f
 		}
 	}
 	for key, names := range marks {
@@ -110,10 +110,13 @@ func (d *Dir) strayMarks(marks map[string][]string, folders []*Folder) (missing 
 		}
 		// Releases up to 0.7 know no marks. If one has made a backup since the marks were last
 		// brought up to date, its rule has deleted the earlier ones that are gone.
-		here, thinned := map[string]bool{}, time.Time{}
-		for _, p := range f.heads {
+		here, thinned, home := map[string]bool{}, time.Time{}, f
+		if i := slices.IndexFunc(names, func(name string) bool { return anywhere[name] != nil }); i >= 0 && len(f.heads) == 0 {
+			home = anywhere[names[i]] // it has also renamed the folder
+		}
+		for _, p := range home.heads {
 			h := p.Head
-			if here[markName(h)] = true; h.Catalog == "" && h.Taken.After(thinned) && !slices.Contains(names, markName(h)) {
+			if here[markName(h)] = home == f; h.Catalog == "" && h.Taken.After(thinned) && !slices.Contains(names, markName(h)) {
 				thinned = h.Taken
 			}
 		}
@@ -123,7 +126,7 @@ func (d *Dir) strayMarks(marks map[string][]string, folders []*Folder) (missing 
 			unreadable := func(l loss) bool { return l.point == nil && l.file != "" && l.taken.Equal(taken) }
 			switch {
 			case here[name] || slices.ContainsFunc(f.lost, unreadable) || !exists(mark): // a run has just deleted it
-			case anywhere[name] || !taken.After(thinned):
+			case anywhere[name] != nil || !taken.After(thinned):
 				outdated = append(outdated, mark)
 			default:
 				file := filepath.Join(d.folder(key), stamp(taken)+fileSuffix)

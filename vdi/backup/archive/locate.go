@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/internal/durable"
@@ -44,7 +45,10 @@ func (d *Dir) Locate(_ context.Context, vdis []*Subject, warn func(string)) erro
 	return nil
 }
 
-func lastSequence(folders []*Folder) (sequence uint64) {
+// lastSequence returns a number that no backup exceeds. The clock stands in for those that are
+// missing or unreadable, which would otherwise count as the newest once they are put back.
+func lastSequence(folders []*Folder) uint64 {
+	sequence := uint64(max(time.Now().UnixMilli(), 0))
 	for _, f := range folders {
 		for _, p := range f.heads {
 			sequence = max(sequence, p.Head.Sequence)

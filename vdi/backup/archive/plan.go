@@ -105,7 +105,7 @@ func NewPlan(ctx context.Context, a Source, sel Selection) (*Plan, error) {
 	}
 	if sel.Cluster == "" && sel.Into != nil {
 		here := backup.ClusterOf(sel.Into.Cluster)
-		if slices.ContainsFunc(plans, func(own *Plan) bool { return own != p && own.Cluster == here && p.overtakes(own, sel.Patterns) }) {
+		if slices.ContainsFunc(plans, func(own *Plan) bool { return own != p && own.Cluster == here && p.rivals(own, all, sel) }) {
 			return nil, &ClustersError{plans}
 		}
 		p.Warning = otherCluster(all, p.Cluster, here)

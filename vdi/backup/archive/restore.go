@@ -126,7 +126,10 @@ func choose(folders []*Folder, at time.Time, here string) (*Folder, *Point, erro
 	}
 	if n := len(list); n > 0 && second(list[n-1]).Equal(at.Truncate(time.Second)) { // as a listing names it
 		exact := slices.DeleteFunc(slices.Clone(list), func(c candidate) bool { return !second(c).Equal(second(list[n-1])) || c.err != nil })
-		if len(exact) > 0 {
+		unreplaced := func(c candidate) bool { // another cluster's backup must not stand in for it
+			return second(c).Equal(second(list[n-1])) && !slices.ContainsFunc(exact, func(e candidate) bool { return e.folder == c.folder })
+		}
+		if !slices.ContainsFunc(list, unreplaced) {
 			list = exact
 		}
 	}

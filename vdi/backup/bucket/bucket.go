@@ -65,10 +65,10 @@ type Bucket struct {
 
 	mu sync.Mutex
 	listing
-	writing  map[uint64]bool // the writes whose packs are not in a point yet
-	obsolete map[string]bool // keys of notes that could not be deleted
-	released map[packID]bool // packs of deleted points, which no lost point can share
-	warned   bool            // of points that prevent sweeping
+	writing  map[uint64]bool  // the writes whose packs are not in a point yet
+	obsolete map[string]error // by key: why a note could not be read or deleted
+	released map[packID]bool  // packs of deleted points, which no lost point can share
+	warned   bool             // of points that prevent sweeping
 }
 
 func newBucket(store Store, o Options) *Bucket {
@@ -76,7 +76,7 @@ func newBucket(store Store, o Options) *Bucket {
 	if o.Warn == nil {
 		o.Warn = func(string) {}
 	}
-	return &Bucket{store: store, options: o, writing: map[uint64]bool{}, obsolete: map[string]bool{}, released: map[packID]bool{},
+	return &Bucket{store: store, options: o, writing: map[uint64]bool{}, obsolete: map[string]error{}, released: map[packID]bool{},
 		examinedPacks: map[packID]bool{}, examinedFolders: map[string]bool{}}
 }
 
@@ -152,7 +152,7 @@ func (b *Bucket) Close(ctx context.Context) (err error) {
 	if b.options.Lock > 0 && ctx.Err() == nil {
 		b.mu.Lock()
 		files := slices.DeleteFunc(slices.Collect(maps.Values(b.notes)), func(f *file) bool {
-			return b.obsolete[f.Key] || strings.HasPrefix(f.Key, notesPrefix+HoldPrefix)
+			return b.obsolete[f.Key] != nil || strings.HasPrefix(f.Key, notesPrefix+HoldPrefix)
 		})
 		b.mu.Unlock()
 		until := b.packLockEnd()

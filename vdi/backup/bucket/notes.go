@@ -8,6 +8,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
 const notesPrefix = "notes/"
@@ -42,11 +44,16 @@ func (b *Bucket) ReadNote(ctx context.Context, name string) ([]byte, error) {
 	var text []byte
 	err := b.useFile(ctx, f, func(content []byte) error { text = content; return nil })
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, b.noteMissing(ctx, f.Key, err)
+		err = b.noteMissing(ctx, f.Key, err)
 	} else if err != nil {
-		return nil, fmt.Errorf("%s: %w", b.URL(f.Key), err)
+		err = fmt.Errorf("%s: %w", b.URL(f.Key), err)
 	}
-	return text, nil
+	if errors.Is(err, backup.ErrDamaged) { // the server may be unable to lock it, too
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.obsolete[f.Key] = err
+	}
+	return text, err
 }
 
 // noteMissing lists the notes again, to tell a note that a run has replaced from a lost one.
@@ -93,16 +100,19 @@ func (b *Bucket) WriteNote(ctx context.Context, name string, text []byte) error 
 	return nil
 }
 
-// DeleteNote deletes a note. A locked note stays, but Close does not extend its lock.
+// DeleteNote deletes a note. A locked note stays for a later command, and Close does not extend its
+// lock.
 func (b *Bucket) DeleteNote(ctx context.Context, name string) error {
-	f := b.note(name)
-	if f == nil {
+	b.mu.Lock()
+	f, earlier := b.notes[notesPrefix+name], b.obsolete[notesPrefix+name]
+	b.mu.Unlock()
+	if f == nil || errors.Is(earlier, ErrLocked) {
 		return nil
 	}
 	err := f.remove(ctx, b.store)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.obsolete[f.Key] = true; err == nil {
+	if b.obsolete[f.Key] = err; err == nil {
 		delete(b.notes, f.Key)
 	}
 	if errors.Is(err, ErrLocked) {
