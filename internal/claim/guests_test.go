@@ -98,6 +98,23 @@ func TestG5RefusalOutlastsRestarts(t *testing.T) {
 	}
 }
 
+func TestG5RefusedGuestIsOvertakenAfterItsReconnect(t *testing.T) {
+	bothWays(t, "kill", func(t *testing.T, r rig) {
+		first, second := r.a.mustBoot(), r.a.mustBoot()
+		first.works(0, 'A')
+		second.isRefused()
+		r.a.current().kill()
+		r.a.start().connect()
+		if err := errors.Join(first.attach(), second.attach()); err != nil {
+			t.Fatal(err)
+		}
+		first.works('A', 'B')
+		first.quit()
+		r.Pass(10 * time.Second)
+		second.isRefused()
+	})
+}
+
 func TestG5StoppingServerStartsNoHeldWrite(t *testing.T) {
 	bothWays(t, "stop", func(t *testing.T, r rig) {
 		first, second := r.a.mustBoot(), r.a.mustBoot()

@@ -66,7 +66,7 @@ func (k *Keeper) Lendable() error {
 		if c.lent > 0 {
 			return c.LostIn(k.cluster.Maps.Map())
 		}
-		return (c.Lost != "" || c.Overtaken) && c.here > 0
+		return (c.Lost != "" || c.Refused) && c.here > 0
 	}
 	if k.find(fenced) != nil {
 		return errFenced
@@ -124,7 +124,7 @@ func (l *Loan) begin(ctx context.Context, borrower string) ([]*client.Disk, erro
 		return nil, fmt.Errorf("the VDI is not open again yet: %w", err)
 	}
 	c := k.claims[l.key]
-	if c != nil && (c.Lost != "" || c.Overtaken || c.hold != nil && c.hold.Err() != nil) {
+	if c != nil && (c.Lost != "" || c.Refused || c.hold != nil && c.hold.Err() != nil) {
 		return nil, errFenced
 	}
 	// A guest that reconnects gives way only to the writer.

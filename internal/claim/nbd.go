@@ -148,7 +148,7 @@ func (k *Keeper) reconnect(ctx context.Context, c *claim, last nbd.ExportInfo) (
 	d := newDevice(ctx, k)
 	d.bind(c)
 	k.mu.Lock()
-	d.overtaken = c.Overtaken
+	d.refused = c.Refused
 	k.mu.Unlock()
 	go d.attach()
 	select {

@@ -31,6 +31,15 @@ func (k *Keeper) noteChange(identity uint64, c *claim, begins bool) {
 	}
 }
 
+// overtaken is for a guest that was refused on an earlier connection, which the Backend has
+// forgotten.
+func (d *device) overtaken() bool {
+	d.k.mu.Lock()
+	defer d.k.mu.Unlock()
+	d.refused = d.c.Refused
+	return d.c.Overtaken
+}
+
 // makeWriter gives a guest the writer's place, unless another one has it. mu is held.
 func (k *Keeper) makeWriter(c *claim) {
 	if c.Wrote.IsZero() {
