@@ -38,6 +38,8 @@ func (g Guest) program() program.Name {
 	return program.Name(name)
 }
 
+func (g Guest) host() string { return g.Label[strings.LastIndexByte(g.Label, ' ')+1:] }
+
 // Host is the machine on which a Keeper runs.
 type Host interface {
 	// Behind returns the guest that made a connection, or false if that cannot be told.

@@ -36,18 +36,24 @@ func (d *device) copiesOntoItself() bool {
 	k.mu.Lock()
 	terms, cl := c.Terms, k.cluster
 	k.mu.Unlock()
-	if !terms.heir() && !terms.Shared || cl != nil && !terms.writtenElsewhere(cl.Maps.Map()) ||
+	if !terms.heir() && !terms.Shared || cl != nil && !terms.writtenElsewhere(cl.Maps.Map(), c.Guest) ||
 		!k.cfg.Host.UseOf(c.Guest.Process, d.peer.Conn(), c.Export).Copying {
 		return false
 	}
 	k.cfg.Logger.Warn("refusing a migration that would copy a VDI onto itself", "vdi", terms.Name, "guest", c.Guest.Label,
-		"next", "name only the guest's local disks with `virsh migrate --migrate-disks`")
+		"next", "name only the guest's local disks with `virsh migrate --migrate-disks`, and copy those only into new VDIs")
 	return true
 }
 
-// writtenElsewhere says that another server has the VDI, or had it when its handover began.
-func (t Terms) writtenElsewhere(m *state.Map) bool {
+// writtenElsewhere says that another server has the VDI, or had it when its handover began. That
+// server may have been down then, so it is enough that a guest on another host had the VDI last.
+func (t Terms) writtenElsewhere(m *state.Map, g Guest) bool {
 	other := func(s *state.Session) bool { return !slices.Contains(t.Clients, s.Client) }
 	v := t.Find(m)
-	return v != nil && (v.Handover != nil && v.Handover.From != "" || slices.ContainsFunc(m.SessionsOf(v.Vid), other))
+	if v == nil {
+		return false
+	}
+	last := Guest{Label: v.LastWriter()}
+	moves := last.program().IsQEMU() && last.host() != g.host()
+	return v.Handover != nil && (v.Handover.From != "" || moves) || slices.ContainsFunc(m.SessionsOf(v.Vid), other)
 }

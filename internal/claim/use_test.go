@@ -83,7 +83,7 @@ func TestDC7WhoStays(t *testing.T) {
 }
 
 func TestG13NoCopyOntoItself(t *testing.T) {
-	for _, source := range []string{"runs", "has no server", "shares", "is a file"} {
+	for _, source := range []string{"runs", "has no server", "had no server", "shares", "is a file"} {
 		t.Run(fmt.Sprint("the source ", source), func(t *testing.T) {
 			run(t, world.Options{Nodes: 1, Groups: 4}, false, func(t *testing.T, r rig) {
 				if source == "shares" {
@@ -92,6 +92,12 @@ func TestG13NoCopyOntoItself(t *testing.T) {
 				g := r.a.mustBoot()
 				if g.works(0, 'A'); source == "is a file" {
 					g.quit()
+					r.unlocked()
+					r.b.mustBoot().quit() // an earlier attempt at the copy
+					r.unlocked()
+				}
+				if source == "had no server" {
+					r.a.current().stop()
 					r.unlocked()
 				}
 				if source != "shares" {
@@ -108,7 +114,7 @@ func TestG13NoCopyOntoItself(t *testing.T) {
 				if err := target.write(0); !errors.Is(err, syscall.EPERM) {
 					t.Errorf("the copy begins with %v", err)
 				}
-				if target.quit(); source == "has no server" {
+				if target.quit(); source == "has no server" || source == "had no server" {
 					r.a.start().connect()
 				}
 				g.works('A', 'B')
