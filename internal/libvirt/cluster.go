@@ -69,6 +69,16 @@ func written(d disk) bool  { return local(d) && d.own() }
 // eachVDI calls f for the chosen disks that are VDIs with one writer, as far as this host may see
 // them. It stops at the first outage or error of f, so that many disks take no longer than one.
 func (s *step) eachVDI(chosen func(disk) bool, f func(disk, *state.Map, *state.VDI) error) error {
+	return s.eachOrShared(chosen, func(d disk, m *state.Map, v *state.VDI) error {
+		if v.Shared {
+			return nil
+		}
+		return f(d, m, v)
+	})
+}
+
+// eachOrShared is eachVDI with the shared VDIs too.
+func (s *step) eachOrShared(chosen func(disk) bool, f func(disk, *state.Map, *state.VDI) error) error {
 	for _, d := range s.disks {
 		if !d.working() || !chosen(d) {
 			continue
@@ -77,7 +87,7 @@ func (s *step) eachVDI(chosen func(disk) bool, f func(disk, *state.Map, *state.V
 		if isOutage(err) {
 			return err
 		}
-		if err != nil || v.Shared || d.remote && !s.mayServe(d, m, v) {
+		if err != nil || d.remote && !s.mayServe(d, m, v) {
 			continue
 		}
 		if err := f(d, m, v); err != nil {
@@ -123,10 +133,18 @@ func (s *step) refuseFenced() error {
 // copy, but only for a guest that it can identify.
 func (s *step) refuseCopy() error {
 	status, _ := platform.Machine(s.Root).Status(s.guest)
-	exposed := func(d disk) bool { return status.Copying && d.Path == "" && d.own() }
-	err := s.eachVDI(exposed, func(_ disk, m *state.Map, v *state.VDI) error {
-		// The writer may be this QEMU, into whose empty VDI a local disk is copied.
-		if w := m.WriterOf(v.Vid); w == nil || m.HeirOf(v.Vid) == nil && w.Since.After(s.Announced) {
+	exposed := func(d disk) bool { return status.Copying && (d.Path == "" || d.Kind == platform.Device) && d.own() }
+	err := s.eachOrShared(exposed, func(d disk, m *state.Map, v *state.VDI) error {
+		switch w := m.WriterOf(v.Vid); {
+		case w == nil, v.Shared && d.Shareable:
+			return nil
+		case v.Shared:
+			return fmt.Errorf("a migration that copies storage could destroy the data of the shared VDI %s. Mark its disk as <shareable/>", v.Name)
+		case d.Kind == platform.Device: // it has the lock, so the source has another disk
+			return nil
+		case v.SessGen == 1 && m.HeirOf(v.Vid) == nil && w.Since.After(s.Announced):
+			// A local disk is copied into a new VDI. Any other may be the source's, since an idle
+			// guest has no lock after a restart of its server.
 			return nil
 		}
 		return fmt.Errorf("the guest uses VDI %s over TCP, and a migration that copies storage could destroy its data. "+

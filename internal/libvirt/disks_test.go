@@ -2,7 +2,6 @@ package libvirt
 
 import (
 	"encoding/binary"
-	"fmt"
 	"net"
 	"strings"
 	"testing"
@@ -106,18 +105,35 @@ func TestExportIsAVDIOnlyAtOurServers(t *testing.T) {
 }
 
 func TestG13HookRefusesACopyOverTCP(t *testing.T) {
-	for _, inUse := range []bool{false, true} {
-		run(t, fmt.Sprint("in use=", inUse), func(t *testing.T, r *rig) {
-			r.domain = served("name='127.0.0.1'")
-			if inUse {
+	tcp := served("name='127.0.0.1'")
+	for name, c := range map[string]struct {
+		definition                    string
+		shared, used, locked, refused bool
+	}{
+		"new":             {tcp, false, false, false, false},
+		"in use":          {tcp, false, true, true, true},
+		"not reconnected": {tcp, false, true, false, true},
+		"shared":          {tcp, true, true, true, true},
+		"shareable":       {strings.Replace(tcp, "</disk>", "<shareable/></disk>", 1), true, true, true, false},
+		"shared device":   {"<disk type='block'><source dev='/dev/nbd0'/></disk>", true, true, true, true},
+	} {
+		run(t, name, func(t *testing.T, r *rig) {
+			r.domain, r.hook.Table = c.definition, "/nbdtab"
+			r.write("/nbdtab", "vm vm -c /dev/nbd0")
+			if c.shared {
+				r.Propose(&state.Command{SetShared: &state.SetShared{Name: "vm", Shared: true}})
+			}
+			if c.locked {
 				defer r.open("there", true)()
+			} else if c.used {
+				r.open("there", true)()
 			}
 			r.do("migrate begin", "prepare begin")
-			if r.Pass(time.Second); !inUse {
+			if r.Pass(time.Second); !c.locked {
 				defer r.open("here", true)()
 			}
 			r.write(runningDir+"/vm.xml", "<domstatus><job async='migration in' phase='prepare' flags='0x41'/></domstatus>")
-			if err := r.try("started begin"); (err != nil) != inUse {
+			if err := r.try("started begin"); (err != nil) != c.refused {
 				t.Errorf("the target starts with %v", err)
 			}
 			r.do("release end")

@@ -26,7 +26,8 @@ type Disk struct {
 	Host, Port string // with TCP
 	Export     string
 
-	ReadOnly bool
+	ReadOnly  bool
+	Shareable bool // no migration copies it, unless it is named
 	// Backing says that an overlay takes the guest's writes. Such a disk is not read-only, since
 	// blockcommit writes it on the connection that QEMU has had from its start.
 	Backing bool
@@ -54,10 +55,11 @@ type typed struct {
 
 type diskElement struct {
 	typed
-	Driver   typed     `xml:"driver"`
-	Format   typed     `xml:"format"` // of a backing store
-	ReadOnly *struct{} `xml:"readonly"`
-	Source   struct {
+	Driver    typed     `xml:"driver"`
+	Format    typed     `xml:"format"` // of a backing store
+	ReadOnly  *struct{} `xml:"readonly"`
+	Shareable *struct{} `xml:"shareable"`
+	Source    struct {
 		Protocol string `xml:"protocol,attr"`
 		Name     string `xml:"name,attr"`
 		Path     string `xml:"path,attr"`
@@ -97,7 +99,7 @@ func ParseDomain(r io.Reader) (Domain, error) {
 	for _, top := range append(slices.Concat(root.Disks, root.Running), root.diskElement) {
 		for e := &top; e != nil; e = e.Backing {
 			if d, ok := e.disk(); ok {
-				d.ReadOnly, d.Backing = top.ReadOnly != nil, e != &top
+				d.ReadOnly, d.Shareable, d.Backing = top.ReadOnly != nil, top.Shareable != nil, e != &top
 				domain.Disks = append(domain.Disks, d)
 			}
 		}
