@@ -44,7 +44,8 @@ type service struct {
 // keeps trying. Close it.
 func startService(ctx context.Context, o *options, host claim.Host, claims []claim.Record, grace time.Duration, log *slog.Logger) (*service, error) {
 	s := &service{log: log, found: make(chan struct{})}
-	s.Keeper = claim.New(claim.Config{Host: host, Target: o.target, Export: cmp.Or(o.export, o.target), ReadOnly: o.readOnly, Logger: log})
+	s.Keeper = claim.New(claim.Config{Host: host, Target: o.target, Export: cmp.Or(o.export, o.target), ReadOnly: o.readOnly,
+		Ticket: o.device.ticket, Logger: log})
 	s.ctx, s.end = context.WithCancelCause(ctx)
 	context.AfterFunc(s.ctx, s.Stop)
 	s.routing = newRouting(s.Keeper, o, log)

@@ -167,3 +167,26 @@ func TestG6SourceFlushesOnlyWhatIsDurable(t *testing.T) {
 		})
 	}
 }
+
+// The kernel reconnects while its machine is cut off. A refused handshake would leave its requests
+// waiting, and their pod could not end.
+func TestG2WithdrawnTicketFailsRequests(t *testing.T) {
+	for _, shared := range []bool{false, true} {
+		run(t, world.Options{Nodes: 1, Groups: 4}, !shared, func(t *testing.T, r rig) {
+			if shared {
+				r.Propose(&state.Command{SetShared: &state.SetShared{Name: "vm", Shared: true}})
+			}
+			r.Propose(&state.Command{SetVDI: &state.SetVDI{Name: "vm", Attributes: []state.Attribute{{Key: []byte("a"), Value: []byte("mine")}}}})
+			r.a.current().stop()
+			r.a.ticket = "mine"
+			r.a.start().connect()
+			g := r.a.mustBoot()
+			g.works(0, 'A')
+			r.Propose(&state.Command{SetVDI: &state.SetVDI{Name: "vm", Remove: [][]byte{[]byte("a")}}})
+			r.Pass(time.Second)
+			r.a.current().killNode()
+			g.conn = nil
+			g.fails()
+		})
+	}
+}

@@ -33,6 +33,7 @@ type host struct {
 	direct   bool // connections are lent to a node
 	vdi      string
 	readOnly bool
+	ticket   string
 	root     platform.Machine // has libvirt's files; "": the fields below stand for them
 
 	mu      sync.Mutex // guards what follows
@@ -148,7 +149,7 @@ func (h *host) OfLibvirt(p claim.Process) bool {
 func (h *host) start() *server {
 	s := &server{host: h, pid: h.newProcess()}
 	s.address = fmt.Sprint(h.name, h.vdi, s.pid)
-	s.keeper = claim.New(claim.Config{Host: s, Target: h.vdi, Export: h.vdi, ReadOnly: h.readOnly, Logger: quiet})
+	s.keeper = claim.New(claim.Config{Host: s, Target: h.vdi, Export: h.vdi, ReadOnly: h.readOnly, Ticket: h.ticket, Logger: quiet})
 	s.keeper.Keep(s)
 	s.nbd, _ = nbd.NewServer(nbd.Config{Logger: quiet, QuietDrain: true}, s.keeper)
 	l, err := h.w.Network(s.address).Listen(s.address + world.NBDPort)
@@ -164,6 +165,7 @@ func (h *host) start() *server {
 
 func (s *server) own(c *client.Config) {
 	c.Owner = fmt.Sprintf("sheep-nbd %d on %s", s.pid, hostName(s.name))
+	c.Ticket = s.ticket
 }
 
 func (s *server) connect() {

@@ -23,7 +23,8 @@ type Config struct {
 	// Target is the one VDI or snapshot that it serves, and Export the name by which it does. Both
 	// are "" for a server of all VDIs.
 	Target, Export string
-	ReadOnly       bool // it opens nothing for writing
+	ReadOnly       bool   // it opens nothing for writing
+	Ticket         string // client.Config.Ticket
 	Logger         *slog.Logger
 }
 
@@ -262,6 +263,7 @@ func (k *Keeper) keyOf(g Guest, export string) key {
 // add begins to tend a claim. mu is held.
 func (k *Keeper) add(id key, r Record) *claim {
 	c := &claim{Record: r, key: id}
+	c.ticket = k.cfg.Ticket
 	c.ctx, c.end = context.WithCancel(k.ctx)
 	c.valid, c.lose = context.WithCancel(context.Background())
 	if r.Lost != "" {

@@ -26,6 +26,8 @@ type Terms struct {
 	Handover uint64 `json:"handover,omitempty"` // of such a target: state.Handover.Began
 	// Clients are the last cluster clients that were asked to open the VDI for the guest.
 	Clients []string `json:"clients"`
+
+	ticket string // Config.Ticket
 }
 
 // clientsMax bounds Terms.Clients. Only the last two can have a request for a session under way.
@@ -102,8 +104,11 @@ func (t Terms) follow(m *state.Map) (Terms, error) {
 		return t, loss("the VDI was deleted, rolled back or replaced")
 	}
 	ours, gen := slices.Contains(t.Clients, v.SessFor), t.Gen
+	isTicket := func(a state.Attribute) bool { return string(a.Value) == t.ticket }
 	switch {
 	case t.ReadOnly:
+	case t.ticket != "" && m.AtLevel(8) && !slices.ContainsFunc(v.Attributes, isTicket):
+		return t, loss("its ticket was withdrawn")
 	case t.heir() && ours && (v.Handover == nil || v.Handover.Began != t.Handover): // it has taken the VDI over
 		gen = v.SessGen
 	case t.heir():
