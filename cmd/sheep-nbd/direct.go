@@ -190,7 +190,7 @@ func (n *localNode) Offer(chosen direct.Node) (direct.Offer, func()) {
 	offer := direct.Offer{Client: fmt.Sprint(n.linkPrefix(), n.links), Owner: n.d.owner, Target: n.Current(), Export: cmp.Or(o.export, o.target),
 		Description: o.describe, ReadOnly: o.readOnly, Device: o.device.wanted, Handshake: o.shaking}
 	if o.device.wanted {
-		offer.Identity = n.d.vdi.Identity()
+		offer.Identity, offer.Ticket = n.d.vdi.Identity(), o.device.ticket
 	}
 	if o.token != nil {
 		offer.User, offer.Key = o.token.User, o.token.Fingerprint()

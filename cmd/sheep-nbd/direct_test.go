@@ -45,6 +45,18 @@ func TestClientsComeBackToTheVDIThatTheNodeServed(t *testing.T) {
 	})
 }
 
+func TestNodeGetsTheTicket(t *testing.T) {
+	world.Run(t, world.Options{Nodes: 1, Groups: 4}, func(t *testing.T, w *world.World) {
+		w.Create("vm", 4<<20)
+		n := directOn(t, w, "vm")
+		n.o.device, n.d.vdi = deviceOptions{wanted: true, ticket: "mine"}, n.d.client.Map().Working("vm")
+		offer, ended := n.Offer(direct.Node{})
+		if ended(); offer.Ticket != "mine" {
+			t.Errorf("a forced detach would not fence %+v", offer)
+		}
+	})
+}
+
 // The node would not apply a tenant's ceilings to a snapshot.
 func TestSnapshotOfATenantStaysHere(t *testing.T) {
 	world.Run(t, world.Options{Nodes: 1, Groups: 4, Secure: true, Tenant: "acme"}, func(t *testing.T, w *world.World) {

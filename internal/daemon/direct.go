@@ -64,7 +64,7 @@ func (g *gateway) openLinked(o direct.Offer, ending func() bool, requests reques
 		return nil, errors.New("the offer names no VDI or no client")
 	}
 	cfg := g.clientConfig()
-	cfg.ID, cfg.Owner, cfg.Propose = o.Client, o.Owner, x.propose
+	cfg.ID, cfg.Owner, cfg.Ticket, cfg.Propose = o.Client, o.Owner, o.Ticket, x.propose
 	var err error
 	if x.client, err = client.New(cfg); err != nil {
 		return nil, err

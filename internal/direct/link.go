@@ -34,6 +34,8 @@ type Offer struct {
 	Owner  string `json:"owner"`          // who holds them, for people
 	User   string `json:"user,omitempty"` // of sheep-nbd's token; "": it has none
 	Key    string `json:"key,omitempty"`  // the token's fingerprint
+	// Ticket is client.Config.Ticket. A node that ignores it cannot be at level 8.
+	Ticket string `json:"ticket,omitempty"`
 
 	Target      string        `json:"target"` // NAME or NAME:SNAPSHOT
 	Identity    uint64        `json:"identity,omitempty"`
