@@ -249,7 +249,12 @@ subtest 'read-only drives' => sub {
     { local $ENV{PVE_MIGRATED_FROM} = 'a'; push @guests, $boot->(c => 162, 'ro=1', 'nodes/a') }
     ok($unlocked->() && !-e $servers[-1]->file('incoming'), 'or a handover');
     @guests = ();
-    ok($boot->(a => 160, 'ro=0')->io(write => 8), 'the drive becomes writable');
+    @guests = $boot->(a => 160, 'ro=0');
+    ok($guests[0]->io(write => 8), 'the drive becomes writable');
+    unlink("$dir/etc/qemu-server/160.conf");
+    { local $ENV{PVE_MIGRATED_FROM} = 'a'; push @guests, $boot->(c => 162, 'ro=1', 'nodes/a') }
+    ok($guests[1]->io(read => 8) && !-e $servers[-1]->file('incoming'), 'a lock causes no handover');
+    @guests = ();
     for my $host (qw(c b a)) { on_host($host); $plugin->deactivate_volume('s', $scfg, $volume) }
     $plugin->free_image('s', $scfg, $volume);
 };

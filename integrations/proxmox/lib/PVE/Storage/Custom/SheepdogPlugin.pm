@@ -318,10 +318,9 @@ my sub await_lock($scfg, $storeid, $volname) {
     my $server = server($storeid, $volname);
     my ($readers, $only_read) = readers("$storeid:$volname");
     $server->set_readers(@$readers);
-
-    # A guest that only reads has a lock only if a release before 0.8 has started it.
-    return if $server->in_use || $only_read && !writer($scfg, $volname);
+    return if $server->in_use;
     if ($ENV{PVE_MIGRATED_FROM}) {    # qemu-server sets this on the target of a live migration
+        return if $only_read;    # it takes no lock, so a handover would never end
         $server->record(incoming => hostname());
 
         # Proxmox VE itself rewrites a cloud-init image. Releases before 0.7 lack the option.
