@@ -68,6 +68,9 @@ func (g *group) vacant(r *wire.Request, key objstore.Key, layers []objstore.VidG
 	if !l.serves() || l.resigned() || g.local.store.Err() != nil {
 		return false
 	}
+	if l.faces(objectDisputed, key) { // another copy has what we lack (R40)
+		return false
+	}
 	if vid, gen := r.IO.Since(); layers != nil && !mayBeBase(g.e.agreed(), vid, gen) {
 		return !g.local.data.MayHold(key, layers)
 	}

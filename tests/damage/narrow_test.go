@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
@@ -242,5 +244,21 @@ func TestR40AdviceAtLevel7(t *testing.T) {
 		s.heal()
 		s.readsAll("after the force")
 		db.hasAll("after the force")
+	})
+}
+
+// Maps, backups and large zeros skip the objects of which the primary has nothing.
+func TestR40LostObjectIsNotVacant(t *testing.T) {
+	withSite(t, pair, 1, func(s *site) {
+		const size = 32 * objstore.ObjectSize
+		s.Propose(&state.Command{ResizeVDI: &state.ResizeVDI{Name: "vm", Size: size}})
+		s.start(s.lose(func() { s.put(20, 0) })...)
+		s.awaitDispute()
+		disk := s.guest().Disk("vm")
+		var zeroing errgroup.Group
+		zeroing.Go(func() error { return errors.Join(disk.Do(&client.Op{Kind: wire.KindZero, Len: size}), disk.Flush()) })
+		s.force()
+		s.must(zeroing.Wait())
+		disk.Holds(make([]byte, page), 20*objstore.ObjectSize, "after it was zeroed")
 	})
 }
