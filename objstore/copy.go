@@ -239,6 +239,11 @@ func (c *Copy) installOver(u *Unit, lay bool, was *Number) error {
 		if err := c.g.s.prepareWriteOff(c.o); err != nil {
 			return err
 		}
+	} else if len(c.put) == 0 && !isWriteOff(u.Version) && c.g.ObjectDamaged(u.Key) {
+		// Its tables need a file too. Otherwise the checkpoint would find it lost again.
+		if err := c.write(nil, nil); err != nil {
+			return err
+		}
 	}
 	c.leaveToFlush() // whatever makes the record durable makes the rest of its blocks durable too
 	for {

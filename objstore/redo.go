@@ -351,12 +351,12 @@ func (r *replay) redoInstall(g *Group, rec record, p pos) error {
 		}
 	}
 	var bad error
-	if len(runs) > 0 {
+	if len(runs) > 0 || o.damaged && im.birth != o.birth && im.birth != 0 && !isWriteOff(im.version) {
 		bad = r.adopt(o, im.birth)
 		if bad != nil && !isLost(bad) {
 			return bad
 		}
-		if bad == nil && p >= r.durable {
+		if bad == nil && p >= r.durable && len(runs) > 0 {
 			bad = r.verifySlots(o, runs, sums, im.secondSum)
 		}
 	} else if isWriteOff(im.version) && im.birth != o.birth && im.birth != 0 && r.s.reach.wanted.Load() {

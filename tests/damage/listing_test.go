@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/sheepdog-go/sheepdog/cluster/client"
 	"github.com/sheepdog-go/sheepdog/cluster/health"
 	"github.com/sheepdog-go/sheepdog/cluster/manage"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -110,5 +111,29 @@ func TestRule35MissingFilesMayComeBack(t *testing.T) {
 		putBack()
 		s.start(m)
 		s.readsAll("with the files back")
+	})
+}
+
+// Discarded objects have tables, but no blocks for which their repair would make a file.
+func TestRule35EmptyObjectsAreFetchedOnce(t *testing.T) {
+	withSite(t, pair, 80, func(s *site) {
+		m, partner, disk := s.Machine(0), s.Machine(1), s.guest().Disk("vm")
+		for i, object := range s.model {
+			s.must(disk.Do(&client.Op{Kind: wire.KindTrim, Off: uint64(i) * objstore.ObjectSize, Len: usedBytes}))
+			clear(object)
+		}
+		s.must(disk.Close())
+		s.checkpoint()
+		s.shutDown()
+		s.takeObjects(m)
+		s.start(s.Machines()...)
+		s.await("the partner may stop", func() bool { return s.AllServe() && s.mayStop(partner) })
+		partner.Stop()
+		time.Sleep(5 * time.Second)
+		m.Kill() // the replay has to find the new files
+		s.start(m)
+		s.await("the node serves", func() bool { return s.AllServe(m) })
+		s.checkpoint()
+		s.readsAll("from the repaired node")
 	})
 }
