@@ -101,6 +101,19 @@ func (s *Store) listLoop() {
 	}
 }
 
+// noteReplaced ends Open. It counts the lost files as missing that the listing would overlook,
+// because a checkpoint has made new ones for the writes that the journal had (rule 36).
+func (s *Store) noteReplaced() {
+	s.listing.missing = map[filedAs]*object{}
+	for id, g := range s.groups.all {
+		for _, o := range g.objects {
+			if o.damaged && o.birth&otherName != 0 {
+				s.listing.missing[filedAs{s.groupDir(id), o.key}] = o
+			}
+		}
+	}
+}
+
 // findMissing marks the objects without files as damaged. If many have gone since an earlier
 // listing, the drive fails instead: they may only be hidden, and the next Open looks again.
 func (s *Store) findMissing(first bool) error {

@@ -173,6 +173,7 @@ func Open(cfg Config) (*Store, error) {
 		s.closeFiles()
 		return nil, fmt.Errorf("open store %s: %w", cfg.Dir, err)
 	}
+	s.noteReplaced()
 	s.opened.Store(true)
 	s.shareFiles(1)
 	s.cfg.Memory.join(s)

@@ -137,3 +137,26 @@ func TestRule35EmptyObjectsAreFetchedOnce(t *testing.T) {
 		s.readsAll("from the repaired node")
 	})
 }
+
+// A checkpoint gives new files to the objects for which the journal has writes.
+func TestRule35NewFilesDoNotHideMissingOnes(t *testing.T) {
+	withSite(t, pair, 40, func(s *site) {
+		m, away := s.Machine(0), s.Machine(1)
+		s.blackout()
+		s.takeObjects(m)
+		s.start(s.Others(away)...)
+		time.Sleep(resumeWait + 5*time.Second)
+		s.checkpoint()
+		m.Stop()
+		s.start(m)
+		time.Sleep(resumeWait + 5*time.Second)
+		disk := s.guest().Disk("vm")
+		var waiting errgroup.Group
+		waiting.Go(func() error { _, err := disk.ReadAt(make([]byte, page), page); return err })
+		time.Sleep(30 * time.Second)
+		s.start(away)
+		s.must(errors.Join(waiting.Wait(), disk.Close()))
+		s.heal()
+		s.readsAll("with the healthy node back")
+	})
+}
