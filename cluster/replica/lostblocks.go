@@ -121,7 +121,7 @@ func (p *objectPair) isLost(v *state.VDI, our, their *stackBlock) (bool, error) 
 		return !same && our.written <= p.since && !discarded && their.State != objstore.Bad && our.State != objstore.Bad, nil
 	}
 	// A later write gives way only to what is surely a flushed write of the same disk.
-	if our.writtenAfter(p.since) && (!their.writtenAfter(p.since) || their.written > p.flushed || their.State == objstore.Bad ||
+	if p.isRewritten(our, their) && (!their.writtenAfter(p.since) || their.written > p.flushed || their.State == objstore.Bad ||
 		their.layer.Vid != v.Vid && their.layer.Gen < v.Disk) {
 		return false, nil
 	}
@@ -135,6 +135,16 @@ func (p *objectPair) isLost(v *state.VDI, our, their *stackBlock) (bool, error) 
 	}
 	b, err := p.theirs.write(their.layer.Vid, their.UnitBlock)
 	return b != nil && (a == nil || !bytes.Equal(a.Data, b.Data)), err
+}
+
+// isRewritten reports whether a guest has surely written our block since the copies parted. If its
+// age cannot tell, a newer layer does, unless a merge may have moved either block.
+func (p *objectPair) isRewritten(our, their *stackBlock) bool {
+	if our.writtenAfter(p.since) {
+		return true
+	}
+	return our.State != objstore.Absent && their.State != objstore.Absent && our.written > p.since &&
+		our.layer.Gen > their.layer.Gen && max(our.merged, their.merged) <= p.since
 }
 
 // hasUnknownWrites reports whether they have written to a layer that the map has forgotten.

@@ -262,3 +262,26 @@ func TestR40LostObjectIsNotVacant(t *testing.T) {
 		disk.Holds(make([]byte, page), 20*objstore.ObjectSize, "after it was zeroed")
 	})
 }
+
+// Encoding hides when a block was written, but its layer shows that the clone wrote it.
+func TestR40CloneKeepsItsEncodedWrites(t *testing.T) {
+	withSite(t, inOneGroup(coded), 1, func(s *site) {
+		healthy := s.lose(func() { s.expect(0, 1, s.put(0, 1)) })
+		s.snapshot("a")
+		s.Propose(&state.Command{CloneVDI: &state.CloneVDI{Name: "vm", Snap: "a", New: "clone"}})
+		s.NoTrash()
+		s.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "vm", Snap: "a"}})
+		s.set("rebuild-after", "10s")
+		time.Sleep(time.Minute)
+		disk, own := s.guest().Disk("clone"), noise(s.rng, usedBytes)
+		_, err := disk.WriteAt(own, 0)
+		s.must(errors.Join(err, disk.Flush()))
+		s.compact("clone")
+		s.start(healthy...)
+		s.awaitDispute()
+		s.force()
+		s.heal()
+		s.readsAll("after the force")
+		disk.Holds(own, 0, "after the force")
+	})
+}
