@@ -6,6 +6,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 )
@@ -59,10 +60,19 @@ func (s *Store) MissesMany() bool {
 }
 
 // notFound has the folders listed again, if the file is an object's and its loss is news.
-func (l *listing) notFound(name string) {
+func (s *Store) notFound(name string) {
+	l, folder := &s.listing, filepath.Dir(name)
+	key, ok := keyOfFile(filepath.Base(name))
+	id, err := strconv.ParseUint(filepath.Base(folder), 16, 32)
+	if !ok || err != nil {
+		return
+	}
+	if g := s.groupIfAny(GroupID(id)); g != nil && g.ObjectDamaged(key) { // as in a write-off
+		return
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if key, ok := keyOfFile(filepath.Base(name)); ok && l.missing[filedAs{filepath.Dir(name), key}] == nil {
+	if l.missing[filedAs{folder, key}] == nil {
 		l.done = false
 		poke(l.wake)
 	}

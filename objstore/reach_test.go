@@ -5,7 +5,10 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
+
+	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
 // killedStore has two checkpoints, and a synced write behind them. older are its files before the
@@ -174,4 +177,40 @@ func TestRule35ListingFindsMissingFiles(t *testing.T) {
 	if s = reopen(t, cfg); !s.Group(2).ObjectDamaged(last) || s.MissesMany() {
 		t.Error("a single file is not missed")
 	}
+}
+
+// A write-off looks for a file of the other name. The next one would have to await that listing.
+func TestRule35WriteOffStartsNoListing(t *testing.T) {
+	sim, cfg, s := simStore(t, nil)
+	s.SetLevel(reachLevel)
+	key := MakeKey(1, 0)
+	stage(t, s.Group(1), Entry{Kind: KindWrite, Key: key, Vid: 1, Gen: 1, Data: fill(1, 1)})
+	must(t, errors.Join(s.Checkpoint(), s.Close()))
+	f, err := sim.Open(filepath.Join(s.groupDir(1), key.String()))
+	must(t, err)
+	must(t, errors.Join(f.Punch(int64(tableSlot(0, 0))*BlockSize, 2*tableBytes), f.Close()))
+	counter := &listCounter{FS: sim, dir: s.groupDir(1)}
+	cfg.FS = counter
+	s = reopen(t, cfg)
+	before := counter.n.Load()
+	c, err := s.Group(1).NewCopy(key)
+	must(t, err)
+	must(t, c.Install(&Unit{Key: key, Version: Number{LSN: 1}, Versions: []UnitVersion{{Vid: 1, Gen: 1, Blocks: []UnitBlock{{State: Bad}}}}}))
+	if afterListing(s); counter.n.Load() != before {
+		t.Error("the folders were listed again")
+	}
+}
+
+// listCounter counts how often one directory is read.
+type listCounter struct {
+	vfs.FS
+	dir string
+	n   atomic.Int64
+}
+
+func (c *listCounter) ReadDir(dir string) ([]string, error) {
+	if dir == c.dir {
+		c.n.Add(1)
+	}
+	return c.FS.ReadDir(dir)
 }

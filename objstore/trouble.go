@@ -39,7 +39,7 @@ func (w *watch) judge(c diskCall, name string, err error, try int) (again bool, 
 		if s.isGone() {
 			return false, s.disk.fail("open "+name, errGone)
 		}
-		s.listing.notFound(name)
+		s.notFound(name)
 	case (c == callRead || c == callOpen || c == callReadDir || c == callSize) && (vfs.DriveError(err) || vfs.Timeout(err)):
 		if s.readsNothing() {
 			return false, s.disk.fail(callNames[c]+" "+name, err)
