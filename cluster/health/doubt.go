@@ -17,7 +17,7 @@ func (v *View) findDoubts(lost []state.GroupID) (rest []state.GroupID) {
 	inDoubt := v.inDoubt()
 	for _, id := range lost {
 		switch g := v.Map.Group(id); {
-		case len(g.Disputed) > 0:
+		case len(g.Disputed) > 0 && !g.Narrowed(): // a narrowed one has lost its own copies since
 			disputed = append(disputed, id)
 		case len(inDoubt[id]) > 0:
 			doubted, damaged = append(doubted, id), append(damaged, inDoubt[id]...)

@@ -285,3 +285,25 @@ func TestR40CloneKeepsItsEncodedWrites(t *testing.T) {
 		disk.Holds(own, 0, "after the force")
 	})
 }
+
+// The drive that has forgotten writes is the likeliest to fail next.
+func TestR40DriveGoesDuringTheDispute(t *testing.T) {
+	withSite(t, twoDrives(), 12, func(s *site) {
+		db, faulty := s.bystander("db"), s.membersOf(0)[0]
+		s.start(s.lose(func() { s.write(journaled + 1) })...)
+		s.awaitDispute()
+		db.write()
+		faulty.Stop()
+		hide(faulty, second)
+		s.start(faulty)
+		if r := s.finding(health.DataLost).Remedies[0]; r.Loses || !strings.Contains(r.Text, "mount") {
+			s.t.Errorf("the first remedy is %+v", r)
+		}
+		faulty.Disturb(nil)
+		s.await("the drive is back", func() bool { return !s.reports(health.DataLost) })
+		s.force()
+		db.hasAll("after the force")
+		s.heal()
+		s.readsAll("after the force")
+	})
+}
