@@ -225,6 +225,9 @@ func (s *shell) backupCheck(c *cli.Context) error {
 	bars := bars{s: s}
 	if b, ok := d.(*archive.Bucket); ok {
 		b.Progress = bars.report
+		if err := b.WarnOfOrphans(c.Context, s.backupWarning); err != nil {
+			return err
+		}
 	}
 	files, bytes := 0, int64(0)
 	var broken []error

@@ -171,9 +171,9 @@ func (s *shell) backupDeleteCommand() *command {
 	return &command{Command: cli.Command{Name: "delete", Usage: "delete a VDI's backups from a directory or S3", Action: s.backupDelete,
 		Description: "Deleted backups are lost permanently. Runs do not need damaged backups to be deleted, and their intact parts can still be served.",
 		Flags: withAsk(withArchive(&cli.StringFlag{Name: "at", DefaultText: "all", Usage: "delete only the backup of exactly this `TIME`"},
-			&cli.BoolFlag{Name: "damaged", Usage: "delete only backups that are known to be damaged or missing"},
+			&cli.BoolFlag{Name: "damaged", Usage: "delete only backups that are known to be damaged or missing; without NAME, data that belongs to no backup"},
 			&cli.BoolFlag{Name: "held", Usage: "also delete backups that are being read; a restore with --now loses its missing data"}, forceFlag)...)},
-		Args:     []argument{archiveArg, archivedArg},
+		Args:     []argument{archiveArg, optional(archivedArg)},
 		Examples: []string{"sheep backup delete s3://backups/sheep db-old"}}
 }
 
@@ -183,6 +183,10 @@ func (s *shell) backupDelete(c *cli.Context) error {
 	switch {
 	case err != nil:
 		return usagef("%s: %v", c.Command.HelpName, err)
+	case c.NArg() == 1 && c.Bool("damaged") && !c.IsSet("at") && inBucketLayout(target):
+		return s.deleteOrphans(c, target)
+	case c.NArg() == 1:
+		return arguments(c, "TARGET", "NAME")
 	case name == "":
 		return usagef("%s: NAME must not be empty", c.Command.HelpName)
 	}
@@ -238,6 +242,23 @@ func (s *shell) backupDelete(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("Failed to delete from %s: %w", target, accessOf(c).Direct(err))
 	}
+	return nil
+}
+
+func (s *shell) deleteOrphans(c *cli.Context, target string) error {
+	if err := s.confirm(c, fmt.Sprintf("This permanently deletes the data in %s that belongs to no listed backup.", target)); err != nil {
+		return err
+	}
+	var bytes int64
+	b, err := s.openBucket(c, target, bucket.Modify)
+	if err == nil {
+		bytes, err = b.RemoveOrphans(c.Context)
+		err = cmp.Or(err, b.Close(c.Context))
+	}
+	if err != nil {
+		return fmt.Errorf("Failed to delete from %s: %w", target, err)
+	}
+	s.printf("Gave up %s of data\n", units.Human(uint64(bytes)))
 	return nil
 }
 

@@ -152,7 +152,7 @@ func (a *Bucket) Locate(ctx context.Context, vdis []*Subject, warn func(string))
 		}
 	}
 	warnOfMissing(a, folders, warn)
-	return nil
+	return a.WarnOfOrphans(ctx, warn)
 }
 
 // newFolder announces the folder for a VDI's first backup, or finds the one of an earlier run.

@@ -177,6 +177,7 @@ func TestSuspendedRun(t *testing.T) {
 				s.Fatalf("suspended at request %d: %v", at, broken)
 			}
 			s.restores("vm", newest, word)
+			s.archive().WarnOfOrphans(s.w.Ctx, func(text string) { s.Fatalf("suspended at request %d: %s", at, text) })
 		}
 	})
 }

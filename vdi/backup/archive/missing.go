@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/sheepdog-go/sheepdog/internal/units"
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
 )
 
@@ -30,6 +31,18 @@ func warnOfMissing(a Archive, folders []*Folder, warn func(string)) {
 			warn(fmt.Sprintf("%v; %s", f.lost[i].err, MissingRemedy(a, f.Key)))
 		}
 	}
+}
+
+// WarnOfOrphans reports data that belongs to no known backup. That need not be damage, because
+// releases up to 0.7 did not record what they left for a later run to delete.
+func (a *Bucket) WarnOfOrphans(ctx context.Context, warn func(string)) error {
+	bytes, err := a.b.OrphanBytes(ctx)
+	if bytes > 0 {
+		warn(fmt.Sprintf("%s of data belongs to no listed backup, and is kept: either an earlier release has left it, or files in %s are missing; "+
+			"put those back, or give the data up: %s", units.Human(uint64(bytes)), a.b.URL("points/"),
+			backup.Suggest("backup delete", []string{a.b.String()}, append(slices.Clone(a.Options), "--damaged")...)))
+	}
+	return err
 }
 
 // WithoutRemoved omits the folders that a person seems to have removed from a directory, which was

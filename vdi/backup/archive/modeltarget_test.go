@@ -194,7 +194,9 @@ func (t *modelTarget) read() (a archive.Source) {
 	default:
 		var b *bucket.Bucket
 		b, err = bucket.Read(t.w.Ctx, t.store, t.options)
-		a = archive.NewBucket(b)
+		if a = archive.NewBucket(b); err == nil { // no failure may leave data that only a person frees
+			err = archive.NewBucket(b).WarnOfOrphans(t.w.Ctx, func(text string) { t.Fatal(text) })
+		}
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

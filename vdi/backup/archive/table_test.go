@@ -273,26 +273,10 @@ func (c *cell) play(f *tableFile, damage string, checked bool) {
 		c.put(f.key, f.content) // but not the file of a backup that the rule has deleted
 	}
 	c.restoreAll("after the repair", func(int) bool { return false })
-	if f.kind == "point" && damage == "missing" {
-		c.must(c.writing(c.deleteReplacedParent))
-	}
 	if err := c.run(longRule, "vm"); err != nil {
 		c.Errorf("the run after the repair: %v", err)
 	}
 	if err := errors.Join(c.check(), c.restore("in the end", c.round-1)); err != nil {
 		c.Errorf("in the end: %v", err)
 	}
-}
-
-// deleteReplacedParent is `sheep backup delete --damaged` for a parent. A run stores a missing one
-// again, and only then frees its packs. The old point, if it is put back later, is a damaged spare.
-func (c *cell) deleteReplacedParent(to archive.Target) error {
-	a := to.(*archive.Bucket)
-	folders, err := a.Folders()
-	for _, f := range folders {
-		if f.IsParent() && len(f.Points) > 0 && len(f.Broken()) > 0 {
-			_, _, err = a.Delete(c.w.Ctx, f.Key, func(_ time.Time, damaged bool) bool { return damaged })
-		}
-	}
-	return err
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/vdi/backup"
@@ -63,11 +64,15 @@ type Bucket struct {
 	examinedPacks   map[packID]bool
 	examinedFolders map[string]bool
 
+	freeing sync.Mutex  // keeps Sweep from withdrawing the marks of a Remove; taken before mu
+	unsure  atomic.Bool // a change has failed, so the store may differ from the listing
+
 	mu sync.Mutex
 	listing
 	writing  map[uint64]bool  // the writes whose packs are not in a point yet
 	obsolete map[string]error // by key: why a note could not be read or deleted
 	released map[packID]bool  // packs of deleted points, which no lost point can share
+	swept    map[packID]bool  // packs that Sweep has tried to delete
 	warned   bool             // of points that prevent sweeping
 }
 
@@ -77,7 +82,7 @@ func newBucket(store Store, o Options) *Bucket {
 		o.Warn = func(string) {}
 	}
 	return &Bucket{store: store, options: o, writing: map[uint64]bool{}, obsolete: map[string]error{}, released: map[packID]bool{},
-		examinedPacks: map[packID]bool{}, examinedFolders: map[string]bool{}}
+		swept: map[packID]bool{}, examinedPacks: map[packID]bool{}, examinedFolders: map[string]bool{}}
 }
 
 // Read opens an archive for reading. It takes no lock, and works while a run writes.

@@ -24,6 +24,9 @@ type listing struct {
 	uses      map[packID]int   // how many points need each pack
 	notes     map[string]*file
 	thinned   []*Point // that an earlier release has deleted, leaving their marks
+
+	free      map[span]*file   // these marks; nil: it could not be stored
+	withdrawn map[string]*file // such marks that could only be hidden
 }
 
 // Reload reads the archive's state. Only a reader needs to call it again.
@@ -76,13 +79,14 @@ func (b *Bucket) list(ctx context.Context, read map[string]Point) (l listing, er
 		return l, err
 	}
 	lists := map[string]map[string]*file{}
-	for _, prefix := range []string{packsPrefix, keptPrefix, damagedPrefix, expectedPrefix, notesPrefix} {
+	for _, prefix := range []string{packsPrefix, freePrefix, keptPrefix, damagedPrefix, expectedPrefix, notesPrefix} {
 		if lists[prefix], err = listFiles(ctx, b.store, prefix); err != nil {
 			return l, err
 		}
 	}
 	l.packs, l.packMarks = byPack(lists[packsPrefix], ""), byPack(visible(lists[damagedPrefix]), damagedPrefix)
 	l.uses, l.notes = map[packID]int{}, lists[notesPrefix]
+	l.addFree(lists[freePrefix])
 	l.addMissing(lists[expectedPrefix])
 	for _, p := range l.points {
 		p.kept, p.damaged = lists[keptPrefix][p.markKey(keptPrefix)], lists[damagedPrefix][p.markKey(damagedPrefix)]

@@ -56,7 +56,17 @@ func (b *Bucket) Put(ctx context.Context, folder string, src *backup.Source, rep
 		return nil, b.blame(ctx, start, err)
 	}
 	defer w.packer.close()
+	packs := wholeWrite(w.packer.id.Write)
+	if err := b.markFree(ctx, packs); err != nil {
+		return nil, err
+	}
 	p, err := w.write(ctx, from, report)
+	if err != nil {
+		b.unsure.Store(true)
+	}
+	if errors.Is(err, ErrLockLost) { // the other run has withdrawn the mark before the last uploads
+		b.store.Put(ctx, packs.key(), nil, time.Time{})
+	}
 	return p, b.blame(ctx, start, err)
 }
 
