@@ -33,6 +33,11 @@ const (
 	// abandonedAfter is how long such a file must be unchanged before a later run deletes it.
 	abandonedAfter = 24 * time.Hour
 	chunkBytes     = 1 << 20
+
+	// A full XFS refuses even an empty file, such as the lock that precedes every deletion. So a
+	// file of length 0 holds some blocks, which are given up when an empty object does not fit.
+	reserveFile  = ".reserve"
+	reserveBytes = 1 << 20
 )
 
 var errNoLock = errors.New("a directory has no object lock")
@@ -56,11 +61,33 @@ func (s *Store) Put(ctx context.Context, key string, body []byte, lockUntil time
 		return "", errNoLock
 	}
 	s.tidied.Do(s.dropAbandoned)
+	if strings.HasPrefix(key, "packs/") {
+		s.keepReserve()
+	}
 	err := s.put(ctx, key, body)
-	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
+	if full(err) && len(body) == 0 && s.useReserve() {
+		err = s.put(ctx, key, body)
+	}
+	if full(err) {
 		err = fmt.Errorf("%s %w", s.root, bucket.ErrFull)
 	}
 	return "", err
+}
+
+func full(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
+
+// keepReserve is a precaution, so errors are ignored.
+func (s *Store) keepReserve() {
+	if f, err := os.OpenFile(s.file(reserveFile), os.O_WRONLY|os.O_CREATE|unix.O_NOFOLLOW, 0o600); err == nil {
+		unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_KEEP_SIZE, 0, reserveBytes)
+		f.Close()
+	}
+}
+
+// useReserve frees the reserve's blocks, and reports whether there is one.
+func (s *Store) useReserve() bool {
+	f, err := os.OpenFile(s.file(reserveFile), os.O_WRONLY|os.O_TRUNC|unix.O_NOFOLLOW, 0)
+	return err == nil && f.Close() == nil
 }
 
 func (s *Store) put(ctx context.Context, key string, body []byte) error {

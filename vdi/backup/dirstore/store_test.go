@@ -4,12 +4,15 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/tests/tier"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket/buckettest"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/flow"
 )
@@ -28,6 +31,31 @@ func TestReadingBackTakesNoBandwidth(t *testing.T) {
 			t.Errorf("2 MiB at 1 MiB/s took %v", took)
 		}
 	})
+}
+
+func TestFullXFSTakesALock(t *testing.T) {
+	tier.Long(t)
+	dir, image := t.TempDir(), filepath.Join(t.TempDir(), "image")
+	mount := exec.Command("sh", "-c", `truncate -s 300M "$0" && mkfs.xfs -q "$0" && mount -o loop "$0" "$1"`, image, dir)
+	if out, err := mount.CombinedOutput(); err != nil {
+		t.Skipf("the test needs root and XFS: %v: %s", err, out)
+	}
+	defer exec.Command("umount", dir).Run()
+	s := New(dir)
+	if _, err := s.Put(t.Context(), "packs/one", []byte("data"), time.Time{}); err != nil {
+		t.Fatal(err)
+	}
+	for n, bytes := 0, 64<<20; bytes > 0; n++ {
+		if os.WriteFile(filepath.Join(dir, strconv.Itoa(n)), make([]byte, bytes), 0o600) != nil {
+			bytes /= 16
+		}
+	}
+	if err := s.put(t.Context(), "locks/run", nil); !full(err) {
+		t.Fatalf("the file system is not full: %v", err)
+	}
+	if _, err := s.Put(t.Context(), "locks/run", nil, time.Time{}); err != nil {
+		t.Error(err)
+	}
 }
 
 func TestCompare(t *testing.T) {
