@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/tests/world"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/archive"
 )
 
@@ -43,6 +44,36 @@ func TestB11Drill(t *testing.T) {
 		drill.gives("vm", newest, "drill")
 		live.gives("vm.2/", newest, "drill")
 		live.ok(live.check())
+	})
+}
+
+// TestB11CopyChangesItsCluster: both clusters are told, and the real backups stay.
+func TestB11CopyChangesItsCluster(t *testing.T) {
+	sites(t, state.NewestLevel, func(a, far *site) {
+		w := world.New(t, world.Options{Nodes: 1, Groups: 2})
+		defer w.End()
+		w.Found()
+		live, drill := place{site: a, far: far}, place{site: newSite(a.T, w, ""), far: far}
+		live.rule = longRule
+		live.save("vm", "first")
+		live.save("vm", "live")
+		own := live.points("vm")
+		drill.restoreAll(drill.reader(), archive.Selection{})
+		for range 2 {
+			live.warnings, drill.warnings = nil, nil
+			drill.save("vm", "drill")
+			drill.save("vm", "drill")
+			drill.warned("has followed cluster " + live.m().Cluster)
+			if _, err := live.word("vm", newest); err == nil || !strings.Contains(err.Error(), "--at ") {
+				live.Errorf("the restore does not ask which backup is meant: %v", err)
+			}
+			live.gives("vm", own[1].Head.Taken, "live")
+			live.deletes("", nil, "vm")
+			live.warned("has followed cluster " + drill.m().Cluster)
+			far.reads("vm", "live")
+			live.gives("vm", newest, "live")
+			live.gives("vm", own[0].Head.Taken, "first")
+		}
 	})
 }
 

@@ -30,7 +30,9 @@ func (c *Cluster) Locate(ctx context.Context, vdis []*Subject, warn func(string)
 		own := c.copyOf(m, marked, v)
 		switch set := sharedSet(m, v); {
 		case set == "":
-			v.Err = c.Access.Direct(c.locate(ctx, v, own, warn))
+			if v.Err = c.Access.Direct(c.locate(ctx, v, own, warn)); v.Err == nil && own != nil {
+				c.warnOfTakeover(v, backup.LastRestored(m, own), warn)
+			}
 		case own != nil && !errors.Is(c.To.Unchanged(ctx, own.Name), backup.ErrChanged):
 			v.Key = own.Name // it is not renamed, because the mirror needs the VDI's name
 		default:
@@ -40,6 +42,15 @@ func (c *Cluster) Locate(ctx context.Context, vdis []*Subject, warn func(string)
 	}
 	c.sweep(ctx, m, from)
 	return nil
+}
+
+// warnOfTakeover tells a run that its copy has so far followed another cluster. The run goes on,
+// because the target cannot tell a drill from a disaster (B11). last is the copy's base, or nil.
+func (c *Cluster) warnOfTakeover(v *Subject, last *state.VDI, warn func(string)) {
+	if last != nil && c.sent(last) && backup.ClusterOf(last.Origin) != backup.ClusterOf(v.m.Cluster) {
+		warn(fmt.Sprintf("the copy of %s has followed cluster %s, and now follows this one; that cluster's last backup stays as the snapshot %s; "+
+			"if both clusters are in use, as in a drill, back one of them up to another target", v.Name, backup.ClusterOf(last.Origin), last.Tag))
+	}
 }
 
 // takenf says that a VDI's name in the other cluster is not free for a copy.
