@@ -2,10 +2,13 @@ package archive_test
 
 import (
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket"
+	"github.com/sheepdog-go/sheepdog/vdi/backup/bucket/buckettest"
 	"github.com/sheepdog-go/sheepdog/vdi/backup/dirstore"
 )
 
@@ -35,6 +38,27 @@ func TestB2PointLostWithItsMark(t *testing.T) {
 			p.Errorf("%d bytes were given up, and %q stay: %v", bytes, p.glob("packs/*"), err)
 		}
 		p.gives("other", newest, "b")
+	})
+}
+
+// TestB2FailureLeavesNoGoodBackupFree: the run's second attempt succeeds.
+func TestB2FailureLeavesNoGoodBackupFree(t *testing.T) {
+	withBucket(t, func(s *bucketSite) {
+		p := place{site: s.site, store: dirstore.New(s.dir)}
+		p.saveAll("vm", "0", "1")
+		var failed atomic.Bool
+		s.runVia(buckettest.Hooked{Store: p.store, Hook: func(op, key string, call func() error) error {
+			if op == "Put" && strings.HasPrefix(key, "packs/") && !failed.Swap(true) {
+				return syscall.ENOSPC
+			}
+			return call()
+		}}, "vm")
+		lost := p.points("vm")[0].File
+		p.takeAway(strings.Replace(lost, "/points/", "/expected/", 1))
+		putBack := p.takeAway(lost)
+		p.save("other", "")
+		putBack()
+		p.gives("vm", newest, "1")
 	})
 }
 

@@ -69,11 +69,12 @@ type Bucket struct {
 
 	mu sync.Mutex
 	listing
-	writing  map[uint64]bool  // the writes whose packs are not in a point yet
-	obsolete map[string]error // by key: why a note could not be read or deleted
-	released map[packID]bool  // packs of deleted points, which no lost point can share
-	swept    map[packID]bool  // packs that Sweep has tried to delete
-	warned   bool             // of points that prevent sweeping
+	writing   map[uint64]bool  // the writes whose packs are not in a point yet
+	obsolete  map[string]error // by key: why a note could not be read or deleted
+	released  map[packID]bool  // packs of deleted points, which no lost point can share
+	swept     map[packID]bool  // packs that Sweep has tried to delete
+	abandoned map[span]bool    // failed writes, whose uploads may still arrive
+	warned    bool             // of points that prevent sweeping
 }
 
 func newBucket(store Store, o Options) *Bucket {
@@ -82,7 +83,7 @@ func newBucket(store Store, o Options) *Bucket {
 		o.Warn = func(string) {}
 	}
 	return &Bucket{store: store, options: o, writing: map[uint64]bool{}, obsolete: map[string]error{}, released: map[packID]bool{},
-		swept: map[packID]bool{}, examinedPacks: map[packID]bool{}, examinedFolders: map[string]bool{}}
+		swept: map[packID]bool{}, abandoned: map[span]bool{}, examinedPacks: map[packID]bool{}, examinedFolders: map[string]bool{}}
 }
 
 // Read opens an archive for reading. It takes no lock, and works while a run writes.
@@ -164,6 +165,9 @@ func (b *Bucket) Close(ctx context.Context) (err error) {
 		err = forEach(ctx, append(files, b.configFile), func(ctx context.Context, f *file) error {
 			return b.lockFile(ctx, f, until)
 		})
+	}
+	if b.unsure.Load() && ctx.Err() == nil {
+		b.narrowAfterFailure(ctx)
 	}
 	if err := b.lock.release(ctx); err != nil { // the next run takes it over
 		b.options.Warn(fmt.Sprintf("could not release the lock on %s: %v", b.store, err))

@@ -122,7 +122,7 @@ func (b *Bucket) narrowMarks(ctx context.Context) {
 	b.mu.Lock()
 	free, _ := b.unneeded(b.writing)
 	done, withdrawn := maps.Clone(b.free), b.withdrawn
-	maps.DeleteFunc(done, func(s span, _ *file) bool { return b.writing[s.write] })
+	maps.DeleteFunc(done, func(s span, _ *file) bool { return b.writing[s.write] || b.abandoned[s] })
 	b.withdrawn = nil
 	b.mu.Unlock()
 	b.lock.purgeHidden(ctx, withdrawn)
@@ -142,6 +142,28 @@ func (b *Bucket) narrowMarks(ctx context.Context) {
 		}
 		return done[s].hide(ctx, b.store)
 	})
+}
+
+// narrowAfterFailure finds out what failed requests have done, so that the marks of this run's good
+// backups need not stay until the next one. It does not wait for an outage to end.
+func (b *Bucket) narrowAfterFailure(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
+	defer cancel()
+	b.freeing.Lock()
+	defer b.freeing.Unlock()
+	known := map[string]Point{}
+	for _, p := range b.Points() {
+		known[p.Key] = *p
+	}
+	l, err := b.list(ctx, known)
+	if err != nil || b.lock.check(ctx) != nil {
+		return
+	}
+	b.mu.Lock()
+	b.listing = l
+	b.mu.Unlock()
+	b.unsure.Store(false)
+	b.narrowMarks(ctx)
 }
 
 // orphans returns none while a known loss explains them, but that loss.

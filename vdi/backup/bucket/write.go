@@ -63,6 +63,9 @@ func (b *Bucket) Put(ctx context.Context, folder string, src *backup.Source, rep
 	p, err := w.write(ctx, from, report)
 	if err != nil {
 		b.unsure.Store(true)
+		b.mu.Lock()
+		b.abandoned[packs] = true
+		b.mu.Unlock()
 	}
 	if errors.Is(err, ErrLockLost) { // the other run has withdrawn the mark before the last uploads
 		b.store.Put(ctx, packs.key(), nil, time.Time{})
