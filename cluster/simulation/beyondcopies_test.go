@@ -54,7 +54,7 @@ func (s *beyond) setUpCopies() (end func()) {
 	switch store := new(buckettest.Store); kind {
 	case "directory":
 		s.open = func() (anyArchive, func() error) {
-			d, err := archive.Write(s.dir)
+			d, err := archive.Write(context.Background(), s.dir, func(string) {})
 			s.ok(err, "open the directory")
 			return d, d.Close
 		}

@@ -208,7 +208,7 @@ func (s *shell) archiveAt(ctx context.Context, c *cli.Context, to string, from *
 			}
 			return s.writeBucket(c, to, inBucket)
 		}
-		d, err := archive.WriteContext(c.Context, to, s.backupWarning)
+		d, err := archive.Write(c.Context, to, s.backupWarning)
 		if err != nil {
 			return err
 		}

@@ -274,7 +274,7 @@ func (s *shell) withDeleter(c *cli.Context, target string, f func(deleter) error
 	if inBucketLayout(target) {
 		return s.writeBucket(c, target, func(b *archive.Bucket) error { return f(b) })
 	}
-	d, err := archive.WriteContext(c.Context, target, s.backupWarning)
+	d, err := archive.Write(c.Context, target, s.backupWarning)
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package fill_test
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"slices"
@@ -88,7 +89,7 @@ func TestF9StalledFillDelaysNoBackup(t *testing.T) {
 	withSite(t, func(s *site) {
 		p, layer := begin(s.World, 2*object, image(2))
 		s.Create("web", object)
-		dir := must(archive.Write(s.dir))
+		dir := must(archive.Write(context.Background(), s.dir, func(string) {}))
 		defer dir.Close()
 		run := &archive.Run{Client: s.p.Client, Propose: s.p.Cluster().Propose, To: dir, Report: func(string, uint64, uint64) {}}
 		var order []string

@@ -51,7 +51,7 @@ func (s *site) holds(name string, b world.Blocks, when string) {
 // backUp makes a run that keeps only the newest backup, and returns how many each VDI has.
 func (s *site) backUp(names ...string) (points int) {
 	time.Sleep(2 * time.Second)
-	dir := must(archive.Write(s.dir))
+	dir := must(archive.Write(context.Background(), s.dir, func(string) {}))
 	defer dir.Close()
 	run := &archive.Run{Client: s.p.Client, Propose: s.p.Cluster().Propose, To: dir, Report: func(string, uint64, uint64) {}, Warn: func(text string) { s.t.Log(text) },
 		Keep: must(retain.Parse("1 hourly"))}

@@ -212,7 +212,7 @@ func (s *restores) ok(err error) {
 // run backs both VDIs up, and deletes no backup.
 func (s *restores) run(path string) {
 	s.ok(os.MkdirAll(path, 0o700))
-	dir := must(archive.Write(path))
+	dir := must(archive.Write(context.Background(), path, func(string) {}))
 	defer dir.Close()
 	run := &archive.Run{Client: s.p.Client, Propose: s.p.Cluster().Propose, To: dir, Report: func(string, uint64, uint64) {}}
 	s.ok(run.Disks(s.Ctx, restoredNames, func(_ string, save func() (*archive.Done, error)) { must(save()) }))

@@ -25,7 +25,7 @@ func TestBackupsAtTheStandby(t *testing.T) {
 	small(t, func(a, b *site) {
 		a.create("db", object)
 		b.pull(mirror.Updated)
-		dir, err := archive.Write(t.TempDir())
+		dir, err := archive.Write(context.Background(), t.TempDir(), func(string) {})
 		b.ok(err)
 		defer dir.Close()
 		for i := range byte(3) {
@@ -99,7 +99,7 @@ func (s *site) otherCluster() *archive.Cluster {
 
 // directory returns a new archive.
 func (s *site) directory() *archive.Dir {
-	dir, err := archive.Write(s.TempDir())
+	dir, err := archive.Write(context.Background(), s.TempDir(), func(string) {})
 	s.ok(err)
 	s.Cleanup(func() { dir.Close() })
 	return dir

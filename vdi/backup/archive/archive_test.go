@@ -68,7 +68,7 @@ func (b *bench) touch(value byte) {
 // open opens the archive for writing.
 func (b *bench) open() *archive.Dir {
 	b.Helper()
-	d, err := archive.Write(b.dir)
+	d, err := archive.Write(context.Background(), b.dir, func(string) {})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -235,7 +235,7 @@ func TestBrokenOffRunsGoOn(t *testing.T) {
 func TestTwoRuns(t *testing.T) {
 	run(t, func(b *bench) {
 		d := b.open()
-		if _, err := archive.Write(b.dir); !errors.Is(err, archive.ErrBusy) {
+		if _, err := archive.Write(context.Background(), b.dir, func(string) {}); !errors.Is(err, archive.ErrBusy) {
 			b.Error(err)
 		}
 		d.Close()

@@ -99,13 +99,9 @@ func checkIdentity(a Notes) error {
 }
 
 // Write opens a directory to add backups. The directory exists: else a disk that is not mounted
-// would pass for an empty archive.
-func Write(path string) (*Dir, error) {
-	return WriteContext(context.Background(), path, func(string) {})
-}
-
-// WriteContext is Write. On a share it may have to wait for a run that was killed, and warns then.
-func WriteContext(ctx context.Context, path string, warn func(string)) (*Dir, error) {
+// would pass for an empty archive. On a share it may have to wait for a run that was killed, and
+// warns then.
+func Write(ctx context.Context, path string, warn func(string)) (*Dir, error) {
 	if _, err := os.Stat(path); err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package archive_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -81,7 +82,7 @@ func TestEncryptedDirectory(t *testing.T) {
 			s.Errorf("%+v", done)
 		}
 		s.restoresVia(store, "payroll", "later")
-		if _, err := archive.Write(dir); err == nil {
+		if _, err := archive.Write(context.Background(), dir, func(string) {}); err == nil {
 			s.Error("it can be opened for streams")
 		}
 		for range 2 { // the second time without the stub

@@ -1,6 +1,7 @@
 package archive_test
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -70,7 +71,7 @@ func TestRunOnAnotherHost(t *testing.T) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		if _, err := archive.Write(b.dir); !errors.Is(err, archive.ErrBusy) {
+		if _, err := archive.Write(context.Background(), b.dir, func(string) {}); !errors.Is(err, archive.ErrBusy) {
 			b.Errorf("beside the other run: %v", err)
 		}
 		other.Release(b.w.Ctx)

@@ -1,6 +1,7 @@
 package archive_test
 
 import (
+	"context"
 	"errors"
 	"io"
 	"io/fs"
@@ -74,7 +75,7 @@ func (t *tableTarget) reading() (archive.Archive, error) {
 
 func (t *tableTarget) writing(f func(archive.Target) error) error {
 	if t.plain() {
-		d, err := archive.Write(t.path)
+		d, err := archive.Write(context.Background(), t.path, func(string) {})
 		if err != nil {
 			return err
 		}
