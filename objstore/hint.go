@@ -76,7 +76,7 @@ func (c *checkpoint) storedHint(h layerHint) layerHint {
 	return layerHint{}
 }
 
-// hintsDue reports whether the catalog is to be written anew for the hints that it lacks after an
+// hintsDue reports whether the catalog is to be rewritten for the hints that it lacks after an
 // upgrade. That waits until they concern an eighth of it, or the store closes. The caller holds
 // running.
 func (c *checkpointer) hintsDue() bool {

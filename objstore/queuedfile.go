@@ -49,7 +49,7 @@ func (f *queuedFile) queueWrite(p []byte, slot uint32) int {
 
 // extend grows the file, with a hole, to the end of the chunk that holds an offset. No write should
 // extend a file: the kernel carries out such a direct write synchronously, and XFS allocates blocks
-// behind a buffered one, which stay for good when the file grows past them (rule 3).
+// behind a buffered one, which stay allocated when the file grows past them (rule 3).
 func (f *queuedFile) extend(off int64) bool {
 	const chunkBytes = chunkSlots * BlockSize
 	size := (off/chunkBytes + 1) * chunkBytes
