@@ -228,6 +228,7 @@ func failDrive(b *blow) {
 }
 
 // fillDrive pauses the guests that get "no space". The operator resumes them when there is room.
+// If such a guest is migrated, libvirt at the target says that the user has paused it.
 func fillDrive(b *blow) {
 	h := b.server()
 	b.excuse(wholeCluster)
@@ -244,7 +245,7 @@ func fillDrive(b *blow) {
 		b.sleep(3 * time.Second)
 		for _, h := range b.servers {
 			if resumed, _ := h.look(`for g in $(virsh list --name --state-paused); do
-				! virsh domstate --reason $g | grep I/O >/dev/null || virsh resume $g; done`); resumed != "" {
+				! virsh domstate --reason $g | grep -E 'I/O|user' >/dev/null || virsh resume $g; done`); resumed != "" {
 				b.log.command(h, "virsh resume GUEST # "+strings.Join(strings.Fields(resumed), " "))
 				calm = -1
 			}
