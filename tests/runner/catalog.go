@@ -86,6 +86,9 @@ func (c *catalog) goTest(name string, tiers tier, pkg, flags string) *job {
 	if within(name, "race") {
 		build = "prepare/compile/race"
 		j.command = slices.Insert(j.command, 2, "-race", "-short")
+		if slices.Contains(racedOnOneThread, pkg) {
+			j.command = append(j.command, "-cpu", "1")
+		}
 	}
 	j.prepared, j.compiles = append(j.prepared, build), "./"+pkg
 	return j
@@ -132,6 +135,9 @@ var (
 	racedInCI = regexp.MustCompile(`^(nbd|nvme|vhost|cluster/(wire|lease|gossip|guard))(/|$)`)
 	racedLong = regexp.MustCompile(`^(cluster/(admin|client|consensus)|objstore|vdi/(backup|fill|mirror))(/|$)|` +
 		`^(cluster/(replica|collect|transfer|erasure|holder|node|simulation)|internal/(claim|daemon|direct)|tests/world|vdi)$`)
+	// The detector can crash when two threads run timers of one synctest bubble at the same moment
+	// (go.dev/issue/78156). These packages run whole nodes for long enough to meet that.
+	racedOnOneThread = []string{"cluster/node", "tests/world"}
 
 	// slowPackages start first even without a record.
 	slowPackages = []string{"tests/world", "cluster/simulation", "cluster/node", "cmd/sheep"}
