@@ -116,11 +116,8 @@ func starve(t *testing.T, w *world.World, r *rand.Rand) {
 			}
 		}
 		if m := w.Machine(r.IntN(3)); r.IntN(4) == 0 {
-			all.Go(func() {
-				m.Kill()
-				time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)
-				m.Start()
-			})
+			down := time.Duration(r.IntN(3000)) * time.Millisecond
+			all.Go(func() { m.Kill(); time.Sleep(down); m.Start() })
 		}
 		if r.IntN(2) == 0 {
 			a, b := w.Machine(r.IntN(3)).Host, w.Machine(r.IntN(3)).Host
