@@ -24,6 +24,9 @@ const (
 var planned = []string{"stop-and-start", "migrate", "fail-migration", "save-and-restore", "hot-plug", "probe",
 	"resize", "roll-back", "restore-now", "restart-servers", "reboot", "maintenance"}
 
+// alertOfAbsence matches what a maintenance rightly fires while some node keeps crashing.
+var alertOfAbsence = regexp.MustCompile(`alertname="(CopiesMissing|LossNotSurvived|MajorityAtRisk)"`)
+
 // sharePrometheus gives the hosts Prometheus, with the alerts of this tree.
 func (s *site) sharePrometheus() {
 	s.need(s.rig(`. tests/e2e/lib/lib-prometheus.sh && cd "$W" && need_prometheus && rm -f prometheus_*.deb &&
@@ -86,15 +89,18 @@ func (s *site) expectQuiet(e entry) (judge func()) {
 	if e.trouble != nil || !slices.Contains(planned, e.step.name) || slices.ContainsFunc(s.guests, hasGhost) {
 		return func() { s.lastNoise = time.Now() }
 	}
-	warned := s.hasWarning()
+	warnings := s.warnings()
 	if rest := mailAfter - time.Since(s.lastNoise); rest > 0 {
 		s.sleep(rest)
-		warned = warned || s.hasWarning()
+		warnings = append(warnings, s.warnings()...)
 	}
 	begin := time.Now()
 	return func() {
 		a := s.alarmsSince(begin)
-		if warned { // the end of an earlier day's warning is reported too
+		if slices.Contains(warnings, "node-crashing") {
+			a.alerts = slices.DeleteFunc(a.alerts, alertOfAbsence.MatchString)
+		}
+		if len(warnings) > 0 { // the end of an earlier day's warning is reported too
 			a.mails, s.lastNoise = nil, time.Now()
 			s.log.announce("a warning has lasted from an earlier day, so mails are not judged")
 		}
@@ -106,10 +112,16 @@ func (s *site) expectQuiet(e entry) (judge func()) {
 	}
 }
 
-func (s *site) hasWarning() bool {
+// warnings returns the codes of the findings that are more than information.
+func (s *site) warnings() (codes []string) {
 	var st status
 	s.need(s.nodes[0].ask(&st, "sheep cluster info --json"))
-	return slices.ContainsFunc(st.Findings, func(f finding) bool { return f.Severity != "info" })
+	for _, f := range st.Findings {
+		if f.Severity != "info" {
+			codes = append(codes, f.Code)
+		}
+	}
+	return codes
 }
 
 // awaitAlarms returns when the loss of copies has raised each kind of alarm.
