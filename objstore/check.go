@@ -69,7 +69,7 @@ func openOffline(cfg Config) (*Store, func(), error) {
 		s.disk.watch.close()
 		return nil, nil, err
 	}
-	s.journal = newJournal(s, s.cfg.SegmentBytes, 0)
+	s.setJournal(newJournal(s, s.cfg.SegmentBytes, 0))
 	return s, func() {
 		s.disk.watch.close()
 		s.closeFiles()

@@ -77,7 +77,7 @@ func (s *Store) freshJournal(segs []*oldSegment, gen uint32) error {
 	j.base, j.nextGen = makePos(gen, 0), gen
 	j.written.Store(uint64(j.base))
 	j.durable.Store(uint64(j.base))
-	s.journal = j
+	s.setJournal(j)
 	for _, g := range segs {
 		if s.usable(g) {
 			j.segs[g.index].Store(&g.segment)

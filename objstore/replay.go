@@ -73,7 +73,7 @@ func (s *Store) redoJournal(segs []*oldSegment) (*replay, error) {
 	for _, g := range segs {
 		size, count = max(size, g.size), max(count, g.index+1)
 	}
-	s.journal = newJournal(s, size, count)
+	s.setJournal(newJournal(s, size, count))
 	for _, g := range segs {
 		s.journal.segs[g.index].Store(&g.segment)
 	}

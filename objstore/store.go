@@ -28,6 +28,7 @@ type Store struct {
 
 	disk        *disk // its state
 	journal     *journal
+	journalMu   sync.Mutex // between wakeAll and setJournal only
 	sync        *syncer
 	checkpoints *checkpointer
 	groups      groupList
@@ -324,8 +325,18 @@ func (s *Store) CommitOrReplace(successor func()) bool {
 	return true
 }
 
+// setJournal is for opening the store, during which the disk may fail and start wakeAll.
+func (s *Store) setJournal(j *journal) {
+	s.journalMu.Lock()
+	defer s.journalMu.Unlock()
+	s.journal = j
+}
+
 func (s *Store) wakeAll(err error) {
-	if j := s.journal; j != nil {
+	s.journalMu.Lock()
+	j := s.journal
+	s.journalMu.Unlock()
+	if j != nil {
 		j.mu.Lock()
 		if j.successor != nil {
 			go j.successor()
