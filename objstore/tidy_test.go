@@ -23,7 +23,13 @@ func background(c *Config) {
 }
 
 func usedBesideJournal(sim *simfs.FS, s *Store) int64 {
-	return sim.Used() - s.journal.made.Load()*s.cfg.SegmentBytes
+	j := s.journal
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for j.building { // such a segment takes space before it is counted
+		j.changed.Wait()
+	}
+	return sim.Used() - j.made.Load()*s.cfg.SegmentBytes
 }
 
 // age overwrites every third block of vid 1 under a snapshot, and merges the layers again.

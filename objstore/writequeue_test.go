@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -157,12 +158,11 @@ func TestRule31WritesInFlightKeepTheDirectoryLocked(t *testing.T) {
 func TestRule31LateErrorEndsTheDisk(t *testing.T) {
 	withWriteQueue(t, nil, func(t *testing.T, sim *simfs.FS, _ Config, s *Store) {
 		queuedWriteOf(t, s, 0, fill(1, queuedBlocks))
-		failed := false
+		var failed atomic.Bool
 		sim.Before(func(op, name string) error {
-			if failed || !onObjects(op, name, "write") {
+			if !onObjects(op, name, "write") || failed.Swap(true) {
 				return nil
 			}
-			failed = true
 			return syscall.EIO
 		})
 		if err := s.SyncWait(); !errors.Is(err, ErrDiskFailed) || !errors.Is(err, syscall.EIO) {
