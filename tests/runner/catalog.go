@@ -262,7 +262,8 @@ func (c *catalog) addReplays() {
 	add("simulation/exact-2", "simulation", c.seed(3101), 100)
 }
 
-var patchedFile = regexp.MustCompile(`(?m)^\+\+\+ b/(\S+)`)
+// patchPackage finds the packages that a patch changes, and those of its tests.
+var patchPackage = regexp.MustCompile(`(?m)^(?:@@|Test:) (\S+)`)
 
 // addMutations adds a job for each directory of patches, since they share their test binaries.
 // A single patch is in no tier.
@@ -276,8 +277,8 @@ func (c *catalog) addMutations() {
 			group.inputs = []string{path.Dir(file), "tests/mutations/*"}
 		}
 		group.command = append(group.command, path.Base(name))
-		for _, m := range patchedFile.FindAllStringSubmatch(c.tree.text[file], -1) {
-			group.inputs = append(group.inputs, path.Dir(m[1])+"/*")
+		for _, m := range patchPackage.FindAllStringSubmatch(c.tree.text[file], -1) {
+			group.inputs = append(group.inputs, m[1]+"/*")
 		}
 		c.add(name, 0, computes, "go", "run", "./tests/mutations", path.Base(name)).format = verdicts
 	}
