@@ -118,19 +118,27 @@ func TestR40RecordedZerosDoNotFillADrive(t *testing.T) {
 }
 
 // Without the padding, the writes before the power cut, the lost one and the later one would all
-// have the same age.
+// have the same age, unless a replay makes the ages exact. A checkpoint prevents that.
 func TestR40WriteRightAfterAResumeStays(t *testing.T) {
-	withSite(t, oneGroup(pair), 1, func(s *site) {
-		s.skipTo(50 << 20)
-		s.put(0, 1)
-		healthy := s.lose(func() { s.expect(0, 9, s.put(0, 9)) })
-		s.expect(0, 1, s.put(0, 1))
-		s.start(healthy...)
-		s.awaitDispute()
-		if got := lossesOf(s.force()); got != "vm 1 0 0" {
-			s.t.Errorf("the force reports %s", got)
-		}
-		s.heal()
-		s.readsAll("after the force")
-	})
+	for _, checkpoint := range []bool{false, true} {
+		t.Run(fmt.Sprint("checkpoint=", checkpoint), func(t *testing.T) {
+			withSite(t, oneGroup(pair), 1, func(s *site) {
+				s.skipTo(50 << 20)
+				s.put(0, 1)
+				healthy := s.lose(func() {
+					if s.expect(0, 9, s.put(0, 9)); checkpoint {
+						s.checkpoint()
+					}
+				})
+				s.expect(0, 1, s.put(0, 1))
+				s.start(healthy...)
+				s.awaitDispute()
+				if got := lossesOf(s.force()); got != "vm 1 0 0" {
+					s.t.Errorf("the force reports %s", got)
+				}
+				s.heal()
+				s.readsAll("after the force")
+			})
+		})
+	}
 }
