@@ -115,7 +115,7 @@ func (g *group) unitList(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		s = wire.StatusInvalid
 	}
 	if s != wire.StatusOK {
-		g.deny(c, f, s, nil, b)
+		g.lockAndDeny(c, f, s, nil, b)
 		return
 	}
 	var meta []byte
@@ -169,7 +169,7 @@ func (g *group) unitGet(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		s = wire.StatusInvalid
 	}
 	if s != wire.StatusOK {
-		g.deny(c, f, s, nil, b)
+		g.lockAndDeny(c, f, s, nil, b)
 		return
 	}
 	if f.Kind == wire.KindVerify {
@@ -190,9 +190,9 @@ func (g *group) unitGet(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	u, more, err := o.part(r)
 	switch {
 	case err != nil:
-		g.deny(c, f, statusOf(err), []byte(err.Error()), b)
+		g.lockAndDeny(c, f, statusOf(err), []byte(err.Error()), b)
 	case u == nil:
-		g.deny(c, f, wire.StatusGone, nil, b)
+		g.lockAndDeny(c, f, wire.StatusGone, nil, b)
 	default:
 		h := wire.Header{Kind: f.Kind | wire.KindAnswer, Flags: moreFlag(more), ID: f.ID, Group: f.Group, Term: f.Term}
 		c.Send(&h, u.Append(nil), nil, nil)

@@ -384,7 +384,7 @@ func (g *group) fetchBlock(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		s = wire.StatusInvalid
 	}
 	if s != wire.StatusOK {
-		g.deny(c, f, s, nil, b)
+		g.lockAndDeny(c, f, s, nil, b)
 		return
 	}
 	h := f.Header

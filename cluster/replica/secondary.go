@@ -117,11 +117,17 @@ func (g *group) sameGrant(from, term uint64) bool {
 	return g.agree != nil && g.agree.Term == g.fence && g.agree.Primary.Inc == from && term >= g.agree.Granted
 }
 
-// deny answers that a message changed nothing.
+// deny answers that a message changed nothing. mu is held.
 func (g *group) deny(c *wire.Conn, f *wire.Frame, s wire.Status, meta []byte, b *wire.Batch) {
 	h := wire.Header{Kind: f.Kind | wire.KindAnswer, Status: s, ID: f.ID, Group: f.Group, Term: g.fence, From: g.e.self().Inc}
 	c.Send(&h, meta, nil, nil)
 	b.Flush(c)
+}
+
+func (g *group) lockAndDeny(c *wire.Conn, f *wire.Frame, s wire.Status, meta []byte, b *wire.Batch) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.deny(c, f, s, meta, b)
 }
 
 // append takes the next entry of the group (R1). It is acknowledged when the journal has it.
