@@ -185,9 +185,9 @@ func TestInterruptedFormat(t *testing.T) {
 					w.Add().Start()
 				}
 				first := w.Machine(0)
-				steps := 0
+				var steps atomic.Int32
 				first.Disturb(func(op, name string) error {
-					if steps++; steps == step {
+					if int(steps.Add(1)) == step {
 						go first.Kill()
 						return syscall.EIO
 					}

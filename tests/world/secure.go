@@ -16,6 +16,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/trust"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/daemon"
 )
 
 // User is the user that programs and guests of a secure cluster act as. It has the role client, and
@@ -90,8 +91,13 @@ func (w *World) JoinToken(ctx context.Context) (token trust.Token, err error) {
 // admit joins a blank node to the secure cluster, as an operator does with `sheep cluster join`. It
 // retries until the node is a member or its process ends.
 func (w *World) admit(p *process, signalled context.Context) {
-	for signalled.Err() == nil && w.Ctx.Err() == nil && p.Cluster() == "" && p.Trust().Trust() == nil {
-		if token, err := w.JoinToken(signalled); err == nil && p.Join(signalled, token) == nil {
+	node := func() *daemon.Node { // a restart replaces it
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		return p.Node
+	}
+	for signalled.Err() == nil && w.Ctx.Err() == nil && node().Cluster() == "" && node().Trust().Trust() == nil {
+		if token, err := w.JoinToken(signalled); err == nil && node().Join(signalled, token) == nil {
 			return
 		}
 		select {
