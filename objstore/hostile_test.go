@@ -81,6 +81,21 @@ func TestRule5GenerationsAreNotUsedAgain(t *testing.T) {
 	}
 }
 
+// TestRule5RecordsAreValidInOnePlace: a recycled segment holds records of earlier generations, and
+// a guest's data may hold a copy of one.
+func TestRule5RecordsAreValidInOnePlace(t *testing.T) {
+	const madeIn, madeAt = 7, 4096
+	frame := endFrame(beginFrame(nil), 0, recSyncing, 1, 0, madeIn, madeAt)
+	for gen := range uint32(64) {
+		for off := int64(0); off < 2*madeAt; off += recordAlign {
+			_, valid := parseRecord(append(make([]byte, off), frame...), gen, off)
+			if valid != (gen == madeIn && off == madeAt) {
+				t.Fatalf("the record of %v is valid at %v: %v", makePos(madeIn, madeAt), makePos(gen, off), valid)
+			}
+		}
+	}
+}
+
 // TestRule5SegmentHead: where the first record of the newest segment rots, the
 // synced batches behind it are not forgotten.
 func TestRule5SegmentHead(t *testing.T) {
