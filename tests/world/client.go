@@ -2,6 +2,7 @@ package world
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -76,7 +77,7 @@ func (w *World) program(host string, within time.Duration, change func(*client.C
 		return nil, err
 	}
 	w.mu.Lock()
-	w.programs = append(w.programs, p)
+	w.programs = append(slices.DeleteFunc(w.programs, func(p *Program) bool { return isClosed(p.closed) }), p)
 	w.mu.Unlock()
 	return p, nil
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -82,7 +83,7 @@ func (w *World) Attach(host, server, export string) (*NBD, error) {
 	g := &NBD{Host: host, w: w, conn: conn, lock: make(chan struct{}, 1), calls: map[uint64]*nbdCall{}, gone: make(chan struct{})}
 	w.wg.Go(g.read)
 	w.mu.Lock()
-	w.guests = append(w.guests, g)
+	w.guests = append(slices.DeleteFunc(w.guests, func(g *NBD) bool { return isClosed(g.gone) }), g)
 	w.mu.Unlock()
 	return g, nil
 }

@@ -203,7 +203,7 @@ func (w *World) End() {
 	w.cancel()
 	w.Net.HealAll()
 	w.mu.Lock()
-	programs, guests := w.programs, w.guests
+	programs, guests := slices.Clone(w.programs), slices.Clone(w.guests)
 	w.mu.Unlock()
 	for _, g := range guests {
 		g.Kill()
@@ -218,6 +218,17 @@ func (w *World) End() {
 	w.wg.Wait()
 	if !w.live {
 		time.Sleep(time.Minute) // timers of what has ended
+	}
+}
+
+// isClosed finds the programs and guests that have ended. The world forgets them, because tests
+// that measure the heap would count their buffers as a leak.
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
 	}
 }
 
