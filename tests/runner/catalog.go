@@ -218,7 +218,7 @@ func (c *catalog) addSimulations() {
 		{"damage/table", long, damage, "-run Table -damage.cells 6000 -timeout 5h", "-damage.first"},
 		{"damage/two-nodes", long | gate, damage, "-run TwoDamaged -damage.seeds 200", "-damage.first"},
 		{"density", long | gate, sim, "-run ManyDisks -density.disks 2000 -density.nodes 20", ""},
-		{"leaks", long | gate, sim, "-run ^TestLong$ -sim.long 1000", "-sim.first"},
+		{"leaks", long | gate, sim, "-run ^TestLong$ -sim.long 1000", "-sim.seed"},
 		{"mirror/1-40", long | gate, "vdi/mirror", "-run TestSimulation$ -mirror.seeds 40", ""},
 		{"mirror/41-200", long, "vdi/mirror", "-run TestSimulation$ -mirror.first 41 -mirror.seeds 160", ""},
 		{"nvme-hosts", long | gate, sim, "-run NVMeHosts -sim.nvme 100", "-sim.first"},
