@@ -172,12 +172,31 @@ func (r *runner) check(m *mutation) (verdict, detail string) {
 	}
 	var how []string
 	for _, t := range m.tests {
-		out, err := r.runTest(t, m.name, time.Minute+3*r.passed[t])
-		found := failure.FindString(out)
-		if err == nil || found == "" {
+		found := r.catch(t, m.name)
+		if found == "" {
 			return "FAIL", fmt.Sprintf("%s does not fail when %s", t.name, m.bug)
 		}
-		how = append(how, strings.TrimPrefix(found, "--- FAIL: "))
+		how = append(how, found)
 	}
 	return "PASS", "caught by " + strings.Join(how, ", ")
+}
+
+// runsMax is how often a test may run until it fails. Elections and the order of goroutines differ
+// between the runs of a simulated cluster, so a bug may have no effect in one of them.
+const runsMax = 5
+
+// catch says how a test fails with a mutation; "": it does not.
+func (r *runner) catch(t test, mutation string) string {
+	for run := 1; run <= runsMax; run++ {
+		out, err := r.runTest(t, mutation, time.Minute+3*r.passed[t])
+		if err == nil {
+			continue
+		}
+		found := strings.TrimPrefix(failure.FindString(out), "--- FAIL: ")
+		if found != "" && run > 1 {
+			found += fmt.Sprintf(" in run %d", run)
+		}
+		return found
+	}
+	return ""
 }

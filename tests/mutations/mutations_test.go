@@ -163,3 +163,26 @@ func FuzzParsePatch(f *testing.F) {
 		}
 	})
 }
+
+func TestATestHasFiveRunsToFail(t *testing.T) {
+	for failsIn, want := range map[string]string{
+		"1": "PASS caught by TestX (0.00s)",
+		"5": "PASS caught by TestX (0.00s) in run 5",
+		"6": "FAIL TestX does not fail when it is wrong",
+	} {
+		r := &runner{dir: t.TempDir()}
+		script := `#!/bin/sh
+echo >>"$0.runs"
+[ "$(wc -l <"$0.runs")" = ` + failsIn + ` ] || exit 0
+echo '--- FAIL: TestX (0.00s)'
+exit 1
+`
+		if err := os.WriteFile(r.binary("."), []byte(script), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		verdict, detail := r.check(&mutation{bug: "it is wrong", tests: []test{{pkg: ".", name: "TestX"}}})
+		if got := verdict + " " + detail; got != want {
+			t.Errorf("fails in run %s: %s", failsIn, got)
+		}
+	}
+}
