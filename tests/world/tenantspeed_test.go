@@ -107,7 +107,7 @@ func TestTenantsTakeTurns(t *testing.T) {
 		acme, bolt := writes(16)
 		writes(0) // the node learns that bolt has left
 		alone, _ := writes(0)
-		if t.Logf("together %d and %d writes, alone %d", acme, bolt, alone); acme > bolt*5/4 || bolt > acme*5/4 || alone < 3*acme {
+		if t.Logf("together %d and %d writes, alone %d", acme, bolt, alone); acme == 0 || acme > bolt*5/4 || bolt > acme*5/4 || alone < 3*acme {
 			t.Error("tenants must get equal shares, and one that is alone must not wait")
 		}
 	})
