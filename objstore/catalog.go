@@ -278,6 +278,9 @@ func (s *Store) loadCatalog() error {
 		f.Close()
 		return fmt.Errorf("read %s: %w", s.checkpoints.catalog.name(), err)
 	}
+	for _, g := range s.groups.all {
+		g.forgetIfAhead()
+	}
 	last := list[len(list)-1]
 	c := &s.checkpoints.catalog
 	c.f, c.end, c.base = f, end, list[0].len

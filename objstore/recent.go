@@ -49,6 +49,17 @@ func (h *recentChanges) add(e *Entry) {
 // forget is for whatever changes objects, or the group's last number, without an entry.
 func (h *recentChanges) forget() { *h = recentChanges{forgot: true} }
 
+// forgetIfAhead runs before the replay, which knows of no copy that preceded the checkpoint. Such a
+// copy matters if it has later entries than the group: a takeover may keep the dead primary's.
+func (g *Group) forgetIfAhead() {
+	for _, o := range g.objects {
+		if o.version.LSN > g.last.LSN {
+			g.recent.forget()
+			return
+		}
+	}
+}
+
 // ChangedSince marks the blocks of an object that entries above lsn may have changed, in any of its
 // layers. nil: the group does not remember.
 func (g *Group) ChangedSince(key Key, lsn uint64) *Blocks {

@@ -268,3 +268,45 @@ func TestRule34RecentAgesAreExact(t *testing.T) {
 	}
 	wantAges(t, g, key, 1, 0, base+32, base+32, base+32, base+32, 0)
 }
+
+// A takeover may keep an unflushed write of the dead primary, whose number is beyond its own last
+// entry. Whatever follows, that write must not seem to be among the entries up to there.
+func TestRule34AgeOfAWriteBeyondTheLastEntry(t *testing.T) {
+	const common, kept = 1<<20 + 1, 1<<20 + 3 // both are in one unit
+	key := MakeKey(1, 0)
+	steps := []string{"entry", "write to the object", "checkpoint", "kill"}
+	for n := range 1 << 8 { // every sequence of four steps
+		story := []string{steps[n&3], steps[n>>2&3], steps[n>>4&3], steps[n>>6]}
+		_, cfg, s := simStore(t, nil)
+		s.SetLevel(stampLevel)
+		dead, g := s.Group(2), s.Group(1)
+		must(t, dead.SetSyncing(), dead.EndSyncing(Number{1, kept - 1}))
+		stage(t, dead, Entry{Kind: KindZero, Key: key, Vid: 1, Count: 1})
+		u, _, err := dead.Part(key, Range{To: 1, Blocks: 1, Ages: true})
+		must(t, err, g.SetSyncing())
+		c, err := g.NewCopy(key)
+		must(t, err)
+		must(t, c.Install(u), g.EndSyncing(Number{1, common}))
+		for i, step := range story {
+			switch step {
+			case "entry":
+				stage(t, g, Entry{Kind: KindNoop})
+			case "write to the object":
+				stage(t, g, Entry{Kind: KindZero, Key: key, Vid: 1, First: 1, Count: 1})
+			case "checkpoint":
+				must(t, s.Checkpoint())
+			case "kill":
+				must(t, s.SyncWait())
+				abandonStore(s)
+				s = reopen(t, cfg)
+				s.SetLevel(stampLevel)
+				g = s.Group(1)
+			}
+			a, err := g.Ages(key, 1)
+			if must(t, err); a.Written[0] <= common {
+				t.Fatalf("after %q, the write %d has the age %d", story[:i+1], kept, a.Written[0])
+			}
+		}
+		must(t, s.Close())
+	}
+}
