@@ -69,6 +69,9 @@ func (g *Group) ChangedSince(key Key, lsn uint64) *Blocks {
 	if g.syncing || lsn > g.last.LSN || g.last.LSN-lsn > uint64(len(h.ring)) {
 		return nil
 	}
+	if h.forgot && g.last.LSN-lsn == uint64(len(h.ring)) { // a copy has changed objects since
+		return nil
+	}
 	changed := new(Blocks)
 	for back := 1; back <= int(g.last.LSN-lsn); back++ {
 		if c := h.ring[(h.next-back+recentMax)%recentMax]; MakeKey(c.root, c.index) == key {

@@ -110,5 +110,6 @@ func TestChangedSinceForgets(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantForgotten(t, g, key, 1, name)
+		wantForgotten(t, g, key, 2, name)
 	}
 }

@@ -238,6 +238,30 @@ func TestR29EdgeThatChangedIsReadAgain(t *testing.T) {
 	})
 }
 
+// After a move the group remembers no entry. A load must count all the same, or it would be
+// repeated without end.
+func TestR29EdgeIsLoadedAfterAMove(t *testing.T) {
+	withOne(t, world.Options{Nodes: 3, Disks: 2, Setup: largeCache}, func(t *testing.T, r *one) {
+		chill(r.World, 10*time.Millisecond)
+		r.settled()
+		_, to := r.disks(r.primary)
+		r.move(r.primary, to)
+		r.checkpoint(r.primary)
+		want, done := fill(1), make(chan struct{})
+		copy(want, fill(2)[:512])
+		go func() {
+			if _, err := r.disk.WriteAt(want[:512], r.off(0)); err == nil {
+				close(done)
+			}
+		}()
+		if !answered(done, 5*time.Second) {
+			t.Fatal("the write is not answered")
+		}
+		r.disk.Holds(want, r.off(0), "one sector")
+		thaw(r.World)
+	})
+}
+
 // Store rule 37: the primary reads a header and a table, and nobody waits for the other drives. The
 // write is there when the primary dies just after it.
 func TestSmallWriteWaitsForNoTableOfASecondary(t *testing.T) {

@@ -45,7 +45,7 @@ type copier struct {
 	missed map[objstore.Vid]struct{} // but for these layers
 
 	has    map[versionBlock]held  // blocks that the other end has
-	looked uint64                 // the version of the source when has was last confirmed
+	looked uint64                 // only later entries can have made has wrong
 	bad    []*objstore.BlockError // blocks that it got as bad
 	lost   []uint16               // of the layer that is being copied: bad at the source
 	bytes  int                    // put there
@@ -63,6 +63,7 @@ type copier struct {
 func (c *copier) ahead() error {
 	c.early = true
 	defer func() { c.early = false }()
+	last := c.from.lastEntry()
 	u, more, err := c.from.part(c.layers)
 	if err == nil && more && c.examine != nil {
 		err = c.examine()
@@ -79,6 +80,7 @@ func (c *copier) ahead() error {
 	if err := c.look(u); err != nil {
 		return err
 	}
+	c.looked = min(c.looked, last)
 	return c.blocks(u)
 }
 
@@ -103,14 +105,14 @@ func (c *copier) finish() error {
 func (c *copier) parts() (all *objstore.Unit, err error) {
 	r := c.layers
 	r.Since = c.since
-	begun := uint64(0)
+	begun := c.from.lastEntry()
 	for more := true; more; {
 		var u *objstore.Unit
 		if u, more, err = c.from.part(r); err != nil || u == nil {
 			return nil, err
 		}
 		if all == nil {
-			all, begun = &objstore.Unit{Key: u.Key}, u.Version.LSN
+			all, begun = &objstore.Unit{Key: u.Key}, min(begun, u.Version.LSN)
 		}
 		all.Version = u.Version
 		if err := c.describeMissed(u); err != nil {

@@ -125,7 +125,7 @@ func (l *leading) readEdge(r *wire.Request, v *view, block int, dst []byte) erro
 	if x := l.loaded; l.justLoaded(r) && x.data == l.local.data {
 		changed := x.data.ChangedSince(key, x.since)
 		i := slices.IndexFunc(x.edges, func(e edge) bool { return e.block == block })
-		if i >= 0 && changed != nil && !changed[block] {
+		if i >= 0 && (x.since == l.log.last || changed != nil && !changed[block]) {
 			copy(dst, x.edges[i].bytes)
 			return x.edges[i].err
 		}

@@ -28,6 +28,9 @@ type object interface {
 	ages(vid objstore.Vid) (*objstore.Ages, error)
 	// changedSince marks the blocks that entries above lsn may have changed; nil: not known.
 	changedSince(lsn uint64) *objstore.Blocks
+	// lastEntry is an LSN that all further changes will exceed; 0: not known. The object's version
+	// does not promise that, since it can be ahead of the group's last entry (R20).
+	lastEntry() uint64
 	// put takes blocks to where nobody sees them. settle: all that was put becomes durable.
 	put(items []wire.CopyItem, data []byte, owner wire.Holder, settle bool) error
 	// install makes the object exactly what u says, at once. Blocks that were not put are there
@@ -114,6 +117,8 @@ func (o *objectHere) read(vid objstore.Vid, first int, dst []byte, crcs []uint32
 func (o *objectHere) changedSince(lsn uint64) *objstore.Blocks {
 	return o.data.ChangedSince(o.key, lsn)
 }
+
+func (o *objectHere) lastEntry() uint64 { return o.data.Last().LSN }
 
 var errCopyOver = errors.New("another copy has begun")
 
@@ -327,6 +332,8 @@ func (o *objectThere) read(vid objstore.Vid, first int, dst []byte, crcs []uint3
 }
 
 func (o *objectThere) changedSince(uint64) *objstore.Blocks { return nil }
+
+func (o *objectThere) lastEntry() uint64 { return 0 }
 
 // bad says in the store's words that the replica has no good copy, if that is what it answered.
 func (o *objectThere) bad(a wire.Frame, vid objstore.Vid, block int, what, err error) error {

@@ -126,6 +126,9 @@ type mover struct {
 	flip func()
 	room *claim
 
+	// An object was ahead of the group's last entry (R20), so a write can lower its version.
+	sawAhead bool
+
 	// bad blocks that were to be healed before they were copied
 	heals int
 	bad   map[objstore.Key][]*objstore.BlockError // those that travel as bad
@@ -208,6 +211,7 @@ func (m *mover) pass(ctx context.Context, sealed bool) (bytes int, err error) {
 	if err != nil {
 		return 0, err
 	}
+	last := m.src.Last().LSN
 	for key, v := range ours {
 		if theirs[key] == v {
 			continue
@@ -215,7 +219,11 @@ func (m *mover) pass(ctx context.Context, sealed bool) (bytes int, err error) {
 		if err := m.going(ctx); err != nil {
 			return bytes, err
 		}
-		n, err := m.object(ctx, key, theirs[key].LSN, sealed)
+		common := theirs[key].LSN
+		if m.sawAhead = m.sawAhead || v.LSN > last; m.sawAhead {
+			common = 0
+		}
+		n, err := m.object(ctx, key, common, sealed)
 		bytes += n
 		if err == nil && !sealed {
 			err = m.room.use(n)
@@ -252,7 +260,7 @@ func versions(st *objstore.Group, checked bool) (map[objstore.Key]objstore.Numbe
 	return list, err
 }
 
-// object makes the object there what it is here. common is its version there.
+// object makes the object there what it is here. common is the copier's.
 func (m *mover) object(ctx context.Context, key objstore.Key, common uint64, sealed bool) (bytes int, err error) {
 	to := &objectHere{key: key, store: m.mv.to, data: m.dst}
 	defer to.discard()

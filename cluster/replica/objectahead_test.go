@@ -1,0 +1,168 @@
+package replica_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/sheepdog-go/sheepdog/cluster/replica"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/objstore"
+	"github.com/sheepdog-go/sheepdog/tests/world"
+)
+
+// copyOn is the group's copy on a machine with two drives.
+func (r *one) copyOn(m *world.Machine) *objstore.Group {
+	drive, _ := r.disks(m)
+	return drive.Group(objstore.GroupID(r.id))
+}
+
+// withObjectAhead has a takeover keep unanswered writes of a dead primary, so that the object's
+// version is beyond the group's last entry. They change the first block from twin 1 to twin 2.
+// f gets the only member, and a node that is down and has all entries before those writes.
+func withObjectAhead(t *testing.T, snapshots int, f func(t *testing.T, r *one, member, away *world.Machine)) {
+	withOne(t, world.Options{Nodes: 5, Disks: 2, Copies: 3, MinCopies: 1}, func(t *testing.T, r *one) {
+		dead, member, away := r.primary, r.others[0], r.others[1]
+		for i := range snapshots {
+			r.snapshot(fmt.Sprint("s", i))
+			r.write(0, 1)
+		}
+		r.put(twin(1))
+		if err := r.disk.Flush(); err != nil {
+			t.Fatal(err)
+		}
+		const further = 8
+		last := r.copyOn(dead).Last().LSN + 1 + further
+		r.loseEntriesOf(dead)
+		go r.disk.WriteAt(twin(2), r.off(0))
+		for i := range int64(further) {
+			r.writing(2+2*i, 7)
+		}
+		r.Until(time.Second, "the primary has the writes", func() bool { return r.copyOn(dead).Last().LSN == last })
+		if drive, _ := r.disks(dead); drive.SyncWait() != nil {
+			t.Fatal(drive.Err())
+		}
+		r.guest.Kill() // it would send them again
+		r.Kill(world.Power)
+
+		var copied atomic.Bool
+		r.when(func(m *world.Message) world.Fate {
+			if m.Kind == wire.KindSyncEnd && !m.Answer && m.Group == uint32(r.id) {
+				copied.Store(true)
+				return world.Lost
+			}
+			return world.Arrives
+		})
+		for _, m := range r.Machines() {
+			if m != away {
+				m.Start()
+			}
+		}
+		r.Until(time.Minute, "the member has the object", copied.Load)
+		dead.Kill()
+		r.when(nil)
+		r.come()
+		r.disk.Holds(twin(2), r.off(0), "after the takeover")
+		if g := r.copyOn(member); g.VersionOf(r.key()).LSN <= g.Last().LSN+1 {
+			t.Fatalf("the object is at %v, and its group at %v", g.VersionOf(r.key()), g.Last())
+		}
+		f(t, r, member, away)
+	})
+}
+
+// failOver lets the node that was away join, and then take the group over.
+func (r *one) failOver(member, away *world.Machine) {
+	r.T.Helper()
+	r.Until(time.Minute, "it is in sync", func() bool { return slices.Contains(r.group().InSync, away.Node().Self()) })
+	member.Kill()
+}
+
+// No entry of the group's own log has changed the block.
+func TestR20BlockAheadOfItsGroupIsCopied(t *testing.T) {
+	for _, restarts := range []bool{false, true} {
+		t.Run(fmt.Sprint("restarts=", restarts), func(t *testing.T) {
+			withObjectAhead(t, 0, func(t *testing.T, r *one, member, away *world.Machine) {
+				if restarts {
+					member.Kill()
+					member.Start()
+					r.read(0)
+				}
+				away.Start()
+				r.failOver(member, away)
+				r.disk.Holds(twin(2), r.off(0), "after the failover")
+			})
+		})
+	}
+}
+
+// The write lowers the object's version.
+func TestR20ObjectAheadIsWrittenDuringItsCopy(t *testing.T) {
+	for name, c := range map[string]struct {
+		snapshots int
+		data      []byte
+	}{"whole": {0, twin(3)}, "in parts": {3, fill(3)}} {
+		t.Run(name, func(t *testing.T) {
+			if c.snapshots > 0 {
+				defer replica.ShortParts(8)()
+			}
+			withObjectAhead(t, c.snapshots, func(t *testing.T, r *one, member, away *world.Machine) {
+				var read atomic.Bool // the working layer's old block is on its way
+				vid := r.Map().Working("d").Vid
+				r.when(func(m *world.Message) (fate world.Fate) {
+					if m.Kind == wire.KindCopyData && !m.Answer {
+						wire.EachCopyItem(m.Meta, func(it wire.CopyItem) error {
+							if it.Vid == vid && !read.Swap(true) {
+								fate = world.Fate(500 * time.Millisecond)
+							}
+							return nil
+						})
+					}
+					return fate
+				})
+				away.Start()
+				r.Until(time.Minute, "the copy has begun", read.Load)
+				r.put(c.data)
+				if err := r.disk.Flush(); err != nil {
+					t.Fatal(err)
+				}
+				r.failOver(member, away)
+				r.disk.Holds(c.data, r.off(0), "after the failover")
+			})
+		})
+	}
+}
+
+// The write comes during the first pass of a move to another drive, or after it.
+func TestR20ObjectAheadIsWrittenDuringItsMove(t *testing.T) {
+	for _, installed := range []bool{false, true} {
+		t.Run(fmt.Sprint("installed=", installed), func(t *testing.T) {
+			withObjectAhead(t, 0, func(t *testing.T, r *one, member, _ *world.Machine) {
+				_, to := r.disks(member)
+				from, key := r.dir(member), r.key()
+				var waits atomic.Bool
+				written := make(chan struct{})
+				member.Disturb(func(op, name string) error {
+					if op != "sync" || strings.HasPrefix(name, from) || !slices.Contains(to.Groups(), objstore.GroupID(r.id)) {
+						return nil
+					}
+					there := !to.Group(objstore.GroupID(r.id)).VersionOf(key).IsZero()
+					if (there || strings.Contains(name, "/obj/")) && there == installed && !waits.Swap(true) {
+						<-written
+					}
+					return nil
+				})
+				go func() {
+					defer close(written)
+					r.Until(time.Minute, "the move waits for the drive", waits.Load)
+					r.put(twin(3))
+				}()
+				r.move(member, to)
+				<-written
+				r.disk.Holds(twin(3), r.off(0), "after the move")
+			})
+		})
+	}
+}
