@@ -20,56 +20,67 @@ func (r *one) copyOn(m *world.Machine) *objstore.Group {
 	return drive.Group(objstore.GroupID(r.id))
 }
 
-// withObjectAhead has a takeover keep unanswered writes of a dead primary, so that the object's
-// version is beyond the group's last entry. They change the first block from twin 1 to twin 2.
-// f gets the only member, and a node that is down and has all entries before those writes.
+func (r *one) startAllBut(away *world.Machine) {
+	for _, m := range r.Machines() {
+		if m != away {
+			m.Start()
+		}
+	}
+}
+
+// interruptTakeover cuts the power while only the primary has some writes. They change the first
+// block from twin 1 to twin 2. It starts all machines but away, and returns a member that has the
+// primary's object, and does not learn that its resync is complete.
+func (r *one) interruptTakeover(away *world.Machine) (member *world.Machine) {
+	r.T.Helper()
+	r.put(twin(1))
+	if err := r.disk.Flush(); err != nil {
+		r.T.Fatal(err)
+	}
+	const further = 8
+	last := r.copyOn(r.primary).Last().LSN + 1 + further
+	r.loseEntriesOf(r.primary)
+	go r.disk.WriteAt(twin(2), r.off(0))
+	for i := range int64(further) {
+		r.writing(2+2*i, 7)
+	}
+	r.Until(time.Second, "the primary has the writes", func() bool { return r.copyOn(r.primary).Last().LSN == last })
+	if drive, _ := r.disks(r.primary); drive.SyncWait() != nil {
+		r.T.Fatal(drive.Err())
+	}
+	r.guest.Kill() // it would send them again
+	r.Kill(world.Power)
+
+	var host atomic.Pointer[string]
+	r.when(func(m *world.Message) world.Fate {
+		if m.Kind == wire.KindSyncEnd && !m.Answer && m.Group == uint32(r.id) {
+			host.CompareAndSwap(nil, new(m.To))
+			return world.Lost
+		}
+		return world.Arrives
+	})
+	r.startAllBut(away)
+	r.Until(time.Minute, "a member has the object", func() bool { return host.Load() != nil })
+	return r.others[slices.IndexFunc(r.others, func(m *world.Machine) bool { return m.Host == *host.Load() })]
+}
+
+// withObjectAhead has that member take over, so that the object's version is beyond the group's
+// last entry. f also gets a node that is down, and has all entries before the primary's writes.
 func withObjectAhead(t *testing.T, snapshots int, f func(t *testing.T, r *one, member, away *world.Machine)) {
-	withOne(t, world.Options{Nodes: 5, Disks: 2, Copies: 3, MinCopies: 1}, func(t *testing.T, r *one) {
-		dead, member, away := r.primary, r.others[0], r.others[1]
+	withOne(t, world.Options{Nodes: 5, Disks: 2, MinCopies: 1}, func(t *testing.T, r *one) {
 		for i := range snapshots {
 			r.snapshot(fmt.Sprint("s", i))
 			r.write(0, 1)
 		}
-		r.put(twin(1))
-		if err := r.disk.Flush(); err != nil {
-			t.Fatal(err)
-		}
-		const further = 8
-		last := r.copyOn(dead).Last().LSN + 1 + further
-		r.loseEntriesOf(dead)
-		go r.disk.WriteAt(twin(2), r.off(0))
-		for i := range int64(further) {
-			r.writing(2+2*i, 7)
-		}
-		r.Until(time.Second, "the primary has the writes", func() bool { return r.copyOn(dead).Last().LSN == last })
-		if drive, _ := r.disks(dead); drive.SyncWait() != nil {
-			t.Fatal(drive.Err())
-		}
-		r.guest.Kill() // it would send them again
-		r.Kill(world.Power)
-
-		var copied atomic.Bool
-		r.when(func(m *world.Message) world.Fate {
-			if m.Kind == wire.KindSyncEnd && !m.Answer && m.Group == uint32(r.id) {
-				copied.Store(true)
-				return world.Lost
-			}
-			return world.Arrives
-		})
-		for _, m := range r.Machines() {
-			if m != away {
-				m.Start()
-			}
-		}
-		r.Until(time.Minute, "the member has the object", copied.Load)
-		dead.Kill()
+		member := r.interruptTakeover(r.others[1])
+		r.primary.Kill()
 		r.when(nil)
 		r.come()
 		r.disk.Holds(twin(2), r.off(0), "after the takeover")
 		if g := r.copyOn(member); g.VersionOf(r.key()).LSN <= g.Last().LSN+1 {
 			t.Fatalf("the object is at %v, and its group at %v", g.VersionOf(r.key()), g.Last())
 		}
-		f(t, r, member, away)
+		f(t, r, member, r.others[1])
 	})
 }
 
@@ -162,6 +173,35 @@ func TestR20ObjectAheadIsWrittenDuringItsMove(t *testing.T) {
 				r.move(member, to)
 				<-written
 				r.disk.Holds(twin(3), r.off(0), "after the move")
+			})
+		})
+	}
+}
+
+// A member has ended the resync as its own takeover does, and lost its power before that takeover's
+// first entry. Its last entry is then that of another member, which it has never made equal.
+func TestR19CopyAheadIsNoPrefix(t *testing.T) {
+	for _, checkpoint := range []bool{false, true} {
+		t.Run(fmt.Sprint("checkpoint=", checkpoint), func(t *testing.T) {
+			withOne(t, world.Options{Nodes: 5, Disks: 2}, func(t *testing.T, r *one) {
+				member := r.interruptTakeover(nil)
+				if g := r.copyOn(member); g.EndSyncing(g.Last()) != nil {
+					t.Fatal("the member is no mixture")
+				}
+				if checkpoint {
+					r.checkpoint(member)
+				}
+				r.Kill(world.Power)
+				r.when(nil)
+				r.startAllBut(r.primary)
+				r.Pass(time.Minute)
+				r.come()
+				r.read(0)
+				if a, b := r.copyOn(r.others[0]).VersionOf(r.key()), r.copyOn(r.others[1]).VersionOf(r.key()); a != b {
+					t.Errorf("two members have the versions %v and %v", a, b)
+				}
+				r.primary.Start()
+				r.Whole()
 			})
 		})
 	}
