@@ -69,9 +69,6 @@ func (c *localCopy) open(store *objstore.Store, id objstore.GroupID, lostDisk fu
 		return false
 	}
 	c.store, c.data = store, data
-	if !data.Syncing() && lacksFirstEntry(data) {
-		_ = data.SetSyncing() // it fails only if the drive does, and then the copy is not used
-	}
 	syncing := data.Syncing()
 	switch {
 	case c.state == lost:
@@ -83,17 +80,6 @@ func (c *localCopy) open(store *objstore.Store, id objstore.GroupID, lostDisk fu
 		c.state = whole
 	}
 	return true
-}
-
-// lacksFirstEntry reports that a takeover has kept objects beyond the copy's last entry, and has
-// numbered no entry since. Another copy may have the same last entry without them (R19).
-func lacksFirstEntry(data *objstore.Group) (lacks bool) {
-	last := data.Last()
-	_ = data.Objects(last.LSN, func(o objstore.ObjectInfo) bool {
-		lacks = o.Version.LSN > last.LSN && o.Version.Term >= last.Term
-		return !lacks
-	})
-	return lacks
 }
 
 // found ends that the copy is lost: the group goes on with what there is.

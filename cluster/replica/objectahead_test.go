@@ -5,10 +5,12 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/replica"
+	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/tests/world"
@@ -178,26 +180,40 @@ func TestR20ObjectAheadIsWrittenDuringItsMove(t *testing.T) {
 	}
 }
 
-// A member has ended the resync as its own takeover does, and lost its power before that takeover's
-// first entry. Its last entry is then that of another member, which it has never made equal.
-func TestR19CopyAheadIsNoPrefix(t *testing.T) {
-	for _, checkpoint := range []bool{false, true} {
-		t.Run(fmt.Sprint("checkpoint=", checkpoint), func(t *testing.T) {
+// endResync leaves a member as its own takeover does before the first entry.
+func (r *one) endResync(member *world.Machine) {
+	r.T.Helper()
+	g := r.copyOn(member)
+	if err := g.EndSyncing(g.Last()); err != nil {
+		r.T.Fatal(err)
+	}
+}
+
+// A power cut takes that entry. The member's log is then that of another member, which it has never
+// made equal. Either of them leads the next takeover.
+func TestR19ObjectsAheadAreCompared(t *testing.T) {
+	for _, c := range []struct{ checkpoint, leads bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
+		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			withOne(t, world.Options{Nodes: 5, Disks: 2}, func(t *testing.T, r *one) {
-				member := r.interruptTakeover(nil)
-				if g := r.copyOn(member); g.EndSyncing(g.Last()) != nil {
-					t.Fatal("the member is no mixture")
+				member, other := r.interruptTakeover(nil), r.others[0]
+				if other == member {
+					other = r.others[1]
 				}
-				if checkpoint {
+				if r.endResync(member); c.checkpoint {
 					r.checkpoint(member)
 				}
+				follower := map[bool]*world.Machine{false: member, true: other}[c.leads].Node().Self().Node
+				r.Propose(&state.Command{StartMaintenance: &state.StartMaintenance{Node: follower, For: time.Hour, Force: true}})
 				r.Kill(world.Power)
 				r.when(nil)
 				r.startAllBut(r.primary)
 				r.Pass(time.Minute)
 				r.come()
 				r.read(0)
-				if a, b := r.copyOn(r.others[0]).VersionOf(r.key()), r.copyOn(r.others[1]).VersionOf(r.key()); a != b {
+				if r.group().Primary.Node == follower {
+					t.Error("the node in maintenance leads")
+				}
+				if a, b := r.copyOn(member).VersionOf(r.key()), r.copyOn(other).VersionOf(r.key()); a != b {
 					t.Errorf("two members have the versions %v and %v", a, b)
 				}
 				r.primary.Start()
@@ -205,4 +221,28 @@ func TestR19CopyAheadIsNoPrefix(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Such a copy is complete. It must not count as lost because another drive of its node has failed.
+func TestR19OnlyCopyWithObjectsAheadServes(t *testing.T) {
+	withOne(t, world.Options{Nodes: 5, Disks: 2, MinCopies: 1}, func(t *testing.T, r *one) {
+		member := r.interruptTakeover(r.others[1])
+		_, other := r.disks(member)
+		dir := member.Dirs()[slices.Index(member.Node().Stores(), other)] + "/"
+		r.endResync(member)
+		r.Kill(world.Power, r.primary, member)
+		r.when(nil)
+		member.Disturb(func(op, name string) error {
+			if slices.ContainsFunc([]string{"obj", "journal", "catalog"}, func(s string) bool { return strings.HasPrefix(name, dir+s) }) {
+				return syscall.EIO
+			}
+			return nil
+		})
+		member.Start()
+		r.Pass(time.Minute)
+		r.come()
+		if x := r.read(0); x != twin(2)[0] {
+			t.Errorf("reads %d", x)
+		}
+	})
 }

@@ -216,7 +216,8 @@ func (r *resync) startStream(pos *wire.Position) (common, since uint64, same boo
 	if !pos.Syncing && !mine.Syncing {
 		common = lastCommon(mine.Terms, mine.Last.LSN, pos.Terms, pos.Last.LSN)
 	}
-	same = !pos.Syncing && !pos.Lost && !mine.Syncing && pos.Last == mine.Last && common == mine.Last.LSN
+	// A takeover resyncs a member with the same log only if objects are ahead of it.
+	same = !r.inSet && !pos.Syncing && !pos.Lost && !mine.Syncing && pos.Last == mine.Last && common == mine.Last.LSN
 	var b wire.Batch
 	var begun *asked
 	if same {

@@ -284,6 +284,9 @@ func (g *group) position(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	if g.local.data.Damaged() {
 		h.Flags = flagIncomplete
 	}
+	if isAheadOfLog(g.local.data) {
+		h.Flags |= flagAhead
+	}
 	c.Send(&h, g.where().Append(nil), nil, nil)
 	b.Flush(c)
 }

@@ -25,6 +25,7 @@ type takeover struct {
 	positions map[*member]*wire.Position
 	asked     map[*member]*wire.Conn // on which connection
 	failed    map[state.Member]bool  // its disk has failed: it said so
+	ahead     map[*member]bool       // it has answered with flagAhead
 	repairing bool                   // a member is being made equal, object by object
 	equal     bool                   // all are; our own entry is on its way
 	recovered uint64                 // last number that survived a resume (R17)
@@ -48,7 +49,7 @@ const handPause = 2 * time.Second
 
 func newTakeover() *takeover {
 	return &takeover{began: time.Now(), positions: map[*member]*wire.Position{}, asked: map[*member]*wire.Conn{}, failed: map[state.Member]bool{},
-		incomplete: map[*member]bool{}, driveless: map[state.Member]bool{}}
+		ahead: map[*member]bool{}, incomplete: map[*member]bool{}, driveless: map[state.Member]bool{}}
 }
 
 // tick asks members again that could not be asked, and says when it takes long.
@@ -141,7 +142,7 @@ func (t *takeover) answered(l *leading, m *member, a *wire.Frame, b *wire.Batch)
 		m.room = m.peer().takeCredit(pos.Credit)
 		m.trust()
 		t.positions[m] = &pos
-		t.incomplete[m] = a.Flags&flagIncomplete != 0
+		t.incomplete[m], t.ahead[m] = a.Flags&flagIncomplete != 0, a.Flags&flagAhead != 0
 		t.driveless[m.Member] = pos.Lost && pos.Last.LSN == 0
 		delete(t.failed, m.Member)
 		t.step(l, b)
@@ -227,7 +228,8 @@ func (t *takeover) step(l *leading, b *wire.Batch) {
 			l.suspect(m)
 			return
 		}
-		same := !pos.Syncing && !pos.Lost && !l.local.data.Syncing() && pos.Last.LSN <= l.log.last && (pos.Last.LSN == 0 || termAt(terms, pos.Last.LSN) == pos.Last.Term)
+		same := !pos.Syncing && !pos.Lost && !l.local.data.Syncing() && pos.Last.LSN <= l.log.last && (pos.Last.LSN == 0 || termAt(terms, pos.Last.LSN) == pos.Last.Term) &&
+			!t.ahead[m] && !isAheadOfLog(l.local.data)
 		if same && pos.Last.LSN+1 >= l.log.first() {
 			m.sendBehind(pos.Last.LSN, m.peer().current())
 			l.pump(m, b)
