@@ -167,7 +167,8 @@ func TestR39MemberWithoutItsDriveCountsAsAbsent(t *testing.T) {
 		})
 	}
 	t.Run("force", func(t *testing.T) {
-		withSite(t, p, 36, func(s *site) {
+		// If one drive got 32 objects by chance, writes would also wait for a check (R35).
+		withSite(t, p, 31, func(s *site) {
 			s.withoutDrive(syscall.ENOENT, true)
 			if f := s.finding(health.DataInDoubt); !strings.HasSuffix(stepsOf(f), "force") {
 				s.t.Errorf("the finding is %+v", f)
