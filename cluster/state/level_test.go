@@ -244,7 +244,7 @@ func replayHistory(t *testing.T, level int) {
 		r, _ := json.Marshal(res)
 		if outcomeHash(written(t, next), r) != words[1] {
 			if wrong++; wrong <= 5 {
-				t.Errorf("the release comes to another map by\n%s result %s\nWhat is new needs AtLevel(%d): see docs/develop/levels.md", words[2], r, NewestLevel)
+				t.Errorf("the release comes to another map by\n%s result %s\nWhat is new needs AtLevel(%d): see docs/develop/levels.md", words[2], r, frozenLevel+1)
 			}
 			next = nil
 		}

@@ -13,6 +13,7 @@ released=$first_release
 
 # commit_of NAME prints the commit of a release such as 0.3, or of a revision of git.
 commit_of() { "$repo/scripts/releases" "$1" 2>/dev/null || git -C "$repo" rev-parse --verify --short=7 "$1^{commit}"; }
+level_of() { "$repo/scripts/releases" | awk -v release="$1" '$1 "" == release { print $2 }'; } # as text: 0.10 is not 0.1
 known() { git -C "$repo" cat-file -e "$released^{commit}" || { echo "commit $released is not in this clone: this story needs the whole history (git fetch --unshallow)"; return 1; }; }
 old_programs() { echo "$RIG/released/$released"; }
 # build_old builds them once, and keeps them between runs.

@@ -6,7 +6,7 @@
 . "$lib_dir/lib-released.sh"
 . "$lib_dir/lib-vhost.sh"
 
-released=$(commit_of "$release") old_level=${release#0.} GUEST_LIMIT=1200
+released=$(commit_of "$release") old_level=$(level_of "$release") GUEST_LIMIT=1200
 declare -A server=()
 
 # serve GUEST [old] installs a sheep-nbd over the guest's last one, as a package does, and restarts it.
