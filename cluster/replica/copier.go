@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -36,6 +37,7 @@ type copier struct {
 	// does both for a long object, which the other end cannot read once a part is laid; may be nil
 	examine func() error
 	whole   bool // a source with bad blocks is none
+	draft   bool // entries go on during finish, and the caller copies again if the versions differ
 
 	layers objstore.Range // all, in parts as the cluster's level allows
 	common uint64         // both ends had the same object after this entry; 0: not known
@@ -88,7 +90,9 @@ func (c *copier) ahead() error {
 func (c *copier) finish() error {
 	u, more, err := c.from.part(c.layers)
 	if err == nil && (more || c.since > 0) {
-		u, err = c.parts()
+		if u, err = c.parts(); err == nil && u != nil {
+			err = c.dropMissed(u)
+		}
 	} else if err == nil && u != nil {
 		if err = c.look(u); err == nil {
 			err = c.blocks(u)
@@ -100,8 +104,23 @@ func (c *copier) finish() error {
 	return c.to.install(u)
 }
 
+// dropMissed takes those layers out of a long object that have changed while they were copied. What
+// the other end has of them is older than the object's version, and must not pass for that version.
+func (c *copier) dropMissed(u *objstore.Unit) error {
+	all := len(u.Versions)
+	u.Versions = slices.DeleteFunc(u.Versions, func(v objstore.UnitVersion) bool {
+		_, missed := c.missed[v.Vid]
+		return missed
+	})
+	if len(u.Versions) < all && !c.draft {
+		return fmt.Errorf("the object has changed at the end of its copy: %w", objstore.ErrStale)
+	}
+	return nil
+}
+
 // parts copies a long object in parts: those layers that have changed since the last time. They
-// count there with the others, when the object that it returns is installed.
+// count there with the others, when the object that it returns is installed. That has the version of
+// the first part, since later entries may have changed layers that were laid already.
 func (c *copier) parts() (all *objstore.Unit, err error) {
 	r := c.layers
 	r.Since = c.since
@@ -112,9 +131,8 @@ func (c *copier) parts() (all *objstore.Unit, err error) {
 			return nil, err
 		}
 		if all == nil {
-			all, begun = &objstore.Unit{Key: u.Key}, min(begun, u.Version.LSN)
+			all, begun = &objstore.Unit{Key: u.Key, Version: u.Version}, min(begun, u.Version.LSN)
 		}
-		all.Version = u.Version
 		if err := c.describeMissed(u); err != nil {
 			return nil, err
 		}

@@ -242,7 +242,6 @@ func TestModelOfAResync(t *testing.T) {
 // Only its last pass pauses them.
 func TestModelOfAMove(t *testing.T) {
 	explore(t, func(m *model) {
-		m.layers.Blocks = 1 << 16 // long objects fail
 		sawAhead := false
 		differs := func() bool {
 			return m.target.unreadable() || m.target.version != m.source.version || len(m.target.layers) == 0
@@ -260,6 +259,7 @@ func TestModelOfAMove(t *testing.T) {
 		for range 1 + m.pick(2, "passes") {
 			if differs() {
 				c := next()
+				c.draft = true
 				m.precopy(c)
 				m.disturb(true)
 				if err := c.finish(); err != nil && !notPlain(err) {

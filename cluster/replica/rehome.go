@@ -265,7 +265,7 @@ func (m *mover) object(ctx context.Context, key objstore.Key, common uint64, sea
 	to := &objectHere{key: key, store: m.mv.to, data: m.dst}
 	defer to.discard()
 	pay := func(n int) error { return m.e.payCopy(ctx, n) }
-	c := copier{from: &objectHere{key: key, store: m.from, data: m.src}, to: to, pay: pay, heal: m.heal, layers: m.e.copiedLayers(), common: common}
+	c := copier{from: &objectHere{key: key, store: m.from, data: m.src}, to: to, pay: pay, heal: m.heal, layers: m.e.copiedLayers(), common: common, draft: !sealed}
 	if !sealed {
 		if err := c.ahead(); err != nil {
 			return c.bytes, err
