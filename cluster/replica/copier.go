@@ -22,6 +22,8 @@ const (
 // have shorter parts.
 var copyPart = 64 << 10
 
+var errGrown = fmt.Errorf("the object has grown, and has to be copied in parts: %w", objstore.ErrStale)
+
 // copier makes one object what another is: a replica's what ours is, ours what a replica's is, or
 // that on one disk what it is on another. Most of it can be copied while entries change the source
 // (ahead). What is left follows when none does (end).
@@ -122,6 +124,9 @@ func (c *copier) dropMissed(u *objstore.Unit) error {
 // count there with the others, when the object that it returns is installed. That has the version of
 // the first part, since later entries may have changed layers that were laid already.
 func (c *copier) parts() (all *objstore.Unit, err error) {
+	if c.has != nil { // blocks that were put would be laid in place of those that are compared
+		return nil, errGrown
+	}
 	r := c.layers
 	r.Since = c.since
 	begun := c.from.lastEntry()
@@ -180,7 +185,6 @@ func (c *copier) layPart(u *objstore.Unit) error {
 	if len(part.Versions) == 0 {
 		return nil
 	}
-	c.has = nil
 	if err := c.look(part); err != nil {
 		return err
 	}
@@ -198,6 +202,7 @@ func (c *copier) layPart(u *objstore.Unit) error {
 		}
 		return false
 	})
+	c.has = nil
 	return c.to.lay(part)
 }
 

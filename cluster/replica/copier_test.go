@@ -229,12 +229,12 @@ func TestModelOfAResync(t *testing.T) {
 		m.target.noDigests = m.oneIn(8, "level 1")
 		c := m.copier()
 		m.precopy(c)
-		m.source.before = func() {}
-		if _, more, _ := m.source.part(m.layers); more && c.since == 0 {
-			return // an object that has become long fails
-		}
 		m.disturb(false)
-		m.check(c.finish())
+		err := c.finish()
+		if errors.Is(err, errGrown) { // the resync is repeated
+			err = m.copier().finish()
+		}
+		m.check(err)
 	})
 }
 

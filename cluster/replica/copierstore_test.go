@@ -2,6 +2,7 @@ package replica
 
 import (
 	"bytes"
+	"errors"
 	"log/slog"
 	"math"
 	"testing"
@@ -102,4 +103,28 @@ func TestR20LongObjectIsWrittenAtTheEndOfAPass(t *testing.T) {
 			target.holds(2, 0, twinA)
 		})
 	}
+}
+
+// A block is put, and then returns to what the target has. The object becomes long meanwhile.
+func TestR20ObjectBecomesLongDuringItsCopy(t *testing.T) {
+	source, target := newStoredObject(t), newStoredObject(t)
+	source.write(1, 0, twinA)
+	target.write(1, 0, twinA)
+	source.write(1, 0, twinB)
+	cp := source.copierTo(target)
+	cp.common = 0
+	if err := cp.ahead(); err != nil {
+		t.Fatal(err)
+	}
+	source.write(1, 0, twinA)
+	source.write(2, 0, ordinary)
+	err := cp.finish()
+	if errors.Is(err, objstore.ErrStale) {
+		err = source.copierTo(target).finish()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	target.holds(1, 0, twinA)
+	target.holds(2, 0, ordinary)
 }
