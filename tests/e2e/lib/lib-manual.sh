@@ -24,10 +24,32 @@ dev() {
   wait_until 300 says 'Ctrl-C stops' "$log"
 }
 
+# machine N [OPTION...] starts the secure node nodeN at 10.0.0.N, or starts it again.
+machine() {
+  ip addr replace "10.0.0.$1/32" dev lo
+  spawn sheep daemon "/srv/node$1" --secure --name "node$1" --listen "10.0.0.$1" --nbd off "${@:2}" >>"$W/node$1.log" 2>&1
+  node_pid[$1]=$spawned
+  disown "$spawned" # or the shell reports it when a stage kills the node
+  wait_until 120 test -S "/srv/node$1/nbd.sock"
+}
+
+# joined N has that node join the cluster of node1.
+joined() { wait_until 120 sheep cluster join -a "10.0.0.$1" "$(sheep cluster token create -r)"; }
+
+# installed COUNT [OPTION...] makes the cluster of docs/start/install.md. The options are for format.
+installed() {
+  local n
+  export SHEEP_ADDRESS=10.0.0.1
+  for n in $(seq "$1"); do machine "$n" || return; done
+  wait_until 120 sheep cluster format "${@:2}" || return
+  for n in $(seq 2 "$1"); do joined "$n" || return; done
+  wait_until 300 eval 'sheep status | grep "^Cluster status: running"' && sheep cluster wait --healthy
+}
+
 # private_machine lets the page write to the system's directories without changing them.
 private_machine() {
   local dir
-  ip link set lo up && mkdir -p "$W"/machine/{mnt,srv,run/lock,root,etc} || return
+  echo host1 >/proc/sys/kernel/hostname && ip link set lo up && mkdir -p "$W"/machine/{mnt,srv,run/lock,root,etc} || return
   for dir in "$repo" "$SHEEP_BIN" "$RIG" "$W"; do # they may lie below a directory that we cover
     mkdir -p "$W/machine$dir" && mount --bind "$dir" "$W/machine$dir" || return
   done
@@ -37,8 +59,11 @@ private_machine() {
   cd /root || return
 }
 
-# results drops the lines of progress and of logs.
-results() { tr -d '\0' | grep -av "$log_line"; }
+# results drops the lines of progress and of logs, and the status's note that the machine is busy.
+results() {
+  tr -d '\0' | grep -av "$log_line" |
+    sed -E 's/; --all explains overloaded$|^Other findings: overloaded\. |, overloaded\b//; s/(explains|findings:) overloaded,/\1/'
+}
 
 # shape prints its input as one line, with # for what differs between two runs.
 shape() {
