@@ -82,28 +82,36 @@ func ShortagesOf(f Facts) []Shortage {
 	return f.inventory().locate(list)
 }
 
-// locate compares what waits with the room on each node's drives, and sorts the list. A drive
-// beyond the fill limit counts only if all are.
+// locate compares what waits with the room on each node's drives, and sorts the list.
 func (inv *inventory) locate(list []Shortage) []Shortage {
 	for i := range list {
 		s := &list[i]
 		if s.Label = fmt.Sprint("node ", s.Node); inv.m.Node(s.Node) != nil {
 			s.Label, s.Zone = inv.m.NodeLabel(s.Node), inv.m.Node(s.Node).Zone
 		}
-		room, best, seen := 0.0, math.Inf(-1), map[*fileSystem]bool{}
 		for _, d := range inv.receivers(s.Node, s.Class) {
-			if s.Drives = append(s.Drives, d.Path); !seen[d.fs] {
-				left := d.fs.copyRoom(inv.m.Settings, false)
-				seen[d.fs], room, best = true, room+max(left, 0), max(best, left)
-			}
+			s.Drives = append(s.Drives, d.Path)
 		}
-		if len(s.Drives) > 0 && room == 0 {
-			room = best
-		}
-		s.Missing = uint64(max(float64(s.Bytes)-room, float64(s.Bytes)/float64(max(s.Groups, 1))))
+		s.Missing = uint64(max(float64(s.Bytes)-inv.roomFor(*s), float64(s.Bytes)/float64(max(s.Groups, 1))))
 	}
 	slices.SortStableFunc(list, func(a, b Shortage) int { return cmp.Compare(b.Missing, a.Missing) })
 	return list
+}
+
+// roomFor is what the drives that could end a shortage may still take. A drive beyond the fill
+// limit counts only if all are.
+func (inv *inventory) roomFor(s Shortage) (room float64) {
+	best, seen := math.Inf(-1), map[*fileSystem]bool{}
+	for _, d := range inv.receivers(s.Node, s.Class) {
+		if !seen[d.fs] {
+			left := d.fs.copyRoom(inv.m.Settings, false)
+			seen[d.fs], room, best = true, room+max(left, 0), max(best, left)
+		}
+	}
+	if len(seen) > 0 && room == 0 {
+		return best
+	}
+	return room
 }
 
 // receivers are the drives of a node that can get more groups which need a class.

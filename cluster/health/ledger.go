@@ -132,10 +132,28 @@ func (t *trial) gainRoom(s Subject) {
 	l, d := t.openLedger(), t.drive(s)
 	l.even(&t.Facts, s)
 	t.closeLedger(l)
-	takes := func(x Shortage) bool { return x.Node == s.Node && d.takes(x.Class) }
+	t.endShortages(func(x Shortage) bool { return x.Node == s.Node && d.takes(x.Class) })
+}
+
+// setFillLimit has a node take the copies that it has refused, if their real size fits now.
+func (t *trial) setFillLimit(percent string) error {
+	if err := t.command(state.Command{Set: &state.Set{Key: "fill-limit", Value: percent}}); err != nil {
+		return err
+	}
+	inv := t.inventory()
+	for _, s := range t.reportedShortages() {
+		if inv.roomFor(s) >= float64(s.Bytes) {
+			t.endShortages(func(x Shortage) bool { return x.Node == s.Node && x.Class == s.Class })
+		}
+	}
+	return nil
+}
+
+// endShortages removes refusals from the reports, so that the trial places those copies again.
+func (t *trial) endShortages(ends func(Shortage) bool) {
 	for id, r := range t.Reports {
-		if slices.ContainsFunc(r.Shortages, takes) {
-			t.editReport(id).Shortages = slices.DeleteFunc(slices.Clone(r.Shortages), takes)
+		if slices.ContainsFunc(r.Shortages, ends) {
+			t.editReport(id).Shortages = slices.DeleteFunc(slices.Clone(r.Shortages), ends)
 		}
 	}
 }

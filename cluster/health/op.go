@@ -36,6 +36,7 @@ const (
 	Rescue       OpKind = "rescue"        // the nodes that answer continue without a quorum
 	JoinRescue   OpKind = "join-rescue"   // a node that the rescue has left out
 	SetMinCopies OpKind = "min-copies"    // Arg: a number, or "default"
+	SetFillLimit OpKind = "fill-limit"    // Arg: a percentage
 	Check        OpKind = "check"         // compare all copies, and repair them
 	ContinueFill OpKind = "continue-fill" // the restore or the import of a VDI; Arg: its source
 )

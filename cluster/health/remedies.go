@@ -315,6 +315,9 @@ func (p *planner) restoreCopies() {
 		_ = p.offerWithRoom(nil, p.bringBack(down)...) || len(down) > 0 && p.offerWithNodes(nil, p.bringBack(down)...)
 	}
 	_ = len(down) > 0 && (p.offer(absent, Op{Kind: Wait}) || p.offerWithRoom(absent)) || !p.awaitsOwnTarget() && p.offerWithNodes(absent)
+	if p.key.Code == CopiesMissing {
+		p.offerFillLimit(absent)
+	}
 	if p.key.Code == CopiesMissing && len(absent) == 0 {
 		p.keepTwoCopies()
 	}

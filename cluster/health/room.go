@@ -145,6 +145,30 @@ func (p *planner) offerWithRoom(lost []Subject, steps ...Op) bool {
 	return false
 }
 
+// higherFillLimits are the values that a remedy may set. Each costs a trial.
+var higherFillLimits = []int{state.DefaultFillLimit, 95, 97, 99}
+
+// offerFillLimit offers the lowest limit with which a rebuild that waits for space restores all
+// copies. Moves that only balance the cluster are no reason to take the guests' room.
+func (p *planner) offerFillLimit(lost []Subject) {
+	missing := Key{Code: CopiesMissing}
+	if p.Find(missing) == nil || p.onlyBest && len(p.list) > 0 {
+		return
+	}
+	if waited := p.settled(lost, []Op{{Kind: Wait}}); waited == nil || len(waited.Shortages) == 0 || waited.Find(missing) == nil {
+		return
+	}
+	for _, limit := range higherFillLimits {
+		if limit <= p.Map.Settings.FillLimitPercent() {
+			continue
+		}
+		raise := Op{Kind: SetFillLimit, Arg: fmt.Sprint(limit)}
+		if settled := p.settled(lost, []Op{raise}); settled != nil && settled.Find(missing) == nil && p.offer(lost, raise) {
+			return
+		}
+	}
+}
+
 // offerClass is for a node that has lost its last drive of a class. Its replacement may be there
 // already, with the class that was detected.
 func (p *planner) offerClass() {
@@ -195,6 +219,9 @@ func (p *planner) makeRoom() {
 			p.advise(Op{AddDrive, OfNode(w.node), w.class})
 			break
 		}
+	}
+	if p.key.Code == NoSpaceToCopy {
+		p.offerFillLimit(nil)
 	}
 	if !slices.ContainsFunc(p.Shortages, func(s Shortage) bool { return len(s.Drives) == 0 }) || len(p.list) == 0 {
 		p.advise(Op{Kind: DeleteVDIs})

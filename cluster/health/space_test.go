@@ -2,6 +2,7 @@ package health
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -161,6 +162,48 @@ func TestTransferMustFitOnEachDrive(t *testing.T) {
 	}
 	if short := TransferShortages(c.Facts, grow, root, 20*gib, 30*gib); len(short) > 0 {
 		t.Errorf("a VDI of 10 GiB: %+v", short)
+	}
+}
+
+// A node of three was replaced by an equal one, which has all groups but one.
+func TestTheFillLimitIsRaisedOnlyIfThatEndsTheRebuild(t *testing.T) {
+	for _, c := range []struct {
+		name          string
+		limit         string
+		data, refused uint64 // GiB of 1000; the group's mean size is a 128th of the data
+		want          string
+	}{
+		{"the lowest limit that is enough", "default", 925, 8, "95"},
+		{"a fuller cluster", "default", 965, 10, "97"},
+		{"the group is larger than the mean", "default", 925, 60, "99"},
+		{"no limit is enough", "default", 995, 10, ""},
+		{"a limit below the default", "70", 800, 8, "90"},
+		{"the highest limit", "99", 995, 10, ""},
+		{"nothing waits for space", "default", 800, 0, ""},
+	} {
+		m := newModel(t, 3, 128)
+		m.do(state.Command{Set: &state.Set{Key: "fill-limit", Value: c.limit}})
+		m.fill([]uint64{1000, 1000, 1000}, "/a", c.data)
+		g := m.Map.Groups[slices.IndexFunc(m.Map.Groups, func(g *state.Group) bool { return g.Primary.Node != 2 })]
+		g.InSync = slices.DeleteFunc(g.InSync, func(b state.Member) bool { return b.Node == 2 })
+		m.sizes = map[uint16]poolSize{0: {plain: c.data * gib}}
+		d, lacking := &m.Reports[2].Drives[0], c.data*gib/128
+		d.Data, d.Writable = d.Data-lacking, d.Writable+int64(lacking)
+		codes := []Code{CopiesMissing}
+		if c.refused > 0 {
+			m.Reports[0].Shortages, codes = []Shortage{{Node: 2, Groups: 1, Bytes: c.refused * gib}}, append(codes, NoSpaceToCopy)
+		}
+		for _, code := range codes {
+			got := ""
+			for _, r := range Assess(m.Facts).Remedies(Key{Code: code}) {
+				if r.Steps[0].Kind == SetFillLimit {
+					got += r.Steps[0].Arg
+				}
+			}
+			if got != c.want {
+				t.Errorf("%s: %s offers the limit %q, not %q", c.name, code, got, c.want)
+			}
+		}
 	}
 }
 

@@ -92,6 +92,8 @@ func (t *trial) do(op Op) error {
 		return t.force()
 	case SetMinCopies:
 		return t.command(state.Command{Set: &state.Set{Key: "min-copies", Value: op.Arg}})
+	case SetFillLimit:
+		return t.setFillLimit(op.Arg)
 	default:
 		return fmt.Errorf("the outcome of %q cannot be foreseen", op.Kind)
 	}

@@ -154,6 +154,8 @@ func (f *Facts) words(about Subject, afterLoss bool, ops []Op) string {
 			return "run `sheep cluster set min-copies default`"
 		}
 		return fmt.Sprintf("`sheep cluster set min-copies %s` allows writes, which one failed drive can lose", op.Arg)
+	case SetFillLimit:
+		return fmt.Sprintf("`sheep cluster set fill-limit %s` lets the rebuild finish, and leaves guests less room", op.Arg)
 	case Check:
 		return "`sheep cluster check` names them; restore or overwrite them, delete the snapshots that have them, and run it again"
 	}

@@ -36,6 +36,7 @@ func TestTheCommandsOfRemediesParse(t *testing.T) {
 		{Kind: health.Drain, Subject: node}, {Kind: health.Undrain, Subject: node}, {Kind: health.RemoveNode, Subject: node},
 		{Kind: health.RemoveDrive, Subject: drive}, {Kind: health.Force}, {Kind: health.Rescue}, {Kind: health.JoinRescue, Subject: node},
 		{Kind: health.SetMinCopies, Arg: "1"}, {Kind: health.SetMinCopies, Arg: "default"}, {Kind: health.Check},
+		{Kind: health.SetFillLimit, Arg: "95"},
 	} {
 		words := (&health.Facts{Map: m}).Words(op)
 		commands := regexp.MustCompile("`(sheep [^`]*)`").FindAllStringSubmatch(words, -1)

@@ -77,6 +77,8 @@ func (r *robot) step(at *machine, f health.Finding, remedy health.Remedy, op hea
 		_, err = at.UndoRescue()
 	case health.SetMinCopies:
 		_, err = at.Admin().Configure(r.ctx(), manage.ConfigureRequest{Key: "min-copies", Value: op.Arg})
+	case health.SetFillLimit:
+		_, err = at.Admin().Configure(r.ctx(), manage.ConfigureRequest{Key: "fill-limit", Value: op.Arg})
 	case health.Check:
 		_, err = at.Admin().Verify(r.ctx(), manage.VerifyRequest{})
 		changed = r.restoreDamaged(f)
