@@ -3,6 +3,7 @@ package health
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -192,6 +193,10 @@ func TestTheFillLimitIsRaisedOnlyIfThatEndsTheRebuild(t *testing.T) {
 		codes := []Code{CopiesMissing}
 		if c.refused > 0 {
 			m.Reports[0].Shortages, codes = []Shortage{{Node: 2, Groups: 1, Bytes: c.refused * gib}}, append(codes, NoSpaceToCopy)
+		}
+		next := Assess(m.Facts).StatusLine("").Next
+		if strings.Contains(next, "fill-limit "+c.want) != (c.want != "") {
+			t.Errorf("%s: the next step is %q", c.name, next)
 		}
 		for _, code := range codes {
 			got := ""

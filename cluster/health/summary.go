@@ -198,6 +198,10 @@ func (v *View) nextStep(f *Finding) []Remedy {
 	switch _, unreadable := v.ledBy(func(l Led) int { return l.Unreadable }); {
 	case !found, waits && f.Severity != Critical:
 		return nil
+	case best.Steps[0].Kind == AddDrive && (f.Code == CopiesMissing || f.Code == NoSpaceToCopy):
+		p := &planner{View: v, key: f.Key, list: []Remedy{best}}
+		p.offerFillLimit(best.IfLost) // which needs no new hardware
+		return p.list
 	case waits, starts && f.Code != DataLost && f.Code != DataInDoubt && unreadable == 0:
 		return []Remedy{best}
 	}
