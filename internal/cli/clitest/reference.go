@@ -168,7 +168,7 @@ func writeFlags(b *strings.Builder, flags []cli.Flag) {
 			usage, normal = strings.TrimSuffix(usage, m[0]), m[1]
 		}
 		if env := doc.GetEnvVars(); len(env) > 0 {
-			normal += ", or $" + strings.Join(env, ", $")
+			normal = strings.TrimPrefix(normal+", or $"+strings.Join(env, ", $"), ", or ")
 		}
 		usage = placeholder.ReplaceAllString(usage, "$1")
 		fmt.Fprintf(b, "| %s | %s | %s |\n", strings.Join(names, ", "), cell(usage), cell(normal))
