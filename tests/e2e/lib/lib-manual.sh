@@ -1,4 +1,4 @@
-# shellcheck shell=bash disable=SC2154
+# shellcheck shell=bash disable=SC2154,SC2034
 # Runs the console blocks of one page of the manual; see docs/develop/manual.md. The page's commands
 # run in this shell, so our variables begin with page_.
 

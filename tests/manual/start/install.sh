@@ -1,0 +1,3 @@
+# shellcheck shell=bash
+installed 3
+settles "sheep status"
