@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/copier"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
@@ -19,16 +20,7 @@ const olderLevel = 6
 // block.
 const agesBytes = 8 * (1 + 2*objstore.BlocksPerObject)
 
-func oneLayer(vid objstore.Vid) objstore.Range {
-	return objstore.Range{After: vid - 1, To: vid, Blocks: objstore.BlocksPerObject}
-}
-
-// unchangedSince reports whether a layer has had a block as it is since an entry. nil has none.
-func unchangedSince(a *objstore.Ages, block uint16, lsn uint64) bool {
-	return a != nil && lsn > 0 && max(a.Written[block], a.Merged) <= lsn
-}
-
-func (o *objectHere) ages(vid objstore.Vid) (*objstore.Ages, error) {
+func (o *objectHere) Ages(vid objstore.Vid) (*objstore.Ages, error) {
 	a, err := o.data.Ages(o.key, vid)
 	if isBad(err) {
 		return nil, nil
@@ -36,7 +28,7 @@ func (o *objectHere) ages(vid objstore.Vid) (*objstore.Ages, error) {
 	return a, err
 }
 
-func (o *objectThere) ages(vid objstore.Vid) (*objstore.Ages, error) {
+func (o *objectThere) Ages(vid objstore.Vid) (*objstore.Ages, error) {
 	if !o.l.e.agreed().AtLevel(olderLevel) {
 		return o.agesByVersion(vid)
 	}
@@ -58,11 +50,11 @@ func (o *objectThere) ages(vid objstore.Vid) (*objstore.Ages, error) {
 
 // agesByVersion is what every release can tell: no block is younger than its object.
 func (o *objectThere) agesByVersion(vid objstore.Vid) (*objstore.Ages, error) {
-	u, _, err := o.part(oneLayer(vid))
+	u, _, err := o.Part(copier.OneLayer(vid))
 	if isBad(err) {
 		return nil, nil
 	}
-	if err != nil || u == nil || !hasLayer(u, vid) {
+	if err != nil || u == nil || !copier.HasLayer(u, vid) {
 		return nil, err
 	}
 	a := &objstore.Ages{Merged: u.Version.LSN}
@@ -89,7 +81,7 @@ func (g *group) tellAges(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	h := wire.Header{Kind: f.Kind | wire.KindAnswer, ID: f.ID, Group: f.Group, Term: f.Term}
 	g.e.wg.Go(func() {
 		var meta []byte
-		if a, err := o.ages(objstore.Vid(m.Vid)); err != nil {
+		if a, err := o.Ages(objstore.Vid(m.Vid)); err != nil {
 			h.Status, meta = statusOf(err), []byte(err.Error())
 		} else if a != nil {
 			meta = binary.LittleEndian.AppendUint64(make([]byte, 0, agesBytes), a.Merged)

@@ -282,16 +282,16 @@ func (s *sight) checkDigests(here *objectHere, there []*objectThere) error {
 		return nil
 	}
 	for _, v := range s.unit.Versions {
-		ours, err := here.digests(v.Vid, nil)
+		ours, err := here.Digests(v.Vid, nil)
 		if err != nil {
 			return err
 		}
 		for _, o := range there {
-			theirs, err := o.digests(v.Vid, nil)
+			theirs, err := o.Digests(v.Vid, nil)
 			if err != nil {
 				return err
 			}
-			if ours.contradict(theirs) && !slices.Contains(s.differ, o.m) {
+			if ours.Contradict(theirs) && !slices.Contains(s.differ, o.m) {
 				s.differ = append(s.differ, o.m)
 			}
 		}

@@ -119,7 +119,7 @@ func (l *leading) partDiffers(key objstore.Key, r objstore.Range) (mine *objstor
 	if err != nil {
 		return nil, false, nil, err
 	}
-	mine, more, err = here.part(r)
+	mine, more, err = here.Part(r)
 	if errors.Is(err, objstore.ErrDamaged) {
 		return nil, false, nil, nil
 	}
@@ -127,7 +127,7 @@ func (l *leading) partDiffers(key objstore.Key, r objstore.Range) (mine *objstor
 		return nil, false, nil, err
 	}
 	for _, o := range there {
-		theirs, others, err := o.part(upTo(r, mine, more))
+		theirs, others, err := o.Part(upTo(r, mine, more))
 		if errors.Is(err, objstore.ErrDamaged) {
 			continue
 		}

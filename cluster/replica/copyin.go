@@ -187,7 +187,7 @@ func (g *group) unitGet(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		})
 		return
 	}
-	u, more, err := o.part(r)
+	u, more, err := o.Part(r)
 	switch {
 	case err != nil:
 		g.lockAndDeny(c, f, statusOf(err), []byte(err.Error()), b)
@@ -240,7 +240,7 @@ func (g *group) copyData(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	h := f.Header
 	buf := f.Keep()
 	g.e.wg.Go(func() { // as many as the primary's copiers: each waits for its answer
-		err := in.put(items, buf.B, nil, h.Flags&flagSettle != 0)
+		err := in.Put(items, buf.B, nil, h.Flags&flagSettle != 0)
 		buf.Release()
 		g.copyTaken(c, &h, in, err)
 	})
@@ -292,10 +292,10 @@ func (g *group) copyEnd(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	case part && (u == nil || !g.e.agreed().AtLevel(2)):
 		s = wire.StatusBehind
 	case part:
-		err = g.local.copyOf(key).lay(u)
+		err = g.local.copyOf(key).Lay(u)
 		s = statusOf(err)
 	default:
-		err = g.local.copyOf(key).install(u)
+		err = g.local.copyOf(key).Install(u)
 		g.local.dropIncoming()
 		s = statusOf(err)
 	}

@@ -5,12 +5,13 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/copier"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
 // copyTo makes a replica's object what ours is. Most of it is copied while writes go on. They wait
 // while what changed meanwhile follows and the object is installed: milliseconds. back: the replica
-// is in sync, and has lost the object. common is the copier's.
+// is in sync, and has lost the object. common is as in copier.Config.
 func (l *leading) copyTo(ctx context.Context, m *member, key objstore.Key, common uint64, back bool) error {
 	here, _, err := l.object(ctx, key)
 	if err != nil {
@@ -24,23 +25,35 @@ func (l *leading) copyTo(ctx context.Context, m *member, key objstore.Key, commo
 		l.mu.Unlock()
 	}
 	pay := func(n int) error { return l.e.payCopy(ctx, n) }
-	c := copier{from: here, to: there, pay: pay, heal: l.heal, layers: l.e.copiedLayers(), common: common}
-	l.spare(&c, there)
-	if err := c.ahead(); err != nil {
+	cfg := copier.Config{Source: here, Target: there, Layers: l.e.copiedLayers(), Common: common, Pay: pay, Heal: healWith(l.heal)}
+	l.spare(&cfg, there)
+	c := copier.New(cfg)
+	if err := c.Precopy(); err != nil {
 		return err
 	}
 	// finishCopy asks again, but should seldom have to wait for the map while writes are paused.
 	if err := l.checkMap(ctx, m, nil); err != nil {
 		return err
 	}
-	if err := l.finishCopy(&c, there, back); err != nil {
+	if err := l.finishCopy(c, there, back); err != nil {
 		return err
 	}
-	return pay(c.owed + objstore.BlockSize)
+	return pay(c.Unpaid + objstore.BlockSize)
+}
+
+// healWith turns a function that repairs a block, or returns errNoCopy, into a copier's Heal.
+func healWith(heal func(*objstore.BlockError) error) func(*objstore.BlockError) (bool, error) {
+	return func(bad *objstore.BlockError) (bool, error) {
+		err := heal(bad)
+		if errors.Is(err, errNoCopy) {
+			return false, nil
+		}
+		return err == nil, err
+	}
 }
 
 // finishCopy copies the rest of an object while nothing changes it.
-func (l *leading) finishCopy(c *copier, there *objectThere, back bool) error {
+func (l *leading) finishCopy(c *copier.Copier, there *objectThere, back bool) error {
 	key, m := there.key, there.m
 	resume, err := l.pause(there.ctx, key)
 	if err != nil {
@@ -53,10 +66,10 @@ func (l *leading) finishCopy(c *copier, there *objectThere, back bool) error {
 	if err := l.checkMap(there.ctx, m, nil); err != nil { // R27
 		return err
 	}
-	err = c.finish()
+	err = c.Finish()
 	if errors.Is(err, objstore.ErrDamaged) { // ours cannot be a source before it is whole itself
 		if err = l.replaceLost(key, nil, forResync); err == nil {
-			err = c.finish()
+			err = c.Finish()
 		}
 	}
 	if err != nil {

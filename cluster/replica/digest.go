@@ -6,36 +6,16 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/cespare/xxhash/v2"
-
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/copier"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
-// digest tells whether two blocks are equal. Their checksums cannot: all blocks that end with their
-// own CRC-32C have the same CRC-32C, and guests write such blocks. 0 stands for no readable block.
-type digest uint64
-
 const digestBytes = 8 // on the wire
 
-func digestOf(block []byte) digest { return digest(max(1, xxhash.Sum64(block))) }
-
-// digests are those of one layer, by block.
-type digests [objstore.BlocksPerObject]digest
-
-// contradict says that a block is readable on both sides, and differs.
-func (d *digests) contradict(other *digests) bool {
-	for i := range d {
-		if d[i] != 0 && other[i] != 0 && d[i] != other[i] {
-			return true
-		}
-	}
-	return false
-}
-
-func (o *objectHere) digests(vid objstore.Vid, wanted *objstore.Blocks) (*digests, error) {
-	d := new(digests)
-	u, _, err := o.part(oneLayer(vid))
+func (o *objectHere) Digests(vid objstore.Vid, wanted *objstore.Blocks) (*copier.Digests, error) {
+	d := new(copier.Digests)
+	u, _, err := o.Part(copier.OneLayer(vid))
 	if isBad(err) {
 		return d, nil
 	}
@@ -47,7 +27,7 @@ func (o *objectHere) digests(vid objstore.Vid, wanted *objstore.Blocks) (*digest
 	})
 	for len(list) > 0 && err == nil {
 		n := 1
-		for n < min(len(list), copyRun) && list[n].Block == list[0].Block+uint16(n) {
+		for n < min(len(list), copier.RunBlocks) && list[n].Block == list[0].Block+uint16(n) {
 			n++
 		}
 		err = o.digestRun(d, vid, int(list[0].Block), n)
@@ -57,15 +37,15 @@ func (o *objectHere) digests(vid objstore.Vid, wanted *objstore.Blocks) (*digest
 }
 
 // digestRun reads n neighbours. It leaves out those that are bad or are no longer plain.
-func (o *objectHere) digestRun(d *digests, vid objstore.Vid, first, n int) error {
+func (o *objectHere) digestRun(d *copier.Digests, vid objstore.Vid, first, n int) error {
 	buf := wire.GetBuf(n * objstore.BlockSize)
 	defer buf.Release()
 	switch err := o.data.ReadSlotsOf(o.key, vid, first, n, buf.B, nil); {
 	case err == nil:
 		for i := range n {
-			d[first+i] = digestOf(buf.B[i*objstore.BlockSize:][:objstore.BlockSize])
+			d[first+i] = copier.DigestOf(buf.B[i*objstore.BlockSize:][:objstore.BlockSize])
 		}
-	case !isBad(err) && !notPlain(err):
+	case !isBad(err) && !copier.NotPlain(err):
 		return err
 	case n > 1:
 		return errors.Join(o.digestRun(d, vid, first, n/2), o.digestRun(d, vid, first+n/2, n-n/2))
@@ -73,9 +53,9 @@ func (o *objectHere) digestRun(d *digests, vid objstore.Vid, first, n int) error
 	return nil
 }
 
-// digests knows none in a cluster of level 1, where some nodes cannot tell them.
-func (o *objectThere) digests(vid objstore.Vid, _ *objstore.Blocks) (*digests, error) {
-	d := new(digests)
+// Digests knows none in a cluster of level 1, where some nodes cannot tell them.
+func (o *objectThere) Digests(vid objstore.Vid, _ *objstore.Blocks) (*copier.Digests, error) {
+	d := new(copier.Digests)
 	if !o.l.e.agreed().AtLevel(2) {
 		return d, nil
 	}
@@ -88,7 +68,7 @@ func (o *objectThere) digests(vid objstore.Vid, _ *objstore.Blocks) (*digests, e
 		return nil, fmt.Errorf("node %d: digests of %d bytes", o.m.Node, len(a.Meta))
 	}
 	for i := range d {
-		d[i] = digest(binary.LittleEndian.Uint64(a.Meta[i*digestBytes:]))
+		d[i] = copier.Digest(binary.LittleEndian.Uint64(a.Meta[i*digestBytes:]))
 	}
 	return d, nil
 }
@@ -110,7 +90,7 @@ func (g *group) tellDigests(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	h := wire.Header{Kind: f.Kind | wire.KindAnswer, ID: f.ID, Group: f.Group, Term: f.Term}
 	g.e.wg.Go(func() {
 		var meta []byte
-		if d, err := o.digests(objstore.Vid(m.Vid), nil); err != nil {
+		if d, err := o.Digests(objstore.Vid(m.Vid), nil); err != nil {
 			h.Status, meta = statusOf(err), []byte(err.Error())
 		} else {
 			for _, x := range d {

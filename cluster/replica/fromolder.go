@@ -7,6 +7,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/copier"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/stripe"
@@ -30,12 +31,12 @@ type olderObject struct {
 	holders   map[int]*state.Group // of the stripes whose shards were searched for
 }
 
-// agesOf is ages, which it asks for once.
+// agesOf is Ages, which it asks for once.
 func (o *olderObject) agesOf(vid objstore.Vid) (*objstore.Ages, error) {
 	if a, known := o.layers[vid]; known {
 		return a, nil
 	}
-	a, err := o.ages(vid)
+	a, err := o.Ages(vid)
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +52,7 @@ func (o *olderObject) describe(r objstore.Range) error {
 	for more := !o.described; more; r = behind(r, o.unit) {
 		var part *objstore.Unit
 		var err error
-		switch part, more, err = o.part(r); {
+		switch part, more, err = o.Part(r); {
 		case isBad(err):
 			o.unit = nil
 		case err != nil:
@@ -87,7 +88,7 @@ type currentLayer struct {
 
 // layerOf describes one layer of one copy. Its ages are nil if the copy cannot.
 func layerOf(o object, vid objstore.Vid) (v objstore.UnitVersion, a *objstore.Ages, err error) {
-	u, _, err := o.part(oneLayer(vid))
+	u, _, err := o.Part(copier.OneLayer(vid))
 	if isBad(err) {
 		return v, nil, nil
 	}
@@ -98,7 +99,7 @@ func layerOf(o object, vid objstore.Vid) (v objstore.UnitVersion, a *objstore.Ag
 	if i < 0 {
 		return v, nil, nil
 	}
-	a, err = o.ages(vid)
+	a, err = o.Ages(vid)
 	return u.Versions[i], a, err
 }
 
@@ -232,7 +233,7 @@ func (o *olderObject) current(now *currentLayer, block uint16) (*objstore.Entry,
 		if err != nil || o.unit.Versions[i].Gen != now.ours.Gen {
 			return nil, err
 		}
-		if !unchangedSince(ages, block, o.common) {
+		if !copier.UnchangedSince(ages, block, o.common) {
 			return o.inAnyLayer(now, block) // it may have taken a merge that the group lacks
 		}
 		is = blockOf(&o.unit.Versions[i], block)
@@ -295,8 +296,8 @@ func (o *olderObject) write(vid objstore.Vid, is objstore.UnitBlock) (*objstore.
 	if is.Encoded != 0 { // its record comes first
 		vid, block = objstore.RecordVid, is.Encoded.Stripe()
 	}
-	switch err := o.read(vid, block, en.Data, make([]uint32, 1)); {
-	case isBad(err) || notPlain(err):
+	switch err := o.Read(vid, block, en.Data, make([]uint32, 1)); {
+	case isBad(err) || copier.NotPlain(err):
 		return nil, nil
 	case err != nil:
 		return nil, err
@@ -340,8 +341,8 @@ func (o *olderObject) decode(is objstore.UnitBlock, buf []byte) (ok bool, _ erro
 }
 
 // spare has a copier look after what the other end has of the blocks that are bad here.
-func (l *leading) spare(c *copier, there *objectThere) {
-	ctx, key, old := there.ctx, there.key, &olderObject{object: there, g: l.group, common: c.common}
+func (l *leading) spare(c *copier.Config, there *objectThere) {
+	ctx, key, old := there.ctx, there.key, &olderObject{object: there, g: l.group, common: c.Common}
 	// If a block cannot be repaired now, the replica keeps it, or it is set aside.
 	notNow := func(err error) error {
 		if errors.Is(err, errLater) || errors.Is(err, errNoRoom) {
@@ -349,13 +350,13 @@ func (l *leading) spare(c *copier, there *objectThere) {
 		}
 		return err
 	}
-	c.repair = func(vid objstore.Vid, blocks []uint16) error {
+	c.Repair = func(vid objstore.Vid, blocks []uint16) error {
 		_, err := l.repairFromOlder(ctx, key, old, vid, blocks)
 		return notNow(err)
 	}
-	c.setAside = func(vid objstore.Vid, blocks []uint16) error { return l.setAside(ctx, key, old, vid, blocks) }
-	c.examine = func() error {
-		if err := old.describe(c.layers); err != nil || old.unit == nil {
+	c.SetAside = func(vid objstore.Vid, blocks []uint16) error { return l.setAside(ctx, key, old, vid, blocks) }
+	c.Examine = func() error {
+		if err := old.describe(c.Layers); err != nil || old.unit == nil {
 			return err
 		}
 		return notNow(l.examineObject(ctx, key, old, nil))

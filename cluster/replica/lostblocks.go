@@ -64,7 +64,7 @@ func (o *olderObject) through(stack []objstore.VidGen) (blocks []stackBlock, _ e
 		if i < 0 {
 			continue
 		}
-		ages, err := o.ages(layer.Vid)
+		ages, err := o.Ages(layer.Vid)
 		if err != nil || ages == nil {
 			return nil, cmp.Or(err, errLater)
 		}
@@ -155,7 +155,7 @@ func (p *objectPair) hasUnknownWrites(m *state.Map) (bool, error) {
 		if d := m.VDI(v.Vid); v.Vid == objstore.RecordVid || d != nil && d.Gen == v.Gen {
 			continue
 		}
-		if ages, err := p.theirs.ages(v.Vid); err != nil || ages != nil && slices.Max(ages.Written[:]) > p.since {
+		if ages, err := p.theirs.Ages(v.Vid); err != nil || ages != nil && slices.Max(ages.Written[:]) > p.since {
 			return true, err
 		}
 	}

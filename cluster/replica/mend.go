@@ -56,7 +56,7 @@ func (c *check) badBlocks(ctx context.Context, key objstore.Key, m *member, u *o
 	ask := func(b blockID) error {
 		var block [objstore.BlockSize]byte
 		var crc [1]uint32
-		if err := there.read(b.vid, int(b.block), block[:], crc[:]); !isBad(err) {
+		if err := there.Read(b.vid, int(b.block), block[:], crc[:]); !isBad(err) {
 			return err
 		}
 		mu.Lock()

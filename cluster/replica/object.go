@@ -8,37 +8,17 @@ import (
 	"math"
 	"sync"
 
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/copier"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
-// object is one object of a group, with all its layers, where one copy of the group has it: on a
-// disk of ours (objectHere) or on a replica (objectThere). A BlockError says that a block is bad
-// there, or that the object's tables are lost (objstore.ErrDamaged).
-type object interface {
-	// part describes some of the object's layers, or all, if they are few; more: others follow in
-	// the range. nil: there is no object.
-	part(r objstore.Range) (u *objstore.Unit, more bool, err error)
-	// read reads neighbouring blocks of one layer as they are now, and their checksums: as many as
-	// crcs has room for.
-	read(vid objstore.Vid, first int, dst []byte, crcs []uint32) error
-	// digests reads blocks of one layer: at least those that are wanted; nil: all.
-	digests(vid objstore.Vid, wanted *objstore.Blocks) (*digests, error)
-	// ages says when the blocks of one layer were written; nil: there is none, or it is lost.
-	ages(vid objstore.Vid) (*objstore.Ages, error)
-	// changedSince marks the blocks that entries above lsn may have changed; nil: not known.
-	changedSince(lsn uint64) *objstore.Blocks
-	// lastEntry is an LSN that all further changes will exceed; 0: not known. The object's version
-	// does not promise that, since it can be ahead of the group's last entry (R20).
-	lastEntry() uint64
-	// put takes blocks to where nobody sees them. settle: all that was put becomes durable.
-	put(items []wire.CopyItem, data []byte, owner wire.Holder, settle bool) error
-	// install makes the object exactly what u says, at once. Blocks that were not put are there
-	// already. nil: there is to be none.
-	install(u *objstore.Unit) error
-	// lay does the same to the layers of a part. Until install nobody reads the object.
-	lay(part *objstore.Unit) error
-}
+// object is one copy of an object: on a disk of ours (objectHere) or on a replica (objectThere).
+type object = copier.Object
+
+// copyPart is how many blocks of an object are described at once: those of 64 whole layers. Tests
+// have shorter parts.
+var copyPart = 64 << 10
 
 // objectHere is an object on a disk of ours. Blocks may be put by several goroutines: entries on
 // the connection that brings them do not wait.
@@ -78,11 +58,6 @@ func isBad(err error) bool {
 	return errors.As(err, &bad)
 }
 
-// notPlain says that a block which was to be read has been freed or encoded.
-func notPlain(err error) bool {
-	return errors.Is(err, objstore.ErrStale) || errors.Is(err, objstore.ErrEncoded)
-}
-
 // layers is a range of all layers of an object, to be described in parts of so many blocks. In a
 // cluster of level 1 some nodes describe an object only whole.
 func (e *Engine) layers(blocks int) objstore.Range {
@@ -99,7 +74,7 @@ func (e *Engine) copiedLayers() objstore.Range {
 	return r
 }
 
-func (o *objectHere) part(r objstore.Range) (*objstore.Unit, bool, error) {
+func (o *objectHere) Part(r objstore.Range) (*objstore.Unit, bool, error) {
 	if err := o.store.Commit(); err != nil {
 		return nil, false, err
 	}
@@ -110,15 +85,15 @@ func (o *objectHere) part(r objstore.Range) (*objstore.Unit, bool, error) {
 	return u, more, err
 }
 
-func (o *objectHere) read(vid objstore.Vid, first int, dst []byte, crcs []uint32) error {
+func (o *objectHere) Read(vid objstore.Vid, first int, dst []byte, crcs []uint32) error {
 	return o.data.ReadSlotsOf(o.key, vid, first, len(crcs), dst, crcs)
 }
 
-func (o *objectHere) changedSince(lsn uint64) *objstore.Blocks {
+func (o *objectHere) ChangedSince(lsn uint64) *objstore.Blocks {
 	return o.data.ChangedSince(o.key, lsn)
 }
 
-func (o *objectHere) lastEntry() uint64 { return o.data.Last().LSN }
+func (o *objectHere) LastEntry() uint64 { return o.data.Last().LSN }
 
 var errCopyOver = errors.New("another copy has begun")
 
@@ -134,7 +109,7 @@ func (o *objectHere) begin() (err error) {
 	return err
 }
 
-func (o *objectHere) put(items []wire.CopyItem, data []byte, _ wire.Holder, settle bool) error {
+func (o *objectHere) Put(items []wire.CopyItem, data []byte, _ wire.Holder, settle bool) error {
 	cp, err := o.putBlocks(items, data)
 	if err != nil || !settle {
 		return err
@@ -171,7 +146,7 @@ func (o *objectHere) putBlocks(items []wire.CopyItem, data []byte) (*objstore.Co
 	return o.cp, nil
 }
 
-func (o *objectHere) lay(part *objstore.Unit) error {
+func (o *objectHere) Lay(part *objstore.Unit) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	err := o.begin()
@@ -200,7 +175,7 @@ func (o *objectHere) keep(u *objstore.Unit) {
 	})
 }
 
-func (o *objectHere) install(u *objstore.Unit) error {
+func (o *objectHere) Install(u *objstore.Unit) error {
 	if u == nil {
 		o.discard()
 		if o.was != nil {
@@ -236,9 +211,9 @@ func (o *objectHere) discard() {
 	}
 }
 
-// check is part, reads every block of it, and lists those that are bad.
+// check is Part, reads every block of it, and lists those that are bad.
 func (o *objectHere) check(r objstore.Range) (bad []blockID, u *objstore.Unit, more bool, err error) {
-	if u, more, err = o.part(r); err != nil || u == nil {
+	if u, more, err = o.Part(r); err != nil || u == nil {
 		return nil, nil, false, err
 	}
 	var block [objstore.BlockSize]byte
@@ -255,7 +230,7 @@ func (o *objectHere) check(r objstore.Range) (bad []blockID, u *objstore.Unit, m
 					return nil, nil, false, err
 				} else if errors.As(err, &be) {
 					bad = append(bad, m)
-				} else if err != nil && !notPlain(err) {
+				} else if err != nil && !copier.NotPlain(err) {
 					return bad, u, more, err
 				}
 			}
@@ -288,7 +263,7 @@ func (l *leading) object(ctx context.Context, key objstore.Key) (here *objectHer
 	return &objectHere{key: key, store: l.local.store, data: l.local.data}, there, nil
 }
 
-func (o *objectThere) part(r objstore.Range) (*objstore.Unit, bool, error) {
+func (o *objectThere) Part(r objstore.Range) (*objstore.Unit, bool, error) {
 	a, err := o.ask(wire.KindUnitGet, 0, o.rangeOf(r), nil, nil)
 	if a.Status == wire.StatusGone {
 		return nil, false, nil
@@ -315,7 +290,7 @@ func (o *objectThere) rangeOf(r objstore.Range) []byte {
 	return m.Append(nil)
 }
 
-func (o *objectThere) read(vid objstore.Vid, first int, dst []byte, crcs []uint32) error {
+func (o *objectThere) Read(vid objstore.Vid, first int, dst []byte, crcs []uint32) error {
 	for i := range crcs {
 		m := wire.Block{Key: uint64(o.key), Vid: uint32(vid), Index: uint32(first + i)}
 		a, err := o.ask(wire.KindFetch, 0, m.Append(nil), nil, nil)
@@ -331,9 +306,9 @@ func (o *objectThere) read(vid objstore.Vid, first int, dst []byte, crcs []uint3
 	return nil
 }
 
-func (o *objectThere) changedSince(uint64) *objstore.Blocks { return nil }
+func (o *objectThere) ChangedSince(uint64) *objstore.Blocks { return nil }
 
-func (o *objectThere) lastEntry() uint64 { return 0 }
+func (o *objectThere) LastEntry() uint64 { return 0 }
 
 // bad says in the store's words that the replica has no good copy, if that is what it answered.
 func (o *objectThere) bad(a wire.Frame, vid objstore.Vid, block int, what, err error) error {
@@ -343,7 +318,7 @@ func (o *objectThere) bad(a wire.Frame, vid objstore.Vid, block int, what, err e
 	return &objstore.BlockError{Group: objstore.GroupID(o.l.id), Key: o.key, Vid: vid, Block: block, Err: fmt.Errorf("%w: %w", what, err)}
 }
 
-func (o *objectThere) put(items []wire.CopyItem, data []byte, owner wire.Holder, settle bool) error {
+func (o *objectThere) Put(items []wire.CopyItem, data []byte, owner wire.Holder, settle bool) error {
 	meta := wire.AppendCopyData(nil, uint64(o.key))
 	for i := range items {
 		meta = items[i].Append(meta)
@@ -358,7 +333,7 @@ func (o *objectThere) put(items []wire.CopyItem, data []byte, owner wire.Holder,
 	return err
 }
 
-func (o *objectThere) install(u *objstore.Unit) (err error) {
+func (o *objectThere) Install(u *objstore.Unit) (err error) {
 	if u == nil {
 		_, err = o.ask(wire.KindCopyDrop, 0, wireKey(o.key), o.l.e.mapIndex(), nil)
 	} else {
@@ -367,12 +342,12 @@ func (o *objectThere) install(u *objstore.Unit) (err error) {
 	return err
 }
 
-func (o *objectThere) lay(part *objstore.Unit) error {
+func (o *objectThere) Lay(part *objstore.Unit) error {
 	_, err := o.ask(wire.KindCopyEnd, flagPart, part.Append(nil), nil, nil)
 	return err
 }
 
-// check is part, and has the replica read every block of it. It says how many are bad.
+// check is Part, and has the replica read every block of it. It says how many are bad.
 func (o *objectThere) check(r objstore.Range) (bad int, u *objstore.Unit, more bool, err error) {
 	a, err := o.ask(wire.KindVerify, 0, o.rangeOf(r), nil, nil)
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"syscall"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/copier"
 	"github.com/sheepdog-go/sheepdog/cluster/stall"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -260,28 +261,29 @@ func versions(st *objstore.Group, checked bool) (map[objstore.Key]objstore.Numbe
 	return list, err
 }
 
-// object makes the object there what it is here. common is the copier's.
+// object makes the object there what it is here. common is as in copier.Config.
 func (m *mover) object(ctx context.Context, key objstore.Key, common uint64, sealed bool) (bytes int, err error) {
 	to := &objectHere{key: key, store: m.mv.to, data: m.dst}
 	defer to.discard()
 	pay := func(n int) error { return m.e.payCopy(ctx, n) }
-	c := copier{from: &objectHere{key: key, store: m.from, data: m.src}, to: to, pay: pay, heal: m.heal, layers: m.e.copiedLayers(), common: common, draft: !sealed}
+	c := copier.New(copier.Config{Source: &objectHere{key: key, store: m.from, data: m.src}, Target: to,
+		Layers: m.e.copiedLayers(), Common: common, Draft: !sealed, Pay: pay, Heal: healWith(m.heal)})
 	if !sealed {
-		if err := c.ahead(); err != nil {
-			return c.bytes, err
+		if err := c.Precopy(); err != nil {
+			return c.Bytes, err
 		}
 	}
-	err = c.finish()
+	err = c.Finish()
 	if bad, ok := errors.AsType[*objstore.BlockError](err); ok && errors.Is(err, objstore.ErrDamaged) && !sealed && m.g.healRot(bad) == nil {
-		return c.bytes, objstore.ErrStale // the next pass has it
+		return c.Bytes, objstore.ErrStale // the next pass has it
 	}
 	if err == nil {
-		m.bad[key] = c.bad // they are healed there as they would be here (store rule 13)
+		m.bad[key] = c.Bad // they are healed there as they would be here (store rule 13)
 		if !sealed {
-			err = pay(c.owed + objstore.BlockSize)
+			err = pay(c.Unpaid + objstore.BlockSize)
 		}
 	}
-	return c.bytes, err
+	return c.Bytes, err
 }
 
 // heal has a bad block repaired before it is copied, unless there were too many.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/health"
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/copier"
 	"github.com/sheepdog-go/sheepdog/cluster/stall"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
@@ -194,7 +195,7 @@ func (l *leading) goodCopy(bad *objstore.BlockError) (data []byte, was objstore.
 	block, crc := make([]byte, objstore.BlockSize), make([]uint32, 1)
 	var silent error
 	for _, o := range there {
-		err := o.read(bad.Vid, bad.Block, block, crc)
+		err := o.Read(bad.Vid, bad.Block, block, crc)
 		if err == nil && (was.State == objstore.Bad || crc[0] == was.CRC) {
 			return block, was, nil
 		}
@@ -336,15 +337,15 @@ func (l *leading) replaceLost(key objstore.Key, old *olderObject, why purpose) e
 func (l *leading) copyOver(here *objectHere, was objstore.Number, from object, whole bool) error {
 	to := &objectHere{key: here.key, store: here.store, data: here.data, was: &was}
 	defer to.discard()
-	c := copier{from: from, to: to, whole: whole, layers: l.e.copiedLayers()}
-	if err := c.finish(); err != nil {
+	c := copier.New(copier.Config{Source: from, Target: to, Layers: l.e.copiedLayers(), Whole: whole})
+	if err := c.Finish(); err != nil {
 		return err
 	}
 	l.e.Stats.Repaired.Add(1)
 	return nil
 }
 
-// fetchObject tries the sources in their order. whole is the copier's.
+// fetchObject tries the sources in their order. whole is as in copier.Config.
 func (l *leading) fetchObject(here *objectHere, was objstore.Number, sources []source, whole bool) error {
 	key, result := here.key, errNoCopy
 	kept := uint64(0) // some member keeps the object this far: an older one would differ from it
@@ -401,7 +402,7 @@ func (g *group) fetchBlock(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		switch h.Status = statusOf(err); {
 		case err == nil:
 			data = buf.B
-		case notPlain(err):
+		case copier.NotPlain(err):
 			// an in-sync replica without the block: no copy either
 			h.Status = wire.StatusBad
 			fallthrough

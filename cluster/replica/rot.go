@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/copier"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -268,7 +269,7 @@ func (l *leading) renew(m *blockID) error {
 	switch {
 	case err == nil:
 		return l.rewrite(bad, is, block[:])
-	case notPlain(err): // changed meanwhile
+	case copier.NotPlain(err): // changed meanwhile
 		return nil
 	case errors.As(err, &mine): // ours is bad, too
 		return l.heal(mine)

@@ -73,7 +73,7 @@ func (l *leading) setAside(ctx context.Context, key objstore.Key, old *olderObje
 func readAny(copies []object, vid objstore.Vid, block uint16) []byte {
 	data := make([]byte, objstore.BlockSize)
 	for _, o := range copies {
-		if o.read(vid, int(block), data, make([]uint32, 1)) == nil {
+		if o.Read(vid, int(block), data, make([]uint32, 1)) == nil {
 			return data
 		}
 	}

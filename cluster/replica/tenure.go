@@ -205,7 +205,7 @@ func (t *Tenure) Layers(ctx context.Context, match func(objstore.ObjectInfo) boo
 
 func (l *leading) eachLayerOf(o *objectHere, f func(Layer) error) error {
 	for r := l.e.layers(copyPart); ; {
-		u, more, err := o.part(r)
+		u, more, err := o.Part(r)
 		if errors.Is(err, objstore.ErrDamaged) {
 			return errors.Join(err, l.healObject(o.key)) // for the next attempt
 		}

@@ -3,6 +3,7 @@ package replica
 import (
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/copier"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
@@ -18,7 +19,7 @@ const (
 )
 
 // TransferBytes is about how much one message of a transfer carries.
-const TransferBytes = copyFrame
+const TransferBytes = copier.FrameBytes
 
 // filledFlags describes a drive while a transfer or a fill is under way, or a pool has a code.
 func (e *Engine) filledFlags(s *objstore.Store) (flags uint8) {

@@ -79,7 +79,7 @@ func (l *leading) writeOff(here *objectHere, was objstore.Number, why purpose) e
 	}
 	to := &objectHere{key: here.key, store: here.store, data: here.data, was: &was}
 	defer to.discard()
-	if err := to.install(allBad(l.e.inUse.view(), here.data, here.key, was.LSN)); err != nil {
+	if err := to.Install(allBad(l.e.inUse.view(), here.data, here.key, was.LSN)); err != nil {
 		return fmt.Errorf("write off object %v: %w", here.key, err)
 	}
 	l.e.log.Error("the tables of an object are lost on all replicas; its blocks are marked as bad", "group", l.id, "object", here.key.String(),

@@ -50,7 +50,8 @@ var floors = []struct {
 	{"cluster/wire", []string{"cluster/batch", "cluster/beat", "cluster/state"}},
 	{"cluster/stall", []string{"cluster/health", "cluster/beat", "cluster/state"}},
 	{"cluster/holder", []string{"cluster/events", "cluster/stall", "cluster/health", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
-	{"cluster/replica", []string{"internal/aside", "cluster/events", "cluster/stall", "cluster/health", "cluster/holder", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
+	{"cluster/replica/internal/copier", []string{"cluster/wire", "objstore"}},
+	{"cluster/replica", []string{"cluster/replica/internal", "internal/aside", "cluster/events", "cluster/stall", "cluster/health", "cluster/holder", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	// Background jobs use replication, and not each other.
 	{"cluster/collect", []string{"cluster/retain", "cluster/stall", "cluster/health", "cluster/replica", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/transfer", []string{"cluster/stall", "cluster/health", "cluster/replica", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
@@ -127,7 +128,7 @@ var rooms = []struct {
 	{"github.com/klauspost/compress", []string{"vdi/backup", "vdi/image", "vdi/mirror", "objstore/stripe"}},
 	{"github.com/klauspost/reedsolomon", []string{"objstore/stripe"}},
 	// a node asks early whether its file system has them
-	{"github.com/cespare/xxhash", []string{"cluster/replica", "objstore/shard", "objstore/stripe", "objstore/vfs/simfs"}},
+	{"github.com/cespare/xxhash", []string{"cluster/replica/internal/copier", "objstore/shard", "objstore/stripe", "objstore/vfs/simfs"}},
 	{"github.com/pkg/xattr", []string{"objstore", "cluster/node"}},
 	{"github.com/pojntfx/go-nbd", []string{"nbd", "tests"}},
 }

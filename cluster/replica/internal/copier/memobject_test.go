@@ -1,4 +1,4 @@
-package replica
+package copier
 
 import (
 	"bytes"
@@ -24,7 +24,7 @@ const (
 type sample struct {
 	data   []byte
 	crc    uint32
-	digest digest
+	digest Digest
 }
 
 var samples = func() (list [ordinary + 1]sample) {
@@ -34,7 +34,7 @@ var samples = func() (list [ordinary + 1]sample) {
 			data = data[:objstore.BlockSize-4]
 			data = binary.LittleEndian.AppendUint32(data, objstore.Checksum(data))
 		}
-		list[c] = sample{data, objstore.Checksum(data), digestOf(data)}
+		list[c] = sample{data, objstore.Checksum(data), DigestOf(data)}
 	}
 	return list
 }()
@@ -58,9 +58,9 @@ type memLayer struct {
 	blocks  [4]memBlock
 }
 
-// memObject is an object in memory, with what its group knows about it. It answers as objstore does,
-// and is as imprecise: an installed layer gets the version of the whole object, ages are rounded
-// up, and few entries are remembered.
+// memObject is an object in memory, with what its group knows about it. It answers as objstore
+// does, and is as imprecise: an installed layer gets the version of the whole object, ages are
+// rounded up, and few entries are remembered.
 type memObject struct {
 	layers  map[objstore.Vid]memLayer
 	version objstore.Number
@@ -76,7 +76,7 @@ type memObject struct {
 	remote    bool // it cannot tell anything about its group's entries
 	noDigests bool // as at level 1
 
-	incoming  map[versionBlock]content
+	incoming  map[blockID]content
 	described map[objstore.Vid]memLayer // by the source, with their ages; both ends share the map
 
 	before      func() // is called before each answer
@@ -90,13 +90,13 @@ var memKey = objstore.MakeKey(1, 0)
 
 func newMemObject() *memObject {
 	return &memObject{layers: map[objstore.Vid]memLayer{}, last: objstore.Number{Term: 1}, remembers: 1024, ageUnit: 1,
-		incoming: map[versionBlock]content{}, described: map[objstore.Vid]memLayer{}, before: func() {}}
+		incoming: map[blockID]content{}, described: map[objstore.Vid]memLayer{}, before: func() {}}
 }
 
 // clone returns another replica with the same entries.
 func (o *memObject) clone() *memObject {
 	c := *o
-	c.layers, c.recent, c.incoming = maps.Clone(o.layers), slices.Clone(o.recent), map[versionBlock]content{}
+	c.layers, c.recent, c.incoming = maps.Clone(o.layers), slices.Clone(o.recent), map[blockID]content{}
 	return &c
 }
 
@@ -189,7 +189,7 @@ func blockError(vid objstore.Vid, block int, err error) error {
 	return &objstore.BlockError{Key: memKey, Vid: vid, Block: block, Err: err}
 }
 
-func (o *memObject) part(r objstore.Range) (u *objstore.Unit, more bool, err error) {
+func (o *memObject) Part(r objstore.Range) (u *objstore.Unit, more bool, err error) {
 	o.before()
 	if o.lost || o.laid && !r.Unfinished {
 		return nil, false, blockError(0, 0, objstore.ErrDamaged)
@@ -237,7 +237,7 @@ func (l memLayer) describe() (list []objstore.UnitBlock) {
 	return list
 }
 
-func (o *memObject) read(vid objstore.Vid, first int, dst []byte, crcs []uint32) error {
+func (o *memObject) Read(vid objstore.Vid, first int, dst []byte, crcs []uint32) error {
 	o.before()
 	if o.unreadable() {
 		return blockError(vid, first, objstore.ErrDamaged)
@@ -260,10 +260,10 @@ func (o *memObject) read(vid objstore.Vid, first int, dst []byte, crcs []uint32)
 	return nil
 }
 
-func (o *memObject) digests(vid objstore.Vid, wanted *objstore.Blocks) (*digests, error) {
+func (o *memObject) Digests(vid objstore.Vid, wanted *objstore.Blocks) (*Digests, error) {
 	o.before()
 	o.digestReads++
-	d := new(digests)
+	d := new(Digests)
 	if o.unreadable() || o.noDigests {
 		return d, nil
 	}
@@ -275,7 +275,7 @@ func (o *memObject) digests(vid objstore.Vid, wanted *objstore.Blocks) (*digests
 	return d, nil
 }
 
-func (o *memObject) ages(vid objstore.Vid) (*objstore.Ages, error) {
+func (o *memObject) Ages(vid objstore.Vid) (*objstore.Ages, error) {
 	o.before()
 	l, exists := o.layers[vid]
 	if !exists || o.unreadable() {
@@ -288,7 +288,7 @@ func (o *memObject) ages(vid objstore.Vid) (*objstore.Ages, error) {
 	return a, nil
 }
 
-func (o *memObject) changedSince(lsn uint64) *objstore.Blocks {
+func (o *memObject) ChangedSince(lsn uint64) *objstore.Blocks {
 	o.before()
 	n := int(o.last.LSN) - int(lsn)
 	if o.remote || n < 0 || n > len(o.recent) || o.forgot && n == len(o.recent) {
@@ -303,7 +303,7 @@ func (o *memObject) changedSince(lsn uint64) *objstore.Blocks {
 	return changed
 }
 
-func (o *memObject) lastEntry() uint64 {
+func (o *memObject) LastEntry() uint64 {
 	o.before()
 	if o.remote {
 		return 0
@@ -311,19 +311,19 @@ func (o *memObject) lastEntry() uint64 {
 	return o.last.LSN
 }
 
-func (o *memObject) put(items []wire.CopyItem, data []byte, _ wire.Holder, _ bool) error {
+func (o *memObject) Put(items []wire.CopyItem, data []byte, _ wire.Holder, _ bool) error {
 	for i, it := range items {
 		block := data[i*objstore.BlockSize:][:objstore.BlockSize]
 		c := content(block[0])
 		if !bytes.Equal(block, samples[c].data) || it.CRC != samples[c].crc {
 			return objstore.ErrChecksum
 		}
-		o.incoming[versionBlock{it.Vid, it.Block}] = c
+		o.incoming[blockID{it.Vid, it.Block}] = c
 	}
 	return nil
 }
 
-func (o *memObject) install(u *objstore.Unit) error {
+func (o *memObject) Install(u *objstore.Unit) error {
 	if u == nil {
 		u = &objstore.Unit{}
 	}
@@ -334,7 +334,7 @@ func (o *memObject) install(u *objstore.Unit) error {
 	return err
 }
 
-func (o *memObject) lay(part *objstore.Unit) error {
+func (o *memObject) Lay(part *objstore.Unit) error {
 	layers, err := o.build(part)
 	if err != nil {
 		return err
@@ -364,7 +364,7 @@ func (o *memObject) build(u *objstore.Unit) (map[objstore.Vid]memLayer, error) {
 		l := memLayer{gen: v.Gen, version: u.Version.LSN, merged: u.Version.LSN}
 		for _, bl := range v.Blocks {
 			b := memBlock{state: bl.State, content: content(bl.Encoded), encoded: bl.Encoded != 0}
-			if c, came := o.incoming[versionBlock{v.Vid, bl.Block}]; came && bl.Plain() {
+			if c, came := o.incoming[blockID{v.Vid, bl.Block}]; came && bl.Plain() {
 				b.content = c
 			} else if bl.Plain() && !o.lost && old.blocks[bl.Block].plain() {
 				b = old.blocks[bl.Block]

@@ -1,4 +1,4 @@
-package replica
+package copier
 
 import (
 	"errors"
@@ -138,23 +138,22 @@ func (m *model) disturb(busy bool) {
 	}
 }
 
-func (m *model) copier() *copier {
+func (m *model) config() Config {
 	clear(m.target.incoming)
-	c := &copier{from: m.source, to: m.target, layers: m.layers, common: m.common, pay: func(int) error { return nil }}
-	c.heal = func(bad *objstore.BlockError) error {
+	heal := func(bad *objstore.BlockError) (bool, error) {
 		b := m.source.layers[bad.Vid].blocks[bad.Block]
 		if !b.plain() || m.oneIn(2, "no replica has the block") {
-			return errNoCopy
+			return false, nil
 		}
 		m.source.write(bad.Vid, bad.Block, b.content)
-		return nil
+		return true, nil
 	}
-	return c
+	return Config{Source: m.source, Target: m.target, Layers: m.layers, Common: m.common, Pay: func(int) error { return nil }, Heal: heal}
 }
 
 // precopy is the copy beside the clients' writes. The source may lose its tables during it, and
 // gets them back from another replica.
-func (m *model) precopy(c *copier) {
+func (m *model) precopy(c *Copier) {
 	m.disturb(true)
 	if m.oneIn(10, "the tables get lost") {
 		answers, event := m.pick(12, "answers until then"), m.source.before
@@ -164,7 +163,7 @@ func (m *model) precopy(c *copier) {
 			answers--
 		}
 	}
-	if err := c.ahead(); err != nil {
+	if err := c.Precopy(); err != nil {
 		m.t.Fatalf("beside the writes: %v", err)
 	}
 	if m.source.lost {
@@ -227,42 +226,43 @@ func explore(t *testing.T, f func(*model)) {
 func TestModelOfAResync(t *testing.T) {
 	explore(t, func(m *model) {
 		m.target.noDigests = m.oneIn(8, "level 1")
-		c := m.copier()
+		c := New(m.config())
 		m.precopy(c)
 		m.disturb(false)
-		err := c.finish()
+		err := c.Finish()
 		if errors.Is(err, errGrown) { // the resync is repeated
-			err = m.copier().finish()
+			err = New(m.config()).Finish()
 		}
 		m.check(err)
 	})
 }
 
-// A move between drives also finishes beside the writes, and copies again while the versions differ.
-// Only its last pass pauses them.
+// A move between drives also finishes beside the writes, and copies again while the versions
+// differ. Only its last pass pauses them.
 func TestModelOfAMove(t *testing.T) {
 	explore(t, func(m *model) {
 		sawAhead := false
 		differs := func() bool {
 			return m.target.unreadable() || m.target.version != m.source.version || len(m.target.layers) == 0
 		}
-		next := func() *copier {
+		next := func(draft bool) *Copier {
 			sawAhead = sawAhead || m.source.version.LSN > m.source.last.LSN
 			m.common = m.target.version.LSN
 			if sawAhead || m.target.unreadable() {
 				m.common = 0
 			}
-			return m.copier()
+			cfg := m.config()
+			cfg.Draft = draft
+			return New(cfg)
 		}
 		m.target = newMemObject()
 		m.target.described, m.target.ageUnit = m.source.described, m.source.ageUnit
 		for range 1 + m.pick(2, "passes") {
 			if differs() {
-				c := next()
-				c.draft = true
+				c := next(true)
 				m.precopy(c)
 				m.disturb(true)
-				if err := c.finish(); err != nil && !notPlain(err) {
+				if err := c.Finish(); err != nil && !NotPlain(err) {
 					m.t.Fatalf("beside the writes: %v", err)
 				}
 			}
@@ -270,7 +270,7 @@ func TestModelOfAMove(t *testing.T) {
 		}
 		m.disturb(false)
 		if differs() {
-			m.check(next().finish())
+			m.check(next(false).Finish())
 		}
 		m.check(nil)
 	})
@@ -280,11 +280,11 @@ func TestModelOfAMove(t *testing.T) {
 func TestModelOfAFetch(t *testing.T) {
 	explore(t, func(m *model) {
 		m.source.remote, m.common = true, 0
-		c := m.copier()
-		c.whole = m.oneIn(2, "whole")
+		cfg := m.config()
+		cfg.Whole = m.oneIn(2, "whole")
 		m.disturb(false)
-		err := c.finish()
-		if bad, ok := errors.AsType[*objstore.BlockError](err); ok && c.whole && m.source.layers[bad.Vid].blocks[bad.Block].corrupt {
+		err := New(cfg).Finish()
+		if bad, ok := errors.AsType[*objstore.BlockError](err); ok && cfg.Whole && m.source.layers[bad.Vid].blocks[bad.Block].corrupt {
 			return
 		}
 		m.check(err)
@@ -329,11 +329,11 @@ func TestProofs(t *testing.T) {
 			}
 			target, common := source.clone(), source.last.LSN
 			c.change(source, target)
-			cp := copier{from: source, to: target, common: common, layers: objstore.Range{To: math.MaxUint32, Blocks: 1 << 16}}
-			if err := errors.Join(cp.finish(), compare(source, target)); err != nil {
+			cp := New(Config{Source: source, Target: target, Common: common, Layers: objstore.Range{To: math.MaxUint32, Blocks: 1 << 16}})
+			if err := errors.Join(cp.Finish(), compare(source, target)); err != nil {
 				t.Fatal(err)
 			}
-			sent, reads := cp.bytes/objstore.BlockSize, source.digestReads+target.digestReads
+			sent, reads := cp.Bytes/objstore.BlockSize, source.digestReads+target.digestReads
 			if bad := target.layers[1].blocks[0].state == objstore.Bad; sent != c.sent || reads != c.reads || bad != c.bad {
 				t.Errorf("sent %d blocks, read %d layers, bad: %v; want %d, %d, %v", sent, reads, bad, c.sent, c.reads, c.bad)
 			}

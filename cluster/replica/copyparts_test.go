@@ -2,14 +2,27 @@ package replica
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"log/slog"
 	"math"
 	"testing"
 
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/copier"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs/simfs"
 )
+
+// The twins have the same checksum, since each ends with its own.
+var (
+	twinA, twinB, twinC = withChecksum(1), withChecksum(2), withChecksum(3)
+	ordinary            = bytes.Repeat([]byte{4}, objstore.BlockSize)
+)
+
+func withChecksum(x byte) []byte {
+	b := bytes.Repeat([]byte{x}, objstore.BlockSize-4)
+	return binary.LittleEndian.AppendUint32(b, objstore.Checksum(b))
+}
 
 // storedObject is an object in a real store of its own.
 type storedObject struct {
@@ -29,46 +42,46 @@ func newStoredObject(t *testing.T) *storedObject {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { s.Close() })
-	return &storedObject{objectHere: &objectHere{key: memKey, store: s, data: s.Group(1)}, t: t}
+	return &storedObject{objectHere: &objectHere{key: objstore.MakeKey(1, 0), store: s, data: s.Group(1)}, t: t}
 }
 
-func (o *storedObject) read(vid objstore.Vid, first int, dst []byte, crcs []uint32) error {
+func (o *storedObject) Read(vid objstore.Vid, first int, dst []byte, crcs []uint32) error {
 	if o.onRead != nil {
 		o.onRead(vid)
 	}
-	return o.objectHere.read(vid, first, dst, crcs)
+	return o.objectHere.Read(vid, first, dst, crcs)
 }
 
-func (o *storedObject) write(vid objstore.Vid, block uint16, c content) {
+func (o *storedObject) write(vid objstore.Vid, block uint16, data []byte) {
 	o.t.Helper()
 	e := objstore.Entry{Number: objstore.Number{Term: 1, LSN: o.data.Last().LSN + 1}, Kind: objstore.KindWrite,
-		Key: o.key, Vid: vid, First: block, Count: 1, Data: samples[c].data}
+		Key: o.key, Vid: vid, First: block, Count: 1, Data: data}
 	e.SumData()
 	if err := o.data.Stage(&e); err != nil {
 		o.t.Fatal(err)
 	}
 }
 
-func (o *storedObject) holds(vid objstore.Vid, block int, c content) {
+func (o *storedObject) holds(vid objstore.Vid, block int, data []byte) {
 	o.t.Helper()
 	got := make([]byte, objstore.BlockSize)
-	if err := o.data.ReadSlotOf(o.key, vid, block, got); err != nil || !bytes.Equal(got, samples[c].data) {
-		o.t.Errorf("block %d of layer %d has content %d, want %d (%v)", block, vid, got[0], c, err)
+	if err := o.data.ReadSlotOf(o.key, vid, block, got); err != nil || !bytes.Equal(got, data) {
+		o.t.Errorf("block %d of layer %d has content %d, want %d (%v)", block, vid, got[0], data[0], err)
 	}
 }
 
-// copierTo copies in parts of one layer, as a pass of a move does.
-func (o *storedObject) copierTo(target *storedObject) *copier {
+// copyTo describes a copy in parts of one layer, like a pass of a move.
+func (o *storedObject) copyTo(target *storedObject) copier.Config {
 	to := &objectHere{key: o.key, store: target.store, data: target.data}
 	o.t.Cleanup(to.discard)
-	return &copier{from: o, to: to, pay: func(int) error { return nil }, common: target.data.VersionOf(o.key).LSN,
-		layers: objstore.Range{To: math.MaxUint32, Blocks: 1}}
+	return copier.Config{Source: o, Target: to, Layers: objstore.Range{To: math.MaxUint32, Blocks: 1},
+		Common: target.data.VersionOf(o.key).LSN, Pay: func(int) error { return nil }}
 }
 
 // A move installs objects beside the writes, and copies them again only if their versions differ.
 func TestR20LongObjectIsWrittenAtTheEndOfAPass(t *testing.T) {
 	for name, c := range map[string]struct {
-		before, during content // are written to blocks 0 and 1 of the first layer
+		before, during []byte // are written to blocks 0 and 1 of the first layer
 	}{
 		"the layer was laid with the old block": {twinB, twinB},
 		"the layer could not be laid":           {twinB, ordinary},
@@ -78,9 +91,10 @@ func TestR20LongObjectIsWrittenAtTheEndOfAPass(t *testing.T) {
 			source.write(1, 0, twinA)
 			source.write(1, 1, twinA)
 			source.write(2, 0, twinA)
-			cp := source.copierTo(target)
-			cp.draft = true
-			if err := cp.ahead(); err != nil {
+			cfg := source.copyTo(target)
+			cfg.Draft = true
+			cp := copier.New(cfg)
+			if err := cp.Precopy(); err != nil {
 				t.Fatal(err)
 			}
 			source.write(1, 0, c.before)
@@ -89,13 +103,13 @@ func TestR20LongObjectIsWrittenAtTheEndOfAPass(t *testing.T) {
 				source.onRead = nil
 				source.write(1, 1, c.during)
 			}
-			if err := cp.finish(); err != nil {
+			if err := cp.Finish(); err != nil {
 				t.Fatal(err)
 			}
-			if source.data.VersionOf(memKey) == target.data.VersionOf(memKey) {
+			if source.data.VersionOf(source.key) == target.data.VersionOf(source.key) {
 				t.Fatal("the copy has the version of a write that came during it")
 			}
-			if err := source.copierTo(target).finish(); err != nil {
+			if err := copier.New(source.copyTo(target)).Finish(); err != nil {
 				t.Fatal(err)
 			}
 			target.holds(1, 0, c.before)
@@ -111,16 +125,17 @@ func TestR20ObjectBecomesLongDuringItsCopy(t *testing.T) {
 	source.write(1, 0, twinA)
 	target.write(1, 0, twinA)
 	source.write(1, 0, twinB)
-	cp := source.copierTo(target)
-	cp.common = 0
-	if err := cp.ahead(); err != nil {
+	cfg := source.copyTo(target)
+	cfg.Common = 0
+	cp := copier.New(cfg)
+	if err := cp.Precopy(); err != nil {
 		t.Fatal(err)
 	}
 	source.write(1, 0, twinA)
 	source.write(2, 0, ordinary)
-	err := cp.finish()
+	err := cp.Finish()
 	if errors.Is(err, objstore.ErrStale) {
-		err = source.copierTo(target).finish()
+		err = copier.New(source.copyTo(target)).Finish()
 	}
 	if err != nil {
 		t.Fatal(err)
