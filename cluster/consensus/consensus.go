@@ -149,8 +149,8 @@ func Open(cfg Config) (*Consensus, error) {
 	c.trans = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		ServerAddressProvider: c, Logger: hlog, Stream: c.stream, MaxPool: 3, MaxRPCsInFlight: 1, Timeout: rpcTimeout})
 	c.stream.mute(c.fetch.silent())
-	t := &transport{c.trans, c, make(chan raft.RPC)}
-	terms := &termStore{timedStore: c.store}
+	terms := newTermStore(c.store)
+	t := &transport{c.trans, c, terms, make(chan raft.RPC)}
 	c.raft, err = raft.NewRaft(c.raftConfig(hlog), c.fsm, c.store, terms, snaps, t)
 	terms.running.Store(true)
 	if err != nil {

@@ -165,7 +165,7 @@ func TestStoreThatFailedStaysFailed(t *testing.T) {
 func TestRaftIsNotToldThatItsTermWasNotSaved(t *testing.T) {
 	closing, ended := make(chan struct{}), make(chan struct{})
 	close(closing)
-	terms := &termStore{timedStore: &timedStore{stable: raft.NewInmemStore(), room: &room{closing: closing}, err: errors.New("input/output error")}}
+	terms := newTermStore(&timedStore{stable: raft.NewInmemStore(), room: &room{closing: closing}, err: errors.New("input/output error")})
 	terms.running.Store(true)
 	go func() {
 		defer close(ended)

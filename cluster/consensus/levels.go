@@ -45,11 +45,7 @@ func (t *transport) judge() {
 				rpc.Respond(&raft.RequestVoteResponse{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: r.Term}, nil)
 				continue
 			}
-			select {
-			case t.rpcs <- rpc:
-			case <-t.c.closing:
-				return
-			}
+			t.pass(rpc)
 		case <-t.c.closing:
 			return
 		}

@@ -120,15 +120,6 @@ func (c *Consensus) appendEntries(id raft.ServerID, a raft.ServerAddress, r *raf
 	return err
 }
 
-// SetHeartbeatHandler puts the check in front of raft's shortcut for heartbeats.
-func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
-	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
-		if !t.c.refusesForeign(rpc) {
-			handle(rpc)
-		}
-	})
-}
-
 // refusesForeign answers the requests of nodes that lack this node's history. Raft never sees them,
 // so they change neither its term nor its leader.
 func (c *Consensus) refusesForeign(rpc raft.RPC) bool {

@@ -26,8 +26,17 @@ const reachPeriod = 100 * time.Millisecond
 // a node that lacks this one's history (lineage.go).
 type transport struct {
 	*raft.NetworkTransport
-	c    *Consensus
-	rpcs chan raft.RPC
+	c     *Consensus
+	terms *termStore
+	rpcs  chan raft.RPC
+}
+
+// pass hands a request to raft's main goroutine, unless the node is closing.
+func (t *transport) pass(rpc raft.RPC) {
+	select {
+	case t.rpcs <- rpc:
+	case <-t.c.closing:
+	}
 }
 
 // isHeartbeat tells raft's bare heartbeats from replication.

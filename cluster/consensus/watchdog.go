@@ -2,7 +2,6 @@ package consensus
 
 import (
 	"fmt"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -128,22 +127,6 @@ func (t *timedStore) SetUint64(k []byte, v uint64) error {
 
 func (t *timedStore) Get(k []byte) ([]byte, error)       { return t.stable.Get(k) }
 func (t *timedStore) GetUint64(k []byte) (uint64, error) { return t.stable.GetUint64(k) }
-
-// termStore is the stable store that raft sees. Raft panics if it cannot save its term. The node is
-// ending then with a clear error, so raft's goroutine waits for that, and ends too.
-type termStore struct {
-	*timedStore
-	running atomic.Bool // raft has its own goroutine
-}
-
-func (t *termStore) SetUint64(k []byte, v uint64) error {
-	err := t.timedStore.SetUint64(k, v)
-	if err != nil && t.running.Load() {
-		<-t.room.closing
-		runtime.Goexit()
-	}
-	return err
-}
 
 // watch mutes raft while the store hangs, or while this node gives way. It also has raft's timeouts
 // follow the store's pace.
