@@ -136,7 +136,7 @@ func Open(cfg Config) (*Consensus, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.store = &timedStore{LogStore: logs, stable: stable, room: c.room, now: time.Now, fatal: func(err error) { cfg.Fatal(fmt.Errorf("the drive of the raft log failed: %w", err)) }, slow: func(what string, d time.Duration) {
+	c.store = &timedStore{LogStore: logs, stable: stable, room: c.room, now: time.Now, origin: time.Now(), fatal: func(err error) { cfg.Fatal(fmt.Errorf("the drive of the raft log failed: %w", err)) }, slow: func(what string, d time.Duration) {
 		if d > c.stretched(storeSlow) {
 			c.log.Warn("the drive of the raft log is slow", "call", what, "took", d, "next", "check the drive of the node's first directory")
 		}

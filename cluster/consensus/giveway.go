@@ -18,8 +18,15 @@ const barrierMax = 8 * electionTimeout
 // givingWay is a leader that has another node lead.
 type givingWay struct {
 	now    atomic.Bool
-	quiet  atomic.Int64 // UnixNano: until then this node leaves raft to the others
-	failed atomic.Int32 // leaderships in a row that never began
+	quiet  atomic.Pointer[time.Time] // until then this node leaves raft to the others
+	failed atomic.Int32              // leaderships in a row that never began
+}
+
+func (g *givingWay) beginQuiet(now time.Time) { g.quiet.Store(new(now.Add(quietTime))) }
+
+func (g *givingWay) isQuiet(now time.Time) bool {
+	until := g.quiet.Load()
+	return until != nil && now.Before(*until)
 }
 
 // barrier waits until the first entry of this leadership is agreed. Where small messages get
@@ -58,7 +65,7 @@ func (c *Consensus) GiveWay() bool {
 				return
 			}
 		}
-		c.giving.quiet.Store(time.Now().Add(quietTime).UnixNano())
+		c.giving.beginQuiet(time.Now())
 	}()
 	return true
 }

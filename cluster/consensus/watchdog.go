@@ -34,13 +34,14 @@ type timedStore struct {
 	stable raft.StableStore
 	room   *room
 	now    func() time.Time
+	origin time.Time // before the first call; times since then do not follow a clock that is set
 	slow   func(what string, d time.Duration)
 	fatal  func(error)
 	lull   lull
 	pace   pace
 
-	// began is the UnixNano of the append or set that is under way; 0: none. Both come from raft's
-	// main goroutine alone.
+	// began is the start of the append or set that is under way, as a time.Duration since origin;
+	// 0: none. Both come from raft's main goroutine alone.
 	began atomic.Int64
 	mu    sync.Mutex
 	err   error
@@ -53,7 +54,7 @@ func (t *timedStore) do(what string, f func() error) error {
 	}
 	start := t.now()
 	if what != truncating && what != trying { // these run beside other calls, which hang with them
-		t.began.Store(start.UnixNano())
+		t.began.Store(int64(max(start.Sub(t.origin), 1)))
 		defer t.began.Store(0)
 	}
 	err := f()
@@ -84,7 +85,7 @@ func (t *timedStore) failed() error {
 // late is for how long the present call has been under way; 0: there is none.
 func (t *timedStore) late() time.Duration {
 	if began := t.began.Load(); began != 0 {
-		return time.Duration(t.now().UnixNano() - began)
+		return t.now().Sub(t.origin) - time.Duration(began)
 	}
 	return 0
 }
@@ -149,7 +150,7 @@ func (c *Consensus) watch() {
 		}
 		late := c.lateBeyond(leaderLateMax)
 		hung := late > 0 && (c.Hung() > 0 || c.Room().Waiting > 0 || call == tried.call && tried.outpaces(late))
-		quiet := time.Now().UnixNano() < c.giving.quiet.Load()
+		quiet := c.giving.isQuiet(time.Now())
 		if mute := hung || quiet || c.fetch.silent(); mute != muted {
 			muted = mute
 			c.stream.mute(mute)
