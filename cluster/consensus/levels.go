@@ -45,6 +45,10 @@ func (t *transport) judge() {
 				rpc.Respond(&raft.RequestVoteResponse{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: r.Term}, nil)
 				continue
 			}
+			if r, ok := rpc.Command.(*raft.InstallSnapshotRequest); ok && t.c.logs.contradicts(r) {
+				t.installOverLog(rpc, r)
+				continue
+			}
 			t.pass(rpc)
 		case <-t.c.closing:
 			return

@@ -39,8 +39,14 @@ func (c *Consensus) setTimeouts() error {
 // editConfig writes to raft's private field, for changes that ReloadConfig cannot make. Raft reads
 // the values again for each use. The tests of R36 fail if a new version of raft changes that.
 func editConfig(r *raft.Raft, edit func(*raft.Config)) {
-	field := (*atomic.Value)(unsafe.Pointer(reflect.ValueOf(r).Elem().FieldByName("conf").UnsafeAddr()))
+	field := private[atomic.Value](r, "conf")
 	conf := field.Load().(raft.Config)
 	edit(&conf)
 	field.Store(conf)
+}
+
+// private returns a field of raft's. It panics if a new version has renamed it or changed its type.
+func private[T any](r *raft.Raft, name string) *T {
+	field := reflect.ValueOf(r).Elem().FieldByName(name)
+	return reflect.NewAt(field.Type(), unsafe.Pointer(field.UnsafeAddr())).Interface().(*T)
 }
