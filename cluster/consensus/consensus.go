@@ -111,6 +111,7 @@ type Consensus struct {
 	ready     atomic.Uint64 // the term in which this node leads and takes proposals; 0: none
 	timeouts  sync.Mutex    // one change of raft's configuration at a time
 	giving    givingWay
+	rivals    rivals
 	onTrial   atomic.Bool // it makes a write that the leader has asked for
 	nudger    nudger
 	reports   reports
@@ -128,6 +129,7 @@ func Open(cfg Config) (*Consensus, error) {
 	c := &Consensus{cfg: cfg, log: cfg.Logger, fsm: newFSMOf(shared), proposing: newMutex(), changing: newMutex(), closing: make(chan struct{})}
 	c.suspect = make(chan struct{}, 1)
 	c.leader.changed = make(chan struct{})
+	c.rivals.asking = map[raft.ServerID]*raft.RequestPreVoteRequest{}
 	c.nudger = nudger{c: c, peers: map[raft.ServerID]uint64{}}
 	c.fsm.applied = c.nudger.applied
 	c.fsm.newer, c.fsm.changed = cfg.Fatal, cfg.Applied

@@ -35,6 +35,8 @@
 // If all disks are slow, the leader stays (trial.go), and elections get more time (pace.go).
 // All of raft's timeouts grow while the node is short of processors (timeouts.go).
 //
+// Elections: of two candidates that begin at about the same time, one yields (rivals.go).
+//
 // Terms: the saved term never goes back, and a crash leaves no vote that was not given (terms.go).
 //
 // Damage: the log and the snapshots have checksums (package medium), and are verified at each

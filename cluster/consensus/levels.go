@@ -36,7 +36,7 @@ func (t *transport) judge() {
 	for {
 		select {
 		case rpc := <-t.NetworkTransport.Consumer():
-			if t.c.refusesForeign(rpc) || t.c.refusesDamaged(rpc) || t.c.answersWhileFetching(rpc) || t.c.answersTrial(rpc) {
+			if t.c.refusesForeign(rpc) || t.c.refusesDamaged(rpc) || t.c.answersWhileFetching(rpc) || t.c.answersTrial(rpc) || t.c.refusesRival(rpc) {
 				continue
 			}
 			if r, ok := rpc.Command.(*raft.RequestVoteRequest); ok && t.level() > parseCredentials(r.Candidate).level {

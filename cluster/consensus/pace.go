@@ -66,12 +66,3 @@ func (c *Consensus) canvass(term uint64, ask func() (settled bool)) {
 		}
 	}
 }
-
-// RequestPreVote asks whether a node would vote for this one.
-func (t *transport) RequestPreVote(id raft.ServerID, a raft.ServerAddress, r *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) (err error) {
-	t.c.canvass(r.Term-1, func() bool {
-		err = t.NetworkTransport.RequestPreVote(id, a, r, resp)
-		return err == nil && (resp.Granted || resp.Term > r.Term)
-	})
-	return err
-}

@@ -26,7 +26,8 @@ type trio struct {
 	pulse beat.Pulse // of all three
 }
 
-func newTrio(t *testing.T) *trio {
+// newBlankTrio has no members yet, so its nodes start no elections.
+func newBlankTrio(t *testing.T) *trio {
 	x := &trio{t: t, net: memnet.New()}
 	for i := range 3 {
 		host := x.net.Host(fmt.Sprint("n", i))
@@ -53,6 +54,11 @@ func newTrio(t *testing.T) *trio {
 		x.cons, x.mem = append(x.cons, c), append(x.mem, mem)
 		t.Cleanup(func() { mux.Close(); peers.Close() })
 	}
+	return x
+}
+
+func newTrio(t *testing.T) *trio {
+	x := newBlankTrio(t)
 	if err := x.cons[0].Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
