@@ -12,10 +12,10 @@ import (
 // copyTo makes a replica's object what ours is. Most of it is copied while writes go on. They wait
 // while what changed meanwhile follows and the object is installed: milliseconds. back: the replica
 // is in sync, and has lost the object. common is as in copier.Config.
-func (l *leading) copyTo(ctx context.Context, m *member, key objstore.Key, common uint64, back bool) error {
+func (l *leading) copyTo(ctx context.Context, m *member, key objstore.Key, common uint64, back bool) (copier.Result, error) {
 	here, _, err := l.object(ctx, key)
 	if err != nil {
-		return err
+		return copier.Result{}, err
 	}
 	there := &objectThere{ctx: ctx, l: l, m: m, key: key}
 	if back {
@@ -29,16 +29,16 @@ func (l *leading) copyTo(ctx context.Context, m *member, key objstore.Key, commo
 	l.spare(&cfg, there)
 	c := copier.New(cfg)
 	if err := c.Precopy(); err != nil {
-		return err
+		return c.Result, err
 	}
 	// finishCopy asks again, but should seldom have to wait for the map while writes are paused.
 	if err := l.checkMap(ctx, m, nil); err != nil {
-		return err
+		return c.Result, err
 	}
 	if err := l.finishCopy(c, there, back); err != nil {
-		return err
+		return c.Result, err
 	}
-	return pay(c.Unpaid + objstore.BlockSize)
+	return c.Result, pay(c.Unpaid + objstore.BlockSize)
 }
 
 // healWith turns a function that repairs a block, or returns errNoCopy, into a copier's Heal.
@@ -101,7 +101,7 @@ func (l *leading) restore(m *member, key objstore.Key) error {
 		l.suspect(m)
 		return nil
 	}
-	if err := l.copyTo(l.e.ctx, m, key, 0, true); err != nil {
+	if _, err := l.copyTo(l.e.ctx, m, key, 0, true); err != nil {
 		return fmt.Errorf("restore object %v on node %d: %w", key, m.Node, err)
 	}
 	l.e.Stats.Repaired.Add(1)

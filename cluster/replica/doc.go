@@ -120,7 +120,7 @@
 //	space          writable.go  credit.go  room.go  transferroom.go  encoderoom.go  trash.go
 //	               wants.go
 //	resync         resyncer.go  turns.go  pace.go  resync.go  copyout.go  copyin.go
-//	               object.go  digest.go  and the package internal/copier
+//	               resynclog.go  object.go  digest.go  and the package internal/copier
 //	drives         lost.go  incomplete.go  older.go  rehome.go
 //	older copies   ages.go  fromolder.go  fromkept.go  setaside.go  outdated.go  offer.go
 //	               oldcopies.go

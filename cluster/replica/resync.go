@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"time"
@@ -98,14 +99,14 @@ func (r *resync) copyAll() error {
 		defer func() { e.resyncer.copiers.release(e.agreed()) }()
 	}
 	var waits error
-	for key, common := range r.todo {
-		if err := r.regain(key, common); errors.Is(err, errNoCopy) {
+	for key, theirs := range r.todo {
+		if err := r.regain(key, theirs.common); errors.Is(err, errNoCopy) {
 			waits = fmt.Errorf("copy object %v: %w", key, err)
 			continue
 		} else if err != nil {
 			return fmt.Errorf("repair object %v: %w", key, err)
 		}
-		if err := r.l.copyTo(r.j.ctx, r.x, key, common, false); err != nil {
+		if err := r.copyObject(key, theirs); err != nil {
 			return fmt.Errorf("copy object %v: %w", key, err)
 		}
 		r.l.e.board.Progress(resyncTask(r.l.id, r.x.Node))
@@ -122,6 +123,31 @@ func (r *resync) copyAll() error {
 		return err == nil || errors.Is(err, errNoCopy) // the next attempt has the others
 	})
 	return cmp.Or(err, waits)
+}
+
+// copyObject copies one object, and logs why.
+func (r *resync) copyObject(key objstore.Key, theirs theirObject) error {
+	e := r.l.e
+	result, err := r.l.copyTo(r.j.ctx, r.x, key, theirs.common, false)
+	if !r.inSet {
+		e.resyncer.log.copied(r.x.Node, result.Bytes, err == nil)
+	}
+	if err != nil || !e.log.Enabled(r.j.ctx, slog.LevelDebug) {
+		return err
+	}
+	ours := r.data.VersionOf(key)
+	why := "the versions differ"
+	switch {
+	case !theirs.exists:
+		why = "the replica lacks it"
+	case ours.IsZero():
+		why = "it has been deleted"
+	case theirs.version == wire.Number{}:
+		why = "the replica's is damaged, or from another history"
+	}
+	e.log.Debug("copied an object", "group", r.l.id, "node", r.x.Node, "object", key.String(), "why", why,
+		"ours", ours.String(), "theirs", objstore.Number(theirs.version).String(), "bytes", result.Bytes, "blocks", result.Reasons())
+	return nil
 }
 
 // regain replaces an object whose tables are lost here, before the replica's is overwritten. If the
@@ -148,10 +174,16 @@ type resync struct {
 	x     *member
 	j     *joiner
 	inSet bool
-	data  *objstore.Group // ours
-	mine  *wire.Position  // where we stood when the stream began
-	// the objects to copy, each with an entry after which both copies were equal; 0: not known
-	todo map[objstore.Key]uint64
+	data  *objstore.Group              // ours
+	mine  *wire.Position               // where we stood when the stream began
+	todo  map[objstore.Key]theirObject // the objects to copy
+}
+
+// theirObject is what the replica had of an object when the resync began.
+type theirObject struct {
+	exists  bool
+	version wire.Number // zero if it is damaged, or from another history
+	common  uint64      // an entry after which both copies were equal; 0: not known
 }
 
 // begin starts the stream and finds out which objects differ.
@@ -174,13 +206,14 @@ func (r *resync) begin(pos *wire.Position) error {
 	if err != nil {
 		return err
 	}
-	r.todo = map[objstore.Key]uint64{}
+	r.todo = map[objstore.Key]theirObject{}
 	l.mu.Lock()
 	for _, key := range differ {
 		r.j.pending[key] = struct{}{}
 	}
 	for key := range r.j.pending {
-		r.todo[key] = max(common, inLog(r.mine, theirs[key]))
+		version, exists := theirs[key]
+		r.todo[key] = theirObject{exists, version, max(common, inLog(r.mine, version))}
 	}
 	r.j.listed = true
 	l.mu.Unlock()

@@ -45,6 +45,7 @@ type resyncer struct {
 	copiers turns
 	avoided sync.Map    // the slow drives, by *objstore.Store
 	starved atomic.Bool // a group found no slot
+	log     resyncLog
 
 	whole   *state.Map // in which no group of wholeOf lacks anything; run's
 	wholeOf state.Member
@@ -87,6 +88,7 @@ func (s *resyncer) run() {
 			}
 		}
 		s.scan(moves)
+		s.log.write(s.e.log.Logger, s.e.agreed(), s.e.self())
 		if s.whole != s.e.agreed() {
 			t.Rouse()
 			s.e.due.ticker.Rouse()
@@ -172,6 +174,7 @@ func (s *resyncer) consider(l *leading, m *state.Map, t state.NodeID) {
 	j := newJoiner(s.e.ctx)
 	x.joiner = j
 	l.members = append(l.members, x)
+	s.log.begin(t)
 	s.e.wg.Go(func() {
 		err := s.bring(l, x, j, false, nil)
 		<-s.slots // what is left is raft's, and many groups share one command
@@ -220,7 +223,9 @@ func blame(err error, node state.NodeID) error {
 // ended cleans up after a resync.
 func (s *resyncer) ended(l *leading, x *member, err error) {
 	task := resyncTask(l.id, x.Node)
-	if err == nil || errors.Is(err, errJoined) {
+	joined := err == nil || errors.Is(err, errJoined)
+	s.log.end(x.Node, joined)
+	if joined {
 		s.e.board.Done(task, nil)
 		return
 	}

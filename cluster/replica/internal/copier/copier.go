@@ -1,7 +1,10 @@
 package copier
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
+	"strings"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -42,6 +45,19 @@ type Result struct {
 	Bytes  int                    // of all blocks that were sent
 	Unpaid int                    // those of them that Finish sent, which does not wait for Pay
 	Bad    []*objstore.BlockError // the blocks that Finish could not read
+
+	sent [len(reasons)]int // blocks, by verdict
+}
+
+// Reasons says for the log why blocks were sent: "3 missing, 1 with another checksum".
+func (r *Result) Reasons() string {
+	var list []string
+	for v, n := range r.sent {
+		if n > 0 {
+			list = append(list, fmt.Sprint(n, " ", reasons[v]))
+		}
+	}
+	return cmp.Or(strings.Join(list, ", "), "none")
 }
 
 // Copier copies one object once.

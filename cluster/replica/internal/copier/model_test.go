@@ -1,6 +1,7 @@
 package copier
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -294,24 +295,25 @@ func TestModelOfAFetch(t *testing.T) {
 // A copier that sent every block would pass the models. This is what each proof saves.
 func TestProofs(t *testing.T) {
 	for _, c := range []struct {
-		name        string
-		change      func(source, target *memObject)
-		sent, reads int // blocks, and layers that were read for their digests
-		bad         bool
+		name   string
+		change func(source, target *memObject)
+		sent   string
+		reads  int // layers that were read for their digests
+		bad    bool
 	}{
 		{name: "nothing has changed", change: func(s, _ *memObject) {}},
-		{name: "another checksum", change: func(s, _ *memObject) { s.write(1, 0, ordinary) }, sent: 1},
-		{name: "a new layer", change: func(s, _ *memObject) { s.write(3, 0, twinA) }, sent: 1},
-		{name: "a twin, and the entry is remembered", change: func(s, _ *memObject) { s.write(1, 0, twinB) }, sent: 1, reads: 1},
+		{name: "another checksum", change: func(s, _ *memObject) { s.write(1, 0, ordinary) }, sent: "1 with another checksum"},
+		{name: "a new layer", change: func(s, _ *memObject) { s.write(3, 0, twinA) }, sent: "1 missing"},
+		{name: "a twin, and the entry is remembered", change: func(s, _ *memObject) { s.write(1, 0, twinB) }, sent: "1 with the same checksum but no proof", reads: 1},
 		{name: "a twin, and the entry is forgotten", change: func(s, _ *memObject) {
 			s.write(1, 0, twinB)
 			s.recent = nil
-		}, sent: 1, reads: 2},
-		{name: "a twin at the target", change: func(_, t *memObject) { t.write(1, 0, twinB) }, sent: 1, reads: 2},
+		}, sent: "1 with another digest", reads: 2},
+		{name: "a twin at the target", change: func(_, t *memObject) { t.write(1, 0, twinB) }, sent: "1 with another digest", reads: 2},
 		{name: "no digests", change: func(_, t *memObject) {
 			t.write(1, 0, twinB)
 			t.noDigests = true
-		}, sent: 2, reads: 2},
+		}, sent: "2 with the same checksum but no proof", reads: 2},
 		{name: "an old block is corrupt", change: func(s, t *memObject) {
 			t.write(1, 1, twinA)
 			s.spoil(1, 0, false)
@@ -333,9 +335,9 @@ func TestProofs(t *testing.T) {
 			if err := errors.Join(cp.Finish(), compare(source, target)); err != nil {
 				t.Fatal(err)
 			}
-			sent, reads := cp.Bytes/objstore.BlockSize, source.digestReads+target.digestReads
-			if bad := target.layers[1].blocks[0].state == objstore.Bad; sent != c.sent || reads != c.reads || bad != c.bad {
-				t.Errorf("sent %d blocks, read %d layers, bad: %v; want %d, %d, %v", sent, reads, bad, c.sent, c.reads, c.bad)
+			sent, reads := cp.Reasons(), source.digestReads+target.digestReads
+			if bad := target.layers[1].blocks[0].state == objstore.Bad; sent != cmp.Or(c.sent, "none") || reads != c.reads || bad != c.bad {
+				t.Errorf("sent %s, read %d layers, bad: %v; want %q, %d, %v", sent, reads, bad, c.sent, c.reads, c.bad)
 			}
 		})
 	}

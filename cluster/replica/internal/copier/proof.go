@@ -39,6 +39,14 @@ const (
 	noBytes
 )
 
+// reasons are the verdicts that send a block, as the log words them.
+var reasons = [...]string{
+	missing:       "missing",
+	otherChecksum: "with another checksum",
+	otherDigest:   "with another digest",
+	unproved:      "with the same checksum but no proof",
+}
+
 func (v verdict) sends() bool { return v <= unproved }
 
 // judge decides about one block of the source. The cheap proofs come first: digests make both ends

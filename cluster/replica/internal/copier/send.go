@@ -50,6 +50,9 @@ func (c *Copier) sendLayer(v *objstore.UnitVersion, verdicts []verdict) error {
 		n, err := c.read(v.Vid, v.Blocks[i:i+n])
 		if err == nil && n > 0 {
 			err = c.gather(v.Vid, v.Blocks[i:i+n])
+			for _, why := range verdicts[i : i+n] {
+				c.sent[why]++
+			}
 			i += n - 1
 		}
 		if err != nil {
