@@ -143,3 +143,29 @@ func TestR20ObjectBecomesLongDuringItsCopy(t *testing.T) {
 	target.holds(1, 0, twinA)
 	target.holds(2, 0, ordinary)
 }
+
+// A takeover replaces an object whose tables are lost with the member's, which lacks entries.
+func TestR20SourceIsReplacedByAnOlderObject(t *testing.T) {
+	for name, layers := range map[string]objstore.Vid{"whole": 1, "in parts": 2} {
+		t.Run(name, func(t *testing.T) {
+			source, target, member := newStoredObject(t), newStoredObject(t), newStoredObject(t)
+			for vid := range layers {
+				for _, o := range []*storedObject{source, target, member} {
+					o.write(vid+1, 0, twinA)
+				}
+			}
+			source.write(1, 0, twinB)
+			cp := copier.New(source.copyTo(target))
+			if err := cp.Precopy(); err != nil {
+				t.Fatal(err)
+			}
+			fetch := member.copyTo(source)
+			fetch.Common = 0
+			if err := errors.Join(copier.New(fetch).Finish(), cp.Finish()); err != nil {
+				t.Fatal(err)
+			}
+			source.holds(1, 0, twinA)
+			target.holds(1, 0, twinA)
+		})
+	}
+}

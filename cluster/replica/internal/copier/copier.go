@@ -65,6 +65,8 @@ type Copier struct {
 	Result
 	cfg        Config
 	precopying bool
+	begun      uint64          // the source's last entry when Precopy began
+	seen       objstore.Number // the source's version in the last comparison or pass
 
 	// The comparison (proof.go).
 	held     map[blockID]heldBlock // what the target has; nil before the first comparison
@@ -92,7 +94,7 @@ func New(cfg Config) *Copier { return &Copier{cfg: cfg} }
 func (c *Copier) Precopy() error {
 	c.precopying = true
 	defer func() { c.precopying = false }()
-	last := c.cfg.Source.LastEntry()
+	c.begun = c.cfg.Source.LastEntry()
 	u, long, err := c.cfg.Source.Part(c.cfg.Layers)
 	if err == nil && long {
 		err = c.precopyParts()
@@ -107,7 +109,7 @@ func (c *Copier) Precopy() error {
 		return err
 	}
 	// If the object is ahead of its log, the next write gets a lower number than its version.
-	c.compared = min(c.compared, last)
+	c.compared = min(c.compared, c.begun)
 	return c.send(u)
 }
 
@@ -116,6 +118,11 @@ func (c *Copier) Precopy() error {
 // restore the source's tables and call Finish again.
 func (c *Copier) Finish() error {
 	u, long, err := c.cfg.Source.Part(c.cfg.Layers)
+	// A takeover may restore lost tables from a member that lacks entries (R19). No entry explains
+	// that change, so entries prove nothing about what Precopy has done.
+	if u != nil && c.isReplaced(u) {
+		c.compared, c.laid, c.cfg.Common = 0, 0, 0
+	}
 	switch {
 	case err != nil:
 	case long || c.laid > 0:
@@ -129,4 +136,9 @@ func (c *Copier) Finish() error {
 		return err
 	}
 	return c.cfg.Target.Install(u)
+}
+
+// isReplaced reports whether the source has changed since Precopy without an entry.
+func (c *Copier) isReplaced(u *objstore.Unit) bool {
+	return !c.seen.IsZero() && u.Version != c.seen && c.cfg.Source.LastEntry() == c.begun
 }

@@ -103,6 +103,7 @@ func newModel(t *rapid.T) *model {
 	m.target, m.common = m.source.clone(), m.source.last.LSN
 	if m.oneIn(3, "the target has entries that the group has dropped") {
 		m.live(m.target)
+		m.source.last.Term = m.target.last.Term // no term has two primaries
 		m.source.takeOver()
 	}
 	m.live(m.source)
@@ -173,6 +174,15 @@ func (m *model) precopy(c *Copier) {
 	m.entries(m.source, 2)
 }
 
+// finish ends a resync, which is repeated if the object has become long.
+func (m *model) finish(c *Copier) {
+	err := c.Finish()
+	if errors.Is(err, errGrown) {
+		err = New(m.config()).Finish()
+	}
+	m.check(err)
+}
+
 // check compares the target with the source.
 func (m *model) check(err error) {
 	if err == nil {
@@ -230,11 +240,27 @@ func TestModelOfAResync(t *testing.T) {
 		c := New(m.config())
 		m.precopy(c)
 		m.disturb(false)
-		err := c.Finish()
-		if errors.Is(err, errGrown) { // the resync is repeated
-			err = New(m.config()).Finish()
+		m.finish(c)
+	})
+}
+
+// A takeover has no writes. If the source loses its tables, it may get the target's older object.
+func TestModelOfATakeover(t *testing.T) {
+	explore(t, func(m *model) {
+		older := m.target.clone()
+		c := New(m.config())
+		c.cfg.Heal = nil
+		m.disturb(false)
+		m.source.lost = m.oneIn(4, "the tables are lost from the start")
+		if err := c.Precopy(); err != nil {
+			m.t.Fatal(err)
 		}
-		m.check(err)
+		// With the same version it differs only in bad blocks, which a repair heals later.
+		if older.unreadable() || older.version == m.source.version {
+			older = m.source
+		}
+		m.source.replaceWith(older)
+		m.finish(c)
 	})
 }
 

@@ -72,7 +72,7 @@ func (c *Copier) pass() (all *objstore.Unit, err error) {
 			r.After = v.Vid
 		}
 	}
-	c.laid = begun
+	c.laid, c.seen = begun, all.Version
 	return all, nil
 }
 

@@ -125,7 +125,7 @@ type evidence struct {
 // compare gives each block of u a verdict, for send.
 func (c *Copier) compare(u *objstore.Unit) error {
 	first, since := c.held == nil, c.compared
-	c.compared = u.Version.LSN
+	c.compared, c.seen = u.Version.LSN, u.Version
 	if first {
 		since = c.cfg.Common
 		if err := c.listHeld(u); err != nil {
