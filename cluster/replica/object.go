@@ -10,6 +10,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/copier"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -99,6 +100,7 @@ var errCopyOver = errors.New("another copy has begun")
 
 // begin makes the store's copy at first use. mu is held.
 func (o *objectHere) begin() (err error) {
+	invariant.Held(&o.mu)
 	if o.over {
 		return errCopyOver
 	}
@@ -168,6 +170,7 @@ func (o *objectHere) Lay(part *objstore.Unit) error {
 
 // keep names the blocks of u that did not come: they are there. mu is held.
 func (o *objectHere) keep(u *objstore.Unit) {
+	invariant.Held(&o.mu)
 	eachPresent(u, func(vb versionBlock, _ uint32) {
 		if _, ok := o.came[vb]; !ok {
 			o.cp.Keep(vb.vid, int(vb.block))

@@ -14,6 +14,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/stall"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -149,6 +150,7 @@ func (s *resyncer) look(g *group, m *state.Map, moves *int) {
 // consider begins to bring target t up to date if it is in service, not in sync and not being
 // brought. mu of the group is held.
 func (s *resyncer) consider(l *leading, m *state.Map, t state.NodeID) {
+	invariant.Held(&l.mu)
 	n := m.Node(t)
 	if n == nil || !n.Up || t == l.node() || l.inSyncNode(t) != nil || isMember(l.agree.InSync, state.Member{Node: t, Inc: n.Inc}) {
 		return

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -151,6 +152,9 @@ func (c *Copier) compare(u *objstore.Unit) error {
 		if e.targetUnchanged {
 			e.written = written
 		}
+		if invariant.On && !first {
+			e.checkEntryProofs(v.Blocks)
+		}
 		if err := c.compareLayer(&e, v.Blocks); err != nil {
 			return err
 		}
@@ -176,6 +180,19 @@ func (c *Copier) compareLayer(e *evidence, blocks []objstore.UnitBlock) error {
 		c.verdicts = append(c.verdicts, v)
 	}
 	return nil
+}
+
+// checkEntryProofs tests the two proofs that rest on entries, with the blocks that Precopy has
+// read. If they call such a block unchanged, its checksum must be what it was. Few blocks share
+// their checksums, so a proof that is wrong would otherwise do no harm in most tests.
+func (e *evidence) checkEntryProofs(blocks []objstore.UnitBlock) {
+	for _, bl := range blocks {
+		held := e.copier.held[blockID{e.vid, bl.Block}]
+		unchanged := e.sourceUnchanged || e.written != nil && !e.written[bl.Block]
+		if unchanged && bl.Plain() && held.digest != 0 && held.crc != bl.CRC {
+			invariant.Fail("block %d of vid %06x has changed, but no entry above %d has changed it", bl.Block, e.vid, e.since)
+		}
+	}
 }
 
 // digests returns the digests of a block on both ends. The target is not asked about blocks that

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -34,7 +35,21 @@ func (c *Copier) send(u *objstore.Unit) error {
 		}
 		verdicts = verdicts[len(v.Blocks):]
 	}
+	if invariant.On && !c.precopying {
+		c.checkHeld(u)
+	}
 	return c.put(c.precopying)
+}
+
+// checkHeld tests that each block that Finish installs was either proved or sent.
+func (c *Copier) checkHeld(u *objstore.Unit) {
+	for _, v := range u.Versions {
+		for _, bl := range v.Blocks {
+			if _, held := c.held[blockID{v.Vid, bl.Block}]; bl.Plain() && !held {
+				invariant.Fail("block %d of vid %06x of object %v was neither proved nor sent", bl.Block, v.Vid, u.Key)
+			}
+		}
+	}
 }
 
 // sendLayer may leave the last blocks gathered. The layer's verdicts are the first ones.
