@@ -59,6 +59,7 @@ type Config struct {
 	Connections *connlimit.Table
 
 	BacklogBytesMax int64 // see replica.Config
+	PartBlocksMax   int   // likewise
 	StripeBlocksMin int   // see erasure.Config
 
 	// A simulation's stand-ins; nil is the real thing.

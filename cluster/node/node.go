@@ -195,7 +195,7 @@ func (n *Node) join() error {
 		Leased: n.service.holder.Valid, Propose: n.Propose, ReportClosed: n.control.reportClosed, Query: n.queryRoom,
 		TransferFrame: func(c *wire.Conn, f *wire.Frame) { n.transfers.Frame(c, f) },
 		NewCoder:      func(t *replica.Tenure, code state.Coding) replica.Coder { return n.erasure.NewCoder(t, code) },
-		GiveWay:       func() { n.cons.GiveWay() }, ScrubPeriod: n.cfg.Store.ScrubPeriod, BacklogBytesMax: n.cfg.BacklogBytesMax,
+		GiveWay:       func() { n.cons.GiveWay() }, ScrubPeriod: n.cfg.Store.ScrubPeriod, BacklogBytesMax: n.cfg.BacklogBytesMax, PartBlocksMax: n.cfg.PartBlocksMax,
 		SharesNetwork: n.networks.paths.OnFallback, Detours: n.networks.paths.Detours, Doubt: n.networks.paths.Doubt,
 		Pulse: &n.pulse, LinkBytes: n.cfg.LinkBytes, Resting: n.joiner.expiries.resting, Events: n.events, Logger: n.log})
 	rt := n.engine.Runtime()

@@ -73,7 +73,10 @@ type Config struct {
 	// Beyond it, connections are not read. Default 64 MiB.
 	// The encoder takes about as much memory again.
 	BacklogBytesMax int64
-	Logger          *slog.Logger
+	// PartBlocksMax, if not 0, lowers the number of blocks that one message describes. Tests set it
+	// so that small objects are copied and compared in parts, as those with many layers are.
+	PartBlocksMax int
+	Logger        *slog.Logger
 	// Events counts the copies and shards that the node destroys (H6). It may be nil.
 	Events *events.Log
 }

@@ -62,6 +62,9 @@ func isBad(err error) bool {
 // layers is a range of all layers of an object, to be described in parts of so many blocks. In a
 // cluster of level 1 some nodes describe an object only whole.
 func (e *Engine) layers(blocks int) objstore.Range {
+	if most := e.cfg.PartBlocksMax; most > 0 {
+		blocks = min(blocks, most)
+	}
 	if !e.agreed().AtLevel(2) {
 		blocks = math.MaxInt32
 	}

@@ -186,7 +186,7 @@ func (s *slot) use(seed uint64) {
 }
 
 func (s *slot) start(rng *rand.Rand) (p *process, err error) {
-	anyKind := !s.v.shared && s.w.near == nil && !s.shrinks.Load()
+	anyKind := !s.v.shared && s.w.near == nil && s.w.aims == nil && !s.shrinks.Load()
 	if anyKind && s.w.has[nvmeHosts] && s.v.users.Load() == 1 && rng.IntN(2) == 0 {
 		p = s.w.host()
 	}
@@ -251,7 +251,9 @@ func (s *slot) session(p *process, rng *rand.Rand) {
 		r := rand.New(rand.NewPCG(rng.Uint64(), 4))
 		wg.Go(func() {
 			for x.lives() && !s.shrinks.Load() {
-				x.step(r)
+				if w.aims == nil { // which makes its own requests
+					x.step(r)
+				}
 				time.Sleep(time.Duration(r.Int64N(int64(80 * time.Millisecond))))
 			}
 		})
@@ -305,6 +307,9 @@ func (w *sim) newVolume(name string, shared bool, groupOf func(index uint32) sta
 		{off: 3 * objectBytes, len: blockBytes}, {off: 4 * objectBytes, len: blockBytes}, {off: 5 * objectBytes, len: blockBytes}, {off: 7*objectBytes - blockBytes, len: blockBytes},
 		{off: 14 * objectBytes, len: blockBytes},
 	}}
+	if w.aims != nil {
+		v.regs = aimedRegisters()
+	}
 	if v.fixed = len(v.regs); w.has[resizing] {
 		v.regs = append(v.regs, register{off: volumeBytes, len: blockBytes})
 	}

@@ -17,6 +17,7 @@ type beginning struct {
 	level int
 	code  state.Coding
 	near  *nearby // of TestSecondaryReads; else nil
+	aims  *aimer  // of TestAimedFaults; else nil
 }
 
 // beginningOf lets a cluster with an old level begin at any that its other features allow. Under

@@ -109,6 +109,9 @@ func newSim(t *testing.T, seed uint64, b beginning) *sim {
 	if b.near != nil {
 		o.Intercept = w.checkSecondary
 	}
+	if a := b.aims; a != nil {
+		o.Intercept, o.Logged, o.LoseUnsynced = a.message, a.logged, a.losesUnsynced
+	}
 	if b.has[encryption] {
 		w.dataKey, w.wholeBlocks = crypt.NewDataKey(), seeded.Stream(seed, "whole blocks").IntN(2) == 0
 	}
@@ -118,6 +121,9 @@ func newSim(t *testing.T, seed uint64, b beginning) *sim {
 			o.Node.Store.ScrubPeriod = time.Duration(2+seed%10) * time.Second
 		}
 		o.Node.StripeBlocksMin = 1
+		if b.aims != nil {
+			o.Node.PartBlocksMax = b.aims.partBlocks
+		}
 		s := &o.Node.Store
 		s.JournalBytesMax, s.ReserveBytes = 2<<20, 256<<10
 		if w.roomyJournal() {
@@ -159,6 +165,12 @@ func (w *sim) addMachine(zone string, vnodes int) *machine {
 	m := &machine{Machine: w.World.Add(), w: w}
 	m.Setup = func(o *daemon.Options) { o.Node.Zone, o.Node.VNodes = zone, vnodes }
 	m.Disturb(m.faults.call)
+	if w.aims != nil {
+		m.Disturb(func(op, name string) error {
+			w.aims.offer(&sign{host: m.Host, op: op, file: name})
+			return m.faults.call(op, name)
+		})
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.machines = append(w.machines, m)
@@ -181,7 +193,10 @@ func (m *machine) started(err error) error {
 }
 
 // end ends daemons at the same instant.
-func (w *sim) end(how world.Way, list ...*machine) {
+func (w *sim) end(how world.Way, list ...*machine) { w.strike(how, list...)() }
+
+// strike is end in the two halves of world.World.Strike.
+func (w *sim) strike(how world.Way, list ...*machine) (finish func()) {
 	var machines []*world.Machine
 	w.mu.Lock()
 	for _, m := range list {
@@ -195,9 +210,10 @@ func (w *sim) end(how world.Way, list ...*machine) {
 		}
 	}
 	w.mu.Unlock()
-	if len(machines) > 0 {
-		w.Kill(how, machines...)
+	if len(machines) == 0 {
+		return func() {}
 	}
+	return w.Strike(how, machines...)
 }
 
 // resumed says whether a set ever resumed after all its members had ended (R6).

@@ -126,9 +126,12 @@ func simulate(t *testing.T, seed uint64, b beginning) *tally {
 	synctest.Test(t, func(t *testing.T) {
 		w = newSim(t, seed, b)
 		if w.build() {
-			if w.near != nil {
+			switch {
+			case w.near != nil:
 				w.liveNear()
-			} else {
+			case w.aims != nil:
+				w.aims.live(w)
+			default:
 				w.live(*simFaults)
 			}
 			if !w.abandoned {
@@ -174,6 +177,9 @@ func (w *sim) build() bool {
 	if w.near != nil {
 		copies, n = 3, 5 // a quorum survives two replicas
 	}
+	if w.aims != nil {
+		copies, n = w.aims.copies, w.aims.nodes
+	}
 	if w.code.Encodes() {
 		copies, n = w.code.Parity+1, max(n, w.code.Shards()+r.IntN(2))
 	}
@@ -208,8 +214,12 @@ func (w *sim) build() bool {
 	if w.near != nil {
 		w.near.machine.Store(w.machines[r.IntN(n)])
 	}
-	for i := range 2 {
-		if v := w.create(w.name("v", i), i == 1 && w.uses(shared)); v != nil {
+	volumes := 2
+	if w.aims != nil {
+		volumes = 1
+	}
+	for i := range volumes {
+		if v := w.create(w.name("v", i), i == volumes-1 && w.uses(shared)); v != nil {
 			w.useVolume(v)
 		}
 	}
@@ -224,14 +234,17 @@ func (w *sim) format(copies int) bool {
 	if w.has[secure] {
 		first = 1
 	}
-	groups := 4
+	request := admin.FormatRequest{Copies: copies, PGs: 4}
 	if w.uses(manyGroups) {
-		groups = 16
+		request.PGs = 16
+	}
+	if w.aims != nil {
+		request.MinCopies, request.PGs = w.aims.minCopies, w.aims.groups
 	}
 	for _, m := range w.machines[:first] {
 		m.run()
 	}
-	if err := w.TryFormat(admin.FormatRequest{Copies: copies, PGs: groups}); err != nil {
+	if err := w.TryFormat(request); err != nil {
 		w.t.Errorf("format: %v", err)
 		return false
 	}

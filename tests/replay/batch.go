@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -72,7 +73,7 @@ func (b *batch) runAll(ctx context.Context) error {
 	if b.failed > 0 {
 		return fmt.Errorf("%d of %d runs failed", b.failed, b.passed+b.failed)
 	}
-	return context.Cause(ctx)
+	return cmp.Or(context.Cause(ctx), b.coverage.Err())
 }
 
 func (b *batch) summarize() {

@@ -211,6 +211,7 @@ func (c *catalog) addSimulations() {
 		{"simulation/one-copy", ci | gate, sim, "-run ^TestSimulation$ -sim.seeds 3 -sim.copies 1", "-sim.first"},
 		// One seed takes the detector through the node, replication, the store and the client.
 		{"race/one-seed", ci | gate, sim, "-run ^TestSimulation$ -sim.seeds 1 -sim.faults 4", "-sim.first"},
+		{"aimed", long | gate, sim, "-run ^TestAimedFaults$ -sim.aimed 500", "-sim.first"},
 		{"backups/1", long | gate, archive, "-run YearOfBackups -model.seed 1 -model.runs 120", ""},
 		{"backups/2", long, archive, "-run YearOfBackups -model.seed 2 -model.runs 120", ""},
 		{"beyond", long | gate, sim, "-run BeyondRedundancy -sim.beyond 200", "-sim.first"},
@@ -254,6 +255,7 @@ func (c *catalog) addReplays() {
 	}
 	add("replay/simulation", "-twice simulation", c.seed(2001), 4)
 	add("replay/passing", "-twice simulation 5002-5003 -sim.kinds=passing -sim.faults=3", 5002, 0)
+	add("replay/aimed", "-twice aimed", 1, 4)
 	add("replay/nvme-hosts", "-twice nvme-hosts", 1, 1)
 	add("replay/old-images", "-twice old-images", 1, 1)
 	add("replay/robot", "-twice robot", 1, 1)

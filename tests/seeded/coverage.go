@@ -19,7 +19,11 @@ type Outcome struct {
 	Seen  []string    // each name once
 	Parts []string    // the features and faults, all pairs of which should meet in some run
 	Apart [][2]string // pairs of them that cannot
+	Must  []string    // what has to happen in some run of a batch of at least MustWithin
 }
+
+// MustWithin is the size from which a batch fails if it lacks something of Outcome.Must.
+const MustWithin = 500
 
 // Coverage adds up the outcomes of runs.
 type Coverage struct {
@@ -29,13 +33,19 @@ type Coverage struct {
 	met   map[[2]string]bool
 	parts []string
 	apart [][2]string
+	must  []string
 }
 
 // Cover returns a Coverage that is reported at the end of the test.
 func Cover(t *testing.T) *Coverage {
 	c := &Coverage{}
 	if os.Getenv(RunVariable) == "" {
-		t.Cleanup(func() { fmt.Print(c) })
+		t.Cleanup(func() {
+			fmt.Print(c)
+			if err := c.Err(); err != nil {
+				t.Error(err)
+			}
+		})
 	}
 	return c
 }
@@ -51,13 +61,24 @@ func (c *Coverage) Add(o Outcome) {
 	if c.runs++; c.seen == nil {
 		c.seen, c.met = map[string]int{}, map[[2]string]bool{}
 	}
-	c.parts, c.apart = o.Parts, o.Apart
+	c.parts, c.apart, c.must = o.Parts, o.Apart, o.Must
 	for _, a := range o.Seen {
 		c.seen[a]++
 		for _, b := range o.Seen {
 			c.met[[2]string{a, b}] = true
 		}
 	}
+}
+
+// Err names what had to happen in a batch of this size, and has not.
+func (c *Coverage) Err() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	missing := slices.DeleteFunc(slices.Clone(c.must), func(what string) bool { return c.seen[what] > 0 })
+	if c.runs < MustWithin || len(missing) == 0 {
+		return nil
+	}
+	return fmt.Errorf("in none of %d runs: %s", c.runs, strings.Join(missing, "; "))
 }
 
 // String says in how many runs each thing happened, and which pairs were never in one run.

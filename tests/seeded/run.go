@@ -18,6 +18,7 @@ type Driver struct{ Name, Package, Test string }
 // Drivers are the tests that tests/replay can run.
 var Drivers = []Driver{
 	{"simulation", "cluster/simulation", "TestSimulation"},
+	{"aimed", "cluster/simulation", "TestAimedFaults"},
 	{"secondaries", "cluster/simulation", "TestSecondaryReads"},
 	{"starved", "cluster/simulation", "TestStarved"},
 	{"nvme-hosts", "cluster/simulation", "TestNVMeHosts"},

@@ -9,6 +9,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
 	"github.com/sheepdog-go/sheepdog/cluster/client"
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 	"github.com/sheepdog-go/sheepdog/cluster/consensus/memlog"
 	"github.com/sheepdog-go/sheepdog/cluster/guard"
 	"github.com/sheepdog-go/sheepdog/cluster/node"
@@ -154,6 +155,9 @@ func (m *Machine) options() daemon.Options {
 	o := daemon.Options{Node: node.Config{Dirs: m.Dirs(), Listen: m.Host + Port, NBD: m.Host + NBDPort, Join: join, VNodes: 64,
 		Net: w.network(m.Host), Raft: m.raft, Finder: w.hub.join, Clock: m.clock(), BootID: fmt.Sprintf("%s-%030d", m.Host, m.boots),
 		Store: objstore.Config{FS: m.FS(), SegmentBytes: 256 << 10, JournalBytesMax: 4 << 20, ReserveBytes: 1 << 20, TableCacheBytes: 1 << 20}}}
+	if w.options.Logged != nil {
+		o.Node.Raft = watchedLog{m.raft, m}
+	}
 	o.Node.LinkBytes = func() (in, out uint64) { return w.Net.Carried(m.Host) }
 	o.Node.Store.ScrubPeriod = -1 // the scrub runs beside everything that tests do
 	if w.options.Secure {
@@ -172,6 +176,20 @@ func (m *Machine) options() daemon.Options {
 		m.Setup(&o)
 	}
 	return o
+}
+
+// watchedLog is raft's log of a machine, with Options.Logged.
+type watchedLog struct {
+	*memlog.Memory
+	m *Machine
+}
+
+func (l watchedLog) Commit(ch medium.Change, result medium.Content) error {
+	err := l.Memory.Commit(ch, result)
+	if err == nil {
+		l.m.w.options.Logged(l.m, ch)
+	}
+	return err
 }
 
 func (w *World) network(host string) wire.Network {
@@ -343,7 +361,12 @@ const (
 )
 
 // Kill ends the daemons of machines, or of all, in the same instant.
-func (w *World) Kill(how Way, machines ...*Machine) {
+func (w *World) Kill(how Way, machines ...*Machine) { w.Strike(how, machines...)() }
+
+// Strike is the first half of Kill: from now on, the daemons reach neither drives nor the network.
+// It does not wait for them, so a hook may call it in one of their own goroutines. Another
+// goroutine must then call finish.
+func (w *World) Strike(how Way, machines ...*Machine) (finish func()) {
 	if len(machines) == 0 {
 		machines = w.Machines()
 	}
@@ -378,6 +401,11 @@ func (w *World) Kill(how Way, machines ...*Machine) {
 	}
 	close(drivesEnded)
 	w.mu.Unlock()
+	return func() { w.bury(how, ended) }
+}
+
+// bury waits for the goroutines of daemons that were struck.
+func (w *World) bury(how Way, ended map[*Machine]*process) {
 	for m, p := range ended {
 		if self := p.Self(); how == Kill && self.Node != state.NoNode {
 			w.wg.Go(func() { w.report(m.Host, self, p.Trust().Credentials()) })

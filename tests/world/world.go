@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/admin"
+	"github.com/sheepdog-go/sheepdog/cluster/consensus/medium"
 	"github.com/sheepdog-go/sheepdog/cluster/gossip"
 	"github.com/sheepdog-go/sheepdog/cluster/memnet"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
@@ -64,6 +65,8 @@ type Options struct {
 	// from many goroutines, and may change with what the test sets in the meantime. Raft and gossip
 	// are not asked for, nor are requests that a node makes to itself.
 	Intercept func(m *Message) Fate
+	// Logged, if set, is called when a machine has stored entries, a term or a vote in raft's log.
+	Logged func(m *Machine, ch medium.Change)
 }
 
 // World is a cluster, its machines and its network.
