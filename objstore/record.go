@@ -25,7 +25,7 @@ const (
 	recLarge recordKind = 4 // a write whose data are in the object's file
 	// 5 was an install whose image had no runs
 	recDelete    recordKind = 6  // an object goes (resync)
-	recSyncing   recordKind = 7  // the group's content is a mixture from here
+	recSyncing   recordKind = 7  // the group's content is a mixture from here; perhaps its last number
 	recSynced    recordKind = 8  // it is whole again, and this is its last number
 	recTerms     recordKind = 9  // the group's term history is this
 	recDropGroup recordKind = 10 // everything of the group goes

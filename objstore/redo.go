@@ -78,7 +78,7 @@ func (r *replay) redo(rec record, data []byte, seg *oldSegment, p pos) error {
 	case recDelete:
 		return r.redoDelete(g, rec, p)
 	case recSyncing:
-		g.syncing, g.anyNext = true, true
+		g.markSyncing(rec.body)
 	case recSynced:
 		if n, ok := parseNumbers(rec.body); ok && len(n) == 1 {
 			g.synced(n[0])

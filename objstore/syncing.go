@@ -1,17 +1,36 @@
 package objstore
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"slices"
+)
 
 // SetSyncing says durably that the group's content is a mixture from here
 // on: Last is not comparable, and the next entry may have any number. It is
 // in the journal before everything that follows it, so no crash shows the one
 // without the other.
-func (g *Group) SetSyncing() error {
-	_, err := g.control(recSyncing, nil, func(place) { g.syncing, g.anyNext = true, true })
-	if err != nil {
+func (g *Group) SetSyncing() error { return g.setSyncing(nil) }
+
+// Rewind is SetSyncing that also ends the log at one of its earlier entries, which is at least
+// Flushed. The objects stay as they are, so they may be ahead of the log then. Both changes are
+// one record of the journal: no crash leaves a mixture that passes for whole.
+func (g *Group) Rewind(last Number) error { return g.setSyncing(appendNumber(nil, last)) }
+
+func (g *Group) setSyncing(body []byte) error {
+	if _, err := g.control(recSyncing, body, func(place) { g.markSyncing(body) }); err != nil {
 		return err
 	}
 	return g.s.journal.commit()
+}
+
+// markSyncing applies recSyncing. Its body is empty, or has the number of Rewind. Programs without
+// Rewind ignore the body, and keep the longer log. Holds mu.
+func (g *Group) markSyncing(body []byte) {
+	g.syncing, g.anyNext = true, true
+	if n, ok := parseNumbers(body); ok && len(n) == 1 {
+		g.last = n[0]
+		g.terms = slices.DeleteFunc(slices.Clone(g.terms), func(start Number) bool { return start.LSN > g.last.LSN })
+	}
 }
 
 // Disown is SetSyncing for content from another history, whose numbers may have been given to other

@@ -68,7 +68,7 @@ func (g *group) syncStart(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 		g.deny(c, f, wire.StatusBusy, nil, b)
 		return
 	}
-	if err := g.local.data.SetSyncing(); err != nil {
+	if err := g.becomeMixture(&theirs); err != nil {
 		g.deny(c, f, statusOf(err), []byte(err.Error()), b)
 		return
 	}
@@ -83,6 +83,35 @@ func (g *group) syncStart(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	}
 	g.done = nil // the primary's word on that follows
 	g.deny(c, f, wire.StatusOK, nil, b)
+}
+
+// becomeMixture marks our copy before a resync changes its objects. A member may have to take over
+// with that copy, and would then report its log as recovered (R17). So the log first gives up the
+// entries that the primary lacks, which the resync takes out of the objects (R19). mu is held.
+func (g *group) becomeMixture(theirs *history) error {
+	data := g.local.data
+	// Only a person gives up flushed entries, and then no client relies on this log.
+	if shared := sharedEnd(historyOf(data), theirs); shared != data.Last() && shared.LSN >= data.Flushed().LSN {
+		return data.Rewind(shared)
+	}
+	return data.SetSyncing()
+}
+
+// sharedEnd is the last entry of our log that the primary's has too. Where that cannot be told, it
+// is our last one.
+func sharedEnd(ours, theirs *history) objstore.Number {
+	last := objstore.Number(ours.Last)
+	switch {
+	case len(theirs.Terms) > 0 && includes(theirs, last):
+		return last
+	case len(theirs.Terms) > 0:
+		common := lastCommon(ours.Terms, ours.Last.LSN, theirs.Terms, theirs.Last.LSN)
+		return objstore.Number{Term: termAt(ours.Terms, common), LSN: common}
+	// Its log is empty, or the cluster is below the level at which it shows its terms.
+	case theirs.Last.LSN < last.LSN && termAt(ours.Terms, theirs.Last.LSN) == theirs.Last.Term:
+		return objstore.Number(theirs.Last)
+	}
+	return last
 }
 
 // admitCopy lets in only what belongs to the resync that began last: an older one may still have
