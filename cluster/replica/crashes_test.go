@@ -9,6 +9,8 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/daemon"
+	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/tests/world"
 )
 
@@ -63,4 +65,115 @@ func revertMember(t *testing.T, r *one) {
 	if got := r.read(0); got != 2 {
 		t.Errorf("the write of 2 was answered, and so was the flush, but the block reads %d", got)
 	}
+}
+
+// layered is a group whose objects have two layers, and are copied in parts. A copy that breaks off
+// between two parts leaves an object that cannot be read.
+type layered struct {
+	*one
+	blocks []int64 // that are flushed, and hold fives
+}
+
+// withLayers cuts the power of all members. Only the first secondary, which f gets as the primary,
+// keeps the last writes to each object.
+func withLayers(t *testing.T, o world.Options, f func(t *testing.T, r layered)) {
+	o.Nodes, o.Groups, o.LoseUnsynced = 5, 16, true
+	o.Setup = func(_ *world.Machine, o *daemon.Options) { o.Node.PartBlocksMax = 8 }
+	withOne(t, o, func(t *testing.T, one *one) {
+		r := layered{one: one}
+		for i := range uint32(256) {
+			for b := int64(0); b < 8 && len(r.blocks) < 24 && r.Map().GroupFor(r.Map().Working("d"), i) == r.id; b++ {
+				r.blocks = append(r.blocks, (int64(i)-int64(r.index))*objstore.BlocksPerObject+b)
+			}
+		}
+		r.writeAndFlush()
+		r.Snapshot("d", "s")
+		r.writeAndFlush()
+		for i := 0; i < len(r.blocks); i += 8 {
+			r.write(r.blocks[i]+100, 6)
+		}
+		r.primary, r.others[0] = r.others[0], r.primary
+		r.primary.Node().Stores()[0].SyncWait()
+		r.guest.Kill()
+		r.Kill(world.Power, append(r.others, r.primary)...)
+		f(t, r)
+	})
+}
+
+func (r layered) writeAndFlush() {
+	for _, b := range r.blocks {
+		r.write(b, 5)
+	}
+	if err := r.disk.Flush(); err != nil {
+		r.T.Fatal(err)
+	}
+}
+
+func (r layered) startAll() {
+	for _, m := range r.Machines() {
+		if m.Node() == nil {
+			m.Start()
+		}
+	}
+}
+
+// stopAt holds a machine's resyncs up at a message, and starts some machines. It returns the other
+// end of that message, or nil if none has come for a long time.
+func (r layered) stopAt(kind wire.Kind, of *world.Machine, starts ...*world.Machine) (other *world.Machine) {
+	var host atomic.Pointer[string]
+	r.when(func(m *world.Message) world.Fate {
+		switch {
+		case m.Kind == wire.KindRenew && !m.Answer: // so a node answers a takeover before it is in service
+			return world.Fate(150 * time.Millisecond)
+		case m.Frame.Kind != kind || m.Group != uint32(r.id):
+		case m.Answer && m.To == of.Host:
+			host.Store(new(m.From))
+			return world.Lost
+		case !m.Answer && m.From == of.Host:
+			host.Store(new(m.To))
+			return world.Lost
+		}
+		return world.Arrives
+	})
+	r.start(starts...)
+	for began := r.Now(); host.Load() == nil; r.Pass(10 * time.Millisecond) {
+		if r.Now() > began+10*time.Second {
+			return nil
+		}
+	}
+	return r.Machines()[slices.IndexFunc(r.Machines(), func(m *world.Machine) bool { return m.Host == *host.Load() })]
+}
+
+const partIsLaid = wire.KindCopyEnd | wire.KindAnswer
+
+// wantFlushedBlocks starts all nodes, and reads the blocks.
+func (r layered) wantFlushedBlocks() {
+	r.when(nil)
+	r.startAll()
+	r.Until(5*time.Minute, "every group is whole", r.WholeNow)
+	r.come()
+	for _, b := range r.blocks {
+		if got := r.read(b); got != 5 {
+			r.T.Fatalf("with all nodes back, the flushed block %d reads %d", b, got)
+		}
+	}
+	r.Whole()
+}
+
+// The only whole copy dies while it makes the other member equal. It returns, and answers that
+// member's takeover before it is in service, so it cannot be given the group yet. If the mixture
+// overwrote it meanwhile, two more crashes would leave no readable copy of an object.
+func TestR19MixtureWaitsForAWholeMember(t *testing.T) {
+	withLayers(t, world.Options{Copies: 2}, func(t *testing.T, r layered) {
+		whole, mixture := r.primary, r.others[0]
+		if r.stopAt(partIsLaid, whole, whole, mixture) == nil {
+			t.Fatal("no takeover has copied anything")
+		}
+		r.Kill(world.Vanish, whole)
+		r.Pass(6 * time.Second)
+		if r.stopAt(wire.KindSyncStart, mixture, whole) != nil && r.group().RecoveredAt != r.group().Resumes {
+			t.Error("a mixture has begun to overwrite the only whole copy")
+		}
+		r.wantFlushedBlocks()
+	})
 }

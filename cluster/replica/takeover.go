@@ -212,17 +212,21 @@ func (t *takeover) step(l *leading, b *wire.Batch) {
 	if !l.knowsCopy() { // an absent member may have the objects that we lack (R39)
 		return
 	}
+	// A member with a better copy could not be given the group: it may have answered before it is
+	// in service. It goes first, or leaves the set.
+	better := func(m *member) bool {
+		pos := t.positions[m]
+		return !m.live && stateOf(pos) == whole && (l.local.data.Syncing() || newer(pos.Last, wire.Number(last)))
+	}
+	if slices.ContainsFunc(l.members, better) {
+		return
+	}
 	terms := l.where().Terms
 	for _, m := range l.members {
 		if m.live {
 			continue
 		}
 		pos := t.positions[m]
-		if newer(pos.Last, wire.Number(last)) && !pos.Syncing && !l.local.data.Syncing() {
-			// it has more than we do and could not be given the group: it goes first, or leaves the
-			// set
-			return
-		}
 		// it has to be given everything: that need not hold the group up
 		if pos.Lost && len(l.agree.InSync) > max(l.minCopies(), 1) {
 			l.suspect(m)
