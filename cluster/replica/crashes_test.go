@@ -177,3 +177,26 @@ func TestR19MixtureWaitsForAWholeMember(t *testing.T) {
 		r.wantFlushedBlocks()
 	})
 }
+
+// Two members are mixtures, and one of them has half of an object. If that one led, it would end
+// the resume in order to fetch the object, and nothing would wait for the other one any more.
+func TestR19CompleteMixtureGoesFirst(t *testing.T) {
+	withLayers(t, world.Options{MinCopies: 3}, func(t *testing.T, r layered) {
+		half := r.stopAt(partIsLaid, r.primary, r.primary, r.others[0], r.others[1])
+		if half == nil {
+			t.Fatal("no takeover has copied anything")
+		}
+		half.Kill()
+		complete := r.stopAt(wire.KindSyncEnd, r.primary)
+		if complete == nil {
+			t.Fatal("the takeover has not continued")
+		}
+		r.Propose(&state.Command{StartMaintenance: &state.StartMaintenance{Node: complete.Node().Self().Node, For: time.Hour, Force: true}})
+		r.Propose(&state.Command{Set: &state.Set{Key: "resume-wait", Value: "3s"}})
+		r.Kill(world.Kill, r.primary, complete)
+		r.stopAt(wire.KindFetch, half, half, complete)
+		complete.Kill()
+		r.Pass(10 * time.Second)
+		r.wantFlushedBlocks()
+	})
+}

@@ -200,7 +200,7 @@ func (t *takeover) step(l *leading, b *wire.Batch) {
 	// a resync of us ended early, or just now: we are where our entries are, not where its stream
 	// began
 	l.log.endAt(last.LSN)
-	if to := t.longer(l, wire.Number(last)); to != state.NoNode {
+	if to := t.longer(l); to != state.NoNode {
 		l.handTo = to
 		l.wantSet()
 		return
@@ -214,11 +214,8 @@ func (t *takeover) step(l *leading, b *wire.Batch) {
 	}
 	// A member with a better copy could not be given the group: it may have answered before it is
 	// in service. It goes first, or leaves the set.
-	better := func(m *member) bool {
-		pos := t.positions[m]
-		return !m.live && stateOf(pos) == whole && (l.local.data.Syncing() || newer(pos.Last, wire.Number(last)))
-	}
-	if slices.ContainsFunc(l.members, better) {
+	ours := l.candidate()
+	if slices.ContainsFunc(l.members, func(m *member) bool { return !m.live && t.candidate(m).beats(ours) }) {
 		return
 	}
 	terms := l.where().Terms
@@ -269,17 +266,41 @@ func (t *takeover) makeWhole(l *leading) {
 	})
 }
 
-// longer names the member with the longest of the best copies, if that is better than ours. A copy
-// that is a mixture has no number to compare.
-func (t *takeover) longer(l *leading, ours wire.Number) state.NodeID {
-	best, last, to := l.local.state, ours, state.NoNode
+// candidate is a copy that might lead.
+type candidate struct {
+	state      copyState
+	incomplete bool // it has lost objects
+	last       wire.Number
+}
+
+func (l *leading) candidate() candidate {
+	return candidate{l.local.state, l.local.data.Damaged(), wire.Number(l.local.data.Last())}
+}
+
+func (t *takeover) candidate(m *member) candidate {
+	return candidate{stateOf(t.positions[m]), t.incomplete[m], t.positions[m].Last}
+}
+
+// beats reports whether a copy goes before another. A mixture has no number to compare. One that
+// has all its objects goes first: the other would end the resume in order to fetch them, and then
+// nothing would wait for a member that crashes with the only copy of an object (R39).
+func (c candidate) beats(other candidate) bool {
+	switch {
+	case c.state != other.state:
+		return c.state < other.state
+	case c.state == whole:
+		return newer(c.last, other.last)
+	}
+	return c.state == mixture && !c.incomplete && other.incomplete
+}
+
+// longer names the member with the best copy, if that is better than ours.
+func (t *takeover) longer(l *leading) state.NodeID {
+	best, to := l.candidate(), state.NoNode
 	for _, m := range l.members {
-		pos := t.positions[m]
-		is := stateOf(pos)
-		if is > best || is == best && (is != whole || !newer(pos.Last, last)) || m.suspected() || !l.e.agreed().InService(m.Member) {
-			continue
+		if c := t.candidate(m); c.beats(best) && !m.suspected() && l.e.agreed().InService(m.Member) {
+			best, to = c, m.Node
 		}
-		best, last, to = is, pos.Last, m.Node
 	}
 	return to
 }
