@@ -98,7 +98,8 @@ func appendGone(b []byte, kind byte, group GroupID, key Key) []byte {
 
 // appendRecord appends the group's state:
 //
-//	kind u8 | flags u8 (1 syncing, 2 any number next, 4 miscounted) | terms u16 | group u32
+//	kind u8 | flags u8 (1 syncing, 2 any number next, 4 miscounted, 8 hides changes)
+//	terms u16 | group u32
 //	term u64 | lsn u64 | usages u32 | zero u32 | zero u64
 //	{ term u64 | lsn u64 } × terms
 //	{ vid u32 | zero u32 | gen, objects, present, zero, bad u64 } × usages
@@ -114,6 +115,9 @@ func (g *Group) appendRecord(b []byte) []byte {
 	}
 	if g.miscounted {
 		flags |= 4
+	}
+	if g.hidesChanges {
+		flags |= 8
 	}
 	used := 0
 	for vid, u := range g.usage {
@@ -394,7 +398,7 @@ func (g *Group) loadState(b []byte) (int, error) {
 	if len(b) < n {
 		return 0, ErrFormat
 	}
-	g.syncing, g.anyNext, g.miscounted = b[1]&1 != 0, b[1]&2 != 0, b[1]&4 != 0
+	g.syncing, g.anyNext, g.miscounted, g.hidesChanges = b[1]&1 != 0, b[1]&2 != 0, b[1]&4 != 0, b[1]&8 != 0
 	g.last = Number{binary.LittleEndian.Uint64(b[8:]), binary.LittleEndian.Uint64(b[16:])}
 	g.terms, g.flushed = nil, Number{}
 	at := catGroupSize

@@ -27,6 +27,10 @@ type Group struct {
 	dropped  bool
 	suspects int // damaged objects
 
+	// hidesChanges says that an object may be gone although no entry of the log has deleted it. The
+	// next entry ends that. See AheadOfLog.
+	hidesChanges bool
+
 	flushed      Number // flushed.go
 	flushedWaits bool   // it is among the store's flushedGroups
 	former       *Group // former.go
@@ -194,7 +198,7 @@ func (g *Group) advance(e *Entry) {
 			g.terms = append(g.terms[:oldest], g.terms[oldest+1:]...)
 		}
 	}
-	g.last, g.anyNext = n, false
+	g.last, g.anyNext, g.hidesChanges = n, false, false
 }
 
 // willChange prepares the group for a change by the record at pl: if a running

@@ -125,6 +125,7 @@ func (g *Group) deleteObject(key Key, was *Number) error {
 // clear drops all versions.
 func (o *object) clear(p pos) {
 	o.g.recent.forget()
+	o.g.hidesChanges = true
 	o.dropAll(p)
 	o.heal()
 }

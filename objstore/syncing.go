@@ -28,9 +28,29 @@ func (g *Group) setSyncing(body []byte) error {
 func (g *Group) markSyncing(body []byte) {
 	g.syncing, g.anyNext = true, true
 	if n, ok := parseNumbers(body); ok && len(n) == 1 {
-		g.last = n[0]
+		g.last, g.hidesChanges = n[0], true
 		g.terms = slices.DeleteFunc(slices.Clone(g.terms), func(start Number) bool { return start.LSN > g.last.LSN })
 	}
+}
+
+// AheadOfLog reports whether the objects may have changes that the log lacks, so that another copy
+// with the same log may differ. A resync brings such changes. An object's version shows a write. A
+// deletion leaves no trace, so the group remembers that there may have been one.
+func (g *Group) AheadOfLog() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.hidesChanges {
+		return true
+	}
+	if !g.syncing && (!g.recent.forgot || len(g.recent.ring) > 0) { // nothing was copied since the last entry
+		return false
+	}
+	for _, o := range g.objects {
+		if v := o.newest(); o.exists() && v.LSN > g.last.LSN && v.Term >= g.last.Term {
+			return true
+		}
+	}
+	return false
 }
 
 // Disown is SetSyncing for content from another history, whose numbers may have been given to other

@@ -1,6 +1,7 @@
 package objstore
 
 import (
+	"errors"
 	"slices"
 	"testing"
 )
@@ -27,6 +28,49 @@ func TestRewind(t *testing.T) {
 				t.Errorf("the object has the version %v", v)
 			}
 		})
+	}
+}
+
+func TestAheadOfLog(t *testing.T) {
+	key := MakeKey(1, 0)
+	install := func(version Number) func(*Group) error {
+		return func(g *Group) error {
+			c, err := g.NewCopy(key)
+			if err != nil {
+				return err
+			}
+			return c.Install(&Unit{Key: key, Version: version, Versions: []UnitVersion{{Vid: 1}}})
+		}
+	}
+	for name, c := range map[string]struct {
+		resync func(*Group) error
+		ahead  bool
+	}{
+		"no change":            {func(*Group) error { return nil }, false},
+		"a version of the log": {install(Number{1, 1}), false},
+		"a later version":      {install(Number{1, 3}), true},
+		"a deletion":           {func(g *Group) error { return g.DeleteObject(key) }, true},
+		"a rewound log":        {func(g *Group) error { return g.Rewind(Number{1, 1}) }, true},
+	} {
+		for how, again := range reopenings {
+			t.Run(name+", "+how, func(t *testing.T) {
+				cfg := testConfig(t)
+				s := openNew(t, cfg)
+				g := s.Group(1)
+				err := errors.Join(g.Stage(&Entry{Number: Number{1, 1}, Kind: KindZero, Key: key, Vid: 1, Count: 1}),
+					g.Stage(&Entry{Number: Number{1, 2}}), g.SetSyncing(), c.resync(g))
+				if err := errors.Join(err, g.EndSyncing(g.Last())); err != nil {
+					t.Fatal(err)
+				}
+				g = again(t, s, cfg).Group(1)
+				if got := g.AheadOfLog(); got != c.ahead {
+					t.Errorf("it is ahead: %v", got)
+				}
+				if err := g.Stage(&Entry{Number: Number{2, g.Last().LSN + 1}}); err != nil || g.AheadOfLog() {
+					t.Errorf("after a takeover's entry it is ahead: %v; error %v", g.AheadOfLog(), err)
+				}
+			})
+		}
 	}
 }
 

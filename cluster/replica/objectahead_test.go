@@ -22,6 +22,14 @@ func (r *one) copyOn(m *world.Machine) *objstore.Group {
 	return drive.Group(objstore.GroupID(r.id))
 }
 
+func (r *one) objectsOn(m *world.Machine) (list []objstore.ObjectInfo) {
+	r.copyOn(m).Objects(0, func(o objstore.ObjectInfo) bool {
+		list = append(list, o)
+		return true
+	})
+	return list
+}
+
 func (r *one) startAllBut(away *world.Machine) {
 	for _, m := range r.Machines() {
 		if m != away {
@@ -47,6 +55,12 @@ func (r *one) interruptTakeover(away *world.Machine) (member *world.Machine) {
 		r.writing(2+2*i, 7)
 	}
 	r.Until(time.Second, "the primary has the writes", func() bool { return r.copyOn(r.primary).Last().LSN == last })
+	return r.interruptResync(away)
+}
+
+// interruptResync is the part of interruptTakeover from the power cut on.
+func (r *one) interruptResync(away *world.Machine) (member *world.Machine) {
+	r.T.Helper()
 	if drive, _ := r.disks(r.primary); drive.SyncWait() != nil {
 		r.T.Fatal(drive.Err())
 	}
@@ -192,10 +206,31 @@ func (r *one) endResync(member *world.Machine) {
 // A power cut takes that entry. The member's log is then that of another member, which it has never
 // made equal. Either of them leads the next takeover.
 func TestR19ObjectsAheadAreCompared(t *testing.T) {
+	compareAhead(t, func(r *one) *world.Machine { return r.interruptTakeover(nil) })
+}
+
+// The same for an object that the dead primary had deleted, which no version shows.
+func TestR19DeletionAheadIsCompared(t *testing.T) {
+	compareAhead(t, func(r *one) *world.Machine {
+		if err := r.disk.Close(); err != nil {
+			r.T.Fatal(err)
+		}
+		r.Create("other", 1<<30)
+		r.loseEntriesOf(r.primary)
+		r.Propose(&state.Command{RenameVDI: &state.RenameVDI{Name: "d", New: "deleted"}})
+		r.Propose(&state.Command{RenameVDI: &state.RenameVDI{Name: "other", New: "d"}})
+		r.Propose(&state.Command{DeleteVDI: &state.DeleteVDI{Name: "deleted"}})
+		r.Until(time.Minute, "the primary has deleted the object", func() bool { return len(r.objectsOn(r.primary)) == 0 })
+		return r.interruptResync(nil)
+	})
+}
+
+// compareAhead takes the member that interrupt returns through the next takeover.
+func compareAhead(t *testing.T, interrupt func(*one) *world.Machine) {
 	for _, c := range []struct{ checkpoint, leads bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			withOne(t, world.Options{Nodes: 5, Disks: 2}, func(t *testing.T, r *one) {
-				member, other := r.interruptTakeover(nil), r.others[0]
+				member, other := interrupt(r), r.others[0]
 				if other == member {
 					other = r.others[1]
 				}
@@ -213,8 +248,8 @@ func TestR19ObjectsAheadAreCompared(t *testing.T) {
 				if r.group().Primary.Node == follower {
 					t.Error("the node in maintenance leads")
 				}
-				if a, b := r.copyOn(member).VersionOf(r.key()), r.copyOn(other).VersionOf(r.key()); a != b {
-					t.Errorf("two members have the versions %v and %v", a, b)
+				if a, b := r.objectsOn(member), r.objectsOn(other); !slices.Equal(a, b) {
+					t.Errorf("two members have the objects %v and %v", a, b)
 				}
 				r.primary.Start()
 				r.Whole()

@@ -284,7 +284,7 @@ func (g *group) position(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	if g.local.data.Damaged() {
 		h.Flags = flagIncomplete
 	}
-	if isAheadOfLog(g.local.data) {
+	if g.local.data.AheadOfLog() {
 		h.Flags |= flagAhead
 	}
 	c.Send(&h, g.where().Append(nil), nil, nil)

@@ -230,7 +230,7 @@ func (t *takeover) step(l *leading, b *wire.Batch) {
 			return
 		}
 		same := !pos.Syncing && !pos.Lost && !l.local.data.Syncing() && pos.Last.LSN <= l.log.last && (pos.Last.LSN == 0 || termAt(terms, pos.Last.LSN) == pos.Last.Term) &&
-			!t.ahead[m] && !isAheadOfLog(l.local.data)
+			!t.ahead[m] && !l.local.data.AheadOfLog()
 		if same && pos.Last.LSN+1 >= l.log.first() {
 			m.sendBehind(pos.Last.LSN, m.peer().current())
 			l.pump(m, b)
