@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/events"
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
@@ -90,28 +91,12 @@ func (g *group) syncStart(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 // entries that the primary lacks, which the resync takes out of the objects (R19). mu is held.
 func (g *group) becomeMixture(theirs *history) error {
 	data := g.local.data
+	shared := objstore.Number(numbering.SharedEnd(historyOf(data), theirs))
 	// Only a person gives up flushed entries, and then no client relies on this log.
-	if shared := sharedEnd(historyOf(data), theirs); shared != data.Last() && shared.LSN >= data.Flushed().LSN {
+	if shared != data.Last() && shared.LSN >= data.Flushed().LSN {
 		return data.Rewind(shared)
 	}
 	return data.SetSyncing()
-}
-
-// sharedEnd is the last entry of our log that the primary's has too. Where that cannot be told, it
-// is our last one.
-func sharedEnd(ours, theirs *history) objstore.Number {
-	last := objstore.Number(ours.Last)
-	switch {
-	case len(theirs.Terms) > 0 && includes(theirs, last):
-		return last
-	case len(theirs.Terms) > 0:
-		common := lastCommon(ours.Terms, ours.Last.LSN, theirs.Terms, theirs.Last.LSN)
-		return objstore.Number{Term: termAt(ours.Terms, common), LSN: common}
-	// Its log is empty, or the cluster is below the level at which it shows its terms.
-	case theirs.Last.LSN < last.LSN && termAt(ours.Terms, theirs.Last.LSN) == theirs.Last.Term:
-		return objstore.Number(theirs.Last)
-	}
-	return last
 }
 
 // admitCopy lets in only what belongs to the resync that began last: an older one may still have
@@ -403,7 +388,7 @@ func (g *group) makeWhole(last objstore.Number, done func(error, *wire.Batch)) {
 }
 
 // mergeTerms is the primary's history of terms and, beyond it, what our own stream began since:
-// both exact, as lastCommon needs them.
+// both exact, as numbering.LastCommon needs them.
 func mergeTerms(theirs []wire.Number, ours []objstore.Number) []objstore.Number {
 	var out []objstore.Number
 	for _, n := range theirs {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -27,8 +28,7 @@ const (
 
 var errDisputed = errors.New("this copy has flushed writes that the group lacks")
 
-// history is a copy's last number, and the first one of each of its latest terms.
-type history = wire.SyncEnd
+type history = numbering.History
 
 func historyOf(data *objstore.Group) *history {
 	pos := positionOf(data)
@@ -36,12 +36,7 @@ func historyOf(data *objstore.Group) *history {
 }
 
 // includes reports whether a history has an entry, or begins too late to tell.
-func includes(h *history, n objstore.Number) bool {
-	if len(h.Terms) > 0 && h.Terms[0].LSN > n.LSN && h.Terms[0].Term > n.Term {
-		return true
-	}
-	return n.LSN <= h.Last.LSN && termAt(h.Terms, n.LSN) == n.Term
-}
+func includes(h *history, n objstore.Number) bool { return numbering.Includes(h, wire.Number(n)) }
 
 // checkSuccessor returns nil if a copy may give way to the primary of a term. accounts says whether
 // that has what the copy had when an entry was flushed.
@@ -68,7 +63,7 @@ func (g *group) disputes(sg *state.Group, flushed objstore.Number) bool {
 // settledBy returns the entry with which the group has regained the writes up to another.
 func (g *group) settledBy(flushed objstore.Number) (_ objstore.Number, ok bool) {
 	sg := g.e.agreed().Group(g.id)
-	if sg == nil || sg.Settled == nil || newer(wire.Number(flushed), wire.Number(sg.Settled.UpTo)) {
+	if sg == nil || sg.Settled == nil || numbering.Newer(wire.Number(flushed), wire.Number(sg.Settled.UpTo)) {
 		return objstore.Number{}, false
 	}
 	return objstore.Number(sg.Settled.By), true

@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
@@ -98,7 +99,7 @@ func (l *leading) noteFlushed() wire.GroupPos {
 		return wire.GroupPos{}
 	}
 	data := l.local.data
-	if term := termAt(historyOf(data).Terms, l.durable); term != 0 {
+	if term := numbering.TermAt(historyOf(data).Terms, l.durable); term != 0 {
 		data.NoteFlushed(objstore.Number{Term: term, LSN: l.durable})
 	}
 	n := data.Flushed()

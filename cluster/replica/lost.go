@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -207,7 +208,7 @@ func (e *Engine) TakeBack(id state.GroupID, back *objstore.Store, flip func()) (
 func (g *group) outlasts(back *objstore.Store) bool {
 	id := objstore.GroupID(g.id)
 	return namesNode(g.agree.InSync, g.node()) && !g.local.data.Disowned() && back.Holds(id) &&
-		newer(wire.Number(g.local.data.Last()), wire.Number(back.Group(id).Last()))
+		numbering.Newer(wire.Number(g.local.data.Last()), wire.Number(back.Group(id).Last()))
 }
 
 // rehomeIfForced takes another disk when an administrator's word has the group go on, once for each

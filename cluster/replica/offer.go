@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -201,7 +202,7 @@ func (o *offer) commonWith(mine *wire.Position) uint64 {
 	if o.Position.Syncing {
 		return 0
 	}
-	return lastCommon(mine.Terms, mine.Last.LSN, o.Position.Terms, o.Position.Last.LSN)
+	return numbering.LastCommon(mine.Terms, mine.Last.LSN, o.Position.Terms, o.Position.Last.LSN)
 }
 
 // disowned is objstore.Group.Disowned for the outdated copy.

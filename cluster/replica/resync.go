@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -223,7 +224,7 @@ func (r *resync) begin(pos *wire.Position) error {
 // inLog is the LSN of an object's version on the replica, if our log has that entry; else 0. It
 // holds also where the replica's own log counts for nothing, as after a resync that broke off.
 func inLog(mine *wire.Position, v wire.Number) uint64 {
-	if mine.Syncing || isWrittenOff(v) || v.LSN > mine.Last.LSN || termAt(mine.Terms, v.LSN) != v.Term {
+	if mine.Syncing || isWrittenOff(v) || v.LSN > mine.Last.LSN || numbering.TermAt(mine.Terms, v.LSN) != v.Term {
 		return 0
 	}
 	return v.LSN
@@ -247,7 +248,7 @@ func (r *resync) startStream(pos *wire.Position) (common, since uint64, same boo
 	mine := l.where()
 	r.mine = mine
 	if !pos.Syncing && !mine.Syncing {
-		common = lastCommon(mine.Terms, mine.Last.LSN, pos.Terms, pos.Last.LSN)
+		common = numbering.LastCommon(mine.Terms, mine.Last.LSN, pos.Terms, pos.Last.LSN)
 	}
 	// A takeover resyncs a member with the same log only if objects are ahead of it.
 	same = !r.inSet && !pos.Syncing && !pos.Lost && !mine.Syncing && pos.Last == mine.Last && common == mine.Last.LSN
@@ -339,7 +340,7 @@ func (r *resync) finish() error {
 			return err
 		}
 	}
-	m := wire.SyncEnd{Last: wire.Number{Term: termAt(terms, last), LSN: last}, Terms: terms}
+	m := wire.SyncEnd{Last: wire.Number{Term: numbering.TermAt(terms, last), LSN: last}, Terms: terms}
 	_, err := l.ask(r.j.ctx, r.x, wire.KindSyncEnd, 0, m.Append(nil), nil, nil)
 	l.mu.Lock()
 	if err == nil && r.x.membership == ready {

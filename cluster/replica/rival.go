@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -30,7 +31,7 @@ func (g *group) ownRival() *rival {
 	var best *rival
 	for _, c := range copies {
 		flushed := c.data.Flushed()
-		if g.disputes(g.agree, flushed) && !c.gone() && (best == nil || newer(wire.Number(flushed), wire.Number(best.flushed))) {
+		if g.disputes(g.agree, flushed) && !c.gone() && (best == nil || numbering.Newer(wire.Number(flushed), wire.Number(best.flushed))) {
 			best = &rival{offer: offer{Offer: wire.Offer{Node: uint32(g.node()), Token: c.token, Position: *c.pos}, own: c}, flushed: flushed}
 		}
 	}

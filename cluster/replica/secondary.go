@@ -306,35 +306,3 @@ func positionOf(data *objstore.Group) *wire.Position {
 	}
 	return p
 }
-
-// termAt says under which term a number was given, by a history of terms; 0 if the history does not
-// reach back so far.
-func termAt(terms []wire.Number, lsn uint64) uint64 {
-	for i := len(terms) - 1; i >= 0; i-- {
-		if terms[i].LSN <= lsn {
-			return terms[i].Term
-		}
-	}
-	return 0
-}
-
-// lastCommon is the last number that two histories share: up to there both hold the same (R1). 0:
-// unknown.
-func lastCommon(a []wire.Number, aLast uint64, b []wire.Number, bLast uint64) uint64 {
-	for i := len(a) - 1; i >= 0; i-- {
-		for j := len(b) - 1; j >= 0; j-- {
-			if a[i] == b[j] { // the same term began at the same number
-				return min(endOf(a, i, aLast), endOf(b, j, bLast))
-			}
-		}
-	}
-	return 0
-}
-
-// endOf is the last number of a history's i-th term.
-func endOf(terms []wire.Number, i int, last uint64) uint64 {
-	if i+1 < len(terms) {
-		return terms[i+1].LSN - 1
-	}
-	return last
-}

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
@@ -88,7 +89,7 @@ func (l *leading) compareWith(ctx context.Context, sg *state.Group, node state.N
 		return d, err
 	}
 	d = state.Difference{Node: node, Flushed: state.LogEntry(r.flushed), Last: state.LogEntry(r.flushed)}
-	if !r.Position.Syncing && newer(r.Position.Last, wire.Number(r.flushed)) {
+	if !r.Position.Syncing && numbering.Newer(r.Position.Last, wire.Number(r.flushed)) {
 		d.Last = state.LogEntry(r.Position.Last)
 	}
 	theirs, err := r.versions(ctx, l)
@@ -145,10 +146,10 @@ func (r *rival) forkOf(mine *history, ours, theirs objstore.Number) (since uint6
 		// to them since.
 		return min(ours.LSN, theirs.LSN), ours.LSN < theirs.LSN || ours != theirs && includes(mine, r.flushed)
 	}
-	since = lastCommon(mine.Terms, mine.Last.LSN, r.Position.Terms, r.Position.Last.LSN)
+	since = numbering.LastCommon(mine.Terms, mine.Last.LSN, r.Position.Terms, r.Position.Last.LSN)
 	// A copy in doubt may not know where its terms began.
 	if i := slices.IndexFunc(mine.Terms, func(n wire.Number) bool { return n.Term == theirs.Term }); i >= 0 {
-		since = endOf(mine.Terms, i, mine.Last.LSN)
+		since = numbering.EndOf(mine.Terms, i, mine.Last.LSN)
 	}
 	return since, true
 }

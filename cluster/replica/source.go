@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 )
 
@@ -27,7 +28,7 @@ func (l *leading) sources(there []*objectThere, lsn uint64) (list []source, err 
 			case pos.Syncing:
 				s.upTo = 0
 			default:
-				s.upTo = min(lsn, lastCommon(l.where().Terms, l.log.last, pos.Terms, pos.Last.LSN))
+				s.upTo = min(lsn, numbering.LastCommon(l.where().Terms, l.log.last, pos.Terms, pos.Last.LSN))
 			}
 		}
 		list = append(list, s)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -229,7 +230,7 @@ func (t *takeover) step(l *leading, b *wire.Batch) {
 			l.suspect(m)
 			return
 		}
-		same := !pos.Syncing && !pos.Lost && !l.local.data.Syncing() && pos.Last.LSN <= l.log.last && (pos.Last.LSN == 0 || termAt(terms, pos.Last.LSN) == pos.Last.Term) &&
+		same := !pos.Syncing && !pos.Lost && !l.local.data.Syncing() && pos.Last.LSN <= l.log.last && (pos.Last.LSN == 0 || numbering.TermAt(terms, pos.Last.LSN) == pos.Last.Term) &&
 			!t.ahead[m] && !l.local.data.AheadOfLog()
 		if same && pos.Last.LSN+1 >= l.log.first() {
 			m.sendBehind(pos.Last.LSN, m.peer().current())
@@ -289,7 +290,7 @@ func (c candidate) beats(other candidate) bool {
 	case c.state != other.state:
 		return c.state < other.state
 	case c.state == whole:
-		return newer(c.last, other.last)
+		return numbering.Newer(c.last, other.last)
 	}
 	return c.state == mixture && !c.incomplete && other.incomplete
 }
@@ -304,10 +305,6 @@ func (t *takeover) longer(l *leading) state.NodeID {
 	}
 	return to
 }
-
-// newer compares positions of members of one set: of two terms the later knew of everything under
-// the earlier.
-func newer(a, b wire.Number) bool { return a.Term > b.Term || a.Term == b.Term && a.LSN > b.LSN }
 
 // repaired continues after a member was made equal (or could not be).
 func (t *takeover) repaired(l *leading, m *member, err error, b *wire.Batch) {
