@@ -154,7 +154,7 @@ func (g *group) disputed() bool {
 
 // showHistory lets the other copies of a disputed group check it too. One of them may have more
 // than the first that objected, and a force continues with the longest. mu is held.
-func (t *takeover) showHistory(l *leading, now time.Time, b *wire.Batch) {
+func (t *takingOver) showHistory(l *leading, now time.Time, b *wire.Batch) {
 	if !l.disputed() || now.Sub(t.shown) < lostPause {
 		return
 	}

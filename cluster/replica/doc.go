@@ -108,7 +108,7 @@
 //	the engine     engine.go  inuse.go  due.go  table.go  sparse.go
 //	a group        group.go  log.go  localcopy.go  removed.go
 //	its roles      leading.go  member.go  stream.go  secondary.go  takeover.go  skipped.go
-//	               objectsahead.go
+//	               and the packages internal/takeover and internal/numbering
 //	in-sync sets   insync.go  suspect.go  mapcheck.go
 //	slow members   judge.go  slow.go  signs.go  roundtrips.go  slowdrive.go
 //	connections    clients.go  peer.go  lanes.go  ask.go

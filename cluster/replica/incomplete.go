@@ -17,10 +17,6 @@ import (
 // The takeover does not wait for the store's listing. It loads only the objects that have changed
 // since the last flush, because the absent members have all writes to the others.
 
-// flagIncomplete, in an answer to KindActivate, says that the copy has lost objects. Releases up to
-// 0.8 neither set nor read it.
-const flagIncomplete = 1
-
 // isResuming reports whether a resume has not ended, and no force has chosen the copy.
 func isResuming(m *state.Map, sg *state.Group) bool {
 	return m.AtLevel(disputeLevel) && sg.RecoveredAt != sg.Resumes && sg.Forced != sg.Granted
@@ -59,7 +55,7 @@ func (g *group) doubtedData() *objstore.Group {
 
 // loadUnflushed has the store find out whether it has the objects with unflushed writes, if the
 // takeover depends on that. After an error, the next tick tries again. mu is held.
-func (t *takeover) loadUnflushed(l *leading) {
+func (t *takingOver) loadUnflushed(l *leading) {
 	if t.loading || t.loaded || l.local.state == lost ||
 		!resumesWithoutSome(l.e.agreed(), l.agree) && !l.resumesWithoutDrive() {
 		return

@@ -21,7 +21,7 @@ type leading struct {
 	handTo    state.NodeID // give the role to this member as soon as nothing is under way
 	noHand    time.Time    // no hand-over before: the last one was refused
 	namesGone bool         // the set names a member that ended or lost its disk: writes wait (R10)
-	takeover  *takeover    // nil: we serve
+	takeover  *takingOver  // nil: we serve
 
 	askedSkipped time.Time // when skipped members were asked last (skipped.go)
 

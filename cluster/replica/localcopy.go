@@ -26,7 +26,7 @@ type localCopy struct {
 	lacks int64  // the bytes for which the last resync found no room
 }
 
-// copyState says what a copy is worth. In a takeover one that stands higher here goes first.
+// copyState says what a copy is worth.
 //
 //	       a resync begins         all is here           all is durable
 //	whole ────────────────▶ mixture ──────────▶ ending ────────────────▶ whole
@@ -44,17 +44,6 @@ const (
 	// (lost.go)
 	lost
 )
-
-// stateOf is that of another node's copy.
-func stateOf(pos *wire.Position) copyState {
-	switch {
-	case pos.Lost:
-		return lost
-	case pos.Syncing:
-		return mixture
-	}
-	return whole
-}
 
 // syncing says that the copy is being brought up to date, or that nobody has finished it.
 func (c *localCopy) syncing() bool {

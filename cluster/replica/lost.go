@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/takeover"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
@@ -243,21 +244,9 @@ func (l *leading) noCopy() bool {
 	return true
 }
 
-// knowsCopy reports that we or a member that has answered has a copy, or that an administrator has
-// said to continue with what there is. A resume without some members needs a copy that has all its
-// objects (incomplete.go). mu is held.
+// knowsCopy is takeover.KnowsCopy, and true while we serve. mu is held.
 func (l *leading) knowsCopy() bool {
-	if !l.takesOver() || l.forced() {
-		return true
-	}
-	anyWillDo := l.takeover.equal || !resumesWithoutSome(l.e.agreed(), l.agree)
-	if l.local.state != lost && (anyWillDo && !l.resumesWithoutDrive() || l.takeover.loaded && !l.local.data.Damaged()) {
-		return true
-	}
-	return slices.ContainsFunc(l.members, func(m *member) bool {
-		pos := l.takeover.positions[m]
-		return pos != nil && !pos.Lost && !m.suspected() && (anyWillDo || !l.takeover.incomplete[m])
-	})
+	return !l.takesOver() || takeover.KnowsCopy(l.takeover.situation(l))
 }
 
 // silentMember returns a member in service that does not answer our takeover. It may have a copy
@@ -278,7 +267,7 @@ const lostPause = time.Second
 
 // askLost asks members again that had no copy or no working disk: one may have come back. Once the
 // others are equal, none may be added. mu is held.
-func (t *takeover) askLost(l *leading, now time.Time) {
+func (t *takingOver) askLost(l *leading, now time.Time) {
 	waits := l.agree.Lost() || !t.repairing && l.resumesWithoutDrive() && !l.knowsCopy()
 	if !waits || t.equal || now.Sub(t.askedLost) < lostPause {
 		return
@@ -292,23 +281,4 @@ func (t *takeover) askLost(l *leading, now time.Time) {
 	}
 	l.setMembers() // with those that were skipped
 	maps.DeleteFunc(t.asked, func(m *member, _ *wire.Conn) bool { return t.failed[m.Member] })
-}
-
-// giveLost reports that nobody has a copy, unless an administrator has said to go on with nothing.
-// It says whether the takeover must wait. mu is held.
-func (t *takeover) giveLost(l *leading) (wait bool) {
-	if l.local.state != lost {
-		if l.agree.Lost() { // it has come back: a new term says so
-			l.handTo = l.node()
-			l.wantSet()
-		}
-		return l.agree.Lost()
-	}
-	if !l.forced() {
-		l.wantSet()
-		return true
-	}
-	l.e.log.summed(slog.LevelWarn, "placement groups continue with what is left, or empty, after `cluster recover force`")
-	l.local.found()
-	return false
 }

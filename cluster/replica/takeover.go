@@ -3,30 +3,24 @@ package replica
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
-	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
+	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/takeover"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
-// takeover is a primary's way from its grant to its service (R2, R7, R19):
-//
-//  1. every member of the in-sync set is told the new term, and says where it stands. One that does
-//     not answer is shrunk out, and that begins it again;
-//  2. if another has more than we do, it gets the group: the longest prefix wins, and nobody's entry
-//     is rolled back;
-//  3. members that lack entries get them: from our tail, or object by object if that does not reach
-//     back (after a restart);
-//  4. an entry of our own term commits everything before it; then we serve.
-type takeover struct {
+// takingOver is a primary's way from its grant to its service (R19). It asks the members where they
+// stand, and does what takeover.Decide says. A member that does not answer is taken out of the set,
+// and that begins it again.
+type takingOver struct {
 	began     time.Time
-	positions map[*member]*wire.Position
+	positions map[*member]*takeover.Copy
 	asked     map[*member]*wire.Conn // on which connection
 	failed    map[state.Member]bool  // its disk has failed: it said so
-	ahead     map[*member]bool       // it has answered with flagAhead
 	repairing bool                   // a member is being made equal, object by object
 	equal     bool                   // all are; our own entry is on its way
 	recovered uint64                 // last number that survived a resume (R17)
@@ -37,7 +31,6 @@ type takeover struct {
 
 	// See incomplete.go.
 	loading, loaded bool
-	incomplete      map[*member]bool
 	driveless       map[state.Member]bool // by its last answer
 }
 
@@ -48,13 +41,19 @@ const slowTakeover = 3 * time.Second
 // one may have given the group up because it is leaving.
 const handPause = 2 * time.Second
 
-func newTakeover() *takeover {
-	return &takeover{began: time.Now(), positions: map[*member]*wire.Position{}, asked: map[*member]*wire.Conn{}, failed: map[state.Member]bool{},
-		ahead: map[*member]bool{}, incomplete: map[*member]bool{}, driveless: map[state.Member]bool{}}
+// Flags of an answer to KindActivate. Releases up to 0.8 know neither, and 0.9 only the first.
+const (
+	flagIncomplete = 1 // takeover.Copy.Incomplete
+	flagAhead      = 2 // takeover.Copy.Ahead
+)
+
+func newTakeover() *takingOver {
+	return &takingOver{began: time.Now(), positions: map[*member]*takeover.Copy{}, asked: map[*member]*wire.Conn{},
+		failed: map[state.Member]bool{}, driveless: map[state.Member]bool{}}
 }
 
 // tick asks members again that could not be asked, and says when it takes long.
-func (t *takeover) tick(l *leading, now time.Time, b *wire.Batch) {
+func (t *takingOver) tick(l *leading, now time.Time, b *wire.Batch) {
 	if t == nil {
 		return
 	}
@@ -87,7 +86,7 @@ func (t *takeover) tick(l *leading, now time.Time, b *wire.Batch) {
 }
 
 // waitsFor names a member that has not answered.
-func waitsFor(t *takeover, l *leading) state.NodeID {
+func waitsFor(t *takingOver, l *leading) state.NodeID {
 	for _, m := range l.members {
 		if t.positions[m] == nil {
 			return m.Node
@@ -97,7 +96,7 @@ func waitsFor(t *takeover, l *leading) state.NodeID {
 }
 
 // ask sends our term to everybody who has not answered on its present connection.
-func (t *takeover) ask(l *leading, b *wire.Batch) {
+func (t *takingOver) ask(l *leading, b *wire.Batch) {
 	for _, m := range l.members {
 		conn := m.peer().current()
 		if conn == nil {
@@ -115,7 +114,7 @@ func (t *takeover) ask(l *leading, b *wire.Batch) {
 }
 
 // answered takes a member's position.
-func (t *takeover) answered(l *leading, m *member, a *wire.Frame, b *wire.Batch) {
+func (t *takingOver) answered(l *leading, m *member, a *wire.Frame, b *wire.Batch) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.takeover != t {
@@ -142,8 +141,7 @@ func (t *takeover) answered(l *leading, m *member, a *wire.Frame, b *wire.Batch)
 	default:
 		m.room = m.peer().takeCredit(pos.Credit)
 		m.trust()
-		t.positions[m] = &pos
-		t.incomplete[m], t.ahead[m] = a.Flags&flagIncomplete != 0, a.Flags&flagAhead != 0
+		t.positions[m] = &takeover.Copy{Position: pos, Incomplete: a.Flags&flagIncomplete != 0, Ahead: a.Flags&flagAhead != 0}
 		t.driveless[m.Member] = pos.Lost && pos.Last.LSN == 0
 		delete(t.failed, m.Member)
 		t.step(l, b)
@@ -153,7 +151,7 @@ func (t *takeover) answered(l *leading, m *member, a *wire.Frame, b *wire.Batch)
 // skipFailedDisks goes on without members whose disks have failed, if the set would be too small to
 // take them out (R10). Like members that have ended they take nothing any more, and nobody was told
 // of what they had beyond us. They stay named, so writes wait for others. mu is held.
-func (t *takeover) skipFailedDisks(l *leading) {
+func (t *takingOver) skipFailedDisks(l *leading) {
 	if len(l.agree.InSync) > max(l.minCopies(), 1) || l.change != nil {
 		return
 	}
@@ -171,12 +169,12 @@ const listenTime = 500 * time.Millisecond
 
 // listens reports whether the takeover has just begun, and no member has told its position yet. If
 // all drives have failed, the members would otherwise pass the group around without end.
-func (t *takeover) listens() bool {
+func (t *takingOver) listens() bool {
 	return t != nil && len(t.positions) == 0 && time.Since(t.began) < listenTime
 }
 
 // step goes as far as can be gone now. mu is held.
-func (t *takeover) step(l *leading, b *wire.Batch) {
+func (t *takingOver) step(l *leading, b *wire.Batch) {
 	if t == nil || t.equal || l.handTo != state.NoNode || t.repairing || l.disputed() {
 		if t != nil && t.equal && t.mark == 0 {
 			t.sign(l, b)
@@ -185,129 +183,86 @@ func (t *takeover) step(l *leading, b *wire.Batch) {
 	}
 	l.dropEnded()
 	t.skipFailedDisks(l)
-	if l.local.store.Err() != nil { // it remembers entries that its drive may have lost (D3)
-		return
-	}
-	t.loadUnflushed(l)
-	for _, m := range l.members {
-		if t.positions[m] == nil {
-			return
+	if l.local.store.Err() == nil {
+		t.loadUnflushed(l)
+		// A resync of us may have ended early, or just now. We are where our entries are, and not
+		// where its stream began.
+		if l.local.state != ending {
+			l.log.endAt(l.local.data.Last().LSN)
 		}
 	}
-	if l.local.state == ending { // a resync of us is just ending: then we know where we are
-		return
+	for t.do(l, takeover.Decide(t.situation(l)), b) {
 	}
-	last := l.local.data.Last()
-	// a resync of us ended early, or just now: we are where our entries are, not where its stream
-	// began
-	l.log.endAt(last.LSN)
-	if to := t.longer(l); to != state.NoNode {
-		l.handTo = to
+}
+
+// situation has the members in the order of l.members. mu is held.
+func (t *takingOver) situation(l *leading) *takeover.Situation {
+	agreed := l.e.agreed()
+	s := &takeover.Situation{
+		OldestEntry:  l.log.first(),
+		DriveFailed:  l.local.store == nil || l.local.store.Err() != nil,
+		Ending:       l.local.state == ending,
+		Loaded:       t.loaded,
+		MayShrink:    len(l.agree.InSync) > max(l.minCopies(), 1),
+		Forced:       l.forced(),
+		ReportedLost: l.agree.Lost(),
+		LacksMember:  !t.equal && resumesWithoutSome(agreed, l.agree),
+		LacksDrive:   l.resumesWithoutDrive(),
+		Skips:        slices.ContainsFunc(l.agree.InSync, l.isSkipped),
+	}
+	if data := l.local.data; data != nil {
+		s.Copy = takeover.Copy{Position: *positionOf(data), Incomplete: data.Damaged(), Ahead: data.AheadOfLog()}
+	}
+	s.Copy.Lost = l.local.state == lost
+	for _, m := range l.members {
+		s.Members = append(s.Members, takeover.Member{Copy: t.positions[m], InService: agreed.InService(m.Member), Suspected: m.suspected(), Equal: m.live})
+	}
+	return s
+}
+
+// do carries an action out, and reports whether the next one can follow at once. mu is held.
+func (t *takingOver) do(l *leading, a takeover.Action, b *wire.Batch) (more bool) {
+	var m *member
+	if a.Member != takeover.Nobody {
+		m = l.members[a.Member]
+	}
+	switch a.Step {
+	case takeover.HandOver:
+		l.handTo = m.Node
 		l.wantSet()
-		return
+	case takeover.NewTerm:
+		l.handTo = l.node()
+		l.wantSet()
+	case takeover.ReportLost:
+		l.wantSet()
+	case takeover.ContinueEmpty:
+		l.e.log.summed(slog.LevelWarn, "placement groups continue with what is left, or empty, after `cluster recover force`")
+		l.local.found()
+		return true
+	case takeover.TakeOut:
+		l.suspect(m)
+	case takeover.SendEntries:
+		m.sendBehind(t.positions[m].Last.LSN, m.peer().current())
+		l.pump(m, b)
+		return true
+	case takeover.MakeEqual:
+		t.repairing = true
+		l.e.resyncer.repair(l, m, &t.positions[m].Position)
+	case takeover.MakeWhole: // the next primary finds the mark still there, or gone
+		l.makeWhole(l.local.data.Last(), func(err error, b *wire.Batch) {
+			if err == nil {
+				l.takeover.step(l, b)
+			}
+		})
+	case takeover.Sign:
+		t.equal, t.recovered = true, a.Recovered
+		t.sign(l, b)
 	}
-	// whatever there is of the group, others have it: they are waited for (invariant 3)
-	if t.giveLost(l) {
-		return
-	}
-	if !l.knowsCopy() { // an absent member may have the objects that we lack (R39)
-		return
-	}
-	// A member with a better copy could not be given the group: it may have answered before it is
-	// in service. It goes first, or leaves the set.
-	ours := l.candidate()
-	if slices.ContainsFunc(l.members, func(m *member) bool { return !m.live && t.candidate(m).beats(ours) }) {
-		return
-	}
-	terms := l.where().Terms
-	for _, m := range l.members {
-		if m.live {
-			continue
-		}
-		pos := t.positions[m]
-		// it has to be given everything: that need not hold the group up
-		if pos.Lost && len(l.agree.InSync) > max(l.minCopies(), 1) {
-			l.suspect(m)
-			return
-		}
-		same := !pos.Syncing && !pos.Lost && !l.local.data.Syncing() && pos.Last.LSN <= l.log.last && (pos.Last.LSN == 0 || numbering.TermAt(terms, pos.Last.LSN) == pos.Last.Term) &&
-			!t.ahead[m] && !l.local.data.AheadOfLog()
-		if same && pos.Last.LSN+1 >= l.log.first() {
-			m.sendBehind(pos.Last.LSN, m.peer().current())
-			l.pump(m, b)
-			continue
-		}
-		t.repairing = true // one at a time: the others stay whole prefixes, should we die over it
-		l.e.resyncer.repair(l, m, pos)
-		return
-	}
-	if l.local.data.Syncing() {
-		t.makeWhole(l)
-		return
-	}
-	t.equal = true
-	// A skipped member may take over without another resume, and we do not know what it has. Then
-	// nothing counts as recovered (R17).
-	if !slices.ContainsFunc(l.agree.InSync, l.isSkipped) {
-		t.recovered = last.LSN
-	}
-	t.sign(l, b)
-}
-
-// makeWhole takes the mark of a resync off our own copy. Another primary was making us equal, as a
-// member of the set, and died meanwhile. Each object is as it was at our last number or at that
-// primary's. What it had beyond us was never flushed, so any part of that may stay. All members are
-// equal to our copy by now. If another node takes the group over meanwhile, it finds the mark still
-// there, or gone. mu is held.
-func (t *takeover) makeWhole(l *leading) {
-	l.group.makeWhole(l.local.data.Last(), func(err error, b *wire.Batch) {
-		if err == nil {
-			l.takeover.step(l, b)
-		}
-	})
-}
-
-// candidate is a copy that might lead.
-type candidate struct {
-	state      copyState
-	incomplete bool // it has lost objects
-	last       wire.Number
-}
-
-func (l *leading) candidate() candidate {
-	return candidate{l.local.state, l.local.data.Damaged(), wire.Number(l.local.data.Last())}
-}
-
-func (t *takeover) candidate(m *member) candidate {
-	return candidate{stateOf(t.positions[m]), t.incomplete[m], t.positions[m].Last}
-}
-
-// beats reports whether a copy goes before another. A mixture has no number to compare. One that
-// has all its objects goes first: the other would end the resume in order to fetch them, and then
-// nothing would wait for a member that crashes with the only copy of an object (R39).
-func (c candidate) beats(other candidate) bool {
-	switch {
-	case c.state != other.state:
-		return c.state < other.state
-	case c.state == whole:
-		return numbering.Newer(c.last, other.last)
-	}
-	return c.state == mixture && !c.incomplete && other.incomplete
-}
-
-// longer names the member with the best copy, if that is better than ours.
-func (t *takeover) longer(l *leading) state.NodeID {
-	best, to := l.candidate(), state.NoNode
-	for _, m := range l.members {
-		if c := t.candidate(m); c.beats(best) && !m.suspected() && l.e.agreed().InService(m.Member) {
-			best, to = c, m.Node
-		}
-	}
-	return to
+	return false
 }
 
 // repaired continues after a member was made equal (or could not be).
-func (t *takeover) repaired(l *leading, m *member, err error, b *wire.Batch) {
+func (t *takingOver) repaired(l *leading, m *member, err error, b *wire.Batch) {
 	if l.takeover != t {
 		return
 	}
@@ -319,13 +274,13 @@ func (t *takeover) repaired(l *leading, m *member, err error, b *wire.Batch) {
 		m.live = false
 		return // tick asks it again
 	}
-	t.positions[m] = &wire.Position{Last: wire.Number(l.local.data.Last())}
+	t.positions[m] = &takeover.Copy{Position: wire.Position{Last: wire.Number(l.local.data.Last())}}
 	t.step(l, b)
 }
 
 // sign numbers an entry of our own term: when it is committed, so is everything before it. mu is
 // held.
-func (t *takeover) sign(l *leading, b *wire.Batch) {
+func (t *takingOver) sign(l *leading, b *wire.Batch) {
 	// clients must know first what they have to send again
 	if l.agree.RecoveredAt < l.agree.Resumes {
 		l.e.proposer.add(l)
@@ -342,7 +297,7 @@ func (t *takeover) sign(l *leading, b *wire.Batch) {
 }
 
 // committed is told that the commit point moved. mu is held.
-func (t *takeover) committed(l *leading, b *wire.Batch) {
+func (t *takingOver) committed(l *leading, b *wire.Batch) {
 	if t.mark == 0 || l.log.commit < t.mark {
 		return
 	}

@@ -52,6 +52,7 @@ var floors = []struct {
 	{"cluster/holder", []string{"cluster/events", "cluster/stall", "cluster/health", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	{"cluster/replica/internal/copier", []string{"cluster/wire", "objstore"}},
 	{"cluster/replica/internal/numbering", []string{"cluster/wire"}},
+	{"cluster/replica/internal/takeover", []string{"cluster/replica/internal/numbering", "cluster/wire"}},
 	{"cluster/replica", []string{"cluster/replica/internal", "internal/aside", "cluster/events", "cluster/stall", "cluster/health", "cluster/holder", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
 	// Background jobs use replication, and not each other.
 	{"cluster/collect", []string{"cluster/retain", "cluster/stall", "cluster/health", "cluster/replica", "cluster/beat", "cluster/wire", "cluster/state", "objstore"}},
