@@ -26,6 +26,7 @@ type takingOver struct {
 	recovered uint64                 // last number that survived a resume (R17)
 	mark      uint64                 // our own entry's number; 0: not numbered yet
 	slow      bool                   // said so in the log
+	waits     takeover.Action        // the last one that the debug log has told
 	askedLost time.Time              // when members were asked last that had lost their copies
 	shown     time.Time              // when older copies were last shown our history
 
@@ -227,6 +228,8 @@ func (t *takingOver) do(l *leading, a takeover.Action, b *wire.Batch) (more bool
 		m = l.members[a.Member]
 	}
 	switch a.Step {
+	case takeover.Wait:
+		t.tellWait(l, a, m)
 	case takeover.HandOver:
 		l.handTo = m.Node
 		l.wantSet()
@@ -259,6 +262,19 @@ func (t *takingOver) do(l *leading, a takeover.Action, b *wire.Batch) (more bool
 		t.sign(l, b)
 	}
 	return false
+}
+
+// tellWait logs each new reason once. m is the member that it names, or nil. mu is held.
+func (t *takingOver) tellWait(l *leading, a takeover.Action, m *member) {
+	if a == t.waits || !l.e.log.Enabled(l.e.ctx, slog.LevelDebug) {
+		return
+	}
+	t.waits = a
+	args := []any{"group", l.id, "term", l.term, "for", a.Why}
+	if m != nil {
+		args = append(args, "member", m.Node)
+	}
+	l.e.log.Debug("a takeover waits", args...)
 }
 
 // repaired continues after a member was made equal (or could not be).
