@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"path/filepath"
 
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
@@ -106,6 +107,7 @@ func appendGone(b []byte, kind byte, group GroupID, key Key) []byte {
 //
 // Holds mu.
 func (g *Group) appendRecord(b []byte) []byte {
+	invariant.Held(&g.mu)
 	flags := byte(0)
 	if g.syncing {
 		flags |= 1

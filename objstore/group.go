@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 )
 
 // Group is one placement group's share of the store: its objects, how far
@@ -186,7 +188,11 @@ func (g *Group) next(n Number) error {
 
 // advance takes an entry's number. Holds mu.
 func (g *Group) advance(e *Entry) {
+	invariant.Held(&g.mu)
 	n := e.Number
+	if invariant.On {
+		g.checkAdvance(n)
+	}
 	g.recent.add(e)
 	if len(g.terms) == 0 || n.Term != g.last.Term {
 		g.terms = append(g.terms, n)
@@ -213,6 +219,7 @@ func (g *Group) willChange(pl place) {
 
 // takeCut freezes what checkpoint n takes of the group. Holds mu.
 func (g *Group) takeCut(n uint64) {
+	invariant.Held(&g.mu)
 	g.cutNumber = n
 	if !g.changed && !g.s.checkpoints.complete.Load() {
 		return

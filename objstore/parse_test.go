@@ -157,7 +157,9 @@ func FuzzCatalog(f *testing.F) {
 	g.terms = []Number{{1, 2}}
 	g.flushed = Number{1, 2}
 	*g.usageOf(4, 5) = Usage{Gen: 5, Objects: 1, Present: 2, Encoded: 1, Packed: 8}
+	g.mu.Lock()
 	b := g.appendRecord(nil)
+	g.mu.Unlock()
 	b = objectRecord{group: 3, key: 4, damaged: true}.append(b)
 	b = objectRecord{group: 3, key: 5, hint: layerHint{7, 6}}.append(b)
 	b = appendGone(b, catObjectGone, 3, 4)

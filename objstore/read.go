@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
 
@@ -175,6 +176,7 @@ func (p *piece) loadTables() error {
 // openPinned opens the object's file for somebody who will hold it next.
 // Holds mu, but lets go of it meanwhile.
 func (g *Group) openPinned(o *object) error {
+	invariant.Held(&g.mu)
 	t := o.t
 	t.pins++
 	g.mu.Unlock()
@@ -194,6 +196,7 @@ func (g *Group) openPinned(o *object) error {
 
 // markDamaged has the object copied from another replica before anybody reads it. Holds mu.
 func (g *Group) markDamaged(o *object) {
+	invariant.Held(&g.mu)
 	if !o.damaged {
 		g.suspects++
 	}

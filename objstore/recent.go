@@ -1,5 +1,7 @@
 package objstore
 
+import "github.com/sheepdog-go/sheepdog/internal/invariant"
+
 // A group remembers which blocks its last entries changed, so that a resync can leave the others
 // out. Their checksums alone do not prove them equal (R20), and reading them on both ends is slow.
 // It also makes the ages of blocks exact where a repair needs that most (rule 34).
@@ -87,6 +89,7 @@ func (g *Group) ChangedSince(key Key, lsn uint64) *Blocks {
 // copies part at an arbitrary entry, and the last writes that both have would otherwise seem to
 // come after it. Holds mu.
 func (g *Group) sharpen(key Key, written *[BlocksPerObject]uint64, unit uint64) {
+	invariant.Held(&g.mu)
 	if g.syncing {
 		return
 	}

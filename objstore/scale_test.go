@@ -25,8 +25,11 @@ func TestManyObjects(t *testing.T) {
 	// As if 250,000 objects had been checkpointed: the catalog has them all.
 	const objects, groups = 250_000, 256
 	b := beginBatch(s.checkpoints.next, s.journal.endNow(), true)
-	for g := range GroupID(groups) {
-		b = newGroup(s, g).appendRecord(b)
+	for id := range GroupID(groups) {
+		g := newGroup(s, id)
+		g.mu.Lock()
+		b = g.appendRecord(b)
+		g.mu.Unlock()
 	}
 	for i := range objects {
 		b = objectRecord{group: GroupID(i % groups), key: MakeKey(1, uint32(i)), version: Number{1, uint64(i + 1)},

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 )
 
 // Stage takes the next entry of the group: it joins the journal's pending
@@ -99,6 +101,9 @@ func (g *Group) stageSmall(e *Entry) error {
 	}
 	o.willChange()
 	o.apply(e, pl.pos, pl.cell)
+	if invariant.On {
+		o.checkStaged(e)
+	}
 	g.s.counters.staged.Add(1)
 	if e.Kind == KindWrite {
 		g.s.sync.turns.small.Store(true)
@@ -109,6 +114,7 @@ func (g *Group) stageSmall(e *Entry) error {
 // prepare checks that the entry is next and brings its object into memory;
 // nil where the entry changes nothing. Holds mu, but lets go of it to load.
 func (g *Group) prepare(e *Entry) (*object, error) {
+	invariant.Held(&g.mu)
 	n := e.need()
 	for {
 		if err := g.next(e.Number); err != nil {
@@ -153,6 +159,7 @@ func (g *Group) newObject(key Key) *object {
 // abandon forgets an object that was made for something that failed, unless
 // the group was dropped meanwhile and with it the object. Holds mu.
 func (g *Group) abandon(o *object) {
+	invariant.Held(&g.mu)
 	if o == nil || g.objects[o.key] != o || o.t == nil || o.exists() || o.t.busy() {
 		return
 	}
@@ -210,6 +217,9 @@ func (g *Group) stageLarge(e *Entry) error {
 	g.advance(e)
 	o.willChange()
 	o.apply(e, pl.pos, slotsOf(runs))
+	if invariant.On {
+		o.checkStaged(e)
+	}
 	o.t.pins-- // not before: a snapshot must see that slots are taken (draftIndex)
 	g.s.counters.stagedLarge.Add(1)
 	g.s.space.spent.Add(int64(len(e.Data)))

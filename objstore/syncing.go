@@ -3,6 +3,8 @@ package objstore
 import (
 	"encoding/binary"
 	"slices"
+
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 )
 
 // SetSyncing says durably that the group's content is a mixture from here
@@ -14,7 +16,12 @@ func (g *Group) SetSyncing() error { return g.setSyncing(nil) }
 // Rewind is SetSyncing that also ends the log at one of its earlier entries, which is at least
 // Flushed. The objects stay as they are, so they may be ahead of the log then. Both changes are
 // one record of the journal: no crash leaves a mixture that passes for whole.
-func (g *Group) Rewind(last Number) error { return g.setSyncing(appendNumber(nil, last)) }
+func (g *Group) Rewind(last Number) error {
+	if invariant.On {
+		g.checkRewind(last)
+	}
+	return g.setSyncing(appendNumber(nil, last))
+}
 
 func (g *Group) setSyncing(body []byte) error {
 	if _, err := g.control(recSyncing, body, func(place) { g.markSyncing(body) }); err != nil {

@@ -1,5 +1,7 @@
 package objstore
 
+import "github.com/sheepdog-go/sheepdog/internal/invariant"
+
 // recount counts anew what vids have in the group, if a damaged object was
 // copied again: what its lost tables had counted is not known, and would be
 // counted for ever (rule 18). While another object is damaged it waits, so
@@ -48,6 +50,7 @@ func (g *Group) recount() error {
 
 // unpinned is an object that is not in the set. Holds mu.
 func (g *Group) unpinned(pinned map[*object]bool) *object {
+	invariant.Held(&g.mu)
 	if len(pinned) == len(g.objects) {
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
@@ -99,6 +100,7 @@ var jobRules = [...]jobRule{
 
 // faces reports whether an entry for an object faces an obstacle. mu is held.
 func (l *leading) faces(o obstacle, key objstore.Key) bool {
+	invariant.Held(&l.mu)
 	switch o {
 	case tooFewCopies:
 		return l.low()

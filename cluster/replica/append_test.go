@@ -51,6 +51,8 @@ func TestWhatKeepsABackgroundEntryFromItsNumber(t *testing.T) {
 			// A group that the engine does not know, so that no tick meets these states.
 			l := &leading{group: newGroup(lone.Engine, lone.g.id), handTo: state.NoNode}
 			l.local.store, l.agree = lone.first, &state.Group{}
+			l.mu.Lock()
+			defer l.mu.Unlock()
 			c.set(l)
 			for job, want := range c.want {
 				if got := l.judgeJob(Job(job), key); got != want {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -14,6 +15,7 @@ import (
 // connection's reader, and other nodes take this one for dead if it stalls for 2 s (store rule 22).
 // mu is held.
 func (g *group) journal(lsn uint64, b *wire.Batch) {
+	invariant.Held(&g.mu)
 	store := g.local.store
 	if !store.Busy() {
 		b.Journal(store)

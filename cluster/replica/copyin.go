@@ -10,6 +10,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/events"
 	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -79,6 +80,9 @@ func (g *group) syncStart(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	g.local.dropIncoming()
 	g.log.restart(theirs.Last.LSN)
 	g.local.source = c
+	if invariant.On {
+		g.checked.source = new(theirs)
+	}
 	if g.local.state != lost {
 		g.local.state = mixture
 	}
@@ -102,6 +106,7 @@ func (g *group) becomeMixture(theirs *history) error {
 // admitCopy lets in only what belongs to the resync that began last: an older one may still have
 // frames on an older connection. mu is held.
 func (g *group) admitCopy(c *wire.Conn, f *wire.Frame, b *wire.Batch) wire.Status {
+	invariant.Held(&g.mu)
 	s, back, syncing := g.admit(f, b), f.Flags&flagBack != 0, g.local.syncing()
 	switch {
 	case s != wire.StatusOK:
@@ -299,6 +304,8 @@ func (g *group) copyEnd(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 	if s == wire.StatusOK && f.Flags&flagBack == 0 {
 		if err = g.checkObject(f, key, u); err != nil {
 			s = wire.StatusBusy
+		} else if invariant.On {
+			g.checkReplaced(key)
 		}
 	}
 	switch part := f.Flags&flagPart != 0; {
@@ -364,6 +371,7 @@ func (g *group) syncEnd(c *wire.Conn, f *wire.Frame, b *wire.Batch) {
 // makeWhole takes the mark of a mixture off our copy, which has the log up to last. Nobody begins
 // another resync meanwhile. done is called with mu held, when the disk has it. mu is held.
 func (g *group) makeWhole(last objstore.Number, done func(error, *wire.Batch)) {
+	invariant.Held(&g.mu)
 	data, was := g.local.data, g.local.state
 	g.local.state = ending
 	g.e.wg.Go(func() {

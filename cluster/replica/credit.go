@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -78,6 +79,7 @@ func (p *peer) takeCredit(c wire.Credit) *peerDrive {
 // askRoom asks a replica where it stands, since its answer brings its credit. Then parked requests
 // are looked at again. mu is held.
 func (l *leading) askRoom(m *member) {
+	invariant.Held(&l.mu)
 	if !m.asking.IsZero() {
 		return
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -85,6 +86,7 @@ func (g *group) checkHistory(data *objstore.Group, term uint64, theirs *history)
 // checkObject is checkSuccessor for an object that is to become u, or to go if that is nil. A
 // primary may have the right log, and still have forgotten objects. mu is held.
 func (g *group) checkObject(f *wire.Frame, key objstore.Key, u *objstore.Unit) error {
+	invariant.Held(&g.mu)
 	data, lags, unsure := g.local.data, g.e.lagsBehind(f.Data), false
 	err := g.checkSuccessor(data, f.Term, func(flushed objstore.Number) bool {
 		ours := data.VersionOf(key)
@@ -155,6 +157,7 @@ func (g *group) disputed() bool {
 // showHistory lets the other copies of a disputed group check it too. One of them may have more
 // than the first that objected, and a force continues with the longest. mu is held.
 func (t *takingOver) showHistory(l *leading, now time.Time, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	if !l.disputed() || now.Sub(t.shown) < lostPause {
 		return
 	}
@@ -182,6 +185,7 @@ func (g *group) shownHistory() *history {
 // takeDisputing continues with the outdated copy for which a force has decided, if the node has a
 // current one on another drive. mu is held.
 func (g *group) takeDisputing(b *wire.Batch) {
+	invariant.Held(&g.mu)
 	sg := g.agree
 	if sg.DisputedTerm == 0 || len(sg.Disputed) > 0 || len(g.outdated) == 0 || !isMember(sg.InSync, g.e.self()) {
 		return

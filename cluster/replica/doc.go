@@ -106,7 +106,7 @@
 // # Files
 //
 //	the engine     engine.go  inuse.go  due.go  table.go  sparse.go
-//	a group        group.go  log.go  localcopy.go  removed.go
+//	a group        group.go  log.go  localcopy.go  removed.go  invariants.go
 //	its roles      leading.go  member.go  stream.go  secondary.go  takeover.go  skipped.go
 //	               and the packages internal/takeover and internal/numbering
 //	in-sync sets   insync.go  suspect.go  mapcheck.go

@@ -3,6 +3,7 @@ package replica
 import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -81,6 +82,7 @@ func (c doneChanges) forgetEnded(m *state.Map) {
 // doneBefore answers a change that was done already: when it is committed, as any. false: it is to
 // be done. mu is held.
 func (l *leading) doneBefore(r *wire.Request, b *wire.Batch) bool {
+	invariant.Held(&l.mu)
 	id := r.IO.Once
 	s := l.done[id.Sess]
 	if s == nil {
@@ -112,6 +114,7 @@ func (l *leading) doneBefore(r *wire.Request, b *wire.Batch) bool {
 // tellDone tells a replica that begins to follow the stream all that is known, if there is
 // anything. mu is held.
 func (l *leading) tellDone(m *member, b *wire.Batch) *asked {
+	invariant.Held(&l.mu)
 	var meta []byte
 	for sess, s := range l.done {
 		for seq, d := range s.done {

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 )
 
 // due has the groups that the next tick looks at. There are thousands of others, in no cache.
@@ -27,6 +28,7 @@ func (e *Engine) Resting() bool { return e.due.ticker.Resting() }
 
 // stir has the ticks look at the group until it is at rest. mu is held.
 func (g *group) stir() {
+	invariant.Held(&g.mu)
 	if g.stirred {
 		return
 	}
@@ -49,6 +51,7 @@ func (d *due) takeStirred() []*group {
 
 // tellLater has the next tick tell the replicas how far the group is committed. mu is held.
 func (l *leading) tellLater() {
+	invariant.Held(&l.mu)
 	if l.lazy || len(l.members) == 0 {
 		return
 	}

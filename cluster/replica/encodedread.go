@@ -7,6 +7,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -61,6 +62,7 @@ func (l *leading) awaitShards(err error) {
 
 // retryDecoding handles a request again that found too few shards. mu is held.
 func (l *leading) retryDecoding(r *wire.Request, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	if l.e.ctx.Err() != nil || r.Crossed && l.e.now()-time.Duration(r.Came) > shardsPatience {
 		l.refuse(r, wire.StatusBehind, b)
 		return
@@ -74,6 +76,7 @@ func (l *leading) retryDecoding(r *wire.Request, b *wire.Batch) {
 
 // fetchingFor is what the requests wait for that goroutines are fetching blocks for. mu is held.
 func (g *group) fetchingFor() wire.Wait {
+	invariant.Held(&g.mu)
 	m := g.e.agreed()
 	unreadable := g.leading != nil && g.leading.coder != nil && g.leading.coder.Status().Unreadable
 	if g.agree == nil || !unreadable && !m.Undecodable(g.agree) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -112,6 +113,7 @@ func (w *roomWatch) worthRetrying(bytes, up int) bool {
 // roomMayCome says that a write without room should be tried again, because the trash or an encoder
 // may free some. All watches see every call, so their waits run side by side. mu is held.
 func (l *leading) roomMayCome(r *wire.Request) bool {
+	invariant.Held(&l.mu)
 	may := l.e.trash.worthRetrying(l.e.agreed())
 	if !l.e.codes.active.Load() {
 		return may
@@ -139,6 +141,7 @@ func (l *leading) roomMayCome(r *wire.Request) bool {
 // keepsReserve returns ENOSPC if a guest's write would use the margin of the primary's own drive.
 // The encoder needs that margin to free dead blocks. mu is held.
 func (l *leading) keepsReserve(en *entry) error {
+	invariant.Held(&l.mu)
 	if en.Kind != objstore.KindWrite || !l.e.codes.active.Load() {
 		return nil
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -68,6 +69,7 @@ func (l *leading) mayBeUnfilled(r *wire.Request, v *view, first, count int) bool
 
 // unfilled reports whether a range of the request's object has an unfilled block. mu is held.
 func (l *leading) unfilled(r *wire.Request, v *view, fill *state.VDI, first, count int) (some bool, err error) {
+	invariant.Held(&l.mu)
 	key, damaged := objstore.Key(r.IO.Key), false
 	err = l.local.data.Extents(key, v.chain(r.IO.Vid), first, count, func(_, _ int, s objstore.State, layer objstore.Vid) {
 		some = some || v.passes(fill, s, layer)
@@ -81,6 +83,7 @@ func (l *leading) unfilled(r *wire.Request, v *view, fill *state.VDI, first, cou
 
 // needsUnfilled reports whether a request has to read an unfilled block. mu is held.
 func (l *leading) needsUnfilled(r *wire.Request, v *view, fill *state.VDI) (some bool, err error) {
+	invariant.Held(&l.mu)
 	if r.Kind == wire.KindRead {
 		first, count := blocksOf(&r.IO)
 		return l.unfilled(r, v, fill, first, count)
@@ -107,6 +110,7 @@ func readsBlocks(r *wire.Request) bool {
 // awaitsFill takes over a request that needs an unfilled block, or the tables to find that out. mu
 // is held.
 func (l *leading) awaitsFill(r *wire.Request, v *view, b *wire.Batch) bool {
+	invariant.Held(&l.mu)
 	if !readsBlocks(r) {
 		return false
 	}
@@ -137,6 +141,7 @@ func (l *leading) awaitsFill(r *wire.Request, v *view, b *wire.Batch) bool {
 // refusesCopy takes over the read of a backup or a mirror if the object would take the room of
 // guests, or may not come for long (F9). mu is held.
 func (l *leading) refusesCopy(r *wire.Request, v *view, fill *state.VDI, b *wire.Batch) bool {
+	invariant.Held(&l.mu)
 	switch full, err := l.filled(false); {
 	case len(full) > 0 || v.m.Session(fill.Fill.Filler) == nil || fill.Fill.Problem != "":
 		l.refuse(r, wire.StatusNoSpace, b)
@@ -162,6 +167,7 @@ func wantedOf(r *wire.Request, fill *state.VDI) wire.Wanted {
 // waitingForFill returns a copy of a parked request that came when its object was first wanted, or
 // nil if it waits for no fill. mu is held.
 func (l *leading) waitingForFill(r *wire.Request) *wire.Request {
+	invariant.Held(&l.mu)
 	fill := l.e.inUse.view().pendingIn(r.IO.Vid, objstore.Key(r.IO.Key))
 	if fill == nil {
 		return nil
@@ -177,6 +183,7 @@ func (l *leading) waitingForFill(r *wire.Request) *wire.Request {
 
 // parkForFill has a request wait here if there is room, and otherwise at its client. mu is held.
 func (l *leading) parkForFill(r *wire.Request, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	stays := len(l.parked) < fillParkedMax && l.e.now()-time.Duration(r.Came) < fillPatience
 	if cr, remote := r.To.(*connRequest); remote {
 		// A relay would give up first, and the client would not learn that the request has ended.
@@ -215,6 +222,7 @@ func (l *leading) fills(r *wire.Request, v *view, b *wire.Batch) bool {
 // fill numbers a filler's change for the blocks that the fill lacks (F2). If it lacks none, an
 // empty entry takes the change's place, so that the answer still waits for a sync. mu is held.
 func (l *leading) fill(r *wire.Request, v *view, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	bytes := len(r.Data)
 	list, err := l.fillEntries(r, v)
 	if err == nil && len(list) == 0 {
@@ -247,6 +255,7 @@ func (l *leading) fill(r *wire.Request, v *view, b *wire.Batch) {
 
 // fillEntries makes an entry for each run of the request's blocks that the fill lacks. mu is held.
 func (l *leading) fillEntries(r *wire.Request, v *view) (list []*entry, err error) {
+	invariant.Held(&l.mu)
 	fill, key := v.m.VDI(r.IO.Vid), objstore.Key(r.IO.Key)
 	first, count := blocksOf(&r.IO)
 	if r.Kind == wire.KindWrite && (len(r.Data) != int(r.IO.Len) || len(r.IO.CRCs) != 4*count) {
@@ -295,6 +304,7 @@ func partOf(r *wire.Request, skip, count int) (*entry, error) {
 
 // roomToFill stops a fill at the fill limit (R33), except for objects that are wanted. mu is held.
 func (l *leading) roomToFill(r *wire.Request, fill *state.VDI) error {
+	invariant.Held(&l.mu)
 	if _, wanted := l.e.wanted.since(wantedOf(r, fill), l.e.now()); wanted || r.Kind != wire.KindWrite {
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/internal/load"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
@@ -238,6 +239,7 @@ func (rd *flushRound) drop(m *member) {
 
 // finish answers the round when all have answered. mu is held.
 func (f *flushState) finish(l *leading, rd *flushRound, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	if f.round != rd || rd.local || len(rd.members) > 0 {
 		return
 	}
@@ -270,6 +272,7 @@ func (f *flushState) finish(l *leading, rd *flushRound, b *wire.Batch) {
 // setChanged lets a round go on without replicas that no longer count, and asks those again that
 // did not answer. It begins the round that a low set held back. mu is held.
 func (f *flushState) setChanged(l *leading, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	rd := f.round
 	if rd == nil {
 		f.start(l, b)
@@ -293,6 +296,7 @@ func (f *flushState) setChanged(l *leading, b *wire.Batch) {
 
 // abandon gives all waiters back: we are not the primary any more. mu is held.
 func (f *flushState) abandon(l *leading, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	if f.round != nil {
 		f.round.gauge.Drop(f.round.began)
 		for _, w := range f.round.waiters {

@@ -6,6 +6,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
@@ -24,6 +25,7 @@ const (
 
 // tellFlushedLater is called when more is durable, or the set has changed. mu is held.
 func (l *leading) tellFlushedLater() {
+	invariant.Held(&l.mu)
 	if l.flushedDue || !l.e.agreed().AtLevel(disputeLevel) {
 		return
 	}
@@ -95,6 +97,7 @@ func (e *Engine) tellFlushed(b *wire.Batch) {
 
 // noteFlushed records in our own copy what is durable on all, and returns that entry. mu is held.
 func (l *leading) noteFlushed() wire.GroupPos {
+	invariant.Held(&l.mu)
 	if l.flushedDue = false; !l.serves() {
 		return wire.GroupPos{}
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/events"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -35,6 +36,7 @@ type group struct {
 
 	watcher func(*objstore.Entry) // see Tenure.Watch; nil: none
 	seal    seal                  // see Tenure.Seal
+	checked checked               // invariants.go
 }
 
 func newGroup(e *Engine, id state.GroupID) *group {
@@ -43,6 +45,7 @@ func newGroup(e *Engine, id state.GroupID) *group {
 
 // open gives the group its place on disk. mu is held.
 func (g *group) open() bool {
+	invariant.Held(&g.mu)
 	if g.local.data != nil {
 		return true
 	}
@@ -79,6 +82,9 @@ func (g *group) update(sg *state.Group, b *wire.Batch) {
 	self := g.e.self()
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if invariant.On {
+		defer g.checkState()
+	}
 	g.stir()
 	g.reviewClaim(sg)
 	g.agree, g.placeless, g.givenUp = sg, false, false
@@ -169,6 +175,7 @@ func (g *group) stepDown(b *wire.Batch) {
 
 // role says what this node is for the group; doc.go draws what may follow what. mu is held.
 func (g *group) role() string {
+	invariant.Held(&g.mu)
 	switch {
 	case g.leading.takesOver():
 		return "activating"
@@ -213,6 +220,7 @@ func (g *group) giveUp() {
 
 // drop deletes our copy. which describes such groups for the event log. mu is held.
 func (g *group) drop(which string) {
+	invariant.Held(&g.mu)
 	if g.log.last > 0 { // otherwise it is empty
 		g.e.cfg.Events.Count(events.Cleanup, "deleted its copies of placement groups "+which, 1)
 	}
@@ -258,5 +266,8 @@ func (g *group) tick(now time.Time, seldom bool, b *wire.Batch) {
 	}
 	if g.leading != nil {
 		g.leading.tick(now, seldom, b)
+	}
+	if invariant.On {
+		g.checkState()
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -56,6 +57,7 @@ func (g *group) doubtedData() *objstore.Group {
 // loadUnflushed has the store find out whether it has the objects with unflushed writes, if the
 // takeover depends on that. After an error, the next tick tries again. mu is held.
 func (t *takingOver) loadUnflushed(l *leading) {
+	invariant.Held(&l.mu)
 	if t.loading || t.loaded || l.local.state == lost ||
 		!resumesWithoutSome(l.e.agreed(), l.agree) && !l.resumesWithoutDrive() {
 		return

@@ -10,6 +10,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/beat"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 )
 
@@ -196,6 +197,7 @@ func (l *leading) wantSet() {
 
 // wanted says what the group's set should become; nil: what it is. mu is held.
 func (l *leading) wanted() *change {
+	invariant.Held(&l.mu)
 	if l.ended() || l.agree == nil || l.agree.Term != l.term {
 		return nil
 	}
@@ -302,6 +304,7 @@ func (l *leading) inSyncNode(id state.NodeID) *member {
 // preferOther hands the group to its preferred primary when that one is in sync and reachable. mu
 // is held.
 func (l *leading) preferOther(m *state.Map) bool {
+	invariant.Held(&l.mu)
 	if time.Now().Before(l.noHand) || !l.serves() || l.change != nil || l.handTo != state.NoNode {
 		return false
 	}
@@ -334,6 +337,7 @@ func (l *leading) forgetFailedJoiners() {
 // wantRecovered says how far a resumed set recovered, if that is still to be told (R17). mu is
 // held.
 func (l *leading) wantRecovered() (uint64, bool) {
+	invariant.Held(&l.mu)
 	if l.takeover == nil || !l.takeover.equal || l.agree.RecoveredAt >= l.agree.Resumes {
 		return 0, false
 	}

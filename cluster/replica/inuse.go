@@ -98,7 +98,7 @@ func (e *Engine) formatted() {
 	e.eachGroup(func(g *group) {
 		g.mu.Lock()
 		g.idle(&b)
-		g.fence = 0
+		g.fence, g.checked = 0, checked{}
 		if g.open() {
 			g.drop("from before the format")
 		}

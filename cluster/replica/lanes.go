@@ -7,6 +7,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/internal/load"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
@@ -94,6 +95,7 @@ func (m *member) peer() *peer { return m.lane.Load() }
 // steer moves a member to the lane that suits an entry, before that is added to the log. mu is
 // held.
 func (l *leading) steer(m *member, en *entry) {
+	invariant.Held(&l.mu)
 	bulk := len(en.Data) >= wire.BulkBytes
 	to := m.peer().lane(l.id, bulk)
 	if to == m.peer() || en.Kind != objstore.KindWrite || !l.mayChangeLane(m, bulk) {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -49,6 +50,7 @@ type leading struct {
 
 // lead begins a grant. mu is held.
 func (g *group) lead(b *wire.Batch) {
+	invariant.Held(&g.mu)
 	g.local.unpause()
 	l := &leading{group: g, granted: g.agree.Granted, term: g.agree.Term, handTo: state.NoNode, noHand: time.Now().Add(handPause)}
 	l.takeover, l.tenure = newTakeover(), &Tenure{l}
@@ -86,6 +88,7 @@ func (l *leading) takesOver() bool { return l != nil && l.takeover != nil }
 // end refuses whatever is under way. Numbered entries stay in the tail: the next primary decides
 // about them, and their requests are sent again by their clients. mu is held.
 func (l *leading) end(b *wire.Batch) {
+	invariant.Held(&l.mu)
 	for _, m := range l.members {
 		m.drop()
 	}
@@ -110,6 +113,7 @@ func (l *leading) end(b *wire.Batch) {
 
 // goOn continues as primary under a new term of the same grant: the set changed. mu is held.
 func (l *leading) goOn(b *wire.Batch) {
+	invariant.Held(&l.mu)
 	l.term = l.agree.Term
 	l.tellFlushedLater()
 	if l.change != nil && l.change.term < l.term {
@@ -127,6 +131,7 @@ func (l *leading) goOn(b *wire.Batch) {
 
 // setMembers makes the list of replicas follow the agreed set; joiners stay. mu is held.
 func (l *leading) setMembers() {
+	invariant.Held(&l.mu)
 	self, agreed := l.e.self(), l.e.agreed()
 	var list []*member
 	l.namesGone = false
@@ -168,6 +173,7 @@ func (l *leading) setMembers() {
 
 // mayJoin says whether a joiner's resync goes on under the present map. mu is held.
 func (l *leading) mayJoin(x *member) bool {
+	invariant.Held(&l.mu)
 	switch {
 	case l.change != nil && l.change.adds(x.Member): // undecided (R9)
 		return true
@@ -194,6 +200,7 @@ func (l *leading) member(m state.Member) *member {
 // fall below min-copies (R10): they never answer again, and what they had beyond us nobody was told
 // of. mu is held.
 func (l *leading) dropEnded() {
+	invariant.Held(&l.mu)
 	agreed := l.e.agreed()
 	for i := 0; i < len(l.members); {
 		if m := l.members[i]; m.inSync() && !agreed.Intact(m.Member) {
@@ -252,6 +259,7 @@ func (l *leading) atRest() bool {
 
 // tick does what nobody asks for. mu is held.
 func (l *leading) tick(now time.Time, seldom bool, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	if l.takesOver() {
 		l.stir()
 		l.takeover.tick(l, now, b)
@@ -285,6 +293,7 @@ func (l *leading) tick(now time.Time, seldom bool, b *wire.Batch) {
 // preference, and only where our disk has failed, or our network is slow, one that did not answer
 // us lately: it is in service, and does better. mu is held.
 func (l *leading) otherMember(m *state.Map) state.NodeID {
+	invariant.Held(&l.mu)
 	best, rank := state.NoNode, 1<<30
 	for _, x := range l.members {
 		if !x.inSync() || !m.InService(x.Member) || l.takesOver() && l.takeover.failed[x.Member] {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -139,6 +140,7 @@ func (g *group) preload(en *objstore.Entry) {
 // announce tells the secondaries that a change of an object will follow. They probably lack its
 // tables if the primary does, and then load them at the same time. mu is held.
 func (l *leading) announce(io *wire.IO, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	if !l.e.agreed().AtLevel(3) {
 		return
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -28,6 +29,7 @@ type edge struct {
 
 // tablesFor is what a request needs in memory. Only reads of pending objects ask. mu is held.
 func (l *leading) tablesFor(r *wire.Request, v *view) tables {
+	invariant.Held(&l.mu)
 	t := tables{key: objstore.Key(r.IO.Key), chain: v.chain(r.IO.Vid), file: r.Kind == wire.KindExtents}
 	t.first, t.count = blocksOf(&r.IO)
 	if v.fills != nil && v.pendingIn(r.IO.Vid, t.key) != nil {
@@ -61,6 +63,7 @@ func (l *leading) justLoaded(r *wire.Request) bool { return l.loaded != nil && l
 // hasTables says that a request can be done now; otherwise its load has begun. A request that was
 // just loaded is always done, so that a small cache cannot starve it. mu is held.
 func (l *leading) hasTables(r *wire.Request, v *view, b *wire.Batch) bool {
+	invariant.Held(&l.mu)
 	if l.tablesFor(r, v).in(l.local.data) || l.justLoaded(r) {
 		return true
 	}
@@ -80,6 +83,7 @@ func (l *leading) secondariesDefer(r *wire.Request, v *view) bool {
 
 // loadLater has a goroutine load a request's tables and edges. mu is held.
 func (l *leading) loadLater(r *wire.Request, v *view, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	if len(l.loads) >= parkedMax {
 		l.refuse(r, wire.StatusBusy, b)
 		return
@@ -121,6 +125,7 @@ func (l *leading) loadDone(x *loading) {
 // readEdge reads a block as it is after all entries so far. It uses the request's load if no entry
 // has changed the block since. ErrWouldBlock and ErrEncoded ask for a load. mu is held.
 func (l *leading) readEdge(r *wire.Request, v *view, block int, dst []byte) error {
+	invariant.Held(&l.mu)
 	key := objstore.Key(r.IO.Key)
 	if x := l.loaded; l.justLoaded(r) && x.data == l.local.data {
 		changed := x.data.ChangedSince(key, x.since)

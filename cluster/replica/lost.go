@@ -10,6 +10,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/takeover"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -144,6 +145,7 @@ func (g *group) leaveFailed() {
 
 // leave is leaveFailed when that was decided. mu is held.
 func (g *group) leave() {
+	invariant.Held(&g.mu)
 	if g.local.store == nil || g.local.store.Err() == nil {
 		return
 	}
@@ -227,6 +229,7 @@ func (g *group) forced() bool { return g.agree.Forced != 0 && g.agree.Forced == 
 // noCopy says that we, the primary, have nothing of the group, and no member that answers has. mu
 // is held.
 func (l *leading) noCopy() bool {
+	invariant.Held(&l.mu)
 	failed := l.local.store != nil && l.local.store.Err() != nil
 	if !failed && !(l.local.state == lost && l.takesOver()) || l.agree.Lost() || l.forced() && !failed {
 		return false
@@ -268,6 +271,7 @@ const lostPause = time.Second
 // askLost asks members again that had no copy or no working disk: one may have come back. Once the
 // others are equal, none may be added. mu is held.
 func (t *takingOver) askLost(l *leading, now time.Time) {
+	invariant.Held(&l.mu)
 	waits := l.agree.Lost() || !t.repairing && l.resumesWithoutDrive() && !l.knowsCopy()
 	if !waits || t.equal || now.Sub(t.askedLost) < lostPause {
 		return

@@ -14,6 +14,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/events"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -72,6 +73,7 @@ func (e *Engine) Outdated(id state.GroupID, s *objstore.Store, which string) err
 
 // outdate lets go of our copy, which is deleted when the primary has no use for it. mu is held.
 func (g *group) outdate(which string) {
+	invariant.Held(&g.mu)
 	c := &g.local
 	if g.log.last == 0 || c.state == ending || !g.e.agreed().AtLevel(olderLevel) {
 		g.drop(which) // it is empty, or has just been copied from the primary
@@ -92,6 +94,7 @@ func (g *group) offerFormer() {
 
 // addOutdated has a copy offered. mu is held.
 func (g *group) addOutdated(c *outdatedCopy) {
+	invariant.Held(&g.mu)
 	c.token = rand.Uint64()
 	g.outdated = append(g.outdated, c)
 	o := &g.e.offering
@@ -117,6 +120,7 @@ func (g *group) forgetOutdated(s *objstore.Store) {
 // admitReader is admit for a question that changes nothing, and returns the copy that it is about.
 // mu is held.
 func (g *group) admitReader(f *wire.Frame, b *wire.Batch) (*objectHere, wire.Status) {
+	invariant.Held(&g.mu)
 	if f.Flags&flagOutdated == 0 {
 		s := g.admit(f, b)
 		return &objectHere{store: g.local.store, data: g.local.data}, s

@@ -8,6 +8,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -115,6 +116,7 @@ func (g *group) reaching(mark wire.Mark) *objstore.Group {
 // asMarked returns our copy if it has the request's object exactly as it was at the mark; else nil.
 // mu is held.
 func (g *group) asMarked(r *wire.Request) *objstore.Group {
+	invariant.Held(&g.mu)
 	data := g.reaching(r.Mark)
 	if data == nil {
 		return nil

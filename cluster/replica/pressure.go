@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -27,6 +28,7 @@ const (
 // reportPressure adds the state of the group's drive to a message that carries its credit. In
 // KindAcks, ID is objstore.Pressure.Delay in microseconds. mu is held.
 func (g *group) reportPressure(h *wire.Header, c wire.Credit) {
+	invariant.Held(&g.mu)
 	p := g.local.store.Pressure()
 	if p.Wait {
 		h.Flags |= flagWait
@@ -95,6 +97,7 @@ type hold struct {
 
 // holdBack parks a write if a drive of the group is under pressure. mu is held.
 func (l *leading) holdBack(r *wire.Request, b *wire.Batch) bool {
+	invariant.Held(&l.mu)
 	if l.hold.releasing {
 		return false
 	}
@@ -111,6 +114,7 @@ func (l *leading) holdBack(r *wire.Request, b *wire.Batch) bool {
 // pressure is the highest among the in-sync replicas, this one included, for a large or a small
 // write. bulk says that it has wire.FlagBulk. mu is held.
 func (l *leading) pressure(large, bulk bool) objstore.Pressure {
+	invariant.Held(&l.mu)
 	p := l.local.store.Pressure()
 	if p.Large && !large || p.Bulk && !bulk {
 		p = objstore.Pressure{}
@@ -126,6 +130,7 @@ func (l *leading) pressure(large, bulk bool) objstore.Pressure {
 // releaseHold lets the held writes proceed when their time has come and no drive makes them wait.
 // The ticker calls it. mu is held.
 func (l *leading) releaseHold(now time.Time, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	if !l.hold.active || now.Before(l.hold.until) {
 		return
 	}

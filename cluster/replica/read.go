@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
@@ -83,6 +84,7 @@ func fetch(st *objstore.Group, r *wire.Request, v *view, nowait bool) error {
 // readLater registers a read that has to wait, and returns the parts of its pendingRead. mu is
 // held.
 func (l *leading) readLater(r *wire.Request, v *view, st *objstore.Group, since uint64) (func(error, *wire.Batch), func() error) {
+	invariant.Held(&l.mu)
 	l.fetch(r)
 	done := func(err error, b *wire.Batch) {
 		defer l.mu.Unlock()
@@ -107,6 +109,7 @@ func (l *leading) readLater(r *wire.Request, v *view, st *objstore.Group, since 
 
 // readDone answers a read whose bytes are there. mu is held.
 func (l *leading) readDone(r *wire.Request, v *view, st *objstore.Group, err error, since uint64, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	first, count := blocksOf(&r.IO)
 	var bad *objstore.BlockError
 	switch lsn := l.unreadable(objstore.Key(r.IO.Key), first, count, since); {

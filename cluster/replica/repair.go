@@ -11,6 +11,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/stall"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -19,6 +20,7 @@ import (
 // is done anew. It fails only if the block is bad on all in-sync replicas (invariant 8). Any other
 // failure of the repair says nothing of the other copies, so the request waits. mu is held.
 func (l *leading) repair(r *wire.Request, v *view, bad *objstore.BlockError) {
+	invariant.Held(&l.mu)
 	waits := l.awaitsFiles(bad)
 	if !waits { // otherwise the request comes again and again
 		l.e.log.Warn("a request found a bad block", "group", l.id, "error", bad,
@@ -90,6 +92,7 @@ const olderWait = 20 * time.Second
 // awaitsOlder reports whether an older copy has returned, which may soon repair what is bad on all
 // in-sync replicas (R34). mu is held.
 func (l *leading) awaitsOlder() bool {
+	invariant.Held(&l.mu)
 	m := l.e.agreed()
 	returned := func(c state.OldCopy) bool {
 		return c.Term > 0 && slices.Contains(l.agree.Target, c.Node) && m.InService(m.Current(c.Node))

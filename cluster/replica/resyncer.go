@@ -200,6 +200,7 @@ var errSlowTarget = stall.For(health.ForNode, errors.New("the node does not keep
 // waitsForSlow reports whether a target is left out because it is slow, and tells the board. The
 // test costs nothing and needs a fresh sign of life, so it does not rest. mu of the group is held.
 func (s *resyncer) waitsForSlow(l *leading, t state.NodeID) bool {
+	invariant.Held(&l.mu)
 	task := resyncTask(l.id, t)
 	task.Part += " is slow"
 	waits := l.enough() && !s.e.peer(t).keepsUp()

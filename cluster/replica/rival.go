@@ -8,6 +8,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -24,6 +25,7 @@ var errNoRival = errors.New("the node cannot read its disputing copy")
 // ownRival returns this node's disputing copy, or nil. A member's own copy does not count, because
 // the group cannot serve without changing it. mu is held.
 func (g *group) ownRival() *rival {
+	invariant.Held(&g.mu)
 	copies := g.outdated
 	if !isMember(g.agree.InSync, g.e.self()) && g.needed(g.node()) && g.open() {
 		copies = append(slices.Clip(g.outdated), &outdatedCopy{store: g.local.store, data: g.local.data, pos: positionOf(g.local.data)})

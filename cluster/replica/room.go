@@ -12,6 +12,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -220,6 +221,7 @@ func (g *group) findRoom(size int64) wire.Status {
 
 // belowMinCopies reports whether the group's writes wait for another copy (R10). mu is held.
 func (g *group) belowMinCopies() bool {
+	invariant.Held(&g.mu)
 	m, intact := g.e.agreed(), 0
 	for _, b := range g.agree.InSync {
 		if m.Intact(b) {
@@ -261,6 +263,7 @@ func (e *Engine) emptiestFirst(drives []*objstore.Store, present *objstore.Store
 
 // takeDrive has the resync go to the drive on which it has claimed room. mu is held.
 func (g *group) takeDrive(s *objstore.Store, room *claim) wire.Status {
+	invariant.Held(&g.mu)
 	if s != g.local.store {
 		g.outdate("that are resynced to another drive")
 		g.e.cfg.SetStore(g.id, s)

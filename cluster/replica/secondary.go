@@ -3,6 +3,7 @@ package replica
 import (
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -83,6 +84,7 @@ func (g *group) take(c *wire.Conn, f *wire.Frame, mayWait bool, b *wire.Batch) b
 // admit compares the incarnations and the term of a message from a primary (R5, invariant 6). It is
 // the only place that does. A later term than ours ends our role as primary. mu is held.
 func (g *group) admit(f *wire.Frame, b *wire.Batch) wire.Status {
+	invariant.Held(&g.mu)
 	switch {
 	case f.To != g.e.self().Inc:
 		return wire.StatusWrongInc
@@ -193,6 +195,9 @@ func (g *group) append(c *wire.Conn, f *wire.Frame, mayWait bool, b *wire.Batch)
 		g.journal(lsn, b)
 	}
 	g.learnCommit(m.Commit)
+	if invariant.On {
+		g.checkState()
+	}
 	return true
 }
 
@@ -227,6 +232,7 @@ func (g *group) learnCommit(lsn uint64) {
 
 // ack tells the primary how far our journal has the group. mu is held.
 func (g *group) ack(b *wire.Batch) {
+	invariant.Held(&g.mu)
 	f := g.following
 	if f == nil || f.conn == nil {
 		return

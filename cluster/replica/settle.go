@@ -11,6 +11,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/internal/wait"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
@@ -260,6 +261,7 @@ func lostOf(d *state.Difference, key objstore.Key) []state.LostLayer {
 
 // awaitsDecision reports whether a request reads through a lost layer. mu is held.
 func (l *leading) awaitsDecision(io *wire.IO, v *view) bool {
+	invariant.Held(&l.mu)
 	for i := range l.agree.Differences {
 		for _, lost := range lostOf(&l.agree.Differences[i], objstore.Key(io.Key)) {
 			if slices.ContainsFunc(v.chain(io.Vid), func(layer objstore.VidGen) bool { return layer.Vid == lost.Vid }) {

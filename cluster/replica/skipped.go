@@ -6,6 +6,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 )
 
 // A takeover skips a member that has no working disk, if the set cannot shrink (skipFailedDisks).
@@ -18,6 +19,7 @@ func (l *leading) isSkipped(m state.Member) bool {
 
 // askSkipped begins the takeover again when a skipped member can say where it stands. mu is held.
 func (l *leading) askSkipped(now time.Time, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	if !l.namesGone || now.Sub(l.askedSkipped) < lostPause {
 		return
 	}

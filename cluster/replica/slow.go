@@ -8,6 +8,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/internal/load"
 )
 
@@ -119,6 +120,7 @@ func (e *Engine) dropJoiners(p *peer) {
 // one. If enough copies stay, this node leaves at once, and clients send what is under way to the
 // other one. If not, it leaves when nothing is under way. mu is held.
 func (l *leading) giveAway(ch *change, agreed *state.Map) bool {
+	invariant.Held(&l.mu)
 	to := l.otherMember(agreed)
 	if to == state.NoNode {
 		return false

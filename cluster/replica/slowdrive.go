@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -42,6 +43,7 @@ func (s *resyncer) avoids() (some bool) {
 // leaveSlowDrive hands the group to a member with a better drive if ours is slow, and reports
 // whether it did. mu is held.
 func (l *leading) leaveSlowDrive(m *state.Map) bool {
+	invariant.Held(&l.mu)
 	if !l.local.store.Slow() || l.change != nil || l.handTo != state.NoNode || time.Now().Before(l.noHand) {
 		return false
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 )
 
 // source is a member from which we may fetch an object whose tables are lost here.
@@ -17,6 +18,7 @@ type source struct {
 // sources orders the members for an object that entry lsn changed last, the best first. While we
 // serve, they all have that entry. In a takeover some may lack it (R19). mu is held.
 func (l *leading) sources(there []*objectThere, lsn uint64) (list []source, err error) {
+	invariant.Held(&l.mu)
 	for _, o := range there {
 		s := source{o, lsn}
 		if equal := o.m.live && o.m.joiner == nil; l.takesOver() && !equal {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 )
 
 // stream is the log on its way to a member.
@@ -39,6 +40,7 @@ func (l *leading) receivers() (n int) {
 
 // pump sends m what it has not been sent. mu of the group is held.
 func (l *leading) pump(m *member, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	conn := m.peer().current()
 	if conn == nil {
 		m.peer().ensure()
@@ -162,6 +164,7 @@ const earlyResendsMax = 6
 // meets the first write after most snapshots, which would otherwise wait for the tick although the
 // map is a moment away (bench minutely-write). mu is held.
 func (l *leading) resendSoon(m *member) {
+	invariant.Held(&l.mu)
 	if m.resending || m.resends >= earlyResendsMax {
 		return
 	}
@@ -180,6 +183,7 @@ func (l *leading) resendSoon(m *member) {
 
 // watch finds replicas that owe an acknowledgement too long. mu of the group is held.
 func (l *leading) watch(m *member, now time.Time) {
+	invariant.Held(&l.mu)
 	switch {
 	case m.acked >= m.sent || !m.live:
 		m.owing = time.Time{}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 )
 
 // A member that cannot be reached, or does not take what it is sent, is suspected. Its primary
@@ -19,6 +20,7 @@ const suspectInterval = time.Second
 
 // suspect wants m out of the set. mu is held.
 func (l *leading) suspect(m *member) {
+	invariant.Held(&l.mu)
 	// R9: undecided, so it counts; if it joins, it is suspected again
 	if l.change != nil && l.change.adds(m.Member) {
 		return
@@ -52,6 +54,7 @@ type question struct {
 // confirm asks a suspected member to make the group durable, as for a flush. A member that does so
 // can be reached, takes our term, and has a disk that works. mu is held.
 func (l *leading) confirm(m *member, now time.Time, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	conn := m.peer().current()
 	if !m.suspected() || l.change != nil || conn == nil || m.question.conn == conn && now.Sub(m.question.at) < suspectInterval {
 		return

@@ -10,6 +10,7 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/takeover"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -153,6 +154,7 @@ func (t *takingOver) answered(l *leading, m *member, a *wire.Frame, b *wire.Batc
 // take them out (R10). Like members that have ended they take nothing any more, and nobody was told
 // of what they had beyond us. They stay named, so writes wait for others. mu is held.
 func (t *takingOver) skipFailedDisks(l *leading) {
+	invariant.Held(&l.mu)
 	if len(l.agree.InSync) > max(l.minCopies(), 1) || l.change != nil {
 		return
 	}
@@ -176,6 +178,7 @@ func (t *takingOver) listens() bool {
 
 // step goes as far as can be gone now. mu is held.
 func (t *takingOver) step(l *leading, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	if t == nil || t.equal || l.handTo != state.NoNode || t.repairing || l.disputed() {
 		if t != nil && t.equal && t.mark == 0 {
 			t.sign(l, b)
@@ -198,6 +201,7 @@ func (t *takingOver) step(l *leading, b *wire.Batch) {
 
 // situation has the members in the order of l.members. mu is held.
 func (t *takingOver) situation(l *leading) *takeover.Situation {
+	invariant.Held(&l.mu)
 	agreed := l.e.agreed()
 	s := &takeover.Situation{
 		OldestEntry:  l.log.first(),
@@ -223,6 +227,7 @@ func (t *takingOver) situation(l *leading) *takeover.Situation {
 
 // do carries an action out, and reports whether the next one can follow at once. mu is held.
 func (t *takingOver) do(l *leading, a takeover.Action, b *wire.Batch) (more bool) {
+	invariant.Held(&l.mu)
 	var m *member
 	if a.Member != takeover.Nobody {
 		m = l.members[a.Member]
@@ -249,6 +254,9 @@ func (t *takingOver) do(l *leading, a takeover.Action, b *wire.Batch) (more bool
 		l.pump(m, b)
 		return true
 	case takeover.MakeEqual:
+		if invariant.On {
+			l.checkSource(&t.positions[m].Position)
+		}
 		t.repairing = true
 		l.e.resyncer.repair(l, m, &t.positions[m].Position)
 	case takeover.MakeWhole: // the next primary finds the mark still there, or gone
@@ -266,6 +274,7 @@ func (t *takingOver) do(l *leading, a takeover.Action, b *wire.Batch) (more bool
 
 // tellWait logs each new reason once. m is the member that it names, or nil. mu is held.
 func (t *takingOver) tellWait(l *leading, a takeover.Action, m *member) {
+	invariant.Held(&l.mu)
 	if a == t.waits || !l.e.log.Enabled(l.e.ctx, slog.LevelDebug) {
 		return
 	}
@@ -297,6 +306,7 @@ func (t *takingOver) repaired(l *leading, m *member, err error, b *wire.Batch) {
 // sign numbers an entry of our own term: when it is committed, so is everything before it. mu is
 // held.
 func (t *takingOver) sign(l *leading, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	// clients must know first what they have to send again
 	if l.agree.RecoveredAt < l.agree.Resumes {
 		l.e.proposer.add(l)
@@ -314,6 +324,7 @@ func (t *takingOver) sign(l *leading, b *wire.Batch) {
 
 // committed is told that the commit point moved. mu is held.
 func (t *takingOver) committed(l *leading, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	if t.mark == 0 || l.log.commit < t.mark {
 		return
 	}

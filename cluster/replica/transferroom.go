@@ -5,6 +5,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/copier"
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -45,6 +46,7 @@ func (tx Tx) Filled(urgent bool) (full []state.NodeID, err error) { return tx.l.
 
 // filled is Tx.Filled. mu is held.
 func (l *leading) filled(urgent bool) (full []state.NodeID, err error) {
+	invariant.Held(&l.mu)
 	flag := uint8(flagFilled)
 	if urgent {
 		flag = flagFilledUrgent

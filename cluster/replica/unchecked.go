@@ -5,6 +5,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -15,6 +16,7 @@ import (
 // mayBeDisputed reports whether such a copy may have blocks of a VDI that we lack. What reads as
 // zeros here may then have data there, so trims and writes of zeros must be recorded. mu is held.
 func (l *leading) mayBeDisputed(m *state.Map, d *state.VDI) bool {
+	invariant.Held(&l.mu)
 	sg := l.agree
 	if d == nil || d.RootGen > sg.ResumedAt || !m.AtLevel(disputeLevel) {
 		return false
@@ -54,6 +56,7 @@ const paddingMax = 2048
 // which ages are rounded (store rule 34). Otherwise the first writes after the resume would have
 // the same age as the last ones before it. mu is held.
 func (l *leading) endAgeUnit(b *wire.Batch) {
+	invariant.Held(&l.mu)
 	if len(l.agree.Unasked)+len(l.agree.Old) == 0 {
 		return
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 )
 
 // reasons are what the verdicts say that park a request.
@@ -156,6 +157,7 @@ func (g *group) fetched(r *wire.Request) {
 
 // missing are the nodes that a parked request waits for. mu is held.
 func (l *leading) missing(why wire.Reason) []state.NodeID {
+	invariant.Held(&l.mu)
 	switch why {
 	case wire.ForCopies:
 		return l.absent()
@@ -170,6 +172,7 @@ func (l *leading) missing(why wire.Reason) []state.NodeID {
 
 // absent are the nodes that hold a copy, or are to hold one, and are not in service. mu is held.
 func (g *group) absent() (list []state.NodeID) {
+	invariant.Held(&g.mu)
 	if g.agree == nil { // a primary was quicker than the map
 		return nil
 	}
@@ -189,6 +192,7 @@ func (g *group) absent() (list []state.NodeID) {
 
 // uncommittedFor is what the oldest entry that is not committed waits for. mu is held.
 func (l *leading) uncommittedFor() wire.Wait {
+	invariant.Held(&l.mu)
 	lsn := l.log.tail[0].Number.LSN
 	owing := nodesOf(l.members, func(m *member) bool { return l.required(m) && m.acked < lsn })
 	switch {
@@ -214,6 +218,7 @@ func nodesOf(list []*member, which func(*member) bool) (nodes []state.NodeID) {
 // describe is a line with all that this node knows of the group's state, for the log: where its
 // requests are, and how far its members. mu is held.
 func (g *group) describe() string {
+	invariant.Held(&g.mu)
 	var b strings.Builder
 	fmt.Fprintf(&b, "group %d: %s, term %d, entries up to %d, %d in the journal, %d committed", g.id, g.role(), g.fence, g.log.last, g.log.journaled, g.log.commit)
 	if g.local.paused() {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -69,6 +70,7 @@ func (l *leading) hasRoom(en *entry) (err error) {
 
 // noteRefusal records a write that failed with ENOSPC on the drives that caused it. mu is held.
 func (l *leading) noteRefusal() {
+	invariant.Held(&l.mu)
 	own := true
 	for _, m := range l.members {
 		if !m.inSync() || m.room == nil || !state.Full(m.room.writable()) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 	"github.com/sheepdog-go/sheepdog/objstore/vfs"
 )
@@ -14,6 +15,7 @@ import (
 // write numbers a client's write: whole blocks as they are, others after merging them onto what is
 // there (store rule 13). mu is held.
 func (l *leading) write(r *wire.Request, v *view, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	io := &r.IO
 	if len(r.Data) != int(io.Len) {
 		r.Message = fmt.Sprintf("%d bytes of data for a write of %d", len(r.Data), io.Len)
@@ -112,6 +114,7 @@ func (l *leading) merged(r *wire.Request, v *view, off uint32, data []byte) (*en
 // fetchEdge takes over a request for which merged failed, if the block has to come from the drive,
 // a stripe or another replica. The request is handled again afterwards. mu is held.
 func (l *leading) fetchEdge(r *wire.Request, v *view, err error, b *wire.Batch) bool {
+	invariant.Held(&l.mu)
 	if bad, ok := errors.AsType[*objstore.BlockError](err); ok {
 		l.repair(r, v, bad)
 		return true
@@ -132,6 +135,7 @@ var zeros [objstore.BlockSize]byte
 // zero numbers a trim or a write of zeros: whole blocks become a state, the edges of a write of
 // zeros are merged. mu is held.
 func (l *leading) zero(r *wire.Request, v *view, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	off, end := r.IO.Off, r.IO.Off+r.IO.Len
 	lo := (off + objstore.BlockSize - 1) &^ (objstore.BlockSize - 1)
 	hi := end &^ (objstore.BlockSize - 1)
@@ -201,6 +205,7 @@ func (l *leading) zero(r *wire.Request, v *view, b *wire.Batch) {
 // empty says that a trim or a write of zeros would change nothing, since its blocks read as zeros.
 // mu is held.
 func (l *leading) empty(r *wire.Request, v *view, off, end uint32) bool {
+	invariant.Held(&l.mu)
 	key := objstore.Key(r.IO.Key)
 	first, count := blocksOf(&wire.IO{Off: off, Len: end - off})
 	// the rest of what an earlier copy of the request began has to follow
@@ -215,6 +220,7 @@ func (l *leading) empty(r *wire.Request, v *view, off, end uint32) bool {
 // a table for it. Its number is the commit point's. If a power cut takes an earlier entry back that
 // made these zeros, the client sends both again (R17). mu is held.
 func (l *leading) changesNothing(r *wire.Request, b *wire.Batch) {
+	invariant.Held(&l.mu)
 	if r.IO.Once.Sess == 0 {
 		l.answer(r, objstore.Number{Term: l.term, LSN: l.log.commit}, b)
 		return
@@ -253,6 +259,10 @@ var errPaused = errors.New("the group is moving to another drive")
 
 // tryNumber is number, but leaves the answer to its caller if the entry gets no number. mu is held.
 func (l *leading) tryNumber(en *entry, r *wire.Request, b *wire.Batch) error {
+	invariant.Held(&l.mu)
+	if invariant.On {
+		l.checkNumbering(en)
+	}
 	en.Number = objstore.Number{Term: l.term, LSN: l.log.last + 1}
 	err := errPaused // clients' requests are parked before they get here
 	if !l.local.paused() {
@@ -404,6 +414,7 @@ func (l *leading) everywhere() uint64 {
 // advance commits what every replica has that counts, and answers whose entries that are. mu is
 // held.
 func (l *leading) advance(b *wire.Batch) {
+	invariant.Held(&l.mu)
 	lsn, was := l.everywhere(), l.log.commit
 	if lsn <= was {
 		l.leaseOut = false
@@ -424,6 +435,9 @@ func (l *leading) advance(b *wire.Batch) {
 		l.committed(en, b)
 	}
 	l.log.release(n)
+	if invariant.On {
+		l.checkState()
+	}
 	l.tellLater()
 	l.rerunReads(b)
 	l.wakeWaiters(l.log.commit)

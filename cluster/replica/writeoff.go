@@ -6,6 +6,7 @@ import (
 
 	"github.com/sheepdog-go/sheepdog/cluster/state"
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
+	"github.com/sheepdog-go/sheepdog/internal/invariant"
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
@@ -42,6 +43,7 @@ const (
 
 // mayWriteOff says why an object cannot be written off now. mu is held.
 func (l *leading) mayWriteOff(key objstore.Key, why purpose) error {
+	invariant.Held(&l.mu)
 	switch {
 	case !l.e.agreed().AtLevel(olderLevel):
 		return errNoCopy
