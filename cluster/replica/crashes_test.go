@@ -178,9 +178,9 @@ func TestR19MixtureWaitsForAWholeMember(t *testing.T) {
 	})
 }
 
-// Two members are mixtures, and one of them has half of an object. If that one led, it would end
-// the resume in order to fetch the object, and nothing would wait for the other one any more.
-func TestR19CompleteMixtureGoesFirst(t *testing.T) {
+// Two members are mixtures. The one that leads has half of an object, and the other dies while it is
+// being fetched. The resume must not have ended, or nothing would wait for that member any more.
+func TestR39FetchDoesNotEndTheResume(t *testing.T) {
 	withLayers(t, world.Options{MinCopies: 3}, func(t *testing.T, r layered) {
 		half := r.stopAt(partIsLaid, r.primary, r.primary, r.others[0], r.others[1])
 		if half == nil {
@@ -194,7 +194,9 @@ func TestR19CompleteMixtureGoesFirst(t *testing.T) {
 		r.Propose(&state.Command{StartMaintenance: &state.StartMaintenance{Node: complete.Node().Self().Node, For: time.Hour, Force: true}})
 		r.Propose(&state.Command{Set: &state.Set{Key: "resume-wait", Value: "3s"}})
 		r.Kill(world.Kill, r.primary, complete)
-		r.stopAt(wire.KindFetch, half, half, complete)
+		if r.stopAt(wire.KindFetch, half, half, complete) != complete {
+			t.Fatal("the object is not fetched")
+		}
 		complete.Kill()
 		r.Pass(10 * time.Second)
 		r.wantFlushedBlocks()

@@ -357,7 +357,7 @@ func (l *leading) fetchObject(here *objectHere, was objstore.Number, sources []s
 			break
 		}
 		if o.upTo < was.LSN {
-			if err := l.announceLoss(o.term); err != nil {
+			if err := l.rewindBefore(was.LSN, o.upTo); err != nil {
 				return err
 			}
 		}

@@ -5,8 +5,9 @@ import (
 	"slices"
 
 	"github.com/sheepdog-go/sheepdog/cluster/replica/internal/numbering"
-	"github.com/sheepdog-go/sheepdog/cluster/state"
+	"github.com/sheepdog-go/sheepdog/cluster/wire"
 	"github.com/sheepdog-go/sheepdog/internal/invariant"
+	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
 // source is a member from which we may fetch an object whose tables are lost here.
@@ -27,8 +28,6 @@ func (l *leading) sources(there []*objectThere, lsn uint64) (list []source, err 
 				return nil, errLater
 			case pos.Lost:
 				continue
-			case pos.Syncing:
-				s.upTo = 0
 			default:
 				s.upTo = min(lsn, numbering.LastCommon(l.where().Terms, l.log.last, pos.Terms, pos.Last.LSN))
 			}
@@ -39,23 +38,36 @@ func (l *leading) sources(there []*objectThere, lsn uint64) (list []source, err 
 	return list, nil
 }
 
-// announceLoss comes before an object of ours is replaced by an older one. The entries between were
-// never flushed, since a member lacks them, but after a resume they may have been acknowledged.
+// rewindBefore comes before an object of ours, which entry changed has changed last, is replaced by
+// one that has the entries only up to upTo. Those between were never flushed, since a member lacks
+// them, but after a resume they may have been acknowledged. Our log must not claim them any more,
+// or clients would not send them again (R17, R19).
 //
-// Afterwards no log shows that they are missing, so a later primary could not tell the clients.
-// Only the first word after a resume counts, and other objects may lose more. So we say that
-// nothing survived, and clients send again all that they have not flushed (R17).
-func (l *leading) announceLoss(term uint64) error {
-	told := func() bool {
-		g := l.e.agreed().Group(l.id)
-		return g != nil && g.Term == term && g.RecoveredAt == g.Resumes
-	}
-	if !told() {
-		nothing := []state.GroupRecovered{{Group: l.id, Term: term}}
-		l.e.proposer.propose(&state.Command{Recovered: &state.Recovered{By: l.e.self(), Groups: nothing}})
-	}
-	if !told() {
+// Our copy is a mixture then, so the takeover begins again, and errLater ends the present one.
+func (l *leading) rewindBefore(changed, upTo uint64) error {
+	var b wire.Batch
+	defer b.End()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.ended() {
 		return errLater
 	}
-	return nil
+	data := l.local.data
+	end := max(upTo, data.Flushed().LSN)
+	// After a force, clients send everything again.
+	if end >= min(changed, data.Last().LSN) || l.agree.RecoveredAt == l.agree.Resumes || l.forced() {
+		return nil
+	}
+	if l.change != nil { // a new takeover would forget it (R9)
+		return errLater
+	}
+	if err := data.Rewind(objstore.Number{Term: numbering.TermAt(historyOf(data).Terms, end), LSN: end}); err != nil {
+		return err
+	}
+	l.stepDown(&b)
+	l.local.state = mixture
+	l.log.restart(end)
+	l.lead(&b)
+	l.stir()
+	return errLater
 }

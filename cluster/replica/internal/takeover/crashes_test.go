@@ -124,6 +124,14 @@ func (d *disk) append(term byte) {
 	d.log, d.unsynced, d.hid, d.hides = d.log+string(term), true, d.hides, false
 }
 
+// rewind makes it a mixture that is about to get objects from another.
+func (d *disk) rewind(source *disk) {
+	if shared := numbering.SharedEnd(d.history(), source.history()); int(shared.LSN) < len(d.log) {
+		d.log, d.hides = d.log[:shared.LSN], true
+	}
+	d.mixture, d.unsynced, d.hid = true, false, false
+}
+
 func (g *group) count(is ...presence) (n int) {
 	for _, p := range g.is {
 		if slices.Contains(is, p) {
@@ -284,11 +292,8 @@ func (g group) act(order [members]int8, behind bool, next func(event, group)) (f
 		n.equal[m] = true
 		next(event{p, "can send entries to", m}, n)
 	case MakeEqual:
-		d := &n.disks[m]
-		if shared := numbering.SharedEnd(d.history(), ours.history()); int(shared.LSN) < len(d.log) {
-			d.log, d.hides = d.log[:shared.LSN], true
-		}
-		d.mixture, d.unsynced, d.hid, n.resyncs, n.oldest[m] = true, false, false, m, 0
+		n.disks[m].rewind(ours)
+		n.resyncs, n.oldest[m] = m, 0
 		next(event{p, "begins to resync", m}, n)
 	case MakeWhole:
 		n.disks[p].mixture, n.oldest[p] = false, int8(len(ours.log)+1)
@@ -320,16 +325,10 @@ func (g group) resync(next func(event, group)) (fault string) {
 		n := g
 		d := &n.disks[m]
 		switch {
-		case ours.half[object]: // it is fetched, after the word that nothing has survived
-			source := slices.IndexFunc([]int{0, 1, 2}, func(x int) bool { return g.is[x] >= starting && !g.disks[x].half[object] })
-			if source < 0 {
-				return "an object is written off"
-			} else if g.resuming {
-				n.resuming, n.kept = false, 0
-			} else {
-				n.disks[p].half[object], n.disks[p].changed[object] = false, g.disks[source].changed[object]
+		case ours.half[object]:
+			if fault := g.fetch(object, next); fault != "" {
+				return fault
 			}
-			next(event{p, "fetches an object from", int8(source)}, n)
 		case theirs.changed[object] == ours.changed[object] && !theirs.half[object]:
 			continue
 		case object == long && !theirs.half[object]:
@@ -348,6 +347,27 @@ func (g group) resync(next func(event, group)) (fault string) {
 		next(event{p, "has made equal", m}, g)
 	}
 	return ""
+}
+
+// fetch replaces an object that the primary cannot read by that of any member.
+func (g group) fetch(object int, next func(event, group)) (fault string) {
+	fault = "an object is written off"
+	for m := range int8(members) {
+		source, n := g.disks[m], g
+		if g.is[m] < starting || source.half[object] {
+			continue
+		}
+		fault = ""
+		ours := &n.disks[g.primary]
+		if g.resuming && ours.claims(object) && !source.claims(object) {
+			ours.rewind(&source)
+			next(event{g.primary, "rewinds its log to that of", m}, n.lead(g.primary))
+			continue
+		}
+		ours.half[object], ours.changed[object] = false, source.changed[object]
+		next(event{g.primary, "fetches X from", m}, n)
+	}
+	return fault
 }
 
 // serves reports whether all members that run have the primary's first entry.

@@ -14,10 +14,11 @@
 //
 // Any node may crash at any point, and the next primary begins again. Two facts make that safe:
 //
-//   - No member's log claims an entry that its objects lack. Before a resync takes a member's objects
-//     back, the member rewinds its log. So whoever leads in the end may report its log as recovered.
-//   - Objects are only ever copied from a better copy to a worse one, or between equally good ones.
-//     A crash can leave half of an object on the receiver, but never on the best copy.
+//   - No member's log claims an entry that its objects lack. A member rewinds its log before a resync
+//     takes its objects back, and so does a primary before it fetches an older object in place of
+//     one that it has lost. So the node that leads in the end may report its log as recovered.
+//   - A crash can leave half of an object on the node that was receiving it. The resume ends only
+//     when all members are equal, and until then such a copy waits for absent members ([KnowsCopy]).
 package takeover
 
 import (
@@ -149,14 +150,10 @@ func (s *Situation) best(eligible func(Member) bool) int {
 type rank int
 
 const (
-	// whole copies are as their logs say. One that has lost an object still ranks here: it fetches
-	// that from another member.
+	// A whole copy is as its log says. If it has lost an object, it fetches that from another member.
 	whole rank = iota
 	// A mixture was being resynced, and has objects of different times.
 	mixture
-	// A broken mixture also lacks an object. If it led, it would end the resume in order to fetch
-	// that, and then nothing would wait for a member that crashes with the only copy of it (R39).
-	broken
 	// A lost copy went with its drive, or is in doubt. It is never a source.
 	lost
 )
@@ -165,8 +162,6 @@ func (c *Copy) rank() rank {
 	switch {
 	case c.Lost:
 		return lost
-	case c.Syncing && c.Incomplete:
-		return broken
 	case c.Syncing:
 		return mixture
 	}

@@ -56,7 +56,6 @@ func TestDecide(t *testing.T) {
 		{"even if it is not in service yet", "111 mixture", members{"11 mixture", "1 starting"}, nil, Wait, 1},
 		{"a mixture is resynced", "1", members{"111 mixture"}, nil, MakeEqual, 0},
 		{"of two mixtures, ours stays", "1 mixture", members{"111 mixture"}, nil, MakeEqual, 0},
-		{"unless it is broken", "111 mixture incomplete", members{"1 mixture"}, nil, HandOver, 0},
 		{"a mixture becomes whole last", "1 mixture", members{"1 equal starting"}, nil, MakeWhole, Nobody},
 		{"our resync is ending", "1 mixture", members{"111"}, func(s *Situation) { s.Ending = true }, Wait, Nobody},
 		{"our objects are ahead", "11 ahead", members{"11"}, nil, MakeEqual, 0},
