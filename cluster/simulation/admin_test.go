@@ -201,6 +201,9 @@ func (w *sim) read(v *volume, name, tag string, within time.Duration) ([]uint64,
 		if a.err != nil {
 			w.t.Errorf("read %s:%s: %v", name, tag, a.err)
 		}
+		if w.aims != nil { // its merge would otherwise wait until this reader's session has expired
+			d.Close()
+		}
 		return a.got, a.err == nil
 	case <-time.After(time.Until(end)):
 		p.Close()

@@ -152,7 +152,12 @@ func (a *aimer) prepare() {
 func (a *aimer) snapshot() {
 	a.w.takeSnapshot(a.volume)
 	a.holdSnapshots()
-	a.fill(a.volume)
+	if a.r.IntN(2) == 0 {
+		a.fill(a.volume)
+	} else { // a merge has blocks to move then
+		a.changes(tailMax)
+		a.flush(a.volume)
+	}
 }
 
 func (a *aimer) holdSnapshots() {

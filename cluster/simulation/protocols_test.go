@@ -240,7 +240,7 @@ func (a *aimer) beginMerge(aim func()) func() bool {
 	aim()
 	over := a.order(func() { a.w.deleteSnapshot(i, true) })
 	return func() bool {
-		return over() && !slices.ContainsFunc(a.w.Map().VDIs, func(d *state.VDI) bool { return d.Dead() })
+		return over() && !slices.ContainsFunc(a.w.Map().VDIs, func(d *state.VDI) bool { return d.State == state.Deleted })
 	}
 }
 

@@ -40,8 +40,8 @@ var (
 func init() { // the functions refer to the table
 	takeovers = &protocol{"takeover", 12, "", (*aimer).beginTakeover, append(copySteps(true),
 		step{"a member has told its position", 2, answer(wire.KindActivate)},
-		step{"raft has what was recovered", 8, command(func(c *state.Command) bool { return c.Recovered != nil })},
-		step{"raft has a hand-over", 5, setChange(func(c state.SetChange) bool { return c.To != state.NoNode })},
+		step{"raft has what was recovered", 4, command(func(c *state.Command) bool { return c.Recovered != nil })},
+		step{"raft has a hand-over", 2, setChange(func(c state.SetChange) bool { return c.To != state.NoNode })},
 		step{"its first entry is sent", 10, entry(objstore.KindNoop)},
 		step{"a member has its first entry", 5, both(request(wire.KindAcks), takesOver)},
 	)}
@@ -73,7 +73,7 @@ func init() { // the functions refer to the table
 			{"raft has that it is freed", 40, transferred(true)},
 		}},
 		{"merge", 2, "", (*aimer).beginMerge, []step{
-			{"raft has the deletion", 5, command(func(c *state.Command) bool { return c.DeleteVDI != nil })},
+			{"raft has the deletion", 2, command(func(c *state.Command) bool { return c.DeleteVDI != nil })},
 			{"the members' maps are checked", 10, request(wire.KindMapCheck)},
 			{"a merge is sent", 15, entry(objstore.KindMerge)},
 			{"the merges are flushed", 20, request(wire.KindSync)},
@@ -96,7 +96,7 @@ func init() { // the functions refer to the table
 		{"rebuild", 8, coded, (*aimer).beginRebuild, []step{
 			{"raft has the new holder", 10, command(func(c *state.Command) bool { return c.ReplaceHolders != nil })},
 			{"shards are listed", 5, request(wire.KindShardList)},
-			{"a shard is read", 5, answer(wire.KindShardRead)},
+			{"a shard is read", 15, answer(wire.KindShardRead)},
 			{"a shard is sent", 10, request(wire.KindShardPut)},
 			{"a shard is durable", 20, answer(wire.KindShardPut)},
 		}},
