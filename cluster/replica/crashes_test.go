@@ -178,8 +178,8 @@ func TestR19MixtureWaitsForAWholeMember(t *testing.T) {
 	})
 }
 
-// Two members are mixtures. The one that leads has half of an object, and the other dies while it is
-// being fetched. The resume must not have ended, or nothing would wait for that member any more.
+// Two members are mixtures. The one that leads has half of an object, and the other dies while it
+// is being fetched. The resume must not have ended, or nothing would wait for that member any more.
 func TestR39FetchDoesNotEndTheResume(t *testing.T) {
 	withLayers(t, world.Options{MinCopies: 3}, func(t *testing.T, r layered) {
 		half := r.stopAt(partIsLaid, r.primary, r.primary, r.others[0], r.others[1])

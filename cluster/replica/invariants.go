@@ -7,8 +7,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/objstore"
 )
 
-// What always holds of a group. Only tests run these checks: each caller asks invariant.On. Functions
-// that need the group's lock check that too, unless they are short enough to be inlined.
+// What always holds of a group. Only tests run these checks: each caller asks invariant.On.
+// Functions that need the group's lock check that too, unless they are short enough to be inlined.
 
 // checked is what the checks remember of a group.
 type checked struct {
@@ -73,9 +73,9 @@ func (l *leading) checkSource(member *wire.Position) {
 }
 
 // checkReplaced runs before a resync replaces or deletes an object. No member's log may claim an
-// entry that its objects lack, so the object's last entry must be in the primary's log, or no longer
-// in ours. A copy that is not a member gets empty entries, and its log counts for nothing. mu is
-// held.
+// entry that its objects lack, so the object's last entry must be in the primary's log, or no
+// longer in ours. A copy that is not a member gets empty entries, and its log counts for nothing.
+// mu is held.
 func (g *group) checkReplaced(key objstore.Key) {
 	data, theirs := g.local.data, g.checked.source
 	if g.agree == nil || !isMember(g.agree.InSync, g.e.self()) || len(theirs.Terms) == 0 || !includes(theirs, data.Flushed()) {

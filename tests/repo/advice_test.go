@@ -27,7 +27,7 @@ var mayAdvise = map[string]string{
 	"cluster/node/rescue.go":      "the rescue names its own continuation",
 	"cluster/node/rescueadmin.go": "the rescue names its own continuation",
 	"cmd/sheep/rescue.go":         "the rescue names its own continuation",
-	"cluster/replica/lost.go":     "it logs that a force has happened",
+	"cluster/replica/takeover.go": "it logs that a force has happened",
 }
 
 // Advice that can destroy data comes from the model, which has tried it (H4).

@@ -20,7 +20,7 @@ import (
 // written as it stands, without arguments; a command as TYPE{}.
 var destroying = regexp.MustCompile(`^(` + strings.Join([]string{
 	// copies, objects and shards on a node's drives
-	`.*\.(DropGroup|DropFormer|DeleteObject|DeleteObjectAt|DeleteGroup|SetSyncing|Disown)\(\)`, `g\.drop\(\)`, `.*\.Shards\(\)\.(Delete|Replace)\(\)`,
+	`.*\.(DropGroup|DropFormer|DeleteObject|DeleteObjectAt|DeleteGroup|SetSyncing|Rewind|Disown)\(\)`, `g\.drop\(\)`, `.*\.Shards\(\)\.(Delete|Replace)\(\)`,
 	// raft's log
 	`.*\.DiscardLog\(\)`, `consensus\.Replace\(\)`,
 	// entries that free blocks

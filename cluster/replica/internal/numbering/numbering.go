@@ -1,14 +1,14 @@
 // Package numbering compares the logs of two copies of a placement group, without their entries.
 //
-// An entry's number is a term and a sequence number (LSN). A copy remembers its last number, and the
-// first number of each of its latest terms:
+// An entry's number is a term and a sequence number (LSN). A copy remembers its last number, and
+// the first number of each of its latest terms:
 //
 //	LSN      1  2  3  4  5  6
 //	ours     1  1  1  4  4       terms 1.1 and 4.4, last 4.5
 //	theirs   1  1  1  1  6  6    terms 1.1 and 6.5, last 6.6
 //
-// One primary gives all numbers of a term, and every copy takes them in order (R1, R2). So these two
-// copies have the same entries up to LSN 3.
+// One primary gives all numbers of a term, and every copy takes them in order (R1, R2). So these
+// two copies have the same entries up to LSN 3.
 package numbering
 
 import "github.com/sheepdog-go/sheepdog/cluster/wire"

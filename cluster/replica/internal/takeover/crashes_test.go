@@ -17,9 +17,9 @@ import (
 //
 // Three members return from a power cut with any prefixes of three entries that were acknowledged
 // and not flushed: a write to the object X, a write to Y, and the deletion of Z. X and Y also have
-// flushed data, and X is copied in two parts. Raft is one atomic map. Drives do not fail, and a node
-// that has left the set does not join it again. A member may leave whenever the product would allow
-// that with min-copies 1, and need not, which covers the other values.
+// flushed data, and X is copied in two parts. Raft is one atomic map. Drives do not fail, and a
+// node that has left the set does not join it again. A member may leave whenever the product would
+// allow that with min-copies 1, and need not, which covers the other values.
 func TestAnyOrderOfCrashes(t *testing.T) {
 	t.Run("one crash", func(t *testing.T) { walk(t, 1) })
 	t.Run("three crashes", func(t *testing.T) {

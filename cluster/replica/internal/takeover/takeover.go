@@ -124,7 +124,8 @@ func Decide(s *Situation) Action {
 		return do(s.equalize(s.Members[i].Copy), i)
 	}
 	// We were being made equal when the last primary died. Each object is as it was at our last
-	// entry, or as that primary had it. Its further entries were never flushed, so any of them may stay.
+	// entry, or as that primary had it. Its further entries were never flushed, so any of them may
+	// stay.
 	if s.Copy.Syncing {
 		return do(MakeWhole, Nobody)
 	}
@@ -150,7 +151,8 @@ func (s *Situation) best(eligible func(Member) bool) int {
 type rank int
 
 const (
-	// A whole copy is as its log says. If it has lost an object, it fetches that from another member.
+	// A whole copy is as its log says. If it has lost an object, it fetches that from another
+	// member.
 	whole rank = iota
 	// A mixture was being resynced, and has objects of different times.
 	mixture

@@ -7,7 +7,8 @@ import (
 	"github.com/sheepdog-go/sheepdog/cluster/wire"
 )
 
-// copyOf has an entry for each digit of the first word, which is its term. Further words are states.
+// copyOf has an entry for each digit of the first word, which is its term. Further words are
+// states.
 func copyOf(text string) *Copy {
 	words := strings.Fields(text)
 	c := &Copy{Incomplete: strings.Contains(text, "incomplete"), Ahead: strings.Contains(text, "ahead")}
