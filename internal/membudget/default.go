@@ -25,11 +25,17 @@ func Default() int64 {
 	if unix.Sysinfo(&info) != nil {
 		return Min
 	}
-	return budgetFor(int64(info.Totalram)*int64(info.Unit), cgroupLimit(os.DirFS("/")))
+	return budgetFor(int64(info.Totalram)*int64(info.Unit), os.DirFS("/"))
 }
 
-func budgetFor(machine, cgroup int64) int64 {
-	return max(Min, min(machine/4, cgroup/2, defaultMax))
+// budgetFor takes the machine's memory as sysinfo(2) reports it. In an LXC container that is the
+// host's, and the container's limit may show only in /proc/meminfo.
+func budgetFor(machine int64, root fs.FS) int64 {
+	meminfo, _ := fs.ReadFile(root, "proc/meminfo")
+	if total, known := meminfoValue(string(meminfo), "MemTotal"); known {
+		machine = min(machine, total)
+	}
+	return max(Min, min(machine/4, cgroupLimit(root)/2, defaultMax))
 }
 
 // cgroupLimit is the lowest memory limit of this process's cgroup and its ancestors. It visits the

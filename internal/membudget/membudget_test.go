@@ -29,12 +29,14 @@ func TestDefaultBudget(t *testing.T) {
 		"small machine": {512 << 20, Min, nil},
 		"large machine": {1 << 40, defaultMax, nil},
 		"no limit":      {8 << 30, 2 << 30, map[string]string{list: "0::/a\n", "sys/fs/cgroup/a/memory.max": "max\n"}},
+		"LXC": {64 << 30, 1 << 30, map[string]string{list: "0::/\n", "sys/fs/cgroup/memory.max": "max\n",
+			"proc/meminfo": "MemTotal:        4194304 kB\nMemFree: 1 kB\n"}},
 		"the parent's limit": {8 << 30, 512 << 20, map[string]string{list: "0::/a/b\n",
 			"sys/fs/cgroup/a/b/memory.max": "2147483648\n", "sys/fs/cgroup/a/memory.high": "1073741824\n"}},
 		"version 1 in a container": {8 << 30, 512 << 20, map[string]string{list: "5:cpu:/\n4:memory:/docker/x\n",
 			"sys/fs/cgroup/memory/memory.limit_in_bytes": "1073741824\n"}},
 	} {
-		if got := budgetFor(c.machine, cgroupLimit(system(c.files))); got != c.want {
+		if got := budgetFor(c.machine, system(c.files)); got != c.want {
 			t.Errorf("%s: got %d, want %d", name, got, c.want)
 		}
 	}

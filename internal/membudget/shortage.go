@@ -76,14 +76,16 @@ func zfsSpare(arcstats string) (bytes int64) {
 
 // shortage is how much memory the machine lacks, according to /proc/meminfo. A surplus is negative.
 func shortage(meminfo string) (bytes int64, known bool) {
-	value := func(name string) (int64, bool) {
-		_, rest, _ := strings.Cut(meminfo, name+":")
-		number, _, _ := strings.Cut(rest, "kB")
-		n, err := strconv.ParseUint(strings.TrimSpace(number), 10, 48)
-		return int64(n) << 10, err == nil
-	}
-	total, hasTotal := value("MemTotal")
-	available, hasAvailable := value("MemAvailable")
-	huge, _ := value("Hugetlb") // set aside for guests, and never available
+	total, hasTotal := meminfoValue(meminfo, "MemTotal")
+	available, hasAvailable := meminfoValue(meminfo, "MemAvailable")
+	huge, _ := meminfoValue(meminfo, "Hugetlb") // set aside for guests, and never available
 	return min(max(0, total-huge)/reservePart, reserveMax) - available, hasTotal && hasAvailable
+}
+
+// meminfoValue returns one of the sizes in /proc/meminfo.
+func meminfoValue(meminfo, name string) (bytes int64, known bool) {
+	_, rest, _ := strings.Cut(meminfo, name+":")
+	number, _, _ := strings.Cut(rest, "kB")
+	n, err := strconv.ParseUint(strings.TrimSpace(number), 10, 48)
+	return int64(n) << 10, err == nil
 }
