@@ -111,7 +111,7 @@ func Watch(ctx context.Context, cfg WatchConfig) (*Watcher, error) {
 	case <-ctx.Done():
 		w.Close()
 		why := context.Cause(ctx)
-		if errors.Is(why, fs.ErrPermission) {
+		if errors.Is(why, fs.ErrPermission) || errors.Is(why, state.ErrNewer) {
 			return nil, why
 		}
 		if w.why != nil {
@@ -286,6 +286,7 @@ func (w *Watcher) follow() {
 		var denials []error
 		var advised Adviser
 		var rescued error // a node has continued without our history
+		var newer error   // the cluster's level is beyond this program
 		waits := false    // a node of our history has no lease at the moment
 		for _, addr := range w.nodes() {
 			if w.done() {
@@ -302,8 +303,11 @@ func (w *Watcher) follow() {
 			if e, ok := errors.AsType[Adviser](why); ok {
 				advised = e
 			}
+			if errors.Is(why, state.ErrNewer) {
+				newer = why
+			}
 			if s.useful.Load() {
-				why, rescued = nil, nil
+				why, rescued, newer = nil, nil, nil
 				break // begin again with the one that is best now
 			}
 			if e, ok := errors.AsType[leftBehind](why); ok {
@@ -330,6 +334,14 @@ func (w *Watcher) follow() {
 				return
 			}
 		}
+		if newer != nil {
+			what = "this program is too old for the cluster's level; retrying"
+			why, pause, next = newer, deniedPause, "install the release that the nodes run, and restart this program"
+			if w.Map() == nil { // a level never falls
+				w.giveUp(fmt.Errorf("this program is too old: %w", why))
+				return
+			}
+		}
 		w.mu.Lock()
 		w.why = why
 		w.mu.Unlock()
@@ -345,6 +357,15 @@ func (w *Watcher) follow() {
 }
 
 const afterRefusal = "restart this program with a valid token; without one, this machine needs a running node that is a member"
+
+// levelRefusalPrefix begins the text of state.Map.CheckProgram, which has no status of its own.
+const levelRefusalPrefix = "the cluster is at level "
+
+// levelRefusal is that text from a node.
+type levelRefusal string
+
+func (e levelRefusal) Error() string      { return string(e) }
+func (levelRefusal) Is(target error) bool { return target == state.ErrNewer }
 
 // refusal returns why the cluster refuses the client's credentials, if it does so now.
 func (c *Client) refusal() error {
@@ -496,6 +517,8 @@ func (s *watchStream) Frame(conn *wire.Conn, f *wire.Frame, _ *wire.Batch) {
 		s.status, err = f.Status, fmt.Errorf("%s: %s", f.Status, f.Meta)
 		if f.Status == wire.StatusDenied {
 			err = &state.Error{Code: state.Denied, Text: string(f.Meta)}
+		} else if strings.HasPrefix(string(f.Meta), levelRefusalPrefix) {
+			err = levelRefusal(f.Meta)
 		}
 	default:
 		return

@@ -143,3 +143,41 @@ func TestWatcherOfAnotherCluster(t *testing.T) {
 		})
 	}
 }
+
+// TestWatcherThatIsTooOld: the reason is the message, although other nodes are down. A program that
+// is starting gives up at once.
+func TestWatcherThatIsTooOld(t *testing.T) {
+	var old atomic.Bool
+	o := world.Options{Intercept: func(m *world.Message) world.Fate {
+		if m.Kind == wire.KindWatch && !m.Answer && m.From == "guest" && old.Load() {
+			m.Header = m.Header.WithLevel(1)
+		}
+		return world.Arrives
+	}}
+	run(t, o, func(t *testing.T, w *world.World) {
+		var log lines
+		cfg := client.WatchConfig{Nodes: []string{w.Machine(0).Host + world.Port, "nowhere:1"}, Logger: slog.New(slog.NewTextHandler(&log, nil))}
+		w.ProgramWith("guest", func(c *client.Config) { cfg.Net = c.Net })
+		running, err := client.Watch(w.Ctx, cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer running.Close()
+
+		old.Store(true)
+		defer old.Store(false)
+		ctx, cancel := context.WithTimeout(w.Ctx, 30*time.Second)
+		defer cancel()
+		_, err = client.Watch(ctx, cfg)
+		if !errors.Is(err, state.ErrNewer) || !strings.HasPrefix(err.Error(), "this program is too old: ") || ctx.Err() != nil {
+			t.Errorf("at the start: %v (%v)", err, ctx.Err())
+		}
+		for _, m := range w.Machines() {
+			w.Net.Reset("guest", m.Host)
+		}
+		time.Sleep(15 * time.Second)
+		if got := log.take(); !strings.Contains(got, `msg="this program is too old`) || strings.Contains(got, "no node of the cluster answers") {
+			t.Errorf("while it runs: %s", got)
+		}
+	})
+}
