@@ -22,6 +22,15 @@ const (
 // ErrServerClosed is what Serve returns after Shutdown or Close.
 var ErrServerClosed = errors.New("nbd: server closed")
 
+// GoneError is a Backend's error for an export that existed and is gone. It is fs.ErrNotExist, but
+// unlike other such errors its text is sent to the client.
+type GoneError string
+
+func (e GoneError) Error() string { return string(e) }
+
+// Is reports whether target is fs.ErrNotExist.
+func (GoneError) Is(target error) bool { return target == fs.ErrNotExist }
+
 // errorCode is the one place where errors become NBD errors. What it doesn't know is EIO.
 func errorCode(err error, fastZero bool) uint32 {
 	if err == nil {

@@ -100,9 +100,12 @@ func (h *handshake) hidden(info ExportInfo) error {
 func (h *handshake) failLookup(id uint32, name string, err error) error {
 	code := optionError(err)
 	text := err.Error()
+	gone, isGone := errors.AsType[GoneError](err)
 	switch {
 	case errors.Is(err, errNeedTLS), code == repErrUnknown && h.srv.cfg.TLSMode == TLSAllowed && h.peer.TLS == nil:
 		code, text = repErrTLSReqd, errNeedTLS.Error()
+	case isGone:
+		text = string(gone)
 	case code == repErrUnknown && name == "":
 		text = "there is no default export: give the disk's name, as in nbd://HOST/NAME or nbd-client -N NAME"
 	case code == repErrUnknown:

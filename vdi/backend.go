@@ -109,6 +109,10 @@ func (b *Backend) Info(ctx context.Context, export string) (nbd.ExportInfo, erro
 		return nbd.ExportInfo{}, err
 	}
 	info, _, err := b.info(m, target)
+	if errors.Is(err, fs.ErrNotExist) && b.served.Load() != nil {
+		gone := nbd.GoneError(state.Quote(target) + " no longer exists; `sheep vdi list --trash` shows whether it can be restored")
+		err = fmt.Errorf("%w: %w", err, gone)
+	}
 	info.ReadOnly = info.ReadOnly || readOnly
 	return info, err
 }
