@@ -1,10 +1,10 @@
 package certs
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"strings"
 	"unicode"
 
@@ -34,12 +34,11 @@ type accessLine struct {
 
 // ReadAccess reads the list from a file.
 func ReadAccess(file string) (*Access, error) {
-	f, err := os.Open(file)
+	text, err := readFile(file)
 	if err != nil {
 		return nil, fmt.Errorf("read the access list: %w", err)
 	}
-	defer f.Close()
-	a, err := parseAccess(f)
+	a, err := parseAccess(bytes.NewReader(text))
 	if err != nil {
 		return nil, fmt.Errorf("read the access list %s: %w", file, err)
 	}

@@ -11,7 +11,7 @@ import (
 // pair, the previous certificate stays in use.
 func Pair(certFile, keyFile string, log *slog.Logger) (func() *tls.Certificate, error) {
 	l, err := newLatest("certificate of the API", []string{certFile, keyFile}, log, func() (*tls.Certificate, error) {
-		pair, err := tls.LoadX509KeyPair(certFile, keyFile)
+		pair, err := loadPair(certFile, keyFile)
 		if err != nil {
 			return nil, fmt.Errorf("load the certificate %s with the key %s: %w", certFile, keyFile, err)
 		}
@@ -28,4 +28,16 @@ func Pair(certFile, keyFile string, log *slog.Logger) (func() *tls.Certificate, 
 		return nil, err
 	}
 	return l.now, nil
+}
+
+func loadPair(certFile, keyFile string) (tls.Certificate, error) {
+	cert, err := readFile(certFile)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	key, err := readFile(keyFile)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(cert, key)
 }

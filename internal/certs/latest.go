@@ -1,7 +1,11 @@
 package certs
 
 import (
+	"fmt"
+	"io"
+	"io/fs"
 	"log/slog"
+	"os"
 	"slices"
 	"sync"
 	"syscall"
@@ -35,6 +39,35 @@ const (
 	lookEvery = time.Second            // at most
 	settle    = 500 * time.Millisecond // what was written a moment ago may be half there
 )
+
+const fileBytesMax = 32 << 20
+
+// piped has what pipes gave, by their names.
+var piped sync.Map
+
+// readFile reads a file that may be read again later. A pipe gives its content only once, so that
+// is kept.
+func readFile(name string) ([]byte, error) {
+	if b, ok := piped.Load(name); ok {
+		return b.([]byte), nil
+	}
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	b, err := io.ReadAll(io.LimitReader(f, fileBytesMax+1))
+	if err != nil {
+		return nil, err
+	}
+	if len(b) > fileBytesMax {
+		return nil, fmt.Errorf("%s is larger than %d MiB", name, fileBytesMax>>20)
+	}
+	if st, err := f.Stat(); err == nil && st.Mode()&fs.ModeNamedPipe != 0 {
+		piped.Store(name, b)
+	}
+	return b, nil
+}
 
 // newLatest reads the files for the first time: now they have to make sense.
 func newLatest[T any](what string, files []string, log *slog.Logger, read func() (T, error)) (*latest[T], error) {
