@@ -156,11 +156,11 @@ func (m *Manager) RemoveNode(ctx context.Context, r NodeRequest) (Done, error) {
 	reason, text := Reason(""), fmt.Sprintf("Node %s will be removed permanently.", now.NodeName(n.ID))
 	if now.MissedRescue(n.ID) {
 		text += " If it can still be started or reached, do that instead: it may have writes that the rescued cluster lacks, and cannot return with them afterwards."
-	} else if !n.Draining && !n.Up {
+	} else if held := now.Removal(n.ID); !n.Draining && (!n.Up || held.InSync+held.Shards == 0) {
 		text += " It cannot return with its data. The removal is refused while the cluster needs that data."
 	} else if !n.Draining {
-		text += " To lose nothing, drain it first; it must run for that. Otherwise data that only this node has is lost."
-	} else if cost := (Drain{Removal: now.Removal(n.ID)}).Cost(); cost != "" {
+		text += fmt.Sprintf(" The removal is refused while the node holds data: first run `sheep node drain %s`.", state.Quote(now.NodeName(n.ID)))
+	} else if cost := (Drain{Removal: held}).Cost(); cost != "" {
 		text += " Without it " + cost + "."
 	}
 	m.warnOfAside(ctx, n)

@@ -85,7 +85,7 @@ func errorLine(err error) string {
 	var conn *admin.ConnError
 	switch {
 	case errors.As(err, &conn) && errors.Is(err, syscall.ECONNREFUSED):
-		text += "; start a node there with `sheep setup`, `systemctl start sheep` or `sheep daemon`, or name another with -a"
+		text += "; start a node there with `sheep setup`, `systemctl start sheep` or `sheep daemon`, or name another with -a; `sheep dev` runs a trial cluster"
 	case errors.As(err, &conn) && strings.Contains(text, "NBDMAGIC"):
 		return fmt.Sprintf("failed to connect to %s: that is an NBD port; commands use the node's own port, by default %d", conn.Addr, defaultPort)
 	case errors.As(err, &conn) && strings.Contains(text, "malformed HTTP"):

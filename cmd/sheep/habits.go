@@ -50,6 +50,8 @@ var habits = map[string]string{
 	"pool|pools":                     "sheep cluster space",
 	"pool create|add":                "sheep vdi create --class CLASS NAME SIZE",
 	"node df|du|usage":               "sheep node info",
+	"node drive|drives":              "sheep node disk list' or 'sheep node disk add DIR",
+	"drive|drives":                   "sheep node disk list",
 	"cluster df|du|usage":            "sheep cluster space",
 	"cluster health":                 "sheep status",
 	"cluster scrub":                  "sheep cluster check",

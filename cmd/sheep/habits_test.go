@@ -47,6 +47,12 @@ func TestHabitsOfOtherTools(t *testing.T) {
 		{"trash rm vm", "--purge --id"}, // without it, the working VDI would go
 		{"snap protect vm@one", "needs no protection"},
 		{"node df", "node info"},
+		{"node drive list", "'sheep node disk list'"},
+		{"drives", "'sheep node disk list'"},
+		{"cluster set fill-limit=80 trash-time=1h", "one setting at a time: begin with `sheep cluster set fill-limit=80`"},
+		{"cluster set fill-limit=80 trash-time=1h resume-wait=1m", "one setting at a time"},
+		{"cluster set fill-limit 80 90", "unexpected argument '90'"},
+		{"cluster set fill-limit=80"},
 		{"snapshot -l vm", "vdi history"},
 		{"set copies=2 vm", "alter-copy"},
 		{"pool ls", "cluster space"},

@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"io"
+	"strings"
 	"testing"
 
 	"github.com/sheepdog-go/sheepdog/internal/cli/clitest"
@@ -12,4 +13,10 @@ import (
 func TestCommandReference(t *testing.T) {
 	s := &shell{out: bufio.NewWriter(io.Discard)}
 	clitest.Check(t, s.app("sheep"), "../../docs/reference/sheep.md")
+}
+
+func TestReferenceNamesAVariableThatIsTheOnlyDefault(t *testing.T) {
+	if page := clitest.Page(new(shell).app("sheep")); !strings.Contains(page, "| $SHEEP_JOIN_TOKEN |") {
+		t.Error("the default of --join-token is not its variable alone")
+	}
 }

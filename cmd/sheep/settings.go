@@ -44,13 +44,19 @@ func settingsHelp() string {
 func (s *shell) clusterSetCommand() *command {
 	return &command{Command: cli.Command{Name: "set", Usage: "change a setting of the running cluster, or list them", Description: settingsHelp(), Flags: withAsk(forceFlag),
 		Action: s.clusterSet},
-		Topic: "Setup",
+		Topic: "Setup", OwnCount: true,
 		Args: []argument{{Name: "KEY", Help: "one of the settings above; KEY=VALUE works too", Kind: cmdline.Size, Complete: cmdline.Source{Words: clusterSettingKeys}, Optional: true},
 			{Name: "VALUE", Help: "the new value, or default", Kind: cmdline.Size, Complete: cmdline.OneOf("default"), Optional: true}},
 		Examples: []string{"sheep cluster set recovery-speed 200M", "sheep cluster set rebuild-after default"}}
 }
 
 func (s *shell) clusterSet(c *cli.Context) error {
+	if first := c.Args().First(); c.NArg() > 1 && strings.Contains(first, "=") {
+		return usagef("%s changes one setting at a time: begin with `%[1]s %s`", c.Command.HelpName, state.Quote(first))
+	}
+	if err := arguments(c, "[KEY]", "[VALUE]"); err != nil {
+		return err
+	}
 	r := manage.ConfigureRequest{Key: c.Args().Get(0), Value: c.Args().Get(1)}
 	switch c.NArg() {
 	case 0:
